@@ -119,6 +119,9 @@ func TestBackupUnderLoad(t *testing.T) {
 			}
 		}
 	}
+	if _, err := book.Ask(t.Context(), to[5], "busy0", 1); err != nil { // the load may not have changed it since the first snapshot
+		t.Fatal(err)
+	}
 	command(exitConflict, "--overwrite", "snapshot", "restore", full, "ledger", "busy0", "--http-addr", served(t, to[5]))
 	command(exitFailed, "no member has the types ledger", "snapshot", "restore", full, "--http-addr", served(t, chainmailtest.New(t, chainmailtest.Options{Members: 1})))
 }
