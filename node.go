@@ -21,6 +21,7 @@ import (
 	"chainmail/internal/calls"
 	"chainmail/internal/convert"
 	"chainmail/internal/credentials"
+	"chainmail/internal/feeds"
 	"chainmail/internal/logging"
 	"chainmail/internal/member"
 	"chainmail/internal/memory"
@@ -52,6 +53,7 @@ type Node struct {
 	coord     *coordinator.Coordinator
 	store     store.Store // nil: copies are in memory only
 	host      *actor.Host
+	feeds     *feeds.Keeper
 	engine    *engine.Engine
 	watch     stall.Watch // operations that may hang
 	memory    memory.Saver
@@ -227,7 +229,7 @@ func (n *Node) openCoordinator() error {
 
 // coreTypes returns the engine's settings for each actor type.
 func (n *Node) coreTypes() map[string]core.TypeConfig {
-	out := map[string]core.TypeConfig{kinds.KV: {Idle: idleAfter}, kinds.Counter: {Idle: idleAfter}}
+	out := map[string]core.TypeConfig{kinds.KV: {Idle: idleAfter}, kinds.Counter: {Idle: idleAfter}, core.FeedType: {Active: true, Idle: idleAfter}}
 	for _, t := range n.cfg.Types {
 		s := actor.SettingsOf(t)
 		out[actor.NameOf(t)] = core.TypeConfig{Idle: max(s.Idle, 0), Local: s.LocalReads, All: s.WriteAll, Mailbox: s.Mailbox, Pipeline: s.Pipeline}
@@ -240,10 +242,11 @@ func (n *Node) coreTypes() map[string]core.TypeConfig {
 const idleAfter = 5 * time.Minute
 
 func (n *Node) openEngine(start store.Start) error {
+	n.feeds = feeds.NewKeeper(feedCluster{n}, feedCluster{n}.ask)
 	var err error
 	n.host, err = actor.NewHost(actor.HostConfig{Member: n.id, Types: n.cfg.Types, Plain: kinds.Builtin(), Asker: n, Logger: n.cfg.Logger, Class: calls.PassOn,
 		Incoming: n.cfg.Incoming, Intercepted: len(n.cfg.Incoming)+len(n.cfg.Outgoing) > 0,
-		MaxState: n.stateLimit, MaxAnswer: MaxMessage})
+		MaxState: n.stateLimit, MaxAnswer: MaxMessage, Feeds: n.feeds})
 	if err != nil {
 		return err
 	}

@@ -85,6 +85,9 @@ func (n *Node) closeActors() (err error) {
 	if n.engine != nil {
 		err = n.engine.Close()
 	}
+	if n.feeds != nil {
+		n.feeds.Close()
+	}
 	if n.host != nil {
 		err = errors.Join(err, n.host.Close())
 	}

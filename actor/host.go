@@ -16,6 +16,7 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/internal/feeds"
 	"chainmail/internal/logging"
 	"chainmail/internal/metadata"
 	"chainmail/internal/seldom"
@@ -76,6 +77,8 @@ type HostConfig struct {
 
 	MaxState  func() int // returns the largest state of a key in bytes; nil: unknown
 	MaxAnswer int        // largest answer in bytes; 0: unknown
+
+	Feeds *feeds.Keeper // needed if somebody watches all keys with a prefix
 }
 
 // plainMemory limits what keys of the built-in types remember of requests.
@@ -107,6 +110,9 @@ func (h *Host) Run(e *core.Execute, done func(*core.Executed)) *core.Executed {
 	d := h.types[e.Key.Type]
 	if e.Method == kinds.RestoreMethod && h.Knows(e.Key.Type) {
 		return h.restore(d, e)
+	}
+	if e.Key.Type == core.FeedType {
+		return h.runFeed(e, done)
 	}
 	if d == nil {
 		return h.runPlain(e)
@@ -166,6 +172,9 @@ func (h *Host) instance(d *def, e *core.Execute) *instance {
 // Ended ends the instance of an activation. It cancels its context, and calls OnDeactivate after
 // the handler has returned.
 func (h *Host) Ended(e *core.Ended) {
+	if e.Key.Type == core.FeedType {
+		h.cfg.Feeds.Ended(e.Activation)
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	delete(h.plain, e.Activation)
@@ -235,8 +244,8 @@ func (h *Host) runPlain(e *core.Execute) (x *core.Executed) {
 	if f == nil {
 		return failed(e, &Error{CodeNoMethod, fmt.Sprintf("actor type %q is not known on member %s; register it there", e.Key.Type, h.cfg.Member)})
 	}
-	if e.Method == core.WatchMethod {
-		return h.watched(context.WithValue(h.ctx, metadata.Received, e.Metadata), e)
+	if e.Method == core.WatchMethod || e.Method == core.NewsMethod {
+		return h.watched(h.received(e), e)
 	}
 	w, kept := h.window(e)
 	if w != nil {
@@ -255,27 +264,19 @@ func (h *Host) runPlain(e *core.Execute) (x *core.Executed) {
 		return failed(e, err)
 	}
 	x = noted(w, e, &core.Executed{Activation: e.Activation, Seq: e.Seq, Body: body, Changes: changes}, false)
-	kinds.Record(e, x)
+	h.record(e, x)
 	return x
 }
 
-// watched answers a watcher, inside of the interceptors.
-func (h *Host) watched(ctx context.Context, e *core.Execute) (x *core.Executed) {
-	err := Intercept(ctx, h.cfg.Incoming, &e.Request, func(context.Context) error {
-		x = kinds.RunWatch(e)
-		return nil
-	})
-	if err != nil {
-		return failed(e, err)
-	}
-	return x
+// received returns the context for the interceptors of a message that no instance runs.
+func (h *Host) received(e *core.Execute) context.Context {
+	return context.WithValue(h.ctx, metadata.Received, e.Metadata)
 }
 
 // interceptPlain returns the handler of a built-in type with the interceptors around it.
 func (h *Host) interceptPlain(f kinds.Handler, e *core.Execute) kinds.Handler {
 	return func(state core.Pages, method string, message []byte) (body []byte, changes []core.Change, err error) {
-		ctx := context.WithValue(h.ctx, metadata.Received, e.Metadata)
-		err = Intercept(ctx, h.cfg.Incoming, &e.Request, func(context.Context) (err error) {
+		err = Intercept(h.received(e), h.cfg.Incoming, &e.Request, func(context.Context) (err error) {
 			body, changes, err = f(state, method, message)
 			return err
 		})
@@ -312,7 +313,7 @@ func (h *Host) restore(d *def, e *core.Execute) *core.Executed {
 	if x.Stop {
 		h.Ended(&core.Ended{Activation: e.Activation, Key: e.Key, Reason: x.Reason})
 	}
-	kinds.Record(e, x)
+	h.record(e, x)
 	return x
 }
 

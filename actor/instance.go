@@ -59,6 +59,9 @@ func (i *instance) run(e *core.Execute) *core.Executed {
 	i.turn.Store(t)
 	i.running.Store(ctx)
 	defer func() { i.turn.Store(nil); i.running.Store(nil); ctx.end(); t.end() }()
+	if e.Method == core.NewsMethod { // it must not wake the actor, which could then change its state again
+		return i.h.watched(ctx, e)
+	}
 	if e.First {
 		i.st = nil
 	}
@@ -80,7 +83,7 @@ func (i *instance) run(e *core.Execute) *core.Executed {
 	}
 	x = i.mark(e, x)
 	x.Changes = i.noteForm(e.State, x.Changes)
-	kinds.Record(e, x)
+	i.h.record(e, x)
 	return x
 }
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"chainmail/engine/core"
+	"chainmail/internal/feeds"
 	"chainmail/internal/metadata"
 )
 
@@ -48,13 +49,17 @@ type Message struct{ Type, Key, Method string }
 // undone if its interceptor returns an error.
 //
 // Of a stream, interceptors see the message that begins it, not its parts. A watcher of a key sends
-// a message with the method "watch" each time it asks for further changes. Timers, reminders and
-// Self.Do are no calls.
+// a message with the method "watch" each time it asks for further changes. For a watcher of many
+// keys, the key is the prefix followed by "*". When it begins, it also sends one to each key.
+// Timers, reminders and Self.Do are no calls.
 type Interceptor func(ctx context.Context, m Message, next func(context.Context) error) error
 
 // Intercept runs f, which sends or runs a message, inside of interceptors. The first one is the
 // outermost.
 func Intercept(ctx context.Context, all []Interceptor, r *core.Request, f func(context.Context) error) error {
+	if k, ok := feeds.Watching(r); ok {
+		return inside(ctx, all, Message{k.Type, k.Name, "watch"}, f)
+	}
 	method := Called(r.Method, r.Body)
 	if method == "" || strings.HasPrefix(method, "@") {
 		return f(ctx)

@@ -4,16 +4,18 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"maps"
 	"reflect"
 	"slices"
 	"strconv"
 	"strings"
 
 	"chainmail/engine/core"
+	"chainmail/engine/kinds"
 )
 
 // formPage has the number of the form in which a state is stored. States of form 0 do not have it.
-const formPage = "@form"
+const formPage = kinds.FormPage
 
 // convertMethod has no body. It loads the state, which converts it, and ends the activation if there
 // was none before.
@@ -102,6 +104,21 @@ func (d *def) loadForm(k core.Key, kept core.Pages) (*state, []core.Change, erro
 		return nil, nil, fmt.Errorf("convert %s from form %d to %d: %w", k, have, d.form, err)
 	}
 	return s, changes, nil
+}
+
+// anyKey stands in errors for a key whose name the caller adds.
+func (d *def) anyKey() core.Key { return core.Key{Type: d.name, Name: "*"} }
+
+// present returns the pages that a state has after its conversion to the present form.
+func (d *def) present(pages map[string][]byte) (map[string][]byte, error) {
+	_, changes, err := d.loadForm(d.anyKey(), pagesFrom(pages))
+	pages = maps.Clone(pages)
+	for _, ch := range changes {
+		if pages[ch.Name] = ch.Data; ch.Delete {
+			delete(pages, ch.Name)
+		}
+	}
+	return pages, err
 }
 
 // convert builds a state from pages of an earlier form.

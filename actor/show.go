@@ -3,6 +3,7 @@ package actor
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"strings"
 )
 
@@ -10,6 +11,11 @@ import (
 // the number of their pages. Values that JSON cannot represent are shown as text.
 func ShowState(t Registered, kept map[string][]byte) (json.RawMessage, error) {
 	d := t.definition()
+	if IsOld(t, maps.All(kept)) {
+		if converted, err := d.present(kept); err == nil { // otherwise people need to see what Migrate fails on
+			kept = converted
+		}
+	}
 	out := map[string]any{}
 	state := d.newState().Elem()
 	for _, f := range d.plan {

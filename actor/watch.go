@@ -10,6 +10,7 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/internal/feeds"
 )
 
 // Event is the state of a key after a change.
@@ -37,17 +38,34 @@ const (
 // chainmail.ErrPastGone if the key no longer knows all changes after the token. Watch it without a
 // token then.
 func (t *Type[S]) Watch(ctx context.Context, a Asker, key, token string) iter.Seq2[Event[*S], error] {
-	return Events(WatchPages(ctx, a, t.d.name, key, token), func(pages map[string][]byte) (*S, error) {
-		var kept []core.Page
-		for _, name := range slices.Sorted(maps.Keys(pages)) {
-			kept = append(kept, core.Page{Name: name, Data: pages[name]})
-		}
-		s, err := t.d.load(core.NewPages(kept))
-		if err != nil {
-			return nil, err
-		}
-		return s.ptr.Interface().(*S), nil
-	})
+	return Events(WatchPages(ctx, a, t.d.name, key, token), t.read)
+}
+
+// WatchAll is Watch for all keys that begin with a prefix. With the prefix "", these are all keys of the
+// type. The first events are the present states of the keys that have one. After that comes every
+// change, the changes of each key in their order.
+//
+// The first events have no token, because somebody who continues there could miss something. The
+// last of them has one.
+func (t *Type[S]) WatchAll(ctx context.Context, a Asker, prefix, token string) iter.Seq2[Event[*S], error] {
+	return Events(WatchAllPages(ctx, a, t.d.name, prefix, token), t.read)
+}
+
+// read returns the state that pages stand for. It converts a state of an earlier form.
+func (t *Type[S]) read(pages map[string][]byte) (*S, error) {
+	s, _, err := t.d.loadForm(t.d.anyKey(), pagesFrom(pages))
+	if err != nil {
+		return nil, err
+	}
+	return s.ptr.Interface().(*S), nil
+}
+
+func pagesFrom(pages map[string][]byte) core.Pages {
+	var kept []core.Page
+	for _, name := range slices.Sorted(maps.Keys(pages)) {
+		kept = append(kept, core.Page{Name: name, Data: pages[name]})
+	}
+	return core.NewPages(kept)
 }
 
 // Events returns events with the states that read makes of pages.
@@ -68,30 +86,17 @@ func Events[T any](in iter.Seq2[Event[map[string][]byte], error], read func(page
 // WatchPages is Watch for keys of any type. A state consists of pages, which must not be changed.
 func WatchPages(ctx context.Context, a Asker, typ, key, token string) iter.Seq2[Event[map[string][]byte], error] {
 	return func(yield func(Event[map[string][]byte], error) bool) {
-		var at core.Stamp
-		var err error
-		if token != "" {
-			if at, err = kinds.ParseStamp(token); err != nil {
-				err = &Error{CodeBadBody, err.Error()}
-			}
-		}
+		at, err := parseToken(token)
 		var state map[string][]byte
 		for err == nil {
-			var events []kinds.Event
-			if events, err = askEvents(ctx, a, typ, key, kinds.AppendWatch(nil, at, state != nil)); err != nil {
+			var b []byte
+			if b, err = insist(ctx, a, Call{Type: typ, Key: key, Method: core.WatchMethod, Body: kinds.AppendWatch(nil, at, state != nil)}); err != nil {
 				break
 			}
+			var events []kinds.Event
+			events, err = kinds.ParseEvents(b)
 			for _, e := range events {
-				if e.Whole {
-					state = nil
-				}
-				state = maps.Clone(state) // the caller may have the one before
-				if state == nil {
-					state = map[string][]byte{}
-				}
-				maps.Copy(state, e.Pages)
-				maps.DeleteFunc(state, func(_ string, data []byte) bool { return data == nil })
-				at = e.Stamp
+				state, at = e.Apply(state), e.Stamp // the caller may have the state before
 				if !yield(Event[map[string][]byte]{Key: key, Token: kinds.StampString(at), Deleted: len(state) == 0, State: state}, nil) {
 					return
 				}
@@ -101,16 +106,48 @@ func WatchPages(ctx context.Context, a Asker, typ, key, token string) iter.Seq2[
 	}
 }
 
-// askEvents asks a key for its next changes. It tries again while the key is not available.
-func askEvents(ctx context.Context, a Asker, typ, key string, body []byte) ([]kinds.Event, error) {
+// WatchAllPages is WatchAll for keys of any type. A state consists of pages, which must not be changed.
+func WatchAllPages(ctx context.Context, a Asker, typ, prefix, token string) iter.Seq2[Event[map[string][]byte], error] {
+	ask := func(ctx context.Context, k core.Key, method string, body []byte) ([]byte, error) {
+		return insist(ctx, a, Call{Type: k.Type, Key: k.Name, Method: method, Body: body})
+	}
+	return func(yield func(Event[map[string][]byte], error) bool) {
+		from, err := parseToken(token)
+		if err != nil {
+			yield(Event[map[string][]byte]{}, err)
+			return
+		}
+		for c, err := range feeds.Watch(ctx, ask, typ, prefix, from) {
+			if !yield(Event[map[string][]byte]{Key: c.Key, Token: c.Token, Deleted: err == nil && len(c.State) == 0, State: c.State}, err) {
+				return
+			}
+		}
+	}
+}
+
+// parseToken returns the stamp in a token. It is zero for "".
+func parseToken(token string) (core.Stamp, error) {
+	if token == "" {
+		return core.Stamp{}, nil
+	}
+	at, err := kinds.ParseStamp(token)
+	if err != nil {
+		return at, &Error{CodeBadBody, err.Error()}
+	}
+	return at, nil
+}
+
+// insist sends a message of a watcher. It tries again while the key is not available.
+func insist(ctx context.Context, a Asker, c Call) ([]byte, error) {
+	c.Shown, c.Reads, c.made = "watch", true, true
 	for {
 		wait, done := context.WithTimeout(ctx, watchWait)
-		b, err := a.AskActor(wait, Call{Type: typ, Key: key, Method: core.WatchMethod, Shown: "watch", Body: body, Reads: true, made: true})
+		b, err := a.AskActor(wait, c)
 		done()
 		var failed interface{ Code() string }
 		switch {
 		case err == nil:
-			return kinds.ParseEvents(b)
+			return b, nil
 		case ctx.Err() != nil:
 			return nil, ctx.Err()
 		case !errors.As(err, &failed) || !slices.Contains([]string{"unavailable", "unknown-outcome", "overloaded"}, failed.Code()):

@@ -426,15 +426,18 @@ func (c *Cluster) until(what string, f func(ctx context.Context) error) {
 	c.t.Helper()
 	ctx, done := context.WithTimeout(context.Background(), c.pace.patience)
 	defer done()
-	for {
+	for why := error(nil); ; {
 		err := f(ctx)
 		if err == nil {
 			return
 		}
+		if why == nil || ctx.Err() == nil { // the end of ctx explains nothing
+			why = err
+		}
 		select {
 		case <-time.After(lookEvery):
 		case <-ctx.Done():
-			c.t.Fatalf("chainmailtest: not in %s: %s: %v", c.pace.patience, what, err)
+			c.t.Fatalf("chainmailtest: not in %s: %s: %v", c.pace.patience, what, why)
 		}
 	}
 }

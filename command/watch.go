@@ -1,26 +1,42 @@
 package command
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
+	"iter"
 
 	"github.com/spf13/cobra"
+
+	"chainmail/internal/api"
 )
 
 func (c *cli) watchKeyCmd() *cobra.Command {
-	var from string
-	cmd := &cobra.Command{Use: "watch TYPE KEY", Short: "Show the state of a key now and after each change", Args: cobra.ExactArgs(2), ValidArgsFunction: c.complete(typeArg), RunE: func(cmd *cobra.Command, args []string) error {
+	var from, prefix string
+	cmd := &cobra.Command{Use: "watch TYPE [KEY]", Short: "Show the state of a key, or of all keys with a prefix, now and after each change", Args: cobra.RangeArgs(1, 2), ValidArgsFunction: c.complete(typeArg), RunE: func(cmd *cobra.Command, args []string) error {
+		many := cmd.Flags().Changed("prefix")
+		if many == (len(args) == 2) {
+			return usage("name either a key or --prefix; for all keys of the type, give --prefix ''")
+		}
 		cl, ctx, done, err := c.open(cmd.Context())
 		if err != nil {
 			return err
 		}
 		defer done()
-		for e, err := range cl.Watch(ctx, args[0], args[1], from) {
+		var events iter.Seq2[api.Watched, error]
+		if many {
+			events = cl.WatchAll(ctx, args[0], prefix, from)
+		} else {
+			events = cl.Watch(ctx, args[0], args[1], from)
+		}
+		for e, err := range events {
 			switch {
 			case ctx.Err() != nil:
 				return nil
 			case err != nil:
 				return err
+			case c.format == formatTable && many:
+				_, err = fmt.Fprintf(c.out, "%s  %s  %s\n", cmp.Or(e.Token, "-"), oneLine(e.Key), oneLine(string(e.Value)))
 			case c.format == formatTable:
 				_, err = fmt.Fprintf(c.out, "%s  %s\n", e.Token, oneLine(string(e.Value)))
 			default:
@@ -33,5 +49,6 @@ func (c *cli) watchKeyCmd() *cobra.Command {
 		return nil
 	}}
 	cmd.Flags().StringVar(&from, "from", "", "continue after the change with this token, which is the first word of a line")
+	cmd.Flags().StringVar(&prefix, "prefix", "", "watch all keys that begin with this; a line has the token or \"-\", the key and the state")
 	return cmd
 }

@@ -30,3 +30,23 @@ func TestWatchKey(t *testing.T) {
 		t.Errorf("it asked for %s, not %s", asked, want)
 	}
 }
+
+// TestWatchPrefix checks that the command shows which key has changed, and that it needs a key or a
+// prefix.
+func TestWatchPrefix(t *testing.T) {
+	h := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/v1/watch/kv" || r.URL.Query().Get("prefix") != "user/" {
+			t.Errorf("it asked for %s", r.URL)
+		}
+		w.Write([]byte("id: \ndata: {\"key\":\"user/a\",\"token\":\"\",\"value\":1}\n\nid: 1.1.3@a\ndata: {\"key\":\"user/b\",\"token\":\"1.1.3@a\",\"value\":2}\n\nevent: problem\ndata: {\"code\":\"past-gone\"}\n\n"))
+	}))
+	defer h.Close()
+	if _, out := ask(t, "watch", "kv", "--prefix", "user/", "--http-addr", h.URL); !strings.HasPrefix(out, "-  user/a  1\n1.1.3@a  user/b  2\n") {
+		t.Error(out)
+	}
+	for _, args := range [][]string{{"watch", "kv"}, {"watch", "kv", "a", "--prefix", "a"}} {
+		if code, out := ask(t, args...); code != exitUsage {
+			t.Errorf("%v: code %d, %s", args, code, out)
+		}
+	}
+}

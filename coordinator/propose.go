@@ -327,6 +327,17 @@ func (c *Coordinator) ReportPins(ctx context.Context, ps []membership.Pin) error
 	return c.order(ctx, "report pinned keys", membership.Command{Pins: ps})
 }
 
+// BeginFeed has the changes of all keys of a type that begin with a prefix announced to a feed, from
+// the next placement on. EndFeed ends that.
+func (c *Coordinator) BeginFeed(ctx context.Context, typ, prefix string) error {
+	return c.order(ctx, fmt.Sprintf("watch the keys %s/%s*", typ, prefix), membership.Command{Watch: &membership.Watch{Type: typ, Prefix: prefix}})
+}
+
+// EndFeed ends what BeginFeed began.
+func (c *Coordinator) EndFeed(ctx context.Context, id uint64) error {
+	return c.order(ctx, "end a feed", membership.Command{Watch: &membership.Watch{End: id}})
+}
+
 // Report records the engine's reports in the log.
 func (c *Coordinator) Report(ctx context.Context, rs []membership.Report) error {
 	return c.order(ctx, "report", membership.Command{Report: rs})

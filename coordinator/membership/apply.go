@@ -68,6 +68,8 @@ func dispatch(p *Placement, c Command) Result {
 		return p.pins(c.Pins)
 	case c.Upgrade != nil:
 		return p.upgrade(*c.Upgrade)
+	case c.Watch != nil:
+		return p.watch(*c.Watch)
 	}
 	return invalid("the command is empty")
 }

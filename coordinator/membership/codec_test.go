@@ -48,6 +48,7 @@ func samples() map[string]membership.Command {
 		"types":        {At: 12, Register: &membership.Register{Member: m, Types: []membership.Type{{Name: "cart", Replicas: 5, Methods: []string{"add", "get"}}, {Name: "tally", Replicas: membership.Pinned}}}},
 		"forget-named": {At: 13, Forget: &membership.Forget{Member: "a", Incarnation: 1<<63 + 5}},
 		"forget":       {At: 13, Forget: &membership.Forget{Member: "a"}},
+		"watch":        {At: 15, Watch: &membership.Watch{Type: "kv", Prefix: "user/", End: 9}},
 		"pins":         {At: 14, Pins: []membership.Pin{{Member: "a", Type: "kv", Keys: 3}}},
 		"init-version": {At: 1, Init: &membership.Init{ClusterID: "c1", Ring: ring.Params{Hash: 1, VNodes: 8}, Replicas: 3, ClusterVersion: 1}},
 		"program":      {At: 2, Register: &membership.Register{Member: versioned}},
@@ -70,7 +71,8 @@ func samplePlacement() *membership.Placement {
 		Running: &ch, History: []membership.Change{ch}, Reports: []membership.Report{{Member: "b", Incarnation: 6, StageBegan: 5, What: membership.Filled}},
 		Limits: membership.Limits{Rate: 1 << 40, MaxConcurrent: 4}, Lost: []membership.Loss{{Version: 2, Bans: []membership.Ban{{Member: "c", Incarnation: 9}}, By: "ops", Why: "fire"}},
 		Pins:      []membership.Pin{{Member: "a", Type: "kv", Keys: 3}},
-		Recovered: &membership.Recovery{Version: 5, Lost: []string{"c"}, At: 1700000000000, By: "ops", Why: "fire", Forgot: []membership.Gap{{After: 3, Before: 5}}}, ClusterVersion: 1}
+		Recovered: &membership.Recovery{Version: 5, Lost: []string{"c"}, At: 1700000000000, By: "ops", Why: "fire", Forgot: []membership.Gap{{After: 3, Before: 5}}}, ClusterVersion: 2,
+		Watched: []membership.Watched{{ID: 9, Type: "kv", Prefix: "user/"}}}
 }
 
 // golden compares data with a file in testdata. With -update, it writes the file if there is none.

@@ -23,6 +23,7 @@ type Command struct {
 	Forget      *Forget
 	Pins        []Pin
 	Upgrade     *Upgrade `json:",omitempty"`
+	Watch       *Watch   `json:",omitempty" since:"2"`
 }
 
 // Init names the cluster and sets the parameters of its ring. Only the first Init takes effect.
@@ -122,6 +123,12 @@ type Forget struct {
 
 // Upgrade raises the version of the cluster. Every listed member must support it.
 type Upgrade struct{ To int }
+
+// Watch begins to announce the changes of all keys of a type that begin with a prefix, or ends that.
+type Watch struct {
+	Type, Prefix string `json:",omitempty" since:"2"`
+	End          uint64 `json:",omitempty" since:"2"` // the id of the Watched that ends; 0: begin
+}
 
 // Code is the result of a command.
 type Code uint8

@@ -148,6 +148,8 @@ type Placement struct {
 	// ClusterVersion decides which commands and fields the log may have. 0: 1, from logs of earlier
 	// programs. See package upgrade.
 	ClusterVersion int `json:"cluster_version,omitempty"`
+	// Watched names the keys whose changes are announced, because somebody watches them together.
+	Watched []Watched `json:"watched,omitempty" since:"2"`
 }
 
 // Pin is the number of pinned keys of one type that a member holds, according to its last report.

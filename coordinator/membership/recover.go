@@ -43,6 +43,7 @@ func Recover(p Placement, r Recovery) Placement {
 	}
 	r.Forgot = append(r.Forgot, Gap{after, p.Version})
 	p.Recovered = &r
+	p.Watched = nil // the lost log may have ended a feed, which then lacks changes
 	return p
 }
 

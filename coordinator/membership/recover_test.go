@@ -42,3 +42,14 @@ func TestRecoverRandom(t *testing.T) {
 		}
 	})
 }
+
+// Only an engine has seen that an upgrade was finalized. Older programs must stay out of the new log.
+func TestRecoverKeepsClusterVersion(t *testing.T) {
+	old := membership.Placement{ClusterID: "c", Revision: 7, Version: 3, ClusterVersion: 1}
+	seen := old
+	seen.Revision, seen.ClusterVersion, seen.Limits.Rate = 9, 2, 1000
+	next := membership.Recover(bridge.Seen(old, bridge.Placement(&seen)), membership.Recovery{})
+	if next.Cluster() != 2 || next.Limits != seen.Limits {
+		t.Errorf("the new log has cluster version %d and the limits %+v", next.Cluster(), next.Limits)
+	}
+}

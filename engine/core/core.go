@@ -203,11 +203,11 @@ func (c *Core) learn(in *PlacementChanged) {
 }
 
 // urgent reports whether keys may wait until members know the newer of two placements. That is so
-// when a change enters a new stage, when members start, stop or go down, and when the first key
-// with one replica is about to be used.
+// when a change enters a new stage, when members start, stop or go down, when the first key with one
+// replica is about to be used, and when somebody begins to watch keys.
 func urgent(old, p *Placement) bool {
 	switch {
-	case old.NoSingles && !p.NoSingles:
+	case old.NoSingles && !p.NoSingles, len(old.Watched) < len(p.Watched):
 		return true
 	case quiet(old, p):
 		return false

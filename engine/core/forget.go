@@ -108,7 +108,7 @@ func (f *forgetter) slim(s *slot) bool {
 
 // mayForget reports whether a copy may be forgotten now, as far as this member knows.
 func (f *forgetter) mayForget(s *slot) bool {
-	if !s.indexed || s.hasState() || s.act != nil || s.want != nil || f.placement.Stage != Stable {
+	if !s.indexed || s.hasState() || s.act != nil || s.want != nil || f.placement.Stage != Stable || isDue(f.look(s)) {
 		return false
 	}
 	p := f.place(s)

@@ -183,6 +183,7 @@ type Execute struct {
 	Since    Time          // State remembers no request that was run after this instant
 	Now      Time          // when the Execute was emitted
 	Deadline Time
+	Feeds    []Watched // whose feeds must learn of each change; for a feed: itself, unless it has ended
 	// First reports that the runner must load State. This is the first Execute of the activation,
 	// or the changes of the last one were refused.
 	First bool
@@ -211,7 +212,7 @@ const RepeatMost = 12 * time.Second
 type Ended struct {
 	Activation uint64
 	Key        Key
-	Reason     string // constant: "moved", "fenced", "idle", "overtaken", or Executed.Reason
+	Reason     string // constant: "moved", "fenced", "idle", "overtaken", "watched", or Executed.Reason
 }
 
 // Report asks the caller to report What to the log. It is repeated until a placement shows it.

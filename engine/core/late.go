@@ -26,7 +26,7 @@ func (c *Core) Late(longer time.Duration, most int) (out []LateKey) {
 		if age <= longer {
 			return out // later calls are younger
 		}
-		if p.Method == WatchMethod {
+		if p.awaitsChange() {
 			continue
 		}
 		i, ok := at[p.Key]

@@ -25,9 +25,11 @@ const (
 	MostRequests = 3584 << 10
 	// MostHistory bounds the pages in which a watched key keeps its last changes.
 	MostHistory = 3 << 20
+	// MostNews bounds the pages with the changes of a key that feeds lack.
+	MostNews = 768 << 10
 	// MostMessage is the largest message between members: one whole copy, after small ones that
 	// together are as large as an answer to a Pull.
-	MostMessage = max(pullBytes, offerBytes) + MostState + MostRequests + MostHistory + mostNames
+	MostMessage = max(pullBytes, offerBytes) + MostState + MostRequests + MostHistory + MostNews + mostNames
 	// mostNames bounds the rest of a message: keys that did not fit, names of removed pages, the
 	// path of waiting callers, and metadata.
 	mostNames = 512 << 10

@@ -21,6 +21,11 @@ const (
 	// StampMethod changes nothing and is answered without the runner. Its answer has the stamp of
 	// the present state, which a quorum of the replicas has confirmed.
 	StampMethod = "@stamp"
+	// NewsMethod asks the runner for changes that a feed lacks. Without a body, it asks the runner
+	// to tell the feeds that there are some. The runner does not load the state for it.
+	NewsMethod = "@news"
+	// WorkMethod asks a feed which keys it lacks changes of, and waits until there are some.
+	WorkMethod = "@work"
 )
 
 // held is a message at the owner of its key, from its arrival until it is answered.
@@ -94,7 +99,7 @@ func (a *activation) crowded(h *held, most int) bool {
 		return false
 	}
 	for _, x := range a.mailbox {
-		if x.Method == TouchMethod || x.Method == IdleMethod || x.Method == WatchMethod || h.RequestID != "" && x.RequestID == h.RequestID {
+		if x.Method == TouchMethod || x.Method == IdleMethod || x.Method == WatchMethod || x.Method == NewsMethod || h.RequestID != "" && x.RequestID == h.RequestID {
 			n--
 		}
 	}
@@ -157,7 +162,7 @@ func (o *owner) pump(a *activation) {
 			o.forgetRequests(a)
 			a.full = true
 			a.advance()
-			if _, marked := a.pages.Get(ActivePage); !marked {
+			if !isActive(a.pages) {
 				a.batch.add(pendingAnswer{held: h})
 				continue
 			}
@@ -174,7 +179,7 @@ func (o *owner) pump(a *activation) {
 // forgetRequests removes what a deleted key remembers of requests that are too old to be repeated.
 // It does nothing once the runner has seen these pages, because the runner keeps a view of them.
 func (o *owner) forgetRequests(a *activation) {
-	if a.size == 0 && a.pages.Len() > 0 && !a.loaded && o.now >= a.since.Add(o.cfg.PurgeAfter) {
+	if a.size == 0 && a.pages.Len() > 0 && !isDue(a.pages) && !a.loaded && o.now >= a.since.Add(o.cfg.PurgeAfter) {
 		a.pages = Pages{}
 		a.since = o.now
 	}
@@ -186,9 +191,9 @@ func (o *owner) execute(a *activation, h *held) {
 	o.running++
 	a.execSeq++
 	a.execute = Execute{Activation: a.id, Seq: a.execSeq, Request: *h.Request, Tried: h.age(a.opened, o.now),
-		State: a.pages, Stamp: a.stamp, Next: a.next(), Since: a.since, Now: o.now, Deadline: h.until, First: !a.loaded}
+		State: a.pages, Stamp: a.stamp, Next: a.next(), Since: a.since, Now: o.now, Deadline: h.until, First: !a.loaded, Feeds: o.feeds(a.slot.id)}
 	o.emit(&a.execute)
-	a.loaded = true
+	a.loaded = a.loaded || h.Method != NewsMethod
 }
 
 // executed takes a handler's outcome. The answer joins the next batch, or leaves immediately if it
@@ -210,13 +215,15 @@ func (o *owner) executed(in *Executed) {
 		r = Result{Code: CodeRejected, Text: why, Left: in.Left}
 		a.loaded = false // the runner's state includes the refused changes
 	} else if len(in.Changes) > 0 {
-		a.size, writes = size, true
+		a.size = size
+		// A message that has changed only the pages for watchers may run again.
+		writes = slices.ContainsFunc(in.Changes, func(ch Change) bool { return !strings.HasPrefix(ch.Name, HistoryPrefix) })
 		if slices.ContainsFunc(in.Changes, func(ch Change) bool { return RemembersRequests(ch.Name) }) {
 			a.since = a.execute.Now
 		}
 		a.advance()
 		a.batch.change(a, in.Changes, o.cfg.Types[a.slot.id.Type].Active && !in.Stop)
-		a.resume()
+		o.resume(a)
 	}
 	if r.Stamp = in.Stamp; r.Stamp.IsZero() {
 		r.Stamp = a.stamp

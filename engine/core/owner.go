@@ -26,6 +26,7 @@ type owner struct {
 	spareWorks []*work // see rest
 
 	held, heldBytes int // messages that wait in mailboxes, and the bytes of their bodies
+	waiting         int // those of them that wait for a change
 	running, rounds int // activations whose handler is running, and activations with a round in flight
 }
 
@@ -240,6 +241,21 @@ func (o *owner) opened(a *activation) {
 		o.watchIdle(a, d)
 	}
 	o.pump(a)
+	o.resumeWork(a)
+}
+
+// resumeWork starts the work that the marks of a key stand for. The sweep passes keys that have an
+// activation, and the message that has started this one may not reach the actor.
+func (o *owner) resumeWork(a *activation) {
+	if a.ending != "" {
+		return
+	}
+	if isActive(a.pages) && !a.loaded {
+		o.tell(a, TouchMethod)
+	}
+	if isDue(a.pages) {
+		o.tell(a, NewsMethod)
+	}
 }
 
 // again resends an operation that has not been answered for a while.
@@ -283,7 +299,7 @@ func (o *owner) windDown(a *activation, reason string) {
 		a.ending = reason
 	}
 	owner := o.place(a.slot).owner
-	a.resume()
+	o.resume(a)
 	for _, h := range a.mailbox {
 		o.unhold(h)
 		o.callers.answer(h, Result{Code: CodeRedirect, Owner: owner, Text: "the key moved"})
@@ -340,7 +356,7 @@ func (o *owner) end(a *activation, reason string) {
 		o.running--
 		o.callers.answer(a.executing, ran(true))
 	}
-	a.resume()
+	o.resume(a)
 	for _, h := range a.mailbox {
 		o.unhold(h)
 		o.callers.answer(h, retry)
@@ -366,7 +382,7 @@ func (o *owner) idle(a *activation) {
 		return
 	}
 	if a.state == active && len(a.mailbox)+len(a.waiting) == 0 && a.executing == nil && a.round == nil && a.batch.empty() {
-		if _, marked := a.pages.Get(ActivePage); !marked {
+		if !isActive(a.pages) {
 			o.end(a, "idle")
 			return
 		}

@@ -92,6 +92,25 @@ func (l Pages) Each() iter.Seq[*Page] {
 	}
 }
 
+// Under returns the pages whose names begin with a prefix and come after a name, in order.
+func (l Pages) Under(prefix, after string) iter.Seq[*Page] {
+	return func(yield func(*Page) bool) {
+		b, from := 0, max(prefix, after)
+		if l.many != nil {
+			b = l.many.blockOf(from)
+		}
+		for more := true; more; b++ {
+			var ps []Page
+			ps, more = l.blockAt(b)
+			for i, _ := slices.BinarySearchFunc(ps, from, comparePage); i < len(ps); i++ {
+				if p := &ps[i]; !strings.HasPrefix(p.Name, prefix) || p.Name != after && !yield(p) {
+					return
+				}
+			}
+		}
+	}
+}
+
 func eachOf(ps []Page, yield func(*Page) bool) bool {
 	for i := range ps {
 		if !yield(&ps[i]) {

@@ -19,6 +19,8 @@ type placement struct {
 	now, then, end ring.Layout
 	// relaid is true if replica counts or kept members differ from the placement before.
 	relaid bool
+	// watched is true if other keys are watched than in the placement before.
+	watched bool
 	// jump is true if this member did not see all versions between the placement before and this
 	// one. Every key then counts as changed.
 	jump bool
@@ -272,7 +274,7 @@ func equalSets(a, b []string) bool {
 // are like that: another report has arrived, or a change was submitted that has not begun.
 func quiet(old, p *Placement) bool {
 	return old.Version == p.Version && old.Rate == p.Rate && old.Streams == p.Streams && slices.Equal(old.Members, p.Members) &&
-		maps.Equal(old.Replicas, p.Replicas) && slices.Equal(old.Target, p.Target)
+		maps.Equal(old.Replicas, p.Replicas) && slices.Equal(old.Target, p.Target) && slices.Equal(old.Watched, p.Watched)
 }
 
 // sameRuns reports whether two placements have the same members with the same incarnations.
@@ -291,7 +293,7 @@ func (p *placement) sameOwners(old *placement) bool {
 // sameQuorums reports whether all keys have the same owners, the same replica sets that count, and
 // the same fences as in the placement before.
 func (p *placement) sameQuorums(old *placement) bool {
-	return !p.trimmed && p.sameOwners(old) && p.Stage != Switch && old.Stage != Switch
+	return !p.trimmed && !p.watched && p.sameOwners(old) && p.Stage != Switch && old.Stage != Switch
 }
 
 // sameSweep reports whether a sweep would find the same work as in the placement before. That is so

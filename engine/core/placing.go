@@ -19,6 +19,7 @@ type cluster struct {
 	known     map[knownPlace]*placed // places for generation gen that depend on the key's type or pinned member
 	recent    [recentPlaces]*placed  // the last different places of arcs
 	made      int                    // how many places recent has got
+	watches   []watch
 	links     links
 	past      []pastLinks // earlier states of links, oldest first
 
@@ -56,6 +57,7 @@ func (c *cluster) enter(v *Placement) bool {
 	c.placement = p
 	c.placeAgain()
 	p.gen = c.gen
+	p.watched = c.watch(v.Watched)
 	c.hist = append(c.hist, p)
 	if p.trimmed = len(c.hist) > maxHist; p.trimmed {
 		c.hist = slices.Delete(c.hist, 0, len(c.hist)-maxHist/2)
@@ -325,7 +327,7 @@ func (c *cluster) fence(t ring.Token, w width) uint64 {
 		if c.hist[i].Version == c.hist[i-1].Version {
 			continue
 		}
-		if c.hist[i].jump || c.hist[i].relaid || !sameSets(c.hist[i], c.hist[i-1], t, w) {
+		if c.hist[i].jump || c.hist[i].relaid || c.hist[i].watched || !sameSets(c.hist[i], c.hist[i-1], t, w) {
 			break
 		}
 	}

@@ -17,9 +17,9 @@ type Stats struct {
 	Complete          bool // the member holds every key of its ranges in Base
 	Copies            int  // keys with a stored state or promise
 	Activations       int
-	Calls             int // calls from callers at this member that are not answered yet
-	Held              int // messages that wait for their key's activation
-	HeldBytes         int
+	Calls             int  // calls from callers at this member that are not answered yet
+	Held              int  // messages that wait for their key's activation; watchers that wait for a change do not count
+	HeldBytes         int  // with those of watchers
 	Orphans           int  // copies that this member need not hold, at the last complete sweep
 	Swept             bool // the walk of the sweep has reached its end; a placement change or the next sweep restarts it
 	HandingOver       int
@@ -32,7 +32,7 @@ type Stats struct {
 // Stats returns the current counts.
 func (c *Core) Stats() Stats {
 	s := Stats{
-		Copies: c.slots.copies, Activations: len(c.owner.acts), Calls: len(c.callers.calls), Held: c.owner.held, HeldBytes: c.owner.heldBytes,
+		Copies: c.slots.copies, Activations: len(c.owner.acts), Calls: len(c.callers.calls), Held: c.owner.held - c.owner.waiting, HeldBytes: c.owner.heldBytes,
 		Orphans: c.sweep.left, HandingOver: c.slots.offers + c.sweep.toOffer.len(), Wanted: c.receiver.step.wants.len() + c.receiver.refill.wants.len(),
 	}
 	s.Taken, s.Scrubbed, s.Postponed = c.receiver.taken, c.scrub.done, c.owner.guests.refused
@@ -61,7 +61,7 @@ func (s *Stats) Add(o Stats) {
 // progress. It is not 0 either while activations may still have to end because other members own
 // their keys now.
 func (c *Core) Busy() int {
-	n := c.owner.held + c.owner.running + c.owner.rounds
+	n := c.owner.held - c.owner.waiting + c.owner.running + c.owner.rounds
 	if c.owner.order.next != nil {
 		n++
 	}
@@ -72,7 +72,7 @@ func (c *Core) Busy() int {
 // Watchers do not count, because they may wait for long.
 func (c *Core) Underway() (n int) {
 	for _, p := range c.callers.calls {
-		if p.Method != WatchMethod {
+		if !p.awaitsChange() {
 			n++
 		}
 	}

@@ -12,8 +12,12 @@ func (o *owner) renew(a *activation) {
 	}
 	since := a.gen
 	a.gen = o.gen
-	if o.overtakenSince(a, since) {
+	switch {
+	case o.overtakenSince(a, since):
 		o.end(a, "overtaken")
+		return
+	case o.unannounced(a, since):
+		o.end(a, "watched")
 		return
 	}
 	if p := o.place(a.slot); p.owner != o.cfg.Self || a.ending != "" || a.version != p.fence {

@@ -154,7 +154,7 @@ func (w *sweep) due(s *slot) due {
 	}
 	// Without a quorum the activation could not begin. The walk after the next placement change
 	// looks at the copy again.
-	if _, marked := w.look(s).Get(ActivePage); marked && !w.drained && w.quorum(p, W, w.mayAnswer) {
+	if marked(w.look(s)) && !w.drained && w.quorum(p, W, w.mayAnswer) {
 		return dueStart
 	}
 	return dueNothing

@@ -108,6 +108,25 @@ const (
 	HistoryPrefix = "@past" // pages in which a watched key keeps its last changes
 )
 
+// DuePage is the name of the page that marks a key with changes that a feed lacks. Like ActivePage,
+// it makes the sweep start the activation again.
+const DuePage = HistoryPrefix + ".due"
+
+// marked reports whether an activation has to run wherever the key is.
+func marked(pages Pages) bool { return isActive(pages) || isDue(pages) }
+
+// isActive reports whether an actor has work of its own.
+func isActive(pages Pages) bool {
+	_, active := pages.Get(ActivePage)
+	return active
+}
+
+// isDue reports whether a feed lacks changes of a key. They must not be forgotten.
+func isDue(pages Pages) bool {
+	_, due := pages.Get(DuePage)
+	return due
+}
+
 // Beside reports whether a page is kept beside the state of its key. Such pages have their own
 // limits, and they stay when the state is deleted.
 func Beside(page string) bool {
@@ -142,6 +161,13 @@ type MemberInfo struct {
 	Types       uint64 // id of the TypeSet that the member can run; 0: it can run all types
 }
 
+// Watched names keys that somebody watches together: those of a type that begin with a prefix.
+// Their changes are announced to the feed with this id, see Feed.
+type Watched struct {
+	ID           uint64 // no other Watched ever has it
+	Type, Prefix string
+}
+
 // Placement is what the engine needs of the log's placement. It must not be changed after it was
 // handed to a Core.
 type Placement struct {
@@ -159,6 +185,7 @@ type Placement struct {
 	Replicas   map[string]int // replica count by actor type; "" is the default, which also applies to types with 0
 	Types      []TypeSet      // the type sets that Members refer to
 	Kept       []Kept         // members that keep their keys with one replica
+	Watched    []Watched      `json:",omitempty"` // each change of the list comes with a new version
 	// NoSingles is true if no key with one replica was ever used, not even read. The log is told
 	// before the first use. From then on, promises that one member made alone must be known
 	// wherever its keys go.

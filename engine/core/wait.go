@@ -8,6 +8,9 @@ import (
 // waitMost is how long a message waits for a change. Its caller may be gone long before its deadline.
 const waitMost = 10 * time.Second
 
+// awaitsChange reports whether a message may wait for long although all is well.
+func (r *Request) awaitsChange() bool { return r.Method == WatchMethod || r.Method == WorkMethod }
+
 // wait keeps a message until the state changes, because its handler has found nothing new, see
 // Executed.Waits. The replicas have just confirmed that it saw the newest state. So a message does
 // not wait for long at an owner that another member has replaced: its caller sends it again when its
@@ -25,18 +28,20 @@ func (o *owner) wait(a *activation, x *pendingAnswer) {
 		return
 	}
 	o.held++
+	o.waiting++
 	o.heldBytes += h.size()
 	h.until = min(h.until, h.came.Add(waitMost))
 	a.waiting = append(a.waiting, h)
 	if x.writes || a.stamp != x.result.Stamp {
-		a.resume()
+		o.resume(a)
 	}
 	o.timers.set(h.until, timer{kind: timerHeld, id: a.id})
 }
 
 // resume puts the messages that wait for a change into the mailbox, to run them again.
-func (a *activation) resume() {
+func (o *owner) resume(a *activation) {
 	if len(a.waiting) > 0 {
+		o.waiting -= len(a.waiting)
 		a.mailbox = append(a.mailbox, a.waiting...)
 		a.waiting = nil
 	}
@@ -51,6 +56,7 @@ func (o *owner) expireWaiting(a *activation) {
 			continue
 		}
 		o.unhold(h)
+		o.waiting--
 		o.callers.answer(h, Result{Stamp: a.stamp})
 	}
 	clear(a.waiting[len(keep):])

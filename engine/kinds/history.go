@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"chainmail/engine/core"
+	"chainmail/internal/fields"
 )
 
 // All types have core.WatchMethod, which returns what has changed in a key since a stamp. The first
@@ -27,6 +28,8 @@ const (
 	historyMost  = 1024
 	historyBytes = core.MostHistory - 4<<10
 	changeBytes  = historyBytes - 1<<10
+	// besideNews replaces historyBytes if feeds may lack changes of the key, which take room too.
+	besideNews = historyBytes / 2
 	// eventsBytes is the size of the events in an answer from which on the others are left to the
 	// next one.
 	eventsBytes = 256 << 10
@@ -34,6 +37,7 @@ const (
 
 // history is what a key knows about the changes that it keeps.
 type history struct {
+	name  string     // the names of the pages with its changes begin with it
 	since core.Stamp // every change after this one is kept
 	first uint64     // number of the oldest change that is kept
 	next  uint64     // number of the next change
@@ -46,7 +50,7 @@ func (h *history) page() core.Change {
 	for _, n := range [...]uint64{h.first, h.next, h.asked, h.bytes} {
 		b = binary.AppendUvarint(b, n)
 	}
-	return core.Change{Name: core.HistoryPrefix, Data: b}
+	return core.Change{Name: h.name, Data: b}
 }
 
 // historyOf returns the history of a key. ok is false if it has none.
@@ -55,26 +59,57 @@ func historyOf(state core.Pages) (h history, ok bool) {
 	if !ok {
 		return h, false
 	}
-	r := reader{data: p.Data}
-	h = history{r.stamp(), r.varint(), r.varint(), r.varint(), r.varint()}
-	return h, !r.bad
+	r := newReader(p.Data)
+	h = r.history(core.HistoryPrefix)
+	return h, !r.Bad()
 }
 
-func pastName(n uint64) string { return fmt.Sprintf("%s/%012x", core.HistoryPrefix, n) }
+func (r *reader) history(name string) history {
+	return history{name, r.stamp(), r.Number(), r.Number(), r.Number(), r.Number()}
+}
 
-// isOwn reports whether a page belongs to the state that the handlers of a type see.
-func isOwn(page string) bool { return !strings.HasPrefix(page, "@") }
+func (h *history) changeName(n uint64) string { return fmt.Sprintf("%s/%012x", h.name, n) }
 
-// Record adds the changes of a message to the history of its key, if the key has one.
-func Record(e *core.Execute, x *core.Executed) {
+// changes returns the pages with the changes after a stamp, the newest first.
+func (h *history) changes(state core.Pages, from core.Stamp) (out []core.Page) {
+	for n := h.next; n > h.first; n-- {
+		p, _ := state.Get(h.changeName(n - 1))
+		if !from.Less(p.Stamp) {
+			break
+		}
+		out = append(out, p)
+	}
+	return out
+}
+
+// FormPage names the form of a state. Watchers need it to read the other pages.
+const FormPage = "@form"
+
+// isOwn reports whether a page belongs to the state that watchers see.
+func isOwn(page string) bool { return !strings.HasPrefix(page, "@") || page == FormPage }
+
+// Record adds the changes of a message to the history of its key, if the key has one, and to what
+// feeds lack of the key. It reports whether the feeds in e.Feeds must be told that they lack something.
+func Record(e *core.Execute, x *core.Executed) (due bool) {
 	if len(x.Changes) == 0 {
-		return
+		return false
 	}
-	h, ok := historyOf(e.State)
-	if !ok {
-		return
+	h, kept := historyOf(e.State)
+	if !kept && len(e.Feeds) == 0 {
+		return false
 	}
-	var names []string
+	names := touched(e, x)
+	if len(names) == 0 {
+		return false
+	}
+	if kept {
+		h.record(e, x, names)
+	}
+	return announce(e, x, names)
+}
+
+// touched returns the names of the pages of the state that a message has changed.
+func touched(e *core.Execute, x *core.Executed) (names []string) {
 	for _, ch := range x.Changes {
 		switch {
 		case ch.Name == "":
@@ -87,21 +122,26 @@ func Record(e *core.Execute, x *core.Executed) {
 			names = append(names, ch.Name)
 		}
 	}
-	if len(names) == 0 {
-		return
-	}
 	slices.Sort(names)
-	name, data := pastName(h.next), before(e.State, slices.Compact(names))
+	return slices.Compact(names)
+}
+
+func (h *history) record(e *core.Execute, x *core.Executed, names []string) {
+	name, data := h.changeName(h.next), before(e.State, names)
 	size := uint64(core.PageSize(name, data))
 	drop := func() { x.Changes = append(x.Changes, h.drop(e.State)) }
-	for h.first < h.next && (h.next-h.first == historyMost || h.bytes+size > historyBytes) {
+	most := uint64(historyBytes)
+	if len(e.Feeds) > 0 {
+		most = besideNews
+	}
+	for h.first < h.next && (h.next-h.first == historyMost || h.bytes+size > most) {
 		drop()
 	}
 	if h.first > h.asked { // nobody could continue from any of these changes
 		for h.first < h.next {
 			drop()
 		}
-		x.Changes = append(x.Changes, core.Change{Name: core.HistoryPrefix, Delete: true})
+		x.Changes = append(x.Changes, core.Change{Name: h.name, Delete: true})
 		return
 	}
 	h.next++
@@ -111,7 +151,7 @@ func Record(e *core.Execute, x *core.Executed) {
 
 // drop returns the change that removes the oldest change that is kept.
 func (h *history) drop(state core.Pages) core.Change {
-	name := pastName(h.first)
+	name := h.changeName(h.first)
 	p, _ := state.Get(name)
 	h.since = p.Stamp
 	h.bytes -= uint64(core.PageSize(name, p.Data))
@@ -135,7 +175,7 @@ func before(state core.Pages, names []string) []byte {
 
 // appendPage encodes a page, or the fact that there is none with its name.
 func appendPage(b []byte, name string, data []byte, there bool) []byte {
-	b = append(binary.AppendUvarint(b, uint64(len(name))), name...)
+	b = fields.Append(b, name)
 	if !there {
 		return append(b, 0)
 	}
@@ -143,9 +183,9 @@ func appendPage(b []byte, name string, data []byte, there bool) []byte {
 }
 
 func (r *reader) page() (name string, data []byte, there bool) {
-	name = string(r.take(r.varint()))
-	if n := r.varint(); n > 0 {
-		return name, r.take(n - 1), !r.bad
+	name = r.Text()
+	if n := r.Number(); n > 0 {
+		return name, r.Take(n - 1), !r.Bad()
 	}
 	return name, nil, false
 }
@@ -154,7 +194,22 @@ func (r *reader) page() (name string, data []byte, there bool) {
 type Event struct {
 	Stamp core.Stamp
 	Whole bool              // Pages are the whole state
+	Lost  bool              // the state is not known any more, and Pages are nil
 	Pages map[string][]byte // nil: the page was removed
+}
+
+// Apply returns the state after the event. state is the one before it, and does not change.
+func (x *Event) Apply(state map[string][]byte) map[string][]byte {
+	if x.Whole {
+		state = nil
+	}
+	out := maps.Clone(state)
+	if out == nil {
+		out = map[string][]byte{}
+	}
+	maps.Copy(out, x.Pages)
+	maps.DeleteFunc(out, func(_ string, data []byte) bool { return data == nil })
+	return out
 }
 
 // AppendWatch encodes the message of core.WatchMethod. A zero stamp asks for the present state and then for all
@@ -169,10 +224,12 @@ func AppendWatch(b []byte, from core.Stamp, have bool) []byte {
 
 // ParseEvents decodes the answer to core.WatchMethod. It has no events if nothing has changed for a while.
 func ParseEvents(b []byte) (out []Event, err error) {
-	r := reader{data: b}
-	for len(r.data) > 0 {
-		x := Event{Stamp: r.stamp(), Whole: r.byte() == 1, Pages: map[string][]byte{}}
-		for n := r.varint(); n > 0 && !r.bad; n-- {
+	r := newReader(b)
+	for r.More() {
+		x := Event{Stamp: r.stamp(), Pages: map[string][]byte{}}
+		how := r.Byte()
+		x.Whole, x.Lost = how != 0, how == 2
+		for n := r.Number(); n > 0 && !r.Bad(); n-- {
 			name, data, there := r.page()
 			if there && data == nil {
 				data = []byte{}
@@ -181,7 +238,7 @@ func ParseEvents(b []byte) (out []Event, err error) {
 		}
 		out = append(out, x)
 	}
-	if r.bad {
+	if r.Bad() {
 		return nil, appErr(Internal, "cannot decode %d bytes as events", len(b))
 	}
 	return out, nil
@@ -189,11 +246,14 @@ func ParseEvents(b []byte) (out []Event, err error) {
 
 func (x *Event) append(b []byte) []byte {
 	b = appendStamp(b, x.Stamp)
-	whole := byte(0)
-	if x.Whole {
-		whole = 1
+	how := byte(0)
+	switch {
+	case x.Lost:
+		how = 2
+	case x.Whole:
+		how = 1
 	}
-	b = binary.AppendUvarint(append(b, whole), uint64(len(x.Pages)))
+	b = binary.AppendUvarint(append(b, how), uint64(len(x.Pages)))
 	for _, name := range slices.Sorted(maps.Keys(x.Pages)) {
 		b = appendPage(b, name, x.Pages[name], x.Pages[name] != nil)
 	}
@@ -240,24 +300,24 @@ func (p *past) whole() map[string][]byte {
 // RunWatch runs a message with core.WatchMethod.
 func RunWatch(e *core.Execute) *core.Executed {
 	x := &core.Executed{Activation: e.Activation, Seq: e.Seq}
-	r := reader{data: e.Body}
-	have, from := r.byte() == 1, r.stamp()
+	r := newReader(e.Body)
+	have, from := r.Byte() == 1, r.stamp()
 	h, kept := historyOf(e.State)
 	switch {
-	case r.bad || len(r.data) > 0:
+	case r.Bad() || r.More():
 		x.AppCode, x.Text = BadRequest, fmt.Sprintf("the message of %d bytes has no stamp", len(e.Body))
 		return x
 	case from.IsZero():
 		now := Event{Stamp: e.Stamp, Whole: true, Pages: (&past{state: e.State}).whole()}
 		if !kept { // earlier stamps must not count, because the key may have been forgotten since
 			now.Stamp = e.Next
-			h.since = e.Next
+			h = history{name: core.HistoryPrefix, since: e.Next}
 			x.Changes = append(x.Changes, h.page())
 		}
 		x.Body = now.append(nil)
 		return x
 	case !kept && from == e.Stamp:
-		h.since, x.Waits = from, true
+		h, x.Waits = history{name: core.HistoryPrefix, since: from}, true
 		x.Changes = append(x.Changes, h.page())
 		return x
 	case !kept || from.Less(h.since) || e.Stamp.Less(from):
@@ -288,37 +348,32 @@ func gone(e *core.Execute, x *core.Executed, from core.Stamp) *core.Executed {
 }
 
 // after returns the changes after a stamp, the oldest first. It goes back from the present state. ok
-// is false if a state on the way was too large to be kept.
+// is false if a state on the way was too large to be kept, so that the older ones are lost.
 func (h *history) after(state core.Pages, from core.Stamp, have bool) (out []Event, ok bool) {
-	var changes []core.Page // the newest first
-	for n := h.next; n > h.first; n-- {
-		p, _ := state.Get(pastName(n - 1))
-		if !from.Less(p.Stamp) {
-			break
-		}
-		changes = append(changes, p)
-	}
+	changes := h.changes(state, from)
 	at := past{state: state, undo: map[string][]byte{}}
+	broken := false
 	for i, p := range changes {
-		x, lost, oldest := Event{Stamp: p.Stamp}, len(p.Data) == 0, i == len(changes)-1
+		x, oldest := Event{Stamp: p.Stamp}, i == len(changes)-1
 		switch {
-		case lost && !oldest:
-			return nil, false
-		case lost || oldest && !have:
+		case broken:
+			x.Whole, x.Lost = true, true
+		case len(p.Data) == 0 || oldest && !have:
 			x.Whole, x.Pages = true, at.whole()
+			broken = !oldest
 		default:
 			x.Pages = at.back(p.Data)
 		}
 		out = append(out, x)
 	}
 	slices.Reverse(out)
-	return out, true
+	return out, !broken
 }
 
 // back goes to the state before a change. It returns the changed pages as they were after it.
 func (p *past) back(change []byte) map[string][]byte {
 	after := map[string][]byte{}
-	for r := (reader{data: change}); len(r.data) > 0; {
+	for r := newReader(change); r.More(); {
 		name, data, there := r.page()
 		after[name] = p.get(name)
 		if p.undo[name] = nil; there {

@@ -44,6 +44,11 @@ func (k *watchedKey) write(changes ...core.Change) {
 		Record(e, x)
 		return x
 	})
+	k.remember()
+}
+
+// remember notes the present state.
+func (k *watchedKey) remember() {
 	state := map[string]string{}
 	for name, p := range k.pages {
 		if isOwn(name) {

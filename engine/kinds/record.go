@@ -6,6 +6,7 @@ import (
 	"math"
 
 	"chainmail/engine/core"
+	"chainmail/internal/fields"
 )
 
 // record is one request in a page that remembers requests. It is written like this:
@@ -84,7 +85,7 @@ func appendRecord(dst []byte, r *record, last []byte) []byte {
 		dst = append(dst, r.epoch...)
 	}
 	dst = binary.AppendUvarint(dst, r.seq)
-	return append(binary.AppendUvarint(dst, uint64(len(r.answer))), r.answer...)
+	return fields.Append(dst, r.answer)
 }
 
 func appendEpoch(dst []byte, e core.Epoch) []byte {
@@ -101,77 +102,49 @@ func appendStamp(dst []byte, s core.Stamp) []byte {
 // reports whether there is at least one and nothing else.
 func parseRecords(rs []record, data []byte) ([]record, bool) {
 	var epoch []byte
-	r := reader{data: data}
-	for len(r.data) > 0 {
-		x := record{flags: r.byte(), id: r.short(), at: timeFrom(r.varint()), sum: r.uint32()}
+	r := newReader(data)
+	for r.More() {
+		x := record{flags: r.Byte(), id: r.short(), at: timeFrom(r.Number()), sum: r.uint32()}
 		if x.flags&flagNumbered != 0 {
 			_, number := numberOf(x.id)
-			x.over = number - r.varint()
+			x.over = number - r.Number()
 		}
 		if x.flags&flagEpoch != 0 {
-			before := r.data
-			r.varint()
-			r.varint()
+			before := r.Rest()
+			r.Number()
+			r.Number()
 			r.short()
-			epoch = before[:len(before)-len(r.data)]
+			epoch = before[:len(before)-len(r.Rest())]
 		}
-		x.epoch, x.seq = epoch, r.varint()
-		x.answer = r.take(r.varint())
+		x.epoch, x.seq = epoch, r.Number()
+		x.answer = r.Bytes()
 		rs = append(rs, x)
 	}
-	return rs, !r.bad && len(rs) > 0
+	return rs, !r.Bad() && len(rs) > 0
 }
 
 // stamp returns the stamp of the request's write.
 func (r record) stamp() core.Stamp {
-	in := reader{data: r.epoch}
+	in := newReader(r.epoch)
 	return core.Stamp{Epoch: in.epoch(), Seq: r.seq}
 }
 
-// reader reads the parts of a record. Once something is missing, bad is true and nothing is left.
-type reader struct {
-	data []byte
-	bad  bool
-}
+// reader reads the pages and messages of this package.
+type reader struct{ fields.Reader }
 
-func (r *reader) take(n uint64) []byte {
-	if n > uint64(len(r.data)) {
-		r.data, r.bad = nil, true
-		return nil
-	}
-	b := r.data[:n:n]
-	r.data = r.data[n:]
-	return b
-}
+func newReader(data []byte) reader { return reader{fields.NewReader(data)} }
 
-func (r *reader) byte() byte {
-	if b := r.take(1); b != nil {
-		return b[0]
-	}
-	return 0
-}
-
-func (r *reader) short() []byte { return r.take(uint64(r.byte())) }
+func (r *reader) short() []byte { return r.Take(uint64(r.Byte())) }
 
 func (r *reader) uint32() uint32 {
-	if b := r.take(4); b != nil {
+	if b := r.Take(4); b != nil {
 		return binary.BigEndian.Uint32(b)
 	}
 	return 0
 }
 
-func (r *reader) varint() uint64 {
-	x, n := binary.Uvarint(r.data)
-	if n <= 0 {
-		r.data, r.bad = nil, true
-		return 0
-	}
-	r.data = r.data[n:]
-	return x
-}
-
 func (r *reader) epoch() core.Epoch {
-	return core.Epoch{Version: r.varint(), Number: r.varint(), Member: string(r.short())}
+	return core.Epoch{Version: r.Number(), Number: r.Number(), Member: string(r.short())}
 }
 
-func (r *reader) stamp() core.Stamp { return core.Stamp{Epoch: r.epoch(), Seq: r.varint()} }
+func (r *reader) stamp() core.Stamp { return core.Stamp{Epoch: r.epoch(), Seq: r.Number()} }

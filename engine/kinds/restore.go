@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"chainmail/engine/core"
+	"chainmail/internal/fields"
 )
 
 // RestoreMethod gives a key the state that it had in a snapshot. All types have this method. The
@@ -36,7 +37,7 @@ func AppendRestore(b []byte, pages map[string][]byte, overwrite bool) []byte {
 		b = append(b, 0)
 	}
 	for _, name := range slices.Sorted(maps.Keys(pages)) {
-		b = binary.AppendUvarint(append(binary.AppendUvarint(b, uint64(len(name))), name...), uint64(len(pages[name])))
+		b = binary.AppendUvarint(fields.Append(b, name), uint64(len(pages[name])))
 		b = append(b, pages[name]...)
 	}
 	return b
@@ -45,17 +46,17 @@ func AppendRestore(b []byte, pages map[string][]byte, overwrite bool) []byte {
 // RunRestore runs a message with RestoreMethod. mem is nil if the type remembers no requests.
 func RunRestore(e *core.Execute, mem *Memory) *core.Executed {
 	x := &core.Executed{Activation: e.Activation, Seq: e.Seq}
-	r := reader{data: e.Body}
-	overwrite := r.byte() == 1
+	r := newReader(e.Body)
+	overwrite := r.Byte() == 1
 	var pages []core.Page
-	for len(r.data) > 0 {
-		p := core.Page{Name: string(r.take(r.varint())), Data: r.take(r.varint())}
+	for r.More() {
+		p := core.Page{Name: r.Text(), Data: r.Bytes()}
 		if n := len(pages); p.Name == "" || n > 0 && p.Name <= pages[n-1].Name {
-			r.bad = true
+			r.Fail()
 		}
 		pages = append(pages, p)
 	}
-	if r.bad || len(pages) == 0 {
+	if r.Bad() || len(pages) == 0 {
 		x.AppCode, x.Text = BadRequest, "the message does not have the pages of a snapshot"
 		return x
 	}

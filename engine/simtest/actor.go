@@ -62,14 +62,18 @@ const refusedCode = 7
 const forgottenCode = 8
 
 // execute runs a handler, at most once for each request id. window is how many requests a key
-// remembers; with 0 it forgets them immediately.
-func execute(e *core.Execute, window int) *core.Executed {
-	if e.Method == core.WatchMethod {
-		return kinds.RunWatch(e)
+// remembers; with 0 it forgets them immediately. due reports whether feeds must be told of the key.
+func execute(e *core.Execute, window int) (done *core.Executed, due bool) {
+	switch {
+	case e.Key.Type == core.FeedType:
+		return kinds.RunFeed(e), false
+	case e.Method == core.NewsMethod:
+		return kinds.RunNews(e)
+	case e.Method == core.WatchMethod:
+		return kinds.RunWatch(e), false
 	}
-	done := executeOnce(e, window)
-	kinds.Record(e, done)
-	return done
+	done = executeOnce(e, window)
+	return done, kinds.Record(e, done)
 }
 
 func executeOnce(e *core.Execute, window int) *core.Executed {

@@ -377,11 +377,19 @@ func (c *checks) runs(h *host, e *core.Execute) {
 	h.turns[t] = a
 }
 
+// thorough reports whether this event also gets the checks that take much longer than the event
+// itself. They look for damage that stays.
+func (c *checks) thorough() bool { return c.s.Events%64 == 0 }
+
 // state remembers the state that a handler was given. The check that it returns fails the run if
 // anybody has changed that state since.
 func (c *checks) state(e *core.Execute) (check func()) {
+	all := c.thorough()
 	sum := func() (n uint64) {
 		for p := range e.State.Each() {
+			if !all && strings.HasPrefix(p.Name, core.HistoryPrefix) {
+				continue
+			}
 			x := core.PageSum(p.Name, p.Data)
 			if x != p.Sum {
 				c.s.fail("a handler of %s was given page %q, which does not match its checksum", e.Key, p.Name)
@@ -440,7 +448,7 @@ func (c *checks) stepped(h *host) {
 	if st.Held < 0 || st.HeldBytes < 0 {
 		c.s.fail("%s counts %d messages of %d bytes that wait", h.id, st.Held, st.HeldBytes)
 	}
-	if slices.ContainsFunc(h.cores, func(x *core.Core) bool { return !x.RestsEmpty() }) {
+	if c.thorough() && slices.ContainsFunc(h.cores, func(x *core.Core) bool { return !x.RestsEmpty() }) {
 		c.s.fail("an activation of %s that has nothing to do was given work", h.id)
 	}
 	most := c.s.o.Cluster.Limits

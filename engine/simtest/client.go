@@ -31,6 +31,8 @@ type op struct {
 	client  *client
 	watcher *watcher // the call is that of a watcher, and nothing below applies
 	probe   *probe
+	body    []byte            // only with then
+	then    func(core.Result) // the call belongs to a feed or its watcher, and nothing below applies
 	final   bool
 	tries   int
 	begin   int        // event number of the first attempt
@@ -159,7 +161,7 @@ func (s *Sim) invoke(h *host, o *op, limit time.Duration) {
 		s.made++
 		o.id, o.begin = s.made, s.Events
 	}
-	if o.tries == 1 && o.watcher == nil {
+	if o.tries == 1 && o.watcher == nil && o.then == nil {
 		o.first = s.now
 		if o.writes() && s.chance(s.o.Load.Repeats) {
 			if o.chosen = o.id%2 == 0; o.chosen {
@@ -175,7 +177,9 @@ func (s *Sim) invoke(h *host, o *op, limit time.Duration) {
 	id := callID{h.id, h.run, h.calls}
 	s.calls[id] = o
 	var body []byte
-	if o.watcher != nil {
+	if o.then != nil {
+		body = o.body
+	} else if o.watcher != nil {
 		body = o.watcher.message()
 	} else if o.method != get {
 		body = binary.BigEndian.AppendUint32(make([]byte, 0, 4+s.o.Load.Body), o.id)
@@ -229,8 +233,8 @@ func (s *Sim) replied(h *host, r *core.Reply) {
 		r, *o.call = &answer, core.Call{} // its memory may be used again
 	}
 	s.trace.add(s.now, "answer to #%d: %s %s %s len %d", o.id, r.Result.Code, r.Result.Text, r.Result.Stamp, len(r.Result.Body))
-	if o.watcher != nil {
-		o.watcher.answered(r.Result)
+	if o.watcher != nil || o.then != nil {
+		s.over(o, r.Result)
 		return
 	}
 	if o.method == get && strings.Contains(r.Result.Text, "while the write was being committed") {
@@ -271,6 +275,10 @@ func (s *Sim) replied(h *host, r *core.Reply) {
 
 // over ends a client's call.
 func (s *Sim) over(o *op, r core.Result) {
+	if o.then != nil {
+		o.then(r)
+		return
+	}
 	if o.watcher != nil {
 		o.watcher.answered(r)
 		return

@@ -3,6 +3,7 @@ package simtest
 import (
 	"maps"
 	"slices"
+	"sort"
 	"strings"
 	"time"
 
@@ -165,23 +166,29 @@ func (d *disk) put(p *core.Put) (before, after core.StoredCopy) {
 		delete(d.records, p.Key)
 		return before, core.StoredCopy{Key: p.Key}
 	}
-	after = core.StoredCopy{Key: p.Key, Meta: p.Meta}
-	pages := map[string]core.Page{}
+	var pages []core.Page
 	if !p.Full {
-		for _, pg := range before.Pages {
-			pages[pg.Name] = pg
-		}
+		pages = before.Pages
+	}
+	if len(p.Pages)+len(p.Removed) > 0 { // backups share the old list
+		pages = append(make([]core.Page, 0, len(pages)+len(p.Pages)), pages...)
+	}
+	find := func(name string) (int, bool) {
+		return sort.Find(len(pages), func(i int) int { return strings.Compare(name, pages[i].Name) })
 	}
 	for _, pg := range p.Pages {
-		pages[pg.Name] = pg
+		if i, ok := find(pg.Name); ok {
+			pages[i] = pg
+		} else {
+			pages = slices.Insert(pages, i, pg)
+		}
 	}
-	for _, n := range p.Removed {
-		delete(pages, n)
+	for _, name := range p.Removed {
+		if i, ok := find(name); ok {
+			pages = slices.Delete(pages, i, i+1)
+		}
 	}
-	for _, pg := range pages {
-		after.Pages = append(after.Pages, pg)
-	}
-	slices.SortFunc(after.Pages, func(a, b core.Page) int { return strings.Compare(a.Name, b.Name) })
+	after = core.StoredCopy{Key: p.Key, Meta: p.Meta, Pages: pages}
 	d.records[p.Key] = after
 	return before, after
 }

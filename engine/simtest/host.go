@@ -69,7 +69,7 @@ type witness struct {
 
 func newHost(s *Sim, n int) *host {
 	h := &host{s: s, id: fmt.Sprintf("m%d", n), disk: newDisk(s.o.Cluster.Shares), witness: witness{gave: map[core.Key]uint64{}}}
-	h.member = membership.Member{ID: h.id, Address: h.id, Weight: 1}
+	h.member = membership.Member{ID: h.id, Address: h.id, Weight: 1, Supports: upgrade.Supported()}
 	if z := s.o.Cluster.Zones; z > 0 {
 		h.member.Zone = fmt.Sprintf("z%d", s.rand.IntN(z))
 	}
@@ -87,6 +87,13 @@ var types = map[string]core.TypeConfig{
 	"list": {Idle: 700 * time.Millisecond}, "act": {Active: true, Idle: 4 * time.Second}, "cnt": {Idle: 100 * time.Millisecond}, "reg": {Idle: 2 * time.Second}, "box": {Idle: 150 * time.Millisecond},
 	"all": {All: true, Idle: 500 * time.Millisecond}, "loc": {Local: true, Idle: 3 * time.Second},
 }
+
+// withFeeds has the feeds too, whose type no member registers.
+var withFeeds = func() map[string]core.TypeConfig {
+	all := maps.Clone(types)
+	all[core.FeedType] = core.TypeConfig{Active: true}
+	return all
+}()
 
 // start begins a process. It has the member's disk, or it has nothing and is a new incarnation.
 func (h *host) start() {
@@ -112,7 +119,7 @@ func (h *host) start() {
 	h.disk.starts = store.NextStarts(h.disk.starts, h.process(), h.id, h.inc, h.disk.placement)
 	o := h.s.o.Cluster
 	h.joint = core.NewJoint(o.Shares)
-	h.cores = core.NewShares(core.Config{Self: h.id, Incarnation: h.inc, Boot: h.boot, Start: h.process(), Durable: true, Instant: !o.Durable, Types: types, Limits: o.Limits, Sizes: o.Sizes, PurgeAfter: o.PurgeAfter, SweepEvery: o.SweepEvery, RestAfter: restAfter}, o.Shares, h.s.now, saved)
+	h.cores = core.NewShares(core.Config{Self: h.id, Incarnation: h.inc, Boot: h.boot, Start: h.process(), Durable: true, Instant: !o.Durable, Types: withFeeds, Limits: o.Limits, Sizes: o.Sizes, PurgeAfter: o.PurgeAfter, SweepEvery: o.SweepEvery, RestAfter: restAfter}, o.Shares, h.s.now, saved)
 	h.seen, h.awake, h.stalled = 0, 0, 0
 	h.calls = 0
 	h.queue, h.late, h.out, h.syncing, h.unsynced = nil, late{}, nil, false, nil
@@ -370,8 +377,11 @@ func (h *host) do(e core.Effect) {
 		s.checks.opened(h, e.Key)
 		own := *e
 		own.Now, own.Since = e.Now+h.ahead(), e.Since+h.ahead()
-		done := execute(&own, s.o.Load.Window)
+		done, due := execute(&own, s.o.Load.Window)
 		h.ran(e, done)
+		if due {
+			h.announce(e.Key, e.Feeds)
+		}
 		check := s.checks.state(e)
 		h.later(s.between(0, s.o.Load.Handler), func() {
 			check()

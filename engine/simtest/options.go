@@ -63,6 +63,7 @@ type Load struct {
 	Extra    bool    // there are types whose writes need all replicas, and types with local reads
 	Fresh    float64 // share of calls that use a new key
 	Watchers int     // each watches one key at a time
+	Follow   int     // watchers of all keys of a type with a prefix
 }
 
 // Net describes what happens to messages.
@@ -257,6 +258,10 @@ func Draw(seed uint64) Options {
 		if o.Cluster.Limits.HeldBytes > 0 { // otherwise a watcher's message could never be held
 			o.Cluster.Limits.HeldBytes = max(o.Cluster.Limits.HeldBytes, 64)
 		}
+	}
+	if r.IntN(3) == 0 && !o.Trouble.Loss { // a feed that is lost begins again much later
+		o.Load.Follow = 1 + r.IntN(4)
+		o.Cluster.Limits.HeldBytes = 0 // messages to feeds are larger
 	}
 	return o
 }
@@ -477,6 +482,7 @@ var troubles = []struct {
 	{"sweeps", func(o *Options) { o.Cluster.SweepEvery = 0 }},
 	{"fresh", func(o *Options) { o.Load.Fresh = 0 }},
 	{"watchers", func(o *Options) { o.Load.Watchers = 0 }},
+	{"followers", func(o *Options) { o.Load.Follow = 0 }},
 	{"acts", func(o *Options) { o.Cluster.Acts = 0 }},
 	{"others", func(o *Options) { o.Load.Others = false }},
 	{"limits", func(o *Options) { o.Cluster.Limits = core.Limits{} }},

@@ -252,7 +252,8 @@ func (w *world) step(x *player, in core.Input, id uint64) {
 				w.queue = append(w.queue, p)
 			}
 		case *core.Execute:
-			w.local = append(w.local, &parcel{to: x.id, in: execute(e, 0), id: id})
+			done, _ := execute(e, 0)
+			w.local = append(w.local, &parcel{to: x.id, in: done, id: id})
 		case *core.Reply:
 			w.replied(x, e)
 		case *core.Report:

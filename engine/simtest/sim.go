@@ -28,6 +28,7 @@ type Sim struct {
 	log      oracle
 	clients  []*client
 	watchers []*watcher
+	feeds    feeds
 	checks   checks
 	calls    map[callID]*op
 	series   kinds.Series    // of the request ids that no caller has chosen
@@ -147,6 +148,7 @@ func (s *Sim) Run() (err error) {
 		c.next()
 	}
 	s.watch()
+	s.follow()
 	s.faults()
 	s.until(core.Time(0).Add(s.o.Length), func() bool { return false })
 	s.heal()

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"os"
 	"runtime"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
@@ -37,6 +38,7 @@ var summary string
 // TestMain prints the summary after all other output.
 func TestMain(m *testing.M) {
 	upgrade.Later()
+	debug.SetGCPercent(400) // a run keeps little and allocates much
 	code := m.Run()
 	if summary != "" {
 		fmt.Println(summary)

@@ -1,8 +1,7 @@
 package simtest
 
 import (
-	"encoding/binary"
-	"hash/fnv"
+	"math/bits"
 	"slices"
 	"strings"
 
@@ -135,7 +134,7 @@ func (c *checks) dropped(h *host, by *core.Placement, r core.StoredCopy) {
 // stamped checks that one stamp means one state wherever it is stored.
 func (c *checks) stamped(h *host, r core.StoredCopy) {
 	is := stored{digest: digest(r.Pages), gone: !hasState(r.Pages), state: stateOf(r.Pages)}
-	if c.s.o.Load.Watchers > 0 {
+	if c.s.o.Load.Watchers+c.s.o.Load.Follow > 0 {
 		own := map[string][]byte{}
 		for _, p := range r.Pages {
 			if !strings.HasPrefix(p.Name, "@") {
@@ -167,17 +166,16 @@ func stateOf(ps []core.Page) []byte {
 	return nil
 }
 
-// digest returns a hash of pages. It uses the checksums of the pages instead of their bytes.
-func digest(ps []core.Page) uint64 {
-	f := fnv.New64a()
-	var b []byte
-	for _, p := range ps {
-		e := p.Stamp.Epoch
-		b = append(append(append(append(b[:0], p.Name...), 0), e.Member...), 0)
-		for _, n := range [...]uint64{e.Version, e.Number, p.Stamp.Seq, uint64(p.Sum)} {
-			b = binary.BigEndian.AppendUint64(b, n)
+// digest returns a hash of pages. Their checksums stand for their names and bytes.
+func digest(ps []core.Page) (h uint64) {
+	add := func(n uint64) { h = bits.RotateLeft64((h^n)*0x9e3779b97f4a7c15, 29) }
+	for i := range ps {
+		s := &ps[i].Stamp
+		add(uint64(ps[i].Sum)<<32 ^ s.Seq)
+		add(s.Epoch.Version<<48 ^ s.Epoch.Number)
+		for _, letter := range []byte(s.Epoch.Member) {
+			add(uint64(letter))
 		}
-		f.Write(b)
 	}
-	return f.Sum64()
+	return h
 }

@@ -25,6 +25,9 @@ type watched struct {
 	key    core.Key
 	events []seenEvent
 	until  core.Stamp // all writes that were answered up to this one must be among the events
+	from   core.Stamp // and after this one
+	many   bool       // seen by a watcher of many keys, which may also see the first write
+	since  uint64     // with many: version from which on the changes were announced
 }
 
 type seenEvent struct {
@@ -59,7 +62,7 @@ func (w *watcher) next(pause time.Duration) {
 			w.next(tickEvery)
 			return
 		}
-		w.last = s.calm && s.now > s.healed.Add(loadAfterHeal) && !slices.ContainsFunc(sortedCalls(s.calls), func(id callID) bool { return s.calls[id].watcher == nil })
+		w.last = s.calm && s.now > s.healed.Add(loadAfterHeal) && !slices.ContainsFunc(sortedCalls(s.calls), func(id callID) bool { return s.calls[id].watcher == nil && s.calls[id].then == nil })
 		s.invoke(h, &op{key: w.at.key, method: core.WatchMethod, watcher: w}, s.o.Load.Limit)
 	})
 }
@@ -130,7 +133,11 @@ func (w *watcher) mayForget() bool {
 	}
 	last := events[len(events)-1].state
 	missed := (len(list) - len(last)) / 4
-	return last == "" || missed > 500 || missed*len(list) > core.MostHistory/2
+	room := core.MostHistory
+	if w.s.o.Load.Follow > 0 { // feeds take the other half
+		room /= 2
+	}
+	return last == "" || missed > 500 || missed*(len(list)+3*w.s.o.Load.Body) > room/2
 }
 
 // sees checks one event.
@@ -191,12 +198,22 @@ func (c *checks) watchedAll() {
 	}
 	for at, is := range c.shown {
 		for _, w := range byKey[at.key] {
-			if is.write != 0 && len(w.events) > 0 && w.events[0].stamp.Less(at.stamp) && !w.until.Less(at.stamp) && !w.has(at.stamp, is.state) {
+			from := w.from
+			if len(w.events) > 0 && !w.many {
+				from = w.events[0].stamp
+			}
+			if is.write != 0 && (w.many || len(w.events) > 0) && from.Less(at.stamp) && !w.merged(at.stamp) && !w.until.Less(at.stamp) && !w.has(at.stamp, is.state) {
 				c.s.fail("a watcher of %s has not seen #%d, which was answered with %s", at.key, is.write, at.stamp)
 				return
 			}
 		}
 	}
+}
+
+// merged reports whether a write was under way when the changes of many keys were first announced. It
+// may be shown together with the next one.
+func (w *watched) merged(s core.Stamp) bool {
+	return w.many && s.Epoch.Version < w.since && len(w.events) > 0 && s.Less(w.events[0].stamp)
 }
 
 // has reports whether a write was seen. A delete changes nothing if there was no state.
@@ -210,12 +227,12 @@ func (w *watched) has(stamp core.Stamp, state string) bool {
 		}
 		return 0
 	})
-	return found || state == "" && w.events[i-1].state == ""
+	return found || state == "" && (i == 0 || w.events[i-1].state == "")
 }
 
 // numbered returns the number of the call that a message belongs to. Those of watchers have none.
 func numbered(r *core.Request) (id uint32, ok bool) {
-	if len(r.Body) == 0 || r.Method == core.WatchMethod {
+	if len(r.Body) == 0 || strings.HasPrefix(r.Method, "@") {
 		return 0, false
 	}
 	return binary.BigEndian.Uint32(r.Body), true

@@ -466,6 +466,22 @@ func (c *coder) placement(v *core.Placement) {
 		v.Rate = int64(rate)
 	}
 	c.num(&v.Streams, maxCount)
+	if c.cluster >= 2 {
+		c.watched(&v.Watched)
+	}
+}
+
+func (c *coder) watched(ws *[]core.Watched) {
+	n := c.size(len(*ws), 10)
+	if c.dec && n > 0 {
+		*ws = make([]core.Watched, min(n, maxSet))
+	}
+	for i := 0; i < n && i < maxSet && c.err == nil; i++ {
+		w := &(*ws)[i]
+		c.u64(&w.ID)
+		c.str(&w.Type, maxName)
+		c.str(&w.Prefix, maxName)
+	}
 }
 
 func (c *coder) set(ms *[]ring.Member) {

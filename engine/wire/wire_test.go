@@ -42,7 +42,8 @@ func samples() []core.Message {
 		Target: []ring.Member{{ID: "m2", Weight: 1}}, Members: []core.MemberInfo{{ID: "m1", Incarnation: 77, Address: "h:1", Down: true, Marked: 31, Types: 5}, {ID: "m2", Incarnation: 78, Address: "h:2", Refilling: true}},
 		Types: []core.TypeSet{{ID: 5, Names: []string{"cart", "tally"}}},
 		Ring:  ring.Params{Hash: 1, VNodes: 256}, Replicas: map[string]int{"": 3, "kv": 2, "pin": core.Pinned}, NextReplicas: map[string]int{"": 3, "kv": 3, "pin": core.Pinned}, NoSingles: true,
-		Kept: []core.Kept{{Member: "m3", Ring: []ring.Member{{ID: "m3", Weight: 1}}}}, NextKept: []core.Kept{{Member: "m3", Ring: []ring.Member{{ID: "m3", Weight: 1}}}}, Lost: 3, Rate: 1 << 20, Streams: 4}
+		Kept: []core.Kept{{Member: "m3", Ring: []ring.Member{{ID: "m3", Weight: 1}}}}, NextKept: []core.Kept{{Member: "m3", Ring: []ring.Member{{ID: "m3", Weight: 1}}}}, Lost: 3, Rate: 1 << 20, Streams: 4,
+		Watched: []core.Watched{{ID: 9, Type: "kv", Prefix: "user/"}}}
 	bodies := []core.Body{
 		&core.Ask{ID: 3, Again: 2, Request: core.Request{Key: k, Method: "put", Body: []byte("v"), RequestID: "r", Path: []core.Key{{Type: "t", Name: "first"}, k}, ReadLocal: true, Metadata: "m"}, Pass: true, Deadline: 2_000_000},
 		&core.Answer{ID: 3, Result: core.Result{Code: core.CodeApp, AppCode: 4, Text: "no", Body: []byte("b"), Stamp: st, Owner: "m2", Version: 7, Left: true}},
@@ -102,7 +103,7 @@ func TestEveryKindIsSampled(t *testing.T) {
 
 func TestRoundTrip(t *testing.T) {
 	for _, m := range samples() {
-		m.Sent = 1_000_000
+		m.Sent, m.Cluster = 1_000_000, uint8(upgrade.Supported().Newest)
 		b := encode(&m, 1_000_000)
 		got, err := decode(b, 1_000_000)
 		if err != nil || !reflect.DeepEqual(got, m) {

@@ -71,6 +71,11 @@ func WatchPath(typ, key, from string) string {
 	return "/v1/watch/" + esc(typ) + "/" + esc(key) + "?" + url.Values{"from": {from}}.Encode()
 }
 
+// WatchAllPath returns the path that watches all keys with a prefix.
+func WatchAllPath(typ, prefix, from string) string {
+	return "/v1/watch/" + esc(typ) + "?" + url.Values{"prefix": {prefix}, "from": {from}}.Encode()
+}
+
 // esc writes a text as one segment of a path. It also escapes the dots of "." and "..".
 func esc(s string) string {
 	if s == "." || s == ".." {

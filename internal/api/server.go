@@ -116,6 +116,7 @@ var routes = []route{
 	{"POST /v1/operator/recovery", Operate, (*Server).recover},
 	{"GET /v1/copies/{type}/{key...}", Read, (*Server).explain},
 	{"GET /v1/watch/{type}/{key...}", Read, (*Server).watch},
+	{"GET /v1/watch/{type}", Read, (*Server).watchAll},
 	{"GET /v1/types", Read, (*Server).typeMethods},
 	{"GET /v1/actors", Read, (*Server).list},
 	{"GET /v1/snapshot", Operate, (*Server).save},
@@ -139,7 +140,7 @@ func NewServer(node *chainmail.Node, opt Options) *Server {
 			}
 		})
 		verb, path, _ := strings.Cut(r.pattern, " ")
-		if prefix := keyedPath(path); prefix != "" {
+		if prefix := keyedPath(path); prefix != "" && strings.Contains(path, "{key") {
 			s.keyed[verb+" "+prefix] = h
 		} else {
 			s.mux.Handle(r.pattern, h)

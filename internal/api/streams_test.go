@@ -99,6 +99,35 @@ func TestStreamOfClosingServer(t *testing.T) {
 	}
 }
 
+// TestWatchAll watches all values with a prefix: those that are there, and a new one.
+func TestWatchAll(t *testing.T) {
+	n := ownTypes(t)
+	c := NewClient([]string{serve(t, NewServer(n, Options{})).URL}, "", nil)
+	defer c.Close()
+	ctx, got := t.Context(), ""
+	for _, key := range []string{"b", "a/1", "a/2"} {
+		if _, err := c.Put(ctx, key, []byte(key)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for e, err := range c.WatchAll(ctx, "kv", "a/", "") {
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got += fmt.Sprintf("%s %s %v, ", e.Key, e.Value, e.Token != ""); e.Key == "a/3" {
+			break
+		}
+		if e.Token != "" {
+			if _, err := c.Put(ctx, "a/3", []byte("new")); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	if want := `a/1 {"value":"a/1"} false, a/2 {"value":"a/2"} true, a/3 {"value":"new"} true, `; got != want {
+		t.Errorf("the events are %s\nwant %s", got, want)
+	}
+}
+
 // TestWatch watches a value with the client, which continues after a server that stops.
 func TestWatch(t *testing.T) {
 	n := ownTypes(t)

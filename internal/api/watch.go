@@ -18,14 +18,27 @@ import (
 // Watched is the state of a key after a change. The value is as in Item, and null if there is none.
 type Watched struct {
 	Key   string          `json:"key"`
-	Token string          `json:"token"` // to continue after this change
+	Token string          `json:"token"` // to continue after this change; "" if the present states of many keys are not complete yet
 	Value json.RawMessage `json:"value"`
 }
 
 // watch answers with the state of a key after each change. It continues after ?from=, or after the
 // last event that a browser has got.
 func (s *Server) watch(w http.ResponseWriter, r *http.Request) error {
-	typ, key := r.PathValue("type"), r.PathValue("key")
+	return s.follow(w, r, func(ctx context.Context, typ, from string) iter.Seq2[actor.Event[map[string][]byte], error] {
+		return actor.WatchPages(ctx, s.node, typ, r.PathValue("key"), from)
+	})
+}
+
+// watchAll is watch for all keys that begin with ?prefix=.
+func (s *Server) watchAll(w http.ResponseWriter, r *http.Request) error {
+	return s.follow(w, r, func(ctx context.Context, typ, from string) iter.Seq2[actor.Event[map[string][]byte], error] {
+		return actor.WatchAllPages(ctx, s.node, typ, r.URL.Query().Get("prefix"), from)
+	})
+}
+
+func (s *Server) follow(w http.ResponseWriter, r *http.Request, events func(ctx context.Context, typ, from string) iter.Seq2[actor.Event[map[string][]byte], error]) error {
+	typ := r.PathValue("type")
 	if methods[typ] == nil && s.types[typ] == nil {
 		return s.unknownType(typ)
 	}
@@ -40,8 +53,8 @@ func (s *Server) watch(w http.ResponseWriter, r *http.Request) error {
 	}()
 	from := cmp.Or(r.Header.Get("Last-Event-ID"), r.URL.Query().Get("from"))
 	return s.feed(w, r, func(yield func(string, error) bool) {
-		for e, err := range actor.WatchPages(ctx, s.node, typ, key, from) {
-			out := Watched{key, e.Token, json.RawMessage("null")}
+		for e, err := range events(ctx, typ, from) {
+			out := Watched{e.Key, e.Token, json.RawMessage("null")}
 			if err == nil && !e.Deleted {
 				out.Value, err = s.itemValue(typ, chainmail.Item{Pages: e.State})
 			}
@@ -62,17 +75,28 @@ const watchPatience = 10 * time.Second
 // Watch returns the state of a key now and after each change. With the token of a change, it
 // continues after that change. If a member stops or is lost, it continues at another one.
 func (c *Client) Watch(ctx context.Context, typ, key, from string) iter.Seq2[Watched, error] {
+	return c.follow(ctx, from, func(from string) string { return WatchPath(typ, key, from) })
+}
+
+// WatchAll is Watch for all keys that begin with a prefix.
+func (c *Client) WatchAll(ctx context.Context, typ, prefix, from string) iter.Seq2[Watched, error] {
+	return c.follow(ctx, from, func(from string) string { return WatchAllPath(typ, prefix, from) })
+}
+
+func (c *Client) follow(ctx context.Context, from string, path func(from string) string) iter.Seq2[Watched, error] {
 	return func(yield func(Watched, error) bool) {
 		lost, fresh := time.Now(), true
 		for tries := 1; ; tries++ {
 			all := append(c.Endpoints(), "")
-			err := c.watchOne(ctx, WatchPath(typ, key, from), func(w Watched) bool {
+			err := c.watchOne(ctx, path(from), func(w Watched) bool {
 				from, lost, fresh = w.Token, time.Now(), false
 				return yield(w, nil)
 			})
 			switch {
 			case err == nil:
 				return
+			case !fresh && from == "": // a new beginning would repeat the present states
+				fallthrough
 			case ctx.Err() != nil, !mayRetry(err, true), time.Since(lost) > watchPatience, c.Hasty && fresh && tries >= len(all)-1:
 				yield(Watched{}, err)
 				return

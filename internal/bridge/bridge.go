@@ -28,6 +28,9 @@ func Placement(p *membership.Placement) *core.Placement {
 	for _, m := range p.Members {
 		v.Members = append(v.Members, core.MemberInfo{ID: m.ID, Incarnation: m.Incarnation, Start: m.Start, Address: m.Address, Yields: m.Phase != membership.Serving, Down: m.Down, Refilling: m.Refilling, GivenUp: m.GivenUp, Marked: m.Marked, Types: m.Types})
 	}
+	for _, w := range p.Watched {
+		v.Watched = append(v.Watched, core.Watched(w))
+	}
 	for _, s := range p.TypeSets {
 		x := core.TypeSet{ID: s.ID}
 		for _, t := range s.Types {
@@ -66,6 +69,8 @@ func Seen(p membership.Placement, v *core.Placement) membership.Placement {
 	for _, k := range v.Kept {
 		p.Kept = append(p.Kept, membership.Kept(k))
 	}
+	p.ClusterVersion = max(p.ClusterVersion, v.Cluster)
+	p.Limits.Rate, p.Limits.MaxConcurrent = v.Rate, v.Streams
 	if v.Lost > p.LostAt() {
 		p.Lost = append(slices.Clip(p.Lost), membership.Loss{Version: v.Lost, Why: "the log has lost the reason"})
 	}

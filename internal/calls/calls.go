@@ -222,7 +222,7 @@ func (x *Caller) tell(ctx context.Context, c engine.Call) error {
 	switch {
 	case ctx.Err() != nil:
 		return x.notSent(ErrUnavailable, c, "not sent: %v", ctx.Err())
-	case !x.known(c.Key.Type): // checked here, because no answer could report it
+	case !x.Known(c.Key.Type): // checked here, because no answer could report it
 		return x.notSent(ErrRejected, c, "actor type %q is not known on any member; start the members with it", c.Key.Type)
 	}
 	err := x.Engine.Tell(ctx, c)

@@ -16,8 +16,8 @@ func (x *Caller) pinnedType(typ string) bool {
 	return false
 }
 
-// known reports whether any member can run an actor type.
-func (x *Caller) known(typ string) bool {
+// Known reports whether any member can run an actor type.
+func (x *Caller) Known(typ string) bool {
 	return x.Knows(typ) || len(x.Placement().Knowing(typ, "")) > 0
 }
 

@@ -14,6 +14,7 @@ import (
 	"chainmail/engine"
 	"chainmail/engine/core"
 	"chainmail/engine/wire"
+	"chainmail/internal/feeds"
 	"chainmail/internal/remote"
 	"chainmail/transport"
 )
@@ -89,8 +90,12 @@ func (c *clients) call(payload []byte, may func(typ, method string) bool, delay 
 		return nil, err
 	}
 	if may != nil {
-		if method := actor.Called(a.Method, a.Body); !may(a.Key.Type, method) {
-			return nil, fmt.Errorf("a message to %s needs the permission \"ask %s.%s\", and the client does not have it", a.Key, a.Key.Type, cmp.Or(method, "*"))
+		typ, method := a.Key.Type, actor.Called(a.Method, a.Body)
+		if of, watches := feeds.Watching(&a.Request); watches {
+			typ, method = of.Type, "watch"
+		}
+		if !may(typ, method) {
+			return nil, fmt.Errorf("a message to %s needs the permission \"ask %s.%s\", and the client does not have it", a.Key, typ, cmp.Or(method, "*"))
 		}
 	}
 	c.carrier.lastAsk.Store(int64(c.Engine.Now()))
@@ -113,13 +118,16 @@ func (c *clients) call(payload []byte, may func(typ, method string) bool, delay 
 
 // barred returns why a client may not send a message, or nil. Clients are not handlers, for which
 // others wait. Of the methods and types of the engine, they need only the parts of streams and
-// core.WatchMethod.
+// what watchers send.
 func barred(a *core.Ask) error {
+	of, watches := feeds.Watching(&a.Request)
 	switch {
 	case len(a.Path) > 0:
 		return fmt.Errorf("a client's message to %s names %d handlers that wait for it", a.Key, len(a.Path))
 	case a.Key.Type == "" || a.Method == "": // the check of permissions takes these for any type or method
 		return fmt.Errorf("a client's message to %s names no type or no method", a.Key)
+	case watches && of.Type != "" && !strings.HasPrefix(of.Type, "@"):
+		return nil
 	case strings.HasPrefix(a.Key.Type, "@"):
 		return fmt.Errorf("keys of type %q belong to the engine", a.Key.Type)
 	case strings.HasPrefix(a.Method, "@") && !actor.IsStream(a.Method) && a.Method != core.WatchMethod:

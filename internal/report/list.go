@@ -16,6 +16,7 @@ import (
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
 	"chainmail/internal/calls"
+	"chainmail/internal/fields"
 	"chainmail/ring"
 )
 
@@ -209,12 +210,12 @@ func (r *Reporter) census(typ string) (*census, error) {
 // askAll asks the members for their copies. It fails if too few of them have answered.
 func (r *Reporter) askAll(ctx context.Context, c *census, q Query) error {
 	ids, without := r.asked(c)
-	ask := appendText(appendText(appendText(nil, q.Type), q.Prefix), q.After)
+	ask := fields.Append(fields.Append(fields.Append(nil, q.Type), q.Prefix), q.After)
 	ask = binary.AppendUvarint(ask, uint64(q.Limit))
 	ask = binary.AppendUvarint(ask, uint64(min(max(pageBytes/max(len(ids), 1), leastRoom), listBytes)))
 	ask = appendBool(ask, q.Requests)
 	for _, id := range without {
-		ask = appendText(ask, id)
+		ask = fields.Append(ask, id)
 	}
 	ctx, done := context.WithTimeout(ctx, c.wait)
 	defer done()
@@ -395,13 +396,13 @@ func (c *census) agreed(name string, sets [][]string) (have copied, member strin
 //	more       1 or 0; with 1, the name after which the list continues
 //	copies     name, stamp, and 1 with the pages or 0 without
 func (r *Reporter) copiesHere(ctx context.Context, payload []byte) ([]byte, error) {
-	q := texts{b: payload}
-	typ, prefix, after, limit, room, requests := q.text(), q.text(), q.text(), int(min(q.number(), 1<<16)), int(min(q.number(), listBytes)), q.number() == 1
+	q := fields.NewReader(payload)
+	typ, prefix, after, limit, room, requests := q.Text(), q.Text(), q.Text(), int(min(q.Number(), 1<<16)), int(min(q.Number(), listBytes)), q.Number() == 1
 	var without []string
-	for len(q.b) > 0 {
-		without = append(without, q.text())
+	for q.More() {
+		without = append(without, q.Text())
 	}
-	if q.bad {
+	if q.Bad() {
 		return nil, errTexts
 	}
 	var standing core.Standing
@@ -418,7 +419,7 @@ func (r *Reporter) copiesHere(ctx context.Context, payload []byte) ([]byte, erro
 		standing = standing.And(l.Standing)
 		for _, x := range l.Copies {
 			before := len(out)
-			out = appendText(appendText(out, x.Key.Name), kinds.StampString(x.Stamp))
+			out = fields.Append(fields.Append(out, x.Key.Name), kinds.StampString(x.Stamp))
 			if bare := len(out); x.Pages != nil && pagesSize(x.Pages, requests) <= room {
 				out = appendPages(append(out, 1), x.Pages, requests)
 			} else {
@@ -437,7 +438,7 @@ func (r *Reporter) copiesHere(ctx context.Context, payload []byte) ([]byte, erro
 	}
 	head := appendBool(appendBool(binary.AppendUvarint(nil, standing.Version), standing.Holds), standing.Gained)
 	if head = appendBool(head, full); full {
-		head = appendText(head, after)
+		head = fields.Append(head, after)
 	}
 	return append(head, out...), nil
 }
@@ -452,19 +453,19 @@ func pagesSize(ps []core.Page, requests bool) (n int) {
 }
 
 func parseSaid(b []byte) (*said, error) {
-	in := texts{b: b}
-	x := &said{Standing: core.Standing{Version: in.number(), Holds: in.number() == 1, Gained: in.number() == 1}, copies: map[string]copied{}}
-	if x.more = in.number() == 1; x.more {
-		x.next = in.text()
+	in := fields.NewReader(b)
+	x := &said{Standing: core.Standing{Version: in.Number(), Holds: in.Number() == 1, Gained: in.Number() == 1}, copies: map[string]copied{}}
+	if x.more = in.Number() == 1; x.more {
+		x.next = in.Text()
 	}
-	for len(in.b) > 0 {
-		name, has := in.text(), copied{stamp: in.text()}
-		if in.number() == 1 {
-			has.pages = in.pages()
+	for in.More() {
+		name, has := in.Text(), copied{stamp: in.Text()}
+		if in.Number() == 1 {
+			has.pages = in.Pages()
 		}
 		x.copies[name] = has
 	}
-	if in.bad {
+	if in.Bad() {
 		return nil, errTexts
 	}
 	return x, nil

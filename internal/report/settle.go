@@ -10,6 +10,7 @@ import (
 	"chainmail/engine"
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/internal/fields"
 )
 
 // fetch returns the state of a key whose pages no member has listed. Either they are too large, and
@@ -78,23 +79,23 @@ func (r *Reporter) confirmed(ctx context.Context, k core.Key) (core.Stamp, error
 func (r *Reporter) copy(ctx context.Context, member string, k core.Key, requests bool) (stamp string, pages map[string][]byte, err error) {
 	var all []byte
 	for {
-		q := appendText(appendBool(appendText(appendText(nil, k.Type), k.Name), requests), stamp)
+		q := fields.Append(appendBool(fields.Append(fields.Append(nil, k.Type), k.Name), requests), stamp)
 		b, err := r.request(ctx, member, kindCopy, binary.AppendUvarint(q, uint64(len(all))))
 		if err != nil {
 			return "", nil, fmt.Errorf("read %s of member %s: %w", k, member, err)
 		}
-		in := texts{b: b}
-		now, total, from, part := in.text(), in.number(), in.number(), in.text()
-		if in.bad || from > uint64(len(all)) {
+		in := fields.NewReader(b)
+		now, total, from, part := in.Text(), in.Number(), in.Number(), in.Text()
+		if in.Bad() || from > uint64(len(all)) {
 			return "", nil, fmt.Errorf("read %s of member %s: %w", k, member, errTexts)
 		}
 		stamp, all = now, append(all[:from], part...)
 		if uint64(len(all)) < total && part != "" {
 			continue
 		}
-		rest := texts{b: all}
-		if rest.number() == 1 {
-			pages = rest.pages()
+		rest := fields.NewReader(all)
+		if rest.Number() == 1 {
+			pages = rest.Pages()
 		}
 		return stamp, pages, nil
 	}
@@ -102,10 +103,10 @@ func (r *Reporter) copy(ctx context.Context, member string, k core.Key, requests
 
 // copyHere answers a request for a part of this member's copy of a key.
 func (r *Reporter) copyHere(ctx context.Context, payload []byte) ([]byte, error) {
-	q := texts{b: payload}
-	id := largeCopy{key: core.Key{Type: q.text(), Name: q.text()}, requests: q.number() == 1, stamp: q.text()}
-	from := q.number()
-	if q.bad {
+	q := fields.NewReader(payload)
+	id := largeCopy{key: core.Key{Type: q.Text(), Name: q.Text()}, requests: q.Number() == 1, stamp: q.Text()}
+	from := q.Number()
+	if q.Bad() {
 		return nil, errTexts
 	}
 	all := r.large.get(id)
@@ -123,8 +124,8 @@ func (r *Reporter) copyHere(ctx context.Context, payload []byte) ([]byte, error)
 	}
 	end := min(from+listBytes, uint64(len(all)))
 	r.large.keep(id, all, end < uint64(len(all)))
-	out := binary.AppendUvarint(appendText(nil, id.stamp), uint64(len(all)))
-	return appendText(binary.AppendUvarint(out, from), string(all[from:end])), nil
+	out := binary.AppendUvarint(fields.Append(nil, id.stamp), uint64(len(all)))
+	return fields.Append(binary.AppendUvarint(out, from), string(all[from:end])), nil
 }
 
 // largeCopies has the copies that other members are fetching in parts. Without it, nobody could

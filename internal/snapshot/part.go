@@ -10,6 +10,8 @@ import (
 	"io"
 	"maps"
 	"slices"
+
+	"chainmail/internal/fields"
 )
 
 // Part has some keys of one type, sorted by key.
@@ -53,13 +55,13 @@ var ErrDamaged = errors.New("the snapshot is damaged")
 //
 // A text is its length (varint) and its bytes.
 func (p *Part) Append(dst []byte) ([]byte, error) {
-	b := appendText(nil, p.Type)
+	b := fields.Append(nil, p.Type)
 	b = append(b, 0)
 	if p.More {
 		b[len(b)-1] = 1
 	}
 	for _, k := range p.Keys {
-		b = appendText(appendText(b, k.Name), k.Stamp)
+		b = fields.Append(fields.Append(b, k.Name), k.Stamp)
 		if k.Pages != nil {
 			b = appendPages(append(b, 1), k.Pages)
 		} else {
@@ -80,14 +82,10 @@ func (p *Part) Append(dst []byte) ([]byte, error) {
 	return out.Bytes(), err
 }
 
-func appendText[T string | []byte](dst []byte, s T) []byte {
-	return append(binary.AppendUvarint(dst, uint64(len(s))), s...)
-}
-
 func appendPages(dst []byte, pages map[string][]byte) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(pages)))
 	for _, name := range slices.Sorted(maps.Keys(pages)) {
-		dst = appendText(appendText(dst, name), pages[name])
+		dst = fields.Append(fields.Append(dst, name), pages[name])
 	}
 	return dst
 }
@@ -99,73 +97,29 @@ func ParsePart(b []byte) (*Part, error) {
 	if err != nil || len(raw) > MostPart || packed.Len() > 0 {
 		return nil, fmt.Errorf("%w: a part of %d bytes cannot be decompressed", ErrDamaged, len(b))
 	}
-	r := reader{rest: raw}
-	p := &Part{Type: string(r.text()), More: r.byte() == 1}
-	for len(r.rest) > 0 {
-		k := Key{Name: string(r.text()), Stamp: string(r.text())}
-		switch r.byte() {
+	r := fields.NewReader(raw)
+	p := &Part{Type: r.Text(), More: r.Byte() == 1}
+	for r.More() {
+		k := Key{Name: r.Text(), Stamp: r.Text()}
+		switch r.Byte() {
 		case 1:
-			k.Pages = r.pages()
+			k.Pages = r.Pages()
 			k.Sum = SumOf(k.Pages)
 		case 0:
-			copy(k.Sum[:], r.take(uint64(len(k.Sum))))
+			copy(k.Sum[:], r.Take(uint64(len(k.Sum))))
 		default:
-			r.bad = true
+			r.Fail()
 		}
 		if n := len(p.Keys); n > 0 && k.Name <= p.Keys[n-1].Name {
-			r.bad = true
+			r.Fail()
 		}
-		if r.bad {
+		if r.Bad() {
 			return nil, fmt.Errorf("%w: key %d of a part of type %q cannot be read", ErrDamaged, len(p.Keys)+1, p.Type)
 		}
 		p.Keys = append(p.Keys, k)
 	}
-	if r.bad || p.Type == "" {
+	if r.Bad() || p.Type == "" {
 		return nil, fmt.Errorf("%w: a part has no type", ErrDamaged)
 	}
 	return p, nil
-}
-
-// reader reads the parts of a Part. Once something is missing, bad is true and nothing is left.
-type reader struct {
-	rest []byte
-	bad  bool
-}
-
-func (r *reader) take(n uint64) []byte {
-	if n > uint64(len(r.rest)) {
-		r.rest, r.bad = nil, true
-		return nil
-	}
-	b := r.rest[:n:n]
-	r.rest = r.rest[n:]
-	return b
-}
-
-func (r *reader) byte() byte {
-	if b := r.take(1); b != nil {
-		return b[0]
-	}
-	return 0
-}
-
-func (r *reader) number() uint64 {
-	x, n := binary.Uvarint(r.rest)
-	if n <= 0 {
-		r.rest, r.bad = nil, true
-		return 0
-	}
-	r.rest = r.rest[n:]
-	return x
-}
-
-func (r *reader) text() []byte { return r.take(r.number()) }
-
-func (r *reader) pages() map[string][]byte {
-	out := map[string][]byte{}
-	for n := r.number(); n > 0 && !r.bad; n-- {
-		name := string(r.text())
-		out[name] = r.text()
-	}
-	return out
 }

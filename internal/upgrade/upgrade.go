@@ -13,6 +13,7 @@ import "fmt"
 // To use a new command, field or message, add a version here. CONTRIBUTING.md has the steps.
 var versions = []string{
 	1: "upgrades of one member after the other",
+	2: "watching all keys with a prefix",
 }
 
 // oldest is the lowest version with which this program can work. It may rise when no cluster is left

@@ -1,0 +1,405 @@
+package simtest
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"chainmail/coordinator/membership"
+	"chainmail/engine/core"
+	"chainmail/engine/kinds"
+)
+
+// feeds has the watchers of many keys, and what members do for them.
+type feeds struct {
+	all   []*follower
+	due   map[dueAt]bool // what members are telling feeds; true: they have to tell it again
+	bytes map[uint64]int // what each feed has got, or more if some changes were lost
+}
+
+// dueAt is a key that a process tells a feed of.
+type dueAt struct {
+	host string
+	run  int
+	feed uint64
+	key  core.Key
+}
+
+// follow starts the watchers of many keys, and workers of the feeds. These run at any members.
+func (s *Sim) follow() {
+	if s.o.Load.Follow == 0 {
+		return
+	}
+	s.feeds.due, s.feeds.bytes = map[dueAt]bool{}, map[uint64]int{}
+	for range s.o.Load.Follow {
+		f := &follower{s: s}
+		s.feeds.all = append(s.feeds.all, f)
+		s.after(s.between(0, s.o.Length/2), f.begin)
+	}
+	for range 2 + s.rand.IntN(5) {
+		s.work("", nil)
+	}
+	s.every(s.o.Length, func() {
+		if all := s.log.p.Watched; len(all) > 0 {
+			s.log.propose(membership.Command{Watch: &membership.Watch{End: all[s.rand.IntN(len(all))].ID}}, nil)
+		}
+	})
+}
+
+// unannounced describes what the feeds lack, or a watcher of many keys that goes on.
+func (s *Sim) unannounced() string {
+	for _, f := range s.feeds.all {
+		if !f.done {
+			return fmt.Sprintf("a watcher of %s/%s* goes on: %s", f.typ, f.prefix, s.due())
+		}
+	}
+	return ""
+}
+
+// ask sends a message to a key until it is answered.
+func (s *Sim) ask(k core.Key, method string, body []byte, then func(answer []byte, gone bool)) {
+	again := func() { s.after(s.between(0, tickEvery), func() { s.ask(k, method, body, then) }) }
+	h := s.anyUp()
+	if h == nil {
+		again()
+		return
+	}
+	s.invoke(h, &op{key: k, method: method, body: body, then: func(r core.Result) {
+		switch {
+		case r.Code == core.CodeOK:
+			then(r.Body, false)
+		case r.Code == core.CodeApp:
+			then(nil, true)
+		default:
+			again()
+		}
+	}}, s.o.Load.Limit)
+}
+
+// announce tells feeds that they lack changes of a key that this member owns. While it is telling one
+// of them, it notes that it has to tell it once more.
+func (h *host) announce(k core.Key, all []core.Watched) {
+	for _, w := range all {
+		at := dueAt{h.id, h.run, w.ID, k}
+		if _, telling := h.s.feeds.due[at]; telling {
+			h.s.feeds.due[at] = true
+			continue
+		}
+		h.s.feeds.due[at] = false
+		h.s.after(h.s.between(0, 5*time.Millisecond), func() { h.tell(at, w) })
+	}
+}
+
+func (h *host) tell(at dueAt, w core.Watched) {
+	s := h.s
+	if h.run != at.run || !h.up() || !slices.ContainsFunc(s.log.p.Watched, func(o membership.Watched) bool { return o.ID == w.ID }) {
+		delete(s.feeds.due, at)
+		return
+	}
+	s.feeds.due[at] = false
+	s.invoke(h, &op{key: w.Feed(), method: kinds.FeedDue, body: kinds.AppendDue(nil, at.key.Name), then: func(r core.Result) {
+		if r.Code == core.CodeOK && !s.feeds.due[at] {
+			delete(s.feeds.due, at)
+			return
+		}
+		s.after(tickEvery, func() { h.tell(at, w) })
+	}}, s.o.Load.Limit)
+}
+
+// work does the next tasks of some feed. last is the task before them.
+func (s *Sim) work(last string, of *core.Watched) {
+	if s.calm && s.unannounced() == "" {
+		return
+	}
+	all := s.log.p.Watched
+	if len(all) == 0 {
+		s.after(tickEvery, func() { s.work("", nil) })
+		return
+	}
+	if of == nil || s.chance(0.3) { // elsewhere each feed has a worker of its own
+		w := core.Watched(all[s.rand.IntN(len(all))])
+		of, last = &w, ""
+	}
+	h := s.anyUp()
+	if h == nil {
+		s.after(tickEvery, func() { s.work("", nil) })
+		return
+	}
+	s.invoke(h, &op{key: of.Feed(), method: kinds.FeedWork, body: []byte(last), then: func(r core.Result) {
+		if r.Code != core.CodeOK {
+			s.after(tickEvery, func() { s.work("", nil) })
+			return
+		}
+		tasks, err := kinds.ParseTasks(r.Body)
+		if err != nil {
+			s.fail("%v", err)
+		}
+		if len(tasks) == 0 { // some other feed may have work
+			s.work("", nil)
+			return
+		}
+		s.bring(of, tasks, nil, func() { s.work(tasks[len(tasks)-1].Name, of) })
+	}}, min(s.o.Load.Limit, time.Second))
+}
+
+// bring takes the news of some keys to a feed.
+func (s *Sim) bring(w *core.Watched, tasks []kinds.Task, body []byte, then func()) {
+	h := s.anyUp()
+	switch {
+	case h == nil:
+		s.after(tickEvery, func() { s.bring(w, tasks, body, then) })
+		return
+	case len(tasks) > 0 && len(body) < 1<<20:
+		t := tasks[0]
+		s.invoke(h, &op{key: core.Key{Type: w.Type, Name: t.Key}, method: core.NewsMethod, body: t.Message(w.ID), then: func(r core.Result) {
+			if r.Code == core.CodeOK {
+				body = kinds.AppendDone(body, &t, r.Body)
+				if s.feeds.bytes[w.ID] += len(r.Body); len(r.Body) > 0 && r.Body[0] == 1 {
+					s.feeds.bytes[w.ID] += core.MostHistory
+				}
+			}
+			s.bring(w, tasks[1:], body, then)
+		}}, min(s.o.Load.Limit, 500*time.Millisecond))
+		return
+	case len(body) == 0:
+		then()
+		return
+	}
+	o := op{key: w.Feed(), method: kinds.FeedDone, body: body, then: func(core.Result) { then() }}
+	if s.chance(0.1) { // it is repeated, and comes late
+		twice := o
+		twice.then = func(core.Result) {}
+		s.after(s.between(0, time.Second), func() {
+			if h := s.anyUp(); h != nil {
+				s.invoke(h, &twice, s.o.Load.Limit)
+			}
+		})
+	}
+	s.invoke(h, &o, s.o.Load.Limit)
+}
+
+// follower watches all keys of a type that begin with a prefix.
+type follower struct {
+	s      *Sim
+	typ    string
+	prefix string
+	of     core.Watched
+	began  uint64 // version at which the log got it
+	f      *kinds.Follower
+	token  string
+	seen   map[core.Key]*watched
+	last   bool // nothing was left to be announced when it last asked
+	done   bool
+}
+
+func (f *follower) begin() {
+	s := f.s
+	if f.of.ID == 0 {
+		f.typ = s.o.kindOf(s.rand.IntN(s.o.Load.Keys))
+		f.prefix = [...]string{"", "k", "k1", "k2", "k3."}[s.rand.IntN(5)]
+	}
+	w, ok := s.log.p.FeedOf(f.typ, f.prefix)
+	if !ok {
+		s.log.propose(membership.Command{Watch: &membership.Watch{Type: f.typ, Prefix: f.prefix}}, nil)
+		s.after(s.between(tickEvery, time.Second), f.begin)
+		return
+	}
+	first := slices.IndexFunc(s.log.placements, func(p *core.Placement) bool { return slices.Contains(p.Watched, core.Watched(w)) })
+	f.began = s.log.placements[first].Version
+	f.of, f.seen, f.token = core.Watched(w), map[core.Key]*watched{}, ""
+	s.ask(f.of.Feed(), kinds.FeedBegin, nil, func(answer []byte, gone bool) {
+		if gone {
+			f.again()
+			return
+		}
+		var err error
+		if f.f, err = kinds.NewFollower(f.prefix, answer); err != nil {
+			s.fail("%v", err)
+		}
+		f.list()
+	})
+}
+
+// again begins from the start, because the past is gone.
+func (f *follower) again() {
+	f.s.reach("feed-gone")
+	f.of = core.Watched{}
+	f.s.after(f.s.between(0, time.Second), f.begin)
+}
+
+// list finds all keys. For each key, enough members that know what is watched must list what they hold.
+func (f *follower) list() {
+	s := f.s
+	if !slices.ContainsFunc(s.log.p.Watched, func(w membership.Watched) bool { return w.ID == f.of.ID }) {
+		f.again()
+		return
+	}
+	answers := func(id string) bool {
+		h := s.host(id)
+		return h.up() && s.now >= h.awake && !s.log.lacks(id) && !slices.ContainsFunc(h.cores, func(c *core.Core) bool {
+			p := c.Placement()
+			return p == nil || !slices.Contains(p.Watched, f.of)
+		})
+	}
+	for arc := range s.log.base.Ring.Arcs() {
+		set := s.log.base.Replicas(arc.Hi, s.log.p.Count(f.typ))
+		n := 0
+		for _, id := range set {
+			if answers(id) {
+				n++
+			}
+		}
+		if n < core.R(len(set)) {
+			s.after(s.between(0, 200*time.Millisecond), f.list)
+			return
+		}
+	}
+	var names []string
+	for _, h := range s.hosts {
+		if !answers(h.id) {
+			continue
+		}
+		for _, r := range h.snapshot() {
+			if r.Key.Type == f.typ && strings.HasPrefix(r.Key.Name, f.prefix) && hasState(r.Pages) {
+				names = append(names, r.Key.Name)
+			}
+		}
+	}
+	for _, h := range s.checks.all() {
+		if h.key.Type == f.typ && strings.HasPrefix(h.key.Name, f.prefix) {
+			f.at(h.key).from = h.newest
+		}
+	}
+	slices.Sort(names)
+	f.read(slices.Compact(names))
+}
+
+// at returns what was seen of a key.
+func (f *follower) at(k core.Key) *watched {
+	w := f.seen[k]
+	if w == nil {
+		w = &watched{key: k, many: true, since: f.began}
+		f.seen[k] = w
+		f.s.checks.watched = append(f.s.checks.watched, w)
+	}
+	return w
+}
+
+// read reads the present state of each key.
+func (f *follower) read(names []string) {
+	if len(names) == 0 {
+		f.sees(f.f.AllRead())
+		f.next()
+		return
+	}
+	s := f.s
+	s.ask(core.Key{Type: f.typ, Name: names[0]}, core.NewsMethod, kinds.AppendRead(nil, f.of.ID), func(answer []byte, gone bool) {
+		switch {
+		case gone:
+			f.again()
+			return
+		case len(answer) == 0: // the key waits for the feed
+			f.read(names)
+			return
+		}
+		state, err := kinds.ParseState(answer)
+		if err != nil {
+			s.fail("%v", err)
+		}
+		f.at(core.Key{Type: f.typ, Name: names[0]}).from = state.Stamp
+		f.sees(f.f.Read(names[0], state))
+		f.read(names[1:])
+	})
+}
+
+// next follows the feed.
+func (f *follower) next() {
+	s := f.s
+	f.last = s.calm && s.now > s.healed.Add(loadAfterHeal) && s.due() == ""
+	if f.token != "" && s.chance(0.1) { // another process continues
+		at, err := kinds.ParseStamp(f.token)
+		if err != nil {
+			s.fail("%v", err)
+		}
+		f.f = kinds.Resume(f.prefix, at)
+	}
+	s.ask(f.of.Feed(), core.WatchMethod, f.f.Next(), func(answer []byte, gone bool) {
+		if gone {
+			if !s.o.Trouble.Loss && slices.ContainsFunc(s.log.p.Watched, func(w membership.Watched) bool { return w.ID == f.of.ID }) && s.feeds.bytes[f.of.ID] < core.MostHistory/2 {
+				s.fail("a watcher of %s/%s* was told that the past is gone", f.typ, f.prefix)
+			}
+			f.again()
+			return
+		}
+		all, err := f.f.Follow(answer)
+		if err != nil {
+			s.fail("%v", err)
+		}
+		f.sees(all)
+		if f.last && len(answer) == 0 {
+			f.done = true
+			for _, h := range s.checks.all() {
+				if h.key.Type == f.typ && strings.HasPrefix(h.key.Name, f.prefix) {
+					f.at(h.key).until = h.newest
+				}
+			}
+			return
+		}
+		s.after(s.between(0, 20*time.Millisecond), f.next)
+	})
+}
+
+// due describes what the feeds lack, or what may still change. It returns "" if there is nothing.
+func (s *Sim) due() string {
+	if n := len(s.feeds.due); n > 0 {
+		return fmt.Sprintf("%d keys are due", n)
+	}
+	for _, id := range sortedCalls(s.calls) {
+		if o := s.calls[id]; o.then == nil && o.watcher == nil {
+			return "callers go on"
+		}
+	}
+	for _, h := range s.hosts {
+		for _, r := range h.disk.records {
+			for _, p := range r.Pages {
+				if p.Name == core.DuePage {
+					return fmt.Sprintf("%s holds changes of %s that a feed lacks", h.id, r.Key)
+				}
+			}
+		}
+	}
+	return ""
+}
+
+// sees checks events.
+func (f *follower) sees(all []kinds.Change) {
+	s := f.s
+	for _, c := range all {
+		w := f.at(core.Key{Type: f.typ, Name: c.Key})
+		if c.Token != "" {
+			f.token = c.Token
+		}
+		is := seenEvent{c.Stamp, string(c.State[statePage])}
+		if n := len(w.events); n > 0 && !s.o.Trouble.Loss {
+			s.reach("followed")
+			was := w.events[n-1]
+			if !was.stamp.Less(is.stamp) {
+				s.fail("a watcher of %s/%s* saw %s of %s after %s", f.typ, f.prefix, is.stamp, w.key, was.stamp)
+			}
+			if !c.Lost && was.state != lostState && !follows(f.typ, was.state, is.state) {
+				s.fail("a watcher of %s/%s* saw %s of %s with stamp %s, and then %s with %s", f.typ, f.prefix, ids(was.state), w.key, was.stamp, ids(is.state), is.stamp)
+			}
+		}
+		if c.Lost {
+			is.state = lostState
+		} else if has, kept := s.checks.stamps[stampOf{w.key, is.stamp}]; kept && has.own != ownSum(c.State) && !s.o.Trouble.Loss {
+			s.fail("a watcher of %s/%s* saw %s of %s with stamp %s, which means %s", f.typ, f.prefix, ids(is.state), w.key, is.stamp, ids(string(has.state)))
+		}
+		w.events = append(w.events, is)
+		w.until = is.stamp
+	}
+}
+
+// lostState stands for a state that the feed did not have.
+const lostState = "lost"

@@ -1,0 +1,83 @@
+package chainmail
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"chainmail/coordinator"
+	"chainmail/coordinator/membership"
+	"chainmail/engine"
+	"chainmail/engine/core"
+	"chainmail/internal/calls"
+	"chainmail/internal/report"
+)
+
+// feedCluster is the feeds.Cluster of a node.
+type feedCluster struct{ n *Node }
+
+// keysAtOnce is how many keys are listed together for a new watcher.
+const keysAtOnce = 1000
+
+func (c feedCluster) Open(ctx context.Context, typ, prefix string) (core.Watched, error) {
+	var w membership.Watched
+	has := func(p *membership.Placement) (ok bool) {
+		w, ok = p.FeedOf(typ, prefix)
+		return ok
+	}
+	if has(c.n.coord.Placement()) {
+		return core.Watched(w), nil
+	}
+	if !c.n.calls.Known(typ) {
+		return core.Watched{}, fmt.Errorf("%w: actor type %q is not known on any member; start the members with it", ErrRejected, typ)
+	}
+	err := c.n.coord.BeginFeed(ctx, typ, prefix)
+	switch {
+	case errors.Is(err, coordinator.ErrRefused):
+		err = fmt.Errorf("%w: %w", ErrRejected, err)
+	case err != nil:
+		err = fmt.Errorf("%w: %w", ErrUnavailable, err)
+	default:
+		err = c.await(ctx, has)
+	}
+	return core.Watched(w), err
+}
+
+func (c feedCluster) End(ctx context.Context, feed uint64) error { return c.n.coord.EndFeed(ctx, feed) }
+
+func (c feedCluster) Ended(feed uint64) bool { return c.n.coord.Placement().FeedEnded(feed) }
+
+// Keys waits until this member's log has the feed. A list counts only members that are as far.
+func (c feedCluster) Keys(ctx context.Context, w core.Watched, after string) (names []string, err error) {
+	if err := c.await(ctx, func(p *membership.Placement) bool { return p.Revision >= w.ID }); err != nil {
+		return nil, err
+	}
+	page, err := c.n.reporter.List(ctx, report.Query{Type: w.Type, Prefix: w.Prefix, After: after, Limit: keysAtOnce})
+	for _, x := range page.Items {
+		names = append(names, x.Key)
+	}
+	return names, err
+}
+
+func (c feedCluster) await(ctx context.Context, has func(*membership.Placement) bool) error {
+	w := c.n.coord.Watch()
+	defer w.Close()
+	for !has(c.n.coord.Placement()) {
+		select {
+		case <-w.C():
+		case <-ctx.Done():
+			return fmt.Errorf("%w: the log of member %s does not have the watched prefix yet", ErrUnavailable, c.n.id)
+		}
+	}
+	return nil
+}
+
+// ask sends a message for a feed. It is no call of the application, so it is not measured.
+func (c feedCluster) ask(ctx context.Context, k core.Key, method string, body []byte) ([]byte, error) {
+	call := engine.Call{Request: core.Request{Key: k, Method: method, Body: body}}
+	r, err := c.n.engine.Ask(ctx, call)
+	if err != nil {
+		return nil, ErrClosed
+	}
+	return r.Body, calls.ResultError(&call, r)
+}

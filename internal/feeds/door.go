@@ -1,0 +1,71 @@
+package feeds
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"chainmail/engine/core"
+	"chainmail/engine/kinds"
+	"chainmail/internal/fields"
+)
+
+// Methods of a door.
+const (
+	openMethod = "@open" // no body; the answer is the id of the feed, and its answer to kinds.FeedBegin
+	keysMethod = "@keys" // the id of the feed, and a name; the answer has the next names, or none at the end
+)
+
+// doorOf returns the door for a prefix. No feed has this name, because no type has a slash.
+func doorOf(typ, prefix string) core.Key {
+	return core.Key{Type: core.FeedType, Name: typ + "//" + prefix}
+}
+
+// ForDoor reports whether a message is for a door. It waits for other members while it runs.
+func ForDoor(r *core.Request) bool {
+	return r.Key.Type == core.FeedType && (r.Method == openMethod || r.Method == keysMethod) && strings.Contains(r.Key.Name, "//")
+}
+
+// Watching returns what a watcher's message may reveal: one key, or a prefix followed by "*". It
+// returns false for messages that Watch does not send.
+func Watching(r *core.Request) (core.Key, bool) {
+	switch {
+	case ForDoor(r):
+		typ, prefix, _ := strings.Cut(r.Key.Name, "//")
+		return core.Key{Type: typ, Name: prefix + "*"}, true
+	case r.Key.Type == core.FeedType:
+		typ, _, _ := strings.Cut(r.Key.Name, "/")
+		return core.Key{Type: typ, Name: kinds.FollowedPrefix(r.Body) + "*"}, r.Method == core.WatchMethod
+	}
+	return r.Key, r.Method == core.NewsMethod && kinds.ReadsState(r.Body)
+}
+
+func (k *Keeper) door(e *core.Execute) ([]byte, error) {
+	ctx, done := context.WithTimeout(k.ctx, time.Duration(e.Deadline-e.Now))
+	defer done()
+	typ, prefix, _ := strings.Cut(e.Key.Name, "//")
+	if e.Method == openMethod {
+		return k.open(ctx, typ, prefix)
+	}
+	r := fields.NewReader(e.Body)
+	feed, after := r.Number(), r.Text()
+	if r.Bad() {
+		return nil, &kinds.AppError{Code: kinds.BadRequest, Text: fmt.Sprintf("the message of %d bytes names no feed", len(e.Body))}
+	}
+	names, err := k.cluster.Keys(ctx, core.Watched{ID: feed, Type: typ, Prefix: prefix}, after)
+	var answer []byte
+	for _, name := range names {
+		answer = fields.Append(answer, name)
+	}
+	return answer, err
+}
+
+func (k *Keeper) open(ctx context.Context, typ, prefix string) ([]byte, error) {
+	w, err := k.cluster.Open(ctx, typ, prefix)
+	if err != nil {
+		return nil, err
+	}
+	position, err := k.ask(ctx, w.Feed(), kinds.FeedBegin, nil)
+	return append(fields.AppendNumber(nil, w.ID), position...), err
+}

@@ -1,0 +1,81 @@
+// Package fields writes and reads the parts of small binary formats. A number is an unsigned varint.
+// A text or a byte string is its length and its bytes.
+package fields
+
+import "encoding/binary"
+
+// AppendNumber appends a number.
+func AppendNumber(dst []byte, n uint64) []byte { return binary.AppendUvarint(dst, n) }
+
+// Append appends a text or a byte string.
+func Append[T string | []byte](dst []byte, s T) []byte {
+	return append(AppendNumber(dst, uint64(len(s))), s...)
+}
+
+// Reader reads one part after the other. Once a part is cut off, nothing is left and all further
+// parts are zero. So it is enough to call Bad at the end.
+type Reader struct {
+	rest []byte
+	bad  bool
+}
+
+// NewReader returns a Reader. The byte strings that it returns are parts of data.
+func NewReader(data []byte) Reader { return Reader{rest: data} }
+
+// Bad reports whether a part could not be read.
+func (r *Reader) Bad() bool { return r.bad }
+
+// Fail makes the Reader bad.
+func (r *Reader) Fail() { r.rest, r.bad = nil, true }
+
+// More reports whether something is left.
+func (r *Reader) More() bool { return len(r.rest) > 0 }
+
+// Rest returns what is left, without reading it.
+func (r *Reader) Rest() []byte { return r.rest }
+
+// Take reads n bytes.
+func (r *Reader) Take(n uint64) []byte {
+	if n > uint64(len(r.rest)) {
+		r.Fail()
+		return nil
+	}
+	b := r.rest[:n:n]
+	r.rest = r.rest[n:]
+	return b
+}
+
+// Byte reads one byte.
+func (r *Reader) Byte() byte {
+	if b := r.Take(1); b != nil {
+		return b[0]
+	}
+	return 0
+}
+
+// Number reads a number.
+func (r *Reader) Number() uint64 {
+	x, n := binary.Uvarint(r.rest)
+	if n <= 0 {
+		r.Fail()
+		return 0
+	}
+	r.rest = r.rest[n:]
+	return x
+}
+
+// Bytes reads a byte string.
+func (r *Reader) Bytes() []byte { return r.Take(r.Number()) }
+
+// Text reads a text.
+func (r *Reader) Text() string { return string(r.Bytes()) }
+
+// Pages reads a number, and that many names with their data.
+func (r *Reader) Pages() map[string][]byte {
+	out := map[string][]byte{}
+	for n := r.Number(); n > 0 && !r.bad; n-- {
+		name := r.Text()
+		out[name] = r.Bytes()
+	}
+	return out
+}
