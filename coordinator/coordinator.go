@@ -46,7 +46,6 @@ type local struct {
 	cfg     Config
 	log     hclog.Logger
 	process string // random id of this process, to detect others that run as the same member
-	started time.Time
 	fsm     *fsm
 	stores  *stores
 	raft    *raft.Raft
@@ -77,7 +76,7 @@ func Open(cfg Config) (*Coordinator, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, err
 	}
-	l := &local{cfg: cfg, process: randomID(), started: time.Now(), log: cfg.Logger.Named("coordinator"), places: places{self: cfg.Self}, fsm: newFSM(cfg.Self.Supports), rpcs: make(chan raft.RPC), opened: make(chan struct{}), ended: make(chan struct{})}
+	l := &local{cfg: cfg, process: randomID(), log: cfg.Logger.Named("coordinator"), places: places{self: cfg.Self}, fsm: newFSM(cfg.Self.Supports), rpcs: make(chan raft.RPC), opened: make(chan struct{}), ended: make(chan struct{})}
 	l.ctx, l.stop = context.WithCancel(context.Background())
 	l.found.Store(literal(cfg.RetryJoin))
 	var err error

@@ -405,7 +405,8 @@ func formedAgain(id string) error {
 // again without it. With other lost voters it could elect a leader, and there would be two logs.
 //
 // There are two cases in which it must not stop, because it may have the only copies of keys:
-//   - It kept running, and was only cut off. It asks to be let in, and gets the new log.
+//   - It has been running since the old log worked, so it was only cut off. It asks to be let in,
+//     and gets the new log.
 //   - The old log has a leader. Then it was a mistake to form a new one, and a person has to decide.
 func (c *local) outdated() error {
 	if !hasVote(c.servers(), c.cfg.Self.ID) {
@@ -419,11 +420,14 @@ func (c *local) outdated() error {
 			c.log.Error("there are two logs: one was formed again without this member, but the old one has a leader; stop the members of one of them, and start them again without the directory raft in their data_dir",
 				"member", c.cfg.Self.ID, "version", later.Version)
 		}
-	case c.started.After(time.UnixMilli(later.At)):
+	case !c.hadLeader():
 		return formedAgain(c.cfg.Self.ID)
 	}
 	return nil
 }
+
+// hadLeader reports whether this process has led, or has heard from a leader.
+func (c *local) hadLeader() bool { return c.raft.CommitIndex() > 0 }
 
 // laterLog returns how the log was formed again without a member, according to the voters of the
 // member's log, or nil. led reports whether a voter knows a leader of the member's log.
