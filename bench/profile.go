@@ -30,7 +30,7 @@ const heapRate = 16 << 10
 
 // prepareHeap makes this process ready to write a heap profile, if one is wanted.
 func prepareHeap() {
-	if os.Getenv(profileVariable) != "" {
+	if strings.HasPrefix(filepath.Base(os.Getenv(profileVariable)), "memory") { // it would distort the CPU profiles of other parts
 		runtime.MemProfileRate = heapRate
 	}
 }

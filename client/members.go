@@ -27,8 +27,6 @@ const (
 	// The pauses after a member could not be reached, or none has taken a message.
 	firstPause = 10 * time.Millisecond
 	mostPause  = 500 * time.Millisecond
-	// headRoom is the memory for what is sent with a message's body. More is allocated if needed.
-	headRoom = 192
 )
 
 // members carries messages to the members of a cluster. It follows the placement, which says where
@@ -233,28 +231,36 @@ func (m *members) catchUp() {
 // reached, it sends the message to another member, which passes it on. Only a message that was
 // certainly not run is sent again.
 func (m *members) Ask(ctx context.Context, c engine.Call) (core.Result, error) {
-	return m.carry(ctx, &c, m.id.Add(1))
+	return m.carry(ctx, &call{Call: &c, id: m.id.Add(1)})
 }
 
 // Tell sends a message to the owner of its key and waits until it is accepted there.
 func (m *members) Tell(ctx context.Context, c engine.Call) error {
-	r, err := m.carry(ctx, &c, 0)
+	r, err := m.carry(ctx, &call{Call: &c})
 	if err != nil || r.Code == core.CodeUnknownOutcome { // a message that nobody waits for may be lost
 		return err
 	}
 	return calls.ResultError(&c, r)
 }
 
+// call is a message on its way.
+type call struct {
+	*engine.Call
+	id       uint64 // 0: nobody waits for its result
+	deadline time.Time
+	bound    bool // its context has this deadline
+}
+
+func (c *call) over(ctx context.Context) bool { return ctx.Err() != nil || time.Until(c.deadline) <= 0 }
+
 // carry sends a message until a member has answered it, or may have run it.
-func (m *members) carry(ctx context.Context, c *engine.Call, id uint64) (core.Result, error) {
-	if _, bound := ctx.Deadline(); !bound {
-		var done context.CancelFunc
-		ctx, done = context.WithTimeout(ctx, engine.DefaultTimeout)
-		defer done()
+func (m *members) carry(ctx context.Context, c *call) (core.Result, error) {
+	if c.deadline, c.bound = ctx.Deadline(); !c.bound {
+		c.deadline = time.Now().Add(engine.DefaultTimeout)
 	}
 	for pause := firstPause; ; pause = min(2*pause, mostPause) {
 		v := m.view.Load()
-		r, taken := m.try(ctx, v, c, id)
+		r, taken := m.try(ctx, v, c)
 		if taken {
 			return r, nil
 		}
@@ -263,31 +269,32 @@ func (m *members) carry(ctx context.Context, c *engine.Call, id uint64) (core.Re
 		}
 		select {
 		case <-ctx.Done():
-			return r, nil
 		case <-v.over:
-		case <-time.After(pause):
+		case <-time.After(min(pause, time.Until(c.deadline))):
+		}
+		if c.over(ctx) {
+			return r, nil
 		}
 	}
 }
 
 // try offers a message to the owner of its key and then to the other members, until one takes it.
 // It reports whether one has.
-func (m *members) try(ctx context.Context, v *view, c *engine.Call, id uint64) (r core.Result, taken bool) {
+func (m *members) try(ctx context.Context, v *view, c *call) (r core.Result, taken bool) {
 	owner := v.owner(c.Key)
-	x, _ := v.Member(owner)
 	r = core.Result{Code: core.CodeUnavailable, Version: v.Version, Text: "no member could be reached"}
-	if x.Address != "" && !m.avoids(owner) {
-		if r, taken = m.send(ctx, x, c, id); taken {
+	if x := v.members[owner]; x != nil && x.Address != "" && !m.avoids(owner) {
+		if r, taken = m.send(ctx, x, c); taken {
 			return r, true
 		}
 	}
 	// Begin at another member each time, so that the load of a lost one is divided.
-	for i, n := 0, len(v.Members); i < n && ctx.Err() == nil; i++ {
-		x := v.Members[(int(id)+i)%n]
+	for i, n := 0, len(v.Members); i < n && !c.over(ctx); i++ {
+		x := &v.Members[(int(c.id)+i)%n]
 		if x.ID == owner || x.Down || m.avoids(x.ID) {
 			continue
 		}
-		if r, taken = m.send(ctx, x, c, id); taken {
+		if r, taken = m.send(ctx, x, c); taken {
 			return r, true
 		}
 	}
@@ -330,28 +337,39 @@ func (m *members) await(id string) {
 
 // send sends a message to a member. taken is false if the message was certainly not run there, and
 // another member may run it.
-func (m *members) send(ctx context.Context, to membership.Member, c *engine.Call, id uint64) (r core.Result, taken bool) {
-	deadline, _ := ctx.Deadline()
-	a := &core.Ask{ID: id, Request: c.Request, Deadline: core.Time(margin(time.Until(deadline)))}
+func (m *members) send(ctx context.Context, to *membership.Member, c *call) (r core.Result, taken bool) {
+	var until time.Time
+	if !c.bound {
+		until = c.deadline
+	}
+	b, err := m.t.RequestUntil(ctx, until, to.Address, to.ID, remote.Call, func(dst []byte) []byte { return m.encode(dst, to.ID, c) })
+	if err == nil {
+		r, err = m.answer(to.ID, b)
+	}
+	if err != nil {
+		return m.failed(to, err, c.over(ctx))
+	}
+	return r, r.Code != core.CodeClosing
+}
+
+func (m *members) encode(dst []byte, to string, c *call) []byte {
+	a := &core.Ask{ID: c.id, Request: c.Request, Deadline: core.Time(margin(time.Until(c.deadline)))}
 	a.Path = nil // handlers of another cluster do not wait in this one
 	if !c.First.IsZero() {
 		a.Tried = max(time.Since(c.First), 1)
 	}
-	payload := append(make([]byte, 0, len(m.token)+len(c.Body)+headRoom), m.token...)
-	payload = wire.Append(payload, []core.Message{{From: m.name, To: to.ID, Sent: m.now(), Body: a}}, 0)
-	b, err := m.t.RequestAt(ctx, to.Address, to.ID, remote.Call, payload)
-	if err == nil {
-		r, err = m.answer(to.ID, b)
-	}
-	if err == nil {
-		return r, r.Code != core.CodeClosing
-	}
+	return wire.AppendAsk(append(dst, m.token...), &core.Message{From: m.name, To: to, Sent: m.now()}, a)
+}
+
+// failed is the end of send without an answer. late tells that the caller's time is up, so the member
+// may be well.
+func (m *members) failed(to *membership.Member, err error, late bool) (r core.Result, taken bool) {
 	r.Version = m.view.Load().Version
 	var told *transport.RemoteError
 	switch {
 	case errors.Is(err, transport.ErrUnreachable), errors.Is(err, transport.ErrWrongMember), errors.Is(err, transport.ErrClosed),
 		errors.Is(err, &transport.RemoteError{Code: transport.ClientEarly}):
-		if ctx.Err() == nil {
+		if !late {
 			m.avoid(to.ID)
 		}
 		r.Code, r.Text = core.CodeUnavailable, err.Error()
@@ -365,7 +383,7 @@ func (m *members) send(ctx context.Context, to membership.Member, c *engine.Call
 	case errors.Is(err, transport.ErrBusy):
 		r.Code, r.Text = core.CodeOverloaded, err.Error()
 	default:
-		if ctx.Err() == nil { // the connection was lost
+		if !late { // the connection was lost
 			m.avoid(to.ID)
 		}
 		r.Code, r.Text = core.CodeUnknownOutcome, fmt.Sprintf("member %s has not answered: %v", to.ID, err)
@@ -379,13 +397,9 @@ func margin(left time.Duration) time.Duration { return left - min(left/8, 20*tim
 
 // answer parses a member's answer.
 func (m *members) answer(from string, b []byte) (core.Result, error) {
-	ms, err := wire.Parse(nil, b, 0)
-	if err != nil {
+	var a core.Answer
+	if err := wire.ParseAnswer(b, &a); err != nil {
 		return core.Result{}, err
-	}
-	a, ok := ms[0].Body.(*core.Answer)
-	if !ok {
-		return core.Result{}, fmt.Errorf("the answer is a message of kind %d", ms[0].Body.Kind())
 	}
 	if a.Result.Version > m.view.Load().Version {
 		select {

@@ -12,14 +12,18 @@ import (
 // view is a placement with the rings that place its keys. It never changes.
 type view struct {
 	*membership.Placement
-	seen remote.Seen
-	keys ring.Layout   // where keys are now
-	over chan struct{} // closed when there is a newer view
+	seen    remote.Seen
+	keys    ring.Layout // where keys are now
+	members map[string]*membership.Member
+	over    chan struct{} // closed when there is a newer view
 }
 
 // newView builds the rings of a placement, or takes them from the view before it. That may be nil.
 func newView(p *membership.Placement, seen remote.Seen, old *view) (*view, error) {
-	v := &view{Placement: p, seen: seen, over: make(chan struct{})}
+	v := &view{Placement: p, seen: seen, members: map[string]*membership.Member{}, over: make(chan struct{})}
+	for i := range p.Members {
+		v.members[p.Members[i].ID] = &p.Members[i]
+	}
 	same := func(a, b membership.Kept) bool { return a.Member == b.Member && slices.Equal(a.Ring, b.Ring) }
 	if old != nil && old.Ring == p.Ring && slices.Equal(old.Base, p.Base) && slices.EqualFunc(old.Kept, p.Kept, same) {
 		v.keys = old.keys

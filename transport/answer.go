@@ -59,7 +59,8 @@ type controlServer struct {
 	// because a write may block, and in a synctest bubble time stops while a goroutine waits
 	// for a mutex.
 	turn  chan struct{}
-	spare []byte // for the next write; used by the holder of turn
+	spare []byte   // for the next write; used by the holder of turn
+	sent  []answer // the memory for ready; used by the holder of turn
 
 	mu      sync.Mutex
 	running map[uint64]func() // cancels a request; nil: it has just begun
@@ -276,7 +277,6 @@ func (s *controlServer) done(f frame, size int, b []byte, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.ready = append(s.ready, answer{r, size})
-	s.running[f.correlation] = func() {} // there is nothing to cancel any more
 }
 
 // answersAtOnce is how many bytes of answers go into one write, unless a single one is longer. Each
@@ -291,8 +291,9 @@ func (s *controlServer) sendReady() {
 	runtime.Gosched() // requests that are almost done get their answers into the same write
 	s.mu.Lock()
 	ready := s.ready
-	s.ready = nil
+	s.ready, s.sent = s.sent[:0], ready
 	s.mu.Unlock()
+	defer clear(ready)
 	for len(ready) > 0 {
 		b := s.spare[:0]
 		for len(ready) > 0 && (len(b) == 0 || len(b)+len(ready[0].payload) <= answersAtOnce) {
@@ -390,7 +391,6 @@ func (s *controlServer) cancelAll() {
 
 // leave removes a request that was answered.
 func (s *controlServer) leave(id uint64, size int) {
-	s.cancel(id)
 	s.mu.Lock()
 	delete(s.running, id)
 	s.bytes -= size

@@ -27,14 +27,28 @@ type control struct {
 	peer  Peer
 	began time.Time
 	heard atomic.Int64 // how long after began the last bytes arrived
+	spare sync.Pool    // channels of answered requests
 
 	mu    sync.Mutex
 	next  uint64
-	wait  map[uint64]chan frame // capacity 1: one response each
+	wait  map[uint64]waiter
+	alarm alarm
 	queue []byte
 	old   bool      // the connection needs a new handshake, and takes no more requests
-	used  time.Time // when the last request began or ended
+	used  time.Time // when the last request ended
 	err   error     // why no more requests can be sent
+}
+
+// waiter is a request that waits for its response.
+type waiter struct {
+	response chan frame // capacity 1; a frame of type cancel tells that the time is up
+	until    time.Time  // zero: only its context ends it
+}
+
+// alarm is the one timer for the deadlines of all waiters of a connection.
+type alarm struct {
+	timer *time.Timer
+	at    time.Time // zero: it is not set
 }
 
 // errNotSent means that the connection ended before the request was queued, so another connection
@@ -45,7 +59,7 @@ var errNotSent = errors.New("connection has ended")
 // error of the handler there is a *RemoteError. After ErrUnreachable and ErrBusy, nothing was sent.
 // After other errors, the request may have been carried out.
 func (t *Transport) Request(ctx context.Context, addr string, kind uint8, payload []byte) ([]byte, Peer, error) {
-	return t.request(ctx, addr, "", kind, payload)
+	return t.request(ctx, time.Time{}, addr, "", kind, whole(payload))
 }
 
 // RequestMember is like Request, but finds the member by its id. If another member listens at its
@@ -55,29 +69,36 @@ func (t *Transport) RequestMember(ctx context.Context, member string, kind uint8
 	if !ok {
 		return nil, fmt.Errorf("member %q: %w", member, ErrUnknownMember)
 	}
-	b, _, err := t.request(ctx, addr, member, kind, payload)
+	b, _, err := t.request(ctx, time.Time{}, addr, member, kind, whole(payload))
 	return b, err
 }
 
 // RequestAt is like RequestMember, with an address that the caller knows.
 func (t *Transport) RequestAt(ctx context.Context, addr, member string, kind uint8, payload []byte) ([]byte, error) {
-	b, _, err := t.request(ctx, addr, member, kind, payload)
+	return t.RequestUntil(ctx, time.Time{}, addr, member, kind, whole(payload))
+}
+
+// RequestUntil is like RequestAt, with a deadline for a context that has none. That costs much less
+// than another context. Zero means no deadline. add appends the payload, as for SendFunc.
+func (t *Transport) RequestUntil(ctx context.Context, until time.Time, addr, member string, kind uint8, add func(dst []byte) []byte) ([]byte, error) {
+	b, _, err := t.request(ctx, until, addr, member, kind, add)
 	return b, err
 }
 
-func (t *Transport) request(ctx context.Context, addr, member string, kind uint8, payload []byte) ([]byte, Peer, error) {
-	if most := limit(t.requests()) - 4; len(payload) > most {
-		return nil, Peer{}, fmt.Errorf("request of %d bytes, at most %d: %w", len(payload), most, ErrTooBig)
-	}
+func whole(payload []byte) func([]byte) []byte {
+	return func(dst []byte) []byte { return append(dst, payload...) }
+}
+
+func (t *Transport) request(ctx context.Context, until time.Time, addr, member string, kind uint8, add func([]byte) []byte) ([]byte, Peer, error) {
 	for again := true; ; again = false {
-		c, err := t.control(ctx, addr)
+		c, err := t.control(ctx, until, addr)
 		if err != nil {
 			return nil, Peer{}, err
 		}
 		if member != "" && c.peer.Member != member {
 			return nil, c.peer, fmt.Errorf("wanted member %s at %s, %s answers: %w", member, addr, c.peer.Member, ErrWrongMember)
 		}
-		b, err := c.request(ctx, kind, payload)
+		b, err := c.request(ctx, until, kind, add)
 		if again && errors.Is(err, errNotSent) {
 			continue
 		}
@@ -94,7 +115,7 @@ func (t *Transport) requests() Class {
 }
 
 // control returns the connection to an address. Concurrent callers wait for the same dial.
-func (t *Transport) control(ctx context.Context, addr string) (*control, error) {
+func (t *Transport) control(ctx context.Context, until time.Time, addr string) (*control, error) {
 	t.mu.Lock()
 	c := t.controls[addr]
 	if c == nil {
@@ -107,13 +128,13 @@ func (t *Transport) control(ctx context.Context, addr string) (*control, error) 
 			most = t.limits.ClientCalls
 		}
 		c = &control{t: t, class: class, addr: addr, up: make(chan struct{}), over: make(chan struct{}), free: make(chan struct{}, most),
-			wake: make(chan struct{}, 1), wait: map[uint64]chan frame{}, used: time.Now(), began: time.Now()}
+			wake: make(chan struct{}, 1), wait: map[uint64]waiter{}, used: time.Now(), began: time.Now()}
 		t.controls[addr] = c
 		t.wg.Add(1)
 		go c.run()
 	}
 	t.mu.Unlock()
-	if err := c.opened(ctx); err != nil {
+	if err := c.opened(ctx, until); err != nil {
 		return nil, fmt.Errorf("%s at %s: %w: %w", c.class, addr, ErrUnreachable, err)
 	}
 	if c.conn == nil { // the dial failed: err is set before up is closed
@@ -124,14 +145,15 @@ func (t *Transport) control(ctx context.Context, addr string) (*control, error) 
 
 // opened waits until the dial has ended. A client does not wait long, because it can ask another
 // member.
-func (c *control) opened(ctx context.Context) error {
+func (c *control) opened(ctx context.Context, until time.Time) error {
 	select {
 	case <-c.up:
 		return nil
 	default:
 	}
+	ctx, done := bounded(ctx, until)
+	defer done()
 	if c.class == ClassClient {
-		var done context.CancelFunc
 		ctx, done = context.WithTimeoutCause(ctx, hangsAfter, errors.New("it does not answer"))
 		defer done()
 	}
@@ -185,9 +207,11 @@ func (c *control) read() error {
 		}
 		f.payload = append([]byte(nil), f.payload...)
 		c.mu.Lock()
-		ch := c.wait[f.correlation]
+		ch := c.wait[f.correlation].response
 		delete(c.wait, f.correlation)
-		c.used = time.Now()
+		if len(c.wait) == 0 {
+			c.used = time.Now()
+		}
 		c.mu.Unlock()
 		if ch != nil { // nil: its caller has given up
 			ch <- f
@@ -207,8 +231,11 @@ func (c *control) end(err error) {
 	if c.err == nil {
 		c.err = err
 	}
-	for id, ch := range c.wait {
-		close(ch)
+	if c.alarm.timer != nil {
+		c.alarm.timer.Stop()
+	}
+	for id, w := range c.wait {
+		close(w.response)
 		delete(c.wait, id)
 	}
 }
@@ -347,18 +374,15 @@ func (c *control) failure() error {
 	return c.err
 }
 
-func (c *control) request(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
-	select {
-	case c.free <- struct{}{}:
-		defer func() { <-c.free }()
-	case <-c.over:
-	case <-ctx.Done():
-		return nil, fmt.Errorf("%d requests to %s are on their way: %w: %w", cap(c.free), c.addr, ErrBusy, context.Cause(ctx))
+func (c *control) request(ctx context.Context, until time.Time, kind uint8, add func([]byte) []byte) ([]byte, error) {
+	if err := c.enter(ctx, until); err != nil {
+		return nil, err
 	}
-	if ctx.Err() != nil { // select chooses at random if both are ready
+	defer func() { <-c.free }()
+	if ctx.Err() != nil {
 		return nil, fmt.Errorf("request to %s is too late: %w: %w", c.addr, ErrBusy, context.Cause(ctx))
 	}
-	id, ch, err := c.ask(ctx, kind, payload)
+	id, ch, err := c.ask(ctx, until, kind, add)
 	if err != nil {
 		return nil, err
 	}
@@ -367,26 +391,90 @@ func (c *control) request(ctx context.Context, kind uint8, payload []byte) ([]by
 		if !ok {
 			return nil, c.failure()
 		}
-		if f.typ == failure {
+		switch c.spare.Put(ch); f.typ {
+		case response:
+			return f.payload, nil
+		case failure:
 			return nil, parseFailure(f.payload)
 		}
-		return f.payload, nil
+		err = context.DeadlineExceeded
 	case <-ctx.Done():
-		c.mu.Lock()
+		err = context.Cause(ctx)
+	}
+	c.mu.Lock()
+	delete(c.wait, id)
+	c.used = time.Now()
+	c.mu.Unlock()
+	c.push(frame{typ: cancel, correlation: id})
+	return nil, err
+}
+
+// enter waits until fewer requests are in progress than the connection allows. They all end with the
+// connection.
+func (c *control) enter(ctx context.Context, until time.Time) error {
+	select {
+	case c.free <- struct{}{}:
+		return nil
+	default:
+	}
+	ctx, done := bounded(ctx, until)
+	defer done()
+	select {
+	case c.free <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("%d requests to %s are on their way: %w: %w", cap(c.free), c.addr, ErrBusy, context.Cause(ctx))
+	}
+}
+
+func bounded(ctx context.Context, until time.Time) (context.Context, context.CancelFunc) {
+	if until.IsZero() {
+		return ctx, func() {}
+	}
+	return context.WithDeadline(ctx, until)
+}
+
+// watch makes sure that the alarm is not later than a deadline. The caller holds mu.
+func (c *control) watch(until time.Time) {
+	a := &c.alarm
+	switch {
+	case until.IsZero() || !a.at.IsZero() && !until.Before(a.at):
+		return
+	case a.timer == nil:
+		a.timer = time.AfterFunc(time.Until(until), c.expire)
+	default:
+		a.timer.Reset(time.Until(until))
+	}
+	a.at = until
+}
+
+// expire ends the requests whose time is up.
+func (c *control) expire() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.alarm.at = time.Time{}
+	for id, w := range c.wait {
+		if w.until.IsZero() || time.Until(w.until) > 0 {
+			c.watch(w.until)
+			continue
+		}
 		delete(c.wait, id)
-		c.mu.Unlock()
-		c.push(frame{typ: cancel, correlation: id})
-		return nil, context.Cause(ctx)
+		w.response <- frame{typ: cancel}
 	}
 }
 
 // ask queues a request. It returns the request's number and the channel for the response.
-func (c *control) ask(ctx context.Context, kind uint8, payload []byte) (uint64, chan frame, error) {
+func (c *control) ask(ctx context.Context, until time.Time, kind uint8, add func([]byte) []byte) (uint64, chan frame, error) {
 	var left time.Duration
 	if d, ok := ctx.Deadline(); ok {
 		left = max(time.Until(d), time.Millisecond)
+	} else if !until.IsZero() {
+		left = max(time.Until(until), time.Millisecond)
 	}
-	ch := make(chan frame, 1)
+	ch, _ := c.spare.Get().(chan frame)
+	if ch == nil {
+		ch = make(chan frame, 1)
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.err != nil {
@@ -399,12 +487,16 @@ func (c *control) ask(ctx context.Context, kind uint8, payload []byte) (uint64, 
 		return 0, nil, fmt.Errorf("requests to %s: %d bytes wait: %w", c.addr, len(c.queue), ErrBusy)
 	}
 	c.next++
-	c.wait[c.next] = ch
-	c.used = time.Now()
 	start := len(c.queue)
-	c.queue = beginFrame(c.queue, kind, request, c.next)
-	c.queue = appendRequest(c.queue, left, payload)
-	endFrame(c.queue, start)
-	c.awake()
+	q := add(appendRequest(beginFrame(c.queue, kind, request, c.next), left, nil))
+	if size := len(q) - start - headerSize; size > limit(c.class) {
+		return 0, nil, fmt.Errorf("request of %d bytes, at most %d: %w", size, limit(c.class), ErrTooBig)
+	}
+	endFrame(q, start)
+	c.queue, c.wait[c.next] = q, waiter{ch, until}
+	c.watch(until)
+	if start == 0 { // otherwise the writer was woken for the frames before
+		c.awake()
+	}
 	return c.next, ch, nil
 }

@@ -96,10 +96,7 @@ func Parse(dst []core.Message, src []byte, now core.Time) ([]core.Message, error
 		head.Share = share
 		out = append(out, head)
 	}
-	if c.err == nil && c.left() > 0 {
-		c.fail(ErrCorrupt)
-	}
-	if c.err != nil {
+	if c.end() != nil {
 		clear(out[len(dst):])
 		return dst, fmt.Errorf("parse %d messages, the last of kind %d, %d bytes: %w", n, k, len(src), c.err)
 	}
@@ -235,22 +232,7 @@ func next[T any](free *[]T, left int) *T {
 func (c *coder) body(b core.Body) {
 	switch b := b.(type) {
 	case *core.Ask:
-		c.u64(&b.ID)
-		c.uv(&b.Again)
-		c.key(&b.Key)
-		c.word(&b.Method)
-		c.bytes(&b.Body)
-		c.str(&b.RequestID, maxName)
-		c.span(&b.Tried)
-		c.flag(&b.Drawn)
-		if b.Drawn {
-			c.uv(&b.Over)
-		}
-		c.path(&b.Path)
-		c.flag(&b.ReadLocal)
-		c.str(&b.Metadata, core.MostMetadata)
-		c.flag(&b.Pass)
-		c.deadline(&b.Deadline)
+		c.ask(b)
 	case *core.Answer:
 		c.answer(b)
 	case *core.Prepare:
@@ -305,6 +287,25 @@ func (c *coder) body(b core.Body) {
 	default:
 		c.bulk(b)
 	}
+}
+
+func (c *coder) ask(b *core.Ask) {
+	c.u64(&b.ID)
+	c.uv(&b.Again)
+	c.key(&b.Key)
+	c.word(&b.Method)
+	c.bytes(&b.Body)
+	c.str(&b.RequestID, maxName)
+	c.span(&b.Tried)
+	c.flag(&b.Drawn)
+	if b.Drawn {
+		c.uv(&b.Over)
+	}
+	c.path(&b.Path)
+	c.flag(&b.ReadLocal)
+	c.str(&b.Metadata, core.MostMetadata)
+	c.flag(&b.Pass)
+	c.deadline(&b.Deadline)
 }
 
 func (c *coder) agreement(b *core.Accepted) {

@@ -34,6 +34,13 @@ func Once(id string, first time.Time) Option {
 	return func(c *engine.Call) { c.RequestID, c.First, c.Drawn = id, first, false }
 }
 
+func with(c engine.Call, opts []Option) engine.Call {
+	for _, o := range opts {
+		o(&c)
+	}
+	return c
+}
+
 // Caller makes calls. It may be used from any goroutine.
 type Caller struct {
 	Config
@@ -380,9 +387,7 @@ func (x *Caller) repeat(ctx context.Context, reads bool, typ, key, method string
 // Restore gives a key the pages that it had in a snapshot. It repeats the message like Once.
 func (x *Caller) Restore(ctx context.Context, typ, key string, pages map[string][]byte, overwrite bool, opts ...Option) (kinds.Restored, error) {
 	c := engine.Call{Request: core.Request{Key: core.Key{Type: typ, Name: key}, Method: kinds.RestoreMethod, Body: kinds.AppendRestore(nil, pages, overwrite)}, Shown: "restore"}
-	for _, o := range opts {
-		o(&c)
-	}
+	c = with(c, opts)
 	x.begin(&c)
 	defer x.end(&c)
 	r, err := x.send(ctx, &c, how{again: true})
@@ -394,8 +399,8 @@ func (x *Caller) Restore(ctx context.Context, typ, key string, pages map[string]
 
 func (x *Caller) call(ctx context.Context, typ, key, method string, body []byte, opts []Option) (engine.Call, error) {
 	c := engine.Call{Request: core.Request{Key: core.Key{Type: typ, Name: key}, Method: method, Body: body}}
-	for _, o := range opts {
-		o(&c)
+	if len(opts) > 0 { // with them, the call needs memory on the heap
+		c = with(c, opts)
 	}
 	bad := func(format string, args ...any) (engine.Call, error) {
 		return c, &Error{Class: ErrRejected, Type: typ, Key: key, Method: method, Text: fmt.Sprintf(format, args...)}

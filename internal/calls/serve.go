@@ -17,17 +17,24 @@ func (x *Caller) Begin(c engine.Call, left time.Duration, answer func(core.Resul
 		answer(x.failed(err))
 		return nil
 	}
-	began := x.Measures.begin()
-	cancel, err := x.Start(c, left, func(r core.Result) {
-		if !began.IsZero() {
-			x.Measures.end(&c, began, ResultError(&c, r))
-		}
-		answer(r)
-	})
+	cancel, err := x.Start(c, left, x.measured(c.Key, c.Method, answer))
 	if err != nil {
 		answer(x.failed(ErrClosed))
 	}
 	return cancel
+}
+
+// measured returns a function that counts a call and then passes its result on.
+func (x *Caller) measured(k core.Key, method string, answer func(core.Result)) func(core.Result) {
+	began := x.Measures.begin()
+	if began.IsZero() {
+		return answer
+	}
+	return func(r core.Result) {
+		c := engine.Call{Request: core.Request{Key: k, Method: method}}
+		x.Measures.end(&c, began, ResultError(&c, r))
+		answer(r)
+	}
 }
 
 // Pass sends a client's message, and does not wait for an answer.

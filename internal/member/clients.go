@@ -76,15 +76,14 @@ func (c *clients) welcome(client transport.Identity, certificate string) transpo
 
 var errNotAllowed = errors.New("the client's token and certificate allow no calls")
 
+// answerRoom is the memory for what is sent with the body of an answer. More is allocated if needed.
+const answerRoom = 96
+
 // call begins to carry a client's message to its actor. After an error, answer is not called.
 func (c *clients) call(payload []byte, may func(typ, method string) bool, delay func(sent core.Time) time.Duration, answer func([]byte, error)) (cancel func(), err error) {
-	ms, err := wire.Parse(nil, payload, 0)
-	if err != nil {
-		return nil, err
-	}
-	a, ok := ms[0].Body.(*core.Ask)
-	if !ok || len(ms) > 1 {
-		return nil, fmt.Errorf("a request has %d messages, the first of kind %d; clients may only send one message to a key", len(ms), ms[0].Body.Kind())
+	head, a := &core.Message{}, &core.Ask{}
+	if err := wire.ParseAsk(payload, head, a); err != nil {
+		return nil, fmt.Errorf("parse a client's call: %w", err)
 	}
 	if err := barred(a); err != nil {
 		return nil, err
@@ -99,7 +98,7 @@ func (c *clients) call(payload []byte, may func(typ, method string) bool, delay 
 		}
 	}
 	c.carrier.lastAsk.Store(int64(c.Engine.Now()))
-	aged(a, delay(ms[0].Sent))
+	aged(a, delay(head.Sent))
 	call := engine.Call{Request: a.Request}
 	if a.RequestID != "" && (a.Tried > 0 || !a.Drawn) {
 		call.First = time.Now().Add(-max(a.Tried, 1))
@@ -107,7 +106,7 @@ func (c *clients) call(payload []byte, may func(typ, method string) bool, delay 
 	left, id := min(time.Duration(a.Deadline), core.MostWait), a.ID
 	reply := func(r core.Result) {
 		r.Version = max(r.Version, c.latest().Version)
-		answer(wire.Append(nil, []core.Message{{From: c.ID, Body: &core.Answer{ID: id, Result: r}}}, 0), nil)
+		answer(wire.AppendAnswer(make([]byte, 0, answerRoom+len(r.Body)), c.ID, &core.Answer{ID: id, Result: r}), nil)
 	}
 	if id == 0 {
 		reply(c.Pass(call, left))

@@ -1,0 +1,64 @@
+package wire
+
+import (
+	"fmt"
+
+	"chainmail/engine/core"
+)
+
+// A client's call and its answer each have a frame of their own. These functions have the format of
+// Append and Parse at the time 0. They allocate neither a list of messages nor a body.
+
+// AppendAsk appends a frame with one Ask. It ignores the body of head.
+func AppendAsk(dst []byte, head *core.Message, a *core.Ask) []byte {
+	c := newCoder(dst, false, 0)
+	defer c.free()
+	c.single(head, core.KindAsk)
+	c.ask(a)
+	return c.b
+}
+
+// ParseAsk parses a frame that must have one Ask.
+func ParseAsk(src []byte, head *core.Message, a *core.Ask) error {
+	c := newCoder(src, true, 0)
+	defer c.free()
+	c.single(head, core.KindAsk)
+	c.ask(a)
+	return c.end()
+}
+
+// AppendAnswer appends a frame with one Answer.
+func AppendAnswer(dst []byte, from string, a *core.Answer) []byte {
+	c := newCoder(dst, false, 0)
+	defer c.free()
+	c.single(&core.Message{From: from}, core.KindAnswer)
+	c.answer(a)
+	return c.b
+}
+
+// ParseAnswer parses a frame that must have one Answer.
+func ParseAnswer(src []byte, a *core.Answer) error {
+	c := newCoder(src, true, 0)
+	defer c.free()
+	c.single(&core.Message{}, core.KindAnswer)
+	c.answer(a)
+	return c.end()
+}
+
+// single codes what comes before the body of a frame's only message.
+func (c *coder) single(head *core.Message, want core.Kind) {
+	c.head(head)
+	n, kind := c.size(1, messageLeast), uint8(want)
+	c.u8(&kind)
+	if c.u8(&head.Share); n != 1 || kind != uint8(want) {
+		c.fail(fmt.Errorf("%d messages, the first of kind %d; only one message of kind %d is allowed: %w", n, kind, want, ErrCorrupt))
+	}
+}
+
+// end returns why a frame could not be decoded, or nil. Nothing may be left of it.
+func (c *coder) end() error {
+	if c.left() > 0 {
+		c.fail(ErrCorrupt)
+	}
+	return c.err
+}
