@@ -72,6 +72,7 @@ type Bolt struct {
 
 	free chan struct{} // holds a token while the other file of the journal is free; see wait
 	full chan position // a file of the journal that waits for its checkpoint
+	pace pace
 
 	part       int                // see checkpointPart
 	scrubEvery time.Duration      // the pause between two checks of the whole file
@@ -99,7 +100,7 @@ func OpenBolt(path string, o Owner) (*Bolt, Start, error) {
 
 func newBolt(path string, o Owner) *Bolt {
 	return &Bolt{path: path, owner: o, part: checkpointPart, scrubEvery: scrubEvery, heads: [2]heads{{}, {}},
-		free: make(chan struct{}, 1), full: make(chan position, 1), failed: make(chan struct{})}
+		free: make(chan struct{}, 1), full: make(chan position, 1), pace: pace{moved: make(chan struct{}, 1)}, failed: make(chan struct{})}
 }
 
 // start opens the files and starts the goroutines.
@@ -366,6 +367,7 @@ func (b *Bolt) append(ctx context.Context, puts []core.Put, placement *core.Plac
 	if b.record = record; cap(record) > mostKept {
 		b.record = nil
 	}
+	b.pace.wait(b.journal.pos, b.journal.most)
 	if b.journal.full(len(record)) {
 		if err := b.wait(ctx); err != nil {
 			return err

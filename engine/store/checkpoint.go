@@ -2,6 +2,7 @@ package store
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -57,8 +58,23 @@ func gather(records [][]byte) (changes, error) {
 			all.placement = placement
 		}
 	}
-	slices.SortStableFunc(all.puts, func(a, b entry) int { return bytes.Compare(a.k, b.k) })
+	all.puts = byKey(all.puts)
 	return all, nil
+}
+
+// byKey returns puts sorted by key. Those of one copy keep their order. slices.SortStableFunc would
+// take several times as long.
+func byKey(puts []entry) []entry {
+	order := make([]int32, len(puts))
+	for i := range order {
+		order[i] = int32(i)
+	}
+	slices.SortFunc(order, func(a, b int32) int { return cmp.Or(bytes.Compare(puts[a].k, puts[b].k), int(a-b)) })
+	out := make([]entry, len(puts))
+	for i, at := range order {
+		out[i] = puts[at]
+	}
+	return out
 }
 
 // next takes the puts of the next copy, and combines them, so that the copy is written once.
@@ -135,6 +151,7 @@ func (b *Bolt) checkpoints(ctx context.Context) {
 				b.fail(err)
 				return
 			}
+			b.pace.set(0, 1)
 			b.free <- struct{}{}
 		case <-ctx.Done():
 			return
@@ -157,11 +174,12 @@ func (b *Bolt) checkpoint(ctx context.Context, from position) error {
 	if err != nil {
 		return fmt.Errorf("journal %s: %w", f.path, err)
 	}
-	for part := b.part; len(all.puts) > 0; {
+	for part, total := b.part, len(all.puts); len(all.puts) > 0; {
 		began := time.Now()
 		if err := b.update(func(w *writer) error { return w.applySome(ctx, &all, part) }); err != nil {
 			return err
 		}
+		b.pace.set(len(all.puts), total)
 		if time.Since(began) > checkpointTime {
 			part = max(part/2, b.part/leastShare, 1)
 		} else {
@@ -231,6 +249,7 @@ func (b *Bolt) turn() error {
 	}
 	b.first = b.journal.next
 	b.heads = [2]heads{{}, b.heads[0]}
+	b.pace.set(1, 1)
 	b.full <- full
 	return nil
 }

@@ -103,6 +103,7 @@ func (b *Bolt) replay(from position) ([]contents, error) {
 	}
 	if b.first = from.next; len(parts) > 1 {
 		b.first = parts[0].next
+		b.pace.set(1, 1)
 		b.full <- from
 	} else {
 		b.free <- struct{}{}

@@ -1,0 +1,48 @@
+package store
+
+import (
+	"sync/atomic"
+	"time"
+)
+
+// pace slows writes down while they are faster than checkpoints. Otherwise they would fill the journal,
+// and one of them would wait for seconds. Other members would take that for a disk that hangs.
+type pace struct {
+	left  atomic.Int64  // the part of the running checkpoint that is not done, in paceParts
+	moved chan struct{} // capacity 1: left has changed
+}
+
+const (
+	paceParts = 1 << 16
+	// paceMost is the longest delay of one write. A checkpoint that hangs stops writes only when the
+	// journal is full.
+	paceMost = 2 * checkpointTime
+)
+
+func (p *pace) set(left, total int) {
+	p.left.Store(int64(left) * paceParts / int64(total))
+	select {
+	case p.moved <- struct{}{}:
+	default:
+	}
+}
+
+// ahead reports whether writes have used too much of a file of the journal. They may use the first half
+// immediately, and the second one as the checkpoint of the other file advances.
+func (p *pace) ahead(used, size int64) bool {
+	return min(used, size) > size-size*p.left.Load()/(2*paceParts)
+}
+
+// wait delays a write while writes are ahead.
+func (p *pace) wait(used, size int64) {
+	if !p.ahead(used, size) {
+		return
+	}
+	for most := time.After(paceMost); p.ahead(used, size); {
+		select {
+		case <-p.moved:
+		case <-most:
+			return
+		}
+	}
+}
