@@ -116,7 +116,7 @@ func (c *committer) end() {
 
 // commit makes a batch durable and then carries out its other effects.
 func (c *committer) commit(batch []core.Effect) error {
-	var puts []core.Put
+	puts := make([]core.Put, 0, len(batch))
 	var placement *core.Placement
 	for _, x := range batch {
 		if p, ok := x.(*core.Persist); ok {

@@ -140,6 +140,7 @@ func Start(cfg Config) (*Engine, error) {
 	e.start = e.clock()
 	e.ctx, e.stop = context.WithCancel(context.Background())
 	e.cores, e.joint.Joint = core.NewShares(cfg.Core, core.Shares, e.Now(), cfg.Saved), core.NewJoint(core.Shares)
+	e.cfg.Saved = nil // it would keep every stored value in memory, also after it was replaced
 	n := cfg.Workers
 	if n == 0 {
 		n = runtime.GOMAXPROCS(0) / 2
