@@ -60,7 +60,7 @@ func TestWatch(t *testing.T) {
 			}
 		}()
 		lines := 0
-		for e, err := range diaries.Watch(ctx, c, "d", "") {
+		for e, err := range diaries.Watch(ctx, x, "d", "") {
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -72,7 +72,12 @@ func TestWatch(t *testing.T) {
 			}
 			switch lines {
 			case 10:
-				go c.Kill(c.Owner("diary", "d"))
+				owner := c.Owner("diary", "d")
+				c.Kill(owner)
+				c.Restart(owner)
+				c.Settle()
+			case 20:
+				c.Change(3, 0, 1, 2)
 			case writes:
 				<-seen
 				return
@@ -121,15 +126,11 @@ func TestWatchValue(t *testing.T) {
 		if got := fmt.Sprint(seen); got != "[1 false 2 false  true 3 false]" {
 			t.Errorf("seen %s", got)
 		}
-		for _, err := range kv.Watch(ctx, "k", first) {
-			if !errors.Is(err, client.ErrPastGone) || !errors.Is(err, chainmail.ErrPastGone) {
-				t.Errorf("a stamp from before the history has the error %v", err)
-			}
+		if err := firstError(kv.Watch(ctx, "k", first)); !errors.Is(err, client.ErrPastGone) || !errors.Is(err, chainmail.ErrPastGone) {
+			t.Errorf("a stamp from before the history has the error %v", err)
 		}
-		for _, err := range kv.Watch(ctx, "k", "yesterday") {
-			if err == nil {
-				t.Error("a token may be any text")
-			}
+		if firstError(kv.Watch(ctx, "k", "yesterday")) == nil {
+			t.Error("a token may be any text")
 		}
 		brief, done := context.WithTimeout(ctx, time.Minute)
 		defer done()

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"chainmail/chainmailtest"
 	"chainmail/internal/api"
@@ -63,6 +64,9 @@ func TestKeysAreListedWhileMembersAreDown(t *testing.T) {
 				wait = "1s"
 			}
 			code, out := ask(t, append(args, "--timeout", wait, "--http-addr", web.URL)...)
+			for end := time.Now().Add(time.Minute); code != exitOK && !strings.Contains(out, x.says) && time.Now().Before(end); {
+				code, out = ask(t, append(args, "--timeout", wait, "--http-addr", web.URL)...) // the reason may have come too late
+			}
 			if code != x.code || !strings.Contains(out, x.says) {
 				t.Errorf("%v after member %d was killed: code %d, %s", args, x.kill, code, out)
 			}

@@ -48,6 +48,8 @@ type agent struct {
 	leave    chan bool // the API was asked to leave; true: pinned keys may be lost. Capacity 1: one request is enough
 	lifeline io.Reader // if not nil, the agent stops when it ends
 	raftSink *prometheus.Registry
+
+	adapt func(*chainmail.Config) // see Run
 }
 
 func (c *cli) agentCmd() *cobra.Command {
@@ -71,6 +73,7 @@ func (c *cli) agentCmd() *cobra.Command {
 			return err
 		}
 		a.cfg.Node.Types = c.types
+		a.adapt = c.adapt
 		a.log = hclog.NewInterceptLogger(&hclog.LoggerOptions{Name: c.name, Level: a.cfg.LogLevel, JSONFormat: a.cfg.LogJSON, Output: c.talk})
 		return a.run(cmd.Context())
 	}}
@@ -227,6 +230,9 @@ func (a *agent) start(ctx context.Context) error {
 	a.cfg.Node.Logger = logging.Slog(a.log)
 	a.cfg.Node.Version = version
 	a.cfg.Node.BeforeGoing = func(context.Context) { a.stopHTTP() }
+	if a.adapt != nil {
+		a.adapt(&a.cfg.Node)
+	}
 	a.bridgeRaftMetrics()
 	if a.node, err = chainmail.Start(ctx, a.cfg.Node); err != nil {
 		l.Close()

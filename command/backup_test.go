@@ -54,8 +54,10 @@ func TestBackupUnderLoad(t *testing.T) {
 	})
 	const keys, idle = 12, 300
 	first := time.Now()
+	patient, done := context.WithTimeout(t.Context(), 10*time.Minute)
+	defer done()
 	for i := range idle {
-		if n, err := book.AskOnce(t.Context(), from, fmt.Sprint("idle", i), "id", first, 7); n != 7 || err != nil {
+		if n, err := book.AskOnce(patient, from, fmt.Sprint("idle", i), "id", first, 7); n != 7 || err != nil {
 			t.Fatal(n, err)
 		}
 	}
@@ -114,7 +116,7 @@ func TestBackupUnderLoad(t *testing.T) {
 	history.Check()
 	for n, c := range to {
 		for i := range idle {
-			if sum, err := book.AskOnce(t.Context(), c, fmt.Sprint("idle", i), "id", first, 7); sum != 7 || err != nil {
+			if sum, err := book.AskOnce(patient, c, fmt.Sprint("idle", i), "id", first, 7); sum != 7 || err != nil {
 				t.Errorf("with %d members, a repeated booking returns %d, %v; want 7", n, sum, err)
 			}
 		}

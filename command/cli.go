@@ -16,6 +16,8 @@ import (
 	"syscall"
 	"time"
 
+	"chainmail"
+
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
@@ -30,8 +32,9 @@ var version = "dev"
 // cli holds what all commands share: streams, global flags and the API client's settings. Each
 // command is a method.
 type cli struct {
-	name      string             // of the program
-	types     []actor.Registered // of its members, besides kv and counter
+	name      string                  // of the program
+	types     []actor.Registered      // of its members, besides kv and counter
+	adapt     func(*chainmail.Config) // see Run
 	in        io.Reader
 	out, talk io.Writer         // stdout for data, stderr for messages
 	inside    http.RoundTripper // answers requests to inside://HOST; only tests set it

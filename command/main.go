@@ -30,6 +30,8 @@ import (
 	"path/filepath"
 	"strings"
 
+	"chainmail"
+
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
@@ -73,10 +75,14 @@ func usage(format string, args ...any) error { return fail(exitUsage, "", format
 
 // Main runs the command that the program's arguments name, and ends the process. Its members have
 // the given actor types, besides kv and counter.
-func Main(types ...actor.Registered) {
+func Main(types ...actor.Registered) { os.Exit(Run(nil, types...)) }
+
+// Run is like Main, but returns the exit code. If the command runs a member, configure may first change
+// its configuration, for example to add interceptors or traces. It may be nil.
+func Run(configure func(*chainmail.Config), types ...actor.Registered) int {
 	name := strings.TrimSuffix(filepath.Base(os.Args[0]), ".exe")
-	c := &cli{name: name, types: types, in: os.Stdin, out: os.Stdout, talk: os.Stderr}
-	os.Exit(c.run(context.Background(), os.Args[1:]))
+	c := &cli{name: name, types: types, adapt: configure, in: os.Stdin, out: os.Stdout, talk: os.Stderr}
+	return c.run(context.Background(), os.Args[1:])
 }
 
 // run is the whole program, except for the process: it returns the exit code.

@@ -317,3 +317,22 @@ func (x *stuck) test(t *testing.T) {
 		return !listed
 	})
 }
+
+// A change that replaces the running one asks about all members that will leave, not only about its own.
+func TestRetargetNamesAllThatLeave(t *testing.T) {
+	now := time.Now()
+	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(time.Until(now)) // as in TestStuckChange
+		s := &scene{t: t, Cluster: chainmailtest.New(t, chainmailtest.Options{Members: 5})}
+		s.fill(100 << 10)
+		s.do("cluster limits --rate 1KiB")
+		s.remove(4)
+		time.Sleep(time.Second)
+		var talk bytes.Buffer
+		c := &cli{name: "cluster", out: &talk, talk: &talk, inside: s}
+		code := c.run(t.Context(), strings.Fields("change apply --retarget --remove m3 --http-addr inside://localhost"))
+		if code != exitUsage || !strings.Contains(talk.String(), "Removes m3, m4 from") {
+			t.Errorf("code %d\n%s", code, &talk)
+		}
+	})
+}

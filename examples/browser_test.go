@@ -151,6 +151,14 @@ func (b *browser) click(selector string) {
 	}
 }
 
+// choose presses a button with the keyboard. That also works while the button moves.
+func (b *browser) choose(selector string) {
+	b.t.Helper()
+	var done bool
+	b.run(fmt.Sprintf("document.querySelector(%q).focus(); true", selector), &done)
+	b.press("Enter")
+}
+
 // write types a text where the cursor is.
 func (b *browser) write(text string) { b.call("Input.insertText", map[string]any{"text": text}, nil) }
 

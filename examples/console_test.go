@@ -31,6 +31,7 @@ func TestConsole(t *testing.T) {
 		return actor.None{}, ctx.Err()
 	})
 	cfg := chainmail.Config{Types: []actor.Registered{stuck}, HTTPAddr: "127.0.0.1:1/ops"}
+	cfg.Raft.Heartbeat, cfg.Membership.DownAfter = 2*time.Second, 3*time.Second // the browser takes the processors
 	nodes, err := local.Start(ctx, cfg, "a", "b", "c")
 	for _, n := range nodes {
 		defer n.Close()
@@ -90,21 +91,22 @@ func TestConsole(t *testing.T) {
 
 	login("change")
 	b.shows("members", "Change")
-	b.click("#edit")
+	b.choose("#edit")
 	b.shows("plan", "Choose who joins or leaves")
 	b.click("#plan input[value=d]")
 	b.shows("plan", "1 step: +d")
-	b.click("#apply")
+	b.choose("#apply")
 	b.shows("change", "+d, copying")
 	b.shows("change", "Waiting for d")
-	b.click("[data-steer=pause]")
+	b.choose("[data-steer=pause]")
 	b.shows("change", "Resume")
-	b.click("[data-steer=resume]")
+	b.choose("[data-steer=resume]")
 	b.shows("change", "Pause")
 	b.readable()
-	b.click("#abort")
+	b.choose("#abort")
 	b.click("#sure button")
 	b.shows("change", "")
+	b.choose("#events button")
 	b.shows("events", "aborted")
 
 	nodes[2].Abort()

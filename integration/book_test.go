@@ -52,6 +52,7 @@ var before = map[string]string{
 `,
 	"Back up": `cluster kv put greeting hello
 `,
+	"Abort a change": stuckChange,
 	"Restore": `cluster kv put greeting hello
 cluster kv put other world
 cluster snapshot save monday.snap
@@ -70,16 +71,21 @@ trap 'kill $(jobs -p); wait; umount $hosts/host3/data' EXIT
 ssh host3 'systemctl stop; mv data was; mkdir data; mount -t tmpfs -o size=12m none data; cp was/* data -r; systemctl start'
 ` + manyKeys + `
 ssh host3 'wait $(<pid) || true'
+until cluster members | grep -q '^m3 .* down '; do sleep 0.1; done
 `,
-	"A change is stuck": newMember + manyKeys + `
-cluster limits --rate 1KiB
-cluster change apply --add m4 --detach
-`,
+	"A change is stuck": stuckChange,
 	"Most voters are lost": `
 kill -9 $(<$hosts/host1/pid) $(<$hosts/host2/pid)
 until cluster operator recover --plan >plan 2>&1; do sleep 0.1; done
 `,
 }
+
+// stuckChange begins a change that would take hours.
+const stuckChange = newMember + manyKeys + `
+cluster limits --rate 1KiB
+cluster change apply --add m4 --detach
+until [[ $(cluster change status) = *"no more than"* ]]; do sleep 0.1; done
+`
 
 // manyKeys writes 12 MB.
 const manyKeys = `
@@ -95,7 +101,7 @@ ssh host4 systemctl enable --now cluster-agent
 `
 
 // atOnce is how many tasks are tested at the same time. Most of the time is waiting.
-const atOnce = 6
+const atOnce = 4
 
 // The commands of each task in docs/operations.md print what the text below them shows. Each task
 // begins with the cluster that the first one has formed. The commands of docs/alerts.md are one task.

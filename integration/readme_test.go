@@ -59,12 +59,18 @@ func TestReadmeOwnCluster(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "bank/main.go"), []byte(program), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	out, err := shell(t, dir, block("sh"), "CLUSTER_HTTP_ADDR=127.0.0.1:"+http+"0")
-	if err != nil || !strings.Contains(out, "\n10 <nil>\n") || !strings.Contains(out, "\n20 <nil>\n") || !strings.Contains(out, "m0 m1 m3") {
+	out, err := shell(t, dir, block("sh")+watchOnce, "CLUSTER_HTTP_ADDR=127.0.0.1:"+http+"0")
+	if err != nil || !strings.Contains(out, "\n10 <nil>\n") || !strings.Contains(out, "\n20 <nil>\n") || !strings.Contains(out, "m0 m1 m3") || !strings.Contains(out, `"Balance":20`) {
 		logs, _ := exec.Command("sh", "-c", "tail -n 20 "+dir+"/bank/*.log").CombinedOutput()
 		t.Fatalf("%v\n%s\n%s", err, out, logs)
 	}
 }
+
+// watchOnce is the other terminal of the README, until it has shown something.
+const watchOnce = `./bank watch account alice >watched &
+until [ -s watched ]; do sleep 0.1; done
+cat watched
+`
 
 // tenPorts returns the first digits of ten ports that only this test uses.
 func tenPorts(t *testing.T) string {

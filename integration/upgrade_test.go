@@ -4,7 +4,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strconv"
-	"strings"
 	"syscall"
 	"testing"
 
@@ -12,10 +11,6 @@ import (
 	"chainmail/internal/process"
 	"chainmail/internal/upgrade"
 )
-
-// olderProgram is the commit of the program that TestUpgrade replaces by the present one. After each
-// release, set it to the commit of that release: members are upgraded from one release to the next.
-const olderProgram = "2089874"
 
 // TestUpgrade replaces the programs of all members, one after the other and under load: by the present
 // one, back to the older one, and forward again. Then it raises the cluster version. No caller sees an
@@ -42,8 +37,13 @@ func TestUpgrade(t *testing.T) {
 	finalized := false
 	c.rolling(with(newer), with(older), with(newer), func(m *process.Member) {
 		if !finalized {
+			expect(t, c, 1, "upgrade finalize", "watch", "kv", "--prefix", "")
 			expect(t, c, 0, "all members support "+newest, "upgrade", "status")
 			expect(t, c, 0, "cluster version "+newest+", the newest that its members support", "upgrade", "finalize", "--yes")
+			for _, err := range c.client.WatchAll(patient(t), "kv", "", "") {
+				c.must(err)
+				break
+			}
 			finalized = true
 		}
 	})
@@ -60,18 +60,15 @@ func TestUpgrade(t *testing.T) {
 	}
 }
 
-// buildOlder builds integration/member as it was in the commit olderProgram.
+// buildOlder builds integration/member from the sources of the older build.
 func buildOlder(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
-	binary := filepath.Join(dir, "older")
-	script := `git -C "$(git rev-parse --show-toplevel)" archive ` + olderProgram + ` | tar -x -C "$0" && cd "$0" && go build -trimpath -o older ./integration/member`
-	if out, err := exec.Command("bash", "-o", "pipefail", "-c", script, dir).CombinedOutput(); err != nil {
-		hint := ""
-		if strings.Contains(string(out), "not a valid object name") {
-			hint = "; this clone lacks the commit: git fetch --unshallow"
-		}
-		t.Fatalf("build the program of commit %s: %v%s\n%s", olderProgram, err, hint, out)
+	if err := process.CheckOutOlder(dir); err != nil {
+		t.Fatal(err)
 	}
-	return binary
+	if out, err := exec.Command("go", "build", "-C", dir, "-trimpath", "-o", "older", "./integration/member").CombinedOutput(); err != nil {
+		t.Fatalf("build the older program: %v\n%s", err, out)
+	}
+	return filepath.Join(dir, "older")
 }

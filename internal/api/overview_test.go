@@ -41,6 +41,10 @@ func TestOverview(t *testing.T) {
 	defer close(goOn)
 	c := NewClient([]string{serve(t, NewServer(n, Options{Version: "7"})).URL}, "", nil)
 	defer c.Close()
+	first, err := c.Overview(patient) // keys are hot only for some seconds
+	if err != nil {
+		t.Fatal(err)
+	}
 	var o Overview
 	for end := time.Now().Add(time.Minute); len(o.Late) == 0 || o.Late[0].Calls < 3 || len(o.Minutes) == 0 || o.Minutes[0].Calls < 20; time.Sleep(50 * time.Millisecond) {
 		if o, err = c.Overview(patient); err != nil || time.Now().After(end) {
@@ -50,7 +54,7 @@ func TestOverview(t *testing.T) {
 	if k := o.Late[0]; k.Type != "slow" || k.Key != odd || !strings.Contains(k.Why, "is running hold") || k.Age < 500*time.Millisecond {
 		t.Errorf("the key that waits: %+v", k)
 	}
-	if k := o.Hot; len(k) != 1 || k[0].Type != "counter" || k[0].Key != odd || k[0].Member != "dev" || k[0].Rate <= 0 {
+	if k := first.Hot; len(k) != 1 || k[0].Type != "counter" || k[0].Key != odd || k[0].Member != "dev" || k[0].Rate <= 0 {
 		t.Errorf("busy keys: %+v", k)
 	}
 	if m := o.Minutes[0]; m.Calls != 20 || m.Failed != 0 || m.Rate <= 0 || m.P50 <= 0 || m.P99 < m.P50 {

@@ -3,6 +3,7 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -43,8 +44,8 @@ func Add(ctx context.Context, cfg chainmail.Config, id string, known ...*chainma
 	for _, n := range known {
 		cfg.RetryJoin = append(cfg.RetryJoin[:len(cfg.RetryJoin):len(cfg.RetryJoin)], n.Addr())
 	}
-	cfg.Raft.Heartbeat = heartbeat
-	cfg.Membership.DownAfter = downAfter
+	cfg.Raft.Heartbeat = cmp.Or(cfg.Raft.Heartbeat, heartbeat)
+	cfg.Membership.DownAfter = cmp.Or(cfg.Membership.DownAfter, downAfter)
 	n, err := chainmail.Start(ctx, cfg)
 	if err != nil {
 		return nil, err

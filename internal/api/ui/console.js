@@ -293,10 +293,11 @@ async function propose() {
   try {
     const p = await send("changes:plan", { add, remove, retarget: Boolean(all.change) });
     if (plan !== mine) return; // the choice has changed meanwhile
+    const leave = p.steps.filter(s => s.step.startsWith("-")).map(s => s.step.slice(1)); // also those of the running change
     const wrong = p.checks.filter(c => !c.ok);
     say(make("p", {}, `${p.steps.length} ${p.steps.length === 1 ? "step" : "steps"}: ${p.steps.map(s => s.step.replace(/^-/, "−")).join(", then ")}`),
       make("p", {}, p.estimate ? `About ${short(p.estimate.keys)} copies move, ${short(p.estimate.bytes)}B.` : "It is not known how much moves."),
-      ...remove.length ? [make("p", {}, `Then the ${remove.length === 1 ? "process" : "processes"} of ${remove.join(" and ")} will end.`)] : [],
+      ...leave.length ? [make("p", {}, `Then the ${leave.length === 1 ? "process" : "processes"} of ${leave.join(" and ")} will end.`)] : [],
       ...wrong.map(c => make("p", { class: c.warning ? "" : "wrong" }, c.why)));
     Object.assign(mine, { add, remove, retarget: Boolean(all.change), expect_version: p.version, by: "console" });
     $("#apply").disabled = wrong.some(c => !c.warning);
