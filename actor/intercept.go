@@ -50,7 +50,7 @@ type Message struct{ Type, Key, Method string }
 //
 // Of a stream, interceptors see the message that begins it, not its parts. A watcher of a key sends
 // a message with the method "watch" each time it asks for further changes. For a watcher of many
-// keys, the key is the prefix followed by "*". When it begins, it also sends one to each key.
+// keys, the key is the prefix followed by "*". To allow that is to allow all these keys.
 // Timers, reminders and Self.Do are no calls.
 type Interceptor func(ctx context.Context, m Message, next func(context.Context) error) error
 

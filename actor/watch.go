@@ -68,10 +68,13 @@ func pagesFrom(pages map[string][]byte) core.Pages {
 	return core.NewPages(kept)
 }
 
-// Events returns events with the states that read makes of pages.
+// Events returns events with the states that read makes of pages. It leaves out those without a key.
 func Events[T any](in iter.Seq2[Event[map[string][]byte], error], read func(pages map[string][]byte) (T, error)) iter.Seq2[Event[T], error] {
 	return func(yield func(Event[T], error) bool) {
 		for e, err := range in {
+			if e.Key == "" && err == nil {
+				continue
+			}
 			out := Event[T]{Key: e.Key, Token: e.Token, Deleted: e.Deleted}
 			if err == nil && !e.Deleted {
 				out.State, err = read(e.State)
@@ -107,6 +110,7 @@ func WatchPages(ctx context.Context, a Asker, typ, key, token string) iter.Seq2[
 }
 
 // WatchAllPages is WatchAll for keys of any type. A state consists of pages, which must not be changed.
+// An event without a key only has a newer token.
 func WatchAllPages(ctx context.Context, a Asker, typ, prefix, token string) iter.Seq2[Event[map[string][]byte], error] {
 	ask := func(ctx context.Context, k core.Key, method string, body []byte) ([]byte, error) {
 		return insist(ctx, a, Call{Type: k.Type, Key: k.Name, Method: method, Body: body})

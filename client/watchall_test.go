@@ -102,6 +102,7 @@ func TestWatchAllLargestValues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := chainmailtest.New(t, chainmailtest.Options{}).Client()
 		put(t, x, "a", nil)
+		token := pulled(t, x.KV().WatchAll(within(t, time.Second), "", ""))().Token
 		put(t, x, "b", nil)
 		next := pulled(t, x.KV().WatchAll(within(t, time.Minute), "", ""))
 		if e := next(); e.Key != "a" || e.Token != "" {
@@ -112,7 +113,7 @@ func TestWatchAllLargestValues(t *testing.T) {
 			put(t, x, "a", value(i))
 			time.Sleep(time.Second)
 		}
-		token := next().Token
+		next()
 		for i := range byte(6) {
 			if e := next(); !bytes.Equal(e.State, value(i)) {
 				t.Fatalf("change %d has another value", i)
@@ -201,10 +202,10 @@ func TestWatchAllRefuses(t *testing.T) {
 		put(t, x, "mine/a", nil)
 		pulled(t, x.KV().WatchAll(t.Context(), "mine/", ""))()
 		for _, call := range []actor.Call{
-			{Type: "@feed", Key: "counter//mine/", Method: "@open"},
-			{Type: "@feed", Key: "unknown//mine/", Method: "@open"},
-			{Type: "@feed", Key: "kv//", Method: "@open"},
-			{Type: "@feed", Key: "kv//", Method: "@keys", Body: []byte{1, 0}},
+			{Type: "@feed", Key: "counter/@open/mine/", Method: "@open"},
+			{Type: "@feed", Key: "unknown/@open/mine/", Method: "@open"},
+			{Type: "@feed", Key: "kv/@open/", Method: "@open"},
+			{Type: "@feed", Key: "kv/@keys/", Method: "@keys", Body: []byte{1, 0}},
 			{Type: "@feed", Key: "kv/1", Method: "@watch", Body: fields.Append(nil, "yours/")},
 			{Type: "@feed", Key: "counter/1", Method: "@watch", Body: fields.Append(nil, "mine/")},
 			{Type: "@feed", Key: "kv/1", Method: "@done"},
@@ -213,6 +214,37 @@ func TestWatchAllRefuses(t *testing.T) {
 		} {
 			if _, err := x.AskActor(t.Context(), call); !errors.Is(err, client.ErrRejected) {
 				t.Errorf("%s of %s/%s: %v", call.Method, call.Type, call.Key, err)
+			}
+		}
+	})
+}
+
+// States that are too large for the feed alternate with small ones. The watcher is late, so it reads
+// later states in their place. The key must not go back in time after that.
+func TestWatchAllLargeStates(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		type file struct {
+			Writes int
+			Data   []byte
+		}
+		files := actor.NewType("file", actor.Options[file]{})
+		resize := actor.Handle(files, "resize", func(_ context.Context, f *file, size int) (actor.None, error) {
+			*f = file{f.Writes + 1, make([]byte, size)}
+			return actor.None{}, nil
+		})
+		x := chainmailtest.New(t, chainmailtest.Options{Members: 1, Types: []actor.Registered{files}}).Client()
+		next := pulled(t, files.WatchAll(within(t, time.Minute), x, "", ""))
+		for i, size := range []int{1, 2 << 20, 1, 2, 3} {
+			if _, err := resize.Ask(t.Context(), x, "a", size); err != nil {
+				t.Fatal(err)
+			}
+			if time.Sleep(time.Second); i == 0 {
+				next()
+			}
+		}
+		for i := range 4 {
+			if e := next(); e.State.Writes != 5 {
+				t.Errorf("event %d shows write %d, want 5", i+2, e.State.Writes)
 			}
 		}
 	})

@@ -459,11 +459,12 @@ func (c *control) expire() {
 			continue
 		}
 		delete(c.wait, id)
-		w.response <- frame{typ: cancel}
+		w.response <- frame{typ: cancel} // never blocks: only who removes a waiter sends to it
 	}
 }
 
-// ask queues a request. It returns the request's number and the channel for the response.
+// ask queues a request. It returns the request's number and the channel for the response. add
+// writes directly into the queue, so it runs under the lock.
 func (c *control) ask(ctx context.Context, until time.Time, kind uint8, add func([]byte) []byte) (uint64, chan frame, error) {
 	var left time.Duration
 	if d, ok := ctx.Deadline(); ok {

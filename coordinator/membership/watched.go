@@ -55,7 +55,7 @@ func (p *Placement) watch(c Watch) Result {
 	case len(c.Prefix) > MaxPrefix:
 		return invalid("the prefix to watch has %d bytes; at most %d are allowed", len(c.Prefix), MaxPrefix)
 	case len(p.Watched) >= MaxWatched:
-		return invalid("%d prefixes are watched, which is the limit; watch a shorter prefix that covers several, or wait for an hour after the last watcher of one has ended", MaxWatched)
+		return invalid("%d prefixes are watched, which is the limit; a prefix is free an hour after its last watcher; then watch a shorter one first, which covers several", MaxWatched)
 	}
 	// Owners that do not know of it must not write any more.
 	p.Watched = append(slices.Clip(p.Watched), Watched{p.Revision + 1, c.Type, c.Prefix})

@@ -25,7 +25,7 @@ const (
 	MostRequests = 3584 << 10
 	// MostHistory bounds the pages in which a watched key keeps its last changes.
 	MostHistory = 3 << 20
-	// MostNews bounds the pages with the changes of a key that feeds lack.
+	// MostNews is the room that a key has beyond MostHistory for the changes that feeds lack.
 	MostNews = 768 << 10
 	// MostMessage is the largest message between members: one whole copy, after small ones that
 	// together are as large as an answer to a Pull.

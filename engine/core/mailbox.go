@@ -26,6 +26,8 @@ const (
 	NewsMethod = "@news"
 	// WorkMethod asks a feed which keys it lacks changes of, and waits until there are some.
 	WorkMethod = "@work"
+	// DoneMethod brings changes to a feed.
+	DoneMethod = "@done"
 )
 
 // held is a message at the owner of its key, from its arrival until it is answered.

@@ -269,8 +269,14 @@ type Request struct {
 	Metadata  string // see internal/metadata; at most MostMetadata bytes
 }
 
-// size returns what a message counts for Limits.HeldBytes.
-func (r *Request) size() int { return len(r.Body) + len(r.Metadata) }
+// size returns what a message counts for Limits.HeldBytes. Changes on the way to a feed do not count,
+// because a low limit would stop the feed permanently. Each feed gets one such message at a time.
+func (r *Request) size() int {
+	if r.Method == DoneMethod && r.Key.Type == FeedType {
+		return 0
+	}
+	return len(r.Body) + len(r.Metadata)
+}
 
 // Code is the outcome of a call or of a request to a replica.
 type Code uint8

@@ -19,7 +19,7 @@ import (
 //	@past.work/KEY    a key that may have changes that the feed lacks, see task
 //
 // Owners of keys tell the feed which keys are due. Then somebody works: for each task, it takes the
-// news of the key and brings them here. That is done only if the task has not changed meanwhile. So
+// news of the key and brings them here. They count only if nobody has brought others meanwhile. So
 // any number of workers may work at the same time, at any members, and repeat what they do.
 //
 //	owner of a key ──@due──► feed ──@work──► worker ──@news──► owner of the key
@@ -33,8 +33,8 @@ import (
 const (
 	FeedDue   = "@due"          // the output of AppendDue
 	FeedWork  = core.WorkMethod // the name of the last task that the worker has got, or nothing; the answer is for ParseTasks
-	FeedDone  = "@done"         // the output of AppendDone
-	FeedBegin = "@begin"        // the answer is for NewFollower
+	FeedDone  = core.DoneMethod // the output of AppendDone
+	FeedBegin = "@begin"        // the answer is for ParsePosition
 )
 
 // FeedBatch is the size from which on a message to or from a feed takes no further entry.
@@ -87,8 +87,8 @@ func entryName(n uint64) string { return fmt.Sprintf("%s/%012x", core.HistoryPre
 // task is a key that may have changes that the feed lacks.
 type task struct {
 	key   string
-	told  core.Stamp // the feed has all changes up to this one; zero: up to the last one that the key was told of
-	entry uint64     // with told: the entry that has this change
+	told  core.Stamp // the last change of the key that this task has brought; zero: none
+	since core.Stamp // of the feed when told was set; what a worker has asked before that is outdated
 }
 
 func taskName(key string) string {
@@ -98,16 +98,15 @@ func taskName(key string) string {
 
 func parseTask(data []byte) task {
 	r := newReader(data)
-	return task{r.Text(), r.stamp(), r.Number()}
+	return task{r.Text(), r.stamp(), r.stamp()}
 }
 
 func (t *task) page() core.Change {
 	b := fields.Append(nil, t.key)
-	return core.Change{Name: taskName(t.key), Data: binary.AppendUvarint(appendStamp(b, t.told), t.entry)}
+	return core.Change{Name: taskName(t.key), Data: appendStamp(appendStamp(b, t.told), t.since)}
 }
 
-// put changes or adds a task. Its page has a new stamp afterwards, so that nobody who works on it now
-// can end it.
+// put changes or adds a task. Its page gets a new stamp, so that no worker that has it now can end it.
 func (f *feed) put(e *core.Execute, x *core.Executed, t task) {
 	ch := t.page()
 	if old, ok := e.State.Get(ch.Name); ok {
@@ -129,7 +128,7 @@ func RunFeed(e *core.Execute) *core.Executed {
 	case core.WatchMethod:
 		f.entries(e, x)
 	case FeedBegin:
-		f.begin(e, x)
+		f.end(e, x)
 	case FeedDue:
 		f.due(e, x)
 	case FeedWork:
@@ -165,7 +164,7 @@ func AppendDue(b []byte, key string) []byte {
 
 func (f *feed) due(e *core.Execute, x *core.Executed) {
 	for r := newReader(e.Body); r.More(); {
-		t := task{key: r.Text()}
+		t := task{key: r.Text(), since: e.Next}
 		if p, ok := e.State.Get(taskName(t.key)); ok {
 			t = parseTask(p.Data)
 		}
@@ -190,7 +189,7 @@ func (f *feed) tasksAfter(state core.Pages, name string) (b []byte) {
 	for p := range state.Under(workPrefix, name) {
 		t := parseTask(p.Data)
 		b = fields.Append(fields.Append(appendStamp(b, p.Stamp), p.Name), t.key)
-		b = appendStamp(appendStamp(b, t.told), f.position(t.entry+1))
+		b = appendStamp(b, t.told)
 		if n++; n == tasksAtOnce {
 			break
 		}
@@ -198,23 +197,21 @@ func (f *feed) tasksAfter(state core.Pages, name string) (b []byte) {
 	return b
 }
 
-// begin answers with the position from which on a new watcher has to read. A key may not know yet
-// that the feed has its last changes. So the position is before these.
-func (f *feed) begin(e *core.Execute, x *core.Executed) {
-	from := f.next
-	for p := range e.State.Under(workPrefix, "") {
-		if t := parseTask(p.Data); !t.told.IsZero() {
-			from = min(from, t.entry)
-		}
-	}
-	if from < f.first {
-		x.AppCode, x.Text, x.Body = Internal, fmt.Sprintf("%s waits for a key whose last changes it has dropped", e.Key), []byte("unavailable")
-		return
-	}
+// end answers with the position after the last entry.
+func (f *feed) end(e *core.Execute, x *core.Executed) {
 	if _, ok := e.State.Get(feedPage); !ok {
 		x.Changes = append(x.Changes, f.page())
 	}
-	x.Body = appendStamp(nil, f.position(from))
+	x.Body = appendStamp(nil, f.position(f.next))
+}
+
+// ParsePosition decodes the answer to FeedBegin.
+func ParsePosition(b []byte) (core.Stamp, error) {
+	r := newReader(b)
+	if at := r.stamp(); !r.Bad() {
+		return at, nil
+	}
+	return core.Stamp{}, appErr(Internal, "cannot decode %d bytes as a position in a feed", len(b))
 }
 
 // entries answers a watcher, see Follower.Next. The answer has the position to continue from, and the
@@ -240,7 +237,7 @@ func (f *feed) entries(e *core.Execute, x *core.Executed) {
 	x.Body = append(appendStamp(nil, f.position(n)), entries...)
 }
 
-// done takes what a worker brings, see AppendDone. A task that has changed since is left as it is.
+// done takes what a worker brings, see AppendDone. It ignores what is outdated.
 func (f *feed) done(e *core.Execute, x *core.Executed) {
 	type result struct {
 		task
@@ -253,7 +250,8 @@ func (f *feed) done(e *core.Execute, x *core.Executed) {
 		stamp, name, news := r.stamp(), r.Text(), r.Bytes()
 		p, ok := e.State.Get(name)
 		switch {
-		case !ok || p.Stamp != stamp:
+		case !ok || stamp.Less(parseTask(p.Data).since):
+		case len(news) == 0 && p.Stamp != stamp: // the key has become due again
 		case len(news) == 0:
 			f.work -= uint64(core.PageSize(p.Name, p.Data))
 			x.Changes = append(x.Changes, core.Change{Name: name, Delete: true})
@@ -274,7 +272,7 @@ func (f *feed) done(e *core.Execute, x *core.Executed) {
 	}
 	for _, t := range all {
 		f.add(e, x, append(fields.Append(nil, t.key), t.news...), had)
-		t.told, t.entry = t.last, f.next-1
+		t.told, t.since = t.last, e.Next
 		f.put(e, x, t.task)
 	}
 }
@@ -302,17 +300,17 @@ func (f *feed) drop(e *core.Execute, x *core.Executed) {
 
 // Task is the work on one key that may have changes that a feed lacks.
 type Task struct {
-	Name     string
-	Key      string
-	stamp    core.Stamp
-	told, at core.Stamp
+	Name  string
+	Key   string
+	stamp core.Stamp
+	told  core.Stamp
 }
 
 // ParseTasks decodes the answer to FeedWork. It has no tasks if there was no work for a while.
 func ParseTasks(b []byte) (out []Task, err error) {
 	r := newReader(b)
 	for r.More() {
-		out = append(out, Task{stamp: r.stamp(), Name: r.Text(), Key: r.Text(), told: r.stamp(), at: r.stamp()})
+		out = append(out, Task{stamp: r.stamp(), Name: r.Text(), Key: r.Text(), told: r.stamp()})
 	}
 	if r.Bad() {
 		return nil, appErr(Internal, "cannot decode %d bytes as tasks of a feed", len(b))
@@ -321,7 +319,7 @@ func ParseTasks(b []byte) (out []Task, err error) {
 }
 
 // Message returns the message with core.NewsMethod that the task's key has to get.
-func (t *Task) Message(feed uint64) []byte { return appendTake(nil, feed, t.told, t.at) }
+func (t *Task) Message(feed uint64) []byte { return appendTake(nil, feed, t.told) }
 
 // AppendDone encodes the answer of a task's key for FeedDone. One message may have several.
 func AppendDone(b []byte, t *Task, answer []byte) []byte {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"slices"
 	"testing"
 
 	"chainmail/engine/core"
@@ -80,11 +81,8 @@ func (w *watchedKeys) work(r *rand.Rand) (did int) {
 }
 
 // begin returns a Follower that has read all keys, the stamps of their states, and the events.
-func (w *watchedKeys) begin() (*Follower, map[string]core.Stamp, []Change) {
-	f, err := NewFollower("", w.ask(FeedBegin, nil).Body)
-	if err != nil {
-		w.t.Fatal(err)
-	}
+func (w *watchedKeys) begin(r *rand.Rand) (*Follower, map[string]core.Stamp, []Change) {
+	f := NewFollower("", w.end())
 	var all []Change
 	read := map[string]core.Stamp{}
 	for name := range w.keys {
@@ -99,7 +97,20 @@ func (w *watchedKeys) begin() (*Follower, map[string]core.Stamp, []Change) {
 		read[name] = state.Stamp
 		all = append(all, f.Read(name, state)...)
 	}
-	return f, read, append(all, f.AllRead()...)
+	for _, name := range slices.Sorted(maps.Keys(read)) {
+		for len(w.news(name, AppendAwait(nil, feedOfAll[0].ID, read[name]))) == 0 {
+			w.work(r)
+		}
+	}
+	return f, read, append(all, f.AllRead(w.end())...)
+}
+
+func (w *watchedKeys) end() core.Stamp {
+	at, err := ParsePosition(w.ask(FeedBegin, nil).Body)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return at
 }
 
 // TestFeed lets watchers follow keys that are written and deleted all the time. They must see each
@@ -112,6 +123,9 @@ func TestFeed(t *testing.T) {
 		read, seen, token := map[string]core.Stamp{}, map[string]int{}, ""
 		check := func(all []Change) {
 			for _, c := range all {
+				if token = c.Token; c.Key == "" {
+					continue
+				}
 				k := w.keys[c.Key]
 				i := k.after(c.Stamp) - 1
 				if want := k.states[i]; len(c.State) != len(want) || !maps.EqualFunc(want, c.State, func(a string, b []byte) bool { return a == string(b) }) {
@@ -122,9 +136,6 @@ func TestFeed(t *testing.T) {
 						t.Fatalf("change %d of %s was seen after %d changes", i, c.Key, seen[c.Key])
 					}
 					seen[c.Key]++
-				}
-				if c.Token != "" {
-					token = c.Token
 				}
 			}
 		}
@@ -151,7 +162,7 @@ func TestFeed(t *testing.T) {
 			case f == nil:
 				if r.IntN(20) == 0 {
 					var all []Change
-					f, read, all = w.begin()
+					f, read, all = w.begin(r)
 					for name, stamp := range read {
 						seen[name] = w.keys[name].after(stamp)
 					}

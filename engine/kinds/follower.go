@@ -5,47 +5,48 @@ import (
 	"chainmail/internal/fields"
 )
 
-// Follower puts together what somebody sees who watches all keys with a prefix. First it reads the
-// present state of each key, see Read. Then it follows the feed, see Follow.
+// Follower puts together what a watcher of all keys with a prefix sees. A new watcher takes these steps:
 //
-// The feed may have some changes that were already part of the states that were read. The Follower
-// leaves them out. Until it is past them, there is no token to continue with. It holds back the last
-// event until then, so that every watcher gets one.
+//  1. It notes the end of the feed, see NewFollower.
+//  2. It reads the present state of each key, see Read.
+//  3. It waits until the feed has all changes in these states, see AppendAwait.
+//  4. It notes the end of the feed again, see AllRead.
+//  5. It follows the feed from the first position on, see Follow.
+//
+// Between the two positions, the Follower leaves out the changes that are part of the states. Another
+// process could not do that, so there are no tokens before the second position. The last event is held
+// back until then, and gets the first token.
 type Follower struct {
 	prefix  string
 	at      core.Stamp            // position in the feed
-	known   map[string]core.Stamp // the position up to which the state that was read of a key has the changes
-	settled core.Stamp            // the highest of these positions
-	reads   bool                  // keys are still being read
+	read    map[string]core.Stamp // of the states that were read; nil after the second position
+	settled core.Stamp            // the second position; zero before AllRead
 	held    *Change
 }
 
 // Change is an event of one of many keys.
 type Change struct {
-	Key   string
+	Key   string // "": nothing has changed, but there is a newer token
 	Token string // "": the present states are not complete yet
 	Stamp core.Stamp
 	Lost  bool              // the state has to be read from the key, which may have a later one
 	State map[string][]byte // empty: the key has no state
 }
 
-// NewFollower returns a Follower that reads all keys first. begin is the answer to FeedBegin.
-func NewFollower(prefix string, begin []byte) (*Follower, error) {
-	r := newReader(begin)
-	f := &Follower{prefix: prefix, at: r.stamp(), known: map[string]core.Stamp{}, reads: true}
-	if r.Bad() {
-		return nil, appErr(Internal, "a feed begins with %d bytes that are no position", len(begin))
-	}
-	return f, nil
+// NewFollower returns a Follower that reads all keys first. end is the answer to FeedBegin.
+func NewFollower(prefix string, end core.Stamp) *Follower {
+	return &Follower{prefix: prefix, at: end, read: map[string]core.Stamp{}}
 }
 
 // Resume returns a Follower that continues from the position in a token.
-func Resume(prefix string, at core.Stamp) *Follower { return &Follower{prefix: prefix, at: at} }
+func Resume(prefix string, at core.Stamp) *Follower {
+	return &Follower{prefix: prefix, at: at, settled: at}
+}
 
 // Read takes the state of a key. It returns the events that can be shown now.
 func (f *Follower) Read(key string, s State) []Change {
-	if s.at.Epoch == f.at.Epoch && f.at.Less(s.at) {
-		f.known[key], f.settled = s.at, higher(f.settled, s.at)
+	if s.changed {
+		f.read[key] = s.Stamp
 	}
 	if len(s.Pages) == 0 {
 		return nil
@@ -53,20 +54,14 @@ func (f *Follower) Read(key string, s State) []Change {
 	return f.show(Change{Key: key, Stamp: s.Stamp, State: s.Pages})
 }
 
-// AllRead is called after all keys were read.
-func (f *Follower) AllRead() []Change {
-	f.reads = false
+// AllRead takes the second position. It returns the events that can be shown now.
+func (f *Follower) AllRead(end core.Stamp) []Change {
+	f.settled = end
 	return f.release()
 }
 
 // Next returns the message with core.WatchMethod that the feed has to get.
 func (f *Follower) Next() []byte { return appendStamp(fields.Append(nil, f.prefix), f.at) }
-
-// NextAfter returns what Follower.Next will return after an answer of the feed that is not empty.
-func NextAfter(prefix string, answer []byte) []byte {
-	r := newReader(answer)
-	return Resume(prefix, r.stamp()).Next()
-}
 
 // FollowedPrefix returns the prefix in a message of Follower.Next.
 func FollowedPrefix(message []byte) string {
@@ -74,39 +69,42 @@ func FollowedPrefix(message []byte) string {
 	return r.Text()
 }
 
+// NextAfter returns what Follower.Next will return after an answer of the feed that is not empty.
+func NextAfter(prefix string, answer []byte) []byte {
+	r := newReader(answer)
+	return Resume(prefix, r.stamp()).Next()
+}
+
 // Follow takes the answer of the feed to Next. It returns the events that can be shown now.
 func (f *Follower) Follow(answer []byte) (out []Change, err error) {
 	if len(answer) == 0 {
-		return nil, nil
+		return f.release(), nil
 	}
 	r := newReader(answer)
 	end := r.stamp()
 	for r.More() {
-		n := r.Number()
-		entry := newReader(r.Bytes())
+		n, entry := r.Number(), newReader(r.Bytes())
 		key := entry.Text()
 		events, err := ParseEvents(entry.Rest())
 		if err != nil || r.Bad() || entry.Bad() {
 			return out, appErr(Internal, "cannot decode entry %d of a feed", n)
 		}
-		skip := f.at.Seq - min(f.at.Seq, n<<entryShift) // changes of the entry that were shown before
-		at := core.Stamp{Epoch: f.at.Epoch, Seq: n << entryShift}
-		shown := !at.Less(f.known[key])
 		var state map[string][]byte
 		for i, event := range events {
 			state = event.Apply(state)
-			if at.Seq++; shown && uint64(i) >= skip {
-				f.at = at
+			if after := n<<entryShift + uint64(i+1); after > f.at.Seq && f.read[key].Less(event.Stamp) {
+				if f.at.Seq = after; i == len(events)-1 { // so the token outlives this entry
+					f.at.Seq = (n + 1) << entryShift
+				}
 				out = append(out, f.show(Change{Key: key, Stamp: event.Stamp, Lost: event.Lost, State: state})...)
 			}
 		}
-		f.at.Seq = (n + 1) << entryShift
+	}
+	if f.at != end {
+		f.at = end
 		out = append(out, f.release()...)
 	}
-	if f.at = end; !f.at.Less(f.settled) {
-		f.known = nil
-	}
-	return append(out, f.release()...), nil
+	return out, nil
 }
 
 // show returns the event that was held back, and holds this one back instead. Once there are tokens,
@@ -119,14 +117,17 @@ func (f *Follower) show(c Change) (out []Change) {
 	return append(out, f.release()...)
 }
 
-// release returns the event that was held back if there is a token for it.
+// release returns the present token, with the event that was held back. It returns nil if there is no
+// token yet.
 func (f *Follower) release() []Change {
-	if f.held == nil || f.reads || f.at.Less(f.settled) {
+	if f.settled.IsZero() || f.at.Less(f.settled) {
 		return nil
 	}
-	c := *f.held
-	c.Token = StampString(f.at)
-	f.held = nil
+	var c Change
+	if f.held != nil {
+		c = *f.held
+	}
+	c.Token, f.held, f.read = StampString(f.at), nil, nil
 	return []Change{c}
 }
 

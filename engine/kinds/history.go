@@ -128,12 +128,15 @@ func touched(e *core.Execute, x *core.Executed) (names []string) {
 
 func (h *history) record(e *core.Execute, x *core.Executed, names []string) {
 	name, data := h.changeName(h.next), before(e.State, names)
-	size := uint64(core.PageSize(name, data))
 	drop := func() { x.Changes = append(x.Changes, h.drop(e.State)) }
 	most := uint64(historyBytes)
 	if len(e.Feeds) > 0 {
 		most = besideNews
 	}
+	if uint64(core.PageSize(name, data)) > most {
+		data = nil
+	}
+	size := uint64(core.PageSize(name, data))
 	for h.first < h.next && (h.next-h.first == historyMost || h.bytes+size > most) {
 		drop()
 	}

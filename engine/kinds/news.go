@@ -3,7 +3,6 @@ package kinds
 import (
 	"encoding/binary"
 	"fmt"
-	"maps"
 	"slices"
 	"strconv"
 
@@ -28,14 +27,15 @@ type news struct {
 	history
 	feed uint64
 	told core.Stamp // the feed has all changes up to this one; lower than since: some are lost
-	at   core.Stamp // position in the feed behind these changes
 }
 
 const (
 	newsPrefix   = core.HistoryPrefix + ".new/"
 	lackedPrefix = core.HistoryPrefix + ".old/"
-	newsBytes    = core.MostNews + historyBytes - besideNews - 4<<10
-	newsMost     = 8192 // changes that one feed may lack
+	// newsBytes bounds what all feeds together lack of a key. It includes room of the history.
+	newsBytes = core.MostNews + historyBytes - besideNews - 4<<10
+	newsMost  = 8192 // changes that one feed may lack
+	tellAgain = 64   // a feed that takes nothing is told again after so many changes
 	// newsState is the size of the largest state that a feed takes. Watchers read a larger one from its
 	// key. There is room for the largest value of type kv.
 	newsState = MaxValue + 4<<10
@@ -50,12 +50,12 @@ func newsOf(state core.Pages, feed uint64) (n news, ok bool) {
 		return n, false
 	}
 	r := newReader(p.Data)
-	n.history, n.told, n.at = r.history(n.name), r.stamp(), r.stamp()
+	n.history, n.told = r.history(n.name), r.stamp()
 	return n, !r.Bad()
 }
 
 func (n *news) page() core.Change {
-	return core.Change{Name: newsPage(n.feed), Data: appendStamp(appendStamp(n.history.page().Data, n.told), n.at)}
+	return core.Change{Name: newsPage(n.feed), Data: appendStamp(n.history.page().Data, n.told)}
 }
 
 // feeds reports whether changes are announced to a feed.
@@ -66,16 +66,17 @@ func feeds(e *core.Execute, id uint64) bool {
 func (n *news) due() bool { return n.first < n.next }
 
 // announce adds a change to what the feeds of its key lack. names are the changed pages. It reports
-// whether the feeds must be told, because one of them had all changes until now.
+// whether the feeds must be told.
 func announce(e *core.Execute, x *core.Executed, names []string) (tell bool) {
 	for _, w := range e.Feeds {
-		n, known := newsOf(e.State, w.ID)
-		tell = tell || !n.due()
-		if known {
-			n.add(e, x, before(e.State, names))
-		} else {
-			n.begin(e, x, names)
+		n, _ := newsOf(e.State, w.ID)
+		var replaced []byte
+		if n.due() { // otherwise nobody needs the state before
+			replaced = before(e.State, names)
 		}
+		n.add(e, x, replaced)
+		// Once is enough, unless all copies of the feed were lost.
+		tell = tell || (n.next-n.first)%tellAgain == 1
 	}
 	markDue(e, x, len(e.Feeds) > 0)
 	return tell
@@ -105,14 +106,6 @@ func lacking(e *core.Execute, except uint64) bool {
 	})
 }
 
-// begin adds the first change of a key of which the feed and its watchers know nothing. For them,
-// the key had no state before.
-func (n *news) begin(e *core.Execute, x *core.Executed, changed []string) {
-	names := slices.AppendSeq(slices.Clone(changed), maps.Keys((&past{state: e.State}).whole()))
-	slices.Sort(names)
-	n.add(e, x, before(core.Pages{}, slices.Compact(names)))
-}
-
 // add adds a change. data has the pages that it replaces.
 func (n *news) add(e *core.Execute, x *core.Executed, data []byte) {
 	name, most := n.changeName(n.next), uint64(newsBytes/len(e.Feeds))
@@ -130,27 +123,33 @@ func (n *news) add(e *core.Execute, x *core.Executed, data []byte) {
 
 // Requests of core.NewsMethod.
 const (
-	readState = iota // the state that the feed knows
+	readState = iota // the present state
 	takeNews         // the changes that the feed lacks
+	awaitFeed        // nothing, as soon as the feed has certain changes
 )
 
-// AppendRead encodes a message of core.NewsMethod that asks for the state of a key at the last change
-// that the feed has. ParseState decodes the answer.
+// AppendRead encodes a message of core.NewsMethod that asks for the present state. ParseState decodes
+// the answer.
 func AppendRead(b []byte, feed uint64) []byte {
 	return binary.AppendUvarint(append(b, readState), feed)
 }
 
+// AppendAwait encodes a message of core.NewsMethod that waits until the feed has all changes up to a
+// stamp. The answer is empty if that takes too long.
+func AppendAwait(b []byte, feed uint64, upTo core.Stamp) []byte {
+	return appendStamp(binary.AppendUvarint(append(b, awaitFeed), feed), upTo)
+}
+
 // ReadsState reports whether a message of core.NewsMethod only reads.
-func ReadsState(body []byte) bool { return len(body) > 0 && body[0] == readState }
+func ReadsState(body []byte) bool { return len(body) > 0 && body[0] != takeNews }
 
 // someLost tells a feed that a key had no room for all changes that the feed lacks.
 const someLost = 1
 
-// appendTake encodes a message of core.NewsMethod. The feed has the changes up to told, and at is the
-// position behind them. The answer has the changes after these: a byte that may be someLost, and
-// the rest as for ParseEvents.
-func appendTake(b []byte, feed uint64, told, at core.Stamp) []byte {
-	return appendStamp(appendStamp(binary.AppendUvarint(append(b, takeNews), feed), told), at)
+// appendTake encodes a message of core.NewsMethod. The feed has the changes up to told. The answer has
+// those after them: a byte that may be someLost, and the rest as for ParseEvents.
+func appendTake(b []byte, feed uint64, told core.Stamp) []byte {
+	return appendStamp(binary.AppendUvarint(append(b, takeNews), feed), told)
 }
 
 // RunNews runs a message with core.NewsMethod. It reports whether the feeds must be told that they
@@ -166,73 +165,75 @@ func RunNews(e *core.Execute) (x *core.Executed, due bool) {
 	how, feed := r.Byte(), r.Number()
 	n, known := newsOf(e.State, feed)
 	switch {
-	case r.Bad() || how > takeNews:
+	case r.Bad() || how > awaitFeed:
 		x.AppCode, x.Text = BadRequest, fmt.Sprintf("the message of %d bytes names no feed", len(e.Body))
 	case !feeds(e, feed):
 		x.AppCode, x.Text = PastGone, fmt.Sprintf("changes of %s are not announced to feed %x any more; watch without a token", e.Key, feed)
-	case how == readState && known:
-		n.read(e, x)
 	case how == readState:
-		n.readFirst(e, x)
+		x.Body, due = appendState(nil, e, known, n.due()), n.due() // a feed that was lost does not know
+	case how == awaitFeed:
+		if x.Waits = n.lacks(e.State, r.stamp()); !x.Waits {
+			x.Body = []byte{1}
+		}
 	case known:
-		n.acknowledge(e, x, r.stamp(), r.stamp())
+		n.acknowledge(e, x, r.stamp())
 		x.Body = n.appendLacked(nil, e.State)
 		markDue(e, x, n.due() || lacking(e, feed))
 	}
-	return x, false
+	return x, due
 }
 
-// State is the state of a key after the last change that its feed has.
+// State is the present state of a key, for a watcher that begins.
 type State struct {
 	Event
-	at core.Stamp // the position in the feed behind that change
+	changed bool // the feed has changes of the key, or will get them
+	Due     bool // the feed may lack changes up to this state, see AppendAwait
+}
+
+// Bits of the first byte of a State.
+const (
+	stateChanged = 1 << iota
+	stateDue
+)
+
+func appendState(b []byte, e *core.Execute, changed, due bool) []byte {
+	var flags byte
+	if changed {
+		flags |= stateChanged
+	}
+	if due {
+		flags |= stateDue
+	}
+	now := Event{Stamp: e.Stamp, Whole: true, Pages: (&past{state: e.State}).whole()}
+	return now.append(append(b, flags))
 }
 
 // ParseState decodes the answer to AppendRead.
 func ParseState(b []byte) (State, error) {
 	r := newReader(b)
-	at := r.stamp()
+	flags := r.Byte()
 	events, err := ParseEvents(r.Rest())
 	if err != nil || r.Bad() || len(events) != 1 {
 		return State{}, appErr(Internal, "cannot decode %d bytes as the state of a key", len(b))
 	}
-	return State{events[0], at}, nil
+	return State{events[0], flags&stateChanged != 0, flags&stateDue != 0}, nil
 }
 
-// read answers with the state before the changes that the feed lacks.
-func (n *news) read(e *core.Execute, x *core.Executed) {
-	at := past{state: e.State, undo: map[string][]byte{}}
-	for _, p := range n.changes(e.State, n.since) {
-		if len(p.Data) == 0 {
-			x.Waits = true // until the feed has the change
-			return
-		}
-		at.back(p.Data)
-	}
-	then := Event{Stamp: n.since, Whole: true, Pages: at.whole()}
-	x.Body = then.append(appendStamp(nil, n.at))
+// lacks reports whether the feed lacks a change up to a stamp.
+func (n *news) lacks(state core.Pages, upTo core.Stamp) bool {
+	oldest, _ := state.Get(n.changeName(n.first))
+	return n.due() && !upTo.Less(oldest.Stamp)
 }
 
-// readFirst is read for a key that has not changed since its feed began, or that was forgotten.
-func (n *news) readFirst(e *core.Execute, x *core.Executed) {
-	n.since, n.told = e.Next, e.Next
-	n.read(e, x)
-	x.Changes = append(x.Changes, n.page())
-	markDue(e, x, lacking(e, 0))
-}
-
-// acknowledge removes the changes up to told, which the feed has before the position at.
-func (n *news) acknowledge(e *core.Execute, x *core.Executed, told, at core.Stamp) {
+// acknowledge removes the changes that the feed has.
+func (n *news) acknowledge(e *core.Execute, x *core.Executed, told core.Stamp) {
 	if !n.told.Less(told) {
 		return
 	}
-	for n.due() {
-		if p, _ := e.State.Get(n.changeName(n.first)); told.Less(p.Stamp) {
-			break
-		}
+	for n.lacks(e.State, told) {
 		x.Changes = append(x.Changes, n.drop(e.State))
 	}
-	n.since, n.told, n.at = higher(n.since, told), told, at
+	n.since, n.told = higher(n.since, told), told
 	x.Changes = append(x.Changes, n.page())
 }
 

@@ -448,7 +448,7 @@ func (c *checks) stepped(h *host) {
 	if st.Held < 0 || st.HeldBytes < 0 {
 		c.s.fail("%s counts %d messages of %d bytes that wait", h.id, st.Held, st.HeldBytes)
 	}
-	if c.thorough() && slices.ContainsFunc(h.cores, func(x *core.Core) bool { return !x.RestsEmpty() }) {
+	if c.thorough() && slices.ContainsFunc(h.cores, func(x program) bool { return !x.RestsEmpty() }) {
 		c.s.fail("an activation of %s that has nothing to do was given work", h.id)
 	}
 	most := c.s.o.Cluster.Limits

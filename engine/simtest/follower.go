@@ -208,16 +208,34 @@ func (f *follower) begin() {
 	first := slices.IndexFunc(s.log.placements, func(p *core.Placement) bool { return slices.Contains(p.Watched, core.Watched(w)) })
 	f.began = s.log.placements[first].Version
 	f.of, f.seen, f.token = core.Watched(w), map[core.Key]*watched{}, ""
-	s.ask(f.of.Feed(), kinds.FeedBegin, nil, func(answer []byte, gone bool) {
-		if gone {
-			f.again()
-			return
-		}
-		var err error
-		if f.f, err = kinds.NewFollower(f.prefix, answer); err != nil {
-			s.fail("%v", err)
-		}
+	f.atEnd(func(end core.Stamp) {
+		f.f = kinds.NewFollower(f.prefix, end)
 		f.list()
+	})
+}
+
+// ask sends a message until its answer is not empty. If the feed has ended, the watcher begins again.
+func (f *follower) ask(k core.Key, method string, body []byte, then func(answer []byte)) {
+	f.s.ask(k, method, body, func(answer []byte, gone bool) {
+		switch {
+		case gone:
+			f.again()
+		case len(answer) == 0:
+			f.ask(k, method, body, then)
+		default:
+			then(answer)
+		}
+	})
+}
+
+// atEnd asks the feed for the position of its end.
+func (f *follower) atEnd(then func(core.Stamp)) {
+	f.ask(f.of.Feed(), kinds.FeedBegin, nil, func(answer []byte) {
+		end, err := kinds.ParsePosition(answer)
+		if err != nil {
+			f.s.fail("%v", err)
+		}
+		then(end)
 	})
 }
 
@@ -237,7 +255,7 @@ func (f *follower) list() {
 	}
 	answers := func(id string) bool {
 		h := s.host(id)
-		return h.up() && s.now >= h.awake && !s.log.lacks(id) && !slices.ContainsFunc(h.cores, func(c *core.Core) bool {
+		return h.up() && s.now >= h.awake && !s.log.lacks(id) && !slices.ContainsFunc(h.cores, func(c program) bool {
 			p := c.Placement()
 			return p == nil || !slices.Contains(p.Watched, f.of)
 		})
@@ -289,27 +307,24 @@ func (f *follower) at(k core.Key) *watched {
 // read reads the present state of each key.
 func (f *follower) read(names []string) {
 	if len(names) == 0 {
-		f.sees(f.f.AllRead())
-		f.next()
+		f.atEnd(func(end core.Stamp) {
+			f.sees(f.f.AllRead(end))
+			f.next()
+		})
 		return
 	}
-	s := f.s
-	s.ask(core.Key{Type: f.typ, Name: names[0]}, core.NewsMethod, kinds.AppendRead(nil, f.of.ID), func(answer []byte, gone bool) {
-		switch {
-		case gone:
-			f.again()
-			return
-		case len(answer) == 0: // the key waits for the feed
-			f.read(names)
-			return
-		}
+	k := core.Key{Type: f.typ, Name: names[0]}
+	f.ask(k, core.NewsMethod, kinds.AppendRead(nil, f.of.ID), func(answer []byte) {
 		state, err := kinds.ParseState(answer)
-		if err != nil {
-			s.fail("%v", err)
+		if err != nil || len(state.Pages) > 0 && state.Stamp.Less(f.at(k).from) {
+			f.s.fail("a new watcher reads %s of %s, of which %s was answered before: %v", state.Stamp, k, f.at(k).from, err)
 		}
-		f.at(core.Key{Type: f.typ, Name: names[0]}).from = state.Stamp
-		f.sees(f.f.Read(names[0], state))
-		f.read(names[1:])
+		f.at(k).from = higher(f.at(k).from, state.Stamp)
+		if f.sees(f.f.Read(k.Name, state)); !state.Due {
+			f.read(names[1:])
+			return
+		}
+		f.ask(k, core.NewsMethod, kinds.AppendAwait(nil, f.of.ID, state.Stamp), func([]byte) { f.read(names[1:]) })
 	})
 }
 
@@ -376,10 +391,10 @@ func (s *Sim) due() string {
 func (f *follower) sees(all []kinds.Change) {
 	s := f.s
 	for _, c := range all {
-		w := f.at(core.Key{Type: f.typ, Name: c.Key})
-		if c.Token != "" {
-			f.token = c.Token
+		if f.token = c.Token; c.Key == "" {
+			continue
 		}
+		w := f.at(core.Key{Type: f.typ, Name: c.Key})
 		is := seenEvent{c.Stamp, string(c.State[statePage])}
 		if n := len(w.events); n > 0 && !s.o.Trouble.Loss {
 			s.reach("followed")

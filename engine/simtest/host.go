@@ -18,7 +18,7 @@ type host struct {
 	s      *Sim
 	id     string
 	member membership.Member // as it registers, without the incarnation
-	cores  []*core.Core      // one for each share; nil while it is down
+	cores  []program         // one for each share; nil while it is down
 	joint  *core.Joint
 	inc    uint64 // 0: it has lost everything and not started again
 	boot   uint64
@@ -119,7 +119,7 @@ func (h *host) start() {
 	h.disk.starts = store.NextStarts(h.disk.starts, h.process(), h.id, h.inc, h.disk.placement)
 	o := h.s.o.Cluster
 	h.joint = core.NewJoint(o.Shares)
-	h.cores = core.NewShares(core.Config{Self: h.id, Incarnation: h.inc, Boot: h.boot, Start: h.process(), Durable: true, Instant: !o.Durable, Types: withFeeds, Limits: o.Limits, Sizes: o.Sizes, PurgeAfter: o.PurgeAfter, SweepEvery: o.SweepEvery, RestAfter: restAfter}, o.Shares, h.s.now, saved)
+	h.cores = h.build()(core.Config{Self: h.id, Incarnation: h.inc, Boot: h.boot, Start: h.process(), Durable: true, Instant: !o.Durable, Types: withFeeds, Limits: o.Limits, Sizes: o.Sizes, PurgeAfter: o.PurgeAfter, SweepEvery: o.SweepEvery, RestAfter: restAfter}, o.Shares, h.s.now, saved)
 	h.seen, h.awake, h.stalled = 0, 0, 0
 	h.calls = 0
 	h.queue, h.late, h.out, h.syncing, h.unsynced = nil, late{}, nil, false, nil
@@ -168,8 +168,8 @@ func (h *host) types() (out []membership.Type) {
 func (h *host) upgrade() {
 	if h.s.o.Trouble.Upgrades {
 		h.member.Supports = upgrade.Supported()
-		if !h.s.calm && h.s.log.p.Cluster() < h.member.Supports.Newest && h.s.chance(0.5) {
-			h.member.Supports.Newest--
+		if !h.s.calm && older.supports.Has(h.s.log.p.Cluster()) && (h.run == 1 || h.s.chance(0.5)) {
+			h.member.Supports = older.supports
 			h.s.older++
 		}
 	}
@@ -312,7 +312,7 @@ const againAfter = 50 * time.Microsecond
 
 // goOn schedules another step of the core if work is overdue.
 func (h *host) goOn() {
-	if h.again || !h.up() || !slices.ContainsFunc(h.cores, (*core.Core).Overdue) {
+	if h.again || !h.up() || !slices.ContainsFunc(h.cores, program.Overdue) {
 		return
 	}
 	h.again = true

@@ -137,6 +137,10 @@ func (p *plant) overlay(dir string) (string, error) {
 		}
 		replace[filepath.Join(top, name)] = to
 	}
+	return writeOverlay(dir, replace)
+}
+
+func writeOverlay(dir string, replace map[string]string) (string, error) {
 	b, err := json.Marshal(map[string]any{"Replace": replace})
 	if err != nil {
 		return "", err

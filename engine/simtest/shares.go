@@ -7,7 +7,7 @@ import (
 )
 
 // coreOf returns the core that is responsible for a key.
-func (h *host) coreOf(k core.Key) *core.Core { return h.cores[core.ShareOf(k, len(h.cores))] }
+func (h *host) coreOf(k core.Key) program { return h.cores[core.ShareOf(k, len(h.cores))] }
 
 // stats returns the counts of all shares together.
 func (h *host) stats() core.Stats {

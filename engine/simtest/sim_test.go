@@ -193,26 +193,3 @@ func TestSimDeterministic(t *testing.T) {
 		}
 	}
 }
-
-// TestUpgrades runs clusters whose members start with an older or with a newer program, again and again,
-// until the cluster version has risen. No member with an older program may get anything that it cannot
-// read.
-func TestUpgrades(t *testing.T) {
-	older, raised := 0, 0
-	for seed := uint64(1); seed <= 8; seed++ {
-		o := Draw(seed)
-		o.Trouble.Upgrades = true
-		s := New(o)
-		if err := s.Run(); err != nil {
-			t.Fatalf("seed %d: %v\n%s", seed, err, failure(s, s.o))
-		}
-		older += s.older
-		if s.log.p.Cluster() == upgrade.Supported().Newest {
-			raised++
-		}
-	}
-	if older == 0 || raised == 0 {
-		t.Errorf("older programs started %d times, and %d of 8 clusters were upgraded", older, raised)
-	}
-	t.Logf("older programs started %d times, and %d of 8 clusters were upgraded", older, raised)
-}

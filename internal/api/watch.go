@@ -22,6 +22,15 @@ type Watched struct {
 	Value json.RawMessage `json:"value"`
 }
 
+// event returns the server-sent event. Without a key it has no data, and browsers only note its token.
+func (w Watched) event() string {
+	if w.Key == "" {
+		return fmt.Sprintf("id: %s\n\n", w.Token)
+	}
+	text, _ := json.Marshal(w) // an error would be in Value, which itemValue has encoded
+	return fmt.Sprintf("id: %s\ndata: %s\n\n", w.Token, text)
+}
+
 // watch answers with the state of a key after each change. It continues after ?from=, or after the
 // last event that a browser has got.
 func (s *Server) watch(w http.ResponseWriter, r *http.Request) error {
@@ -61,8 +70,7 @@ func (s *Server) follow(w http.ResponseWriter, r *http.Request, events func(ctx 
 			if ctx.Err() != nil {
 				err = context.Cause(ctx)
 			}
-			text, _ := json.Marshal(out) // an error would be in Value, which itemValue has encoded
-			if !yield(fmt.Sprintf("id: %s\ndata: %s\n\n", e.Token, text), err) {
+			if !yield(out.event(), err) {
 				return
 			}
 		}
@@ -71,6 +79,9 @@ func (s *Server) follow(w http.ResponseWriter, r *http.Request, events func(ctx 
 
 // watchPatience is how long a client tries to continue after it has lost its member.
 const watchPatience = 10 * time.Second
+
+// watchLasted is how long an attempt must take so that watchPatience begins again.
+const watchLasted = time.Second
 
 // Watch returns the state of a key now and after each change. With the token of a change, it
 // continues after that change. If a member stops or is lost, it continues at another one.
@@ -87,17 +98,19 @@ func (c *Client) follow(ctx context.Context, from string, path func(from string)
 	return func(yield func(Watched, error) bool) {
 		lost, fresh := time.Now(), true
 		for tries := 1; ; tries++ {
-			all := append(c.Endpoints(), "")
+			all, began := append(c.Endpoints(), ""), time.Now()
 			err := c.watchOne(ctx, path(from), func(w Watched) bool {
 				from, lost, fresh = w.Token, time.Now(), false
-				return yield(w, nil)
+				return w.Key == "" || yield(w, nil)
 			})
+			if time.Since(began) > watchLasted { // the keys were only quiet
+				lost = time.Now()
+			}
 			switch {
 			case err == nil:
 				return
-			case !fresh && from == "": // a new beginning would repeat the present states
-				fallthrough
-			case ctx.Err() != nil, !mayRetry(err, true), time.Since(lost) > watchPatience, c.Hasty && fresh && tries >= len(all)-1:
+			case !fresh && from == "", // a new beginning would repeat the present states
+				ctx.Err() != nil, !mayRetry(err, true), time.Since(lost) > watchPatience, c.Hasty && fresh && tries >= len(all)-1:
 				yield(Watched{}, err)
 				return
 			}
@@ -118,11 +131,15 @@ func (c *Client) watchOne(ctx context.Context, path string, yield func(Watched) 
 	}
 	defer body.Close()
 	in, broken := bufio.NewReader(body), false
-	for {
+	for before := ""; ; {
 		line, err := in.ReadString('\n')
 		if err != nil {
 			return &errNotSent{fmt.Errorf("the stream of events has ended: %w", cmp.Or(ctx.Err(), err))}
 		}
+		if token, ok := strings.CutPrefix(before, "id: "); ok && line == "\n" && !yield(Watched{Token: strings.TrimSpace(token)}) {
+			return nil
+		}
+		before = line
 		broken = broken || line == "event: problem\n"
 		data, ok := strings.CutPrefix(line, "data: ")
 		if !ok {

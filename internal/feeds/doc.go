@@ -4,7 +4,7 @@
 //
 //	watcher ──@open──► door     puts the prefix into the log, and returns a position in the feed
 //	        ──@keys──► door     lists the keys
-//	        ──@news──► each key returns its state as the feed knows it
+//	        ──@news──► each key returns its present state
 //	        ──@watch─► feed     returns the changes after the position, again and again
 //
 // A door is a key without a state. Through it, clients reach the log and the list of keys.

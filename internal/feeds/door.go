@@ -17,14 +17,27 @@ const (
 	keysMethod = "@keys" // the id of the feed, and a name; the answer has the next names, or none at the end
 )
 
-// doorOf returns the door for a prefix. No feed has this name, because no type has a slash.
-func doorOf(typ, prefix string) core.Key {
-	return core.Key{Type: core.FeedType, Name: typ + "//" + prefix}
+// doorMost is the longest time for a message to a door. The messages of other watchers wait for it.
+const doorMost = 5 * time.Second
+
+// doorOf returns the door for a prefix. Each method has its own, so that a slow list does not hold up
+// watchers that continue.
+func doorOf(w core.Watched, method string) core.Key {
+	return core.Key{Type: core.FeedType, Name: w.Type + "/" + method + "/" + w.Prefix}
+}
+
+// behind returns the type and the prefix of the door that a message is for.
+func behind(r *core.Request) (typ, prefix string, ok bool) {
+	if r.Key.Type != core.FeedType || r.Method != openMethod && r.Method != keysMethod {
+		return "", "", false
+	}
+	return strings.Cut(r.Key.Name, "/"+r.Method+"/")
 }
 
 // ForDoor reports whether a message is for a door. It waits for other members while it runs.
 func ForDoor(r *core.Request) bool {
-	return r.Key.Type == core.FeedType && (r.Method == openMethod || r.Method == keysMethod) && strings.Contains(r.Key.Name, "//")
+	_, _, ok := behind(r)
+	return ok
 }
 
 // Watching returns what a watcher's message may reveal: one key, or a prefix followed by "*". It
@@ -32,7 +45,7 @@ func ForDoor(r *core.Request) bool {
 func Watching(r *core.Request) (core.Key, bool) {
 	switch {
 	case ForDoor(r):
-		typ, prefix, _ := strings.Cut(r.Key.Name, "//")
+		typ, prefix, _ := behind(r)
 		return core.Key{Type: typ, Name: prefix + "*"}, true
 	case r.Key.Type == core.FeedType:
 		typ, _, _ := strings.Cut(r.Key.Name, "/")
@@ -42,9 +55,9 @@ func Watching(r *core.Request) (core.Key, bool) {
 }
 
 func (k *Keeper) door(e *core.Execute) ([]byte, error) {
-	ctx, done := context.WithTimeout(k.ctx, time.Duration(e.Deadline-e.Now))
+	ctx, done := context.WithTimeout(k.ctx, min(time.Duration(e.Deadline-e.Now), doorMost))
 	defer done()
-	typ, prefix, _ := strings.Cut(e.Key.Name, "//")
+	typ, prefix, _ := behind(&e.Request)
 	if e.Method == openMethod {
 		return k.open(ctx, typ, prefix)
 	}

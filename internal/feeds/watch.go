@@ -28,6 +28,9 @@ type watcher struct {
 	of       core.Watched // with the watcher's own prefix
 	follower *kinds.Follower
 	yield    func(kinds.Change, error) bool
+
+	due   map[string]core.Stamp // present states whose last changes the feed did not have
+	early map[string]core.Stamp // states that were shown in place of one that the feed lacks
 }
 
 // Watch returns the changes of all keys with a prefix after a position of their feed. With a zero
@@ -35,7 +38,8 @@ type watcher struct {
 // unavailable.
 func Watch(ctx context.Context, ask Ask, typ, prefix string, from core.Stamp) iter.Seq2[kinds.Change, error] {
 	return func(yield func(kinds.Change, error) bool) {
-		w := &watcher{ask: ask, of: core.Watched{Type: typ, Prefix: prefix}, yield: yield}
+		w := &watcher{ask: ask, of: core.Watched{Type: typ, Prefix: prefix}, yield: yield,
+			due: map[string]core.Stamp{}, early: map[string]core.Stamp{}}
 		err := w.begin(ctx, from)
 		for err == nil {
 			var answer []byte
@@ -49,19 +53,25 @@ func Watch(ctx context.Context, ask Ask, typ, prefix string, from core.Stamp) it
 	}
 }
 
-func (w *watcher) begin(ctx context.Context, from core.Stamp) error {
-	answer, err := w.ask(ctx, doorOf(w.of.Type, w.of.Prefix), openMethod, nil)
+// open returns the id of the feed, and the position of its end.
+func (w *watcher) open(ctx context.Context) (feed uint64, end core.Stamp, err error) {
+	answer, err := w.ask(ctx, doorOf(w.of, openMethod), openMethod, nil)
 	if err != nil {
-		return err
+		return 0, end, err
 	}
 	r := fields.NewReader(answer)
-	if w.of.ID = r.Number(); !from.IsZero() {
+	feed = r.Number()
+	end, err = kinds.ParsePosition(r.Rest())
+	return feed, end, err
+}
+
+func (w *watcher) begin(ctx context.Context, from core.Stamp) error {
+	feed, end, err := w.open(ctx)
+	if w.of.ID = feed; err != nil || !from.IsZero() {
 		w.follower = kinds.Resume(w.of.Prefix, from)
-		return nil
-	}
-	if w.follower, err = kinds.NewFollower(w.of.Prefix, r.Rest()); err != nil {
 		return err
 	}
+	w.follower = kinds.NewFollower(w.of.Prefix, end)
 	reading, read := context.WithCancel(ctx)
 	defer read()
 	backlog, first := make(chan [][]byte, 1), w.follower.Next()
@@ -94,12 +104,12 @@ func (w *watcher) keepUp(ctx context.Context, message []byte) (answers [][]byte)
 
 func (w *watcher) showPresent(ctx context.Context) error {
 	for last := ""; ; {
-		answer, err := w.ask(ctx, doorOf(w.of.Type, w.of.Prefix), keysMethod, fields.Append(fields.AppendNumber(nil, w.of.ID), last))
+		answer, err := w.ask(ctx, doorOf(w.of, keysMethod), keysMethod, fields.Append(fields.AppendNumber(nil, w.of.ID), last))
 		if err != nil {
 			return err
 		}
 		if len(answer) == 0 {
-			return w.show(ctx, w.follower.AllRead())
+			return w.settle(ctx)
 		}
 		var keys []string
 		for r := fields.NewReader(answer); r.More(); {
@@ -123,22 +133,43 @@ func (w *watcher) showKeys(ctx context.Context, keys []string) error {
 	wg.Wait()
 	err := cmp.Or(errs...)
 	for i := 0; i < len(keys) && err == nil; i++ {
+		if states[i].Due {
+			w.due[keys[i]] = states[i].Stamp
+		}
 		err = w.show(ctx, w.follower.Read(keys[i], states[i]))
 	}
 	return err
 }
 
-// read returns the state of a key as the feed knows it.
 func (w *watcher) read(ctx context.Context, key string) (kinds.State, error) {
-	for {
-		answer, err := w.ask(ctx, core.Key{Type: w.of.Type, Name: key}, core.NewsMethod, kinds.AppendRead(nil, w.of.ID))
-		if err != nil {
-			return kinds.State{}, err
-		}
-		if len(answer) > 0 { // otherwise the key has waited for the feed in vain
-			return kinds.ParseState(answer)
+	answer, err := w.askKey(ctx, key, kinds.AppendRead(nil, w.of.ID))
+	if err != nil {
+		return kinds.State{}, err
+	}
+	return kinds.ParseState(answer)
+}
+
+// askKey repeats a message while the key has waited in vain.
+func (w *watcher) askKey(ctx context.Context, key string, message []byte) (answer []byte, err error) {
+	for len(answer) == 0 && err == nil {
+		answer, err = w.ask(ctx, core.Key{Type: w.of.Type, Name: key}, core.NewsMethod, message)
+	}
+	return answer, err
+}
+
+// settle finds a position of the feed that is after all changes in the present states.
+func (w *watcher) settle(ctx context.Context) error {
+	for key, stamp := range w.due {
+		if _, err := w.askKey(ctx, key, kinds.AppendAwait(nil, w.of.ID, stamp)); err != nil {
+			return err
 		}
 	}
+	w.due = nil
+	_, end, err := w.open(ctx)
+	if err != nil {
+		return err
+	}
+	return w.show(ctx, w.follower.AllRead(end))
 }
 
 func (w *watcher) follow(ctx context.Context, answer []byte) error {
@@ -149,27 +180,22 @@ func (w *watcher) follow(ctx context.Context, answer []byte) error {
 	return w.show(ctx, changes)
 }
 
-func (w *watcher) show(ctx context.Context, changes []kinds.Change) (err error) {
+// show passes events on. The present state of a key stands in for one that the feed lacks. It also does
+// for the changes up to it, or the key would go back in time.
+func (w *watcher) show(ctx context.Context, changes []kinds.Change) error {
 	for _, c := range changes {
-		if c.Lost {
-			if c.State, err = w.readSince(ctx, c.Key, c.Stamp); err != nil {
+		if c.Lost || c.Stamp.Less(w.early[c.Key]) {
+			s, err := w.read(ctx, c.Key)
+			if err != nil {
 				return err
 			}
+			c.State, w.early[c.Key] = s.Pages, s.Stamp
+		} else {
+			delete(w.early, c.Key)
 		}
 		if !w.yield(c, nil) {
 			return errEnough
 		}
 	}
 	return nil
-}
-
-// readSince returns a state that was too large for the feed, or a later one.
-func (w *watcher) readSince(ctx context.Context, key string, since core.Stamp) (map[string][]byte, error) {
-	for {
-		s, err := w.read(ctx, key)
-		if err != nil || !s.Stamp.Less(since) {
-			return s.Pages, err
-		}
-		pause(ctx) // the key has not heard yet that the feed has this change
-	}
 }

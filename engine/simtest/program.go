@@ -1,0 +1,43 @@
+package simtest
+
+import (
+	"chainmail/engine/core"
+	"chainmail/internal/upgrade"
+)
+
+// program is a core.Core of this build or of an older one.
+type program interface {
+	Step(now core.Time, in core.Input, out []core.Effect) []core.Effect
+	Overdue() bool
+	Reuse(*core.Send)
+
+	Placement() *core.Placement
+	Explain(core.Key) core.Explanation
+	Progress() (step, refill core.FillProgress)
+	Stats() core.Stats
+	Busy() int
+	Snapshot() []core.StoredCopy
+	RestsEmpty() bool
+}
+
+// newShares is core.NewShares of some build.
+type newShares func(cfg core.Config, shares int, now core.Time, saved *core.Saved) []program
+
+// older is the build that members may run with Trouble.Upgrades. TestUpgrades takes it from git, and
+// compiles the simulator again with testdata/older.go, which sets it.
+var older struct {
+	build    newShares
+	supports upgrade.Versions
+}
+
+func (h *host) build() newShares {
+	if h.member.Supports == older.supports {
+		return older.build
+	}
+	return func(cfg core.Config, shares int, now core.Time, saved *core.Saved) (all []program) {
+		for _, c := range core.NewShares(cfg, shares, now, saved) {
+			all = append(all, c)
+		}
+		return all
+	}
+}

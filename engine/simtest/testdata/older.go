@@ -1,0 +1,113 @@
+package simtest
+
+import (
+	"reflect"
+
+	"chainmail/engine/core"
+	oldcore "chainmail/engine/simtest/older/core"
+	oldupgrade "chainmail/engine/simtest/older/upgrade"
+	oldwire "chainmail/engine/simtest/older/wire"
+	"chainmail/engine/wire"
+	"chainmail/internal/upgrade"
+)
+
+// This file lets the simulator run the core of an older build, see TestUpgrades. Messages pass between
+// the builds as bytes, through the encoder of one and the parser of the other. All other values are
+// copied by the names of their fields.
+
+func init() {
+	older.supports = upgrade.Versions(oldupgrade.Supported())
+	older.build = func(cfg core.Config, shares int, now core.Time, saved *core.Saved) (all []program) {
+		for _, c := range oldcore.NewShares(as[oldcore.Config](cfg), shares, oldcore.Time(now), as[*oldcore.Saved](saved)) {
+			all = append(all, oldCore{c})
+		}
+		return all
+	}
+	for _, x := range []any{oldcore.PlacementChanged{}, oldcore.Recv{}, oldcore.Group{}, oldcore.Call{}, oldcore.Executed{}, oldcore.Tick{},
+		oldcore.Again{}, oldcore.PeerLost{}, oldcore.AnswersLost{}, oldcore.ReachChanged{}, oldcore.Behind{}, oldcore.Drain{}, oldcore.SaveMemory{}, oldcore.SetLimits{},
+		core.Corrupt{}, core.Persist{}, core.Send{}, core.Reply{}, core.Execute{}, core.Settled{}, core.Distrust{}, core.Ended{},
+		core.Report{}, core.WantPlacement{}, core.Note{}} {
+		counterparts[reflect.TypeOf(x).Name()] = reflect.TypeOf(x)
+	}
+}
+
+// counterparts has the inputs of the older build and the effects of this one, by name.
+var counterparts = map[string]reflect.Type{}
+
+type oldCore struct{ *oldcore.Core }
+
+func (c oldCore) Step(now core.Time, in core.Input, out []core.Effect) []core.Effect {
+	return append(out, as[[]core.Effect](c.Core.Step(oldcore.Time(now), as[oldcore.Input](in), nil))...)
+}
+
+func (c oldCore) Reuse(*core.Send)            {}
+func (c oldCore) Placement() *core.Placement  { return as[*core.Placement](c.Core.Placement()) }
+func (c oldCore) Stats() core.Stats           { return as[core.Stats](c.Core.Stats()) }
+func (c oldCore) Snapshot() []core.StoredCopy { return as[[]core.StoredCopy](c.Core.Snapshot()) }
+
+func (c oldCore) Explain(k core.Key) core.Explanation {
+	return as[core.Explanation](c.Core.Explain(oldcore.Key(k)))
+}
+
+func (c oldCore) Progress() (step, refill core.FillProgress) {
+	a, b := c.Core.Progress()
+	return as[core.FillProgress](a), as[core.FillProgress](b)
+}
+
+// as converts a value of one build to the type of the other.
+func as[To, From any](from From) (to To) {
+	convert(reflect.ValueOf(&to).Elem(), reflect.ValueOf(&from).Elem())
+	return to
+}
+
+func convert(to, from reflect.Value) {
+	switch {
+	case from.IsZero():
+	case from.CanConvert(to.Type()):
+		to.Set(from.Convert(to.Type()))
+	case from.Kind() == reflect.Interface:
+		to.Set(reflect.New(counterparts[from.Elem().Type().Elem().Name()]))
+		convert(to.Elem().Elem(), from.Elem().Elem())
+	case from.Kind() == reflect.Pointer:
+		to.Set(reflect.New(to.Type().Elem()))
+		convert(to.Elem(), from.Elem())
+	case from.Kind() == reflect.Slice:
+		to.Set(reflect.MakeSlice(to.Type(), from.Len(), from.Len()))
+		for i := range from.Len() {
+			convert(to.Index(i), from.Index(i))
+		}
+	case from.Kind() == reflect.Map:
+		to.Set(reflect.MakeMap(to.Type()))
+		for k, v := range from.Seq2() {
+			x := reflect.New(to.Type().Elem()).Elem()
+			convert(x, v)
+			to.SetMapIndex(k, x)
+		}
+	default:
+		convertStruct(to, from)
+	}
+}
+
+func convertStruct(to, from reflect.Value) {
+	switch x := from.Interface().(type) {
+	case core.Message:
+		to.Set(only(oldwire.Parse(nil, wire.Append(nil, []core.Message{x}, 0), 0)))
+	case oldcore.Message:
+		to.Set(only(wire.Parse(nil, oldwire.Append(nil, []oldcore.Message{x}, 0), 0)))
+	case oldcore.Pages:
+		to.Set(reflect.ValueOf(core.NewPages(as[[]core.Page](x.All()))))
+	default:
+		for field, v := range from.Fields() {
+			if f := to.FieldByName(field.Name); f.CanSet() {
+				convert(f, v)
+			}
+		}
+	}
+}
+
+func only[T any](messages []T, err error) reflect.Value {
+	if err != nil {
+		panic(err)
+	}
+	return reflect.ValueOf(messages[0])
+}
