@@ -3,8 +3,6 @@ package core
 import (
 	"cmp"
 	"slices"
-
-	"chainmail/ring"
 )
 
 // Core is the protocol of one member, for one share of the keys. Only one goroutine may step it at
@@ -41,38 +39,10 @@ func NewShares(cfg Config, shares int, now Time, saved *Saved) []*Core {
 	for i := range cores {
 		cores[i] = newCore(newEnv(cfg, now, portion{share: i, shares: shares, total: common}))
 	}
-	if saved == nil {
-		return cores
-	}
-	for _, c := range cores {
-		c.slots.expect(len(saved.Copies) / shares)
-	}
-	for _, r := range saved.Copies {
-		if r.Key.Type == markType {
-			for _, c := range cores {
-				c.receiver.loadMark(r)
-			}
-			continue
-		}
-		tok := tokenOf(r.Key)
-		cores[shareOf(tok, shares)].load(tok, r)
-	}
-	for _, c := range cores {
-		c.slots.list(len(saved.Copies)) // in the order of names it takes little time
-		if saved.Placement != nil {
-			c.adopt(saved.Placement)
-			c.keepPersists()
-		}
+	if saved != nil {
+		saved.load(cores)
 	}
 	return cores
-}
-
-// load takes over a copy from the store.
-func (c *Core) load(tok ring.Token, r StoredCopy) {
-	s := c.slots.add(tok, r.Key)
-	c.set(s, r.Meta.Promised, r.Meta.Stamp, r.Pages)
-	c.touch(s)
-	c.handover.resumed = true
 }
 
 func newCore(e *env) *Core {

@@ -104,15 +104,18 @@ func (c *copies) change(s *slot, changed []Page, removed []string) {
 	}
 }
 
+// small reports whether there are pages, and whether they are worth packing.
+func (l Pages) small() bool {
+	size := 0
+	for i := range l.one {
+		size += len(l.one[i].Name) + len(l.one[i].Data)
+	}
+	return len(l.one) > 0 && size <= packMost
+}
+
 // pack puts the pages of a slot into one string, if they are small.
 func (c *copies) pack(s *slot) {
-	size := 0
-	for p := range s.loose.Each() {
-		if size += len(p.Name) + len(p.Data); size > packMost {
-			return
-		}
-	}
-	if s.loose.many == nil && s.loose.Len() > 0 {
+	if s.loose.small() {
 		c.looked.data = c.words.pack(c.looked.data[:0], s.stamp, s.loose.one)
 		s.packed, s.loose = string(c.looked.data), Pages{}
 	}

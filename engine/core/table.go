@@ -111,12 +111,16 @@ func (t *table) at(tok ring.Token, k Key) *slot {
 // add makes a slot for a key that has none.
 func (t *table) add(tok ring.Token, k Key) *slot {
 	s := &slot{id: k, token: tok, live: &resting}
-	if t.byToken[tok] == nil {
-		t.byToken[tok] = s
-	} else {
-		t.others[k] = s
-	}
+	t.enter(s)
 	return s
+}
+
+func (t *table) enter(s *slot) {
+	if t.byToken[s.token] == nil {
+		t.byToken[s.token] = s
+	} else {
+		t.others[s.id] = s
+	}
 }
 
 func (t *table) index(s *slot) {
@@ -139,10 +143,13 @@ func (t *table) unindex(s *slot) {
 // leaves the search for the slot's place in the order of names to list, because that takes longer
 // than all else that a new copy needs.
 func (t *table) name(s *slot) {
-	if state := s.hasState(); state == s.named {
-		return
+	if state := s.hasState(); state != s.named {
+		t.setNamed(s, state)
 	}
-	s.named = !s.named
+}
+
+func (t *table) setNamed(s *slot, named bool) {
+	s.named = named
 	l := t.types[s.id.Type]
 	if l == nil {
 		l = &names{}

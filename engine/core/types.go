@@ -249,12 +249,6 @@ type StoredCopy struct {
 	Pages []Page // sorted by name; a deleted key has only pages that remember requests
 }
 
-// Saved is what a store returns when a member starts. It is nil without a durable store.
-type Saved struct {
-	Placement *Placement // the newest saved placement, nil if there is none
-	Copies    []StoredCopy
-}
-
 // Request is a message for an actor. It travels unchanged from the caller to the handler. Each type
 // that carries it adds what holds only there, such as the time left.
 type Request struct {

@@ -24,11 +24,10 @@ func newDisk(shares int) disk { return disk{records: map[core.Key]core.StoredCop
 
 // saved returns the data that a start reads back, in the order of the keys.
 func (d *disk) saved() *core.Saved {
-	out := &core.Saved{Placement: d.placement}
-	for _, r := range d.records {
-		out.Copies = append(out.Copies, r)
+	out := &core.Saved{Placement: d.placement, Stocks: make([]core.Stock, d.shares)}
+	for _, k := range slices.SortedFunc(maps.Keys(d.records), compareKeys) {
+		out.Stocks[core.ShareOf(k, d.shares)].Add(d.records[k])
 	}
-	slices.SortFunc(out.Copies, func(a, b core.StoredCopy) int { return compareKeys(a.Key, b.Key) })
 	return out
 }
 

@@ -121,7 +121,7 @@ func combine(puts []core.Put) core.Put {
 	return out
 }
 
-// changed returns a copy after a put. It does not keep the memory of the put's pages.
+// changed returns a copy after a put.
 func changed(r core.StoredCopy, p *core.Put) core.StoredCopy {
 	var pages []core.Page
 	if !p.Full && len(r.Pages) > 0 {
@@ -134,10 +134,7 @@ func changed(r core.StoredCopy, p *core.Put) core.StoredCopy {
 		}
 		pages = slices.DeleteFunc(r.Pages, func(pg core.Page) bool { return gone[pg.Name] })
 	}
-	for _, pg := range p.Pages {
-		pg.Data = append([]byte(nil), pg.Data...)
-		pages = append(pages, pg)
-	}
+	pages = append(pages, p.Pages...)
 	slices.SortFunc(pages, func(a, b core.Page) int { return strings.Compare(a.Name, b.Name) })
 	return core.StoredCopy{Key: p.Key, Meta: p.Meta, Pages: pages}
 }

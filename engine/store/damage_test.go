@@ -72,8 +72,8 @@ func whole(t *testing.T, keys int) (path string, raw []byte, want *core.Saved) {
 	b.Close()
 	b, start := open(t, path)
 	b.Close()
-	if len(start.Saved.Copies) != keys {
-		t.Fatalf("%d copies", len(start.Saved.Copies))
+	if len(start.Saved.All()) != keys {
+		t.Fatalf("%d copies", len(start.Saved.All()))
 	}
 	return path, read(t, path), start.Saved
 }
@@ -103,7 +103,7 @@ func tryDamaged(t *testing.T, path, what string, raw []byte, want *core.Saved) (
 	if err == nil {
 		b.Close()
 		if !reflect.DeepEqual(start.Saved, want) {
-			t.Fatalf("%s: opened with %d copies of %d, or others", what, len(start.Saved.Copies), len(want.Copies))
+			t.Fatalf("%s: opened with %d copies of %d, or others", what, len(start.Saved.All()), len(want.All()))
 		}
 		return false
 	}
@@ -232,14 +232,14 @@ func TestTornCommit(t *testing.T) {
 		}
 		write(t, path, torn)
 		c, start := open(t, path)
-		if len(start.Saved.Copies) != 30 {
-			t.Fatalf("%d copies after a torn commit", len(start.Saved.Copies))
+		if len(start.Saved.All()) != 30 {
+			t.Fatalf("%d copies after a torn commit", len(start.Saved.All()))
 		}
 		c.Close()
 	}
 	write(t, path, after)
-	if _, start := open(t, path); len(start.Saved.Copies) != 31 {
-		t.Errorf("%d copies after the whole commit", len(start.Saved.Copies))
+	if _, start := open(t, path); len(start.Saved.All()) != 31 {
+		t.Errorf("%d copies after the whole commit", len(start.Saved.All()))
 	}
 }
 
@@ -350,8 +350,8 @@ func TestFullDisk(t *testing.T) {
 	if !strings.Contains(line, ErrNoSpace.Error()) || !strings.Contains(line, "make room") {
 		t.Errorf("the error is %s", line)
 	}
-	if _, start := open(t, path); len(start.Saved.Copies) != n {
-		t.Errorf("%d copies, %d were acknowledged", len(start.Saved.Copies), n)
+	if _, start := open(t, path); len(start.Saved.All()) != n {
+		t.Errorf("%d copies, %d were acknowledged", len(start.Saved.All()), n)
 	}
 }
 

@@ -99,7 +99,7 @@ func readCopy(k, v []byte, n names) (core.StoredCopy, error) {
 
 var errSum = fmt.Errorf("a page does not match its checksum: %w", ErrDamaged)
 
-// readPage decodes a page and compares it with its checksum.
+// readPage decodes a page and compares it with its checksum. Its data stay where they are.
 func readPage(name, v []byte, n names) (core.Page, error) {
 	r := reader{b: v, names: n}
 	p := core.Page{Name: n.of(name), Stamp: r.stamp()}
@@ -107,7 +107,7 @@ func readPage(name, v []byte, n names) (core.Page, error) {
 		return p, fmt.Errorf("a page: %w", ErrDamaged)
 	}
 	p.Sum = binary.BigEndian.Uint32(r.b)
-	p.Data = append([]byte(nil), r.b[4:]...)
+	p.Data = r.b[4:]
 	if p.Sum != core.PageSum(p.Name, p.Data) {
 		return p, errSum
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -30,7 +31,7 @@ func put(key string, n uint64, length int) core.Put {
 // seqs returns the sequence number of each key, which tells how many changes there are.
 func seqs(saved *core.Saved) map[string]uint64 {
 	out := map[string]uint64{}
-	for _, r := range saved.Copies {
+	for _, r := range saved.All() {
 		out[r.Key.Name] = r.Meta.Stamp.Seq
 	}
 	return out
@@ -522,7 +523,7 @@ func TestJournalAlone(t *testing.T) {
 	if err := os.Rename(path, path+".damaged"); err != nil {
 		t.Fatal(err)
 	}
-	if _, start := open(t, path); len(start.Saved.Copies) > 0 || start.Boot != 1 {
+	if _, start := open(t, path); len(start.Saved.All()) > 0 || start.Boot != 1 {
 		t.Errorf("%+v", start)
 	}
 	if !bytes.Equal(read(t, journalPath(path, 0)+".old"), file) {
@@ -623,5 +624,32 @@ func TestInterruptedCheckpoint(t *testing.T) {
 	}
 	if err := b.checkpoint(t.Context(), from); err != nil || copies() != len(puts) {
 		t.Errorf("repeated: %v, and the file has %d of %d copies", err, copies(), len(puts))
+	}
+}
+
+// The journal has changed, dropped and added copies before, in, between and after the parts of the file.
+func TestLoadInParts(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "copies.db")
+	b, _ := open(t, path)
+	want := map[string]uint64{}
+	var file, journal []core.Put
+	for i := range 5*partSize + 1 {
+		key := fmt.Sprintf("%05d", i)
+		if i%2 == 1 {
+			file, want[key] = append(file, put(key, 1, i%1500)), 1
+		}
+		if i%5 == 1 {
+			journal = append(journal, core.Put{Key: core.Key{Type: "kv", Name: key}, Drop: true})
+			delete(want, key)
+		} else if i%5 != 3 {
+			journal, want[key] = append(journal, put(key, 2, 10)), 2
+		}
+	}
+	if err := errors.Join(b.Apply(t.Context(), file, nil), b.settle(t.Context()), b.Apply(t.Context(), journal, nil), b.Close()); err != nil {
+		t.Fatal(err)
+	}
+	_, start := open(t, path)
+	if n := len(start.Saved.All()); n != len(want) || !maps.Equal(seqs(start.Saved), want) {
+		t.Errorf("%d copies were loaded, want %d; or they differ", n, len(want))
 	}
 }

@@ -1,15 +1,13 @@
 package store
 
 import (
-	"bytes"
-	"cmp"
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"runtime"
 	"slices"
 	"sync"
-	"sync/atomic"
 
 	"go.etcd.io/bbolt"
 
@@ -43,10 +41,7 @@ func (b *Bolt) load(tx *bbolt.Tx) (start Start, torn []int64, err error) {
 			placement = all.placement
 		}
 	}
-	if start.Saved.Copies, err = b.loadCopies(tx, len(all.puts)); err != nil {
-		return start, nil, err
-	}
-	if err := b.catchUp(start.Saved, all); err != nil {
+	if start.Saved.Stocks, err = b.loadCopies(tx, all.puts); err != nil {
 		return start, nil, err
 	}
 	if placement != nil {
@@ -111,63 +106,9 @@ func (b *Bolt) replay(from position) ([]contents, error) {
 	return parts, nil
 }
 
-// catchUp applies the changes of the journal to copies that are sorted by key.
-func (b *Bolt) catchUp(saved *core.Saved, all changes) error {
-	var buf []byte
-	var dropped []int
-	at, sorted := 0, len(saved.Copies)
-	for len(all.puts) > 0 {
-		c, err := all.next()
-		if err != nil {
-			return err
-		}
-		b.heads[0][c.Key] = headAfter(&c.Put) // stays until two turns later, so longer than needed
-		n, found := slices.BinarySearchFunc(saved.Copies[at:sorted], c.key, func(r core.StoredCopy, key []byte) int {
-			buf = appendKey(buf[:0], r.Key)
-			return bytes.Compare(buf, key)
-		})
-		at += n
-		switch {
-		case found && c.Drop:
-			dropped = append(dropped, at)
-		case found:
-			saved.Copies[at] = changed(saved.Copies[at], &c.Put)
-		case !c.Drop:
-			saved.Copies = append(saved.Copies, changed(core.StoredCopy{}, &c.Put))
-		}
-	}
-	for _, i := range slices.Backward(dropped) {
-		last := len(saved.Copies) - 1
-		saved.Copies[i] = saved.Copies[last]
-		saved.Copies[last] = core.StoredCopy{}
-		saved.Copies = saved.Copies[:last]
-	}
-	return nil
-}
-
-// partSize is how many copies are loaded at once. The parts of a file are independent, so all
-// processors can load them.
-const partSize = 4096
-
-// index tells where the parts of a file begin.
-type index struct {
-	parts  [][]byte // the first key of each part
-	copies int
-}
-
-func (x *index) visit(bucket string, k, _ []byte) error {
-	if bucket == string(bCopies) {
-		if x.copies%partSize == 0 {
-			x.parts = append(x.parts, bytes.Clone(k))
-		}
-		x.copies++
-	}
-	return nil
-}
-
-// loadCopies returns all copies in the order of their keys, with room for more. It checks that no
-// entry is missing.
-func (b *Bolt) loadCopies(tx *bbolt.Tx, more int) ([]core.StoredCopy, error) {
+// loadCopies returns all copies, with the changes that puts of the journal make. It checks that no entry
+// is missing.
+func (b *Bolt) loadCopies(tx *bbolt.Tx, puts []entry) ([]core.Stock, error) {
 	var have tally
 	err := tx.Bucket(bMeta).ForEach(func(k, v []byte) error {
 		if string(k) != string(kTally) {
@@ -178,42 +119,24 @@ func (b *Bolt) loadCopies(tx *bbolt.Tx, more int) ([]core.StoredCopy, error) {
 	if err != nil {
 		return nil, err
 	}
-	x := b.index
+	all := &loading{parts: b.index.divide(puts)}
 	b.index = index{}
-	copies := make([]core.StoredCopy, x.copies, x.copies+more)
-	var next atomic.Int64
-	var mu sync.Mutex // guards have and err
+	loaders := make([]*loader, min(runtime.GOMAXPROCS(0), len(all.parts)))
 	var wg sync.WaitGroup
-	for range min(runtime.GOMAXPROCS(0), len(x.parts)) {
-		wg.Go(func() {
-			failed := contain(func() error {
-				return b.db.View(func(tx *bbolt.Tx) error {
-					l := loader{tx: tx, names: names{}}
-					for i := int(next.Add(1)) - 1; i < len(x.parts); i = int(next.Add(1)) - 1 {
-						var end []byte
-						if i+1 < len(x.parts) {
-							end = x.parts[i+1]
-						}
-						if err := l.load(x.parts[i], end, copies[i*partSize:min((i+1)*partSize, len(copies))]); err != nil {
-							return err
-						}
-					}
-					mu.Lock()
-					defer mu.Unlock()
-					have.join(l.tally)
-					return nil
-				})
-			})
-			mu.Lock()
-			defer mu.Unlock()
-			err = cmp.Or(err, failed)
-		})
+	for i := range loaders {
+		l := &loader{loading: all, names: names{}, heads: heads{}}
+		loaders[i] = l
+		wg.Go(func() { l.err = contain(func() error { return b.db.View(l.run) }) })
 	}
 	wg.Wait()
-	if err != nil {
-		return nil, err
+	for _, l := range loaders {
+		if l.err != nil {
+			return nil, l.err
+		}
+		have.join(l.tally)
+		maps.Copy(b.heads[0], l.heads) // they stay until two turns later, so longer than needed
 	}
-	return copies, checkTally(tx, have)
+	return slices.Clone(all.stocks[:]), checkTally(tx, have)
 }
 
 func checkTally(tx *bbolt.Tx, have tally) error {
@@ -225,49 +148,4 @@ func checkTally(tx *bbolt.Tx, have tally) error {
 		return fmt.Errorf("the file's %d entries do not match their digest: %w", have.n, ErrDamaged)
 	}
 	return nil
-}
-
-// loader loads parts of a file.
-type loader struct {
-	tx    *bbolt.Tx
-	names names
-	tally tally       // of all that was loaded
-	pages []core.Page // of the copy that is being loaded
-}
-
-// load reads the copies from one key to before another one, and their pages. Both buckets are
-// sorted by key. Pages that belong to no copy are missing in the tally.
-func (l *loader) load(from, end []byte, copies []core.StoredCopy) error {
-	pages, c := l.tx.Bucket(bPages).Cursor(), l.tx.Bucket(bCopies).Cursor()
-	pk, pv := pages.Seek(from)
-	k, v := c.Seek(from)
-	for i := range copies {
-		if k == nil || end != nil && bytes.Compare(k, end) >= 0 {
-			return fmt.Errorf("copies are missing: %w", ErrDamaged)
-		}
-		r, err := readCopy(k, v, l.names)
-		if err != nil {
-			return err
-		}
-		l.tally.add(kindCopy, k, v)
-		l.pages = l.pages[:0]
-		for ; pk != nil && hasPrefix(pk, k); pk, pv = pages.Next() {
-			p, err := readPage(pk[len(k):], pv, l.names)
-			if err != nil {
-				return fmt.Errorf("key %s: %w", r.Key.Hashed(), err)
-			}
-			l.tally.add(kindPage, pk, pv)
-			l.pages = append(l.pages, p)
-		}
-		if len(l.pages) > 0 {
-			r.Pages = slices.Clone(l.pages)
-		}
-		copies[i] = r
-		k, v = c.Next()
-	}
-	return nil
-}
-
-func hasPrefix(b, prefix []byte) bool {
-	return len(b) >= len(prefix) && string(b[:len(prefix)]) == string(prefix)
 }

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 
@@ -53,8 +54,8 @@ func (w *writer) delete(kind byte, k []byte) error {
 
 // applySome applies changes until they have a number of bytes. It returns an error if ctx ends
 // first. On a busy disk it may take seconds to read what is replaced.
-func (w *writer) applySome(ctx context.Context, all *changes, bytes int) error {
-	for size := 0; len(all.puts) > 0 && size < bytes; {
+func (w *writer) applySome(ctx context.Context, all *changes, most int) error {
+	for size := 0; len(all.puts) > 0 && size < most; {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
@@ -100,7 +101,7 @@ func (w *writer) apply(p *change) error {
 func (w *writer) deletePages(key []byte) error {
 	var old [][]byte
 	c := w.buckets[2].Cursor()
-	for pk, _ := c.Seek(key); pk != nil && hasPrefix(pk, key); pk, _ = c.Next() {
+	for pk, _ := c.Seek(key); pk != nil && bytes.HasPrefix(pk, key); pk, _ = c.Next() {
 		old = append(old, append([]byte(nil), pk...))
 	}
 	for _, pk := range old {

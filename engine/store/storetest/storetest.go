@@ -97,11 +97,11 @@ func (m Model) Apply(p core.Put) {
 // Diff returns a difference between the model and a store, or "" if there is none.
 func (m Model) Diff(saved *core.Saved) string {
 	got := Model{}
-	for _, r := range saved.Copies {
+	for _, r := range saved.All() {
 		got[r.Key] = r
 	}
-	if len(got) != len(m) || len(got) != len(saved.Copies) {
-		return fmt.Sprintf("%d copies of %d keys, want %d", len(saved.Copies), len(got), len(m))
+	if len(got) != len(m) || len(got) != len(saved.All()) {
+		return fmt.Sprintf("%d copies of %d keys, want %d", len(saved.All()), len(got), len(m))
 	}
 	same := func(a, b core.Page) bool {
 		return a.Name == b.Name && a.Stamp == b.Stamp && a.Sum == b.Sum && bytes.Equal(a.Data, b.Data)
@@ -124,7 +124,7 @@ func (m Model) clone() Model {
 
 func identity(t *testing.T, open Open) {
 	s, first := must(t, open)
-	if first.Incarnation == 0 || first.Boot != 1 || first.Saved == nil || len(first.Saved.Copies) != 0 || first.Saved.Placement != nil {
+	if first.Incarnation == 0 || first.Boot != 1 || first.Saved == nil || len(first.Saved.All()) != 0 || first.Saved.Placement != nil {
 		t.Fatalf("a new store gives %+v", first)
 	}
 	if _, _, err := open(Owner); !errors.Is(err, store.ErrInUse) {
@@ -201,7 +201,7 @@ func placementIsKept(t *testing.T, open Open) {
 	if err := s.Apply(context.Background(), nil, &w); err != nil {
 		t.Fatal(err)
 	}
-	if _, start = again(t, open, s); !reflect.DeepEqual(start.Saved.Placement, &w) || len(start.Saved.Copies) != 1 {
+	if _, start = again(t, open, s); !reflect.DeepEqual(start.Saved.Placement, &w) || len(start.Saved.All()) != 1 {
 		t.Errorf("%+v", start.Saved)
 	}
 }
@@ -355,7 +355,7 @@ func putAway(t *testing.T, open Open) {
 		}
 		before := start
 		s, start = must(t, open)
-		if start.Incarnation == before.Incarnation || start.Boot != 1 || len(start.Starts) != 1 || len(start.Saved.Copies) > 0 || start.Saved.Placement != nil {
+		if start.Incarnation == before.Incarnation || start.Boot != 1 || len(start.Starts) != 1 || len(start.Saved.All()) > 0 || start.Saved.Placement != nil {
 			t.Errorf("after %+v was put away there is %+v", before, start)
 		}
 	}

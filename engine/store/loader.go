@@ -1,0 +1,152 @@
+package store
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"go.etcd.io/bbolt"
+
+	"chainmail/engine/core"
+)
+
+// partSize is how many copies are loaded together. The parts of a file are independent, so all
+// processors can load them.
+const partSize = 1024
+
+// index tells where the parts of a file begin.
+type index struct {
+	cuts   [][]byte // the first key of each part, except the first part
+	copies int
+}
+
+func (x *index) visit(bucket string, k, _ []byte) error {
+	if bucket == string(bCopies) {
+		if x.copies > 0 && x.copies%partSize == 0 {
+			x.cuts = append(x.cuts, bytes.Clone(k))
+		}
+		x.copies++
+	}
+	return nil
+}
+
+// part is a range of keys, with the puts that the journal has for them.
+type part struct {
+	from, end []byte // nil: no limit
+	puts      []entry
+}
+
+// divide returns the parts of the file. puts must be sorted by key.
+func (x *index) divide(puts []entry) (parts []part) {
+	var from []byte
+	for _, end := range x.cuts {
+		n, _ := slices.BinarySearchFunc(puts, end, func(e entry, k []byte) int { return bytes.Compare(e.k, k) })
+		parts = append(parts, part{from, end, puts[:n]})
+		from, puts = end, puts[n:]
+	}
+	return append(parts, part{from, nil, puts})
+}
+
+// loading is what the loaders of a file share.
+type loading struct {
+	parts  []part
+	taken  atomic.Int64
+	locks  [core.Shares]sync.Mutex // one for each stock
+	stocks [core.Shares]core.Stock
+}
+
+// loader loads one part after the other.
+type loader struct {
+	*loading
+	names names
+	tally tally // of all that it has read in the file
+	heads heads // of the copies that the journal has changed
+	err   error
+
+	// Of the present part. The data of the pages are still in the file or in the journal.
+	copies [core.Shares][]core.StoredCopy
+	pages  []core.Page
+}
+
+func (l *loader) run(tx *bbolt.Tx) error {
+	for i := int(l.taken.Add(1)); i <= len(l.parts); i = int(l.taken.Add(1)) {
+		if err := l.read(tx, l.parts[i-1]); err != nil {
+			return err
+		}
+		for share := range l.copies {
+			l.stock(share)
+		}
+		l.pages = l.pages[:0]
+	}
+	return nil
+}
+
+// read reads the copies of a part and their pages. Both buckets are sorted by key. Pages that belong to
+// no copy are missing in the tally.
+func (l *loader) read(tx *bbolt.Tx, p part) error {
+	pages, copies := tx.Bucket(bPages).Cursor(), tx.Bucket(bCopies).Cursor()
+	journal := &changes{puts: p.puts, names: l.names}
+	pk, pv := pages.Seek(p.from)
+	for k, v := copies.Seek(p.from); k != nil && (p.end == nil || bytes.Compare(k, p.end) < 0); k, v = copies.Next() {
+		r, err := readCopy(k, v, l.names)
+		if err != nil {
+			return err
+		}
+		l.tally.add(kindCopy, k, v)
+		first := len(l.pages)
+		for ; bytes.HasPrefix(pk, k); pk, pv = pages.Next() {
+			page, err := readPage(pk[len(k):], pv, l.names)
+			if err != nil {
+				return fmt.Errorf("key %s: %w", r.Key.Hashed(), err)
+			}
+			l.tally.add(kindPage, pk, pv)
+			l.pages = append(l.pages, page)
+		}
+		r.Pages = slices.Clip(l.pages[first:])
+		if err := l.createBefore(journal, k); err != nil {
+			return err
+		}
+		if len(journal.puts) == 0 || !bytes.Equal(journal.puts[0].k, k) {
+			l.keep(r)
+		} else if err := l.change(journal, r); err != nil {
+			return err
+		}
+	}
+	return l.createBefore(journal, nil)
+}
+
+// createBefore keeps the copies that only the journal has, up to a key. nil means all.
+func (l *loader) createBefore(journal *changes, key []byte) (err error) {
+	for err == nil && len(journal.puts) > 0 && (key == nil || bytes.Compare(journal.puts[0].k, key) < 0) {
+		err = l.change(journal, core.StoredCopy{})
+	}
+	return err
+}
+
+// change keeps a copy as it is after the next change of the journal.
+func (l *loader) change(journal *changes, r core.StoredCopy) error {
+	c, err := journal.next()
+	if err != nil {
+		return err
+	}
+	if l.heads[c.Key] = headAfter(&c.Put); !c.Drop {
+		l.keep(changed(r, &c.Put))
+	}
+	return nil
+}
+
+func (l *loader) keep(r core.StoredCopy) {
+	share := core.ShareOf(r.Key, core.Shares)
+	l.copies[share] = append(l.copies[share], r)
+}
+
+func (l *loader) stock(share int) {
+	l.locks[share].Lock()
+	defer l.locks[share].Unlock()
+	for _, r := range l.copies[share] {
+		l.stocks[share].Add(r)
+	}
+	l.copies[share] = l.copies[share][:0]
+}
