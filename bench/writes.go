@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"time"
 
+	"chainmail"
+
 	"chainmail/bench/load"
 	"chainmail/client"
 )
@@ -61,37 +63,61 @@ func partCluster(inFlight int, owner, dir string) (values, error) {
 	return v, firstOf(err, stop(), c.stop())
 }
 
-// partClient writes like partCluster, but the caller is a process that is not a member.
+// clientTurns is how often partClient changes between its two kinds of callers. The speed of the machine
+// changes by more within some seconds than they differ.
+const clientTurns = 12
+
+// putsOf returns the writes of a turn. They go to manyKeys keys from the first one on.
+func putsOf(kv chainmail.KV, first, inFlight int) func() (load.Result, error) {
+	value, keys := make([]byte, valueSize), make([]string, manyKeys)
+	for i := range keys {
+		keys[i] = key(first + i)
+	}
+	return func() (load.Result, error) {
+		return load.Closed(inFlight, warmUp/clientTurns, window/clientTurns, func(_ int, r *rand.Rand) error {
+			_, err := kv.Put(context.Background(), keys[r.IntN(manyKeys)], value)
+			return err
+		})
+	}
+}
+
+// partClient writes like partCluster, in turns from a member and from a process that is not a member.
+// Each has its own keys.
 func partClient(inFlight int) (values, error) {
 	c, err := startCluster("")
 	if err != nil {
 		return nil, err
 	}
-	keys, err := c.keysOf("kv", "", manyKeys)
-	if err != nil {
-		return nil, err
-	}
-	if err := fill(c.Node, keys, valueSize); err != nil {
-		return nil, err
-	}
-	stop, err := c.profile()
-	if err != nil {
-		return nil, err
-	}
-	before := processors(c.others)
 	caller, err := startChild("caller", strconv.Itoa(inFlight), c.Addr())
 	if err != nil {
 		return nil, err
 	}
-	var v values
-	err = caller.Decode(&v)
-	if err == nil {
-		v["members"] = us(processors(c.others)-before) / v["calls"]
+	turns := []func() (load.Result, error){putsOf(c.KV(), 0, inFlight), func() (r load.Result, err error) {
+		err = caller.ask("write", &r)
+		return r, err
+	}}
+	stop, err := c.profile()
+	if err != nil {
+		return nil, err
 	}
-	return v, firstOf(err, stop(), caller.stop(), c.stop())
+	v := values{}
+	for round := -clientTurns / 2; round < clientTurns; round++ { // the first ones create the keys
+		for i, name := range []string{"inside", "outside"} {
+			before := processors(c.others)
+			r, err := turns[i]()
+			if err != nil {
+				return nil, err
+			}
+			if round >= 0 {
+				v[name] += r.Rate / clientTurns
+				v[name+"/members"] += us(processors(c.others)-before) / float64(max(r.Calls, 1)) / clientTurns
+			}
+		}
+	}
+	return v, firstOf(stop(), caller.stop(), c.stop())
 }
 
-// partCaller is the caller of partClient. It prints the values.
+// partCaller is the caller of partClient. It takes a turn whenever it is asked.
 func partCaller(inFlight int, member string) error {
 	ctx := context.Background()
 	c, err := client.Dial(ctx, client.Config{Members: []string{member}})
@@ -102,10 +128,12 @@ func partCaller(inFlight int, member string) error {
 	if err != nil {
 		return err
 	}
-	value := make([]byte, valueSize)
-	v, err := measureWrites(inFlight, nil, func(_ int, r *rand.Rand) error {
-		_, err := c.KV().Put(ctx, key(r.IntN(manyKeys)), value)
-		return err
-	})
-	return firstOf(err, stop(), c.Close(), json.NewEncoder(os.Stdout).Encode(v))
+	turn := putsOf(c.KV(), manyKeys, inFlight)
+	for in := json.NewDecoder(os.Stdin); err == nil && in.Decode(new(string)) == nil; {
+		var r load.Result
+		if r, err = turn(); err == nil {
+			err = json.NewEncoder(os.Stdout).Encode(r)
+		}
+	}
+	return firstOf(err, stop(), c.Close())
 }

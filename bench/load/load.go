@@ -29,7 +29,7 @@ func Closed(inFlight int, warmUp, window time.Duration, call func(worker int, r 
 	for i := range workers {
 		w := &workers[i]
 		wg.Go(func() {
-			r := rand.New(rand.NewPCG(1, uint64(i)))
+			r := rand.New(rand.NewPCG(rand.Uint64(), uint64(i)))
 			for began := time.Now(); began.Before(to); {
 				if w.err = call(i, r); w.err != nil {
 					return
