@@ -104,7 +104,8 @@ soak: simtest wholetest ## simulator, from a seed that was not run before, whole
 	cd engine/simtest && $(SIMTEST) -test.v -test.run 'TestSearch$$' -differences $(DIFFERENCES) -search $(DURATION) -parts 2
 	$(MAKE) model
 	$(GO) test ./engine/model -count=1 -timeout 0 -v -run 'TestModel$$' -must -soak
-	$(GO) test -count=1 -timeout 0 ./engine/simtest ./coordinator
+	$(GO) test -count=1 -timeout 0 ./engine/simtest -upgrades 500
+	$(GO) test -count=1 -timeout 0 ./coordinator
 	CHAINMAIL_SOAK=1 $(GO) test -count=1 -timeout 0 ./chainmailtest
 	$(GO) test -race -exec $(CURDIR)/.ci/again -count=1 -timeout 0 -skip 'Largest' ./chainmailtest
 	CHAINMAIL_SOAK=1 $(GO) test -count=3 -timeout 0 ./integration

@@ -31,10 +31,10 @@ import (
 
 // Methods of a feed, besides core.WatchMethod.
 const (
-	FeedDue   = "@due"          // the output of AppendDue
-	FeedWork  = core.WorkMethod // the name of the last task that the worker has got, or nothing; the answer is for ParseTasks
-	FeedDone  = core.DoneMethod // the output of AppendDone
-	FeedBegin = "@begin"        // the answer is for ParsePosition
+	FeedDue  = "@due"          // the output of AppendDue
+	FeedWork = core.WorkMethod // the name of the last task that the worker has got, or nothing; the answer is for ParseTasks
+	FeedDone = core.DoneMethod // the output of AppendDone
+	FeedTail = "@tail"         // the answer is for ParsePosition
 )
 
 // FeedBatch is the size from which on a message to or from a feed takes no further entry.
@@ -127,8 +127,8 @@ func RunFeed(e *core.Execute) *core.Executed {
 	case core.TouchMethod, core.IdleMethod:
 	case core.WatchMethod:
 		f.entries(e, x)
-	case FeedBegin:
-		f.end(e, x)
+	case FeedTail:
+		f.tail(e, x)
 	case FeedDue:
 		f.due(e, x)
 	case FeedWork:
@@ -197,15 +197,15 @@ func (f *feed) tasksAfter(state core.Pages, name string) (b []byte) {
 	return b
 }
 
-// end answers with the position after the last entry.
-func (f *feed) end(e *core.Execute, x *core.Executed) {
+// tail answers with the position after the last entry.
+func (f *feed) tail(e *core.Execute, x *core.Executed) {
 	if _, ok := e.State.Get(feedPage); !ok {
 		x.Changes = append(x.Changes, f.page())
 	}
 	x.Body = appendStamp(nil, f.position(f.next))
 }
 
-// ParsePosition decodes the answer to FeedBegin.
+// ParsePosition decodes the answer to FeedTail.
 func ParsePosition(b []byte) (core.Stamp, error) {
 	r := newReader(b)
 	if at := r.stamp(); !r.Bad() {

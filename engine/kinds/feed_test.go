@@ -106,7 +106,7 @@ func (w *watchedKeys) begin(r *rand.Rand) (*Follower, map[string]core.Stamp, []C
 }
 
 func (w *watchedKeys) end() core.Stamp {
-	at, err := ParsePosition(w.ask(FeedBegin, nil).Body)
+	at, err := ParsePosition(w.ask(FeedTail, nil).Body)
 	if err != nil {
 		w.t.Fatal(err)
 	}

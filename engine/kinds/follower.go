@@ -33,7 +33,7 @@ type Change struct {
 	State map[string][]byte // empty: the key has no state
 }
 
-// NewFollower returns a Follower that reads all keys first. end is the answer to FeedBegin.
+// NewFollower returns a Follower that reads all keys first. end is the answer to FeedTail.
 func NewFollower(prefix string, end core.Stamp) *Follower {
 	return &Follower{prefix: prefix, at: end, read: map[string]core.Stamp{}}
 }

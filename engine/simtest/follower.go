@@ -230,7 +230,7 @@ func (f *follower) ask(k core.Key, method string, body []byte, then func(answer 
 
 // atEnd asks the feed for the position of its end.
 func (f *follower) atEnd(then func(core.Stamp)) {
-	f.ask(f.of.Feed(), kinds.FeedBegin, nil, func(answer []byte) {
+	f.ask(f.of.Feed(), kinds.FeedTail, nil, func(answer []byte) {
 		end, err := kinds.ParsePosition(answer)
 		if err != nil {
 			f.s.fail("%v", err)

@@ -13,7 +13,7 @@ import (
 
 // Methods of a door.
 const (
-	openMethod = "@open" // no body; the answer is the id of the feed, and its answer to kinds.FeedBegin
+	openMethod = "@open" // no body; the answer is the id of the feed, and its answer to kinds.FeedTail
 	keysMethod = "@keys" // the id of the feed, and a name; the answer has the next names, or none at the end
 )
 
@@ -79,6 +79,6 @@ func (k *Keeper) open(ctx context.Context, typ, prefix string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	position, err := k.ask(ctx, w.Feed(), kinds.FeedBegin, nil)
+	position, err := k.ask(ctx, w.Feed(), kinds.FeedTail, nil)
 	return append(fields.AppendNumber(nil, w.ID), position...), err
 }

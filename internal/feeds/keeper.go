@@ -86,7 +86,7 @@ func (k *Keeper) collect(e *core.Execute) {
 		c = newCollector(k, e.Feeds[0])
 		k.collectors[e.Activation] = c
 		k.wg.Go(c.run)
-	case e.Method == core.WatchMethod || e.Method == kinds.FeedBegin:
+	case e.Method == core.WatchMethod || e.Method == kinds.FeedTail:
 		c.watched.Store(true)
 	}
 }
