@@ -20,6 +20,7 @@ type cluster struct {
 	recent    [recentPlaces]*placed  // the last different places of arcs
 	made      int                    // how many places recent has got
 	watches   []watch
+	hadFeeds  bool // watches was not always empty
 	links     links
 	past      []pastLinks // earlier states of links, oldest first
 

@@ -83,6 +83,7 @@ func (w *sweep) sweepSlot(s *slot) {
 			w.some = append(w.some, s)
 		}
 	}
+	w.owner.remind(s)
 	switch w.due(s) {
 	case dueDrop:
 		w.drop(s)
@@ -154,7 +155,7 @@ func (w *sweep) due(s *slot) due {
 	}
 	// Without a quorum the activation could not begin. The walk after the next placement change
 	// looks at the copy again.
-	if marked(w.look(s)) && !w.drained && w.quorum(p, W, w.mayAnswer) {
+	if ps := w.look(s); (isDue(ps) || isActive(ps) && !w.drained) && w.quorum(p, W, w.mayAnswer) {
 		return dueStart
 	}
 	return dueNothing

@@ -112,9 +112,6 @@ const (
 // it makes the sweep start the activation again.
 const DuePage = HistoryPrefix + ".due"
 
-// marked reports whether an activation has to run wherever the key is.
-func marked(pages Pages) bool { return isActive(pages) || isDue(pages) }
-
 // isActive reports whether an actor has work of its own.
 func isActive(pages Pages) bool {
 	_, active := pages.Get(ActivePage)

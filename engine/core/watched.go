@@ -40,7 +40,7 @@ func (c *cluster) watch(all []Watched) (changed bool) {
 			continue
 		}
 		c.watches = append(c.watches, watch{w, c.gen, w.Feed()})
-		changed = true
+		changed, c.hadFeeds = true, true
 	}
 	return changed || len(old) != len(all)
 }
@@ -65,4 +65,16 @@ func (o *owner) unannounced(a *activation, gen uint64) bool {
 		return false
 	}
 	return slices.ContainsFunc(o.watches, func(w watch) bool { return w.gen > gen && (w.has(a.slot.id) || w.feed == a.slot.id) })
+}
+
+// remind has the runner look again at an activation whose changes no feed takes. The feed may have
+// ended, or all its copies may have been lost.
+func (o *owner) remind(s *slot) {
+	if !o.hadFeeds || s.act == nil || !isDue(s.act.pages) {
+		return
+	}
+	a := o.renewed(s.act.id)
+	if a != nil && a.ending == "" && len(a.mailbox) == 0 && o.total.messages.Load() < int64(o.cfg.Limits.Held) {
+		o.tell(a, NewsMethod)
+	}
 }
