@@ -29,14 +29,14 @@ func (c feedCluster) Open(ctx context.Context, typ, prefix string) (core.Watched
 		return core.Watched(w), nil
 	}
 	if !c.n.calls.Known(typ) {
-		return core.Watched{}, fmt.Errorf("%w: actor type %q is not known on any member; start the members with it", ErrRejected, typ)
+		return core.Watched{}, classed{fmt.Errorf("actor type %q is not known on any member; start the members with it", typ), ErrRejected}
 	}
 	err := c.n.coord.BeginFeed(ctx, typ, prefix)
 	switch {
 	case errors.Is(err, coordinator.ErrRefused):
-		err = fmt.Errorf("%w: %w", ErrRejected, err)
+		err = classed{err, ErrRejected}
 	case err != nil:
-		err = fmt.Errorf("%w: %w", ErrUnavailable, err)
+		err = classed{err, ErrUnavailable}
 	default:
 		err = c.await(ctx, has)
 	}
@@ -60,17 +60,19 @@ func (c feedCluster) Keys(ctx context.Context, w core.Watched, after string) (na
 }
 
 func (c feedCluster) await(ctx context.Context, has func(*membership.Placement) bool) error {
-	w := c.n.coord.Watch()
-	defer w.Close()
-	for !has(c.n.coord.Placement()) {
-		select {
-		case <-w.C():
-		case <-ctx.Done():
-			return fmt.Errorf("%w: the log of member %s does not have the watched prefix yet", ErrUnavailable, c.n.id)
-		}
+	if c.n.coord.Await(ctx, has) != nil {
+		return classed{fmt.Errorf("the log of member %s does not have the watched prefix yet", c.n.id), ErrUnavailable}
 	}
 	return nil
 }
+
+// classed gives an error a class without naming it. The watcher's error names it.
+type classed struct {
+	error
+	class error
+}
+
+func (e classed) Unwrap() error { return e.class }
 
 // ask sends a message for a feed. It is no call of the application, so it is not measured.
 func (c feedCluster) ask(ctx context.Context, k core.Key, method string, body []byte) ([]byte, error) {

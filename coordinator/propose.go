@@ -221,6 +221,33 @@ func (c *Coordinator) Change(ctx context.Context, id string) (membership.Change,
 	return c.changeAtLeader(ctx, id)
 }
 
+// Await waits until this member's placement meets a condition.
+func (c *Coordinator) Await(ctx context.Context, met func(*membership.Placement) bool) error {
+	w := c.Watch()
+	defer w.Close()
+	for !met(c.Placement()) {
+		select {
+		case <-w.C():
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// CatchUp waits until this member has applied all commands that have returned so far. It gives up soon,
+// because it needs the leader.
+func (c *Coordinator) CatchUp(ctx context.Context) {
+	if !c.Led() {
+		return
+	}
+	ctx, done := context.WithTimeout(ctx, max(c.cfg.Heartbeat, time.Second))
+	defer done()
+	if newest, err := c.LeaderPlacement(ctx); err == nil {
+		c.Await(ctx, func(p *membership.Placement) bool { return p.Revision >= newest.Revision })
+	}
+}
+
 // changeAtLeader is Change with the newest state of the change.
 func (c *Coordinator) changeAtLeader(ctx context.Context, id string) (membership.Change, error) {
 	p, err := c.LeaderPlacement(ctx)

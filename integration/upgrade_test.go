@@ -37,7 +37,7 @@ func TestUpgrade(t *testing.T) {
 	finalized := false
 	c.rolling(with(newer), with(older), with(newer), func(m *process.Member) {
 		if !finalized {
-			expect(t, c, 1, "upgrade finalize", "watch", "kv", "--prefix", "")
+			expect(t, c, 1, "needs version 2 of the cluster", "watch", "kv", "--prefix", "")
 			expect(t, c, 0, "all members support "+newest, "upgrade", "status")
 			expect(t, c, 0, "cluster version "+newest+", the newest that its members support", "upgrade", "finalize", "--yes")
 			for _, err := range c.client.WatchAll(patient(t), "kv", "", "") {
@@ -55,7 +55,7 @@ func TestUpgrade(t *testing.T) {
 	if err := m.Wait(patient(t)); err == nil || m.Running() {
 		t.Errorf("the older program of %s has not failed: %v", m.ID, err)
 	}
-	if len(said(t, m, "start it with the program that member")) == 0 {
+	if len(said(t, m, "start the version of this program that wrote it"))+len(said(t, m, "start it with the program that member")) == 0 {
 		t.Errorf("%s does not say which program to start:\n%s", m.ID, m.Tail(5))
 	}
 }

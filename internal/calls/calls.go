@@ -20,6 +20,7 @@ import (
 	"chainmail/engine"
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/internal/feeds"
 	"chainmail/internal/metadata"
 )
 
@@ -340,6 +341,9 @@ func (x *Caller) ask(ctx context.Context, c engine.Call) (core.Result, error) {
 		if ids := x.elsewhere(c.Key.Type, method); len(ids) > 0 && !r.Left {
 			return r, x.notSent(ErrUnavailable, c, "the owner of the key does not have this method yet, only %s has it: try again when the other members run the same program", strings.Join(ids, ", "))
 		}
+	}
+	if c.Key.Type == core.FeedType { // errors name what is watched
+		c.Key, _ = feeds.Watching(&c.Request)
 	}
 	if err := resultError(c.Key, method, r); err != nil {
 		r.Body = nil // for an error, Body has only its class

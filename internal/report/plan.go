@@ -19,6 +19,7 @@ import (
 // estimate uses the counts that the members report. If members do not answer in time, the plan
 // names them and the estimate uses the counts of the others.
 func (r *Reporter) Plan(ctx context.Context, q coordinator.ChangeRequest) (coordinator.ChangePlan, error) {
+	r.Log.CatchUp(ctx) // the operator's last command may have made this change possible
 	plan, err := r.Log.Plan(q)
 	if err != nil {
 		return plan, err
