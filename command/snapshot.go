@@ -68,6 +68,7 @@ func (c *cli) printContent(x *content) error {
 func (c *cli) snapshotSaveCmd() *cobra.Command {
 	var since string
 	var only []string
+	var overwrite bool
 	cmd := &cobra.Command{Use: "save FILE", Short: "Write all keys of all types to a file", Args: cobra.ExactArgs(1), RunE: func(cmd *cobra.Command, args []string) error {
 		head := snapshot.Head{ID: coordinator.NewKey(), Began: time.Now().UTC()}
 		var base *snapshot.Chain
@@ -86,6 +87,9 @@ func (c *cli) snapshotSaveCmd() *cobra.Command {
 			}
 			head.Base = &snapshot.Base{ID: base.ID, File: filepath.Base(since)}
 		}
+		if s, err := os.Stat(args[0]); err == nil && s.Mode().IsRegular() && s.Size() > 0 && !overwrite {
+			return usage("%s exists, and later snapshots may need it; name another file, or add --overwrite", args[0])
+		}
 		cl, ctx, done, err := c.open(cmd.Context())
 		if err != nil {
 			return err
@@ -102,6 +106,7 @@ func (c *cli) snapshotSaveCmd() *cobra.Command {
 		return c.printContent(out)
 	}}
 	cmd.Flags().StringVar(&since, "since", "", "write only what has changed since this earlier snapshot; a restore needs both files")
+	cmd.Flags().BoolVar(&overwrite, "overwrite", false, "replace the file if it exists")
 	cmd.Flags().StringSliceVar(&only, "type", nil, "only keys of this type; may be repeated")
 	return cmd
 }
