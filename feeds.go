@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
+	"unicode/utf8"
 
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
@@ -31,7 +33,7 @@ func (c feedCluster) Open(ctx context.Context, typ, prefix string) (core.Watched
 	if !c.n.calls.Known(typ) {
 		return core.Watched{}, classed{fmt.Errorf("actor type %q is not known on any member; start the members with it", typ), ErrRejected}
 	}
-	err := c.n.coord.BeginFeed(ctx, typ, prefix)
+	err := c.n.coord.BeginFeed(ctx, typ, validStart(prefix))
 	switch {
 	case errors.Is(err, coordinator.ErrRefused):
 		err = classed{err, ErrRejected}
@@ -41,6 +43,14 @@ func (c feedCluster) Open(ctx context.Context, typ, prefix string) (core.Watched
 		err = c.await(ctx, has)
 	}
 	return core.Watched(w), err
+}
+
+// validStart returns a prefix up to its first byte that is not UTF-8. The log would change that byte.
+func validStart(prefix string) string {
+	if i := strings.IndexRune(prefix, utf8.RuneError); i >= 0 {
+		return prefix[:i]
+	}
+	return prefix
 }
 
 func (c feedCluster) End(ctx context.Context, feed uint64) error { return c.n.coord.EndFeed(ctx, feed) }

@@ -87,9 +87,10 @@ func Events[T any](in iter.Seq2[Event[map[string][]byte], error], read func(page
 }
 
 // WatchPages is Watch for keys of any type. A state consists of pages, which must not be changed.
+// An event without a key comes every few seconds while nothing changes. It has only a token.
 func WatchPages(ctx context.Context, a Asker, typ, key, token string) iter.Seq2[Event[map[string][]byte], error] {
 	return func(yield func(Event[map[string][]byte], error) bool) {
-		at, err := parseToken(token)
+		at, err := parseToken(token, kinds.ParseStamp)
 		var state map[string][]byte
 		for err == nil {
 			var b []byte
@@ -98,6 +99,9 @@ func WatchPages(ctx context.Context, a Asker, typ, key, token string) iter.Seq2[
 			}
 			var events []kinds.Event
 			events, err = kinds.ParseEvents(b)
+			if len(b) == 0 && !at.IsZero() && !yield(Event[map[string][]byte]{Token: kinds.StampString(at)}, nil) {
+				return
+			}
 			for _, e := range events {
 				state, at = e.Apply(state), e.Stamp // the caller may have the state before
 				if !yield(Event[map[string][]byte]{Key: key, Token: kinds.StampString(at), Deleted: len(state) == 0, State: state}, nil) {
@@ -109,14 +113,13 @@ func WatchPages(ctx context.Context, a Asker, typ, key, token string) iter.Seq2[
 	}
 }
 
-// WatchAllPages is WatchAll for keys of any type. A state consists of pages, which must not be changed.
-// An event without a key only has a newer token.
+// WatchAllPages is WatchPages for all keys that begin with a prefix, see Type.WatchAll.
 func WatchAllPages(ctx context.Context, a Asker, typ, prefix, token string) iter.Seq2[Event[map[string][]byte], error] {
 	ask := func(ctx context.Context, k core.Key, method string, body []byte) ([]byte, error) {
 		return insist(ctx, a, Call{Type: k.Type, Key: k.Name, Method: method, Body: body})
 	}
 	return func(yield func(Event[map[string][]byte], error) bool) {
-		from, err := parseToken(token)
+		from, err := parseToken(token, kinds.ParseToken)
 		if err != nil {
 			yield(Event[map[string][]byte]{}, err)
 			return
@@ -130,11 +133,11 @@ func WatchAllPages(ctx context.Context, a Asker, typ, prefix, token string) iter
 }
 
 // parseToken returns the stamp in a token. It is zero for "".
-func parseToken(token string) (core.Stamp, error) {
+func parseToken(token string, parse func(string) (core.Stamp, error)) (core.Stamp, error) {
 	if token == "" {
 		return core.Stamp{}, nil
 	}
-	at, err := kinds.ParseStamp(token)
+	at, err := parse(token)
 	if err != nil {
 		return at, &Error{CodeBadBody, err.Error()}
 	}

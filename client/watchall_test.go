@@ -171,6 +171,9 @@ func TestWatchAllEnds(t *testing.T) {
 		x := c.Client()
 		put(t, x, "a", nil)
 		token := pulled(t, x.KV().WatchAll(within(t, time.Second), "", ""))().Token
+		if firstError(x.KV().Watch(t.Context(), "a", token)) == nil {
+			t.Error("a single key accepts the token of a prefix")
+		}
 		time.Sleep(61 * time.Minute)
 		if left := c.Node(0).Coordinator().Placement().Watched; len(left) > 0 {
 			t.Errorf("still watched: %v", left)
@@ -246,6 +249,18 @@ func TestWatchAllLargeStates(t *testing.T) {
 			if e := next(); e.State.Writes != 5 {
 				t.Errorf("event %d shows write %d, want 5", i+2, e.State.Writes)
 			}
+		}
+	})
+}
+
+// Keys are any bytes, and a prefix may end in the middle of a letter.
+func TestWatchAllAnyBytes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		x := chainmailtest.New(t, chainmailtest.Options{Members: 1}).Client()
+		put(t, x, "ka", nil)
+		put(t, x, "k\xc3\xa4", nil)
+		if e := pulled(t, x.KV().WatchAll(within(t, time.Minute), "k\xc3", ""))(); e.Key != "k\xc3\xa4" {
+			t.Errorf("the first event is %+v", e)
 		}
 	})
 }

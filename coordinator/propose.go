@@ -357,7 +357,7 @@ func (c *Coordinator) ReportPins(ctx context.Context, ps []membership.Pin) error
 // BeginFeed has the changes of all keys of a type that begin with a prefix announced to a feed, from
 // the next placement on. EndFeed ends that.
 func (c *Coordinator) BeginFeed(ctx context.Context, typ, prefix string) error {
-	return c.order(ctx, fmt.Sprintf("watch the keys %s/%s*", typ, prefix), membership.Command{Watch: &membership.Watch{Type: typ, Prefix: prefix}})
+	return c.order(ctx, "begin a feed", membership.Command{Watch: &membership.Watch{Type: typ, Prefix: prefix}})
 }
 
 // EndFeed ends what BeginFeed began.

@@ -16,7 +16,7 @@ type Watched struct {
 const (
 	// MaxWatched is how many prefixes can be watched at the same time. Each message to a key looks at
 	// all of them.
-	MaxWatched = 16
+	MaxWatched = 64
 	// MaxPrefix is the largest length of a watched prefix, in bytes.
 	MaxPrefix = 512
 )

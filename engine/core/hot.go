@@ -110,7 +110,7 @@ func (c *Core) Hot() []HotKey {
 	seconds := max(float64(c.now-h.last.began)/float64(1000*ms), 1)
 	var out []HotKey
 	for k, p := range sum {
-		if p.seen >= hotSeen {
+		if p.seen >= hotSeen && k.Type != FeedType {
 			out = append(out, HotKey{k, p.count / seconds})
 		}
 	}

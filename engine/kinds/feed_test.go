@@ -170,7 +170,7 @@ func TestFeed(t *testing.T) {
 				}
 			default:
 				if token != "" && r.IntN(5) == 0 {
-					at, _ := ParseStamp(token)
+					at, _ := ParseToken(token)
 					f = Resume("", at)
 				}
 				follow()
@@ -189,5 +189,18 @@ func TestFeed(t *testing.T) {
 				t.Errorf("%s is due", name)
 			}
 		}
+	}
+}
+
+// A key changes while a worker brings the answer that it has no changes.
+func TestFeedTaskStays(t *testing.T) {
+	w := newWatchedKeys(t, "a")
+	w.ask(FeedDue, AppendDue(nil, "a"))
+	tasks, _ := ParseTasks(w.ask(FeedWork, nil).Body)
+	nothing := w.news("a", tasks[0].Message(feedOfAll[0].ID))
+	w.write("a", core.Change{Name: "p"})
+	w.ask(FeedDone, AppendDone(nil, &tasks[0], nothing))
+	if w.ask(FeedWork, nil).Waits {
+		t.Error("the feed has no task for the change")
 	}
 }

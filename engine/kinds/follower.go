@@ -1,6 +1,8 @@
 package kinds
 
 import (
+	"strings"
+
 	"chainmail/engine/core"
 	"chainmail/internal/fields"
 )
@@ -41,6 +43,18 @@ func NewFollower(prefix string, end core.Stamp) *Follower {
 // Resume returns a Follower that continues from the position in a token.
 func Resume(prefix string, at core.Stamp) *Follower {
 	return &Follower{prefix: prefix, at: at, settled: at}
+}
+
+// tokenMark begins the tokens of a feed, so that they are not taken for stamps of a key.
+const tokenMark = "all-"
+
+// ParseToken returns the position in the token of a Change.
+func ParseToken(token string) (core.Stamp, error) {
+	rest, marked := strings.CutPrefix(token, tokenMark)
+	if at, err := ParseStamp(rest); marked && err == nil && !at.IsZero() {
+		return at, nil
+	}
+	return core.Stamp{}, appErr(BadRequest, "%q is not a token from watching a prefix; those begin with %q", token, tokenMark)
 }
 
 // Read takes the state of a key. It returns the events that can be shown now.
@@ -127,7 +141,7 @@ func (f *Follower) release() []Change {
 	if f.held != nil {
 		c = *f.held
 	}
-	c.Token, f.held, f.read = StampString(f.at), nil, nil
+	c.Token, f.held, f.read = tokenMark+StampString(f.at), nil, nil
 	return []Change{c}
 }
 

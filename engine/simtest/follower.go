@@ -333,7 +333,7 @@ func (f *follower) next() {
 	s := f.s
 	f.last = s.calm && s.now > s.healed.Add(loadAfterHeal) && s.due() == ""
 	if f.token != "" && s.chance(0.1) { // another process continues
-		at, err := kinds.ParseStamp(f.token)
+		at, err := kinds.ParseToken(f.token)
 		if err != nil {
 			s.fail("%v", err)
 		}

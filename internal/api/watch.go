@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"iter"
 	"net/http"
 	"strings"
@@ -109,8 +110,10 @@ func (c *Client) follow(ctx context.Context, from string, path func(from string)
 			switch {
 			case err == nil:
 				return
-			case !fresh && from == "", // a new beginning would repeat the present states
-				ctx.Err() != nil, !mayRetry(err, true), time.Since(lost) > watchPatience, c.Hasty && fresh && tries >= len(all)-1:
+			case !fresh && from == "": // a new beginning would repeat them
+				yield(Watched{}, fmt.Errorf("the present states are incomplete, so watch again: %w", err))
+				return
+			case ctx.Err() != nil, !mayRetry(err, true), time.Since(lost) > watchPatience, c.Hasty && fresh && tries >= len(all)-1:
 				yield(Watched{}, err)
 				return
 			}
@@ -123,18 +126,40 @@ func (c *Client) follow(ctx context.Context, from string, path func(from string)
 	}
 }
 
+// watchSilence is how long a member may send nothing. It repeats the token every 5 s.
+const watchSilence = 15 * time.Second
+
+// timed lets a timer run only while it waits for bytes, and not while they are being used.
+type timed struct {
+	io.Reader
+	silence *time.Timer
+}
+
+func (r timed) Read(b []byte) (int, error) {
+	r.silence.Reset(watchSilence)
+	defer r.silence.Stop()
+	return r.Reader.Read(b)
+}
+
 // watchOne passes on the events of one member. It returns nil if yield has returned false.
 func (c *Client) watchOne(ctx context.Context, path string, yield func(Watched) bool) error {
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	silence := time.AfterFunc(watchSilence, func() { stop(fmt.Errorf("the member has sent nothing for %v", watchSilence)) })
+	defer silence.Stop()
 	body, err := c.Stream(ctx, path)
+	if err != nil && ctx.Err() != nil {
+		return &errNotSent{context.Cause(ctx)}
+	}
 	if err != nil {
 		return err
 	}
 	defer body.Close()
-	in, broken := bufio.NewReader(body), false
+	in, broken := bufio.NewReader(timed{body, silence}), false
 	for before := ""; ; {
 		line, err := in.ReadString('\n')
 		if err != nil {
-			return &errNotSent{fmt.Errorf("the stream of events has ended: %w", cmp.Or(ctx.Err(), err))}
+			return &errNotSent{fmt.Errorf("the stream of events has ended: %w", cmp.Or(context.Cause(ctx), err))}
 		}
 		if token, ok := strings.CutPrefix(before, "id: "); ok && line == "\n" && !yield(Watched{Token: strings.TrimSpace(token)}) {
 			return nil
