@@ -41,7 +41,7 @@ type history struct {
 	since core.Stamp // every change after this one is kept
 	first uint64     // number of the oldest change that is kept
 	next  uint64     // number of the next change
-	asked uint64     // value of next when a watcher asked; it may have asked again since
+	asked uint64     // no watcher has asked while next was above this
 	bytes uint64     // size of the pages
 }
 
@@ -317,6 +317,7 @@ func RunWatch(e *core.Execute) *core.Executed {
 			h = history{name: core.HistoryPrefix, since: e.Next}
 			x.Changes = append(x.Changes, h.page())
 		}
+		h.noteWatcher(x)
 		x.Body = now.append(nil)
 		return x
 	case !kept && from == e.Stamp:
@@ -326,10 +327,7 @@ func RunWatch(e *core.Execute) *core.Executed {
 	case !kept || from.Less(h.since) || e.Stamp.Less(from):
 		return gone(e, x, from)
 	}
-	if 2*(h.next-h.asked) >= h.next-h.first && h.next > h.asked {
-		h.asked = h.next
-		x.Changes = append(x.Changes, h.page())
-	}
+	h.noteWatcher(x)
 	events, ok := h.after(e.State, from, have)
 	if !ok {
 		x.Changes = nil
@@ -342,6 +340,14 @@ func RunWatch(e *core.Execute) *core.Executed {
 	}
 	x.Waits = len(events) == 0
 	return x
+}
+
+// noteWatcher makes the history go on while it has the changes from now on.
+func (h *history) noteWatcher(x *core.Executed) {
+	if h.next > h.asked {
+		h.asked = h.next + (h.next-h.first)/2 // ahead, so that few questions cause a write
+		x.Changes = append(x.Changes, h.page())
+	}
 }
 
 func gone(e *core.Execute, x *core.Executed, from core.Stamp) *core.Executed {

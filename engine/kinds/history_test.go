@@ -93,8 +93,12 @@ func TestHistory(t *testing.T) {
 		events, _ := k.watch(core.Stamp{}, false)
 		at, state := events[0].Stamp, events[0].Pages
 		most := []int{10, 100, 3000, 1 << 20}[r.IntN(4)]
-		for range 15 {
-			for range r.IntN(min(2*historyMost, 40<<20/most)) / (1 + r.IntN(100)) {
+		for round := range 15 {
+			writes := r.IntN(min(2*historyMost, 40<<20/most))
+			if round > 0 {
+				writes /= 1 + r.IntN(100)
+			}
+			for range writes {
 				change := core.Change{Name: string(rune('a' + r.IntN(4))), Data: make([]byte, r.IntN(most))}
 				if r.IntN(5) == 0 {
 					change = core.Change{Name: []string{"", "a", "b"}[r.IntN(3)], Delete: true}
@@ -162,6 +166,27 @@ func TestHistoryEnds(t *testing.T) {
 	k.write(core.Change{Name: "a"})
 	if n := k.history(); n != 0 {
 		t.Errorf("the history still has %d bytes", n)
+	}
+}
+
+// A watcher that is one change behind never loses the past, even if that change replaces all others.
+func TestHistoryAfterLargeChange(t *testing.T) {
+	for writes := range 20 {
+		for _, isNew := range []bool{false, true} {
+			k := &watchedKey{pages: map[string]core.Page{}}
+			k.write(core.Change{Name: "large", Data: make([]byte, changeBytes-100)})
+			events, _ := k.watch(core.Stamp{}, false)
+			for range writes {
+				if k.write(core.Change{Name: "small", Data: make([]byte, 2000)}); isNew {
+					events[0].Stamp = core.Stamp{}
+				}
+				events, _ = k.watch(events[0].Stamp, false)
+			}
+			k.write(core.Change{Name: "large"})
+			if events, x := k.watch(events[0].Stamp, false); len(events) != 1 {
+				t.Errorf("after %d small changes: %d events, %s", writes, len(events), x.Text)
+			}
+		}
 	}
 }
 

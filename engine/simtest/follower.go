@@ -47,14 +47,26 @@ func (s *Sim) follow() {
 	})
 }
 
-// unannounced describes what the feeds lack, or a watcher of many keys that goes on.
+// unannounced describes a watcher of many keys that goes on, or a feed that has not ended after the
+// last one.
 func (s *Sim) unannounced() string {
-	for _, f := range s.feeds.all {
-		if !f.done {
-			return fmt.Sprintf("a watcher of %s/%s* goes on: %s", f.typ, f.prefix, s.due())
-		}
+	if f := s.following(); f != nil {
+		return fmt.Sprintf("a watcher of %s/%s* goes on: %s", f.typ, f.prefix, s.due())
+	}
+	if all := s.log.p.Watched; len(all) > 0 {
+		return fmt.Sprintf("%v are still watched", all)
 	}
 	return ""
+}
+
+// following returns a watcher of many keys that is not done, or nil.
+func (s *Sim) following() *follower {
+	for _, f := range s.feeds.all {
+		if !f.done {
+			return f
+		}
+	}
+	return nil
 }
 
 // ask sends a message to a key until it is answered.
@@ -109,10 +121,11 @@ func (h *host) tell(at dueAt, w core.Watched) {
 
 // work does the next tasks of some feed. last is the task before them.
 func (s *Sim) work(last string, of *core.Watched) {
-	if s.calm && s.unannounced() == "" {
-		return
-	}
 	all := s.log.p.Watched
+	if len(all) > 0 && s.following() == nil {
+		s.log.apply(membership.Command{Watch: &membership.Watch{End: all[0].ID}})
+		all = nil
+	}
 	if len(all) == 0 {
 		s.after(tickEvery, func() { s.work("", nil) })
 		return

@@ -262,6 +262,9 @@ func Draw(seed uint64) Options {
 	if r.IntN(3) == 0 && !o.Trouble.Loss { // a feed that is lost begins again much later
 		o.Load.Follow = 1 + r.IntN(4)
 		o.Cluster.Limits.HeldBytes = 0 // messages to feeds are larger
+		if o.Cluster.Limits.Held > 0 {
+			o.Cluster.Limits.Held += 16 // watchers and workers wait at their feeds
+		}
 	}
 	return o
 }
