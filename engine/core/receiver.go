@@ -160,6 +160,8 @@ func (r *receiver) tickSession(f *session) {
 	if !f.done || !r.vouched(f) {
 		r.askSources(f)
 		r.fetchWants(f)
+	} else {
+		f.abandonPulls()
 	}
 	r.checkSession(f)
 }

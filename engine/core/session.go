@@ -93,6 +93,14 @@ func (f *session) pulls() (n int) {
 	return n
 }
 
+// abandonPulls stops waiting for answers that the session no longer needs. Other shares may need the
+// places of these pulls.
+func (f *session) abandonPulls() {
+	for _, src := range f.sources {
+		src.seq = 0
+	}
+}
+
 // missing lists the sources that a session waits for, with the reasons.
 func (f *session) missing() string {
 	var out []string
