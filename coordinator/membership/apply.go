@@ -17,7 +17,7 @@ func Apply(p Placement, c Command) (Placement, Result) {
 		r.Version = p.Version
 		return p, r
 	}
-	if n.Stage == p.Stage && n.Stage != StageStable && (n.weaker(&p) || len(n.Replicas) != len(p.Replicas) || n.Single != p.Single) {
+	if n.Stage == p.Stage && n.Stage != StageStable && (n.weaker(&p) || n.reordered(&p) || len(n.Replicas) != len(p.Replicas) || n.Single != p.Single) {
 		n.replan(&p, c.At)
 	}
 	n.Revision, n.At = p.Revision+1, c.At

@@ -23,6 +23,13 @@ func (p *Placement) weaker(old *Placement) bool {
 	})
 }
 
+// reordered reports whether a member is back that was down. The step of another one that is still down
+// may come first now. Programs for cluster version 1 do not notice that.
+func (p *Placement) reordered(old *Placement) bool {
+	return p.Cluster() >= 2 && p.Stage == StageCopy &&
+		slices.ContainsFunc(p.Base, func(m ring.Member) bool { return old.isDown(m.ID) && !p.isDown(m.ID) })
+}
+
 // replan starts the chain from Base again if the active step cannot end because a member is absent.
 // It always does so in the stage switch. In the stage copy it does so only if another step now
 // comes first. It also starts again if the step would now move different keys with one replica.
