@@ -293,6 +293,28 @@ func calls(f func([]byte, func([]byte, error)) func()) func(*member, *Config) {
 	}
 }
 
+// Each request ends at its own deadline, although all of them share one timer.
+func TestRequestUntil(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := inMemory(t)
+		b := n.start("b", &recorder{}, calls(func([]byte, func([]byte, error)) func() { return nil }))
+		x := n.visitor("x", nil)
+		x.cfg.Dial = n.dial
+		var wg sync.WaitGroup
+		for _, d := range []time.Duration{5 * time.Second, time.Second, 9 * time.Second, 3 * time.Second} {
+			wg.Go(func() {
+				began := time.Now()
+				_, err := x.RequestUntil(t.Context(), began.Add(d), b.addr, "b", 2, whole(nil))
+				if !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != d {
+					t.Errorf("a request with %v ends after %v: %v", d, time.Since(began), err)
+				}
+			})
+			synctest.Wait()
+		}
+		wg.Wait()
+	})
+}
+
 // TestCallsNeedNoGoroutine checks the answers of Service.Call, which come later and in any order. A
 // call is cancelled when its caller gives up, and when the connection ends. A panic ends the
 // connection, and the member goes on.

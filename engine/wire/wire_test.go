@@ -344,6 +344,33 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
+// The functions for frames of clients accept and write what the general ones do.
+func FuzzSingle(f *testing.F) {
+	for _, m := range samples() {
+		b := encode(&m, 0)
+		f.Add(b)
+		f.Add(b[:len(b)-1])
+		f.Add(append(slices.Clone(b), 0))
+	}
+	f.Add(Append(nil, several(), 0))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		var want, got core.Body
+		if ms, _ := Parse(nil, b, 0); len(ms) == 1 && slices.Contains([]core.Kind{core.KindAsk, core.KindAnswer}, ms[0].Body.Kind()) {
+			want = ms[0].Body
+		}
+		var written []byte
+		head, ask, answer := core.Message{}, &core.Ask{}, &core.Answer{}
+		if ParseAsk(b, &head, ask) == nil {
+			got, written = ask, AppendAsk(nil, &head, ask)
+		} else if ParseAnswer(b, answer) == nil {
+			got, written, head = answer, AppendAnswer(nil, "m", answer), core.Message{From: "m"}
+		}
+		if head.Body = got; !reflect.DeepEqual(got, want) || got != nil && !bytes.Equal(written, encode(&head, 0)) {
+			t.Errorf("%x is read as %+v and written as %x; want %+v", b, got, written, want)
+		}
+	})
+}
+
 func BenchmarkAccept(b *testing.B) {
 	for _, n := range []int{1, 32} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
