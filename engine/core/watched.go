@@ -11,11 +11,11 @@ import (
 // know that version accept nothing more from an owner that does not. And an owner that learns of it
 // does not commit what was executed before.
 //
-// The end of a watch has a new version too, because some owners would otherwise announce changes and
-// others not.
-//
 // So whoever then lists all keys finds those that were changed without an announcement: enough
 // replicas must answer, and each of them knows the version.
+//
+// The end of a watch has a new version too, because some owners would otherwise announce changes and
+// others not.
 
 // FeedType is the type of feeds, see kinds.RunFeed.
 const FeedType = "@feed"

@@ -18,11 +18,11 @@ import (
 //	@past/N           an entry: a key and some of its changes, as for ParseEvents
 //	@past.work/KEY    a key that may have changes that the feed lacks, see task
 //
-// Owners of keys tell the feed which keys are due. Then somebody works: for each task, it takes the
+// Owners of keys tell the feed which keys are due. For each task, a collector takes the
 // news of the key and brings them here. They count only if nobody has brought others meanwhile. So
-// any number of workers may work at the same time, at any members, and repeat what they do.
+// any number of collectors may work at the same time, at any members, and repeat what they do.
 //
-//	owner of a key ──@due──► feed ──@work──► worker ──@news──► owner of the key
+//	owner of a key ──@due──► feed ──@work──► collector ──@news──► owner of the key
 //	                          ▲                 │
 //	                          └─────@done───────┘
 //
@@ -32,7 +32,7 @@ import (
 // Methods of a feed, besides core.WatchMethod.
 const (
 	FeedDue  = "@due"          // the output of AppendDue
-	FeedWork = core.WorkMethod // the name of the last task that the worker has got, or nothing; the answer is for ParseTasks
+	FeedWork = core.WorkMethod // the name of the last task that the collector has got, or nothing; the answer is for ParseTasks
 	FeedDone = core.DoneMethod // the output of AppendDone
 	FeedTail = "@tail"         // the answer is for ParsePosition
 )
@@ -47,7 +47,7 @@ const (
 	workBytes = core.MostNews / 2
 	// entryShift leaves 2^16 numbers for the changes of an entry.
 	entryShift = 16
-	// tasksAtOnce is how many tasks a worker gets.
+	// tasksAtOnce is how many tasks a collector gets.
 	tasksAtOnce = 64
 )
 
@@ -88,7 +88,7 @@ func entryName(n uint64) string { return fmt.Sprintf("%s/%012x", core.HistoryPre
 type task struct {
 	key   string
 	told  core.Stamp // the last change of the key that this task has brought; zero: none
-	since core.Stamp // of the feed when told was set; what a worker has asked before that is outdated
+	since core.Stamp // of the feed when told was set; what a collector has asked before that is outdated
 }
 
 func taskName(key string) string {
@@ -106,7 +106,7 @@ func (t *task) page() core.Change {
 	return core.Change{Name: taskName(t.key), Data: appendStamp(appendStamp(b, t.told), t.since)}
 }
 
-// put changes or adds a task. Its page gets a new stamp, so that no worker that has it now can end it.
+// put changes or adds a task. Its page gets a new stamp, so that no collector that has it now can end it.
 func (f *feed) put(e *core.Execute, x *core.Executed, t task) {
 	ch := t.page()
 	if old, ok := e.State.Get(ch.Name); ok {
@@ -175,7 +175,7 @@ func (f *feed) due(e *core.Execute, x *core.Executed) {
 	}
 }
 
-// tasks answers a worker with the tasks after the last one that it has got. It begins again after the
+// tasks answers a collector with the tasks after the last one that it has got. It begins again after the
 // last task of all.
 func (f *feed) tasks(e *core.Execute, x *core.Executed) {
 	if x.Body = f.tasksAfter(e.State, string(e.Body)); len(x.Body) == 0 {
@@ -237,7 +237,7 @@ func (f *feed) entries(e *core.Execute, x *core.Executed) {
 	x.Body = append(appendStamp(nil, f.position(n)), entries...)
 }
 
-// done takes what a worker brings, see AppendDone. It ignores what is outdated.
+// done takes what a collector brings, see AppendDone. It ignores what is outdated.
 func (f *feed) done(e *core.Execute, x *core.Executed) {
 	type result struct {
 		task

@@ -192,7 +192,7 @@ func TestFeed(t *testing.T) {
 	}
 }
 
-// A key changes while a worker brings the answer that it has no changes.
+// A key changes while a collector brings the answer that it has no changes.
 func TestFeedTaskStays(t *testing.T) {
 	w := newWatchedKeys(t, "a")
 	w.ask(FeedDue, AppendDue(nil, "a"))

@@ -16,8 +16,8 @@ import (
 //	page               what it holds
 //	@past.new/FEED     see news
 //	@past.old/FEED/N   a change that the feed lacks: the pages that it has replaced
-//	@past.due          nothing; the key has such changes. Its activation goes on wherever the key is,
-//	                   and tells the feed
+//	@past.due          nothing; the key has such changes. The sweep activates it at each new owner,
+//	                   which tells the feed
 //
 // The feed then takes the changes. Each time it says which ones it has, and these are removed here. So
 // nothing is lost and nothing comes twice, whoever dies and whatever is repeated.
