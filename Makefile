@@ -37,6 +37,7 @@ test: ## vet and the tests, about 4 minutes on 2 cores
 	cd bench && $(GO) test ./...
 	cd tracing && $(GO) test ./...
 
+race: export GORACE = suppressions=$(CURDIR)/.ci/races
 race: ## the tests with the race detector, without those of whole processes
 	$(GO) test -race -exec $(CURDIR)/.ci/again -short -p 3 -timeout 40m -skip 'Largest|FullKey|ReplaceCert|Churn|TestFailover$$' $$($(GO) list ./... | grep -v -e /integration -e /simtest) # those move much data, or make many connections with TLS, at a tenth of the speed
 	$(GO) test -race -exec $(CURDIR)/.ci/again -timeout 30m -run 'TestSim$$' ./engine/simtest -seeds 30
