@@ -89,7 +89,19 @@ func (c *doorkeeper) examineEntries(q *raft.AppendEntriesRequest) error {
 			return fmt.Errorf("entry %d of term %d would replace one of term %d, which is committed", e.Index, e.Term, have.Term)
 		}
 	}
+	// Raft looks for the previous entry only in the log, unless it is the member's last one. So it
+	// would refuse the first entry after an installed snapshot if that comes again, and the leader
+	// would send that snapshot for ever. Without a previous entry, Raft does not look.
+	if q.PrevLogEntry > 0 && q.PrevLogEntry < c.raft.LastIndex() && c.snapshotEndsAt(q.PrevLogEntry, q.PrevLogTerm) {
+		q.PrevLogEntry, q.PrevLogTerm = 0, 0
+	}
 	return c.examineTerm(q.Term)
+}
+
+// snapshotEndsAt reports whether this entry is the last one in the snapshot that Raft uses.
+func (c *doorkeeper) snapshotEndsAt(index, term uint64) bool {
+	stats := c.raft.Stats()
+	return stats["last_snapshot_index"] == fmt.Sprint(index) && stats["last_snapshot_term"] == fmt.Sprint(term)
 }
 
 // readable returns why an entry cannot be read, or nil.

@@ -248,3 +248,31 @@ func TestDamagedSnapshot(t *testing.T) {
 	}
 	refused("with a changed snapshot")
 }
+
+// TestEntryAfterSnapshotTwice has the first entry after a snapshot arrive again, as it does if the
+// answer was lost. If the member refused it, the leader would send that snapshot again and again.
+func TestEntryAfterSnapshotTwice(t *testing.T) {
+	c := newCluster(t)
+	a := c.start("a", func(cfg *Config) { cfg.SnapshotThreshold, cfg.TrailingLogs = 1, 1 })
+	if err := a.Bootstrap(voters("a"), false); err != nil {
+		t.Fatal(err)
+	}
+	c.placed("a")
+	if err := a.raft.Snapshot().Error(); err != nil {
+		t.Fatal(err)
+	}
+	d := c.start("d", func(cfg *Config) { cfg.RetryJoin = addrs("a") })
+	var entry raft.Log
+	c.eventually("d has an entry after the snapshot", func() bool {
+		first, err := d.stores.log.FirstIndex()
+		return err == nil && first > 1 && d.raft.AppliedIndex() >= first && d.stores.log.GetLog(first, &entry) == nil
+	})
+	h := c.hostile("a")
+	for term, want := range map[uint64]bool{entry.Term: true, entry.Term - 1: false} {
+		q := &raft.AppendEntriesRequest{RPCHeader: h.header(), Term: entry.Term, PrevLogEntry: entry.Index - 1, PrevLogTerm: term, Entries: []*raft.Log{&entry}}
+		var resp raft.AppendEntriesResponse
+		if err := h.AppendEntries("d", raft.ServerAddress(addrOf("d")), q, &resp); err != nil || resp.Success != want {
+			t.Errorf("entry %d after one of term %d: accepted is %t, want %t; %v", entry.Index, term, resp.Success, want, err)
+		}
+	}
+}
