@@ -111,7 +111,7 @@ soak: simtest wholetest ## simulator, from a seed that was not run before, whole
 	$(GO) test -race -exec $(CURDIR)/.ci/again -count=1 -timeout 0 -skip 'Largest' ./chainmailtest
 	CHAINMAIL_SOAK=1 $(GO) test -count=3 -timeout 0 ./integration
 
-ci: ## what .ci/run runs, at most 25 minutes on 2 cores; make soak runs what it leaves out
+ci: ## what .ci/run runs, about 35 minutes on 2 cores; make soak runs what it leaves out
 	$(MAKE) lint
 	$(MAKE) test
 	$(MAKE) race
