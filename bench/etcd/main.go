@@ -83,6 +83,9 @@ func run() error {
 	if err != nil {
 		return err
 	}
+	// The bench ends this process when it has the result. Servers that ran longer would count as
+	// other processes that have disturbed the round.
+	stop()
 	return json.NewEncoder(os.Stdout).Encode(res)
 }
 
