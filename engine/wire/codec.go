@@ -435,12 +435,7 @@ func (c *coder) placement(v *core.Placement) {
 	c.set(&v.Base)
 	c.set(&v.Next)
 	c.set(&v.Target)
-	n := c.size(len(v.Members), 30)
-	if c.dec && n > 0 {
-		v.Members = make([]core.MemberInfo, min(n, maxSet))
-	}
-	for i := 0; i < n && i < maxSet && c.err == nil; i++ {
-		m := &v.Members[i]
+	shortList(c, &v.Members, 30, func(m *core.MemberInfo) {
 		c.word(&m.ID)
 		c.u64(&m.Incarnation)
 		c.u64(&m.Start)
@@ -451,7 +446,7 @@ func (c *coder) placement(v *core.Placement) {
 		c.flag(&m.GivenUp)
 		c.u64(&m.Marked)
 		c.u64(&m.Types)
-	}
+	})
 	c.types(&v.Types)
 	c.kept(&v.Kept)
 	c.kept(&v.NextKept)
@@ -473,41 +468,37 @@ func (c *coder) placement(v *core.Placement) {
 }
 
 func (c *coder) watched(ws *[]core.Watched) {
-	n := c.size(len(*ws), 10)
-	if c.dec && n > 0 {
-		*ws = make([]core.Watched, min(n, maxSet))
-	}
-	for i := 0; i < n && i < maxSet && c.err == nil; i++ {
-		w := &(*ws)[i]
+	shortList(c, ws, 10, func(w *core.Watched) {
 		c.u64(&w.ID)
 		c.str(&w.Type, maxName)
 		c.str(&w.Prefix, maxName)
-	}
+	})
 }
 
 func (c *coder) set(ms *[]ring.Member) {
-	n := c.size(len(*ms), 3)
-	if c.dec && n > 0 {
-		*ms = make([]ring.Member, min(n, maxSet))
-	}
-	for i := 0; i < n && i < maxSet && c.err == nil; i++ {
-		m := &(*ms)[i]
+	shortList(c, ms, 3, func(m *ring.Member) {
 		c.word(&m.ID)
 		c.word(&m.Zone)
 		c.num(&m.Weight, maxCount)
+	})
+}
+
+// shortList writes or reads at most maxSet items. Each one takes at least minBytes.
+func shortList[T any](c *coder, items *[]T, minBytes int, item func(*T)) {
+	n := min(c.size(len(*items), minBytes), maxSet)
+	if c.dec && n > 0 {
+		*items = make([]T, n)
+	}
+	for i := 0; i < n && c.err == nil; i++ {
+		item(&(*items)[i])
 	}
 }
 
 func (c *coder) types(sets *[]core.TypeSet) {
-	n := c.size(len(*sets), 9)
-	if c.dec && n > 0 {
-		*sets = make([]core.TypeSet, min(n, maxSet))
-	}
-	for i := 0; i < n && i < maxSet && c.err == nil; i++ {
-		s := &(*sets)[i]
+	shortList(c, sets, 9, func(s *core.TypeSet) {
 		c.u64(&s.ID)
 		c.names(&s.Names)
-	}
+	})
 }
 
 func (c *coder) kept(ks *[]core.Kept) {
