@@ -76,7 +76,8 @@ func (c feedCluster) await(ctx context.Context, has func(*membership.Placement) 
 	return nil
 }
 
-// classed gives an error a class without naming it. The watcher's error names it.
+// classed is an error that matches a class in errors.Is. Its text leaves the class out, because
+// the watcher adds it.
 type classed struct {
 	error
 	class error

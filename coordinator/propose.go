@@ -235,8 +235,8 @@ func (c *Coordinator) Await(ctx context.Context, met func(*membership.Placement)
 	return nil
 }
 
-// CatchUp waits until this member has applied all commands that have returned so far. It gives up soon,
-// because it needs the leader.
+// CatchUp waits until this member has the leader's placement. It waits for one heartbeat or one
+// second, whichever is longer. Without a leader it returns immediately.
 func (c *Coordinator) CatchUp(ctx context.Context) {
 	if !c.Led() {
 		return

@@ -52,7 +52,7 @@ func (s *Saved) loose() []StoredCopy {
 	return all
 }
 
-// load gives each Core its copies and the placement.
+// load distributes the saved copies over the cores. Then each core adopts the saved placement.
 func (s *Saved) load(cores []*Core) {
 	loose := s.loose()
 	for i, c := range cores {
