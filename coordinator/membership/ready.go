@@ -66,21 +66,18 @@ func (p *Placement) lacking(what What, done, holds func(id string) bool) []Waite
 		return []Waiter{{Why: err.Error()}}
 	}
 	var out []Waiter
-	add := func(id string, what What, why string) {
-		if !slices.ContainsFunc(out, func(w Waiter) bool { return w.Member == id }) {
-			out = append(out, Waiter{id, what, p.isDown(id), why})
-		}
-	}
+	listed := func(id string) bool { return slices.ContainsFunc(out, func(w Waiter) bool { return w.Member == id }) }
+	add := func(id string, what What, why string) { out = append(out, Waiter{id, what, p.isDown(id), why}) }
 	for _, w := range p.widths() {
 		for _, m := range ring.Moves(base, w.base, next, w.next) {
-			if m.Gains != "" && !p.vacant(m.Gains) && !done(m.Gains) {
+			if m.Gains != "" && !listed(m.Gains) && !p.vacant(m.Gains) && !done(m.Gains) {
 				add(m.Gains, what, "it gains ranges")
 			}
 			need, rest := p.majority(m.To), []string(nil)
 			for _, id := range m.To {
 				if holds(id) {
 					need--
-				} else if !p.vacant(id) {
+				} else if !listed(id) && !p.vacant(id) {
 					rest = append(rest, id)
 				}
 			}
