@@ -9,6 +9,7 @@ import (
 	"io"
 	"net"
 	"runtime"
+	"slices"
 	"time"
 
 	"chainmail"
@@ -39,7 +40,9 @@ func partHandoff(keyCount, size int) (values, error) {
 	if err != nil {
 		return nil, err
 	}
-	took, err := enter(nodes[0], "m4")
+	// The other members learn of the end only with the next message of Raft, up to 100 ms later.
+	leader := slices.IndexFunc(nodes, func(n *chainmail.Node) bool { return n.Coordinator().IsLeader() })
+	took, err := enter(nodes[max(leader, 0)], "m4")
 	if err := firstOf(err, stop()); err != nil {
 		return nil, err
 	}
@@ -112,7 +115,8 @@ func pause(ctx context.Context) error {
 }
 
 // partJoin measures what callers notice while a member joins. Each member is a process of its own.
-func partJoin(keyCount int) (values, error) {
+// With collect, nobody joins, and one member collects its garbage instead.
+func partJoin(keyCount int, collect bool) (values, error) {
 	c, err := startCluster("")
 	if err != nil {
 		return nil, err
@@ -146,7 +150,10 @@ func partJoin(keyCount int) (values, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := enter(c.Node, "m4"); err != nil {
+	if collect {
+		go runtime.GC()
+		time.Sleep(window)
+	} else if _, err := enter(c.Node, "m4"); err != nil {
 		return nil, err
 	}
 	meanwhile, err := s.Take()
