@@ -231,12 +231,12 @@ func (m *members) catchUp() {
 // reached, it sends the message to another member, which passes it on. Only a message that was
 // certainly not run is sent again.
 func (m *members) Ask(ctx context.Context, c engine.Call) (core.Result, error) {
-	return m.carry(ctx, &call{Call: &c, id: m.id.Add(1)})
+	return m.carry(ctx, &call{Call: c, id: m.id.Add(1)})
 }
 
 // Tell sends a message to the owner of its key and waits until it is accepted there.
 func (m *members) Tell(ctx context.Context, c engine.Call) error {
-	r, err := m.carry(ctx, &call{Call: &c})
+	r, err := m.carry(ctx, &call{Call: c})
 	if err != nil || r.Code == core.CodeUnknownOutcome { // a message that nobody waits for may be lost
 		return err
 	}
@@ -245,7 +245,7 @@ func (m *members) Tell(ctx context.Context, c engine.Call) error {
 
 // call is a message on its way.
 type call struct {
-	*engine.Call
+	engine.Call
 	id       uint64 // 0: nobody waits for its result
 	deadline time.Time
 	bound    bool // its context has this deadline
@@ -342,7 +342,7 @@ func (m *members) send(ctx context.Context, to *membership.Member, c *call) (r c
 	if !c.bound {
 		until = c.deadline
 	}
-	b, err := m.t.RequestUntil(ctx, until, to.Address, to.ID, remote.Call, func(dst []byte) []byte { return m.encode(dst, to.ID, c) })
+	b, err := m.t.RequestUntil(ctx, until, to.Address, to.ID, remote.Call, func(dst []byte) []byte { return m.encode(dst, c) })
 	if err == nil {
 		r, err = m.answer(to.ID, b)
 	}
@@ -352,13 +352,15 @@ func (m *members) send(ctx context.Context, to *membership.Member, c *call) (r c
 	return r, r.Code != core.CodeClosing
 }
 
-func (m *members) encode(dst []byte, to string, c *call) []byte {
-	a := &core.Ask{ID: c.id, Request: c.Request, Deadline: core.Time(margin(time.Until(c.deadline)))}
+// encode appends a message. Its head has no names, because both sides know them from the handshake.
+func (m *members) encode(dst []byte, c *call) []byte {
+	now := m.now()
+	a := &core.Ask{ID: c.id, Request: c.Request, Deadline: core.Time(margin(c.deadline.Sub(m.began) - time.Duration(now)))}
 	a.Path = nil // handlers of another cluster do not wait in this one
 	if !c.First.IsZero() {
 		a.Tried = max(time.Since(c.First), 1)
 	}
-	return wire.AppendAsk(append(dst, m.token...), &core.Message{From: m.name, To: to, Sent: m.now()}, a)
+	return wire.AppendAsk(append(dst, m.token...), &core.Message{Sent: now}, a)
 }
 
 // failed is the end of send without an answer. late tells that the caller's time is up, so the member

@@ -44,12 +44,10 @@ func (e *Engine) Ask(ctx context.Context, c Call) (core.Result, error) {
 		return e.full(), nil
 	}
 	w.attend(n <= fewCalls, false)
-	select {
-	case r := <-answer:
+	if r, ok := await(ctx, answer); ok {
 		w.calls.free(answer)
 		reuse(in, r)
 		return r, nil
-	case <-ctx.Done():
 	}
 	// The core answers at the deadline; its answer says more than ctx.Err does.
 	select {
@@ -61,6 +59,20 @@ func (e *Engine) Ask(ctx context.Context, c Call) (core.Result, error) {
 	return <-answer, nil // this result, or an answer that came just before it
 }
 
+// await waits for an answer. It reports false if ctx ends first.
+func await(ctx context.Context, answer <-chan core.Result) (r core.Result, ok bool) {
+	done := ctx.Done()
+	if done == nil { // a select takes twice as long
+		return <-answer, true
+	}
+	select {
+	case r = <-answer:
+		return r, true
+	case <-done:
+		return r, false
+	}
+}
+
 func (e *Engine) full() core.Result {
 	return core.Result{Code: core.CodeOverloaded, Text: "member " + e.cfg.Core.Self + " has too many messages waiting"}
 }
@@ -68,6 +80,8 @@ func (e *Engine) full() core.Result {
 // Start is Ask for a client's call, which nobody here waits for. answer is called once with the result, perhaps
 // before Start returns, and must not block. left is the time left for the answer. cancel gives up
 // the call, whose outcome is then unknown. After an error, answer is not called.
+//
+// The call is only queued. Call Attend when no more calls are about to follow.
 func (e *Engine) Start(c Call, left time.Duration, answer func(core.Result)) (cancel func(), err error) {
 	deadline := e.Now().Add(min(left, core.MostWait))
 	in := e.input(&c, 0, deadline)
@@ -85,11 +99,29 @@ func (e *Engine) Start(c Call, left time.Duration, answer func(core.Result)) (ca
 		w.calls.answer(id, e.full())
 		return nil, nil
 	}
-	w.attend(n <= fewCalls, false)
+	w.started.Store(int64(n))
 	return func() {
 		// Not immediately, or a client that gives up all its calls could fill the core with them.
 		time.AfterFunc(giveUpAfter, func() { w.calls.answer(id, core.Result{Code: core.CodeUnknownOutcome, Text: "the caller gave up"}) })
 	}, nil
+}
+
+// Attend makes the workers take the calls that Start has queued. Without it, they wait for the next
+// tick. Like Deliver, it may run an Inline handler.
+func (e *Engine) Attend() {
+	var own *worker // comes last, because the others must not wait for its step
+	for _, w := range e.workers {
+		switch n := w.started.Swap(0); {
+		case n == 0:
+		case n <= fewCalls && own == nil:
+			own = w
+		default:
+			w.in.poke()
+		}
+	}
+	if own != nil {
+		own.attend(true, false)
+	}
 }
 
 // giveUpAfter is how much longer a call takes when its caller has given up.

@@ -9,8 +9,8 @@ import (
 	"chainmail/engine/core"
 )
 
-// committer carries out effects in order. It makes everything that has gathered at all workers
-// durable with one write to the store.
+// committer makes everything that has gathered at all workers durable with one write to the store.
+// Then it sends the messages and reports that had to wait for that.
 type committer struct {
 	e     *Engine
 	sends outbox // only for the committer's goroutine: messages that had to wait for the disk
@@ -20,8 +20,7 @@ type committer struct {
 
 	mu   sync.Mutex
 	room *sync.Cond
-	wait []core.Effect
-	held int           // bytes of the pages in wait
+	wait durable
 	wake chan struct{} // capacity 1
 }
 
@@ -31,21 +30,55 @@ func (c *committer) init(e *Engine) {
 	c.wake = make(chan struct{}, 1)
 }
 
-// durable has the effects of a worker's turn that must wait for the store.
+// durable has what the store must write, and the effects that must wait for that.
 type durable struct {
-	effects []core.Effect
-	size    int // bytes of their pages
+	puts     []core.Put
+	size     int // bytes of their pages
+	messages []core.Message
+	joint    []core.Effect // placements and reports, which concern all shares
 }
 
+// add takes the content of an effect. It keeps only effects that concern all shares.
 func (d *durable) add(x core.Effect) {
-	d.effects = append(d.effects, x)
-	if p, ok := x.(*core.Persist); ok {
-		for i := range p.Puts {
-			for _, page := range p.Puts[i].Pages {
-				d.size += len(page.Data)
-			}
-		}
+	if core.Concerns(x) {
+		d.joint = append(d.joint, x)
+		return
 	}
+	switch x := x.(type) {
+	case *core.Send:
+		d.messages = append(d.messages, x.Msg)
+	case *core.Persist:
+		d.puts = append(d.puts, x.Puts...)
+		for i := range x.Puts {
+			d.size += pageData(x.Puts[i].Pages)
+		}
+		x.Free()
+	}
+}
+
+func (d *durable) len() int { return len(d.puts) + len(d.messages) + len(d.joint) }
+
+// takeFrom moves the content of o behind that of d.
+func (d *durable) takeFrom(o *durable) {
+	if d.len() == 0 {
+		*d, *o = *o, *d
+		return
+	}
+	*d = durable{append(d.puts, o.puts...), d.size + o.size, append(d.messages, o.messages...), append(d.joint, o.joint...)}
+	o.reset()
+}
+
+// spareEffects is the most effects whose memory is used again.
+const spareEffects = 4096
+
+func (d *durable) reset() {
+	if d.len() > spareEffects {
+		*d = durable{}
+		return
+	}
+	clear(d.puts)
+	clear(d.messages)
+	*d = durable{puts: d.puts[:0], messages: d.messages[:0]}
 }
 
 // behind reports whether more is queued than maxEffects or maxBytes.
@@ -59,22 +92,19 @@ func (c *committer) behind() bool {
 }
 
 // full is behind for a caller that holds mu.
-func (c *committer) full() bool { return len(c.wait) > maxEffects || c.held > maxBytes }
+func (c *committer) full() bool { return c.wait.len() > maxEffects || c.wait.size > maxBytes }
 
 // take queues a worker's effects. With wait, it first waits while the committer is behind.
 func (c *committer) take(d *durable, wait bool) {
-	if len(d.effects) == 0 {
+	if d.len() == 0 {
 		return
 	}
 	c.mu.Lock()
 	for wait && c.full() && c.e.ctx.Err() == nil {
 		c.room.Wait()
 	}
-	c.wait = append(c.wait, d.effects...)
-	c.held += d.size
+	c.wait.takeFrom(d)
 	c.mu.Unlock()
-	clear(d.effects)
-	d.effects, d.size = d.effects[:0], 0
 	select {
 	case c.wake <- struct{}{}:
 	default:
@@ -83,7 +113,7 @@ func (c *committer) take(d *durable, wait bool) {
 
 func (c *committer) run() {
 	defer c.end()
-	var spare []core.Effect
+	var batch durable
 	for {
 		select {
 		case <-c.wake:
@@ -91,18 +121,16 @@ func (c *committer) run() {
 			return
 		}
 		c.mu.Lock()
-		batch := c.wait
-		c.wait, c.held = spare[:0], 0
+		batch.takeFrom(&c.wait)
 		c.room.Broadcast()
 		c.mu.Unlock()
-		if err := c.commit(batch); err != nil {
+		if err := c.commit(&batch); err != nil {
 			if c.e.ctx.Err() == nil { // an error after Close is no failure
 				c.e.Fail(fmt.Errorf("%w: %w", ErrStore, err))
 			}
 			return
 		}
-		clear(batch)
-		spare = batch
+		batch.reset()
 	}
 }
 
@@ -115,30 +143,29 @@ func (c *committer) end() {
 }
 
 // commit makes a batch durable and then carries out its other effects.
-func (c *committer) commit(batch []core.Effect) error {
-	puts := make([]core.Put, 0, len(batch))
+func (c *committer) commit(batch *durable) error {
 	var placement *core.Placement
-	for _, x := range batch {
-		if p, ok := x.(*core.Persist); ok {
-			puts = append(puts, p.Puts...)
-			if p.Placement != nil && c.e.passes(p) {
-				placement = p.Placement
-			}
+	for _, x := range batch.joint {
+		if p, ok := x.(*core.Persist); ok && c.e.passes(p) {
+			placement = p.Placement
 		}
 	}
-	if len(puts) > 0 || placement != nil {
+	if len(batch.puts) > 0 || placement != nil {
 		began := time.Now()
-		if err := c.e.cfg.Store.Apply(c.e.ctx, puts, placement); err != nil {
+		if err := c.e.cfg.Store.Apply(c.e.ctx, batch.puts, placement); err != nil {
 			return err
 		}
 		c.writes.Add(1)
 		c.took.Add(int64(time.Since(began)))
 	}
-	for _, x := range batch {
-		if _, done := x.(*core.Persist); !done {
-			c.e.release(x, c.e.give, &c.sends)
+	for i := range batch.messages {
+		c.sends.add(&batch.messages[i])
+	}
+	c.sends.flush(true)
+	for _, x := range batch.joint {
+		if r, ok := x.(*core.Report); ok {
+			c.e.report(r)
 		}
 	}
-	c.sends.flush(false)
 	return nil
 }

@@ -14,10 +14,12 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail/engine/core"
+	"chainmail/internal/parallel"
 	"chainmail/internal/stall"
 )
 
-// Store makes copies durable. Apply may take long, but must return when ctx ends.
+// Store makes copies durable. Apply may take long, but must return when ctx ends. It must not keep
+// the list of puts.
 type Store interface {
 	Apply(ctx context.Context, puts []core.Put, placement *core.Placement) error
 }
@@ -41,9 +43,9 @@ type Config struct {
 	Store  Store       // nil: state is in memory only
 	Runner Runner
 	// Send sends messages to another member. They have the same head and lane, and may share a
-	// frame (see wire.Append). Send does not block, and must not keep the slice. Deadlines in the
-	// messages are relative to now. alone reports that no other message is about to follow. Several
-	// workers may call Send and WantPlacement at the same time.
+	// frame (see wire.Append). Send does not block, and must not keep the slice, nor the bodies that
+	// core.Free takes. Deadlines in the messages are relative to now. alone reports that no other
+	// message is about to follow. Several workers may call Send and WantPlacement at the same time.
 	Send func(ms []core.Message, now core.Time, alone bool)
 	// Report submits a report to the log. It is called in a goroutine of its own and may block
 	// until ctx ends.
@@ -134,6 +136,9 @@ func Start(cfg Config) (*Engine, error) {
 	}
 	if cfg.Logger == nil {
 		cfg.Logger = hclog.NewNullLogger()
+	}
+	if cfg.Saved != nil {
+		cfg.Saved.Each = parallel.Each
 	}
 	cfg.Core.Durable = cfg.Store != nil
 	e := &Engine{cfg: cfg, log: cfg.Logger.Named("engine"), prepares: newPrepares(), failed: make(chan struct{})}
@@ -433,36 +438,29 @@ func (w *worker) carryOut(x core.Effect) {
 		w.cfg.Span(x, w.start.Add(time.Duration(x.Began)), w.start.Add(time.Duration(x.Ended)))
 	case *core.Note:
 		w.log.Debug(x.What, "key", x.Key.Hashed(), "peer", x.Peer, "error", x.Text)
-	default:
+	case *core.Reply:
+		w.calls.answer(x.ID, x.Result)
+	case *core.Persist:
+		w.durable.add(x)
+	case *core.Report:
+		if w.cfg.Store != nil {
+			w.durable.add(x)
+		} else {
+			w.report(x)
+		}
+	case *core.Send:
 		if w.cfg.Store != nil && !core.Early(x) {
 			w.durable.add(x)
-			return
+		} else if w.passes(x) {
+			w.sends.add(&x.Msg)
 		}
-		if r, ok := x.(*core.Reply); ok {
-			w.calls.answer(r.ID, r.Result)
-			return
-		}
-		w.release(x, w.toLocal, &w.sends)
-		if s, ok := x.(*core.Send); ok && s.Msg.To != w.cfg.Core.Self {
-			w.cores[s.Msg.Share].Reuse(s)
-		}
+		w.cores[x.Msg.Share].Reuse(x)
 	}
 }
 
-// release carries out an effect. The caller has made everything durable that the effect must wait
-// for. Messages to this member itself go to self, those to others to out.
-func (e *Engine) release(x core.Effect, self func(core.Input), out *outbox) {
-	if !e.passes(x) {
-		return
-	}
-	switch x := x.(type) {
-	case *core.Send:
-		if x.Msg.To == e.cfg.Core.Self {
-			self((*core.Recv)(x)) // has the same fields, and nobody else uses x
-			return
-		}
-		out.add(&x.Msg)
-	case *core.Report:
+// report passes the report of a share on. The caller has made everything before it durable.
+func (e *Engine) report(x *core.Report) {
+	if e.passes(x) {
 		e.reports.put(*x)
 	}
 }

@@ -58,9 +58,10 @@ func (q *inbox) limit(pulls int) {
 }
 
 func (q *inbox) put(it item) {
+	_, l := weigh(it.in)
 	q.mu.Lock()
 	q.items = append(q.items, it)
-	q.messages++
+	q.messages += l.messages
 	q.mu.Unlock()
 }
 
@@ -171,6 +172,14 @@ func (q *inbox) empty() bool {
 func (q *inbox) poke() {
 	select {
 	case q.wake <- struct{}{}:
+	default:
+	}
+}
+
+// unpoke takes back a poke, for a loop that is about to look at its queues anyway.
+func (q *inbox) unpoke() {
+	select {
+	case <-q.wake:
 	default:
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"chainmail/engine/wire"
 )
 
-// outbox gathers messages to other members, so that those for one member travel in one frame. Each
+// outbox gathers messages to members, so that those for one member travel in one frame. Each
 // frame costs a header, a checksum, a few locks and often a system call, which together take longer
 // than most messages. The messages of a lane leave in the order in which they were added.
 type outbox struct {
@@ -30,7 +30,7 @@ const (
 	parcelBytes = 64 << 10
 	// gatherMost is how long messages are gathered, if a turn takes that long. The members that
 	// wait for them could work meanwhile.
-	gatherMost = 500 * time.Microsecond
+	gatherMost = 2 * time.Millisecond
 )
 
 // add gathers a message, or sends it if it cannot wait.
@@ -91,7 +91,12 @@ func (o *outbox) send(p *parcel, alone bool) {
 	for i := range p.messages {
 		p.messages[i].Sent = sent
 	}
-	o.e.cfg.Send(p.messages, now, alone)
-	clear(p.messages)
+	if p.to == o.e.cfg.Core.Self {
+		o.e.giveAll(p.messages)
+		clear(p.messages)
+	} else {
+		o.e.cfg.Send(p.messages, now, alone)
+		core.Free(p.messages)
+	}
 	p.messages, p.size = p.messages[:0], 0
 }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"chainmail/engine/core"
-	"chainmail/engine/wire"
 )
 
 // loop steps the core for everybody who does not do it themselves. If a handler ends this
@@ -26,6 +25,7 @@ func (w *worker) loop() {
 		select {
 		case <-w.in.wake:
 			runtime.Gosched() // whoever is ready to run may queue more, and then all of it is answered together
+			w.in.unpoke()
 		case <-w.transfers.timer.C:
 		case <-tick.C:
 			ticked = true
@@ -120,7 +120,7 @@ func (w *worker) endTurn() {
 
 // work steps the core with a batch of items. The caller holds turn.
 func (w *worker) work(batch []item) {
-	w.batch = batch
+	w.batch, w.cold = batch, len(batch)
 	w.finish()
 }
 
@@ -146,6 +146,7 @@ func (w *worker) finish() {
 			w.localDone++
 			w.step(bits.TrailingZeros64(core.Takers(in, core.Shares)), in)
 		case len(w.batch) > 0:
+			w.warm()
 			it := &w.batch[0]
 			share := bits.TrailingZeros64(it.shares)
 			it.shares &^= 1 << share
@@ -159,17 +160,37 @@ func (w *worker) finish() {
 				continue
 			}
 			w.step(share, it.in)
-			if g, ok := it.in.(*core.Group); ok && last {
-				wire.Free(g.Msgs)
-				clear(g.Msgs)
-				g.Msgs = g.Msgs[:0]
-				groups.Put(g)
+			if last {
+				free(it.in)
 			}
 		default:
-			w.sends.flush(w.alone)
+			w.sends.flush(true)
 			return
 		}
 	}
+}
+
+// free takes back the memory of messages that the cores have taken.
+func free(in core.Input) {
+	switch in := in.(type) {
+	case *core.Recv:
+		core.Free([]core.Message{in.Msg})
+	case *core.Group:
+		core.Free(in.Msgs)
+		in.Msgs = in.Msgs[:0]
+		groups.Put(in)
+	}
+}
+
+// warm has the keys of the next items read together, unless that was done before.
+func (w *worker) warm() {
+	if w.alone || w.cold < len(w.batch) {
+		return
+	}
+	for more := true; more && w.cold > 0; w.cold-- {
+		more = w.warmer.Add(w.batch[len(w.batch)-w.cold].in)
+	}
+	w.warmer.Warm(w.cores)
 }
 
 func (w *worker) step(share int, in core.Input) {

@@ -210,7 +210,7 @@ func TestCallersOfAStuckStore(t *testing.T) {
 		e := startProbe(t, func(string) error { return nil }, func(c *Config) { c.Store = stuck{} })
 		synctest.Wait()
 		e.commits.mu.Lock()
-		e.commits.wait = make([]core.Effect, maxEffects+1)
+		e.commits.wait.size = maxBytes + 1
 		e.commits.mu.Unlock()
 		for _, d := range []time.Duration{time.Second, 0, DefaultTimeout} {
 			ctx, want := context.Background(), DefaultTimeout
@@ -227,7 +227,7 @@ func TestCallersOfAStuckStore(t *testing.T) {
 			}
 		}
 		e.commits.mu.Lock()
-		e.commits.wait = nil // the committer must not process these nil effects
+		e.commits.wait.size = 0
 		e.commits.mu.Unlock()
 		var wg sync.WaitGroup
 		began := time.Now()

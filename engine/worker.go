@@ -15,30 +15,26 @@ type worker struct {
 	calls     calls  // to keys of these shares
 	in        inbox
 	transfers transfers
+	started   atomic.Int64  // open calls at the last Start; 0: Attend was called since
 	rounds    atomic.Uint64 // rounds of the loop, for Config.Watch
 	turn      sync.Mutex    // held while a core is stepped; only the loop and Close wait for it, others use TryLock
-	alone     bool          // guarded by turn: no message is about to follow those that this step sends
+	alone     bool          // guarded by turn: the turn has only one input, see help
 	sends     outbox        // guarded by turn: messages to other members
 	durable   durable       // guarded by turn: effects for the committer
 	overdue   uint64        // guarded by turn: the shares whose cores are Overdue
 	unfinished
-	returns
+	executed func(*core.Executed) // returns an outcome to its core; made once, to save allocations
 }
 
 // unfinished is the work that is left in a turn, see finish. It is guarded by worker.turn.
 type unfinished struct {
 	batch     []item
+	cold      int // how many items at the end of batch the warmer has not seen
+	warmer    core.Warmer
 	local     []core.Input  // inputs that effects of the batch's last item have made
 	localDone int           // how many of local the cores have taken
 	out       []core.Effect // effects of the last step
 	outDone   int           // how many of out were carried out
-}
-
-// returns has the functions that return the results of effects to the cores. They are made once, to
-// save allocations.
-type returns struct {
-	toLocal  func(core.Input)
-	executed func(*core.Executed)
 }
 
 // newWorker returns worker i of n. Every n-th share belongs to it.
@@ -47,7 +43,6 @@ func newWorker(e *Engine, i, n int) *worker {
 	for share := i; share < core.Shares; share += n {
 		w.shares |= 1 << share
 	}
-	w.toLocal = func(in core.Input) { w.local = append(w.local, in) }
 	w.executed = func(x *core.Executed) { e.give(x) }
 	w.sends.e = e
 	w.calls.open = map[uint64]openCall{}
@@ -63,6 +58,23 @@ func (e *Engine) give(in core.Input) {
 		if s := takers & w.shares; s != 0 {
 			w.later(item{in: in, shares: s})
 		}
+	}
+}
+
+// giveAll queues messages of this member to itself, which have waited for its disk.
+func (e *Engine) giveAll(ms []core.Message) {
+	for _, w := range e.workers {
+		g := groups.Get().(*core.Group)
+		for i := range ms {
+			if w.shares>>ms[i].Share&1 != 0 {
+				g.Msgs = append(g.Msgs, ms[i])
+			}
+		}
+		if len(g.Msgs) == 0 {
+			groups.Put(g)
+			continue
+		}
+		w.later(item{in: g, shares: core.Takers(g, core.Shares)})
 	}
 }
 

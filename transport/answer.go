@@ -176,6 +176,9 @@ func (s *controlServer) serve() {
 			s.t.stats.lost(err)
 			return
 		}
+		if s.Pause != nil && !fr.ready() {
+			s.Pause()
+		}
 	}
 }
 

@@ -79,7 +79,8 @@ func (t *Transport) RequestAt(ctx context.Context, addr, member string, kind uin
 }
 
 // RequestUntil is like RequestAt, with a deadline for a context that has none. That costs much less
-// than another context. Zero means no deadline. add appends the payload, as for SendFunc.
+// than another context. Zero means no deadline. The deadline is not sent; the request is cancelled
+// when it has passed. add appends the payload, as for SendFunc.
 func (t *Transport) RequestUntil(ctx context.Context, until time.Time, addr, member string, kind uint8, add func(dst []byte) []byte) ([]byte, error) {
 	b, _, err := t.request(ctx, until, addr, member, kind, add)
 	return b, err
@@ -469,8 +470,6 @@ func (c *control) ask(ctx context.Context, until time.Time, kind uint8, add func
 	var left time.Duration
 	if d, ok := ctx.Deadline(); ok {
 		left = max(time.Until(d), time.Millisecond)
-	} else if !until.IsZero() {
-		left = max(time.Until(until), time.Millisecond)
 	}
 	ch, _ := c.spare.Get().(chan frame)
 	if ch == nil {

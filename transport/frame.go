@@ -114,6 +114,12 @@ func short(err error) error {
 	return err
 }
 
+// ready reports whether the whole next frame has arrived.
+func (fr *frameReader) ready() bool {
+	b, _ := fr.r.Peek(fr.r.Buffered())
+	return len(b) >= headerSize && binary.BigEndian.Uint32(b[4:]) <= uint32(len(b)-headerSize)
+}
+
 func (fr *frameReader) next() (frame, error) {
 	h := fr.head[:]
 	if err := fr.fill(h); err != nil {
@@ -143,7 +149,7 @@ func (fr *frameReader) next() (frame, error) {
 		}
 	}
 	fr.buf = buf
-	if cap(fr.buf) > readStep && n < readStep/4 { // do not keep the memory of one large frame
+	if cap(fr.buf) > readStep && n < readStep/4 && (f.typ != oneWay || cap(fr.buf) > keepBytes) { // a transfer keeps its memory until the next ping
 		fr.buf = nil
 	}
 	sum := crc32.Update(crc32.Checksum(h[:16], castagnoli), castagnoli, buf)

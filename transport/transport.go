@@ -67,6 +67,9 @@ type Service struct {
 	// cancel is called if nobody waits for the answer any more. It may be nil, too.
 	Call  func(payload []byte, answer func([]byte, error)) (cancel func())
 	Calls uint8
+	// Pause is called when no further request has arrived yet. So calls that came together can be
+	// handled together. It may be nil.
+	Pause func()
 	Rest  Answerer // answers requests of other kinds, each in a goroutine of its own
 }
 
@@ -563,7 +566,6 @@ func (t *Transport) introduce(conn net.Conn, class Class, self Identity) (hello,
 	return h, err
 }
 
-// serveFrames passes the one-way frames of a connection to the handler.
 // serveFrames handles the frames of a connection, and returns why it has ended.
 func (t *Transport) serveFrames(conn net.Conn, peer Peer, lane Lane) error {
 	fr := newFrameReader(conn, limit(lane.class()))

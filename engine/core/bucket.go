@@ -25,6 +25,7 @@ func (b span) bucketOf(tok ring.Token) int { return int(tok >> (64 - b)) }
 type bucket struct {
 	span
 	n      int    // slots in all leaves
+	all    lookup // also has the slots without a copy
 	newest uint64 // seq of the latest change of a copy in it
 	leaves []leaf // 0, 1, 2, 4, ... equal parts of its token range, in order
 }
@@ -62,8 +63,9 @@ func (b span) leafStart(bucket, leaf, leaves int) ring.Token {
 	return ring.Token(bucket)<<(64-b) + ring.Token(leaf)<<(64-int(b)-bits.TrailingZeros(uint(leaves)))
 }
 
-// expect makes leaves for n slots. Tokens are spread evenly, so few leaves will have to grow.
+// expect makes room for n slots. Tokens are spread evenly, so few leaves will have to grow.
 func (b *bucket) expect(n int) {
+	b.all.resize(n + n/2 + fewPlaces)
 	leaves := 1
 	for n >= leafMost*leaves {
 		leaves *= 2
@@ -112,14 +114,14 @@ func (l *leaf) add(x keyed) {
 	l.slots = appendTight(l.slots, x)
 }
 
-// tightFrom is the length from which appendTight adds room for an eighth.
+// tightFrom is the length from which appendTight adds room for a quarter.
 const tightFrom = 32
 
 // appendTight is append for one of many slices that grow slowly. If they doubled, much memory would
 // stay unused for long, all slices taken together.
 func appendTight[T any](xs []T, x T) []T {
 	if n := len(xs); n == cap(xs) && n >= tightFrom {
-		xs = append(make([]T, 0, n+n/8), xs...)
+		xs = append(make([]T, 0, n+n/4), xs...)
 	}
 	return append(xs, x)
 }
@@ -159,29 +161,35 @@ func read(xs []keyed) (sum uint64) {
 	return sum
 }
 
-// readCopies is read for a walk that also looks at the pages of the copies.
+// readCopies is read for a walk that also looks at the names and pages of the copies.
 //
 //go:noinline
 func readCopies(xs []keyed) (sum uint64) {
-	for i := range xs {
-		sum += xs[i].stamp.Seq + uint64(len(xs[i].packed))
+	for _, x := range xs {
+		sum += x.seq + uint64(len(x.id.Name)) + x.stamp.Seq
 	}
-	for i := range xs {
-		if p := xs[i].packed; p != "" {
-			sum += uint64(p[0]) + uint64(p[len(p)-1])
-		}
-		for j := range xs[i].loose.one {
-			sum += uint64(xs[i].loose.one[j].Sum)
+	for _, x := range xs {
+		sum += endsOf(x.id.Name) + endsOf(x.packed) + uint64(len(x.loose.one)+len(x.above.Member))
+	}
+	for _, x := range xs {
+		for j := range x.loose.one {
+			sum += uint64(len(x.loose.one[j].Name) + len(x.loose.one[j].Data))
 		}
 	}
-	for i := range xs {
-		for j := range xs[i].loose.one {
-			if data := xs[i].loose.one[j].Data; len(data) > 0 {
-				sum += uint64(data[0]) + uint64(data[len(data)-1])
-			}
+	for _, x := range xs {
+		for j := range x.loose.one {
+			sum += endsOf(x.loose.one[j].Data)
 		}
 	}
 	return sum
+}
+
+// endsOf reads the beginning, the middle and the end of some data.
+func endsOf[T string | []byte](b T) uint64 {
+	if len(b) == 0 {
+		return 0
+	}
+	return uint64(b[0] + b[len(b)/2] + b[len(b)-1])
 }
 
 // walk calls f for the slots from a token of the bucket on, in order, until f returns false. It

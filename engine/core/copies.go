@@ -22,19 +22,12 @@ type copies struct {
 	empty     queue[slotAt] // copies without a state
 	used      queue[slotAt] // slots that have to rest after a while, see use
 	words     words
-	looked    room // for look and pack
-	parts     room // for lendPart
-}
-
-// room is memory for pages that are read from packed copies.
-type room struct {
-	data  []byte
-	pages []Page
+	looked    Room // for look and pack
 }
 
 func newCopies(c *cluster) *copies {
 	x := &copies{cluster: c}
-	x.slots.init(c.shares)
+	x.slots.init(c.shares, c.run)
 	return x
 }
 
@@ -57,6 +50,7 @@ func (c *copies) touch(s *slot) {
 	c.slots.seq++
 	s.seq = c.slots.seq
 	c.slots.buckets[c.slots.bucketOf(s.token)].newest = s.seq
+	*c.slots.latestAt(s.token) = s.seq
 	s.changed = c.now
 	if s.hasCopy() {
 		s.sum = sumCopy(s, s.promised())
@@ -64,7 +58,7 @@ func (c *copies) touch(s *slot) {
 	} else {
 		c.slots.unindex(s)
 	}
-	c.slots.name(s)
+	c.slots.setNamed(s, s.hasState())
 	if s.live != &resting {
 		c.use(s)
 	}
@@ -166,7 +160,7 @@ func (c *copies) floors() (out []SentCopy) {
 func (c *copies) entry(s *slot, pages bool) SentCopy {
 	e := SentCopy{Key: s.id, Meta: CopyMeta{c.ownPromise(s), s.stamp}, Has: pages}
 	if pages {
-		e.Pages = c.checked(s, c.lendPart(s))
+		e.Pages = c.give(s)
 	}
 	return e
 }

@@ -132,7 +132,7 @@ func (c *Core) takeOwn() {
 	for i := 0; i < len(c.own); i++ {
 		c.receive(c.own[i])
 	}
-	clear(c.own)
+	Free(c.own)
 	c.own = c.own[:0]
 	c.owner.sendRounds()
 }

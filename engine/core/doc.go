@@ -31,7 +31,8 @@
 //   - answer every Execute with exactly one Executed
 //   - send a Tick at least every 20 ms
 //
-// Message bodies and placements are never changed after they were handed over.
+// Placements are never changed after they were handed over. Nor are message bodies, until they are
+// given to Free.
 //
 // This package may change with every version.
 package core

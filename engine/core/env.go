@@ -178,12 +178,11 @@ func (e *env) put(x Put) {
 	if !e.cfg.Durable {
 		return
 	}
-	if e.saves != nil {
-		e.saves.Puts = append(e.saves.Puts, x)
-		return
+	if e.saves == nil {
+		e.saves = persists.Get().(*Persist)
+		e.emit(e.saves)
 	}
-	e.saves = &Persist{Puts: []Put{x}}
-	e.emit(e.saves)
+	e.saves.Puts = append(e.saves.Puts, x)
 }
 
 // keepPersists drops the effects of adopting a saved placement, except those that change the store.

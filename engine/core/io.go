@@ -15,11 +15,11 @@ type PlacementChanged struct {
 }
 
 // Recv is a message from another member, or from this one if it had to wait for the disk.
+// After the step, it may be given to Free.
 type Recv struct{ Msg Message }
 
-// Group is several messages of another member that came together. They are taken in order, in one
-// step. The Core keeps neither the slice nor the Accepts and Accepteds in it, but the data of their
-// pages.
+// Group is several messages of a member that came together. They are taken in order, in one step.
+// After it, they may be given to Free.
 type Group struct{ Msgs []Message }
 
 // Call is a request from a caller at this member. Exactly one Reply effect with its ID answers it,

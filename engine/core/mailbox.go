@@ -190,7 +190,7 @@ func (o *owner) forgetRequests(a *activation) {
 func (o *owner) execute(a *activation, h *held) {
 	o.beforeRun(a, h)
 	a.executing = h
-	o.running++
+	o.running[a.id] = a
 	a.execSeq++
 	a.execute = Execute{Activation: a.id, Seq: a.execSeq, Request: *h.Request, Tried: h.age(a.opened, o.now),
 		State: a.pages, Stamp: a.stamp, Next: a.next(), Since: a.since, Now: o.now, Deadline: h.until, First: !a.loaded, Feeds: o.feeds(a.slot.id)}
@@ -201,14 +201,13 @@ func (o *owner) execute(a *activation, h *held) {
 // executed takes a handler's outcome. The answer joins the next batch, or leaves immediately if it
 // is a local read that needs no confirmation.
 func (o *owner) executed(in *Executed) {
-	o.renew(o.acts[in.Activation])
-	a := o.acts[in.Activation]
-	if a == nil || a.executing == nil || a.execSeq != in.Seq {
+	a := o.renewedIn(o.running, in.Activation)
+	if a == nil || a.execSeq != in.Seq {
 		return
 	}
 	h := a.executing
 	a.executing = nil
-	o.running--
+	delete(o.running, a.id)
 	r, writes := Result{Body: in.Body, Left: in.Left}, false
 	if in.AppCode != 0 {
 		r.Code, r.AppCode, r.Text = CodeApp, in.AppCode, in.Text

@@ -206,6 +206,7 @@ type Pulled struct {
 	Now     uint64 // the source's sequence number; the first answer of a pass gives the next Since
 	Run     uint64 // the source's run, to which Now belongs
 	Entries []SentCopy
+	room    *Room // of Entries, or nil
 }
 
 // Fetch asks for whole copies of some keys.

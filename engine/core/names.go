@@ -36,6 +36,9 @@ func compareName(s *slot, name string) int { return strings.Compare(s.id.Name, n
 // partOf returns the index of the part that a name belongs to.
 func partOf[T any](parts []part[T], name string) int {
 	lo, hi := 1, len(parts)
+	if parts[hi-1].low <= name { // names often come in order
+		return hi - 1
+	}
 	for lo < hi {
 		if m := int(uint(lo+hi) / 2); parts[m].low <= name {
 			lo = m + 1

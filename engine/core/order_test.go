@@ -15,7 +15,7 @@ import (
 // come and go.
 func TestOrders(t *testing.T) {
 	var x table
-	x.init(1)
+	x.init(1, 1)
 	r := rand.New(rand.NewPCG(1, 2))
 	in, out := []*slot{}, []*slot{}
 	for i := range 20_000 {
@@ -45,7 +45,7 @@ func TestOrders(t *testing.T) {
 				s.live = &resting
 				x.unindex(s)
 			}
-			x.name(s)
+			x.setNamed(s, s.hasState())
 			x.list(r.IntN(3))
 		}
 		if !x.list(20_000) {

@@ -14,26 +14,27 @@ type owner struct {
 	handover *handover
 	trust    *trust
 
-	acts   map[uint64]*activation // by id
-	order  roll[activation]       // the same activations, in the order in which they started
-	byOp   map[uint64]*activation // by the number of the operation that they wait for
-	starts allowance
-	unsent []uint64 // operations whose rounds this step has to send, see sendRounds
-	guests guests
-	hot    hot
+	acts    map[uint64]*activation // by id
+	order   roll[activation]       // the same activations, in the order in which they started
+	byOp    map[uint64]*activation // by the number of the operation that they wait for
+	running map[uint64]*activation // by id, those whose handler is running
+	starts  allowance
+	unsent  []uint64 // operations whose rounds this step has to send, see sendRounds
+	guests  guests
+	hot     hot
 
 	nothing    work    // of activations that have nothing to do; it stays empty
 	spareWorks []*work // see rest
 
 	held, heldBytes int // messages that wait in mailboxes, and the bytes of their bodies
 	waiting         int // those of them that wait for a change
-	running, rounds int // activations whose handler is running, and activations with a round in flight
+	rounds          int // activations with a round in flight
 }
 
 func newOwner(c *copies, callers *callers, h *handover) *owner {
 	return &owner{
 		copies: c, callers: callers, handover: h, trust: newTrust(c.env),
-		acts: map[uint64]*activation{}, byOp: map[uint64]*activation{}, starts: allowance{wave: 1, fewest: c.each(fewestStarts), most: c.each(sweepStarts), allowed: c.each(sweepStarts)},
+		acts: map[uint64]*activation{}, running: map[uint64]*activation{}, byOp: map[uint64]*activation{}, starts: allowance{wave: 1, fewest: c.each(fewestStarts), most: c.each(sweepStarts), allowed: c.each(sweepStarts)},
 		guests: guests{started: map[string]int{}},
 	}
 }
@@ -101,7 +102,7 @@ func (o *owner) wake(a *activation, d Time) {
 		return
 	}
 	a.due = o.now + d
-	o.timers.set(a.due, timer{kind: timerAct, id: a.id})
+	o.timers.set(a.due, timer{kind: timerAct, id: a.op})
 }
 
 // release answers a member that asks for a key's activation to end. If another member owns the key
@@ -133,8 +134,7 @@ func (o *owner) release(m Message, b *Release) {
 }
 
 func (o *owner) released(_ Message, b *Released) {
-	o.renew(o.byOp[b.Op])
-	if a := o.byOp[b.Op]; a != nil && a.state == releasing {
+	if a := o.waitsFor(b.Op); a != nil && a.state == releasing {
 		o.startPrepare(a)
 	}
 }
@@ -172,8 +172,7 @@ func (o *owner) sendPrepare(a *activation, only func(*replicaAnswer) bool) {
 
 // promised takes one replica's answer to a Prepare.
 func (o *owner) promised(m Message, b *Promise) {
-	o.renew(o.byOp[b.Op])
-	a := o.byOp[b.Op]
+	a := o.waitsFor(b.Op)
 	if a == nil || a.state != preparing {
 		return
 	}
@@ -353,7 +352,7 @@ func (o *owner) end(a *activation, reason string) {
 		o.callers.answer(x.held, ran(x.result.Left))
 	}
 	if a.executing != nil {
-		o.running--
+		delete(o.running, a.id)
 		o.callers.answer(a.executing, ran(true))
 	}
 	o.resume(a)

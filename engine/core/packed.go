@@ -3,6 +3,8 @@ package core
 import (
 	"encoding/binary"
 	"strings"
+
+	"chainmail/internal/fields"
 )
 
 // words are strings that many copies have in common: the names of pages and members. Packed copies
@@ -71,7 +73,7 @@ func (w *words) pack(b []byte, copied Stamp, ps []Page) []byte {
 		}
 		before = p.Stamp
 		b = binary.BigEndian.AppendUint32(b, p.Sum)
-		b = append(binary.AppendUvarint(b, uint64(len(p.Data))), p.Data...)
+		b = fields.Append(b, p.Data)
 	}
 	return b
 }
@@ -80,7 +82,7 @@ func (w *words) appendWord(b []byte, word string, kind, kinds int) []byte {
 	n := w.number(word)
 	b = binary.AppendUvarint(b, uint64(n*kinds+kind))
 	if n == 0 {
-		b = append(binary.AppendUvarint(b, uint64(len(word))), word...)
+		b = fields.Append(b, word)
 	}
 	return b
 }
@@ -91,8 +93,8 @@ var damaged = Page{Sum: PageSum("", nil) + 1}
 
 // unpack appends the pages that pack has written to b. Their data is a part of b.
 func (w *words) unpack(ps []Page, copied Stamp, b []byte) []Page {
-	r := unpacker{words: w, rest: b}
-	n := r.number()
+	r := unpacker{w, fields.NewReader(b)}
+	n := r.Number()
 	if n > uint64(len(b)) {
 		return append(ps, damaged)
 	}
@@ -111,18 +113,15 @@ func (w *words) unpack(ps []Page, copied Stamp, b []byte) []Page {
 		case stampBefore:
 			p.Stamp = before
 		default:
-			p.Stamp.Epoch.Version, p.Stamp.Epoch.Number = r.number(), r.number()
+			p.Stamp.Epoch.Version, p.Stamp.Epoch.Number = r.Number(), r.Number()
 			p.Stamp.Epoch.Member, _ = r.word(1)
-			p.Stamp.Seq = r.number()
+			p.Stamp.Seq = r.Number()
 		}
 		before = p.Stamp
-		if sum := r.take(4); sum != nil {
-			p.Sum = binary.BigEndian.Uint32(sum)
-		}
-		p.Data = r.take(r.number())
+		p.Sum, p.Data = r.Uint32(), r.Bytes()
 		ps = append(ps, p)
 	}
-	if r.failed || len(r.rest) > 0 {
+	if !r.Whole() {
 		return append(ps[:first], damaged)
 	}
 	return ps
@@ -131,38 +130,17 @@ func (w *words) unpack(ps []Page, copied Stamp, b []byte) []Page {
 // unpacker reads packed pages. After a failure, it returns only zero values.
 type unpacker struct {
 	*words
-	rest   []byte
-	failed bool
-}
-
-func (r *unpacker) number() uint64 {
-	x, n := binary.Uvarint(r.rest)
-	if n <= 0 {
-		r.rest, r.failed = nil, true
-		return 0
-	}
-	r.rest = r.rest[n:]
-	return x
-}
-
-func (r *unpacker) take(n uint64) []byte {
-	if n > uint64(len(r.rest)) {
-		r.rest, r.failed = nil, true
-		return nil
-	}
-	b := r.rest[:n:n]
-	r.rest = r.rest[n:]
-	return b
+	fields.Reader
 }
 
 func (r *unpacker) word(kinds uint64) (word string, kind int) {
-	x := r.number()
+	x := r.Number()
 	n := x / kinds
 	switch {
 	case n == 0:
-		word = string(r.take(r.number()))
+		word = r.Text()
 	case n > uint64(len(r.list)):
-		r.rest, r.failed = nil, true
+		r.Fail()
 	default:
 		word = r.list[n-1]
 	}

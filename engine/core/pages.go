@@ -4,6 +4,7 @@ import (
 	"hash/crc32"
 	"iter"
 	"slices"
+	"sort"
 	"strings"
 )
 
@@ -102,7 +103,7 @@ func (l Pages) Under(prefix, after string) iter.Seq[*Page] {
 		for more := true; more; b++ {
 			var ps []Page
 			ps, more = l.blockAt(b)
-			for i, _ := slices.BinarySearchFunc(ps, from, comparePage); i < len(ps); i++ {
+			for i, _ := searchPages(ps, from); i < len(ps); i++ {
 				if p := &ps[i]; !strings.HasPrefix(p.Name, prefix) || p.Name != after && !yield(p) {
 					return
 				}
@@ -137,14 +138,18 @@ func (l Pages) Get(name string) (Page, bool) {
 	if l.many != nil {
 		ps = l.many.blocks[l.many.blockOf(name)]
 	}
-	i, ok := slices.BinarySearchFunc(ps, name, comparePage)
+	i, ok := searchPages(ps, name)
 	if !ok {
 		return Page{}, false
 	}
 	return ps[i], true
 }
 
-func comparePage(p Page, name string) int { return strings.Compare(p.Name, name) }
+// searchPages returns where a page is in sorted pages, or where it would be. slices.BinarySearchFunc
+// would copy each page that it looks at.
+func searchPages(ps []Page, name string) (at int, found bool) {
+	return sort.Find(len(ps), func(i int) int { return strings.Compare(name, ps[i].Name) })
+}
 
 // blockOf returns the index of the block that a name belongs to. That is the last block whose first
 // name is not above it.
@@ -169,7 +174,7 @@ func (l Pages) merge(changed []Page, removed []string) Pages {
 		b := l.many.blockOf(firstName(changed, removed))
 		c, r := len(changed), len(removed)
 		if next := b + 1; next < len(l.many.blocks) { // names before the next block belong to this one
-			c, _ = slices.BinarySearchFunc(changed, l.many.blocks[next][0].Name, comparePage)
+			c, _ = searchPages(changed, l.many.blocks[next][0].Name)
 			r, _ = slices.BinarySearch(removed, l.many.blocks[next][0].Name)
 		}
 		l.many.mergeBlock(b, changed[:c], removed[:r])
@@ -185,7 +190,7 @@ func (l Pages) merge(changed []Page, removed []string) Pages {
 // name in changed, it stays as it is, and overwrite returns false.
 func (l Pages) overwrite(changed []Page) bool {
 	for i := range changed {
-		if _, ok := slices.BinarySearchFunc(l.one, changed[i].Name, comparePage); !ok {
+		if _, ok := searchPages(l.one, changed[i].Name); !ok {
 			return false
 		}
 	}
@@ -219,12 +224,12 @@ func (m *pageBlocks) mergeBlock(b int, changed []Page, removed []string) {
 // editPages is mergePages for few changes. It changes the old slice.
 func editPages(ps, changed []Page, removed []string) []Page {
 	for _, name := range removed {
-		if i, ok := slices.BinarySearchFunc(ps, name, comparePage); ok {
+		if i, ok := searchPages(ps, name); ok {
 			ps = slices.Delete(ps, i, i+1)
 		}
 	}
 	for _, p := range changed {
-		if i, ok := slices.BinarySearchFunc(ps, p.Name, comparePage); ok {
+		if i, ok := searchPages(ps, p.Name); ok {
 			ps[i] = p
 		} else {
 			ps = slices.Insert(ps, i, p)
@@ -243,10 +248,16 @@ func firstName(changed []Page, removed []string) string {
 // mergePages returns old with changed put in and removed taken out. All three must be sorted by
 // name. The old slice does not change.
 func mergePages(old, changed []Page, removed []string) []Page {
-	out := make([]Page, 0, len(old)+len(changed))
+	n := len(old)
+	for i := range changed {
+		if _, found := searchPages(old, changed[i].Name); !found {
+			n++
+		}
+	}
+	out := make([]Page, 0, n)
 	for len(changed)+len(removed) > 0 {
 		name := firstName(changed, removed)
-		i, found := slices.BinarySearchFunc(old, name, comparePage)
+		i, found := searchPages(old, name)
 		out = append(out, old[:i]...)
 		if old = old[i:]; found {
 			old = old[1:]

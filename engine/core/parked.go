@@ -51,9 +51,7 @@ func (p *parked) add(m Message) {
 // kept returns a body that may be kept after the step in which it came, see Group.
 func kept(b Body) Body {
 	if a, ok := b.(*Accept); ok {
-		x := *a
-		x.Pages, x.Ahead = slices.Clone(a.Pages), slices.Clone(a.Ahead)
-		return &x
+		return a.clone()
 	}
 	return b
 }

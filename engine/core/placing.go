@@ -17,8 +17,8 @@ type cluster struct {
 	hist      []*placement           // adopted placements, oldest first; the last one is the current placement
 	arcs      []arc                  // cache for generation gen, indexed by the first bits of a token
 	known     map[knownPlace]*placed // places for generation gen that depend on the key's type or pinned member
-	recent    [recentPlaces]*placed  // the last different places of arcs
-	made      int                    // how many places recent has got
+	recent    [recentPlaces]*placed  // places of arcs, by a hash of their replica sets
+	rings     []*ring.Ring           // all different rings in hist, and the target
 	watches   []watch
 	hadFeeds  bool // watches was not always empty
 	links     links
@@ -63,6 +63,7 @@ func (c *cluster) enter(v *Placement) bool {
 	if p.trimmed = len(c.hist) > maxHist; p.trimmed {
 		c.hist = slices.Delete(c.hist, 0, len(c.hist)-maxHist/2)
 	}
+	c.listRings()
 	maps.DeleteFunc(c.pushed, func(id string, _ pushMark) bool { _, listed := v.Member(id); return !listed })
 	if c.cfg.Durable {
 		c.emit(&Persist{Placement: v})
@@ -89,25 +90,48 @@ type placed struct {
 	gen    uint64   // value of cluster.gen for which it holds
 }
 
-func (p *placed) equal(o *placed) bool {
-	return p.gen == o.gen && p.fence == o.fence && p.owner == o.owner && p.stays == o.stays && slices.Equal(p.s, o.s) &&
-		slices.Equal(p.sn, o.sn) && slices.Equal(p.coming, o.coming) && slices.Equal(p.up, o.up)
+// sameSets reports whether two places of arcs are equal. The other fields follow from these.
+func (p *placed) sameSets(o *placed) bool {
+	return p.gen == o.gen && p.fence == o.fence && p.stays == o.stays && equalSets(p.s, o.s) && equalSets(p.coming, o.coming)
 }
 
 // recentPlaces is how many places are kept to use them for other arcs. In a small cluster most arcs
 // have one of few places, and each share of a member has a thousand arcs.
-const recentPlaces = 8
+const recentPlaces = 256
 
-// shared returns a recent place that equals p, or p.
-func (c *cluster) shared(p *placed) *placed {
-	for _, o := range c.recent {
-		if o != nil && o.equal(p) {
-			return o
+// shared returns a place with the replica sets of p, and adds who is up and who owns it.
+func (c *cluster) shared(p placed) *placed {
+	h := p.fence
+	for _, set := range [...][]string{p.s, p.coming} {
+		for _, id := range set {
+			h = sumText(h, id)
 		}
 	}
-	c.recent[c.made%recentPlaces] = p
-	c.made++
-	return p
+	recent := &c.recent[mix(h)%recentPlaces]
+	if *recent == nil || !p.sameSets(*recent) {
+		q := p
+		q.up = c.placement.up(q.s)
+		q.owner, _ = c.ownerBy(&c.links, &q, "")
+		*recent = &q
+	}
+	return *recent
+}
+
+// listRings sets rings. Most placements have the same ones as the placement before.
+func (c *cluster) listRings() {
+	c.rings = []*ring.Ring{c.placement.target}
+	add := func(r *ring.Ring) {
+		if !slices.Contains(c.rings, r) {
+			c.rings = append(c.rings, r)
+		}
+	}
+	for _, h := range c.hist {
+		add(h.base)
+		add(h.next)
+		for _, k := range h.now.Kept { // NextKept adds no others
+			add(k.Ring)
+		}
+	}
 }
 
 // maxHist is how many adopted placements are kept to compute fences and former owners. Anything
@@ -288,20 +312,13 @@ type arc struct {
 func (c *cluster) placeToken(t ring.Token, w width) *placed {
 	a := &c.arcs[t>>(64-arcBits)]
 	if a.placed == nil || a.width != w || t < a.first || t > a.last {
-		p := &placed{coming: c.placement.then.Replicas(t, w.next), fence: c.fence(t, w), gen: c.gen}
+		p := placed{coming: c.placement.then.Replicas(t, w.next), fence: c.fence(t, w), gen: c.gen}
 		p.s, p.sn = c.placement.sets(t, w)
-		p.up = c.placement.up(p.s)
-		p.owner, _ = c.ownerBy(&c.links, p, "")
-		p.stays = c.inRings(p, t, w)
+		p.stays = c.inRings(&p, t, w)
 		*a = arc{0, lastToken, w, c.shared(p)}
-		for _, h := range c.hist {
-			a.narrow(h.base, t)
-			a.narrow(h.next, t)
-			for _, k := range h.now.Kept { // NextKept adds no others
-				a.narrow(k.Ring, t)
-			}
+		for _, r := range c.rings {
+			a.narrow(r, t)
 		}
-		a.narrow(c.placement.target, t)
 	}
 	return a.placed
 }

@@ -61,7 +61,7 @@ func (s *Stats) Add(o Stats) {
 // progress. It is not 0 either while activations may still have to end because other members own
 // their keys now.
 func (c *Core) Busy() int {
-	n := c.owner.held - c.owner.waiting + c.owner.running + c.owner.rounds
+	n := c.owner.held - c.owner.waiting + len(c.owner.running) + c.owner.rounds
 	if c.owner.order.next != nil {
 		n++
 	}

@@ -14,7 +14,7 @@ const (
 	smallDelta   = 2048 // the bulk copy ends after a pass that brought no more new entries than this
 	maxPasses    = 6    // the bulk copy also ends after so many passes
 	rateBurst    = 1 << 20
-	defaultPulls = Shares // each share pulls by itself
+	defaultPulls = 2 * Shares // each share pulls by itself; the default of the configuration file is the same
 )
 
 // receiver pulls copies from the members that hold them. In a step it pulls the keys that this
@@ -285,6 +285,7 @@ func (r *receiver) pulled(m Message, b *Pulled) {
 	}
 	switch {
 	case !b.Done:
+		src.stride = 1 + r.slots.bucketOf(b.To) - r.slots.bucketOf(b.From)
 		src.from = b.To + 1
 	case f.mode == PullCopy && !src.gave:
 		src.gave = true

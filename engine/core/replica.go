@@ -72,8 +72,9 @@ func (r *replica) accept(m Message, b *Accept) bool {
 	if m.From == r.cfg.Self && !r.cfg.waits() {
 		r.owner.roundAnswer(m.From, &ans)
 	} else {
-		sent := ans
-		r.send(m.From, &sent)
+		sent := NewAccepted()
+		*sent = ans
+		r.send(m.From, sent)
 	}
 	r.slots.release(s)
 	return ans.Ahead

@@ -1,6 +1,9 @@
 package core
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // Most keys are not used most of the time. After a while without changes, the slot of such a key
 // rests. It then has its pages in one string, and shares the rest of its live part with all other
@@ -51,9 +54,9 @@ func (c *copies) look(s *slot) Pages {
 	if s.packed == "" {
 		return s.loose
 	}
-	c.looked.data = append(c.looked.data[:0], s.packed...)
-	c.looked.pages = c.words.unpack(c.looked.pages[:0], s.stamp, c.looked.data)
-	return Pages{one: c.looked.pages}
+	c.looked.Data = append(c.looked.Data[:0], s.packed...)
+	c.looked.Pages = c.words.unpack(c.looked.Pages[:0], s.stamp, c.looked.Data)
+	return Pages{one: c.looked.Pages}
 }
 
 // lend returns the pages of a slot for somebody who may keep them.
@@ -65,27 +68,16 @@ func (c *copies) lend(s *slot) []Page {
 	return c.words.unpack(nil, s.stamp, []byte(s.packed))
 }
 
-// partBytes is the size of the blocks for data that lendPart makes.
-const partBytes = 8 << 10
-
-// lendPart is lend for a copy that is sent with others. The pages of packed copies share blocks of
-// memory, which saves two allocations for each copy. Nobody should keep them for long, because each
-// page keeps its whole block.
-func (c *copies) lendPart(s *slot) []Page {
+// lendIn is lend for a copy that is sent with others. The pages of packed copies are appended to r,
+// which saves two allocations for each copy.
+func (c *copies) lendIn(r *Room, s *slot) []Page {
 	if s.packed == "" {
 		return c.lend(s)
 	}
-	p := &c.parts
-	if cap(p.data)-len(p.data) < len(s.packed) {
-		p.data = make([]byte, 0, max(partBytes, len(s.packed)))
-	}
-	if cap(p.pages)-len(p.pages) < blockMost {
-		p.pages = make([]Page, 0, 2*blockMost)
-	}
-	data, pages := len(p.data), len(p.pages)
-	p.data = append(p.data, s.packed...)
-	p.pages = c.words.unpack(p.pages, s.stamp, p.data[data:len(p.data):len(p.data)])
-	return p.pages[pages:len(p.pages):len(p.pages)]
+	data, pages := len(r.Data), len(r.Pages)
+	r.Data = append(r.Data, s.packed...)
+	r.Pages = c.words.unpack(r.Pages, s.stamp, r.Data[data:])
+	return slices.Clip(r.Pages[pages:])
 }
 
 // hold sets the pages of a slot. Set alone if nobody else has them.
@@ -113,11 +105,33 @@ func (l Pages) small() bool {
 	return len(l.one) > 0 && size <= packMost
 }
 
+// mayRest reports whether a copy needs no live part.
+func mayRest(m *CopyMeta, pages []Page) bool {
+	ps := Pages{one: pages}
+	return len(pages) <= blockMost && ps.hasState() && ps.small() && !m.Stamp.Epoch.Less(m.Promised)
+}
+
+// installPulled is install for a copy of which nothing may be kept, see Pulled.Room. Most such keys
+// are not used soon, so their copies rest immediately.
+func (c *copies) installPulled(s *slot, e *SentCopy) {
+	if s.live != &resting || !mayRest(&e.Meta, e.Pages) {
+		c.install(s, e.Meta.Promised, e.Meta.Stamp, ownPages(e.Pages))
+		return
+	}
+	c.looked.Data = c.words.pack(c.looked.Data[:0], e.Meta.Stamp, e.Pages)
+	s.stamp, s.packed = e.Meta.Stamp, string(c.looked.Data)
+	c.slots.setNamed(s, true)
+	c.touch(s)
+	if c.cfg.Durable {
+		c.put(Put{Key: s.id, Meta: s.meta(), Full: true, Pages: c.lend(s)})
+	}
+}
+
 // pack puts the pages of a slot into one string, if they are small.
 func (c *copies) pack(s *slot) {
 	if s.loose.small() {
-		c.looked.data = c.words.pack(c.looked.data[:0], s.stamp, s.loose.one)
-		s.packed, s.loose = string(c.looked.data), Pages{}
+		c.looked.Data = c.words.pack(c.looked.Data[:0], s.stamp, s.loose.one)
+		s.packed, s.loose = string(c.looked.Data), Pages{}
 	}
 }
 

@@ -95,7 +95,7 @@ func TestRest(t *testing.T) {
 	pass(2 * Time(restAfter))
 	check(true)
 	c.drop(c.slots.find(k))
-	if n := len(c.slots.byToken); n > 0 || !reflect.ValueOf(resting).IsZero() {
+	if n := c.slots.count(); n > 0 || !reflect.ValueOf(resting).IsZero() {
 		t.Errorf("after the drop, %d slots are left, and slots at rest share %v", n, resting)
 	}
 }
@@ -115,8 +115,9 @@ func TestSentTogether(t *testing.T) {
 	}
 	sent := make([]SentCopy, copies)
 	allocations := testing.AllocsPerRun(10, func() {
+		var room Room
 		for i, s := range slots {
-			sent[i] = c.entry(s, true)
+			sent[i].Pages = c.lendIn(&room, s)
 		}
 	})
 	if most := copies / 10.0; allocations > most {

@@ -127,7 +127,8 @@ type round struct {
 	commit   bool
 	began    Time
 	stamp    Stamp    // stamp of the state after the round
-	accept   *Accept  // the message that is sent for a commit
+	accept   Accept   // of a commit; each replica is sent a clone
+	room     [2]Page  // for the pages of most commits
 	followed []string // see Span: metadata of the messages in the batch
 }
 
@@ -148,18 +149,13 @@ func (o *owner) flush(a *activation) {
 	b := &r.batch
 	if b.writes || a.full {
 		r.commit = true
-		x := &struct { // one object is cheaper than two
-			Accept
-			room [2]Page
-		}{}
-		r.accept = &x.Accept
-		*r.accept = Accept{Key: a.slot.id, Stamp: r.stamp, Prev: a.committed, Full: a.full || b.removed > removedMost}
+		r.accept = Accept{Key: a.slot.id, Stamp: r.stamp, Prev: a.committed, Full: a.full || b.removed > removedMost}
 		if r.accept.Full {
 			r.accept.Pages = a.pages.All()
 		} else {
 			slices.Sort(b.changed)
 			b.changed = slices.Compact(b.changed)
-			r.accept.Pages = slices.Grow(x.room[:0], len(b.changed))
+			r.accept.Pages = slices.Grow(r.room[:0], len(b.changed))
 			for _, name := range b.changed {
 				if p, ok := a.pages.Get(name); ok {
 					r.accept.Pages = append(r.accept.Pages, p)
@@ -176,9 +172,6 @@ func (o *owner) flush(a *activation) {
 	a.tries = 0
 	a.version = o.place(a.slot).fence
 	o.newOp(a)
-	if r.commit {
-		r.accept.Op = a.op
-	}
 	o.sendRound(a)
 	o.wake(a, o.resendAfter(a))
 }
@@ -212,31 +205,21 @@ func (o *owner) sendRounds() {
 }
 
 func (o *owner) sendRoundTo(a *activation, id string) {
-	ahead := o.ahead(a, id)
 	if !a.round.commit {
-		o.send(id, &Confirm{Op: a.op, Key: a.slot.id, Epoch: a.epoch, Ahead: ahead})
+		o.send(id, &Confirm{Op: a.op, Key: a.slot.id, Epoch: a.epoch, Ahead: o.ahead(nil, a, id)})
 		return
 	}
-	if a.round.accept.Op != a.op { // what was sent before must not change
-		b := *a.round.accept
-		b.Op = a.op
-		a.round.accept = &b
-	}
-	m := a.round.accept
-	if ahead != nil {
-		b := *m
-		b.Ahead = ahead
-		m = &b
-	}
+	m := a.round.accept.clone()
+	m.Op, m.Ahead = a.op, o.ahead(m.Ahead, a, id)
 	o.send(id, m)
 }
 
-// ahead returns the answers for callers at a replica, if the round is decided as soon as that
+// ahead appends the answers for callers at a replica, if the round is decided as soon as that
 // replica agrees to it. They travel with the round, and the replica passes them on when it agrees.
 // Otherwise its agreement would have to come here first, and the answers would have to go back.
-func (o *owner) ahead(a *activation, id string) (out []Answer) {
+func (o *owner) ahead(out []Answer, a *activation, id string) []Answer {
 	if id == o.cfg.Self || !o.quorum(o.place(a.slot), o.quorumOf(a), func(x string) bool { return x == id || a.agrees(x) }) {
-		return nil
+		return out
 	}
 	for i := range a.round.batch.answers {
 		if x := &a.round.batch.answers[i]; x.mayGoAhead() && x.held.origin == id {
@@ -266,7 +249,7 @@ func (o *owner) sendWhole(to string, k Key) {
 	a := s.act
 	o.begin(a)
 	if a.round != nil && a.round.commit && s.stamp == a.round.stamp || a.round == nil && s.stamp == a.committed {
-		o.send(to, &Accept{Op: a.op, Key: s.id, Stamp: s.stamp, Full: true, Pages: o.give(s)})
+		o.send(to, &Accept{Op: a.op, Key: s.id, Stamp: s.stamp, Full: true, Pages: slices.Clone(o.give(s))})
 	}
 	o.rest(a)
 }
@@ -276,8 +259,7 @@ func (o *owner) roundAnswer(from string, b *Accepted) {
 	if b.Code == CodeNeedFull {
 		o.sendWhole(from, b.Key)
 	}
-	o.renew(o.byOp[b.Op])
-	a := o.byOp[b.Op]
+	a := o.waitsFor(b.Op)
 	if a == nil || a.state != active {
 		return
 	}
@@ -367,7 +349,7 @@ func (o *owner) committed(a *activation) {
 		o.handover.startRepair(a.slot, nil)
 	}
 	o.pump(a)
-	if o.acts[a.id] == a && a.round == nil && a.missed && commit {
+	if a.slot.act == a && a.round == nil && a.missed && commit {
 		o.wake(a, repairFirst)
 	}
 }

@@ -7,22 +7,31 @@ type Saved struct {
 	Placement *Placement // the newest saved placement, nil if there is none
 	Copies    []StoredCopy
 	Stocks    []Stock // further copies, by share; may be nil. NewShares empties them
+	// Each calls f for the numbers below n, perhaps at the same time, and waits for all. nil: the
+	// shares are loaded one after the other.
+	Each func(n int, f func(i int))
 }
 
 // Stock collects the copies of one share while a store is read. It packs them immediately. Otherwise
 // a member would need twice as much memory to start as to run.
 type Stock struct {
 	words  words
-	packed queue[*slot]
+	parts  [][]*slot
+	packed int          // slots in all parts
 	loose  []StoredCopy // those that cannot rest
 	data   []byte       // reused
 }
 
-// Add adds a copy. It keeps neither the list of its pages nor their data.
-func (k *Stock) Add(r StoredCopy) {
-	if ps := NewPages(r.Pages); ps.hasState() && ps.small() && !r.Meta.Stamp.Epoch.Less(r.Meta.Promised) {
+// Add adds a copy. It keeps neither the list of its pages nor their data. Parts of a store may
+// be read in any order. Loading is fastest if the names ascend with the numbers of the parts.
+func (k *Stock) Add(part int, r StoredCopy) {
+	if mayRest(&r.Meta, r.Pages) {
 		k.data = k.words.pack(k.data[:0], r.Meta.Stamp, r.Pages)
-		k.packed.push(&slot{id: r.Key, token: tokenOf(r.Key), live: &resting, stamp: r.Meta.Stamp, packed: string(k.data)})
+		for len(k.parts) <= part {
+			k.parts = append(k.parts, nil)
+		}
+		k.packed++
+		k.parts[part] = append(k.parts[part], &slot{id: r.Key, token: tokenOf(r.Key), live: &resting, stamp: r.Meta.Stamp, packed: string(k.data)})
 		return
 	}
 	r.Pages = append([]Page(nil), r.Pages...)
@@ -37,7 +46,7 @@ func (s *Saved) All() []StoredCopy {
 	all := s.loose()
 	for i := range s.Stocks {
 		k := &s.Stocks[i]
-		for _, x := range slices.Concat(k.packed.blocks...) {
+		for _, x := range slices.Concat(k.parts...) {
 			all = append(all, StoredCopy{x.id, x.meta(), k.words.unpack(nil, x.stamp, []byte(x.packed))})
 		}
 	}
@@ -55,14 +64,14 @@ func (s *Saved) loose() []StoredCopy {
 // load distributes the saved copies over the cores. Then each core adopts the saved placement.
 func (s *Saved) load(cores []*Core) {
 	loose := s.loose()
-	for i, c := range cores {
-		k := &Stock{}
+	s.each(len(cores), func(i int) {
+		c, k := cores[i], &Stock{}
 		if s.Stocks != nil {
 			k = &s.Stocks[i]
 		}
-		c.slots.expect(k.packed.len() + len(loose)/len(cores))
+		c.slots.expect(k.packed + len(loose)/len(cores))
 		c.loadPacked(k)
-	}
+	})
 	for _, r := range loose {
 		if r.Key.Type != markType {
 			cores[ShareOf(r.Key, len(cores))].loadLoose(r)
@@ -81,13 +90,27 @@ func (s *Saved) load(cores []*Core) {
 	}
 }
 
+func (s *Saved) each(n int, f func(i int)) {
+	if s.Each != nil {
+		s.Each(n, f)
+		return
+	}
+	for i := range n {
+		f(i)
+	}
+}
+
 func (c *Core) loadPacked(k *Stock) {
-	for c.words = k.words; k.packed.len() > 0; {
-		s := k.packed.pop()
-		c.slots.enter(s)
-		c.slots.setNamed(s, true)
-		c.touch(s)
-		c.slots.list(1) // in the order of names it takes little time
+	c.words = k.words
+	for _, part := range k.parts {
+		for _, s := range part { // a loop of its own, so that the waits for memory overlap
+			c.slots.enter(s)
+		}
+		for _, s := range part {
+			c.slots.setNamed(s, true)
+			c.touch(s)
+			c.slots.list(1) // in the order of names it takes little time
+		}
 	}
 	*k = Stock{}
 }

@@ -37,6 +37,7 @@ type reading struct {
 	id     string
 	from   ring.Token // the source has answered for all tokens below this, unless done
 	done   bool
+	stride int    // buckets that the last answer has reached into; 0: there was none
 	gave   bool   // copy stage: it has sent all copies that it has to bring, see bringer
 	passes int    // complete passes after that
 	news   int    // entries of this pass that were newer than the copies here

@@ -10,7 +10,6 @@ import (
 type source struct {
 	*copies
 	receiver *receiver
-	gave     int // number of entries in the last answer to a Pull; the next answer has about as many
 }
 
 const (
@@ -128,63 +127,136 @@ func (src *source) pullOne(to string, b *Pull, ans *Pulled) {
 	ans.Done = true
 }
 
+// giving is the walk that answers one Pull of a range.
+type giving struct {
+	*source
+	pull *Pull
+	to   string
+	ans  *Pulled
+	room *Room
+
+	since     uint64 // the receiver knows the copies that it gains and that have not changed since
+	unchanged uint64 // parts of the circle without changes after this number are skipped
+
+	bytes, seen int // of the entries so far, and the cost of the walk
+	summed      int // slots in the buckets that were compared
+	last        ring.Token
+	at          gain
+	bucket      int  // the one that is being walked
+	equal       bool // the receiver has the same copies in it
+	begun       bool // the receiver has something of it from the bulk copy
+}
+
 func (src *source) pullRange(to string, b *Pull, ans *Pulled) {
-	since := b.Since
-	if b.Run != src.run {
-		since = 0
+	g := giving{source: src, pull: b, to: to, ans: ans, room: ans.Room(), bucket: -1}
+	if b.Run == src.run {
+		g.since = b.Since
 	}
-	if b.From == 0 {
-		ans.Entries = src.floors()
+	if b.Mode == PullCopy || b.Mode == PullSwitch && len(src.placement.Next) >= len(src.placement.Base) {
+		g.unchanged = g.since
 	}
-	unchanged := since // buckets without changes after this number are skipped
-	if b.Mode != PullCopy && (b.Mode != PullSwitch || len(src.placement.Next) < len(src.placement.Base)) {
-		unchanged = 0
+	if ans.Entries = g.room.Entries; b.From == 0 {
+		ans.Entries = append(ans.Entries, src.floors()...)
 	}
-	first, equal := src.slots.bucketOf(b.From), src.equalBuckets(to, b)
-	bytes, seen := 0, 0
 	ans.To, ans.Done = lastToken, true
-	var last ring.Token
-	var at gain
-	look := func(x keyed) {
-		if p, bucket := src.placeOf(x), src.slots.bucketOf(x.token); p != at.placed || bucket != at.bucket {
-			at = gain{p, bucket, needs(p, src.cfg.Self, to, b.Mode), bringer(p, bucket, to, b.Mode) == src.cfg.Self}
-		}
+	src.slots.walk(b.From, g.unchanged, g.some)
+}
+
+// some adds slots of one bucket to the answer. It reports whether the walk goes on.
+func (g *giving) some(xs []keyed) bool {
+	if b := g.slots.bucketOf(xs[0].token); b != g.bucket && !g.enterBucket(b) {
+		return g.endBefore(xs[0].token)
 	}
-	give := func(x keyed) bool {
-		z := &src.cfg.Sizes
-		full := bytes >= z.PullBytes || len(ans.Entries) >= z.PullEntries || seen >= z.PullScan*passedShare
-		if x.token != last && (full || len(equal) > 0 && src.slots.bucketOf(x.token)-first >= len(equal)) { // beyond the sums; the next pull brings more of them
-			ans.To, ans.Done = x.token-1, false
-			return false
-		}
-		last = x.token
-		seen += src.glance()
-		if look(x); !at.needed || b.Bring && !at.mine {
-			return true
-		}
-		seen += passedShare
-		s := x.slot
-		if s.seq <= since && walked(at.placed, to) {
-			return true
-		}
-		e := src.entry(s, at.mine && !s.stamp.IsZero())
-		bytes += e.size()
-		if ans.Entries == nil {
-			ans.Entries = make([]SentCopy, 0, src.gave+src.gave/8+1)
-		}
-		ans.Entries = append(ans.Entries, e)
+	if g.equal {
 		return true
 	}
-	src.slots.walk(b.From, unchanged, func(xs []keyed) bool {
-		if i := src.slots.bucketOf(xs[0].token) - first; i < len(equal) && equal[i] {
-			return true
+	if g.since == 0 {
+		g.warm(xs)
+	}
+	for _, x := range xs {
+		if x.token != g.last && x.token != g.pull.From && g.full() {
+			return g.endBefore(x.token)
 		}
-		if look(xs[0]); at.needed && at.mine && since == 0 {
-			readCopies(xs)
+		g.add(x)
+	}
+	return true
+}
+
+// enterBucket compares a bucket with that of the receiver. It returns false if the bucket is left to
+// the next pull, which brings more sums.
+func (g *giving) enterBucket(bucket int) bool {
+	g.bucket = bucket
+	sums, i := g.pull.Sums, bucket-g.slots.bucketOf(g.pull.From)
+	if len(sums) == 0 {
+		return true
+	}
+	if i >= len(sums) || g.summed >= g.cfg.Sizes.PullScan {
+		return false
+	}
+	g.equal = g.sum(bucket, g.pull.From, g.cfg.Self, g.to, g.pull.Mode) == sums[i]
+	g.summed += g.slots.buckets[bucket].n
+	g.begun = g.pull.Mode == PullCopy && g.since == 0 && sums[i] != 0
+	return true
+}
+
+func (g *giving) full() bool {
+	z := &g.cfg.Sizes
+	return g.bytes >= z.PullBytes || len(g.ans.Entries) >= z.PullEntries || g.seen >= z.PullScan*passedShare
+}
+
+// endBefore ends the answer before a token, and returns false.
+func (g *giving) endBefore(tok ring.Token) bool {
+	g.ans.To, g.ans.Done = tok-1, false
+	return false
+}
+
+// asked reports whether the pull asks for a slot, and sets at.
+func (g *giving) asked(x keyed) bool {
+	if p := g.placeOf(x); p != g.at.placed || g.bucket != g.at.bucket {
+		g.at = gain{p, g.bucket, needs(p, g.cfg.Self, g.to, g.pull.Mode), bringer(p, g.bucket, g.to, g.pull.Mode) == g.cfg.Self}
+	}
+	return g.at.needed && (g.at.mine || !g.pull.Bring)
+}
+
+// warm reads side by side what add will need of some slots.
+func (g *giving) warm(xs []keyed) {
+	if g.placesSlots() {
+		read(xs)
+	}
+	asked := make([]keyed, 0, together)
+	for _, x := range xs {
+		if g.asked(x) {
+			asked = append(asked, x)
 		}
-		return each(src.placesSlots() || !b.Bring, give)(xs)
-	})
-	src.gave = len(ans.Entries)
+	}
+	readCopies(asked)
+}
+
+// brought reports whether the bulk copy has probably brought the keys of at. One write makes a whole
+// bucket differ, so their pages are not sent again. The receiver fetches the few that it lacks. If a
+// source is down, the bringers may have changed since.
+func (g *giving) brought() bool { return g.begun && len(g.at.placed.up) == len(g.at.placed.s) }
+
+// add adds the entry of a slot, if the receiver needs it.
+func (g *giving) add(x keyed) {
+	if g.last = x.token; *g.slots.latestAt(x.token) <= g.unchanged {
+		g.seen++
+		return
+	}
+	if g.seen += g.glance(); !g.asked(x) {
+		return
+	}
+	g.seen += passedShare
+	s := x.slot
+	if s.seq <= g.since && walked(g.at.placed, g.to) {
+		return
+	}
+	e := g.entry(s, false)
+	if g.at.mine && !g.brought() && !s.stamp.IsZero() {
+		e.Has, e.Pages = true, g.checked(s, g.lendIn(g.room, s))
+	}
+	g.bytes += e.size()
+	g.ans.Entries = append(g.ans.Entries, e)
 }
 
 // fetch answers with whole copies, as many as fit into one message.

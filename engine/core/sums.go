@@ -24,10 +24,11 @@ func sumCopy(s *slot, promised Epoch) uint64 {
 	return h
 }
 
-func sumEpoch(h uint64, e Epoch) uint64 {
-	h = mix(mix(h^e.Version) + e.Number)
-	for i := range len(e.Member) {
-		h = (h ^ uint64(e.Member[i])) * 0x100000001b3 // FNV-1a
+func sumEpoch(h uint64, e Epoch) uint64 { return sumText(mix(mix(h^e.Version)+e.Number), e.Member) }
+
+func sumText(h uint64, text string) uint64 {
+	for i := range len(text) {
+		h = (h ^ uint64(text[i])) * 0x100000001b3 // FNV-1a
 	}
 	return h
 }
@@ -75,21 +76,14 @@ func (r *receiver) sums(f *session, src *reading) []uint64 {
 	if f.mode == PullRefill || src.since > 0 && len(r.placement.Next) >= len(r.placement.Base) {
 		return nil
 	}
+	most := maxSums
+	if src.stride > 0 { // where buckets differ, an answer covers few, and further sums would be wasted
+		most = min(most, src.stride+1)
+	}
 	var out []uint64
-	for b, seen := r.slots.bucketOf(src.from), 0; b < len(r.slots.buckets) && len(out) < maxSums && seen < r.cfg.Sizes.PullScan; b++ {
+	for b, seen := r.slots.bucketOf(src.from), 0; b < len(r.slots.buckets) && len(out) < most && seen < r.cfg.Sizes.PullScan; b++ {
 		out = append(out, r.sum(b, src.from, src.id, r.cfg.Self, f.mode))
 		seen += r.slots.buckets[b].n
-	}
-	return out
-}
-
-// equalBuckets reports for each bucket that a pull begins with whether this source holds the same
-// copies as the receiver. It covers only as many buckets as one answer can.
-func (src *source) equalBuckets(to string, b *Pull) []bool {
-	var out []bool
-	for at, seen := src.slots.bucketOf(b.From), 0; at < len(src.slots.buckets) && len(out) < len(b.Sums) && seen < src.cfg.Sizes.PullScan; at++ {
-		out = append(out, src.sum(at, b.From, src.cfg.Self, to, b.Mode) == b.Sums[len(out)])
-		seen += src.slots.buckets[at].n
 	}
 	return out
 }

@@ -58,14 +58,8 @@ func (s *slot) hasState() bool {
 }
 
 // table holds the slots by key. Slots with a copy are also kept in the order of their tokens.
-//
-// Slots are found by the tokens of their keys, not in a map by key. When a part of a map by key
-// grows, Go reads the names of a thousand slots, and all parts grow at about the same time. With
-// millions of slots that would add milliseconds to one step.
 type table struct {
 	span    // of the buckets
-	byToken map[ring.Token]*slot
-	others  map[Key]*slot // slots whose token already belongs to another slot
 	buckets []bucket
 	types   map[string]*names
 	// unlisted has slots that are missing in the names of their types. Their copies may have lost
@@ -74,39 +68,42 @@ type table struct {
 	copies   int
 	offers   int    // slots that have an offer
 	seq      uint64 // number of the last change of any copy
+	// latest has that number for equal parts of the circle, which are much smaller than buckets. So a
+	// search for changes reads few slots that have none.
+	latest []uint64
 }
 
-func (t *table) init(shares int) {
-	t.byToken, t.others, t.types = map[ring.Token]*slot{}, map[Key]*slot{}, map[string]*names{}
+func (t *table) init(shares int, secret uint64) {
+	t.types = map[string]*names{}
 	t.span = span(bucketBits - bits.TrailingZeros(uint(shares)))
 	t.buckets = make([]bucket, 1<<t.span)
+	t.latest = make([]uint64, 1<<(t.span+partBits))
 	for i := range t.buckets {
-		t.buckets[i].span = t.span
+		t.buckets[i].span, t.buckets[i].all.factor = t.span, mix(secret)|1
 	}
 }
 
 // expect makes room for n slots with a copy. The table must be empty.
 func (t *table) expect(n int) {
-	t.byToken = make(map[ring.Token]*slot, n)
 	for i := range t.buckets {
 		t.buckets[i].expect(n / len(t.buckets))
 	}
 }
 
+// partBits is the number of token bits that select a part of a bucket in table.latest.
+const partBits = 4
+
+// latestAt returns the element of latest that covers a token.
+func (t *table) latestAt(tok ring.Token) *uint64 { return &t.latest[(t.span + partBits).bucketOf(tok)] }
+
 func tokenOf(k Key) ring.Token { return ring.KeyToken(ring.HashV1, k.Type, k.Name) }
 
 func (t *table) find(k Key) *slot { return t.at(tokenOf(k), k) }
 
+func (t *table) lookupOf(tok ring.Token) *lookup { return &t.buckets[t.bucketOf(tok)].all }
+
 // at returns the slot of a key with this token, or nil if there is none.
-func (t *table) at(tok ring.Token, k Key) *slot {
-	if s := t.byToken[tok]; s != nil && s.id == k {
-		return s
-	}
-	if len(t.others) == 0 {
-		return nil
-	}
-	return t.others[k]
-}
+func (t *table) at(tok ring.Token, k Key) *slot { return t.lookupOf(tok).find(tok, &k) }
 
 // add makes a slot for a key that has none.
 func (t *table) add(tok ring.Token, k Key) *slot {
@@ -115,13 +112,7 @@ func (t *table) add(tok ring.Token, k Key) *slot {
 	return s
 }
 
-func (t *table) enter(s *slot) {
-	if t.byToken[s.token] == nil {
-		t.byToken[s.token] = s
-	} else {
-		t.others[s.id] = s
-	}
-}
+func (t *table) enter(s *slot) { t.lookupOf(s.token).add(s) }
 
 func (t *table) index(s *slot) {
 	if !s.indexed {
@@ -139,16 +130,13 @@ func (t *table) unindex(s *slot) {
 	}
 }
 
-// name counts a slot in the names of its type if it has a state, and removes it otherwise. It
+// setNamed counts a slot in the names of its type if it has a state, and removes it otherwise. It
 // leaves the search for the slot's place in the order of names to list, because that takes longer
 // than all else that a new copy needs.
-func (t *table) name(s *slot) {
-	if state := s.hasState(); state != s.named {
-		t.setNamed(s, state)
-	}
-}
-
 func (t *table) setNamed(s *slot, named bool) {
+	if named == s.named {
+		return
+	}
 	s.named = named
 	l := t.types[s.id.Type]
 	if l == nil {
@@ -186,11 +174,7 @@ func (t *table) list(most int) bool {
 // release removes a slot that holds nothing.
 func (t *table) release(s *slot) {
 	if !s.hasCopy() && s.act == nil && s.want == nil && (s.one == nil || len(s.one.by) == 0) {
-		if t.byToken[s.token] == s {
-			delete(t.byToken, s.token)
-		} else if t.others[s.id] == s {
-			delete(t.others, s.id)
-		}
+		t.lookupOf(s.token).remove(s)
 	}
 }
 

@@ -1,6 +1,12 @@
 package core
 
-import "testing"
+import (
+	"math/rand/v2"
+	"strconv"
+	"testing"
+
+	"chainmail/ring"
+)
 
 // TestSameToken checks that keys with the same token have separate slots, whichever comes or goes
 // first.
@@ -8,7 +14,7 @@ func TestSameToken(t *testing.T) {
 	a, b := Key{"t", "a"}, Key{"t", "b"}
 	for _, first := range []Key{a, b} {
 		var x table
-		x.init(1)
+		x.init(1, 1)
 		slots := map[Key]*slot{a: x.add(7, a), b: x.add(7, b)}
 		check := func(when string) {
 			t.Helper()
@@ -26,8 +32,45 @@ func TestSameToken(t *testing.T) {
 		check(first.Name + " is back")
 		x.release(slots[a])
 		x.release(slots[b])
-		if n := len(x.byToken) + len(x.others); n > 0 {
+		if n := x.count(); n > 0 {
 			t.Errorf("%d slots are left", n)
 		}
+	}
+}
+
+// count returns the number of all slots, with or without a copy.
+func (t *table) count() (n int) {
+	for i := range t.buckets {
+		n += t.buckets[i].all.taken + len(t.buckets[i].all.others)
+	}
+	return n
+}
+
+// TestLookupLikeMap compares a lookup with a map while it grows and shrinks. Four keys share each
+// token.
+func TestLookupLikeMap(t *testing.T) {
+	const keys = 600
+	r := rand.New(rand.NewPCG(1, 1))
+	l, want := lookup{factor: mix(1) | 1}, map[int]*slot{}
+	for step := range 200_000 {
+		i := r.IntN(keys)
+		tok, k := ring.Token(mix(uint64(i/4))), Key{"t", strconv.Itoa(i)}
+		s := l.find(tok, &k)
+		if s != want[i] || l.taken+len(l.others) != len(want) {
+			t.Fatalf("step %d: %s has slot %p of %d, want %p of %d", step, k, s, l.taken+len(l.others), want[i], len(want))
+		}
+		switch grows := step/10_000%2 == 0; {
+		case s == nil && grows:
+			want[i] = &slot{id: k, token: tok}
+			l.add(want[i])
+		case s != nil && (!grows || r.IntN(4) == 0):
+			l.remove(s)
+			delete(want, i)
+		default:
+			l.remove(&slot{id: k, token: tok}) // an earlier slot of the key
+		}
+	}
+	if len(l.places) > keys/10 {
+		t.Errorf("%d slots keep %d places", l.taken, len(l.places))
 	}
 }

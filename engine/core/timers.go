@@ -16,7 +16,7 @@ const (
 	timerMailbox                  // a message in an activation's mailbox has a deadline: id
 	timerParked                   // a parked message has a deadline
 	timerRelay                    // a message that was passed on has a deadline: id
-	timerAct                      // an activation's operation is sent again: id
+	timerAct                      // an activation's operation is sent again: its number
 	timerIdle                     // an activation may be idle: id
 )
 
@@ -115,7 +115,7 @@ func (c *Core) fire(t timer) {
 	case timerRelay:
 		c.router.relays.remove(t.id) // the sender has given up too
 	case timerAct:
-		if a := c.owner.renewed(t.id); a != nil && a.due != 0 && a.due <= c.now {
+		if a := c.owner.waitsFor(t.id); a != nil && a.due != 0 && a.due <= c.now {
 			a.due = 0
 			c.owner.again(a)
 		}

@@ -99,7 +99,7 @@ func (r *receiver) absorb(f *session, from string, e SentCopy) {
 		r.taken++
 		f.keys++
 		f.bytes += e.size()
-		r.install(s, e.Meta.Promised, e.Meta.Stamp, e.Pages)
+		r.installPulled(s, &e)
 		return
 	}
 	if s.want == nil {
@@ -117,6 +117,7 @@ func (r *receiver) absorb(f *session, from string, e SentCopy) {
 // a part of the missing states, beginning with those that were not looked at for the longest time.
 func (r *receiver) fetchWants(f *session) {
 	ask, lost, losses := map[string][]Key{}, map[string][]Key{}, r.lostSource()
+	paused := r.waits(f) || f.mode == PullCopy && !r.mayPull()
 	for n := min(f.wants.len(), r.cfg.Sizes.Walk); n > 0; n-- {
 		s := f.wants.pop()
 		if !s.wants() {
@@ -130,7 +131,7 @@ func (r *receiver) fetchWants(f *session) {
 		if losses {
 			r.addLost(lost, s)
 		}
-		if r.waits(f) || r.answers(f, s) < r.enough(f, r.place(s).s) || r.comes(f, s) {
+		if paused || r.answers(f, s) < r.enough(f, r.place(s).s) || r.comes(f, s) {
 			continue
 		}
 		from := first(s.want.newest())

@@ -104,7 +104,7 @@ func parseRecords(rs []record, data []byte) ([]record, bool) {
 	var epoch []byte
 	r := newReader(data)
 	for r.More() {
-		x := record{flags: r.Byte(), id: r.short(), at: timeFrom(r.Number()), sum: r.uint32()}
+		x := record{flags: r.Byte(), id: r.short(), at: timeFrom(r.Number()), sum: r.Uint32()}
 		if x.flags&flagNumbered != 0 {
 			_, number := numberOf(x.id)
 			x.over = number - r.Number()
@@ -135,13 +135,6 @@ type reader struct{ fields.Reader }
 func newReader(data []byte) reader { return reader{fields.NewReader(data)} }
 
 func (r *reader) short() []byte { return r.Take(uint64(r.Byte())) }
-
-func (r *reader) uint32() uint32 {
-	if b := r.Take(4); b != nil {
-		return binary.BigEndian.Uint32(b)
-	}
-	return 0
-}
 
 func (r *reader) epoch() core.Epoch {
 	return core.Epoch{Version: r.Number(), Number: r.Number(), Member: string(r.short())}

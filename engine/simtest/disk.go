@@ -26,7 +26,7 @@ func newDisk(shares int) disk { return disk{records: map[core.Key]core.StoredCop
 func (d *disk) saved() *core.Saved {
 	out := &core.Saved{Placement: d.placement, Stocks: make([]core.Stock, d.shares)}
 	for _, k := range slices.SortedFunc(maps.Keys(d.records), compareKeys) {
-		out.Stocks[core.ShareOf(k, d.shares)].Add(d.records[k])
+		out.Stocks[core.ShareOf(k, d.shares)].Add(0, d.records[k])
 	}
 	return out
 }

@@ -85,7 +85,7 @@ type Bolt struct {
 }
 
 // heads has what a put is compared with, see Admissible. It is zero for a copy that is not there.
-type heads map[core.Key]core.CopyMeta
+type heads map[core.Key]*core.CopyMeta
 
 // OpenBolt opens the store of a member in a file, or creates it. It checks everything in the file
 // before it changes anything.
@@ -287,7 +287,7 @@ func (b *Bolt) putJournalAway() error {
 // inspect checks the file before bbolt maps it.
 func (b *Bolt) inspect() error {
 	b.index = index{}
-	info, buckets, err := boltfile.Check(b.path, b.index.visit)
+	info, buckets, err := boltfile.Check(b.path, b.index.visit, string(bCopies))
 	if err == nil && !slices.Contains(buckets, string(bMeta)) {
 		err = fmt.Errorf("the file has the buckets %q: %w", buckets, ErrForeign)
 	}
@@ -384,19 +384,26 @@ func (b *Bolt) append(ctx context.Context, puts []core.Put, placement *core.Plac
 
 // admit checks that no put lowers a promise or a stamp, and notes what the copies hold after them.
 func (b *Bolt) admit(puts []core.Put) error {
-	if err := b.fetchHeads(puts); err != nil {
+	held := make([]*core.CopyMeta, len(puts))
+	var missing []core.Key
+	for i := range puts {
+		k := puts[i].Key
+		if held[i] = b.heads[0][k]; held[i] != nil {
+			continue
+		}
+		if held[i] = b.heads[1][k]; held[i] == nil {
+			held[i], missing = new(core.CopyMeta), append(missing, k)
+		}
+		b.heads[0][k] = held[i]
+	}
+	if err := b.fetchHeads(missing); err != nil {
 		return err
 	}
-	for i := range puts {
-		p := &puts[i]
-		held, ok := b.heads[0][p.Key]
-		if !ok {
-			held = b.heads[1][p.Key]
-		}
-		if err := Admissible(held, p); err != nil {
+	for i, head := range held {
+		if err := Admissible(*head, &puts[i]); err != nil {
 			return err
 		}
-		b.heads[0][p.Key] = headAfter(p)
+		*head = headAfter(&puts[i])
 	}
 	return nil
 }
@@ -409,17 +416,7 @@ func headAfter(p *core.Put) core.CopyMeta {
 }
 
 // fetchHeads reads the heads of copies that have not changed for long.
-func (b *Bolt) fetchHeads(puts []core.Put) error {
-	var missing []core.Key
-	for i := range puts {
-		k := puts[i].Key
-		if _, ok := b.heads[0][k]; ok {
-			continue
-		}
-		if _, ok := b.heads[1][k]; !ok {
-			missing = append(missing, k)
-		}
-	}
+func (b *Bolt) fetchHeads(missing []core.Key) error {
 	if len(missing) == 0 {
 		return nil
 	}
@@ -436,7 +433,7 @@ func (b *Bolt) fetchHeads(puts []core.Put) error {
 				if err != nil {
 					return err
 				}
-				b.heads[0][key] = r.Meta
+				*b.heads[0][key] = r.Meta
 			}
 			return nil
 		})

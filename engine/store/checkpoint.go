@@ -2,7 +2,6 @@ package store
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -43,12 +42,20 @@ func (c *change) size() int {
 type changes struct {
 	puts      []entry // sorted by key, those of one copy in the order of the records
 	placement []byte  // empty: no record has one
-	names     names
+	names     *names
+	decoded   []core.Put // reused
 }
+
+// usualPut is about how many bytes a put of a small value takes in a record.
+const usualPut = 256
 
 // gather sorts the puts of records.
 func gather(records [][]byte) (changes, error) {
-	all := changes{names: names{}}
+	size := 0
+	for _, b := range records {
+		size += len(b)
+	}
+	all := changes{names: new(names), puts: make([]entry, 0, size/usualPut)}
 	for _, b := range records {
 		puts, placement, err := readRecord(b, all.puts)
 		if err != nil {
@@ -62,33 +69,60 @@ func gather(records [][]byte) (changes, error) {
 	return all, nil
 }
 
-// byKey returns puts sorted by key. Those of one copy keep their order. slices.SortStableFunc would
-// take several times as long.
+// byKey returns puts sorted by key. Those of one copy keep their order. A copy often has many puts,
+// so only the different keys are sorted.
 func byKey(puts []entry) []entry {
-	order := make([]int32, len(puts))
-	for i := range order {
-		order[i] = int32(i)
+	type chain struct {
+		key         string
+		first, last int32
 	}
-	slices.SortFunc(order, func(a, b int32) int { return cmp.Or(bytes.Compare(puts[a].k, puts[b].k), int(a-b)) })
-	out := make([]entry, len(puts))
-	for i, at := range order {
-		out[i] = puts[at]
+	var chains []chain
+	known := map[string]int32{}
+	then := make([]int32, len(puts)) // the next put of the same copy; 0: none
+	for i := range int32(len(puts)) {
+		if at, ok := known[string(puts[i].k)]; ok {
+			c := &chains[at]
+			then[c.last], c.last = i, i
+			continue
+		}
+		key := string(puts[i].k)
+		known[key] = int32(len(chains))
+		chains = append(chains, chain{key, i, i})
+	}
+	slices.SortFunc(chains, func(a, b chain) int { return strings.Compare(a.key, b.key) })
+	out := make([]entry, 0, len(puts))
+	for _, c := range chains {
+		out = append(out, puts[c.first])
+		for i := then[c.first]; i != 0; i = then[i] {
+			out = append(out, entry{puts[c.first].k, puts[i].v})
+		}
 	}
 	return out
 }
 
-// next takes the puts of the next copy, and combines them, so that the copy is written once.
+// next takes the puts of the next copy, and combines them, so that the copy is written once. The
+// lists in the result are valid until the next call.
 func (all *changes) next() (change, error) {
-	key := all.puts[0].k
-	var puts []core.Put
-	for len(all.puts) > 0 && bytes.Equal(all.puts[0].k, key) {
-		p, err := readPut(all.puts[0], all.names)
-		if err != nil {
-			return change{}, err
+	k := all.puts[0].k
+	r := newReader(k, all.names)
+	key, n := r.key(), 0 // readRecord has checked it
+	for ; len(all.puts) > 0 && bytes.Equal(all.puts[0].k, k); all.puts, n = all.puts[1:], n+1 {
+		if n == len(all.decoded) {
+			all.decoded = append(all.decoded, core.Put{})
 		}
-		puts, all.puts = append(puts, p), all.puts[1:]
+		p := &all.decoded[n]
+		*p = core.Put{Key: key, Pages: p.Pages[:0]}
+		if err := readPut(p, all.puts[0].v, all.names); err != nil {
+			return change{}, fmt.Errorf("key %s: %w", key.Hashed(), err)
+		}
 	}
-	return change{key, combine(puts)}, nil
+	c := change{k, combine(all.decoded[:n])}
+	for i := range c.Pages {
+		if pg := &c.Pages[i]; pg.Sum != core.PageSum(pg.Name, pg.Data) {
+			return change{}, fmt.Errorf("key %s: %w", key.Hashed(), errSum)
+		}
+	}
+	return c, nil
 }
 
 // combine returns one put that does the same to a copy as several ones. It does the same also if

@@ -6,92 +6,66 @@ import (
 	"slices"
 
 	"chainmail/engine/core"
+	"chainmail/internal/fields"
 )
 
-func appendText(dst []byte, s string) []byte {
-	return append(binary.AppendUvarint(dst, uint64(len(s))), s...)
+func appendKey(dst []byte, k core.Key) []byte {
+	return fields.Append(fields.Append(dst, k.Type), k.Name)
 }
-
-func appendKey(dst []byte, k core.Key) []byte { return appendText(appendText(dst, k.Type), k.Name) }
 
 func appendEpoch(dst []byte, e core.Epoch) []byte {
 	dst = binary.AppendUvarint(dst, e.Version)
 	dst = binary.AppendUvarint(dst, e.Number)
-	return appendText(dst, e.Member)
+	return fields.Append(dst, e.Member)
 }
 
 func appendStamp(dst []byte, s core.Stamp) []byte {
 	return binary.AppendUvarint(appendEpoch(dst, s.Epoch), s.Seq)
 }
 
-// reader reads the output of the functions above. After the first field that is cut off, bad is
-// true and all further fields are zero.
+// reader reads the output of the functions above.
 type reader struct {
-	b     []byte
-	bad   bool
-	names names
+	fields.Reader
+	names *names
 }
 
-// names has one string for each name that many copies use, such as types, members and pages. A nil
-// map makes a new string each time.
-type names map[string]string
+func newReader(data []byte, n *names) reader { return reader{fields.NewReader(data), n} }
 
-// mostNames bounds names.
-const mostNames = 1 << 10
+// names has one string for each name that many copies use, such as types, members and pages. Each
+// place has the name that was seen last of those with its hash. nil makes a new string each time.
+type names [1 << 10]string
 
-func (n names) of(b []byte) string {
-	if s, ok := n[string(b)]; ok {
-		return s
+func (n *names) of(b []byte) string {
+	if n == nil {
+		return string(b)
 	}
-	s := string(b)
-	if len(n) >= mostNames {
-		clear(n)
+	var hash uint
+	for _, c := range b {
+		hash = hash*31 + uint(c)
 	}
-	if n != nil {
-		n[s] = s
+	last := &n[hash%uint(len(n))]
+	if *last != string(b) {
+		*last = string(b)
 	}
-	return s
+	return *last
 }
-
-func (r *reader) num() uint64 {
-	x, n := binary.Uvarint(r.b)
-	if n <= 0 {
-		r.bad = true
-		return 0
-	}
-	r.b = r.b[n:]
-	return x
-}
-
-func (r *reader) text() string { return string(r.bytes()) }
 
 // name is text that other copies have too.
-func (r *reader) name() string { return r.names.of(r.bytes()) }
+func (r *reader) name() string { return r.names.of(r.Bytes()) }
 
-func (r *reader) key() core.Key { return core.Key{Type: r.name(), Name: r.text()} }
-
-func (r *reader) bytes() []byte {
-	n := r.num()
-	if n > uint64(len(r.b)) {
-		r.bad = true
-		return nil
-	}
-	b := r.b[:n:n]
-	r.b = r.b[n:]
-	return b
-}
+func (r *reader) key() core.Key { return core.Key{Type: r.name(), Name: r.Text()} }
 
 func (r *reader) epoch() core.Epoch {
-	return core.Epoch{Version: r.num(), Number: r.num(), Member: r.name()}
+	return core.Epoch{Version: r.Number(), Number: r.Number(), Member: r.name()}
 }
 
-func (r *reader) stamp() core.Stamp { return core.Stamp{Epoch: r.epoch(), Seq: r.num()} }
+func (r *reader) stamp() core.Stamp { return core.Stamp{Epoch: r.epoch(), Seq: r.Number()} }
 
-func readCopy(k, v []byte, n names) (core.StoredCopy, error) {
-	rk, rv := reader{b: k, names: n}, reader{b: v, names: n}
+func readCopy(k, v []byte, n *names) (core.StoredCopy, error) {
+	rk, rv := newReader(k, n), newReader(v, n)
 	r := core.StoredCopy{Key: rk.key()}
 	r.Meta.Promised, r.Meta.Stamp = rv.epoch(), rv.stamp()
-	if rk.bad || rv.bad || len(rk.b)+len(rv.b) > 0 {
+	if !rk.Whole() || !rv.Whole() {
 		return r, fmt.Errorf("key %s: %w", r.Key.Hashed(), ErrDamaged)
 	}
 	return r, nil
@@ -100,14 +74,12 @@ func readCopy(k, v []byte, n names) (core.StoredCopy, error) {
 var errSum = fmt.Errorf("a page does not match its checksum: %w", ErrDamaged)
 
 // readPage decodes a page and compares it with its checksum. Its data stay where they are.
-func readPage(name, v []byte, n names) (core.Page, error) {
-	r := reader{b: v, names: n}
-	p := core.Page{Name: n.of(name), Stamp: r.stamp()}
-	if r.bad || len(r.b) < 4 {
+func readPage(name, v []byte, n *names) (core.Page, error) {
+	r := newReader(v, n)
+	p := core.Page{Name: n.of(name), Stamp: r.stamp(), Sum: r.Uint32(), Data: r.Rest()}
+	if r.Bad() {
 		return p, fmt.Errorf("a page: %w", ErrDamaged)
 	}
-	p.Sum = binary.BigEndian.Uint32(r.b)
-	p.Data = r.b[4:]
 	if p.Sum != core.PageSum(p.Name, p.Data) {
 		return p, errSum
 	}
@@ -129,7 +101,7 @@ const (
 //
 // A dropped copy has only a key and flags.
 func appendRecord(dst []byte, puts []core.Put, placement []byte) []byte {
-	dst = append(binary.AppendUvarint(dst, uint64(len(placement))), placement...)
+	dst = fields.Append(dst, placement)
 	for i := range puts {
 		dst = appendKey(dst, puts[i].Key)
 		start := len(dst)
@@ -157,18 +129,18 @@ func appendPut(dst []byte, p *core.Put) []byte {
 	}
 	dst = binary.AppendUvarint(dst, uint64(len(p.Removed)))
 	for _, name := range p.Removed {
-		dst = appendText(dst, name)
+		dst = fields.Append(dst, name)
 	}
 	dst = binary.AppendUvarint(dst, uint64(len(p.Pages)))
 	for i := range p.Pages {
 		pg := &p.Pages[i]
-		if dst = appendText(dst, pg.Name); pg.Stamp == p.Meta.Stamp {
+		if dst = fields.Append(dst, pg.Name); pg.Stamp == p.Meta.Stamp {
 			dst = append(dst, 0)
 		} else {
 			dst = appendStamp(append(dst, 1), pg.Stamp)
 		}
 		dst = binary.BigEndian.AppendUint32(dst, pg.Sum)
-		dst = append(binary.AppendUvarint(dst, uint64(len(pg.Data))), pg.Data...)
+		dst = fields.Append(dst, pg.Data)
 	}
 	return dst
 }
@@ -176,16 +148,16 @@ func appendPut(dst []byte, p *core.Put) []byte {
 // readRecord finds the puts in the output of appendRecord, and appends them to those given. They
 // stay encoded, and where they are in b.
 func readRecord(b []byte, puts []entry) (all []entry, placement []byte, err error) {
-	r := reader{b: b}
-	placement = r.bytes()
-	for len(r.b) > 0 && !r.bad {
-		rest := r.b
-		r.bytes()
-		r.bytes()
-		key := rest[:len(rest)-len(r.b)]
-		puts = append(puts, entry{key, r.bytes()})
+	r := newReader(b, nil)
+	placement = r.Bytes()
+	for r.More() {
+		rest := r.Rest()
+		r.Bytes()
+		r.Bytes()
+		key := rest[:len(rest)-len(r.Rest())]
+		puts = append(puts, entry{key, r.Bytes()})
 	}
-	if r.bad {
+	if r.Bad() {
 		return nil, nil, errRecord
 	}
 	return puts, placement, nil
@@ -193,24 +165,18 @@ func readRecord(b []byte, puts []entry) (all []entry, placement []byte, err erro
 
 var errRecord = fmt.Errorf("a record of the journal cannot be decoded: %w", ErrDamaged)
 
-// readPut decodes a put of a record. Data of pages stays where it is.
-func readPut(e entry, n names) (core.Put, error) {
-	rk, r := reader{b: e.k, names: n}, reader{b: e.v, names: n}
-	p := core.Put{Key: rk.key()}
-	r.put(&p)
-	if rk.bad || r.bad || len(r.b) > 0 {
-		return p, fmt.Errorf("key %s: %w", p.Key.Hashed(), errRecord)
+// readPut decodes a put of a record, without its key. Data of pages stays where it is, and is not
+// compared with its checksum.
+func readPut(p *core.Put, b []byte, n *names) error {
+	r := newReader(b, n)
+	if r.put(p); !r.Whole() {
+		return errRecord
 	}
-	for i := range p.Pages {
-		if pg := &p.Pages[i]; pg.Sum != core.PageSum(pg.Name, pg.Data) {
-			return p, fmt.Errorf("key %s: %w", p.Key.Hashed(), errSum)
-		}
-	}
-	return p, nil
+	return nil
 }
 
 func (r *reader) put(p *core.Put) {
-	flags := r.byte()
+	flags := r.Byte()
 	if p.Full, p.Drop = flags&putFull != 0, flags&putDrop != 0; p.Drop {
 		return
 	}
@@ -223,35 +189,21 @@ func (r *reader) put(p *core.Put) {
 	}
 	for range r.count() {
 		pg := core.Page{Name: r.name(), Stamp: p.Meta.Stamp}
-		if r.byte() != 0 {
+		if r.Byte() != 0 {
 			pg.Stamp = r.stamp()
 		}
-		if len(r.b) < 4 {
-			r.bad = true
-			return
-		}
-		pg.Sum, r.b = binary.BigEndian.Uint32(r.b), r.b[4:]
-		pg.Data = r.bytes()
+		pg.Sum = r.Uint32()
+		pg.Data = r.Bytes()
 		p.Pages = append(p.Pages, pg)
 	}
 }
 
 // count reads a number of elements, of which each takes at least one byte.
 func (r *reader) count() uint64 {
-	n := r.num()
-	if n > uint64(len(r.b)) {
-		r.bad = true
+	n := r.Number()
+	if n > uint64(len(r.Rest())) {
+		r.Fail()
 		return 0
 	}
 	return n
-}
-
-func (r *reader) byte() byte {
-	if len(r.b) == 0 {
-		r.bad = true
-		return 0
-	}
-	c := r.b[0]
-	r.b = r.b[1:]
-	return c
 }

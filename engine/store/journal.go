@@ -55,6 +55,9 @@ const (
 	// and the time that the next start needs.
 	stepSectors = 1 << 20 / sectorSize
 	mostSectors = 32 << 20 / sectorSize
+	// zeroSectors is how many new sectors are written together. Linux keeps them as one piece of its
+	// cache, and each sync of a small record has to go through that whole piece.
+	zeroSectors = 32 << 10 / sectorSize
 )
 
 // disk is what a journal needs of an open file. Sync makes the content durable.
@@ -162,9 +165,9 @@ func (f *journalFile) grow(sectors int64) error {
 	if sectors <= f.sectors {
 		return nil
 	}
-	step := make([]byte, stepSectors*sectorSize)
-	for at := f.sectors; at < sectors; at = (at/stepSectors + 1) * stepSectors {
-		if _, err := f.WriteAt(step[at%stepSectors*sectorSize:], at*sectorSize); err != nil {
+	step := make([]byte, zeroSectors*sectorSize)
+	for at := f.sectors; at < sectors; at = (at/zeroSectors + 1) * zeroSectors {
+		if _, err := f.WriteAt(step[at%zeroSectors*sectorSize:], at*sectorSize); err != nil {
 			return err
 		}
 	}

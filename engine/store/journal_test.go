@@ -535,7 +535,9 @@ func TestJournalAlone(t *testing.T) {
 func decoded(b []byte) (puts []core.Put, placement []byte, err error) {
 	es, placement, err := readRecord(b, nil)
 	for _, e := range es {
-		p, err := readPut(e, names{})
+		r := newReader(e.k, nil)
+		p := core.Put{Key: r.key()}
+		err := readPut(&p, e.v, new(names))
 		if err != nil {
 			return nil, nil, err
 		}

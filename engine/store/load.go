@@ -7,11 +7,11 @@ import (
 	"maps"
 	"runtime"
 	"slices"
-	"sync"
 
 	"go.etcd.io/bbolt"
 
 	"chainmail/engine/core"
+	"chainmail/internal/parallel"
 )
 
 // load reads everything and checks that nothing is missing. It also returns which sectors of the
@@ -122,13 +122,11 @@ func (b *Bolt) loadCopies(tx *bbolt.Tx, puts []entry) ([]core.Stock, error) {
 	all := &loading{parts: b.index.divide(puts)}
 	b.index = index{}
 	loaders := make([]*loader, min(runtime.GOMAXPROCS(0), len(all.parts)))
-	var wg sync.WaitGroup
-	for i := range loaders {
-		l := &loader{loading: all, names: names{}, heads: heads{}}
+	parallel.Each(len(loaders), func(i int) {
+		l := &loader{loading: all, names: new(names), heads: heads{}}
 		loaders[i] = l
-		wg.Go(func() { l.err = contain(func() error { return b.db.View(l.run) }) })
-	}
-	wg.Wait()
+		l.err = contain(func() error { return b.db.View(l.run) })
+	})
 	for _, l := range loaders {
 		if l.err != nil {
 			return nil, l.err

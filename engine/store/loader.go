@@ -22,13 +22,12 @@ type index struct {
 	copies int
 }
 
-func (x *index) visit(bucket string, k, _ []byte) error {
-	if bucket == string(bCopies) {
-		if x.copies > 0 && x.copies%partSize == 0 {
-			x.cuts = append(x.cuts, bytes.Clone(k))
-		}
-		x.copies++
+// visit takes the next entry of the bucket of copies.
+func (x *index) visit(_ string, k, _ []byte) error {
+	if x.copies > 0 && x.copies%partSize == 0 {
+		x.cuts = append(x.cuts, bytes.Clone(k))
 	}
+	x.copies++
 	return nil
 }
 
@@ -60,7 +59,7 @@ type loading struct {
 // loader loads one part after the other.
 type loader struct {
 	*loading
-	names names
+	names *names
 	tally tally // of all that it has read in the file
 	heads heads // of the copies that the journal has changed
 	err   error
@@ -76,7 +75,7 @@ func (l *loader) run(tx *bbolt.Tx) error {
 			return err
 		}
 		for share := range l.copies {
-			l.stock(share)
+			l.stock(i-1, share)
 		}
 		l.pages = l.pages[:0]
 	}
@@ -131,7 +130,8 @@ func (l *loader) change(journal *changes, r core.StoredCopy) error {
 	if err != nil {
 		return err
 	}
-	if l.heads[c.Key] = headAfter(&c.Put); !c.Drop {
+	head := headAfter(&c.Put)
+	if l.heads[c.Key] = &head; !c.Drop {
 		l.keep(changed(r, &c.Put))
 	}
 	return nil
@@ -142,11 +142,11 @@ func (l *loader) keep(r core.StoredCopy) {
 	l.copies[share] = append(l.copies[share], r)
 }
 
-func (l *loader) stock(share int) {
+func (l *loader) stock(part, share int) {
 	l.locks[share].Lock()
 	defer l.locks[share].Unlock()
 	for _, r := range l.copies[share] {
-		l.stocks[share].Add(r)
+		l.stocks[share].Add(part, r)
 	}
 	l.copies[share] = l.copies[share][:0]
 }

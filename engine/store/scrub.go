@@ -95,10 +95,10 @@ func (b *Bolt) checkPart(disk io.ReaderAt, from []byte, most int) (next []byte, 
 
 // soundPage checks an entry of the pages' bucket.
 func soundPage(k, v []byte) error {
-	r := reader{b: k}
-	key := core.Key{Type: r.text(), Name: r.text()}
-	_, err := readPage(r.b, v, nil)
-	if err == nil && r.bad {
+	r := newReader(k, nil)
+	key := core.Key{Type: r.Text(), Name: r.Text()}
+	_, err := readPage(r.Rest(), v, nil)
+	if err == nil && r.Bad() {
 		err = errSum
 	}
 	if err != nil {

@@ -25,7 +25,7 @@ type Store interface {
 	// two exceptions: dropping a copy forgets its promise and its stamp, and a Full put without
 	// pages forgets its stamp.
 	//
-	// If ctx ends first, the outcome is unknown.
+	// If ctx ends first, the outcome is unknown. Apply must not keep the list of puts.
 	Apply(ctx context.Context, puts []core.Put, placement *core.Placement) error
 	// Bind notes the cluster that the copies belong to. From then on, Bind returns ErrIdentity for
 	// any other cluster.

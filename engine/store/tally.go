@@ -53,7 +53,10 @@ func entryHash(kind byte, k, v []byte) uint64 {
 
 // pageHead returns how many bytes of a page's value come before its data.
 func pageHead(v []byte) int {
-	r := reader{b: v}
-	r.stamp()
-	return min(len(v), len(v)-len(r.b)+4)
+	r := newReader(v, nil)
+	r.Number() // the stamp, without a string for its member
+	r.Number()
+	r.Bytes()
+	r.Number()
+	return min(len(v), len(v)-len(r.Rest())+4)
 }

@@ -25,7 +25,7 @@ func TestAllocations(t *testing.T) {
 		t.Errorf("%.0f allocations to encode %d messages", got, n)
 	}
 	var out []core.Message
-	if got := testing.AllocsPerRun(100, func() { Free(out); out, _ = Parse(out[:0], b, 0) }); len(out) != n || got > 1.4*n {
+	if got := testing.AllocsPerRun(100, func() { core.Free(out); out, _ = Parse(out[:0], b, 0) }); len(out) != n || got > 1.4*n {
 		t.Errorf("%.0f allocations to decode %d of %d messages", got, len(out), n)
 	}
 }

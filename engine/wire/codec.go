@@ -5,7 +5,6 @@ import (
 	"maps"
 	"math"
 	"slices"
-	"sync"
 
 	"chainmail/engine/core"
 	"chainmail/internal/upgrade"
@@ -128,8 +127,8 @@ var bodies = [...]func() core.Body{
 	core.KindAnswer:           func() core.Body { return new(core.Answer) },
 	core.KindPrepare:          func() core.Body { return new(core.Prepare) },
 	core.KindPromise:          func() core.Body { return new(core.Promise) },
-	core.KindAccept:           func() core.Body { return new(core.Accept) },
-	core.KindAccepted:         func() core.Body { return new(core.Accepted) },
+	core.KindAccept:           func() core.Body { return core.NewAccept() },
+	core.KindAccepted:         func() core.Body { return core.NewAccepted() },
 	core.KindConfirm:          func() core.Body { return new(core.Confirm) },
 	core.KindConfirmed:        func() core.Body { return new(core.Confirmed) },
 	core.KindPull:             func() core.Body { return new(core.Pull) },
@@ -156,10 +155,6 @@ func (c *coder) newBody(k core.Kind, left int) core.Body {
 			return next(&c.asks, left)
 		case core.KindAnswer:
 			return next(&c.answers, left)
-		case core.KindAccept:
-			return accepts.Get().(*core.Accept)
-		case core.KindAccepted:
-			return accepteds.Get().(*core.Accepted)
 		}
 	}
 	if int(k) >= len(bodies) || bodies[k] == nil {
@@ -172,40 +167,6 @@ func (c *coder) newBody(k core.Kind, left int) core.Body {
 type groups struct {
 	asks    []core.Ask
 	answers []core.Answer
-}
-
-// accepts and accepteds have bodies that Free was given.
-var (
-	accepts   = sync.Pool{New: func() any { return new(core.Accept) }}
-	accepteds = sync.Pool{New: func() any { return new(core.Accepted) }}
-)
-
-// spareMost is the most elements of a list that Free keeps.
-const spareMost = 4
-
-// Free takes back the bodies of those messages that make up most of the traffic, to use their
-// memory for messages that are parsed later. Nobody may use the messages any more, but whoever has
-// the data of their pages may keep it.
-func Free(ms []core.Message) {
-	for i := range ms {
-		switch b := ms[i].Body.(type) {
-		case *core.Accept:
-			clear(b.Pages)
-			clear(b.Ahead)
-			*b = core.Accept{Pages: spare(b.Pages), Ahead: spare(b.Ahead)}
-			accepts.Put(b)
-		case *core.Accepted:
-			*b = core.Accepted{}
-			accepteds.Put(b)
-		}
-	}
-}
-
-func spare[T any](xs []T) []T {
-	if cap(xs) > spareMost {
-		return nil
-	}
-	return xs[:0]
 }
 
 // room returns a list of n elements, in the memory of xs if that is enough.
@@ -364,7 +325,7 @@ func (c *coder) bulk(b core.Body) {
 		}
 		c.u64(&b.Now)
 		c.u64(&b.Run)
-		c.entries(&b.Entries)
+		c.pulled(b)
 	case *core.Fetch:
 		c.u64(&b.Session)
 		c.u64(&b.Seq)
@@ -502,14 +463,10 @@ func (c *coder) types(sets *[]core.TypeSet) {
 }
 
 func (c *coder) kept(ks *[]core.Kept) {
-	n := c.size(len(*ks), 2)
-	if c.dec && n > 0 {
-		*ks = make([]core.Kept, min(n, maxSet))
-	}
-	for i := 0; i < n && i < maxSet && c.err == nil; i++ {
-		c.word(&(*ks)[i].Member)
-		c.set(&(*ks)[i].Ring)
-	}
+	shortList(c, ks, 2, func(k *core.Kept) {
+		c.word(&k.Member)
+		c.set(&k.Ring)
+	})
 }
 
 // replicas encodes the map sorted by key. An empty map becomes nil when it is decoded.

@@ -48,7 +48,6 @@ type coder struct {
 	several bool // decoding: the frame has several messages
 	groups
 	pieces
-	read byte // keeps the compiler from removing the reads in about
 }
 
 var coders = sync.Pool{New: func() any { return new(coder) }}
@@ -122,6 +121,11 @@ func (c *coder) uv(v *uint64) {
 		return
 	}
 	if c.err != nil {
+		return
+	}
+	if c.pos < len(c.b) && c.b[c.pos] < 0x80 { // most numbers have one byte
+		*v = uint64(c.b[c.pos])
+		c.pos++
 		return
 	}
 	x, n := binary.Uvarint(c.b[c.pos:])
@@ -290,6 +294,9 @@ var (
 )
 
 func name(b []byte) string {
+	if len(b) <= 1 {
+		return string(b) // needs no memory
+	}
 	last := &names[maphash.Bytes(nameSeed, b)%uint64(len(names))]
 	if s := last.Load(); s != nil && *s == string(b) {
 		return *s

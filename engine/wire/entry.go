@@ -176,7 +176,6 @@ const (
 	// only the names of new keys are kept.
 	namePiece = 256
 	dataPiece = 16 << 10
-	dataLarge = dataPiece / 4 // data of this size get their own memory
 	pagePiece = 64
 )
 
@@ -200,7 +199,7 @@ func (c *coder) cutText(a string, b []byte) string {
 // cutData returns data made of two parts.
 func (c *coder) cutData(a, b []byte) []byte {
 	n := len(a) + len(b)
-	if n >= dataLarge {
+	if n >= core.LargeData {
 		return append(append([]byte(nil), a...), b...)
 	}
 	if cap(c.data)-len(c.data) < n {
@@ -302,41 +301,47 @@ type before struct {
 	pages []core.Page
 }
 
-// about returns roughly how many bytes entries take, or somewhat more. It also reads a byte of each
-// string and of the data. This loads them into the processor's cache side by side, where the
-// encoder would wait for one after the other.
-func about(es []core.SentCopy) (n int, read byte) {
+// about returns roughly how many bytes entries take, or somewhat more.
+func about(es []core.SentCopy) (n int) {
 	for i := range es {
-		if name := es[i].Key.Name; len(name) > 0 {
-			n += len(name)
-			read ^= name[0]
-		}
+		n += 32 + len(es[i].Key.Name)
 		for j := range es[i].Pages {
-			p := &es[i].Pages[j]
-			if len(p.Name) > 0 {
-				read ^= p.Name[0]
-			}
-			if len(p.Data) > 0 {
-				read ^= p.Data[0]
-			}
-			n += 16 + len(p.Name) + len(p.Data)
+			n += core.PageSize(es[i].Pages[j].Name, es[i].Pages[j].Data)
 		}
 	}
-	return n + 32*len(es), read
+	return n
 }
 
+// entryLeast is the fewest bytes that an entry takes.
+const entryLeast = 4
+
 func (c *coder) entries(es *[]core.SentCopy) {
-	n := c.size(len(*es), 4)
+	n := c.size(len(*es), entryLeast)
 	if c.dec && n > 0 {
 		*es = make([]core.SentCopy, n)
 	}
+	c.eachEntry(*es)
+}
+
+// roomPages and roomData are what a Room gets for each entry. Entries with more use pieces.
+const roomPages, roomData = 2, 512
+
+// pulled is entries for the answer to a pull. It decodes into the Room of the message.
+func (c *coder) pulled(b *core.Pulled) {
+	if n := c.size(len(b.Entries), entryLeast); c.dec && n > 0 {
+		r := b.Room()
+		r.Pages, r.Data = room(r.Pages, min(n*roomPages, c.left()/pageLeast)), room(r.Data, min(n*roomData, c.left()))
+		b.Entries, c.cells, c.data = room(r.Entries, n), r.Pages, slices.Clip(r.Data)[:0]
+	}
+	c.eachEntry(b.Entries)
+}
+
+func (c *coder) eachEntry(es []core.SentCopy) {
 	if !c.dec {
-		var room int
-		room, c.read = about(*es)
-		c.b = slices.Grow(c.b, room)
+		c.b = slices.Grow(c.b, about(es))
 	}
 	var last before
-	for i := 0; i < n && c.err == nil; i++ {
-		c.entry(&(*es)[i], &last)
+	for i := 0; i < len(es) && c.err == nil; i++ {
+		c.entry(&es[i], &last)
 	}
 }

@@ -28,10 +28,10 @@ func ParseAsk(src []byte, head *core.Message, a *core.Ask) error {
 }
 
 // AppendAnswer appends a frame with one Answer.
-func AppendAnswer(dst []byte, from string, a *core.Answer) []byte {
+func AppendAnswer(dst []byte, a *core.Answer) []byte {
 	c := newCoder(dst, false, 0)
 	defer c.free()
-	c.single(&core.Message{From: from}, core.KindAnswer)
+	c.single(&core.Message{}, core.KindAnswer)
 	c.answer(a)
 	return c.b
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"encoding/hex"
+	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -101,12 +102,24 @@ func TestEveryKindIsSampled(t *testing.T) {
 	}
 }
 
+// same reports whether messages have the same content, whatever memory they have used again.
+func same[T any](a, b T) bool {
+	text := func(x T) string {
+		j, err := json.Marshal(x)
+		if err != nil {
+			panic(err)
+		}
+		return strings.ReplaceAll(string(j), "[]", "null")
+	}
+	return text(a) == text(b)
+}
+
 func TestRoundTrip(t *testing.T) {
 	for _, m := range samples() {
 		m.Sent, m.Cluster = 1_000_000, uint8(upgrade.Supported().Newest)
 		b := encode(&m, 1_000_000)
 		got, err := decode(b, 1_000_000)
-		if err != nil || !reflect.DeepEqual(got, m) {
+		if err != nil || !same(got, m) {
 			t.Errorf("%T: got %+v, %v", m.Body, got.Body, err)
 		}
 		if again := encode(&got, 1_000_000); !bytes.Equal(again, b) {
@@ -189,7 +202,7 @@ func TestMessagesShareAFrame(t *testing.T) {
 	ms := several()
 	b := Append(nil, ms, 1_000_000)
 	got, err := Parse(nil, b, 1_000_000)
-	if err != nil || !reflect.DeepEqual(got, ms) {
+	if err != nil || !same(got, ms) {
 		t.Fatalf("got %+v, %v", got, err)
 	}
 	alone := 0
@@ -306,7 +319,7 @@ func TestWhatIsAlikeIsNamedOnce(t *testing.T) {
 func TestPiecesAreApart(t *testing.T) {
 	b := &core.Fetched{}
 	for i := range 300 {
-		data := bytes.Repeat([]byte{byte(i)}, i*37%(dataLarge+100))
+		data := bytes.Repeat([]byte{byte(i)}, i*37%(core.LargeData+100))
 		ps := []core.Page{{Name: fmt.Sprint("p", i), Data: data}, {Name: "q", Data: []byte{byte(i), 1}}}
 		b.Entries = append(b.Entries, core.SentCopy{Key: core.Key{Type: "t", Name: fmt.Sprint("key", i)}, Meta: core.CopyMeta{Stamp: core.Stamp{Seq: 1}}, Has: true, Pages: ps})
 	}
@@ -363,7 +376,7 @@ func FuzzSingle(f *testing.F) {
 		if ParseAsk(b, &head, ask) == nil {
 			got, written = ask, AppendAsk(nil, &head, ask)
 		} else if ParseAnswer(b, answer) == nil {
-			got, written, head = answer, AppendAnswer(nil, "m", answer), core.Message{From: "m"}
+			got, written, head = answer, AppendAnswer(nil, answer), core.Message{}
 		}
 		if head.Body = got; !reflect.DeepEqual(got, want) || got != nil && !bytes.Equal(written, encode(&head, 0)) {
 			t.Errorf("%x is read as %+v and written as %x; want %+v", b, got, written, want)

@@ -34,7 +34,7 @@ const (
 // Check inspects a file while it holds bbolt's own lock, because a file that another process is
 // writing would look damaged. If another process keeps the lock, the error is bbolt's ErrTimeout.
 // There is no call that waits for a lock with a time limit, so Check tries repeatedly.
-func Check(path string, visit Visit) (info os.FileInfo, buckets []string, err error) {
+func Check(path string, visit Visit, only ...string) (info os.FileInfo, buckets []string, err error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return nil, nil, err
@@ -55,7 +55,7 @@ func Check(path string, visit Visit) (info os.FileInfo, buckets []string, err er
 	if info, err = f.Stat(); err != nil {
 		return nil, nil, err
 	}
-	buckets, err = Inspect(f, info.Size(), visit)
+	buckets, err = Inspect(f, info.Size(), visit, only...)
 	return info, buckets, err
 }
 

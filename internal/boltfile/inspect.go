@@ -2,17 +2,22 @@ package boltfile
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"hash/fnv"
 	"io"
 	"math/bits"
 	"slices"
+	"sync/atomic"
+
+	"chainmail/internal/parallel"
 )
 
 // Inspect reads a bbolt file without mapping it, and checks everything that bbolt relies on. The
 // package comment explains why. It returns the names of the buckets, and calls visit, which may be
-// nil, with each entry of a bucket. The format is:
+// nil, with each entry of a bucket, in order. If only names buckets, the others are not visited,
+// and all processors check them. The format is:
 //
 //	page    id (8)  flags (2)  count (2)  overflow (4)  elements  keys and values
 //	branch  position (4)  key size (4)  page (8)
@@ -22,7 +27,7 @@ import (
 //	        freelist (8)  pages in use (8)  txid (8)  FNV-1a of these (8)
 //
 // All numbers have the byte order of the machine. [go.etcd.io/bbolt: internal/common]
-func Inspect(r io.ReaderAt, size int64, visit Visit) (buckets []string, err error) {
+func Inspect(r io.ReaderAt, size int64, visit Visit, only ...string) (buckets []string, err error) {
 	m, err := readMetas(r, size)
 	if err != nil {
 		return nil, err
@@ -30,13 +35,18 @@ func Inspect(r io.ReaderAt, size int64, visit Visit) (buckets []string, err erro
 	if m.freelist != noFreelist {
 		return nil, fmt.Errorf("it has a list of free pages: %w", ErrForeign)
 	}
-	w := walk{r: r, m: m, seen: make([]bool, m.pages)}
-	w.seen[0], w.seen[1] = true, true
+	w := walk{r: r, m: m, seen: make([]atomic.Bool, m.pages)}
+	w.seen[0].Store(true)
+	w.seen[1].Store(true)
 	err = w.tree(m.root, nil, nil, func(e *element) error {
 		if e.flags != bucketFlag || len(e.value) < bucketSize {
 			return fmt.Errorf("entry %q is not a bucket", e.key)
 		}
 		buckets = append(buckets, string(e.key))
+		visit := visit
+		if len(only) > 0 && !slices.Contains(only, string(e.key)) {
+			visit = nil
+		}
 		if err := w.bucket(string(e.key), e.value, visit); err != nil {
 			return fmt.Errorf("bucket %q: %w", e.key, err)
 		}
@@ -120,10 +130,11 @@ func readMeta(r io.ReaderAt, at int64) (boltMeta, error) {
 
 // walk follows trees of pages. Each page may be reached only once.
 type walk struct {
-	r    io.ReaderAt
-	m    boltMeta
-	seen []bool
-	free []*frame // for reuse, because a file has as many pages as a store has memory
+	r      io.ReaderAt
+	m      boltMeta
+	seen   []atomic.Bool
+	spread bool     // the children of the next branch are walked at the same time
+	free   []*frame // for reuse, because a file has as many pages as a store has memory
 }
 
 // frame is a page while it is walked.
@@ -150,7 +161,8 @@ func (w *walk) bucket(name string, value []byte, visit Visit) error {
 		return nil
 	}
 	if root := order.Uint64(value); root != 0 {
-		return w.tree(root, nil, nil, entry)
+		sub := walk{r: w.r, m: w.m, seen: w.seen, spread: visit == nil}
+		return sub.tree(root, nil, nil, entry)
 	}
 	page := value[bucketSize:]
 	if len(page) < pageHeader || order.Uint16(page[8:]) != leafFlag {
@@ -196,12 +208,25 @@ func (w *walk) tree(id uint64, lo, hi []byte, leaf func(*element) error) error {
 	if len(es) == 0 {
 		return fmt.Errorf("page %d is empty", id)
 	}
-	for i := range es {
+	return w.children(es, hi, leaf)
+}
+
+// children walks the trees below the elements of a branch.
+func (w *walk) children(es []element, hi []byte, leaf func(*element) error) error {
+	child := func(w *walk, i int) error {
 		end := hi
 		if i+1 < len(es) {
 			end = es[i+1].key
 		}
-		if err := w.tree(es[i].page, es[i].key, end, leaf); err != nil {
+		return w.tree(es[i].page, es[i].key, end, leaf)
+	}
+	if w.spread {
+		errs := make([]error, len(es))
+		parallel.Each(len(es), func(i int) { errs[i] = child(&walk{r: w.r, m: w.m, seen: w.seen}, i) })
+		return cmp.Or(errs...)
+	}
+	for i := range es {
+		if err := child(w, i); err != nil {
 			return err
 		}
 	}
@@ -225,11 +250,11 @@ func (w *walk) page(id uint64, f *frame) error {
 		return fmt.Errorf("page %d claims to be page %d of kind %x", id, order.Uint64(head), flags)
 	case n > w.m.pages-id:
 		return fmt.Errorf("page %d and its next %d go beyond the end", id, n-1)
-	case slices.Contains(w.seen[id:id+n], true):
-		return fmt.Errorf("page %d is used twice", id)
 	}
 	for i := range n {
-		w.seen[id+i] = true
+		if w.seen[id+i].Swap(true) {
+			return fmt.Errorf("page %d is used twice", id)
+		}
 	}
 	if n == 1 {
 		return nil

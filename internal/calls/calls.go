@@ -125,9 +125,9 @@ func (x *Caller) sendNow(ctx context.Context, c *engine.Call, h how) (r core.Res
 	began := x.Measures.begin()
 	c.Metadata = metadata.Of(ctx, metadata.Sent)
 	if h.again {
-		r, err = x.untilKnown(ctx, *c, h.reads, h.further)
+		r, err = x.untilKnown(ctx, c, h.reads, h.further)
 	} else {
-		r, err = x.ask(ctx, *c)
+		r, err = x.ask(ctx, c)
 	}
 	err = x.returned(ctx, c, h.reads, r.Left, err)
 	x.Measures.end(c, began, err)
@@ -155,7 +155,7 @@ const oneAttempt = 100 * time.Millisecond
 // cover earlier attempts: they may have taken effect, or changed other actors. The outcome of the
 // message is then still unknown. The same is true for a part of a stream after other parts were
 // taken.
-func (x *Caller) untilKnown(ctx context.Context, c engine.Call, reads, further bool) (core.Result, error) {
+func (x *Caller) untilKnown(ctx context.Context, c *engine.Call, reads, further bool) (core.Result, error) {
 	began, maybe := time.Now(), !reads && (further || !c.First.IsZero() && time.Since(c.First) > oneAttempt)
 	why := "repeated: "
 	if further {
@@ -210,14 +210,14 @@ func (x *Caller) tellIntercepted(ctx context.Context, c engine.Call) error {
 
 func (x *Caller) tellNow(ctx context.Context, c engine.Call) error {
 	c.Metadata = metadata.Of(ctx, metadata.Sent)
-	err := x.tell(ctx, c)
+	err := x.tell(ctx, &c)
 	if err == nil {
 		actor.Reached(ctx)
 	}
 	return x.because(ctx, err)
 }
 
-func (x *Caller) tell(ctx context.Context, c engine.Call) error {
+func (x *Caller) tell(ctx context.Context, c *engine.Call) error {
 	if err := x.refused(c); err != nil {
 		return err
 	}
@@ -233,7 +233,7 @@ func (x *Caller) tell(ctx context.Context, c engine.Call) error {
 	case !x.Known(c.Key.Type): // checked here, because no answer could report it
 		return x.notSent(ErrRejected, c, "actor type %q is not known on any member; start the members with it", c.Key.Type)
 	}
-	err := x.Engine.Tell(ctx, c)
+	err := x.Engine.Tell(ctx, *c)
 	switch {
 	case errors.Is(err, engine.ErrFull):
 		return x.notSent(ErrOverloaded, c, "%v", err)
@@ -247,7 +247,7 @@ func (x *Caller) tell(ctx context.Context, c engine.Call) error {
 
 // overloaded returns ErrOverloaded if this member cannot take a message now. Handlers that run here
 // may send theirs, because memory is free when they have ended.
-func (x *Caller) overloaded(ctx context.Context, c engine.Call) error {
+func (x *Caller) overloaded(ctx context.Context, c *engine.Call) error {
 	if why := x.Overloaded(c.Key, c.Method); why != "" && actor.Current(ctx) == nil {
 		return x.notSent(ErrOverloaded, c, "%s", why)
 	}
@@ -279,13 +279,13 @@ func (x *Caller) seriesOf(k core.Key) *kinds.Series {
 	return &x.series[maphash.String(seed, k.Name)%uint64(len(x.series))]
 }
 
-func (x *Caller) notSent(class error, c engine.Call, format string, args ...any) error {
+func (x *Caller) notSent(class error, c *engine.Call, format string, args ...any) error {
 	return &Error{Class: class, Type: c.Key.Type, Key: c.Key.Name, Method: cmp.Or(c.Shown, c.Method), Version: x.Placement().Version, Text: fmt.Sprintf(format, args...)}
 }
 
 // refused returns the error for a message that every member would reject, or nil. Checking here
 // saves the trip.
-func (x *Caller) refused(c engine.Call) error {
+func (x *Caller) refused(c *engine.Call) error {
 	bad := func(format string, args ...any) error { return x.notSent(ErrRejected, c, format, args...) }
 	most := core.MostState
 	switch {
@@ -314,7 +314,7 @@ func (x *Caller) refused(c engine.Call) error {
 }
 
 // stopped returns why a call cannot begin now, or nil.
-func (x *Caller) stopped(ctx context.Context, c engine.Call) error {
+func (x *Caller) stopped(ctx context.Context, c *engine.Call) error {
 	if x.Closing() && len(c.Path) == 0 { // handlers that still run here may finish, and so may their calls
 		return ErrClosed
 	}
@@ -328,28 +328,34 @@ func (x *Caller) stopped(ctx context.Context, c engine.Call) error {
 }
 
 // ask makes one call.
-func (x *Caller) ask(ctx context.Context, c engine.Call) (core.Result, error) {
+func (x *Caller) ask(ctx context.Context, c *engine.Call) (core.Result, error) {
 	if err := x.stopped(ctx, c); err != nil {
 		return core.Result{}, err
 	}
-	r, err := x.Engine.Ask(ctx, c)
+	r, err := x.Engine.Ask(ctx, *c)
 	if err != nil {
 		return r, ErrClosed
 	}
-	method := cmp.Or(c.Shown, c.Method)
+	if r.Code == core.CodeOK {
+		return r, nil
+	}
+	return x.explain(c, r)
+}
+
+// explain returns the error for the result of a call that has failed.
+func (x *Caller) explain(c *engine.Call, r core.Result) (core.Result, error) {
+	key, method := c.Key, cmp.Or(c.Shown, c.Method)
 	if r.Code == core.CodeApp && r.AppCode == actor.CodeNoMethod {
 		if ids := x.elsewhere(c.Key.Type, method); len(ids) > 0 && !r.Left {
 			return r, x.notSent(ErrUnavailable, c, "the owner of the key does not have this method yet, only %s has it: try again when the other members run the same program", strings.Join(ids, ", "))
 		}
 	}
 	if c.Key.Type == core.FeedType { // errors name what is watched
-		c.Key, _ = feeds.Watching(&c.Request)
+		key, _ = feeds.Watching(&c.Request)
 	}
-	if err := resultError(c.Key, method, r); err != nil {
-		r.Body = nil // for an error, Body has only its class
-		return r, err
-	}
-	return r, nil
+	err := resultError(key, method, r)
+	r.Body = nil // for an error, Body has only its class
+	return r, err
 }
 
 // Ask sends a message to the actor with a type and key, on whatever member it is, and waits for the

@@ -12,8 +12,9 @@ import (
 // Begin begins one attempt of a client's call, and does not wait. The client repeats the call if
 // that is needed, and turns the result into an error. answer is called once with the result, perhaps
 // before Begin returns, and must not block. cancel gives up the call. It may be nil.
+// [engine.Engine.Attend] must follow after the last of several calls.
 func (x *Caller) Begin(c engine.Call, left time.Duration, answer func(core.Result)) (cancel func()) {
-	if err := x.stopped(context.Background(), c); err != nil {
+	if err := x.stopped(context.Background(), &c); err != nil {
 		answer(x.failed(err))
 		return nil
 	}
@@ -41,9 +42,9 @@ func (x *Caller) measured(k core.Key, method string, answer func(core.Result)) f
 func (x *Caller) Pass(c engine.Call, left time.Duration) core.Result {
 	ctx, done := context.WithTimeout(context.Background(), left)
 	defer done()
-	err := x.stopped(ctx, c)
+	err := x.stopped(ctx, &c)
 	if err == nil {
-		err = x.tell(ctx, c)
+		err = x.tell(ctx, &c)
 	}
 	return x.failed(err)
 }

@@ -25,6 +25,9 @@ func NewReader(data []byte) Reader { return Reader{rest: data} }
 // Bad reports whether a part could not be read.
 func (r *Reader) Bad() bool { return r.bad }
 
+// Whole reports whether all parts could be read, and nothing is left.
+func (r *Reader) Whole() bool { return !r.bad && !r.More() }
+
 // Fail makes the Reader bad.
 func (r *Reader) Fail() { r.rest, r.bad = nil, true }
 
@@ -53,8 +56,21 @@ func (r *Reader) Byte() byte {
 	return 0
 }
 
+// Uint32 reads four bytes in big-endian order.
+func (r *Reader) Uint32() uint32 {
+	if b := r.Take(4); b != nil {
+		return binary.BigEndian.Uint32(b)
+	}
+	return 0
+}
+
 // Number reads a number.
 func (r *Reader) Number() uint64 {
+	if len(r.rest) > 0 && r.rest[0] < 0x80 { // most numbers have one byte
+		x := r.rest[0]
+		r.rest = r.rest[1:]
+		return uint64(x)
+	}
 	x, n := binary.Uvarint(r.rest)
 	if n <= 0 {
 		r.Fail()

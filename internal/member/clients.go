@@ -61,6 +61,11 @@ func (c *clients) welcome(client transport.Identity, certificate string) transpo
 			}
 			return cancel
 		},
+		Pause: func() {
+			if c.isOpen() {
+				c.Engine.Attend()
+			}
+		},
 		Rest: func(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
 			rest, _, err := enter(payload)
 			switch {
@@ -106,7 +111,7 @@ func (c *clients) call(payload []byte, may func(typ, method string) bool, delay 
 	left, id := min(time.Duration(a.Deadline), core.MostWait), a.ID
 	reply := func(r core.Result) {
 		r.Version = max(r.Version, c.latest().Version)
-		answer(wire.AppendAnswer(make([]byte, 0, answerRoom+len(r.Body)), c.ID, &core.Answer{ID: id, Result: r}), nil)
+		answer(wire.AppendAnswer(make([]byte, 0, answerRoom+len(r.Body)), &core.Answer{ID: id, Result: r}), nil)
 	}
 	if id == 0 {
 		reply(c.Pass(call, left))

@@ -1,0 +1,104 @@
+package core
+
+import (
+	"bytes"
+	"sync"
+)
+
+// Accepts and Accepteds make up most of the traffic, so their memory is used again. Each one belongs
+// to a single message, and so do its lists of pages and answers.
+var (
+	accepts   = sync.Pool{New: func() any { return new(Accept) }}
+	accepteds = sync.Pool{New: func() any { return new(Accepted) }}
+)
+
+// NewAccept returns an empty Accept. Its lists may have room.
+func NewAccept() *Accept { return accepts.Get().(*Accept) }
+
+// NewAccepted returns an empty Accepted.
+func NewAccepted() *Accepted { return accepteds.Get().(*Accepted) }
+
+// Room is memory for copies, their pages and the data of small pages.
+type Room struct {
+	Entries []SentCopy
+	Pages   []Page
+	Data    []byte
+}
+
+// LargeData is the size from which the data of a page never is in a Room.
+const LargeData = 4 << 10
+
+var rooms = sync.Pool{New: func() any { return new(Room) }}
+
+// Room returns empty memory for the entries. It belongs to the message, and Free takes it back. New
+// memory for each answer would cost a handoff more time than moving the data.
+func (b *Pulled) Room() *Room {
+	b.room = rooms.Get().(*Room)
+	return b.room
+}
+
+// ownPages returns pages that share no memory with a Room.
+func ownPages(ps []Page) []Page {
+	ps = append([]Page(nil), ps...)
+	for i := range ps {
+		if len(ps[i].Data) < LargeData {
+			ps[i].Data = bytes.Clone(ps[i].Data)
+		}
+	}
+	return ps
+}
+
+// clone returns an equal Accept for another message.
+func (a *Accept) clone() *Accept {
+	b := NewAccept()
+	pages, ahead := append(b.Pages, a.Pages...), append(b.Ahead, a.Ahead...)
+	*b = *a
+	b.Pages, b.Ahead = pages, ahead
+	return b
+}
+
+// Free takes back the memory of messages that were sent or taken. Nobody may use their Accepts,
+// Accepteds and Pulleds any more. Whoever has the data of an Accept's pages may keep it.
+// Calling Free is optional.
+func Free(ms []Message) {
+	for i := range ms {
+		switch b := ms[i].Body.(type) {
+		case *Accept:
+			*b = Accept{Pages: emptied(b.Pages), Ahead: emptied(b.Ahead)}
+			accepts.Put(b)
+		case *Accepted:
+			*b = Accepted{}
+			accepteds.Put(b)
+		case *Pulled:
+			if r := b.room; r != nil {
+				clear(b.Entries)
+				clear(r.Pages)
+				clear(r.Data) // so that tests notice if some of it was kept
+				*r = Room{b.Entries[:0], r.Pages[:0], r.Data[:0]}
+				*b = Pulled{}
+				rooms.Put(r)
+			}
+		}
+	}
+	clear(ms)
+}
+
+// spareElements is the longest list whose memory Free keeps.
+const spareElements = 4
+
+func emptied[T any](xs []T) []T {
+	if cap(xs) > spareElements {
+		return nil
+	}
+	clear(xs)
+	return xs[:0]
+}
+
+var persists = sync.Pool{New: func() any { return new(Persist) }}
+
+// Free takes back a Persist whose puts were copied. Their pages stay valid. Calling Free is optional.
+func (p *Persist) Free() {
+	clear(p.Puts)
+	*p = Persist{Puts: p.Puts[:0]}
+	persists.Put(p)
+}

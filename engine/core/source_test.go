@@ -1,0 +1,61 @@
+package core
+
+import (
+	"fmt"
+	"reflect"
+	"strconv"
+	"testing"
+
+	"chainmail/ring"
+)
+
+// TestPagesTravelOnce lets a member join while some keys are written. The pages of all other keys must
+// travel only once, and the rate must hold for the written ones.
+// Every message is freed, so the copies are damaged if they keep a part of one.
+func TestPagesTravelOnce(t *testing.T) {
+	const keys, writtenEvery = 10_000, 10
+	members := []ring.Member{{ID: "a", Weight: 1}, {ID: "b", Weight: 1}}
+	join := &Placement{Revision: 2, Version: 2, StepBegan: 2, StageBegan: 2, Stage: Copy, Rate: 1 << 20, Base: members[:1], Next: members, Target: members,
+		Members: []MemberInfo{{ID: "a", Incarnation: 1}, {ID: "b", Incarnation: 1}}, Ring: ring.Params{Hash: ring.HashV1, VNodes: 4}, Replicas: map[string]int{"": 2}}
+	a, b := New(Config{Self: "a", Incarnation: 1}, 0, nil), New(Config{Self: "b", Incarnation: 1}, 0, nil)
+	write := func(every, size int, seq uint64) {
+		for i := 0; i < keys; i += every {
+			s, at, data := a.slot(Key{"t", strconv.Itoa(i)}), Stamp{Epoch{1, 1, "a"}, seq}, fmt.Appendf(nil, "%*d", size, i)
+			a.install(s, Epoch{1, 1 + uint64(i%2), "a"}, at, []Page{{"v", at, PageSum("v", data), data}}) // half of them cannot rest
+			a.pack(s)
+		}
+	}
+	write(1, 100, 1)
+	out := b.Step(0, &PlacementChanged{Placement: join}, a.Step(0, &PlacementChanged{Placement: join}, nil))
+	pages := 0
+	for now := Time(0); !b.receiver.step.copied && now < 600_000*ms; now += 10 * ms {
+		for out = b.Step(now, &Tick{}, out); len(out) > 0; out = out[1:] {
+			x, ok := out[0].(*Send)
+			if !ok {
+				continue
+			}
+			if f, ok := x.Msg.Body.(*Fetched); ok {
+				pages += len(f.Entries)
+				if left := b.receiver.credit; left < -2*pullBytes {
+					t.Fatalf("the receiver fetches although it is %.0f bytes ahead of its rate", -left)
+				}
+			}
+			if p, ok := x.Msg.Body.(*Pulled); ok {
+				for _, e := range p.Entries {
+					pages += len(e.Pages)
+				}
+				if p.Done && !b.receiver.step.sources["a"].gave {
+					write(writtenEvery, 64<<10, 2)
+				}
+			}
+			out = map[string]*Core{"a": a, "b": b}[x.Msg.To].Step(now, (*Recv)(x), out)
+			Free([]Message{x.Msg})
+		}
+	}
+	if most := keys + keys/writtenEvery; pages > most {
+		t.Errorf("%d pages were sent, want at most %d", pages, most)
+	}
+	if !reflect.DeepEqual(a.Snapshot(), b.Snapshot()) {
+		t.Error("the copies of the two members differ")
+	}
+}

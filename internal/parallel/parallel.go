@@ -1,0 +1,23 @@
+// Package parallel divides work among all processors.
+package parallel
+
+import (
+	"runtime"
+	"sync"
+	"sync/atomic"
+)
+
+// Each calls f for the numbers below n, in one goroutine for each processor. It returns when all
+// calls have returned.
+func Each(n int, f func(i int)) {
+	var taken atomic.Int64
+	var wg sync.WaitGroup
+	for range min(n, runtime.GOMAXPROCS(0)) {
+		wg.Go(func() {
+			for i := int(taken.Add(1)); i <= n; i = int(taken.Add(1)) {
+				f(i - 1)
+			}
+		})
+	}
+	wg.Wait()
+}
