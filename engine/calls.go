@@ -62,7 +62,7 @@ func (e *Engine) Ask(ctx context.Context, c Call) (core.Result, error) {
 // await waits for an answer. It reports false if ctx ends first.
 func await(ctx context.Context, answer <-chan core.Result) (r core.Result, ok bool) {
 	done := ctx.Done()
-	if done == nil { // a select takes twice as long
+	if done == nil { // saves the select
 		return <-answer, true
 	}
 	select {

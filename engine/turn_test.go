@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"os/exec"
 	"runtime"
@@ -283,4 +284,26 @@ func TestPanicOfTheCore(t *testing.T) {
 	if err == nil || !strings.Contains(string(out), "panic: it is broken") {
 		t.Errorf("%v\n%s", err, out)
 	}
+}
+
+// After Attend, no call of a client waits for a tick, however many there are at each worker.
+func TestAttendNeedsNoTick(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := startProbe(t, func(string) error { return nil }, func(c *Config) { c.Workers = 4 })
+		synctest.Wait()
+		for calls := range 20 {
+			answers := make(chan core.Result, calls)
+			for i := range calls {
+				c := probe("x")
+				c.Key.Name = fmt.Sprint(i)
+				if _, err := e.Start(c, time.Second, func(r core.Result) { answers <- r }); err != nil {
+					t.Fatal(err)
+				}
+			}
+			e.Attend()
+			if synctest.Wait(); len(answers) != calls {
+				t.Fatalf("%d of %d calls are answered", len(answers), calls)
+			}
+		}
+	})
 }

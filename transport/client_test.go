@@ -375,3 +375,30 @@ func TestCallsNeedNoGoroutine(t *testing.T) {
 	}
 	wg.Wait()
 }
+
+// A Service may leave calls undone until Pause. It comes also if they are longer than one read.
+func TestPauseFollowsCalls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var open []func([]byte, error)
+		service := Service{Calls: 2,
+			Call: func(_ []byte, answer func([]byte, error)) func() { open = append(open, answer); return nil },
+			Pause: func() {
+				for ; len(open) > 0; open = open[1:] {
+					open[0](nil, nil)
+				}
+			}}
+		n := inMemory(t)
+		b := n.start("b", &recorder{}, func(_ *member, c *Config) { c.Clients = func(Identity, string) Service { return service } })
+		x := n.visitor("x", nil)
+		x.cfg.Dial = n.dial
+		var wg sync.WaitGroup
+		for i := range 20 {
+			wg.Go(func() {
+				if _, err := x.RequestUntil(t.Context(), time.Now().Add(time.Millisecond), b.addr, "b", 2, whole(make([]byte, i*readStep/8))); err != nil {
+					t.Errorf("call %d: %v", i, err)
+				}
+			})
+		}
+		wg.Wait()
+	})
+}
