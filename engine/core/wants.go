@@ -11,6 +11,7 @@ import (
 type want struct {
 	named []naming
 	tries int
+	fetch uint64   // number of the last Fetch that asked for it
 	lists []uint64 // serials of the sessions that cannot be done before the state is here
 }
 
@@ -131,7 +132,7 @@ func (r *receiver) fetchWants(f *session) {
 		if losses {
 			r.addLost(lost, s)
 		}
-		if paused || r.answers(f, s) < r.enough(f, r.place(s).s) || r.comes(f, s) {
+		if paused || r.answers(f, s) < r.enough(f, r.place(s).s) || r.comes(f, s) || r.fetching(f, s) {
 			continue
 		}
 		from := first(s.want.newest())
@@ -149,6 +150,9 @@ func (r *receiver) fetchWants(f *session) {
 			src.late++
 		}
 		src.fetch, src.fetchT, src.keys = r.nextOp(), r.now, ask[id]
+		for _, k := range ask[id] {
+			r.slots.find(k).want.fetch = src.fetch
+		}
 		r.send(id, &Fetch{Session: f.id, Seq: src.fetch, Keys: ask[id]})
 	}
 	for _, id := range sortedKeys(lost) {
@@ -164,6 +168,15 @@ const bringWait = 300 * ms
 func (r *receiver) comes(f *session, s *slot) bool {
 	src := f.sources[bringer(r.place(s), r.slots.bucketOf(s.token), r.cfg.Self, f.mode)]
 	return src != nil && !src.done && src.passes == 0 && src.from <= s.token && src.why == "" && (src.seq == 0 || r.now-src.sent < bringWait)
+}
+
+// fetching reports whether the bulk copy expects a key from a source that it has asked. Later stages
+// ask the other sources too, because callers may wait.
+func (r *receiver) fetching(f *session, s *slot) bool {
+	return f.mode == PullCopy && slices.ContainsFunc(s.want.named, func(n naming) bool {
+		src := f.sources[n.from]
+		return src != nil && src.fetch != 0 && src.fetch == s.want.fetch && r.now-src.fetchT < bringWait
+	})
 }
 
 func (r *receiver) fetched(m Message, b *Fetched) {

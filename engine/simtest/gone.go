@@ -134,7 +134,7 @@ func (s *Sim) bereave() {
 		all = append(all, p)
 		p.next()
 	}
-	if !s.until(s.now.Add(healLimit), func() bool {
+	if !s.until(s.now.Add(healLimit+s.copyTime()), func() bool {
 		for _, p := range all {
 			p.look()
 		}
@@ -148,6 +148,23 @@ func (s *Sim) bereave() {
 	if s.bad == nil && !s.until(s.now.Add(healLimit), func() bool { return s.unquiet() == "" }) {
 		s.fail("not quiet %v after %s died: %s", healLimit, victim.id, s.unquiet())
 	}
+}
+
+// copyTime returns how long all copies of all members take at the rate that one share may use. The
+// history of a watched key alone can take minutes.
+func (s *Sim) copyTime() time.Duration {
+	c, bytes := &s.o.Cluster, 0
+	if c.Rate == 0 {
+		return 0
+	}
+	for _, h := range s.hosts {
+		for _, r := range h.disk.records {
+			for _, p := range r.Pages {
+				bytes += core.PageSize(p.Name, p.Data)
+			}
+		}
+	}
+	return time.Duration(int64(bytes*c.Shares)/c.Rate) * time.Second
 }
 
 // outside returns a member that is not on the ring, or nil if there is none.
