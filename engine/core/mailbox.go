@@ -95,9 +95,12 @@ func (o *owner) enqueue(s *slot, h *held) {
 
 // crowded reports whether a message finds most others in the mailbox. An earlier attempt of the same
 // request does not count, nor do watchers and the engine's own messages.
+//
+// There is always room for the one message that collects the changes of a feed. Keys announce their
+// changes again until that is done, so their messages could keep it out permanently.
 func (a *activation) crowded(h *held, most int) bool {
 	n := len(a.mailbox)
-	if n < most {
+	if n < most || h.Key.Type == FeedType && (h.Method == WorkMethod || h.Method == DoneMethod) {
 		return false
 	}
 	for _, x := range a.mailbox {

@@ -240,16 +240,23 @@ func (x *pendingAnswer) mayGoAhead() bool {
 }
 
 // sendWhole sends the full state to a replica that lacks the state before a commit. The state comes
-// from this member's own copy.
-func (o *owner) sendWhole(to string, k Key) {
+// from this member's own copy. op is the operation that has shown the lack.
+//
+// A replica that was paused refuses thousands of deltas together. The state is sent for the first
+// one. That serves all deltas which left before it.
+func (o *owner) sendWhole(to string, k Key, op uint64) {
 	s := o.slots.find(k)
-	if s == nil || s.act == nil || s.act.state != active {
+	if s == nil || s.act == nil || s.act.state != active || op < s.act.wholes[to] {
 		return
 	}
 	a := s.act
 	o.begin(a)
 	if a.round != nil && a.round.commit && s.stamp == a.round.stamp || a.round == nil && s.stamp == a.committed {
 		o.send(to, &Accept{Op: a.op, Key: s.id, Stamp: s.stamp, Full: true, Pages: slices.Clone(o.give(s))})
+		if a.wholes == nil {
+			a.wholes = map[string]uint64{}
+		}
+		a.wholes[to] = a.op
 	}
 	o.rest(a)
 }
@@ -257,7 +264,7 @@ func (o *owner) sendWhole(to string, k Key) {
 // roundAnswer takes one replica's answer to the round in flight, or to the last one.
 func (o *owner) roundAnswer(from string, b *Accepted) {
 	if b.Code == CodeNeedFull {
-		o.sendWhole(from, b.Key)
+		o.sendWhole(from, b.Key, b.Op)
 	}
 	a := o.waitsFor(b.Op)
 	if a == nil || a.state != active {
@@ -391,7 +398,7 @@ func (o *owner) repair(a *activation) {
 			continue
 		}
 		if m, ok := o.placement.Member(id); ok && !m.Down {
-			o.sendWhole(id, a.slot.id)
+			o.sendWhole(id, a.slot.id, a.op)
 		}
 	}
 	o.wake(a, min(repairFirst<<min(a.tries, 6), repairMost))

@@ -21,6 +21,7 @@ type work struct {
 	wave      uint64 // of the sweep that started it, until its first commit; 0: none
 	ending    string // not "": the reason why it ends once nothing is under way
 	releasers []releaser
+	wholes    map[string]uint64 // by replica, the last operation in which it was sent the whole state
 }
 
 // spareWorks is how many works a member keeps to use them again. That saves allocations while many
