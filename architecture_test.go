@@ -30,8 +30,8 @@ var direction = []struct{ pkg, not, why string }{
 	{"./transport", "github.com/hashicorp/raft", "only the coordinator knows Raft"},
 	{"./coordinator", "./engine", "internal/member connects them"},
 	{"./coordinator", "./transport", "internal/member connects them"},
-	{"./internal/boltfile", "./engine", "it knows files, not what is in them"},
-	{"./internal/boltfile", "./coordinator", "it knows files, not what is in them"},
+	{"./internal/boltfile", "./", "it knows files, not what is in them"},
+	{"./internal/parallel", "./", "it only starts goroutines"},
 	{"./internal/calls", "github.com/hashicorp/raft", "clients outside the cluster make calls too"},
 	{"./internal/calls", "go.etcd.io/bbolt", "clients outside the cluster make calls too"},
 	{"./internal/calls", "github.com/jackc/pgx/v5", "clients outside the cluster make calls too"},
@@ -52,6 +52,9 @@ var direction = []struct{ pkg, not, why string }{
 	{".", "github.com/hashicorp/hcl/v2", "files are the command's"},
 }
 
+// allowed has the exceptions from direction, by package.
+var allowed = map[string]string{"./internal/boltfile": "./internal/parallel"}
+
 func TestImports(t *testing.T) {
 	deps := map[string][]string{}
 	module := reflect.TypeFor[Node]().PkgPath()
@@ -65,7 +68,7 @@ func TestImports(t *testing.T) {
 		}
 		for _, dep := range deps[d.pkg] {
 			banned := dep == d.not || strings.HasPrefix(dep, strings.TrimSuffix(d.not, "/")+"/")
-			if banned && dep != d.pkg && !strings.HasPrefix(dep, "net/netip") {
+			if banned && dep != d.pkg && dep != allowed[d.pkg] && !strings.HasPrefix(dep, "net/netip") {
 				t.Errorf("%s imports %s: %s", d.pkg, dep, d.why)
 			}
 		}

@@ -211,7 +211,7 @@ func TestCallersOfAStuckStore(t *testing.T) {
 		e := startProbe(t, func(string) error { return nil }, func(c *Config) { c.Store = stuck{} })
 		synctest.Wait()
 		e.commits.mu.Lock()
-		e.commits.wait.size = maxBytes + 1
+		e.commits.wait.joint = make([]core.Effect, maxEffects+1)
 		e.commits.mu.Unlock()
 		for _, d := range []time.Duration{time.Second, 0, DefaultTimeout} {
 			ctx, want := context.Background(), DefaultTimeout
@@ -228,7 +228,7 @@ func TestCallersOfAStuckStore(t *testing.T) {
 			}
 		}
 		e.commits.mu.Lock()
-		e.commits.wait.size = 0
+		e.commits.wait.joint = nil
 		e.commits.mu.Unlock()
 		var wg sync.WaitGroup
 		began := time.Now()

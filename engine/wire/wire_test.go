@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/binary"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -102,16 +101,24 @@ func TestEveryKindIsSampled(t *testing.T) {
 	}
 }
 
-// same reports whether messages have the same content, whatever memory they have used again.
-func same[T any](a, b T) bool {
-	text := func(x T) string {
-		j, err := json.Marshal(x)
-		if err != nil {
-			panic(err)
+// same reports whether a parsed message equals another one. It leaves out only what shows that memory
+// was used again: the Room of a Pulled, and whether the empty lists of an Accept are nil.
+func same(got, want core.Message) bool {
+	switch b := got.Body.(type) {
+	case *core.Accept:
+		a := *b
+		a.Pages, a.Ahead = append([]core.Page(nil), b.Pages...), append([]core.Answer(nil), b.Ahead...)
+		got.Body = &a
+	case *core.Pulled:
+		got.Body = new(core.Pulled)
+		from, to := reflect.ValueOf(b).Elem(), reflect.ValueOf(got.Body).Elem()
+		for i := range to.NumField() {
+			if to.Type().Field(i).Name != "room" {
+				to.Field(i).Set(from.Field(i))
+			}
 		}
-		return strings.ReplaceAll(string(j), "[]", "null")
 	}
-	return text(a) == text(b)
+	return reflect.DeepEqual(got, want)
 }
 
 func TestRoundTrip(t *testing.T) {
@@ -202,7 +209,7 @@ func TestMessagesShareAFrame(t *testing.T) {
 	ms := several()
 	b := Append(nil, ms, 1_000_000)
 	got, err := Parse(nil, b, 1_000_000)
-	if err != nil || !same(got, ms) {
+	if err != nil || !slices.EqualFunc(got, ms, same) {
 		t.Fatalf("got %+v, %v", got, err)
 	}
 	alone := 0
