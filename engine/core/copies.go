@@ -157,10 +157,11 @@ func (c *copies) floors() (out []SentCopy) {
 	return out
 }
 
-func (c *copies) entry(s *slot, pages bool) SentCopy {
+// entry returns a copy for a message. r is the Room of that message.
+func (c *copies) entry(r *Room, s *slot, pages bool) SentCopy {
 	e := SentCopy{Key: s.id, Meta: CopyMeta{c.ownPromise(s), s.stamp}, Has: pages}
 	if pages {
-		e.Pages = c.give(s)
+		e.Pages = c.checked(s, c.lendIn(r, s))
 	}
 	return e
 }
@@ -170,7 +171,7 @@ func (c *copies) entry(s *slot, pages bool) SentCopy {
 func (c *copies) give(s *slot) []Page { return c.checked(s, c.lend(s)) }
 
 func (c *copies) checked(s *slot, ps []Page) []Page {
-	if !soundPages(ps) {
+	if !SoundPages(ps) {
 		c.spoiled(s, "copy")
 	}
 	return ps

@@ -82,7 +82,7 @@ func TestDamagedMemory(t *testing.T) {
 							ps = b.Pages
 						}
 					}
-					if !soundPages(ps) {
+					if !SoundPages(ps) {
 						t.Errorf("%s sends %T with a damaged page", id, e.Msg.Body)
 					}
 				case *Corrupt:
@@ -110,7 +110,7 @@ func TestDamagedMemory(t *testing.T) {
 				t.Errorf("%s goes on: %v", x.bad, out)
 			}
 			for id, c := range s.cores {
-				if r := c.Snapshot(); id != x.bad && (len(r) != 1 || !soundPages(r[0].Pages)) {
+				if r := c.Snapshot(); id != x.bad && (len(r) != 1 || !SoundPages(r[0].Pages)) {
 					t.Errorf("%s holds %v", id, r)
 				}
 			}

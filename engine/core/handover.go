@@ -55,6 +55,7 @@ type offer struct {
 
 type offerBatch struct {
 	entries []SentCopy
+	room    Room
 	bytes   int
 }
 
@@ -176,9 +177,9 @@ func (h *handover) queueOffer(to string, s *slot, pages bool) {
 		b = &offerBatch{}
 		h.batches[to] = b
 	}
-	e := h.entry(s, pages)
+	e := h.entry(&b.room, s, pages)
 	b.entries = append(b.entries, e)
-	b.bytes += e.size()
+	b.bytes += e.Size()
 	if len(b.entries) >= h.cfg.Sizes.OfferEntries || b.bytes >= h.cfg.Sizes.OfferBytes {
 		delete(h.batches, to)
 		h.send(to, &Offer{Seq: h.nextOp(), Entries: b.entries})

@@ -56,8 +56,8 @@ func stateSize(name string, data []byte) int {
 	return PageSize(name, data)
 }
 
-// size returns the size of a copy in a message.
-func (e *SentCopy) size() int {
+// Size returns the size of a copy in a message.
+func (e *SentCopy) Size() int {
 	n := entryRoom + len(e.Key.Type) + len(e.Key.Name)
 	for i := range e.Pages {
 		n += PageSize(e.Pages[i].Name, e.Pages[i].Data)

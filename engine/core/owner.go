@@ -179,7 +179,7 @@ func (o *owner) promised(m Message, b *Promise) {
 	if a.agrees(m.From) {
 		return
 	}
-	if !soundPages(b.Pages) {
+	if !SoundPages(b.Pages) {
 		o.note("corrupt page in a promise", b.Key, m.From, b.Stamp.String())
 		return // the replica is asked again later
 	}

@@ -284,8 +284,8 @@ func PageSum(name string, data []byte) uint32 {
 	return crc32.Update(^sum, castagnoli, data)
 }
 
-// soundPages reports whether pages match the checksums that their writers gave them.
-func soundPages(ps []Page) bool {
+// SoundPages reports whether pages match the checksums that their writers gave them.
+func SoundPages(ps []Page) bool {
 	for _, p := range ps {
 		if PageSum(p.Name, p.Data) != p.Sum {
 			return false

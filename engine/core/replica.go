@@ -57,7 +57,7 @@ func (r *replica) accept(m Message, b *Accept) bool {
 	s := r.slot(b.Key)
 	ans := Accepted{Op: b.Op, Key: b.Key, Code: r.admit(m, s)}
 	switch {
-	case ans.Code == CodeOK && !soundPages(b.Pages):
+	case ans.Code == CodeOK && !SoundPages(b.Pages):
 		r.note("corrupt page in an accept", b.Key, m.From, b.Stamp.String())
 		ans.Code = CodeNeedFull // the owner's own copy may be intact
 		if m.From == r.cfg.Self {

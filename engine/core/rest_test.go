@@ -36,12 +36,12 @@ func TestPackedPages(t *testing.T) {
 			t.Fatalf("%v came back as %v", ps, got)
 		}
 		for i := range b {
-			if got := w.unpack(nil, stamps[0], b[:i]); soundPages(got) {
+			if got := w.unpack(nil, stamps[0], b[:i]); SoundPages(got) {
 				t.Fatalf("the first %d of %d bytes are read as %v", i, len(b), got)
 			}
 			bent := slices.Clone(b)
 			bent[i] ^= 1 << rapid.IntRange(0, 7).Draw(t, "bit")
-			if got := w.unpack(nil, stamps[0], bent); soundPages(got) && !same(got, false) {
+			if got := w.unpack(nil, stamps[0], bent); SoundPages(got) && !same(got, false) {
 				t.Fatalf("with byte %d damaged, %v is read as %v", i, ps, got)
 			}
 		}
@@ -117,14 +117,14 @@ func TestSentTogether(t *testing.T) {
 	allocations := testing.AllocsPerRun(10, func() {
 		var room Room
 		for i, s := range slots {
-			sent[i].Pages = c.lendIn(&room, s)
+			sent[i] = c.entry(&room, s, true)
 		}
 	})
 	if most := copies / 10.0; allocations > most {
 		t.Errorf("%d copies take %v allocations, want at most %v", copies, allocations, most)
 	}
 	for i, s := range slots {
-		if data := fmt.Sprint("data of ", i); len(sent[i].Pages) != 2 || string(sent[i].Pages[0].Data) != data || !soundPages(sent[i].Pages) {
+		if data := fmt.Sprint("data of ", i); len(sent[i].Pages) != 2 || string(sent[i].Pages[0].Data) != data || !SoundPages(sent[i].Pages) {
 			t.Errorf("%s is sent with %v, want %q", s.id, sent[i].Pages, data)
 		}
 	}

@@ -51,7 +51,7 @@ func (b *scrub) tick() {
 			b.of, b.block = x.slot, 0
 		}
 		ps, more := b.look(b.of).blockAt(b.block)
-		if !soundPages(ps) {
+		if !SoundPages(ps) {
 			b.spoiled(b.of, "copy")
 			return
 		}

@@ -121,7 +121,7 @@ func (src *source) pullOne(to string, b *Pull, ans *Pulled) {
 	default:
 		ans.Entries = src.floors()
 		if s.hasCopy() {
-			ans.Entries = append(ans.Entries, src.entry(s, true))
+			ans.Entries = append(ans.Entries, src.entry(new(Room), s, true))
 		}
 	}
 	ans.Done = true
@@ -251,17 +251,15 @@ func (g *giving) add(x keyed) {
 	if s.seq <= g.since && walked(g.at.placed, g.to) {
 		return
 	}
-	e := g.entry(s, false)
-	if g.at.mine && !g.brought() && !s.stamp.IsZero() {
-		e.Has, e.Pages = true, g.checked(s, g.lendIn(g.room, s))
-	}
-	g.bytes += e.size()
+	e := g.entry(g.room, s, g.at.mine && !g.brought() && !s.stamp.IsZero())
+	g.bytes += e.Size()
 	g.ans.Entries = append(g.ans.Entries, e)
 }
 
 // fetch answers with whole copies, as many as fit into one message.
 func (src *source) fetch(m Message, b *Fetch) {
 	ans := &Fetched{Session: b.Session, Seq: b.Seq}
+	var room Room
 	bytes := 0
 	for i, k := range b.Keys {
 		if bytes >= src.cfg.Sizes.PullBytes {
@@ -269,8 +267,8 @@ func (src *source) fetch(m Message, b *Fetch) {
 			break
 		}
 		if s := src.slots.find(k); s != nil && src.receiver.filledKey(s) {
-			e := src.entry(s, true)
-			bytes += e.size()
+			e := src.entry(&room, s, true)
+			bytes += e.Size()
 			ans.Entries = append(ans.Entries, e)
 		}
 	}

@@ -174,7 +174,7 @@ func (w *sweep) offered(m Message, b *Offer) {
 				a.Code = CodeRefused
 			case !e.Has:
 				a.Code = CodeNeedFull
-			case !soundPages(e.Pages):
+			case !SoundPages(e.Pages):
 				a.Code = CodeNeedFull
 			default:
 				w.install(s, e.Meta.Stamp.Epoch, e.Meta.Stamp, e.Pages)

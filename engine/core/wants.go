@@ -63,7 +63,7 @@ func (s *slot) wants() bool {
 // answer is ignored and it reports false.
 func (r *receiver) absorbAll(f *session, from string, entries []SentCopy) bool {
 	for _, e := range entries {
-		if !soundPages(e.Pages) {
+		if !SoundPages(e.Pages) {
 			r.note("corrupt page in a pull", e.Key, from, e.Meta.Stamp.String())
 			return false
 		}
@@ -84,7 +84,7 @@ func (r *receiver) absorb(f *session, from string, e SentCopy) {
 		return
 	}
 	f.any = f.any || !e.Meta.Stamp.IsZero() // a source with promises alone has no state that could be lost
-	r.credit -= float64(e.size())
+	r.credit -= float64(e.Size())
 	s := r.slot(e.Key)
 	newer := s.stamp.Less(e.Meta.Stamp)
 	if !newer || !e.Has {
@@ -99,7 +99,7 @@ func (r *receiver) absorb(f *session, from string, e SentCopy) {
 	if e.Has {
 		r.taken++
 		f.keys++
-		f.bytes += e.size()
+		f.bytes += e.Size()
 		r.installPulled(s, &e)
 		return
 	}

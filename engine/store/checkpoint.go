@@ -117,10 +117,8 @@ func (all *changes) next() (change, error) {
 		}
 	}
 	c := change{k, combine(all.decoded[:n])}
-	for i := range c.Pages {
-		if pg := &c.Pages[i]; pg.Sum != core.PageSum(pg.Name, pg.Data) {
-			return change{}, fmt.Errorf("key %s: %w", key.Hashed(), errSum)
-		}
+	if !core.SoundPages(c.Pages) {
+		return change{}, fmt.Errorf("key %s: %w", key.Hashed(), errSum)
 	}
 	return c, nil
 }

@@ -10,8 +10,6 @@ import (
 	"unsafe"
 
 	"go.etcd.io/bbolt"
-
-	"chainmail/engine/core"
 )
 
 const (
@@ -96,7 +94,7 @@ func (b *Bolt) checkPart(disk io.ReaderAt, from []byte, most int) (next []byte, 
 // soundPage checks an entry of the pages' bucket.
 func soundPage(k, v []byte) error {
 	r := newReader(k, nil)
-	key := core.Key{Type: r.Text(), Name: r.Text()}
+	key := r.key()
 	_, err := readPage(r.Rest(), v, nil)
 	if err == nil && r.Bad() {
 		err = errSum

@@ -304,10 +304,7 @@ type before struct {
 // about returns roughly how many bytes entries take, or somewhat more.
 func about(es []core.SentCopy) (n int) {
 	for i := range es {
-		n += 32 + len(es[i].Key.Name)
-		for j := range es[i].Pages {
-			n += core.PageSize(es[i].Pages[j].Name, es[i].Pages[j].Data)
-		}
+		n += es[i].Size()
 	}
 	return n
 }
