@@ -172,7 +172,11 @@ func (x *Caller) untilKnown(ctx context.Context, c *engine.Call, reads, further 
 		if call == nil || call.Class != ErrUnknownOutcome || call.AppCode != 0 {
 			r.Left = r.Left || maybe
 			if maybe && nothingHappened(err) {
-				err = &Error{Class: ErrUnknownOutcome, Type: c.Key.Type, Key: c.Key.Name, Method: cmp.Or(c.Shown, c.Method), Version: r.Version, AppCode: handlers(call), Text: why + err.Error()}
+				unknown := &Error{Class: ErrUnknownOutcome, Type: c.Key.Type, Key: c.Key.Name, Method: cmp.Or(c.Shown, c.Method), Version: r.Version, AppCode: handlers(call), Text: why + err.Error()}
+				if call == nil && errors.Is(err, ErrClosed) { // a member refuses calls before Closed ends
+					unknown.Cause = ErrClosed
+				}
+				return r, unknown
 			}
 			return r, err
 		}
