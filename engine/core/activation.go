@@ -93,6 +93,13 @@ func (a *activation) has(origin string, id uint64) bool {
 		slices.ContainsFunc(a.batch.answers, sent) || a.round != nil && slices.ContainsFunc(a.round.batch.answers, sent)
 }
 
+// awaited reports whether a handler is running, or a caller waits for the round in flight or for the
+// next one.
+func (a *activation) awaited() bool {
+	waits := func(x pendingAnswer) bool { return x.held.id != 0 }
+	return a.executing != nil || slices.ContainsFunc(a.round.batch.answers, waits) || slices.ContainsFunc(a.batch.answers, waits)
+}
+
 type releaser struct {
 	member string
 	op     uint64

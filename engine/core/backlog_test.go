@@ -45,3 +45,87 @@ func TestCollectorFindsRoom(t *testing.T) {
 		}
 	}
 }
+
+// TestLastRoundEnds has a key move while its replicas do not answer. Its former owner waits as long as
+// the caller does, but not forever. Otherwise it would count as busy whenever it is to stop.
+func TestLastRoundEnds(t *testing.T) {
+	s, call := forgetScene()
+	k := Key{"t", "k"} // c owns it
+	call(k, "set")
+	s.drop = func(Message) bool { return true }
+	s.step("c", s.now, &Call{ID: 1, Request: Request{Key: k, Method: "set"}, Deadline: s.now + 3*lastRoundWait})
+	s.step("c", s.now, &PlacementChanged{Placement: s.placement(2, 9, 0, Stable, "ab", "ab", "", map[string]int{"": 3})})
+	for _, want := range []int{1, 0} {
+		if s.pass(2 * lastRoundWait); s.cores["c"].Busy() != want {
+			t.Errorf("at %d ms, c is busy with %d commits, want %d", s.now/ms, s.cores["c"].Busy(), want)
+		}
+	}
+}
+
+// joinScene has a key of 1 MiB on member a. It returns a function that moves the join of b to a stage.
+func joinScene() (s *scene, k Key, enter func(stage Stage, rate int64)) {
+	k = Key{"t", "k"}
+	at, data := Stamp{Epoch{1, 1, "a"}, 1}, make([]byte, 1<<20)
+	s = newScene(2, func(id string) *Saved {
+		if id != "a" {
+			return nil
+		}
+		return &Saved{Copies: []StoredCopy{{Key: k, Meta: CopyMeta{at.Epoch, at}, Pages: []Page{{"v", at, PageSum("v", data), data}}}}}
+	})
+	revision := uint64(1)
+	return s, k, func(stage Stage, rate int64) {
+		revision++
+		v := s.placement(revision, map[Stage]uint64{Copy: 2, Switch: 3}[stage], 2, stage, "a", "ab", "", map[string]int{"": 2})
+		v.Rate = rate
+		for _, id := range s.ids {
+			s.step(id, s.now, &PlacementChanged{Placement: v})
+		}
+	}
+}
+
+// TestRateDoesNotPunish checks that a low rate stops no pull because of bytes that came before the rate
+// was set, in an earlier stage, or for a caller.
+func TestRateDoesNotPunish(t *testing.T) {
+	const low = 1 << 10
+	type stage struct {
+		Stage
+		rate int64
+	}
+	for name, stages := range map[string][]stage{
+		"no rate":      {{Copy, 0}, {Copy, low}},
+		"lifted":       {{Copy, low}, {Copy, 0}, {Copy, low}},
+		"next stage":   {{Copy, low}, {Switch, low}},
+		"for a caller": {{Switch, low}},
+	} {
+		s, k, enter := joinScene()
+		b := s.cores["b"]
+		s.drop = func(m Message) bool { p, ok := m.Body.(*Pull); return ok && p.Mode == PullSwitch && !p.One }
+		for _, x := range stages {
+			enter(x.Stage, x.rate)
+			s.step("a", s.now, &Call{ID: uint64(s.now) + 1, Request: Request{Key: k, Method: StampMethod}, Deadline: s.now + 500*ms})
+			s.pass(1000 * ms)
+		}
+		if b.receiver.taken == 0 || !b.receiver.mayPull() {
+			t.Errorf("%s: after %d copies, b has a credit of %.0f bytes", name, b.receiver.taken, b.receiver.credit)
+		}
+	}
+}
+
+// TestSlowKeyIsPulledSeldom has a caller wait for a key that takes seconds to arrive. The source must
+// not be asked for the whole state each time that the owner tries again.
+func TestSlowKeyIsPulledSeldom(t *testing.T) {
+	s, k, enter := joinScene()
+	pulls := 0
+	s.drop = func(m Message) bool {
+		p, ok := m.Body.(*Pull)
+		if ok && p.One {
+			pulls++
+		}
+		return ok
+	}
+	enter(Switch, 0)
+	s.step("a", s.now, &Call{ID: 1, Request: Request{Key: k, Method: StampMethod}, Deadline: 5000 * ms})
+	if s.pass(3000 * ms); pulls < 2 || pulls > 10 {
+		t.Errorf("the key was pulled %d times in 3 s, want 2 to 10", pulls)
+	}
+}

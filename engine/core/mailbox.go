@@ -86,7 +86,7 @@ func (o *owner) enqueue(s *slot, h *held) {
 	if a.state == active {
 		o.pump(a)
 	}
-	if a.state != active || a.round != nil && a.tries > 1 {
+	if a.state != active || a.round != nil && a.round.slow {
 		o.timers.set(h.until, timer{kind: timerHeld, id: a.id})
 	} else if len(a.mailbox) > 0 {
 		o.watchMailbox(a)

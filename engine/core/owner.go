@@ -46,6 +46,9 @@ const (
 	// releaseAgain is the pause before the former owner is asked again. A message may be lost while
 	// connections are being made.
 	releaseAgain = 50 * ms
+	// lastRoundWait is how long an activation that is ending sends a round for which no caller waits.
+	// Its replicas may be gone permanently.
+	lastRoundWait = 5000 * ms
 	// ownDeadline is how long the engine's own messages may wait. It is long because no caller
 	// waits for them.
 	ownDeadline = 1000 * 1000 * ms
@@ -277,8 +280,13 @@ func (o *owner) again(a *activation) {
 			o.repair(a)
 			return
 		}
+		if a.ending != "" && o.now-a.round.began > lastRoundWait && !a.awaited() {
+			o.end(a, a.ending)
+			return
+		}
 		o.sendRound(a)
-		if a.tries == 1 { // the round is slow now, so watch the callers' deadlines
+		if !a.round.slow {
+			a.round.slow = true
 			for _, x := range slices.Concat(a.round.batch.answers, a.batch.answers) {
 				o.timers.set(x.held.until, timer{kind: timerHeld, id: a.id})
 			}

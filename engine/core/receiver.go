@@ -103,6 +103,7 @@ func (r *receiver) reviewStep() {
 	}
 	if f.mode != mode {
 		f.mode, f.done, f.started = mode, false, v.Version
+		r.credit = max(r.credit, 0) // the last answer of the bulk copy must not delay the switch
 		for _, src := range f.sources {
 			src.restart()
 		}
@@ -229,12 +230,24 @@ func (r *receiver) askSource(f *session, src *reading) {
 // mayPull reports whether the transfer rate allows another pull now.
 func (r *receiver) mayPull() bool {
 	if r.placement.Rate <= 0 {
+		r.credit = max(r.credit, 0)
 		return true
 	}
 	rate := float64(r.placement.Rate) / float64(r.shares)
 	r.credit = min(r.credit+float64(r.now-r.credited)/1e9*rate, float64(r.each(rateBurst)))
 	r.credited = r.now
 	return r.credit > 0
+}
+
+// charge counts an answer for the transfer rate. Single keys that callers wait for are not counted.
+// The rate does not hold them back, so they could use it up and stop the session.
+func (r *receiver) charge(entries []SentCopy) {
+	if r.placement.Rate <= 0 {
+		return
+	}
+	for i := range entries {
+		r.credit -= float64(entries[i].Size())
+	}
 }
 
 func (r *receiver) sessionOf(mode PullMode, id uint64) *session {
@@ -264,6 +277,7 @@ func (r *receiver) pulled(m Message, b *Pulled) {
 		return
 	}
 	src.seq = 0
+	r.charge(b.Entries)
 	defer func() { r.turnOf(f).keep(f.pulls()) }()
 	src.empty = src.empty || b.Code == CodeReceiving && b.Empty
 	if b.Code != CodeOK || !r.absorbAll(f, m.From, b.Entries) {
@@ -305,6 +319,7 @@ func (r *receiver) pulledOne(f *session, from string, b *Pulled) {
 	if b.Seq != f.serial { // asked in an earlier run or before the sets changed, so the answer covers too little
 		return
 	}
+	delete(f.singles, single{b.Key, from})
 	if b.Code != CodeOK || !r.absorbAll(f, from, b.Entries) {
 		return
 	}
@@ -334,7 +349,7 @@ func (r *receiver) fillOne(s *slot) {
 		return
 	}
 	for _, id := range p.s {
-		if id == r.cfg.Self || s.answered(f.serial, id) {
+		if id == r.cfg.Self || s.answered(f.serial, id) || !f.mayAsk(single{s.id, id}, r.now) {
 			continue
 		}
 		r.send(id, &Pull{Session: f.id, Mode: f.mode, Seq: f.serial, One: true, Key: s.id})

@@ -125,6 +125,7 @@ func (b *batch) remove(a *activation, names ...string) {
 type round struct {
 	batch    batch
 	commit   bool
+	slow     bool // it was not answered in time, so the callers' deadlines are watched
 	began    Time
 	stamp    Stamp    // stamp of the state after the round
 	accept   Accept   // of a commit; each replica is sent a clone

@@ -18,7 +18,8 @@ type session struct {
 	survey  survey
 	needs   []need // replica sets; R members of each have to answer
 	sources map[string]*reading
-	wants   queue[*slot] // copies of which a newer state is known; checked again in turn
+	wants   queue[*slot]     // copies of which a newer state is known; checked again in turn
+	singles map[single]retry // pulls of single keys that are not answered
 	done    bool
 	any     bool // this member has filled something
 	anew    bool // all members of some replica set lost their memory, so its keys start again
@@ -30,6 +31,33 @@ type session struct {
 	// asked for anything. The next copies to look at have tokens from cleared on.
 	clearing bool
 	cleared  ring.Token
+}
+
+// single is the pull of one key from one source.
+type single struct {
+	key  Key
+	from string
+}
+
+// retry tells when a request may be sent again.
+type retry struct{ at, pause Time }
+
+// singleAgain is the first pause before a single key is pulled again.
+const singleAgain = 2 * receivingWait
+
+// mayAsk reports whether a single key may be pulled now, and notes that it is. Each answer has the
+// whole state, so the pauses grow while one may be on its way.
+func (f *session) mayAsk(x single, now Time) bool {
+	last := f.singles[x]
+	if now < last.at {
+		return false
+	}
+	if f.singles == nil {
+		f.singles = map[single]retry{}
+	}
+	pause := min(max(2*last.pause, singleAgain), pullTimeout)
+	f.singles[x] = retry{now + pause, pause}
+	return true
 }
 
 // reading is the walk over one source's copies.

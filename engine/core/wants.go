@@ -84,7 +84,6 @@ func (r *receiver) absorb(f *session, from string, e SentCopy) {
 		return
 	}
 	f.any = f.any || !e.Meta.Stamp.IsZero() // a source with promises alone has no state that could be lost
-	r.credit -= float64(e.Size())
 	s := r.slot(e.Key)
 	newer := s.stamp.Less(e.Meta.Stamp)
 	if !newer || !e.Has {
@@ -187,6 +186,7 @@ func (r *receiver) fetched(m Message, b *Fetched) {
 		}
 		keys := src.keys
 		src.fetch, src.keys, src.late = 0, nil, 0
+		r.charge(b.Entries)
 		if !r.absorbAll(f, m.From, b.Entries) {
 			src.next = r.now + pullAgain
 		} else {
