@@ -15,10 +15,13 @@ type disk struct {
 	placement *core.Placement
 	records   map[core.Key]core.StoredCopy
 	starts    []uint64
-	shares    int // of the keys
+	shares    int  // of the keys
+	inFiles   bool // the member's files hold the same
 }
 
-func (d *disk) clone() disk { return disk{d.placement, maps.Clone(d.records), d.starts, d.shares} }
+func (d *disk) clone() disk {
+	return disk{d.placement, maps.Clone(d.records), d.starts, d.shares, false}
+}
 
 func newDisk(shares int) disk { return disk{records: map[core.Key]core.StoredCopy{}, shares: shares} }
 
@@ -93,6 +96,7 @@ func (h *host) open() {
 	if bad {
 		h.disk, h.bent = newDisk(h.s.o.Cluster.Shares), false
 	}
+	h.openFiles()
 }
 
 // backup is a copy of a disk, made while the member was down.
@@ -198,9 +202,10 @@ func (h *host) persist(p *core.Persist) {
 	delete(h.by, p)
 	if p.Placement != nil && h.joint.Passes(h.s.now, p) {
 		h.s.checks.placement(h, p.Placement)
-		h.disk.placement = p.Placement
+		h.disk.placement, h.files.placement = p.Placement, p.Placement
 	}
 	for i := range p.Puts {
+		h.files.add(p.Puts[i])
 		before, after := h.disk.put(&p.Puts[i])
 		h.s.checks.put(h, &p.Puts[i], by, before, after)
 	}
@@ -275,8 +280,8 @@ func (h *host) torn(d time.Duration) {
 
 // tear decides which of the unsynced changes are on the disk after a crash. A store makes all of
 // them durable or none (store.Store). The core requires less: earlier changes must be durable
-// before later ones. With Pieces, only some of the first changes may be there.
-func (h *host) tear() {
+// before later ones. With Pieces, only some of the first changes may be there. It returns the others.
+func (h *host) tear() (lost []*core.Persist) {
 	var puts []*core.Persist // with one change each
 	for _, e := range h.unsynced {
 		p, ok := e.(*core.Persist)
@@ -291,7 +296,7 @@ func (h *host) tear() {
 		}
 	}
 	if len(puts) == 0 {
-		return
+		return nil
 	}
 	n := len(puts) * h.s.rand.IntN(2)
 	if h.s.o.Disk.Pieces {
@@ -305,6 +310,7 @@ func (h *host) tear() {
 	for _, p := range puts[:n] {
 		h.persist(p)
 	}
+	return puts[n:]
 }
 
 // part returns p, which holds a part of the Persist of, after noting that both were made by the
@@ -320,6 +326,7 @@ func (h *host) doAll(batch []core.Effect) {
 			h.persist(p)
 		}
 	}
+	h.syncFiles()
 	run := h.run
 	for _, e := range batch {
 		if h.run == run { // an earlier effect may have ended the process

@@ -25,6 +25,9 @@
 //   - each call is answered exactly once and in time;
 //   - messages from one member to a key run in the order in which they came.
 //
+// In some runs the members also write to the store of production (files.go). Their crashes tear records of
+// its journal and interrupt its checkpoints. Each start must read back exactly what was synced.
+//
 // The history of each key is checked for linearizability (history.go). Lists that only grow decide
 // this without a search. Short ones also go to porcupine, as do the histories of all other actors.
 //
@@ -32,7 +35,7 @@
 // uniqueness, answering and the end of the second phase.
 //
 // Nothing here is safe for concurrent use, but several Sims may run side by side. The package does
-// not test Raft, sockets or stores, which have tests of their own.
+// not test Raft, sockets or PostgreSQL, which have tests of their own.
 //
 // This package may change with every version.
 package simtest

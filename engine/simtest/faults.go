@@ -12,7 +12,7 @@ import (
 // faultKinds lists all kinds of faults, by the names under which they are counted.
 var faultKinds = []string{
 	"abort", "ambush", "apart", "behind", "belief", "blind", "bloc", "clog", "crash", "cut", "dead", "delay", "double", "echo", "exile", "flip-disk", "flip-page", "gone", "hold", "isolation", "lacking-type", "late-share", "log-double", "log-late",
-	"log-lost", "log-skip", "loss", "lost", "mark", "outage", "pause", "put-back", "recount", "release", "sharp", "stall", "torn", "twin",
+	"log-lost", "log-skip", "loss", "lost", "mark", "outage", "pause", "put-back", "recount", "release", "sharp", "stall", "torn", "torn-record", "twin",
 	"unsynced", "wipe",
 }
 
@@ -21,7 +21,7 @@ func (s *Sim) fault(kind string) { s.Faults[kind]++ }
 
 // reachKinds lists the rare situations that runs have to reach, by the names under which they are
 // counted.
-var reachKinds = []string{"answered-ahead", "drain", "farewell", "feed-gone", "fetch-cut", "floor-restored", "followed", "left", "local-read", "overload", "passed-on", "past-gone", "pull-cut", "together", "too-large", "watched", "write-to-all"}
+var reachKinds = []string{"answered-ahead", "drain", "farewell", "feed-gone", "fetch-cut", "floor-restored", "followed", "journal-read", "left", "local-read", "overload", "passed-on", "past-gone", "pull-cut", "together", "too-large", "watched", "write-to-all"}
 
 // reach counts a rare situation.
 func (s *Sim) reach(kind string) { s.Reach[kind]++ }

@@ -145,9 +145,7 @@ func (s *Sim) bereave() {
 	for _, p := range all {
 		p.over = true
 	}
-	if s.bad == nil && !s.until(s.now.Add(healLimit), func() bool { return s.unquiet() == "" }) {
-		s.fail("not quiet %v after %s died: %s", healLimit, victim.id, s.unquiet())
-	}
+	s.awaitQuiet(victim.id + " died")
 }
 
 // copyTime returns how long all copies of all members take at the rate that one share may use. The

@@ -33,6 +33,7 @@ type host struct {
 	witness
 
 	disk     disk
+	files    files
 	parcels  []*envelope                       // messages that wait to travel together
 	out      []core.Effect                     // effects that are not carried out yet
 	by       map[*core.Persist]*core.Placement // the placement by which each Persist in out was made
@@ -252,7 +253,7 @@ func (h *host) crash(wipe bool) {
 	h.s.trace.add(h.s.now, "%s crashes, wiped %v", h.id, wipe)
 	h.cores = nil
 	h.run++
-	h.tear()
+	h.crashFiles(h.tear())
 	h.unsynced, h.out, h.parcels = nil, nil, nil
 	if wipe {
 		h.inc, h.disk, h.stale = 0, newDisk(h.s.o.Cluster.Shares), false

@@ -120,6 +120,8 @@ type Disk struct {
 	// Pieces means that an interrupted sync may leave only its first changes. Otherwise it leaves
 	// all or none of them, as a store's Apply does.
 	Pieces bool
+	// Journal is the size of a file of the journal, in sectors. If it is not 0, members also write real files.
+	Journal int
 }
 
 // Trouble describes what happens to members and to the cluster.
@@ -265,6 +267,9 @@ func Draw(seed uint64) Options {
 		if o.Cluster.Limits.Held > 0 {
 			o.Cluster.Limits.Held += 16 // watchers and workers wait at their feeds
 		}
+	}
+	if r.IntN(6) == 0 {
+		o.Disk.Journal = 16 << r.IntN(7)
 	}
 	return o
 }
@@ -496,6 +501,7 @@ var troubles = []struct {
 	{"gone", func(o *Options) { o.Trouble.Gone = false }},
 	{"drains", func(o *Options) { o.Trouble.Drains = 0 }},
 	{"rate", func(o *Options) { o.Cluster.Rate, o.Cluster.Streams = 0, 0 }},
+	{"journal", func(o *Options) { o.Disk.Journal = 0 }},
 	{"shares", func(o *Options) { o.Cluster.Shares = 1 }},
 	{"zones", func(o *Options) { o.Cluster.Zones = 0 }},
 	{"weights", func(o *Options) { o.Cluster.Weights = false }},

@@ -3,10 +3,20 @@ package simtest
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 )
+
+// awaitQuiet runs until everything is in order. That must take at most healLimit. A change that still
+// runs then also gets the time that its rate limit needs.
+func (s *Sim) awaitQuiet(after string) {
+	within := func(d time.Duration) bool { return s.until(s.now.Add(d), func() bool { return s.unquiet() == "" }) }
+	if !within(healLimit) && (s.log.p.Running == nil || !within(s.copyTime())) && s.bad == nil {
+		s.fail("not quiet %v after %s: %s", healLimit, after, s.unquiet())
+	}
+}
 
 // unquiet describes the first thing that is not in order yet. This may be an open call, a running
 // change, an incomplete member, keys left to hand over, or a key whose copies differ on its set or

@@ -141,6 +141,7 @@ func (s *Sim) Run() (err error) {
 		}
 	}()
 	for _, h := range s.hosts {
+		defer h.removeFiles()
 		h.start()
 	}
 	s.log.form()
@@ -152,9 +153,7 @@ func (s *Sim) Run() (err error) {
 	s.faults()
 	s.until(core.Time(0).Add(s.o.Length), func() bool { return false })
 	s.heal()
-	if s.bad == nil && !s.until(s.now.Add(healLimit), func() bool { return s.unquiet() == "" }) {
-		s.fail("not quiet %v after everything healed: %s", healLimit, s.unquiet())
-	}
+	s.awaitQuiet("everything healed")
 	s.bereave()
 	s.lastReads()
 	if s.bad == nil && !s.until(s.now.Add(time.Duration(s.toRead)*lastGap+2*lastLimit), func() bool { return s.toRead+len(s.calls) == 0 }) {

@@ -356,16 +356,9 @@ func (b *Bolt) append(ctx context.Context, puts []core.Put, placement *core.Plac
 	if err := b.journal.there(); err != nil {
 		return err
 	}
-	var v []byte
-	if placement != nil {
-		var err error
-		if v, err = json.Marshal(placement); err != nil {
-			return err
-		}
-	}
-	record := appendRecord(b.record[:0], puts, v)
-	if b.record = record; cap(record) > mostKept {
-		b.record = nil
+	record, err := b.encode(puts, placement)
+	if err != nil {
+		return err
 	}
 	b.pace.wait(b.journal.pos, b.journal.most)
 	if b.journal.full(len(record)) {
@@ -380,6 +373,21 @@ func (b *Bolt) append(ctx context.Context, puts []core.Put, placement *core.Plac
 		return err
 	}
 	return b.journal.append(record)
+}
+
+// encode returns the record for some changes. It is valid until the next call.
+func (b *Bolt) encode(puts []core.Put, placement *core.Placement) (record []byte, err error) {
+	var v []byte
+	if placement != nil {
+		if v, err = json.Marshal(placement); err != nil {
+			return nil, err
+		}
+	}
+	record = appendRecord(b.record[:0], puts, v)
+	if b.record = record; cap(record) > mostKept {
+		b.record = nil
+	}
+	return record, nil
 }
 
 // admit checks that no put lowers a promise or a stamp, and notes what the copies hold after them.

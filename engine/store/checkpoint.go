@@ -176,16 +176,24 @@ func (b *Bolt) checkpoints(ctx context.Context) {
 	for {
 		select {
 		case from := <-b.full:
-			if err := contain(func() error { return b.checkpoint(ctx, from) }); err != nil {
+			if err := b.empty(ctx, from); err != nil {
 				b.fail(err)
 				return
 			}
-			b.pace.set(0, 1)
-			b.free <- struct{}{}
 		case <-ctx.Done():
 			return
 		}
 	}
+}
+
+// empty makes a full file of the journal free.
+func (b *Bolt) empty(ctx context.Context, from position) error {
+	if err := contain(func() error { return b.checkpoint(ctx, from) }); err != nil {
+		return err
+	}
+	b.pace.set(0, 1)
+	b.free <- struct{}{}
+	return nil
 }
 
 // checkpoint copies the records of a full file of the journal to the bbolt file. If it is

@@ -225,62 +225,6 @@ func TestCheckpointKeepsReached(t *testing.T) {
 	}
 }
 
-// cachedDisk is a file whose writes reach the disk only with Sync, and before that in any part.
-// Before each operation it lets the test look at what a crash would leave.
-type cachedDisk struct {
-	disk
-	synced  []byte
-	written map[int64][]byte // sectors
-	crash   func()
-}
-
-func (d *cachedDisk) WriteAt(b []byte, at int64) (int, error) {
-	d.crash()
-	for i := 0; i < len(b); i += sectorSize {
-		sector := make([]byte, sectorSize)
-		copy(sector, d.synced[min(len(d.synced), int(at)+i):])
-		copy(sector, b[i:])
-		d.written[at+int64(i)] = sector
-	}
-	d.crash()
-	return d.disk.WriteAt(b, at)
-}
-
-func (d *cachedDisk) Sync() error {
-	d.crash()
-	for at, sector := range d.written {
-		d.synced = append(d.synced, make([]byte, max(0, int(at)+sectorSize-len(d.synced)))...)
-		copy(d.synced[at:], sector)
-	}
-	clear(d.written)
-	return d.disk.Sync()
-}
-
-// after returns the content after a crash: some of the sectors that were not synced are lost.
-func (d *cachedDisk) after(r *rand.Rand) []byte {
-	out := slices.Clone(d.synced)
-	for at, sector := range d.written {
-		if r.IntN(2) == 0 {
-			out = append(out, make([]byte, max(0, int(at)+sectorSize-len(out)))...)
-			copy(out[at:], sector)
-		}
-	}
-	return out
-}
-
-// fewParts is a context that ends after some parts of a checkpoint.
-type fewParts struct {
-	context.Context
-	left *int
-}
-
-func (c fewParts) Err() error {
-	if *c.left--; *c.left < 0 {
-		return context.Canceled
-	}
-	return nil
-}
-
 // The power fails before and after every write and every sync of the journal, and between the parts
 // of each checkpoint. Everything that was acknowledged is there after that. What was not is there
 // completely or not at all.
@@ -302,7 +246,7 @@ func TestPowerFailsAnywhere(t *testing.T) {
 		crashes++
 		write(t, crashed, read(t, path))
 		for i, d := range disks {
-			write(t, journalPath(crashed, i), d.after(r))
+			write(t, journalPath(crashed, i), d.after(r, 0))
 		}
 		c, start := open(t, crashed)
 		defer c.Close()
@@ -322,11 +266,10 @@ func TestPowerFailsAnywhere(t *testing.T) {
 		}
 	}
 	for i, f := range b.journal.files {
-		disks[i] = &cachedDisk{disk: f.disk, synced: read(t, f.path), written: map[int64][]byte{}}
-	}
-	for i, f := range b.journal.files {
-		disks[i].crash = crash
-		f.disk = disks[i]
+		var err error
+		if disks[i], err = cache(f, crash); err != nil {
+			t.Fatal(err)
+		}
 	}
 	for n := uint64(1); n <= changes; n++ {
 		var puts []core.Put

@@ -1,0 +1,158 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"slices"
+
+	"chainmail/engine/core"
+)
+
+// Simulated is a Bolt for the simulator. It runs the same code on real files, but nothing happens in
+// the background, and its power can fail. It trusts bbolt to write a transaction completely or not
+// at all. It is not safe for concurrent use.
+type Simulated struct {
+	bolt  *Bolt
+	rand  *rand.Rand
+	disks [2]*cachedDisk
+	watch func() // see cachedDisk.crash
+}
+
+// OpenSimulated opens or creates a store whose journal turns after a number of sectors. r decides
+// what a crash leaves.
+func OpenSimulated(path string, sectors int, r *rand.Rand) (*Simulated, *core.Saved, error) {
+	b := newBolt(path, Owner{})
+	start, err := b.open()
+	if err != nil {
+		return nil, nil, errors.Join(err, b.closeFiles())
+	}
+	b.db.NoSync, b.db.NoGrowSync, b.journal.most = true, true, int64(sectors)
+	s := &Simulated{bolt: b, rand: r, watch: func() {}}
+	for i, f := range b.journal.files {
+		if s.disks[i], err = cache(f, func() { s.watch() }); err != nil {
+			return nil, nil, errors.Join(err, b.closeFiles())
+		}
+	}
+	return s, start.Saved, nil
+}
+
+// Apply is [Bolt.Apply]. It runs a checkpoint when the write would have to wait for one.
+func (s *Simulated) Apply(puts []core.Put, placement *core.Placement) error {
+	ctx, b := context.Background(), s.bolt
+	record, err := b.encode(puts, placement)
+	if err == nil && len(b.full) > 0 && (b.journal.full(len(record)) || b.pace.ahead(b.journal.pos, b.journal.most)) {
+		err = b.empty(ctx, <-b.full)
+	}
+	if err != nil {
+		return err
+	}
+	return b.Apply(ctx, puts, placement)
+}
+
+// Crash lets the power fail, and closes the store. At that moment unfinished is being written, and at
+// least one sector of it is lost. If it is empty, a checkpoint may be running instead.
+func (s *Simulated) Crash(unfinished []core.Put) error {
+	var left [2][]byte
+	fail := func() {
+		for i, d := range s.disks {
+			left[i] = d.after(s.rand, 1)
+		}
+		s.watch = func() {}
+	}
+	b, errs := s.bolt, []error{}
+	if len(unfinished) > 0 {
+		s.watch = func() {
+			if len(s.disks[0].written)+len(s.disks[1].written) > 0 {
+				fail()
+			}
+		}
+		errs = append(errs, s.Apply(unfinished, nil))
+	} else if fail(); len(b.full) > 0 {
+		b.part = 1 // one copy in each transaction
+		if err := b.checkpoint(fewParts{context.Background(), new(s.rand.IntN(8))}, <-b.full); !errors.Is(err, context.Canceled) {
+			errs = append(errs, err)
+		}
+	}
+	for i, d := range s.disks {
+		_, err := d.disk.WriteAt(left[i], 0)
+		errs = append(errs, err)
+	}
+	return errors.Join(append(errs, s.Close())...)
+}
+
+// Close closes the files.
+func (s *Simulated) Close() error { return s.bolt.closeFiles() }
+
+// cachedDisk is a file whose writes reach the disk only with Sync, and before that in any part.
+type cachedDisk struct {
+	disk
+	synced  []byte
+	written map[int64][]byte // sectors
+	crash   func()           // called wherever the power may fail
+}
+
+// cache puts a cachedDisk below a file of the journal.
+func cache(f *journalFile, crash func()) (*cachedDisk, error) {
+	synced, err := os.ReadFile(f.path)
+	d := &cachedDisk{disk: f.disk, synced: synced, written: map[int64][]byte{}, crash: crash}
+	f.disk = d
+	return d, err
+}
+
+// WriteAt writes from the beginning of a sector on.
+func (d *cachedDisk) WriteAt(b []byte, at int64) (int, error) {
+	d.crash()
+	for i := 0; i < len(b); i += sectorSize {
+		sector := make([]byte, sectorSize)
+		copy(sector, d.synced[min(len(d.synced), int(at)+i):])
+		copy(sector, b[i:])
+		d.written[at+int64(i)] = sector
+	}
+	d.crash()
+	return d.disk.WriteAt(b, at)
+}
+
+// Sync makes all writes survive a crash.
+func (d *cachedDisk) Sync() error {
+	d.crash()
+	for at, sector := range d.written {
+		d.synced = withSector(d.synced, at, sector)
+	}
+	clear(d.written)
+	return nil
+}
+
+// after returns the content after a crash. Of the sectors that were not synced, a given number is
+// lost, and about half of the others.
+func (d *cachedDisk) after(r *rand.Rand, lost int) []byte {
+	out, places := slices.Clone(d.synced), slices.Sorted(maps.Keys(d.written))
+	for n, i := range r.Perm(len(places)) {
+		if n >= lost && r.IntN(2) == 0 {
+			out = withSector(out, places[i], d.written[places[i]])
+		}
+	}
+	return out
+}
+
+func withSector(file []byte, at int64, sector []byte) []byte {
+	file = append(file, make([]byte, max(0, int(at)+sectorSize-len(file)))...)
+	copy(file[at:], sector)
+	return file
+}
+
+// fewParts is a context that ends after some parts of a checkpoint.
+type fewParts struct {
+	context.Context
+	left *int
+}
+
+// Err counts one part.
+func (c fewParts) Err() error {
+	if *c.left--; *c.left < 0 {
+		return context.Canceled
+	}
+	return nil
+}
