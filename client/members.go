@@ -227,16 +227,17 @@ func (m *members) catchUp() {
 	}
 }
 
-// Ask sends a message to the owner of its key and waits for the answer. If the owner cannot be
+// Exchange sends a message to the owner of its key and waits for the answer. If the owner cannot be
 // reached, it sends the message to another member, which passes it on. Only a message that was
 // certainly not run is sent again.
-func (m *members) Ask(ctx context.Context, c engine.Call) (core.Result, error) {
-	return m.carry(ctx, &call{Call: c, id: m.id.Add(1)})
+func (m *members) Exchange(ctx context.Context, c *engine.Call, r *core.Result) error {
+	return m.carry(ctx, &call{Call: c, result: r, id: m.id.Add(1)})
 }
 
 // Tell sends a message to the owner of its key and waits until it is accepted there.
 func (m *members) Tell(ctx context.Context, c engine.Call) error {
-	r, err := m.carry(ctx, &call{Call: c})
+	var r core.Result
+	err := m.carry(ctx, &call{Call: &c, result: &r})
 	if err != nil || r.Code == core.CodeUnknownOutcome { // a message that nobody waits for may be lost
 		return err
 	}
@@ -245,8 +246,9 @@ func (m *members) Tell(ctx context.Context, c engine.Call) error {
 
 // call is a message on its way.
 type call struct {
-	engine.Call
-	id       uint64 // 0: nobody waits for its result
+	*engine.Call
+	result   *core.Result // of the last attempt
+	id       uint64       // 0: nobody waits for its result
 	deadline time.Time
 	bound    bool // its context has this deadline
 }
@@ -254,18 +256,17 @@ type call struct {
 func (c *call) over(ctx context.Context) bool { return ctx.Err() != nil || time.Until(c.deadline) <= 0 }
 
 // carry sends a message until a member has answered it, or may have run it.
-func (m *members) carry(ctx context.Context, c *call) (core.Result, error) {
+func (m *members) carry(ctx context.Context, c *call) error {
 	if c.deadline, c.bound = ctx.Deadline(); !c.bound {
 		c.deadline = time.Now().Add(engine.DefaultTimeout)
 	}
 	for pause := firstPause; ; pause = min(2*pause, mostPause) {
 		v := m.view.Load()
-		r, taken := m.try(ctx, v, c)
-		if taken {
-			return r, nil
+		if m.try(ctx, v, c) {
+			return nil
 		}
 		if m.ctx.Err() != nil {
-			return r, engine.ErrClosed
+			return engine.ErrClosed
 		}
 		select {
 		case <-ctx.Done():
@@ -273,32 +274,27 @@ func (m *members) carry(ctx context.Context, c *call) (core.Result, error) {
 		case <-time.After(min(pause, time.Until(c.deadline))):
 		}
 		if c.over(ctx) {
-			return r, nil
+			return nil
 		}
 	}
 }
 
 // try offers a message to the owner of its key and then to the other members, until one takes it.
 // It reports whether one has.
-func (m *members) try(ctx context.Context, v *view, c *call) (r core.Result, taken bool) {
+func (m *members) try(ctx context.Context, v *view, c *call) bool {
 	owner := v.owner(c.Key)
-	r = core.Result{Code: core.CodeUnavailable, Version: v.Version, Text: "no member could be reached"}
-	if x := v.members[owner]; x != nil && x.Address != "" && !m.avoids(owner) {
-		if r, taken = m.send(ctx, x, c); taken {
-			return r, true
-		}
+	*c.result = core.Result{Code: core.CodeUnavailable, Version: v.Version, Text: "no member could be reached"}
+	if x := v.members[owner]; x != nil && x.Address != "" && !m.avoids(owner) && m.send(ctx, x, c) {
+		return true
 	}
 	// Begin at another member each time, so that the load of a lost one is divided.
 	for i, n := 0, len(v.Members); i < n && !c.over(ctx); i++ {
 		x := &v.Members[(int(c.id)+i)%n]
-		if x.ID == owner || x.Down || m.avoids(x.ID) {
-			continue
-		}
-		if r, taken = m.send(ctx, x, c); taken {
-			return r, true
+		if x.ID != owner && !x.Down && !m.avoids(x.ID) && m.send(ctx, x, c) {
+			return true
 		}
 	}
-	return r, false
+	return false
 }
 
 // avoids reports whether a member does not answer at the moment.
@@ -337,19 +333,20 @@ func (m *members) await(id string) {
 
 // send sends a message to a member. taken is false if the message was certainly not run there, and
 // another member may run it.
-func (m *members) send(ctx context.Context, to *membership.Member, c *call) (r core.Result, taken bool) {
+func (m *members) send(ctx context.Context, to *membership.Member, c *call) (taken bool) {
 	var until time.Time
 	if !c.bound {
 		until = c.deadline
 	}
 	b, err := m.t.RequestUntil(ctx, until, to.Address, to.ID, remote.Call, func(dst []byte) []byte { return m.encode(dst, c) })
 	if err == nil {
-		r, err = m.answer(to.ID, b)
+		err = m.answer(to.ID, b, c.result)
 	}
 	if err != nil {
-		return m.failed(to, err, c.over(ctx))
+		*c.result, taken = m.failed(to, err, c.over(ctx))
+		return taken
 	}
-	return r, r.Code != core.CodeClosing
+	return c.result.Code != core.CodeClosing
 }
 
 // encode appends a message. Its head has no names, because both sides know them from the handshake.
@@ -398,10 +395,10 @@ func (m *members) failed(to *membership.Member, err error, late bool) (r core.Re
 func margin(left time.Duration) time.Duration { return left - min(left/8, 20*time.Millisecond) }
 
 // answer parses a member's answer.
-func (m *members) answer(from string, b []byte) (core.Result, error) {
+func (m *members) answer(from string, b []byte, r *core.Result) error {
 	var a core.Answer
 	if err := wire.ParseAnswer(b, &a); err != nil {
-		return core.Result{}, err
+		return err
 	}
 	if a.Result.Version > m.view.Load().Version {
 		select {
@@ -409,5 +406,6 @@ func (m *members) answer(from string, b []byte) (core.Result, error) {
 		default:
 		}
 	}
-	return a.Result, nil
+	*r = a.Result
+	return nil
 }

@@ -28,48 +28,61 @@ const fewCalls = 2
 // Ask sends a message to its actor, on whatever member it is, and waits for the answer. If ctx ends
 // first, the outcome is unknown. If too many messages are queued on this member, Ask returns
 // CodeOverloaded immediately.
-func (e *Engine) Ask(ctx context.Context, c Call) (core.Result, error) {
+func (e *Engine) Ask(ctx context.Context, c Call) (r core.Result, err error) {
+	err = e.Exchange(ctx, &c, &r)
+	return r, err
+}
+
+// Exchange is Ask for callers that have memory for the call and its result. It keeps neither pointer.
+func (e *Engine) Exchange(ctx context.Context, c *Call, r *core.Result) error {
 	if e.ctx.Err() != nil {
-		return core.Result{}, ErrClosed
+		return ErrClosed
 	}
 	deadline := e.deadline(ctx)
 	w, shares := e.workerOf(c.Key)
 	id, answer, n := w.calls.begin(deadline, nil)
 	if id == 0 {
-		return core.Result{}, ErrClosed
+		return ErrClosed
 	}
-	in := e.input(&c, id, deadline)
+	in := e.input(c, id, deadline)
 	if !w.in.offer(item{in: in, shares: shares}) {
 		w.calls.take(id)
-		return e.full(), nil
+		*r = e.full()
+		return nil
 	}
 	w.attend(n <= fewCalls, false)
-	if r, ok := await(ctx, answer); ok {
-		w.calls.free(answer)
-		reuse(in, r)
-		return r, nil
+	if !await(ctx, answer, r) {
+		w.giveUp(ctx, id, answer, r)
+		return nil
 	}
-	// The core answers at the deadline; its answer says more than ctx.Err does.
-	select {
-	case r := <-answer:
-		return r, nil
-	case <-time.After(2 * tickEvery):
-	}
-	w.calls.answer(id, core.Result{Code: core.CodeUnknownOutcome, Text: "the caller gave up: " + ctx.Err().Error()})
-	return <-answer, nil // this result, or an answer that came just before it
+	w.calls.free(answer)
+	reuse(in, r.Code)
+	return nil
 }
 
 // await waits for an answer. It reports false if ctx ends first.
-func await(ctx context.Context, answer <-chan core.Result) (r core.Result, ok bool) {
+func await(ctx context.Context, answer <-chan core.Result, r *core.Result) bool {
 	done := ctx.Done()
 	if done == nil { // saves the select
-		return <-answer, true
+		*r = <-answer
+		return true
 	}
 	select {
-	case r = <-answer:
-		return r, true
+	case *r = <-answer:
+		return true
 	case <-done:
-		return r, false
+		return false
+	}
+}
+
+// giveUp ends a call whose context has ended. It waits a moment, because the core answers at the
+// deadline, and says more than ctx.Err does.
+func (w *worker) giveUp(ctx context.Context, id uint64, answer <-chan core.Result, r *core.Result) {
+	select {
+	case *r = <-answer:
+	case <-time.After(2 * tickEvery):
+		w.calls.answer(id, core.Result{Code: core.CodeUnknownOutcome, Text: "the caller gave up: " + ctx.Err().Error()})
+		*r = <-answer // this result, or an answer that came just before it
 	}
 }
 
@@ -88,7 +101,7 @@ func (e *Engine) Start(c Call, left time.Duration, answer func(core.Result)) (ca
 	in.Afar = true
 	w, shares := e.workerOf(c.Key)
 	id, _, n := w.calls.begin(deadline, func(r core.Result) {
-		reuse(in, r)
+		reuse(in, r.Code)
 		answer(r)
 	})
 	if id == 0 {
@@ -152,8 +165,8 @@ func (e *Engine) deadline(ctx context.Context) core.Time {
 var inputs = sync.Pool{New: func() any { return new(core.Call) }}
 
 // reuse takes back a call with its answer, if the core has given it up.
-func reuse(in *core.Call, r core.Result) {
-	if r.Code == core.CodeOK {
+func reuse(in *core.Call, code core.Code) {
+	if code == core.CodeOK {
 		*in = core.Call{}
 		inputs.Put(in)
 	}

@@ -27,7 +27,6 @@ type control struct {
 	peer  Peer
 	began time.Time
 	heard atomic.Int64 // how long after began the last bytes arrived
-	spare sync.Pool    // channels of answered requests
 
 	mu    sync.Mutex
 	next  uint64
@@ -387,27 +386,38 @@ func (c *control) request(ctx context.Context, until time.Time, kind uint8, add 
 	if err != nil {
 		return nil, err
 	}
-	select {
-	case f, ok := <-ch:
-		if !ok {
-			return nil, c.failure()
+	var f frame
+	var open bool
+	if done := ctx.Done(); done == nil { // saves the select
+		f, open = <-ch
+	} else {
+		select {
+		case f, open = <-ch:
+		case <-done:
+			c.giveUp(id)
+			return nil, context.Cause(ctx)
 		}
-		switch c.spare.Put(ch); f.typ {
-		case response:
-			return f.payload, nil
-		case failure:
-			return nil, parseFailure(f.payload)
-		}
-		err = context.DeadlineExceeded
-	case <-ctx.Done():
-		err = context.Cause(ctx)
 	}
+	if !open {
+		return nil, c.failure()
+	}
+	switch c.t.responses.Put(ch); f.typ {
+	case response:
+		return f.payload, nil
+	case failure:
+		return nil, parseFailure(f.payload)
+	}
+	c.giveUp(id)
+	return nil, context.DeadlineExceeded
+}
+
+// giveUp tells the other side that nobody waits for a response any more.
+func (c *control) giveUp(id uint64) {
 	c.mu.Lock()
 	delete(c.wait, id)
 	c.used = time.Now()
 	c.mu.Unlock()
 	c.push(frame{typ: cancel, correlation: id})
-	return nil, err
 }
 
 // enter waits until fewer requests are in progress than the connection allows. They all end with the
@@ -471,7 +481,7 @@ func (c *control) ask(ctx context.Context, until time.Time, kind uint8, add func
 	if d, ok := ctx.Deadline(); ok {
 		left = max(time.Until(d), time.Millisecond)
 	}
-	ch, _ := c.spare.Get().(chan frame)
+	ch, _ := c.t.responses.Get().(chan frame)
 	if ch == nil {
 		ch = make(chan frame, 1)
 	}

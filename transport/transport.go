@@ -147,13 +147,14 @@ const (
 //	a watched member's   Watch             Watch without it, or Close     Close
 //	  and its reader     the one above     its connection's end           Close
 type Transport struct {
-	cfg   Config
-	log   hclog.Logger
-	ctx   context.Context
-	stop  context.CancelFunc
-	wg    sync.WaitGroup
-	raft  *StreamLayer
-	stats counters
+	responses sync.Pool // channels of answered requests
+	cfg       Config
+	log       hclog.Logger
+	ctx       context.Context
+	stop      context.CancelFunc
+	wg        sync.WaitGroup
+	raft      *StreamLayer
+	stats     counters
 
 	complaints complaints
 	refused    atomic.Pointer[error] // see Refused

@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"hash/maphash"
 	"strings"
+	"sync"
 	"time"
 
 	"chainmail/actor"
@@ -35,13 +36,6 @@ func Once(id string, first time.Time) Option {
 	return func(c *engine.Call) { c.RequestID, c.First, c.Drawn = id, first, false }
 }
 
-func with(c engine.Call, opts []Option) engine.Call {
-	for _, o := range opts {
-		o(&c)
-	}
-	return c
-}
-
 // Caller makes calls. It may be used from any goroutine.
 type Caller struct {
 	Config
@@ -51,7 +45,7 @@ type Caller struct {
 // Engine carries messages to their actors, on whatever member they are. An *engine.Engine is one,
 // and so is the connection of a client to its cluster.
 type Engine interface {
-	Ask(ctx context.Context, c engine.Call) (core.Result, error)
+	Exchange(ctx context.Context, c *engine.Call, r *core.Result) error
 	Tell(ctx context.Context, c engine.Call) error
 }
 
@@ -59,6 +53,8 @@ type Engine interface {
 type Config struct {
 	Self   string // id of this member
 	Engine Engine // finds the owner and follows redirects
+	// Copies reports that Engine does not use the body of a message after Exchange has returned.
+	Copies bool
 	// Start is [engine.Engine.Start]. Only members need it, because they serve clients.
 	Start     func(c engine.Call, left time.Duration, answer func(core.Result)) (cancel func(), err error)
 	Placement func() *membership.Placement
@@ -85,60 +81,82 @@ type Answer struct {
 // AskActor sends a message to an actor and waits for the answer. The typed methods of package actor
 // use it. The error is an *Error, or ErrClosed.
 func (x *Caller) AskActor(ctx context.Context, c actor.Call) ([]byte, error) {
-	ec := messageOf(&c)
-	var err error
-	if ec.Path, err = actor.Path(ctx, ec.Key); err != nil {
-		return nil, &Error{Class: ErrRejected, Type: c.Type, Key: c.Key, Method: cmp.Or(c.Shown, c.Method), Text: err.Error()}
-	}
-	if c.Once {
-		x.begin(&ec)
-		defer x.end(&ec)
-	}
-	r, err := x.send(ctx, &ec, how{again: c.Once || c.Reads, reads: c.Reads, further: c.Further})
-	return r.Body, err
+	e := exchanges.Get().(*exchange)
+	defer e.free()
+	e.Call, e.how = messageOf(&c), how{once: c.Once, reads: c.Reads, further: c.Further}
+	err := x.send(ctx, e)
+	return e.result.Body, err
 }
 
-// how tells what a call is besides its message.
+// exchange is a call and its result. Both are large, so they are not passed by value: with hundreds of
+// callers, their stacks would push everything else out of the processor's cache.
+type exchange struct {
+	engine.Call
+	how
+	result core.Result
+}
+
+// how tells what a call is besides its message. With once or reads, it is repeated while the outcome is
+// unknown.
 type how struct {
-	again   bool // it is repeated while the outcome is unknown
+	once    bool // it has a request id
 	reads   bool // it changes nothing
 	further bool // see actor.Call
 }
 
+var exchanges = sync.Pool{New: func() any { return new(exchange) }}
+
+func (e *exchange) free() {
+	*e = exchange{}
+	exchanges.Put(e)
+}
+
+func (e *exchange) rejected(why string) error {
+	return &Error{Class: ErrRejected, Type: e.Key.Type, Key: e.Key.Name, Method: cmp.Or(e.Shown, e.Method), Text: why}
+}
+
 // send makes a call through the interceptors.
-func (x *Caller) send(ctx context.Context, c *engine.Call, h how) (core.Result, error) {
+func (x *Caller) send(ctx context.Context, e *exchange) (err error) {
+	if e.Path, err = actor.Path(ctx, e.Key); err != nil {
+		return e.rejected(err.Error())
+	}
+	if e.once && e.RequestID == "" {
+		series := x.seriesOf(e.Key)
+		e.RequestID, e.Over = series.Begin()
+		e.First, e.Drawn = time.Time{}, true
+		defer series.End(e.RequestID)
+	}
 	if len(x.Outgoing) > 0 {
-		return x.intercepted(ctx, *c, h)
+		return x.intercepted(ctx, e)
 	}
-	return x.sendNow(ctx, c, h)
+	return x.sendNow(ctx, e)
 }
 
-func (x *Caller) intercepted(ctx context.Context, c engine.Call, h how) (r core.Result, err error) {
-	err = actor.Intercept(ctx, x.Outgoing, &c.Request, func(ctx context.Context) (err error) {
-		r, err = x.sendNow(ctx, &c, h)
-		return err
-	})
-	return r, err
+// intercepted works on a copy, because an interceptor may keep what it was given.
+func (x *Caller) intercepted(ctx context.Context, e *exchange) error {
+	own := *e
+	err := actor.Intercept(ctx, x.Outgoing, &own.Request, func(ctx context.Context) error { return x.sendNow(ctx, &own) })
+	e.result = own.result
+	return err
 }
 
-func (x *Caller) sendNow(ctx context.Context, c *engine.Call, h how) (r core.Result, err error) {
+func (x *Caller) sendNow(ctx context.Context, e *exchange) (err error) {
 	began := x.Measures.begin()
-	c.Metadata = metadata.Of(ctx, metadata.Sent)
-	if h.again {
-		r, err = x.untilKnown(ctx, c, h.reads, h.further)
+	e.Metadata = metadata.Of(ctx, metadata.Sent)
+	if e.once || e.reads {
+		err = x.untilKnown(ctx, e)
 	} else {
-		r, err = x.ask(ctx, c)
+		err = x.ask(ctx, e)
 	}
-	err = x.returned(ctx, c, h.reads, r.Left, err)
-	x.Measures.end(c, began, err)
-	return r, err
+	err = x.returned(ctx, e, err)
+	x.Measures.end(&e.Call, began, err)
+	return err
 }
 
 // returned is called at the end of each call, and returns the error for the caller. If a handler
-// made the call and the other actor may have changed, returned records that for the handler. left
-// means that the call may have changed something although it failed.
-func (x *Caller) returned(ctx context.Context, c *engine.Call, reads, left bool, err error) error {
-	if c.Path != nil && !reads && (left || err == nil || errors.Is(err, ErrUnknownOutcome)) {
+// made the call and the other actor may have changed, returned records that for the handler.
+func (x *Caller) returned(ctx context.Context, e *exchange, err error) error {
+	if e.Path != nil && !e.reads && (e.result.Left || err == nil || errors.Is(err, ErrUnknownOutcome)) {
 		actor.Reached(ctx)
 	}
 	return x.because(ctx, err)
@@ -155,45 +173,45 @@ const oneAttempt = 100 * time.Millisecond
 // cover earlier attempts: they may have taken effect, or changed other actors. The outcome of the
 // message is then still unknown. The same is true for a part of a stream after other parts were
 // taken.
-func (x *Caller) untilKnown(ctx context.Context, c *engine.Call, reads, further bool) (core.Result, error) {
-	began, maybe := time.Now(), !reads && (further || !c.First.IsZero() && time.Since(c.First) > oneAttempt)
+func (x *Caller) untilKnown(ctx context.Context, e *exchange) error {
+	began, maybe := time.Now(), !e.reads && (e.further || !e.First.IsZero() && time.Since(e.First) > oneAttempt)
 	why := "repeated: "
-	if further {
+	if e.further {
 		why = "parts before this one were taken: "
 	}
 	for {
-		r, err := x.ask(ctx, c)
+		err := x.ask(ctx, e)
 		if err == nil {
-			return r, nil
+			return nil
 		}
 		var call *Error
 		errors.As(err, &call)
 		// With an AppCode, the key itself answered that it does not know. Repeating cannot help.
 		if call == nil || call.Class != ErrUnknownOutcome || call.AppCode != 0 {
-			r.Left = r.Left || maybe
+			e.result.Left = e.result.Left || maybe
 			if maybe && nothingHappened(err) {
-				unknown := &Error{Class: ErrUnknownOutcome, Type: c.Key.Type, Key: c.Key.Name, Method: cmp.Or(c.Shown, c.Method), Version: r.Version, AppCode: handlers(call), Text: why + err.Error()}
+				unknown := &Error{Class: ErrUnknownOutcome, Type: e.Key.Type, Key: e.Key.Name, Method: cmp.Or(e.Shown, e.Method), Version: e.result.Version, AppCode: handlers(call), Text: why + err.Error()}
 				if call == nil && errors.Is(err, ErrClosed) { // a member refuses calls before Closed ends
 					unknown.Cause = ErrClosed
 				}
-				return r, unknown
+				return unknown
 			}
-			return r, err
+			return err
 		}
-		maybe = !reads
+		maybe = !e.reads
 		if _, bound := ctx.Deadline(); !bound { // all attempts together get the default timeout
 			var done context.CancelFunc
 			ctx, done = context.WithDeadline(ctx, began.Add(engine.DefaultTimeout))
 			defer done()
 		}
 		if ctx.Err() != nil {
-			if reads {
+			if e.reads {
 				call.Class = ErrUnavailable
 			}
-			return r, call
+			return call
 		}
-		if c.First.IsZero() {
-			c.First = began
+		if e.First.IsZero() {
+			e.First = began
 		}
 	}
 }
@@ -262,21 +280,6 @@ func messageOf(c *actor.Call) engine.Call {
 	return engine.Call{Request: c.Request(), Shown: c.Shown, First: c.First}
 }
 
-// begin gives a message a request id, unless its caller has chosen one. end must be called when the
-// message is not repeated any more.
-func (x *Caller) begin(c *engine.Call) {
-	if c.RequestID == "" {
-		c.RequestID, c.Over = x.seriesOf(c.Key).Begin()
-		c.First, c.Drawn = time.Time{}, true
-	}
-}
-
-func (x *Caller) end(c *engine.Call) {
-	if c.Over > 0 {
-		x.seriesOf(c.Key).End(c.RequestID)
-	}
-}
-
 var seed = maphash.MakeSeed()
 
 func (x *Caller) seriesOf(k core.Key) *kinds.Series {
@@ -331,110 +334,97 @@ func (x *Caller) stopped(ctx context.Context, c *engine.Call) error {
 	return x.overloaded(ctx, c)
 }
 
-// ask makes one call.
-func (x *Caller) ask(ctx context.Context, c *engine.Call) (core.Result, error) {
-	if err := x.stopped(ctx, c); err != nil {
-		return core.Result{}, err
+// ask makes one attempt.
+func (x *Caller) ask(ctx context.Context, e *exchange) error {
+	e.result = core.Result{}
+	if err := x.stopped(ctx, &e.Call); err != nil {
+		return err
 	}
-	r, err := x.Engine.Ask(ctx, *c)
-	if err != nil {
-		return r, ErrClosed
+	if x.Engine.Exchange(ctx, &e.Call, &e.result) != nil {
+		return ErrClosed
 	}
-	if r.Code == core.CodeOK {
-		return r, nil
+	if e.result.Code == core.CodeOK {
+		return nil
 	}
-	return x.explain(c, r)
+	return x.explain(&e.Call, &e.result)
 }
 
 // explain returns the error for the result of a call that has failed.
-func (x *Caller) explain(c *engine.Call, r core.Result) (core.Result, error) {
+func (x *Caller) explain(c *engine.Call, r *core.Result) error {
 	key, method := c.Key, cmp.Or(c.Shown, c.Method)
 	if r.Code == core.CodeApp && r.AppCode == actor.CodeNoMethod {
 		if ids := x.elsewhere(c.Key.Type, method); len(ids) > 0 && !r.Left {
-			return r, x.notSent(ErrUnavailable, c, "the owner of the key does not have this method yet, only %s has it: try again when the other members run the same program", strings.Join(ids, ", "))
+			return x.notSent(ErrUnavailable, c, "the owner of the key does not have this method yet, only %s has it: try again when the other members run the same program", strings.Join(ids, ", "))
 		}
 	}
 	if c.Key.Type == core.FeedType { // errors name what is watched
 		key, _ = feeds.Watching(&c.Request)
 	}
-	err := resultError(key, method, r)
+	err := resultError(key, method, *r)
 	r.Body = nil // for an error, Body has only its class
-	return r, err
+	return err
 }
 
 // Ask sends a message to the actor with a type and key, on whatever member it is, and waits for the
 // answer. It waits until ctx ends, or for 5 seconds if ctx has no deadline. The error is an *Error,
 // or ErrClosed.
 func (x *Caller) Ask(ctx context.Context, typ, key, method string, body []byte, opts ...Option) (Answer, error) {
-	c, err := x.call(ctx, typ, key, method, bytes.Clone(body), opts)
-	if err != nil {
-		return Answer{}, err
-	}
-	return answerOf(x.send(ctx, &c, how{}))
+	return x.call(ctx, how{}, typ, key, method, x.own(body), opts)
 }
 
 // Read is like Ask, for a method that changes nothing. While the outcome is unknown, the message is
 // sent again. If no answer comes in time, the error is ErrUnavailable.
 func (x *Caller) Read(ctx context.Context, typ, key, method string, body []byte, opts ...Option) (Answer, error) {
-	return x.repeat(ctx, true, typ, key, method, bytes.Clone(body), opts)
+	return x.call(ctx, how{reads: true}, typ, key, method, x.own(body), opts)
 }
 
 // Once is like Ask, but the message has a request id. While the outcome is unknown, the message is
 // sent again, and it still takes effect only once.
 func (x *Caller) Once(ctx context.Context, typ, key, method string, body []byte, opts ...Option) (Answer, error) {
-	return x.repeat(ctx, false, typ, key, method, bytes.Clone(body), opts)
+	return x.call(ctx, how{once: true}, typ, key, method, x.own(body), opts)
 }
 
-// repeat does the work of Read and Once. The caller must not change body afterwards.
-func (x *Caller) repeat(ctx context.Context, reads bool, typ, key, method string, body []byte, opts []Option) (Answer, error) {
-	c, err := x.call(ctx, typ, key, method, body, opts)
-	if err != nil {
-		return Answer{}, err
+// own returns a body that stays as it is for as long as it is needed.
+func (x *Caller) own(body []byte) []byte {
+	if x.Copies && len(x.Outgoing) == 0 {
+		return body
 	}
-	if !reads {
-		x.begin(&c)
-		defer x.end(&c)
+	return bytes.Clone(body)
+}
+
+// call does the work of Ask, Read and Once. The caller must not change body afterwards, see own.
+func (x *Caller) call(ctx context.Context, h how, typ, key, method string, body []byte, opts []Option) (Answer, error) {
+	e := newExchange(h, typ, key, method, body, opts)
+	defer e.free()
+	if strings.HasPrefix(method, "@") {
+		return Answer{}, e.rejected("methods that begin with @ are the engine's own")
 	}
-	return answerOf(x.send(ctx, &c, how{again: true, reads: reads}))
+	err := x.send(ctx, e)
+	a := Answer{Body: e.result.Body, Version: e.result.Version}
+	if err == nil {
+		a.Stamp = kinds.StampString(e.result.Stamp)
+	}
+	return a, err
+}
+
+func newExchange(h how, typ, key, method string, body []byte, opts []Option) *exchange {
+	e := exchanges.Get().(*exchange)
+	e.how, e.Key, e.Method, e.Body = h, core.Key{Type: typ, Name: key}, method, body
+	for _, o := range opts {
+		o(&e.Call)
+	}
+	return e
 }
 
 // Restore gives a key the pages that it had in a snapshot. It repeats the message like Once.
 func (x *Caller) Restore(ctx context.Context, typ, key string, pages map[string][]byte, overwrite bool, opts ...Option) (kinds.Restored, error) {
-	c := engine.Call{Request: core.Request{Key: core.Key{Type: typ, Name: key}, Method: kinds.RestoreMethod, Body: kinds.AppendRestore(nil, pages, overwrite)}, Shown: "restore"}
-	c = with(c, opts)
-	x.begin(&c)
-	defer x.end(&c)
-	r, err := x.send(ctx, &c, how{again: true})
-	if err != nil || len(r.Body) != 1 {
+	e := newExchange(how{once: true}, typ, key, kinds.RestoreMethod, kinds.AppendRestore(nil, pages, overwrite), opts)
+	defer e.free()
+	e.Shown = "restore"
+	if err := x.send(ctx, e); err != nil || len(e.result.Body) != 1 {
 		return 0, err
 	}
-	return kinds.Restored(r.Body[0]), nil
-}
-
-func (x *Caller) call(ctx context.Context, typ, key, method string, body []byte, opts []Option) (engine.Call, error) {
-	c := engine.Call{Request: core.Request{Key: core.Key{Type: typ, Name: key}, Method: method, Body: body}}
-	if len(opts) > 0 { // with them, the call needs memory on the heap
-		c = with(c, opts)
-	}
-	bad := func(format string, args ...any) (engine.Call, error) {
-		return c, &Error{Class: ErrRejected, Type: typ, Key: key, Method: method, Text: fmt.Sprintf(format, args...)}
-	}
-	if strings.HasPrefix(method, "@") {
-		return bad("methods that begin with @ are the engine's own")
-	}
-	var err error
-	if c.Path, err = actor.Path(ctx, c.Key); err != nil {
-		return bad("%v", err)
-	}
-	return c, nil
-}
-
-func answerOf(r core.Result, err error) (Answer, error) {
-	a := Answer{Body: r.Body, Version: r.Version}
-	if err == nil {
-		a.Stamp = kinds.StampString(r.Stamp)
-	}
-	return a, err
+	return kinds.Restored(e.result.Body[0]), nil
 }
 
 // KV is the client of the built-in actor type kv, which holds one value for each key.
@@ -464,7 +454,7 @@ func (k KV) Put(ctx context.Context, key string, value []byte, opts ...Option) (
 // the stamp of this write. The stamp "" means that there must be no value yet. If the stamp
 // differs, the error is ErrStampMismatch.
 func (k KV) CompareAndSwap(ctx context.Context, key, expect string, value []byte, opts ...Option) (stamp string, err error) {
-	a, err := k.x.repeat(ctx, false, kinds.KV, key, kinds.CAS, kinds.AppendCAS(nil, expect, value), opts)
+	a, err := k.x.call(ctx, how{once: true}, kinds.KV, key, kinds.CAS, kinds.AppendCAS(nil, expect, value), opts)
 	return a.Stamp, err
 }
 
@@ -482,7 +472,7 @@ func (x *Caller) Counter() Counter { return Counter{x} }
 
 // Add adds delta to a counter and returns the new sum. Counters begin at 0.
 func (c Counter) Add(ctx context.Context, key string, delta int64, opts ...Option) (int64, error) {
-	a, err := c.x.repeat(ctx, false, kinds.Counter, key, kinds.Add, kinds.AppendInt(nil, delta), opts)
+	a, err := c.x.call(ctx, how{once: true}, kinds.Counter, key, kinds.Add, kinds.AppendInt(nil, delta), opts)
 	if err != nil {
 		return 0, err
 	}
