@@ -4,29 +4,11 @@ import (
 	"context"
 	"errors"
 	"io"
-	"net"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 )
-
-// tcpPair returns two ends of a bare TCP connection.
-func tcpPair(b *testing.B) (x, y net.Conn) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		b.Fatal(err)
-	}
-	defer l.Close()
-	ch := make(chan net.Conn, 1)
-	go func() { c, _ := l.Accept(); ch <- c }()
-	if x, err = net.Dial("tcp", l.Addr().String()); err != nil {
-		b.Fatal(err)
-	}
-	y = <-ch
-	b.Cleanup(func() { x.Close(); y.Close() })
-	return x, y
-}
 
 const small = 64
 

@@ -147,14 +147,16 @@ const (
 //	a watched member's   Watch             Watch without it, or Close     Close
 //	  and its reader     the one above     its connection's end           Close
 type Transport struct {
+	cfg   Config
+	log   hclog.Logger
+	ctx   context.Context
+	stop  context.CancelFunc
+	wg    sync.WaitGroup
+	raft  *StreamLayer
+	stats counters
+
+	wakeup    wakeup
 	responses sync.Pool // channels of answered requests
-	cfg       Config
-	log       hclog.Logger
-	ctx       context.Context
-	stop      context.CancelFunc
-	wg        sync.WaitGroup
-	raft      *StreamLayer
-	stats     counters
 
 	complaints complaints
 	refused    atomic.Pointer[error] // see Refused
@@ -288,6 +290,7 @@ func (t *Transport) accept() {
 			}
 			continue
 		}
+		c = quick(c, &t.wakeup)
 		if err := t.letIn(c); err != nil {
 			t.stats.refuse(err)
 			t.log.Debug("connection refused", "peer", c.RemoteAddr().String(), "error", err)
@@ -496,7 +499,7 @@ func (t *Transport) dial(ctx context.Context, addr string, class Class, member s
 	if err != nil {
 		return nil, nil, hello{}, fmt.Errorf("%w: %w", ErrUnreachable, err)
 	}
-	if !t.track(raw) {
+	if raw = quick(raw, &t.wakeup); !t.track(raw) {
 		return nil, nil, hello{}, t.notTracked()
 	}
 	conn, h, err := t.greet(ctx, raw, class, member)

@@ -1,0 +1,9 @@
+//go:build unix && (!linux || race)
+
+package transport
+
+import "syscall"
+
+// Only Linux allows programs to call it directly. The race detector needs the ordinary calls to see
+// which memory they use.
+var rawRead, rawWrite = syscall.Read, syscall.Write
