@@ -51,6 +51,8 @@ type members struct {
 	view  atomic.Pointer[view] // nil until find has returned
 	newer chan hint            // capacity 1: one hint is enough, because the next answer brings another
 
+	anyAvoided atomic.Bool // saves most calls the lock
+
 	mu      sync.Mutex
 	avoided map[string]bool // members that do not answer; others are asked instead
 }
@@ -299,6 +301,9 @@ func (m *members) try(ctx context.Context, v *view, c *call) bool {
 
 // avoids reports whether a member does not answer at the moment.
 func (m *members) avoids(id string) bool {
+	if !m.anyAvoided.Load() {
+		return false
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.avoided[id]
@@ -310,6 +315,7 @@ func (m *members) avoid(id string) {
 	defer m.mu.Unlock()
 	if !m.avoided[id] && m.ctx.Err() == nil {
 		m.avoided[id] = true
+		m.anyAvoided.Store(true)
 		m.wg.Go(func() { m.await(id) })
 	}
 }
@@ -329,6 +335,7 @@ func (m *members) await(id string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	delete(m.avoided, id)
+	m.anyAvoided.Store(len(m.avoided) > 0)
 }
 
 // send sends a message to a member. taken is false if the message was certainly not run there, and

@@ -15,6 +15,7 @@ type view struct {
 	seen    remote.Seen
 	keys    ring.Layout // where keys are now
 	members map[string]*membership.Member
+	uniform bool          // the first replica of each key is its owner
 	over    chan struct{} // closed when there is a newer view
 }
 
@@ -24,6 +25,10 @@ func newView(p *membership.Placement, seen remote.Seen, old *view) (*view, error
 	for i := range p.Members {
 		v.members[p.Members[i].ID] = &p.Members[i]
 	}
+	v.uniform = len(p.Kept) == 0 && !slices.ContainsFunc(p.Base, func(x ring.Member) bool { return v.members[x.ID] == nil }) &&
+		!slices.ContainsFunc(p.Members, func(m membership.Member) bool {
+			return m.Down || m.Refilling || m.Phase != membership.Serving || m.Types != p.Members[0].Types
+		})
 	same := func(a, b membership.Kept) bool { return a.Member == b.Member && slices.Equal(a.Ring, b.Ring) }
 	if old != nil && old.Ring == p.Ring && slices.Equal(old.Base, p.Base) && slices.EqualFunc(old.Kept, p.Kept, same) {
 		v.keys = old.keys
@@ -40,5 +45,9 @@ func (v *view) owner(k core.Key) string {
 	if n == membership.Pinned {
 		return core.PinnedTo(k)
 	}
-	return v.Owner(k.Type, v.keys.Replicas(ring.KeyToken(v.Ring.Hash, k.Type, k.Name), n))
+	token := ring.KeyToken(v.Ring.Hash, k.Type, k.Name)
+	if v.uniform {
+		return v.keys.Ring.Owner(token)
+	}
+	return v.Owner(k.Type, v.keys.Replicas(token, n))
 }

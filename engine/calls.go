@@ -40,7 +40,8 @@ func (e *Engine) Exchange(ctx context.Context, c *Call, r *core.Result) error {
 	}
 	deadline := e.deadline(ctx)
 	w, shares := e.workerOf(c.Key)
-	id, answer, n := w.calls.begin(deadline, nil)
+	answer := w.calls.channel()
+	id, n := w.calls.begin(openCall{answer: answer, until: deadline})
 	if id == 0 {
 		return ErrClosed
 	}
@@ -100,10 +101,7 @@ func (e *Engine) Start(c Call, left time.Duration, answer func(core.Result)) (ca
 	in := e.input(&c, 0, deadline)
 	in.Afar = true
 	w, shares := e.workerOf(c.Key)
-	id, _, n := w.calls.begin(deadline, func(r core.Result) {
-		reuse(in, r.Code)
-		answer(r)
-	})
+	id, n := w.calls.begin(openCall{reply: answer, in: in, until: deadline})
 	if id == 0 {
 		return nil, ErrClosed
 	}
@@ -229,33 +227,29 @@ type calls struct {
 type openCall struct {
 	answer chan core.Result  // capacity 1, so that sending never blocks; nil: reply takes the answer
 	reply  func(core.Result) // does not block
+	in     *core.Call        // with reply
 	until  core.Time
 }
 
 func (x openCall) end(r core.Result) {
 	if x.reply != nil {
+		reuse(x.in, r.Code)
 		x.reply(r)
 	} else {
 		x.answer <- r
 	}
 }
 
-// begin registers a call and returns how many are open. The answer goes to reply, or to the channel
-// that begin returns if reply is nil. The id is 0 if the engine has ended.
-func (c *calls) begin(until core.Time, reply func(core.Result)) (id uint64, answer chan core.Result, n int) {
-	if reply == nil {
-		if answer, _ = c.spare.Get().(chan core.Result); answer == nil {
-			answer = make(chan core.Result, 1)
-		}
-	}
+// begin registers a call and returns how many are open. The id is 0 if the engine has ended.
+func (c *calls) begin(x openCall) (id uint64, n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.open == nil {
-		return 0, nil, 0
+		return 0, 0
 	}
 	c.last++
-	c.open[c.last] = openCall{answer, reply, until}
-	return c.last, answer, len(c.open)
+	c.open[c.last] = x
+	return c.last, len(c.open)
 }
 
 // number returns an id for a message that nobody waits for.
@@ -264,6 +258,14 @@ func (c *calls) number() uint64 {
 	defer c.mu.Unlock()
 	c.last++
 	return c.last
+}
+
+// channel returns a channel for an answer. free takes it back.
+func (c *calls) channel() chan core.Result {
+	if answer, ok := c.spare.Get().(chan core.Result); ok {
+		return answer
+	}
+	return make(chan core.Result, 1)
 }
 
 func (c *calls) free(answer chan core.Result) { c.spare.Put(answer) }

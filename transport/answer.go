@@ -59,20 +59,21 @@ type controlServer struct {
 	// because a write may block, and in a synctest bubble time stops while a goroutine waits
 	// for a mutex.
 	turn  chan struct{}
-	spare []byte   // for the next write; used by the holder of turn
-	sent  []answer // the memory for ready; used by the holder of turn
+	spare []byte    // for the next write; used by the holder of turn
+	sent  []*served // the memory for ready; used by the holder of turn
 
 	mu      sync.Mutex
-	running map[uint64]func() // cancels a request; nil: it has just begun
-	bytes   int               // total size of the requests in running
-	ready   []answer          // not sent yet; their requests are still in running
-	wake    chan struct{}     // capacity 1: answers of Service.Call are ready
+	running map[uint64]*served // by their numbers
+	bytes   int                // total size of the requests in running
+	ready   []*served          // their answers are not sent yet; they are still in running
+	wake    chan struct{}      // capacity 1: answers of Service.Call are ready
 }
 
-// answer is the answer to a request of the given size.
-type answer struct {
-	frame
-	size int
+// served is a request that is being answered.
+type served struct {
+	answer frame
+	size   int
+	cancel func() // may be nil; used only by the reader of the connection
 }
 
 func (t *Transport) serveControl(conn, raw net.Conn, peer Peer) {
@@ -158,7 +159,7 @@ func (t *Transport) introduced(certificate string, f frame) ([]byte, error) {
 func (s *controlServer) serve() {
 	ctx, done := context.WithCancel(s.t.ctx)
 	defer done()
-	s.turn, s.running = make(chan struct{}, 1), map[uint64]func(){}
+	s.turn, s.running = make(chan struct{}, 1), map[uint64]*served{}
 	if s.Call != nil {
 		s.wake = make(chan struct{}, 1)
 		s.t.wg.Add(1)
@@ -207,21 +208,25 @@ func (s *controlServer) begin(ctx context.Context, f frame) error {
 			return s.write(s.failed(f, err))
 		}
 	}
-	if s.Call != nil && f.kind == s.Calls {
-		return s.start(f, payload)
+	r := &served{answer: frame{kind: f.kind, typ: response, correlation: f.correlation}, size: len(payload)}
+	switch err := s.enter(r); {
+	case errors.Is(err, ErrBusy):
+		s.t.stats.busy.Add(1)
+		return s.write(s.failed(f, err))
+	case err != nil:
+		return err
+	case s.Call != nil && f.kind == s.Calls:
+		return s.start(r, payload)
 	}
 	ctx, done := within(ctx, left)
-	if entered, err := s.enter(f, len(payload), done); !entered {
-		done()
-		return err
-	}
+	r.cancel = done
 	payload = append([]byte(nil), payload...)
 	s.t.wg.Add(1)
 	go func() {
 		defer s.t.wg.Done()
 		b, err := s.handle(ctx, f.kind, payload)
 		done()
-		s.done(f, len(payload), b, err)
+		s.done(r, b, err)
 		s.sendReady()
 	}()
 	return nil
@@ -229,29 +234,20 @@ func (s *controlServer) begin(ctx context.Context, f frame) error {
 
 // start is begin for a request that needs no goroutine. If Service.Call panics, the connection ends,
 // so that the client does not wait.
-func (s *controlServer) start(f frame, payload []byte) (err error) {
+func (s *controlServer) start(r *served, payload []byte) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			s.t.panicked("panic in a request", s.peer.Member, p)
 			err = fmt.Errorf("panic: %v", p)
 		}
 	}()
-	size := len(payload)
-	if entered, err := s.enter(f, size, nil); !entered {
-		return err
-	}
-	cancel := s.Call(payload, func(b []byte, err error) {
-		s.done(f, size, b, err)
+	r.cancel = s.Call(payload, func(b []byte, err error) {
+		s.done(r, b, err)
 		select {
 		case s.wake <- struct{}{}:
 		default: // sendCalls will see this answer too
 		}
 	})
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if old, open := s.running[f.correlation]; open && old == nil {
-		s.running[f.correlation] = cancel
-	}
 	return nil
 }
 
@@ -269,17 +265,16 @@ func (s *controlServer) sendCalls(ctx context.Context) {
 }
 
 // done queues the answer to a request.
-func (s *controlServer) done(f frame, size int, b []byte, err error) {
+func (s *controlServer) done(r *served, b []byte, err error) {
 	if err == nil && len(b) > s.most {
 		err = fmt.Errorf("response of %d bytes, at most %d: %w", len(b), s.most, errNoAnswer)
 	}
-	r := frame{kind: f.kind, typ: response, correlation: f.correlation, payload: b}
-	if err != nil {
-		r = s.failed(f, err)
+	if r.answer.payload = b; err != nil {
+		r.answer = s.failed(r.answer, err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.ready = append(s.ready, answer{r, size})
+	s.ready = append(s.ready, r)
 }
 
 // answersAtOnce is how many bytes of answers go into one write, unless a single one is longer. Each
@@ -298,12 +293,12 @@ func (s *controlServer) sendReady() {
 	s.mu.Unlock()
 	defer clear(ready)
 	for len(ready) > 0 {
-		b := s.spare[:0]
-		for len(ready) > 0 && (len(b) == 0 || len(b)+len(ready[0].payload) <= answersAtOnce) {
-			s.leave(ready[0].correlation, ready[0].size) // before the answer, because the next request may follow immediately
-			b = appendFrame(b, ready[0].frame)
-			ready = ready[1:]
+		b, n := s.spare[:0], 0
+		for ; n < len(ready) && (n == 0 || len(b)+len(ready[n].answer.payload) <= answersAtOnce); n++ {
+			b = appendFrame(b, ready[n].answer)
 		}
+		s.leave(ready[:n]) // before the answers, because the next request may follow immediately
+		ready = ready[n:]
 		s.send(b)
 		s.spare = nil
 		if cap(b) <= 2*answersAtOnce {
@@ -319,17 +314,9 @@ func within(ctx context.Context, left time.Duration) (context.Context, context.C
 	return context.WithTimeout(ctx, left)
 }
 
-// enter gives a request its place. If there is none, it answers ErrBusy.
-func (s *controlServer) enter(f frame, size int, cancel func()) (entered bool, err error) {
-	err = s.place(f.correlation, size, cancel)
-	if errors.Is(err, ErrBusy) {
-		s.t.stats.busy.Add(1)
-		return false, s.write(s.failed(f, err))
-	}
-	return err == nil, err
-}
-
-func (s *controlServer) place(id uint64, size int, cancel func()) error {
+// enter gives a request its place. If there is none, it returns ErrBusy.
+func (s *controlServer) enter(r *served) error {
+	id, size := r.answer.correlation, r.size
 	requests, bytes := s.room()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -339,7 +326,7 @@ func (s *controlServer) place(id uint64, size int, cancel func()) error {
 	if len(s.running) >= requests || len(s.running) > 0 && s.bytes+size > bytes {
 		return fmt.Errorf("%d requests of %s with %d bytes are being answered already; at most %d with %d bytes are allowed: %w", len(s.running), s.peer.Member, s.bytes, requests, bytes, ErrBusy)
 	}
-	s.running[id], s.bytes = cancel, s.bytes+size
+	s.running[id], s.bytes = r, s.bytes+size
 	return nil
 }
 
@@ -375,10 +362,10 @@ func (s *controlServer) handle(ctx context.Context, kind uint8, payload []byte) 
 // cancel ends the context of a request. The request ends when its handler returns.
 func (s *controlServer) cancel(id uint64) {
 	s.mu.Lock()
-	cancel := s.running[id]
+	r := s.running[id]
 	s.mu.Unlock()
-	if cancel != nil {
-		cancel()
+	if r != nil && r.cancel != nil {
+		r.cancel()
 	}
 }
 
@@ -392,10 +379,12 @@ func (s *controlServer) cancelAll() {
 	}
 }
 
-// leave removes a request that was answered.
-func (s *controlServer) leave(id uint64, size int) {
+// leave removes requests that were answered.
+func (s *controlServer) leave(answered []*served) {
 	s.mu.Lock()
-	delete(s.running, id)
-	s.bytes -= size
-	s.mu.Unlock()
+	defer s.mu.Unlock()
+	for _, r := range answered {
+		delete(s.running, r.answer.correlation)
+		s.bytes -= r.size
+	}
 }

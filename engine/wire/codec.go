@@ -107,6 +107,18 @@ func Parse(dst []core.Message, src []byte, now core.Time) ([]core.Message, error
 const messageLeast = 3
 
 func (c *coder) head(m *core.Message) {
+	c.sender(m)
+	c.sent(m)
+}
+
+func (c *coder) sent(m *core.Message) {
+	sent := uint64(m.Sent)
+	if c.u64(&sent); c.dec {
+		m.Sent = core.Time(sent)
+	}
+}
+
+func (c *coder) sender(m *core.Message) {
 	c.u8(&m.Cluster)
 	if c.cluster = int(m.Cluster); c.cluster > upgrade.Supported().Newest {
 		c.fail(fmt.Errorf("the sender's cluster has version %d: %w", c.cluster, ErrUnknownKind))
@@ -116,10 +128,6 @@ func (c *coder) head(m *core.Message) {
 	c.word(&m.To)
 	c.u64(&m.FromInc)
 	c.u64(&m.Version)
-	sent := uint64(m.Sent)
-	if c.u64(&sent); c.dec {
-		m.Sent = core.Time(sent)
-	}
 }
 
 var bodies = [...]func() core.Body{

@@ -54,7 +54,7 @@ var coders = sync.Pool{New: func() any { return new(coder) }}
 
 func newCoder(b []byte, dec bool, now core.Time) *coder {
 	c := coders.Get().(*coder)
-	*c = coder{b: b, dec: dec, now: now, words: c.words}
+	c.b, c.dec, c.now = b, dec, now
 	return c
 }
 
@@ -86,8 +86,11 @@ func (c *coder) take(n int) []byte {
 func (c *coder) u8(v *uint8) {
 	if !c.dec {
 		c.b = append(c.b, *v)
-	} else if b := c.take(1); b != nil {
-		*v = b[0]
+	} else if c.err == nil && c.pos < len(c.b) {
+		*v = c.b[c.pos]
+		c.pos++
+	} else {
+		c.fail(ErrShort)
 	}
 }
 
@@ -116,28 +119,34 @@ func (c *coder) u64(v *uint64) {
 }
 
 func (c *coder) uv(v *uint64) {
-	if !c.dec {
+	if c.dec {
+		*v = c.readNumber()
+	} else {
 		c.b = binary.AppendUvarint(c.b, *v)
-		return
 	}
+}
+
+// readNumber decodes a varint. It returns 0 after an error.
+func (c *coder) readNumber() uint64 {
 	if c.err != nil {
-		return
+		return 0
 	}
-	if c.pos < len(c.b) && c.b[c.pos] < 0x80 { // most numbers have one byte
-		*v = uint64(c.b[c.pos])
+	b := c.b[c.pos:]
+	if len(b) > 0 && b[0] < 0x80 { // most numbers have one byte
 		c.pos++
-		return
+		return uint64(b[0])
 	}
-	x, n := binary.Uvarint(c.b[c.pos:])
+	x, n := binary.Uvarint(b)
 	switch {
 	case n == 0:
 		c.fail(ErrShort)
-	case n < 0 || n > 1 && c.b[c.pos+n-1] == 0: // more than 64 bits, or not the shortest encoding
+	case n < 0 || b[n-1] == 0: // more than 64 bits, or not the shortest encoding
 		c.fail(ErrCorrupt)
 	default:
 		c.pos += n
-		*v = x
+		return x
 	}
+	return 0
 }
 
 func (c *coder) flag(v *bool) {
@@ -167,12 +176,13 @@ func (c *coder) num(v *int, most int) {
 	}
 }
 
-// size codes the length of a list whose elements take at least least bytes each. When decoding, it
-// fails if that many elements cannot follow, so that no memory is allocated for them.
 func (c *coder) size(have, least int) int {
-	x := uint64(have)
-	c.uv(&x)
-	if c.dec && (c.err != nil || x > uint64(c.left()/least)) {
+	if !c.dec {
+		c.b = binary.AppendUvarint(c.b, uint64(have))
+		return have
+	}
+	x := c.readNumber()
+	if left := uint64(c.left()); c.err != nil || x > left || x*uint64(least) > left {
 		c.fail(ErrShort)
 		return 0
 	}
@@ -224,15 +234,14 @@ func (c *coder) path(v *[]core.Key) {
 }
 
 func (c *coder) str(v *string, most int) {
-	n := c.size(len(*v), 1)
-	if n > most {
+	switch n := c.size(len(*v), 1); {
+	case n == 0:
+	case n > most:
 		c.fail(ErrCorrupt)
-		return
-	}
-	if !c.dec {
+	case c.dec:
+		*v = c.string(c.take(n))
+	default:
 		c.b = append(c.b, *v...)
-	} else if b := c.take(n); b != nil {
-		*v = c.string(b)
 	}
 }
 
@@ -268,9 +277,7 @@ func (c *coder) word(v *string) {
 		c.str(v, maxName)
 		return
 	}
-	var i uint64
-	c.uv(&i)
-	switch n := uint64(len(c.words)); {
+	switch i, n := c.readNumber(), uint64(len(c.words)); {
 	case c.err != nil:
 	case i < n:
 		*v = c.words[i]

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"bytes"
 	"fmt"
 
 	"chainmail/engine/core"
@@ -47,12 +48,36 @@ func ParseAnswer(src []byte, a *core.Answer) error {
 
 // single codes what comes before the body of a frame's only message.
 func (c *coder) single(head *core.Message, want core.Kind) {
-	c.head(head)
+	if !c.nameless(head) {
+		c.sender(head)
+	}
+	c.sent(head)
 	n, kind := c.size(1, messageLeast), uint8(want)
 	c.u8(&kind)
 	if c.u8(&head.Share); n != 1 || kind != uint8(want) {
 		c.fail(fmt.Errorf("%d messages, the first of kind %d; only one message of kind %d is allowed: %w", n, kind, want, ErrCorrupt))
 	}
+}
+
+// noSender is what sender writes for a client, and for the answers to one.
+var noSender = func() []byte {
+	var c coder
+	c.sender(&core.Message{})
+	return c.b
+}()
+
+// nameless is a short cut for sender. It reports whether the head is that of noSender, and codes it if so.
+func (c *coder) nameless(m *core.Message) bool {
+	switch {
+	case c.dec && bytes.HasPrefix(c.b, noSender):
+		c.pos = len(noSender)
+	case !c.dec && m.From == "" && m.To == "" && m.FromInc == 0 && m.Version == 0 && m.Cluster == 0:
+		c.b = append(c.b, noSender...)
+	default:
+		return false
+	}
+	c.words = append(c.words, "")
+	return true
 }
 
 // end returns why a frame could not be decoded, or nil. Nothing may be left of it.

@@ -371,6 +371,7 @@ func FuzzSingle(f *testing.F) {
 		f.Add(b)
 		f.Add(b[:len(b)-1])
 		f.Add(append(slices.Clone(b), 0))
+		f.Add(encode(&core.Message{Sent: m.Sent, Body: m.Body}, 0)) // as a client sends it
 	}
 	f.Add(Append(nil, several(), 0))
 	f.Fuzz(func(t *testing.T, b []byte) {
