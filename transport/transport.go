@@ -64,7 +64,8 @@ type Answerer func(ctx context.Context, kind uint8, payload []byte) ([]byte, err
 type Service struct {
 	// Call begins to answer a request of the kind Calls, and does not wait. It may be nil. answer is
 	// called once, perhaps before Call returns, and does not block. Call does not keep the payload.
-	// cancel is called if nobody waits for the answer any more. It may be nil, too.
+	// cancel is called if nobody waits for the answer any more. It may be nil, too. All calls of a
+	// connection begin in one goroutine.
 	Call  func(payload []byte, answer func([]byte, error)) (cancel func())
 	Calls uint8
 	// Pause is called when no further request has arrived yet. So calls that came together can be

@@ -9,8 +9,8 @@ import (
 // callers keeps the messages of callers at this member until they are answered.
 type callers struct {
 	*cluster
-	calls map[uint64]*Call // by id
-	asks  map[uint64]*Call // calls that another member has now, by the number of that attempt
+	calls numbered[Call] // by id
+	asks  numbered[Call] // calls that another member has now, by the number of that attempt
 
 	// order lists the calls in the order in which they came. They are reviewed in parts, because
 	// tens of thousands may wait when a member is lost.
@@ -21,7 +21,7 @@ type callers struct {
 }
 
 func newCallers(c *cluster) *callers {
-	return &callers{cluster: c, calls: map[uint64]*Call{}, asks: map[uint64]*Call{}}
+	return &callers{cluster: c}
 }
 
 const (
@@ -75,8 +75,11 @@ func (c *callers) watchCall(p *Call) {
 // recall makes this member ignore further answers to the last attempt. Otherwise a redirect that
 // arrives twice would send the message out again while the owner has it.
 func (c *callers) recall(p *Call) {
-	delete(c.asks, p.ask)
-	delete(c.asks, p.again)
+	if p.ask == 0 {
+		return
+	}
+	c.asks.remove(p.ask)
+	c.asks.remove(p.again)
 	p.ask, p.again = 0, 0
 }
 
@@ -116,7 +119,7 @@ func (c *callers) done(p *Call, r Result) {
 		}
 	}
 	c.recall(p)
-	delete(c.calls, p.ID)
+	c.calls.remove(p.ID)
 	c.order.remove(&p.seat)
 	p.reply = Reply{ID: p.ID, Result: r}
 	c.emit(&p.reply)
@@ -129,7 +132,7 @@ func (c *callers) answer(h *held, r Result) {
 		return // a message of the engine itself: nobody waits for the answer
 	}
 	if h.origin == c.cfg.Self {
-		if p := c.calls[h.id]; p != nil && p.sentTo == c.cfg.Self {
+		if p := c.calls.get(h.id); p != nil && p.sentTo == c.cfg.Self {
 			c.finish(p, r)
 		}
 		return
@@ -139,7 +142,7 @@ func (c *callers) answer(h *held, r Result) {
 
 // expired answers a call whose time is up.
 func (c *callers) expired(id uint64) {
-	p := c.calls[id]
+	p := c.calls.get(id)
 	if p == nil {
 		return
 	}

@@ -193,7 +193,7 @@ func (o *owner) forgetRequests(a *activation) {
 func (o *owner) execute(a *activation, h *held) {
 	o.beforeRun(a, h)
 	a.executing = h
-	o.running[a.id] = a
+	o.running.add(a.id, a)
 	a.execSeq++
 	a.execute = Execute{Activation: a.id, Seq: a.execSeq, Request: *h.Request, Tried: h.age(a.opened, o.now),
 		State: a.pages, Stamp: a.stamp, Next: a.next(), Since: a.since, Now: o.now, Deadline: h.until, First: !a.loaded, Feeds: o.feeds(a.slot.id)}
@@ -204,13 +204,13 @@ func (o *owner) execute(a *activation, h *held) {
 // executed takes a handler's outcome. The answer joins the next batch, or leaves immediately if it
 // is a local read that needs no confirmation.
 func (o *owner) executed(in *Executed) {
-	a := o.renewedIn(o.running, in.Activation)
+	a := o.renewedIn(&o.running, in.Activation)
 	if a == nil || a.execSeq != in.Seq {
 		return
 	}
 	h := a.executing
 	a.executing = nil
-	delete(o.running, a.id)
+	o.running.remove(a.id)
 	r, writes := Result{Body: in.Body, Left: in.Left}, false
 	if in.AppCode != 0 {
 		r.Code, r.AppCode, r.Text = CodeApp, in.AppCode, in.Text

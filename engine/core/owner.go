@@ -14,10 +14,10 @@ type owner struct {
 	handover *handover
 	trust    *trust
 
-	acts    map[uint64]*activation // by id
-	order   roll[activation]       // the same activations, in the order in which they started
-	byOp    map[uint64]*activation // by the number of the operation that they wait for
-	running map[uint64]*activation // by id, those whose handler is running
+	acts    numbered[activation] // by id
+	order   roll[activation]     // the same activations, in the order in which they started
+	byOp    numbered[activation] // by the number of the operation that they wait for
+	running numbered[activation] // by id, those whose handler is running
 	starts  allowance
 	unsent  []uint64 // operations whose rounds this step has to send, see sendRounds
 	guests  guests
@@ -34,7 +34,7 @@ type owner struct {
 func newOwner(c *copies, callers *callers, h *handover) *owner {
 	return &owner{
 		copies: c, callers: callers, handover: h, trust: newTrust(c.env),
-		acts: map[uint64]*activation{}, running: map[uint64]*activation{}, byOp: map[uint64]*activation{}, starts: allowance{wave: 1, fewest: c.each(fewestStarts), most: c.each(sweepStarts), allowed: c.each(sweepStarts)},
+		starts: allowance{wave: 1, fewest: c.each(fewestStarts), most: c.each(sweepStarts), allowed: c.each(sweepStarts)},
 		guests: guests{started: map[string]int{}},
 	}
 }
@@ -65,7 +65,7 @@ func (o *owner) activate(s *slot) {
 	a := &activation{id: o.nextOp(), slot: s, used: o.now, gen: o.gen, work: &o.nothing}
 	o.begin(a)
 	s.own().act = a
-	o.acts[a.id] = a
+	o.acts.add(a.id, a)
 	o.order.add(&a.seat, a)
 	former := o.formerOwner(s)
 	if !o.canRelease(former) {
@@ -92,9 +92,9 @@ func (o *owner) newOp(a *activation) {
 // renumber gives the activation's operation a new number. Late answers name the old number and are
 // ignored.
 func (o *owner) renumber(a *activation) {
-	delete(o.byOp, a.op)
+	o.byOp.remove(a.op)
 	a.op = o.nextOp()
-	o.byOp[a.op] = a
+	o.byOp.add(a.op, a)
 	a.due = 0
 }
 
@@ -237,7 +237,7 @@ func (o *owner) opened(a *activation) {
 	if a.full {
 		a.advance()
 	}
-	delete(o.byOp, a.op)
+	o.byOp.remove(a.op)
 	a.op = 0
 	if d := o.cfg.Types[a.slot.id.Type].Idle; d > 0 {
 		o.watchIdle(a, d)
@@ -323,7 +323,7 @@ func (o *owner) windDown(a *activation, reason string) {
 // settle ends an activation that is winding down once it has no work in progress. Another one may
 // rest.
 func (o *owner) settle(a *activation) {
-	if a.ending != "" && a.executing == nil && a.round == nil && a.batch.empty() && o.acts[a.id] == a {
+	if a.ending != "" && a.executing == nil && a.round == nil && a.batch.empty() && o.acts.get(a.id) == a {
 		o.end(a, a.ending)
 	}
 	o.rest(a)
@@ -335,12 +335,12 @@ func (o *owner) settle(a *activation) {
 // changed other actors. The caller must learn that if the message cannot be run again in time. For
 // a handler that is still running nobody knows yet, so Left is true.
 func (o *owner) end(a *activation, reason string) {
-	if o.acts[a.id] != a {
+	if o.acts.get(a.id) != a {
 		return
 	}
-	delete(o.acts, a.id)
+	o.acts.remove(a.id)
 	o.order.remove(&a.seat)
-	delete(o.byOp, a.op)
+	o.byOp.remove(a.op)
 	o.starts.begun(a)
 	a.slot.act = nil
 	o.use(a.slot)
@@ -360,7 +360,7 @@ func (o *owner) end(a *activation, reason string) {
 		o.callers.answer(x.held, ran(x.result.Left))
 	}
 	if a.executing != nil {
-		delete(o.running, a.id)
+		o.running.remove(a.id)
 		o.callers.answer(a.executing, ran(true))
 	}
 	o.resume(a)

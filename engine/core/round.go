@@ -191,7 +191,7 @@ func (o *owner) sendRound(a *activation) {
 // messages by then, so that it has agreed, unless it has a store.
 func (o *owner) sendRounds() {
 	for _, op := range o.unsent {
-		a := o.byOp[op]
+		a := o.byOp.get(op)
 		if a == nil || a.round == nil {
 			continue
 		}
@@ -374,7 +374,7 @@ func (o *owner) caughtUp(a *activation, from string, code Code) bool {
 			return false
 		}
 	}
-	delete(o.byOp, a.op)
+	o.byOp.remove(a.op)
 	a.op = 0
 	return true
 }

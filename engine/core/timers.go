@@ -99,7 +99,7 @@ func (c *Core) fire(t timer) {
 	case timerCall:
 		c.callers.expired(t.id)
 	case timerRetry:
-		if p := c.callers.calls[t.id]; p != nil && p.waiting {
+		if p := c.callers.calls.get(t.id); p != nil && p.waiting {
 			c.router.route(p)
 		}
 	case timerHeld:

@@ -214,6 +214,9 @@ func pageName(first uint64) string {
 
 // pageNumber returns the number of the request with which a page begins.
 func pageNumber(name string) (first uint64, ok bool) {
+	if name == firstPage {
+		return 0, true
+	}
 	number, ok := strings.CutPrefix(name, requestPrefix)
 	if !ok || len(name) != len(firstPage) || strings.ToLower(number) != number {
 		return 0, false

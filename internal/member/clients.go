@@ -30,12 +30,8 @@ type clients struct {
 
 // welcome returns what answers the requests of a client that has just connected.
 func (c *clients) welcome(client transport.Identity, certificate string) transport.Service {
-	var late lateness
-	began := time.Now()
-	delay := func(sent core.Time) time.Duration {
-		return late.of(client.Member, client.Incarnation, sent, core.Time(time.Since(began)))
-	}
-	delay(core.Time(client.Version))
+	began, clock := time.Now(), newDistance(client.Incarnation, core.Time(client.Version), 0)
+	delay := func(sent core.Time) time.Duration { return clock.late(sent, core.Time(time.Since(began))) }
 	// may is nil if clients need no permission.
 	enter := func(payload []byte) (rest []byte, may func(typ, method string) bool, err error) {
 		if !c.isOpen() { // other members can serve the client now

@@ -55,15 +55,25 @@ func (l *lateness) forget(member string) {
 func (l *lateness) of(member string, inc uint64, sent, now core.Time) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	d, p := now-sent, l.peers[member]
+	p := l.peers[member]
 	if p == nil || p.inc != inc {
 		if l.peers == nil {
 			l.peers = map[string]*distance{}
 		}
-		l.peers[member] = &distance{inc, [2]core.Time{d, unknownDistance}, now, now}
+		l.peers[member] = newDistance(inc, sent, now)
 		return 0
 	}
-	drift := (now - p.at) / clockDrift
+	return p.late(sent, now)
+}
+
+// newDistance begins with the first message of a sender.
+func newDistance(inc uint64, sent, now core.Time) *distance {
+	return &distance{inc, [2]core.Time{now - sent, unknownDistance}, now, now}
+}
+
+// late returns how late a further message is.
+func (p *distance) late(sent, now core.Time) time.Duration {
+	d, drift := now-sent, (now-p.at)/clockDrift
 	p.least[0], p.least[1], p.at = p.least[0]+drift, p.least[1]+drift, now
 	if now-p.since > distanceEvery {
 		p.least, p.since = [2]core.Time{unknownDistance, p.least[0]}, now
