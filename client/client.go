@@ -86,7 +86,7 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 	}
 	builtin := kinds.Builtin()
 	return &Client{members: m, calls: &calls.Caller{Config: calls.Config{
-		Self: name, Engine: m, Copies: true, Placement: m.placement, Closed: m.ctx, Outgoing: cfg.Outgoing,
+		Self: name, Engine: m, CopiesBody: true, Placement: m.placement, Closed: m.ctx, Outgoing: cfg.Outgoing,
 		Knows:      func(typ string) bool { return builtin[typ] != nil },
 		State:      func() int { return core.MostState }, // the members have limits of their own
 		Closing:    func() bool { return m.ctx.Err() != nil },

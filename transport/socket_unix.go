@@ -15,7 +15,7 @@ import (
 // threads every 20 µs. That takes up to a fifth of the time of a replicated write. Calls on a socket of
 // package net never block, so they do not need the monitor.
 //
-// If a socket can move nothing, for example after a deadline, it asks the connection. So its errors are
+// If a socket can move nothing, for example after a deadline, it falls back to net.TCPConn. So its errors are
 // those of package net.
 type socket struct {
 	*net.TCPConn
@@ -29,7 +29,7 @@ type socket struct {
 
 // transfer is the read or the write that a socket is making.
 type transfer struct {
-	mu    sync.Mutex
+	mu    sync.Mutex // held while the call waits, as in package net; Close and deadlines do not need it
 	data  []byte
 	moved int
 	// err is what the system has answered. It reports a reset connection only once, so asking again would

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// wakeup keeps a timer running while sockets are read.
+// wakeup keeps a timer running while sockets are read. It ends by itself, at most two time slices
+// after the last read.
 //
 // The runtime's monitor interrupts goroutines that compute for long. In an idle program it sleeps until
 // the next timer or the next ordinary system call. So a socket may avoid those calls only while a timer

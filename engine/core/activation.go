@@ -95,8 +95,8 @@ func (a *activation) has(origin string, id uint64) bool {
 
 // awaited reports whether a handler is running, or a caller waits for the round in flight or for the
 // next one.
-func (a *activation) awaited() bool {
-	waits := func(x pendingAnswer) bool { return x.held.id != 0 }
+func (a *activation) awaited(now Time) bool {
+	waits := func(x pendingAnswer) bool { return x.held.id != 0 && x.held.until > now }
 	return a.executing != nil || slices.ContainsFunc(a.round.batch.answers, waits) || slices.ContainsFunc(a.batch.answers, waits)
 }
 

@@ -1,6 +1,9 @@
 package core
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 // TestBacklogNeedsOneState has a replica miss one commit, and then take a thousand later ones
 // together. It refuses them all, but needs the whole state only once. If that is lost, it comes again.
@@ -54,11 +57,28 @@ func TestLastRoundEnds(t *testing.T) {
 	call(k, "set")
 	s.drop = func(Message) bool { return true }
 	s.step("c", s.now, &Call{ID: 1, Request: Request{Key: k, Method: "set"}, Deadline: s.now + 3*lastRoundWait})
+	// The handler of a second call is still running when the round becomes slow.
+	var running *Execute
+	var last Result
+	s.on = func(_ string, x Effect) {
+		switch x := x.(type) {
+		case *Execute:
+			running = x
+		case *Reply:
+			last = x.Result
+		}
+	}
+	s.step("c", s.now, &Call{ID: 2, Request: Request{Key: k, Method: "get"}, Deadline: s.now + 3*lastRoundWait + 1000*ms})
 	s.step("c", s.now, &PlacementChanged{Placement: s.placement(2, 9, 0, Stable, "ab", "ab", "", map[string]int{"": 3})})
+	s.pass(resendMost)
+	s.step("c", s.now, &Executed{Activation: running.Activation, Seq: running.Seq})
 	for _, want := range []int{1, 0} {
 		if s.pass(2 * lastRoundWait); s.cores["c"].Busy() != want {
 			t.Errorf("at %d ms, c is busy with %d commits, want %d", s.now/ms, s.cores["c"].Busy(), want)
 		}
+	}
+	if last.Code != CodeUnavailable || !strings.Contains(last.Text, "no answer") {
+		t.Errorf("the second caller does not learn who is missing: %+v", last)
 	}
 }
 

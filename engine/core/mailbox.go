@@ -237,6 +237,9 @@ func (o *owner) executed(in *Executed) {
 		o.callers.answer(h, r)
 	} else {
 		a.batch.add(pendingAnswer{h, r, writes, in.Waits})
+		if a.round != nil && a.round.slow { // deadlines are not watched while a handler runs
+			o.timers.set(h.until, timer{kind: timerHeld, id: a.id})
+		}
 	}
 	if in.Stop {
 		o.windDown(a, cmp.Or(in.Reason, "idle"))

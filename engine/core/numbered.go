@@ -18,7 +18,7 @@ type numbered[T any] struct {
 
 const nearBits = 6
 
-// nearPlace spreads numbers evenly that have equal distances.
+// nearPlace spreads equally spaced numbers evenly.
 func nearPlace(number uint64) uint64 { return number * 0x9e3779b97f4a7c15 >> (64 - nearBits) }
 
 func (m *numbered[T]) len() int { return m.taken + len(m.far) }
@@ -34,7 +34,7 @@ func (m *numbered[T]) get(number uint64) *T {
 	return m.far[number]
 }
 
-// add takes a number that is not there.
+// add adds a thing. Its number must not be present.
 func (m *numbered[T]) add(number uint64, thing *T) {
 	if p := &m.near[nearPlace(number)]; p.thing == nil {
 		p.number, p.thing = number, thing

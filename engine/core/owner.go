@@ -46,8 +46,8 @@ const (
 	// releaseAgain is the pause before the former owner is asked again. A message may be lost while
 	// connections are being made.
 	releaseAgain = 50 * ms
-	// lastRoundWait is how long an activation that is ending sends a round for which no caller waits.
-	// Its replicas may be gone permanently.
+	// lastRoundWait is the age at which an activation that is ending gives up its round, if no caller
+	// waits for it. Its replicas may be gone permanently.
 	lastRoundWait = 5000 * ms
 	// ownDeadline is how long the engine's own messages may wait. It is long because no caller
 	// waits for them.
@@ -280,7 +280,7 @@ func (o *owner) again(a *activation) {
 			o.repair(a)
 			return
 		}
-		if a.ending != "" && o.now-a.round.began > lastRoundWait && !a.awaited() {
+		if a.ending != "" && o.now-a.round.began > lastRoundWait && !a.awaited(o.now) {
 			o.end(a, a.ending)
 			return
 		}

@@ -45,7 +45,7 @@ type retry struct{ at, pause Time }
 // singleAgain is the first pause before a single key is pulled again.
 const singleAgain = 2 * receivingWait
 
-// mayAsk reports whether a single key may be pulled now, and notes that it is. Each answer has the
+// mayAsk reports whether a single key may be pulled now, and records the pull. Each answer has the
 // whole state, so the pauses grow while one may be on its way.
 func (f *session) mayAsk(x single, now Time) bool {
 	last := f.singles[x]

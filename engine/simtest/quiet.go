@@ -12,9 +12,10 @@ import (
 // awaitQuiet runs until everything is in order. That must take at most healLimit. A change that still
 // runs then also gets the time that its rate limit needs.
 func (s *Sim) awaitQuiet(after string) {
+	began := s.now
 	within := func(d time.Duration) bool { return s.until(s.now.Add(d), func() bool { return s.unquiet() == "" }) }
 	if !within(healLimit) && (s.log.p.Running == nil || !within(s.copyTime())) && s.bad == nil {
-		s.fail("not quiet %v after %s: %s", healLimit, after, s.unquiet())
+		s.fail("not quiet %v after %s: %s", time.Duration(s.now-began).Round(time.Second), after, s.unquiet())
 	}
 }
 

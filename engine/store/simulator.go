@@ -52,35 +52,47 @@ func (s *Simulated) Apply(puts []core.Put, placement *core.Placement) error {
 	return b.Apply(ctx, puts, placement)
 }
 
-// Crash lets the power fail, and closes the store. At that moment unfinished is being written, and at
-// least one sector of it is lost. If it is empty, a checkpoint may be running instead.
+// Crash lets the power fail, and closes the store. At that moment a checkpoint may be running, and
+// unfinished is being written: at least one sector of it is lost.
 func (s *Simulated) Crash(unfinished []core.Put) error {
+	errs := []error{s.beginCheckpoint()}
 	var left [2][]byte
 	fail := func() {
 		for i, d := range s.disks {
 			left[i] = d.after(s.rand, 1)
 		}
-		s.watch = func() {}
 	}
-	b, errs := s.bolt, []error{}
-	if len(unfinished) > 0 {
-		s.watch = func() {
-			if len(s.disks[0].written)+len(s.disks[1].written) > 0 {
+	if len(unfinished) == 0 {
+		fail()
+	} else {
+		s.watch = func() { // the journal may have to grow or turn first
+			if len(s.disks[0].written)+len(s.disks[1].written) > 0 && (left[0] == nil || s.rand.IntN(2) == 0) {
 				fail()
 			}
 		}
 		errs = append(errs, s.Apply(unfinished, nil))
-	} else if fail(); len(b.full) > 0 {
-		b.part = 1 // one copy in each transaction
-		if err := b.checkpoint(fewParts{context.Background(), new(s.rand.IntN(8))}, <-b.full); !errors.Is(err, context.Canceled) {
-			errs = append(errs, err)
-		}
 	}
 	for i, d := range s.disks {
 		_, err := d.disk.WriteAt(left[i], 0)
 		errs = append(errs, err)
 	}
 	return errors.Join(append(errs, s.Close())...)
+}
+
+// beginCheckpoint writes the first copies of a checkpoint, if one is due.
+func (s *Simulated) beginCheckpoint() error {
+	b := s.bolt
+	if len(b.full) == 0 {
+		return nil
+	}
+	from := <-b.full
+	b.part = 1 // one copy in each transaction
+	err := b.empty(fewParts{context.Background(), new(s.rand.IntN(8))}, from)
+	if errors.Is(err, context.Canceled) {
+		b.full <- from
+		return nil
+	}
+	return err
 }
 
 // Close closes the files.

@@ -30,7 +30,7 @@ const (
 
 // coder encodes or decodes the messages of one frame. Each field function works in both directions,
 // so that a layout is written only once. An encoded message may be in use by other goroutines. So a
-// field function may store through its pointer only while decoding.
+// field function may store through its pointer only while decoding. What it decodes into must be zero.
 type coder struct {
 	b     []byte // the output so far, or the whole input
 	pos   int    // decoding: the next byte
@@ -176,13 +176,15 @@ func (c *coder) num(v *int, most int) {
 	}
 }
 
+// size codes the length of a list whose elements take at least least bytes each. When decoding, it
+// fails if that many elements cannot follow, so that no memory is allocated for them.
 func (c *coder) size(have, least int) int {
 	if !c.dec {
 		c.b = binary.AppendUvarint(c.b, uint64(have))
 		return have
 	}
 	x := c.readNumber()
-	if left := uint64(c.left()); c.err != nil || x > left || x*uint64(least) > left {
+	if left := uint64(c.left()); c.err != nil || x > left || x*uint64(least) > left { // the product alone could overflow
 		c.fail(ErrShort)
 		return 0
 	}

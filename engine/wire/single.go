@@ -8,7 +8,8 @@ import (
 )
 
 // A client's call and its answer each have a frame of their own. These functions have the format of
-// Append and Parse at the time 0. They allocate neither a list of messages nor a body.
+// Append and Parse at the time 0. They allocate neither a list of messages nor a body. What they
+// parse into must be zero.
 
 // AppendAsk appends a frame with one Ask. It ignores the body of head.
 func AppendAsk(dst []byte, head *core.Message, a *core.Ask) []byte {

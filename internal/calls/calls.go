@@ -53,8 +53,8 @@ type Engine interface {
 type Config struct {
 	Self   string // id of this member
 	Engine Engine // finds the owner and follows redirects
-	// Copies reports that Engine does not use the body of a message after Exchange has returned.
-	Copies bool
+	// CopiesBody reports that Engine does not use the body of a message after Exchange has returned.
+	CopiesBody bool
 	// Start is [engine.Engine.Start]. Only members need it, because they serve clients.
 	Start     func(c engine.Call, left time.Duration, answer func(core.Result)) (cancel func(), err error)
 	Placement func() *membership.Placement
@@ -386,7 +386,7 @@ func (x *Caller) Once(ctx context.Context, typ, key, method string, body []byte,
 
 // own returns a body that stays as it is for as long as it is needed.
 func (x *Caller) own(body []byte) []byte {
-	if x.Copies && len(x.Outgoing) == 0 {
+	if x.CopiesBody && len(x.Outgoing) == 0 {
 		return body
 	}
 	return bytes.Clone(body)
