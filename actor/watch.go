@@ -32,7 +32,8 @@ const (
 
 // Watch returns a key's state after each change, every change once and in order, also while members
 // fail or change. Without a token, the first event is the present state. With the token of an
-// event, Watch continues after that event. A stamp of the key is such a token, too.
+// event, Watch continues after that event. A stamp of the key is such a token, too. A key keeps
+// changes only from its first watcher on.
 //
 // While the key is unavailable, Watch waits. It ends with an error when ctx ends, and with
 // chainmail.ErrPastGone if the key no longer knows all changes after the token. Watch it without a

@@ -109,12 +109,7 @@ func (c *cli) actorsAskCmd() *cobra.Command {
 			return err
 		}
 		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			var out json.RawMessage
-			if err := cl.Ask(ctx, args[0], args[1], args[2], false, in, &out); err != nil {
-				return err
-			}
-			_, err := fmt.Fprintf(c.out, "%s\n", out)
-			return err
+			return cl.Ask(ctx, args[0], args[1], args[2], false, in, &api.Lines{To: c.out})
 		})
 	}}
 }

@@ -28,7 +28,6 @@ import (
 	"chainmail/internal/config"
 	"chainmail/internal/logging"
 	"chainmail/metrics"
-	_ "chainmail/store/postgres" // store.backend can be postgres
 )
 
 // agent is one running member with its HTTP API.

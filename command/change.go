@@ -386,6 +386,7 @@ func (c *cli) watch(ctx context.Context, id string) error {
 			return c.watched(p)
 		}
 		line, rest := watchLine(p)
+		line, rest = c.named(line), c.named(rest)
 		switch {
 		case tty:
 			fmt.Fprintf(c.talk, "\r\x1b[K%s%s, %s", oneLine(line), oneLine(rest), took(p.Change))

@@ -37,9 +37,11 @@ func (c *cli) checkMessage(typ, method string, message []byte) error {
 	}
 	var err error
 	switch i := slices.IndexFunc(c.types, func(t actor.Registered) bool { return actor.NameOf(t) == typ }); {
+	case s.StreamsMessage:
+		err = fmt.Errorf("method %s of type %s takes a stream, which only Go programs can send", method, typ)
 	case message == nil && s.Message != reflect.TypeFor[actor.None]():
 		err = fmt.Errorf("method %s of type %s needs a message", method, typ)
-	case message == nil || s.StreamsMessage || s.StreamsAnswer:
+	case message == nil || s.StreamsAnswer:
 	case i >= 0:
 		err = actor.CheckJSON(c.types[i], method, message)
 	default:
@@ -87,7 +89,7 @@ type argument int
 const (
 	otherArg argument = iota
 	typeArg
-	methodArg  // of the type in the first argument, without streams
+	methodArg  // of the type in the first argument, without those that take a stream
 	messageArg // for the method in the argument before
 )
 
@@ -103,7 +105,7 @@ func (c *cli) complete(takes ...argument) cobra.CompletionFunc {
 			out = slices.Sorted(maps.Keys(api.Signatures(c.types)))
 		case methodArg:
 			for _, s := range api.Signatures(c.types)[args[0]] {
-				if !s.StreamsMessage && !s.StreamsAnswer {
+				if !s.StreamsMessage {
 					out = append(out, cobra.CompletionWithDesc(s.Name, schema.Of(s.Message).String()))
 				}
 			}

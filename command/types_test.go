@@ -3,6 +3,7 @@ package command
 import (
 	"bytes"
 	"context"
+	"errors"
 	"iter"
 	"net/http/httptest"
 	"strings"
@@ -24,7 +25,14 @@ func init() {
 	type state = struct{ Visits int }
 	actor.Handle(house, "enter", func(_ context.Context, s *state, v visit) (int, error) { return s.Visits, nil })
 	actor.Query(house, "guests", func(context.Context, *state, actor.None) ([]visit, error) { return nil, nil })
-	actor.Stream(house, "watch", func(context.Context, *state, actor.None) iter.Seq2[visit, error] { return nil })
+	actor.Stream(house, "watch", func(ctx context.Context, _ *state, _ actor.None) iter.Seq2[visit, error] {
+		key := actor.Current(ctx).Key()
+		return func(yield func(visit, error) bool) {
+			if yield(visit{"ada", 1}, nil) && yield(visit{"bob", 2}, nil) && key == "burning" {
+				yield(visit{}, errors.New("fire"))
+			}
+		}
+	})
 	actor.Collect(house, "fill", func(context.Context, *state, iter.Seq2[visit, error]) (int, error) { return 0, nil })
 }
 
@@ -44,7 +52,7 @@ house  watch   no       -                                              stream of
 	}{
 		{exitOK, "counter\nhouse\nkv\n:4\n", []string{"__complete", "actors", "ask", ""}},
 		{exitOK, "counter\nhouse\nkv\n:4\n", []string{"__complete", "ring", "locate", ""}},
-		{exitOK, "enter\t{\"guest\": string, \"hours\": integer}\nguests\t-\n:4\n", []string{"__complete", "actors", "ask", "house", "a", ""}},
+		{exitOK, "enter\t{\"guest\": string, \"hours\": integer}\nguests\t-\nwatch\t-\n:4\n", []string{"__complete", "actors", "ask", "house", "a", ""}},
 		{exitOK, "cas\t", []string{"__complete", "actors", "ask", "kv", "a", ""}},
 		{exitOK, "message: {\"guest\": string, \"hours\": integer}\n", []string{"__complete", "actors", "ask", "house", "a", "enter", ""}},
 		{exitOK, table, []string{"actors", "schema", "house"}},
@@ -54,6 +62,7 @@ house  watch   no       -                                              stream of
 		{exitUsage, "Next:  shop actors schema house enter\n", []string{"actors", "ask", "house", "a", "enter", `{"hours":"two"}`}},
 		{exitUsage, `a number does not fit; write {"delta": integer}`, []string{"actors", "ask", "counter", "a", "add", "1"}},
 		{exitUsage, `unknown field "val"; write {"value": string, "value_base64": string}`, []string{"actors", "ask", "kv", "a", "put", `{"val":"v"}`}},
+		{exitUsage, "only Go programs can send", []string{"actors", "ask", "house", "a", "fill", `{}`}},
 		// Members may know more types and methods than this program.
 		{exitNoLeader, "no endpoint", []string{"actors", "ask", "house", "a", "enter", `{"guest":"ada"}`}},
 		{exitNoLeader, "no endpoint", []string{"actors", "ask", "house", "a", "sell", `{"price":1}`}},
@@ -84,6 +93,9 @@ func TestTypesOfTheMembers(t *testing.T) {
 		{exitOK, "house  guests  no       -        [{\"guest\": string, \"hours\": integer}]\n", []string{"actors", "schema", "house", "guests"}},
 		{exitUsage, "neither this program nor the asked member knows home", []string{"actors", "schema", "home"}},
 		{exitOK, "0\n", []string{"actors", "ask", "house", "a", "enter", `{"guest":"ada"}`}},
+		{exitOK, "null\n", []string{"actors", "ask", "house", "a", "guests"}},
+		{exitOK, "{\"guest\":\"ada\",\"hours\":1}\n{\"guest\":\"bob\",\"hours\":2}\n", []string{"actors", "ask", "house", "a", "watch"}},
+		{exitFailed, "after 2 elements", []string{"actors", "ask", "house", "burning", "watch"}},
 		{exitFailed, `a string does not fit "hours"; write {"guest": string, "hours": integer}`, []string{"actors", "ask", "house", "a", "enter", `{"hours":"two"}`}},
 	} {
 		var out bytes.Buffer

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"chainmail/actor"
+
+	_ "chainmail/store/postgres" // store.backend can be postgres
 )
 
 // A configuration is not valid if a file that it names is missing, or if the certificate is the one

@@ -4,6 +4,7 @@ package main
 import (
 	"chainmail/actor/builtin"
 	"chainmail/command"
+	_ "chainmail/store/postgres" // store.backend can be postgres
 )
 
 func main() { command.Main(builtin.Types()...) }

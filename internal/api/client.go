@@ -240,7 +240,7 @@ func mayRetry(err error, again bool) bool {
 	switch {
 	case errors.As(err, &n):
 		return true
-	case !errors.As(err, &p) || p.Forgotten:
+	case !errors.As(err, &p) || p.Forgotten || errors.Is(err, errCutOff):
 		return false
 	case p.Code == "unavailable" || p.Code == "closed":
 		return true
@@ -267,6 +267,9 @@ func (c *Client) once(ctx context.Context, method, base, path string, h http.Hea
 	var b []byte
 	if err == nil {
 		defer resp.Body.Close()
+		if lines, ok := out.(*Lines); ok && resp.Header.Get("Content-Type") == "text/event-stream" {
+			return lines.stream(resp.Body)
+		}
 		if b, err = io.ReadAll(resp.Body); err != nil {
 			err = sendError(method, path, base, err)
 		}

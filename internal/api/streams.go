@@ -1,12 +1,14 @@
 package api
 
 import (
+	"bufio"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"iter"
 	"net/http"
+	"strings"
 	"time"
 
 	"chainmail/actor"
@@ -80,4 +82,57 @@ func (s *Server) feed(w http.ResponseWriter, r *http.Request, events iter.Seq2[s
 
 func (s *Server) stopping() error {
 	return problem("closed", "member %s is stopping; start the stream again at another one", s.node.ID())
+}
+
+// sentEvent is a server-sent event, as feed writes it.
+type sentEvent struct{ id, kind, data string }
+
+func (e sentEvent) problem() *Problem {
+	return problemIn("the member", "an event", []byte(e.data), false)
+}
+
+// readEvent returns the next event. It skips comments.
+func readEvent(in *bufio.Reader) (e sentEvent, err error) {
+	fields, begun := map[string]*string{"id": &e.id, "event": &e.kind, "data": &e.data}, false
+	for {
+		line, err := in.ReadString('\n')
+		if err != nil || line == "\n" && begun {
+			return e, err
+		}
+		if name, value, _ := strings.Cut(line, ":"); fields[name] != nil {
+			*fields[name], begun = strings.TrimSpace(value), true
+		}
+	}
+}
+
+// Lines takes the answer of [Client.Ask] as one line of JSON. A stream gives one line for each element.
+type Lines struct{ To io.Writer }
+
+// UnmarshalJSON writes one line.
+func (l *Lines) UnmarshalJSON(b []byte) error {
+	_, err := fmt.Fprintf(l.To, "%s\n", b)
+	return err
+}
+
+// errCutOff prevents another attempt, which would write elements twice.
+var errCutOff = errors.New("the stream ended early")
+
+// stream writes the elements as they come.
+func (l *Lines) stream(body io.Reader) error {
+	for in, n := bufio.NewReader(body), 0; ; n++ {
+		e, err := readEvent(in)
+		switch {
+		case err != nil:
+			err = problem("unavailable", "%v", err)
+		case e.kind == "end":
+			return nil
+		case e.kind == "problem":
+			err = e.problem()
+		default:
+			err = l.UnmarshalJSON([]byte(e.data))
+		}
+		if err != nil {
+			return fmt.Errorf("%w, after %d elements: %w", errCutOff, n, err)
+		}
+	}
 }

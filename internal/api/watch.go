@@ -9,7 +9,6 @@ import (
 	"io"
 	"iter"
 	"net/http"
-	"strings"
 	"time"
 
 	"chainmail"
@@ -155,27 +154,20 @@ func (c *Client) watchOne(ctx context.Context, path string, yield func(Watched) 
 		return err
 	}
 	defer body.Close()
-	in, broken := bufio.NewReader(timed{body, silence}), false
-	for before := ""; ; {
-		line, err := in.ReadString('\n')
-		if err != nil {
+	for in := bufio.NewReader(timed{body, silence}); ; {
+		e, err := readEvent(in)
+		w := Watched{Token: e.id}
+		switch {
+		case err != nil:
 			return &errNotSent{fmt.Errorf("the stream of events has ended: %w", cmp.Or(context.Cause(ctx), err))}
-		}
-		if token, ok := strings.CutPrefix(before, "id: "); ok && line == "\n" && !yield(Watched{Token: strings.TrimSpace(token)}) {
-			return nil
-		}
-		before = line
-		broken = broken || line == "event: problem\n"
-		data, ok := strings.CutPrefix(line, "data: ")
-		if !ok {
+		case e.kind == "problem":
+			return e.problem()
+		case e.kind != "":
 			continue
-		}
-		var w Watched
-		if broken {
-			return problemIn("the member", "an event", []byte(data), false)
-		}
-		if err := json.Unmarshal([]byte(data), &w); err != nil {
-			return err
+		case e.data != "":
+			if err := json.Unmarshal([]byte(e.data), &w); err != nil {
+				return err
+			}
 		}
 		if !yield(w) {
 			return nil
