@@ -194,15 +194,11 @@ func (m *members) adopt(b []byte) error {
 // member that hangs does not say that it is down.
 func (m *members) follow(at int) {
 	for pause := firstPause; m.ctx.Err() == nil; at++ {
-		v := m.view.Load()
-		member, addr := "", m.seeds[at%len(m.seeds)]
-		if i := at % (len(v.Members) + 1); i < len(v.Members) {
-			if v.Members[i].Down || m.avoids(v.Members[i].ID) {
-				continue
-			}
-			member, addr = v.Members[i].ID, v.Members[i].Address
+		x := inTurn(at, m.view.Load().Members, m.seeds)
+		if x.Down || m.avoids(x.ID) {
+			continue
 		}
-		if m.fetch(m.ctx, member, addr) == nil {
+		if m.fetch(m.ctx, x.ID, x.Address) == nil {
 			pause = firstPause
 			continue
 		}
@@ -212,6 +208,16 @@ func (m *members) follow(at int) {
 		}
 		pause = min(2*pause, mostPause)
 	}
+}
+
+// inTurn returns whom to ask at a turn. Each round has all members and one address of the configuration,
+// which has no id. These addresses find the cluster again when all known members are gone.
+func inTurn(turn int, members []membership.Member, seeds []string) membership.Member {
+	round, i := turn/(len(members)+1), turn%(len(members)+1)
+	if i < len(members) {
+		return members[i]
+	}
+	return membership.Member{Address: seeds[round%len(seeds)]}
 }
 
 // catchUp asks members for newer placements that they have mentioned in their answers.

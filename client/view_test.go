@@ -39,3 +39,22 @@ func TestViewKnowsOwners(t *testing.T) {
 		}
 	}
 }
+
+// Any one address may be the last that works.
+func TestEverybodyIsAsked(t *testing.T) {
+	var members []membership.Member
+	for m := range 8 {
+		var seeds []string
+		for s := range 8 {
+			seeds = append(seeds, fmt.Sprint("seed", s))
+			asked := map[string]bool{}
+			for turn := range (len(members) + 1) * len(seeds) {
+				asked[inTurn(1000+turn, members, seeds).Address] = true
+			}
+			if len(asked) != len(members)+len(seeds) {
+				t.Errorf("of %d members and %d seeds, only %v are asked", len(members), len(seeds), asked)
+			}
+		}
+		members = append(members, membership.Member{Address: fmt.Sprint("member", m)})
+	}
+}
