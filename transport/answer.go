@@ -65,15 +65,17 @@ type controlServer struct {
 	mu      sync.Mutex
 	running map[uint64]*served // by their numbers
 	bytes   int                // total size of the requests in running
+	unsent  int                // total size of the large answers among them
 	ready   []*served          // their answers are not sent yet; they are still in running
 	wake    chan struct{}      // capacity 1: answers of Service.Call are ready
 }
 
 // served is a request that is being answered.
 type served struct {
-	answer frame
-	size   int
-	cancel func() // may be nil; used only by the reader of the connection
+	answer   frame
+	size     int
+	reserved int    // its part of unsent
+	cancel   func() // may be nil; used only by the reader of the connection
 }
 
 func (t *Transport) serveControl(conn, raw net.Conn, peer Peer) {
@@ -269,12 +271,28 @@ func (s *controlServer) done(r *served, b []byte, err error) {
 	if err == nil && len(b) > s.most {
 		err = fmt.Errorf("response of %d bytes, at most %d: %w", len(b), s.most, errNoAnswer)
 	}
+	if err == nil && len(b) > answersAtOnce {
+		err = s.reserve(r, len(b))
+	}
 	if r.answer.payload = b; err != nil {
 		r.answer = s.failed(r.answer, err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.ready = append(s.ready, r)
+}
+
+// reserve counts a large answer until it is sent. It fails if too many wait, because a client that does
+// not read could fill the memory with small requests.
+func (s *controlServer) reserve(r *served, size int) error {
+	_, most := s.room()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.unsent > 0 && s.unsent+size > most {
+		return fmt.Errorf("%d bytes of answers wait for %s, and at most %d are allowed; ask for less at a time, or raise limits.client_bytes: %w", s.unsent, s.peer.Member, most, errNoAnswer)
+	}
+	r.reserved, s.unsent = size, s.unsent+size
+	return nil
 }
 
 // answersAtOnce is how many bytes of answers go into one write, unless a single one is longer. Each
@@ -385,6 +403,7 @@ func (s *controlServer) leave(answered []*served) {
 	defer s.mu.Unlock()
 	for _, r := range answered {
 		delete(s.running, r.answer.correlation)
-		s.bytes -= r.size
+		s.bytes, s.unsent = s.bytes-r.size, s.unsent-r.reserved
+		r.answer.payload = nil // the others of its batch may wait for long
 	}
 }

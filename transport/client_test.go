@@ -402,3 +402,53 @@ func TestPauseFollowsCalls(t *testing.T) {
 		wg.Wait()
 	})
 }
+
+// Small requests of a client that does not read must not pile up large answers.
+func TestAnswersAreLimited(t *testing.T) {
+	const requests, size, fit = 20, 1 << 20, 3
+	synctest.Test(t, func(t *testing.T) {
+		n := inMemory(t)
+		b := n.start("b", &recorder{}, func(_ *member, c *Config) { c.Limits.ClientBytes = fit * size },
+			calls(func(_ []byte, answer func([]byte, error)) func() { answer(make([]byte, size), nil); return nil }))
+		x := n.visitor("x", nil)
+		x.cfg.Dial = n.dial
+		conn, raw, _, err := x.dial(t.Context(), b.addr, ClassClient, "b")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer x.untrack(raw)
+		in := newFrameReader(conn, maxFrame)
+		for range 2 { // answers that were read make room again
+			for i := range uint64(requests) {
+				conn.Write(appendFrame(nil, frame{kind: 2, typ: request, correlation: i, payload: appendRequest(nil, 0, nil)}))
+				synctest.Wait()
+			}
+			kept := 0
+			for range requests {
+				switch f, err := in.next(); {
+				case err != nil:
+					t.Fatal(err)
+				case f.typ == response:
+					kept++
+				case !errors.Is(parseFailure(f.payload), &RemoteError{Code: ClientLost}):
+					t.Errorf("a dropped answer arrives as %v", parseFailure(f.payload))
+				}
+			}
+			if kept != fit+1 { // one was being written
+				t.Errorf("%d answers were kept, want %d", kept, fit+1)
+			}
+		}
+	})
+}
+
+// A caller that has given up must not be told to send less.
+func TestLateIsNotBusy(t *testing.T) {
+	n := loopback(t)
+	b, x := n.start("b", &recorder{}, welcomes), n.visitor("x", nil)
+	ctx, giveUp := context.WithCancel(ctx5(t))
+	_, _, first := x.Request(ctx, b.addr, 1, nil)
+	giveUp()
+	if _, _, err := x.Request(ctx, b.addr, 1, nil); first != nil || !errors.Is(err, ErrUnreachable) || !errors.Is(err, context.Canceled) {
+		t.Errorf("before the end of the context: %v; after it: %v", first, err)
+	}
+}

@@ -380,7 +380,7 @@ func (c *control) request(ctx context.Context, until time.Time, kind uint8, add 
 	}
 	defer func() { <-c.free }()
 	if ctx.Err() != nil {
-		return nil, fmt.Errorf("request to %s is too late: %w: %w", c.addr, ErrBusy, context.Cause(ctx))
+		return nil, fmt.Errorf("request to %s is too late: %w: %w", c.addr, ErrUnreachable, context.Cause(ctx))
 	}
 	id, ch, err := c.ask(ctx, until, kind, add)
 	if err != nil {
