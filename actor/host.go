@@ -126,6 +126,7 @@ func (h *Host) Run(e *core.Execute, done func(*core.Executed)) *core.Executed {
 		return i.runToEnd(e, done)
 	}
 	h.wg.Go(func() {
+		growStack(0)
 		i.mu.Lock()
 		done(i.runToEnd(e, done))
 	})
@@ -432,3 +433,12 @@ type panicked struct{ err, cause error }
 
 func (p *panicked) Error() string   { return p.err.Error() }
 func (p *panicked) Unwrap() []error { return []error{p.err, p.cause} }
+
+// growStack gives a new goroutine the 8 KiB of stack that a message needs. Now there is almost nothing
+// to copy. Growing later, in several steps, would take longer than most handlers.
+//
+//go:noinline
+func growStack(i int) byte {
+	var room [4 << 10]byte
+	return room[i]
+}
