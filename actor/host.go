@@ -434,8 +434,8 @@ type panicked struct{ err, cause error }
 func (p *panicked) Error() string   { return p.err.Error() }
 func (p *panicked) Unwrap() []error { return []error{p.err, p.cause} }
 
-// growStack gives a new goroutine the 8 KiB of stack that a message needs. Now there is almost nothing
-// to copy. Growing later, in several steps, would take longer than most handlers.
+// growStack grows the stack of a new goroutine to 8 KiB. Go copies a stack to grow it. That is cheap
+// while the stack is almost empty. Later it takes longer than most handlers.
 //
 //go:noinline
 func growStack(i int) byte {

@@ -25,10 +25,11 @@ func newView(p *membership.Placement, seen remote.Seen, old *view) (*view, error
 	for i := range p.Members {
 		v.members[p.Members[i].ID] = &p.Members[i]
 	}
-	v.uniform = len(p.Kept) == 0 && !slices.ContainsFunc(p.Base, func(x ring.Member) bool { return v.members[x.ID] == nil }) &&
-		!slices.ContainsFunc(p.Members, func(m membership.Member) bool {
-			return m.Down || m.Refilling || m.Phase != membership.Serving || m.Types != p.Members[0].Types
-		})
+	unlisted := func(x ring.Member) bool { return v.members[x.ID] == nil }
+	unusual := func(m membership.Member) bool {
+		return m.Down || m.Refilling || m.Phase != membership.Serving || m.Types != p.Members[0].Types
+	}
+	v.uniform = len(p.Kept) == 0 && !slices.ContainsFunc(p.Base, unlisted) && !slices.ContainsFunc(p.Members, unusual)
 	same := func(a, b membership.Kept) bool { return a.Member == b.Member && slices.Equal(a.Ring, b.Ring) }
 	if old != nil && old.Ring == p.Ring && slices.Equal(old.Base, p.Base) && slices.EqualFunc(old.Kept, p.Kept, same) {
 		v.keys = old.keys

@@ -332,7 +332,7 @@ func within(ctx context.Context, left time.Duration) (context.Context, context.C
 	return context.WithTimeout(ctx, left)
 }
 
-// enter gives a request its place. If there is none, it returns ErrBusy.
+// enter adds a request to the running ones. It returns ErrBusy if that would exceed a limit.
 func (s *controlServer) enter(r *served) error {
 	id, size := r.answer.correlation, r.size
 	requests, bytes := s.room()

@@ -87,7 +87,7 @@ func (o *owner) enqueue(s *slot, h *held) {
 		o.pump(a)
 	}
 	if a.state != active || a.round != nil && a.round.slow {
-		o.timers.set(h.until, timer{kind: timerHeld, id: a.id})
+		o.watchHeld(a, h)
 	} else if len(a.mailbox) > 0 {
 		o.watchMailbox(a)
 	}
@@ -109,6 +109,11 @@ func (a *activation) crowded(h *held, most int) bool {
 		}
 	}
 	return n >= most
+}
+
+// watchHeld calls expireHeld at the deadline of a message.
+func (o *owner) watchHeld(a *activation, h *held) {
+	o.timers.set(h.until, timer{kind: timerHeld, id: a.id})
 }
 
 // watchMailbox sets one timer for all messages in a mailbox, at the first of their deadlines. Many
@@ -238,7 +243,7 @@ func (o *owner) executed(in *Executed) {
 	} else {
 		a.batch.add(pendingAnswer{h, r, writes, in.Waits})
 		if a.round != nil && a.round.slow { // deadlines are not watched while a handler runs
-			o.timers.set(h.until, timer{kind: timerHeld, id: a.id})
+			o.watchHeld(a, h)
 		}
 	}
 	if in.Stop {

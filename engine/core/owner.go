@@ -46,8 +46,8 @@ const (
 	// releaseAgain is the pause before the former owner is asked again. A message may be lost while
 	// connections are being made.
 	releaseAgain = 50 * ms
-	// lastRoundWait is the age at which an activation that is ending gives up its round, if no caller
-	// waits for it. Its replicas may be gone permanently.
+	// lastRoundWait limits the last round of an activation, because its replicas may be gone permanently.
+	// It counts from the start of the round. The round goes on while a caller waits for it.
 	lastRoundWait = 5000 * ms
 	// ownDeadline is how long the engine's own messages may wait. It is long because no caller
 	// waits for them.
@@ -288,10 +288,10 @@ func (o *owner) again(a *activation) {
 		if !a.round.slow {
 			a.round.slow = true
 			for _, x := range slices.Concat(a.round.batch.answers, a.batch.answers) {
-				o.timers.set(x.held.until, timer{kind: timerHeld, id: a.id})
+				o.watchHeld(a, x.held)
 			}
 			for _, h := range a.mailbox {
-				o.timers.set(h.until, timer{kind: timerHeld, id: a.id})
+				o.watchHeld(a, h)
 			}
 		}
 	}

@@ -35,7 +35,7 @@ func (o *owner) wait(a *activation, x *pendingAnswer) {
 	if x.writes || a.stamp != x.result.Stamp {
 		o.resume(a)
 	}
-	o.timers.set(h.until, timer{kind: timerHeld, id: a.id})
+	o.watchHeld(a, h)
 }
 
 // resume puts the messages that wait for a change into the mailbox, to run them again.

@@ -105,7 +105,7 @@ func readEvent(in *bufio.Reader) (e sentEvent, err error) {
 	}
 }
 
-// Lines takes the answer of [Client.Ask] as one line of JSON. A stream gives one line for each element.
+// Lines writes the answer of [Client.Ask] as one line of JSON. For a stream, it writes one line per element.
 type Lines struct{ To io.Writer }
 
 // UnmarshalJSON writes one line.

@@ -416,7 +416,7 @@ func newExchange(h how, typ, key, method string, body []byte, opts []Option) *ex
 	return e
 }
 
-// Restore gives a key the pages that it had in a snapshot. It repeats the message like Once.
+// Restore sets the pages of a key to those from a snapshot. It repeats the message like Once.
 func (x *Caller) Restore(ctx context.Context, typ, key string, pages map[string][]byte, overwrite bool, opts ...Option) (kinds.Restored, error) {
 	e := newExchange(how{once: true}, typ, key, kinds.RestoreMethod, kinds.AppendRestore(nil, pages, overwrite), opts)
 	defer e.free()
