@@ -30,7 +30,10 @@ func (o *owner) wait(a *activation, x *pendingAnswer) {
 	o.held++
 	o.waiting++
 	o.heldBytes += h.size()
-	h.until = min(h.until, h.came.Add(waitMost))
+	if !h.waited {
+		// "Nothing is new" is the usual answer, so it must arrive in time on a slow network, too.
+		h.waited, h.until = true, min(h.until-(h.until-h.came)/8, h.came.Add(waitMost))
+	}
 	a.waiting = append(a.waiting, h)
 	if x.writes || a.stamp != x.result.Stamp {
 		o.resume(a)

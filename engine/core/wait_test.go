@@ -54,3 +54,28 @@ func TestWatchersLeaveRoom(t *testing.T) {
 		t.Errorf("answers to 10 watchers and a caller: %v", codes)
 	}
 }
+
+// TestNothingNewComesEarly leaves a tenth of a watcher's time for the way back of its answer. Running
+// the message again does not shorten its wait.
+func TestNothingNewComesEarly(t *testing.T) {
+	const deadline = 4000 * ms
+	s := newScene(1, func(string) *Saved { return nil })
+	answered, runs := Time(0), 0
+	s.on = func(id string, x Effect) {
+		switch x := x.(type) {
+		case *Execute:
+			done := &Executed{Activation: x.Activation, Seq: x.Seq, Waits: true}
+			if runs++; runs < 5 {
+				done.Changes = []Change{{Name: "page", Data: []byte{byte(runs)}}}
+			}
+			s.step(id, s.now, done)
+		case *Reply:
+			answered = s.now
+		}
+	}
+	s.step("a", 1, &Call{ID: 1, Request: Request{Key: Key{"t", "k"}, Method: WatchMethod}, Deadline: deadline})
+	s.run(2*deadline, map[Time]*Placement{20 * ms: s.placement(1, 1, 1, Stable, "a", "a", "", map[string]int{"": 1})})
+	if runs != 5 || answered < deadline*8/10 || answered > deadline*9/10 {
+		t.Errorf("answered at %v of %v, after %d runs", answered, deadline, runs)
+	}
+}
