@@ -485,6 +485,9 @@ func (b *Bolt) there() error {
 
 // same checks that a path still leads to an open file that has at least a given size.
 func same(path string, file os.FileInfo, size int64) error {
+	if file != nil && surelySame(path, file, size) {
+		return nil
+	}
 	info, err := os.Stat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist), err == nil && file != nil && !os.SameFile(info, file):

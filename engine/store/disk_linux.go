@@ -3,11 +3,25 @@ package store
 import (
 	"os"
 	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
 // openDisk opens a file for reads that go to the disk, and not to the system's cache.
 func openDisk(path string) (*os.File, error) {
 	return os.OpenFile(path, os.O_RDONLY|syscall.O_DIRECT, 0)
+}
+
+// surelySame is a short cut for same. It does not ask for the times of the file. Since Linux 6.13, that
+// makes the next write note a more exact time, in the journal of the file system.
+func surelySame(path string, file os.FileInfo, size int64) bool {
+	const wanted = unix.STATX_INO | unix.STATX_SIZE
+	var is unix.Statx_t
+	if unix.Statx(unix.AT_FDCWD, path, 0, wanted, &is) != nil || is.Mask&wanted != wanted {
+		return false
+	}
+	was := file.Sys().(*syscall.Stat_t)
+	return is.Ino == was.Ino && unix.Mkdev(is.Dev_major, is.Dev_minor) == uint64(was.Dev) && int64(is.Size) >= size
 }
 
 // synced is a file whose Sync leaves out what is not needed to read it back, such as its time.
