@@ -211,6 +211,9 @@ func (w *walk) tree(id uint64, lo, hi []byte, leaf func(*element) error) error {
 	return w.children(es, hi, leaf)
 }
 
+// manyChildren is how many trees keep all processors busy. A root may have only two, of unequal size.
+const manyChildren = 16
+
 // children walks the trees below the elements of a branch.
 func (w *walk) children(es []element, hi []byte, leaf func(*element) error) error {
 	child := func(w *walk, i int) error {
@@ -222,7 +225,7 @@ func (w *walk) children(es []element, hi []byte, leaf func(*element) error) erro
 	}
 	if w.spread {
 		errs := make([]error, len(es))
-		parallel.Each(len(es), func(i int) { errs[i] = child(&walk{r: w.r, m: w.m, seen: w.seen}, i) })
+		parallel.Each(len(es), func(i int) { errs[i] = child(&walk{r: w.r, m: w.m, seen: w.seen, spread: len(es) < manyChildren}, i) })
 		return cmp.Or(errs...)
 	}
 	for i := range es {
