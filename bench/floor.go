@@ -61,11 +61,10 @@ func partFloorReplica() error {
 			return nil // the parent has closed the connection
 		}
 		t.put(binary.BigEndian.Uint64(frame[confirmSize:]), frame[confirmSize+8:])
-		w.Write(frame[:confirmSize]) // an error is returned by Flush
+		// Writes fail if the parent has ended after the other replica's answers. The next read does, too.
+		w.Write(frame[:confirmSize])
 		if r.Buffered() < writeSize {
-			if err := w.Flush(); err != nil {
-				return err
-			}
+			w.Flush()
 		}
 	}
 }
