@@ -105,7 +105,6 @@ type Engine struct {
 	refused  atomic.Uint64 // messages for which the queue had no room
 	commits  committer
 	reports  reporter
-	rings    rings
 
 	failOnce sync.Once
 	failed   chan struct{}
@@ -235,7 +234,7 @@ func (e *Engine) Close() error {
 // reports that this member leads the log.
 func (e *Engine) SetPlacement(v *core.Placement, lead bool) {
 	if v != nil {
-		e.give(&core.PlacementChanged{Placement: e.rings.with(v), Lead: lead})
+		e.give(&core.PlacementChanged{Placement: withRings(v), Lead: lead})
 	}
 }
 
@@ -290,7 +289,7 @@ var groups = sync.Pool{New: func() any { return &core.Group{} }}
 func (e *Engine) admit(m *core.Message) bool {
 	switch b := m.Body.(type) {
 	case *core.NewPlacement:
-		m.Body = &core.NewPlacement{Placement: e.rings.with(b.Placement)}
+		m.Body = &core.NewPlacement{Placement: withRings(b.Placement)}
 	case *core.Prepare:
 		return e.prepares.take(m.From, b.Key, e.Now())
 	}

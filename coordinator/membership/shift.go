@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"chainmail/internal/rings"
 	"chainmail/ring"
 )
 
@@ -90,11 +91,11 @@ func (p *Placement) Layouts() (base, next ring.Layout, err error) {
 }
 
 func layout(params ring.Params, set []ring.Member, kept []Kept) (l ring.Layout, err error) {
-	if l.Ring, err = ring.New(params, set); err != nil {
+	if l.Ring, err = rings.Get(params, set); err != nil {
 		return l, err
 	}
 	for _, k := range kept {
-		r, err := ring.New(params, k.Ring)
+		r, err := rings.Get(params, k.Ring)
 		if err != nil {
 			return l, err
 		}

@@ -1,0 +1,40 @@
+package rings
+
+import (
+	"runtime"
+	"slices"
+	"testing"
+	"time"
+
+	"chainmail/ring"
+)
+
+func TestOnlyEqualRingsAreShared(t *testing.T) {
+	var all []*ring.Ring
+	for _, p := range []ring.Params{{Hash: ring.HashV1, VNodes: 1}, {Hash: ring.HashV1, VNodes: 2}} {
+		for _, m := range []ring.Member{{ID: "ab", Weight: 1}, {ID: "a", Zone: "b", Weight: 1}, {ID: "a", Weight: 1}, {ID: "a", Weight: 2}} {
+			r, err := Get(p, []ring.Member{m})
+			if err != nil || slices.Contains(all, r) {
+				t.Fatalf("%v with %v has no ring of its own: %v", m, p, err)
+			}
+			runtime.GC()
+			if again, _ := Get(p, []ring.Member{m}); again != r {
+				t.Errorf("%v with %v was built twice", m, p)
+			}
+			all = append(all, r)
+		}
+	}
+}
+
+func TestUnusedRingsAreForgotten(t *testing.T) {
+	p := ring.Params{Hash: ring.HashV1, VNodes: 3}
+	if _, err := Get(p, nil); err != nil {
+		t.Fatal(err)
+	}
+	for end := time.Now().Add(time.Minute); time.Now().Before(end); runtime.GC() {
+		if _, ok := made.Load(describe(p, nil)); !ok {
+			return
+		}
+	}
+	t.Error("the ring is still kept")
+}
