@@ -59,6 +59,7 @@ type local struct {
 	ended        chan struct{} // closed when Raft has stopped, or was not started
 	hadState     bool
 	rpcs         chan raft.RPC            // messages for this member's Raft: checked ones from other members, and its own
+	transferred  atomic.Uint64            // the last term in which this member tried to transfer the leadership
 	refused      atomic.Uint64            // connections and messages that Raft did not see
 	sees         atomic.Pointer[[]string] // the members seen at the last search for a cluster
 	found        atomic.Pointer[seeds]    // the last addresses that were found for Config.RetryJoin
@@ -298,5 +299,6 @@ func (c *local) TransferLeadership() error {
 	if !c.IsLeader() {
 		return ErrNotLeader
 	}
+	c.transferred.Store(c.raft.CurrentTerm())
 	return c.ask(func() error { return c.raft.LeadershipTransfer().Error() })
 }

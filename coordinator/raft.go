@@ -50,11 +50,14 @@ func (l layer) Dial(id raft.ServerAddress, timeout time.Duration) (net.Conn, err
 		return nil, fmt.Errorf("member %s is not part of the Raft group", id)
 	}
 	conn, err := l.StreamLayer.Dial(string(s.Address), timeout)
-	if err == nil && memberOf(conn) != string(id) {
+	if err != nil {
+		return nil, noConnection{err}
+	}
+	if memberOf(conn) != string(id) {
 		conn.Close()
 		return nil, fmt.Errorf("member %s is expected at %s, and %q answers", id, s.Address, memberOf(conn))
 	}
-	return conn, err
+	return conn, nil
 }
 
 const (
@@ -92,7 +95,7 @@ func (c *local) startRaft() error {
 		return fmt.Errorf("member %s, data directory %s: %w; move this whole directory away, and start the member again under the same id: it joins without a vote, and gets its vote back", c.cfg.Self.ID, c.cfg.DataDir, ErrWiped)
 	}
 	c.gate = newGate(has)
-	var carrier raft.Transport = serialTransport{c.netTransport, c.rpcs}
+	var carrier raft.Transport = redialing{serialTransport{c.netTransport, c.rpcs}, c}
 	if c.cfg.carry != nil {
 		carrier = c.cfg.carry(c.netTransport)
 	}

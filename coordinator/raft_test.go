@@ -24,8 +24,8 @@ import (
 
 var (
 	_ raft.ConfigurationStore = (*fsm)(nil) // else a quiet cluster cannot take a snapshot after a change of its servers
-	_ raft.WithPreVote        = serialTransport{}
-	_ raft.WithClose          = serialTransport{}
+	_ raft.WithPreVote        = redialing{}
+	_ raft.WithClose          = redialing{}
 )
 
 // bare is a host with the Dial method that Raft's own transport needs.

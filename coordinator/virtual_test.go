@@ -161,9 +161,7 @@ func TestVirtualDetector(t *testing.T) {
 			c.pass(time.Duration(r.Int64N(int64(time.Minute))))
 			c.net.heal(addrOf(m.id))
 			c.within(0, 2*defaultHeartbeat+settle, m.id+" is up again", func() bool { return !c.isDown(m.id) })
-			// Raft waits up to 10 seconds before it sends the log to a member that it could not
-			// reach for long.
-			c.eventually("all follow", func() bool {
+			c.within(0, 2*defaultHeartbeat, "all follow", func() bool {
 				at := c.leaderPlacement().Revision
 				for _, x := range c.members {
 					if x.Placement().Revision != at {
