@@ -155,6 +155,9 @@ func (a *activation) sizeAfter(changes []Change) int {
 			clear(new)
 			continue
 		}
+		if Beside(ch.Name) { // it does not count
+			continue
+		}
 		old, again := new[ch.Name]
 		if !again {
 			old = had(ch.Name)

@@ -119,7 +119,7 @@ type Accept struct {
 // CodeMoved or CodeStale.
 type Accepted struct {
 	Op       uint64
-	Key      Key
+	Key      Key // may be zero with CodeOK, like Promised
 	Code     Code
 	Promised Epoch
 	Ahead    bool // the callers have got the answers sent ahead

@@ -4,7 +4,6 @@ import (
 	"hash/crc32"
 	"iter"
 	"slices"
-	"sort"
 	"strings"
 )
 
@@ -148,7 +147,17 @@ func (l Pages) Get(name string) (Page, bool) {
 // searchPages returns where a page is in sorted pages, or where it would be. slices.BinarySearchFunc
 // would copy each page that it looks at.
 func searchPages(ps []Page, name string) (at int, found bool) {
-	return sort.Find(len(ps), func(i int) int { return strings.Compare(name, ps[i].Name) })
+	for end := len(ps); at < end; {
+		switch i := (at + end) / 2; strings.Compare(name, ps[i].Name) {
+		case 0:
+			return i, true
+		case 1:
+			at = i + 1
+		default:
+			end = i
+		}
+	}
+	return at, false
 }
 
 // blockOf returns the index of the block that a name belongs to. That is the last block whose first

@@ -55,7 +55,7 @@ func (r *replica) prepare(m Message, b *Prepare) {
 // accept applies a commit. It reports whether the answers that came with it may be passed on.
 func (r *replica) accept(m Message, b *Accept) bool {
 	s := r.slot(b.Key)
-	ans := Accepted{Op: b.Op, Key: b.Key, Code: r.admit(m, s)}
+	ans := Accepted{Op: b.Op, Code: r.admit(m, s)}
 	switch {
 	case ans.Code == CodeOK && !SoundPages(b.Pages):
 		r.note("corrupt page in an accept", b.Key, m.From, b.Stamp.String())
@@ -68,7 +68,9 @@ func (r *replica) accept(m Message, b *Accept) bool {
 		r.owner.overtaken(s)
 	}
 	ans.Ahead = r.takesAhead(ans.Code, b.Ahead)
-	ans.Promised = r.effective(s)
+	if ans.Code != CodeOK {
+		ans.Key, ans.Promised = b.Key, r.effective(s)
+	}
 	if m.From == r.cfg.Self && !r.cfg.waits() {
 		r.owner.roundAnswer(m.From, &ans)
 	} else {
