@@ -10,10 +10,9 @@ const (
 	pullAgain    = 30 * ms   // pause before a source that was not ready is asked again
 	passAgain    = 250 * ms  // pause before another pass of the copy stage, if the last pass brought little
 	reportAgain  = 1000 * ms
-	fetchKeys    = 128  // most keys in one Fetch
-	smallDelta   = 2048 // the bulk copy ends after a pass that brought no more new entries than this
-	maxPasses    = 6    // the bulk copy also ends after so many passes
-	rateBurst    = 1 << 20
+	fetchKeys    = 128        // most keys in one Fetch
+	smallDelta   = 2048       // the bulk copy ends after a pass that brought no more new entries than this
+	maxPasses    = 6          // the bulk copy also ends after so many passes
 	defaultPulls = 2 * Shares // each share pulls by itself; the default of the configuration file is the same
 )
 
@@ -24,8 +23,7 @@ type receiver struct {
 	step, refill session
 	mark         uint64                 // StepBegan of the last step that this member has filled, also in an earlier run
 	reported     [ReportSingle + 1]Time // when each kind of report was last sent
-	credit       float64                // bytes that may be pulled now, when a rate is set
-	credited     Time
+	credit       credit
 	taken        uint64 // states installed from pulls
 	saving       bool   // see SaveMemory
 
@@ -103,7 +101,7 @@ func (r *receiver) reviewStep() {
 	}
 	if f.mode != mode {
 		f.mode, f.done, f.started = mode, false, v.Version
-		r.credit = max(r.credit, 0) // the last answer of the bulk copy must not delay the switch
+		r.credit.forgive() // the last answer of the bulk copy must not delay the switch
 		for _, src := range f.sources {
 			src.restart()
 		}
@@ -148,6 +146,7 @@ func (r *receiver) tick() {
 	if r.placement == nil {
 		return
 	}
+	r.earn()
 	for _, f := range []*session{&r.step, &r.refill} {
 		r.tickSession(f)
 		r.turnOf(f).tick(f.pulls())
@@ -225,29 +224,6 @@ func (r *receiver) askSource(f *session, src *reading) {
 		pull.Sums = r.sums(f, src)
 	}
 	r.send(src.id, pull)
-}
-
-// mayPull reports whether the transfer rate allows another pull now.
-func (r *receiver) mayPull() bool {
-	if r.placement.Rate <= 0 {
-		r.credit = max(r.credit, 0)
-		return true
-	}
-	rate := float64(r.placement.Rate) / float64(r.shares)
-	r.credit = min(r.credit+float64(r.now-r.credited)/1e9*rate, float64(r.each(rateBurst)))
-	r.credited = r.now
-	return r.credit > 0
-}
-
-// charge counts an answer for the transfer rate. Single keys that callers wait for are not counted.
-// The rate does not hold them back, so they could use it up and stop the session.
-func (r *receiver) charge(entries []SentCopy) {
-	if r.placement.Rate <= 0 {
-		return
-	}
-	for i := range entries {
-		r.credit -= float64(entries[i].Size())
-	}
 }
 
 func (r *receiver) sessionOf(mode PullMode, id uint64) *session {

@@ -88,9 +88,10 @@ func (p *portion) markIn(k Key) (mark Key, some, all bool) {
 // busy key are in one share.
 type total struct {
 	messages, bytes atomic.Int64
-	parked          places // messages that wait for a newer placement
-	relays          places // messages that were passed on
-	steps, refills  turns  // pulls for changes, and for lost copies
+	parked          places  // messages that wait for a newer placement
+	relays          places  // messages that were passed on
+	steps, refills  turns   // pulls for changes, and for lost copies
+	surplus         surplus // of the transfer rate
 }
 
 // places counts how many places of a member its shares have taken.

@@ -36,7 +36,7 @@ func TestPagesTravelOnce(t *testing.T) {
 			}
 			if f, ok := x.Msg.Body.(*Fetched); ok {
 				pages += len(f.Entries)
-				if left := b.receiver.credit; left < -2*pullBytes {
+				if left := b.receiver.credit.bytes; left < -2*pullBytes {
 					t.Fatalf("the receiver fetches although it is %.0f bytes ahead of its rate", -left)
 				}
 			}

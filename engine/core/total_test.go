@@ -1,6 +1,7 @@
 package core
 
 import (
+	"slices"
 	"testing"
 	"time"
 )
@@ -82,15 +83,40 @@ func TestSlowTransfersGoOn(t *testing.T) {
 	c := crowd(Config{}, shares, Stable, "a", "a")[0]
 	c.placement.Rate = rate
 	c.receiver.mayPull()
-	c.receiver.credit = -100
+	c.receiver.credit.bytes = -100
 	began := c.now
 	for !c.receiver.mayPull() {
 		if c.now += 10 * ms; c.now-began > 60_000*ms {
-			t.Fatalf("100 bytes at %d bytes a second are not over after a minute; %v are left", rate/shares, -c.receiver.credit)
+			t.Fatalf("100 bytes at %d bytes a second are not over after a minute; %v are left", rate/shares, -c.receiver.credit.bytes)
 		}
 	}
 	if took := time.Duration(c.now - began); took < 9*time.Second || took > 11*time.Second {
 		t.Errorf("100 bytes at %d bytes a second took %s", rate/shares, took)
+	}
+}
+
+// TestSharesUseTheWholeRate lets some shares pull as fast as they may. Together they must reach the rate
+// and not exceed it, and each one must get at least its part.
+func TestSharesUseTheWholeRate(t *testing.T) {
+	const rate, seconds, size = 1 << 20, 200, 256 << 10
+	answer := []SentCopy{{Has: true, Pages: []Page{{Data: make([]byte, size)}}}}
+	for busy := 1; busy <= Shares; busy++ {
+		cores := crowd(Config{}, Shares, Stable, "a", "a")
+		all, each := 0, make([]int, busy)
+		for now := Time(0); now < seconds*1000*ms; now += 10 * ms {
+			for i, c := range cores {
+				c.placement.Rate = rate
+				c.Step(now, &Tick{}, nil)
+				for i < busy && c.receiver.mayPull() {
+					c.receiver.charge(answer)
+					all, each[i] = all+size, each[i]+size
+				}
+			}
+		}
+		const least, most = rate * seconds * 98 / 100, rate * seconds * 102 / 100
+		if all < least || all > most || slices.Min(each) < least/Shares {
+			t.Errorf("%d shares have pulled %d bytes, want %d to %d; each one: %v", busy, all, least, most, each)
+		}
 	}
 }
 
