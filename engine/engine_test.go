@@ -185,7 +185,7 @@ func TestDeadlines(t *testing.T) {
 func TestPersistBeforeSend(t *testing.T) {
 	g := newGroup()
 	stores := map[string]*memory{}
-	var wrong sync.Map
+	var wrong, commits sync.Map // commits: by owner and operation
 	g.spy = func(m core.Message) {
 		s := stores[m.From]
 		switch b := m.Body.(type) {
@@ -193,9 +193,12 @@ func TestPersistBeforeSend(t *testing.T) {
 			if b.Code == core.CodeOK && s.holds(b.Key).Promised.Less(b.Promised) {
 				wrong.Store(fmt.Sprintf("%s promised %s for %s", m.From, b.Promised, b.Key), true)
 			}
+		case *core.Accept:
+			commits.Store(fmt.Sprint(m.From, b.Op), *b)
 		case *core.Accepted:
-			if b.Code == core.CodeOK && s.holds(b.Key).Stamp.IsZero() {
-				wrong.Store(fmt.Sprintf("%s acknowledged %s", m.From, b.Key), true)
+			sent, _ := commits.Load(fmt.Sprint(m.To, b.Op))
+			if c := sent.(core.Accept); b.Code == core.CodeOK && s.holds(c.Key).Stamp.Less(c.Stamp) {
+				wrong.Store(fmt.Sprintf("%s acknowledged %s of %s", m.From, c.Stamp, c.Key), true)
 			}
 		}
 	}
