@@ -85,6 +85,8 @@ func (m *member) works() bool { return !m.dead && !m.paused && !m.going }
 
 // New starts a cluster in this process, and returns when all members serve. The cluster is closed
 // when the test ends.
+//
+// In a synctest bubble, use -race only with -cpu 1. Otherwise the race detector of Go 1.26 may crash.
 func New(t TB, o Options) *Cluster {
 	t.Helper()
 	if o.Members == 0 {
