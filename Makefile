@@ -10,8 +10,6 @@ LONG := TestDemo\b|TestOverload|TestDiskHangs|TestFailoverTimes
 DIFFERENCES ?= 2
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.11.0
-# In Go 1.26, the race detector crashes when two timers with virtual time fire at once (golang/go#78156). On one processor they cannot.
-RACE := -race -cpu 1
 
 .DEFAULT_GOAL := help
 
@@ -41,13 +39,13 @@ test: ## vet and the tests, about 4 minutes on 2 cores
 
 race: export GORACE = suppressions=$(CURDIR)/.ci/races
 race: ## the tests with the race detector, without those of whole processes
-	$(GO) test $(RACE) -short -p 3 -timeout 40m -skip 'Largest|FullKey|ReplaceCert|Churn|TestFailover$$' $$($(GO) list ./... | grep -v -e /integration -e /simtest -e 'engine/store$$') # those move much data, or make many connections with TLS, at a tenth of the speed
-	$(GO) test -race -short -skip 'Largest|TestPace$$' ./engine/store # on all processors, because it loads keys on each
+	$(GO) test -race -short -p 3 -timeout 40m -skip 'Largest|FullKey|ReplaceCert|Churn|TestFailover$$' $$($(GO) list ./... | grep -v -e /integration -e /simtest) # those move much data, or make many connections with TLS, at a tenth of the speed
 	$(GO) test -race -timeout 30m -run 'TestSim$$' ./engine/simtest -seeds 30
 	$(GO) test ./coordinator -count=1 -run 'TestVirtualClose$$'
 
 lint: ## staticcheck and govulncheck where they can be had, golangci-lint where it is installed
 	test -z "$$(gofmt -l .)"
+	! grep -rn --include=\*.go --exclude-dir=virtualtime --exclude-dir=bench "synctest.Test(" . # use virtualtime.Test
 	if $(GO) run $(STATICCHECK) -version; then $(GO) run $(STATICCHECK) ./...; else echo "staticcheck cannot be fetched here: left out"; fi
 	cd bench && $(GO) vet ./...
 	cd tracing && $(GO) vet ./...
@@ -111,7 +109,7 @@ soak: simtest wholetest ## simulator, from a seed that was not run before, whole
 	$(GO) test -count=1 -timeout 0 ./engine/simtest -upgrades 500
 	$(GO) test -count=1 -timeout 0 ./coordinator
 	CHAINMAIL_SOAK=1 $(GO) test -count=1 -timeout 0 ./chainmailtest
-	$(GO) test $(RACE) -count=1 -timeout 0 -skip 'Largest' ./chainmailtest
+	$(GO) test -race -count=1 -timeout 0 -skip 'Largest' ./chainmailtest
 	CHAINMAIL_SOAK=1 $(GO) test -count=3 -timeout 0 ./integration
 
 ci: ## what .ci/run runs, about 35 minutes on 2 cores; make soak runs what it leaves out

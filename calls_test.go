@@ -17,6 +17,7 @@ import (
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/engine/kinds"
+	"chainmail/internal/virtualtime"
 )
 
 // TestStampsAreUnique lets several callers put a value and then swap it with the stamp that they
@@ -140,7 +141,7 @@ type int64Box struct{ N int64 }
 // If a message may have taken effect, its outcome stays unknown, even if it is sent again and the
 // second attempt is not run.
 func TestOutcomeStaysUnknown(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Durable: true})
 		owner := c.Owner("counter", "a")
 		asker, third := (owner+1)%3, (owner+2)%3
@@ -326,7 +327,7 @@ func waysToWrite() (types []actor.Registered, ways map[string]way) {
 // After a call has returned, the caller may change the bytes that it sent. The committed value must
 // be the one that was sent, even if the context ended while the message was still waiting.
 func TestCallsKeepNoBuffers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		types, ways := waysToWrite()
 		c := chainmailtest.New(t, chainmailtest.Options{Types: types})
 		key := func(typ, what string) string {
@@ -381,7 +382,7 @@ func TestCallsKeepNoBuffers(t *testing.T) {
 // The caller may change the bytes that a call has returned. That must change neither the state nor
 // the answers that the key remembers.
 func TestAnswersShareNothing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		types, ways := waysToWrite()
 		c := chainmailtest.New(t, chainmailtest.Options{Members: 1, Types: types})
 		ctx, want := t.Context(), []byte("as it was sent")

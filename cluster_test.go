@@ -209,6 +209,8 @@ func (l *load) run(t *testing.T, nodes func() []*Node, workers int) {
 		l.wg.Go(func() {
 			for i := w; ; i++ {
 				select {
+				case <-t.Context().Done(): // the test has failed, and the next ones need the processors
+					return
 				case <-l.done:
 					return
 				default:

@@ -17,6 +17,7 @@ import (
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/seam"
+	"chainmail/internal/virtualtime"
 )
 
 // disks are the disks of a cluster's members. slow maps the id of a member to a function that is
@@ -93,7 +94,7 @@ func TestDiskHangs(t *testing.T) {
 		{"copies", true, true}, {"copies", false, false}, {"Raft", true, true}, {"Raft", true, false}, {"Raft", false, true},
 	} {
 		t.Run(fmt.Sprintf("%s,leader=%t,lasts=%t", x.kind, x.leader, x.lasts), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			virtualtime.Test(t, func(t *testing.T) {
 				var d disks
 				c := chainmailtest.New(t, chainmailtest.Options{Durable: true, Config: d.use})
 				i := leaderOf(c)
@@ -140,7 +141,7 @@ func TestDiskHangs(t *testing.T) {
 // TestFailedMemberCloses makes the store of the leader fail. The leader closes itself, without a
 // caller that reacts to Failed. The others serve all keys and elect a new leader.
 func TestFailedMemberCloses(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{})
 		i := leaderOf(c)
 		n, other := c.Node(i), c.Node((i+1)%3)
@@ -170,7 +171,7 @@ func TestFailedMemberCloses(t *testing.T) {
 func TestMajorityLost(t *testing.T) {
 	for _, withLeader := range []bool{true, false} {
 		t.Run(fmt.Sprintf("leader=%t", withLeader), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			virtualtime.Test(t, func(t *testing.T) {
 				c := chainmailtest.New(deaf{t}, chainmailtest.Options{Members: 5})
 				leader := leaderOf(c)
 				dead := []int{(leader + 1) % 5, (leader + 2) % 5, (leader + 3) % 5}
@@ -205,7 +206,7 @@ func (deaf) Errorf(string, ...any) {}
 // TestCloseLeavesBehind closes a member whose disk hangs. Close must return anyway, so that the
 // process can end.
 func TestCloseLeavesBehind(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		var d disks
 		c := chainmailtest.New(deaf{t}, chainmailtest.Options{Durable: true, Members: 1, Config: d.use})
 		n := c.Node(0)
@@ -234,7 +235,7 @@ func hangs(t *testing.T, n *chainmail.Node) bool {
 // TestSlowDisk makes every write of one member slow. The others must not take over its keys for
 // that, unless the disk becomes slow suddenly.
 func TestSlowDisk(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		var d disks
 		c := chainmailtest.New(t, chainmailtest.Options{Durable: true, Config: d.use})
 		n := c.Node(0)
@@ -272,7 +273,7 @@ func TestSlowDisk(t *testing.T) {
 // TestLostOfTwo loses two of five members permanently, with two replicas of each key. After they
 // are declared lost, they can be removed, although some keys have only one replica left.
 func TestLostOfTwo(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Members: 5, Replicas: 2})
 		writeAll(t, c.Node(0), time.Second)
 		c.Kill(3, 4)
@@ -293,7 +294,7 @@ func TestLostOfTwo(t *testing.T) {
 // TestRingLacksMembers removes a member from a ring that is too small without it, and adds another
 // one. An event and the metric show each change.
 func TestRingLacksMembers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{})
 		n, seen := c.Node(0), uint64(0)
 		check := func(when string, want float64, event string) {
@@ -438,7 +439,7 @@ func addresses(n *chainmail.Node, id string) []string {
 func TestStrayWhileCutOff(t *testing.T) {
 	for _, all := range []bool{false, true} {
 		t.Run(fmt.Sprint("all links ", all), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			virtualtime.Test(t, func(t *testing.T) {
 				g := newGroup(t)
 				leader, victim, third := g.three(joinFounders)
 				g.cut(victim, true, leader)
@@ -474,7 +475,7 @@ func TestJoinWhileFounderIsAway(t *testing.T) {
 	for _, away := range []time.Duration{10 * time.Second, 10 * time.Minute} {
 		for _, store := range []string{chainmail.StoreMemory, chainmail.StoreBolt} {
 			t.Run(fmt.Sprintf("%s,%s", away, store), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
+				virtualtime.Test(t, func(t *testing.T) {
 					g := newGroup(t)
 					founder := func(c *chainmail.Config) { c.BootstrapExpect, c.Store = 1, store }
 					joiner := func(c *chainmail.Config) { c.RetryJoin, c.Store = []string{chainmailtest.Address("a")}, store }
@@ -502,7 +503,7 @@ func TestJoinWhileFounderIsAway(t *testing.T) {
 
 // TestMovesWithoutLink restarts a member at another address, from which it cannot reach the leader.
 func TestMovesWithoutLink(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		set := func(c *chainmail.Config) { joinFounders(c); c.Store = chainmail.StoreBolt }
 		leader, away, _ := g.three(set)
@@ -528,7 +529,7 @@ func TestMovesWithoutLink(t *testing.T) {
 func TestRestartWithoutLink(t *testing.T) {
 	for _, store := range []string{chainmail.StoreMemory, chainmail.StoreBolt} {
 		t.Run(store, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			virtualtime.Test(t, func(t *testing.T) {
 				g := newGroup(t)
 				set := func(c *chainmail.Config) { joinFounders(c); c.Store = store }
 				leader, away, third := g.three(set)

@@ -10,7 +10,6 @@ import (
 	"runtime"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"chainmail"
@@ -18,6 +17,7 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/engine/core"
 	"chainmail/internal/api"
+	"chainmail/internal/virtualtime"
 )
 
 // TestLargestState stores a state of the largest allowed size, together with as many answers as a
@@ -112,7 +112,7 @@ func TestLargestChange(t *testing.T) {
 		d.B = make([]byte, n)
 		return d.M.Len(), nil
 	})
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ}, Config: func(_ int, c *chainmail.Config) { c.Limits.State = chainmail.MaxMessage }})
 		if n, err := fill.Ask(t.Context(), c, "k", 60_000); n != 60_000 || err != nil {
 			t.Fatal(n, err)
@@ -201,7 +201,7 @@ func TestFullKeyIsTakenOver(t *testing.T) {
 		}
 		return d.M.Len(), nil
 	})
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ}})
 		have := 0
 		for {

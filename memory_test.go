@@ -6,7 +6,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"chainmail"
@@ -14,6 +13,7 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/internal/memory"
 	"chainmail/internal/seam"
+	"chainmail/internal/virtualtime"
 )
 
 // useMemory makes a member believe that its process uses this many of 100 MiB.
@@ -30,7 +30,7 @@ func useMemory(member int, used *atomic.Uint64) func(int, *chainmail.Config) {
 
 // A member with too little memory copies no keys of the ranges that it gains until it has more.
 func TestNoMemoryToFill(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		const enough, scarce, wait = 50, 97, 10 * time.Second
 		var used atomic.Uint64
 		used.Store(enough)
@@ -54,7 +54,7 @@ func TestNoMemoryToFill(t *testing.T) {
 // A member with little memory left refuses callers, here and on other members, and tells them what
 // to do. It still stores what the owners of other keys send, and deletes values.
 func TestLittleMemory(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		const enough, low = 50, 92
 		var used atomic.Uint64
 		used.Store(enough)

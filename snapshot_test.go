@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/internal/virtualtime"
 )
 
 type alarm struct{ Set, Rung int }
@@ -51,7 +51,7 @@ func bring(t *testing.T, from, to *chainmailtest.Cluster, typ string, overwrite 
 // A key that comes back in another cluster has its reminder, and knows the requests that it has run.
 // For the time until it forgets them, the time between backup and restore does not count.
 func TestRestoredKeysAreWhole(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		types := []actor.Registered{alarms}
 		from, to := chainmailtest.New(t, chainmailtest.Options{Types: types}), chainmailtest.New(t, chainmailtest.Options{Types: types, Members: 1})

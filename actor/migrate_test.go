@@ -12,13 +12,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/internal/api"
+	"chainmail/internal/virtualtime"
 )
 
 // The earlier program keeps a balance as a number. The later one keeps it as text, which cannot read
@@ -168,7 +168,7 @@ func (a *accounts) converted(typ actor.Registered, key string, cents int) {
 // During a rolling upgrade, all keys can be used, and each is converted once. Idle keys are converted
 // after that, without many activations.
 func TestMigrateWhileUpgrading(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		const keys = 300
 		a, typ := startAccounts(t, keys), later(nil)
 		sums := map[string]int{}
@@ -200,7 +200,7 @@ func TestMigrateWhileUpgrading(t *testing.T) {
 
 // The owner dies while it converts a key. The next owner converts the state, which is still whole.
 func TestMigrateWhileOwnerDies(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		var first atomic.Bool
 		begun, end := make(chan bool), make(chan bool)
 		typ := later(func(cents int) error {
@@ -235,7 +235,7 @@ func TestMigrateWhileOwnerDies(t *testing.T) {
 // A Migrate that fails changes nothing. The error names the key, the key can be found, and a better
 // program converts it.
 func TestMigrateFails(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		a := startAccounts(t, 20)
 		a.upgrade(later(func(cents int) error {
 			if cents == 350 {
@@ -270,7 +270,7 @@ func TestMigrateFails(t *testing.T) {
 // A member with the earlier program has to take over a converted key. It does not touch the state,
 // and says what to do.
 func TestEarlierProgramKeepsConvertedState(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		a, typ := startAccounts(t, 0), later(nil)
 		key := keyOwnedBy(a.Cluster, "account", 0)
 		a.add(key, 100, 100)

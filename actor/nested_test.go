@@ -11,13 +11,13 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/internal/api"
+	"chainmail/internal/virtualtime"
 )
 
 // classes are all classes of a call's error, by their codes.
@@ -73,7 +73,7 @@ func newErrands(name string, f actor.Failure) (*actor.Type[errands], *actor.Meth
 // If a handler returns the error of a call, the error keeps its class, through any number of
 // members and actors, and over HTTP.
 func TestNestedErrorsKeepTheirClass(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		undo, run := newErrands("errands", actor.Undo)
 		keep, runKeep := newErrands("errands-keep", actor.Keep)
 		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{undo, keep}})
@@ -153,7 +153,7 @@ func TestNestedUnknownOutcomeIsNotRepeated(t *testing.T) {
 		defer done()
 		return actor.Node(ctx).(*chainmail.Node).Counter().Add(short, to, 1)
 	})
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ}})
 		from, to := keyOwnedBy(c, "payer", 0), keyOwnedBy(c, "counter", 1)
 		if _, err := pay.Ask(t.Context(), c.Node(0), from, to); err != nil {
@@ -182,7 +182,7 @@ func TestCallsTellWhyTheyEnded(t *testing.T) {
 		return s.N, nil
 	})
 	look := actor.Query(typ, "look", func(_ context.Context, s *errands, d time.Duration) (int, error) { time.Sleep(d); return s.N, nil })
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ}})
 		causes := []error{context.Canceled, context.DeadlineExceeded, chainmail.ErrClosed}
 		check := func(what string, err, class, cause error) {
@@ -257,7 +257,7 @@ func TestWhatStaysIsTold(t *testing.T) {
 		},
 	} {
 		for asker := range 3 {
-			synctest.Test(t, func(t *testing.T) {
+			virtualtime.Test(t, func(t *testing.T) {
 				var added atomic.Int64
 				typ := actor.NewType("payer", actor.Options[errands]{})
 				pay := actor.Handle(typ, "pay", func(ctx context.Context, _ *errands, to string) (int64, error) {
@@ -320,7 +320,7 @@ func TestFailedCallCountsAsReached(t *testing.T) {
 func TestSecondRunDoesNotSpeakForTheFirst(t *testing.T) {
 	for class, want := range map[string]error{"unavailable": chainmail.ErrUnknownOutcome, "overloaded": chainmail.ErrUnknownOutcome, "rejected": chainmail.ErrUnknownOutcome,
 		"not-found": chainmail.ErrNotFound} {
-		synctest.Test(t, func(t *testing.T) {
+		virtualtime.Test(t, func(t *testing.T) {
 			runs := 0
 			typ := actor.NewType("payer", actor.Options[errands]{})
 			pay := actor.Handle(typ, "pay", func(ctx context.Context, _ *errands, to string) (int64, error) {

@@ -8,12 +8,13 @@ import (
 	"time"
 
 	"chainmail/chainmailtest"
+	"chainmail/internal/virtualtime"
 )
 
 // TestChurnLeavesNothing lets members come and go, and writes, reads and deletes keys. Some minutes
 // later no copies and no activations may be left, and the number of goroutines may not grow.
 func TestChurnLeavesNothing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Members: 3})
 		goroutines := map[int]int{}
 		for round := range 9 {

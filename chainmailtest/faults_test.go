@@ -8,7 +8,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -16,6 +15,7 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/internal/virtualtime"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -23,7 +23,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // inBubble runs a test with a cluster in virtual time.
 func inBubble(t *testing.T, o chainmailtest.Options, f func(t *testing.T, c *chainmailtest.Cluster)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) { f(t, chainmailtest.New(t, o)) })
+	virtualtime.Test(t, func(t *testing.T) { f(t, chainmailtest.New(t, o)) })
 }
 
 // clients read and change counters through running members until stop, and record what they see.

@@ -3,15 +3,15 @@ package chainmailtest_test
 import (
 	"fmt"
 	"testing"
-	"testing/synctest"
 
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
+	"chainmail/internal/virtualtime"
 )
 
 // A member whose log is behind still plans with what the last command has changed.
 func TestPlanAfterCommand(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{})
 		for i := range c.Len() {
 			log := c.Node(i).Coordinator()

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"chainmail"
@@ -17,6 +16,7 @@ import (
 	"chainmail/engine/core"
 	"chainmail/engine/store"
 	"chainmail/internal/seam"
+	"chainmail/internal/virtualtime"
 )
 
 // pauses measures how long keys did not answer.
@@ -87,7 +87,7 @@ func TestRestartsPauseNothing(t *testing.T) {
 	}
 	for _, x := range some(pause{true, 0}, pause{false, time.Minute}, pause{true, time.Minute}, pause{false, 0}) {
 		t.Run(fmt.Sprintf("durable %t away %s", x.durable, x.away), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			virtualtime.Test(t, func(t *testing.T) {
 				c := chainmailtest.New(t, chainmailtest.Options{Durable: x.durable})
 				for i := range c.Len() {
 					p := write(c, 8)
@@ -129,7 +129,7 @@ func (s slowStore) Apply(ctx context.Context, puts []core.Put, placement *core.P
 // after 125 ms, so a single restart may take that much longer.
 func TestRestartsOnSlowDisks(t *testing.T) {
 	slow := func(s store.Store) store.Store { return slowStore{s, 20 * time.Millisecond} }
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Durable: true, Config: func(_ int, c *chainmail.Config) { seam.Set(c, seam.Seams{Disk: slow}) }})
 		for i := range c.Len() {
 			p := write(c, 32)
@@ -164,7 +164,7 @@ func TestComesBackAfterRemoval(t *testing.T) {
 			"killed":  func(c *chainmailtest.Cluster) { c.Kill(1); c.Remove(1) },
 		} {
 			t.Run(fmt.Sprintf("%s durable %t", name, durable), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
+				virtualtime.Test(t, func(t *testing.T) {
 					c := chainmailtest.New(t, chainmailtest.Options{Durable: durable, Members: 4})
 					kv := c.Node(0).KV()
 					put := func(key, value string) {
@@ -212,7 +212,7 @@ func TestComesBackAfterRemoval(t *testing.T) {
 // restart.
 func TestComesBackWhileItIsForgotten(t *testing.T) {
 	for _, durable := range []bool{true, false} {
-		synctest.Test(t, func(t *testing.T) {
+		virtualtime.Test(t, func(t *testing.T) {
 			c := chainmailtest.New(t, chainmailtest.Options{Durable: durable, Members: 4})
 			placed := func(n int) {
 				t.Helper()
@@ -278,7 +278,7 @@ func TestCloseFinishesWhatRuns(t *testing.T) {
 // A member that does not answer stays marked as down, also if a member that has just started
 // becomes the leader. Such a leader does not know yet who answers.
 func TestSilentMemberStaysDown(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Members: 5, Durable: true, Heartbeat: 200 * time.Millisecond})
 		const silent = 4
 		id, others := c.Node(silent).ID(), []int{0, 1, 2, 3}

@@ -3,11 +3,11 @@ package chainmailtest_test
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/internal/virtualtime"
 )
 
 type alarm struct{ Rang time.Time }
@@ -28,7 +28,7 @@ func newAlarm() (t *actor.Type[alarm], set *actor.Method[time.Duration, actor.No
 func TestReminderInVirtualTime(t *testing.T) {
 	real := time.Now()
 	defer func() { t.Log("real", time.Since(real)) }()
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		typ, set, rang := newAlarm()
 		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ}})
 		ctx, due := t.Context(), time.Now().Add(time.Hour)

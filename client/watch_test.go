@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/client"
+	"chainmail/internal/virtualtime"
 )
 
 type diary struct {
@@ -22,7 +22,7 @@ type diary struct {
 // TestWatch watches keys while their owner dies and all members are replaced. Every change must be
 // seen once and in order, also after a pause.
 func TestWatch(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		diaries := actor.NewType("diary", actor.Options[diary]{})
 		write := actor.Handle(diaries, "write", func(_ context.Context, d *diary, line string) (int, error) {
 			d.Last = line
@@ -95,7 +95,7 @@ func within(t *testing.T, d time.Duration) context.Context {
 // TestWatchValue watches a value that is deleted, and continues with a stamp that the key does not
 // know any more.
 func TestWatchValue(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{})
 		kv, ctx := c.Client().KV(), t.Context()
 		first, err := kv.Put(ctx, "k", []byte("1"))
@@ -144,7 +144,7 @@ func TestWatchValue(t *testing.T) {
 
 // TestCloseWithWatchers checks that a member that closes does not wait for its watchers.
 func TestCloseWithWatchers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{})
 		n, ended := c.Node(0), make(chan error)
 		for k := range 10 {

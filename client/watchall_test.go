@@ -10,7 +10,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"chainmail"
@@ -18,6 +17,7 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/client"
 	"chainmail/internal/fields"
+	"chainmail/internal/virtualtime"
 )
 
 // pulled returns a function that waits for the next event.
@@ -51,7 +51,7 @@ func put(t *testing.T, x *client.Client, key string, value []byte) {
 // Each member dies once, and then all are replaced. A watcher sees every change once and in order,
 // also if it continues with a token.
 func TestWatchAll(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{})
 		x := c.Client()
 		sums := map[string]int64{}
@@ -99,7 +99,7 @@ func TestWatchAll(t *testing.T) {
 
 // While a watcher gets the present states, more changes happen than a feed keeps.
 func TestWatchAllLargestValues(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		x := chainmailtest.New(t, chainmailtest.Options{}).Client()
 		put(t, x, "a", nil)
 		token := pulled(t, x.KV().WatchAll(within(t, time.Second), "", ""))().Token
@@ -127,7 +127,7 @@ func TestWatchAllLargestValues(t *testing.T) {
 
 // Watching wakes no actor, and an actor that is busy does not hold up the changes of others.
 func TestWatchAllLeavesActorsAlone(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		type room struct{ Visits int }
 		rooms := actor.NewType("room", actor.Options[room]{Idle: time.Second, OnActivate: func(_ context.Context, r *room) error { r.Visits++; return nil }})
 		stay := actor.Handle(rooms, "stay", func(ctx context.Context, r *room, d time.Duration) (actor.None, error) {
@@ -166,7 +166,7 @@ func TestWatchAllLeavesActorsAlone(t *testing.T) {
 
 // A feed ends an hour after its last watcher. Its tokens mean nothing to the next feed.
 func TestWatchAllEnds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Members: 1})
 		x := c.Client()
 		put(t, x, "a", nil)
@@ -190,7 +190,7 @@ func TestWatchAllEnds(t *testing.T) {
 
 // A client cannot get around permissions and interceptors by sending the messages of a feed itself.
 func TestWatchAllRefuses(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		x := chainmailtest.New(t, chainmailtest.Options{Members: 1, Config: func(_ int, c *chainmail.Config) {
 			c.AllowClient = func(_, _ string) func(typ, method string) bool {
 				return func(typ, _ string) bool { return typ != "counter" }
@@ -225,7 +225,7 @@ func TestWatchAllRefuses(t *testing.T) {
 // States that are too large for the feed alternate with small ones. The watcher is late, so it reads
 // later states in their place. The key must not go back in time after that.
 func TestWatchAllLargeStates(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		type file struct {
 			Writes int
 			Data   []byte
@@ -255,7 +255,7 @@ func TestWatchAllLargeStates(t *testing.T) {
 
 // Keys are any bytes, and a prefix may end in the middle of a letter.
 func TestWatchAllAnyBytes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		x := chainmailtest.New(t, chainmailtest.Options{Members: 1}).Client()
 		put(t, x, "ka", nil)
 		put(t, x, "k\xc3\xa4", nil)

@@ -12,7 +12,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"chainmail"
@@ -25,6 +24,7 @@ import (
 	"chainmail/internal/memory"
 	"chainmail/internal/report"
 	"chainmail/internal/seam"
+	"chainmail/internal/virtualtime"
 )
 
 // scene is a cluster in virtual time. The command line reaches its members without a network.
@@ -252,7 +252,7 @@ func TestStuckChange(t *testing.T) {
 	} {
 		t.Run(x.name, func(t *testing.T) {
 			now := time.Now()
-			synctest.Test(t, func(t *testing.T) {
+			virtualtime.Test(t, func(t *testing.T) {
 				// Raft's metrics are global. They would count through all the years until the next test with real time.
 				time.Sleep(time.Until(now))
 				x.test(t)
@@ -321,7 +321,7 @@ func (x *stuck) test(t *testing.T) {
 // A change that replaces the running one asks about all members that will leave, not only about its own.
 func TestRetargetNamesAllThatLeave(t *testing.T) {
 	now := time.Now()
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(now)) // as in TestStuckChange
 		s := &scene{t: t, Cluster: chainmailtest.New(t, chainmailtest.Options{Members: 5})}
 		s.fill(100 << 10)

@@ -2,17 +2,18 @@ package coordinator
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"chainmail/internal/virtualtime"
 )
 
 // TestStrayFailures checks that late failures of old heartbeats are ignored. Heartbeats to a member
 // that hung may fail after it was removed, or after the leader has changed. They say nothing about
 // a member that has taken its place.
 func TestStrayFailures(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		h := health{silent: map[string]time.Time{}, ended: map[string]time.Time{}, strays: map[string]int{}}
 		before := time.Now()
 		failed := func(contact time.Time) {

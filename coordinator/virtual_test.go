@@ -20,6 +20,7 @@ import (
 	"go.uber.org/goleak"
 
 	"chainmail/coordinator/membership"
+	"chainmail/internal/virtualtime"
 )
 
 // The tests of this file run real Raft nodes with production's timeouts on a virtual clock. In a
@@ -59,7 +60,7 @@ func virtual(t *testing.T, runs int, f func(c *cluster, r *rand.Rand)) {
 			//lint:ignore SA1019 the only way to set the seed of Raft's timeouts
 			oldrand.Seed(int64(seed))
 			before := goleak.IgnoreCurrent()
-			synctest.Test(t, func(t *testing.T) {
+			virtualtime.Test(t, func(t *testing.T) {
 				f(makeCluster(t, defaultHeartbeat, 50*time.Millisecond, virtualPatience, virtualLife), rand.New(rand.NewPCG(seed, 0)))
 			})
 			if err := goleak.Find(before); err != nil { // the bubble has found those that wait for ever

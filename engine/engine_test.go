@@ -8,7 +8,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -16,6 +15,7 @@ import (
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
 	"chainmail/engine/wire"
+	"chainmail/internal/virtualtime"
 	"chainmail/ring"
 )
 
@@ -158,7 +158,7 @@ func TestThreeMembers(t *testing.T) {
 // virtual: if a busy machine stopped the core for 20 ms, it would not know the reason, and the
 // caller would get "unknown outcome".
 func TestDeadlines(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		e := newGroup().start(t, "a", nil)
 		const patience = 200 * time.Millisecond
 		ask := func(key string) core.Result {

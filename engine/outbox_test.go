@@ -11,6 +11,7 @@ import (
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
 	"chainmail/engine/wire"
+	"chainmail/internal/virtualtime"
 )
 
 // Messages of a lane arrive complete and in order, whatever else is sent. Each frame keeps the
@@ -81,7 +82,7 @@ func TestOutboxKeepsTheOrder(t *testing.T) {
 // What several callers of one member ask for together is committed and answered together: one frame
 // goes to each replica, one comes back from it, and one has all answers.
 func TestOneFrameForATurn(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) { // time stands still, so no frame leaves early
+	virtualtime.Test(t, func(t *testing.T) { // time stands still, so no frame leaves early
 		g := newGroup()
 		var mu sync.Mutex
 		owners := map[string][]core.Key{}

@@ -6,17 +6,17 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/internal/virtualtime"
 )
 
 // TestManyDeadlines lets many calls expire at the same instant. The core answers only some of them
 // in one step. All must soon learn why they failed, which only the core knows.
 func TestManyDeadlines(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		e := newGroup().start(t, "a", nil)
 		ctx, done := context.WithTimeout(t.Context(), time.Second)
 		defer done()

@@ -15,6 +15,7 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/internal/virtualtime"
 )
 
 // startProbe starts a member that owns all keys, with a kind "probe" whose handler is f.
@@ -207,7 +208,7 @@ func (stuck) Apply(ctx context.Context, _ []core.Put, _ *core.Placement) error {
 // A slow store stops the loop. It does not hold up a caller beyond its deadline, nor a caller
 // without one, and Close still returns in time.
 func TestCallersOfAStuckStore(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		e := startProbe(t, func(string) error { return nil }, func(c *Config) { c.Store = stuck{} })
 		synctest.Wait()
 		e.commits.mu.Lock()
@@ -248,7 +249,7 @@ func TestCallersOfAStuckStore(t *testing.T) {
 
 // Few effects with large pages also make the core wait for a slow store.
 func TestStoreIsBehindByBytes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		e := startProbe(t, func(string) error { return nil }, func(c *Config) { c.Store = stuck{} })
 		queue := func(size int) {
 			e.workers[0].turn.Lock()
@@ -288,7 +289,7 @@ func TestPanicOfTheCore(t *testing.T) {
 
 // After Attend, no call of a client waits for a tick, however many there are at each worker.
 func TestAttendNeedsNoTick(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		e := startProbe(t, func(string) error { return nil }, func(c *Config) { c.Workers = 4 })
 		synctest.Wait()
 		for calls := range 20 {

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"chainmail/internal/virtualtime"
 )
 
 // These tests run in virtual time over connections in memory: minutes take milliseconds, and times
@@ -48,7 +50,7 @@ func lasts(c net.Conn) time.Duration {
 }
 
 func TestSlowHandshakesAreClosedInTime(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		n, ca := inMemory(t), newAuthority(t)
 		b := n.start("b", &recorder{})
 		s := n.start("s", &recorder{}, secured(ca.config(ca.issue("chainmail://prod/member/s", virtual))))
@@ -97,7 +99,7 @@ func TestSlowHandshakesAreClosedInTime(t *testing.T) {
 
 // A connection that sends nothing, or half a frame, after its HELLO is dead after 45 s.
 func TestSilentConnectionsAreClosedInTime(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		n := inMemory(t)
 		b := n.start("b", &recorder{})
 		one := appendFrame(nil, frame{kind: 1, payload: make([]byte, 100)})
@@ -130,7 +132,7 @@ func TestSilentConnectionsAreClosedInTime(t *testing.T) {
 
 // Pings keep idle connections open. Requests may take longer than any of the time limits.
 func TestIdleConnectionsLive(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		n := inMemory(t)
 		n.start("b", &recorder{onRequest: func(ctx context.Context, _ Peer, _ uint8, p []byte) ([]byte, error) {
 			select {
@@ -171,7 +173,7 @@ func TestBusyConnectionsLive(t *testing.T) {
 		"full":        {1, 3, 8000},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			virtualtime.Test(t, func(t *testing.T) {
 				n := inMemory(t)
 				var a *member
 				var got atomic.Int64
@@ -204,7 +206,7 @@ func TestBusyConnectionsLive(t *testing.T) {
 
 // A slow connection is not a dead one.
 func TestSlowLine(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		n := inMemory(t)
 		b := n.start("b", &recorder{})
 		a := n.start("a", &recorder{})
@@ -245,7 +247,7 @@ func TestDeadPeersAreSeenInTime(t *testing.T) {
 		want  time.Duration
 	}{"takes nothing": {false, writeTimeout}, "answers no ping": {true, deadAfter}} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			virtualtime.Test(t, func(t *testing.T) {
 				n := inMemory(t)
 				l := n.listen("b")
 				n.place("b", "b")
@@ -312,7 +314,7 @@ func TestNoRetryStorm(t *testing.T) {
 		"no cluster yet":  {spoil: func(i *Identity) { i.ClusterID = "" }, least: 150, most: 320},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			virtualtime.Test(t, func(t *testing.T) {
 				n := inMemory(t)
 				a := n.start("a", &recorder{})
 				if c.gone {
@@ -334,7 +336,7 @@ func TestNoRetryStorm(t *testing.T) {
 
 // Frames sent while a member starts are not lost.
 func TestSendBeforeTheMemberListens(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		n := inMemory(t)
 		a := n.start("a", &recorder{})
 		n.place("b", "b")
@@ -353,7 +355,7 @@ func TestSendBeforeTheMemberListens(t *testing.T) {
 // When a working connection fails, it is replaced at the next send and not earlier, without a
 // pause.
 func TestReconnectAtOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		n := inMemory(t)
 		a, b := n.start("a", &recorder{}), n.start("b", &recorder{})
 		count := dials(a)
@@ -387,7 +389,7 @@ func TestReconnectAtOnce(t *testing.T) {
 // Frames that were queued when a connection failed are lost, and the sender was told so. They must
 // not arrive later.
 func TestNothingComesAfterItsLossWasReported(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		n := inMemory(t)
 		a := n.start("a", &recorder{})
 		n.place("b", "b")
@@ -418,7 +420,7 @@ func TestNothingComesAfterItsLossWasReported(t *testing.T) {
 // If the dialer does not renew a Raft connection, the listener ends it a few minutes later, so that
 // no certificate stays in use for longer.
 func TestOldRaftConnectionsAreClosed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		n, ca := inMemory(t), newAuthority(t)
 		a := n.start("a", &recorder{}, secured(ca.config(ca.issue("chainmail://prod/member/a", virtual))))
 		b := n.start("b", &recorder{}, secured(ca.config(ca.issue("chainmail://prod/member/b", virtual))))

@@ -6,10 +6,11 @@ import (
 	"math/rand/v2"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
+
+	"chainmail/internal/virtualtime"
 )
 
 // Close returns in time at any moment, with all kinds of traffic in both directions, and leaves no
@@ -150,7 +151,7 @@ func TestCloseEndsCallers(t *testing.T) {
 // Close does not wait until all frames that were read ahead are handled, because that could take
 // long.
 func TestCloseWithFramesReadAhead(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		n := inMemory(t)
 		b := n.start("b", &recorder{onFrame: func(heard) { time.Sleep(50 * time.Millisecond) }})
 		c := n.shakeMemory(b.addr, ClassMessages, "x")

@@ -11,8 +11,9 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"chainmail/internal/virtualtime"
 )
 
 // texts returns the frames that a member has received.
@@ -134,7 +135,7 @@ func TestSocketTakesAPart(t *testing.T) {
 // A ping that becomes due while a sender writes must not end up in the middle of the sender's
 // frame.
 func TestPingAfterASendersFrame(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		n := inMemory(t)
 		var conn net.Conn
 		a, b, p := joined(t, n, &recorder{}, func(_ *member, c *Config) {

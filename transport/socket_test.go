@@ -8,8 +8,9 @@ import (
 	"net"
 	"regexp"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"chainmail/internal/virtualtime"
 )
 
 func tcpPair(t testing.TB) (near, far *net.TCPConn) {
@@ -91,7 +92,7 @@ func TestSocketMovesMuch(t *testing.T) {
 }
 
 func TestTimerRunsOnlyWithTraffic(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		var tr wakeup
 		for range 2 {
 			for i := range 10 {

@@ -2,13 +2,14 @@ package store
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"chainmail/internal/virtualtime"
 )
 
 // Writes that could fill the journal immediately last until a slow checkpoint ends. None waits for long.
 func TestPace(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		const steps, size = 100, 1000
 		p := pace{moved: make(chan struct{}, 1)}
 		p.set(1, 1)

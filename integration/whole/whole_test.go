@@ -5,10 +5,11 @@ import (
 	"fmt"
 	"os"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+
+	"chainmail/internal/virtualtime"
 )
 
 var (
@@ -46,7 +47,7 @@ func runSeed(t *testing.T, seed uint64) {
 	if *logs {
 		log = hclog.New(&hclog.LoggerOptions{Level: hclog.Debug, Output: os.Stderr})
 	}
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		virtual := time.Now()
 		if wrong := Run(t, s, log); wrong != "" {
 			t.Errorf("%s\n%sagain: go test ./integration/whole -run 'TestWhole$' -start %d -seeds 1 -logs", wrong, s, seed)

@@ -5,7 +5,8 @@ import (
 	"net/http"
 	"slices"
 	"testing"
-	"testing/synctest"
+
+	"chainmail/internal/virtualtime"
 )
 
 // hanging members send one event, and then nothing any more. The event tells what they were asked.
@@ -23,7 +24,7 @@ func (hanging) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 func TestWatchLeavesSilentMember(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		inside := &http.Transport{}
 		inside.RegisterProtocol("inside", hanging{})
 		c := NewClient([]string{"inside://a", "inside://b"}, "", inside)

@@ -3,18 +3,18 @@ package calls
 import (
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"chainmail/engine"
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/internal/virtualtime"
 )
 
 // Calls are found in the minute in which they ended, for an hour. Errors of the application do not
 // count as failed.
 func TestMinutes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		m := NewMeasures(nil)
 		call := func(n int, took time.Duration, err error) {
 			for range n {

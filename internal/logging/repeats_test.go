@@ -7,18 +7,18 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail/internal/seldom"
+	"chainmail/internal/virtualtime"
 )
 
 // However often a warning or an error is repeated, the log gets a few lines an hour. It gets every
 // other line, and the number of those left out.
 func TestRepeatsAreFew(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		var text bytes.Buffer
 		l := Seldom(New(slog.New(slog.NewTextHandler(&text, &slog.HandlerOptions{AddSource: true})))).Named("raft")
 		for i := range 24 * 3600 {
@@ -40,7 +40,7 @@ func TestRepeatsAreFew(t *testing.T) {
 
 // Each member, peer and key has its own limit, also if their names differ only in a number.
 func TestRepeatsAboutOthers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		for _, c := range []struct {
 			key           string
 			first, second any

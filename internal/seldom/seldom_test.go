@@ -2,12 +2,13 @@ package seldom
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"chainmail/internal/virtualtime"
 )
 
 func TestGate(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		var g Gate
 		for i, want := range []bool{true, false, false, true, false} { // at 0, 4, 8, 12 and 16 seconds
 			if got := g.Pass(10 * time.Second); got != want {
