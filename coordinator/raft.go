@@ -55,7 +55,7 @@ func (l layer) Dial(id raft.ServerAddress, timeout time.Duration) (net.Conn, err
 	}
 	if memberOf(conn) != string(id) {
 		conn.Close()
-		return nil, fmt.Errorf("member %s is expected at %s, and %q answers", id, s.Address, memberOf(conn))
+		return nil, noConnection{fmt.Errorf("member %s is expected at %s, and %q answers", id, s.Address, memberOf(conn))}
 	}
 	return conn, nil
 }

@@ -39,8 +39,10 @@ func (t redialing) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *r
 	}
 }
 
-// mayRetry reports whether Raft still sends the log of a term to a member. It returns false once a
-// transfer of the leadership has begun. That may wait for this call, and Raft takes no entries meanwhile.
+// mayRetry reports whether Raft still sends the log of a term to a member.
+//
+// After an attempt to transfer the leadership, it returns false for the rest of the term. Even a transfer
+// that has timed out may wait for AppendEntries to return, and Raft takes no entries meanwhile.
 func (t redialing) mayRetry(id raft.ServerID, term uint64) bool {
 	_, listed := t.c.server(string(id))
 	return listed && t.c.IsLeader() && t.c.raft.CurrentTerm() == term && t.c.transferred.Load() != term

@@ -17,6 +17,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/hashicorp/raft"
 	"go.uber.org/goleak"
 
 	"chainmail/coordinator/membership"
@@ -174,6 +175,33 @@ func TestVirtualDetector(t *testing.T) {
 			c.pass(settle)
 		}
 	})
+}
+
+// TestVirtualRedialEnds sends the log to a member that is cut off. The attempt must go on until the leader
+// has a reason to give up, and must end then.
+func TestVirtualRedialEnds(t *testing.T) {
+	for name, reason := range map[string]func(c *cluster, leader *member, id string){
+		"removed":  func(_ *cluster, l *member, id string) { l.raft.RemoveServer(raft.ServerID(id), 0, 0) },
+		"deposed":  func(c *cluster, l *member, _ string) { c.net.isolate(addrOf(l.id)) },
+		"transfer": func(_ *cluster, l *member, _ string) { l.transferred.Store(l.raft.CurrentTerm()) },
+	} {
+		virtual(t, 1, func(c *cluster, _ *rand.Rand) {
+			c.grown(names(3)...)
+			l, id := c.leader(), c.follower().id
+			c.net.isolate(addrOf(id))
+			c.eventually(id+" is marked down", func() bool { return l.down(id) })
+			ended := make(chan error, 1)
+			go func() {
+				req := &raft.AppendEntriesRequest{Term: l.raft.CurrentTerm(), PrevLogEntry: 1}
+				ended <- redialing{serialTransport{l.netTransport, nil}, l.local}.AppendEntries(raft.ServerID(id), "", req, new(raft.AppendEntriesResponse))
+			}()
+			if c.pass(10 * defaultHeartbeat); len(ended) > 0 {
+				c.t.Fatalf("the attempt has ended without a reason: %v", <-ended)
+			}
+			reason(c, l, id)
+			c.within(0, 3*defaultHeartbeat, name+": the attempt ends", func() bool { return len(ended) > 0 })
+		})
+	}
 }
 
 // TestVirtualComesBack brings back a member that was down, or nearly so. It must not be marked down

@@ -38,7 +38,6 @@ type held struct {
 	tried  time.Duration // as in Execute, on arrival
 	came   Time
 	until  Time // it is answered by then, run or not, so that the caller still waits
-	waited bool // for a change, see owner.wait
 }
 
 // age returns how long ago a request was first made, or 0 for the first time. A request that is

@@ -119,7 +119,7 @@ type Accept struct {
 // CodeMoved or CodeStale.
 type Accepted struct {
 	Op       uint64
-	Key      Key // may be zero with CodeOK, like Promised
+	Key      Key // Key and Promised may be zero with CodeOK
 	Code     Code
 	Promised Epoch
 	Ahead    bool // the callers have got the answers sent ahead

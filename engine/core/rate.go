@@ -19,7 +19,7 @@ type surplus struct {
 	bytes float64
 }
 
-// surplusSeconds is how much of the rate the surplus holds. It has to last until the next tick.
+// surplusSeconds is how many seconds of the rate the surplus holds. It has to last until the next tick.
 const surplusSeconds = 0.1
 
 // earn brings the credit up to date.
@@ -33,11 +33,12 @@ func (r *receiver) earn() {
 	s := &r.total.surplus
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.bytes = min(s.bytes, rate*surplusSeconds)
 	c.bytes, c.earned = min(has, float64(r.each(rateBurst))), r.now
 	if has < 0 {
 		c.bytes = min(has+s.bytes, 0)
 	}
-	s.bytes = min(s.bytes+has-c.bytes, rate*surplusSeconds)
+	s.bytes += has - c.bytes
 }
 
 func (c *credit) forgive() { c.bytes = max(c.bytes, 0) }

@@ -30,16 +30,18 @@ func (o *owner) wait(a *activation, x *pendingAnswer) {
 	o.held++
 	o.waiting++
 	o.heldBytes += h.size()
-	if !h.waited {
-		// "Nothing is new" is the usual answer, so it must arrive in time on a slow network, too.
-		h.waited, h.until = true, min(h.until-(h.until-h.came)/8, h.came.Add(waitMost))
-	}
+	h.until = min(h.until, h.came.Add(2*waitMost)) // leaves time to run it once more
 	a.waiting = append(a.waiting, h)
 	if x.writes || a.stamp != x.result.Stamp {
 		o.resume(a)
 	}
+	o.timers.set(h.waitEnd(), timer{kind: timerHeld, id: a.id})
 	o.watchHeld(a, h)
 }
+
+// waitEnd returns when a message stops waiting for a change. "Nothing is new" is the usual answer, so
+// it must arrive in time on a slow network, too.
+func (h *held) waitEnd() Time { return min(h.until-(h.until-h.came)/8, h.came.Add(waitMost)) }
 
 // resume puts the messages that wait for a change into the mailbox, to run them again.
 func (o *owner) resume(a *activation) {
@@ -54,7 +56,7 @@ func (o *owner) resume(a *activation) {
 func (o *owner) expireWaiting(a *activation) {
 	keep := a.waiting[:0]
 	for _, h := range a.waiting {
-		if h.until > o.now {
+		if h.waitEnd() > o.now {
 			keep = append(keep, h)
 			continue
 		}

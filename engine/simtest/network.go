@@ -314,6 +314,9 @@ func brief(b core.Body) string {
 	case *core.Accept:
 		return fmt.Sprintf("accept %s %s prev %s full %v op %x", b.Key, b.Stamp, b.Prev, b.Full, b.Op)
 	case *core.Accepted:
+		if b.Code == core.CodeOK {
+			return fmt.Sprintf("accepted op %x", b.Op)
+		}
 		return fmt.Sprintf("accepted %s %s promised %s op %x", b.Key, b.Code, b.Promised, b.Op)
 	case *core.Confirm:
 		return fmt.Sprintf("confirm %s %s op %x", b.Key, b.Epoch, b.Op)

@@ -12,8 +12,8 @@ func openDisk(path string) (*os.File, error) {
 	return os.OpenFile(path, os.O_RDONLY|syscall.O_DIRECT, 0)
 }
 
-// surelySame is a short cut for same. It does not ask for the times of the file. Since Linux 6.13, that
-// makes the next write note a more exact time, in the journal of the file system.
+// surelySame is a short cut for same. It returns false if it cannot tell. Unlike os.Stat, it leaves
+// out the times of the file. Since Linux 6.13, asking for them slows down the next write.
 func surelySame(path string, file os.FileInfo, size int64) bool {
 	const wanted = unix.STATX_INO | unix.STATX_SIZE
 	var is unix.Statx_t

@@ -211,7 +211,7 @@ func (w *walk) tree(id uint64, lo, hi []byte, leaf func(*element) error) error {
 	return w.children(es, hi, leaf)
 }
 
-// manyChildren is how many trees keep all processors busy. A root may have only two, of unequal size.
+// manyChildren is how many subtrees are enough to keep all processors busy. A root may have only two.
 const manyChildren = 16
 
 // children walks the trees below the elements of a branch.

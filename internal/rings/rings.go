@@ -1,5 +1,3 @@
-// Package rings builds each ring once for a whole process. With a hundred members, a ring takes ten
-// milliseconds, and the log needs the same ones as the engine.
 package rings
 
 import (
@@ -12,12 +10,16 @@ import (
 	"chainmail/ring"
 )
 
-// made maps the result of describe to a weak pointer to the ring.
-var made sync.Map
+var (
+	made     sync.Map   // from the result of describe to a weak pointer to the ring
+	building sync.Mutex // many members may send the same new placement at once
+)
 
-// Get is [ring.New], but returns an equal ring if one is still in use.
+// Get is [ring.New], but returns the same ring as long as somebody uses it.
 func Get(p ring.Params, members []ring.Member) (*ring.Ring, error) {
 	key := describe(p, members)
+	building.Lock()
+	defer building.Unlock()
 	if w, ok := made.Load(key); ok {
 		if r := w.(weak.Pointer[ring.Ring]).Value(); r != nil {
 			return r, nil

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"chainmail/internal/parallel"
 	"chainmail/ring"
 )
 
@@ -23,6 +24,16 @@ func TestOnlyEqualRingsAreShared(t *testing.T) {
 			}
 			all = append(all, r)
 		}
+	}
+}
+
+func TestConcurrentCallersShareOneRing(t *testing.T) {
+	all := make([]*ring.Ring, 8)
+	parallel.Each(len(all), func(i int) {
+		all[i], _ = Get(ring.Params{Hash: ring.HashV1, VNodes: ring.MaxVNodes}, []ring.Member{{ID: "a", Weight: 16}})
+	})
+	if all = slices.Compact(all); len(all) != 1 || all[0] == nil {
+		t.Errorf("the callers got %d rings", len(all))
 	}
 }
 
