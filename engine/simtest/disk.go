@@ -320,10 +320,15 @@ func (h *host) part(of, p *core.Persist) *core.Persist {
 	return p
 }
 
+// doAll makes the Persists of a batch durable, and then carries out the other effects. Each message
+// is checked against the Persists before it. A later one may drop the copy that it speaks of.
 func (h *host) doAll(batch []core.Effect) {
 	for _, e := range batch {
-		if p, ok := e.(*core.Persist); ok {
-			h.persist(p)
+		switch e := e.(type) {
+		case *core.Persist:
+			h.persist(e)
+		case *core.Send:
+			h.s.checks.sent(h, e.Msg)
 		}
 	}
 	h.syncFiles()
