@@ -68,6 +68,16 @@ func (l Pages) hasState() bool {
 	return len(first) > 0 && !(Beside(first[0].Name) && Beside(last[len(last)-1].Name))
 }
 
+// exceeds reports whether the names and data of all pages have more than some bytes.
+func (l Pages) exceeds(bytes int) bool {
+	for p := range l.Each() {
+		if bytes -= len(p.Name) + len(p.Data); bytes < 0 {
+			return true
+		}
+	}
+	return false
+}
+
 // All returns the pages as one slice. The caller must not change it, and later changes to the list
 // do not affect it.
 func (l Pages) All() []Page {

@@ -97,13 +97,7 @@ func (c *copies) change(s *slot, changed []Page, removed []string) {
 }
 
 // small reports whether there are pages, and whether they are worth packing.
-func (l Pages) small() bool {
-	size := 0
-	for i := range l.one {
-		size += len(l.one[i].Name) + len(l.one[i].Data)
-	}
-	return len(l.one) > 0 && size <= packMost
-}
+func (l Pages) small() bool { return len(l.one) > 0 && !l.exceeds(packMost) }
 
 // mayRest reports whether a copy needs no live part.
 func mayRest(m *CopyMeta, pages []Page) bool {

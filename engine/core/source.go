@@ -21,6 +21,9 @@ const (
 	pullEntries = 256
 	pullScan    = 2048
 	passedShare = 8 // skipping this many copies by their tokens costs as much as looking at one
+	// resentMost is the size of the largest copy that later passes send unasked. To fetch a larger one
+	// costs little beside its bytes.
+	resentMost = 16 << 10
 	// lastToken is the end of a walk over the circle, which starts at 0.
 	lastToken = ^ring.Token(0)
 )
@@ -237,6 +240,13 @@ func (g *giving) warm(xs []keyed) {
 // source is down, the bringers may have changed since.
 func (g *giving) brought() bool { return g.begun && len(g.at.placed.up) == len(g.at.placed.s) }
 
+// sendsPages reports whether the entry of a slot has its pages. After the first pass, a large copy
+// is only named, and the receiver fetches it if it lacks that state. Often only the promise is new, or
+// the receiver is fetching the state from another source.
+func (g *giving) sendsPages(s *slot) bool {
+	return g.at.mine && !g.brought() && !s.stamp.IsZero() && (g.since == 0 || !s.loose.exceeds(resentMost))
+}
+
 // add adds the entry of a slot, if the receiver needs it.
 func (g *giving) add(x keyed) {
 	if g.last = x.token; *g.slots.latestAt(x.token) <= g.unchanged {
@@ -251,7 +261,7 @@ func (g *giving) add(x keyed) {
 	if s.seq <= g.since && walked(g.at.placed, g.to) {
 		return
 	}
-	e := g.entry(g.room, s, g.at.mine && !g.brought() && !s.stamp.IsZero())
+	e := g.entry(g.room, s, g.sendsPages(s))
 	g.bytes += e.Size()
 	g.ans.Entries = append(g.ans.Entries, e)
 }

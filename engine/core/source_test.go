@@ -9,14 +9,19 @@ import (
 	"chainmail/ring"
 )
 
+// joinOfB returns a placement in which member b copies all keys of member a.
+func joinOfB(rate int64) *Placement {
+	members := []ring.Member{{ID: "a", Weight: 1}, {ID: "b", Weight: 1}}
+	return &Placement{Revision: 2, Version: 2, StepBegan: 2, StageBegan: 2, Stage: Copy, Rate: rate, Base: members[:1], Next: members, Target: members,
+		Members: []MemberInfo{{ID: "a", Incarnation: 1}, {ID: "b", Incarnation: 1}}, Ring: ring.Params{Hash: ring.HashV1, VNodes: 4}, Replicas: map[string]int{"": 2}}
+}
+
 // TestPagesTravelOnce lets a member join while some keys are written. The pages of all other keys must
 // travel only once, and the rate must hold for the written ones.
 // Every message is freed, so the copies are damaged if they keep a part of one.
 func TestPagesTravelOnce(t *testing.T) {
 	const keys, writtenEvery = 10_000, 10
-	members := []ring.Member{{ID: "a", Weight: 1}, {ID: "b", Weight: 1}}
-	join := &Placement{Revision: 2, Version: 2, StepBegan: 2, StageBegan: 2, Stage: Copy, Rate: 1 << 20, Base: members[:1], Next: members, Target: members,
-		Members: []MemberInfo{{ID: "a", Incarnation: 1}, {ID: "b", Incarnation: 1}}, Ring: ring.Params{Hash: ring.HashV1, VNodes: 4}, Replicas: map[string]int{"": 2}}
+	join := joinOfB(1 << 20)
 	a, b := New(Config{Self: "a", Incarnation: 1}, 0, nil), New(Config{Self: "b", Incarnation: 1}, 0, nil)
 	write := func(every, size int, seq uint64) {
 		for i := 0; i < keys; i += every {
@@ -57,5 +62,26 @@ func TestPagesTravelOnce(t *testing.T) {
 	}
 	if !reflect.DeepEqual(a.Snapshot(), b.Snapshot()) {
 		t.Error("the copies of the two members differ")
+	}
+}
+
+// A large copy that the receiver has already is not sent again because its promise has changed. A key
+// without a quorum gets new promises all the time.
+func TestPromiseBringsNoLargePages(t *testing.T) {
+	for _, size := range []int{100, 1 << 20} {
+		a := New(Config{Self: "a", Incarnation: 1}, 0, nil)
+		a.Step(0, &PlacementChanged{Placement: joinOfB(0)}, nil)
+		s, at, data := a.slot(Key{"t", "k"}), Stamp{Epoch{1, 1, "a"}, 1}, make([]byte, size)
+		a.install(s, at.Epoch, at, []Page{{"v", at, PageSum("v", data), data}})
+		var first, second Pulled
+		a.source.pullRange("b", &Pull{Mode: PullCopy}, &first)
+		a.promise(s, Epoch{2, 2, "a"})
+		a.source.pullRange("b", &Pull{Mode: PullCopy, Run: a.run, Since: s.seq - 1}, &second)
+		if len(first.Entries) != 1 || !first.Entries[0].Has {
+			t.Errorf("%d bytes: the first pass lacks the pages", size)
+		}
+		if len(second.Entries) != 1 || second.Entries[0].Meta != s.meta() || second.Entries[0].Has != (size == 100) {
+			t.Errorf("%d bytes: the second pass must have the new promise, and the pages only if they are small", size)
+		}
 	}
 }
