@@ -108,6 +108,9 @@ func (c *cli) actorsAskCmd() *cobra.Command {
 		if err := c.checkMessage(args[0], args[2], message); err != nil {
 			return err
 		}
+		if s, _ := c.signature(args[0], args[2]); s.StreamsAnswer && !cmd.Flags().Changed("timeout") {
+			c.timeout = bulkTimeout
+		}
 		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
 			return cl.Ask(ctx, args[0], args[1], args[2], false, in, &api.Lines{To: c.out})
 		})
@@ -129,7 +132,7 @@ func (c *cli) counterCmd() *cobra.Command {
 				return sum(s)
 			})
 		}},
-		&cobra.Command{Use: "add KEY [DELTA]", Short: "Add to a counter and print the sum", Args: cobra.RangeArgs(1, 2), DisableFlagParsing: false, RunE: func(cmd *cobra.Command, args []string) error {
+		&cobra.Command{Use: "add KEY [DELTA]", Short: "Add to a counter and print the sum", Args: cobra.RangeArgs(1, 2), RunE: func(cmd *cobra.Command, args []string) error {
 			delta := int64(1)
 			if len(args) == 2 {
 				var err error

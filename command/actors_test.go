@@ -73,3 +73,21 @@ func TestKeysAreListedWhileMembersAreDown(t *testing.T) {
 		}
 	}
 }
+
+func TestNegativeNumbers(t *testing.T) {
+	cluster := dev(t)
+	for _, x := range []struct {
+		args, says string
+		code       int
+	}{
+		{"counter add k -5", "-5\n", exitOK},
+		{"counter add k -- -5", "-10\n", exitOK},
+		{"counter add --format ndjson k -5", `{"sum":-15}`, exitOK},
+		{"counter add k -5 --format json", "write all flags first, then --", exitUsage},
+		{"actors list counter --prefix -1", "KEY", exitOK},
+	} {
+		if code, out, talk := cluster(strings.Fields(x.args)...); code != x.code || !strings.Contains(out+talk, x.says) {
+			t.Errorf("%s: code %d, %s%s", x.args, code, out, talk)
+		}
+	}
+}

@@ -28,6 +28,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 
 	"chainmail"
@@ -94,7 +96,7 @@ func (c *cli) run(ctx context.Context, args []string) int {
 		}
 	}
 	plain(root)
-	root.SetArgs(longFlags(args))
+	root.SetArgs(negativeLast(longFlags(args)))
 	root.SetIn(c.in)
 	root.SetOut(c.out)
 	root.SetErr(c.talk)
@@ -148,6 +150,18 @@ func longFlags(args []string) []string {
 	return out
 }
 
+var negative = regexp.MustCompile(`^-[0-9]`)
+
+// negativeLast keeps a negative number at the end from being read as a flag, as in: counter add k -5.
+// After a flag, the number is that flag's value.
+func negativeLast(args []string) []string {
+	n := len(args) - 1
+	if n < 1 || !negative.MatchString(args[n]) || strings.HasPrefix(args[n-1], "-") || slices.Contains(args, "--") {
+		return args
+	}
+	return slices.Insert(args, n, "--")
+}
+
 // explain prints an error as three lines: what failed, why, and what to run next. It returns the
 // exit code.
 func (c *cli) explain(cmd *cobra.Command, err error) int {
@@ -173,6 +187,10 @@ func (c *cli) explain(cmd *cobra.Command, err error) int {
 		code = exitUsage // errors of cobra and pflag
 		if names := strings.Fields(similar); len(names) > 0 {
 			next = cmd.CommandPath() + " " + names[0]
+		}
+		var flag *pflag.NotExistError
+		if errors.As(err, &flag) && negative.MatchString("-"+flag.GetSpecifiedShortnames()) {
+			next = "write all flags first, then --, and then the arguments with the negative number"
 		}
 	}
 	if p != nil {

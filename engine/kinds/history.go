@@ -352,7 +352,7 @@ func (h *history) noteWatcher(x *core.Executed) {
 
 func gone(e *core.Execute, x *core.Executed, from core.Stamp) *core.Executed {
 	x.AppCode = PastGone
-	x.Text = fmt.Sprintf("%s does not know all of its changes after %s any more; watch it without a stamp, the first event then has the present state", e.Key, StampString(from))
+	x.Text = fmt.Sprintf("%s does not know all of its changes after %s: it keeps only the last ones, and none from before its first watcher; watch it without a stamp, the first event then has the present state", e.Key, StampString(from))
 	return x
 }
 

@@ -183,11 +183,10 @@ func (s *Server) ask(w http.ResponseWriter, r *http.Request) error {
 	if t := s.types[typ]; t != nil && actor.Streams(t, name) {
 		return s.stream(w, r)
 	}
-	reads, err := s.known(typ, name)
-	if err != nil {
+	if err := s.known(typ, name); err != nil {
 		return err
 	}
-	if r.Method != http.MethodPost && !reads { // HEAD uses the route of GET, which needs only the right to read
+	if r.Method != http.MethodPost && !s.reads(typ, name) { // HEAD uses the route of GET, which needs only the right to read
 		return problem("bad-request", "%s of %s changes the key: use POST", name, typ)
 	}
 	ctx, done, err := due(r)
@@ -217,23 +216,31 @@ func (s *Server) ask(w http.ResponseWriter, r *http.Request) error {
 	return reply(w, http.StatusOK, json.RawMessage(out))
 }
 
-// known reports whether a method only reads. It fails if the type or the method is unknown.
-func (s *Server) known(typ, name string) (reads bool, err error) {
+// reads reports whether this program has a method, and the method changes nothing.
+func (s *Server) reads(typ, name string) bool {
+	t := s.types[typ]
+	if t == nil {
+		return methods[typ][name].reads
+	}
+	reads, _ := actor.Reads(t, name)
+	return reads || actor.Streams(t, name)
+}
+
+// known returns an error if the type or the method is unknown.
+func (s *Server) known(typ, name string) error {
 	if t := s.types[typ]; t != nil {
-		reads, ok := actor.Reads(t, name)
-		if !ok {
-			return false, s.missing(typ, name, problem("rejected", "type %s has no method %q; its methods are %s", typ, name, strings.Join(actor.Methods(t), ", ")))
+		if _, ok := actor.Reads(t, name); !ok {
+			return s.missing(typ, name, problem("rejected", "type %s has no method %q; its methods are %s", typ, name, strings.Join(actor.Methods(t), ", ")))
 		}
-		return reads, nil
+		return nil
 	}
 	if methods[typ] == nil {
-		return false, s.missing(typ, name, s.unknownType(typ))
+		return s.missing(typ, name, s.unknownType(typ))
 	}
-	m, ok := methods[typ][name]
-	if !ok {
-		return false, problem("rejected", "type %s has no method %q", typ, name)
+	if _, ok := methods[typ][name]; !ok {
+		return problem("rejected", "type %s has no method %q", typ, name)
 	}
-	return m.reads, nil
+	return nil
 }
 
 // missing returns the error for a method that this member's program does not have. That is unknown,

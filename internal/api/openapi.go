@@ -83,8 +83,8 @@ func (d *document) addCalls(to route, verb string, types map[string][]actor.Sign
 			if !empty {
 				o.message = m.Message
 			}
-			if !m.Reads {
-				o.headers = idHeaders
+			if to.right = Read; !m.Reads {
+				to.right, o.headers = Write, idHeaders
 			}
 			d.add(to, verb, actorsPath+esc(typ)+"/{key}/"+esc(m.Name), o)
 		}

@@ -57,7 +57,11 @@ func ParsePermission(text string) (Permission, error) {
 func (p Permission) String() string { return "ask " + p.Type + "." + p.Method }
 
 // allows reports whether a method may be called. An empty method stands for any one of the type.
+// The permission bank.* also covers types such as bank.account.
 func (p Permission) allows(typ, method string) bool {
+	if rest, ok := strings.CutPrefix(typ, p.Type); ok && p.Method == all && strings.HasPrefix(rest, ".") {
+		return true
+	}
 	return (p.Type == all || p.Type == typ) && (p.Method == all || p.Method == method || method == "")
 }
 

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"chainmail/actor"
 )
 
 // grants are all kinds of permissions, each with its right for routes that call no actor, and the
@@ -99,6 +101,7 @@ func (g *gate) try(verb, path, body, caller string, changes, may bool, right Rig
 	case http.MethodGet, http.MethodHead:
 		may = may || right >= Read
 	case http.MethodPost:
+		may = may || right >= Read && !changes
 		if may && status != http.StatusOK {
 			g.t.Errorf("%s %s with %q is answered %d", verb, path, caller, status)
 		}
@@ -117,6 +120,33 @@ func TestParsePermission(t *testing.T) {
 	for _, text := range []string{"", "*", "bank", "bank.", ".get", ".", "ba*.get", "bank.g*", "bank.@next", "bank/k.get"} {
 		if p, err := ParsePermission(text); err == nil {
 			t.Errorf("%q is taken for %+v", text, p)
+		}
+	}
+}
+
+func TestTypesWithDots(t *testing.T) {
+	for _, x := range []struct {
+		permission, typ string
+		may             bool
+	}{
+		{"bank.*", "bank", true}, {"bank.*", "bank.account", true}, {"bank.*", "bank.account.old", true},
+		{"bank.*", "banker", false}, {"bank.*", "my.bank", false}, {"bank.account.*", "bank", false},
+		{"bank.account.*", "bank.vault", false}, {"bank.get", "bank.account", false},
+	} {
+		if p, err := ParsePermission(x.permission); err != nil || p.allows(x.typ, "get") != x.may {
+			t.Errorf("%+v does not hold: %v", x, err)
+		}
+	}
+}
+
+// The right to read depends on what a method does, not on the verb of the request.
+func TestReadersCallWhatOnlyReads(t *testing.T) {
+	g := &gate{t: t, s: NewServer(ownTypes(t), Options{Grants: Grants{{Token: HashToken(readToken), Right: Read}}})}
+	for typ, all := range Signatures(g.s.node.Types()) {
+		for _, m := range append(all, actor.Signature{Name: "unknown"}) {
+			if status := g.send(http.MethodPost, ActorPath(typ, "k", m.Name)+"?timeout=100ms", readToken, ""); (status != http.StatusForbidden) != m.Reads {
+				t.Errorf("%s.%s only reads: %t; a reader's POST is answered %d", typ, m.Name, m.Reads, status)
+			}
 		}
 	}
 }

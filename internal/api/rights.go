@@ -38,11 +38,17 @@ func (s *Server) allowed(r *http.Request, to route) error {
 	if to.watches() {
 		call.Method = "watch"
 	}
+	if to.calls() && s.reads(call.Type, call.Method) { // also with POST, because browsers send no message with GET
+		to.right = Read
+	}
 	if has >= to.right || to.calls() && may.allow(call.Type, call.Method) {
 		return nil
 	}
 	needs := "the right " + to.right.String()
 	if to.calls() && len(*s.grants.Load()) > 0 {
+		if to.right == Write { // a token file has no such line
+			needs = "the right " + Operate.String()
+		}
 		needs += fmt.Sprintf(" or the permission %q", call)
 	}
 	caller := s.caller(r)

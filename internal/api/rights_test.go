@@ -220,7 +220,7 @@ func TestRights(t *testing.T) {
 		g := newGate(t, x.opt)
 		for _, r := range routes {
 			verb, path, _ := strings.Cut(r.pattern, " ")
-			path = strings.NewReplacer("{type}", "kv", "{key...}", "k", "{key}", "k", "{method}", "get", "{id}", "c-1").Replace(path)
+			path = strings.NewReplacer("{type}", "kv", "{key...}", "k", "{key}", "k", "{method}", map[Right]string{Read: "get", Write: "put"}[r.right], "{id}", "c-1").Replace(path)
 			path = ending(path)
 			for caller, has := range x.callers {
 				want := http.StatusForbidden

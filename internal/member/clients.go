@@ -75,7 +75,7 @@ func (c *clients) welcome(client transport.Identity, certificate string) transpo
 	}
 }
 
-var errNotAllowed = errors.New("the client's token and certificate allow no calls")
+var errNotAllowed = errors.New("the client's token and certificate allow no calls; a token file needs a line `ask TYPE.METHOD` or `operate` for one of them")
 
 // answerRoom is the memory for what is sent with the body of an answer. More is allocated if needed.
 const answerRoom = 96

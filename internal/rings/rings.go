@@ -18,12 +18,13 @@ var (
 // Get is [ring.New], but returns the same ring as long as somebody uses it.
 func Get(p ring.Params, members []ring.Member) (*ring.Ring, error) {
 	key := describe(p, members)
+	if r := find(key); r != nil { // without waiting for another ring that is being built
+		return r, nil
+	}
 	building.Lock()
 	defer building.Unlock()
-	if w, ok := made.Load(key); ok {
-		if r := w.(weak.Pointer[ring.Ring]).Value(); r != nil {
-			return r, nil
-		}
+	if r := find(key); r != nil {
+		return r, nil
 	}
 	r, err := ring.New(p, members)
 	if err != nil {
@@ -33,6 +34,13 @@ func Get(p ring.Params, members []ring.Member) (*ring.Ring, error) {
 	made.Store(key, w)
 	runtime.AddCleanup(r, func(key string) { made.CompareAndDelete(key, w) }, key)
 	return r, nil
+}
+
+func find(key string) *ring.Ring {
+	if w, ok := made.Load(key); ok {
+		return w.(weak.Pointer[ring.Ring]).Value()
+	}
+	return nil
 }
 
 func describe(p ring.Params, members []ring.Member) string {
