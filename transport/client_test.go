@@ -193,7 +193,7 @@ func TestClientsLeaveMembersThatHang(t *testing.T) {
 			begin := time.Now()
 			_, _, err := x.Request(ctx, addr, 1, nil)
 			done()
-			if took := time.Since(begin); err == nil || errors.Is(err, ErrUnreachable) || took < want-clientPing || took > want+2*clientPing {
+			if took := time.Since(begin); err == nil || errors.Is(err, ErrUnreachable) || took < want-clientPing || took > want {
 				t.Errorf("a member that %s: %v after %s", addr, err, took)
 			}
 		}

@@ -293,7 +293,8 @@ type vigil struct {
 func (v *vigil) look(c *control) (hangs, due bool) {
 	now := time.Since(c.began)
 	if time.Duration(c.heard.Load()) < v.pinged {
-		return now-v.pinged > hangsAfter+time.Duration(v.wrote/writeStep)*time.Second, false
+		silent := (now - v.pinged).Round(clientPing) // a tick that is a little early must not cost another one
+		return silent >= hangsAfter+time.Duration(v.wrote/writeStep)*time.Second, false
 	}
 	c.mu.Lock()
 	waits := len(c.wait) > 0
