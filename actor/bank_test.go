@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"strings"
 	"testing"
 
 	"chainmail"
@@ -103,7 +104,7 @@ func TestOwnType(t *testing.T) {
 			t.Fatal(sum, err)
 		}
 	}
-	if _, err := b.deposit.Ask(ctx, n, "alice", -100); !errors.Is(err, errPoor) || !errors.Is(err, chainmail.ErrFailed) {
+	if _, err := b.deposit.Ask(ctx, n, "alice", -100); !errors.Is(err, errPoor) || !errors.Is(err, chainmail.ErrFailed) || strings.Count(err.Error(), errPoor.Error()) != 1 {
 		t.Errorf("a refused deposit gives %v", err)
 	}
 	if _, err := b.panics.Ask(ctx, n, "alice", "oops"); !errors.Is(err, chainmail.ErrFailed) {

@@ -242,11 +242,18 @@ func (d *def) known(err error) error {
 	var c coded
 	if errors.As(err, &c) && c.HandlerCode() >= firstCode {
 		if e := d.errors[c.HandlerCode()-firstCode]; e != nil {
-			return fmt.Errorf("%w: %w", e, err)
+			return &knownError{e, err}
 		}
 	}
 	return err
 }
+
+// knownError is the error of a call that also matches one of Options.Errors.
+type knownError struct{ listed, call error }
+
+// Error returns the text of the call's error, which includes that of the handler.
+func (e *knownError) Error() string   { return e.call.Error() }
+func (e *knownError) Unwrap() []error { return []error{e.listed, e.call} }
 
 // codeOf returns the code under which a handler's error is sent.
 func (d *def) codeOf(err error) uint16 {
