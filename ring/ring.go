@@ -141,8 +141,9 @@ func (r *Ring) arrange(tokens []Token, owner []uint32) {
 	}
 }
 
-// index returns the index of the first table entry at or after a token, clockwise.
-func (r *Ring) index(t Token) int {
+// Index returns the number of the arc that contains a token. That is the index of the first table
+// entry at or after the token, clockwise. An empty ring returns 0.
+func (r *Ring) Index(t Token) int {
 	i := int(r.first[t>>r.shift])
 	for i < len(r.tokens) && r.tokens[i] < t {
 		i++
@@ -177,7 +178,7 @@ func (r *Ring) Replicas(t Token, n int) []string {
 	if n <= 0 {
 		return nil
 	}
-	i := r.index(t)
+	i := r.Index(t)
 	if n <= tabled {
 		return r.sets[n].at(i)
 	}
@@ -189,7 +190,7 @@ func (r *Ring) Owner(t Token) string {
 	if len(r.tokens) == 0 {
 		return ""
 	}
-	return r.members[r.owner[r.index(t)]].ID
+	return r.members[r.owner[r.Index(t)]].ID
 }
 
 // Members returns the ring's members, sorted by id. The slice must not be changed.
@@ -210,9 +211,12 @@ func (r *Ring) Arc(t Token) Range {
 	if len(r.tokens) == 0 {
 		return Range{}
 	}
-	i := r.index(t)
+	i := r.Index(t)
 	return Range{r.tokens[(i+len(r.tokens)-1)%len(r.tokens)], r.tokens[i]}
 }
+
+// Len returns the number of arcs in the table.
+func (r *Ring) Len() int { return len(r.tokens) }
 
 // Arcs returns every arc of the table once, by ascending Hi. The first arc may pass zero. Empty
 // arcs, which lie between equal tokens, are left out.

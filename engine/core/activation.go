@@ -106,13 +106,13 @@ type releaser struct {
 }
 
 // mayRun reports whether another message may run on a state that is not committed yet.
-func (a *activation) mayRun(cfg *Config) bool {
+func (a *activation) mayRun(e *env) bool {
 	n := len(a.batch.answers)
 	if a.round != nil {
 		n += len(a.round.batch.answers)
 	}
-	most := cfg.Types[a.slot.id.Type].Pipeline
-	return !a.batch.fullUp(&cfg.Sizes) && (most == 0 || n < most)
+	most := e.configOf(a.slot.id.Type).Pipeline
+	return !a.batch.fullUp(&e.cfg.Sizes) && (most == 0 || n < most)
 }
 
 // advance moves to the next stamp of this activation. Callers compare stamps to find out whether

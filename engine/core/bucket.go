@@ -27,6 +27,7 @@ type bucket struct {
 	n      int    // slots in all leaves
 	all    lookup // also has the slots without a copy
 	newest uint64 // seq of the latest change of a copy in it
+	sum    uint64 // of the sums of its slots
 	leaves []leaf // 0, 1, 2, 4, ... equal parts of its token range, in order
 }
 
@@ -129,10 +130,46 @@ func appendTight[T any](xs []T, x T) []T {
 // sorted returns the slots in the order of their tokens.
 func (l *leaf) sorted() []keyed {
 	if l.dirty {
-		slices.SortFunc(l.slots, compareKeyed)
+		sortKeyed(l.slots)
 		l.dirty = false
 	}
 	return l.slots
+}
+
+// sortKeyed sorts the slots of a leaf. Their tokens are spread evenly. So it first distributes them
+// by the highest bits in which they differ, and then sorts the few that have the same bits. That
+// takes a fifth of the time of a general sort.
+func sortKeyed(xs []keyed) {
+	const groupBits = 9
+	var room [2 * leafMost]keyed
+	if len(xs) < together || len(xs) > len(room) {
+		slices.SortFunc(xs, compareKeyed)
+		return
+	}
+	var differ ring.Token
+	for _, x := range xs {
+		differ |= x.token ^ xs[0].token
+	}
+	shift := max(bits.Len64(uint64(differ))-groupBits, 0)
+	groupOf := func(x keyed) int { return int(x.token>>shift) % (1 << groupBits) }
+	var next [1<<groupBits + 1]uint16 // the place of each group's next slot
+	for _, x := range xs {
+		next[groupOf(x)+1]++
+	}
+	for g := range 1 << groupBits {
+		next[g+1] += next[g]
+	}
+	for _, x := range room[:copy(room[:], xs)] {
+		xs[next[groupOf(x)]] = x
+		next[groupOf(x)]++
+	}
+	var begin uint16
+	for _, end := range next {
+		if end > begin+1 {
+			slices.SortFunc(xs[begin:end], compareKeyed)
+		}
+		begin = end
+	}
 }
 
 // from returns the slots whose tokens are at least from, in order.
@@ -161,6 +198,21 @@ func read(xs []keyed) (sum uint64) {
 	return sum
 }
 
+// readLive is read for a walk that also looks for activations.
+//
+//go:noinline
+func readLive(xs []keyed) (sum uint64) {
+	for _, x := range xs {
+		sum += x.seq
+	}
+	for _, x := range xs {
+		if x.act != nil {
+			sum++
+		}
+	}
+	return sum
+}
+
 // readCopies is read for a walk that also looks at the names and pages of the copies.
 //
 //go:noinline
@@ -169,7 +221,7 @@ func readCopies(xs []keyed) (sum uint64) {
 		sum += x.seq + uint64(len(x.id.Name)) + x.stamp.Seq
 	}
 	for _, x := range xs {
-		sum += endsOf(x.id.Name) + endsOf(x.packed) + uint64(len(x.loose.one)+len(x.above.Member))
+		sum += endsOf(x.id.Name) + linesOf(x.packed) + uint64(len(x.loose.one)+len(x.above.Member))
 	}
 	for _, x := range xs {
 		for j := range x.loose.one {
@@ -178,7 +230,7 @@ func readCopies(xs []keyed) (sum uint64) {
 	}
 	for _, x := range xs {
 		for j := range x.loose.one {
-			sum += endsOf(x.loose.one[j].Data)
+			sum += linesOf(x.loose.one[j].Data)
 		}
 	}
 	return sum
@@ -190,6 +242,16 @@ func endsOf[T string | []byte](b T) uint64 {
 		return 0
 	}
 	return uint64(b[0] + b[len(b)/2] + b[len(b)-1])
+}
+
+// linesOf reads a byte of each cache line of small data. In larger data the processor notices by
+// itself what is needed next.
+func linesOf[T string | []byte](b T) (sum uint64) {
+	const line, most = 64, 512
+	for i := 0; i < min(len(b), most); i += line {
+		sum += uint64(b[i])
+	}
+	return sum + endsOf(b)
 }
 
 // walk calls f for the slots from a token of the bucket on, in order, until f returns false. It

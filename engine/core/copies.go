@@ -22,7 +22,8 @@ type copies struct {
 	empty     queue[slotAt] // copies without a state
 	used      queue[slotAt] // slots that have to rest after a while, see use
 	words     words
-	looked    Room // for look and pack
+	looked    Room    // for look and pack
+	parted    []*slot // for sum
 }
 
 func newCopies(c *cluster) *copies {
@@ -49,15 +50,19 @@ func (c *copies) slot(k Key) *slot {
 func (c *copies) touch(s *slot) {
 	c.slots.seq++
 	s.seq = c.slots.seq
-	c.slots.buckets[c.slots.bucketOf(s.token)].newest = s.seq
+	b := &c.slots.buckets[c.slots.bucketOf(s.token)]
+	b.newest = s.seq
 	*c.slots.latestAt(s.token) = s.seq
 	s.changed = c.now
+	b.sum -= s.sum
 	if s.hasCopy() {
 		s.sum = sumCopy(s, s.promised())
 		c.slots.index(s)
 	} else {
+		s.sum = 0
 		c.slots.unindex(s)
 	}
+	b.sum += s.sum
 	c.slots.setNamed(s, s.hasState())
 	if s.live != &resting {
 		c.use(s)

@@ -24,6 +24,9 @@ type env struct {
 	timers  wheel
 	drained bool     // the sweep starts no more activations here
 	corrupt *Corrupt // not nil: this Core has ended
+
+	lastType   string
+	lastConfig TypeConfig // of lastType, see configOf
 }
 
 func newEnv(cfg Config, now Time, p portion) *env {
@@ -163,6 +166,15 @@ func (z Sizes) divide(shares int) Sizes {
 // walkAlone replaces Sizes.Walk for walks that are not divided evenly among the shares. All their
 // elements may be in one share. Its steps are then as long as those of a member with one share.
 func (e *env) walkAlone() int { return e.cfg.Sizes.Walk * e.shares }
+
+// configOf returns the configuration of an actor type. A message asks for it several times, so the
+// last one is kept.
+func (e *env) configOf(typ string) *TypeConfig {
+	if e.lastType != typ {
+		e.lastType, e.lastConfig = typ, e.cfg.Types[typ]
+	}
+	return &e.lastConfig
+}
 
 // waits reports whether agreements have to wait for a store.
 func (c *Config) waits() bool { return c.Durable && !c.Instant }

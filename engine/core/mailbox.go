@@ -63,7 +63,7 @@ func (o *owner) enqueue(s *slot, h *held) {
 	case s.act != nil && s.act.ending != "":
 		o.callers.answer(h, Result{Code: CodeRedirect, Owner: o.place(s).owner, Text: "the activation is ending"})
 		return
-	case s.act != nil && s.act.crowded(h, cmp.Or(o.cfg.Types[s.id.Type].Mailbox, o.cfg.Limits.Mailbox)):
+	case s.act != nil && s.act.crowded(h, cmp.Or(o.configOf(s.id.Type).Mailbox, o.cfg.Limits.Mailbox)):
 		o.callers.answer(h, Result{Code: CodeOverloaded, Text: fmt.Sprintf("%s has %d messages waiting", s.id, len(s.act.mailbox))})
 		return
 	case s.act == nil && h.origin != o.cfg.Self && !o.guests.mayStart(h.origin, o.now, o.each(o.cfg.Limits.Starts)): // its sender repeats it
@@ -155,7 +155,7 @@ func (o *owner) pump(a *activation) {
 	if a.state != active {
 		return
 	}
-	for a.executing == nil && a.ending == "" && len(a.mailbox) > 0 && a.mayRun(&o.cfg) {
+	for a.executing == nil && a.ending == "" && len(a.mailbox) > 0 && a.mayRun(o.env) {
 		h := a.mailbox[0]
 		a.mailbox[0] = nil
 		a.mailbox = a.mailbox[1:]
@@ -231,7 +231,7 @@ func (o *owner) executed(in *Executed) {
 			a.since = a.execute.Now
 		}
 		a.advance()
-		a.batch.change(a, in.Changes, o.cfg.Types[a.slot.id.Type].Active && !in.Stop)
+		a.batch.change(a, in.Changes, o.configOf(a.slot.id.Type).Active && !in.Stop)
 		o.resume(a)
 	}
 	if r.Stamp = in.Stamp; r.Stamp.IsZero() {

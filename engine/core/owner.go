@@ -239,7 +239,7 @@ func (o *owner) opened(a *activation) {
 	}
 	o.byOp.remove(a.op)
 	a.op = 0
-	if d := o.cfg.Types[a.slot.id.Type].Idle; d > 0 {
+	if d := o.configOf(a.slot.id.Type).Idle; d > 0 {
 		o.watchIdle(a, d)
 	}
 	o.pump(a)
@@ -383,7 +383,7 @@ func (o *owner) end(a *activation, reason string) {
 // idle ends an activation that has had no messages for the idle time of its type. If the key is
 // marked active, the runner is asked first.
 func (o *owner) idle(a *activation) {
-	d := o.cfg.Types[a.slot.id.Type].Idle
+	d := o.configOf(a.slot.id.Type).Idle
 	if left := a.used.Add(d) - o.now; left > 0 {
 		o.watchIdle(a, time.Duration(left))
 		return

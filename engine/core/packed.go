@@ -2,6 +2,7 @@ package core
 
 import (
 	"encoding/binary"
+	"slices"
 	"strings"
 
 	"chainmail/internal/fields"
@@ -19,11 +20,16 @@ const (
 	// Keys may have any names for their pages, and most of these belong to one key alone.
 	wordsMost = 1024
 	wordMost  = 32
+	// wordsFirst is how many words are compared before the map is asked. Most members have few.
+	wordsFirst = 4
 )
 
 // number returns the number of a word, or 0 if it is not kept. The pages of a history are numbered,
 // so their names would soon fill the list.
 func (w *words) number(word string) int {
+	if i := slices.Index(w.list[:min(len(w.list), wordsFirst)], word); i >= 0 {
+		return i + 1
+	}
 	n := w.numbers[word]
 	if n == 0 && len(w.list) < wordsMost && len(word) <= wordMost && !strings.HasPrefix(word, HistoryPrefix) {
 		if w.numbers == nil {

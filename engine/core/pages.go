@@ -5,6 +5,7 @@ import (
 	"iter"
 	"slices"
 	"strings"
+	"unsafe"
 )
 
 // Pages holds the pages of a key, sorted by name. A small list is one slice that does not change
@@ -296,17 +297,14 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // PageSum returns the checksum that a Page carries from its writer to every reader: CRC-32C over
 // name and data.
 func PageSum(name string, data []byte) uint32 {
-	sum := ^uint32(0) // inlined, because crc32.Update does not take a string
-	for i := range len(name) {
-		sum = castagnoli[byte(sum)^name[i]] ^ sum>>8
-	}
-	return crc32.Update(^sum, castagnoli, data)
+	letters := unsafe.Slice(unsafe.StringData(name), len(name)) // a conversion would allocate; they are only read
+	return crc32.Update(crc32.Checksum(letters, castagnoli), castagnoli, data)
 }
 
 // SoundPages reports whether pages match the checksums that their writers gave them.
 func SoundPages(ps []Page) bool {
-	for _, p := range ps {
-		if PageSum(p.Name, p.Data) != p.Sum {
+	for i := range ps {
+		if p := &ps[i]; PageSum(p.Name, p.Data) != p.Sum {
 			return false
 		}
 	}

@@ -15,7 +15,7 @@ type cluster struct {
 	placement *placement
 	gen       uint64                 // generation; grows whenever keys may have moved
 	hist      []*placement           // adopted placements, oldest first; the last one is the current placement
-	arcs      []arc                  // cache for generation gen, indexed by the first bits of a token
+	arcs      arcs                   // cache for generation gen
 	known     map[knownPlace]*placed // places for generation gen that depend on the key's type or pinned member
 	recent    [recentPlaces]*placed  // places of arcs, by a hash of their replica sets
 	rings     []*ring.Ring           // all different rings in hist, and the target
@@ -30,7 +30,7 @@ type cluster struct {
 }
 
 func newCluster(e *env) *cluster {
-	return &cluster{env: e, pushed: map[string]pushMark{}, arcs: make([]arc, 1<<arcBits), known: map[knownPlace]*placed{}}
+	return &cluster{env: e, pushed: map[string]pushMark{}, known: map[knownPlace]*placed{}}
 }
 
 // enter makes a newer placement the current one. It reports whether anything changes that this
@@ -64,6 +64,7 @@ func (c *cluster) enter(v *Placement) bool {
 		c.hist = slices.Delete(c.hist, 0, len(c.hist)-maxHist/2)
 	}
 	c.listRings()
+	c.arcs.divideBy(slices.MaxFunc(c.rings, func(a, b *ring.Ring) int { return a.Len() - b.Len() }))
 	maps.DeleteFunc(c.pushed, func(id string, _ pushMark) bool { _, listed := v.Member(id); return !listed })
 	if c.cfg.Durable {
 		c.emit(&Persist{Placement: v})
@@ -75,7 +76,7 @@ func (c *cluster) enter(v *Placement) bool {
 // placeAgain clears the caches of where keys are, because keys may have moved.
 func (c *cluster) placeAgain() {
 	c.gen++
-	clear(c.arcs)
+	c.arcs.clear()
 	clear(c.known)
 }
 
@@ -241,6 +242,19 @@ func (c *cluster) placeOf(x keyed) *placed {
 	return c.placeToken(x.token, c.placement.alike)
 }
 
+// choose appends those of some slots that are wanted. wanted should ask only placeOf about them.
+func (c *cluster) choose(out, xs []keyed, wanted func(keyed) bool) []keyed {
+	if c.placesSlots() {
+		read(xs)
+	}
+	for _, x := range xs {
+		if wanted(x) {
+			out = append(out, x)
+		}
+	}
+	return out
+}
+
 // placesSlots reports whether placeOf has to read each slot. It does if not all types are placed
 // alike.
 func (c *cluster) placesSlots() bool { return c.placement.alike.base == 0 }
@@ -297,21 +311,12 @@ func (c *cluster) pinnedTo(id, typ string) *placed {
 	return p
 }
 
-// arcBits is how many leading bits of a token select an entry in the cache of arcs. With so many
-// entries a lookup takes few steps, and a walk over the circle computes each arc once.
-const arcBits = 10
-
-// arc is the cached place of the tokens from first to last. In every placement that is kept, all
-// these tokens have the same replica sets.
-type arc struct {
-	first, last ring.Token
-	width       width
-	placed      *placed
-}
-
 func (c *cluster) placeToken(t ring.Token, w width) *placed {
-	a := &c.arcs[t>>(64-arcBits)]
-	if a.placed == nil || a.width != w || t < a.first || t > a.last {
+	if a := &c.arcs.last; a.has(t, w) {
+		return a.placed
+	}
+	a := c.arcs.entry(t)
+	if !a.has(t, w) {
 		p := placed{coming: c.placement.then.Replicas(t, w.next), fence: c.fence(t, w), gen: c.gen}
 		p.s, p.sn = c.placement.sets(t, w)
 		p.stays = c.inRings(&p, t, w)
@@ -320,23 +325,13 @@ func (c *cluster) placeToken(t ring.Token, w width) *placed {
 			a.narrow(r, t)
 		}
 	}
+	c.arcs.last = *a
 	return a.placed
 }
 
 func (c *cluster) inRings(p *placed, t ring.Token, w width) bool {
 	return slices.Contains(p.s, c.cfg.Self) || slices.Contains(p.coming, c.cfg.Self) ||
 		c.placement.target != c.placement.next && slices.Contains(c.placement.end.Replicas(t, w.next), c.cfg.Self)
-}
-
-// narrow shrinks the arc to the tokens that are in t's arc of a ring.
-func (a *arc) narrow(r *ring.Ring, t ring.Token) {
-	x := r.Arc(t)
-	if x.Lo < t {
-		a.first = max(a.first, x.Lo+1)
-	}
-	if x.Hi >= t {
-		a.last = min(a.last, x.Hi)
-	}
 }
 
 func (c *cluster) fence(t ring.Token, w width) uint64 {

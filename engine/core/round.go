@@ -317,7 +317,7 @@ func (o *owner) outlived(a *activation, from string) {
 // quorumOf returns the function that maps the size of a replica set to the number of its members
 // that must agree to the round in flight, or to the Prepare.
 func (o *owner) quorumOf(a *activation) func(n int) int {
-	if a.round != nil && a.round.commit && o.cfg.Types[a.slot.id.Type].All {
+	if a.round != nil && a.round.commit && o.configOf(a.slot.id.Type).All {
 		return func(n int) int { return n }
 	}
 	return W
@@ -327,7 +327,7 @@ func (o *owner) quorumOf(a *activation) func(n int) int {
 // It does so only if the replicas have confirmed the epoch recently enough for local reads, and if
 // the runner's state has no refused changes.
 func (o *owner) settled(a *activation) {
-	if o.cfg.Types[a.slot.id.Type].Local && a.loaded && a.round == nil && a.executing == nil && a.batch.empty() && !a.full && a.sure > o.trust.since() {
+	if o.configOf(a.slot.id.Type).Local && a.loaded && a.round == nil && a.executing == nil && a.batch.empty() && !a.full && a.sure > o.trust.since() {
 		o.emit(&Settled{a.id, a.committed, a.sure})
 	}
 }

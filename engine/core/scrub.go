@@ -44,7 +44,7 @@ func (b *scrub) tick() {
 	b.last = b.now
 	for n := 0; n < b.each(scrubBlocks) && b.ahead < scrubAhead; n++ {
 		if b.of == nil {
-			x, ok := b.take(&b.slots)
+			x, ok := b.take(&b.slots, func(xs []keyed) { readCopies(xs) })
 			if !ok {
 				return
 			}

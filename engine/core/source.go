@@ -222,18 +222,7 @@ func (g *giving) asked(x keyed) bool {
 }
 
 // warm reads side by side what add will need of some slots.
-func (g *giving) warm(xs []keyed) {
-	if g.placesSlots() {
-		read(xs)
-	}
-	asked := make([]keyed, 0, together)
-	for _, x := range xs {
-		if g.asked(x) {
-			asked = append(asked, x)
-		}
-	}
-	readCopies(asked)
-}
+func (g *giving) warm(xs []keyed) { readCopies(g.choose(make([]keyed, 0, together), xs, g.asked)) }
 
 // brought reports whether the bulk copy has probably brought the keys of at. One write makes a whole
 // bucket differ, so their pages are not sent again. The receiver fetches the few that it lacks. If a

@@ -14,8 +14,9 @@ type stroll struct {
 // over reports whether the walk has reached its end.
 func (w *stroll) over() bool { return w.ended && w.looked == len(w.part) }
 
-// take returns the next copy, or false at the end. The copy may have been dropped meanwhile.
-func (w *stroll) take(t *table) (keyed, bool) {
+// take returns the next copy, or false at the end. The copy may have been dropped meanwhile. warm
+// is given the next copies in advance, to read what will be needed of them.
+func (w *stroll) take(t *table, warm func([]keyed)) (keyed, bool) {
 	for w.looked == len(w.part) {
 		if w.ended {
 			return keyed{}, false
@@ -25,7 +26,7 @@ func (w *stroll) take(t *table) (keyed, bool) {
 		w.next, w.ended = next, !more
 	}
 	if w.looked%together == 0 {
-		read(w.part[w.looked:min(w.looked+together, len(w.part))])
+		warm(w.part[w.looked:min(w.looked+together, len(w.part))])
 	}
 	x := w.part[w.looked]
 	w.part[w.looked] = keyed{}

@@ -49,25 +49,46 @@ func needs(p *placed, source, to string, mode PullMode) bool {
 }
 
 // sum returns the sum of a bucket's copies from a token on, for the keys that the member to has to
-// get from source.
-func (c *copies) sum(bucket int, from ring.Token, source, to string, mode PullMode) uint64 {
-	var n uint64
+// get from source. It reads few slots if nearly all are needed, or nearly none.
+func (c *copies) sum(bucket int, from ring.Token, source, to string, mode PullMode) (sum uint64) {
+	b := &c.slots.buckets[bucket]
 	var last *placed
 	needed := false
-	c.slots.buckets[bucket].walk(max(from, c.slots.leafStart(bucket, 0, 1)), each(true, func(x keyed) bool {
+	// The slots that count fill c.parted from the front, and the others from the back.
+	c.parted = slices.Grow(c.parted[:0], b.n)[:b.n]
+	defer clear(c.parted)
+	front, back := 0, b.n
+	b.walk(c.slots.leafStart(bucket, 0, 1), each(c.placesSlots(), func(x keyed) bool {
 		if p := c.placeOf(x); p != last {
 			last, needed = p, needs(p, source, to, mode)
 		}
-		switch {
-		case !needed:
-		case c.floor.IsZero():
-			n += x.sum
-		default:
-			n += sumCopy(x.slot, c.effective(x.slot))
+		if needed && x.token >= from {
+			c.parted[front] = x.slot
+			front++
+		} else {
+			back--
+			c.parted[back] = x.slot
 		}
 		return true
 	}))
-	return n
+	switch in, out := c.parted[:front], c.parted[back:]; {
+	case !c.floor.IsZero():
+		for _, s := range in {
+			sum += sumCopy(s, c.effective(s))
+		}
+		return sum
+	case len(out) < len(in):
+		return b.sum - sumSlots(out)
+	default:
+		return sumSlots(in)
+	}
+}
+
+func sumSlots(slots []*slot) (sum uint64) {
+	for _, s := range slots {
+		sum += s.sum
+	}
+	return sum
 }
 
 // sums returns the sums of the buckets that a pull begins with. It returns nil for a pull that asks

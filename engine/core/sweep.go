@@ -58,11 +58,11 @@ func (w *sweep) tick() {
 		}
 	}
 	for seen := 0; seen < w.cfg.Sizes.Walk*passedShare; {
-		x, ok := w.take(&w.slots)
+		x, ok := w.take(&w.slots, w.warm)
 		if !ok {
 			break
 		}
-		if seen += w.glance(); x.indexed && !w.passed(w.placeOf(x)) {
+		if seen += w.glance(); !w.passed(w.placeOf(x)) && x.indexed {
 			seen += passedShare
 			w.sweepSlot(x.slot)
 		}
@@ -71,6 +71,11 @@ func (w *sweep) tick() {
 	w.offerNext()
 	w.handover.reoffer()
 	w.handover.flush()
+}
+
+// warm reads side by side those of some slots that the walk will look at.
+func (w *sweep) warm(xs []keyed) {
+	readLive(w.choose(make([]keyed, 0, together), xs, func(x keyed) bool { return !w.passed(w.placeOf(x)) }))
 }
 
 // someOrphans is how many orphans are kept, so that their keys can be reported.

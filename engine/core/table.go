@@ -15,7 +15,7 @@ type slot struct {
 	token    ring.Token // first for locality
 	placed   *placed    // where the key was when that was last asked; shared with other keys
 	seq      uint64     // number of the copy's last change in this run, see table.seq
-	sum      uint64     // sum of the copy, without the floor; see sumCopy
+	sum      uint64     // sum of the copy, without the floor, or 0; see sumCopy
 	changed  Time       // when the copy last changed, its promise included
 	indexed  bool       // the slot is in its bucket
 	named    bool       // the copy has a state, so the slot is in the names of its type, unless it is unlisted

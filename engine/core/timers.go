@@ -25,28 +25,25 @@ const tickShift = 22
 
 // wheel holds timers in slots of time. Timers of one slot fire in the order in which they were set.
 type wheel struct {
-	slots map[int64]*queue[timer] // none is empty
-	done  int64                   // last slot that has fired
-	spare []*queue[timer]         // empty, at most spareQueues
+	slots numbered[queue[timer]] // none is empty
+	done  int64                  // last slot that has fired
+	spare []*queue[timer]        // empty, at most spareQueues
 }
 
 const spareQueues = 64
 
-func (w *wheel) init(now Time) {
-	w.slots = map[int64]*queue[timer]{}
-	w.done = int64(now) >> tickShift
-}
+func (w *wheel) init(now Time) { w.done = int64(now) >> tickShift }
 
 func (w *wheel) set(at Time, t timer) {
-	s := max(int64(at)>>tickShift+1, w.done+1)
-	q := w.slots[s]
+	s := uint64(max(int64(at)>>tickShift+1, w.done+1))
+	q := w.slots.get(s)
 	if q == nil {
 		if n := len(w.spare); n > 0 {
 			q, w.spare = w.spare[n-1], w.spare[:n-1]
 		} else {
 			q = &queue[timer]{}
 		}
-		w.slots[s] = q
+		w.slots.add(s, q)
 	}
 	q.push(t)
 }
@@ -56,7 +53,7 @@ func (w *wheel) set(at Time, t timer) {
 func (w *wheel) run(now Time, most int, fire func(timer) int) {
 	for end := int64(now) >> tickShift; w.done < end && most > 0; {
 		w.done++
-		q := w.slots[w.done]
+		q := w.slots.get(uint64(w.done))
 		for q != nil && q.len() > 0 && most > 0 {
 			most -= fire(q.pop())
 		}
@@ -64,7 +61,7 @@ func (w *wheel) run(now Time, most int, fire func(timer) int) {
 			w.done--
 			return
 		}
-		delete(w.slots, w.done)
+		w.slots.remove(uint64(w.done))
 		if q != nil && len(w.spare) < spareQueues {
 			w.spare = append(w.spare, q)
 		}

@@ -8,7 +8,15 @@ import "chainmail/ring"
 type Warmer struct {
 	tokens []ring.Token
 	slots  []*slot
+	rounds []shareOp
+	acts   []*activation
 	sum    uint64 // of all that was read, or the compiler would leave the reads out
+}
+
+// shareOp is an operation of a share that a replica has answered.
+type shareOp struct {
+	share uint8
+	op    uint64
 }
 
 // Add notes the keys of an input. It reports whether more are worth adding.
@@ -26,6 +34,9 @@ func (w *Warmer) Add(in Input) bool {
 				tok = tokenOf(b.Key)
 			case *Confirm:
 				tok = tokenOf(b.Key)
+			case *Accepted:
+				w.rounds = append(w.rounds, shareOp{in.Msgs[i].Share, b.Op})
+				continue
 			default:
 				continue
 			}
@@ -34,7 +45,7 @@ func (w *Warmer) Add(in Input) bool {
 			}
 		}
 	}
-	return len(w.tokens) < together
+	return len(w.tokens)+len(w.rounds) < together
 }
 
 // Warm reads the slots of the keys that were added. Nobody may step their cores meanwhile.
@@ -44,7 +55,36 @@ func (w *Warmer) Warm(cores []*Core) {
 		w.read()
 		clear(w.slots)
 	}
-	w.tokens, w.slots = w.tokens[:0], w.slots[:0]
+	if len(w.rounds) > 1 {
+		w.readRounds(cores)
+		clear(w.acts)
+	}
+	w.tokens, w.slots, w.rounds, w.acts = w.tokens[:0], w.slots[:0], w.rounds[:0], w.acts[:0]
+}
+
+// readRounds reads what an owner needs to end the rounds.
+func (w *Warmer) readRounds(cores []*Core) {
+	for _, x := range w.rounds {
+		if a := cores[x.share].owner.byOp.get(x.op); a != nil {
+			w.acts = append(w.acts, a)
+		}
+	}
+	var sum uint64
+	for _, a := range w.acts {
+		sum += a.gen + uint64(a.sure) + uint64(a.since)
+	}
+	for _, a := range w.acts {
+		sum += a.slot.seq + a.op + uint64(len(a.mailbox)+len(a.batch.answers)+len(a.sent.batch.answers)+len(a.ending)) + a.sent.stamp.Seq
+	}
+	for _, a := range w.acts {
+		for i := range a.answers {
+			sum += uint64(a.answers[i].code)
+		}
+		if r := a.round; r != nil && len(r.batch.answers) > 0 {
+			sum += r.batch.answers[0].held.id + r.batch.answers[0].result.Version
+		}
+	}
+	w.sum += sum
 }
 
 func (w *Warmer) find(cores []*Core) {

@@ -111,7 +111,11 @@ func shared(p, like *core.Page) (s share) {
 	if like == nil {
 		return s
 	}
-	if len(p.Name) <= likeMost && len(like.Name) <= likeMost {
+	switch {
+	case len(p.Name) > likeMost || len(like.Name) > likeMost:
+	case p.Name == like.Name: // the usual case, and faster than common
+		s.name = len(p.Name)
+	default:
 		s.name = common(p.Name, like.Name)
 	}
 	if len(p.Data) <= likeMost && len(like.Data) <= likeMost {
