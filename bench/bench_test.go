@@ -17,7 +17,7 @@ func TestMain(m *testing.M) {
 	if len(os.Args) > 2 && os.Args[1] == "part" {
 		exit(runPart(os.Args[2], os.Args[3:]))
 	}
-	warmUp, window, askFor = 10*time.Millisecond, 100*time.Millisecond, 100*time.Millisecond
+	warmUp, window, askFor, settleFor = 10*time.Millisecond, 100*time.Millisecond, 100*time.Millisecond, 0
 	os.Exit(m.Run())
 }
 

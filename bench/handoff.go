@@ -128,6 +128,9 @@ func partJoin(keyCount int, collect bool) (values, error) {
 	if err := fill(c.Node, keys, valueSize); err != nil {
 		return nil, err
 	}
+	if err := c.settle(); err != nil {
+		return nil, err
+	}
 	joiner, err := startChild("member", "m4", "", c.Addr())
 	if err != nil {
 		return nil, err

@@ -141,6 +141,19 @@ func (c *cluster) stop() error {
 	return err
 }
 
+// settle waits until the members have packed the copies that were just written, and have collected
+// the garbage. A measurement would otherwise pay for the writes before it.
+func (c *cluster) settle() error {
+	time.Sleep(settleFor)
+	for _, m := range c.others {
+		if err := m.ask(askHeap, new(float64)); err != nil {
+			return err
+		}
+	}
+	_, err := heap(c.ID())
+	return err
+}
+
 // keysOf returns keys of a type that a member owns, or with "" keys of all members.
 func (c *cluster) keysOf(typ, owner string, count int) ([]string, error) {
 	var out []string

@@ -22,9 +22,10 @@ const (
 
 // Tests make these shorter.
 var (
-	warmUp = time.Second
-	window = 3 * time.Second
-	askFor = 30 * time.Second // how long partMillions looks for pauses
+	warmUp    = time.Second
+	window    = 3 * time.Second
+	settleFor = restWait         // how long cluster.settle waits
+	askFor    = 30 * time.Second // how long partMillions looks for pauses
 )
 
 // measureWrites keeps writes in flight. The processor time is that of all processes together.

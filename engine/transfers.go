@@ -11,8 +11,11 @@ const (
 	// last message took, but at most restMost. Otherwise the transfers of all members together
 	// would take all processors, and callers would wait for them. If the processors are busy with
 	// something else, messages take longer, and so do the rests.
-	restShare = 4
-	restMost  = 10 * time.Millisecond
+	restShare = 10
+	// repairShare replaces restShare for refills and offers. Some keys may lack a replica until these
+	// are done.
+	repairShare = 4
+	restMost    = 10 * time.Millisecond
 )
 
 // transfers has the messages of members that copy keys without haste. One of them takes the core as
@@ -32,18 +35,36 @@ func (t *transfers) init(workers int) {
 	t.timer = time.NewTimer(0)
 }
 
-// patient reports whether a message belongs to a transfer for which nobody waits. Callers may wait
-// for single keys, and for what a member fills in the switch stage.
-func patient(b core.Body) bool {
+// restAfter returns for how many times its own duration the core rests after a message, if there
+// are callers. It returns 0 for a message that is not part of a transfer. Callers may wait for
+// the pull of a single key, so that does not count as one.
+func restAfter(b core.Body) time.Duration {
 	switch b := b.(type) {
 	case *core.Pull:
-		return !b.One && b.Mode != core.PullSwitch
+		return restAfterPull(b.One, b.Mode)
 	case *core.Pulled:
-		return !b.One && b.Mode != core.PullSwitch
+		return restAfterPull(b.One, b.Mode)
 	case *core.Offer, *core.Offered:
-		return true
+		return repairShare
 	}
-	return false
+	return 0
+}
+
+func restAfterPull(one bool, mode core.PullMode) time.Duration {
+	switch {
+	case one:
+		return 0
+	case mode == core.PullRefill:
+		return repairShare
+	}
+	return restShare
+}
+
+// notice notes whether a batch has work of callers. The caller holds turn.
+func (w *worker) notice(batch []item) {
+	if serves(batch) {
+		w.transfers.busy, w.ticks.busy = true, true
+	}
 }
 
 // serves reports whether some inputs are the work of callers, who would notice a transfer.
@@ -79,10 +100,11 @@ func (w *worker) transfer() {
 	}
 	next := t.batch[:1]
 	t.batch = t.batch[1:]
+	share := restAfter(next[0].in.(*core.Recv).Msg.Body)
 	w.work(next)
 	if t.busy {
 		now := time.Now()
-		t.until = now.Add(min(restShare*now.Sub(began), restMost))
+		t.until = now.Add(min(share*now.Sub(began), restMost))
 	}
 	t.busy = false
 	if len(t.batch) > 0 || !t.empty() {

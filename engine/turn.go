@@ -42,10 +42,10 @@ func (w *worker) round(ticked bool) {
 	defer w.endTurn()
 	w.finish()
 	batch := w.in.take()
-	w.transfers.busy = w.transfers.busy || serves(batch)
+	w.notice(batch)
 	w.work(batch)
 	if ticked {
-		w.work([]item{{in: &core.Tick{}, shares: w.shares}})
+		w.tick()
 	} else if w.overdue != 0 {
 		w.work([]item{{in: &core.Again{}, shares: w.overdue}})
 	}
@@ -96,7 +96,7 @@ func (w *worker) help(slow bool) bool {
 		return false
 	}
 	w.alone = true
-	w.transfers.busy = w.transfers.busy || serves(batch)
+	w.notice(batch)
 	w.work(batch)
 	if slow {
 		w.transfer()

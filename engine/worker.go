@@ -15,6 +15,7 @@ type worker struct {
 	calls     calls  // to keys of these shares
 	in        inbox
 	transfers transfers
+	ticks     ticks
 	started   atomic.Int64  // open calls at the last Start; 0: Attend was called since
 	rounds    atomic.Uint64 // rounds of the loop, for Config.Watch
 	turn      sync.Mutex    // held while a core is stepped; only the loop and Close wait for it, others use TryLock

@@ -104,13 +104,13 @@ func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 	c.takeOwn()
 	c.fireTimers()
 	c.receiveParked()
-	if _, ok := in.(*Tick); ok {
+	if tick, ok := in.(*Tick); ok {
 		c.owner.trust.tell(distrustStep)
 		c.owner.hot.turn(c.now)
 		c.owner.reviewSome()
 		c.router.reviewSome()
 		c.receiver.tick()
-		c.sweep.tick()
+		c.sweep.tick(tick.Busy)
 		if c.placement != nil {
 			c.forgetter.tick()
 		}

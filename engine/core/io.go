@@ -68,7 +68,11 @@ type Change struct {
 
 // Tick lets time pass. The caller must send one at least every 20 ms of its clock. More are
 // harmless.
-type Tick struct{}
+type Tick struct {
+	// Busy reports that callers need the processor. The Core then begins to hand over copies only
+	// if other members may lack them. Not all ticks may be Busy, or it would never drop a copy.
+	Busy bool
+}
 
 // Again fires the timers that were due and did not fit into the last step. See Core.Overdue.
 type Again struct{}

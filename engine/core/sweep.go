@@ -41,8 +41,8 @@ func (w *sweep) restart() {
 	w.handover.remind()
 }
 
-// tick does a limited part of the walk and of the waiting work.
-func (w *sweep) tick() {
+// tick does a limited part of the walk and of the waiting work. busy is Tick.Busy.
+func (w *sweep) tick(busy bool) {
 	if w.placement == nil || !w.registered() {
 		return
 	}
@@ -68,7 +68,9 @@ func (w *sweep) tick() {
 		}
 	}
 	w.startNext()
-	w.offerNext()
+	if !busy || w.handover.repairing() {
+		w.offerNext()
+	}
 	w.handover.reoffer()
 	w.handover.flush()
 }

@@ -132,7 +132,7 @@ func (h *host) start() {
 	var tick func()
 	tick = func() {
 		if h.run == run && h.up() {
-			h.step(&core.Tick{})
+			h.step(&core.Tick{Busy: h.s.o.Load.Busy && h.s.chance(1-1.0/core.Shares)})
 			h.s.after(tickEvery, tick)
 		}
 	}

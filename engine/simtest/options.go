@@ -64,6 +64,7 @@ type Load struct {
 	Fresh    float64 // share of calls that use a new key
 	Watchers int     // each watches one key at a time
 	Follow   int     // watchers of all keys of a type with a prefix
+	Busy     bool    // members have so many callers that most ticks are core.Tick.Busy
 }
 
 // Net describes what happens to messages.
@@ -271,6 +272,7 @@ func Draw(seed uint64) Options {
 	if r.IntN(6) == 0 {
 		o.Disk.Journal = 16 << r.IntN(7)
 	}
+	o.Load.Busy = r.IntN(8) == 0
 	return o
 }
 
@@ -455,6 +457,7 @@ var troubles = []struct {
 	{"changes", func(o *Options) { o.Trouble.Changes = 0 }},
 	{"aborts", func(o *Options) { o.Trouble.Aborts = 0 }},
 	{"lacks", func(o *Options) { o.Trouble.Lacks = 0 }},
+	{"busy", func(o *Options) { o.Load.Busy = false }},
 	{"recounts", func(o *Options) { o.Trouble.Recounts = 0 }},
 	{"holds", func(o *Options) { o.Trouble.Holds = false }},
 	{"outages", func(o *Options) { o.Log.Outages = 0 }},
