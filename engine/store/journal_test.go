@@ -598,3 +598,31 @@ func TestLoadInParts(t *testing.T) {
 		t.Errorf("%d copies were loaded, want %d; or they differ", n, len(want))
 	}
 }
+
+// Keys that are added in a run take less room than the same keys added in several sweeps.
+func TestRunsFillPages(t *testing.T) {
+	const keys = 8000
+	pagesAfter := func(sweeps int) (pages int) {
+		b, _ := open(t, filepath.Join(t.TempDir(), "copies.db"))
+		for first := range sweeps {
+			var puts []core.Put
+			for i := first; i < keys; i += sweeps {
+				puts = append(puts, put(fmt.Sprintf("%05d", i), 1, 64))
+			}
+			if err := errors.Join(b.Apply(t.Context(), puts, nil), b.settle(t.Context())); err != nil {
+				t.Fatal(err)
+			}
+		}
+		b.db.View(func(tx *bbolt.Tx) error {
+			s := tx.Bucket(bPages).Stats()
+			if pages = s.LeafPageN; 100*s.LeafInuse < 40*s.LeafAlloc || sweeps == 1 && 100*s.LeafInuse < 80*s.LeafAlloc {
+				t.Errorf("%d sweeps: %d of %d bytes are used", sweeps, s.LeafInuse, s.LeafAlloc)
+			}
+			return nil
+		})
+		return pages
+	}
+	if run, mixed := pagesAfter(1), pagesAfter(4); run >= mixed {
+		t.Errorf("a run takes %d pages, and mixed keys take %d", run, mixed)
+	}
+}

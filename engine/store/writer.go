@@ -52,9 +52,23 @@ func (w *writer) delete(kind byte, k []byte) error {
 	return b.Delete(k)
 }
 
+const (
+	// bbolt leaves new pages half empty, for keys that come between theirs. Few will come between
+	// keys that were added in a run, such as ids that count up. So those pages are filled to runFill.
+	// The file is then smaller, and a start takes less time.
+	runFill = 0.9
+	// runLeast is how many new keys make a run, if no stored key lies between them.
+	runLeast = 64
+)
+
 // applySome applies changes until they have a number of bytes. It returns an error if ctx ends
 // first. On a busy disk it may take seconds to read what is replaced.
 func (w *writer) applySome(ctx context.Context, all *changes, most int) error {
+	if len(all.puts) == 0 {
+		return nil
+	}
+	stored, _ := w.buckets[1].Cursor().Seek(all.puts[0].k) // the first copy that is not before the changes
+	run, together := 0, true
 	for size := 0; len(all.puts) > 0 && size < most; {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -67,6 +81,10 @@ func (w *writer) applySome(ctx context.Context, all *changes, most int) error {
 			return err
 		}
 		size += c.size()
+		run, together = run+1, stored == nil || bytes.Compare(c.key, stored) < 0
+	}
+	if together && run >= runLeast {
+		w.buckets[1].FillPercent, w.buckets[2].FillPercent = runFill, runFill
 	}
 	return nil
 }
