@@ -12,8 +12,15 @@ import (
 	"chainmail/internal/rows"
 )
 
-// bulkTimeout is the default timeout of imports and exports.
+// bulkTimeout is the default timeout of commands that may move much data.
 const bulkTimeout = 10 * time.Minute
+
+// allowBulk gives a command bulkTimeout, unless the user has set a timeout.
+func (c *cli) allowBulk(cmd *cobra.Command) {
+	if !cmd.Flags().Changed("timeout") {
+		c.timeout = bulkTimeout
+	}
+}
 
 // imported is the result of an import.
 type imported struct {
