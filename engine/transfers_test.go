@@ -11,6 +11,17 @@ import (
 // Callers' messages go before all transfers that are queued, except the one under way. All
 // transfers are handled in the end.
 func TestCallersGoBeforeTransfers(t *testing.T) {
+	for name, body := range map[string]func() core.Body{
+		"offers": func() core.Body { return &core.Offered{} },
+		"copy":   func() core.Body { return &core.Pulled{Mode: core.PullCopy} },
+		"switch": func() core.Body { return &core.Pulled{Mode: core.PullSwitch} },
+		"refill": func() core.Body { return &core.Pulled{Mode: core.PullRefill} },
+	} {
+		t.Run(name, func(t *testing.T) { callersGoBefore(t, body) })
+	}
+}
+
+func callersGoBefore(t *testing.T, body func() core.Body) {
 	const many = 100
 	left := func(e *Engine) int { // in the core's turn
 		e.workers[0].transfers.mu.Lock()
@@ -30,7 +41,7 @@ func TestCallersGoBeforeTransfers(t *testing.T) {
 	go e.Do(context.Background(), 0, func(*core.Core) { close(at); <-goOn })
 	<-at
 	for range many {
-		if len(e.Deliver([]core.Message{{From: "b", To: "a", Body: &core.Offered{}}}, false)) > 0 {
+		if len(e.Deliver([]core.Message{{From: "b", To: "a", Body: body()}}, false)) > 0 {
 			t.Fatal("a message is refused")
 		}
 	}

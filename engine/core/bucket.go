@@ -151,7 +151,7 @@ func sortKeyed(xs []keyed) {
 		differ |= x.token ^ xs[0].token
 	}
 	shift := max(bits.Len64(uint64(differ))-groupBits, 0)
-	groupOf := func(x keyed) int { return int(x.token>>shift) % (1 << groupBits) }
+	groupOf := func(x keyed) int { return int(x.token >> shift % (1 << groupBits)) }
 	var next [1<<groupBits + 1]uint16 // the place of each group's next slot
 	for _, x := range xs {
 		next[groupOf(x)+1]++

@@ -70,7 +70,7 @@ type Change struct {
 // harmless.
 type Tick struct {
 	// Busy reports that callers need the processor. The Core then begins to hand over copies only
-	// if other members may lack them. Not all ticks may be Busy, or it would never drop a copy.
+	// if somebody waits for that. Some ticks must not be Busy, or old copies would stay forever.
 	Busy bool
 }
 

@@ -17,6 +17,7 @@ type scene struct {
 	drop  func(Message) bool        // reports whether a message does not arrive, or not yet
 	on    func(id string, x Effect) // called for every effect
 	each  func()                    // called at each instant before messages arrive; may be nil
+	busy  bool                      // of all ticks
 	queue []Message
 	now   Time
 }
@@ -73,7 +74,7 @@ func (s *scene) run(until Time, at map[Time]*Placement) {
 			if v := at[now]; v != nil {
 				s.step(id, now, &PlacementChanged{Placement: v})
 			}
-			s.step(id, now, &Tick{})
+			s.step(id, now, &Tick{Busy: s.busy})
 		}
 		if s.each != nil {
 			s.each()

@@ -68,12 +68,16 @@ func (w *sweep) tick(busy bool) {
 		}
 	}
 	w.startNext()
-	if !busy || w.handover.repairing() {
+	if !busy || w.urgent() {
 		w.offerNext()
 	}
 	w.handover.reoffer()
 	w.handover.flush()
 }
+
+// urgent reports whether somebody waits for the offers: other members may lack copies, or this
+// member has left the ring and stops when it has none.
+func (w *sweep) urgent() bool { return w.handover.repairing() || !w.placement.base.Has(w.cfg.Self) }
 
 // warm reads side by side those of some slots that the walk will look at.
 func (w *sweep) warm(xs []keyed) {

@@ -388,3 +388,33 @@ func TestMarkAfterAnyMessage(t *testing.T) {
 		}
 	}
 }
+
+// TestBusyTicks checks which offers wait while all ticks are Busy. Only a member that stays on the
+// ring may keep its old copies.
+func TestBusyTicks(t *testing.T) {
+	r := map[string]int{"": 3}
+	for name, x := range map[string]struct {
+		ring  string
+		waits bool
+	}{"stays": {"abcd", true}, "has left": {"bcd", false}} {
+		s := newScene(4, aheadAtC)
+		s.cores["a"].handover.resumed = false // it has just started, and would repair all copies
+		s.busy = true
+		s.run(3000*ms, map[Time]*Placement{0: s.placement(1, 7, 0, Stable, x.ring, x.ring, "", r)})
+		a := s.cores["a"]
+		if waits := a.slots.copies == 200; waits != x.waits {
+			t.Errorf("a %s: it has %d of 200 copies left", name, a.slots.copies)
+		}
+		if s.cores["d"].slots.copies == 0 {
+			t.Errorf("a %s: b and c have not repaired the copies of d", name)
+		}
+		s.busy = false
+		s.run(20000*ms, nil)
+		a.slots.ascend(0, 0, func(x *slot) bool {
+			if !a.place(x).stays {
+				t.Errorf("a %s: it still has %v", name, x.id)
+			}
+			return true
+		})
+	}
+}

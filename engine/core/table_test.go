@@ -2,6 +2,7 @@ package core
 
 import (
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"testing"
 
@@ -72,5 +73,22 @@ func TestLookupLikeMap(t *testing.T) {
 	}
 	if len(l.places) > keys/10 {
 		t.Errorf("%d slots keep %d places", l.taken, len(l.places))
+	}
+}
+
+// TestSortKeyed compares sortKeyed with a general sort, also for tokens that crowd together.
+func TestSortKeyed(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	for range 2000 {
+		xs := make([]keyed, r.IntN(3*leafMost))
+		base, spread := r.Uint64(), r.IntN(65)
+		for i := range xs {
+			tok := ring.Token(base ^ r.Uint64()>>spread)
+			xs[i] = keyed{tok, &slot{token: tok, id: Key{"t", strconv.Itoa(i)}}}
+		}
+		want := slices.SortedFunc(slices.Values(xs), compareKeyed)
+		if sortKeyed(xs); !slices.Equal(xs, want) {
+			t.Fatalf("%d tokens that differ in %d bits are not in order", len(xs), 64-spread)
+		}
 	}
 }

@@ -1,6 +1,13 @@
 package core
 
-import "testing"
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"chainmail/ring"
+)
 
 // TestSumsAreKept compares the stored sums of copies with newly computed ones. Before that, a
 // handoff has brought promises and states from several sources.
@@ -21,6 +28,63 @@ func TestSumsAreKept(t *testing.T) {
 		})
 		if n == 0 {
 			t.Errorf("%s has no copies", id)
+		}
+	}
+}
+
+// TestBucketSums compares the sums of buckets with those of their single copies, after copies have
+// come, changed and gone.
+func TestBucketSums(t *testing.T) {
+	s, r := newScene(4, func(string) *Saved { return nil }), rand.New(rand.NewPCG(1, 2))
+	c := s.cores["a"]
+	s.step("a", 0, &PlacementChanged{Placement: s.placement(1, 7, 7, Copy, "abc", "abcd", "", map[string]int{"": 2})})
+	for i := range uint64(30_000) {
+		x, e := c.slot(Key{"t", fmt.Sprint(r.IntN(10_000))}), Epoch{Version: 5, Number: i + 1, Member: "b"}
+		switch r.IntN(4) {
+		case 0:
+			c.drop(x)
+		case 1:
+			c.promise(x, e)
+		default:
+			c.install(x, e, Stamp{e, 1}, nil)
+		}
+	}
+	for _, c.floor = range []Epoch{{}, {Version: 5, Number: 20_000}} {
+		for b := range c.slots.buckets {
+			from := c.slots.leafStart(b, r.IntN(4), 8)
+			var want uint64
+			c.slots.ascend(from, 0, func(x *slot) bool {
+				if c.slots.bucketOf(x.token) == b && needs(c.place(x), "a", "d", PullCopy) {
+					want += sumCopy(x, c.effective(x))
+				}
+				return c.slots.bucketOf(x.token) == b
+			})
+			if got := c.sum(b, from, "a", "d", PullCopy); got != want {
+				t.Fatalf("bucket %d from %x with floor %v has the sum %x, want %x", b, from, c.floor, got, want)
+			}
+		}
+	}
+}
+
+// TestArcsAreCached compares cached places with the rings, which have fewer and more arcs than the
+// cache has entries.
+func TestArcsAreCached(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	for _, vnodes := range []int{1, 8, arcsMost} {
+		s := newScene(5, func(string) *Saved { return nil })
+		c := s.cores["a"]
+		for i, rings := range [][2]string{{"abc", "abc"}, {"abc", "abcd"}, {"abcd", "bcd"}, {"bcd", "bcde"}} {
+			n := uint64(i + 1)
+			v := s.placement(n, n, n, Copy, rings[0], rings[1], "", nil)
+			v.Ring.VNodes = vnodes
+			s.step("a", 0, &PlacementChanged{Placement: v})
+			for range 20_000 {
+				tok, w := ring.Token(r.Uint64()>>(r.IntN(2)*r.IntN(64))), 1+r.IntN(3)
+				p := c.placeToken(tok, width{w, w})
+				if !slices.Equal(p.s, c.placement.base.Replicas(tok, w)) || !slices.Equal(p.coming, c.placement.next.Replicas(tok, w)) {
+					t.Fatalf("%d virtual nodes, rings %v: token %x is placed at %v, then at %v", vnodes, rings, tok, p.s, p.coming)
+				}
+			}
 		}
 	}
 }
