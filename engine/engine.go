@@ -264,7 +264,7 @@ func (e *Engine) deliver(m core.Message, alone bool) (taken bool) {
 	if !e.admit(&m) {
 		return false
 	}
-	in, slow := &core.Recv{Msg: m}, restAfter(m.Body) > 0
+	in, slow := &core.Recv{Msg: m}, patient(m.Body)
 	takers := core.Takers(in, core.Shares)
 	for _, w := range e.workers {
 		queue := &w.in

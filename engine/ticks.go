@@ -8,26 +8,17 @@ type ticks struct {
 	waiting uint64 // a bit for each share that has not had its turn
 }
 
-// next returns those of some shares that may hand over copies in the next tick. While there are
-// callers, the shares take turns. After a change, all of them together would keep the processors
-// busy for seconds.
-func (t *ticks) next(shares uint64) uint64 {
-	if !t.busy {
-		return shares
-	}
-	if t.busy = false; t.waiting == 0 {
+// next returns the Ticks for the shares of a worker. While there are callers, these shares take
+// turns to hand over copies. After a change, all of them together would keep the processors busy
+// for seconds.
+func (t *ticks) next(shares uint64) []item {
+	if t.waiting == 0 {
 		t.waiting = shares
 	}
-	lowest := t.waiting & -t.waiting
-	t.waiting &^= lowest
-	return lowest
-}
-
-// tick gives each share of the worker a Tick. The caller holds turn.
-func (w *worker) tick() {
-	free := w.ticks.next(w.shares)
-	w.work([]item{{in: &core.Tick{}, shares: free}})
-	if others := w.shares &^ free; others != 0 {
-		w.work([]item{{in: &core.Tick{Busy: true}, shares: others}})
+	turn := t.waiting & -t.waiting // the lowest bit
+	if !t.busy || turn == shares {
+		return []item{{in: &core.Tick{}, shares: shares}}
 	}
+	t.busy, t.waiting = false, t.waiting&^turn
+	return []item{{in: &core.Tick{}, shares: turn}, {in: &core.Tick{Busy: true}, shares: shares &^ turn}}
 }

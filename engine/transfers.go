@@ -12,13 +12,12 @@ const (
 	// would take all processors, and callers would wait for them. If the processors are busy with
 	// something else, messages take longer, and so do the rests.
 	restShare = 10
-	// repairShare replaces restShare for refills and offers. Some keys may lack a replica until these
-	// are done.
+	// repairShare replaces restShare while keys may lack a replica.
 	repairShare = 4
 	restMost    = 10 * time.Millisecond
 )
 
-// transfers has the messages of members that copy keys without haste. One of them takes the core as
+// transfers has the messages of members that copy many keys. One of them takes the core as
 // long as hundreds of others. So each has to wait until nothing else is queued at its worker.
 type transfers struct {
 	inbox
@@ -35,26 +34,34 @@ func (t *transfers) init(workers int) {
 	t.timer = time.NewTimer(0)
 }
 
-// restAfter returns for how many times its own duration the core rests after a message, if there
-// are callers. It returns 0 for a message that is not part of a transfer. Callers may wait for
-// the pull of a single key, so that does not count as one.
-func restAfter(b core.Body) time.Duration {
+// patient reports whether a message belongs to a transfer. The pull of a single key does not,
+// because a caller waits for it.
+func patient(b core.Body) bool {
 	switch b := b.(type) {
 	case *core.Pull:
-		return restAfterPull(b.One, b.Mode)
+		return !b.One
 	case *core.Pulled:
-		return restAfterPull(b.One, b.Mode)
+		return !b.One
 	case *core.Offer, *core.Offered:
-		return repairShare
+		return true
 	}
-	return 0
+	return false
 }
 
-func restAfterPull(one bool, mode core.PullMode) time.Duration {
+// restAfter returns the length of the rest after a patient message, as a multiple of the time that
+// the message took. fragile is the result of core.Core.Fragile.
+func restAfter(b core.Body, fragile bool) time.Duration {
+	mode := core.PullRefill // offers repair copies too
+	switch b := b.(type) {
+	case *core.Pull:
+		mode = b.Mode
+	case *core.Pulled:
+		mode = b.Mode
+	}
 	switch {
-	case one:
-		return 0
-	case mode == core.PullRefill:
+	case fragile && mode == core.PullSwitch:
+		return 0 // calls and listings may need the member that fills
+	case fragile || mode == core.PullRefill:
 		return repairShare
 	}
 	return restShare
@@ -100,11 +107,12 @@ func (w *worker) transfer() {
 	}
 	next := t.batch[:1]
 	t.batch = t.batch[1:]
-	share := restAfter(next[0].in.(*core.Recv).Msg.Body)
+	m := &next[0].in.(*core.Recv).Msg
+	times := restAfter(m.Body, w.cores[m.Share].Fragile())
 	w.work(next)
 	if t.busy {
 		now := time.Now()
-		t.until = now.Add(min(share*now.Sub(began), restMost))
+		t.until = now.Add(min(times*now.Sub(began), restMost))
 	}
 	t.busy = false
 	if len(t.batch) > 0 || !t.empty() {

@@ -58,3 +58,34 @@ func callersGoBefore(t *testing.T, body func() core.Body) {
 		t.Errorf("the call had to wait for %d of %d messages", many-waiting, many)
 	}
 }
+
+// Transfers rest less while keys have no replica to spare, and a switch then does not rest.
+func TestRestsFollowTheRisk(t *testing.T) {
+	for name, x := range map[string]struct {
+		edit         func(v *core.Placement)
+		copy, change time.Duration
+	}{
+		"all is well":        {func(*core.Placement) {}, restShare, restShare},
+		"a stranger is down": {func(v *core.Placement) { v.Members = append(v.Members, core.MemberInfo{ID: "z", Down: true}) }, restShare, restShare},
+		"a member is down":   {func(v *core.Placement) { v.Members[1].Down = true }, repairShare, 0},
+		"a member refills":   {func(v *core.Placement) { v.Members[1].Refilling = true }, repairShare, 0},
+		"two replicas":       {func(v *core.Placement) { v.Replicas["t"] = 2 }, repairShare, 0},
+		"two members":        {func(v *core.Placement) { v.Base = v.Base[:2] }, repairShare, 0},
+	} {
+		v := placement("a", "b", "c")
+		x.edit(v)
+		c := core.New(core.Config{Self: "a", Incarnation: 7}, 0, nil)
+		c.Step(0, &core.PlacementChanged{Placement: v}, nil)
+		for b, want := range map[core.Body]time.Duration{
+			&core.Pull{Mode: core.PullCopy}: x.copy, &core.Pulled{Mode: core.PullSwitch}: x.change,
+			&core.Pull{Mode: core.PullRefill}: repairShare, &core.Offer{}: repairShare,
+		} {
+			if got := restAfter(b, c.Fragile()); got != want || !patient(b) {
+				t.Errorf("%s: the rest after %+v is %d times its duration, want %d", name, b, got, want)
+			}
+		}
+	}
+	if patient(&core.Pull{One: true}) || patient(&core.Pulled{One: true}) {
+		t.Error("the pull of a single key waits behind transfers")
+	}
+}

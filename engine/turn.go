@@ -45,7 +45,7 @@ func (w *worker) round(ticked bool) {
 	w.notice(batch)
 	w.work(batch)
 	if ticked {
-		w.tick()
+		w.work(w.ticks.next(w.shares))
 	} else if w.overdue != 0 {
 		w.work([]item{{in: &core.Again{}, shares: w.overdue}})
 	}

@@ -31,8 +31,8 @@ type arcs struct {
 	last    arc   // the one that was used last; a walk asks for many tokens of an arc in a row
 }
 
-// arcsMost is the most entries. That is enough for 16 members. With more, several arcs use an entry
-// in turn.
+// arcsMost is the most entries. That is enough for 16 members with 256 virtual nodes. In a larger
+// ring, several arcs use an entry in turn.
 const arcsMost = 4096
 
 // divideBy sets the ring. The cache must be empty.

@@ -27,7 +27,7 @@ type bucket struct {
 	n      int    // slots in all leaves
 	all    lookup // also has the slots without a copy
 	newest uint64 // seq of the latest change of a copy in it
-	sum    uint64 // of the sums of its slots
+	sum    uint64 // total of slot.sum over its slots
 	leaves []leaf // 0, 1, 2, 4, ... equal parts of its token range, in order
 }
 
@@ -198,7 +198,7 @@ func read(xs []keyed) (sum uint64) {
 	return sum
 }
 
-// readLive is read for a walk that also looks for activations.
+// readLive is like read, for a walk that also looks for activations.
 //
 //go:noinline
 func readLive(xs []keyed) (sum uint64) {
@@ -213,7 +213,7 @@ func readLive(xs []keyed) (sum uint64) {
 	return sum
 }
 
-// readCopies is read for a walk that also looks at the names and pages of the copies.
+// readCopies is like read, for a walk that also looks at the names and pages of the copies.
 //
 //go:noinline
 func readCopies(xs []keyed) (sum uint64) {

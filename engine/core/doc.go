@@ -29,7 +29,7 @@
 //   - carry out effects in order
 //   - make the content of a Persist durable before any later Send or Report that is not Early
 //   - answer every Execute with exactly one Executed
-//   - send a Tick at least every 20 ms
+//   - send a Tick at least every 20 ms, and make some of them not Busy
 //
 // Placements are never changed after they were handed over. Nor are message bodies, until they are
 // given to Free.

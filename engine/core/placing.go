@@ -242,7 +242,8 @@ func (c *cluster) placeOf(x keyed) *placed {
 	return c.placeToken(x.token, c.placement.alike)
 }
 
-// choose appends those of some slots that are wanted. wanted should ask only placeOf about them.
+// choose appends the wanted slots of xs to out. wanted should use only placeOf, because the slots
+// may not be in the processor's cache yet.
 func (c *cluster) choose(out, xs []keyed, wanted func(keyed) bool) []keyed {
 	if c.placesSlots() {
 		read(xs)

@@ -29,6 +29,15 @@ type Stats struct {
 	Postponed         uint64 // messages that were sent back because their sender had started too many activations
 }
 
+// Fragile reports whether some keys may have no replica to spare. That is so if a member of the
+// active step is down or refilling, or if some type has fewer than three replicas.
+func (c *Core) Fragile() bool {
+	p := c.placement
+	few := func(w width) bool { return min(w.base, w.next, len(p.Base), len(p.Next)) < 3 }
+	lost := func(m MemberInfo) bool { return (m.Down || m.Refilling) && (p.base.Has(m.ID) || p.next.Has(m.ID)) }
+	return p == nil || slices.ContainsFunc(p.widths(), few) || slices.ContainsFunc(p.Members, lost)
+}
+
 // Stats returns the current counts.
 func (c *Core) Stats() Stats {
 	s := Stats{

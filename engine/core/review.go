@@ -68,7 +68,7 @@ func (o *owner) reviewSome() {
 	}
 }
 
-// readActivations is read for activations and their slots.
+// readActivations is like read, for activations and their slots.
 //
 //go:noinline
 func readActivations(as []*activation) (sum uint64) {

@@ -46,6 +46,7 @@ func (w *sweep) tick(busy bool) {
 	if w.placement == nil || !w.registered() {
 		return
 	}
+	delay := busy && !w.urgent()
 	if w.over() {
 		if w.again == 0 {
 			w.left, w.again = w.orphans, w.now.Add(w.cfg.SweepEvery)
@@ -55,6 +56,8 @@ func (w *sweep) tick(busy bool) {
 			if w.toStart.len() == 0 && (w.now >= w.again || w.left > 0 && w.slots.offers == 0) {
 				w.restart()
 			}
+		} else if delay && w.toStart.len() == 0 && w.now >= w.again {
+			w.restart() // marked keys must not wait for delayed offers, which the next walk finds again
 		}
 	}
 	for seen := 0; seen < w.cfg.Sizes.Walk*passedShare; {
@@ -68,18 +71,20 @@ func (w *sweep) tick(busy bool) {
 		}
 	}
 	w.startNext()
-	if !busy || w.urgent() {
+	if !delay {
 		w.offerNext()
 	}
 	w.handover.reoffer()
 	w.handover.flush()
 }
 
-// urgent reports whether somebody waits for the offers: other members may lack copies, or this
-// member has left the ring and stops when it has none.
-func (w *sweep) urgent() bool { return w.handover.repairing() || !w.placement.base.Has(w.cfg.Self) }
+// urgent reports whether somebody waits for the offers. Other members may lack copies, this member
+// may need the memory, or it is not on Base and may be leaving.
+func (w *sweep) urgent() bool {
+	return w.handover.repairing() || w.replica.receiver.saving || !w.placement.base.Has(w.cfg.Self)
+}
 
-// warm reads side by side those of some slots that the walk will look at.
+// warm reads those of some slots that the walk will not skip.
 func (w *sweep) warm(xs []keyed) {
 	readLive(w.choose(make([]keyed, 0, together), xs, func(x keyed) bool { return !w.passed(w.placeOf(x)) }))
 }

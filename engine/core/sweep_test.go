@@ -390,20 +390,24 @@ func TestMarkAfterAnyMessage(t *testing.T) {
 }
 
 // TestBusyTicks checks which offers wait while all ticks are Busy. Only a member that stays on the
-// ring may keep its old copies.
+// ring and has enough memory may keep its old copies. Its sweeps go on meanwhile.
 func TestBusyTicks(t *testing.T) {
 	r := map[string]int{"": 3}
 	for name, x := range map[string]struct {
-		ring  string
-		waits bool
-	}{"stays": {"abcd", true}, "has left": {"bcd", false}} {
+		ring         string
+		saves, waits bool
+	}{"stays": {"abcd", false, true}, "has left": {"bcd", false, false}, "saves memory": {"abcd", true, false}} {
 		s := newScene(4, aheadAtC)
 		s.cores["a"].handover.resumed = false // it has just started, and would repair all copies
+		s.step("a", 0, &SaveMemory{On: x.saves})
 		s.busy = true
-		s.run(3000*ms, map[Time]*Placement{0: s.placement(1, 7, 0, Stable, x.ring, x.ring, "", r)})
+		s.run(12000*ms, map[Time]*Placement{0: s.placement(1, 7, 0, Stable, x.ring, x.ring, "", r)})
 		a := s.cores["a"]
 		if waits := a.slots.copies == 200; waits != x.waits {
 			t.Errorf("a %s: it has %d of 200 copies left", name, a.slots.copies)
+		}
+		if a.sweep.again != 0 && a.sweep.again < s.now-100*ms {
+			t.Errorf("a %s: its next sweep is due since %v", name, a.sweep.again)
 		}
 		if s.cores["d"].slots.copies == 0 {
 			t.Errorf("a %s: b and c have not repaired the copies of d", name)

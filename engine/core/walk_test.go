@@ -78,8 +78,13 @@ func TestArcsAreCached(t *testing.T) {
 			v := s.placement(n, n, n, Copy, rings[0], rings[1], "", nil)
 			v.Ring.VNodes = vnodes
 			s.step("a", 0, &PlacementChanged{Placement: v})
-			for range 20_000 {
-				tok, w := ring.Token(r.Uint64()>>(r.IntN(2)*r.IntN(64))), 1+r.IntN(3)
+			tokens := []ring.Token{0, lastToken}
+			for range 3000 {
+				a := c.rings[r.IntN(len(c.rings))].Arc(ring.Token(r.Uint64()))
+				tokens = append(tokens, a.Lo+1, a.Lo, a.Lo+1, a.Hi, a.Hi+1, a.Hi)
+			}
+			for i, tok := range tokens {
+				w := 1 + i/100%3
 				p := c.placeToken(tok, width{w, w})
 				if !slices.Equal(p.s, c.placement.base.Replicas(tok, w)) || !slices.Equal(p.coming, c.placement.next.Replicas(tok, w)) {
 					t.Fatalf("%d virtual nodes, rings %v: token %x is placed at %v, then at %v", vnodes, rings, tok, p.s, p.coming)

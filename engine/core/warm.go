@@ -19,7 +19,7 @@ type shareOp struct {
 	op    uint64
 }
 
-// Add notes the keys of an input. It reports whether more are worth adding.
+// Add notes the keys and rounds of an input. It reports whether more are worth adding.
 func (w *Warmer) Add(in Input) bool {
 	switch in := in.(type) {
 	case *Call:
@@ -48,7 +48,7 @@ func (w *Warmer) Add(in Input) bool {
 	return len(w.tokens)+len(w.rounds) < together
 }
 
-// Warm reads the slots of the keys that were added. Nobody may step their cores meanwhile.
+// Warm reads the slots and rounds that were added. Nobody may step their cores meanwhile.
 func (w *Warmer) Warm(cores []*Core) {
 	if len(w.tokens) > 1 {
 		w.find(cores)
