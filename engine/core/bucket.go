@@ -138,7 +138,7 @@ func (l *leaf) sorted() []keyed {
 
 // sortKeyed sorts the slots of a leaf. Their tokens are spread evenly. So it first distributes them
 // by the highest bits in which they differ, and then sorts the few that have the same bits. That
-// takes a fifth of the time of a general sort.
+// is faster than a general sort.
 func sortKeyed(xs []keyed) {
 	const groupBits = 9
 	var room [2 * leafMost]keyed
