@@ -30,7 +30,7 @@ func (c *cli) actorsListCmd() *cobra.Command {
 	var old bool
 	cmd := &cobra.Command{Use: "list TYPE", Short: "List the keys of a type, in their order", Args: cobra.ExactArgs(1), ValidArgsFunction: c.complete(typeArg), RunE: func(cmd *cobra.Command, args []string) error {
 		if old || limit == 0 { // it may have to look at a million keys
-			c.allowBulk(cmd)
+			c.defaultTimeout(cmd, bulkTimeout)
 		}
 		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
 			items := []api.Item{}
@@ -109,7 +109,7 @@ func (c *cli) actorsAskCmd() *cobra.Command {
 			return err
 		}
 		if s, _ := c.signature(args[0], args[2]); s.StreamsAnswer {
-			c.allowBulk(cmd)
+			c.defaultTimeout(cmd, bulkTimeout)
 		}
 		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
 			return cl.Ask(ctx, args[0], args[1], args[2], false, in, &api.Lines{To: c.out})
@@ -216,7 +216,7 @@ func (c *cli) kvDeleteCmd() *cobra.Command {
 func (c *cli) kvExportCmd() *cobra.Command {
 	var prefix, file string
 	cmd := &cobra.Command{Use: "export", Short: "Write all keys and values, one JSON object for each line", Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error {
-		c.allowBulk(cmd)
+		c.defaultTimeout(cmd, bulkTimeout)
 		export := func(out io.Writer) error {
 			e, n := json.NewEncoder(out), 0
 			err := c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {

@@ -15,10 +15,10 @@ import (
 // bulkTimeout is the default timeout of commands that may move much data.
 const bulkTimeout = 10 * time.Minute
 
-// allowBulk gives a command bulkTimeout, unless the user has set a timeout.
-func (c *cli) allowBulk(cmd *cobra.Command) {
+// defaultTimeout sets the timeout to d. It does nothing if the user has passed --timeout.
+func (c *cli) defaultTimeout(cmd *cobra.Command, d time.Duration) {
 	if !cmd.Flags().Changed("timeout") {
-		c.timeout = bulkTimeout
+		c.timeout = d
 	}
 }
 

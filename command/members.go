@@ -170,9 +170,7 @@ func firstFailed(checks []chainmail.Check) string {
 func (c *cli) leaveCmd() *cobra.Command {
 	var wait, dropPinned bool
 	cmd := &cobra.Command{Use: "leave", Short: "Let the agent at --http-addr hand over its keys, leave the cluster and stop", Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error {
-		if !cmd.Flags().Changed("timeout") {
-			c.timeout = 30 * time.Minute
-		}
+		c.defaultTimeout(cmd, 30*time.Minute)
 		return c.askOne(cmd, func(ctx context.Context, cl *api.Client) error {
 			s, err := cl.Status(ctx)
 			if err != nil {

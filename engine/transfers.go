@@ -107,10 +107,12 @@ func (w *worker) transfer() {
 	}
 	next := t.batch[:1]
 	t.batch = t.batch[1:]
-	m := &next[0].in.(*core.Recv).Msg
-	times := restAfter(m.Body, w.cores[m.Share].Fragile())
+	var times time.Duration
+	if m := &next[0].in.(*core.Recv).Msg; t.busy { // before the work, which frees the message
+		times = restAfter(m.Body, w.cores[m.Share].Fragile())
+	}
 	w.work(next)
-	if t.busy {
+	if times > 0 {
 		now := time.Now()
 		t.until = now.Add(min(times*now.Sub(began), restMost))
 	}

@@ -68,7 +68,8 @@ func (w *writer) applySome(ctx context.Context, all *changes, most int) error {
 		return nil
 	}
 	stored, _ := w.buckets[1].Cursor().Seek(all.puts[0].k) // the first copy that is not before the changes
-	run, together := 0, true
+	var last []byte
+	run := 0
 	for size := 0; len(all.puts) > 0 && size < most; {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -81,9 +82,9 @@ func (w *writer) applySome(ctx context.Context, all *changes, most int) error {
 			return err
 		}
 		size += c.size()
-		run, together = run+1, stored == nil || bytes.Compare(c.key, stored) < 0
+		run, last = run+1, c.key
 	}
-	if together && run >= runLeast {
+	if run >= runLeast && (stored == nil || bytes.Compare(last, stored) < 0) {
 		w.buckets[1].FillPercent, w.buckets[2].FillPercent = runFill, runFill
 	}
 	return nil
