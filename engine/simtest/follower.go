@@ -202,7 +202,6 @@ type follower struct {
 	f      *kinds.Follower
 	token  string
 	seen   map[core.Key]*watched
-	last   bool // nothing was left to be announced when it last asked
 	done   bool
 }
 
@@ -344,7 +343,11 @@ func (f *follower) read(names []string) {
 // next follows the feed.
 func (f *follower) next() {
 	s := f.s
-	f.last = s.calm && s.now > s.healed.Add(loadAfterHeal) && s.due() == ""
+	last := s.calm && s.now > s.healed.Add(loadAfterHeal) && s.due() == ""
+	var before map[core.Key]core.Stamp // a late repeat of a write may still commit during the last call
+	if last {
+		before = f.answered()
+	}
 	if f.token != "" && s.chance(0.1) { // another process continues
 		at, err := kinds.ParseToken(f.token)
 		if err != nil {
@@ -365,17 +368,28 @@ func (f *follower) next() {
 			s.fail("%v", err)
 		}
 		f.sees(all)
-		if f.last && len(answer) == 0 {
+		if last && len(answer) == 0 {
 			f.done = true
 			for _, h := range s.checks.all() {
-				if h.key.Type == f.typ && strings.HasPrefix(h.key.Name, f.prefix) {
-					f.at(h.key).until = h.newest
+				if stamp, ok := before[h.key]; ok {
+					f.at(h.key).until = stamp
 				}
 			}
 			return
 		}
 		s.after(s.between(0, 20*time.Millisecond), f.next)
 	})
+}
+
+// answered returns the newest answered stamp of each key that is watched.
+func (f *follower) answered() map[core.Key]core.Stamp {
+	all := map[core.Key]core.Stamp{}
+	for _, h := range f.s.checks.all() {
+		if h.key.Type == f.typ && strings.HasPrefix(h.key.Name, f.prefix) {
+			all[h.key] = h.newest
+		}
+	}
+	return all
 }
 
 // due describes what the feeds lack, or what may still change. It returns "" if there is nothing.

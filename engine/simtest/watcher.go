@@ -17,6 +17,7 @@ type watcher struct {
 	at    *watched
 	pages map[string][]byte // the state after the last event; nil: it has to be sent as a whole
 	last  bool              // the present call was made when nothing else was going on
+	floor core.Stamp        // the newest stamp that had been answered by then
 	done  bool
 }
 
@@ -63,6 +64,7 @@ func (w *watcher) next(pause time.Duration) {
 			return
 		}
 		w.last = s.calm && s.now > s.healed.Add(loadAfterHeal) && !slices.ContainsFunc(sortedCalls(s.calls), func(id callID) bool { return s.calls[id].watcher == nil && s.calls[id].then == nil })
+		w.floor = s.checks.keys[w.at.key].newest
 		s.invoke(h, &op{key: w.at.key, method: core.WatchMethod, watcher: w}, s.o.Load.Limit)
 	})
 }
@@ -103,7 +105,7 @@ func (w *watcher) answered(r core.Result) {
 		w.sees(e)
 	}
 	if w.last && len(events) == 0 {
-		w.at.until = higher(w.at.until, s.checks.keys[w.at.key].newest)
+		w.at.until = higher(w.at.until, w.floor)
 		w.done = true
 		return
 	}
