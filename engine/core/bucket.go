@@ -244,14 +244,31 @@ func endsOf[T string | []byte](b T) uint64 {
 	return uint64(b[0] + b[len(b)/2] + b[len(b)-1])
 }
 
-// linesOf reads a byte of each cache line of small data. In larger data the processor notices by
-// itself what is needed next.
+const (
+	cacheLine = 64
+	smallData = 8 * cacheLine
+)
+
+// linesOf reads a byte of each cache line of small data. For larger data see readLarge.
 func linesOf[T string | []byte](b T) (sum uint64) {
-	const line, most = 64, 512
-	for i := 0; i < min(len(b), most); i += line {
+	for i := 0; i < min(len(b), smallData); i += cacheLine {
 		sum += uint64(b[i])
 	}
 	return sum + endsOf(b)
+}
+
+// readLarge reads large pages from the beginning to the end. A checksum reads in three places at a
+// time, and then the processor does not foresee what is needed next. It would take twice as long.
+//
+//go:noinline
+func readLarge(ps []Page) (sum byte) {
+	for i := range ps {
+		data := ps[i].Data
+		for at := smallData; at < len(data); at += cacheLine {
+			sum += data[at]
+		}
+	}
+	return sum
 }
 
 // walk calls f for the slots from a token of the bucket on, in order, until f returns false. It
