@@ -66,18 +66,19 @@ func (p *Placement) lacking(what What, done, holds func(id string) bool) []Waite
 		return []Waiter{{Why: err.Error()}}
 	}
 	var out []Waiter
+	done, holds, vacant := once(done), once(holds), once(p.vacant)
 	listed := func(id string) bool { return slices.ContainsFunc(out, func(w Waiter) bool { return w.Member == id }) }
 	add := func(id string, what What, why string) { out = append(out, Waiter{id, what, p.isDown(id), why}) }
 	for _, w := range p.widths() {
 		for _, m := range ring.Moves(base, w.base, next, w.next) {
-			if m.Gains != "" && !listed(m.Gains) && !p.vacant(m.Gains) && !done(m.Gains) {
+			if m.Gains != "" && !listed(m.Gains) && !vacant(m.Gains) && !done(m.Gains) {
 				add(m.Gains, what, "it gains ranges")
 			}
-			need, rest := p.majority(m.To), []string(nil)
+			need, rest := majority(m.To, vacant), []string(nil)
 			for _, id := range m.To {
 				if holds(id) {
 					need--
-				} else if !listed(id) && !p.vacant(id) {
+				} else if !listed(id) && !vacant(id) {
 					rest = append(rest, id)
 				}
 			}
@@ -96,13 +97,27 @@ func (p *Placement) lacking(what What, done, holds func(id string) bool) []Waite
 	return out
 }
 
+// once returns a function that calls f only once for each member. A step has thousands of ranges, and
+// few members.
+func once(f func(id string) bool) func(id string) bool {
+	known := map[string]bool{}
+	return func(id string) bool {
+		is, ok := known[id]
+		if !ok {
+			is = f(id)
+			known[id] = is
+		}
+		return is
+	}
+}
+
 // majority returns how many members of a replica set must hold its copies. Members whose copies
 // were declared lost while they were down have none. If fewer than a majority are left, all of
 // those must hold the copies. The others count again after they have filled from them.
-func (p *Placement) majority(set []string) int {
+func majority(set []string, vacant func(id string) bool) int {
 	n := 0
 	for _, id := range set {
-		if !p.vacant(id) {
+		if !vacant(id) {
 			n++
 		}
 	}
