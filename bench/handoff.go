@@ -84,34 +84,28 @@ func three() ([]*chainmail.Node, error) {
 func enter(n *chainmail.Node, id string) (time.Duration, error) {
 	ctx, done := context.WithTimeout(context.Background(), patience)
 	defer done()
-	for {
-		if m, ok := n.Coordinator().Placement().Member(id); ok && m.Incarnation != 0 {
-			break
-		}
-		if err := pause(ctx); err != nil {
-			return 0, fmt.Errorf("member %s has not joined: %w", id, err)
-		}
+	log := n.Coordinator()
+	if err := log.Await(ctx, func(p *membership.Placement) bool {
+		m, _ := p.Member(id)
+		return m.Incarnation != 0
+	}); err != nil {
+		return 0, fmt.Errorf("member %s has not joined: %w", id, err)
 	}
 	began := time.Now()
-	ch, err := n.Coordinator().Submit(ctx, coordinator.ChangeRequest{Add: []string{id}})
-	for err == nil && ch.Outcome == membership.Running {
-		if err = pause(ctx); err == nil {
-			ch, err = n.Coordinator().Change(ctx, ch.ID)
-		}
+	ch, err := log.Submit(ctx, coordinator.ChangeRequest{Add: []string{id}})
+	if err == nil {
+		err = log.Await(ctx, func(p *membership.Placement) bool {
+			return slices.ContainsFunc(p.History, func(ended membership.Change) bool { return ended.ID == ch.ID })
+		})
+	}
+	took := time.Since(began)
+	if err == nil {
+		ch, err = log.Change(ctx, ch.ID)
 	}
 	if err == nil && ch.Outcome != membership.Done {
 		err = fmt.Errorf("the change that adds member %s ended as %s", id, ch.Outcome)
 	}
-	return time.Since(began), err
-}
-
-func pause(ctx context.Context) error {
-	select {
-	case <-time.After(2 * time.Millisecond):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return took, err
 }
 
 // partJoin measures what callers notice while a member joins. Each member is a process of its own.
