@@ -67,6 +67,7 @@ func (b span) leafStart(bucket, leaf, leaves int) ring.Token {
 // expect makes room for n slots. Tokens are spread evenly, so few leaves will have to grow.
 func (b *bucket) expect(n int) {
 	b.all.resize(n + n/2 + fewPlaces)
+	clear(b.all.places) // if new memory is read before it is written, the system has to map it twice
 	leaves := 1
 	for n >= leafMost*leaves {
 		leaves *= 2

@@ -37,10 +37,15 @@ type part struct {
 	puts      []entry
 }
 
-// divide returns the parts of the file. puts must be sorted by key.
+// divide returns the parts of the file and the journal. puts must be sorted by key.
 func (x *index) divide(puts []entry) (parts []part) {
+	cuts := slices.Clone(x.cuts)
+	for i := partSize; i < len(puts); i += partSize {
+		cuts = append(cuts, puts[i].k)
+	}
+	slices.SortFunc(cuts, bytes.Compare)
 	var from []byte
-	for _, end := range x.cuts {
+	for _, end := range cuts {
 		n, _ := slices.BinarySearchFunc(puts, end, func(e entry, k []byte) int { return bytes.Compare(e.k, k) })
 		parts = append(parts, part{from, end, puts[:n]})
 		from, puts = end, puts[n:]

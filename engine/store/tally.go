@@ -33,22 +33,37 @@ const (
 // entryHash returns the FNV-1a hash of an entry. Of a page's data it includes only the length and
 // the checksum. Loading compares the checksum with the data.
 func entryHash(kind byte, k, v []byte) uint64 {
-	h := uint64(14695981039346656037)
-	mix := func(b ...byte) {
-		for _, c := range b {
-			h = (h ^ uint64(c)) * 1099511628211
-		}
-	}
-	mix(kind)
-	var n [8]byte
-	mix(binary.BigEndian.AppendUint64(n[:0], uint64(len(k)))...)
-	mix(k...)
-	mix(binary.BigEndian.AppendUint64(n[:0], uint64(len(v)))...)
+	h := fnvOffset.byte(kind).length(len(k)).bytes(k).length(len(v))
 	if kind == kindPage {
 		v = v[:pageHead(v)]
 	}
-	mix(v...)
+	return uint64(h.bytes(v))
+}
+
+// fnv is an FNV-1a hash. It takes a twentieth of a start, and package hash/fnv would take longer.
+type fnv uint64
+
+const (
+	fnvOffset fnv = 14695981039346656037
+	fnvPrime      = 1099511628211
+)
+
+func (h fnv) byte(b byte) fnv { return (h ^ fnv(b)) * fnvPrime }
+
+func (h fnv) bytes(b []byte) fnv {
+	for _, c := range b {
+		h = h.byte(c)
+	}
 	return h
+}
+
+// length adds a number as 8 bytes, big-endian.
+func (h fnv) length(n int) fnv {
+	const sevenZeros = fnvPrime * fnvPrime * fnvPrime * fnvPrime * fnvPrime * fnvPrime * fnvPrime % (1 << 64)
+	if n < 256 {
+		return (h * sevenZeros).byte(byte(n))
+	}
+	return h.bytes(binary.BigEndian.AppendUint64(make([]byte, 0, 8), uint64(n)))
 }
 
 // pageHead returns how many bytes of a page's value come before its data.

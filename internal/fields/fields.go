@@ -15,12 +15,13 @@ func Append[T string | []byte](dst []byte, s T) []byte {
 // Reader reads one part after the other. Once a part is cut off, nothing is left and all further
 // parts are zero. So it is enough to call Bad at the end.
 type Reader struct {
-	rest []byte
+	data []byte
+	at   int // the next byte; to move a slice instead would be slow during a garbage collection
 	bad  bool
 }
 
 // NewReader returns a Reader. The byte strings that it returns are parts of data.
-func NewReader(data []byte) Reader { return Reader{rest: data} }
+func NewReader(data []byte) Reader { return Reader{data: data} }
 
 // Bad reports whether a part could not be read.
 func (r *Reader) Bad() bool { return r.bad }
@@ -29,23 +30,23 @@ func (r *Reader) Bad() bool { return r.bad }
 func (r *Reader) Whole() bool { return !r.bad && !r.More() }
 
 // Fail makes the Reader bad.
-func (r *Reader) Fail() { r.rest, r.bad = nil, true }
+func (r *Reader) Fail() { *r = Reader{bad: true} }
 
 // More reports whether something is left.
-func (r *Reader) More() bool { return len(r.rest) > 0 }
+func (r *Reader) More() bool { return r.at < len(r.data) }
 
 // Rest returns what is left, without reading it.
-func (r *Reader) Rest() []byte { return r.rest }
+func (r *Reader) Rest() []byte { return r.data[r.at:] }
 
 // Take reads n bytes.
 func (r *Reader) Take(n uint64) []byte {
-	if n > uint64(len(r.rest)) {
+	rest := r.Rest()
+	if n > uint64(len(rest)) {
 		r.Fail()
 		return nil
 	}
-	b := r.rest[:n:n]
-	r.rest = r.rest[n:]
-	return b
+	r.at += int(n)
+	return rest[:n:n]
 }
 
 // Byte reads one byte.
@@ -66,17 +67,16 @@ func (r *Reader) Uint32() uint32 {
 
 // Number reads a number.
 func (r *Reader) Number() uint64 {
-	if len(r.rest) > 0 && r.rest[0] < 0x80 { // most numbers have one byte
-		x := r.rest[0]
-		r.rest = r.rest[1:]
-		return uint64(x)
+	if r.More() && r.data[r.at] < 0x80 { // most numbers have one byte
+		r.at++
+		return uint64(r.data[r.at-1])
 	}
-	x, n := binary.Uvarint(r.rest)
+	x, n := binary.Uvarint(r.Rest())
 	if n <= 0 {
 		r.Fail()
 		return 0
 	}
-	r.rest = r.rest[n:]
+	r.at += n
 	return x
 }
 
