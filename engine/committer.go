@@ -2,6 +2,7 @@ package engine
 
 import (
 	"fmt"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -130,9 +131,17 @@ func (c *committer) run() {
 			}
 			return
 		}
+		if len(batch.puts) >= manyPuts {
+			runtime.Gosched()
+			yieldThread()
+		}
 		batch.reset()
 	}
 }
+
+// manyPuts is the size of a write after which the committer lets others run first. If processors are
+// short, more puts then share the next sync. If processors are free, it continues immediately.
+const manyPuts = 8
 
 // end wakes a loop that waits for room. It holds the lock, because otherwise the loop could miss
 // the signal between checking ctx and waiting.
