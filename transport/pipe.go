@@ -129,7 +129,6 @@ func (p *pipe) take(tick <-chan time.Time, dead <-chan struct{}) (data []byte, c
 			return data, false
 		}
 		p.sleep = true
-		p.shrink()
 		p.mu.Unlock()
 		select {
 		case <-p.wake:
@@ -169,12 +168,15 @@ func (p *pipe) give(b []byte) {
 	p.mu.Unlock()
 }
 
-// shrink frees large buffers when there is nothing to send. The caller holds mu.
+// shrink frees large buffers that are not in use. It is called for each ping and after each
+// connection. More often would be too often: a transfer empties the queue many times a second.
 func (p *pipe) shrink() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	if cap(p.spare) > keepBytes {
 		p.spare = nil
 	}
-	if cap(p.queue) > keepBytes {
+	if cap(p.queue) > keepBytes && len(p.queue) == 0 {
 		p.queue = nil
 	}
 }
@@ -183,6 +185,7 @@ func (p *pipe) run() {
 	defer p.t.wg.Done()
 	fails := 0
 	for {
+		p.shrink()
 		data, closed := p.take(nil, nil)
 		if closed {
 			return
@@ -369,6 +372,7 @@ func (p *pipe) pump(conn, raw net.Conn, addr string, data []byte) error {
 		default:
 		}
 		if data == nil {
+			p.shrink()
 			data = p.takeRest()
 			if p.t.aged(began) {
 				return finish(conn, data, dead)
