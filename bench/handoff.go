@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -35,7 +36,7 @@ func partHandoff(keyCount, size int) (values, error) {
 	if _, err := chainmail.Start(context.Background(), settings("m4", "", nodes[0].Addr())); err != nil {
 		return nil, err
 	}
-	runtime.GC() // otherwise the handoff would pay for the garbage of the load
+	warmHeap(keyCount, size)
 	stop, err := startProfile("all")
 	if err != nil {
 		return nil, err
@@ -53,6 +54,20 @@ func partHandoff(keyCount, size int) (values, error) {
 		}
 	}
 	return nil, errors.New("member m4 has joined, but is not listed")
+}
+
+// warmHeap collects the garbage, and leaves enough free memory for some keys. The process has used that
+// memory before. New memory would slow a copy down by up to a third, so the result would depend on
+// how much garbage happened to be there.
+func warmHeap(keyCount, size int) {
+	const piece, perKey = 64 << 10, 256
+	runtime.GC()
+	used := make([][]byte, keyCount*(size+size/4+perKey)/piece)
+	for i := range used {
+		used[i] = bytes.Repeat([]byte{1}, piece)
+	}
+	runtime.KeepAlive(used)
+	runtime.GC()
 }
 
 // three starts a cluster of three members in this process.
@@ -162,34 +177,25 @@ func partJoin(keyCount int, collect bool) (values, error) {
 }
 
 // partCopy sends the content of a map over a TCP connection into another map: the least work that a
-// handoff can cause. Only the second copy counts. The first one makes the heap grow, which members
-// that serve keys have behind them.
+// handoff can cause.
 func partCopy(keyCount, size int) (values, error) {
-	if _, err := copyMap(keyCount, size); err != nil {
-		return nil, err
-	}
-	runtime.GC()
-	took, err := copyMap(keyCount, size)
-	return values{"rate": float64(keyCount*size) / 1e6 / took.Seconds()}, err
-}
-
-func copyMap(keyCount, size int) (time.Duration, error) {
 	m := make(map[string][]byte, keyCount)
 	for i := range keyCount {
 		m[key(i)] = make([]byte, size)
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
 	defer l.Close()
 	got := make(chan error, 1)
 	go func() { got <- receive(l, keyCount) }()
 	c, err := net.Dial("tcp", l.Addr().String())
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
 	defer c.Close()
+	warmHeap(keyCount, size)
 	began := time.Now()
 	w := bufio.NewWriterSize(c, 256<<10)
 	var h [8]byte
@@ -201,10 +207,10 @@ func copyMap(keyCount, size int) (time.Duration, error) {
 		w.Write(v)
 	}
 	if err := w.Flush(); err != nil {
-		return 0, err
+		return nil, err
 	}
 	err = <-got
-	return time.Since(began), err
+	return values{"rate": float64(keyCount*size) / 1e6 / time.Since(began).Seconds()}, err
 }
 
 func receive(l net.Listener, keys int) error {
