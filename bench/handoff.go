@@ -10,6 +10,7 @@ import (
 	"io"
 	"net"
 	"runtime"
+	"runtime/debug"
 	"slices"
 	"time"
 
@@ -56,13 +57,15 @@ func partHandoff(keyCount, size int) (values, error) {
 	return nil, errors.New("member m4 has joined, but is not listed")
 }
 
-// warmHeap collects the garbage, and leaves enough free memory for some keys. The process has used that
-// memory before. New memory would slow a copy down by up to a third, so the result would depend on
-// how much garbage happened to be there.
+// warmHeap gives a handoff and the plain copy the same start. It leaves free memory for keyCount keys,
+// which the process has used before, and turns the garbage collector off. Otherwise a result would
+// depend on how much garbage happened to be there, by up to a third.
 func warmHeap(keyCount, size int) {
-	const piece, perKey = 64 << 10, 256
+	const piece = 64 << 10
+	perKey := size + size/4 + 256 // Go rounds sizes up, and a key needs more than its value
 	runtime.GC()
-	used := make([][]byte, keyCount*(size+size/4+perKey)/piece)
+	debug.SetGCPercent(-1)
+	used := make([][]byte, keyCount*perKey/piece)
 	for i := range used {
 		used[i] = bytes.Repeat([]byte{1}, piece)
 	}
@@ -181,7 +184,7 @@ func partJoin(keyCount int, collect bool) (values, error) {
 func partCopy(keyCount, size int) (values, error) {
 	m := make(map[string][]byte, keyCount)
 	for i := range keyCount {
-		m[key(i)] = make([]byte, size)
+		m[key(i)] = bytes.Repeat([]byte{1}, size) // zeros would all be one page of the system
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

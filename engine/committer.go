@@ -139,8 +139,8 @@ func (c *committer) run() {
 	}
 }
 
-// manyPuts is the size of a write after which the committer lets others run first. If processors are
-// short, more puts then share the next sync. If processors are free, it continues immediately.
+// After a write with manyPuts or more, the committer lets others run. If processors are short, more
+// puts then share the next sync. If they are free, it continues immediately.
 const manyPuts = 8
 
 // end wakes a loop that waits for room. It holds the lock, because otherwise the loop could miss

@@ -273,3 +273,21 @@ func TestMoreHasArrived(t *testing.T) {
 		t.Errorf("%v", s)
 	}
 }
+
+// The next frame of a transfer finds the memory of the last one. An idle pipe gives it back.
+func TestQueueKeepsMemoryUntilAPing(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		a, b, p := joined(t, inMemory(t), &recorder{})
+		kept := func() int { p.mu.Lock(); defer p.mu.Unlock(); return max(cap(p.queue), cap(p.spare)) }
+		if err := a.Send("b", Messages, 1, make([]byte, 2*keepBytes)); err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, "the frame arrives", func() bool { return len(b.heard()) == 2 })
+		if asleep(t, p); kept() <= keepBytes {
+			t.Errorf("after the frame, the pipe has %d bytes", kept())
+		}
+		if time.Sleep(pingEvery); kept() > keepBytes {
+			t.Errorf("after a ping, the pipe has %d bytes", kept())
+		}
+	})
+}

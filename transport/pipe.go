@@ -169,7 +169,7 @@ func (p *pipe) give(b []byte) {
 }
 
 // shrink frees large buffers that are not in use. It is called for each ping and after each
-// connection. More often would be too often: a transfer empties the queue many times a second.
+// connection. A transfer empties the queue many times a second, so it keeps its memory until then.
 func (p *pipe) shrink() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -128,7 +128,7 @@ const (
 	dialSoon     = time.Second      // how long queued frames wait for the first connection
 	dialRefused  = 60 * time.Second // after a refusal that will not change soon
 	queueBytes   = 8 << 20          // queue of one member and lane, in bytes
-	keepBytes    = 1 << 20          // memory that an empty queue keeps
+	keepBytes    = 1 << 20          // memory that an empty queue keeps after a ping
 	defaultBeat  = 200 * time.Millisecond
 	defaultRenew = 24 * time.Hour
 	renewLate    = 5 * time.Minute // how much later the listener ends a connection that its dialer has not renewed

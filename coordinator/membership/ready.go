@@ -97,8 +97,8 @@ func (p *Placement) lacking(what What, done, holds func(id string) bool) []Waite
 	return out
 }
 
-// once returns a function that calls f only once for each member. A step has thousands of ranges, and
-// few members.
+// once returns a function that calls f only once for each member. A step has thousands of ranges,
+// and few members.
 func once(f func(id string) bool) func(id string) bool {
 	known := map[string]bool{}
 	return func(id string) bool {

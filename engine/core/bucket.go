@@ -64,7 +64,8 @@ func (b span) leafStart(bucket, leaf, leaves int) ring.Token {
 	return ring.Token(bucket)<<(64-b) + ring.Token(leaf)<<(64-int(b)-bits.TrailingZeros(uint(leaves)))
 }
 
-// expect makes room for n slots. Tokens are spread evenly, so few leaves will have to grow.
+// expect makes room for n slots in an empty bucket. Tokens are spread evenly, so few leaves will
+// have to grow.
 func (b *bucket) expect(n int) {
 	b.all.resize(n + n/2 + fewPlaces)
 	clear(b.all.places) // if new memory is read before it is written, the system has to map it twice
@@ -258,8 +259,8 @@ func linesOf[T string | []byte](b T) (sum uint64) {
 	return sum + endsOf(b)
 }
 
-// readLarge reads large pages from the beginning to the end. A checksum reads in three places at a
-// time, and then the processor does not foresee what is needed next. It would take twice as long.
+// readLarge is like read, for the data that linesOf leaves out. A checksum reads in three places at
+// a time, so the processor cannot foresee what it needs. Reading in order first halves its time.
 //
 //go:noinline
 func readLarge(ps []Page) (sum byte) {

@@ -176,7 +176,8 @@ func (c *copies) entry(r *Room, s *slot, pages bool) SentCopy {
 func (c *copies) give(s *slot) []Page { return c.checked(s, c.lend(s)) }
 
 func (c *copies) checked(s *slot, ps []Page) []Page {
-	if readLarge(ps); !SoundPages(ps) {
+	readLarge(ps)
+	if !SoundPages(ps) {
 		c.spoiled(s, "copy")
 	}
 	return ps

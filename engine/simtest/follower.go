@@ -344,9 +344,9 @@ func (f *follower) read(names []string) {
 func (f *follower) next() {
 	s := f.s
 	last := s.calm && s.now > s.healed.Add(loadAfterHeal) && s.due() == ""
-	var before map[core.Key]core.Stamp // a late repeat of a write may still commit during the last call
-	if last {
-		before = f.answered()
+	var before map[core.Key]core.Stamp
+	if last { // a late repeat of a write may still commit during this call
+		before = f.newest()
 	}
 	if f.token != "" && s.chance(0.1) { // another process continues
 		at, err := kinds.ParseToken(f.token)
@@ -370,9 +370,9 @@ func (f *follower) next() {
 		f.sees(all)
 		if last && len(answer) == 0 {
 			f.done = true
-			for _, h := range s.checks.all() {
+			for _, h := range s.checks.all() { // the order of a map would differ from run to run
 				if stamp, ok := before[h.key]; ok {
-					f.at(h.key).until = stamp
+					f.at(h.key).until = higher(f.at(h.key).until, stamp)
 				}
 			}
 			return
@@ -381,8 +381,8 @@ func (f *follower) next() {
 	})
 }
 
-// answered returns the newest answered stamp of each key that is watched.
-func (f *follower) answered() map[core.Key]core.Stamp {
+// newest returns the newest answered stamp of each key that is watched.
+func (f *follower) newest() map[core.Key]core.Stamp {
 	all := map[core.Key]core.Stamp{}
 	for _, h := range f.s.checks.all() {
 		if h.key.Type == f.typ && strings.HasPrefix(h.key.Name, f.prefix) {

@@ -40,7 +40,7 @@ func entryHash(kind byte, k, v []byte) uint64 {
 	return uint64(h.bytes(v))
 }
 
-// fnv is an FNV-1a hash. It takes a twentieth of a start, and package hash/fnv would take longer.
+// fnv is an FNV-1a hash. A start computes millions of them, and package hash/fnv is slower.
 type fnv uint64
 
 const (
@@ -57,7 +57,7 @@ func (h fnv) bytes(b []byte) fnv {
 	return h
 }
 
-// length adds a number as 8 bytes, big-endian.
+// length adds a number as 8 bytes, big-endian. A zero byte only multiplies the hash by the prime.
 func (h fnv) length(n int) fnv {
 	const sevenZeros = fnvPrime * fnvPrime * fnvPrime * fnvPrime * fnvPrime * fnvPrime * fnvPrime % (1 << 64)
 	if n < 256 {

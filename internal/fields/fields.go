@@ -16,7 +16,7 @@ func Append[T string | []byte](dst []byte, s T) []byte {
 // parts are zero. So it is enough to call Bad at the end.
 type Reader struct {
 	data []byte
-	at   int // the next byte; to move a slice instead would be slow during a garbage collection
+	at   int // the next byte; storing a shorter slice instead would need a write barrier
 	bad  bool
 }
 
