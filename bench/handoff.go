@@ -51,7 +51,7 @@ func partHandoff(keyCount, size int) (values, error) {
 	for _, m := range nodes[0].Members(context.Background()) {
 		if m.ID == "m4" {
 			gained := float64(m.TakenKeys) * float64(size)
-			return values{"rate": gained / 1e6 / took.Seconds(), "wire": float64(m.BytesIn) / gained}, nil
+			return values{"rate": gained / 1e6 / took.Seconds(), "wire": float64(m.BytesIn) / gained, "took": ms(took)}, nil
 		}
 	}
 	return nil, errors.New("member m4 has joined, but is not listed")
@@ -213,7 +213,8 @@ func partCopy(keyCount, size int) (values, error) {
 		return nil, err
 	}
 	err = <-got
-	return values{"rate": float64(keyCount*size) / 1e6 / time.Since(began).Seconds()}, err
+	took := time.Since(began)
+	return values{"rate": float64(keyCount*size) / 1e6 / took.Seconds(), "took": ms(took)}, err
 }
 
 func receive(l net.Listener, keys int) error {
