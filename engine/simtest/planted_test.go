@@ -156,10 +156,11 @@ var (
 
 // finding is the result of the search for a plant.
 type finding struct {
-	seed string        // first seed that fails, "-" if none does, "error" if the search failed
-	how  string        // the violation
-	took time.Duration // processor time for the seeds
-	err  error
+	stale bool          // the seed of the table has not found the bug
+	seed  string        // first seed that fails, "-" if none does, "error" if the search failed
+	how   string        // the violation
+	took  time.Duration // processor time for the seeds
+	err   error
 }
 
 // build builds the tests with the bug in them.
@@ -187,7 +188,7 @@ func (p *plant) find(dir string, seeds int, seed string) finding {
 		f := p.run(bin, "-seed", seed)
 		if f.err != nil {
 			f = p.run(bin, "-seeds", fmt.Sprint(seeds), "-failures=1")
-			f.how = "not by seed " + seed + " of the table any more: " + f.how
+			f.stale = true
 		}
 		return f
 	}
@@ -333,7 +334,7 @@ func TestPlanted(t *testing.T) {
 		seeds = knownSeeds(t)
 	}
 	table := "# Planted bugs\n\nEach is built into the code in turn (`engine/simtest/testdata/planted.txt`), and the simulator runs seeds from 1 on until one fails.\n" +
-		"`make planted` does that and writes this table; `make soak` tries the seed of the table first. Other tests\nfind those that no seed is known to find; `engine/simtest/testdata/found-by-tests.txt` names a test for each.\n\n| bug | what it does | seeds until found | how it showed |\n|---|---|---|---|\n"
+		"`make planted` does that and writes this table; `make soak` tries the seed of the table first. Other tests\nfind those that no seed is known to find; `engine/simtest/testdata/found-by-tests.txt` names a test for each.\n\n| bug | what it does | found by seed | how it showed |\n|---|---|---|---|\n"
 	fmt.Printf("%-26s %11s %8s\n", "bug", "seeds until", "seconds")
 	found := 0
 	for i, f := range findAll(ps, seeds, t.TempDir()) {
@@ -341,6 +342,9 @@ func TestPlanted(t *testing.T) {
 			t.Errorf("%s: %v", ps[i].name, f.err)
 		} else {
 			found++
+		}
+		if f.stale {
+			fmt.Printf("%-26s is no longer found by seed %s of the table\n", ps[i].name, seeds[ps[i].name])
 		}
 		fmt.Printf("%-26s %11s %8.1f  %s\n", ps[i].name, f.seed, f.took.Seconds(), short(f.how))
 		table += fmt.Sprintf("| %s | %s | %s | %s |\n", ps[i].name, ps[i].what, f.seed, strings.ReplaceAll(short(f.how), "|", "/"))
