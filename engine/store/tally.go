@@ -33,7 +33,7 @@ const (
 // entryHash returns the FNV-1a hash of an entry. Of a page's data it includes only the length and
 // the checksum. Loading compares the checksum with the data.
 func entryHash(kind byte, k, v []byte) uint64 {
-	h := fnvOffset.byte(kind).length(len(k)).bytes(k).length(len(v))
+	h := fnv(fnvOffset).byte(kind).length(len(k)).bytes(k).length(len(v))
 	if kind == kindPage {
 		v = v[:pageHead(v)]
 	}
@@ -44,8 +44,8 @@ func entryHash(kind byte, k, v []byte) uint64 {
 type fnv uint64
 
 const (
-	fnvOffset fnv = 14695981039346656037
-	fnvPrime      = 1099511628211
+	fnvOffset = 14695981039346656037
+	fnvPrime  = 1099511628211
 )
 
 func (h fnv) byte(b byte) fnv { return (h ^ fnv(b)) * fnvPrime }
