@@ -57,9 +57,9 @@ func partHandoff(keyCount, size int) (values, error) {
 	return nil, errors.New("member m4 has joined, but is not listed")
 }
 
-// warmHeap gives a handoff and the plain copy the same start. It leaves free memory for keyCount keys,
-// which the process has used before, and turns the garbage collector off. Otherwise a result would
-// depend on how much garbage happened to be there, by up to a third.
+// warmHeap prepares the heap for a measurement. It fills enough memory for keyCount keys and frees it
+// again. It also turns the garbage collector off. New memory is slow to use, so without warmHeap the
+// results vary by up to a third.
 func warmHeap(keyCount, size int) {
 	const piece = 64 << 10
 	perKey := size + size/4 + 256 // Go rounds sizes up, and a key needs more than its value

@@ -274,7 +274,7 @@ func TestMoreHasArrived(t *testing.T) {
 	}
 }
 
-// The next frame of a transfer finds the memory of the last one. An idle pipe gives it back.
+// A pipe keeps a large buffer after it has sent a frame. It frees the buffer at the next ping.
 func TestQueueKeepsMemoryUntilAPing(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		a, b, p := joined(t, inMemory(t), &recorder{})

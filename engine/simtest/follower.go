@@ -291,18 +291,23 @@ func (f *follower) list() {
 			continue
 		}
 		for _, r := range h.snapshot() {
-			if r.Key.Type == f.typ && strings.HasPrefix(r.Key.Name, f.prefix) && hasState(r.Pages) {
+			if f.watches(r.Key) && hasState(r.Pages) {
 				names = append(names, r.Key.Name)
 			}
 		}
 	}
 	for _, h := range s.checks.all() {
-		if h.key.Type == f.typ && strings.HasPrefix(h.key.Name, f.prefix) {
+		if f.watches(h.key) {
 			f.at(h.key).from = h.newest
 		}
 	}
 	slices.Sort(names)
 	f.read(slices.Compact(names))
+}
+
+// watches reports whether a key has the type and the prefix of this watcher.
+func (f *follower) watches(k core.Key) bool {
+	return k.Type == f.typ && strings.HasPrefix(k.Name, f.prefix)
 }
 
 // at returns what was seen of a key.
@@ -385,7 +390,7 @@ func (f *follower) next() {
 func (f *follower) newest() map[core.Key]core.Stamp {
 	all := map[core.Key]core.Stamp{}
 	for _, h := range f.s.checks.all() {
-		if h.key.Type == f.typ && strings.HasPrefix(h.key.Name, f.prefix) {
+		if f.watches(h.key) {
 			all[h.key] = h.newest
 		}
 	}
