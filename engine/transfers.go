@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"math/bits"
 	"time"
 
 	"chainmail/engine/core"
@@ -117,7 +118,10 @@ func (w *worker) transfer() {
 		t.until = now.Add(min(times*now.Sub(began), restMost))
 	}
 	t.busy = false
-	if len(t.batch) > 0 || !t.empty() {
+	for rest := w.shares; rest != 0; rest &= rest - 1 { // one of them may get the place of a pull that has ended
+		w.noteOverdue(bits.TrailingZeros64(rest))
+	}
+	if w.overdue != 0 || len(t.batch) > 0 || !t.empty() {
 		w.in.poke()
 	}
 }

@@ -198,10 +198,13 @@ func (w *worker) step(share int, in core.Input) {
 	if w.sends.late(now) {
 		w.sends.flush(false)
 	}
-	c := w.cores[share]
-	w.out, w.outDone = c.Step(now, in, w.out[:0]), 0
+	w.out, w.outDone = w.cores[share].Step(now, in, w.out[:0]), 0
+	w.noteOverdue(share)
+}
+
+func (w *worker) noteOverdue(share int) {
 	w.overdue &^= 1 << share
-	if c.Overdue() {
+	if w.cores[share].Overdue() {
 		w.overdue |= 1 << share
 	}
 }

@@ -22,8 +22,9 @@ type copies struct {
 	empty     queue[slotAt] // copies without a state
 	used      queue[slotAt] // slots that have to rest after a while, see use
 	words     words
-	looked    Room    // for look and pack
-	parted    []*slot // for sum
+	looked    Room // for look and pack
+
+	counted, skipped [][]keyed // for sum
 }
 
 func newCopies(c *cluster) *copies {

@@ -94,6 +94,8 @@ func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 		c.send(in.Member, &WantNewPlacement{Revision: c.revision()})
 	case *ReachChanged:
 		c.learnReach(in.Reach)
+	case *Again:
+		c.receiver.takeTurns()
 	case *Drain:
 		c.drained = true
 	case *SaveMemory:

@@ -74,7 +74,7 @@ type Tick struct {
 	Busy bool
 }
 
-// Again fires the timers that were due and did not fit into the last step. See Core.Overdue.
+// Again makes a Core do the work that Core.Overdue has reported.
 type Again struct{}
 
 // PeerLost is a hint that messages to a member may have been lost.

@@ -19,6 +19,13 @@ type survey struct {
 	fresh bool       // the session has just begun, so old copies of gained keys must be forgotten first
 }
 
+// surveyed is the result of a survey. It is the same for all shares of a member, so the first share
+// that has it gives it to the others.
+type surveyed struct {
+	revision uint64 // of the placement
+	needs    []need
+}
+
 func (f *session) beginSurvey() { f.survey = survey{on: true, fresh: f.survey.fresh} }
 
 func (s *survey) add(set []string) {
@@ -48,8 +55,13 @@ func (r *receiver) surveySome(f *session) bool {
 	if !s.on {
 		return true
 	}
+	shared := &r.total.surveyed[f.mode]
+	if x := shared.Load(); x != nil && x.revision == r.placement.Revision {
+		r.endSurvey(f, x.needs)
+		return true
+	}
 	widths := r.placement.widths()
-	most := r.walkAlone() * passedShare // every share has to look at all ranges
+	most := r.walkAlone() * passedShare // each share has keys in all ranges
 	for seen := 0; seen < most; seen += len(widths) {
 		last := r.placement.alikeTo(s.next)
 		for _, w := range widths {
@@ -58,7 +70,8 @@ func (r *receiver) surveySome(f *session) bool {
 			}
 		}
 		if last == lastToken {
-			r.endSurvey(f)
+			shared.Store(&surveyed{r.placement.Revision, s.found})
+			r.endSurvey(f, s.found)
 			return true
 		}
 		s.next = last + 1
@@ -66,8 +79,8 @@ func (r *receiver) surveySome(f *session) bool {
 	return false
 }
 
-func (r *receiver) endSurvey(f *session) {
-	f.needs, f.clearing = f.survey.found, f.clearing || f.survey.fresh && len(f.survey.found) > 0
+func (r *receiver) endSurvey(f *session, needs []need) {
+	f.needs, f.clearing = needs, f.clearing || f.survey.fresh && len(needs) > 0
 	f.survey = survey{}
 	for _, n := range f.needs {
 		for _, id := range n.from {

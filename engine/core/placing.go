@@ -1,6 +1,7 @@
 package core
 
 import (
+	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -242,15 +243,40 @@ func (c *cluster) placeOf(x keyed) *placed {
 	return c.placeToken(x.token, c.placement.alike)
 }
 
-// choose appends the wanted slots of xs to out. wanted should use only placeOf, because the slots
-// may not be in the processor's cache yet.
-func (c *cluster) choose(out, xs []keyed, wanted func(keyed) bool) []keyed {
-	if c.placesSlots() {
-		read(xs)
+// runs divides slots, which are in the order of their tokens, into runs that have the same place. It
+// mostly does not need to read the slots.
+func (c *cluster) runs(xs []keyed) iter.Seq2[*placed, []keyed] {
+	return func(yield func(*placed, []keyed) bool) {
+		if c.placesSlots() {
+			read(xs)
+		}
+		for len(xs) > 0 {
+			p, n := c.firstRun(xs)
+			if !yield(p, xs[:n]) {
+				return
+			}
+			xs = xs[n:]
+		}
 	}
-	for _, x := range xs {
-		if wanted(x) {
-			out = append(out, x)
+}
+
+// firstRun returns the place and the length of the first run of some slots.
+func (c *cluster) firstRun(xs []keyed) (p *placed, n int) {
+	p = c.placeOf(xs[0])
+	if c.placesSlots() {
+		return p, 1
+	}
+	end := c.arcs.last.last // placeOf has left the arc there
+	for n = 1; n < len(xs) && xs[n].token <= end; n++ {
+	}
+	return p, n
+}
+
+// choose appends the slots of xs whose places are wanted to out.
+func (c *cluster) choose(out, xs []keyed, wanted func(*placed) bool) []keyed {
+	for p, run := range c.runs(xs) {
+		if wanted(p) {
+			out = append(out, run...)
 		}
 	}
 	return out

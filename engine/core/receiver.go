@@ -153,6 +153,26 @@ func (r *receiver) tick() {
 	}
 }
 
+// hasTurn reports whether a session waits for a place that is free now.
+func (r *receiver) hasTurn(f *session) bool {
+	t := r.turnOf(f)
+	return t.queued && t.due(r.mostPulls())
+}
+
+// takeTurns does the work of a tick for the sessions whose turn has come.
+func (r *receiver) takeTurns() {
+	for _, f := range []*session{&r.step, &r.refill} {
+		if t := r.turnOf(f); r.hasTurn(f) {
+			t.wants = false // it leaves the queue unless it is refused again
+			r.tickSession(f)
+			t.tick(f.pulls())
+		}
+	}
+}
+
+// mostPulls returns how many pulls of one session all shares together may have in progress.
+func (r *receiver) mostPulls() int { return cmp.Or(max(r.placement.Streams, 0), defaultPulls) }
+
 func (r *receiver) tickSession(f *session) {
 	if !f.on || !r.surveySome(f) || f.clearing && !r.discardGained(f) {
 		return
@@ -171,10 +191,6 @@ func (r *receiver) tickSession(f *session) {
 func (r *receiver) waits(f *session) bool { return r.saving && f.mode == PullCopy }
 
 func (r *receiver) askSources(f *session) {
-	limit := r.placement.Streams
-	if limit <= 0 {
-		limit = defaultPulls
-	}
 	ids := sortedKeys(f.sources)
 	for _, id := range ids {
 		src := f.sources[id]
@@ -201,7 +217,7 @@ func (r *receiver) askSources(f *session) {
 			return
 		}
 		if src.seq == 0 && !src.done && r.now >= src.next && !(f.mode == PullCopy && src.gave && src.passes == 0 && f.bringing()) {
-			if open == t.places && !t.take(r.now, limit) {
+			if open == t.places && !t.take(r.now, r.mostPulls()) {
 				return
 			}
 			r.askSource(f, src)

@@ -92,6 +92,8 @@ type total struct {
 	relays          places  // messages that were passed on
 	steps, refills  turns   // pulls for changes, and for lost copies
 	surplus         surplus // of the transfer rate
+
+	surveyed [PullRefill + 1]atomic.Pointer[surveyed] // the last one, by mode
 }
 
 // places counts how many places of a member its shares have taken.

@@ -168,19 +168,33 @@ func (src *source) pullRange(to string, b *Pull, ans *Pulled) {
 // some adds slots of one bucket to the answer. It reports whether the walk goes on.
 func (g *giving) some(xs []keyed) bool {
 	if b := g.slots.bucketOf(xs[0].token); b != g.bucket && !g.enterBucket(b) {
-		return g.endBefore(xs[0].token)
+		g.endBefore(xs[0].token)
+		return false
 	}
 	if g.equal {
 		return true
 	}
+	if g.endsBefore(xs[0].token) {
+		return false
+	}
+	g.seen += len(xs)
+	if g.unchanged > 0 {
+		xs = g.slots.changedAfter(g.unchanged, make([]keyed, 0, together), xs)
+	}
+	g.seen += len(xs) * (g.glance() - 1)
 	if g.since == 0 {
 		g.warm(xs)
 	}
-	for _, x := range xs {
-		if x.token != g.last && x.token != g.pull.From && g.full() {
-			return g.endBefore(x.token)
+	for p, run := range g.runs(xs) {
+		if !g.asked(p) {
+			continue
 		}
-		g.add(x)
+		for _, x := range run {
+			if g.endsBefore(x.token) {
+				return false
+			}
+			g.add(x)
+		}
 	}
 	return true
 }
@@ -202,20 +216,23 @@ func (g *giving) enterBucket(bucket int) bool {
 	return true
 }
 
-func (g *giving) full() bool {
+// endsBefore ends the answer before a token if the answer is full, and reports whether it has done so.
+// Slots with the same token stay together.
+func (g *giving) endsBefore(tok ring.Token) bool {
 	z := &g.cfg.Sizes
-	return g.bytes >= z.PullBytes || len(g.ans.Entries) >= z.PullEntries || g.seen >= z.PullScan*passedShare
+	full := g.bytes >= z.PullBytes || len(g.ans.Entries) >= z.PullEntries || g.seen >= z.PullScan*passedShare
+	if !full || tok == g.last || tok == g.pull.From {
+		return false
+	}
+	g.endBefore(tok)
+	return true
 }
 
-// endBefore ends the answer before a token, and returns false.
-func (g *giving) endBefore(tok ring.Token) bool {
-	g.ans.To, g.ans.Done = tok-1, false
-	return false
-}
+func (g *giving) endBefore(tok ring.Token) { g.ans.To, g.ans.Done = tok-1, false }
 
-// asked reports whether the pull asks for a slot, and sets at.
-func (g *giving) asked(x keyed) bool {
-	if p := g.placeOf(x); p != g.at.placed || g.bucket != g.at.bucket {
+// asked reports whether the pull asks for the slots of this bucket that have a place, and sets at.
+func (g *giving) asked(p *placed) bool {
+	if p != g.at.placed || g.bucket != g.at.bucket {
 		g.at = gain{p, g.bucket, needs(p, g.cfg.Self, g.to, g.pull.Mode), bringer(p, g.bucket, g.to, g.pull.Mode) == g.cfg.Self}
 	}
 	return g.at.needed && (g.at.mine || !g.pull.Bring)
@@ -236,16 +253,9 @@ func (g *giving) sendsPages(s *slot) bool {
 	return g.at.mine && !g.brought() && !s.stamp.IsZero() && (g.since == 0 || !s.loose.exceeds(resentMost))
 }
 
-// add adds the entry of a slot, if the receiver needs it.
+// add adds the entry of a slot that is asked for, unless the receiver knows it.
 func (g *giving) add(x keyed) {
-	if g.last = x.token; *g.slots.latestAt(x.token) <= g.unchanged {
-		g.seen++
-		return
-	}
-	if g.seen += g.glance(); !g.asked(x) {
-		return
-	}
-	g.seen += passedShare
+	g.last, g.seen = x.token, g.seen+passedShare
 	s := x.slot
 	if s.seq <= g.since && walked(g.at.placed, g.to) {
 		return

@@ -51,42 +51,41 @@ func needs(p *placed, source, to string, mode PullMode) bool {
 // sum returns the sum of a bucket's copies from a token on, for the keys that the member to has to
 // get from source. It reads few slots if nearly all are needed, or nearly none.
 func (c *copies) sum(bucket int, from ring.Token, source, to string, mode PullMode) (sum uint64) {
-	b := &c.slots.buckets[bucket]
-	var last *placed
-	needed := false
-	// The slots that count fill c.parted from the front, and the others from the back.
-	c.parted = slices.Grow(c.parted[:0], b.n)[:b.n]
-	defer clear(c.parted)
-	front, back := 0, b.n
-	b.walk(c.slots.leafStart(bucket, 0, 1), each(c.placesSlots(), func(x keyed) bool {
-		if p := c.placeOf(x); p != last {
-			last, needed = p, needs(p, source, to, mode)
-		}
-		if needed && x.token >= from {
-			c.parted[front] = x.slot
-			front++
-		} else {
-			back--
-			c.parted[back] = x.slot
+	b, start := &c.slots.buckets[bucket], c.slots.leafStart(bucket, 0, 1)
+	in, out, counted := c.counted[:0], c.skipped[:0], 0
+	b.walk(max(from, start), func(xs []keyed) bool {
+		for p, run := range c.runs(xs) {
+			if needs(p, source, to, mode) {
+				in, counted = append(in, run), counted+len(run)
+			} else {
+				out = append(out, run)
+			}
 		}
 		return true
-	}))
-	switch in, out := c.parted[:front], c.parted[back:]; {
+	})
+	switch {
 	case !c.floor.IsZero():
-		for _, s := range in {
-			sum += sumCopy(s, c.effective(s))
+		for _, run := range in {
+			for _, x := range run {
+				sum += sumCopy(x.slot, c.effective(x.slot))
+			}
 		}
-		return sum
-	case len(out) < len(in):
-		return b.sum - sumSlots(out)
+	case from <= start && 2*counted > b.n:
+		sum = b.sum - sumRuns(out)
 	default:
-		return sumSlots(in)
+		sum = sumRuns(in)
 	}
+	clear(in)
+	clear(out)
+	c.counted, c.skipped = in, out
+	return sum
 }
 
-func sumSlots(slots []*slot) (sum uint64) {
-	for _, s := range slots {
-		sum += s.sum
+func sumRuns(runs [][]keyed) (sum uint64) {
+	for _, run := range runs {
+		for _, x := range run {
+			sum += x.sum
+		}
 	}
 	return sum
 }

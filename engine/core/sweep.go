@@ -86,7 +86,7 @@ func (w *sweep) urgent() bool {
 
 // warm reads those of some slots that the walk will not skip.
 func (w *sweep) warm(xs []keyed) {
-	readLive(w.choose(make([]keyed, 0, together), xs, func(x keyed) bool { return !w.passed(w.placeOf(x)) }))
+	readLive(w.choose(make([]keyed, 0, together), xs, func(p *placed) bool { return !w.passed(p) }))
 }
 
 // someOrphans is how many orphans are kept, so that their keys can be reported.

@@ -96,6 +96,16 @@ const partBits = 4
 // latestAt returns the element of latest that covers a token.
 func (t *table) latestAt(tok ring.Token) *uint64 { return &t.latest[(t.span + partBits).bucketOf(tok)] }
 
+// changedAfter appends those of some slots to out that may have changed after a change.
+func (t *table) changedAfter(seq uint64, out, xs []keyed) []keyed {
+	for _, x := range xs {
+		if *t.latestAt(x.token) > seq {
+			out = append(out, x)
+		}
+	}
+	return out
+}
+
 func tokenOf(k Key) ring.Token { return ring.KeyToken(ring.HashV1, k.Type, k.Name) }
 
 func (t *table) find(k Key) *slot { return t.at(tokenOf(k), k) }

@@ -87,9 +87,13 @@ func (c *Core) fireTimers() {
 	})
 }
 
-// Overdue reports whether the last step has left timers that are due. The caller should let other
-// inputs go first, and then step the Core with Again.
-func (c *Core) Overdue() bool { return c.timers.done < int64(c.now)>>tickShift }
+// Overdue reports whether there is work that should not wait for the next tick. The last step may have
+// left timers that are due. Or another share may have ended a pull, so that this one may begin one.
+// The caller should let other inputs go first, and then step the Core with Again.
+func (c *Core) Overdue() bool {
+	r := c.receiver
+	return c.corrupt == nil && (c.timers.done < int64(c.now)>>tickShift || r.hasTurn(&r.step) || r.hasTurn(&r.refill))
+}
 
 func (c *Core) fire(t timer) {
 	switch t.kind {

@@ -14,8 +14,9 @@ type turns struct {
 	queue []int // shares that wait
 }
 
-// turnMost is how long a share may use its places for further pulls while others wait. Others
-// notice a free place only with their next tick, so shorter turns would leave places unused.
+// turnMost is how long a share may use its places for further pulls while others wait. Shares of
+// another goroutine notice a free place only with their next tick, so shorter turns would leave places
+// unused.
 const turnMost = 100 * ms
 
 // turn is what one share has of the turns.
@@ -45,6 +46,14 @@ func (t *turn) take(now Time, most int) bool {
 	t.taken++
 	t.places, t.since, t.queued = t.places+1, now, false
 	return true
+}
+
+// due reports whether the share waits for a place, and would get one now.
+func (t *turn) due(most int) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	i := slices.Index(t.queue, t.share)
+	return i >= 0 && t.taken+i < most
 }
 
 // keep returns the places of a share that its open pulls do not need.

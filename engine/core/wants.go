@@ -62,19 +62,19 @@ func (s *slot) wants() bool {
 // absorbAll takes over the entries of an answer. If a page does not match its checksum, the whole
 // answer is ignored and it reports false.
 func (r *receiver) absorbAll(f *session, from string, entries []SentCopy) bool {
-	for _, e := range entries {
-		if !SoundPages(e.Pages) {
+	for i := range entries {
+		if e := &entries[i]; !SoundPages(e.Pages) {
 			r.note("corrupt page in a pull", e.Key, from, e.Meta.Stamp.String())
 			return false
 		}
 	}
-	for _, e := range entries {
-		r.absorb(f, from, e)
+	for i := range entries {
+		r.absorb(f, from, &entries[i])
 	}
 	return true
 }
 
-func (r *receiver) absorb(f *session, from string, e SentCopy) {
+func (r *receiver) absorb(f *session, from string, e *SentCopy) {
 	if e.Key == (Key{}) {
 		r.raiseFloor(e.Meta.Promised)
 		return
@@ -99,7 +99,7 @@ func (r *receiver) absorb(f *session, from string, e SentCopy) {
 		r.taken++
 		f.keys++
 		f.bytes += e.Size()
-		r.installPulled(s, &e)
+		r.installPulled(s, e)
 		return
 	}
 	if s.want == nil {

@@ -9,6 +9,7 @@ import (
 	"chainmail/engine/core"
 	"chainmail/engine/wire"
 	"chainmail/internal/bridge"
+	"chainmail/internal/rings"
 	"chainmail/ring"
 )
 
@@ -36,7 +37,7 @@ func ringDigest(p *membership.Placement) (sum uint64) {
 	var one uint64
 	for _, set := range [][]ring.Member{p.Base, p.Next, p.Target} {
 		if one == 0 || !slices.Equal(last, set) {
-			r, err := ring.New(p.Ring, set)
+			r, err := rings.Get(p.Ring, set)
 			if err != nil {
 				return 0
 			}
