@@ -241,7 +241,7 @@ func (o *owner) executed(in *Executed) {
 		o.settled(a)
 		o.callers.answer(h, r)
 	} else {
-		a.batch.add(pendingAnswer{h, r, writes, in.Waits})
+		a.batch.add(pendingAnswer{held: h, result: r, writes: writes, waits: in.Waits})
 		if a.round != nil && a.round.slow { // deadlines are not watched while a handler runs
 			o.watchHeld(a, h)
 		}

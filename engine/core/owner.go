@@ -7,7 +7,7 @@ import (
 
 // owner runs the activations of the keys that this member owns. It has many methods because each
 // step in the life of an activation is one. Those that belong together have a file: mailbox.go,
-// round.go, review.go, starts.go and work.go.
+// round.go, ahead.go, review.go, starts.go and work.go.
 type owner struct {
 	*copies
 	callers  *callers
@@ -20,6 +20,7 @@ type owner struct {
 	running numbered[activation] // by id, those whose handler is running
 	starts  allowance
 	unsent  []uint64 // operations whose rounds this step has to send, see sendRounds
+	passers []string // members that passed on the last answers that went ahead to them
 	guests  guests
 	hot     hot
 
@@ -92,7 +93,7 @@ func (o *owner) newOp(a *activation) {
 // renumber gives the activation's operation a new number. Late answers name the old number and are
 // ignored.
 func (o *owner) renumber(a *activation) {
-	o.byOp.remove(a.op)
+	o.closeOp(a)
 	a.op = o.nextOp()
 	o.byOp.add(a.op, a)
 	a.due = 0
@@ -237,8 +238,7 @@ func (o *owner) opened(a *activation) {
 	if a.full {
 		a.advance()
 	}
-	o.byOp.remove(a.op)
-	a.op = 0
+	o.closeOp(a)
 	if d := o.configOf(a.slot.id.Type).Idle; d > 0 {
 		o.watchIdle(a, d)
 	}
@@ -277,6 +277,7 @@ func (o *owner) again(a *activation) {
 		o.sendPrepare(a, func(x *replicaAnswer) bool { return x.code != CodeOK })
 	case active:
 		if a.round == nil {
+			o.giveUpWithheld(a)
 			o.repair(a)
 			return
 		}
@@ -340,7 +341,7 @@ func (o *owner) end(a *activation, reason string) {
 	}
 	o.acts.remove(a.id)
 	o.order.remove(&a.seat)
-	o.byOp.remove(a.op)
+	o.closeOp(a)
 	o.starts.begun(a)
 	a.slot.act = nil
 	o.use(a.slot)

@@ -49,6 +49,7 @@ func (o *owner) renewedIn(acts *numbered[activation], number uint64) *activation
 
 // review begins a walk over all activations, because their keys may have moved.
 func (o *owner) review() {
+	o.passers = nil // they may have left, or be cut off
 	o.order.begin()
 	o.reviewSome()
 }

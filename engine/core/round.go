@@ -1,7 +1,6 @@
 package core
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 )
@@ -18,10 +17,11 @@ type batch struct {
 }
 
 type pendingAnswer struct {
-	held   *held
-	result Result
-	writes bool // it changed the state, so its outcome is unknown if the commit fails
-	waits  bool // see Executed.Waits
+	held      *held
+	result    Result
+	writes    bool // it changed the state, so its outcome is unknown if the commit fails
+	waits     bool // see Executed.Waits
+	wentAhead bool // see owner.ahead
 }
 
 const (
@@ -215,31 +215,6 @@ func (o *owner) sendRoundTo(a *activation, id string) {
 	o.send(id, m)
 }
 
-// ahead appends the answers for callers at a replica, if the round is decided as soon as that
-// replica agrees to it. They travel with the round, and the replica passes them on when it agrees.
-// Otherwise its agreement would have to come here first, and the answers would have to go back.
-func (o *owner) ahead(out []Answer, a *activation, id string) []Answer {
-	if id == o.cfg.Self || !o.quorum(o.place(a.slot), o.quorumOf(a), func(x string) bool { return x == id || a.agrees(x) }) {
-		return out
-	}
-	for i := range a.round.batch.answers {
-		if x := &a.round.batch.answers[i]; x.mayGoAhead() && x.held.origin == id {
-			r := x.result
-			r.Version = cmp.Or(r.Version, o.placement.Version)
-			out = append(out, Answer{ID: x.held.id, Result: r})
-		}
-	}
-	return out
-}
-
-// aheadBytes is the size of the largest answer sent ahead. Commits would have to wait behind a
-// larger one.
-const aheadBytes = 1 << 10
-
-func (x *pendingAnswer) mayGoAhead() bool {
-	return x.held.id != 0 && !x.waits && len(x.result.Body)+len(x.result.Text) <= aheadBytes
-}
-
 // sendWhole sends the full state to a replica that lacks the state before a commit. The state comes
 // from this member's own copy. op is the operation that has shown the lack.
 //
@@ -271,6 +246,7 @@ func (o *owner) roundAnswer(from string, b *Accepted) {
 	if a == nil || a.state != active {
 		return
 	}
+	o.notePassed(a, from, b.Ahead)
 	if b.Code == CodeRefused { // also after the commit, because the replica accepts nothing more under this epoch
 		o.number = max(o.number, b.Promised.Number)
 		o.end(a, "fenced")
@@ -345,8 +321,8 @@ func (o *owner) committed(a *activation) {
 		x := &r.batch.answers[i]
 		if x.waits {
 			o.wait(a, x)
-		} else if from := a.answer(x.held.origin); from == nil || !from.ahead || !x.mayGoAhead() {
-			o.callers.answer(x.held, x.result)
+		} else {
+			o.answerCommitted(a, x)
 		}
 	}
 	r.batch.reset()
@@ -374,8 +350,7 @@ func (o *owner) caughtUp(a *activation, from string, code Code) bool {
 			return false
 		}
 	}
-	o.byOp.remove(a.op)
-	a.op = 0
+	o.closeOp(a)
 	return true
 }
 

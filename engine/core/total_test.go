@@ -77,6 +77,24 @@ func TestSharesSurveyAsFastAsOne(t *testing.T) {
 	}
 }
 
+// TestSharesShareTheSurvey lets one share find the sources of a large ring. Another one takes the result
+// immediately, unless it has a newer placement.
+func TestSharesShareTheSurvey(t *testing.T) {
+	cores := crowd(Config{}, Shares, Copy, "+bcd", "abcd")
+	first, same, newer := cores[0], cores[1], cores[2]
+	for now := 10 * ms; first.receiver.step.survey.on; now += 10 * ms {
+		first.Step(now, &Tick{}, nil)
+	}
+	same.Step(0, &Tick{}, nil)
+	if want, got := first.receiver.step.needs, same.receiver.step.needs; len(got) == 0 || len(got) != len(want) {
+		t.Errorf("one share has found %d replica sets, and the next one has %d", len(want), len(got))
+	}
+	newer.Step(0, &PlacementChanged{Placement: stallPlacement(3, Copy, "+bce", "abce", "")}, nil)
+	if !newer.receiver.step.survey.on {
+		t.Error("a share has taken the survey of an older placement")
+	}
+}
+
 // TestSlowTransfersGoOn checks that a member may pull again after a while, however low the rate is.
 func TestSlowTransfersGoOn(t *testing.T) {
 	const shares, rate = 16, 160

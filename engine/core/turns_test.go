@@ -14,3 +14,49 @@ func TestCompleteShareKeepsNoPlace(t *testing.T) {
 		t.Errorf("complete is %v, and %d places are taken", a.Stats().Complete, a.total.refills.taken)
 	}
 }
+
+// Several shares join with room for one pull. Each gets it as soon as the share before is done, without
+// a tick.
+func TestNextSharePullsWithoutTick(t *testing.T) {
+	s := scene{ids: []string{"a", "b"}}
+	v := s.placement(1, 5, 5, Switch, "a", "ab", "", map[string]int{"": 2})
+	v.Streams = 1
+	cores := map[string][]*Core{}
+	var queue []Message
+	filled := 0
+	step := func(c *Core, in Input) {
+		for _, x := range c.Step(ms, in, nil) {
+			switch x := x.(type) {
+			case *Send:
+				queue = append(queue, x.Msg)
+			case *Report:
+				if c.cfg.Self == "b" && x.What == ReportFilled {
+					filled++
+				}
+			}
+		}
+	}
+	for i, id := range s.ids {
+		cores[id] = NewShares(Config{Self: id, Incarnation: uint64(i + 1)}, Shares, 0, nil)
+		for _, c := range cores[id] {
+			step(c, &PlacementChanged{Placement: v})
+		}
+	}
+	for ; len(queue) > 0; queue = queue[1:] {
+		if len(queue) > 1 {
+			t.Fatalf("%d pulls are in progress, want 1", len(queue))
+		}
+		step(cores[queue[0].To][queue[0].Share], &Recv{queue[0]})
+		for i, c := range cores["b"] {
+			if !c.Overdue() {
+				continue
+			}
+			if step(c, &Again{}); c.Overdue() {
+				t.Fatalf("share %d is still overdue after its turn", i)
+			}
+		}
+	}
+	if filled != Shares {
+		t.Errorf("%d of %d shares have filled their keys", filled, Shares)
+	}
+}

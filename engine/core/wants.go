@@ -68,40 +68,49 @@ func (r *receiver) absorbAll(f *session, from string, entries []SentCopy) bool {
 			return false
 		}
 	}
+	news := 0
 	for i := range entries {
-		r.absorb(f, from, &entries[i])
+		if r.absorb(f, from, &entries[i]) {
+			news++
+		}
+	}
+	if src := f.sources[from]; src != nil {
+		src.news += news
 	}
 	return true
 }
 
-func (r *receiver) absorb(f *session, from string, e *SentCopy) {
+// absorb takes over an entry. It reports whether the entry is newer than the copy here.
+func (r *receiver) absorb(f *session, from string, e *SentCopy) (newer bool) {
 	if e.Key == (Key{}) {
 		r.raiseFloor(e.Meta.Promised)
-		return
+		return false
 	}
 	if e.Key == forgottenMark {
 		r.raiseForgotten(e.Meta.Promised)
-		return
+		return false
 	}
 	f.any = f.any || !e.Meta.Stamp.IsZero() // a source with promises alone has no state that could be lost
 	s := r.slot(e.Key)
-	newer := s.stamp.Less(e.Meta.Stamp)
+	newer = s.stamp.Less(e.Meta.Stamp)
 	if !newer || !e.Has {
 		r.promise(s, e.Meta.Promised)
 	}
-	if !newer {
-		return
-	}
-	if src := f.sources[from]; src != nil {
-		src.news++
-	}
-	if e.Has {
+	switch {
+	case !newer:
+	case e.Has:
 		r.taken++
 		f.keys++
 		f.bytes += e.Size()
 		r.installPulled(s, e)
-		return
+	default:
+		r.noteWant(f, s, from, e.Meta.Stamp)
 	}
+	return newer
+}
+
+// noteWant notes that a source has a newer state, which the session needs.
+func (r *receiver) noteWant(f *session, s *slot, from string, stamp Stamp) {
 	if s.want == nil {
 		r.use(s).want = &want{}
 	}
@@ -109,7 +118,7 @@ func (r *receiver) absorb(f *session, from string, e *SentCopy) {
 		s.want.lists = append(s.want.lists, f.serial)
 		f.wants.push(s)
 	}
-	s.want.name(from, e.Meta.Stamp)
+	s.want.name(from, stamp)
 }
 
 // fetchWants fetches states that are known to be missing. It waits until enough sources have

@@ -15,6 +15,7 @@ type work struct {
 	batch     batch   // executed, not sent
 	round     *round  // sent, not committed; points to sent, or nil
 	sent      round
+	withheld  []pendingAnswer // of the last round, see owner.answerCommitted
 
 	committed Stamp  // of the last commit
 	opened    Time   // when the activation became active, or was prepared again
@@ -53,7 +54,7 @@ func (o *owner) rest(a *activation) {
 	a.work = &o.nothing
 	if len(o.spareWorks) < o.each(spareWorks) {
 		clear(w.answers)
-		*w = work{operation: operation{answers: w.answers[:0]}, batch: w.batch, sent: round{batch: w.sent.batch}}
+		*w = work{operation: operation{answers: w.answers[:0]}, batch: w.batch, sent: round{batch: w.sent.batch}, withheld: w.withheld}
 		o.spareWorks = append(o.spareWorks, w)
 	}
 }
