@@ -6,6 +6,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -55,8 +57,27 @@ func Check(path string, visit Visit, only ...string) (info os.FileInfo, buckets 
 	if info, err = f.Stat(); err != nil {
 		return nil, nil, err
 	}
+	defer readAhead(f)()
 	buckets, err = Inspect(f, info.Size(), visit, only...)
 	return info, buckets, err
+}
+
+// readAhead brings a file into the system's cache until stop is called. The pages of a tree lie all over
+// the file, and a disk reads them much faster in order. Errors are left to Inspect, which knows whether a
+// page is in use.
+func readAhead(f *os.File) (stop func()) {
+	var stopped atomic.Bool
+	var reader sync.WaitGroup
+	reader.Go(func() {
+		piece := make([]byte, 256<<10)
+		for err := error(nil); err == nil && !stopped.Load(); {
+			_, err = f.Read(piece)
+		}
+	})
+	return func() {
+		stopped.Store(true)
+		reader.Wait()
+	}
 }
 
 // Options returns the options for opening a checked file. Each caller gets its own copy.

@@ -9,6 +9,7 @@ import (
 	"io"
 	"math/bits"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"chainmail/internal/parallel"
@@ -17,7 +18,7 @@ import (
 // Inspect reads a bbolt file without mapping it, and checks everything that bbolt relies on. The
 // package comment explains why. It returns the names of the buckets, and calls visit, which may be
 // nil, with each entry of a bucket, in order. If only names buckets, the others are not visited,
-// and all processors check them. The format is:
+// and all processors check them meanwhile. The format is:
 //
 //	page    id (8)  flags (2)  count (2)  overflow (4)  elements  keys and values
 //	branch  position (4)  key size (4)  page (8)
@@ -38,24 +39,48 @@ func Inspect(r io.ReaderAt, size int64, visit Visit, only ...string) (buckets []
 	w := walk{r: r, m: m, seen: make([]atomic.Bool, m.pages)}
 	w.seen[0].Store(true)
 	w.seen[1].Store(true)
+	var heads [][]byte
 	err = w.tree(m.root, nil, nil, func(e *element) error {
 		if e.flags != bucketFlag || len(e.value) < bucketSize {
 			return fmt.Errorf("entry %q is not a bucket", e.key)
 		}
-		buckets = append(buckets, string(e.key))
-		visit := visit
-		if len(only) > 0 && !slices.Contains(only, string(e.key)) {
-			visit = nil
-		}
-		if err := w.bucket(string(e.key), e.value, visit); err != nil {
-			return fmt.Errorf("bucket %q: %w", e.key, err)
-		}
+		buckets, heads = append(buckets, string(e.key)), append(heads, bytes.Clone(e.value))
 		return nil
 	})
+	if err == nil {
+		err = w.buckets(buckets, heads, visit, only)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
 	return buckets, nil
+}
+
+// buckets walks the buckets that are visited one after the other. Meanwhile it walks the others.
+func (w *walk) buckets(names []string, heads [][]byte, visit Visit, only []string) error {
+	errs := make([]error, len(names))
+	check := func(i int, visit Visit) (ok bool) {
+		if err := w.bucket(names[i], heads[i], visit); err != nil {
+			errs[i] = fmt.Errorf("bucket %q: %w", names[i], err)
+		}
+		return errs[i] == nil
+	}
+	var visited []int
+	var others sync.WaitGroup
+	for i, name := range names {
+		if len(only) == 0 || slices.Contains(only, name) {
+			visited = append(visited, i)
+		} else {
+			others.Go(func() { check(i, nil) })
+		}
+	}
+	for _, i := range visited {
+		if !check(i, visit) {
+			break
+		}
+	}
+	others.Wait()
+	return cmp.Or(errs...)
 }
 
 const (
