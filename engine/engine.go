@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -52,8 +53,7 @@ type Config struct {
 	Report func(ctx context.Context, r core.Report) error
 	// WantPlacement asks for the newest placement of the local log. It does not block.
 	WantPlacement func()
-	// Workers is how many goroutines step cores, 1 to core.Shares. 0: one for two processors,
-	// because handlers and connections need the others.
+	// Workers is how many goroutines step cores, 1 to core.Shares. 0: see workersFor.
 	Workers int
 	Watch   *stall.Watch // detects a core that hangs; nil: nobody does
 	Logger  hclog.Logger
@@ -145,11 +145,7 @@ func Start(cfg Config) (*Engine, error) {
 	e.ctx, e.stop = context.WithCancel(context.Background())
 	e.cores, e.joint.Joint = core.NewShares(cfg.Core, core.Shares, e.Now(), cfg.Saved), core.NewJoint(core.Shares)
 	e.cfg.Saved = nil // it would keep every stored value in memory, also after it was replaced
-	n := cfg.Workers
-	if n == 0 {
-		n = runtime.GOMAXPROCS(0) / 2
-	}
-	n = min(max(n, 1), core.Shares)
+	n := min(max(cmp.Or(cfg.Workers, workersFor(runtime.GOMAXPROCS(0))), 1), core.Shares)
 	for i := range n {
 		e.workers = append(e.workers, newWorker(e, i, n))
 	}

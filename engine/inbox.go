@@ -162,12 +162,6 @@ func pageData(pages []core.Page) (n int) {
 	return n
 }
 
-func (q *inbox) empty() bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return len(q.items) == 0
-}
-
 // poke wakes the loop.
 func (q *inbox) poke() {
 	select {

@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"math/bits"
 	"time"
 
 	"chainmail/engine/core"
@@ -118,10 +117,7 @@ func (w *worker) transfer() {
 		t.until = now.Add(min(times*now.Sub(began), restMost))
 	}
 	t.busy = false
-	for rest := w.shares; rest != 0; rest &= rest - 1 { // one of them may get the place of a pull that has ended
-		w.noteOverdue(bits.TrailingZeros64(rest))
-	}
-	if w.overdue != 0 || len(t.batch) > 0 || !t.empty() {
-		w.in.poke()
+	for _, x := range w.workers { // for the next message, and for shares that wait until a pull has ended
+		x.in.poke()
 	}
 }

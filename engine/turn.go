@@ -46,10 +46,10 @@ func (w *worker) round(ticked bool) {
 	w.work(batch)
 	if ticked {
 		w.work(w.ticks.next(w.shares))
-	} else if w.overdue != 0 {
-		w.work([]item{{in: &core.Again{}, shares: w.overdue}})
+	} else if shares := w.overdue(); shares != 0 {
+		w.work([]item{{in: &core.Again{}, shares: shares}})
 	}
-	if w.overdue != 0 {
+	if w.overdue() != 0 {
 		w.in.poke()
 	}
 	w.transfer()
@@ -199,12 +199,14 @@ func (w *worker) step(share int, in core.Input) {
 		w.sends.flush(false)
 	}
 	w.out, w.outDone = w.cores[share].Step(now, in, w.out[:0]), 0
-	w.noteOverdue(share)
 }
 
-func (w *worker) noteOverdue(share int) {
-	w.overdue &^= 1 << share
-	if w.cores[share].Overdue() {
-		w.overdue |= 1 << share
+// overdue returns the shares whose cores are Overdue. The caller holds turn.
+func (w *worker) overdue() (shares uint64) {
+	for share, c := range w.cores {
+		if w.shares>>share&1 != 0 && c.Overdue() {
+			shares |= 1 << share
+		}
 	}
+	return shares
 }

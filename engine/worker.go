@@ -22,7 +22,6 @@ type worker struct {
 	alone     bool          // guarded by turn: the turn has only one input, see help
 	sends     outbox        // guarded by turn: messages to other members
 	durable   durable       // guarded by turn: effects for the committer
-	overdue   uint64        // guarded by turn: the shares whose cores are Overdue
 	unfinished
 	executed func(*core.Executed) // returns an outcome to its core; made once, to save allocations
 }
@@ -37,6 +36,11 @@ type unfinished struct {
 	out       []core.Effect // effects of the last step
 	outDone   int           // how many of out were carried out
 }
+
+// workersFor returns the default number of workers. There is one for two processors, because handlers and
+// connections need the others. But two processors get two: callers often all wait for a single worker, and
+// the other processor is idle meanwhile.
+func workersFor(processors int) int { return max(processors/2, min(processors, 2)) }
 
 // newWorker returns worker i of n. Every n-th share belongs to it.
 func newWorker(e *Engine, i, n int) *worker {

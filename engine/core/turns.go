@@ -14,9 +14,7 @@ type turns struct {
 	queue []int // shares that wait
 }
 
-// turnMost is how long a share may use its places for further pulls while others wait. Shares of
-// another goroutine notice a free place only with their next tick, so shorter turns would leave places
-// unused.
+// turnMost is how long a share may use its places for further pulls while others wait.
 const turnMost = 100 * ms
 
 // turn is what one share has of the turns.
@@ -29,7 +27,8 @@ type turn struct {
 	wants  bool // it was refused a place since its last tick
 }
 
-// take takes a place. If there is none, the share waits for one and must ask again at each tick.
+// take takes a place. If there is none, the share waits for one and must ask again at each tick,
+// or as soon as it is due.
 func (t *turn) take(now Time, most int) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
