@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"net"
 	"runtime"
@@ -180,8 +181,12 @@ func partJoin(keyCount int, collect bool) (values, error) {
 }
 
 // partCopy sends the content of a map over a TCP connection into another map: the least work that a
-// handoff can cause.
-func partCopy(keyCount, size int) (values, error) {
+// handoff can cause. With checked, both sides also compute the checksums of a handoff.
+func partCopy(keyCount, size int, checked bool) (values, error) {
+	check := func([]byte) {}
+	if checked {
+		check = checkTwice
+	}
 	m := make(map[string][]byte, keyCount)
 	for i := range keyCount {
 		m[key(i)] = bytes.Repeat([]byte{1}, size) // zeros would all be one page of the system
@@ -192,7 +197,7 @@ func partCopy(keyCount, size int) (values, error) {
 	}
 	defer l.Close()
 	got := make(chan error, 1)
-	go func() { got <- receive(l, keyCount) }()
+	go func() { got <- receive(l, keyCount, check) }()
 	c, err := net.Dial("tcp", l.Addr().String())
 	if err != nil {
 		return nil, err
@@ -205,6 +210,7 @@ func partCopy(keyCount, size int) (values, error) {
 	for k, v := range m {
 		binary.BigEndian.PutUint32(h[:], uint32(len(k)))
 		binary.BigEndian.PutUint32(h[4:], uint32(len(v)))
+		check(v)
 		w.Write(h[:])
 		w.WriteString(k)
 		w.Write(v)
@@ -217,7 +223,15 @@ func partCopy(keyCount, size int) (values, error) {
 	return values{"rate": float64(keyCount*size) / 1e6 / took.Seconds(), "took": ms(took)}, err
 }
 
-func receive(l net.Listener, keys int) error {
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// checkTwice computes two checksums of a value. They stand for those of its page and of its frame.
+func checkTwice(value []byte) {
+	crc32.Checksum(value, castagnoli)
+	crc32.Checksum(value, castagnoli)
+}
+
+func receive(l net.Listener, keys int, check func([]byte)) error {
 	c, err := l.Accept()
 	if err != nil {
 		return err
@@ -235,6 +249,7 @@ func receive(l net.Listener, keys int) error {
 		if _, err := io.ReadFull(r, b); err != nil {
 			return err
 		}
+		check(b[kl:])
 		m[string(b[:kl])] = b[kl:]
 	}
 	return nil

@@ -21,7 +21,7 @@ var parts = map[string]func(a arguments) (values, error){
 	"handler":  func(arguments) (values, error) { return partHandler() },
 	"memory":   func(a arguments) (values, error) { return partMemory(a.number(0)) },
 	"handoff":  func(a arguments) (values, error) { return partHandoff(a.number(0), a.number(1)) },
-	"copy":     func(a arguments) (values, error) { return partCopy(a.number(0), a.number(1)) },
+	"copy":     func(a arguments) (values, error) { return partCopy(a.number(0), a.number(1), a.text(2) == "checked") },
 	"join":     func(a arguments) (values, error) { return partJoin(a.number(0), a.text(1) == "collect") },
 	"millions": func(a arguments) (values, error) { return partMillions(a.number(0), a.text(1)) },
 }

@@ -75,6 +75,8 @@ var rows = []row{
 		ours: source{"handoff 2000 65536", "rate"}, beside: copyName, theirs: source{"copy 1500 65536", "rate"}, target: 0.8},
 	{name: "handoff/large/wire", what: "bytes on the wire for each byte gained", unit: "bytes", less: true,
 		ours: source{"handoff 2000 65536", "wire"}, beside: wantedName, wanted: 1.05, target: 1},
+	{name: "handoff/checksums", what: "not Chainmail: the plain copy of the large keys, with the checksums of pages and frames on both sides", unit: "MB/s",
+		ours: source{"copy 1500 65536 checked", "rate"}, beside: copyName, theirs: source{"copy 1500 65536", "rate"}},
 	{name: "handoff/steps", what: "the same change with only 100 small keys: the time of its steps in the log", unit: "ms", less: true,
 		ours: source{"handoff 100 256", "took"}, beside: "plain copy of the large keys", theirs: source{"copy 1500 65536", "took"}},
 	{name: "join/p99", what: "p99 of 2,000 reads and writes a second, while a member joins a cluster with 200,000 keys of 256 bytes", unit: "ms", less: true,
