@@ -103,6 +103,7 @@ type Engine struct {
 	joint    joint
 	prepares *prepares
 	refused  atomic.Uint64 // messages for which the queue had no room
+	served   atomic.Uint64 // batches with work of callers, see notice
 	commits  committer
 	reports  reporter
 

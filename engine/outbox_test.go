@@ -101,7 +101,7 @@ func TestOneFrameForATurn(t *testing.T) {
 		}
 		es := map[string]*Engine{}
 		for _, id := range []string{"a", "b", "c"} {
-			es[id] = g.start(t, id, nil)
+			es[id] = g.start(t, id, oneWorker)
 		}
 		for _, e := range es {
 			e.SetPlacement(placement("a", "b", "c"), false)

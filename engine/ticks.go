@@ -4,7 +4,7 @@ import "chainmail/engine/core"
 
 // ticks is what a worker knows for its next tick. It is guarded by worker.turn.
 type ticks struct {
-	busy    bool   // the worker has worked for callers since the last tick
+	busy    bool   // the member has worked for callers since the last tick
 	waiting uint64 // a bit for each share that has not had its turn
 }
 

@@ -45,7 +45,7 @@ func TestSharesTakeTurns(t *testing.T) {
 
 // Calls make the shares of a worker take turns.
 func TestCallsMakeTicksBusy(t *testing.T) {
-	e := startProbe(t, func(string) error { return nil }, func(c *Config) { c.Workers = 1 })
+	e := startProbe(t, func(string) error { return nil }, oneWorker)
 	w := e.workers[0]
 	for end, turns := time.Now().Add(30*time.Second), false; !turns; {
 		mustAsk(t, e, probe("any"))

@@ -26,7 +26,7 @@ type transfers struct {
 	batch []item      // taken from the queue and not handled yet
 	until time.Time   // the core rests until then
 	timer *time.Timer // wakes the loop after a rest
-	busy  bool        // the core has worked for callers since the last message
+	busy  bool        // the member has worked for callers since the last message
 }
 
 func (t *transfers) init(workers int) {
@@ -67,9 +67,14 @@ func restAfter(b core.Body, fragile bool) time.Duration {
 	return restShare
 }
 
-// notice notes whether a batch has work of callers. The caller holds turn.
+// notice notes whether a batch has work of callers, or another worker has had some. They all need the same
+// processors. The caller holds turn.
 func (w *worker) notice(batch []item) {
 	if serves(batch) {
+		w.served.Add(1)
+	}
+	if n := w.served.Load(); n != w.noticed {
+		w.noticed = n
 		w.transfers.busy, w.ticks.busy = true, true
 	}
 }
@@ -108,7 +113,9 @@ func (w *worker) transfer() {
 	next := t.batch[:1]
 	t.batch = t.batch[1:]
 	var times time.Duration
-	if m := &next[0].in.(*core.Recv).Msg; t.busy { // before the work, which frees the message
+	m := &next[0].in.(*core.Recv).Msg // read before the work, which frees the message
+	endsPull := m.Body.Kind() == core.KindPulled
+	if t.busy {
 		times = restAfter(m.Body, w.cores[m.Share].Fragile())
 	}
 	w.work(next)
@@ -117,7 +124,9 @@ func (w *worker) transfer() {
 		t.until = now.Add(min(times*now.Sub(began), restMost))
 	}
 	t.busy = false
-	for _, x := range w.workers { // for the next message, and for shares that wait until a pull has ended
-		x.in.poke()
+	for _, x := range w.workers {
+		if x == w || endsPull { // for the next message, and for shares that wait to begin a pull
+			x.in.poke()
+		}
 	}
 }

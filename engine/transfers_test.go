@@ -35,7 +35,7 @@ func callersGoBefore(t *testing.T, body func() core.Body) {
 			waiting = left(e)
 		}
 		return nil
-	}, nil)
+	}, oneWorker)
 	mustAsk(t, e, probe("first"))
 	at, goOn := make(chan struct{}), make(chan struct{})
 	go e.Do(context.Background(), 0, func(*core.Core) { close(at); <-goOn })
@@ -56,6 +56,23 @@ func callersGoBefore(t *testing.T, body func() core.Body) {
 	}
 	if waiting < many-1 {
 		t.Errorf("the call had to wait for %d of %d messages", many-waiting, many)
+	}
+}
+
+// All callers may use one key. The other workers must slow their transfers down too.
+func TestAllWorkersNoticeCallers(t *testing.T) {
+	e := &Engine{}
+	serving, other := newWorker(e, 0, 2), newWorker(e, 1, 2)
+	if other.notice(nil); other.transfers.busy || other.ticks.busy {
+		t.Error("a worker is busy without callers")
+	}
+	serving.notice([]item{{in: &core.Call{}}})
+	if other.notice(nil); !other.transfers.busy || !other.ticks.busy {
+		t.Error("a worker does not notice the callers of another one")
+	}
+	other.transfers.busy = false
+	if other.notice(nil); other.transfers.busy {
+		t.Error("a worker notices the same callers twice")
 	}
 }
 

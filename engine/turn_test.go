@@ -35,6 +35,9 @@ func startProbe(t *testing.T, f func(method string) error, edit func(*Config)) *
 	return e
 }
 
+// oneWorker is for tests in which all shares must wait for each other, however many processors there are.
+func oneWorker(c *Config) { c.Workers = 1 }
+
 func probe(method string) Call {
 	return Call{Request: core.Request{Key: core.Key{Type: "probe", Name: "k"}, Method: method, ReadLocal: true}}
 }
@@ -58,7 +61,7 @@ func TestCallerStepsTheCore(t *testing.T) {
 		defer mu.Unlock()
 		stacks[method] = string(debug.Stack())
 		return nil
-	}, nil)
+	}, oneWorker)
 	mustAsk(t, e, probe("first"))
 	helped := func() bool {
 		mustAsk(t, e, probe("alone"))

@@ -22,6 +22,7 @@ type worker struct {
 	alone     bool          // guarded by turn: the turn has only one input, see help
 	sends     outbox        // guarded by turn: messages to other members
 	durable   durable       // guarded by turn: effects for the committer
+	noticed   uint64        // guarded by turn: the last value of served that this worker has seen
 	unfinished
 	executed func(*core.Executed) // returns an outcome to its core; made once, to save allocations
 }
@@ -37,9 +38,9 @@ type unfinished struct {
 	outDone   int           // how many of out were carried out
 }
 
-// workersFor returns the default number of workers. There is one for two processors, because handlers and
-// connections need the others. But two processors get two: callers often all wait for a single worker, and
-// the other processor is idle meanwhile.
+// workersFor returns the default number of workers. That is half the processors, because handlers and
+// connections need the others. It is at least two if there are two processors: callers would often all wait
+// for a single worker, while the other processor is idle.
 func workersFor(processors int) int { return max(processors/2, min(processors, 2)) }
 
 // newWorker returns worker i of n. Every n-th share belongs to it.

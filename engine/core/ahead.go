@@ -32,16 +32,22 @@ func (x *pendingAnswer) mayGoAhead() bool {
 }
 
 // answerCommitted answers a message whose round is committed, unless its answer went ahead and was
-// passed on. Another replica may have decided the round first, so that this is not known yet. The answer
-// is then withheld if the caller's member passed on the last ones.
+// passed on. If another replica has decided the round first, that is not known yet.
 func (o *owner) answerCommitted(a *activation, x *pendingAnswer) {
 	switch from := a.answer(x.held.origin); {
 	case x.wentAhead && from != nil && from.ahead:
-	case x.wentAhead && from == nil && slices.Contains(o.passers, x.held.origin):
+	case x.wentAhead && from == nil && o.mayWithhold(a, x.held):
 		a.withheld = append(a.withheld, *x)
 	default:
 		o.callers.answer(x.held, x.result)
 	}
+}
+
+// mayWithhold reports whether an answer may wait until the caller's member says whether it has passed it
+// on. That member must have passed on the last ones. If it says nothing, the round's first timer sends
+// the answer, and the caller must still wait then.
+func (o *owner) mayWithhold(a *activation, h *held) bool {
+	return !a.sent.slow && a.due+resendFirst < h.until && slices.Contains(o.passers, h.origin)
 }
 
 // notePassed takes a replica's word on whether it has passed on the answers that went ahead to it.

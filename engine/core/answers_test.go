@@ -144,9 +144,10 @@ func TestAnswersWithheld(t *testing.T) {
 	first := s.placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})
 	s.run(100*ms, map[Time]*Placement{0: first})
 	key, calls := keyOn(t, first, "a", "b", "c"), 0
+	patience := 5000 * ms
 	ask := func() {
 		calls++
-		s.step("b", s.now, &Call{ID: uint64(calls), Request: Request{Key: key, Method: "get"}, Deadline: s.now + 5000*ms})
+		s.step("b", s.now, &Call{ID: uint64(calls), Request: Request{Key: key, Method: "get"}, Deadline: s.now + patience})
 		s.deliver()
 	}
 	arrive := func() { s.step("b", s.now, &Recv{toB[len(toB)-1]}) }
@@ -157,6 +158,15 @@ func TestAnswersWithheld(t *testing.T) {
 	}{
 		{"b has passed nothing on yet", arrive, 1, 0},
 		{"b passes it on", arrive, 0, 0},
+		{"the next caller is in a hurry", func() { arrive(); patience = resendFirst; ask(); patience = 5000 * ms }, 0, 1},
+		{"the next round is slow", func() {
+			arrive()
+			s.dead["c"] = true
+			ask()
+			s.pass(2 * resendFirst)
+			s.dead["c"] = false
+			s.pass(2 * resendFirst)
+		}, 0, 1},
 		{"the round is lost", func() { s.pass(2 * resendFirst) }, 0, 1},
 		{"the last round was lost", arrive, 1, 0},
 		{"the next round begins", func() { ask(); arrive() }, 0, 1},

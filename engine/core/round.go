@@ -6,7 +6,7 @@ import (
 )
 
 // batch is what an activation has executed and not sent yet. It becomes one commit, or one
-// confirmation if nothing in it changed the state. The answers are sent in the order of execution.
+// confirmation if nothing in it changed the state. The answers are in the order of execution.
 type batch struct {
 	answers []pendingAnswer
 	puts    []Page   // changed, and not in the state yet; see merge
