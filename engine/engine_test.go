@@ -263,7 +263,7 @@ func TestStoreFailure(t *testing.T) {
 
 // A member with a full queue refuses callers immediately, and accepts them again afterwards.
 func TestTooMuchWaits(t *testing.T) {
-	e := newGroup().start(t, "a", nil)
+	e := newGroup().start(t, "a", oneWorker)
 	e.SetPlacement(placement("a"), false)
 	stopped, goOn := make(chan struct{}), make(chan struct{})
 	var wg sync.WaitGroup
