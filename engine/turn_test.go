@@ -162,7 +162,7 @@ func TestHandlerEndsItsGoroutine(t *testing.T) {
 		}
 		ran <- method
 		return nil
-	}, nil)
+	}, oneWorker)
 	mustAsk(t, e, probe("first"))
 	<-ran
 	call := func(key, method string) item {
