@@ -254,6 +254,7 @@ func (n *Node) openEngine(start store.Start) error {
 		Core: core.Config{Self: n.id, Incarnation: start.Incarnation, Boot: start.Boot, Start: n.self.StartNumber(), Types: n.coreTypes(),
 			Limits: n.Limits().core()},
 		Saved: start.Saved, Runner: n.host, Send: n.self.Send, Report: n.self.Report, WantPlacement: n.self.WantPlacement, Watch: &n.watch, Logger: n.log, Now: n.cfg.seams.Now,
+		Workers: n.cfg.seams.Workers,
 	}
 	if f := n.cfg.Spans; f != nil {
 		ec.Core.Spans = true

@@ -12,6 +12,7 @@ import (
 	"chainmail/actor"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/seam"
 )
 
 // Options configure the cluster that New starts. A zero field means its default.
@@ -36,17 +37,18 @@ const (
 	lookEvery   = 10 * time.Millisecond
 )
 
-// pace holds the times that depend on whether the clock is virtual.
+// pace holds the settings that depend on whether the clock is virtual.
 type pace struct {
 	heartbeat, commit, downAfter time.Duration
 	patience                     time.Duration // how long the Cluster waits for anything before it fails the test
+	workers                      int           // of each engine; 0: as in production
 }
 
 // In a bubble, the times are those of production. Commits are announced later, because each message
-// that only saves time makes a virtual hour take longer.
+// that only saves time makes a virtual hour take longer. So do the ticks of each worker.
 var (
 	realPace   = pace{heartbeat: 200 * time.Millisecond, downAfter: time.Second, patience: 2 * time.Minute}
-	bubblePace = pace{heartbeat: 2 * time.Second, commit: 250 * time.Millisecond, downAfter: time.Second, patience: 5 * time.Minute}
+	bubblePace = pace{heartbeat: 2 * time.Second, commit: 250 * time.Millisecond, downAfter: time.Second, patience: 5 * time.Minute, workers: 1}
 )
 
 // paceHere recognises a synctest bubble by its clock, which starts in the year 2000.
@@ -130,6 +132,7 @@ func (c *Cluster) config(i int, h *host) chainmail.Config {
 	if c.opts.Durable {
 		cfg.Store = chainmail.StoreBolt
 	}
+	seam.Set(&cfg, seam.Seams{Workers: c.pace.workers})
 	cfg.BeforeGoing = func(ctx context.Context) { c.letGo(ctx, i) }
 	if c.opts.Config != nil {
 		c.opts.Config(i, &cfg)

@@ -25,6 +25,8 @@ type Seams struct {
 	Digest func(*membership.Placement) uint64
 	// Renew is how long a TLS connection between members lasts. 0: a day.
 	Renew time.Duration
+	// Workers is engine.Config.Workers.
+	Workers int
 }
 
 // Set stores the seams in a *chainmail.Config. The root package sets this function.
