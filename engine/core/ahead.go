@@ -43,9 +43,9 @@ func (o *owner) answerCommitted(a *activation, x *pendingAnswer) {
 	}
 }
 
-// mayWithhold reports whether an answer may wait until the caller's member says whether it has passed it
-// on. That member must have passed on the last ones. If it says nothing, the round's first timer sends
-// the answer, and the caller must still wait then.
+// mayWithhold reports whether the owner may delay its own copy of an answer that went ahead. The round's
+// first timer sends that copy at the latest. So this timer must still be to come, well before the deadline.
+// The caller's member must also have passed on the last answers.
 func (o *owner) mayWithhold(a *activation, h *held) bool {
 	return !a.sent.slow && a.due+resendFirst < h.until && slices.Contains(o.passers, h.origin)
 }

@@ -19,8 +19,8 @@ type survey struct {
 	fresh bool       // the session has just begun, so old copies of gained keys must be forgotten first
 }
 
-// surveyed is the result of a survey. It is the same for all shares of a member, so the first share
-// that has it gives it to the others.
+// surveyed is the result of a survey. All shares of a member would find the same. So they use the
+// result of the share that finishes first.
 type surveyed struct {
 	revision uint64 // of the placement
 	needs    []need

@@ -52,11 +52,11 @@ func needs(p *placed, source, to string, mode PullMode) bool {
 // get from source. It reads few slots if nearly all are needed, or nearly none.
 func (c *copies) sum(bucket int, from ring.Token, source, to string, mode PullMode) (sum uint64) {
 	b, start := &c.slots.buckets[bucket], c.slots.leafStart(bucket, 0, 1)
-	in, out, counted := c.counted[:0], c.skipped[:0], 0
+	in, out, slotsIn := c.counted[:0], c.skipped[:0], 0
 	b.walk(max(from, start), func(xs []keyed) bool {
 		for p, run := range c.runs(xs) {
 			if needs(p, source, to, mode) {
-				in, counted = append(in, run), counted+len(run)
+				in, slotsIn = append(in, run), slotsIn+len(run)
 			} else {
 				out = append(out, run)
 			}
@@ -70,7 +70,7 @@ func (c *copies) sum(bucket int, from ring.Token, source, to string, mode PullMo
 				sum += sumCopy(x.slot, c.effective(x.slot))
 			}
 		}
-	case from <= start && 2*counted > b.n:
+	case from <= start && 2*slotsIn > b.n:
 		sum = b.sum - sumRuns(out)
 	default:
 		sum = sumRuns(in)

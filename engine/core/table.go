@@ -96,7 +96,7 @@ const partBits = 4
 // latestAt returns the element of latest that covers a token.
 func (t *table) latestAt(tok ring.Token) *uint64 { return &t.latest[(t.span + partBits).bucketOf(tok)] }
 
-// changedAfter appends those of some slots to out that may have changed after a change.
+// changedAfter appends to out the slots of xs that may have changed after change number seq.
 func (t *table) changedAfter(seq uint64, out, xs []keyed) []keyed {
 	for _, x := range xs {
 		if *t.latestAt(x.token) > seq {
