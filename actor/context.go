@@ -84,12 +84,11 @@ func (c *lazyCtx) end() {
 	}
 }
 
-// turnCtx is the context of a handler. It has room for the turn and for what the handler returns,
+// turnCtx is the context of a handler. It has room for the turn and for what the handler changes,
 // because one object is cheaper than several.
 type turnCtx struct {
 	lazyCtx
 	turn    Turn
-	done    core.Executed
 	changes [2]core.Change
 	meta    string // of the message
 }

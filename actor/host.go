@@ -264,7 +264,9 @@ func (h *Host) runPlain(e *core.Execute) (x *core.Executed) {
 	if err != nil {
 		return failed(e, err)
 	}
-	x = noted(w, e, &core.Executed{Activation: e.Activation, Seq: e.Seq, Body: body, Changes: changes}, false)
+	x = e.Outcome()
+	x.Body, x.Changes = body, changes
+	x = noted(w, e, x, false)
 	h.record(e, x)
 	return x
 }

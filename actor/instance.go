@@ -188,8 +188,8 @@ func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 		x := i.failure(t, e, reads, err)
 		return noted(w, e, x, i.d.failure != Keep)
 	}
-	x := &ctx.done
-	*x = core.Executed{Activation: e.Activation, Seq: e.Seq, Body: body, Left: t.reaches()}
+	x := e.Outcome()
+	x.Body, x.Left = body, t.reaches()
 	if reads {
 		return x
 	}

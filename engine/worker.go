@@ -51,7 +51,6 @@ func newWorker(e *Engine, i, n int) *worker {
 	}
 	w.executed = func(x *core.Executed) { e.give(x) }
 	w.sends.e = e
-	w.calls.open = map[uint64]openCall{}
 	w.in.init(n)
 	w.transfers.init(n)
 	return w
@@ -88,13 +87,13 @@ func (e *Engine) giveAll(ms []core.Message) {
 // it has not taken.
 func (w *worker) deliver(ms []core.Message) (refused []core.Message) {
 	g := groups.Get().(*core.Group) // the worker's turn returns it
-	for _, m := range ms {
-		switch {
+	for i := range ms {
+		switch m := &ms[i]; {
 		case w.shares>>m.Share&1 == 0:
-		case w.admit(&m):
-			g.Msgs = append(g.Msgs, m)
+		case w.admit(m):
+			g.Msgs = append(g.Msgs, *m)
 		default:
-			refused = append(refused, m)
+			refused = append(refused, *m)
 		}
 	}
 	if len(g.Msgs) == 0 {

@@ -145,11 +145,8 @@ func (a *activation) checkChanges(l *Limits, changes []Change) (size int, why st
 // sizeAfter returns the size of the pages after some changes.
 func (a *activation) sizeAfter(changes []Change) int {
 	size, had := a.size, func(name string) int { return pageSize(a.pages, name) }
-	var new map[string]int
-	if len(changes) > 1 {
-		new = make(map[string]int, len(changes))
-	}
-	for _, ch := range changes {
+	var new map[string]int // sizes of the pages changed so far; most messages change one and need no map
+	for i, ch := range changes {
 		if ch.Name == "" && ch.Delete {
 			size, had = 0, func(string) int { return 0 }
 			clear(new)
@@ -167,6 +164,9 @@ func (a *activation) sizeAfter(changes []Change) int {
 			n = stateSize(ch.Name, ch.Data)
 		}
 		size += n - old
+		if new == nil && slices.ContainsFunc(changes[i+1:], func(later Change) bool { return !Beside(later.Name) }) {
+			new = make(map[string]int, len(changes))
+		}
 		if new != nil {
 			new[ch.Name] = n
 		}

@@ -9,7 +9,7 @@ import (
 // replica agrees to it. They travel with the round, and the replica passes them on when it agrees.
 // Otherwise its agreement would have to come here first, and the answers would have to go back.
 func (o *owner) ahead(out []Answer, a *activation, id string) []Answer {
-	if id == o.cfg.Self || !o.quorum(o.place(a.slot), o.quorumOf(a), func(x string) bool { return x == id || a.agrees(x) }) {
+	if id == o.cfg.Self || !a.round.batch.hasCallerAt(id) || !o.quorum(o.place(a.slot), o.quorumOf(a), func(x string) bool { return x == id || a.agrees(x) }) {
 		return out
 	}
 	for i := range a.round.batch.answers {
@@ -54,6 +54,9 @@ func (o *owner) mayWithhold(a *activation, h *held) bool {
 func (o *owner) notePassed(a *activation, from string, passed bool) {
 	if passed && !slices.Contains(o.passers, from) {
 		o.passers = append(o.passers, from)
+	}
+	if len(a.withheld) == 0 {
+		return
 	}
 	a.withheld = slices.DeleteFunc(a.withheld, func(x pendingAnswer) bool {
 		if x.held.origin == from && !passed {

@@ -73,11 +73,11 @@ func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 	c.out = append(out, c.out...)
 	switch in := in.(type) {
 	case *Recv:
-		c.take(in.Msg)
+		c.take(&in.Msg)
 	case *Group:
 		for i := range in.Msgs {
 			if int(in.Msgs[i].Share) == c.share {
-				c.take(in.Msgs[i])
+				c.take(&in.Msgs[i])
 			}
 		}
 	case *Call:
@@ -132,7 +132,7 @@ func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 // sends the rounds to the others.
 func (c *Core) takeOwn() {
 	for i := 0; i < len(c.own); i++ {
-		c.receive(c.own[i])
+		c.receive(&c.own[i])
 	}
 	Free(c.own)
 	c.own = c.own[:0]
@@ -145,10 +145,8 @@ const spareMost = 1024
 // Reuse takes back a Send that was carried out, to use its memory in later steps. Nobody else may
 // use it any more. Calling Reuse is optional.
 func (c *Core) Reuse(x *Send) {
-	if len(c.spare) < c.each(spareMost) {
-		x.Msg = Message{}
-		c.spare = append(c.spare, x)
-	}
+	x.Msg.Body = nil
+	c.sends.keep(x, c.each(spareMost))
 }
 
 // learn takes a placement from the local log. If this member leads the log, it also sends an urgent

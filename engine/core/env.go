@@ -15,12 +15,12 @@ type env struct {
 	run     uint64 // number of this run of the member; no other run has it
 	now     Time
 	out     []Effect
-	given   int       // number of effects at the start of out that belong to earlier steps
-	saves   *Persist  // takes the further records of this step; nil: the next record needs a new Persist
-	spare   []*Send   // see Core.Reuse
-	ops     uint64    // last operation number; activations and requests take theirs from it too
-	number  uint64    // last epoch number
-	own     []Message // messages of this member to itself, which this step will take
+	given   int          // number of effects at the start of out that belong to earlier steps
+	saves   *Persist     // takes the further records of this step; nil: the next record needs a new Persist
+	sends   spares[Send] // see Core.Reuse
+	ops     uint64       // last operation number; activations and requests take theirs from it too
+	number  uint64       // last epoch number
+	own     []Message    // messages of this member to itself, which this step will take
 	timers  wheel
 	drained bool     // the sweep starts no more activations here
 	corrupt *Corrupt // not nil: this Core has ended

@@ -155,7 +155,7 @@ func (a *forgetting) sorted() []*forgettable {
 
 // isEmpty answers a member that asks whether copies may be forgotten. It first takes over promises
 // that are missing here, because no member may forget what another member of the set does not hold.
-func (f *forgetter) isEmpty(m Message, b *Empty) {
+func (f *forgetter) isEmpty(m *Message, b *Empty) {
 	ans := &Emptied{Seq: b.Seq}
 	for _, e := range b.Copies {
 		s := f.slot(e.Key)
@@ -167,7 +167,7 @@ func (f *forgetter) isEmpty(m Message, b *Empty) {
 	f.send(m.From, ans)
 }
 
-func (f *forgetter) agrees(m Message, s *slot, with CopyMeta) bool {
+func (f *forgetter) agrees(m *Message, s *slot, with CopyMeta) bool {
 	if f.replica.admit(m, s) != CodeOK || s.act != nil || f.handover.repairing() {
 		return false
 	}
@@ -191,7 +191,7 @@ func (f *forgetter) repair(s *slot, its Stamp, member string) {
 
 // answered takes the answer of a member. It takes over higher promises, so that the next question
 // includes them.
-func (f *forgetter) answered(m Message, b *Emptied) {
+func (f *forgetter) answered(m *Message, b *Emptied) {
 	a := f.asked
 	if a == nil || a.seq != b.Seq || !a.wait[m.From] {
 		return
@@ -229,7 +229,7 @@ func (f *forgetter) end() {
 }
 
 // purge forgets copies without a state that all members of a stable set hold.
-func (f *forgetter) purge(m Message, b *Purge) {
+func (f *forgetter) purge(m *Message, b *Purge) {
 	if m.Version != f.placement.Version {
 		return
 	}

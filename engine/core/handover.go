@@ -252,7 +252,7 @@ func (h *handover) abandon(s *slot) {
 }
 
 // answered counts the members that hold an offered copy. It ignores answers about an older stamp.
-func (h *handover) answered(m Message, b *Offered) {
+func (h *handover) answered(m *Message, b *Offered) {
 	for _, a := range b.Answers {
 		s := h.slots.find(a.Key)
 		if s == nil || s.offer == nil || s.stamp != a.Offer || s.offer.stamp != a.Offer {

@@ -191,6 +191,15 @@ type Execute struct {
 	// First reports that the runner must load State. This is the first Execute of the activation,
 	// or the changes of the last one were refused.
 	First bool
+
+	outcome Executed
+}
+
+// Outcome returns an Executed without an answer and without changes. It saves an allocation, because
+// it is a part of the Execute. So it must not be used after the Core has taken it.
+func (e *Execute) Outcome() *Executed {
+	e.outcome = Executed{Activation: e.Activation, Seq: e.Seq}
+	return &e.outcome
 }
 
 // Settled reports that all that an activation has executed is committed. Until its next Execute,

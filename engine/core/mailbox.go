@@ -200,9 +200,14 @@ func (o *owner) execute(a *activation, h *held) {
 	a.executing = h
 	o.running.add(a.id, a)
 	a.execSeq++
-	a.execute = Execute{Activation: a.id, Seq: a.execSeq, Request: *h.Request, Tried: h.age(a.opened, o.now),
-		State: a.pages, Stamp: a.stamp, Next: a.next(), Since: a.since, Now: o.now, Deadline: h.until, First: !a.loaded, Feeds: o.feeds(a.slot.id)}
-	o.emit(&a.execute)
+	e := o.spareRuns.take() // set field by field, because a literal would be built elsewhere and copied
+	e.Activation, e.Seq, e.First = a.id, a.execSeq, !a.loaded
+	e.Request = *h.Request
+	e.State, e.Stamp, e.Next = a.pages, a.stamp, a.next()
+	e.Tried, e.Since, e.Now, e.Deadline = h.age(a.opened, o.now), a.since, o.now, h.until
+	e.Feeds = o.feeds(a.slot.id)
+	a.execute = e
+	o.emit(e)
 	a.loaded = a.loaded || h.Method != NewsMethod
 }
 
@@ -213,8 +218,9 @@ func (o *owner) executed(in *Executed) {
 	if a == nil || a.execSeq != in.Seq {
 		return
 	}
-	h := a.executing
-	a.executing = nil
+	h, e := a.executing, a.execute
+	a.executing, a.execute = nil, nil
+	defer o.reuseRun(e) // at the end, because in may be its Outcome
 	o.running.remove(a.id)
 	r, writes := Result{Body: in.Body, Left: in.Left}, false
 	if in.AppCode != 0 {
@@ -228,7 +234,7 @@ func (o *owner) executed(in *Executed) {
 		// A message that has changed only the pages for watchers may run again.
 		writes = slices.ContainsFunc(in.Changes, func(ch Change) bool { return !strings.HasPrefix(ch.Name, HistoryPrefix) })
 		if slices.ContainsFunc(in.Changes, func(ch Change) bool { return RemembersRequests(ch.Name) }) {
-			a.since = a.execute.Now
+			a.since = e.Now
 		}
 		a.advance()
 		a.batch.change(a, in.Changes, o.configOf(a.slot.id.Type).Active && !in.Stop)
@@ -251,6 +257,14 @@ func (o *owner) executed(in *Executed) {
 		return
 	}
 	o.pump(a)
+}
+
+// spareRuns is how many Executes a member keeps to use them again.
+const spareRuns = 1024
+
+func (o *owner) reuseRun(e *Execute) {
+	*e = Execute{}
+	o.spareRuns.keep(e, o.each(spareRuns))
 }
 
 // expireHeld answers the messages of a slow activation whose time is up. Some have not run. Some

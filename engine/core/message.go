@@ -113,6 +113,8 @@ type Accept struct {
 	Pages   []Page   // the changed pages; with Full, all pages
 	Removed []string // names of removed pages
 	Ahead   []Answer // see owner.ahead
+
+	room []Page // see Room
 }
 
 // Accepted answers an Accept with CodeOK, CodeRefused, CodeForgotten, CodeNeedFull, CodeReceiving,

@@ -24,8 +24,9 @@ type owner struct {
 	guests  guests
 	hot     hot
 
-	nothing    work    // of activations that have nothing to do; it stays empty
-	spareWorks []*work // see rest
+	nothing    work         // of activations that have nothing to do; it stays empty
+	spareWorks spares[work] // see rest
+	spareRuns  spares[Execute]
 
 	held, heldBytes int // messages that wait in mailboxes, and the bytes of their bodies
 	waiting         int // those of them that wait for a change
@@ -111,7 +112,7 @@ func (o *owner) wake(a *activation, d Time) {
 
 // release answers a member that asks for a key's activation to end. If another member owns the key
 // now, the activation ends once its work in progress is committed.
-func (o *owner) release(m Message, b *Release) {
+func (o *owner) release(m *Message, b *Release) {
 	s := o.slots.find(b.Key)
 	o.renewAt(s)
 	if s != nil && s.act != nil {
@@ -137,7 +138,7 @@ func (o *owner) release(m Message, b *Release) {
 	o.send(m.From, &Released{Op: b.Op, Key: b.Key})
 }
 
-func (o *owner) released(_ Message, b *Released) {
+func (o *owner) released(_ *Message, b *Released) {
 	if a := o.waitsFor(b.Op); a != nil && a.state == releasing {
 		o.startPrepare(a)
 	}
@@ -175,7 +176,7 @@ func (o *owner) sendPrepare(a *activation, only func(*replicaAnswer) bool) {
 }
 
 // promised takes one replica's answer to a Prepare.
-func (o *owner) promised(m Message, b *Promise) {
+func (o *owner) promised(m *Message, b *Promise) {
 	a := o.waitsFor(b.Op)
 	if a == nil || a.state != preparing {
 		return

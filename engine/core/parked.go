@@ -37,9 +37,7 @@ func (p *parked) add(m Message) {
 	b, ask := m.Body.(*Ask)
 	switch {
 	case p.total.parked.take(maxParked):
-		m.came = max(p.now, 1)
-		m.Body = kept(m.Body)
-		p.messages = append(p.messages, m)
+		p.messages = append(p.messages, p.kept(m))
 		if ask {
 			p.watch(b.Deadline)
 		}
@@ -48,12 +46,13 @@ func (p *parked) add(m Message) {
 	}
 }
 
-// kept returns a body that may be kept after the step in which it came, see Group.
-func kept(b Body) Body {
-	if a, ok := b.(*Accept); ok {
-		return a.clone()
+// kept returns a message that begins to wait now. It may be kept after this step, see Group.
+func (p *parked) kept(m Message) Message {
+	m.came = max(p.now, 1)
+	if a, ok := m.Body.(*Accept); ok {
+		m.Body = a.clone()
 	}
-	return b
+	return m
 }
 
 // watch sets the timer for the earliest deadline. One timer serves all parked messages.

@@ -36,8 +36,9 @@ type placement struct {
 	named   string // cached result of where, "" until the first call
 	// lastType and lastWidth cache the last lookup, because consecutive questions are mostly about
 	// keys of one type.
-	lastType  string
-	lastWidth width
+	lastType   string
+	lastWidth  width
+	lastListed *MemberInfo // see lists; most messages follow one of the same member
 }
 
 // width holds the number of replicas that the keys of a type have on Base and on Next.
@@ -95,6 +96,14 @@ func withRings(v *Placement, old *placement, self string) (*placement, error) {
 		p.alike = ws[0]
 	}
 	return p, nil
+}
+
+// lists reports whether a member is listed with an incarnation.
+func (p *placement) lists(id string, incarnation uint64) bool {
+	if p.lastListed == nil || p.lastListed.ID != id {
+		p.lastListed = p.member(id)
+	}
+	return p.lastListed != nil && p.lastListed.Incarnation == incarnation
 }
 
 // holdsNext reports whether a member may hold keys after the active step. It may if it is on the

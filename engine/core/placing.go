@@ -204,23 +204,19 @@ func (c *cluster) pushPlacement(peer string) {
 // send sends a message to a member. If that is this one, and nothing has to be durable before, the
 // same step takes the message.
 func (c *cluster) send(to string, b Body) {
-	m := Message{From: c.cfg.Self, To: to, FromInc: c.cfg.Incarnation, Share: uint8(c.share), Body: b}
+	var m *Message
+	if to == c.cfg.Self && (!c.cfg.waits() || early(b)) {
+		c.own = append(c.own, Message{})
+		m = &c.own[len(c.own)-1]
+	} else {
+		x := c.sends.take()
+		c.emit(x)
+		m = &x.Msg
+	}
+	m.From, m.To, m.FromInc, m.Share, m.Body = c.cfg.Self, to, c.cfg.Incarnation, uint8(c.share), b
 	if c.placement != nil {
 		m.Version, m.Cluster = c.placement.Version, uint8(c.placement.Cluster)
 	}
-	if to == c.cfg.Self && (!c.cfg.waits() || early(b)) {
-		c.own = append(c.own, m)
-		return
-	}
-	n := len(c.spare)
-	if n == 0 {
-		c.emit(&Send{Msg: m})
-		return
-	}
-	x := c.spare[n-1]
-	c.spare = c.spare[:n-1]
-	x.Msg = m
-	c.emit(x)
 }
 
 // place returns where a slot's key is now.

@@ -3,7 +3,7 @@ package core
 // receive handles one message. Requests with a newer placement version wait until this member has
 // that placement. Replication messages are dropped if this member is not registered, or if the
 // placement does not list the sender's incarnation.
-func (c *Core) receive(m Message) {
+func (c *Core) receive(m *Message) {
 	switch b := m.Body.(type) {
 	case *NewPlacement:
 		c.adopt(b.Placement)
@@ -17,7 +17,7 @@ func (c *Core) receive(m Message) {
 	if c.placement == nil || m.Version > c.placement.Version {
 		c.wantNewer(m.From, m.Version)
 		if !isAnswer(m.Body) {
-			c.parked.add(m)
+			c.parked.add(*m)
 			return
 		}
 		if c.placement == nil {
@@ -32,8 +32,7 @@ func (c *Core) receive(m Message) {
 		c.router.answered(m, b)
 		return
 	}
-	from, listed := c.placement.Member(m.From)
-	if !c.registered() || !listed || from.Incarnation != m.FromInc {
+	if !c.registered() || !c.placement.lists(m.From, m.FromInc) {
 		return
 	}
 	switch b := m.Body.(type) {
@@ -88,19 +87,18 @@ func isAnswer(b Body) bool {
 
 // take handles a message in its turn. Requests that have waited for a placement are handled before
 // new ones, so that the requests of one member run in the order in which they arrived.
-func (c *Core) take(m Message) {
+func (c *Core) take(m *Message) {
 	if _, placement := m.Body.(*NewPlacement); c.parked.ready.len() == 0 || placement || isAnswer(m.Body) {
 		c.receive(m)
 		return
 	}
-	m.came = max(c.now, 1)
-	m.Body = kept(m.Body)
-	c.parked.ready.push(m)
+	c.parked.ready.push(c.parked.kept(*m))
 }
 
 // receiveParked handles some of the messages whose placement has arrived.
 func (c *Core) receiveParked() {
 	for n := min(c.parked.ready.len(), c.walkAlone()/4+1); n > 0; n-- {
-		c.receive(c.parked.ready.pop())
+		m := c.parked.ready.pop()
+		c.receive(&m)
 	}
 }

@@ -255,7 +255,7 @@ func (r *receiver) sessionOf(mode PullMode, id uint64) *session {
 
 // pulled takes a source's answer to a Pull. An entry replaces the copy here only if the entry is
 // newer. The source has then answered for all tokens up to the last one of the answer.
-func (r *receiver) pulled(m Message, b *Pulled) {
+func (r *receiver) pulled(m *Message, b *Pulled) {
 	f := r.sessionOf(b.Mode, b.Session)
 	if f == nil {
 		return

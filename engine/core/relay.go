@@ -39,7 +39,7 @@ func (r *relays) remove(op uint64) *relay {
 	return x
 }
 
-func (r *router) passOn(m Message, b *Ask, owner string) {
+func (r *router) passOn(m *Message, b *Ask, owner string) {
 	x := *b
 	x.Pass = false
 	if b.ID != 0 { // otherwise nobody waits for an answer

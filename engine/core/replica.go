@@ -11,7 +11,7 @@ type replica struct {
 
 // admit returns CodeOK if this member may act as a replica for a key in a request of the given
 // version. Otherwise it returns the reason.
-func (r *replica) admit(m Message, s *slot) Code {
+func (r *replica) admit(m *Message, s *slot) Code {
 	p := r.place(s)
 	if m.Version < p.fence {
 		r.pushPlacement(m.From)
@@ -31,7 +31,7 @@ func (r *replica) admit(m Message, s *slot) Code {
 	return CodeOK
 }
 
-func (r *replica) prepare(m Message, b *Prepare) {
+func (r *replica) prepare(m *Message, b *Prepare) {
 	r.number = max(r.number, b.Epoch.Number) // keep up, because members that forget keys refuse low numbers
 	s := r.slot(b.Key)
 	ans := &Promise{Op: b.Op, Key: b.Key, Code: r.admit(m, s)}
@@ -53,7 +53,7 @@ func (r *replica) prepare(m Message, b *Prepare) {
 }
 
 // accept applies a commit. It reports whether the answers that came with it may be passed on.
-func (r *replica) accept(m Message, b *Accept) bool {
+func (r *replica) accept(m *Message, b *Accept) bool {
 	s := r.slot(b.Key)
 	ans := Accepted{Op: b.Op, Code: r.admit(m, s)}
 	switch {
@@ -121,7 +121,7 @@ func (r *replica) acceptCommit(s *slot, b *Accept) Code {
 }
 
 // confirm confirms an epoch. It reports whether the answers that came with it may be passed on.
-func (r *replica) confirm(m Message, b *Confirm) bool {
+func (r *replica) confirm(m *Message, b *Confirm) bool {
 	s := r.slot(b.Key)
 	ans := &Confirmed{Op: b.Op, Key: b.Key, Code: r.admit(m, s)}
 	if ans.Code == CodeOK {

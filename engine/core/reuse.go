@@ -2,18 +2,25 @@ package core
 
 import (
 	"bytes"
+	"slices"
 	"sync"
 )
 
 // Accepts and Accepteds make up most of the traffic, so their memory is used again. Each one belongs
-// to a single message, and so do its lists of pages and answers.
+// to a single message, and so does its list of answers.
 var (
 	accepts   = sync.Pool{New: func() any { return new(Accept) }}
 	accepteds = sync.Pool{New: func() any { return new(Accepted) }}
 )
 
-// NewAccept returns an empty Accept. Its lists may have room.
+// NewAccept returns an empty Accept. Its list of answers may have room.
 func NewAccept() *Accept { return accepts.Get().(*Accept) }
+
+// Room returns n empty pages. They belong to the message, and Free takes them back.
+func (a *Accept) Room(n int) []Page {
+	a.room = slices.Grow(a.room[:0], n)[:n]
+	return a.room
+}
 
 // NewAccepted returns an empty Accepted.
 func NewAccepted() *Accepted { return accepteds.Get().(*Accepted) }
@@ -50,11 +57,9 @@ func ownPages(ps []Page) []Page {
 
 // clone returns an equal Accept for another message.
 func (a *Accept) clone() *Accept {
-	b := NewAccept()
-	pages, ahead := append(b.Pages, a.Pages...), append(b.Ahead, a.Ahead...)
-	*b = *a
-	b.Pages, b.Ahead = pages, ahead
-	return b
+	b := *a
+	b.Pages, b.Ahead, b.room = slices.Clone(a.Pages), slices.Clone(a.Ahead), nil
+	return &b
 }
 
 // Free takes back the memory of messages that were sent or taken. Nobody may use their Accepts,
@@ -64,7 +69,9 @@ func Free(ms []Message) {
 	for i := range ms {
 		switch b := ms[i].Body.(type) {
 		case *Accept:
-			*b = Accept{Pages: emptied(b.Pages), Ahead: emptied(b.Ahead)}
+			ahead, room := emptied(b.Ahead), emptied(b.room)
+			*b = Accept{}
+			b.Ahead, b.room = ahead, room
 			accepts.Put(b)
 		case *Accepted:
 			*b = Accepted{}

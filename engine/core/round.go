@@ -37,6 +37,16 @@ func (b *batch) fullUp(z *Sizes) bool {
 	return len(b.answers) >= z.BatchMessages || b.bytes >= z.BatchBytes
 }
 
+// hasCallerAt reports whether one of the messages came from a member.
+func (b *batch) hasCallerAt(id string) bool {
+	for i := range b.answers {
+		if b.answers[i].held.origin == id {
+			return true
+		}
+	}
+	return false
+}
+
 func (b *batch) add(x pendingAnswer) { b.answers = append(b.answers, x) }
 
 const (
@@ -123,13 +133,16 @@ func (b *batch) remove(a *activation, names ...string) {
 
 // round is one commit or confirmation in flight. An activation has at most one at a time.
 type round struct {
-	batch    batch
-	commit   bool
-	slow     bool // it was not answered in time, so the callers' deadlines are watched
-	began    Time
-	stamp    Stamp    // stamp of the state after the round
-	accept   Accept   // of a commit; each replica is sent a clone
-	room     [2]Page  // for the pages of most commits
+	batch  batch
+	commit bool
+	slow   bool // it was not answered in time, so the callers' deadlines are watched
+	began  Time
+	stamp  Stamp // stamp of the state after the round
+	// A commit brings these changes to the state before it, or with full the whole state. The lists
+	// never change, because the messages to all replicas share them.
+	full     bool
+	pages    []Page
+	removed  []string
 	followed []string // see Span: metadata of the messages in the batch
 }
 
@@ -147,25 +160,9 @@ func (o *owner) flush(a *activation) {
 	}
 	r := &a.sent
 	*r, a.batch = round{batch: a.batch, stamp: a.stamp, began: o.now}, r.batch
-	b := &r.batch
-	if b.writes || a.full {
-		r.commit = true
-		r.accept = Accept{Key: a.slot.id, Stamp: r.stamp, Prev: a.committed, Full: a.full || b.removed > removedMost}
-		if r.accept.Full {
-			r.accept.Pages = a.pages.All()
-		} else {
-			slices.Sort(b.changed)
-			b.changed = slices.Compact(b.changed)
-			r.accept.Pages = slices.Grow(r.room[:0], len(b.changed))
-			for _, name := range b.changed {
-				if p, ok := a.pages.Get(name); ok {
-					r.accept.Pages = append(r.accept.Pages, p)
-				} else {
-					r.accept.Removed = append(r.accept.Removed, name)
-				}
-			}
-		}
-		a.full = false
+	if r.commit = r.batch.writes || a.full; r.commit {
+		r.full, a.full = a.full || r.batch.removed > removedMost, false
+		r.listChanges(a.pages)
 	}
 	o.follow(r)
 	a.round = r
@@ -175,6 +172,25 @@ func (o *owner) flush(a *activation) {
 	o.newOp(a)
 	o.sendRound(a)
 	o.wake(a, o.resendAfter(a))
+}
+
+// listChanges sets the pages and the removed names of a commit that leaves a state.
+func (r *round) listChanges(state Pages) {
+	b := &r.batch
+	slices.Sort(b.changed)
+	b.changed = slices.Compact(b.changed)
+	if r.full || b.removed == 0 && len(b.changed) == state.Len() {
+		r.pages = state.All()
+		return
+	}
+	r.pages = make([]Page, 0, len(b.changed))
+	for _, name := range b.changed {
+		if p, ok := state.Get(name); ok {
+			r.pages = append(r.pages, p)
+		} else {
+			r.removed = append(r.removed, name)
+		}
+	}
 }
 
 // sendRound sends the round to the members of both replica sets that have not agreed to it. This
@@ -210,8 +226,9 @@ func (o *owner) sendRoundTo(a *activation, id string) {
 		o.send(id, &Confirm{Op: a.op, Key: a.slot.id, Epoch: a.epoch, Ahead: o.ahead(nil, a, id)})
 		return
 	}
-	m := a.round.accept.clone()
-	m.Op, m.Ahead = a.op, o.ahead(m.Ahead, a, id)
+	m, r := NewAccept(), a.round
+	m.Op, m.Key, m.Stamp, m.Prev = a.op, a.slot.id, r.stamp, a.committed
+	m.Full, m.Pages, m.Removed, m.Ahead = r.full, r.pages, r.removed, o.ahead(m.Ahead, a, id)
 	o.send(id, m)
 }
 
@@ -228,7 +245,7 @@ func (o *owner) sendWhole(to string, k Key, op uint64) {
 	a := s.act
 	o.begin(a)
 	if a.round != nil && a.round.commit && s.stamp == a.round.stamp || a.round == nil && s.stamp == a.committed {
-		o.send(to, &Accept{Op: a.op, Key: s.id, Stamp: s.stamp, Full: true, Pages: slices.Clone(o.give(s))})
+		o.send(to, &Accept{Op: a.op, Key: s.id, Stamp: s.stamp, Full: true, Pages: o.give(s)})
 		if a.wholes == nil {
 			a.wholes = map[string]uint64{}
 		}
@@ -345,6 +362,9 @@ func (o *owner) caughtUp(a *activation, from string, code Code) bool {
 		a.answered(replicaAnswer{from: from, code: code})
 	}
 	p := o.place(a.slot)
+	if len(a.answers) < len(p.s) {
+		return false
+	}
 	for _, id := range union(p.s, p.sn) {
 		if !a.agrees(id) {
 			return false

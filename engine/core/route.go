@@ -73,7 +73,7 @@ func (r *router) route(p *Call) {
 }
 
 // ask accepts a caller's message that another member has sent here.
-func (r *router) ask(m Message, b *Ask) {
+func (r *router) ask(m *Message, b *Ask) {
 	s := r.slot(b.Key)
 	defer r.slots.release(s)
 	pl := r.place(s)
@@ -99,7 +99,7 @@ func (r *router) ask(m Message, b *Ask) {
 	r.owner.enqueue(s, h)
 }
 
-func (r *router) answered(m Message, b *Answer) {
+func (r *router) answered(m *Message, b *Answer) {
 	if x := r.relays.open[b.ID]; x != nil && x.to == m.From {
 		r.relayed(b.ID, b.Result)
 		return
@@ -121,7 +121,7 @@ func (r *router) answered(m Message, b *Answer) {
 }
 
 // answeredAhead takes the answers that came with a commit or a confirmation. See owner.ahead.
-func (r *router) answeredAhead(m Message, answers []Answer) {
+func (r *router) answeredAhead(m *Message, answers []Answer) {
 	for i := range answers {
 		r.answered(m, &answers[i])
 	}

@@ -70,7 +70,7 @@ type gain struct {
 func walked(p *placed, to string) bool { return !slices.Contains(p.s, to) }
 
 // pull answers a receiver with the copies that it has to hold, in the order of their tokens.
-func (src *source) pull(m Message, b *Pull) {
+func (src *source) pull(m *Message, b *Pull) {
 	ans := &Pulled{Session: b.Session, Mode: b.Mode, Seq: b.Seq, From: b.From, To: b.From, One: b.One, Key: b.Key, Run: src.run, Now: src.slots.seq}
 	switch ans.Code = src.pullable(m, b); {
 	case ans.Code != CodeOK:
@@ -85,7 +85,7 @@ func (src *source) pull(m Message, b *Pull) {
 
 // pullable returns CodeOK if this member can answer the request. Otherwise it returns the reason:
 // the request belongs to another session, or this member is not complete itself.
-func (src *source) pullable(m Message, b *Pull) Code {
+func (src *source) pullable(m *Message, b *Pull) Code {
 	v := src.placement.Placement
 	switch b.Mode {
 	case PullRefill:
@@ -266,7 +266,7 @@ func (g *giving) add(x keyed) {
 }
 
 // fetch answers with whole copies, as many as fit into one message.
-func (src *source) fetch(m Message, b *Fetch) {
+func (src *source) fetch(m *Message, b *Fetch) {
 	ans := &Fetched{Session: b.Session, Seq: b.Seq}
 	var room Room
 	bytes := 0

@@ -179,7 +179,7 @@ func (w *sweep) due(s *slot) due {
 
 // offered takes copies that another member hands over or repairs. They are installed like writes,
 // after a check against the promise.
-func (w *sweep) offered(m Message, b *Offer) {
+func (w *sweep) offered(m *Message, b *Offer) {
 	ans := &Offered{Seq: b.Seq}
 	for _, e := range b.Entries {
 		s := w.slot(e.Key)

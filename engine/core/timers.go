@@ -18,6 +18,7 @@ const (
 	timerRelay                    // a message that was passed on has a deadline: id
 	timerAct                      // an activation's operation is sent again: its number
 	timerIdle                     // an activation may be idle: id
+	timerKinds
 )
 
 // tickShift makes the wheel's slots about 4 ms wide.
@@ -27,7 +28,12 @@ const tickShift = 22
 type wheel struct {
 	slots numbered[queue[timer]] // none is empty
 	done  int64                  // last slot that has fired
-	spare []*queue[timer]        // empty, at most spareQueues
+	spare spares[queue[timer]]   // empty
+	// last has the slot that each kind of timer was last set in. Most timers follow one for the same slot.
+	last [timerKinds]struct {
+		slot  uint64
+		queue *queue[timer]
+	}
 }
 
 const spareQueues = 64
@@ -36,16 +42,20 @@ func (w *wheel) init(now Time) { w.done = int64(now) >> tickShift }
 
 func (w *wheel) set(at Time, t timer) {
 	s := uint64(max(int64(at)>>tickShift+1, w.done+1))
-	q := w.slots.get(s)
-	if q == nil {
-		if n := len(w.spare); n > 0 {
-			q, w.spare = w.spare[n-1], w.spare[:n-1]
-		} else {
-			q = &queue[timer]{}
-		}
-		w.slots.add(s, q)
+	last := &w.last[t.kind]
+	if last.slot != s || last.queue == nil { // a slot that has fired is never asked for again
+		last.slot, last.queue = s, w.queueAt(s)
 	}
-	q.push(t)
+	last.queue.push(t)
+}
+
+func (w *wheel) queueAt(slot uint64) *queue[timer] {
+	q := w.slots.get(slot)
+	if q == nil {
+		q = w.spare.take()
+		w.slots.add(slot, q)
+	}
+	return q
 }
 
 // run fires the timers that are due until their total cost reaches most. The next call fires the
@@ -62,8 +72,8 @@ func (w *wheel) run(now Time, most int, fire func(timer) int) {
 			return
 		}
 		w.slots.remove(uint64(w.done))
-		if q != nil && len(w.spare) < spareQueues {
-			w.spare = append(w.spare, q)
+		if q != nil {
+			w.spare.keep(q, spareQueues)
 		}
 	}
 }

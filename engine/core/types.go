@@ -209,6 +209,14 @@ func (k Kept) equal(o Kept) bool { return k.Member == o.Member && slices.Equal(k
 
 // Member returns the member with an id, and whether there is one.
 func (p *Placement) Member(id string) (MemberInfo, bool) {
+	if m := p.member(id); m != nil {
+		return *m, true
+	}
+	return MemberInfo{}, false
+}
+
+// member returns the member with an id, or nil.
+func (p *Placement) member(id string) *MemberInfo {
 	lo, hi := 0, len(p.Members)
 	for lo < hi {
 		m := (lo + hi) / 2
@@ -219,9 +227,9 @@ func (p *Placement) Member(id string) (MemberInfo, bool) {
 		}
 	}
 	if lo < len(p.Members) && p.Members[lo].ID == id {
-		return p.Members[lo], true
+		return &p.Members[lo]
 	}
-	return MemberInfo{}, false
+	return nil
 }
 
 // where describes the version, the active step, if any, and the stage for error texts.

@@ -187,7 +187,7 @@ func (r *receiver) fetching(f *session, s *slot) bool {
 	})
 }
 
-func (r *receiver) fetched(m Message, b *Fetched) {
+func (r *receiver) fetched(m *Message, b *Fetched) {
 	for _, f := range []*session{&r.step, &r.refill} {
 		src := f.sources[m.From]
 		if !f.on || src == nil || src.fetch != b.Seq || f.id != b.Session {

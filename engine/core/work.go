@@ -11,9 +11,9 @@ type work struct {
 	watched   Time     // when mailboxExpired looks at the mailbox; 0: never
 	waiting   []*held  // until the state changes, see owner.wait
 	executing *held
-	execute   Execute // the last one
-	batch     batch   // executed, not sent
-	round     *round  // sent, not committed; points to sent, or nil
+	execute   *Execute // of executing
+	batch     batch    // executed, not sent
+	round     *round   // sent, not committed; points to sent, or nil
 	sent      round
 	withheld  []pendingAnswer // of the last round, see owner.answerCommitted
 
@@ -34,11 +34,7 @@ func (o *owner) begin(a *activation) {
 	if a.work != &o.nothing {
 		return
 	}
-	if n := len(o.spareWorks) - 1; n >= 0 {
-		a.work, o.spareWorks = o.spareWorks[n], o.spareWorks[:n]
-	} else {
-		a.work = &work{}
-	}
+	a.work = o.spareWorks.take()
 	a.mailbox = a.first[:0]
 	a.committed = a.stamp
 }
@@ -52,9 +48,10 @@ func (o *owner) rest(a *activation) {
 		return
 	}
 	a.work = &o.nothing
-	if len(o.spareWorks) < o.each(spareWorks) {
-		clear(w.answers)
-		*w = work{operation: operation{answers: w.answers[:0]}, batch: w.batch, sent: round{batch: w.sent.batch}, withheld: w.withheld}
-		o.spareWorks = append(o.spareWorks, w)
-	}
+	clear(w.answers)
+	// The batches change places, so that a work which sends one round at a time uses only one of them.
+	answers, used, unused, withheld := w.answers[:0], w.sent.batch, w.batch, w.withheld
+	*w = work{}
+	w.answers, w.batch, w.sent.batch, w.withheld = answers, used, unused, withheld
+	o.spareWorks.keep(w, o.each(spareWorks))
 }

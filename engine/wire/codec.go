@@ -222,7 +222,7 @@ func (c *coder) body(b core.Body) {
 		c.stamp(&b.Stamp)
 		c.stamp(&b.Prev)
 		c.flag(&b.Full)
-		c.pages(&b.Pages, b.Stamp, nil)
+		c.commitPages(b)
 		c.names(&b.Removed)
 		c.ahead(&b.Ahead)
 	case *core.Accepted:

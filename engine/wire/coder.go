@@ -1,7 +1,6 @@
 package wire
 
 import (
-	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -206,7 +205,9 @@ func (c *coder) bytes(v *[]byte) {
 	case c.cut:
 		*v = c.cutData(nil, b)
 	default:
-		*v = bytes.Clone(b)
+		own := make([]byte, len(b)) // faster than bytes.Clone
+		copy(own, b)
+		*v = own
 	}
 }
 

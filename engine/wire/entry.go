@@ -32,22 +32,34 @@ const (
 func (c *coder) pages(ps *[]core.Page, around core.Stamp, last []core.Page) {
 	n := c.size(len(*ps), pageLeast)
 	if c.dec && n > 0 {
-		*ps = c.newPages(*ps, n)
+		*ps = c.newPages(n)
 	}
-	for i := 0; i < n && c.err == nil; i++ {
+	c.eachPage(*ps, &around, last)
+}
+
+// commitPages is pages for a commit. It decodes into the Room of the message.
+func (c *coder) commitPages(b *core.Accept) {
+	if n := c.size(len(b.Pages), pageLeast); c.dec && n > 0 {
+		b.Pages = b.Room(n)
+	}
+	c.eachPage(b.Pages, &b.Stamp, nil)
+}
+
+func (c *coder) eachPage(ps []core.Page, around *core.Stamp, last []core.Page) {
+	for i := 0; i < len(ps) && c.err == nil; i++ {
 		var like *core.Page
 		if i < len(last) {
 			like = &last[i]
 		}
-		c.page(&(*ps)[i], around, like)
+		c.page(&ps[i], around, like)
 	}
 }
 
-func (c *coder) page(p *core.Page, around core.Stamp, like *core.Page) {
+func (c *coder) page(p *core.Page, around *core.Stamp, like *core.Page) {
 	var f uint8
 	var s share
 	if !c.dec {
-		if p.Stamp == around {
+		if p.Stamp == *around {
 			f = pageStamp
 		}
 		if s = shared(p, like); s.worth() {
@@ -67,7 +79,7 @@ func (c *coder) page(p *core.Page, around core.Stamp, like *core.Page) {
 	if f&pageStamp == 0 {
 		c.stamp(&p.Stamp)
 	} else if c.dec {
-		p.Stamp = around
+		p.Stamp = *around
 	}
 	c.u32(&p.Sum)
 	if f&pageLike != 0 {
@@ -214,11 +226,11 @@ func (c *coder) cutData(a, b []byte) []byte {
 	return c.data[at:len(c.data):len(c.data)]
 }
 
-// newPages returns room for n pages, in the memory of have if that is enough. They share a block if the message has many copies with few
+// newPages returns room for n pages. They share a block if the message has many copies with few
 // pages.
-func (c *coder) newPages(have []core.Page, n int) []core.Page {
+func (c *coder) newPages(n int) []core.Page {
 	if !c.cut || n > pagePiece/4 {
-		return room(have, n)
+		return make([]core.Page, n)
 	}
 	if len(c.cells) < n {
 		c.cells = make([]core.Page, min(pagePiece, n+c.left()/pageLeast))

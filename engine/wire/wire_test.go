@@ -102,21 +102,18 @@ func TestEveryKindIsSampled(t *testing.T) {
 }
 
 // same reports whether a parsed message equals another one. It leaves out only what shows that memory
-// was used again: the Room of a Pulled, and whether the empty lists of an Accept are nil.
+// was used again: the Room of a message, and whether the empty answers of an Accept are nil.
 func same(got, want core.Message) bool {
-	switch b := got.Body.(type) {
-	case *core.Accept:
-		a := *b
-		a.Pages, a.Ahead = append([]core.Page(nil), b.Pages...), append([]core.Answer(nil), b.Ahead...)
-		got.Body = &a
-	case *core.Pulled:
-		got.Body = new(core.Pulled)
-		from, to := reflect.ValueOf(b).Elem(), reflect.ValueOf(got.Body).Elem()
-		for i := range to.NumField() {
-			if to.Type().Field(i).Name != "room" {
-				to.Field(i).Set(from.Field(i))
-			}
+	from := reflect.ValueOf(got.Body).Elem()
+	to := reflect.New(from.Type())
+	for i := range from.NumField() {
+		if from.Type().Field(i).Name != "room" {
+			to.Elem().Field(i).Set(from.Field(i))
 		}
+	}
+	got.Body = to.Interface().(core.Body)
+	if a, ok := got.Body.(*core.Accept); ok && len(a.Ahead) == 0 {
+		a.Ahead = nil
 	}
 	return reflect.DeepEqual(got, want)
 }

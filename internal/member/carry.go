@@ -43,7 +43,7 @@ func (c *carrier) dropped(from transport.Peer, err error) {
 
 // answered answers a message without the engine if it is a local read for which that is possible.
 // It returns nil if it is not.
-func (c *carrier) answered(m core.Message, now core.Time, version uint64) *core.Answer {
+func (c *carrier) answered(m *core.Message, now core.Time, version uint64) *core.Answer {
 	a, ok := m.Body.(*core.Ask)
 	if !ok || a.ID == 0 || now > a.Deadline {
 		return nil

@@ -62,14 +62,14 @@ func (h *handler) OnFrame(from transport.Peer, _ transport.Lane, _ uint8, payloa
 		late = h.late.of(from.Member, head.FromInc, head.Sent, now)
 	}
 	rest := x.all[:0]
-	for _, m := range x.all {
-		if !h.handled(m, now, late, x) {
-			rest = append(rest, m)
+	for i := range x.all {
+		if m := &x.all[i]; !h.handled(m, now, late, x) {
+			rest = append(rest, *m)
 		}
 	}
 	if len(rest) > 0 {
 		for _, m := range h.Engine.Deliver(rest, more || len(x.answers) > 0) {
-			h.refuse(m, "member "+h.ID+" has too many messages waiting", x)
+			h.refuse(&m, "member "+h.ID+" has too many messages waiting", x)
 		}
 	}
 	if len(x.answers) > 0 {
@@ -79,7 +79,7 @@ func (h *handler) OnFrame(from transport.Peer, _ transport.Lane, _ uint8, payloa
 
 // handled takes a message that is not for the engine. It reports whether the message was of this
 // kind. Answers go to x.
-func (h *handler) handled(m core.Message, now core.Time, late time.Duration, x *arrivals) bool {
+func (h *handler) handled(m *core.Message, now core.Time, late time.Duration, x *arrivals) bool {
 	a, ok := m.Body.(*core.Ask)
 	if !ok {
 		return h.unproven.take(m)
@@ -95,7 +95,7 @@ func (h *handler) handled(m core.Message, now core.Time, late time.Duration, x *
 
 // overloaded refuses a caller's message if this member cannot take it now. It reports whether it
 // has done so. A message of a handler is not refused, because others wait for that handler.
-func (h *handler) overloaded(m core.Message, x *arrivals) bool {
+func (h *handler) overloaded(m *core.Message, x *arrivals) bool {
 	a, ok := m.Body.(*core.Ask)
 	if !ok || a.ID == 0 || len(a.Path) > 0 {
 		return false
@@ -108,14 +108,14 @@ func (h *handler) overloaded(m core.Message, x *arrivals) bool {
 }
 
 // refuse tells a caller that its message was not run.
-func (h *handler) refuse(m core.Message, why string, x *arrivals) {
+func (h *handler) refuse(m *core.Message, why string, x *arrivals) {
 	if a, ok := m.Body.(*core.Ask); ok {
 		h.reply(m, &core.Answer{ID: a.ID, Result: core.Result{Code: core.CodeOverloaded, Text: why, Version: x.version}}, x)
 	}
 }
 
 // reply adds an answer to x.
-func (h *handler) reply(m core.Message, a *core.Answer, x *arrivals) {
+func (h *handler) reply(m *core.Message, a *core.Answer, x *arrivals) {
 	x.answers = append(x.answers, core.Message{From: h.ID, To: m.From, FromInc: h.Incarnation, Version: x.version, Share: m.Share, Body: a})
 }
 

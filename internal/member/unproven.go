@@ -20,7 +20,7 @@ const unprovenMost = 64
 
 // take takes a message that carries a placement, and starts to check it. It reports whether the
 // message was of this kind.
-func (u *unproven) take(m core.Message) bool {
+func (u *unproven) take(m *core.Message) bool {
 	b, ok := m.Body.(*core.NewPlacement)
 	if !ok {
 		return false
@@ -34,9 +34,10 @@ func (u *unproven) take(m core.Message) bool {
 	if u.bySender == nil {
 		u.bySender = map[string]core.Message{}
 	}
-	u.bySender[m.From] = m
+	own := *m
+	u.bySender[m.From] = own
 	if !busy {
-		u.wg.Go(func() { u.prove(m) })
+		u.wg.Go(func() { u.prove(own) })
 	}
 	return true
 }

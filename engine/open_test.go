@@ -1,0 +1,70 @@
+package engine
+
+import (
+	"math"
+	"math/rand/v2"
+	"testing"
+
+	"chainmail/engine/core"
+)
+
+// TestCallsAreAnsweredOnce begins, answers and expires calls at random. Each call must get exactly one
+// answer, and it must be its own. Answers also come late, when another call has the place. The count
+// in the ids wraps meanwhile.
+func TestCallsAreAnsweredOnce(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	c := &calls{count: math.MaxUint32 - 1000}
+	var ids []uint64
+	open := map[uint64]core.Time{}
+	for now := range core.Time(20_000) {
+		switch x := r.IntN(100); {
+		case x < 50 || len(ids) == 0:
+			var id uint64
+			var n int
+			until := now + core.Time(r.IntN(500))
+			id, n = c.begin(openCall{until: until, in: new(core.Call), reply: func(got core.Result) {
+				_, is := open[id]
+				if expired := got.Code != core.CodeOK; !is || !expired && got.Version != id || expired && core.Time(got.Version) <= until {
+					t.Fatalf("call %x, which is open (%t) until %d, has got %+v", id, is, until, got)
+				}
+				delete(open, id)
+			}})
+			open[id], ids = until, append(ids, id)
+			if id == 0 || n != len(open) {
+				t.Fatalf("call %x is one of %d, want one of %d", id, n, len(open))
+			}
+		case x < 55:
+			ids = append(ids, c.number())
+		case x < 99:
+			id := ids[max(0, len(ids)-1-r.IntN(50))]
+			c.answer(id, &core.Result{Version: id})
+			if _, is := open[id]; is {
+				t.Fatalf("call %x has not got its answer", id)
+			}
+		default:
+			c.expire(now, &core.Result{Code: core.CodeUnknownOutcome, Version: uint64(now)})
+			for id, until := range open {
+				if until < now {
+					t.Fatalf("call %x was open until %d, and still is at %d", id, until, now)
+				}
+			}
+		}
+	}
+	c.end(&core.Result{Code: core.CodeUnknownOutcome, Version: math.MaxInt64})
+	if id, _ := c.begin(openCall{}); id != 0 || len(open) > 0 {
+		t.Errorf("after the end, %d calls are open, and a new one gets the id %x", len(open), id)
+	}
+}
+
+// TestCallsFreeTheirPlaces checks that the memory for a burst of calls does not stay.
+func TestCallsFreeTheirPlaces(t *testing.T) {
+	c := &calls{}
+	var last uint64
+	for range 10 * placesKept {
+		last, _ = c.begin(openCall{answer: make(chan core.Result, 1)})
+	}
+	c.expire(1, &core.Result{})
+	if _, open := c.take(last); open || cap(c.open) > placesKept {
+		t.Errorf("%d places stay, and the last call is open: %t", cap(c.open), open)
+	}
+}
