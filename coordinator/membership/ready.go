@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"chainmail/ring"
+	"chainmail/internal/rings"
 )
 
 // Waiter is a member that the active step waits for.
@@ -70,7 +70,7 @@ func (p *Placement) lacking(what What, done, holds func(id string) bool) []Waite
 	listed := func(id string) bool { return slices.ContainsFunc(out, func(w Waiter) bool { return w.Member == id }) }
 	add := func(id string, what What, why string) { out = append(out, Waiter{id, what, p.isDown(id), why}) }
 	for _, w := range p.widths() {
-		for _, m := range ring.Moves(base, w.base, next, w.next) {
+		for _, m := range rings.Turnovers(base, w.base, next, w.next) {
 			if m.Gains != "" && !listed(m.Gains) && !vacant(m.Gains) && !done(m.Gains) {
 				add(m.Gains, what, "it gains ranges")
 			}
@@ -97,8 +97,8 @@ func (p *Placement) lacking(what What, done, holds func(id string) bool) []Waite
 	return out
 }
 
-// once returns a function that calls f only once for each member. A step has thousands of ranges,
-// and few members.
+// once returns a function that calls f only once for each member. A member is in many of the
+// replica sets that change.
 func once(f func(id string) bool) func(id string) bool {
 	known := map[string]bool{}
 	return func(id string) bool {
