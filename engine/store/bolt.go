@@ -177,11 +177,9 @@ func (b *Bolt) open() (start Start, err error) {
 		return start, err
 	}
 	err = contain(func() error {
-		if b.db, err = openFile(b.path); err != nil {
-			return err
-		}
 		var torn []int64
-		if err := b.db.View(func(tx *bbolt.Tx) (err error) { start, torn, err = b.load(tx); return err }); err != nil {
+		load := func(tx *bbolt.Tx) (err error) { start, torn, err = b.load(tx); return err }
+		if b.db, err = boltfile.Open(b.path, func(db *bbolt.DB) error { return view(db, load) }); err != nil {
 			return err
 		}
 		if b.journal == nil {
@@ -224,6 +222,11 @@ func contain(f func() error) (err error) {
 		}
 	}()
 	return f()
+}
+
+// view is [bbolt.DB.View] with contain around it.
+func view(db *bbolt.DB, f func(*bbolt.Tx) error) error {
+	return contain(func() error { return db.View(f) })
 }
 
 func openFile(path string) (*bbolt.DB, error) {
@@ -428,23 +431,21 @@ func (b *Bolt) fetchHeads(missing []core.Key) error {
 	if len(missing) == 0 {
 		return nil
 	}
-	return contain(func() error {
-		return b.db.View(func(tx *bbolt.Tx) error {
-			copies := tx.Bucket(bCopies)
-			for _, key := range missing {
-				k := appendKey(nil, key)
-				v := copies.Get(k)
-				if v == nil {
-					continue
-				}
-				r, err := readCopy(k, v, nil)
-				if err != nil {
-					return err
-				}
-				*b.heads[0][key] = r.Meta
+	return view(b.db, func(tx *bbolt.Tx) error {
+		copies := tx.Bucket(bCopies)
+		for _, key := range missing {
+			k := appendKey(nil, key)
+			v := copies.Get(k)
+			if v == nil {
+				continue
 			}
-			return nil
-		})
+			r, err := readCopy(k, v, nil)
+			if err != nil {
+				return err
+			}
+			*b.heads[0][key] = r.Meta
+		}
+		return nil
 	})
 }
 

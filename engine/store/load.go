@@ -125,7 +125,7 @@ func (b *Bolt) loadCopies(tx *bbolt.Tx, puts []entry) ([]core.Stock, error) {
 	parallel.Each(len(loaders), func(i int) {
 		l := &loader{loading: all, names: new(names), heads: heads{}}
 		loaders[i] = l
-		l.err = contain(func() error { return b.db.View(l.run) })
+		l.err = view(tx.DB(), l.run)
 	})
 	for _, l := range loaders {
 		if l.err != nil {

@@ -105,7 +105,7 @@ func (l *loader) read(tx *bbolt.Tx, p part) error {
 			if err != nil {
 				return fmt.Errorf("key %s: %w", r.Key.Hashed(), err)
 			}
-			l.tally.add(kindPage, pk, pv)
+			l.tally.join(tally{1, hashOfHead(kindPage, pk, pv, len(pv)-len(page.Data))})
 			l.pages = append(l.pages, page)
 		}
 		r.Pages = slices.Clip(l.pages[first:])

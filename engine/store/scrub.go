@@ -60,33 +60,31 @@ func (b *Bolt) scrub(ctx context.Context) {
 // has read most bytes. It returns the key at which to continue, or nil at the end. It reads the
 // pages from disk, because the system may have had them in memory since before the damage.
 func (b *Bolt) checkPart(disk io.ReaderAt, from []byte, most int) (next []byte, err error) {
-	err = contain(func() error {
-		return b.db.View(func(tx *bbolt.Tx) error {
-			start, blocks := b.db.Info().Data, blocks{r: disk}
-			c := tx.Bucket(bPages).Cursor()
-			for k, v := c.Seek(from); k != nil; k, v = c.Next() {
-				if most <= 0 {
-					next = append([]byte(nil), k...)
-					return nil
-				}
-				most -= len(v)
-				if len(v) == 0 {
-					return soundPage(k, v)
-				}
-				// bbolt returns values where they are in its map of the file.
-				raw, err := blocks.read(int64(uintptr(unsafe.Pointer(&v[0]))-start), len(v))
-				if errors.Is(err, syscall.EINVAL) { // no direct reads of this size
-					raw, err = v, nil
-				}
-				if err != nil {
-					return fmt.Errorf("read %d bytes: %w: %w", len(v), ErrDamaged, err)
-				}
-				if err := soundPage(k, raw); err != nil {
-					return err
-				}
+	err = view(b.db, func(tx *bbolt.Tx) error {
+		start, blocks := b.db.Info().Data, blocks{r: disk}
+		c := tx.Bucket(bPages).Cursor()
+		for k, v := c.Seek(from); k != nil; k, v = c.Next() {
+			if most <= 0 {
+				next = append([]byte(nil), k...)
+				return nil
 			}
-			return nil
-		})
+			most -= len(v)
+			if len(v) == 0 {
+				return soundPage(k, v)
+			}
+			// bbolt returns values where they are in its map of the file.
+			raw, err := blocks.read(int64(uintptr(unsafe.Pointer(&v[0]))-start), len(v))
+			if errors.Is(err, syscall.EINVAL) { // no direct reads of this size
+				raw, err = v, nil
+			}
+			if err != nil {
+				return fmt.Errorf("read %d bytes: %w: %w", len(v), ErrDamaged, err)
+			}
+			if err := soundPage(k, raw); err != nil {
+				return err
+			}
+		}
+		return nil
 	})
 	return next, err
 }

@@ -33,11 +33,15 @@ const (
 // entryHash returns the FNV-1a hash of an entry. Of a page's data it includes only the length and
 // the checksum. Loading compares the checksum with the data.
 func entryHash(kind byte, k, v []byte) uint64 {
-	h := fnv(fnvOffset).byte(kind).length(len(k)).bytes(k).length(len(v))
 	if kind == kindPage {
-		v = v[:pageHead(v)]
+		return hashOfHead(kind, k, v, pageHead(v))
 	}
-	return uint64(h.bytes(v))
+	return hashOfHead(kind, k, v, len(v))
+}
+
+// hashOfHead is entryHash for a caller that knows how many bytes of the value count.
+func hashOfHead(kind byte, k, v []byte, head int) uint64 {
+	return uint64(fnv(fnvOffset).byte(kind).length(len(k)).bytes(k).length(len(v)).bytes(v[:head]))
 }
 
 // fnv is an FNV-1a hash. A start computes millions of them, and package hash/fnv is slower.

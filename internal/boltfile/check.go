@@ -1,6 +1,7 @@
 package boltfile
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -13,6 +14,7 @@ import (
 
 	"go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
+	"golang.org/x/sys/unix"
 )
 
 // Errors of Check and Inspect. ErrForeign means that another program wrote the file. ErrDamaged
@@ -83,6 +85,44 @@ func readAhead(f *os.File) (stop func()) {
 // Options returns the options for opening a checked file. Each caller gets its own copy.
 func Options() *bbolt.Options {
 	return &bbolt.Options{Timeout: LockTimeout, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType}
+}
+
+// Open opens a checked file for writing. That takes seconds for a large file, because bbolt walks all
+// pages to find the free ones. Meanwhile, Open calls read in another goroutine, with a database that
+// is only for reading. That one is closed when Open returns.
+func Open(path string, read func(*bbolt.DB) error) (db *bbolt.DB, err error) {
+	f, err := os.OpenFile(path, os.O_RDWR, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	reader, err := openAgain(f, true)
+	if err != nil {
+		return nil, err
+	}
+	done := make(chan error, 1)
+	go func() { done <- read(reader) }()
+	defer func() { // also after a panic over a damaged page
+		if err = cmp.Or(err, errors.Join(<-done, reader.Close())); err != nil && db != nil {
+			db, err = nil, errors.Join(err, db.Close())
+		}
+	}()
+	return openAgain(f, false)
+}
+
+// openAgain opens a database on a duplicate of a file's descriptor. Duplicates share one lock, so the
+// writer does not wait for the reader: it makes the reader's lock exclusive.
+func openAgain(f *os.File, readOnly bool) (*bbolt.DB, error) {
+	o := Options()
+	o.ReadOnly = readOnly
+	o.OpenFile = func(string, int, os.FileMode) (*os.File, error) {
+		fd, err := unix.FcntlInt(f.Fd(), unix.F_DUPFD_CLOEXEC, 0)
+		if err != nil {
+			return nil, fmt.Errorf("duplicate the descriptor of %s: %w", f.Name(), err)
+		}
+		return os.NewFile(uintptr(fd), f.Name()), nil
+	}
+	return bbolt.Open(f.Name(), 0, o)
 }
 
 // Create creates a file that does not exist yet. fill writes it under a temporary name and closes
