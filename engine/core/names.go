@@ -10,6 +10,7 @@ import (
 // slots than it shows. The index takes about 12 bytes for each slot. Slots are in blocks and blocks
 // are in groups, so that a change moves only a few hundred elements, even among millions.
 type names struct {
+	typ    string
 	n      int // also counts the slots that wait in table.unlisted
 	groups []part[nameBlock]
 }

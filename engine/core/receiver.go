@@ -147,10 +147,8 @@ func (r *receiver) tick() {
 		return
 	}
 	r.earn()
-	for _, f := range []*session{&r.step, &r.refill} {
-		r.tickSession(f)
-		r.turnOf(f).tick(f.pulls())
-	}
+	r.tickSession(&r.step)
+	r.tickSession(&r.refill)
 }
 
 // hasTurn reports whether a session waits for a place that is free now.
@@ -162,10 +160,9 @@ func (r *receiver) hasTurn(f *session) bool {
 // takeTurns does the work of a tick for the sessions whose turn has come.
 func (r *receiver) takeTurns() {
 	for _, f := range []*session{&r.step, &r.refill} {
-		if t := r.turnOf(f); r.hasTurn(f) {
-			t.wants = false // it leaves the queue unless it is refused again
+		if r.hasTurn(f) {
+			r.turnOf(f).wants = false // it leaves the queue unless it is refused again
 			r.tickSession(f)
-			t.tick(f.pulls())
 		}
 	}
 }
@@ -174,6 +171,12 @@ func (r *receiver) takeTurns() {
 func (r *receiver) mostPulls() int { return cmp.Or(max(r.placement.Streams, 0), defaultPulls) }
 
 func (r *receiver) tickSession(f *session) {
+	r.advance(f)
+	r.turnOf(f).tick(f.pulls())
+}
+
+// advance does the next part of a session's work.
+func (r *receiver) advance(f *session) {
 	if !f.on || !r.surveySome(f) || f.clearing && !r.discardGained(f) {
 		return
 	}

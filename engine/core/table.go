@@ -59,9 +59,10 @@ func (s *slot) hasState() bool {
 
 // table holds the slots by key. Slots with a copy are also kept in the order of their tokens.
 type table struct {
-	span    // of the buckets
-	buckets []bucket
-	types   map[string]*names
+	span      // of the buckets
+	buckets   []bucket
+	types     map[string]*names
+	lastNames *names // see namesOf
 	// unlisted has slots that are missing in the names of their types. Their copies may have lost
 	// their state since.
 	unlisted queue[*slot]
@@ -148,11 +149,7 @@ func (t *table) setNamed(s *slot, named bool) {
 		return
 	}
 	s.named = named
-	l := t.types[s.id.Type]
-	if l == nil {
-		l = &names{}
-		t.types[s.id.Type] = l
-	}
+	l := t.namesOf(s.id.Type)
 	if s.named {
 		l.n++
 		if !s.unlisted {
@@ -166,7 +163,21 @@ func (t *table) setNamed(s *slot, named bool) {
 	}
 	if l.n--; l.n == 0 {
 		delete(t.types, s.id.Type)
+		t.lastNames = nil
 	}
+}
+
+// namesOf returns the names of a type, and makes them if there are none. Copies of one type mostly
+// follow each other, so the last result is kept.
+func (t *table) namesOf(typ string) *names {
+	if t.lastNames != nil && t.lastNames.typ == typ {
+		return t.lastNames
+	}
+	if t.lastNames = t.types[typ]; t.lastNames == nil {
+		t.lastNames = &names{typ: typ}
+		t.types[typ] = t.lastNames
+	}
+	return t.lastNames
 }
 
 // list puts at most most slots into the names of their types. It reports whether none is missing
@@ -175,7 +186,7 @@ func (t *table) list(most int) bool {
 	for ; most > 0 && t.unlisted.len() > 0; most-- {
 		s := t.unlisted.pop()
 		if s.unlisted = false; s.named {
-			t.types[s.id.Type].add(s)
+			t.namesOf(s.id.Type).add(s)
 		}
 	}
 	return t.unlisted.len() == 0
