@@ -46,7 +46,7 @@ type Message struct{ Type, Key, Method string }
 // member: see Outgoing and Incoming in the configuration. It calls next with ctx, or with a context
 // made from it, and returns the error of next or another one. If it does not call next, the message
 // is not sent or not run, and the interceptor must return an error. The changes of a handler are
-// undone if its interceptor returns an error.
+// undone if its interceptor returns an error. It must not return while next is running.
 //
 // Of a stream, interceptors see the message that begins it, not its parts. A watcher of a key sends
 // a message with the method "watch" each time it asks for further changes. For a watcher of many

@@ -9,23 +9,23 @@ import (
 
 // calls are the open calls of callers at this member. Whoever removes a call sends its answer, so
 // each call gets exactly one.
-//
-// The low half of a call's id is its place in a list, which is faster than a map. The high half
-// counts the calls, so that a late answer does not reach the next call in that place.
 type calls struct {
-	mu     sync.Mutex
-	count  uint32
-	open   []openCall // an unused place has the id 0
-	unused []uint32
-	ended  bool
-	spare  sync.Pool // channels of answered calls: empty, and nobody else uses them
+	mu    sync.Mutex
+	last  uint64 // the last id
+	open  int    // calls in near and far
+	ended bool
+	// Most calls are in near, at their id modulo its length. That is faster than a map. A call is
+	// in far if an older one has its place.
+	near  [nearCalls]openCall
+	far   map[uint64]openCall
+	spare sync.Pool // channels of answered calls: empty, and nobody else uses them
 }
 
-// noPlace is in the ids of messages that nobody waits for.
-const noPlace = math.MaxUint32
+// nearCalls is a few times the number of calls that a busy worker has open.
+const nearCalls = 512
 
 type openCall struct {
-	id     uint64
+	id     uint64            // 0: an unused place
 	answer chan core.Result  // capacity 1, so that sending never blocks; nil: reply takes the answer
 	reply  func(core.Result) // does not block
 	in     *core.Call        // with reply
@@ -48,28 +48,26 @@ func (c *calls) begin(x openCall) (id uint64, n int) {
 	if c.ended {
 		return 0, 0
 	}
-	place := uint32(len(c.open))
-	if last := len(c.unused) - 1; last >= 0 {
-		place, c.unused = c.unused[last], c.unused[:last]
-	} else {
-		c.open = append(c.open, openCall{})
+	c.last++
+	c.open++
+	x.id = c.last
+	if place := &c.near[x.id%nearCalls]; place.id == 0 {
+		*place = x
+		return x.id, c.open
 	}
-	x.id = c.nextID(place)
-	c.open[place] = x
-	return x.id, len(c.open) - len(c.unused)
+	if c.far == nil {
+		c.far = map[uint64]openCall{}
+	}
+	c.far[x.id] = x
+	return x.id, c.open
 }
 
 // number returns an id for a message that nobody waits for.
 func (c *calls) number() uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.nextID(noPlace)
-}
-
-// nextID never returns 0. The caller holds mu.
-func (c *calls) nextID(place uint32) uint64 {
-	c.count = max(c.count+1, 1)
-	return uint64(c.count)<<32 | uint64(place)
+	c.last++
+	return c.last
 }
 
 // channel returns a channel for an answer. free takes it back.
@@ -91,13 +89,15 @@ func (c *calls) take(id uint64) (x openCall, open bool) {
 
 // remove is take for a caller that holds mu.
 func (c *calls) remove(id uint64) (x openCall, open bool) {
-	place := uint32(id)
-	if id == 0 || uint64(place) >= uint64(len(c.open)) || c.open[place].id != id {
-		return x, false
+	if place := &c.near[id%nearCalls]; place.id == id && id != 0 {
+		x, *place, open = *place, openCall{}, true
+	} else if x, open = c.far[id]; open {
+		delete(c.far, id)
 	}
-	x, c.open[place] = c.open[place], openCall{}
-	c.unused = append(c.unused, place)
-	return x, true
+	if open {
+		c.open--
+	}
+	return x, open
 }
 
 func (c *calls) answer(id uint64, r *core.Result) {
@@ -106,23 +106,21 @@ func (c *calls) answer(id uint64, r *core.Result) {
 	}
 }
 
-// placesKept is how many places stay when no call is open. expire looks at each of them.
-const placesKept = 1024
-
 // expire answers the calls whose time was up before now.
 func (c *calls) expire(now core.Time, r *core.Result) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for i := range c.open {
-		if c.open[i].until >= now {
-			continue
-		}
-		if x, open := c.remove(c.open[i].id); open {
+	check := func(x openCall) {
+		if x.id != 0 && x.until < now {
+			c.remove(x.id)
 			x.end(r)
 		}
 	}
-	if len(c.open) > placesKept && len(c.unused) == len(c.open) {
-		c.open, c.unused = nil, nil
+	for _, x := range c.far {
+		check(x)
+	}
+	for i := 0; i < nearCalls && c.open > 0; i++ {
+		check(c.near[i])
 	}
 }
 

@@ -9,11 +9,11 @@ import (
 )
 
 // TestCallsAreAnsweredOnce begins, answers and expires calls at random. Each call must get exactly one
-// answer, and it must be its own. Answers also come late, when another call has the place. The count
-// in the ids wraps meanwhile.
+// answer, and it must be its own. Answers also come late. Some calls stay open for so long that
+// later ones find their places taken.
 func TestCallsAreAnsweredOnce(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
-	c := &calls{count: math.MaxUint32 - 1000}
+	c := &calls{}
 	var ids []uint64
 	open := map[uint64]core.Time{}
 	for now := range core.Time(20_000) {
@@ -21,7 +21,7 @@ func TestCallsAreAnsweredOnce(t *testing.T) {
 		case x < 50 || len(ids) == 0:
 			var id uint64
 			var n int
-			until := now + core.Time(r.IntN(500))
+			until := now + core.Time(r.IntN(8*nearCalls))
 			id, n = c.begin(openCall{until: until, in: new(core.Call), reply: func(got core.Result) {
 				_, is := open[id]
 				if expired := got.Code != core.CodeOK; !is || !expired && got.Version != id || expired && core.Time(got.Version) <= until {
@@ -36,7 +36,7 @@ func TestCallsAreAnsweredOnce(t *testing.T) {
 		case x < 55:
 			ids = append(ids, c.number())
 		case x < 99:
-			id := ids[max(0, len(ids)-1-r.IntN(50))]
+			id := ids[max(0, len(ids)-1-r.IntN(50)-r.IntN(2)*nearCalls)]
 			c.answer(id, &core.Result{Version: id})
 			if _, is := open[id]; is {
 				t.Fatalf("call %x has not got its answer", id)
@@ -53,18 +53,5 @@ func TestCallsAreAnsweredOnce(t *testing.T) {
 	c.end(&core.Result{Code: core.CodeUnknownOutcome, Version: math.MaxInt64})
 	if id, _ := c.begin(openCall{}); id != 0 || len(open) > 0 {
 		t.Errorf("after the end, %d calls are open, and a new one gets the id %x", len(open), id)
-	}
-}
-
-// TestCallsFreeTheirPlaces checks that the memory for a burst of calls does not stay.
-func TestCallsFreeTheirPlaces(t *testing.T) {
-	c := &calls{}
-	var last uint64
-	for range 10 * placesKept {
-		last, _ = c.begin(openCall{answer: make(chan core.Result, 1)})
-	}
-	c.expire(1, &core.Result{})
-	if _, open := c.take(last); open || cap(c.open) > placesKept {
-		t.Errorf("%d places stay, and the last call is open: %t", cap(c.open), open)
 	}
 }

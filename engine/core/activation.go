@@ -145,7 +145,7 @@ func (a *activation) checkChanges(l *Limits, changes []Change) (size int, why st
 // sizeAfter returns the size of the pages after some changes.
 func (a *activation) sizeAfter(changes []Change) int {
 	size, had := a.size, func(name string) int { return pageSize(a.pages, name) }
-	var new map[string]int // sizes of the pages changed so far; most messages change one and need no map
+	var new map[string]int // sizes of the pages changed so far; nil if only one is changed
 	for i, ch := range changes {
 		if ch.Name == "" && ch.Delete {
 			size, had = 0, func(string) int { return 0 }

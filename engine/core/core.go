@@ -145,7 +145,7 @@ const spareMost = 1024
 // Reuse takes back a Send that was carried out, to use its memory in later steps. Nobody else may
 // use it any more. Calling Reuse is optional.
 func (c *Core) Reuse(x *Send) {
-	x.Msg.Body = nil
+	x.Msg.Body, x.Msg.Sent = nil, 0 // send sets the other fields
 	c.sends.keep(x, c.each(spareMost))
 }
 

@@ -196,7 +196,8 @@ type Execute struct {
 }
 
 // Outcome returns an Executed without an answer and without changes. It saves an allocation, because
-// it is a part of the Execute. So it must not be used after the Core has taken it.
+// it is a part of the Execute. So each call resets it, and nobody may use it after the Core has
+// taken it.
 func (e *Execute) Outcome() *Executed {
 	e.outcome = Executed{Activation: e.Activation, Seq: e.Seq}
 	return &e.outcome

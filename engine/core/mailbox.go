@@ -200,7 +200,7 @@ func (o *owner) execute(a *activation, h *held) {
 	a.executing = h
 	o.running.add(a.id, a)
 	a.execSeq++
-	e := o.spareRuns.take() // set field by field, because a literal would be built elsewhere and copied
+	e := o.spareExecutes.take() // set field by field, because a literal would be built elsewhere and copied
 	e.Activation, e.Seq, e.First = a.id, a.execSeq, !a.loaded
 	e.Request = *h.Request
 	e.State, e.Stamp, e.Next = a.pages, a.stamp, a.next()
@@ -220,7 +220,7 @@ func (o *owner) executed(in *Executed) {
 	}
 	h, e := a.executing, a.execute
 	a.executing, a.execute = nil, nil
-	defer o.reuseRun(e) // at the end, because in may be its Outcome
+	defer o.reuseExecute(e) // at the end, because in may be its Outcome
 	o.running.remove(a.id)
 	r, writes := Result{Body: in.Body, Left: in.Left}, false
 	if in.AppCode != 0 {
@@ -259,12 +259,12 @@ func (o *owner) executed(in *Executed) {
 	o.pump(a)
 }
 
-// spareRuns is how many Executes a member keeps to use them again.
-const spareRuns = 1024
+// executesKept is how many Executes a member keeps to use them again.
+const executesKept = 1024
 
-func (o *owner) reuseRun(e *Execute) {
+func (o *owner) reuseExecute(e *Execute) {
 	*e = Execute{}
-	o.spareRuns.keep(e, o.each(spareRuns))
+	o.spareExecutes.keep(e, o.each(executesKept))
 }
 
 // expireHeld answers the messages of a slow activation whose time is up. Some have not run. Some

@@ -110,7 +110,7 @@ type Accept struct {
 	Stamp   Stamp
 	Prev    Stamp
 	Full    bool
-	Pages   []Page   // the changed pages; with Full, all pages
+	Pages   []Page   // the changed pages, or with Full all; shared, so nobody may change the list
 	Removed []string // names of removed pages
 	Ahead   []Answer // see owner.ahead
 

@@ -38,7 +38,7 @@ type placement struct {
 	// keys of one type.
 	lastType   string
 	lastWidth  width
-	lastListed *MemberInfo // see lists; most messages follow one of the same member
+	lastListed *MemberInfo // see lists; consecutive messages mostly have the same sender
 }
 
 // width holds the number of replicas that the keys of a type have on Base and on Next.

@@ -174,7 +174,7 @@ func (o *owner) flush(a *activation) {
 	o.wake(a, o.resendAfter(a))
 }
 
-// listChanges sets the pages and the removed names of a commit that leaves a state.
+// listChanges sets the pages and the removed names of a commit. state is the state after it.
 func (r *round) listChanges(state Pages) {
 	b := &r.batch
 	slices.Sort(b.changed)

@@ -15,9 +15,9 @@ func (s *spares[T]) take() *T {
 	return x
 }
 
-// keep adds a thing, unless there are most already.
-func (s *spares[T]) keep(x *T, most int) {
-	if len(*s) < most {
+// keep adds a thing, unless the list has reached a limit.
+func (s *spares[T]) keep(x *T, limit int) {
+	if len(*s) < limit {
 		*s = append(*s, x)
 	}
 }

@@ -29,7 +29,8 @@ type wheel struct {
 	slots numbered[queue[timer]] // none is empty
 	done  int64                  // last slot that has fired
 	spare spares[queue[timer]]   // empty
-	// last has the slot that each kind of timer was last set in. Most timers follow one for the same slot.
+	// last has the slot that each kind of timer was last set in. Consecutive timers of a kind mostly
+	// have the same slot.
 	last [timerKinds]struct {
 		slot  uint64
 		queue *queue[timer]

@@ -37,7 +37,7 @@ func (t *turn) take(now Time, most int) bool {
 		i = len(t.queue)
 		t.queue = append(t.queue, t.share)
 	}
-	if !t.reaches(i, most) {
+	if !t.hasPlace(i, most) {
 		t.queued, t.wants = true, true
 		return false
 	}
@@ -52,11 +52,12 @@ func (t *turn) due(most int) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	i := slices.Index(t.queue, t.share)
-	return i >= 0 && t.reaches(i, most)
+	return i >= 0 && t.hasPlace(i, most)
 }
 
-// reaches reports whether a place is left for the share at a position of the queue. The caller holds mu.
-func (t *turns) reaches(position, most int) bool { return t.taken+position < most }
+// hasPlace reports whether a place is left for the share at a position of the queue. The caller
+// holds mu.
+func (t *turns) hasPlace(position, most int) bool { return t.taken+position < most }
 
 // keep returns the places of a share that its open pulls do not need.
 func (t *turn) keep(open int) {

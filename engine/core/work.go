@@ -11,7 +11,7 @@ type work struct {
 	watched   Time     // when mailboxExpired looks at the mailbox; 0: never
 	waiting   []*held  // until the state changes, see owner.wait
 	executing *held
-	execute   *Execute // of executing
+	execute   *Execute // what the runner has got for that message
 	batch     batch    // executed, not sent
 	round     *round   // sent, not committed; points to sent, or nil
 	sent      round

@@ -37,24 +37,14 @@ const (
 
 // Check inspects a file while it holds bbolt's own lock, because a file that another process is
 // writing would look damaged. If another process keeps the lock, the error is bbolt's ErrTimeout.
-// There is no call that waits for a lock with a time limit, so Check tries repeatedly.
 func Check(path string, visit Visit, only ...string) (info os.FileInfo, buckets []string, err error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return nil, nil, err
 	}
 	defer f.Close()
-	for end := time.Now().Add(LockTimeout); ; time.Sleep(lockPoll) {
-		err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
-		if err == nil {
-			break
-		}
-		if !errors.Is(err, syscall.EWOULDBLOCK) {
-			return nil, nil, fmt.Errorf("lock: %w", err)
-		}
-		if time.Now().After(end) {
-			return nil, nil, bolterrors.ErrTimeout
-		}
+	if err := lock(f, LockTimeout); err != nil {
+		return nil, nil, err
 	}
 	if info, err = f.Stat(); err != nil {
 		return nil, nil, err
@@ -62,6 +52,22 @@ func Check(path string, visit Visit, only ...string) (info os.FileInfo, buckets 
 	defer readAhead(f)()
 	buckets, err = Inspect(f, info.Size(), visit, only...)
 	return info, buckets, err
+}
+
+// lock takes the exclusive lock of a file. There is no call that waits for a lock with a time limit,
+// so it tries repeatedly.
+func lock(f *os.File, wait time.Duration) error {
+	for end := time.Now().Add(wait); ; time.Sleep(lockPoll) {
+		err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
+		switch {
+		case err == nil:
+			return nil
+		case !errors.Is(err, syscall.EWOULDBLOCK):
+			return fmt.Errorf("lock: %w", err)
+		case !time.Now().Before(end):
+			return bolterrors.ErrTimeout
+		}
+	}
 }
 
 // readAhead brings a file into the system's cache until stop is called. The pages of a tree lie all over
@@ -89,7 +95,7 @@ func Options() *bbolt.Options {
 
 // Open opens a checked file for writing. That takes seconds for a large file, because bbolt walks all
 // pages to find the free ones. Meanwhile, Open calls read in another goroutine, with a database that
-// is only for reading. That one is closed when Open returns.
+// is only for reading. Open closes that database before it returns.
 func Open(path string, read func(*bbolt.DB) error) (db *bbolt.DB, err error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
@@ -99,6 +105,11 @@ func Open(path string, read func(*bbolt.DB) error) (db *bbolt.DB, err error) {
 	reader, err := openAgain(f, true)
 	if err != nil {
 		return nil, err
+	}
+	// The reader's lock is shared. If another process has it too, that process may write next.
+	// There is only one attempt, because a failed one may lose the lock, and the file may then change.
+	if err := lock(f, 0); err != nil {
+		return nil, errors.Join(err, reader.Close())
 	}
 	done := make(chan error, 1)
 	go func() { done <- read(reader) }()
@@ -111,7 +122,7 @@ func Open(path string, read func(*bbolt.DB) error) (db *bbolt.DB, err error) {
 }
 
 // openAgain opens a database on a duplicate of a file's descriptor. Duplicates share one lock, so the
-// writer does not wait for the reader: it makes the reader's lock exclusive.
+// writer does not wait for the reader.
 func openAgain(f *os.File, readOnly bool) (*bbolt.DB, error) {
 	o := Options()
 	o.ReadOnly = readOnly

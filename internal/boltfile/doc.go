@@ -5,8 +5,8 @@
 // flipped bits, the process may crash without a chance to recover, or entries may be missing
 // without an error.
 //
-// The caller opens the file with Open or with Options, and creates it with Create. So a file at its final path is
-// always complete, and an empty file has lost something. bbolt has no checksums for values: the
-// caller has to find flipped bits in them. Check takes bbolt's lock, so it never runs while the
-// same file is open for writing.
+// The caller opens the file with Open, or passes Options to bbolt. It creates the file with Create.
+// So a file at its final path is always complete, and an empty file has lost something. bbolt has no
+// checksums for values: the caller has to find flipped bits in them. Check takes bbolt's lock, so it
+// never runs while the same file is open for writing.
 package boltfile

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"go.etcd.io/bbolt"
+	bolterrors "go.etcd.io/bbolt/errors"
 )
 
 // locked reports whether another process would have to wait to lock a file in some way.
@@ -34,13 +35,13 @@ func fileWithBucket(t *testing.T, name string) (path string) {
 	return path
 }
 
-// TestOpenKeepsTheLock checks that nobody else can write while Open reads, and that nobody else can
-// even read afterwards. Closing the reader must not release the lock.
+// TestOpenKeepsTheLock checks that nobody else can open the file while Open reads, nor afterwards.
+// Closing the reader must not release the lock.
 func TestOpenKeepsTheLock(t *testing.T) {
 	path := fileWithBucket(t, "b")
 	db, err := Open(path, func(db *bbolt.DB) error {
 		return db.View(func(tx *bbolt.Tx) error {
-			if tx.Bucket([]byte("b")) == nil || !locked(t, path, syscall.LOCK_EX) {
+			if tx.Bucket([]byte("b")) == nil || !locked(t, path, syscall.LOCK_SH) {
 				return errors.New("the reader lacks the bucket or the lock")
 			}
 			return nil
@@ -67,5 +68,20 @@ func TestOpenFailsWithItsReader(t *testing.T) {
 	}
 	if locked(t, path, syscall.LOCK_EX) {
 		t.Error("the file is still locked")
+	}
+}
+
+// TestOpenReadsOnlyAlone checks that Open does not read while another process has a shared lock. That
+// process may be about to write.
+func TestOpenReadsOnlyAlone(t *testing.T) {
+	path := fileWithBucket(t, "b")
+	other, err := bbolt.Open(path, 0, &bbolt.Options{ReadOnly: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer other.Close()
+	_, err = Open(path, func(*bbolt.DB) error { t.Error("the file is read"); return nil })
+	if !errors.Is(err, bolterrors.ErrTimeout) {
+		t.Errorf("got %v, want ErrTimeout", err)
 	}
 }

@@ -25,9 +25,9 @@ type turnovers struct {
 	list []Turnover
 }
 
-// lastTurnovers has the last result for each replica count. The log asks for the same one at each
-// report of a step.
-var lastTurnovers [ring.MaxReplicas + 1]atomic.Pointer[turnovers]
+// lastTurnovers has the last result for each pair of replica counts. The log asks for the same
+// one at each report of a step.
+var lastTurnovers [ring.MaxReplicas + 1][ring.MaxReplicas + 1]atomic.Pointer[turnovers]
 
 // Turnovers returns what [ring.Moves] returns, without the ranges and without duplicates. The slice
 // is shared and must not be changed.
@@ -36,7 +36,7 @@ func Turnovers(base ring.Layout, n int, next ring.Layout, m int) []Turnover {
 		return distinct(ring.Moves(base, n, next, m))
 	}
 	s := step{weak.Make(base.Ring), weak.Make(next.Ring), n, m}
-	last := &lastTurnovers[min(n, ring.MaxReplicas)]
+	last := &lastTurnovers[min(n, ring.MaxReplicas)][min(m, ring.MaxReplicas)]
 	if x := last.Load(); x != nil && x.of == s {
 		return x.list
 	}
@@ -56,7 +56,8 @@ func distinct(moves []ring.Move) (out []Turnover) {
 		copy(k.to[:], m.To)
 		if !seen[k] {
 			seen[k] = true
-			out = append(out, Turnover{slices.Clone(m.To), m.Gains}) // a part of the ring's table would keep all of it
+			to := slices.Clone(m.To) // a part of the ring's table would keep all of it
+			out = append(out, Turnover{to, m.Gains})
 		}
 	}
 	return out
