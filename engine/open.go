@@ -34,8 +34,8 @@ type openCall struct {
 
 func (x *openCall) end(r *core.Result) {
 	if x.reply != nil {
-		reuse(x.in, r.Code)
 		x.reply(*r)
+		reuse(x.in, r.Code) // last, because r may be a part of it
 	} else {
 		x.answer <- *r
 	}
