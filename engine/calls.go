@@ -82,7 +82,7 @@ func (w *worker) giveUp(ctx context.Context, id uint64, answer <-chan core.Resul
 	select {
 	case *r = <-answer:
 	case <-time.After(2 * tickEvery):
-		w.calls.answer(id, &core.Result{Code: core.CodeUnknownOutcome, Text: "the caller gave up: " + ctx.Err().Error()})
+		w.calls.answer(id, core.Result{Code: core.CodeUnknownOutcome, Text: "the caller gave up: " + ctx.Err().Error()})
 		*r = <-answer // this result, or an answer that came just before it
 	}
 }
@@ -107,13 +107,13 @@ func (e *Engine) Start(c Call, left time.Duration, answer func(core.Result)) (ca
 	}
 	in.ID = id
 	if !w.in.offer(item{in: in, shares: shares}) {
-		w.calls.answer(id, new(e.full()))
+		w.calls.answer(id, e.full())
 		return nil, nil
 	}
 	w.started.Store(int64(n))
 	return func() {
 		// Not immediately, or a client that gives up all its calls could fill the core with them.
-		time.AfterFunc(giveUpAfter, func() { w.calls.answer(id, &core.Result{Code: core.CodeUnknownOutcome, Text: "the caller gave up"}) })
+		time.AfterFunc(giveUpAfter, func() { w.calls.answer(id, core.Result{Code: core.CodeUnknownOutcome, Text: "the caller gave up"}) })
 	}, nil
 }
 
@@ -204,13 +204,104 @@ func (e *Engine) watch() {
 		select {
 		case <-tick.C:
 			for _, w := range e.workers {
-				w.calls.expire(e.Now().Add(-2*tickEvery), &core.Result{Code: core.CodeUnknownOutcome, Text: "the caller gave up: " + context.DeadlineExceeded.Error()})
+				w.calls.expire(e.Now().Add(-2*tickEvery), core.Result{Code: core.CodeUnknownOutcome, Text: "the caller gave up: " + context.DeadlineExceeded.Error()})
 			}
 		case <-e.ctx.Done():
 			for _, w := range e.workers {
-				w.calls.end(&core.Result{Code: core.CodeUnknownOutcome, Text: "member " + e.cfg.Core.Self + " is closing"})
+				w.calls.end(core.Result{Code: core.CodeUnknownOutcome, Text: "member " + e.cfg.Core.Self + " is closing"})
 			}
 			return
 		}
 	}
+}
+
+// calls are the open calls of callers at this member. Whoever removes a call sends its answer, so
+// each call gets exactly one.
+type calls struct {
+	mu    sync.Mutex
+	last  uint64
+	open  map[uint64]openCall // nil once the engine has ended
+	spare sync.Pool           // channels of answered calls: empty, and nobody else uses them
+}
+
+type openCall struct {
+	answer chan core.Result  // capacity 1, so that sending never blocks; nil: reply takes the answer
+	reply  func(core.Result) // does not block
+	in     *core.Call        // with reply
+	until  core.Time
+}
+
+func (x openCall) end(r core.Result) {
+	if x.reply != nil {
+		reuse(x.in, r.Code)
+		x.reply(r)
+	} else {
+		x.answer <- r
+	}
+}
+
+// begin registers a call and returns how many are open. The id is 0 if the engine has ended.
+func (c *calls) begin(x openCall) (id uint64, n int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.open == nil {
+		return 0, 0
+	}
+	c.last++
+	c.open[c.last] = x
+	return c.last, len(c.open)
+}
+
+// number returns an id for a message that nobody waits for.
+func (c *calls) number() uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.last++
+	return c.last
+}
+
+// channel returns a channel for an answer. free takes it back.
+func (c *calls) channel() chan core.Result {
+	if answer, ok := c.spare.Get().(chan core.Result); ok {
+		return answer
+	}
+	return make(chan core.Result, 1)
+}
+
+func (c *calls) free(answer chan core.Result) { c.spare.Put(answer) }
+
+// take removes a call. It reports whether the call was still open.
+func (c *calls) take(id uint64) (x openCall, open bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	x, open = c.open[id]
+	delete(c.open, id)
+	return x, open
+}
+
+func (c *calls) answer(id uint64, r core.Result) {
+	if x, open := c.take(id); open {
+		x.end(r)
+	}
+}
+
+func (c *calls) expire(now core.Time, r core.Result) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for id, x := range c.open {
+		if x.until < now {
+			delete(c.open, id)
+			x.end(r)
+		}
+	}
+}
+
+// end answers all open calls. After it, begin accepts no new ones.
+func (c *calls) end(r core.Result) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, x := range c.open {
+		x.end(r)
+	}
+	c.open = nil
 }

@@ -435,7 +435,7 @@ func (w *worker) carryOut(x core.Effect) {
 	case *core.Note:
 		w.log.Debug(x.What, "key", x.Key.Hashed(), "peer", x.Peer, "error", x.Text)
 	case *core.Reply:
-		w.calls.answer(x.ID, &x.Result)
+		w.calls.answer(x.ID, x.Result)
 	case *core.Persist:
 		w.durable.add(x)
 	case *core.Report:

@@ -290,7 +290,7 @@ func TestTooMuchWaits(t *testing.T) {
 	if r := add(t, e, "k", time.Minute); r.Code != core.CodeOK {
 		t.Errorf("afterwards: %+v", r)
 	}
-	if _, n := e.workers[0].calls.begin(openCall{answer: make(chan core.Result, 1)}); n != 1 {
+	if _, open := e.workers[0].calls.take(1); open {
 		t.Error("the refused call is remembered")
 	}
 }

@@ -9,11 +9,10 @@ import (
 )
 
 // TestCallsAreAnsweredOnce begins, answers and expires calls at random. Each call must get exactly one
-// answer, and it must be its own. Answers also come late. Some calls stay open for so long that
-// later ones find their places taken.
+// answer, and it must be its own. Answers also come late.
 func TestCallsAreAnsweredOnce(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
-	c := &calls{}
+	c := &calls{open: map[uint64]openCall{}}
 	var ids []uint64
 	open := map[uint64]core.Time{}
 	for now := range core.Time(20_000) {
@@ -21,7 +20,7 @@ func TestCallsAreAnsweredOnce(t *testing.T) {
 		case x < 50 || len(ids) == 0:
 			var id uint64
 			var n int
-			until := now + core.Time(r.IntN(8*nearCalls))
+			until := now + core.Time(r.IntN(4096))
 			id, n = c.begin(openCall{until: until, in: new(core.Call), reply: func(got core.Result) {
 				_, is := open[id]
 				if expired := got.Code != core.CodeOK; !is || !expired && got.Version != id || expired && core.Time(got.Version) <= until {
@@ -36,13 +35,13 @@ func TestCallsAreAnsweredOnce(t *testing.T) {
 		case x < 55:
 			ids = append(ids, c.number())
 		case x < 99:
-			id := ids[max(0, len(ids)-1-r.IntN(50)-r.IntN(2)*nearCalls)]
-			c.answer(id, &core.Result{Version: id})
+			id := ids[max(0, len(ids)-1-r.IntN(50)-r.IntN(2)*512)]
+			c.answer(id, core.Result{Version: id})
 			if _, is := open[id]; is {
 				t.Fatalf("call %x has not got its answer", id)
 			}
 		default:
-			c.expire(now, &core.Result{Code: core.CodeUnknownOutcome, Version: uint64(now)})
+			c.expire(now, core.Result{Code: core.CodeUnknownOutcome, Version: uint64(now)})
 			for id, until := range open {
 				if until < now {
 					t.Fatalf("call %x was open until %d, and still is at %d", id, until, now)
@@ -50,7 +49,7 @@ func TestCallsAreAnsweredOnce(t *testing.T) {
 			}
 		}
 	}
-	c.end(&core.Result{Code: core.CodeUnknownOutcome, Version: math.MaxInt64})
+	c.end(core.Result{Code: core.CodeUnknownOutcome, Version: math.MaxInt64})
 	if id, _ := c.begin(openCall{}); id != 0 || len(open) > 0 {
 		t.Errorf("after the end, %d calls are open, and a new one gets the id %x", len(open), id)
 	}

@@ -51,6 +51,7 @@ func newWorker(e *Engine, i, n int) *worker {
 	}
 	w.executed = func(x *core.Executed) { e.give(x) }
 	w.sends.e = e
+	w.calls.open = map[uint64]openCall{}
 	w.in.init(n)
 	w.transfers.init(n)
 	return w

@@ -14,11 +14,8 @@ type Turnover struct {
 	Gains string
 }
 
-// step is two rings with their replica counts.
-type step struct {
-	base, next weak.Pointer[ring.Ring]
-	n, m       int
-}
+// step is the rings before and after a step.
+type step struct{ base, next weak.Pointer[ring.Ring] }
 
 type turnovers struct {
 	of   step
@@ -35,7 +32,7 @@ func Turnovers(base ring.Layout, n int, next ring.Layout, m int) []Turnover {
 	if (n == 1 || m == 1) && len(base.Kept)+len(next.Kept) > 0 { // the rings alone do not decide
 		return distinct(ring.Moves(base, n, next, m))
 	}
-	s := step{weak.Make(base.Ring), weak.Make(next.Ring), n, m}
+	s := step{weak.Make(base.Ring), weak.Make(next.Ring)}
 	last := &lastTurnovers[min(n, ring.MaxReplicas)][min(m, ring.MaxReplicas)]
 	if x := last.Load(); x != nil && x.of == s {
 		return x.list
