@@ -57,6 +57,9 @@ type encoder struct {
 const maxScratch = 64 << 10
 
 func (msgpack) Marshal(v any) ([]byte, error) {
+	if b := marshalInt(v); b != nil {
+		return b, nil
+	}
 	if err := checkValue(MsgPack, v); err != nil {
 		return nil, err
 	}
@@ -73,6 +76,9 @@ func (msgpack) Marshal(v any) ([]byte, error) {
 }
 
 func (msgpack) Unmarshal(data []byte, v any) error {
+	if unmarshalInt(data, v) {
+		return nil
+	}
 	if retains(reflect.TypeOf(v)) {
 		data = bytes.Clone(data)
 	}

@@ -140,7 +140,8 @@ func (i *instance) protected(what string, f func() error) (err error) {
 // message runs the handler of a message on the loaded state.
 func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 	t := &ctx.turn
-	reads := e.Method == nextMethod || i.d.methods[e.Method] != nil && i.d.methods[e.Method].reads
+	m := i.d.methods[e.Method]
+	reads := e.Method == nextMethod || m != nil && m.reads
 	var w *kinds.Window
 	if e.RequestID != "" && !reads && i.d.set.Window >= 0 {
 		w = i.requests(e)
