@@ -209,12 +209,29 @@ func (l Pages) merge(changed []Page, removed []string) Pages {
 // overwrite changes a small list in place, which nobody else may have. If it has no page of some
 // name in changed, it stays as it is, and overwrite returns false.
 func (l Pages) overwrite(changed []Page) bool {
+	if sameNames(l.one, changed) {
+		copy(l.one, changed)
+		return true
+	}
 	for i := range changed {
 		if _, ok := searchPages(l.one, changed[i].Name); !ok {
 			return false
 		}
 	}
 	editPages(l.one, changed, nil)
+	return true
+}
+
+// sameNames reports whether two lists have the same names. A small key often changes all its pages.
+func sameNames(a, b []Page) bool {
+	if len(a) != len(b) {
+		return false
+	}
+	for i := range a {
+		if a[i].Name != b[i].Name {
+			return false
+		}
+	}
 	return true
 }
 
@@ -268,6 +285,9 @@ func firstName(changed []Page, removed []string) string {
 // mergePages returns old with changed put in and removed taken out. All three must be sorted by
 // name. The old slice does not change.
 func mergePages(old, changed []Page, removed []string) []Page {
+	if len(removed) == 0 && sameNames(old, changed) {
+		return append(make([]Page, 0, len(changed)), changed...)
+	}
 	n := len(old)
 	for i := range changed {
 		if _, found := searchPages(old, changed[i].Name); !found {

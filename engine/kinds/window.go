@@ -53,6 +53,7 @@ type Window struct {
 	old     []idPage      // pages of older ids, the oldest first
 	ids     int           // number of ids in old
 	strange []string      // names of pages that this version cannot read, see forget
+	newest  []record      // the requests of the newest page; empty: they have to be parsed again
 }
 
 type requestPage struct {
@@ -143,15 +144,15 @@ const (
 // NewWindow reads the Window from the state that a message is run on.
 func NewWindow(e *core.Execute, mem Memory) *Window {
 	w := windows.Get().(*Window)
-	*w = Window{mem: mem, recent: hashes{list: w.recent.list[:0]}, series: w.series[:0], pages: w.pages[:0], old: w.old[:0]}
+	*w = Window{mem: mem, recent: hashes{list: w.recent.list[:0]}, series: w.series[:0], pages: w.pages[:0], old: w.old[:0], newest: w.newest[:0]}
 	newest := unused
-	var room [pageRequests]record
 	for page := range e.State.Each() { // the oldest first
 		name, data := page.Name, page.Data
 		if !core.RemembersRequests(name) {
 			continue
 		}
-		if p, rs, ok := parseRequests(room[:0], name, data); ok {
+		if p, rs, ok := parseRequests(w.newest[:0], name, data); ok {
+			w.newest = rs
 			if len(w.pages) == 0 && p.first > 0 {
 				w.dropped = rs[0].at // requests were forgotten, all of them older than this one
 			}
@@ -167,7 +168,7 @@ func NewWindow(e *core.Execute, mem Memory) *Window {
 			w.ids += o.ids
 			newest = max(newest, o.last)
 		} else {
-			w.strange = append(w.strange, name)
+			w.strange, w.newest = append(w.strange, name), w.newest[:0]
 		}
 	}
 	w.ahead = newest - e.Since
@@ -178,7 +179,16 @@ func NewWindow(e *core.Execute, mem Memory) *Window {
 var windows = sync.Pool{New: func() any { return new(Window) }}
 
 // Free makes the memory of a Window available for others. The Window must not be used afterwards.
-func (w *Window) Free() { windows.Put(w) }
+func (w *Window) Free() {
+	w.dropNewest()
+	windows.Put(w)
+}
+
+// dropNewest empties newest, which would keep the data of old pages in memory.
+func (w *Window) dropNewest() {
+	clear(w.newest[:cap(w.newest)])
+	w.newest = w.newest[:0]
+}
 
 // mark notes what a request says about its series.
 func (w *Window) mark(r *record) {
@@ -420,9 +430,12 @@ func (w *Window) room(state core.Pages) (p *requestPage, data, epoch []byte) {
 	if n := len(w.pages); n > 0 {
 		p = &w.pages[n-1]
 		data = dataOf(state, p.name)
-		var room [pageRequests]record
-		rs, _ := parseRecords(room[:0], data)
-		if rs = w.open(p, rs); len(rs) < p.requests {
+		if len(w.newest) == 0 {
+			w.newest, _ = parseRecords(w.newest, data)
+		}
+		defer w.dropNewest()
+		rs := w.open(p, w.newest)
+		if len(rs) < p.requests {
 			data = nil
 			for i := range rs {
 				data = appendRecord(data, &rs[i], epoch)
