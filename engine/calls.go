@@ -127,7 +127,7 @@ func (e *Engine) Attend() {
 		case n <= fewCalls && own == nil:
 			own = w
 		default:
-			w.in.poke()
+			w.rouse()
 		}
 	}
 	if own != nil {

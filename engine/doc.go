@@ -7,7 +7,8 @@
 // a connection's reader steps the core itself if the worker is idle and its own input is the only
 // one queued. This saves a single message two goroutine switches. Such a goroutine never waits,
 // neither for another one's step nor for the store. Many inputs at once are left to the loop, so
-// that the messages that they cause go out together.
+// that the messages that they cause go out together. For the same reason, workers work in pairs:
+// while the second one has few inputs, the loop of the first one steps both.
 //
 // With a durable store, another goroutine, the committer, makes the effects of all workers durable
 // and carries out the effects that have to follow them. Everything that gathers during a write goes

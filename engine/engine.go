@@ -150,6 +150,7 @@ func Start(cfg Config) (*Engine, error) {
 	for i := range n {
 		e.workers = append(e.workers, newWorker(e, i, n))
 	}
+	pairUp(e.workers)
 	e.limit(cfg.Core.Limits)
 	e.commits.init(e)
 	e.reports.init(e)

@@ -8,11 +8,12 @@ import (
 )
 
 // worker steps the cores of some shares. Workers share the committer, the connections and the
-// runner, and otherwise do not wait for each other.
+// runner. Otherwise only the two of a pair may wait for each other.
 type worker struct {
 	*Engine
-	shares    uint64 // a bit for each share that this worker steps
-	calls     calls  // to keys of these shares
+	shares uint64 // a bit for each share that this worker steps
+	calls  calls  // to keys of these shares
+	pair      pair
 	in        inbox
 	transfers transfers
 	ticks     ticks
@@ -29,13 +30,11 @@ type worker struct {
 
 // unfinished is the work that is left in a turn, see finish. It is guarded by worker.turn.
 type unfinished struct {
-	batch     []item
-	cold      int // how many items at the end of batch the warmer has not seen
-	warmer    core.Warmer
-	local     []core.Input  // inputs that effects of the batch's last item have made
-	localDone int           // how many of local the cores have taken
-	out       []core.Effect // effects of the last step
-	outDone   int           // how many of out were carried out
+	batch   []item
+	warmer  core.Warmer
+	local   []core.Input  // inputs that the effects in out have made
+	out     []core.Effect // effects of the last stage
+	outDone int           // how many of out were carried out
 }
 
 // workersFor returns the default number of workers. That is half the processors, because handlers and
@@ -105,6 +104,6 @@ func (w *worker) deliver(ms []core.Message) (refused []core.Message) {
 		w.refused.Add(uint64(len(g.Msgs)))
 		return append(refused, g.Msgs...)
 	}
-	w.in.poke()
+	w.rouse()
 	return refused
 }

@@ -1,0 +1,129 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+	"runtime"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"chainmail/engine/core"
+	"chainmail/internal/virtualtime"
+)
+
+// keyOf returns a key that a worker is responsible for.
+func keyOf(w *worker, typ string, n int) core.Key {
+	for i := 0; ; i++ {
+		k := core.Key{Type: typ, Name: fmt.Sprint("k", n, ".", i)}
+		if is, _ := w.workerOf(k); is == w {
+			return k
+		}
+	}
+}
+
+// queueAsk queues a message of member b without waking a loop.
+func queueAsk(w *worker, id uint64, r core.Request) {
+	share := core.ShareOf(r.Key, core.Shares)
+	m := core.Message{From: "b", To: "a", Version: 1, Share: uint8(share), Body: &core.Ask{ID: id, Request: r, Deadline: w.Now().Add(time.Minute)}}
+	w.in.put(item{in: &core.Recv{Msg: m}, shares: 1 << share})
+}
+
+// startAnswering starts a member with two workers and a kind "probe", whose method "exit" ends its goroutine.
+// frames returns the ids of the answers in each frame that it has sent.
+func startAnswering(t *testing.T) (e *Engine, frames func() [][]uint64) {
+	var mu sync.Mutex
+	var sent [][]uint64
+	e = startProbe(t, func(method string) error {
+		if method == "exit" {
+			runtime.Goexit()
+		}
+		return nil
+	}, func(c *Config) {
+		c.Workers = 2
+		c.Send = func(ms []core.Message, _ core.Time, _ bool) {
+			var ids []uint64
+			for _, m := range ms {
+				ids = append(ids, m.Body.(*core.Answer).ID)
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			sent = append(sent, ids)
+		}
+	})
+	synctest.Wait()
+	return e, func() [][]uint64 {
+		synctest.Wait()
+		mu.Lock()
+		defer mu.Unlock()
+		return sent
+	}
+}
+
+func TestAPairSharesItsFrames(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) { // time stands still, so no tick helps
+		e, frames := startAnswering(t)
+		for i, w := range e.workers {
+			queueAsk(w, uint64(i+1), core.Request{Key: keyOf(w, "probe", 0)})
+		}
+		e.workers[1].rouse()
+		if got := fmt.Sprint(frames()); got != "[[1 2]]" {
+			t.Errorf("the answers have left as %s", got)
+		}
+	})
+}
+
+// What the first worker has gathered must not stay with the second one.
+func TestHandlerEndsTheLoopOfAPair(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		e, frames := startAnswering(t)
+		queueAsk(e.workers[0], 1, core.Request{Key: keyOf(e.workers[0], "probe", 0)})
+		queueAsk(e.workers[1], 2, core.Request{Key: keyOf(e.workers[1], "probe", 0), Method: "exit"})
+		e.workers[1].rouse()
+		if got := fmt.Sprint(frames()); got != "[[1]]" {
+			t.Errorf("the answers have left as %s", got)
+		}
+	})
+}
+
+// A worker that is held up delays its partner until the next tick at most, and not at all if that has much
+// to do.
+func TestFirstOfAPairIsHeldUp(t *testing.T) {
+	for inputs, most := range map[int]time.Duration{1: tickEvery, fewInputs: 0} {
+		virtualtime.Test(t, func(t *testing.T) {
+			e, frames := startAnswering(t)
+			goOn := make(chan struct{})
+			defer close(goOn)
+			go e.Do(context.Background(), 0, func(*core.Core) { <-goOn })
+			synctest.Wait()
+			for i := range inputs {
+				queueAsk(e.workers[1], uint64(i+1), core.Request{Key: keyOf(e.workers[1], "probe", i)})
+			}
+			e.workers[1].rouse()
+			time.Sleep(most)
+			if got := slices.Concat(frames()...); len(got) != inputs {
+				t.Errorf("%d of %d messages are answered after %s", len(got), inputs, most)
+			}
+		})
+	}
+}
+
+// The puts of a key must reach the store in their order. So none may be left with the first worker when the
+// second one can take its next turn.
+func TestAPairKeepsTheOrderOfPuts(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		store := &memory{recs: map[core.Key]core.CopyMeta{}}
+		e := startProbe(t, func(string) error { return nil }, func(c *Config) { c.Workers, c.Store = 2, store })
+		synctest.Wait()
+		first, k := e.workers[0], keyOf(e.workers[1], "probe", 0)
+		queueAsk(e.workers[1], 1, core.Request{Key: k})
+		first.turn.Lock()
+		first.relieve()
+		first.turn.Unlock()
+		if synctest.Wait(); store.holds(k).Promised.IsZero() {
+			t.Errorf("the promise for %s has not reached the store", k)
+		}
+	})
+}
