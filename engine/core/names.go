@@ -64,16 +64,21 @@ func (l *names) add(s *slot) {
 	g, b := l.find(s.id.Name)
 	blocks := l.groups[g].in
 	block := &blocks[b]
-	block.in, block.mixed = appendTight(block.in, s), true
+	last := b == len(blocks)-1
+	block.mixed = block.mixed || !last || compareName(block.in[len(block.in)-1], s.id.Name) > 0
+	block.in = appendTight(block.in, s)
 	if len(block.in) <= blockNames {
 		return
 	}
 	slots := sorted(block)
-	cut := len(slots) / 2
-	if slots[len(slots)-1] == s && b == len(blocks)-1 { // names that arrive in order fill their blocks
-		cut = len(slots) - 1
+	if last && slots[blockNames] == s { // names that arrive in order fill their blocks
+		block.in = slices.Clone(slots[:blockNames])
+		clear(slots)
+		blocks = append(blocks, nameBlock{low: s.id.Name, in: append(slots[:0], s)})
+	} else {
+		cut := len(slots) / 2
+		blocks = divide(blocks, b, cut, slots[cut].id.Name)
 	}
-	blocks = divide(blocks, b, cut, slots[cut].id.Name)
 	if l.groups[g].in = blocks; len(blocks) > groupBlocks {
 		cut := len(blocks) / 2
 		l.groups = divide(l.groups, g, cut, blocks[cut].low)

@@ -16,8 +16,8 @@ var (
 // NewAccept returns an empty Accept. Its list of answers may have room.
 func NewAccept() *Accept { return accepts.Get().(*Accept) }
 
-// Room returns n empty pages. They belong to the message, and Free takes them back.
-func (a *Accept) Room(n int) []Page {
+// EmptyPages returns n empty pages. They belong to the message, and Free takes them back.
+func (a *Accept) EmptyPages(n int) []Page {
 	a.room = slices.Grow(a.room[:0], n)[:n]
 	return a.room
 }

@@ -37,10 +37,10 @@ func (c *coder) pages(ps *[]core.Page, around core.Stamp, last []core.Page) {
 	c.eachPage(*ps, &around, last)
 }
 
-// commitPages is pages for a commit. It decodes into the Room of the message.
+// commitPages is pages for a commit. It decodes into memory of the message.
 func (c *coder) commitPages(b *core.Accept) {
 	if n := c.size(len(b.Pages), pageLeast); c.dec && n > 0 {
-		b.Pages = b.Room(n)
+		b.Pages = b.EmptyPages(n)
 	}
 	c.eachPage(b.Pages, &b.Stamp, nil)
 }
