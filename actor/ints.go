@@ -5,12 +5,12 @@ import (
 	"math/bits"
 )
 
-// Many messages, answers and fields are a single integer. For those, preparing an encoder or a decoder takes
-// much longer than the work. So MsgPack codes them here, with the same bytes as its library.
+// Many messages, answers and fields are a single integer. Preparing an encoder or a decoder takes
+// much longer than coding one. So MsgPack codes them here, with the same bytes as its library.
 
 const (
 	leastTiny = -32  // integers from here to 127 are their own single byte
-	firstInt  = 0xd0 // this and the next three bytes announce an integer of 1, 2, 4 or 8 bytes
+	firstInt  = 0xd0 // 0xd0 to 0xd3 announce an integer of 1, 2, 4 or 8 bytes
 )
 
 // marshalInt returns the encoding of an int or int64, or nil if v points to something else.
@@ -32,8 +32,8 @@ func marshalInt(v any) []byte {
 	return b
 }
 
-// unmarshalInt decodes the output of marshalInt. It reports false, and leaves v as it is, for all other
-// data and types.
+// unmarshalInt decodes the output of marshalInt. For all other data and types, it leaves v as it
+// is and reports false.
 func unmarshalInt(data []byte, v any) bool {
 	n, ok := parseInt(data)
 	if p, _ := v.(*int64); ok && p != nil {

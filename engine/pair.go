@@ -1,12 +1,14 @@
 package engine
 
-// pair joins two workers. While the second one has few inputs, the loop of the first one takes them too. The
-// messages of both then share their frames. A frame costs its two ends more than several messages do.
+// pair joins two workers, so that their messages can share frames. A frame costs its two ends more
+// than several messages do. While the second worker has few inputs, the first loop takes them too.
+// So a slow Inline handler may hold up both workers.
 //
-// Only one of the fields is set, and none for a worker without a partner.
+// A worker has the field for the other one set. With an odd number, the last worker has none.
 type pair struct{ first, second *worker }
 
-// fewInputs is the number of queued messages from which the second worker of a pair needs its own loop.
+// fewInputs is the number of queued messages from which the second worker of a pair uses its own
+// loop. Larger numbers save no more time, and would leave a processor idle.
 const fewInputs = 32
 
 func pairUp(workers []*worker) {
@@ -15,8 +17,8 @@ func pairUp(workers []*worker) {
 	}
 }
 
-// rouse wakes a loop for the inputs that are queued. If the first loop of a pair is held up, the second one
-// takes its inputs at its next tick.
+// rouse wakes a loop for the inputs that are queued. If the first loop of a pair is held up by its
+// own inputs, the second loop begins at its next tick.
 func (w *worker) rouse() {
 	if w.pair.first != nil && w.in.len() < fewInputs {
 		w = w.pair.first
@@ -24,27 +26,28 @@ func (w *worker) rouse() {
 	w.in.poke()
 }
 
-// relieve takes a turn of the second worker, if that has inputs. The messages that w has gathered leave with
-// those of this turn. Like help, it never waits. The caller holds turn.
+// relieve steps the second worker of a pair with its few inputs. The messages that w has gathered
+// leave together with the new ones. Like help, relieve never waits. The caller holds turn.
 func (w *worker) relieve() {
 	other := w.pair.second
-	if other == nil || other.in.len() == 0 {
+	if other == nil {
 		return
 	}
-	if w.commits.behind() || !other.turn.TryLock() {
+	n := other.in.len()
+	if n == 0 {
+		return
+	}
+	if n >= fewInputs || w.commits.behind() || !other.turn.TryLock() {
 		other.in.poke()
 		return
 	}
 	defer other.endTurn()
 	other.finish()
 	w.sends, other.sends = other.sends, w.sends
-	defer other.sends.flush(true) // also if a handler ends this goroutine, or later messages of w would overtake these
-	other.batch = other.in.take()
-	other.notice(other.batch)
-	other.gather()
-	other.sends.flush(true)
+	defer other.sends.flush(true) // even if a handler ends this goroutine, to keep w's messages in order
+	other.gatherQueued()
 	w.durable.takeFrom(&other.durable)
-	w.commits.take(&w.durable, false) // within the other's turn, or its later puts could overtake these
+	w.commits.take(&w.durable, false) // before the other's next turn, to keep its puts in order
 	if other.overdue() != 0 {
 		other.in.poke()
 	}

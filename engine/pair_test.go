@@ -88,8 +88,8 @@ func TestHandlerEndsTheLoopOfAPair(t *testing.T) {
 	})
 }
 
-// A worker that is held up delays its partner until the next tick at most, and not at all if that has much
-// to do.
+// If the first worker is held up by an input of its own, the second one waits for its next tick. With
+// much to do, it does not wait.
 func TestFirstOfAPairIsHeldUp(t *testing.T) {
 	for inputs, most := range map[int]time.Duration{1: tickEvery, fewInputs: 0} {
 		virtualtime.Test(t, func(t *testing.T) {
@@ -124,6 +124,23 @@ func TestAPairKeepsTheOrderOfPuts(t *testing.T) {
 		first.turn.Unlock()
 		if synctest.Wait(); store.holds(k).Promised.IsZero() {
 			t.Errorf("the promise for %s has not reached the store", k)
+		}
+	})
+}
+
+// Whichever goroutine runs a handler, the loops wait for it without stopping virtual time.
+func TestHandlerSleepsInVirtualTime(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		e := startProbe(t, func(string) error { time.Sleep(5 * tickEvery); return nil }, func(c *Config) { c.Workers = 2 })
+		for _, w := range e.workers {
+			c := Call{Request: core.Request{Key: keyOf(w, "probe", 0)}}
+			synctest.Wait()
+			if err := e.Tell(t.Context(), c); err != nil { // run by the first loop
+				t.Fatal(err)
+			}
+			mustAsk(t, e, c)
+			synctest.Wait()
+			mustAsk(t, e, c) // run by its caller
 		}
 	})
 }

@@ -41,9 +41,7 @@ func (w *worker) round(ticked bool) {
 	w.turn.Lock()
 	defer w.endTurn()
 	w.finish()
-	w.batch = w.in.take()
-	w.notice(w.batch)
-	w.gather()
+	w.gatherQueued()
 	w.relieve()
 	w.sends.flush(true)
 	if ticked {
@@ -59,8 +57,8 @@ func (w *worker) round(ticked bool) {
 	w.rounds.Add(1)
 }
 
-// later queues an input for a loop. Inputs that are not part of a call may take long, so they wake the
-// worker's own loop.
+// later queues an input for a loop. Only the parts of calls gain by sharing frames. Other inputs
+// may take long, so they wake the worker's own loop.
 func (w *worker) later(it item) {
 	w.in.put(it)
 	switch it.in.(type) {
@@ -130,21 +128,33 @@ func (w *worker) endTurn() {
 	w.turn.Unlock()
 }
 
-// work steps the cores with a batch of items, and sends their messages. The caller holds turn.
+// work steps the core with a batch of items. The caller holds turn.
 func (w *worker) work(batch []item) {
-	w.batch = batch
+	w.batch, w.cold = batch, len(batch)
 	w.finish()
 }
 
-// finish does all work that is left in this turn, and sends its messages. Between turns something is
-// left only if a handler has ended the goroutine that did the work. The caller holds turn.
+// gatherQueued is work for all queued items, but their messages stay in sends.
+func (w *worker) gatherQueued() {
+	w.batch = w.in.take()
+	w.cold = len(w.batch)
+	w.notice(w.batch)
+	w.gather()
+}
+
+// finish does all work that is left in this turn, and sends its messages. Between turns something
+// is left only if a handler has ended the goroutine that did the work. The caller holds turn.
 func (w *worker) finish() {
 	w.gather()
 	w.sends.flush(true)
 }
 
-// gather is finish without sending. It goes in stages: the steps of some items, their effects, the steps of
-// the inputs that these have made, and so on. The code of one stage fits into the processor's cache.
+// gather carries out the effects of the last step, then takes the inputs that these have made, then
+// the next item of the batch. Messages to other members stay in sends. With alone they leave before
+// this member takes its own messages, because the others take longer to answer.
+//
+// Stepping several items before their effects is 2% faster. But their handlers would then start
+// after their deadlines, and calls of one key would fill its mailbox.
 func (w *worker) gather() {
 	for {
 		switch {
@@ -153,74 +163,34 @@ func (w *worker) gather() {
 			w.out[w.outDone] = nil // frees its memory, which may be large
 			w.outDone++
 			w.carryOut(x)
-		case len(w.local) > 0:
-			w.stepLocal()
+		case w.localDone < len(w.local):
+			if w.alone {
+				w.sends.flush(true)
+			}
+			in := w.local[w.localDone]
+			w.local[w.localDone] = nil
+			w.localDone++
+			w.step(bits.TrailingZeros64(core.Takers(in, core.Shares)), in)
 		case len(w.batch) > 0:
-			w.stepSome()
+			w.warm()
+			it := &w.batch[0]
+			share := bits.TrailingZeros64(it.shares)
+			it.shares &^= 1 << share
+			last := it.shares == 0
+			if last {
+				w.batch = w.batch[1:]
+			}
+			w.local, w.localDone = w.local[:0], 0
+			if it.do != nil {
+				it.do(w.cores[share])
+				continue
+			}
+			w.step(share, it.in)
+			if last {
+				free(it.in)
+			}
 		default:
 			return
-		}
-	}
-}
-
-// beginStage returns the time for the steps of a stage. All effects of earlier steps were carried out.
-func (w *worker) beginStage() core.Time {
-	w.out, w.outDone = w.out[:0], 0
-	now := w.Now()
-	if w.sends.late(now) {
-		w.sends.flush(false)
-	}
-	return now
-}
-
-// stepLocal steps the cores with the inputs that effects have made. With alone, messages to other members
-// leave before that, because the others take longer to answer.
-func (w *worker) stepLocal() {
-	if w.alone {
-		w.sends.flush(true)
-	}
-	now := w.beginStage()
-	for _, in := range w.local {
-		w.step(now, item{in: in, shares: core.Takers(in, core.Shares)})
-	}
-	clear(w.local)
-	w.local = w.local[:0]
-}
-
-// stepSome steps the cores with as many items of the batch as the warmer takes. A query comes alone, after
-// the effects of all items before it.
-func (w *worker) stepSome() {
-	n := 1
-	if !w.alone {
-		n = w.warm()
-	}
-	some, now := w.batch[:n], w.beginStage()
-	w.batch = w.batch[n:]
-	for _, it := range some {
-		w.step(now, it)
-		free(it.in)
-	}
-}
-
-// warm has the keys of the next items read together. It returns how many items these are.
-func (w *worker) warm() (n int) {
-	for more := true; more && n < len(w.batch) && w.batch[n].do == nil; n++ {
-		more = w.warmer.Add(w.batch[n].in) && n < stageMost
-	}
-	w.warmer.Warm(w.cores)
-	return max(n, 1)
-}
-
-// stageMost limits the items of a stage, also if they have no keys.
-const stageMost = 64
-
-// step gives an item to the cores of its shares.
-func (w *worker) step(now core.Time, it item) {
-	for shares := it.shares; shares != 0; shares &= shares - 1 {
-		if c := w.cores[bits.TrailingZeros64(shares)]; it.do != nil {
-			it.do(c)
-		} else {
-			w.out = c.Step(now, it.in, w.out)
 		}
 	}
 }
@@ -235,6 +205,25 @@ func free(in core.Input) {
 		in.Msgs = in.Msgs[:0]
 		groups.Put(in)
 	}
+}
+
+// warm has the keys of the next items read together, unless that was done before.
+func (w *worker) warm() {
+	if w.alone || w.cold < len(w.batch) {
+		return
+	}
+	for more := true; more && w.cold > 0; w.cold-- {
+		more = w.warmer.Add(w.batch[len(w.batch)-w.cold].in)
+	}
+	w.warmer.Warm(w.cores)
+}
+
+func (w *worker) step(share int, in core.Input) {
+	now := w.Now()
+	if w.sends.late(now) {
+		w.sends.flush(false)
+	}
+	w.out, w.outDone = w.cores[share].Step(now, in, w.out[:0]), 0
 }
 
 // overdue returns the shares whose cores are Overdue. The caller holds turn.

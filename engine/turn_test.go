@@ -311,3 +311,29 @@ func TestAttendNeedsNoTick(t *testing.T) {
 		}
 	})
 }
+
+// Calls that were queued together still run one after the other. None fills the mailbox of its key,
+// and none starts after its deadline.
+func TestQueuedCallsRunInTurn(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		const calls, inTime = 20, 10
+		ran := 0
+		e := startProbe(t, func(string) error { ran++; time.Sleep(time.Millisecond); return nil }, func(c *Config) { c.Core.Limits.Mailbox = 2 })
+		mustAsk(t, e, probe("first"))
+		synctest.Wait()
+		ran = 0
+		codes := make(chan core.Code, calls)
+		for range calls {
+			e.Start(probe("x"), inTime*time.Millisecond, func(r core.Result) { codes <- r.Code })
+		}
+		e.Attend()
+		for range calls {
+			if code := <-codes; code == core.CodeOverloaded {
+				t.Errorf("a call is answered with %s", code)
+			}
+		}
+		if synctest.Wait(); ran != inTime {
+			t.Errorf("%d handlers have run, want %d", ran, inTime)
+		}
+	})
+}

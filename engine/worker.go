@@ -1,40 +1,42 @@
 package engine
 
 import (
-	"sync"
 	"sync/atomic"
 
 	"chainmail/engine/core"
+	"chainmail/internal/turnlock"
 )
 
 // worker steps the cores of some shares. Workers share the committer, the connections and the
-// runner. Otherwise only the two of a pair may wait for each other.
+// runner. Apart from that, only the two workers of a pair may wait for each other.
 type worker struct {
 	*Engine
-	shares uint64 // a bit for each share that this worker steps
-	calls  calls  // to keys of these shares
+	shares    uint64 // a bit for each share that this worker steps
+	calls     calls  // to keys of these shares
 	pair      pair
 	in        inbox
 	transfers transfers
 	ticks     ticks
-	started   atomic.Int64  // open calls at the last Start; 0: Attend was called since
-	rounds    atomic.Uint64 // rounds of the loop, for Config.Watch
-	turn      sync.Mutex    // held while a core is stepped; only the loop and Close wait for it, others use TryLock
-	alone     bool          // guarded by turn: the turn has only one input, see help
-	sends     outbox        // guarded by turn: messages to other members
-	durable   durable       // guarded by turn: effects for the committer
-	noticed   uint64        // guarded by turn: the last value of served that this worker has seen
+	started   atomic.Int64   // open calls at the last Start; 0: Attend was called since
+	rounds    atomic.Uint64  // rounds of the loop, for Config.Watch
+	turn      turnlock.Mutex // held while a core is stepped; only the loop and Close wait for it, others use TryLock
+	alone     bool           // guarded by turn: the turn has only one input, see help
+	sends     outbox         // guarded by turn: messages to other members
+	durable   durable        // guarded by turn: effects for the committer
+	noticed   uint64         // guarded by turn: the last value of served that this worker has seen
 	unfinished
 	executed func(*core.Executed) // returns an outcome to its core; made once, to save allocations
 }
 
 // unfinished is the work that is left in a turn, see finish. It is guarded by worker.turn.
 type unfinished struct {
-	batch   []item
-	warmer  core.Warmer
-	local   []core.Input  // inputs that the effects in out have made
-	out     []core.Effect // effects of the last stage
-	outDone int           // how many of out were carried out
+	batch     []item
+	cold      int // how many items at the end of batch the warmer has not seen
+	warmer    core.Warmer
+	local     []core.Input  // inputs that effects of the batch's last item have made
+	localDone int           // how many of local the cores have taken
+	out       []core.Effect // effects of the last step
+	outDone   int           // how many of out were carried out
 }
 
 // workersFor returns the default number of workers. That is half the processors, because handlers and

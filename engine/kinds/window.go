@@ -184,7 +184,7 @@ func (w *Window) Free() {
 	windows.Put(w)
 }
 
-// dropNewest empties newest, which would keep the data of old pages in memory.
+// dropNewest empties newest. Its records point into a page, and would keep its data in memory.
 func (w *Window) dropNewest() {
 	clear(w.newest[:cap(w.newest)])
 	w.newest = w.newest[:0]
