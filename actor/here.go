@@ -38,12 +38,12 @@ type hosted interface{ Actors() *Host }
 // encoded, because message and answer contain no pointers.
 func (m *Method[Req, Resp]) askHere(ctx context.Context, a Asker, key string, req Req) (resp Resp, here bool) {
 	n, ok := a.(hosted)
-	if !ok {
+	if !ok || ctx.Err() != nil {
 		return resp, false
 	}
 	k := core.Key{Type: m.d.name, Name: key}
 	i, _ := n.Actors().readable(k)
-	if i == nil || ctx.Err() != nil {
+	if i == nil {
 		return resp, false
 	}
 	defer i.mu.Unlock()
@@ -116,11 +116,17 @@ func (h *Host) readable(k core.Key) (*instance, core.Stamp) {
 		return nil, core.Stamp{}
 	}
 	s := i.clean.Load()
-	if i.over || i.st == nil || s == nil || int64(s.Since) <= h.distrust.Load() || i.awake != (i.d.onActivate != nil) {
+	if i.over || i.st == nil || s == nil || !h.trusts(s) || i.awake != (i.d.onActivate != nil) {
 		i.mu.Unlock()
 		return nil, core.Stamp{}
 	}
 	return i, s.Stamp
+}
+
+// trusts reports whether the replicas have confirmed a state recently enough. Distrust alone would
+// come too late after a pause of the process, or while the engine is held up.
+func (h *Host) trusts(s *core.Settled) bool {
+	return int64(s.Since) > h.distrust.Load() && (h.cfg.Now == nil || h.cfg.Now() < s.Since.Add(core.LocalFor))
 }
 
 // here runs a query. If it fails, the normal way runs it again and reports the error.

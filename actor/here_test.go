@@ -2,9 +2,12 @@ package actor_test
 
 import (
 	"context"
+	"fmt"
 	"testing"
+	"time"
 
 	"chainmail/actor"
+	"chainmail/chainmailtest"
 	"chainmail/engine/core"
 )
 
@@ -44,4 +47,57 @@ func TestAnswerWhileAMessageBegins(t *testing.T) {
 			}
 		}
 	}
+}
+
+// quick is a type whose query can be answered without the engine. Its method "hang" holds up the
+// engine for a while.
+func quick() (typ *actor.Type[steps], get, inc *actor.Method[actor.None, int], hang *actor.Method[time.Duration, actor.None]) {
+	typ = actor.NewType("quick", actor.Options[steps]{Inline: true, LocalReads: true})
+	get = actor.Query(typ, "get", func(_ context.Context, s *steps, _ actor.None) (int, error) { return s.N, nil })
+	inc = actor.Handle(typ, "inc", func(_ context.Context, s *steps, _ actor.None) (int, error) { s.N++; return s.N, nil })
+	hang = actor.Handle(typ, "hang", func(_ context.Context, _ *steps, d time.Duration) (actor.None, error) {
+		time.Sleep(d)
+		return actor.None{}, nil
+	})
+	return typ, get, inc, hang
+}
+
+// However a query without the engine ends, the key takes further messages.
+func TestQueryReleasesItsKey(t *testing.T) {
+	typ, get, inc, _ := quick()
+	bubble(t, 1, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
+		canceled, cancel := context.WithCancel(t.Context())
+		cancel()
+		for name, ctx := range map[string]context.Context{"answered": t.Context(), "canceled": canceled, "late": within(t, -time.Second)} {
+			must(inc.Ask(t.Context(), c.Node(0), name, actor.None{}))
+			if _, err := get.Ask(ctx, c.Node(0), name, actor.None{}); (err == nil) != (ctx.Err() == nil) {
+				t.Errorf("%s: the query returns %v", name, err)
+			}
+			if _, err := inc.Ask(t.Context(), c.Node(0), name, actor.None{}); err != nil {
+				t.Errorf("%s: the next message fails: %v", name, err)
+			}
+		}
+	})
+}
+
+// An engine that is held up sends no Distrust, and neither does one whose process was just resumed.
+// The state must not be read for longer than LocalFor anyway.
+func TestLocalReadsEndWithoutTheEngine(t *testing.T) {
+	typ, get, inc, hang := quick()
+	bubble(t, 1, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
+		n := c.Node(0)
+		must(inc.Ask(t.Context(), n, "k", actor.None{}))
+		for i := range 20 { // enough keys for all workers
+			go hang.Ask(within(t, time.Second), n, fmt.Sprint(i), 3*core.LocalFor)
+		}
+		time.Sleep(core.LocalFor / 2)
+		if _, err := get.Ask(within(t, time.Millisecond), n, "k", actor.None{}); err != nil {
+			t.Errorf("a recent state is not read: %v", err)
+		}
+		time.Sleep(core.LocalFor / 2)
+		if _, err := get.Ask(within(t, time.Millisecond), n, "k", actor.None{}); err == nil {
+			t.Errorf("a state is read %s after it was confirmed", core.LocalFor)
+		}
+		time.Sleep(3 * core.LocalFor)
+	})
 }

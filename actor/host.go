@@ -64,6 +64,7 @@ type HostConfig struct {
 	Plain  map[string]kinds.Handler // built-in types: pure functions
 	Asker  Asker                    // receives the calls that actors make
 	Logger *slog.Logger
+	Now    func() core.Time // the engine's clock; nil: only Distrust limits the age of local reads
 
 	// Class returns the class of the call that an error comes from, or "". A handler that returns
 	// such an error is answered with that class. left means that some effect of the handler stays,
