@@ -396,7 +396,7 @@ func (c *control) request(ctx context.Context, until time.Time, kind uint8, add 
 		case f, open = <-ch:
 		case <-done:
 			c.giveUp(id)
-			return nil, context.Cause(ctx)
+			return nil, ctx.Err() // not its cause, which might look like an error for a request that was not sent
 		}
 	}
 	if !open {
