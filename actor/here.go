@@ -3,6 +3,7 @@ package actor
 import (
 	"context"
 	"reflect"
+	"time"
 
 	"chainmail/engine/core"
 	"chainmail/internal/metadata"
@@ -33,6 +34,9 @@ func (h *Host) Distrust(e *core.Distrust) {
 // hosted is an Asker that runs actors itself.
 type hosted interface{ Actors() *Host }
 
+// hereTimeout is the time for a query whose context has no deadline, as in the engine.
+const hereTimeout = 5 * time.Second
+
 // askHere answers a query of a type with LocalReads in the caller's own goroutine. That is possible
 // if the actor runs on this member and everything that it has done is committed. Nothing is
 // encoded, because message and answer contain no pointers.
@@ -50,6 +54,11 @@ func (m *Method[Req, Resp]) askHere(ctx context.Context, a Asker, key string, re
 	path, err := Path(ctx, k)
 	if err != nil {
 		return resp, false // the normal way reports the error
+	}
+	if _, bound := ctx.Deadline(); !bound && !m.d.inline { // only such a handler may wait
+		timed := &lazyCtx{Context: ctx, deadline: time.Now().Add(hereTimeout)}
+		defer timed.end()
+		ctx = timed
 	}
 	hc := &hereCtx{ctx, Turn{i: i, path: path}}
 	return resp, i.here(&hc.turn, m.name, func() (err error) {
@@ -129,14 +138,21 @@ func (h *Host) trusts(s *core.Settled) bool {
 	return int64(s.Since) > h.distrust.Load() && (h.cfg.Now == nil || h.cfg.Now() < s.Since.Add(core.LocalFor))
 }
 
-// here runs a query. If it fails, the normal way runs it again and reports the error.
+// here runs a query. If it fails, here undoes its changes, because another message may come next.
+// The normal way then runs the query again and reports the error.
 func (i *instance) here(t *Turn, method string, f func() error) bool {
-	defer t.end()
-	if i.query(t, method, f) != nil {
+	returned := false
+	defer func() {
+		if t.end(); !returned { // the query has ended its goroutine
+			i.st = nil
+		}
+	}()
+	err := i.query(t, method, f)
+	if returned = true; err != nil {
 		i.clean.Store(nil)
-		return false
+		i.undo()
 	}
-	return true
+	return err == nil
 }
 
 // isValue reports whether a copy of a value shares nothing with the original.

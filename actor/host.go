@@ -116,7 +116,7 @@ func (h *Host) Run(e *core.Execute, done func(*core.Executed)) *core.Executed {
 		return h.runFeed(e, done)
 	}
 	if d == nil {
-		return h.runPlain(e)
+		return h.runPlain(e, done)
 	}
 	i := h.instance(d, e)
 	if i == nil {
@@ -143,12 +143,18 @@ func (i *instance) runToEnd(e *core.Execute, done func(*core.Executed)) (x *core
 			return
 		}
 		i.st = nil // undoes what the handler has changed
-		x = failed(e, &Error{CodePanic, fmt.Sprintf("%s of %s ended its goroutine", i.shown(e.Method), e.Key)})
-		x.Left = true // it may have changed other actors before
+		x = exited(e, i.shown(e.Method))
 		i.mu.Unlock()
 		done(x)
 	}()
 	return i.run(e)
+}
+
+// exited returns the outcome of a message whose handler has ended its goroutine.
+func exited(e *core.Execute, method string) *core.Executed {
+	x := failed(e, &Error{CodePanic, fmt.Sprintf("%s of %s ended its goroutine", method, e.Key)})
+	x.Left = true // it may have changed other actors before
+	return x
 }
 
 // instance returns the instance of an activation, or nil if the Host is closed.
@@ -235,13 +241,21 @@ func (h *Host) Close() error {
 	}
 }
 
-// runPlain runs a message of a built-in type.
-func (h *Host) runPlain(e *core.Execute) (x *core.Executed) {
+// runPlain runs a message of a built-in type. If an interceptor ends its goroutine, done gets the
+// answer.
+func (h *Host) runPlain(e *core.Execute, done func(*core.Executed)) (x *core.Executed) {
 	defer func() {
 		if p := recover(); p != nil {
 			x = failed(e, &Error{CodePanic, fmt.Sprintf("handler of %s panicked on %q: %v", e.Key, e.Method, p)})
+		} else if x == nil {
+			done(exited(e, e.Method))
 		}
 	}()
+	if e.First { // the kept Window may include changes that were refused
+		h.mu.Lock()
+		delete(h.plain, e.Activation)
+		h.mu.Unlock()
+	}
 	f := h.cfg.Plain[e.Key.Type]
 	if f == nil {
 		return failed(e, &Error{CodeNoMethod, fmt.Sprintf("actor type %q is not known on member %s; register it there", e.Key.Type, h.cfg.Member)})
@@ -330,9 +344,9 @@ func (h *Host) window(e *core.Execute) (w *kinds.Window, kept bool) {
 	h.mu.RLock()
 	w, kept = h.plain[e.Activation]
 	h.mu.RUnlock()
-	if !kept || e.First {
+	if !kept {
 		w = kinds.NewWindow(e, plainMemory) // without the lock, for which all workers would wait
-		if kept = kept || w.Big(); kept {
+		if kept = w.Big(); kept {
 			h.mu.Lock()
 			h.plain[e.Activation] = w
 			h.mu.Unlock()

@@ -34,6 +34,7 @@ type instance struct {
 
 	timers  map[string]*timer
 	remind  map[string]*timer
+	retryAt time.Time // see armReminders
 	streams map[string]*stream
 	flowing string // method of the last stream that ran
 
@@ -302,6 +303,9 @@ func (i *instance) coded(err error) error {
 func (i *instance) failed(t *Turn, e *core.Execute, err error, kept bool) *core.Executed {
 	x := failed(e, i.coded(err))
 	x.Left = t.reaches()
+	if kept && x.AppCode < firstCode && x.AppCode != CodePanic && x.AppCode != CodeUnknown {
+		x.AppCode = CodeFailed // the other codes promise that nothing has changed
+	}
 	if class := i.h.cfg.Class; class != nil {
 		x.Body = []byte(class(err, kept || x.Left))
 	}
@@ -325,10 +329,15 @@ func (i *instance) failure(t *Turn, e *core.Execute, reads bool, err error) *cor
 	if i.d.failure == Stop {
 		x.Stop, x.Reason = true, stopped
 	}
+	i.undo()
+	return x
+}
+
+// undo takes back what a failed handler has changed.
+func (i *instance) undo() {
 	if i.d.failure == Reset || i.protected("undo", func() error { return i.st.undo() }) != nil {
 		i.st = nil // the next message loads the state again and reports what is wrong
 	}
-	return x
 }
 
 // mark keeps the page ActivePage as long as the actor has work of its own, and starts Run.

@@ -181,12 +181,15 @@ const remindAgain = time.Second
 
 func (i *instance) armReminder(name string, r reminder) {
 	i.arm(&i.remind, name, time.Until(time.Unix(0, r.At)), func() time.Duration {
-		i.own(remindMethod, []byte(name))
+		if !i.ownOnce(remindMethod, []byte(name)) {
+			i.own(core.TouchMethod, nil) // after a refused commit, this loads the reminders again
+		}
 		return remindAgain // the message has set the timer again, or it failed
 	})
 }
 
-// armReminders sets a timer for each reminder among the pages.
+// armReminders sets a timer for each reminder among the pages. None is due before retryAt, because
+// a reminder that fails may cause the state to be loaded again.
 func (i *instance) armReminders(kept core.Pages) {
 	for p := range kept.Each() {
 		if name, ok := strings.CutPrefix(p.Name, remindPrefix); ok {
@@ -194,6 +197,9 @@ func (i *instance) armReminders(kept core.Pages) {
 			if err := MsgPack.Unmarshal(p.Data, &r); err != nil {
 				i.h.log.Error("cannot decode reminder", "key", i.key.Hashed(), "error", err)
 				continue
+			}
+			if time.Unix(0, r.At).Before(i.retryAt) {
+				r.At = nanos(i.retryAt)
 			}
 			i.armReminder(name, r)
 		}
@@ -225,6 +231,7 @@ func (i *instance) reminded(ctx context.Context, t *Turn, e *core.Execute) ([]by
 		i.armReminder(name, r)
 		return nil, nil
 	}
+	i.retryAt = time.Now().Add(remindAgain)
 	m := i.d.methods[r.Method]
 	if m == nil || m.call == nil {
 		return nil, &Error{CodeNoMethod, fmt.Sprintf("reminder %q of %s needs method %q, which type %s does not have", name, i.key, r.Method, i.d.name)}

@@ -302,14 +302,25 @@ func (i *instance) runBody() {
 const ownTimeout = 30 * time.Second
 
 // own sends the actor an internal message. It repeats it until it is answered or the activation has
-// ended.
+// ended. Attempts begin remindAgain apart, because a refusal comes immediately.
 func (i *instance) own(method string, body []byte) {
 	for i.ctx.Err() == nil {
-		ctx, done := context.WithTimeout(&i.ctx, ownTimeout)
-		_, err := i.h.cfg.Asker.AskActor(ctx, Call{Type: i.key.Type, Key: i.key.Name, Method: method, Body: body, made: true})
-		done()
-		if c := coded(nil); err == nil || errors.As(err, &c) && c.HandlerCode() != 0 {
+		next := time.Now().Add(remindAgain)
+		if i.ownOnce(method, body) {
 			return
 		}
+		select {
+		case <-time.After(time.Until(next)):
+		case <-i.ctx.Done():
+		}
 	}
+}
+
+// ownOnce makes one attempt of own. It reports whether the actor has answered.
+func (i *instance) ownOnce(method string, body []byte) bool {
+	ctx, done := context.WithTimeout(&i.ctx, ownTimeout)
+	defer done()
+	_, err := i.h.cfg.Asker.AskActor(ctx, Call{Type: i.key.Type, Key: i.key.Name, Method: method, Body: body, made: true})
+	var c coded
+	return err == nil || errors.As(err, &c) && c.HandlerCode() != 0
 }

@@ -154,9 +154,10 @@ func (x *Caller) sendNow(ctx context.Context, e *exchange) (err error) {
 }
 
 // returned is called at the end of each call, and returns the error for the caller. If a handler
-// made the call and the other actor may have changed, returned records that for the handler.
+// made the call and the other actor may have changed, returned records that for the handler. A
+// handler that failed may have changed its actor, if the type keeps such changes.
 func (x *Caller) returned(ctx context.Context, e *exchange, err error) error {
-	if e.Path != nil && !e.reads && (e.result.Left || err == nil || errors.Is(err, ErrUnknownOutcome)) {
+	if e.Path != nil && !e.reads && (e.result.Left || err == nil || errors.Is(err, ErrUnknownOutcome) || errors.Is(err, ErrFailed)) {
 		actor.Reached(ctx)
 	}
 	return x.because(ctx, err)

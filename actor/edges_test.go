@@ -1,0 +1,175 @@
+package actor_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"chainmail"
+	"chainmail/actor"
+	"chainmail/chainmailtest"
+	"chainmail/internal/virtualtime"
+)
+
+// edge is the state of the actors in this file.
+type edge struct {
+	N    int
+	Text string
+	Seen actor.Map[string, int]
+}
+
+// edgeType returns a type with a query of N, and a method that adds 1 to it.
+func edgeType(name string, o actor.Options[edge]) (typ *actor.Type[edge], get, inc *actor.Method[actor.None, int]) {
+	typ = actor.NewType(name, o)
+	get = actor.Query(typ, "get", func(_ context.Context, s *edge, _ actor.None) (int, error) { return s.N, nil })
+	inc = actor.Handle(typ, "inc", func(_ context.Context, s *edge, _ actor.None) (int, error) {
+		s.N++
+		s.Seen.Set("n", s.N)
+		return s.N, nil
+	})
+	return typ, get, inc
+}
+
+const edgeState = 64 << 10
+
+// alone runs a test with one member, whose keys may have edgeState bytes.
+func alone(t *testing.T, types []actor.Registered, incoming []actor.Interceptor, f func(*testing.T, *chainmail.Node)) {
+	virtualtime.Test(t, func(t *testing.T) {
+		edit := func(_ int, c *chainmail.Config) { c.Limits.State, c.Incoming = edgeState, incoming }
+		f(t, chainmailtest.New(t, chainmailtest.Options{Members: 1, Types: types, Config: edit}).Node(0))
+	})
+}
+
+// A query that goes wrong leaves no trace, whether the engine runs it or not.
+func TestBadQueriesLeaveNoTrace(t *testing.T) {
+	for name, bad := range map[string]func(context.Context, *edge){
+		"changes": func(_ context.Context, s *edge) { s.N += 1000; time.Sleep(time.Second) },
+		"panics":  func(_ context.Context, s *edge) { s.N += 1000; time.Sleep(time.Second); panic("no") },
+		"exits":   func(_ context.Context, s *edge) { s.N += 1000; runtime.Goexit() },
+		"waits":   func(ctx context.Context, _ *edge) { <-ctx.Done() },
+	} {
+		for _, local := range []bool{false, true} {
+			typ, get, inc := edgeType("edge", actor.Options[edge]{LocalReads: local})
+			query := actor.Query(typ, "bad", func(ctx context.Context, s *edge, _ actor.None) (int, error) { bad(ctx, s); return 0, nil })
+			alone(t, []actor.Registered{typ}, nil, func(t *testing.T, n *chainmail.Node) {
+				must(inc.Ask(t.Context(), n, "k", actor.None{}))
+				go query.Ask(t.Context(), n, "k", actor.None{})
+				synctest.Wait()
+				_, wrote := inc.Ask(within(t, time.Minute), n, "k", actor.None{})
+				if got, err := get.Ask(within(t, time.Minute), n, "k", actor.None{}); got != 2 || wrote != nil || err != nil {
+					t.Errorf("after a query that %s, with LocalReads %t: N is %d, want 2: %v, %v", name, local, got, wrote, err)
+				}
+			})
+		}
+	}
+}
+
+// Whatever message follows a refused write, the key still knows its earlier requests.
+func TestRefusedWriteForgetsNoRequest(t *testing.T) {
+	for _, read := range []bool{false, true} {
+		alone(t, nil, nil, func(t *testing.T, n *chainmail.Node) {
+			kv, ctx, first := n.KV(), t.Context(), time.Now()
+			put := func(i int) { kv.Put(ctx, "k", fmt.Append(nil, i), chainmail.Once(fmt.Sprint("id", i), first)) }
+			for i := range 200 {
+				put(i)
+			}
+			time.Sleep(8 * time.Second) // the next write folds the ids of these
+			if _, err := kv.Put(ctx, "k", make([]byte, edgeState-5)); !errors.Is(err, chainmail.ErrRejected) {
+				t.Fatalf("a value that is too large: %v", err)
+			}
+			if read {
+				kv.Get(ctx, "k")
+			}
+			put(3)
+			if got, _, err := kv.Get(ctx, "k"); string(got) != "199" {
+				t.Errorf("with a read in between %t: the value is %q, so a repeat has run: %v", read, got, err)
+			}
+		})
+	}
+}
+
+func TestFailingRemindersPause(t *testing.T) {
+	for name, x := range map[string]struct {
+		options actor.Options[edge]
+		text    string
+		err     error
+	}{
+		"undone":  {err: errors.New("no")},
+		"reset":   {options: actor.Options[edge]{OnFailure: actor.Reset}, err: errors.New("no")},
+		"refused": {text: strings.Repeat("x", edgeState)},
+	} {
+		const seconds = 10
+		var runs atomic.Int32
+		typ := actor.NewType("edge", x.options)
+		tick := actor.Handle(typ, "tick", func(_ context.Context, s *edge, _ actor.None) (int, error) {
+			if runs.Add(1) > 10*seconds { // or time would never pass
+				return 0, nil
+			}
+			s.Text = x.text
+			return 0, x.err
+		})
+		begin := actor.Handle(typ, "begin", func(ctx context.Context, _ *edge, _ actor.None) (int, error) {
+			return 0, actor.Remind(ctx, "r", time.Now(), 0, tick, actor.None{})
+		})
+		alone(t, []actor.Registered{typ}, nil, func(t *testing.T, n *chainmail.Node) {
+			must(begin.Ask(t.Context(), n, "k", actor.None{}))
+			time.Sleep(seconds * time.Second)
+			if got := runs.Load(); got < seconds/2 || got > 2*seconds+2 {
+				t.Errorf("%s: %d runs in %d s", name, got, seconds)
+			}
+		})
+	}
+}
+
+// A failure whose changes are kept has taken effect, also for the handler that has caused it.
+func TestKeptFailureIsAChange(t *testing.T) {
+	inner, get, _ := edgeType("inner", actor.Options[edge]{OnFailure: actor.Keep})
+	fail := actor.Handle(inner, "fail", func(_ context.Context, s *edge, code uint16) (int, error) {
+		s.N++
+		return 0, &actor.Error{Code: code, Text: "no"}
+	})
+	outer := actor.NewType("outer", actor.Options[edge]{})
+	call := actor.Handle(outer, "call", func(ctx context.Context, _ *edge, code uint16) (int, error) {
+		if _, err := fail.Ask(ctx, actor.Node(ctx), fmt.Sprint(code), code); !errors.Is(err, chainmail.ErrFailed) {
+			return 0, fmt.Errorf("the call returns %v", err)
+		}
+		return 0, nil
+	})
+	alone(t, []actor.Registered{inner, outer}, nil, func(t *testing.T, n *chainmail.Node) {
+		for _, code := range []uint16{1, actor.CodeFailed, actor.CodeNoMethod, actor.CodeBadBody, actor.CodeFull, actor.CodeNewer} {
+			key, first := fmt.Sprint(code), time.Now()
+			for range 2 {
+				if _, err := call.AskOnce(t.Context(), n, key, "id", first, code); err != nil {
+					t.Errorf("code %d: %v", code, err)
+				}
+			}
+			if got := must(get.Ask(t.Context(), n, key, actor.None{})); got != 1 {
+				t.Errorf("code %d: the request has taken effect %d times", code, got)
+			}
+		}
+	})
+}
+
+func TestInterceptorOfKVEndsItsGoroutine(t *testing.T) {
+	var exit atomic.Bool
+	intercept := func(ctx context.Context, _ actor.Message, next func(context.Context) error) error {
+		if exit.Swap(false) {
+			runtime.Goexit()
+		}
+		return next(ctx)
+	}
+	alone(t, nil, []actor.Interceptor{intercept}, func(t *testing.T, n *chainmail.Node) {
+		exit.Store(true)
+		go n.KV().Put(t.Context(), "k", nil)
+		synctest.Wait()
+		if _, err := n.KV().Put(t.Context(), "k", nil); err != nil {
+			t.Error(err)
+		}
+	})
+}
