@@ -251,10 +251,8 @@ func (h *Host) runPlain(e *core.Execute, done func(*core.Executed)) (x *core.Exe
 			done(exited(e, e.Method))
 		}
 	}()
-	if e.First { // the kept Window may include changes that were refused
-		h.mu.Lock()
-		delete(h.plain, e.Activation)
-		h.mu.Unlock()
+	if e.First {
+		h.dropWindow(e.Activation)
 	}
 	f := h.cfg.Plain[e.Key.Type]
 	if f == nil {
@@ -333,6 +331,19 @@ func (h *Host) restore(d *def, e *core.Execute) *core.Executed {
 	}
 	h.record(e, x)
 	return x
+}
+
+// dropWindow forgets the kept Window of an activation, because it may include changes that were
+// refused. Most activations have none, and need not make all workers wait for the lock.
+func (h *Host) dropWindow(activation uint64) {
+	h.mu.RLock()
+	_, kept := h.plain[activation]
+	h.mu.RUnlock()
+	if kept {
+		h.mu.Lock()
+		delete(h.plain, activation)
+		h.mu.Unlock()
+	}
 }
 
 // window returns what the key of a built-in type remembers of its requests, or nil if the message
