@@ -375,6 +375,15 @@ func (c *control) failure() error {
 	return c.err
 }
 
+// ended returns the error for a request whose context ended after it was sent. The cause is only
+// quoted, because it may be the error of another request that was not sent.
+func ended(ctx context.Context) error {
+	if cause := context.Cause(ctx); cause != ctx.Err() {
+		return fmt.Errorf("%w: %v", ctx.Err(), cause)
+	}
+	return ctx.Err()
+}
+
 func (c *control) request(ctx context.Context, until time.Time, kind uint8, add func([]byte) []byte) ([]byte, error) {
 	if err := c.enter(ctx, until); err != nil {
 		return nil, err
@@ -396,7 +405,7 @@ func (c *control) request(ctx context.Context, until time.Time, kind uint8, add 
 		case f, open = <-ch:
 		case <-done:
 			c.giveUp(id)
-			return nil, ctx.Err() // not its cause, which might look like an error for a request that was not sent
+			return nil, ended(ctx)
 		}
 	}
 	if !open {

@@ -123,10 +123,12 @@ func TestCancelCrossesTheWire(t *testing.T) {
 	done(why)
 	notSent := 0
 	for range calls {
-		if err := <-errs; !errors.Is(err, why) {
+		if err := <-errs; !strings.Contains(fmt.Sprint(err), why.Error()) {
 			t.Fatalf("caller: %v", err)
 		} else if errors.Is(err, ErrBusy) || errors.Is(err, ErrUnreachable) {
 			notSent++
+		} else if !errors.Is(err, context.Canceled) || errors.Is(err, why) {
+			t.Fatalf("a request that was sent must only quote the cause: %v", err)
 		}
 	}
 	if notSent != calls-maxRequests {
