@@ -127,6 +127,9 @@ func TestCancelCrossesTheWire(t *testing.T) {
 			t.Fatalf("caller: %v", err)
 		} else if errors.Is(err, ErrBusy) || errors.Is(err, ErrUnreachable) {
 			notSent++
+			if !errors.Is(err, why) {
+				t.Fatalf("a request that was not sent must wrap the cause: %v", err)
+			}
 		} else if !errors.Is(err, context.Canceled) || errors.Is(err, why) {
 			t.Fatalf("a request that was sent must only quote the cause: %v", err)
 		}
