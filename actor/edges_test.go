@@ -94,6 +94,43 @@ func TestRefusedWriteForgetsNoRequest(t *testing.T) {
 	}
 }
 
+// A write that is refused changes no timer and no reminder, whatever its handler has asked for.
+func TestRefusedWriteKeepsTimers(t *testing.T) {
+	var fired atomic.Int32
+	typ := actor.NewType("edge", actor.Options[edge]{})
+	tick := actor.Handle(typ, "tick", func(context.Context, *edge, string) (int, error) { fired.Add(1); return 0, nil })
+	begin := actor.Handle(typ, "begin", func(ctx context.Context, _ *edge, _ actor.None) (int, error) {
+		return 0, errors.Join(actor.After(ctx, "old", 2*time.Second, tick, ""), actor.Remind(ctx, "old", time.Now().Add(time.Second), 0, tick, ""))
+	})
+	asks := map[string]func(context.Context){
+		"new timer":        func(ctx context.Context) { actor.After(ctx, "new", 0, tick, "") },
+		"later timer":      func(ctx context.Context) { actor.After(ctx, "old", time.Hour, tick, "") },
+		"stopped timer":    func(ctx context.Context) { actor.StopTimer(ctx, "old") },
+		"new reminder":     func(ctx context.Context) { actor.Remind(ctx, "new", time.Now(), 0, tick, "") },
+		"later reminder":   func(ctx context.Context) { actor.Remind(ctx, "old", time.Now().Add(time.Hour), 0, tick, "") },
+		"stopped reminder": func(ctx context.Context) { actor.StopReminder(ctx, "old") },
+	}
+	refused := actor.Handle(typ, "refused", func(ctx context.Context, s *edge, name string) (int, error) {
+		asks[name](ctx)
+		s.Text = strings.Repeat("x", edgeState)
+		return 0, nil
+	})
+	alone(t, []actor.Registered{typ}, nil, func(t *testing.T, n *chainmail.Node) {
+		for name := range asks {
+			must(begin.Ask(t.Context(), n, name, actor.None{}))
+			if _, err := refused.Ask(t.Context(), n, name, name); !errors.Is(err, chainmail.ErrRejected) {
+				t.Fatalf("%s: %v", name, err)
+			}
+			for _, old := range []string{"reminder", "timer"} {
+				time.Sleep(time.Second + time.Millisecond)
+				if got := fired.Swap(0); got != 1 {
+					t.Errorf("%s: %d messages have run when only that of the old %s was due", name, got, old)
+				}
+			}
+		}
+	})
+}
+
 func TestFailingRemindersPause(t *testing.T) {
 	for name, x := range map[string]struct {
 		options actor.Options[edge]

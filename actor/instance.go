@@ -86,6 +86,7 @@ func (i *instance) run(e *core.Execute) *core.Executed {
 	x = i.mark(e, x)
 	x.Changes = i.noteForm(e.State, x.Changes)
 	i.h.record(e, x)
+	i.settleTimers(t, e, x.Changes)
 	return x
 }
 
@@ -111,9 +112,6 @@ func (i *instance) wakeUp(ctx context.Context, t *Turn, e *core.Execute) ([]core
 		i.dropStream(id)
 	}
 	i.window = nil
-	for name := range i.remind { // reminders of a refused commit are not in the state
-		i.disarm(i.remind, name)
-	}
 	i.armReminders(e.State)
 	if i.d.onActivate == nil {
 		return out, nil
@@ -391,11 +389,8 @@ func (i *instance) end(reason string) {
 		return
 	}
 	i.over = true
-	for _, m := range []map[string]*timer{i.timers, i.remind} {
-		for _, t := range m {
-			t.stop()
-		}
-	}
+	disarmAll(i.timers)
+	disarmAll(i.remind)
 	for id := range i.streams {
 		i.dropStream(id)
 	}

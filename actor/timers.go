@@ -39,10 +39,29 @@ func setTimer[Req, Resp any](ctx context.Context, name string, first, every time
 		return err
 	}
 	i := t.i
-	return t.ask(fmt.Sprintf("timer %q", name), t.thenLater(func() []core.Change {
+	return t.ask(fmt.Sprintf("timer %q", name), t.thenTimer(func() {
 		i.arm(&i.timers, name, first, func() time.Duration { i.send(c); return every })
-		return nil
 	}))
+}
+
+// thenTimer is thenLater for a change of a timer. Timers are not stored, so a change could not be
+// taken back if the write were refused.
+func (t *Turn) thenTimer(f func()) func() {
+	return t.thenLater(func() []core.Change { t.timers = append(t.timers, f); return nil })
+}
+
+// settleTimers changes the timers as a message has asked for. If the engine will refuse the changes
+// of the message, timers stay as they are, and reminders are set as the state has them.
+func (i *instance) settleTimers(t *Turn, e *core.Execute, changes []core.Change) {
+	switch {
+	case !t.timed:
+	case e.Refuses(changes):
+		i.armReminders(e.State)
+	default:
+		for _, change := range t.timers {
+			change()
+		}
+	}
 }
 
 // toSelf returns the turn, and the message to the actor itself.
@@ -62,15 +81,13 @@ func toSelf[Req, Resp any](ctx context.Context, m *Method[Req, Resp], req Req) (
 // fail.
 func StopTimer(ctx context.Context, name string) {
 	if t := Current(ctx); t != nil {
-		t.must(fmt.Sprintf("StopTimer %q", name), t.thenLater(func() []core.Change { t.i.disarm(t.i.timers, name); return nil }))
+		t.must(fmt.Sprintf("StopTimer %q", name), t.thenTimer(func() { disarm(t.i.timers, name) }))
 	}
 }
 
-// send sends a message to the actor and waits for the answer.
+// send sends the message of a timer and waits for the answer.
 func (i *instance) send(c Call) {
-	ctx, done := context.WithTimeout(&i.ctx, ownTimeout)
-	defer done()
-	if _, err := i.h.cfg.Asker.AskActor(ctx, c); err != nil && i.ctx.Err() == nil {
+	if err := i.ask(c); err != nil && i.ctx.Err() == nil {
 		i.h.log.Warn("timer message failed", "key", i.key.Hashed(), "method", c.Method, "error", i.hidden(err))
 	}
 }
@@ -80,16 +97,22 @@ func (i *instance) arm(in *map[string]*timer, name string, d time.Duration, fire
 	if *in == nil {
 		*in = map[string]*timer{}
 	}
-	i.disarm(*in, name)
+	disarm(*in, name)
 	t := &timer{}
 	(*in)[name] = t
 	t.t = time.AfterFunc(max(d, 0), func() { i.fire(*in, name, t, fire) })
 }
 
-func (i *instance) disarm(in map[string]*timer, name string) {
+func disarm(in map[string]*timer, name string) {
 	if t := in[name]; t != nil {
 		t.stop()
 		delete(in, name)
+	}
+}
+
+func disarmAll(in map[string]*timer) {
+	for name := range in {
+		disarm(in, name)
 	}
 }
 
@@ -172,7 +195,7 @@ func (i *instance) dropReminder(name string) []core.Change {
 	if i.remind[name] == nil {
 		return nil
 	}
-	i.disarm(i.remind, name)
+	disarm(i.remind, name)
 	return []core.Change{{Name: remindPrefix + name, Delete: true}}
 }
 
@@ -181,16 +204,15 @@ const remindAgain = time.Second
 
 func (i *instance) armReminder(name string, r reminder) {
 	i.arm(&i.remind, name, time.Until(time.Unix(0, r.At)), func() time.Duration {
-		if !i.ownOnce(remindMethod, []byte(name)) {
-			i.own(core.TouchMethod, nil) // after a refused commit, this loads the reminders again
-		}
+		i.ask(Call{Method: remindMethod, Body: []byte(name)})
 		return remindAgain // the message has set the timer again, or it failed
 	})
 }
 
-// armReminders sets a timer for each reminder among the pages. None is due before retryAt, because
-// a reminder that fails may cause the state to be loaded again.
+// armReminders replaces the timers of all reminders with those that the pages have. None is due
+// before retryAt, because a reminder that fails may lead to this call.
 func (i *instance) armReminders(kept core.Pages) {
+	disarmAll(i.remind)
 	for p := range kept.Each() {
 		if name, ok := strings.CutPrefix(p.Name, remindPrefix); ok {
 			var r reminder
@@ -220,7 +242,7 @@ func (i *instance) reminded(ctx context.Context, t *Turn, e *core.Execute) ([]by
 	name := string(e.Body)
 	b, ok := i.st.page(remindPrefix + name)
 	if !ok {
-		i.disarm(i.remind, name)
+		disarm(i.remind, name)
 		return nil, nil
 	}
 	var r reminder

@@ -28,6 +28,10 @@ type Turn struct {
 	gone   bool
 	reach  bool                   // the handler may have changed another actor
 	later  []func() []core.Change // what the handler asked for; done if it succeeds
+
+	// Only the goroutine that runs the message uses these, see instance.settleTimers.
+	timed  bool     // timers or reminders have changed
+	timers []func() // change timers, unless the changes of the message are refused
 }
 
 type turnKey struct{}
@@ -132,11 +136,8 @@ func (i *instance) apply(t *Turn) []core.Change {
 	t.end()
 	if t.gone {
 		i.st, i.awake = nil, false
-		for _, in := range []map[string]*timer{i.timers, i.remind} {
-			for name := range in {
-				i.disarm(in, name)
-			}
-		}
+		disarmAll(i.remind)
+		t.timed, t.timers = true, []func(){func() { disarmAll(i.timers) }}
 		return []core.Change{{Delete: true}}
 	}
 	return t.doLater()
@@ -148,7 +149,7 @@ func (t *Turn) doLater() (out []core.Change) {
 	t.later = nil
 	t.mu.Unlock()
 	for _, f := range later {
-		out = append(out, f()...)
+		t.timed, out = true, append(out, f()...)
 	}
 	return out
 }
@@ -306,7 +307,8 @@ const ownTimeout = 30 * time.Second
 func (i *instance) own(method string, body []byte) {
 	for i.ctx.Err() == nil {
 		next := time.Now().Add(remindAgain)
-		if i.ownOnce(method, body) {
+		var answer coded
+		if err := i.ask(Call{Method: method, Body: body}); err == nil || errors.As(err, &answer) && answer.HandlerCode() != 0 {
 			return
 		}
 		select {
@@ -316,11 +318,11 @@ func (i *instance) own(method string, body []byte) {
 	}
 }
 
-// ownOnce makes one attempt of own. It reports whether the actor has answered.
-func (i *instance) ownOnce(method string, body []byte) bool {
+// ask sends the actor itself a message, and waits for the answer.
+func (i *instance) ask(c Call) error {
 	ctx, done := context.WithTimeout(&i.ctx, ownTimeout)
 	defer done()
-	_, err := i.h.cfg.Asker.AskActor(ctx, Call{Type: i.key.Type, Key: i.key.Name, Method: method, Body: body, made: true})
-	var c coded
-	return err == nil || errors.As(err, &c) && c.HandlerCode() != 0
+	c.Type, c.Key = i.key.Type, i.key.Name
+	_, err := i.h.cfg.Asker.AskActor(ctx, c)
+	return err
 }

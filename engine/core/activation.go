@@ -130,21 +130,21 @@ func (a *activation) next() Stamp {
 
 // checkChanges returns the size of the pages after some changes, or the reason why the changes are
 // not allowed.
-func (a *activation) checkChanges(l *Limits, changes []Change) (size int, why string) {
+func (e *Execute) checkChanges(changes []Change) (size int, why string) {
 	for _, ch := range changes {
-		if len(ch.Name) > l.Name {
-			return 0, fmt.Sprintf("a page of %s has a name of %d bytes; at most %d are allowed", a.slot.id, len(ch.Name), l.Name)
+		if len(ch.Name) > e.mostName {
+			return 0, fmt.Sprintf("a page of %s has a name of %d bytes; at most %d are allowed", e.Key, len(ch.Name), e.mostName)
 		}
 	}
-	if size = a.sizeAfter(changes); size > max(a.size, l.State) {
-		return 0, fmt.Sprintf("state of %s would take %d bytes; at most %d are allowed", a.slot.id, size, l.State)
+	if size = e.sizeAfter(changes); size > max(e.size, e.mostState) {
+		return 0, fmt.Sprintf("state of %s would take %d bytes; at most %d are allowed", e.Key, size, e.mostState)
 	}
 	return size, ""
 }
 
 // sizeAfter returns the size of the pages after some changes.
-func (a *activation) sizeAfter(changes []Change) int {
-	size, had := a.size, func(name string) int { return pageSize(a.pages, name) }
+func (e *Execute) sizeAfter(changes []Change) int {
+	size, had := e.size, func(name string) int { return pageSize(e.State, name) }
 	var new map[string]int // sizes of the pages changed so far; nil if only one is changed
 	for i, ch := range changes {
 		if ch.Name == "" && ch.Delete {

@@ -192,7 +192,16 @@ type Execute struct {
 	// or the changes of the last one were refused.
 	First bool
 
-	outcome Executed
+	size                int // of State
+	mostState, mostName int // the limits when the Execute was emitted
+	outcome             Executed
+}
+
+// Refuses reports whether the Core will refuse an Executed with these changes, because they exceed
+// a limit.
+func (e *Execute) Refuses(changes []Change) bool {
+	_, why := e.checkChanges(changes)
+	return why != ""
 }
 
 // Outcome returns an Executed without an answer and without changes. It saves an allocation, because

@@ -205,6 +205,7 @@ func (o *owner) execute(a *activation, h *held) {
 	e.Request = *h.Request
 	e.State, e.Stamp, e.Next = a.pages, a.stamp, a.next()
 	e.Tried, e.Since, e.Now, e.Deadline = h.age(a.opened, o.now), a.since, o.now, h.until
+	e.size, e.mostState, e.mostName = a.size, o.cfg.Limits.State, o.cfg.Limits.Name
 	e.Feeds = o.feeds(a.slot.id)
 	a.execute = e
 	o.emit(e)
@@ -226,7 +227,7 @@ func (o *owner) executed(in *Executed) {
 	if in.AppCode != 0 {
 		r.Code, r.AppCode, r.Text = CodeApp, in.AppCode, in.Text
 	}
-	if size, why := a.checkChanges(&o.cfg.Limits, in.Changes); why != "" {
+	if size, why := e.checkChanges(in.Changes); why != "" {
 		r = Result{Code: CodeRejected, Text: why, Left: in.Left}
 		a.loaded = false // the runner's state includes the refused changes
 	} else if len(in.Changes) > 0 {
