@@ -210,3 +210,41 @@ func TestInterceptorOfKVEndsItsGoroutine(t *testing.T) {
 		}
 	})
 }
+
+// An Inline handler may run in the goroutine that reads a connection. If it ends that goroutine, its
+// caller gets a failure, and the other calls of the connection go on.
+func TestInlineHandlerEndsAReader(t *testing.T) {
+	inline, _, inc := edgeType("inline", actor.Options[edge]{Inline: true, LocalReads: true})
+	var runs atomic.Int32
+	exit := func(context.Context, *edge, actor.None) (int, error) { runs.Add(1); runtime.Goexit(); return 0, nil }
+	write, query := actor.Handle(inline, "write", exit), actor.Query(inline, "query", exit)
+	other := actor.NewType("other", actor.Options[edge]{Window: -1}) // so its calls are not repeated
+	slow := actor.Handle(other, "slow", func(_ context.Context, s *edge, _ actor.None) (int, error) {
+		time.Sleep(time.Second)
+		s.N++
+		return s.N, nil
+	})
+	bubble(t, 3, []actor.Registered{inline, other}, func(t *testing.T, c *chainmailtest.Cluster) {
+		owner, beside := c.Owner("inline", "k"), "k"
+		for c.Owner("other", beside) != owner {
+			beside += "k"
+		}
+		for name, from := range map[string]actor.Asker{"member": c.Node((owner + 1) % 3), "client": c.Client()} {
+			must(inc.Ask(t.Context(), from, "k", actor.None{}))
+			answered := make(chan error)
+			go func() { _, err := slow.Ask(t.Context(), from, beside, actor.None{}); answered <- err }()
+			time.Sleep(time.Second / 2)
+			if _, err := write.Ask(t.Context(), from, "k", actor.None{}); !errors.Is(err, chainmail.ErrFailed) || runs.Swap(0) != 1 {
+				t.Errorf("%s: the write did not run once and fail: %v", name, err)
+			}
+			if err := <-answered; err != nil {
+				t.Errorf("%s: another call: %v", name, err)
+			}
+			must(inc.Ask(t.Context(), from, "k", actor.None{}))
+			if _, err := query.Ask(t.Context(), from, "k", actor.None{}); !errors.Is(err, chainmail.ErrFailed) {
+				t.Errorf("%s: the query: %v", name, err)
+			}
+			runs.Store(0)
+		}
+	})
+}

@@ -170,14 +170,18 @@ func (s *controlServer) serve() {
 	}
 	fr := newFrameReader(s.conn, s.most)
 	fr.begun = s.begun
+	s.t.stats.lost(s.t.untilReturn(s.peer, func() error { return s.read(ctx, fr) }))
+}
+
+// read handles frames until the connection ends, and returns the reason.
+func (s *controlServer) read(ctx context.Context, fr *frameReader) error {
 	for {
 		f, err := fr.next()
 		if err == nil {
 			err = s.take(ctx, f)
 		}
 		if err != nil {
-			s.t.stats.lost(err)
-			return
+			return err
 		}
 		if s.Pause != nil && !fr.ready() {
 			s.Pause()

@@ -40,7 +40,8 @@ type Peer struct {
 type Handler interface {
 	// OnFrame receives a one-way frame. It is called in order for each connection. payload is valid
 	// only during the call. more reports that something behind the frame has already arrived, so it
-	// is better to send the reactions to both together.
+	// is better to send the reactions to both together. If OnFrame ends its goroutine, the next
+	// frame comes in a new one.
 	OnFrame(from Peer, lane Lane, kind uint8, payload []byte, more bool)
 	// OnRequest answers a request of the control class. ctx has the caller's deadline, and ends
 	// with the connection.
@@ -141,6 +142,7 @@ const (
 //	goroutine            started by        ended by                       waited for by
 //	accept loop          New               closing the listener           Close
 //	one a connection in  accept loop       its end, or Close closing it   Close
+//	  and its reader     the one above     its connection's end           the one above
 //	one a request in     its connection    the handler's return; ctx      Close
 //	one a pipe out       first SendFunc    Close                          Close
 //	reader of a pipe     its pipe          its connection's end           Close
@@ -574,6 +576,30 @@ func (t *Transport) introduce(conn net.Conn, class Class, self Identity) (hello,
 // serveFrames handles the frames of a connection, and returns why it has ended.
 func (t *Transport) serveFrames(conn net.Conn, peer Peer, lane Lane) error {
 	fr := newFrameReader(conn, limit(lane.class()))
+	return t.untilReturn(peer, func() error { return t.readFrames(fr, conn, peer, lane) })
+}
+
+// untilReturn calls read in a goroutine of its own, and again whenever that goroutine ends before
+// read has returned. A reader may run an actor's handler, and that may call runtime.Goexit.
+func (t *Transport) untilReturn(peer Peer, read func() error) (err error) {
+	for returned := false; !returned; {
+		ended := make(chan struct{})
+		go func() {
+			defer close(ended)
+			defer func() {
+				if p := recover(); p != nil {
+					t.panicked("panic in a connection", peer.Addr, p)
+					err, returned = fmt.Errorf("panic: %v", p), true
+				}
+			}()
+			err, returned = read(), true
+		}()
+		<-ended
+	}
+	return err
+}
+
+func (t *Transport) readFrames(fr *frameReader, conn net.Conn, peer Peer, lane Lane) error {
 	for t.ctx.Err() == nil { // without this check, buffered frames could delay Close for long
 		f, err := fr.next()
 		if err != nil {

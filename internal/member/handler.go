@@ -61,12 +61,7 @@ func (h *handler) OnFrame(from transport.Peer, _ transport.Lane, _ uint8, payloa
 	if head.Sent != 0 { // the messages come from an engine
 		late = h.late.of(from.Member, head.FromInc, head.Sent, now)
 	}
-	rest := x.all[:0]
-	for i := range x.all {
-		if m := &x.all[i]; !h.handled(m, now, late, x) {
-			rest = append(rest, *m)
-		}
-	}
+	rest := h.forEngine(from, now, late, x)
 	if len(rest) > 0 {
 		for _, m := range h.Engine.Deliver(rest, more || len(x.answers) > 0) {
 			h.refuse(&m, "member "+h.ID+" has too many messages waiting", x)
@@ -75,6 +70,23 @@ func (h *handler) OnFrame(from transport.Peer, _ transport.Lane, _ uint8, payloa
 	if len(x.answers) > 0 {
 		h.Send(x.answers, now, !more && len(rest) == 0)
 	}
+}
+
+// forEngine handles the messages of x that need no engine, and returns the others. If a query ends
+// this goroutine, they are all lost. The connection is then closed, so that their callers ask again.
+func (h *handler) forEngine(from transport.Peer, now core.Time, late time.Duration, x *arrivals) []core.Message {
+	rest, i := x.all[:0], 0
+	defer func() {
+		if i < len(x.all) {
+			h.Transport.Reject(from)
+		}
+	}()
+	for ; i < len(x.all); i++ {
+		if m := &x.all[i]; !h.handled(m, now, late, x) {
+			rest = append(rest, *m)
+		}
+	}
+	return rest
 }
 
 // handled takes a message that is not for the engine. It reports whether the message was of this
