@@ -246,7 +246,7 @@ func (n *Node) openEngine(start store.Start) error {
 	var err error
 	n.host, err = actor.NewHost(actor.HostConfig{Member: n.id, Types: n.cfg.Types, Plain: kinds.Builtin(), Asker: n, Logger: n.cfg.Logger, Class: calls.PassOn,
 		Incoming: n.cfg.Incoming, Intercepted: len(n.cfg.Incoming)+len(n.cfg.Outgoing) > 0,
-		MaxState: n.stateLimit, MaxAnswer: MaxMessage, Feeds: n.feeds, Now: func() core.Time { return n.engine.Now() }})
+		MaxState: n.stateLimit, MaxAnswer: MaxMessage, Feeds: n.feeds, Closing: n.closing.Load, Now: func() core.Time { return n.engine.Now() }})
 	if err != nil {
 		return err
 	}

@@ -34,9 +34,6 @@ func (h *Host) Distrust(e *core.Distrust) {
 // hosted is an Asker that runs actors itself.
 type hosted interface{ Actors() *Host }
 
-// hereTimeout is the time for a query whose context has no deadline, as in the engine.
-const hereTimeout = 5 * time.Second
-
 // askHere answers a query of a type with LocalReads in the caller's own goroutine. That is possible
 // if the actor runs on this member and everything that it has done is committed. Nothing is
 // encoded, because message and answer contain no pointers.
@@ -45,8 +42,11 @@ func (m *Method[Req, Resp]) askHere(ctx context.Context, a Asker, key string, re
 	if !ok || ctx.Err() != nil {
 		return resp, false
 	}
-	k := core.Key{Type: m.d.name, Name: key}
-	i, _ := n.Actors().readable(k)
+	h, k := n.Actors(), core.Key{Type: m.d.name, Name: key}
+	if h.cfg.Closing != nil && h.cfg.Closing() {
+		return resp, false
+	}
+	i, _ := h.readable(k)
 	if i == nil {
 		return resp, false
 	}
@@ -55,10 +55,16 @@ func (m *Method[Req, Resp]) askHere(ctx context.Context, a Asker, key string, re
 	if err != nil {
 		return resp, false // the normal way reports the error
 	}
-	if _, bound := ctx.Deadline(); !bound && !m.d.inline { // only such a handler may wait
-		timed := &lazyCtx{Context: ctx, deadline: time.Now().Add(hereTimeout)}
-		defer timed.end()
-		ctx = timed
+	if !m.d.inline { // only such a handler may wait
+		waiting := &turnCtx{lazyCtx: lazyCtx{Context: ctx}}
+		if _, bound := ctx.Deadline(); !bound {
+			waiting.deadline = time.Now().Add(core.DefaultTimeout)
+		}
+		i.running.Store(waiting)
+		defer func() { i.running.Store(nil); waiting.end() }()
+		if ctx = waiting; i.ctx.Err() != nil { // the activation has ended before it could know of the query
+			return resp, false
+		}
 	}
 	hc := &hereCtx{ctx, Turn{i: i, path: path}}
 	return resp, i.here(&hc.turn, m.name, func() (err error) {

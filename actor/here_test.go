@@ -2,10 +2,13 @@ package actor_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/engine/core"
@@ -49,22 +52,9 @@ func TestAnswerWhileAMessageBegins(t *testing.T) {
 	}
 }
 
-// quick is a type whose query can be answered without the engine. Its method "hang" holds up the
-// engine for a while.
-func quick() (typ *actor.Type[steps], get, inc *actor.Method[actor.None, int], hang *actor.Method[time.Duration, actor.None]) {
-	typ = actor.NewType("quick", actor.Options[steps]{Inline: true, LocalReads: true})
-	get = actor.Query(typ, "get", func(_ context.Context, s *steps, _ actor.None) (int, error) { return s.N, nil })
-	inc = actor.Handle(typ, "inc", func(_ context.Context, s *steps, _ actor.None) (int, error) { s.N++; return s.N, nil })
-	hang = actor.Handle(typ, "hang", func(_ context.Context, _ *steps, d time.Duration) (actor.None, error) {
-		time.Sleep(d)
-		return actor.None{}, nil
-	})
-	return typ, get, inc, hang
-}
-
 // However a query without the engine ends, the key takes further messages.
 func TestQueryReleasesItsKey(t *testing.T) {
-	typ, get, inc, _ := quick()
+	typ, get, inc := edgeType("edge", actor.Options[edge]{Inline: true, LocalReads: true})
 	bubble(t, 1, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 		canceled, cancel := context.WithCancel(t.Context())
 		cancel()
@@ -83,7 +73,11 @@ func TestQueryReleasesItsKey(t *testing.T) {
 // An engine that is held up sends no Distrust, and neither does one whose process was just resumed.
 // The state must not be read for longer than LocalFor anyway.
 func TestLocalReadsEndWithoutTheEngine(t *testing.T) {
-	typ, get, inc, hang := quick()
+	typ, get, inc := edgeType("edge", actor.Options[edge]{Inline: true, LocalReads: true})
+	hang := actor.Handle(typ, "hang", func(_ context.Context, _ *edge, d time.Duration) (actor.None, error) {
+		time.Sleep(d)
+		return actor.None{}, nil
+	})
 	bubble(t, 1, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 		n := c.Node(0)
 		must(inc.Ask(t.Context(), n, "k", actor.None{}))
@@ -100,4 +94,34 @@ func TestLocalReadsEndWithoutTheEngine(t *testing.T) {
 		}
 		time.Sleep(3 * core.LocalFor)
 	})
+}
+
+// Close treats a query in the same way, whether the engine runs it or not.
+func TestQueriesAndClose(t *testing.T) {
+	for _, local := range []bool{false, true} {
+		typ, get, inc := edgeType("edge", actor.Options[edge]{LocalReads: local})
+		wait := actor.Handle(typ, "wait", func(context.Context, *edge, actor.None) (int, error) { time.Sleep(time.Second / 2); return 0, nil })
+		hang := actor.Query(typ, "hang", func(ctx context.Context, _ *edge, _ actor.None) (int, error) { <-ctx.Done(); return 0, ctx.Err() })
+		bubble(t, 3, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
+			var keys []string
+			for i := 0; len(keys) < 3; i++ {
+				if key := fmt.Sprint(i); c.Owner("edge", key) == 0 {
+					keys = append(keys, key)
+					must(inc.Ask(t.Context(), c.Node(0), key, actor.None{}))
+				}
+			}
+			n, closed := c.Node(0), make(chan error)
+			go wait.Ask(t.Context(), n, keys[0], actor.None{})
+			go hang.Ask(within(t, time.Hour), n, keys[1], actor.None{})
+			synctest.Wait()
+			go func() { closed <- n.Close() }()
+			synctest.Wait()
+			if _, err := get.Ask(t.Context(), n, keys[2], actor.None{}); !errors.Is(err, chainmail.ErrClosed) {
+				t.Errorf("LocalReads %t: a query that begins after Close returns %v", local, err)
+			}
+			if err := <-closed; err != nil {
+				t.Errorf("LocalReads %t: Close does not end a query: %v", local, err)
+			}
+		})
+	}
 }

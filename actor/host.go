@@ -66,6 +66,9 @@ type HostConfig struct {
 	Logger *slog.Logger
 	Now    func() core.Time // the engine's clock; nil: only Distrust limits the age of local reads
 
+	// Closing reports whether the member refuses new calls. It may be nil.
+	Closing func() bool
+
 	// Class returns the class of the call that an error comes from, or "". A handler that returns
 	// such an error is answered with that class. left means that some effect of the handler stays,
 	// so the class must not say that nothing happened. Class may be nil.

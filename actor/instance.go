@@ -38,7 +38,7 @@ type instance struct {
 	streams map[string]*stream
 	flowing string // method of the last stream that ran
 
-	running  atomic.Pointer[turnCtx] // of the running message, or nil
+	running  atomic.Pointer[turnCtx] // of the running message or local query, or nil
 	workMu   sync.Mutex
 	workCtx  context.Context // see work; created when needed
 	stopWork context.CancelFunc
@@ -383,6 +383,7 @@ func (i *instance) interrupt() {
 // end is called once, after the activation has ended.
 func (i *instance) end(reason string) {
 	i.ctx.end()
+	i.interrupt() // the context of a local query comes from its caller
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if i.over {

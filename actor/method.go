@@ -90,6 +90,9 @@ func Handle[S, Req, Resp any](t *Type[S], name string, f func(ctx context.Contex
 // query fails. Changes behind a field's pointers, slices and maps are not detected. They are not
 // undone either, and the next message that changes the state may commit them. Timers, reminders,
 // Delete and Stop are not allowed in queries: see After and Turn.
+//
+// A query may run more than once for one call, and so may each Tell in it. With Options.LocalReads,
+// that is usual for a query that fails.
 func Query[S, Req, Resp any](t *Type[S], name string, f func(ctx context.Context, state *S, req Req) (Resp, error)) *Method[Req, Resp] {
 	return add(t, name, true, f)
 }

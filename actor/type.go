@@ -23,9 +23,12 @@ type Options[S any] struct {
 	// Pinned keys have a single copy, on the member that is part of the key: "key@member". They
 	// never move. While that member is away, they wait. If it leaves permanently, or restarts
 	// without a store, they are lost. Replicas is ignored.
-	Pinned     bool
-	WriteAll   bool // a write needs every replica instead of a majority, so a dead replica blocks it until it is removed
-	LocalReads bool // the owner answers queries alone; answers may be up to 2 seconds old, see ReadLocal
+	Pinned   bool
+	WriteAll bool // a write needs every replica instead of a majority, so a dead replica blocks it until it is removed
+	// LocalReads lets the owner answer queries alone. Answers may be up to 2 seconds old, see
+	// ReadLocal. On the caller's own member, a message and an answer without pointers are usually
+	// not encoded, and then their size is not checked.
+	LocalReads bool
 	// Idle is the time without messages after which an activation ends. The default is 5 min. A
 	// negative value means never, and so does the default if there is a Run. If you set Idle, it
 	// also ends Run, and Run starts again only when the key gets a message.

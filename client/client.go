@@ -10,7 +10,6 @@ import (
 	"net"
 
 	"chainmail/actor"
-	"chainmail/engine"
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
 	"chainmail/internal/calls"
@@ -77,7 +76,7 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 	}
 	if _, bound := ctx.Deadline(); !bound {
 		var done context.CancelFunc
-		ctx, done = context.WithTimeout(ctx, engine.DefaultTimeout)
+		ctx, done = context.WithTimeout(ctx, core.DefaultTimeout)
 		defer done()
 	}
 	if err := m.find(ctx); err != nil {

@@ -266,7 +266,7 @@ func (c *call) over(ctx context.Context) bool { return ctx.Err() != nil || time.
 // carry sends a message until a member has answered it, or may have run it.
 func (m *members) carry(ctx context.Context, c *call) error {
 	if c.deadline, c.bound = ctx.Deadline(); !c.bound {
-		c.deadline = m.began.Add(time.Duration(m.now()) + engine.DefaultTimeout) // time.Now would read two clocks
+		c.deadline = m.began.Add(time.Duration(m.now()) + core.DefaultTimeout) // time.Now would read two clocks
 	}
 	for pause := firstPause; ; pause = min(2*pause, mostPause) {
 		v := m.view.Load()

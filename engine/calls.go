@@ -18,9 +18,6 @@ type Call struct {
 	First time.Time // as in core.Call
 }
 
-// DefaultTimeout is the deadline of a call whose context has none.
-const DefaultTimeout = 5 * time.Second
-
 // fewCalls is the largest number of open calls at which the caller of a new one steps the core
 // itself. With more, the loop does it, so that their messages go out together.
 const fewCalls = 2
@@ -156,7 +153,7 @@ func (e *Engine) deadline(ctx context.Context) core.Time {
 	if d, ok := ctx.Deadline(); ok {
 		return e.Now().Add(min(time.Until(d), core.MostWait))
 	}
-	return e.Now().Add(DefaultTimeout)
+	return e.Now().Add(core.DefaultTimeout)
 }
 
 // inputs has the memory of calls that were answered.

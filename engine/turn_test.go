@@ -217,8 +217,8 @@ func TestCallersOfAStuckStore(t *testing.T) {
 		e.commits.mu.Lock()
 		e.commits.wait.joint = make([]core.Effect, maxEffects+1)
 		e.commits.mu.Unlock()
-		for _, d := range []time.Duration{time.Second, 0, DefaultTimeout} {
-			ctx, want := context.Background(), DefaultTimeout
+		for _, d := range []time.Duration{time.Second, 0, core.DefaultTimeout} {
+			ctx, want := context.Background(), core.DefaultTimeout
 			if d > 0 {
 				var done context.CancelFunc
 				ctx, done = context.WithTimeout(ctx, d)

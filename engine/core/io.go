@@ -226,6 +226,9 @@ type Settled struct {
 // types with TypeConfig.Local.
 type Distrust struct{ Until Time }
 
+// DefaultTimeout is the time for a call whose context has no deadline.
+const DefaultTimeout = 5 * time.Second
+
 // RepeatMost is how long a request may be repeated under its id. After that, nobody can tell any
 // more whether a key that looks unused was used before.
 const RepeatMost = 12 * time.Second

@@ -202,7 +202,7 @@ func (x *Caller) untilKnown(ctx context.Context, e *exchange) error {
 		maybe = !e.reads
 		if _, bound := ctx.Deadline(); !bound { // all attempts together get the default timeout
 			var done context.CancelFunc
-			ctx, done = context.WithDeadline(ctx, began.Add(engine.DefaultTimeout))
+			ctx, done = context.WithDeadline(ctx, began.Add(core.DefaultTimeout))
 			defer done()
 		}
 		if ctx.Err() != nil {

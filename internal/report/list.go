@@ -70,7 +70,7 @@ const (
 func (r *Reporter) List(ctx context.Context, q Query) (ListPage, error) {
 	if _, bounded := ctx.Deadline(); !bounded {
 		var done context.CancelFunc
-		ctx, done = context.WithTimeout(ctx, engine.DefaultTimeout)
+		ctx, done = context.WithTimeout(ctx, core.DefaultTimeout)
 		defer done()
 	}
 	q.Limit = max(q.Limit, 1)
