@@ -477,6 +477,22 @@ func TestScrub(t *testing.T) {
 	}
 }
 
+// A sound file with very few pages passes the check. bbolt keeps them inside the entry of their
+// bucket. It copies that entry if it is not aligned, which depends on the lengths of the keys.
+func TestScrubFewPages(t *testing.T) {
+	for length := 1; length <= 8; length++ {
+		path := filepath.Join(t.TempDir(), "copies.db")
+		b, _ := open(t, path)
+		if err := b.Apply(t.Context(), []core.Put{put(strings.Repeat("k", length), 1, 10)}, nil); err != nil {
+			t.Fatal(err)
+		}
+		settle(t, b)
+		if _, err := b.checkPart(bytes.NewReader(read(t, path)), nil, scrubPart); err != nil {
+			t.Errorf("a key of %d bytes: %v", length, err)
+		}
+	}
+}
+
 // Damage to an open file is found without a restart. The next write then fails.
 func TestScrubRuns(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "copies.db")

@@ -62,7 +62,13 @@ func (b *Bolt) scrub(ctx context.Context) {
 func (b *Bolt) checkPart(disk io.ReaderAt, from []byte, most int) (next []byte, err error) {
 	err = view(b.db, func(tx *bbolt.Tx) error {
 		start, blocks := b.db.Info().Data, blocks{r: disk}
-		c := tx.Bucket(bPages).Cursor()
+		pages := tx.Bucket(bPages)
+		// A bucket of less than about 1 KiB has no page of its own. bbolt may return a copy of it,
+		// whose address tells nothing about the file. So it is checked in memory.
+		if pages.Root() == 0 {
+			return pages.ForEach(soundPage)
+		}
+		c := pages.Cursor()
 		for k, v := c.Seek(from); k != nil; k, v = c.Next() {
 			if most <= 0 {
 				next = append([]byte(nil), k...)
