@@ -22,7 +22,7 @@ type Config struct {
 	DSN      string // a URL or key=value pairs; what it leaves out comes from PGPASSWORD, PGPASSFILE and so on
 	Owner    store.Owner
 	Schema   string        // default: a name that no other member uses
-	Attempt  time.Duration // limit of one attempt; default 10 s
+	Attempt  time.Duration // limit of one attempt, except for reading the store; default 10 s
 	Patience time.Duration // how long to keep trying; default 30 s
 	Logger   hclog.Logger
 }
@@ -78,11 +78,11 @@ func Open(ctx context.Context, cfg Config) (*Store, store.Start, error) {
 	s.sql = newStatements(cfg.Schema)
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	var saved *core.Saved
-	err = s.do(ctx, "open", func(ctx context.Context, c *pgx.Conn) (err error) {
-		if err := s.create(ctx, c); err != nil {
+	err = s.do(ctx, "open", func(attempt context.Context, c *pgx.Conn) (err error) {
+		if err := s.create(attempt, c); err != nil {
 			return err
 		}
-		saved, err = s.load(ctx, c)
+		saved, err = s.load(ctx, c) // not limited to an attempt, because a large store takes longer
 		return err
 	})
 	if err != nil {
@@ -126,6 +126,9 @@ func (s *Store) fill(ctx context.Context, tx pgx.Tx) error {
 func (s *Store) load(ctx context.Context, c *pgx.Conn) (*core.Saved, error) {
 	saved := &core.Saved{}
 	err := pgx.BeginTxFunc(ctx, c, pgx.TxOptions{IsoLevel: pgx.RepeatableRead}, func(tx pgx.Tx) error {
+		if _, err := tx.Exec(ctx, s.sql.unhurried); err != nil {
+			return err
+		}
 		entries, err := s.identify(ctx, tx, saved)
 		if err != nil {
 			return err

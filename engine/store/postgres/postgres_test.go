@@ -130,6 +130,7 @@ func TestPostgres(t *testing.T) {
 		f    func(*testing.T, *pgtest.Server)
 	}{
 		{"connection lost", connectionLost}, {"slow", slow}, {"full", full}, {"away", away}, {"taken over", takenOver}, {"damaged", damaged}, {"not allowed", notAllowed}, {"close", closes},
+		{"long load", longLoad},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			exec(t, admin(t, srv), "DROP SCHEMA IF EXISTS "+pgx.Identifier{schemaOf(owner)}.Sanitize()+" CASCADE")
@@ -263,6 +264,18 @@ func slow(t *testing.T, srv *pgtest.Server) {
 		t.Fatal(err)
 	}
 	w.puts(t, 3)
+	w.check(t, cfg)
+}
+
+// longLoad: a store opens even if reading it takes longer than an attempt may.
+func longLoad(t *testing.T, srv *pgtest.Server) {
+	cfg := settings(srv.DSN())
+	s, _ := open(t, cfg)
+	w := &writer{s: s, want: storetest.Model{}}
+	w.puts(t, 3)
+	exec(t, admin(t, srv), `ALTER TABLE @pages RENAME TO many;
+CREATE VIEW @pages AS SELECT * FROM @many WHERE (SELECT true FROM pg_sleep(0.6))`)
+	cfg.Attempt, cfg.Patience = 300*time.Millisecond, 10*time.Second
 	w.check(t, cfg)
 }
 

@@ -36,7 +36,7 @@ func lockOf(schema string) int64 {
 // statements has the SQL statements for one schema.
 type statements struct {
 	putAway, session, tables, create, fill, identify, format, identity, boot, copies, pages, bind, bound string
-	fence, state, older, wipe, drop, remove, putCopies, putPages, finish                                 string
+	fence, state, older, wipe, drop, remove, putCopies, putPages, finish, unhurried                      string
 }
 
 // relations counts the schemas with a name, their identity tables and all their relations.
@@ -65,6 +65,10 @@ DROP TABLE @identity`),
 		pages:    in(`SELECT type, name, page, stamp, sum, data FROM @pages ORDER BY type, name, page`),
 		bind:     in(`UPDATE @identity SET cluster = $1 WHERE cluster IS NULL`),
 		bound:    in(`SELECT cluster FROM @identity`),
+
+		// unhurried lets the statements of a transaction take any time, unless they wait for a lock.
+		unhurried: `SELECT set_config('lock_timeout', current_setting('statement_timeout'), true);
+SET LOCAL statement_timeout = 0`,
 
 		fence: in(`SELECT 1 FROM @identity WHERE incarnation = $1 AND boot = $2 AND applied = $3 FOR UPDATE`),
 		state: in(`SELECT incarnation, boot, applied FROM @identity`),
