@@ -86,6 +86,11 @@ func (s *Store) fenced(ctx context.Context, c *pgx.Conn) error {
 	case uint64(boot) > s.start.Boot:
 		return errFenced
 	case uint64(boot) == s.start.Boot && applied == s.applied+1:
+		// The server also shows a commit whose wait for a synchronous standby was interrupted.
+		// Another commit waits until the standby has both.
+		if _, err := c.Exec(ctx, s.sql.finish, applied, 0, nil); err != nil {
+			return err
+		}
 		s.applied++
 		return nil
 	}

@@ -139,6 +139,24 @@ func TestPostgres(t *testing.T) {
 	}
 }
 
+// A server with a synchronous standby shows a commit as soon as it stops waiting for the standby.
+// Such a write is not acknowledged, because a failover would lose it.
+func TestStandbyAway(t *testing.T) {
+	srv := pgtest.Start(t)
+	cfg := settings(srv.DSN())
+	cfg.Attempt, cfg.Patience = time.Second, 3*time.Second
+	s, _ := open(t, cfg)
+	w := &writer{s: s, want: storetest.Model{}}
+	w.puts(t, 3)
+	exec(t, admin(t, srv), "ALTER SYSTEM SET synchronous_standby_names = 'absent'")
+	if err := errors.Join(srv.Stop(syscall.SIGINT), srv.Run()); err != nil {
+		t.Fatal(err)
+	}
+	if err := w.put(); err == nil {
+		t.Error("a write that no standby has is acknowledged")
+	}
+}
+
 // The server of the tests does not wait for its disk.
 func BenchmarkPostgres(b *testing.B) {
 	cfg := settings(pgtest.Start(b).DSN())
