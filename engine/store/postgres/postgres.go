@@ -153,6 +153,13 @@ func (s *Store) load(ctx context.Context, c *pgx.Conn) (*core.Saved, error) {
 func (s *Store) PutAway(ctx context.Context) error {
 	err := s.do(ctx, "put away", func(ctx context.Context, c *pgx.Conn) error {
 		return pgx.BeginFunc(ctx, c, func(tx pgx.Tx) error {
+			var incarnation int64
+			if err := tx.QueryRow(ctx, s.sql.state).Scan(&incarnation, nil, nil); err != nil {
+				return err
+			}
+			if uint64(incarnation) != s.start.Incarnation {
+				return nil // an earlier attempt has succeeded, and another would drop the old tables
+			}
 			if _, err := tx.Exec(ctx, s.sql.putAway, pgx.QueryExecModeSimpleProtocol); err != nil {
 				return err
 			}

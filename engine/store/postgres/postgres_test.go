@@ -130,7 +130,7 @@ func TestPostgres(t *testing.T) {
 		f    func(*testing.T, *pgtest.Server)
 	}{
 		{"connection lost", connectionLost}, {"slow", slow}, {"full", full}, {"away", away}, {"taken over", takenOver}, {"damaged", damaged}, {"not allowed", notAllowed}, {"close", closes},
-		{"long load", longLoad},
+		{"long load", longLoad}, {"put away once", putAwayOnce},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			exec(t, admin(t, srv), "DROP SCHEMA IF EXISTS "+pgx.Identifier{schemaOf(owner)}.Sanitize()+" CASCADE")
@@ -295,6 +295,29 @@ func longLoad(t *testing.T, srv *pgtest.Server) {
 CREATE VIEW @pages AS SELECT * FROM @many WHERE (SELECT true FROM pg_sleep(0.6))`)
 	cfg.Attempt, cfg.Patience = 300*time.Millisecond, 10*time.Second
 	w.check(t, cfg)
+}
+
+// putAwayOnce: the connection is cut after every message of PutAway in turn. The copies are put
+// away once, so the old tables have them.
+func putAwayOnce(t *testing.T, srv *pgtest.Server) {
+	cfg := settings(srv.DSN())
+	cfg.Patience = 20 * time.Second
+	a := admin(t, srv)
+	count := "SELECT count(*) FROM " + pgx.Identifier{schemaOf(owner), "old_copies"}.Sanitize()
+	for cut := range 12 {
+		cfg.DSN = newProxy(t, srv, -1, cut)
+		s, _ := open(t, cfg)
+		w := &writer{s: s, want: storetest.Model{}}
+		w.puts(t, 3)
+		s.disconnect() // the next connection is the one that is cut
+		if err := s.PutAway(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		var n int
+		if err := a.QueryRow(t.Context(), count).Scan(&n); err != nil || n != len(w.want) {
+			t.Errorf("cut after message %d: %d old copies, want %d: %v", cut, n, len(w.want), err)
+		}
+	}
 }
 
 // full: a database without room is waited for, and fails the store when it stays so. Nothing
