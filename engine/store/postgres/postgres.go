@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -66,14 +65,7 @@ func Open(ctx context.Context, cfg Config) (*Store, store.Start, error) {
 	if err != nil {
 		return nil, store.Start{}, fmt.Errorf("open store of member %s: %w", cfg.Owner.Member, err)
 	}
-	for name, value := range map[string]string{
-		"application_name": "chainmail " + cfg.Owner.Member,
-		// The server also ends attempts that take too long, and soon notices when a member's host
-		// is gone. Otherwise it would keep the lock.
-		"statement_timeout": strconv.FormatInt(cfg.Attempt.Milliseconds(), 10), "tcp_keepalives_idle": "5", "tcp_keepalives_interval": "5", "tcp_keepalives_count": "3",
-	} {
-		dsn.RuntimeParams[name] = value
-	}
+	dsn.RuntimeParams["application_name"] = "chainmail " + cfg.Owner.Member
 	s := &Store{cfg: cfg, log: cfg.Logger.Named("store"), dsn: dsn, busy: make(chan struct{}, 1)}
 	s.sql = newStatements(cfg.Schema)
 	s.ctx, s.stop = context.WithCancel(context.Background())

@@ -130,7 +130,7 @@ func TestPostgres(t *testing.T) {
 		f    func(*testing.T, *pgtest.Server)
 	}{
 		{"connection lost", connectionLost}, {"slow", slow}, {"full", full}, {"away", away}, {"taken over", takenOver}, {"damaged", damaged}, {"not allowed", notAllowed}, {"close", closes},
-		{"long load", longLoad}, {"put away once", putAwayOnce},
+		{"long load", longLoad}, {"put away once", putAwayOnce}, {"pooler", pooler},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			exec(t, admin(t, srv), "DROP SCHEMA IF EXISTS "+pgx.Identifier{schemaOf(owner)}.Sanitize()+" CASCADE")
@@ -317,6 +317,18 @@ func putAwayOnce(t *testing.T, srv *pgtest.Server) {
 		if err := a.QueryRow(t.Context(), count).Scan(&n); err != nil || n != len(w.want) {
 			t.Errorf("cut after message %d: %d old copies, want %d: %v", cut, n, len(w.want), err)
 		}
+	}
+}
+
+// pooler: the limits of a session are set after it has begun. PgBouncer refuses a connection that
+// has them as parameters.
+func pooler(t *testing.T, srv *pgtest.Server) {
+	s, _ := open(t, settings(srv.DSN()))
+	const count = `SELECT count(*) FROM pg_settings WHERE source = 'session'
+AND (name = 'statement_timeout' AND setting = '5000' OR name LIKE 'tcp_keepalives_%')`
+	var n int
+	if err := s.conn.QueryRow(t.Context(), count).Scan(&n); err != nil || n != 4 {
+		t.Errorf("the session has set %d limits, want 4: %v", n, err)
 	}
 }
 

@@ -105,6 +105,9 @@ func (s *Store) connected(ctx context.Context) error {
 		return err
 	}
 	s.conn = conn
+	if _, err := conn.Exec(ctx, fmt.Sprintf(sessionLimits, s.cfg.Attempt.Milliseconds())); err != nil {
+		return err
+	}
 	var locked, standby, lax, unsynced bool
 	if err := conn.QueryRow(ctx, s.sql.session, lockOf(s.cfg.Schema)).Scan(&locked, &standby, &lax, &unsynced); err != nil {
 		return err
