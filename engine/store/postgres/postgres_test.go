@@ -130,7 +130,7 @@ func TestPostgres(t *testing.T) {
 		f    func(*testing.T, *pgtest.Server)
 	}{
 		{"connection lost", connectionLost}, {"slow", slow}, {"full", full}, {"away", away}, {"taken over", takenOver}, {"damaged", damaged}, {"not allowed", notAllowed}, {"close", closes},
-		{"long load", longLoad}, {"put away once", putAwayOnce}, {"pooler", pooler},
+		{"long load", longLoad}, {"put away once", putAwayOnce}, {"pooler", pooler}, {"plans", plans},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			exec(t, admin(t, srv), "DROP SCHEMA IF EXISTS "+pgx.Identifier{schemaOf(owner)}.Sanitize()+" CASCADE")
@@ -329,6 +329,19 @@ AND (name = 'statement_timeout' AND setting = '5000' OR name LIKE 'tcp_keepalive
 	var n int
 	if err := s.conn.QueryRow(t.Context(), count).Scan(&n); err != nil || n != 4 {
 		t.Errorf("the session has set %d limits, want 4: %v", n, err)
+	}
+}
+
+// plans: the server keeps no plan for finding rows. A plan that was made for a small table reads the
+// whole table, also after it has grown.
+func plans(t *testing.T, srv *pgtest.Server) {
+	s, _ := open(t, settings(srv.DSN()))
+	w := &writer{s: s, want: storetest.Model{}}
+	w.puts(t, 20)
+	const count = `SELECT sum(generic_plans), sum(custom_plans) FROM pg_prepared_statements WHERE cardinality(parameter_types) > 0`
+	var kept, fresh int
+	if err := s.conn.QueryRow(t.Context(), count).Scan(&kept, &fresh); err != nil || kept > 0 || fresh == 0 {
+		t.Errorf("%d statements have used a kept plan, and %d a new one: %v", kept, fresh, err)
 	}
 }
 

@@ -105,7 +105,7 @@ func (s *Store) connected(ctx context.Context) error {
 		return err
 	}
 	s.conn = conn
-	if _, err := conn.Exec(ctx, fmt.Sprintf(sessionLimits, s.cfg.Attempt.Milliseconds())); err != nil {
+	if _, err := conn.Exec(ctx, fmt.Sprintf(sessionSettings, s.cfg.Attempt.Milliseconds())); err != nil {
 		return err
 	}
 	var locked, standby, lax, unsynced bool
