@@ -82,6 +82,8 @@ func (s *Server) rights(r *http.Request) (has Right, may permissions, err error)
 			return Open, nil, problem("unauthorized", "%s needs a certificate for chainmail://%s/ROLE/ID, with the role client or admin, or of a member that has joined", asked(r), s.opt.Cluster)
 		}
 		return rolesMay[role], nil, nil
+	case r.TLS != nil && s.node.Revoked("", r.TLS.PeerCertificates) != nil:
+		return Open, nil, problem("unauthorized", "%s: the certificate is revoked", asked(r))
 	}
 	return Operate, nil, nil
 }

@@ -257,3 +257,13 @@ func TestRightsBeforeJoining(t *testing.T) {
 		}
 	}
 }
+
+// With tls.verify_role = false, every certificate may do everything, except a revoked one.
+func TestRevokedWithoutRoles(t *testing.T) {
+	g := newGate(t, Options{})
+	for id, want := range map[string]int{"other": http.StatusOK, "revoked": http.StatusUnauthorized} {
+		if got := g.send("POST", "/v1/changes", "chainmail://prod/member/"+id, ""); got != want {
+			t.Errorf("member %s is answered %d, not %d", id, got, want)
+		}
+	}
+}
