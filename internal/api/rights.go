@@ -104,19 +104,40 @@ func (s *Server) SetGrants(g Grants) {
 	s.running.Range(func(_, look any) bool { look.(func())(); return true })
 }
 
+// certificateEvery is how often the certificate of a running request is checked again. It may have
+// been revoked, or have expired.
+const certificateEvery = 2 * time.Second
+
 // watched returns a request that ends when its caller loses the right to it.
 func (s *Server) watched(r *http.Request, to route) (_ *http.Request, done func()) {
-	if len(*s.grants.Load()) == 0 {
+	certificate := s.opt.Allow == nil && r.TLS != nil && len(r.TLS.PeerCertificates) > 0
+	if len(*s.grants.Load()) == 0 && !certificate {
 		return r, func() {}
 	}
 	ctx, end := context.WithCancel(r.Context())
 	r = r.WithContext(ctx)
-	s.running.Store(r, func() {
+	look := func() {
 		if s.allowed(r, to) != nil {
 			end()
 		}
-	})
+	}
+	s.running.Store(r, look)
+	if certificate {
+		go every(ctx, certificateEvery, look)
+	}
 	return r, func() { s.running.Delete(r); end() }
+}
+
+// every calls f after each period, until ctx ends.
+func every(ctx context.Context, period time.Duration, f func()) {
+	for {
+		select {
+		case <-time.After(period):
+			f()
+		case <-ctx.Done():
+			return
+		}
+	}
 }
 
 // certified returns the role and the id in a request's certificate. They are empty if the

@@ -4,6 +4,8 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
+	"io"
+	"math/big"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -70,6 +72,7 @@ type gate struct {
 	t    *testing.T
 	node *chainmail.Node
 	s    *Server
+	list string // file of the revoked certificates
 	ran  string // pattern of the last route that ran and changes something
 }
 
@@ -83,7 +86,7 @@ func newGate(t *testing.T, opt Options) *gate {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { n.Close() })
-	g := &gate{t: t, node: n}
+	g := &gate{t: t, node: n, list: list}
 	real := routes
 	routes = slices.Clone(real)
 	for i, r := range routes {
@@ -265,5 +268,29 @@ func TestRevokedWithoutRoles(t *testing.T) {
 		if got := g.send("POST", "/v1/changes", "chainmail://prod/member/"+id, ""); got != want {
 			t.Errorf("member %s is answered %d, not %d", id, got, want)
 		}
+	}
+}
+
+// A watcher gets no more changes after its certificate was revoked.
+func TestFeedsEndWithTheCertificate(t *testing.T) {
+	g := newGate(t, Options{Cluster: "prod"})
+	uri := &url.URL{Scheme: "chainmail", Host: "prod", Path: "/client/a"}
+	c := &x509.Certificate{URIs: []*url.URL{uri}, SerialNumber: big.NewInt(7), NotAfter: time.Now().Add(time.Hour)}
+	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		r.TLS = &tls.ConnectionState{PeerCertificates: []*x509.Certificate{c}}
+		g.s.ServeHTTP(w, r)
+	}))
+	t.Cleanup(web.Close)
+	web.Client().Timeout = 20 * time.Second
+	feed, err := web.Client().Get(web.URL + "/v1/watch/kv/k")
+	if err != nil || feed.StatusCode != http.StatusOK {
+		t.Fatalf("%v, %v", feed, err)
+	}
+	defer feed.Body.Close()
+	if err := os.WriteFile(g.list, []byte("serial 7\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := io.Copy(io.Discard, feed.Body); err != nil { // waits for the end
+		t.Error(err)
 	}
 }
