@@ -174,3 +174,30 @@ func TestCloseWithWatchers(t *testing.T) {
 		}
 	})
 }
+
+// A watcher continues from the stamp that Get has returned. The key itself has a later stamp,
+// because it got a new owner, or because another watcher has begun its history.
+func TestWatchAfterGet(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{})
+		x := c.Client()
+		put(t, x, "moved", []byte("old"))
+		put(t, x, "watched", []byte("old"))
+		c.Kill(c.Owner("kv", "moved"))
+		c.Settle()
+		pulled(t, x.KV().Watch(t.Context(), "watched", ""))()
+		for _, key := range []string{"moved", "watched"} {
+			_, stamp, err := x.KV().Get(t.Context(), key)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if err := firstError(x.KV().Watch(within(t, time.Second), key, stamp)); !errors.Is(err, context.DeadlineExceeded) {
+				t.Fatalf("%s has not changed, and its watcher gets %v", key, err)
+			}
+			put(t, x, key, []byte("new"))
+			if e := pulled(t, x.KV().Watch(t.Context(), key, stamp))(); string(e.State) != "new" {
+				t.Errorf("the first event is %+v", e)
+			}
+		}
+	})
+}

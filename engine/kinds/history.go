@@ -320,7 +320,7 @@ func RunWatch(e *core.Execute) *core.Executed {
 		h.noteWatcher(x)
 		x.Body = now.append(nil)
 		return x
-	case !kept && from == e.Stamp:
+	case !kept && from == e.Stamp, (!kept || from.Less(h.since)) && lastWrite(e, from):
 		h, x.Waits = history{name: core.HistoryPrefix, since: from}, true
 		x.Changes = append(x.Changes, h.page())
 		return x
@@ -340,6 +340,23 @@ func RunWatch(e *core.Execute) *core.Executed {
 	}
 	x.Waits = len(events) == 0
 	return x
+}
+
+// lastWrite reports whether a stamp is that of the write that gave a built-in key its state. The
+// key itself may have a later stamp, for example from a new activation. Other types have several
+// pages, and a removed page leaves no stamp.
+func lastWrite(e *core.Execute, stamp core.Stamp) bool {
+	var page string
+	switch e.Key.Type {
+	case KV:
+		page = valuePage
+	case Counter:
+		page = countPage
+	default:
+		return false
+	}
+	p, ok := e.State.Get(page)
+	return ok && p.Stamp == stamp
 }
 
 // noteWatcher makes the history go on while it has the changes from now on.
