@@ -204,3 +204,25 @@ func TestFeedTaskStays(t *testing.T) {
 		t.Error("the feed has no task for the change")
 	}
 }
+
+// The states of a busy key fill their room before a collector comes. The watcher still gets an event
+// for each change.
+func TestFeedTakesChangesWithoutStates(t *testing.T) {
+	const writes = 2500
+	r := rand.New(rand.NewPCG(1, 2))
+	w := newWatchedKeys(t, "a")
+	f := Resume("", w.end())
+	for range writes {
+		w.write("a", core.Change{Name: "p", Data: make([]byte, 1<<10)})
+	}
+	for w.work(r) > 0 {
+	}
+	for seen := 0; seen < writes; {
+		x := w.ask(core.WatchMethod, f.Next())
+		all, err := f.Follow(x.Body)
+		if err != nil || len(x.Body) == 0 {
+			t.Fatalf("after %d changes: %s %v", seen, x.Text, err)
+		}
+		seen += len(all)
+	}
+}

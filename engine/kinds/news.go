@@ -109,7 +109,9 @@ func lacking(e *core.Execute, except uint64) bool {
 // add adds a change. data has the pages that it replaces.
 func (n *news) add(e *core.Execute, x *core.Executed, data []byte) {
 	name, most := n.changeName(n.next), uint64(newsBytes/len(e.Feeds))
-	if n.bytes+uint64(core.PageSize(name, data)) > most {
+	// Each further change needs room for an empty page.
+	reserved := min((newsMost-(n.next-n.first))*uint64(core.PageSize(name, nil)), most/2)
+	if n.bytes+uint64(core.PageSize(name, data))+reserved > most {
 		data = nil // the states before this one are lost, but not the fact that there were changes
 	}
 	size := uint64(core.PageSize(name, data))
