@@ -46,6 +46,16 @@ func MakeValue(b []byte) Value {
 	return Value{Content: Content{Base64: &s}}
 }
 
+// MakeMessage is MakeValue for the body of a request. JSON takes up to 6 bytes for a byte of text.
+// So a long text is sent as base64, or it might not fit into a body.
+func MakeMessage(b []byte) Value {
+	if len(b) <= maxBody/8 {
+		return MakeValue(b)
+	}
+	s := base64.StdEncoding.EncodeToString(b)
+	return Value{Content: Content{Base64: &s}}
+}
+
 // Bytes returns the value itself.
 func (v Content) Bytes() ([]byte, error) {
 	switch {

@@ -264,3 +264,17 @@ func TestRefusedRepeatStaysUnknown(t *testing.T) {
 		h.Close()
 	}
 }
+
+// The largest value fits into a request, also if it is a text that JSON has to escape.
+func TestLargestText(t *testing.T) {
+	c := NewClient([]string{serve(t, NewServer(devNode(t), Options{})).URL}, "", nil)
+	defer c.Close()
+	value := []byte(strings.Repeat("<", 1<<20))
+	stamp, err := c.Put(t.Context(), "k", value)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.CompareAndSwap(t.Context(), "k", stamp, value); err != nil {
+		t.Error(err)
+	}
+}

@@ -477,14 +477,14 @@ func (c *Client) Get(ctx context.Context, key string) ([]byte, string, error) {
 // Put sets a kv value and returns its stamp.
 func (c *Client) Put(ctx context.Context, key string, value []byte) (string, error) {
 	var v Value
-	err := c.Ask(ctx, "kv", key, "put", false, MakeValue(value), &v)
+	err := c.Ask(ctx, "kv", key, "put", false, MakeMessage(value), &v)
 	return v.Stamp, err
 }
 
 // CompareAndSwap sets a kv value if the current value has the stamp expect. An empty expect means
 // that there must be no value.
 func (c *Client) CompareAndSwap(ctx context.Context, key, expect string, value []byte) (string, error) {
-	in, out := MakeValue(value), Value{}
+	in, out := MakeMessage(value), Value{}
 	in.Expect = &expect
 	err := c.Ask(ctx, "kv", key, "cas", false, in, &out)
 	return out.Stamp, err

@@ -57,7 +57,7 @@ func Import(ctx context.Context, c *api.Client, list iter.Seq2[Row, error], prog
 func put(ctx context.Context, c *api.Client, r Row) error {
 	ctx, done := context.WithTimeout(ctx, putTimeout)
 	defer done()
-	return c.Do(ctx, http.MethodPost, api.ActorPath("kv", r.Key, "put"), api.MakeValue(r.Value), nil, true)
+	return c.Do(ctx, http.MethodPost, api.ActorPath("kv", r.Key, "put"), api.MakeMessage(r.Value), nil, true)
 }
 
 // Each returns the rows of a list one by one.
