@@ -406,7 +406,11 @@ func AskJSON(ctx context.Context, a Asker, t Registered, c Call) ([]byte, error)
 	if err != nil {
 		return nil, d.known(err)
 	}
-	return m.toJSON(out)
+	if out, err = m.toJSON(out); err != nil && !m.reads {
+		// Other codes would promise that nothing has changed.
+		err = &Error{CodeUnknown, fmt.Sprintf("%s of %s/%s took effect, but its answer cannot be written as JSON: %v; read what it changed", c.Method, d.name, c.Key, err)}
+	}
+	return out, err
 }
 
 // asked returns a method that is not a stream.

@@ -217,10 +217,14 @@ func (s *Server) ask(w http.ResponseWriter, r *http.Request) error {
 	}
 	out, err := actor.AskJSON(ctx, s.node, s.types[typ], actor.Call{Key: r.PathValue("key"), Method: name, Body: raw, RequestID: id.text, First: id.first, Drawn: id.brief})
 	var bad *actor.Error
-	if errors.As(err, &bad) { // an error in the call itself
+	switch {
+	case errors.As(err, &bad) && bad.Code == actor.CodeUnknown: // a repeat would get the same answer
+		p := problem("unknown-outcome", "%v", err)
+		p.Forgotten = true
+		return p
+	case bad != nil: // an error in the call itself
 		return problem("bad-request", "%v", err)
-	}
-	if err != nil {
+	case err != nil:
 		return err
 	}
 	return reply(w, http.StatusOK, json.RawMessage(out))

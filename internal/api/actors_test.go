@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -276,5 +277,26 @@ func TestLargestText(t *testing.T) {
 	}
 	if _, err := c.CompareAndSwap(t.Context(), "k", stamp, value); err != nil {
 		t.Error(err)
+	}
+}
+
+// A message takes effect before its answer becomes JSON. If that fails, the problem must not say
+// that nothing has happened.
+func TestAnswerWithoutJSON(t *testing.T) {
+	typ := actor.NewType("mean", actor.Options[struct{ N int }]{})
+	actor.Handle(typ, "add", func(_ context.Context, s *struct{ N int }, _ actor.None) (float64, error) {
+		s.N++
+		return math.Inf(1), nil
+	})
+	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, Types: []actor.Registered{typ}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { n.Close() })
+	c := NewClient([]string{serve(t, NewServer(n, Options{})).URL}, "", nil)
+	defer c.Close()
+	var p *Problem
+	if err := c.Ask(t.Context(), "mean", "k", "add", false, nil, nil); !errors.As(err, &p) || !p.UnknownOutcome || !p.Forgotten {
+		t.Errorf("the error is %#v", err)
 	}
 }
