@@ -169,3 +169,18 @@ func TestWatch(t *testing.T) {
 		}
 	}
 }
+
+// Keys are any bytes. An event has those that JSON would replace.
+func TestWatchAllAnyBytes(t *testing.T) {
+	c := NewClient([]string{serve(t, NewServer(devNode(t), Options{})).URL}, "", nil)
+	defer c.Close()
+	if _, err := c.Put(t.Context(), "k\xff", nil); err != nil {
+		t.Fatal(err)
+	}
+	for e, err := range c.WatchAll(t.Context(), "kv", "k", "") {
+		if text := e.event(); err != nil || !strings.Contains(text, `"key_base64":"a/8="`) {
+			t.Errorf("the event is %q, %v", text, err)
+		}
+		break
+	}
+}

@@ -17,7 +17,7 @@ import (
 
 // Watched is the state of a key after a change. The value is as in Item, and null if there is none.
 type Watched struct {
-	Key   string          `json:"key"`
+	Name
 	Token string          `json:"token"` // to continue after this change; "" if the present states of many keys are not complete yet
 	Value json.RawMessage `json:"value"`
 }
@@ -63,7 +63,7 @@ func (s *Server) follow(w http.ResponseWriter, r *http.Request, events func(ctx 
 	from := cmp.Or(r.Header.Get("Last-Event-ID"), r.URL.Query().Get("from"))
 	return s.feed(w, r, func(yield func(string, error) bool) {
 		for e, err := range events(ctx, typ, from) {
-			out := Watched{e.Key, e.Token, json.RawMessage("null")}
+			out := Watched{MakeName(e.Key), e.Token, json.RawMessage("null")}
 			if err == nil && !e.Deleted {
 				out.Value, err = s.itemValue(typ, chainmail.Item{Pages: e.State})
 			}

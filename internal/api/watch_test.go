@@ -15,7 +15,7 @@ type hanging struct{}
 func (hanging) RoundTrip(r *http.Request) (*http.Response, error) {
 	in, out := io.Pipe()
 	go func() {
-		event := Watched{Key: r.URL.Host + " from " + r.URL.Query().Get("from"), Token: "old", Value: []byte("1")}
+		event := Watched{Name: MakeName(r.URL.Host + " from " + r.URL.Query().Get("from")), Token: "old", Value: []byte("1")}
 		io.WriteString(out, event.event()+Watched{Token: "new"}.event())
 		<-r.Context().Done()
 		out.Close()
