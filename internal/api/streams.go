@@ -66,7 +66,8 @@ func (s *Server) feed(w http.ResponseWriter, r *http.Request, events iter.Seq2[s
 			breakOff(err)
 			return nil
 		}
-		if !send(text) { // the caller has disconnected
+		// After HEAD, the connection waits for the caller's next request.
+		if !send(text) || r.Method == http.MethodHead {
 			return nil
 		}
 		select {

@@ -84,7 +84,7 @@ func (s *Server) events(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	follow := r.URL.Query().Get("follow") != "false"
+	follow := r.URL.Query().Get("follow") != "false" && r.Method != http.MethodHead
 	if follow {
 		if err := s.enter(); err != nil {
 			return err

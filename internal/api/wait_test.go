@@ -64,3 +64,16 @@ func TestWaitsAreBounded(t *testing.T) {
 		t.Errorf("%d places are still taken", len(s.waits))
 	}
 }
+
+// HEAD of a feed ends, or the next request on its connection would wait forever.
+func TestHeadOfFeeds(t *testing.T) {
+	h := serve(t, NewServer(devNode(t), Options{}))
+	h.Client().Timeout = 10 * time.Second
+	for _, path := range []string{"/v1/events", "/v1/watch/kv/k", "/v1/watch/kv", "/livez"} {
+		resp, err := h.Client().Head(h.URL + path)
+		if err != nil || resp.StatusCode != http.StatusOK {
+			t.Fatalf("%s: %v, %v", path, resp, err)
+		}
+		resp.Body.Close()
+	}
+}
