@@ -9,7 +9,6 @@ import (
 	"iter"
 	"net/http"
 	"strings"
-	"time"
 
 	"chainmail/actor"
 )
@@ -38,7 +37,7 @@ func (s *Server) feed(w http.ResponseWriter, r *http.Request, events iter.Seq2[s
 		return err
 	}
 	defer s.exit()
-	feed := http.NewResponseController(w)
+	defer limitWrites(w)
 	began := false
 	send := func(text string) bool {
 		if !began {
@@ -46,9 +45,7 @@ func (s *Server) feed(w http.ResponseWriter, r *http.Request, events iter.Seq2[s
 			w.Header().Set("Cache-Control", "no-store")
 			began = true
 		}
-		feed.SetWriteDeadline(time.Now().Add(feedTimeout)) // not supported by the recorder in tests
-		_, err := io.WriteString(w, text)
-		return err == nil && feed.Flush() == nil
+		return flush(w, text)
 	}
 	breakOff := func(err error) {
 		text, _ := json.Marshal(problemOf(err)) // a problem can always be encoded

@@ -4,7 +4,9 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"net/http"
+	"strings"
 	"time"
 )
 
@@ -27,6 +29,22 @@ func (s *Server) enter() error {
 }
 
 func (s *Server) exit() { <-s.waits }
+
+// flush sends a part of a feed. It reports false if the caller has disconnected or is too slow. The
+// deadline is removed afterwards, because HTTP/2 ends a stream at its deadline even if it is quiet.
+func flush(w http.ResponseWriter, text string) bool {
+	limitWrites(w)
+	c := http.NewResponseController(w)
+	defer c.SetWriteDeadline(time.Time{})
+	_, err := io.WriteString(w, text)
+	return err == nil && c.Flush() == nil
+}
+
+// limitWrites gives the caller feedTimeout to receive what follows, such as the end of a feed. The
+// recorder in tests does not support that.
+func limitWrites(w http.ResponseWriter) {
+	http.NewResponseController(w).SetWriteDeadline(time.Now().Add(feedTimeout))
+}
 
 // indexHeader carries the index for the next blocking query.
 const indexHeader = "X-Cluster-Index"
@@ -93,21 +111,19 @@ func (s *Server) events(w http.ResponseWriter, r *http.Request) error {
 	}
 	w.Header().Set("Content-Type", "text/event-stream")
 	w.Header().Set("Cache-Control", "no-store")
-	flush := http.NewResponseController(w)
+	defer limitWrites(w)
 	for {
-		flush.SetWriteDeadline(time.Now().Add(feedTimeout)) // not supported by the recorder in tests
+		var text strings.Builder
 		list, more := s.node.Events(after)
 		for _, e := range list {
 			b, err := json.Marshal(e)
 			if err != nil {
 				return err
 			}
-			if _, err := fmt.Fprintf(w, "id: %d\ndata: %s\n\n", e.Seq, b); err != nil {
-				return nil // the caller has disconnected
-			}
+			fmt.Fprintf(&text, "id: %d\ndata: %s\n\n", e.Seq, b)
 			after = e.Seq
 		}
-		if err := flush.Flush(); err != nil || !follow {
+		if !flush(w, text.String()) || !follow {
 			return nil
 		}
 		select {

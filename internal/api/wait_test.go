@@ -1,11 +1,17 @@
 package api
 
 import (
+	"context"
+	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
+
+	"chainmail/chainmailtest"
+	"chainmail/internal/virtualtime"
 )
 
 // No request waits longer than MaxWait, and no body is larger than maxBody.
@@ -76,4 +82,47 @@ func TestHeadOfFeeds(t *testing.T) {
 		}
 		resp.Body.Close()
 	}
+}
+
+// pipeListener accepts the connections that are put into it.
+type pipeListener struct {
+	net.Listener
+	conns chan net.Conn
+}
+
+func (l pipeListener) Close() error { close(l.conns); return nil }
+
+func (l pipeListener) Addr() net.Addr { return &net.TCPAddr{} }
+
+func (l pipeListener) Accept() (net.Conn, error) {
+	if c, ok := <-l.conns; ok {
+		return c, nil
+	}
+	return nil, net.ErrClosed
+}
+
+// HTTP/2 ends a stream at its write deadline. That must not happen to a feed that is only quiet.
+func TestQuietFeedOverHTTP2(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		var h2 http.Protocols
+		h2.SetUnencryptedHTTP2(true)
+		s := NewServer(chainmailtest.New(t, chainmailtest.Options{Members: 1}).Node(0), Options{})
+		web, l := &http.Server{Handler: s, Protocols: &h2}, pipeListener{conns: make(chan net.Conn)}
+		go web.Serve(l)
+		defer web.Close()
+		c := http.Client{Transport: &http.Transport{Protocols: &h2, DialContext: func(context.Context, string, string) (net.Conn, error) {
+			near, far := net.Pipe()
+			l.conns <- far
+			return near, nil
+		}}}
+		feed, err := c.Get("http://localhost/v1/events")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer feed.Body.Close()
+		time.AfterFunc(2*feedTimeout, s.Close)
+		if _, err := io.Copy(io.Discard, feed.Body); err != nil {
+			t.Error(err)
+		}
+	})
 }
