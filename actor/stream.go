@@ -386,7 +386,7 @@ func collect[S, T, Resp any](d *def, ctx context.Context, state *S, f func(conte
 					}
 				}
 				if in.End {
-					if in.Err != "" {
+					if in.Code != 0 {
 						yield(zero, broken(in))
 					}
 					return

@@ -496,3 +496,13 @@ func TestErrorsNameTheMethod(t *testing.T) {
 		names("the body", <-bad, "Do of worker/k panicked")
 	})
 }
+
+// A handler does not take a broken stream for a whole one, even if the error has no text.
+func TestStreamBreaksWithoutText(t *testing.T) {
+	f := newFlow()
+	ctx, n := devNode(t, f.typ)
+	_, err := f.sum.Send(ctx, n, "k", func(yield func(int, error) bool) { _ = yield(1, nil) && yield(0, errors.New("")) })
+	if !errors.Is(err, chainmail.ErrFailed) {
+		t.Errorf("the sender gets %v", err)
+	}
+}
