@@ -51,7 +51,7 @@ func shared(w http.ResponseWriter, r *http.Request) (asked bool) {
 		return false
 	}
 	h.Set("Access-Control-Allow-Methods", "GET, POST, PUT")
-	h.Set("Access-Control-Allow-Headers", strings.Join([]string{"Authorization", "Content-Type", idHeader, ageHeader, briefHeader}, ", "))
+	h.Set("Access-Control-Allow-Headers", strings.Join([]string{"Authorization", "Content-Type", idHeader, ageHeader, briefHeader, lastEventHeader}, ", "))
 	w.WriteHeader(http.StatusNoContent)
 	return true
 }

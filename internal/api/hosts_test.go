@@ -86,7 +86,8 @@ func TestListedPagesReadAnswers(t *testing.T) {
 		if w.Code != x.status || x.may != (h.Get("Access-Control-Allow-Origin") == x.origin && x.origin != "") {
 			t.Errorf("%s of a page of %q: %d, %v", x.verb, x.origin, w.Code, h)
 		}
-		if allowed := h.Get("Access-Control-Allow-Headers"); (x.status == http.StatusNoContent) != strings.Contains(allowed, "Authorization, Content-Type, "+idHeader) {
+		if allowed := h.Get("Access-Control-Allow-Headers"); (x.status == http.StatusNoContent) != strings.Contains(allowed, "Authorization, Content-Type, "+idHeader) ||
+			allowed != "" && !strings.Contains(allowed, "Last-Event-ID") {
 			t.Errorf("%s of a page of %q may send the headers %q", x.verb, x.origin, allowed)
 		}
 	}

@@ -126,10 +126,23 @@ func (s *Server) restore(w http.ResponseWriter, r *http.Request) error {
 	}
 	close(keys)
 	wg.Wait()
-	if ctx.Err() != nil {
-		return context.Cause(ctx)
+	switch {
+	case ctx.Err() == nil:
+		return reply(w, http.StatusOK, out)
+	case q.Overwrite:
+		return partlyOverwritten(context.Cause(ctx))
 	}
-	return reply(w, http.StatusOK, out)
+	return context.Cause(ctx)
+}
+
+// partlyOverwritten returns the error of a restore that may have overwritten some keys. An error that
+// invites a repeat must say so, or the repeat would count as a first attempt. It could then
+// overwrite what was written in between.
+func partlyOverwritten(err error) error {
+	if s := problemOf(err).Status; s == http.StatusServiceUnavailable || s == http.StatusTooManyRequests {
+		return problem("unknown-outcome", "some keys may have been overwritten: %v", err)
+	}
+	return err
 }
 
 const (

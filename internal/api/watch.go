@@ -15,6 +15,9 @@ import (
 	"chainmail/actor"
 )
 
+// lastEventHeader carries the token with which a browser continues a feed.
+const lastEventHeader = "Last-Event-ID"
+
 // Watched is the state of a key after a change. The value is as in Item, and null if there is none.
 type Watched struct {
 	Name
@@ -60,7 +63,7 @@ func (s *Server) follow(w http.ResponseWriter, r *http.Request, events func(ctx 
 		case <-ctx.Done():
 		}
 	}()
-	from := cmp.Or(r.Header.Get("Last-Event-ID"), r.URL.Query().Get("from"))
+	from := cmp.Or(r.Header.Get(lastEventHeader), r.URL.Query().Get("from"))
 	return s.feed(w, r, func(yield func(string, error) bool) {
 		for e, err := range events(ctx, typ, from) {
 			out := Watched{MakeName(e.Key), e.Token, json.RawMessage("null")}
