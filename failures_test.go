@@ -563,3 +563,24 @@ func TestRestartWithoutLink(t *testing.T) {
 		})
 	}
 }
+
+// TestJoinPastSilentAddresses starts a member whose first addresses in RetryJoin do not answer, as
+// if their machines had no power. It must join at the others.
+func TestJoinPastSilentAddresses(t *testing.T) {
+	for _, silent := range [][]string{{"x"}, {"x", "y"}} {
+		t.Run(fmt.Sprint(silent), func(t *testing.T) {
+			virtualtime.Test(t, func(t *testing.T) {
+				g := newGroup(t)
+				g.three(joinFounders)
+				g.cut("d", true, silent...)
+				d := g.start("d", "d", func(c *chainmail.Config) {
+					for _, at := range silent {
+						c.RetryJoin = append(c.RetryJoin, chainmailtest.Address(at))
+					}
+					joinFounders(c)
+				})
+				g.until(30*time.Second, "the new member joins", d.Coordinator().Joined)
+			})
+		})
+	}
+}

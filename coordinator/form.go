@@ -222,12 +222,12 @@ const joinLimit = defaultRetry
 func (c *Coordinator) findCluster() {
 	var leader []string // a leader that lists this member and was refused by the gate
 	for c.raft.LastIndex() == 0 {
+		seeds, err := c.seeds(c.ctx)
+		peers, agree, formed := c.look(seeds.addrs)
 		ctx, done := context.WithTimeout(c.ctx, max(c.cfg.RetryInterval, joinLimit))
-		seeds, err := c.seeds(ctx)
-		peers, agree, formed := c.look(ctx, seeds.addrs)
 		switch {
-		case formed || len(leader) > 0:
-			if err := c.Join(ctx, append(leader, seeds.addrs...)); err != nil {
+		case len(formed) > 0 || len(leader) > 0:
+			if err := c.Join(ctx, append(formed, leader...)); err != nil {
 				c.notJoined.Store(&err)
 				if errors.Is(err, ErrClusterVersion) {
 					done()
@@ -288,16 +288,15 @@ func (c *Coordinator) waitFor(peers map[string]string, names []string, but strin
 }
 
 // look asks who is at the addresses to join: the ids and addresses of those that expect as many
-// first members as this one, this one's too, whether they see the same ones, and whether anybody
-// there is part of a cluster. Members of a cluster with another name do not count.
-func (c *Coordinator) look(ctx context.Context, addrs []string) (peers map[string]string, agree, formed bool) {
+// first members as this one, this one's too, whether they see the same ones, and the addresses of
+// those that are part of a cluster. Members of a cluster with another name do not count.
+func (c *Coordinator) look(addrs []string) (peers map[string]string, agree bool, formed []string) {
 	sees := map[string][]string{}
 	peers = map[string]string{c.cfg.Self.ID: c.cfg.Self.Address}
-	for _, addr := range addrs {
-		if addr == c.cfg.Self.Address {
-			continue
-		}
-		s, err := c.statusAt(ctx, addr)
+	addrs = slices.DeleteFunc(slices.Clone(addrs), func(a string) bool { return a == c.cfg.Self.Address })
+	answers, errs := c.statusOfSeeds(addrs)
+	for i, addr := range addrs {
+		s, err := answers[i], errs[i]
 		if err == nil && s.ClusterName != c.cfg.ClusterName {
 			err = fmt.Errorf("member %s belongs to cluster %q: %w", s.Member, s.ClusterName, ErrWrongCluster)
 		}
@@ -314,7 +313,9 @@ func (c *Coordinator) look(ctx context.Context, addrs []string) (peers map[strin
 		if s.Expects == c.cfg.BootstrapExpect && s.Member != c.cfg.Self.ID {
 			peers[s.Member], sees[s.Member] = addr, s.Sees
 		}
-		formed = formed || s.HasState
+		if s.HasState {
+			formed = append(formed, addr)
+		}
 	}
 	mine := sorted(peers)
 	c.sees.Store(&mine)
@@ -323,6 +324,25 @@ func (c *Coordinator) look(ctx context.Context, addrs []string) (peers map[strin
 		agree = agree && slices.Equal(others, mine)
 	}
 	return peers, agree, formed
+}
+
+// statusOfSeeds asks for the status at all addresses at the same time, because a silent one would
+// use up the time of the others. It stops waiting when a member names a leader.
+func (c *local) statusOfSeeds(addrs []string) ([]Status, []error) {
+	ctx, done := context.WithTimeout(c.ctx, max(c.cfg.RetryInterval, joinLimit))
+	defer done()
+	answers, errs := make([]Status, len(addrs)), make([]error, len(addrs))
+	var wg sync.WaitGroup
+	for i, addr := range addrs {
+		wg.Go(func() {
+			answers[i], errs[i] = c.statusAt(ctx, addr)
+			if s := answers[i]; s.ClusterName == c.cfg.ClusterName && s.HasState && s.LeaderAddr != "" {
+				done()
+			}
+		})
+	}
+	wg.Wait()
+	return answers, errs
 }
 
 func sorted(m map[string]string) []string {

@@ -85,7 +85,7 @@ func TestNoClusterOfDisagreement(t *testing.T) {
 	})
 	for range 5 {
 		for _, m := range c.members {
-			if _, agree, formed := m.look(c.ctx, m.cfg.RetryJoin); agree || formed {
+			if _, agree, formed := m.look(m.cfg.RetryJoin); agree || len(formed) > 0 {
 				t.Errorf("%s: agreed %v, formed %v", m.id, agree, formed)
 			}
 		}
