@@ -23,6 +23,7 @@ type leader struct {
 	votes      votes
 	alone      alone
 	succession succession
+	readIn     uint64    // the last term in which this member has applied the entries of earlier leaders
 	notReady   uint64    // the revision that waits for reports
 	refusedAt  uint64    // the revision at which removing absent members was refused
 	forgot     time.Time // when it last tried to forget a standby
@@ -64,8 +65,23 @@ func (c *leader) lead() {
 			c.health.fresh()
 			c.log.Info("leading", "member", c.cfg.Self.ID)
 		}
-		c.moveOn(since)
+		if c.hasReadLog() {
+			c.moveOn(since)
+		}
 	}
+}
+
+// hasReadLog waits until this leader has applied the entries of earlier leaders, and reports
+// whether it has. Until then its placement may be that of an old snapshot, while Raft's servers are
+// the newest. The leader would remove voters that have joined since.
+func (c *leader) hasReadLog() bool {
+	if term := c.raft.CurrentTerm(); term != c.readIn {
+		if _, err := c.newest(); err != nil {
+			return false
+		}
+		c.readIn = term
+	}
+	return true
 }
 
 func (c *leader) moveOn(since time.Time) {

@@ -276,3 +276,40 @@ func TestEntryAfterSnapshotTwice(t *testing.T) {
 		}
 	}
 }
+
+// TestLeaderWithOldSnapshot restarts all members from snapshots that do not list the newest voters.
+// The new leader must not take them for servers that have never registered.
+func TestLeaderWithOldSnapshot(t *testing.T) {
+	c, dir := newCluster(t), t.TempDir()
+	start := func(ids ...string) {
+		for _, id := range ids {
+			c.start(id, func(cfg *Config) { cfg.DataDir, cfg.RetryJoin = filepath.Join(dir, id), addrs("a", "b", "c") })
+		}
+	}
+	start("a", "b", "c")
+	if err := c.members["a"].Bootstrap(voters("a", "b", "c"), false); err != nil {
+		t.Fatal(err)
+	}
+	c.placed("a", "b", "c")
+	for _, m := range c.members {
+		if err := m.raft.Snapshot().Error(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	start("d", "e")
+	c.eventually("d and e register", func() bool { return len(c.leaderPlacement().Members) == 5 })
+	c.submit(c.leader(), ChangeRequest{Add: []string{"d", "e"}})
+	c.placed(names(5)...)
+	c.eventually("five votes", func() bool { return len(c.votes()) == 5 })
+	for _, m := range c.members {
+		m.kill()
+	}
+
+	start("a", "b", "c")
+	c.eventually("d and e are marked down", func() bool {
+		return c.isDown("d") && c.isDown("e") || len(c.votes()) < 5
+	})
+	if votes := c.votes(); len(votes) != 5 {
+		t.Errorf("after the restart, the voters are %v", votes)
+	}
+}
