@@ -584,3 +584,21 @@ func TestJoinPastSilentAddresses(t *testing.T) {
 		})
 	}
 }
+
+// TestNewMemberWithoutLink adds a member while another one does not get the log. That one must keep
+// the new member's address.
+func TestNewMemberWithoutLink(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		g := newGroup(t)
+		leader, away, _ := g.three(joinFounders)
+		g.cut(away, true, leader)
+		ctx, done := context.WithTimeout(t.Context(), time.Minute)
+		defer done()
+		if err := g.start("d", "d", joinFounders).Enter(ctx); err != nil {
+			t.Fatal(err)
+		}
+		writeAll(t, g.nodes[away], 10*time.Second)
+		time.Sleep(2 * time.Minute)
+		writeAll(t, g.nodes[away], 10*time.Second)
+	})
+}

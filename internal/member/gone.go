@@ -24,9 +24,8 @@ func (f *follower) forgetGone() {
 		case <-f.ctx.Done():
 			return
 		}
-		p := f.Coordinator.Placement()
 		for id := range *f.places.Load() {
-			if _, listed := p.Member(id); listed || p.ClusterID == "" {
+			if f.lists(id) { // not only the own log, which stands still without a link to the leader
 				delete(since, id)
 				continue
 			}
