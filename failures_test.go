@@ -602,3 +602,24 @@ func TestNewMemberWithoutLink(t *testing.T) {
 		writeAll(t, g.nodes[away], 10*time.Second)
 	})
 }
+
+// TestDiskWasSlowLongAgo makes two writes of a member slow, with a quiet time after each. A write that
+// hangs later must be noticed as soon as on any other disk.
+func TestDiskWasSlowLongAgo(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		var d disks
+		c := chainmailtest.New(t, chainmailtest.Options{Durable: true, Config: d.use})
+		n := c.Node(0)
+		for i := range 3 {
+			goOn := d.hang(n, "copies")
+			go c.Node(1).KV().Put(t.Context(), fmt.Sprint("k", i), nil)
+			time.Sleep(2 * time.Second)
+			if !hangs(t, n) {
+				t.Errorf("after %d slow writes long ago, a write that hangs is not noticed", i)
+			}
+			time.Sleep(2 * time.Second)
+			goOn()
+			time.Sleep(time.Minute)
+		}
+	})
+}

@@ -88,6 +88,7 @@ func (s *stalls) patience(loop bool) time.Duration {
 func (g *guard) lookForStall(s *stalls) error {
 	what, looks, loop := g.Watch.Look()
 	took := time.Duration(looks) * lookEach
+	s.slow.Age(time.Now())
 	if took < s.took && !s.loop {
 		s.slow.Add(time.Now(), s.took)
 	}

@@ -192,6 +192,7 @@ func (d *Detector) lose(now time.Time, p *peer) {
 func (d *Detector) wake(now time.Time) {
 	late := now.Sub(d.ran) - d.cfg.Every
 	d.ran = now
+	d.late.Age(now)
 	if late <= d.cfg.Every/4 {
 		return
 	}

@@ -299,3 +299,17 @@ func FuzzReport(f *testing.F) {
 		}
 	})
 }
+
+// TestSlowLongAgo: a member whose machine was slow waits less again when it no longer is.
+func TestSlowLongAgo(t *testing.T) {
+	g := newGroup(3)
+	g.run(time.Second, nil)
+	for range 3 {
+		g.now = g.now.Add(4 * time.Second)
+		g.run(2*every, nil)
+	}
+	g.run(time.Minute, nil)
+	g.cut[[2]string{"b", "a"}] = true
+	g.run(1500*time.Millisecond, nil)
+	g.want(t, "{[[a b]] []}", "a")
+}

@@ -12,11 +12,16 @@ type Worst struct {
 // worstFor is the minimum time for which a duration is remembered.
 const worstFor = 15 * time.Second
 
-// Add records a duration.
-func (w *Worst) Add(now time.Time, d time.Duration) {
+// Age forgets old durations. A caller that calls Add only rarely must call Age regularly.
+func (w *Worst) Age(now time.Time) {
 	if now.Sub(w.began) > worstFor {
 		w.before, w.now, w.began = w.now, [2]time.Duration{}, now
 	}
+}
+
+// Add records a duration.
+func (w *Worst) Add(now time.Time, d time.Duration) {
+	w.Age(now)
 	switch {
 	case d > w.now[0]:
 		w.now = [2]time.Duration{d, w.now[0]}
