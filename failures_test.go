@@ -623,3 +623,21 @@ func TestDiskWasSlowLongAgo(t *testing.T) {
 		}
 	})
 }
+
+// TestLeaveAfterRestart tells a member to leave before it has read its log again.
+func TestLeaveAfterRestart(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		g := newGroup(t)
+		set := func(c *chainmail.Config) { joinFounders(c); c.Store = chainmail.StoreBolt }
+		leader, id, _ := g.three(set)
+		g.kill(id)
+		ctx, done := context.WithTimeout(t.Context(), time.Minute)
+		defer done()
+		if err := g.start(id, id, set).Leave(ctx); err != nil {
+			t.Fatal(err)
+		}
+		if p := g.nodes[leader].Coordinator().Placement(); p.Places(id) {
+			t.Errorf("%s is still on the ring: %s", id, p)
+		}
+	})
+}

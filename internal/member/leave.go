@@ -142,9 +142,20 @@ func (l *leaver) Leave(ctx context.Context, opts ...ChangeOption) error {
 		if l.ctx.Err() != nil { // a closed node has an old placement
 			return l.leftOrClosed()
 		}
-		p := l.Coordinator.Placement()
+		p := l.latest()
 		if !l.Coordinator.Joined() {
 			return fmt.Errorf("leave as member %s: %w; stop it instead", l.ID, ErrNoCluster)
+		}
+		if !l.listedBy(p) { // after a start, the placement is empty or old
+			select {
+			case <-time.After(lookEvery):
+				continue
+			case <-l.registrar.removed:
+				return nil
+			case <-ctx.Done():
+				l.Host.Interrupt()
+				return fmt.Errorf("leave as member %s: %w; the log does not list this start yet", l.ID, ctx.Err())
+			}
 		}
 		if !membership.In(p.Target, l.ID) {
 			break
