@@ -641,3 +641,26 @@ func TestLeaveAfterRestart(t *testing.T) {
 		}
 	})
 }
+
+// TestCloseLeaderWhoseLogHangs closes the only voter while it cannot write Raft's log. Close must
+// not wait for the entry that says that the member stops.
+func TestCloseLeaderWhoseLogHangs(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		var d disks
+		g := newGroup(t)
+		n := g.start("a", "a", func(c *chainmail.Config) { c.BootstrapExpect = 1; d.use(0, c) })
+		if err := g.start("b", "b", joinFounders).Enter(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		goOn := d.hang(n, "Raft")
+		closed := make(chan error, 1)
+		go func() { closed <- n.Close() }()
+		select {
+		case <-closed:
+		case <-time.After(12 * time.Second):
+			t.Error("Close does not return")
+		}
+		goOn()
+		time.Sleep(time.Minute) // what was left behind ends
+	})
+}

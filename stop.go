@@ -33,17 +33,20 @@ func (n *Node) close(orderly bool) error {
 		return n.closeErr
 	}
 	defer close(n.closed)
-	if orderly && n.self != nil {
-		n.self.Yield()
-	}
-	n.stop()
 	done := make(chan error, 1)
-	go func() { done <- n.closeParts() }()
+	go func() {
+		if orderly && n.self != nil {
+			n.self.Yield() // on the leader, this waits for a write to Raft's log, which may hang
+		}
+		n.stop()
+		done <- n.closeParts()
+	}()
 	limit := time.NewTimer(closeLimit)
 	defer limit.Stop()
 	select {
 	case n.closeErr = <-done:
 	case <-limit.C:
+		n.stop()
 		if n.transport != nil {
 			n.transport.Silence(true)
 		}
