@@ -664,3 +664,23 @@ func TestCloseLeaderWhoseLogHangs(t *testing.T) {
 		time.Sleep(time.Minute) // what was left behind ends
 	})
 }
+
+// TestRemovedMemberIsNotGone removes a dead member. The metric of gone members must not count it
+// any longer.
+func TestRemovedMemberIsNotGone(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{Members: 4})
+		c.Kill(3)
+		time.Sleep(10 * time.Second)
+		if is := gauge(t, c.Node(0), "chainmail_members_gone"); is != 1 {
+			t.Errorf("with a dead member, the metric is %v", is)
+		}
+		c.Remove(3)
+		time.Sleep(10 * time.Second)
+		for i := range 3 {
+			if is := gauge(t, c.Node(i), "chainmail_members_gone"); is != 0 {
+				t.Errorf("after its removal, the metric of m%d is %v", i, is)
+			}
+		}
+	})
+}

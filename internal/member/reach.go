@@ -1,6 +1,7 @@
 package member
 
 import (
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -78,6 +79,9 @@ func (r *reach) watch(p *membership.Placement) {
 		r.d.SetAway(away)
 		r.d.Watch(now, p.Revision, ids)
 		r.members = ids
+		left := func(id string, _ bool) bool { return !slices.Contains(ids, id) }
+		maps.DeleteFunc(r.gone, left)
+		maps.DeleteFunc(r.apart, left)
 	})
 	r.Transport.Watch(ids)
 }
