@@ -684,3 +684,19 @@ func TestRemovedMemberIsNotGone(t *testing.T) {
 		}
 	})
 }
+
+// TestLostMemberIsRemoved declares the copies of a dead member lost. The leader must remove it after
+// RemoveDownAfter, like any other member that is down.
+func TestLostMemberIsRemoved(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		g := newGroup(t)
+		leader, dead, _ := g.three(func(c *chainmail.Config) { joinFounders(c); c.Membership.RemoveDownAfter = time.Minute })
+		n := g.nodes[leader]
+		g.kill(dead)
+		g.until(10*time.Second, "it is down", func() bool { m, _ := n.Coordinator().Placement().Member(dead); return m.Down })
+		if _, err := n.DeclareLost(t.Context(), coordinator.LossRequest{Members: []string{dead}, Why: "fire"}); err != nil {
+			t.Fatal(err)
+		}
+		g.until(2*time.Minute, "it is removed", func() bool { return !n.Coordinator().Placement().Places(dead) })
+	})
+}

@@ -15,10 +15,14 @@ const joinPatience = 10
 
 // gone reports whether a member has been down for so long that the cluster continues without it.
 func (c *leader) gone(m membership.Member, joins bool) bool {
-	if joins {
-		return c.health.down(m.ID, joinPatience*c.cfg.DownAfter)
+	down := c.health.down
+	if m.Incarnation == 0 { // its copies were declared lost, so Config.Peers does not watch it
+		down = c.health.silentFor
 	}
-	return c.cfg.RemoveDownAfter > 0 && c.health.down(m.ID, c.cfg.RemoveDownAfter)
+	if joins {
+		return down(m.ID, joinPatience*c.cfg.DownAfter)
+	}
+	return c.cfg.RemoveDownAfter > 0 && down(m.ID, c.cfg.RemoveDownAfter)
 }
 
 // goOn lets the cluster continue without members that are gone. It retargets the running change,

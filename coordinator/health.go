@@ -161,3 +161,11 @@ func (h *health) down(id string, d time.Duration) bool {
 	since, ok := h.silent[id]
 	return ok && time.Since(since) >= d
 }
+
+// silentFor reports whether a member has not answered Raft's heartbeats for at least d.
+func (h *health) silentFor(id string, d time.Duration) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	since, ok := h.silent[id]
+	return ok && time.Since(since) >= d
+}
