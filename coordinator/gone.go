@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"chainmail/coordinator/membership"
@@ -15,6 +16,9 @@ const joinPatience = 10
 
 // gone reports whether a member has been down for so long that the cluster continues without it.
 func (c *leader) gone(m membership.Member, joins bool) bool {
+	if slices.ContainsFunc(c.Placement().Pins, func(x membership.Pin) bool { return x.Member == m.ID }) {
+		return false // the log would refuse to remove it, and other dead members would wait behind it
+	}
 	down := c.health.down
 	if m.Incarnation == 0 { // its copies were declared lost, so Config.Peers does not watch it
 		down = c.health.silentFor

@@ -68,3 +68,31 @@ func TestStandbyRemoved(t *testing.T) {
 		return !listed && !c.hasServer("d")
 	})
 }
+
+// TestVirtualRemovePastPinned kills two members. The first one cannot be removed, because it holds
+// pinned keys. The second one must be removed anyway.
+func TestVirtualRemovePastPinned(t *testing.T) {
+	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
+		for _, id := range names(5) {
+			c.start(id, func(cfg *Config) {
+				production(cfg)
+				cfg.RemoveDownAfter, cfg.Types = time.Minute, []membership.Type{{Name: "local", Replicas: membership.Pinned}}
+			})
+		}
+		if err := c.members["a"].Bootstrap(voters(names(5)...), false); err != nil {
+			c.t.Fatal(err)
+		}
+		c.placed(names(5)...)
+		if err := c.members["a"].ReportPins(c.ctx, []membership.Pin{{Member: "a", Type: "local", Keys: 1}}); err != nil {
+			c.t.Fatal(err)
+		}
+		for _, id := range []string{"a", "b"} {
+			c.members[id].kill()
+			c.forget(id)
+			c.pass(90 * time.Second)
+		}
+		if p := c.leaderPlacement(); !membership.In(p.Target, "a") || membership.In(p.Target, "b") {
+			c.t.Errorf("a must stay, and b must go: %s", p)
+		}
+	})
+}
