@@ -14,11 +14,22 @@ import (
 // joined. Nothing depends on its copies yet, but no other change can begin before this one ends.
 const joinPatience = 10
 
-// gone reports whether a member has been down for so long that the cluster continues without it.
+// gone reports whether the cluster continues without a member. It does not if the member holds
+// pinned keys: the log would refuse that, and other dead members would wait behind it.
 func (c *leader) gone(m membership.Member, joins bool) bool {
-	if slices.ContainsFunc(c.Placement().Pins, func(x membership.Pin) bool { return x.Member == m.ID }) {
-		return false // the log would refuse to remove it, and other dead members would wait behind it
+	if !c.downForLong(m, joins) {
+		return false
 	}
+	p := c.Placement()
+	pinned := slices.ContainsFunc(p.Pins, func(x membership.Pin) bool { return x.Member == m.ID })
+	if pinned && c.spared[m.ID] != p.Revision {
+		c.spared[m.ID] = p.Revision
+		c.log.Warn("a member that is down is not removed, because it holds pinned keys: start it, or remove it with --drop-pinned", "member", m.ID)
+	}
+	return !pinned
+}
+
+func (c *leader) downForLong(m membership.Member, joins bool) bool {
 	down := c.health.down
 	if m.Incarnation == 0 { // its copies were declared lost, so Config.Peers does not watch it
 		down = c.health.silentFor

@@ -27,6 +27,8 @@ type leader struct {
 	notReady   uint64    // the revision that waits for reports
 	refusedAt  uint64    // the revision at which removing absent members was refused
 	forgot     time.Time // when it last tried to forget a standby
+
+	spared map[string]uint64 // members with pinned keys that are down, and the revision of the last warning
 }
 
 // lead is the leader's loop. Its actions depend only on the placement and on what it observes now,
@@ -63,6 +65,7 @@ func (c *leader) lead() {
 			since = time.Now()
 			c.votes = votes{}
 			c.health.fresh()
+			c.spared = map[string]uint64{}
 			c.log.Info("leading", "member", c.cfg.Self.ID)
 		}
 		if c.hasReadLog() {
