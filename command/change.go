@@ -232,7 +232,7 @@ func (c *cli) apply(ctx context.Context, q coordinator.ChangeRequest, wait bool)
 		if err == nil {
 			err = preflight(p)
 		}
-		if err != nil && q.Key == "" { // with a key, the change may already exist, and only the log knows
+		if err != nil && !submitted(ctx, cl, q.Key) { // a repeat returns the change that exists
 			return err
 		}
 		for _, x := range p.Checks {
@@ -255,6 +255,19 @@ func (c *cli) apply(ctx context.Context, q coordinator.ChangeRequest, wait bool)
 		return c.print(ch, func(w io.Writer) { fmt.Fprintln(w, ch.ID) })
 	}
 	return c.watch(ctx, ch.ID)
+}
+
+// submitted reports whether the log has a change with an idempotency key.
+func submitted(ctx context.Context, cl *api.Client, key string) bool {
+	if key == "" {
+		return false
+	}
+	if _, err := cl.CurrentStatus(ctx); err != nil { // the member catches up with the leader
+		return false
+	}
+	p, err := cl.Placement(ctx)
+	same := func(ch membership.Change) bool { return ch.Key == key }
+	return err == nil && slices.ContainsFunc(p.Changes(), same)
 }
 
 // removed returns the members that a change removes. A change that replaces the running one also
