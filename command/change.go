@@ -245,6 +245,8 @@ func (c *cli) apply(ctx context.Context, q coordinator.ChangeRequest, wait bool)
 				return err
 			}
 		}
+		ctx, done := c.afterConfirm(ctx)
+		defer done()
 		ch, err = cl.Submit(ctx, q)
 		return err
 	})
@@ -469,6 +471,8 @@ func (c *cli) steerCmd(what, short string) *cobra.Command {
 					return err
 				}
 			}
+			ctx, done := c.afterConfirm(ctx)
+			defer done()
 			ch, err := cl.Steer(ctx, p.ID, what)
 			if err != nil {
 				return err

@@ -2,6 +2,8 @@ package command
 
 import (
 	"bytes"
+	"io"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -33,5 +35,50 @@ func TestKeyDoesNotSkipChecks(t *testing.T) {
 		if again := s.do(first); again != id {
 			t.Errorf("the repeat of change %s returns %s", id, again)
 		}
+	})
+}
+
+// slowPerson needs a minute to type a word.
+type slowPerson struct {
+	word  io.Reader
+	ready bool
+}
+
+func (p *slowPerson) Read(b []byte) (int, error) {
+	if !p.ready {
+		time.Sleep(time.Minute) // virtual time
+		p.ready = true
+	}
+	return p.word.Read(b)
+}
+
+// punctual refuses requests whose time is up, as a real transport does.
+type punctual struct{ http.RoundTripper }
+
+func (p punctual) RoundTrip(r *http.Request) (*http.Response, error) {
+	if err := r.Context().Err(); err != nil {
+		return nil, err
+	}
+	return p.RoundTripper.RoundTrip(r)
+}
+
+// The time that a person needs to confirm does not count for the timeout.
+func TestSlowConfirmation(t *testing.T) {
+	now := time.Now()
+	virtualtime.Test(t, func(t *testing.T) {
+		time.Sleep(time.Until(now)) // as in TestStuckChange
+		s := &scene{t: t, Cluster: chainmailtest.New(t, chainmailtest.Options{Members: 4})}
+		s.fill(100 << 10)
+		s.do("cluster limits --rate 1KiB") // so that the change still runs when it is aborted
+		confirm := func(line, word string) string {
+			var out, talk bytes.Buffer
+			in := &slowPerson{word: strings.NewReader(word + "\n")}
+			c := &cli{name: "cluster", in: in, terminal: true, out: &out, talk: &talk, inside: punctual{s}}
+			if c.run(t.Context(), strings.Fields(line+" --http-addr inside://localhost")) != exitOK {
+				t.Fatalf("%s: %s", line, &talk)
+			}
+			return strings.TrimSpace(out.String())
+		}
+		confirm("change abort", confirm("change apply --remove m3 --detach", "m3"))
 	})
 }

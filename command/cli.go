@@ -38,6 +38,7 @@ type cli struct {
 	in        io.Reader
 	out, talk io.Writer         // stdout for data, stderr for messages
 	inside    http.RoundTripper // answers requests to inside://HOST; only tests set it
+	terminal  bool              // in counts as a terminal; only tests set it
 
 	advice                *regexp.Regexp // matches "cluster" and the name of a command
 	addrs                 []string
@@ -215,7 +216,7 @@ func (c *cli) confirm(what, word string) error {
 	if c.yes {
 		return nil
 	}
-	if !isTTY(c.in) {
+	if !c.terminal && !isTTY(c.in) {
 		return usage("%s: add --yes, because there is no terminal to ask on", what)
 	}
 	fmt.Fprintf(c.talk, "%s. Type %s to continue: ", what, word)
@@ -225,6 +226,12 @@ func (c *cli) confirm(what, word string) error {
 		return fail(exitFailed, "", "not confirmed")
 	}
 	return nil
+}
+
+// afterConfirm returns a context with a new timeout. A person may need longer than the timeout to
+// read the question and to answer it.
+func (c *cli) afterConfirm(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.WithoutCancel(ctx), c.timeout)
 }
 
 func (c *cli) versionCmd() *cobra.Command {

@@ -71,8 +71,7 @@ func (c *cli) declareLost(ctx context.Context, cl *api.Client, q coordinator.Los
 		return err
 	}
 	q.ExpectVersion = p.Version
-	// The user may have taken longer than the timeout to read the plan.
-	ctx, done := context.WithTimeout(context.WithoutCancel(ctx), c.timeout)
+	ctx, done := c.afterConfirm(ctx)
 	defer done()
 	l, err := cl.DeclareLost(ctx, q)
 	if err != nil {

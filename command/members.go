@@ -179,6 +179,8 @@ func (c *cli) leaveCmd() *cobra.Command {
 			if err := c.confirm("Member "+s.Member+" will leave its cluster", s.Member); err != nil {
 				return err
 			}
+			ctx, done := c.afterConfirm(ctx)
+			defer done()
 			p, err := cl.Placement(ctx)
 			if err != nil {
 				return err

@@ -31,6 +31,8 @@ func (c *cli) upgradeCmd() *cobra.Command {
 						return err
 					}
 				}
+				ctx, done := c.afterConfirm(ctx)
+				defer done()
 				if u, err = cl.FinalizeUpgrade(ctx); err != nil {
 					return err
 				}
