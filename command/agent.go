@@ -44,8 +44,9 @@ type agent struct {
 	tokens   tokenFile // used only by run, once the agent has started
 	valid    atomic.Pointer[api.Grants]
 	stopOnce sync.Once
-	leave    chan bool // the API was asked to leave; true: pinned keys may be lost. Capacity 1: one request is enough
-	lifeline io.Reader // if not nil, the agent stops when it ends
+	leave    chan bool      // the API was asked to leave; true: pinned keys may be lost. Capacity 1: one request is enough
+	hangUps  chan os.Signal // SIGHUP. Capacity 1: one reload is enough for several
+	lifeline io.Reader      // if not nil, the agent stops when it ends
 	raftSink *prometheus.Registry
 
 	adapt func(*chainmail.Config) // see Run
@@ -114,6 +115,11 @@ const whenMended = "start it again when that is mended"
 
 // run runs the member until it is told to stop, leaves, is removed, or fails.
 func (a *agent) run(ctx context.Context) error {
+	// Without a handler, SIGHUP ends the process. So it is handled from before the start until after
+	// the stop.
+	a.hangUps = make(chan os.Signal, 1)
+	signal.Notify(a.hangUps, syscall.SIGHUP)
+	defer signal.Stop(a.hangUps)
 	limitMemory(a.cfg.Memory)
 	defer limitMemory(0)
 	if err := a.start(ctx); err != nil {
@@ -124,7 +130,7 @@ func (a *agent) run(ctx context.Context) error {
 	defer told()
 	go a.notifyReady(telling)
 	signals := make(chan os.Signal, 2)
-	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	defer signal.Stop(signals)
 	look := time.NewTicker(tokensEvery)
 	defer look.Stop()
@@ -134,12 +140,10 @@ func (a *agent) run(ctx context.Context) error {
 	}
 	for {
 		select {
+		case <-a.hangUps:
+			a.reload(ctx)
+			a.readTokens(true)
 		case s := <-signals:
-			if s == syscall.SIGHUP {
-				a.reload(ctx)
-				a.readTokens(true)
-				continue
-			}
 			a.log.Info("stopping", "signal", s.String())
 			if !a.cfg.LeaveOnTerminate {
 				signal.Reset(os.Interrupt, syscall.SIGTERM) // a second signal ends the process immediately
@@ -173,23 +177,13 @@ func (a *agent) wasRemoved() error {
 // goAway leaves the cluster within leave_timeout. A second signal stops the member immediately. If
 // something was left behind, goAway returns an error.
 func (a *agent) goAway(ctx context.Context, signals <-chan os.Signal, dropPinned bool) error {
-	ctx, done := context.WithTimeout(ctx, a.cfg.LeaveTimeout)
-	defer done()
-	go func() {
-		select {
-		case <-signals:
-			a.log.Warn("second signal: stopping immediately", "member", a.node.ID())
-			done()
-		case <-ctx.Done():
-		}
-	}()
 	a.log.Info("leaving the cluster", "member", a.node.ID(), "timeout", a.cfg.LeaveTimeout.String())
 	a.api.Leaving()
 	var opts []chainmail.ChangeOption
 	if dropPinned {
 		opts = append(opts, chainmail.DropPinned())
 	}
-	err := a.node.Leave(ctx, opts...)
+	err := a.handOver(ctx, signals, opts)
 	if errors.Is(err, chainmail.ErrPinned) {
 		return fail(exitFailed, "start it again, or: cluster leave --drop-pinned", "stopped without leaving: %w", err)
 	}
@@ -202,6 +196,32 @@ func (a *agent) goAway(ctx context.Context, signals <-chan os.Signal, dropPinned
 	}
 	a.log.Info("left the cluster", "member", a.node.ID())
 	return nil
+}
+
+// handOver calls Node.Leave. The member serves meanwhile, so it still reads its configuration and
+// its tokens again.
+func (a *agent) handOver(ctx context.Context, signals <-chan os.Signal, opts []chainmail.ChangeOption) error {
+	ctx, done := context.WithTimeout(ctx, a.cfg.LeaveTimeout)
+	defer done()
+	left := make(chan error, 1)
+	go func() { left <- a.node.Leave(ctx, opts...) }()
+	look := time.NewTicker(tokensEvery)
+	defer look.Stop()
+	for {
+		select {
+		case err := <-left:
+			return err
+		case <-signals:
+			a.log.Warn("second signal: stopping immediately", "member", a.node.ID())
+			done()
+			return <-left
+		case <-a.hangUps:
+			a.reload(ctx)
+			a.readTokens(true)
+		case <-look.C:
+			a.readTokens(false)
+		}
+	}
 }
 
 func (a *agent) start(ctx context.Context) error {
