@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -50,6 +51,8 @@ type agent struct {
 	raftSink *prometheus.Registry
 
 	adapt func(*chainmail.Config) // see Run
+	// keep sets the limits that adapt has changed in a configuration that was read again.
+	keep func(*chainmail.Config)
 }
 
 func (c *cli) agentCmd() *cobra.Command {
@@ -249,8 +252,14 @@ func (a *agent) start(ctx context.Context) error {
 	a.cfg.Node.Logger = logging.Slog(a.log)
 	a.cfg.Node.Version = version
 	a.cfg.Node.BeforeGoing = func(context.Context) { a.stopHTTP() }
+	read := a.cfg.Node
 	if a.adapt != nil {
 		a.adapt(&a.cfg.Node)
+	}
+	chosen := a.cfg.Node
+	a.keep = func(c *chainmail.Config) {
+		copyChanged(&c.Limits, read.Limits, chosen.Limits)
+		copyChanged(&c.Transfer, read.Transfer, chosen.Transfer)
 	}
 	a.bridgeRaftMetrics()
 	if a.node, err = chainmail.Start(ctx, a.cfg.Node); err != nil {
@@ -311,6 +320,7 @@ func (a *agent) reload(ctx context.Context) {
 	if len(fixed) > 0 {
 		a.log.Warn("these settings have changed in the configuration, but not at this member: restart it", "settings", strings.Join(fixed, ", "))
 	}
+	a.keep(&next.Node)
 	a.log.SetLevel(next.LogLevel)
 	limitMemory(next.Memory)
 	a.callers.setLimit(next.HTTPConnections, descriptors())
@@ -328,6 +338,16 @@ func (a *agent) reload(ctx context.Context) {
 		a.cfg.Node.Transfer = next.Node.Transfer
 	}
 	a.log.Info("configuration read again", "log_level", next.LogLevel.String())
+}
+
+// copyChanged copies the fields of the struct after that differ from those of before.
+func copyChanged[T comparable](to *T, before, after T) {
+	b, a := reflect.ValueOf(before), reflect.ValueOf(after)
+	for i := range a.NumField() {
+		if !a.Field(i).Equal(b.Field(i)) {
+			reflect.ValueOf(to).Elem().Field(i).Set(a.Field(i))
+		}
+	}
 }
 
 // bridgeRaftMetrics passes the metrics of hashicorp/raft to Prometheus. They never expire, because

@@ -80,7 +80,8 @@ func usage(format string, args ...any) error { return fail(exitUsage, "", format
 func Main(types ...actor.Registered) { os.Exit(Run(nil, types...)) }
 
 // Run is like Main, but returns the exit code. If the command runs a member, configure may first change
-// its configuration, for example to add interceptors or traces. It may be nil.
+// its configuration, for example to add interceptors or traces. It may be nil. Limits that it
+// changes stay when SIGHUP reads the configuration again.
 func Run(configure func(*chainmail.Config), types ...actor.Registered) int {
 	name := strings.TrimSuffix(filepath.Base(os.Args[0]), ".exe")
 	c := &cli{name: name, types: types, adapt: configure, in: os.Stdin, out: os.Stdout, talk: os.Stderr}

@@ -88,3 +88,22 @@ func TestHangUpWhileLeaving(t *testing.T) {
 	}
 	log.wait(t, "left the cluster")
 }
+
+// SIGHUP applies the limits of the file, except those that the program has set.
+func TestHangUpKeepsLimitsOfTheProgram(t *testing.T) {
+	log := adapted(t, "server {\n bootstrap_expect = 1\n}\n", func(c *chainmail.Config) {
+		c.Limits.State, c.Transfer.Rate = 6<<20, 1<<20
+	})
+	addr := log.wait(t, ` http=(\S+)`)[1]
+	if code, out := ask(t, "status", "--wait-ready", "--timeout=1m", "--http-addr", addr); code == exitGaveUp {
+		t.Fatal(out)
+	}
+	hangUp(t)
+	if said := log.wait(t, "limits have changed.*|read again")[0]; said != "read again" {
+		t.Error(said)
+	}
+	log.wait(t, "read again")
+	if _, out := ask(t, "limits", "--http-addr", addr); !strings.Contains(out, "1MiB/s") {
+		t.Errorf("the transfer limits are now: %s", out)
+	}
+}
