@@ -138,6 +138,7 @@ func (c *cli) ask(ctx context.Context, f func(ctx context.Context, cl *api.Clien
 	defer cl.Close()
 	ctx, done := context.WithTimeout(ctx, c.timeout)
 	defer done()
+	cl.SkipSilent(ctx)
 	return f(ctx, cl)
 }
 
@@ -157,6 +158,7 @@ func (c *cli) open(ctx context.Context) (cl *api.Client, until context.Context, 
 		return nil, nil, nil, err
 	}
 	until, stop := interruptible(ctx)
+	cl.SkipSilent(until)
 	return cl, until, func() { stop(); cl.Close() }, nil
 }
 

@@ -116,6 +116,35 @@ func (c *Client) Scheme() string {
 	return "http://"
 }
 
+// firstWait is how long SkipSilent waits for one endpoint.
+const firstWait = time.Second
+
+// SkipSilent moves the first endpoints to the end of the list, until one answers. The system of a
+// frozen member still accepts connections, so a request to it would take all of its time.
+func (c *Client) SkipSilent(ctx context.Context) {
+	bases := c.Endpoints()
+	if len(bases) < 2 {
+		return
+	}
+	wait := firstWait
+	if end, bounded := ctx.Deadline(); bounded {
+		wait = min(wait, time.Until(end)/time.Duration(len(bases)+1)) // leaves time for the request
+	}
+	for _, base := range bases {
+		try, done := context.WithTimeout(ctx, wait)
+		resp, err := c.send(try, http.MethodGet, base, base+"/livez", nil, nil)
+		if err == nil { // any answer will do
+			io.Copy(io.Discard, resp.Body) // keeps the connection usable
+			resp.Body.Close()
+		}
+		done()
+		if err == nil {
+			return
+		}
+		c.failed(base)
+	}
+}
+
 // failed moves an endpoint to the end of the list, if it is still the first.
 func (c *Client) failed(base string) {
 	c.mu.Lock()

@@ -1,0 +1,38 @@
+package command
+
+import (
+	"net"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// frozen returns the address of a member whose system accepts connections, but which answers
+// nothing.
+func frozen(t *testing.T) string {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { l.Close() })
+	return l.Addr().String()
+}
+
+// If the first member does not answer, the next one is asked.
+func TestNextMemberIsAsked(t *testing.T) {
+	addr, _ := agentOf(t, "")
+	if code, out := ask(t, "status", "--wait-ready", "--timeout=1m", "--http-addr", addr); code != exitOK {
+		t.Fatal(out)
+	}
+	file := filepath.Join(t.TempDir(), "all.snap")
+	for _, x := range []struct{ first, line string }{
+		{"127.0.0.1:1", "events"},
+		{frozen(t), "kv put k v"},
+		{frozen(t), "snapshot save " + file},
+	} {
+		code, out := ask(t, append(strings.Fields(x.line), "--http-addr", x.first+","+addr)...)
+		if code != exitOK {
+			t.Fatalf("%s: code %d, %s", x.line, code, out)
+		}
+	}
+}
