@@ -1,10 +1,13 @@
 package command
 
 import (
+	"context"
+	"io"
 	"net"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 )
 
 // frozen returns the address of a member whose system accepts connections, but which answers
@@ -33,6 +36,19 @@ func TestNextMemberIsAsked(t *testing.T) {
 		code, out := ask(t, append(strings.Fields(x.line), "--http-addr", x.first+","+addr)...)
 		if code != exitOK {
 			t.Fatalf("%s: code %d, %s", x.line, code, out)
+		}
+	}
+}
+
+// A nightly backup must fail if its member does not answer. It must not wait forever.
+func TestSnapshotOfFrozenMember(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "all.snap")
+	for _, what := range []string{"save", "restore"} {
+		ctx, done := context.WithTimeout(t.Context(), 20*time.Second)
+		defer done()
+		args := []string{"snapshot", what, file, "--timeout", "100ms", "--http-addr", frozen(t)}
+		if code := run(ctx, args, nil, io.Discard, io.Discard); code != exitNoLeader || ctx.Err() != nil {
+			t.Fatalf("%s: code %d, %v", what, code, ctx.Err())
 		}
 	}
 }

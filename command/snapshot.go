@@ -135,6 +135,14 @@ func replaceFile(path string, write func(f *os.File) error) error {
 	return err
 }
 
+// placement asks for the placement within the timeout. The commands for snapshots have no timeout
+// as a whole, so they would wait forever for a member that is frozen.
+func (c *cli) placement(ctx context.Context, cl *api.Client) (membership.Placement, error) {
+	ctx, done := context.WithTimeout(ctx, c.timeout)
+	defer done()
+	return cl.Placement(ctx)
+}
+
 // saver writes a snapshot.
 type saver struct {
 	*cli
@@ -150,10 +158,12 @@ func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only 
 	// A member that has just started, or that does not reach the others, may not know all types.
 	// Without a leader there are no new ones.
 	var why *api.Problem
-	if _, err := s.client.CurrentStatus(ctx); err != nil && !(errors.As(err, &why) && codeOf(why) == exitNoLeader) {
+	first, done := context.WithTimeout(ctx, s.timeout)
+	defer done()
+	if _, err := s.client.CurrentStatus(first); err != nil && !(errors.As(err, &why) && codeOf(why) == exitNoLeader) {
 		return err
 	}
-	p, err := s.client.Placement(ctx)
+	p, err := s.placement(ctx, s.client)
 	if err != nil {
 		return err
 	}
@@ -301,7 +311,7 @@ func (c *cli) snapshotRestoreCmd() *cobra.Command {
 		}
 		defer done()
 		began := time.Now()
-		p, err := cl.Placement(ctx)
+		p, err := c.placement(ctx, cl)
 		if err != nil {
 			return err
 		}

@@ -74,7 +74,7 @@ func TestSnapshotNeedsCluster(t *testing.T) {
 	defer s.Close()
 	h := httptest.NewServer(s)
 	defer h.Close()
-	if code, out := ask(t, "snapshot", "save", filepath.Join(t.TempDir(), "x"), "--http-addr", h.URL); code != exitNoLeader || !strings.Contains(out, "knows no cluster") {
+	if code, out := ask(t, "snapshot", "save", filepath.Join(t.TempDir(), "x"), "--timeout=2s", "--http-addr", h.URL); code != exitNoLeader || !strings.Contains(out, "knows no cluster") {
 		t.Errorf("code %d, %s", code, out)
 	}
 }
