@@ -6,6 +6,7 @@ import (
 	"net"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -49,6 +50,23 @@ func TestSnapshotOfFrozenMember(t *testing.T) {
 		args := []string{"snapshot", what, file, "--timeout", "100ms", "--http-addr", frozen(t)}
 		if code := run(ctx, args, nil, io.Discard, io.Discard); code != exitNoLeader || ctx.Err() != nil {
 			t.Fatalf("%s: code %d, %v", what, code, ctx.Err())
+		}
+	}
+}
+
+// fullDisk is an output that cannot be written.
+type fullDisk struct{}
+
+func (fullDisk) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
+
+// Exit code 2 promises that nothing was sent. So it is wrong for a command that fails afterwards.
+func TestFailureIsNotWrongUsage(t *testing.T) {
+	addr, _ := agentOf(t, "")
+	for _, line := range []string{"status --wait-ready", "counter add n"} {
+		var talk strings.Builder
+		args := append(strings.Fields(line), "--timeout=1m", "--http-addr", addr)
+		if code := run(t.Context(), args, nil, fullDisk{}, &talk); code != exitFailed {
+			t.Errorf("%s: code %d, %s", line, code, &talk)
 		}
 	}
 }

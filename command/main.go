@@ -69,6 +69,11 @@ type exitError struct {
 func (e *exitError) Error() string { return e.err.Error() }
 func (e *exitError) Unwrap() error { return e.err }
 
+// runError is any error of a command that has begun to run. It is not one of cobra or pflag.
+type runError struct{ error }
+
+func (e runError) Unwrap() error { return e.error }
+
 func fail(code int, next, format string, args ...any) error {
 	return &exitError{code, next, fmt.Errorf(format, args...)}
 }
@@ -109,8 +114,17 @@ func (c *cli) run(ctx context.Context, args []string) int {
 }
 
 // plain improves cobra's errors. A command names the arguments that it takes, not only their
-// number. A command group refuses unknown subcommands.
+// number. A command group refuses unknown subcommands. A command marks its own errors, so that
+// they are not taken for wrong usage.
 func plain(cmd *cobra.Command) {
+	if run := cmd.RunE; run != nil {
+		cmd.RunE = func(cmd *cobra.Command, args []string) error {
+			if err := run(cmd, args); err != nil {
+				return runError{err}
+			}
+			return nil
+		}
+	}
 	if cmd.HasParent() && !cmd.Runnable() {
 		cmd.RunE = func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
@@ -184,6 +198,8 @@ func (c *cli) explain(cmd *cobra.Command, err error) int {
 		code, why, next = exitNoLeader, "no endpoint of "+strings.Join(c.addrs, ", ")+" answers", "start an agent, or set --http-addr"
 	case errors.Is(err, context.Canceled):
 		code = exitDetached
+	case errors.As(err, new(runError)):
+		code = exitFailed
 	default:
 		code = exitUsage // errors of cobra and pflag
 		if names := strings.Fields(similar); len(names) > 0 {
