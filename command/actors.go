@@ -217,9 +217,9 @@ func (c *cli) kvExportCmd() *cobra.Command {
 	var prefix, file string
 	cmd := &cobra.Command{Use: "export", Short: "Write all keys and values, one JSON object for each line", Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error {
 		c.defaultTimeout(cmd, bulkTimeout)
-		export := func(out io.Writer) error {
+		export := func(ctx context.Context, out io.Writer) error {
 			e, n := json.NewEncoder(out), 0
-			err := c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
+			err := c.ask(ctx, func(ctx context.Context, cl *api.Client) error {
 				return cl.Each(ctx, "kv", prefix, func(it api.Item) error {
 					var v api.Value
 					if err := json.Unmarshal(it.Value, &v); err != nil {
@@ -235,9 +235,11 @@ func (c *cli) kvExportCmd() *cobra.Command {
 			return err
 		}
 		if file == "" {
-			return export(c.out)
+			return export(cmd.Context(), c.out)
 		}
-		return replaceFile(file, func(f *os.File) error { return export(f) })
+		ctx, done := interruptible(cmd.Context()) // so that the unfinished file is removed
+		defer done()
+		return replaceFile(file, func(f *os.File) error { return export(ctx, f) })
 	}}
 	cmd.Flags().StringVar(&prefix, "prefix", "", "only keys with this prefix")
 	cmd.Flags().StringVar(&file, "output", "", "output file; default: standard output")

@@ -4,6 +4,10 @@ import (
 	"context"
 	"io"
 	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/signal"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -67,6 +71,25 @@ func TestFailureIsNotWrongUsage(t *testing.T) {
 		args := append(strings.Fields(line), "--timeout=1m", "--http-addr", addr)
 		if code := run(t.Context(), args, nil, fullDisk{}, &talk); code != exitFailed {
 			t.Errorf("%s: code %d, %s", line, code, &talk)
+		}
+	}
+}
+
+// An interrupt ends a command with exit code 130, and leaves no half of a file.
+func TestInterrupt(t *testing.T) {
+	signals := make(chan os.Signal, 1)
+	signal.Notify(signals, os.Interrupt) // the test must survive a command that does not handle it
+	defer signal.Stop(signals)
+	h := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		syscall.Kill(os.Getpid(), syscall.SIGINT)
+		<-r.Context().Done()
+	}))
+	defer h.Close()
+	for _, line := range []string{"snapshot save", "kv export --output"} {
+		dir := t.TempDir()
+		code, out := ask(t, append(strings.Fields(line), filepath.Join(dir, "x"), "--http-addr", h.URL)...)
+		if files, _ := os.ReadDir(dir); code != exitDetached || len(files) > 0 {
+			t.Fatalf("%s: code %d, files %v, %s", line, code, files, out)
 		}
 	}
 }

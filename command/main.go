@@ -192,12 +192,12 @@ func (c *cli) explain(cmd *cobra.Command, err error) int {
 		}
 	case errors.As(err, &p):
 		code, why, next = codeOf(p), p.Code, p.Hint
+	case errors.Is(err, context.Canceled): // an interrupted request also counts as not answered
+		code = exitDetached
 	case api.CertificateRefused(err):
 		code, why, next = exitNoLeader, "the API accepts only callers with a certificate of its CA", "set --cert-file and --key-file, or CLUSTER_CERT_FILE and CLUSTER_KEY_FILE"
 	case errors.Is(err, api.ErrNoEndpoint):
 		code, why, next = exitNoLeader, "no endpoint of "+strings.Join(c.addrs, ", ")+" answers", "start an agent, or set --http-addr"
-	case errors.Is(err, context.Canceled):
-		code = exitDetached
 	case errors.As(err, new(runError)):
 		code = exitFailed
 	default:
