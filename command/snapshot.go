@@ -73,6 +73,7 @@ func (c *cli) snapshotSaveCmd() *cobra.Command {
 		head := snapshot.Head{ID: coordinator.NewKey(), Began: time.Now().UTC()}
 		var base *snapshot.Chain
 		if since != "" {
+			since = followLink(since)
 			var err error
 			if base, err = snapshot.Open(since); err != nil {
 				return fail(exitUsage, "name a snapshot that verify accepts", "%w", err)
@@ -109,6 +110,21 @@ func (c *cli) snapshotSaveCmd() *cobra.Command {
 	cmd.Flags().BoolVar(&overwrite, "overwrite", false, "replace the file if it exists")
 	cmd.Flags().StringSliceVar(&only, "type", nil, "only keys of this type; may be repeated")
 	return cmd
+}
+
+// followLink returns the file in the same folder to which a link leads. It returns other paths
+// unchanged. A link such as "latest" will lead to another snapshot tomorrow.
+func followLink(path string) string {
+	file, err := filepath.EvalSymlinks(path)
+	if err != nil {
+		return path
+	}
+	here, errHere := os.Stat(filepath.Dir(path))
+	there, errThere := os.Stat(filepath.Dir(file))
+	if errHere != nil || errThere != nil || !os.SameFile(here, there) {
+		return path
+	}
+	return filepath.Join(filepath.Dir(path), filepath.Base(file))
 }
 
 // replaceFile writes a file under another name first, so that an interrupted command leaves no file

@@ -78,3 +78,28 @@ func TestSnapshotNeedsCluster(t *testing.T) {
 		t.Errorf("code %d, %s", code, out)
 	}
 }
+
+// A snapshot that is based on a link needs the file to which the link leads now.
+func TestSnapshotSinceLink(t *testing.T) {
+	cluster := dev(t)
+	t.Chdir(t.TempDir())
+	step := func(code int, line string) {
+		t.Helper()
+		if got, out, talk := cluster(strings.Fields(line)...); got != code {
+			t.Fatalf("%s: code %d, want %d\n%s%s", line, got, code, out, talk)
+		}
+	}
+	latest := func(file string) {
+		os.Remove("latest")
+		if err := os.Symlink(file, "latest"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	step(exitOK, "kv put a 1")
+	step(exitOK, "snapshot save monday")
+	latest("monday")
+	step(exitUsage, "snapshot save monday --since latest --overwrite")
+	step(exitOK, "snapshot save tuesday --since latest")
+	latest("tuesday")
+	step(exitOK, "snapshot verify tuesday")
+}
