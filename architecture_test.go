@@ -6,6 +6,7 @@ import (
 	"path"
 	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -54,7 +55,7 @@ var direction = []struct{ pkg, not, why string }{
 }
 
 // allowed has the exceptions from direction, by package.
-var allowed = map[string]string{"./internal/boltfile": "./internal/parallel"}
+var allowed = map[string][]string{"./internal/boltfile": {"./internal/parallel", "./internal/dirsync"}}
 
 func TestImports(t *testing.T) {
 	deps := map[string][]string{}
@@ -69,7 +70,7 @@ func TestImports(t *testing.T) {
 		}
 		for _, dep := range deps[d.pkg] {
 			banned := dep == d.not || strings.HasPrefix(dep, strings.TrimSuffix(d.not, "/")+"/")
-			if banned && dep != d.pkg && dep != allowed[d.pkg] && !strings.HasPrefix(dep, "net/netip") {
+			if banned && dep != d.pkg && !slices.Contains(allowed[d.pkg], dep) && !strings.HasPrefix(dep, "net/netip") {
 				t.Errorf("%s imports %s: %s", d.pkg, dep, d.why)
 			}
 		}

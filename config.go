@@ -21,6 +21,7 @@ import (
 	"chainmail/engine/core"
 	"chainmail/engine/store"
 	"chainmail/internal/credentials"
+	"chainmail/internal/dirsync"
 	"chainmail/internal/logging"
 	"chainmail/internal/member"
 	"chainmail/internal/seam"
@@ -392,7 +393,7 @@ func (c *Config) nodeID() (string, error) {
 	if c.DataDir == "" {
 		return id, nil
 	}
-	if err := os.MkdirAll(c.DataDir, 0o700); err != nil {
+	if err := dirsync.MkdirAll(c.DataDir, 0o700); err != nil {
 		return "", err
 	}
 	path := filepath.Join(c.DataDir, nodeIDFile)
@@ -405,7 +406,7 @@ func (c *Config) nodeID() (string, error) {
 		return "", err
 	}
 	_, err = f.WriteString(id + "\n")
-	return id, errors.Join(err, f.Sync(), f.Close())
+	return id, errors.Join(err, f.Sync(), f.Close(), dirsync.Sync(c.DataDir))
 }
 
 // advertised returns the address at which other members reach this one. l is the member's listener.

@@ -19,6 +19,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/internal/api"
+	"chainmail/internal/dirsync"
 	"chainmail/internal/snapshot"
 )
 
@@ -144,6 +145,9 @@ func replaceFile(path string, write func(f *os.File) error) error {
 	}
 	if err == nil {
 		err = os.Rename(f.Name(), path)
+	}
+	if err == nil {
+		err = dirsync.Sync(filepath.Dir(path))
 	}
 	if errors.As(err, new(*os.PathError)) {
 		return fail(exitFailed, "make room, or write the file to another disk", "%w", err)

@@ -15,6 +15,8 @@ import (
 	"go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
 	"golang.org/x/sys/unix"
+
+	"chainmail/internal/dirsync"
 )
 
 // Errors of Check and Inspect. ErrForeign means that another program wrote the file. ErrDamaged
@@ -140,7 +142,7 @@ func openAgain(f *os.File, readOnly bool) (*bbolt.DB, error) {
 // it, so the file appears complete or not at all.
 func Create(path string, fill func(path string) error) error {
 	dir := filepath.Dir(path)
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := dirsync.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
 	fresh := path + ".new"

@@ -19,6 +19,7 @@ import (
 	"strings"
 	"time"
 
+	"chainmail/internal/dirsync"
 	"chainmail/transport"
 )
 
@@ -133,7 +134,8 @@ func Renew(file, caDir string, lifetime time.Duration) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(os.Chmod(next.Key, mode.Mode()), os.Rename(next.Key, files.Key), os.Rename(next.Cert, files.Cert))
+	return errors.Join(os.Chmod(next.Key, mode.Mode()), os.Rename(next.Key, files.Key), os.Rename(next.Cert, files.Cert),
+		dirsync.Sync(filepath.Dir(files.Key)))
 }
 
 func addHosts(c *x509.Certificate, hosts []string) {
@@ -185,7 +187,7 @@ func create(c *x509.Certificate, files Pair, ca *tls.Certificate) (Pair, error) 
 	if err != nil {
 		return files, err
 	}
-	if err := os.MkdirAll(filepath.Dir(files.Key), 0o755); err != nil {
+	if err := dirsync.MkdirAll(filepath.Dir(files.Key), 0o755); err != nil {
 		return files, err
 	}
 	if err := write(files.Key, "PRIVATE KEY", secret, 0o600); err != nil {
@@ -194,7 +196,7 @@ func create(c *x509.Certificate, files Pair, ca *tls.Certificate) (Pair, error) 
 	if err := write(files.Cert, "CERTIFICATE", cert, 0o644); err != nil {
 		return files, errors.Join(err, os.Remove(files.Key))
 	}
-	return files, nil
+	return files, dirsync.Sync(filepath.Dir(files.Key))
 }
 
 // write creates a file. If it fails, it leaves nothing behind.

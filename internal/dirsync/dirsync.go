@@ -1,0 +1,52 @@
+// Package dirsync makes the names of new files and directories survive a power failure. Syncing a
+// file saves only its content. Its name is part of the directory.
+package dirsync
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+)
+
+// syncFile is replaced by tests, because nothing shows whether a directory was synced.
+var syncFile = (*os.File).Sync
+
+// Sync saves the names in a directory. It does nothing if the file system cannot sync
+// directories, as some on the network, or if the directory may be written but not read.
+func Sync(dir string) error {
+	d, err := os.Open(dir)
+	if errors.Is(err, fs.ErrPermission) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	defer d.Close()
+	err = syncFile(d)
+	if errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) {
+		return nil
+	}
+	return err
+}
+
+// MkdirAll is like os.MkdirAll. It also saves the name of each directory that it creates.
+func MkdirAll(dir string, mode os.FileMode) error {
+	var parents []string
+	for d := filepath.Clean(dir); d != filepath.Dir(d); d = filepath.Dir(d) {
+		if _, err := os.Stat(d); !errors.Is(err, fs.ErrNotExist) {
+			break
+		}
+		parents = append(parents, filepath.Dir(d))
+	}
+	if err := os.MkdirAll(dir, mode); err != nil {
+		return err
+	}
+	for _, parent := range parents {
+		if err := Sync(parent); err != nil {
+			return err
+		}
+	}
+	return nil
+}
