@@ -397,16 +397,30 @@ func (c *Config) nodeID() (string, error) {
 		return "", err
 	}
 	path := filepath.Join(c.DataDir, nodeIDFile)
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
-	if errors.Is(err, os.ErrExist) {
-		old, err := os.ReadFile(path)
-		return strings.TrimSpace(string(old)), err
+	// The file is empty if an earlier start has failed to write it. That id was never used.
+	if old, err := savedID(path); old != "" || err != nil {
+		return old, err
 	}
+	// If two processes start together, both append their id and use the first one.
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return "", err
 	}
 	_, err = f.WriteString(id + "\n")
-	return id, errors.Join(err, f.Sync(), f.Close(), dirsync.Sync(c.DataDir))
+	if err := errors.Join(err, f.Sync(), f.Close(), dirsync.Sync(c.DataDir)); err != nil {
+		return "", err
+	}
+	return savedID(path)
+}
+
+// savedID returns the first line of the file with the member's id, or "" if there is none.
+func savedID(path string) (string, error) {
+	text, err := os.ReadFile(path)
+	if errors.Is(err, os.ErrNotExist) {
+		return "", nil
+	}
+	id, _, _ := strings.Cut(strings.TrimSpace(string(text)), "\n")
+	return strings.TrimSpace(id), err
 }
 
 // advertised returns the address at which other members reach this one. l is the member's listener.

@@ -391,3 +391,19 @@ func TestPlannedRestartsLogNoErrors(t *testing.T) {
 		t.Error(text)
 	}
 }
+
+// A full disk or a crash at the first start may leave an empty file for the id. The next start
+// fills it.
+func TestEmptyFileOfID(t *testing.T) {
+	c := Config{DataDir: t.TempDir()}
+	if err := os.WriteFile(filepath.Join(c.DataDir, nodeIDFile), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	id, err := c.nodeID()
+	if id == "" || err != nil {
+		t.Fatalf("the id is %q, %v", id, err)
+	}
+	if again, err := c.nodeID(); again != id || err != nil {
+		t.Errorf("the id was %q, and is now %q, %v", id, again, err)
+	}
+}
