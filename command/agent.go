@@ -2,6 +2,7 @@ package command
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"io"
 	"net"
@@ -266,15 +267,20 @@ func (a *agent) start(ctx context.Context) error {
 		l.Close()
 		return err
 	}
-	a.api = api.NewServer(a.node, api.Options{Grants: grants, Metrics: a.metricsHandler(), Leave: a.askedToLeave, Version: version,
-		Hosts: a.hosts(), Certificate: a.certificate(), Origins: a.cfg.Origins, Cluster: certifies(a.cfg.Node)})
-	a.http = a.httpServer(a.api)
-	if t := a.cfg.Node.TLS; t.CAFile != "" {
-		if l, err = secure(l, t, a.cfg.TokenFile != "", a.log); err != nil {
-			a.node.Close()
-			return err
-		}
+	set, err := a.credentials()
+	if err != nil {
+		l.Close()
+		a.node.Close()
+		return err
 	}
+	var certificate func() (*tls.Certificate, error)
+	if set != nil {
+		certificate = func() (*tls.Certificate, error) { return set.Certificate(), nil }
+		l = secure(l, set, a.cfg.TokenFile != "")
+	}
+	a.api = api.NewServer(a.node, api.Options{Grants: grants, Metrics: a.metricsHandler(), Leave: a.askedToLeave, Version: version,
+		Hosts: a.hosts(), Certificate: certificate, Origins: a.cfg.Origins, Cluster: certifies(a.cfg.Node)})
+	a.http = a.httpServer(a.api)
 	a.serving.Go(func() {
 		if err := a.http.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 			a.log.Error("http server ended", "error", err)

@@ -5,6 +5,8 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -20,10 +22,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
+
 	"chainmail/client"
 	"chainmail/internal/api"
 	"chainmail/internal/certs"
 	"chainmail/internal/config"
+	"chainmail/internal/credentials"
 )
 
 // lines collects the log of a running agent.
@@ -400,4 +405,26 @@ func TestCertificatesAreReadAgain(t *testing.T) {
 	log.wait(t, "stays in use")
 	install(1, "a-key.pem", "ca.pem")
 	valid(1)
+}
+
+// The API keeps its certificate if the files are replaced by those of another member.
+func TestAPIKeepsItsCertificate(t *testing.T) {
+	a := agentWithTLS(t, "")
+	admin, other := a.create("prod", "admin", "boss"), a.create("prod", "member", "b")
+	if err := errors.Join(os.Rename(other.Cert, a.member.Cert), os.Rename(other.Key, a.member.Key)); err != nil {
+		t.Fatal(err)
+	}
+	files := credentials.Files{CA: certs.CA(a.dir).Cert, Cert: admin.Cert, Key: admin.Key}
+	mine, err := credentials.Load(files, nil, hclog.NewNullLogger())
+	if err != nil {
+		t.Fatal(err)
+	}
+	conn, err := tls.Dial("tcp", a.addr, &tls.Config{RootCAs: mine.Roots(), Certificates: []tls.Certificate{*mine.Certificate()}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	if id := conn.ConnectionState().PeerCertificates[0].Subject.CommonName; id != "a" {
+		t.Errorf("the API of member a shows the certificate of %s", id)
+	}
 }

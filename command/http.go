@@ -1,8 +1,10 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"net"
 	"net/http"
 	"os"
@@ -13,6 +15,7 @@ import (
 	"chainmail"
 	"chainmail/internal/api"
 	"chainmail/internal/credentials"
+	"chainmail/transport"
 )
 
 const (
@@ -80,16 +83,16 @@ func (a *agent) hosts() []string {
 	return out
 }
 
-// certificate returns a function that reads the member's certificate, or nil without TLS.
-func (a *agent) certificate() func() (*tls.Certificate, error) {
+// credentials returns the member's certificate and CAs, or nil without TLS. As at the cluster port,
+// the certificate of another member does not replace this member's own.
+func (a *agent) credentials() (*credentials.Set, error) {
 	t := a.cfg.Node.TLS
 	if t.CAFile == "" {
-		return nil
+		return nil, nil
 	}
-	return func() (*tls.Certificate, error) {
-		c, err := tls.LoadX509KeyPair(t.CertFile, t.KeyFile)
-		return &c, err
-	}
+	rule := transport.TLS{Cluster: cmp.Or(a.cfg.Node.ClusterName, transport.DefaultCluster), AnyRole: t.AnyRole}
+	mine := func(c *x509.Certificate) error { return rule.Check(c, a.node.ID()) }
+	return credentials.Load(credentials.Files{CA: t.CAFile, Cert: t.CertFile, Key: t.KeyFile}, mine, a.log)
 }
 
 // certifies returns the cluster name that callers' certificates must have, or "" if certificates
@@ -103,12 +106,7 @@ func certifies(c chainmail.Config) string {
 
 // secure wraps a listener in TLS. Callers need a certificate of the CA, unless tokens identify
 // them.
-func secure(l net.Listener, t chainmail.TLS, tokens bool, log hclog.Logger) (net.Listener, error) {
-	c, err := credentials.Load(credentials.Files{CA: t.CAFile, Cert: t.CertFile, Key: t.KeyFile}, nil, log)
-	if err != nil {
-		l.Close()
-		return nil, err
-	}
+func secure(l net.Listener, c *credentials.Set, tokens bool) net.Listener {
 	auth := tls.RequireAndVerifyClientCert
 	if tokens {
 		auth = tls.VerifyClientCertIfGiven
@@ -116,5 +114,5 @@ func secure(l net.Listener, t chainmail.TLS, tokens bool, log hclog.Logger) (net
 	return tls.NewListener(l, &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
 		return &tls.Config{MinVersion: tls.VersionTLS13, ClientAuth: auth, ClientCAs: c.Roots(), SessionTicketsDisabled: true, NextProtos: []string{"http/1.1"},
 			Certificates: []tls.Certificate{*c.Certificate()}}, nil
-	}}), nil
+	}})
 }

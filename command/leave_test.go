@@ -16,7 +16,19 @@ import (
 	"chainmail/actor/builtin"
 	"chainmail/internal/api"
 	"chainmail/internal/certs"
+	"chainmail/internal/credentials"
 )
+
+// withTLS wraps a listener as an agent without a token file does.
+func withTLS(t *testing.T, l net.Listener, x chainmail.TLS) net.Listener {
+	t.Helper()
+	files := credentials.Files{CA: x.CAFile, Cert: x.CertFile, Key: x.KeyFile}
+	set, err := credentials.Load(files, nil, hclog.NewNullLogger())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return secure(l, set, false)
+}
 
 // leave asks the other members over TLS whether the member has left. If none of them has an API, it
 // does not wait.
@@ -55,9 +67,7 @@ func TestLeaveWithTLS(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if l, err = secure(l, files("member", "b2"), false, hclog.NewNullLogger()); err != nil {
-		t.Fatal(err)
-	}
+	l = withTLS(t, l, files("member", "b2"))
 	s := api.NewServer(b, api.Options{Cluster: "prod", Leave: func(bool) { go b.Leave(ctx) }})
 	h := &http.Server{Handler: s}
 	go h.Serve(l)
@@ -104,9 +114,7 @@ func TestErrorsSayWhatToAdd(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if l, err = secure(l, chainmail.TLS{CAFile: certs.CA(dir).Cert, CertFile: p.Cert, KeyFile: p.Key}, false, hclog.NewNullLogger()); err != nil {
-		t.Fatal(err)
-	}
+	l = withTLS(t, l, chainmail.TLS{CAFile: certs.CA(dir).Cert, CertFile: p.Cert, KeyFile: p.Key})
 	h := &http.Server{Handler: http.NotFoundHandler(), ErrorLog: hclog.NewNullLogger().StandardLogger(nil)}
 	go h.Serve(l)
 	t.Cleanup(func() { h.Close() })
