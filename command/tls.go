@@ -163,8 +163,10 @@ func (c *cli) folder(r certs.Request, caDir, target string, join []string) error
 		return err
 	}
 	// On the host, the service is in the group of the folder. Here, nobody else can open the folder.
-	if err := errors.Join(os.Chmod(files.Key, 0o640), os.Chmod(config, 0o640)); err != nil {
-		return fail(exitFailed, "", "%w", err)
+	for _, file := range []string{files.Key, files.Cert, filepath.Join(r.ID, "ca.pem"), config} {
+		if err := os.Chmod(file, 0o640); err != nil {
+			return fail(exitFailed, "", "%w", err)
+		}
 	}
 	c.say("created the folder %s; next: copy what is in it to %s on the member's host, and start the member there", r.ID, target)
 	return nil

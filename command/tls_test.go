@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -163,5 +164,29 @@ func TestRenew(t *testing.T) {
 		if code := run(t.Context(), []string{"tls", "renew", file}, nil, io.Discard, io.Discard); code != exitFailed {
 			t.Errorf("%s is renewed: code %d", file, code)
 		}
+	}
+}
+
+// The service can read all files of its folder, whatever the umask of the operator is.
+func TestFolderWithStrictUmask(t *testing.T) {
+	t.Chdir(t.TempDir())
+	defer syscall.Umask(syscall.Umask(0o077))
+	command(t, "tls", "ca")
+	command(t, "tls", "cert", "a", "--install", "/etc/cluster")
+	for _, name := range []string{"ca.pem", "a.pem", "a-key.pem", "cluster.hcl"} {
+		groupReads(t, filepath.Join("a", name))
+	}
+	command(t, "tls", "renew", "a/a.pem")
+	groupReads(t, "a/a.pem")
+}
+
+func groupReads(t *testing.T, path string) {
+	t.Helper()
+	info, err := os.Stat(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if info.Mode()&0o040 == 0 {
+		t.Errorf("%s has the mode %v", path, info.Mode())
 	}
 }

@@ -121,8 +121,9 @@ func Renew(file, caDir string, lifetime time.Duration) error {
 	if old.Leaf.IsCA {
 		return fmt.Errorf("%s is a CA; create a new one in another folder with: cluster tls ca --dir NEW", file)
 	}
-	mode, err := os.Stat(files.Key)
-	if err != nil {
+	key, errKey := os.Stat(files.Key)
+	cert, errCert := os.Stat(files.Cert)
+	if err := errors.Join(errKey, errCert); err != nil {
 		return err
 	}
 	c := &x509.Certificate{Subject: old.Leaf.Subject, URIs: old.Leaf.URIs, DNSNames: old.Leaf.DNSNames, IPAddresses: old.Leaf.IPAddresses,
@@ -134,7 +135,8 @@ func Renew(file, caDir string, lifetime time.Duration) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(os.Chmod(next.Key, mode.Mode()), os.Rename(next.Key, files.Key), os.Rename(next.Cert, files.Cert),
+	return errors.Join(os.Chmod(next.Key, key.Mode()), os.Chmod(next.Cert, cert.Mode()),
+		os.Rename(next.Key, files.Key), os.Rename(next.Cert, files.Cert),
 		dirsync.Sync(filepath.Dir(files.Key)))
 }
 
