@@ -141,8 +141,8 @@ func (f *File) check(a Agent) error {
 		return fmt.Errorf("membership.down_after is %s; at least %s are needed, or healthy members would lose their keys", a.Node.Membership.DownAfter, downLeast)
 	case a.Node.RetryInterval <= 0:
 		return fmt.Errorf("server.retry_interval is %s; it has to be above 0", f.Server.RetryInterval)
-	case a.LeaveOnTerminate && a.LeaveTimeout <= 0:
-		return fmt.Errorf("membership.leave_timeout is %s; with leave_on_terminate it has to be above 0", f.Membership.LeaveTimeout)
+	case a.LeaveTimeout <= 0: // also without leave_on_terminate, because `cluster leave` uses it
+		return fmt.Errorf("membership.leave_timeout is %s; it has to be above 0", f.Membership.LeaveTimeout)
 	}
 	if a.PlainTokens() && !f.ACL.PlainTokens {
 		return fmt.Errorf("acl.token_file is set without tls, and the API would listen on %s, where others could read the tokens; "+

@@ -92,6 +92,7 @@ func TestRefused(t *testing.T) {
 		{"store without directory", "data_dir = \"\"\n", "needs a data_dir"},
 		{"budgets", "membership {\n remove_down_after = \"500ms\"\n}\n", "remove_down_after 500ms is below down_after 1s"},
 		{"down too soon", "membership {\n down_after = \"100ms\"\n}\n", "down_after is 100ms; at least"},
+		{"no time to leave", "membership {\n leave_timeout = \"0\"\n}\n", "leave_timeout is 0; it has to be above 0"},
 		{"memory", "limits {\n memory = \"1MiB\"\n}\n", "limits.memory is 1MiB; at least 64MiB"},
 		{"no mailbox", "limits {\n mailbox = 0\n}\n", "limits.mailbox is 0; it needs at least 1"},
 		{"no held bytes", "limits {\n held_bytes = \"0\"\n}\n", "limits.held_bytes is 0; it needs at least 1"},
