@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"net"
 
@@ -20,6 +21,9 @@ func Check(dsn string) error {
 // log has a warning.
 func parse(dsn string, log hclog.Logger) (*pgx.ConnConfig, error) {
 	c, err := pgx.ParseConfig(dsn)
+	if wrong := (*pgconn.ParseConfigError)(nil); errors.As(err, &wrong) {
+		wrong.ConnString = "dsn" // pgx does not find every password, for example in "password = x"
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -53,3 +53,12 @@ func TestSSLMode(t *testing.T) {
 		}
 	}
 }
+
+// The error of a wrong DSN gets into the log, so it must not have the password.
+func TestErrorHasNoPassword(t *testing.T) {
+	for _, dsn := range []string{"password = secret port=x", "password= 'secret' port=x"} {
+		if err := Check(dsn); err == nil || strings.Contains(err.Error(), "secret") {
+			t.Errorf("%s: %v", dsn, err)
+		}
+	}
+}
