@@ -91,3 +91,16 @@ func TestNegativeNumbers(t *testing.T) {
 		}
 	}
 }
+
+// The value of a flag stays as it is, even if it looks like a flag with one dash.
+func TestValueWithDash(t *testing.T) {
+	cluster := dev(t)
+	if code, _, talk := cluster("kv", "put", "--", "-tmp1", "v"); code != exitOK {
+		t.Fatal(talk)
+	}
+	for _, flag := range []string{"--prefix", "-prefix"} {
+		if _, out, talk := cluster("kv", "export", flag, "-tmp"); !strings.Contains(out, "-tmp1") {
+			t.Errorf("%s: %s%s", flag, out, talk)
+		}
+	}
+}

@@ -102,7 +102,7 @@ func (c *cli) run(ctx context.Context, args []string) int {
 		}
 	}
 	plain(root)
-	root.SetArgs(negativeLast(longFlags(args)))
+	root.SetArgs(negativeLast(longFlags(root, args)))
 	root.SetIn(c.in)
 	root.SetOut(c.out)
 	root.SetErr(c.talk)
@@ -149,10 +149,11 @@ func plain(cmd *cobra.Command) {
 	}
 }
 
-// longFlags makes -flag work like --flag.
-func longFlags(args []string) []string {
+// longFlags makes -flag work like --flag. It does not change the values of flags.
+func longFlags(root *cobra.Command, args []string) []string {
 	out := make([]string, len(args))
-	for i, a := range args {
+	for i := 0; i < len(args); i++ {
+		a := args[i]
 		if a == "--" {
 			copy(out[i:], args[i:])
 			break
@@ -161,8 +162,20 @@ func longFlags(args []string) []string {
 			a = "-" + a
 		}
 		out[i] = a
+		if name, ok := strings.CutPrefix(a, "--"); ok && takesValue(root, name) && i+1 < len(args) {
+			i++
+			out[i] = args[i]
+		}
 	}
 	return out
+}
+
+// takesValue reports whether a command or one below it has a flag of a name that needs a value.
+func takesValue(cmd *cobra.Command, name string) bool {
+	if f := cmp.Or(cmd.Flags().Lookup(name), cmd.PersistentFlags().Lookup(name)); f != nil {
+		return f.NoOptDefVal == ""
+	}
+	return slices.ContainsFunc(cmd.Commands(), func(c *cobra.Command) bool { return takesValue(c, name) })
 }
 
 var negative = regexp.MustCompile(`^-[0-9]`)
