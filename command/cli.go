@@ -117,6 +117,9 @@ func (c *cli) client() (*api.Client, error) {
 			t.TLSClientConfig.Certificates = []tls.Certificate{pair}
 		}
 	}
+	if len(c.addrs) == 0 {
+		return nil, usage("--http-addr is empty; name the HTTP API of a member as HOST:PORT")
+	}
 	addrs := make([]string, len(c.addrs))
 	for i, a := range c.addrs {
 		if c.ca != "" && !strings.Contains(a, "://") {

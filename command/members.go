@@ -39,7 +39,7 @@ func (c *cli) bootstrapCmd() *cobra.Command {
 		if len(q.Voters) == 0 {
 			return usage("name the voters with --voter ID=HOST:PORT")
 		}
-		c.addrs = c.addrs[:1] // two members must not form two clusters
+		c.addrs = c.addrs[:min(len(c.addrs), 1)] // two members must not form two clusters
 		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
 			cl.Hasty = false // the agent may still be starting
 			if err := cl.Do(ctx, http.MethodPost, "/v1/bootstrap", q, nil, ifNeeded); err != nil {

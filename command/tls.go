@@ -137,7 +137,7 @@ func (c *cli) tlsCertCmd() *cobra.Command {
 
 // folder creates a folder with the CA's certificate, the member's own and a configuration. They
 // belong in the folder target of the member's host.
-func (c *cli) folder(r certs.Request, caDir, target string, join []string) error {
+func (c *cli) folder(r certs.Request, caDir, target string, join []string) (err error) {
 	ca, err := os.ReadFile(certs.CA(caDir).Cert)
 	if err != nil {
 		return fail(exitFailed, "cluster tls ca", "%w", err)
@@ -145,6 +145,11 @@ func (c *cli) folder(r certs.Request, caDir, target string, join []string) error
 	if err := os.Mkdir(r.ID, 0o700); err != nil {
 		return fail(exitFailed, "", "%w", err)
 	}
+	defer func() {
+		if err != nil { // or the corrected command would find the folder, and fail
+			os.RemoveAll(r.ID)
+		}
+	}()
 	files, err := certs.Create(r.ID, caDir, r)
 	if err == nil {
 		err = os.WriteFile(filepath.Join(r.ID, "ca.pem"), ca, 0o640)

@@ -124,6 +124,9 @@ func TestCertificateWithConfiguration(t *testing.T) {
 func TestFolderOfAMember(t *testing.T) {
 	t.Chdir(t.TempDir())
 	command(t, "tls", "ca")
+	if code, out := ask(t, "tls", "cert", "a", "--role", "wrong", "--install", "a"); code == 0 { // it must leave nothing behind
+		t.Fatal(out)
+	}
 	command(t, "tls", "cert", "a", "--host", "a.example", "--install", "a", "--join", "b.example:8621,c.example:8621") // here, the host has it at the same place
 	_, cfg, err := readConfig("a")
 	if err == nil {

@@ -160,6 +160,9 @@ func idle(all api.Grants, types []actor.Registered, certificates bool) (why []st
 // tokenHash returns the hash of a token that is written as itself, or as sha256: and the hash in
 // hexadecimal.
 func tokenHash(token string) (h api.TokenHash, err error) {
+	if strings.Contains(token, " #") || strings.Contains(token, "\t#") {
+		return h, errors.New("a comment would become a part of the token; put it on a line of its own")
+	}
 	if digits, ok := strings.CutPrefix(token, "sha256:"); ok {
 		b, err := hex.DecodeString(digits)
 		if err != nil || len(b) != len(h) {

@@ -118,6 +118,7 @@ func TestParseGrants(t *testing.T) {
 		"ask " + token:                     "f:1: ask is not followed by a permission",
 		"ask bank.* " + token[1:]:          "f:1: a token needs at least 32 characters",
 		"ask bank.* " + token:              "gives nobody the right operate",
+		"operate abc # " + token:           "f:1: a comment would become a part of the token",
 		"operate " + token[1:]:             "f:1: a token needs at least 32 characters",
 		"operate sha256:" + hash[2:]:       "f:1: sha256: is not followed by the 64 hexadecimal digits",
 		"operate sha256:" + hash + "00":    "f:1: sha256: is not followed by the 64 hexadecimal digits",
