@@ -11,7 +11,9 @@ import (
 
 	"chainmail"
 	"chainmail/chainmailtest"
+	"chainmail/coordinator/membership"
 	"chainmail/engine/kinds"
+	"chainmail/internal/virtualtime"
 )
 
 // listed returns all keys of a type with their pages, from a list in pages of a few keys.
@@ -135,6 +137,48 @@ func TestListWithoutOneLink(t *testing.T) {
 	defer done()
 	if all, err := listed(ctx, c.Node(0), "kv", 1); err != nil || len(all) != keys {
 		t.Errorf("%d keys are listed, want %d: %v", len(all), keys, err)
+	}
+}
+
+// A member that was too slow for one list is asked again as soon as a list needs it.
+func TestListAfterSlowAnswer(t *testing.T) {
+	const keys = 20
+	for name, trouble := range map[string]func(*testing.T, *chainmailtest.Cluster){
+		"the third member cannot be reached": func(_ *testing.T, c *chainmailtest.Cluster) {
+			c.Partition([]int{0}, []int{2})
+		},
+		"the third member refills": func(t *testing.T, c *chainmailtest.Cluster) {
+			if err := c.Node(0).Coordinator().SetLimits(t.Context(), membership.Limits{Rate: 1}); err != nil {
+				t.Fatal(err)
+			}
+			c.Kill(2)
+			c.Restart(2)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			virtualtime.Test(t, func(t *testing.T) {
+				c := chainmailtest.New(t, chainmailtest.Options{})
+				for i := range keys {
+					if _, err := c.Any().KV().Put(t.Context(), fmt.Sprint(i), make([]byte, 256<<10)); err != nil {
+						t.Fatal(err)
+					}
+				}
+				trouble(t, c)
+				time.Sleep(10 * time.Second)
+				c.Delay(1, 0, 20*time.Millisecond)
+				ctx, done := context.WithTimeout(t.Context(), 10*time.Millisecond)
+				defer done()
+				if _, err := listed(ctx, c.Node(0), "kv", keys); !errors.Is(err, chainmail.ErrUnavailable) {
+					t.Fatalf("the list did not need m1: %v", err)
+				}
+				c.Delay(1, 0, 0)
+				ctx, done = context.WithTimeout(t.Context(), 3*time.Second)
+				defer done()
+				if all, err := listed(ctx, c.Node(0), "kv", keys); err != nil || len(all) != keys {
+					t.Errorf("%d keys are listed, want %d: %v", len(all), keys, err)
+				}
+			})
+		})
 	}
 }
 

@@ -240,6 +240,7 @@ func (r *Reporter) askAll(ctx context.Context, c *census, q Query) error {
 				closed = closed || errors.Is(err, engine.ErrClosed) // of this member; others send no such error
 				return
 			}
+			r.deaf.Delete(id)
 			c.said[id] = x
 		})
 	}
@@ -252,11 +253,14 @@ func (r *Reporter) askAll(ctx context.Context, c *census, q Query) error {
 			return again("member %s does not know placement version %d yet, which %s has", r.ID, x.Version, id)
 		}
 	}
-	err := c.lacking(c.counts)
-	if err == nil && silent { // the others are asked for the pages that the silent members did not send
+	if err := c.lacking(c.counts); err != nil {
+		r.deaf.Clear() // members that were left out are needed after all
+		return err
+	}
+	if silent { // the others are asked for the pages that the silent members did not send
 		return &errAgain{why: "some members did not answer", soon: true}
 	}
-	return err
+	return nil
 }
 
 // asked returns the members to ask, and the others that hold keys. It leaves out members that are
