@@ -173,6 +173,16 @@ func TestStuckChange(t *testing.T) {
 		<-ctx.Done()
 		return 0, ctx.Err()
 	})
+	occupy := func(s *scene, member int) { // with a handler that does not end
+		key := "k"
+		for i := 0; s.Owner("hang", key) != member; i++ {
+			key = fmt.Sprint("k", i)
+		}
+		ctx, done := context.WithTimeout(context.Background(), time.Hour)
+		s.t.Cleanup(done)
+		go forever.Ask(ctx, s.Node(0), key, actor.None{})
+		time.Sleep(time.Second)
+	}
 	for _, x := range []stuck{
 		{name: "down", who: "m2", why: "it is down", help: restart,
 			begin: func(s *scene) { s.kill(2); s.remove(3) },
@@ -227,16 +237,22 @@ func TestStuckChange(t *testing.T) {
 				begin:  func(s *scene) { s.remove(2); s.ended(); s.kill(1); s.down(1); goOn() },
 				leaves: "m2"}
 		}(),
+		{name: "a vote is needed while copies are handed over", options: chainmailtest.Options{Members: 3, Durable: true, Types: []actor.Registered{hang}},
+			who: "m1", why: "member m2 was removed, and cannot give up its vote", help: restart,
+			begin:  func(s *scene) { occupy(s, 2); s.remove(2); s.ended(); s.kill(1); s.down(1) },
+			mend:   func(s *scene) { s.Restart(1); s.Kill(2) },
+			leaves: "m2"},
+		func() stuck {
+			config, goOn := stay("m1")
+			return stuck{name: "one of two voters is removed", options: chainmailtest.Options{Members: 3, Config: config},
+				who: "m1", why: "the log has no majority without its vote", help: "do not end its process",
+				begin:  func(s *scene) { s.Remove(2); s.remove(1); s.ended() },
+				mend:   func(*scene) { goOn() },
+				leaves: "m1"}
+		}(),
 		{name: "copies are handed over", options: chainmailtest.Options{Types: []actor.Registered{hang}}, who: "m3", why: "it was removed, and still has", help: "its process may be ended",
 			begin: func(s *scene) {
-				key := ""
-				for i := 0; s.Owner("hang", key) != 3; i++ {
-					key = fmt.Sprint("k", i)
-				}
-				ctx, done := context.WithTimeout(context.Background(), time.Hour)
-				s.t.Cleanup(done)
-				go forever.Ask(ctx, s.Node(0), key, actor.None{})
-				time.Sleep(time.Second)
+				occupy(s, 3)
 				s.remove(3)
 				s.ended()
 			},

@@ -278,22 +278,35 @@ func (v *view) leaves(m membership.Member) (out []Wait) {
 	if v.p.Keeps(m.ID) {
 		return one(restart+"; if its disk is lost, give its copies up: cluster operator declare-lost "+m.ID, "it was removed, and has the only copies of keys with one replica")
 	}
-	if s.Reachable && s.Copies+s.Activations > 0 {
+	votes, others, down := v.votes(m.ID)
+	switch up := others - len(down); {
+	case votes && up <= others/2 && len(down) > 0: // the others have no majority among themselves
+		for _, id := range down {
+			out = append(out, Wait{membership.Waiter{Member: id, Down: true, Why: fmt.Sprintf("member %s was removed, and cannot give up its vote while %s is down", m.ID, id)},
+				min(age, v.ages[isDown+id]), restart + "; or remove it, too: cluster change apply --remove " + id})
+		}
+		return out
+	case votes && up <= (others+1)/2: // its vote counts until the log has taken it away
+		return one("do not end its process: the leader takes the vote away within minutes", "it was removed, and the log has no majority without its vote yet")
+	case s.Reachable && s.Copies+s.Activations > 0:
 		return one("the others have its copies, so its process may be ended", "it was removed, and still has %d copies and %d activations", s.Copies, s.Activations)
 	}
-	voters := 0
-	for _, o := range v.log.Servers {
-		if !o.Voter || o.ID == m.ID {
-			continue
-		}
-		voters++
-		if x, _ := v.p.Member(o.ID); x.Down {
-			out = append(out, Wait{membership.Waiter{Member: o.ID, Down: true, Why: fmt.Sprintf("member %s was removed, and cannot give up its vote while %s is down", m.ID, o.ID)},
-				min(age, v.ages[isDown+o.ID]), restart + "; or remove it, too: cluster change apply --remove " + o.ID})
+	return one("its process may be ended", "it was removed, and has not ended yet")
+}
+
+// votes reports whether a member votes in the log. It also returns the number of the other voters,
+// and those of them that are down.
+func (v *view) votes(id string) (votes bool, others int, down []string) {
+	for _, s := range v.log.Servers {
+		switch {
+		case s.ID == id:
+			votes = s.Voter
+		case s.Voter:
+			others++
+			if m, _ := v.p.Member(s.ID); m.Down {
+				down = append(down, s.ID)
+			}
 		}
 	}
-	if voters-len(out) > voters/2 { // the log has a majority without this member
-		return one("its process may be ended", "it was removed, and has not ended yet")
-	}
-	return out
+	return votes, others, down
 }
