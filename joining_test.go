@@ -386,6 +386,9 @@ func TestPinnedKeysStay(t *testing.T) {
 		if e, err := m4.Explain(ctx, "tally", key); err != nil || e[0].Owner != fmt.Sprintf("m%d", 1+i%3) || len(e) != 1 {
 			t.Fatal(key, e, err)
 		}
+		if l, err := m4.Locate("tally", key); err != nil || l.Owner != fmt.Sprintf("m%d", 1+i%3) || len(l.Replicas) != 1 {
+			t.Fatalf("%s is located at %+v: %v", key, l, err)
+		}
 	}
 
 	for told := 0; told < 3 && ctx.Err() == nil; told = len(nodes[0].Coordinator().Placement().Pins) {

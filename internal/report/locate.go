@@ -6,6 +6,7 @@ import (
 
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/engine/core"
 	"chainmail/ring"
 )
 
@@ -40,6 +41,9 @@ func (r *Reporter) Locate(typ, key string) (Location, error) {
 	next := membership.CountOf(p.NextReplicas(), typ)
 	loc.Range = rs.base.Ring.Arc(tok).String()
 	loc.Replicas, loc.Next, loc.Target = slices.Clone(rs.base.Replicas(tok, count)), slices.Clone(rs.next.Replicas(tok, next)), slices.Clone(rs.target.Replicas(tok, next))
+	if id := core.PinnedTo(core.Key{Type: typ, Name: key}); count == membership.Pinned && p.Places(id) {
+		loc.Replicas, loc.Next, loc.Target = []string{id}, []string{id}, []string{id}
+	}
 	loc.Owner, loc.Destination = p.Owner(typ, loc.Replicas), p.Owner(typ, loc.Next)
 	return loc, nil
 }
