@@ -52,6 +52,9 @@ func healthOf(o Overview) Health {
 			return Health{levelWarning, s.Member + " is not ready: " + x.Why, "cluster status"}
 		}
 	}
+	if len(s.Standbys) > 0 { // one that was removed may have the only copies of some keys
+		return Health{levelWarning, list(s.Standbys) + " down, and not on the ring", "cluster members"}
+	}
 	if s.Members == 1 {
 		return Health{Level: levelGood, Text: "The only member is up"}
 	}
