@@ -140,6 +140,29 @@ func TestListWithoutOneLink(t *testing.T) {
 	}
 }
 
+// A list has the keys whose last write it cannot fetch from their owner, because the link is broken.
+func TestListWithoutTheOwner(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{})
+		key := "k"
+		for i := 0; c.Owner("kv", key) != 2; i++ {
+			key = fmt.Sprint("k", i)
+		}
+		if _, err := c.Node(2).KV().Put(t.Context(), key, []byte("old")); err != nil {
+			t.Fatal(err)
+		}
+		c.Partition([]int{0}, []int{2})
+		if _, err := c.Node(2).KV().Put(t.Context(), key, []byte("new")); err != nil {
+			t.Fatal(err)
+		}
+		ctx, done := context.WithTimeout(t.Context(), time.Minute)
+		defer done()
+		if all, err := listed(ctx, c.Node(0), "kv", 1); err != nil || string(kinds.ValueIn(all[key])) != "new" {
+			t.Errorf("the list has %q: %v", all, err)
+		}
+	})
+}
+
 // A member that was too slow for one list is asked again as soon as a list needs it.
 func TestListAfterSlowAnswer(t *testing.T) {
 	const keys = 20

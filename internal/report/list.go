@@ -166,7 +166,7 @@ func (r *Reporter) items(ctx context.Context, c *census, q Query, names []string
 		}
 		have, member := c.agreed(name, sets)
 		if x.Stamp, x.Pages = have.stamp, have.pages; x.Pages == nil {
-			wg.Go(func() { x.Stamp, x.Pages, errs[i] = r.fetch(ctx, k, q.Requests, have.stamp, member) })
+			wg.Go(func() { x.Stamp, x.Pages, errs[i] = r.fetch(ctx, c, k, q.Requests, have.stamp, member) })
 		}
 	}
 	wg.Wait()

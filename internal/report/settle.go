@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -16,13 +17,13 @@ import (
 // fetch returns the state of a key whose pages no member has listed. Either they are too large, and
 // a member has the copy with the given stamp, on which the replicas agree. Or they do not agree, and
 // stamp is "".
-func (r *Reporter) fetch(ctx context.Context, k core.Key, requests bool, stamp, member string) (string, map[string][]byte, error) {
+func (r *Reporter) fetch(ctx context.Context, c *census, k core.Key, requests bool, stamp, member string) (string, map[string][]byte, error) {
 	if stamp != "" {
 		if now, pages, err := r.copy(ctx, member, k, requests); err == nil && now == stamp {
 			return stamp, pages, nil
 		}
 	}
-	return r.settle(ctx, k, requests)
+	return r.settle(ctx, c, k, requests)
 }
 
 // settle returns the state of a key on which its replicas do not agree, mostly because it is being
@@ -31,12 +32,12 @@ func (r *Reporter) fetch(ctx context.Context, k core.Key, requests bool, stamp, 
 // The owner knows the stamp of the present state, and its own copy has that state or a newer one. A
 // newer one may not be committed yet, so the owner is asked again. Within an epoch, each commit
 // includes those before.
-func (r *Reporter) settle(ctx context.Context, k core.Key, requests bool) (string, map[string][]byte, error) {
+func (r *Reporter) settle(ctx context.Context, c *census, k core.Key, requests bool) (string, map[string][]byte, error) {
 	sure, err := r.confirmed(ctx, k)
-	for err == nil && !sure.IsZero() {
+	for try := 0; err == nil && !sure.IsZero(); try++ {
 		var text string
 		var pages map[string][]byte
-		if text, pages, err = r.copy(ctx, sure.Epoch.Member, k, requests); err != nil {
+		if text, pages, err = r.copy(ctx, c.source(k, sure.Epoch.Member, try), k, requests); err != nil {
 			break
 		}
 		var have core.Stamp
@@ -63,6 +64,18 @@ func (r *Reporter) settle(ctx context.Context, k core.Key, requests bool) (strin
 		return "", nil, again("the replicas of %s have different states, and its owner does not tell which one is valid: %v", k, err)
 	}
 	return "", nil, nil
+}
+
+// source returns the member from which settle fetches a copy. That is the owner, unless it has not
+// answered the census. Other members pass calls on to such an owner, but not requests for copies.
+// Then the replicas that have answered take turns. They are a majority, so one of them has each
+// committed state.
+func (c *census) source(k core.Key, owner string, try int) string {
+	answered := slices.DeleteFunc(slices.Concat(c.sets(k)...), func(id string) bool { return c.said[id] == nil })
+	if c.said[owner] != nil || len(answered) == 0 {
+		return owner
+	}
+	return answered[try%len(answered)]
 }
 
 // confirmed returns the stamp of a key's present state.
