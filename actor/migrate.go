@@ -166,11 +166,11 @@ func (i *instance) noteForm(kept core.Pages, changes []core.Change) []core.Chang
 	if i.d.form == 0 || i.st == nil || len(changes) == 0 || slices.ContainsFunc(changes, func(ch core.Change) bool { return ch.Name == formPage }) {
 		return changes
 	}
-	_, noted := kept.Get(formPage)
+	noted := storedForm(kept) // an empty state may have an earlier form, because it is not converted
 	switch empty := i.st.empty(); {
-	case noted && empty:
+	case noted != 0 && empty:
 		return append(changes, core.Change{Name: formPage, Delete: true})
-	case !noted && !empty:
+	case noted != i.d.form && !empty:
 		return append(changes, core.Change{Name: formPage, Data: []byte(strconv.Itoa(i.d.form))})
 	}
 	return changes

@@ -290,3 +290,40 @@ func TestEarlierProgramKeepsConvertedState(t *testing.T) {
 		a.converted(typ, key, 102)
 	})
 }
+
+type sum struct{ N int }
+
+// summing returns a program in which each form has a unit that is 100 times smaller than before. Its
+// method fails if it is asked to add 0.
+func summing(form int, o actor.Options[sum]) actor.Registered {
+	o.Form, o.Migrate = form, func(_ *actor.Old, s *sum) error { s.N *= 100; return nil }
+	typ := actor.NewType("account", o)
+	actor.Handle(typ, "add", func(_ context.Context, s *sum, n int) (int, error) {
+		if n == 0 {
+			return 0, errors.New("nothing to add")
+		}
+		s.N += n
+		return s.N, nil
+	})
+	return typ
+}
+
+// A state that its conversion has left empty is not converted by the next program. What that program
+// writes has the new form, and is not converted either.
+func TestEmptyStateGetsTheNewForm(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		a := startAccounts(t, 0)
+		a.upgrade(summing(1, actor.Options[sum]{}), 0, 1, 2)
+		a.add("k", 1, 1)
+		dropping := actor.NewType("account", actor.Options[sum]{Form: 2, Migrate: func(_ *actor.Old, s *sum) error { s.N = 0; return nil }})
+		a.upgrade(dropping, 0, 1, 2)
+		if err := actor.Convert(t.Context(), a.Node(0), dropping, "k"); err != nil {
+			t.Fatal(err)
+		}
+		typ := summing(3, actor.Options[sum]{})
+		a.upgrade(typ, 0, 1, 2)
+		a.add("k", 5, 5)
+		a.upgrade(typ, 0, 1, 2)
+		a.add("k", 1, 6)
+	})
+}
