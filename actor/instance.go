@@ -71,6 +71,7 @@ func (i *instance) run(e *core.Execute) *core.Executed {
 	if err != nil {
 		return i.failed(t, e, err, false)
 	}
+	st := i.st // a message that fails may drop it
 	var x *core.Executed
 	switch {
 	case e.Method != core.WatchMethod:
@@ -84,7 +85,7 @@ func (i *instance) run(e *core.Execute) *core.Executed {
 		x.Changes = append(first, x.Changes...)
 	}
 	x = i.mark(e, x)
-	x.Changes = i.noteForm(e.State, x.Changes)
+	x.Changes = st.noteForm(e.State, x.Changes)
 	i.h.record(e, x)
 	i.settleTimers(t, e, x.Changes)
 	return x

@@ -162,16 +162,16 @@ func (f *field) has(page string) bool {
 }
 
 // noteForm adds the form of a new state to its first changes, and removes it with the last field.
-func (i *instance) noteForm(kept core.Pages, changes []core.Change) []core.Change {
-	if i.d.form == 0 || i.st == nil || len(changes) == 0 || slices.ContainsFunc(changes, func(ch core.Change) bool { return ch.Name == formPage }) {
+func (s *state) noteForm(kept core.Pages, changes []core.Change) []core.Change {
+	if s.d.form == 0 || len(changes) == 0 || deletes(changes) || slices.ContainsFunc(changes, func(ch core.Change) bool { return ch.Name == formPage }) {
 		return changes
 	}
 	noted := storedForm(kept) // an empty state may have an earlier form, because it is not converted
-	switch empty := i.st.empty(); {
+	switch empty := s.empty(); {
 	case noted != 0 && empty:
 		return append(changes, core.Change{Name: formPage, Delete: true})
-	case noted != i.d.form && !empty:
-		return append(changes, core.Change{Name: formPage, Data: []byte(strconv.Itoa(i.d.form))})
+	case noted != s.d.form && !empty:
+		return append(changes, core.Change{Name: formPage, Data: []byte(strconv.Itoa(s.d.form))})
 	}
 	return changes
 }

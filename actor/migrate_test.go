@@ -327,3 +327,18 @@ func TestEmptyStateGetsTheNewForm(t *testing.T) {
 		a.add("k", 1, 6)
 	})
 }
+
+// The changes of OnActivate are committed also if the first message fails. They have the present form.
+func TestFormIsNotedAfterReset(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		a := startAccounts(t, 0)
+		a.upgrade(summing(1, actor.Options[sum]{OnFailure: actor.Reset, OnActivate: func(_ context.Context, s *sum) error {
+			s.N = max(s.N, 5)
+			return nil
+		}}), 0, 1, 2)
+		if _, err := a.ask(t.Context(), 0, "k", 0); !errors.Is(err, chainmail.ErrFailed) {
+			t.Fatal(err)
+		}
+		a.add("k", 1, 6)
+	})
+}
