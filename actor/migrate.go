@@ -158,7 +158,10 @@ func (d *def) convert(kept core.Pages, form int) (*state, []core.Change, error) 
 
 // has reports whether a page belongs to a field.
 func (f *field) has(page string) bool {
-	return page == f.name || f.box && strings.HasPrefix(page, f.name+"/")
+	if f.box {
+		return strings.HasPrefix(page, f.name+"/")
+	}
+	return page == f.name
 }
 
 // noteForm adds the form of a new state to its first changes, and removes it with the last field.

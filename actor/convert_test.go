@@ -1,0 +1,38 @@
+package actor
+
+import (
+	"maps"
+	"slices"
+	"testing"
+
+	"chainmail/engine/core"
+)
+
+// migrated writes a state with an earlier program, and returns its pages after the conversion.
+func migrated[Was, Is any](t *testing.T, write func(*Was), migrate func(*Was, *Is)) map[string]core.Page {
+	t.Helper()
+	pages := program(t, MsgPack, map[string]core.Page{}, write)
+	typ := NewType("typ", Options[Is]{Form: 1, Migrate: func(old *Old, s *Is) error {
+		var was Was
+		if err := old.Read(&was); err != nil {
+			return err
+		}
+		migrate(&was, s)
+		return nil
+	}})
+	_, changes, err := typ.d.loadForm(typ.d.anyKey(), pagesOf(pages))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return applied(pages, changes)
+}
+
+// If a field becomes a container with the same name, its old page is removed.
+func TestFieldBecomesContainer(t *testing.T) {
+	type was struct{ Items map[string]int }
+	type is struct{ Items Map[string, int] }
+	pages := migrated(t, func(s *was) { s.Items = map[string]int{"a": 1} }, func(old *was, s *is) { s.Items.Set("a", old.Items["a"]) })
+	if got := slices.Sorted(maps.Keys(pages)); !slices.Equal(got, []string{formPage, "Items/a"}) {
+		t.Errorf("the pages are %q", got)
+	}
+}
