@@ -1,6 +1,7 @@
 package actor
 
 import (
+	"bytes"
 	"maps"
 	"slices"
 	"testing"
@@ -34,5 +35,21 @@ func TestFieldBecomesContainer(t *testing.T) {
 	pages := migrated(t, func(s *was) { s.Items = map[string]int{"a": 1} }, func(old *was, s *is) { s.Items.Set("a", old.Items["a"]) })
 	if got := slices.Sorted(maps.Keys(pages)); !slices.Equal(got, []string{formPage, "Items/a"}) {
 		t.Errorf("the pages are %q", got)
+	}
+}
+
+// An entry that Migrate writes does not keep the fields that it has converted.
+func TestConvertedEntryDropsOldFields(t *testing.T) {
+	type open struct{ Password string }
+	type hashed struct{ Hash int }
+	type was struct{ Users Map[string, open] }
+	type is struct{ Users Map[string, hashed] }
+	pages := migrated(t, func(s *was) { s.Users.Set("ada", open{"secret"}) }, func(old *was, s *is) {
+		for name, u := range old.Users.All() {
+			s.Users.Set(name, hashed{len(u.Password)})
+		}
+	})
+	if b := pages["Users/ada"].Data; bytes.Contains(b, []byte("secret")) {
+		t.Errorf("the entry is %q", b)
 	}
 }

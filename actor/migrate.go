@@ -129,9 +129,11 @@ func (d *def) convert(kept core.Pages, form int) (*state, []core.Change, error) 
 		return nil, nil, err
 	}
 	old := &Old{Form: form, d: d, kept: kept}
+	s.keepUnknown(false) // fields that an old entry has in addition are converted, and not newer
 	if err := d.migrate(old, s.ptr.Interface()); err != nil {
 		return nil, nil, err
 	}
+	s.keepUnknown(true)
 	s.known = map[string]bool{}
 	for _, f := range old.read {
 		s.known[f.name] = true // what the new struct lacks of a page was converted, so it is not kept
@@ -154,6 +156,19 @@ func (d *def) convert(kept core.Pages, form int) (*state, []core.Change, error) 
 		}
 	}
 	return s, append(changes, core.Change{Name: formPage, Data: []byte(strconv.Itoa(d.form))}), nil
+}
+
+// keepUnknown sets whether an entry of a container keeps its unknown fields when it is replaced.
+func (s *state) keepUnknown(keep bool) {
+	for i, p := range s.boxes {
+		switch {
+		case p == nil:
+		case keep:
+			p.form = s.d.plan[i].form
+		default:
+			p.form = nil
+		}
+	}
 }
 
 // has reports whether a page belongs to a field.
