@@ -37,6 +37,9 @@
 // it. A field with the tag `page:"-"`, or an unexported field, is not kept: it lives as long as the
 // activation.
 //
+// A container that is assigned to another field shares its content with the original until the
+// handler returns. To move the content, assign a new container to the original field afterwards.
+//
 // Data that a newer version of the program has written, and that this version does not know, is
 // kept. That holds for whole pages, and for unknown fields of a struct, of a map's value or of a
 // container's entry. A slice's element keeps its unknown fields only until this version changes the

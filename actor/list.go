@@ -11,31 +11,25 @@ import (
 // element has a number that never changes. PopFront and Trim remove the first elements, so a List
 // can be a log or a queue. As a field of an actor's state it is kept; elsewhere it is a list in
 // memory. At and All return copies of the values. To change a value, call Set.
-type List[T any] struct {
-	p      *pages
-	read   bool
-	lo, hi uint64 // numbers of the elements: lo to hi-1
-}
+type List[T any] struct{ p *pages }
 
 func (l *List[T]) at() *pages { return l.p }
-func (l *List[T]) forget()    { l.read = false }
 
 func (l *List[T]) on(p *pages) {
 	old := l.p
 	if old != nil {
 		l.pages() // reads the bounds, if that has not happened yet
 	}
-	lo, hi := l.lo, l.hi
-	l.p, l.read, p.owner = p, false, l
+	l.p, p.head, p.owner = p, head{}, l
 	if old == nil {
 		return
 	}
-	for i := lo; i < hi; i++ {
+	for i := old.head.lo; i < old.head.hi; i++ {
 		if b, ok := old.get(number(i)); ok {
 			p.put(number(i), recoded[T](p, old, b))
 		}
 	}
-	l.bounds(lo, hi)
+	l.bounds(old.head.lo, old.head.hi)
 }
 
 func (l *List[T]) elem() reflect.Type { return reflect.TypeFor[T]() }
@@ -54,15 +48,15 @@ func (l *List[T]) pages() *pages {
 	if l.p == nil {
 		l.p = empty()
 	}
-	if !l.read {
-		l.lo, l.hi, l.read = 0, 0, true
+	if !l.p.head.read {
+		l.p.head = head{read: true}
 		if b, ok := l.p.get(""); ok {
 			var n, m int
-			l.lo, n = binary.Uvarint(b)
+			l.p.head.lo, n = binary.Uvarint(b)
 			if n > 0 {
-				l.hi, m = binary.Uvarint(b[n:])
+				l.p.head.hi, m = binary.Uvarint(b[n:])
 			}
-			if n <= 0 || m <= 0 || l.hi < l.lo {
+			if n <= 0 || m <= 0 || l.p.head.hi < l.p.head.lo {
 				panic(&Error{CodeFailed, fmt.Sprintf("page %s does not contain the bounds of a list", l.p.prefix)})
 			}
 		}
@@ -71,35 +65,35 @@ func (l *List[T]) pages() *pages {
 }
 
 func (l *List[T]) bounds(lo, hi uint64) {
-	l.lo, l.hi, l.read = lo, hi, true
+	l.p.head = head{read: true, lo: lo, hi: hi}
 	l.p.put("", binary.AppendUvarint(binary.AppendUvarint(nil, lo), hi))
 }
 
 // Len returns the number of elements.
-func (l *List[T]) Len() int { l.pages(); return int(l.hi - l.lo) }
+func (l *List[T]) Len() int { l.pages(); return int(l.p.head.hi - l.p.head.lo) }
 
 // First returns the number of the first element. It is the number of elements that were removed
 // before it.
-func (l *List[T]) First() uint64 { l.pages(); return l.lo }
+func (l *List[T]) First() uint64 { l.pages(); return l.p.head.lo }
 
 // Next returns the number of the next element to be appended.
-func (l *List[T]) Next() uint64 { l.pages(); return l.hi }
+func (l *List[T]) Next() uint64 { l.pages(); return l.p.head.hi }
 
 // Append adds elements at the end.
 func (l *List[T]) Append(vs ...T) {
 	p := l.to()
 	for i := range vs {
-		p.put(number(l.hi+uint64(i)), p.encode(&vs[i]))
+		p.put(number(l.p.head.hi+uint64(i)), p.encode(&vs[i]))
 	}
 	if len(vs) > 0 {
-		l.bounds(l.lo, l.hi+uint64(len(vs)))
+		l.bounds(l.p.head.lo, l.p.head.hi+uint64(len(vs)))
 	}
 }
 
 // At returns the element with number i. ok is false if there is none.
 func (l *List[T]) At(i uint64) (v T, ok bool) {
 	p := l.pages()
-	if i < l.lo || i >= l.hi {
+	if i < l.p.head.lo || i >= l.p.head.hi {
 		return v, false
 	}
 	b, ok := p.get(number(i))
@@ -112,7 +106,7 @@ func (l *List[T]) At(i uint64) (v T, ok bool) {
 // Set replaces the element with number i, and reports whether it exists.
 func (l *List[T]) Set(i uint64, v T) bool {
 	p := l.to()
-	if i < l.lo || i >= l.hi {
+	if i < l.p.head.lo || i >= l.p.head.hi {
 		return false
 	}
 	p.replace(number(i), p.encode(&v))
@@ -122,7 +116,7 @@ func (l *List[T]) Set(i uint64, v T) bool {
 // PopFront removes and returns the first element. ok is false if the list is empty.
 func (l *List[T]) PopFront() (v T, ok bool) {
 	if v, ok = l.At(l.First()); ok {
-		l.Trim(l.lo + 1)
+		l.Trim(l.p.head.lo + 1)
 	}
 	return v, ok
 }
@@ -130,8 +124,8 @@ func (l *List[T]) PopFront() (v T, ok bool) {
 // PopBack removes and returns the last element. ok is false if the list is empty.
 func (l *List[T]) PopBack() (v T, ok bool) {
 	if v, ok = l.At(l.Next() - 1); ok {
-		l.to().put(number(l.hi-1), nil)
-		l.bounds(l.lo, l.hi-1)
+		l.to().put(number(l.p.head.hi-1), nil)
+		l.bounds(l.p.head.lo, l.p.head.hi-1)
 	}
 	return v, ok
 }
@@ -139,14 +133,14 @@ func (l *List[T]) PopBack() (v T, ok bool) {
 // Trim removes all elements with lower numbers than before.
 func (l *List[T]) Trim(before uint64) {
 	p := l.to()
-	before = min(before, l.hi)
-	if before <= l.lo {
+	before = min(before, l.p.head.hi)
+	if before <= l.p.head.lo {
 		return
 	}
-	for i := l.lo; i < before; i++ {
+	for i := l.p.head.lo; i < before; i++ {
 		p.put(number(i), nil)
 	}
-	l.bounds(before, l.hi)
+	l.bounds(before, l.p.head.hi)
 }
 
 // All returns the elements with their numbers. It includes elements that are appended meanwhile.

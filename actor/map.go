@@ -25,7 +25,6 @@ func (m *Map[K, V]) pages() *pages {
 }
 
 func (m *Map[K, V]) at() *pages { return m.p }
-func (m *Map[K, V]) forget()    {}
 
 func (m *Map[K, V]) on(p *pages) {
 	old := m.p

@@ -21,6 +21,15 @@ type pages struct {
 
 	owner any    // the container that uses these pages; copies of it must not write
 	names *names // of the entries; nil: not read yet
+	head  head
+}
+
+// head is the decoded page without a name of a List or a Blob. It is not a part of the container,
+// because a copy of the container would miss later changes.
+type head struct {
+	read   bool   // the other fields are valid
+	lo, hi uint64 // numbers of the elements of a List: lo to hi-1
+	size   int64  // of a Blob
 }
 
 // empty returns the pages of a container that does not belong to an actor.
@@ -105,7 +114,7 @@ func (p *pages) undo() {
 		p.note(strings.TrimPrefix(n, p.prefix), had)
 	}
 	p.dirty = emptied(p.dirty)
-	p.broken = false
+	p.broken, p.head = false, head{}
 }
 
 // mine stops a handler that changes a copy of a container. The pages belong to the original.
@@ -151,8 +160,6 @@ type box interface {
 	on(p *pages)
 	// at returns the pages that it is attached to.
 	at() *pages
-	// forget drops cached values after an undo.
-	forget()
 	// elem returns the type of the values, or nil for bytes.
 	elem() reflect.Type
 }

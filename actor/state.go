@@ -406,7 +406,6 @@ func (s *state) undo() error {
 				v.SetZero()
 				b.on(s.boxes[i])
 			}
-			b.forget()
 		case f.plain:
 			v.Set(s.last.Field(f.index))
 		default:

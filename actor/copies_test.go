@@ -1,0 +1,39 @@
+package actor
+
+import (
+	"testing"
+
+	"chainmail/engine/core"
+)
+
+// A container and its copy agree on their content, also on its length.
+func TestCopyOfContainerHasNoStaleLength(t *testing.T) {
+	type state struct {
+		L, L2 List[int]
+		B     Blob
+	}
+	pages := program(t, MsgPack, map[string]core.Page{}, func(s *state) { s.L.Append(1, 2, 3); s.B.Set([]byte("abc")) })
+	var size int64
+	pages = program(t, MsgPack, pages, func(s *state) {
+		s.L.Len()
+		s.L2 = s.L
+		s.L.PopFront()
+
+		s.B.Size()
+		saved := s.B
+		s.B.Set([]byte("abcdef"))
+		s.B = saved
+		size = s.B.Size()
+	})
+	program(t, MsgPack, pages, func(s *state) {
+		for s.L2.Len() > 0 {
+			if _, ok := s.L2.PopFront(); !ok {
+				t.Errorf("the list has %d elements, but no first one", s.L2.Len())
+				break
+			}
+		}
+		if s.B.Size() != size {
+			t.Errorf("the blob had %d bytes, and its pages have %d", size, s.B.Size())
+		}
+	})
+}
