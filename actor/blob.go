@@ -60,6 +60,8 @@ func (b *Blob) on(p *pages) {
 
 func (b *Blob) elem() reflect.Type { return nil }
 
+func (b *Blob) layout() string { return "blob" }
+
 // to returns the pages for writing.
 func (b *Blob) to() *pages {
 	b.pages().mine(b)

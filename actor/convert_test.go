@@ -53,3 +53,26 @@ func TestConvertedEntryDropsOldFields(t *testing.T) {
 		t.Errorf("the entry is %q", b)
 	}
 }
+
+// A container that takes the name of another kind of container does not inherit its pages.
+func TestContainerChangesItsKind(t *testing.T) {
+	type was struct {
+		Log  List[string]
+		ByID Map[int, string]
+	}
+	type is struct {
+		Log  Map[uint64, string]
+		ByID Map[string, string]
+	}
+	pages := migrated(t, func(s *was) { s.Log.Append("a"); s.ByID.Set(7, "b") }, func(old *was, s *is) {
+		for i, v := range old.Log.All() {
+			s.Log.Set(i, v)
+		}
+		v, _ := old.ByID.Get(7)
+		s.ByID.Set("7", v)
+	})
+	want := []string{formPage, "ByID/7", "Log/" + number(0)}
+	if got := slices.Sorted(maps.Keys(pages)); !slices.Equal(got, want) {
+		t.Errorf("the pages are %q, want %q", got, want)
+	}
+}

@@ -34,6 +34,8 @@ func (l *List[T]) on(p *pages) {
 
 func (l *List[T]) elem() reflect.Type { return reflect.TypeFor[T]() }
 
+func (l *List[T]) layout() string { return "list" }
+
 // to returns the pages for writing.
 func (l *List[T]) to() *pages {
 	l.pages().mine(l)

@@ -39,6 +39,8 @@ func (m *Map[K, V]) on(p *pages) {
 
 func (m *Map[K, V]) elem() reflect.Type { return reflect.TypeFor[V]() }
 
+func (m *Map[K, V]) layout() string { return "map " + nameOf(*new(K)) } // differs for texts, ints and uints
+
 // to returns the pages for writing.
 func (m *Map[K, V]) to() *pages {
 	m.pages().mine(m)

@@ -26,12 +26,14 @@ type Old struct {
 	Form int // the Options.Form of the program that stored it
 
 	d    *def
+	into *state // the new state
 	kept core.Pages
 	read []field // fields of the structs that Read was called with
 }
 
 // Read reads the state into the struct that the program had for this form. state is a pointer to it.
-// Pages of its fields that the new state does not have are removed.
+// Pages of its fields that the new state does not have are removed. So are those of a
+// container that has become another kind of container, or a Map with another kind of keys.
 func (o *Old) Read(state any) error {
 	v := reflect.ValueOf(state)
 	if v.Kind() != reflect.Pointer || v.IsNil() {
@@ -43,8 +45,29 @@ func (o *Old) Read(state any) error {
 		return err
 	}
 	o.read = append(o.read, d.plan...)
-	_, err = d.load(o.kept)
+	was, err := d.load(o.kept)
+	if err == nil {
+		o.into.dropForeign(was)
+	}
 	return err
+}
+
+// dropForeign removes the old pages of each container that was another kind of container before.
+// Pages that Migrate has already written stay.
+func (s *state) dropForeign(was *state) {
+	for i, f := range s.d.plan {
+		j := slices.IndexFunc(was.d.plan, func(x field) bool { return x.box && x.name == f.name })
+		if !f.box || j < 0 || s.box(i).layout() == was.box(j).layout() {
+			continue
+		}
+		p := s.boxes[i]
+		for _, name := range s.names(p.prefix) {
+			if _, written := p.dirty[name]; !written {
+				p.put(strings.TrimPrefix(name, p.prefix), nil)
+			}
+		}
+		p.head = head{}
+	}
 }
 
 // storedForm returns the form in which pages are stored.
@@ -128,7 +151,7 @@ func (d *def) convert(kept core.Pages, form int) (*state, []core.Change, error) 
 	if err != nil {
 		return nil, nil, err
 	}
-	old := &Old{Form: form, d: d, kept: kept}
+	old := &Old{Form: form, d: d, into: s, kept: kept}
 	s.keepUnknown(false) // fields that an old entry has in addition are converted, and not newer
 	if err := d.migrate(old, s.ptr.Interface()); err != nil {
 		return nil, nil, err

@@ -162,4 +162,6 @@ type box interface {
 	at() *pages
 	// elem returns the type of the values, or nil for bytes.
 	elem() reflect.Type
+	// layout names the meaning of its pages' names. Containers with another layout cannot use them.
+	layout() string
 }
