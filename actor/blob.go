@@ -70,7 +70,7 @@ func (b *Blob) to() *pages {
 
 func (b *Blob) pages() *pages {
 	if b.p == nil {
-		b.p = empty()
+		b.p = empty(b.elem())
 	}
 	if !b.p.head.read {
 		b.p.head = head{read: true}

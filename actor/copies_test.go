@@ -1,7 +1,10 @@
 package actor
 
 import (
+	"math/big"
 	"testing"
+
+	"google.golang.org/protobuf/types/known/structpb"
 
 	"chainmail/engine/core"
 )
@@ -34,6 +37,28 @@ func TestCopyOfContainerHasNoStaleLength(t *testing.T) {
 		}
 		if s.B.Size() != size {
 			t.Errorf("the blob had %d bytes, and its pages have %d", size, s.B.Size())
+		}
+	})
+}
+
+// A new container does not know the codec of its state yet. It keeps values that MsgPack would lose.
+func TestNewContainerKeepsValuesOfOtherCodecs(t *testing.T) {
+	type sums struct{ M Map[string, *big.Int] }
+	pages := program(t, JSON, map[string]core.Page{}, func(s *sums) {
+		s.M = Map[string, *big.Int]{}
+		s.M.Set("a", big.NewInt(5))
+	})
+	if got := string(pages["M/a"].Data); got != "5" {
+		t.Errorf("5 is stored as %s", got)
+	}
+	type log struct{ L List[*structpb.Value] }
+	pages = program(t, Protobuf, map[string]core.Page{}, func(s *log) {
+		s.L = List[*structpb.Value]{}
+		s.L.Append(structpb.NewStringValue("x"))
+	})
+	program(t, Protobuf, pages, func(s *log) {
+		if v, _ := s.L.At(0); v.GetStringValue() != "x" {
+			t.Errorf("x is read as %v", v)
 		}
 	})
 }

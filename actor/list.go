@@ -48,7 +48,7 @@ func number(i uint64) string { return string(binary.BigEndian.AppendUint64(nil, 
 // number.
 func (l *List[T]) pages() *pages {
 	if l.p == nil {
-		l.p = empty()
+		l.p = empty(l.elem())
 	}
 	if !l.p.head.read {
 		l.p.head = head{read: true}

@@ -19,7 +19,7 @@ type Map[K MapKey, V any] struct{ p *pages }
 
 func (m *Map[K, V]) pages() *pages {
 	if m.p == nil {
-		m.p = empty()
+		m.p = empty(m.elem())
 	}
 	return m.p
 }

@@ -32,8 +32,18 @@ type head struct {
 	size   int64  // of a Blob
 }
 
-// empty returns the pages of a container that does not belong to an actor.
-func empty() *pages { return &pages{codec: MsgPack} }
+// empty returns the pages of a container that does not belong to an actor. It may be assigned to a
+// state with any codec later, so its own codec must fit the type of its values. That is nil for bytes.
+func empty(elem reflect.Type) *pages {
+	switch {
+	case elem == nil:
+	case whole(Protobuf, elem):
+		return &pages{codec: Protobuf}
+	case misfit(MsgPack, elem, nil) != "" && misfit(JSON, elem, nil) == "":
+		return &pages{codec: JSON}
+	}
+	return &pages{codec: MsgPack}
+}
 
 func (p *pages) get(name string) ([]byte, bool) {
 	name = p.prefix + name
