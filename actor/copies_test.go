@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"google.golang.org/protobuf/types/known/structpb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"chainmail/engine/core"
 )
@@ -61,4 +62,17 @@ func TestNewContainerKeepsValuesOfOtherCodecs(t *testing.T) {
 			t.Errorf("x is read as %v", v)
 		}
 	})
+}
+
+// Protobuf encodes a zero message as no bytes, and a store returns them as nil. Such entries are
+// moved with their container.
+func TestEmptyEntriesAreMoved(t *testing.T) {
+	type state struct {
+		Now, Before Map[string, *wrapperspb.Int64Value]
+	}
+	pages := map[string]core.Page{"Now/zero": {Data: nil}}
+	pages = program(t, Protobuf, pages, func(s *state) { s.Now, s.Before = s.Before, s.Now })
+	if _, ok := pages["Before/zero"]; !ok {
+		t.Errorf("the pages are %v", pages)
+	}
 }

@@ -155,6 +155,9 @@ func (p *pages) decode(name string, b []byte, v any) {
 
 // recoded returns an entry of other pages in the encoding of p.
 func recoded[V any](p, old *pages, b []byte) []byte {
+	if b == nil { // a stored page without bytes; nil would remove the entry
+		b = []byte{}
+	}
 	if reflect.TypeOf(p.codec) == reflect.TypeOf(old.codec) {
 		return b
 	}
