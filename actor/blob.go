@@ -38,23 +38,21 @@ func (b *Blob) tooLong(what string, size int64) error {
 func (b *Blob) at() *pages { return b.p }
 
 func (b *Blob) on(p *pages) {
-	old := b.p
-	if old != nil {
-		b.pages() // reads the size, if that has not happened yet
-	}
-	b.p, p.head, p.owner = p, head{}, b
-	if old == nil {
+	p.head = head{}
+	if b.p == nil {
+		b.p, p.owner = p, b
 		return
 	}
-	size := old.head.size
-	if b.pages(); size > b.most() {
-		panic(&Error{CodeFailed, b.tooLong("field "+strings.TrimSuffix(p.prefix, "/"), size).Error()})
+	old, size := b.p, b.Size()
+	if next := (&Blob{p}); size > next.most() {
+		panic(&Error{CodeFailed, next.tooLong("field "+strings.TrimSuffix(p.prefix, "/"), size).Error()})
 	}
 	for _, name := range old.list().all() {
 		if block, ok := old.get(name); ok && name != "" {
 			p.put(name, block)
 		}
 	}
+	b.p, p.owner = p, b
 	b.resize(size)
 }
 

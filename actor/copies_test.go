@@ -1,6 +1,7 @@
 package actor
 
 import (
+	"math"
 	"math/big"
 	"testing"
 
@@ -74,5 +75,35 @@ func TestEmptyEntriesAreMoved(t *testing.T) {
 	pages = program(t, Protobuf, pages, func(s *state) { s.Now, s.Before = s.Before, s.Now })
 	if _, ok := pages["Before/zero"]; !ok {
 		t.Errorf("the pages are %v", pages)
+	}
+}
+
+// With OnFailure: Keep, the changes are taken again after a panic. A container that could not be
+// attached must fail again. Otherwise the old content would be replaced by a part of the new one.
+func TestContainerIsAttachedWholeOrNotAtAll(t *testing.T) {
+	type state struct {
+		M Map[string, float64]
+		L List[float64]
+		B Blob
+	}
+	pages := program(t, JSON, map[string]core.Page{}, func(s *state) { s.M.Set("a", 1); s.L.Append(1); s.B.Set([]byte("a")) })
+	for name, replace := range map[string]func(*state){
+		"map":  func(s *state) { s.M = Map[string, float64]{}; s.M.Set("b", math.NaN()) },
+		"list": func(s *state) { s.L = List[float64]{}; s.L.Append(math.NaN()) },
+		"blob": func(s *state) { s.B = Blob{}; s.B.Truncate(101) },
+	} {
+		st, err := NewType("typ", Options[state]{Codec: JSON}).d.load(pagesOf(pages))
+		if err != nil {
+			t.Fatal(err)
+		}
+		st.bound(100)
+		replace(st.ptr.Interface().(*state))
+		for range 2 {
+			func() {
+				defer func() { _ = recover() }()
+				changes, _ := st.take(nil)
+				t.Errorf("%s: the changes are %v", name, changes)
+			}()
+		}
 	}
 }

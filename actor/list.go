@@ -16,19 +16,17 @@ type List[T any] struct{ p *pages }
 func (l *List[T]) at() *pages { return l.p }
 
 func (l *List[T]) on(p *pages) {
-	old := l.p
-	if old != nil {
-		l.pages() // reads the bounds, if that has not happened yet
-	}
-	l.p, p.head, p.owner = p, head{}, l
-	if old == nil {
+	if l.p == nil {
+		l.p, p.head, p.owner = p, head{}, l
 		return
 	}
+	old := l.pages()
 	for i := old.head.lo; i < old.head.hi; i++ {
 		if b, ok := old.get(number(i)); ok {
 			p.put(number(i), recoded[T](p, old, b))
 		}
 	}
+	l.p, p.owner = p, l
 	l.bounds(old.head.lo, old.head.hi)
 }
 

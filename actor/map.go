@@ -27,14 +27,13 @@ func (m *Map[K, V]) pages() *pages {
 func (m *Map[K, V]) at() *pages { return m.p }
 
 func (m *Map[K, V]) on(p *pages) {
-	old := m.p
-	m.p, p.owner = p, m
-	if old != nil {
+	if old := m.p; old != nil {
 		for _, n := range old.list().all() {
 			b, _ := old.get(n)
 			p.put(n, recoded[V](p, old, b))
 		}
 	}
+	m.p, p.owner = p, m
 }
 
 func (m *Map[K, V]) elem() reflect.Type { return reflect.TypeFor[V]() }

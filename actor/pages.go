@@ -169,7 +169,7 @@ func recoded[V any](p, old *pages, b []byte) []byte {
 // box is a container: a field of a state with pages of its own.
 type box interface {
 	// on attaches the container to a key's pages. If it held values in memory only, they are
-	// written there.
+	// written there. If that panics, the container is not attached.
 	on(p *pages)
 	// at returns the pages that it is attached to.
 	at() *pages
