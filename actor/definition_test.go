@@ -123,7 +123,14 @@ func TestDefinitionMistakes(t *testing.T) {
 			A actor.Map[string, *halfBinary]
 		}]{Codec: actor.Binary}), "halfBinary has only one of MarshalBinary and UnmarshalBinary"},
 		"half binary as fields": {state[struct{ A halfBinary }](), ""},
-		"embedded by a pointer": {state[struct{ A struct{ *base } }](), "*actor_test.base is embedded in"},
+		"container with more fields": {state[struct {
+			A struct {
+				actor.List[int]
+				Total int
+			}
+		}](), "its field Total would not be kept"},
+		"container with methods": {state[struct{ A struct{ actor.List[int] } }](), ""},
+		"embedded by a pointer":  {state[struct{ A struct{ *base } }](), "*actor_test.base is embedded in"},
 		"swallowed": {state[struct {
 			A struct {
 				time.Time

@@ -58,6 +58,9 @@ func (d *def) planOf(t reflect.Type) ([]field, error) {
 		seen[x.name] = f.Name
 		inside := f.Type
 		if b, ok := reflect.New(f.Type).Interface().(box); ok {
+			if lost := besideBox(f.Type); lost != "" {
+				return nil, fmt.Errorf("field %s of %s embeds a container, so its field %s would not be kept; make both fields of the state itself", f.Name, t, lost)
+			}
 			x.box, inside = true, b.elem()
 		}
 		if inside != nil && hasBox(inside, nil) {
@@ -97,6 +100,17 @@ func promotes(t reflect.Type) bool {
 }
 
 var boxType = reflect.TypeFor[box]()
+
+// besideBox returns the name of an exported field that a struct has besides the container that it
+// embeds, or "". Such a struct counts as that container, because it has its methods.
+func besideBox(t reflect.Type) string {
+	for _, f := range reflect.VisibleFields(t) {
+		if f.IsExported() && f.Tag.Get("page") != "-" && !(f.Anonymous && reflect.PointerTo(f.Type).Implements(boxType)) {
+			return f.Name
+		}
+	}
+	return ""
+}
 
 // hasBox reports whether a type is a container or contains one.
 func hasBox(t reflect.Type, above []reflect.Type) bool {
