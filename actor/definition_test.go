@@ -31,6 +31,11 @@ type halfBinary struct{ N int }
 
 func (halfBinary) MarshalBinary() ([]byte, error) { return []byte("n"), nil }
 
+type level int
+
+func (l level) MarshalBinary() ([]byte, error)  { return []byte{byte(l)}, nil }
+func (l *level) UnmarshalBinary(b []byte) error { *l = level(b[0]); return nil }
+
 type ringed struct { // refers to itself, which is fine
 	Next *ringed
 	All  map[string][]ringed
@@ -129,8 +134,10 @@ func TestDefinitionMistakes(t *testing.T) {
 				Total int
 			}
 		}](), "its field Total would not be kept"},
-		"container with methods": {state[struct{ A struct{ actor.List[int] } }](), ""},
-		"embedded by a pointer":  {state[struct{ A struct{ *base } }](), "*actor_test.base is embedded in"},
+		"container with methods":              {state[struct{ A struct{ actor.List[int] } }](), ""},
+		"number that encodes itself as a key": {state[struct{ A map[level]int }](), "level encodes itself, but not as the key of a map"},
+		"struct that encodes itself as a key": {state[struct{ A map[time.Time]level }](), ""},
+		"embedded by a pointer":               {state[struct{ A struct{ *base } }](), "*actor_test.base is embedded in"},
 		"swallowed": {state[struct {
 			A struct {
 				time.Time

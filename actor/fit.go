@@ -87,6 +87,9 @@ func misfit(c Codec, t reflect.Type, above []reflect.Type) string {
 	case reflect.Pointer, reflect.Slice, reflect.Array:
 		return misfit(c, t.Elem(), above)
 	case reflect.Map:
+		if c != JSON && isScalar(t.Key()) && own(c, t.Key()) { // MsgPack writes the bare key, and reads it with the method
+			return fmt.Sprintf("%s encodes itself, but not as the key of a map; use a plain %s as the key", t.Key(), t.Key().Kind())
+		}
 		if why := misfit(c, t.Key(), above); why != "" {
 			return why
 		}
@@ -95,6 +98,11 @@ func misfit(c Codec, t reflect.Type, above []reflect.Type) string {
 		return misfitStruct(c, t, above)
 	}
 	return ""
+}
+
+// isScalar reports whether a type is a bool, a number or a string.
+func isScalar(t reflect.Type) bool {
+	return t.Kind() <= reflect.Complex128 || t.Kind() == reflect.String
 }
 
 func misfitStruct(c Codec, t reflect.Type, above []reflect.Type) string {
