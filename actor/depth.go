@@ -5,6 +5,7 @@ import (
 	"reflect"
 	"slices"
 	"sync"
+	"time"
 )
 
 // maxDepth is how deep values may be nested. MsgPack can encode slightly deeper values but not
@@ -120,6 +121,18 @@ func unwritten(c Codec, t reflect.Type) reflect.Type {
 	return found
 }
 
+// readAsString reports whether MsgPack may read a key as a string. A map behind an interface is read
+// as a map[string]any.
+func readAsString(c Codec, key reflect.Type) bool {
+	switch key.Kind() {
+	case reflect.String, reflect.Interface:
+		return true
+	case reflect.Array:
+		return key.Elem().Kind() == reflect.Uint8 || own(c, key)
+	}
+	return !isScalar(key) && key != reflect.TypeFor[time.Time]() && own(c, key)
+}
+
 func findUnwritten(c Codec, t reflect.Type, above []reflect.Type) reflect.Type {
 	if own(c, t) || slices.Contains(above, t) {
 		return nil
@@ -131,6 +144,9 @@ func findUnwritten(c Codec, t reflect.Type, above []reflect.Type) reflect.Type {
 	case reflect.Pointer, reflect.Slice, reflect.Array:
 		return findUnwritten(c, t.Elem(), above)
 	case reflect.Map:
+		if c != JSON && !readAsString(c, t.Key()) {
+			return t
+		}
 		if found := findUnwritten(c, t.Key(), above); found != nil {
 			return found
 		}
