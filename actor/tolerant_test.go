@@ -544,3 +544,15 @@ func TestNames(t *testing.T) {
 		t.Error("names are left")
 	}
 }
+
+// A nil element does not cost the other elements of its slice their unknown fields.
+func TestUnknownBesideNilElement(t *testing.T) {
+	type state[V any] struct{ Items []*V }
+	pages := program(t, MsgPack, map[string]core.Page{}, func(s *state[newItem]) { s.Items = []*newItem{{1, 1, "a"}, nil} })
+	pages = program(t, MsgPack, pages, func(*state[oldItem]) {})
+	program(t, MsgPack, pages, func(s *state[newItem]) {
+		if len(s.Items) != 2 || s.Items[0].Note != "a" || s.Items[1] != nil {
+			t.Errorf("the page is %q", pages["Items"].Data)
+		}
+	})
+}

@@ -303,6 +303,9 @@ func (f *form) mergeList(elem reflect.Type, old, b []byte) ([]byte, bool) {
 	type alike struct{ was, is []int }
 	looks := map[string]*alike{}
 	for i, data := range was {
+		if len(data) == 0 { // MsgPack returns no bytes for a nil element
+			continue
+		}
 		again, ok := f.again(elem, data)
 		if !ok {
 			return b, false
