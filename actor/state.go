@@ -348,7 +348,7 @@ func (s *state) take(out []core.Change) ([]core.Change, error) {
 
 func (s *state) takeField(f field, v reflect.Value) (ch core.Change, changed bool, err error) {
 	old, had := s.page(f.name)
-	if v.IsZero() && (!had || f.form == nil || s.known[f.name] || v.Kind() != reflect.Struct) {
+	if v.IsZero() && (!had || f.form == nil || s.known[f.name] || v.Kind() != reflect.Struct && v.Kind() != reflect.Array) {
 		return core.Change{Name: f.name, Delete: true}, had, nil
 	}
 	b, err := s.d.codec.Marshal(v.Addr().Interface())

@@ -556,3 +556,16 @@ func TestUnknownBesideNilElement(t *testing.T) {
 		}
 	})
 }
+
+// An array whose known fields are all zero keeps its unknown fields.
+func TestUnknownInZeroArray(t *testing.T) {
+	type older struct{ A [1]struct{ X float64 } }
+	type newer struct{ A [1]struct{ X, Y float64 } }
+	pages := program(t, MsgPack, map[string]core.Page{}, func(s *newer) { s.A[0].Y = 1 })
+	pages = program(t, MsgPack, pages, func(*older) {})
+	program(t, MsgPack, pages, func(s *newer) {
+		if s.A[0].Y != 1 {
+			t.Errorf("the array is %v", s.A)
+		}
+	})
+}
