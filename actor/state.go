@@ -322,6 +322,7 @@ func (s *state) names(prefix string) []string {
 // take appends the changes since its last call to out, which must be empty. A field with its zero
 // value has no page. If it fails, no change counts as taken.
 func (s *state) take(out []core.Change) ([]core.Change, error) {
+	s.replaced() // first, because it may panic
 	for _, f := range s.d.plan {
 		v := s.ptr.Elem().Field(f.index)
 		if f.box || f.plain && v.Equal(s.last.Field(f.index)) {
@@ -329,13 +330,13 @@ func (s *state) take(out []core.Change) ([]core.Change, error) {
 		}
 		ch, changed, err := s.takeField(f, v)
 		if err != nil {
+			s.known = nil // it may speak of pages that are not written now
 			return nil, err
 		}
 		if changed {
 			out = append(out, ch)
 		}
 	}
-	s.replaced()
 	for i := range s.d.plan {
 		if s.d.plan[i].box {
 			out = s.takeBox(out, i)

@@ -569,3 +569,24 @@ func TestUnknownInZeroArray(t *testing.T) {
 		}
 	})
 }
+
+// A change that could not be taken has no effect on the unknown fields that later changes keep.
+func TestUnknownAfterFailedTake(t *testing.T) {
+	type state[V any] struct {
+		Items map[string]V
+		Any   any
+	}
+	pages := program(t, MsgPack, map[string]core.Page{}, func(s *state[newItem]) { s.Items = map[string]newItem{"a": {1, 1, "note"}} })
+	st, err := NewType("typ", Options[state[oldItem]]{}).d.load(pagesOf(pages))
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := st.ptr.Interface().(*state[oldItem])
+	s.Items, s.Any = map[string]oldItem{"b": {}}, func() {}
+	if _, err := st.take(nil); err == nil || st.undo() != nil {
+		t.Fatal("a function was taken, or not undone")
+	}
+	if changes, err := st.take(nil); err != nil || len(changes) > 0 {
+		t.Errorf("nothing was done, and the changes are %+v, %v", changes, err)
+	}
+}
