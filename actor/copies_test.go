@@ -43,7 +43,8 @@ func TestCopyOfContainerHasNoStaleLength(t *testing.T) {
 	})
 }
 
-// A new container does not know the codec of its state yet. It keeps values that MsgPack would lose.
+// A new container does not know the codec of its state yet. It keeps values that MsgPack would
+// lose.
 func TestNewContainerKeepsValuesOfOtherCodecs(t *testing.T) {
 	type sums struct{ M Map[string, *big.Int] }
 	pages := program(t, JSON, map[string]core.Page{}, func(s *sums) {

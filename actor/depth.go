@@ -121,8 +121,8 @@ func unwritten(c Codec, t reflect.Type) reflect.Type {
 	return found
 }
 
-// readAsString reports whether MsgPack may read a key as a string. A map behind an interface is read
-// as a map[string]any.
+// readAsString reports whether MsgPack may read a key as a string. A map behind an interface is
+// read as a map[string]any.
 func readAsString(c Codec, key reflect.Type) bool {
 	switch key.Kind() {
 	case reflect.String, reflect.Interface:

@@ -293,8 +293,8 @@ func TestEarlierProgramKeepsConvertedState(t *testing.T) {
 
 type sum struct{ N int }
 
-// summing returns a program in which each form has a unit that is 100 times smaller than before. Its
-// method fails if it is asked to add 0.
+// summing returns a program in which each form has a unit that is 100 times smaller than before.
+// Its method fails if it is asked to add 0.
 func summing(form int, o actor.Options[sum]) actor.Registered {
 	o.Form, o.Migrate = form, func(_ *actor.Old, s *sum) error { s.N *= 100; return nil }
 	typ := actor.NewType("account", o)
@@ -308,8 +308,8 @@ func summing(form int, o actor.Options[sum]) actor.Registered {
 	return typ
 }
 
-// A state that its conversion has left empty is not converted by the next program. What that program
-// writes has the new form, and is not converted either.
+// A state that its conversion has left empty is not converted by the next program. What that
+// program writes has the new form, and is not converted either.
 func TestEmptyStateGetsTheNewForm(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		a := startAccounts(t, 0)
@@ -328,7 +328,8 @@ func TestEmptyStateGetsTheNewForm(t *testing.T) {
 	})
 }
 
-// The changes of OnActivate are committed also if the first message fails. They have the present form.
+// The changes of OnActivate are committed also if the first message fails. They have the present
+// form.
 func TestFormIsNotedAfterReset(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		a := startAccounts(t, 0)

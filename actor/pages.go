@@ -33,7 +33,8 @@ type head struct {
 }
 
 // empty returns the pages of a container that does not belong to an actor. It may be assigned to a
-// state with any codec later, so its own codec must fit the type of its values. That is nil for bytes.
+// state with any codec later, so its own codec must fit the type of its values. That is nil for
+// bytes.
 func empty(elem reflect.Type) *pages {
 	switch {
 	case elem == nil:
