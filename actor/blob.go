@@ -26,9 +26,9 @@ const maxBlob = 1 << 30
 // most returns the largest allowed size. A Blob may be larger if the limit was higher in the past.
 func (b *Blob) most() int64 {
 	if b.p.most > 0 {
-		return max(b.p.most, b.p.head.size)
+		return max(b.p.most, b.p.size)
 	}
-	return max(maxBlob, b.p.head.size)
+	return max(maxBlob, b.p.size)
 }
 
 func (b *Blob) tooLong(what string, size int64) error {
@@ -70,26 +70,26 @@ func (b *Blob) pages() *pages {
 	if b.p == nil {
 		b.p = empty(b.elem())
 	}
-	if !b.p.head.read {
-		b.p.head = head{read: true}
+	if !b.p.decoded {
+		b.p.head = head{decoded: true}
 		if h, ok := b.p.get(""); ok {
 			n, k := binary.Uvarint(h)
 			if k <= 0 || n > math.MaxInt64 {
 				panic(&Error{CodeFailed, fmt.Sprintf("page %s does not contain the size of a blob", b.p.prefix)})
 			}
-			b.p.head.size = int64(n)
+			b.p.size = int64(n)
 		}
 	}
 	return b.p
 }
 
 func (b *Blob) resize(n int64) {
-	b.p.head = head{read: true, size: n}
+	b.p.head = head{decoded: true, size: n}
 	b.p.put("", binary.AppendUvarint(nil, uint64(n)))
 }
 
 // Size returns the number of bytes.
-func (b *Blob) Size() int64 { b.pages(); return b.p.head.size }
+func (b *Blob) Size() int64 { b.pages(); return b.p.size }
 
 // ReadAt reads bytes at an offset. It returns io.EOF if the Blob ends before dst is full.
 func (b *Blob) ReadAt(dst []byte, off int64) (n int, err error) {
@@ -97,10 +97,10 @@ func (b *Blob) ReadAt(dst []byte, off int64) (n int, err error) {
 	if off < 0 {
 		return 0, fmt.Errorf("read at %d: the offset is negative", off)
 	}
-	for n < len(dst) && off < b.p.head.size {
+	for n < len(dst) && off < b.p.size {
 		block, _ := p.get(number(uint64(off / blockSize)))
 		in := int(off % blockSize)
-		want := int(min(int64(len(dst)-n), int64(blockSize-in), b.p.head.size-off))
+		want := int(min(int64(len(dst)-n), int64(blockSize-in), b.p.size-off))
 		clear(dst[n : n+want]) // bytes that were never written are zero
 		if in < len(block) {
 			copy(dst[n:n+want], block[in:])
@@ -140,7 +140,7 @@ func (b *Blob) write(src []byte, off int64) (n int) {
 		n += want
 		off += int64(want)
 	}
-	if len(src) > 0 && off > b.p.head.size {
+	if len(src) > 0 && off > b.p.size {
 		b.resize(off)
 	}
 	return n
@@ -155,8 +155,8 @@ func (b *Blob) Truncate(size int64) error {
 	case size > b.most():
 		return b.tooLong(fmt.Sprintf("truncate to %d", size), size)
 	}
-	if size < b.p.head.size {
-		if last := (size + blockSize - 1) / blockSize; last <= (b.p.head.size-1)/blockSize {
+	if size < b.p.size {
+		if last := (size + blockSize - 1) / blockSize; last <= (b.p.size-1)/blockSize {
 			first := number(uint64(last)) // visit only existing blocks: most of a long blob may never have been written
 			for name, ok := p.list().from(first, false); ok; name, ok = p.list().from(name, true) {
 				p.put(name, nil)
@@ -169,7 +169,7 @@ func (b *Blob) Truncate(size int64) error {
 			}
 		}
 	}
-	if size != b.p.head.size {
+	if size != b.p.size {
 		b.resize(size)
 	}
 	return nil
@@ -179,8 +179,8 @@ func (b *Blob) Truncate(size int64) error {
 // in the past, the handler fails.
 func (b *Blob) Bytes() []byte {
 	b.pages()
-	if most := cmp.Or(b.p.most, maxBlob); b.p.head.size > most {
-		panic(&Error{CodeFailed, fmt.Sprintf("a blob has %d bytes, and Bytes returns at most %d; use ReadAt, or Truncate it", b.p.head.size, most)})
+	if most := cmp.Or(b.p.most, maxBlob); b.p.size > most {
+		panic(&Error{CodeFailed, fmt.Sprintf("a blob has %d bytes, and Bytes returns at most %d; use ReadAt, or Truncate it", b.p.size, most)})
 	}
 	out := make([]byte, b.Size())
 	b.ReadAt(out, 0)

@@ -21,13 +21,13 @@ func (l *List[T]) on(p *pages) {
 		return
 	}
 	old := l.pages()
-	for i := old.head.lo; i < old.head.hi; i++ {
+	for i := old.lo; i < old.hi; i++ {
 		if b, ok := old.get(number(i)); ok {
 			p.put(number(i), recoded[T](p, old, b))
 		}
 	}
 	l.p, p.owner = p, l
-	l.bounds(old.head.lo, old.head.hi)
+	l.bounds(old.lo, old.hi)
 }
 
 func (l *List[T]) elem() reflect.Type { return reflect.TypeFor[T]() }
@@ -48,15 +48,15 @@ func (l *List[T]) pages() *pages {
 	if l.p == nil {
 		l.p = empty(l.elem())
 	}
-	if !l.p.head.read {
-		l.p.head = head{read: true}
+	if !l.p.decoded {
+		l.p.head = head{decoded: true}
 		if b, ok := l.p.get(""); ok {
 			var n, m int
-			l.p.head.lo, n = binary.Uvarint(b)
+			l.p.lo, n = binary.Uvarint(b)
 			if n > 0 {
-				l.p.head.hi, m = binary.Uvarint(b[n:])
+				l.p.hi, m = binary.Uvarint(b[n:])
 			}
-			if n <= 0 || m <= 0 || l.p.head.hi < l.p.head.lo {
+			if n <= 0 || m <= 0 || l.p.hi < l.p.lo {
 				panic(&Error{CodeFailed, fmt.Sprintf("page %s does not contain the bounds of a list", l.p.prefix)})
 			}
 		}
@@ -65,35 +65,35 @@ func (l *List[T]) pages() *pages {
 }
 
 func (l *List[T]) bounds(lo, hi uint64) {
-	l.p.head = head{read: true, lo: lo, hi: hi}
+	l.p.head = head{decoded: true, lo: lo, hi: hi}
 	l.p.put("", binary.AppendUvarint(binary.AppendUvarint(nil, lo), hi))
 }
 
 // Len returns the number of elements.
-func (l *List[T]) Len() int { l.pages(); return int(l.p.head.hi - l.p.head.lo) }
+func (l *List[T]) Len() int { l.pages(); return int(l.p.hi - l.p.lo) }
 
 // First returns the number of the first element. It is the number of elements that were removed
 // before it.
-func (l *List[T]) First() uint64 { l.pages(); return l.p.head.lo }
+func (l *List[T]) First() uint64 { l.pages(); return l.p.lo }
 
 // Next returns the number of the next element to be appended.
-func (l *List[T]) Next() uint64 { l.pages(); return l.p.head.hi }
+func (l *List[T]) Next() uint64 { l.pages(); return l.p.hi }
 
 // Append adds elements at the end.
 func (l *List[T]) Append(vs ...T) {
 	p := l.to()
 	for i := range vs {
-		p.put(number(l.p.head.hi+uint64(i)), p.encode(&vs[i]))
+		p.put(number(l.p.hi+uint64(i)), p.encode(&vs[i]))
 	}
 	if len(vs) > 0 {
-		l.bounds(l.p.head.lo, l.p.head.hi+uint64(len(vs)))
+		l.bounds(l.p.lo, l.p.hi+uint64(len(vs)))
 	}
 }
 
 // At returns the element with number i. ok is false if there is none.
 func (l *List[T]) At(i uint64) (v T, ok bool) {
 	p := l.pages()
-	if i < l.p.head.lo || i >= l.p.head.hi {
+	if i < l.p.lo || i >= l.p.hi {
 		return v, false
 	}
 	b, ok := p.get(number(i))
@@ -106,7 +106,7 @@ func (l *List[T]) At(i uint64) (v T, ok bool) {
 // Set replaces the element with number i, and reports whether it exists.
 func (l *List[T]) Set(i uint64, v T) bool {
 	p := l.to()
-	if i < l.p.head.lo || i >= l.p.head.hi {
+	if i < l.p.lo || i >= l.p.hi {
 		return false
 	}
 	p.replace(number(i), p.encode(&v))
@@ -116,7 +116,7 @@ func (l *List[T]) Set(i uint64, v T) bool {
 // PopFront removes and returns the first element. ok is false if the list is empty.
 func (l *List[T]) PopFront() (v T, ok bool) {
 	if v, ok = l.At(l.First()); ok {
-		l.Trim(l.p.head.lo + 1)
+		l.Trim(l.p.lo + 1)
 	}
 	return v, ok
 }
@@ -124,8 +124,8 @@ func (l *List[T]) PopFront() (v T, ok bool) {
 // PopBack removes and returns the last element. ok is false if the list is empty.
 func (l *List[T]) PopBack() (v T, ok bool) {
 	if v, ok = l.At(l.Next() - 1); ok {
-		l.to().put(number(l.p.head.hi-1), nil)
-		l.bounds(l.p.head.lo, l.p.head.hi-1)
+		l.to().put(number(l.p.hi-1), nil)
+		l.bounds(l.p.lo, l.p.hi-1)
 	}
 	return v, ok
 }
@@ -133,14 +133,14 @@ func (l *List[T]) PopBack() (v T, ok bool) {
 // Trim removes all elements with lower numbers than before.
 func (l *List[T]) Trim(before uint64) {
 	p := l.to()
-	before = min(before, l.p.head.hi)
-	if before <= l.p.head.lo {
+	before = min(before, l.p.hi)
+	if before <= l.p.lo {
 		return
 	}
-	for i := l.p.head.lo; i < before; i++ {
+	for i := l.p.lo; i < before; i++ {
 		p.put(number(i), nil)
 	}
-	l.bounds(before, l.p.head.hi)
+	l.bounds(before, l.p.hi)
 }
 
 // All returns the elements with their numbers. It includes elements that are appended meanwhile.

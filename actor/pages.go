@@ -21,15 +21,15 @@ type pages struct {
 
 	owner any    // the container that uses these pages; copies of it must not write
 	names *names // of the entries; nil: not read yet
-	head  head
+	head
 }
 
 // head is the decoded page without a name of a List or a Blob. It is not a part of the container,
 // because a copy of the container would miss later changes.
 type head struct {
-	read   bool   // the other fields are valid
-	lo, hi uint64 // numbers of the elements of a List: lo to hi-1
-	size   int64  // of a Blob
+	decoded bool   // the other fields are valid
+	lo, hi  uint64 // numbers of the elements of a List: lo to hi-1
+	size    int64  // of a Blob
 }
 
 // empty returns the pages of a container that does not belong to an actor. It may be assigned to a
