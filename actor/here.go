@@ -55,19 +55,8 @@ func (m *Method[Req, Resp]) askHere(ctx context.Context, a Asker, key string, re
 	if err != nil {
 		return resp, false // the normal way reports the error
 	}
-	if !m.d.inline { // only such a handler may wait
-		waiting := &turnCtx{lazyCtx: lazyCtx{Context: ctx}}
-		if _, bound := ctx.Deadline(); !bound {
-			waiting.deadline = time.Now().Add(core.DefaultTimeout)
-		}
-		i.running.Store(waiting)
-		defer func() { i.running.Store(nil); waiting.end() }()
-		if ctx = waiting; i.ctx.Err() != nil { // the activation has ended before it could know of the query
-			return resp, false
-		}
-	}
-	hc := &hereCtx{ctx, Turn{i: i, path: path}}
-	return resp, i.here(&hc.turn, m.name, func() (err error) {
+	hc := &hereCtx{Context: ctx, turn: Turn{i: i, path: path}}
+	return resp, i.here(hc, m.name, func() (err error) {
 		resp, err = m.fast(hc, i.st.ptr.Interface(), req)
 		return err
 	})
@@ -90,11 +79,11 @@ func (h *Host) Answer(r *core.Request) (answer []byte, stamp core.Stamp, here bo
 		return nil, stamp, false
 	}
 	defer i.mu.Unlock()
-	hc := &hereCtx{&i.ctx, Turn{i: i, path: r.Path}}
+	hc := &hereCtx{Context: &i.ctx, turn: Turn{i: i, path: r.Path}}
 	if r.Metadata != "" {
 		hc.Context = context.WithValue(hc.Context, metadata.Sent, r.Metadata)
 	}
-	return answer, stamp, i.here(&hc.turn, r.Method, func() (err error) {
+	return answer, stamp, i.here(hc, r.Method, func() (err error) {
 		if answer, err = m.call(hc, i.st.ptr.Interface(), r.Body); err == nil {
 			err = h.fits(r.Key, r.Method, answer)
 		}
@@ -102,10 +91,46 @@ func (h *Host) Answer(r *core.Request) (answer []byte, stamp core.Stamp, here bo
 	})
 }
 
-// hereCtx is the context of a query that askHere or Answer runs.
+// hereCtx is the context of a query that askHere or Answer runs. It also ends with the query, with
+// the activation, and at the default deadline. Most queries never ask for that, and it costs more than
+// they do. So it is arranged at the first use.
 type hereCtx struct {
-	context.Context
-	turn Turn
+	context.Context // of the caller
+	turn            Turn
+	bound           context.Context // guarded by turn.mu; nil until it is needed
+	stop            func()          // ends bound
+}
+
+func (c *hereCtx) Deadline() (time.Time, bool) { return c.bounded().Deadline() }
+func (c *hereCtx) Done() <-chan struct{}       { return c.bounded().Done() }
+func (c *hereCtx) Err() error                  { return c.bounded().Err() }
+
+func (c *hereCtx) bounded() context.Context {
+	c.turn.mu.Lock()
+	defer c.turn.mu.Unlock()
+	if c.bound != nil {
+		return c.bound
+	}
+	deadline, ok := c.Context.Deadline()
+	if !ok {
+		deadline = time.Now().Add(core.DefaultTimeout)
+	}
+	bound, cancel := context.WithDeadline(c.Context, deadline)
+	unlink := context.AfterFunc(c.turn.i.work(), cancel)
+	c.bound, c.stop = bound, func() { unlink(); cancel() }
+	if c.turn.over {
+		c.stop()
+	}
+	return bound
+}
+
+// end is called when the query has returned.
+func (c *hereCtx) end() {
+	c.turn.mu.Lock()
+	defer c.turn.mu.Unlock()
+	if c.turn.over = true; c.stop != nil {
+		c.stop()
+	}
 }
 
 func (c *hereCtx) Value(k any) any {
@@ -146,14 +171,14 @@ func (h *Host) trusts(s *core.Settled) bool {
 
 // here runs a query. If it fails, here undoes its changes, because another message may come next.
 // The normal way then runs the query again and reports the error.
-func (i *instance) here(t *Turn, method string, f func() error) bool {
+func (i *instance) here(ctx *hereCtx, method string, f func() error) bool {
 	returned := false
 	defer func() {
-		if t.end(); !returned { // the query has ended its goroutine
+		if ctx.end(); !returned { // the query has ended its goroutine
 			i.st = nil
 		}
 	}()
-	err := i.query(t, method, f)
+	err := i.query(&ctx.turn, method, f)
 	if returned = true; err != nil {
 		i.clean.Store(nil)
 		i.undo()

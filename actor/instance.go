@@ -38,7 +38,7 @@ type instance struct {
 	streams map[string]*stream
 	flowing string // method of the last stream that ran
 
-	running  atomic.Pointer[turnCtx] // of the running message or local query, or nil
+	running  atomic.Pointer[turnCtx] // of the running message, or nil
 	workMu   sync.Mutex
 	workCtx  context.Context // see work; created when needed
 	stopWork context.CancelFunc
@@ -356,9 +356,9 @@ func (i *instance) mark(e *core.Execute, x *core.Executed) *core.Executed {
 	return x
 }
 
-// work returns the context of everything that outlasts a message: the body and the streams. It ends
-// with the activation, or earlier with interrupt. Work that begins after an interrupt gets a new
-// context.
+// work returns the context of everything besides messages: the body, streams and local queries. It
+// ends with the activation, or earlier with interrupt. Work that begins after an interrupt gets a
+// new context.
 func (i *instance) work() context.Context {
 	i.workMu.Lock()
 	defer i.workMu.Unlock()
@@ -384,7 +384,6 @@ func (i *instance) interrupt() {
 // end is called once, after the activation has ended.
 func (i *instance) end(reason string) {
 	i.ctx.end()
-	i.interrupt() // the context of a local query comes from its caller
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if i.over {
