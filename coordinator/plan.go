@@ -248,6 +248,11 @@ func planChecks(p *membership.Placement, s Status, q ChangeRequest, target []rin
 	}
 	quorum := p.Replicas[""]/2 + 1
 	check("quorums", down+refilling < quorum, "%d members of the ring are down and %d are refilling; keys with %d replicas on them would wait", down, refilling, quorum)
+	for _, typ := range slices.Sorted(maps.Keys(p.Replicas)) {
+		if n := p.Replicas[typ]; n > 1 && down+refilling > n/2 && down+refilling < quorum {
+			warn("quorums of "+typ, false, "%d members of the ring are down and %d are refilling; keys of type %s have %d replicas, so some would wait", down, refilling, typ, n)
+		}
+	}
 	for _, x := range p.MissingTypes(membership.ChangeCommand{Add: q.Add, Remove: q.Remove}) {
 		warn("types", false, "%s", x)
 	}

@@ -63,6 +63,8 @@ func TestPlanChecks(t *testing.T) {
 	}
 	running := with(p, membership.Command{Change: &membership.ChangeCommand{Add: []string{"e"}}})
 	refilling := with(with(p, down("d")), membership.Command{Register: &membership.Register{Member: membership.Member{ID: "b", Incarnation: 2, Address: addrOf("b"), Weight: 1}, Seen: 1}})
+	fewer := *refilling
+	fewer.Replicas = map[string]int{"": 5, "t": 3}
 	for _, x := range []struct {
 		fails string
 		p     *membership.Placement
@@ -75,6 +77,7 @@ func TestPlanChecks(t *testing.T) {
 		{"voters", with(with(p, down("a")), down("b")), s, add, false},
 		{"up e", with(p, down("e")), s, add, false},
 		{"quorums", refilling, s, add, false},
+		{"quorums of t", &fewer, s, add, true},
 		{"replicas", p, s, ChangeRequest{Remove: []string{"a", "b"}}, true},
 		{"replicas", p, s, ChangeRequest{Replicas: []membership.Count{{Type: "t", Replicas: 5}}}, true},
 		{"replicas", &membership.Placement{}, s, ChangeRequest{Replicas: []membership.Count{{Type: "t", Replicas: 5}}}, true},
