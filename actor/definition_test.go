@@ -36,6 +36,11 @@ type level int
 func (l level) MarshalBinary() ([]byte, error)  { return []byte{byte(l)}, nil }
 func (l *level) UnmarshalBinary(b []byte) error { *l = level(b[0]); return nil }
 
+type (
+	Head struct{ ID int }
+	Tail struct{ ID int }
+)
+
 type ringed struct { // refers to itself, which is fine
 	Next *ringed
 	All  map[string][]ringed
@@ -128,6 +133,25 @@ func TestDefinitionMistakes(t *testing.T) {
 			A actor.Map[string, *halfBinary]
 		}]{Codec: actor.Binary}), "halfBinary has only one of MarshalBinary and UnmarshalBinary"},
 		"half binary as fields": {state[struct{ A halfBinary }](), ""},
+		"two embedded fields of one name": {state[struct {
+			A struct {
+				Head
+				*Tail
+			}
+		}](), `are encoded as "ID", so one would be lost`},
+		"a field hides embedded ones": {state[struct {
+			A struct {
+				Head
+				Tail
+				ID string
+			}
+		}](), ""},
+		"a tag like another field": {state[struct {
+			A struct {
+				B int
+				C int `codec:"B"`
+			}
+		}](), `are encoded as "B"`},
 		"container with more fields": {state[struct {
 			A struct {
 				actor.List[int]

@@ -1,9 +1,11 @@
 package actor
 
 import (
+	"cmp"
 	"encoding"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -127,7 +129,50 @@ func misfitStruct(c Codec, t reflect.Type, above []reflect.Type) string {
 		}
 		return fmt.Sprintf("%s has no exported fields, so nothing of it would be encoded%s", t, hint)
 	}
+	return twins(c, t)
+}
+
+// twins detects two fields with the same encoded name, of which a codec would drop one or both. As
+// in Go, a field may hide those that are embedded more deeply.
+func twins(c Codec, t reflect.Type) string {
+	hidden, seen := map[string]bool{}, map[reflect.Type]bool{}
+	for level := []reflect.Type{t}; len(level) > 0; {
+		var deeper []reflect.Type
+		names := map[string]bool{}
+		for _, in := range level {
+			seen[in] = true
+			for f := range in.Fields() {
+				tagged, inner := tagName(c, f), f.Type
+				if inner.Kind() == reflect.Pointer {
+					inner = inner.Elem()
+				}
+				switch name := cmp.Or(tagged, f.Name); {
+				case !written(f):
+				case tagged == "" && f.Anonymous && inner.Kind() == reflect.Struct:
+					if !seen[inner] {
+						deeper = append(deeper, inner)
+					}
+				case names[name]:
+					return fmt.Sprintf("two fields of %s are encoded as %q, so one would be lost; give one another name", t, name)
+				case f.IsExported() && !hidden[name]:
+					names[name] = true
+				}
+			}
+		}
+		maps.Copy(hidden, names)
+		level = deeper
+	}
 	return ""
+}
+
+// tagName returns the name that a field's tag gives it, or "". MsgPack prefers the tag codec.
+func tagName(c Codec, f reflect.StructField) string {
+	tag := f.Tag.Get("json")
+	if c != JSON {
+		tag = cmp.Or(f.Tag.Get("codec"), tag)
+	}
+	name, _, _ := strings.Cut(tag, ",")
+	return name
 }
 
 // swallowed detects a type that encodes itself only because it embeds another type with such
