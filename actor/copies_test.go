@@ -108,3 +108,22 @@ func TestContainerIsAttachedWholeOrNotAtAll(t *testing.T) {
 		}
 	}
 }
+
+// A struct that embeds a message has the methods of that message, but Protobuf would lose its other
+// fields.
+func TestNewContainerKeepsFieldsBesideAMessage(t *testing.T) {
+	type entry struct {
+		wrapperspb.StringValue
+		Note string
+	}
+	type notes struct{ M Map[string, *entry] }
+	pages := program(t, MsgPack, map[string]core.Page{}, func(s *notes) {
+		s.M = Map[string, *entry]{}
+		s.M.Set("a", &entry{Note: "x"})
+	})
+	program(t, MsgPack, pages, func(s *notes) {
+		if v, _ := s.M.Get("a"); v.Note != "x" {
+			t.Errorf("the note x is read as %q", v.Note)
+		}
+	})
+}

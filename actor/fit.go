@@ -67,6 +67,15 @@ func whole(c Codec, t reflect.Type) bool {
 	return c == Protobuf && has(t, message) || copied && x.Codec == Binary && writesBinary(t) && readsBinary(t)
 }
 
+// embeds reports whether a struct, or a pointer to one, has an embedded field.
+func embeds(t reflect.Type) bool {
+	if t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	embedded := func(f reflect.StructField) bool { return f.Anonymous }
+	return t.Kind() == reflect.Struct && slices.ContainsFunc(reflect.VisibleFields(t), embedded)
+}
+
 // misfit returns why values of a type cannot be encoded, or would silently lose data. It returns ""
 // if the type is fine. c is MsgPack or JSON.
 func misfit(c Codec, t reflect.Type, above []reflect.Type) string {

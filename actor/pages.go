@@ -38,6 +38,8 @@ type head struct {
 func empty(elem reflect.Type) *pages {
 	switch {
 	case elem == nil:
+	case embeds(elem) && misfit(MsgPack, elem, nil) == "":
+		// It may embed a message, and Protobuf would lose its other fields.
 	case whole(Protobuf, elem):
 		return &pages{codec: Protobuf}
 	case misfit(MsgPack, elem, nil) != "" && misfit(JSON, elem, nil) == "":
