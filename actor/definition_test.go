@@ -158,6 +158,12 @@ func TestDefinitionMistakes(t *testing.T) {
 				Total int
 			}
 		}](), "its field Total would not be kept"},
+		"container with fields that are not kept": {state[struct {
+			A struct {
+				actor.List[int]
+				base `page:"-"`
+			}
+		}](), ""},
 		"container with methods":              {state[struct{ A struct{ actor.List[int] } }](), ""},
 		"number that encodes itself as a key": {state[struct{ A map[level]int }](), "level encodes itself, but not as the key of a map"},
 		"struct that encodes itself as a key": {state[struct{ A map[time.Time]level }](), ""},

@@ -59,7 +59,7 @@ func (d *def) planOf(t reflect.Type) ([]field, error) {
 		inside := f.Type
 		if b, ok := reflect.New(f.Type).Interface().(box); ok {
 			if lost := besideBox(f.Type); lost != "" {
-				return nil, fmt.Errorf("field %s of %s embeds a container, so its field %s would not be kept; make both fields of the state itself", f.Name, t, lost)
+				return nil, fmt.Errorf("field %s of %s embeds a container, so its field %s would not be kept; make both fields of the state itself, or tag it `page:\"-\"`", f.Name, t, lost)
 			}
 			x.box, inside = true, b.elem()
 		}
@@ -105,7 +105,8 @@ var boxType = reflect.TypeFor[box]()
 // embeds, or "". Such a struct counts as that container, because it has its methods.
 func besideBox(t reflect.Type) string {
 	for _, f := range reflect.VisibleFields(t) {
-		if f.IsExported() && f.Tag.Get("page") != "-" && !(f.Anonymous && reflect.PointerTo(f.Type).Implements(boxType)) {
+		excluded := f.Tag.Get("page") == "-" || t.Field(f.Index[0]).Tag.Get("page") == "-"
+		if f.IsExported() && !excluded && !(f.Anonymous && reflect.PointerTo(f.Type).Implements(boxType)) {
 			return f.Name
 		}
 	}
