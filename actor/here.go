@@ -91,9 +91,10 @@ func (h *Host) Answer(r *core.Request) (answer []byte, stamp core.Stamp, here bo
 	})
 }
 
-// hereCtx is the context of a query that askHere or Answer runs. It also ends with the query, with
-// the activation, and at the default deadline. Most queries never ask for that, and it costs more than
-// they do. So it is arranged at the first use.
+// hereCtx is the context of a query that askHere or Answer runs. It ends with the caller's context,
+// with the query and with the activation. Setting that up costs more than most queries do, so it
+// happens at the first call of Deadline, Done or Err. If the caller has no deadline, the default
+// time begins then.
 type hereCtx struct {
 	context.Context // of the caller
 	turn            Turn

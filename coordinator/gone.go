@@ -14,8 +14,8 @@ import (
 // joined. Nothing depends on its copies yet, but no other change can begin before this one ends.
 const joinPatience = 10
 
-// gone reports whether the cluster continues without a member. It does not if the member holds
-// pinned keys: the log would refuse that, and other dead members would wait behind it.
+// gone reports whether the cluster continues without a member. A member with pinned keys is never
+// gone. The log would refuse to take it off the ring, and other dead members would wait behind it.
 func (c *leader) gone(m membership.Member, joins bool) bool {
 	if !c.downForLong(m, joins) {
 		return false

@@ -29,9 +29,9 @@ func (r *Reporter) fetch(ctx context.Context, c *census, k core.Key, requests bo
 // settle returns the state of a key on which its replicas do not agree, mostly because it is being
 // written. pages is nil if the key has no state.
 //
-// The owner knows the stamp of the present state, and its own copy has that state or a newer one. A
-// newer one may not be committed yet, so the owner is asked again. Within an epoch, each commit
-// includes those before.
+// The owner knows the stamp of the present state. settle fetches a copy with that state or a newer
+// one, see source. A newer one may not be committed yet, so the owner is asked again. Within an
+// epoch, each commit includes those before.
 func (r *Reporter) settle(ctx context.Context, c *census, k core.Key, requests bool) (string, map[string][]byte, error) {
 	sure, err := r.confirmed(ctx, k)
 	for try := 0; err == nil && !sure.IsZero(); try++ {
