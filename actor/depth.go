@@ -45,6 +45,9 @@ func checkInside(c Codec, v reflect.Value, left int) error {
 			if t := unwritten(c, v.Elem().Type()); t != nil {
 				return fmt.Errorf("contains a %s, which cannot be encoded", t)
 			}
+			if key := oddKey(c, v.Elem()); key != nil {
+				return fmt.Errorf("contains a %s with a key of type %s, which cannot be decoded; use strings as keys", v.Elem().Type(), key)
+			}
 		}
 		return checkInside(c, v.Elem(), left-1)
 	case reflect.Slice, reflect.Array:
@@ -66,6 +69,20 @@ func checkInside(c Codec, v reflect.Value, left int) error {
 					return err
 				}
 			}
+		}
+	}
+	return nil
+}
+
+// oddKey returns the type of a key that is not read as a string, if v is a map with keys of any type.
+// Otherwise it returns nil.
+func oddKey(c Codec, v reflect.Value) reflect.Type {
+	if v.Kind() != reflect.Map || v.Type().Key().Kind() != reflect.Interface {
+		return nil
+	}
+	for it := v.MapRange(); it.Next(); {
+		if key := it.Key().Elem(); key.IsValid() && !readAsString(c, key.Type()) {
+			return key.Type()
 		}
 	}
 	return nil

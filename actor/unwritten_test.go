@@ -68,7 +68,7 @@ func TestWhatCannotBeWritten(t *testing.T) {
 // MsgPack reads a map in an interface with strings as keys. It refuses to write other keys, because
 // the state could never be loaded again.
 func TestMapInInterfaceHasStringKeys(t *testing.T) {
-	for _, v := range []any{map[int]string{1: "x"}, map[string]any{"a": map[bool]int{true: 1}}, []map[[2]int]int{{{1, 2}: 3}}, map[string]int{"a": 1}} {
+	for _, v := range []any{map[int]string{1: "x"}, map[string]any{"a": map[bool]int{true: 1}}, []map[[2]int]int{{{1, 2}: 3}}, map[any]any{1: 2}, map[string]int{"a": 1}} {
 		var back any
 		if b, err := actor.MsgPack.Marshal(&v); err == nil && actor.MsgPack.Unmarshal(b, &back) != nil {
 			t.Errorf("%#v is written, but cannot be read", v)
