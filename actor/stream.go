@@ -379,8 +379,9 @@ func collect[S, T, Resp any](d *def, ctx context.Context, state *S, f func(conte
 		resp, failed = f(ctx, state, func(yield func(T, error) bool) {
 			var zero T
 			for {
-				for _, b := range in.Items {
-					v, err := decode[T](d, b)
+				for len(in.Items) > 0 {
+					v, err := decode[T](d, in.Items[0])
+					in.Items = in.Items[1:] // a later loop of the handler continues after it
 					if !yield(v, err) || err != nil {
 						return
 					}

@@ -506,3 +506,26 @@ func TestStreamBreaksWithoutText(t *testing.T) {
 		t.Errorf("the sender gets %v", err)
 	}
 }
+
+// A handler may leave its loop over the elements and begin another one, for example after a
+// header. It gets each element once.
+func TestCollectInSeveralLoops(t *testing.T) {
+	typ := actor.NewType("flow", actor.Options[steps]{})
+	sum := actor.Collect(typ, "sum", func(_ context.Context, s *steps, in iter.Seq2[int, error]) (int, error) {
+		for v := range in {
+			if s.N++; v == 70 {
+				break
+			}
+		}
+		for range 2 {
+			for range in {
+				s.N++
+			}
+		}
+		return s.N, nil
+	})
+	ctx, n := devNode(t, typ)
+	if got, err := sum.Send(ctx, n, "k", upTo(200)); got != 200 || err != nil {
+		t.Errorf("the handler got %d elements of 200: %v", got, err)
+	}
+}
