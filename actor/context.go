@@ -104,7 +104,8 @@ func (c *turnCtx) Value(k any) any {
 // turn in which the handler is currently running.
 type streamCtx struct {
 	context.Context
-	i *instance
+	i     *instance
+	first context.Context // of the message that began the stream; only its values are used
 }
 
 func (c streamCtx) Value(k any) any {
@@ -118,5 +119,8 @@ func (c streamCtx) Value(k any) any {
 			return m.meta
 		}
 	}
-	return c.Context.Value(k)
+	if v := c.Context.Value(k); v != nil { // package context must not find the end of first
+		return v
+	}
+	return c.first.Value(k)
 }

@@ -267,7 +267,7 @@ func (i *instance) call(ctx context.Context, t *Turn, e *core.Execute) ([]byte, 
 	case m == nil || m.take != nil:
 		return nil, &Error{CodeNoMethod, fmt.Sprintf("type %s has no method %q; its methods are %s", i.d.name, e.Method, strings.Join(i.d.names(), ", "))}
 	case m.open != nil:
-		return i.streamOpen(e.Method, m, state, e.Body)
+		return i.streamOpen(ctx, e.Method, m, state, e.Body)
 	}
 	return m.call(ctx, state, e.Body)
 }

@@ -221,10 +221,10 @@ func unpack(b []byte) (c chunk, err error) {
 
 // streamOpen starts a stream and returns its first elements. The stream's context lives as long as
 // the activation, because a message's context ends with the message.
-func (i *instance) streamOpen(name string, m *methodDef, state any, body []byte) ([]byte, error) {
+func (i *instance) streamOpen(ctx context.Context, name string, m *methodDef, state any, body []byte) ([]byte, error) {
 	i.flowing = name
 	i.endIdle()
-	next, stop, err := m.open(streamCtx{i.work(), i}, state, body)
+	next, stop, err := m.open(streamCtx{i.work(), i, ctx}, state, body)
 	if err != nil {
 		return nil, err
 	}
@@ -414,7 +414,7 @@ func collect[S, T, Resp any](d *def, ctx context.Context, state *S, f func(conte
 }
 
 // streamPush passes new elements to a handler.
-func (i *instance) streamPush(_ context.Context, state any, body []byte) ([]byte, error) {
+func (i *instance) streamPush(ctx context.Context, state any, body []byte) ([]byte, error) {
 	c, err := unpack(body)
 	if err != nil {
 		return nil, err
@@ -427,7 +427,7 @@ func (i *instance) streamPush(_ context.Context, state any, body []byte) ([]byte
 			return nil, i.gone(c.ID)
 		}
 		i.endIdle()
-		s = m.take(streamCtx{i.work(), i}, state)
+		s = m.take(streamCtx{i.work(), i, ctx}, state)
 		s.name = c.Name
 	}
 	i.flowing = s.name
