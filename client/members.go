@@ -24,6 +24,9 @@ const (
 	// followWait is how long a member may take to say whether there is a newer placement. Then
 	// another member is asked.
 	followWait = remote.Wait + time.Second
+	// seedWait is how long Dial waits for one member before it also asks the next one. A member
+	// that is well usually answers sooner.
+	seedWait = 250 * time.Millisecond
 	// The pauses after a member could not be reached, or none has taken a message.
 	firstPause = 10 * time.Millisecond
 	mostPause  = 500 * time.Millisecond
@@ -33,6 +36,7 @@ const (
 // each key is.
 //
 //	goroutine  started by  ended by
+//	a request  askSeeds    its answer, or that of another member
 //	follow, 2  find        close
 //	catchUp    find        close
 //	await      avoid       an answer of the member, or close
@@ -100,23 +104,13 @@ func (m *members) placement() *membership.Placement { return m.view.Load().Place
 // refuse this client.
 func (m *members) find(ctx context.Context) error {
 	for pause := firstPause; ; pause = min(2*pause, mostPause) {
-		var last error
-		refusals := 0
-		for _, addr := range m.seeds {
-			err := m.fetch(ctx, "", addr)
-			if m.view.Load() != nil {
-				at := rand.IntN(1 << 20) // not all clients ask the same member
-				m.wg.Go(func() { m.follow(at) })
-				m.wg.Go(func() { m.follow(at + 1) })
-				m.wg.Go(m.catchUp)
-				return nil
-			}
-			if transport.Lasting(err) || errors.Is(err, &transport.RemoteError{Code: transport.ClientBad}) { // such as a token that is not valid
-				refusals++
-			}
-			if last == nil || ctx.Err() == nil { // the end of ctx explains nothing
-				last = err
-			}
+		refusals, last := m.askSeeds(ctx)
+		if m.view.Load() != nil {
+			at := rand.IntN(1 << 20) // not all clients ask the same member
+			m.wg.Go(func() { m.follow(at) })
+			m.wg.Go(func() { m.follow(at + 1) })
+			m.wg.Go(m.catchUp)
+			return nil
 		}
 		if refusals == len(m.seeds) {
 			return last
@@ -127,6 +121,44 @@ func (m *members) find(ctx context.Context) error {
 		case <-time.After(pause):
 		}
 	}
+}
+
+// askSeeds asks the members of the configuration in their order, until one sends the placement.
+// After seedWait it also asks the next one, so that silent members do not use up the time of ctx.
+// It returns how many members have refused this client, and the last error.
+func (m *members) askSeeds(ctx context.Context) (refusals int, last error) {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	var wg sync.WaitGroup
+	var mu sync.Mutex
+	for _, addr := range m.seeds {
+		ended := make(chan struct{})
+		wg.Go(func() {
+			defer close(ended)
+			err := m.fetchAfter(ctx, remote.Seen{}, "", addr)
+			if err == nil {
+				stop()
+				return
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			if transport.Lasting(err) || errors.Is(err, &transport.RemoteError{Code: transport.ClientBad}) { // such as a token that is not valid
+				refusals++
+			}
+			if last == nil || ctx.Err() == nil { // the end of ctx explains nothing
+				last = err
+			}
+		})
+		select {
+		case <-ended:
+		case <-time.After(seedWait):
+		}
+		if ctx.Err() != nil {
+			break
+		}
+	}
+	wg.Wait()
+	return refusals, last
 }
 
 // fetch asks a member for a newer placement, and waits a while for one. member may be "" if only
