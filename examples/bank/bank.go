@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"chainmail"
@@ -63,12 +64,28 @@ const (
 // recoverEvery is the time after which an interrupted transfer continues by itself.
 const recoverEvery = 500 * time.Millisecond
 
-var transfers = actor.NewType("bank.transfer", actor.Options[transfer]{})
+var errBadOrder = errors.New("an order needs two different accounts and an amount above 0")
+
+var transfers = actor.NewType("bank.transfer", actor.Options[transfer]{Errors: map[uint16]error{1: errBadOrder}})
+
+// valid reports whether the second booking of an order always succeeds after the first. An account
+// books only once for each transfer, and it may refuse a negative amount.
+func (o order) valid() bool {
+	return isKey(o.From) && isKey(o.To) && o.From != o.To && o.Amount > 0
+}
+
+// maxKey is the largest length of a key, in bytes.
+const maxKey = 1 << 10
+
+func isKey(name string) bool { return name != "" && len(name) <= maxKey }
 
 // place commits the order, and a reminder to carry it out, before any money moves.
 var place = actor.Handle(transfers, "place", func(ctx context.Context, t *transfer, o order) (actor.None, error) {
 	if t.From != "" { // the caller asks again
 		return actor.None{}, nil
+	}
+	if !o.valid() {
+		return actor.None{}, errBadOrder
 	}
 	t.From, t.To, t.Amount = o.From, o.To, o.Amount
 	return actor.None{}, actor.Remind(ctx, "carry", time.Now().Add(recoverEvery), recoverEvery, carry, actor.None{})
