@@ -94,14 +94,14 @@ func answer(w http.ResponseWriter, v any) {
 // statusOf returns the HTTP status that tells the client whether to try again.
 func statusOf(err error) int {
 	switch {
+	case errors.Is(err, chainmail.ErrUnknownOutcome): // first, because its cause may be ErrClosed
+		return http.StatusGatewayTimeout // ask again with the same Idempotency-Key
 	case errors.Is(err, errBadLine), errors.Is(err, chainmail.ErrRejected):
 		return http.StatusBadRequest
 	case errors.Is(err, chainmail.ErrOverloaded):
 		return http.StatusTooManyRequests
 	case errors.Is(err, chainmail.ErrUnavailable), errors.Is(err, chainmail.ErrClosed):
 		return http.StatusServiceUnavailable // it was not done
-	case errors.Is(err, chainmail.ErrUnknownOutcome):
-		return http.StatusGatewayTimeout // ask again with the same Idempotency-Key
 	}
 	return http.StatusInternalServerError
 }
