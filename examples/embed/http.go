@@ -69,12 +69,17 @@ func (h *host) put(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
+	id := r.Header.Get("Idempotency-Key")
+	if id == "" {
+		http.Error(w, "send an Idempotency-Key, and the same one with a repeat", http.StatusBadRequest)
+		return
+	}
 	age, err := time.ParseDuration(r.Header.Get("Idempotency-Age"))
 	if err != nil {
 		http.Error(w, "send Idempotency-Age: 0s with a new request, and its age with a repeat: "+err.Error(), http.StatusBadRequest)
 		return
 	}
-	items, err := put.AskOnce(r.Context(), h.node, r.PathValue("name"), r.Header.Get("Idempotency-Key"), time.Now().Add(-age), l)
+	items, err := put.AskOnce(r.Context(), h.node, r.PathValue("name"), id, time.Now().Add(-age), l)
 	reply(w, items, err)
 }
 
