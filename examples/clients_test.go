@@ -105,3 +105,27 @@ func python(t *testing.T, program string) {
 		t.Errorf("the counter was called with %v", between.adds)
 	}
 }
+
+// The Python client leaves a member that answers, but cannot serve the key.
+func TestPythonAsksAnotherMember(t *testing.T) {
+	if _, err := exec.LookPath("python3"); err != nil {
+		t.Skipf("%v; install it: apt-get install python3", err)
+	}
+	answers := func(status int, body string) string {
+		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.WriteHeader(status)
+			w.Write([]byte(body))
+		}))
+		t.Cleanup(s.Close)
+		return strings.TrimPrefix(s.URL, "http://")
+	}
+	const script = `import client, sys; print(client.Cluster(sys.argv[1:]).call("t", "k", "m", 1))`
+	cmd := exec.CommandContext(t.Context(), "python3", "-B", "-c", script,
+		answers(503, `{"code": "unavailable", "detail": "it is cut off"}`),
+		answers(503, `{"code": "closed", "detail": "it is closing"}`),
+		answers(200, "7"))
+	cmd.Dir = "python"
+	if out, err := cmd.CombinedOutput(); err != nil || string(out) != "7\n" {
+		t.Errorf("%v: %s", err, out)
+	}
+}

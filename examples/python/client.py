@@ -35,13 +35,15 @@ class Cluster:
         self.http = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=tls))
 
     def _send(self, verb, path, body=None, headers={}):
-        """Sends a request to one member. If there is no answer, the next request goes to another one."""
+        """Sends a request to one member. If it cannot serve it, the next request goes to another one."""
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(self.bases[0] + path, data, {**self.headers, **headers}, method=verb)
         try:
             with self.http.open(request, timeout=ATTEMPT) as answer:
                 return json.load(answer)
         except urllib.error.HTTPError as e:
+            if e.code >= 500:  # this member may be closing, or cut off from the others
+                self.bases.append(self.bases.pop(0))
             raise Problem(**json.load(e)) from None
         except (OSError, http.client.HTTPException) as e:
             self.bases.append(self.bases.pop(0))
