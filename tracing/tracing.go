@@ -114,5 +114,8 @@ func classOf(err error) string {
 	if errors.As(err, &call) {
 		return call.Code()
 	}
+	if errors.Is(err, client.ErrClosed) {
+		return "closed"
+	}
 	return "handler-failed"
 }

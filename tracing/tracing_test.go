@@ -105,3 +105,23 @@ func tree(spans tracetest.SpanStubs, parent trace.SpanID, indent string) string 
 	slices.Sort(out)
 	return strings.Join(out, "\n")
 }
+
+// TestClassOfClosed makes a call at a closed member. No handler has run, so none has failed.
+func TestClassOfClosed(t *testing.T) {
+	spans := tracetest.NewInMemoryExporter()
+	cfg := chainmail.Config{Dev: true}
+	tracing.New(sdk.NewTracerProvider(sdk.WithSyncer(spans))).Member(&cfg)
+	n, err := chainmail.Start(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	n.Close()
+	_, err = n.Counter().Add(t.Context(), "c", 1)
+	got := spans.GetSpans()
+	if len(got) != 1 {
+		t.Fatalf("%d spans for %v", len(got), err)
+	}
+	if class := got[0].Status.Description; class != "closed" {
+		t.Errorf("the span has the class %q for %v", class, err)
+	}
+}
