@@ -48,13 +48,16 @@ type Lengths struct {
 
 // Errors of queues.
 var (
-	ErrNotTaken = errors.New("the item is not taken: it was acknowledged already, or delivered again")
+	ErrNotTaken = errors.New("the item is not taken: it was acknowledged already, or is waiting again")
 	ErrWithin   = errors.New("within_ms is 1 to 86,400,000 and most 1 to 1,000")
 )
 
 // Queues is the type queue. Items are delivered in the order in which they were pushed, and until
 // they are acknowledged. Items that were not acknowledged in time come first. The other variables
 // are its messages.
+//
+// A taken item needs about 25 bytes more than a waiting one. So if a queue has reached the largest
+// size of a state, Pull is rejected like Push. Use Length to keep a queue well below that size.
 var (
 	Queues = actor.NewType("queue", actor.Options[QueueState]{Errors: map[uint16]error{1: ErrNotTaken, 2: ErrWithin}})
 
@@ -86,14 +89,16 @@ var (
 		}
 		return out, nil
 	})
-	// Ack removes a taken item permanently.
+	// Ack removes a taken item permanently. All deliveries of an item have the same ID. So a late
+	// Ack also succeeds if another receiver has taken the item since. That one gets ErrNotTaken.
 	Ack = actor.Handle(Queues, "ack", func(_ context.Context, q *QueueState, id uint64) (actor.None, error) {
 		if !q.Taken.Delete(id) {
 			return actor.None{}, ErrNotTaken
 		}
 		return actor.None{}, nil
 	})
-	// Nack puts a taken item back immediately.
+	// Nack puts a taken item back immediately, whoever has taken it. Do not send it after the
+	// requested time is over, because another receiver may have the item by then.
 	Nack = actor.Handle(Queues, "nack", func(_ context.Context, q *QueueState, id uint64) (actor.None, error) {
 		t, ok := q.Taken.Get(id)
 		if !ok {
