@@ -280,7 +280,8 @@ func TestEntryAfterSnapshotTwice(t *testing.T) {
 // TestLeaderWithOldSnapshot restarts all members from snapshots that do not list the newest voters.
 // The new leader must not take them for servers that have never registered.
 func TestLeaderWithOldSnapshot(t *testing.T) {
-	c, dir := newCluster(t), t.TempDir()
+	dir := t.TempDir() // first, so that it is removed after the members have ended
+	c := newCluster(t)
 	start := func(ids ...string) {
 		for _, id := range ids {
 			c.start(id, func(cfg *Config) { cfg.DataDir, cfg.RetryJoin = filepath.Join(dir, id), addrs("a", "b", "c") })
