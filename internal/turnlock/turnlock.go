@@ -31,9 +31,11 @@ func (l *Mutex) Lock() {
 	}
 }
 
-// Unlock releases the lock.
+// Unlock releases the lock. It panics if the lock is not held.
 func (l *Mutex) Unlock() {
-	l.held.Store(false)
+	if !l.held.Swap(false) {
+		panic("turnlock: unlock of a lock that is not held")
+	}
 	if l.waiting.Load() == 0 {
 		return
 	}
