@@ -104,6 +104,37 @@ func TestQueue(t *testing.T) {
 	}
 }
 
+// A queue that has no room for another item can still be emptied, also if items come back.
+func TestFullQueue(t *testing.T) {
+	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, Types: builtin.Types(), Limits: chainmail.Limits{State: 64 << 10}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	ctx, left := t.Context(), -1
+	for ; err == nil; left++ {
+		_, err = builtin.Push.Ask(ctx, n, "q", builtin.Item{})
+	}
+	if !errors.Is(err, builtin.ErrFull) {
+		t.Errorf("after %d items: %v", left, err)
+	}
+	for left > 0 {
+		all, err := builtin.Pull.Ask(ctx, n, "q", builtin.Take{Within: 3_600_000, Most: 1000})
+		if err != nil || len(all) == 0 {
+			t.Fatalf("%d items are left, and none is taken: %v", left, err)
+		}
+		for _, d := range all {
+			answer := builtin.Nack
+			if d.Item.Tries > 1 {
+				answer, left = builtin.Ack, left-1
+			}
+			if _, err := answer.Ask(ctx, n, "q", d.ID); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+}
+
 func TestMap(t *testing.T) {
 	ctx, n := start(t)
 	for _, k := range []string{"b", "a", "c"} {

@@ -50,31 +50,43 @@ type Lengths struct {
 var (
 	ErrNotTaken = errors.New("the item is not taken: it was acknowledged already, or is waiting again")
 	ErrWithin   = errors.New("within_ms is 1 to 86,400,000 and most 1 to 1,000")
+	ErrFull     = errors.New("the queue has no room for this item; take and acknowledge some first")
+)
+
+const (
+	// takenExtra is the most bytes that a taken item needs in addition to a waiting one.
+	takenExtra = 32
+	// pushLeaves is the room that Push leaves besides the item's data. Without it, nobody could take
+	// items from a full queue.
+	pushLeaves = 128 * takenExtra
 )
 
 // Queues is the type queue. Items are delivered in the order in which they were pushed, and until
 // they are acknowledged. Items that were not acknowledged in time come first. The other variables
 // are its messages.
-//
-// A taken item needs about 25 bytes more than a waiting one. So if a queue has reached the largest
-// size of a state, Pull is rejected like Push. Use Length to keep a queue well below that size.
 var (
-	Queues = actor.NewType("queue", actor.Options[QueueState]{Errors: map[uint16]error{1: ErrNotTaken, 2: ErrWithin}})
+	Queues = actor.NewType("queue", actor.Options[QueueState]{Errors: map[uint16]error{1: ErrNotTaken, 2: ErrWithin, 3: ErrFull}})
 
-	// Push adds an item and returns its number.
-	Push = actor.Handle(Queues, "push", func(_ context.Context, q *QueueState, it Item) (uint64, error) {
+	// Push adds an item and returns its number. It fails with ErrFull if the state of the queue is
+	// almost as large as it may be.
+	Push = actor.Handle(Queues, "push", func(ctx context.Context, q *QueueState, it Item) (uint64, error) {
+		if len(it.Data)+pushLeaves > actor.Current(ctx).Room() {
+			return 0, ErrFull
+		}
 		q.Last++
 		q.Waiting.Set(q.Last, Item{Data: it.Data})
 		return q.Last, nil
 	})
-	// Pull takes items. It returns none if the queue is empty.
-	Pull = actor.Handle(Queues, "take", func(_ context.Context, q *QueueState, t Take) ([]Delivery, error) {
+	// Pull takes items. It returns none if the queue is empty. Of an almost full queue, it takes only
+	// as many as there is room for until some are acknowledged.
+	Pull = actor.Handle(Queues, "take", func(ctx context.Context, q *QueueState, t Take) ([]Delivery, error) {
 		if t.Most == 0 {
 			t.Most = 1
 		}
 		if t.Within < 1 || t.Within > 86_400_000 || t.Most < 1 || t.Most > 1000 {
 			return nil, ErrWithin
 		}
+		t.Most = min(t.Most, max(actor.Current(ctx).Room()/takenExtra, 1))
 		now := time.Now().UnixMilli()
 		q.giveBack(now)
 		var out []Delivery

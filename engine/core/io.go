@@ -197,6 +197,9 @@ type Execute struct {
 	outcome             Executed
 }
 
+// Room returns by how many bytes State may grow.
+func (e *Execute) Room() int { return max(e.mostState-e.size, 0) }
+
 // Refuses reports whether the Core will refuse an Executed with these changes, because they exceed
 // a limit.
 func (e *Execute) Refuses(changes []Change) bool {
