@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"math/rand/v2"
 	"runtime/debug"
 	"slices"
 	"sync"
@@ -101,6 +102,7 @@ func NewHost(cfg HostConfig) (*Host, error) {
 		}
 		h.types[d.name] = d
 	}
+	h.lastJob = rand.Uint64() // a late message of a key's former owner must not name a job of this member
 	h.keys = newKeysIn(h.typeNames())
 	h.ctx, h.stop = context.WithCancel(context.Background())
 	return h, nil
