@@ -41,6 +41,8 @@ func newAlone(t testing.TB, types ...Registered) *alone {
 }
 
 func (a *alone) ask(method string, body []byte) *core.Executed {
+	a.i.mu.Lock() // as in Host.Run, because timers use the instance too
+	defer a.i.mu.Unlock()
 	a.seq++
 	x := a.i.run(&core.Execute{Activation: 1, Seq: a.seq, Request: core.Request{Key: a.i.key, Method: method, Body: body}, State: pagesOf(a.pages), Stamp: core.Stamp{Seq: a.seq},
 		Deadline: core.Time(time.Minute), First: a.seq == 1})
