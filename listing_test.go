@@ -100,6 +100,20 @@ func TestListIsComplete(t *testing.T) {
 	t.Log(lists, "lists")
 }
 
+// A list at a closed member says so, also if that member has left the ring and does not ask itself.
+func TestListAtClosedMember(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{Members: 4})
+		c.Remove(0)
+		c.Kill(1)
+		for i := range 2 {
+			if _, err := listed(t.Context(), c.Node(i), "kv", 1); !errors.Is(err, chainmail.ErrClosed) {
+				t.Errorf("member %d: %v", i, err)
+			}
+		}
+	})
+}
+
 // A list fails if keys may be missing. It says whose answers it lacks.
 func TestListIsNeverTooShort(t *testing.T) {
 	c := chainmailtest.New(t, chainmailtest.Options{Durable: true})

@@ -18,6 +18,7 @@ import (
 	"chainmail/internal/calls"
 	"chainmail/internal/fields"
 	"chainmail/ring"
+	"chainmail/transport"
 )
 
 // Item is one key in a listing, with its state.
@@ -237,7 +238,8 @@ func (r *Reporter) askAll(ctx context.Context, c *census, q Query) error {
 			if err != nil {
 				r.deaf.Store(id, time.Now().Add(deafFor))
 				c.why[id], silent = err.Error(), true
-				closed = closed || errors.Is(err, engine.ErrClosed) // of this member; others send no such error
+				// Both errors are this member's own. It does not ask its engine if it has left the ring.
+				closed = closed || errors.Is(err, engine.ErrClosed) || errors.Is(err, transport.ErrClosed)
 				return
 			}
 			r.deaf.Delete(id)
