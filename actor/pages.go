@@ -3,6 +3,7 @@ package actor
 import (
 	"reflect"
 	"strings"
+	"sync"
 )
 
 // pages gives a container access to its part of a key's pages: those whose names begin with the
@@ -32,20 +33,32 @@ type head struct {
 	size    int64  // of a Blob
 }
 
-// empty returns the pages of a container that does not belong to an actor. It may be assigned to a
-// state with any codec later, so its own codec must fit the type of its values. That is nil for
-// bytes.
+// empty returns the pages of a container that does not belong to an actor. elem is the type of its
+// values, or nil for bytes.
 func empty(elem reflect.Type) *pages {
+	c, ok := fittingCodecs.Load(elem)
+	if !ok {
+		c = fittingCodec(elem)
+		fittingCodecs.Store(elem, c)
+	}
+	return &pages{codec: c.(Codec)}
+}
+
+var fittingCodecs sync.Map // of reflect.Type to Codec, because handlers make new containers often
+
+// fittingCodec returns a codec that keeps all of a value. A new container needs it, because it may
+// be assigned to a state with any codec later.
+func fittingCodec(elem reflect.Type) Codec {
 	switch {
 	case elem == nil:
 	case embeds(elem) && misfit(MsgPack, elem, nil) == "":
 		// It may embed a message, and Protobuf would lose its other fields.
 	case whole(Protobuf, elem):
-		return &pages{codec: Protobuf}
+		return Protobuf
 	case misfit(MsgPack, elem, nil) != "" && misfit(JSON, elem, nil) == "":
-		return &pages{codec: JSON}
+		return JSON
 	}
-	return &pages{codec: MsgPack}
+	return MsgPack
 }
 
 func (p *pages) get(name string) ([]byte, bool) {
