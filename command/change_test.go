@@ -7,17 +7,11 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"chainmail/chainmailtest"
-	"chainmail/internal/virtualtime"
 )
 
 // An idempotency key skips the checks only for a change that exists already.
 func TestKeyDoesNotSkipChecks(t *testing.T) {
-	now := time.Now()
-	virtualtime.Test(t, func(t *testing.T) {
-		time.Sleep(time.Until(now)) // as in TestStuckChange
-		s := &scene{t: t, Cluster: chainmailtest.New(t, chainmailtest.Options{Members: 5})}
+	inScene(t, 5, func(t *testing.T, s *scene) {
 		const first = "cluster change apply --replicas counter=2 --idempotency-key first --detach"
 		id := s.do(first)
 		s.ended()
@@ -64,10 +58,7 @@ func (p punctual) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // The time that a person needs to confirm does not count for the timeout.
 func TestSlowConfirmation(t *testing.T) {
-	now := time.Now()
-	virtualtime.Test(t, func(t *testing.T) {
-		time.Sleep(time.Until(now)) // as in TestStuckChange
-		s := &scene{t: t, Cluster: chainmailtest.New(t, chainmailtest.Options{Members: 4})}
+	inScene(t, 4, func(t *testing.T, s *scene) {
 		s.fill(100 << 10)
 		s.do("cluster limits --rate 1KiB") // so that the change still runs when it is aborted
 		confirm := func(line, word string) string {

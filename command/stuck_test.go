@@ -334,12 +334,19 @@ func (x *stuck) test(t *testing.T) {
 	})
 }
 
-// A change that replaces the running one asks about all members that will leave, not only about its own.
-func TestRetargetNamesAllThatLeave(t *testing.T) {
+// inScene runs f with a cluster in virtual time. That begins at the real time, as in
+// TestStuckChange.
+func inScene(t *testing.T, members int, f func(*testing.T, *scene)) {
 	now := time.Now()
 	virtualtime.Test(t, func(t *testing.T) {
-		time.Sleep(time.Until(now)) // as in TestStuckChange
-		s := &scene{t: t, Cluster: chainmailtest.New(t, chainmailtest.Options{Members: 5})}
+		time.Sleep(time.Until(now))
+		f(t, &scene{t: t, Cluster: chainmailtest.New(t, chainmailtest.Options{Members: members})})
+	})
+}
+
+// A change that replaces the running one asks about all members that will leave, not only about its own.
+func TestRetargetNamesAllThatLeave(t *testing.T) {
+	inScene(t, 5, func(t *testing.T, s *scene) {
 		s.fill(100 << 10)
 		s.do("cluster limits --rate 1KiB")
 		s.remove(4)
