@@ -174,7 +174,7 @@ func twins(c Codec, t reflect.Type) string {
 	return ""
 }
 
-// tagName returns the name that a field's tag gives it, or "". MsgPack prefers the tag codec.
+// tagName returns the name in a field's tag, or "". MsgPack reads the tag `codec` before `json`.
 func tagName(c Codec, f reflect.StructField) string {
 	tag := f.Tag.Get("json")
 	if c != JSON {

@@ -40,8 +40,8 @@ func flush(w http.ResponseWriter, text string) bool {
 	return err == nil && c.Flush() == nil
 }
 
-// limitWrites gives the caller feedTimeout to receive what follows, such as the end of a feed. The
-// recorder in tests does not support that.
+// limitWrites sets the deadline for the next writes to feedTimeout from now. It ignores errors,
+// because the recorder in tests has no deadlines.
 func limitWrites(w http.ResponseWriter) {
 	http.NewResponseController(w).SetWriteDeadline(time.Now().Add(feedTimeout))
 }
