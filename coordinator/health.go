@@ -162,6 +162,13 @@ func (h *health) down(id string, d time.Duration) bool {
 	return ok && time.Since(since) >= d
 }
 
+// answers reports whether a member is known to be up. Config.Peers may begin or stop to watch it
+// between two calls, so answers checks before and after that Peers is sure.
+func (h *health) answers(id string) bool {
+	sure := func() bool { return h.c.cfg.Peers == nil || !h.c.cfg.Peers.Unsure(id) }
+	return sure() && !h.down(id, 0) && sure()
+}
+
 // silentFor reports whether a member has not answered Raft's heartbeats for at least d.
 func (h *health) silentFor(id string, d time.Duration) bool {
 	h.mu.Lock()

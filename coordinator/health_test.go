@@ -52,3 +52,34 @@ func TestStrayFailures(t *testing.T) {
 		down(true, "when they go on failing, whatever was heard last")
 	})
 }
+
+// changingPeers knows one dead member. After some calls, it turns from sure to unsure, or back.
+type changingPeers struct {
+	Peers
+	sure      bool
+	callsLeft int
+}
+
+func (p *changingPeers) isSure() bool {
+	if p.callsLeft--; p.callsLeft == -1 {
+		p.sure = !p.sure
+	}
+	return p.sure
+}
+
+func (p *changingPeers) Gone(string) (time.Time, bool)    { return time.Time{}, p.isSure() }
+func (p *changingPeers) Reached(string) (time.Time, bool) { return time.Time{}, false }
+func (p *changingPeers) Unsure(string) bool               { return !p.isSure() }
+
+// TestDeadMemberNeverAnswers changes what Config.Peers knows between any two calls. A dead member
+// that was marked up by mistake would never be removed.
+func TestDeadMemberNeverAnswers(t *testing.T) {
+	for _, sure := range []bool{true, false} {
+		for calls := range 5 {
+			h := health{c: &local{cfg: Config{Peers: &changingPeers{sure: sure, callsLeft: calls}}}}
+			if h.answers("d") {
+				t.Errorf("it answers if sure turns from %t after %d calls", sure, calls)
+			}
+		}
+	}
+}

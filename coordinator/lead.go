@@ -130,8 +130,8 @@ func (c *leader) markMembers(p *membership.Placement) {
 		// A member that another leader has marked down is up only if it answers this leader. It may
 		// not have been silent for long enough yet to count as down here, in particular if this
 		// leader has just started.
-		unsure := !asked[m.ID] || c.cfg.Peers != nil && c.cfg.Peers.Unsure(m.ID)
-		down := m.ID != c.cfg.Self.ID && (c.health.down(m.ID, c.cfg.DownAfter) || m.Down && (unsure || c.health.down(m.ID, 0)))
+		staysDown := m.Down && !(asked[m.ID] && c.health.answers(m.ID))
+		down := m.ID != c.cfg.Self.ID && (staysDown || c.health.down(m.ID, c.cfg.DownAfter))
 		down = down || m.Phase == membership.Stopped // answers from before it ended mean nothing
 		if down != m.Down {
 			ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat)
