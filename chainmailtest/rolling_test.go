@@ -14,6 +14,7 @@ import (
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/rings"
 	"chainmail/ring"
 )
 
@@ -124,7 +125,7 @@ func (v *travels) watch(wg *sync.WaitGroup, stop chan struct{}, i int) {
 func (v *travels) owners(key string) (out []string) {
 	for _, rev := range slices.Sorted(maps.Keys(v.seen)) {
 		p := v.seen[rev]
-		r, err := ring.New(p.Ring, p.Base)
+		r, err := rings.Get(p.Ring, p.Base)
 		if err != nil {
 			v.t.Fatal(err)
 		}

@@ -152,8 +152,10 @@ func (k *keeper) old() (names []string) {
 
 // pagesOf returns the pages of a map, whose keys are their names.
 func pagesOf(m map[string]core.Page) core.Pages {
-	var ps []core.Page
-	for _, name := range slices.Sorted(maps.Keys(m)) {
+	names := slices.AppendSeq(make([]string, 0, len(m)), maps.Keys(m))
+	slices.Sort(names)
+	ps := make([]core.Page, 0, len(m))
+	for _, name := range names {
 		p := m[name]
 		p.Name = name
 		ps = append(ps, p)
