@@ -7,6 +7,8 @@ DURATION ?= 2h
 SOAK_START ?= $(shell date +%s)000
 FUZZTIME ?= 30s
 LONG := TestDemo\b|TestOverload|TestDiskHangs|TestFailoverTimes
+# These tests let many virtual minutes pass, or have only one goroutine. CI runs them only without the race detector.
+LONG_WITH_RACE := TestReminderInVirtualTime\b|TestLogAndEventsTellTheStory\b|TestIdle\b|TestRemovedWhenDown\b|TestIdleEndsBodies\b|TestWatchAllEnds\b|TestJoinWhileFounderIsAway/^10m|TestRestoredKeysAreWhole\b|TestWindowIsFull\b|TestHistory\b|TestAPI\b
 DIFFERENCES ?= 2
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.11.0
@@ -38,8 +40,8 @@ test: ## vet and the tests, about 4 minutes on 2 cores
 	cd tracing && $(GO) test ./...
 
 race: export GORACE = suppressions=$(CURDIR)/.ci/races
-race: ## the tests with the race detector, without those of whole processes
-	$(GO) test -race -short -p 3 -timeout 40m -skip 'Largest|FullKey|ReplaceCert|Churn|TestFailover$$' $$($(GO) list ./... | grep -v -e /integration -e /simtest) # those move much data, or make many connections with TLS, at a tenth of the speed
+race: ## the tests with the race detector, without those of whole processes; SKIP leaves more out
+	$(GO) test -race -short -p 3 -timeout 40m -skip 'Largest|FullKey|ReplaceCert|Churn|TestFailover$$$(if $(SKIP),|$(SKIP))' $$($(GO) list ./... | grep -v -e /integration -e /simtest) # those move much data, or make many connections with TLS, at a tenth of the speed
 	$(GO) test -race -timeout 30m -run 'TestSim$$' ./engine/simtest -seeds 30
 	$(GO) test ./coordinator -count=1 -run 'TestVirtualClose$$'
 
@@ -109,13 +111,14 @@ soak: simtest wholetest ## simulator, from a seed that was not run before, whole
 	$(GO) test -count=1 -timeout 0 ./engine/simtest -upgrades 500
 	$(GO) test -count=1 -timeout 0 ./coordinator
 	CHAINMAIL_SOAK=1 $(GO) test -count=1 -timeout 0 ./chainmailtest
+	$(MAKE) race
 	$(GO) test -race -count=1 -timeout 0 -skip 'Largest' ./chainmailtest
 	CHAINMAIL_SOAK=1 $(GO) test -count=3 -timeout 0 ./integration
 
 ci: ## what .ci/run runs, about 35 minutes on 2 cores; make soak runs what it leaves out
 	$(MAKE) lint
 	$(MAKE) test
-	$(MAKE) race
+	$(MAKE) race SKIP='$(LONG_WITH_RACE)'
 	$(MAKE) integration SKIP='$(LONG)'
 	$(MAKE) whole
 	$(MAKE) model MODEL=-short
