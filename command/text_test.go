@@ -94,6 +94,7 @@ func TestConfigShowHidesPasswords(t *testing.T) {
 		"postgres://user:SECRET@host:5432/db?sslmode=require",
 		"postgresql://user:SEC@RET@host/db",
 		"postgres://user:SEC/RET#SECRET@host/db",
+		"postgresql+psycopg://user:SECRET@host/db",
 		"postgres://host/db?user=me&password=SECRET&sslmode=require",
 		"host=host user=me password=SECRET dbname=db",
 		"password = 'SEC RET \\' SECRET' host=host",

@@ -11,7 +11,7 @@ var passwords = []struct {
 	in   *regexp.Regexp
 	with string
 }{
-	{regexp.MustCompile(`(?s)^(\w+://[^:/?#@]*:).*@`), "${1}" + hidden + "@"},
+	{regexp.MustCompile(`(?s)^([^=/]*://[^:/?#@]*:).*@`), "${1}" + hidden + "@"},
 	{regexp.MustCompile(`(?i)([?&]\w*password=)[^&#]*`), "${1}" + hidden},
 	{regexp.MustCompile(`(?i)(^|\s)(\w*password\s*=\s*)('(?:\\.|[^'\\])*'?|(?:\\.|[^\s\\])*)`), "${1}${2}" + hidden},
 }

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net"
+	"regexp"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/jackc/pgx/v5"
@@ -20,12 +22,12 @@ func Check(dsn string) error {
 // parse reads a DSN. Connections to another machine need an sslmode. If it is not verify-full, the
 // log has a warning.
 func parse(dsn string, log hclog.Logger) (*pgx.ConnConfig, error) {
-	c, err := pgx.ParseConfig(dsn)
-	if wrong := (*pgconn.ParseConfigError)(nil); errors.As(err, &wrong) {
-		wrong.ConnString = "dsn" // pgx does not find every password, for example in "password = x"
-	}
-	if err != nil {
+	if err := ambiguous(dsn); err != nil {
 		return nil, err
+	}
+	c, err := pgx.ParseConfig(dsn)
+	if err != nil {
+		return nil, withoutPassword(err, dsn)
 	}
 	host, undecided := unverified(c)
 	switch {
@@ -36,6 +38,42 @@ func parse(dsn string, log hclog.Logger) (*pgx.ConnConfig, error) {
 		log.Warn("others on the network may read and change what is sent to the database; use sslmode=verify-full", "peer", host)
 	}
 	return c, nil
+}
+
+var (
+	isURL       = regexp.MustCompile(`^postgres(ql)?://`)
+	hasScheme   = regexp.MustCompile(`^[^=]*://`)
+	strayAt     = regexp.MustCompile(`^\w+://[^@/]*([@/][^?]*|[?&]\w*password=[^/]*)@`)
+	emptyValue  = regexp.MustCompile(`(^|\s)\w+\s*=\s+\w*password\s*=`)
+	hasPassword = regexp.MustCompile(`(?is)password|:.*@`)
+)
+
+// ambiguous returns an error if pgx would take a part of the password for a host, a database or
+// another setting. Errors and the log name those.
+func ambiguous(dsn string) error {
+	switch {
+	case hasScheme.MatchString(dsn) && !isURL.MatchString(dsn):
+		return errors.New("a dsn that is a URL must begin with postgres:// or postgresql://")
+	case strayAt.MatchString(dsn):
+		return errors.New("the dsn has a misplaced @; in names and passwords, write @ as %40 and / as %2F")
+	case emptyValue.MatchString(dsn):
+		return errors.New("the key before the password in the dsn has no value; write '' for an empty one")
+	}
+	return nil
+}
+
+// withoutPassword returns an error of pgx.ParseConfig in a form that may be logged. pgx quotes the
+// part that it cannot read, and that may be a part of the password.
+func withoutPassword(err error, dsn string) error {
+	var file *fs.PathError
+	switch {
+	case !hasPassword.MatchString(dsn):
+		return err
+	case errors.As(err, &file):
+		return fmt.Errorf("read a file of the dsn: %w", file)
+	}
+	return errors.New("the dsn is invalid, and the reason could show its password; " +
+		"move the password to PGPASSFILE or PGPASSWORD, and try again")
 }
 
 // unverified returns a host on another machine whose certificate and name are not both checked, or

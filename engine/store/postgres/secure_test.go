@@ -56,9 +56,38 @@ func TestSSLMode(t *testing.T) {
 
 // The error of a wrong DSN gets into the log, so it must not have the password.
 func TestErrorHasNoPassword(t *testing.T) {
-	for _, dsn := range []string{"password = secret port=x", "password= 'secret' port=x"} {
+	for _, dsn := range []string{
+		"password = secret port=x",
+		"password= 'secret' port=x",
+		"password=my secret host=localhost",
+		"host= password=secret",
+		"host=localhost dbname= password=secret",
+		"postgres://u:my@secret@localhost/d",
+		"postgres://u:my/secret%@localhost/d",
+		"postgres://u:my@x?secret@localhost/d",
+		"postgres://u:123/secret@localhost/d?sslmode=verify-full",
+		"postgres://localhost/d?password=my&secret",
+		"postgres://localhost?password=my@secret",
+		"postgresql+psycopg://u:secret@localhost/d?sslmode=disable",
+	} {
 		if err := Check(dsn); err == nil || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s: %v", dsn, err)
+		}
+	}
+}
+
+// Special characters are allowed where they cannot be misread.
+func TestPasswordWithSpecialCharacters(t *testing.T) {
+	for dsn, want := range map[string]string{
+		"postgres://u:a%40b%2Fc@localhost/d%40e":        "a@b/c",
+		"postgres://u:a?b:c@localhost/d":                "a?b:c",
+		"postgres://localhost/d?user=u@x&password=a@b":  "a@b",
+		"host=localhost password='a://b @c@'":           "a://b @c@",
+		"host=localhost user='' password=a":             "a",
+		"host=localhost application_name=a= password=b": "b",
+	} {
+		if c, err := parse(dsn, hclog.NewNullLogger()); err != nil || c.Password != want {
+			t.Errorf("%s: %v, or the password is not %q", dsn, err, want)
 		}
 	}
 }
