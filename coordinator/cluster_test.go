@@ -306,7 +306,7 @@ func (c *cluster) leader() *member {
 	var out *member
 	c.eventually("a leader", func() bool {
 		for _, m := range c.members {
-			if m.IsLeader() && m.confirm() == nil {
+			if m.IsLeader() && m.confirm(c.ctx) == nil {
 				out = m
 				return true
 			}

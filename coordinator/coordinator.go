@@ -300,5 +300,5 @@ func (c *local) TransferLeadership() error {
 		return ErrNotLeader
 	}
 	c.transferred.Store(c.raft.CurrentTerm())
-	return c.ask(func() error { return c.raft.LeadershipTransfer().Error() })
+	return c.ask(c.ctx, func() error { return c.raft.LeadershipTransfer().Error() })
 }

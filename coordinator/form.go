@@ -89,7 +89,7 @@ func (c *Coordinator) bootstrap(voters map[string]string, ifNeeded bool) error {
 	for _, id := range sorted(voters) {
 		cfg.Servers = append(cfg.Servers, raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(voters[id]), Suffrage: raft.Voter})
 	}
-	err := c.ask(func() error { return c.raft.BootstrapCluster(cfg).Error() })
+	err := c.ask(c.ctx, func() error { return c.raft.BootstrapCluster(cfg).Error() })
 	if errors.Is(err, raft.ErrCantBootstrap) {
 		if ifNeeded {
 			return nil
@@ -196,17 +196,17 @@ func (c *answerer) letIn(q joinRequest) error {
 	// A member that has not registered is about to form the cluster with the others.
 	if _, registered := c.Placement().Member(q.ID); q.Empty && votes && registered {
 		c.log.Warn("a voter comes back without its log: it is demoted", "member", q.ID)
-		if err := c.ask(func() error { return c.raft.DemoteVoter(raft.ServerID(q.ID), 0, queueTimeout).Error() }); err != nil {
+		if err := c.ask(c.ctx, func() error { return c.raft.DemoteVoter(raft.ServerID(q.ID), 0, queueTimeout).Error() }); err != nil {
 			return err
 		}
 	}
 	if !known { // for a known id this changes only the address
-		return c.ask(func() error {
+		return c.ask(c.ctx, func() error {
 			return c.raft.AddNonvoter(raft.ServerID(q.ID), raft.ServerAddress(q.Address), 0, queueTimeout).Error()
 		})
 	}
 	if q.Empty {
-		return c.confirm()
+		return c.confirm(c.ctx)
 	}
 	return nil
 }

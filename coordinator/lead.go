@@ -79,7 +79,7 @@ func (c *leader) lead() {
 // the newest. The leader would remove voters that have joined since.
 func (c *leader) hasReadLog() bool {
 	if term := c.raft.CurrentTerm(); term != c.readIn {
-		if _, err := c.newest(); err != nil {
+		if _, err := c.newest(c.ctx); err != nil {
 			return false
 		}
 		c.readIn = term
@@ -216,7 +216,7 @@ func (c *leader) removeServer(id string, servers []raft.Server, index uint64) er
 			if !c.canSpare(id) {
 				return fmt.Errorf("member %s has a vote that is needed now; try again later", id)
 			}
-			if err := c.ask(func() error {
+			if err := c.ask(c.ctx, func() error {
 				f := c.raft.DemoteVoter(raft.ServerID(id), index, queueTimeout)
 				err := f.Error()
 				index = f.Index()
@@ -225,7 +225,7 @@ func (c *leader) removeServer(id string, servers []raft.Server, index uint64) er
 				return fmt.Errorf("%w: %w", ErrNotLeader, err)
 			}
 		}
-		if err := c.ask(func() error { return c.raft.RemoveServer(raft.ServerID(id), index, queueTimeout).Error() }); err != nil {
+		if err := c.ask(c.ctx, func() error { return c.raft.RemoveServer(raft.ServerID(id), index, queueTimeout).Error() }); err != nil {
 			return fmt.Errorf("%w: %w", ErrNotLeader, err)
 		}
 	}

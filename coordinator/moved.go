@@ -78,7 +78,7 @@ func nowhere(id string) string { return id + ".invalid:1" }
 // makeRoom removes an address in the log from a member that is no longer there, if the registering
 // member answers there now. Otherwise two members that exchange their addresses would wait for each
 // other.
-func (c *proposer) makeRoom(m membership.Member) error {
+func (c *proposer) makeRoom(ctx context.Context, m membership.Member) error {
 	p := c.Placement()
 	for _, o := range p.Members {
 		if o.Address != m.Address || o.ID == m.ID || !c.answersAt(m.ID, m.Address) {
@@ -88,7 +88,7 @@ func (c *proposer) makeRoom(m membership.Member) error {
 		types, _ := p.TypesOf(o)
 		b, err := membership.Encode(membership.Command{At: time.Now().UnixMilli(), Register: &membership.Register{Member: o, Seen: o.Incarnation, Starts: []uint64{o.Start}, Types: types}})
 		if err == nil {
-			_, err = c.enterLog(b)
+			_, err = c.enterLog(ctx, b)
 		}
 		return err
 	}

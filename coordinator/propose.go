@@ -67,7 +67,7 @@ func refusal(r membership.Result) error {
 
 func (c *proposer) proposeOnce(ctx context.Context, b []byte) (membership.Result, error) {
 	if c.raft.State() == raft.Leader {
-		return c.applyHere(b)
+		return c.applyHere(ctx, b)
 	}
 	ctx, done := context.WithTimeout(ctx, c.cfg.Heartbeat)
 	defer done()
@@ -79,9 +79,9 @@ func (c *proposer) proposeOnce(ctx context.Context, b []byte) (membership.Result
 	return r, json.Unmarshal(reply, &r)
 }
 
-func (c *proposer) applyHere(b []byte) (membership.Result, error) {
+func (c *proposer) applyHere(ctx context.Context, b []byte) (membership.Result, error) {
 	if r := c.Placement().TooEarly(b); r.Code != membership.CodeOK {
-		p, err := c.newest() // the version may have risen in entries that are not applied yet
+		p, err := c.newest(ctx) // the version may have risen in entries that are not applied yet
 		if err != nil {
 			return membership.Result{}, err
 		}
@@ -90,26 +90,29 @@ func (c *proposer) applyHere(b []byte) (membership.Result, error) {
 		}
 	}
 	if cmd, err := membership.Decode(b); err == nil && cmd.Register != nil {
-		if err := c.makeRoom(cmd.Register.Member); err != nil {
+		if err := c.makeRoom(ctx, cmd.Register.Member); err != nil {
 			return membership.Result{}, err
 		}
 	}
-	if r, ok := c.foreseen(b); ok {
+	if r, ok := c.foreseen(ctx, b); ok {
 		return r, nil
 	}
-	return c.enterLog(b)
+	return c.enterLog(ctx, b)
 }
 
-func (c *proposer) enterLog(b []byte) (membership.Result, error) {
+func (c *proposer) enterLog(ctx context.Context, b []byte) (membership.Result, error) {
+	if ctx.Err() != nil { // the command is not given to Raft, so its outcome is known
+		return membership.Result{}, ErrNoLeader
+	}
 	var f raft.ApplyFuture
-	err := c.ask(func() error {
+	err := c.ask(ctx, func() error {
 		f = c.raft.Apply(b, queueTimeout)
 		return f.Error()
 	})
 	switch {
 	case err == nil:
 		return f.Response().(membership.Result), nil
-	case errors.Is(err, ErrClosed):
+	case errors.Is(err, ErrClosed), errors.Is(err, ErrUnknownOutcome):
 		return membership.Result{}, err
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress):
 		return membership.Result{}, fmt.Errorf("%w: %w", ErrNotLeader, err)
@@ -122,7 +125,7 @@ func (c *proposer) enterLog(b []byte) (membership.Result, error) {
 
 // foreseen returns the result of a command that the log would refuse, or that changes nothing. Such
 // a command needs no entry, however often it is sent.
-func (c *proposer) foreseen(b []byte) (membership.Result, bool) {
+func (c *proposer) foreseen(ctx context.Context, b []byte) (membership.Result, bool) {
 	term, ok := c.appliedAll()
 	if !ok {
 		return membership.Result{}, false
@@ -132,7 +135,7 @@ func (c *proposer) foreseen(b []byte) (membership.Result, bool) {
 		return membership.Result{}, false
 	}
 	_, r := membership.Apply(*c.Placement(), cmd)
-	if r.Code == membership.CodeOK || !c.leads(term) {
+	if r.Code == membership.CodeOK || !c.leads(ctx, term) {
 		return membership.Result{}, false
 	}
 	return r, true
@@ -140,15 +143,18 @@ func (c *proposer) foreseen(b []byte) (membership.Result, bool) {
 
 // newest returns a placement that is at least as new as any that a member has seen. Only the leader
 // can return one.
-func (c *proposer) newest() (*membership.Placement, error) {
+func (c *proposer) newest(ctx context.Context) (*membership.Placement, error) {
 	if term, ok := c.appliedAll(); ok {
-		if p := c.Placement(); c.leads(term) {
+		if p := c.Placement(); c.leads(ctx, term) {
 			return p, nil
 		}
 	}
 	nothing, err := membership.Encode(membership.Command{}) // it changes nothing, but is applied after all entries before it
 	if err == nil {
-		_, err = c.enterLog(nothing)
+		_, err = c.enterLog(ctx, nothing)
+	}
+	if err != nil && ctx.Err() != nil { // a read has no outcome that could be unknown
+		return nil, ErrNoLeader
 	}
 	return c.Placement(), err
 }
@@ -162,8 +168,8 @@ func (c *proposer) appliedAll() (term uint64, ok bool) {
 }
 
 // leads reports whether this member leads in a term. It asks a majority.
-func (c *proposer) leads(term uint64) bool {
-	return c.confirm() == nil && c.raft.CurrentTerm() == term
+func (c *proposer) leads(ctx context.Context, term uint64) bool {
+	return c.confirm(ctx) == nil && c.raft.CurrentTerm() == term
 }
 
 // ChangeRequest is a change as an operator requests it.

@@ -83,7 +83,7 @@ func (c *answerer) answer(ctx context.Context, kind uint8, payload []byte) ([]by
 			}
 			c.health.heard(m.ID)
 		}
-		r, err := c.applyHere(payload)
+		r, err := c.applyHere(ctx, payload)
 		if err != nil {
 			return nil, err
 		}
@@ -115,7 +115,7 @@ func (c *answerer) answer(ctx context.Context, kind uint8, payload []byte) ([]by
 		}
 		return nil, c.refuseTwin(ctx, q)
 	case KindPlacement:
-		p, err := c.newest()
+		p, err := c.newest(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -149,8 +149,8 @@ func (c *answerer) answer(ctx context.Context, kind uint8, payload []byte) ([]by
 }
 
 // confirm asks a majority whether this member still leads. It returns nil if so.
-func (c *local) confirm() error {
-	err := c.ask(func() error { return c.raft.VerifyLeader().Error() })
+func (c *local) confirm(ctx context.Context) error {
+	err := c.ask(ctx, func() error { return c.raft.VerifyLeader().Error() })
 	if err != nil && !errors.Is(err, ErrClosed) {
 		return fmt.Errorf("%w: %w", ErrNotLeader, err)
 	}
@@ -161,7 +161,9 @@ func (c *local) confirm() error {
 // it stops. So Close waits for all of them before it stops Raft. That does not take long, because
 // Raft ends such calls soon after it has lost its majority. After a failure to write the log, Raft
 // answers nothing any more.
-func (c *local) ask(f func() error) error {
+//
+// If ctx ends first, the outcome is unknown. The call goes on, and Close still waits for it.
+func (c *local) ask(ctx context.Context, f func() error) error {
 	c.askMu.Lock()
 	if c.ctx.Err() != nil {
 		c.askMu.Unlock()
@@ -169,7 +171,21 @@ func (c *local) ask(f func() error) error {
 	}
 	c.asking.Add(1)
 	c.askMu.Unlock()
-	defer c.asking.Done()
+	answer := make(chan error, 1)
+	go func() {
+		defer c.asking.Done()
+		answer <- c.unlessHalted(f)
+	}()
+	select {
+	case err := <-answer:
+		return err
+	case <-ctx.Done():
+		return fmt.Errorf("%w: %w", ErrUnknownOutcome, ctx.Err())
+	}
+}
+
+// unlessHalted returns the result of f, or ErrUnknownOutcome if Raft's main loop ends first.
+func (c *local) unlessHalted(f func() error) error {
 	answer := make(chan error, 1)
 	go func() { answer <- f() }()
 	select {

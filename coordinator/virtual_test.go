@@ -259,7 +259,7 @@ func (c *cluster) leaderOfRest(cut string) *member {
 	var out *member
 	c.eventually("a leader beside "+cut, func() bool {
 		for _, m := range c.members {
-			if m.id != cut && m.IsLeader() && m.confirm() == nil {
+			if m.id != cut && m.IsLeader() && m.confirm(c.ctx) == nil {
 				out = m
 			}
 		}
@@ -389,8 +389,7 @@ func TestVirtualDeadlines(t *testing.T) {
 				defer done()
 				at := time.Now()
 				err := call(ctx)
-				// Calls in Raft's queue are answered when the lease ends, whatever the context is.
-				if d := time.Since(at); !errors.Is(err, context.DeadlineExceeded) || d < wait || d > wait+2*defaultHeartbeat {
+				if d := time.Since(at); !errors.Is(err, context.DeadlineExceeded) || d != wait {
 					c.t.Errorf("%s on %s (leads: %v): %v after %s, not after %s", name, left.id, led, err, d, wait)
 				}
 				if writes := name == "set limits" || name == "submit"; errors.Is(err, ErrUnknownOutcome) && !writes {
@@ -547,7 +546,7 @@ func (m *member) calls(ctx context.Context, all []string) []func() error {
 	return []func() error{
 		func() error { _, err := m.LeaderPlacement(ctx); return err },
 		func() error { return m.SetLimits(ctx, membership.Limits{Rate: time.Now().UnixNano()}) },
-		func() error { return m.confirm() },
+		func() error { return m.confirm(ctx) },
 		func() error { return m.Join(ctx, all) },
 		func() error { _, err := m.Submit(ctx, ChangeRequest{Remove: []string{m.id}}); return err },
 		func() error { m.Status(); m.Placement(); return m.TransferLeadership() },

@@ -134,7 +134,7 @@ func (c *leader) moveServer(p *membership.Placement) bool {
 			s, to = servers[i], nowhere(string(servers[i].ID)) // it is elsewhere now, and makes room first
 		}
 		c.log.Info("a member has another address", "member", string(s.ID), "address", to, "before", string(s.Address))
-		err := c.ask(func() error { // despite its name, AddNonvoter leaves a voter its vote
+		err := c.ask(c.ctx, func() error { // despite its name, AddNonvoter leaves a voter its vote
 			return c.raft.AddNonvoter(s.ID, raft.ServerAddress(to), f.Index(), queueTimeout).Error()
 		})
 		c.warn("change the address of "+m.ID, err)
@@ -155,7 +155,7 @@ func (c *leader) passVote(p *membership.Placement, going string) (given bool, er
 	if next == nil {
 		return false, nil
 	}
-	if err := c.ask(func() error { return c.raft.AddVoter(next.ID, next.Address, f.Index(), queueTimeout).Error() }); err != nil {
+	if err := c.ask(c.ctx, func() error { return c.raft.AddVoter(next.ID, next.Address, f.Index(), queueTimeout).Error() }); err != nil {
 		return false, fmt.Errorf("a vote for %s: %w", next.ID, err)
 	}
 	return true, nil

@@ -1,0 +1,57 @@
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"chainmail/coordinator/membership"
+)
+
+// hang stops the main loop of a leader's Raft for a time, as a write to a hanging disk does. That
+// loop calls the filter of an observer when a server is added.
+func (m *member) hang(d time.Duration) {
+	end := time.Now().Add(d)
+	m.raft.RegisterObserver(raft.NewObserver(nil, false, func(*raft.Observation) bool {
+		m.c.sleepUntil(end)
+		return false
+	}))
+	m.raft.AddNonvoter("x", raft.ServerAddress(addrOf("x")), 0, 0)
+	synctest.Wait()
+}
+
+// A call at a leader whose log hangs ends at its deadline. Only a command that was given to Raft
+// has an unknown outcome.
+func TestVirtualDeadlinesWhileTheLogHangs(t *testing.T) {
+	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
+		c.grown("a")
+		a := c.leader()
+		limits := a.Placement().Limits
+		a.hang(time.Minute)
+		for _, x := range []struct {
+			name    string
+			unknown bool
+			call    func(context.Context) error
+		}{
+			{"placement", false, func(ctx context.Context) error { _, err := a.LeaderPlacement(ctx); return err }},
+			{"same limits", false, func(ctx context.Context) error { return a.SetLimits(ctx, limits) }},
+			{"new limits", true, func(ctx context.Context) error { return a.SetLimits(ctx, membership.Limits{Rate: 5}) }},
+		} {
+			ctx, done := context.WithTimeout(c.ctx, time.Second)
+			at := time.Now()
+			err := x.call(ctx)
+			done()
+			if d := time.Since(at); d != time.Second || !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrUnknownOutcome) != x.unknown {
+				c.t.Errorf("%s: %v after %s", x.name, err, d)
+			}
+		}
+		if err := a.SetLimits(c.ctx, membership.Limits{Rate: 6}); err != nil {
+			c.t.Errorf("a command that waits for the log: %v", err)
+		}
+	})
+}
