@@ -294,15 +294,22 @@ func (c *Config) Check() error {
 }
 
 // CheckFiles returns an error if a file of TLS cannot be used, or if the certificate is not the one
-// of the member with NodeID. It also checks StoreDSN, which may name files.
+// of the member with NodeID. Unlike Start, it also refuses a certificate that is not valid now, or
+// that no CA in the CA file has signed. It also checks StoreDSN, which may name files.
 func (c *Config) CheckFiles() error {
 	if c.Store == StorePostgres {
 		if err := store.Postgres.Check(c.StoreDSN); err != nil {
 			return fmt.Errorf("store.dsn: %w", err)
 		}
 	}
-	_, _, err := c.readFiles(c.NodeID)
-	return err
+	secure, _, err := c.readFiles(c.NodeID)
+	if err != nil || secure == nil {
+		return err
+	}
+	if err := credentials.Verify(secure.Certificate(), secure.Roots(), time.Now()); err != nil {
+		return fmt.Errorf("config: tls: %s: %w", c.TLS.CertFile, err)
+	}
+	return nil
 }
 
 // readFiles reads the files of TLS for the member with an id. "" stands for an id that is not known

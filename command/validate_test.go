@@ -6,23 +6,32 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"chainmail/actor"
+	"chainmail/internal/certs"
 
 	_ "chainmail/store/postgres" // store.backend can be postgres
 )
 
 // A configuration is not valid if a file that it names is missing, or if the certificate is the one
-// of another member.
+// of another member, has expired, or is not signed by the CA.
 func TestValidateReadsFiles(t *testing.T) {
 	dir := t.TempDir()
 	command(t, "tls", "ca", "--dir", dir)
 	lines := command(t, "tls", "cert", "a", "--dir", dir, "--ca-dir", dir)
+	command(t, "tls", "ca", "--dir", filepath.Join(dir, "other"))
+	expired := certs.Request{Cluster: "default", Role: "member", ID: "a", Lifetime: -time.Minute}
+	if _, err := certs.Create(filepath.Join(dir, "old"), dir, expired); err != nil {
+		t.Fatal(err)
+	}
 	for name, c := range map[string]struct{ lines, want string }{
 		"all there":         {lines, ""},
 		"no certificate":    {strings.ReplaceAll(lines, "a.pem", "x.pem"), "x.pem"},
 		"no CA":             {strings.ReplaceAll(lines, "ca.pem", "x.pem"), "tls.ca_file"},
 		"another member":    {strings.ReplaceAll(lines, `= "a"`, `= "b"`), `member "a"`},
+		"another CA":        {strings.ReplaceAll(lines, "ca.pem", "other/ca.pem"), "unknown authority"},
+		"expired":           {strings.NewReplacer("a-key.pem", "old/a-key.pem", "/a.pem", "/old/a.pem").Replace(lines), "has expired"},
 		"no revoked file":   {strings.Replace(lines, "tls {", "tls {\n revoked_file = \"none\"", 1), "tls.revoked_file"},
 		"no token file":     {lines + "acl {\n token_file = \"none\"\n}\n", "acl.token_file"},
 		"no sslmode":        {lines + "store {\n backend = \"postgres\"\n dsn = \"host=db.example.com\"\n}\n", "sslmode=verify-full"},

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail/internal/certs"
+	"chainmail/internal/virtualtime"
 	"chainmail/transport"
 )
 
@@ -73,6 +74,56 @@ func TestKeepTheLastGood(t *testing.T) {
 	if !c.Roots().Equal(roots) {
 		t.Error("a damaged CA file is used")
 	}
+}
+
+// A certificate that the others would refuse does not replace the one in use. A wrong clock does
+// not change that, and does not take the certificate in use away.
+func TestRefusedReplacement(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		ca, other := t.TempDir(), t.TempDir()
+		must := func(p certs.Pair, err error) certs.Pair {
+			t.Helper()
+			if err != nil {
+				t.Fatal(err)
+			}
+			return p
+		}
+		issue := func(ca string, lifetime time.Duration) certs.Pair {
+			r := certs.Request{Cluster: "default", Role: transport.RoleMember, ID: "a", Lifetime: lifetime}
+			return must(certs.Create(t.TempDir(), ca, r))
+		}
+		roots := must(certs.CreateCA(ca, 2*time.Hour))
+		must(certs.CreateCA(other, 2*time.Hour))
+		files, late := issue(ca, time.Hour), issue(other, time.Hour)
+		var log bytes.Buffer
+		logger := hclog.New(&hclog.LoggerOptions{Level: hclog.Warn, Output: &log})
+		c, err := Load(Files{CA: roots.Cert, Cert: files.Cert, Key: files.Key}, nil, logger)
+		if err != nil {
+			t.Fatal(err)
+		}
+		taken := func(p certs.Pair) bool {
+			old := c.Certificate().Leaf
+			must(p, errors.Join(os.Rename(p.Key, files.Key), os.Rename(p.Cert, files.Cert)))
+			return !c.Certificate().Leaf.Equal(old)
+		}
+		if taken(issue(ca, -time.Minute)) {
+			t.Error("an expired certificate is used")
+		}
+		time.Sleep(time.Minute)
+		if c.Certificate(); strings.Count(log.String(), "has expired") != 1 {
+			t.Errorf("want one warning of the expired certificate: %s", &log)
+		}
+		if taken(issue(other, time.Hour)) {
+			t.Error("a certificate of another CA is used")
+		}
+		if !taken(issue(ca, time.Hour)) {
+			t.Error("a valid certificate is not used")
+		}
+		time.Sleep(3 * time.Hour) // by this clock, all have expired
+		if taken(late) {
+			t.Error("a wrong clock lets a certificate of another CA in")
+		}
+	})
 }
 
 func TestReadRevoked(t *testing.T) {

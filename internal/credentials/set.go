@@ -3,6 +3,7 @@ package credentials
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"os"
 	"sync/atomic"
@@ -29,6 +30,8 @@ const expiresSoon = 7 * 24 * time.Hour
 // Load reads the files. Without the name of a certificate, it reads only the CA. It returns an
 // error if they cannot be used, or if check returns one for the certificate. check may be nil. A
 // certificate that replaces this one later is checked too.
+//
+// Load accepts a certificate that Verify refuses, because the clock may be wrong at a start.
 func Load(f Files, check func(*x509.Certificate) error, log hclog.Logger) (*Set, error) {
 	c := &Set{log: log}
 	c.roots.read = func() (*x509.CertPool, error) {
@@ -51,6 +54,9 @@ func Load(f Files, check func(*x509.Certificate) error, log hclog.Logger) (*Set,
 			if err := check(pair.Leaf); err != nil {
 				return nil, fmt.Errorf("%s: %w", f.Cert, err)
 			}
+		}
+		if err := c.mayReplace(&pair); err != nil {
+			return nil, fmt.Errorf("%s: %w", f.Cert, err)
 		}
 		return &pair, nil
 	}
@@ -85,6 +91,48 @@ func (c *Set) Certificate() *tls.Certificate {
 		c.log.Warn("certificate expires soon: replace its files, no restart is needed", "expires", end.Format(time.RFC3339))
 	}
 	return cert
+}
+
+// mayReplace returns an error if the certificate in use is to stay, because the next one would be
+// refused. The clock never counts against the certificate in use, because it may be wrong.
+func (c *Set) mayReplace(next *tls.Certificate) error {
+	last := c.cert.last.Load()
+	if last == nil || last.Leaf.Equal(next.Leaf) {
+		return nil
+	}
+	roots := c.Roots()
+	if Verify(last, roots, last.Leaf.NotBefore) != nil {
+		return nil // the CA file does not tell which certificates the others accept
+	}
+	return Verify(next, roots, time.Now())
+}
+
+// Verify returns an error if no chain from a certificate to one of the roots is valid at a time.
+func Verify(cert *tls.Certificate, roots *x509.CertPool, at time.Time) error {
+	o := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool(), CurrentTime: at,
+		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}
+	for _, der := range cert.Certificate[1:] {
+		between, err := x509.ParseCertificate(der)
+		if err != nil {
+			return err
+		}
+		o.Intermediates.AddCert(between)
+	}
+	_, err := cert.Leaf.Verify(o)
+	if err == nil {
+		return nil
+	}
+	// The texts of x509 have the present time, so each one would be logged as new.
+	var invalid x509.CertificateInvalidError
+	if errors.As(err, &invalid) && invalid.Reason == x509.Expired {
+		x := invalid.Cert
+		return fmt.Errorf("certificate %q has expired or is not valid yet: it is valid from %s to %s",
+			x.Subject.CommonName, x.NotBefore.Format(time.RFC3339), x.NotAfter.Format(time.RFC3339))
+	}
+	if errors.As(err, new(x509.UnknownAuthorityError)) {
+		return errors.New("certificate is signed by an unknown authority, or its CA is not valid now")
+	}
+	return err
 }
 
 // reread reads a file again at each use, and keeps the last value that was read without an error.
