@@ -106,14 +106,20 @@ func last(c *x509.Certificate, lifetime time.Duration, ca *x509.Certificate) err
 }
 
 // Renew replaces a certificate and its key by new ones for the same holder and hosts, signed by the
-// CA in caDir.
+// CA in caDir. Two files cannot be replaced in one step. If a crash leaves the new key with the old
+// certificate, the next call repairs that.
 func Renew(file, caDir string, lifetime time.Duration) error {
 	ca, err := load(CA(caDir))
 	if err != nil {
 		return err
 	}
 	dir, name := filepath.Split(strings.TrimSuffix(file, ".pem"))
-	files := pairIn(dir, name)
+	files, next := pairIn(dir, name), pairIn(dir, name+".new")
+	if _, err := tls.LoadX509KeyPair(next.Cert, files.Key); err == nil { // left by a crash
+		if err := rename(next.Cert, files.Cert); err != nil {
+			return err
+		}
+	}
 	old, err := tls.LoadX509KeyPair(files.Cert, files.Key)
 	if err != nil {
 		return fmt.Errorf("read the certificate %s and its key %s: %w", files.Cert, files.Key, err)
@@ -131,13 +137,27 @@ func Renew(file, caDir string, lifetime time.Duration) error {
 	if err := last(c, lifetime, ca.Leaf); err != nil {
 		return err
 	}
-	next, err := create(c, pairIn(dir, name+".new"), &ca)
-	if err != nil {
+	if _, err := create(c, next, &ca); err != nil {
 		return err
 	}
-	return errors.Join(os.Chmod(next.Key, key.Mode()), os.Chmod(next.Cert, cert.Mode()),
-		os.Rename(next.Key, files.Key), os.Rename(next.Cert, files.Cert),
-		dirsync.Sync(filepath.Dir(files.Key)))
+	if err := errors.Join(os.Chmod(next.Key, key.Mode()), os.Chmod(next.Cert, cert.Mode())); err != nil {
+		return err
+	}
+	if err := rename(next.Key, files.Key); err != nil {
+		return err
+	}
+	if err := rename(next.Cert, files.Cert); err != nil {
+		return fmt.Errorf("only the key is new, so renew the certificate again: %w", err)
+	}
+	return nil
+}
+
+// rename renames a file and waits for the disk, so that a power failure keeps the order of renames.
+func rename(from, to string) error {
+	if err := os.Rename(from, to); err != nil {
+		return err
+	}
+	return dirsync.Sync(filepath.Dir(to))
 }
 
 func addHosts(c *x509.Certificate, hosts []string) {

@@ -98,6 +98,36 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
+// After a crash between its renames, Renew has replaced only the key. The next call repairs that.
+func TestRenewAfterCrash(t *testing.T) {
+	ca, dir := newCA(t), t.TempDir()
+	r := Request{Cluster: "prod", Role: "member", ID: "a", Lifetime: CertLifetime}
+	files, errOld := Create(dir, ca, r)
+	next, errNext := Create(t.TempDir(), ca, r)
+	err := errors.Join(errOld, errNext, os.Rename(next.Key, files.Key), os.Rename(next.Cert, dir+"/a.new.pem"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := Renew(files.Cert, ca, CertLifetime); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := tls.LoadX509KeyPair(files.Cert, files.Key); err != nil {
+		t.Error(err)
+	}
+	if left, _ := os.ReadDir(dir); len(left) != 2 {
+		t.Errorf("the directory has %v", left)
+	}
+
+	r.ID = "a.new" // these files have the same names, but belong to another member
+	if _, err := Create(dir, ca, r); err != nil {
+		t.Fatal(err)
+	}
+	before := contents(t, dir)
+	if err := Renew(files.Cert, ca, CertLifetime); err == nil || !slices.Equal(before, contents(t, dir)) {
+		t.Errorf("files of another member were changed, or no error says so: %v", err)
+	}
+}
+
 // contents returns the names and bytes of the files in a directory.
 func contents(t *testing.T, dir string) (all []string) {
 	t.Helper()
