@@ -106,7 +106,7 @@ func (c *Coordinator) rejoin() {
 		}
 		ctx, done := context.WithTimeout(c.ctx, max(c.cfg.RetryInterval, joinLimit))
 		c.seeds(ctx) // without a name server, the old addresses have to do
-		if err := c.Join(ctx, c.search(ctx)); errors.Is(err, ErrClusterVersion) {
+		if err := c.joinInOrder(ctx, c.search(ctx)); errors.Is(err, ErrClusterVersion) {
 			c.fail(err)
 		} else if err != nil {
 			c.log.Debug("join failed, trying again", "member", c.cfg.Self.ID, "error", err)

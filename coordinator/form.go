@@ -106,12 +106,37 @@ func (c *Coordinator) bootstrap(voters map[string]string, ifNeeded bool) error {
 // Join asks the cluster at any of the addresses to let this member in. The member then follows the
 // log, without a vote and without a place on the ring.
 func (c *Coordinator) Join(ctx context.Context, addrs []string) error {
+	addrs, unresolved := Resolve(ctx, addrs)
+	if len(addrs) == 0 && unresolved != nil {
+		return fmt.Errorf("join as member %s: %w", c.cfg.Self.ID, unresolved)
+	}
+	return c.joinInOrder(ctx, c.answeringFirst(ctx, addrs))
+}
+
+// answeringFirst returns the addresses, with those that answer before the others.
+func (c *local) answeringFirst(ctx context.Context, addrs []string) []string {
+	if len(addrs) < 2 {
+		return addrs
+	}
+	var first, rest []string
+	_, errs := c.statusOfSeeds(ctx, addrs)
+	for i, addr := range addrs {
+		if errs[i] == nil {
+			first = append(first, addr)
+		} else {
+			rest = append(rest, addr)
+		}
+	}
+	return append(first, rest...)
+}
+
+// joinInOrder asks at one address after the other. A silent one uses up the time of the rest.
+func (c *Coordinator) joinInOrder(ctx context.Context, addrs []string) error {
 	q, err := json.Marshal(joinRequest{c.claimed(), c.cfg.ClusterName})
 	if err != nil {
 		return err
 	}
-	addrs, last := Resolve(ctx, addrs)
-	last = cmp.Or(last, errors.New("no address of another member was given"))
+	last := errors.New("no address of another member was given")
 	for _, addr := range addrs {
 		if addr == c.cfg.Self.Address {
 			continue
@@ -227,7 +252,7 @@ func (c *Coordinator) findCluster() {
 		ctx, done := context.WithTimeout(c.ctx, max(c.cfg.RetryInterval, joinLimit))
 		switch {
 		case len(formed) > 0 || len(leader) > 0:
-			if err := c.Join(ctx, append(formed, leader...)); err != nil {
+			if err := c.joinInOrder(ctx, append(formed, leader...)); err != nil {
 				c.notJoined.Store(&err)
 				if errors.Is(err, ErrClusterVersion) {
 					done()
@@ -294,7 +319,7 @@ func (c *Coordinator) look(addrs []string) (peers map[string]string, agree bool,
 	sees := map[string][]string{}
 	peers = map[string]string{c.cfg.Self.ID: c.cfg.Self.Address}
 	addrs = slices.DeleteFunc(slices.Clone(addrs), func(a string) bool { return a == c.cfg.Self.Address })
-	answers, errs := c.statusOfSeeds(addrs)
+	answers, errs := c.statusOfSeeds(c.ctx, addrs)
 	for i, addr := range addrs {
 		s, err := answers[i], errs[i]
 		if err == nil && s.ClusterName != c.cfg.ClusterName {
@@ -328,8 +353,8 @@ func (c *Coordinator) look(addrs []string) (peers map[string]string, agree bool,
 
 // statusOfSeeds asks for the status at all addresses at the same time, because a silent one would
 // use up the time of the others. It stops waiting when a member names a leader.
-func (c *local) statusOfSeeds(addrs []string) ([]Status, []error) {
-	ctx, done := context.WithTimeout(c.ctx, max(c.cfg.RetryInterval, joinLimit))
+func (c *local) statusOfSeeds(ctx context.Context, addrs []string) ([]Status, []error) {
+	ctx, done := context.WithTimeout(ctx, max(c.cfg.RetryInterval, joinLimit))
 	defer done()
 	answers, errs := make([]Status, len(addrs)), make([]error, len(addrs))
 	var wg sync.WaitGroup

@@ -3,12 +3,14 @@ package coordinator
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"chainmail/coordinator/membership"
 )
@@ -129,6 +131,38 @@ func TestJoinOfAnotherCluster(t *testing.T) {
 	if p := c.members["a"].Placement(); len(c.members["a"].Status().Servers) != 1 || len(p.Members) != 1 {
 		t.Errorf("a stranger was taken in: %s", p)
 	}
+}
+
+// silentAt is a Requester that never gets an answer from one address.
+type silentAt struct {
+	Requester
+	addr string
+}
+
+func (s silentAt) Request(ctx context.Context, addr string, kind uint8, b []byte) ([]byte, error) {
+	if addr == s.addr {
+		<-ctx.Done()
+	}
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	return s.Requester.Request(ctx, addr, kind, b)
+}
+
+// A silent address does not use up the time of the addresses after it.
+func TestVirtualJoinPastSilentAddress(t *testing.T) {
+	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
+		c.grown("a")
+		x := c.start("x", func(cfg *Config) {
+			production(cfg)
+			cfg.Requests = silentAt{cfg.Requests, addrOf("silent")}
+		})
+		ctx, done := context.WithTimeout(c.ctx, time.Second)
+		defer done()
+		if err := x.Join(ctx, addrs("silent", "a")); err != nil {
+			c.t.Error(err)
+		}
+	})
 }
 
 // TestRestart restarts a member with its data directory. A member whose Raft state was deleted must
