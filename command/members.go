@@ -320,6 +320,9 @@ func (c *cli) statusCmd() *cobra.Command {
 				return fail(exitUnhealthy, "cluster members --detailed", "member %s is not ready: %s", s.Member, firstFailed(s.Checks))
 			case len(s.Down)+len(s.Refilling) > 0:
 				return fail(exitUnhealthy, "cluster members --detailed", "down: %v, refilling: %v", s.Down, s.Refilling)
+			case len(s.Keepers) > 0:
+				return fail(exitUnhealthy, "start them again, or if their disks are lost: cluster operator declare-lost "+strings.Join(s.Keepers, " "),
+					"removed members are down, and have the only copies of some keys: %v", s.Keepers)
 			case s.Lacking > 0:
 				return fail(exitUnhealthy, "cluster change apply --add ID", "the ring has %d members, %d too few for the replica count of the keys", len(s.Ring), s.Lacking)
 			}
@@ -376,6 +379,9 @@ func statusTable(w io.Writer, s api.Status) {
 	}
 	if len(s.Down) > 0 {
 		fmt.Fprintf(w, "down\t%s\n", strings.Join(s.Down, " "))
+	}
+	if len(s.Keepers) > 0 {
+		fmt.Fprintf(w, "down with only copies\t%s\n", strings.Join(s.Keepers, " "))
 	}
 	if len(s.Standbys) > 0 {
 		fmt.Fprintf(w, "standbys down\t%s\n", strings.Join(s.Standbys, " "))

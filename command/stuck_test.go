@@ -359,3 +359,26 @@ func TestRetargetNamesAllThatLeave(t *testing.T) {
 		}
 	})
 }
+
+// A removed member that has the only copies of keys is no standby. While it is down, these keys
+// cannot be used.
+func TestStatusOfRemovedMemberWithOnlyCopies(t *testing.T) {
+	inScene(t, 4, func(t *testing.T, s *scene) {
+		s.do("cluster change apply --replicas kv=1 --yes --detach")
+		s.ended()
+		s.kill(3)
+		s.down(3)
+		s.remove(3)
+		s.ended()
+		time.Sleep(time.Second) // every member learns of the end
+		var talk bytes.Buffer
+		c := &cli{name: "cluster", out: &talk, talk: &talk, inside: s}
+		code := c.run(t.Context(), strings.Fields("status --http-addr inside://localhost"))
+		if code != exitUnhealthy || !strings.Contains(talk.String(), "declare-lost m3") {
+			t.Errorf("code %d\n%s", code, &talk)
+		}
+		s.do("cluster operator declare-lost m3 --why fire --yes")
+		time.Sleep(10 * time.Second)
+		s.do("cluster status")
+	})
+}

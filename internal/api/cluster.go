@@ -25,6 +25,7 @@ type Status struct {
 	Up        int               `json:"up"`
 	Refilling []string          `json:"refilling,omitempty"`
 	Down      []string          `json:"down,omitempty"`          // members of the ring, or joining it
+	Keepers   []string          `json:"down_keepers,omitempty"`  // removed members that are down, with the only copies of keys
 	Standbys  []string          `json:"down_standbys,omitempty"` // standbys that are down; they hold nothing, so nobody waits for them
 	Ring      []string          `json:"ring"`                    // members of the base ring
 	Replicas  int               `json:"replicas"`
@@ -71,6 +72,8 @@ func (s *Server) statusNow(ctx context.Context) Status {
 			out.Up++
 		case p.Places(m.ID):
 			out.Down = append(out.Down, m.ID)
+		case p.Keeps(m.ID):
+			out.Keepers = append(out.Keepers, m.ID)
 		default:
 			out.Standbys = append(out.Standbys, m.ID)
 		}

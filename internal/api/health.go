@@ -34,6 +34,9 @@ func healthOf(o Overview) Health {
 		return Health{levelBad, "No leader: keys are served, but members cannot change", "start more of the members that vote; cluster members lists them"}
 	case len(s.Down) > 0:
 		return Health{levelBad, list(s.Down) + " down", "start it again, or: cluster change apply --remove " + s.Down[0]}
+	case len(s.Keepers) > 0:
+		return Health{levelBad, list(s.Keepers) + " down, with the only copies of some keys",
+			"start it again, or if its disk is lost: cluster operator declare-lost " + strings.Join(s.Keepers, " ")}
 	case len(o.Late) > 0:
 		return Health{levelWarning, plural(len(o.Late), "key keeps its callers waiting", "keys keep their callers waiting"), "cluster actors show TYPE KEY"}
 	case len(o.Minutes) > 0 && o.Minutes[0].Failed > 0:
@@ -52,7 +55,7 @@ func healthOf(o Overview) Health {
 			return Health{levelWarning, s.Member + " is not ready: " + x.Why, "cluster status"}
 		}
 	}
-	if len(s.Standbys) > 0 { // one that was removed may have the only copies of some keys
+	if len(s.Standbys) > 0 {
 		return Health{levelWarning, list(s.Standbys) + " down, and not on the ring", "cluster members"}
 	}
 	if s.Members == 1 {
