@@ -299,3 +299,39 @@ func TestTellSaysWhatIsWrong(t *testing.T) {
 		t.Errorf("the sum is %d, %v", sum, err)
 	}
 }
+
+// lopsided can be encoded, but not decoded.
+type lopsided struct{ N int }
+
+func (lopsided) MarshalBinary() ([]byte, error) { return []byte{1}, nil }
+func (*lopsided) UnmarshalBinary([]byte) error  { return errors.New("another form") }
+
+// If the answer of a write cannot be decoded, the error must not say that nothing has happened.
+func TestAnswerCannotBeDecoded(t *testing.T) {
+	typ := actor.NewType("lopsided", actor.Options[steps]{})
+	write := actor.Handle(typ, "write", func(_ context.Context, s *steps, _ actor.None) (lopsided, error) {
+		s.N++
+		return lopsided{}, nil
+	})
+	sink := actor.Collect(typ, "sink", func(_ context.Context, s *steps, _ iter.Seq2[int, error]) (lopsided, error) {
+		s.N++
+		return lopsided{}, nil
+	})
+	read := actor.Query(typ, "read", func(context.Context, *steps, actor.None) (lopsided, error) { return lopsided{}, nil })
+	bubble(t, 1, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
+		ctx, errs := t.Context(), map[string]error{}
+		_, errs["Ask"] = write.Ask(ctx, c, "k", actor.None{})
+		_, errs["AskOnce"] = write.AskOnce(ctx, c, "k", "id", time.Now(), actor.None{})
+		_, errs["AskJSON"] = actor.AskJSON(ctx, c, typ, actor.Call{Key: "k", Method: "write"})
+		_, errs["Send"] = sink.Send(ctx, c, "k", upTo(1))
+		var own *actor.Error
+		for way, err := range errs {
+			if !errors.Is(err, chainmail.ErrUnknownOutcome) || !errors.As(err, &own) || own.Code != actor.CodeUnknown {
+				t.Errorf("%s: %v", way, err)
+			}
+		}
+		if _, err := read.Ask(ctx, c, "k", actor.None{}); !errors.As(err, &own) || own.Code != actor.CodeBadBody {
+			t.Errorf("a query: %v", err)
+		}
+	})
+}

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"chainmail/engine/core"
+	"chainmail/internal/outcome"
 	"chainmail/internal/schema"
 )
 
@@ -167,7 +168,8 @@ func (m *Method[Req, Resp]) Name() string { return m.name }
 // Ask sends the message to the actor of a key and waits for the answer, until ctx ends. If ctx has
 // no deadline, it waits 5 seconds. A message that changes the state carries a request id, so that
 // it takes effect once, however often it is sent. The error matches an error of package chainmail
-// or of Options.Errors with errors.Is.
+// or of Options.Errors with errors.Is. If the answer of a write cannot be decoded, that is
+// chainmail.ErrUnknownOutcome.
 func (m *Method[Req, Resp]) Ask(ctx context.Context, a Asker, key string, req Req) (Resp, error) {
 	if m.fast != nil {
 		if resp, here := m.askHere(ctx, a, key, req); here {
@@ -207,8 +209,17 @@ func (m *Method[Req, Resp]) ask(ctx context.Context, a Asker, key string, req Re
 	if err != nil {
 		return x.resp, m.d.known(err)
 	}
-	err = decodeTo(m.d, body, &x.resp)
+	if err = decodeTo(m.d, body, &x.resp); err != nil && !m.m.reads {
+		err = m.d.tookEffect(m.name, key, "cannot be decoded", err)
+	}
 	return x.resp, err
+}
+
+// tookEffect returns the error for a write whose answer is of no use to its caller. It does not
+// wrap err, because the code of err would promise that nothing has changed.
+func (d *def) tookEffect(method, key, what string, err error) error {
+	text := fmt.Sprintf("%s of %s/%s took effect, but its answer %s: %v; read what it changed", method, d.name, key, what, err)
+	return &knownError{outcome.ErrUnknown, &Error{CodeUnknown, text}}
 }
 
 // Tell sends the message and does not wait for it to run. An error means that it was not sent. The
@@ -251,7 +262,7 @@ func (d *def) known(err error) error {
 	return err
 }
 
-// knownError is the error of a call that also matches one of Options.Errors.
+// knownError is the error of a call that also matches one of Options.Errors, or a class.
 type knownError struct{ listed, call error }
 
 // Error returns the text of the call's error, which includes that of the handler.
@@ -279,7 +290,7 @@ const (
 	CodePanic                        // the handler panicked
 	CodeNoMethod                     // the type has no such method
 	CodeBadBody                      // the message cannot be decoded
-	CodeUnknown                      // the request is a repeat and may have run before, but its answer is no longer kept
+	CodeUnknown                      // the request may have taken effect, but its answer is lost
 	CodeGone                         // the stream is no longer on this member
 	CodeReused                       // the request's id was already used for another message
 	CodeFull                         // the key has no room to remember the request's id
@@ -407,8 +418,7 @@ func AskJSON(ctx context.Context, a Asker, t Registered, c Call) ([]byte, error)
 		return nil, d.known(err)
 	}
 	if out, err = m.toJSON(out); err != nil && !m.reads {
-		// Other codes would promise that nothing has changed.
-		err = &Error{CodeUnknown, fmt.Sprintf("%s of %s/%s took effect, but its answer cannot be written as JSON: %v; read what it changed", c.Method, d.name, c.Key, err)}
+		err = d.tookEffect(c.Method, c.Key, "cannot be written as JSON", err)
 	}
 	return out, err
 }

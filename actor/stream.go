@@ -501,5 +501,8 @@ func (s *Sink[T, Resp]) Send(ctx context.Context, a Asker, key string, in iter.S
 		}
 		return resp, s.d.known(err)
 	}
-	return decode[Resp](s.d, last.Body)
+	if resp, err = decode[Resp](s.d, last.Body); err != nil {
+		err = s.d.tookEffect(s.name, key, "cannot be decoded", err)
+	}
+	return resp, err
 }

@@ -11,12 +11,13 @@ import (
 	"chainmail/engine"
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/internal/outcome"
 )
 
 // Errors of calls. Package chainmail exports them, and describes there what a caller may do.
 var (
 	ErrUnavailable    = errors.New("unavailable")
-	ErrUnknownOutcome = errors.New("unknown outcome")
+	ErrUnknownOutcome = outcome.ErrUnknown
 	ErrOverloaded     = errors.New("overloaded")
 	ErrRejected       = errors.New("rejected")
 	ErrFailed         = errors.New("handler failed")
