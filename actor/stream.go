@@ -12,7 +12,9 @@ import (
 	"chainmail/engine/core"
 )
 
-// ErrStreamGone is the error of a stream that ended early because its key moved or its actor ended.
+// ErrStreamGone is the error of a stream that ended early because its key moved, its actor
+// ended, or its last answer was lost. The error also matches chainmail.ErrUnavailable, or
+// chainmail.ErrUnknownOutcome if the actor has received elements.
 var ErrStreamGone = errors.New("stream is gone")
 
 const (
@@ -286,7 +288,7 @@ func (i *instance) dropStream(id string) {
 }
 
 func (i *instance) gone(id string) error {
-	return &Error{CodeGone, fmt.Sprintf("stream %s of %s is no longer on member %s, because the key moved or the stream was idle for %s; start it again", id, i.key, i.h.cfg.Member, streamIdle)}
+	return &Error{CodeGone, fmt.Sprintf("stream %s of %s is no longer on member %s, because the key moved, the stream was idle for %s, or its last answer was lost", id, i.key, i.h.cfg.Member, streamIdle)}
 }
 
 // streamNext returns the next elements of a stream, or ends it.
@@ -423,8 +425,11 @@ func (i *instance) streamPush(ctx context.Context, state any, body []byte) ([]by
 	i.flowing = ""
 	if s == nil {
 		m := i.d.methods[c.Name]
-		if c.Name == "" || m == nil || m.take == nil {
+		if c.Name == "" {
 			return nil, i.gone(c.ID)
+		}
+		if m == nil || m.take == nil {
+			return nil, &Error{CodeNoMethod, fmt.Sprintf("type %s has no method %q that takes a stream", i.d.name, c.Name)}
 		}
 		i.endIdle()
 		s = m.take(streamCtx{i.work(), i, ctx}, state)

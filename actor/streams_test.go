@@ -2,6 +2,7 @@ package actor_test
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"iter"
@@ -528,4 +529,48 @@ func TestCollectInSeveralLoops(t *testing.T) {
 	if got, err := sum.Send(ctx, n, "k", upTo(200)); got != 200 || err != nil {
 		t.Errorf("the handler got %d elements of 200: %v", got, err)
 	}
+}
+
+// repeater sends each message twice, as a caller does that has lost the first answer.
+type repeater struct{ actor.Asker }
+
+func (r repeater) AskActor(ctx context.Context, c actor.Call) ([]byte, error) {
+	if c.Once {
+		c.RequestID, c.First = rand.Text(), time.Now()
+	}
+	if _, err := r.Asker.AskActor(ctx, c); err != nil {
+		return nil, err
+	}
+	return r.Asker.AskActor(ctx, c)
+}
+
+// The actor forgets a stream with its last answer. If that answer is lost, no handler has failed,
+// and the changes for the elements are not undone.
+func TestLastAnswerOfStreamIsLost(t *testing.T) {
+	f := newFlow()
+	bubble(t, 1, []actor.Registered{f.typ}, func(t *testing.T, c *chainmailtest.Cluster) {
+		var err error
+		for _, err = range f.count.Ask(t.Context(), repeater{c}, "k", 100) {
+		}
+		if !errors.Is(err, actor.ErrStreamGone) || !errors.Is(err, chainmail.ErrUnavailable) {
+			t.Errorf("a reader gets %v", err)
+		}
+		_, err = f.sum.Send(t.Context(), repeater{c}, "k", upTo(64)) // the last part changes nothing
+		if !errors.Is(err, actor.ErrStreamGone) || !errors.Is(err, chainmail.ErrUnknownOutcome) {
+			t.Errorf("a sender gets %v", err)
+		}
+		if n := must(f.add.Ask(t.Context(), c, "k", 0)); n != 64 {
+			t.Errorf("%d elements were taken", n)
+		}
+	})
+}
+
+// A stream for a method that no member has is a wrong call. Trying again cannot help.
+func TestSendToUnknownMethod(t *testing.T) {
+	bare := actor.NewType("flow", actor.Options[steps]{})
+	bubble(t, 1, []actor.Registered{bare}, func(t *testing.T, c *chainmailtest.Cluster) {
+		if _, err := newFlow().sum.Send(t.Context(), c, "k", upTo(1)); !errors.Is(err, chainmail.ErrRejected) {
+			t.Error(err)
+		}
+	})
 }

@@ -166,7 +166,7 @@ func resultError(k core.Key, method string, r core.Result) error {
 		e.Class = ErrUnknownOutcome
 	case actor.CodeFull:
 		e.Class = ErrOverloaded
-	case actor.CodeNewer:
+	case actor.CodeNewer, actor.CodeGone:
 		e.Class = ErrUnavailable
 	case actor.CodeNoMethod, actor.CodeBadBody, actor.CodeReused, actor.CodeNoIDs: // the call is wrong
 	default:
