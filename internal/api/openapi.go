@@ -78,7 +78,7 @@ func (d *document) addCalls(to route, verb string, types map[string][]actor.Sign
 			o := operation{name: typ + "/" + m.Name, summary: fmt.Sprintf("Call the method %s of a %s", m.Name, typ), query: []parameter{timeoutParameter}, answer: m.Answer}
 			if m.StreamsAnswer {
 				o.summary += ". The answer is a stream of server-sent events, and the data of each is JSON. The last one has the type end or problem."
-				o.query, o.media = nil, "text/event-stream"
+				o.query, o.media = []parameter{streamTimeout}, "text/event-stream"
 			}
 			if !empty {
 				o.message = m.Message

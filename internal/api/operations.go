@@ -28,6 +28,7 @@ const indexAbout = "Answer when the index is above this one. Send the " + indexH
 
 var (
 	timeoutParameter = parameter{"timeout", "string", "How long the member tries, for example 1.5s. The default is 5s, and the most is 5m.", false}
+	streamTimeout    = parameter{"timeout", "string", "How long the whole stream may take, for example 10m. The default is no limit.", false}
 	blocking         = []parameter{{"index", "integer", indexAbout, false}, {"wait", "string", "How long to wait for that, for example 30s. The default is 5s, and the most is 5m.", false}}
 )
 

@@ -244,7 +244,13 @@ func due(r *http.Request) (context.Context, context.CancelFunc, error) {
 	return ctx, cancel, nil
 }
 
+// duration returns a parameter that is a time to wait, but at most MaxWait.
 func duration(r *http.Request, name string, without time.Duration) (time.Duration, error) {
+	d, err := anyDuration(r, name, without)
+	return min(d, MaxWait), err
+}
+
+func anyDuration(r *http.Request, name string, without time.Duration) (time.Duration, error) {
 	text := r.URL.Query().Get(name)
 	if text == "" {
 		return without, nil
@@ -253,7 +259,7 @@ func duration(r *http.Request, name string, without time.Duration) (time.Duratio
 	if err != nil || d <= 0 {
 		return 0, problem("bad-request", "%s=%q is not a duration above 0", name, text)
 	}
-	return min(d, MaxWait), nil
+	return d, nil
 }
 
 func number(r *http.Request, name string, without uint64) (uint64, error) {

@@ -2,6 +2,7 @@ package api
 
 import (
 	"bufio"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -15,12 +16,24 @@ import (
 
 // stream answers a call whose answer is a stream with server-sent events. The data of each event is
 // an element in JSON. The last event has the type end, or problem if the stream ended early.
+// The parameter timeout limits the whole stream. Without it, each part gets the time of a call.
 func (s *Server) stream(w http.ResponseWriter, r *http.Request) error {
 	var message json.RawMessage
 	if err := body(r, &message); err != nil {
 		return err
 	}
-	elements := actor.StreamJSON(r.Context(), s.node, s.types[r.PathValue("type")], r.PathValue("key"), r.PathValue("method"), message)
+	timeout, err := anyDuration(r, "timeout", 0)
+	if err != nil {
+		return err
+	}
+	ctx, asker := r.Context(), actor.Asker(s.node)
+	if timeout > 0 {
+		var done context.CancelFunc
+		ctx, done = context.WithTimeout(ctx, timeout)
+		defer done()
+		asker = bounded{asker}
+	}
+	elements := actor.StreamJSON(ctx, asker, s.types[r.PathValue("type")], r.PathValue("key"), r.PathValue("method"), message)
 	return s.feed(w, r, func(yield func(string, error) bool) {
 		for b, err := range elements {
 			if !yield(fmt.Sprintf("data: %s\n\n", b), err) {
@@ -28,6 +41,15 @@ func (s *Server) stream(w http.ResponseWriter, r *http.Request) error {
 			}
 		}
 	})
+}
+
+// bounded waits at most MaxWait for each part of a stream. The whole stream may take longer.
+type bounded struct{ actor.Asker }
+
+func (b bounded) AskActor(ctx context.Context, c actor.Call) ([]byte, error) {
+	ctx, done := context.WithTimeout(ctx, MaxWait)
+	defer done()
+	return b.Asker.AskActor(ctx, c)
 }
 
 // feed answers with server-sent events. If an error comes before the first one, it is the answer.

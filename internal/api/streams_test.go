@@ -10,7 +10,9 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
+	"chainmail"
 	"chainmail/actor"
 )
 
@@ -182,5 +184,34 @@ func TestWatchAllAnyBytes(t *testing.T) {
 			t.Errorf("the event is %q, %v", text, err)
 		}
 		break
+	}
+}
+
+// The parameter timeout limits a whole stream.
+func TestStreamTimeout(t *testing.T) {
+	typ := actor.NewType("endless", actor.Options[struct{}]{})
+	actor.Stream(typ, "ones", func(context.Context, *struct{}, actor.None) iter.Seq2[int, error] {
+		return func(yield func(int, error) bool) {
+			for yield(1, nil) {
+			}
+		}
+	})
+	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, Types: []actor.Registered{typ}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	h := serve(t, NewServer(n, Options{}))
+	c := http.Client{Timeout: 20 * time.Second}
+	for timeout, want := range map[string]string{"50ms": `"code":"unavailable"`, "soon": `"code":"bad-request"`} {
+		resp, err := c.Get(h.URL + "/v1/actors/endless/k/ones?timeout=" + timeout)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, err := io.ReadAll(resp.Body)
+		resp.Body.Close()
+		if err != nil || !strings.Contains(string(got), want) {
+			t.Errorf("with %s, the stream ends with %q, %v", timeout, got[max(0, len(got)-300):], err)
+		}
 	}
 }
