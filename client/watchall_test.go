@@ -264,3 +264,20 @@ func TestWatchAllAnyBytes(t *testing.T) {
 		}
 	})
 }
+
+// The error for a prefix that is too long is about the prefix, whatever its length is.
+func TestWatchAllLongPrefix(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		x := chainmailtest.New(t, chainmailtest.Options{Members: 1}).Client()
+		for _, size := range []int{513, 1015, 1016, 1024, 2000} {
+			err := firstError(x.KV().WatchAll(within(t, time.Minute), strings.Repeat("p", size), ""))
+			text, want := fmt.Sprint(err), fmt.Sprintf("the prefix to watch has %d bytes; at most 512", size)
+			if !errors.Is(err, client.ErrRejected) || !strings.Contains(text, want) || strings.Contains(text, "@") {
+				t.Errorf("%d bytes: %s", size, strings.ReplaceAll(text, "pp", ""))
+			}
+		}
+		longest := strings.Repeat("p", 512)
+		put(t, x, longest, nil)
+		pulled(t, x.KV().WatchAll(within(t, time.Minute), longest, ""))()
+	})
+}

@@ -288,7 +288,17 @@ func (x *Caller) seriesOf(k core.Key) *kinds.Series {
 }
 
 func (x *Caller) notSent(class error, c *engine.Call, format string, args ...any) error {
-	return &Error{Class: class, Type: c.Key.Type, Key: c.Key.Name, Method: cmp.Or(c.Shown, c.Method), Version: x.Placement().Version, Text: fmt.Sprintf(format, args...)}
+	key := shownKey(c)
+	return &Error{Class: class, Type: key.Type, Key: key.Name, Method: cmp.Or(c.Shown, c.Method), Version: x.Placement().Version, Text: fmt.Sprintf(format, args...)}
+}
+
+// shownKey returns the key that the errors of a call name. For a feed, that is what is watched.
+func shownKey(c *engine.Call) core.Key {
+	if c.Key.Type != core.FeedType {
+		return c.Key
+	}
+	key, _ := feeds.Watching(&c.Request)
+	return key
 }
 
 // refused returns the error for a message that every member would reject, or nil. Checking here
@@ -305,6 +315,9 @@ func (x *Caller) refused(c *engine.Call) error {
 	size := len(c.Body) + len(c.Method) + len(c.Key.Type)
 	to := core.PinnedTo(c.Key)
 	switch name := len(c.Key.Name); {
+	case name > core.DefaultName && feeds.ForDoor(&c.Request): // the key of a door has the prefix
+		of, _ := feeds.Watching(&c.Request)
+		return bad("the prefix to watch has %d bytes; at most %d are allowed", len(of.Name)-len("*"), membership.MaxPrefix)
 	case name == 0 || name > core.DefaultName:
 		return bad("key of type %q has %d bytes; 1 to %d are allowed", c.Key.Type, name, core.DefaultName)
 	case size > most:
@@ -352,14 +365,11 @@ func (x *Caller) ask(ctx context.Context, e *exchange) error {
 
 // explain returns the error for the result of a call that has failed.
 func (x *Caller) explain(c *engine.Call, r *core.Result) error {
-	key, method := c.Key, cmp.Or(c.Shown, c.Method)
+	key, method := shownKey(c), cmp.Or(c.Shown, c.Method)
 	if r.Code == core.CodeApp && r.AppCode == actor.CodeNoMethod {
 		if ids := x.elsewhere(c.Key.Type, method); len(ids) > 0 && !r.Left {
 			return x.notSent(ErrUnavailable, c, "the owner of the key does not have this method yet, only %s has it: try again when the other members run the same program", strings.Join(ids, ", "))
 		}
-	}
-	if c.Key.Type == core.FeedType { // errors name what is watched
-		key, _ = feeds.Watching(&c.Request)
 	}
 	err := resultError(key, method, *r)
 	r.Body = nil // for an error, Body has only its class
