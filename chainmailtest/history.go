@@ -135,6 +135,7 @@ func (h *History[I, O]) Len() int { h.mu.Lock(); defer h.mu.Unlock(); return len
 
 // Check fails the test if no order of the messages explains all answers. It then writes a picture
 // and logs its name; go test -artifacts keeps the file. Check reports whether there is an order.
+// A history without any answer fails, too, because it shows nothing.
 func (h *History[I, O]) Check() bool {
 	h.t.Helper()
 	h.mu.Lock()
@@ -142,6 +143,10 @@ func (h *History[I, O]) Check() bool {
 	h.mu.Unlock()
 	if len(ops) == 0 {
 		h.t.Errorf("chainmailtest: the history is empty")
+		return false
+	}
+	if unknown(ops) == len(ops) {
+		h.t.Errorf("chainmailtest: none of the %d messages was answered, so there is nothing to check", len(ops))
 		return false
 	}
 	h.steps.Store(0)

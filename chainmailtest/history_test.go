@@ -89,6 +89,11 @@ func TestModels(t *testing.T) {
 			h.Do(0, chainmailtest.Get("y"), answer("1"))
 			return h.Check()
 		}},
+		{"no answer at all", false, func(t chainmailtest.TB) bool {
+			h := chainmailtest.NewHistory(t, chainmailtest.Counter())
+			h.Do(0, 5, func() (int64, error) { return 0, lost })
+			return h.Check()
+		}},
 		{"nothing", false, func(t chainmailtest.TB) bool {
 			return chainmailtest.NewHistory(t, chainmailtest.KeyValue()).Check()
 		}},
