@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"errors"
+	"math"
 
 	"chainmail/actor"
 	"chainmail/command"
@@ -17,16 +18,25 @@ type amount struct {
 	Pieces int `json:"pieces"`
 }
 
-var errTooFew = errors.New("the shop does not have that many")
+var (
+	errTooFew    = errors.New("the shop does not have that many")
+	errBadAmount = errors.New("the amount is negative or too large")
+)
 
-var stocks = actor.NewType("stock", actor.Options[stock]{Errors: map[uint16]error{1: errTooFew}})
+var stocks = actor.NewType("stock", actor.Options[stock]{Errors: map[uint16]error{1: errTooFew, 2: errBadAmount}})
 
 func init() {
 	actor.Handle(stocks, "deliver", func(_ context.Context, s *stock, a amount) (amount, error) {
+		if a.Pieces < 0 || s.Pieces > math.MaxInt-a.Pieces {
+			return amount{}, errBadAmount
+		}
 		s.Pieces += a.Pieces
 		return amount{s.Pieces}, nil
 	})
 	actor.Handle(stocks, "sell", func(_ context.Context, s *stock, a amount) (amount, error) {
+		if a.Pieces < 0 {
+			return amount{}, errBadAmount
+		}
 		if a.Pieces > s.Pieces {
 			return amount{}, errTooFew
 		}
