@@ -162,3 +162,26 @@ func TestMap(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// If a queue has no room for another taken item, Pull returns none. The call is not wrong.
+func TestPullWithoutRoom(t *testing.T) {
+	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, Types: builtin.Types(), Limits: chainmail.Limits{State: 16 << 10}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	ctx := t.Context()
+	for err == nil {
+		_, err = builtin.Push.Ask(ctx, n, "q", builtin.Item{})
+	}
+	for more := true; more; {
+		all, err := builtin.Pull.Ask(ctx, n, "q", builtin.Take{Within: 3_600_000, Most: 1000})
+		if err != nil {
+			t.Fatal(err)
+		}
+		more = len(all) > 0
+	}
+	if l, err := builtin.Length.Ask(ctx, n, "q", actor.None{}); err != nil || l.Waiting == 0 || l.Taken == 0 {
+		t.Error(l, err)
+	}
+}

@@ -86,9 +86,13 @@ var (
 		if t.Within < 1 || t.Within > 86_400_000 || t.Most < 1 || t.Most > 1000 {
 			return nil, ErrWithin
 		}
-		t.Most = min(t.Most, max(actor.Current(ctx).Room()/takenExtra, 1))
-		now := time.Now().UnixMilli()
+		now, held := time.Now().UnixMilli(), q.Taken.Len()
 		q.giveBack(now)
+		fit := actor.Current(ctx).Room() / takenExtra
+		if held == 0 || q.Taken.Len() < held { // no Ack will make room, or giveBack has made some
+			fit = max(fit, 1)
+		}
+		t.Most = min(t.Most, fit)
 		var out []Delivery
 		for id, it := range q.Waiting.All() {
 			if len(out) == t.Most {
