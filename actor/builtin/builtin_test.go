@@ -185,3 +185,34 @@ func TestPullWithoutRoom(t *testing.T) {
 		t.Error(l, err)
 	}
 }
+
+// The receipt of an earlier delivery does not take an item away from its present receiver.
+func TestLateReceipt(t *testing.T) {
+	ctx, n := start(t)
+	if _, err := builtin.Push.Ask(ctx, n, "q", builtin.Item{}); err != nil {
+		t.Fatal(err)
+	}
+	take := func() builtin.Receipt {
+		t.Helper()
+		all, err := builtin.Pull.Ask(ctx, n, "q", builtin.Take{Within: 3_600_000})
+		if err != nil || len(all) != 1 {
+			t.Fatal(all, err)
+		}
+		return all[0].Receipt()
+	}
+	send := func(m *actor.Method[builtin.Receipt, actor.None], r builtin.Receipt, want error) {
+		t.Helper()
+		if _, err := m.Ask(ctx, n, "q", r); !errors.Is(err, want) {
+			t.Errorf("%s %+v: %v, want %v", m.Name(), r, err, want)
+		}
+	}
+	first := take()
+	send(builtin.NackDelivery, first, nil)
+	second := take()
+	send(builtin.AckDelivery, first, builtin.ErrNotTaken)
+	send(builtin.NackDelivery, first, builtin.ErrNotTaken)
+	send(builtin.AckDelivery, second, nil)
+	if l, err := builtin.Length.Ask(ctx, n, "q", actor.None{}); err != nil || l != (builtin.Lengths{}) {
+		t.Error(l, err)
+	}
+}

@@ -27,12 +27,21 @@ type taken struct {
 	Until int64 // Unix time in milliseconds, on the owner's clock
 }
 
-// Delivery is an item that was taken. Acknowledge it with Ack and its ID before the requested time
+// Delivery is an item that was taken. Acknowledge it with AckDelivery before the requested time
 // is over. Otherwise it is delivered again.
 type Delivery struct {
 	ID   uint64 `json:"id"`
 	Item Item   `json:"item"`
 }
+
+// Receipt names one delivery of an item: its ID, and Tries of its Item.
+type Receipt struct {
+	ID    uint64 `json:"id"`
+	Tries int    `json:"tries"`
+}
+
+// Receipt returns the message for AckDelivery and NackDelivery.
+func (d Delivery) Receipt() Receipt { return Receipt{d.ID, d.Item.Tries} }
 
 // Take asks for up to Most items. The receiver has Within milliseconds to acknowledge them.
 type Take struct {
@@ -48,7 +57,7 @@ type Lengths struct {
 
 // Errors of queues.
 var (
-	ErrNotTaken = errors.New("the item is not taken: it was acknowledged already, or is waiting again")
+	ErrNotTaken = errors.New("the item is not taken: it was acknowledged already, is waiting again, or was delivered again")
 	ErrWithin   = errors.New("within_ms is 1 to 86,400,000 and most 1 to 1,000")
 	ErrFull     = errors.New("the queue has no room for this item; take and acknowledge some first")
 )
@@ -107,22 +116,38 @@ var (
 	})
 	// Ack removes a taken item permanently. All deliveries of an item have the same ID. So a late
 	// Ack also succeeds if another receiver has taken the item since. That one gets ErrNotTaken.
+	// AckDelivery prevents that.
 	Ack = actor.Handle(Queues, "ack", func(_ context.Context, q *QueueState, id uint64) (actor.None, error) {
 		if !q.Taken.Delete(id) {
 			return actor.None{}, ErrNotTaken
 		}
 		return actor.None{}, nil
 	})
-	// Nack puts a taken item back immediately, whoever has taken it. Do not send it after the
-	// requested time is over, because another receiver may have the item by then.
+	// Nack puts a taken item back immediately, whoever has taken it. After the requested time, that
+	// may be another receiver. NackDelivery prevents that.
 	Nack = actor.Handle(Queues, "nack", func(_ context.Context, q *QueueState, id uint64) (actor.None, error) {
 		t, ok := q.Taken.Get(id)
 		if !ok {
 			return actor.None{}, ErrNotTaken
 		}
-		q.Taken.Delete(id)
-		q.Waiting.Set(id, t.Item)
+		q.putBack(id, t)
 		return actor.None{}, nil
+	})
+	// AckDelivery is like Ack, but fails with ErrNotTaken if the item was delivered again since.
+	AckDelivery = actor.Handle(Queues, "ack_delivery", func(_ context.Context, q *QueueState, r Receipt) (actor.None, error) {
+		_, err := q.held(r)
+		if err == nil {
+			q.Taken.Delete(r.ID)
+		}
+		return actor.None{}, err
+	})
+	// NackDelivery is like Nack, but fails with ErrNotTaken if the item was delivered again since.
+	NackDelivery = actor.Handle(Queues, "nack_delivery", func(_ context.Context, q *QueueState, r Receipt) (actor.None, error) {
+		t, err := q.held(r)
+		if err == nil {
+			q.putBack(r.ID, t)
+		}
+		return actor.None{}, err
 	})
 	// Length returns the numbers of waiting and taken items.
 	Length = actor.Query(Queues, "length", func(_ context.Context, q *QueueState, _ actor.None) (Lengths, error) {
@@ -134,8 +159,21 @@ var (
 func (q *QueueState) giveBack(now int64) {
 	for id, t := range q.Taken.All() {
 		if t.Until <= now {
-			q.Taken.Delete(id)
-			q.Waiting.Set(id, t.Item)
+			q.putBack(id, t)
 		}
 	}
+}
+
+func (q *QueueState) putBack(id uint64, t taken) {
+	q.Taken.Delete(id)
+	q.Waiting.Set(id, t.Item)
+}
+
+// held returns the taken item of a receipt, if that is for its latest delivery.
+func (q *QueueState) held(r Receipt) (taken, error) {
+	t, ok := q.Taken.Get(r.ID)
+	if !ok || t.Item.Tries != r.Tries {
+		return taken{}, ErrNotTaken
+	}
+	return t, nil
 }
