@@ -64,7 +64,7 @@ func checkInside(c Codec, v reflect.Value, left int) error {
 		}
 	case reflect.Struct:
 		for i := range v.NumField() {
-			if written(v.Type().Field(i)) {
+			if written(c, v.Type().Field(i)) {
 				if err := checkInside(c, v.Field(i), left-1); err != nil {
 					return err
 				}
@@ -118,7 +118,7 @@ func isDeep(c Codec, t reflect.Type, above []reflect.Type) bool {
 		return isDeep(c, t.Elem(), above)
 	case reflect.Struct:
 		for i := range t.NumField() {
-			if f := t.Field(i); written(f) && isDeep(c, f.Type, above) {
+			if f := t.Field(i); written(c, f) && isDeep(c, f.Type, above) {
 				return true
 			}
 		}
@@ -170,7 +170,7 @@ func findUnwritten(c Codec, t reflect.Type, above []reflect.Type) reflect.Type {
 		return findUnwritten(c, t.Elem(), above)
 	case reflect.Struct:
 		for i := range t.NumField() {
-			if f := t.Field(i); written(f) {
+			if f := t.Field(i); written(c, f) {
 				if found := findUnwritten(c, f.Type, above); found != nil {
 					return found
 				}

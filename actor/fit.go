@@ -120,7 +120,7 @@ func misfitStruct(c Codec, t reflect.Type, above []reflect.Type) string {
 	n := 0
 	for i := range t.NumField() {
 		f := t.Field(i)
-		if !written(f) {
+		if !written(c, f) {
 			continue
 		}
 		if f.Anonymous && !f.IsExported() && f.Type.Kind() == reflect.Pointer {
@@ -138,50 +138,54 @@ func misfitStruct(c Codec, t reflect.Type, above []reflect.Type) string {
 		}
 		return fmt.Sprintf("%s has no exported fields, so nothing of it would be encoded%s", t, hint)
 	}
-	return twins(c, t)
-}
-
-// twins detects two fields with the same encoded name, of which a codec would drop one or both. As
-// in Go, a field may hide those that are embedded more deeply.
-func twins(c Codec, t reflect.Type) string {
-	hidden, seen := map[string]bool{}, map[reflect.Type]bool{}
-	for level := []reflect.Type{t}; len(level) > 0; {
-		var deeper []reflect.Type
-		names := map[string]bool{}
-		for _, in := range level {
-			seen[in] = true
-			for f := range in.Fields() {
-				tagged, inner := tagName(c, f), f.Type
-				if inner.Kind() == reflect.Pointer {
-					inner = inner.Elem()
-				}
-				switch name := cmp.Or(tagged, f.Name); {
-				case !written(f):
-				case tagged == "" && f.Anonymous && inner.Kind() == reflect.Struct:
-					if !seen[inner] {
-						deeper = append(deeper, inner)
-					}
-				case names[name]:
-					return fmt.Sprintf("two fields of %s are encoded as %q, so one would be lost; give one another name", t, name)
-				case f.IsExported() && !hidden[name]:
-					names[name] = true
-				}
-			}
-		}
-		maps.Copy(hidden, names)
-		level = deeper
+	if _, twin := encodedFields(c, t); twin != "" {
+		return fmt.Sprintf("two fields of %s are encoded as %q, so one would be lost; give one another name", t, twin)
 	}
 	return ""
 }
 
-// tagName returns the name in a field's tag, or "". MsgPack reads the tag `codec` before `json`.
-func tagName(c Codec, f reflect.StructField) string {
-	tag := f.Tag.Get("json")
-	if c != JSON {
-		tag = cmp.Or(f.Tag.Get("codec"), tag)
+// encodedFields returns the types of a struct's fields by their encoded names. As in Go, a field
+// may hide those that are embedded more deeply. twin is a name that two fields have, or "". A codec
+// would drop one of them, or both.
+func encodedFields(c Codec, t reflect.Type) (fields map[string]reflect.Type, twin string) {
+	fields, seen := map[string]reflect.Type{}, map[reflect.Type]bool{}
+	for level := []reflect.Type{t}; len(level) > 0; {
+		var deeper []reflect.Type
+		names := map[string]reflect.Type{}
+		for _, in := range level {
+			seen[in] = true
+			for f := range in.Fields() {
+				tagged, _, _ := strings.Cut(tagOf(c, f), ",")
+				inner := f.Type
+				if inner.Kind() == reflect.Pointer {
+					inner = inner.Elem()
+				}
+				switch name := cmp.Or(tagged, f.Name); {
+				case !written(c, f):
+				case tagged == "" && f.Anonymous && inner.Kind() == reflect.Struct:
+					if !seen[inner] {
+						deeper = append(deeper, inner)
+					}
+				case names[name] != nil:
+					twin = cmp.Or(twin, name)
+				case f.IsExported() && fields[name] == nil:
+					names[name] = f.Type
+				}
+			}
+		}
+		maps.Copy(fields, names)
+		level = deeper
 	}
-	name, _, _ := strings.Cut(tag, ",")
-	return name
+	return fields, twin
+}
+
+// tagOf returns the tag of a field that a codec reads. MsgPack reads `json` only if there is no tag
+// `codec`, even if that one has no name.
+func tagOf(c Codec, f reflect.StructField) string {
+	if c == JSON {
+		return f.Tag.Get("json")
+	}
+	return cmp.Or(f.Tag.Get("codec"), f.Tag.Get("json"))
 }
 
 // swallowed detects a type that encodes itself only because it embeds another type with such
@@ -203,17 +207,8 @@ func swallowed(c Codec, t reflect.Type) string {
 }
 
 // written reports whether a field is encoded.
-func written(f reflect.StructField) bool { return (f.IsExported() || f.Anonymous) && !left(f) }
-
-// left reports whether a field's tag excludes it.
-func left(f reflect.StructField) bool {
-	for _, key := range []string{"codec", "json"} {
-		if tag, ok := f.Tag.Lookup(key); ok {
-			name, _, _ := strings.Cut(tag, ",")
-			return name == "-"
-		}
-	}
-	return false
+func written(c Codec, f reflect.StructField) bool {
+	return (f.IsExported() || f.Anonymous) && tagOf(c, f) != "-"
 }
 
 // misfit returns why a type does not fit the codec of this actor type, or "". Codecs of other

@@ -2,6 +2,7 @@ package actor
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"maps"
 	"math"
@@ -588,5 +589,77 @@ func TestUnknownAfterFailedTake(t *testing.T) {
 	}
 	if changes, err := st.take(nil); err != nil || len(changes) > 0 {
 		t.Errorf("nothing was done, and the changes are %+v, %v", changes, err)
+	}
+}
+
+// Beneath is embedded by the types in TestUnknownUnderEveryName.
+type Beneath[V any] struct{ In V }
+
+// onePage is a state whose part is written again when Writes changes.
+type onePage[P any] struct {
+	V struct {
+		Part   P
+		Writes int
+	}
+}
+
+// keepsNote checks that a program with the part Old keeps the note of the item that at finds.
+func keepsNote[Old, New any](t *testing.T, name string, at func(*New) *newItem) {
+	t.Helper()
+	for _, c := range []Codec{MsgPack, JSON} {
+		pages := program(t, c, map[string]core.Page{}, func(s *onePage[New]) { *at(&s.V.Part) = newItem{1, 1, "note"} })
+		pages = program(t, c, pages, func(s *onePage[Old]) { s.V.Writes++ })
+		program(t, c, pages, func(s *onePage[New]) {
+			if at(&s.V.Part).Note != "note" {
+				t.Errorf("%s, %T: the page is %q", name, c, pages["V"].Data)
+			}
+		})
+	}
+}
+
+// Unknown fields are found under the name that the codec really uses for the field around them.
+func TestUnknownUnderEveryName(t *testing.T) {
+	type unnamed[V any] struct {
+		In V `codec:",omitempty" json:"in"`
+	}
+	keepsNote[unnamed[oldItem]](t, "only json has a name", func(s *unnamed[newItem]) *newItem { return &s.In })
+	type twice[V any] struct {
+		In V `codec:"a" json:"b"`
+	}
+	keepsNote[twice[oldItem]](t, "two names", func(s *twice[newItem]) *newItem { return &s.In })
+	type dash[V any] struct {
+		In V `json:"-,"`
+		N  int
+	}
+	keepsNote[dash[oldItem]](t, "the name is a dash", func(s *dash[newItem]) *newItem { return &s.In })
+	type tagged[V any] struct {
+		Beneath[V] `json:",omitempty"`
+	}
+	keepsNote[tagged[oldItem]](t, "embedded with a tag", func(s *tagged[newItem]) *newItem { return &s.In })
+	type pointer[V any] struct{ *Beneath[V] }
+	keepsNote[pointer[oldItem]](t, "embedded pointer", func(s *pointer[newItem]) *newItem {
+		s.Beneath = cmp.Or(s.Beneath, new(Beneath[newItem]))
+		return &s.In
+	})
+	type hiding[V any] struct {
+		In V
+		Beneath[int]
+	}
+	keepsNote[hiding[oldItem]](t, "hides another field", func(s *hiding[newItem]) *newItem { return &s.In })
+}
+
+// JSON does not read the tag codec, so that tag excludes no field there.
+func TestJSONIgnoresTagCodec(t *testing.T) {
+	type state struct {
+		V struct {
+			N int
+			F func() `codec:"-"`
+		}
+	}
+	if err := Check(NewType("typ", Options[state]{})); err != nil {
+		t.Error(err)
+	}
+	if Check(NewType("typ", Options[state]{Codec: JSON})) == nil {
+		t.Error("a function is accepted that JSON cannot encode")
 	}
 }

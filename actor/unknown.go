@@ -238,8 +238,7 @@ func (f *form) mergeStruct(t reflect.Type, old, b []byte) ([]byte, bool) {
 			is[name], changed = data, true
 		}
 	}
-	inside := map[string]reflect.Type{}
-	fieldNames(t, inside)
+	inside, _ := encodedFields(f.codec, t)
 	for name, t := range inside {
 		if was[name] == nil || is[name] == nil {
 			continue
@@ -350,25 +349,4 @@ func (f *form) has(m map[string][]byte, name string) bool {
 		}
 	}
 	return false
-}
-
-// fieldNames returns the types of the fields by their encoded names.
-func fieldNames(t reflect.Type, into map[string]reflect.Type) {
-	for i := range t.NumField() {
-		f := t.Field(i)
-		if f.Anonymous && f.Type.Kind() == reflect.Struct && f.Tag == "" {
-			fieldNames(f.Type, into)
-			continue
-		}
-		if !f.IsExported() || left(f) {
-			continue
-		}
-		name := f.Name
-		for _, key := range []string{"json", "codec"} {
-			if n, _, _ := strings.Cut(f.Tag.Get(key), ","); n != "" {
-				name = n
-			}
-		}
-		into[name] = f.Type
-	}
 }
