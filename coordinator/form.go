@@ -189,24 +189,27 @@ func (c *answerer) admit(ctx context.Context, q joinRequest) ([]byte, error) {
 	if _, known := c.server(q.ID); known {
 		c.places.hear(q.ID, q.Address)
 	}
-	if c.IsLeader() {
-		for _, s := range c.servers() {
-			if string(s.Address) == q.Address && string(s.ID) != q.ID {
-				return nil, fmt.Errorf("member %s uses address %s, which belongs to member %s: %w", q.ID, q.Address, s.ID, ErrAddress)
-			}
+	// A leader's status opens the gate of the asking member. So the status that decides is the one
+	// that is sent. With a second one, this member could be elected in between.
+	if s := c.Status(); s.State != "leader" {
+		return json.Marshal(s)
+	}
+	for _, s := range c.servers() {
+		if string(s.Address) == q.Address && string(s.ID) != q.ID {
+			return nil, fmt.Errorf("member %s uses address %s, which belongs to member %s: %w", q.ID, q.Address, s.ID, ErrAddress)
 		}
-		if err := c.refuseTwin(ctx, q.claimRequest); err != nil {
-			return nil, err
-		}
-		if err := c.findAt(ctx, q.ID, q.Address); err != nil {
-			return nil, err
-		}
-		if err := c.refuseProgram(q.claimRequest); err != nil {
-			return nil, err
-		}
-		if err := c.letIn(q); err != nil {
-			return nil, fmt.Errorf("%w: %w", ErrNotLeader, err)
-		}
+	}
+	if err := c.refuseTwin(ctx, q.claimRequest); err != nil {
+		return nil, err
+	}
+	if err := c.findAt(ctx, q.ID, q.Address); err != nil {
+		return nil, err
+	}
+	if err := c.refuseProgram(q.claimRequest); err != nil {
+		return nil, err
+	}
+	if err := c.letIn(q); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrNotLeader, err)
 	}
 	return json.Marshal(c.Status())
 }
