@@ -187,11 +187,12 @@ func (h *handler) Admit(peer transport.Identity, class transport.Class) error {
 			return fmt.Errorf("member %s, incarnation %x, version %d: %w", peer.Member, peer.Incarnation, p.Version, transport.ErrRemoved)
 		}
 	}
+	latest := h.latest() // read once, because the list counts only if this member is in it
 	// The coordinator checks Raft connections itself.
-	if class != transport.ClassControl && class != transport.ClassRaft && !h.lists(peer.Member) {
+	if class != transport.ClassControl && class != transport.ClassRaft && !h.listsAt(latest, peer.Member) {
 		return fmt.Errorf("member %s, version %d: %w", peer.Member, p.Version, transport.ErrUnlisted)
 	}
-	if class >= transport.ClassMessages && class <= transport.ClassBulk && !h.joined() {
+	if class >= transport.ClassMessages && class <= transport.ClassBulk && !h.joined(latest) {
 		return fmt.Errorf("member %s takes no messages yet, version %d: %w", h.ID, p.Version, transport.ErrUnlisted)
 	}
 	return nil

@@ -123,8 +123,10 @@ func (k *known) listedBy(p *membership.Placement) bool {
 
 // lists reports whether the newest placement that this member knows lists another member. Without
 // any placement this member cannot tell, and lists returns true.
-func (k *known) lists(id string) bool {
-	p := k.latest()
+func (k *known) lists(id string) bool { return k.listsAt(k.latest(), id) }
+
+// listsAt is like lists, for a placement that latest has returned.
+func (k *known) listsAt(p *membership.Placement, id string) bool {
 	if _, ok := p.Member(id); ok || p.ClusterID == "" {
 		return true
 	}
@@ -136,11 +138,10 @@ func (k *known) lists(id string) bool {
 	return ok
 }
 
-// joined reports whether the newest placement that this member knows lists its incarnation. An
-// earlier placement may list members that were removed long ago, because a joining member reads the
-// log from the beginning.
-func (k *known) joined() bool {
-	m, _ := k.latest().Member(k.ID)
+// joined reports whether a placement lists this member's incarnation. An earlier placement may list
+// members that were removed long ago, because a joining member reads the log from the beginning.
+func (k *known) joined(p *membership.Placement) bool {
+	m, _ := p.Member(k.ID)
 	return m.Incarnation == k.Incarnation
 }
 
@@ -150,6 +151,7 @@ func (k *known) registered() bool { return k.listedBy(k.Coordinator.Placement())
 
 // Trusts reports whether this member is certain that another member is part of the cluster now.
 func (k *known) Trusts(id string) bool {
-	_, listed := k.Coordinator.Placement().Member(id)
-	return listed && k.registered()
+	p := k.Coordinator.Placement()
+	_, listed := p.Member(id)
+	return listed && k.listedBy(p)
 }

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -149,6 +150,32 @@ func TestJoinerTakesNoMessages(t *testing.T) {
 			if may := c.joined || !engine; may != (err == nil) || err != nil && !errors.Is(err, transport.ErrUnlisted) {
 				t.Errorf("%s: a connection of class %s: %v", c.name, class, err)
 			}
+		}
+	}
+}
+
+// TestAdmitWhilePlacementChanges switches between two placements. The first lists a peer that was
+// removed since, and only the second lists this member. Admit must always refuse the peer.
+func TestAdmitWhilePlacementChanges(t *testing.T) {
+	s := start(t, "m1")
+	before := membership.Placement{ClusterID: "c", Revision: 1000}
+	after := before
+	before.Members = []membership.Member{{ID: "removed", Incarnation: 7}}
+	after.Members = []membership.Member{{ID: s.ID, Incarnation: s.Incarnation}}
+	ctx, stop := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer stop()
+	wg.Go(func() {
+		for ctx.Err() == nil {
+			s.newest.Store(&before)
+			s.newest.Store(&after)
+		}
+	})
+	peer := transport.Identity{Member: "removed", Incarnation: 7}
+	for range 100_000 {
+		if s.Admit(peer, transport.ClassReplication) == nil {
+			t.Fatal("a removed member may send copies")
 		}
 	}
 }
