@@ -278,3 +278,11 @@ func TestRevoke(t *testing.T) {
 		})
 	}
 }
+
+// CheckFiles needs no earlier Check. It returns an error for a CA without a certificate.
+func TestCheckFilesWithOnlyCA(t *testing.T) {
+	c := Config{TLS: TLS{CAFile: certs.CA(newAuthority(t).dir).Cert}}
+	if err := c.CheckFiles(); err == nil || !strings.Contains(err.Error(), "together") {
+		t.Error(err)
+	}
+}

@@ -306,6 +306,9 @@ func (c *Config) CheckFiles() error {
 	if err != nil || secure == nil {
 		return err
 	}
+	if c.TLS.CertFile == "" {
+		return c.checkTLS()
+	}
 	if err := credentials.Verify(secure.Certificate(), secure.Roots(), time.Now()); err != nil {
 		return fmt.Errorf("config: tls: %s: %w", c.TLS.CertFile, err)
 	}
