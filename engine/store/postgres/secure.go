@@ -65,6 +65,9 @@ func ambiguous(dsn string) error {
 // withoutPassword returns an error of pgx.ParseConfig in a form that may be logged. pgx quotes the
 // part that it cannot read, and that may be a part of the password.
 func withoutPassword(err error, dsn string) error {
+	if wrong := (*pgconn.ParseConfigError)(nil); errors.As(err, &wrong) {
+		wrong.ConnString = "dsn" // it may have a password under a wrong key, such as pwd
+	}
 	var file *fs.PathError
 	switch {
 	case !hasPassword.MatchString(dsn):

@@ -60,6 +60,7 @@ func TestErrorHasNoPassword(t *testing.T) {
 		"password = secret port=x",
 		"password= 'secret' port=x",
 		"password=my secret host=localhost",
+		"pwd=secret port=x",
 		"host= password=secret",
 		"host=localhost dbname= password=secret",
 		"postgres://u:my@secret@localhost/d",
