@@ -68,7 +68,7 @@ type local struct {
 	twoLogsTold  seldom.Gate              // limits how often it is logged that there are two logs
 
 	askMu  sync.Mutex     // held while ctx is ended, so that no call of Raft begins afterwards
-	asking sync.WaitGroup // callers that wait for an answer of Raft
+	asking sync.WaitGroup // calls that Raft has not answered yet
 }
 
 // Open starts the member's Raft node with the content of its data directory. If there is none, the

@@ -43,7 +43,7 @@ func (c *proposer) propose(ctx context.Context, cmd membership.Command) (members
 		}
 		unknown = unknown || !notTaken(err)
 		if end := c.sleep(ctx, retryPause); end != nil {
-			if unknown {
+			if unknown && !errors.Is(err, ErrUnknownOutcome) {
 				err = fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
 			}
 			return membership.Result{}, fmt.Errorf("%w: %w", err, end)

@@ -3,7 +3,9 @@ package coordinator
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -48,6 +50,11 @@ func TestVirtualDeadlinesWhileTheLogHangs(t *testing.T) {
 			done()
 			if d := time.Since(at); d != time.Second || !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrUnknownOutcome) != x.unknown {
 				c.t.Errorf("%s: %v after %s", x.name, err, d)
+			}
+			for _, cause := range []error{ErrUnknownOutcome, context.DeadlineExceeded} {
+				if strings.Count(fmt.Sprint(err), cause.Error()) > 1 {
+					c.t.Errorf("%s: the error repeats itself: %v", x.name, err)
+				}
 			}
 		}
 		if err := a.SetLimits(c.ctx, membership.Limits{Rate: 6}); err != nil {

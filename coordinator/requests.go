@@ -180,7 +180,7 @@ func (c *local) ask(ctx context.Context, f func() error) error {
 	case err := <-answer:
 		return err
 	case <-ctx.Done():
-		return fmt.Errorf("%w: %w", ErrUnknownOutcome, ctx.Err())
+		return ErrUnknownOutcome
 	}
 }
 
