@@ -130,9 +130,18 @@ func diffRows(p *membership.Placement, from, to string) ([]diffRow, error) {
 	}
 	rows := []diffRow{}
 	for _, m := range ring.Diff(rings[0], rings[1], p.Replicas[""]) {
-		rows = append(rows, diffRow{m.Range.String(), m.Range.Size(), m.From, m.To, m.Gains, m.Loses})
+		// m.Gains and m.Loses name only one member, and these rings may be several steps apart.
+		gains, loses := without(m.To, m.From), without(m.From, m.To)
+		rows = append(rows, diffRow{m.Range.String(), m.Range.Size(), m.From, m.To, gains, loses})
 	}
 	return rows, nil
+}
+
+// without returns the members of a that are not in b, sorted and separated by spaces.
+func without(a, b []string) string {
+	rest := slices.DeleteFunc(slices.Clone(a), func(id string) bool { return slices.Contains(b, id) })
+	slices.Sort(rest)
+	return strings.Join(rest, " ")
 }
 
 func namedSet(p *membership.Placement, name string) ([]ring.Member, error) {
