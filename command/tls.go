@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"os"
 	"path/filepath"
@@ -21,6 +22,9 @@ import (
 
 const day = 24 * time.Hour
 
+// maxDays is the longest lifetime that fits in a time.Duration, about 292 years.
+const maxDays = int(math.MaxInt64 / day)
+
 func (c *cli) tlsCmd() *cobra.Command {
 	cmd := &cobra.Command{Use: "tls", Short: "Create certificates for members and admins"}
 	cmd.AddCommand(c.tlsCACmd(), c.tlsCertCmd(), c.tlsRenewCmd())
@@ -31,8 +35,8 @@ func (c *cli) tlsCACmd() *cobra.Command {
 	var dir string
 	var days int
 	cmd := &cobra.Command{Use: "ca", Short: "Create a CA: ca.pem and ca-key.pem", Args: cobra.NoArgs, RunE: func(*cobra.Command, []string) error {
-		if days < 1 {
-			return usage("--days=%d: a CA is valid for at least one day", days)
+		if days < 1 || days > maxDays {
+			return usage("--days=%d: a CA is valid for 1 to %d days", days, maxDays)
 		}
 		files, err := certs.CreateCA(dir, time.Duration(days)*day)
 		if err != nil {
@@ -51,8 +55,8 @@ func (c *cli) tlsRenewCmd() *cobra.Command {
 	var caDir string
 	var days int
 	cmd := &cobra.Command{Use: "renew FILE.pem ...", Short: "Replace certificates and their keys by new ones for the same names", Args: cobra.MinimumNArgs(1), RunE: func(_ *cobra.Command, files []string) error {
-		if days < 1 {
-			return usage("--days=%d: a certificate is valid for at least one day", days)
+		if days < 1 || days > maxDays {
+			return usage("--days=%d: a certificate is valid for 1 to %d days", days, maxDays)
 		}
 		for _, file := range files {
 			if err := certs.Renew(file, caDir, time.Duration(days)*day); err != nil {
@@ -89,8 +93,8 @@ func (c *cli) tlsCertCmd() *cobra.Command {
 	r := certs.Request{}
 	cmd := &cobra.Command{Use: "cert ID", Short: "Create a certificate, ID.pem and ID-key.pem, and print the configuration that uses it", Args: cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			if days < 1 {
-				return usage("--days=%d: a certificate is valid for at least one day", days)
+			if days < 1 || days > maxDays {
+				return usage("--days=%d: a certificate is valid for 1 to %d days", days, maxDays)
 			}
 			if file != "" {
 				if r.Role != transport.RoleMember {

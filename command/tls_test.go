@@ -193,3 +193,17 @@ func groupReads(t *testing.T, path string) {
 		t.Errorf("%s has the mode %v", path, info.Mode())
 	}
 }
+
+// A number of days that overflows time.Duration must not replace a certificate by an expired one.
+func TestTooManyDays(t *testing.T) {
+	t.Chdir(t.TempDir())
+	command(t, "tls", "ca")
+	command(t, "tls", "cert", "a")
+	for _, line := range []string{"tls ca --dir new", "tls cert b", "tls renew a.pem"} {
+		args := strings.Fields(line + " --days 200000")
+		var talk bytes.Buffer
+		if code := run(t.Context(), args, nil, io.Discard, &talk); code != exitUsage {
+			t.Errorf("%q: code %d, %s", args, code, talk.String())
+		}
+	}
+}
