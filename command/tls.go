@@ -96,6 +96,11 @@ func (c *cli) tlsCertCmd() *cobra.Command {
 			if days < 1 || days > maxDays {
 				return usage("--days=%d: a certificate is valid for 1 to %d days", days, maxDays)
 			}
+			for _, h := range r.Hosts {
+				if net.ParseIP(h) == nil && strings.ContainsAny(h, ":/") {
+					return usage("--host=%s: write only a host name or an IP address, without a port", h)
+				}
+			}
 			if file != "" {
 				if r.Role != transport.RoleMember {
 					return usage("--config is for members, and the role is %s", r.Role)

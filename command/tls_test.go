@@ -207,3 +207,22 @@ func TestTooManyDays(t *testing.T) {
 		}
 	}
 }
+
+// No caller could verify a certificate whose host has a port or a scheme.
+func TestHostOfCertificate(t *testing.T) {
+	t.Chdir(t.TempDir())
+	command(t, "tls", "ca")
+	for i, x := range []struct {
+		host string
+		code int
+	}{
+		{"host1", exitOK}, {"*.example.com", exitOK}, {"10.0.0.1", exitOK}, {"fd00::1", exitOK},
+		{"host1:8620", exitUsage}, {"[fd00::1]", exitUsage}, {"https://host1", exitUsage},
+	} {
+		args := []string{"tls", "cert", fmt.Sprint("m", i), "--host", x.host}
+		var talk bytes.Buffer
+		if code := run(t.Context(), args, nil, io.Discard, &talk); code != x.code {
+			t.Errorf("%s: code %d, not %d: %s", x.host, code, x.code, talk.String())
+		}
+	}
+}
