@@ -196,3 +196,30 @@ func TestNewMemberWithoutLink(t *testing.T) {
 		writeAll(t, g.nodes[away], 10*time.Second)
 	})
 }
+
+// While one of the first members has not started, the others say that the ring waits for it.
+func TestReadyNamesMissingFounder(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		g := newGroup(t)
+		voters := map[string]string{}
+		for _, id := range founders {
+			voters[id] = chainmailtest.Address(id)
+		}
+		first := g.start(founders[0], founders[0], joinFounders)
+		g.start(founders[1], founders[1], joinFounders)
+		if err := first.Coordinator().Bootstrap(voters, true); err != nil {
+			t.Fatal(err)
+		}
+		g.until(time.Minute, "two members have registered", func() bool {
+			return len(first.Coordinator().Placement().Members) == 2
+		})
+		checks := first.Ready(t.Context())
+		want := "the first ring waits for member " + founders[2] + " to register"
+		named := func(c chainmail.Check) bool { return strings.Contains(c.Why, want) }
+		if !slices.ContainsFunc(checks, named) {
+			t.Errorf("no check names the missing member: %+v", checks)
+		}
+		g.start(founders[2], founders[2], joinFounders)
+		g.ready(founders[0])
+	})
+}

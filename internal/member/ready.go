@@ -59,12 +59,23 @@ func (c *checks) Ready(ctx context.Context) []Check {
 		check("engine", err == nil && s.Version >= p.Version, fmt.Sprintf("the engine is at version %d of %d", s.Version, p.Version)),
 		// The member is ready only when the log also shows that it has filled. Until the other
 		// members know that, no other member may be stopped.
-		check("filled", err == nil && (s.Complete && !m.Refilling || !placed) && (placed || len(p.Base) > 0), "this member is filling its ranges, or the ring is empty"),
+		check("filled", err == nil && (s.Complete && !m.Refilling || !placed) && (placed || len(p.Base) > 0), unfilledText(p)),
 		check("vote", !c.Coordinator.LacksVote(), "this member is on the ring and does not vote in the log yet"),
 		check("back", !c.reach.away(), "others own this member's keys for a moment yet: it has just come"),
 		check("serving", !m.Down && m.Phase == membership.Serving, fmt.Sprintf("the log lists this member as %s, down %t", m.Phase, m.Down)),
 		check("memory", short == "", short),
 	}
+}
+
+// unfilledText returns why this member does not have its ranges.
+func unfilledText(p *membership.Placement) string {
+	for _, id := range p.Founders {
+		if _, registered := p.Member(id); !registered {
+			return fmt.Sprintf("the first ring waits for member %s to register; "+
+				"start it, or leave it out with a change that removes it", id)
+		}
+	}
+	return "this member is filling its ranges, or the ring is empty"
 }
 
 // unknownText returns why this member knows no cluster.
