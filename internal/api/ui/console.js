@@ -30,6 +30,7 @@ function complain(error) {
 
 const number = (x, digits = 3) => new Intl.NumberFormat("en", { maximumSignificantDigits: digits }).format(x);
 const short = x => new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 }).format(x);
+const bytes = x => short(x).replace("B", "G") + "B"; // short writes a billion as B
 const percent = x => x && x < .01 ? "< 1 %" : Math.round(100 * x) + " %";
 function span(ns) {
   for (const [unit, size] of [["h", 36e11], ["min", 6e10], ["s", 1e9], ["ms", 1e6]]) if (ns >= size) return number(ns / size, 2) + " " + unit;
@@ -296,7 +297,7 @@ async function propose() {
     const leave = p.steps.filter(s => s.step.startsWith("-")).map(s => s.step.slice(1)); // also those of the running change
     const wrong = p.checks.filter(c => !c.ok);
     say(make("p", {}, `${p.steps.length} ${p.steps.length === 1 ? "step" : "steps"}: ${p.steps.map(s => s.step.replace(/^-/, "−")).join(", then ")}`),
-      make("p", {}, p.estimate ? `About ${short(p.estimate.keys)} copies move, ${short(p.estimate.bytes)}B.` : "It is not known how much moves."),
+      make("p", {}, p.estimate ? `About ${short(p.estimate.keys)} copies move, ${bytes(p.estimate.bytes)}.` : "It is not known how much moves."),
       ...leave.length ? [make("p", {}, `Then the ${leave.length === 1 ? "process" : "processes"} of ${leave.join(" and ")} will end.`)] : [],
       ...wrong.map(c => make("p", { class: c.warning ? "" : "wrong" }, c.why)));
     Object.assign(mine, { add, remove, retarget: Boolean(all.change), expect_version: p.version, by: "console" });

@@ -1,0 +1,61 @@
+package examples
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"chainmail"
+	"chainmail/httpapi"
+)
+
+// openConsole opens the console of a member whose API gives the answers of the test. answers maps
+// a path to a function that returns JSON.
+func openConsole(t *testing.T, answers map[string]func() string) *browser {
+	t.Helper()
+	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { n.Close() })
+	read := func(*http.Request) httpapi.Right { return httpapi.Read }
+	h := httpapi.New(n, httpapi.Options{Allow: read})
+	t.Cleanup(func() { h.Close() })
+	mux := http.NewServeMux()
+	mux.Handle("/ui/", h)
+	for path, f := range answers {
+		mux.HandleFunc(path, func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, f()) })
+	}
+	s := httptest.NewServer(mux)
+	t.Cleanup(s.Close)
+	b := openPage(t, s.URL+"/ui/")
+	b.shows("members", "standby")
+	return b
+}
+
+// overview returns the overview of a cluster with one standby, with its minutes and its change.
+func overview(minutes, change string) string {
+	return fmt.Sprintf(`{"health": {}, "right": "operate", "status": {"cluster_id": "x", "ring": []},
+		"circle": {"members": [], "owners": []}, "hot": [], "late": [], "events": [],
+		"members": [{"id": "d", "state": "standby", "reachable": true, "copies": 0}],
+		"minutes": [%s], "change": %s}`, minutes, change)
+}
+
+// A billion bytes are 1 GB, not 1BB.
+func TestConsoleShowsGigabytes(t *testing.T) {
+	b := openConsole(t, map[string]func() string{
+		"/v1/overview": func() string { return overview("", "null") },
+		"/v1/changes:plan": func() string {
+			return `{"steps": [{"step": "+d"}], "checks": [], "estimate": {"keys": 7, "bytes": 2.5e9}}`
+		},
+	})
+	b.choose("#edit")
+	b.click("#plan input[value=d]")
+	b.shows("plan", "About 7 copies move")
+	if text := b.text("plan"); !strings.Contains(text, "2.5GB") {
+		t.Errorf("the plan for 2.5 GB is %q", text)
+	}
+}
