@@ -6,7 +6,9 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"chainmail"
 	"chainmail/httpapi"
@@ -36,18 +38,18 @@ func openConsole(t *testing.T, answers map[string]func() string) *browser {
 	return b
 }
 
-// overview returns the overview of a cluster with one standby, with its minutes and its change.
-func overview(minutes, change string) string {
+// overview returns the overview of a cluster with one standby, and the given change.
+func overview(change string) string {
 	return fmt.Sprintf(`{"health": {}, "right": "operate", "status": {"cluster_id": "x", "ring": []},
 		"circle": {"members": [], "owners": []}, "hot": [], "late": [], "events": [],
 		"members": [{"id": "d", "state": "standby", "reachable": true, "copies": 0}],
-		"minutes": [%s], "change": %s}`, minutes, change)
+		"minutes": [], "change": %s}`, change)
 }
 
 // A billion bytes are 1 GB, not 1BB.
 func TestConsoleShowsGigabytes(t *testing.T) {
 	b := openConsole(t, map[string]func() string{
-		"/v1/overview": func() string { return overview("", "null") },
+		"/v1/overview": func() string { return overview("null") },
 		"/v1/changes:plan": func() string {
 			return `{"steps": [{"step": "+d"}], "checks": [], "estimate": {"keys": 7, "bytes": 2.5e9}}`
 		},
@@ -57,5 +59,29 @@ func TestConsoleShowsGigabytes(t *testing.T) {
 	b.shows("plan", "About 7 copies move")
 	if text := b.text("plan"); !strings.Contains(text, "2.5GB") {
 		t.Errorf("the plan for 2.5 GB is %q", text)
+	}
+}
+
+// If another change begins while the console asks for confirmation, that change is not aborted.
+func TestConsoleAbortsWhatItAskedAbout(t *testing.T) {
+	var running atomic.Value
+	running.Store(`{"id": "c-1", "chain": ["+d"]}`)
+	aborted := make(chan string, 1)
+	b := openConsole(t, map[string]func() string{
+		"/v1/overview":          func() string { return overview(running.Load().(string)) },
+		"/v1/changes/c-1:abort": func() string { aborted <- "c-1"; return "{}" },
+		"/v1/changes/c-2:abort": func() string { aborted <- "c-2"; return "{}" },
+	})
+	b.choose("#abort")
+	running.Store(`{"id": "c-2", "chain": ["+e"]}`)
+	b.shows("change", "+e")
+	b.choose("#sure button")
+	select {
+	case id := <-aborted:
+		if id != "c-1" {
+			t.Errorf("the console has asked about c-1 and aborted %s", id)
+		}
+	case <-time.After(patience):
+		t.Error("the console has aborted nothing")
 	}
 }

@@ -270,10 +270,13 @@ $("#login form").onsubmit = () => {
   act(() => {});
 };
 
-const steer = what => act(() => send(`changes/${encodeURIComponent(all.change.id)}:${what}`, {}));
+const steer = (what, id = all.change.id) => act(() => send(`changes/${encodeURIComponent(id)}:${what}`, {}));
 for (const x of document.querySelectorAll("[data-steer]")) x.onclick = () => steer(x.dataset.steer);
-open("#sure", $("#abort"));
-$("#sure form").onsubmit = () => steer("abort");
+$("#abort").onclick = () => {
+  const { id } = all.change; // another change may begin while the question is open
+  $("#sure form").onsubmit = () => steer("abort", id);
+  $("#sure").showModal();
+};
 
 // The plan follows the choice of members.
 let plan;
