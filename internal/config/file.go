@@ -17,7 +17,7 @@ type File struct {
 	DataDir        string `hcl:"data_dir,optional"`
 	LogLevel       string `hcl:"log_level,optional" doc:"trace, debug, info, warn, error or off"`
 	LogJSON        bool   `hcl:"log_json,optional"`
-	BindAddr       string `hcl:"bind_addr,optional" doc:"default: 0.0.0.0 with tls, else 127.0.0.1; HTTP binds to loopback unless tls or acl is set"`
+	BindAddr       string `hcl:"bind_addr,optional" doc:"default: 0.0.0.0 with tls or mode = \"insecure\", else 127.0.0.1; HTTP binds to loopback unless tls or acl is set"`
 	Advertise      string `hcl:"advertise,optional" doc:"host name or IP that others dial; default: bind_addr, or the host name if that is 0.0.0.0"`
 	Zone           string `hcl:"zone,optional" doc:"replicas prefer distinct zones"`
 	Weight         int    `hcl:"weight,optional" doc:"a member with weight 2 gets twice as many keys"`
