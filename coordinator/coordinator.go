@@ -69,6 +69,8 @@ type local struct {
 
 	askMu  sync.Mutex     // held while ctx is ended, so that no call of Raft begins afterwards
 	asking sync.WaitGroup // calls that Raft has not answered yet
+
+	changing chan struct{} // capacity 1: full while Raft's servers are changed; see changeServers
 }
 
 // Open starts the member's Raft node with the content of its data directory. If there is none, the
@@ -79,6 +81,7 @@ func Open(cfg Config) (*Coordinator, error) {
 	}
 	l := &local{cfg: cfg, process: randomID(), log: cfg.Logger.Named("coordinator"), places: places{self: cfg.Self}, fsm: newFSM(cfg.Self.Supports), rpcs: make(chan raft.RPC), opened: make(chan struct{}), ended: make(chan struct{})}
 	l.ctx, l.stop = context.WithCancel(context.Background())
+	l.changing = make(chan struct{}, 1)
 	l.found.Store(literal(cfg.RetryJoin))
 	var err error
 	if l.stores, err = openStores(cfg.DataDir, cfg.Self.ID, l.log, cfg.Watch, cfg.SkipEntries); err != nil {

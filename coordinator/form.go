@@ -230,13 +230,14 @@ func (c *answerer) letIn(q joinRequest) error {
 	// A member that has not registered is about to form the cluster with the others.
 	if _, registered := c.Placement().Member(q.ID); q.Empty && votes && registered {
 		c.log.Warn("a voter comes back without its log: it is demoted", "member", q.ID)
-		if err := c.ask(c.ctx, func() error { return c.raft.DemoteVoter(raft.ServerID(q.ID), 0, queueTimeout).Error() }); err != nil {
+		demote := func() raft.IndexFuture { return c.raft.DemoteVoter(s.ID, 0, queueTimeout) }
+		if err := c.changeServers(nil, demote); err != nil {
 			return err
 		}
 	}
 	if !known { // for a known id this changes only the address
-		return c.ask(c.ctx, func() error {
-			return c.raft.AddNonvoter(raft.ServerID(q.ID), raft.ServerAddress(q.Address), 0, queueTimeout).Error()
+		return c.changeServers(nil, func() raft.IndexFuture {
+			return c.raft.AddNonvoter(raft.ServerID(q.ID), raft.ServerAddress(q.Address), 0, queueTimeout)
 		})
 	}
 	if q.Empty {
@@ -418,11 +419,7 @@ func (c *leader) formRing(p *membership.Placement) {
 // founder that the first change has left out. Any other unlisted server was let in to join and
 // should register soon. If it does not, Raft would try to reach it forever.
 func (c *leader) dropAbsent(p *membership.Placement) bool {
-	f := c.raft.GetConfiguration()
-	if f.Error() != nil {
-		return false
-	}
-	servers, absent := f.Configuration().Servers, map[string]time.Time{}
+	servers, absent := c.configured(), map[string]time.Time{}
 	for _, s := range servers {
 		id := string(s.ID)
 		if _, listed := p.Member(id); listed {
@@ -430,7 +427,7 @@ func (c *leader) dropAbsent(p *membership.Placement) bool {
 		}
 		absent[id] = cmp.Or(c.votes.absent[id], time.Now())
 		if s.Suffrage == raft.Voter || time.Since(absent[id]) > departGrace {
-			err := c.removeServer(id, servers, f.Index())
+			err := c.removeServer(id, servers)
 			c.warn("take "+id+" out of Raft, which never registered", err)
 			return err == nil
 		}

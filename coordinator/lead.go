@@ -167,10 +167,7 @@ func (c *leader) letGo(ctx context.Context, id string, incarnation uint64) error
 	}
 	// Read the servers first. If a newer incarnation changes them afterwards, removing the server
 	// fails.
-	f := c.raft.GetConfiguration()
-	if err := f.Error(); err != nil {
-		return fmt.Errorf("%w: %w", ErrNotLeader, err)
-	}
+	servers := c.configured()
 	p := c.Placement()
 	m, listed := p.Member(id)
 	if !listed && slices.Contains(p.Banned, membership.Ban{Member: id, Incarnation: incarnation}) {
@@ -189,7 +186,7 @@ func (c *leader) letGo(ctx context.Context, id string, incarnation uint64) error
 		c.handLeadershipOver(ctx)
 		return ErrNotLeader
 	}
-	if err := c.removeServer(id, f.Configuration().Servers, f.Index()); err != nil {
+	if err := c.removeServer(id, servers); err != nil {
 		return err
 	}
 	if !listed {
@@ -199,9 +196,9 @@ func (c *leader) letGo(ctx context.Context, id string, incarnation uint64) error
 	return err
 }
 
-// removeServer removes a server from Raft, if the servers have not changed since the given index.
-func (c *leader) removeServer(id string, servers []raft.Server, index uint64) error {
-	for _, s := range servers {
+// removeServer removes a server from Raft, if the servers are still the given ones.
+func (c *leader) removeServer(id string, servers []raft.Server) error {
+	for i, s := range servers {
 		if string(s.ID) != id {
 			continue
 		}
@@ -216,16 +213,15 @@ func (c *leader) removeServer(id string, servers []raft.Server, index uint64) er
 			if !c.canSpare(id) {
 				return fmt.Errorf("member %s has a vote that is needed now; try again later", id)
 			}
-			if err := c.ask(c.ctx, func() error {
-				f := c.raft.DemoteVoter(raft.ServerID(id), index, queueTimeout)
-				err := f.Error()
-				index = f.Index()
-				return err
-			}); err != nil {
+			demote := func() raft.IndexFuture { return c.raft.DemoteVoter(s.ID, 0, queueTimeout) }
+			if err := c.changeServers(servers, demote); err != nil {
 				return fmt.Errorf("%w: %w", ErrNotLeader, err)
 			}
+			servers = slices.Clone(servers)
+			servers[i].Suffrage = raft.Nonvoter
 		}
-		if err := c.ask(c.ctx, func() error { return c.raft.RemoveServer(raft.ServerID(id), index, queueTimeout).Error() }); err != nil {
+		remove := func() raft.IndexFuture { return c.raft.RemoveServer(s.ID, 0, queueTimeout) }
+		if err := c.changeServers(servers, remove); err != nil {
 			return fmt.Errorf("%w: %w", ErrNotLeader, err)
 		}
 	}

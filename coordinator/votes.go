@@ -119,11 +119,7 @@ func (c *leader) balanceVotes(p *membership.Placement) {
 // have registered the new address and answer there. If it was let in without its log, Raft knows
 // the new address already.
 func (c *leader) moveServer(p *membership.Placement) bool {
-	f := c.raft.GetConfiguration()
-	if f.Error() != nil {
-		return false
-	}
-	servers := f.Configuration().Servers
+	servers := c.configured()
 	for _, s := range servers {
 		m, ok := p.Member(string(s.ID))
 		if !ok || m.Address == string(s.Address) || !c.answersAt(m.ID, m.Address) {
@@ -134,8 +130,9 @@ func (c *leader) moveServer(p *membership.Placement) bool {
 			s, to = servers[i], nowhere(string(servers[i].ID)) // it is elsewhere now, and makes room first
 		}
 		c.log.Info("a member has another address", "member", string(s.ID), "address", to, "before", string(s.Address))
-		err := c.ask(c.ctx, func() error { // despite its name, AddNonvoter leaves a voter its vote
-			return c.raft.AddNonvoter(s.ID, raft.ServerAddress(to), f.Index(), queueTimeout).Error()
+		err := c.changeServers(servers, func() raft.IndexFuture {
+			// Despite its name, AddNonvoter leaves a voter its vote.
+			return c.raft.AddNonvoter(s.ID, raft.ServerAddress(to), 0, queueTimeout)
 		})
 		c.warn("change the address of "+m.ID, err)
 		return err == nil
@@ -147,15 +144,13 @@ func (c *leader) moveServer(p *membership.Placement) bool {
 // does not count the votes of members that leave or are about to, because others must first take
 // their place.
 func (c *leader) passVote(p *membership.Placement, going string) (given bool, err error) {
-	f := c.raft.GetConfiguration()
-	if err := f.Error(); err != nil {
-		return false, err
-	}
-	next := heir(p, f.Configuration().Servers, going, c.cfg.MaxVoters, c.caughtUp)
+	servers := c.configured()
+	next := heir(p, servers, going, c.cfg.MaxVoters, c.caughtUp)
 	if next == nil {
 		return false, nil
 	}
-	if err := c.ask(c.ctx, func() error { return c.raft.AddVoter(next.ID, next.Address, f.Index(), queueTimeout).Error() }); err != nil {
+	give := func() raft.IndexFuture { return c.raft.AddVoter(next.ID, next.Address, 0, queueTimeout) }
+	if err := c.changeServers(servers, give); err != nil {
 		return false, fmt.Errorf("a vote for %s: %w", next.ID, err)
 	}
 	return true, nil
