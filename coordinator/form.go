@@ -199,6 +199,9 @@ func (c *answerer) admit(ctx context.Context, q joinRequest) ([]byte, error) {
 			return nil, fmt.Errorf("member %s uses address %s, which belongs to member %s: %w", q.ID, q.Address, s.ID, ErrAddress)
 		}
 	}
+	if _, err := c.newest(ctx); err != nil { // a new leader may not list the member yet
+		return nil, fmt.Errorf("%w: %w", ErrNotLeader, err)
+	}
 	if err := c.refuseTwin(ctx, q.claimRequest); err != nil {
 		return nil, err
 	}

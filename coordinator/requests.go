@@ -110,6 +110,9 @@ func (c *answerer) answer(ctx context.Context, kind uint8, payload []byte) ([]by
 		if !c.IsLeader() {
 			return nil, ErrNotLeader
 		}
+		if _, err := c.newest(ctx); err != nil { // a new leader may not list the member yet
+			return nil, fmt.Errorf("%w: %w", ErrNotLeader, err)
+		}
 		if err := c.refuseOld(q); err != nil {
 			return nil, err
 		}

@@ -1,0 +1,56 @@
+package coordinator
+
+import (
+	"encoding/json"
+	"errors"
+	"math/rand/v2"
+	"sync"
+	"testing"
+	"testing/synctest"
+
+	"chainmail/coordinator/membership"
+)
+
+// behind calls f while a leader has an old placement and has applied no entry of its term, as after
+// a restart of all members. The leader catches up when f has ended or waits. No time passes until
+// then, so the leader's loop does not see the old placement.
+func (m *member) behind(old *membership.Placement, f func()) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	synctest.Wait()
+	stop := &Watcher{c: make(chan *membership.Placement)} // the next entry waits for this watcher
+	m.fsm.mu.Lock()
+	m.fsm.watchers[stop] = struct{}{}
+	m.fsm.mu.Unlock()
+	rate := m.Placement().Limits.Rate + 1
+	wg.Go(func() { _ = m.SetLimits(m.c.ctx, membership.Limits{Rate: rate}) })
+	synctest.Wait()
+	newest := m.fsm.p.Swap(old)
+	m.fsm.term.Store(0)
+	wg.Go(f)
+	synctest.Wait()
+	m.fsm.p.Store(newest)
+	delete(m.fsm.watchers, stop) // the waiting entry holds the lock
+	<-stop.c
+}
+
+// TestVirtualTwinAtLeaderThatIsBehind cuts a member off. A leader whose placement does not list the
+// member yet must still reserve its id.
+func TestVirtualTwinAtLeaderThatIsBehind(t *testing.T) {
+	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
+		c.grown(names(3)...)
+		l, id := c.leader(), c.follower().id
+		c.net.isolate(addrOf(id))
+		twin := claimRequest{ID: id, Address: "stray.test:1", Process: "twin", Empty: true}
+		for _, kind := range []uint8{KindClaim, KindJoin} {
+			q, err := json.Marshal(joinRequest{twin, l.cfg.ClusterName})
+			if err != nil {
+				c.t.Fatal(err)
+			}
+			l.behind(&membership.Placement{}, func() { _, err = l.answer(c.ctx, kind, q) })
+			if !errors.Is(err, ErrTaken) {
+				c.t.Errorf("request %#x of a second process ends with %v", kind, err)
+			}
+		}
+	})
+}
