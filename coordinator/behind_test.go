@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -51,6 +52,30 @@ func TestVirtualTwinAtLeaderThatIsBehind(t *testing.T) {
 			if !errors.Is(err, ErrTaken) {
 				c.t.Errorf("request %#x of a second process ends with %v", kind, err)
 			}
+		}
+	})
+}
+
+// TestVirtualDepartAtLeaderThatIsBehind repeats the request of a departed incarnation at a leader
+// whose placement still lists it. The member is back on the ring, and must stay in the Raft group.
+func TestVirtualDepartAtLeaderThatIsBehind(t *testing.T) {
+	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
+		c.grown(names(3)...)
+		l, m := c.leader(), c.follower()
+		rest := slices.DeleteFunc(names(3), func(id string) bool { return id == m.id })
+		c.submit(l, ChangeRequest{Remove: []string{m.id}})
+		c.placed(rest...)
+		old := l.Placement()
+		m.setIncarnation(2)
+		if err := m.Register(c.ctx, 2, []uint64{1}, false); err != nil {
+			c.t.Fatal(err)
+		}
+		c.submit(l, ChangeRequest{Add: []string{m.id}})
+		c.placed(names(3)...)
+		var err error
+		l.behind(old, func() { err = l.letGo(c.ctx, m.id, 1) })
+		if !errors.Is(err, ErrRemoved) || !hasVote(l.servers(), m.id) {
+			c.t.Errorf("the old incarnation departs: %v; servers %v", err, l.servers())
 		}
 	})
 }

@@ -168,7 +168,10 @@ func (c *leader) letGo(ctx context.Context, id string, incarnation uint64) error
 	// Read the servers first. If a newer incarnation changes them afterwards, removing the server
 	// fails.
 	servers := c.configured()
-	p := c.Placement()
+	p, err := c.newest(ctx) // a new leader may not know yet that the member is back
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrNotLeader, err)
+	}
 	m, listed := p.Member(id)
 	if !listed && slices.Contains(p.Banned, membership.Ban{Member: id, Incarnation: incarnation}) {
 		return nil // done before; a server with this name is a newer incarnation that has not registered yet
@@ -192,7 +195,7 @@ func (c *leader) letGo(ctx context.Context, id string, incarnation uint64) error
 	if !listed {
 		return nil
 	}
-	_, err := c.propose(ctx, membership.Command{Forget: &membership.Forget{Member: id, Incarnation: incarnation}})
+	_, err = c.propose(ctx, membership.Command{Forget: &membership.Forget{Member: id, Incarnation: incarnation}})
 	return err
 }
 
