@@ -79,3 +79,19 @@ func TestVirtualDepartAtLeaderThatIsBehind(t *testing.T) {
 		}
 	})
 }
+
+// TestVirtualListingAtLeaderThatIsBehind asks a leader how it lists a member. An answer from an old
+// placement must not count as the leader's, because the asking member would wait for no other.
+func TestVirtualListingAtLeaderThatIsBehind(t *testing.T) {
+	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
+		c.grown(names(3)...)
+		l, q := c.leader(), claimRequest{ID: c.follower().id}
+		var got Listed
+		if l.behind(l.Placement(), func() { got = l.listing(q) }); got.Leads {
+			c.t.Errorf("before the log is applied: %+v", got)
+		}
+		if got = l.listing(q); !got.Leads {
+			c.t.Errorf("after the log is applied: %+v", got)
+		}
+	})
+}

@@ -38,12 +38,14 @@ type Listed struct {
 // will soon be forgotten. So it counts as not listed, unless it has the only copies of some keys. Nor
 // does a member count that has seen more of the old log than the new one knows.
 func (c *answerer) listing(q claimRequest) Listed {
+	// A new leader has the newest placement only after it has applied an entry of its own term.
+	leads := c.IsLeader() && c.fsm.term.Load() == c.raft.CurrentTerm()
 	p := c.Placement()
 	m, _ := p.Member(q.ID)
 	if m.State == membership.Standby && m.Removed && !p.Keeps(q.ID) || p.Recovered.Lacks(q.Version) {
 		m.Incarnation = 0
 	}
-	return Listed{p.Revision, m.Incarnation, c.IsLeader()}
+	return Listed{p.Revision, m.Incarnation, leads}
 }
 
 // ListedRequest returns the request that asks a member how its placement lists another one, whose copies
