@@ -57,7 +57,13 @@ func (f *follower) run() {
 		case <-f.ctx.Done():
 			return
 		}
-		if last != nil && f.leaver.goes(last, placed || f.seated.Load(), leaves) && f.leaver.departing.CompareAndSwap(false, true) {
+		if last == nil {
+			continue
+		}
+		// A placement from before this member came on the ring does not show that it was removed.
+		seated := f.seated.Load()
+		wasPlaced := placed || seated != 0 && seated <= last.Revision
+		if f.leaver.goes(last, wasPlaced, leaves) && f.leaver.departing.CompareAndSwap(false, true) {
 			f.wg.Go(f.leaver.depart)
 		}
 	}

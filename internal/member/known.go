@@ -20,7 +20,7 @@ type known struct {
 	places   atomic.Pointer[map[string]string]    // member -> address
 	newest   atomic.Pointer[membership.Placement] // the last placement that follow has applied
 	shown    atomic.Pointer[core.Placement]       // the newest placement that another member sent and that was proven
-	seated   atomic.Bool                          // such a placement had this incarnation on the ring
+	seated   atomic.Uint64                        // first revision shown to place this member
 	revision atomic.Uint64                        // of the newest placement received, from the log or from another member
 }
 

@@ -53,7 +53,7 @@ func (u *unproven) prove(m core.Message) {
 			u.meet(v)
 			u.sendEarly()
 			if m, _ := v.Member(u.ID); m.Incarnation == u.Incarnation && (membership.In(v.Base, u.ID) || membership.In(v.Next, u.ID)) {
-				u.seated.Store(true)
+				u.seated.CompareAndSwap(0, v.Revision)
 			}
 			if old := u.shown.Load(); old == nil || old.Revision < v.Revision {
 				u.shown.Store(v)
