@@ -56,6 +56,25 @@ func TestVirtualTwinAtLeaderThatIsBehind(t *testing.T) {
 	})
 }
 
+// TestVirtualWipedVoterAtLeaderThatIsBehind has a voter come back without its log. A leader whose
+// placement does not list it yet must not take it for a founder, which would keep its vote.
+func TestVirtualWipedVoterAtLeaderThatIsBehind(t *testing.T) {
+	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
+		c.grown(names(3)...)
+		l, wiped := c.leader(), c.follower()
+		q := joinRequest{wiped.claimed(), l.cfg.ClusterName}
+		q.Empty = true
+		wiped.kill()
+		c.forget(wiped.id)
+		c.eventually(wiped.id+" is down", func() bool { return c.isDown(wiped.id) })
+		var err error
+		l.behind(&membership.Placement{}, func() { _, err = l.admit(c.ctx, q) })
+		if err != nil || hasVote(l.servers(), wiped.id) {
+			c.t.Errorf("the join ends with %v; servers %v", err, l.servers())
+		}
+	})
+}
+
 // TestVirtualDepartAtLeaderThatIsBehind repeats the request of a departed incarnation at a leader
 // whose placement still lists it. The member is back on the ring, and must stay in the Raft group.
 func TestVirtualDepartAtLeaderThatIsBehind(t *testing.T) {

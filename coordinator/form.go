@@ -224,12 +224,6 @@ func (c *answerer) admit(ctx context.Context, q joinRequest) ([]byte, error) {
 func (c *answerer) letIn(q joinRequest) error {
 	s, ok := c.server(q.ID)
 	known, votes := ok && string(s.Address) == q.Address, ok && s.Suffrage == raft.Voter
-	if q.Empty && votes {
-		// The placement of a new leader may be too old to list the member.
-		if _, err := c.newest(c.ctx); err != nil {
-			return err
-		}
-	}
 	// A member that has not registered is about to form the cluster with the others.
 	if _, registered := c.Placement().Member(q.ID); q.Empty && votes && registered {
 		c.log.Warn("a voter comes back without its log: it is demoted", "member", q.ID)

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"math/rand/v2"
 	"slices"
-	"sync"
 	"testing"
 	"time"
 
@@ -128,37 +127,5 @@ func TestGate(t *testing.T) {
 	refuse(raft.RPC{RespChan: resp}, errNotLetIn)
 	if r := <-resp; !errors.Is(r.Error, errNotLetIn) {
 		t.Errorf("refused with %v", r.Error)
-	}
-}
-
-// TestWipedVoterAtLeaderThatIsBehind has a leader whose placement lists nobody yet, as after a
-// restart of all members. It must not take a voter without a log for a founder.
-func TestWipedVoterAtLeaderThatIsBehind(t *testing.T) {
-	c := founded(t, "a", "b", "c")
-	wiped := c.follower()
-	wiped.kill()
-	c.forget(wiped.id)
-	lead := c.leader()
-	var asked sync.WaitGroup
-	defer asked.Wait()
-	lead.fsm.mu.Lock() // an entry that is applied now stops here, and those after it wait
-	unlock := sync.OnceFunc(lead.fsm.mu.Unlock)
-	defer unlock()
-	asked.Go(func() { _ = lead.SetLimits(c.ctx, membership.Limits{Rate: 5}) })
-	c.eventually("the leader stops applying", func() bool {
-		return !slices.Contains(lead.fsm.recent, lead.Placement())
-	})
-	newest := lead.fsm.p.Swap(&membership.Placement{ClusterID: lead.Placement().ClusterID})
-
-	last, answer := lead.raft.LastIndex(), make(chan error, 1)
-	q := claimRequest{ID: wiped.id, Address: addrOf(wiped.id), Empty: true}
-	asked.Go(func() { answer <- lead.letIn(joinRequest{claimRequest: q}) })
-	c.eventually("the leader answers, or waits for its log", func() bool {
-		return len(answer) > 0 || lead.raft.LastIndex() > last
-	})
-	lead.fsm.p.Store(newest)
-	unlock()
-	if err := <-answer; err == nil && hasVote(lead.servers(), wiped.id) {
-		t.Error("a voter without its log is let in, and keeps its vote")
 	}
 }
