@@ -499,7 +499,7 @@ func notAllowed(t *testing.T, srv *pgtest.Server) {
 	w := &writer{s: s, want: storetest.Model{}}
 	w.puts(t, 3)
 	w.check(t, cfg)
-	for dsn, want := range map[string]string{srv.DSN() + " dbname=none": "does not exist", "postgres://u:secret@h/db?sslmode=perhaps": "cannot parse"} {
+	for dsn, want := range map[string]string{srv.DSN() + " dbname=none": "does not exist", "postgres://u:secret@h/db?sslmode=perhaps": "the dsn is invalid"} {
 		_, _, err := Open(context.Background(), settings(dsn))
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s: %v", dsn, err)
