@@ -115,7 +115,7 @@ soak: simtest wholetest ## simulator, from a seed that was not run before, whole
 	$(GO) test -race -count=1 -timeout 0 -skip 'Largest' ./chainmailtest
 	CHAINMAIL_SOAK=1 $(GO) test -count=3 -timeout 0 ./integration
 
-ci: ## what .ci/run runs, about 35 minutes on 2 cores; make soak runs what it leaves out
+ci: ## what .ci/run runs, about 50 minutes on 2 slow cores; make soak runs what it leaves out
 	$(MAKE) lint
 	$(MAKE) test
 	$(MAKE) race SKIP='$(LONG_WITH_RACE)'
