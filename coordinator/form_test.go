@@ -238,6 +238,7 @@ func TestFirstChangeTakesFounders(t *testing.T) {
 	if err := c.members["a"].Bootstrap(voters("a", "b", "c"), false); err != nil {
 		t.Fatal(err)
 	}
+	c.eventually("a and b register", func() bool { return len(c.leaderPlacement().Members) == 2 })
 	c.join("d")
 	d := c.members["d"]
 	_, err := d.Submit(c.ctx, ChangeRequest{Add: []string{"d"}})
