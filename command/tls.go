@@ -25,6 +25,14 @@ const day = 24 * time.Hour
 // maxDays is the longest lifetime that fits in a time.Duration, about 292 years.
 const maxDays = int(math.MaxInt64 / day)
 
+// lifetime returns the value of --days as a duration. what names the CA or certificate in errors.
+func lifetime(what string, days int) (time.Duration, error) {
+	if days < 1 || days > maxDays {
+		return 0, usage("--days=%d: %s is valid for 1 to %d days", days, what, maxDays)
+	}
+	return time.Duration(days) * day, nil
+}
+
 func (c *cli) tlsCmd() *cobra.Command {
 	cmd := &cobra.Command{Use: "tls", Short: "Create certificates for members and admins"}
 	cmd.AddCommand(c.tlsCACmd(), c.tlsCertCmd(), c.tlsRenewCmd())
@@ -35,10 +43,11 @@ func (c *cli) tlsCACmd() *cobra.Command {
 	var dir string
 	var days int
 	cmd := &cobra.Command{Use: "ca", Short: "Create a CA: ca.pem and ca-key.pem", Args: cobra.NoArgs, RunE: func(*cobra.Command, []string) error {
-		if days < 1 || days > maxDays {
-			return usage("--days=%d: a CA is valid for 1 to %d days", days, maxDays)
+		valid, err := lifetime("a CA", days)
+		if err != nil {
+			return err
 		}
-		files, err := certs.CreateCA(dir, time.Duration(days)*day)
+		files, err := certs.CreateCA(dir, valid)
 		if err != nil {
 			return fail(exitFailed, "", "%w", err)
 		}
@@ -55,11 +64,12 @@ func (c *cli) tlsRenewCmd() *cobra.Command {
 	var caDir string
 	var days int
 	cmd := &cobra.Command{Use: "renew FILE.pem ...", Short: "Replace certificates and their keys by new ones for the same names", Args: cobra.MinimumNArgs(1), RunE: func(_ *cobra.Command, files []string) error {
-		if days < 1 || days > maxDays {
-			return usage("--days=%d: a certificate is valid for 1 to %d days", days, maxDays)
+		valid, err := lifetime("a certificate", days)
+		if err != nil {
+			return err
 		}
 		for _, file := range files {
-			if err := certs.Renew(file, caDir, time.Duration(days)*day); err != nil {
+			if err := certs.Renew(file, caDir, valid); err != nil {
 				return fail(exitFailed, "", "%w", err)
 			}
 			c.say("%s is new, and valid for %d days", file, days)
@@ -93,8 +103,9 @@ func (c *cli) tlsCertCmd() *cobra.Command {
 	r := certs.Request{}
 	cmd := &cobra.Command{Use: "cert ID", Short: "Create a certificate, ID.pem and ID-key.pem, and print the configuration that uses it", Args: cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			if days < 1 || days > maxDays {
-				return usage("--days=%d: a certificate is valid for 1 to %d days", days, maxDays)
+			valid, err := lifetime("a certificate", days)
+			if err != nil {
+				return err
 			}
 			for _, h := range r.Hosts {
 				if net.ParseIP(h) == nil && strings.ContainsAny(h, ":/") {
@@ -109,7 +120,7 @@ func (c *cli) tlsCertCmd() *cobra.Command {
 					return fail(exitFailed, "", "%s exists and will not be overwritten", file)
 				}
 			}
-			r.ID, r.Lifetime = args[0], time.Duration(days)*day
+			r.ID, r.Lifetime = args[0], valid
 			if target != "" {
 				return c.folder(r, caDir, target, join)
 			}
