@@ -144,10 +144,7 @@ func replaceFile(path string, write func(f *os.File) error) error {
 		err = errors.Join(f.Sync(), f.Close())
 	}
 	if err == nil {
-		err = os.Rename(f.Name(), path)
-	}
-	if err == nil {
-		err = dirsync.Sync(filepath.Dir(path))
+		err = dirsync.Rename(f.Name(), path)
 	}
 	if errors.As(err, new(*os.PathError)) {
 		return fail(exitFailed, "make room, or write the file to another disk", "%w", err)

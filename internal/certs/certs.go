@@ -116,7 +116,7 @@ func Renew(file, caDir string, lifetime time.Duration) error {
 	dir, name := filepath.Split(strings.TrimSuffix(file, ".pem"))
 	files, next := pairIn(dir, name), pairIn(dir, name+".new")
 	if _, err := tls.LoadX509KeyPair(next.Cert, files.Key); err == nil { // left by a crash
-		if err := rename(next.Cert, files.Cert); err != nil {
+		if err := dirsync.Rename(next.Cert, files.Cert); err != nil {
 			return err
 		}
 	}
@@ -143,21 +143,13 @@ func Renew(file, caDir string, lifetime time.Duration) error {
 	if err := errors.Join(os.Chmod(next.Key, key.Mode()), os.Chmod(next.Cert, cert.Mode())); err != nil {
 		return err
 	}
-	if err := rename(next.Key, files.Key); err != nil {
+	if err := dirsync.Rename(next.Key, files.Key); err != nil {
 		return err
 	}
-	if err := rename(next.Cert, files.Cert); err != nil {
+	if err := dirsync.Rename(next.Cert, files.Cert); err != nil {
 		return fmt.Errorf("only the key is new, so renew the certificate again: %w", err)
 	}
 	return nil
-}
-
-// rename renames a file and waits for the disk, so that a power failure keeps the order of renames.
-func rename(from, to string) error {
-	if err := os.Rename(from, to); err != nil {
-		return err
-	}
-	return dirsync.Sync(filepath.Dir(to))
 }
 
 func addHosts(c *x509.Certificate, hosts []string) {

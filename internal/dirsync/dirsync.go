@@ -31,6 +31,14 @@ func Sync(dir string) error {
 	return err
 }
 
+// Rename is like os.Rename within one directory. It also saves the new name.
+func Rename(from, to string) error {
+	if err := os.Rename(from, to); err != nil {
+		return err
+	}
+	return Sync(filepath.Dir(to))
+}
+
 // MkdirAll is like os.MkdirAll. It also saves the name of each directory that it creates.
 func MkdirAll(dir string, mode os.FileMode) error {
 	var parents []string
