@@ -164,12 +164,7 @@ func (c *local) handLeadershipOver(ctx context.Context) {
 	}
 	ctx, end := context.WithTimeout(ctx, c.cfg.Heartbeat/2)
 	defer end()
-	done := make(chan struct{})
-	go func() { c.TransferLeadership(); close(done) }()
-	select {
-	case <-done:
-	case <-ctx.Done():
-	}
+	c.transferLeadership(ctx)
 	for !c.Led() && c.sleep(ctx, retryPause/10) == nil {
 	}
 }
@@ -298,10 +293,12 @@ func (c *local) Led() bool {
 
 // TransferLeadership hands the leadership to another voter. It returns ErrNotLeader if this member
 // does not lead.
-func (c *local) TransferLeadership() error {
+func (c *local) TransferLeadership() error { return c.transferLeadership(c.ctx) }
+
+func (c *local) transferLeadership(ctx context.Context) error {
 	if !c.IsLeader() {
 		return ErrNotLeader
 	}
 	c.transferred.Store(c.raft.CurrentTerm())
-	return c.ask(c.ctx, func() error { return c.raft.LeadershipTransfer().Error() })
+	return c.ask(ctx, func() error { return c.raft.LeadershipTransfer().Error() })
 }
