@@ -14,8 +14,8 @@ import (
 	"chainmail/httpapi"
 )
 
-// openConsole opens the console of a member whose API gives the answers of the test. answers maps
-// a path to a function that returns JSON.
+// openConsole opens the console in a browser. The test plays the API: answers has a function for
+// each path, which returns JSON.
 func openConsole(t *testing.T, answers map[string]func() string) *browser {
 	t.Helper()
 	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true})
