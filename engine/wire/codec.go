@@ -95,9 +95,9 @@ func Parse(dst []core.Message, src []byte, now core.Time) ([]core.Message, error
 		head.Share = share
 		out = append(out, head)
 	}
-	if c.end() != nil {
+	if err := c.end(); err != nil {
 		clear(out[len(dst):])
-		return dst, fmt.Errorf("parse %d messages, the last of kind %d, %d bytes: %w", n, k, len(src), c.err)
+		return dst, fmt.Errorf("parse %d messages, the last of kind %d, %d bytes: %w", n, k, len(src), err)
 	}
 	return out, nil
 }
@@ -215,7 +215,7 @@ func (c *coder) body(b core.Body) {
 		c.code(&b.Code)
 		c.epoch(&b.Promised)
 		c.stamp(&b.Stamp)
-		c.pages(&b.Pages, b.Stamp, nil)
+		c.pages(&b.Pages, &b.Stamp, nil)
 	case *core.Accept:
 		c.u64(&b.Op)
 		c.key(&b.Key)

@@ -3,13 +3,14 @@ package wire
 import (
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"hash/maphash"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"chainmail/engine/core"
+	"chainmail/internal/fields"
 )
 
 // Errors of Parse. They differ in their cause: a message that was cut off, invalid content, or a
@@ -30,6 +31,9 @@ const (
 // coder encodes or decodes the messages of one frame. Each field function works in both directions,
 // so that a layout is written only once. An encoded message may be in use by other goroutines. So a
 // field function may store through its pointer only while decoding. What it decodes into must be zero.
+//
+// The parts of every write also have a function for each direction, named append... and read....
+// These need fewer calls, and do not wait for the memory that they decode into.
 type coder struct {
 	b     []byte // the output so far, or the whole input
 	pos   int    // decoding: the next byte
@@ -64,9 +68,13 @@ func (c *coder) free() {
 	coders.Put(c)
 }
 
+// fail notes the first error. It cuts off the rest of the input, so that nothing more is read.
 func (c *coder) fail(err error) {
 	if c.err == nil {
-		c.err = fmt.Errorf("at byte %d: %w", c.pos, err)
+		c.err = err
+	}
+	if c.dec {
+		c.b = c.b[:c.pos]
 	}
 }
 
@@ -74,7 +82,7 @@ func (c *coder) left() int { return len(c.b) - c.pos }
 
 // take returns the next n bytes, or nil if fewer are left.
 func (c *coder) take(n int) []byte {
-	if c.err != nil || n > c.left() {
+	if n > c.left() {
 		c.fail(ErrShort)
 		return nil
 	}
@@ -82,14 +90,20 @@ func (c *coder) take(n int) []byte {
 	return c.b[c.pos-n : c.pos : c.pos]
 }
 
-func (c *coder) u8(v *uint8) {
-	if !c.dec {
-		c.b = append(c.b, *v)
-	} else if c.err == nil && c.pos < len(c.b) {
-		*v = c.b[c.pos]
-		c.pos++
-	} else {
+func (c *coder) readByte() uint8 {
+	if c.pos >= len(c.b) {
 		c.fail(ErrShort)
+		return 0
+	}
+	c.pos++
+	return c.b[c.pos-1]
+}
+
+func (c *coder) u8(v *uint8) {
+	if c.dec {
+		*v = c.readByte()
+	} else {
+		c.b = append(c.b, *v)
 	}
 }
 
@@ -98,14 +112,6 @@ func (c *coder) u16(v *uint16) {
 		c.b = binary.BigEndian.AppendUint16(c.b, *v)
 	} else if b := c.take(2); b != nil {
 		*v = binary.BigEndian.Uint16(b)
-	}
-}
-
-func (c *coder) u32(v *uint32) {
-	if !c.dec {
-		c.b = binary.BigEndian.AppendUint32(c.b, *v)
-	} else if b := c.take(4); b != nil {
-		*v = binary.BigEndian.Uint32(b)
 	}
 }
 
@@ -127,38 +133,48 @@ func (c *coder) uv(v *uint64) {
 
 // readNumber decodes a varint. It returns 0 after an error.
 func (c *coder) readNumber() uint64 {
-	if c.err != nil {
-		return 0
+	var x uint64
+	for i, b := range c.b[c.pos:] {
+		x |= uint64(b&0x7f) << (7 * i & 63)
+		if i > 0 && b == 0 || i == binary.MaxVarintLen64-1 && b > 1 { // not the shortest encoding, or more than 64 bits
+			c.fail(ErrCorrupt)
+			return 0
+		}
+		if b < 0x80 {
+			c.pos += i + 1
+			return x
+		}
 	}
-	b := c.b[c.pos:]
-	if len(b) > 0 && b[0] < 0x80 { // most numbers have one byte
-		c.pos++
-		return uint64(b[0])
-	}
-	x, n := binary.Uvarint(b)
-	switch {
-	case n == 0:
-		c.fail(ErrShort)
-	case n < 0 || b[n-1] == 0: // more than 64 bits, or not the shortest encoding
-		c.fail(ErrCorrupt)
-	default:
-		c.pos += n
-		return x
-	}
+	c.fail(ErrShort)
 	return 0
 }
 
-func (c *coder) flag(v *bool) {
-	var x uint8
-	if *v {
-		x = 1
-	}
-	c.u8(&x)
-	if x > 1 {
+// readBytes decodes a length of at most most, and returns that many bytes of the input.
+func (c *coder) readBytes(most int) []byte {
+	n := c.readNumber()
+	switch {
+	case n > uint64(c.left()):
+		c.fail(ErrShort)
+	case n > uint64(most):
 		c.fail(ErrCorrupt)
+	default:
+		c.pos += int(n)
+		return c.b[c.pos-int(n) : c.pos]
 	}
-	if c.dec {
-		*v = x == 1
+	return nil
+}
+
+func (c *coder) flag(v *bool) {
+	switch {
+	case c.dec:
+		x := c.readByte()
+		if *v = x == 1; x > 1 {
+			c.fail(ErrCorrupt)
+		}
+	case *v:
+		c.b = append(c.b, 1)
+	default:
+		c.b = append(c.b, 0)
 	}
 }
 
@@ -183,7 +199,7 @@ func (c *coder) size(have, least int) int {
 		return have
 	}
 	x := c.readNumber()
-	if left := uint64(c.left()); c.err != nil || x > left || x*uint64(least) > left { // the product alone could overflow
+	if left := uint64(c.left()); x > left || x*uint64(least) > left { // the product alone could overflow
 		c.fail(ErrShort)
 		return 0
 	}
@@ -191,24 +207,24 @@ func (c *coder) size(have, least int) int {
 }
 
 func (c *coder) bytes(v *[]byte) {
-	n := c.size(len(*v), 1)
-	if !c.dec {
-		c.b = append(c.b, *v...)
-		return
+	if c.dec {
+		*v = c.keepData(nil, c.readBytes(math.MaxInt))
+	} else {
+		c.b = fields.Append(c.b, *v)
 	}
-	if n == 0 {
-		*v = nil
-		return
+}
+
+// keepData returns a copy of data in two parts. It returns nil if both are empty.
+func (c *coder) keepData(a, b []byte) []byte {
+	switch {
+	case len(a)+len(b) == 0:
+		return nil
+	case c.cut || len(a) > 0:
+		return c.cutData(a, b)
 	}
-	switch b := c.take(n); {
-	case c.err != nil:
-	case c.cut:
-		*v = c.cutData(nil, b)
-	default:
-		own := make([]byte, len(b)) // faster than bytes.Clone
-		copy(own, b)
-		*v = own
-	}
+	own := make([]byte, len(b)) // faster than bytes.Clone
+	copy(own, b)
+	return own
 }
 
 // span codes a duration. A negative one becomes 0.
@@ -237,19 +253,16 @@ func (c *coder) path(v *[]core.Key) {
 }
 
 func (c *coder) str(v *string, most int) {
-	switch n := c.size(len(*v), 1); {
-	case n == 0:
-	case n > most:
-		c.fail(ErrCorrupt)
-	case c.dec:
-		*v = c.string(c.take(n))
-	default:
-		c.b = append(c.b, *v...)
+	if c.dec {
+		*v = c.readString(most)
+	} else {
+		c.b = fields.Append(c.b, *v)
 	}
 }
 
-func (c *coder) string(b []byte) string {
-	if c.cut || c.several {
+func (c *coder) readString(most int) string {
+	b := c.readBytes(most)
+	if len(b) > 0 && (c.cut || c.several) {
 		return c.cutText("", b)
 	}
 	return string(b)
@@ -257,43 +270,42 @@ func (c *coder) string(b []byte) string {
 
 // text codes a string for people. If it is too long, it is cut when it is encoded.
 func (c *coder) text(v *string) {
-	s := *v
-	if !c.dec && len(s) > maxText {
-		s = s[:maxText]
-	}
-	c.str(&s, maxText)
 	if c.dec {
-		*v = s
+		*v = c.readString(maxText)
+	} else {
+		c.b = fields.Append(c.b, (*v)[:min(len(*v), maxText)])
 	}
 }
 
 func (c *coder) word(v *string) {
-	if !c.dec {
-		for i, w := range c.words {
-			if w == *v {
-				c.b = binary.AppendUvarint(c.b, uint64(i))
-				return
-			}
-		}
-		c.b = binary.AppendUvarint(c.b, uint64(len(c.words)))
-		c.words = append(c.words, *v)
-		c.str(v, maxName)
-		return
+	if c.dec {
+		*v = c.readWord()
+	} else {
+		c.b = c.appendWord(c.b, *v)
 	}
-	switch i, n := c.readNumber(), uint64(len(c.words)); {
-	case c.err != nil:
-	case i < n:
-		*v = c.words[i]
+}
+
+func (c *coder) appendWord(b []byte, word string) []byte {
+	for i, w := range c.words {
+		if w == word {
+			return fields.AppendNumber(b, uint64(i))
+		}
+	}
+	b = fields.AppendNumber(b, uint64(len(c.words)))
+	c.words = append(c.words, word)
+	return fields.Append(b, word)
+}
+
+func (c *coder) readWord() string {
+	i := c.readNumber()
+	switch n := uint64(len(c.words)); {
 	case i > n:
 		c.fail(ErrCorrupt)
-	default:
-		if n := c.size(0, 1); n > maxName {
-			c.fail(ErrCorrupt)
-		} else if b := c.take(n); b != nil {
-			*v = name(b)
-		}
-		c.words = append(c.words, *v)
+		return ""
+	case i == n:
+		c.words = append(c.words, name(c.readBytes(maxName)))
 	}
+	return c.words[i]
 }
 
 // names caches the words that were decoded last, one for each hash value. Members, types and
@@ -319,29 +331,47 @@ func name(b []byte) string {
 }
 
 func (c *coder) key(k *core.Key) {
-	c.word(&k.Type)
-	c.str(&k.Name, maxName)
+	if c.dec {
+		k.Type, k.Name = c.readWord(), c.readString(maxName)
+	} else {
+		c.b = fields.Append(c.appendWord(c.b, k.Type), k.Name)
+	}
 }
 
 func (c *coder) epoch(e *core.Epoch) {
-	c.uv(&e.Version)
-	c.uv(&e.Number)
-	c.word(&e.Member)
+	if c.dec {
+		c.readEpoch(e)
+	} else {
+		c.b = c.appendEpoch(c.b, e)
+	}
+}
+
+func (c *coder) appendEpoch(b []byte, e *core.Epoch) []byte {
+	return c.appendWord(fields.AppendNumber(fields.AppendNumber(b, e.Version), e.Number), e.Member)
+}
+
+func (c *coder) readEpoch(e *core.Epoch) {
+	e.Version, e.Number, e.Member = c.readNumber(), c.readNumber(), c.readWord()
 }
 
 func (c *coder) stamp(s *core.Stamp) {
-	c.epoch(&s.Epoch)
-	c.uv(&s.Seq)
+	if c.dec {
+		c.readEpoch(&s.Epoch)
+		s.Seq = c.readNumber()
+	} else {
+		c.b = c.appendStamp(c.b, s)
+	}
+}
+
+func (c *coder) appendStamp(b []byte, s *core.Stamp) []byte {
+	return fields.AppendNumber(c.appendEpoch(b, &s.Epoch), s.Seq)
 }
 
 func (c *coder) code(v *core.Code) {
-	x := uint8(*v)
-	c.u8(&x)
-	if x > uint8(core.CodeForgotten) {
+	if !c.dec {
+		c.b = append(c.b, uint8(*v))
+	} else if *v = core.Code(c.readByte()); *v > core.CodeForgotten {
 		c.fail(ErrCorrupt)
-	}
-	if c.dec {
-		*v = core.Code(x)
 	}
 }
 

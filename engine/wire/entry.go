@@ -1,10 +1,13 @@
 package wire
 
 import (
+	"encoding/binary"
+	"math"
 	"slices"
 	"strings"
 
 	"chainmail/engine/core"
+	"chainmail/internal/fields"
 )
 
 // Bits of a page's flags.
@@ -29,12 +32,12 @@ const (
 // pages codes the pages of a copy. Pages with the stamp of the commit or copy around them leave
 // their own stamp out, which is the usual case in a commit. last has the pages of the copy before,
 // if there is one.
-func (c *coder) pages(ps *[]core.Page, around core.Stamp, last []core.Page) {
+func (c *coder) pages(ps *[]core.Page, around *core.Stamp, last []core.Page) {
 	n := c.size(len(*ps), pageLeast)
 	if c.dec && n > 0 {
 		*ps = c.newPages(n)
 	}
-	c.eachPage(*ps, &around, last)
+	c.eachPage(*ps, around, last)
 }
 
 // commitPages is pages for a commit. It decodes into memory of the message.
@@ -51,65 +54,89 @@ func (c *coder) eachPage(ps []core.Page, around *core.Stamp, last []core.Page) {
 		if i < len(last) {
 			like = &last[i]
 		}
-		c.page(&ps[i], around, like)
+		if c.dec {
+			c.readPage(&ps[i], around, like)
+		} else {
+			c.b = c.appendPage(c.b, &ps[i], around, like)
+		}
 	}
 }
 
-func (c *coder) page(p *core.Page, around *core.Stamp, like *core.Page) {
+func (c *coder) appendPage(b []byte, p *core.Page, around *core.Stamp, like *core.Page) []byte {
 	var f uint8
-	var s share
-	if !c.dec {
-		if p.Stamp == *around {
-			f = pageStamp
-		}
-		if s = shared(p, like); s.worth() {
-			f |= pageLike
-		}
+	if p.Stamp == *around {
+		f = pageStamp
 	}
-	c.u8(&f)
-	if f > pageBits || f&pageLike != 0 && like == nil {
+	s := shared(p, like)
+	differs := s != share{}
+	if differs {
+		b = append(b, f|pageLike, uint8(s.name))
+	} else {
+		b = append(b, f)
+	}
+	b = fields.Append(b, p.Name[s.name:])
+	if f&pageStamp == 0 {
+		b = c.appendStamp(b, &p.Stamp)
+	}
+	b = binary.BigEndian.AppendUint32(b, p.Sum)
+	if differs {
+		b = append(b, uint8(s.data))
+	}
+	return fields.Append(b, p.Data[s.data:])
+}
+
+func (c *coder) readPage(p *core.Page, around *core.Stamp, like *core.Page) {
+	f := c.readByte()
+	differs := f&pageLike != 0
+	if f > pageBits || differs && like == nil {
 		c.fail(ErrCorrupt)
 		return
 	}
-	if f&pageLike != 0 {
-		c.likeName(&p.Name, like.Name, &s.name)
-	} else {
-		c.pageName(&p.Name)
+	var name string // what the page has in common with like
+	var data []byte
+	if differs {
+		name = like.Name[:c.readCommon(len(like.Name))]
 	}
+	p.Name = c.readPageName(name)
 	if f&pageStamp == 0 {
 		c.stamp(&p.Stamp)
-	} else if c.dec {
+	} else {
 		p.Stamp = *around
 	}
-	c.u32(&p.Sum)
-	if f&pageLike != 0 {
-		c.likeData(&p.Data, like.Data, &s.data)
-	} else {
-		c.bytes(&p.Data)
+	if b := c.take(4); b != nil {
+		p.Sum = binary.BigEndian.Uint32(b)
 	}
-	if c.dec && c.err == nil {
-		if is := shared(p, like); is.worth() != (f&pageLike != 0) || is.worth() && is != s {
-			c.fail(ErrCorrupt) // a page has only one valid encoding
-		}
+	if differs {
+		data = like.Data[:c.readCommon(len(like.Data))]
+	}
+	p.Data = c.keepData(data, c.readBytes(math.MaxInt))
+	if s := shared(p, like); s != (share{len(name), len(data)}) || differs && s == (share{}) {
+		c.fail(ErrCorrupt) // a page has only one valid encoding
 	}
 }
 
-// pageName codes the name of a page. Most actors of a type have the same pages, so short names are
-// cached like words.
-func (c *coder) pageName(v *string) {
-	if !c.dec || c.cut {
-		c.str(v, maxName)
-		return
-	}
-	switch n := c.size(0, 1); {
-	case n > maxName:
+// readCommon decodes how many bytes a name or data begins with like another one of some length.
+func (c *coder) readCommon(length int) int {
+	n := int(c.readByte())
+	if n > min(length, likeMost) {
 		c.fail(ErrCorrupt)
-	case n > shortName:
-		*v = string(c.take(n))
+		return 0
+	}
+	return n
+}
+
+// readPageName decodes the rest of a page's name. Most actors of a type have the same pages, so short
+// names are cached like words.
+func (c *coder) readPageName(begin string) string {
+	switch b := c.readBytes(maxName - len(begin)); {
+	case len(b) == 0:
+		return begin
+	case c.cut || begin != "":
+		return c.cutText(begin, b)
+	case len(b) > shortName:
+		return string(b)
 	default:
-		if b := c.take(n); b != nil {
-			*v = name(b)
-		}
+		return name(b)
 	}
 }
 
@@ -117,8 +144,8 @@ func (c *coder) pageName(v *string) {
 // data.
 type share struct{ name, data int }
 
-func (s share) worth() bool { return s.name+s.data >= likeLeast }
-
+// shared returns what a page has in common with another one, or nothing if that is less than
+// likeLeast.
 func shared(p, like *core.Page) (s share) {
 	if like == nil {
 		return s
@@ -133,6 +160,9 @@ func shared(p, like *core.Page) (s share) {
 	if len(p.Data) <= likeMost && len(like.Data) <= likeMost {
 		s.data = common(p.Data, like.Data)
 	}
+	if s.name+s.data < likeLeast {
+		return share{}
+	}
 	return s
 }
 
@@ -142,39 +172,6 @@ func common[T string | []byte](a, b T) int {
 		n++
 	}
 	return n
-}
-
-// likeName codes a name as the number of bytes that it begins with like another name, and the rest.
-func (c *coder) likeName(v *string, like string, same *int) {
-	c.num(same, min(len(like), likeMost))
-	n := c.size(len(*v)-*same, 1)
-	if !c.dec {
-		c.b = append(c.b, (*v)[*same:]...)
-		return
-	}
-	b := c.take(n)
-	switch {
-	case c.err != nil:
-	case *same+n > maxName:
-		c.fail(ErrCorrupt)
-	case n == 0 && *same == len(like):
-		*v = like
-	default:
-		*v = c.cutText(like[:*same], b)
-	}
-}
-
-// likeData does for data what likeName does for names.
-func (c *coder) likeData(v *[]byte, like []byte, same *int) {
-	c.num(same, min(len(like), likeMost))
-	n := c.size(len(*v)-*same, 1)
-	if !c.dec {
-		c.b = append(c.b, (*v)[*same:]...)
-		return
-	}
-	if b := c.take(n); c.err == nil && *same+n > 0 {
-		*v = c.cutData(like[:*same], b)
-	}
 }
 
 // pieces has blocks of memory for the decoded entries of a message. They save an allocation for
@@ -250,12 +247,12 @@ const (
 )
 
 // entryFlags returns the flags of an entry. prev is the epoch of the entry before.
-func entryFlags(e *core.SentCopy, prev core.Epoch) uint8 {
+func entryFlags(e *core.SentCopy, prev *core.Epoch) uint8 {
 	var f uint8
-	first := e.Meta.Stamp.Epoch
+	first := &e.Meta.Stamp.Epoch
 	if e.Meta.Stamp.IsZero() {
-		f, first = entryNoStamp, e.Meta.Promised
-	} else if e.Meta.Promised == first {
+		f, first = entryNoStamp, &e.Meta.Promised
+	} else if e.Meta.Promised == *first {
 		f = entryPromised
 	}
 	if e.Has {
@@ -272,7 +269,10 @@ func entryFlags(e *core.SentCopy, prev core.Epoch) uint8 {
 func (c *coder) entry(e *core.SentCopy, last *before) {
 	prev := &last.epoch
 	c.key(&e.Key)
-	f := entryFlags(e, *prev)
+	var f uint8
+	if !c.dec {
+		f = entryFlags(e, prev)
+	}
 	c.u8(&f)
 	first := &e.Meta.Stamp.Epoch
 	if f&entryNoStamp != 0 {
@@ -299,13 +299,13 @@ func (c *coder) entry(e *core.SentCopy, last *before) {
 	}
 	if c.dec {
 		e.Has = f&entryPages != 0
-		if c.err == nil && (f > entryBits || f != entryFlags(e, *prev)) {
+		if c.err == nil && (f > entryBits || f != entryFlags(e, prev)) {
 			c.fail(ErrCorrupt) // an entry has only one valid encoding
 		}
 	}
 	*prev = *first
 	if e.Has {
-		c.pages(&e.Pages, e.Meta.Stamp, last.pages)
+		c.pages(&e.Pages, &e.Meta.Stamp, last.pages)
 		last.pages = e.Pages
 	}
 }

@@ -86,5 +86,8 @@ func (c *coder) end() error {
 	if c.left() > 0 {
 		c.fail(ErrCorrupt)
 	}
-	return c.err
+	if c.err != nil {
+		return fmt.Errorf("at byte %d: %w", c.pos, c.err)
+	}
+	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"flag"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"reflect"
 	"runtime"
@@ -389,19 +390,41 @@ func FuzzSingle(f *testing.F) {
 	})
 }
 
-func BenchmarkAccept(b *testing.B) {
-	for _, n := range []int{1, 32} {
-		b.Run(fmt.Sprint(n), func(b *testing.B) {
+// usualCopy returns a copy of a key that was written once, with a value of 256 bytes.
+func usualCopy(i int) core.SentCopy {
+	st := core.Stamp{Epoch: core.Epoch{Version: 3, Number: core.EpochNumber(uint64(i), 1), Member: "m1"}, Seq: 1}
+	pages := []core.Page{{Name: "@req/0", Stamp: st, Data: fmt.Appendf(nil, "%016d%024x", 0, uint64(i)*0x9e3779b97f4a7c15)}, {Name: "v", Stamp: st, Data: make([]byte, 256)}}
+	return core.SentCopy{Key: core.Key{Type: "kv", Name: fmt.Sprintf("key%09d", i)}, Meta: core.CopyMeta{Promised: st.Epoch, Stamp: st}, Has: true, Pages: pages}
+}
+
+// BenchmarkFrame encodes and decodes the frames of 128 writes, and of 128 copies in a handoff.
+func BenchmarkFrame(b *testing.B) {
+	frames, pulled := map[string][]core.Message{}, &core.Pulled{Mode: core.PullCopy}
+	for i := range 128 {
+		e := usualCopy(i)
+		st := e.Meta.Stamp
+		for name, body := range map[string]core.Body{
+			"ask":      &core.Ask{Request: core.Request{Key: e.Key, Method: "put", Body: e.Pages[1].Data, RequestID: "0123456789abcdef"}},
+			"accept":   &core.Accept{Key: e.Key, Stamp: st, Prev: st, Pages: e.Pages, Ahead: []core.Answer{{Result: core.Result{Stamp: st}}}[:i%2]},
+			"accepted": &core.Accepted{},
+		} {
+			frames[name] = append(frames[name], core.Message{From: "m1", To: "m2", Body: body})
+		}
+		pulled.Entries = append(pulled.Entries, e)
+	}
+	frames["pulled"] = []core.Message{{From: "m1", To: "m2", Body: pulled}}
+	for _, name := range slices.Sorted(maps.Keys(frames)) {
+		b.Run(name, func(b *testing.B) {
 			b.ReportAllocs()
-			ms := slices.Repeat(samples()[4:5], n)
 			var buf []byte
 			var got []core.Message
 			for b.Loop() {
-				buf = Append(buf[:0], ms, 0)
+				buf = Append(buf[:0], frames[name], 0)
 				var err error
 				if got, err = Parse(got[:0], buf, 0); err != nil {
 					b.Fatal(err)
 				}
+				core.Free(got)
 			}
 		})
 	}
