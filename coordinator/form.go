@@ -417,6 +417,9 @@ func (c *leader) formRing(p *membership.Placement) {
 // should register soon. If it does not, Raft would try to reach it forever.
 func (c *leader) dropAbsent(p *membership.Placement) bool {
 	servers, absent := c.configured(), map[string]time.Time{}
+	if c.raft.CurrentTerm() != c.readIn { // another leader may have added members since p was read
+		return false
+	}
 	for _, s := range servers {
 		id := string(s.ID)
 		if _, listed := p.Member(id); listed {

@@ -15,6 +15,7 @@ var errServersChanged = errors.New("the servers of the Raft group have changed m
 // depart at the same time, each because the other one stays.
 //
 // Raft's own check with prevIndex cannot be used, because GetConfiguration always returns index 0.
+// A change that waits in Raft's queue is refused when this member stops leading.
 func (c *local) changeServers(seen []raft.Server, change func() raft.IndexFuture) error {
 	return c.ask(c.ctx, func() error {
 		select {

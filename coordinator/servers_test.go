@@ -5,8 +5,12 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
 
 	"chainmail/coordinator/membership"
 )
@@ -35,6 +39,69 @@ func TestVirtualVotersDepartTogether(t *testing.T) {
 		wg.Wait()
 		if err := l.SetLimits(ctx, membership.Limits{Rate: 5}); err != nil {
 			c.t.Errorf("the log has lost its majority: %v; servers %v", err, l.servers())
+		}
+	})
+}
+
+// slowLog calls wait for each message of level Info.
+type slowLog struct {
+	hclog.Logger
+	wait func(msg string)
+}
+
+func (l slowLog) Named(string) hclog.Logger { return l }
+func (l slowLog) Info(msg string, _ ...any) { l.wait(msg) }
+
+// elect moves the leadership to a voter.
+func (c *cluster) elect(m *member) {
+	c.t.Helper()
+	c.eventually(m.id+" leads", func() bool {
+		if l := c.leader(); l != m {
+			_ = l.raft.LeadershipTransferToServer(raft.ServerID(m.id), raft.ServerAddress(addrOf(m.id))).Error()
+		}
+		return m.IsLeader()
+	})
+}
+
+// TestVirtualElectedAgainWithOldPlacement holds the leader loop after it has read the placement.
+// Meanwhile another leader adds two voters, and the first leader is elected again. Its loop must
+// not remove the new voters, although its placement does not list them.
+func TestVirtualElectedAgainWithOldPlacement(t *testing.T) {
+	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
+		held, release := context.WithCancel(c.ctx)
+		defer release()
+		var waits atomic.Bool
+		a := c.start("a", func(cfg *Config) {
+			production(cfg)
+			cfg.Logger = slowLog{hclog.NewNullLogger(), func(msg string) {
+				if msg == "member marked" {
+					waits.Store(true)
+					<-held.Done()
+				}
+			}}
+		})
+		b := c.start("b", production)
+		c.start("c", production)
+		if err := a.Bootstrap(voters(names(3)...), false); err != nil {
+			c.t.Fatal(err)
+		}
+		c.placed(names(3)...)
+		c.elect(a)
+		c.net.isolate(addrOf("c"))
+		c.eventually("the loop of a waits", waits.Load)
+		c.net.heal(addrOf("c"))
+
+		c.elect(b)
+		c.join("d", "e")
+		c.submit(b, ChangeRequest{Add: []string{"d", "e"}})
+		c.placed(names(5)...)
+		c.eventually("all have a vote", func() bool { return len(c.votes()) == 5 })
+		c.elect(a)
+		before := len(configurations(c.t, a))
+		release()
+		c.pass(time.Minute)
+		if changes := configurations(c.t, a)[before:]; len(changes) > 0 {
+			c.t.Errorf("the servers were changed: %v", changes)
 		}
 	})
 }
