@@ -67,8 +67,9 @@ type local struct {
 	places       places                   // where servers of the Raft group were found
 	twoLogsTold  seldom.Gate              // limits how often it is logged that there are two logs
 
-	askMu  sync.Mutex     // held while ctx is ended, so that no call of Raft begins afterwards
-	asking sync.WaitGroup // calls that Raft has not answered yet
+	askMu      sync.Mutex     // held while ctx is ended, so that no call of Raft begins afterwards
+	asking     sync.WaitGroup // calls that Raft has not answered yet
+	unanswered atomic.Int32   // the number of those calls; raised only under askMu
 
 	changing chan struct{} // capacity 1: full while Raft's servers are changed; see changeServers
 }

@@ -25,7 +25,7 @@ var (
 	ErrRemoved        = errors.New("this incarnation was removed from the cluster")
 	ErrFormedAgain    = errors.New("the log was formed again without this member, so its old log cannot be used")
 	ErrUnlisted       = errors.New("the log does not list the member; it has to join first: cluster join ADDR, or retry_join in its configuration")
-	ErrBusy           = errors.New("the member sends too many commands; try again later")
+	ErrBusy           = errors.New("too many commands; try again later")
 	ErrClusterVersion = errors.New("this program does not support the cluster's version")
 	ErrDamaged        = boltfile.ErrDamaged // the file with the Raft log
 )

@@ -112,7 +112,7 @@ func (c *proposer) enterLog(ctx context.Context, b []byte) (membership.Result, e
 	switch {
 	case err == nil:
 		return f.Response().(membership.Result), nil
-	case errors.Is(err, ErrClosed), errors.Is(err, ErrUnknownOutcome):
+	case errors.Is(err, ErrClosed), errors.Is(err, ErrBusy), errors.Is(err, ErrUnknownOutcome):
 		return membership.Result{}, err
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress):
 		return membership.Result{}, fmt.Errorf("%w: %w", ErrNotLeader, err)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"runtime"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -55,6 +56,43 @@ func TestVirtualDeadlinesWhileTheLogHangs(t *testing.T) {
 				if strings.Count(fmt.Sprint(err), cause.Error()) > 1 {
 					c.t.Errorf("%s: the error repeats itself: %v", x.name, err)
 				}
+			}
+		}
+		if err := a.SetLimits(c.ctx, membership.Limits{Rate: 6}); err != nil {
+			c.t.Errorf("a command that waits for the log: %v", err)
+		}
+	})
+}
+
+// Calls that were abandoned while the log hangs do not pile up. Further calls are told what to do,
+// and their commands do not reach the log.
+func TestVirtualAbandonedCallsAreBounded(t *testing.T) {
+	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
+		c.grown("a")
+		a := c.leader()
+		a.hang(time.Minute)
+		read := func(ctx context.Context) error { _, err := a.LeaderPlacement(ctx); return err }
+		write := func(ctx context.Context) error { return a.SetLimits(ctx, membership.Limits{Rate: 5}) }
+		briefly := func(call func(context.Context) error) error {
+			ctx, done := context.WithTimeout(c.ctx, time.Millisecond)
+			defer done()
+			return call(ctx)
+		}
+		abandon := func() (goroutines int) {
+			for range maxUnanswered {
+				_ = briefly(read)
+			}
+			synctest.Wait()
+			return runtime.NumGoroutine()
+		}
+		// The count includes goroutines outside this test. A leak adds at least one for each call.
+		if first, second := abandon(), abandon(); second-first >= maxUnanswered {
+			c.t.Errorf("%d goroutines have become %d", first, second)
+		}
+		for _, call := range []func(context.Context) error{read, write} {
+			err := briefly(call)
+			if !errors.Is(err, ErrBusy) || !notTaken(err) || !strings.Contains(err.Error(), "check its disk") {
+				c.t.Errorf("a call above the limit: %v", err)
 			}
 		}
 		if err := a.SetLimits(c.ctx, membership.Limits{Rate: 6}); err != nil {

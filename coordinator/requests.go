@@ -160,23 +160,34 @@ func (c *local) confirm(ctx context.Context) error {
 	return err
 }
 
+// maxUnanswered is how many calls may wait for Raft. A call cannot be taken back, so abandoned
+// calls would pile up while the log hangs. A log that works has far fewer.
+const maxUnanswered = 1024
+
 // ask runs a call that waits for Raft's answer. Raft never answers calls that are still queued when
 // it stops. So Close waits for all of them before it stops Raft. That does not take long, because
 // Raft ends such calls soon after it has lost its majority. After a failure to write the log, Raft
 // answers nothing any more.
 //
-// If ctx ends first, the outcome is unknown. The call goes on, and Close still waits for it.
+// If ctx ends first, the outcome is unknown. The call goes on, and Close still waits for it. If too
+// many calls wait already, ask returns ErrBusy and does not run f.
 func (c *local) ask(ctx context.Context, f func() error) error {
 	c.askMu.Lock()
 	if c.ctx.Err() != nil {
 		c.askMu.Unlock()
 		return ErrClosed
 	}
+	if c.unanswered.Load() >= maxUnanswered {
+		c.askMu.Unlock()
+		return fmt.Errorf("%d calls wait for the log of member %s; check its disk if this lasts: %w", maxUnanswered, c.cfg.Self.ID, ErrBusy)
+	}
+	c.unanswered.Add(1)
 	c.asking.Add(1)
 	c.askMu.Unlock()
 	answer := make(chan error, 1)
 	go func() {
 		defer c.asking.Done()
+		defer c.unanswered.Add(-1)
 		answer <- c.unlessHalted(f)
 	}()
 	select {
