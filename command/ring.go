@@ -74,6 +74,14 @@ func (c *cli) locateCmd() *cobra.Command {
 				}
 				out = append(out, l)
 			}
+			// The type is checked last, so that a member without a cluster reports that instead.
+			p, err := cl.Placement(ctx)
+			if err != nil {
+				return err
+			}
+			if _, err := clusterTypes(p.Replicas, args[0]); err != nil {
+				return err
+			}
 			return c.print(out, func(w io.Writer) {
 				fmt.Fprintln(w, "KEY\tTOKEN\tOWNER\tREPLICAS\tDESTINATION\tNEXT\tTARGET")
 				for _, l := range out {

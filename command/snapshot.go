@@ -187,11 +187,9 @@ func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only 
 	if p.ClusterID == "" {
 		return fail(exitNoLeader, "set --http-addr to members of the cluster", "nothing was saved, because the asked member knows no cluster")
 	}
-	types := slices.DeleteFunc(slices.Sorted(maps.Keys(p.Replicas)), func(typ string) bool { return typ == "" })
-	for _, typ := range only {
-		if !slices.Contains(types, typ) {
-			return usage("the cluster has no type %q; its types are %s", typ, strings.Join(types, ", "))
-		}
+	types, err := clusterTypes(p.Replicas, only...)
+	if err != nil {
+		return err
 	}
 	if len(only) > 0 {
 		types = slices.Compact(slices.Sorted(slices.Values(only)))

@@ -53,6 +53,18 @@ func (c *cli) checkMessage(typ, method string, message []byte) error {
 	return nil
 }
 
+// clusterTypes returns the types in the replica counts of a placement, or an error if a needed type
+// is missing. A type stays there when no member runs it any more, because its keys may still exist.
+func clusterTypes(replicas map[string]int, needed ...string) ([]string, error) {
+	types := slices.DeleteFunc(slices.Sorted(maps.Keys(replicas)), func(typ string) bool { return typ == "" })
+	for _, typ := range needed {
+		if !slices.Contains(types, typ) {
+			return nil, usage("the cluster has no type %q; its types are %s", typ, strings.Join(types, ", "))
+		}
+	}
+	return types, nil
+}
+
 func (c *cli) actorsSchemaCmd() *cobra.Command {
 	return &cobra.Command{Use: "schema [TYPE [METHOD]]", Short: "Show the methods of actor types; members are asked for types that this program does not know", Args: cobra.MaximumNArgs(2), ValidArgsFunction: c.complete(typeArg, methodArg), RunE: func(cmd *cobra.Command, args []string) error {
 		other := func(m api.TypeMethod) bool {

@@ -92,6 +92,9 @@ func TestTypesOfTheMembers(t *testing.T) {
 	}{
 		{exitOK, "house  guests  no       -        [{\"guest\": string, \"hours\": integer}]\n", []string{"actors", "schema", "house", "guests"}},
 		{exitUsage, "neither this program nor the asked member knows home", []string{"actors", "schema", "home"}},
+		{exitOK, "REPLICAS", []string{"ring", "locate", "house", "a"}},
+		{exitOK, "REPLICAS", []string{"ring", "locate", "counter", "a"}},
+		{exitUsage, `no type "home"; its types are counter, house, kv`, []string{"ring", "locate", "home", "a"}},
 		{exitOK, "0\n", []string{"actors", "ask", "house", "a", "enter", `{"guest":"ada"}`}},
 		{exitOK, "null\n", []string{"actors", "ask", "house", "a", "guests"}},
 		{exitOK, "{\"guest\":\"ada\",\"hours\":1}\n{\"guest\":\"bob\",\"hours\":2}\n", []string{"actors", "ask", "house", "a", "watch"}},
