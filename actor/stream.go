@@ -198,7 +198,11 @@ func (d *def) closeStream(ctx context.Context, a Asker, key, method, id string) 
 func askChunk(ctx context.Context, a Asker, c Call) (chunk, error) {
 	body, err := a.AskActor(ctx, c)
 	if code := coded(nil); errors.As(err, &code) && code.HandlerCode() == CodeGone {
-		return chunk{}, fmt.Errorf("%w: %w", ErrStreamGone, err)
+		next := "start the stream again"
+		if c.Method == pushMethod { // sending all elements again could apply some of them twice
+			next = "ask the actor what it has received, and send the rest"
+		}
+		return chunk{}, fmt.Errorf("%w: %w; %s", ErrStreamGone, err, next)
 	}
 	if err != nil {
 		return chunk{}, err

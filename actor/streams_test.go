@@ -553,11 +553,17 @@ func TestLastAnswerOfStreamIsLost(t *testing.T) {
 		for _, err = range f.count.Ask(t.Context(), repeater{c}, "k", 100) {
 		}
 		if !errors.Is(err, actor.ErrStreamGone) || !errors.Is(err, chainmail.ErrUnavailable) {
-			t.Errorf("a reader gets %v", err)
+			t.Fatalf("a reader gets %v", err)
+		}
+		if !strings.HasSuffix(err.Error(), "; start the stream again") {
+			t.Errorf("a reader is not told what to do: %v", err)
 		}
 		_, err = f.sum.Send(t.Context(), repeater{c}, "k", upTo(64)) // the last part changes nothing
 		if !errors.Is(err, actor.ErrStreamGone) || !errors.Is(err, chainmail.ErrUnknownOutcome) {
-			t.Errorf("a sender gets %v", err)
+			t.Fatalf("a sender gets %v", err)
+		}
+		if !strings.HasSuffix(err.Error(), "; ask the actor what it has received, and send the rest") {
+			t.Errorf("a sender is not told what to do: %v", err)
 		}
 		if n := must(f.add.Ask(t.Context(), c, "k", 0)); n != 64 {
 			t.Errorf("%d elements were taken", n)
