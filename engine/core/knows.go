@@ -99,6 +99,9 @@ func (c *cluster) unknown(k Key, p *placed) string {
 
 // nobody returns the reason why a key has no owner.
 func (c *cluster) nobody(k Key, p *placed) string {
+	if len(c.placement.Base) == 0 {
+		return "the cluster has not formed yet, so no member holds keys; to see what it waits for, run: cluster status"
+	}
 	if c.placement.pinned(k.Type) && len(p.s) == 0 {
 		return fmt.Sprintf("%s is pinned to %q, which is not a member on the ring; a key of this type is written key@member", k, PinnedTo(k))
 	}

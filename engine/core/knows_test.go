@@ -1,0 +1,28 @@
+package core
+
+import (
+	"strings"
+	"testing"
+)
+
+// Before the first ring, no key has an owner. The caller is told that, also for a pinned key.
+func TestCallBeforeTheFirstRing(t *testing.T) {
+	for _, k := range []Key{{"t", "k"}, {"pinned", "k@a"}} {
+		s := newScene(1, func(string) *Saved { return nil })
+		var got Result
+		s.on = func(_ string, x Effect) {
+			if x, ok := x.(*Reply); ok {
+				got = x.Result
+			}
+		}
+		p := s.placement(1, 1, 1, Stable, "", "", "", map[string]int{"": 1, "pinned": Pinned})
+		s.run(100*ms, map[Time]*Placement{0: p})
+		s.step("a", s.now, &Call{ID: 1, Request: Request{Key: k}, Deadline: s.now + 100*ms})
+		s.pass(200 * ms)
+		for _, want := range []string{"the cluster has not formed yet", "cluster status"} {
+			if !strings.Contains(got.Text, want) {
+				t.Errorf("the answer for %s does not say %q: %s", k, want, got.Text)
+			}
+		}
+	}
+}
