@@ -13,6 +13,7 @@ import (
 
 	"chainmail"
 	"chainmail/internal/api"
+	"chainmail/internal/calls"
 )
 
 const (
@@ -110,7 +111,7 @@ func topLines(o api.Overview, width, height int) []string {
 	add("")
 	if len(o.Minutes) > 0 {
 		m := o.Minutes[0]
-		add("%.0f calls/s, %d failed, half within %s, 99 %% within %s", m.Rate, m.Failed, brief(m.P50), brief(m.P99))
+		add("%.0f calls/s, %d failed, %s, %s", m.Rate, m.Failed, quantile(m.P50, "half", "half"), quantile(m.P99, "99 %", "1 %"))
 		add("%s last hour", spark(o.Minutes))
 	}
 	if ch := o.Change; ch != nil {
@@ -204,6 +205,15 @@ func brief(d time.Duration) string {
 		}
 	}
 	return d.String()
+}
+
+// quantile describes the duration that divides the faster calls from the slower ones. At the last
+// bound of the measurement, it is only known that the slower calls took longer.
+func quantile(d time.Duration, faster, slower string) string {
+	if d >= calls.Bounds[len(calls.Bounds)-1] {
+		return slower + " over " + brief(d)
+	}
+	return faster + " within " + brief(d)
 }
 
 // spark draws the calls of the last hour, with one character for a minute.

@@ -13,6 +13,7 @@ import (
 	"chainmail"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/api"
+	"chainmail/internal/calls"
 	"chainmail/internal/report"
 )
 
@@ -52,6 +53,21 @@ func TestTopFits(t *testing.T) {
 			if !strings.Contains(text, want) {
 				t.Errorf("%v: %q is missing in\n%s", size, want, text)
 			}
+		}
+	}
+}
+
+// Calls are measured only up to 5 s. top does not claim that slower ones ended within that time.
+func TestTopShowsSlowCalls(t *testing.T) {
+	for want, l := range map[string]calls.Load{
+		"half within 5µs, 99 % within 9.9µs": {Within: [...]uint64{0: 100, len(calls.Bounds): 0}},
+		"half within 10µs, 1 % over 5s":      {Within: [...]uint64{0: 50, len(calls.Bounds): 50}},
+		"half over 5s, 1 % over 5s":          {Within: [...]uint64{len(calls.Bounds): 100}},
+	} {
+		var o api.Overview
+		o.Minutes = []chainmail.Minute{{P50: l.Quantile(.5), P99: l.Quantile(.99)}}
+		if text := strings.Join(topLines(o, 80, 0), "\n"); !strings.Contains(text, want) {
+			t.Errorf("%q is missing in\n%s", want, text)
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"chainmail"
 	"chainmail/httpapi"
+	"chainmail/internal/calls"
 )
 
 // openConsole opens the console in a browser. The test plays the API: answers has a function for
@@ -59,6 +60,18 @@ func TestConsoleShowsGigabytes(t *testing.T) {
 	b.shows("plan", "About 7 copies move")
 	if text := b.text("plan"); !strings.Contains(text, "2.5GB") {
 		t.Errorf("the plan for 2.5 GB is %q", text)
+	}
+}
+
+// Calls are measured only up to a limit. The console shows that they took longer.
+func TestConsoleShowsSlowCalls(t *testing.T) {
+	most := calls.Bounds[len(calls.Bounds)-1]
+	minutes := fmt.Sprintf(`"minutes": [{"per_second": 1, "failed": 0, "p50_ns": %d, "p99_ns": %[1]d}]`, most)
+	b := openConsole(t, map[string]func() string{
+		"/v1/overview": func() string { return strings.Replace(overview("null"), `"minutes": []`, minutes, 1) },
+	})
+	if text := b.text("latency"); !strings.Contains(text, "> 5 s") {
+		t.Errorf("the latency is %q", text)
 	}
 }
 

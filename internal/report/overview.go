@@ -45,6 +45,7 @@ func (c Circle) Share(member string) float64 {
 }
 
 // Minute has the calls that callers and clients made in a minute, at all members together.
+// P50 and P99 are at most 5 s. That value means 5 s or more.
 type Minute struct {
 	Began  time.Time     `json:"began"`
 	Calls  uint64        `json:"calls"`

@@ -109,9 +109,11 @@ function showLoad(minutes) {
   const high = Math.max(2, steps.findIndex(s => s >= Math.max(...minutes.map(m => m.p99_ns))));
   const height = ns => Math.min(Math.max(Math.log10(ns / steps[0]) / high, 0), 1);
   const busy = of => minutes.map(m => height(m[of] || steps[0]));
-  $("#latency output").textContent = last.per_second ? span(last.p50_ns) : "–";
+  const longest = 5e9; // the last of calls.Bounds; slower calls are counted, but not timed
+  const took = ns => ns < longest ? `${span(ns)} at most` : `over ${span(ns)}`;
+  $("#latency output").textContent = last.per_second ? (last.p50_ns < longest ? "" : "> ") + span(last.p50_ns) : "–";
   $("#latency figcaption p").textContent = last.per_second ? `one of a hundred takes over ${span(last.p99_ns)}` : "";
-  draw($("#latency"), `Half of the calls take ${span(last.p50_ns)} at most, 99 % take ${span(last.p99_ns)} at most`,
+  draw($("#latency"), `Half of the calls take ${took(last.p50_ns)}, ${last.p99_ns < longest ? 99 : 1} % take ${took(last.p99_ns)}`,
     steps.slice(0, high + 1).map((s, i) => [i / high, i ? span(s) : ""]), ["second", line(busy("p99_ns"))], ["main", line(busy("p50_ns"))]);
 }
 
