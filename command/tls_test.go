@@ -170,6 +170,19 @@ func TestRenew(t *testing.T) {
 	}
 }
 
+// A key is recognized by its content, because the id of a member may end with -key.
+func TestRenewOfAKey(t *testing.T) {
+	t.Chdir(t.TempDir())
+	command(t, "tls", "ca")
+	command(t, "tls", "cert", "a")
+	command(t, "tls", "cert", "b-key")
+	command(t, "tls", "renew", "b-key.pem")
+	const want = "a-key.pem is a key, not a certificate; name the certificate"
+	if code, out := ask(t, "tls", "renew", "a-key.pem"); code != exitFailed || !strings.Contains(out, want) {
+		t.Errorf("code %d, or it does not say %q:\n%s", code, want, out)
+	}
+}
+
 // The service can read all files of its folder, whatever the umask of the operator is.
 func TestFolderWithStrictUmask(t *testing.T) {
 	t.Chdir(t.TempDir())

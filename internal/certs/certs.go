@@ -121,6 +121,9 @@ func Renew(file, caDir string, lifetime time.Duration) error {
 		}
 	}
 	old, err := tls.LoadX509KeyPair(files.Cert, files.Key)
+	if err != nil && isKey(files.Cert) {
+		return fmt.Errorf("%s is a key, not a certificate; name the certificate, and its key is replaced with it", files.Cert)
+	}
 	if err != nil {
 		return fmt.Errorf("read the certificate %s and its key %s: %w", files.Cert, files.Key, err)
 	}
@@ -150,6 +153,14 @@ func Renew(file, caDir string, lifetime time.Duration) error {
 		return fmt.Errorf("only the key is new, so renew the certificate again: %w", err)
 	}
 	return nil
+}
+
+// isKey reports whether a file begins with a private key. Its name does not tell, because an id may
+// end with -key.
+func isKey(file string) bool {
+	b, _ := os.ReadFile(file) // a file that cannot be read has no block
+	block, _ := pem.Decode(b)
+	return block != nil && strings.HasSuffix(block.Type, "PRIVATE KEY")
 }
 
 func addHosts(c *x509.Certificate, hosts []string) {
