@@ -62,6 +62,7 @@ func run(ctx context.Context) error {
 	}
 	var l load
 	l.begin(ctx, c)
+	defer l.end() // after an error too, and before the members close
 	for i := range members {
 		if err := c.restart(ctx, i); err != nil {
 			return err
@@ -160,7 +161,7 @@ func (l *load) begin(ctx context.Context, c *cluster) {
 	l.each = make(chan struct{})
 	for w := range workers {
 		l.wg.Go(func() {
-			for i := w; !l.over.Load(); i += workers {
+			for i := w; !l.over.Load() && ctx.Err() == nil; i += workers {
 				l.one(ctx, c, i)
 			}
 		})
