@@ -398,7 +398,7 @@ func TestPinnedKeysStay(t *testing.T) {
 		t.Errorf("a member with pinned keys leaves: %v", err)
 	}
 	p, err := nodes[0].Plan(ctx, coordinator.ChangeRequest{Remove: []string{"m2"}})
-	if err != nil || p.OK() || !strings.Contains(fmt.Sprint(p.Checks), "10 keys of type tally are pinned to m2") {
+	if err != nil || p.OK() || !strings.Contains(fmt.Sprint(p.Checks), "10 pinned keys of type tally would be lost with m2") {
 		t.Errorf("the plan says %+v, %v", p.Checks, err)
 	}
 	if err := nodes[1].Leave(ctx, DropPinned()); err != nil {

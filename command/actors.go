@@ -15,6 +15,7 @@ import (
 
 	"chainmail"
 	"chainmail/internal/api"
+	"chainmail/internal/plural"
 	"chainmail/internal/rows"
 )
 
@@ -55,7 +56,7 @@ func (c *cli) actorsListCmd() *cobra.Command {
 				}
 			})
 			if old && !cut {
-				c.say("%d keys have an earlier form", len(items))
+				c.say("%s an earlier form", plural.Of(len(items), "key has", "keys have"))
 			}
 			if cut {
 				c.say("there are more keys than these %d; to see all, use --limit 0", limit)
@@ -230,7 +231,7 @@ func (c *cli) kvExportCmd() *cobra.Command {
 				})
 			})
 			if err == nil {
-				c.say("%d keys", n)
+				c.say("%s", plural.Of(n, "key", "keys"))
 			}
 			return err
 		}

@@ -20,6 +20,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/internal/api"
 	"chainmail/internal/config"
+	"chainmail/internal/plural"
 )
 
 func (c *cli) changeCmd() *cobra.Command {
@@ -94,10 +95,7 @@ func (c *cli) planCmd() *cobra.Command {
 				return err
 			}
 			if detailed && len(p.Steps) > 0 {
-				steps := "1 step"
-				if n := len(p.Steps); n > 1 {
-					steps = fmt.Sprintf("%d steps", n)
-				}
+				steps := plural.Of(len(p.Steps), "step", "steps")
 				return fail(exitChanges, fmt.Sprintf("cluster change apply --expect-version %d, with the same flags", p.Version), "the plan has %s", steps)
 			}
 			return nil
@@ -131,9 +129,9 @@ func planTable(w io.Writer, p coordinator.ChangePlan) {
 		}
 	}
 	if e := p.Estimate; e != nil {
-		fmt.Fprintf(w, "\nestimated total: %d copies of keys move, %s\n", e.Keys, config.FormatSize(e.Bytes))
+		fmt.Fprintf(w, "\nestimated total: %s, %s\n", plural.Of(e.Keys, "copy of a key moves", "copies of keys move"), config.FormatSize(e.Bytes))
 		if e.Dropped > 0 {
-			fmt.Fprintf(w, "%d copies are dropped, because no other member needs one\n", e.Dropped)
+			fmt.Fprintf(w, "%s dropped, because no other member needs one\n", plural.Of(e.Dropped, "copy is", "copies are"))
 		}
 		if len(e.Silent) > 0 {
 			fmt.Fprintf(w, "no answer from %s: estimated from the other members\n", strings.Join(e.Silent, ", "))
@@ -363,9 +361,9 @@ func fillText(f chainmail.Filling) string {
 	}
 	left := "rest unknown"
 	if f.KeysLeft >= 0 {
-		left = fmt.Sprintf("about %d keys and %s left", f.KeysLeft, config.FormatSize(int64(f.BytesLeft)))
+		left = fmt.Sprintf("about %s and %s left", plural.Of(f.KeysLeft, "key", "keys"), config.FormatSize(int64(f.BytesLeft)))
 	}
-	return fmt.Sprintf("%s; %d keys and %s taken, %s", strings.Join(parts, ", "), f.Keys, config.FormatSize(int64(f.Bytes)), left)
+	return fmt.Sprintf("%s; %s and %s taken, %s", strings.Join(parts, ", "), plural.Of(f.Keys, "key", "keys"), config.FormatSize(int64(f.Bytes)), left)
 }
 
 func (c *cli) watchCmd() *cobra.Command {
@@ -433,7 +431,7 @@ func (c *cli) watched(p chainmail.ChangeProgress) error {
 		return err
 	}
 	if p.Outcome != membership.Done {
-		return fail(exitFailed, "cluster change list", "change %s was %s after %d of %d steps", p.ID, outcome(p.Change), p.StepDone, p.Steps)
+		return fail(exitFailed, "cluster change list", "change %s was %s after %d of %s", p.ID, outcome(p.Change), p.StepDone, plural.Of(p.Steps, "step", "steps"))
 	}
 	return nil
 }

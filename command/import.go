@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"chainmail/internal/plural"
 	"chainmail/internal/rows"
 )
 
@@ -56,17 +57,17 @@ func (c *cli) kvImportCmd() *cobra.Command {
 		began := time.Now()
 		n, err := rows.Import(ctx, cl, list, func(n int) {
 			if n%1000 == 0 {
-				c.say("%d rows", n)
+				c.say("%s", plural.Of(n, "row", "rows"))
 			}
 		})
 		if errors.As(err, new(rows.BadLine)) {
-			return fail(exitFailed, "correct the file; if it is CSV, add --key COL", "imported %d rows: %w", n, err)
+			return fail(exitFailed, "correct the file; if it is CSV, add --key COL", "imported %s: %w", plural.Of(n, "row", "rows"), err)
 		}
 		if err != nil {
-			return fail(exitFailed, "run the same import again: it writes the same values", "imported %d rows: %w", n, err)
+			return fail(exitFailed, "run the same import again: it writes the same values", "imported %s: %w", plural.Of(n, "row", "rows"), err)
 		}
 		out := imported{n, time.Since(began).Seconds()}
-		return c.print(out, func(w io.Writer) { fmt.Fprintf(w, "%d rows in %.1f s\n", n, out.Seconds) })
+		return c.print(out, func(w io.Writer) { fmt.Fprintf(w, "%s in %.1f s\n", plural.Of(n, "row", "rows"), out.Seconds) })
 	}}
 	cmd.Flags().StringVar(&key, "key", "", "the file is CSV, and this column has the keys")
 	return cmd

@@ -45,7 +45,7 @@ func TestListsSayWhatIsMissing(t *testing.T) {
 		{[]string{"actors", "list", "kv"}, &keys, 100, "more keys than these 100"},
 		{[]string{"actors", "list", "kv", "--limit", "2"}, &keys, 2, "use --limit 0"},
 		{[]string{"change", "list"}, &changes, membership.MaxHistory - 1, "only the last 64 changes"},
-		{[]string{"events"}, &before, 0, "1 older events"},
+		{[]string{"events"}, &before, 0, "1 older event is"},
 	} {
 		for _, format := range []string{formatTable, formatJSON} {
 			for n, want := range map[int]bool{x.most: false, x.most + 1: true} {

@@ -12,6 +12,7 @@ import (
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/api"
+	"chainmail/internal/plural"
 )
 
 func (c *cli) operatorCmd() *cobra.Command {
@@ -107,7 +108,7 @@ func lossTable(w io.Writer, p coordinator.LossPlan) {
 			now += ", given up before"
 		}
 		if m.Pinned > 0 {
-			then += fmt.Sprintf("; %d keys that are pinned to it are lost", m.Pinned)
+			then += "; " + plural.Of(m.Pinned, "key that is pinned to it is lost", "keys that are pinned to it are lost")
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\n", m.ID, now, then)
 	}
@@ -128,7 +129,7 @@ func lossTable(w io.Writer, p coordinator.LossPlan) {
 func atStake(share float64, keys int) string {
 	s := fmt.Sprintf("%.2f %% of the circle", 100*share)
 	if keys >= 0 {
-		s += fmt.Sprintf(", ~%d keys", keys)
+		s += ", ~" + plural.Of(keys, "key", "keys")
 	}
 	return s
 }

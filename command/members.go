@@ -19,6 +19,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/internal/api"
 	"chainmail/internal/config"
+	"chainmail/internal/plural"
 )
 
 func (c *cli) bootstrapCmd() *cobra.Command {
@@ -324,7 +325,7 @@ func (c *cli) statusCmd() *cobra.Command {
 				return fail(exitUnhealthy, "start them again, or if their disks are lost: cluster operator declare-lost "+strings.Join(s.Keepers, " "),
 					"removed members are down, and have the only copies of some keys: %v", s.Keepers)
 			case s.Lacking > 0:
-				return fail(exitUnhealthy, "cluster change apply --add ID", "the ring has %d members, %d too few for the replica count of the keys", len(s.Ring), s.Lacking)
+				return fail(exitUnhealthy, "cluster change apply --add ID", "the ring has %s, %d too few for the replica count of the keys", plural.Of(len(s.Ring), "member", "members"), s.Lacking)
 			}
 			return nil
 		})
@@ -368,7 +369,7 @@ func statusTable(w io.Writer, s api.Status) {
 	fmt.Fprintf(w, "ring\t%s\n", strings.Join(s.Ring, " "))
 	fmt.Fprintf(w, "replicas\t%d\n", s.Replicas)
 	if s.Lacking > 0 {
-		fmt.Fprintf(w, "lacking\t%d members on the ring: keys have fewer copies than they should\n", s.Lacking)
+		fmt.Fprintf(w, "lacking\t%s on the ring: keys have fewer copies than they should\n", plural.Of(s.Lacking, "member", "members"))
 	}
 	for _, x := range s.Checks {
 		mark := "ok"
@@ -461,7 +462,7 @@ func (c *cli) eventsCmd() *cobra.Command {
 				return err
 			}
 			if first && e.Seq > 1 {
-				c.say("%d older events are no longer kept", e.Seq-1)
+				c.say("%s no longer kept", plural.Of(e.Seq-1, "older event is", "older events are"))
 			}
 			first = false
 			if c.format != formatTable {

@@ -51,7 +51,7 @@ func TestReplicasFlag(t *testing.T) {
 // A change that is allowed, but leaves keys with too few copies, warns when it is applied, too.
 func TestApplyShowsWarnings(t *testing.T) {
 	cluster := dev(t)
-	const warning = "1 members cannot hold 3 replicas of each key"
+	const warning = "1 member cannot hold 3 replicas of each key"
 	if code, _, talk := cluster("change", "apply", "--replicas", "2"); code != exitOK {
 		t.Fatalf("code %d, %s", code, talk)
 	}

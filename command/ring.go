@@ -14,6 +14,7 @@ import (
 	"chainmail"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/api"
+	"chainmail/internal/plural"
 	"chainmail/ring"
 )
 
@@ -56,7 +57,7 @@ func (c *cli) ringShowCmd() *cobra.Command {
 				for _, x := range rows {
 					fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%.2f %%\t%.2f %%\n", x.Member, x.Zone, x.Weight, x.Tokens, 100*x.Owns, 100*x.Holds)
 				}
-				fmt.Fprintf(w, "\nversion %d, %d replicas, digest %016x, largest share %.3f times the mean\n", p.Version, p.Replicas[""], r.Digest(), most*float64(len(rows)))
+				fmt.Fprintf(w, "\nversion %d, %s, digest %016x, largest share %.3f times the mean\n", p.Version, plural.Of(p.Replicas[""], "replica", "replicas"), r.Digest(), most*float64(len(rows)))
 			})
 		})
 	}}
@@ -198,5 +199,5 @@ func diffTable(w io.Writer, rows []diffRow, ranges bool) {
 	for _, k := range keys {
 		fmt.Fprintf(w, "%s\t%s\t%.2f %%\n", dash(k[0]), dash(k[1]), 100*sums[k])
 	}
-	fmt.Fprintf(w, "\n%d ranges, %.2f %% of the circle\n", len(rows), 100*total)
+	fmt.Fprintf(w, "\n%s, %.2f %% of the circle\n", plural.Of(len(rows), "range", "ranges"), 100*total)
 }

@@ -8,6 +8,14 @@ import (
 	"chainmail/ring"
 )
 
+func TestRingDiffOfOneRange(t *testing.T) {
+	var out strings.Builder
+	diffTable(&out, []diffRow{{Share: 1}}, false)
+	if !strings.Contains(out.String(), "\n1 range, ") {
+		t.Errorf("one range is shown as %q", out.String())
+	}
+}
+
 // Two rings can differ by several members. All of them lose or gain a range, not only the first.
 func TestRingDiffNamesAllMembers(t *testing.T) {
 	p := &membership.Placement{Ring: ring.Params{VNodes: 8, Hash: ring.HashV1}}

@@ -20,6 +20,7 @@ import (
 	"chainmail/engine/core"
 	"chainmail/internal/api"
 	"chainmail/internal/dirsync"
+	"chainmail/internal/plural"
 	"chainmail/internal/snapshot"
 )
 
@@ -362,11 +363,13 @@ func (c *cli) snapshotRestoreCmd() *cobra.Command {
 		r := restorer{cli: c, client: cl, overwrite: overwrite}
 		out.Restored, err = r.restore(ctx, args[0], want)
 		if err != nil {
-			return fail(exitFailed, "run the same command again: it continues", "%d keys were restored: %w", out.Written, err)
+			return fail(exitFailed, "run the same command again: it continues", "%s restored: %w", plural.Of(out.Written, "key was", "keys were"), err)
 		}
 		out.Seconds = time.Since(began).Seconds()
 		err = c.print(out, func(w io.Writer) {
-			fmt.Fprintf(w, "%d keys restored in %.1f s\n%d keys had the same state already\n%d keys have another state and were kept\n", out.Written, out.Seconds, out.Same, out.Kept)
+			fmt.Fprintf(w, "%s restored in %.1f s\n", plural.Of(out.Written, "key", "keys"), out.Seconds)
+			fmt.Fprintln(w, plural.Of(out.Same, "key", "keys"), "had the same state already")
+			fmt.Fprintln(w, plural.Of(out.Kept, "key has another state and was kept", "keys have another state and were kept"))
 		})
 		switch {
 		case err != nil:
@@ -458,14 +461,14 @@ func (r *restorer) send(ctx context.Context, p *snapshot.Part) error {
 	}
 	n, err := r.client.Restore(ctx, p, r.overwrite)
 	if err != nil {
-		return fmt.Errorf("%s/%s and the next %d keys: %w", p.Type, p.Keys[0].Name, len(p.Keys)-1, err)
+		return fmt.Errorf("%s/%s and %s: %w", p.Type, p.Keys[0].Name, plural.Of(len(p.Keys)-1, "more key", "more keys"), err)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	before := r.done.Sum()
 	r.done.Add(n)
 	if now := r.done.Sum(); before/10_000 < now/10_000 {
-		r.say("%d keys", now)
+		r.say("%s", plural.Of(now, "key", "keys"))
 	}
 	return nil
 }

@@ -40,17 +40,17 @@ func TestSnapshotCommands(t *testing.T) {
 	step(from, exitOK, "kv       2", "snapshot", "verify", more)
 
 	step(to, exitUsage, "does not have kv/none", "snapshot", "restore", full, "kv", "none")
-	step(to, exitOK, "1 keys restored", "snapshot", "restore", full, "kv", "a")
+	step(to, exitOK, "1 key restored", "snapshot", "restore", full, "kv", "a")
 	step(to, exitOK, "1", "kv", "get", "a")
 	step(to, exitOK, "3 keys restored", "snapshot", "restore", more)
 	step(to, exitOK, "2", "kv", "get", "b")
 	step(to, exitOK, "3", "counter", "get", "n")
 	step(to, exitOK, "3 keys had the same state", "snapshot", "restore", more)
 	step(to, exitOK, "", "kv", "put", "b", "3")
-	step(to, exitOK, "1 keys have another state and were kept", "snapshot", "restore", more)
+	step(to, exitOK, "1 key has another state and was kept", "snapshot", "restore", more)
 	step(to, exitConflict, "--overwrite", "snapshot", "restore", more, "kv", "b")
 	step(to, exitOK, "3", "kv", "get", "b")
-	step(to, exitOK, "1 keys restored", "snapshot", "restore", more, "kv", "b", "--overwrite")
+	step(to, exitOK, "1 key restored", "snapshot", "restore", more, "kv", "b", "--overwrite")
 	step(to, exitOK, "2", "kv", "get", "b")
 
 	if err := os.Truncate(full, 100); err != nil {

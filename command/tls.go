@@ -17,6 +17,7 @@ import (
 
 	"chainmail/internal/certs"
 	"chainmail/internal/config"
+	"chainmail/internal/plural"
 	"chainmail/transport"
 )
 
@@ -72,7 +73,7 @@ func (c *cli) tlsRenewCmd() *cobra.Command {
 			if err := certs.Renew(file, caDir, valid); err != nil {
 				return fail(exitFailed, "", "%w", err)
 			}
-			c.say("%s is new, and valid for %d days", file, days)
+			c.say("%s is new, and valid for %s", file, plural.Of(days, "day", "days"))
 		}
 		return nil
 	}}
@@ -134,7 +135,7 @@ func (c *cli) tlsCertCmd() *cobra.Command {
 					return err
 				}
 			}
-			c.say("created %s and %s, valid for %d days", files.Cert, files.Key, days)
+			c.say("created %s and %s, valid for %s", files.Cert, files.Key, plural.Of(days, "day", "days"))
 			if file != "" {
 				return c.configure(file, out, r.Hosts)
 			}

@@ -14,6 +14,7 @@ import (
 	"chainmail"
 	"chainmail/internal/api"
 	"chainmail/internal/calls"
+	"chainmail/internal/plural"
 )
 
 const (
@@ -138,7 +139,7 @@ func topLines(o api.Overview, width, height int) []string {
 		hot = append(hot, row(width, k.Type+" "+k.Key, k.Member, "", fmt.Sprintf("%.1f", k.Rate)))
 	}
 	for _, k := range o.Late {
-		late = append(late, cut(fmt.Sprintf("%s %s, %d calls, %s: %s", k.Type, k.Key, k.Calls, brief(k.Age), k.Why), width))
+		late = append(late, cut(fmt.Sprintf("%s %s, %s, %s: %s", k.Type, k.Key, plural.Of(k.Calls, "call", "calls"), brief(k.Age), k.Why), width))
 	}
 	for _, e := range o.Events {
 		events = append(events, cut(e.At.Local().Format(time.TimeOnly)+"  "+e.Text, width))

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"chainmail/coordinator/membership"
+	"chainmail/internal/plural"
 	"chainmail/ring"
 )
 
@@ -247,10 +248,11 @@ func planChecks(p *membership.Placement, s Status, q ChangeRequest, target []rin
 		}
 	}
 	quorum := p.Replicas[""]/2 + 1
-	check("quorums", down+refilling < quorum, "%d members of the ring are down and %d are refilling; keys with %d replicas on them would wait", down, refilling, quorum)
+	away := fmt.Sprintf("%s down and %s refilling", plural.Of(down, "member of the ring is", "members of the ring are"), plural.Of(refilling, "is", "are"))
+	check("quorums", down+refilling < quorum, "%s; keys with %s on them would wait", away, plural.Of(quorum, "replica", "replicas"))
 	for _, typ := range slices.Sorted(maps.Keys(p.Replicas)) {
 		if n := p.Replicas[typ]; n > 1 && down+refilling > n/2 && down+refilling < quorum {
-			warn("quorums of "+typ, false, "%d members of the ring are down and %d are refilling; keys of type %s have %d replicas, so some would wait", down, refilling, typ, n)
+			warn("quorums of "+typ, false, "%s; keys of type %s have %d replicas, so some would wait", away, typ, n)
 		}
 	}
 	for _, x := range p.MissingTypes(membership.ChangeCommand{Add: q.Add, Remove: q.Remove}) {
@@ -258,7 +260,7 @@ func planChecks(p *membership.Placement, s Status, q ChangeRequest, target []rin
 	}
 	for _, x := range p.Pins {
 		if slices.Contains(q.Remove, x.Member) {
-			out = append(out, PlanCheck{Name: "pinned", Warning: q.DropPinned, Why: fmt.Sprintf("%d keys of type %s are pinned to %s and would be lost with it", x.Keys, x.Type, x.Member)})
+			out = append(out, PlanCheck{Name: "pinned", Warning: q.DropPinned, Why: fmt.Sprintf("%s of type %s would be lost with %s", plural.Of(x.Keys, "pinned key", "pinned keys"), x.Type, x.Member)})
 		}
 	}
 	counts := map[string]int{"": 0} // before the cluster is formed there are no counts
@@ -267,7 +269,7 @@ func planChecks(p *membership.Placement, s Status, q ChangeRequest, target []rin
 		counts[c.Type] = c.Replicas
 	}
 	most := slices.Max(slices.Collect(maps.Values(counts)))
-	warn("replicas", len(target) >= most, "%d members cannot hold %d replicas of each key", len(target), most)
+	warn("replicas", len(target) >= most, "%s cannot hold %s of each key", plural.Of(len(target), "member", "members"), plural.Of(most, "replica", "replicas"))
 	return out
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"chainmail/internal/plural"
 	"chainmail/ring"
 )
 
@@ -85,8 +86,8 @@ func (p *Placement) pinned(c ChangeCommand) Result {
 	}
 	for _, x := range p.Pins {
 		if slices.Contains(c.Remove, x.Member) {
-			return Result{Code: CodePinned, Text: fmt.Sprintf("member %s holds %d pinned keys of type %s, which would be lost because no other member has them; "+
-				"move their content, or set drop_pinned", x.Member, x.Keys, x.Type)}
+			return Result{Code: CodePinned, Text: fmt.Sprintf("member %s holds %s of type %s, which would be lost because no other member has them; "+
+				"move their content, or set drop_pinned", x.Member, plural.Of(x.Keys, "pinned key", "pinned keys"), x.Type)}
 		}
 	}
 	return Result{}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"chainmail/internal/plural"
 	"chainmail/ring"
 )
 
@@ -130,13 +131,10 @@ func hasText(n int) string {
 }
 
 func countText(n int) string {
-	switch n {
-	case Pinned:
+	if n == Pinned {
 		return "pinned keys"
-	case 1:
-		return "1 replica"
 	}
-	return fmt.Sprintf("%d replicas", n)
+	return plural.Of(n, "replica", "replicas")
 }
 
 // declare records the replica counts of types that are new to the cluster. Such a type has no keys

@@ -8,6 +8,7 @@ import (
 	"chainmail"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/plural"
 )
 
 // Status is an overview of the cluster, as the asked member sees it.
@@ -239,7 +240,7 @@ func (s *Server) leave(w http.ResponseWriter, r *http.Request) error {
 	drop := r.URL.Query().Get("drop_pinned") == "true"
 	for _, x := range p.Pins {
 		if x.Member == s.node.ID() && !drop {
-			return problem("pinned", "member %s holds %d pinned keys of type %s, which no other member has", x.Member, x.Keys, x.Type)
+			return problem("pinned", "member %s holds %s of type %s, which no other member has", x.Member, plural.Of(x.Keys, "pinned key", "pinned keys"), x.Type)
 		}
 	}
 	s.opt.Leave(drop)

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"chainmail/coordinator/membership"
+	"chainmail/internal/plural"
 )
 
 // Health tells in one line how a cluster is.
@@ -38,11 +39,11 @@ func healthOf(o Overview) Health {
 		return Health{levelBad, list(s.Keepers) + " down, with the only copies of some keys",
 			"start it again, or if its disk is lost: cluster operator declare-lost " + strings.Join(s.Keepers, " ")}
 	case len(o.Late) > 0:
-		return Health{levelWarning, plural(len(o.Late), "key keeps its callers waiting", "keys keep their callers waiting"), "cluster actors show TYPE KEY"}
+		return Health{levelWarning, plural.Of(len(o.Late), "key keeps its callers waiting", "keys keep their callers waiting"), "cluster actors show TYPE KEY"}
 	case len(o.Minutes) > 0 && o.Minutes[0].Failed > 0:
-		return Health{levelWarning, plural(int(o.Minutes[0].Failed), "call failed in the last minute", "calls failed in the last minute"), "look for chainmail_requests_total in /metrics"}
+		return Health{levelWarning, plural.Of(o.Minutes[0].Failed, "call failed in the last minute", "calls failed in the last minute"), "look for chainmail_requests_total in /metrics"}
 	case s.Lacking > 0:
-		return Health{levelWarning, fmt.Sprintf("The ring has %d members, %d too few for all copies of its keys", len(s.Ring), s.Lacking), "cluster change apply --add ID"}
+		return Health{levelWarning, fmt.Sprintf("The ring has %s, %d too few for all copies of its keys", plural.Of(len(s.Ring), "member", "members"), s.Lacking), "cluster change apply --add ID"}
 	case s.Running != nil && s.Running.Paused:
 		return Health{levelWarning, "The change of members is paused", "cluster change resume"}
 	case s.Running != nil:
@@ -84,11 +85,4 @@ func list(ids []string) string {
 		return strings.Join(ids[:n-1], ", ") + " and " + ids[n-1] + " are"
 	}
 	return ids[0] + " is"
-}
-
-func plural(n int, one, many string) string {
-	if n == 1 {
-		return "1 " + one
-	}
-	return fmt.Sprintf("%d %s", n, many)
 }

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"chainmail/actor"
+	"chainmail/internal/plural"
 )
 
 // stream answers a call whose answer is a stream with server-sent events. The data of each event is
@@ -152,7 +153,7 @@ func (l *Lines) stream(body io.Reader) error {
 			err = l.UnmarshalJSON([]byte(e.data))
 		}
 		if err != nil {
-			return fmt.Errorf("%w, after %d elements: %w", errCutOff, n, err)
+			return fmt.Errorf("%w, after %s: %w", errCutOff, plural.Of(n, "element", "elements"), err)
 		}
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"chainmail/internal/plural"
 )
 
 // phase is a part of the demo. Its duration in seconds on a small machine is used to estimate the
@@ -68,7 +70,7 @@ func (d *demo) show(ctx context.Context) {
 		if l := d.load.Load(); l != nil {
 			ops := l.Ops()
 			rate = 0.7*rate + 0.3*float64(ops-lastOps)/time.Since(at).Seconds()
-			lastOps, callers = ops, fmt.Sprintf("%.0f requests/s, %d errors, ", rate, l.Errors())
+			lastOps, callers = ops, fmt.Sprintf("%.0f requests/s, %s, ", rate, plural.Of(l.Errors(), "error", "errors"))
 		}
 		at = time.Now()
 		line := fmt.Sprintf("[%d/%d] %s: %s%sabout %s left", r.index+1, len(d.plan), r.name, comma(r.note.Load().(string)), callers, d.left())

@@ -9,6 +9,7 @@ import (
 
 	"chainmail/internal/config"
 	"chainmail/internal/load"
+	"chainmail/internal/plural"
 )
 
 // Verdict is the result of the demo.
@@ -36,12 +37,15 @@ type Event struct {
 // judge passes a run if nothing was lost, read wrongly or left unanswered, and every imported row
 // was read back unchanged.
 func (v *Verdict) judge(rows int) {
-	for what, n := range map[string]int64{
-		"writes are lost": v.Lost, "reads were wrong": v.WrongReads, "requests were not answered": v.Unanswered,
-		"rows were not imported": int64(rows - v.Imported), "rows were not read back unchanged": int64(rows - v.Verified),
+	for what, n := range map[[2]string]int64{
+		{"write is lost", "writes are lost"}:                                     v.Lost,
+		{"read was wrong", "reads were wrong"}:                                   v.WrongReads,
+		{"request was not answered", "requests were not answered"}:               v.Unanswered,
+		{"row was not imported", "rows were not imported"}:                       int64(rows - v.Imported),
+		{"row was not read back unchanged", "rows were not read back unchanged"}: int64(rows - v.Verified),
 	} {
 		if n != 0 {
-			v.failures = append(v.failures, fmt.Sprint(n, " ", what))
+			v.failures = append(v.failures, plural.Of(n, what[0], what[1]))
 		}
 	}
 	if v.Acknowledged == 0 {

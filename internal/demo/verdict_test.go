@@ -12,8 +12,8 @@ func TestVerdict(t *testing.T) {
 		"":                             func(*Verdict) {},
 		"2 writes are lost":            func(v *Verdict) { v.Lost = 2 },
 		"7 requests were not answered": func(v *Verdict) { v.Unanswered = 7 },
-		"1 reads were wrong, 1 rows were not read back unchanged": func(v *Verdict) { v.WrongReads, v.Verified = 1, 4 },
-		"no write was acknowledged":                               func(v *Verdict) { v.Acknowledged = 0 },
+		"1 read was wrong, 1 row was not read back unchanged": func(v *Verdict) { v.WrongReads, v.Verified = 1, 4 },
+		"no write was acknowledged":                           func(v *Verdict) { v.Acknowledged = 0 },
 	} {
 		v := good
 		edit(&v)

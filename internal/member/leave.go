@@ -12,6 +12,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/internal/calls"
+	"chainmail/internal/plural"
 )
 
 // leaver takes this member out of its cluster, or hands its keys over before it stops.
@@ -111,13 +112,14 @@ const leftNamed = 5
 
 // left describes the copies and activations that this member has not handed over yet.
 func (l *leaver) left(s core.Stats) string {
+	all := plural.Of(s.Copies, "copy", "copies") + " and " + plural.Of(s.Activations, "activation", "activations")
 	var names []string
 	ctx, done := context.WithTimeout(l.ctx, time.Second)
 	defer done()
 	if err := l.Engine.Each(ctx, func(c *core.Core) { names = append(names, c.Left(leftNamed-len(names))...) }); err != nil || len(names) == 0 {
-		return fmt.Sprintf("%d copies and %d activations", s.Copies, s.Activations)
+		return all
 	}
-	return fmt.Sprintf("%d copies and %d activations, such as %s", s.Copies, s.Activations, strings.Join(names, ", "))
+	return all + ", such as " + strings.Join(names, ", ")
 }
 
 // leftOrClosed returns the result of Leave on a closed node: nil if the member has left, otherwise

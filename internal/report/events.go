@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"chainmail/coordinator/membership"
+	"chainmail/internal/plural"
 )
 
 // Event is something that happened in the cluster, as this member saw it.
@@ -122,7 +123,7 @@ func differences(old, p *membership.Placement) (out []string) {
 	}
 	if was, is := old.Lacking(), p.Lacking(); was != is && len(old.Base) > 0 {
 		if is > 0 {
-			add("the ring has %d members, %d too few for the replicas that keys are to have", len(p.Base), is)
+			add("the ring has %s, %d too few for the replicas that keys are to have", plural.Of(len(p.Base), "member", "members"), is)
 		} else {
 			add("the ring has enough members for all replicas again")
 		}

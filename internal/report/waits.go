@@ -8,6 +8,7 @@ import (
 
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/plural"
 )
 
 // Wait is one reason why a change stands still or takes long.
@@ -262,7 +263,7 @@ func (v *view) without(id, help string) string {
 func (v *view) seats() (out []Wait) {
 	for _, s := range v.log.Servers {
 		if m, ok := v.p.Member(s.ID); ok && !s.Voter && !m.NonVoter && membership.In(v.p.Next, s.ID) {
-			out = append(out, Wait{membership.Waiter{Member: s.ID, Why: fmt.Sprintf("it is to get a vote, and its log is %d entries behind", v.members[s.ID].LogLag)},
+			out = append(out, Wait{membership.Waiter{Member: s.ID, Why: fmt.Sprintf("it is to get a vote, and its log is %s behind", plural.Of(v.members[s.ID].LogLag, "entry", "entries"))},
 				v.ages[fmt.Sprint(inStage, v.p.StageBegan)], "the change ends in a few seconds in any case"})
 		}
 	}
@@ -289,7 +290,7 @@ func (v *view) leaves(m membership.Member) (out []Wait) {
 	case votes && up <= (others+1)/2: // its vote counts until the log has taken it away
 		return one("do not end its process: the leader takes the vote away within minutes", "it was removed, and the log has no majority without its vote yet")
 	case s.Reachable && s.Copies+s.Activations > 0:
-		return one("the others have its copies, so its process may be ended", "it was removed, and still has %d copies and %d activations", s.Copies, s.Activations)
+		return one("the others have its copies, so its process may be ended", "it was removed, and still has %s and %s", plural.Of(s.Copies, "copy", "copies"), plural.Of(s.Activations, "activation", "activations"))
 	}
 	return one("its process may be ended", "it was removed, and has not ended yet")
 }

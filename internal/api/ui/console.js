@@ -75,7 +75,7 @@ function showChange(change) {
   const reasons = (all.status.waiting ?? []).map(text => text.replace(/^w/, "W"));
   for (const m of change.filling ?? []) for (const f of m.filling) {
     const share = f.sources.reduce((sum, s) => sum + s.share, 0) / f.sources.length;
-    reasons.push(`${m.id} has asked for ${percent(share)} of its copies and got ${short(f.keys)}` + (f.keys_left > 0 ? `, about ${short(f.keys_left)} are left` : ""));
+    reasons.push(`${m.id} has asked for ${percent(share)} of its copies and got ${short(f.keys)}` + (f.keys_left > 0 ? `, about ${short(f.keys_left)} left` : ""));
   }
   for (const e of change.errors ?? []) reasons.push(`Last error of ${e.member}, ${span(e.age_ns)} ago: ${e.what}`);
   $(".reasons").replaceChildren(...reasons.map(text => make("li", {}, text)));
@@ -302,7 +302,7 @@ async function propose() {
     const leave = p.steps.filter(s => s.step.startsWith("-")).map(s => s.step.slice(1)); // also those of the running change
     const wrong = p.checks.filter(c => !c.ok);
     say(make("p", {}, `${p.steps.length} ${p.steps.length === 1 ? "step" : "steps"}: ${p.steps.map(s => s.step.replace(/^-/, "−")).join(", then ")}`),
-      make("p", {}, p.estimate ? `About ${short(p.estimate.keys)} copies move, ${bytes(p.estimate.bytes)}.` : "It is not known how much moves."),
+      make("p", {}, p.estimate ? `About ${short(p.estimate.keys)} ${p.estimate.keys === 1 ? "copy moves" : "copies move"}, ${bytes(p.estimate.bytes)}.` : "It is not known how much moves."),
       ...leave.length ? [make("p", {}, `Then the ${leave.length === 1 ? "process" : "processes"} of ${leave.join(" and ")} will end.`)] : [],
       ...wrong.map(c => make("p", { class: c.warning ? "" : "wrong" }, c.why)));
     Object.assign(mine, { add, remove, retarget: Boolean(all.change), expect_version: p.version, by: "console" });

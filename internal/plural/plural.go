@@ -1,0 +1,12 @@
+// Package plural writes a number with the words that fit it.
+package plural
+
+import "fmt"
+
+// Of returns n followed by one if n is 1, and by many otherwise: "1 key is", "2 keys are".
+func Of[N int | int64 | uint64](n N, one, many string) string {
+	if n == 1 {
+		return "1 " + one
+	}
+	return fmt.Sprintf("%d %s", n, many)
+}
