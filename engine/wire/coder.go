@@ -133,19 +133,21 @@ func (c *coder) uv(v *uint64) {
 
 // readNumber decodes a varint. It returns 0 after an error.
 func (c *coder) readNumber() uint64 {
-	var x uint64
-	for i, b := range c.b[c.pos:] {
-		x |= uint64(b&0x7f) << (7 * i & 63)
-		if i > 0 && b == 0 || i == binary.MaxVarintLen64-1 && b > 1 { // not the shortest encoding, or more than 64 bits
-			c.fail(ErrCorrupt)
-			return 0
-		}
-		if b < 0x80 {
-			c.pos += i + 1
-			return x
-		}
+	b := c.b[c.pos:]
+	if len(b) > 0 && b[0] < 0x80 { // most numbers have one byte
+		c.pos++
+		return uint64(b[0])
 	}
-	c.fail(ErrShort)
+	x, n := binary.Uvarint(b)
+	switch {
+	case n == 0:
+		c.fail(ErrShort)
+	case n < 0 || b[n-1] == 0: // more than 64 bits, or not the shortest encoding
+		c.fail(ErrCorrupt)
+	default:
+		c.pos += n
+		return x
+	}
 	return 0
 }
 

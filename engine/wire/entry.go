@@ -68,8 +68,8 @@ func (c *coder) appendPage(b []byte, p *core.Page, around *core.Stamp, like *cor
 		f = pageStamp
 	}
 	s := shared(p, like)
-	differs := s != share{}
-	if differs {
+	alike := s != share{}
+	if alike {
 		b = append(b, f|pageLike, uint8(s.name))
 	} else {
 		b = append(b, f)
@@ -79,7 +79,7 @@ func (c *coder) appendPage(b []byte, p *core.Page, around *core.Stamp, like *cor
 		b = c.appendStamp(b, &p.Stamp)
 	}
 	b = binary.BigEndian.AppendUint32(b, p.Sum)
-	if differs {
+	if alike {
 		b = append(b, uint8(s.data))
 	}
 	return fields.Append(b, p.Data[s.data:])
@@ -87,14 +87,14 @@ func (c *coder) appendPage(b []byte, p *core.Page, around *core.Stamp, like *cor
 
 func (c *coder) readPage(p *core.Page, around *core.Stamp, like *core.Page) {
 	f := c.readByte()
-	differs := f&pageLike != 0
-	if f > pageBits || differs && like == nil {
+	alike := f&pageLike != 0
+	if f > pageBits || alike && like == nil {
 		c.fail(ErrCorrupt)
 		return
 	}
 	var name string // what the page has in common with like
 	var data []byte
-	if differs {
+	if alike {
 		name = like.Name[:c.readCommon(len(like.Name))]
 	}
 	p.Name = c.readPageName(name)
@@ -106,11 +106,11 @@ func (c *coder) readPage(p *core.Page, around *core.Stamp, like *core.Page) {
 	if b := c.take(4); b != nil {
 		p.Sum = binary.BigEndian.Uint32(b)
 	}
-	if differs {
+	if alike {
 		data = like.Data[:c.readCommon(len(like.Data))]
 	}
 	p.Data = c.keepData(data, c.readBytes(math.MaxInt))
-	if s := shared(p, like); s != (share{len(name), len(data)}) || differs && s == (share{}) {
+	if s := shared(p, like); s != (share{len(name), len(data)}) || alike && s == (share{}) {
 		c.fail(ErrCorrupt) // a page has only one valid encoding
 	}
 }
