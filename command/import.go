@@ -57,7 +57,7 @@ func (c *cli) kvImportCmd() *cobra.Command {
 		began := time.Now()
 		n, err := rows.Import(ctx, cl, list, func(n int) {
 			if n%1000 == 0 {
-				c.say("%s", plural.Of(n, "row", "rows"))
+				c.say("%d rows", n)
 			}
 		})
 		if errors.As(err, new(rows.BadLine)) {

@@ -468,7 +468,7 @@ func (r *restorer) send(ctx context.Context, p *snapshot.Part) error {
 	before := r.done.Sum()
 	r.done.Add(n)
 	if now := r.done.Sum(); before/10_000 < now/10_000 {
-		r.say("%s", plural.Of(now, "key", "keys"))
+		r.say("%d keys", now)
 	}
 	return nil
 }
