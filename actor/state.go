@@ -299,8 +299,7 @@ func (s *state) page(name string) ([]byte, bool) {
 	if b, ok := s.recent.get(name); ok {
 		return b, b != nil
 	}
-	p, ok := s.kept.Get(name)
-	return p.Data, ok
+	return s.kept.Data(name)
 }
 
 func (s *state) names(prefix string) []string {

@@ -175,9 +175,9 @@ func (e *Execute) sizeAfter(changes []Change) int {
 }
 
 func pageSize(pages Pages, name string) int {
-	p, ok := pages.Get(name)
+	data, ok := pages.Data(name)
 	if !ok {
 		return 0
 	}
-	return stateSize(name, p.Data)
+	return stateSize(name, data)
 }

@@ -144,15 +144,29 @@ func (l Pages) blockAt(i int) (ps []Page, more bool) {
 
 // Get returns the page with a name.
 func (l Pages) Get(name string) (Page, bool) {
+	if p := l.find(name); p != nil {
+		return *p, true
+	}
+	return Page{}, false
+}
+
+// Data returns the data of the page with a name.
+func (l Pages) Data(name string) ([]byte, bool) {
+	if p := l.find(name); p != nil {
+		return p.Data, true
+	}
+	return nil, false
+}
+
+func (l Pages) find(name string) *Page {
 	ps := l.one
 	if l.many != nil {
 		ps = l.many.blocks[l.many.blockOf(name)]
 	}
-	i, ok := searchPages(ps, name)
-	if !ok {
-		return Page{}, false
+	if i, ok := searchPages(ps, name); ok {
+		return &ps[i]
 	}
-	return ps[i], true
+	return nil
 }
 
 // searchPages returns where a page is in sorted pages, or where it would be. slices.BinarySearchFunc
@@ -317,8 +331,25 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // PageSum returns the checksum that a Page carries from its writer to every reader: CRC-32C over
 // name and data.
 func PageSum(name string, data []byte) uint32 {
-	letters := unsafe.Slice(unsafe.StringData(name), len(name)) // a conversion would allocate; they are only read
-	return crc32.Update(crc32.Checksum(letters, castagnoli), castagnoli, data)
+	return crc32.Update(nameSum(name), castagnoli, data)
+}
+
+var firstRequestsSum = crc32.Checksum([]byte(FirstRequests), castagnoli)
+
+// nameSum returns the CRC-32C of a name. Package crc32 needs a hundred instructions even for one
+// byte, and most names are short or FirstRequests.
+func nameSum(name string) uint32 {
+	switch {
+	case name == FirstRequests:
+		return firstRequestsSum
+	case len(name) > 8:
+		return crc32.Checksum(unsafe.Slice(unsafe.StringData(name), len(name)), castagnoli) // a conversion would allocate
+	}
+	sum := ^uint32(0)
+	for i := range len(name) {
+		sum = castagnoli[byte(sum)^name[i]] ^ sum>>8
+	}
+	return ^sum
 }
 
 // SoundPages reports whether pages match the checksums that their writers gave them.

@@ -3,8 +3,10 @@ package core
 import (
 	"cmp"
 	"fmt"
+	"hash/crc32"
 	"maps"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -131,5 +133,20 @@ func BenchmarkPageListMerge(b *testing.B) {
 				list = list.merge(ps[i:i+1], nil)
 			}
 		})
+	}
+}
+
+// TestPageSum compares PageSum with its definition, for names of all lengths and the usual ones.
+func TestPageSum(t *testing.T) {
+	for n := range len(FirstRequests) + 2 {
+		for _, letters := range []string{FirstRequests + "0", strings.Repeat("\xffé", 10)} {
+			name := letters[:n]
+			for _, data := range []string{"", "some data"} {
+				want := crc32.Checksum([]byte(name+data), crc32.MakeTable(crc32.Castagnoli))
+				if got := PageSum(name, []byte(data)); got != want {
+					t.Errorf("page %q with %q has the sum %x, want %x", name, data, got, want)
+				}
+			}
+		}
 	}
 }

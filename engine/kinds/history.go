@@ -55,11 +55,11 @@ func (h *history) page() core.Change {
 
 // historyOf returns the history of a key. ok is false if it has none.
 func historyOf(state core.Pages) (h history, ok bool) {
-	p, ok := state.Get(core.HistoryPrefix)
+	data, ok := state.Data(core.HistoryPrefix)
 	if !ok {
 		return h, false
 	}
-	r := newReader(p.Data)
+	r := newReader(data)
 	h = r.history(core.HistoryPrefix)
 	return h, !r.Bad()
 }

@@ -70,6 +70,9 @@ func appErr(code uint16, format string, args ...any) error {
 // the output of AppendCAS. The answer to get is the output of AppendValue. The answer to delete is
 // one byte, 1 if there was a value.
 func kv(state core.Pages, method string, body []byte) ([]byte, []core.Change, error) {
+	if method == Put {
+		return kvPut(body)
+	}
 	p, ok := state.Get(valuePage)
 	switch method {
 	case Get:
@@ -77,8 +80,6 @@ func kv(state core.Pages, method string, body []byte) ([]byte, []core.Change, er
 			return nil, nil, appErr(NotFound, "the key has no value")
 		}
 		return AppendValue(nil, p.Stamp, p.Data), nil, nil
-	case Put:
-		return kvPut(body)
 	case CAS:
 		expect, value, err := ParseCAS(body)
 		if err != nil {

@@ -75,8 +75,6 @@ func numberOf[T string | []byte](id T) (series, number uint64) {
 	if len(id) != seriesIDBytes {
 		return 0, 0
 	}
-	for i := range 6 {
-		series, number = series<<8|uint64(id[i]), number<<8|uint64(id[i+6])
-	}
-	return series, number
+	b := []byte(id) // is not copied, because it is only read
+	return binary.BigEndian.Uint64(b) >> (64 - numberBits), binary.BigEndian.Uint64(b[6:]) >> (64 - numberBits)
 }

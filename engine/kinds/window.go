@@ -210,25 +210,21 @@ func (w *Window) isOver(series, number uint64) bool {
 	return slices.ContainsFunc(w.series, func(x ended) bool { return x.series == series && number < x.below })
 }
 
-// firstPage is the name of the page that begins with the first request of a key. Most keys have
-// only this one, so all share its name.
-const firstPage = requestPrefix + "000000000000"
-
 // pageName returns the name of the page that begins with a request.
 func pageName(first uint64) string {
 	if first == 0 {
-		return firstPage
+		return core.FirstRequests
 	}
 	return fmt.Sprintf("%s%012x", requestPrefix, first)
 }
 
 // pageNumber returns the number of the request with which a page begins.
 func pageNumber(name string) (first uint64, ok bool) {
-	if name == firstPage {
+	if name == core.FirstRequests {
 		return 0, true
 	}
 	number, ok := strings.CutPrefix(name, requestPrefix)
-	if !ok || len(name) != len(firstPage) || strings.ToLower(number) != number {
+	if !ok || len(name) != len(core.FirstRequests) || strings.ToLower(number) != number {
 		return 0, false
 	}
 	first, err := strconv.ParseUint(number, 16, 47)
@@ -305,8 +301,8 @@ func (w *Window) Find(e *core.Execute) (*core.Executed, Found) {
 }
 
 func dataOf(state core.Pages, name string) []byte {
-	p, _ := state.Get(name)
-	return p.Data
+	data, _ := state.Data(name)
+	return data
 }
 
 // covers reports whether a request that was not found can never have run. That is so if it was

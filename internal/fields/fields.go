@@ -51,10 +51,12 @@ func (r *Reader) Take(n uint64) []byte {
 
 // Byte reads one byte.
 func (r *Reader) Byte() byte {
-	if b := r.Take(1); b != nil {
-		return b[0]
+	if !r.More() {
+		r.Fail()
+		return 0
 	}
-	return 0
+	r.at++
+	return r.data[r.at-1]
 }
 
 // Uint32 reads four bytes in big-endian order.
@@ -67,9 +69,9 @@ func (r *Reader) Uint32() uint32 {
 
 // Number reads a number.
 func (r *Reader) Number() uint64 {
-	if r.More() && r.data[r.at] < 0x80 { // most numbers have one byte
+	if i := r.at; uint(i) < uint(len(r.data)) && r.data[i] < 0x80 { // most numbers have one byte
 		r.at++
-		return uint64(r.data[r.at-1])
+		return uint64(r.data[i])
 	}
 	x, n := binary.Uvarint(r.Rest())
 	if n <= 0 {
