@@ -75,18 +75,22 @@ func (h *handler) OnFrame(from transport.Peer, _ transport.Lane, _ uint8, payloa
 // forEngine handles the messages of x that need no engine, and returns the others. If a query ends
 // this goroutine, they are all lost. The connection is then closed, so that their callers ask again.
 func (h *handler) forEngine(from transport.Peer, now core.Time, late time.Duration, x *arrivals) []core.Message {
-	rest, i := x.all[:0], 0
+	rest, i := 0, 0
 	defer func() {
 		if i < len(x.all) {
 			h.Transport.Reject(from)
 		}
 	}()
 	for ; i < len(x.all); i++ {
-		if m := &x.all[i]; !h.handled(m, now, late, x) {
-			rest = append(rest, *m)
+		if h.handled(&x.all[i], now, late, x) {
+			continue
 		}
+		if rest < i {
+			x.all[rest] = x.all[i]
+		}
+		rest++
 	}
-	return rest
+	return x.all[:rest]
 }
 
 // handled takes a message that is not for the engine. It reports whether the message was of this
