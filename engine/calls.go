@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math/bits"
 	"sync"
 	"time"
 
@@ -36,13 +37,14 @@ func (e *Engine) Exchange(ctx context.Context, c *Call, r *core.Result) error {
 		return ErrClosed
 	}
 	deadline := e.deadline(ctx)
-	w, shares := e.workerOf(c.Key)
+	in := e.input(c, deadline)
+	w, shares := e.workerOf(in)
 	answer := w.calls.channel()
 	id, n := w.calls.begin(openCall{answer: answer, until: deadline})
 	if id == 0 {
 		return ErrClosed
 	}
-	in := e.input(c, id, deadline)
+	in.ID = id
 	if !w.in.offer(item{in: in, shares: shares}) {
 		w.calls.take(id)
 		*r = e.full()
@@ -95,9 +97,9 @@ func (e *Engine) full() core.Result {
 // The call is only queued. Call Attend when no more calls are about to follow.
 func (e *Engine) Start(c Call, left time.Duration, answer func(core.Result)) (cancel func(), err error) {
 	deadline := e.Now().Add(min(left, core.MostWait))
-	in := e.input(&c, 0, deadline)
+	in := e.input(&c, deadline)
 	in.Afar = true
-	w, shares := e.workerOf(c.Key)
+	w, shares := e.workerOf(in)
 	id, n := w.calls.begin(openCall{reply: answer, in: in, until: deadline})
 	if id == 0 {
 		return nil, ErrClosed
@@ -141,8 +143,10 @@ func (e *Engine) Tell(ctx context.Context, c Call) error {
 	if e.ctx.Err() != nil {
 		return ErrClosed
 	}
-	w, shares := e.workerOf(c.Key)
-	if !w.in.offer(item{in: e.input(&c, w.calls.number(), e.deadline(ctx)), shares: shares}) {
+	in := e.input(&c, e.deadline(ctx))
+	w, shares := e.workerOf(in)
+	in.ID = w.calls.number()
+	if !w.in.offer(item{in: in, shares: shares}) {
 		return fmt.Errorf("member %s has too many messages waiting: %w", e.cfg.Core.Self, ErrFull)
 	}
 	w.attend(false, false) // the caller of Tell may hold a lock that a handler takes
@@ -167,16 +171,16 @@ func reuse(in *core.Call, code core.Code) {
 	}
 }
 
-func (e *Engine) input(c *Call, id uint64, deadline core.Time) *core.Call {
+func (e *Engine) input(c *Call, deadline core.Time) *core.Call {
 	in := inputs.Get().(*core.Call)
-	in.ID, in.Request, in.First, in.Deadline = id, c.Request, e.first(c), deadline
+	in.Request, in.First, in.Deadline = c.Request, e.first(c), deadline
 	return in
 }
 
-// workerOf returns the worker that is responsible for a key, and the bit of the key's share.
-func (e *Engine) workerOf(k core.Key) (w *worker, shares uint64) {
-	share := core.ShareOf(k, core.Shares)
-	return e.workers[share%len(e.workers)], 1 << share
+// workerOf returns the worker that is responsible for a call, and the bit of its key's share.
+func (e *Engine) workerOf(in *core.Call) (w *worker, shares uint64) {
+	shares = core.Takers(in, core.Shares)
+	return e.workers[bits.TrailingZeros64(shares)%len(e.workers)], shares
 }
 
 // first returns Call.First on the engine's clock. A time in the future counts as now.

@@ -18,7 +18,7 @@ import (
 func keyOf(w *worker, typ string, n int) core.Key {
 	for i := 0; ; i++ {
 		k := core.Key{Type: typ, Name: fmt.Sprint("k", n, ".", i)}
-		if is, _ := w.workerOf(k); is == w {
+		if is, _ := w.workerOf(&core.Call{Request: core.Request{Key: k}}); is == w {
 			return k
 		}
 	}

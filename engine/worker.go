@@ -47,9 +47,12 @@ func workersFor(processors int) int { return max(processors/2, min(processors, 2
 // newWorker returns worker i of n. Every n-th share belongs to it.
 func newWorker(e *Engine, i, n int) *worker {
 	w := &worker{Engine: e}
+	var own []*core.Core
 	for share := i; share < core.Shares; share += n {
 		w.shares |= 1 << share
+		own = append(own, e.cores[share])
 	}
+	core.ShareScratch(own)
 	w.executed = func(x *core.Executed) { e.give(x) }
 	w.sends.e = e
 	w.calls.open = map[uint64]openCall{}

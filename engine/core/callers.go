@@ -35,6 +35,7 @@ const (
 // progress is what becomes of a Call until it is answered. It is a part of the Call, because one
 // object is cheaper than several.
 type progress struct {
+	token   hashed
 	came    Time
 	sentTo  string // the member that has it now; "" while it waits to be routed
 	sentInc uint64

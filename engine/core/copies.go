@@ -1,6 +1,10 @@
 package core
 
-import "cmp"
+import (
+	"cmp"
+
+	"chainmail/ring"
+)
 
 // markType is the actor type of this package's own records in a store. Each share has its own, see
 // MarkOf.
@@ -39,8 +43,10 @@ type slotAt struct {
 	at Time
 }
 
-func (c *copies) slot(k Key) *slot {
-	tok := tokenOf(k)
+func (c *copies) slot(k Key) *slot { return c.slotOf(tokenOf(k), k) }
+
+// slotOf returns the slot of a key with this token. It makes one if there is none.
+func (c *copies) slotOf(tok ring.Token, k Key) *slot {
 	if s := c.slots.at(tok, k); s != nil {
 		return s
 	}

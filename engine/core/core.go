@@ -70,7 +70,10 @@ func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 	}
 	c.now = max(c.now, now)
 	c.given, c.saves = len(out), nil
-	c.out = append(out, c.out...)
+	if len(c.out) > 0 { // see keepPersists
+		out = append(out, c.out...)
+	}
+	c.out = out
 	switch in := in.(type) {
 	case *Recv:
 		c.take(&in.Msg)
@@ -104,8 +107,12 @@ func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 		c.cfg.Limits = in.Limits.WithDefaults()
 	}
 	c.takeOwn()
-	c.fireTimers()
-	c.receiveParked()
+	if c.timers.due(c.now) {
+		c.fireTimers()
+	}
+	if c.parked.ready.len() > 0 {
+		c.receiveParked()
+	}
 	if tick, ok := in.(*Tick); ok {
 		c.owner.trust.tell(distrustStep)
 		c.owner.hot.turn(c.now)
@@ -131,22 +138,22 @@ func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 // takeOwn handles the messages of this member to itself, and those that follow from them. Then it
 // sends the rounds to the others.
 func (c *Core) takeOwn() {
+	if len(c.own)+len(c.owner.unsent) == 0 {
+		return
+	}
 	for i := 0; i < len(c.own); i++ {
 		c.receive(&c.own[i])
 	}
-	Free(c.own)
+	c.scratch.bodies.takeBack(c.own)
 	c.own = c.own[:0]
 	c.owner.sendRounds()
 }
-
-// spareMost is the largest number of Sends that are kept for later steps.
-const spareMost = 1024
 
 // Reuse takes back a Send that was carried out, to use its memory in later steps. Nobody else may
 // use it any more. Calling Reuse is optional.
 func (c *Core) Reuse(x *Send) {
 	x.Msg.Body, x.Msg.Sent = nil, 0 // send sets the other fields
-	c.sends.keep(x, c.each(spareMost))
+	c.scratch.sends.keep(x, c.scratch.most)
 }
 
 // learn takes a placement from the local log. If this member leads the log, it also sends an urgent

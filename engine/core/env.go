@@ -15,12 +15,12 @@ type env struct {
 	run     uint64 // number of this run of the member; no other run has it
 	now     Time
 	out     []Effect
-	given   int          // number of effects at the start of out that belong to earlier steps
-	saves   *Persist     // takes the further records of this step; nil: the next record needs a new Persist
-	sends   spares[Send] // see Core.Reuse
-	ops     uint64       // last operation number; activations and requests take theirs from it too
-	number  uint64       // last epoch number
-	own     []Message    // messages of this member to itself, which this step will take
+	given   int      // number of effects at the start of out that belong to earlier steps
+	saves   *Persist // takes the further records of this step; nil: the next record needs a new Persist
+	scratch *scratch
+	ops     uint64    // last operation number; activations and requests take theirs from it too
+	number  uint64    // last epoch number
+	own     []Message // messages of this member to itself, which this step will take
 	timers  wheel
 	drained bool     // the sweep starts no more activations here
 	corrupt *Corrupt // not nil: this Core has ended
@@ -32,6 +32,7 @@ type env struct {
 func newEnv(cfg Config, now Time, p portion) *env {
 	e := &env{cfg: cfg, portion: p, now: now, run: runOf(cfg)}
 	e.ops = firstOp(e.run) + uint64(p.share)
+	e.scratch = &scratch{most: p.each(sparesMost)}
 	e.timers.init(now)
 	return e
 }

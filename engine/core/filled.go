@@ -12,9 +12,9 @@ func (r *receiver) complete() bool {
 func (r *receiver) filledKey(s *slot) bool {
 	p := r.place(s)
 	switch {
-	case slices.Contains(p.s, r.cfg.Self):
+	case p.inBase:
 		return !r.placement.self.Refilling || r.covered(&r.refill, s)
-	case slices.Contains(p.sn, r.cfg.Self):
+	case p.counts:
 		return r.step.mode == PullSwitch && r.covered(&r.step, s)
 	}
 	return false

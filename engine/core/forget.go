@@ -112,7 +112,7 @@ func (f *forgetter) mayForget(s *slot) bool {
 		return false
 	}
 	p := f.place(s)
-	return slices.Contains(p.s, f.cfg.Self) && !slices.ContainsFunc(p.s, func(id string) bool { return !f.mayAnswer(id) })
+	return p.inBase && !slices.ContainsFunc(p.s, func(id string) bool { return !f.mayAnswer(id) })
 }
 
 func (f *forgetter) ask(due []*slot) {

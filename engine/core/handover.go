@@ -261,7 +261,7 @@ func (h *handover) answered(m *Message, b *Offered) {
 		s.offer.reason = m.From + " (" + a.Code.String() + ")"
 		switch a.Code {
 		case CodeOK:
-			if s.offer.repair && s.stamp.Less(a.Stamp) && h.counts(h.place(s)) { // this copy is behind
+			if s.offer.repair && s.stamp.Less(a.Stamp) && h.place(s).counts { // this copy is behind
 				h.touchOwner(s)
 				continue
 			}

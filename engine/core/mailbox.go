@@ -200,7 +200,7 @@ func (o *owner) execute(a *activation, h *held) {
 	a.executing = h
 	o.running.add(a.id, a)
 	a.execSeq++
-	e := o.spareExecutes.take() // set field by field, because a literal would be built elsewhere and copied
+	e := o.scratch.executes.take() // set field by field, because a literal would be built elsewhere and copied
 	e.Activation, e.Seq, e.First = a.id, a.execSeq, !a.loaded
 	e.Request = *h.Request
 	e.State, e.Stamp, e.Next = a.pages, a.stamp, a.next()
@@ -238,7 +238,7 @@ func (o *owner) executed(in *Executed) {
 			a.since = e.Now
 		}
 		a.advance()
-		a.batch.change(a, in.Changes, o.configOf(a.slot.id.Type).Active && !in.Stop)
+		o.change(a, in.Changes, o.configOf(a.slot.id.Type).Active && !in.Stop)
 		o.resume(a)
 	}
 	if r.Stamp = in.Stamp; r.Stamp.IsZero() {
@@ -260,12 +260,9 @@ func (o *owner) executed(in *Executed) {
 	o.pump(a)
 }
 
-// executesKept is how many Executes a member keeps to use them again.
-const executesKept = 1024
-
 func (o *owner) reuseExecute(e *Execute) {
 	*e = Execute{}
-	o.spareExecutes.keep(e, o.each(executesKept))
+	o.scratch.executes.keep(e, o.scratch.most)
 }
 
 // expireHeld answers the messages of a slow activation whose time is up. Some have not run. Some

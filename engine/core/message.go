@@ -114,7 +114,9 @@ type Accept struct {
 	Removed []string // names of removed pages
 	Ahead   []Answer // see owner.ahead
 
-	room []Page // see Room
+	room  []Page // see EmptyPages
+	token hashed
+	next  *Accept // see Bodies
 }
 
 // Accepted answers an Accept with CodeOK, CodeRefused, CodeForgotten, CodeNeedFull, CodeReceiving,
@@ -125,6 +127,8 @@ type Accepted struct {
 	Code     Code
 	Promised Epoch
 	Ahead    bool // the callers have got the answers sent ahead
+
+	next *Accepted // see Bodies
 }
 
 // Confirm asks replicas whether an epoch still holds: they must not have promised a higher one.
@@ -137,13 +141,7 @@ type Confirm struct {
 
 // Confirmed answers a Confirm with CodeOK, CodeRefused, CodeForgotten, CodeReceiving, CodeMoved or
 // CodeStale.
-type Confirmed struct {
-	Op       uint64
-	Key      Key
-	Code     Code
-	Promised Epoch
-	Ahead    bool // the callers have got the answers sent ahead
-}
+type Confirmed Accepted
 
 // PullMode is the purpose of a Pull.
 type PullMode uint8

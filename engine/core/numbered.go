@@ -16,10 +16,14 @@ type numbered[T any] struct {
 	far   map[uint64]*T // those whose place was taken
 }
 
-const nearBits = 6
+const nearBits = 7
 
-// nearPlace spreads equally spaced numbers evenly.
-func nearPlace(number uint64) uint64 { return number * 0x9e3779b97f4a7c15 >> (64 - nearBits) }
+// nearPlace gives different places to consecutive numbers. The operations of a share are Shares
+// apart. They get neighbouring places, so that they use few lines of the processor's cache.
+func nearPlace(number uint64) uint64 {
+	const places = 1 << nearBits
+	return (number/Shares + number%Shares*(places/Shares)) % places
+}
 
 func (m *numbered[T]) len() int { return m.taken + len(m.far) }
 

@@ -24,9 +24,7 @@ type owner struct {
 	guests  guests
 	hot     hot
 
-	nothing       work         // of activations that have nothing to do; it stays empty
-	spareWorks    spares[work] // see rest
-	spareExecutes spares[Execute]
+	nothing work // of activations that have nothing to do; it stays empty
 
 	held, heldBytes int // messages that wait in mailboxes, and the bytes of their bodies
 	waiting         int // those of them that wait for a change

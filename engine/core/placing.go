@@ -87,6 +87,8 @@ type placed struct {
 	coming []string // replica set on Next, in any stage
 	up     []string // members of s that are neither down nor refilling
 	owner  string   // the fittest member of up that can run the key's type, "" if there is none; see ownerBy
+	inBase bool     // this member is in s
+	counts bool     // it is in s or sn; if it is only in a set of a later ring, the owner sends it nothing
 	stays  bool     // this member is in a replica set on Base, Next or Target
 	fence  uint64   // the last version at which s, sn or an incarnation in them changed
 	gen    uint64   // value of cluster.gen for which it holds
@@ -112,11 +114,18 @@ func (c *cluster) shared(p placed) *placed {
 	recent := &c.recent[mix(h)%recentPlaces]
 	if *recent == nil || !p.sameSets(*recent) {
 		q := p
-		q.up = c.placement.up(q.s)
-		q.owner, _ = c.ownerBy(&c.links, &q, "")
+		c.derive(&q, "")
 		*recent = &q
 	}
 	return *recent
+}
+
+// derive sets the fields of a place that follow from its replica sets.
+func (c *cluster) derive(p *placed, typ string) {
+	p.inBase = slices.Contains(p.s, c.cfg.Self)
+	p.counts = p.inBase || slices.Contains(p.sn, c.cfg.Self)
+	p.up = c.placement.up(p.s)
+	p.owner, _ = c.ownerBy(&c.links, p, typ)
 }
 
 // listRings sets rings. Most placements have the same ones as the placement before.
@@ -209,7 +218,7 @@ func (c *cluster) send(to string, b Body) {
 		c.own = append(c.own, Message{})
 		m = &c.own[len(c.own)-1]
 	} else {
-		x := c.sends.take()
+		x := c.scratch.sends.take()
 		c.emit(x)
 		m = &x.Msg
 	}
@@ -322,8 +331,7 @@ func (c *cluster) pinnedTo(id, typ string) *placed {
 	}
 	p.sn, p.coming = p.s, p.s
 	p.stays = len(p.s) > 0 && id == c.cfg.Self
-	p.up = v.up(p.s)
-	p.owner, _ = c.ownerBy(&c.links, p, typ)
+	c.derive(p, typ)
 	for i := len(c.hist) - 1; i > 0; i-- {
 		x, _ := c.hist[i].Member(id)
 		if y, _ := c.hist[i-1].Member(id); x.Incarnation != y.Incarnation || c.hist[i].jump {

@@ -129,7 +129,7 @@ func (c *Core) Explain(k Key) Explanation {
 		}
 	case !e.Filled && slices.Contains(union(p.s, p.sn), c.cfg.Self):
 		f := &c.receiver.step
-		if slices.Contains(p.s, c.cfg.Self) {
+		if p.inBase {
 			f = &c.receiver.refill
 		}
 		e.Why = "not filled here"

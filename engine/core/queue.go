@@ -18,7 +18,7 @@ func (q *queue[T]) len() int { return q.n }
 func (q *queue[T]) push(x T) {
 	last := len(q.blocks) - 1
 	if last < 0 || len(q.blocks[last]) == queueBlock {
-		q.blocks = append(q.blocks, nil)
+		q.blocks = append(q.blocks, make([]T, 0, min(q.n, queueBlock)))
 		last++
 	}
 	q.blocks[last] = append(q.blocks[last], x)

@@ -20,13 +20,6 @@ func (c *cluster) quorum(p *placed, need func(int) int, ok func(id string) bool)
 	return c.placement.Stage != Switch || count(p.sn) >= need(len(p.sn))
 }
 
-// counts reports whether this member is in a replica set whose quorums count for a key. A member
-// that is only in a set of a later ring keeps its copy for that ring, and the owner sends it
-// nothing.
-func (c *cluster) counts(p *placed) bool {
-	return slices.Contains(p.s, c.cfg.Self) || slices.Contains(p.sn, c.cfg.Self)
-}
-
 // mayAnswer reports whether a member is up and has its memory, according to the placement.
 func (c *cluster) mayAnswer(id string) bool {
 	m, ok := c.placement.Member(id)

@@ -126,7 +126,7 @@ func (r *receiver) discardGained(f *session) bool {
 		seen += r.glance()
 		f.cleared = x.token
 		if p := r.placeOf(x); p != last {
-			last, gains = p, !slices.Contains(p.s, r.cfg.Self) && slices.Contains(p.coming, r.cfg.Self)
+			last, gains = p, !p.inBase && slices.Contains(p.coming, r.cfg.Self)
 		}
 		if gains {
 			if seen += passedShare; x.hasCopy() {
@@ -337,7 +337,7 @@ func (r *receiver) asks(serial uint64) bool {
 func (r *receiver) fillOne(s *slot) {
 	f := &r.refill
 	p := r.place(s)
-	if !slices.Contains(p.s, r.cfg.Self) {
+	if !p.inBase {
 		f = &r.step
 	}
 	if !f.on || f.mode == PullCopy || f.clearing || f.survey.fresh {

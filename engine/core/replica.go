@@ -17,7 +17,7 @@ func (r *replica) admit(m *Message, s *slot) Code {
 		r.pushPlacement(m.From)
 		return CodeStale
 	}
-	if !r.counts(p) {
+	if !p.counts {
 		return CodeMoved
 	}
 	if !r.receiver.filledKey(s) {
@@ -54,7 +54,7 @@ func (r *replica) prepare(m *Message, b *Prepare) {
 
 // accept applies a commit. It reports whether the answers that came with it may be passed on.
 func (r *replica) accept(m *Message, b *Accept) bool {
-	s := r.slot(b.Key)
+	s := r.slotOf(b.token.of(&b.Key), b.Key)
 	ans := Accepted{Op: b.Op, Code: r.admit(m, s)}
 	switch {
 	case ans.Code == CodeOK && !SoundPages(b.Pages):
@@ -74,7 +74,7 @@ func (r *replica) accept(m *Message, b *Accept) bool {
 	if m.From == r.cfg.Self && !r.cfg.waits() {
 		r.owner.roundAnswer(m.From, &ans)
 	} else {
-		sent := NewAccepted()
+		sent := r.scratch.bodies.Accepted()
 		*sent = ans
 		r.send(m.From, sent)
 	}

@@ -6,24 +6,46 @@ import (
 	"sync"
 )
 
-// Accepts and Accepteds make up most of the traffic, so their memory is used again. Each one belongs
-// to a single message, and so does its list of answers.
+// Bodies has empty Accepts and Accepteds. They make up most of the traffic, so their memory is used
+// again. Each one belongs to a single message, and so does its list of answers. The zero value is
+// ready to use.
+type Bodies struct {
+	accepts   *Accept
+	accepteds *Accepted
+}
+
+// Each element of these pools is a list with the bodies of a whole frame. Using a pool for each
+// message would take as long as encoding it.
 var (
 	accepts   = sync.Pool{New: func() any { return new(Accept) }}
 	accepteds = sync.Pool{New: func() any { return new(Accepted) }}
 )
 
-// NewAccept returns an empty Accept. Its list of answers may have room.
-func NewAccept() *Accept { return accepts.Get().(*Accept) }
+// Accept returns an empty Accept. Its list of answers may have room.
+func (x *Bodies) Accept() *Accept {
+	a := x.accepts
+	if a == nil {
+		a = accepts.Get().(*Accept)
+	}
+	x.accepts, a.next = a.next, nil
+	return a
+}
+
+// Accepted returns an empty Accepted.
+func (x *Bodies) Accepted() *Accepted {
+	a := x.accepteds
+	if a == nil {
+		a = accepteds.Get().(*Accepted)
+	}
+	x.accepteds, a.next = a.next, nil
+	return a
+}
 
 // EmptyPages returns n empty pages. They belong to the message, and Free takes them back.
 func (a *Accept) EmptyPages(n int) []Page {
 	a.room = slices.Grow(a.room[:0], n)[:n]
 	return a.room
 }
-
-// NewAccepted returns an empty Accepted.
-func NewAccepted() *Accepted { return accepteds.Get().(*Accepted) }
 
 // Room is memory for copies, their pages and the data of small pages.
 type Room struct {
@@ -66,16 +88,27 @@ func (a *Accept) clone() *Accept {
 // Accepteds and Pulleds any more. Whoever has the data of an Accept's pages may keep it.
 // Calling Free is optional.
 func Free(ms []Message) {
+	var free Bodies
+	free.takeBack(ms)
+	if free.accepts != nil {
+		accepts.Put(free.accepts)
+	}
+	if free.accepteds != nil {
+		accepteds.Put(free.accepteds)
+	}
+}
+
+func (x *Bodies) takeBack(ms []Message) {
 	for i := range ms {
 		switch b := ms[i].Body.(type) {
 		case *Accept:
 			ahead, room := emptied(b.Ahead), emptied(b.room)
 			*b = Accept{}
-			b.Ahead, b.room = ahead, room
-			accepts.Put(b)
+			b.Ahead, b.room, b.next = ahead, room, x.accepts
+			x.accepts = b
 		case *Accepted:
-			*b = Accepted{}
-			accepteds.Put(b)
+			*b = Accepted{next: x.accepteds}
+			x.accepteds = b
 		case *Pulled:
 			if r := b.room; r != nil {
 				clear(b.Entries)

@@ -9,7 +9,6 @@ import (
 // confirmation if nothing in it changed the state. The answers are in the order of execution.
 type batch struct {
 	answers []pendingAnswer
-	puts    []Page   // changed, and not in the state yet; see merge
 	changed []string // names of the pages that were changed or removed
 	writes  bool     // a message has changed the state, even if no page is left of it
 	bytes   int
@@ -50,77 +49,79 @@ func (b *batch) hasCallerAt(id string) bool {
 func (b *batch) add(x pendingAnswer) { b.answers = append(b.answers, x) }
 
 const (
-	// The memory of a batch is used again, unless it has room for more answers, names or pages than
-	// this. A message may change thousands of pages.
+	// The memory of a batch is used again, unless it has room for more answers or names than this.
+	// A message may change thousands of pages.
 	spareAnswers = 8
 	spareNames   = 32
-	sparePages   = 8
 )
 
 // reset empties a batch whose answers were sent. It keeps the memory for the next batch, unless it
 // is much.
 func (b *batch) reset() {
-	if cap(b.answers) > spareAnswers || cap(b.changed) > spareNames || cap(b.puts) > sparePages {
+	if cap(b.answers) > spareAnswers || cap(b.changed) > spareNames {
 		*b = batch{}
 		return
 	}
 	clear(b.answers)
 	clear(b.changed)
-	*b = batch{answers: b.answers[:0], changed: b.changed[:0], puts: b.puts[:0]}
+	*b = batch{answers: b.answers[:0], changed: b.changed[:0]}
 }
 
 // change applies a handler's changes to the speculative state. The caller has already advanced
 // a.stamp to the stamp of this write.
-func (b *batch) change(a *activation, changes []Change, marked bool) {
-	b.writes = true
+func (o *owner) change(a *activation, changes []Change, marked bool) {
+	a.batch.writes = true
 	for _, ch := range changes {
 		switch {
 		case !ch.Delete:
-			b.put(a, ch.Name, ch.Data)
+			o.stage(a, ch.Name, ch.Data)
 		case ch.Name == "":
-			b.merge(a)
+			o.merge(a)
 			var names []string
 			for p := range a.pages.Each() {
 				if !Beside(p.Name) {
 					names = append(names, p.Name)
 				}
 			}
-			b.remove(a, names...)
+			a.batch.remove(a, names...)
 		default:
-			b.merge(a)
-			b.remove(a, ch.Name)
+			o.merge(a)
+			a.batch.remove(a, ch.Name)
 		}
 	}
-	b.merge(a)
+	o.merge(a)
 	if marked && a.size > 0 {
 		if _, ok := a.pages.Get(ActivePage); !ok {
-			b.put(a, ActivePage, nil)
-			b.merge(a)
+			o.stage(a, ActivePage, nil)
+			o.merge(a)
 		}
 	}
 }
 
-// merge puts the pages of put into the state. It takes all of them together, because the list of
+// merge puts the staged pages into the state. It takes all of them together, because the list of
 // pages is copied each time.
-func (b *batch) merge(a *activation) {
-	slices.SortStableFunc(b.puts, func(x, y Page) int { return strings.Compare(x.Name, y.Name) })
-	last := b.puts[:0] // of each name
-	for i, p := range b.puts {
-		if i+1 == len(b.puts) || b.puts[i+1].Name != p.Name {
-			last = append(last, p)
+func (o *owner) merge(a *activation) {
+	puts := o.scratch.staged
+	slices.SortStableFunc(puts, func(x, y Page) int { return strings.Compare(x.Name, y.Name) })
+	last := puts[:0] // of each name
+	for i := range puts {
+		if i+1 == len(puts) || puts[i+1].Name != puts[i].Name {
+			last = append(last, puts[i])
 		}
 	}
 	if len(last) > 0 {
 		a.pages = a.pages.merge(last, nil)
 	}
-	clear(b.puts)
-	b.puts = b.puts[:0]
+	clear(puts)
+	if o.scratch.staged = puts[:0]; cap(puts) > blockMost {
+		o.scratch.staged = nil
+	}
 }
 
-func (b *batch) put(a *activation, name string, data []byte) {
-	b.puts = append(b.puts, Page{Name: name, Stamp: a.stamp, Sum: PageSum(name, data), Data: data})
-	b.changed = append(b.changed, name)
-	b.bytes += len(name) + len(data)
+func (o *owner) stage(a *activation, name string, data []byte) {
+	o.scratch.staged = append(o.scratch.staged, Page{Name: name, Stamp: a.stamp, Sum: PageSum(name, data), Data: data})
+	a.batch.changed = append(a.batch.changed, name)
+	a.batch.bytes += len(name) + len(data)
 }
 
 func (b *batch) remove(a *activation, names ...string) {
@@ -196,8 +197,7 @@ func (r *round) listChanges(state Pages) {
 // sendRound sends the round to the members of both replica sets that have not agreed to it. This
 // member comes first. The others follow at the end of the step, see sendRounds.
 func (o *owner) sendRound(a *activation) {
-	p := o.place(a.slot)
-	if (slices.Contains(p.s, o.cfg.Self) || slices.Contains(p.sn, o.cfg.Self)) && !a.agrees(o.cfg.Self) {
+	if o.place(a.slot).counts && !a.agrees(o.cfg.Self) {
 		o.sendRoundTo(a, o.cfg.Self)
 	}
 	o.unsent = append(o.unsent, a.op)
@@ -226,8 +226,9 @@ func (o *owner) sendRoundTo(a *activation, id string) {
 		o.send(id, &Confirm{Op: a.op, Key: a.slot.id, Epoch: a.epoch, Ahead: o.ahead(nil, a, id)})
 		return
 	}
-	m, r := NewAccept(), a.round
+	m, r := o.scratch.bodies.Accept(), a.round
 	m.Op, m.Key, m.Stamp, m.Prev = a.op, a.slot.id, r.stamp, a.committed
+	m.token = hashed(a.slot.token)
 	m.Full, m.Pages, m.Removed, m.Ahead = r.full, r.pages, r.removed, o.ahead(m.Ahead, a, id)
 	o.send(id, m)
 }
@@ -273,14 +274,15 @@ func (o *owner) roundAnswer(from string, b *Accepted) {
 		o.outlived(a, from)
 		return
 	}
-	if b.Code == CodeOK && !a.agrees(from) {
+	known := a.agrees(from)
+	if b.Code == CodeOK && !known {
 		o.agreedSpan(a, from)
 	}
 	if a.round == nil {
 		o.agreed(a, from, b.Code)
 		return
 	}
-	if a.agrees(from) {
+	if known {
 		return
 	}
 	a.answered(replicaAnswer{from: from, code: b.Code, ahead: b.Ahead})

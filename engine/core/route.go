@@ -42,7 +42,7 @@ func (r *router) route(p *Call) {
 		r.callers.wait(p, "this member is not registered in the placement")
 		return
 	}
-	s := r.slots.find(p.Key)
+	s := r.slots.at(p.token.of(&p.Key), p.Key)
 	if s == nil {
 		s = r.slot(p.Key)
 		defer r.slots.release(s)

@@ -37,7 +37,7 @@ func Takers(in Input, shares int) uint64 {
 		}
 		return s
 	case *Call:
-		return 1 << ShareOf(in.Key, shares)
+		return 1 << shareOf(in.token.of(&in.Key), shares)
 	case *Executed:
 		return 1 << (in.Activation & uint64(shares-1))
 	case *Behind:

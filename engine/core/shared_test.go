@@ -165,12 +165,12 @@ func TestSpareBatches(t *testing.T) {
 	}
 }
 
-// TestSpareWorks checks that all shares of a member together keep no more than spareWorks after
+// TestSpareWorks checks that all shares of a member together keep no more than sparesMost after
 // many keys were busy.
 func TestSpareWorks(t *testing.T) {
 	kept := 0
 	for _, c := range NewShares(Config{Self: "a"}, Shares, 0, nil) {
-		busy := make([]activation, 2*spareWorks/Shares)
+		busy := make([]activation, 2*sparesMost/Shares)
 		for i := range busy {
 			busy[i] = activation{state: active, work: &c.owner.nothing}
 			c.owner.begin(&busy[i])
@@ -178,10 +178,10 @@ func TestSpareWorks(t *testing.T) {
 		for i := range busy {
 			c.owner.rest(&busy[i])
 		}
-		kept += len(c.owner.spareWorks)
+		kept += len(c.scratch.works)
 	}
-	if kept != spareWorks {
-		t.Errorf("a member keeps %d works, want %d", kept, spareWorks)
+	if kept != sparesMost {
+		t.Errorf("a member keeps %d works, want %d", kept, sparesMost)
 	}
 }
 
@@ -198,8 +198,8 @@ func TestChangesInOrder(t *testing.T) {
 		{[]Change{{Name: "old", Delete: true}, put("old", "1")}, "old=1 "},
 		{[]Change{put("b", "1"), {Delete: true}, put("a", "1")}, "a=1 "},
 	} {
-		a, b, got := &activation{pages: NewPages([]Page{{Name: "old", Data: []byte("0")}})}, batch{}, ""
-		b.change(a, x.changes, false)
+		a, got := &activation{pages: NewPages([]Page{{Name: "old", Data: []byte("0")}}), work: &work{}}, ""
+		New(Config{}, 0, nil).owner.change(a, x.changes, false)
 		for p := range a.pages.Each() {
 			got += p.Name + "=" + string(p.Data) + " "
 		}

@@ -1,5 +1,29 @@
 package core
 
+// scratch is memory that one step leaves to later ones. Several Cores may have the same scratch.
+type scratch struct {
+	sends    spares[Send] // see Core.Reuse
+	works    spares[work] // see owner.rest
+	executes spares[Execute]
+	most     int // of each of these lists
+	bodies   Bodies
+	staged   []Page // see owner.merge
+}
+
+// sparesMost is how many things of each kind a member keeps. That saves allocations while many keys
+// are written.
+const sparesMost = 1024
+
+// ShareScratch lets Cores use the same spare memory, so that more of it stays in the processor's
+// cache. Afterwards only one of them may be used at a time. Calling ShareScratch is optional.
+func ShareScratch(cores []*Core) {
+	common := &scratch{}
+	for _, c := range cores {
+		common.most += c.scratch.most
+		c.scratch = common
+	}
+}
+
 // spares keeps things that are not used any more, to use their memory again. The last one comes
 // back first, because the processor's cache is most likely to have it. The zero value is empty.
 type spares[T any] []*T

@@ -109,6 +109,16 @@ func (t *table) changedAfter(seq uint64, out, xs []keyed) []keyed {
 
 func tokenOf(k Key) ring.Token { return ring.KeyToken(ring.HashV1, k.Type, k.Name) }
 
+// hashed keeps the token of a message's key, which several steps need. 0: it is not computed yet.
+type hashed ring.Token
+
+func (h *hashed) of(k *Key) ring.Token {
+	if *h == 0 {
+		*h = hashed(tokenOf(*k))
+	}
+	return ring.Token(*h)
+}
+
 func (t *table) find(k Key) *slot { return t.at(tokenOf(k), k) }
 
 func (t *table) lookupOf(tok ring.Token) *lookup { return &t.buckets[t.bucketOf(tok)].all }

@@ -59,10 +59,13 @@ func (w *wheel) queueAt(slot uint64) *queue[timer] {
 	return q
 }
 
+// due reports whether a slot has begun that has not fired.
+func (w *wheel) due(now Time) bool { return w.done < int64(now)>>tickShift }
+
 // run fires the timers that are due until their total cost reaches most. The next call fires the
 // others. fire returns the cost of a timer.
 func (w *wheel) run(now Time, most int, fire func(timer) int) {
-	for end := int64(now) >> tickShift; w.done < end && most > 0; {
+	for w.due(now) && most > 0 {
 		w.done++
 		q := w.slots.get(uint64(w.done))
 		for q != nil && q.len() > 0 && most > 0 {
@@ -103,7 +106,7 @@ func (c *Core) fireTimers() {
 // The caller should let other inputs go first, and then step the Core with Again.
 func (c *Core) Overdue() bool {
 	r := c.receiver
-	return c.corrupt == nil && (c.timers.done < int64(c.now)>>tickShift || r.hasTurn(&r.step) || r.hasTurn(&r.refill))
+	return c.corrupt == nil && (c.timers.due(c.now) || r.hasTurn(&r.step) || r.hasTurn(&r.refill))
 }
 
 func (c *Core) fire(t timer) {

@@ -23,7 +23,7 @@ type shareOp struct {
 func (w *Warmer) Add(in Input) bool {
 	switch in := in.(type) {
 	case *Call:
-		w.tokens = append(w.tokens, tokenOf(in.Key))
+		w.tokens = append(w.tokens, in.token.of(&in.Key))
 	case *Group:
 		for i := range in.Msgs {
 			var tok ring.Token
@@ -31,7 +31,7 @@ func (w *Warmer) Add(in Input) bool {
 			case *Ask:
 				tok = tokenOf(b.Key)
 			case *Accept:
-				tok = tokenOf(b.Key)
+				tok = b.token.of(&b.Key)
 			case *Confirm:
 				tok = tokenOf(b.Key)
 			case *Accepted:

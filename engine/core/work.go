@@ -25,16 +25,12 @@ type work struct {
 	wholes    map[string]uint64 // by replica, the last operation in which it was sent the whole state
 }
 
-// spareWorks is how many works a member keeps to use them again. That saves allocations while many
-// keys are written.
-const spareWorks = 1024
-
 // begin must be called before an activation does anything. It sets activation.work.
 func (o *owner) begin(a *activation) {
 	if a.work != &o.nothing {
 		return
 	}
-	a.work = o.spareWorks.take()
+	a.work = o.scratch.works.take()
 	a.mailbox = a.first[:0]
 	a.committed = a.stamp
 }
@@ -53,5 +49,5 @@ func (o *owner) rest(a *activation) {
 	answers, used, unused, withheld := w.answers[:0], w.sent.batch, w.batch, w.withheld
 	*w = work{}
 	w.answers, w.batch, w.sent.batch, w.withheld = answers, used, unused, withheld
-	o.spareWorks.keep(w, o.each(spareWorks))
+	o.scratch.works.keep(w, o.scratch.most)
 }

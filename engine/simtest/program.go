@@ -35,7 +35,9 @@ func (h *host) build() newShares {
 		return older.build
 	}
 	return func(cfg core.Config, shares int, now core.Time, saved *core.Saved) (all []program) {
-		for _, c := range core.NewShares(cfg, shares, now, saved) {
+		cores := core.NewShares(cfg, shares, now, saved)
+		core.ShareScratch(cores)
+		for _, c := range cores {
 			all = append(all, c)
 		}
 		return all

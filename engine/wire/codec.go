@@ -55,9 +55,7 @@ func Append(dst []byte, ms []core.Message, now core.Time) []byte {
 	c.head(&ms[0])
 	c.size(len(ms), messageLeast)
 	for i := range ms {
-		k := uint8(ms[i].Body.Kind())
-		c.u8(&k)
-		c.u8(&ms[i].Share)
+		c.b = append(c.b, uint8(ms[i].Body.Kind()), ms[i].Share)
 		c.body(ms[i].Body)
 	}
 	return c.b
@@ -135,8 +133,6 @@ var bodies = [...]func() core.Body{
 	core.KindAnswer:           func() core.Body { return new(core.Answer) },
 	core.KindPrepare:          func() core.Body { return new(core.Prepare) },
 	core.KindPromise:          func() core.Body { return new(core.Promise) },
-	core.KindAccept:           func() core.Body { return core.NewAccept() },
-	core.KindAccepted:         func() core.Body { return core.NewAccepted() },
 	core.KindConfirm:          func() core.Body { return new(core.Confirm) },
 	core.KindConfirmed:        func() core.Body { return new(core.Confirmed) },
 	core.KindPull:             func() core.Body { return new(core.Pull) },
@@ -157,15 +153,16 @@ var bodies = [...]func() core.Body{
 // newBody returns a body to decode into, or nil if the kind is unknown. left is how many messages
 // of the frame are still to come, this one included.
 func (c *coder) newBody(k core.Kind, left int) core.Body {
-	if c.several {
-		switch k {
-		case core.KindAsk:
-			return next(&c.asks, left)
-		case core.KindAnswer:
-			return next(&c.answers, left)
-		}
-	}
-	if int(k) >= len(bodies) || bodies[k] == nil {
+	switch {
+	case k == core.KindAccept:
+		return c.spare.Accept()
+	case k == core.KindAccepted:
+		return c.spare.Accepted()
+	case k == core.KindAsk && c.several:
+		return next(&c.asks, left)
+	case k == core.KindAnswer && c.several:
+		return next(&c.answers, left)
+	case int(k) >= len(bodies) || bodies[k] == nil:
 		return nil
 	}
 	return bodies[k]()
@@ -217,14 +214,7 @@ func (c *coder) body(b core.Body) {
 		c.stamp(&b.Stamp)
 		c.pages(&b.Pages, &b.Stamp, nil)
 	case *core.Accept:
-		c.u64(&b.Op)
-		c.key(&b.Key)
-		c.stamp(&b.Stamp)
-		c.stamp(&b.Prev)
-		c.flag(&b.Full)
-		c.commitPages(b)
-		c.names(&b.Removed)
-		c.ahead(&b.Ahead)
+		c.accept(b)
 	case *core.Accepted:
 		c.agreement(b)
 	case *core.Confirm:
@@ -275,32 +265,6 @@ func (c *coder) ask(b *core.Ask) {
 	c.str(&b.Metadata, core.MostMetadata)
 	c.flag(&b.Pass)
 	c.deadline(&b.Deadline)
-}
-
-func (c *coder) agreement(b *core.Accepted) {
-	c.u64(&b.Op)
-	c.key(&b.Key)
-	c.code(&b.Code)
-	c.epoch(&b.Promised)
-	c.flag(&b.Ahead)
-}
-
-// answerLeast is the fewest bytes that an answer takes.
-const answerLeast = 20
-
-func (c *coder) ahead(answers *[]core.Answer) {
-	n := c.size(len(*answers), answerLeast)
-	if c.dec && n > 0 {
-		*answers = room(*answers, n)
-	}
-	for i := 0; i < n && c.err == nil; i++ {
-		c.answer(&(*answers)[i])
-	}
-}
-
-func (c *coder) answer(a *core.Answer) {
-	c.u64(&a.ID)
-	c.result(&a.Result)
 }
 
 func (c *coder) bulk(b core.Body) {
@@ -371,17 +335,6 @@ func (c *coder) mode(m *core.PullMode) {
 	if c.dec {
 		*m = core.PullMode(x)
 	}
-}
-
-func (c *coder) result(r *core.Result) {
-	c.code(&r.Code)
-	c.u16(&r.AppCode)
-	c.text(&r.Text)
-	c.bytes(&r.Body)
-	c.stamp(&r.Stamp)
-	c.word(&r.Owner)
-	c.uv(&r.Version)
-	c.flag(&r.Left)
 }
 
 // maxSet is the largest number of members of a placement, and maxCount the largest value of its

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"hash/maphash"
 	"math"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -33,7 +34,7 @@ const (
 // field function may store through its pointer only while decoding. What it decodes into must be zero.
 //
 // The parts of every write also have a function for each direction, named append... and read....
-// These need fewer calls, and do not wait for the memory that they decode into.
+// These need fewer calls, and do not wait for the memory that they decode into. See write.go.
 type coder struct {
 	b     []byte // the output so far, or the whole input
 	pos   int    // decoding: the next byte
@@ -41,6 +42,8 @@ type coder struct {
 	err   error
 	now   core.Time
 	words []string // the words of the frame so far
+	// guesses has the likely position of a word in words, by a hash of the word.
+	guesses [32]uint8
 	// cluster is the version of the sender's cluster. Fields that later versions have added are there
 	// only if it is high enough, as in: if c.cluster >= 2 { c.str(&b.New, maxName) }
 	cluster int
@@ -49,6 +52,7 @@ type coder struct {
 	// kept long after the rest of the frame, and must not keep it alive.
 	cut     bool
 	several bool // decoding: the frame has several messages
+	spare   core.Bodies
 	groups
 	pieces
 }
@@ -64,7 +68,7 @@ func newCoder(b []byte, dec bool, now core.Time) *coder {
 // free returns a coder to the pool. What it has decoded remains valid.
 func (c *coder) free() {
 	clear(c.words)
-	*c = coder{words: c.words[:0]}
+	*c = coder{words: c.words[:0], spare: c.spare}
 	coders.Put(c)
 }
 
@@ -91,12 +95,12 @@ func (c *coder) take(n int) []byte {
 }
 
 func (c *coder) readByte() uint8 {
-	if c.pos >= len(c.b) {
-		c.fail(ErrShort)
-		return 0
+	if i := c.pos; uint(i) < uint(len(c.b)) {
+		c.pos++
+		return c.b[i]
 	}
-	c.pos++
-	return c.b[c.pos-1]
+	c.fail(ErrShort)
+	return 0
 }
 
 func (c *coder) u8(v *uint8) {
@@ -107,20 +111,19 @@ func (c *coder) u8(v *uint8) {
 	}
 }
 
-func (c *coder) u16(v *uint16) {
-	if !c.dec {
-		c.b = binary.BigEndian.AppendUint16(c.b, *v)
-	} else if b := c.take(2); b != nil {
-		*v = binary.BigEndian.Uint16(b)
+func (c *coder) u64(v *uint64) {
+	if c.dec {
+		*v = c.readUint64()
+	} else {
+		c.b = binary.BigEndian.AppendUint64(c.b, *v)
 	}
 }
 
-func (c *coder) u64(v *uint64) {
-	if !c.dec {
-		c.b = binary.BigEndian.AppendUint64(c.b, *v)
-	} else if b := c.take(8); b != nil {
-		*v = binary.BigEndian.Uint64(b)
+func (c *coder) readUint64() uint64 {
+	if b := c.take(8); b != nil {
+		return binary.BigEndian.Uint64(b)
 	}
+	return 0
 }
 
 func (c *coder) uv(v *uint64) {
@@ -133,11 +136,11 @@ func (c *coder) uv(v *uint64) {
 
 // readNumber decodes a varint. It returns 0 after an error.
 func (c *coder) readNumber() uint64 {
-	b := c.b[c.pos:]
-	if len(b) > 0 && b[0] < 0x80 { // most numbers have one byte
+	if i := c.pos; uint(i) < uint(len(c.b)) && c.b[i] < 0x80 { // most numbers have one byte
 		c.pos++
-		return uint64(b[0])
+		return uint64(c.b[i])
 	}
+	b := c.b[c.pos:]
 	x, n := binary.Uvarint(b)
 	switch {
 	case n == 0:
@@ -167,17 +170,26 @@ func (c *coder) readBytes(most int) []byte {
 }
 
 func (c *coder) flag(v *bool) {
-	switch {
-	case c.dec:
-		x := c.readByte()
-		if *v = x == 1; x > 1 {
-			c.fail(ErrCorrupt)
-		}
-	case *v:
-		c.b = append(c.b, 1)
-	default:
-		c.b = append(c.b, 0)
+	if c.dec {
+		*v = c.readFlag()
+	} else {
+		c.b = appendFlag(c.b, *v)
 	}
+}
+
+func appendFlag(b []byte, set bool) []byte {
+	if set {
+		return append(b, 1)
+	}
+	return append(b, 0)
+}
+
+func (c *coder) readFlag() bool {
+	x := c.readByte()
+	if x > 1 {
+		c.fail(ErrCorrupt)
+	}
+	return x == 1
 }
 
 // num codes a number from 0 to most.
@@ -200,6 +212,10 @@ func (c *coder) size(have, least int) int {
 		c.b = binary.AppendUvarint(c.b, uint64(have))
 		return have
 	}
+	return c.readSize(least)
+}
+
+func (c *coder) readSize(least int) int {
 	x := c.readNumber()
 	if left := uint64(c.left()); x > left || x*uint64(least) > left { // the product alone could overflow
 		c.fail(ErrShort)
@@ -270,15 +286,6 @@ func (c *coder) readString(most int) string {
 	return string(b)
 }
 
-// text codes a string for people. If it is too long, it is cut when it is encoded.
-func (c *coder) text(v *string) {
-	if c.dec {
-		*v = c.readString(maxText)
-	} else {
-		c.b = fields.Append(c.b, (*v)[:min(len(*v), maxText)])
-	}
-}
-
 func (c *coder) word(v *string) {
 	if c.dec {
 		*v = c.readWord()
@@ -288,14 +295,24 @@ func (c *coder) word(v *string) {
 }
 
 func (c *coder) appendWord(b []byte, word string) []byte {
-	for i, w := range c.words {
-		if w == word {
-			return fields.AppendNumber(b, uint64(i))
-		}
+	hash := 0
+	if n := len(word); n > 0 {
+		hash = n + int(word[n-1]) // ids of members mostly differ at the end
 	}
-	b = fields.AppendNumber(b, uint64(len(c.words)))
-	c.words = append(c.words, word)
-	return fields.Append(b, word)
+	guess := &c.guesses[hash&(len(c.guesses)-1)]
+	if i := *guess; int(i) < len(c.words) && c.words[i] == word {
+		return append(b, i)
+	}
+	i := slices.Index(c.words, word)
+	if i < 0 {
+		i = len(c.words)
+		c.words = append(c.words, word)
+		return fields.Append(fields.AppendNumber(b, uint64(i)), word)
+	}
+	if i < 0x80 { // its number takes one byte
+		*guess = uint8(i)
+	}
+	return fields.AppendNumber(b, uint64(i))
 }
 
 func (c *coder) readWord() string {
@@ -334,11 +351,17 @@ func name(b []byte) string {
 
 func (c *coder) key(k *core.Key) {
 	if c.dec {
-		k.Type, k.Name = c.readWord(), c.readString(maxName)
+		c.readKey(k)
 	} else {
-		c.b = fields.Append(c.appendWord(c.b, k.Type), k.Name)
+		c.b = c.appendKey(c.b, k)
 	}
 }
+
+func (c *coder) appendKey(b []byte, k *core.Key) []byte {
+	return fields.Append(c.appendWord(b, k.Type), k.Name)
+}
+
+func (c *coder) readKey(k *core.Key) { k.Type, k.Name = c.readWord(), c.readString(maxName) }
 
 func (c *coder) epoch(e *core.Epoch) {
 	if c.dec {
@@ -358,8 +381,7 @@ func (c *coder) readEpoch(e *core.Epoch) {
 
 func (c *coder) stamp(s *core.Stamp) {
 	if c.dec {
-		c.readEpoch(&s.Epoch)
-		s.Seq = c.readNumber()
+		c.readStamp(s)
 	} else {
 		c.b = c.appendStamp(c.b, s)
 	}
@@ -369,12 +391,25 @@ func (c *coder) appendStamp(b []byte, s *core.Stamp) []byte {
 	return fields.AppendNumber(c.appendEpoch(b, &s.Epoch), s.Seq)
 }
 
+func (c *coder) readStamp(s *core.Stamp) {
+	c.readEpoch(&s.Epoch)
+	s.Seq = c.readNumber()
+}
+
 func (c *coder) code(v *core.Code) {
-	if !c.dec {
+	if c.dec {
+		*v = c.readCode()
+	} else {
 		c.b = append(c.b, uint8(*v))
-	} else if *v = core.Code(c.readByte()); *v > core.CodeForgotten {
+	}
+}
+
+func (c *coder) readCode() core.Code {
+	code := core.Code(c.readByte())
+	if code > core.CodeForgotten {
 		c.fail(ErrCorrupt)
 	}
+	return code
 }
 
 // sums codes checksums as varints, because the checksum of an empty range is 0.

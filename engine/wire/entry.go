@@ -40,14 +40,6 @@ func (c *coder) pages(ps *[]core.Page, around *core.Stamp, last []core.Page) {
 	c.eachPage(*ps, around, last)
 }
 
-// commitPages is pages for a commit. It decodes into memory of the message.
-func (c *coder) commitPages(b *core.Accept) {
-	if n := c.size(len(b.Pages), pageLeast); c.dec && n > 0 {
-		b.Pages = b.EmptyPages(n)
-	}
-	c.eachPage(b.Pages, &b.Stamp, nil)
-}
-
 func (c *coder) eachPage(ps []core.Page, around *core.Stamp, last []core.Page) {
 	for i := 0; i < len(ps) && c.err == nil; i++ {
 		var like *core.Page
@@ -99,7 +91,7 @@ func (c *coder) readPage(p *core.Page, around *core.Stamp, like *core.Page) {
 	}
 	p.Name = c.readPageName(name)
 	if f&pageStamp == 0 {
-		c.stamp(&p.Stamp)
+		c.readStamp(&p.Stamp)
 	} else {
 		p.Stamp = *around
 	}

@@ -13,6 +13,7 @@ import (
 	"reflect"
 	"runtime"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -108,7 +109,7 @@ func same(got, want core.Message) bool {
 	from := reflect.ValueOf(got.Body).Elem()
 	to := reflect.New(from.Type())
 	for i := range from.NumField() {
-		if from.Type().Field(i).Name != "room" {
+		if from.Type().Field(i).IsExported() {
 			to.Elem().Field(i).Set(from.Field(i))
 		}
 	}
@@ -279,6 +280,27 @@ func TestPagesDoNotKeepTheirFrame(t *testing.T) {
 		t.Errorf("a page of 10 bytes keeps %d bytes of a frame of %d", each, len(src))
 	}
 	runtime.KeepAlive(keep)
+}
+
+// TestManyWords has more words than one byte can number, and than the encoder has guesses for. Each
+// word must keep its meaning, and be written only once.
+func TestManyWords(t *testing.T) {
+	const words = 200
+	var path []core.Key
+	for range 3 {
+		for i := range words {
+			k := core.Key{Type: "type" + strconv.Itoa(i), Name: "k"}
+			path = append(path, k, k)
+		}
+	}
+	m := core.Message{From: "m1", To: "m2", Body: &core.Ask{Request: core.Request{Path: path}}}
+	b := encode(&m, 0)
+	if got, err := decode(b, 0); err != nil || !same(got, m) {
+		t.Errorf("got %+v, %v", got.Body, err)
+	}
+	if n := bytes.Count(b, []byte("type")); n != words {
+		t.Errorf("%d words are written %d times", words, n)
+	}
 }
 
 func TestDeadlineIsRelative(t *testing.T) {
