@@ -4,6 +4,7 @@
 //
 // A member has one Core for each share of the keys, see Shares. Its Cores may be stepped at the
 // same time. What they have in common, some counts and the turns for pulls, guards itself.
+// Only Cores that were given to ShareScratch together must be stepped one after the other.
 //
 // A Core consists of roles. Each role is a type with its own state. It calls only roles that come
 // before it in this list:

@@ -334,13 +334,13 @@ func PageSum(name string, data []byte) uint32 {
 	return crc32.Update(nameSum(name), castagnoli, data)
 }
 
-var firstRequestsSum = crc32.Checksum([]byte(FirstRequests), castagnoli)
+var firstRequestsSum = crc32.Checksum([]byte(FirstRequestPage), castagnoli)
 
 // nameSum returns the CRC-32C of a name. Package crc32 needs a hundred instructions even for one
-// byte, and most names are short or FirstRequests.
+// byte, and most names are short or FirstRequestPage.
 func nameSum(name string) uint32 {
 	switch {
-	case name == FirstRequests:
+	case name == FirstRequestPage:
 		return firstRequestsSum
 	case len(name) > 8:
 		return crc32.Checksum(unsafe.Slice(unsafe.StringData(name), len(name)), castagnoli) // a conversion would allocate

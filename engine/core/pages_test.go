@@ -138,8 +138,8 @@ func BenchmarkPageListMerge(b *testing.B) {
 
 // TestPageSum compares PageSum with its definition, for names of all lengths and the usual ones.
 func TestPageSum(t *testing.T) {
-	for n := range len(FirstRequests) + 2 {
-		for _, letters := range []string{FirstRequests + "0", strings.Repeat("\xffé", 10)} {
+	for n := range len(FirstRequestPage) + 2 {
+		for _, letters := range []string{FirstRequestPage + "0", strings.Repeat("\xffé", 10)} {
 			name := letters[:n]
 			for _, data := range []string{"", "some data"} {
 				want := crc32.Checksum([]byte(name+data), crc32.MakeTable(crc32.Castagnoli))

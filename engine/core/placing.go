@@ -88,7 +88,7 @@ type placed struct {
 	up     []string // members of s that are neither down nor refilling
 	owner  string   // the fittest member of up that can run the key's type, "" if there is none; see ownerBy
 	inBase bool     // this member is in s
-	counts bool     // it is in s or sn; if it is only in a set of a later ring, the owner sends it nothing
+	counts bool     // this member is in s or sn, so its answers count
 	stays  bool     // this member is in a replica set on Base, Next or Target
 	fence  uint64   // the last version at which s, sn or an incarnation in them changed
 	gen    uint64   // value of cluster.gen for which it holds
@@ -405,7 +405,7 @@ func (c *cluster) ownerThen(h *placement, l *links, s *slot) string {
 	if l.whole() {
 		return h.owner(h.now.Replicas(s.token, w.base), s.id.Type)
 	}
-	p := &placed{}
+	p := &placed{} // has only what ownerBy needs
 	p.s, p.sn = h.sets(s.token, w)
 	p.up = h.up(p.s)
 	o, how := c.ownerBy(l, p, s.id.Type)

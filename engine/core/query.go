@@ -127,7 +127,7 @@ func (c *Core) Explain(k Key) Explanation {
 		if s.act.state != active || s.act.round != nil || s.act.executing != nil {
 			e.Why = c.owner.why(s.act)
 		}
-	case !e.Filled && slices.Contains(union(p.s, p.sn), c.cfg.Self):
+	case !e.Filled && p.counts:
 		f := &c.receiver.step
 		if p.inBase {
 			f = &c.receiver.refill

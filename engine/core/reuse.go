@@ -6,9 +6,9 @@ import (
 	"sync"
 )
 
-// Bodies has empty Accepts and Accepteds. They make up most of the traffic, so their memory is used
-// again. Each one belongs to a single message, and so does its list of answers. The zero value is
-// ready to use.
+// Bodies keeps Accepts and Accepteds to use them again. These two kinds make up most of the traffic.
+// Each body belongs to a single message, and so does its list of answers. The zero value is ready to
+// use.
 type Bodies struct {
 	accepts   *Accept
 	accepteds *Accepted
@@ -98,6 +98,7 @@ func Free(ms []Message) {
 	}
 }
 
+// takeBack is like Free, but keeps the Accepts and Accepteds in x.
 func (x *Bodies) takeBack(ms []Message) {
 	for i := range ms {
 		switch b := ms[i].Body.(type) {

@@ -74,34 +74,34 @@ func (o *owner) change(a *activation, changes []Change, marked bool) {
 	for _, ch := range changes {
 		switch {
 		case !ch.Delete:
-			o.stage(a, ch.Name, ch.Data)
+			o.putPage(a, ch.Name, ch.Data)
 		case ch.Name == "":
-			o.merge(a)
+			o.mergePuts(a)
 			var names []string
 			for p := range a.pages.Each() {
 				if !Beside(p.Name) {
 					names = append(names, p.Name)
 				}
 			}
-			a.batch.remove(a, names...)
+			o.removePages(a, names...)
 		default:
-			o.merge(a)
-			a.batch.remove(a, ch.Name)
+			o.mergePuts(a)
+			o.removePages(a, ch.Name)
 		}
 	}
-	o.merge(a)
+	o.mergePuts(a)
 	if marked && a.size > 0 {
 		if _, ok := a.pages.Get(ActivePage); !ok {
-			o.stage(a, ActivePage, nil)
-			o.merge(a)
+			o.putPage(a, ActivePage, nil)
+			o.mergePuts(a)
 		}
 	}
 }
 
-// merge puts the staged pages into the state. It takes all of them together, because the list of
-// pages is copied each time.
-func (o *owner) merge(a *activation) {
-	puts := o.scratch.staged
+// mergePuts brings the pages of putPage into the state. It takes all of them together, because the
+// list of pages is copied each time.
+func (o *owner) mergePuts(a *activation) {
+	puts := o.scratch.puts
 	slices.SortStableFunc(puts, func(x, y Page) int { return strings.Compare(x.Name, y.Name) })
 	last := puts[:0] // of each name
 	for i := range puts {
@@ -113,18 +113,21 @@ func (o *owner) merge(a *activation) {
 		a.pages = a.pages.merge(last, nil)
 	}
 	clear(puts)
-	if o.scratch.staged = puts[:0]; cap(puts) > blockMost {
-		o.scratch.staged = nil
+	if cap(puts) > sparePuts {
+		puts = nil
 	}
+	o.scratch.puts = puts[:0]
 }
 
-func (o *owner) stage(a *activation, name string, data []byte) {
-	o.scratch.staged = append(o.scratch.staged, Page{Name: name, Stamp: a.stamp, Sum: PageSum(name, data), Data: data})
+// putPage notes a changed page. mergePuts must follow before the step ends.
+func (o *owner) putPage(a *activation, name string, data []byte) {
+	o.scratch.puts = append(o.scratch.puts, Page{Name: name, Stamp: a.stamp, Sum: PageSum(name, data), Data: data})
 	a.batch.changed = append(a.batch.changed, name)
 	a.batch.bytes += len(name) + len(data)
 }
 
-func (b *batch) remove(a *activation, names ...string) {
+func (o *owner) removePages(a *activation, names ...string) {
+	b := &a.batch
 	a.pages = a.pages.merge(nil, names)
 	b.changed = append(b.changed, names...)
 	for _, name := range names {

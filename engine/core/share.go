@@ -23,7 +23,8 @@ func shareOf(t ring.Token, shares int) int { return int(t) & (shares - 1) }
 
 // Takers returns the shares that must take an input, with a bit for each. Most inputs are for one
 // share. Placements, ticks and news of the connections are for all. A Group is for the shares of
-// its messages, and a Core skips the messages of others.
+// its messages, and a Core skips the messages of others. Nobody else may use a Call meanwhile,
+// because Takers notes its token in it.
 func Takers(in Input, shares int) uint64 {
 	switch in := in.(type) {
 	case *Recv:

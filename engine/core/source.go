@@ -117,7 +117,7 @@ func (src *source) pullOne(to string, b *Pull, ans *Pulled) {
 		defer src.slots.release(s)
 	}
 	switch {
-	case !slices.Contains(src.place(s).s, src.cfg.Self):
+	case !src.place(s).inBase:
 		ans.Code = CodeMoved
 	case !src.receiver.filledKey(s):
 		ans.Code = CodeReceiving

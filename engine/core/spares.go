@@ -5,14 +5,18 @@ type scratch struct {
 	sends    spares[Send] // see Core.Reuse
 	works    spares[work] // see owner.rest
 	executes spares[Execute]
-	most     int // of each of these lists
-	bodies   Bodies
-	staged   []Page // see owner.merge
+	most     int    // largest length of each list above
+	bodies   Bodies // needs no limit, because it takes more only when it is empty
+	puts     []Page // see owner.putPage
 }
 
-// sparesMost is how many things of each kind a member keeps. That saves allocations while many keys
-// are written.
-const sparesMost = 1024
+const (
+	// sparesMost is how many Sends, works and Executes a member keeps. That saves allocations while
+	// many keys are written.
+	sparesMost = 1024
+	// sparePuts is the most room for puts that is kept. A message may change thousands of pages.
+	sparePuts = 64
+)
 
 // ShareScratch lets Cores use the same spare memory, so that more of it stays in the processor's
 // cache. Afterwards only one of them may be used at a time. Calling ShareScratch is optional.

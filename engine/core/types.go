@@ -108,9 +108,9 @@ const (
 	HistoryPrefix = "@past" // pages in which a watched key keeps its last changes
 )
 
-// FirstRequests is the name of the page that begins with the first request of a key. Most keys have
-// no other page of requests.
-const FirstRequests = RequestPrefix + "/000000000000"
+// FirstRequestPage is the name of the page that begins with the first request of a key. Most keys
+// have no other page of requests.
+const FirstRequestPage = RequestPrefix + "/000000000000"
 
 // DuePage is the name of the page that marks a key with changes that a feed lacks. Like ActivePage,
 // it makes the sweep start the activation again.

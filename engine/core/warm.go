@@ -19,7 +19,8 @@ type shareOp struct {
 	op    uint64
 }
 
-// Add notes the keys and rounds of an input. It reports whether more are worth adding.
+// Add notes the keys and rounds of an input, which nobody else may use meanwhile. It reports
+// whether more are worth adding.
 func (w *Warmer) Add(in Input) bool {
 	switch in := in.(type) {
 	case *Call:

@@ -75,6 +75,6 @@ func numberOf[T string | []byte](id T) (series, number uint64) {
 	if len(id) != seriesIDBytes {
 		return 0, 0
 	}
-	b := []byte(id) // is not copied, because it is only read
+	b := []byte(id) // the compiler makes no copy, because b is only read
 	return binary.BigEndian.Uint64(b) >> (64 - numberBits), binary.BigEndian.Uint64(b[6:]) >> (64 - numberBits)
 }

@@ -213,18 +213,18 @@ func (w *Window) isOver(series, number uint64) bool {
 // pageName returns the name of the page that begins with a request.
 func pageName(first uint64) string {
 	if first == 0 {
-		return core.FirstRequests
+		return core.FirstRequestPage
 	}
 	return fmt.Sprintf("%s%012x", requestPrefix, first)
 }
 
 // pageNumber returns the number of the request with which a page begins.
 func pageNumber(name string) (first uint64, ok bool) {
-	if name == core.FirstRequests {
+	if name == core.FirstRequestPage {
 		return 0, true
 	}
 	number, ok := strings.CutPrefix(name, requestPrefix)
-	if !ok || len(name) != len(core.FirstRequests) || strings.ToLower(number) != number {
+	if !ok || len(name) != len(core.FirstRequestPage) || strings.ToLower(number) != number {
 		return 0, false
 	}
 	first, err := strconv.ParseUint(number, 16, 47)

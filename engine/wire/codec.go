@@ -128,6 +128,7 @@ func (c *coder) sender(m *core.Message) {
 	c.u64(&m.Version)
 }
 
+// bodies makes the bodies of all kinds, except those that come from core.Bodies.
 var bodies = [...]func() core.Body{
 	core.KindAsk:              func() core.Body { return new(core.Ask) },
 	core.KindAnswer:           func() core.Body { return new(core.Answer) },

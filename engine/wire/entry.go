@@ -30,26 +30,21 @@ const (
 )
 
 // pages codes the pages of a copy. Pages with the stamp of the commit or copy around them leave
-// their own stamp out, which is the usual case in a commit. last has the pages of the copy before,
-// if there is one.
+// their own stamp out. last has the pages of the copy before, if there is one.
 func (c *coder) pages(ps *[]core.Page, around *core.Stamp, last []core.Page) {
 	n := c.size(len(*ps), pageLeast)
 	if c.dec && n > 0 {
 		*ps = c.newPages(n)
 	}
-	c.eachPage(*ps, around, last)
-}
-
-func (c *coder) eachPage(ps []core.Page, around *core.Stamp, last []core.Page) {
-	for i := 0; i < len(ps) && c.err == nil; i++ {
+	for i := 0; i < n && c.err == nil; i++ {
 		var like *core.Page
 		if i < len(last) {
 			like = &last[i]
 		}
 		if c.dec {
-			c.readPage(&ps[i], around, like)
+			c.readPage(&(*ps)[i], around, like)
 		} else {
-			c.b = c.appendPage(c.b, &ps[i], around, like)
+			c.b = c.appendPage(c.b, &(*ps)[i], around, like)
 		}
 	}
 }

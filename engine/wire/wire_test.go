@@ -96,8 +96,8 @@ func TestEveryKindIsSampled(t *testing.T) {
 	for _, m := range samples() {
 		have[m.Body.Kind()] = true
 	}
-	for k := range bodies {
-		if bodies[k] != nil && !have[core.Kind(k)] {
+	for k := range 256 {
+		if new(coder).newBody(core.Kind(k), 1) != nil && !have[core.Kind(k)] {
 			t.Errorf("no sample of kind %d", k)
 		}
 	}

@@ -8,7 +8,8 @@ import (
 	"chainmail/internal/fields"
 )
 
-// Commits and answers make up most of the traffic. So each direction has its own code for them.
+// Commits, the agreements of replicas and the answers to callers make up most of the traffic. For
+// speed, their layouts are written once for each direction. TestRoundTrip checks that both agree.
 
 func (c *coder) accept(m *core.Accept) {
 	if c.dec {
@@ -20,7 +21,7 @@ func (c *coder) accept(m *core.Accept) {
 		if n := c.readSize(pageLeast); n > 0 {
 			m.Pages = m.EmptyPages(n)
 		}
-		for i := range m.Pages {
+		for i := 0; i < len(m.Pages) && c.err == nil; i++ {
 			c.readPage(&m.Pages[i], &m.Stamp, nil)
 		}
 	} else {
