@@ -109,8 +109,10 @@ func same(got, want core.Message) bool {
 	from := reflect.ValueOf(got.Body).Elem()
 	to := reflect.New(from.Type())
 	for i := range from.NumField() {
-		if from.Type().Field(i).IsExported() {
+		if f := from.Type().Field(i); f.IsExported() {
 			to.Elem().Field(i).Set(from.Field(i))
+		} else if f.Name != "room" && !from.Field(i).IsZero() {
+			return false
 		}
 	}
 	got.Body = to.Interface().(core.Body)
