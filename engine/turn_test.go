@@ -166,8 +166,10 @@ func TestHandlerEndsItsGoroutine(t *testing.T) {
 	mustAsk(t, e, probe("first"))
 	<-ran
 	call := func(key, method string) item {
-		w, shares := e.workerOf(&core.Call{Request: core.Request{Key: core.Key{Type: "probe", Name: key}}})
-		return item{shares: shares, in: &core.Call{ID: w.calls.number(), Request: core.Request{Key: core.Key{Type: "probe", Name: key}, Method: method, ReadLocal: true}, Deadline: e.deadline(t.Context())}}
+		in := &core.Call{Request: core.Request{Key: core.Key{Type: "probe", Name: key}, Method: method, ReadLocal: true}, Deadline: e.deadline(t.Context())}
+		w, shares := e.workerOf(in)
+		in.ID = w.calls.number()
+		return item{shares: shares, in: in}
 	}
 	for who, run := range map[string]func([]item){
 		"the loop": func(batch []item) {

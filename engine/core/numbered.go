@@ -18,8 +18,9 @@ type numbered[T any] struct {
 
 const nearBits = 7
 
-// nearPlace gives different places to consecutive numbers. The operations of a share are Shares
-// apart. They get neighbouring places, so that they use few lines of the processor's cache.
+// nearPlace returns the index in near for a number. A Core counts its operations in steps of
+// Shares. Such numbers get neighbouring places, which saves reads from memory. Numbers that are
+// counted in steps of 1 also use all places.
 func nearPlace(number uint64) uint64 {
 	const places = 1 << nearBits
 	return (number/Shares + number%Shares*(places/Shares)) % places

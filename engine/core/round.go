@@ -90,11 +90,9 @@ func (o *owner) change(a *activation, changes []Change, marked bool) {
 		}
 	}
 	o.mergePuts(a)
-	if marked && a.size > 0 {
-		if _, ok := a.pages.Get(ActivePage); !ok {
-			o.putPage(a, ActivePage, nil)
-			o.mergePuts(a)
-		}
+	if marked && a.size > 0 && !isActive(a.pages) {
+		o.putPage(a, ActivePage, nil)
+		o.mergePuts(a)
 	}
 }
 

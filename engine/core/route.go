@@ -42,9 +42,10 @@ func (r *router) route(p *Call) {
 		r.callers.wait(p, "this member is not registered in the placement")
 		return
 	}
-	s := r.slots.at(p.token.of(&p.Key), p.Key)
+	tok := p.token.of(&p.Key)
+	s := r.slots.at(tok, p.Key)
 	if s == nil {
-		s = r.slot(p.Key)
+		s = r.slots.add(tok, p.Key)
 		defer r.slots.release(s)
 	}
 	pl := r.place(s)
