@@ -437,6 +437,7 @@ func (w *worker) carryOut(x core.Effect) {
 		w.log.Debug(x.What, "key", x.Key.Hashed(), "peer", x.Peer, "error", x.Text)
 	case *core.Reply:
 		w.calls.answer(x.ID, x.Result)
+		w.sends.mayGrow = true
 	case *core.Persist:
 		w.durable.add(x)
 	case *core.Report:

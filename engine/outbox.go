@@ -14,6 +14,7 @@ type outbox struct {
 	e       *Engine
 	parcels []parcel
 	since   core.Time // when the first of the gathered messages was added
+	mayGrow bool      // a caller has got an answer, and may be about to call again
 }
 
 // parcel has messages that may share a frame.
@@ -77,7 +78,12 @@ func (o *outbox) flush(alone bool) {
 			o.send(p, alone)
 		}
 	}
-	o.parcels = o.parcels[:0]
+	o.parcels, o.mayGrow = o.parcels[:0], false
+}
+
+// worthHolding reports whether there are messages that others may join before sendBy.
+func (o *outbox) worthHolding(sendBy core.Time) bool {
+	return o.mayGrow && len(o.parcels) > 0 && o.e.Now() < sendBy
 }
 
 // late reports whether messages have been gathered for gatherMost.

@@ -26,29 +26,41 @@ func (w *worker) rouse() {
 	w.in.poke()
 }
 
-// relieve steps the second worker of a pair with its few inputs. The messages that w has gathered
-// leave together with the new ones. Like help, relieve never waits. The caller holds turn.
-func (w *worker) relieve() {
-	other := w.pair.second
-	if other == nil {
-		return
+// borrow returns the second worker of a pair if it has few inputs, or nil. The caller holds w's turn,
+// and has to end the turn of the result. Like help, borrow never waits.
+func (w *worker) borrow() *worker {
+	second := w.pair.second
+	if second == nil {
+		return nil
 	}
-	n := other.in.len()
-	if n == 0 {
-		return
+	if n := second.in.len(); n >= fewInputs || w.commits.behind() || !second.turn.TryLock() {
+		if n > 0 {
+			second.in.poke()
+		}
+		return nil
 	}
-	if n >= fewInputs || w.commits.behind() || !other.turn.TryLock() {
-		other.in.poke()
-		return
+	return second
+}
+
+// relieve steps a borrowed worker with its inputs. Its messages join those of w. It returns false if
+// the worker has too many inputs by now, and waits for its turn.
+func (w *worker) relieve(second *worker) bool {
+	if second == nil {
+		return true
 	}
-	defer other.endTurn()
-	other.finish()
-	w.sends, other.sends = other.sends, w.sends
-	defer other.sends.flush(true) // even if a handler ends this goroutine, to keep w's messages in order
-	other.gatherQueued()
-	w.durable.takeFrom(&other.durable)
-	w.commits.take(&w.durable, false) // before the other's next turn, to keep its puts in order
-	if other.overdue() != 0 {
-		other.in.poke()
+	if second.in.len() >= fewInputs {
+		second.in.poke()
+		return false
 	}
+	second.finish()
+	swap := func() { w.sends, second.sends = second.sends, w.sends }
+	swap()
+	defer swap()
+	second.gatherQueued()
+	w.durable.takeFrom(&second.durable)
+	w.commits.take(&w.durable, false) // before its next turn, to keep its puts in order
+	if second.overdue() != 0 {
+		second.in.poke()
+	}
+	return true
 }

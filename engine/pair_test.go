@@ -31,14 +31,17 @@ func queueAsk(w *worker, id uint64, r core.Request) {
 	w.in.put(item{in: &core.Recv{Msg: m}, shares: 1 << share})
 }
 
-// startAnswering starts a member with two workers and a kind "probe", whose method "exit" ends its goroutine.
-// frames returns the ids of the answers in each frame that it has sent.
+// startAnswering starts a member with two workers and a kind "probe". Its method "exit" ends its goroutine,
+// and two calls of "slow" take gatherMost. frames returns the ids of the answers in each frame that it has sent.
 func startAnswering(t *testing.T) (e *Engine, frames func() [][]uint64) {
 	var mu sync.Mutex
 	var sent [][]uint64
 	e = startProbe(t, func(method string) error {
-		if method == "exit" {
+		switch method {
+		case "exit":
 			runtime.Goexit()
+		case "slow":
+			time.Sleep(gatherMost / 2)
 		}
 		return nil
 	}, func(c *Config) {
@@ -120,7 +123,7 @@ func TestAPairKeepsTheOrderOfPuts(t *testing.T) {
 		first, k := e.workers[0], keyOf(e.workers[1], "probe", 0)
 		queueAsk(e.workers[1], 1, core.Request{Key: k})
 		first.turn.Lock()
-		first.relieve()
+		first.serve(0)
 		first.turn.Unlock()
 		if synctest.Wait(); store.holds(k).Promised.IsZero() {
 			t.Errorf("the promise for %s has not reached the store", k)
@@ -142,5 +145,53 @@ func TestHandlerSleepsInVirtualTime(t *testing.T) {
 			synctest.Wait()
 			mustAsk(t, e, c) // run by its caller
 		}
+	})
+}
+
+// callInChain makes calls to a worker, each after the answer to the one before. With each call, member b
+// sends a message. after gets the next call to make.
+func callInChain(w *worker, calls int, method string, after func(func())) {
+	var call func(n int)
+	call = func(n int) {
+		if n > calls {
+			return
+		}
+		r := core.Request{Key: keyOf(w, "probe", n), Method: method}
+		queueAsk(w, uint64(n), r)
+		w.Start(Call{Request: r}, time.Minute, func(core.Result) { after(func() { call(n + 1) }) })
+		w.rouse()
+	}
+	call(1)
+}
+
+// Messages wait for the next calls of callers, but not often and not long.
+func TestMessagesWaitForNextCalls(t *testing.T) {
+	for method, want := range map[string]string{"quick": "[[1 2 3 4 5] [6 7]]", "slow": "[[1] [2] [3] [4] [5] [6] [7]]"} {
+		for worker := range 2 {
+			virtualtime.Test(t, func(t *testing.T) {
+				e, frames := startAnswering(t)
+				callInChain(e.workers[worker], 7, method, func(next func()) { next() })
+				time.Sleep(time.Second)
+				if got := fmt.Sprint(frames()); got != want {
+					t.Errorf("with %s handlers at worker %d, the answers have left as %s, want %s", method, worker, got, want)
+				}
+			})
+		}
+	}
+}
+
+// A caller gets the processor before the messages leave. Go's scheduler does not promise that each time.
+func TestCallersRunBeforeMessagesLeave(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	virtualtime.Test(t, func(t *testing.T) {
+		e, frames := startAnswering(t)
+		for range 100 {
+			before := len(frames())
+			callInChain(e.workers[0], 2, "quick", func(next func()) { go next() })
+			if len(frames()) == before+1 {
+				return
+			}
+		}
+		t.Errorf("the answers have left as %v", frames())
 	})
 }

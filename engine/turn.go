@@ -21,9 +21,11 @@ func (w *worker) loop() {
 	tick := time.NewTicker(tickEvery)
 	defer tick.Stop()
 	for {
-		ticked := false
+		var ticked bool
+		var sendBy core.Time
 		select {
 		case <-w.in.wake:
+			sendBy = w.Now().Add(gatherMost)
 			runtime.Gosched() // whoever is ready to run may queue more, and then all of it is answered together
 			w.in.unpoke()
 		case <-w.transfers.timer.C:
@@ -32,18 +34,16 @@ func (w *worker) loop() {
 		case <-w.ctx.Done():
 			return
 		}
-		w.round(ticked)
+		w.round(ticked, sendBy)
 	}
 }
 
-// round steps the core with all queued inputs.
-func (w *worker) round(ticked bool) {
+// round steps the core with all queued inputs. For sendBy see serve.
+func (w *worker) round(ticked bool, sendBy core.Time) {
 	w.turn.Lock()
 	defer w.endTurn()
 	w.finish()
-	w.gatherQueued()
-	w.relieve()
-	w.sends.flush(true)
+	w.serve(sendBy)
 	if ticked {
 		w.work(w.ticks.next(w.shares))
 	} else if shares := w.overdue(); shares != 0 {
@@ -55,6 +55,27 @@ func (w *worker) round(ticked bool) {
 	w.transfer()
 	w.commits.take(&w.durable, true)
 	w.rounds.Add(1)
+}
+
+// yieldsMost is how often serve lets callers run before it sends.
+const yieldsMost = 4
+
+// serve steps the cores with the queued inputs, and sends their messages. Callers that get an answer
+// often call again at once. So until sendBy, serve lets them run and takes their new calls too. The
+// messages then need fewer frames. The caller holds turn.
+func (w *worker) serve(sendBy core.Time) {
+	w.gatherQueued()
+	second := w.borrow()
+	if second != nil {
+		defer second.endTurn()
+	}
+	defer w.sends.flush(true) // before second's next turn, even if a handler ends this goroutine
+	for yields := 0; w.relieve(second) && yields < yieldsMost && w.sends.worthHolding(sendBy); yields++ {
+		w.sends.mayGrow = false
+		runtime.Gosched()
+		w.in.unpoke()
+		w.gatherQueued()
+	}
 }
 
 // later queues an input for a loop. Only the parts of calls gain by sharing frames. Other inputs
