@@ -14,7 +14,7 @@ type outbox struct {
 	e       *Engine
 	parcels []parcel
 	since   core.Time // when the first of the gathered messages was added
-	mayGrow bool      // a caller has got an answer, and may be about to call again
+	mayGrow bool      // a caller has just called or got an answer, so more calls may follow
 }
 
 // parcel has messages that may share a frame.

@@ -17,8 +17,8 @@ func pairUp(workers []*worker) {
 	}
 }
 
-// rouse wakes a loop for the inputs that are queued. If the first loop of a pair is held up by its
-// own inputs, the second loop begins at its next tick.
+// rouse wakes a loop for the inputs that are queued. If the first loop of a pair is held up before it
+// has borrowed the second worker, the second loop begins at its next tick.
 func (w *worker) rouse() {
 	if w.pair.first != nil && w.in.len() < fewInputs {
 		w = w.pair.first
@@ -26,31 +26,28 @@ func (w *worker) rouse() {
 	w.in.poke()
 }
 
-// borrow returns the second worker of a pair if it has few inputs, or nil. The caller holds w's turn,
-// and has to end the turn of the result. Like help, borrow never waits.
-func (w *worker) borrow() *worker {
+// borrow takes the turn of the second worker of a pair, if that has few inputs. It reports whether it has
+// done so. Like help, borrow never waits. The caller holds w's turn.
+func (w *worker) borrow() bool {
 	second := w.pair.second
-	if second == nil {
-		return nil
-	}
-	if n := second.in.len(); n >= fewInputs || w.commits.behind() || !second.turn.TryLock() {
-		if n > 0 {
-			second.in.poke()
-		}
-		return nil
-	}
-	return second
+	return second != nil && second.in.len() < fewInputs && !w.commits.behind() && second.turn.TryLock()
 }
 
-// relieve steps a borrowed worker with its inputs. Its messages join those of w. It returns false if
-// the worker has too many inputs by now, and waits for its turn.
-func (w *worker) relieve(second *worker) bool {
+// relieve makes sure that the inputs of the second worker of a pair are taken. If that worker is borrowed
+// and has few inputs, relieve steps it, and its messages join those of w. Otherwise its loop is woken.
+// relieve reports whether that loop now waits for the turn that w has borrowed.
+func (w *worker) relieve(borrowed bool) (waits bool) {
+	second := w.pair.second
 	if second == nil {
-		return true
-	}
-	if second.in.len() >= fewInputs {
-		second.in.poke()
 		return false
+	}
+	n := second.in.len()
+	if n == 0 {
+		return false
+	}
+	if !borrowed || n >= fewInputs {
+		second.in.poke()
+		return borrowed
 	}
 	second.finish()
 	swap := func() { w.sends, second.sends = second.sends, w.sends }
@@ -62,5 +59,5 @@ func (w *worker) relieve(second *worker) bool {
 	if second.overdue() != 0 {
 		second.in.poke()
 	}
-	return true
+	return false
 }

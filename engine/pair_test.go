@@ -166,11 +166,11 @@ func callInChain(w *worker, calls int, method string, after func(func())) {
 
 // Messages wait for the next calls of callers, but not often and not long.
 func TestMessagesWaitForNextCalls(t *testing.T) {
-	for method, want := range map[string]string{"quick": "[[1 2 3 4 5] [6 7]]", "slow": "[[1] [2] [3] [4] [5] [6] [7]]"} {
+	for method, want := range map[string]string{"quick": "[[1 2 3 4 5 6 7 8 9] [10 11]]", "slow": "[[1] [2] [3] [4] [5] [6] [7] [8] [9] [10] [11]]"} {
 		for worker := range 2 {
 			virtualtime.Test(t, func(t *testing.T) {
 				e, frames := startAnswering(t)
-				callInChain(e.workers[worker], 7, method, func(next func()) { next() })
+				callInChain(e.workers[worker], 11, method, func(next func()) { next() })
 				time.Sleep(time.Second)
 				if got := fmt.Sprint(frames()); got != want {
 					t.Errorf("with %s handlers at worker %d, the answers have left as %s, want %s", method, worker, got, want)
@@ -193,5 +193,28 @@ func TestCallersRunBeforeMessagesLeave(t *testing.T) {
 			}
 		}
 		t.Errorf("the answers have left as %v", frames())
+	})
+}
+
+// An input for the second worker wakes the first loop. If that one cannot borrow the second worker, it has
+// to wake it, also in the middle of a round.
+func TestSecondOfAPairNeedsNoTick(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) { // time stands still, so no tick helps
+		e, frames := startAnswering(t)
+		first, second := e.workers[0], e.workers[1]
+		second.turn.Lock()
+		answers := 0
+		callInChain(first, 3, "quick", func(next func()) {
+			if answers++; answers == 2 { // the first loop has tried to borrow by now
+				queueAsk(second, 9, core.Request{Key: keyOf(second, "probe", 0)})
+				second.rouse()
+			}
+			next()
+		})
+		synctest.Wait()
+		second.turn.Unlock()
+		if got := fmt.Sprint(frames()); got != "[[1 2 3] [9]]" {
+			t.Errorf("the answers have left as %s", got)
+		}
 	})
 }

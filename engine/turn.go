@@ -58,19 +58,23 @@ func (w *worker) round(ticked bool, sendBy core.Time) {
 }
 
 // yieldsMost is how often serve lets callers run before it sends.
-const yieldsMost = 4
+const yieldsMost = 8
 
-// serve steps the cores with the queued inputs, and sends their messages. Callers that get an answer
-// often call again at once. So until sendBy, serve lets them run and takes their new calls too. The
-// messages then need fewer frames. The caller holds turn.
+// serve steps the cores with the queued inputs, and sends their messages. Callers that have got an
+// answer often call again at once. While calls keep coming, serve lets the callers run and takes their
+// calls too. The messages then need fewer frames. From sendBy on, it lets nobody run first. The caller
+// holds turn.
 func (w *worker) serve(sendBy core.Time) {
 	w.gatherQueued()
-	second := w.borrow()
-	if second != nil {
-		defer second.endTurn()
+	borrowed := w.borrow()
+	if borrowed {
+		defer w.pair.second.endTurn()
 	}
-	defer w.sends.flush(true) // before second's next turn, even if a handler ends this goroutine
-	for yields := 0; w.relieve(second) && yields < yieldsMost && w.sends.worthHolding(sendBy); yields++ {
+	defer w.sends.flush(true) // before the second worker's next turn, even if a handler ends this goroutine
+	for yields := 0; ; yields++ {
+		if waits := w.relieve(borrowed); waits || yields == yieldsMost || !w.sends.worthHolding(sendBy) {
+			return
+		}
 		w.sends.mayGrow = false
 		runtime.Gosched()
 		w.in.unpoke()
@@ -205,6 +209,9 @@ func (w *worker) gather() {
 			if it.do != nil {
 				it.do(w.cores[share])
 				continue
+			}
+			if _, call := it.in.(*core.Call); call {
+				w.sends.mayGrow = true
 			}
 			w.step(share, it.in)
 			if last {
