@@ -8,8 +8,8 @@
 // one queued. This saves a single message two goroutine switches. Such a goroutine never waits,
 // neither for another one's step nor for the store. Many inputs at once are left to the loop, so
 // that the messages that they cause go out together. For the same reason, workers work in pairs:
-// while the second one has few inputs, the loop of the first one steps both. And a loop that has
-// answered callers lets them make their next calls before it sends.
+// while the second one has few inputs, the loop of the first one steps both. While calls keep
+// coming, a loop also lets their callers run before it sends.
 //
 // With a durable store, another goroutine, the committer, makes the effects of all workers durable
 // and carries out the effects that have to follow them. Everything that gathers during a write goes

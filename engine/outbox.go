@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"slices"
 	"time"
 
 	"chainmail/engine/core"
@@ -30,7 +31,7 @@ const (
 	// messages travel alone.
 	parcelBytes = 64 << 10
 	// gatherMost is how long messages are gathered, if a turn takes that long. The members that
-	// wait for them could work meanwhile.
+	// wait for them could work meanwhile. A step or a yield that has begun may take longer.
 	gatherMost = 2 * time.Millisecond
 )
 
@@ -83,7 +84,8 @@ func (o *outbox) flush(alone bool) {
 
 // worthHolding reports whether there are messages that others may join before sendBy.
 func (o *outbox) worthHolding(sendBy core.Time) bool {
-	return o.mayGrow && len(o.parcels) > 0 && o.e.Now() < sendBy
+	unsent := func(p parcel) bool { return len(p.messages) > 0 }
+	return o.mayGrow && slices.ContainsFunc(o.parcels, unsent) && o.e.Now() < sendBy
 }
 
 // late reports whether messages have been gathered for gatherMost.

@@ -1,5 +1,7 @@
 package engine
 
+import "chainmail/engine/wire"
+
 // pair joins two workers, so that their messages can share frames. A frame costs its two ends more
 // than several messages do. While the second worker has few inputs, the first loop takes them too.
 // So a slow Inline handler may hold up both workers.
@@ -17,8 +19,8 @@ func pairUp(workers []*worker) {
 	}
 }
 
-// rouse wakes a loop for the inputs that are queued. If the first loop of a pair is held up before it
-// has borrowed the second worker, the second loop begins at its next tick.
+// rouse wakes a loop for the inputs that are queued. If the first loop of a pair is held up, the
+// second loop begins at its next tick, unless its turn is borrowed.
 func (w *worker) rouse() {
 	if w.pair.first != nil && w.in.len() < fewInputs {
 		w = w.pair.first
@@ -26,17 +28,9 @@ func (w *worker) rouse() {
 	w.in.poke()
 }
 
-// borrow takes the turn of the second worker of a pair, if that has few inputs. It reports whether it has
-// done so. Like help, borrow never waits. The caller holds w's turn.
+// borrow takes the turn of the second worker of a pair, if that has some inputs but few. It reports
+// whether it has done so. Like help, borrow never waits: it wakes the second loop instead.
 func (w *worker) borrow() bool {
-	second := w.pair.second
-	return second != nil && second.in.len() < fewInputs && !w.commits.behind() && second.turn.TryLock()
-}
-
-// relieve makes sure that the inputs of the second worker of a pair are taken. If that worker is borrowed
-// and has few inputs, relieve steps it, and its messages join those of w. Otherwise its loop is woken.
-// relieve reports whether that loop now waits for the turn that w has borrowed.
-func (w *worker) relieve(borrowed bool) (waits bool) {
 	second := w.pair.second
 	if second == nil {
 		return false
@@ -45,19 +39,32 @@ func (w *worker) relieve(borrowed bool) (waits bool) {
 	if n == 0 {
 		return false
 	}
-	if !borrowed || n >= fewInputs {
+	if n >= fewInputs || w.commits.behind() || !second.turn.TryLock() {
 		second.in.poke()
-		return borrowed
+		return false
 	}
+	return true
+}
+
+// relieve steps the second worker of a pair with its inputs. Its messages join those of w. relieve
+// reports whether that worker has work left for its own loop. Both turns must be held.
+func (w *worker) relieve() (left bool) {
+	second := w.pair.second
 	second.finish()
 	swap := func() { w.sends, second.sends = second.sends, w.sends }
 	swap()
 	defer swap()
 	second.gatherQueued()
 	w.durable.takeFrom(&second.durable)
-	w.commits.take(&w.durable, false) // before its next turn, to keep its puts in order
-	if second.overdue() != 0 {
+	w.commits.take(&w.durable, false) // before the second's next turn, to keep its puts in order
+	if left = second.overdue() != 0; left {
 		second.in.poke()
 	}
-	return false
+	return left
+}
+
+// crowded reports whether the second worker of the pair should get its turn back. Either it has
+// many inputs itself, or it would wait long for those of w.
+func (w *worker) crowded() bool {
+	return w.in.len() >= wire.Most || w.pair.second.in.len() >= fewInputs
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"chainmail/engine/core"
+	"chainmail/engine/wire"
 	"chainmail/internal/virtualtime"
 )
 
@@ -31,8 +32,9 @@ func queueAsk(w *worker, id uint64, r core.Request) {
 	w.in.put(item{in: &core.Recv{Msg: m}, shares: 1 << share})
 }
 
-// startAnswering starts a member with two workers and a kind "probe". Its method "exit" ends its goroutine,
-// and two calls of "slow" take gatherMost. frames returns the ids of the answers in each frame that it has sent.
+// startAnswering starts a member with two workers and a kind "probe". Its method "exit" ends its
+// goroutine, and two calls of "slow" take gatherMost. frames returns the ids of the answers in each
+// frame that the member has sent.
 func startAnswering(t *testing.T) (e *Engine, frames func() [][]uint64) {
 	var mu sync.Mutex
 	var sent [][]uint64
@@ -148,8 +150,8 @@ func TestHandlerSleepsInVirtualTime(t *testing.T) {
 	})
 }
 
-// callInChain makes calls to a worker, each after the answer to the one before. With each call, member b
-// sends a message. after gets the next call to make.
+// callInChain makes calls to a worker. With each call, member b sends a message. After each answer,
+// after is called with a function that makes the next call.
 func callInChain(w *worker, calls int, method string, after func(func())) {
 	var call func(n int)
 	call = func(n int) {
@@ -164,7 +166,7 @@ func callInChain(w *worker, calls int, method string, after func(func())) {
 	call(1)
 }
 
-// Messages wait for the next calls of callers, but not often and not long.
+// Messages wait for the next calls of callers, at most yieldsMost times and for gatherMost.
 func TestMessagesWaitForNextCalls(t *testing.T) {
 	for method, want := range map[string]string{"quick": "[[1 2 3 4 5 6 7 8 9] [10 11]]", "slow": "[[1] [2] [3] [4] [5] [6] [7] [8] [9] [10] [11]]"} {
 		for worker := range 2 {
@@ -180,7 +182,7 @@ func TestMessagesWaitForNextCalls(t *testing.T) {
 	}
 }
 
-// A caller gets the processor before the messages leave. Go's scheduler does not promise that each time.
+// A caller gets the processor before the messages leave. Go's scheduler does so most of the time.
 func TestCallersRunBeforeMessagesLeave(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	virtualtime.Test(t, func(t *testing.T) {
@@ -196,8 +198,8 @@ func TestCallersRunBeforeMessagesLeave(t *testing.T) {
 	})
 }
 
-// An input for the second worker wakes the first loop. If that one cannot borrow the second worker, it has
-// to wake it, also in the middle of a round.
+// An input for the second worker wakes the first loop. If that one cannot borrow the second
+// worker, it has to wake it, also in the middle of a round.
 func TestSecondOfAPairNeedsNoTick(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) { // time stands still, so no tick helps
 		e, frames := startAnswering(t)
@@ -217,4 +219,24 @@ func TestSecondOfAPairNeedsNoTick(t *testing.T) {
 			t.Errorf("the answers have left as %s", got)
 		}
 	})
+}
+
+// If either worker gets many inputs during a round, the first loop sends what it has gathered, and
+// gives the second worker back.
+func TestCrowdEndsARoundOfAPair(t *testing.T) {
+	for worker, inputs := range []int{wire.Most, fewInputs} {
+		virtualtime.Test(t, func(t *testing.T) {
+			e, frames := startAnswering(t)
+			w := e.workers[worker]
+			callInChain(e.workers[1], 1, "quick", func(func()) {
+				for i := range inputs {
+					queueAsk(w, uint64(i+2), core.Request{Key: keyOf(w, "probe", i)})
+				}
+				w.rouse()
+			})
+			if got := frames(); len(got) != 2 || len(got[0]) != 1 || len(got[1]) != inputs {
+				t.Errorf("with many inputs at worker %d, the answers have left as %v", worker, got)
+			}
+		})
+	}
 }

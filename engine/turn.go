@@ -22,7 +22,7 @@ func (w *worker) loop() {
 	defer tick.Stop()
 	for {
 		var ticked bool
-		var sendBy core.Time
+		var sendBy core.Time // stays 0 in rounds that no input has asked for
 		select {
 		case <-w.in.wake:
 			sendBy = w.Now().Add(gatherMost)
@@ -38,12 +38,13 @@ func (w *worker) loop() {
 	}
 }
 
-// round steps the core with all queued inputs. For sendBy see serve.
+// round steps the core with all queued inputs. It may yield to callers until sendBy.
 func (w *worker) round(ticked bool, sendBy core.Time) {
 	w.turn.Lock()
 	defer w.endTurn()
 	w.finish()
 	w.serve(sendBy)
+	w.sends.flush(true)
 	if ticked {
 		w.work(w.ticks.next(w.shares))
 	} else if shares := w.overdue(); shares != 0 {
@@ -57,28 +58,31 @@ func (w *worker) round(ticked bool, sendBy core.Time) {
 	w.rounds.Add(1)
 }
 
-// yieldsMost is how often serve lets callers run before it sends.
+// yieldsMost is the largest number of yields in a round. It ends the round where time stands still,
+// as in tests. Larger numbers save no more frames.
 const yieldsMost = 8
 
-// serve steps the cores with the queued inputs, and sends their messages. Callers that have got an
-// answer often call again at once. While calls keep coming, serve lets the callers run and takes their
-// calls too. The messages then need fewer frames. From sendBy on, it lets nobody run first. The caller
-// holds turn.
+// serve steps the cores with the queued inputs. Callers that have got an answer often call again
+// immediately. So while calls keep coming, serve yields to the callers and takes their calls too.
+// The messages then need fewer frames. After sendBy, serve no longer yields. The turn must be held.
 func (w *worker) serve(sendBy core.Time) {
-	w.gatherQueued()
-	borrowed := w.borrow()
-	if borrowed {
-		defer w.pair.second.endTurn()
-	}
-	defer w.sends.flush(true) // before the second worker's next turn, even if a handler ends this goroutine
+	borrowed := false
 	for yields := 0; ; yields++ {
-		if waits := w.relieve(borrowed); waits || yields == yieldsMost || !w.sends.worthHolding(sendBy) {
+		w.gatherQueued()
+		if !borrowed && w.borrow() {
+			borrowed = true
+			defer w.pair.second.endTurn()
+			defer w.sends.flush(true) // keeps the order, even if a handler ends this goroutine
+		}
+		if borrowed && w.relieve() || yields == yieldsMost || !w.sends.worthHolding(sendBy) {
 			return
 		}
 		w.sends.mayGrow = false
 		runtime.Gosched()
+		if borrowed && w.crowded() {
+			return // whoever has queued these inputs has woken a loop
+		}
 		w.in.unpoke()
-		w.gatherQueued()
 	}
 }
 
