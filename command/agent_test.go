@@ -316,7 +316,12 @@ func TestLimitsAreReadAgain(t *testing.T) {
 	// reload applies limits from a file until that has the wanted effect.
 	reload := func(lines string, done func() bool) {
 		t.Helper()
-		if err := os.WriteFile(filepath.Join(dir, "limits.hcl"), []byte("limits {\n"+lines+"}\n"), 0o600); err != nil {
+		// The agent may still be reading for an earlier signal, so it must never find the file empty.
+		whole := filepath.Join(t.TempDir(), "limits.hcl")
+		if err := os.WriteFile(whole, []byte("limits {\n"+lines+"}\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.Rename(whole, filepath.Join(dir, "limits.hcl")); err != nil {
 			t.Fatal(err)
 		}
 		for end := time.Now().Add(time.Minute); !done(); time.Sleep(10 * time.Millisecond) {
