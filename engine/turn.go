@@ -59,7 +59,7 @@ func (w *worker) round(ticked bool, sendBy core.Time) {
 }
 
 // yieldsMost is the largest number of yields in a round. It ends the round where time stands still,
-// as in tests. Larger numbers save no more frames.
+// as in tests. Larger numbers gain little.
 const yieldsMost = 8
 
 // serve steps the cores with the queued inputs. Callers that have got an answer often call again
