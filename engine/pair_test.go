@@ -150,9 +150,9 @@ func TestHandlerSleepsInVirtualTime(t *testing.T) {
 	})
 }
 
-// callInChain makes calls to a worker. With each call, member b sends a message. After each answer,
-// after is called with a function that makes the next call.
-func callInChain(w *worker, calls int, method string, after func(func())) {
+// callInChain makes calls to a worker. With each call, member b sends a message. For each answer,
+// answered gets a function that makes the next call.
+func callInChain(w *worker, calls int, method string, answered func(next func())) {
 	var call func(n int)
 	call = func(n int) {
 		if n > calls {
@@ -160,7 +160,7 @@ func callInChain(w *worker, calls int, method string, after func(func())) {
 		}
 		r := core.Request{Key: keyOf(w, "probe", n), Method: method}
 		queueAsk(w, uint64(n), r)
-		w.Start(Call{Request: r}, time.Minute, func(core.Result) { after(func() { call(n + 1) }) })
+		w.Start(Call{Request: r}, time.Minute, func(core.Result) { answered(func() { call(n + 1) }) })
 		w.rouse()
 	}
 	call(1)
@@ -221,8 +221,8 @@ func TestSecondOfAPairNeedsNoTick(t *testing.T) {
 	})
 }
 
-// If either worker gets many inputs during a round, the first loop sends what it has gathered, and
-// gives the second worker back.
+// A round ends early if either worker gets many inputs. The gathered messages leave first, in a
+// frame of their own.
 func TestCrowdEndsARoundOfAPair(t *testing.T) {
 	for worker, inputs := range []int{wire.Most, fewInputs} {
 		virtualtime.Test(t, func(t *testing.T) {
