@@ -60,7 +60,8 @@ func (n *Node) Explain(ctx context.Context, typ, key string) ([]Explanation, err
 	return n.reporter.Explain(ctx, typ, key)
 }
 
-// Locate computes where a key is, from this member's placement.
+// Locate computes where a key is, from this member's placement. Another replica may own the key for
+// a while, if the owner has just started or cannot be reached. Explain shows who owns it now.
 func (n *Node) Locate(typ, key string) (Location, error) { return n.reporter.Locate(typ, key) }
 
 // List returns keys of a type with their states, sorted by key. They begin with prefix and come after
