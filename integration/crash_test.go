@@ -282,7 +282,7 @@ func TestDrain(t *testing.T) {
 		ctx, done := context.WithTimeout(context.Background(), 8*time.Second)
 		var asking sync.WaitGroup
 		defer func() { done(); asking.Wait(); rest.Close() }()
-		asking.Go(func() { rest.Ask(ctx, "ledger", key, "block", false, nil, nil) })
+		asking.Go(func() { t.Log("the call ends with:", rest.Ask(ctx, "ledger", key, "block", false, nil, nil)) })
 		c.until("it blocks", func(context.Context) (bool, string) { return len(said(t, m, "block of "+key+" begins")) > 0, "" })
 		began := time.Now()
 		c.must(m.Signal(syscall.SIGTERM))
