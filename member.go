@@ -11,7 +11,7 @@ import (
 type Check = member.Check
 
 // Ready returns the conditions under which this member is ready to serve. The member is ready if
-// all of them are OK.
+// all of them are OK. The other members then send its keys to it, and no longer to other replicas.
 func (n *Node) Ready(ctx context.Context) []Check { return n.self.Ready(ctx) }
 
 // WaitReady waits until all checks of Ready are OK. If ctx ends earlier, the error names a check

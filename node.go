@@ -135,7 +135,7 @@ func (n *Node) open(ctx context.Context) error {
 		State: n.stateLimit, Closing: n.closing.Load, Closed: n.ctx, Overloaded: n.memory.Overloaded}}
 	n.converter = &convert.Converter{Types: n.cfg.Types, Placement: n.coord.Placement, Copies: n.engine.Copies, Asker: n, Logger: n.log}
 	rc := report.Config{ID: n.id, Address: n.Addr(), Began: began, Log: n.coord, Engine: n.engine, Transport: n.transport, Store: n.store, Logger: n.log,
-		Request: member.Requests{Transport: n.transport}.RequestMember, Links: n.self.Links, Hangs: n.self.Hangs, Gone: n.self.Counts, Memory: &n.memory.Gauge, Panics: n.host.Panics, Old: n.converter.Old, Requests: n.calls.Measures.Read, Minutes: n.calls.Measures.Minutes, Limits: n.limitsByName}
+		Request: member.Requests{Transport: n.transport}.RequestMember, Links: n.self.Links, Unconfirmed: n.self.UnconfirmedBy, Hangs: n.self.Hangs, Gone: n.self.Counts, Memory: &n.memory.Gauge, Panics: n.host.Panics, Old: n.converter.Old, Requests: n.calls.Measures.Read, Minutes: n.calls.Measures.Minutes, Limits: n.limitsByName}
 	if n.tls != nil {
 		rc.Certificate = n.tls.Certificate
 	}

@@ -12,6 +12,7 @@ import (
 	"chainmail/actor"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/report"
 	"chainmail/internal/seam"
 )
 
@@ -273,8 +274,8 @@ func (c *Cluster) Add(k int) []int { c.t.Helper(); return c.Change(k) }
 // also removes killed members.
 func (c *Cluster) Remove(which ...int) { c.t.Helper(); c.Change(0, which...) }
 
-// Change adds and removes members in one change, and waits until it is done. It returns the numbers
-// of the new members.
+// Change adds and removes members in one change, and waits until it is done and the members agree
+// on owners. It returns the numbers of the new members.
 func (c *Cluster) Change(add int, remove ...int) []int {
 	c.t.Helper()
 	c.known("Change", remove...)
@@ -301,6 +302,9 @@ func (c *Cluster) Change(add int, remove ...int) []int {
 		c.retire(i)
 	}
 	c.ready(added...)
+	c.until("ownership has settled", func(ctx context.Context) error {
+		return report.CheckOwnership(c.Any().Members(ctx))
+	})
 	return added
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"chainmail"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/report"
 )
 
 // Settle waits until the cluster has nothing left to do. Then no change is running, every running
@@ -96,7 +97,8 @@ func swept(ctx context.Context, n *chainmail.Node, all []member) error {
 	works := func(id string) bool {
 		return slices.ContainsFunc(all, func(m member) bool { return m.id == id && m.works() })
 	}
-	for _, s := range n.Members(ctx) {
+	members := n.Members(ctx)
+	for _, s := range members {
 		if !works(s.ID) {
 			continue
 		}
@@ -107,7 +109,7 @@ func swept(ctx context.Context, n *chainmail.Node, all []member) error {
 			return err
 		}
 	}
-	return nil
+	return report.CheckOwnership(members)
 }
 
 // agrees returns an error while a member still treats a working member as unable to own keys.

@@ -20,6 +20,7 @@ import (
 	"chainmail/internal/api"
 	"chainmail/internal/config"
 	"chainmail/internal/plural"
+	"chainmail/internal/report"
 )
 
 func (c *cli) bootstrapCmd() *cobra.Command {
@@ -116,23 +117,23 @@ func (c *cli) waitRegistered(ctx context.Context, cl *api.Client) (api.Status, e
 	return last, err
 }
 
-// waitReady waits until the asked member serves and has filled everything that it lost. The member
-// may not even listen yet. An old placement does not count.
+// waitReady waits until the asked member serves and has filled everything that it lost, and
+// ownership has settled. The member may not even listen yet. An old placement does not count.
 func (c *cli) waitReady(ctx context.Context, cl *api.Client) error {
-	var last api.Status
 	var failed error
+	waits := ""
 	err := until(ctx, func() (bool, error) {
 		q, done := context.WithTimeout(ctx, askEvery)
 		defer done()
-		s, err := cl.CurrentStatus(q)
+		why, err := whyNotReady(q, cl)
 		if err != nil && ctx.Err() != nil {
 			return false, nil // the previous error says more
 		}
 		if failed = err; mayCome(err) {
 			return false, nil
 		}
-		last = s
-		return s.Ready, err
+		waits = why
+		return why == "", err
 	})
 	if !errors.Is(err, context.DeadlineExceeded) {
 		return err
@@ -144,7 +145,23 @@ func (c *cli) waitReady(ctx context.Context, cl *api.Client) error {
 	case errors.As(failed, &p):
 		return fail(exitGaveUp, "cluster status", "not ready after %s: %w", c.timeout, failed)
 	}
-	return fail(exitGaveUp, "cluster status", "not ready after %s: %s", c.timeout, firstFailed(last.Checks))
+	return fail(exitGaveUp, "cluster status", "not ready after %s: %s", c.timeout, waits)
+}
+
+// whyNotReady returns what waitReady still waits for, or "".
+func whyNotReady(ctx context.Context, cl *api.Client) (string, error) {
+	s, err := cl.CurrentStatus(ctx)
+	if err != nil || !s.Ready {
+		return firstFailed(s.Checks), err
+	}
+	members, err := cl.Members(ctx)
+	if err != nil {
+		return "", err
+	}
+	if err := report.CheckOwnership(members); err != nil {
+		return err.Error(), nil
+	}
+	return "", nil
 }
 
 // askEvery limits each single question to a member that is not ready yet.
@@ -330,7 +347,7 @@ func (c *cli) statusCmd() *cobra.Command {
 			return nil
 		})
 	}}
-	cmd.Flags().BoolVar(&wait, "wait-ready", false, "wait until the asked member is listed, serves, and has filled everything that it lost")
+	cmd.Flags().BoolVar(&wait, "wait-ready", false, "wait until the asked member serves and has filled everything that it lost, and the members agree on owners")
 	return cmd
 }
 

@@ -27,6 +27,7 @@ import (
 	"chainmail/internal/load"
 	"chainmail/internal/navaids"
 	"chainmail/internal/process"
+	"chainmail/internal/report"
 	"chainmail/internal/rows"
 	"chainmail/transport"
 )
@@ -333,14 +334,19 @@ func (c *cluster) registered(ids ...string) {
 	})
 }
 
-// ready waits until members serve and hold their ranges.
+// ready waits until members serve and hold their ranges, and ownership has settled.
 func (c *cluster) ready(ms ...*process.Member) {
 	c.t.Helper()
 	for _, m := range ms {
 		cl := c.clientOf(c.url(m))
 		c.until(m.ID+" is ready", func(ctx context.Context) (bool, string) {
 			s, err := cl.Status(ctx)
-			return err == nil && s.Ready && len(s.Refilling)+len(s.Down) == 0, fmt.Sprintf("%+v %v", s, err)
+			if err != nil || !s.Ready || len(s.Refilling)+len(s.Down) > 0 {
+				return false, fmt.Sprintf("%+v %v", s, err)
+			}
+			members, err := cl.Members(ctx)
+			err = cmp.Or(err, report.CheckOwnership(members))
+			return err == nil, fmt.Sprint(err)
 		})
 		cl.Close()
 	}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -53,16 +52,6 @@ func (c *cluster) explanations(typ, key string) (es []chainmail.Explanation) {
 	return es
 }
 
-// owned waits until all members take one of them for the owner of a key. For a moment after its start,
-// the others own its keys.
-func (c *cluster) owned(typ, key string, by *process.Member) {
-	c.t.Helper()
-	c.until(by.ID+" owns "+key, func(context.Context) (bool, string) {
-		es := c.explanations(typ, key)
-		return !slices.ContainsFunc(es, func(e chainmail.Explanation) bool { return e.Owner != by.ID }), fmt.Sprint(es)
-	})
-}
-
 // running reports whether a key has an activation anywhere.
 func (c *cluster) running(typ, key string) (yes bool, how string) {
 	c.t.Helper()
@@ -88,7 +77,6 @@ func TestReadersOutliveTheirOwner(t *testing.T) {
 				if c.locate("reader", key).Owner != victim.ID {
 					continue
 				}
-				c.owned("reader", key, victim)
 				c.must(c.client.Ask(patient(t), "reader", key, "start", false, types.Order{Rows: 1 << 30, Batch: 7}, nil))
 				if stopped == "" {
 					stopped = key

@@ -8,8 +8,8 @@ import (
 )
 
 // Members with a store in memory are killed and restarted one after the other. The next member
-// follows as soon as status --wait-ready succeeds at the one before. No key is lost. A dead member
-// that holds nothing does not hold up the restarts.
+// follows as soon as status --wait-ready succeeds at the one before. By then all members agree that
+// it owns its keys. No key is lost. A dead member that holds nothing does not hold up the restarts.
 func TestRestartGate(t *testing.T) {
 	c := begin(t, 3, process.Settings{})
 	want := c.written(30)
@@ -22,6 +22,12 @@ func TestRestartGate(t *testing.T) {
 			c.must(m.Kill())
 			c.must(m.Start())
 			expect(t, nil, 0, "up 3", "status", "--wait-ready", "--timeout", "25s", "--http-addr", m.HTTP)
+			key := c.ownedKey("kv", m)
+			for _, e := range c.explanations("kv", key) {
+				if e.Owner != m.ID {
+					t.Errorf("after --wait-ready, %s sends %s to %q, want %s", e.Member, key, e.Owner, m.ID)
+				}
+			}
 		}
 	}
 	c.client.SetEndpoints(c.endpoints())

@@ -168,12 +168,11 @@ func (c *cluster) ledger(key string) (out []types.Mail) {
 	return out
 }
 
-// ownedKey returns a key of type typ that m owns. It waits until the members agree on that.
+// ownedKey returns a key of type typ that m owns.
 func (c *cluster) ownedKey(typ string, m *process.Member) string {
 	c.t.Helper()
 	for i := range 1000 {
 		if key := fmt.Sprint("key-", i); c.locate(typ, key).Owner == m.ID {
-			c.owned(typ, key, m)
 			return key
 		}
 	}

@@ -33,6 +33,9 @@ type reach struct {
 	gone    map[string]bool      // members that no member reaches
 	apart   map[string]bool      // members that this member does not reach
 	ahead   map[string]time.Time // members with a newer placement than this one, and since when
+	cluster int                  // version of the cluster
+
+	unconfirmed []string // see pulse.Detector.Unconfirmed
 }
 
 func newReach(k *known) *reach {
@@ -75,9 +78,14 @@ func (r *reach) watch(p *membership.Placement) {
 		}
 	}
 	away := !r.serves()
+	self, _ := p.Member(r.ID)
+	refilling := self.Refilling && membership.In(p.Base, r.ID)
+	eligible := r.is(self) && self.Phase == membership.Serving && !self.Down && !refilling
 	r.do(func(now time.Time) {
 		r.d.SetAway(away)
 		r.d.Watch(now, p.Revision, ids)
+		r.d.SetEligible(now, eligible)
+		r.cluster = p.Cluster()
 		r.members = ids
 		left := func(id string, _ bool) bool { return !slices.Contains(ids, id) }
 		maps.DeleteFunc(r.gone, left)
@@ -90,7 +98,9 @@ func (r *reach) watch(p *membership.Placement) {
 // transport, the engine and the coordinator.
 func (r *reach) do(f func(now time.Time)) {
 	r.mu.Lock()
-	f(time.Now())
+	now := time.Now()
+	f(now)
+	r.unconfirmed = r.d.Unconfirmed(now)
 	dropped, changed := r.review()
 	r.mu.Unlock()
 	for _, id := range dropped {
@@ -137,7 +147,11 @@ func (r *reach) review() (dropped []string, changed bool) {
 func (r *reach) Tell() []byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.d.Report(r.revision.Load()).Append(nil)
+	report := r.d.Report(r.revision.Load())
+	if r.cluster < 2 {
+		report.Degraded = nil
+	}
+	return report.Append(nil)
 }
 
 func (r *reach) Asked(member string) { r.do(func(now time.Time) { r.d.Asked(now, member) }) }
@@ -236,5 +250,10 @@ func (r *reach) Links() pulse.Links {
 	return r.links // without a copy, because the lists in it are never changed
 }
 
-// away reports whether other members still own this member's keys, because it has just started.
-func (r *reach) away() bool { return slices.Contains(r.Links().Away, r.ID) }
+// UnconfirmedBy returns the reachable members that may still send this member's keys to another
+// replica, because this member has just started or returned.
+func (r *reach) UnconfirmedBy() []string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.unconfirmed // without a copy, because the list is never changed
+}

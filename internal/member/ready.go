@@ -51,6 +51,7 @@ func (c *checks) Ready(ctx context.Context) []Check {
 	stalled := c.guard.Hangs()
 	minority := c.minority(st.Servers)
 	short := c.Overloaded(core.Key{}, "")
+	unconfirmed := c.reach.UnconfirmedBy()
 	return []Check{
 		check("disk", stalled == "", stalled+" hangs: look at the disk"),
 		check("cluster", p.ClusterID != "", c.unknownText(st.HasState, refused)),
@@ -61,8 +62,8 @@ func (c *checks) Ready(ctx context.Context) []Check {
 		// members know that, no other member may be stopped.
 		check("filled", err == nil && (s.Complete && !m.Refilling || !placed) && (placed || len(p.Base) > 0), unfilledText(p)),
 		check("vote", !c.Coordinator.LacksVote(), "this member is on the ring and does not vote in the log yet"),
-		check("back", !c.reach.away(), "others own this member's keys for a moment yet: it has just come"),
 		check("serving", !m.Down && m.Phase == membership.Serving, fmt.Sprintf("the log lists this member as %s, down %t", m.Phase, m.Down)),
+		check("owner", len(unconfirmed) == 0, strings.Join(unconfirmed, ", ")+" may still send this member's keys to other replicas; wait a moment"),
 		check("memory", short == "", short),
 	}
 }
@@ -118,7 +119,7 @@ func (c *checks) WaitReady(ctx context.Context) error {
 	for {
 		waits := ""
 		for _, c := range c.Ready(ctx) {
-			if !c.OK {
+			if !c.OK && waits == "" { // later checks depend on earlier ones
 				waits = c.Name + ": " + c.Why
 			}
 		}

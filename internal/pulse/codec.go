@@ -21,6 +21,7 @@ const (
 //	Apart: number of members (2), then the length (1) and the id of each
 //	Away: the same
 //	Unsure: the same
+//	Degraded: the same, or nothing if it is empty
 func (r Report) Append(dst []byte) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, r.Revision)
 	if r.Hangs {
@@ -28,7 +29,11 @@ func (r Report) Append(dst []byte) []byte {
 	} else {
 		dst = append(dst, 0)
 	}
-	for _, ids := range [][]string{r.Apart, r.Away, r.Unsure} {
+	lists := [][]string{r.Apart, r.Away, r.Unsure}
+	if len(r.Degraded) > 0 {
+		lists = append(lists, r.Degraded)
+	}
+	for _, ids := range lists {
 		ids = ids[:min(len(ids), listMost)]
 		dst = binary.BigEndian.AppendUint16(dst, uint16(len(ids)))
 		for _, id := range ids {
@@ -46,7 +51,10 @@ func Parse(b []byte) (r Report, err error) {
 	}
 	r.Revision, r.Hangs = binary.BigEndian.Uint64(b), b[8] == 1
 	b = b[9:]
-	for _, ids := range []*[]string{&r.Apart, &r.Away, &r.Unsure} {
+	for _, ids := range []*[]string{&r.Apart, &r.Away, &r.Unsure, &r.Degraded} {
+		if ids == &r.Degraded && (len(b) < 2 || binary.BigEndian.Uint16(b) == 0) {
+			break // an empty list is left out
+		}
 		if len(b) < 2 {
 			return Report{}, fmt.Errorf("the report ends before a list: %w", ErrReport)
 		}

@@ -29,6 +29,10 @@ type Report struct {
 	Apart    []string // members that it does not reach
 	Away     []string // members that should own keys only if no other member can
 	Unsure   []string // members that have not answered yet, so it is unknown whether they are reached
+	// Degraded has the members that are away or have a broken link, according to all reports that
+	// the sender has. It only tells these members how the sender routes their keys, and is never
+	// passed on. Programs that know only version 1 of the cluster cannot read it.
+	Degraded []string
 }
 
 // Links is what is known about the connections between all members.
@@ -51,6 +55,9 @@ type Detector struct {
 	ran   time.Time
 	late  Worst     // how late this member's own timers were
 	stood time.Time // when this member's last long pause ended
+
+	revision uint64 // of the last call of Watch
+	claim    claim
 }
 
 type peer struct {
@@ -75,7 +82,7 @@ func New(cfg Config, now time.Time) *Detector { return &Detector{cfg: cfg, ran: 
 func (d *Detector) Watch(now time.Time, revision uint64, ids []string) {
 	d.wake(now)
 	old := d.peers
-	d.peers = nil
+	d.peers, d.revision = nil, revision
 	for _, id := range slices.Compact(slices.Sorted(slices.Values(ids))) {
 		if id == d.cfg.Self {
 			continue
@@ -266,7 +273,14 @@ func (p *peer) unsure() bool { return !p.lost && !p.sure }
 
 // Report returns the report for the next heartbeats.
 func (d *Detector) Report(revision uint64) Report {
-	r := Report{Revision: revision, Hangs: d.hangs}
+	r := d.observed()
+	r.Revision, r.Degraded = revision, d.degraded()
+	return r
+}
+
+// observed returns what this member has found out by itself.
+func (d *Detector) observed() Report {
+	r := Report{Hangs: d.hangs}
 	if d.away {
 		r.Away = append(r.Away, d.cfg.Self)
 	}
@@ -286,7 +300,6 @@ func (d *Detector) Report(revision uint64) Report {
 
 // Links returns what this member and the members that it reaches have found out.
 func (d *Detector) Links() Links {
-	own := d.Report(0)
 	var l Links
 	add := func(from string, r Report) {
 		for _, id := range r.Apart {
@@ -296,7 +309,7 @@ func (d *Detector) Links() Links {
 		}
 		l.Away = append(l.Away, r.Away...)
 	}
-	add(d.cfg.Self, own)
+	add(d.cfg.Self, d.observed())
 	for _, p := range d.peers {
 		if !p.lost {
 			add(p.id, p.told)

@@ -270,8 +270,40 @@ func TestSlow(t *testing.T) {
 	g.want(t, "{[[a b] [b c]] []}", "a", "c")
 }
 
+// Each kind of stale knowledge at another member keeps a claim open, but not forever.
+func TestUnconfirmed(t *testing.T) {
+	current := Report{Revision: revision}
+	for name, stale := range map[string]Report{
+		"old placement":     {Revision: revision - 1},
+		"not dialled yet":   {Revision: revision, Apart: []string{"a"}},
+		"told so by others": {Revision: revision, Degraded: []string{"a"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var g *group
+			hear := func(r Report, want string) {
+				t.Helper()
+				g.of["a"].Answered(g.now, "b", current)
+				g.of["a"].Answered(g.now, "c", r)
+				if got := fmt.Sprint(g.of["a"].Unconfirmed(g.now)); got != want {
+					t.Errorf("after %+v: got %s, want %s", r, got, want)
+				}
+			}
+			g = newGroup(3)
+			hear(current, "[b c]") // not eligible yet
+			g.of["a"].SetEligible(g.now, true)
+			hear(stale, "[c]")
+			hear(current, "[]")
+			hear(stale, "[]") // a confirmed claim stays confirmed
+			hear(Report{Revision: revision, Away: []string{"a"}}, "[b c]")
+			hear(stale, "[c]")
+			g.now = g.now.Add(patienceMost * time.Second)
+			hear(stale, "[]")
+		})
+	}
+}
+
 func TestReport(t *testing.T) {
-	for _, r := range []Report{{}, {Revision: 7}, {7, true, []string{"a", "member-2"}, []string{""}, []string{"b"}}} {
+	for _, r := range []Report{{}, {Revision: 7}, {7, true, []string{"a", "member-2"}, []string{""}, []string{"b"}, nil}} {
 		b := r.Append(nil)
 		got, err := Parse(b)
 		if err != nil || !reflect.DeepEqual(got, r) {
@@ -286,13 +318,21 @@ func TestReport(t *testing.T) {
 			t.Error("a byte behind a report is not noticed")
 		}
 	}
-	if got := fmt.Sprintf("%x", Report{7, true, []string{"a"}, []string{"bc"}, []string{"d"}}.Append(nil)); got != "00000000000000070100010161000102626300010164" {
+	if got := fmt.Sprintf("%x", Report{7, true, []string{"a"}, []string{"bc"}, []string{"d"}, nil}.Append(nil)); got != "00000000000000070100010161000102626300010164" {
 		t.Errorf("the bytes of a report changed: %s", got)
+	}
+	degraded := Report{Revision: 7, Degraded: []string{"e"}}
+	b := degraded.Append(nil)
+	if got, want := fmt.Sprintf("%x", b), "00000000000000070000000000000000010165"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+	if got, err := Parse(b); err != nil || !reflect.DeepEqual(got, degraded) {
+		t.Errorf("got %+v, %v, want %+v", got, err, degraded)
 	}
 }
 
 func FuzzReport(f *testing.F) {
-	f.Add(Report{7, true, []string{"a"}, []string{"bc"}, []string{"d"}}.Append(nil))
+	f.Add(Report{7, true, []string{"a"}, []string{"bc"}, []string{"d"}, []string{"e"}}.Append(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if r, err := Parse(b); err == nil && string(r.Append(nil)) != string(b) {
 			t.Errorf("%x comes back as %x", b, r.Append(nil))

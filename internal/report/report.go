@@ -49,6 +49,7 @@ type Config struct {
 
 	Request     func(ctx context.Context, member string, kind uint8, payload []byte) ([]byte, error) // asks another member's Reporter
 	Links       func() pulse.Links                                                                   // broken links between members
+	Unconfirmed func() []string                                                                      // see MemberStatus.UnconfirmedBy
 	Hangs       func() string                                                                        // the operation that hangs, so that this member cannot serve; "": none
 	Gone        func() (now int, ever uint64)                                                        // number of members that are gone, and how often a member was found to be gone
 	Memory      *memory.Gauge                                                                        // level and use of this process's memory

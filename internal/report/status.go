@@ -40,6 +40,8 @@ type MemberStatus struct {
 	Uptime      time.Duration `json:"uptime_ns"`
 	// Seen has facts about the cluster, with the time since this member has seen them. See facts.
 	Seen map[string]time.Duration `json:"seen_ns,omitempty"`
+	// UnconfirmedBy has the members that may still send this member's keys to other replicas.
+	UnconfirmedBy []string `json:"unconfirmed_by,omitempty"`
 }
 
 // Filling is the progress of a member that fetches copies from other members.
@@ -99,6 +101,7 @@ func (r *Reporter) self(ctx context.Context) (MemberStatus, error) {
 	}
 	links := r.Links()
 	out.BrokenLinks, out.Yielding = links.Apart, links.Away
+	out.UnconfirmedBy = r.Unconfirmed()
 	bulk := r.Transport.Stats().Lanes["bulk"]
 	out.BytesIn, out.BytesOut = bulk.BytesIn, bulk.BytesOut
 	return out, err

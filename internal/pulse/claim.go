@@ -1,0 +1,80 @@
+package pulse
+
+import (
+	"slices"
+	"time"
+)
+
+// claim tracks whether the other members send this member's keys to it. It opens when the member
+// starts or returns, and stays confirmed afterwards, so that the start or failure of another member
+// does not affect the readiness of this one.
+type claim struct {
+	eligible  bool      // the placement lets this member own keys
+	revision  uint64    // of the placement that the other members must know
+	since     time.Time // when the claim was opened
+	confirmed bool
+}
+
+// SetEligible sets whether the placement of the last call of Watch lets this member own keys.
+func (d *Detector) SetEligible(now time.Time, eligible bool) {
+	if eligible != d.claim.eligible {
+		d.claim = claim{eligible: eligible, revision: d.revision, since: now}
+	}
+}
+
+// Unconfirmed returns the reachable members that may still send this member's keys to another
+// replica. Once it has returned none, it does so until this member is away or ineligible again.
+//
+// A member that answers but does not confirm within the longest timeout is ignored, like one that
+// does not answer. For example, a firewall may let connections through in one direction only.
+func (d *Detector) Unconfirmed(now time.Time) []string {
+	if !d.claim.eligible || slices.Contains(d.Links().Away, d.cfg.Self) {
+		d.claim = claim{eligible: d.claim.eligible, revision: d.revision, since: now}
+		return d.reached(func(*peer) bool { return true })
+	}
+	if d.claim.confirmed {
+		return nil
+	}
+	ids := d.reached(func(p *peer) bool { return !d.confirms(p) })
+	if len(ids) > 0 && now.Sub(d.claim.since) < patienceMost*d.cfg.Patience {
+		return ids
+	}
+	d.claim.confirmed = true
+	return nil
+}
+
+// reached returns the members that this one reaches and that match.
+func (d *Detector) reached(match func(*peer) bool) (ids []string) {
+	for _, p := range d.peers {
+		if !p.lost && match(p) {
+			ids = append(ids, p.id)
+		}
+	}
+	return ids
+}
+
+// confirms reports whether the last report of p shows that it lets this member own its keys.
+func (d *Detector) confirms(p *peer) bool {
+	if !p.sure || p.told.Revision < d.claim.revision || slices.Contains(p.told.Apart, d.cfg.Self) {
+		return false
+	}
+	// If this member really has a broken link, the others are right to list it.
+	hasBrokenLink := slices.ContainsFunc(d.peers, func(q *peer) bool { return q.lost && !d.nowhere(q) })
+	return hasBrokenLink || !slices.Contains(p.told.Degraded, d.cfg.Self)
+}
+
+// degraded returns the members that are away or have a broken link, according to all reports that
+// this member has. Links to a member that nobody reaches do not count.
+func (d *Detector) degraded() []string {
+	links := d.Links()
+	ids := links.Away
+	for _, pair := range links.Apart {
+		_, firstGone := d.Gone(pair[0])
+		_, secondGone := d.Gone(pair[1])
+		if !firstGone && !secondGone {
+			ids = append(ids, pair[:]...)
+		}
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
