@@ -1,30 +1,37 @@
 # Two commands matter on a fresh machine: make demo, make test.
+# CONTRIBUTING.md says which of the others to run when.
 GO ?= go
 BIN := bin/cluster
 SEEDS ?= 500
 START ?= 1
 DURATION ?= 2h
-SOAK_START ?= $(shell date +%s)000
+WHOLE_FOR ?= 5m
 FUZZTIME ?= 30s
-LONG := TestDemo\b|TestOverload|TestDiskHangs|TestFailoverTimes
-# These tests let many virtual minutes pass, or have only one goroutine. CI runs them only without the race detector.
-LONG_WITH_RACE := TestReminderInVirtualTime\b|TestLogAndEventsTellTheStory\b|TestIdle\b|TestRemovedWhenDown\b|TestIdleEndsBodies\b|TestWatchAllEnds\b|TestJoinWhileFounderIsAway/^10m|TestRestoredKeysAreWhole\b|TestWindowIsFull\b|TestHistory\b|TestAPI\b
 DIFFERENCES ?= 2
+RANDOM_START := $(shell date +%s)000
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.11.0
+
+# TIER selects tests; see internal/testenv. It is -short, empty for the gate, or a build tag.
+TIER ?= -short
+# Many tests wait for timeouts, so more of them run at once than there are processors.
+GOTEST = $(GO) test -count=1 -vet=off -timeout $(TIMEOUT) -p $(PACKAGES_AT_ONCE) -parallel $(TESTS_AT_ONCE)
+TIMEOUT ?= 30m
+PACKAGES_AT_ONCE ?= 4
+TESTS_AT_ONCE ?= 4
+# Property tests have a fixed seed. 0 is a random one.
+export RAPID_SEED ?= 1
+
+# These packages have no goroutines, no clock and no I/O.
+PURE := ./ring ./coordinator/membership ./engine/core ./engine/kinds ./engine/wire ./internal/pulse
+# These packages start the goroutines of a member or a client.
+CONCURRENT := . ./actor ./client ./coordinator ./engine ./engine/store ./transport ./internal/api \
+	./internal/calls ./internal/member ./internal/stall ./internal/turnlock
 
 .DEFAULT_GOAL := help
 
 help: ## list the targets
-	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | sort
-
-module: export OLD = $(shell $(GO) list -m)
-module: export NEW = $(MODULE)
-module: ## make module MODULE=example.com/you/chainmail: changes go.mod and all imports here, so that others can go get what you push
-	@test -n "$$NEW" || { echo "usage: make module MODULE=example.com/you/chainmail"; exit 2; }
-	find . '(' -name '*.go' -o -name '*.md' ')' -exec perl -pi -e 's{[ "]\K\Q$$ENV{OLD}\E(?=/[a-z]|[@=]|"$$)}{$$ENV{NEW}}g' {} +
-	find . -name go.mod -exec perl -pi -e 's{\s\K\Q$$ENV{OLD}\E(?=[/\s])}{$$ENV{NEW}}g' {} +
-	gofmt -w . # the imports may have another order now
+	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/'
 
 build: ## build bin/cluster
 	$(GO) build -trimpath -o $(BIN) ./cmd/cluster
@@ -32,32 +39,56 @@ build: ## build bin/cluster
 demo: build ## members join, leave and die under load; ends with a verdict
 	$(BIN) demo
 
-test: ## vet and the tests, about 4 minutes on 2 cores
+# The four tiers.
+
+check: vet ## after each edit: format, vet, the pure packages, a few simulator seeds
+	$(GOTEST) -short $(PURE) ./engine/simtest
+
+test: ## before each commit: all packages, and one cluster of real processes
+	$(GOTEST) $(TIER) ./...
+	cd bench && $(GOTEST) $(TIER) ./...
+	cd tracing && $(GOTEST) $(TIER) ./...
+
+ci: ## the gate, which .ci/run calls: lint, make test with the slower tests, the race detector
+	$(MAKE) lint
+	$(MAKE) test TIER=
+	$(MAKE) race
+
+nightly: ## everything else: other programs, random seeds, fuzzing, planted bugs; STEPS selects some
+	@RAPID_SEED=0 MAKE="$(MAKE)" .ci/nightly $(STEPS)
+
+# Their parts.
+
+vet: ## format and vet
+	@unformatted=$$(gofmt -l .); test -z "$$unformatted" || { echo "run gofmt -w" $$unformatted; exit 1; }
 	$(GO) vet ./...
-	$(GO) test -short -p 3 ./... # three at once: much of the time is waiting
-	$(GO) test -run 'TestNothingWalks$$' ./engine/core # alone: it measures processor time
-	cd bench && $(GO) test ./...
-	cd tracing && $(GO) test ./...
-
-race: export GORACE = suppressions=$(CURDIR)/.ci/races
-race: ## the tests with the race detector, without those of whole processes; SKIP leaves more out
-	$(GO) test -race -short -p 3 -timeout 40m -skip 'Largest|FullKey|ReplaceCert|Churn|TestFailover$$$(if $(SKIP),|$(SKIP))' $$($(GO) list ./... | grep -v -e /integration -e /simtest) # those move much data, or make many connections with TLS, at a tenth of the speed
-	$(GO) test -race -timeout 30m -run 'TestSim$$' ./engine/simtest -seeds 30
-	$(GO) test ./coordinator -count=1 -run 'TestVirtualClose$$'
-
-lint: ## staticcheck and govulncheck where they can be had, golangci-lint where it is installed
-	test -z "$$(gofmt -l .)"
-	! grep -rn --include=\*.go --exclude-dir=virtualtime --exclude-dir=bench "synctest.Test(" . # use virtualtime.Test
-	if $(GO) run $(STATICCHECK) -version; then $(GO) run $(STATICCHECK) ./...; else echo "staticcheck cannot be fetched here: left out"; fi
 	cd bench && $(GO) vet ./...
 	cd tracing && $(GO) vet ./...
-	GO="$(GO)" .ci/vulnerabilities $(GOVULNCHECK)
+
+lint: vet ## vet and staticcheck, and golangci-lint where it is installed
+	! grep -rn --include=\*.go --exclude-dir=virtualtime --exclude-dir=bench "synctest.Test(" . # use virtualtime.Test
+	$(GO) run $(STATICCHECK) ./...
 	if command -v golangci-lint >/dev/null; then golangci-lint run; fi
 
-integration: ## whole clusters of the production binary, two at once because much of the time is waiting; SKIP leaves tests out
-	$(GO) test -count=1 -timeout 40m -run '^Test[A-O]' -skip '$(SKIP)' ./integration & first=$$!; \
-		$(GO) test -count=1 -timeout 40m -run '^Test[^A-O]' -skip '$(SKIP)' ./integration; second=$$?; \
-		wait $$first && exit $$second
+vulnerabilities: ## govulncheck, where its database can be reached
+	GO="$(GO)" .ci/vulnerabilities $(GOVULNCHECK)
+
+race race-all: export GORACE = suppressions=$(CURDIR)/.ci/races
+race: ## the short tests of the concurrent packages, with the race detector
+	$(GOTEST) -race -short $(CONCURRENT)
+
+race-all: TIER =
+race-all: ## the gate's tests of all packages with the race detector, without real processes
+	$(GOTEST) -race $(TIER) $$($(GO) list ./... | grep -v -e /integration -e /simtest)
+	$(GOTEST) -race -run 'TestSim$$' ./engine/simtest -seeds 30
+
+packages integration: TIER = -tags nightly
+packages: PACKAGES_AT_ONCE = 2
+packages: ## all tests outside integration/ at full size, with PostgreSQL, Python and a browser
+	$(GOTEST) $(TIER) $$($(GO) list ./... | grep -v -e /integration -e /engine/model)
+
+integration: ## all tests of the production binary; some need root, and programs from .ci/install
+	$(GOTEST) $(TIER) ./integration
 
 SIMTEST := $(CURDIR)/bin/simtest
 
@@ -68,7 +99,6 @@ sim: simtest ## the simulator: make sim SEEDS=500 START=1
 	cd engine/simtest && $(SIMTEST) -test.v -test.run 'TestSim$$' -seeds $(SEEDS) -start $(START)
 
 WHOLETEST := $(CURDIR)/bin/wholetest
-WHOLE_FOR ?= 5m
 
 wholetest:
 	$(GO) test -c -o $(WHOLETEST) ./integration/whole
@@ -83,45 +113,47 @@ planted-known: simtest ## the same, with the seeds of docs/planted.md first
 	cd engine/simtest && $(SIMTEST) -test.v -test.run 'TestPlanted$$|TestPlantedElsewhere$$|TestSearchFinds$$' -planted 2000 -known
 
 model: ## the rules for one key, searched by spin: what must hold, and the variants that must fail
-	$(GO) test ./engine/model -count=1 -timeout 60m -v -run 'TestModel$$' -must $(MODEL)
+	$(GO) test -tags nightly ./engine/model -count=1 -timeout 60m -v -run 'TestModel$$' $(MODEL)
 
 search: ## a few members of the real core, one key, one change: all runs that differ in up to DIFFERENCES places, for DURATION
 	$(GO) test ./engine/simtest -count=1 -timeout 0 -v -run 'TestSearch$$' -differences $(DIFFERENCES) -search $(DURATION)
 
 fuzz: ## every fuzz target for FUZZTIME
-	set -e; for p in $$($(GO) list ./...); do \
-		for f in $$($(GO) test -list '^Fuzz' $$p | grep '^Fuzz' || true); do \
-			$(GO) test -run '^$$' -fuzz "^$$f\$$" -fuzztime $(FUZZTIME) $$p; done; done
+	@failed=0; for found in $$(grep -ro --include='*_test.go' '^func Fuzz[A-Za-z0-9_]*' . | sed 's/func //'); do \
+		echo "$$found"; \
+		$(GO) test -vet=off -run '^$$' -fuzz "^$${found#*:}\$$" -fuzztime $(FUZZTIME) "$$(dirname "$${found%:*}")" || failed=1; \
+	done; exit $$failed
+
+# Beyond the tiers.
+
+soak: export RAPID_SEED = 0
+soak: simtest wholetest ## hours: whole members, the simulator and the search for DURATION each, then the rest at its largest
+	cd integration/whole && $(WHOLETEST) -test.timeout 0 -test.run 'TestWhole$$' -seeds 1000000000 -start $(RANDOM_START) -for $(DURATION)
+	cd integration/whole && $(WHOLETEST) -test.timeout 0 -test.run 'TestWhole$$' -seeds 3 -start $(RANDOM_START) -rest 48h
+	$(MAKE) planted-known
+	cd engine/simtest && $(SIMTEST) -test.v -test.run 'TestSim$$' -seeds 1000000000 -start $(RANDOM_START) -for $(DURATION) -parts 2
+	cd engine/simtest && $(SIMTEST) -test.v -test.run 'TestSearch$$' -differences $(DIFFERENCES) -search $(DURATION) -parts 2
+	$(MAKE) model
+	$(GO) test -tags soak -count=1 -timeout 0 ./engine/model -v -run 'TestModel$$' -soak
+	$(GO) test -tags soak -count=1 -timeout 0 ./engine/simtest -upgrades 500
+	$(MAKE) packages TIER='-tags soak' TIMEOUT=0
+	$(MAKE) race-all TIER='-tags soak' TIMEOUT=0
+	$(MAKE) integration TIER='-tags soak -count=3' TIMEOUT=0
 
 bench: ## numbers, each beside something measured in the same run
 	$(GO) test -run '^$$' -bench . -benchtime 1s ./ring ./engine/... ./transport .
 	cd bench && $(GO) run .
 
-cover: ## coverage by package
-	$(GO) test -short -cover ./...
+cover: ## statement coverage of the gate, including the processes that it starts
+	.ci/cover $(GOTEST)
 
-soak: simtest wholetest ## simulator, from a seed that was not run before, whole members, and search for DURATION each, then the rest
-	cd integration/whole && $(WHOLETEST) -test.timeout 0 -test.run 'TestWhole$$' -seeds 1000000000 -start $(SOAK_START) -for $(DURATION)
-	cd integration/whole && $(WHOLETEST) -test.timeout 0 -test.run 'TestWhole$$' -seeds 3 -start $(SOAK_START) -rest 48h
-	$(MAKE) planted-known
-	cd engine/simtest && $(SIMTEST) -test.v -test.run 'TestSim$$' -seeds 1000000000 -start $(SOAK_START) -for $(DURATION) -parts 2
-	cd engine/simtest && $(SIMTEST) -test.v -test.run 'TestSearch$$' -differences $(DIFFERENCES) -search $(DURATION) -parts 2
-	$(MAKE) model
-	$(GO) test ./engine/model -count=1 -timeout 0 -v -run 'TestModel$$' -must -soak
-	$(GO) test -count=1 -timeout 0 ./engine/simtest -upgrades 500
-	$(GO) test -count=1 -timeout 0 ./coordinator
-	CHAINMAIL_SOAK=1 $(GO) test -count=1 -timeout 0 ./chainmailtest
-	$(MAKE) race
-	$(GO) test -race -count=1 -timeout 0 -skip 'Largest' ./chainmailtest
-	CHAINMAIL_SOAK=1 $(GO) test -count=3 -timeout 0 ./integration
+module: export OLD = $(shell $(GO) list -m)
+module: export NEW = $(MODULE)
+module: ## make module MODULE=example.com/you/chainmail: changes go.mod and all imports here, so that others can go get what you push
+	@test -n "$$NEW" || { echo "usage: make module MODULE=example.com/you/chainmail"; exit 2; }
+	find . '(' -name '*.go' -o -name '*.md' ')' -exec perl -pi -e 's{[ "]\K\Q$$ENV{OLD}\E(?=/[a-z]|[@=]|"$$)}{$$ENV{NEW}}g' {} +
+	find . -name go.mod -exec perl -pi -e 's{\s\K\Q$$ENV{OLD}\E(?=[/\s])}{$$ENV{NEW}}g' {} +
+	gofmt -w . # the imports may have another order now
 
-ci: ## what .ci/run runs, about 50 minutes on 2 slow cores; make soak runs what it leaves out
-	$(MAKE) lint
-	$(MAKE) test
-	$(MAKE) race SKIP='$(LONG_WITH_RACE)'
-	$(MAKE) integration SKIP='$(LONG)'
-	$(MAKE) whole
-	$(MAKE) model MODEL=-short
-	$(MAKE) sim SEEDS=500
-
-.PHONY: simtest wholetest whole help build demo test race lint integration sim planted planted-known model search fuzz bench cover soak ci
+.PHONY: help build demo check test ci nightly vet lint vulnerabilities race race-all packages integration \
+	simtest sim wholetest whole planted planted-known model search fuzz soak bench cover module

@@ -16,12 +16,16 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"chainmail/internal/testenv"
 )
 
 var update = flag.Bool("update", false, "write docs/api.txt")
 
 // TestAPI compares the exported API of the stable packages with docs/api.txt.
 func TestAPI(t *testing.T) {
+	testenv.SkipIfRace(t)
+	t.Parallel()
 	now := stableAPI(t)
 	if *update {
 		if err := os.WriteFile("docs/api.txt", []byte(strings.Join(now, "\n")+"\n"), 0o644); err != nil {
@@ -40,6 +44,7 @@ func TestAPI(t *testing.T) {
 
 // TestLoggersAreSlog checks that applications need no logger but that of package log/slog.
 func TestLoggersAreSlog(t *testing.T) {
+	t.Parallel()
 	for _, line := range stableAPI(t) {
 		if strings.Contains(line, "hclog.") {
 			t.Errorf("hclog is in the exported API: %s", line)
@@ -52,6 +57,7 @@ const unstable = "\n// This package may change with every version.\npackage "
 
 // TestUnstable checks that all other packages that can be imported say that they may change.
 func TestUnstable(t *testing.T) {
+	t.Parallel()
 	stable := stablePackages(t)
 	for _, pkg := range list(t, "-f", `{{if and .GoFiles (ne .Name "main")}}.{{slice .Dir (len .Module.Dir)}}{{end}}`, "./...") {
 		if strings.Contains(pkg, "/internal") || slices.Contains(stable, pkg) {

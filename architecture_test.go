@@ -58,6 +58,7 @@ var direction = []struct{ pkg, not, why string }{
 var allowed = map[string][]string{"./internal/boltfile": {"./internal/parallel", "./internal/dirsync"}}
 
 func TestImports(t *testing.T) {
+	t.Parallel()
 	deps := map[string][]string{}
 	module := reflect.TypeFor[Node]().PkgPath()
 	for _, d := range direction {
@@ -111,8 +112,35 @@ func TestArchitecture(t *testing.T) {
 	}
 }
 
+// Each numbered promise of docs/guarantees.md names tests, and the gate runs them.
+func TestGuaranteesAreTestedInTheGate(t *testing.T) {
+	text, err := os.ReadFile("docs/guarantees.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	promises := regexp.MustCompile(`(?m)^(\d+)\. \*\*`).FindAllStringSubmatch(string(text), -1)
+	if len(promises) == 0 {
+		t.Fatal("found no promises")
+	}
+	for _, promise := range promises {
+		if !regexp.MustCompile(`(?m)^\| ` + promise[1] + ` \| .*\.Test`).Match(text) {
+			t.Errorf("promise %s names no test", promise[1])
+		}
+	}
+	nightly := regexp.MustCompile(`testenv\.(SkipUnlessNightly|Program)|pgtest\.`)
+	for _, test := range testReference.FindAllStringSubmatch(string(text), -1) {
+		_, body, found := strings.Cut(testsIn(t, strings.TrimPrefix(test[1], "chainmail")), "\nfunc "+test[2]+"(")
+		body, _, _ = strings.Cut(body, "t.Run(") // single cases may be nightly
+		body, _, _ = strings.Cut(body, "\n}\n")
+		if !found || nightly.MatchString(body) {
+			t.Errorf("%s does not exist, or the gate does not run it", test[0])
+		}
+	}
+}
+
 // Each section and file of the documentation that a text, an error or a comment names exists.
 func TestLinks(t *testing.T) {
+	t.Parallel()
 	files, err := exec.Command("git", "ls-files", "--cached", "--others", "--exclude-standard", "*.go", "*.md", "*.hcl.example", "*.yml", "*.yaml", "*.service").Output()
 	if err != nil {
 		t.Skipf("not a clone: %v", err)

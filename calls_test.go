@@ -24,6 +24,7 @@ import (
 // received. The swap may succeed only if nobody else wrote in between, even if one commit contains
 // many writes.
 func TestStampsAreUnique(t *testing.T) {
+	t.Parallel()
 	const callers, rounds = 8, 100
 	c := chainmailtest.New(t, chainmailtest.Options{})
 	ctx, done := context.WithTimeout(t.Context(), time.Minute)
@@ -72,6 +73,7 @@ func TestStampsAreUnique(t *testing.T) {
 // A repeated request is answered with the stamp of its own write, not with the stamp of a later
 // one.
 func TestRepeatHasItsOwnStamp(t *testing.T) {
+	t.Parallel()
 	c := chainmailtest.New(t, chainmailtest.Options{})
 	ctx, done := context.WithTimeout(t.Context(), time.Minute)
 	defer done()
@@ -103,6 +105,7 @@ func TestRepeatHasItsOwnStamp(t *testing.T) {
 // Every read returns the stamp of the last write, on every member and on every path that a read can
 // take.
 func TestReadsHaveTheStampOfTheState(t *testing.T) {
+	t.Parallel()
 	for name, o := range map[string]actor.Options[int64Box]{"usual": {}, "local": {LocalReads: true}, "inline": {LocalReads: true, Inline: true}} {
 		t.Run(name, func(t *testing.T) {
 			typ := actor.NewType("box", o)

@@ -12,6 +12,7 @@ import (
 
 	"chainmail/coordinator"
 	"chainmail/internal/certs"
+	"chainmail/internal/testenv"
 	"chainmail/transport"
 )
 
@@ -82,6 +83,7 @@ func TestNoTLSBeyondLoopback(t *testing.T) {
 // Three members with certificates form a cluster and serve. A member cannot join without a
 // certificate, or with one of another CA.
 func TestMutualTLS(t *testing.T) {
+	t.Parallel()
 	ca := newAuthority(t)
 	nodes := cluster(t, 3, func(c *Config) { c.TLS = ca.issue("default", c.NodeID) })
 	ctx := patient(t)
@@ -139,6 +141,7 @@ func TestCertificateOfAnother(t *testing.T) {
 // Three members that share a key form a cluster and serve, without TLS. A member without the key
 // cannot join, and says what to do.
 func TestClusterKey(t *testing.T) {
+	t.Parallel()
 	key := bytes.Repeat([]byte("k"), transport.MinClusterKey)
 	nodes := cluster(t, 3, func(c *Config) { c.ClusterKeys = [][]byte{key} })
 	ctx := patient(t)
@@ -195,6 +198,9 @@ func trust(t *testing.T, file string, cas ...*authority) {
 // Connections are renewed every second, so that they use the new certificates. In the end, a member
 // that trusts only the new CA can join.
 func TestReplaceCertificates(t *testing.T) {
+	testenv.SkipIfRace(t)
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	old, next := newAuthority(t), newAuthority(t)
 	shared := filepath.Join(t.TempDir(), "ca.pem") // CA file of all members
 	trust(t, shared, old)
@@ -241,6 +247,7 @@ func TestReplaceCertificates(t *testing.T) {
 // without a restart, and continue to serve. After it is taken off the list, it is a normal member
 // again.
 func TestRevoke(t *testing.T) {
+	t.Parallel()
 	ca := newAuthority(t)
 	list := filepath.Join(t.TempDir(), "revoked")
 	write := func(text string) {

@@ -28,6 +28,7 @@ func visitor(t *testing.T) *transport.Transport {
 // TestClientsOnlySendMessagesToKeys sends everything that a client could send, under the name of a
 // member. Only messages to keys and requests for the placement are answered.
 func TestClientsOnlySendMessagesToKeys(t *testing.T) {
+	t.Parallel()
 	n := cluster(t, 1, nil)[0]
 	x := visitor(t)
 	send := func(kind uint8, body []byte) (core.Result, error) {

@@ -14,6 +14,7 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/seam"
+	"chainmail/internal/testenv"
 	"chainmail/internal/virtualtime"
 )
 
@@ -47,6 +48,7 @@ func (d *disks) hang(n *chainmail.Node, kind string) (goOn func()) {
 // because it still answers them. The others must soon serve all keys, and the log must continue. If
 // the disk keeps hanging, the member stops. Otherwise it serves again.
 func TestDiskHangs(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for _, x := range []struct {
 		kind          string
 		leader, lasts bool
@@ -163,6 +165,7 @@ func hangs(t *testing.T, n *chainmail.Node) bool {
 // TestSlowDisk makes every write of one member slow. The others must not take over its keys for
 // that, unless the disk becomes slow suddenly.
 func TestSlowDisk(t *testing.T) {
+	testenv.SkipIfShort(t)
 	virtualtime.Test(t, func(t *testing.T) {
 		var d disks
 		c := chainmailtest.New(t, chainmailtest.Options{Durable: true, Config: d.use})

@@ -15,11 +15,13 @@ import (
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
+	"chainmail/internal/testenv"
 )
 
 // Members that start at the same time enter one after the other. One leaves, and its successor
 // enters again.
 func TestEnterAndLeave(t *testing.T) {
+	t.Parallel()
 	first := startFirst(t)
 	ready(t, first)
 	ctx := patient(t)
@@ -51,6 +53,7 @@ func TestEnterAndLeave(t *testing.T) {
 
 // A standby, which only follows the log, can leave too. Afterwards no member lists it.
 func TestStandbyLeaves(t *testing.T) {
+	t.Parallel()
 	first := startFirst(t)
 	ready(t, first)
 	standby := startJoining(t, "b", first)
@@ -69,6 +72,7 @@ func TestStandbyLeaves(t *testing.T) {
 
 // A standby that has left, or was removed while it was away, starts again with its data directory.
 func TestStandbyComesBack(t *testing.T) {
+	t.Parallel()
 	first := startFirst(t)
 	ready(t, first)
 	c := testConfig(t, "b")
@@ -101,6 +105,7 @@ func TestLeaveNoCluster(t *testing.T) {
 
 // Leave fails on a closed node, whether it was part of a cluster or not.
 func TestLeaveWhenClosed(t *testing.T) {
+	t.Parallel()
 	alone := start(t, testConfig(t, "a"))
 	one, err := Start(t.Context(), Config{Dev: true})
 	if err != nil {
@@ -132,6 +137,7 @@ func TestEnterInTime(t *testing.T) {
 // The cluster puts its first member on the ring by itself. Enter may be called at about the same
 // time.
 func TestFirstMemberEnters(t *testing.T) {
+	t.Parallel()
 	for range 10 {
 		c := testConfig(t, "a")
 		c.BootstrapExpect = 1
@@ -147,6 +153,7 @@ func TestFirstMemberEnters(t *testing.T) {
 // A serving member reports that it is ready even while others join and leave, because a load
 // balancer may ask at any time.
 func TestReadyDuringChanges(t *testing.T) {
+	t.Parallel()
 	a := startFirst(t)
 	ctx := patient(t)
 	if err := a.Enter(ctx); err != nil {
@@ -187,6 +194,7 @@ func TestReadyDuringChanges(t *testing.T) {
 // TestEnterWithoutAType starts a member that lacks an actor type of the others. It enters the ring
 // only with LackTypes.
 func TestEnterWithoutAType(t *testing.T) {
+	t.Parallel()
 	type none struct{}
 	typ := actor.NewType("orders", actor.Options[none]{})
 	nodes := cluster(t, 1, func(c *Config) { c.Types = []actor.Registered{typ} })
@@ -204,6 +212,7 @@ func TestEnterWithoutAType(t *testing.T) {
 // If Leave does not finish in time, its error names what is left: here a running handler and its
 // key.
 func TestLeaveNamesWhatIsLeft(t *testing.T) {
+	t.Parallel()
 	block := make(chan struct{})
 	typ := actor.NewType("slow", actor.Options[struct{ N int }]{})
 	wait := actor.Handle(typ, "wait", func(ctx context.Context, s *struct{ N int }, _ actor.None) (int, error) {
@@ -242,6 +251,7 @@ func TestLeaveNamesWhatIsLeft(t *testing.T) {
 }
 
 func TestGrowAndShrinkUnderLoad(t *testing.T) {
+	t.Parallel()
 	nodes := cluster(t, 1, nil)
 	var l load
 	var mu sync.Mutex
@@ -294,6 +304,8 @@ func TestGrowAndShrinkUnderLoad(t *testing.T) {
 // would need the dead member if the step were completed. All keys must still accept writes, and the
 // change must end by itself.
 func TestJoinerDies(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	const (
 		keys       = 300
 		writeLimit = 10 * time.Second // less than the 15 s after which the change continues without the dead member
@@ -349,6 +361,7 @@ func pinnedTally() (*actor.Type[struct{ N int }], *actor.Method[int, int]) {
 // A pinned key stays on its member while others join and leave. A member with pinned keys leaves
 // only with DropPinned.
 func TestPinnedKeysStay(t *testing.T) {
+	t.Parallel()
 	typ, add := pinnedTally()
 	edit := func(c *Config) { c.Types = []actor.Registered{typ} }
 	nodes := cluster(t, 3, edit)
@@ -415,6 +428,7 @@ func TestPinnedKeysStay(t *testing.T) {
 // TestPlanBytes plans a join. The plan estimates how many keys and bytes will move, even while a
 // member does not answer.
 func TestPlanBytes(t *testing.T) {
+	t.Parallel()
 	nodes := cluster(t, 4, nil)
 	ctx := patient(t)
 	if _, err := nodes[0].Coordinator().Submit(ctx, coordinator.ChangeRequest{Remove: []string{"m4"}}); err != nil {
@@ -461,6 +475,8 @@ func TestPlanBytes(t *testing.T) {
 // TestProgressErrors stops a member that others copy from during a change. The progress shows which
 // member failed, how, which member noticed it, and how long ago.
 func TestProgressErrors(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	nodes := cluster(t, 3, nil)
 	ctx := patient(t)
 	joiner := startJoining(t, "m4", nodes[0])

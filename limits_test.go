@@ -17,6 +17,7 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/engine/core"
 	"chainmail/internal/api"
+	"chainmail/internal/testenv"
 	"chainmail/internal/virtualtime"
 )
 
@@ -24,6 +25,9 @@ import (
 // key remembers. It sends them down every path: a write, a read, a listing, another owner, a
 // joining member, a member that fills again, a leaving member, and a backup over HTTP.
 func TestLargestState(t *testing.T) {
+	testenv.SkipIfRace(t)
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	type doc struct {
 		B []byte
 		N int
@@ -96,6 +100,7 @@ func TestLargestState(t *testing.T) {
 // A change that removes many pages and adds a large one fits into one message. Time is virtual, so
 // it does not matter how long that takes.
 func TestLargestChange(t *testing.T) {
+	testenv.SkipIfRace(t)
 	type doc struct {
 		M actor.Map[string, bool]
 		B []byte
@@ -125,6 +130,7 @@ func TestLargestChange(t *testing.T) {
 
 // A listing works for states of any size, and returns keys that are not UTF-8 unchanged.
 func TestListingOfLargeStates(t *testing.T) {
+	t.Parallel()
 	c := chainmailtest.New(t, chainmailtest.Options{})
 	ctx, done := context.WithTimeout(t.Context(), time.Minute)
 	defer done()
@@ -163,6 +169,7 @@ func TestListingOfLargeStates(t *testing.T) {
 // Calls with very long timeouts are answered, on the owner and on other members. A request with a
 // very old first attempt is not treated as new.
 func TestVeryLongTimes(t *testing.T) {
+	t.Parallel()
 	c := chainmailtest.New(t, chainmailtest.Options{})
 	for _, d := range []time.Duration{time.Hour, 40 * 365 * 24 * time.Hour, 100 * 365 * 24 * time.Hour, 1<<63 - 1} {
 		for m := range 3 {
@@ -193,6 +200,7 @@ func TestVeryLongTimes(t *testing.T) {
 // entries: all of it fits into one message. Time is virtual, so it does not matter how long a busy
 // machine needs to write and read that message.
 func TestFullKeyIsTakenOver(t *testing.T) {
+	testenv.SkipIfRace(t)
 	type doc struct{ M actor.Map[string, bool] }
 	typ := actor.NewType("doc", actor.Options[doc]{})
 	fill := actor.Handle(typ, "fill", func(_ context.Context, d *doc, first int) (int, error) {
@@ -225,6 +233,7 @@ func TestFullKeyIsTakenOver(t *testing.T) {
 // A change that makes a state too large is rejected and undone. This also holds if the handler
 // fails and its type keeps the changes of failed handlers.
 func TestChangeTooLarge(t *testing.T) {
+	t.Parallel()
 	type doc struct{ B []byte }
 	const limit = 10_000
 	failed := errors.New("the handler fails")
@@ -253,6 +262,7 @@ func TestChangeTooLarge(t *testing.T) {
 
 // New limits apply to the next message and the next connection. Wrong ones change nothing.
 func TestSetLimits(t *testing.T) {
+	t.Parallel()
 	type doc struct{ B []byte }
 	typ := actor.NewType("doc", actor.Options[doc]{})
 	set := actor.Handle(typ, "set", func(_ context.Context, d *doc, n int) (int, error) { d.B = make([]byte, n); return n, nil })
@@ -286,6 +296,7 @@ func TestSetLimits(t *testing.T) {
 // A message or an answer that is too long is refused immediately, and has no effect. The error is
 // the same wherever the key is.
 func TestSizesOfMessagesAndAnswers(t *testing.T) {
+	t.Parallel()
 	type doc struct{ N int }
 	typ := actor.NewType("doc", actor.Options[doc]{})
 	take := actor.Handle(typ, "take", func(_ context.Context, d *doc, b []byte) (int, error) { d.N++; return len(b), nil })

@@ -11,6 +11,7 @@ import (
 
 	"chainmail"
 	"chainmail/chainmailtest"
+	"chainmail/internal/testenv"
 	"chainmail/internal/virtualtime"
 )
 
@@ -66,9 +67,13 @@ func TestStrayWhileCutOff(t *testing.T) {
 // is dead. The new member joins when the first member is back, even if the cluster has removed the
 // first member in the meantime.
 func TestJoinWhileFounderIsAway(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for _, away := range []time.Duration{10 * time.Second, 10 * time.Minute} {
 		for _, store := range []string{chainmail.StoreMemory, chainmail.StoreBolt} {
 			t.Run(fmt.Sprintf("%s,%s", away, store), func(t *testing.T) {
+				if away > time.Minute {
+					testenv.SkipIfRace(t)
+				}
 				virtualtime.Test(t, func(t *testing.T) {
 					g := newGroup(t)
 					founder := func(c *chainmail.Config) { c.BootstrapExpect, c.Store = 1, store }

@@ -39,6 +39,7 @@ func listed(ctx context.Context, n *chainmail.Node, typ string, limit int) (map[
 // A list has every key and a state that the key had during the call, while the keys are written, and
 // while members die, come back, join and leave.
 func TestListIsComplete(t *testing.T) {
+	t.Parallel()
 	c := chainmailtest.New(t, chainmailtest.Options{})
 	const keys = 200
 	var begun, ended [keys]atomic.Int64
@@ -116,6 +117,7 @@ func TestListAtClosedMember(t *testing.T) {
 
 // A list fails if keys may be missing. It says whose answers it lacks.
 func TestListIsNeverTooShort(t *testing.T) {
+	t.Parallel()
 	c := chainmailtest.New(t, chainmailtest.Options{Durable: true})
 	for i := range 20 {
 		if _, err := c.Any().KV().Put(t.Context(), fmt.Sprint(i), nil); err != nil {
@@ -139,6 +141,7 @@ func TestListIsNeverTooShort(t *testing.T) {
 
 // If two members do not reach each other, only the first page of a list takes longer.
 func TestListWithoutOneLink(t *testing.T) {
+	t.Parallel()
 	c := chainmailtest.New(t, chainmailtest.Options{})
 	const keys = 60
 	for i := range keys {
@@ -221,6 +224,7 @@ func TestListAfterSlowAnswer(t *testing.T) {
 
 // A list ends when its member is closed. Callers can then ask another one.
 func TestListOfClosedMember(t *testing.T) {
+	t.Parallel()
 	c := chainmailtest.New(t, chainmailtest.Options{})
 	c.Kill(0)
 	ctx, done := context.WithTimeout(t.Context(), time.Minute)

@@ -112,6 +112,7 @@ func TestDevNode(t *testing.T) {
 // Invalid calls are refused with an error that names the problem. The error has the same class on
 // every member.
 func TestWrongCalls(t *testing.T) {
+	t.Parallel()
 	nodes := cluster(t, 3, nil)
 	ctx := patient(t)
 	for _, n := range nodes { // one of them owns the key, the others send it the call
@@ -146,6 +147,7 @@ func TestWrongCalls(t *testing.T) {
 // One of them has served before, and one is joining. Both stop themselves, and the other members
 // continue.
 func TestOddRings(t *testing.T) {
+	t.Parallel()
 	var odd atomic.Bool
 	edit := func(c *Config) {
 		right := new(member.RingDigests)
@@ -203,6 +205,7 @@ func TestOddRings(t *testing.T) {
 
 // The caller may change an answer. A repeat of its request is answered as before.
 func TestAnswersAreTheCallers(t *testing.T) {
+	t.Parallel()
 	nodes := cluster(t, 1, nil)
 	ctx := patient(t)
 	one := []byte{0, 0, 0, 0, 0, 0, 0, 1}
@@ -225,6 +228,7 @@ func TestAnswersAreTheCallers(t *testing.T) {
 // An owner refuses a message if too many others already wait there for a placement. The caller
 // learns immediately that the message was not run.
 func TestFullOfParkedIsOverloaded(t *testing.T) {
+	t.Parallel()
 	nodes := cluster(t, 2, nil)
 	caller, owner := nodes[0], nodes[1]
 	key := keyOf(t, caller, "counter", owner.ID())

@@ -24,6 +24,7 @@ import (
 
 // A member with a store on disk has its copies and its incarnation after a restart.
 func TestRestartFromDisk(t *testing.T) {
+	t.Parallel()
 	c := testConfig(t, "m1")
 	c.DataDir, c.Store = t.TempDir(), StoreBolt
 	n := start(t, c)
@@ -60,6 +61,7 @@ func TestRestartFromDisk(t *testing.T) {
 // Close succeeds at any moment of a start, even with running calls, and leaves no goroutines behind
 // (goleak checks that). A test in chainmailtest checks in virtual time how long Close may take.
 func TestCloseAtAnyInstant(t *testing.T) {
+	t.Parallel()
 	for i := range 12 {
 		c := testConfig(t, "m1")
 		if i%2 == 1 {
@@ -96,6 +98,7 @@ func TestCloseAtAnyInstant(t *testing.T) {
 
 // With a store, a pinned key has its state after a restart. In memory it begins again.
 func TestPinnedKeysRestart(t *testing.T) {
+	t.Parallel()
 	for _, kept := range []bool{true, false} {
 		typ, add := pinnedTally()
 		c := testConfig(t, "m1")
@@ -182,6 +185,7 @@ func closeAll(t *testing.T, nodes []*Node) {
 
 // After all members have stopped and started again, every acknowledged write is still there.
 func TestAllStopAndStartAgain(t *testing.T) {
+	t.Parallel()
 	for name, place := range durable {
 		t.Run(name, func(t *testing.T) {
 			nodes, configs := durableCluster(t, place(t))
@@ -213,6 +217,7 @@ func TestAllStopAndStartAgain(t *testing.T) {
 // A member with a damaged store does not start, and the error says what to do. After that is done,
 // the member fetches its copies from the others.
 func TestDamagedStore(t *testing.T) {
+	t.Parallel()
 	nodes, configs := durableCluster(t, durable[StoreBolt](t))
 	sums := write(t, nodes[0], 40)
 	if err := nodes[2].Close(); err != nil {
@@ -246,6 +251,7 @@ func TestDamagedStore(t *testing.T) {
 // The store of a member is replaced by an older version of itself. The member stops, because the
 // promises and acknowledgements that it has made since are missing.
 func TestOlderStorePutBack(t *testing.T) {
+	t.Parallel()
 	for runs := 1; runs <= 2; runs++ {
 		t.Run(fmt.Sprintf("%d runs ago", runs), func(t *testing.T) { putBack(t, runs) })
 	}
@@ -305,6 +311,7 @@ func refilled(t *testing.T, n *Node) {
 
 // A member that cannot reach its database acknowledges no writes, but can be closed.
 func TestCloseWhileDatabaseIsAway(t *testing.T) {
+	t.Parallel()
 	srv := pgtest.Start(t)
 	c := testConfig(t, "m1")
 	c.DataDir, c.Store, c.StoreDSN = t.TempDir(), StorePostgres, srv.DSN()
@@ -340,6 +347,7 @@ func TestCloseWhileDatabaseIsAway(t *testing.T) {
 
 // A member stops if its store holds copies of another cluster.
 func TestStoreOfAnotherCluster(t *testing.T) {
+	t.Parallel()
 	for name, place := range durable {
 		t.Run(name, func(t *testing.T) {
 			c := testConfig(t, "m1")
@@ -369,6 +377,7 @@ func TestStoreOfAnotherCluster(t *testing.T) {
 
 // A member that stops as planned causes no errors in any log. Neither does its start.
 func TestPlannedRestartsLogNoErrors(t *testing.T) {
+	t.Parallel()
 	var mu sync.Mutex
 	var log strings.Builder
 	nodes, configs := durableCluster(t, func(c *Config) {

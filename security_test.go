@@ -28,6 +28,9 @@ import (
 	"chainmail/transport"
 )
 
+// testReference matches the package and the name of a test in a document.
+var testReference = regexp.MustCompile("`([a-z/]+)\\.(Test\\w+)`")
+
 // TestRulesHaveTests checks that each rule in docs/security.md names tests, and that these tests
 // exist.
 func TestRulesHaveTests(t *testing.T) {
@@ -37,14 +40,13 @@ func TestRulesHaveTests(t *testing.T) {
 		t.Fatal(err)
 	}
 	row := regexp.MustCompile(`(?m)^\| \d+ \|.*$`)
-	name := regexp.MustCompile("`([a-z/]+)\\.(Test\\w+)`")
 	rows := row.FindAllString(string(text), -1)
 	if len(rows) != rules {
 		t.Errorf("%d rules, want %d", len(rows), rules)
 	}
 	sources := map[string]string{} // of the tests, by package
 	for _, r := range rows {
-		tests := name.FindAllStringSubmatch(r, -1)
+		tests := testReference.FindAllStringSubmatch(r, -1)
 		if len(tests) == 0 {
 			t.Errorf("no test: %s", r)
 		}
@@ -141,6 +143,7 @@ func sendAs(t *testing.T, to *Node, connected, member string, body core.Body) {
 // TestForgedPlacement sends each member a placement that is not in the log, under the id of another
 // member. No member may use it.
 func TestForgedPlacement(t *testing.T) {
+	t.Parallel()
 	log, refused := warned(t, "no other member confirms")
 	nodes := cluster(t, 3, func(c *Config) { c.Logger = log })
 	for i, n := range nodes {
@@ -171,6 +174,7 @@ func TestForgedPlacement(t *testing.T) {
 // TestMembersSpeakForThemselves makes one member send a message that claims to come from another.
 // It must be dropped, and its connection closed.
 func TestMembersSpeakForThemselves(t *testing.T) {
+	t.Parallel()
 	log, dropped := warned(t, "dropped a message")
 	nodes := cluster(t, 3, func(c *Config) { c.Logger = log })
 	sendAs(t, nodes[0], "m2", "m3", &core.Answer{ID: 1})
@@ -194,6 +198,7 @@ func (later) Kind() core.Kind { return 200 }
 // connection at the third. The sender then connects again and goes on, because it has a later
 // version, and keeps its new connection.
 func TestUnknownKinds(t *testing.T) {
+	t.Parallel()
 	n := cluster(t, 1, nil)[0]
 	tr := connectAs(t, n, n.ID())
 	try := func(body core.Body, more ...byte) error {
@@ -232,6 +237,7 @@ func TestUnknownKinds(t *testing.T) {
 // TestOnlyListedMembersSend connects as processes that the log does not list, because they never
 // joined or were removed. They may open only the connections that are needed to join.
 func TestOnlyListedMembersSend(t *testing.T) {
+	t.Parallel()
 	nodes := cluster(t, 3, nil)
 	gone := nodes[2]
 	if err := gone.Leave(patient(t)); err != nil {
@@ -255,6 +261,7 @@ func TestOnlyListedMembersSend(t *testing.T) {
 // TestStrangersReadNoKeys checks that members answer requests for data only from members that the
 // log lists.
 func TestStrangersReadNoKeys(t *testing.T) {
+	t.Parallel()
 	n := cluster(t, 1, nil)[0]
 	for _, c := range []struct {
 		id   string
@@ -274,6 +281,7 @@ func TestStrangersReadNoKeys(t *testing.T) {
 // timers and bodies fail with errors and panics that name keys. The log must not contain keys or
 // values, because they may be personal data.
 func TestLogHasNoKeys(t *testing.T) {
+	t.Parallel()
 	const name, other, value = "somebody's name", "another's name", "somebody's address"
 	var text syncedBuffer
 	log := slog.New(slog.NewTextHandler(&text, &slog.HandlerOptions{Level: slog.LevelDebug - 4}))

@@ -10,6 +10,7 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/internal/testenv"
 	"chainmail/internal/virtualtime"
 )
 
@@ -51,6 +52,8 @@ func bring(t *testing.T, from, to *chainmailtest.Cluster, typ string, overwrite 
 // A key that comes back in another cluster has its reminder, and knows the requests that it has run.
 // For the time until it forgets them, the time between backup and restore does not count.
 func TestRestoredKeysAreWhole(t *testing.T) {
+	testenv.SkipIfRace(t)
+	testenv.SkipIfShort(t)
 	virtualtime.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		types := []actor.Registered{alarms}
@@ -88,6 +91,7 @@ func TestRestoredKeysAreWhole(t *testing.T) {
 // A restore does not change newer states unless it is told to. Then the actor that runs ends, and the
 // next message sees the old state.
 func TestRestoreKeepsNewerStates(t *testing.T) {
+	t.Parallel()
 	c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{alarms}})
 	ctx := t.Context()
 	for _, key := range []string{"a", "b", "gone"} {

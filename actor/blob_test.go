@@ -13,6 +13,7 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/internal/testenv"
 )
 
 // The size of a Blob is limited by the size of a state. A write beyond the limit is refused
@@ -84,7 +85,7 @@ func TestBlobInMemory(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if d := time.Since(began); d > 30*time.Second {
+	if d := time.Since(began); testenv.CheckRealTime && d > 30*time.Second {
 		t.Errorf("to truncate what was never written took %s", d)
 	}
 	b.WriteAt([]byte("end"), 1<<30-3)

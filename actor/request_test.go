@@ -13,6 +13,7 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/internal/testenv"
 )
 
 // A message that is repeated with its id takes effect once and returns the first answer. That holds
@@ -215,6 +216,7 @@ func TestAskOnceMeansOnce(t *testing.T) {
 
 // A request never takes effect twice, even if its key has forgotten it. A new request always runs.
 func TestForgottenRequestsAreNotRun(t *testing.T) {
+	testenv.SkipIfShort(t)
 	var mu sync.Mutex
 	runs := map[string]int{} // kept outside the key, so that a delete does not reset it
 	typ := actor.NewType("adder", actor.Options[steps]{Window: 1, Remember: time.Minute})

@@ -17,6 +17,7 @@ import (
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/engine/core"
+	"chainmail/internal/testenv"
 )
 
 type steps struct{ N int }
@@ -126,6 +127,8 @@ func TestBodyFollowsItsKey(t *testing.T) {
 // An idle activation ends although its Run is running. The key is then no longer marked as active,
 // so Run starts again only after a message.
 func TestIdleEndsBodies(t *testing.T) {
+	testenv.SkipIfRace(t)
+	testenv.SkipIfShort(t)
 	var running atomic.Int32
 	typ := actor.NewType("work", actor.Options[steps]{Idle: time.Minute, Run: func(ctx context.Context, self *actor.Self[steps]) error {
 		running.Add(1)

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"chainmail/internal/testenv"
 )
 
 // TestMain lets the test binary also be the processes of the parts.
@@ -25,6 +27,7 @@ func TestMain(m *testing.M) {
 var small = []string{"cluster 4 m2", "client 4", "durable 4 DIR", "floor 4", "floor 4 outside", "raft 4", "ask m2", "ping", "handler", "memory 1000", "handoff 1000 256", "copy 1000 256", "copy 1000 256 checked", "join 1000", "millions 1000 DIR"}
 
 func TestParts(t *testing.T) {
+	testenv.SkipIfShort(t)
 	measured := map[string]values{}
 	for _, part := range small {
 		name, rest, _ := strings.Cut(part, " ")
@@ -50,11 +53,13 @@ func TestParts(t *testing.T) {
 }
 
 func TestChoose(t *testing.T) {
-	rows := []row{{name: "a/1"}, {name: "a/1/x"}, {name: "a/10"}, {name: "b", slow: "minutes"}}
+	rows := []row{{name: "a/1", main: true}, {name: "a/1/x"}, {name: "a/10", main: true}, {name: "b", slow: "minutes"}}
 	for _, c := range []struct{ names, want string }{
-		{"", "a/1 a/1/x a/10"}, {"a/1", "a/1 a/1/x"}, {"b a", "a/1 a/1/x a/10 b"}, {"a/", "a/1 a/1/x a/10"}, {"c", "error"}, {"a/1 b/", "a/1 a/1/x b"},
+		{"", "a/1 a/10"}, {"--full", "a/1 a/1/x a/10 b"}, {"--full a", "error"},
+		{"a/1", "a/1 a/1/x"}, {"b a", "a/1 a/1/x a/10 b"}, {"a/", "a/1 a/1/x a/10"}, {"c", "error"}, {"a/1 b/", "a/1 a/1/x b"},
 	} {
-		chosen, err := choose(rows, strings.Fields(c.names))
+		names, full := strings.CutPrefix(c.names, "--full")
+		chosen, err := choose(rows, strings.Fields(names), full)
 		got := "error"
 		if err == nil {
 			var names []string
@@ -109,6 +114,7 @@ func TestPage(t *testing.T) {
 
 // TestBusy shows that the program refuses to run beside a process that computes.
 func TestBusy(t *testing.T) {
+	testenv.SkipIfShort(t)
 	if _, err := allProcessors(); err != nil {
 		t.Skip(err)
 	}

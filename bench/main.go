@@ -1,7 +1,8 @@
 // Command bench is the one place for performance numbers. Each row compares a number of ours with
 // another program or with the machine, measured in the same run.
 //
-//	go run .                    all rows except the slow ones
+//	go run .                    the main rows, within 3 minutes
+//	go run . --full             all rows
 //	go run . write durable/64   only these rows, and those below them
 //	go run . --list             the names of the rows
 //
@@ -51,7 +52,8 @@ type options struct {
 // run measures the rows that the arguments name.
 func run() error {
 	var o options
-	flag.IntVar(&o.rounds, "rounds", 5, "how often everything is measured; the medians are printed")
+	flag.IntVar(&o.rounds, "rounds", 0, "how often everything is measured; the medians are printed (default 5, or 3 for the main rows)")
+	full := flag.Bool("full", false, "measure all rows, not only the main ones")
 	flag.BoolVar(&o.busy, "busy", false, "run even if other processes use the processors; the numbers are then wrong, and the ratios less so")
 	flag.BoolVar(&o.write, "write", false, "also write the rows to "+page)
 	flag.StringVar(&o.format, "format", "table", "table, or json for one object per line")
@@ -59,7 +61,13 @@ func run() error {
 	flag.StringVar(&o.profile, "profile", "", "write CPU and heap profiles of the members to this existing directory; a later round replaces those of the one before")
 	list := flag.Bool("list", false, "print the names of the rows and end")
 	names := parseMixed()
-	chosen, err := choose(rows, names)
+	chosen, err := choose(rows, names, *full)
+	if o.rounds == 0 {
+		o.rounds = 5
+		if len(names) == 0 && !*full {
+			o.rounds = 3
+		}
+	}
 	switch {
 	case err != nil:
 		return err
@@ -158,8 +166,10 @@ func printNames() error {
 	w := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
 	for _, r := range rows {
 		what := r.what
-		if r.slow != "" {
-			what += " (takes " + r.slow + ", so it runs only if it is named)"
+		if r.main {
+			what += " (main row)"
+		} else if r.slow != "" {
+			what += " (takes " + r.slow + ")"
 		}
 		fmt.Fprintf(w, "%s\t%s\n", r.name, what)
 	}
@@ -167,15 +177,18 @@ func printNames() error {
 }
 
 // choose returns the rows that the names select: a row of that name, and all rows below it. Without
-// names it returns all rows that are not slow.
-func choose(rows []row, names []string) (out []row, err error) {
+// names it returns the main rows, or all rows if full is set.
+func choose(rows []row, names []string, full bool) (out []row, err error) {
+	if full && len(names) > 0 {
+		return nil, errors.New("--full measures all rows, so it cannot be used with names of rows")
+	}
 	for _, name := range names {
 		if !contains(rows, name) {
 			return nil, fmt.Errorf("no row is called %q; see --list", name)
 		}
 	}
 	for _, r := range rows {
-		if len(names) == 0 && r.slow == "" {
+		if len(names) == 0 && (full || r.main) {
 			out = append(out, r)
 		}
 		for _, name := range names {

@@ -8,7 +8,8 @@ type row struct {
 	wanted           float64 // the wanted value
 	target           float64 // the wanted ratio; 0: none
 	less             bool    // a smaller number is better
-	slow             string  // how long the row takes, if it runs only when it is named
+	slow             string  // how long the row takes, if it is measured only once because of that
+	main             bool    // the row is measured without --full
 }
 
 // source is a value of a measurement. The measurement is a part of this program with its arguments.
@@ -25,7 +26,7 @@ const (
 // rows are all rows, in the order in which they are measured and printed. Rows with the same part
 // for ours are measured together, if they follow each other.
 var rows = []row{
-	{name: "write/1/own", what: "replicated write in memory, 1 in flight, on the key's owner: median latency", unit: "µs", less: true,
+	{name: "write/1/own", main: true, what: "replicated write in memory, 1 in flight, on the key's owner: median latency", unit: "µs", less: true,
 		ours: source{"cluster 1 m1", "p50"}, beside: hashicorp, theirs: source{"raft 1", "p50"}, target: 1.25},
 	{name: "write/1/own/floor", what: "the same beside the least work that a replicated write can cause", unit: "µs", less: true,
 		ours: source{"cluster 1 m1", "p50"}, beside: floorName, theirs: source{"floor 1", "p50"}},
@@ -35,11 +36,11 @@ var rows = []row{
 		ours: source{"cluster 64", "rate"}, beside: hashicorp, theirs: source{"raft 64", "rate"}, target: 1},
 	{name: "write/64/floor", what: "the same beside the floor", unit: "writes/s",
 		ours: source{"cluster 64", "rate"}, beside: floorName, theirs: source{"floor 64", "rate"}},
-	{name: "write/256", what: "replicated writes in memory, 256 in flight", unit: "writes/s",
+	{name: "write/256", main: true, what: "replicated writes in memory, 256 in flight", unit: "writes/s",
 		ours: source{"cluster 256", "rate"}, beside: hashicorp, theirs: source{"raft 256", "rate"}, target: 1},
 	{name: "write/256/floor", what: "the same beside the floor", unit: "writes/s",
 		ours: source{"cluster 256", "rate"}, beside: floorName, theirs: source{"floor 256", "rate"}, target: 0.4},
-	{name: "write/256/processor", what: "processor time of all members for one of these writes", unit: "µs", less: true,
+	{name: "write/256/processor", main: true, what: "processor time of all members for one of these writes", unit: "µs", less: true,
 		ours: source{"cluster 256", "processor"}, beside: hashicorp, theirs: source{"raft 256", "processor"}},
 	{name: "write/256/peer", what: "not Chainmail: hashicorp/raft beside the floor, with 256 in flight", unit: "writes/s",
 		ours: source{"raft 256", "rate"}, beside: floorName, theirs: source{"floor 256", "rate"}},
@@ -53,7 +54,7 @@ var rows = []row{
 		ours: source{"durable 1 DIR", "rate"}, beside: "etcd", theirs: source{"etcd 1 DIR", "rate"}, target: 1.8},
 	{name: "durable/64", what: "the same, 64 in flight", unit: "writes/s",
 		ours: source{"durable 64 DIR", "rate"}, beside: "etcd", theirs: source{"etcd 64 DIR", "rate"}, target: 2.5},
-	{name: "durable/256", what: "the same, 256 in flight", unit: "writes/s",
+	{name: "durable/256", main: true, what: "the same, 256 in flight", unit: "writes/s",
 		ours: source{"durable 256 DIR", "rate"}, beside: "etcd", theirs: source{"etcd 256 DIR", "rate"}, target: 3},
 	{name: "ask/own", what: "a query of an actor that the caller's member owns: median latency", unit: "µs", less: true,
 		ours: source{"ask m1", "p50"}, beside: wantedName, wanted: 1, target: 1},
@@ -71,9 +72,9 @@ var rows = []row{
 		ours: source{"handoff 200000 256", "rate"}, beside: copyName, theirs: source{"copy 150000 256", "rate"}, target: 0.5},
 	{name: "handoff/small/wire", what: "bytes on the wire for each byte gained", unit: "bytes", less: true,
 		ours: source{"handoff 200000 256", "wire"}, beside: wantedName, wanted: 1.3, target: 1},
-	{name: "handoff/large", what: "the same with 2,000 keys of 64 KiB", unit: "MB/s",
+	{name: "handoff/large", main: true, what: "the same with 2,000 keys of 64 KiB", unit: "MB/s",
 		ours: source{"handoff 2000 65536", "rate"}, beside: copyName, theirs: source{"copy 1500 65536", "rate"}, target: 0.8},
-	{name: "handoff/large/wire", what: "bytes on the wire for each byte gained", unit: "bytes", less: true,
+	{name: "handoff/large/wire", main: true, what: "bytes on the wire for each byte gained", unit: "bytes", less: true,
 		ours: source{"handoff 2000 65536", "wire"}, beside: wantedName, wanted: 1.05, target: 1},
 	{name: "handoff/checksums", what: "not Chainmail: the plain copy of the large keys, with the checksums of pages and frames on both sides", unit: "MB/s",
 		ours: source{"copy 1500 65536 checked", "rate"}, beside: copyName, theirs: source{"copy 1500 65536", "rate"}},

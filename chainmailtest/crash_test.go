@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -14,6 +13,7 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/internal/testenv"
 )
 
 // worker has a body that runs as long as its activation does.
@@ -112,11 +112,12 @@ func TestWorkGoesOnElsewhere(t *testing.T) {
 // members start these bodies at a limited rate. Meanwhile calls to other keys are answered about as
 // fast as before.
 func TestManyKeysAreReactivated(t *testing.T) {
+	testenv.SkipIfShort(t)
 	keys := 20_000
 	switch {
-	case testing.Short() || raceEnabled:
+	case !testenv.Nightly || testenv.Race:
 		keys = 5_000
-	case os.Getenv("CHAINMAIL_SOAK") != "": // make soak sets it
+	case testenv.Soak:
 		keys = 100_000
 	}
 	w := newWorkers()
@@ -169,11 +170,10 @@ func TestManyKeysAreReactivated(t *testing.T) {
 	a, b := p99(calm), p99(busy)
 	t.Logf("%d bodies run again %s after the owner was killed, %.0f a second; foreground asks p50 %s and p99 %s before, p50 %s and p99 %s during it (%d asks)",
 		keys, took.Round(time.Millisecond), float64(keys)/took.Seconds(), calm[len(calm)/2], a, busy[len(busy)/2], b, len(busy))
-	most := max(20*a, 150*time.Millisecond, 5*p99(late))
-	if raceEnabled { // the race detector makes all these starts ten times slower
-		most = max(most, time.Second)
+	if !testenv.CheckRealTime {
+		return
 	}
-	if b > most {
+	if b > max(20*a, 150*time.Millisecond, 5*p99(late)) {
 		t.Errorf("foreground asks starve: p99 is %s, was %s", b, a)
 	}
 	if rate := float64(keys) / took.Seconds(); rate > 2*3200*1.2 { // two members, 32 starts in each tick of 10 ms

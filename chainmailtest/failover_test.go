@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"chainmail/chainmailtest"
+	"chainmail/internal/testenv"
 )
 
 const (
@@ -67,6 +68,7 @@ func others(c *chainmailtest.Cluster, not int) (out []int) {
 // TestFailover checks that the keys of a member that dies or falls silent answer again within the
 // promised time, even if it was the leader of the log. The keys go back when the member returns.
 func TestFailover(t *testing.T) {
+	testenv.SkipIfRace(t)
 	for _, x := range []struct {
 		name      string
 		end, back func(*chainmailtest.Cluster, int)
@@ -118,6 +120,7 @@ func TestFailover(t *testing.T) {
 // All members still reach all keys. With five replicas that includes the keys of a member that dies
 // meanwhile.
 func TestBrokenLink(t *testing.T) {
+	testenv.SkipIfShort(t)
 	const detected = 1500 * time.Millisecond // from then on no call waits for a member that does not answer
 	type broken struct {
 		way  string

@@ -15,6 +15,7 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/internal/testenv"
 	"chainmail/internal/virtualtime"
 )
 
@@ -331,6 +332,8 @@ func TestChangeUnderLoad(t *testing.T) {
 
 // A member that is down for RemoveDownAfter is removed from the ring.
 func TestRemovedWhenDown(t *testing.T) {
+	testenv.SkipIfRace(t)
+	testenv.SkipIfShort(t)
 	config := func(_ int, cfg *chainmail.Config) { cfg.Membership.RemoveDownAfter = 10 * time.Minute }
 	inBubble(t, chainmailtest.Options{Members: 4, Config: config}, func(t *testing.T, c *chainmailtest.Cluster) {
 		c.Kill(3)
@@ -349,6 +352,8 @@ func TestRemovedWhenDown(t *testing.T) {
 
 // An activation without calls ends after its idle time. Its state stays.
 func TestIdle(t *testing.T) {
+	testenv.SkipIfRace(t)
+	testenv.SkipIfShort(t)
 	type visits struct{ N int }
 	var ended atomic.Int64
 	typ := actor.NewType("visits", actor.Options[visits]{Idle: 20 * time.Minute,

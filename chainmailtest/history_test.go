@@ -10,6 +10,7 @@ import (
 
 	"chainmail"
 	"chainmail/chainmailtest"
+	"chainmail/internal/testenv"
 )
 
 // witness stands in for a test that is expected to fail, and records its errors.
@@ -129,9 +130,7 @@ func TestPicture(t *testing.T) {
 
 // Check gives up a search that would take too long.
 func TestSearchIsBounded(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
+	testenv.SkipUnlessNightly(t)
 	w := &witness{T: t}
 	h := chainmailtest.NewHistory(w, chainmailtest.Register[int]())
 	for i := range 40 {

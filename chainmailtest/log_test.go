@@ -12,6 +12,7 @@ import (
 
 	"chainmail"
 	"chainmail/chainmailtest"
+	"chainmail/internal/testenv"
 )
 
 // text collects the log of a member.
@@ -40,6 +41,8 @@ func (t *text) lines(words string) (out []string) {
 // One member is silent for long. The logs of the others say so in a few lines, and they show changes
 // and who is ready. A member that starts later knows when all that happened.
 func TestLogAndEventsTellTheStory(t *testing.T) {
+	testenv.SkipIfRace(t)
+	testenv.SkipIfShort(t)
 	var logs [4]text
 	inBubble(t, chainmailtest.Options{Members: 4, Durable: true, Config: func(i int, c *chainmail.Config) {
 		c.Membership.RemoveDownAfter = -1

@@ -12,6 +12,7 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/internal/testenv"
 )
 
 // mail is a message from a sender to a ledger. Each sender numbers its mails in order.
@@ -116,10 +117,7 @@ func TestBackAndForth(t *testing.T) {
 	// longest is how long a post may take. Messages take no time in the bubble. So a longer wait
 	// means that a timer ran out, because a member was not told something.
 	const longest = 50 * time.Millisecond
-	rounds := 25
-	if testing.Short() {
-		rounds = 3
-	}
+	rounds := testenv.ByTier(3, 3, 25)
 	const senders, steady, pause = 10, 8, 10 * time.Millisecond
 	l := newLedgers()
 	inBubble(t, chainmailtest.Options{Types: []actor.Registered{l.t}}, func(t *testing.T, c *chainmailtest.Cluster) {

@@ -7,11 +7,13 @@ import (
 
 	"chainmail/chainmailtest"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/testenv"
 )
 
 // A member that stays dead is removed from the ring, and its keys get all their replicas again. So
 // two more deaths lose nothing.
 func TestDeadMembersAreRemoved(t *testing.T) {
+	testenv.SkipIfShort(t)
 	inBubble(t, chainmailtest.Options{Members: 5, RemoveDownAfter: 10 * time.Minute}, func(t *testing.T, c *chainmailtest.Cluster) {
 		const keys = 50
 		for k := range keys {

@@ -16,6 +16,7 @@ import (
 	"chainmail/engine/core"
 	"chainmail/engine/store"
 	"chainmail/internal/seam"
+	"chainmail/internal/testenv"
 	"chainmail/internal/virtualtime"
 )
 
@@ -157,6 +158,7 @@ const mostClose = 5 * time.Second
 // with its old directory. The member joins by itself and gets its place on the ring back. Nothing
 // is lost.
 func TestComesBackAfterRemoval(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for _, durable := range []bool{true, false} {
 		for name, remove := range map[string]func(c *chainmailtest.Cluster){
 			"left":    func(c *chainmailtest.Cluster) { c.Remove(1) },
@@ -211,6 +213,7 @@ func TestComesBackAfterRemoval(t *testing.T) {
 // after the others have forgotten it. The member gets its place on the ring back without another
 // restart.
 func TestComesBackWhileItIsForgotten(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for _, durable := range []bool{true, false} {
 		virtualtime.Test(t, func(t *testing.T) {
 			c := chainmailtest.New(t, chainmailtest.Options{Durable: durable, Members: 4})
@@ -278,6 +281,7 @@ func TestCloseFinishesWhatRuns(t *testing.T) {
 // A member that does not answer stays marked as down, also if a member that has just started
 // becomes the leader. Such a leader does not know yet who answers.
 func TestSilentMemberStaysDown(t *testing.T) {
+	testenv.SkipIfShort(t)
 	virtualtime.Test(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Members: 5, Durable: true, Heartbeat: 200 * time.Millisecond})
 		const silent = 4

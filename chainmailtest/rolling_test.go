@@ -15,6 +15,7 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/rings"
+	"chainmail/internal/testenv"
 	"chainmail/ring"
 )
 
@@ -159,6 +160,7 @@ func (v *travels) check(placements bool) {
 // Five members are restarted one after the other while all keys are in use. A key is activated
 // again only when its owner goes and when the owner is back.
 func TestRollingMovesNoKeyTwice(t *testing.T) {
+	testenv.SkipIfShort(t)
 	type way struct {
 		name    string
 		durable bool

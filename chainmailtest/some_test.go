@@ -1,15 +1,14 @@
 package chainmailtest_test
 
-import "testing"
+import "chainmail/internal/testenv"
 
-// some returns the cases that a test runs. Without -short these are all cases, as in make soak.
-// With -short it is the first half. With -short and the race detector it is only the first case,
-// because the detector needs the code to run just once.
+// some returns the cases that a test runs: all in the nightly tier, and otherwise the first half.
+// The race detector gets only the first case, because it needs the code to run just once.
 func some[T any](cases ...T) []T {
 	switch {
-	case !testing.Short():
+	case testenv.Nightly:
 		return cases
-	case raceEnabled:
+	case testenv.Race:
 		return cases[:1]
 	}
 	return cases[:(len(cases)+1)/2]

@@ -7,6 +7,7 @@ import (
 
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/internal/testenv"
 	"chainmail/internal/virtualtime"
 )
 
@@ -26,6 +27,8 @@ func newAlarm() (t *actor.Type[alarm], set *actor.Method[time.Duration, actor.No
 }
 
 func TestReminderInVirtualTime(t *testing.T) {
+	testenv.SkipIfRace(t)
+	testenv.SkipIfShort(t)
 	real := time.Now()
 	defer func() { t.Log("real", time.Since(real)) }()
 	virtualtime.Test(t, func(t *testing.T) {

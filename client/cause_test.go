@@ -13,6 +13,7 @@ import (
 
 // The cause of a cancellation may be the error of another call. It says nothing about this one.
 func TestCauseOfACancellationIsNoClass(t *testing.T) {
+	t.Parallel()
 	typ := actor.NewType("account", actor.Options[account]{})
 	running := make(chan chan struct{})
 	book := actor.Handle(typ, "book", func(_ context.Context, s *account, n int) (int, error) {

@@ -79,6 +79,7 @@ func until(t *testing.T, what string, ok func() bool) {
 
 // TestCalls uses everything that an actor.Asker can do.
 func TestCalls(t *testing.T) {
+	t.Parallel()
 	a := newAccounts()
 	c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{a.t}})
 	x, ctx := c.Client(), t.Context()

@@ -44,6 +44,7 @@ func newGuests(o actor.Options[guest]) *guests {
 // TestMetadata sends metadata to keys of all members, from each member and from a client. A handler's
 // own calls carry them only if it passes them on.
 func TestMetadata(t *testing.T) {
+	t.Parallel()
 	g := newGuests(actor.Options[guest]{LocalReads: true})
 	c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{g.t}})
 	pairs := map[string]string{"user": "alice", "tenant": "7"}
@@ -73,6 +74,7 @@ func TestMetadata(t *testing.T) {
 // TestInterceptors checks what interceptors see, that they run in order, and that they can add
 // metadata and refuse messages.
 func TestInterceptors(t *testing.T) {
+	t.Parallel()
 	g := newGuests(actor.Options[guest]{LocalReads: true, Inline: true})
 	var mu sync.Mutex
 	var seen []string

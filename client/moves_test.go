@@ -10,6 +10,7 @@ import (
 
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/internal/testenv"
 	"chainmail/internal/virtualtime"
 )
 
@@ -70,6 +71,8 @@ func (w *writers) stop(t *testing.T) {
 // TestMembersComeAndGo writes through a client while members join, leave, restart, hang and are
 // killed. Every call succeeds, and no write is lost or doubled.
 func TestMembersComeAndGo(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	c := chainmailtest.New(t, chainmailtest.Options{Durable: true})
 	x := c.Client()
 	w := startWriters(t, func(ctx context.Context, key string, n int64) (int64, error) { return x.Counter().Add(ctx, key, n) })

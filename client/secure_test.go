@@ -83,6 +83,7 @@ func TestCertificates(t *testing.T) {
 // TestTokens checks that a token replaces the certificate of a client, that no certificate replaces
 // a token, and that a token can be withdrawn while it is in use.
 func TestTokens(t *testing.T) {
+	t.Parallel()
 	var valid atomic.Pointer[string]
 	good := "a good token"
 	valid.Store(&good)

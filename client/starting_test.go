@@ -69,6 +69,7 @@ func onlyMember(t *testing.T, call func() (int64, error)) (addr string) {
 // TestMemberIsStarting connects a client to a member that is still starting, and makes a call while
 // the member starts again. Neither fails, because nothing was run.
 func TestMemberIsStarting(t *testing.T) {
+	t.Parallel()
 	var early atomic.Int32 // how many requests still come too early
 	addr := onlyMember(t, func() (int64, error) {
 		if early.Add(-1) >= 0 {
@@ -119,6 +120,7 @@ func TestMemberPanics(t *testing.T) {
 
 // TestDialGoesOn connects a client through a member that refuses it and one that is still starting.
 func TestDialGoesOn(t *testing.T) {
+	t.Parallel()
 	var early atomic.Int32
 	early.Store(5)
 	starting := onlyMember(t, func() (int64, error) {

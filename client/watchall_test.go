@@ -17,6 +17,7 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/client"
 	"chainmail/internal/fields"
+	"chainmail/internal/testenv"
 	"chainmail/internal/virtualtime"
 )
 
@@ -99,6 +100,7 @@ func TestWatchAll(t *testing.T) {
 
 // While a watcher gets the present states, more changes happen than a feed keeps.
 func TestWatchAllLargestValues(t *testing.T) {
+	testenv.SkipIfRace(t)
 	virtualtime.Test(t, func(t *testing.T) {
 		x := chainmailtest.New(t, chainmailtest.Options{}).Client()
 		put(t, x, "a", nil)
@@ -166,6 +168,8 @@ func TestWatchAllLeavesActorsAlone(t *testing.T) {
 
 // A feed ends an hour after its last watcher. Its tokens mean nothing to the next feed.
 func TestWatchAllEnds(t *testing.T) {
+	testenv.SkipIfRace(t)
+	testenv.SkipIfShort(t)
 	virtualtime.Test(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Members: 1})
 		x := c.Client()

@@ -13,6 +13,7 @@ import (
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/internal/api"
+	"chainmail/internal/testenv"
 )
 
 type ledger struct{ Sum int }
@@ -45,6 +46,7 @@ func served(t *testing.T, c *chainmailtest.Cluster) string {
 // sizes. The sums there are among those that the keys had, in an order that explains all answers. A
 // booking that took effect before the snapshot is known there, and not run again.
 func TestBackupUnderLoad(t *testing.T) {
+	testenv.SkipIfShort(t)
 	types := []actor.Registered{ledgers}
 	from := chainmailtest.New(t, chainmailtest.Options{Types: types, Durable: true})
 	history := chainmailtest.NewHistory(t, chainmailtest.Model[int, entry, int]{

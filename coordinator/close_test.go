@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"chainmail/coordinator/membership"
+	"chainmail/internal/testenv"
 )
 
 const closeLimit = 5 * time.Second
@@ -16,9 +17,7 @@ const closeLimit = 5 * time.Second
 // TestCloseAtAnyTime closes members at random times while calls run on all of them. Close must
 // return within its limit, and every call must get an answer.
 func TestCloseAtAnyTime(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
-	r := rand.New(rand.NewPCG(seed, 0))
+	r := rand.New(rand.NewPCG(testenv.Seed(t), 0))
 	for range 16 {
 		wait := time.Duration(r.Int64N(int64(6 * testHeartbeat)))
 		isolate := r.IntN(3) == 0
@@ -58,7 +57,7 @@ func TestCloseAtAnyTime(t *testing.T) {
 				wg.Go(func() {
 					at := time.Now()
 					m.close()
-					if d := time.Since(at); d > closeLimit {
+					if d := time.Since(at); testenv.CheckRealTime && d > closeLimit {
 						t.Errorf("%s closed after %s", m.id, d)
 					}
 					if err := m.Close(); err != nil {
@@ -71,7 +70,7 @@ func TestCloseAtAnyTime(t *testing.T) {
 			go func() { calls.Wait(); close(answered) }()
 			select {
 			case <-answered:
-			case <-time.After(closeLimit):
+			case <-time.After(patience):
 				t.Fatal("calls are left without an answer")
 			}
 		})

@@ -20,6 +20,7 @@ import (
 
 	"chainmail/coordinator/membership"
 	"chainmail/internal/boltfile"
+	"chainmail/internal/testenv"
 )
 
 // kept is what a Raft node must not forget.
@@ -167,7 +168,7 @@ func TestFlippedLog(t *testing.T) {
 	}
 	for i, part := range parts {
 		refused := 0
-		const flips = 300
+		flips := testenv.ByTier(60, 300, 300)
 		for range flips {
 			at := part[r.IntN(len(part))]
 			b := slices.Clone(raw)

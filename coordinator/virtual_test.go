@@ -5,6 +5,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -21,6 +22,7 @@ import (
 	"go.uber.org/goleak"
 
 	"chainmail/coordinator/membership"
+	"chainmail/internal/testenv"
 	"chainmail/internal/virtualtime"
 )
 
@@ -32,7 +34,7 @@ import (
 // The seed determines the faults, their times and Raft's timeouts. It does not determine the order
 // in which goroutines run. So a seed repeats almost the same run, but not always exactly.
 var (
-	virtualSeed   = flag.Uint64("virtual.seed", 0, "run the tests under virtual time with this seed alone; 0: draw some")
+	virtualSeed   = flag.Uint64("virtual.seed", 0, "run the tests under virtual time with this seed alone; 0: as the tier says")
 	virtualRuns   = flag.Int("virtual.runs", 5, "seeds for each test under virtual time")
 	virtualCloses = flag.Int("virtual.closes", 200, "random instants at which members are closed")
 )
@@ -48,14 +50,11 @@ func virtual(t *testing.T, runs int, f func(c *cluster, r *rand.Rand)) {
 	switch {
 	case *virtualSeed != 0:
 		runs = 1
-	case testing.Short():
+	case !testenv.Nightly:
 		runs = (runs + 3) / 4
 	}
-	for range runs {
-		seed := *virtualSeed
-		for seed == 0 {
-			seed = rand.Uint64()
-		}
+	first := cmp.Or(*virtualSeed, testenv.Seed(t))
+	for seed := first; seed < first+uint64(runs); seed++ {
 		ok := t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			t.Logf("again with -run '^%s$' -virtual.seed %d", t.Name(), seed)
 			//lint:ignore SA1019 the only way to set the seed of Raft's timeouts
@@ -453,7 +452,7 @@ func TestVirtualPause(t *testing.T) {
 // member that returns in time must stay.
 func TestVirtualRemoveDown(t *testing.T) {
 	after := 5 * time.Minute // the default
-	if testing.Short() {
+	if !testenv.Nightly {
 		after = time.Minute
 	}
 	virtual(t, *virtualRuns, func(c *cluster, r *rand.Rand) {
@@ -486,7 +485,7 @@ func TestVirtualRemoveDown(t *testing.T) {
 // members are cut off.
 func TestVirtualClose(t *testing.T) {
 	closes := *virtualCloses
-	if testing.Short() {
+	if !testenv.Nightly {
 		closes /= 3
 	}
 	virtual(t, closes, func(c *cluster, r *rand.Rand) {

@@ -15,6 +15,7 @@ import (
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
 	"chainmail/engine/wire"
+	"chainmail/internal/testenv"
 	"chainmail/internal/virtualtime"
 	"chainmail/ring"
 )
@@ -316,7 +317,7 @@ func TestCloseWithCalls(t *testing.T) {
 		t.Error(err)
 	}
 	wg.Wait()
-	if d := time.Since(began); d > 20*time.Second {
+	if d := time.Since(began); testenv.CheckRealTime && d > 20*time.Second {
 		t.Errorf("close took %s", d)
 	}
 	if err := e.Close(); err != nil {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"chainmail/internal/process"
+	"chainmail/internal/testenv"
 )
 
 // browser is a Chromium without windows. It takes commands of the DevTools protocol, each a JSON
@@ -29,12 +30,7 @@ type browser struct {
 // openPage opens a page in a new browser.
 func openPage(t *testing.T, url string) *browser {
 	t.Helper()
-	program, err := exec.LookPath("chromium")
-	if err != nil && os.Getenv("CI") != "" {
-		t.Fatalf("%v; .ci/run installs it", err)
-	} else if err != nil {
-		t.Skipf("%v; install it: apt-get install chromium", err)
-	}
+	program := testenv.Program(t, "chromium")
 	in, to, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"chainmail/internal/process"
+	"chainmail/internal/testenv"
 )
 
 // certificates creates certificates for a member and a client. It returns their directory, and the
@@ -77,11 +78,7 @@ func (l *lossy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // python runs the Python client against a member that adds to a counter, but whose answer is lost.
 func python(t *testing.T, program string) {
-	if _, err := exec.LookPath("python3"); err != nil && os.Getenv("CI") != "" {
-		t.Fatalf("%v; .ci/run installs it", err)
-	} else if err != nil {
-		t.Skipf("%v; install it: apt-get install python3", err)
-	}
+	testenv.Program(t, "python3")
 	m := member(t, program, process.Settings{})
 	between := &lossy{to: httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: m.HTTP})}
 	s := httptest.NewServer(between)
@@ -108,9 +105,7 @@ func python(t *testing.T, program string) {
 
 // The Python client leaves a member that answers, but cannot serve the key.
 func TestPythonAsksAnotherMember(t *testing.T) {
-	if _, err := exec.LookPath("python3"); err != nil {
-		t.Skipf("%v; install it: apt-get install python3", err)
-	}
+	testenv.Program(t, "python3")
 	answers := func(status int, body string) string {
 		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.WriteHeader(status)

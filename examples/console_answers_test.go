@@ -13,12 +13,14 @@ import (
 	"chainmail"
 	"chainmail/httpapi"
 	"chainmail/internal/calls"
+	"chainmail/internal/testenv"
 )
 
 // openConsole opens the console in a browser. The test plays the API: answers has a function for
 // each path, which returns JSON.
 func openConsole(t *testing.T, answers map[string]func() string) *browser {
 	t.Helper()
+	testenv.SkipUnlessNightly(t)
 	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true})
 	if err != nil {
 		t.Fatal(err)

@@ -14,6 +14,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/examples/internal/local"
 	"chainmail/httpapi"
+	"chainmail/internal/testenv"
 )
 
 // hostile is a key that runs a script wherever it is taken for HTML.
@@ -22,6 +23,7 @@ const hostile = `<img src=x onerror="document.title='broken'">`
 // TestConsole looks at a cluster and changes it with the console, which an application serves under a
 // prefix and with tokens of its own.
 func TestConsole(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
 	t.Parallel()
 	ctx, done := context.WithTimeout(t.Context(), 2*patience)
 	defer done()

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"chainmail/internal/process"
+	"chainmail/internal/testenv"
 )
 
 // Each example's README says how it is run and what it prints: the first block marked sh, the first
@@ -31,6 +32,7 @@ const (
 
 // TestExamples builds every example and compares what it prints with its README.
 func TestExamples(t *testing.T) {
+	testenv.SkipIfShort(t)
 	mains, err := filepath.Glob("*/main.go")
 	if err != nil || len(mains) == 0 {
 		t.Fatalf("no examples: %v", err)
@@ -44,7 +46,11 @@ func TestExamples(t *testing.T) {
 		t.Fatalf("%v: %s", err, out)
 	}
 	t.Run("shop as a tool", func(t *testing.T) { t.Parallel(); session(t, filepath.Join(bin, "shop")) })
-	t.Run("browser", func(t *testing.T) { t.Parallel(); inBrowser(t, filepath.Join(bin, "shop")) })
+	t.Run("browser", func(t *testing.T) {
+		testenv.SkipUnlessNightly(t)
+		t.Parallel()
+		inBrowser(t, filepath.Join(bin, "shop"))
+	})
 	t.Run("python", func(t *testing.T) { t.Parallel(); python(t, filepath.Join(bin, "shop")) })
 	for _, m := range mains {
 		name := filepath.Dir(m)

@@ -8,6 +8,7 @@ import (
 	"chainmail"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/process"
+	"chainmail/internal/testenv"
 )
 
 // moved kills a member and configures it with new addresses. The caller starts it again.
@@ -21,6 +22,8 @@ func (c *cluster) moved(m *process.Member) {
 // Each voter in turn comes back with its disk at a new address. The others find it there, and it
 // keeps its vote.
 func TestOneAddressAtATime(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	c := begin(t, 3, process.Settings{Store: chainmail.StoreBolt})
 	want := c.written(5)
 	for _, m := range c.members {
@@ -37,6 +40,8 @@ func TestOneAddressAtATime(t *testing.T) {
 // Every member knows only a name for one of them. Two of them elect a leader, and the third one finds
 // it later.
 func TestAllAddressesAtOnce(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	t.Parallel()
 	c := begin(t, 3, process.Settings{Store: chainmail.StoreBolt, Extra: "tls {\n  mode = \"insecure\"\n}\n"}) // names need certificates
 	want := c.written(5)
 	for _, how := range []string{"new", "exchanged"} {

@@ -11,11 +11,14 @@ import (
 
 	"chainmail/coordinator/membership"
 	"chainmail/internal/process"
+	"chainmail/internal/testenv"
 )
 
 // On SIGHUP a member takes the log level and the transfer limits from its configuration. It takes
 // nothing from an invalid configuration.
 func TestReload(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	c := begin(t, 1, process.Settings{})
 	m := c.members[0]
 	s := c.set
@@ -41,6 +44,7 @@ func TestReload(t *testing.T) {
 // With a token file, requests without a valid token are refused, and read tokens cannot change
 // anything.
 func TestTokens(t *testing.T) {
+	testenv.SkipIfShort(t)
 	c := begin(t, 1, process.Settings{})
 	m := c.members[0]
 	file := filepath.Join(t.TempDir(), "tokens")

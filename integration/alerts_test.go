@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"chainmail/internal/process"
+	"chainmail/internal/testenv"
 )
 
 func readFile(t *testing.T, path string) string {
@@ -33,8 +34,7 @@ func found(pattern, text string) []string {
 	return slices.Sorted(maps.Keys(all))
 }
 
-// Prometheus accepts the alerts and the queries of the dashboard. Each alert has a test that makes it
-// fire, and a section in docs/alerts.md.
+// Each alert has a test that makes it fire, and a section in docs/alerts.md.
 func TestAlerts(t *testing.T) {
 	rules, tests := readFile(t, "../deploy/alerts.yaml"), readFile(t, "../deploy/alerts_test.yaml")
 	alerts := found(`alert: (\w+)`, rules)
@@ -49,7 +49,11 @@ func TestAlerts(t *testing.T) {
 			t.Errorf("the runbook of %s is not its section in docs/alerts.md", a)
 		}
 	}
-	promtool := tool(t, "promtool", "prometheus")
+}
+
+// Prometheus accepts the alerts and the queries of the dashboard, and each alert fires in its test.
+func TestAlertsFire(t *testing.T) {
+	promtool := testenv.Program(t, "promtool")
 	queries := "groups:\n- name: dashboard\n  rules:\n"
 	for i, q := range found(`"expr": ("(?:[^"\\]|\\.)*")`, readFile(t, "../deploy/grafana.json")) {
 		queries += fmt.Sprintf("  - {record: query%d, expr: %s}\n", i, strings.ReplaceAll(q, "$__rate_interval", "1m"))
@@ -67,9 +71,7 @@ func TestAlerts(t *testing.T) {
 
 // A member has every metric that the alerts, the dashboard and the documents name.
 func TestMetricsExist(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long; make integration runs it")
-	}
+	testenv.SkipIfShort(t)
 	const name = `\b(chainmail_[a-z0-9_]*[a-z0-9])\b`
 	named := map[string][]string{}
 	docs, err := filepath.Glob("../docs/*.md")

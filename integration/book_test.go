@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"chainmail/internal/testenv"
 )
 
 // stands has a function of the shell for each command in docs/operations.md that a test machine
@@ -106,9 +108,7 @@ const atOnce = 4
 // The commands of each task in docs/operations.md print what the text below them shows. Each task
 // begins with the cluster that the first one has formed. The commands of docs/alerts.md are one task.
 func TestBook(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long; make integration runs it")
-	}
+	testenv.SkipUnlessNightly(t)
 	tasks := sections(t, "../docs/operations.md")[1:]
 	list := readFile(t, "../docs/operations.md")
 	for _, task := range tasks {

@@ -14,6 +14,7 @@ import (
 	"chainmail/internal/api"
 	"chainmail/internal/load"
 	"chainmail/internal/process"
+	"chainmail/internal/testenv"
 )
 
 // slow makes transfers so slow that a change stays in the copy stage.
@@ -44,6 +45,8 @@ func (c *cluster) planned(f func()) {
 }
 
 func TestGrowAndShrink(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	c := begin(t, 1, process.Settings{})
 	c.importRows(1000)
 	c.start()
@@ -59,6 +62,7 @@ func TestGrowAndShrink(t *testing.T) {
 }
 
 func TestReplaceOne(t *testing.T) {
+	t.Parallel()
 	c := begin(t, 3, process.Settings{})
 	c.importRows(1000)
 	c.start()
@@ -82,6 +86,8 @@ func TestReplaceOne(t *testing.T) {
 }
 
 func TestFiveJoinAtOnce(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	t.Parallel()
 	c := begin(t, 1, process.Settings{})
 	c.importRows(500)
 	c.start()
@@ -93,6 +99,8 @@ func TestFiveJoinAtOnce(t *testing.T) {
 }
 
 func TestLeaveOnSIGTERM(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	for _, store := range []string{"none", "bolt"} {
 		t.Run(store, func(t *testing.T) {
 			set := process.Settings{Store: store}
@@ -112,6 +120,8 @@ func TestLeaveOnSIGTERM(t *testing.T) {
 }
 
 func TestLastMemberCannotLeave(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	c := begin(t, 1, process.Settings{})
 	var p *api.Problem
 	if err := c.client.Do(patient(t), "POST", "/v1/leave", nil, nil, false); !errors.As(err, &p) || p.Code != "last-member" {
@@ -122,6 +132,8 @@ func TestLastMemberCannotLeave(t *testing.T) {
 }
 
 func TestAbortInCopy(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	c := begin(t, 3, process.Settings{})
 	c.importRows(manyRows)
 	c.slow()
@@ -187,6 +199,8 @@ func (c *cluster) httpOf(ms []*process.Member) (out []string) {
 }
 
 func TestAbortWhileJoinerHangs(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	t.Parallel()
 	c := begin(t, 3, process.Settings{})
 	c.importRows(500)
 	c.start()
@@ -207,6 +221,8 @@ func TestAbortWhileJoinerHangs(t *testing.T) {
 }
 
 func TestRetargetWhenJoinerDies(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	c := begin(t, 3, process.Settings{})
 	c.importRows(500)
 	c.start()
@@ -227,6 +243,8 @@ func TestRetargetWhenJoinerDies(t *testing.T) {
 }
 
 func TestPauseAndResume(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	c := begin(t, 3, process.Settings{})
 	c.importRows(manyRows)
 	c.slow()
@@ -253,6 +271,8 @@ func TestPauseAndResume(t *testing.T) {
 }
 
 func TestIdempotencyKeyAndExpectedVersion(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	c := begin(t, 3, process.Settings{})
 	d := c.join(1)
 	ctx := patient(t)
@@ -289,6 +309,8 @@ func TestIdempotencyKeyAndExpectedVersion(t *testing.T) {
 // A removed member can start again with its old data. It joins by itself and gets its place on the
 // ring back.
 func TestRemovedMemberComesBack(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	t.Parallel()
 	c := begin(t, 4, process.Settings{Store: "bolt"})
 	c.importRows(300)
 	c.start()
@@ -324,7 +346,7 @@ func short(t *testing.T, what string, p, before load.Pauses, check bool) {
 	t.Helper()
 	most := mostPause + 2*before.Max + steps*max(p.Machine, before.Machine)
 	t.Logf("%s: pauses in ms %+v, before %+v, at most %.0f", what, p, before, most)
-	if check && p.Max > most {
+	if testenv.CheckRealTime && check && p.Max > most {
 		t.Errorf("%s: a key paused for %.0f ms, at most %.0f are allowed: %d, and what this machine takes for itself", what, p.Max, most, mostPause)
 	}
 }
@@ -333,6 +355,7 @@ func short(t *testing.T, what string, p, before load.Pauses, check bool) {
 // then all at the same time. The ring stays the same. Data is lost only if it is in memory alone
 // and all members stop.
 func TestRestartWithDefaults(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
 	for _, store := range []string{"none", "bolt"} {
 		t.Run(store, func(t *testing.T) {
 			c := begin(t, 3, process.Settings{Store: store})
@@ -390,6 +413,8 @@ func TestRestartWithDefaults(t *testing.T) {
 // the others no longer send it anything. Either they refuse it, or it is still in time to leave
 // normally.
 func TestRemovedWhileStopped(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	t.Parallel()
 	c := begin(t, 4, process.Settings{})
 	c.importRows(300)
 	c.start()

@@ -16,12 +16,15 @@ import (
 	"chainmail/coordinator"
 	"chainmail/integration/member/types"
 	"chainmail/internal/process"
+	"chainmail/internal/testenv"
 )
 
 // A program that is not a member uses one client while the owner of its key is killed, all members
 // are restarted one after the other, and all are replaced by new ones. It may see an unknown outcome
 // when a member is killed. No call fails in the planned events, and nothing is lost or doubled.
 func TestClientOutlivesMembers(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	t.Parallel()
 	c := beginOwn(t, 3, process.Settings{Store: chainmail.StoreBolt})
 	x, err := client.Dial(patient(t), client.Config{Members: []string{c.members[0].Cluster, c.members[1].Cluster, c.members[2].Cluster}})
 	c.must(err)

@@ -55,6 +55,9 @@ func TestMain(m *testing.M) {
 		if *raceBinary {
 			args = append(args, "-race")
 		}
+		if testing.CoverMode() != "" { // for make cover
+			args = append(args, "-cover", "-coverpkg=../...")
+		}
 		build := exec.Command("go", append(args, "chainmail/cmd/cluster")...)
 		if out, err := build.CombinedOutput(); err != nil {
 			fmt.Printf("build: %v\n%s", err, out)
@@ -92,9 +95,6 @@ type cluster struct {
 // beginOwn starts n members that have the actor types of integration/member.
 func beginOwn(t *testing.T, n int, set process.Settings) *cluster {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("takes long; make integration runs it")
-	}
 	b, err := ownBinary()
 	if err != nil {
 		t.Fatal(err)
@@ -110,9 +110,6 @@ func begin(t *testing.T, n int, set process.Settings) *cluster {
 
 func beginWith(t *testing.T, binary string, n int, set process.Settings, place func(int) *process.Place) *cluster {
 	t.Helper()
-	if testing.Short() && t.Name() != "TestReplaceOne" {
-		t.Skip("takes long; make integration runs it")
-	}
 	if set.Store == "" {
 		set.Store = "none"
 	}

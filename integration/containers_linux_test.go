@@ -19,6 +19,8 @@ import (
 	"testing"
 	"time"
 
+	"chainmail/internal/testenv"
+
 	"go.yaml.in/yaml/v3"
 )
 
@@ -220,9 +222,8 @@ func (c *container) run(code int, words string, args ...string) {
 
 // Three members that run as deploy/compose.yaml says become healthy.
 func TestCompose(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long; make integration runs it")
-	}
+	testenv.SkipUnlessNightly(t)
+	t.Parallel()
 	s := newSwitchboard(t, 3)
 	var file struct {
 		Services map[string]struct{ Hostname string }
@@ -281,9 +282,8 @@ type object struct {
 // healthy before it restarts the next one. Each pod then has a new address. A pod stays ready while
 // another one is down.
 func TestPods(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long; make integration runs it")
-	}
+	testenv.SkipUnlessNightly(t)
+	t.Parallel()
 	s := newSwitchboard(t, 3)
 	var set object
 	files := map[string]string{}

@@ -18,6 +18,7 @@ import (
 	"chainmail/integration/member/types"
 	"chainmail/internal/api"
 	"chainmail/internal/process"
+	"chainmail/internal/testenv"
 )
 
 // look returns the rows that a reader actor has taken so far.
@@ -66,6 +67,7 @@ func (c *cluster) running(typ, key string) (yes bool, how string) {
 // second after the owner is detected as down. Each continues exactly after its committed rows. A
 // reader that was stopped in order stays stopped.
 func TestReadersOutliveTheirOwner(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
 	for _, store := range []string{chainmail.StoreMemory, chainmail.StoreBolt} {
 		t.Run(store, func(t *testing.T) {
 			c := beginOwn(t, 3, process.Settings{Store: store})
@@ -100,7 +102,7 @@ func TestReadersOutliveTheirOwner(t *testing.T) {
 				at := c.takes(victim, key)[0].at
 				took = max(took, at.Sub(detected))
 			}
-			if took > 3*time.Second { // a busy machine takes longer than usual
+			if testenv.CheckRealTime && took > 3*time.Second { // a busy machine takes longer than usual
 				t.Errorf("the last body went on %s after its owner was taken for dead", took)
 			}
 			again := 0
@@ -178,6 +180,8 @@ func (c *cluster) rawPost(key, id string, age time.Duration, m types.Mail) int {
 // there, a request that took effect is remembered, a reminder comes, and a body continues. With a
 // store in memory, everything starts empty.
 func TestPowerCycleOfOwnTypes(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	for _, store := range []string{chainmail.StoreBolt, chainmail.StoreMemory} {
 		t.Run(store, func(t *testing.T) {
 			c := beginOwn(t, 3, process.Settings{Store: store})
@@ -236,6 +240,8 @@ func TestPowerCycleOfOwnTypes(t *testing.T) {
 // requests. If a request does not end within the budget, the member names it and cancels its
 // context.
 func TestDrain(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	const budget = "membership {\n  down_after = \"1500ms\"\n  leave_timeout = \"4s\"\n}\n"
 	t.Run("finishes", func(t *testing.T) {
 		c := beginOwn(t, 4, process.Settings{Extra: budget})
@@ -278,7 +284,7 @@ func TestDrain(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), core.Key{Type: "ledger", Name: key}.Hashed()+" (runs block)") || !strings.Contains(err.Error(), "deadline exceeded") {
 			t.Errorf("it ends with %v", err)
 		}
-		if d := time.Since(began); d < 3*time.Second || d > 10*time.Second {
+		if d := time.Since(began); testenv.CheckRealTime && (d < 3*time.Second || d > 10*time.Second) {
 			t.Errorf("it went after %s, the budget is 4s", d)
 		}
 		if ends := said(t, m, "block of "+key+" ends: context canceled"); len(ends) != 1 {
@@ -289,6 +295,8 @@ func TestDrain(t *testing.T) {
 
 // Garbage on every port of every member does not disturb requests to a program's own actor types.
 func TestGarbageBesideOwnTypes(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	t.Parallel()
 	c := beginOwn(t, 3, process.Settings{})
 	l := c.mail(6, c.endpoints())
 	noise := bytes.Repeat([]byte{0, 1, 2, 0xff, 'G', 'E', 'T', ' ', 0x80}, 2000)
@@ -313,6 +321,8 @@ func TestGarbageBesideOwnTypes(t *testing.T) {
 // continues. Requests from before and during that time take effect once. The old owner does not
 // answer reads from its outdated memory.
 func TestStoppedOwnerOfOwnTypes(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	t.Parallel()
 	c := beginOwn(t, 3, process.Settings{})
 	_, m := c.leader()
 	var rest []string

@@ -10,11 +10,14 @@ import (
 
 	"chainmail"
 	"chainmail/internal/process"
+	"chainmail/internal/testenv"
 )
 
 // The log of a member is damaged while the member is down. The member does not start, and its error
 // says what to do. With an empty directory it is let in again.
 func TestDamagedLog(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	c := begin(t, 3, process.Settings{Store: chainmail.StoreBolt})
 	want := c.written(10)
 	m := c.members[2]

@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"chainmail/internal/testenv"
 )
 
 // verdict is the JSON report that the demo promises.
@@ -38,9 +40,6 @@ type verdict struct {
 
 func demo(t *testing.T, args ...string) (v verdict, talk string, code int) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("takes long; make integration runs it")
-	}
 	cmd := exec.Command(binary, append([]string{"demo", "--format", "json"}, args...)...)
 	var out, e bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &e
@@ -54,6 +53,7 @@ func demo(t *testing.T, args ...string) (v verdict, talk string, code int) {
 }
 
 func TestDemo(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
 	v, talk, code := demo(t)
 	if code != 0 || v.Verdict != "pass" || v.Lost+v.WrongReads+v.Unanswered != 0 || v.Imported != 11008 || v.Verified != v.Imported || v.Acknowledged < 2000 || v.Seconds > 180 {
 		t.Fatalf("exit code %d, %+v\n%s", code, v, talk)
@@ -79,6 +79,8 @@ func TestDemo(t *testing.T) {
 
 // The demo accepts any CSV, more members, and a store in memory.
 func TestDemoWithOtherInput(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	var csv strings.Builder
 	csv.WriteString("name,note\n")
 	for i := range 300 {
@@ -102,9 +104,8 @@ func TestDemoWithOtherInput(t *testing.T) {
 
 // The demo leaves no process behind when it is interrupted or killed.
 func TestDemoLeavesNoProcess(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long; make integration runs it")
-	}
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	for _, s := range []syscall.Signal{syscall.SIGINT, syscall.SIGKILL} {
 		cmd := exec.Command(binary, "demo", "--duration", "60s")
 		dir := t.TempDir()

@@ -15,11 +15,14 @@ import (
 	"chainmail"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/process"
+	"chainmail/internal/testenv"
 )
 
 // The disk of one member fills up. The member reports this and stops, and the others go on. No
 // acknowledged write is lost. The member comes back when there is room.
 func TestDiskIsFull(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	t.Parallel()
 	if os.Getuid() != 0 {
 		t.Skip("only root can mount a small disk")
 	}
@@ -100,6 +103,7 @@ func (c *cluster) onLoop(m *process.Member) {
 // The disk of the leader hangs. The leader tells the others, which elect another leader and serve
 // all keys. The old leader ends with an error that says why.
 func TestDiskHangs(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
 	if os.Getuid() != 0 {
 		t.Skip("only root can freeze a disk")
 	}

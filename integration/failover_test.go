@@ -18,6 +18,7 @@ import (
 	"chainmail/internal/api"
 	"chainmail/internal/load"
 	"chainmail/internal/process"
+	"chainmail/internal/testenv"
 )
 
 var (
@@ -61,6 +62,7 @@ func probe(t *testing.T, m *process.Member, keys int) time.Duration {
 // measures when all keys answer again. Other processes may make all times longer. But a suspended
 // leader may not cost more than another suspended member.
 func TestFailoverTimes(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
 	const keys = 32
 	c := begin(t, 3, defaults(chainmail.StoreBolt))
 	var follower time.Duration // the longest time until all keys answered after a follower was suspended
@@ -133,9 +135,10 @@ func TestFailoverTimes(t *testing.T) {
 // TestOverload runs three busy processes for each processor of the machine. No member may be taken
 // for lost because of that.
 func TestOverload(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
 	d := *overload
 	if d == 0 {
-		if d = 20 * time.Second; os.Getenv("CHAINMAIL_SOAK") != "" { // make soak sets it
+		if d = 20 * time.Second; testenv.Soak {
 			d = 30 * time.Minute
 		}
 	}

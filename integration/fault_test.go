@@ -17,15 +17,18 @@ import (
 	"chainmail/internal/api"
 	"chainmail/internal/pgtest"
 	"chainmail/internal/process"
+	"chainmail/internal/testenv"
 )
 
 // Each member in turn is killed and comes back. With a store in memory it fills again. With a store
 // on disk or in a database it still has its data.
 func TestRestartEachInTurn(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	for _, store := range []string{chainmail.StoreMemory, chainmail.StoreBolt, chainmail.StorePostgres} {
 		t.Run(store, func(t *testing.T) {
 			set := process.Settings{Store: store}
-			if store == chainmail.StorePostgres && !testing.Short() {
+			if store == chainmail.StorePostgres {
 				set.DSN = pgtest.Start(t).DSN()
 			}
 			c := begin(t, 3, set)
@@ -46,6 +49,8 @@ func TestRestartEachInTurn(t *testing.T) {
 // Each member in turn, all of them voters, loses its whole disk and comes back under its name. Its
 // vote is taken away before it takes part again. It gets a vote again when it has caught up.
 func TestWipeEachInTurn(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	c := begin(t, 3, process.Settings{Store: "bolt"})
 	c.importRows(500)
 	c.start()
@@ -81,15 +86,16 @@ func TestWipeEachInTurn(t *testing.T) {
 // All members lose their power at once. With a store on disk, every acknowledged write is still
 // there.
 func TestPowerCycleOfAll(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	powerCycle(t, process.Settings{Store: chainmail.StoreBolt}, func() {})
 }
 
 // All members are killed, and so is the server of the database that holds their store. Every
 // acknowledged write is still there.
 func TestPowerCycleWithDatabase(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long; make integration runs it")
-	}
+	testenv.SkipUnlessNightly(t)
+	t.Parallel()
 	srv := pgtest.Start(t)
 	powerCycle(t, process.Settings{Store: chainmail.StorePostgres, DSN: srv.DSN()}, func() {
 		if err := errors.Join(srv.Stop(syscall.SIGQUIT), srv.Run()); err != nil {
@@ -119,9 +125,8 @@ func powerCycle(t *testing.T, set process.Settings, between func()) {
 // The database server dies under load. It is away for longer than it takes to detect a silent
 // member as down. No member fails because of that, and every acknowledged write is still there.
 func TestDatabaseDies(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long; make integration runs it")
-	}
+	testenv.SkipUnlessNightly(t)
+	t.Parallel()
 	srv := pgtest.Start(t)
 	c := begin(t, 3, process.Settings{Store: chainmail.StorePostgres, DSN: srv.DSN()})
 	c.importRows(500)
@@ -145,6 +150,8 @@ func TestDatabaseDies(t *testing.T) {
 // The leader is killed while a change is in the copy stage, once with a joiner that works and once
 // with a joiner that hangs. The change completes without that leader.
 func TestLeaderKilledDuringAChange(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	t.Parallel()
 	for _, hangs := range []bool{false, true} {
 		t.Run(fmt.Sprintf("joiner hangs %t", hangs), func(t *testing.T) {
 			c := begin(t, 5, process.Settings{})
@@ -186,6 +193,8 @@ func (c *cluster) endpointsBut(m *process.Member) (out []string) {
 
 // The only voter is suspended. Keys that it does not own are read and written as before.
 func TestWithoutVoters(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	c := begin(t, 1, process.Settings{Extra: "membership {\n  down_after = \"1500ms\"\n  max_voters = 1\n}\n"})
 	c.must(c.apply(coordinator.ChangeRequest{Add: ids(c.join(3))}))
 	c.ready(c.members...)
@@ -242,6 +251,8 @@ func (c *cluster) raft() []coordinator.Server {
 // A member gains ranges while two of their three old replicas cannot be reached. A read there waits
 // and fails with an error that says what is missing. It never reports that the key does not exist.
 func TestGainedRangeIsNeverServedEmpty(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	c := begin(t, 5, process.Settings{})
 	c.importRows(manyRows)
 	joiner := c.join(1)[0]
@@ -310,7 +321,7 @@ func (c *cluster) refusedEmpty(joiner *process.Member, key string) (text string)
 		c.t.Errorf("get %s with one of three replicas gives %v", key, err)
 		return ""
 	}
-	if d := time.Since(began); d < time.Second {
+	if d := time.Since(began); testenv.CheckRealTime && d < time.Second {
 		c.t.Errorf("get %s did not wait: %s", key, d)
 	}
 	c.t.Logf("%v", err)
@@ -320,6 +331,8 @@ func (c *cluster) refusedEmpty(joiner *process.Member, key string) (text string)
 // A member is suspended for a long time and comes back with its old placement. It serves nothing
 // stale.
 func TestStoppedOwnerComesBack(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	c := begin(t, 3, process.Settings{})
 	c.importRows(300)
 	c.start()

@@ -5,12 +5,15 @@ import (
 
 	"chainmail/coordinator/membership"
 	"chainmail/internal/process"
+	"chainmail/internal/testenv"
 )
 
 // Members with a store in memory are killed and restarted one after the other. The next member
 // follows as soon as status --wait-ready succeeds at the one before. By then all members agree that
 // it owns its keys. No key is lost. A dead member that holds nothing does not hold up the restarts.
 func TestRestartGate(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	c := begin(t, 3, process.Settings{})
 	want := c.written(30)
 	standby := c.join(1)[0]

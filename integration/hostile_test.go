@@ -8,7 +8,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"os"
 	"path/filepath"
@@ -27,6 +26,7 @@ import (
 	"chainmail/internal/certs"
 	"chainmail/internal/load"
 	"chainmail/internal/process"
+	"chainmail/internal/testenv"
 	"chainmail/transport"
 )
 
@@ -49,8 +49,9 @@ type siege struct {
 // Meanwhile callers write and read, and a fourth member joins and leaves. Neither callers nor
 // members may notice the attacks.
 func TestHostileClient(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
 	d := cmp.Or(*hostileFor, 10*time.Second)
-	if *hostileFor == 0 && os.Getenv("CHAINMAIL_SOAK") != "" { // make soak sets it
+	if *hostileFor == 0 && testenv.Soak {
 		d = 10 * time.Minute
 	}
 	dir := t.TempDir()
@@ -61,7 +62,7 @@ func TestHostileClient(t *testing.T) {
 	set.Certs = dir
 	s := &siege{cluster: begin(t, 3, set), seed: *hostileSeed}
 	if s.seed == 0 {
-		s.seed = rand.Uint64()
+		s.seed = testenv.Seed(t)
 	}
 	t.Logf("to attack in the same way: -hostile.seed %d", s.seed)
 	s.founders = s.members

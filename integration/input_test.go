@@ -3,10 +3,10 @@ package integration
 import (
 	"bytes"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"net/http"
 	"os"
@@ -20,6 +20,7 @@ import (
 
 	"chainmail/internal/api"
 	"chainmail/internal/process"
+	"chainmail/internal/testenv"
 )
 
 // run runs the program as a client of a cluster. It returns the output, the error output and the
@@ -59,6 +60,8 @@ func expect(t *testing.T, c *cluster, code int, words string, args ...string) st
 }
 
 func TestCommandLine(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	c := begin(t, 3, process.Settings{})
 	d := c.join(1)[0]
 	dir := t.TempDir()
@@ -164,6 +167,8 @@ func TestCommandLine(t *testing.T) {
 }
 
 func TestLeaveCommand(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	c := begin(t, 4, process.Settings{})
 	c.join(1)
 	standby := c.members[4]
@@ -184,6 +189,8 @@ func TestLeaveCommand(t *testing.T) {
 // Agents with a configuration that cannot work say what is wrong. Each ends by itself or can be
 // stopped.
 func TestWrongAgents(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	c := begin(t, 3, process.Settings{})
 	c.importRows(50)
 	wrong := func(name string, words string, edit func(m *process.Member, s *process.Settings)) {
@@ -222,12 +229,14 @@ func TestWrongAgents(t *testing.T) {
 // Garbage and half-open connections on both ports do not disturb callers. The member closes such
 // connections.
 func TestGarbageOnThePorts(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	c := begin(t, 3, process.Settings{})
 	c.importRows(200)
 	c.start()
 	m := c.members[1]
 	noise := make([]byte, 4096)
-	rand.Read(noise)
+	rand.NewChaCha8([32]byte{byte(testenv.Seed(t))}).Read(noise)
 	var open []net.Conn
 	for i := range 60 {
 		for _, addr := range []string{m.Cluster, m.HTTP} {
@@ -258,6 +267,8 @@ func TestGarbageOnThePorts(t *testing.T) {
 
 // Invalid requests are answered with a problem that has a code, and they change nothing.
 func TestWrongRequests(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	c := begin(t, 1, process.Settings{})
 	base := "http://" + c.members[0].HTTP
 	for _, x := range []struct {

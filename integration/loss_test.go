@@ -15,6 +15,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/internal/api"
 	"chainmail/internal/process"
+	"chainmail/internal/testenv"
 )
 
 const exitNoLeader, exitConflict, exitUsage, exitPreflight = 3, 5, 2, 7
@@ -88,6 +89,8 @@ func (c *cluster) waits(key string, members ...string) {
 // Two of three members in memory are killed at once and come back empty. An operator gives up their
 // data. The keys go on with what the third member holds, and accept new writes.
 func TestDeclareLost(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	c := begin(t, 3, process.Settings{})
 	want := c.written(20)
 	survivor, _ := c.leader()
@@ -154,6 +157,8 @@ func TestDeclareLost(t *testing.T) {
 // Two of five members are down, and an operator gives up their data. One comes back with its disk,
 // but its old copies do not count. The other is removed.
 func TestDeclareLostAndRemove(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	t.Parallel()
 	c := begin(t, 5, process.Settings{Store: chainmail.StoreBolt})
 	want := c.written(60)
 	a, b := c.members[3], c.members[4]

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"chainmail/internal/testenv"
+
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/zip"
 )
@@ -24,9 +26,8 @@ var neighbours = []string{"go.opentelemetry.io/otel/sdk@v1.44.0", "google.golang
 // A copy of this module gets a path of its own and is published. A program in a module of its own
 // fetches it next to other modules, and runs.
 func TestGoGet(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long; make integration runs it")
-	}
+	testenv.SkipUnlessNightly(t)
+	t.Parallel()
 	work := t.TempDir()
 	source, proxy, app := filepath.Join(work, "source"), filepath.Join(work, "proxy"), filepath.Join(work, "app")
 	for _, dir := range []string{source, app} {

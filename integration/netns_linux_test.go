@@ -16,6 +16,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/integration/member/types"
 	"chainmail/internal/process"
+	"chainmail/internal/testenv"
 )
 
 // switchboard is a network of namespaces. Each member has one, and a bridge in another one connects
@@ -31,7 +32,7 @@ func newSwitchboard(t *testing.T, members int) *switchboard {
 	if os.Getuid() != 0 {
 		t.Skip("only root can make network namespaces")
 	}
-	tool(t, "ip", "iproute2")
+	testenv.Program(t, "ip")
 	s := &switchboard{t, fmt.Sprintf("cm%d", os.Getpid())}
 	if out, err := exec.Command("ip", "netns", "add", s.name+"sw").CombinedOutput(); err != nil {
 		t.Skipf("no network namespaces here: %v %s", err, out)
@@ -134,9 +135,8 @@ func (s *switchboard) dial(i int, addr string) (conn net.Conn, err error) {
 // detected as down. The majority goes on. The member that is cut off commits nothing and reads
 // nothing stale. After the heal all members agree.
 func TestNetworkPartition(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long; make integration runs it")
-	}
+	testenv.SkipUnlessNightly(t)
+	t.Parallel()
 	if runtime.GOARCH != "amd64" {
 		t.Skip("the number of setns is known for amd64 only")
 	}
@@ -150,7 +150,7 @@ func TestNetworkPartition(t *testing.T) {
 	l.more(200)
 	total := 0
 	cut := c.members[:2]
-	if os.Getenv("CHAINMAIL_SOAK") != "" { // make soak sets it
+	if testenv.Soak {
 		cut = c.members
 	}
 	for i, m := range cut {

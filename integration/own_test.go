@@ -18,6 +18,7 @@ import (
 	"chainmail/integration/member/types"
 	"chainmail/internal/api"
 	"chainmail/internal/process"
+	"chainmail/internal/testenv"
 )
 
 // mailers post numbered mails to ledgers. Each mailer posts each number to its own ledger and to a
@@ -184,6 +185,8 @@ func (c *cluster) ownedKey(typ string, m *process.Member) string {
 // and come back. With a store in memory they leave and join again. No caller sees an error, nothing
 // is lost, and no key moves without need.
 func TestRollingRestart(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	t.Parallel()
 	t.Run("in place", func(t *testing.T) {
 		c := beginOwn(t, 5, process.Settings{Store: chainmail.StoreBolt})
 		before := c.placement()

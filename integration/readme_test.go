@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"chainmail/internal/process"
+	"chainmail/internal/testenv"
 )
 
 // mostCommands is how many commands the README may need for a cluster with mutual TLS.
@@ -16,6 +17,8 @@ const mostCommands = 14
 // The commands of the README form a cluster of three with mutual TLS. They run as written there,
 // except that they use other loopback addresses.
 func TestReadmeCluster(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	commands := code(t, "../README.md", "A cluster", "sh")
 	if n := strings.Count(commands, "\n"); n > mostCommands {
 		t.Fatalf("README has %d commands, want at most %d", n, mostCommands)
@@ -36,9 +39,8 @@ const mostLines = 80
 // The README leads from an empty folder to an own actor type on three members, a caller that is not
 // a member, and a replaced member. Its text runs as written there, except that the ports are others.
 func TestReadmeOwnCluster(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long; make integration runs it")
-	}
+	testenv.SkipUnlessNightly(t)
+	t.Parallel()
 	root, err := filepath.Abs("..")
 	if err != nil {
 		t.Fatal(err)

@@ -14,6 +14,7 @@ import (
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/process"
+	"chainmail/internal/testenv"
 )
 
 // replicasAmong returns how many replicas of a key are on some members.
@@ -33,6 +34,8 @@ func (c *cluster) replicasAmong(key string, ms []*process.Member) (n int) {
 // caller writes. The third one comes back with its old log and is refused. Without that log it joins,
 // and its copies count.
 func TestRecover(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	c := begin(t, 5, process.Settings{Store: chainmail.StoreBolt})
 	want := c.written(20)
 	lost, left := c.members[:3], c.members[3:]

@@ -12,25 +12,14 @@ import (
 	"time"
 
 	"chainmail/internal/process"
+	"chainmail/internal/testenv"
 )
 
 const unitFile = "../deploy/cluster-agent.service"
 
-// tool returns a program that a test needs. Without it, the test fails in CI and is skipped elsewhere.
-func tool(t *testing.T, name, debian string) string {
-	t.Helper()
-	path, err := exec.LookPath(name)
-	if err != nil && os.Getenv("CI") != "" {
-		t.Fatalf("%v; .ci/run installs it", err)
-	} else if err != nil {
-		t.Skipf("%v; install it: apt-get install %s", err, debian)
-	}
-	return path
-}
-
 // systemd understands the unit, and finds that it leaves the member few ways to do harm.
 func TestUnit(t *testing.T) {
-	analyze := tool(t, "systemd-analyze", "systemd")
+	analyze := testenv.Program(t, "systemd-analyze")
 	text, err := os.ReadFile(unitFile)
 	if err != nil {
 		t.Fatal(err)
@@ -50,9 +39,8 @@ func TestUnit(t *testing.T) {
 // A member that is started by the unit's command tells systemd what it waits for. It says that it is
 // ready when it serves.
 func TestNotify(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long; make integration runs it")
-	}
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	must := func(err error) {
 		t.Helper()
 		if err != nil {

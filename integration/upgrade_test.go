@@ -9,6 +9,7 @@ import (
 
 	"chainmail"
 	"chainmail/internal/process"
+	"chainmail/internal/testenv"
 	"chainmail/internal/upgrade"
 )
 
@@ -16,9 +17,8 @@ import (
 // one, back to the older one, and forward again. Then it raises the cluster version. No caller sees an
 // error. Afterwards, the older program does not start any more, and says which one to start.
 func TestUpgrade(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long; make integration runs it")
-	}
+	testenv.SkipUnlessNightly(t)
+	t.Parallel()
 	older, newer := buildOlder(t), filepath.Join(t.TempDir(), "newer")
 	if out, err := exec.Command("go", "build", "-o", newer, "./member/later").CombinedOutput(); err != nil {
 		t.Fatalf("build: %v\n%s", err, out)

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"chainmail/internal/testenv"
 )
 
 // traffic sends messages and requests between two members until stop is closed. It fails the test
@@ -60,7 +62,7 @@ func TestGarbageOnThePort(t *testing.T) {
 			goroutines := runtime.NumGoroutine()
 			stop := make(chan struct{})
 			wait := traffic(t, a, b, stop)
-			seed := rand.Uint64()
+			seed := testenv.Seed(t)
 			var wg sync.WaitGroup
 			for w := range 4 {
 				wg.Go(func() { garbage(t, b.addr, rand.New(rand.NewPCG(seed, uint64(w))), 100) })

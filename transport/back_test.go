@@ -3,11 +3,14 @@ package transport
 import (
 	"testing"
 	"time"
+
+	"chainmail/internal/testenv"
 )
 
 // A member that was away for long and then sends something gets its answer immediately. That it has
 // sent shows that it is reachable, whatever earlier attempts to reach it have found.
 func TestAnswerToOneThatIsBack(t *testing.T) {
+	t.Parallel()
 	n := loopback(t)
 	b := n.start("b", &recorder{})
 	gone := n.listen("a")
@@ -30,7 +33,7 @@ func TestAnswerToOneThatIsBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	eventually(t, "the answer arrives", func() bool { return len(a.heard()) == 1 })
-	if d := time.Since(began); d > dialMost/4 {
+	if d := time.Since(began); testenv.CheckRealTime && d > dialMost/4 {
 		t.Errorf("the answer took %s", d)
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"chainmail/internal/testenv"
 	"chainmail/internal/virtualtime"
 )
 
@@ -21,8 +22,7 @@ func TestCloseAtAnyInstant(t *testing.T) {
 	for _, id := range []string{"a", "b", "c"} {
 		certs[id] = ca.config(ca.issue("chainmail://prod/member/" + id))
 	}
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testenv.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 1))
 	var slowest time.Duration
 	for round := range 40 {
@@ -140,7 +140,7 @@ func TestCloseEndsCallers(t *testing.T) {
 			t.Error("an answer from nowhere")
 		}
 	}
-	if d := time.Since(begin); d > soon {
+	if d := time.Since(begin); tooLong(d) {
 		t.Errorf("callers waited for %s", d)
 	}
 	if _, err := a.RequestMember(context.Background(), "b", 1, nil); !errors.Is(err, ErrClosed) {

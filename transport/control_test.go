@@ -70,6 +70,7 @@ func waits() (*recorder, chan error, chan time.Duration) {
 }
 
 func TestDeadlineCrossesTheWire(t *testing.T) {
+	t.Parallel()
 	n := loopback(t)
 	r, ended, left := waits()
 	n.start("b", r)
@@ -88,7 +89,7 @@ func TestDeadlineCrossesTheWire(t *testing.T) {
 			t.Errorf("caller: %v", err)
 		}
 	}
-	if d := time.Since(begin); d > soon {
+	if d := time.Since(begin); tooLong(d) {
 		t.Errorf("took %s", d)
 	}
 	if l := <-left; l <= 0 || l > limit {
@@ -331,6 +332,7 @@ func TestAnswersThatNobodyAwaits(t *testing.T) {
 // A peer that accepts a connection and answers nothing, or reads nothing, delays a caller only
 // until the caller's context ends.
 func TestCallerIsNotHeldByAStuckPeer(t *testing.T) {
+	t.Parallel()
 	n := loopback(t)
 	a := n.start("a", &recorder{})
 	silent := n.listen("silent") // the kernel accepts
@@ -354,7 +356,7 @@ func TestCallerIsNotHeldByAStuckPeer(t *testing.T) {
 				defer done()
 				begin := time.Now()
 				err := f(ctx)
-				if d := time.Since(begin); !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, ErrBusy) || d > soon {
+				if d := time.Since(begin); !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, ErrBusy) || tooLong(d) {
 					t.Errorf("%s: %s, %v", name, d, err)
 				} else if errors.Is(err, ErrBusy) {
 					busy.Add(1)

@@ -238,6 +238,7 @@ func TestDialerRefusesAnswers(t *testing.T) {
 
 // A request for one member is not carried out by another member at its address.
 func TestAnotherMemberAtTheAddress(t *testing.T) {
+	t.Parallel()
 	n := loopback(t)
 	a := n.start("a", &recorder{})
 	var asked atomic.Int32

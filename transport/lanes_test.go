@@ -14,6 +14,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"chainmail/internal/testenv"
 )
 
 // countedConn counts its writes, and can be made to fail.
@@ -337,7 +339,7 @@ func TestBulkDoesNotDelayTheOthers(t *testing.T) {
 	slices.Sort(waits)
 	slices.Sort(asks)
 	t.Logf("with bulk stuck: message %s (99 %%: %s), request %s (99 %%: %s)", waits[250], waits[495], asks[250], asks[495])
-	if waits[250] > 20*time.Millisecond || asks[250] > 20*time.Millisecond {
+	if testenv.CheckRealTime && max(waits[250], asks[250]) > 20*time.Millisecond {
 		t.Error("bulk delays the others")
 	}
 	if err := a.Send("b", Bulk, 1, make([]byte, 1<<20)); !errors.Is(err, ErrBusy) || !strings.Contains(err.Error(), "bulk") {
@@ -354,6 +356,7 @@ func heap() int64 {
 
 // A slow receiver gets everything, in order, and its sender never queues more than the limit.
 func TestSlowReceiverGetsAll(t *testing.T) {
+	t.Parallel()
 	n := loopback(t)
 	var got atomic.Int64
 	n.start("b", &recorder{onFrame: func(h heard) {

@@ -81,9 +81,10 @@ func TestRaftDeadlines(t *testing.T) {
 			defer out.Close()
 			for side, c := range map[string]net.Conn{"dialled": out, "accepted": in} {
 				begin := time.Now()
-				c.SetReadDeadline(begin.Add(50 * time.Millisecond))
+				deadline := begin.Add(50 * time.Millisecond)
+				c.SetReadDeadline(deadline)
 				_, err := c.Read(make([]byte, 1))
-				if d := time.Since(begin); !isTimeout(err) || d < 40*time.Millisecond || d > soon {
+				if d := time.Since(begin); !isTimeout(err) || time.Now().Before(deadline) || tooLong(d) {
 					t.Errorf("%s: read ended after %s with %v", side, d, err)
 				}
 				c.SetReadDeadline(time.Time{})
@@ -95,7 +96,7 @@ func TestRaftDeadlines(t *testing.T) {
 			out.SetWriteDeadline(time.Now().Add(50 * time.Millisecond))
 			begin := time.Now()
 			_, err := out.Write(make([]byte, 64<<20)) // nobody reads
-			if d := time.Since(begin); !isTimeout(err) || d > soon {
+			if d := time.Since(begin); !isTimeout(err) || tooLong(d) {
 				t.Errorf("write ended after %s with %v", d, err)
 			}
 		})
@@ -163,7 +164,7 @@ func TestRaftDialTimeout(t *testing.T) {
 	defer silent.Close()
 	begin := time.Now()
 	_, err := a.RaftLayer().Dial(silent.Addr().String(), 100*time.Millisecond)
-	if d := time.Since(begin); !errors.Is(err, ErrUnreachable) || d > soon {
+	if d := time.Since(begin); !errors.Is(err, ErrUnreachable) || tooLong(d) {
 		t.Errorf("after %s: %v", d, err)
 	}
 }

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"chainmail/internal/testenv"
+
 	"go.uber.org/goleak"
 )
 
@@ -221,16 +223,16 @@ func (n *network) start(id string, r *recorder, set ...func(*member, *Config)) *
 	return m
 }
 
-// soon is how long a busy machine may take for something that need not wait. The transport's own
-// time limits are longer.
-const soon = 4 * time.Second
+// tooLong reports whether d is more real time than a busy machine takes for something that need not
+// wait. The transport's own timeouts are longer.
+func tooLong(d time.Duration) bool { return testenv.CheckRealTime && d > 4*time.Second }
 
 // closeSoon closes a Transport and checks that this takes no longer than promised.
 func closeSoon(tb testing.TB, t *Transport) {
 	tb.Helper()
 	begin := time.Now()
 	t.Close()
-	if d := time.Since(begin); d > soon {
+	if d := time.Since(begin); tooLong(d) {
 		tb.Errorf("Close took %s", d)
 	}
 }

@@ -5,12 +5,14 @@ import (
 	"testing"
 
 	"chainmail/coordinator/membership"
+	"chainmail/internal/testenv"
 	"chainmail/ring"
 )
 
 // TestChurnLeavesNothing checks that the placement does not grow forever. After thousands of
 // members that came and left, and of restarts without memory, it must be as large as after a few.
 func TestChurnLeavesNothing(t *testing.T) {
+	testenv.SkipIfRace(t)
 	p := membership.Placement{}
 	apply := func(c membership.Command) {
 		t.Helper()

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"hash/crc32"
 	"maps"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"pgregory.net/rapid"
 )
@@ -102,23 +102,32 @@ func manyPages(n int) []Page {
 }
 
 // TestPageListCostsWhatChanges checks that a commit of one page costs about the same for any number
-// of pages. 1,000 such commits to 100,000 pages may take half as long as 100 commits that copy all
-// pages.
+// of pages. 1,000 such commits to 100,000 pages may allocate half as much as 100 commits that copy
+// all pages.
 func TestPageListCostsWhatChanges(t *testing.T) {
 	ps := manyPages(100_000)
 	list := NewPages(ps)
-	began := time.Now()
-	for range 100 {
-		mergePages(ps, ps[500:501], nil)
+	whole := allocatedBytes(func() {
+		for range 100 {
+			mergePages(ps, ps[500:501], nil)
+		}
+	})
+	got := allocatedBytes(func() {
+		for i := range 1000 {
+			list = list.merge(ps[i*97:i*97+1], nil)
+		}
+	})
+	if got > whole/2 {
+		t.Errorf("1,000 commits allocate %d bytes, want at most %d", got, whole/2)
 	}
-	whole := time.Since(began)
-	began = time.Now()
-	for i := range 1000 {
-		list = list.merge(ps[i*97:i*97+1], nil)
-	}
-	if took := time.Since(began); took > whole/2 {
-		t.Errorf("1,000 commits took %s, 100 whole copies %s", took, whole)
-	}
+}
+
+func allocatedBytes(f func()) uint64 {
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	f()
+	runtime.ReadMemStats(&after)
+	return after.TotalAlloc - before.TotalAlloc
 }
 
 func BenchmarkPageListMerge(b *testing.B) {

@@ -14,6 +14,7 @@ import (
 	"time"
 	"unsafe"
 
+	"chainmail/internal/testenv"
 	"chainmail/ring"
 )
 
@@ -46,8 +47,8 @@ const walkLimit = 800 * time.Microsecond
 // Other processes, the kernel and neighbours of the machine delay different steps in each run. So
 // the shortest time of a step is the step's own.
 func repeat(t *testing.T, most time.Duration, run func(*timings)) {
-	if raceEnabled || testing.Short() {
-		t.Skip("it is about time")
+	if !testenv.CheckRealTime {
+		t.Skip("measures processor time; needs -tags nightly and no race detector")
 	}
 	// The time of a garbage collection must not count for a step.
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))

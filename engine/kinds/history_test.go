@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"chainmail/engine/core"
+	"chainmail/internal/testenv"
 )
 
 // watchedKey is a key with all the states that it had.
@@ -83,6 +84,8 @@ func (k *watchedKey) history() (bytes int) {
 // TestHistory lets watchers come back after any number of writes. They must see each write with the
 // state that it left, or be told that the past is gone.
 func TestHistory(t *testing.T) {
+	testenv.SkipIfRace(t)
+	testenv.SkipIfShort(t)
 	r := rand.New(rand.NewPCG(1, 2))
 	gone, resumed := 0, 0
 	for range 12 {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"chainmail/engine/core"
+	"chainmail/internal/testenv"
 )
 
 // keeper is a key with its owners. It runs each message unless the key remembers it.
@@ -334,6 +335,8 @@ func TestAgesNearTheEnd(t *testing.T) {
 // A key without room for more ids runs no new messages with ids chosen by callers. It still knows
 // all that it has run.
 func TestWindowIsFull(t *testing.T) {
+	testenv.SkipIfRace(t)
+	testenv.SkipIfShort(t)
 	k := newKeeper(t, Memory{Answers: 3, Remember: time.Hour})
 	full := 0
 	for i := range idsMost + 5_000 {

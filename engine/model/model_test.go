@@ -15,10 +15,11 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"chainmail/internal/testenv"
 )
 
 var (
-	must = flag.Bool("must", false, "it is an error if spin or gcc is missing")
 	soak = flag.Bool("soak", false, "search the spaces that are too big for every commit, with hashes in the place of states")
 	only = flag.String("space", "", "search these alone, separated by commas, and keep their files in the directory that -keep names")
 	keep = flag.String("keep", "", "where the files of a search stay, the trail of a failure among them")
@@ -133,25 +134,10 @@ func (s space) optimize() string {
 	return "-O1"
 }
 
-func missing() string {
-	for _, name := range []string{"spin", "gcc"} {
-		if _, err := exec.LookPath(name); err != nil {
-			return name + " is not installed (apt-get install spin gcc libc6-dev)"
-		}
-	}
-	return ""
-}
-
 // TestModel searches the spaces, several at a time, and prints the result of each.
 func TestModel(t *testing.T) {
-	if why := missing(); why != "" && *must {
-		t.Fatal(why)
-	} else if why != "" {
-		t.Skip(why)
-	}
-	if testing.Short() && !*must {
-		t.Skip("takes minutes; make model runs it")
-	}
+	testenv.Program(t, "spin")
+	testenv.Program(t, "gcc")
 	var todo []space
 	for _, s := range spaces {
 		if testing.Short() && s.long {

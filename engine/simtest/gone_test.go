@@ -3,17 +3,16 @@ package simtest
 import (
 	"testing"
 	"time"
-)
 
-// goneSeeds is how many runs TestGone makes. Each run takes some hundredths of a second.
-const goneSeeds = 150
+	"chainmail/internal/testenv"
+)
 
 // TestGone lets a member die permanently while another one joins, in runs without other trouble.
 // Most runs have two replicas. There, the death of a joining member must not keep others from
 // serving their keys.
 func TestGone(t *testing.T) {
-	died := 0
-	for seed := uint64(1); seed <= goneSeeds; seed++ {
+	died, runs := 0, testenv.ByTier(15, 60, 150)
+	for seed := uint64(1); seed <= uint64(runs); seed++ {
 		o, err := Draw(seed).Without("all")
 		if err != nil {
 			t.Fatal(err)
@@ -29,7 +28,7 @@ func TestGone(t *testing.T) {
 		}
 		died += s.Faults["gone"]
 	}
-	if died < goneSeeds*2/3 {
-		t.Errorf("a member died in %d of %d runs", died, goneSeeds)
+	if died < runs*2/3 {
+		t.Errorf("a member died in %d of %d runs", died, runs)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"chainmail/engine/core"
+	"chainmail/internal/testenv"
 )
 
 // hunt is the search of one plot. It covers all runs that differ from the default in a limited
@@ -88,6 +89,7 @@ var (
 
 // TestSearch searches all plots, several at a time.
 func TestSearch(t *testing.T) {
+	testenv.SkipIfShort(t)
 	hunts := make([]*hunt, len(plots))
 	next := make(chan int, len(plots))
 	for i := range plots {

@@ -1,6 +1,10 @@
 package simtest
 
-import "testing"
+import (
+	"testing"
+
+	"chainmail/internal/testenv"
+)
 
 // TestWithout checks that each kind of trouble can be turned off by name. For some seed this must
 // change the options.
@@ -27,9 +31,7 @@ func TestWithout(t *testing.T) {
 // TestShrink gives Shrink a violation that needs no fault. Shrink must then turn off kinds of
 // trouble, and the reduced run must still fail.
 func TestShrink(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes a minute; make soak runs it")
-	}
+	testenv.SkipUnlessNightly(t)
 	var o Options
 	for seed := uint64(1); ; seed++ {
 		if seed > 100 {

@@ -22,6 +22,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"chainmail/internal/testenv"
 )
 
 var (
@@ -231,6 +233,7 @@ func readPlants(t *testing.T, file string) []*plant {
 // TestPlants checks that the lists still fit the source. The old lines of each edit must be in
 // their file exactly once, and the changed packages must compile.
 func TestPlants(t *testing.T) {
+	testenv.SkipIfShort(t)
 	names := map[string]bool{}
 	fset := token.NewFileSet()
 	imports := importer.ForCompiler(fset, "source", nil)

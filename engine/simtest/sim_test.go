@@ -14,11 +14,12 @@ import (
 	"testing"
 	"time"
 
+	"chainmail/internal/testenv"
 	"chainmail/internal/upgrade"
 )
 
 var (
-	seeds   = flag.Int("seeds", 100, "how many seeds to run")
+	seeds   = flag.Int("seeds", 0, "how many seeds to run; 0: as the tier says")
 	start   = flag.Uint64("start", 1, "first seed")
 	one     = flag.Uint64("seed", 0, "run this seed alone")
 	show    = flag.Bool("show", false, "print the whole trace")
@@ -126,7 +127,8 @@ func (y *tally) kinds(t *testing.T, what string, names []string, counts map[stri
 // TestSim runs seeds, several at a time. For a failure it prints the seed, its options, the end of
 // the trace and the command that runs it again.
 func TestSim(t *testing.T) {
-	y := &tally{next: *start, end: *start + uint64(*seeds), faults: map[string]int{}, reach: map[string]int{}, bad: map[uint64]string{}}
+	count := cmp.Or(*seeds, testenv.ByTier(10, 150, manySeeds))
+	y := &tally{next: *start, end: *start + uint64(count), faults: map[string]int{}, reach: map[string]int{}, bad: map[uint64]string{}}
 	if *one != 0 {
 		y.next, y.end = *one, *one+1
 	}
@@ -180,10 +182,7 @@ func failure(s *Sim, o Options) string {
 
 // TestSimDeterministic runs each seed twice and checks that both traces are the same, line by line.
 func TestSimDeterministic(t *testing.T) {
-	last := uint64(50)
-	if testing.Short() {
-		last = 10
-	}
+	last := testenv.ByTier[uint64](2, 10, 50)
 	for seed := uint64(1); seed <= last; seed++ {
 		a, b := New(Draw(seed)), New(Draw(seed))
 		a.Run()

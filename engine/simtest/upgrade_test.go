@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"chainmail/internal/process"
+	"chainmail/internal/testenv"
 	"chainmail/internal/upgrade"
 )
 
@@ -22,8 +23,9 @@ var upgrades = flag.Uint64("upgrades", 8, "how many seeds TestUpgrades runs")
 // TestUpgrades runs the core of an older build beside this one. Members begin with the older build, and
 // each restart draws one of the two, until the cluster version has risen.
 func TestUpgrades(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
 	if older.build == nil {
-		out, err := exec.Command("go", "test", "-overlay", withOlder(t), "-vet=off", "-count=1", "-timeout=0", "-v", "-run", "^TestUpgrades$", ".", "-upgrades", fmt.Sprint(*upgrades)).CombinedOutput()
+		out, err := exec.Command("go", "test", "-tags=nightly", "-overlay", withOlder(t), "-vet=off", "-count=1", "-timeout=0", "-v", "-run", "^TestUpgrades$", ".", "-upgrades", fmt.Sprint(*upgrades)).CombinedOutput()
 		if t.Logf("%s", out); err != nil {
 			t.Fatal(err)
 		}

@@ -22,6 +22,7 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/internal/boltfile"
+	"chainmail/internal/testenv"
 )
 
 var owner = Owner{ClusterName: "test", Member: "a"}
@@ -151,10 +152,7 @@ func TestFlippedBytes(t *testing.T) {
 	path, raw, want := whole(t, 40)
 	page := os.Getpagesize()
 	r := rand.New(rand.NewPCG(1, 1))
-	flips := 4000
-	if testing.Short() {
-		flips = 200
-	}
+	flips := testenv.ByTier(200, 200, 4000)
 	refused := 0
 	for i := range flips {
 		at := r.IntN(len(raw))
@@ -179,7 +177,7 @@ func TestWrongPages(t *testing.T) {
 	r := rand.New(rand.NewPCG(2, 1))
 	pages := len(raw) / size
 	for at := range pages {
-		if testing.Short() && at > 1 && at%3 > 0 {
+		if !testenv.Nightly && at > 1 && at%3 > 0 {
 			continue
 		}
 		for name, with := range map[string][]byte{"zeros": make([]byte, size), "page": raw[r.IntN(pages)*size:][:size], "garbage": garbage(r, size)} {

@@ -1,6 +1,7 @@
 package whole
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"os"
@@ -9,12 +10,13 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"chainmail/internal/testenv"
 	"chainmail/internal/virtualtime"
 )
 
 var (
 	start = flag.Uint64("start", 1, "first seed")
-	seeds = flag.Uint64("seeds", 2, "number of seeds")
+	seeds = flag.Uint64("seeds", 0, "number of seeds; 0: as the tier says")
 	most  = flag.Duration("for", 0, "end after this time; 0: run all seeds")
 	rest  = flag.Duration("rest", 0, "how long a cluster rests after its work, for example 48h; 0: as its seed says")
 	logs  = flag.Bool("logs", false, "write the logs of all members to stderr")
@@ -28,8 +30,8 @@ const (
 )
 
 func TestWhole(t *testing.T) {
-	began := time.Now()
-	for seed := *start; seed < *start+*seeds && (*most == 0 || time.Since(began) < *most); seed++ {
+	began, count := time.Now(), cmp.Or(*seeds, testenv.ByTier[uint64](1, 6, 20))
+	for seed := *start; seed < *start+count && (*most == 0 || time.Since(began) < *most); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { runSeed(t, seed) })
 	}
 }

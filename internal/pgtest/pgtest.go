@@ -1,5 +1,5 @@
 // Package pgtest runs a PostgreSQL server for a test: in a new directory, on a Unix socket. It
-// needs the binaries of PostgreSQL. Where they are missing, tests that need a server are skipped.
+// needs the binaries of PostgreSQL, so tests that use it belong to the nightly tier.
 package pgtest
 
 import (
@@ -17,6 +17,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"chainmail/internal/testenv"
 )
 
 // Server is the PostgreSQL server of one test.
@@ -42,9 +44,10 @@ const (
 // Start starts a server that stops when the test ends.
 func Start(t testing.TB) *Server {
 	t.Helper()
+	testenv.SkipUnlessNightly(t)
 	bin := binaries()
 	if bin == "" {
-		t.Skip("no PostgreSQL server here: initdb and postgres are neither in the path nor in " + debianBin + "; apt-get install postgresql")
+		t.Fatal("no PostgreSQL server here: initdb and postgres are neither in the path nor in " + debianBin + "; .ci/install installs them")
 	}
 	s := &Server{bin: bin}
 	if err := s.prepare(); err != nil {

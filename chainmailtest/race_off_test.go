@@ -1,5 +1,0 @@
-//go:build !race
-
-package chainmailtest_test
-
-const raceEnabled = false

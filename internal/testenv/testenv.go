@@ -1,0 +1,71 @@
+package testenv
+
+import (
+	"math/rand/v2"
+	"os/exec"
+	"testing"
+)
+
+// CheckRealTime reports whether a test may fail because of how much real time has elapsed. A test
+// in virtual time always may. So may a timeout that only ends a test that hangs.
+const CheckRealTime = Nightly && !Race
+
+// SkipIfShort skips a test that is too slow for make test. The gate runs it.
+func SkipIfShort(t testing.TB) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("too slow for -short")
+	}
+}
+
+// SkipUnlessNightly skips a test that is too slow for the gate, needs root, or measures real time.
+func SkipUnlessNightly(t testing.TB) {
+	t.Helper()
+	if !Nightly {
+		t.Skip("needs -tags nightly")
+	}
+}
+
+// SkipIfRace skips a test that takes minutes with the race detector, except in the soak tier.
+func SkipIfRace(t testing.TB) {
+	t.Helper()
+	if Race && !Soak {
+		t.Skip("too slow with the race detector")
+	}
+}
+
+// ByTier returns the value for the present tier, such as a number of rounds. The soak tier gets
+// that of the nightly tier. Flags must have been parsed.
+func ByTier[T any](short, gate, nightly T) T {
+	switch {
+	case testing.Short():
+		return short
+	case Nightly:
+		return nightly
+	}
+	return gate
+}
+
+// Seed returns a seed for a random test, and logs it. It is 1 up to the gate, and random from the
+// nightly tier on. It is never 0, and seeds that follow it do not overflow.
+func Seed(t testing.TB) uint64 {
+	t.Helper()
+	seed := uint64(1)
+	if Nightly {
+		seed += rand.Uint64N(1 << 48)
+	}
+	t.Logf("seed %d", seed)
+	return seed
+}
+
+// Program returns the path of a program that is not part of Go. Such a test belongs to the nightly
+// tier, and fails there if the program is missing.
+func Program(t testing.TB, name string) string {
+	t.Helper()
+	SkipUnlessNightly(t)
+	path, err := exec.LookPath(name)
+	if err != nil {
+		t.Fatalf("%v; .ci/install installs it", err)
+	}
+	return path
+}
