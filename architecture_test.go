@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"chainmail/internal/testenv"
 )
 
 // direction lists the forbidden imports, direct and indirect, with the reasons. Packages of this
@@ -129,7 +131,7 @@ func TestGuaranteesAreTestedInTheGate(t *testing.T) {
 	}
 	nightly := regexp.MustCompile(`testenv\.(SkipUnlessNightly|Program)|pgtest\.`)
 	for _, test := range testReference.FindAllStringSubmatch(string(text), -1) {
-		_, body, found := strings.Cut(testsIn(t, strings.TrimPrefix(test[1], "chainmail")), "\nfunc "+test[2]+"(")
+		_, body, found := strings.Cut(testsIn(t, test[1]), "\nfunc "+test[2]+"(")
 		body, _, _ = strings.Cut(body, "t.Run(") // single cases may be nightly
 		body, _, _ = strings.Cut(body, "\n}\n")
 		if !found || nightly.MatchString(body) {
@@ -140,6 +142,7 @@ func TestGuaranteesAreTestedInTheGate(t *testing.T) {
 
 // Each section and file of the documentation that a text, an error or a comment names exists.
 func TestLinks(t *testing.T) {
+	testenv.SkipIfRace(t)
 	t.Parallel()
 	files, err := exec.Command("git", "ls-files", "--cached", "--others", "--exclude-standard", "*.go", "*.md", "*.hcl.example", "*.yml", "*.yaml", "*.service").Output()
 	if err != nil {

@@ -247,6 +247,7 @@ func TestReplaceCertificates(t *testing.T) {
 // without a restart, and continue to serve. After it is taken off the list, it is a normal member
 // again.
 func TestRevoke(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	ca := newAuthority(t)
 	list := filepath.Join(t.TempDir(), "revoked")

@@ -92,7 +92,6 @@ func nameServer(t *testing.T) *names {
 // not before. A fourth one joins by an SRV record. While it is away, all others get new addresses, and
 // it finds them by the same record.
 func TestClusterByName(t *testing.T) {
-	t.Parallel()
 	dns := nameServer(t)
 	l, err := net.Listen("tcp", "127.0.0.11:0")
 	if err != nil {

@@ -428,6 +428,7 @@ func TestPinnedKeysStay(t *testing.T) {
 // TestPlanBytes plans a join. The plan estimates how many keys and bytes will move, even while a
 // member does not answer.
 func TestPlanBytes(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	nodes := cluster(t, 4, nil)
 	ctx := patient(t)

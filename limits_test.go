@@ -130,6 +130,7 @@ func TestLargestChange(t *testing.T) {
 
 // A listing works for states of any size, and returns keys that are not UTF-8 unchanged.
 func TestListingOfLargeStates(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	c := chainmailtest.New(t, chainmailtest.Options{})
 	ctx, done := context.WithTimeout(t.Context(), time.Minute)
@@ -296,6 +297,7 @@ func TestSetLimits(t *testing.T) {
 // A message or an answer that is too long is refused immediately, and has no effect. The error is
 // the same wherever the key is.
 func TestSizesOfMessagesAndAnswers(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	type doc struct{ N int }
 	typ := actor.NewType("doc", actor.Options[doc]{})
@@ -354,6 +356,7 @@ func TestSizesOfMessagesAndAnswers(t *testing.T) {
 // A key uses about as much memory as its state needs, however often it was written. Stored values
 // must not keep the messages alive in which they arrived.
 func TestStateCostsWhatItHolds(t *testing.T) {
+	testenv.SkipIfShort(t)
 	type doc struct {
 		Text  string
 		Notes actor.Map[int, string]

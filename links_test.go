@@ -32,6 +32,7 @@ func addresses(n *chainmail.Node, id string) []string {
 // process with the same id and no state tries to take the member's place. It succeeds only after
 // the member's own process has ended.
 func TestStrayWhileCutOff(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for _, all := range []bool{false, true} {
 		t.Run(fmt.Sprint("all links ", all), func(t *testing.T) {
 			virtualtime.Test(t, func(t *testing.T) {
@@ -187,6 +188,7 @@ func TestJoinPastSilentAddresses(t *testing.T) {
 // TestNewMemberWithoutLink adds a member while another one does not get the log. That one must keep
 // the new member's address.
 func TestNewMemberWithoutLink(t *testing.T) {
+	testenv.SkipIfShort(t)
 	virtualtime.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		leader, away, _ := g.three(joinFounders)

@@ -13,6 +13,7 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/kinds"
+	"chainmail/internal/testenv"
 	"chainmail/internal/virtualtime"
 )
 
@@ -39,6 +40,7 @@ func listed(ctx context.Context, n *chainmail.Node, typ string, limit int) (map[
 // A list has every key and a state that the key had during the call, while the keys are written, and
 // while members die, come back, join and leave.
 func TestListIsComplete(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	c := chainmailtest.New(t, chainmailtest.Options{})
 	const keys = 200
@@ -141,6 +143,7 @@ func TestListIsNeverTooShort(t *testing.T) {
 
 // If two members do not reach each other, only the first page of a list takes longer.
 func TestListWithoutOneLink(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	c := chainmailtest.New(t, chainmailtest.Options{})
 	const keys = 60

@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"sync"
 	"testing"
+
+	"chainmail/internal/testenv"
 )
 
 // TestMemoryOfKeys holds the memory that a key takes on top of its value below a ceiling. All
@@ -16,6 +18,7 @@ import (
 // ceilings are a little above what is measured. When a key takes less, lower them. They include
 // about 100 bytes for each member, because the caches of its 16 cores fill up with these few keys.
 func TestMemoryOfKeys(t *testing.T) {
+	testenv.SkipIfShort(t)
 	const keys, size, writers = 10_000, 64, 50
 	alone, err := Start(t.Context(), Config{Dev: true})
 	if err != nil {

@@ -51,9 +51,8 @@ func TestRulesHaveTests(t *testing.T) {
 			t.Errorf("no test: %s", r)
 		}
 		for _, x := range tests {
-			dir := strings.TrimPrefix(x[1], "chainmail")
 			if sources[x[1]] == "" {
-				sources[x[1]] = testsIn(t, dir)
+				sources[x[1]] = testsIn(t, x[1])
 			}
 			if !strings.Contains(sources[x[1]], "\nfunc "+x[2]+"(t *testing.T)") {
 				t.Errorf("there is no test %s.%s: %s", x[1], x[2], r)
@@ -62,9 +61,12 @@ func TestRulesHaveTests(t *testing.T) {
 	}
 }
 
-// testsIn returns the source of all test files in a directory.
+// testsIn returns the source of all test files in a directory. "chainmail" is the root.
 func testsIn(t *testing.T, dir string) string {
 	t.Helper()
+	if dir == "chainmail" {
+		dir = "."
+	}
 	files, err := filepath.Glob(filepath.Join(dir, "*_test.go"))
 	if err != nil {
 		t.Fatal(err)

@@ -14,6 +14,7 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/internal/testenv"
 )
 
 type visits struct {
@@ -75,6 +76,7 @@ func TestStoppedActivations(t *testing.T) {
 // OnActivate is called before the first message of an activation, and OnDeactivate once at its end,
 // with the reason. The state is kept.
 func TestActivations(t *testing.T) {
+	testenv.SkipIfShort(t)
 	j := &journal{}
 	typ, visit := visitor(j, actor.Options[visits]{Idle: time.Minute})
 	bubble(t, 4, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {

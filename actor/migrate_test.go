@@ -18,6 +18,7 @@ import (
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/internal/api"
+	"chainmail/internal/testenv"
 	"chainmail/internal/virtualtime"
 )
 
@@ -168,6 +169,7 @@ func (a *accounts) converted(typ actor.Registered, key string, cents int) {
 // During a rolling upgrade, all keys can be used, and each is converted once. Idle keys are converted
 // after that, without many activations.
 func TestMigrateWhileUpgrading(t *testing.T) {
+	testenv.SkipIfShort(t)
 	virtualtime.Test(t, func(t *testing.T) {
 		const keys = 300
 		a, typ := startAccounts(t, keys), later(nil)
@@ -235,6 +237,7 @@ func TestMigrateWhileOwnerDies(t *testing.T) {
 // A Migrate that fails changes nothing. The error names the key, the key can be found, and a better
 // program converts it.
 func TestMigrateFails(t *testing.T) {
+	testenv.SkipIfShort(t)
 	virtualtime.Test(t, func(t *testing.T) {
 		a := startAccounts(t, 20)
 		a.upgrade(later(func(cents int) error {
@@ -311,6 +314,7 @@ func summing(form int, o actor.Options[sum]) actor.Registered {
 // A state that its conversion has left empty is not converted by the next program. What that
 // program writes has the new form, and is not converted either.
 func TestEmptyStateGetsTheNewForm(t *testing.T) {
+	testenv.SkipIfShort(t)
 	virtualtime.Test(t, func(t *testing.T) {
 		a := startAccounts(t, 0)
 		a.upgrade(summing(1, actor.Options[sum]{}), 0, 1, 2)

@@ -17,6 +17,7 @@ import (
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/internal/api"
+	"chainmail/internal/testenv"
 	"chainmail/internal/virtualtime"
 )
 
@@ -245,6 +246,7 @@ func TestCallsTellWhyTheyEnded(t *testing.T) {
 // A handler changes another actor, but not its own. If the handler's answer is lost for any reason,
 // the caller's error must not promise that nothing happened.
 func TestWhatStaysIsTold(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for what, fault := range map[string]func(c *chainmailtest.Cluster, owner, asker, other int){
 		"no replica confirms the answer": func(c *chainmailtest.Cluster, owner, asker, other int) {
 			c.Partition([]int{owner}, []int{other})

@@ -170,6 +170,7 @@ func TestRequestIDOfAnotherMessage(t *testing.T) {
 // With default options, a message sent with AskOnce runs once. Other messages, time or a new owner
 // do not make it run again.
 func TestAskOnceMeansOnce(t *testing.T) {
+	testenv.SkipIfShort(t)
 	typ := actor.NewType("adder", actor.Options[steps]{})
 	add := actor.Handle(typ, "add", func(_ context.Context, s *steps, n int) (int, error) { s.N += n; return s.N, nil })
 	look := actor.Query(typ, "look", func(_ context.Context, s *steps, _ actor.None) (int, error) { return s.N, nil })

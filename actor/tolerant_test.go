@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"chainmail/engine/core"
+	"chainmail/internal/testenv"
 )
 
 // These are the types of two versions of a program. The newer version has more fields everywhere,
@@ -420,6 +421,7 @@ func TestProtobufKeepsUnknownFields(t *testing.T) {
 // A change of one entry of a large map writes one small page, and takes no longer than in a small
 // map.
 func TestOneEntryOfMany(t *testing.T) {
+	testenv.SkipIfShort(t)
 	const many = 100_000
 	type big struct{ Entries Map[string, inner] }
 	typ := NewType("big", Options[big]{})

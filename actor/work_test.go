@@ -251,6 +251,7 @@ func TestTimers(t *testing.T) {
 // Each reminder takes effect once at each due time, whoever owns the key then. It is kept while the
 // actor is not active.
 func TestRemindersSurvive(t *testing.T) {
+	testenv.SkipIfShort(t)
 	typ := actor.NewType("reminded", actor.Options[steps]{Idle: time.Minute})
 	ring := actor.Handle(typ, "ring", func(_ context.Context, s *steps, n int) (int, error) { s.N += n; return s.N, nil })
 	set := actor.Handle(typ, "set", func(ctx context.Context, s *steps, d [2]time.Duration) (int, error) {

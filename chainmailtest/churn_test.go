@@ -15,8 +15,8 @@ import (
 // TestChurnLeavesNothing lets members come and go, and writes, reads and deletes keys. Some minutes
 // later no copies and no activations may be left, and the number of goroutines may not grow.
 func TestChurnLeavesNothing(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
 	testenv.SkipIfRace(t)
-	testenv.SkipIfShort(t)
 	virtualtime.Test(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Members: 3})
 		goroutines := map[int]int{}

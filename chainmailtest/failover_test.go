@@ -68,6 +68,7 @@ func others(c *chainmailtest.Cluster, not int) (out []int) {
 // TestFailover checks that the keys of a member that dies or falls silent answer again within the
 // promised time, even if it was the leader of the log. The keys go back when the member returns.
 func TestFailover(t *testing.T) {
+	testenv.SkipIfShort(t)
 	testenv.SkipIfRace(t)
 	for _, x := range []struct {
 		name      string

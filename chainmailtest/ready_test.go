@@ -9,6 +9,7 @@ import (
 
 	"chainmail"
 	"chainmail/chainmailtest"
+	"chainmail/internal/testenv"
 )
 
 // ownerAt returns the member to which node sends the calls for a key.
@@ -58,6 +59,7 @@ func waitReady(t *testing.T, c *chainmailtest.Cluster, i int) {
 // A member that reports ready owns its keys in the eyes of all members, and keeps them. Slow links
 // widen each window in which one member knows less than another.
 func TestReadyMemberOwnsItsKeys(t *testing.T) {
+	testenv.SkipIfShort(t)
 	const restarted = 0
 	for _, durable := range []bool{false, true} {
 		for _, downtime := range []time.Duration{0, 3 * time.Second} {

@@ -14,7 +14,8 @@ import (
 // two more deaths lose nothing.
 func TestDeadMembersAreRemoved(t *testing.T) {
 	testenv.SkipIfShort(t)
-	inBubble(t, chainmailtest.Options{Members: 5, RemoveDownAfter: 10 * time.Minute}, func(t *testing.T, c *chainmailtest.Cluster) {
+	after := testenv.ByTier(time.Minute, time.Minute, 10*time.Minute)
+	inBubble(t, chainmailtest.Options{Members: 5, RemoveDownAfter: after}, func(t *testing.T, c *chainmailtest.Cluster) {
 		const keys = 50
 		for k := range keys {
 			if _, err := c.Any().KV().Put(t.Context(), fmt.Sprint("k", k), []byte("v")); err != nil {
@@ -25,7 +26,7 @@ func TestDeadMembersAreRemoved(t *testing.T) {
 			began := time.Now()
 			c.Kill(dead)
 			c.Settle()
-			if d := time.Since(began); d < 10*time.Minute || d > 12*time.Minute {
+			if d := time.Since(began); d < after || d > after+2*time.Minute {
 				t.Errorf("member %d was removed after %s", dead, d)
 			}
 			if p := c.Any().Coordinator().Placement(); membership.In(p.Base, fmt.Sprint("m", dead)) || len(p.Base) != 4-dead {

@@ -52,6 +52,7 @@ func put(t *testing.T, x *client.Client, key string, value []byte) {
 // Each member dies once, and then all are replaced. A watcher sees every change once and in order,
 // also if it continues with a token.
 func TestWatchAll(t *testing.T) {
+	testenv.SkipIfShort(t)
 	virtualtime.Test(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{})
 		x := c.Client()

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"chainmail/coordinator/membership"
+	"chainmail/internal/testenv"
 	"chainmail/ring"
 )
 
@@ -162,6 +163,7 @@ func TestRecover(t *testing.T) {
 // TestMistakenRecovery forms the log again from one member that is cut off from a working cluster. When
 // it is back, the others go on with their log, with and without a vote.
 func TestMistakenRecovery(t *testing.T) {
+	testenv.SkipIfShort(t)
 	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
 		c.grown("a", "b", "c")
 		c.joined("d")

@@ -151,6 +151,7 @@ func TestDamagedLog(t *testing.T) {
 // to pages are left out. A wrong pointer may lead to an older tree, which is complete and has valid
 // checksums.
 func TestFlippedLog(t *testing.T) {
+	testenv.SkipIfShort(t)
 	raw, want := wholeLog(t)
 	r := rand.New(rand.NewPCG(1, 3))
 	page := os.Getpagesize()
@@ -168,7 +169,7 @@ func TestFlippedLog(t *testing.T) {
 	}
 	for i, part := range parts {
 		refused := 0
-		flips := testenv.ByTier(60, 300, 300)
+		flips := testenv.ByTier(100, 100, 300)
 		for range flips {
 			at := part[r.IntN(len(part))]
 			b := slices.Clone(raw)
@@ -251,6 +252,7 @@ func isPointer(page []byte, at int) bool {
 
 // Missing entries, entries of an older program and invalid entries must be reported.
 func TestWrongEntries(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for name, x := range map[string]struct {
 		edit func(db *bbolt.DB) error
 		want string

@@ -132,6 +132,7 @@ func (c *cluster) any(r *rand.Rand) *member {
 // TestVirtualDetector silences members and brings them back. They must be marked down after
 // down_after of silence and not before, and up again soon after they are heard.
 func TestVirtualDetector(t *testing.T) {
+	testenv.SkipIfShort(t)
 	virtual(t, *virtualRuns, func(c *cluster, r *rand.Rand) {
 		c.grown(names(3 + r.IntN(3))...)
 		// A leader first waits until each member has answered a heartbeat or failed to.
@@ -413,6 +414,7 @@ func TestVirtualDeadlines(t *testing.T) {
 // TestVirtualPause pauses a change that could advance. It must not advance for a long time, even if
 // the leader changes, and must continue when it is resumed.
 func TestVirtualPause(t *testing.T) {
+	testenv.SkipIfShort(t)
 	virtual(t, *virtualRuns, func(c *cluster, r *rand.Rand) {
 		c.grown("a", "b", "c")
 		c.join("d")
@@ -451,6 +453,7 @@ func TestVirtualPause(t *testing.T) {
 // TestVirtualRemoveDown kills a member permanently. It must be removed after remove_down_after. A
 // member that returns in time must stay.
 func TestVirtualRemoveDown(t *testing.T) {
+	testenv.SkipIfShort(t)
 	after := 5 * time.Minute // the default
 	if !testenv.Nightly {
 		after = time.Minute
@@ -484,6 +487,7 @@ func TestVirtualRemoveDown(t *testing.T) {
 // TestVirtualClose closes members at random times while a change and other calls run and some
 // members are cut off.
 func TestVirtualClose(t *testing.T) {
+	testenv.SkipIfShort(t)
 	closes := *virtualCloses
 	if !testenv.Nightly {
 		closes /= 3

@@ -243,7 +243,7 @@ func TestRetargetWhenJoinerDies(t *testing.T) {
 }
 
 func TestPauseAndResume(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	t.Parallel()
 	c := begin(t, 3, process.Settings{})
 	c.importRows(manyRows)

@@ -24,7 +24,7 @@ import (
 var (
 	failoverRounds = flag.Int("failover.rounds", 6, "rounds of each kind in TestFailoverTimes; from the 4th on, members that were stopped twice notice another one")
 	failoverExact  = flag.Bool("failover.exact", false, "hold TestFailoverTimes to the promised times: the machine has nothing else to do")
-	overload       = flag.Duration("overload", 0, "how long TestOverload runs; 0: 20 s, and 30 minutes with CHAINMAIL_SOAK")
+	overload       = flag.Duration("overload", 0, "how long TestOverload runs; 0: 20 s, and 30 minutes with -tags soak")
 )
 
 // defaults returns settings with the timeouts of production.

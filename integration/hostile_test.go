@@ -31,7 +31,7 @@ import (
 )
 
 var (
-	hostileFor  = flag.Duration("hostile", 0, "how long TestHostileClient attacks; 0: 10 minutes with CHAINMAIL_SOAK, else 10 seconds")
+	hostileFor  = flag.Duration("hostile", 0, "how long TestHostileClient attacks; 0: 10 minutes with -tags soak, else 10 seconds")
 	hostileSeed = flag.Uint64("hostile.seed", 0, "decides what the attackers of TestHostileClient do; 0: drawn")
 )
 

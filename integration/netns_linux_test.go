@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -26,6 +27,9 @@ type switchboard struct {
 	name string
 }
 
+// switchboards gives the networks of parallel tests different names.
+var switchboards atomic.Int32
+
 // newSwitchboard creates the network. It skips the test where namespaces cannot be created.
 func newSwitchboard(t *testing.T, members int) *switchboard {
 	t.Helper()
@@ -33,7 +37,7 @@ func newSwitchboard(t *testing.T, members int) *switchboard {
 		t.Skip("only root can make network namespaces")
 	}
 	testenv.Program(t, "ip")
-	s := &switchboard{t, fmt.Sprintf("cm%d", os.Getpid())}
+	s := &switchboard{t, fmt.Sprintf("cm%d-%d", os.Getpid(), switchboards.Add(1))}
 	if out, err := exec.Command("ip", "netns", "add", s.name+"sw").CombinedOutput(); err != nil {
 		t.Skipf("no network namespaces here: %v %s", err, out)
 	}

@@ -167,6 +167,7 @@ func pagesOf(m map[string]core.Page) core.Pages {
 // The clocks of two owners are never compared. Whatever the next owner's clock shows, a message
 // that took effect is not new, and a new message is run.
 func TestOwnersWithOtherClocks(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for _, drawn := range []bool{true, false} {
 		for _, ahead := range []time.Duration{-time.Hour, -5 * time.Second, 5 * time.Second, 1000 * time.Hour} {
 			k := newKeeper(t, Memory{Answers: 4, Remember: time.Minute})

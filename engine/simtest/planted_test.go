@@ -231,15 +231,14 @@ func readPlants(t *testing.T, file string) []*plant {
 }
 
 // TestPlants checks that the lists still fit the source. The old lines of each edit must be in
-// their file exactly once, and the changed packages must compile.
+// their file exactly once. The nightly tier also checks that the changed packages compile.
 func TestPlants(t *testing.T) {
-	testenv.SkipIfShort(t)
 	names := map[string]bool{}
 	fset := token.NewFileSet()
 	imports := importer.ForCompiler(fset, "source", nil)
 	for _, p := range slices.Concat(readPlants(t, elsewhereFile), readPlants(t, plantedFile)) {
 		files, err := p.sources()
-		if err == nil {
+		if err == nil && testenv.Nightly {
 			err = compiles(fset, imports, files)
 		}
 		if err != nil {
@@ -337,7 +336,7 @@ func TestPlanted(t *testing.T) {
 		seeds = knownSeeds(t)
 	}
 	table := "# Planted bugs\n\nEach is built into the code in turn (`engine/simtest/testdata/planted.txt`), and the simulator runs seeds from 1 on until one fails.\n" +
-		"`make planted` does that and writes this table; `make soak` tries the seed of the table first. Other tests\nfind those that no seed is known to find; `engine/simtest/testdata/found-by-tests.txt` names a test for each.\n\n| bug | what it does | found by seed | how it showed |\n|---|---|---|---|\n"
+		"`make planted` does that and writes this table; `make nightly` tries the seed of the table first. Other tests\nfind those that no seed is known to find; `engine/simtest/testdata/found-by-tests.txt` names a test for each.\n\n| bug | what it does | found by seed | how it showed |\n|---|---|---|---|\n"
 	fmt.Printf("%-26s %11s %8s\n", "bug", "seeds until", "seconds")
 	found := 0
 	for i, f := range findAll(ps, seeds, t.TempDir()) {

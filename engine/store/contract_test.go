@@ -10,6 +10,7 @@ import (
 	"chainmail/engine/core"
 	"chainmail/engine/store"
 	"chainmail/engine/store/storetest"
+	"chainmail/internal/testenv"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -26,6 +27,7 @@ func BenchmarkBolt(b *testing.B) {
 // The contract also holds if the journal is emptied after each change, so that all is in the bbolt
 // file.
 func TestCheckpointed(t *testing.T) {
+	testenv.SkipIfShort(t)
 	storetest.Run(t, func(t *testing.T) storetest.Open {
 		path := filepath.Join(t.TempDir(), "copies.db")
 		return func(o store.Owner) (store.Store, store.Start, error) {

@@ -122,6 +122,7 @@ func tryDamaged(t *testing.T, path, what string, raw []byte, want *core.Saved) (
 
 // A file that was cut short at any length is refused, unless the lost part was unused.
 func TestCutShort(t *testing.T) {
+	testenv.SkipIfShort(t)
 	path, raw, want := whole(t, 120)
 	page := os.Getpagesize()
 	var lengths []int

@@ -18,6 +18,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"chainmail/engine/core"
+	"chainmail/internal/testenv"
 )
 
 // put writes a value of a length to a key, as the nth change.
@@ -103,6 +104,7 @@ func TestTornTwice(t *testing.T) {
 
 // Damage to the journal is found, and the error says what to do.
 func TestDamagedJournal(t *testing.T) {
+	testenv.SkipIfShort(t)
 	path := journaled(t, 8)
 	other := journaled(t, 8)
 	first, second := journalPath(path, 0), journalPath(path, 1)
@@ -229,6 +231,7 @@ func TestCheckpointKeepsReached(t *testing.T) {
 // of each checkpoint. Everything that was acknowledged is there after that. What was not is there
 // completely or not at all.
 func TestPowerFailsAnywhere(t *testing.T) {
+	testenv.SkipIfShort(t)
 	const keys, changes = 5, 40
 	dir := t.TempDir()
 	path, crashed := filepath.Join(dir, "copies.db"), filepath.Join(dir, "crashed.db")

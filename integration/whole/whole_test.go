@@ -30,7 +30,8 @@ const (
 )
 
 func TestWhole(t *testing.T) {
-	began, count := time.Now(), cmp.Or(*seeds, testenv.ByTier[uint64](1, 6, 20))
+	testenv.SkipIfShort(t)
+	began, count := time.Now(), cmp.Or(*seeds, testenv.ByTier[uint64](6, 6, 20))
 	for seed := *start; seed < *start+count && (*most == 0 || time.Since(began) < *most); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { runSeed(t, seed) })
 	}

@@ -83,7 +83,6 @@ func TestOwnTypes(t *testing.T) {
 // During an upgrade, only some members have a new type or method. A call at any other member is
 // right, so it must not be rejected.
 func TestUpgradeRejectsNothing(t *testing.T) {
-	t.Parallel()
 	program := func(methods ...string) actor.Registered {
 		typ := actor.NewType("doc", actor.Options[struct{ N int }]{})
 		for _, m := range methods {
@@ -113,7 +112,7 @@ func TestUpgradeRejectsNothing(t *testing.T) {
 // A repeated request is not run if its key may have forgotten it. The outcome stays unknown, and
 // the client does not repeat it again.
 func TestRequestIsForgotten(t *testing.T) {
-	t.Parallel()
+	testenv.SkipIfShort(t)
 	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, NodeID: "dev", Types: builtin.Types()})
 	if err != nil {
 		t.Fatal(err)
@@ -272,7 +271,6 @@ func TestRefusedRepeatStaysUnknown(t *testing.T) {
 // The largest value fits into a request, also if it is a text that JSON has to escape.
 func TestLargestText(t *testing.T) {
 	testenv.SkipIfRace(t)
-	t.Parallel()
 	c := NewClient([]string{serve(t, NewServer(devNode(t), Options{})).URL}, "", nil)
 	defer c.Close()
 	value := []byte(strings.Repeat("<", 1<<20))

@@ -235,7 +235,6 @@ func TestNastyKeys(t *testing.T) {
 
 // A page that takes longer than the first try waits for it is listed, too.
 func TestSlowPage(t *testing.T) {
-	t.Parallel()
 	s := NewServer(devNode(t), Options{})
 	defer s.Close()
 	h := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

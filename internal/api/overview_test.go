@@ -17,7 +17,6 @@ import (
 
 // An overview has the busy keys, the calls, and the keys that wait with their reasons.
 func TestOverview(t *testing.T) {
-	t.Parallel()
 	goOn := make(chan struct{})
 	slow := actor.NewType("slow", actor.Options[struct{}]{})
 	hold := actor.Handle(slow, "hold", func(context.Context, *struct{}, actor.None) (actor.None, error) { <-goOn; return actor.None{}, nil })

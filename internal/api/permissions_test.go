@@ -58,7 +58,6 @@ func lines(t *testing.T) (all Grants, holders [][]string) {
 
 // Every route is tried with every permission, of a token and of a certificate.
 func TestPermissions(t *testing.T) {
-	t.Parallel()
 	all, holders := lines(t)
 	g := newGate(t, Options{Grants: all, Cluster: "prod"})
 	for i, x := range grants {

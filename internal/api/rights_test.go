@@ -168,7 +168,6 @@ func paths() []string {
 // No handler that changes something runs for a caller without the right, whatever HTTP method is
 // used. With the right, it runs only for the HTTP method of its route.
 func TestOnlyWithTheRight(t *testing.T) {
-	t.Parallel()
 	for name, x := range servers {
 		t.Run(name, func(t *testing.T) {
 			g := newGate(t, x.opt)
@@ -220,7 +219,6 @@ func (g *gate) calls(verb, caller, stamp string, has Right) {
 
 // Each route answers callers with its right, and refuses others.
 func TestRights(t *testing.T) {
-	t.Parallel()
 	for name, x := range servers {
 		g := newGate(t, x.opt)
 		for _, r := range routes {
@@ -275,7 +273,6 @@ func TestRevokedWithoutRoles(t *testing.T) {
 
 // A watcher gets no more changes after its certificate was revoked.
 func TestFeedsEndWithTheCertificate(t *testing.T) {
-	t.Parallel()
 	g := newGate(t, Options{Cluster: "prod"})
 	uri := &url.URL{Scheme: "chainmail", Host: "prod", Path: "/client/a"}
 	c := &x509.Certificate{URIs: []*url.URL{uri}, SerialNumber: big.NewInt(7), NotAfter: time.Now().Add(time.Hour)}

@@ -103,7 +103,6 @@ func TestStreamOfClosingServer(t *testing.T) {
 
 // TestWatchAll watches all values with a prefix: those that are there, and a new one.
 func TestWatchAll(t *testing.T) {
-	t.Parallel()
 	n := ownTypes(t)
 	c := NewClient([]string{serve(t, NewServer(n, Options{})).URL}, "", nil)
 	defer c.Close()
@@ -175,7 +174,6 @@ func TestWatch(t *testing.T) {
 
 // Keys are any bytes. An event has those that JSON would replace.
 func TestWatchAllAnyBytes(t *testing.T) {
-	t.Parallel()
 	c := NewClient([]string{serve(t, NewServer(devNode(t), Options{})).URL}, "", nil)
 	defer c.Close()
 	if _, err := c.Put(t.Context(), "k\xff", nil); err != nil {

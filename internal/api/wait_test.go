@@ -16,7 +16,6 @@ import (
 
 // No request waits longer than MaxWait, and no body is larger than maxBody.
 func TestRequestsAreBounded(t *testing.T) {
-	t.Parallel()
 	r := httptest.NewRequest(http.MethodGet, "/?wait=10h", nil)
 	if d, err := duration(r, "wait", time.Second); err != nil || d != MaxWait {
 		t.Errorf("wait=10h means %s, %v", d, err)
@@ -74,7 +73,6 @@ func TestWaitsAreBounded(t *testing.T) {
 
 // HEAD of a feed ends, or the next request on its connection would wait forever.
 func TestHeadOfFeeds(t *testing.T) {
-	t.Parallel()
 	h := serve(t, NewServer(devNode(t), Options{}))
 	h.Client().Timeout = 10 * time.Second
 	for _, path := range []string{"/v1/events", "/v1/watch/kv/k", "/v1/watch/kv", "/livez"} {
