@@ -99,7 +99,10 @@ func TestMembersComeAndGo(t *testing.T) {
 // TestPlannedRestarts stops and starts members while a client makes calls that it may not repeat,
 // because the type keeps no request ids. Nobody may notice. Close has little time to hand keys
 // over, so the test runs in virtual time, which does not pass while the machine is busy.
-func TestPlannedRestarts(t *testing.T) { virtualtime.Test(t, testPlannedRestarts) }
+func TestPlannedRestarts(t *testing.T) {
+	testenv.SkipIfShort(t)
+	virtualtime.Test(t, testPlannedRestarts)
+}
 
 func testPlannedRestarts(t *testing.T) {
 	typ := actor.NewType("plain", actor.Options[account]{Window: -1})
