@@ -78,8 +78,8 @@ race: ## the short tests of the concurrent packages, with the race detector
 	$(GOTEST) -race -short $(CONCURRENT)
 
 race-all: TIER =
-race-all: ## the gate's tests of all packages with the race detector, without real processes
-	$(GOTEST) -race $(TIER) $$($(GO) list ./... | grep -v -e /integration -e /simtest)
+race-all: ## the gate's tests with the race detector, without real processes and the pure packages
+	$(GOTEST) -race $(TIER) $(filter-out $(shell $(GO) list $(PURE)),$(shell $(GO) list ./... | grep -v -e /integration -e /simtest))
 	$(GOTEST) -race -run 'TestSim$$' ./engine/simtest -seeds 30
 
 packages integration: TIER = -tags nightly
@@ -87,7 +87,7 @@ packages: PACKAGES_AT_ONCE = 2
 packages: ## all tests outside integration/ at full size, with PostgreSQL, Python and a browser
 	$(GOTEST) $(TIER) $$($(GO) list ./... | grep -v -e /integration -e /engine/model)
 
-integration: ## all tests of the production binary; some need root, and programs from .ci/install
+integration: ## all tests of the production binary; some are skipped without root or without .ci/install nightly
 	$(GOTEST) $(TIER) ./integration
 
 SIMTEST := $(CURDIR)/bin/simtest
@@ -113,7 +113,7 @@ planted-known: simtest ## the same, with the seeds of docs/planted.md first
 	cd engine/simtest && $(SIMTEST) -test.v -test.run 'TestPlanted$$|TestPlantedElsewhere$$|TestSearchFinds$$' -planted 2000 -known
 
 model: ## the rules for one key, searched by spin: what must hold, and the variants that must fail
-	$(GO) test -tags nightly ./engine/model -count=1 -timeout 60m -v -run 'TestModel$$' $(MODEL)
+	CI=true $(GO) test -tags nightly ./engine/model -count=1 -timeout 60m -v -run 'TestModel$$' $(MODEL)
 
 search: ## a few members of the real core, one key, one change: all runs that differ in up to DIFFERENCES places, for DURATION
 	$(GO) test ./engine/simtest -count=1 -timeout 0 -v -run 'TestSearch$$' -differences $(DIFFERENCES) -search $(DURATION)

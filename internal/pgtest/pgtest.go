@@ -47,7 +47,7 @@ func Start(t testing.TB) *Server {
 	testenv.SkipUnlessNightly(t)
 	bin := binaries()
 	if bin == "" {
-		t.Fatal("no PostgreSQL server here: initdb and postgres are neither in the path nor in " + debianBin + "; .ci/install installs them")
+		testenv.MissingProgram(t, "PostgreSQL")
 	}
 	s := &Server{bin: bin}
 	if err := s.prepare(); err != nil {

@@ -2,6 +2,7 @@ package testenv
 
 import (
 	"math/rand/v2"
+	"os"
 	"os/exec"
 	"testing"
 )
@@ -58,14 +59,25 @@ func Seed(t testing.TB) uint64 {
 	return seed
 }
 
-// Program returns the path of a program that is not part of Go. Such a test belongs to the nightly
-// tier, and fails there if the program is missing.
+// Program returns the path of a program that is not part of Go. A test that calls it belongs to the
+// nightly tier. See [MissingProgram] for a program that is not installed.
 func Program(t testing.TB, name string) string {
 	t.Helper()
 	SkipUnlessNightly(t)
 	path, err := exec.LookPath(name)
 	if err != nil {
-		t.Fatalf("%v; .ci/install installs it", err)
+		MissingProgram(t, name)
 	}
 	return path
+}
+
+// MissingProgram skips a test because a program is not installed. If the environment variable CI is
+// set, as in make nightly, the test fails instead.
+func MissingProgram(t testing.TB, name string) {
+	t.Helper()
+	end := t.Skipf
+	if os.Getenv("CI") != "" {
+		end = t.Fatalf
+	}
+	end("%s is not installed; run: .ci/install nightly", name)
 }
