@@ -12,20 +12,21 @@ RANDOM_START := $(shell date +%s)000
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.11.0
 
-# TIER selects tests; see internal/testenv. It is -short, empty for the gate, or a build tag.
-TIER ?= -short
+# TIER has the flags of go test that select a tier; see internal/testenv. The gate has none.
+TIER = -short
 # Many tests wait for timeouts, so more of them run at once than there are processors.
 GOTEST = $(GO) test -count=1 -vet=off -timeout $(TIMEOUT) -p $(PACKAGES_AT_ONCE) -parallel $(TESTS_AT_ONCE)
-TIMEOUT ?= 30m
-PACKAGES_AT_ONCE ?= 4
-TESTS_AT_ONCE ?= 4
-# Property tests have a fixed seed. 0 is a random one.
-export RAPID_SEED ?= 1
+TIMEOUT = 30m
+PACKAGES_AT_ONCE = 4
+TESTS_AT_ONCE = 4
+# The seed of all random tests. nightly and soak use a new one for each run.
+export CHAINMAIL_SEED ?= 1
+export RAPID_SEED = $(CHAINMAIL_SEED)
 
 # These packages have no goroutines, no clock and no I/O.
 PURE := ./ring ./coordinator/membership ./engine/core ./engine/kinds ./engine/wire ./internal/pulse
-# These packages start the goroutines of a member or a client.
-CONCURRENT := . ./actor ./client ./coordinator ./engine ./engine/store ./transport ./internal/api \
+# The tests of these packages run the goroutines of members and clients.
+CONCURRENT := . ./actor ./client ./command ./coordinator ./engine ./engine/store ./transport ./internal/api \
 	./internal/calls ./internal/member ./internal/stall ./internal/turnlock
 
 .DEFAULT_GOAL := help
@@ -54,10 +55,10 @@ ci: ## the gate, which .ci/run calls: lint, make test with the slower tests, the
 	$(MAKE) test TIER=
 	$(MAKE) race
 
-nightly: ## everything else: other programs, random seeds, fuzzing, planted bugs; STEPS selects some
-	@RAPID_SEED=0 MAKE="$(MAKE)" .ci/nightly $(STEPS)
+nightly: ## everything else: other programs, random seeds, fuzzing, planted bugs; STEPS and SEED repeat a part
+	@CHAINMAIL_SEED=$(or $(SEED),$(RANDOM_START)) MAKE="$(MAKE)" .ci/nightly $(STEPS)
 
-# Their parts.
+# Parts of the tiers.
 
 vet: ## format and vet
 	@unformatted=$$(gofmt -l .); test -z "$$unformatted" || { echo "run gofmt -w" $$unformatted; exit 1; }
@@ -79,13 +80,14 @@ race: ## the short tests of the concurrent packages, with the race detector
 
 race-all: TIER =
 race-all: ## the gate's tests with the race detector, without real processes and the pure packages
-	$(GOTEST) -race $(TIER) $(filter-out $(shell $(GO) list $(PURE)),$(shell $(GO) list ./... | grep -v -e /integration -e /simtest))
+	$(GOTEST) -race $(TIER) $(filter-out $(shell $(GO) list $(PURE)),$(shell $(GO) list ./... | grep -v -e /integration -e /simtest -e /engine/model))
 	$(GOTEST) -race -run 'TestSim$$' ./engine/simtest -seeds 30
 
 packages integration: TIER = -tags nightly
 packages: PACKAGES_AT_ONCE = 2
 packages: ## all tests outside integration/ at full size, with PostgreSQL, Python and a browser
-	$(GOTEST) $(TIER) $$($(GO) list ./... | grep -v -e /integration -e /engine/model)
+	$(GOTEST) $(TIER) $$($(GO) list ./... | grep -v -e /integration -e /engine/model -e /engine/core)
+	$(GOTEST) $(TIER) ./engine/core # alone, because it measures processor time
 
 integration: ## all tests of the production binary; some are skipped without root or without .ci/install nightly
 	$(GOTEST) $(TIER) ./integration
@@ -126,7 +128,7 @@ fuzz: ## every fuzz target for FUZZTIME
 
 # Beyond the tiers.
 
-soak: export RAPID_SEED = 0
+soak: export CHAINMAIL_SEED = $(RANDOM_START)
 soak: simtest wholetest ## hours: whole members, the simulator and the search for DURATION each, then the rest at its largest
 	cd integration/whole && $(WHOLETEST) -test.timeout 0 -test.run 'TestWhole$$' -seeds 1000000000 -start $(RANDOM_START) -for $(DURATION)
 	cd integration/whole && $(WHOLETEST) -test.timeout 0 -test.run 'TestWhole$$' -seeds 3 -start $(RANDOM_START) -rest 48h
@@ -141,7 +143,7 @@ soak: simtest wholetest ## hours: whole members, the simulator and the search fo
 	$(MAKE) integration TIER='-tags soak -count=3' TIMEOUT=0
 
 bench: ## numbers, each beside something measured in the same run
-	$(GO) test -run '^$$' -bench . -benchtime 1s ./ring ./engine/... ./transport .
+	$(GO) test -tags nightly -run '^$$' -bench . -benchtime 1s ./ring ./engine/... ./transport .
 	cd bench && $(GO) run .
 
 cover: ## statement coverage of the gate, including the processes that it starts

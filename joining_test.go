@@ -153,7 +153,6 @@ func TestFirstMemberEnters(t *testing.T) {
 // A serving member reports that it is ready even while others join and leave, because a load
 // balancer may ask at any time.
 func TestReadyDuringChanges(t *testing.T) {
-	t.Parallel()
 	a := startFirst(t)
 	ctx := patient(t)
 	if err := a.Enter(ctx); err != nil {
@@ -212,7 +211,6 @@ func TestEnterWithoutAType(t *testing.T) {
 // If Leave does not finish in time, its error names what is left: here a running handler and its
 // key.
 func TestLeaveNamesWhatIsLeft(t *testing.T) {
-	t.Parallel()
 	block := make(chan struct{})
 	typ := actor.NewType("slow", actor.Options[struct{ N int }]{})
 	wait := actor.Handle(typ, "wait", func(ctx context.Context, s *struct{ N int }, _ actor.None) (int, error) {

@@ -11,7 +11,8 @@ import (
 type Check = member.Check
 
 // Ready returns the conditions under which this member is ready to serve. The member is ready if
-// all of them are OK. The other members then send its keys to it, and no longer to other replicas.
+// all of them are OK. After a start, that includes that the members which it reaches send its keys
+// to it, and no longer to other replicas. It waits for them for at most 8 times DownAfter.
 func (n *Node) Ready(ctx context.Context) []Check { return n.self.Ready(ctx) }
 
 // WaitReady waits until all checks of Ready are OK. If ctx ends earlier, the error names a check

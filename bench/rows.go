@@ -8,7 +8,7 @@ type row struct {
 	wanted           float64 // the wanted value
 	target           float64 // the wanted ratio; 0: none
 	less             bool    // a smaller number is better
-	slow             string  // how long the row takes, if it is measured only once because of that
+	slow             string  // how long a slow row takes; such a row is measured in one round only
 	main             bool    // the row is measured without --full
 }
 

@@ -46,7 +46,7 @@ func requireOwner(t *testing.T, c *chainmailtest.Cluster, i int, askers ...int) 
 	}
 }
 
-// waitReady fails the test if member i gets ready only by giving up on another member, after 8 s.
+// waitReady waits for less than the 8 s after which a member stops waiting for confirmations.
 func waitReady(t *testing.T, c *chainmailtest.Cluster, i int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 7*time.Second)

@@ -117,8 +117,8 @@ func (c *cli) waitRegistered(ctx context.Context, cl *api.Client) (api.Status, e
 	return last, err
 }
 
-// waitReady waits until the asked member serves and has filled everything that it lost, and
-// ownership has settled. The member may not even listen yet. An old placement does not count.
+// waitReady waits until the asked member is ready and ownership has settled. The member may not even
+// listen yet. An old placement does not count.
 func (c *cli) waitReady(ctx context.Context, cl *api.Client) error {
 	var failed error
 	waits := ""

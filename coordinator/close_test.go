@@ -70,7 +70,7 @@ func TestCloseAtAnyTime(t *testing.T) {
 			go func() { calls.Wait(); close(answered) }()
 			select {
 			case <-answered:
-			case <-time.After(patience):
+			case <-time.After(testenv.ByTier(patience, patience, closeLimit)):
 				t.Fatal("calls are left without an answer")
 			}
 		})

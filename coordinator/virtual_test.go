@@ -34,7 +34,7 @@ import (
 // The seed determines the faults, their times and Raft's timeouts. It does not determine the order
 // in which goroutines run. So a seed repeats almost the same run, but not always exactly.
 var (
-	virtualSeed   = flag.Uint64("virtual.seed", 0, "run the tests under virtual time with this seed alone; 0: as the tier says")
+	virtualSeed   = flag.Uint64("virtual.seed", 0, "run the tests under virtual time with this seed alone; 0: several, from CHAINMAIL_SEED on")
 	virtualRuns   = flag.Int("virtual.runs", 5, "seeds for each test under virtual time")
 	virtualCloses = flag.Int("virtual.closes", 200, "random instants at which members are closed")
 )

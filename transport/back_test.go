@@ -10,7 +10,6 @@ import (
 // A member that was away for long and then sends something gets its answer immediately. That it has
 // sent shows that it is reachable, whatever earlier attempts to reach it have found.
 func TestAnswerToOneThatIsBack(t *testing.T) {
-	t.Parallel()
 	n := loopback(t)
 	b := n.start("b", &recorder{})
 	gone := n.listen("a")

@@ -70,7 +70,6 @@ func waits() (*recorder, chan error, chan time.Duration) {
 }
 
 func TestDeadlineCrossesTheWire(t *testing.T) {
-	t.Parallel()
 	n := loopback(t)
 	r, ended, left := waits()
 	n.start("b", r)

@@ -9,6 +9,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
+
+	"chainmail/internal/testenv"
 
 	"pgregory.net/rapid"
 )
@@ -102,32 +105,38 @@ func manyPages(n int) []Page {
 }
 
 // TestPageListCostsWhatChanges checks that a commit of one page costs about the same for any number
-// of pages. 1,000 such commits to 100,000 pages may allocate half as much as 100 commits that copy
+// of pages. 1,000 such commits to 100,000 pages may cost half as much as 100 commits that copy
 // all pages.
 func TestPageListCostsWhatChanges(t *testing.T) {
 	ps := manyPages(100_000)
 	list := NewPages(ps)
-	whole := allocatedBytes(func() {
+	wholeBytes, wholeTime := cost(func() {
 		for range 100 {
 			mergePages(ps, ps[500:501], nil)
 		}
 	})
-	got := allocatedBytes(func() {
+	bytes, elapsed := cost(func() {
 		for i := range 1000 {
 			list = list.merge(ps[i*97:i*97+1], nil)
 		}
 	})
-	if got > whole/2 {
-		t.Errorf("1,000 commits allocate %d bytes, want at most %d", got, whole/2)
+	if bytes > wholeBytes/2 {
+		t.Errorf("1,000 commits allocate %d bytes, want at most %d", bytes, wholeBytes/2)
+	}
+	if testenv.CheckRealTime && elapsed > wholeTime/2 {
+		t.Errorf("1,000 commits take %s, want at most %s", elapsed, wholeTime/2)
 	}
 }
 
-func allocatedBytes(f func()) uint64 {
+// cost returns how many bytes f allocates, and how long it takes.
+func cost(f func()) (uint64, time.Duration) {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
+	began := time.Now()
 	f()
+	elapsed := time.Since(began)
 	runtime.ReadMemStats(&after)
-	return after.TotalAlloc - before.TotalAlloc
+	return after.TotalAlloc - before.TotalAlloc, elapsed
 }
 
 func BenchmarkPageListMerge(b *testing.B) {

@@ -1,7 +1,6 @@
 package whole
 
 import (
-	"cmp"
 	"flag"
 	"fmt"
 	"os"
@@ -16,7 +15,7 @@ import (
 
 var (
 	start = flag.Uint64("start", 1, "first seed")
-	seeds = flag.Uint64("seeds", 0, "number of seeds; 0: as the tier says")
+	seeds = flag.Uint64("seeds", 6, "number of seeds")
 	most  = flag.Duration("for", 0, "end after this time; 0: run all seeds")
 	rest  = flag.Duration("rest", 0, "how long a cluster rests after its work, for example 48h; 0: as its seed says")
 	logs  = flag.Bool("logs", false, "write the logs of all members to stderr")
@@ -31,8 +30,8 @@ const (
 
 func TestWhole(t *testing.T) {
 	testenv.SkipIfShort(t)
-	began, count := time.Now(), cmp.Or(*seeds, testenv.ByTier[uint64](6, 6, 20))
-	for seed := *start; seed < *start+count && (*most == 0 || time.Since(began) < *most); seed++ {
+	began := time.Now()
+	for seed := *start; seed < *start+*seeds && (*most == 0 || time.Since(began) < *most); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { runSeed(t, seed) })
 	}
 }

@@ -40,7 +40,7 @@ type reach struct {
 
 func newReach(k *known) *reach {
 	r := &reach{known: k, every: max(beatMin, min(k.DownAfter/beatShare, beatMost)), gone: map[string]bool{}, apart: map[string]bool{}, ahead: map[string]time.Time{}}
-	r.d = pulse.New(pulse.Config{Self: r.ID, Every: r.every, Patience: r.DownAfter}, time.Now())
+	r.d = pulse.New(pulse.Config{Self: r.ID, Start: r.StartNumber(), Every: r.every, Patience: r.DownAfter}, time.Now())
 	r.d.SetAway(true)
 	return r
 }
@@ -79,8 +79,9 @@ func (r *reach) watch(p *membership.Placement) {
 	}
 	away := !r.serves()
 	self, _ := p.Member(r.ID)
-	refilling := self.Refilling && membership.In(p.Base, r.ID)
-	eligible := r.is(self) && self.Phase == membership.Serving && !self.Down && !refilling
+	// Joining the ring does not change this, because a standby must stay ready during the change.
+	unfilled := len(p.Base) == 0 || self.Refilling && membership.In(p.Base, r.ID)
+	eligible := r.is(self) && self.Phase == membership.Serving && !self.Down && !unfilled
 	r.do(func(now time.Time) {
 		r.d.SetAway(away)
 		r.d.Watch(now, p.Revision, ids)
@@ -148,8 +149,8 @@ func (r *reach) Tell() []byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	report := r.d.Report(r.revision.Load())
-	if r.cluster < 2 {
-		report.Degraded = nil
+	if r.cluster < 2 { // programs that support only version 1 cannot parse the newer fields
+		report.Seq = 0
 	}
 	return report.Append(nil)
 }

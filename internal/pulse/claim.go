@@ -6,8 +6,8 @@ import (
 )
 
 // claim tracks whether the other members send this member's keys to it. It opens when the member
-// starts or returns, and stays confirmed afterwards, so that the start or failure of another member
-// does not affect the readiness of this one.
+// starts or returns, and is confirmed when all reachable members do. It then stays confirmed, so
+// that the start or failure of another member does not affect the readiness of this one.
 type claim struct {
 	eligible  bool      // the placement lets this member own keys
 	revision  uint64    // of the placement that the other members must know
@@ -15,7 +15,7 @@ type claim struct {
 	confirmed bool
 }
 
-// SetEligible sets whether the placement of the last call of Watch lets this member own keys.
+// SetEligible sets whether the placement lets this member own keys. Call it after Watch.
 func (d *Detector) SetEligible(now time.Time, eligible bool) {
 	if eligible != d.claim.eligible {
 		d.claim = claim{eligible: eligible, revision: d.revision, since: now}
@@ -23,10 +23,10 @@ func (d *Detector) SetEligible(now time.Time, eligible bool) {
 }
 
 // Unconfirmed returns the reachable members that may still send this member's keys to another
-// replica. Once it has returned none, it does so until this member is away or ineligible again.
+// replica. After all have confirmed, it returns nil until this member is away or ineligible again.
 //
-// A member that answers but does not confirm within the longest timeout is ignored, like one that
-// does not answer. For example, a firewall may let connections through in one direction only.
+// It waits at most 8 times Config.Patience. Otherwise one faulty member, for example behind a
+// firewall that lets connections through in one direction only, would keep this one from serving.
 func (d *Detector) Unconfirmed(now time.Time) []string {
 	if !d.claim.eligible || slices.Contains(d.Links().Away, d.cfg.Self) {
 		d.claim = claim{eligible: d.claim.eligible, revision: d.revision, since: now}

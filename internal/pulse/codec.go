@@ -21,7 +21,7 @@ const (
 //	Apart: number of members (2), then the length (1) and the id of each
 //	Away: the same
 //	Unsure: the same
-//	Degraded: the same, or nothing if it is empty
+//	only if Seq is not 0: Start (8), Seq (8), and Degraded like the other lists
 func (r Report) Append(dst []byte) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, r.Revision)
 	if r.Hangs {
@@ -29,17 +29,23 @@ func (r Report) Append(dst []byte) []byte {
 	} else {
 		dst = append(dst, 0)
 	}
-	lists := [][]string{r.Apart, r.Away, r.Unsure}
-	if len(r.Degraded) > 0 {
-		lists = append(lists, r.Degraded)
+	for _, ids := range [][]string{r.Apart, r.Away, r.Unsure} {
+		dst = appendList(dst, ids)
 	}
-	for _, ids := range lists {
-		ids = ids[:min(len(ids), listMost)]
-		dst = binary.BigEndian.AppendUint16(dst, uint16(len(ids)))
-		for _, id := range ids {
-			id = id[:min(len(id), nameMost)]
-			dst = append(append(dst, uint8(len(id))), id...)
-		}
+	if r.Seq == 0 {
+		return dst
+	}
+	dst = binary.BigEndian.AppendUint64(dst, r.Start)
+	dst = binary.BigEndian.AppendUint64(dst, r.Seq)
+	return appendList(dst, r.Degraded)
+}
+
+func appendList(dst []byte, ids []string) []byte {
+	ids = ids[:min(len(ids), listMost)]
+	dst = binary.BigEndian.AppendUint16(dst, uint16(len(ids)))
+	for _, id := range ids {
+		id = id[:min(len(id), nameMost)]
+		dst = append(append(dst, uint8(len(id))), id...)
 	}
 	return dst
 }
@@ -51,25 +57,35 @@ func Parse(b []byte) (r Report, err error) {
 	}
 	r.Revision, r.Hangs = binary.BigEndian.Uint64(b), b[8] == 1
 	b = b[9:]
-	for _, ids := range []*[]string{&r.Apart, &r.Away, &r.Unsure, &r.Degraded} {
-		if ids == &r.Degraded && (len(b) < 2 || binary.BigEndian.Uint16(b) == 0) {
-			break // an empty list is left out
+	for _, ids := range []*[]string{&r.Apart, &r.Away, &r.Unsure} {
+		if *ids, b, err = parseList(b); err != nil {
+			return Report{}, err
 		}
-		if len(b) < 2 {
-			return Report{}, fmt.Errorf("the report ends before a list: %w", ErrReport)
-		}
-		n := int(binary.BigEndian.Uint16(b))
-		b = b[2:]
-		for range n {
-			if len(b) < 1 || len(b) < 1+int(b[0]) {
-				return Report{}, fmt.Errorf("the report ends in a list of %d members: %w", n, ErrReport)
-			}
-			*ids = append(*ids, string(b[1:1+b[0]]))
-			b = b[1+b[0]:]
+	}
+	if len(b) >= 16 && binary.BigEndian.Uint64(b[8:]) != 0 {
+		r.Start, r.Seq = binary.BigEndian.Uint64(b), binary.BigEndian.Uint64(b[8:])
+		if r.Degraded, b, err = parseList(b[16:]); err != nil {
+			return Report{}, err
 		}
 	}
 	if len(b) > 0 {
 		return Report{}, fmt.Errorf("%d bytes follow the report: %w", len(b), ErrReport)
 	}
 	return r, nil
+}
+
+func parseList(b []byte) (ids []string, rest []byte, err error) {
+	if len(b) < 2 {
+		return nil, nil, fmt.Errorf("the report ends before a list: %w", ErrReport)
+	}
+	n := int(binary.BigEndian.Uint16(b))
+	b = b[2:]
+	for range n {
+		if len(b) < 1 || len(b) < 1+int(b[0]) {
+			return nil, nil, fmt.Errorf("the report ends in a list of %d members: %w", n, ErrReport)
+		}
+		end := 1 + int(b[0])
+		ids, b = append(ids, string(b[1:end])), b[end:]
+	}
+	return ids, b, nil
 }

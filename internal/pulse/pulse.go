@@ -8,6 +8,7 @@ import (
 // Config configures a Detector.
 type Config struct {
 	Self     string
+	Start    uint64        // differs for each start of this member
 	Every    time.Duration // time between two heartbeats to a member
 	Patience time.Duration // a member that has not answered for this long is not reached
 }
@@ -29,9 +30,15 @@ type Report struct {
 	Apart    []string // members that it does not reach
 	Away     []string // members that should own keys only if no other member can
 	Unsure   []string // members that have not answered yet, so it is unknown whether they are reached
+
+	// The other fields need version 2 of the cluster. Seq is 0 in a report without them.
+
+	// Start and Seq order the reports of one start of a member. Reports travel on two connections, so
+	// an older one can arrive later. It would move keys back to another owner for a moment.
+	Start, Seq uint64
 	// Degraded has the members that are away or have a broken link, according to all reports that
-	// the sender has. It only tells these members how the sender routes their keys, and is never
-	// passed on. Programs that know only version 1 of the cluster cannot read it.
+	// the sender has. A receiver only looks for itself in it, to learn whether the sender routes its
+	// keys to other replicas.
 	Degraded []string
 }
 
@@ -57,6 +64,7 @@ type Detector struct {
 	stood time.Time // when this member's last long pause ended
 
 	revision uint64 // of the last call of Watch
+	seq      uint64 // of the last report
 	claim    claim
 }
 
@@ -124,7 +132,8 @@ func (d *Detector) Answered(now time.Time, id string, r Report) {
 	if p == nil {
 		return
 	}
-	p.told, p.heard, p.sure = r, true, true
+	p.record(r)
+	p.sure = true
 	switch trip := now.Sub(p.due); {
 	case p.due.IsZero():
 	case !p.lost || p.late: // one late answer comes from a member that was stopped; two in a row come from a slow one
@@ -132,7 +141,7 @@ func (d *Detector) Answered(now time.Time, id string, r Report) {
 	}
 	p.late = p.lost
 	p.due = time.Time{}
-	if r.Hangs {
+	if p.told.Hangs {
 		d.lose(now, p)
 		return
 	}
@@ -149,10 +158,17 @@ func (d *Detector) Answered(now time.Time, id string, r Report) {
 func (d *Detector) Told(now time.Time, id string, r Report) {
 	d.wake(now)
 	if p := find(d.peers, id); p != nil {
-		p.told, p.heard = r, true
-		if r.Hangs {
+		p.record(r)
+		if p.told.Hangs {
 			d.lose(now, p)
 		}
+	}
+}
+
+// record stores a report of p, unless a newer one has arrived already.
+func (p *peer) record(r Report) {
+	if r.Start != p.told.Start || r.Seq >= p.told.Seq {
+		p.told, p.heard = r, true
 	}
 }
 
@@ -210,6 +226,7 @@ func (d *Detector) wake(now time.Time) {
 	if long {
 		d.stood = now
 	}
+	d.claim.since = d.claim.since.Add(late)
 	for _, p := range d.peers {
 		if !p.due.IsZero() {
 			p.due = p.due.Add(late)
@@ -274,7 +291,8 @@ func (p *peer) unsure() bool { return !p.lost && !p.sure }
 // Report returns the report for the next heartbeats.
 func (d *Detector) Report(revision uint64) Report {
 	r := d.observed()
-	r.Revision, r.Degraded = revision, d.degraded()
+	d.seq++
+	r.Revision, r.Start, r.Seq, r.Degraded = revision, d.cfg.Start, d.seq, d.degraded()
 	return r
 }
 

@@ -296,14 +296,28 @@ func TestUnconfirmed(t *testing.T) {
 			hear(stale, "[]") // a confirmed claim stays confirmed
 			hear(Report{Revision: revision, Away: []string{"a"}}, "[b c]")
 			hear(stale, "[c]")
-			g.now = g.now.Add(patienceMost * time.Second)
+			g.now = g.now.Add(time.Minute) // a pause of this member does not count
+			hear(stale, "[c]")
+			for end := g.now.Add(patienceMost * time.Second); g.now.Before(end); g.now = g.now.Add(every) {
+				g.of["a"].Tick(g.now)
+			}
 			hear(stale, "[]")
 		})
 	}
 }
 
+// A report that a newer one has overtaken is ignored. A restarted member counts from 1 again.
+func TestOlderReportIsIgnored(t *testing.T) {
+	g := newGroup(3)
+	g.of["a"].Told(g.now, "b", Report{Start: 1, Seq: 9})
+	g.of["a"].Answered(g.now, "b", Report{Start: 1, Seq: 8, Away: []string{"c"}, Hangs: true})
+	g.want(t, "{[] []}", "a")
+	g.of["a"].Told(g.now, "b", Report{Start: 2, Seq: 1, Away: []string{"b"}})
+	g.want(t, "{[] [b]}", "a")
+}
+
 func TestReport(t *testing.T) {
-	for _, r := range []Report{{}, {Revision: 7}, {7, true, []string{"a", "member-2"}, []string{""}, []string{"b"}, nil}} {
+	for _, r := range []Report{{}, {Revision: 7}, {7, true, []string{"a", "member-2"}, []string{""}, []string{"b"}, 0, 0, nil}} {
 		b := r.Append(nil)
 		got, err := Parse(b)
 		if err != nil || !reflect.DeepEqual(got, r) {
@@ -318,21 +332,26 @@ func TestReport(t *testing.T) {
 			t.Error("a byte behind a report is not noticed")
 		}
 	}
-	if got := fmt.Sprintf("%x", Report{7, true, []string{"a"}, []string{"bc"}, []string{"d"}, nil}.Append(nil)); got != "00000000000000070100010161000102626300010164" {
+	if got := fmt.Sprintf("%x", Report{7, true, []string{"a"}, []string{"bc"}, []string{"d"}, 0, 0, nil}.Append(nil)); got != "00000000000000070100010161000102626300010164" {
 		t.Errorf("the bytes of a report changed: %s", got)
 	}
-	degraded := Report{Revision: 7, Degraded: []string{"e"}}
+	degraded := Report{Revision: 7, Start: 1, Seq: 2, Degraded: []string{"e"}}
 	b := degraded.Append(nil)
-	if got, want := fmt.Sprintf("%x", b), "00000000000000070000000000000000010165"; got != want {
+	if got, want := fmt.Sprintf("%x", b), "0000000000000007"+"00000000000000"+"0000000000000001"+"0000000000000002"+"00010165"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 	if got, err := Parse(b); err != nil || !reflect.DeepEqual(got, degraded) {
 		t.Errorf("got %+v, %v, want %+v", got, err, degraded)
 	}
+	for n := len(Report{}.Append(nil)) + 1; n < len(b); n++ {
+		if _, err := Parse(b[:n]); err == nil {
+			t.Errorf("%d of %d bytes are taken for a report", n, len(b))
+		}
+	}
 }
 
 func FuzzReport(f *testing.F) {
-	f.Add(Report{7, true, []string{"a"}, []string{"bc"}, []string{"d"}, []string{"e"}}.Append(nil))
+	f.Add(Report{7, true, []string{"a"}, []string{"bc"}, []string{"d"}, 1, 2, []string{"e"}}.Append(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if r, err := Parse(b); err == nil && string(r.Append(nil)) != string(b) {
 			t.Errorf("%x comes back as %x", b, r.Append(nil))

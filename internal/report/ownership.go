@@ -4,30 +4,44 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"chainmail/coordinator/membership"
 )
 
-// CheckOwnership returns nil if ownership has settled: the members that are up send each key to the
-// same owner, and none of them is about to take keys back or to give them away. Otherwise the error
-// names a member to wait for. members is a result of [Reporter.Members].
+// CheckOwnership returns nil if ownership has settled. Then all members that are up have the same
+// placement, and each of them gets its own keys from all others. Otherwise the error names a member
+// to wait for. members is a result of [Reporter.Members].
 //
-// Members that are down or do not answer are ignored. So are a running change and a refill, which
-// move keys when the Raft log says so.
+// It does not wait for members that are down or cut off, for a running change, or for a refill.
 func CheckOwnership(members []MemberStatus) error {
-	up := slices.DeleteFunc(slices.Clone(members), func(m MemberStatus) bool { return m.Down || !m.Reachable })
 	var newest uint64
-	for _, m := range up {
+	var leader string
+	var brokenLinks [][2]string
+	var yielding []string
+	for _, m := range members {
+		if m.Leader {
+			leader = m.ID
+		}
 		newest = max(newest, m.Revision)
+		brokenLinks, yielding = append(brokenLinks, m.BrokenLinks...), append(yielding, m.Yielding...)
 	}
-	for _, m := range up {
-		// The Raft log of a member lags for as long as its link to the leader is broken.
-		cutOff := slices.ContainsFunc(up, func(o MemberStatus) bool {
-			return o.Leader && slices.Contains(m.BrokenLinks, [2]string{min(m.ID, o.ID), max(m.ID, o.ID)})
-		})
+	for _, m := range members {
+		hasBrokenLink := slices.ContainsFunc(brokenLinks, func(l [2]string) bool { return slices.Contains(l[:], m.ID) })
+		// Without a link to the leader, the Raft log of a member lags.
+		cutOff := slices.Contains(brokenLinks, [2]string{min(m.ID, leader), max(m.ID, leader)})
 		switch {
+		case m.Down || m.Incarnation == 0 || !m.Reachable && hasBrokenLink:
+		case !m.Reachable:
+			return fmt.Errorf("member %s has not answered: %s", m.ID, m.Error)
 		case m.Revision < newest && !cutOff:
 			return fmt.Errorf("member %s has revision %d of the placement, want %d", m.ID, m.Revision, newest)
-		case len(m.UnconfirmedBy) > 0 && !m.Refilling:
-			return fmt.Errorf("member %s waits for %s to confirm that it owns its keys", m.ID, strings.Join(m.UnconfirmedBy, ", "))
+		case m.Refilling:
+		case m.Phase != membership.Serving:
+			return fmt.Errorf("member %s is %s", m.ID, m.Phase)
+		case slices.Contains(yielding, m.ID):
+			return fmt.Errorf("member %s has just returned, and other replicas still own its keys", m.ID)
+		case len(m.UnconfirmedBy) > 0:
+			return fmt.Errorf("%s may still send the keys of member %s to other replicas", strings.Join(m.UnconfirmedBy, ", "), m.ID)
 		}
 	}
 	return nil

@@ -4,25 +4,32 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"chainmail/coordinator/membership"
 )
 
 func TestCheckOwnership(t *testing.T) {
 	for _, tt := range []struct {
 		name string
-		edit func(b *MemberStatus)
+		edit func(a, b *MemberStatus)
 		want string
 	}{
-		{"settled", func(*MemberStatus) {}, "<nil>"},
-		{"behind", func(b *MemberStatus) { b.Revision-- }, "member b has revision 6 of the placement, want 7"},
-		{"unconfirmed", func(b *MemberStatus) { b.UnconfirmedBy = []string{"a"} }, "member b waits for a"},
-		{"cut off from the leader", func(b *MemberStatus) { b.Revision, b.BrokenLinks = 1, [][2]string{{"a", "b"}} }, "<nil>"},
-		{"refilling", func(b *MemberStatus) { b.Refilling, b.UnconfirmedBy = true, []string{"a"} }, "<nil>"},
-		{"down", func(b *MemberStatus) { b.Down, b.Revision = true, 1 }, "<nil>"},
-		{"no answer", func(b *MemberStatus) { b.Reachable, b.Revision = false, 0 }, "<nil>"},
+		{"settled", func(_, _ *MemberStatus) {}, "<nil>"},
+		{"behind", func(_, b *MemberStatus) { b.Revision-- }, "member b has revision 6 of the placement, want 7"},
+		{"unconfirmed", func(_, b *MemberStatus) { b.UnconfirmedBy = []string{"a"} }, "a may still send the keys of member b"},
+		{"cut off from the leader", func(_, b *MemberStatus) { b.Revision, b.BrokenLinks = 1, [][2]string{{"a", "b"}} }, "<nil>"},
+		{"refilling", func(_, b *MemberStatus) { b.Refilling, b.UnconfirmedBy = true, []string{"a"} }, "<nil>"},
+		{"down", func(_, b *MemberStatus) { b.Down, b.Revision = true, 1 }, "<nil>"},
+		{"no answer", func(_, b *MemberStatus) { b.Reachable, b.Revision = false, 0 }, "member b has not answered"},
+		{"no link", func(a, b *MemberStatus) { b.Reachable, a.BrokenLinks = false, [][2]string{{"a", "b"}} }, "<nil>"},
+		{"starting", func(_, b *MemberStatus) { b.Phase = membership.Starting }, "member b is starting"},
+		{"returned", func(a, _ *MemberStatus) { a.Yielding = []string{"b"} }, "member b has just returned"},
 	} {
 		members := []MemberStatus{{Reachable: true, Revision: 7, Leader: true}, {Reachable: true, Revision: 7}}
-		members[0].ID, members[1].ID = "a", "b"
-		tt.edit(&members[1])
+		for i, id := range []string{"a", "b"} {
+			members[i].Member = membership.Member{ID: id, Incarnation: 1, Phase: membership.Serving}
+		}
+		tt.edit(&members[0], &members[1])
 		if got := fmt.Sprint(CheckOwnership(members)); !strings.HasPrefix(got, tt.want) {
 			t.Errorf("%s: got %q, want %q", tt.name, got, tt.want)
 		}

@@ -1,7 +1,7 @@
 // Package testenv decides which tests run, and how large they are. CONTRIBUTING.md describes the
-// tiers. Each one includes those above it:
+// tiers. A tier also runs the tests of the faster tiers. A test names its tier in its first line:
 //
-//	tier     command       go test flags  a test that starts here calls
+//	tier     command       go test flags  first line of a test
 //	short    make test     -short         nothing
 //	gate     .ci/run       none           SkipIfShort
 //	nightly  make nightly  -tags nightly  SkipUnlessNightly
@@ -9,5 +9,6 @@
 //
 // The result of the short tier and of the gate must not depend on luck or on the speed of the
 // machine. So their seeds are fixed (see [Seed]), they do not assert elapsed real time (see
-// [CheckRealTime]), and they need no program besides Go (see [Program]).
+// [CheckRealTime]), and they need no program besides Go (see [Program]). The Makefile passes
+// the same seed to property tests, as RAPID_SEED.
 package testenv

@@ -1,14 +1,15 @@
 package testenv
 
 import (
-	"math/rand/v2"
+	"cmp"
 	"os"
 	"os/exec"
+	"strconv"
 	"testing"
 )
 
-// CheckRealTime reports whether a test may fail because of how much real time has elapsed. A test
-// in virtual time always may. So may a timeout that only ends a test that hangs.
+// CheckRealTime reports whether a test may assert how much real time has elapsed. Assertions on
+// virtual time do not need it. Neither do generous timeouts that only end a hanging test.
 const CheckRealTime = Nightly && !Race
 
 // SkipIfShort skips a test that is too slow for make test. The gate runs it.
@@ -47,15 +48,15 @@ func ByTier[T any](short, gate, nightly T) T {
 	return gate
 }
 
-// Seed returns a seed for a random test, and logs it. It is 1 up to the gate, and random from the
-// nightly tier on. It is never 0, and seeds that follow it do not overflow.
+// Seed returns the seed for a random test, and logs it. It is 1, unless the environment variable
+// CHAINMAIL_SEED has another one. make nightly and make soak set it to a new value for each run.
 func Seed(t testing.TB) uint64 {
 	t.Helper()
-	seed := uint64(1)
-	if Nightly {
-		seed += rand.Uint64N(1 << 48)
+	seed, err := strconv.ParseUint(cmp.Or(os.Getenv("CHAINMAIL_SEED"), "1"), 10, 64)
+	if err != nil {
+		t.Fatalf("CHAINMAIL_SEED: %v", err)
 	}
-	t.Logf("seed %d", seed)
+	t.Logf("CHAINMAIL_SEED=%d", seed)
 	return seed
 }
 
