@@ -160,6 +160,16 @@ func TestSim(t *testing.T) {
 		reached, faults, y.ran, y.events, y.virtual.Hours(), sum, y.hash, len(y.bad))
 }
 
+// Six watchers share room for two messages. They must all get their turn in the end.
+func TestOverloadedWatchersFinish(t *testing.T) {
+	o := Draw(1798434550285)
+	o.Load.Watchers, o.Load.Follow, o.Cluster.Limits.Held = 6, 0, 2
+	s := New(o)
+	if err := s.Run(); err != nil {
+		t.Fatalf("%v\n%s", err, failure(s, o))
+	}
+}
+
 // failure returns everything that is needed to look into a failing run.
 func failure(s *Sim, o Options) string {
 	out := fmt.Sprintf("options %v\n%s\nagain: go test ./engine/simtest -run 'TestSim$' -seed %d -show", o, strings.Join(s.Trace(), "\n"), o.Seed)

@@ -93,6 +93,10 @@ func (w *watcher) answered(r core.Result) {
 	case r.Code == core.CodeApp:
 		s.fail("watching %s failed: %s", w.at.key, r.Text)
 		return
+	case r.Code == core.CodeOverloaded && s.calm:
+		// Real watchers pause too. Without that, their retries alone can fill a tiny limit for ever.
+		w.next(s.between(tickEvery, watchPause))
+		return
 	case r.Code != core.CodeOK:
 		w.next(tickEvery)
 		return
