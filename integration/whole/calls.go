@@ -97,7 +97,9 @@ func (c *caller) deadline() (context.Context, limit, context.CancelFunc) {
 	case l.given == century:
 		l.cut = patience
 	case c.rnd.IntN(10) == 0:
-		l.cut = time.Duration(1+c.rnd.IntN(20)) * time.Millisecond
+		// The extra nanosecond keeps this apart from the ticks of the engine. An answer in the same
+		// instant could come before the cancellation.
+		l.cut = time.Duration(1+c.rnd.IntN(20))*time.Millisecond + time.Nanosecond
 	}
 	t := time.AfterFunc(cmp.Or(l.cut, patience), done) // patience only ends calls that would never end
 	return ctx, l, func() { t.Stop(); done() }
