@@ -23,10 +23,12 @@ TESTS_AT_ONCE = 4
 export CHAINMAIL_SEED ?= 1
 export RAPID_SEED = $(CHAINMAIL_SEED)
 
+# These packages start first, so that none of them runs alone at the end.
+SLOWEST := . ./chainmailtest ./integration/... ./engine/simtest
 # These packages have no goroutines, no clock and no I/O.
 PURE := ./ring ./coordinator/membership ./engine/core ./engine/kinds ./engine/wire ./internal/pulse
 # The tests of these packages run the goroutines of members and clients.
-CONCURRENT := . ./actor ./client ./command ./coordinator ./engine ./engine/store ./transport ./internal/api \
+CONCURRENT := . ./actor ./client ./coordinator ./engine ./engine/store ./transport ./internal/api \
 	./internal/calls ./internal/member ./internal/stall ./internal/turnlock
 
 .DEFAULT_GOAL := help
@@ -46,7 +48,7 @@ check: vet ## after each edit: format, vet, the pure packages, a few simulator s
 	$(GOTEST) -short $(PURE) ./engine/simtest
 
 test: ## before each commit: all packages, and one cluster of real processes
-	$(GOTEST) $(TIER) ./...
+	$(GOTEST) $(TIER) $(SLOWEST) ./...
 	cd bench && $(GOTEST) $(TIER) ./...
 	cd tracing && $(GOTEST) $(TIER) ./...
 
@@ -88,6 +90,7 @@ packages: PACKAGES_AT_ONCE = 2
 packages: ## all tests outside integration/ at full size, with PostgreSQL, Python and a browser
 	$(GOTEST) $(TIER) $$($(GO) list ./... | grep -v -e /integration -e /engine/model -e /engine/core)
 	$(GOTEST) $(TIER) ./engine/core # alone, because it measures processor time
+	cd bench && $(GOTEST) $(TIER) ./...
 
 integration: ## all tests of the production binary; some are skipped without root or without .ci/install nightly
 	$(GOTEST) $(TIER) ./integration

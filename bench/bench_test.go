@@ -27,7 +27,7 @@ func TestMain(m *testing.M) {
 var small = []string{"cluster 4 m2", "client 4", "durable 4 DIR", "floor 4", "floor 4 outside", "raft 4", "ask m2", "ping", "handler", "memory 1000", "handoff 1000 256", "copy 1000 256", "copy 1000 256 checked", "join 1000", "millions 1000 DIR"}
 
 func TestParts(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	measured := map[string]values{}
 	for _, part := range small {
 		name, rest, _ := strings.Cut(part, " ")
