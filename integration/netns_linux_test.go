@@ -27,7 +27,7 @@ type switchboard struct {
 	name string
 }
 
-// switchboards gives the networks of parallel tests different names.
+// switchboards counts the networks created so far, so that parallel tests use different names.
 var switchboards atomic.Int32
 
 // newSwitchboard creates the network. It skips the test where namespaces cannot be created.

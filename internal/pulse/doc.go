@@ -11,8 +11,8 @@
 // What one member finds out concerns only its own connection. If others reach the same member, it
 // is not lost. See [Links].
 //
-// The reports also show whether the other members send this member's keys to it. A member is not
-// ready before they do. See [Detector.Unconfirmed].
+// The reports also show whether the other members send this member's keys to it. A member waits
+// for that, up to a limit, before it reports ready. See [Detector.Unconfirmed].
 //
 // A slow machine is no reason to treat a member as lost. Time in which this member's own timers did
 // not run does not count. The patience grows with slow round trips and with delays of this member's
