@@ -18,14 +18,6 @@ import (
 // it is in their log. It takes the voters and their addresses from its own Raft configuration,
 // whoever sent the placement.
 
-const (
-	// proofWait is how long a member waits for its log to deliver the requested placement.
-	proofWait = 200 * time.Millisecond
-	// proofLimit is how long the leader has to answer, and then the other voters. Meanwhile the log
-	// may deliver the placement.
-	proofLimit = 2 * proofWait
-)
-
 // proofRequest asks for the digest of the log's placement at a revision.
 type proofRequest struct {
 	Revision uint64 `json:"revision"`
@@ -40,6 +32,15 @@ type proofAnswer struct {
 // prover finds out whether a placement is in the log.
 type prover struct{ *local }
 
+// proofWait returns how long a member waits for its log to deliver the requested placement. An idle
+// leader tells its followers of a commit after one or two times CommitTimeout. With a shorter wait,
+// they would deny a placement that is committed.
+func (c *prover) proofWait() time.Duration { return 2*c.cfg.CommitTimeout + 100*time.Millisecond }
+
+// proofTimeout returns how long the leader has to answer, and then the other voters. Meanwhile the
+// log may deliver the placement.
+func (c *prover) proofTimeout() time.Duration { return c.proofWait() + 200*time.Millisecond }
+
 func (c *prover) answerProof(ctx context.Context, payload []byte) ([]byte, error) {
 	var q proofRequest
 	if err := json.Unmarshal(payload, &q); err != nil {
@@ -47,7 +48,7 @@ func (c *prover) answerProof(ctx context.Context, payload []byte) ([]byte, error
 	}
 	w := c.Watch()
 	defer w.Close()
-	limit := time.NewTimer(proofWait)
+	limit := time.NewTimer(c.proofWait())
 	defer limit.Stop()
 	for {
 		select {
@@ -109,7 +110,7 @@ func (c *prover) electorate(ctx context.Context) (servers []raft.Server) {
 	if own := c.servers(); len(own) > 0 {
 		return own
 	}
-	ctx, done := context.WithTimeout(ctx, proofLimit)
+	ctx, done := context.WithTimeout(ctx, c.proofTimeout())
 	defer done()
 	var mu sync.Mutex
 	var wg sync.WaitGroup
@@ -145,7 +146,7 @@ func (c *prover) poll(ctx context.Context, servers []raft.Server, revision uint6
 	if err != nil {
 		return 0, 0
 	}
-	ctx, done := context.WithTimeout(ctx, proofLimit)
+	ctx, done := context.WithTimeout(ctx, c.proofTimeout())
 	defer done()
 	var mu sync.Mutex
 	var wg sync.WaitGroup
