@@ -81,10 +81,15 @@ func (c *answerer) findAt(ctx context.Context, id, addr string) error {
 	if _, known := c.server(id); known {
 		return nil
 	}
-	ctx, done := context.WithTimeout(ctx, c.cfg.Heartbeat/2) // the asking member waits for a heartbeat
+	// Use half of the time that the asking member waits, so that a refusal still reaches it.
+	timeout := joinLimit
+	if deadline, ok := ctx.Deadline(); ok {
+		timeout = min(timeout, time.Until(deadline)/2)
+	}
+	ctx, done := context.WithTimeout(ctx, timeout)
 	defer done()
 	if _, err := c.cfg.Requests.RequestAt(ctx, addr, id, KindStatus, nil); err != nil {
-		return fmt.Errorf("%w: member %s, address %s: %v; check the member's setting advertise, and that the leader can connect to it", ErrNotFound, id, addr, err)
+		return fmt.Errorf("member %s, address %s: %v; check the member's setting advertise, and that the leader can connect to it: %w", id, addr, err, ErrNotFound)
 	}
 	return nil
 }
