@@ -145,8 +145,20 @@ func (w *world) excuse(m *member, typ, key string) string {
 		return "the caller's member is down, starts or stops"
 	case !w.majority(m.id, loc.Replicas) || !w.majority(m.id, loc.Next):
 		return "the replicas have no connected majority"
+	case w.needsNarrowLink(m.id, loc.Owner, loc.Replicas) || w.needsNarrowLink(m.id, loc.Owner, loc.Next):
+		return "the owner is behind a link that is too narrow"
 	}
 	return ""
+}
+
+// needsNarrowLink reports whether a call reaches the owner, or the owner a majority of the
+// replicas, only over a narrow link. Heartbeats pass such a link, so the key keeps its owner.
+func (w *world) needsNarrowLink(from, owner string, replicas []string) bool {
+	narrow := func(id string) bool { return w.narrow(link{owner, id}) || w.narrow(link{id, owner}) }
+	if narrow(from) {
+		return true
+	}
+	return slices.ContainsFunc(replicas, narrow) && !w.majority(owner, replicas)
 }
 
 // serves reports whether a member has been ready since it was started, is not about to stop, and
@@ -207,8 +219,13 @@ const (
 // carries reports whether a link works and is fast enough for the largest values. No protocol can
 // answer in time over a link that is too narrow for what callers send.
 func (w *world) carries(l link) bool {
+	return w.cut[l] == 0 && time.Since(w.mended[l]) > connectIn && !w.narrow(l)
+}
+
+// narrow reports whether a link is too slow for the largest values.
+func (w *world) narrow(l link) bool {
 	largest := max(w.script.Big, w.script.Type.Body, w.script.Type.Answer)
-	return w.cut[l] == 0 && time.Since(w.mended[l]) > connectIn && w.slow[l]*time.Duration(largest/linkWindow) <= carriedIn
+	return w.slow[l]*time.Duration(largest/linkWindow) > carriedIn
 }
 
 // number returns the index of a member in w.members.
