@@ -44,6 +44,9 @@ demo: build ## members join, leave and die under load; ends with a verdict
 
 # The four tiers.
 
+# Tests and linters keep little and allocate much. Fewer collections save a sixth of their time.
+check test ci: export GOGC = 300
+
 check: vet ## after each edit: format, vet, the pure packages, a few simulator seeds
 	$(GOTEST) -short $(PURE) ./engine/simtest
 
