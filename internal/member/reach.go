@@ -217,11 +217,14 @@ func (r *reach) Reached(member string) (since time.Time, reached bool) {
 	return r.d.Reached(member)
 }
 
-// Unsure reports whether it is not known yet if this member reaches another member.
+// Unsure reports whether it is not known yet if this member reaches the start of another member that
+// the placement lists. So a member that has restarted stays down until it has registered. Otherwise
+// its keys would be given back to the process that has ended.
 func (r *reach) Unsure(member string) bool {
+	m, _ := r.latest().Member(member)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.d.Unsure(member)
+	return r.d.Unsure(member, m.Start)
 }
 
 // Apart reports whether this member has found out that it does not reach another member. Before it

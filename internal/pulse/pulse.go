@@ -279,11 +279,11 @@ func (d *Detector) Reached(id string) (since time.Time, reached bool) {
 	return p.since, true
 }
 
-// Unsure reports whether it is not known yet if this member reaches the given member, because that
-// one has never answered and still has time to.
-func (d *Detector) Unsure(id string) bool {
+// Unsure reports whether it is not known yet if this member reaches one start of a member. That is so
+// if the member has never answered and still has time to, or if another start of it answers.
+func (d *Detector) Unsure(id string, start uint64) bool {
 	p := find(d.peers, id)
-	return p == nil || p.unsure()
+	return p == nil || p.unsure() || p.told.Seq != 0 && p.told.Start != start
 }
 
 func (p *peer) unsure() bool { return !p.lost && !p.sure }

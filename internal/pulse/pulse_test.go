@@ -372,3 +372,13 @@ func TestSlowLongAgo(t *testing.T) {
 	g.run(1500*time.Millisecond, nil)
 	g.want(t, "{[[a b]] []}", "a")
 }
+
+// The answers of a member that has restarted say nothing about the start that the placement lists.
+func TestAnswerOfAnotherStartIsUnsure(t *testing.T) {
+	g := newGroup(2)
+	a := g.of["a"]
+	a.Answered(g.now, "b", Report{Start: 2, Seq: 1})
+	if old, restarted := a.Unsure("b", 1), a.Unsure("b", 2); !old || restarted {
+		t.Errorf("got unsure %t for the old start and %t for the new one, want true and false", old, restarted)
+	}
+}
