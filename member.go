@@ -5,6 +5,7 @@ import (
 
 	"chainmail/coordinator"
 	"chainmail/internal/member"
+	"chainmail/transport"
 )
 
 // Check is one of the conditions under which a member is ready.
@@ -79,6 +80,13 @@ func (n *Node) Failed() <-chan struct{} { return n.self.Failed() }
 // Err returns the reason why the member has failed. It returns nil until the channel of Failed is
 // closed.
 func (n *Node) Err() error { return n.self.Err() }
+
+// Conflict describes a member of another cluster, or of a second Raft log of this cluster.
+type Conflict = transport.Conflict
+
+// Conflicts returns the members of other clusters that this member has met in the last minute, at
+// the addresses of its own members or of Config.RetryJoin. Nothing is exchanged with them.
+func (n *Node) Conflicts() []Conflict { return n.transport.Conflicts() }
 
 // Trusts reports whether this member is certain that another member is part of the cluster now.
 func (n *Node) Trusts(id string) bool { return n.self.Trusts(id) }

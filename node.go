@@ -1,6 +1,7 @@
 package chainmail
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"fmt"
@@ -177,11 +178,15 @@ func (n *Node) renew(ctx context.Context) (start store.Start, err error) {
 
 // listen opens the transport, at which other members reach this start of the member.
 func (n *Node) listen(ctx context.Context, start store.Start) error {
+	clusterID, err := n.savedClusterID(start)
+	if err != nil {
+		return err
+	}
 	l, err := n.cfg.Network.Listen(ctx, n.cfg.BindAddr)
 	if err != nil {
 		return err
 	}
-	mc := member.Config{ID: n.id, Incarnation: start.Incarnation, Starts: start.Starts, DataDir: n.cfg.DataDir,
+	mc := member.Config{ID: n.id, ClusterID: clusterID, Incarnation: start.Incarnation, Starts: start.Starts, DataDir: n.cfg.DataDir,
 		DownAfter: n.cfg.Membership.DownAfter, Digest: n.cfg.seams.Digest, Logger: n.log}
 	if mc.Address, err = n.cfg.advertised(l); err != nil {
 		l.Close()
@@ -210,15 +215,30 @@ func (n *Node) listen(ctx context.Context, start store.Start) error {
 	return nil
 }
 
-func (n *Node) openCoordinator() error {
-	dir := ""
-	if n.cfg.DataDir != "" {
-		dir = filepath.Join(n.cfg.DataDir, "raft")
+// savedClusterID returns the ID of the cluster that this member's data belongs to, or "".
+func (n *Node) savedClusterID(start store.Start) (string, error) {
+	id, err := coordinator.SavedClusterID(n.raftDir())
+	if id != "" && start.ClusterID != "" && id != start.ClusterID {
+		return "", fmt.Errorf("the Raft log in %s belongs to cluster %s, but the copies to cluster %s: %w; "+
+			"start the member with a data directory and a store that belong together", n.raftDir(), id, start.ClusterID, store.ErrIdentity)
 	}
+	return cmp.Or(id, start.ClusterID), err
+}
+
+// raftDir returns the directory of the Raft log, or "" if the log is in memory.
+func (n *Node) raftDir() string {
+	if n.cfg.DataDir == "" {
+		return ""
+	}
+	return filepath.Join(n.cfg.DataDir, "raft")
+}
+
+func (n *Node) openCoordinator() error {
 	var err error
 	n.coord, err = coordinator.Open(coordinator.Config{
-		Self:    membership.Member{ID: n.id, Address: n.Addr(), HTTP: n.cfg.HTTPAddr, Zone: n.cfg.Zone, Weight: n.cfg.Weight, NonVoter: n.cfg.NonVoter, Program: n.cfg.Version},
-		DataDir: dir, Streams: n.transport.RaftLayer(), Requests: member.Requests{Transport: n.transport}, ClusterName: n.cfg.ClusterName, Rings: n.cfg.seams.Digest, Digest: member.PlacementDigest, Seen: n.self.Seen,
+		Self:      membership.Member{ID: n.id, Address: n.Addr(), HTTP: n.cfg.HTTPAddr, Zone: n.cfg.Zone, Weight: n.cfg.Weight, NonVoter: n.cfg.NonVoter, Program: n.cfg.Version},
+		ClusterID: n.self.ClusterID, Bound: n.self.SetClusterID,
+		DataDir: n.raftDir(), Streams: n.transport.RaftLayer(), Requests: member.Requests{Transport: n.transport}, ClusterName: n.cfg.ClusterName, Rings: n.cfg.seams.Digest, Digest: member.PlacementDigest, Seen: n.self.Seen,
 		BootstrapExpect: n.cfg.BootstrapExpect, RetryJoin: n.cfg.RetryJoin, RetryInterval: n.cfg.RetryInterval,
 		Peers: n.self, MaxVoters: n.cfg.Membership.MaxVoters, DownAfter: n.cfg.Membership.DownAfter, RemoveDownAfter: max(n.cfg.Membership.RemoveDownAfter, 0),
 		Types: typesOf(n.cfg.Types), Init: membership.Init{Ring: n.cfg.Ring, Replicas: n.cfg.Replicas, Limits: n.cfg.Transfer},

@@ -14,31 +14,28 @@ const copiesFile = "copies.db"
 
 // openStore opens the store of this member's copies. Without a store, copies are in memory only,
 // and every start is a new incarnation.
-func (n *Node) openStore(ctx context.Context) (store.Start, error) {
+func (n *Node) openStore(ctx context.Context) (start store.Start, err error) {
 	owner := store.Owner{ClusterName: n.cfg.ClusterName, Member: n.id}
+	var s store.Store
 	switch n.cfg.Store {
 	case StoreBolt:
-		bolt, start, err := store.OpenBolt(filepath.Join(n.cfg.DataDir, copiesFile), owner)
-		if err != nil {
-			return start, err
-		}
-		n.store = bolt
-		if wrap := n.cfg.seams.Disk; wrap != nil {
-			n.store = wrap(n.store)
-		}
-		n.store = watchedStore{n.store, &n.watch}
-		return start, nil
+		s, start, err = store.OpenBolt(filepath.Join(n.cfg.DataDir, copiesFile), owner)
 	case StorePostgres:
-		var start store.Start
-		var err error
-		n.store, start, err = store.Postgres.Open(ctx, n.cfg.StoreDSN, owner, n.log)
+		s, start, err = store.Postgres.Open(ctx, n.cfg.StoreDSN, owner, n.log)
+	default:
+		return store.Start{Incarnation: store.NewIncarnation(), Boot: 1, Starts: []uint64{store.NewStart()}}, nil
+	}
+	if err != nil {
 		return start, err
 	}
-	return store.Start{Incarnation: store.NewIncarnation(), Boot: 1, Starts: []uint64{store.NewStart()}}, nil
+	if wrap := n.cfg.seams.Disk; wrap != nil {
+		s = wrap(s)
+	}
+	n.store = watchedStore{s, &n.watch}
+	return start, nil
 }
 
-// watchedStore lets the guard see writes that hang. A PostgreSQL store does not need it: its writes
-// end after a while, even without an answer.
+// watchedStore lets the watchdog see writes that hang.
 type watchedStore struct {
 	store.Store
 	watch *stall.Watch
@@ -55,3 +52,6 @@ func (s watchedStore) Bind(ctx context.Context, cluster string) error {
 	defer s.watch.Begin(copiesWrite)()
 	return s.Store.Bind(ctx, cluster)
 }
+
+// Unwrap returns the store itself, which may have metrics.
+func (s watchedStore) Unwrap() store.Store { return s.Store }

@@ -25,7 +25,11 @@ type Config struct {
 	// find the others.
 	Members     []string
 	ClusterName string // as in the certificates; default "default"
-	TLS         TLS
+	// ClusterID is the ID that `cluster status` shows. If it is set, members of other clusters are
+	// ignored. Otherwise Dial fails if Members belong to several clusters. Either way, a Client stays
+	// with one cluster. Its calls are rejected when all of Members belong to another one.
+	ClusterID string
+	TLS       TLS
 	// Token replaces the certificate if the members have a token file.
 	Token string
 	// ClusterKeys has the cluster key, if the members have one.
@@ -70,7 +74,7 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("client: %w", err)
 	}
-	m, err := connect(name, cfg.Token, cfg.Members, tc)
+	m, err := connect(name, cfg, tc)
 	if err != nil {
 		return nil, fmt.Errorf("client: %w", err)
 	}

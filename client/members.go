@@ -46,6 +46,7 @@ type members struct {
 	run   uint64 // random number of this run, in place of an incarnation
 	began time.Time
 	seeds []string
+	want  string // Config.ClusterID
 	t     *transport.Transport
 	ctx   context.Context // ends with close
 	stop  context.CancelFunc
@@ -68,8 +69,9 @@ type hint struct {
 }
 
 // connect returns the connections of a client. They are opened when they are needed.
-func connect(name, token string, seeds []string, tc transport.Config) (*members, error) {
-	m := &members{name: name, token: remote.AppendToken(nil, token), run: rand.Uint64(), began: time.Now(), seeds: seeds, newer: make(chan hint, 1), avoided: map[string]bool{}}
+func connect(name string, cfg Config, tc transport.Config) (*members, error) {
+	m := &members{name: name, token: remote.AppendToken(nil, cfg.Token), run: rand.Uint64(), began: time.Now(),
+		seeds: cfg.Members, want: cfg.ClusterID, newer: make(chan hint, 1), avoided: map[string]bool{}}
 	m.ctx, m.stop = context.WithCancel(context.Background())
 	tc.Identity = m.identity
 	var err error
@@ -82,7 +84,7 @@ func connect(name, token string, seeds []string, tc transport.Config) (*members,
 func (m *members) now() core.Time { return core.Time(time.Since(m.began)) }
 
 func (m *members) identity() transport.Identity {
-	id := transport.Identity{Member: m.name, Incarnation: m.run, Version: uint64(m.now())}
+	id := transport.Identity{ClusterID: m.want, Member: m.name, Incarnation: m.run, Start: m.run, Clock: uint64(m.now())}
 	if v := m.view.Load(); v != nil {
 		id.ClusterID = v.ClusterID
 	}
@@ -106,6 +108,9 @@ func (m *members) find(ctx context.Context) error {
 	for pause := firstPause; ; pause = min(2*pause, mostPause) {
 		refusals, last := m.askSeeds(ctx)
 		if m.view.Load() != nil {
+			if err := m.checkOneCluster(ctx); err != nil {
+				return err
+			}
 			at := rand.IntN(1 << 20) // not all clients ask the same member
 			m.wg.Go(func() { m.follow(at) })
 			m.wg.Go(func() { m.follow(at + 1) })
@@ -121,6 +126,25 @@ func (m *members) find(ctx context.Context) error {
 		case <-time.After(pause):
 		}
 	}
+}
+
+// checkOneCluster returns an error if a member of the configuration belongs to another cluster than
+// the one that has answered first, and the configuration does not say which one is right.
+func (m *members) checkOneCluster(ctx context.Context) error {
+	if m.want != "" || len(m.seeds) == 1 {
+		return nil
+	}
+	ctx, done := context.WithTimeout(ctx, seedWait)
+	defer done()
+	var wg sync.WaitGroup
+	for _, addr := range m.seeds {
+		wg.Go(func() { m.fetchAfter(ctx, remote.Seen{}, "", addr) }) // the transport records the conflicts
+	}
+	wg.Wait()
+	if others := m.t.Conflicts(); len(others) > 0 {
+		return fmt.Errorf("several clusters answer: %w; correct Config.Members, or set Config.ClusterID", others[0])
+	}
+	return nil
 }
 
 // askSeeds asks the members of the configuration in their order, until one sends the placement.
@@ -204,7 +228,7 @@ func (m *members) adopt(b []byte) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	old := m.view.Load()
-	if old != nil && p.Revision <= old.Revision {
+	if old != nil && (p.ClusterID != old.ClusterID || p.Revision <= old.Revision) {
 		return nil
 	}
 	v, err := newView(p, seen, old)
@@ -216,7 +240,9 @@ func (m *members) adopt(b []byte) error {
 		x, listed := p.Member(id)
 		return !listed || x.Down
 	})
-	if old != nil {
+	if old == nil {
+		m.t.DropOtherClusters()
+	} else {
 		close(old.over)
 	}
 	return nil
@@ -334,7 +360,24 @@ func (m *members) try(ctx context.Context, v *view, c *call) bool {
 			return true
 		}
 	}
-	return false
+	return m.explainConflicts(c.result)
+}
+
+// explainConflicts adds to the result of a message that no member took that another cluster answers.
+// If that is so at all addresses of the configuration, it rejects the message and returns true.
+func (m *members) explainConflicts(r *core.Result) bool {
+	others := m.t.Conflicts()
+	if len(others) == 0 {
+		return false
+	}
+	r.Text = fmt.Sprintf("no member could be reached, and %v; if the cluster was formed again, Dial a new client", others[0])
+	for _, addr := range m.seeds {
+		if !slices.ContainsFunc(others, func(c transport.Conflict) bool { return c.Address == addr }) {
+			return false
+		}
+	}
+	r.Code = core.CodeRejected
+	return true
 }
 
 // avoids reports whether a member does not answer at the moment.

@@ -332,6 +332,8 @@ func (c *cli) statusCmd() *cobra.Command {
 				return fail(exitNoLeader, "cluster members, on another member", "%s", s.NotJoined)
 			case s.ClusterID == "":
 				return fail(exitNoLeader, "cluster join ADDR, or for a new cluster: cluster bootstrap --voter ID=HOST:PORT ...", "member %s knows no cluster: %s", s.Member, firstFailed(s.Checks))
+			case s.Split() != nil:
+				return fail(exitUnhealthy, "cluster status, on the members of both logs", "%v", s.Split())
 			case s.Leader == "":
 				return fail(exitNoLeader, "cluster members", "member %s reaches no leader: %s", s.Member, firstFailed(s.Checks))
 			case !s.Ready:
@@ -394,6 +396,9 @@ func statusTable(w io.Writer, s api.Status) {
 			mark = x.Why
 		}
 		fmt.Fprintf(w, "%s\t%s\n", x.Name, mark)
+	}
+	for _, x := range s.Conflicts {
+		fmt.Fprintf(w, "conflict\t%v\n", x)
 	}
 	if len(s.Down) > 0 {
 		fmt.Fprintf(w, "down\t%s\n", strings.Join(s.Down, " "))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -74,12 +75,10 @@ func (c *local) askForLeader(ctx context.Context) (leader, via string, err error
 			s, err := c.statusAt(ctx, addr)
 			mu.Lock()
 			defer mu.Unlock()
-			// An address in Config.RetryJoin may belong to a cluster with another name, which need
-			// not list this member.
 			switch {
 			case errors.Is(err, ErrRemoved):
 				removed = err
-			case leader == "" && err == nil && s.ClusterName == c.cfg.ClusterName && s.LeaderAddr != "" && s.LeaderAddr != c.cfg.Self.Address:
+			case leader == "" && err == nil && c.isOwn(s) && s.LeaderAddr != "" && s.LeaderAddr != c.cfg.Self.Address:
 				leader, via = s.LeaderAddr, addr
 				done()
 			}
@@ -106,7 +105,7 @@ func (c *Coordinator) rejoin() {
 		}
 		ctx, done := context.WithTimeout(c.ctx, max(c.cfg.RetryInterval, joinLimit))
 		c.seeds(ctx) // without a name server, the old addresses have to do
-		if err := c.joinInOrder(ctx, c.search(ctx)); errors.Is(err, ErrClusterVersion) {
+		if err := c.joinInOrder(ctx, c.ClusterID(), c.search(ctx)); errors.Is(err, ErrClusterVersion) {
 			c.fail(err)
 		} else if err != nil {
 			c.log.Debug("join failed, trying again", "member", c.cfg.Self.ID, "error", err)
@@ -119,6 +118,46 @@ func (c *Coordinator) rejoin() {
 func (c *local) statusAt(ctx context.Context, addr string) (Status, error) {
 	return readStatus(c.cfg.Requests.Request(ctx, addr, KindStatus, nil))
 }
+
+// statusOf asks for the status at several addresses at the same time, because a silent one would
+// use up the time of the others. It returns the statuses and the errors by address, and skips this
+// member's own address. Once a member has named a leader, the others have straggleTimeout left.
+func (c *local) statusOf(ctx context.Context, addrs []string) (map[string]Status, map[string]error) {
+	ctx, done := context.WithTimeout(ctx, max(c.cfg.RetryInterval, joinLimit))
+	defer done()
+	statuses, errs := map[string]Status{}, map[string]error{}
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	var rest *time.Timer
+	for _, addr := range unique(addrs) {
+		if addr == c.cfg.Self.Address {
+			continue
+		}
+		wg.Go(func() {
+			s, err := c.statusAt(ctx, addr)
+			if err == nil && s.ClusterName != c.cfg.ClusterName {
+				err = fmt.Errorf("member %s at %s belongs to cluster %q: %w", s.Member, addr, s.ClusterName, ErrWrongCluster)
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				errs[addr] = err
+				return
+			}
+			if statuses[addr] = s; s.HasState && s.LeaderAddr != "" && rest == nil {
+				rest = time.AfterFunc(straggleTimeout, done)
+			}
+		})
+	}
+	if wg.Wait(); rest != nil {
+		rest.Stop()
+	}
+	return statuses, errs
+}
+
+// straggleTimeout is how long statusOf waits for more answers after a useful one. They may show that
+// the first one came from another cluster.
+const straggleTimeout = 250 * time.Millisecond
 
 // readStatus parses the answer to a status request.
 func readStatus(b []byte, err error) (s Status, _ error) {

@@ -53,14 +53,14 @@ func TestStrangersOnlyJoin(t *testing.T) {
 		}
 		refused("a command with "+reflect.TypeFor[membership.Command]().Field(i).Name, KindPropose, encode(cmd))
 	}
-	for kind, q := range map[uint8]any{KindJoin: joinRequest{claimRequest{ID: "a", Address: "stranger.test:1"}, "default"}, KindClaim: claimRequest{ID: "a"}, KindDepart: departRequest{ID: "a"}} {
+	for kind, q := range map[uint8]any{KindJoin: joinRequest{claimRequest{ID: "a", Address: "stranger.test:1"}, "default", ""}, KindClaim: claimRequest{ID: "a"}, KindDepart: departRequest{ID: "a"}} {
 		b, err := json.Marshal(q)
 		if err != nil {
 			t.Fatal(err)
 		}
 		refused("a request in the name of a", kind, b)
 	}
-	join, err := json.Marshal(joinRequest{claimRequest{ID: "b", Address: addrOf("a")}, "default"})
+	join, err := json.Marshal(joinRequest{claimRequest{ID: "b", Address: addrOf("a")}, "default", ""})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -86,7 +86,7 @@ func TestAddressesAreNotTaken(t *testing.T) {
 	t.Cleanup(func() { h.Close() })
 	c.start("x", nil)
 	for _, addr := range []string{addrOf("x"), "nowhere.test:1"} {
-		join, err := json.Marshal(joinRequest{claimRequest{ID: "stranger", Address: addr, Process: "p", Empty: true}, c.leader().cfg.ClusterName})
+		join, err := json.Marshal(joinRequest{claimRequest{ID: "stranger", Address: addr, Process: "p", Empty: true}, c.leader().cfg.ClusterName, ""})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -44,7 +44,7 @@ func TestVirtualTwinAtLeaderThatIsBehind(t *testing.T) {
 		c.net.isolate(addrOf(id))
 		twin := claimRequest{ID: id, Address: "stray.test:1", Process: "twin", Empty: true}
 		for _, kind := range []uint8{KindClaim, KindJoin} {
-			q, err := json.Marshal(joinRequest{twin, l.cfg.ClusterName})
+			q, err := json.Marshal(joinRequest{twin, l.cfg.ClusterName, ""})
 			if err != nil {
 				c.t.Fatal(err)
 			}
@@ -62,7 +62,7 @@ func TestVirtualWipedVoterAtLeaderThatIsBehind(t *testing.T) {
 	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
 		c.grown(names(3)...)
 		l, wiped := c.leader(), c.follower()
-		q := joinRequest{wiped.claimed(), l.cfg.ClusterName}
+		q := joinRequest{wiped.claimed(), l.cfg.ClusterName, ""}
 		q.Empty = true
 		wiped.kill()
 		c.forget(wiped.id)

@@ -111,10 +111,11 @@ func (c *answerer) refuseProgram(q claimRequest) error {
 // member runs or may run. Without this check, a stray process with a copied configuration would
 // take the vote, the address and the place of a running member.
 //
-// The leader asks at each address that the cluster knows for the member. The id is free if another
-// member answers there, or if nobody listens. If there is no answer at all, the member may have
-// died with its machine, or may only be cut off. A process that has the member's Raft state then
-// gets the id as soon as no member reaches the old process. Any other process has to wait longer.
+// The leader asks at each address that the cluster knows for the member. The id is free if nobody
+// listens there, or if the process there is another member or not part of this cluster. If there is
+// no answer at all, the member may have died with its machine, or may only be cut off. A process
+// that has the member's Raft state then gets the id as soon as no member reaches the old process.
+// Any other process has to wait longer.
 func (c *answerer) refuseTwin(ctx context.Context, q claimRequest) error {
 	if q.Process == c.process {
 		return nil
@@ -135,9 +136,9 @@ func (c *answerer) refuseTwin(ctx context.Context, q claimRequest) error {
 	for addr := range known {
 		s, err := c.statusSoon(ctx, addr)
 		switch {
-		case err == nil && s.Member == q.ID && s.Process != q.Process:
+		case err == nil && s.Member == q.ID && s.Process != q.Process && c.isOwn(s):
 			return taken(q.ID, addr)
-		case err != nil && mayRun && addr != q.Address && !nobodyListens(err):
+		case err != nil && mayRun && addr != q.Address && !nobodyListens(err) && !errors.Is(err, ErrWrongCluster):
 			return fmt.Errorf("member %s was last seen at %s and may only be cut off, so its id is reserved for %s; if its machine is gone, remove the member with a change: %w",
 				q.ID, addr, c.keepID(q.Empty), ErrTaken)
 		}

@@ -45,6 +45,10 @@ type Config struct {
 	Streams     StreamLayer
 	Requests    Requester
 	ClusterName string // the member refuses to join a cluster with another name
+	// ClusterID is the cluster that the member's other data belongs to, or "" if there is none. Bound
+	// is called when the member is bound to a cluster; it may be nil. See Bind.
+	ClusterID string
+	Bound     func(clusterID string)
 	// Rings returns a digest of the rings that this member builds for a placement. nil: 0.
 	Rings func(*membership.Placement) uint64
 	// Digest returns a digest of the part of a placement that members send each other.

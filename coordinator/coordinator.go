@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -11,7 +12,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"chainmail/coordinator/membership"
-	"chainmail/internal/seldom"
 )
 
 // Coordinator connects one member to the replicated log. Each of its roles calls only the roles
@@ -21,6 +21,7 @@ import (
 //	Raft's own          Open        Close                 Close
 //	leader loop         Open        Close                 Close
 //	findCluster, rejoin Open        Close                 Close
+//	probeSeeds          Open        Close                 Close
 //	accept              Open        Close                 Close
 //	hear                accept      its connection, Close Close
 //	observations        Open        Close                 Close
@@ -65,7 +66,8 @@ type local struct {
 	found        atomic.Pointer[seeds]    // the last addresses that were found for Config.RetryJoin
 	notJoined    atomic.Pointer[error]    // why the last attempt to join a cluster failed
 	places       places                   // where servers of the Raft group were found
-	twoLogsTold  seldom.Gate              // limits how often it is logged that there are two logs
+	identity     identity
+	bindMu       sync.Mutex // one Bind at a time
 
 	askMu      sync.Mutex     // held while ctx is ended, so that no call of Raft begins afterwards
 	asking     sync.WaitGroup // calls that Raft has not answered yet
@@ -88,7 +90,10 @@ func Open(cfg Config) (*Coordinator, error) {
 	if l.stores, err = openStores(cfg.DataDir, cfg.Self.ID, l.log, cfg.Watch, cfg.SkipEntries); err != nil {
 		return nil, err
 	}
-	if err := l.startRaft(); err != nil {
+	if err = l.loadClusterID(); err == nil {
+		err = l.startRaft()
+	}
+	if err != nil {
 		if l.netTransport != nil {
 			l.netTransport.Close()
 		}
@@ -107,6 +112,7 @@ func Open(cfg Config) (*Coordinator, error) {
 	}
 	c.wg.Go(c.lead)
 	c.wg.Go(c.compare)
+	c.wg.Go(c.probeSeeds)
 	c.wg.Go(c.stopWhenBroken)
 	c.wg.Go(func() {
 		if !c.hadState {
@@ -254,7 +260,7 @@ type Status struct {
 func (c *local) Status() Status {
 	addr, id := c.raft.LeaderWithID()
 	p := c.Placement()
-	s := Status{Member: c.cfg.Self.ID, Process: c.process, ClusterName: c.cfg.ClusterName, ClusterID: p.ClusterID, State: stateName(c.raft.State()), LeaderID: string(id), LeaderAddr: string(addr),
+	s := Status{Member: c.cfg.Self.ID, Process: c.process, ClusterName: c.cfg.ClusterName, ClusterID: cmp.Or(c.ClusterID(), p.ClusterID), State: stateName(c.raft.State()), LeaderID: string(id), LeaderAddr: string(addr),
 		LastIndex: c.raft.LastIndex(), Applied: c.raft.AppliedIndex(), Term: c.raft.CurrentTerm(), HasState: c.raft.LastIndex() > 0, HasRing: len(p.Base) > 0, Version: p.Version, Revision: p.Revision, Recovered: p.Recovered, Skipped: c.stores.log.skipped.Load(), Refused: c.refused.Load(), Expects: c.cfg.BootstrapExpect}
 	if sees := c.sees.Load(); sees != nil && !s.HasState {
 		s.Sees = *sees

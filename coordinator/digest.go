@@ -176,7 +176,8 @@ func (c *comparison) countDigests(revision uint64) error {
 		c.log.Error("members have different placements or rings", "member", mine.Member, "version", mine.Version, "error", text)
 		return nil
 	}
-	return fmt.Errorf("%s: %w; this member stops. Restart it once. If it stops again, remove it from the ring with a change, keep its data directory for a bug report, and join with a new id and an empty directory", text, ErrDiverged)
+	return fmt.Errorf("%s: %w; this member stops. Keep its data directory: if the directory of another member was rolled back, "+
+		"this one may have the only copy of the newest writes. Restart it once. If it stops again, see \"When members disagree\" in docs/reference.md", text, ErrDiverged)
 }
 
 // verdict is the result of comparing digests: whether this member must stop, and who has which

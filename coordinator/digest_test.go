@@ -122,7 +122,7 @@ func TestVirtualOddOne(t *testing.T) {
 		if !errors.Is(err, ErrDiverged) {
 			c.t.Errorf("%s stopped with %v", odd.id, err)
 		}
-		for _, part := range []string{"member " + odd.id + " has digest ", "version ", "revision ", " is what ", "remove it from the ring"} {
+		for _, part := range []string{"member " + odd.id + " has digest ", "version ", "revision ", " is what ", "Keep its data directory"} {
 			if !strings.Contains(err.Error(), part) {
 				c.t.Errorf("the error does not say %q: %v", part, err)
 			}

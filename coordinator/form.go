@@ -85,6 +85,12 @@ func (c *Coordinator) bootstrap(voters map[string]string, ifNeeded bool) error {
 		}
 		return fmt.Errorf("bootstrap on member %s: %w; use join to add members to it", c.cfg.Self.ID, ErrFormed)
 	}
+	if id := c.ClusterID(); id != "" {
+		if ifNeeded {
+			return nil
+		}
+		return fmt.Errorf("bootstrap on member %s: %w: its data belongs to cluster %s; join that one", c.cfg.Self.ID, ErrFormed, id)
+	}
 	var cfg raft.Configuration
 	for _, id := range sorted(voters) {
 		cfg.Servers = append(cfg.Servers, raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(voters[id]), Suffrage: raft.Voter})
@@ -104,38 +110,28 @@ func (c *Coordinator) bootstrap(voters map[string]string, ifNeeded bool) error {
 }
 
 // Join asks the cluster at any of the addresses to let this member in. The member then follows the
-// log, without a vote and without a place on the ring.
+// log, without a vote and without a place on the ring. Join returns ErrWrongCluster if the addresses
+// belong to several clusters, or if the member is bound to another one.
 func (c *Coordinator) Join(ctx context.Context, addrs []string) error {
 	addrs, unresolved := Resolve(ctx, addrs)
 	if len(addrs) == 0 && unresolved != nil {
 		return fmt.Errorf("join as member %s: %w", c.cfg.Self.ID, unresolved)
 	}
-	return c.joinInOrder(ctx, c.answeringFirst(ctx, addrs))
-}
-
-// answeringFirst returns the addresses, with those that answer before the others.
-func (c *local) answeringFirst(ctx context.Context, addrs []string) []string {
-	if len(addrs) < 2 {
-		return addrs
+	if len(addrs) == 1 {
+		return c.joinInOrder(ctx, c.ClusterID(), addrs)
 	}
-	var first, rest []string
-	_, errs := c.statusOfSeeds(ctx, addrs)
-	for i, addr := range addrs {
-		if errs[i] == nil {
-			first = append(first, addr)
-		} else {
-			rest = append(rest, addr)
-		}
-	}
-	return append(first, rest...)
-}
-
-// joinInOrder asks at one address after the other. A silent one uses up the time of the rest.
-func (c *Coordinator) joinInOrder(ctx context.Context, addrs []string) error {
-	q, err := json.Marshal(joinRequest{c.claimed(), c.cfg.ClusterName})
+	members, _ := c.statusOf(ctx, addrs)
+	id, err := onlyCluster(members)
 	if err != nil {
-		return err
+		return fmt.Errorf("join as member %s: %w", c.cfg.Self.ID, err)
 	}
+	silent := slices.DeleteFunc(addrs, func(addr string) bool { _, ok := members[addr]; return ok })
+	return c.joinInOrder(ctx, id, append(sorted(members), silent...))
+}
+
+// joinInOrder asks to join the cluster with an ID, or any cluster for "". It asks at one address
+// after the other, so a silent one uses up the time of the rest.
+func (c *Coordinator) joinInOrder(ctx context.Context, clusterID string, addrs []string) error {
 	last := errors.New("no address of another member was given")
 	for _, addr := range addrs {
 		if addr == c.cfg.Self.Address {
@@ -143,25 +139,29 @@ func (c *Coordinator) joinInOrder(ctx context.Context, addrs []string) error {
 		}
 		last = fmt.Errorf("%s: %w", addr, ErrNoLeader)
 		for range 2 { // the first member asked may name the leader
-			var s Status
-			b, err := c.cfg.Requests.Request(ctx, addr, KindJoin, q)
-			if err == nil {
-				err = json.Unmarshal(b, &s)
+			q, err := json.Marshal(joinRequest{c.claimed(), c.cfg.ClusterName, clusterID})
+			if err != nil {
+				return err
 			}
+			s, err := readStatus(c.cfg.Requests.Request(ctx, addr, KindJoin, q))
 			if err != nil {
 				last = err
 				break
 			}
 			if s.State == "leader" {
+				if err := c.Bind(s.ClusterID); err != nil {
+					return fmt.Errorf("join as member %s: %w", c.cfg.Self.ID, err)
+				}
 				c.gate.open()
 				return nil
 			}
+			clusterID = cmp.Or(clusterID, s.ClusterID) // the leader's address may have passed to another cluster
 			if s.LeaderAddr == "" {
 				break
 			}
 			addr = s.LeaderAddr
 		}
-		if errors.Is(last, ErrWrongCluster) || errors.Is(last, ErrTaken) || errors.Is(last, ErrClusterVersion) {
+		if errors.Is(last, ErrTaken) || errors.Is(last, ErrClusterVersion) {
 			break
 		}
 	}
@@ -185,6 +185,10 @@ func (c *local) NotJoined() error {
 func (c *answerer) admit(ctx context.Context, q joinRequest) ([]byte, error) {
 	if q.ClusterName != c.cfg.ClusterName {
 		return nil, fmt.Errorf("member %s belongs to cluster %q, but this is cluster %q: %w", q.ID, q.ClusterName, c.cfg.ClusterName, ErrWrongCluster)
+	}
+	if own := c.ClusterID(); q.ClusterID != "" && q.ClusterID != own {
+		return nil, fmt.Errorf("member %s wants to join cluster %s, but member %s belongs to %q: %w",
+			q.ID, q.ClusterID, c.cfg.Self.ID, own, ErrWrongCluster)
 	}
 	if _, known := c.server(q.ID); known {
 		c.places.hear(q.ID, q.Address)
@@ -248,52 +252,21 @@ func (c *answerer) letIn(q joinRequest) error {
 const joinLimit = defaultRetry
 
 // findCluster joins a cluster if there is one. Otherwise it forms one as soon as the expected
-// number of members see each other. Joining has priority, so that no second cluster is formed
-// beside a running one. All these members must see the same ones. Otherwise two groups that each
-// see a different part of the list would form two clusters.
+// number of members see each other.
 func (c *Coordinator) findCluster() {
-	var leader []string // a leader that lists this member and was refused by the gate
+	leader := "" // the address of a leader that lists this member and was refused by the gate
 	for c.raft.LastIndex() == 0 {
-		seeds, err := c.seeds(c.ctx)
-		peers, agree, formed := c.look(seeds.addrs)
-		ctx, done := context.WithTimeout(c.ctx, max(c.cfg.RetryInterval, joinLimit))
-		switch {
-		case len(formed) > 0 || len(leader) > 0:
-			if err := c.joinInOrder(ctx, append(formed, leader...)); err != nil {
-				c.notJoined.Store(&err)
-				if errors.Is(err, ErrClusterVersion) {
-					done()
-					c.fail(err)
-					return
-				}
-				level := hclog.Info
-				if errors.Is(err, ErrAddress) || errors.Is(err, ErrWrongCluster) || errors.Is(err, ErrTaken) || errors.Is(err, ErrNotFound) {
-					level = hclog.Error // mostly a person has to correct something
-				}
-				c.log.Log(level, "join failed, trying again", "error", err)
-			} else {
-				c.notJoined.Store(nil)
-			}
-		case c.cfg.BootstrapExpect == 0 || len(peers) < c.cfg.BootstrapExpect:
-			c.waitFor(peers, seeds.names, "")
-		case len(peers) > c.cfg.BootstrapExpect:
-			err := fmt.Errorf("members %s all want to form a cluster with %d members: let %d of them set bootstrap_expect, and the others only retry_join",
-				strings.Join(sorted(peers), ", "), c.cfg.BootstrapExpect, c.cfg.BootstrapExpect)
+		err := c.joinOrForm(leader)
+		if errors.Is(err, ErrClusterVersion) {
 			c.notJoined.Store(&err)
-			c.log.Error("no cluster is formed", "error", err)
-		case agree && err == nil && sorted(peers)[0] == c.cfg.Self.ID:
-			if err := c.bootstrap(peers, true); err != nil {
-				c.log.Error("bootstrap failed", "error", err)
-			}
-		case !agree:
-			c.waitFor(peers, seeds.names, ", but not all of them see the same")
+			c.fail(err)
+			return
 		}
-		done()
+		c.noteNotJoined(err)
 		again := time.NewTimer(min(c.cfg.RetryInterval, time.Second))
 		select {
-		case addr := <-c.gate.heard:
-			c.log.Info("a leader lists this member, whose Raft state is empty: asking it to be let in", "member", c.cfg.Self.ID, "peer", addr)
-			leader = []string{addr}
+		case leader = <-c.gate.heard:
+			c.log.Debug("a leader lists this member, whose Raft state is empty", "member", c.cfg.Self.ID, "peer", leader)
 		case <-again.C:
 		case <-c.ctx.Done():
 		}
@@ -304,87 +277,126 @@ func (c *Coordinator) findCluster() {
 	}
 }
 
-// waitFor notes why there is no cluster yet at the names in Config.RetryJoin, and logs it when that
-// changes.
-func (c *Coordinator) waitFor(peers map[string]string, names []string, but string) {
-	if len(names) == 0 {
-		return
+// joinOrForm makes one attempt to join or to form a cluster. Joining has priority, so that no second
+// cluster is formed beside a running one. The error tells why this member still waits.
+func (c *Coordinator) joinOrForm(leader string) error {
+	seeds, unresolved := c.seeds(c.ctx)
+	members, errs := c.statusOf(c.ctx, seeds.addrs)
+	id, err := onlyCluster(members)
+	c.choose(id)
+	if err != nil {
+		return err
 	}
-	err := fmt.Errorf("no cluster answers at the addresses of retry_join: %s", strings.Join(names, "; "))
-	if n := c.cfg.BootstrapExpect; n > 0 {
-		err = fmt.Errorf("%d members are to form a cluster, and this one sees %s%s: %s", n, strings.Join(sorted(peers), ", "), but, strings.Join(names, "; "))
-	}
-	if old := c.notJoined.Swap(&err); old == nil || (*old).Error() != err.Error() {
-		c.log.Info("still looking for a cluster", "member", c.cfg.Self.ID, "reason", err)
-	}
-}
-
-// look asks who is at the addresses to join: the ids and addresses of those that expect as many
-// first members as this one, this one's too, whether they see the same ones, and the addresses of
-// those that are part of a cluster. Members of a cluster with another name do not count.
-func (c *Coordinator) look(addrs []string) (peers map[string]string, agree bool, formed []string) {
-	sees := map[string][]string{}
-	peers = map[string]string{c.cfg.Self.ID: c.cfg.Self.Address}
-	addrs = slices.DeleteFunc(slices.Clone(addrs), func(a string) bool { return a == c.cfg.Self.Address })
-	answers, errs := c.statusOfSeeds(c.ctx, addrs)
-	for i, addr := range addrs {
-		s, err := answers[i], errs[i]
-		if err == nil && s.ClusterName != c.cfg.ClusterName {
-			err = fmt.Errorf("member %s belongs to cluster %q: %w", s.Member, s.ClusterName, ErrWrongCluster)
-		}
-		if errors.Is(err, ErrWrongCluster) {
-			c.log.Error("the member there cannot be joined", "peer", addr, "error", err)
-			continue
-		}
-		if err != nil {
-			c.log.Debug("no answer", "peer", addr, "error", err)
-			continue
-		}
-		// Members with another BootstrapExpect only join. This member may be listed under another
-		// name of its address.
-		if s.Expects == c.cfg.BootstrapExpect && s.Member != c.cfg.Self.ID {
-			peers[s.Member], sees[s.Member] = addr, s.Sees
-		}
-		if s.HasState {
+	var formed []string
+	for _, addr := range sorted(members) {
+		if s := members[addr]; s.HasState && s.ClusterID == id {
 			formed = append(formed, addr)
 		}
 	}
-	mine := sorted(peers)
-	c.sees.Store(&mine)
-	agree = true
-	for _, others := range sees {
-		agree = agree && slices.Equal(others, mine)
+	// The leader may belong to another cluster, whose member had this address. It refuses if it is asked
+	// for the right ID. So without an ID, it is asked only if there are no seeds that could tell one.
+	id = cmp.Or(c.ClusterID(), id)
+	if leader != "" && (id != "" || len(members)+len(errs) == 0 && unresolved == nil) {
+		formed = append(formed, leader)
 	}
-	return peers, agree, formed
+	if len(formed) > 0 {
+		ctx, done := context.WithTimeout(c.ctx, max(c.cfg.RetryInterval, joinLimit))
+		defer done()
+		return c.joinInOrder(ctx, id, formed)
+	}
+	for _, addr := range sorted(errs) {
+		if errors.Is(errs[addr], ErrWrongCluster) {
+			seeds.names = append(slices.Clip(seeds.names), errs[addr].Error())
+			delete(errs, addr) // no member of this cluster hides there
+		}
+	}
+	if id != "" {
+		return waitingFor(fmt.Sprintf("members have data of cluster %s, but none with its Raft log answers", id), seeds)
+	}
+	if c.cfg.BootstrapExpect == 0 && len(seeds.names) > 0 {
+		return waitingFor("no cluster answers at the addresses of retry_join", seeds)
+	}
+	if c.cfg.BootstrapExpect == 0 {
+		return nil
+	}
+	return c.form(members, seeds, sorted(errs), unresolved)
 }
 
-// statusOfSeeds asks for the status at all addresses at the same time, because a silent one would
-// use up the time of the others. It stops waiting when a member names a leader.
-func (c *local) statusOfSeeds(ctx context.Context, addrs []string) ([]Status, []error) {
-	ctx, done := context.WithTimeout(ctx, max(c.cfg.RetryInterval, joinLimit))
-	defer done()
-	answers, errs := make([]Status, len(addrs)), make([]error, len(addrs))
-	var wg sync.WaitGroup
-	for i, addr := range addrs {
-		wg.Go(func() {
-			answers[i], errs[i] = c.statusAt(ctx, addr)
-			if s := answers[i]; s.ClusterName == c.cfg.ClusterName && s.HasState && s.LeaderAddr != "" {
-				done()
-			}
-		})
+// form forms a cluster if this member is the first of exactly Config.BootstrapExpect members that
+// all see each other. Otherwise two groups that each see a part of the seeds would form two clusters.
+//
+// Every seed must answer. A silent one may be a member with data, and a second cluster beside it
+// would serve empty keys. Only a person can know better, and says so with Bootstrap.
+func (c *Coordinator) form(members map[string]Status, seeds seeds, silent []string, unresolved error) error {
+	expect := c.cfg.BootstrapExpect
+	founders := map[string]string{c.cfg.Self.ID: c.cfg.Self.Address}
+	for _, addr := range seeds.addrs {
+		// Members with another BootstrapExpect only join. This member may be listed under another
+		// name of its address.
+		if s, ok := members[addr]; ok && s.Expects == expect && s.Member != c.cfg.Self.ID {
+			founders[s.Member] = addr
+		}
 	}
-	wg.Wait()
-	return answers, errs
+	ids := sorted(founders)
+	sees := fmt.Sprintf("%d members are to form a cluster, and this one sees %s", expect, strings.Join(ids, ", "))
+	if len(silent) > 0 || unresolved != nil {
+		c.sees.Store(nil) // so the others do not form a cluster either
+	} else {
+		c.sees.Store(&ids)
+	}
+	switch {
+	case len(ids) > expect:
+		return fmt.Errorf("members %s all want to form a cluster with %d members: let %d of them set bootstrap_expect, and the others only retry_join",
+			strings.Join(ids, ", "), expect, expect)
+	case len(ids) < expect && len(seeds.names) == 0:
+		return nil // the usual wait for members that start a little later
+	case len(ids) < expect || unresolved != nil:
+		return waitingFor(sees, seeds)
+	case len(silent) > 0:
+		var voters []string
+		for _, id := range ids {
+			voters = append(voters, "--voter "+id+"="+founders[id])
+		}
+		return fmt.Errorf("%s, but nobody answers at %s, where members with data may be; start those, or form a new cluster with: cluster bootstrap %s",
+			sees, strings.Join(silent, ", "), strings.Join(voters, " "))
+	}
+	for _, addr := range founders {
+		if s, other := members[addr]; other && !slices.Equal(s.Sees, ids) {
+			return waitingFor(sees+", but not all of them see the same", seeds)
+		}
+	}
+	if ids[0] != c.cfg.Self.ID {
+		return nil
+	}
+	return c.bootstrap(founders, true)
 }
 
-func sorted(m map[string]string) []string {
-	out := make([]string, 0, len(m))
-	for k := range m {
-		out = append(out, k)
+// waitingFor returns an error with a reason to wait, and with what is known about the seeds.
+func waitingFor(reason string, s seeds) error {
+	if len(s.names) == 0 {
+		return errors.New(reason)
 	}
-	slices.Sort(out)
-	return out
+	return fmt.Errorf("%s: %s", reason, strings.Join(s.names, "; "))
 }
+
+// noteNotJoined records the result of joinOrForm for NotJoined, and logs it when it changes.
+func (c *Coordinator) noteNotJoined(err error) {
+	if err == nil {
+		c.notJoined.Store(nil)
+		return
+	}
+	if old := c.notJoined.Swap(&err); old != nil && (*old).Error() == err.Error() {
+		return
+	}
+	level := hclog.Info
+	if errors.Is(err, ErrAddress) || errors.Is(err, ErrWrongCluster) || errors.Is(err, ErrTaken) || errors.Is(err, ErrNotFound) {
+		level = hclog.Error // mostly a person has to correct something
+	}
+	c.log.Log(level, "still looking for a cluster", "member", c.cfg.Self.ID, "reason", err)
+}
+
+// sorted returns the keys of a map in order.
+func sorted[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
 
 // formRing proposes the first entries of a new cluster: its id, and then, when all initial voters
 // have registered, the change that puts them on the ring.

@@ -87,8 +87,8 @@ func TestNoClusterOfDisagreement(t *testing.T) {
 	})
 	for range 5 {
 		for _, m := range c.members {
-			if _, agree, formed := m.look(m.cfg.RetryJoin); agree || len(formed) > 0 {
-				t.Errorf("%s: agreed %v, formed %v", m.id, agree, formed)
+			if err := m.joinOrForm(""); err == nil || !strings.Contains(err.Error(), "not all of them see the same") {
+				t.Errorf("%s: got %v, want a disagreement", m.id, err)
 			}
 		}
 	}
@@ -122,7 +122,7 @@ func TestJoinOfAnotherCluster(t *testing.T) {
 	if err := x.Join(c.ctx, addrs("nobody")); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("join of nobody: %v", err)
 	}
-	if _, err := c.members["a"].admit(c.ctx, joinRequest{claimRequest{ID: "y", Address: addrOf("a"), Process: "p", Empty: true}, "test"}); !errors.Is(err, ErrAddress) || ErrorOf(ErrorCode(err)) != ErrAddress || !strings.Contains(err.Error(), "belongs to member a") {
+	if _, err := c.members["a"].admit(c.ctx, joinRequest{claimRequest{ID: "y", Address: addrOf("a"), Process: "p", Empty: true}, "test", ""}); !errors.Is(err, ErrAddress) || ErrorOf(ErrorCode(err)) != ErrAddress || !strings.Contains(err.Error(), "belongs to member a") {
 		t.Errorf("join with an address that is taken: %v", err)
 	}
 	if err := x.Join(c.ctx, nil); err == nil {

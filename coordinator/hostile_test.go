@@ -97,7 +97,7 @@ func TestNeverRegistered(t *testing.T) {
 		c.grown("a", "b", "c")
 		lead := c.leader()
 		c.net.host("stranger.test:1").serve(lead.Coordinator) // somebody answers there
-		q, err := json.Marshal(joinRequest{claimRequest{ID: "stranger", Address: "stranger.test:1", Process: "p", Empty: true, Supports: upgrade.Supported()}, lead.cfg.ClusterName})
+		q, err := json.Marshal(joinRequest{claimRequest{ID: "stranger", Address: "stranger.test:1", Process: "p", Empty: true, Supports: upgrade.Supported()}, lead.cfg.ClusterName, ""})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -3,6 +3,7 @@ package coordinator
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -46,7 +47,7 @@ func (c *leader) lead() {
 			return
 		case <-leading:
 		case p := <-w.C():
-			if err := c.noteFormed(p); err != nil {
+			if err := errors.Join(c.Bind(p.ClusterID), c.noteFormed(p)); err != nil {
 				c.log.Error("cannot note that the cluster is formed", "error", err)
 			}
 		case <-tick.C:

@@ -111,10 +111,15 @@ func (c *local) answersAt(id, addr string) bool {
 	if id == c.cfg.Self.ID {
 		return addr == c.cfg.Self.Address
 	}
+	_, err := c.statusOfMember(id, addr)
+	return err == nil
+}
+
+// statusOfMember returns the status of a member at an address, if it answers immediately.
+func (c *local) statusOfMember(id, addr string) (Status, error) {
 	ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat/2)
 	defer done()
-	_, err := c.cfg.Requests.RequestAt(ctx, addr, id, KindStatus, nil)
-	return err == nil
+	return readStatus(c.cfg.Requests.RequestAt(ctx, addr, id, KindStatus, nil))
 }
 
 // meet notes that a server of the Raft group is at another address than before, if it answers there
@@ -151,7 +156,7 @@ func (c *local) search(ctx context.Context) (answer []string) {
 			asked[addr] = true
 			wg.Go(func() {
 				s, err := c.statusAt(ctx, addr)
-				if err != nil || s.ClusterName != c.cfg.ClusterName {
+				if err != nil || s.ClusterName != c.cfg.ClusterName || s.ClusterID != "" && !c.isOwn(s) {
 					return
 				}
 				mu.Lock()

@@ -121,7 +121,7 @@ func (c *prover) electorate(ctx context.Context) (servers []raft.Server) {
 			s, err := c.statusAt(ctx, addr)
 			mu.Lock()
 			defer mu.Unlock()
-			if err != nil || s.ClusterName != c.cfg.ClusterName || s.Applied <= last {
+			if err != nil || !c.isOwn(s) || s.Applied <= last {
 				return
 			}
 			last, servers = s.Applied, nil

@@ -92,7 +92,7 @@ func (c *local) startRaft() error {
 	}
 	// A snapshot alone does not tell for whom the member has voted.
 	if _, err := c.stores.stable.GetUint64([]byte(currentTerm)); c.formedBefore() && (!has || err != nil) {
-		return fmt.Errorf("member %s, data directory %s: %w; move this whole directory away, and start the member again under the same id: it joins without a vote, and gets its vote back", c.cfg.Self.ID, c.cfg.DataDir, ErrWiped)
+		return fmt.Errorf("member %s, data directory %s: %w; rename this directory, keep everything else, and start the member again under the same id: it joins without a vote, and gets its vote back", c.cfg.Self.ID, c.cfg.DataDir, ErrWiped)
 	}
 	c.gate = newGate(has)
 	var carrier raft.Transport = redialing{serialTransport{c.netTransport, c.rpcs}, c}

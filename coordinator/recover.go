@@ -151,7 +151,7 @@ func (c *answerer) gather(ctx context.Context) ([]remains, error) {
 	var wg sync.WaitGroup
 	for id, addr := range at {
 		wg.Go(func() {
-			if !c.answersAt(id, addr) {
+			if s, err := c.statusOfMember(id, addr); err != nil || !s.HasState { // a member that was wiped is lost too
 				return
 			}
 			var r remains
@@ -398,7 +398,7 @@ func (c *local) refuseOld(q claimRequest) error {
 }
 
 func formedAgain(id string) error {
-	return fmt.Errorf("member %s: %w; move the directory raft in its data_dir away, and start the member again under the same id: it joins without a vote, and its copies count", id, ErrFormedAgain)
+	return fmt.Errorf("member %s: %w; rename the directory raft in its data_dir, keep everything else, and start the member again under the same id: it joins without a vote, and its copies count", id, ErrFormedAgain)
 }
 
 // outdated returns ErrFormedAgain if this member has come back with a vote in a log that was formed
@@ -408,19 +408,13 @@ func formedAgain(id string) error {
 //   - It has been running since the old log worked, so it was only cut off. It asks to be let in,
 //     and gets the new log.
 //   - The old log has a leader. Then it was a mistake to form a new one, and a person has to decide.
+//     The transport reports that there are two logs.
 func (c *local) outdated() error {
 	if !hasVote(c.servers(), c.cfg.Self.ID) {
 		return nil
 	}
 	later, led := laterLog(c.cfg.Self.ID, c.Placement().Recovered, c.askVoters())
-	switch {
-	case later == nil:
-	case led || c.Led():
-		if c.twoLogsTold.Pass(aloneAgain) {
-			c.log.Error("there are two logs: one was formed again without this member, but the old one has a leader; stop the members of one of them, and start them again without the directory raft in their data_dir",
-				"member", c.cfg.Self.ID, "version", later.Version)
-		}
-	case !c.hadLeader():
+	if later != nil && !led && !c.Led() && !c.hadLeader() {
 		return formedAgain(c.cfg.Self.ID)
 	}
 	return nil
@@ -444,8 +438,6 @@ func laterLog(self string, mine *membership.Recovery, voters map[string]Status) 
 
 // askVoters returns the status of each other voter that answers, by its id.
 func (c *local) askVoters() map[string]Status {
-	ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat/2)
-	defer done()
 	out := map[string]Status{}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
@@ -454,7 +446,7 @@ func (c *local) askVoters() map[string]Status {
 			continue
 		}
 		wg.Go(func() {
-			s, err := readStatus(c.cfg.Requests.RequestAt(ctx, string(v.Address), string(v.ID), KindStatus, nil))
+			s, err := c.statusOfMember(string(v.ID), string(v.Address))
 			if err == nil {
 				mu.Lock()
 				defer mu.Unlock()

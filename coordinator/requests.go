@@ -34,6 +34,7 @@ const (
 type joinRequest struct {
 	claimRequest
 	ClusterName string `json:"cluster_name"`
+	ClusterID   string `json:"cluster_id,omitempty"` // the cluster that it wants to join; "": any
 }
 
 type departRequest struct {

@@ -72,8 +72,8 @@ func explainLog(path, member string, err error) error {
 	case errors.Is(err, bolterrors.ErrTimeout):
 		return fmt.Errorf("%w; another process has it open: stop that first", err)
 	case errors.Is(err, ErrDamaged):
-		return fmt.Errorf("%w; the member may have forgotten what it voted for or acknowledged: move its data directory away and start it with an empty one, "+
-			"so that it is let in as one that lost its memory, or remove it with a change. One member at a time", err)
+		return fmt.Errorf("%w; the member may have forgotten what it voted for or acknowledged: rename the directory raft, keep its copies, "+
+			"and start it again, so that it joins without a vote. One member at a time", err)
 	case errors.Is(err, boltfile.ErrForeign):
 		return fmt.Errorf("%w; name another data directory, or move the file away", err)
 	case errors.Is(err, fs.ErrPermission):

@@ -9,7 +9,8 @@ data:
     advertise = "${env("HOSTNAME")}.chainmail"
     server {
       bootstrap_expect = 3
-      retry_join       = ["dns:chainmail:8621"]
+      # A cluster is formed only if all of these answer. So new pods cannot form a second one while the first three are away.
+      retry_join       = ["dns:chainmail:8621", "chainmail-0.chainmail:8621", "chainmail-1.chainmail:8621", "chainmail-2.chainmail:8621"]
     }
     tls {
       ca_file   = "/etc/cluster-secret/ca.pem"

@@ -95,7 +95,7 @@ func (o *outbox) late(now core.Time) bool {
 
 func (o *outbox) send(p *parcel, alone bool) {
 	now := o.e.Now()
-	sent := core.Time(o.e.start.UnixNano()) + now
+	sent := max(now, 1) // 0 marks a message that no engine has sent
 	for i := range p.messages {
 		p.messages[i].Sent = sent
 	}

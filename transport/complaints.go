@@ -3,7 +3,6 @@ package transport
 import (
 	"errors"
 	"fmt"
-	"net"
 	"runtime/debug"
 	"sync"
 	"time"
@@ -44,11 +43,7 @@ func Lasting(err error) bool {
 
 // complain logs that this member or the other one has refused a connection.
 func (t *Transport) complain(message, peer string, err error) {
-	host, _, e := net.SplitHostPort(peer)
-	if e != nil {
-		host = peer
-	}
-	if Lasting(err) && t.complaints.isNew(message+host+err.Error(), time.Now()) {
+	if Lasting(err) && t.complaints.isNew(message+hostOf(peer)+err.Error(), time.Now()) {
 		t.log.Warn(message, "peer", peer, "error", err)
 		return
 	}

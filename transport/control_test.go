@@ -45,7 +45,7 @@ func TestThousandConcurrentRequests(t *testing.T) {
 		t.Errorf("%d requests at once, at most %d", m, maxRequests)
 	}
 	_, peer, err := a.Request(ctx5(t), b.addr, 1, []byte("1234"))
-	if want := (Peer{"b", 7, b.addr}); err != nil || peer != want {
+	if want := (Peer{"b", 7, 0, b.addr}); err != nil || peer != want {
 		t.Errorf("peer is %+v, %v; want %+v", peer, err, want)
 	}
 }

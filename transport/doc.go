@@ -12,8 +12,7 @@
 //
 // A client is a program that is no member. It may only open connections of class client, and a
 // member may not. They carry requests of the client and their responses. A client's HELLO has its
-// name in place of the member id, a random number in place of the incarnation, and the nanoseconds
-// on its clock in place of the placement version.
+// name in place of the member id, and a random number in place of the incarnation.
 //
 // With TLS, which is the outermost layer, both sides show certificates and name the protocol (TLS
 // 1.3, ALPN "chainmail/1"); see [TLS]. If the dialer does not use TLS, a listener with TLS answers
@@ -34,7 +33,8 @@
 //	HELLO    magic "CML1" | lowest protocol (1) | highest protocol (1) | class (1) | zero (1)
 //	         | length of the rest (2)
 //	         | cluster id, member id (length (1) and bytes each)
-//	         | incarnation (8) | placement version (8) | ring digest (8) | CRC-32C of all before (4)
+//	         | incarnation (8) | placement version (8) | ring digest (8) | generation (8)
+//	         | start (8) | clock (8) | CRC-32C of all before (4)
 //	REFUSED  magic "CMLX" | code (2) | length (2) | text | CRC-32C of all before (4)
 //
 // The listener's HELLO has the chosen protocol as lowest and highest, and the requested class. If
@@ -68,8 +68,10 @@
 // A member that the log does not list may only open raft and control connections, and only to join.
 // A revoked member may open no connection. Those that it has are closed.
 //
-// Members with different cluster ids refuse each other. A member with an empty cluster id, whose
-// cluster is not formed yet, may only open raft and control connections.
+// Processes with different cluster ids refuse each other. So do members with different generations
+// other than 0, which follow the leaders of two Raft logs. The listener then answers HELLO and closes
+// the connection, so that both sides can report the [Conflict]. A member with an empty cluster id,
+// which has not joined a cluster yet, may only open raft and control connections.
 //
 // If two members have the same placement version but different ring digests, they would place
 // keys differently. They log an error and refuse all connections except raft and control.

@@ -24,7 +24,8 @@ import (
 
 var update = flag.Bool("update", false, "write the golden files")
 
-var helloSample = hello{2, 2, ClassMessages, Identity{ClusterID: "c1", Member: "n-1", Incarnation: 7, Version: 3, RingDigest: 0x0102030405060708}}
+var helloSample = hello{2, 2, ClassMessages, Identity{ClusterID: "c1", Member: "n-1", Incarnation: 7, Version: 3, RingDigest: 0x0102030405060708,
+	Generation: 1, Start: 9, Clock: 1000}}
 
 // samples has one example of everything that is sent over the wire.
 func samples() map[string][]byte {
@@ -108,7 +109,11 @@ func reader(b []byte, limit int) *frameReader {
 
 func drawIdentity(t *rapid.T) Identity {
 	name := rapid.StringN(0, -1, maxIdent)
-	return Identity{name.Draw(t, "cluster"), name.Draw(t, "member"), rapid.Uint64().Draw(t, "incarnation"), rapid.Uint64().Draw(t, "version"), rapid.Uint64().Draw(t, "digest")}
+	id := Identity{ClusterID: name.Draw(t, "cluster"), Member: name.Draw(t, "member")}
+	for _, n := range id.numbers() {
+		*n = rapid.Uint64().Draw(t, "number")
+	}
+	return id
 }
 
 func TestHelloRoundTrip(t *testing.T) {

@@ -30,17 +30,27 @@ func (c Class) String() string {
 
 // Identity is what a member or a client sends about itself when a connection opens.
 type Identity struct {
-	ClusterID   string // "" before the cluster is formed, or if a client does not know it
+	ClusterID   string // "" until the process has joined or formed a cluster
 	Member      string // or the name of a client
 	Incarnation uint64
-	Version     uint64 // version of its placement; of a client: its clock, see Config.Clients
+	Version     uint64 // version of its placement
 	RingDigest  uint64 // digest of that placement's rings
+	// Generation tells Raft logs of one cluster apart. It is 0 unless the member follows a leader.
+	Generation uint64
+	// Start differs for each start of the process. Clock is the time in nanoseconds on a monotonic
+	// clock of that start. With both, a receiver can tell how long later messages were delayed.
+	Start, Clock uint64
+}
+
+// numbers returns the integer fields in their order on the wire.
+func (id *Identity) numbers() []*uint64 {
+	return []*uint64{&id.Incarnation, &id.Version, &id.RingDigest, &id.Generation, &id.Start, &id.Clock}
 }
 
 const (
 	helloMagic   = "CML1"
 	refusedMagic = "CMLX"
-	protocol     = 6
+	protocol     = 7
 	headLen      = 8 // bytes that show which message it is
 	helloFixed   = 10
 	maxHello     = 600
@@ -65,8 +75,8 @@ func (h hello) append(dst []byte) []byte {
 		dst = append(dst, uint8(len(s)))
 		dst = append(dst, s...)
 	}
-	for _, x := range []uint64{h.id.Incarnation, h.id.Version, h.id.RingDigest} {
-		dst = binary.BigEndian.AppendUint64(dst, x)
+	for _, x := range h.id.numbers() {
+		dst = binary.BigEndian.AppendUint64(dst, *x)
 	}
 	binary.BigEndian.PutUint16(dst[start+8:], uint16(len(dst)-start-helloFixed+4))
 	return binary.BigEndian.AppendUint32(dst, crc32.Checksum(dst[start:], castagnoli))
@@ -98,10 +108,11 @@ func parseHello(b []byte) (hello, error) {
 		*s = string(rest[1 : 1+rest[0]])
 		rest = rest[1+rest[0]:]
 	}
-	if len(rest) != 24 {
+	numbers := h.id.numbers()
+	if len(rest) != 8*len(numbers) {
 		return bad("length")
 	}
-	for i, x := range []*uint64{&h.id.Incarnation, &h.id.Version, &h.id.RingDigest} {
+	for i, x := range numbers {
 		*x = binary.BigEndian.Uint64(rest[8*i:])
 	}
 	if h.class < ClassRaft || h.class > ClassClient {

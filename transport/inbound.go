@@ -215,7 +215,8 @@ type guest struct {
 	member string              // or the name of a client
 	chain  []*x509.Certificate // nil without TLS
 
-	skipped int // frames for which Skipped was called
+	clusterID string // in its HELLO
+	skipped   int    // frames for which Skipped was called
 }
 
 // client reports whether a client opened the connection.

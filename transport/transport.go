@@ -33,8 +33,11 @@ func (l Lane) class() Class { return ClassMessages + Class(l) }
 type Peer struct {
 	Member      string
 	Incarnation uint64
+	Start       uint64
 	Addr        string // remote address of the connection
 }
+
+func (h hello) peer(addr string) Peer { return Peer{h.id.Member, h.id.Incarnation, h.id.Start, addr} }
 
 // Handler receives frames and requests, and decides who may connect.
 type Handler interface {
@@ -103,8 +106,7 @@ type Config struct {
 	Diverged func()
 	// Clients returns what answers the requests of a client that has connected. It is called once
 	// for each connection. certificate is ROLE/ID in the client's certificate, or "" if there is
-	// none that names them. The client sent the time on its clock in its Identity.Version, so that
-	// requests which are delayed later can be recognized. nil: clients are refused.
+	// none that names them. nil: clients are refused.
 	Clients func(client Identity, certificate string) Service
 	// AnyClient lets clients connect without a certificate, because Clients decides who they are.
 	// It reports whether the certificate, as for Clients, or the beginning of a request shows that.
@@ -162,6 +164,7 @@ type Transport struct {
 	responses sync.Pool // channels of answered requests
 
 	complaints complaints
+	conflicts  conflicts
 	refused    atomic.Pointer[error] // see Refused
 
 	mu       sync.Mutex
@@ -338,7 +341,7 @@ func (t *Transport) serve(c net.Conn) {
 			}
 		}()
 	}
-	peer := Peer{h.id.Member, h.id.Incarnation, c.RemoteAddr().String()}
+	peer := h.peer(c.RemoteAddr().String())
 	switch h.class {
 	case ClassRaft:
 		keep = t.raft.deliver(&streamConn{Conn: conn, raw: c, t: t, member: peer.Member, late: late})
@@ -428,6 +431,13 @@ func (t *Transport) welcome(c net.Conn) (net.Conn, hello, error) {
 		err = h.meets(self)
 	}
 	if err == nil {
+		err = t.checkCertificate(conn, h)
+	}
+	if err == nil {
+		if err := t.checkCluster(c, "", h); err != nil {
+			conn.Write(hello{protocol, protocol, h.class, t.cfg.Identity()}.append(nil)) // the dialer finds the same conflict
+			return nil, h, err
+		}
 		err = t.examine(conn, self, h)
 	}
 	if err == nil && (h.class != ClassClient || t.cfg.AnyClient == nil) { // otherwise the client has to show first that it may call
@@ -442,34 +452,35 @@ func (t *Transport) welcome(c net.Conn) (net.Conn, hello, error) {
 	return conn, h, err
 }
 
-// examine checks whether a peer's identity fits that of this member.
-func (t *Transport) examine(conn net.Conn, self Identity, h hello) error {
-	peer, class := h.id, h.class
-	dials := t.cfg.Listener == nil
+// checkCertificate checks that the peer's certificate has the name in its HELLO, if TLS is used.
+func (t *Transport) checkCertificate(conn net.Conn, h hello) error {
+	tc, ok := conn.(*tls.Conn)
+	if !ok {
+		return nil
+	}
 	role := RoleMember
-	if class == ClassClient && !dials {
+	if h.class == ClassClient && t.cfg.Listener != nil {
 		role = RoleClient
 	}
-	if tc, ok := conn.(*tls.Conn); ok {
-		shown := tc.ConnectionState().PeerCertificates
-		switch {
-		case len(shown) > 0:
-			if err := t.cfg.TLS.check(shown[0], role, peer.Member); err != nil {
-				return err
-			}
-		case role != RoleClient:
-			return fmt.Errorf("%s has no certificate, and a %s needs one: %w", peer.Member, role, ErrWrongMember)
-		}
+	if shown := tc.ConnectionState().PeerCertificates; len(shown) > 0 {
+		return t.cfg.TLS.check(shown[0], role, h.id.Member)
 	}
+	if role != RoleClient {
+		return fmt.Errorf("%s has no certificate, and a %s needs one: %w", h.id.Member, role, ErrWrongMember)
+	}
+	return nil
+}
+
+// examine checks whether a peer of this member's cluster may open or accept a connection.
+func (t *Transport) examine(conn net.Conn, self Identity, h hello) error {
+	peer, class := h.id, h.class
 	if err := t.know(conn, class, peer.Member); err != nil {
 		return err
 	}
 	early := class == ClassRaft || class == ClassControl
 	switch {
-	case self.ClusterID != "" && peer.ClusterID != "" && self.ClusterID != peer.ClusterID:
-		return fmt.Errorf("peer %s belongs to cluster %s, but member %s to cluster %s: %w", peer.Member, peer.ClusterID, self.Member, self.ClusterID, ErrWrongCluster)
 	case class == ClassClient: // it has no ring, and the log does not list it
-		if !dials && t.cfg.Clients == nil {
+		if t.cfg.Listener != nil && t.cfg.Clients == nil {
 			return fmt.Errorf("member %s serves no clients here: %w", self.Member, ErrUnlisted)
 		}
 		return nil
@@ -505,7 +516,7 @@ func (t *Transport) dial(ctx context.Context, addr string, class Class, member s
 	if raw = quick(raw, &t.wakeup); !t.track(raw) {
 		return nil, nil, hello{}, t.notTracked()
 	}
-	conn, h, err := t.greet(ctx, raw, class, member)
+	conn, h, err := t.greet(ctx, raw, addr, class, member)
 	if err != nil {
 		t.untrack(raw)
 		if Lasting(err) {
@@ -521,7 +532,7 @@ func (t *Transport) dial(ctx context.Context, addr string, class Class, member s
 	return conn, raw, h, nil
 }
 
-func (t *Transport) greet(ctx context.Context, raw net.Conn, class Class, member string) (net.Conn, hello, error) {
+func (t *Transport) greet(ctx context.Context, raw net.Conn, addr string, class Class, member string) (net.Conn, hello, error) {
 	end, _ := ctx.Deadline()
 	raw.SetDeadline(end)
 	conn := raw
@@ -547,6 +558,12 @@ func (t *Transport) greet(ctx context.Context, raw net.Conn, class Class, member
 		return nil, h, fmt.Errorf("asked for %s, the answer is %s: %w", class, h.class, ErrFrame)
 	}
 	if err := h.meets(self); err != nil {
+		return nil, h, err
+	}
+	if err := t.checkCertificate(conn, h); err != nil {
+		return nil, h, err
+	}
+	if err := t.checkCluster(raw, addr, h); err != nil {
 		return nil, h, err
 	}
 	if member != "" && h.id.Member != member {

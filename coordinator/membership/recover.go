@@ -25,6 +25,10 @@ const recoveryGap = 1_000_000
 // Beyond returns the first number of a new log after a number of the old one.
 func Beyond(n uint64) uint64 { return (n/recoveryGap + 1) * recoveryGap }
 
+// Generation returns 1 for a number of the first log, 2 for one of the log that was formed next, and
+// so on.
+func Generation(n uint64) uint64 { return n/recoveryGap + 1 }
+
 // Recover returns the placement with which a new log begins. p is the newest one that is left.
 //
 // The version is above everything that any member has seen. So replicas refuse messages from members

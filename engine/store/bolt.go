@@ -150,7 +150,8 @@ func (b *Bolt) explain(verb string, err error) error {
 		err = ErrClosed
 	case errors.Is(err, ErrDamaged):
 		next = fmt.Sprintf("move the file away (%s) and start the member again: it then begins a new incarnation "+
-			"and fills from the others. Do this on one member at a time. Never restore the file from a backup", b.path)
+			"and fills from the others. Do this on one member at a time. Keep the file until `cluster status` is healthy: "+
+			"it may have the only copy of some keys. Never restore the file from a backup", b.path)
 	case errors.Is(err, ErrForeign):
 		next = "name another data directory, or move the file away"
 	case errors.Is(err, ErrIdentity):
@@ -199,6 +200,12 @@ func (b *Bolt) open() (start Start, err error) {
 
 // begun notes a start.
 func (b *Bolt) begun(w *writer, start Start) error {
+	return errors.Join(b.noteEnd(w), w.putMeta([]entry{{kFormat, []byte{format}},
+		{kStarts, AppendStarts(nil, start.Starts)}, {kBoot, binary.BigEndian.AppendUint64(nil, start.Boot)}}))
+}
+
+// noteEnd records where the journal ends now. If a later start finds fewer records, it is damaged.
+func (b *Bolt) noteEnd(w *writer) error {
 	from := position{next: 1}
 	if v := w.buckets[0].Get(kJournal); v != nil {
 		var err error
@@ -207,8 +214,7 @@ func (b *Bolt) begun(w *writer, start Start) error {
 		}
 	}
 	from.reached = b.journal.next
-	return errors.Join(w.putPosition(from), w.putMeta([]entry{{kFormat, []byte{format}},
-		{kStarts, AppendStarts(nil, start.Starts)}, {kBoot, binary.BigEndian.AppendUint64(nil, start.Boot)}}))
+	return w.putPosition(from)
 }
 
 // contain turns a panic over a damaged page into an error, for damage that inspect does not find.
@@ -321,6 +327,9 @@ func (b *Bolt) Close() error {
 	b.running.Wait()
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	if b.journal != nil && errors.Is(b.failure, ErrClosed) && same(b.path, b.file, b.size.Load()) == nil {
+		b.commit(b.noteEnd) // if this fails, the next start is as after a crash
+	}
 	return b.closeFiles()
 }
 
@@ -454,6 +463,11 @@ func (b *Bolt) update(f func(*writer) error) error {
 	if err := b.there(); err != nil {
 		return err
 	}
+	return b.commit(f)
+}
+
+// commit is update without the check that the store is still usable.
+func (b *Bolt) commit(f func(*writer) error) error {
 	err := b.db.Update(func(tx *bbolt.Tx) error {
 		w := writer{buckets: [...]*bbolt.Bucket{tx.Bucket(bMeta), tx.Bucket(bCopies), tx.Bucket(bPages)}}
 		w.tally, _ = parseTally(w.buckets[0].Get(kTally))

@@ -215,7 +215,7 @@ func TestTornCommit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.Close()
+	crash(b)
 	after := read(t, path)
 	size := os.Getpagesize()
 	r := rand.New(rand.NewPCG(3, 1))

@@ -21,7 +21,7 @@
 // The bbolt file has these buckets:
 //
 //	meta    format (1 byte), member, cluster name, cluster, incarnation (8), boot (8), starts (8 each), view (JSON), tally (8, 8),
-//	        journal (first record that this file lacks (8), which file begins with it (1), next record at the last start (8))
+//	        journal (first record that this file lacks (8), which file begins with it (1), next record at the last start or Close (8))
 //	copies  key -> promised epoch, stamp
 //	pages   key and page name -> stamp, CRC-32C over name and data (4), data
 //

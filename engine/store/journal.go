@@ -32,7 +32,8 @@ import (
 //     is damaged.
 //
 // Checksums depend on the incarnation, the file and the position, so a sector counts only where it
-// was written. Sectors of an earlier use of the file have lower numbers.
+// was written. Sectors of an earlier use of the file have lower numbers. Unused sectors have the
+// number 0 and a checksum too, so a block that the disk has replaced with zeros is damage.
 type journal struct {
 	files [2]*journalFile
 	at    int    // the file that takes the next record
@@ -43,7 +44,7 @@ type journal struct {
 
 const (
 	journalMagic  = "journal\n"
-	journalFormat = 1
+	journalFormat = 2
 
 	sectorSize = 512
 	sectorHead = 12
@@ -90,7 +91,7 @@ func createJournal(path string, incarnation uint64) error {
 			}
 			head := append([]byte(journalMagic), journalFormat, byte(which))
 			head = binary.BigEndian.AppendUint64(head, incarnation)
-			j := journalFile{disk: synced{f}, head: head, sectors: 1}
+			j := journalFile{disk: synced{f}, head: head, salt: crc32.Checksum(head, castagnoli), sectors: 1}
 			return errors.Join(j.grow(stepSectors), f.Close())
 		})
 		if err != nil {
@@ -167,7 +168,7 @@ func (f *journalFile) grow(sectors int64) error {
 	}
 	step := make([]byte, zeroSectors*sectorSize)
 	for at := f.sectors; at < sectors; at = (at/zeroSectors + 1) * zeroSectors {
-		if _, err := f.WriteAt(step[at%zeroSectors*sectorSize:], at*sectorSize); err != nil {
+		if err := f.writeUnused(step[at%zeroSectors*sectorSize:], at); err != nil {
 			return err
 		}
 	}
@@ -180,6 +181,15 @@ func (f *journalFile) grow(sectors int64) error {
 	}
 	f.sectors = sectors
 	return f.Sync()
+}
+
+// writeUnused marks the sectors from pos on as unused. Except for their checksums, b has only zeros.
+func (f *journalFile) writeUnused(b []byte, pos int64) error {
+	for i := 0; i < len(b); i += sectorSize {
+		binary.BigEndian.PutUint32(b[i:], f.sum(b[i:i+sectorSize], pos+int64(i/sectorSize)))
+	}
+	_, err := f.WriteAt(b, pos*sectorSize)
+	return err
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -343,9 +353,6 @@ func (f *journalFile) whole(data []byte, c *contents) (int64, error) {
 // number returns the number of the record that a sector belongs to, or 0 if it was never written.
 func (f *journalFile) number(data []byte, pos int64) (uint64, error) {
 	s := data[pos*sectorSize:][:sectorSize]
-	if string(s) == string(zeros[:]) {
-		return 0, nil
-	}
 	if f.sum(s, pos) != binary.BigEndian.Uint32(s) {
 		return 0, fmt.Errorf("sector %d does not match its checksum: %w", pos, ErrDamaged)
 	}
@@ -428,7 +435,7 @@ func (f *journalFile) older(next uint64) error {
 // durable, because the process that has written them may have ended before it could.
 func (j *journal) cut(torn []int64) error {
 	for _, pos := range torn {
-		if _, err := j.files[j.at].WriteAt(zeros[:], pos*sectorSize); err != nil {
+		if err := j.files[j.at].writeUnused(make([]byte, sectorSize), pos); err != nil {
 			return err
 		}
 	}

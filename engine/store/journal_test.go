@@ -3,8 +3,10 @@ package store
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"maps"
 	"math/rand/v2"
 	"os"
@@ -38,8 +40,27 @@ func seqs(saved *core.Saved) map[string]uint64 {
 	return out
 }
 
-// journaled returns a closed store whose file has n records, of up to four sectors each.
-func journaled(t *testing.T, n uint64) (path string) {
+// crash ends the use of a store without the record that Close writes.
+func crash(b *Bolt) {
+	b.fail(errors.New("crash"))
+	b.Close()
+}
+
+// unwrite returns sectors of a journal's file, whose content is raw, to their state before any write.
+func unwrite(raw []byte, first, count int) {
+	head := raw[:len(journalMagic)+2+8]
+	f := journalFile{salt: crc32.Checksum(head, castagnoli)}
+	for pos := first; pos < first+count; pos++ {
+		sector := raw[pos*sectorSize:][:sectorSize]
+		clear(sector)
+		binary.BigEndian.PutUint32(sector, f.sum(sector, int64(pos)))
+	}
+}
+
+// journaled returns a crashed store whose file has n records, of up to four sectors each.
+func journaled(t *testing.T, n uint64) (path string) { return journaledUntil(t, n, crash) }
+
+func journaledUntil(t *testing.T, n uint64, end func(*Bolt)) (path string) {
 	t.Helper()
 	path = filepath.Join(t.TempDir(), "copies.db")
 	b, _ := open(t, path)
@@ -48,8 +69,33 @@ func journaled(t *testing.T, n uint64) (path string) {
 			t.Fatal(err)
 		}
 	}
-	b.Close()
+	end(b)
 	return path
+}
+
+// Synced records must not disappear unnoticed. Zeros are damage after any end. After Close, so are
+// sectors that have returned to their earlier content.
+func TestLostEndOfJournalIsDamage(t *testing.T) {
+	closed := func(b *Bolt) { b.Close() }
+	zero := func(raw []byte, first, count int) { clear(raw[first*sectorSize:][:count*sectorSize]) }
+	for _, c := range []struct {
+		name string
+		end  func(*Bolt)
+		lose func(raw []byte, first, count int)
+	}{{"zeros after a crash", crash, zero}, {"zeros after Close", closed, zero}, {"old sectors after Close", closed, unwrite}} {
+		path := journaledUntil(t, 8, c.end)
+		file := journalPath(path, 0)
+		whole := read(t, file)
+		end := bytes.LastIndex(whole, bytes.Repeat([]byte{8}, 100))/sectorSize + 1
+		for first := 1; first < end; first++ {
+			raw := slices.Clone(whole)
+			c.lose(raw, first, end-first)
+			write(t, file, raw)
+			if _, _, err := OpenBolt(path, owner); !errors.Is(err, ErrDamaged) {
+				t.Fatalf("%s from sector %d on: got %v, want ErrDamaged", c.name, first, err)
+			}
+		}
+	}
 }
 
 // A last record of which any sectors are missing is cut off. It can only come from a crash before
@@ -63,7 +109,7 @@ func TestTornRecord(t *testing.T) {
 		torn := slices.Clone(raw)
 		for i := range 4 {
 			if missing>>i&1 != 0 {
-				clear(torn[(end-4+i)*sectorSize:][:sectorSize])
+				unwrite(torn, end-4+i, 1)
 			}
 		}
 		write(t, path, db)
@@ -87,14 +133,14 @@ func TestTornTwice(t *testing.T) {
 	file := journalPath(path, 0)
 	torn := read(t, file)
 	first := bytes.LastIndex(torn, bytes.Repeat([]byte{8}, 100))/sectorSize - 3
-	clear(torn[first*sectorSize:][:sectorSize])
+	unwrite(torn, first, 1)
 	write(t, file, torn)
 	b, _ := open(t, path)
 	before := read(t, file)
 	if err := b.Apply(t.Context(), []core.Put{put("k", 8, 1500)}, nil); err != nil {
 		t.Fatal(err)
 	}
-	b.Close()
+	crash(b)
 	copy(before[first*sectorSize:][:sectorSize], read(t, file)[first*sectorSize:])
 	write(t, file, before)
 	if _, start := open(t, path); seqs(start.Saved)["k"] != 7 {
@@ -220,7 +266,7 @@ func TestCheckpointKeepsReached(t *testing.T) {
 	}
 	second := journalPath(path, 1)
 	raw := read(t, second)
-	clear(raw[sectorSize:])
+	unwrite(raw, 1, len(raw)/sectorSize-1)
 	write(t, second, raw)
 	if _, _, err := OpenBolt(path, owner); !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "ends with record 4, but 7 were written") {
 		t.Errorf("without the records after the checkpoint: %v", err)

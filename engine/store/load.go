@@ -63,6 +63,7 @@ func (b *Bolt) loadMeta(m *bbolt.Bucket, start *Start) error {
 		return fmt.Errorf("incarnation %x, boot %x: %w", inc, boot, ErrDamaged)
 	}
 	start.Incarnation, start.Boot = binary.BigEndian.Uint64(inc), binary.BigEndian.Uint64(boot)
+	start.ClusterID = string(m.Get(kCluster))
 	var err error
 	start.Starts, err = ParseStarts(m.Get(kStarts))
 	return err

@@ -56,6 +56,8 @@ func (o Owner) String() string {
 
 // Start is the content of a store when it is opened.
 type Start struct {
+	// ClusterID is the cluster that was passed to Bind, or "".
+	ClusterID string
 	// Incarnation stays the same until the store is wiped.
 	Incarnation uint64
 	// Boot is one higher at each open, durably, so that no epoch is ever used twice.

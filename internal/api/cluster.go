@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 
 	"chainmail"
 	"chainmail/coordinator"
@@ -37,6 +38,16 @@ type Status struct {
 	Newest  int                `json:"newest_cluster_version"`
 	Running *membership.Change `json:"running,omitempty"`
 	Waiting []string           `json:"waiting,omitempty"`
+	// Conflicts are the members of other clusters that the asked member has met in the last minute.
+	Conflicts []chainmail.Conflict `json:"conflicts,omitempty"`
+}
+
+// Split returns the conflict with a second Raft log of the same cluster, or nil.
+func (s Status) Split() error {
+	if i := slices.IndexFunc(s.Conflicts, chainmail.Conflict.IsSplit); i >= 0 {
+		return s.Conflicts[i]
+	}
+	return nil
 }
 
 func (s *Server) status(w http.ResponseWriter, r *http.Request) error {
@@ -52,7 +63,7 @@ func (s *Server) statusNow(ctx context.Context) Status {
 	p := s.node.Coordinator().Placement()
 	out := Status{Member: s.node.ID(), Program: s.opt.Version, ClusterID: p.ClusterID, Version: p.Version, Stage: p.Stage.String(),
 		Leader: s.node.Coordinator().Status().LeaderID, Checks: s.node.Ready(ctx), Ready: true, Members: len(p.Members),
-		Replicas: p.Replicas[""], Lacking: p.Lacking(), Limits: p.Limits, Ring: []string{}}
+		Replicas: p.Replicas[""], Lacking: p.Lacking(), Limits: p.Limits, Ring: []string{}, Conflicts: s.node.Conflicts()}
 	u := p.Upgrade()
 	out.Cluster, out.Newest = u.Version, u.Newest
 	if p.Running != nil {

@@ -31,6 +31,8 @@ func healthOf(o Overview) Health {
 		return Health{levelBad, s.Member + " is not let into its cluster: " + s.NotJoined, "cluster members, on another member"}
 	case s.ClusterID == "":
 		return Health{levelBad, s.Member + " knows no cluster", "cluster join ADDR, or for a new cluster: cluster bootstrap --voter ID=HOST:PORT ..."}
+	case s.Split() != nil:
+		return Health{levelBad, s.Split().Error(), "cluster status, on the members of both logs"}
 	case s.Leader == "":
 		return Health{levelBad, "No leader: keys are served, but members cannot change", "start more of the members that vote; cluster members lists them"}
 	case len(s.Down) > 0:
@@ -38,6 +40,8 @@ func healthOf(o Overview) Health {
 	case len(s.Keepers) > 0:
 		return Health{levelBad, list(s.Keepers) + " down, with the only copies of some keys",
 			"start it again, or if its disk is lost: cluster operator declare-lost " + strings.Join(s.Keepers, " ")}
+	case len(s.Conflicts) > 0:
+		return Health{levelWarning, "Another cluster answers: " + s.Conflicts[0].Error(), "check retry_join and DNS"}
 	case len(o.Late) > 0:
 		return Health{levelWarning, plural.Of(len(o.Late), "key keeps its callers waiting", "keys keep their callers waiting"), "cluster actors show TYPE KEY"}
 	case len(o.Minutes) > 0 && o.Minutes[0].Failed > 0:

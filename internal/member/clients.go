@@ -30,7 +30,7 @@ type clients struct {
 
 // welcome returns what answers the requests of a client that has just connected.
 func (c *clients) welcome(client transport.Identity, certificate string) transport.Service {
-	began, clock := time.Now(), newDistance(client.Incarnation, core.Time(client.Version), 0)
+	began, clock := time.Now(), newDistance(client.Start, core.Time(client.Clock), 0)
 	delay := func(sent core.Time) time.Duration { return clock.late(sent, core.Time(time.Since(began))) }
 	// may is nil if clients need no permission.
 	enter := func(payload []byte) (rest []byte, may func(typ, method string) bool, err error) {

@@ -19,6 +19,7 @@ import (
 // Config describes one start of a member.
 type Config struct {
 	ID, Address string
+	ClusterID   string // the cluster that the member's data belongs to; "": it has none
 	Incarnation uint64
 	Starts      []uint64                           // random numbers of the incarnation's starts; the present start is last
 	DataDir     string                             // "": nothing is kept on disk

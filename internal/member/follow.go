@@ -87,21 +87,24 @@ func (f *follower) place(last, p *membership.Placement) {
 	if moved {
 		f.Transport.Readdress()
 	}
-	id := transport.Identity{ClusterID: p.ClusterID, Member: f.ID, Incarnation: f.Incarnation, Version: p.Version, RingDigest: f.Digest(p)}
+	id := transport.Identity{Version: p.Version, RingDigest: f.Digest(p)}
 	f.identity.Store(&id)
 	f.Engine.SetPlacement(bridge.Placement(p), f.Coordinator.IsLeader())
 	f.reach.watch(p)
 	f.learned(p.Revision) // last, because others rely on a member that tells this revision to watch all members in it
 }
 
-// bind ties the store to the cluster of a placement. If the store belongs to another cluster, bind
-// stops the member before it answers any call. That can happen when a database was restored
-// elsewhere.
+// bind ties the member and its store to the cluster of a placement. If that fails, it stops the
+// member before it answers any call.
 func (f *follower) bind(cluster string) bool {
-	if f.Bind == nil || cluster == "" || f.bound == cluster {
+	if cluster == "" || f.bound == cluster {
 		return true
 	}
-	if err := f.Bind(f.ctx, cluster); err != nil {
+	err := f.Coordinator.Bind(cluster)
+	if err == nil && f.Bind != nil {
+		err = f.Bind(f.ctx, cluster)
+	}
+	if err != nil {
 		if f.ctx.Err() == nil {
 			f.Engine.Fail(fmt.Errorf("%w: %w", engine.ErrStore, err))
 		}

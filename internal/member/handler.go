@@ -59,7 +59,7 @@ func (h *handler) OnFrame(from transport.Peer, _ transport.Lane, _ uint8, payloa
 	}
 	var late time.Duration
 	if head.Sent != 0 { // the messages come from an engine
-		late = h.late.of(from.Member, head.FromInc, head.Sent, now)
+		late = h.late.of(from.Member, from.Start, head.Sent, now)
 	}
 	rest := h.forEngine(from, now, late, x)
 	if len(rest) > 0 {
@@ -182,6 +182,10 @@ func (h *handler) diverged() {
 //   - While this member itself joins, it accepts no messages for its engine, because it cannot know
 //     yet which members were removed.
 func (h *handler) Admit(peer transport.Identity, class transport.Class) error {
+	early := class == transport.ClassControl || class == transport.ClassRaft
+	if !early && (!h.isOpen() || h.latest().ClusterID == "") {
+		return fmt.Errorf("member %s has no placement yet: %w", h.ID, transport.ErrNoCluster)
+	}
 	if !h.isOpen() {
 		return nil
 	}
@@ -193,11 +197,14 @@ func (h *handler) Admit(peer transport.Identity, class transport.Class) error {
 	}
 	latest := h.latest() // read once, because the list counts only if this member is in it
 	// The coordinator checks Raft connections itself.
-	if class != transport.ClassControl && class != transport.ClassRaft && !h.listsAt(latest, peer.Member) {
+	if !early && !h.listsAt(latest, peer.Member) {
 		return fmt.Errorf("member %s, version %d: %w", peer.Member, p.Version, transport.ErrUnlisted)
 	}
 	if class >= transport.ClassMessages && class <= transport.ClassBulk && !h.joined(latest) {
 		return fmt.Errorf("member %s takes no messages yet, version %d: %w", h.ID, p.Version, transport.ErrUnlisted)
+	}
+	if class == transport.ClassMessages { // so that even the first message has something to be compared with
+		h.late.of(peer.Member, peer.Start, core.Time(peer.Clock), h.Engine.Now())
 	}
 	return nil
 }

@@ -16,7 +16,8 @@ import (
 // other members may send a newer placement first.
 type known struct {
 	*env
-	identity atomic.Pointer[transport.Identity]
+	cluster  atomic.Pointer[string]               // the ID of the cluster that this member is bound to
+	identity atomic.Pointer[transport.Identity]   // the fields that depend on the placement
 	places   atomic.Pointer[map[string]string]    // member -> address
 	newest   atomic.Pointer[membership.Placement] // the last placement that follow has applied
 	shown    atomic.Pointer[core.Placement]       // the newest placement that another member sent and that was proven
@@ -26,13 +27,27 @@ type known struct {
 
 func newKnown(e *env) *known {
 	k := &known{env: e}
-	k.identity.Store(&transport.Identity{Member: e.ID, Incarnation: e.Incarnation})
+	k.cluster.Store(&e.ClusterID)
+	k.identity.Store(&transport.Identity{})
 	k.places.Store(&map[string]string{})
 	return k
 }
 
 // Identity returns what this member shows to others when they connect.
-func (k *known) Identity() transport.Identity { return *k.identity.Load() }
+func (k *known) Identity() transport.Identity {
+	id := *k.identity.Load()
+	id.ClusterID, id.Member, id.Incarnation, id.Start = *k.cluster.Load(), k.ID, k.Incarnation, k.StartNumber()
+	if k.isOpen() {
+		id.Generation, id.Clock = k.Coordinator.Generation(), uint64(k.Engine.Now())
+	}
+	return id
+}
+
+// SetClusterID makes the transport refuse other clusters. See coordinator.Config.Bound.
+func (k *known) SetClusterID(id string) {
+	k.cluster.Store(&id)
+	k.Transport.DropOtherClusters()
+}
 
 // resolve returns the address of a member.
 func (k *known) resolve(member string) (addr string, ok bool) {

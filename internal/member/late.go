@@ -23,7 +23,7 @@ type lateness struct {
 
 // distance is what this member knows about the difference between a sender's clock and its own.
 type distance struct {
-	inc   uint64       // the sender's incarnation
+	start uint64       // of the sender's process; each start has a clock of its own
 	least [2]core.Time // smallest difference after since, and in the period before
 	since core.Time    // when the present period began
 	at    core.Time    // when the last message arrived
@@ -34,7 +34,7 @@ const (
 	// passes. The smallest distance grows by that much.
 	clockDrift = 10000
 	// distanceEvery is how often a new search for the smallest distance begins. An old value may be
-	// wrong, because clocks are set, and stand still while a machine sleeps.
+	// wrong, because clocks stand still while a machine sleeps.
 	distanceEvery = core.Time(10 * time.Second)
 	// lateNoticed is the smallest delay that shortens a deadline. Smaller delays are normal on busy
 	// machines. The age of a request follows a rule of its own: see core.Ask.Delayed.
@@ -52,23 +52,23 @@ func (l *lateness) forget(member string) {
 
 // of returns how late a message is. sent is the time at the sender when the message was sent, and
 // now is the time at this member.
-func (l *lateness) of(member string, inc uint64, sent, now core.Time) time.Duration {
+func (l *lateness) of(member string, start uint64, sent, now core.Time) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p := l.peers[member]
-	if p == nil || p.inc != inc {
+	if p == nil || p.start != start {
 		if l.peers == nil {
 			l.peers = map[string]*distance{}
 		}
-		l.peers[member] = newDistance(inc, sent, now)
+		l.peers[member] = newDistance(start, sent, now)
 		return 0
 	}
 	return p.late(sent, now)
 }
 
 // newDistance begins with the first message of a sender.
-func newDistance(inc uint64, sent, now core.Time) *distance {
-	return &distance{inc, [2]core.Time{now - sent, unknownDistance}, now, now}
+func newDistance(start uint64, sent, now core.Time) *distance {
+	return &distance{start, [2]core.Time{now - sent, unknownDistance}, now, now}
 }
 
 // late returns how late a further message is.

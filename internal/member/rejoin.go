@@ -33,7 +33,7 @@ const (
 // member has left. saved is the content of its store, and join has addresses at which other members
 // may be found. Call it before Start.
 func (e *env) WasRemoved(ctx context.Context, join []string, saved *core.Saved) bool {
-	if saved == nil || saved.Placement == nil {
+	if e.ClusterID == "" || saved == nil || saved.Placement == nil { // without the ID, any cluster could answer
 		return false
 	}
 	addrs := slices.Clone(join)

@@ -40,6 +40,9 @@ func decoded(err error) error {
 			return fmt.Errorf("%s%w", what, known)
 		}
 	}
+	if errors.Is(err, transport.ErrWrongCluster) {
+		return fmt.Errorf("%w: %w", coordinator.ErrWrongCluster, err)
+	}
 	if errors.Is(err, transport.ErrRemoved) {
 		return fmt.Errorf("%w: %w", coordinator.ErrRemoved, err)
 	}

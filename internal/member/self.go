@@ -20,7 +20,7 @@ var (
 	ErrNoCluster  = errors.New("member is part of no cluster")
 	ErrPinned     = errors.New("member holds pinned keys")
 	ErrRemoved    = errors.New("member was removed from the cluster")
-	ErrSuperseded = errors.New("another process has this member's store or a copy of it, or an older state of it was put back: stop that one; start one of them with an empty store (its data directory moved away, or its schema dropped)")
+	ErrSuperseded = errors.New("another process has this member's store or a copy of it, or an older state of it was put back: stop that one, and run the member with its newest store; if that is lost, rename the old data directory or schema, keep it, and start the member again")
 	ErrTypes      = errors.New("the actor types differ from the cluster's")
 )
 

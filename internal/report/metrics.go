@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"chainmail/coordinator/membership"
+	"chainmail/engine/store"
 	"chainmail/internal/calls"
 )
 
@@ -196,7 +197,11 @@ func (r *Reporter) store(put func(*metric, float64, ...string)) {
 	writes, took := r.Engine.Writes()
 	put(metricWrites, float64(writes))
 	put(metricWriteTime, took.Seconds())
-	if db, ok := r.Store.(interface{ Retries() uint64 }); ok {
+	s := r.Store
+	if w, ok := s.(interface{ Unwrap() store.Store }); ok {
+		s = w.Unwrap()
+	}
+	if db, ok := s.(interface{ Retries() uint64 }); ok {
 		put(metricRetries, float64(db.Retries()))
 	}
 }

@@ -174,7 +174,7 @@ func (s *Store) explain(what string, err error) error {
 	case errors.Is(err, store.ErrAway):
 		next = "bring the database back and start the member again: nothing that was acknowledged is lost"
 	case errors.Is(err, store.ErrIdentity):
-		next = "give every member of every cluster a node_id of its own in this database, or drop the schema if what is in it is not needed"
+		next = "give every member of every cluster a node_id of its own in this database"
 	case errors.Is(err, store.ErrForeign):
 		next = "name another database"
 	case errors.Is(err, store.ErrFormat):
@@ -183,7 +183,8 @@ func (s *Store) explain(what string, err error) error {
 		err = fmt.Errorf("%w: %w", store.ErrDamaged, err)
 		fallthrough
 	case errors.Is(err, store.ErrDamaged):
-		next = "drop the schema and start the member again: it then begins a new incarnation and fills from the others; do so on one member at a time. " +
+		next = "rename the schema and start the member again: it then begins a new incarnation and fills from the others; do so on one member at a time. " +
+			"Keep the old schema until `cluster status` is healthy: it may have the only copy of some keys. " +
 			"A backup may be put back if the member has not run since it was made"
 	case errors.As(err, &pg) && pg.Code == "42501":
 		next = "let the role create a schema in the database, or own the schema"

@@ -68,7 +68,7 @@ ALTER TABLE @pages RENAME TO old_pages;
 DROP TABLE @identity`),
 		identify: in(`INSERT INTO @identity (format, cluster_name, member, incarnation, boot, starts, applied, entries) VALUES ($1, $2, $3, $4, 0, '', 0, 0)`),
 		format:   in(`SELECT format FROM @identity`),
-		identity: in(`SELECT cluster_name, member, incarnation, boot, starts, applied, entries, view FROM @identity`),
+		identity: in(`SELECT cluster_name, member, COALESCE(cluster, ''), incarnation, boot, starts, applied, entries, view FROM @identity`),
 		boot:     in(`UPDATE @identity SET boot = $1, starts = $2`),
 		copies:   in(`SELECT type, name, promised, stamp FROM @copies ORDER BY type, name`),
 		pages:    in(`SELECT type, name, page, stamp, sum, data FROM @pages ORDER BY type, name, page`),

@@ -1,0 +1,171 @@
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"chainmail/coordinator/membership"
+	"chainmail/internal/boltfile"
+)
+
+// A member acts only on what its own cluster says. Names, member IDs and addresses do not identify
+// a cluster, because two clusters may share all of them. Only the random cluster ID does.
+//
+// A member is bound to a cluster ID when it joins or forms a cluster, and stays bound across
+// restarts. From then on, the transport's handshake refuses members of other clusters. Before that,
+// the member has no data, and deals only with the cluster that findCluster has chosen.
+
+// clusterIDFile is the file in Config.DataDir that holds the cluster ID.
+const clusterIDFile = "cluster-id"
+
+// SavedClusterID returns the ID of the cluster that a data directory of a Coordinator is bound to,
+// or "" if it is not bound.
+func SavedClusterID(dataDir string) (string, error) {
+	if dataDir == "" {
+		return "", nil
+	}
+	b, err := os.ReadFile(filepath.Join(dataDir, clusterIDFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return "", nil
+	}
+	return strings.TrimSpace(string(b)), err
+}
+
+// identity holds the cluster that this member deals with.
+type identity struct {
+	mu     sync.Mutex
+	bound  string // never changes once it is set
+	chosen string // the cluster that an unbound member tries to join
+}
+
+// ClusterID returns the ID of the cluster that this member is bound to, or "".
+func (c *local) ClusterID() string {
+	c.identity.mu.Lock()
+	defer c.identity.mu.Unlock()
+	return c.identity.bound
+}
+
+// Bind durably binds this member to a cluster. It returns ErrWrongCluster if the member is bound to
+// another one. An empty ID has no effect.
+func (c *local) Bind(id string) error {
+	c.bindMu.Lock()
+	defer c.bindMu.Unlock()
+	switch bound := c.ClusterID(); {
+	case id == "" || id == bound:
+		return nil
+	case bound != "":
+		return fmt.Errorf("member %s belongs to cluster %s, not to %s: %w", c.cfg.Self.ID, bound, id, ErrWrongCluster)
+	}
+	if err := c.saveClusterID(id); err != nil {
+		return err
+	}
+	c.identity.mu.Lock()
+	c.identity.bound = id
+	c.identity.mu.Unlock()
+	if c.cfg.Bound != nil {
+		c.cfg.Bound(id)
+	}
+	return nil
+}
+
+// loadClusterID binds this member to the cluster of its data directory or of Config.ClusterID.
+func (c *local) loadClusterID() (err error) {
+	if c.identity.bound, err = SavedClusterID(c.cfg.DataDir); err != nil {
+		return err
+	}
+	return c.Bind(c.cfg.ClusterID)
+}
+
+func (c *local) saveClusterID(id string) error {
+	if c.cfg.DataDir == "" {
+		return nil
+	}
+	err := boltfile.Create(filepath.Join(c.cfg.DataDir, clusterIDFile), func(path string) error {
+		f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+		if err != nil {
+			return err
+		}
+		_, err = fmt.Fprintln(f, id)
+		return errors.Join(err, f.Sync(), f.Close())
+	})
+	if err != nil {
+		return c.unwritable(err)
+	}
+	return nil
+}
+
+// choose sets the cluster that an unbound member tries to join.
+func (c *local) choose(id string) {
+	c.identity.mu.Lock()
+	defer c.identity.mu.Unlock()
+	c.identity.chosen = id
+}
+
+// isOwn reports whether a status is that of a member of this member's cluster. A founder that does
+// not know the cluster ID yet can only compare names.
+func (c *local) isOwn(s Status) bool {
+	c.identity.mu.Lock()
+	bound, chosen := c.identity.bound, c.identity.chosen
+	c.identity.mu.Unlock()
+	switch {
+	case s.ClusterName != c.cfg.ClusterName:
+		return false
+	case bound != "":
+		return s.ClusterID == bound
+	}
+	return s.ClusterID == chosen || c.gate.isOpen()
+}
+
+// onlyCluster returns the ID of the cluster that members belong to, or "" if none of them is bound.
+// members has their statuses by address. If there are several clusters, the error names them all.
+func onlyCluster(members map[string]Status) (string, error) {
+	var ids, where []string
+	for _, addr := range sorted(members) {
+		if s := members[addr]; s.ClusterID != "" {
+			ids = append(ids, s.ClusterID)
+			where = append(where, fmt.Sprintf("member %s at %s belongs to cluster %s", s.Member, addr, s.ClusterID))
+		}
+	}
+	switch ids = slices.Compact(ids); len(ids) {
+	case 0:
+		return "", nil
+	case 1:
+		return ids[0], nil
+	}
+	return "", fmt.Errorf("several clusters answer: %s; correct retry_join, or choose one with `cluster join ADDR`: %w",
+		strings.Join(where, ", "), ErrWrongCluster)
+}
+
+// Generation returns 1 plus the number of times that the Raft log was formed again, according to the
+// leader that this member follows. It returns 0 if the member knows no leader.
+func (c *local) Generation() uint64 {
+	if !c.Led() {
+		return 0
+	}
+	return membership.Generation(c.raft.CurrentTerm())
+}
+
+// probeInterval is the time between two probes of the addresses in Config.RetryJoin.
+const probeInterval = 20 * time.Second
+
+// probeSeeds regularly connects to the addresses in Config.RetryJoin at which no member of the
+// cluster is. If another cluster answers there, the transport reports it.
+func (c *local) probeSeeds() {
+	for c.sleep(c.ctx, probeInterval) == nil {
+		ctx, done := context.WithTimeout(c.ctx, joinLimit)
+		seeds, _ := c.seeds(ctx) // a name that cannot be looked up hides no cluster from a new member either
+		members := c.Placement().Members
+		c.statusOf(ctx, slices.DeleteFunc(slices.Clone(seeds.addrs), func(addr string) bool {
+			return slices.ContainsFunc(members, func(m membership.Member) bool { return m.Address == addr })
+		}))
+		done()
+	}
+}

@@ -1,0 +1,131 @@
+package transport
+
+import (
+	"fmt"
+	"net"
+	"slices"
+	"sync"
+	"time"
+)
+
+// Conflict is the error of a handshake with a peer that belongs to another cluster, or that follows
+// the leader of another Raft log of this cluster. It matches ErrWrongCluster.
+type Conflict struct {
+	Member    string `json:"member"`
+	Address   string `json:"address"`    // only the host, if the peer has opened the connection
+	ClusterID string `json:"cluster_id"` // of the peer
+	Own       string `json:"own_cluster_id"`
+}
+
+// IsSplit reports whether the peer belongs to the same cluster, but follows another Raft log.
+func (c Conflict) IsSplit() bool { return c.ClusterID == c.Own }
+
+// Error names the peer, its address and its cluster.
+func (c Conflict) Error() string {
+	if c.IsSplit() {
+		return fmt.Sprintf("there are two logs: member %s at %s follows another Raft log of cluster %s, because members "+
+			"that `cluster operator recover` left out have elected a leader; stop those members, and keep their data",
+			c.Member, c.Address, c.Own)
+	}
+	return fmt.Sprintf("member %s at %s belongs to cluster %s, not to %s", c.Member, c.Address, c.ClusterID, c.Own)
+}
+
+// Is makes every Conflict match ErrWrongCluster.
+func (c Conflict) Is(target error) bool { return target == ErrWrongCluster }
+
+// conflictsWith reports whether two processes must not exchange anything.
+func (id Identity) conflictsWith(peer Identity) bool {
+	if id.ClusterID == "" || peer.ClusterID == "" {
+		return false
+	}
+	return id.ClusterID != peer.ClusterID || id.Generation != 0 && peer.Generation != 0 && id.Generation != peer.Generation
+}
+
+const (
+	// conflictTTL is how long a conflict is reported after it was seen last. Members look for other
+	// clusters several times within it.
+	conflictTTL = time.Minute
+	// maxConflicts bounds the memory that peers with invented cluster IDs can take.
+	maxConflicts = 16
+)
+
+// conflicts holds the recent conflicts, the oldest first.
+type conflicts struct {
+	mu   sync.Mutex
+	seen []seenConflict
+}
+
+type seenConflict struct {
+	Conflict
+	at time.Time
+}
+
+// add records a conflict. It replaces an earlier one with the same member at the same address.
+func (cs *conflicts) add(c Conflict) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	cs.seen = slices.DeleteFunc(cs.seen, func(s seenConflict) bool { return s.Address == c.Address && s.Member == c.Member })
+	cs.seen = append(cs.seen, seenConflict{c, time.Now()})
+	cs.seen = slices.Delete(cs.seen, 0, max(len(cs.seen)-maxConflicts, 0))
+}
+
+// resolve forgets the conflicts at an address.
+func (cs *conflicts) resolve(addr string) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	cs.seen = slices.DeleteFunc(cs.seen, func(s seenConflict) bool { return s.Address == addr })
+}
+
+// Conflicts returns the members of other clusters that were met in the last minute.
+func (t *Transport) Conflicts() []Conflict {
+	t.conflicts.mu.Lock()
+	defer t.conflicts.mu.Unlock()
+	var recent []Conflict
+	for _, s := range t.conflicts.seen {
+		if time.Since(s.at) < conflictTTL {
+			recent = append(recent, s.Conflict)
+		}
+	}
+	return recent
+}
+
+// checkCluster returns a Conflict if the peer of a connection belongs to another cluster. addr is
+// the address that was dialed, or "" for a connection that the peer has opened.
+func (t *Transport) checkCluster(raw net.Conn, addr string, h hello) error {
+	// Record the peer's cluster first. Then either the check below sees this member's new cluster ID,
+	// or DropOtherClusters sees the connection.
+	t.mu.Lock()
+	if g, ok := t.conns[raw]; ok {
+		g.clusterID, g.member, g.class = h.id.ClusterID, h.id.Member, h.class
+		t.conns[raw] = g
+	}
+	t.mu.Unlock()
+	self := t.cfg.Identity()
+	if !self.conflictsWith(h.id) {
+		t.conflicts.resolve(addr)
+		return nil
+	}
+	c := Conflict{Member: h.id.Member, Address: addr, ClusterID: h.id.ClusterID, Own: self.ClusterID}
+	if addr == "" {
+		c.Address = hostOf(raw.RemoteAddr().String())
+	}
+	if addr != "" || h.class != ClassClient {
+		t.conflicts.add(c)
+	}
+	return c
+}
+
+// DropOtherClusters closes the connections whose handshake did not show this process's cluster ID.
+// Call it when Config.Identity has begun to return one. Clients that know no cluster yet may stay.
+func (t *Transport) DropOtherClusters() {
+	own := t.cfg.Identity().ClusterID
+	t.drop(func(_ net.Conn, g guest) bool { return g.clusterID != own && (g.clusterID != "" || !g.client()) })
+}
+
+// hostOf returns an address without its port.
+func hostOf(addr string) string {
+	if host, _, err := net.SplitHostPort(addr); err == nil {
+		return host
+	}
+	return addr
+}
