@@ -58,7 +58,7 @@ type Config struct {
 	Ring     ring.Params // used only when the cluster is formed; default 256 virtual nodes
 	Replicas int         // used only when the cluster is formed; default 3, or 1 with Dev
 
-	Types []actor.Registered // actor types of the application; the same on every member
+	Types []actor.Registered // actor types of the application; only members that have a type own its keys
 
 	Membership Membership
 	Raft       Raft

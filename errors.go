@@ -21,6 +21,9 @@ var (
 	ErrOverloaded = calls.ErrOverloaded
 	// ErrRejected means that the call itself is wrong. The caller must correct it.
 	ErrRejected = calls.ErrRejected
+	// ErrKeyReused means that the message was not run, because its idempotency key (see Once) was used
+	// for another method or body. The error also matches ErrRejected.
+	ErrKeyReused = calls.ErrKeyReused
 	// ErrFailed means that the handler returned an error or panicked. Its changes to its own actor
 	// were undone.
 	ErrFailed = calls.ErrFailed

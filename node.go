@@ -150,7 +150,8 @@ func (n *Node) open(ctx context.Context) error {
 // parts returns what the member needs to take part in its cluster.
 func (n *Node) parts() member.Parts {
 	p := member.Parts{Coordinator: n.coord, Engine: n.engine, Host: n.host, Watch: &n.watch,
-		Changed: n.reporter.Changed, Answer: n.reporter.Answer, Begin: n.calls.Begin, Pass: n.calls.Pass, AllowClient: n.cfg.AllowClient, Closing: n.closing.Load, Overloaded: n.memory.Overloaded, BeforeGoing: n.cfg.BeforeGoing, Abort: n.Abort}
+		Changed: n.reporter.Changed, Answer: n.reporter.Answer, Begin: n.calls.Begin, Pass: n.calls.Pass,
+		Limits: func() core.Limits { return n.Limits().core().WithDefaults() }, AllowClient: n.cfg.AllowClient, Closing: n.closing.Load, Overloaded: n.memory.Overloaded, BeforeGoing: n.cfg.BeforeGoing, Abort: n.Abort}
 	if n.store != nil {
 		p.Bind = n.store.Bind
 	}
@@ -270,8 +271,11 @@ func (n *Node) openEngine(start store.Start) error {
 	if err != nil {
 		return err
 	}
+	// Stamps contain the boot count. It begins at a random number, so that a new cluster does not
+	// repeat the stamps of an earlier one with the same member IDs.
+	boot := start.Incarnation + start.Boot
 	ec := engine.Config{
-		Core: core.Config{Self: n.id, Incarnation: start.Incarnation, Boot: start.Boot, Start: n.self.StartNumber(), Types: n.coreTypes(),
+		Core: core.Config{Self: n.id, Incarnation: start.Incarnation, Boot: boot, Start: n.self.StartNumber(), Types: n.coreTypes(),
 			Limits: n.Limits().core()},
 		Saved: start.Saved, Runner: n.host, Send: n.self.Send, Report: n.self.Report, WantPlacement: n.self.WantPlacement, Watch: &n.watch, Logger: n.log, Now: n.cfg.seams.Now,
 		Workers: n.cfg.seams.Workers,

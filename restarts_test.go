@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail/actor"
+	"chainmail/coordinator"
 	"chainmail/engine/store"
 	"chainmail/internal/logging"
 	"chainmail/internal/pgtest"
@@ -285,7 +286,7 @@ func putBack(t *testing.T, runs int) {
 	case <-patient(t).Done():
 		t.Fatal("the member runs on what it held before")
 	}
-	if err := n.Err(); !errors.Is(err, ErrSuperseded) || !strings.Contains(err.Error(), "with an empty store") {
+	if err := n.Err(); !errors.Is(err, ErrSuperseded) || !strings.Contains(err.Error(), "run the member with its newest store") {
 		t.Error(err)
 	}
 }
@@ -345,7 +346,7 @@ func TestCloseWhileDatabaseIsAway(t *testing.T) {
 	}
 }
 
-// A member stops if its store holds copies of another cluster.
+// A member that has lost its Raft log and kept its copies forms no new cluster with them.
 func TestStoreOfAnotherCluster(t *testing.T) {
 	t.Parallel()
 	for name, place := range durable {
@@ -357,19 +358,15 @@ func TestStoreOfAnotherCluster(t *testing.T) {
 			bootstrap(t, n)
 			ready(t, n)
 			write(t, n, 3)
+			id := n.Coordinator().ClusterID()
 			closeAll(t, []*Node{n})
-			if err := os.RemoveAll(filepath.Join(c.DataDir, "raft")); err != nil { // the member forgets the old cluster
+			if err := os.RemoveAll(filepath.Join(c.DataDir, "raft")); err != nil {
 				t.Fatal(err)
 			}
 			n = start(t, c)
-			bootstrap(t, n)
-			select {
-			case <-n.Failed():
-			case <-patient(t).Done():
-				t.Fatal("the member runs on the copies of another cluster")
-			}
-			if err := n.Err(); !errors.Is(err, store.ErrIdentity) {
-				t.Error(err)
+			err := n.Coordinator().Bootstrap(map[string]string{n.ID(): n.Addr()}, false)
+			if !errors.Is(err, coordinator.ErrFormed) || !strings.Contains(err.Error(), id) {
+				t.Errorf("got %v, want ErrFormed with the ID of cluster %s", err, id)
 			}
 		})
 	}

@@ -62,11 +62,19 @@
 //		return nil
 //	}})
 //
-// Each state is converted once, when its key gets a message. After all members have the new program,
-// they also convert the keys that nobody uses, a few at a time. A member with the earlier program
-// does not touch a converted state. If it has to own such a key, because the others are down, the
-// calls are unavailable until a member with the new program is back. It does this only if it runs a
-// version of Chainmail that has Options.Form. So upgrade Chainmail on all members first.
+// Nothing is converted until the rollout of the new program is finished: a majority of the members has
+// it, and no running member lacks it. Until then, members with the new program own no keys of the
+// type, so they can be rolled back. A key waits if none of its running replicas has the old program.
+// The command "cluster upgrade finalize --type" finishes the rollout earlier.
+//
+// After that, each state is converted once, when its key gets a message. The members also convert the
+// keys that nobody uses, a few at a time.
+//
+// # Existence
+//
+// A key exists from the first method defined with Handle that succeeds, until a handler calls
+// Turn.Delete. Its state may be the zero value. A query for a key that does not exist sees the zero
+// value after OnActivate, but nothing is stored, and neither timers nor Run start.
 //
 // # Concurrency
 //

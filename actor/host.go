@@ -272,7 +272,7 @@ func (h *Host) runPlain(e *core.Execute, done func(*core.Executed)) (x *core.Exe
 			defer w.Free()
 		}
 		if x := before(w, e); x != nil {
-			return x
+			return h.interceptRepeat(h.received(e), e, x)
 		}
 	}
 	if len(h.cfg.Incoming) > 0 {
@@ -305,6 +305,37 @@ func (h *Host) interceptPlain(f kinds.Handler, e *core.Execute) kinds.Handler {
 	}
 }
 
+// interceptRepeat passes a message that is answered with x, and not run, through the interceptors.
+// Otherwise a caller whom they refuse could get the answer to the request of another one.
+func (h *Host) interceptRepeat(ctx context.Context, e *core.Execute, x *core.Executed) (out *core.Executed) {
+	if len(h.cfg.Incoming) == 0 {
+		return x
+	}
+	defer func() {
+		if p := recover(); p != nil {
+			out = failed(e, &Error{CodePanic, fmt.Sprintf("an interceptor of %s of %s panicked: %v", e.Method, e.Key, p)})
+			out.Left = true
+		}
+	}()
+	allowed := false
+	err := Intercept(ctx, h.cfg.Incoming, &e.Request, func(context.Context) error {
+		if allowed = true; x.AppCode != 0 {
+			return &Error{x.AppCode, x.Text}
+		}
+		return nil
+	})
+	switch {
+	case allowed && (err == nil || x.AppCode != 0):
+		return x
+	case e.Drawn: // its caller does not know that it was repeated, and a refusal would say that nothing has changed
+		return failed(e, &Error{CodeUnknown, fmt.Sprintf("an interceptor has refused the repeat of a request of %s, which may have taken effect: %v", e.Key, err)})
+	}
+	if out = failed(e, err); h.cfg.Class != nil {
+		out.Body = []byte(h.cfg.Class(err, false))
+	}
+	return out
+}
+
 // fits refuses an answer that is too large to send, before anything is committed. This also applies
 // to callers on the same member, because callers need not know where a key is.
 func (h *Host) fits(k core.Key, method string, body []byte) error {
@@ -317,8 +348,9 @@ func (h *Host) fits(k core.Key, method string, body []byte) error {
 // restore gives a key the state that it had in a snapshot. d is nil for a built-in type. The instance
 // with the old state ends.
 func (h *Host) restore(d *def, e *core.Execute) *core.Executed {
-	mem := &plainMemory
+	mem, form := &plainMemory, 0
 	if d != nil {
+		form = d.form
 		if mem = nil; d.set.Window >= 0 {
 			mem = &kinds.Memory{Answers: d.set.Window, Remember: d.set.Remember}
 		}
@@ -330,7 +362,7 @@ func (h *Host) restore(d *def, e *core.Execute) *core.Executed {
 			return x
 		}
 	}
-	x := kinds.RunRestore(e, mem)
+	x := kinds.RunRestore(e, mem, form)
 	if x.Stop {
 		h.Ended(&core.Ended{Activation: e.Activation, Key: e.Key, Reason: x.Reason})
 	}

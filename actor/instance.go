@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -27,6 +28,7 @@ type instance struct {
 	st       *state               // nil: not loaded yet
 	window   *kinds.Window        // nil: it is not big, see requests
 	awake    bool                 // OnActivate has been called on st
+	unsaved  bool                 // st has changes of OnActivate that were not committed, because the key does not exist
 	turn     atomic.Pointer[Turn] // of the running message, or nil
 	beside   Turn                 // Turn of the hooks that run besides messages, see Turn.beside
 	body     bool                 // Run was started
@@ -49,6 +51,8 @@ const (
 	doMethod     = "@do"     // body: number of a job on this member
 	doneMethod   = "@done"   // Run has returned nil
 	remindMethod = "@remind" // body: name of a reminder
+	timerMethod  = "@timer"  // body: name of a method, and its message; interceptors do not see it
+	pollMethod   = "@poll"   // as timerMethod, for a query
 	nextMethod   = "@next"   // next part of a stream that the actor sends, see stream.go
 	pushMethod   = "@push"   // next part of a stream that the actor receives
 )
@@ -61,26 +65,24 @@ func (i *instance) run(e *core.Execute) *core.Executed {
 	i.turn.Store(t)
 	i.running.Store(ctx)
 	defer func() { i.turn.Store(nil); i.running.Store(nil); ctx.end(); t.end() }()
-	if e.Method == core.NewsMethod { // it must not wake the actor, which could then change its state again
-		return i.h.watched(ctx, e)
-	}
-	if e.First {
+	if e.First || i.unsaved && !i.reads(e.Method) {
 		i.st = nil
+	}
+	if e.Method == core.WatchMethod || e.Method == core.NewsMethod { // they must not wake the actor, which could change its state
+		return i.h.watched(ctx, e)
 	}
 	first, err := i.wakeUp(ctx, t, e)
 	if err != nil {
 		return i.failed(t, e, err, false)
 	}
 	st := i.st // a message that fails may drop it
-	var x *core.Executed
-	switch {
-	case e.Method != core.WatchMethod:
-		x = i.message(ctx, e)
-	case len(first) > 0: // the watcher has to see them
-		x = &core.Executed{Activation: e.Activation, Seq: e.Seq, Waits: true}
-	default:
-		x = i.h.watched(ctx, e)
+	x := i.message(ctx, e)
+	if !st.exists && !changesState(x.Changes) { // a query or a failed handler must not create the key
+		i.unsaved = i.d.onActivate != nil
+		disarmAll(i.remind)
+		return x
 	}
+	st.exists = true
 	if len(first) > 0 {
 		x.Changes = append(first, x.Changes...)
 	}
@@ -91,21 +93,34 @@ func (i *instance) run(e *core.Execute) *core.Executed {
 	return x
 }
 
+// reads reports whether messages with a method cannot change the state.
+func (i *instance) reads(method string) bool {
+	m := i.d.methods[method]
+	return method == nextMethod || method == pollMethod || m != nil && m.reads
+}
+
+// changesState reports whether changes touch more than what a key keeps beside its state.
+func changesState(changes []core.Change) bool {
+	return slices.ContainsFunc(changes, func(ch core.Change) bool { return !core.Beside(ch.Name) })
+}
+
 // wakeUp loads the state if necessary, and returns the changes that convert it, and those of
 // OnActivate.
 func (i *instance) wakeUp(ctx context.Context, t *Turn, e *core.Execute) ([]core.Change, error) {
 	if i.st != nil {
-		i.st.on(e.State)
+		if !i.unsaved {
+			i.st.on(e.State)
+		}
 		return nil, nil
 	}
-	i.awake = false
+	i.awake, i.unsaved = false, false
 	var st *state
 	var out []core.Change
 	err := i.protected("load", func() (err error) { st, out, err = i.d.loadForm(e.Key, e.State); return err })
 	if err != nil {
 		return nil, fmt.Errorf("load %s at stamp %s: %w", e.Key, e.Stamp, err)
 	}
-	i.st = st
+	i.st, st.exists = st, exists(e.State)
 	if most := i.h.cfg.MaxState; most != nil {
 		st.bound(int64(most()))
 	}
@@ -141,8 +156,7 @@ func (i *instance) protected(what string, f func() error) (err error) {
 // message runs the handler of a message on the loaded state.
 func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 	t := &ctx.turn
-	m := i.d.methods[e.Method]
-	reads := e.Method == nextMethod || m != nil && m.reads
+	reads := i.reads(e.Method)
 	var w *kinds.Window
 	if e.RequestID != "" && !reads && i.d.set.Window >= 0 {
 		w = i.requests(e)
@@ -159,7 +173,7 @@ func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 			defer w.Free()
 		}
 		if x := before(w, e); x != nil {
-			return x
+			return i.h.interceptRepeat(ctx, e, x)
 		}
 	}
 	var body []byte
@@ -195,7 +209,11 @@ func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 	if reads {
 		return x
 	}
+	exists := i.st.exists
 	x.Changes = append(changes, i.apply(t)...)
+	if !exists && len(x.Changes) == 0 && (i.d.methods[e.Method] != nil || e.Method == pushMethod) {
+		x.Changes = append(x.Changes, i.d.formChange()) // the first write creates the key, even with the zero value
+	}
 	x.Stop, x.Reason = t.stop, t.reason
 	return noted(w, e, x, false)
 }
@@ -257,6 +275,8 @@ func (i *instance) call(ctx context.Context, t *Turn, e *core.Execute) ([]byte, 
 		return nil, i.h.do(ctx, i, e.Body, state)
 	case remindMethod:
 		return i.reminded(ctx, t, e)
+	case timerMethod, pollMethod:
+		return i.timerFired(ctx, e.Body)
 	case nextMethod:
 		return i.streamNext(e.Body)
 	case pushMethod:

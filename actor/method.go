@@ -51,6 +51,12 @@ func (c *Call) Request() core.Request {
 	return core.Request{Key: core.Key{Type: c.Type, Name: c.Key}, Method: c.Method, Body: body, RequestID: c.RequestID, Drawn: c.Drawn, ReadLocal: c.ReadLocal}
 }
 
+// Reserved reports whether the call names a type or method of the engine, and was not made by this
+// package. An Asker rejects such a call.
+func (c *Call) Reserved() bool {
+	return !c.made && (strings.HasPrefix(c.Type, "@") || strings.HasPrefix(c.Method, "@"))
+}
+
 // Asker sends messages to actors. A *chainmail.Node is one.
 type Asker interface {
 	// AskActor sends a message to its actor and waits for the answer.
@@ -155,6 +161,8 @@ func (d *def) add(name string, m *methodDef) {
 	switch {
 	case name == "" || len(name) > maxMethodName || strings.ContainsAny(name, "/@ \t\n"):
 		d.fail("a method's name has 1 to %d bytes, without blanks, / and @: %q", maxMethodName, name)
+	case name == "watch":
+		d.fail("the method name %q is reserved: permissions and interceptors use it for watchers", name)
 	case d.methods[name] != nil:
 		d.fail("method %q is defined twice", name)
 	default:

@@ -14,7 +14,7 @@ import (
 	"chainmail/engine/kinds"
 )
 
-// formPage has the number of the form in which a state is stored. States of form 0 do not have it.
+// formPage has the number of the form in which a state is stored.
 const formPage = kinds.FormPage
 
 // convertMethod has no body. It loads the state, which converts it, and ends the activation if there
@@ -70,36 +70,35 @@ func (s *state) dropForeign(was *state) {
 	}
 }
 
-// storedForm returns the form in which pages are stored.
-func storedForm(kept core.Pages) int {
-	p, _ := kept.Get(formPage)
-	n, _ := strconv.Atoi(string(p.Data))
-	return n
-}
-
-// stored reports whether a state has pages of fields. Names of other pages begin with "@".
-func stored(kept core.Pages) bool {
+// exists reports whether a key has been written and not deleted.
+func exists(kept core.Pages) bool {
 	for p := range kept.Each() {
-		if !strings.HasPrefix(p.Name, "@") {
+		if !core.Beside(p.Name) {
 			return true
 		}
 	}
 	return false
 }
 
+// IsNewer reports whether a state has a later form than the type knows. pages has its pages by name.
+func IsNewer(t Registered, pages map[string][]byte) bool {
+	form, _ := strconv.Atoi(string(pages[formPage]))
+	return form > t.definition().form
+}
+
 // IsOld reports whether a state has an earlier form than the type has now. pages has the names and
 // the contents of its pages.
 func IsOld(t Registered, pages iter.Seq2[string, []byte]) bool {
-	form, fields := 0, false
+	form, exists := 0, false
 	for name, data := range pages {
 		if name == formPage {
 			form, _ = strconv.Atoi(string(data))
 		}
-		if fields = fields || !strings.HasPrefix(name, "@"); form >= t.definition().form {
+		if exists = exists || !core.Beside(name); form >= t.definition().form {
 			return false
 		}
 	}
-	return fields
+	return exists
 }
 
 // Forms returns a name for each form of states that a type knows besides the first one. The log lists
@@ -114,11 +113,11 @@ func Forms(t Registered) (out []string) {
 // loadForm is load for states of any form. The changes convert the state to the present form. They
 // are nil if it has that form.
 func (d *def) loadForm(k core.Key, kept core.Pages) (*state, []core.Change, error) {
-	have := storedForm(kept)
+	have := kinds.FormOf(kept)
 	switch {
 	case have > d.form:
 		return nil, nil, &Error{CodeNewer, fmt.Sprintf("%s is stored in form %d, and this member's program knows only form %d: start the member with the later program, or stop it", k, have, d.form)}
-	case have == d.form || !stored(kept):
+	case have == d.form || !exists(kept):
 		s, err := d.load(kept)
 		return s, nil, err
 	}
@@ -178,7 +177,7 @@ func (d *def) convert(kept core.Pages, form int) (*state, []core.Change, error) 
 			s.recent.add([]core.Change{ch})
 		}
 	}
-	return s, append(changes, core.Change{Name: formPage, Data: []byte(strconv.Itoa(d.form))}), nil
+	return s, append(changes, d.formChange()), nil
 }
 
 // keepUnknown sets whether an entry of a container keeps its unknown fields when it is replaced.
@@ -202,17 +201,33 @@ func (f *field) has(page string) bool {
 	return page == f.name
 }
 
-// noteForm adds the form of a new state to its first changes, and removes it with the last field.
+// formChange returns the change that records the form of a state.
+func (d *def) formChange() core.Change {
+	return core.Change{Name: formPage, Data: []byte(strconv.Itoa(d.form))}
+}
+
+// noteForm adds to the changes of a message what keeps the form page right. A state of form 0 has that
+// page only while it has no page of a field.
 func (s *state) noteForm(kept core.Pages, changes []core.Change) []core.Change {
-	if s.d.form == 0 || len(changes) == 0 || deletes(changes) || slices.ContainsFunc(changes, func(ch core.Change) bool { return ch.Name == formPage }) {
+	if len(changes) == 0 || deletes(changes) {
 		return changes
 	}
-	noted := storedForm(kept) // an empty state may have an earlier form, because it is not converted
-	switch empty := s.empty(); {
-	case noted != 0 && empty:
-		return append(changes, core.Change{Name: formPage, Delete: true})
-	case noted != s.d.form && !empty:
-		return append(changes, core.Change{Name: formPage, Data: []byte(strconv.Itoa(s.d.form))})
+	_, has := kept.Get(formPage)
+	hasField := false
+	for _, ch := range changes {
+		has = has || ch.Name == formPage
+		if !hasField && !strings.HasPrefix(ch.Name, "@") {
+			_, hasField = s.page(ch.Name) // a later change may have deleted it again
+		}
+	}
+	switch needs := s.d.form > 0 || !hasField && s.empty(); {
+	case needs && !has:
+		return append(changes, s.d.formChange())
+	case has && !needs:
+		changes = slices.DeleteFunc(changes, func(ch core.Change) bool { return ch.Name == formPage })
+		if _, stored := kept.Get(formPage); stored {
+			changes = append(changes, core.Change{Name: formPage, Delete: true})
+		}
 	}
 	return changes
 }

@@ -270,27 +270,73 @@ func TestMigrateFails(t *testing.T) {
 	})
 }
 
-// A member with the earlier program has to take over a converted key. It does not touch the state,
-// and says what to do.
+// Until the last member has the later program, nothing is converted. So each step of a rollout can be
+// undone, and no call fails.
+func TestRolloutCanBeUndone(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		const keys = 6
+		a, typ := startAccounts(t, 0), later(nil)
+		client, stop, sums := a.Client(), make(chan struct{}), [keys]int{}
+		var wg sync.WaitGroup
+		for k := range keys {
+			wg.Go(func() {
+				call := actor.Call{Type: "account", Key: fmt.Sprint("k", k), Method: "add", Body: must(actor.MsgPack.Marshal(100)), Once: true}
+				for {
+					if _, err := client.AskActor(t.Context(), call); err != nil {
+						t.Errorf("a call has failed: %v", err)
+						return
+					}
+					sums[k] += 100
+					select {
+					case <-stop:
+						return
+					case <-time.After(100 * time.Millisecond):
+					}
+				}
+			})
+		}
+		a.upgrade(typ, 0)
+		a.Stop(0)
+		time.Sleep(2 * time.Second)
+		a.upgrade(typ, 0, 1)
+		if r := must(a.Node(0).Coordinator().Upgrade(t.Context())).Rollouts; fmt.Sprint(r) != "[{account 0 1 [m0 m1] []}]" {
+			t.Errorf("got rollouts %v, want m0 and m1 ahead", r)
+		}
+		a.upgrade(earlier(), 0, 1)
+		a.upgrade(typ, 0, 1, 2)
+		time.Sleep(time.Second)
+		close(stop)
+		wg.Wait()
+		for k, sum := range sums {
+			a.converted(typ, fmt.Sprint("k", k), sum)
+		}
+	})
+}
+
+// A person finishes a rollout early, and then a member with the earlier program has to take over a
+// converted key. It does not touch the state, and says what to do.
 func TestEarlierProgramKeepsConvertedState(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		a, typ := startAccounts(t, 0), later(nil)
-		key := keyOwnedBy(a.Cluster, "account", 0)
-		a.add(key, 100, 100)
+		a.add("k", 100, 100)
 		a.upgrade(typ, 0)
-		a.add(key, 1, 101)
-		a.Kill(0)
+		must(a.Node(0).Coordinator().FinalizeSchema(t.Context(), "account"))
 		a.Settle()
-		ctx, done := context.WithTimeout(t.Context(), 5*time.Second)
-		defer done()
-		if sum, err := a.ask(ctx, 1, key, 1); !errors.Is(err, chainmail.ErrUnavailable) || !strings.Contains(err.Error(), "is stored in form 1, and this member's program knows only form 0: start the member with the later program") {
+		a.add("k", 1, 101)
+		list := httptest.NewRecorder()
+		api.NewServer(a.Node(1), api.Options{}).ServeHTTP(list, httptest.NewRequest("GET", "http://localhost/v1/actors?type=account", nil))
+		if got := list.Body.String(); !strings.Contains(got, `"value":null,"newer":true`) {
+			t.Errorf("got the list %s from the earlier program, want a key that is marked as newer", got)
+		}
+		a.upgrade(earlier(), 0)
+		a.ask(t.Context(), 1, "k", 1) // the first call on a new connection may be sent twice, which makes its outcome unknown
+		const want = "is stored in form 1, and this member's program knows only form 0: start the member with the later program"
+		if sum, err := a.ask(t.Context(), 1, "k", 1); !errors.Is(err, chainmail.ErrUnavailable) || !strings.Contains(err.Error(), want) {
 			t.Errorf("the earlier program answers %d, %v", sum, err)
 		}
-		a.Restart(0)
-		a.Settle()
-		a.add(key, 1, 102)
-		a.upgrade(typ, 1, 2)
-		a.converted(typ, key, 102)
+		a.upgrade(typ, 1)
+		a.add("k", 1, 102)
+		a.converted(typ, "k", 102)
 	})
 }
 
@@ -311,8 +357,8 @@ func summing(form int, o actor.Options[sum]) actor.Registered {
 	return typ
 }
 
-// A state that its conversion has left empty is not converted by the next program. What that
-// program writes has the new form, and is not converted either.
+// A state that its conversion has left empty still has a form. So what the next program writes is not
+// converted once more.
 func TestEmptyStateGetsTheNewForm(t *testing.T) {
 	testenv.SkipIfShort(t)
 	virtualtime.Test(t, func(t *testing.T) {

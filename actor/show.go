@@ -11,6 +11,9 @@ import (
 // the number of their pages. Values that JSON cannot represent are shown as text.
 func ShowState(t Registered, kept map[string][]byte) (json.RawMessage, error) {
 	d := t.definition()
+	if IsNewer(t, kept) {
+		return nil, &Error{CodeNewer, fmt.Sprintf("the state has form %s of type %s, and this program knows only form %d; ask a member with the later program", kept[formPage], d.name, d.form)}
+	}
 	if IsOld(t, maps.All(kept)) {
 		if converted, err := d.present(kept); err == nil { // otherwise people need to see what Migrate fails on
 			kept = converted

@@ -166,6 +166,7 @@ type state struct {
 	boxes  []*pages      // by field of the plan; nil for fields that are not containers
 	kept   core.Pages
 	recent taken           // taken, but not in kept yet
+	exists bool            // the key has been written and not deleted
 	known  map[string]bool // pages that this program has written, so they have no unknown fields
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"chainmail/engine/core"
+	"chainmail/internal/fields"
 )
 
 // timer sends its actor a message after some time.
@@ -39,6 +40,10 @@ func setTimer[Req, Resp any](ctx context.Context, name string, first, every time
 		return err
 	}
 	i := t.i
+	c.Method, c.Shown, c.Body = timerMethod, c.Method, append(fields.Append(nil, c.Method), c.Body...)
+	if c.Reads {
+		c.Method = pollMethod
+	}
 	return t.ask(fmt.Sprintf("timer %q", name), t.thenTimer(func() {
 		i.arm(&i.timers, name, first, func() time.Duration { i.send(c); return every })
 	}))
@@ -88,8 +93,20 @@ func StopTimer(ctx context.Context, name string) {
 // send sends the message of a timer and waits for the answer.
 func (i *instance) send(c Call) {
 	if err := i.ask(c); err != nil && i.ctx.Err() == nil {
-		i.h.log.Warn("timer message failed", "key", i.key.Hashed(), "method", c.Method, "error", i.hidden(err))
+		i.h.log.Warn("timer message failed", "key", i.key.Hashed(), "method", c.Shown, "error", i.hidden(err))
 	}
+}
+
+// timerFired runs the message of a timer.
+func (i *instance) timerFired(ctx context.Context, body []byte) ([]byte, error) {
+	r := fields.NewReader(body)
+	name := r.Text()
+	m := i.d.methods[name]
+	if m == nil || m.call == nil {
+		return nil, &Error{CodeNoMethod, fmt.Sprintf("a timer of %s needs method %q, which type %s does not have", i.key, name, i.d.name)}
+	}
+	_, err := m.call(ctx, i.st.ptr.Interface(), r.Rest())
+	return nil, err
 }
 
 // arm sets a timer. fire returns the time until the next run, or 0 to stop. The caller holds mu.

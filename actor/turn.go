@@ -27,6 +27,7 @@ type Turn struct {
 	stop   bool
 	reason string // why the activation stops
 	gone   bool
+	token  uint64                 // the last result of NextToken
 	reach  bool                   // the handler may have changed another actor
 	later  []func() []core.Change // what the handler asked for; done if it succeeds
 
@@ -328,7 +329,7 @@ func (i *instance) own(method string, body []byte) {
 func (i *instance) ask(c Call) error {
 	ctx, done := context.WithTimeout(&i.ctx, ownTimeout)
 	defer done()
-	c.Type, c.Key = i.key.Type, i.key.Name
+	c.Type, c.Key, c.made = i.key.Type, i.key.Name, true
 	_, err := i.h.cfg.Asker.AskActor(ctx, c)
 	return err
 }

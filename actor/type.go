@@ -72,16 +72,16 @@ type Options[S any] struct {
 	Migrate func(old *Old, state *S) error
 
 	// OnActivate is called before the first message of an activation. Its changes are committed
-	// with that message. If it returns an error, the message fails with it, and the next message
-	// tries again. OnActivate is called again whenever the state is built again: with Reset, after
+	// with that message, if the key exists then. If it returns an error, the message fails with it, and
+	// the next message tries again. OnActivate is called again whenever the state is built again: with Reset, after
 	// Delete, and after a change that was refused because it was too big.
 	OnActivate func(ctx context.Context, state *S) error
 	// OnDeactivate is called when an activation has ended. The reason is moved, fenced (another
 	// member took over), idle, stopped (by Turn.Stop or OnFailure) or closing. Its changes are not
 	// kept.
 	OnDeactivate func(ctx context.Context, state *S, reason string)
-	// Run is the actor's own work besides messages. It starts with the activation. ctx ends with
-	// the activation, or when the time of a leaving member is over. Until Run returns nil, the key
+	// Run is the actor's own work besides messages. It starts with the activation of a key that
+	// exists. ctx ends with the activation, or when the time of a leaving member is over. Until Run returns nil, the key
 	// is marked as active: when it gets a new owner, Run starts there. If Run returns an error or
 	// panics, it runs again after a pause that grows. Setting Idle limits Run, see there.
 	Run func(ctx context.Context, self *Self[S]) error

@@ -19,7 +19,19 @@ type Event[T any] struct {
 	Token   string // to continue after this event
 	Deleted bool   // the key has no state: it was deleted, or never written
 	State   T      // the zero value if Deleted is true
+	// Progress marks a notification that is no change, see WithProgress. It has no Key and no State.
+	Progress bool
 }
+
+// WatchOption is an option of Watch and WatchAll.
+type WatchOption func(*watchOptions)
+
+type watchOptions struct{ progress bool }
+
+// WithProgress makes a watcher get an event with Progress about every 5 seconds while nothing changes.
+// It confirms that the watcher has seen all changes, as a progress notification of etcd does. If no
+// event comes for longer, the watcher is cut off or the key is unavailable, and its state may be old.
+func WithProgress() WatchOption { return func(o *watchOptions) { o.progress = true } }
 
 const (
 	// watchWait is how long a key waits for a change before it answers a watcher that there is none.
@@ -32,14 +44,14 @@ const (
 
 // Watch returns a key's state after each change, every change once and in order, also while members
 // fail or change. Without a token, the first event is the present state. With the token of an
-// event, Watch continues after that event. A stamp of the key is such a token, too. A key keeps
-// changes only from its first watcher on.
+// event, Watch continues after that event. The stamp of a write is such a token, too. A key keeps
+// changes only from its first watcher on, and until nobody has watched it for an hour.
 //
 // While the key is unavailable, Watch waits. It ends with an error when ctx ends, and with
 // chainmail.ErrPastGone if the key no longer knows all changes after the token. Watch it without a
 // token then.
-func (t *Type[S]) Watch(ctx context.Context, a Asker, key, token string) iter.Seq2[Event[*S], error] {
-	return Events(WatchPages(ctx, a, t.d.name, key, token), t.read)
+func (t *Type[S]) Watch(ctx context.Context, a Asker, key, token string, opts ...WatchOption) iter.Seq2[Event[*S], error] {
+	return Events(WatchPages(ctx, a, t.d.name, key, token), t.read, opts...)
 }
 
 // WatchAll is Watch for all keys that begin with a prefix. With the prefix "", these are all keys of the
@@ -48,8 +60,8 @@ func (t *Type[S]) Watch(ctx context.Context, a Asker, key, token string) iter.Se
 //
 // The first events have no token, because somebody who continues there could miss something. The
 // last of them has one.
-func (t *Type[S]) WatchAll(ctx context.Context, a Asker, prefix, token string) iter.Seq2[Event[*S], error] {
-	return Events(WatchAllPages(ctx, a, t.d.name, prefix, token), t.read)
+func (t *Type[S]) WatchAll(ctx context.Context, a Asker, prefix, token string, opts ...WatchOption) iter.Seq2[Event[*S], error] {
+	return Events(WatchAllPages(ctx, a, t.d.name, prefix, token), t.read, opts...)
 }
 
 // read returns the state that pages stand for. It converts a state of an earlier form.
@@ -69,15 +81,21 @@ func pagesFrom(pages map[string][]byte) core.Pages {
 	return core.NewPages(kept)
 }
 
-// Events returns events with the states that read makes of pages. It leaves out those without a key.
-func Events[T any](in iter.Seq2[Event[map[string][]byte], error], read func(pages map[string][]byte) (T, error)) iter.Seq2[Event[T], error] {
+// Events returns events with the states that read makes of pages. Those without a key become progress
+// notifications, or are left out.
+func Events[T any](in iter.Seq2[Event[map[string][]byte], error], read func(pages map[string][]byte) (T, error),
+	opts ...WatchOption) iter.Seq2[Event[T], error] {
+	var o watchOptions
+	for _, set := range opts {
+		set(&o)
+	}
 	return func(yield func(Event[T], error) bool) {
 		for e, err := range in {
-			if e.Key == "" && err == nil {
+			out := Event[T]{Key: e.Key, Token: e.Token, Deleted: e.Deleted && e.Key != "", Progress: e.Key == "" && err == nil}
+			if out.Progress && !o.progress {
 				continue
 			}
-			out := Event[T]{Key: e.Key, Token: e.Token, Deleted: e.Deleted}
-			if err == nil && !e.Deleted {
+			if err == nil && !out.Deleted && !out.Progress {
 				out.State, err = read(e.State)
 			}
 			if !yield(out, err) || err != nil {

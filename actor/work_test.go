@@ -42,7 +42,7 @@ func TestBodyIsRunUntilItReturns(t *testing.T) {
 		if err := self.Do(ctx, func(_ context.Context, s *steps) error { s.N++; return nil }); err != nil {
 			return err
 		}
-		if err := self.Do(ctx, func(_ context.Context, s *steps) error { s.N += 100; return errOwn }); !errors.Is(err, errOwn) && runs() <= 5 { // the query at the end may start Run again
+		if err := self.Do(ctx, func(_ context.Context, s *steps) error { s.N += 100; return errOwn }); !errors.Is(err, errOwn) && runs() <= 5 { // the message at the end may start Run again
 			t.Errorf("what Do's function returned comes back as %v", err)
 		}
 		switch runs() {
@@ -53,7 +53,7 @@ func TestBodyIsRunUntilItReturns(t *testing.T) {
 		}
 		return nil
 	}})
-	look := actor.Query(typ, "look", func(_ context.Context, s *steps, _ actor.None) (int, error) { return s.N, nil })
+	look := actor.Handle(typ, "look", func(_ context.Context, s *steps, _ actor.None) (int, error) { return s.N, nil })
 	bubble(t, 1, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx := within(t, time.Hour)
 		must(look.Ask(ctx, c, "w", actor.None{}))
@@ -95,7 +95,7 @@ func TestBodyFollowsItsKey(t *testing.T) {
 		}
 		return ctx.Err()
 	}})
-	start := actor.Query(typ, "start", func(_ context.Context, s *steps, _ actor.None) (int, error) { return s.N, nil })
+	start := actor.Handle(typ, "start", func(_ context.Context, s *steps, _ actor.None) (int, error) { return s.N, nil })
 	bubble(t, 4, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 		key := keyOwnedBy(c, "work", 0)
 		must(start.Ask(within(t, time.Minute), c, key, actor.None{}))

@@ -66,7 +66,7 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 	if cfg.ClusterName == "" {
 		cfg.ClusterName = transport.DefaultCluster
 	}
-	tc := transport.Config{Dial: cfg.Dial, ClusterKeys: cfg.ClusterKeys, Logger: logging.New(cfg.Logger)}
+	tc := transport.Config{Dial: cfg.Dial, ClusterKeys: cfg.ClusterKeys, Watches: remote.Watch, Logger: logging.New(cfg.Logger)}
 	if len(cfg.Token) > remote.MaxToken {
 		return nil, fmt.Errorf("client: the token has %d bytes; at most %d are allowed", len(cfg.Token), remote.MaxToken)
 	}
@@ -156,6 +156,7 @@ var (
 	ErrUnknownOutcome = calls.ErrUnknownOutcome
 	ErrOverloaded     = calls.ErrOverloaded
 	ErrRejected       = calls.ErrRejected
+	ErrKeyReused      = calls.ErrKeyReused
 	ErrFailed         = calls.ErrFailed
 	ErrClosed         = calls.ErrClosed
 	ErrNotFound       = calls.ErrNotFound

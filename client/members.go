@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -53,6 +54,8 @@ type members struct {
 	wg    sync.WaitGroup
 	id    atomic.Uint64 // of the last message
 
+	lookupHost func(ctx context.Context, host string) ([]string, error)
+
 	view  atomic.Pointer[view] // nil until find has returned
 	newer chan hint            // capacity 1: one hint is enough, because the next answer brings another
 
@@ -72,6 +75,10 @@ type hint struct {
 func connect(name string, cfg Config, tc transport.Config) (*members, error) {
 	m := &members{name: name, token: remote.AppendToken(nil, cfg.Token), run: rand.Uint64(), began: time.Now(),
 		seeds: cfg.Members, want: cfg.ClusterID, newer: make(chan hint, 1), avoided: map[string]bool{}}
+	m.lookupHost = net.DefaultResolver.LookupHost
+	if cfg.Dial != nil { // its names need not be those of DNS
+		m.lookupHost = func(context.Context, string) ([]string, error) { return nil, nil }
+	}
 	m.ctx, m.stop = context.WithCancel(context.Background())
 	tc.Identity = m.identity
 	var err error
@@ -131,13 +138,17 @@ func (m *members) find(ctx context.Context) error {
 // checkOneCluster returns an error if a member of the configuration belongs to another cluster than
 // the one that has answered first, and the configuration does not say which one is right.
 func (m *members) checkOneCluster(ctx context.Context) error {
-	if m.want != "" || len(m.seeds) == 1 {
+	if m.want != "" {
 		return nil
 	}
 	ctx, done := context.WithTimeout(ctx, seedWait)
 	defer done()
+	addrs := m.resolveSeeds(ctx)
+	if len(addrs) == 1 {
+		return nil
+	}
 	var wg sync.WaitGroup
-	for _, addr := range m.seeds {
+	for _, addr := range addrs {
 		wg.Go(func() { m.fetchAfter(ctx, remote.Seen{}, "", addr) }) // the transport records the conflicts
 	}
 	wg.Wait()
@@ -145,6 +156,23 @@ func (m *members) checkOneCluster(ctx context.Context) error {
 		return fmt.Errorf("several clusters answer: %w; correct Config.Members, or set Config.ClusterID", others[0])
 	}
 	return nil
+}
+
+// resolveSeeds returns all addresses behind the names of the configuration. A name that cannot be
+// looked up stays as it is.
+func (m *members) resolveSeeds(ctx context.Context) (addrs []string) {
+	for _, seed := range m.seeds {
+		host, port, _ := net.SplitHostPort(seed)
+		ips, _ := m.lookupHost(ctx, host)
+		if len(ips) < 2 {
+			addrs = append(addrs, seed)
+			continue
+		}
+		for _, ip := range ips {
+			addrs = append(addrs, net.JoinHostPort(ip, port))
+		}
+	}
+	return addrs
 }
 
 // askSeeds asks the members of the configuration in their order, until one sends the placement.
@@ -360,18 +388,22 @@ func (m *members) try(ctx context.Context, v *view, c *call) bool {
 			return true
 		}
 	}
-	return m.explainConflicts(c.result)
+	return m.explainConflicts(v, c.result)
 }
 
 // explainConflicts adds to the result of a message that no member took that another cluster answers.
-// If that is so at all addresses of the configuration, it rejects the message and returns true.
-func (m *members) explainConflicts(r *core.Result) bool {
+// If that is so at all addresses that this client knows, it rejects the message and returns true.
+func (m *members) explainConflicts(v *view, r *core.Result) bool {
 	others := m.t.Conflicts()
 	if len(others) == 0 {
 		return false
 	}
 	r.Text = fmt.Sprintf("no member could be reached, and %v; if the cluster was formed again, Dial a new client", others[0])
-	for _, addr := range m.seeds {
+	addrs := slices.Clone(m.seeds)
+	for _, x := range v.Members {
+		addrs = append(addrs, x.Address)
+	}
+	for _, addr := range addrs {
 		if !slices.ContainsFunc(others, func(c transport.Conflict) bool { return c.Address == addr }) {
 			return false
 		}
@@ -426,7 +458,11 @@ func (m *members) send(ctx context.Context, to *membership.Member, c *call) (tak
 	if !c.bound {
 		until = c.deadline
 	}
-	b, err := m.t.RequestUntil(ctx, until, to.Address, to.ID, remote.Call, func(dst []byte) []byte { return m.encode(dst, c) })
+	kind := remote.Call
+	if c.Method == core.WatchMethod {
+		kind = remote.Watch
+	}
+	b, err := m.t.RequestUntil(ctx, until, to.Address, to.ID, kind, func(dst []byte) []byte { return m.encode(dst, c) })
 	if err == nil {
 		err = m.answer(to.ID, b, c.result)
 	}

@@ -289,6 +289,8 @@ func stateOf(m chainmail.MemberStatus, ms []chainmail.MemberStatus) string {
 		return "down"
 	case !m.Reachable:
 		return "no answer"
+	case m.Wiped:
+		return "wiped"
 	case m.Refilling:
 		return "refilling"
 	case m.Phase != membership.Serving:

@@ -363,7 +363,7 @@ func (c *cli) snapshotRestoreCmd() *cobra.Command {
 		r := restorer{cli: c, client: cl, overwrite: overwrite}
 		out.Restored, err = r.restore(ctx, args[0], want)
 		if err != nil {
-			return fail(exitFailed, "run the same command again: it continues", "%s restored: %w", plural.Of(out.Written, "key was", "keys were"), err)
+			return fail(exitFailed, repeatHint(overwrite), "%s restored: %w", plural.Of(out.Written, "key was", "keys were"), err)
 		}
 		out.Seconds = time.Since(began).Seconds()
 		err = c.print(out, func(w io.Writer) {
@@ -375,7 +375,7 @@ func (c *cli) snapshotRestoreCmd() *cobra.Command {
 		case err != nil:
 			return err
 		case len(away) > 0:
-			return fail(exitFailed, "add the members, and run the same command again", "keys that are pinned to %s were not restored, because the cluster does not have these members", strings.Join(slices.Sorted(maps.Keys(away)), ", "))
+			return fail(exitFailed, "add the members, and "+repeatHint(overwrite), "keys that are pinned to %s were not restored, because the cluster does not have these members", strings.Join(slices.Sorted(maps.Keys(away)), ", "))
 		case out.Kept > 0 && len(args) == 3:
 			return fail(exitConflict, "add --overwrite to replace it", "%s/%s has another state and was kept", args[1], args[2])
 		case out.Kept > 0:
@@ -385,6 +385,14 @@ func (c *cli) snapshotRestoreCmd() *cobra.Command {
 	}}
 	cmd.Flags().BoolVar(&overwrite, "overwrite", false, "also replace the state of keys that have another one now")
 	return cmd
+}
+
+// repeatHint tells how to finish a restore that has ended early.
+func repeatHint(overwrite bool) string {
+	if overwrite {
+		return "run the same command again, but stop the writers first: it starts over, and replaces what was written since"
+	}
+	return "run the same command again: it skips the keys that exist"
 }
 
 const (

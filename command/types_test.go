@@ -25,7 +25,7 @@ func init() {
 	type state = struct{ Visits int }
 	actor.Handle(house, "enter", func(_ context.Context, s *state, v visit) (int, error) { return s.Visits, nil })
 	actor.Query(house, "guests", func(context.Context, *state, actor.None) ([]visit, error) { return nil, nil })
-	actor.Stream(house, "watch", func(ctx context.Context, _ *state, _ actor.None) iter.Seq2[visit, error] {
+	actor.Stream(house, "visit", func(ctx context.Context, _ *state, _ actor.None) iter.Seq2[visit, error] {
 		key := actor.Current(ctx).Key()
 		return func(yield func(visit, error) bool) {
 			if yield(visit{"ada", 1}, nil) && yield(visit{"bob", 2}, nil) && key == "burning" {
@@ -43,7 +43,7 @@ func TestTypesOfTheProgram(t *testing.T) {
 house  enter   yes      {"guest": string, "hours": integer}            integer
 house  fill    yes      stream of {"guest": string, "hours": integer}  integer
 house  guests  no       -                                              [{"guest": string, "hours": integer}]
-house  watch   no       -                                              stream of {"guest": string, "hours": integer}
+house  visit   no       -                                              stream of {"guest": string, "hours": integer}
 `
 	for _, x := range []struct {
 		code int
@@ -52,7 +52,7 @@ house  watch   no       -                                              stream of
 	}{
 		{exitOK, "counter\nhouse\nkv\n:4\n", []string{"__complete", "actors", "ask", ""}},
 		{exitOK, "counter\nhouse\nkv\n:4\n", []string{"__complete", "ring", "locate", ""}},
-		{exitOK, "enter\t{\"guest\": string, \"hours\": integer}\nguests\t-\nwatch\t-\n:4\n", []string{"__complete", "actors", "ask", "house", "a", ""}},
+		{exitOK, "enter\t{\"guest\": string, \"hours\": integer}\nguests\t-\nvisit\t-\n:4\n", []string{"__complete", "actors", "ask", "house", "a", ""}},
 		{exitOK, "cas\t", []string{"__complete", "actors", "ask", "kv", "a", ""}},
 		{exitOK, "message: {\"guest\": string, \"hours\": integer}\n", []string{"__complete", "actors", "ask", "house", "a", "enter", ""}},
 		{exitOK, table, []string{"actors", "schema", "house"}},
@@ -97,8 +97,8 @@ func TestTypesOfTheMembers(t *testing.T) {
 		{exitUsage, `no type "home"; its types are counter, house, kv`, []string{"ring", "locate", "home", "a"}},
 		{exitOK, "0\n", []string{"actors", "ask", "house", "a", "enter", `{"guest":"ada"}`}},
 		{exitOK, "null\n", []string{"actors", "ask", "house", "a", "guests"}},
-		{exitOK, "{\"guest\":\"ada\",\"hours\":1}\n{\"guest\":\"bob\",\"hours\":2}\n", []string{"actors", "ask", "house", "a", "watch"}},
-		{exitFailed, "after 2 elements", []string{"actors", "ask", "house", "burning", "watch"}},
+		{exitOK, "{\"guest\":\"ada\",\"hours\":1}\n{\"guest\":\"bob\",\"hours\":2}\n", []string{"actors", "ask", "house", "a", "visit"}},
+		{exitFailed, "after 2 elements", []string{"actors", "ask", "house", "burning", "visit"}},
 		{exitFailed, `a string does not fit "hours"; write {"guest": string, "hours": integer}`, []string{"actors", "ask", "house", "a", "enter", `{"hours":"two"}`}},
 	} {
 		var out bytes.Buffer

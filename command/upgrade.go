@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -18,10 +19,14 @@ func (c *cli) upgradeCmd() *cobra.Command {
 	show := func(u membership.UpgradeStatus) error {
 		return c.print(u, func(w io.Writer) { upgradeTable(w, u) })
 	}
+	var typ string
 	finalize := &cobra.Command{Use: "finalize", Short: "Raise the version of the cluster, when all members have the new program", Args: cobra.NoArgs,
 		Long: "Raise the version of the cluster to the newest one that its members support. Then the members use what is new in it,\nand no older program can be started again.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
+				if typ != "" {
+					return c.finalizeSchema(ctx, cl, typ)
+				}
 				u, err := cl.Upgrade(ctx)
 				if err != nil {
 					return err
@@ -39,6 +44,7 @@ func (c *cli) upgradeCmd() *cobra.Command {
 				return show(u)
 			})
 		}}
+	finalize.Flags().StringVar(&typ, "type", "", "instead, let members write the newest schema version of this actor type before all have it")
 	c.asks(finalize)
 	cmd.AddCommand(finalize, &cobra.Command{Use: "status", Short: "Show the version of the cluster, the members' programs, and what prevents a newer version", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -51,6 +57,19 @@ func (c *cli) upgradeCmd() *cobra.Command {
 			})
 		}})
 	return cmd
+}
+
+func (c *cli) finalizeSchema(ctx context.Context, cl *api.Client, typ string) error {
+	if err := c.confirm("Converts the keys of type "+typ+" to its newest schema version: the rollout cannot be undone", typ); err != nil {
+		return err
+	}
+	ctx, done := c.afterConfirm(ctx)
+	defer done()
+	u, err := cl.FinalizeSchema(ctx, typ)
+	if err != nil {
+		return err
+	}
+	return c.print(u, func(w io.Writer) { upgradeTable(w, u) })
 }
 
 func upgradeTable(w io.Writer, u membership.UpgradeStatus) {
@@ -69,6 +88,14 @@ func upgradeTable(w io.Writer, u membership.UpgradeStatus) {
 	for v := u.Version + 1; v <= u.Newest; v++ {
 		if what := upgrade.Allows(v); what != "" {
 			fmt.Fprintf(w, "version %d allows: %s\n", v, what)
+		}
+	}
+	for _, r := range u.Rollouts {
+		if len(r.Ahead) > 0 {
+			fmt.Fprintf(w, "type %s has schema version %d; members with a higher one own none of its keys yet: %s\n", r.Type, r.Version, strings.Join(r.Ahead, ", "))
+		}
+		if len(r.Behind) > 0 {
+			fmt.Fprintf(w, "type %s has schema version %d; upgrade the members with a lower one: %s\n", r.Type, r.Version, strings.Join(r.Behind, ", "))
 		}
 	}
 	fmt.Fprintf(w, "\nMEMBER\tPROGRAM\tSUPPORTS CLUSTER\tSTATE\n")

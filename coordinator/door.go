@@ -101,7 +101,7 @@ func (c *doorkeeper) hear(from *caller) {
 				refuse(rpc, err)
 				continue
 			}
-			if !c.gate.passes(rpc.Command) {
+			if !c.gate.passes(rpc.Command, c.ClusterID() != "") {
 				refuse(rpc, errNotLetIn)
 				continue
 			}

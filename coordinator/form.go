@@ -86,9 +86,6 @@ func (c *Coordinator) bootstrap(voters map[string]string, ifNeeded bool) error {
 		return fmt.Errorf("bootstrap on member %s: %w; use join to add members to it", c.cfg.Self.ID, ErrFormed)
 	}
 	if id := c.ClusterID(); id != "" {
-		if ifNeeded {
-			return nil
-		}
 		return fmt.Errorf("bootstrap on member %s: %w: its data belongs to cluster %s; join that one", c.cfg.Self.ID, ErrFormed, id)
 	}
 	var cfg raft.Configuration
@@ -311,7 +308,8 @@ func (c *Coordinator) joinOrForm(leader string) error {
 		}
 	}
 	if id != "" {
-		return waitingFor(fmt.Sprintf("members have data of cluster %s, but none with its Raft log answers", id), seeds)
+		return waitingFor(fmt.Sprintf("members have data of cluster %s, but none with its Raft log answers; start one that has it, "+
+			"or restore a snapshot into a new cluster", id), seeds)
 	}
 	if c.cfg.BootstrapExpect == 0 && len(seeds.names) > 0 {
 		return waitingFor("no cluster answers at the addresses of retry_join", seeds)

@@ -38,18 +38,19 @@ var errNotLetIn = errors.New("this member's Raft state is empty and no leader ha
 // cluster.
 const formedLog = 1
 
-// passes reports whether a message may reach Raft.
-func (g *gate) passes(cmd any) bool {
+// passes reports whether a message may reach Raft. A member that is bound to a cluster takes no part
+// in forming one.
+func (g *gate) passes(cmd any, bound bool) bool {
 	if g.isOpen() {
 		return true
 	}
 	switch q := cmd.(type) {
 	case *raft.RequestVoteRequest:
-		if q.LastLogIndex <= formedLog {
+		if q.LastLogIndex <= formedLog && !bound {
 			g.open()
 		}
 	case *raft.RequestPreVoteRequest:
-		if q.LastLogIndex <= formedLog {
+		if q.LastLogIndex <= formedLog && !bound {
 			g.open()
 		}
 	case *raft.AppendEntriesRequest:

@@ -355,6 +355,16 @@ func (c *Coordinator) FinalizeUpgrade(ctx context.Context) (membership.UpgradeSt
 	return c.Upgrade(ctx)
 }
 
+// FinalizeSchema lets the members write the newest schema version of an actor type that one of them
+// has. Programs without that version cannot read the keys that are converted from then on. Without
+// FinalizeSchema, this happens when no running member lacks the version.
+func (c *Coordinator) FinalizeSchema(ctx context.Context, typ string) (membership.UpgradeStatus, error) {
+	if err := c.order(ctx, "finalize the schema of type "+typ, membership.Command{Upgrade: &membership.Upgrade{Type: typ}}); err != nil {
+		return membership.UpgradeStatus{}, err
+	}
+	return c.Upgrade(ctx)
+}
+
 // ReportPins records in the log how many pinned keys members hold.
 func (c *Coordinator) ReportPins(ctx context.Context, ps []membership.Pin) error {
 	return c.order(ctx, "report pinned keys", membership.Command{Pins: ps})

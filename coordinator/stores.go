@@ -72,7 +72,7 @@ func explainLog(path, member string, err error) error {
 	case errors.Is(err, bolterrors.ErrTimeout):
 		return fmt.Errorf("%w; another process has it open: stop that first", err)
 	case errors.Is(err, ErrDamaged):
-		return fmt.Errorf("%w; the member may have forgotten what it voted for or acknowledged: rename the directory raft, keep its copies, "+
+		return fmt.Errorf("%w; the member may have forgotten what it voted for or acknowledged: rename the directory raft, leave the other files as they are, "+
 			"and start it again, so that it joins without a vote. One member at a time", err)
 	case errors.Is(err, boltfile.ErrForeign):
 		return fmt.Errorf("%w; name another data directory, or move the file away", err)

@@ -108,7 +108,7 @@ func tryLog(t *testing.T, what string, raw []byte, want kept) (refused bool) {
 		}
 		return false
 	}
-	for _, word := range []string{"store is damaged", path, "member a", "keep its copies"} {
+	for _, word := range []string{"store is damaged", path, "member a", "leave the other files"} {
 		if !strings.Contains(err.Error(), word) && !errors.Is(err, membership.ErrVersion) {
 			t.Errorf("%s: the error does not say %q: %v", what, word, err)
 		}

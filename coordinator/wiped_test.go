@@ -107,20 +107,23 @@ func TestGate(t *testing.T) {
 		g := newGate(false)
 		got := false
 		for _, m := range x.msgs {
-			got = g.passes(m)
+			got = g.passes(m, false)
 		}
 		if got != x.want {
 			t.Errorf("%s: passes %v", name, got)
 		}
 	}
 	g := newGate(false)
-	g.passes(&raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{Addr: []byte("l:1")}})
-	g.passes(&raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{Addr: []byte("m:1")}})
+	if g.passes(&raft.RequestVoteRequest{LastLogIndex: formed}, true) {
+		t.Error("a member that is bound to a cluster votes in a new one")
+	}
+	g.passes(&raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{Addr: []byte("l:1")}}, false)
+	g.passes(&raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{Addr: []byte("m:1")}}, false)
 	if addr := <-g.heard; addr != "l:1" {
 		t.Errorf("the leader heard of is %s", addr)
 	}
 	g.open()
-	if !g.passes(&raft.TimeoutNowRequest{}) || !newGate(true).passes(&raft.AppendEntriesRequest{}) {
+	if !g.passes(&raft.TimeoutNowRequest{}, false) || !newGate(true).passes(&raft.AppendEntriesRequest{}, true) {
 		t.Error("an open gate holds something back")
 	}
 	resp := make(chan raft.RPCResponse, 1)

@@ -30,7 +30,7 @@ func TestDamagedLog(t *testing.T) {
 	c.must(m.Start())
 	err = m.Wait(patient(t))
 	var exit *exec.ExitError
-	if !errors.As(err, &exit) || exit.ExitCode() != 1 || !strings.Contains(err.Error(), "store is damaged") || !strings.Contains(err.Error(), "empty one") || strings.Contains(err.Error(), "goroutine") {
+	if !errors.As(err, &exit) || exit.ExitCode() != 1 || !strings.Contains(err.Error(), "store is damaged") || !strings.Contains(err.Error(), "leave the other files") || strings.Contains(err.Error(), "goroutine") {
 		t.Errorf("with a damaged log it ends with %v", err)
 	}
 	c.must(os.Rename(m.Data(), m.Data()+".damaged"))

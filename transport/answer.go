@@ -65,6 +65,7 @@ type controlServer struct {
 	mu      sync.Mutex
 	running map[uint64]*served // by their numbers
 	bytes   int                // total size of the requests in running
+	watches int                // how many of them Service.Watch answers
 	unsent  int                // total size of the large answers among them
 	ready   []*served          // their answers are not sent yet; they are still in running
 	wake    chan struct{}      // capacity 1: answers of Service.Call are ready
@@ -74,6 +75,7 @@ type controlServer struct {
 type served struct {
 	answer   frame
 	size     int
+	watch    bool   // Service.Watch answers it
 	reserved int    // its part of unsent
 	cancel   func() // may be nil; used only by the reader of the connection
 }
@@ -214,15 +216,17 @@ func (s *controlServer) begin(ctx context.Context, f frame) error {
 			return s.write(s.failed(f, err))
 		}
 	}
-	r := &served{answer: frame{kind: f.kind, typ: response, correlation: f.correlation}, size: len(payload)}
+	r := &served{answer: frame{kind: f.kind, typ: response, correlation: f.correlation}, size: len(payload), watch: s.Watch != nil && f.kind == s.Watches}
 	switch err := s.enter(r); {
 	case errors.Is(err, ErrBusy):
 		s.t.stats.busy.Add(1)
 		return s.write(s.failed(f, err))
 	case err != nil:
 		return err
+	case r.watch:
+		return s.start(s.Watch, r, payload)
 	case s.Call != nil && f.kind == s.Calls:
-		return s.start(r, payload)
+		return s.start(s.Call, r, payload)
 	}
 	ctx, done := within(ctx, left)
 	r.cancel = done
@@ -240,14 +244,14 @@ func (s *controlServer) begin(ctx context.Context, f frame) error {
 
 // start is begin for a request that needs no goroutine. If Service.Call panics, the connection ends,
 // so that the client does not wait.
-func (s *controlServer) start(r *served, payload []byte) (err error) {
+func (s *controlServer) start(call func([]byte, func([]byte, error)) func(), r *served, payload []byte) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			s.t.panicked("panic in a request", s.peer.Member, p)
 			err = fmt.Errorf("panic: %v", p)
 		}
 	}()
-	r.cancel = s.Call(payload, func(b []byte, err error) {
+	r.cancel = call(payload, func(b []byte, err error) {
 		s.done(r, b, err)
 		select {
 		case s.wake <- struct{}{}:
@@ -336,6 +340,9 @@ func within(ctx context.Context, left time.Duration) (context.Context, context.C
 	return context.WithTimeout(ctx, left)
 }
 
+// watchesPerCall times Limits.ClientCalls is the number of watchers that one connection may have.
+const watchesPerCall = 4
+
 // enter adds a request to the running ones. It returns ErrBusy if that would exceed a limit.
 func (s *controlServer) enter(r *served) error {
 	id, size := r.answer.correlation, r.size
@@ -345,8 +352,15 @@ func (s *controlServer) enter(r *served) error {
 	if _, ok := s.running[id]; ok {
 		return fmt.Errorf("request %d is being answered already: %w", id, ErrFrame)
 	}
-	if len(s.running) >= requests || len(s.running) > 0 && s.bytes+size > bytes {
-		return fmt.Errorf("%d requests of %s with %d bytes are being answered already; at most %d with %d bytes are allowed: %w", len(s.running), s.peer.Member, s.bytes, requests, bytes, ErrBusy)
+	alike := len(s.running) - s.watches
+	if r.watch {
+		alike, requests = s.watches, requests*watchesPerCall
+	}
+	if alike >= requests || len(s.running) > 0 && s.bytes+size > bytes {
+		return fmt.Errorf("%d requests of %s with %d bytes are being answered already; at most %d with %d bytes are allowed: %w", alike, s.peer.Member, s.bytes, requests, bytes, ErrBusy)
+	}
+	if r.watch {
+		s.watches++
 	}
 	s.running[id], s.bytes = r, s.bytes+size
 	return nil
@@ -408,6 +422,9 @@ func (s *controlServer) leave(answered []*served) {
 	for _, r := range answered {
 		delete(s.running, r.answer.correlation)
 		s.bytes, s.unsent = s.bytes-r.size, s.unsent-r.reserved
+		if r.watch {
+			s.watches--
+		}
 		r.answer.payload = nil // the others of its batch may wait for long
 	}
 }

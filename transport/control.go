@@ -385,10 +385,12 @@ func ended(ctx context.Context) error {
 }
 
 func (c *control) request(ctx context.Context, until time.Time, kind uint8, add func([]byte) []byte) ([]byte, error) {
-	if err := c.enter(ctx, until); err != nil {
-		return nil, err
+	if kind == 0 || kind != c.t.cfg.Watches {
+		if err := c.enter(ctx, until); err != nil {
+			return nil, err
+		}
+		defer func() { <-c.free }()
 	}
-	defer func() { <-c.free }()
 	if ctx.Err() != nil {
 		return nil, fmt.Errorf("request to %s is too late: %w: %w", c.addr, ErrUnreachable, context.Cause(ctx))
 	}

@@ -90,8 +90,9 @@
 // A request's payload begins with the milliseconds left until its deadline (4 bytes). An error
 // response is a code (2 bytes) and a text of at most 16 KiB. A correlation may not be reused while
 // its request is being answered. A listener answers at most 256 requests of one connection at the
-// same time and refuses more. For a client, that are 1024 requests with together 64 MiB. Zero bytes
-// must be zero, and nothing may follow a payload. A frame that breaks a rule closes its connection.
+// same time and refuses more. For a client, that are 1024 requests with together 64 MiB, and
+// 4,096 requests of watchers. Zero bytes must be zero, and nothing may follow a payload.
+// A frame that breaks a rule closes its connection.
 //
 // Each connection of a lane has a writer. Frames that are queued while it writes are sent together.
 // If the writer sleeps, a sender with a single frame writes it itself. The writer gets the part

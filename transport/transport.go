@@ -72,6 +72,10 @@ type Service struct {
 	// connection begin in one goroutine.
 	Call  func(payload []byte, answer func([]byte, error)) (cancel func())
 	Calls uint8
+	// Watch is like Call, for requests of the kind Watches. They wait for long, so they do not count
+	// for Limits.ClientCalls. A connection may have watchesPerCall times as many of them.
+	Watch   func(payload []byte, answer func([]byte, error)) (cancel func())
+	Watches uint8
 	// Pause is called when no further request has arrived yet. So calls that came together can be
 	// handled together. It may be nil.
 	Pause func()
@@ -112,7 +116,10 @@ type Config struct {
 	// It reports whether the certificate, as for Clients, or the beginning of a request shows that.
 	// Until then, the client gets no place, and may send no long request.
 	AnyClient func(certificate string, start []byte) bool
-	Logger    hclog.Logger
+	// Watches is the kind of a client's requests that Service.Watch answers, or 0. The client does not
+	// limit their number.
+	Watches uint8
+	Logger  hclog.Logger
 	// Pulse receives what heartbeats to the watched members show. nil: no heartbeats are sent. Beat
 	// is the time between two heartbeats; default 200 ms.
 	Pulse Pulse

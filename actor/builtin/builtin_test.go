@@ -27,20 +27,20 @@ func start(t *testing.T) (context.Context, *chainmail.Node) {
 func TestLock(t *testing.T) {
 	ctx, n := start(t)
 	a, err := builtin.Acquire.Ask(ctx, n, "l", builtin.Want{Holder: "a", TTL: 60_000})
-	if err != nil || a.Token != 1 {
+	if err != nil || a.Token == 0 {
 		t.Fatal(a, err)
 	}
 	if _, err := builtin.Acquire.Ask(ctx, n, "l", builtin.Want{Holder: "b", TTL: 1000}); !errors.Is(err, builtin.ErrHeld) {
 		t.Errorf("a held lock is given to another: %v", err)
 	}
-	if again, err := builtin.Acquire.Ask(ctx, n, "l", builtin.Want{Holder: "a", TTL: 1}); err != nil || again.Token != 1 {
+	if again, err := builtin.Acquire.Ask(ctx, n, "l", builtin.Want{Holder: "a", TTL: 1}); err != nil || again.Token != a.Token {
 		t.Error(again, err)
 	}
 	var b builtin.Lease
 	for b.Token == 0 && ctx.Err() == nil { // until a's lease has run out
 		b, err = builtin.Acquire.Ask(ctx, n, "l", builtin.Want{Holder: "b", TTL: 60_000})
 	}
-	if err != nil || b.Token != 2 {
+	if err != nil || b.Token <= a.Token {
 		t.Fatal(b, err)
 	}
 	if _, err := builtin.Release.Ask(ctx, n, "l", a); !errors.Is(err, builtin.ErrNoHold) {
@@ -49,7 +49,7 @@ func TestLock(t *testing.T) {
 	if _, err := builtin.Release.Ask(ctx, n, "l", b); err != nil {
 		t.Error(err)
 	}
-	if h, err := builtin.Holder.Ask(ctx, n, "l", actor.None{}); err != nil || h.Holder != "" || h.Token != 2 {
+	if h, err := builtin.Holder.Ask(ctx, n, "l", actor.None{}); err != nil || h.Holder != "" || h.Token != b.Token {
 		t.Error(h, err)
 	}
 	for _, w := range []builtin.Want{{}, {Holder: "x"}, {Holder: "x", TTL: -1}, {Holder: "x", TTL: 1 << 40}, {TTL: 5}} {
@@ -61,9 +61,11 @@ func TestLock(t *testing.T) {
 
 func TestQueue(t *testing.T) {
 	ctx, n := start(t)
-	for i := range 3 {
-		if id, err := builtin.Push.Ask(ctx, n, "q", builtin.Item{Data: fmt.Sprint(i)}); err != nil || id != uint64(i+1) {
-			t.Fatal(id, err)
+	var ids [3]uint64
+	for i := range ids {
+		var err error
+		if ids[i], err = builtin.Push.Ask(ctx, n, "q", builtin.Item{Data: fmt.Sprint(i)}); err != nil {
+			t.Fatal(err)
 		}
 	}
 	take := func(within int64, most int) []builtin.Delivery {
@@ -75,14 +77,14 @@ func TestQueue(t *testing.T) {
 		return out
 	}
 	first := take(1, 2)
-	if fmt.Sprint(first) != "[{1 {0 1}} {2 {1 1}}]" {
+	if len(first) != 2 || first[0].ID != ids[0] || first[1].ID != ids[1] || fmt.Sprint(first[0].Item, first[1].Item) != "{0 1} {1 1}" {
 		t.Error(first)
 	}
 	again := []builtin.Delivery{}
-	for ctx.Err() == nil && (len(again) == 0 || again[0].ID != 1) { // until their time is up
+	for ctx.Err() == nil && (len(again) == 0 || again[0].ID != ids[0]) { // until their time is up
 		again = take(60_000, 1)
-		if len(again) > 0 && again[0].ID == 3 {
-			if _, err := builtin.Nack.Ask(ctx, n, "q", 3); err != nil {
+		if len(again) > 0 && again[0].ID == ids[2] {
+			if _, err := builtin.Nack.Ask(ctx, n, "q", ids[2]); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -90,10 +92,10 @@ func TestQueue(t *testing.T) {
 	if again[0].Item.Tries != 2 {
 		t.Error(again)
 	}
-	if _, err := builtin.Ack.Ask(ctx, n, "q", 1); err != nil {
+	if _, err := builtin.Ack.Ask(ctx, n, "q", ids[0]); err != nil {
 		t.Error(err)
 	}
-	if _, err := builtin.Ack.Ask(ctx, n, "q", 1); !errors.Is(err, builtin.ErrNotTaken) {
+	if _, err := builtin.Ack.Ask(ctx, n, "q", ids[0]); !errors.Is(err, builtin.ErrNotTaken) {
 		t.Errorf("an item is acknowledged twice: %v", err)
 	}
 	if l, err := builtin.Length.Ask(ctx, n, "q", actor.None{}); err != nil || l.Waiting+l.Taken != 2 {

@@ -12,7 +12,7 @@ import (
 // LockState is the state of a lock: a lease with a fencing token.
 type LockState struct {
 	Holder string
-	Token  uint64 // of the last lease; each new lease has a higher token
+	Token  uint64 // of the last lease; each new lease has a higher token, see actor.Turn.NextToken
 	Until  int64  // Unix time in milliseconds, on the owner's clock
 }
 
@@ -47,15 +47,15 @@ var (
 
 	// Acquire takes the lock, or returns ErrHeld. The current holder keeps its token and gets the
 	// new duration.
-	Acquire = actor.Handle(Locks, "acquire", func(_ context.Context, l *LockState, w Want) (Lease, error) {
+	Acquire = actor.Handle(Locks, "acquire", func(ctx context.Context, l *LockState, w Want) (Lease, error) {
 		now := time.Now()
 		if w.Holder == "" || w.TTL < 1 || w.TTL > maxLease.Milliseconds() {
 			return Lease{}, ErrTTL
 		}
 		if left := l.left(now); left > 0 && l.Holder != w.Holder {
 			return Lease{}, fmt.Errorf("%w by %s for %d ms more", ErrHeld, l.Holder, left)
-		} else if left <= 0 {
-			l.Token++
+		} else if turn := actor.Current(ctx); left <= 0 || l.Token < turn.LastToken() { // or the lease was restored
+			l.Token = turn.NextToken()
 		}
 		l.Holder, l.Until = w.Holder, now.UnixMilli()+w.TTL
 		return l.lease(now), nil

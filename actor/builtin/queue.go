@@ -11,7 +11,6 @@ import (
 // QueueState is the state of a queue: waiting items, and taken items that are not acknowledged yet.
 // Keys are the numbers that Push returned.
 type QueueState struct {
-	Last    uint64
 	Waiting actor.Map[uint64, Item]
 	Taken   actor.Map[uint64, taken]
 }
@@ -24,24 +23,26 @@ type Item struct {
 
 type taken struct {
 	Item  Item
-	Until int64 // Unix time in milliseconds, on the owner's clock
+	Until int64  // Unix time in milliseconds, on the owner's clock
+	Token uint64 // of this delivery
 }
 
 // Delivery is an item that was taken. Acknowledge it with AckDelivery before the requested time
 // is over. Otherwise it is delivered again.
 type Delivery struct {
-	ID   uint64 `json:"id"`
-	Item Item   `json:"item"`
+	ID    uint64 `json:"id"`
+	Item  Item   `json:"item"`
+	Token uint64 `json:"token"` // differs for each delivery of the item
 }
 
-// Receipt names one delivery of an item: its ID, and Tries of its Item.
+// Receipt names one delivery of an item: the ID and the Token of its Delivery.
 type Receipt struct {
 	ID    uint64 `json:"id"`
-	Tries int    `json:"tries"`
+	Token uint64 `json:"token"`
 }
 
 // Receipt returns the message for AckDelivery and NackDelivery.
-func (d Delivery) Receipt() Receipt { return Receipt{d.ID, d.Item.Tries} }
+func (d Delivery) Receipt() Receipt { return Receipt{d.ID, d.Token} }
 
 // Take asks for up to Most items. The receiver has Within milliseconds to acknowledge them.
 type Take struct {
@@ -64,7 +65,7 @@ var (
 
 const (
 	// takenExtra is the most bytes that a taken item needs in addition to a waiting one.
-	takenExtra = 32
+	takenExtra = 48
 	// pushLeaves is the room that Push leaves besides the item's data. Without it, nobody could take
 	// items from a full queue.
 	pushLeaves = 128 * takenExtra
@@ -76,15 +77,15 @@ const (
 var (
 	Queues = actor.NewType("queue", actor.Options[QueueState]{Errors: map[uint16]error{1: ErrNotTaken, 2: ErrWithin, 3: ErrFull}})
 
-	// Push adds an item and returns its number. It fails with ErrFull if the state of the queue is
-	// almost as large as it may be.
+	// Push adds an item and returns its ID, which is higher than all earlier ones of the queue. It
+	// fails with ErrFull if the state of the queue is almost as large as it may be.
 	Push = actor.Handle(Queues, "push", func(ctx context.Context, q *QueueState, it Item) (uint64, error) {
 		if len(it.Data)+pushLeaves > actor.Current(ctx).Room() {
 			return 0, ErrFull
 		}
-		q.Last++
-		q.Waiting.Set(q.Last, Item{Data: it.Data})
-		return q.Last, nil
+		id := actor.Current(ctx).NextToken()
+		q.Waiting.Set(id, Item{Data: it.Data})
+		return id, nil
 	})
 	// Pull takes items. It returns none if the queue is empty. Of an almost full queue, it takes only
 	// as many as there is room for until some are acknowledged.
@@ -103,14 +104,17 @@ var (
 		}
 		t.Most = min(t.Most, fit)
 		var out []Delivery
+		var token uint64
 		for id, it := range q.Waiting.All() {
 			if len(out) == t.Most {
 				break
 			}
-			it.Tries++
-			out = append(out, Delivery{id, it})
+			if it.Tries++; token == 0 {
+				token = actor.Current(ctx).NextToken()
+			}
+			out = append(out, Delivery{id, it, token})
 			q.Waiting.Delete(id)
-			q.Taken.Set(id, taken{it, now + t.Within})
+			q.Taken.Set(id, taken{it, now + t.Within, token})
 		}
 		return out, nil
 	})
@@ -172,7 +176,7 @@ func (q *QueueState) putBack(id uint64, t taken) {
 // held returns the taken item of a receipt, if that is for its latest delivery.
 func (q *QueueState) held(r Receipt) (taken, error) {
 	t, ok := q.Taken.Get(r.ID)
-	if !ok || t.Item.Tries != r.Tries {
+	if !ok || t.Token != r.Token {
 		return taken{}, ErrNotTaken
 	}
 	return t, nil

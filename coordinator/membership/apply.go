@@ -20,6 +20,7 @@ func Apply(p Placement, c Command) (Placement, Result) {
 	if n.Stage == p.Stage && n.Stage != StageStable && (n.weaker(&p) || n.reordered(&p) || len(n.Replicas) != len(p.Replicas) || n.Single != p.Single) {
 		n.replan(&p, c.At)
 	}
+	n.finishRollouts()
 	n.Revision, n.At = p.Revision+1, c.At
 	r.Version = n.Version
 	for i, m := range n.Members {
@@ -66,6 +67,8 @@ func dispatch(p *Placement, c Command) Result {
 		return p.forget(*c.Forget)
 	case len(c.Pins) > 0:
 		return p.pins(c.Pins)
+	case c.Upgrade != nil && c.Upgrade.Type != "":
+		return p.finalizeSchema(c.Upgrade.Type)
 	case c.Upgrade != nil:
 		return p.upgrade(*c.Upgrade)
 	case c.Watch != nil:

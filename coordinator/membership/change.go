@@ -124,7 +124,10 @@ func (p *Placement) goal(c ChangeCommand) ([]ring.Member, Result) {
 		return nil, r
 	}
 	out := slices.Clone(p.Target)
-	for _, id := range c.Remove {
+	for n, id := range c.Remove {
+		if slices.Contains(c.Remove[:n], id) {
+			return nil, invalid("member %s cannot be removed: the change names it twice", id)
+		}
 		i := slices.IndexFunc(out, func(m ring.Member) bool { return m.ID == id })
 		if i < 0 {
 			if r := p.removable(id); r.Code != CodeOK {
@@ -134,13 +137,15 @@ func (p *Placement) goal(c ChangeCommand) ([]ring.Member, Result) {
 		}
 		out = slices.Delete(out, i, i+1)
 	}
-	for _, id := range c.Add {
+	for i, id := range c.Add {
 		m, ok := p.Member(id)
 		switch {
 		case !ok:
 			return nil, Result{Code: CodeUnknownMember, Text: "no member " + id + " has joined; start it first"}
-		case In(out, id) || slices.Contains(c.Remove, id):
-			return nil, invalid("member %s cannot be added: it is already on the ring, or the change names it twice", id)
+		case slices.Contains(c.Remove, id) || slices.Contains(c.Add[:i], id):
+			return nil, invalid("member %s cannot be added: the change names it twice", id)
+		case In(out, id):
+			continue // asking for what is true already is no error
 		case m.Incarnation == 0:
 			return nil, invalid("member %s has not registered yet; start it first", id)
 		}
@@ -175,13 +180,14 @@ func (p *Placement) founded(c ChangeCommand) (ChangeCommand, Result) {
 }
 
 // removable returns OK if a change may remove a member that is not on the ring. That is so if the
-// member is down; the leader then forgets it. A member that is up can be told to leave instead.
+// member is down, which the leader then forgets, or if it was removed before. A standby that is up can
+// be told to leave instead.
 func (p *Placement) removable(id string) Result {
 	switch m, ok := p.Member(id); {
+	case !ok && slices.ContainsFunc(p.Banned, func(b Ban) bool { return b.Member == id }):
 	case !ok:
 		return Result{Code: CodeUnknownMember, Text: "no member " + id}
 	case m.State != Standby || m.Removed:
-		return invalid("member %s cannot be removed: it is being removed already, or the change names it twice", id)
 	case !m.Down:
 		return invalid("member %s is a standby that is up; run \"cluster leave\" there, or stop it and then remove it", id)
 	}

@@ -72,7 +72,7 @@ func samplePlacement() *membership.Placement {
 		Limits: membership.Limits{Rate: 1 << 40, MaxConcurrent: 4}, Lost: []membership.Loss{{Version: 2, Bans: []membership.Ban{{Member: "c", Incarnation: 9}}, By: "ops", Why: "fire"}},
 		Pins:      []membership.Pin{{Member: "a", Type: "kv", Keys: 3}},
 		Recovered: &membership.Recovery{Version: 5, Lost: []string{"c"}, At: 1700000000000, By: "ops", Why: "fire", Forgot: []membership.Gap{{After: 3, Before: 5}}}, ClusterVersion: 2,
-		Watched: []membership.Watched{{ID: 9, Type: "kv", Prefix: "user/"}}}
+		Watched: []membership.Watched{{ID: 9, Type: "kv", Prefix: "user/"}}, Schemas: map[string]int{"account": 1}}
 }
 
 // golden compares data with a file in testdata. With -update, it writes the file if there is none.

@@ -121,8 +121,12 @@ type Forget struct {
 	Incarnation uint64 `json:",omitempty"` // 0, from logs of format 1: any
 }
 
-// Upgrade raises the version of the cluster. Every listed member must support it.
-type Upgrade struct{ To int }
+// Upgrade raises the version of the cluster. Every listed member must support it. With a Type, it
+// finishes the rollout of that type's newest schema version instead.
+type Upgrade struct {
+	To   int
+	Type string `json:",omitempty" since:"2"`
+}
 
 // Watch begins to announce the changes of all keys of a type that begin with a prefix, or ends that.
 type Watch struct {

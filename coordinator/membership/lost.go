@@ -32,6 +32,7 @@ func (p *Placement) declareLost(c DeclareLost) Result {
 	}
 	p.bump()
 	p.Lost = append(slices.Clip(p.Lost), Loss{Version: p.Version, Bans: slices.Clone(c.Bans), By: c.By, Why: c.Why})
+	p.Watched = nil // keys may go back to earlier states, and no feed would show that
 	for _, b := range c.Bans {
 		p.giveUp(b)
 	}

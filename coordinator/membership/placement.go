@@ -150,6 +150,8 @@ type Placement struct {
 	ClusterVersion int `json:"cluster_version,omitempty"`
 	// Watched names the keys whose changes are announced, because somebody watches them together.
 	Watched []Watched `json:"watched,omitempty" since:"2"`
+	// Schemas has the schema version that may be written, for the types with one above 0.
+	Schemas map[string]int `json:"schemas,omitempty" since:"2"`
 }
 
 // Pin is the number of pinned keys of one type that a member holds, according to its last report.

@@ -76,12 +76,14 @@ func (p *Placement) Knowing(typ, method string) (ids []string) {
 	return ids
 }
 
-// Runs reports whether a member can run a type. If nobody has registered the type, it is built in
-// or unknown to all, and Runs returns true.
+// Runs reports whether a member may own keys of a type. If nobody has registered the type, it is
+// built in or unknown to all, and Runs returns true.
 func (p *Placement) Runs(m Member, typ string) bool {
 	types, told := p.TypesOf(m)
-	_, ok := findType(types, typ)
-	return ok || !told || len(p.Knowing(typ, "")) == 0
+	if t, ok := findType(types, typ); ok {
+		return p.MayOwn(t)
+	}
+	return !told || len(p.Knowing(typ, "")) == 0
 }
 
 func findType(types []Type, name string) (Type, bool) {
@@ -191,7 +193,7 @@ type Missing struct {
 // String returns a sentence that names the member, what it lacks, and who has it.
 func (m Missing) String() string {
 	what := "type " + m.Type
-	if form, ok := strings.CutPrefix(m.Method, "@form"); ok {
+	if form, ok := strings.CutPrefix(m.Method, SchemaPrefix); ok {
 		what = "form " + form + " of the states of type " + m.Type
 	} else if m.Method != "" {
 		what = "method " + m.Method + " of " + what

@@ -88,6 +88,7 @@ type UpgradeStatus struct {
 	// Prevents has a sentence for each member that does not support the newest version.
 	Prevents []string  `json:"prevents"`
 	Members  []Program `json:"members"`
+	Rollouts []Rollout `json:"rollouts,omitempty"` // of schema versions
 }
 
 // Program is the program of a member.
@@ -102,7 +103,7 @@ type Program struct {
 // cluster's version.
 func (p *Placement) Upgrade() UpgradeStatus {
 	n := p.newest()
-	u := UpgradeStatus{Version: p.Cluster(), Newest: n, Prevents: p.prevents(n), Members: []Program{}}
+	u := UpgradeStatus{Version: p.Cluster(), Newest: n, Prevents: p.prevents(n), Members: []Program{}, Rollouts: p.Rollouts()}
 	for _, m := range p.Members {
 		u.Members = append(u.Members, Program{m.ID, m.Program, m.Supports, m.Down})
 	}

@@ -189,7 +189,7 @@ func urgent(old, p *Placement) bool {
 	case quiet(old, p):
 		return false
 	}
-	return old.Stage != Stable || p.Stage != Stable || !slices.Equal(old.Members, p.Members)
+	return old.Stage != Stable || p.Stage != Stable || !slices.Equal(old.Members, p.Members) || !sameTypes(old, p)
 }
 
 // learnReach takes what this member has found out about the connections between members.
@@ -198,6 +198,7 @@ func (c *Core) learnReach(r Reach) {
 		return
 	}
 	c.owner.trust.doubt()
+	clear(c.owner.lastWatched)
 	c.owner.review()
 	c.router.review()
 	c.sweep.restart()
@@ -218,6 +219,7 @@ func (c *Core) adopt(p *Placement) {
 	c.receiver.review(old)
 	if old == nil || !c.placement.sameOwners(old) {
 		c.owner.trust.doubt()
+		clear(c.owner.lastWatched)
 	}
 	if old == nil || !c.placement.sameQuorums(old) {
 		c.owner.review()

@@ -79,7 +79,10 @@ func TestSharesDivideAMember(t *testing.T) {
 	if n != 8 {
 		t.Errorf("%d of 8 copies", n)
 	}
-	take := func(share, bytes int) bool { return cores[share].total.take(&cores[share].cfg.Limits, bytes) }
+	take := func(share, bytes int) bool {
+		l := cores[share].cfg.Limits
+		return cores[share].total.take(bytes, l.Held, l.HeldBytes)
+	}
 	if !take(0, 8) || take(1, 3) || !take(2, 2) || take(3, 0) {
 		t.Error("the limits of a member do not hold for its shares together")
 	}

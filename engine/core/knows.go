@@ -6,10 +6,16 @@ import (
 	"strings"
 )
 
-// TypeSet lists the actor types that some members can run. The set with a given id never changes.
+// TypeSet lists the actor types whose keys some members may own. It changes when the rollout of a
+// schema version is finished.
 type TypeSet struct {
 	ID    uint64
 	Names []string // sorted
+}
+
+// sameTypes reports whether two placements have the same TypeSets.
+func sameTypes(a, b *Placement) bool {
+	return slices.EqualFunc(a.Types, b.Types, func(x, y TypeSet) bool { return x.ID == y.ID && slices.Equal(x.Names, y.Names) })
 }
 
 // knowing covers the actor types that some possible owner of keys cannot run. It maps each of them
@@ -94,7 +100,8 @@ func (c *cluster) unknown(k Key, p *placed) string {
 			others = append(others, m.ID)
 		}
 	}
-	return fmt.Sprintf("%s cannot run type %s, which only %s can run: start them with a program that has the type", strings.Join(p.up, ", "), k.Type, strings.Join(others, ", "))
+	return fmt.Sprintf("%s cannot run type %s, which only %s can run: start them with a program that has the type; "+
+		"if `cluster upgrade status` shows a rollout of the type, finish it or undo it", strings.Join(p.up, ", "), k.Type, strings.Join(others, ", "))
 }
 
 // nobody returns the reason why a key has no owner.

@@ -3,6 +3,7 @@ package core
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -56,6 +57,7 @@ func (h *held) age(opened, now Time) time.Duration {
 // activation if none runs.
 func (o *owner) enqueue(s *slot, h *held) {
 	o.renew(s.act)
+	maxMessages, maxBytes := o.limitsFor(s.act)
 	switch {
 	case o.now >= h.until:
 		o.callers.answer(h, Result{Code: CodeUnavailable, Text: "the deadline passed before the message was run"})
@@ -69,7 +71,10 @@ func (o *owner) enqueue(s *slot, h *held) {
 	case s.act == nil && h.origin != o.cfg.Self && !o.guests.mayStart(h.origin, o.now, o.each(o.cfg.Limits.Starts)): // its sender repeats it
 		o.callers.answer(h, Result{Code: CodeRedirect, Text: fmt.Sprintf("messages of member %s started %d activations in this share of the keys in this second", h.origin, o.each(o.cfg.Limits.Starts))})
 		return
-	case !o.total.take(&o.cfg.Limits, h.size()):
+	case s.act != nil && o.exceedsKeyBytes(s.act, h):
+		o.callers.answer(h, Result{Code: CodeOverloaded, Text: fmt.Sprintf("the messages that wait for %s have more than %d bytes", s.id, o.cfg.Limits.HeldBytes/reserveFraction)})
+		return
+	case !o.total.take(h.size(), maxMessages, maxBytes):
 		o.callers.answer(h, Result{Code: CodeOverloaded, Text: fmt.Sprintf("member %s holds %d messages", o.cfg.Self, o.total.messages.Load())})
 		return
 	}
@@ -83,14 +88,43 @@ func (o *owner) enqueue(s *slot, h *held) {
 	o.hot.add(&s.id, o.now)
 	o.held++
 	o.heldBytes += h.size()
+	if h.Method == WatchMethod {
+		o.noteWatcher(s.id)
+	}
+	until := h.until // pump may answer the message, and then its memory is used again
 	if a.state == active {
 		o.pump(a)
 	}
-	if a.state != active || a.round != nil && a.round.slow {
-		o.watchHeld(a, h)
-	} else if len(a.mailbox) > 0 {
-		o.watchMailbox(a)
+	if len(a.mailbox) > 0 || a.round != nil && a.round.slow {
+		o.watchDeadline(a, until)
 	}
+}
+
+// reserveFraction divides the room for waiting messages. One key may take one part of the bytes. One
+// part is reserved for keys that are not busy, so that slow keys cannot keep callers from the others.
+const reserveFraction = 4
+
+// limitsFor returns the limits for all waiting messages that apply to a new message for an
+// activation, which may be nil.
+func (o *owner) limitsFor(a *activation) (messages, bytes int) {
+	messages, bytes = o.cfg.Limits.Held, o.cfg.Limits.HeldBytes
+	if a == nil || a.executing == nil && len(a.mailbox) == 0 {
+		return messages, bytes
+	}
+	return messages - messages/reserveFraction, bytes - bytes/reserveFraction
+}
+
+// exceedsKeyBytes reports whether a key would have more than its part of Limits.HeldBytes with
+// another message. One message may always wait.
+func (o *owner) exceedsKeyBytes(a *activation, h *held) bool {
+	room := o.cfg.Limits.HeldBytes/reserveFraction - h.size()
+	if len(a.mailbox) == 0 || h.size() == 0 || o.total.bytes.Load() <= int64(room) {
+		return false
+	}
+	for _, x := range a.mailbox {
+		room -= x.size()
+	}
+	return room < 0
 }
 
 // crowded reports whether a message finds most others in the mailbox. An earlier attempt of the same
@@ -104,41 +138,40 @@ func (a *activation) crowded(h *held, most int) bool {
 		return false
 	}
 	for _, x := range a.mailbox {
-		if x.Method == TouchMethod || x.Method == IdleMethod || x.Method == WatchMethod || x.Method == NewsMethod || h.RequestID != "" && x.RequestID == h.RequestID {
+		if x.Method == TouchMethod || x.Method == expireMethod || x.Method == IdleMethod || x.Method == WatchMethod || x.Method == NewsMethod || h.RequestID != "" && x.RequestID == h.RequestID {
 			n--
 		}
 	}
 	return n >= most
 }
 
-// watchHeld calls expireHeld at the deadline of a message.
-func (o *owner) watchHeld(a *activation, h *held) {
-	o.timers.set(h.until, timer{kind: timerHeld, id: a.id})
+// watchDeadline makes expireHeld run for an activation at the given time or earlier. One timer serves
+// all of its messages. A timer cannot be removed, so none is set far ahead.
+func (o *owner) watchDeadline(a *activation, at Time) {
+	if at = min(at, o.now+watchEvery); a.work != &o.nothing && (a.watched == 0 || at < a.watched) {
+		a.watched = max(at, 1)
+		o.timers.set(at, timer{kind: timerHeld, id: a.id})
+	}
 }
 
-// watchMailbox sets one timer for all messages in a mailbox, at the first of their deadlines. Many
-// messages may wait for a busy key.
-func (o *owner) watchMailbox(a *activation) {
-	first := a.mailbox[len(a.mailbox)-1].until
-	if a.watched == 0 {
-		for _, h := range a.mailbox {
-			first = min(first, h.until)
+// watchDeadlines calls watchDeadline for the first deadline of the messages that an activation holds.
+func (o *owner) watchDeadlines(a *activation) {
+	first := Time(math.MaxInt64)
+	for _, h := range a.mailbox {
+		first = min(first, h.until)
+	}
+	for _, h := range a.waiting {
+		first = min(first, h.waitEnd())
+	}
+	if a.round != nil && a.round.slow {
+		for _, x := range slices.Concat(a.round.batch.answers, a.batch.answers) {
+			if x.held.id != 0 {
+				first = min(first, x.held.until)
+			}
 		}
 	}
-	if a.watched == 0 || first < a.watched {
-		a.watched = first
-		o.timers.set(first, timer{kind: timerMailbox, id: a.id})
-	}
-}
-
-func (o *owner) mailboxExpired(a *activation) {
-	if a.watched == 0 || a.watched > o.now {
-		return // stale: the mailbox has another first deadline now
-	}
-	a.watched = 0
-	o.expireMailbox(a)
-	if len(a.mailbox) > 0 {
-		o.watchMailbox(a)
+	if first != math.MaxInt64 {
+		o.watchDeadline(a, first)
 	}
 }
 
@@ -166,6 +199,10 @@ func (o *owner) pump(a *activation) {
 		}
 		if h.Method == StampMethod {
 			a.batch.add(pendingAnswer{held: h, result: Result{Stamp: a.stamp}})
+			continue
+		}
+		if h.Method == expireMethod {
+			o.expireHistory(a, h)
 			continue
 		}
 		if h.Method == TouchMethod {
@@ -250,7 +287,7 @@ func (o *owner) executed(in *Executed) {
 	} else {
 		a.batch.add(pendingAnswer{held: h, result: r, writes: writes, waits: in.Waits})
 		if a.round != nil && a.round.slow { // deadlines are not watched while a handler runs
-			o.watchHeld(a, h)
+			o.watchDeadline(a, h.until)
 		}
 	}
 	if in.Stop {
@@ -268,6 +305,10 @@ func (o *owner) reuseExecute(e *Execute) {
 // expireHeld answers the messages of a slow activation whose time is up. Some have not run. Some
 // have read a state that is not confirmed. Some have made a write that may still be committed.
 func (o *owner) expireHeld(a *activation) {
+	if a.watched == 0 || a.watched > o.now {
+		return // the timer is stale
+	}
+	a.watched = 0
 	o.expireMailbox(a)
 	o.expireWaiting(a)
 	if a.round != nil {
@@ -276,7 +317,9 @@ func (o *owner) expireHeld(a *activation) {
 	}
 	if len(a.mailbox) == 0 && a.state != active && a.ending == "" {
 		o.end(a, "idle")
+		return
 	}
+	o.watchDeadlines(a)
 }
 
 // expireMailbox answers the messages that have not run and whose time is up.

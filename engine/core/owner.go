@@ -24,6 +24,8 @@ type owner struct {
 	guests  guests
 	hot     hot
 
+	lastWatched map[Key]Time // of the keys with a history, see checkHistory
+
 	nothing work // of activations that have nothing to do; it stays empty
 
 	held, heldBytes int // messages that wait in mailboxes, and the bytes of their bodies
@@ -35,7 +37,7 @@ func newOwner(c *copies, callers *callers, h *handover) *owner {
 	return &owner{
 		copies: c, callers: callers, handover: h, trust: newTrust(c.env),
 		starts: allowance{wave: 1, fewest: c.each(fewestStarts), most: c.each(sweepStarts), allowed: c.each(sweepStarts)},
-		guests: guests{started: map[string]int{}},
+		guests: guests{started: map[string]int{}}, lastWatched: map[Key]Time{},
 	}
 }
 
@@ -238,7 +240,7 @@ func (o *owner) opened(a *activation) {
 		a.advance()
 	}
 	o.closeOp(a)
-	if d := o.configOf(a.slot.id.Type).Idle; d > 0 {
+	if d := o.idleTimeout(a); d > 0 {
 		o.watchIdle(a, d)
 	}
 	o.pump(a)
@@ -251,7 +253,7 @@ func (o *owner) resumeWork(a *activation) {
 	if a.ending != "" {
 		return
 	}
-	if isActive(a.pages) && !a.loaded {
+	if watched := a.executing != nil && a.executing.Method == WatchMethod; isActive(a.pages) && (!a.loaded || watched) {
 		o.tell(a, TouchMethod)
 	}
 	if isDue(a.pages) {
@@ -287,12 +289,7 @@ func (o *owner) again(a *activation) {
 		o.sendRound(a)
 		if !a.round.slow {
 			a.round.slow = true
-			for _, x := range slices.Concat(a.round.batch.answers, a.batch.answers) {
-				o.watchHeld(a, x.held)
-			}
-			for _, h := range a.mailbox {
-				o.watchHeld(a, h)
-			}
+			o.watchDeadlines(a)
 		}
 	}
 	o.wake(a, o.resendAfter(a))
@@ -380,10 +377,26 @@ func (o *owner) end(a *activation, reason string) {
 	o.slots.release(a.slot)
 }
 
+// missingKeyIdleTimeout ends the activation of a key without a state, if its type has no idle time.
+// Otherwise each read of a key that does not exist would take memory for ever.
+const missingKeyIdleTimeout = 5 * time.Minute
+
+// idleTimeout returns the time without messages after which an activation ends, or 0 for never.
+func (o *owner) idleTimeout(a *activation) time.Duration {
+	d := o.configOf(a.slot.id.Type).Idle
+	if d == 0 && a.size == 0 {
+		return missingKeyIdleTimeout
+	}
+	return d
+}
+
 // idle ends an activation that has had no messages for the idle time of its type. If the key is
 // marked active, the runner is asked first.
 func (o *owner) idle(a *activation) {
-	d := o.configOf(a.slot.id.Type).Idle
+	d := o.idleTimeout(a)
+	if d == 0 {
+		return
+	}
 	if left := a.used.Add(d) - o.now; left > 0 {
 		o.watchIdle(a, time.Duration(left))
 		return

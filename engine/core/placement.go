@@ -283,7 +283,7 @@ func equalSets(a, b []string) bool {
 // are like that: another report has arrived, or a change was submitted that has not begun.
 func quiet(old, p *Placement) bool {
 	return old.Version == p.Version && old.Rate == p.Rate && old.Streams == p.Streams && slices.Equal(old.Members, p.Members) &&
-		maps.Equal(old.Replicas, p.Replicas) && slices.Equal(old.Target, p.Target) && slices.Equal(old.Watched, p.Watched)
+		maps.Equal(old.Replicas, p.Replicas) && slices.Equal(old.Target, p.Target) && slices.Equal(old.Watched, p.Watched) && sameTypes(old, p)
 }
 
 // sameRuns reports whether two placements have the same members with the same incarnations.
@@ -296,7 +296,8 @@ func (p *placement) sameOwners(old *placement) bool {
 	if p.pins() && (p.next != old.next || p.target != old.target) { // any of the rings keeps a pinned key in place
 		return false
 	}
-	return !p.jump && !p.relaid && p.sameRuns && p.base == old.base && maps.Equal(p.Replicas, old.Replicas) && slices.Equal(p.Members, old.Members)
+	return !p.jump && !p.relaid && p.sameRuns && p.base == old.base && maps.Equal(p.Replicas, old.Replicas) && slices.Equal(p.Members, old.Members) &&
+		sameTypes(p.Placement, old.Placement)
 }
 
 // sameQuorums reports whether all keys have the same owners, the same replica sets that count, and

@@ -11,6 +11,7 @@ type relay struct {
 	to     string // the owner
 	inc    uint64 // its incarnation
 	op     uint64 // the number under which the owner answers
+	until  Time   // the sender gives up then
 	seat   seat[relay]
 }
 
@@ -49,10 +50,19 @@ func (r *router) passOn(m *Message, b *Ask, owner string) {
 		}
 		x.ID = r.nextOp()
 		to, _ := r.placement.Member(owner)
-		r.relays.add(&relay{origin: m.From, id: b.ID, to: owner, inc: to.Incarnation, op: x.ID})
-		r.timers.set(b.Deadline, timer{kind: timerRelay, id: x.ID})
+		r.relays.add(&relay{origin: m.From, id: b.ID, to: owner, inc: to.Incarnation, op: x.ID, until: b.Deadline})
+		r.timers.set(min(b.Deadline, r.now+watchEvery), timer{kind: timerRelay, id: x.ID})
 	}
 	r.send(owner, &x)
+}
+
+// expireRelay forgets a relay whose sender has given up, or looks at it again later.
+func (r *router) expireRelay(op uint64) {
+	if x := r.relays.open[op]; x != nil && x.until > r.now {
+		r.timers.set(min(x.until, r.now+watchEvery), timer{kind: timerRelay, id: op})
+		return
+	}
+	r.relays.remove(op)
 }
 
 // relayed sends an answer back to the member whose message was passed on.

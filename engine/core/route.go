@@ -109,14 +109,8 @@ func (r *router) answered(m *Message, b *Answer) {
 	if p == nil || p.sentTo != m.From {
 		return
 	}
-	if b.ID == p.again {
-		switch b.Result.Code {
-		case CodeOK, CodeApp:
-		case CodeRedirect:
-			p.left = true // the first attempt may have run before the key moved
-		default: // the answer to the first attempt may still come
-			return
-		}
+	if c := b.Result.Code; b.ID == p.again && c != CodeOK && c != CodeApp && c != CodeRedirect {
+		return // the answer to the first attempt may still come
 	}
 	r.callers.finish(p, b.Result)
 }
@@ -193,7 +187,7 @@ func (r *router) reviewCall(p *Call) {
 		r.callers.done(p, r.result(CodeUnknownOutcome, p.sentTo+" went down before it answered"))
 	case p.RequestID != "" && max(p.ask, p.again) <= r.callers.doubted[p.sentTo]:
 		r.callers.asks.remove(p.again)
-		p.again = r.nextOp()
+		p.again, p.left = r.nextOp(), true // a refusal of one attempt says nothing about the other
 		r.callers.asks.add(p.again, p)
 		p.First = cmp.Or(p.First, p.asked)
 		r.send(p.sentTo, &Ask{ID: p.again, Again: p.ask, Request: p.Request, Tried: p.tried(r.now), Pass: true, Deadline: margin(r.now, p.Deadline)})

@@ -112,9 +112,9 @@ func (p *places) take(most int) bool {
 func (p *places) leave(n int) { p.taken.Add(-int64(n)) }
 
 // take makes room for a message. It reports false if there is none.
-func (t *total) take(l *Limits, bytes int) bool {
+func (t *total) take(bytes, maxMessages, maxBytes int) bool {
 	t.add(1, bytes)
-	if t.messages.Load() <= int64(l.Held) && t.bytes.Load() <= int64(l.HeldBytes) {
+	if t.messages.Load() <= int64(maxMessages) && t.bytes.Load() <= int64(maxBytes) {
 		return true
 	}
 	t.add(-1, -bytes)

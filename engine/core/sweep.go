@@ -100,6 +100,9 @@ func (w *sweep) sweepSlot(s *slot) {
 		}
 	}
 	w.owner.remind(s)
+	if w.place(s).owner == w.cfg.Self {
+		w.owner.checkHistory(s)
+	}
 	switch w.due(s) {
 	case dueDrop:
 		w.drop(s)

@@ -10,14 +10,13 @@ type timer struct {
 type timerKind uint8
 
 const (
-	timerCall    timerKind = iota // a call's deadline: id
-	timerRetry                    // a call that waits to be routed again: id
-	timerHeld                     // an activation's waiting messages have deadlines: id
-	timerMailbox                  // a message in an activation's mailbox has a deadline: id
-	timerParked                   // a parked message has a deadline
-	timerRelay                    // a message that was passed on has a deadline: id
-	timerAct                      // an activation's operation is sent again: its number
-	timerIdle                     // an activation may be idle: id
+	timerCall   timerKind = iota // a call's deadline: id
+	timerRetry                   // a call that waits to be routed again: id
+	timerHeld                    // an activation's waiting messages have deadlines: id
+	timerParked                  // a parked message has a deadline
+	timerRelay                   // a message that was passed on has a deadline: id
+	timerAct                     // an activation's operation is sent again: its number
+	timerIdle                    // an activation may be idle: id
 	timerKinds
 )
 
@@ -121,14 +120,10 @@ func (c *Core) fire(t timer) {
 		if a := c.owner.renewed(t.id); a != nil {
 			c.owner.expireHeld(a)
 		}
-	case timerMailbox:
-		if a := c.owner.renewed(t.id); a != nil {
-			c.owner.mailboxExpired(a)
-		}
 	case timerParked:
 		c.parked.expire()
 	case timerRelay:
-		c.router.relays.remove(t.id) // the sender has given up too
+		c.router.expireRelay(t.id)
 	case timerAct:
 		if a := c.owner.waitsFor(t.id); a != nil && a.due != 0 && a.due <= c.now {
 			a.due = 0

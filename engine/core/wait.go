@@ -19,11 +19,11 @@ func (o *owner) wait(a *activation, x *pendingAnswer) {
 	h := x.held
 	// The other half of the room is for messages that do not wait for a change. But one message may
 	// always wait if there is no other, or its caller would ask without end.
-	half := Limits{Held: (o.cfg.Limits.Held + 1) / 2, HeldBytes: max(o.cfg.Limits.HeldBytes/2, h.size())}
+	maxMessages, maxBytes := (o.cfg.Limits.Held+1)/2, max(o.cfg.Limits.HeldBytes/2, h.size())
 	switch {
 	case h.id == 0: // it was answered, because its time was up
 		return
-	case !o.total.take(&half, h.size()):
+	case !o.total.take(h.size(), maxMessages, maxBytes):
 		o.callers.answer(h, Result{Code: CodeOverloaded, Text: fmt.Sprintf("member %s holds %d messages", o.cfg.Self, o.total.messages.Load())})
 		return
 	}
@@ -35,8 +35,7 @@ func (o *owner) wait(a *activation, x *pendingAnswer) {
 	if x.writes || a.stamp != x.result.Stamp {
 		o.resume(a)
 	}
-	o.timers.set(h.waitEnd(), timer{kind: timerHeld, id: a.id})
-	o.watchHeld(a, h)
+	o.watchDeadline(a, h.waitEnd())
 }
 
 // waitEnd returns when a message stops waiting for a change. "Nothing is new" is the usual answer, so

@@ -8,7 +8,7 @@ type work struct {
 
 	mailbox   []*held
 	first     [1]*held // room for the mailbox of a key that is not busy
-	watched   Time     // when mailboxExpired looks at the mailbox; 0: never
+	watched   Time     // when expireHeld looks at the deadlines; 0: never
 	waiting   []*held  // until the state changes, see owner.wait
 	executing *held
 	execute   *Execute // what the runner has got for that message

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"chainmail/engine/core"
@@ -21,7 +22,8 @@ import (
 //
 // So the states after all these changes can be built from the present one. The oldest changes are
 // dropped when there are too many. The history ends when all changes are dropped that it had when
-// somebody last asked. Nobody could continue from it any more.
+// somebody last asked. Nobody could continue from it any more. The engine ends it after an hour
+// without a watcher.
 
 const (
 	// historyMost and historyBytes bound the changes that a key keeps.
@@ -39,6 +41,7 @@ const (
 type history struct {
 	name  string     // the names of the pages with its changes begin with it
 	since core.Stamp // every change after this one is kept
+	alias core.Stamp // a later stamp of the state at since, which a watcher may have as its token
 	first uint64     // number of the oldest change that is kept
 	next  uint64     // number of the next change
 	asked uint64     // no watcher has asked while next was above this
@@ -46,7 +49,7 @@ type history struct {
 }
 
 func (h *history) page() core.Change {
-	b := appendStamp(nil, h.since)
+	b := appendStamp(appendStamp(nil, h.since), h.alias)
 	for _, n := range [...]uint64{h.first, h.next, h.asked, h.bytes} {
 		b = binary.AppendUvarint(b, n)
 	}
@@ -65,7 +68,7 @@ func historyOf(state core.Pages) (h history, ok bool) {
 }
 
 func (r *reader) history(name string) history {
-	return history{name, r.stamp(), r.Number(), r.Number(), r.Number(), r.Number()}
+	return history{name, r.stamp(), r.stamp(), r.Number(), r.Number(), r.Number(), r.Number()}
 }
 
 func (h *history) changeName(n uint64) string { return fmt.Sprintf("%s/%012x", h.name, n) }
@@ -82,8 +85,16 @@ func (h *history) changes(state core.Pages, from core.Stamp) (out []core.Page) {
 	return out
 }
 
-// FormPage names the form of a state. Watchers need it to read the other pages.
+// FormPage names the form of a state. Watchers need it to read the other pages. A state of form 0 has
+// it only if it has no other page, because a key exists whatever its value is.
 const FormPage = "@form"
+
+// FormOf returns the form in which a state is stored.
+func FormOf(state core.Pages) int {
+	data, _ := state.Data(FormPage)
+	n, _ := strconv.Atoi(string(data))
+	return n
+}
 
 // isOwn reports whether a page belongs to the state that watchers see.
 func isOwn(page string) bool { return !strings.HasPrefix(page, "@") || page == FormPage }
@@ -311,20 +322,19 @@ func RunWatch(e *core.Execute) *core.Executed {
 		x.AppCode, x.Text = BadRequest, fmt.Sprintf("the message of %d bytes has no stamp", len(e.Body))
 		return x
 	case from.IsZero():
-		now := Event{Stamp: e.Stamp, Whole: true, Pages: (&past{state: e.State}).whole()}
 		if !kept { // earlier stamps must not count, because the key may have been forgotten since
-			now.Stamp = e.Next
 			h = history{name: core.HistoryPrefix, since: e.Next}
 			x.Changes = append(x.Changes, h.page())
 		}
+		now := Event{Stamp: h.newest(e.State), Whole: true, Pages: (&past{state: e.State}).whole()}
 		h.noteWatcher(x)
 		x.Body = now.append(nil)
 		return x
 	case !kept && from == e.Stamp, (!kept || from.Less(h.since)) && lastWrite(e, from):
-		h, x.Waits = history{name: core.HistoryPrefix, since: from}, true
+		h, x.Waits = history{name: core.HistoryPrefix, since: from, alias: h.since}, true
 		x.Changes = append(x.Changes, h.page())
 		return x
-	case !kept || from.Less(h.since) || e.Stamp.Less(from):
+	case !kept || !h.includes(e, from):
 		return gone(e, x, from)
 	}
 	h.noteWatcher(x)
@@ -340,6 +350,34 @@ func RunWatch(e *core.Execute) *core.Executed {
 	}
 	x.Waits = len(events) == 0
 	return x
+}
+
+// newest returns the stamp of the last change, or that at which the history has begun.
+func (h *history) newest(state core.Pages) core.Stamp {
+	if p, ok := state.Get(h.changeName(h.next - 1)); ok && h.next > h.first {
+		return p.Stamp
+	}
+	return h.since
+}
+
+// includes reports whether the key certainly had a state with a stamp, and all later changes are
+// kept. A stamp in the right range is not enough. It may be that of a write which was declared lost,
+// or come from another cluster. But within one epoch, each stamp includes those before it.
+func (h *history) includes(e *core.Execute, stamp core.Stamp) bool {
+	covers := func(s core.Stamp) bool { return s.Epoch == stamp.Epoch && stamp.Seq <= s.Seq }
+	if stamp.Less(h.since) {
+		return false
+	}
+	if stamp == h.since || stamp == h.alias || covers(e.Stamp) {
+		return true
+	}
+	for n := h.next; n > h.first; n-- {
+		p, _ := e.State.Get(h.changeName(n - 1))
+		if covers(p.Stamp) || p.Stamp.Less(stamp) {
+			return covers(p.Stamp)
+		}
+	}
+	return false
 }
 
 // lastWrite reports whether a stamp is that of the write that gave a built-in key its state. The
@@ -369,7 +407,7 @@ func (h *history) noteWatcher(x *core.Executed) {
 
 func gone(e *core.Execute, x *core.Executed, from core.Stamp) *core.Executed {
 	x.AppCode = PastGone
-	x.Text = fmt.Sprintf("%s does not know all of its changes after %s: it keeps only the last ones, and none from before its first watcher; watch it without a stamp, the first event then has the present state", e.Key, StampString(from))
+	x.Text = fmt.Sprintf("%s does not know all of its changes after %s: it keeps only the last ones, none from before its first watcher, and none that were lost; watch it without a stamp, the first event then has the present state", e.Key, StampString(from))
 	return x
 }
 

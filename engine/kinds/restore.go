@@ -3,6 +3,7 @@ package kinds
 import (
 	"bytes"
 	"encoding/binary"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -43,8 +44,9 @@ func AppendRestore(b []byte, pages map[string][]byte, overwrite bool) []byte {
 	return b
 }
 
-// RunRestore runs a message with RestoreMethod. mem is nil if the type remembers no requests.
-func RunRestore(e *core.Execute, mem *Memory) *core.Executed {
+// RunRestore runs a message with RestoreMethod. mem is nil if the type remembers no requests. form is
+// the highest form of states that may be written.
+func RunRestore(e *core.Execute, mem *Memory, form int) *core.Executed {
 	x := &core.Executed{Activation: e.Activation, Seq: e.Seq}
 	r := newReader(e.Body)
 	overwrite := r.Byte() == 1
@@ -58,6 +60,10 @@ func RunRestore(e *core.Execute, mem *Memory) *core.Executed {
 	}
 	if r.Bad() || len(pages) == 0 {
 		x.AppCode, x.Text = BadRequest, "the message does not have the pages of a snapshot"
+		return x
+	}
+	if have := FormOf(core.NewPages(pages)); have > form {
+		x.AppCode, x.Text = BadRequest, fmt.Sprintf("the snapshot has %s in form %d, and the members have form %d; upgrade them first", e.Key, have, form)
 		return x
 	}
 	// What was loaded or started from the old state must not go on.
@@ -79,6 +85,9 @@ func RunRestore(e *core.Execute, mem *Memory) *core.Executed {
 	for _, p := range pages {
 		x.Changes = append(x.Changes, core.Change{Name: p.Name, Data: p.Data})
 	}
+	if last := LastToken(e.State); last > LastToken(core.NewPages(pages)) {
+		x.Changes = append(x.Changes, TokenChange(last))
+	}
 	x = done(Written)
 	if mem != nil && e.RequestID != "" {
 		// The key remembers this message, too, so that a repeat does not overwrite what came after
@@ -94,18 +103,36 @@ func RunRestore(e *core.Execute, mem *Memory) *core.Executed {
 
 // compare reports whether a key has a state, and whether that is the one in pages.
 func compare(state core.Pages, pages []core.Page) (has, same bool) {
+	compared := func(name string) bool { return !core.Beside(name) && name != tokenPage }
 	now, then := 0, 0
 	for p := range state.Each() {
-		if !core.Beside(p.Name) {
+		if compared(p.Name) {
 			now++
 		}
 	}
 	for _, p := range pages {
-		if have, ok := state.Get(p.Name); !core.Beside(p.Name) && ok && bytes.Equal(have.Data, p.Data) {
-			then++
-		} else if !core.Beside(p.Name) {
+		if !compared(p.Name) {
+			continue
+		}
+		if have, ok := state.Get(p.Name); !ok || !bytes.Equal(have.Data, p.Data) {
 			return now > 0, false
 		}
+		then++
 	}
 	return now > 0, now == then
+}
+
+// tokenPage holds the last number that actor.Turn.NextToken has returned. A restore never lowers it.
+const tokenPage = "@token"
+
+// LastToken returns the last token that a key has issued, or 0.
+func LastToken(state core.Pages) uint64 {
+	data, _ := state.Data(tokenPage)
+	token, _ := binary.Uvarint(data)
+	return token
+}
+
+// TokenChange returns the change that records the last token of a key.
+func TokenChange(token uint64) core.Change {
+	return core.Change{Name: tokenPage, Data: binary.AppendUvarint(nil, token)}
 }

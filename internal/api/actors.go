@@ -392,7 +392,8 @@ type Item struct {
 	Member string          `json:"member"` // the owner of the key
 	Stamp  string          `json:"stamp"`
 	Value  json.RawMessage `json:"value"`
-	Old    bool            `json:"old,omitempty"` // the state has an earlier form, so Value is null; see actor.Options.Migrate
+	Old    bool            `json:"old,omitempty"`   // the state has an earlier form, so Value is null; see actor.Options.Migrate
+	Newer  bool            `json:"newer,omitempty"` // the state has a later form than the asked member knows, so Value is null
 }
 
 // Page is one page of the list of a type's keys, in their order.
@@ -433,6 +434,8 @@ func (s *Server) list(w http.ResponseWriter, r *http.Request) error {
 		x := Item{Name: MakeName(it.Key), Member: it.Member, Stamp: it.Stamp, Value: json.RawMessage("null")}
 		if t := s.types[typ]; t != nil && actor.IsOld(t, maps.All(it.Pages)) {
 			x.Old = true
+		} else if t != nil && actor.IsNewer(t, it.Pages) {
+			x.Newer = true
 		} else if x.Value, err = s.itemValue(typ, it); err != nil {
 			return err
 		}

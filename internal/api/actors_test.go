@@ -41,10 +41,11 @@ func TestOwnTypes(t *testing.T) {
 		{"POST", "/v1/actors/lock/l/steal", "", ``, 422, `acquire, holder, release`},
 		{"POST", "/v1/actors/lock/l/acquire", "", `{"holder":1}`, 400, `holder`},
 		{"POST", "/v1/actors/lock/l/acquire", "", `{"holder":"a","ttl":1}`, 400, `unknown field`},
-		{"POST", "/v1/actors/queue/q/push", "once", `{"data":"x"}`, 200, `1`},
-		{"POST", "/v1/actors/queue/q/push", "once", `{"data":"x"}`, 200, `1`},
+		{"POST", "/v1/actors/queue/q/push", "once", `{"data":"x"}`, 200, ``},
+		{"POST", "/v1/actors/queue/q/push", "once", `{"data":"x"}`, 200, ``},
 		{"POST", "/v1/actors/queue/q/push", "once", `{"data":"y"}`, 409, `"code":"key-reused"`},
-		{"POST", "/v1/actors/queue/q/push", "", `{"data":"x"}`, 200, `2`},
+		{"POST", "/v1/actors/queue/q/push", "", `{"data":"x"}`, 200, ``},
+		{"POST", "/v1/actors/queue/q/length", "", ``, 200, `{"waiting":2,"taken":0}`},
 		{"POST", "/v1/actors/counter/c/add", "once", `{"delta":5}`, 200, `"sum":5`},
 		{"POST", "/v1/actors/counter/c/add", "once", `{"delta":5}`, 200, `"sum":5`},
 		{"POST", "/v1/actors/counter/c/add", "once", `{"delta":6}`, 409, `"code":"key-reused"`},
@@ -57,7 +58,7 @@ func TestOwnTypes(t *testing.T) {
 		{"GET", "/v1/actors/counter/c/get", "", ``, 200, `"sum":5`},
 		{"POST", "/v1/actors/none/c/get", "", ``, 422, `counter, kv, lock, map, queue`},
 		{"GET", "/v1/actors?type=counter", "", ``, 200, `"sum":5`},
-		{"GET", "/v1/actors?type=queue", "", ``, 200, `{"Last":2,"Taken":{"pages":0},"Waiting":{"pages":2}}`},
+		{"GET", "/v1/actors?type=queue", "", ``, 200, `{"Taken":{"pages":0},"Waiting":{"pages":2}}`},
 		{"GET", "/v1/actors?type=none", "", ``, 400, `counter, kv, lock, map, queue`},
 	} {
 		q, err := http.NewRequest(x.verb, h.URL+x.path, strings.NewReader(x.body))

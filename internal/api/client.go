@@ -434,6 +434,11 @@ func (c *Client) Upgrade(ctx context.Context) (u membership.UpgradeStatus, err e
 	return u, c.Do(ctx, http.MethodGet, "/v1/upgrade", nil, &u, true)
 }
 
+// FinalizeSchema finishes the rollout of the newest schema version of an actor type.
+func (c *Client) FinalizeSchema(ctx context.Context, typ string) (u membership.UpgradeStatus, err error) {
+	return u, c.Do(ctx, http.MethodPost, "/v1/upgrade:finalize?type="+url.QueryEscape(typ), nil, &u, true)
+}
+
 // FinalizeUpgrade raises the version of the cluster.
 func (c *Client) FinalizeUpgrade(ctx context.Context) (u membership.UpgradeStatus, err error) {
 	return u, c.Do(ctx, http.MethodPost, "/v1/upgrade:finalize", nil, &u, true)

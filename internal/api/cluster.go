@@ -118,7 +118,7 @@ func (s *Server) catchUp(r *http.Request) error {
 		return err
 	}
 	if p.Revision > 0 && s.node.Coordinator().Placement().Revision < p.Revision {
-		if err := s.await(ctx, p.Revision-1, MaxWait); err != nil {
+		if err := s.await(r.WithContext(ctx), p.Revision-1, MaxWait); err != nil {
 			return err
 		}
 	}
@@ -279,6 +279,11 @@ func (s *Server) upgrade(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (s *Server) finalizeUpgrade(w http.ResponseWriter, r *http.Request) error {
+	if typ := r.URL.Query().Get("type"); typ != "" {
+		return s.upgraded(w, r, func(ctx context.Context) (membership.UpgradeStatus, error) {
+			return s.node.Coordinator().FinalizeSchema(ctx, typ)
+		})
+	}
 	return s.upgraded(w, r, s.node.Coordinator().FinalizeUpgrade)
 }
 

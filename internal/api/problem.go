@@ -33,7 +33,7 @@ func (p *Problem) Error() string { return p.Detail }
 // Is lets errors.Is find the class of a call's error on the client.
 func (p *Problem) Is(target error) bool {
 	if p.Code == "key-reused" {
-		return target == chainmail.ErrRejected
+		return target == chainmail.ErrRejected || target == chainmail.ErrKeyReused
 	}
 	c := chainmail.ErrorClass(p.Code)
 	return c != nil && c == target

@@ -2,9 +2,11 @@ package api
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -22,8 +24,9 @@ func TestBodiesAreBounded(t *testing.T) {
 	s := NewServer(n, Options{})
 	h := serve(t, s)
 	const size = 1 << 20
+	var keys atomic.Int64 // each request has its own key, because one key may not take all the room
 	send := func(body io.Reader, length int64) (*http.Response, error) {
-		q, err := http.NewRequest(http.MethodPost, h.URL+"/v1/actors/kv/k/put", body)
+		q, err := http.NewRequest(http.MethodPost, fmt.Sprintf("%s/v1/actors/kv/k%d/put", h.URL, keys.Add(1)), body)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -39,20 +39,20 @@ type Options struct {
 
 // Server serves the API of one member.
 type Server struct {
-	node      *chainmail.Node
-	opt       Options
-	types     map[string]actor.Registered // besides kv and counter
-	mux       *http.ServeMux
-	routes    []route
-	keyed     map[string]http.Handler // those with a key, by HTTP method and the beginning of the path; see byKey
-	grants    atomic.Pointer[Grants]
-	running   sync.Map // the requests that are being answered, see watched
-	room      room
-	overviews overviews
-	waits     chan struct{} // one entry for each feed and blocking query
-	leaving   atomic.Bool
-	closed    chan struct{} // closed when feeds and blocking queries have to end
-	closing   sync.Once
+	node                   *chainmail.Node
+	opt                    Options
+	types                  map[string]actor.Registered // besides kv and counter
+	mux                    *http.ServeMux
+	routes                 []route
+	keyed                  map[string]http.Handler // those with a key, by HTTP method and the beginning of the path; see byKey
+	grants                 atomic.Pointer[Grants]
+	running                sync.Map // the requests that are being answered, see watched
+	room                   room
+	overviews              overviews
+	clusterWaits, keyWaits waiters
+	leaving                atomic.Bool
+	closed                 chan struct{} // closed when feeds and blocking queries have to end
+	closing                sync.Once
 }
 
 // MaxWait is the largest timeout of a request. Callers that want to wait longer ask again.
@@ -127,7 +127,7 @@ var routes = []route{
 
 // NewServer returns the API server of a node.
 func NewServer(node *chainmail.Node, opt Options) *Server {
-	s := &Server{node: node, opt: opt, routes: routes, mux: http.NewServeMux(), keyed: map[string]http.Handler{}, closed: make(chan struct{}), waits: make(chan struct{}, maxWaits), types: map[string]actor.Registered{}}
+	s := &Server{node: node, opt: opt, routes: routes, mux: http.NewServeMux(), keyed: map[string]http.Handler{}, closed: make(chan struct{}), types: map[string]actor.Registered{}}
 	s.grants.Store(&opt.Grants)
 	s.room.most = func() int64 { return int64(node.Limits().HeldBytes) }
 	for _, t := range node.Types() {

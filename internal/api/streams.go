@@ -56,10 +56,11 @@ func (b bounded) AskActor(ctx context.Context, c actor.Call) ([]byte, error) {
 // feed answers with server-sent events. If an error comes before the first one, it is the answer.
 // Later it is the last event, of the type problem.
 func (s *Server) feed(w http.ResponseWriter, r *http.Request, events iter.Seq2[string, error]) error {
-	if err := s.enter(); err != nil {
+	exit, err := s.enterKeyWait(r)
+	if err != nil {
 		return err
 	}
-	defer s.exit()
+	defer exit()
 	defer limitWrites(w)
 	began := false
 	send := func(text string) bool {

@@ -1,34 +1,90 @@
 package api
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"strings"
+	"sync"
 	"time"
 )
 
 const (
-	// maxWaits limits the feeds and blocking queries of a member, because each of them keeps a
-	// connection for minutes.
-	maxWaits = 100
+	// maxClusterWaits limits the event feeds and blocking queries of one caller at one member, because
+	// each of them keeps a connection for minutes.
+	maxClusterWaits = 100
+	// fullCallers is how many callers must use all of their places before a member refuses the others.
+	fullCallers = 4
 	// feedTimeout is the time that a caller may take to receive an event.
 	feedTimeout = 30 * time.Second
 )
 
-// enter reserves a place for a request that waits. The caller frees it with exit.
-func (s *Server) enter() error {
-	select {
-	case s.waits <- struct{}{}:
-		return nil
-	default:
-		return problem("overloaded", "%d blocking queries and feeds wait at member %s, which is the limit; try again later, or ask another member", maxWaits, s.node.ID())
-	}
+// waiters counts requests that wait for long, by caller.
+type waiters struct {
+	mu       sync.Mutex
+	total    int
+	byCaller map[caller]int
 }
 
-func (s *Server) exit() { <-s.waits }
+// caller identifies who has sent a request, as far as the member can tell.
+type caller struct{ host, certificate, authorization string }
+
+// callerOf identifies the caller of a request that was authorized. A token counts only if it is what
+// was checked. Otherwise one caller could pose as many.
+func (s *Server) callerOf(r *http.Request) (c caller) {
+	c.host, _, _ = net.SplitHostPort(r.RemoteAddr)
+	if r.TLS != nil && len(r.TLS.PeerCertificates) > 0 {
+		c.certificate = string(r.TLS.PeerCertificates[0].Signature)
+	} else if s.opt.Allow != nil || len(s.opt.Grants) > 0 {
+		c.authorization = r.Header.Get("Authorization")
+	}
+	return c
+}
+
+// enter reserves one of limit places of a caller. exit frees it.
+func (ws *waiters) enter(c caller, limit int) (exit func(), ok bool) {
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	if ws.byCaller[c] >= limit || ws.total >= fullCallers*limit {
+		return nil, false
+	}
+	if ws.byCaller == nil {
+		ws.byCaller = map[caller]int{}
+	}
+	ws.byCaller[c]++
+	ws.total++
+	return func() {
+		ws.mu.Lock()
+		defer ws.mu.Unlock()
+		ws.total--
+		if ws.byCaller[c]--; ws.byCaller[c] == 0 {
+			delete(ws.byCaller, c)
+		}
+	}, true
+}
+
+// enterClusterWait reserves a place for an event feed or a blocking query.
+func (s *Server) enterClusterWait(r *http.Request) (exit func(), err error) {
+	exit, ok := s.clusterWaits.enter(s.callerOf(r), maxClusterWaits)
+	if !ok {
+		return nil, problem("overloaded", "too many event feeds and blocking queries wait at member %s; each caller may have %d; "+
+			"try again later, or ask another member", s.node.ID(), maxClusterWaits)
+	}
+	return exit, nil
+}
+
+// enterKeyWait reserves a place for a watcher or a stream. These cannot take the places of operators.
+func (s *Server) enterKeyWait(r *http.Request) (exit func(), err error) {
+	limit := s.node.Limits().ClientCalls
+	exit, ok := s.keyWaits.enter(s.callerOf(r), limit)
+	if !ok {
+		return nil, problem("overloaded", "too many watchers and streams wait at member %s; each caller may have %d; "+
+			"ask another member, or raise limits.client_calls", s.node.ID(), limit)
+	}
+	return exit, nil
+}
 
 // flush sends a part of a feed. It reports false if the caller has disconnected or is too slow. The
 // deadline is removed afterwards, because HTTP/2 ends a stream at its deadline even if it is quiet.
@@ -60,7 +116,7 @@ func (s *Server) block(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	if index > 0 {
-		if err := s.await(r.Context(), index, wait); err != nil {
+		if err := s.await(r, index, wait); err != nil {
 			return err
 		}
 	}
@@ -70,11 +126,12 @@ func (s *Server) block(w http.ResponseWriter, r *http.Request) error {
 
 // await waits until the placement's revision is above index, or until wait is over. It fails if too
 // many requests wait already.
-func (s *Server) await(ctx context.Context, index uint64, wait time.Duration) error {
-	if err := s.enter(); err != nil {
+func (s *Server) await(r *http.Request, index uint64, wait time.Duration) error {
+	exit, err := s.enterClusterWait(r)
+	if err != nil {
 		return err
 	}
-	defer s.exit()
+	defer exit()
 	watch := s.node.Coordinator().Watch()
 	defer watch.Close()
 	timer := time.NewTimer(wait)
@@ -89,7 +146,7 @@ func (s *Server) await(ctx context.Context, index uint64, wait time.Duration) er
 			return nil
 		case <-s.closed:
 			return nil
-		case <-ctx.Done():
+		case <-r.Context().Done():
 			return nil
 		}
 	}
@@ -104,10 +161,11 @@ func (s *Server) events(w http.ResponseWriter, r *http.Request) error {
 	}
 	follow := r.URL.Query().Get("follow") != "false" && r.Method != http.MethodHead
 	if follow {
-		if err := s.enter(); err != nil {
+		exit, err := s.enterClusterWait(r)
+		if err != nil {
 			return err
 		}
-		defer s.exit()
+		defer exit()
 	}
 	w.Header().Set("Content-Type", "text/event-stream")
 	w.Header().Set("Cache-Control", "no-store")

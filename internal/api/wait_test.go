@@ -36,18 +36,23 @@ func TestWaitsAreBounded(t *testing.T) {
 	s := NewServer(devNode(t), Options{})
 	defer s.Close()
 	paths := []string{"/v1/events", "/v1/placement?index=1000000000&wait=5m", "/v1/changes?index=1000000000&wait=5m"}
-	answers := make(chan int, maxWaits)
+	answers := make(chan int, maxClusterWaits)
+	waiting := func() int {
+		s.clusterWaits.mu.Lock()
+		defer s.clusterWaits.mu.Unlock()
+		return s.clusterWaits.total
+	}
 	get := func(path string) int {
 		w := httptest.NewRecorder()
 		s.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://localhost"+path, nil))
 		return w.Code
 	}
-	for i := range maxWaits {
+	for i := range maxClusterWaits {
 		go func() { answers <- get(paths[i%len(paths)]) }()
 	}
-	for end := time.Now().Add(time.Minute); len(s.waits) < maxWaits; time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(time.Minute); waiting() < maxClusterWaits; time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("%d requests wait", len(s.waits))
+			t.Fatalf("%d requests wait", waiting())
 		}
 	}
 	for _, path := range paths {
@@ -61,13 +66,13 @@ func TestWaitsAreBounded(t *testing.T) {
 		}
 	}
 	s.Close()
-	for range maxWaits {
+	for range maxClusterWaits {
 		if code := <-answers; code != http.StatusOK {
 			t.Errorf("a request that waited is answered %d", code)
 		}
 	}
-	if len(s.waits) != 0 {
-		t.Errorf("%d places are still taken", len(s.waits))
+	if waiting() != 0 {
+		t.Errorf("%d places are still taken", waiting())
 	}
 }
 

@@ -34,7 +34,9 @@ func Placement(p *membership.Placement) *core.Placement {
 	for _, s := range p.TypeSets {
 		x := core.TypeSet{ID: s.ID}
 		for _, t := range s.Types {
-			x.Names = append(x.Names, t.Name)
+			if p.MayOwn(t) {
+				x.Names = append(x.Names, t.Name)
+			}
 		}
 		v.Types = append(v.Types, x)
 	}

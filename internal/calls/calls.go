@@ -84,6 +84,9 @@ func (x *Caller) AskActor(ctx context.Context, c actor.Call) ([]byte, error) {
 	e := exchanges.Get().(*exchange)
 	defer e.free()
 	e.Call, e.how = messageOf(&c), how{once: c.Once, reads: c.Reads, further: c.Further}
+	if c.Reserved() {
+		return nil, e.rejected(reservedText)
+	}
 	err := x.send(ctx, e)
 	return e.result.Body, err
 }
@@ -221,6 +224,9 @@ func (x *Caller) untilKnown(ctx context.Context, e *exchange) error {
 // at most once. After an error, which is an *Error or ErrClosed, the message was not sent.
 func (x *Caller) TellActor(ctx context.Context, c actor.Call) error {
 	ec := messageOf(&c)
+	if c.Reserved() {
+		return x.notSent(ErrRejected, &ec, reservedText)
+	}
 	if len(x.Outgoing) == 0 {
 		return x.tellNow(ctx, ec)
 	}
@@ -241,7 +247,7 @@ func (x *Caller) tellNow(ctx context.Context, c engine.Call) error {
 }
 
 func (x *Caller) tell(ctx context.Context, c *engine.Call) error {
-	if err := x.refused(c); err != nil {
+	if err := x.validate(c); err != nil {
 		return err
 	}
 	if x.Closed.Err() != nil {
@@ -250,11 +256,8 @@ func (x *Caller) tell(ctx context.Context, c *engine.Call) error {
 	if err := x.overloaded(ctx, c); err != nil {
 		return err
 	}
-	switch {
-	case ctx.Err() != nil:
+	if ctx.Err() != nil {
 		return x.notSent(ErrUnavailable, c, "not sent: %v", ctx.Err())
-	case !x.Known(c.Key.Type): // checked here, because no answer could report it
-		return x.notSent(ErrRejected, c, "actor type %q is not known on any member; start the members with it", c.Key.Type)
 	}
 	err := x.Engine.Tell(ctx, *c)
 	switch {
@@ -289,7 +292,9 @@ func (x *Caller) seriesOf(k core.Key) *kinds.Series {
 
 func (x *Caller) notSent(class error, c *engine.Call, format string, args ...any) error {
 	key := shownKey(c)
-	return &Error{Class: class, Type: key.Type, Key: key.Name, Method: cmp.Or(c.Shown, c.Method), Version: x.Placement().Version, Text: fmt.Sprintf(format, args...)}
+	short := func(s string, n int) string { return s[:min(len(s), n)] } // the names may be invalid
+	return &Error{Class: class, Type: short(key.Type, maxNameBytes), Key: short(key.Name, core.DefaultName),
+		Method: short(cmp.Or(c.Shown, c.Method), maxNameBytes), Version: x.Placement().Version, Text: fmt.Sprintf(format, args...)}
 }
 
 // shownKey returns the key that the errors of a call name. For a feed, that is what is watched.
@@ -301,9 +306,12 @@ func shownKey(c *engine.Call) core.Key {
 	return key
 }
 
-// refused returns the error for a message that every member would reject, or nil. Checking here
-// saves the trip.
-func (x *Caller) refused(c *engine.Call) error {
+// validate returns the error for a message that must not be routed, or nil. Every message of a Node, a
+// client and the HTTP API passes here, so nothing is stored for a key that cannot exist.
+func (x *Caller) validate(c *engine.Call) error {
+	if err := x.validateType(c); err != nil {
+		return err
+	}
 	bad := func(format string, args ...any) error { return x.notSent(ErrRejected, c, format, args...) }
 	most := core.MostState
 	switch {
@@ -320,6 +328,8 @@ func (x *Caller) refused(c *engine.Call) error {
 		return bad("the prefix to watch has %d bytes; at most %d are allowed", len(of.Name)-len("*"), membership.MaxPrefix)
 	case name == 0 || name > core.DefaultName:
 		return bad("key of type %q has %d bytes; 1 to %d are allowed", c.Key.Type, name, core.DefaultName)
+	case c.Method == "" || len(c.Method) > maxNameBytes:
+		return bad("the name of a method has 1 to %d bytes, not %d", maxNameBytes, len(c.Method))
 	case size > most:
 		return bad("a message of %d bytes; at most %d are allowed", size, most)
 	case len(c.Metadata) > core.MostMetadata:
@@ -334,6 +344,32 @@ func (x *Caller) refused(c *engine.Call) error {
 	return nil
 }
 
+// reservedText is the reason why a call is rejected, see actor.Call.Reserved.
+const reservedText = "types and methods that begin with @ are the engine's own"
+
+// maxNameBytes is the length of the longest name of a method that package actor allows. Names of types
+// are shorter.
+const maxNameBytes = 128
+
+// validateType returns an error unless a member has the type that a message is for.
+func (x *Caller) validateType(c *engine.Call) error {
+	typ := c.Key.Type
+	if typ == core.FeedType {
+		of, watches := feeds.Watching(&c.Request)
+		if !watches {
+			return nil // only the engine sends other messages to feeds
+		}
+		typ = of.Type
+	}
+	switch {
+	case x.Known(typ):
+		return nil
+	case len(x.Placement().TypeSets) == 0 && len(typ) <= maxNameBytes:
+		return x.notSent(ErrUnavailable, c, "member %s does not have actor type %q, and does not know yet which members do", x.Self, typ)
+	}
+	return x.notSent(ErrRejected, c, "actor type %.64q is not known on any member; start the members with it", typ)
+}
+
 // stopped returns why a call cannot begin now, or nil.
 func (x *Caller) stopped(ctx context.Context, c *engine.Call) error {
 	if x.Closing() && len(c.Path) == 0 { // handlers that still run here may finish, and so may their calls
@@ -342,7 +378,7 @@ func (x *Caller) stopped(ctx context.Context, c *engine.Call) error {
 	if err := ctx.Err(); err != nil { // an actor on this member would answer anyway
 		return x.notSent(ErrUnavailable, c, "not sent: %v", err)
 	}
-	if err := x.refused(c); err != nil {
+	if err := x.validate(c); err != nil {
 		return err
 	}
 	return x.overloaded(ctx, c)
@@ -407,8 +443,8 @@ func (x *Caller) own(body []byte) []byte {
 func (x *Caller) call(ctx context.Context, h how, typ, key, method string, body []byte, opts []Option) (Answer, error) {
 	e := newExchange(h, typ, key, method, body, opts)
 	defer e.free()
-	if strings.HasPrefix(method, "@") {
-		return Answer{}, e.rejected("methods that begin with @ are the engine's own")
+	if c := (actor.Call{Type: typ, Method: method}); c.Reserved() {
+		return Answer{}, e.rejected(reservedText)
 	}
 	err := x.send(ctx, e)
 	a := Answer{Body: e.result.Body, Version: e.result.Version}

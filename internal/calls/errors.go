@@ -25,6 +25,8 @@ var (
 	ErrNotFound       = errors.New("not found")
 	ErrStampMismatch  = errors.New("stamp differs")
 	ErrPastGone       = errors.New("past is gone")
+	// ErrKeyReused is no class of its own. An error that matches it also matches ErrRejected.
+	ErrKeyReused = errors.New("idempotency key was used for another request")
 )
 
 // Error is the error of a failed call. errors.Is finds its class and its cause. Only the class
@@ -49,6 +51,9 @@ func (e *Error) Error() string {
 
 // Unwrap returns the class and the cause.
 func (e *Error) Unwrap() []error {
+	if e.AppCode == actor.CodeReused {
+		return []error{e.Class, ErrKeyReused}
+	}
 	if e.Cause == nil {
 		return []error{e.Class}
 	}

@@ -38,15 +38,26 @@ func (x *Caller) measured(k core.Key, method string, answer func(core.Result)) f
 	}
 }
 
-// Pass sends a client's message, and does not wait for an answer.
-func (x *Caller) Pass(c engine.Call, left time.Duration) core.Result {
-	ctx, done := context.WithTimeout(context.Background(), left)
-	defer done()
-	err := x.stopped(ctx, &c)
-	if err == nil {
-		err = x.tell(ctx, &c)
+// Pass sends a client's message, and does not wait for an answer. done is called once, when the message
+// no longer takes any memory, perhaps before Pass returns. [engine.Engine.Attend] must follow.
+func (x *Caller) Pass(c engine.Call, left time.Duration, done func()) core.Result {
+	if err := x.stopped(context.Background(), &c); err != nil {
+		done()
+		return x.failed(err)
 	}
-	return x.failed(err)
+	result := make(chan core.Result, 1)
+	if _, err := x.Start(c, left, func(r core.Result) { done(); result <- r }); err != nil {
+		done()
+		return x.failed(ErrClosed)
+	}
+	select {
+	case r := <-result:
+		if r.Code == core.CodeOverloaded {
+			return r
+		}
+	default:
+	}
+	return x.failed(nil)
 }
 
 // failed returns the result for an error of a message that was not run, or CodeOK for none.

@@ -62,7 +62,7 @@ func (c *Converter) Run(ctx context.Context) {
 	}
 }
 
-// look counts the old states of a type, and converts them if all members know the new form.
+// look counts the old states of a type, and converts them if the rollout of the new form is finished.
 func (c *Converter) look(ctx context.Context, t actor.Registered) {
 	found := int64(0)
 	if c.walk(ctx, t, func(string) { found++ }) != nil {
@@ -72,7 +72,7 @@ func (c *Converter) look(ctx context.Context, t actor.Registered) {
 	v, _ := c.old.LoadOrStore(typ, new(atomic.Int64))
 	left := v.(*atomic.Int64)
 	left.Store(found)
-	if found == 0 || !c.known(t) {
+	if found == 0 || c.Placement().Schemas[typ] < len(actor.Forms(t)) {
 		return
 	}
 	var wg sync.WaitGroup
@@ -92,13 +92,6 @@ func (c *Converter) look(ctx context.Context, t actor.Registered) {
 	if n := left.Load(); n > 0 && ctx.Err() == nil {
 		c.Logger.Warn("states keep their earlier form: see cluster actors list --old, and ask one of the keys for the reason", "type", typ, "keys", n)
 	}
-}
-
-// known reports whether all members that have a type know its form. Until then, a member with the
-// earlier program may have to take over keys, and cannot run those that are converted.
-func (c *Converter) known(t actor.Registered) bool {
-	p, typ, forms := c.Placement(), actor.NameOf(t), actor.Forms(t)
-	return len(p.Knowing(typ, forms[len(forms)-1])) == len(p.Knowing(typ, ""))
 }
 
 // walk calls f with the keys of a type that this member owns and that have an earlier form.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"chainmail/actor"
@@ -45,18 +46,22 @@ func (c *clients) welcome(client transport.Identity, certificate string) transpo
 		}
 		return rest, may, err
 	}
-	return transport.Service{
-		Calls: remote.Call,
-		Call: func(payload []byte, answer func([]byte, error)) (cancel func()) {
+	conn := &clientConn{delay: delay}
+	serve := func(watch bool) func([]byte, func([]byte, error)) func() {
+		return func(payload []byte, answer func([]byte, error)) (cancel func()) {
 			rest, may, err := enter(payload)
 			if err == nil {
-				cancel, err = c.call(rest, may, delay, answer)
+				cancel, err = c.call(conn, rest, watch, may, answer)
 			}
 			if err != nil {
 				answer(nil, err)
 			}
 			return cancel
-		},
+		}
+	}
+	return transport.Service{
+		Calls: remote.Call, Call: serve(false),
+		Watches: remote.Watch, Watch: serve(true),
 		Pause: func() {
 			if c.isOpen() {
 				c.Engine.Attend()
@@ -75,19 +80,44 @@ func (c *clients) welcome(client transport.Identity, certificate string) transpo
 	}
 }
 
+// clientConn is what a member keeps for the connection of a client.
+type clientConn struct {
+	delay            func(sent core.Time) time.Duration // returns how late a message is
+	tells, tellBytes atomic.Int64                       // messages that nobody waits for and that have not run yet
+}
+
+// tellFraction limits the Tells of one connection to one part in tellFraction of the room for waiting
+// messages. The transport limits only the calls for which the client waits.
+const tellFraction = 4
+
+// reserveTell makes room for a Tell. It returns nil if there is none. One may always wait.
+func (c *clientConn) reserveTell(size int, l core.Limits) (release func()) {
+	release = func() { c.tells.Add(-1); c.tellBytes.Add(-int64(size)) }
+	n, bytes := c.tells.Add(1), c.tellBytes.Add(int64(size))
+	if n > 1 && (n > int64(l.Held/tellFraction) || bytes > int64(l.HeldBytes/tellFraction)) {
+		release()
+		return nil
+	}
+	return release
+}
+
 var errNotAllowed = errors.New("the client's token and certificate allow no calls; a token file needs a line `ask TYPE.METHOD` or `operate` for one of them")
 
 // answerRoom is the memory for what is sent with the body of an answer. More is allocated if needed.
 const answerRoom = 96
 
 // call begins to carry a client's message to its actor. After an error, answer is not called.
-func (c *clients) call(payload []byte, may func(typ, method string) bool, delay func(sent core.Time) time.Duration, answer func([]byte, error)) (cancel func(), err error) {
+// watch tells that the client has sent it as the request of a watcher.
+func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(typ, method string) bool, answer func([]byte, error)) (cancel func(), err error) {
 	head, a := &core.Message{}, &core.Ask{}
 	if err := wire.ParseAsk(payload, head, a); err != nil {
 		return nil, fmt.Errorf("parse a client's call: %w", err)
 	}
 	if err := barred(a); err != nil {
 		return nil, err
+	}
+	if watch && a.Method != core.WatchMethod {
+		return nil, fmt.Errorf("a client has sent method %.64q as the request of a watcher", a.Method)
 	}
 	if may != nil {
 		typ, method := a.Key.Type, actor.Called(a.Method, a.Body)
@@ -99,7 +129,7 @@ func (c *clients) call(payload []byte, may func(typ, method string) bool, delay 
 		}
 	}
 	c.carrier.lastAsk.Store(int64(c.Engine.Now()))
-	aged(a, delay(head.Sent))
+	aged(a, conn.delay(head.Sent))
 	call := engine.Call{Request: a.Request}
 	if a.RequestID != "" && (a.Tried > 0 || !a.Drawn) {
 		call.First = time.Now().Add(-max(a.Tried, 1))
@@ -109,11 +139,15 @@ func (c *clients) call(payload []byte, may func(typ, method string) bool, delay 
 		r.Version = max(r.Version, c.latest().Version)
 		answer(wire.AppendAnswer(make([]byte, 0, answerRoom+len(r.Body)), &core.Answer{ID: id, Result: r}), nil)
 	}
-	if id == 0 {
-		reply(c.Pass(call, left))
-		return nil, nil
+	if id != 0 {
+		return c.Begin(call, left, reply), nil
 	}
-	return c.Begin(call, left, reply), nil
+	if release := conn.reserveTell(len(a.Body)+len(a.Metadata), c.Limits()); release != nil {
+		reply(c.Pass(call, left, release))
+	} else {
+		reply(core.Result{Code: core.CodeOverloaded, Text: "too many messages of this client have not run yet at member " + c.ID})
+	}
+	return nil, nil
 }
 
 // barred returns why a client may not send a message, or nil. Clients are not handlers, for which

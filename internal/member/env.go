@@ -42,8 +42,9 @@ type Parts struct {
 	Changed     func()                                                                // is told that the log has a new placement
 	Answer      func(ctx context.Context, kind uint8, payload []byte) ([]byte, error) // answers requests that are not the log's
 	Begin       func(engine.Call, time.Duration, func(core.Result)) (cancel func())   // see calls.Caller
-	Pass        func(engine.Call, time.Duration) core.Result                          // see calls.Caller
+	Pass        func(engine.Call, time.Duration, func()) core.Result                  // see calls.Caller
 	AllowClient func(certificate, token string) func(typ, method string) bool         // returns what a client may call, nil for nothing; nil: clients may call everything
+	Limits      func() core.Limits                                                    // of the engine, with defaults
 	Closing     func() bool                                                           // reports whether new calls are refused
 	Overloaded  func(to core.Key, method string) string                               // returns why this member cannot take a caller's message now, or ""
 	BeforeGoing func(context.Context)                                                 // called before this member leaves the cluster; nil: nothing

@@ -56,7 +56,7 @@ func (c *checks) Ready(ctx context.Context) []Check {
 		check("disk", stalled == "", stalled+" hangs: look at the disk"),
 		check("cluster", p.ClusterID != "", c.unknownText(st.HasState, refused)),
 		check("leader", st.LeaderID != "" && minority == "", cmp.Or(refused, c.Coordinator.Alone(), minority, "no leader is known")),
-		check("registered", listed && c.is(m) && s.Registered, c.unlistedText()),
+		check("registered", listed && c.is(m) && s.Registered && !c.registrar.isRemoved(), c.unlistedText()),
 		check("engine", err == nil && s.Version >= p.Version, fmt.Sprintf("the engine is at version %d of %d", s.Version, p.Version)),
 		// The member is ready only when the log also shows that it has filled. Until the other
 		// members know that, no other member may be stopped.
@@ -137,6 +137,9 @@ func (c *checks) WaitReady(ctx context.Context) error {
 }
 
 func (c *checks) unlistedText() string {
+	if c.registrar.isRemoved() {
+		return "this member is no longer part of the cluster"
+	}
 	if err := c.registrar.refusal.Load(); err != nil {
 		return (*err).Error()
 	}

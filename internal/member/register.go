@@ -180,6 +180,16 @@ func (r *registrar) letGo(err error) {
 // Removed returns a channel that is closed when this member is no longer part of the cluster.
 func (r *registrar) Removed() <-chan struct{} { return r.removed }
 
+// isRemoved reports whether the channel of Removed is closed.
+func (r *registrar) isRemoved() bool {
+	select {
+	case <-r.removed:
+		return true
+	default:
+		return false
+	}
+}
+
 // RemovedError returns ErrRemoved if the cluster refused this member, and nil if it left. Call it
 // only after the channel of Removed is closed.
 func (r *registrar) RemovedError() error { return r.banned }

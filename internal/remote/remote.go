@@ -42,6 +42,7 @@ import (
 const (
 	Call uint8 = 1 + iota
 	Placement
+	Watch // like Call, for core.WatchMethod; these requests wait for long, so they have a limit of their own
 )
 
 // MaxToken is the largest length of a token, in bytes.
@@ -93,7 +94,8 @@ type View struct {
 // Show returns what clients are shown of a placement: where keys are now, and which types the
 // members have. They are not shown what members report, who has changed the cluster, and why.
 func Show(p *membership.Placement) (*View, error) {
-	q := &membership.Placement{ClusterID: p.ClusterID, Version: p.Version, Base: p.Base, Ring: p.Ring, Replicas: p.Replicas, Kept: p.Kept, TypeSets: p.TypeSets}
+	q := &membership.Placement{ClusterID: p.ClusterID, Version: p.Version, Base: p.Base, Ring: p.Ring, Replicas: p.Replicas, Kept: p.Kept, TypeSets: p.TypeSets,
+		Schemas: p.Schemas}
 	for _, m := range p.Members {
 		q.Members = append(q.Members, membership.Member{ID: m.ID, Address: m.Address, Phase: m.Phase, Down: m.Down, Refilling: m.Refilling, Types: m.Types})
 	}

@@ -42,6 +42,8 @@ type MemberStatus struct {
 	Seen map[string]time.Duration `json:"seen_ns,omitempty"`
 	// UnconfirmedBy has the members that may still send this member's keys to other replicas.
 	UnconfirmedBy []string `json:"unconfirmed_by,omitempty"`
+	// Wiped reports that the member runs without its Raft log, so that it cannot vote.
+	Wiped bool `json:"wiped,omitempty"`
 }
 
 // Filling is the progress of a member that fetches copies from other members.
@@ -73,7 +75,8 @@ func (r *Reporter) self(ctx context.Context) (MemberStatus, error) {
 	st := r.Log.Status()
 	m, _ := r.Log.Placement().Member(r.ID)
 	m.ID, m.Address = r.ID, r.Address
-	out := MemberStatus{Member: m, Reachable: true, Leader: st.State == "leader", Version: st.Version, Revision: st.Revision, Applied: st.Applied, LastContact: st.LastContact, Uptime: time.Since(r.Began), Seen: r.seen()}
+	out := MemberStatus{Member: m, Reachable: true, Leader: st.State == "leader", Version: st.Version, Revision: st.Revision, Applied: st.Applied, LastContact: st.LastContact, Uptime: time.Since(r.Began), Seen: r.seen(),
+		Wiped: !st.HasState}
 	if what := r.Hangs(); what != "" { // the engine might not answer
 		out.Trouble = what + " hangs"
 		return out, nil
@@ -145,7 +148,7 @@ func (r *Reporter) Members(ctx context.Context) []MemberStatus {
 			s.LogLag = servers.Applied - min(servers.Applied, s.Applied)
 			s.Role = "none"
 			for _, x := range servers.Servers {
-				if x.ID == m.ID {
+				if x.ID == m.ID && !s.Wiped {
 					s.Role = map[bool]string{true: "voter", false: "non-voter"}[x.Voter]
 					s.Leader = x.Leader
 				}

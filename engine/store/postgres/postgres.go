@@ -166,11 +166,12 @@ func (s *Store) identify(ctx context.Context, tx pgx.Tx, saved *core.Saved) (ent
 	var (
 		f                 int
 		o                 store.Owner
+		clusterID         string
 		incarnation, boot int64
 		starts, placement []byte
 	)
 	if err = tx.QueryRow(ctx, s.sql.format).Scan(&f); err == nil && f == format {
-		err = tx.QueryRow(ctx, s.sql.identity).Scan(&o.ClusterName, &o.Member, &s.start.ClusterID, &incarnation, &boot, &starts, &s.applied, &entries, &placement)
+		err = tx.QueryRow(ctx, s.sql.identity).Scan(&o.ClusterName, &o.Member, &clusterID, &incarnation, &boot, &starts, &s.applied, &entries, &placement)
 	}
 	switch {
 	case errors.Is(err, pgx.ErrNoRows):
@@ -182,7 +183,7 @@ func (s *Store) identify(ctx context.Context, tx pgx.Tx, saved *core.Saved) (ent
 	case o != s.cfg.Owner:
 		return 0, fmt.Errorf("it belongs to %s, not to %s: %w", o, s.cfg.Owner, store.ErrIdentity)
 	}
-	s.start = store.Start{Incarnation: uint64(incarnation), Boot: uint64(boot) + 1}
+	s.start = store.Start{ClusterID: clusterID, Incarnation: uint64(incarnation), Boot: uint64(boot) + 1}
 	if s.start.Starts, err = store.ParseStarts(starts); err != nil {
 		return 0, err
 	}

@@ -466,7 +466,7 @@ func damaged(t *testing.T, srv *pgtest.Server) {
 		w.check(t, cfg).Close()
 		exec(t, a, harm)
 		_, _, err := Open(context.Background(), cfg)
-		if !errors.Is(err, store.ErrDamaged) || !strings.Contains(err.Error(), "drop the schema") || !strings.Contains(err.Error(), schemaOf(owner)) {
+		if !errors.Is(err, store.ErrDamaged) || !strings.Contains(err.Error(), "rename the schema") || !strings.Contains(err.Error(), schemaOf(owner)) {
 			t.Errorf("%s: %v", what, err)
 		}
 		exec(t, a, "DROP SCHEMA "+pgx.Identifier{schemaOf(owner)}.Sanitize()+" CASCADE")

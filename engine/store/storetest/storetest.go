@@ -176,7 +176,10 @@ func cluster(t *testing.T, open Open) {
 	if err := s.Bind(context.Background(), "two"); !errors.Is(err, store.ErrIdentity) {
 		t.Errorf("another cluster gets %v", err)
 	}
-	s, _ = again(t, open, s)
+	s, start := again(t, open, s)
+	if start.ClusterID != "one" {
+		t.Errorf("got cluster ID %q after a restart, want %q", start.ClusterID, "one")
+	}
 	if err := s.Bind(context.Background(), "two"); !errors.Is(err, store.ErrIdentity) {
 		t.Errorf("another cluster gets %v after a restart", err)
 	}

@@ -1,0 +1,175 @@
+package chainmailtest_test
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"slices"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"chainmail"
+	"chainmail/actor"
+	"chainmail/actor/builtin"
+	"chainmail/chainmailtest"
+	"chainmail/coordinator"
+	"chainmail/internal/testenv"
+)
+
+// must returns v, and panics if there is an error.
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func within(t *testing.T, d time.Duration) context.Context {
+	ctx, done := context.WithTimeout(t.Context(), d)
+	t.Cleanup(done)
+	return ctx
+}
+
+// firstEvent returns the first event of a watcher, and ends the watcher.
+func firstEvent[T any](events iter.Seq2[actor.Event[T], error]) (e actor.Event[T], err error) {
+	for e, err = range events {
+		break
+	}
+	return e, err
+}
+
+// save returns a function that restores the keys which a type has now.
+func save(t *testing.T, from *chainmailtest.Cluster, typ string) (restore func(to *chainmailtest.Cluster)) {
+	items := must(from.Any().Copies(t.Context(), typ, "", 1000)).Items
+	return func(to *chainmailtest.Cluster) {
+		for _, x := range items {
+			must(to.Any().Restore(t.Context(), typ, x.Key, x.Pages, true))
+		}
+	}
+}
+
+func TestFencingTokensAndReceiptsNeverGoBack(t *testing.T) {
+	o := chainmailtest.Options{Members: 1, Types: builtin.Types()}
+	inBubble(t, o, func(t *testing.T, c *chainmailtest.Cluster) {
+		ctx := t.Context()
+		var leases, items, receipts []uint64
+		use := func(c *chainmailtest.Cluster) { // takes no time, so the clock cannot help
+			for range 3 {
+				lease := must(builtin.Acquire.Ask(ctx, c, "job", builtin.Want{Holder: "a", TTL: 1000}))
+				must(builtin.Release.Ask(ctx, c, "job", lease))
+				item := must(builtin.Push.Ask(ctx, c, "q", builtin.Item{}))
+				taken := must(builtin.Pull.Ask(ctx, c, "q", builtin.Take{Within: 1000}))[0]
+				must(builtin.NackDelivery.Ask(ctx, c, "q", taken.Receipt()))
+				leases, items, receipts = append(leases, lease.Token), append(items, item), append(receipts, taken.Token)
+			}
+		}
+		use(c)
+		restoreLocks, restoreQueues := save(t, c, "lock"), save(t, c, "queue")
+		use(c)
+		for _, cluster := range []func() *chainmailtest.Cluster{
+			func() *chainmailtest.Cluster { return c },
+			func() *chainmailtest.Cluster { return chainmailtest.New(t, o) },
+		} {
+			to := cluster()
+			restoreLocks(to)
+			restoreQueues(to)
+			use(to)
+		}
+		for _, all := range [][]uint64{leases, items, receipts} {
+			if !slices.IsSorted(all) || len(slices.Compact(slices.Clone(all))) != len(all) {
+				t.Errorf("got %v, want numbers that rise", all)
+			}
+		}
+	})
+}
+
+// A restore brings back a lease that has not expired. Its holder must not get its old token again.
+func TestRestoredLeaseGetsANewToken(t *testing.T) {
+	inBubble(t, chainmailtest.Options{Members: 1, Types: builtin.Types()}, func(t *testing.T, c *chainmailtest.Cluster) {
+		acquire := func(holder string) builtin.Lease {
+			return must(builtin.Acquire.Ask(t.Context(), c, "job", builtin.Want{Holder: holder, TTL: 60_000}))
+		}
+		first := acquire("a")
+		if again := acquire("a"); again.Token != first.Token {
+			t.Errorf("got token %d for the holder, want its token %d", again.Token, first.Token)
+		}
+		restore := save(t, c, "lock")
+		must(builtin.Release.Ask(t.Context(), c, "job", first))
+		second := acquire("b")
+		restore(c)
+		if got := acquire("a"); got.Token <= second.Token {
+			t.Errorf("got token %d after the restore, want one above %d", got.Token, second.Token)
+		}
+	})
+}
+
+// A new cluster with the same member IDs does the same as the old one. It must not accept its stamps.
+func TestNewClusterRefusesOldStamps(t *testing.T) {
+	o := chainmailtest.Options{Members: 1}
+	inBubble(t, o, func(t *testing.T, old *chainmailtest.Cluster) {
+		fresh, ctx := chainmailtest.New(t, o), within(t, time.Minute)
+		var stamps []string
+		for _, c := range []*chainmailtest.Cluster{old, fresh} {
+			must(firstEvent(c.Any().KV().Watch(ctx, "k", "")))
+			for range 3 {
+				stamps = append(stamps, must(c.Any().KV().Put(ctx, "k", nil)))
+			}
+		}
+		for _, stamp := range stamps[:3] {
+			if _, err := fresh.Any().KV().CompareAndSwap(ctx, "k", stamp, nil); !errors.Is(err, chainmail.ErrStampMismatch) {
+				t.Errorf("swap with stamp %s: got %v, want ErrStampMismatch", stamp, err)
+			}
+			if _, err := firstEvent(fresh.Any().KV().Watch(ctx, "k", stamp)); !errors.Is(err, chainmail.ErrPastGone) {
+				t.Errorf("watch from stamp %s: got %v, want ErrPastGone", stamp, err)
+			}
+		}
+	})
+}
+
+// After a declared loss, a key goes back to an earlier state. A watcher that has seen a lost write
+// must not go on. One that has not seen any continues with its token.
+func TestWatcherOfALostWriteEnds(t *testing.T) {
+	testenv.SkipIfShort(t)
+	inBubble(t, chainmailtest.Options{Members: 5, Durable: true}, func(t *testing.T, c *chainmailtest.Cluster) {
+		ctx := within(t, 10*time.Minute)
+		ids := must(c.Any().Locate("counter", "k")).Replicas
+		var replicas []int
+		for _, id := range ids {
+			replicas = append(replicas, must(strconv.Atoi(id[1:])))
+		}
+		n := c.Node(slices.IndexFunc([]int{0, 1, 2, 3, 4}, func(i int) bool { return !slices.Contains(replicas, i) }))
+		counters := n.Counter()
+		must(counters.Add(ctx, "k", 1))
+		early := must(firstEvent(counters.Watch(ctx, "k", ""))).Token
+
+		var wg sync.WaitGroup
+		for _, events := range []iter.Seq2[actor.Event[int64], error]{counters.Watch(ctx, "k", ""), counters.WatchAll(ctx, "", "")} {
+			wg.Go(func() {
+				var seen []int64
+				for e, err := range events {
+					if err == nil {
+						seen = append(seen, e.State)
+					} else if !errors.Is(err, chainmail.ErrPastGone) || !slices.Equal(seen, []int64{1, 101}) {
+						t.Errorf("got the sums %v and then %v, want 1, 101 and ErrPastGone", seen, err)
+					}
+				}
+			})
+		}
+		time.Sleep(5 * time.Second)
+		c.Kill(replicas[2])
+		must(counters.Add(ctx, "k", 100))
+		time.Sleep(10 * time.Second)
+		c.Kill(replicas[0], replicas[1])
+		c.Restart(replicas[2])
+		time.Sleep(30 * time.Second)
+		must(n.DeclareLost(ctx, coordinator.LossRequest{Members: ids[:2], Why: "fire"}))
+		c.Remove(replicas[0], replicas[1])
+		must(counters.Add(ctx, "k", 1))
+		wg.Wait()
+		if e, err := firstEvent(counters.Watch(ctx, "k", early)); err != nil || e.State != 2 {
+			t.Errorf("from a token before the loss: got %d, %v, want 2", e.State, err)
+		}
+	})
+}

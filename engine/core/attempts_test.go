@@ -1,0 +1,105 @@
+package core
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"chainmail/ring"
+)
+
+// twoCores has a member a that makes calls, and a member b that owns all keys. The test decides when
+// messages arrive and when handlers end.
+type twoCores struct {
+	now     Time
+	cores   map[string]*Core
+	queued  map[string][]Message
+	replies map[uint64]Result
+	running []*Execute
+}
+
+func newTwoCores() *twoCores {
+	s := &twoCores{now: ms, cores: map[string]*Core{}, queued: map[string][]Message{}, replies: map[uint64]Result{}}
+	onRing := []ring.Member{{ID: "b", Weight: 1}}
+	p := &Placement{Revision: 1, Version: 5, StageBegan: 5, Base: onRing, Next: onRing, Target: onRing,
+		Ring: ring.Params{Hash: ring.HashV1, VNodes: 8}, Replicas: map[string]int{"": 1},
+		Members: []MemberInfo{{ID: "a", Incarnation: 1}, {ID: "b", Incarnation: 2}}}
+	for _, m := range p.Members {
+		types := map[string]TypeConfig{"t": {Mailbox: 1, Idle: time.Second}}
+		s.cores[m.ID] = New(Config{Self: m.ID, Incarnation: m.Incarnation, Boot: 1, Types: types}, 0, nil)
+		s.step(m.ID, &PlacementChanged{Placement: p})
+	}
+	return s
+}
+
+func (s *twoCores) step(id string, in Input) {
+	for _, x := range s.cores[id].Step(s.now, in, nil) {
+		switch x := x.(type) {
+		case *Send:
+			s.queued[x.Msg.To] = append(s.queued[x.Msg.To], x.Msg)
+		case *Reply:
+			s.replies[x.ID] = x.Result
+		case *Execute:
+			s.running = append(s.running, x)
+		}
+	}
+}
+
+func (s *twoCores) deliver(to string) {
+	for len(s.queued[to]) > 0 {
+		m := s.queued[to][0]
+		s.queued[to] = s.queued[to][1:]
+		s.step(to, &Recv{Msg: m})
+	}
+}
+
+// finish ends the oldest handler with a write, and returns its request ID.
+func (s *twoCores) finish() string {
+	e := s.running[0]
+	s.running = s.running[1:]
+	id := e.RequestID
+	s.step("b", &Executed{Activation: e.Activation, Seq: e.Seq, Changes: []Change{{Name: "v", Data: []byte(id)}}})
+	return id
+}
+
+// The first attempt of a call is refused, and the refusal is delayed. Meanwhile the member sends a second
+// attempt, which is committed. The caller must not be told that the call was not run.
+func TestRefusalOfOneAttemptIsNotFinal(t *testing.T) {
+	s := newTwoCores()
+	for i, at := range []string{"b", "b", "a"} { // one runs, one waits, and one finds the mailbox full
+		r := Request{Key: Key{"t", "k"}, Method: "add", RequestID: fmt.Sprint(i + 1), Drawn: true}
+		s.step(at, &Call{ID: uint64(i + 1), Deadline: 5000 * ms, Request: r})
+		s.deliver("b")
+	}
+	s.finish()
+	s.step("a", &AnswersLost{Member: "b"})
+	s.deliver("a")
+	s.deliver("b")
+	if s.finish(); s.finish() != "3" {
+		t.Fatal("the second attempt has not run")
+	}
+	s.deliver("a")
+	if r := s.replies[3]; r.Code != CodeOK && r.Code != CodeUnknownOutcome {
+		t.Errorf("got %s (%s) for a committed write, want success or an unknown outcome", r.Code, r.Text)
+	}
+}
+
+func TestAnsweredCallsLeaveNoTimers(t *testing.T) {
+	s := newTwoCores()
+	for i := range 100 {
+		r := Request{Key: Key{"t", fmt.Sprint(i)}, Method: "add"}
+		s.step("a", &Call{ID: uint64(i + 1), Deadline: Time(24 * time.Hour), Request: r})
+		s.deliver("b")
+		s.finish()
+		s.deliver("a")
+	}
+	for end := s.now + 2*watchEvery; s.now < end; s.now += 100 * ms {
+		s.step("a", &Tick{})
+		s.step("b", &Tick{})
+	}
+	for id, c := range s.cores {
+		if n := c.timers.slots.len(); n > 0 {
+			t.Errorf("member %s: got timers at %d instants, want none", id, n)
+		}
+	}
+}

@@ -1,0 +1,69 @@
+package core
+
+import (
+	"strings"
+	"time"
+)
+
+// The history of a watched key ends when nobody has watched the key for historyTTL. The time is
+// measured on the owner's monotonic clock. It begins again when keys get other owners, because
+// watchers may have asked those.
+
+const (
+	// historyTTL is how long a watcher can be away and still continue with its token.
+	historyTTL = time.Hour
+	// expireMethod removes the history of a key, if that has expired. The runner does not see it.
+	expireMethod = "@expire"
+)
+
+// noteWatcher keeps the history of a key for another historyTTL.
+func (o *owner) noteWatcher(k Key) {
+	if _, tracked := o.lastWatched[k]; tracked {
+		o.lastWatched[k] = o.now
+	}
+}
+
+// historyExpired reports whether a key has a history that nobody has watched for historyTTL.
+func (o *owner) historyExpired(k Key) bool {
+	last, tracked := o.lastWatched[k]
+	return tracked && o.now >= last.Add(historyTTL)
+}
+
+// checkHistory is called by the sweep for each copy that this member owns. The history of a key
+// without a state needs no check, because it is forgotten with the key.
+func (o *owner) checkHistory(s *slot) {
+	if _, has := o.look(s).Get(HistoryPrefix); !has || !s.hasState() || s.id.Type == FeedType {
+		delete(o.lastWatched, s.id)
+		return
+	}
+	if _, tracked := o.lastWatched[s.id]; !tracked {
+		o.lastWatched[s.id] = o.now
+	}
+	if !o.historyExpired(s.id) || o.total.messages.Load() >= int64(o.cfg.Limits.Held/2) {
+		return
+	}
+	if o.renew(s.act); s.act == nil {
+		o.activate(s)
+	}
+	if a := s.act; a.ending == "" && len(a.mailbox) == 0 {
+		o.tell(a, expireMethod)
+	}
+}
+
+// expireHistory runs expireMethod.
+func (o *owner) expireHistory(a *activation, h *held) {
+	if !o.historyExpired(a.slot.id) {
+		return // a watcher has come in the meantime
+	}
+	delete(o.lastWatched, a.slot.id)
+	var names []string
+	for p := range a.pages.Each() {
+		if p.Name == HistoryPrefix || strings.HasPrefix(p.Name, HistoryPrefix+"/") {
+			names = append(names, p.Name)
+		}
+	}
+	a.advance()
+	o.removePages(a, names...)
+	a.batch.writes = true
+	a.batch.add(pendingAnswer{held: h})
+}
