@@ -37,7 +37,6 @@ func TestUpgrade(t *testing.T) {
 	finalized := false
 	c.rolling(with(newer), with(older), with(newer), func(m *process.Member) {
 		if !finalized {
-			expect(t, c, 1, "needs version 2 of the cluster", "watch", "kv", "--prefix", "")
 			expect(t, c, 0, "all members support "+newest, "upgrade", "status")
 			expect(t, c, 0, "cluster version "+newest+", the newest that its members support", "upgrade", "finalize", "--yes")
 			for _, err := range c.client.WatchAll(patient(t), "kv", "", "") {

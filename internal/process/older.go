@@ -7,7 +7,7 @@ import (
 
 // olderCommit has the build from which tests upgrade. After each release, set it to the commit of that
 // release: members are upgraded from one release to the next.
-const olderCommit = "208987438052"
+const olderCommit = "92d8bd0d04aa"
 
 // CheckOutOlder writes the sources of the older build to a directory: some paths, or all.
 func CheckOutOlder(dir string, paths ...string) error {
