@@ -51,7 +51,7 @@ const plantedTimeout = 20 * time.Minute
 // with changed copies of the files that the bug is in.
 type plant struct {
 	name, what string
-	test       string // only in elsewhereFile: the package and the name of the test that finds it
+	test       string // only in elsewhereFile: the package, the test that finds it, and its flags
 	edits      []edit
 }
 
@@ -60,7 +60,7 @@ type edit struct{ file, old, new string }
 // parsePlants reads a list of bugs. The first character of a line says what the line is:
 //
 //	# name: description   begins a bug
-//	= package test        names the test that finds it
+//	= package test flags  names the test that finds it; flags are optional
 //	@ file                names the file of the edits that follow
 //	' '                   a line of an edit that stays
 //	-                     a line that the edit removes
@@ -366,14 +366,21 @@ func TestPlantedElsewhere(t *testing.T) {
 		t.Skip("takes long; make planted runs it")
 	}
 	for _, p := range readPlants(t, elsewhereFile) {
+		if *plantedOnly != "" && !slices.Contains(strings.Split(*plantedOnly, ","), p.name) {
+			continue
+		}
 		file, err := p.overlay(t.TempDir())
 		if err != nil {
 			t.Fatal(err)
 		}
-		dir, test, _ := strings.Cut(p.test, " ")
-		out, err := exec.Command("go", "test", "-count=1", "-vet=off", "-overlay", file, "-run", "^"+test+"$", root+"/"+dir).CombinedOutput()
-		if !strings.Contains(string(out), "--- FAIL: "+test+" ") {
-			t.Errorf("%s: %s of %s does not find it, %v\n%s", p.name, test, dir, err, out)
+		fields := strings.Fields(p.test)
+		dir, pattern := fields[0], fields[1]
+		args := []string{"test", "-count=1", "-vet=off", "-failfast", "-overlay", file, "-run", "^" + pattern + "$", root + "/" + dir}
+		out, err := exec.Command("go", append(args, fields[2:]...)...).CombinedOutput()
+		if test, _, _ := strings.Cut(pattern, "/"); !strings.Contains(string(out), "--- FAIL: "+test+" ") {
+			t.Errorf("%s: %s of %s does not find it, %v\n%s", p.name, pattern, dir, err, out)
+		} else {
+			t.Logf("%s: %.600s", p.name, out)
 		}
 	}
 }

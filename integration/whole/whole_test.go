@@ -1,6 +1,7 @@
 package whole
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"os"
@@ -32,15 +33,22 @@ func TestWhole(t *testing.T) {
 	testenv.SkipIfShort(t)
 	began := time.Now()
 	for seed := *start; seed < *start+*seeds && (*most == 0 || time.Since(began) < *most); seed++ {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) { runSeed(t, seed) })
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			t.Run("faults", func(t *testing.T) {
+				s := NewScript(seed)
+				s.Rest = cmp.Or(*rest, s.Rest)
+				runSeed(t, seed, s, func(t *testing.T, log hclog.Logger) string { return Run(t, s, log) })
+			})
+			t.Run("features", func(t *testing.T) {
+				s := NewFeatureScript(seed)
+				runSeed(t, seed, s, func(t *testing.T, log hclog.Logger) string { return RunFeatures(t, s, log) })
+			})
+		})
 	}
 }
 
-func runSeed(t *testing.T, seed uint64) {
-	s, began := NewScript(seed), time.Now()
-	if *rest > 0 {
-		s.Rest = *rest
-	}
+func runSeed(t *testing.T, seed uint64, s fmt.Stringer, run func(*testing.T, hclog.Logger) string) {
+	began, name := time.Now(), t.Name()
 	stuck := time.AfterFunc(stuckAfter+*rest/restPace, func() {
 		panic(fmt.Sprintf("virtual time stands still, or a run takes too long\n%s", s))
 	})
@@ -51,8 +59,8 @@ func runSeed(t *testing.T, seed uint64) {
 	}
 	virtualtime.Test(t, func(t *testing.T) {
 		virtual := time.Now()
-		if wrong := Run(t, s, log); wrong != "" {
-			t.Errorf("%s\n%sagain: go test ./integration/whole -run 'TestWhole$' -start %d -seeds 1 -logs", wrong, s, seed)
+		if wrong := run(t, log); wrong != "" {
+			t.Errorf("%s\n%sagain: go test ./integration/whole -run %s -start %d -seeds 1 -logs", wrong, s, name, seed)
 		}
 		t.Logf("%s took %s", time.Since(virtual).Truncate(time.Second), time.Since(virtual))
 	})

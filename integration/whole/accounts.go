@@ -1,0 +1,119 @@
+package whole
+
+import (
+	"context"
+	"strconv"
+	"time"
+
+	"chainmail/actor"
+)
+
+const accountType = "account"
+
+// balances are the values of an account that a worker sets. They are two pages, so that a watcher
+// which applies a change to the wrong state shows a pair that was never written.
+type balances struct {
+	A int `json:"a"`
+	B int `json:"b"`
+}
+
+// The state of an account in schema versions 0 and 1.
+type (
+	accountV0 struct {
+		A, B, Reminded int
+		Activated      bool
+	}
+	accountV1 struct {
+		A           string
+		B, Reminded int
+		Activated   bool
+	}
+)
+
+func (a *accountV0) get() balances        { return balances{a.A, a.B} }
+func (a *accountV0) set(b balances)       { a.A, a.B = b.A, b.B }
+func (a *accountV0) flags() (*int, *bool) { return &a.Reminded, &a.Activated }
+
+func (a *accountV1) get() balances {
+	n, _ := strconv.Atoi(a.A)
+	return balances{n, a.B}
+}
+
+func (a *accountV1) set(b balances) {
+	if a.A, a.B = strconv.Itoa(b.A), b.B; b.A == 0 {
+		a.A = ""
+	}
+}
+
+func (a *accountV1) flags() (*int, *bool) { return &a.Reminded, &a.Activated }
+
+// accountProgram is the type account in one schema version. Both versions have the same messages.
+type accountProgram struct {
+	typ      actor.Registered
+	set      *actor.Method[balances, actor.None]
+	remove   *actor.Method[actor.None, actor.None]
+	get      *actor.Method[actor.None, balances]
+	remind   *actor.Method[int, actor.None]
+	reminded *actor.Method[actor.None, int]
+}
+
+var (
+	accountsV1 = actor.NewType(accountType, accountOptions[accountV1](actor.Options[accountV1]{Form: 1, Migrate: func(old *actor.Old, a *accountV1) error {
+		var was accountV0
+		err := old.Read(&was)
+		a.set(was.get())
+		return err
+	}}))
+	// accounts has the programs by schema version.
+	accounts = [...]accountProgram{
+		newAccountProgram(actor.NewType(accountType, accountOptions[accountV0](actor.Options[accountV0]{}))),
+		newAccountProgram(accountsV1),
+	}
+)
+
+type account[S any] interface {
+	*S
+	get() balances
+	set(balances)
+	flags() (reminded *int, activated *bool)
+}
+
+// accountOptions adds an OnActivate that changes the state. It must not create a key.
+func accountOptions[S any, P account[S]](o actor.Options[S]) actor.Options[S] {
+	o.Idle = 2 * time.Second
+	o.OnActivate = func(_ context.Context, s *S) error {
+		_, activated := P(s).flags()
+		*activated = true
+		return nil
+	}
+	return o
+}
+
+func newAccountProgram[S any, P account[S]](typ *actor.Type[S]) accountProgram {
+	p := accountProgram{typ: typ}
+	p.set = actor.Handle(typ, "set", func(_ context.Context, s *S, b balances) (actor.None, error) {
+		if b == (balances{}) {
+			*s = *new(S) // the zero value of the whole state
+		}
+		P(s).set(b)
+		return actor.None{}, nil
+	})
+	p.remove = actor.Handle(typ, "remove", func(ctx context.Context, _ *S, _ actor.None) (actor.None, error) {
+		actor.Current(ctx).Delete()
+		return actor.None{}, nil
+	})
+	p.get = actor.Query(typ, "get", func(_ context.Context, s *S, _ actor.None) (balances, error) { return P(s).get(), nil })
+	ring := actor.Handle(typ, "ring", func(_ context.Context, s *S, n int) (actor.None, error) {
+		reminded, _ := P(s).flags()
+		*reminded = n
+		return actor.None{}, nil
+	})
+	p.remind = actor.Handle(typ, "remind", func(ctx context.Context, _ *S, n int) (actor.None, error) {
+		return actor.None{}, actor.Remind(ctx, "r", time.Now().Add(time.Second), 0, ring, n)
+	})
+	p.reminded = actor.Query(typ, "reminded", func(_ context.Context, s *S, _ actor.None) (int, error) {
+		reminded, _ := P(s).flags()
+		return *reminded, nil
+	})
+	return p
+}

@@ -1,0 +1,229 @@
+package whole
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"chainmail"
+	"chainmail/actor/builtin"
+	"chainmail/chainmailtest"
+	"chainmail/client"
+	"chainmail/internal/logging"
+	"chainmail/internal/seam"
+)
+
+// fleet has the processes of a FeatureScript: the cluster under test, and the only member of another
+// cluster with the same name.
+type fleet struct {
+	script *FeatureScript
+	log    hclog.Logger
+	dir    string
+	net    *chainmailtest.Network
+	found  findings
+	client *client.Client
+
+	members   []*process
+	other     *process
+	clusterID string
+	stamps    []string // that the other cluster has issued for the key stampKey
+
+	mu     sync.Mutex // guards the next fields, and process.node
+	faults int        // odd while a step may make calls fail
+	losses int        // odd while a step may lose writes
+}
+
+// process is a member with its disk. Only the goroutine that carries out the steps changes it.
+type process struct {
+	id, disk, at string // at is the name of its host
+	schema       int
+	clockOffset  time.Duration
+	incarnation  uint64 // that it must have at its next start; 0: any
+	host         *chainmailtest.Host
+	node         *chainmail.Node // nil: it does not run
+}
+
+func newFleet(t testing.TB, s *FeatureScript, log hclog.Logger) *fleet {
+	f := &fleet{script: s, log: log, dir: fastDir(t), net: chainmailtest.NewNetwork()}
+	f.found.began = time.Now()
+	for i := range s.Members {
+		f.members = append(f.members, f.newProcess(fmt.Sprint("m", i), fmt.Sprint("h", i)))
+	}
+	f.other = f.newProcess(fmt.Sprint("m", s.Seed%uint64(s.Members)), "other")
+	return f
+}
+
+func (f *fleet) newProcess(id, at string) *process {
+	return &process{id: id, disk: filepath.Join(f.dir, at), at: at}
+}
+
+// addresses returns the present addresses of the cluster's members.
+func (f *fleet) addresses() (addrs []string) {
+	for _, p := range f.members {
+		addrs = append(addrs, chainmailtest.Address(p.at))
+	}
+	return addrs
+}
+
+// form forms both clusters, and reports whether they serve.
+func (f *fleet) form() bool {
+	if !f.start(f.other) || !f.start(f.members...) || !f.awaitReady(append([]*process{f.other}, f.members...)...) {
+		return false
+	}
+	f.clusterID = f.members[0].node.Coordinator().ClusterID()
+	for range 5 {
+		stamp, err := f.other.node.KV().Put(context.Background(), stampKey, nil)
+		if err != nil {
+			f.found.add("form", "the other cluster takes no write: %v", err)
+		}
+		f.stamps = append(f.stamps, stamp)
+	}
+	// The client knows all hosts, so it meets both clusters wherever their members are.
+	var err error
+	f.client, err = client.Dial(context.Background(), client.Config{ClusterID: f.clusterID, Dial: f.net.Host("client").Dial,
+		Members: append(f.addresses(), chainmailtest.Address(f.other.at))})
+	if err != nil {
+		f.found.add("form", "the client finds no cluster: %v", err)
+	}
+	return err == nil
+}
+
+// tryStart starts a process.
+func (f *fleet) tryStart(p *process) error {
+	p.host = f.net.Host(p.at)
+	c := chainmail.Config{
+		NodeID: p.id, ClusterName: "whole", BindAddr: chainmailtest.Address(p.at), Network: p.host, DataDir: p.disk,
+		BootstrapExpect: len(f.members), RetryJoin: f.addresses(), Types: append(builtin.Types(), accounts[p.schema].typ),
+		Raft: chainmail.Raft{CommitTimeout: 200 * time.Millisecond}, TLS: chainmail.TLS{Mode: chainmail.TLSInsecure},
+		Logger: logging.Slog(f.log.Named(filepath.Base(p.disk))),
+	}
+	if p == f.other {
+		c.BootstrapExpect, c.RetryJoin = 1, nil
+	}
+	offset := p.clockOffset
+	seam.Set(&c, seam.Seams{Workers: 1, Now: func() time.Time { return time.Now().Add(offset) }})
+	node, err := chainmail.Start(context.Background(), c)
+	if err != nil {
+		return err
+	}
+	if p.incarnation != 0 && node.Incarnation() != p.incarnation {
+		f.found.add("archived", "%s was never removed, but has archived its copies", p.id)
+	}
+	p.incarnation = node.Incarnation()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	p.node = node
+	return nil
+}
+
+// start starts processes, and reports whether all of them run.
+func (f *fleet) start(ps ...*process) bool {
+	for _, p := range ps {
+		if err := f.tryStart(p); err != nil {
+			f.found.add("start", "%s does not start: %v", p.id, err)
+			return false
+		}
+	}
+	return true
+}
+
+// end ends a process. With orderly, it hands its keys over first.
+func (f *fleet) end(p *process, orderly bool) {
+	f.mu.Lock()
+	node := p.node
+	p.node = nil
+	f.mu.Unlock()
+	if node == nil {
+		return
+	}
+	if orderly {
+		node.Close()
+	}
+	p.host.Kill()
+	node.Abort()
+}
+
+func (f *fleet) kill(ps ...*process) {
+	for _, p := range ps {
+		f.end(p, false)
+	}
+}
+
+func (f *fleet) close() {
+	if f.client != nil {
+		f.client.Close()
+	}
+	f.kill(f.other)
+	f.kill(f.members...)
+}
+
+// awaitReady reports whether processes become ready in time.
+func (f *fleet) awaitReady(ps ...*process) bool {
+	ctx, done := context.WithTimeout(context.Background(), healIn)
+	defer done()
+	for _, p := range ps {
+		if err := p.node.WaitReady(ctx); err != nil {
+			f.found.add("heal", "%s is not ready: %v", p.id, errors.Join(err, p.node.Err()))
+			return false
+		}
+	}
+	return true
+}
+
+// until repeats an operator's command until it succeeds, and reports whether it has.
+func (f *fleet) until(what string, try func(ctx context.Context) error) bool {
+	var err error
+	for end := time.Now().Add(2 * time.Minute); time.Now().Before(end); time.Sleep(500 * time.Millisecond) {
+		ctx, done := context.WithTimeout(context.Background(), 30*time.Second)
+		err = try(ctx)
+		if done(); err == nil {
+			return true
+		}
+	}
+	f.found.add("operator", "%s: %v", what, err)
+	return false
+}
+
+// node returns a running member, beginning the search at a number, or nil.
+func (f *fleet) node(from int) *chainmail.Node {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for i := range f.members {
+		if p := f.members[(from+i)%len(f.members)]; p.node != nil {
+			return p.node
+		}
+	}
+	return nil
+}
+
+// phase is the progress of the steps at some moment.
+type phase struct{ faults, losses int }
+
+func (f *fleet) phase() phase {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return phase{f.faults, f.losses}
+}
+
+// calmSince reports whether no step could make a call fail since a phase.
+func (f *fleet) calmSince(p phase) bool { return p.faults%2 == 0 && f.phase().faults == p.faults }
+
+// lostSince reports whether writes may have been lost since a phase.
+func (f *fleet) lostSince(p phase) bool { return p.losses%2 == 1 || f.phase().losses != p.losses }
+
+// during counts the beginning of a period, and returns the function that counts its end.
+func (f *fleet) during(counter *int) (end func()) {
+	count := func() {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		*counter++
+	}
+	count()
+	return count
+}
