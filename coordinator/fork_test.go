@@ -173,6 +173,14 @@ func newDeposed(t *testing.T, fast bool) *deposed {
 // the old leader when its heartbeat, on a separate connection, arrives.
 func (d *deposed) depose(rate int64) (old, next *member, written bool) {
 	d.t.Helper()
+	d.eventually("all members vote", func() bool { // a founder may get its vote after the first ring
+		for _, m := range d.members {
+			if len(m.Status().voters()) < len(d.members) {
+				return false
+			}
+		}
+		return true
+	})
 	old = d.leader()
 	for _, m := range d.members {
 		if m != old {
