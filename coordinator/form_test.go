@@ -49,7 +49,7 @@ func TestBootstrapExpect(t *testing.T) {
 	c := newCluster(t)
 	all := addrs("a", "b", "c", "d", "e")
 	for _, id := range []string{"a", "b", "c"} {
-		c.start(id, func(cfg *Config) { cfg.BootstrapExpect, cfg.RetryJoin = 3, all })
+		c.start(id, func(cfg *Config) { cfg.BootstrapExpect, cfg.RetryJoin = 3, all[:3] }) // all seeds must answer
 	}
 	c.placed("a", "b", "c")
 	// Later members find this cluster, whatever BootstrapExpect they have, even one that would form

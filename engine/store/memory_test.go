@@ -39,6 +39,7 @@ func (m *Memory) Open(o Owner) (Store, Start, error) {
 	}
 	m.start.Boot++
 	start := m.start
+	start.ClusterID = m.cluster
 	start.Saved = &core.Saved{Copies: slices.SortedFunc(maps.Values(m.records), func(a, b core.StoredCopy) int {
 		return compareKeys(a.Key, b.Key)
 	})}
