@@ -234,6 +234,7 @@ func (c *answerer) letIn(q joinRequest) error {
 		}
 	}
 	if !known { // for a known id this changes only the address
+		c.places.forget(q.ID)
 		return c.changeServers(nil, func() raft.IndexFuture {
 			return c.raft.AddNonvoter(raft.ServerID(q.ID), raft.ServerAddress(q.Address), 0, queueTimeout)
 		})

@@ -40,6 +40,13 @@ func (p *places) set(s raft.Server, addr string) {
 	p.found[string(s.ID)] = place{addr, string(s.Address)}
 }
 
+// forget makes Raft's configuration count for a server again.
+func (p *places) forget(id string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.found, id)
+}
+
 // hear notes where a server says that it is.
 func (p *places) hear(id, addr string) {
 	p.mu.Lock()
@@ -66,6 +73,8 @@ func (p *places) apply(servers []raft.Server) []raft.Server {
 			servers[i].Address = raft.ServerAddress(p.self.Address)
 		} else if at, ok := p.found[string(s.ID)]; ok && (at.listed == string(s.Address) || nowhere(string(s.ID)) == string(s.Address)) {
 			servers[i].Address = raft.ServerAddress(at.addr)
+		} else { // otherwise it would count again when the server returns to the listed address
+			delete(p.found, string(s.ID))
 		}
 	}
 	return servers

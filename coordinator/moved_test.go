@@ -85,3 +85,18 @@ func TestOneVoteInATerm(t *testing.T) {
 		}
 	}
 }
+
+// A server is found at another address, the configuration follows, and then the server returns.
+func TestServerReturnsToItsAddress(t *testing.T) {
+	var p places
+	p.set(raft.Server{ID: "b", Address: "first:1"}, "second:1")
+	for _, x := range []struct{ configured, want raft.ServerAddress }{
+		{"first:1", "second:1"},
+		{"second:1", "second:1"},
+		{"first:1", "first:1"},
+	} {
+		if got := p.apply([]raft.Server{{ID: "b", Address: x.configured}})[0].Address; got != x.want {
+			t.Errorf("configured %s: got address %s, want %s", x.configured, got, x.want)
+		}
+	}
+}
