@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -314,7 +315,7 @@ func TestTooManyRequests(t *testing.T) {
 func TestAnswersThatNobodyAwaits(t *testing.T) {
 	n := loopback(t)
 	a := n.start("a", &recorder{})
-	hi := hello{protocol, protocol, ClassControl, ident("b")}.append(nil)
+	hi := slices.Clip(hello{protocol, protocol, ClassControl, ident("b")}.append(nil)) // it is appended to twice
 	odd := appendFrame(hi, frame{typ: response, correlation: 1 << 40})
 	addr := n.fake(appendFrame(odd, frame{typ: pong}), false)
 	ctx, done := context.WithTimeout(context.Background(), 100*time.Millisecond)
