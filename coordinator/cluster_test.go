@@ -159,14 +159,19 @@ func (c *cluster) run(m *member) {
 // founded starts a cluster with these members on the ring.
 func founded(t *testing.T, ids ...string) *cluster {
 	c := newCluster(t)
+	c.found(ids...)
+	return c
+}
+
+// found starts members, and forms a cluster of them.
+func (c *cluster) found(ids ...string) {
 	for _, id := range ids {
 		c.start(id, nil)
 	}
 	if err := c.members[ids[0]].Bootstrap(voters(ids...), false); err != nil {
-		t.Fatal(err)
+		c.t.Fatal(err)
 	}
 	c.placed(ids...)
-	return c
 }
 
 // join starts members that join the cluster of the first voter.

@@ -3,6 +3,7 @@ package coordinator
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"testing"
@@ -333,47 +334,50 @@ func TestLostAnswer(t *testing.T) {
 // TestIsolatedLeader cuts the leader off while it gets commands. It must not apply them, and must
 // take over the others' log when it is back.
 func TestIsolatedLeader(t *testing.T) {
-	c := founded(t, "a", "b", "c")
-	old := c.leader()
-	c.net.isolate(addrOf(old.id))
-	ctx, done := context.WithTimeout(c.ctx, 4*testHeartbeat)
-	defer done()
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		if err := old.SetLimits(ctx, membership.Limits{Rate: 1}); !errors.Is(err, ErrUnknownOutcome) {
-			t.Errorf("an isolated leader answers %v", err)
-		}
-	})
-	wg.Go(func() {
-		old.LeaderPlacement(ctx) // answers that were on their way when it was cut off may still confirm this one
-		if p, err := old.LeaderPlacement(ctx); err == nil {
-			t.Errorf("an isolated leader confirms its placement: %s", p)
-		}
-	})
-	wg.Wait()
-	if r := old.Placement().Limits.Rate; r != 0 {
-		t.Error("an isolated leader has applied a command")
-	}
-	var next *member
-	c.eventually("another leader", func() bool {
-		for _, m := range c.members {
-			if m != old && m.IsLeader() {
-				next = m
+	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
+		t := c.t
+		c.found("a", "b", "c")
+		old := c.leader()
+		c.net.isolate(addrOf(old.id))
+		ctx, done := context.WithTimeout(c.ctx, 4*defaultHeartbeat)
+		defer done()
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			if err := old.SetLimits(ctx, membership.Limits{Rate: 1}); !errors.Is(err, ErrUnknownOutcome) {
+				t.Errorf("an isolated leader answers %v", err)
 			}
-		}
-		return next != nil
-	})
-	if err := next.SetLimits(c.ctx, membership.Limits{Rate: 2}); err != nil {
-		t.Fatal(err)
-	}
-	c.net.heal(addrOf(old.id))
-	c.eventually("all have the same", func() bool {
-		for _, m := range c.members {
-			if m.Placement().Limits.Rate != 2 || m.Placement().Revision != next.Placement().Revision {
-				return false
+		})
+		wg.Go(func() {
+			old.LeaderPlacement(ctx) // answers that were on their way when it was cut off may still confirm this one
+			if p, err := old.LeaderPlacement(ctx); err == nil {
+				t.Errorf("an isolated leader confirms its placement: %s", p)
 			}
+		})
+		wg.Wait()
+		if r := old.Placement().Limits.Rate; r != 0 {
+			t.Error("an isolated leader has applied a command")
 		}
-		return true
+		var next *member
+		c.eventually("another leader", func() bool {
+			for _, m := range c.members {
+				if m != old && m.IsLeader() {
+					next = m
+				}
+			}
+			return next != nil
+		})
+		if err := next.SetLimits(c.ctx, membership.Limits{Rate: 2}); err != nil {
+			t.Fatal(err)
+		}
+		c.net.heal(addrOf(old.id))
+		c.eventually("all have the same", func() bool {
+			for _, m := range c.members {
+				if m.Placement().Limits.Rate != 2 || m.Placement().Revision != next.Placement().Revision {
+					return false
+				}
+			}
+			return true
+		})
 	})
 }
 

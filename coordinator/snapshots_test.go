@@ -7,6 +7,7 @@ import (
 	"errors"
 	"hash/crc64"
 	"io"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strings"
@@ -100,9 +101,16 @@ func TestLogAfterSnapshot(t *testing.T) {
 
 // TestLateSnapshot has an old snapshot arrive a second time, after newer entries were stored. That
 // happens if the leader sends it again because the first copy takes too long.
+//
+// It needs virtual time. The members keep only one entry before a snapshot, so after a Raft request
+// has timed out, the leader could not continue until its next snapshot.
 func TestLateSnapshot(t *testing.T) {
 	dir := t.TempDir()
-	c := newCluster(t)
+	virtual(t, 1, func(c *cluster, _ *rand.Rand) { lateSnapshot(c, dir) })
+}
+
+func lateSnapshot(c *cluster, dir string) {
+	t := c.t
 	short := func(cfg *Config) { cfg.SnapshotThreshold, cfg.TrailingLogs = 1, 1 }
 	a := c.start("a", short)
 	if err := a.Bootstrap(voters("a"), false); err != nil {

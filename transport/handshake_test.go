@@ -252,9 +252,8 @@ func TestAnotherMemberAtTheAddress(t *testing.T) {
 		t.Fatal(err)
 	}
 	eventually(t, "the sender hears that the member is not there", func() bool { return a.down() > 0 })
-	if err := a.Send("b", Messages, 1, nil); !errors.Is(err, ErrWrongMember) {
-		t.Errorf("send: %v", err)
-	}
+	// Send reports the reason only during the pause between two attempts to connect.
+	eventually(t, "Send fails", func() bool { return errors.Is(a.Send("b", Messages, 1, nil), ErrWrongMember) })
 	n.place("b", b.addr)
 	eventually(t, "the member is found again", func() bool { a.Send("b", Messages, 1, nil); return len(b.heard()) > 0 })
 	if len(z.heard()) > 0 || asked.Load() > 0 {
