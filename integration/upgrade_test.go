@@ -54,7 +54,9 @@ func TestUpgrade(t *testing.T) {
 	if err := m.Wait(patient(t)); err == nil || m.Running() {
 		t.Errorf("the older program of %s has not failed: %v", m.ID, err)
 	}
-	if len(said(t, m, "start the version of this program that wrote it"))+len(said(t, m, "does not support the cluster's version")) == 0 {
+	advice := func(text string) bool { return len(said(t, m, text)) > 0 }
+	if !advice("start the version of this program that wrote it") && !advice("start it with the program that member") &&
+		!advice("start a program that does") {
 		t.Errorf("%s does not say which program to start:\n%s", m.ID, m.Tail(5))
 	}
 }
