@@ -40,7 +40,7 @@ func (s hangingStore) Apply(ctx context.Context, puts []core.Put, p *core.Placem
 	return s.Store.Apply(ctx, puts, p)
 }
 
-// A member whose database hangs gives up its keys as soon as one whose disk hangs.
+// A member whose database hangs is marked down within seconds, as it is when its disk hangs.
 func TestHangingDatabaseIsNoticed(t *testing.T) {
 	database, postgres := &hangingDatabase{}, store.Postgres
 	store.Postgres = database

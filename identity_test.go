@@ -1,7 +1,6 @@
 package chainmail_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -10,7 +9,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -29,24 +27,7 @@ import (
 type twoClusters struct {
 	*group
 	ca   string // "": no TLS
-	logs syncBuffer
-}
-
-type syncBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (s *syncBuffer) Write(p []byte) (int, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.b.Write(p)
-}
-
-func (s *syncBuffer) String() string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.b.String()
+	logs testenv.Buffer
 }
 
 // withTwoClusters runs a test in virtual time, without TLS and with it.
@@ -328,7 +309,7 @@ func TestRecoveryBesideWipedMembers(t *testing.T) {
 	})
 }
 
-// recover forms the Raft log again at a member, and gives up the copies of the lost members.
+// recover forms the Raft log again at a member, and declares the given members lost.
 func (g *group) recover(n *chainmail.Node, lost ...string) {
 	g.t.Helper()
 	time.Sleep(15 * time.Second) // a member takes a new log only after it has been without a leader

@@ -1,7 +1,6 @@
 package chainmail
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -11,7 +10,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -24,6 +22,7 @@ import (
 	"chainmail/internal/bridge"
 	"chainmail/internal/logging"
 	"chainmail/internal/member"
+	"chainmail/internal/testenv"
 	"chainmail/ring"
 	"chainmail/transport"
 )
@@ -285,7 +284,7 @@ func TestStrangersReadNoKeys(t *testing.T) {
 func TestLogHasNoKeys(t *testing.T) {
 	t.Parallel()
 	const name, other, value = "somebody's name", "another's name", "somebody's address"
-	var text syncedBuffer
+	var text testenv.Buffer
 	log := slog.New(slog.NewTextHandler(&text, &slog.HandlerOptions{Level: slog.LevelDebug - 4}))
 	typ, open := diary(other)
 	nodes := cluster(t, 3, func(c *Config) { c.Logger, c.Types = log, []actor.Registered{typ} })
@@ -348,24 +347,6 @@ func diary(other string) (actor.Registered, *actor.Method[actor.None, int]) {
 		p.N++
 		return p.N, actor.After(ctx, "soon", time.Millisecond, fail, actor.None{})
 	})
-}
-
-// syncedBuffer can be read while members write their logs to it.
-type syncedBuffer struct {
-	mu   sync.Mutex
-	text bytes.Buffer
-}
-
-func (b *syncedBuffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.Write(p)
-}
-
-func (b *syncedBuffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.String()
 }
 
 // TestLogsHashKeys finds log calls that show a key by its name, also those that no test makes.

@@ -3,7 +3,6 @@ package actor_test
 import (
 	"context"
 	"errors"
-	"iter"
 	"testing"
 	"time"
 
@@ -43,18 +42,10 @@ func newWallets(o actor.Options[wallet]) *wallets {
 	return w
 }
 
-// firstEvent returns the first event of a watcher, and ends the watcher.
-func firstEvent[T any](events iter.Seq2[actor.Event[T], error]) (e actor.Event[T], err error) {
-	for e, err = range events {
-		break
-	}
-	return e, err
-}
-
 // wantExists checks that a watcher and a list agree on whether a key exists.
 func (w *wallets) wantExists(t *testing.T, c *chainmailtest.Cluster, key string, want bool, when string) {
 	t.Helper()
-	watched := !must(firstEvent(w.Watch(t.Context(), c, key, ""))).Deleted
+	watched := !must(testenv.First(w.Watch(t.Context(), c, key, ""))).Deleted
 	listed := len(must(c.Any().List(t.Context(), "", "wallet", key, "", 1)).Items) > 0
 	if watched != want || listed != want {
 		t.Errorf("%s: got exists %t for a watcher and %t for a list, want %t", when, watched, listed, want)
@@ -120,7 +111,7 @@ func TestObservingCreatesNoKey(t *testing.T) {
 				}
 				observe("at first")
 				must(w.set.AskOnce(ctx, c, "k", "create", first, 5))
-				if got := must(firstEvent(w.Watch(ctx, c, "k", ""))).State; (got.Owner != "") != (o.OnActivate != nil) {
+				if got := must(testenv.First(w.Watch(ctx, c, "k", ""))).State; (got.Owner != "") != (o.OnActivate != nil) {
 					t.Errorf("got %+v, want the first write to commit what OnActivate sets", got)
 				}
 				must(w.remove.Ask(ctx, c, "k", actor.None{}))
@@ -156,7 +147,7 @@ func TestHistoryEndsAfterItsWatcher(t *testing.T) {
 		pages := func(key string) int { return must(c.Node(0).Explain(ctx, "kv", key))[0].Pages }
 		keys := []string{"idle", "busy", "watched"}
 		for _, key := range keys {
-			must(firstEvent(kv.Watch(ctx, key, "")))
+			must(testenv.First(kv.Watch(ctx, key, "")))
 			for range 100 {
 				must(kv.Put(ctx, key, []byte("v")))
 			}
@@ -164,7 +155,7 @@ func TestHistoryEndsAfterItsWatcher(t *testing.T) {
 		for range 7 {
 			time.Sleep(9 * time.Minute)
 			must(kv.Put(ctx, "busy", []byte("v")))
-			must(firstEvent(kv.Watch(ctx, "watched", "")))
+			must(testenv.First(kv.Watch(ctx, "watched", "")))
 		}
 		for _, key := range keys {
 			if got, keeps := pages(key), key == "watched"; (got > 100) != keeps {

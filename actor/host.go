@@ -348,9 +348,9 @@ func (h *Host) fits(k core.Key, method string, body []byte) error {
 // restore gives a key the state that it had in a snapshot. d is nil for a built-in type. The instance
 // with the old state ends.
 func (h *Host) restore(d *def, e *core.Execute) *core.Executed {
-	mem, form := &plainMemory, 0
+	mem, version := &plainMemory, 0
 	if d != nil {
-		form = d.form
+		version = d.form
 		if mem = nil; d.set.Window >= 0 {
 			mem = &kinds.Memory{Answers: d.set.Window, Remember: d.set.Remember}
 		}
@@ -362,7 +362,7 @@ func (h *Host) restore(d *def, e *core.Execute) *core.Executed {
 			return x
 		}
 	}
-	x := kinds.RunRestore(e, mem, form)
+	x := kinds.RunRestore(e, mem, version)
 	if x.Stop {
 		h.Ended(&core.Ended{Activation: e.Activation, Key: e.Key, Reason: x.Reason})
 	}

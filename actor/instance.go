@@ -212,7 +212,7 @@ func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 	exists := i.st.exists
 	x.Changes = append(changes, i.apply(t)...)
 	if !exists && len(x.Changes) == 0 && (i.d.methods[e.Method] != nil || e.Method == pushMethod) {
-		x.Changes = append(x.Changes, i.d.formChange()) // the first write creates the key, even with the zero value
+		x.Changes = append(x.Changes, i.d.schemaChange()) // the first write creates the key, even with the zero value
 	}
 	x.Stop, x.Reason = t.stop, t.reason
 	return noted(w, e, x, false)

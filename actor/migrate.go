@@ -113,7 +113,7 @@ func Forms(t Registered) (out []string) {
 // loadForm is load for states of any form. The changes convert the state to the present form. They
 // are nil if it has that form.
 func (d *def) loadForm(k core.Key, kept core.Pages) (*state, []core.Change, error) {
-	have := kinds.FormOf(kept)
+	have := kinds.SchemaVersion(kept)
 	switch {
 	case have > d.form:
 		return nil, nil, &Error{CodeNewer, fmt.Sprintf("%s is stored in form %d, and this member's program knows only form %d: start the member with the later program, or stop it", k, have, d.form)}
@@ -177,7 +177,7 @@ func (d *def) convert(kept core.Pages, form int) (*state, []core.Change, error) 
 			s.recent.add([]core.Change{ch})
 		}
 	}
-	return s, append(changes, d.formChange()), nil
+	return s, append(changes, d.schemaChange()), nil
 }
 
 // keepUnknown sets whether an entry of a container keeps its unknown fields when it is replaced.
@@ -201,8 +201,8 @@ func (f *field) has(page string) bool {
 	return page == f.name
 }
 
-// formChange returns the change that records the form of a state.
-func (d *def) formChange() core.Change {
+// schemaChange returns the change that records the schema version of a state.
+func (d *def) schemaChange() core.Change {
 	return core.Change{Name: formPage, Data: []byte(strconv.Itoa(d.form))}
 }
 
@@ -222,7 +222,7 @@ func (s *state) noteForm(kept core.Pages, changes []core.Change) []core.Change {
 	}
 	switch needs := s.d.form > 0 || !hasField && s.empty(); {
 	case needs && !has:
-		return append(changes, s.d.formChange())
+		return append(changes, s.d.schemaChange())
 	case has && !needs:
 		changes = slices.DeleteFunc(changes, func(ch core.Change) bool { return ch.Name == formPage })
 		if _, stored := kept.Get(formPage); stored {

@@ -18,10 +18,9 @@ import (
 // In a query, NextToken makes the query fail.
 func (t *Turn) NextToken() (token uint64) {
 	t.must("NextToken", func() {
-		t.token = max(t.lastToken()+1, uint64(max(time.Now().UnixMicro(), 0)))
-		issued := t.token
-		t.later = append(t.later, func() []core.Change { return []core.Change{kinds.TokenChange(issued)} })
-		token = issued
+		token = max(t.lastToken()+1, uint64(max(time.Now().UnixMicro(), 0)))
+		t.token = token
+		t.later = append(t.later, func() []core.Change { return []core.Change{kinds.TokenChange(token)} })
 	})
 	return token
 }

@@ -42,10 +42,10 @@ func TestInvalidCallsAreNotRouted(t *testing.T) {
 				_, errs[name+".AskActor"] = a.AskActor(ctx, call)
 				errs[name+".TellActor"] = a.TellActor(ctx, call)
 				if call.Method == "get" {
-					_, errs[name+" watches"] = firstEvent(actor.WatchPages(ctx, a, call.Type, call.Key, ""))
+					_, errs[name+" watches"] = testenv.First(actor.WatchPages(ctx, a, call.Type, call.Key, ""))
 				}
 				if call.Type != "kv" && call.Type != core.FeedType {
-					_, errs[name+" watches a prefix"] = firstEvent(actor.WatchAllPages(ctx, a, call.Type, "", ""))
+					_, errs[name+" watches a prefix"] = testenv.First(actor.WatchAllPages(ctx, a, call.Type, "", ""))
 				}
 			}
 			for entrance, err := range errs {

@@ -1,12 +1,10 @@
 package chainmailtest_test
 
 import (
-	"bytes"
 	"context"
 	"log/slog"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -16,21 +14,10 @@ import (
 )
 
 // text collects the log of a member.
-type text struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (t *text) Write(b []byte) (int, error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.b.Write(b)
-}
+type text struct{ testenv.Buffer }
 
 func (t *text) lines(words string) (out []string) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for l := range strings.Lines(t.b.String()) {
+	for l := range strings.Lines(t.String()) {
 		if strings.Contains(l, words) {
 			out = append(out, l)
 		}

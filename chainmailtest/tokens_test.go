@@ -32,14 +32,6 @@ func within(t *testing.T, d time.Duration) context.Context {
 	return ctx
 }
 
-// firstEvent returns the first event of a watcher, and ends the watcher.
-func firstEvent[T any](events iter.Seq2[actor.Event[T], error]) (e actor.Event[T], err error) {
-	for e, err = range events {
-		break
-	}
-	return e, err
-}
-
 // save returns a function that restores the keys which a type has now.
 func save(t *testing.T, from *chainmailtest.Cluster, typ string) (restore func(to *chainmailtest.Cluster)) {
 	items := must(from.Any().Copies(t.Context(), typ, "", 1000)).Items
@@ -112,7 +104,7 @@ func TestNewClusterRefusesOldStamps(t *testing.T) {
 		fresh, ctx := chainmailtest.New(t, o), within(t, time.Minute)
 		var stamps []string
 		for _, c := range []*chainmailtest.Cluster{old, fresh} {
-			must(firstEvent(c.Any().KV().Watch(ctx, "k", "")))
+			must(testenv.First(c.Any().KV().Watch(ctx, "k", "")))
 			for range 3 {
 				stamps = append(stamps, must(c.Any().KV().Put(ctx, "k", nil)))
 			}
@@ -121,7 +113,7 @@ func TestNewClusterRefusesOldStamps(t *testing.T) {
 			if _, err := fresh.Any().KV().CompareAndSwap(ctx, "k", stamp, nil); !errors.Is(err, chainmail.ErrStampMismatch) {
 				t.Errorf("swap with stamp %s: got %v, want ErrStampMismatch", stamp, err)
 			}
-			if _, err := firstEvent(fresh.Any().KV().Watch(ctx, "k", stamp)); !errors.Is(err, chainmail.ErrPastGone) {
+			if _, err := testenv.First(fresh.Any().KV().Watch(ctx, "k", stamp)); !errors.Is(err, chainmail.ErrPastGone) {
 				t.Errorf("watch from stamp %s: got %v, want ErrPastGone", stamp, err)
 			}
 		}
@@ -142,7 +134,7 @@ func TestWatcherOfALostWriteEnds(t *testing.T) {
 		n := c.Node(slices.IndexFunc([]int{0, 1, 2, 3, 4}, func(i int) bool { return !slices.Contains(replicas, i) }))
 		counters := n.Counter()
 		must(counters.Add(ctx, "k", 1))
-		early := must(firstEvent(counters.Watch(ctx, "k", ""))).Token
+		early := must(testenv.First(counters.Watch(ctx, "k", ""))).Token
 
 		var wg sync.WaitGroup
 		for _, events := range []iter.Seq2[actor.Event[int64], error]{counters.Watch(ctx, "k", ""), counters.WatchAll(ctx, "", "")} {
@@ -168,7 +160,7 @@ func TestWatcherOfALostWriteEnds(t *testing.T) {
 		c.Remove(replicas[0], replicas[1])
 		must(counters.Add(ctx, "k", 1))
 		wg.Wait()
-		if e, err := firstEvent(counters.Watch(ctx, "k", early)); err != nil || e.State != 2 {
+		if e, err := testenv.First(counters.Watch(ctx, "k", early)); err != nil || e.State != 2 {
 			t.Errorf("from a token before the loss: got %d, %v, want 2", e.State, err)
 		}
 	})

@@ -234,7 +234,7 @@ func (c *answerer) letIn(q joinRequest) error {
 		}
 	}
 	if !known { // for a known id this changes only the address
-		c.places.forget(q.ID)
+		c.places.remove(q.ID)
 		return c.changeServers(nil, func() raft.IndexFuture {
 			return c.raft.AddNonvoter(raft.ServerID(q.ID), raft.ServerAddress(q.Address), 0, queueTimeout)
 		})
@@ -254,7 +254,7 @@ const joinLimit = defaultRetry
 func (c *Coordinator) findCluster() {
 	leader := "" // the address of a leader that lists this member and was refused by the gate
 	for c.raft.LastIndex() == 0 {
-		err := c.joinOrForm(leader)
+		err := c.joinOrBootstrap(leader)
 		if errors.Is(err, ErrClusterVersion) {
 			c.notJoined.Store(&err)
 			c.fail(err)
@@ -275,9 +275,9 @@ func (c *Coordinator) findCluster() {
 	}
 }
 
-// joinOrForm makes one attempt to join or to form a cluster. Joining has priority, so that no second
+// joinOrBootstrap makes one attempt to join or to form a cluster. Joining has priority, so that no second
 // cluster is formed beside a running one. The error tells why this member still waits.
-func (c *Coordinator) joinOrForm(leader string) error {
+func (c *Coordinator) joinOrBootstrap(leader string) error {
 	seeds, unresolved := c.seeds(c.ctx)
 	members, errs := c.statusOf(c.ctx, seeds.addrs)
 	id, err := onlyCluster(members)
@@ -318,15 +318,16 @@ func (c *Coordinator) joinOrForm(leader string) error {
 	if c.cfg.BootstrapExpect == 0 {
 		return nil
 	}
-	return c.form(members, seeds, sorted(errs), unresolved)
+	return c.autoBootstrap(members, seeds, sorted(errs), unresolved)
 }
 
-// form forms a cluster if this member is the first of exactly Config.BootstrapExpect members that
-// all see each other. Otherwise two groups that each see a part of the seeds would form two clusters.
+// autoBootstrap forms a cluster if this member is the first of exactly Config.BootstrapExpect
+// members that all see each other. Otherwise two groups that each see a part of the seeds would
+// form two clusters.
 //
 // Every seed must answer. A silent one may be a member with data, and a second cluster beside it
 // would serve empty keys. Only a person can know better, and says so with Bootstrap.
-func (c *Coordinator) form(members map[string]Status, seeds seeds, silent []string, unresolved error) error {
+func (c *Coordinator) autoBootstrap(members map[string]Status, seeds seeds, silent []string, unresolved error) error {
 	expect := c.cfg.BootstrapExpect
 	founders := map[string]string{c.cfg.Self.ID: c.cfg.Self.Address}
 	for _, addr := range seeds.addrs {
@@ -378,7 +379,7 @@ func waitingFor(reason string, s seeds) error {
 	return fmt.Errorf("%s: %s", reason, strings.Join(s.names, "; "))
 }
 
-// noteNotJoined records the result of joinOrForm for NotJoined, and logs it when it changes.
+// noteNotJoined records the result of joinOrBootstrap for NotJoined, and logs it when it changes.
 func (c *Coordinator) noteNotJoined(err error) {
 	if err == nil {
 		c.notJoined.Store(nil)

@@ -87,7 +87,7 @@ func TestNoClusterOfDisagreement(t *testing.T) {
 	})
 	for range 5 {
 		for _, m := range c.members {
-			if err := m.joinOrForm(""); err == nil || !strings.Contains(err.Error(), "not all of them see the same") {
+			if err := m.joinOrBootstrap(""); err == nil || !strings.Contains(err.Error(), "not all of them see the same") {
 				t.Errorf("%s: got %v, want a disagreement", m.id, err)
 			}
 		}

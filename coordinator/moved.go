@@ -40,8 +40,8 @@ func (p *places) set(s raft.Server, addr string) {
 	p.found[string(s.ID)] = place{addr, string(s.Address)}
 }
 
-// forget makes Raft's configuration count for a server again.
-func (p *places) forget(id string) {
+// remove makes Raft's configuration count for a server again.
+func (p *places) remove(id string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.found, id)

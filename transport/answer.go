@@ -118,7 +118,7 @@ func (t *Transport) serveClient(conn, raw net.Conn, client Identity) {
 	if tc, ok := conn.(*tls.Conn); ok && !t.cfg.TLS.AnyRole && len(tc.ConnectionState().PeerCertificates) > 0 {
 		certificate = RoleClient + "/" + client.Member // examine has compared them
 	}
-	s := &controlServer{t: t, conn: conn, raw: raw, peer: Peer{client.Member, client.Incarnation, client.Start, raw.RemoteAddr().String()}, most: maxFrame, code: clientCode, Service: t.cfg.Clients(client, certificate)}
+	s := &controlServer{t: t, conn: conn, raw: raw, peer: client.peer(raw.RemoteAddr().String()), most: maxFrame, code: clientCode, Service: t.cfg.Clients(client, certificate)}
 	s.room = func() (int, int) {
 		t.mu.Lock()
 		defer t.mu.Unlock()

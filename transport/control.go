@@ -181,7 +181,7 @@ func (c *control) run() {
 		close(c.up)
 		return
 	}
-	c.conn, c.raw, c.peer = conn, raw, h.peer(c.addr)
+	c.conn, c.raw, c.peer = conn, raw, h.id.peer(c.addr)
 	close(c.up)
 	c.t.wg.Add(1)
 	go c.send()

@@ -37,7 +37,7 @@ type Peer struct {
 	Addr        string // remote address of the connection
 }
 
-func (h hello) peer(addr string) Peer { return Peer{h.id.Member, h.id.Incarnation, h.id.Start, addr} }
+func (id Identity) peer(addr string) Peer { return Peer{id.Member, id.Incarnation, id.Start, addr} }
 
 // Handler receives frames and requests, and decides who may connect.
 type Handler interface {
@@ -348,7 +348,7 @@ func (t *Transport) serve(c net.Conn) {
 			}
 		}()
 	}
-	peer := h.peer(c.RemoteAddr().String())
+	peer := h.id.peer(c.RemoteAddr().String())
 	switch h.class {
 	case ClassRaft:
 		keep = t.raft.deliver(&streamConn{Conn: conn, raw: c, t: t, member: peer.Member, late: late})

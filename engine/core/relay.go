@@ -11,7 +11,7 @@ type relay struct {
 	to     string // the owner
 	inc    uint64 // its incarnation
 	op     uint64 // the number under which the owner answers
-	until  Time   // the sender gives up then
+	until  Time   // the sender's deadline
 	seat   seat[relay]
 }
 

@@ -89,8 +89,8 @@ func (h *history) changes(state core.Pages, from core.Stamp) (out []core.Page) {
 // it only if it has no other page, because a key exists whatever its value is.
 const FormPage = "@form"
 
-// FormOf returns the form in which a state is stored.
-func FormOf(state core.Pages) int {
+// SchemaVersion returns the schema version in which a state is stored.
+func SchemaVersion(state core.Pages) int {
 	data, _ := state.Data(FormPage)
 	n, _ := strconv.Atoi(string(data))
 	return n

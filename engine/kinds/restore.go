@@ -44,9 +44,9 @@ func AppendRestore(b []byte, pages map[string][]byte, overwrite bool) []byte {
 	return b
 }
 
-// RunRestore runs a message with RestoreMethod. mem is nil if the type remembers no requests. form is
-// the highest form of states that may be written.
-func RunRestore(e *core.Execute, mem *Memory, form int) *core.Executed {
+// RunRestore runs a message with RestoreMethod. mem is nil if the type remembers no requests.
+// maxVersion is the highest schema version that may be written.
+func RunRestore(e *core.Execute, mem *Memory, maxVersion int) *core.Executed {
 	x := &core.Executed{Activation: e.Activation, Seq: e.Seq}
 	r := newReader(e.Body)
 	overwrite := r.Byte() == 1
@@ -62,8 +62,9 @@ func RunRestore(e *core.Execute, mem *Memory, form int) *core.Executed {
 		x.AppCode, x.Text = BadRequest, "the message does not have the pages of a snapshot"
 		return x
 	}
-	if have := FormOf(core.NewPages(pages)); have > form {
-		x.AppCode, x.Text = BadRequest, fmt.Sprintf("the snapshot has %s in form %d, and the members have form %d; upgrade them first", e.Key, have, form)
+	saved := core.NewPages(pages)
+	if have := SchemaVersion(saved); have > maxVersion {
+		x.AppCode, x.Text = BadRequest, fmt.Sprintf("the snapshot has %s in form %d, and the members have form %d; upgrade them first", e.Key, have, maxVersion)
 		return x
 	}
 	// What was loaded or started from the old state must not go on.
@@ -85,7 +86,7 @@ func RunRestore(e *core.Execute, mem *Memory, form int) *core.Executed {
 	for _, p := range pages {
 		x.Changes = append(x.Changes, core.Change{Name: p.Name, Data: p.Data})
 	}
-	if last := LastToken(e.State); last > LastToken(core.NewPages(pages)) {
+	if last := LastToken(e.State); last > LastToken(saved) {
 		x.Changes = append(x.Changes, TokenChange(last))
 	}
 	x = done(Written)

@@ -70,7 +70,7 @@ func (f *fleet) stayOnSchema(version int) bool {
 	})
 }
 
-// rollOut gives all members schema version 1, beginning with a canary.
+// rollOut restarts all members with schema version 1. The canary is the first.
 func (f *fleet) rollOut(canary *process) bool {
 	if canary.schema > 0 {
 		return true

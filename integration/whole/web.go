@@ -1,6 +1,8 @@
 package whole
 
 import (
+	"bytes"
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -9,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"chainmail"
 	"chainmail/engine/kinds"
 	"chainmail/internal/api"
 )
@@ -19,14 +22,8 @@ var names = []string{"/", "a/b", "a b", "%2F", "a?b#c", "ä", "a//b"}
 // web puts a value over HTTP, under a key that needs escaping.
 func (c *caller) web(m *member) {
 	name := pick(c.rnd, names...)
-	body, _ := json.Marshal(map[string]string{"value": fmt.Sprint(c.n)})
-	q := httptest.NewRequest("POST", "http://localhost/v1/actors/kv/"+url.PathEscape(name)+"/put", strings.NewReader(string(body)))
-	q.Header.Set("Content-Type", "application/json")
-	a := httptest.NewRecorder()
-	s := api.NewServer(m.node, api.Options{})
-	defer s.Close()
 	sent := c.w.load.begin(valueRoom, kinds.KV+"/"+name)
-	s.ServeHTTP(a, q)
+	a := serveHTTP(context.Background(), m.node, kinds.KV, name, "put", map[string]string{"value": fmt.Sprint(c.n)})
 	c.w.load.end(sent, time.Now().Add(usual), nil)
 	if a.Code < 200 || a.Code >= 500 { // faults may cause this
 		return
@@ -37,4 +34,16 @@ func (c *caller) web(m *member) {
 	if a.Code >= 300 {
 		c.w.wrong("web", "HTTP put of kv/%s from %s was answered by %d: %s", name, m.id, a.Code, strings.TrimSpace(a.Body.String()))
 	}
+}
+
+// serveHTTP calls a method through a member's HTTP API, and returns the response.
+func serveHTTP(ctx context.Context, n *chainmail.Node, typ, key, method string, message any) *httptest.ResponseRecorder {
+	body, _ := json.Marshal(message)
+	target := "http://localhost/v1/actors/" + typ + "/" + url.PathEscape(key) + "/" + method
+	r := httptest.NewRequestWithContext(ctx, "POST", target, bytes.NewReader(body))
+	r.Header.Set("Content-Type", "application/json")
+	s, answer := api.NewServer(n, api.Options{}), httptest.NewRecorder()
+	defer s.Close()
+	s.ServeHTTP(answer, r)
+	return answer
 }

@@ -1,15 +1,12 @@
 package whole
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
 	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strings"
 	"sync"
@@ -19,7 +16,6 @@ import (
 	"chainmail/actor"
 	"chainmail/actor/builtin"
 	"chainmail/engine/kinds"
-	"chainmail/internal/api"
 )
 
 const (
@@ -110,12 +106,8 @@ func (w *worker) call(n *chainmail.Node, what string, f func(ctx context.Context
 
 // post calls a method over HTTP. Each failure counts as an unknown outcome.
 func post(ctx context.Context, n *chainmail.Node, typ, key, method string, message any) error {
-	body, _ := json.Marshal(message)
-	r := httptest.NewRequestWithContext(ctx, "POST", "http://localhost/v1/actors/"+typ+"/"+key+"/"+method, bytes.NewReader(body))
-	r.Header.Set("Content-Type", "application/json")
-	s, answer := api.NewServer(n, api.Options{}), httptest.NewRecorder()
-	defer s.Close()
-	switch s.ServeHTTP(answer, r); answer.Code {
+	answer := serveHTTP(ctx, n, typ, key, method, message)
+	switch answer.Code {
 	case http.StatusOK:
 		return nil
 	case http.StatusBadRequest, http.StatusUnprocessableEntity:

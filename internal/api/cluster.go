@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -62,9 +61,9 @@ func (s *Server) status(w http.ResponseWriter, r *http.Request) error {
 
 func (s *Server) statusNow(ctx context.Context) Status {
 	p := s.node.Coordinator().Placement()
-	id := cmp.Or(p.ClusterID, s.node.Coordinator().ClusterID()) // after a restart, there is no placement without a leader
-	out := Status{Member: s.node.ID(), Program: s.opt.Version, ClusterID: id, Version: p.Version, Stage: p.Stage.String(),
-		Leader: s.node.Coordinator().Status().LeaderID, Checks: s.node.Ready(ctx), Ready: true, Members: len(p.Members),
+	raft := s.node.Coordinator().Status()
+	out := Status{Member: s.node.ID(), Program: s.opt.Version, ClusterID: raft.ClusterID, Version: p.Version, Stage: p.Stage.String(),
+		Leader: raft.LeaderID, Checks: s.node.Ready(ctx), Ready: true, Members: len(p.Members),
 		Replicas: p.Replicas[""], Lacking: p.Lacking(), Limits: p.Limits, Ring: []string{}, Conflicts: s.node.Conflicts()}
 	u := p.Upgrade()
 	out.Cluster, out.Newest = u.Version, u.Newest

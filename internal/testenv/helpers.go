@@ -1,0 +1,35 @@
+package testenv
+
+import (
+	"bytes"
+	"iter"
+	"sync"
+)
+
+// Buffer collects logs. A test may read it while members write to it. The zero value is empty.
+type Buffer struct {
+	mu   sync.Mutex
+	text bytes.Buffer
+}
+
+// Write appends p. It never fails.
+func (b *Buffer) Write(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.Write(p)
+}
+
+// String returns all that was written so far.
+func (b *Buffer) String() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.String()
+}
+
+// First returns the first element of a sequence, such as the events of a watcher, and ends the sequence.
+func First[T any](seq iter.Seq2[T, error]) (v T, err error) {
+	for v, err = range seq {
+		break
+	}
+	return v, err
+}
