@@ -17,13 +17,19 @@ import (
 	"chainmail/ring"
 )
 
-// StreamLayer carries Raft's connections. Close must also close all of them. Each connection has a
-// method Member() string, which returns the authenticated id of the member at the other end.
+// StreamLayer carries Raft's connections. Close must also close all of them. Each
+// connection must implement Peer.
 type StreamLayer interface {
 	Accept() (net.Conn, error)
 	Close() error
 	Addr() net.Addr
 	Dial(addr string, timeout time.Duration) (net.Conn, error)
+}
+
+// Peer identifies the process at the other end of a connection.
+type Peer interface {
+	Member() string    // its authenticated member ID
+	ClusterID() string // "" if it is not bound to a cluster
 }
 
 // Requester sends requests to other members.

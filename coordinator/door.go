@@ -21,24 +21,11 @@ var errTooLong = fmt.Errorf("a message of Raft has more than %d bytes", maxRecei
 // caller is a connection that another member has opened for Raft messages.
 type caller struct {
 	net.Conn
-	member string
-	left   int // bytes that may still arrive before the next answer
-	once   sync.Once
-	ended  chan struct{}
-	heard  time.Time // when other members last confirmed that this one has a vote
-}
-
-func newCaller(conn net.Conn) *caller {
-	return &caller{Conn: conn, member: memberOf(conn), left: maxReceived, ended: make(chan struct{})}
-}
-
-// memberOf returns the member at the other end of a connection, or "" if it is unknown. See
-// StreamLayer.
-func memberOf(conn net.Conn) string {
-	if p, ok := conn.(interface{ Member() string }); ok {
-		return p.Member()
-	}
-	return ""
+	Peer
+	left  int // bytes that may still arrive before the next answer
+	once  sync.Once
+	ended chan struct{}
+	heard time.Time // when other members last confirmed that this one has a vote
 }
 
 func (c *caller) Read(b []byte) (int, error) {
@@ -70,9 +57,11 @@ type doorkeeper struct {
 func (c *doorkeeper) accept() {
 	for {
 		conn, err := c.cfg.Streams.Accept()
-		switch {
+		switch peer, ok := conn.(Peer); {
+		case ok:
+			c.wg.Go(func() { c.hear(&caller{Conn: conn, Peer: peer, left: maxReceived, ended: make(chan struct{})}) })
 		case err == nil:
-			c.wg.Go(func() { c.hear(newCaller(conn)) })
+			conn.Close()
 		case errors.Is(err, net.ErrClosed) || c.sleep(c.ctx, retryPause) != nil:
 			return
 		}
@@ -96,13 +85,18 @@ func (c *doorkeeper) hear(from *caller) {
 			if !c.heeds(from) {
 				return
 			}
-			if err := c.examine(from.member, &rpc); err != nil {
-				c.turnAway(from.member, err)
+			if err := c.examine(from.Member(), &rpc); err != nil {
+				c.turnAway(from.Member(), err)
 				refuse(rpc, err)
 				continue
 			}
-			if !c.gate.passes(rpc.Command, c.ClusterID() != "") {
+			if !c.gate.passes(rpc.Command, from.ClusterID() != "" || c.knownCluster() != "") {
 				refuse(rpc, errNotLetIn)
+				continue
+			}
+			if err := c.checkCluster(from); err != nil {
+				c.turnAway(from.Member(), err)
+				refuse(rpc, err)
 				continue
 			}
 			select {

@@ -108,7 +108,8 @@ type known struct {
 	member string
 }
 
-func (k known) Member() string { return k.member }
+func (k known) Member() string  { return k.member }
+func (known) ClusterID() string { return "" }
 
 func (l *loopback) Accept() (net.Conn, error) { return l.keep(l.Listener.Accept()) }
 

@@ -195,6 +195,11 @@ func (c *answerer) admit(ctx context.Context, q joinRequest) ([]byte, error) {
 	if s := c.Status(); s.State != "leader" {
 		return json.Marshal(s)
 	}
+	for c.IsLeader() && c.Placement().ClusterID == "" { // the member binds itself to the ID in the answer
+		if err := c.sleep(ctx, retryPause); err != nil {
+			return nil, err
+		}
+	}
 	for _, s := range c.servers() {
 		if string(s.Address) == q.Address && string(s.ID) != q.ID {
 			return nil, fmt.Errorf("member %s uses address %s, which belongs to member %s: %w", q.ID, q.Address, s.ID, ErrAddress)
@@ -412,7 +417,7 @@ func (c *leader) formRing(p *membership.Placement) {
 		}
 		slices.Sort(founders)
 		init := c.cfg.Init
-		init.ClusterID, init.Founders, init.ClusterVersion = randomID(), founders, c.cfg.Self.Supports.Oldest
+		init.ClusterID, init.Founders, init.ClusterVersion = c.newClusterID(), founders, c.cfg.Self.Supports.Oldest
 		_, err := c.propose(ctx, membership.Command{Init: &init})
 		c.warn("form the cluster", err)
 		return

@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"chainmail/coordinator/membership"
 )
 
@@ -269,4 +271,48 @@ func TestFounderLeftOut(t *testing.T) {
 	c.submit(c.members["a"], ChangeRequest{Add: []string{"c"}})
 	c.placed("a", "b", "c")
 	c.eventually("c has a vote", func() bool { return len(c.votes()) == 3 })
+}
+
+// A founder that does not know its cluster's ID yet is at the address of a member of another cluster.
+// Neither Raft log may change because of the other one.
+func TestFounderIgnoresAnotherCluster(t *testing.T) {
+	virtual(t, 1, func(other *cluster, _ *rand.Rand) {
+		other.grown("a", "b", "c")
+		other.members["c"].kill()
+		other.forget("c")
+		own := map[string]string{"a": "a.own", "b": "b.own", "c": addrOf("c")}
+		founder, _, _, err := other.open("c", production)
+		if err != nil {
+			other.t.Fatal(err)
+		}
+		defer founder.Close()
+		if err := founder.bootstrap(own, false); err != nil {
+			other.t.Fatal(err)
+		}
+		other.pass(time.Minute)
+		if id, last := founder.ClusterID(), founder.raft.LastIndex(); id != "" || last != formedLog {
+			other.t.Errorf("got cluster %q and last index %d, want none and %d", id, last, formedLog)
+		}
+	})
+}
+
+// An unbound founder of another cluster has the ID of a voter. A bound member must not take its entries.
+func TestBoundMemberIgnoresUnboundFounder(t *testing.T) {
+	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
+		c.grown("a", "b", "c")
+		c.pass(time.Minute)
+		lead, follower := c.leader(), c.follower()
+		h := c.hostile(lead.id)
+		unbound, _, _, err := c.open("x", production)
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		defer unbound.Close()
+		c.net.hosts["rogue"].serve(unbound)
+		last := follower.raft.LastIndex()
+		err = h.append(follower, h.after(follower, &raft.Log{Type: raft.LogNoop}))
+		if got := follower.raft.LastIndex(); err == nil || got != last {
+			c.t.Errorf("got %v and last index %d, want an error and %d", err, got, last)
+		}
+	})
 }

@@ -38,19 +38,19 @@ var errNotLetIn = errors.New("this member's Raft state is empty and no leader ha
 // cluster.
 const formedLog = 1
 
-// passes reports whether a message may reach Raft. A member that is bound to a cluster takes no part
-// in forming one.
-func (g *gate) passes(cmd any, bound bool) bool {
+// passes reports whether a message may reach Raft. If either side already knows of a cluster,
+// formed is true, and this member takes no part in forming one.
+func (g *gate) passes(cmd any, formed bool) bool {
 	if g.isOpen() {
 		return true
 	}
 	switch q := cmd.(type) {
 	case *raft.RequestVoteRequest:
-		if q.LastLogIndex <= formedLog && !bound {
+		if q.LastLogIndex <= formedLog && !formed {
 			g.open()
 		}
 	case *raft.RequestPreVoteRequest:
-		if q.LastLogIndex <= formedLog && !bound {
+		if q.LastLogIndex <= formedLog && !formed {
 			g.open()
 		}
 	case *raft.AppendEntriesRequest:

@@ -33,15 +33,15 @@ var errNoVote = errors.New("it has no vote, as far as this member and those that
 
 // heeds reports whether the member at the other end of a connection may send messages to Raft.
 func (c *doorkeeper) heeds(from *caller) bool {
-	if from.member == "" {
+	if from.Member() == "" {
 		return false
 	}
-	if hasVote(c.servers(), from.member) || !from.heard.IsZero() && time.Since(from.heard) < heededFor {
+	if hasVote(c.servers(), from.Member()) || !from.heard.IsZero() && time.Since(from.heard) < heededFor {
 		return true
 	}
-	if !c.vouched(from.member) {
+	if !c.vouched(from.Member()) {
 		if c.ctx.Err() == nil {
-			c.turnAway(from.member, errNoVote)
+			c.turnAway(from.Member(), errNoVote)
 		}
 		return false
 	}

@@ -335,7 +335,7 @@ func TestLongMessage(t *testing.T) {
 	near, far := net.Pipe()
 	defer near.Close()
 	go far.Write(make([]byte, 10)) // ends when near is closed
-	c := newCaller(near)
+	c := &caller{Conn: near, left: maxReceived, ended: make(chan struct{})}
 	c.left = 3
 	for range 3 {
 		if _, err := c.Read(make([]byte, 1)); err != nil {

@@ -1,9 +1,11 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -11,6 +13,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/hashicorp/raft"
 
 	"chainmail/coordinator/membership"
 	"chainmail/internal/boltfile"
@@ -21,7 +25,8 @@ import (
 //
 // A member is bound to a cluster ID when it joins or forms a cluster, and stays bound across
 // restarts. From then on, the transport's handshake refuses members of other clusters. Before that,
-// the member has no data, and deals only with the cluster that findCluster has chosen.
+// the member has no data, and deals only with the cluster that findCluster has chosen, or that it
+// is a founder of.
 
 // clusterIDFile is the file in Config.DataDir that holds the cluster ID.
 const clusterIDFile = "cluster-id"
@@ -109,19 +114,52 @@ func (c *local) choose(id string) {
 	c.identity.chosen = id
 }
 
-// isOwn reports whether a status is that of a member of this member's cluster. A founder that does
-// not know the cluster ID yet can only compare names.
-func (c *local) isOwn(s Status) bool {
-	c.identity.mu.Lock()
-	bound, chosen := c.identity.bound, c.identity.chosen
-	c.identity.mu.Unlock()
-	switch {
-	case s.ClusterName != c.cfg.ClusterName:
-		return false
-	case bound != "":
-		return s.ClusterID == bound
+// foundersDigest returns a digest of the first entry of the Raft log, which lists the IDs and
+// addresses of the founders. It returns "" if this member does not have that entry.
+func (c *local) foundersDigest() string {
+	var first raft.Log
+	if c.stores.log.GetLog(formedLog, &first) != nil {
+		return ""
 	}
-	return s.ClusterID == chosen || c.gate.isOpen()
+	return fmt.Sprintf("%08x", crc32.ChecksumIEEE(first.Data))
+}
+
+// newClusterID returns a random ID that ends with the foundersDigest. So a founder that has not
+// learned the ID yet can tell it from that of a cluster with other founders.
+func (c *local) newClusterID() string { return randomID()[:24] + c.foundersDigest() }
+
+// knownCluster returns the ID of the cluster that this member is bound to or has chosen, or "".
+func (c *local) knownCluster() string {
+	c.identity.mu.Lock()
+	defer c.identity.mu.Unlock()
+	return cmp.Or(c.identity.bound, c.identity.chosen)
+}
+
+// isOwnID reports whether a process with a cluster ID may belong to this member's cluster.
+func (c *local) isOwnID(id string) bool {
+	if bound := c.ClusterID(); bound != "" {
+		return id == bound
+	}
+	if digest := c.foundersDigest(); digest != "" {
+		return id == "" || strings.HasSuffix(id, digest)
+	}
+	chosen := c.knownCluster()
+	return id == chosen || chosen == "" && c.gate.isOpen()
+}
+
+// isOwn reports whether a status is that of a member of this member's cluster.
+func (c *local) isOwn(s Status) bool {
+	return s.ClusterName == c.cfg.ClusterName && c.isOwnID(s.ClusterID)
+}
+
+// checkCluster returns ErrWrongCluster unless a peer may send messages to this member's Raft, and
+// binds this member to the peer's cluster. The handshake cannot decide this if one side is unbound.
+func (c *local) checkCluster(peer Peer) error {
+	if id := peer.ClusterID(); !c.isOwnID(id) {
+		return fmt.Errorf("member %s with cluster ID %q does not belong to the cluster of member %s: %w",
+			peer.Member(), id, c.cfg.Self.ID, ErrWrongCluster)
+	}
+	return c.Bind(peer.ClusterID())
 }
 
 // onlyCluster returns the ID of the cluster that members belong to, or "" if none of them is bound.

@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -139,11 +140,22 @@ func (h *host) Accept() (net.Conn, error) {
 // conn is one end of a connection; it is tracked until it is closed.
 type conn struct {
 	net.Conn
-	h      *host
-	member string // at the other end
+	h    *host
+	peer *host
 }
 
-func (c *conn) Member() string { return c.member }
+func (c *conn) Member() string { return c.peer.member }
+
+// ClusterID returns the peer's cluster. A peer without a coordinator claims the local one.
+func (c *conn) ClusterID() string {
+	c.h.n.mu.Lock()
+	coord := cmp.Or(c.peer.coord, c.h.coord)
+	c.h.n.mu.Unlock()
+	if coord == nil {
+		return ""
+	}
+	return coord.ClusterID()
+}
 
 func (c *conn) Close() error {
 	c.h.n.mu.Lock()
@@ -153,7 +165,7 @@ func (c *conn) Close() error {
 }
 
 func (h *host) track(c net.Conn, peer *host) *conn {
-	t := &conn{c, h, peer.member}
+	t := &conn{c, h, peer}
 	h.n.mu.Lock()
 	defer h.n.mu.Unlock()
 	h.conns[t] = peer.addr

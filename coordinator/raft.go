@@ -53,9 +53,9 @@ func (l layer) Dial(id raft.ServerAddress, timeout time.Duration) (net.Conn, err
 	if err != nil {
 		return nil, noConnection{err}
 	}
-	if memberOf(conn) != string(id) {
+	if peer, ok := conn.(Peer); ok && peer.Member() != string(id) {
 		conn.Close()
-		return nil, noConnection{fmt.Errorf("member %s is expected at %s, and %q answers", id, s.Address, memberOf(conn))}
+		return nil, noConnection{fmt.Errorf("member %s is expected at %s, and %q answers", id, s.Address, peer.Member())}
 	}
 	return conn, nil
 }

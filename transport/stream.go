@@ -68,7 +68,7 @@ func (l *StreamLayer) dial(ctx context.Context, addr, member string) (*streamCon
 	if err != nil {
 		return nil, err
 	}
-	return &streamConn{Conn: conn, raw: raw, t: l.t, member: h.id.Member}, nil
+	return &streamConn{Conn: conn, raw: raw, t: l.t, peer: h.id}, nil
 }
 
 // Close ends Accept. The Transport closes the connections.
@@ -88,15 +88,18 @@ func (a address) String() string  { return string(a) }
 // streamConn is a connection of class raft. It informs the Transport when it is closed.
 type streamConn struct {
 	net.Conn
-	raw    net.Conn
-	t      *Transport
-	member string
-	late   *time.Timer // ends a connection that its dialer has not renewed; nil at the dialer
+	raw  net.Conn
+	t    *Transport
+	peer Identity
+	late *time.Timer // ends a connection that its dialer has not renewed; nil at the dialer
 }
 
 // Member returns the id of the member at the other end. With TLS, its certificate has proved the
 // id.
-func (c *streamConn) Member() string { return c.member }
+func (c *streamConn) Member() string { return c.peer.Member }
+
+// ClusterID returns the cluster ID that the other end has shown in the handshake, or "".
+func (c *streamConn) ClusterID() string { return c.peer.ClusterID }
 
 func (c *streamConn) Close() error {
 	if c.late != nil {
@@ -143,7 +146,7 @@ func (c *renewedConn) renew() error {
 		ctx, done = context.WithDeadline(ctx, c.deadline)
 	}
 	defer done()
-	next, err := c.t.raft.dial(ctx, c.addr, c.member)
+	next, err := c.t.raft.dial(ctx, c.addr, c.peer.Member)
 	if err != nil {
 		return err
 	}

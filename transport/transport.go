@@ -351,7 +351,7 @@ func (t *Transport) serve(c net.Conn) {
 	peer := h.id.peer(c.RemoteAddr().String())
 	switch h.class {
 	case ClassRaft:
-		keep = t.raft.deliver(&streamConn{Conn: conn, raw: c, t: t, member: peer.Member, late: late})
+		keep = t.raft.deliver(&streamConn{Conn: conn, raw: c, t: t, peer: h.id, late: late})
 	case ClassControl:
 		t.serveControl(conn, c, peer)
 	case ClassClient:
