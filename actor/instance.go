@@ -120,7 +120,7 @@ func (i *instance) wakeUp(ctx context.Context, t *Turn, e *core.Execute) ([]core
 	if err != nil {
 		return nil, fmt.Errorf("load %s at stamp %s: %w", e.Key, e.Stamp, err)
 	}
-	i.st, st.exists = st, exists(e.State)
+	i.st, st.exists = st, e.State.HasState()
 	if most := i.h.cfg.MaxState; most != nil {
 		st.bound(int64(most()))
 	}

@@ -70,16 +70,6 @@ func (s *state) dropForeign(was *state) {
 	}
 }
 
-// exists reports whether a key has been written and not deleted.
-func exists(kept core.Pages) bool {
-	for p := range kept.Each() {
-		if !core.Beside(p.Name) {
-			return true
-		}
-	}
-	return false
-}
-
 // IsNewer reports whether a state has a later form than the type knows. pages has its pages by name.
 func IsNewer(t Registered, pages map[string][]byte) bool {
 	form, _ := strconv.Atoi(string(pages[formPage]))
@@ -117,7 +107,7 @@ func (d *def) loadForm(k core.Key, kept core.Pages) (*state, []core.Change, erro
 	switch {
 	case have > d.form:
 		return nil, nil, &Error{CodeNewer, fmt.Sprintf("%s is stored in form %d, and this member's program knows only form %d: start the member with the later program, or stop it", k, have, d.form)}
-	case have == d.form || !exists(kept):
+	case have == d.form || !kept.HasState():
 		s, err := d.load(kept)
 		return s, nil, err
 	}

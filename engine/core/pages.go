@@ -59,14 +59,21 @@ func (l Pages) Len() int {
 	return len(l.one)
 }
 
-// hasState reports whether there is a page that is not kept beside the state.
-func (l Pages) hasState() bool {
-	first, last := l.one, l.one
+// HasState reports whether the key exists: it has a page that is not kept beside the state.
+func (l Pages) HasState() bool {
+	last := l.one
 	if l.many != nil {
-		first, last = l.many.blocks[0], l.many.blocks[len(l.many.blocks)-1]
+		last = l.many.blocks[len(l.many.blocks)-1]
 	}
-	// Pages are sorted, so those beside the state stand together.
-	return len(first) > 0 && !(Beside(first[0].Name) && Beside(last[len(last)-1].Name))
+	if len(last) > 0 && !Beside(last[len(last)-1].Name) { // skips a long history in the usual case
+		return true
+	}
+	for p := range l.Each() {
+		if !Beside(p.Name) {
+			return true
+		}
+	}
+	return false
 }
 
 // exceeds reports whether the names and data of all pages have more than some bytes.

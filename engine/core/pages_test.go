@@ -168,3 +168,21 @@ func TestPageSum(t *testing.T) {
 		}
 	}
 }
+
+func TestHasState(t *testing.T) {
+	for names, want := range map[string]bool{
+		"":                     false,
+		"@past @req":           false,
+		"@active @past @req":   true,
+		"@past @remind/x @req": true,
+		"@past @req value":     true,
+	} {
+		var pages []Page
+		for name := range strings.FieldsSeq(names) {
+			pages = append(pages, Page{Name: name})
+		}
+		if got := NewPages(pages).HasState(); got != want {
+			t.Errorf("pages %q: got %t, want %t", names, got, want)
+		}
+	}
+}

@@ -259,7 +259,7 @@ func (c *Core) Count(from ring.Token, most int, into map[string]TypeCount) (next
 		}
 		pages := c.look(s)
 		seen, last = seen+1+pages.Len()/pagesShare, s.token
-		if !pages.hasState() {
+		if !pages.HasState() {
 			return true
 		}
 		x := into[s.id.Type]

@@ -102,7 +102,7 @@ func (l Pages) small() bool { return len(l.one) > 0 && !l.exceeds(packMost) }
 // mayRest reports whether a copy needs no live part.
 func mayRest(m *CopyMeta, pages []Page) bool {
 	ps := Pages{one: pages}
-	return len(pages) <= blockMost && ps.hasState() && ps.small() && !m.Stamp.Epoch.Less(m.Promised)
+	return len(pages) <= blockMost && ps.HasState() && ps.small() && !m.Stamp.Epoch.Less(m.Promised)
 }
 
 // installPulled is install for a copy of which nothing may be kept, see Pulled.Room. Most such keys

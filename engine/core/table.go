@@ -54,7 +54,7 @@ func (s *slot) hasState() bool {
 	if s.packed != "" {
 		return s.named // the slot was named before it came to rest
 	}
-	return s.loose.hasState()
+	return s.loose.HasState()
 }
 
 // table holds the slots by key. Slots with a copy are also kept in the order of their tokens.

@@ -29,6 +29,7 @@ func TestOwnTypes(t *testing.T) {
 	}
 	t.Cleanup(func() { n.Close() })
 	h := serve(t, NewServer(n, Options{}))
+	first := map[string]string{} // the first answer to each request with an idempotency key
 	for _, x := range []struct {
 		verb, path, id, body string
 		status               int
@@ -77,6 +78,11 @@ func TestOwnTypes(t *testing.T) {
 		resp.Body.Close()
 		if resp.StatusCode != x.status || !strings.Contains(string(got), x.want) {
 			t.Errorf("%s %s %s gives %d %s, not %d with %s", x.verb, x.path, x.body, resp.StatusCode, got, x.status, x.want)
+		}
+		if want, ok := first[x.path+x.id+x.body]; ok && string(got) != want {
+			t.Errorf("repeated %s %s: got %s, want %s", x.path, x.body, got, want)
+		} else if x.id != "" {
+			first[x.path+x.id+x.body] = string(got)
 		}
 	}
 }
