@@ -79,14 +79,14 @@ func (c *Coordinator) bootstrap(voters map[string]string, ifNeeded bool) error {
 	if voters[c.cfg.Self.ID] == "" {
 		return fmt.Errorf("bootstrap: member %s is not among the voters; run it on one that is", c.cfg.Self.ID)
 	}
-	if c.raft.LastIndex() > 0 {
+	if id := c.cfg.ClusterID; id != "" && c.raft.LastIndex() == 0 {
+		return fmt.Errorf("bootstrap on member %s: %w: its data belongs to cluster %s; join that one", c.cfg.Self.ID, ErrFormed, id)
+	}
+	if c.raft.LastIndex() > 0 || c.ClusterID() != "" { // a member learns the ID before it gets the first entry
 		if ifNeeded {
 			return nil
 		}
 		return fmt.Errorf("bootstrap on member %s: %w; use join to add members to it", c.cfg.Self.ID, ErrFormed)
-	}
-	if id := c.ClusterID(); id != "" {
-		return fmt.Errorf("bootstrap on member %s: %w: its data belongs to cluster %s; join that one", c.cfg.Self.ID, ErrFormed, id)
 	}
 	var cfg raft.Configuration
 	for _, id := range sorted(voters) {

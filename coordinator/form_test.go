@@ -47,6 +47,28 @@ func TestBootstrap(t *testing.T) {
 	}
 }
 
+// TestBootstrapWhenBound bootstraps a member that knows its cluster and has no Raft log. If it has
+// just learned the ID, the log is on its way. If it has data, the log was lost.
+func TestBootstrapWhenBound(t *testing.T) {
+	c := newCluster(t)
+	founder := c.start("a", nil)
+	if err := founder.Bind("x"); err != nil {
+		t.Fatal(err)
+	}
+	withData := c.start("b", func(cfg *Config) { cfg.ClusterID = "x" })
+	for m, ifNeeded := range map[*member]error{founder: nil, withData: ErrFormed} {
+		if err := m.Bootstrap(voters(m.id), false); !errors.Is(err, ErrFormed) {
+			t.Errorf("bootstrap on %s: got %v, want %v", m.id, err, ErrFormed)
+		}
+		if err := m.Bootstrap(voters(m.id), true); !errors.Is(err, ifNeeded) {
+			t.Errorf("bootstrap on %s if needed: got %v, want %v", m.id, err, ifNeeded)
+		}
+		if m.Status().HasState {
+			t.Errorf("%s has formed a cluster", m.id)
+		}
+	}
+}
+
 func TestBootstrapExpect(t *testing.T) {
 	c := newCluster(t)
 	all := addrs("a", "b", "c", "d", "e")

@@ -41,7 +41,7 @@ func start(t *testing.T, id string) *Self {
 	ctx, stop := context.WithCancel(context.Background())
 	p := Parts{Watch: watch, Changed: func() {}, Closing: func() bool { return false }, Overloaded: func(core.Key, string) string { return "" }, Abort: func() error { return nil }}
 	p.Coordinator, err = coordinator.Open(coordinator.Config{Self: membership.Member{ID: id, Address: s.Address, Weight: 1}, Streams: s.Transport.RaftLayer(), Requests: Requests{s.Transport},
-		Rings: digests.Of, Digest: PlacementDigest, Peers: s, DownAfter: s.DownAfter, Raft: coordinator.Raft{Heartbeat: 300 * time.Millisecond}, Types: []membership.Type{{Name: kinds.KV}}, Logger: log})
+		Rings: digests.Of, Digest: PlacementDigest, Peers: s, Bound: s.SetClusterID, DownAfter: s.DownAfter, Raft: coordinator.Raft{Heartbeat: 300 * time.Millisecond}, Types: []membership.Type{{Name: kinds.KV}}, Logger: log})
 	if err != nil {
 		t.Fatal(err)
 	}
