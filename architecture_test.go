@@ -1,3 +1,7 @@
+//go:build !race
+
+// These tests only read source files, so the race detector has nothing to find.
+
 package chainmail
 
 import (
