@@ -377,11 +377,6 @@ func TestPinnedKeysStay(t *testing.T) {
 		}
 		t.Errorf("a key without a member gives %v", err)
 	}
-	short, done := context.WithTimeout(ctx, time.Second)
-	defer done()
-	if _, err := add.Ask(short, nodes[0], "k@m9", 1); !errors.Is(err, ErrUnavailable) || !strings.Contains(err.Error(), `pinned to "m9", which is not a member`) {
-		t.Errorf("a key of a member that is not there gives %v", err)
-	}
 
 	c := testConfig(t, "m4")
 	edit(&c)

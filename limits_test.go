@@ -406,3 +406,20 @@ func TestStateCostsWhatItHolds(t *testing.T) {
 		t.Errorf("two states of %d KiB were written %d times, and the heap grew by %d KiB", size>>10, times, grown>>10)
 	}
 }
+
+// A call to a key that is pinned to an unknown member waits for that member until its deadline. The
+// error then names it.
+func TestKeyPinnedToUnknownMember(t *testing.T) {
+	t.Parallel()
+	virtualtime.Test(t, func(t *testing.T) {
+		typ := actor.NewType("pinned", actor.Options[struct{ N int }]{Pinned: true})
+		get := actor.Query(typ, "get", func(_ context.Context, s *struct{ N int }, _ actor.None) (int, error) { return s.N, nil })
+		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ}})
+		ctx, done := context.WithTimeout(t.Context(), time.Second)
+		defer done()
+		const want = `pinned to "m9", which is not a member`
+		if _, err := get.Ask(ctx, c.Node(0), "k@m9", actor.None{}); !errors.Is(err, chainmail.ErrUnavailable) || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want ErrUnavailable with %q", err, want)
+		}
+	})
+}

@@ -15,93 +15,97 @@ import (
 // another member, to each member directly and through each other member. None may have an effect.
 // Then the member registers.
 func TestStrangersOnlyJoin(t *testing.T) {
-	c := founded(t, "a", "b", "c")
-	h := c.net.host("stranger.test:1")
-	h.serve(c.leader().Coordinator) // somebody answers there
-	t.Cleanup(func() { h.Close() })
-	before := c.leaderPlacement().Revision
-	encode := func(cmd membership.Command) []byte {
-		b, err := membership.Encode(cmd)
-		if err != nil {
-			t.Fatal(err)
+	inVirtualTime(t, func(t *testing.T) {
+		c := founded(t, "a", "b", "c")
+		h := c.net.host("stranger.test:1")
+		h.serve(c.leader().Coordinator) // somebody answers there
+		t.Cleanup(func() { h.Close() })
+		before := c.leaderPlacement().Revision
+		encode := func(cmd membership.Command) []byte {
+			b, err := membership.Encode(cmd)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return b
 		}
-		return b
-	}
-	refused := func(what string, kind uint8, payload []byte) {
-		t.Helper()
-		for _, m := range c.members {
-			_, direct := h.Request(c.ctx, addrOf(m.id), kind, payload)
-			_, passed := h.Request(c.ctx, addrOf(m.id), KindPass, append([]byte{kind}, payload...))
-			if !errors.Is(direct, ErrUnlisted) || !errors.Is(passed, ErrUnlisted) {
-				t.Errorf("%s to %s: %v; passed on: %v", what, m.id, direct, passed)
+		refused := func(what string, kind uint8, payload []byte) {
+			t.Helper()
+			for _, m := range c.members {
+				_, direct := h.Request(c.ctx, addrOf(m.id), kind, payload)
+				_, passed := h.Request(c.ctx, addrOf(m.id), KindPass, append([]byte{kind}, payload...))
+				if !errors.Is(direct, ErrUnlisted) || !errors.Is(passed, ErrUnlisted) {
+					t.Errorf("%s to %s: %v; passed on: %v", what, m.id, direct, passed)
+				}
 			}
 		}
-	}
-	own := &membership.Register{Member: membership.Member{ID: "stranger", Incarnation: 7, Address: "stranger.test:1", Weight: 1, Supports: upgrade.Supported()}}
-	for i := range reflect.TypeFor[membership.Command]().NumField() {
-		cmd := membership.Command{Register: own}
-		f := reflect.ValueOf(&cmd).Elem().Field(i)
-		switch name := reflect.TypeFor[membership.Command]().Field(i).Name; {
-		case name == "Format" || name == "At":
-			continue
-		case name == "Register":
-			cmd.Register = &membership.Register{Member: membership.Member{ID: "a", Incarnation: 7, Address: "stranger.test:1", Weight: 1}}
-		case f.Kind() == reflect.Slice:
-			f.Set(reflect.MakeSlice(f.Type(), 1, 1))
-		default:
-			f.Set(reflect.New(f.Type().Elem()))
+		own := &membership.Register{Member: membership.Member{ID: "stranger", Incarnation: 7, Address: "stranger.test:1", Weight: 1, Supports: upgrade.Supported()}}
+		for i := range reflect.TypeFor[membership.Command]().NumField() {
+			cmd := membership.Command{Register: own}
+			f := reflect.ValueOf(&cmd).Elem().Field(i)
+			switch name := reflect.TypeFor[membership.Command]().Field(i).Name; {
+			case name == "Format" || name == "At":
+				continue
+			case name == "Register":
+				cmd.Register = &membership.Register{Member: membership.Member{ID: "a", Incarnation: 7, Address: "stranger.test:1", Weight: 1}}
+			case f.Kind() == reflect.Slice:
+				f.Set(reflect.MakeSlice(f.Type(), 1, 1))
+			default:
+				f.Set(reflect.New(f.Type().Elem()))
+			}
+			refused("a command with "+reflect.TypeFor[membership.Command]().Field(i).Name, KindPropose, encode(cmd))
 		}
-		refused("a command with "+reflect.TypeFor[membership.Command]().Field(i).Name, KindPropose, encode(cmd))
-	}
-	for kind, q := range map[uint8]any{KindJoin: joinRequest{claimRequest{ID: "a", Address: "stranger.test:1"}, "default", ""}, KindClaim: claimRequest{ID: "a"}, KindDepart: departRequest{ID: "a"}} {
-		b, err := json.Marshal(q)
+		for kind, q := range map[uint8]any{KindJoin: joinRequest{claimRequest{ID: "a", Address: "stranger.test:1"}, "default", ""}, KindClaim: claimRequest{ID: "a"}, KindDepart: departRequest{ID: "a"}} {
+			b, err := json.Marshal(q)
+			if err != nil {
+				t.Fatal(err)
+			}
+			refused("a request in the name of a", kind, b)
+		}
+		join, err := json.Marshal(joinRequest{claimRequest{ID: "b", Address: addrOf("a")}, "default", ""})
 		if err != nil {
 			t.Fatal(err)
 		}
-		refused("a request in the name of a", kind, b)
-	}
-	join, err := json.Marshal(joinRequest{claimRequest{ID: "b", Address: addrOf("a")}, "default", ""})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := c.leader().HandleRequest(c.ctx, "a", KindJoin, join); err == nil || !strings.Contains(err.Error(), "under its own id") {
-		t.Errorf("a member joins as another one: %v", err)
-	}
-	if p := c.leaderPlacement(); p.Revision != before {
-		t.Errorf("the placement went from revision %d to %d", before, p.Revision)
-	}
-	if _, err := h.Request(c.ctx, addrOf(c.leader().id), KindPropose, encode(membership.Command{Register: own})); err != nil {
-		t.Errorf("it cannot register: %v", err)
-	}
-	if _, listed := c.leaderPlacement().Member("stranger"); !listed {
-		t.Error("it has registered and is not listed")
-	}
+		if _, err := c.leader().HandleRequest(c.ctx, "a", KindJoin, join); err == nil || !strings.Contains(err.Error(), "under its own id") {
+			t.Errorf("a member joins as another one: %v", err)
+		}
+		if p := c.leaderPlacement(); p.Revision != before {
+			t.Errorf("the placement went from revision %d to %d", before, p.Revision)
+		}
+		if _, err := h.Request(c.ctx, addrOf(c.leader().id), KindPropose, encode(membership.Command{Register: own})); err != nil {
+			t.Errorf("it cannot register: %v", err)
+		}
+		if _, listed := c.leaderPlacement().Member("stranger"); !listed {
+			t.Error("it has registered and is not listed")
+		}
+	})
 }
 
 // TestAddressesAreNotTaken lets a process ask to join and register with addresses at which it does
 // not answer. One of them belongs to a member that is about to join, which this would keep out.
 func TestAddressesAreNotTaken(t *testing.T) {
-	c := founded(t, "a", "b", "c")
-	h := c.net.host("stranger.test:1")
-	t.Cleanup(func() { h.Close() })
-	c.start("x", nil)
-	for _, addr := range []string{addrOf("x"), "nowhere.test:1"} {
-		join, err := json.Marshal(joinRequest{claimRequest{ID: "stranger", Address: addr, Process: "p", Empty: true}, c.leader().cfg.ClusterName, ""})
-		if err != nil {
-			t.Fatal(err)
-		}
-		register, err := membership.Encode(membership.Command{Register: &membership.Register{Member: membership.Member{ID: "stranger", Incarnation: 7, Address: addr, Weight: 1, Supports: upgrade.Supported()}}})
-		if err != nil {
-			t.Fatal(err)
-		}
-		for kind, q := range map[uint8][]byte{KindJoin: join, KindPropose: register} {
-			if _, err := h.Request(c.ctx, addrOf(c.leader().id), kind, q); !errors.Is(err, ErrNotFound) || !strings.Contains(err.Error(), "member stranger") {
-				t.Errorf("request of kind %#x with address %s: %v", kind, addr, err)
+	inVirtualTime(t, func(t *testing.T) {
+		c := founded(t, "a", "b", "c")
+		h := c.net.host("stranger.test:1")
+		t.Cleanup(func() { h.Close() })
+		c.start("x", nil)
+		for _, addr := range []string{addrOf("x"), "nowhere.test:1"} {
+			join, err := json.Marshal(joinRequest{claimRequest{ID: "stranger", Address: addr, Process: "p", Empty: true}, c.leader().cfg.ClusterName, ""})
+			if err != nil {
+				t.Fatal(err)
+			}
+			register, err := membership.Encode(membership.Command{Register: &membership.Register{Member: membership.Member{ID: "stranger", Incarnation: 7, Address: addr, Weight: 1, Supports: upgrade.Supported()}}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			for kind, q := range map[uint8][]byte{KindJoin: join, KindPropose: register} {
+				if _, err := h.Request(c.ctx, addrOf(c.leader().id), kind, q); !errors.Is(err, ErrNotFound) || !strings.Contains(err.Error(), "member stranger") {
+					t.Errorf("request of kind %#x with address %s: %v", kind, addr, err)
+				}
 			}
 		}
-	}
-	if err := c.members["x"].Join(c.ctx, addrs("a", "b", "c")); err != nil {
-		t.Fatal(err)
-	}
-	c.eventually("x is listed", func() bool { _, listed := c.leaderPlacement().Member("x"); return listed })
+		if err := c.members["x"].Join(c.ctx, addrs("a", "b", "c")); err != nil {
+			t.Fatal(err)
+		}
+		c.eventually("x is listed", func() bool { _, listed := c.leaderPlacement().Member("x"); return listed })
+	})
 }

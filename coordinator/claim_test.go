@@ -27,82 +27,90 @@ func (c *cluster) stray(id string) *Coordinator {
 // TestStrayProcess starts a second process for each member, including the leader. It must not get
 // the member's vote or address, and its error must say where the member runs.
 func TestStrayProcess(t *testing.T) {
-	c := founded(t, "a", "b", "c")
-	before, placement := c.leader().servers(), c.leaderPlacement().Revision
-	for _, id := range []string{"a", "b", "c"} {
-		x := c.stray(id)
-		for name, ask := range map[string]func() error{
-			"joins":     func() error { return x.Join(c.ctx, addrs("a", "b", "c")) },
-			"registers": func() error { return x.Register(c.ctx, 7, []uint64{7}, false) },
-		} {
-			c.eventually("a process that "+name+" as "+id+" is refused", func() bool {
-				err := ask()
-				return errors.Is(err, ErrTaken) && strings.Contains(err.Error(), addrOf(id))
-			})
+	inVirtualTime(t, func(t *testing.T) {
+		c := founded(t, "a", "b", "c")
+		before, placement := c.leader().servers(), c.leaderPlacement().Revision
+		for _, id := range []string{"a", "b", "c"} {
+			x := c.stray(id)
+			for name, ask := range map[string]func() error{
+				"joins":     func() error { return x.Join(c.ctx, addrs("a", "b", "c")) },
+				"registers": func() error { return x.Register(c.ctx, 7, []uint64{7}, false) },
+			} {
+				c.eventually("a process that "+name+" as "+id+" is refused", func() bool {
+					err := ask()
+					return errors.Is(err, ErrTaken) && strings.Contains(err.Error(), addrOf(id))
+				})
+			}
+			c.sleepUntil(time.Now().Add(5 * c.beat)) // it goes on trying
+			if err := x.Close(); err != nil {
+				t.Error(err)
+			}
 		}
-		c.sleepUntil(time.Now().Add(5 * c.beat)) // it goes on trying
-		if err := x.Close(); err != nil {
-			t.Error(err)
+		if now := c.leader().servers(); !reflect.DeepEqual(now, before) || c.leaderPlacement().Revision != placement {
+			t.Errorf("Raft has %v, before %v; revision %d, before %d", now, before, c.leaderPlacement().Revision, placement)
 		}
-	}
-	if now := c.leader().servers(); !reflect.DeepEqual(now, before) || c.leaderPlacement().Revision != placement {
-		t.Errorf("Raft has %v, before %v; revision %d, before %d", now, before, c.leaderPlacement().Revision, placement)
-	}
+	})
 }
 
 // TestNoSecondCluster starts a second process for a member, without the member's data. The process
 // must say why it is not let in, and must not form another cluster.
 func TestNoSecondCluster(t *testing.T) {
-	c := founded(t, "a", "b", "c")
-	x := c.stray("b")
-	defer x.Close()
-	c.eventually("it says where the member runs", func() bool {
-		err := x.NotJoined()
-		return errors.Is(err, ErrTaken) && strings.Contains(err.Error(), addrOf("b"))
-	})
-	first := map[string]string{"b": x.cfg.Self.Address}
-	if err := x.Bootstrap(first, false); !errors.Is(err, ErrFormed) || !strings.Contains(err.Error(), "retry_join") {
-		t.Errorf("its bootstrap ends with %v", err)
-	}
-	if err := x.Bootstrap(first, true); err != nil {
-		t.Errorf("its bootstrap if needed ends with %v", err)
-	}
-	if x.Status().HasState {
-		t.Error("it has formed a cluster")
-	}
-	x.cfg.RetryJoin = nil // the voters are asked, too
-	for _, v := range []map[string]string{{"b": x.cfg.Self.Address, "c": addrOf("c")}, {"a": addrOf("a"), "b": x.cfg.Self.Address, "c": addrOf("c")}} {
-		if err := x.Bootstrap(v, false); !errors.Is(err, ErrFormed) || x.Status().HasState {
-			t.Errorf("its bootstrap with the voters %v ends with %v", v, err)
+	inVirtualTime(t, func(t *testing.T) {
+		c := founded(t, "a", "b", "c")
+		x := c.stray("b")
+		defer x.Close()
+		c.eventually("it says where the member runs", func() bool {
+			err := x.NotJoined()
+			return errors.Is(err, ErrTaken) && strings.Contains(err.Error(), addrOf("b"))
+		})
+		first := map[string]string{"b": x.cfg.Self.Address}
+		if err := x.Bootstrap(first, false); !errors.Is(err, ErrFormed) || !strings.Contains(err.Error(), "retry_join") {
+			t.Errorf("its bootstrap ends with %v", err)
 		}
-	}
+		if err := x.Bootstrap(first, true); err != nil {
+			t.Errorf("its bootstrap if needed ends with %v", err)
+		}
+		if x.Status().HasState {
+			t.Error("it has formed a cluster")
+		}
+		x.cfg.RetryJoin = nil // the voters are asked, too
+		for _, v := range []map[string]string{{"b": x.cfg.Self.Address, "c": addrOf("c")}, {"a": addrOf("a"), "b": x.cfg.Self.Address, "c": addrOf("c")}} {
+			if err := x.Bootstrap(v, false); !errors.Is(err, ErrFormed) || x.Status().HasState {
+				t.Errorf("its bootstrap with the voters %v ends with %v", v, err)
+			}
+		}
+	})
 }
 
 // TestBootstrapWithoutLog has a voter lose its log and bootstrap with the same voters as at first.
 // It must not vote again by that, because it does not know any more what it has promised.
 func TestBootstrapWithoutLog(t *testing.T) {
-	c := founded(t, "a", "b", "c")
-	b := c.wipe(c.members["b"], func(cfg *Config) { cfg.RetryJoin = nil })
-	if err := b.Bootstrap(voters("a", "b", "c"), false); !errors.Is(err, ErrFormed) {
-		t.Errorf("its bootstrap ends with %v", err)
-	}
-	c.eventually("the leader lets it in", func() bool { return b.Status().HasState })
+	inVirtualTime(t, func(t *testing.T) {
+		c := founded(t, "a", "b", "c")
+		b := c.wipe(c.members["b"], func(cfg *Config) { cfg.RetryJoin = nil })
+		if err := b.Bootstrap(voters("a", "b", "c"), false); !errors.Is(err, ErrFormed) {
+			t.Errorf("its bootstrap ends with %v", err)
+		}
+		c.eventually("the leader lets it in", func() bool { return b.Status().HasState })
+	})
 }
 
 // TestMovedMember restarts a member at another address, once with an empty directory and once with
 // its log.
 func TestMovedMember(t *testing.T) {
-	c := founded(t, "a", "b", "c")
-	m := c.follower()
-	m.kill()
-	x := c.stray(m.id)
-	defer x.Close()
-	c.eventually("it is let in", func() bool { return x.Placement().ClusterID != "" })
-	if err := x.Register(c.ctx, 7, []uint64{7}, false); err != nil {
-		t.Error(err)
-	}
-	c.eventually("its address is known", func() bool {
-		p, _ := c.leader().Placement().Member(m.id)
-		return p.Address == "stray.test:1" && p.Incarnation == 7
+	inVirtualTime(t, func(t *testing.T) {
+		c := founded(t, "a", "b", "c")
+		m := c.follower()
+		m.kill()
+		x := c.stray(m.id)
+		defer x.Close()
+		c.eventually("it is let in", func() bool { return x.Placement().ClusterID != "" })
+		if err := x.Register(c.ctx, 7, []uint64{7}, false); err != nil {
+			t.Error(err)
+		}
+		c.eventually("its address is known", func() bool {
+			p, _ := c.leader().Placement().Member(m.id)
+			return p.Address == "stray.test:1" && p.Incarnation == 7
+		})
 	})
 }

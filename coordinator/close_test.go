@@ -22,6 +22,7 @@ func TestCloseAtAnyTime(t *testing.T) {
 		wait := time.Duration(r.Int64N(int64(6 * testHeartbeat)))
 		isolate := r.IntN(3) == 0
 		t.Run("", func(t *testing.T) {
+			t.Parallel()
 			c := newCluster(t)
 			all := addrs("a", "b", "c")
 			for _, id := range []string{"a", "b", "c"} {
@@ -85,19 +86,21 @@ func (c *cluster) sleepUntil(at time.Time) {
 }
 
 func TestClosed(t *testing.T) {
-	c := founded(t, "a")
-	a := c.members["a"]
-	a.close()
-	if err := a.SetLimits(c.ctx, membership.Limits{Rate: 1}); !errors.Is(err, ErrClosed) {
-		t.Errorf("a closed member answers %v", err)
-	}
-	if _, err := a.LeaderPlacement(c.ctx); !errors.Is(err, ErrClosed) {
-		t.Errorf("a closed member answers %v", err)
-	}
-	if err := a.Depart(c.ctx, 1); !errors.Is(err, ErrClosed) {
-		t.Errorf("a closed member departs: %v", err)
-	}
-	if len(a.Placement().Base) != 1 || a.Status().State != "shutdown" {
-		t.Errorf("status of a closed member: %+v", a.Status())
-	}
+	inVirtualTime(t, func(t *testing.T) {
+		c := founded(t, "a")
+		a := c.members["a"]
+		a.close()
+		if err := a.SetLimits(c.ctx, membership.Limits{Rate: 1}); !errors.Is(err, ErrClosed) {
+			t.Errorf("a closed member answers %v", err)
+		}
+		if _, err := a.LeaderPlacement(c.ctx); !errors.Is(err, ErrClosed) {
+			t.Errorf("a closed member answers %v", err)
+		}
+		if err := a.Depart(c.ctx, 1); !errors.Is(err, ErrClosed) {
+			t.Errorf("a closed member departs: %v", err)
+		}
+		if len(a.Placement().Base) != 1 || a.Status().State != "shutdown" {
+			t.Errorf("status of a closed member: %+v", a.Status())
+		}
+	})
 }

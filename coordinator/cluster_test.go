@@ -15,6 +15,7 @@ import (
 
 	"chainmail/coordinator/membership"
 	"chainmail/internal/upgrade"
+	"chainmail/internal/virtualtime"
 	"chainmail/ring"
 )
 
@@ -68,8 +69,19 @@ type member struct {
 	at     membership.Report
 }
 
-func newCluster(t *testing.T) *cluster {
+// inVirtualTime runs a parallel test in virtual time. In real time, a busy machine would cause
+// elections that the test does not expect.
+func inVirtualTime(t *testing.T, f func(*testing.T)) {
 	t.Parallel()
+	virtualtime.Test(t, f)
+}
+
+// runVirtual is t.Run with inVirtualTime.
+func runVirtual(t *testing.T, name string, f func(*testing.T)) {
+	t.Run(name, func(t *testing.T) { inVirtualTime(t, f) })
+}
+
+func newCluster(t *testing.T) *cluster {
 	return makeCluster(t, testHeartbeat, 2*time.Millisecond, patience, 2*patience)
 }
 

@@ -246,6 +246,7 @@ const deposeRounds = 5
 // transport. Commands that they then get must not be written, and all state machines must
 // stay equal.
 func TestDeposedLeader(t *testing.T) {
+	t.Parallel() // in real time, because it uses sockets
 	d := newDeposed(t, false)
 	for i := range int64(deposeRounds) {
 		if old, next, written := d.depose(1000 + i); written {
@@ -261,6 +262,7 @@ func TestDeposedLeader(t *testing.T) {
 // order makes the state machines differ. When this test fails, Raft was fixed, and serialTransport
 // can be removed.
 func TestFastPathForks(t *testing.T) {
+	t.Parallel() // in real time, because it uses sockets
 	d := newDeposed(t, true)
 	for i := range int64(deposeRounds) {
 		// The old leader may notice in time, because its lease ends.

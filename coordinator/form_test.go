@@ -18,143 +18,155 @@ import (
 )
 
 func TestBootstrap(t *testing.T) {
-	c := newCluster(t)
-	for _, id := range []string{"a", "b", "c"} {
-		c.start(id, nil)
-	}
-	if err := c.members["a"].Bootstrap(voters("b", "c"), false); err == nil || !strings.Contains(err.Error(), "not among the voters") {
-		t.Errorf("bootstrap without the member itself: %v", err)
-	}
-	for _, id := range []string{"a", "b", "c"} { // the same on all of them
-		if err := c.members[id].Bootstrap(voters("a", "b", "c"), true); err != nil {
-			t.Errorf("bootstrap on %s: %v", id, err)
+	inVirtualTime(t, func(t *testing.T) {
+		c := newCluster(t)
+		for _, id := range []string{"a", "b", "c"} {
+			c.start(id, nil)
 		}
-	}
-	c.placed("a", "b", "c")
-	for _, m := range c.members {
-		if err := m.Bootstrap(voters("a", "b", "c"), false); !errors.Is(err, ErrFormed) {
-			t.Errorf("second bootstrap on %s: %v", m.id, err)
+		if err := c.members["a"].Bootstrap(voters("b", "c"), false); err == nil || !strings.Contains(err.Error(), "not among the voters") {
+			t.Errorf("bootstrap without the member itself: %v", err)
 		}
-		if err := m.Bootstrap(voters("a", "b", "c"), true); err != nil {
-			t.Errorf("bootstrap on %s if needed: %v", m.id, err)
+		for _, id := range []string{"a", "b", "c"} { // the same on all of them
+			if err := c.members[id].Bootstrap(voters("a", "b", "c"), true); err != nil {
+				t.Errorf("bootstrap on %s: %v", id, err)
+			}
 		}
-	}
-	if got := c.votes(); !slices.Equal(got, []string{"a", "b", "c"}) {
-		t.Errorf("voters are %v", got)
-	}
-	if h := c.leaderPlacement().History; len(h) != 1 || h[0].Outcome != membership.Done {
-		t.Errorf("history of a new cluster: %+v", h)
-	}
+		c.placed("a", "b", "c")
+		for _, m := range c.members {
+			if err := m.Bootstrap(voters("a", "b", "c"), false); !errors.Is(err, ErrFormed) {
+				t.Errorf("second bootstrap on %s: %v", m.id, err)
+			}
+			if err := m.Bootstrap(voters("a", "b", "c"), true); err != nil {
+				t.Errorf("bootstrap on %s if needed: %v", m.id, err)
+			}
+		}
+		if got := c.votes(); !slices.Equal(got, []string{"a", "b", "c"}) {
+			t.Errorf("voters are %v", got)
+		}
+		if h := c.leaderPlacement().History; len(h) != 1 || h[0].Outcome != membership.Done {
+			t.Errorf("history of a new cluster: %+v", h)
+		}
+	})
 }
 
 // TestBootstrapWhenBound bootstraps a member that knows its cluster and has no Raft log. If it has
 // just learned the ID, the log is on its way. If it has data, the log was lost.
 func TestBootstrapWhenBound(t *testing.T) {
-	c := newCluster(t)
-	founder := c.start("a", nil)
-	if err := founder.Bind("x"); err != nil {
-		t.Fatal(err)
-	}
-	withData := c.start("b", func(cfg *Config) { cfg.ClusterID = "x" })
-	for m, ifNeeded := range map[*member]error{founder: nil, withData: ErrFormed} {
-		if err := m.Bootstrap(voters(m.id), false); !errors.Is(err, ErrFormed) {
-			t.Errorf("bootstrap on %s: got %v, want %v", m.id, err, ErrFormed)
+	inVirtualTime(t, func(t *testing.T) {
+		c := newCluster(t)
+		founder := c.start("a", nil)
+		if err := founder.Bind("x"); err != nil {
+			t.Fatal(err)
 		}
-		if err := m.Bootstrap(voters(m.id), true); !errors.Is(err, ifNeeded) {
-			t.Errorf("bootstrap on %s if needed: got %v, want %v", m.id, err, ifNeeded)
+		withData := c.start("b", func(cfg *Config) { cfg.ClusterID = "x" })
+		for m, ifNeeded := range map[*member]error{founder: nil, withData: ErrFormed} {
+			if err := m.Bootstrap(voters(m.id), false); !errors.Is(err, ErrFormed) {
+				t.Errorf("bootstrap on %s: got %v, want %v", m.id, err, ErrFormed)
+			}
+			if err := m.Bootstrap(voters(m.id), true); !errors.Is(err, ifNeeded) {
+				t.Errorf("bootstrap on %s if needed: got %v, want %v", m.id, err, ifNeeded)
+			}
+			if m.Status().HasState {
+				t.Errorf("%s has formed a cluster", m.id)
+			}
 		}
-		if m.Status().HasState {
-			t.Errorf("%s has formed a cluster", m.id)
-		}
-	}
+	})
 }
 
 func TestBootstrapExpect(t *testing.T) {
-	c := newCluster(t)
-	all := addrs("a", "b", "c", "d", "e")
-	for _, id := range []string{"a", "b", "c"} {
-		c.start(id, func(cfg *Config) { cfg.BootstrapExpect, cfg.RetryJoin = 3, all[:3] }) // all seeds must answer
-	}
-	c.placed("a", "b", "c")
-	// Later members find this cluster, whatever BootstrapExpect they have, even one that would form
-	// a cluster alone.
-	c.start("d", func(cfg *Config) { cfg.RetryJoin = all })
-	c.start("A", func(cfg *Config) { cfg.BootstrapExpect, cfg.RetryJoin = 1, all })
-	c.placed("a", "b", "c")
-	c.eventually("d and A register", func() bool { return len(c.leaderPlacement().Members) == 5 })
-	id := c.leaderPlacement().ClusterID
-	for _, m := range c.members {
-		if p := m.Placement(); p.ClusterID != id {
-			t.Errorf("%s is in cluster %s, the others in %s", m.id, p.ClusterID, id)
+	inVirtualTime(t, func(t *testing.T) {
+		c := newCluster(t)
+		all := addrs("a", "b", "c", "d", "e")
+		for _, id := range []string{"a", "b", "c"} {
+			c.start(id, func(cfg *Config) { cfg.BootstrapExpect, cfg.RetryJoin = 3, all[:3] }) // all seeds must answer
 		}
-	}
-	if got := c.votes(); !slices.Equal(got, []string{"a", "b", "c"}) {
-		t.Errorf("voters are %v", got)
-	}
+		c.placed("a", "b", "c")
+		// Later members find this cluster, whatever BootstrapExpect they have, even one that would form
+		// a cluster alone.
+		c.start("d", func(cfg *Config) { cfg.RetryJoin = all })
+		c.start("A", func(cfg *Config) { cfg.BootstrapExpect, cfg.RetryJoin = 1, all })
+		c.placed("a", "b", "c")
+		c.eventually("d and A register", func() bool { return len(c.leaderPlacement().Members) == 5 })
+		id := c.leaderPlacement().ClusterID
+		for _, m := range c.members {
+			if p := m.Placement(); p.ClusterID != id {
+				t.Errorf("%s is in cluster %s, the others in %s", m.id, p.ClusterID, id)
+			}
+		}
+		if got := c.votes(); !slices.Equal(got, []string{"a", "b", "c"}) {
+			t.Errorf("voters are %v", got)
+		}
+	})
 }
 
 // TestNoClusterOfDisagreement starts two members that each see a different part of the listed
 // members. Neither may form a cluster.
 func TestNoClusterOfDisagreement(t *testing.T) {
-	c := newCluster(t)
-	list := map[string][]string{"a": addrs("a", "b", "c"), "b": addrs("b", "c", "d"), "c": addrs("a", "b", "c"), "d": addrs("b", "c", "d")}
-	for id, l := range list {
-		c.start(id, func(cfg *Config) { cfg.BootstrapExpect, cfg.RetryJoin = 3, l })
-	}
-	c.eventually("all have looked twice", func() bool {
-		for id, m := range c.members {
-			if s := m.sees.Load(); s == nil || len(*s) != 3 || !slices.Contains(*s, id) {
-				return false
+	inVirtualTime(t, func(t *testing.T) {
+		c := newCluster(t)
+		list := map[string][]string{"a": addrs("a", "b", "c"), "b": addrs("b", "c", "d"), "c": addrs("a", "b", "c"), "d": addrs("b", "c", "d")}
+		for id, l := range list {
+			c.start(id, func(cfg *Config) { cfg.BootstrapExpect, cfg.RetryJoin = 3, l })
+		}
+		c.eventually("all have looked twice", func() bool {
+			for id, m := range c.members {
+				if s := m.sees.Load(); s == nil || len(*s) != 3 || !slices.Contains(*s, id) {
+					return false
+				}
+			}
+			return true
+		})
+		for range 5 {
+			for _, m := range c.members {
+				if err := m.joinOrBootstrap(""); err == nil || !strings.Contains(err.Error(), "not all of them see the same") {
+					t.Errorf("%s: got %v, want a disagreement", m.id, err)
+				}
 			}
 		}
-		return true
 	})
-	for range 5 {
-		for _, m := range c.members {
-			if err := m.joinOrBootstrap(""); err == nil || !strings.Contains(err.Error(), "not all of them see the same") {
-				t.Errorf("%s: got %v, want a disagreement", m.id, err)
-			}
-		}
-	}
 }
 
 // TestTooManyFounders starts a member that sees more members than may form the cluster. The reason
 // reaches its callers.
 func TestTooManyFounders(t *testing.T) {
-	c := newCluster(t)
-	for _, id := range []string{"b", "c", "d"} { // they see only themselves
-		c.start(id, func(cfg *Config) { cfg.BootstrapExpect = 3 })
-	}
-	a := c.start("a", func(cfg *Config) { cfg.BootstrapExpect, cfg.RetryJoin = 3, addrs("b", "c", "d") })
-	c.eventually("a says why there is no cluster", func() bool {
-		err := a.NotJoined()
-		return err != nil && strings.Contains(err.Error(), "a, b, c, d all want to form a cluster with 3 members")
+	inVirtualTime(t, func(t *testing.T) {
+		c := newCluster(t)
+		for _, id := range []string{"b", "c", "d"} { // they see only themselves
+			c.start(id, func(cfg *Config) { cfg.BootstrapExpect = 3 })
+		}
+		a := c.start("a", func(cfg *Config) { cfg.BootstrapExpect, cfg.RetryJoin = 3, addrs("b", "c", "d") })
+		c.eventually("a says why there is no cluster", func() bool {
+			err := a.NotJoined()
+			return err != nil && strings.Contains(err.Error(), "a, b, c, d all want to form a cluster with 3 members")
+		})
 	})
 }
 
 func TestJoinOfAnotherCluster(t *testing.T) {
-	c := founded(t, "a")
-	x := c.start("x", func(cfg *Config) { cfg.ClusterName, cfg.RetryJoin = "other", addrs("a") })
-	ctx, done := context.WithTimeout(c.ctx, 5*c.beat)
-	defer done()
-	if err := x.Register(ctx, 1, []uint64{1}, false); !errors.Is(err, ErrNoLeader) {
-		t.Errorf("registering with another cluster: %v", err)
-	}
-	if err := x.Join(c.ctx, addrs("x", "a")); !errors.Is(err, ErrWrongCluster) {
-		t.Errorf("join of another cluster: %v", err)
-	}
-	if err := x.Join(c.ctx, addrs("nobody")); !errors.Is(err, syscall.ECONNREFUSED) {
-		t.Errorf("join of nobody: %v", err)
-	}
-	if _, err := c.members["a"].admit(c.ctx, joinRequest{claimRequest{ID: "y", Address: addrOf("a"), Process: "p", Empty: true}, "test", ""}); !errors.Is(err, ErrAddress) || ErrorOf(ErrorCode(err)) != ErrAddress || !strings.Contains(err.Error(), "belongs to member a") {
-		t.Errorf("join with an address that is taken: %v", err)
-	}
-	if err := x.Join(c.ctx, nil); err == nil {
-		t.Error("join without an address")
-	}
-	if p := c.members["a"].Placement(); len(c.members["a"].Status().Servers) != 1 || len(p.Members) != 1 {
-		t.Errorf("a stranger was taken in: %s", p)
-	}
+	inVirtualTime(t, func(t *testing.T) {
+		c := founded(t, "a")
+		x := c.start("x", func(cfg *Config) { cfg.ClusterName, cfg.RetryJoin = "other", addrs("a") })
+		ctx, done := context.WithTimeout(c.ctx, 5*c.beat)
+		defer done()
+		if err := x.Register(ctx, 1, []uint64{1}, false); !errors.Is(err, ErrNoLeader) {
+			t.Errorf("registering with another cluster: %v", err)
+		}
+		if err := x.Join(c.ctx, addrs("x", "a")); !errors.Is(err, ErrWrongCluster) {
+			t.Errorf("join of another cluster: %v", err)
+		}
+		if err := x.Join(c.ctx, addrs("nobody")); !errors.Is(err, syscall.ECONNREFUSED) {
+			t.Errorf("join of nobody: %v", err)
+		}
+		if _, err := c.members["a"].admit(c.ctx, joinRequest{claimRequest{ID: "y", Address: addrOf("a"), Process: "p", Empty: true}, "test", ""}); !errors.Is(err, ErrAddress) || ErrorOf(ErrorCode(err)) != ErrAddress || !strings.Contains(err.Error(), "belongs to member a") {
+			t.Errorf("join with an address that is taken: %v", err)
+		}
+		if err := x.Join(c.ctx, nil); err == nil {
+			t.Error("join without an address")
+		}
+		if p := c.members["a"].Placement(); len(c.members["a"].Status().Servers) != 1 || len(p.Members) != 1 {
+			t.Errorf("a stranger was taken in: %s", p)
+		}
+	})
 }
 
 // silentAt is a Requester that never gets an answer from one address.
@@ -192,44 +204,46 @@ func TestVirtualJoinPastSilentAddress(t *testing.T) {
 // TestRestart restarts a member with its data directory. A member whose Raft state was deleted must
 // be refused.
 func TestRestart(t *testing.T) {
-	dir := t.TempDir()
-	c := newCluster(t)
-	kept := func(cfg *Config) { cfg.DataDir = dir }
-	a := c.start("a", kept)
-	if err := a.Bootstrap(voters("a"), false); err != nil {
-		t.Fatal(err)
-	}
-	c.placed("a")
-	c.eventually("the mark of a formed cluster", func() bool { return a.formedBefore() })
-	if _, _, _, err := c.open("b", kept); err == nil {
-		t.Fatal("two processes use one data directory")
-	}
-	before := *a.Placement()
-	a.close()
-
-	a = c.start("a", kept)
-	if err := a.Bootstrap(voters("a"), false); !errors.Is(err, ErrFormed) {
-		t.Errorf("bootstrap after a restart: %v", err)
-	}
-	c.placed("a")
-	if p := a.Placement(); p.ClusterID != before.ClusterID || p.Version < before.Version {
-		t.Errorf("%s of cluster %s became %s of %s", &before, before.ClusterID, p, p.ClusterID)
-	}
-	if err := a.raft.Snapshot().Error(); err != nil {
-		t.Fatal(err)
-	}
-	a.close()
-
-	for _, name := range []string{raftFile, "snapshots"} {
-		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
+	inVirtualTime(t, func(t *testing.T) {
+		dir := t.TempDir()
+		c := newCluster(t)
+		kept := func(cfg *Config) { cfg.DataDir = dir }
+		a := c.start("a", kept)
+		if err := a.Bootstrap(voters("a"), false); err != nil {
 			t.Fatal(err)
 		}
-		for range 2 {
-			if _, _, _, err := c.open("a", kept); !errors.Is(err, ErrWiped) {
-				t.Errorf("a voter starts without its %s: %v", name, err)
+		c.placed("a")
+		c.eventually("the mark of a formed cluster", func() bool { return a.formedBefore() })
+		if _, _, _, err := c.open("b", kept); err == nil {
+			t.Fatal("two processes use one data directory")
+		}
+		before := *a.Placement()
+		a.close()
+
+		a = c.start("a", kept)
+		if err := a.Bootstrap(voters("a"), false); !errors.Is(err, ErrFormed) {
+			t.Errorf("bootstrap after a restart: %v", err)
+		}
+		c.placed("a")
+		if p := a.Placement(); p.ClusterID != before.ClusterID || p.Version < before.Version {
+			t.Errorf("%s of cluster %s became %s of %s", &before, before.ClusterID, p, p.ClusterID)
+		}
+		if err := a.raft.Snapshot().Error(); err != nil {
+			t.Fatal(err)
+		}
+		a.close()
+
+		for _, name := range []string{raftFile, "snapshots"} {
+			if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
+				t.Fatal(err)
+			}
+			for range 2 {
+				if _, _, _, err := c.open("a", kept); !errors.Is(err, ErrWiped) {
+					t.Errorf("a voter starts without its %s: %v", name, err)
+				}
 			}
 		}
-	}
+	})
 }
 
 func TestConfig(t *testing.T) {
@@ -256,43 +270,47 @@ func TestConfig(t *testing.T) {
 // TestFirstChangeTakesFounders lets a fourth member ask for its place before the third founder has
 // started.
 func TestFirstChangeTakesFounders(t *testing.T) {
-	c := newCluster(t)
-	c.start("a", nil)
-	c.start("b", nil)
-	if err := c.members["a"].Bootstrap(voters("a", "b", "c"), false); err != nil {
-		t.Fatal(err)
-	}
-	c.eventually("a and b register", func() bool { return len(c.leaderPlacement().Members) == 2 })
-	c.join("d")
-	d := c.members["d"]
-	_, err := d.Submit(c.ctx, ChangeRequest{Add: []string{"d"}})
-	var r *Refusal
-	if !errors.As(err, &r) || r.Code != membership.CodeNotReady || !strings.Contains(r.Text, "member c") {
-		t.Errorf("a change before the founders are placed: %v", err)
-	}
-	c.start("c", func(cfg *Config) { cfg.RetryJoin = addrs("a", "b") })
-	c.placed("a", "b", "c")
-	c.submit(d, ChangeRequest{Add: []string{"d"}})
-	c.placed("a", "b", "c", "d")
+	inVirtualTime(t, func(t *testing.T) {
+		c := newCluster(t)
+		c.start("a", nil)
+		c.start("b", nil)
+		if err := c.members["a"].Bootstrap(voters("a", "b", "c"), false); err != nil {
+			t.Fatal(err)
+		}
+		c.eventually("a and b register", func() bool { return len(c.leaderPlacement().Members) == 2 })
+		c.join("d")
+		d := c.members["d"]
+		_, err := d.Submit(c.ctx, ChangeRequest{Add: []string{"d"}})
+		var r *Refusal
+		if !errors.As(err, &r) || r.Code != membership.CodeNotReady || !strings.Contains(r.Text, "member c") {
+			t.Errorf("a change before the founders are placed: %v", err)
+		}
+		c.start("c", func(cfg *Config) { cfg.RetryJoin = addrs("a", "b") })
+		c.placed("a", "b", "c")
+		c.submit(d, ChangeRequest{Add: []string{"d"}})
+		c.placed("a", "b", "c", "d")
+	})
 }
 
 // TestFounderLeftOut forms the ring without a founder that never starts. The founder must lose its
 // vote, so that the log does not depend on it.
 func TestFounderLeftOut(t *testing.T) {
-	c := newCluster(t)
-	c.start("a", nil)
-	c.start("b", nil)
-	if err := c.members["a"].Bootstrap(voters("a", "b", "c"), false); err != nil {
-		t.Fatal(err)
-	}
-	c.eventually("a and b register", func() bool { return len(c.leaderPlacement().Members) == 2 })
-	c.submit(c.members["a"], ChangeRequest{Remove: []string{"c"}})
-	c.placed("a", "b")
-	c.eventually("c has no vote", func() bool { return slices.Equal(c.votes(), []string{"a", "b"}) })
-	c.join("c")
-	c.submit(c.members["a"], ChangeRequest{Add: []string{"c"}})
-	c.placed("a", "b", "c")
-	c.eventually("c has a vote", func() bool { return len(c.votes()) == 3 })
+	inVirtualTime(t, func(t *testing.T) {
+		c := newCluster(t)
+		c.start("a", nil)
+		c.start("b", nil)
+		if err := c.members["a"].Bootstrap(voters("a", "b", "c"), false); err != nil {
+			t.Fatal(err)
+		}
+		c.eventually("a and b register", func() bool { return len(c.leaderPlacement().Members) == 2 })
+		c.submit(c.members["a"], ChangeRequest{Remove: []string{"c"}})
+		c.placed("a", "b")
+		c.eventually("c has no vote", func() bool { return slices.Equal(c.votes(), []string{"a", "b"}) })
+		c.join("c")
+		c.submit(c.members["a"], ChangeRequest{Add: []string{"c"}})
+		c.placed("a", "b", "c")
+		c.eventually("c has a vote", func() bool { return len(c.votes()) == 3 })
+	})
 }
 
 // A founder that does not know its cluster's ID yet is at the address of a member of another cluster.

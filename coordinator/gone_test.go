@@ -54,18 +54,20 @@ func TestVirtualJoinerDies(t *testing.T) {
 // TestStandbyRemoved kills a standby. A change must remove it like a member of the ring, and the
 // leader must forget it.
 func TestStandbyRemoved(t *testing.T) {
-	c := founded(t, "a", "b", "c")
-	c.join("d")
-	if _, err := c.leader().Submit(c.ctx, ChangeRequest{Remove: []string{"d"}}); err == nil || !strings.Contains(err.Error(), "cluster leave") {
-		t.Errorf("a standby that is up is removed: %v", err)
-	}
-	c.members["d"].kill()
-	c.forget("d")
-	c.eventually("d is marked down", func() bool { return c.isDown("d") })
-	c.submit(c.follower(), ChangeRequest{Remove: []string{"d"}})
-	c.eventually("d is forgotten", func() bool {
-		_, listed := c.leaderPlacement().Member("d")
-		return !listed && !c.hasServer("d")
+	inVirtualTime(t, func(t *testing.T) {
+		c := founded(t, "a", "b", "c")
+		c.join("d")
+		if _, err := c.leader().Submit(c.ctx, ChangeRequest{Remove: []string{"d"}}); err == nil || !strings.Contains(err.Error(), "cluster leave") {
+			t.Errorf("a standby that is up is removed: %v", err)
+		}
+		c.members["d"].kill()
+		c.forget("d")
+		c.eventually("d is marked down", func() bool { return c.isDown("d") })
+		c.submit(c.follower(), ChangeRequest{Remove: []string{"d"}})
+		c.eventually("d is forgotten", func() bool {
+			_, listed := c.leaderPlacement().Member("d")
+			return !listed && !c.hasServer("d")
+		})
 	})
 }
 

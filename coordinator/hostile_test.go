@@ -78,16 +78,18 @@ func TestStrangersDoNotSpeakRaft(t *testing.T) {
 // late term. The members in RetryJoin do not answer in time. If the member accepted that term, it
 // would later depose the leader that lets it in.
 func TestNewMemberWaitsForItsCluster(t *testing.T) {
-	c := founded(t, "a", "b", "c")
-	for _, m := range c.members {
-		c.net.isolate(addrOf(m.id))
-	}
-	x := c.start("x", func(cfg *Config) { cfg.RetryJoin = addrs("a", "b", "c") })
-	h := c.hostile("stranger")
-	q := &raft.RequestVoteRequest{RPCHeader: h.header(), Term: 1000, LastLogIndex: formedLog, LastLogTerm: 1}
-	if h.RequestVote("x", raft.ServerAddress(addrOf("x")), q, &raft.RequestVoteResponse{}) == nil || x.raft.CurrentTerm() != 0 {
-		t.Errorf("a new member is in term %d of a stranger", x.raft.CurrentTerm())
-	}
+	inVirtualTime(t, func(t *testing.T) {
+		c := founded(t, "a", "b", "c")
+		for _, m := range c.members {
+			c.net.isolate(addrOf(m.id))
+		}
+		x := c.start("x", func(cfg *Config) { cfg.RetryJoin = addrs("a", "b", "c") })
+		h := c.hostile("stranger")
+		q := &raft.RequestVoteRequest{RPCHeader: h.header(), Term: 1000, LastLogIndex: formedLog, LastLogTerm: 1}
+		if h.RequestVote("x", raft.ServerAddress(addrOf("x")), q, &raft.RequestVoteResponse{}) == nil || x.raft.CurrentTerm() != 0 {
+			t.Errorf("a new member is in term %d of a stranger", x.raft.CurrentTerm())
+		}
+	})
 }
 
 // TestNeverRegistered lets a process ask to join and then do nothing. Raft must not try to reach
@@ -152,51 +154,53 @@ func (c *cluster) joined(ids ...string) {
 // TestRaftSeesNoBadMessage sends a follower messages of a voter that would end its process, now or
 // at its next start.
 func TestRaftSeesNoBadMessage(t *testing.T) {
-	c := founded(t, "a", "b", "c")
-	m, lead := c.follower(), c.leader()
-	h := c.hostile(lead.id)
-	snapshot := func(q raft.InstallSnapshotRequest, body string) func() error {
-		return func() error {
-			q.RPCHeader, q.Size, q.Term = h.header(), int64(len(body)), m.raft.CurrentTerm()
-			return h.InstallSnapshot(raft.ServerID(m.id), raft.ServerAddress(addrOf(m.id)), &q, &raft.InstallSnapshotResponse{}, strings.NewReader(body))
-		}
-	}
-	entry := func(e *raft.Log, change func(*raft.AppendEntriesRequest)) func() error {
-		return func() error {
-			q := h.after(m, e)
-			if change != nil {
-				change(q)
+	inVirtualTime(t, func(t *testing.T) {
+		c := founded(t, "a", "b", "c")
+		m, lead := c.follower(), c.leader()
+		h := c.hostile(lead.id)
+		snapshot := func(q raft.InstallSnapshotRequest, body string) func() error {
+			return func() error {
+				q.RPCHeader, q.Size, q.Term = h.header(), int64(len(body)), m.raft.CurrentTerm()
+				return h.InstallSnapshot(raft.ServerID(m.id), raft.ServerAddress(addrOf(m.id)), &q, &raft.InstallSnapshotResponse{}, strings.NewReader(body))
 			}
-			return h.append(m, q)
 		}
-	}
-	servers := raft.EncodeConfiguration(raft.Configuration{Servers: m.servers()})
-	for what, send := range map[string]func() error{
-		"a command that is none":       entry(&raft.Log{Type: raft.LogCommand, Data: []byte("garbage")}, nil),
-		"a command of a later version": entry(&raft.Log{Type: raft.LogCommand, Data: []byte("\x63{\"Format\":99}")}, nil),
-		"an unknown type":              entry(&raft.Log{Type: 77}, nil),
-		"a broken configuration":       entry(&raft.Log{Type: raft.LogConfiguration, Data: []byte("\xff")}, nil),
-		"an empty configuration":       entry(&raft.Log{Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(raft.Configuration{})}, nil),
-		"no entry":                     entry(nil, nil),
-		"a gap":                        entry(&raft.Log{Type: raft.LogNoop}, func(q *raft.AppendEntriesRequest) { q.Entries[0].Index += 7 }),
-		"the last term":                entry(&raft.Log{Type: raft.LogNoop}, func(q *raft.AppendEntriesRequest) { q.Term = math.MaxUint64 }),
-		"another sender":               entry(&raft.Log{Type: raft.LogNoop}, func(q *raft.AppendEntriesRequest) { q.ID = []byte(m.id) }),
-		"another member's address":     entry(&raft.Log{Type: raft.LogNoop}, func(q *raft.AppendEntriesRequest) { q.Addr = []byte(addrOf(m.id)) }),
-		"another history": entry(&raft.Log{Type: raft.LogNoop}, func(q *raft.AppendEntriesRequest) {
-			q.PrevLogEntry, q.PrevLogTerm, q.Entries[0].Index, q.Entries[0].Term, q.Term = 0, 0, 1, q.Term+1, q.Term+1
-		}),
-		"a broken snapshot":                      snapshot(raft.InstallSnapshotRequest{SnapshotVersion: 1, Configuration: servers, LastLogIndex: 1 << 20}, "garbage"),
-		"a snapshot without servers":             snapshot(raft.InstallSnapshotRequest{SnapshotVersion: 1, LastLogIndex: 1 << 20}, "garbage"),
-		"a snapshot in the first format of Raft": snapshot(raft.InstallSnapshotRequest{Peers: []byte("\xff")}, "garbage"),
-	} {
-		if err := send(); err == nil {
-			t.Errorf("%s has taken %s", m.id, what)
+		entry := func(e *raft.Log, change func(*raft.AppendEntriesRequest)) func() error {
+			return func() error {
+				q := h.after(m, e)
+				if change != nil {
+					change(q)
+				}
+				return h.append(m, q)
+			}
 		}
-	}
-	if err := lead.SetLimits(c.ctx, membership.Limits{Rate: 77}); err != nil {
-		t.Fatal(err)
-	}
-	c.eventually("the follower goes on", func() bool { return m.Placement().Limits.Rate == 77 })
+		servers := raft.EncodeConfiguration(raft.Configuration{Servers: m.servers()})
+		for what, send := range map[string]func() error{
+			"a command that is none":       entry(&raft.Log{Type: raft.LogCommand, Data: []byte("garbage")}, nil),
+			"a command of a later version": entry(&raft.Log{Type: raft.LogCommand, Data: []byte("\x63{\"Format\":99}")}, nil),
+			"an unknown type":              entry(&raft.Log{Type: 77}, nil),
+			"a broken configuration":       entry(&raft.Log{Type: raft.LogConfiguration, Data: []byte("\xff")}, nil),
+			"an empty configuration":       entry(&raft.Log{Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(raft.Configuration{})}, nil),
+			"no entry":                     entry(nil, nil),
+			"a gap":                        entry(&raft.Log{Type: raft.LogNoop}, func(q *raft.AppendEntriesRequest) { q.Entries[0].Index += 7 }),
+			"the last term":                entry(&raft.Log{Type: raft.LogNoop}, func(q *raft.AppendEntriesRequest) { q.Term = math.MaxUint64 }),
+			"another sender":               entry(&raft.Log{Type: raft.LogNoop}, func(q *raft.AppendEntriesRequest) { q.ID = []byte(m.id) }),
+			"another member's address":     entry(&raft.Log{Type: raft.LogNoop}, func(q *raft.AppendEntriesRequest) { q.Addr = []byte(addrOf(m.id)) }),
+			"another history": entry(&raft.Log{Type: raft.LogNoop}, func(q *raft.AppendEntriesRequest) {
+				q.PrevLogEntry, q.PrevLogTerm, q.Entries[0].Index, q.Entries[0].Term, q.Term = 0, 0, 1, q.Term+1, q.Term+1
+			}),
+			"a broken snapshot":                      snapshot(raft.InstallSnapshotRequest{SnapshotVersion: 1, Configuration: servers, LastLogIndex: 1 << 20}, "garbage"),
+			"a snapshot without servers":             snapshot(raft.InstallSnapshotRequest{SnapshotVersion: 1, LastLogIndex: 1 << 20}, "garbage"),
+			"a snapshot in the first format of Raft": snapshot(raft.InstallSnapshotRequest{Peers: []byte("\xff")}, "garbage"),
+		} {
+			if err := send(); err == nil {
+				t.Errorf("%s has taken %s", m.id, what)
+			}
+		}
+		if err := lead.SetLimits(c.ctx, membership.Limits{Rate: 77}); err != nil {
+			t.Fatal(err)
+		}
+		c.eventually("the follower goes on", func() bool { return m.Placement().Limits.Rate == 77 })
+	})
 }
 
 // TestVirtualLeaderNeverHeardOf keeps a member away until the members that it knew have been
@@ -259,73 +263,75 @@ func (c *cluster) lists(id string) bool {
 // TestEntriesThatMeanNothing starts a cluster whose logs have entries that no version can read. All
 // members skip them.
 func TestEntriesThatMeanNothing(t *testing.T) {
-	c := newCluster(t)
-	ids := []string{"a", "b", "c"}
-	root := t.TempDir()
-	const listed = "\x63{\"Format\":99}" // a later version could have written it
-	var skip []uint64
-	start := func() {
-		for _, id := range ids {
-			c.start(id, func(cfg *Config) { cfg.DataDir, cfg.SkipEntries = filepath.Join(root, id), skip })
-		}
-	}
-	start()
-	if err := c.members["a"].Bootstrap(voters(ids...), false); err != nil {
-		t.Fatal(err)
-	}
-	c.placed(ids...)
-	want := uint64(0)
-	c.eventually("all have the same log", func() bool {
-		want = c.leader().raft.LastIndex()
-		for _, m := range c.members {
-			if m.raft.LastIndex() != want || m.raft.AppliedIndex() != want {
-				return false
+	inVirtualTime(t, func(t *testing.T) {
+		c := newCluster(t)
+		ids := []string{"a", "b", "c"}
+		root := t.TempDir()
+		const listed = "\x63{\"Format\":99}" // a later version could have written it
+		var skip []uint64
+		start := func() {
+			for _, id := range ids {
+				c.start(id, func(cfg *Config) { cfg.DataDir, cfg.SkipEntries = filepath.Join(root, id), skip })
 			}
 		}
-		return true
-	})
-	for _, m := range c.members {
-		m.kill()
-	}
-	bad := []raft.Log{{Type: raft.LogCommand, Data: []byte("garbage")}, {Type: raft.LogCommand}, {Type: 77}, {Type: raft.LogConfiguration, Data: []byte("\xff")}, {Type: raft.LogCommand, Data: []byte(listed)}}
-	for _, id := range ids {
-		dir := filepath.Join(root, id)
-		s, err := openStores(dir, id, hclog.NewNullLogger(), nil, nil)
-		if err != nil {
+		start()
+		if err := c.members["a"].Bootstrap(voters(ids...), false); err != nil {
 			t.Fatal(err)
 		}
-		var l raft.Log
-		if err := s.log.GetLog(want, &l); err != nil {
-			t.Fatal(err)
+		c.placed(ids...)
+		want := uint64(0)
+		c.eventually("all have the same log", func() bool {
+			want = c.leader().raft.LastIndex()
+			for _, m := range c.members {
+				if m.raft.LastIndex() != want || m.raft.AppliedIndex() != want {
+					return false
+				}
+			}
+			return true
+		})
+		for _, m := range c.members {
+			m.kill()
 		}
-		for i, e := range bad {
-			e.Index, e.Term = want+1+uint64(i), l.Term
-			if err := s.log.StoreLog(&e); err != nil {
+		bad := []raft.Log{{Type: raft.LogCommand, Data: []byte("garbage")}, {Type: raft.LogCommand}, {Type: 77}, {Type: raft.LogConfiguration, Data: []byte("\xff")}, {Type: raft.LogCommand, Data: []byte(listed)}}
+		for _, id := range ids {
+			dir := filepath.Join(root, id)
+			s, err := openStores(dir, id, hclog.NewNullLogger(), nil, nil)
+			if err != nil {
 				t.Fatal(err)
 			}
-		}
-		if err := s.close.Close(); err != nil {
-			t.Fatal(err)
-		}
-		if s, err := openStores(dir, id, hclog.NewNullLogger(), nil, nil); err == nil {
-			s.close.Close()
-			t.Fatal("an entry of a later version is skipped although nobody has listed it")
-		} else if !strings.Contains(err.Error(), "skip_entries") {
-			t.Errorf("the error does not say how to go on: %v", err)
-		}
-	}
-	skip = []uint64{want + uint64(len(bad))}
-	start()
-	if err := c.leader().SetLimits(c.ctx, membership.Limits{Rate: 77}); err != nil {
-		t.Fatal(err)
-	}
-	c.eventually("all go on", func() bool {
-		for _, m := range c.members {
-			if m.Placement().Limits.Rate != 77 || m.Status().Skipped < uint64(len(bad)) {
-				return false
+			var l raft.Log
+			if err := s.log.GetLog(want, &l); err != nil {
+				t.Fatal(err)
+			}
+			for i, e := range bad {
+				e.Index, e.Term = want+1+uint64(i), l.Term
+				if err := s.log.StoreLog(&e); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if err := s.close.Close(); err != nil {
+				t.Fatal(err)
+			}
+			if s, err := openStores(dir, id, hclog.NewNullLogger(), nil, nil); err == nil {
+				s.close.Close()
+				t.Fatal("an entry of a later version is skipped although nobody has listed it")
+			} else if !strings.Contains(err.Error(), "skip_entries") {
+				t.Errorf("the error does not say how to go on: %v", err)
 			}
 		}
-		return true
+		skip = []uint64{want + uint64(len(bad))}
+		start()
+		if err := c.leader().SetLimits(c.ctx, membership.Limits{Rate: 77}); err != nil {
+			t.Fatal(err)
+		}
+		c.eventually("all go on", func() bool {
+			for _, m := range c.members {
+				if m.Placement().Limits.Rate != 77 || m.Status().Skipped < uint64(len(bad)) {
+					return false
+				}
+			}
+			return true
+		})
 	})
 }
 

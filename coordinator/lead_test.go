@@ -62,57 +62,61 @@ func oneByOne(t *testing.T, list []raft.Configuration) {
 }
 
 func TestPromotion(t *testing.T) {
-	c := founded(t, "a", "b", "c")
-	c.join("d", "e", "f")
-	if got := c.votes(); !slices.Equal(got, []string{"a", "b", "c"}) {
-		t.Errorf("members outside the ring got votes: %v", got)
-	}
-	// One more vote would make the number even, so no further member gets one.
-	c.submit(c.leader(), ChangeRequest{Add: []string{"d"}})
-	c.placed("a", "b", "c", "d")
-	c.submit(c.leader(), ChangeRequest{Add: []string{"e", "f"}})
-	c.placed("a", "b", "c", "d", "e", "f")
-	c.eventually("five votes", func() bool { return len(c.votes()) == 5 })
-	list := configurations(t, c.leader())
-	oneByOne(t, list)
-	most := 0
-	for _, x := range list {
-		n := 0
-		for _, s := range x.Servers {
-			if s.Suffrage == raft.Voter {
-				n++
-			}
+	inVirtualTime(t, func(t *testing.T) {
+		c := founded(t, "a", "b", "c")
+		c.join("d", "e", "f")
+		if got := c.votes(); !slices.Equal(got, []string{"a", "b", "c"}) {
+			t.Errorf("members outside the ring got votes: %v", got)
 		}
-		most = max(most, n)
-	}
-	if most != 5 {
-		t.Errorf("there were %d votes at a time, 5 are allowed", most)
-	}
+		// One more vote would make the number even, so no further member gets one.
+		c.submit(c.leader(), ChangeRequest{Add: []string{"d"}})
+		c.placed("a", "b", "c", "d")
+		c.submit(c.leader(), ChangeRequest{Add: []string{"e", "f"}})
+		c.placed("a", "b", "c", "d", "e", "f")
+		c.eventually("five votes", func() bool { return len(c.votes()) == 5 })
+		list := configurations(t, c.leader())
+		oneByOne(t, list)
+		most := 0
+		for _, x := range list {
+			n := 0
+			for _, s := range x.Servers {
+				if s.Suffrage == raft.Voter {
+					n++
+				}
+			}
+			most = max(most, n)
+		}
+		if most != 5 {
+			t.Errorf("there were %d votes at a time, 5 are allowed", most)
+		}
+	})
 }
 
 // TestVotePasses removes a voter at the moment when the change that replaces it ends. The new
 // members have no vote yet. One of them must get a vote before the voter loses its own.
 func TestVotePasses(t *testing.T) {
-	c := founded(t, "a", "b", "c")
-	m := c.follower()
-	c.join("d", "e")
-	c.submit(c.leader(), ChangeRequest{Add: []string{"d", "e"}, Remove: []string{m.id}})
-	c.eventually(m.id+" is removed", func() bool { p := m.Placement(); return p.Running == nil && !p.Places(m.id) })
-	if err := m.Depart(c.ctx, m.inc); err != nil {
-		t.Fatal(err)
-	}
-	for _, x := range configurations(t, c.leader()) {
-		voters, was := 0, false
-		for _, s := range x.Servers {
-			if s.Suffrage == raft.Voter {
-				voters++
-				was = was || string(s.ID) == m.id
+	inVirtualTime(t, func(t *testing.T) {
+		c := founded(t, "a", "b", "c")
+		m := c.follower()
+		c.join("d", "e")
+		c.submit(c.leader(), ChangeRequest{Add: []string{"d", "e"}, Remove: []string{m.id}})
+		c.eventually(m.id+" is removed", func() bool { p := m.Placement(); return p.Running == nil && !p.Places(m.id) })
+		if err := m.Depart(c.ctx, m.inc); err != nil {
+			t.Fatal(err)
+		}
+		for _, x := range configurations(t, c.leader()) {
+			voters, was := 0, false
+			for _, s := range x.Servers {
+				if s.Suffrage == raft.Voter {
+					voters++
+					was = was || string(s.ID) == m.id
+				}
+			}
+			if !was && voters > 1 && voters < 3 {
+				t.Errorf("%d votes without that of %s: %v", voters, m.id, x.Servers)
 			}
 		}
-		if !was && voters > 1 && voters < 3 {
-			t.Errorf("%d votes without that of %s: %v", voters, m.id, x.Servers)
-		}
-	}
+	})
 }
 
 // TestHeirStays removes a voter while a change runs that removes another member. That member is
@@ -162,7 +166,7 @@ func TestWantedVotes(t *testing.T) {
 // change.
 func TestLeaderKilled(t *testing.T) {
 	for _, stage := range []membership.Stage{membership.StageCopy, membership.StageSwitch} {
-		t.Run(stage.String(), func(t *testing.T) {
+		runVirtual(t, stage.String(), func(t *testing.T) {
 			c := founded(t, "a", "b", "c")
 			c.join("d")
 			d := c.members["d"]
@@ -193,142 +197,148 @@ func TestLeaderKilled(t *testing.T) {
 // TestDownStaysDown moves the leadership while a member is dead. The new leader must not mark that
 // member as up just because it has not been silent for long enough.
 func TestDownStaysDown(t *testing.T) {
-	c := founded(t, "a", "b", "c", "d", "e")
-	c.net.setMute()
-	dead := c.follower()
-	dead.kill()
-	c.forget(dead.id)
-	c.eventually("the dead member is marked", func() bool { m, _ := c.leaderPlacement().Member(dead.id); return m.Down })
-	old := c.leader()
-	seen := make(chan string, 1)
-	ctx, done := context.WithCancel(c.ctx)
-	watched := make(chan struct{})
-	w := old.Watch()
-	go func() {
-		defer close(watched)
-		defer w.Close()
-		for {
-			select {
-			case p := <-w.C():
-				if m, _ := p.Member(dead.id); !m.Down {
-					select {
-					case seen <- p.String():
-					default:
+	inVirtualTime(t, func(t *testing.T) {
+		c := founded(t, "a", "b", "c", "d", "e")
+		c.net.setMute()
+		dead := c.follower()
+		dead.kill()
+		c.forget(dead.id)
+		c.eventually("the dead member is marked", func() bool { m, _ := c.leaderPlacement().Member(dead.id); return m.Down })
+		old := c.leader()
+		seen := make(chan string, 1)
+		ctx, done := context.WithCancel(c.ctx)
+		watched := make(chan struct{})
+		w := old.Watch()
+		go func() {
+			defer close(watched)
+			defer w.Close()
+			for {
+				select {
+				case p := <-w.C():
+					if m, _ := p.Member(dead.id); !m.Down {
+						select {
+						case seen <- p.String():
+						default:
+						}
 					}
+				case <-ctx.Done():
+					return
 				}
-			case <-ctx.Done():
-				return
 			}
+		}()
+		if err := old.TransferLeadership(); err != nil {
+			t.Fatal(err)
 		}
-	}()
-	if err := old.TransferLeadership(); err != nil {
-		t.Fatal(err)
-	}
-	l := c.leader()
-	c.eventually("the next leader has marked all that it wants to", func() bool { return l.health.down(dead.id, 5*l.cfg.DownAfter) })
-	done()
-	<-watched
-	select {
-	case p := <-seen:
-		t.Errorf("the dead member was up for a while: %s", p)
-	default:
-	}
-	// A member that returns is up again.
-	back := c.start(dead.id, func(cfg *Config) { cfg.RetryJoin = addrs(l.id) })
-	back.inc = 2
-	c.eventually("it is up again", func() bool { m, _ := c.leaderPlacement().Member(dead.id); return !m.Down })
+		l := c.leader()
+		c.eventually("the next leader has marked all that it wants to", func() bool { return l.health.down(dead.id, 5*l.cfg.DownAfter) })
+		done()
+		<-watched
+		select {
+		case p := <-seen:
+			t.Errorf("the dead member was up for a while: %s", p)
+		default:
+		}
+		// A member that returns is up again.
+		back := c.start(dead.id, func(cfg *Config) { cfg.RetryJoin = addrs(l.id) })
+		back.inc = 2
+		c.eventually("it is up again", func() bool { m, _ := c.leaderPlacement().Member(dead.id); return !m.Down })
+	})
 }
 
 func TestForwarded(t *testing.T) {
-	c := founded(t, "a", "b", "c")
-	c.join("d")
-	f := c.follower()
-	f.setSilent(true)
-	c.members["d"].setSilent(true)
-	ch := c.submit(f, ChangeRequest{Add: []string{"d"}, Key: "k1", By: "ops", Why: "room"})
-	if ch.Key != "k1" || ch.By != "ops" || ch.Outcome != membership.Running || !slices.Equal(ch.Add, []string{"d"}) {
-		t.Errorf("change is %+v", ch)
-	}
-	if again := c.submit(c.leader(), ChangeRequest{Add: []string{"d"}, Key: "k1"}); again.ID != ch.ID {
-		t.Errorf("the same key gave %s and %s", ch.ID, again.ID)
-	}
-	var r *Refusal
-	if _, err := f.Submit(c.ctx, ChangeRequest{Remove: []string{"a"}}); !errors.As(err, &r) || r.Code != membership.CodeRunning || r.ID != ch.ID {
-		t.Errorf("a second change: %v", err)
-	}
-	if _, err := f.Submit(c.ctx, ChangeRequest{Add: []string{"d"}, Key: "k1", Remove: []string{"a"}}); !errors.As(err, &r) || r.Code != membership.CodeKeyReused {
-		t.Errorf("a key with another body: %v", err)
-	}
-	if err := f.SetLimits(c.ctx, membership.Limits{Rate: 7}); err != nil {
-		t.Error(err)
-	}
-	// Each order returns the state after it, even if this member's own log is behind.
-	for _, x := range []struct {
-		order  func(context.Context, string) (membership.Change, error)
-		id     string
-		paused bool
-		then   membership.Outcome
-	}{{f.Pause, "", true, membership.Running}, {f.Resume, ch.ID, false, membership.Running}, {f.Abort, "", false, membership.Aborted}} {
-		if got, err := x.order(c.ctx, x.id); err != nil || got.ID != ch.ID || got.Paused != x.paused || got.Outcome != x.then {
-			t.Errorf("got %+v, %v; want paused %t, %s", got, err, x.paused, x.then)
+	inVirtualTime(t, func(t *testing.T) {
+		c := founded(t, "a", "b", "c")
+		c.join("d")
+		f := c.follower()
+		f.setSilent(true)
+		c.members["d"].setSilent(true)
+		ch := c.submit(f, ChangeRequest{Add: []string{"d"}, Key: "k1", By: "ops", Why: "room"})
+		if ch.Key != "k1" || ch.By != "ops" || ch.Outcome != membership.Running || !slices.Equal(ch.Add, []string{"d"}) {
+			t.Errorf("change is %+v", ch)
 		}
-	}
-	if _, err := f.Abort(c.ctx, ""); !errors.As(err, &r) || r.Code != membership.CodeUnknownChange {
-		t.Errorf("abort of nothing: %v", err)
-	}
-	if _, err := f.DeclareLost(c.ctx, LossRequest{}); !errors.As(err, &r) || r.Code != membership.CodeInvalid {
-		t.Errorf("loss of nothing: %v", err)
-	}
-	p, err := f.LeaderPlacement(c.ctx)
-	if err != nil || p.Limits.Rate != 7 || p.Running != nil || p.History[len(p.History)-1].Outcome != membership.Aborted {
-		t.Errorf("placement %+v, %v", p, err)
-	}
-	if _, err := f.Change(c.ctx, "c-4711"); !errors.As(err, &r) || r.Code != membership.CodeUnknownChange {
-		t.Errorf("unknown change: %v", err)
-	}
-	if err := f.TransferLeadership(); !errors.Is(err, ErrNotLeader) {
-		t.Errorf("a follower gives the leadership away: %v", err)
-	}
+		if again := c.submit(c.leader(), ChangeRequest{Add: []string{"d"}, Key: "k1"}); again.ID != ch.ID {
+			t.Errorf("the same key gave %s and %s", ch.ID, again.ID)
+		}
+		var r *Refusal
+		if _, err := f.Submit(c.ctx, ChangeRequest{Remove: []string{"a"}}); !errors.As(err, &r) || r.Code != membership.CodeRunning || r.ID != ch.ID {
+			t.Errorf("a second change: %v", err)
+		}
+		if _, err := f.Submit(c.ctx, ChangeRequest{Add: []string{"d"}, Key: "k1", Remove: []string{"a"}}); !errors.As(err, &r) || r.Code != membership.CodeKeyReused {
+			t.Errorf("a key with another body: %v", err)
+		}
+		if err := f.SetLimits(c.ctx, membership.Limits{Rate: 7}); err != nil {
+			t.Error(err)
+		}
+		// Each order returns the state after it, even if this member's own log is behind.
+		for _, x := range []struct {
+			order  func(context.Context, string) (membership.Change, error)
+			id     string
+			paused bool
+			then   membership.Outcome
+		}{{f.Pause, "", true, membership.Running}, {f.Resume, ch.ID, false, membership.Running}, {f.Abort, "", false, membership.Aborted}} {
+			if got, err := x.order(c.ctx, x.id); err != nil || got.ID != ch.ID || got.Paused != x.paused || got.Outcome != x.then {
+				t.Errorf("got %+v, %v; want paused %t, %s", got, err, x.paused, x.then)
+			}
+		}
+		if _, err := f.Abort(c.ctx, ""); !errors.As(err, &r) || r.Code != membership.CodeUnknownChange {
+			t.Errorf("abort of nothing: %v", err)
+		}
+		if _, err := f.DeclareLost(c.ctx, LossRequest{}); !errors.As(err, &r) || r.Code != membership.CodeInvalid {
+			t.Errorf("loss of nothing: %v", err)
+		}
+		p, err := f.LeaderPlacement(c.ctx)
+		if err != nil || p.Limits.Rate != 7 || p.Running != nil || p.History[len(p.History)-1].Outcome != membership.Aborted {
+			t.Errorf("placement %+v, %v", p, err)
+		}
+		if _, err := f.Change(c.ctx, "c-4711"); !errors.As(err, &r) || r.Code != membership.CodeUnknownChange {
+			t.Errorf("unknown change: %v", err)
+		}
+		if err := f.TransferLeadership(); !errors.Is(err, ErrNotLeader) {
+			t.Errorf("a follower gives the leadership away: %v", err)
+		}
+	})
 }
 
 // TestLostAnswer loses the leader's answers. A command that is sent again must take effect only
 // once. If no answer arrives at all, the outcome is unknown.
 func TestLostAnswer(t *testing.T) {
-	c := founded(t, "a", "b", "c")
-	c.join("d")
-	c.members["d"].setSilent(true)
-	f := c.members["d"]
-	lost := 0 // guarded by the network
-	c.net.loseAnswers(func(from, _ string, kind uint8) bool {
-		if from == addrOf("d") && kind == KindPropose && lost < 2 {
-			lost++
-			return true
+	inVirtualTime(t, func(t *testing.T) {
+		c := founded(t, "a", "b", "c")
+		c.join("d")
+		c.members["d"].setSilent(true)
+		f := c.members["d"]
+		lost := 0 // guarded by the network
+		c.net.loseAnswers(func(from, _ string, kind uint8) bool {
+			if from == addrOf("d") && kind == KindPropose && lost < 2 {
+				lost++
+				return true
+			}
+			return false
+		})
+		before := len(c.leaderPlacement().History)
+		ch := c.submit(f, ChangeRequest{Add: []string{"d"}})
+		c.net.loseAnswers(nil)
+		if p := c.leaderPlacement(); p.Running == nil || p.Running.ID != ch.ID || len(p.History) != before {
+			t.Errorf("after lost answers: running %+v, %d changes have ended", p.Running, len(p.History)-before)
 		}
-		return false
+		c.net.loseAnswers(func(from, _ string, kind uint8) bool { return from == addrOf("d") && kind == KindPropose })
+		ctx, done := context.WithTimeout(c.ctx, 3*testHeartbeat)
+		defer done()
+		err := f.SetLimits(ctx, membership.Limits{Rate: 9})
+		c.net.loseAnswers(nil)
+		if !errors.Is(err, ErrUnknownOutcome) || !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("no answer at all: %v", err)
+		}
+		// Without a leader, it is certain that the command has not reached a log.
+		c.net.isolate(addrOf("d"))
+		c.eventually("d has no leader", func() bool { return f.Status().LeaderID == "" })
+		ctx, done = context.WithTimeout(c.ctx, testHeartbeat)
+		defer done()
+		if err := f.SetLimits(ctx, membership.Limits{Rate: 10}); !errors.Is(err, ErrNoLeader) || errors.Is(err, ErrUnknownOutcome) {
+			t.Errorf("no leader: %v", err)
+		}
+		c.net.heal(addrOf("d"))
 	})
-	before := len(c.leaderPlacement().History)
-	ch := c.submit(f, ChangeRequest{Add: []string{"d"}})
-	c.net.loseAnswers(nil)
-	if p := c.leaderPlacement(); p.Running == nil || p.Running.ID != ch.ID || len(p.History) != before {
-		t.Errorf("after lost answers: running %+v, %d changes have ended", p.Running, len(p.History)-before)
-	}
-	c.net.loseAnswers(func(from, _ string, kind uint8) bool { return from == addrOf("d") && kind == KindPropose })
-	ctx, done := context.WithTimeout(c.ctx, 3*testHeartbeat)
-	defer done()
-	err := f.SetLimits(ctx, membership.Limits{Rate: 9})
-	c.net.loseAnswers(nil)
-	if !errors.Is(err, ErrUnknownOutcome) || !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("no answer at all: %v", err)
-	}
-	// Without a leader, it is certain that the command has not reached a log.
-	c.net.isolate(addrOf("d"))
-	c.eventually("d has no leader", func() bool { return f.Status().LeaderID == "" })
-	ctx, done = context.WithTimeout(c.ctx, testHeartbeat)
-	defer done()
-	if err := f.SetLimits(ctx, membership.Limits{Rate: 10}); !errors.Is(err, ErrNoLeader) || errors.Is(err, ErrUnknownOutcome) {
-		t.Errorf("no leader: %v", err)
-	}
-	c.net.heal(addrOf("d"))
 }
 
 // TestIsolatedLeader cuts the leader off while it gets commands. It must not apply them, and must
@@ -389,6 +399,7 @@ func (c *cluster) depart(m *member) {
 		p := m.Placement()
 		return p.Running == nil && !membership.In(p.Base, m.id)
 	})
+	m.StayOut(true)
 	if err := m.Depart(c.ctx, m.inc); err != nil {
 		c.t.Fatalf("depart of %s: %v", m.id, err)
 	}
@@ -397,135 +408,145 @@ func (c *cluster) depart(m *member) {
 }
 
 func TestDepartOfLeader(t *testing.T) {
-	c := founded(t, "a", "b", "c", "d")
-	for range 2 {
-		l := c.leader()
-		c.depart(l)
-		c.eventually(l.id+" is gone", func() bool {
-			_, known := c.leaderPlacement().Member(l.id)
-			return !known && !slices.ContainsFunc(c.leader().Status().Servers, func(s Server) bool { return s.ID == l.id })
-		})
-	}
-	oneByOne(t, configurations(t, c.leader()))
-	if n := len(c.votes()); n != 2 {
-		t.Errorf("%d votes are left of 4", n)
-	}
-	// A member that is still on the ring must not depart.
-	ctx, done := context.WithTimeout(c.ctx, 3*testHeartbeat)
-	defer done()
-	if err := c.follower().Depart(ctx, 1); err == nil {
-		t.Error("a member of the ring was let go")
-	}
+	inVirtualTime(t, func(t *testing.T) {
+		c := founded(t, "a", "b", "c", "d")
+		for range 2 {
+			l := c.leader()
+			c.depart(l)
+			c.eventually(l.id+" is gone", func() bool {
+				_, known := c.leaderPlacement().Member(l.id)
+				return !known && !slices.ContainsFunc(c.leader().Status().Servers, func(s Server) bool { return s.ID == l.id })
+			})
+		}
+		oneByOne(t, configurations(t, c.leader()))
+		if n := len(c.votes()); n != 2 {
+			t.Errorf("%d votes are left of 4", n)
+		}
+		// A member that is still on the ring must not depart.
+		ctx, done := context.WithTimeout(c.ctx, 3*testHeartbeat)
+		defer done()
+		if err := c.follower().Depart(ctx, 1); err == nil {
+			t.Error("a member of the ring was let go")
+		}
+	})
 }
 
 // TestDepartAnswerLost loses the answer to a departing member. Raft does not inform it either, so
 // it must learn from others that it was removed.
 func TestDepartAnswerLost(t *testing.T) {
-	c := founded(t, "a", "b", "c", "d")
-	f := c.follower()
-	first, cut := true, make(chan struct{}) // guarded by the network
-	c.net.loseAnswers(func(from, _ string, kind uint8) bool {
-		if kind == KindDepart && first {
-			first = false
-			close(cut)
-			c.net.cut[addrOf(f.id)] = true // so that it loses sight of the leader; the network is locked
-			return true
+	inVirtualTime(t, func(t *testing.T) {
+		c := founded(t, "a", "b", "c", "d")
+		f := c.follower()
+		first, cut := true, make(chan struct{}) // guarded by the network
+		c.net.loseAnswers(func(from, _ string, kind uint8) bool {
+			if kind == KindDepart && first {
+				first = false
+				close(cut)
+				c.net.cut[addrOf(f.id)] = true // so that it loses sight of the leader; the network is locked
+				return true
+			}
+			return false
+		})
+		heal := make(chan struct{})
+		go func() {
+			defer close(heal)
+			select {
+			case <-cut:
+			case <-c.ctx.Done():
+			}
+			for f.Status().LeaderID != "" && c.ctx.Err() == nil {
+				f.sleep(c.ctx, time.Millisecond)
+			}
+			c.net.heal(addrOf(f.id))
+		}()
+		c.depart(f)
+		<-heal
+		if first {
+			t.Error("no answer was lost")
 		}
-		return false
 	})
-	heal := make(chan struct{})
-	go func() {
-		defer close(heal)
-		select {
-		case <-cut:
-		case <-c.ctx.Done():
-		}
-		for f.Status().LeaderID != "" && c.ctx.Err() == nil {
-			f.sleep(c.ctx, time.Millisecond)
-		}
-		c.net.heal(addrOf(f.id))
-	}()
-	c.depart(f)
-	<-heal
-	if first {
-		t.Error("no answer was lost")
-	}
 }
 
 // TestDepartOfOldIncarnation restarts a removed member with an empty memory before its old process
 // has departed. The old process must be told so, and the new one must stay.
 func TestDepartOfOldIncarnation(t *testing.T) {
-	c := founded(t, "a", "b", "c", "d")
-	d := c.members["d"]
-	c.submit(d, ChangeRequest{Remove: []string{"d"}})
-	c.placed("a", "b", "c")
-	if err := d.Register(c.ctx, 2, []uint64{1}, false); err != nil {
-		t.Fatal(err)
-	}
-	if err := d.Depart(c.ctx, 1); !errors.Is(err, ErrRemoved) {
-		t.Errorf("the old incarnation departs: %v", err)
-	}
-	m, ok := c.leaderPlacement().Member("d")
-	if !ok || m.Incarnation != 2 || !slices.ContainsFunc(c.leader().Status().Servers, func(s Server) bool { return s.ID == "d" }) {
-		t.Errorf("the new incarnation: %+v, %v", m, c.leader().Status().Servers)
-	}
-	d.setIncarnation(2)
-	if err := d.Depart(c.ctx, 2); err != nil {
-		t.Errorf("the new incarnation departs: %v", err)
-	}
-	if err := d.Depart(c.ctx, 2); err != nil {
-		t.Errorf("told a second time: %v", err)
-	}
-	d.close()
-	c.forget("d")
+	inVirtualTime(t, func(t *testing.T) {
+		c := founded(t, "a", "b", "c", "d")
+		d := c.members["d"]
+		c.submit(d, ChangeRequest{Remove: []string{"d"}})
+		c.placed("a", "b", "c")
+		if err := d.Register(c.ctx, 2, []uint64{1}, false); err != nil {
+			t.Fatal(err)
+		}
+		if err := d.Depart(c.ctx, 1); !errors.Is(err, ErrRemoved) {
+			t.Errorf("the old incarnation departs: %v", err)
+		}
+		m, ok := c.leaderPlacement().Member("d")
+		if !ok || m.Incarnation != 2 || !slices.ContainsFunc(c.leader().Status().Servers, func(s Server) bool { return s.ID == "d" }) {
+			t.Errorf("the new incarnation: %+v, %v", m, c.leader().Status().Servers)
+		}
+		d.setIncarnation(2)
+		if err := d.Depart(c.ctx, 2); err != nil {
+			t.Errorf("the new incarnation departs: %v", err)
+		}
+		if err := d.Depart(c.ctx, 2); err != nil {
+			t.Errorf("told a second time: %v", err)
+		}
+		d.close()
+		c.forget("d")
+	})
 }
 
 // TestRejoinAfterRemoval restarts a removed member with an empty memory. It must be an ordinary
 // standby, and must not be removed again when it is down for a while.
 func TestRejoinAfterRemoval(t *testing.T) {
-	c := founded(t, "a", "b", "c", "d")
-	d := c.members["d"]
-	c.depart(d)
-	back := c.start("d", func(cfg *Config) { cfg.RetryJoin = addrs("a", "b", "c") })
-	back.inc = 2
-	c.eventually("d is back", func() bool { m, ok := c.leaderPlacement().Member("d"); return ok && m.Incarnation == 2 })
-	back.kill()
-	c.forget("d")
-	c.eventually("d is down", func() bool { m, ok := c.leaderPlacement().Member("d"); return !ok || m.Down })
-	looked := c.leaderPlacement().Revision
-	for range 10 { // the leader looks at votes and removed members at each of these
-		l := c.leader()
-		if err := l.SetLimits(c.ctx, membership.Limits{Rate: int64(c.leaderPlacement().Revision)}); err != nil {
-			t.Fatal(err)
+	inVirtualTime(t, func(t *testing.T) {
+		c := founded(t, "a", "b", "c", "d")
+		d := c.members["d"]
+		c.depart(d)
+		back := c.start("d", func(cfg *Config) { cfg.RetryJoin = addrs("a", "b", "c") })
+		back.inc = 2
+		c.eventually("d is back", func() bool { m, ok := c.leaderPlacement().Member("d"); return ok && m.Incarnation == 2 })
+		back.kill()
+		c.forget("d")
+		c.eventually("d is down", func() bool { m, ok := c.leaderPlacement().Member("d"); return !ok || m.Down })
+		looked := c.leaderPlacement().Revision
+		for range 10 { // the leader looks at votes and removed members at each of these
+			l := c.leader()
+			if err := l.SetLimits(c.ctx, membership.Limits{Rate: int64(c.leaderPlacement().Revision)}); err != nil {
+				t.Fatal(err)
+			}
+			at := time.Now()
+			c.eventually("the leader has looked", func() bool { return time.Since(at) > testHeartbeat })
 		}
-		at := time.Now()
-		c.eventually("the leader has looked", func() bool { return time.Since(at) > testHeartbeat })
-	}
-	if _, ok := c.leaderPlacement().Member("d"); !ok || c.leaderPlacement().Revision <= looked {
-		t.Error("a standby that had been removed before was forgotten")
-	}
+		if _, ok := c.leaderPlacement().Member("d"); !ok || c.leaderPlacement().Revision <= looked {
+			t.Error("a standby that had been removed before was forgotten")
+		}
+	})
 }
 
 // TestDeadIsRemoved checks that the leader removes a member that is down for long, and its server
 // in Raft.
 func TestDeadIsRemoved(t *testing.T) {
-	c := newCluster(t)
-	for _, id := range []string{"a", "b", "c", "d"} {
-		c.start(id, func(cfg *Config) { cfg.RemoveDownAfter = 5 * testHeartbeat })
-	}
-	if err := c.members["a"].Bootstrap(voters("a", "b", "c", "d"), false); err != nil {
-		t.Fatal(err)
-	}
-	c.placed("a", "b", "c", "d")
-	dead := c.follower()
-	dead.kill()
-	c.forget(dead.id)
-	c.eventually("it is removed and forgotten", func() bool {
-		p := c.leaderPlacement()
-		_, known := p.Member(dead.id)
-		return !known && p.Running == nil && len(c.leader().Status().Servers) == 3
+	inVirtualTime(t, func(t *testing.T) {
+		c := newCluster(t)
+		for _, id := range []string{"a", "b", "c", "d"} {
+			c.start(id, func(cfg *Config) { cfg.RemoveDownAfter = 5 * testHeartbeat })
+		}
+		if err := c.members["a"].Bootstrap(voters("a", "b", "c", "d"), false); err != nil {
+			t.Fatal(err)
+		}
+		c.placed("a", "b", "c", "d")
+		dead := c.follower()
+		dead.kill()
+		c.forget(dead.id)
+		c.eventually("it is removed and forgotten", func() bool {
+			p := c.leaderPlacement()
+			_, known := p.Member(dead.id)
+			return !known && p.Running == nil && len(c.leader().Status().Servers) == 3
+		})
+		if h := c.leaderPlacement().History; h[len(h)-1].Outcome != membership.Done || h[len(h)-1].Why == "" {
+			t.Errorf("the removal is %+v", h[len(h)-1])
+		}
 	})
-	if h := c.leaderPlacement().History; h[len(h)-1].Outcome != membership.Done || h[len(h)-1].Why == "" {
-		t.Errorf("the removal is %+v", h[len(h)-1])
-	}
 }

@@ -59,7 +59,7 @@ func (c *cluster) atHome(ids ...string) {
 func TestAllMoved(t *testing.T) {
 	to := map[string]string{"a": "x.test:1", "b": "y.test:1", "c": "z.test:1"}
 	for _, here := range [][]string{{"a", "b", "c"}, {"c", "b"}} {
-		t.Run(fmt.Sprint(here), func(t *testing.T) { movedCluster(t, to, here...).atHome(here...) })
+		runVirtual(t, fmt.Sprint(here), func(t *testing.T) { movedCluster(t, to, here...).atHome(here...) })
 	}
 }
 
@@ -67,23 +67,25 @@ func TestAllMoved(t *testing.T) {
 func TestAddressesExchanged(t *testing.T) {
 	to := map[string]string{"a": addrOf("b"), "b": addrOf("c"), "c": addrOf("a")}
 	for _, here := range [][]string{{"a", "b", "c"}, {"b", "a"}} {
-		t.Run(fmt.Sprint(here), func(t *testing.T) { movedCluster(t, to, here...).atHome(here...) })
+		runVirtual(t, fmt.Sprint(here), func(t *testing.T) { movedCluster(t, to, here...).atHome(here...) })
 	}
 }
 
 // TestOneVoteInATerm lets two members ask for a vote in the same term from the same address, which the
 // second one has got in the meantime. Only the first one may get the vote.
 func TestOneVoteInATerm(t *testing.T) {
-	c := founded(t, "a", "b", "c")
-	voter, term := c.members["a"], c.leader().raft.CurrentTerm()+10
-	for i, id := range []string{"b", "c"} {
-		h := c.hostile(id)
-		q := &raft.RequestVoteRequest{RPCHeader: h.header(), Term: term, LastLogIndex: 1 << 20, LastLogTerm: term - 1, LeadershipTransfer: true}
-		var resp raft.RequestVoteResponse
-		if err := h.RequestVote(raft.ServerID(voter.id), raft.ServerAddress(addrOf(voter.id)), q, &resp); err != nil || resp.Granted != (i == 0) {
-			t.Errorf("the vote for %s in term %d: %+v, %v", id, term, resp, err)
+	inVirtualTime(t, func(t *testing.T) {
+		c := founded(t, "a", "b", "c")
+		voter, term := c.members["a"], c.leader().raft.CurrentTerm()+10
+		for i, id := range []string{"b", "c"} {
+			h := c.hostile(id)
+			q := &raft.RequestVoteRequest{RPCHeader: h.header(), Term: term, LastLogIndex: 1 << 20, LastLogTerm: term - 1, LeadershipTransfer: true}
+			var resp raft.RequestVoteResponse
+			if err := h.RequestVote(raft.ServerID(voter.id), raft.ServerAddress(addrOf(voter.id)), q, &resp); err != nil || resp.Granted != (i == 0) {
+				t.Errorf("the vote for %s in term %d: %+v, %v", id, term, resp, err)
+			}
 		}
-	}
+	})
 }
 
 // A server is found at another address, the configuration follows, and then the server returns.

@@ -62,27 +62,29 @@ func TestNewPace(t *testing.T) {
 // TestCommandsOfOneMemberAreBounded lets a member flood the leader with commands. The leader must
 // refuse them and still serve others.
 func TestCommandsOfOneMemberAreBounded(t *testing.T) {
-	c := founded(t, "a", "b", "c")
-	lead := c.leader()
-	var others []string
-	for id := range c.members {
-		if id != lead.id {
-			others = append(others, id)
-		}
-	}
-	b, err := membership.Encode(membership.Command{Limits: &membership.LimitsCommand{}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	c.eventually("the flood is refused", func() bool {
-		for range commandBurst {
-			if _, err := lead.HandleRequest(c.ctx, others[0], KindPass, []byte{KindLast}); errors.Is(err, ErrBusy) {
-				return true
+	inVirtualTime(t, func(t *testing.T) {
+		c := founded(t, "a", "b", "c")
+		lead := c.leader()
+		var others []string
+		for id := range c.members {
+			if id != lead.id {
+				others = append(others, id)
 			}
 		}
-		return false
+		b, err := membership.Encode(membership.Command{Limits: &membership.LimitsCommand{}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.eventually("the flood is refused", func() bool {
+			for range commandBurst {
+				if _, err := lead.HandleRequest(c.ctx, others[0], KindPass, []byte{KindLast}); errors.Is(err, ErrBusy) {
+					return true
+				}
+			}
+			return false
+		})
+		if _, err := lead.HandleRequest(c.ctx, others[1], KindPropose, b); err != nil {
+			t.Errorf("another member is refused: %v", err)
+		}
 	})
-	if _, err := lead.HandleRequest(c.ctx, others[1], KindPropose, b); err != nil {
-		t.Errorf("another member is refused: %v", err)
-	}
 }

@@ -121,67 +121,69 @@ func TestPlanVotes(t *testing.T) {
 
 // TestPlan compares a plan with what the change then does.
 func TestPlan(t *testing.T) {
-	c := founded(t, "a", "b", "c")
-	c.join("d", "e")
-	l := c.leader()
-	q := ChangeRequest{Add: []string{"d", "e"}, Remove: []string{"a"}}
-	plan, err := l.Plan(q)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !plan.OK() || plan.Version != l.Placement().Version || !slices.Equal(plan.Target, []string{"b", "c", "d", "e"}) {
-		t.Errorf("plan: %+v", plan)
-	}
-	var names []string
-	for _, s := range plan.Steps {
-		names = append(names, s.Step)
-		if s.Ranges == 0 || len(s.Moves) == 0 {
-			t.Errorf("step %s moves nothing", s.Step)
+	inVirtualTime(t, func(t *testing.T) {
+		c := founded(t, "a", "b", "c")
+		c.join("d", "e")
+		l := c.leader()
+		q := ChangeRequest{Add: []string{"d", "e"}, Remove: []string{"a"}}
+		plan, err := l.Plan(q)
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	if !slices.Equal(names, []string{"+d", "+e", "-a"}) {
-		t.Errorf("steps are %v", names)
-	}
-	p := l.Placement()
-	before, err := ring.New(p.Ring, p.Base)
-	if err != nil {
-		t.Fatal(err)
-	}
-	plan1, err := l.Plan(ChangeRequest{Add: []string{"d"}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	after, err := ring.New(p.Ring, append(slices.Clone(p.Base), ring.Member{ID: "d", Weight: 1}))
-	if err != nil {
-		t.Fatal(err)
-	}
-	gained := 0.0
-	for _, m := range plan1.Steps[0].Moves {
-		if m.To != "d" || m.From == "" || m.From == "d" {
-			t.Errorf("with one member more %s gains from %s", m.To, m.From)
+		if !plan.OK() || plan.Version != l.Placement().Version || !slices.Equal(plan.Target, []string{"b", "c", "d", "e"}) {
+			t.Errorf("plan: %+v", plan)
 		}
-		gained += m.Share
-	}
-	if want := after.Held(3)["d"]; math.Abs(gained-want) > 1e-9 {
-		t.Errorf("d gains %v of the circle and then holds %v", gained, want)
-	}
-	if !maps.Equal(plan1.BalanceBefore, before.Owned()) || !maps.Equal(plan1.BalanceAfter, after.Owned()) {
-		t.Errorf("balance %v to %v", plan1.BalanceBefore, plan1.BalanceAfter)
-	}
-	// Planning changes nothing, and the change can require the plan's version.
-	if l.Placement().Revision != p.Revision {
-		t.Error("a plan changed the placement")
-	}
-	q.ExpectVersion = plan.Version
-	c.submit(l, q)
-	c.placed(plan.Target...)
-	var r *Refusal
-	if _, err := l.Plan(q); !errors.As(err, &r) || r.Code != membership.CodeStale || r.Version == 0 {
-		t.Errorf("a plan for an old version: %v", err)
-	}
-	if _, err := l.Plan(ChangeRequest{Add: []string{"nobody"}}); !errors.As(err, &r) || r.Code != membership.CodeUnknownMember {
-		t.Errorf("a plan with an unknown member: %v", err)
-	}
+		var names []string
+		for _, s := range plan.Steps {
+			names = append(names, s.Step)
+			if s.Ranges == 0 || len(s.Moves) == 0 {
+				t.Errorf("step %s moves nothing", s.Step)
+			}
+		}
+		if !slices.Equal(names, []string{"+d", "+e", "-a"}) {
+			t.Errorf("steps are %v", names)
+		}
+		p := l.Placement()
+		before, err := ring.New(p.Ring, p.Base)
+		if err != nil {
+			t.Fatal(err)
+		}
+		plan1, err := l.Plan(ChangeRequest{Add: []string{"d"}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		after, err := ring.New(p.Ring, append(slices.Clone(p.Base), ring.Member{ID: "d", Weight: 1}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		gained := 0.0
+		for _, m := range plan1.Steps[0].Moves {
+			if m.To != "d" || m.From == "" || m.From == "d" {
+				t.Errorf("with one member more %s gains from %s", m.To, m.From)
+			}
+			gained += m.Share
+		}
+		if want := after.Held(3)["d"]; math.Abs(gained-want) > 1e-9 {
+			t.Errorf("d gains %v of the circle and then holds %v", gained, want)
+		}
+		if !maps.Equal(plan1.BalanceBefore, before.Owned()) || !maps.Equal(plan1.BalanceAfter, after.Owned()) {
+			t.Errorf("balance %v to %v", plan1.BalanceBefore, plan1.BalanceAfter)
+		}
+		// Planning changes nothing, and the change can require the plan's version.
+		if l.Placement().Revision != p.Revision {
+			t.Error("a plan changed the placement")
+		}
+		q.ExpectVersion = plan.Version
+		c.submit(l, q)
+		c.placed(plan.Target...)
+		var r *Refusal
+		if _, err := l.Plan(q); !errors.As(err, &r) || r.Code != membership.CodeStale || r.Version == 0 {
+			t.Errorf("a plan for an old version: %v", err)
+		}
+		if _, err := l.Plan(ChangeRequest{Add: []string{"nobody"}}); !errors.As(err, &r) || r.Code != membership.CodeUnknownMember {
+			t.Errorf("a plan with an unknown member: %v", err)
+		}
+	})
 }
 
 // TestPlanNames checks the names that the command line and the HTTP API depend on.

@@ -50,40 +50,45 @@ func heartbeat(member string, term uint64) *raft.AppendEntriesRequest {
 // TestHeartbeatsWait checks that heartbeats arrive in the same channel as all other messages,
 // although Raft has set a handler for them.
 func TestHeartbeatsWait(t *testing.T) {
-	c := newCluster(t)
-	h := c.net.host("target")
-	target := raft.NewNetworkTransport(bare{h}, 1, testHeartbeat, io.Discard)
-	defer target.Close()
-	serialTransport{NetworkTransport: target}.SetHeartbeatHandler(func(raft.RPC) { t.Error("a heartbeat took the fast path") })
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		select {
-		case rpc := <-target.Consumer():
-			rpc.Respond(&raft.AppendEntriesResponse{Success: true}, nil)
-		case <-time.After(patience):
-			t.Error("no heartbeat came out")
+	inVirtualTime(t, func(t *testing.T) {
+		c := newCluster(t)
+		h := c.net.host("target")
+		target := raft.NewNetworkTransport(bare{h}, 1, testHeartbeat, io.Discard)
+		defer target.Close()
+		serialTransport{NetworkTransport: target}.SetHeartbeatHandler(func(raft.RPC) { t.Error("a heartbeat took the fast path") })
+		done := make(chan struct{})
+		go func() {
+			defer close(done)
+			select {
+			case rpc := <-target.Consumer():
+				rpc.Respond(&raft.AppendEntriesResponse{Success: true}, nil)
+			case <-time.After(patience):
+				t.Error("no heartbeat came out")
+			}
+		}()
+		var resp raft.AppendEntriesResponse
+		if err := c.rogue("a").AppendEntries("target", "target", heartbeat("a", 7), &resp); err != nil || !resp.Success {
+			t.Errorf("heartbeat: %+v, %v", resp, err)
 		}
-	}()
-	var resp raft.AppendEntriesResponse
-	if err := c.rogue("a").AppendEntries("target", "target", heartbeat("a", 7), &resp); err != nil || !resp.Success {
-		t.Errorf("heartbeat: %+v, %v", resp, err)
-	}
-	<-done
+		<-done
+	})
 }
 
 // TestNoPipelines checks that Raft sends a member one message with entries at a time. See inFlight.
 func TestNoPipelines(t *testing.T) {
-	c := founded(t, "a")
-	if _, err := c.leader().netTransport.AppendEntriesPipeline("b", "b"); !errors.Is(err, raft.ErrPipelineReplicationNotSupported) {
-		t.Errorf("a pipeline was made: %v", err)
-	}
+	inVirtualTime(t, func(t *testing.T) {
+		c := founded(t, "a")
+		if _, err := c.leader().netTransport.AppendEntriesPipeline("b", "b"); !errors.Is(err, raft.ErrPipelineReplicationNotSupported) {
+			t.Errorf("a pipeline was made: %v", err)
+		}
+	})
 }
 
 // TestNewTermBesideWrites sends heartbeats of newer terms to a leader that writes all the time
 // (hashicorp/raft#695). On the fast path, the term would change while the main loop writes the log.
 // The old leader would then write entries in a term that another member leads.
 func TestNewTermBesideWrites(t *testing.T) {
+	t.Parallel() // in real time, because the writers never wait
 	c := founded(t, "a")
 	a := c.members["a"]
 	stop := make(chan struct{})
@@ -143,66 +148,68 @@ func TestNewTermBesideWrites(t *testing.T) {
 // snapshot's index. Without the repair, Raft would install the same snapshot again and again
 // (hashicorp/raft#697).
 func TestRepairLog(t *testing.T) {
-	dir := t.TempDir()
-	c := newCluster(t)
-	kept := func(cfg *Config) { cfg.DataDir = dir }
-	a := c.start("a", kept)
-	if err := a.Bootstrap(voters("a"), false); err != nil {
-		t.Fatal(err)
-	}
-	c.placed("a")
-	if err := a.raft.Snapshot().Error(); err != nil {
-		t.Fatal(err)
-	}
-	list, err := a.stores.snaps.List()
-	if err != nil || len(list) == 0 {
-		t.Fatal(list, err)
-	}
-	snap := *list[0]
-	if err := a.SetLimits(c.ctx, membership.Limits{Rate: 7}); err != nil {
-		t.Fatal(err)
-	}
-	a.close()
+	inVirtualTime(t, func(t *testing.T) {
+		dir := t.TempDir()
+		c := newCluster(t)
+		kept := func(cfg *Config) { cfg.DataDir = dir }
+		a := c.start("a", kept)
+		if err := a.Bootstrap(voters("a"), false); err != nil {
+			t.Fatal(err)
+		}
+		c.placed("a")
+		if err := a.raft.Snapshot().Error(); err != nil {
+			t.Fatal(err)
+		}
+		list, err := a.stores.snaps.List()
+		if err != nil || len(list) == 0 {
+			t.Fatal(list, err)
+		}
+		snap := *list[0]
+		if err := a.SetLimits(c.ctx, membership.Limits{Rate: 7}); err != nil {
+			t.Fatal(err)
+		}
+		a.close()
 
-	edit := func(f func(checkedStore)) {
-		t.Helper()
-		db, err := openBolt(filepath.Join(dir, raftFile))
-		if err != nil {
-			t.Fatal(err)
+		edit := func(f func(checkedStore)) {
+			t.Helper()
+			db, err := openBolt(filepath.Join(dir, raftFile))
+			if err != nil {
+				t.Fatal(err)
+			}
+			f(db)
+			if err := db.Close(); err != nil {
+				t.Fatal(err)
+			}
 		}
-		f(db)
-		if err := db.Close(); err != nil {
-			t.Fatal(err)
+		a = c.start("a", kept) // a log that agrees is left alone
+		c.eventually("the log is replayed", func() bool { return a.Placement().Limits.Rate == 7 })
+		a.close()
+		edit(func(db checkedStore) {
+			var l raft.Log
+			if err := db.GetLog(snap.Index, &l); err != nil {
+				t.Fatal(err)
+			}
+			l.Term += 3
+			if err := errors.Join(db.SetUint64([]byte("CurrentTerm"), l.Term), db.StoreLog(&l)); err != nil {
+				t.Fatal(err)
+			}
+		})
+		c.mu.Lock()
+		clear(c.digests) // what follows the snapshot is another log now
+		c.mu.Unlock()
+		a = c.start("a", kept)
+		c.placed("a")
+		if rate := a.Placement().Limits.Rate; rate != 0 {
+			t.Errorf("an entry behind the conflict came back: rate %d", rate)
 		}
-	}
-	a = c.start("a", kept) // a log that agrees is left alone
-	c.eventually("the log is replayed", func() bool { return a.Placement().Limits.Rate == 7 })
-	a.close()
-	edit(func(db checkedStore) {
 		var l raft.Log
-		if err := db.GetLog(snap.Index, &l); err != nil {
-			t.Fatal(err)
+		if err := a.stores.log.GetLog(snap.Index, &l); !errors.Is(err, raft.ErrLogNotFound) {
+			t.Errorf("the conflicting entry: %+v, %v", l, err)
 		}
-		l.Term += 3
-		if err := errors.Join(db.SetUint64([]byte("CurrentTerm"), l.Term), db.StoreLog(&l)); err != nil {
-			t.Fatal(err)
+		if err := a.SetLimits(c.ctx, membership.Limits{Rate: 8}); err != nil {
+			t.Errorf("the repaired member takes nothing: %v", err)
 		}
 	})
-	c.mu.Lock()
-	clear(c.digests) // what follows the snapshot is another log now
-	c.mu.Unlock()
-	a = c.start("a", kept)
-	c.placed("a")
-	if rate := a.Placement().Limits.Rate; rate != 0 {
-		t.Errorf("an entry behind the conflict came back: rate %d", rate)
-	}
-	var l raft.Log
-	if err := a.stores.log.GetLog(snap.Index, &l); !errors.Is(err, raft.ErrLogNotFound) {
-		t.Errorf("the conflicting entry: %+v, %v", l, err)
-	}
-	if err := a.SetLimits(c.ctx, membership.Limits{Rate: 8}); err != nil {
-		t.Errorf("the repaired member takes nothing: %v", err)
-	}
 }
 
 func TestRepairLogUnits(t *testing.T) {
@@ -448,7 +455,7 @@ func TestMemberStopsWhenLogCannotBeWritten(t *testing.T) {
 			c.rogue("b").AppendEntries("a", raft.ServerAddress(addrOf("a")), heartbeat("b", a.raft.CurrentTerm()+5), &raft.AppendEntriesResponse{})
 		},
 	} {
-		t.Run(what, func(t *testing.T) {
+		runVirtual(t, what, func(t *testing.T) {
 			c, dir := newCluster(t), t.TempDir()
 			a := c.start("a", func(cfg *Config) { cfg.DataDir = dir })
 			c.start("b", nil)

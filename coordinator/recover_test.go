@@ -75,89 +75,91 @@ func TestPlanRecovery(t *testing.T) {
 // a majority of the old votes. Two of them have started again, so they stop, and one of these then joins
 // with an empty log. The third one was only cut off. It takes the new log.
 func TestRecover(t *testing.T) {
-	dirs := tempDirs(t, names(5)...)
-	c := newCluster(t)
-	for _, id := range names(5) {
-		c.start(id, func(cfg *Config) { cfg.DataDir = dirs[id] })
-	}
-	if err := c.members["a"].Bootstrap(voters(names(5)...), false); err != nil {
-		t.Fatal(err)
-	}
-	c.placed(names(5)...)
-	if _, err := c.members["a"].PlanRecovery(c.ctx); !errors.Is(err, ErrRefused) {
-		t.Errorf("a plan while the log works: %v", err)
-	}
-	c.members["a"].setSilent(true) // so that the change does not end
-	c.submit(c.members["a"], ChangeRequest{Remove: []string{"e"}})
-	c.eventually("the change is known", func() bool {
-		return c.members["d"].Placement().Running != nil && c.members["e"].Placement().Running != nil
-	})
-	before := c.members["d"].Placement()
-	c.net.isolate(addrOf("c"))
-	cut := c.members["c"]
-	c.forget("c")
-	for _, id := range []string{"a", "b", "e"} {
-		c.members[id].kill()
-		c.forget(id)
-	}
-	c.start("e", func(cfg *Config) { cfg.DataDir = dirs["e"] })
-	d, e := c.members["d"], c.members["e"]
-	var plan RecoveryPlan
-	c.eventually("there is no leader, and a plan", func() (ok bool) {
-		p, err := d.PlanRecovery(c.ctx)
-		plan = p
-		return err == nil
-	})
-	if fmt.Sprint(plan.Lost, plan.Voters) != "[a b c] [d e]" || plan.Change == "" || plan.Written.IsZero() || len(plan.Loss.Types) != 1 || plan.Loss.Types[0].Anew+plan.Loss.Types[0].Behind == 0 {
-		t.Errorf("the plan is %+v", plan)
-	}
-	if _, err := d.Recover(c.ctx, RecoveryRequest{Plan: "other"}); !errors.Is(err, ErrRefused) {
-		t.Errorf("recovered by another plan: %v", err)
-	}
-	var r membership.Recovery
-	c.eventually("the log is formed again", func() (ok bool) {
-		got, err := e.Recover(c.ctx, RecoveryRequest{Plan: plan.ID, Why: "fire"})
-		r = got
-		return err == nil
-	})
-	p := c.leaderPlacement()
-	if p.ClusterID != before.ClusterID || p.Version < membership.Beyond(before.Version) || r.Version < membership.Beyond(before.Version) || p.Running != nil || len(p.Base) != 5 || p.Recovered.Why != "fire" {
-		t.Errorf("after %s, the placement is %s, recovered %+v", before, p, p.Recovered)
-	}
-	if err := c.leader().SetLimits(c.ctx, membership.Limits{Rate: 5}); err != nil {
-		t.Errorf("the new log takes no command: %v", err)
-	}
-
-	// The copies of a lost member count if they have seen no version that the new log does not know.
-	for version, incarnation := range map[uint64]uint64{plan.Version: 1, plan.Version + 1: 0, r.Version: 1} {
-		kind, q := ListedRequest("a", version)
-		b, err := d.HandleRequest(c.ctx, "a", kind, q)
-		var l Listed
-		if err != nil || json.Unmarshal(b, &l) != nil || l.Incarnation != incarnation {
-			t.Errorf("a, which has seen version %d, is listed as %+v, %v", version, l, err)
+	inVirtualTime(t, func(t *testing.T) {
+		dirs := tempDirs(t, names(5)...)
+		c := newCluster(t)
+		for _, id := range names(5) {
+			c.start(id, func(cfg *Config) { cfg.DataDir = dirs[id] })
 		}
-	}
-
-	for _, id := range []string{"a", "b"} {
-		c.start(id, func(cfg *Config) { cfg.DataDir = dirs[id] })
-	}
-	c.net.heal(addrOf("c"))
-	c.members["c"] = cut
-	for _, id := range []string{"a", "b"} {
-		m := c.members[id]
-		c.eventually(id+" stops", func() bool { return m.Err() != nil })
-		if !errors.Is(m.Err(), ErrFormedAgain) || !strings.Contains(m.Err().Error(), "rename the directory raft") {
-			t.Errorf("%s stops because of: %v", id, m.Err())
+		if err := c.members["a"].Bootstrap(voters(names(5)...), false); err != nil {
+			t.Fatal(err)
 		}
-		m.close()
-		c.forget(id)
-	}
-	c.eventually("c has the new log", func() bool { return cut.Placement().Recovered != nil })
-	if cut.Err() != nil {
-		t.Errorf("c was only cut off, and stops: %v", cut.Err())
-	}
-	c.start("a", func(cfg *Config) { cfg.RetryJoin = addrs("d", "e") })
-	c.eventually("a has the new log", func() bool { return c.members["a"].Placement().Recovered != nil })
+		c.placed(names(5)...)
+		if _, err := c.members["a"].PlanRecovery(c.ctx); !errors.Is(err, ErrRefused) {
+			t.Errorf("a plan while the log works: %v", err)
+		}
+		c.members["a"].setSilent(true) // so that the change does not end
+		c.submit(c.members["a"], ChangeRequest{Remove: []string{"e"}})
+		c.eventually("the change is known", func() bool {
+			return c.members["d"].Placement().Running != nil && c.members["e"].Placement().Running != nil
+		})
+		before := c.members["d"].Placement()
+		c.net.isolate(addrOf("c"))
+		cut := c.members["c"]
+		c.forget("c")
+		for _, id := range []string{"a", "b", "e"} {
+			c.members[id].kill()
+			c.forget(id)
+		}
+		c.start("e", func(cfg *Config) { cfg.DataDir = dirs["e"] })
+		d, e := c.members["d"], c.members["e"]
+		var plan RecoveryPlan
+		c.eventually("there is no leader, and a plan", func() (ok bool) {
+			p, err := d.PlanRecovery(c.ctx)
+			plan = p
+			return err == nil
+		})
+		if fmt.Sprint(plan.Lost, plan.Voters) != "[a b c] [d e]" || plan.Change == "" || plan.Written.IsZero() || len(plan.Loss.Types) != 1 || plan.Loss.Types[0].Anew+plan.Loss.Types[0].Behind == 0 {
+			t.Errorf("the plan is %+v", plan)
+		}
+		if _, err := d.Recover(c.ctx, RecoveryRequest{Plan: "other"}); !errors.Is(err, ErrRefused) {
+			t.Errorf("recovered by another plan: %v", err)
+		}
+		var r membership.Recovery
+		c.eventually("the log is formed again", func() (ok bool) {
+			got, err := e.Recover(c.ctx, RecoveryRequest{Plan: plan.ID, Why: "fire"})
+			r = got
+			return err == nil
+		})
+		p := c.leaderPlacement()
+		if p.ClusterID != before.ClusterID || p.Version < membership.Beyond(before.Version) || r.Version < membership.Beyond(before.Version) || p.Running != nil || len(p.Base) != 5 || p.Recovered.Why != "fire" {
+			t.Errorf("after %s, the placement is %s, recovered %+v", before, p, p.Recovered)
+		}
+		if err := c.leader().SetLimits(c.ctx, membership.Limits{Rate: 5}); err != nil {
+			t.Errorf("the new log takes no command: %v", err)
+		}
+
+		// The copies of a lost member count if they have seen no version that the new log does not know.
+		for version, incarnation := range map[uint64]uint64{plan.Version: 1, plan.Version + 1: 0, r.Version: 1} {
+			kind, q := ListedRequest("a", version)
+			b, err := d.HandleRequest(c.ctx, "a", kind, q)
+			var l Listed
+			if err != nil || json.Unmarshal(b, &l) != nil || l.Incarnation != incarnation {
+				t.Errorf("a, which has seen version %d, is listed as %+v, %v", version, l, err)
+			}
+		}
+
+		for _, id := range []string{"a", "b"} {
+			c.start(id, func(cfg *Config) { cfg.DataDir = dirs[id] })
+		}
+		c.net.heal(addrOf("c"))
+		c.members["c"] = cut
+		for _, id := range []string{"a", "b"} {
+			m := c.members[id]
+			c.eventually(id+" stops", func() bool { return m.Err() != nil })
+			if !errors.Is(m.Err(), ErrFormedAgain) || !strings.Contains(m.Err().Error(), "rename the directory raft") {
+				t.Errorf("%s stops because of: %v", id, m.Err())
+			}
+			m.close()
+			c.forget(id)
+		}
+		c.eventually("c has the new log", func() bool { return cut.Placement().Recovered != nil })
+		if cut.Err() != nil {
+			t.Errorf("c was only cut off, and stops: %v", cut.Err())
+		}
+		c.start("a", func(cfg *Config) { cfg.RetryJoin = addrs("d", "e") })
+		c.eventually("a has the new log", func() bool { return c.members["a"].Placement().Recovered != nil })
+	})
 }
 
 // TestMistakenRecovery forms the log again from one member that is cut off from a working cluster. When

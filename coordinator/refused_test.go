@@ -4,6 +4,7 @@ import (
 	"errors"
 	"sync"
 	"testing"
+	"time"
 
 	"chainmail/coordinator/membership"
 )
@@ -11,35 +12,40 @@ import (
 // TestRefusalsNeedNoEntry checks that commands that the log refuses, or that change nothing, do not
 // make the log longer, however often they are sent.
 func TestRefusalsNeedNoEntry(t *testing.T) {
-	c := founded(t, "a", "b", "c")
-	invalid := membership.Command{Forget: &membership.Forget{Member: "a"}} // a is on the ring
-	known := membership.Command{Limits: &membership.LimitsCommand{Limits: membership.Limits{Rate: 1000}}}
-	if _, err := c.members["a"].propose(c.ctx, known); err != nil {
-		t.Fatal(err)
-	}
-	lead := c.leader()
-	before := lead.raft.LastIndex()
-	const each = 30
-	for _, m := range c.members {
-		for range each {
-			var r *Refusal
-			if _, err := m.propose(c.ctx, invalid); !errors.As(err, &r) || r.Code != membership.CodeInvalid {
-				t.Fatalf("forgetting a member of the ring: %v", err)
-			}
-			if got, err := m.propose(c.ctx, known); err != nil || got.Code != membership.CodeUnchanged {
-				t.Fatalf("the same limits again: %+v, %v", got, err)
+	inVirtualTime(t, func(t *testing.T) {
+		c := founded(t, "a", "b", "c")
+		invalid := membership.Command{Forget: &membership.Forget{Member: "a"}} // a is on the ring
+		known := membership.Command{Limits: &membership.LimitsCommand{Limits: membership.Limits{Rate: 1000}}}
+		if _, err := c.members["a"].propose(c.ctx, known); err != nil {
+			t.Fatal(err)
+		}
+		lead := c.leader()
+		before := lead.raft.LastIndex()
+		const each = 30
+		for _, m := range c.members {
+			for range each {
+				var r *Refusal
+				if _, err := m.propose(c.ctx, invalid); !errors.As(err, &r) || r.Code != membership.CodeInvalid {
+					t.Fatalf("forgetting a member of the ring: %v", err)
+				}
+				if got, err := m.propose(c.ctx, known); err != nil || got.Code != membership.CodeUnchanged {
+					t.Fatalf("the same limits again: %+v, %v", got, err)
+				}
 			}
 		}
-	}
-	if n := lead.raft.LastIndex() - before; lead.IsLeader() && n > each/2 { // some, if members are marked meanwhile
-		t.Errorf("%d commands that change nothing made %d entries", 2*each*len(c.members), n)
-	}
+		if n := lead.raft.LastIndex() - before; lead.IsLeader() && n > each/2 { // some, if members are marked meanwhile
+			t.Errorf("%d commands that change nothing made %d entries", 2*each*len(c.members), n)
+		}
+	})
 }
 
 // TestNothingIsRefusedFromThePast checks a command that depends on an entry which a follower has
 // applied before the leader. The leader must answer as if it had applied the entry too.
 func TestNothingIsRefusedFromThePast(t *testing.T) {
-	c := founded(t, "a", "b", "c")
+	t.Parallel() // in real time, because goroutines wait for a mutex
+	c := newCluster(t)
+	c.beat = 2 * time.Second // keeps the leader on a busy machine
+	c.found("a", "b", "c")
 	lead := c.leader()
 	from := c.members["a"]
 	if from == lead {
