@@ -191,18 +191,25 @@ func TestConnectionEndsWhileASenderWrites(t *testing.T) {
 	}
 }
 
-// Close does not wait for a sender that writes, and the sender's write ends too.
+// Close does not wait for a sender that writes, even if the pipe's writer already does. The sender's
+// write ends too.
 func TestCloseWhileASenderWrites(t *testing.T) {
-	a, _, p := joined(t, loopback(t), &recorder{})
-	begun, goOn := make(chan struct{}), make(chan struct{})
-	instead(p, func(socket func([]byte) int, data []byte) int { close(begun); <-goOn; return socket(data) })
-	var wg sync.WaitGroup
-	wg.Go(func() { a.alone("late") })
-	<-begun
-	closeSoon(t, a.Transport)
-	a.alone("later")
-	close(goOn)
-	wg.Wait()
+	for _, connectionEndsFirst := range []bool{false, true} {
+		a, b, p := joined(t, loopback(t), &recorder{})
+		begun, goOn := make(chan struct{}), make(chan struct{})
+		instead(p, func(socket func([]byte) int, data []byte) int { close(begun); <-goOn; return socket(data) })
+		var wg sync.WaitGroup
+		wg.Go(func() { a.alone("late") })
+		<-begun
+		if connectionEndsFirst {
+			closeSoon(t, b.Transport)
+			eventually(t, "the writer waits for the sender", func() bool { p.mu.Lock(); defer p.mu.Unlock(); return p.awaited })
+		}
+		closeSoon(t, a.Transport)
+		a.alone("later")
+		close(goOn)
+		wg.Wait()
+	}
 }
 
 // tight returns connections with small socket buffers.

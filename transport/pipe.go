@@ -142,23 +142,26 @@ func (p *pipe) take(tick <-chan time.Time, dead <-chan struct{}) (data []byte, c
 		case <-p.t.ctx.Done():
 			return nil, true
 		}
-		p.awake()
-		return nil, false
+		return nil, !p.awake()
 	}
 }
 
 // awake marks the writer as awake and removes a wake that came meanwhile. If a sender is writing,
-// awake waits for it. That is short, because the sender never waits.
-func (p *pipe) awake() {
+// awake waits for it. It returns false if the transport is closed first.
+func (p *pipe) awake() bool {
 	p.mu.Lock()
-	defer p.mu.Unlock()
-	if !p.sleep {
-		p.awaited = p.lent
-		p.mu.Unlock()
-		<-p.wake
-		p.mu.Lock()
+	pending := !p.sleep
+	p.awaited, p.sleep = p.lent, false
+	p.mu.Unlock()
+	if !pending {
+		return true
 	}
-	p.sleep = false
+	select {
+	case <-p.wake:
+		return true
+	case <-p.t.ctx.Done():
+		return false
+	}
 }
 
 // give hands back a buffer for the next queue.
