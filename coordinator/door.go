@@ -97,7 +97,7 @@ func (c *doorkeeper) hear(from *caller) {
 			if err := c.checkCluster(from); err != nil {
 				c.turnAway(from.Member(), err)
 				refuse(rpc, err)
-				continue
+				return // the peer may have learned the cluster ID since it dialed, and must show it again
 			}
 			select {
 			case c.rpcs <- rpc:

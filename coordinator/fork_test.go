@@ -217,9 +217,8 @@ func (d *deposed) depose(rate int64) (old, next *member, written bool) {
 	return old, next, written
 }
 
-// settle sends a last command to all members, and reports whether their states are equal
-// afterwards.
-func (d *deposed) settle(rate int64) bool {
+// settle sends a last command to all members, and waits until they have applied it.
+func (d *deposed) settle(rate int64) {
 	d.t.Helper()
 	if err := d.leader().SetLimits(d.ctx, membership.Limits{Rate: rate}); err != nil {
 		d.t.Fatal(err)
@@ -233,6 +232,10 @@ func (d *deposed) settle(rate int64) bool {
 		}
 		return true
 	})
+}
+
+// equal reports whether all members have the same placement.
+func (d *deposed) equal() bool {
 	digests := map[uint64]bool{}
 	for _, m := range d.members {
 		digests[membership.Digest(m.Placement())] = true
@@ -252,9 +255,8 @@ func TestDeposedLeader(t *testing.T) {
 		if old, next, written := d.depose(1000 + i); written {
 			t.Fatalf("%s wrote a command with the term in which %s leads", old.id, next.id)
 		}
-		if !d.settle(2000 + i) {
-			t.Fatal("the state machines differ")
-		}
+		d.settle(2000 + i)
+		d.eventually("the state machines are equal", d.equal) // a later entry may be on its way
 	}
 }
 
@@ -264,15 +266,13 @@ func TestDeposedLeader(t *testing.T) {
 func TestFastPathForks(t *testing.T) {
 	t.Parallel() // in real time, because it uses sockets
 	d := newDeposed(t, true)
-	for i := range int64(deposeRounds) {
-		// The old leader may notice in time, because its lease ends.
-		if _, _, written := d.depose(1000 + i); written {
-			if d.settle(2000 + i) {
-				t.Error("a command was written with another leader's term, and yet the state machines are the same")
-			}
+	for i := range int64(4 * deposeRounds) {
+		// The old leader may notice in time because its lease ends, and a further election may
+		// overwrite its entry. Then the next round has to show the fork.
+		_, _, written := d.depose(1000 + i)
+		if d.settle(2000 + i); written && !d.equal() {
 			return
 		}
-		d.settle(2000 + i)
 	}
-	t.Errorf("no deposed leader wrote anything in %d rounds", deposeRounds)
+	t.Errorf("the state machines did not differ in %d rounds", 4*deposeRounds)
 }

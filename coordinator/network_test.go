@@ -140,21 +140,22 @@ func (h *host) Accept() (net.Conn, error) {
 // conn is one end of a connection; it is tracked until it is closed.
 type conn struct {
 	net.Conn
-	h    *host
-	peer *host
+	h       *host
+	peer    *host
+	cluster string // of the peer, when the connection was made
 }
 
 func (c *conn) Member() string { return c.peer.member }
 
-// ClusterID returns the peer's cluster. A peer without a coordinator claims the local one.
-func (c *conn) ClusterID() string {
-	c.h.n.mu.Lock()
-	coord := cmp.Or(c.peer.coord, c.h.coord)
-	c.h.n.mu.Unlock()
-	if coord == nil {
-		return ""
+func (c *conn) ClusterID() string { return c.cluster }
+
+// clusterOf returns the cluster ID that a peer shows in a handshake. A peer without a coordinator
+// claims the local one. The caller holds n.mu.
+func (h *host) clusterOf(peer *host) string {
+	if coord := cmp.Or(peer.coord, h.coord); coord != nil {
+		return coord.ClusterID()
 	}
-	return coord.ClusterID()
+	return ""
 }
 
 func (c *conn) Close() error {
@@ -165,9 +166,9 @@ func (c *conn) Close() error {
 }
 
 func (h *host) track(c net.Conn, peer *host) *conn {
-	t := &conn{c, h, peer}
 	h.n.mu.Lock()
 	defer h.n.mu.Unlock()
+	t := &conn{c, h, peer, h.clusterOf(peer)}
 	h.conns[t] = peer.addr
 	return t
 }
