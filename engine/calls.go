@@ -126,7 +126,7 @@ func (e *Engine) Attend() {
 		case n <= fewCalls && own == nil:
 			own = w
 		default:
-			w.rouse()
+			w.in.poke()
 		}
 	}
 	if own != nil {

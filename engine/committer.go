@@ -2,7 +2,6 @@ package engine
 
 import (
 	"fmt"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -131,17 +130,9 @@ func (c *committer) run() {
 			}
 			return
 		}
-		if len(batch.puts) >= manyPuts {
-			runtime.Gosched()
-			yieldThread()
-		}
 		batch.reset()
 	}
 }
-
-// After a write with manyPuts or more, the committer lets others run. If processors are short, more
-// puts then share the next sync. If they are free, it continues immediately.
-const manyPuts = 8
 
 // end wakes a loop that waits for room. It holds the lock, because otherwise the loop could miss
 // the signal between checking ctx and waiting.

@@ -150,7 +150,6 @@ func Start(cfg Config) (*Engine, error) {
 	for i := range n {
 		e.workers = append(e.workers, newWorker(e, i, n))
 	}
-	pairUp(e.workers)
 	e.limit(cfg.Core.Limits)
 	e.commits.init(e)
 	e.reports.init(e)
@@ -437,7 +436,6 @@ func (w *worker) carryOut(x core.Effect) {
 		w.log.Debug(x.What, "key", x.Key.Hashed(), "peer", x.Peer, "error", x.Text)
 	case *core.Reply:
 		w.calls.answer(x.ID, x.Result)
-		w.sends.mayGrow = true
 	case *core.Persist:
 		w.durable.add(x)
 	case *core.Report:

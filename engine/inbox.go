@@ -162,13 +162,6 @@ func pageData(pages []core.Page) (n int) {
 	return n
 }
 
-// len returns how many messages are queued.
-func (q *inbox) len() int {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.messages
-}
-
 // poke wakes the loop.
 func (q *inbox) poke() {
 	select {

@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"slices"
 	"time"
 
 	"chainmail/engine/core"
@@ -15,7 +14,6 @@ type outbox struct {
 	e       *Engine
 	parcels []parcel
 	since   core.Time // when the first of the gathered messages was added
-	mayGrow bool      // a caller has just called or got an answer, so more calls may follow
 }
 
 // parcel has messages that may share a frame.
@@ -31,7 +29,7 @@ const (
 	// messages travel alone.
 	parcelBytes = 64 << 10
 	// gatherMost is how long messages are gathered, if a turn takes that long. The members that
-	// wait for them could work meanwhile. A step or a yield that has begun may take longer.
+	// wait for them could work meanwhile. A step that has begun may take longer.
 	gatherMost = 2 * time.Millisecond
 )
 
@@ -79,13 +77,7 @@ func (o *outbox) flush(alone bool) {
 			o.send(p, alone)
 		}
 	}
-	o.parcels, o.mayGrow = o.parcels[:0], false
-}
-
-// worthHolding reports whether there are messages that others may join before sendBy.
-func (o *outbox) worthHolding(sendBy core.Time) bool {
-	unsent := func(p parcel) bool { return len(p.messages) > 0 }
-	return o.mayGrow && slices.ContainsFunc(o.parcels, unsent) && o.e.Now() < sendBy
+	o.parcels = o.parcels[:0]
 }
 
 // late reports whether messages have been gathered for gatherMost.

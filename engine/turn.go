@@ -22,10 +22,8 @@ func (w *worker) loop() {
 	defer tick.Stop()
 	for {
 		var ticked bool
-		var sendBy core.Time // stays 0 in rounds that no input has asked for
 		select {
 		case <-w.in.wake:
-			sendBy = w.Now().Add(gatherMost)
 			runtime.Gosched() // whoever is ready to run may queue more, and then all of it is answered together
 			w.in.unpoke()
 		case <-w.transfers.timer.C:
@@ -34,17 +32,18 @@ func (w *worker) loop() {
 		case <-w.ctx.Done():
 			return
 		}
-		w.round(ticked, sendBy)
+		w.round(ticked)
 	}
 }
 
-// round steps the core with all queued inputs. It may yield to callers until sendBy.
-func (w *worker) round(ticked bool, sendBy core.Time) {
+// round steps the core with all queued inputs.
+func (w *worker) round(ticked bool) {
 	w.turn.Lock()
 	defer w.endTurn()
 	w.finish()
-	w.serve(sendBy)
-	w.sends.flush(true)
+	batch := w.in.take()
+	w.notice(batch)
+	w.work(batch)
 	if ticked {
 		w.work(w.ticks.next(w.shares))
 	} else if shares := w.overdue(); shares != 0 {
@@ -58,44 +57,10 @@ func (w *worker) round(ticked bool, sendBy core.Time) {
 	w.rounds.Add(1)
 }
 
-// yieldsMost is the largest number of yields in a round. It ends the round where time stands still,
-// as in tests. Larger numbers gain little.
-const yieldsMost = 8
-
-// serve steps the cores with the queued inputs. Callers that have got an answer often call again
-// immediately. So while calls keep coming, serve yields to the callers and takes their calls too.
-// The messages then need fewer frames. After sendBy, serve no longer yields. The turn must be held.
-func (w *worker) serve(sendBy core.Time) {
-	borrowed := false
-	for yields := 0; ; yields++ {
-		w.gatherQueued()
-		if !borrowed && w.borrow() {
-			borrowed = true
-			defer w.pair.second.endTurn()
-			defer w.sends.flush(true) // keeps the order, even if a handler ends this goroutine
-		}
-		if borrowed && w.relieve() || yields == yieldsMost || !w.sends.worthHolding(sendBy) {
-			return
-		}
-		w.sends.mayGrow = false
-		runtime.Gosched()
-		if borrowed && w.crowded() {
-			return // whoever has queued these inputs has woken a loop
-		}
-		w.in.unpoke()
-	}
-}
-
-// later queues an input for a loop. Only the parts of calls gain by sharing frames. Other inputs
-// may take long, so they wake the worker's own loop.
+// later queues an input for the loop.
 func (w *worker) later(it item) {
 	w.in.put(it)
-	switch it.in.(type) {
-	case *core.Executed, *core.Group:
-		w.rouse()
-	default:
-		w.in.poke()
-	}
+	w.in.poke()
 }
 
 // attend makes sure that the input that the caller has just queued is taken. With self, and if
@@ -105,12 +70,8 @@ func (w *worker) later(it item) {
 // So a caller that may hold a lock that such a handler takes must pass false. slow tells that the
 // input is in transfers.
 func (w *worker) attend(self, slow bool) {
-	switch {
-	case self && w.help(slow):
-	case slow:
+	if !self || !w.help(slow) {
 		w.in.poke()
-	default:
-		w.rouse()
 	}
 }
 
@@ -163,28 +124,13 @@ func (w *worker) work(batch []item) {
 	w.finish()
 }
 
-// gatherQueued is work for all queued items, but their messages stay in sends.
-func (w *worker) gatherQueued() {
-	w.batch = w.in.take()
-	w.cold = len(w.batch)
-	w.notice(w.batch)
-	w.gather()
-}
-
 // finish does all work that is left in this turn, and sends its messages. Between turns something
 // is left only if a handler has ended the goroutine that did the work. The caller holds turn.
-func (w *worker) finish() {
-	w.gather()
-	w.sends.flush(true)
-}
-
-// gather carries out the effects of the last step, then takes the inputs that these have made, then
-// the next item of the batch. Messages to other members stay in sends. With alone they leave before
-// this member takes its own messages, because the others take longer to answer.
 //
-// Stepping several items before their effects is 2% faster. But their handlers would then start
-// after their deadlines, and calls of one key would fill its mailbox.
-func (w *worker) gather() {
+// It carries out the effects of the last step, then takes the inputs that these have made, then the
+// next item of the batch. With alone, messages to other members leave before this member takes its
+// own messages, because the others take longer to answer.
+func (w *worker) finish() {
 	for {
 		switch {
 		case w.outDone < len(w.out):
@@ -214,14 +160,12 @@ func (w *worker) gather() {
 				it.do(w.cores[share])
 				continue
 			}
-			if _, call := it.in.(*core.Call); call {
-				w.sends.mayGrow = true
-			}
 			w.step(share, it.in)
 			if last {
 				free(it.in)
 			}
 		default:
+			w.sends.flush(true)
 			return
 		}
 	}

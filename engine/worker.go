@@ -8,12 +8,11 @@ import (
 )
 
 // worker steps the cores of some shares. Workers share the committer, the connections and the
-// runner. Apart from that, only the two workers of a pair may wait for each other.
+// runner, and never wait for each other.
 type worker struct {
 	*Engine
 	shares    uint64 // a bit for each share that this worker steps
 	calls     calls  // to keys of these shares
-	pair      pair
 	in        inbox
 	transfers transfers
 	ticks     ticks
@@ -109,6 +108,6 @@ func (w *worker) deliver(ms []core.Message) (refused []core.Message) {
 		w.refused.Add(uint64(len(g.Msgs)))
 		return append(refused, g.Msgs...)
 	}
-	w.rouse()
+	w.in.poke()
 	return refused
 }
