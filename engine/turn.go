@@ -120,7 +120,7 @@ func (w *worker) endTurn() {
 
 // work steps the core with a batch of items. The caller holds turn.
 func (w *worker) work(batch []item) {
-	w.batch, w.cold = batch, len(batch)
+	w.batch = batch
 	w.finish()
 }
 
@@ -147,7 +147,6 @@ func (w *worker) finish() {
 			w.localDone++
 			w.step(bits.TrailingZeros64(core.Takers(in, core.Shares)), in)
 		case len(w.batch) > 0:
-			w.warm()
 			it := &w.batch[0]
 			share := bits.TrailingZeros64(it.shares)
 			it.shares &^= 1 << share
@@ -181,17 +180,6 @@ func free(in core.Input) {
 		in.Msgs = in.Msgs[:0]
 		groups.Put(in)
 	}
-}
-
-// warm has the keys of the next items read together, unless that was done before.
-func (w *worker) warm() {
-	if w.alone || w.cold < len(w.batch) {
-		return
-	}
-	for more := true; more && w.cold > 0; w.cold-- {
-		more = w.warmer.Add(w.batch[len(w.batch)-w.cold].in)
-	}
-	w.warmer.Warm(w.cores)
 }
 
 func (w *worker) step(share int, in core.Input) {

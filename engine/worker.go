@@ -30,8 +30,6 @@ type worker struct {
 // unfinished is the work that is left in a turn, see finish. It is guarded by worker.turn.
 type unfinished struct {
 	batch     []item
-	cold      int // how many items at the end of batch the warmer has not seen
-	warmer    core.Warmer
 	local     []core.Input  // inputs that effects of the batch's last item have made
 	localDone int           // how many of local the cores have taken
 	out       []core.Effect // effects of the last step

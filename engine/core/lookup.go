@@ -7,8 +7,7 @@ import (
 )
 
 // lookup finds slots by their tokens. It is a hash table with linear probing (Knuth, The Art of
-// Computer Programming, 6.4, algorithms L and R). Unlike in a map, the place of a token is known
-// without reading the table. So the places of many keys can be read side by side, see Warmer.
+// Computer Programming, 6.4, algorithms L and R).
 //
 // Each bucket has its own lookup, so that a table that grows is never large.
 type lookup struct {

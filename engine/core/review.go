@@ -58,25 +58,12 @@ func (o *owner) review() {
 func (o *owner) reviewSome() {
 	had := len(o.out)
 	for n := 0; n < o.cfg.Sizes.Walk && len(o.out)-had+2*len(o.unsent) < 2*o.cfg.Sizes.Walk; n++ {
-		if n%together == 0 {
-			readActivations(o.order.ahead(make([]*activation, 0, together)))
-		}
 		a := o.order.take()
 		if a == nil {
 			return
 		}
 		o.renew(a)
 	}
-}
-
-// readActivations is like read, for activations and their slots.
-//
-//go:noinline
-func readActivations(as []*activation) (sum uint64) {
-	for _, a := range as {
-		sum += a.gen + uint64(a.state) + a.op + a.slot.seq
-	}
-	return sum
 }
 
 // reviewActivation adapts an activation to a new placement. If this member still owns the key, the

@@ -47,14 +47,6 @@ func (r *roll[T]) remove(s *seat[T]) {
 // begin starts the walk at the first element.
 func (r *roll[T]) begin() { r.next = r.first }
 
-// ahead fills out with the elements that the walk takes next, as far as there are some.
-func (r *roll[T]) ahead(out []*T) []*T {
-	for s := r.next; s != nil && len(out) < cap(out); s = s.then {
-		out = append(out, s.of)
-	}
-	return out
-}
-
 // take returns the next element of the walk, or nil at its end.
 func (r *roll[T]) take() *T {
 	s := r.next

@@ -110,7 +110,7 @@ func (t *table) changedAfter(seq uint64, out, xs []keyed) []keyed {
 func tokenOf(k Key) ring.Token { return ring.KeyToken(ring.HashV1, k.Type, k.Name) }
 
 // hashed keeps the token of a message's key, because it is needed several times. So the key must not
-// change once a Core, a Warmer or Takers has seen the message. 0 means that it is not computed yet.
+// change once a Core or Takers has seen the message. 0 means that it is not computed yet.
 type hashed ring.Token
 
 func (h *hashed) of(k *Key) ring.Token {
