@@ -80,7 +80,7 @@ func (o *owner) closeOp(a *activation) {
 		o.callers.answer(x.held, x.result)
 	}
 	a.withheld = emptied(a.withheld)
-	o.byOp.remove(a.op)
+	delete(o.byOp, a.op)
 	a.op = 0
 }
 

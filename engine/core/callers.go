@@ -9,8 +9,8 @@ import (
 // callers keeps the messages of callers at this member until they are answered.
 type callers struct {
 	*cluster
-	calls numbered[Call] // by id
-	asks  numbered[Call] // calls that another member has now, by the number of that attempt
+	calls map[uint64]*Call // by id
+	asks  map[uint64]*Call // calls that another member has now, by the number of that attempt
 
 	// order lists the calls in the order in which they came. They are reviewed in parts, because
 	// tens of thousands may wait when a member is lost.
@@ -21,7 +21,7 @@ type callers struct {
 }
 
 func newCallers(c *cluster) *callers {
-	return &callers{cluster: c}
+	return &callers{cluster: c, calls: map[uint64]*Call{}, asks: map[uint64]*Call{}}
 }
 
 const (
@@ -79,8 +79,8 @@ func (c *callers) recall(p *Call) {
 	if p.ask == 0 {
 		return
 	}
-	c.asks.remove(p.ask)
-	c.asks.remove(p.again)
+	delete(c.asks, p.ask)
+	delete(c.asks, p.again)
 	p.ask, p.again = 0, 0
 }
 
@@ -120,7 +120,7 @@ func (c *callers) done(p *Call, r Result) {
 		}
 	}
 	c.recall(p)
-	c.calls.remove(p.ID)
+	delete(c.calls, p.ID)
 	c.order.remove(&p.seat)
 	p.reply = Reply{ID: p.ID, Result: r}
 	c.emit(&p.reply)
@@ -133,7 +133,7 @@ func (c *callers) answer(h *held, r Result) {
 		return // a message of the engine itself: nobody waits for the answer
 	}
 	if h.origin == c.cfg.Self {
-		if p := c.calls.get(h.id); p != nil && p.sentTo == c.cfg.Self {
+		if p := c.calls[h.id]; p != nil && p.sentTo == c.cfg.Self {
 			c.finish(p, r)
 		}
 		return
@@ -143,7 +143,7 @@ func (c *callers) answer(h *held, r Result) {
 
 // expired answers a call whose time is up.
 func (c *callers) expired(id uint64) {
-	p := c.calls.get(id)
+	p := c.calls[id]
 	if p == nil {
 		return
 	}

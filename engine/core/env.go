@@ -30,10 +30,9 @@ type env struct {
 }
 
 func newEnv(cfg Config, now Time, p portion) *env {
-	e := &env{cfg: cfg, portion: p, now: now, run: runOf(cfg)}
+	e := &env{cfg: cfg, portion: p, now: now, timers: newWheel(now), run: runOf(cfg)}
 	e.ops = firstOp(e.run) + uint64(p.share)
 	e.scratch = &scratch{most: p.each(sparesMost)}
-	e.timers.init(now)
 	return e
 }
 

@@ -111,8 +111,8 @@ func TestKeysAreForgotten(t *testing.T) {
 		s.pass(Time(6 * purgeAfter))
 		for _, id := range s.ids {
 			c := s.cores[id]
-			if n := c.slots.count(); n > 0 || c.slots.copies > 0 || c.owner.acts.len() > 0 || len(c.slots.types) > 0 || c.empty.len() > 0 || c.forgetter.late.len() > 0 {
-				t.Errorf("round %d: %s still has %d slots, %d copies, %d activations, %d and %d copies without pages", round, id, n, c.slots.copies, c.owner.acts.len(), c.empty.len(), c.forgetter.late.len())
+			if n := c.slots.count(); n > 0 || c.slots.copies > 0 || len(c.owner.acts) > 0 || len(c.slots.types) > 0 || c.empty.len() > 0 || c.forgetter.late.len() > 0 {
+				t.Errorf("round %d: %s still has %d slots, %d copies, %d activations, %d and %d copies without pages", round, id, n, c.slots.copies, len(c.owner.acts), c.empty.len(), c.forgetter.late.len())
 			}
 			if n := len(records[id]); n > 3 {
 				t.Errorf("round %d: the store of %s has %d records", round, id, n)

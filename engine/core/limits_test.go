@@ -40,7 +40,7 @@ func TestTimersOfLongCalls(t *testing.T) {
 	c := New(Config{Self: "a"}, 0, nil)
 	for i := range 1000 {
 		c.Step(Time(i), &Call{ID: uint64(i), Request: Request{Key: Key{"kv", "k"}}, Deadline: math.MaxInt64}, nil)
-		c.callers.done(c.callers.calls.get(uint64(i)), Result{})
+		c.callers.done(c.callers.calls[uint64(i)], Result{})
 	}
 	c.out = nil
 	for c.Step(2*watchEvery, &Tick{}, nil); c.Overdue(); c.Step(2*watchEvery, &Again{}, nil) {

@@ -235,7 +235,7 @@ func (o *owner) forgetRequests(a *activation) {
 func (o *owner) execute(a *activation, h *held) {
 	o.beforeRun(a, h)
 	a.executing = h
-	o.running.add(a.id, a)
+	o.running[a.id] = a
 	a.execSeq++
 	e := o.scratch.executes.take() // set field by field, because a literal would be built elsewhere and copied
 	e.Activation, e.Seq, e.First = a.id, a.execSeq, !a.loaded
@@ -252,14 +252,14 @@ func (o *owner) execute(a *activation, h *held) {
 // executed takes a handler's outcome. The answer joins the next batch, or leaves immediately if it
 // is a local read that needs no confirmation.
 func (o *owner) executed(in *Executed) {
-	a := o.renewedIn(&o.running, in.Activation)
+	a := o.renewedIn(o.running, in.Activation)
 	if a == nil || a.execSeq != in.Seq {
 		return
 	}
 	h, e := a.executing, a.execute
 	a.executing, a.execute = nil, nil
 	defer o.reuseExecute(e) // at the end, because in may be its Outcome
-	o.running.remove(a.id)
+	delete(o.running, a.id)
 	r, writes := Result{Body: in.Body, Left: in.Left}, false
 	if in.AppCode != 0 {
 		r.Code, r.AppCode, r.Text = CodeApp, in.AppCode, in.Text

@@ -14,10 +14,10 @@ type owner struct {
 	handover *handover
 	trust    *trust
 
-	acts    numbered[activation] // by id
-	order   roll[activation]     // the same activations, in the order in which they started
-	byOp    numbered[activation] // by the number of the operation that they wait for
-	running numbered[activation] // by id, those whose handler is running
+	acts    map[uint64]*activation // by id
+	order   roll[activation]       // the same activations, in the order in which they started
+	byOp    map[uint64]*activation // by the number of the operation that they wait for
+	running map[uint64]*activation // by id, those whose handler is running
 	starts  allowance
 	unsent  []uint64 // operations whose rounds this step has to send, see sendRounds
 	passers []string // members that passed on the last answers that went ahead to them
@@ -35,7 +35,10 @@ type owner struct {
 
 func newOwner(c *copies, callers *callers, h *handover) *owner {
 	return &owner{
-		copies: c, callers: callers, handover: h, trust: newTrust(c.env),
+		acts:    map[uint64]*activation{},
+		byOp:    map[uint64]*activation{},
+		running: map[uint64]*activation{},
+		copies:  c, callers: callers, handover: h, trust: newTrust(c.env),
 		starts: allowance{wave: 1, fewest: c.each(fewestStarts), most: c.each(sweepStarts), allowed: c.each(sweepStarts)},
 		guests: guests{started: map[string]int{}}, lastWatched: map[Key]Time{},
 	}
@@ -67,7 +70,7 @@ func (o *owner) activate(s *slot) {
 	a := &activation{id: o.nextOp(), slot: s, used: o.now, gen: o.gen, work: &o.nothing}
 	o.begin(a)
 	s.own().act = a
-	o.acts.add(a.id, a)
+	o.acts[a.id] = a
 	o.order.add(&a.seat, a)
 	former := o.formerOwner(s)
 	if !o.canRelease(former) {
@@ -96,7 +99,7 @@ func (o *owner) newOp(a *activation) {
 func (o *owner) renumber(a *activation) {
 	o.closeOp(a)
 	a.op = o.nextOp()
-	o.byOp.add(a.op, a)
+	o.byOp[a.op] = a
 	a.due = 0
 }
 
@@ -320,7 +323,7 @@ func (o *owner) windDown(a *activation, reason string) {
 // settle ends an activation that is winding down once it has no work in progress. Another one may
 // rest.
 func (o *owner) settle(a *activation) {
-	if a.ending != "" && a.executing == nil && a.round == nil && a.batch.empty() && o.acts.get(a.id) == a {
+	if a.ending != "" && a.executing == nil && a.round == nil && a.batch.empty() && o.acts[a.id] == a {
 		o.end(a, a.ending)
 	}
 	o.rest(a)
@@ -332,10 +335,10 @@ func (o *owner) settle(a *activation) {
 // changed other actors. The caller must learn that if the message cannot be run again in time. For
 // a handler that is still running nobody knows yet, so Left is true.
 func (o *owner) end(a *activation, reason string) {
-	if o.acts.get(a.id) != a {
+	if o.acts[a.id] != a {
 		return
 	}
-	o.acts.remove(a.id)
+	delete(o.acts, a.id)
 	o.order.remove(&a.seat)
 	o.closeOp(a)
 	o.starts.begun(a)
@@ -357,7 +360,7 @@ func (o *owner) end(a *activation, reason string) {
 		o.callers.answer(x.held, ran(x.result.Left))
 	}
 	if a.executing != nil {
-		o.running.remove(a.id)
+		delete(o.running, a.id)
 		o.callers.answer(a.executing, ran(true))
 	}
 	o.resume(a)

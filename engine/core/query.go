@@ -41,7 +41,7 @@ func (c *Core) Fragile() bool {
 // Stats returns the current counts.
 func (c *Core) Stats() Stats {
 	s := Stats{
-		Copies: c.slots.copies, Activations: c.owner.acts.len(), Calls: c.callers.calls.len(), Held: c.owner.held - c.owner.waiting, HeldBytes: c.owner.heldBytes,
+		Copies: c.slots.copies, Activations: len(c.owner.acts), Calls: len(c.callers.calls), Held: c.owner.held - c.owner.waiting, HeldBytes: c.owner.heldBytes,
 		Orphans: c.sweep.left, HandingOver: c.slots.offers + c.sweep.toOffer.len(), Wanted: c.receiver.step.wants.len() + c.receiver.refill.wants.len(),
 	}
 	s.Taken, s.Scrubbed, s.Postponed = c.receiver.taken, c.scrub.done, c.owner.guests.refused
@@ -70,7 +70,7 @@ func (s *Stats) Add(o Stats) {
 // progress. It is not 0 either while activations may still have to end because other members own
 // their keys now.
 func (c *Core) Busy() int {
-	n := c.owner.held - c.owner.waiting + c.owner.running.len() + c.owner.rounds
+	n := c.owner.held - c.owner.waiting + len(c.owner.running) + c.owner.rounds
 	if c.owner.order.next != nil {
 		n++
 	}
@@ -80,7 +80,7 @@ func (c *Core) Busy() int {
 // Underway returns the number of calls from callers at this member that are not answered yet.
 // Watchers do not count, because they may wait for long.
 func (c *Core) Underway() (n int) {
-	for _, p := range c.callers.calls.all() {
+	for _, p := range c.callers.calls {
 		if !p.awaitsChange() {
 			n++
 		}

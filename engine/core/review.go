@@ -33,18 +33,18 @@ func (o *owner) renewAt(s *slot) {
 }
 
 // renewed renews the activation with an id and returns it, or nil if there is none any more.
-func (o *owner) renewed(id uint64) *activation { return o.renewedIn(&o.acts, id) }
+func (o *owner) renewed(id uint64) *activation { return o.renewedIn(o.acts, id) }
 
 // waitsFor is renewed for the activation that waits for an operation.
-func (o *owner) waitsFor(op uint64) *activation { return o.renewedIn(&o.byOp, op) }
+func (o *owner) waitsFor(op uint64) *activation { return o.renewedIn(o.byOp, op) }
 
-func (o *owner) renewedIn(acts *numbered[activation], number uint64) *activation {
-	a := acts.get(number)
+func (o *owner) renewedIn(acts map[uint64]*activation, number uint64) *activation {
+	a := acts[number]
 	if a == nil || a.gen == o.gen {
 		return a
 	}
 	o.renew(a)
-	return acts.get(number)
+	return acts[number]
 }
 
 // review begins a walk over all activations, because their keys may have moved.

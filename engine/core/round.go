@@ -208,7 +208,7 @@ func (o *owner) sendRound(a *activation) {
 // messages by then, so that it has agreed, unless it has a store.
 func (o *owner) sendRounds() {
 	for _, op := range o.unsent {
-		a := o.byOp.get(op)
+		a := o.byOp[op]
 		if a == nil || a.round == nil {
 			continue
 		}

@@ -23,7 +23,7 @@ func (r *router) call(p *Call) {
 		r.emit(&Reply{ID: p.ID, Result: r.result(CodeRejected, fmt.Sprintf("key of type %q has %d bytes; 1 to %d are allowed", p.Key.Type, n, r.cfg.Limits.Name))})
 		return
 	}
-	r.callers.calls.add(p.ID, p)
+	r.callers.calls[p.ID] = p
 	r.callers.order.add(&p.seat, p)
 	p.Deadline, p.came = min(p.Deadline, r.now.Add(MostWait)), r.now
 	r.callers.watchCall(p)
@@ -69,7 +69,7 @@ func (r *router) route(p *Call) {
 	p.sentInc = m.Incarnation
 	p.ask = r.nextOp()
 	p.asked = cmp.Or(p.asked, r.now)
-	r.callers.asks.add(p.ask, p)
+	r.callers.asks[p.ask] = p
 	r.send(to, &Ask{ID: p.ask, Request: p.Request, Tried: p.tried(r.now), Pass: to != pl.owner, Deadline: margin(r.now, p.Deadline)})
 }
 
@@ -105,7 +105,7 @@ func (r *router) answered(m *Message, b *Answer) {
 		r.relayed(b.ID, b.Result)
 		return
 	}
-	p := r.callers.asks.get(b.ID)
+	p := r.callers.asks[b.ID]
 	if p == nil || p.sentTo != m.From {
 		return
 	}
@@ -186,9 +186,9 @@ func (r *router) reviewCall(p *Call) {
 	case r.unreachable(p.sentTo, p.sentInc):
 		r.callers.done(p, r.result(CodeUnknownOutcome, p.sentTo+" went down before it answered"))
 	case p.RequestID != "" && max(p.ask, p.again) <= r.callers.doubted[p.sentTo]:
-		r.callers.asks.remove(p.again)
+		delete(r.callers.asks, p.again)
 		p.again, p.left = r.nextOp(), true // a refusal of one attempt says nothing about the other
-		r.callers.asks.add(p.again, p)
+		r.callers.asks[p.again] = p
 		p.First = cmp.Or(p.First, p.asked)
 		r.send(p.sentTo, &Ask{ID: p.again, Again: p.ask, Request: p.Request, Tried: p.tried(r.now), Pass: true, Deadline: margin(r.now, p.Deadline)})
 	}

@@ -368,7 +368,7 @@ func (s *stalls) expire() {
 		s.step("call of a mute member", &Call{ID: s.calls, Request: Request{Key: Key{"t", fmt.Sprintf("mute-%d", i)}, Method: "get"}, Deadline: until})
 	}
 	s.queue = nil
-	for s.now = until + 10*ms; s.c.callers.calls.len() > 0 && s.now < until+10_000*ms; s.now += 10 * ms {
+	for s.now = until + 10*ms; len(s.c.callers.calls) > 0 && s.now < until+10_000*ms; s.now += 10 * ms {
 		s.step("calls expire", &Tick{})
 		for s.c.Overdue() {
 			s.step("calls expire", &Again{})

@@ -17,7 +17,6 @@ const (
 	timerRelay                   // a message that was passed on has a deadline: id
 	timerAct                     // an activation's operation is sent again: its number
 	timerIdle                    // an activation may be idle: id
-	timerKinds
 )
 
 // tickShift makes the wheel's slots about 4 ms wide.
@@ -25,37 +24,22 @@ const tickShift = 22
 
 // wheel holds timers in slots of time. Timers of one slot fire in the order in which they were set.
 type wheel struct {
-	slots numbered[queue[timer]] // none is empty
-	done  int64                  // last slot that has fired
-	spare spares[queue[timer]]   // empty
-	// last has the slot that each kind of timer was last set in. Consecutive timers of a kind mostly
-	// have the same slot.
-	last [timerKinds]struct {
-		slot  uint64
-		queue *queue[timer]
-	}
+	slots map[int64]*queue[timer] // none is empty
+	done  int64                   // last slot that has fired
 }
 
-const spareQueues = 64
-
-func (w *wheel) init(now Time) { w.done = int64(now) >> tickShift }
+func newWheel(now Time) wheel {
+	return wheel{slots: map[int64]*queue[timer]{}, done: int64(now) >> tickShift}
+}
 
 func (w *wheel) set(at Time, t timer) {
-	s := uint64(max(int64(at)>>tickShift+1, w.done+1))
-	last := &w.last[t.kind]
-	if last.slot != s || last.queue == nil { // a slot that has fired is never asked for again
-		last.slot, last.queue = s, w.queueAt(s)
-	}
-	last.queue.push(t)
-}
-
-func (w *wheel) queueAt(slot uint64) *queue[timer] {
-	q := w.slots.get(slot)
+	slot := max(int64(at)>>tickShift+1, w.done+1)
+	q := w.slots[slot]
 	if q == nil {
-		q = w.spare.take()
-		w.slots.add(slot, q)
+		q = new(queue[timer])
+		w.slots[slot] = q
 	}
-	return q
+	q.push(t)
 }
 
 // due reports whether a slot has begun that has not fired.
@@ -66,7 +50,7 @@ func (w *wheel) due(now Time) bool { return w.done < int64(now)>>tickShift }
 func (w *wheel) run(now Time, most int, fire func(timer) int) {
 	for w.due(now) && most > 0 {
 		w.done++
-		q := w.slots.get(uint64(w.done))
+		q := w.slots[w.done]
 		for q != nil && q.len() > 0 && most > 0 {
 			most -= fire(q.pop())
 		}
@@ -74,10 +58,7 @@ func (w *wheel) run(now Time, most int, fire func(timer) int) {
 			w.done--
 			return
 		}
-		w.slots.remove(uint64(w.done))
-		if q != nil {
-			w.spare.keep(q, spareQueues)
-		}
+		delete(w.slots, w.done)
 	}
 }
 
@@ -113,7 +94,7 @@ func (c *Core) fire(t timer) {
 	case timerCall:
 		c.callers.expired(t.id)
 	case timerRetry:
-		if p := c.callers.calls.get(t.id); p != nil && p.waiting {
+		if p := c.callers.calls[t.id]; p != nil && p.waiting {
 			c.router.route(p)
 		}
 	case timerHeld:
