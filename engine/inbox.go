@@ -126,9 +126,7 @@ func dataOf(b core.Body) int {
 	case *core.Answer:
 		return len(b.Result.Body)
 	case *core.Accept:
-		return pageData(b.Pages) + answerData(b.Ahead)
-	case *core.Confirm:
-		return answerData(b.Ahead)
+		return pageData(b.Pages)
 	case *core.Promise:
 		return pageData(b.Pages)
 	case *core.Pulled:
@@ -139,13 +137,6 @@ func dataOf(b core.Body) int {
 		return copyData(b.Entries)
 	}
 	return 0
-}
-
-func answerData(answers []core.Answer) (n int) {
-	for i := range answers {
-		n += len(answers[i].Result.Body)
-	}
-	return n
 }
 
 func copyData(entries []core.SentCopy) (n int) {

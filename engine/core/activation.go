@@ -58,7 +58,6 @@ type replicaAnswer struct {
 	from    string
 	code    Code
 	promise *Promise // nil for other answers
-	ahead   bool     // its callers have got their answers sent ahead
 }
 
 // answer returns a replica's answer, or nil if it has not answered.

@@ -2,7 +2,6 @@ package core
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 )
 
@@ -76,111 +75,6 @@ func TestAnswerNotLost(t *testing.T) {
 	}
 	if len(answers) != 3 || answers[0].Code != CodeOK || answers[1].Code != CodeOK || answers[2].Code != CodeOK {
 		t.Errorf("the answers are %v", answers)
-	}
-}
-
-// TestAnswersSentAhead has member b ask a key of a. The answer travels with a's request to replica
-// b, unless it is so large that others would wait behind it. The text of an error counts as well.
-func TestAnswersSentAhead(t *testing.T) {
-	for _, x := range []struct {
-		body, text int
-		want       bool
-	}{{aheadBytes, 0, true}, {0, aheadBytes, true}, {aheadBytes + 1, 0, false}, {0, aheadBytes + 1, false}, {aheadBytes, 1, false}} {
-		s := newScene(3, func(string) *Saved { return nil })
-		s.cores["a"].cfg.Durable = false // so a agrees before it asks the others
-		ahead, answered := false, false
-		s.on = func(id string, e Effect) {
-			switch e := e.(type) {
-			case *Send:
-				if b, ok := e.Msg.Body.(*Confirm); ok {
-					ahead = ahead || len(b.Ahead) > 0
-				}
-			case *Execute:
-				s.step(id, e.Now, &Executed{Activation: e.Activation, Seq: e.Seq, AppCode: 7, Body: make([]byte, x.body), Text: strings.Repeat("x", x.text)})
-			case *Reply:
-				answered = len(e.Result.Body) == x.body && len(e.Result.Text) == x.text
-			}
-		}
-		first := s.placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})
-		s.run(100*ms, map[Time]*Placement{0: first})
-		s.step("b", s.now, &Call{ID: 1, Request: Request{Key: keyOn(t, first, "a", "b", "c"), Method: "get"}, Deadline: 5000 * ms})
-		s.run(1000*ms, nil)
-		if ahead != x.want || !answered {
-			t.Errorf("an answer with %d bytes and a text of %d: sent ahead %t, want %t; answered %t", x.body, x.text, ahead, x.want, answered)
-		}
-	}
-}
-
-// TestAnswersWithheld has member b ask a key of a, while replica c decides each round. The owner sends an
-// answer of its own only if b may not have got the one that went ahead.
-func TestAnswersWithheld(t *testing.T) {
-	s := newScene(3, func(string) *Saved { return nil })
-	for _, c := range s.cores {
-		c.cfg.Durable = false
-	}
-	var sent, replies int
-	var toB []Message // rounds on their way
-	s.on = func(id string, e Effect) {
-		switch e := e.(type) {
-		case *Send:
-			if _, ok := e.Msg.Body.(*Answer); ok {
-				sent++
-			}
-		case *Execute:
-			s.step(id, e.Now, &Executed{Activation: e.Activation, Seq: e.Seq})
-		case *Reply:
-			if e.Result.Code == CodeOK {
-				replies++
-			}
-		}
-	}
-	s.drop = func(m Message) bool {
-		_, round := m.Body.(*Confirm)
-		if round = round && m.To == "b"; round {
-			toB = append(toB, m)
-		}
-		return round
-	}
-	first := s.placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})
-	s.run(100*ms, map[Time]*Placement{0: first})
-	key, calls := keyOn(t, first, "a", "b", "c"), 0
-	patience := 5000 * ms
-	ask := func() {
-		calls++
-		s.step("b", s.now, &Call{ID: uint64(calls), Request: Request{Key: key, Method: "get"}, Deadline: s.now + patience})
-		s.deliver()
-	}
-	arrive := func() { s.step("b", s.now, &Recv{toB[len(toB)-1]}) }
-	for _, x := range []struct {
-		what           string
-		then           func()
-		atCommit, more int // answers that the owner sends
-	}{
-		{"b has passed nothing on yet", arrive, 1, 0},
-		{"b passes it on", arrive, 0, 0},
-		{"the next caller is in a hurry", func() { arrive(); patience = resendFirst; ask(); patience = 5000 * ms }, 0, 1},
-		{"the next round is slow", func() {
-			arrive()
-			s.dead["c"] = true
-			ask()
-			s.pass(2 * resendFirst)
-			s.dead["c"] = false
-			s.pass(2 * resendFirst)
-		}, 0, 1},
-		{"the round is lost", func() { s.pass(2 * resendFirst) }, 0, 1},
-		{"the last round was lost", arrive, 1, 0},
-		{"the next round begins", func() { ask(); arrive() }, 0, 1},
-		{"b cannot pass it on", func() { s.cores["b"].cfg.Durable = true; arrive(); s.cores["b"].cfg.Durable = false }, 0, 1},
-		{"b could not pass the last one on", arrive, 1, 0},
-		{"the activation ends", func() { o := s.cores["a"].owner; o.end(o.slots.find(key).act, "idle"); s.step("a", s.now, &Again{}) }, 0, 1},
-	} {
-		sent = 0
-		ask()
-		atCommit := sent
-		x.then()
-		if s.deliver(); atCommit != x.atCommit || sent-atCommit != x.more || replies != calls {
-			t.Errorf("%s: the owner sends %d answers and then %d, want %d and %d; %d of %d calls are answered", x.what, atCommit, sent-atCommit, x.atCommit, x.more, replies, calls)
-		}
 	}
 }
 

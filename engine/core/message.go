@@ -112,7 +112,6 @@ type Accept struct {
 	Full    bool
 	Pages   []Page   // the changed pages, or with Full all; shared, so nobody may change the list
 	Removed []string // names of removed pages
-	Ahead   []Answer // see owner.ahead
 
 	room  []Page // see EmptyPages
 	token hashed
@@ -126,7 +125,6 @@ type Accepted struct {
 	Key      Key // Key and Promised may be zero with CodeOK
 	Code     Code
 	Promised Epoch
-	Ahead    bool // the callers have got the answers sent ahead
 
 	next *Accepted // see Bodies
 }
@@ -136,7 +134,6 @@ type Confirm struct {
 	Op    uint64
 	Key   Key
 	Epoch Epoch
-	Ahead []Answer // see owner.ahead
 }
 
 // Confirmed answers a Confirm with CodeOK, CodeRefused, CodeForgotten, CodeReceiving, CodeMoved or

@@ -7,7 +7,7 @@ import (
 
 // owner runs the activations of the keys that this member owns. It has many methods because each
 // step in the life of an activation is one. Those that belong together have a file: mailbox.go,
-// round.go, ahead.go, review.go, starts.go and work.go.
+// round.go, review.go, starts.go and work.go.
 type owner struct {
 	*copies
 	callers  *callers
@@ -20,7 +20,6 @@ type owner struct {
 	running map[uint64]*activation // by id, those whose handler is running
 	starts  allowance
 	unsent  []uint64 // operations whose rounds this step has to send, see sendRounds
-	passers []string // members that passed on the last answers that went ahead to them
 	guests  guests
 	hot     hot
 
@@ -92,6 +91,12 @@ func (o *owner) newOp(a *activation) {
 	clear(a.answers)
 	a.answers = a.answers[:0]
 	o.renumber(a)
+}
+
+// closeOp stops waiting for answers to the activation's operation.
+func (o *owner) closeOp(a *activation) {
+	delete(o.byOp, a.op)
+	a.op = 0
 }
 
 // renumber gives the activation's operation a new number. Late answers name the old number and are
@@ -281,7 +286,6 @@ func (o *owner) again(a *activation) {
 		o.sendPrepare(a, func(x *replicaAnswer) bool { return x.code != CodeOK })
 	case active:
 		if a.round == nil {
-			o.giveUpWithheld(a)
 			o.repair(a)
 			return
 		}

@@ -41,15 +41,11 @@ func (c *Core) receive(m *Message) {
 	case *Promise:
 		c.owner.promised(m, b)
 	case *Accept:
-		if c.replica.accept(m, b) {
-			c.router.answeredAhead(m, b.Ahead)
-		}
+		c.replica.accept(m, b)
 	case *Accepted:
 		c.owner.roundAnswer(m.From, b)
 	case *Confirm:
-		if c.replica.confirm(m, b) {
-			c.router.answeredAhead(m, b.Ahead)
-		}
+		c.replica.confirm(m, b)
 	case *Confirmed:
 		c.owner.roundAnswer(m.From, (*Accepted)(b))
 	case *Pull:

@@ -52,8 +52,8 @@ func (r *replica) prepare(m *Message, b *Prepare) {
 	r.slots.release(s)
 }
 
-// accept applies a commit. It reports whether the answers that came with it may be passed on.
-func (r *replica) accept(m *Message, b *Accept) bool {
+// accept applies a commit.
+func (r *replica) accept(m *Message, b *Accept) {
 	s := r.slotOf(b.token.of(&b.Key), b.Key)
 	ans := Accepted{Op: b.Op, Code: r.admit(m, s)}
 	switch {
@@ -67,7 +67,6 @@ func (r *replica) accept(m *Message, b *Accept) bool {
 		ans.Code = r.acceptCommit(s, b)
 		r.owner.overtaken(s)
 	}
-	ans.Ahead = r.takesAhead(ans.Code, b.Ahead)
 	if ans.Code != CodeOK {
 		ans.Key, ans.Promised = b.Key, r.effective(s)
 	}
@@ -79,14 +78,6 @@ func (r *replica) accept(m *Message, b *Accept) bool {
 		r.send(m.From, sent)
 	}
 	r.slots.release(s)
-	return ans.Ahead
-}
-
-// takesAhead reports whether this member passes on answers that came with a round, see owner.ahead.
-// A member that waits for its disk has not agreed yet. Its callers get their answers from the
-// owner.
-func (r *replica) takesAhead(code Code, answers []Answer) bool {
-	return code == CodeOK && len(answers) > 0 && !r.cfg.waits()
 }
 
 // acceptCommit applies a commit to the copy. It refuses an epoch below the promise, and skips a
@@ -120,8 +111,8 @@ func (r *replica) acceptCommit(s *slot, b *Accept) Code {
 	return CodeOK
 }
 
-// confirm confirms an epoch. It reports whether the answers that came with it may be passed on.
-func (r *replica) confirm(m *Message, b *Confirm) bool {
+// confirm confirms an epoch.
+func (r *replica) confirm(m *Message, b *Confirm) {
 	s := r.slot(b.Key)
 	ans := &Confirmed{Op: b.Op, Key: b.Key, Code: r.admit(m, s)}
 	if ans.Code == CodeOK {
@@ -132,9 +123,7 @@ func (r *replica) confirm(m *Message, b *Confirm) bool {
 			r.owner.overtaken(s)
 		}
 	}
-	ans.Ahead = r.takesAhead(ans.Code, b.Ahead)
 	ans.Promised = r.effective(s)
 	r.send(m.From, ans)
 	r.slots.release(s)
-	return ans.Ahead
 }

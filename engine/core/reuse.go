@@ -80,7 +80,7 @@ func ownPages(ps []Page) []Page {
 // clone returns an equal Accept for another message.
 func (a *Accept) clone() *Accept {
 	b := *a
-	b.Pages, b.Ahead, b.room = slices.Clone(a.Pages), slices.Clone(a.Ahead), nil
+	b.Pages, b.room = slices.Clone(a.Pages), nil
 	return &b
 }
 
@@ -103,9 +103,9 @@ func (x *Bodies) takeBack(ms []Message) {
 	for i := range ms {
 		switch b := ms[i].Body.(type) {
 		case *Accept:
-			ahead, room := emptied(b.Ahead), emptied(b.room)
+			room := emptied(b.room)
 			*b = Accept{}
-			b.Ahead, b.room, b.next = ahead, room, x.accepts
+			b.room, b.next = room, x.accepts
 			x.accepts = b
 		case *Accepted:
 			*b = Accepted{next: x.accepteds}

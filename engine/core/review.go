@@ -49,7 +49,6 @@ func (o *owner) renewedIn(acts map[uint64]*activation, number uint64) *activatio
 
 // review begins a walk over all activations, because their keys may have moved.
 func (o *owner) review() {
-	o.passers = nil // they may have left, or be cut off
 	o.order.begin()
 	o.reviewSome()
 }

@@ -16,11 +16,10 @@ type batch struct {
 }
 
 type pendingAnswer struct {
-	held      *held
-	result    Result
-	writes    bool // it changed the state, so its outcome is unknown if the commit fails
-	waits     bool // see Executed.Waits
-	wentAhead bool // see owner.ahead
+	held   *held
+	result Result
+	writes bool // it changed the state, so its outcome is unknown if the commit fails
+	waits  bool // see Executed.Waits
 }
 
 const (
@@ -34,16 +33,6 @@ func (b *batch) empty() bool { return len(b.answers) == 0 }
 
 func (b *batch) fullUp(z *Sizes) bool {
 	return len(b.answers) >= z.BatchMessages || b.bytes >= z.BatchBytes
-}
-
-// hasCallerAt reports whether one of the messages came from a member.
-func (b *batch) hasCallerAt(id string) bool {
-	for i := range b.answers {
-		if b.answers[i].held.origin == id {
-			return true
-		}
-	}
-	return false
 }
 
 func (b *batch) add(x pendingAnswer) { b.answers = append(b.answers, x) }
@@ -224,13 +213,13 @@ func (o *owner) sendRounds() {
 
 func (o *owner) sendRoundTo(a *activation, id string) {
 	if !a.round.commit {
-		o.send(id, &Confirm{Op: a.op, Key: a.slot.id, Epoch: a.epoch, Ahead: o.ahead(nil, a, id)})
+		o.send(id, &Confirm{Op: a.op, Key: a.slot.id, Epoch: a.epoch})
 		return
 	}
 	m, r := o.scratch.bodies.Accept(), a.round
 	m.Op, m.Key, m.Stamp, m.Prev = a.op, a.slot.id, r.stamp, a.committed
 	m.token = hashed(a.slot.token)
-	m.Full, m.Pages, m.Removed, m.Ahead = r.full, r.pages, r.removed, o.ahead(m.Ahead, a, id)
+	m.Full, m.Pages, m.Removed = r.full, r.pages, r.removed
 	o.send(id, m)
 }
 
@@ -265,7 +254,6 @@ func (o *owner) roundAnswer(from string, b *Accepted) {
 	if a == nil || a.state != active {
 		return
 	}
-	o.notePassed(a, from, b.Ahead)
 	if b.Code == CodeRefused { // also after the commit, because the replica accepts nothing more under this epoch
 		o.number = max(o.number, b.Promised.Number)
 		o.end(a, "fenced")
@@ -286,7 +274,7 @@ func (o *owner) roundAnswer(from string, b *Accepted) {
 	if known {
 		return
 	}
-	a.answered(replicaAnswer{from: from, code: b.Code, ahead: b.Ahead})
+	a.answered(replicaAnswer{from: from, code: b.Code})
 	switch b.Code {
 	case CodeReceiving:
 		o.wake(a, receivingWait)
@@ -342,7 +330,7 @@ func (o *owner) committed(a *activation) {
 		if x.waits {
 			o.wait(a, x)
 		} else {
-			o.answerCommitted(a, x)
+			o.callers.answer(x.held, x.result)
 		}
 	}
 	r.batch.reset()

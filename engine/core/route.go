@@ -115,13 +115,6 @@ func (r *router) answered(m *Message, b *Answer) {
 	r.callers.finish(p, b.Result)
 }
 
-// answeredAhead takes the answers that came with a commit or a confirmation. See owner.ahead.
-func (r *router) answeredAhead(m *Message, answers []Answer) {
-	for i := range answers {
-		r.answered(m, &answers[i])
-	}
-}
-
 // peerLost answers the calls that were sent to a lost member. Their outcome is unknown, because the
 // member may have run them.
 func (r *router) peerLost(member string) {

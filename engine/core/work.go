@@ -15,7 +15,6 @@ type work struct {
 	batch     batch    // executed, not sent
 	round     *round   // sent, not committed; points to sent, or nil
 	sent      round
-	withheld  []pendingAnswer // of the last round, see owner.answerCommitted
 
 	committed Stamp  // of the last commit
 	opened    Time   // when the activation became active, or was prepared again
@@ -46,8 +45,8 @@ func (o *owner) rest(a *activation) {
 	a.work = &o.nothing
 	clear(w.answers)
 	// The batches change places, so that a work which sends one round at a time uses only one of them.
-	answers, used, unused, withheld := w.answers[:0], w.sent.batch, w.batch, w.withheld
+	answers, used, unused := w.answers[:0], w.sent.batch, w.batch
 	*w = work{}
-	w.answers, w.batch, w.sent.batch, w.withheld = answers, used, unused, withheld
+	w.answers, w.batch, w.sent.batch = answers, used, unused
 	o.scratch.works.keep(w, o.scratch.most)
 }

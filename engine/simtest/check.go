@@ -289,10 +289,6 @@ func (c *checks) gaining() {
 func (c *checks) sent(h *host, m core.Message) {
 	c.bounded(h, m)
 	switch b := m.Body.(type) {
-	case *core.Accepted:
-		if b.Ahead {
-			c.s.reach("answered-ahead")
-		}
 	case *core.Promise:
 		if b.Code == core.CodeOK {
 			c.counts(h, m, b.Key, "promises", b.Stamp)

@@ -222,7 +222,6 @@ func (c *coder) body(b core.Body) {
 		c.u64(&b.Op)
 		c.key(&b.Key)
 		c.epoch(&b.Epoch)
-		c.ahead(&b.Ahead)
 	case *core.Confirmed:
 		c.agreement((*core.Accepted)(b))
 	case *core.Release:

@@ -51,9 +51,9 @@ func samples() []core.Message {
 		&core.Answer{ID: 3, Result: core.Result{Code: core.CodeApp, AppCode: 4, Text: "no", Body: []byte("b"), Stamp: st, Owner: "m2", Version: 7, Left: true}},
 		&core.Prepare{Op: 1, Key: k, Epoch: e, Have: old},
 		&core.Promise{Op: 1, Key: k, Code: core.CodeOK, Promised: e, Stamp: st, Pages: pages},
-		&core.Accept{Op: 1, Key: k, Stamp: st, Prev: old, Full: true, Pages: pages, Removed: []string{"c"}, Ahead: []core.Answer{{ID: 3, Result: core.Result{Code: core.CodeOK, Stamp: st, Version: 7}}}},
-		&core.Accepted{Op: 1, Key: k, Code: core.CodeNeedFull, Promised: e, Ahead: true},
-		&core.Confirm{Op: 1, Key: k, Epoch: e, Ahead: []core.Answer{{ID: 4, Result: core.Result{Body: []byte("b")}}, {ID: 5}}},
+		&core.Accept{Op: 1, Key: k, Stamp: st, Prev: old, Full: true, Pages: pages, Removed: []string{"c"}},
+		&core.Accepted{Op: 1, Key: k, Code: core.CodeNeedFull, Promised: e},
+		&core.Confirm{Op: 1, Key: k, Epoch: e},
 		&core.Confirmed{Op: 1, Key: k, Code: core.CodeRefused, Promised: e},
 		&core.Pull{Session: 6, Mode: core.PullCopy, Seq: 2, From: 5, Since: 4, Run: 3, Bring: true, Sums: []uint64{0, 1 << 63}, One: true, Key: k},
 		&core.Pulled{Session: 6, Mode: core.PullSwitch, Seq: 2, Code: core.CodeOK, Empty: true, From: 5, To: 6, Done: true, One: true, Key: k, Now: 8, Run: 3, Entries: entries},
@@ -116,9 +116,6 @@ func same(got, want core.Message) bool {
 		}
 	}
 	got.Body = to.Interface().(core.Body)
-	if a, ok := got.Body.(*core.Accept); ok && len(a.Ahead) == 0 {
-		a.Ahead = nil
-	}
 	return reflect.DeepEqual(got, want)
 }
 
@@ -429,7 +426,7 @@ func BenchmarkFrame(b *testing.B) {
 		st := e.Meta.Stamp
 		for name, body := range map[string]core.Body{
 			"ask":      &core.Ask{Request: core.Request{Key: e.Key, Method: "put", Body: e.Pages[1].Data, RequestID: "0123456789abcdef"}},
-			"accept":   &core.Accept{Key: e.Key, Stamp: st, Prev: st, Pages: e.Pages, Ahead: []core.Answer{{Result: core.Result{Stamp: st}}}[:i%2]},
+			"accept":   &core.Accept{Key: e.Key, Stamp: st, Prev: st, Pages: e.Pages},
 			"accepted": &core.Accepted{},
 		} {
 			frames[name] = append(frames[name], core.Message{From: "m1", To: "m2", Body: body})

@@ -37,7 +37,6 @@ func (c *coder) accept(m *core.Accept) {
 		c.b = b
 	}
 	c.names(&m.Removed)
-	c.ahead(&m.Ahead)
 }
 
 func (c *coder) agreement(m *core.Accepted) {
@@ -46,27 +45,12 @@ func (c *coder) agreement(m *core.Accepted) {
 		c.readKey(&m.Key)
 		m.Code = c.readCode()
 		c.readEpoch(&m.Promised)
-		m.Ahead = c.readFlag()
 		return
 	}
 	b := binary.BigEndian.AppendUint64(c.b, m.Op)
 	b = c.appendKey(b, &m.Key)
 	b = append(b, uint8(m.Code))
-	b = c.appendEpoch(b, &m.Promised)
-	c.b = appendFlag(b, m.Ahead)
-}
-
-// answerLeast is the fewest bytes that an answer takes.
-const answerLeast = 20
-
-func (c *coder) ahead(answers *[]core.Answer) {
-	n := c.size(len(*answers), answerLeast)
-	if c.dec && n > 0 {
-		*answers = room(*answers, n)
-	}
-	for i := 0; i < n && c.err == nil; i++ {
-		c.answer(&(*answers)[i])
-	}
+	c.b = c.appendEpoch(b, &m.Promised)
 }
 
 func (c *coder) answer(m *core.Answer) {
