@@ -52,7 +52,6 @@ func (d *durable) add(x core.Effect) {
 		for i := range x.Puts {
 			d.size += pageData(x.Puts[i].Pages)
 		}
-		x.Free()
 	}
 }
 

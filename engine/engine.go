@@ -44,9 +44,9 @@ type Config struct {
 	Store  Store       // nil: state is in memory only
 	Runner Runner
 	// Send sends messages to another member. They have the same head and lane, and may share a
-	// frame (see wire.Append). Send does not block, and must not keep the slice, nor the bodies that
-	// core.Free takes. Deadlines in the messages are relative to now. alone reports that no other
-	// message is about to follow. Several workers may call Send and WantPlacement at the same time.
+	// frame (see wire.Append). Send does not block, and must not keep the slice. Deadlines in the
+	// messages are relative to now. alone reports that no other message is about to follow. Several
+	// workers may call Send and WantPlacement at the same time.
 	Send func(ms []core.Message, now core.Time, alone bool)
 	// Report submits a report to the log. It is called in a goroutine of its own and may block
 	// until ctx ends.
@@ -279,9 +279,6 @@ func (e *Engine) deliver(m core.Message, alone bool) (taken bool) {
 	return taken
 }
 
-// groups has the memory of Groups that the core has taken. The core keeps none of them.
-var groups = sync.Pool{New: func() any { return &core.Group{} }}
-
 // admit makes a message ready for the core, or returns false if it must be dropped.
 func (e *Engine) admit(m *core.Message) bool {
 	switch b := m.Body.(type) {
@@ -450,7 +447,6 @@ func (w *worker) carryOut(x core.Effect) {
 		} else if w.passes(x) {
 			w.sends.add(&x.Msg)
 		}
-		w.cores[x.Msg.Share].Reuse(x)
 	}
 }
 

@@ -93,10 +93,9 @@ func (o *outbox) send(p *parcel, alone bool) {
 	}
 	if p.to == o.e.cfg.Core.Self {
 		o.e.giveAll(p.messages)
-		clear(p.messages)
 	} else {
 		o.e.cfg.Send(p.messages, now, alone)
-		core.Free(p.messages)
 	}
+	clear(p.messages)
 	p.messages, p.size = p.messages[:0], 0
 }

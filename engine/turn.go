@@ -150,8 +150,7 @@ func (w *worker) finish() {
 			it := &w.batch[0]
 			share := bits.TrailingZeros64(it.shares)
 			it.shares &^= 1 << share
-			last := it.shares == 0
-			if last {
+			if it.shares == 0 {
 				w.batch = w.batch[1:]
 			}
 			w.local, w.localDone = w.local[:0], 0
@@ -160,25 +159,10 @@ func (w *worker) finish() {
 				continue
 			}
 			w.step(share, it.in)
-			if last {
-				free(it.in)
-			}
 		default:
 			w.sends.flush(true)
 			return
 		}
-	}
-}
-
-// free takes back the memory of messages that the cores have taken.
-func free(in core.Input) {
-	switch in := in.(type) {
-	case *core.Recv:
-		core.Free([]core.Message{in.Msg})
-	case *core.Group:
-		core.Free(in.Msgs)
-		in.Msgs = in.Msgs[:0]
-		groups.Put(in)
 	}
 }
 

@@ -44,12 +44,9 @@ func workersFor(processors int) int { return max(processors/2, min(processors, 2
 // newWorker returns worker i of n. Every n-th share belongs to it.
 func newWorker(e *Engine, i, n int) *worker {
 	w := &worker{Engine: e}
-	var own []*core.Core
 	for share := i; share < core.Shares; share += n {
 		w.shares |= 1 << share
-		own = append(own, e.cores[share])
 	}
-	core.ShareScratch(own)
 	w.executed = func(x *core.Executed) { e.give(x) }
 	w.sends.e = e
 	w.calls.open = map[uint64]openCall{}
@@ -71,24 +68,31 @@ func (e *Engine) give(in core.Input) {
 // giveAll queues messages of this member to itself, which have waited for its disk.
 func (e *Engine) giveAll(ms []core.Message) {
 	for _, w := range e.workers {
-		g := groups.Get().(*core.Group)
+		g := &core.Group{Msgs: make([]core.Message, 0, w.count(ms))}
 		for i := range ms {
 			if w.shares>>ms[i].Share&1 != 0 {
 				g.Msgs = append(g.Msgs, ms[i])
 			}
 		}
 		if len(g.Msgs) == 0 {
-			groups.Put(g)
 			continue
 		}
 		w.later(item{in: g, shares: core.Takers(g, core.Shares)})
 	}
 }
 
+// count returns how many of the messages are for this worker's shares.
+func (w *worker) count(ms []core.Message) (n int) {
+	for i := range ms {
+		n += int(w.shares >> ms[i].Share & 1)
+	}
+	return n
+}
+
 // deliver queues those messages of a frame that are for this worker's shares. It returns those that
 // it has not taken.
 func (w *worker) deliver(ms []core.Message) (refused []core.Message) {
-	g := groups.Get().(*core.Group) // the worker's turn returns it
+	g := &core.Group{Msgs: make([]core.Message, 0, w.count(ms))}
 	for i := range ms {
 		switch m := &ms[i]; {
 		case w.shares>>m.Share&1 == 0:
@@ -99,7 +103,6 @@ func (w *worker) deliver(ms []core.Message) (refused []core.Message) {
 		}
 	}
 	if len(g.Msgs) == 0 {
-		groups.Put(g)
 		return refused
 	}
 	if !w.in.offer(item{in: g, shares: core.Takers(g, core.Shares)}) {

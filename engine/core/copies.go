@@ -26,7 +26,7 @@ type copies struct {
 	empty     queue[slotAt] // copies without a state
 	used      queue[slotAt] // slots that have to rest after a while, see use
 	words     words
-	looked    Room // for look and pack
+	looked    pageBuffer // for look and pack
 
 	counted, skipped [][]keyed // for sum
 }
@@ -169,8 +169,8 @@ func (c *copies) floors() (out []SentCopy) {
 	return out
 }
 
-// entry returns a copy for a message. r is the Room of that message.
-func (c *copies) entry(r *Room, s *slot, pages bool) SentCopy {
+// entry returns a copy for a message. Its pages are unpacked into r.
+func (c *copies) entry(r *pageBuffer, s *slot, pages bool) SentCopy {
 	e := SentCopy{Key: s.id, Meta: CopyMeta{c.ownPromise(s), s.stamp}, Has: pages}
 	if pages {
 		e.Pages = c.checked(s, c.lendIn(r, s))

@@ -144,16 +144,9 @@ func (c *Core) takeOwn() {
 	for i := 0; i < len(c.own); i++ {
 		c.receive(&c.own[i])
 	}
-	c.scratch.bodies.takeBack(c.own)
+	clear(c.own)
 	c.own = c.own[:0]
 	c.owner.sendRounds()
-}
-
-// Reuse takes back a Send that was carried out, to use its memory in later steps. Nobody else may
-// use it any more. Calling Reuse is optional.
-func (c *Core) Reuse(x *Send) {
-	x.Msg.Body, x.Msg.Sent = nil, 0 // send sets the other fields
-	c.scratch.sends.keep(x, c.scratch.most)
 }
 
 // learn takes a placement from the local log. If this member leads the log, it also sends an urgent

@@ -4,7 +4,6 @@
 //
 // A member has one Core for each share of the keys, see Shares. Its Cores may be stepped at the
 // same time. What they have in common, some counts and the turns for pulls, guards itself.
-// Only Cores that were given to ShareScratch together must be stepped one after the other.
 //
 // A Core consists of roles. Each role is a type with its own state. It calls only roles that come
 // before it in this list:
@@ -32,8 +31,7 @@
 //   - answer every Execute with exactly one Executed
 //   - send a Tick at least every 20 ms, and make some of them not Busy
 //
-// Placements are never changed after they were handed over. Nor are message bodies, until they are
-// given to Free.
+// Placements and message bodies are never changed after they were handed over.
 //
 // This package may change with every version.
 package core

@@ -15,9 +15,8 @@ type env struct {
 	run     uint64 // number of this run of the member; no other run has it
 	now     Time
 	out     []Effect
-	given   int      // number of effects at the start of out that belong to earlier steps
-	saves   *Persist // takes the further records of this step; nil: the next record needs a new Persist
-	scratch *scratch
+	given   int       // number of effects at the start of out that belong to earlier steps
+	saves   *Persist  // takes the further records of this step; nil: the next record needs a new Persist
 	ops     uint64    // last operation number; activations and requests take theirs from it too
 	number  uint64    // last epoch number
 	own     []Message // messages of this member to itself, which this step will take
@@ -32,7 +31,6 @@ type env struct {
 func newEnv(cfg Config, now Time, p portion) *env {
 	e := &env{cfg: cfg, portion: p, now: now, timers: newWheel(now), run: runOf(cfg)}
 	e.ops = firstOp(e.run) + uint64(p.share)
-	e.scratch = &scratch{most: p.each(sparesMost)}
 	return e
 }
 
@@ -191,7 +189,7 @@ func (e *env) put(x Put) {
 		return
 	}
 	if e.saves == nil {
-		e.saves = persists.Get().(*Persist)
+		e.saves = new(Persist)
 		e.emit(e.saves)
 	}
 	e.saves.Puts = append(e.saves.Puts, x)

@@ -55,7 +55,7 @@ type offer struct {
 
 type offerBatch struct {
 	entries []SentCopy
-	room    Room
+	buf     pageBuffer
 	bytes   int
 }
 
@@ -177,7 +177,7 @@ func (h *handover) queueOffer(to string, s *slot, pages bool) {
 		b = &offerBatch{}
 		h.batches[to] = b
 	}
-	e := h.entry(&b.room, s, pages)
+	e := h.entry(&b.buf, s, pages)
 	b.entries = append(b.entries, e)
 	b.bytes += e.Size()
 	if len(b.entries) >= h.cfg.Sizes.OfferEntries || b.bytes >= h.cfg.Sizes.OfferBytes {

@@ -237,13 +237,13 @@ func (o *owner) execute(a *activation, h *held) {
 	a.executing = h
 	o.running[a.id] = a
 	a.execSeq++
-	e := o.scratch.executes.take() // set field by field, because a literal would be built elsewhere and copied
-	e.Activation, e.Seq, e.First = a.id, a.execSeq, !a.loaded
-	e.Request = *h.Request
-	e.State, e.Stamp, e.Next = a.pages, a.stamp, a.next()
-	e.Tried, e.Since, e.Now, e.Deadline = h.age(a.opened, o.now), a.since, o.now, h.until
-	e.size, e.mostState, e.mostName = a.size, o.cfg.Limits.State, o.cfg.Limits.Name
-	e.Feeds = o.feeds(a.slot.id)
+	e := &Execute{
+		Activation: a.id, Seq: a.execSeq, First: !a.loaded, Request: *h.Request,
+		State: a.pages, Stamp: a.stamp, Next: a.next(),
+		Tried: h.age(a.opened, o.now), Since: a.since, Now: o.now, Deadline: h.until,
+		Feeds: o.feeds(a.slot.id),
+		size:  a.size, mostState: o.cfg.Limits.State, mostName: o.cfg.Limits.Name,
+	}
 	a.execute = e
 	o.emit(e)
 	a.loaded = a.loaded || h.Method != NewsMethod
@@ -258,7 +258,6 @@ func (o *owner) executed(in *Executed) {
 	}
 	h, e := a.executing, a.execute
 	a.executing, a.execute = nil, nil
-	defer o.reuseExecute(e) // at the end, because in may be its Outcome
 	delete(o.running, a.id)
 	r, writes := Result{Body: in.Body, Left: in.Left}, false
 	if in.AppCode != 0 {
@@ -295,11 +294,6 @@ func (o *owner) executed(in *Executed) {
 		return
 	}
 	o.pump(a)
-}
-
-func (o *owner) reuseExecute(e *Execute) {
-	*e = Execute{}
-	o.scratch.executes.keep(e, o.scratch.most)
 }
 
 // expireHeld answers the messages of a slow activation whose time is up. Some have not run. Some

@@ -113,9 +113,7 @@ type Accept struct {
 	Pages   []Page   // the changed pages, or with Full all; shared, so nobody may change the list
 	Removed []string // names of removed pages
 
-	room  []Page // see EmptyPages
 	token hashed
-	next  *Accept // see Bodies
 }
 
 // Accepted answers an Accept with CodeOK, CodeRefused, CodeForgotten, CodeNeedFull, CodeReceiving,
@@ -125,8 +123,6 @@ type Accepted struct {
 	Key      Key // Key and Promised may be zero with CodeOK
 	Code     Code
 	Promised Epoch
-
-	next *Accepted // see Bodies
 }
 
 // Confirm asks replicas whether an epoch still holds: they must not have promised a higher one.
@@ -203,7 +199,6 @@ type Pulled struct {
 	Now     uint64 // the source's sequence number; the first answer of a pass gives the next Since
 	Run     uint64 // the source's run, to which Now belongs
 	Entries []SentCopy
-	room    *Room // of Entries, or nil
 }
 
 // Fetch asks for whole copies of some keys.

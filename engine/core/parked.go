@@ -46,12 +46,9 @@ func (p *parked) add(m Message) {
 	}
 }
 
-// kept returns a message that begins to wait now. It may be kept after this step, see Group.
+// kept returns a message that begins to wait now.
 func (p *parked) kept(m Message) Message {
 	m.came = max(p.now, 1)
-	if a, ok := m.Body.(*Accept); ok {
-		m.Body = a.clone()
-	}
 	return m
 }
 

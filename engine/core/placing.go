@@ -213,18 +213,14 @@ func (c *cluster) pushPlacement(peer string) {
 // send sends a message to a member. If that is this one, and nothing has to be durable before, the
 // same step takes the message.
 func (c *cluster) send(to string, b Body) {
-	var m *Message
-	if to == c.cfg.Self && (!c.cfg.waits() || early(b)) {
-		c.own = append(c.own, Message{})
-		m = &c.own[len(c.own)-1]
-	} else {
-		x := c.scratch.sends.take()
-		c.emit(x)
-		m = &x.Msg
-	}
-	m.From, m.To, m.FromInc, m.Share, m.Body = c.cfg.Self, to, c.cfg.Incarnation, uint8(c.share), b
+	m := Message{From: c.cfg.Self, To: to, FromInc: c.cfg.Incarnation, Share: uint8(c.share), Body: b}
 	if c.placement != nil {
 		m.Version, m.Cluster = c.placement.Version, uint8(c.placement.Cluster)
+	}
+	if to == c.cfg.Self && (!c.cfg.waits() || early(b)) {
+		c.own = append(c.own, m)
+	} else {
+		c.emit(&Send{Msg: m})
 	}
 }
 

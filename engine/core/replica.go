@@ -73,9 +73,7 @@ func (r *replica) accept(m *Message, b *Accept) {
 	if m.From == r.cfg.Self && !r.cfg.waits() {
 		r.owner.roundAnswer(m.From, &ans)
 	} else {
-		sent := r.scratch.bodies.Accepted()
-		*sent = ans
-		r.send(m.From, sent)
+		r.send(m.From, new(ans))
 	}
 	r.slots.release(s)
 }

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"bytes"
 	"slices"
 	"time"
 )
@@ -68,9 +69,15 @@ func (c *copies) lend(s *slot) []Page {
 	return c.words.unpack(nil, s.stamp, []byte(s.packed))
 }
 
+// pageBuffer holds the unpacked pages of several copies, and their data.
+type pageBuffer struct {
+	Pages []Page
+	Data  []byte
+}
+
 // lendIn is lend for a copy that is sent with others. The pages of packed copies are appended to r,
 // which saves two allocations for each copy.
-func (c *copies) lendIn(r *Room, s *slot) []Page {
+func (c *copies) lendIn(r *pageBuffer, s *slot) []Page {
 	if s.packed == "" {
 		return c.lend(s)
 	}
@@ -105,8 +112,23 @@ func mayRest(m *CopyMeta, pages []Page) bool {
 	return len(pages) <= blockMost && ps.HasState() && ps.small() && !m.Stamp.Epoch.Less(m.Promised)
 }
 
-// installPulled is install for a copy of which nothing may be kept, see Pulled.Room. Most such keys
-// are not used soon, so their copies rest immediately.
+// LargeData is the size in bytes from which the data of a decoded page has its own allocation.
+// Smaller pages of one message share blocks of memory.
+const LargeData = 4 << 10
+
+// ownPages returns a copy of decoded pages that does not keep their message's blocks alive.
+func ownPages(ps []Page) []Page {
+	ps = append([]Page(nil), ps...)
+	for i := range ps {
+		if len(ps[i].Data) < LargeData {
+			ps[i].Data = bytes.Clone(ps[i].Data)
+		}
+	}
+	return ps
+}
+
+// installPulled is install for a copy from a pull. Most such keys are not used soon, so their
+// copies are packed immediately.
 func (c *copies) installPulled(s *slot, e *SentCopy) {
 	if s.live != &resting || !mayRest(&e.Meta, e.Pages) {
 		c.install(s, e.Meta.Promised, e.Meta.Stamp, ownPages(e.Pages))

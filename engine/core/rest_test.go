@@ -115,9 +115,9 @@ func TestSentTogether(t *testing.T) {
 	}
 	sent := make([]SentCopy, copies)
 	allocations := testing.AllocsPerRun(10, func() {
-		var room Room
+		var buf pageBuffer
 		for i, s := range slots {
-			sent[i] = c.entry(&room, s, true)
+			sent[i] = c.entry(&buf, s, true)
 		}
 	})
 	if most := copies / 10.0; allocations > most {

@@ -37,80 +37,50 @@ func (b *batch) fullUp(z *Sizes) bool {
 
 func (b *batch) add(x pendingAnswer) { b.answers = append(b.answers, x) }
 
-const (
-	// The memory of a batch is used again, unless it has room for more answers or names than this.
-	// A message may change thousands of pages.
-	spareAnswers = 8
-	spareNames   = 32
-)
-
-// reset empties a batch whose answers were sent. It keeps the memory for the next batch, unless it
-// is much.
-func (b *batch) reset() {
-	if cap(b.answers) > spareAnswers || cap(b.changed) > spareNames {
-		*b = batch{}
-		return
-	}
-	clear(b.answers)
-	clear(b.changed)
-	*b = batch{answers: b.answers[:0], changed: b.changed[:0]}
-}
-
 // change applies a handler's changes to the speculative state. The caller has already advanced
 // a.stamp to the stamp of this write.
 func (o *owner) change(a *activation, changes []Change, marked bool) {
 	a.batch.writes = true
-	for _, ch := range changes {
-		switch {
-		case !ch.Delete:
-			o.putPage(a, ch.Name, ch.Data)
-		case ch.Name == "":
-			o.mergePuts(a)
-			var names []string
-			for p := range a.pages.Each() {
-				if !Beside(p.Name) {
-					names = append(names, p.Name)
-				}
-			}
-			o.removePages(a, names...)
-		default:
-			o.mergePuts(a)
-			o.removePages(a, ch.Name)
+	var puts []Change // consecutive puts are applied together, because each merge copies the page list
+	for i, ch := range changes {
+		if !ch.Delete {
+			puts = changes[i-len(puts) : i+1]
+			continue
 		}
-	}
-	o.mergePuts(a)
-	if marked && a.size > 0 && !isActive(a.pages) {
-		o.putPage(a, ActivePage, nil)
-		o.mergePuts(a)
-	}
-}
-
-// mergePuts brings the pages of putPage into the state. It takes all of them together, because the
-// list of pages is copied each time.
-func (o *owner) mergePuts(a *activation) {
-	puts := o.scratch.puts
-	slices.SortStableFunc(puts, func(x, y Page) int { return strings.Compare(x.Name, y.Name) })
-	last := puts[:0] // of each name
-	for i := range puts {
-		if i+1 == len(puts) || puts[i+1].Name != puts[i].Name {
-			last = append(last, puts[i])
-		}
-	}
-	if len(last) > 0 {
-		a.pages = a.pages.merge(last, nil)
-	}
-	clear(puts)
-	if cap(puts) > sparePuts {
+		o.putPages(a, puts...)
 		puts = nil
+		if ch.Name != "" {
+			o.removePages(a, ch.Name)
+			continue
+		}
+		var names []string
+		for p := range a.pages.Each() {
+			if !Beside(p.Name) {
+				names = append(names, p.Name)
+			}
+		}
+		o.removePages(a, names...)
 	}
-	o.scratch.puts = puts[:0]
+	o.putPages(a, puts...)
+	if marked && a.size > 0 && !isActive(a.pages) {
+		o.putPages(a, Change{Name: ActivePage})
+	}
 }
 
-// putPage notes a changed page. mergePuts must follow before the step ends.
-func (o *owner) putPage(a *activation, name string, data []byte) {
-	o.scratch.puts = append(o.scratch.puts, Page{Name: name, Stamp: a.stamp, Sum: PageSum(name, data), Data: data})
-	a.batch.changed = append(a.batch.changed, name)
-	a.batch.bytes += len(name) + len(data)
+// putPages writes pages to the speculative state. If a name occurs several times, the last wins.
+func (o *owner) putPages(a *activation, puts ...Change) {
+	if len(puts) == 0 {
+		return
+	}
+	pages := make([]Page, 0, len(puts))
+	for _, ch := range slices.Backward(puts) {
+		pages = append(pages, Page{Name: ch.Name, Stamp: a.stamp, Sum: PageSum(ch.Name, ch.Data), Data: ch.Data})
+		a.batch.changed = append(a.batch.changed, ch.Name)
+		a.batch.bytes += len(ch.Name) + len(ch.Data)
+	}
+	slices.SortStableFunc(pages, func(x, y Page) int { return strings.Compare(x.Name, y.Name) })
+	pages = slices.CompactFunc(pages, func(x, y Page) bool { return x.Name == y.Name })
+	a.pages = a.pages.merge(pages, nil)
 }
 
 func (o *owner) removePages(a *activation, names ...string) {
@@ -150,7 +120,7 @@ func (o *owner) flush(a *activation) {
 		return
 	}
 	r := &a.sent
-	*r, a.batch = round{batch: a.batch, stamp: a.stamp, began: o.now}, r.batch
+	*r, a.batch = round{batch: a.batch, stamp: a.stamp, began: o.now}, batch{}
 	if r.commit = r.batch.writes || a.full; r.commit {
 		r.full, a.full = a.full || r.batch.removed > removedMost, false
 		r.listChanges(a.pages)
@@ -216,11 +186,11 @@ func (o *owner) sendRoundTo(a *activation, id string) {
 		o.send(id, &Confirm{Op: a.op, Key: a.slot.id, Epoch: a.epoch})
 		return
 	}
-	m, r := o.scratch.bodies.Accept(), a.round
-	m.Op, m.Key, m.Stamp, m.Prev = a.op, a.slot.id, r.stamp, a.committed
-	m.token = hashed(a.slot.token)
-	m.Full, m.Pages, m.Removed = r.full, r.pages, r.removed
-	o.send(id, m)
+	r := a.round
+	o.send(id, &Accept{
+		Op: a.op, Key: a.slot.id, Stamp: r.stamp, Prev: a.committed,
+		Full: r.full, Pages: r.pages, Removed: r.removed, token: hashed(a.slot.token),
+	})
 }
 
 // sendWhole sends the full state to a replica that lacks the state before a commit. The state comes
@@ -333,7 +303,7 @@ func (o *owner) committed(a *activation) {
 			o.callers.answer(x.held, x.result)
 		}
 	}
-	r.batch.reset()
+	r.batch = batch{}
 	all := o.caughtUp(a, "", CodeOK)
 	if commit {
 		a.missed = !all

@@ -145,46 +145,6 @@ func TestCommitsInPlace(t *testing.T) {
 	}
 }
 
-// TestSpareBatches checks that the memory of a batch is used again only if it is small. It must not
-// refer to anything of its last use.
-func TestSpareBatches(t *testing.T) {
-	for _, x := range []struct {
-		answers, names int
-		kept           bool
-	}{{1, 2, true}, {spareAnswers + 1, 2, false}, {1, spareNames + 1, false}} {
-		b := batch{answers: make([]pendingAnswer, x.answers), changed: make([]string, x.names)}
-		b.answers[0], b.changed[0] = pendingAnswer{held: &held{}}, "page"
-		was := b
-		b.reset()
-		if kept := cap(b.answers) > 0; kept != x.kept || !b.empty() {
-			t.Errorf("of a batch with %d answers and %d names, the memory is kept: %t; want %t", x.answers, x.names, kept, x.kept)
-		}
-		if x.kept && (was.answers[0].held != nil || was.changed[0] != "") {
-			t.Errorf("a batch that is kept still has %v and %q", was.answers, was.changed)
-		}
-	}
-}
-
-// TestSpareWorks checks that all shares of a member together keep no more than sparesMost after
-// many keys were busy.
-func TestSpareWorks(t *testing.T) {
-	kept := 0
-	for _, c := range NewShares(Config{Self: "a"}, Shares, 0, nil) {
-		busy := make([]activation, 2*sparesMost/Shares)
-		for i := range busy {
-			busy[i] = activation{state: active, work: &c.owner.nothing}
-			c.owner.begin(&busy[i])
-		}
-		for i := range busy {
-			c.owner.rest(&busy[i])
-		}
-		kept += len(c.scratch.works)
-	}
-	if kept != sparesMost {
-		t.Errorf("a member keeps %d works, want %d", kept, sparesMost)
-	}
-}
-
 // TestChangesInOrder checks that the last change of a page counts, and that a delete removes the
 // pages that the same message has written before.
 func TestChangesInOrder(t *testing.T) {

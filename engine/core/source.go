@@ -124,7 +124,7 @@ func (src *source) pullOne(to string, b *Pull, ans *Pulled) {
 	default:
 		ans.Entries = src.floors()
 		if s.hasCopy() {
-			ans.Entries = append(ans.Entries, src.entry(new(Room), s, true))
+			ans.Entries = append(ans.Entries, src.entry(new(pageBuffer), s, true))
 		}
 	}
 	ans.Done = true
@@ -136,7 +136,7 @@ type giving struct {
 	pull *Pull
 	to   string
 	ans  *Pulled
-	room *Room
+	buf  pageBuffer
 
 	since     uint64 // the receiver knows the copies that it gains and that have not changed since
 	unchanged uint64 // parts of the circle without changes after this number are skipped
@@ -151,15 +151,15 @@ type giving struct {
 }
 
 func (src *source) pullRange(to string, b *Pull, ans *Pulled) {
-	g := giving{source: src, pull: b, to: to, ans: ans, room: ans.Room(), bucket: -1}
+	g := giving{source: src, pull: b, to: to, ans: ans, bucket: -1}
 	if b.Run == src.run {
 		g.since = b.Since
 	}
 	if b.Mode == PullCopy || b.Mode == PullSwitch && len(src.placement.Next) >= len(src.placement.Base) {
 		g.unchanged = g.since
 	}
-	if ans.Entries = g.room.Entries; b.From == 0 {
-		ans.Entries = append(ans.Entries, src.floors()...)
+	if b.From == 0 {
+		ans.Entries = src.floors()
 	}
 	ans.To, ans.Done = lastToken, true
 	src.slots.walk(b.From, g.unchanged, g.some)
@@ -260,7 +260,7 @@ func (g *giving) add(x keyed) {
 	if s.seq <= g.since && walked(g.at.placed, g.to) {
 		return
 	}
-	e := g.entry(g.room, s, g.sendsPages(s))
+	e := g.entry(&g.buf, s, g.sendsPages(s))
 	g.bytes += e.Size()
 	g.ans.Entries = append(g.ans.Entries, e)
 }
@@ -268,7 +268,7 @@ func (g *giving) add(x keyed) {
 // fetch answers with whole copies, as many as fit into one message.
 func (src *source) fetch(m *Message, b *Fetch) {
 	ans := &Fetched{Session: b.Session, Seq: b.Seq}
-	var room Room
+	var buf pageBuffer
 	bytes := 0
 	for i, k := range b.Keys {
 		if bytes >= src.cfg.Sizes.PullBytes {
@@ -276,7 +276,7 @@ func (src *source) fetch(m *Message, b *Fetch) {
 			break
 		}
 		if s := src.slots.find(k); s != nil && src.receiver.filledKey(s) {
-			e := src.entry(&room, s, true)
+			e := src.entry(&buf, s, true)
 			bytes += e.Size()
 			ans.Entries = append(ans.Entries, e)
 		}

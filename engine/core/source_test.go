@@ -54,7 +54,6 @@ func TestPagesTravelOnce(t *testing.T) {
 				}
 			}
 			out = map[string]*Core{"a": a, "b": b}[x.Msg.To].Step(now, (*Recv)(x), out)
-			Free([]Message{x.Msg})
 		}
 	}
 	if most := keys + keys/writtenEvery; pages > most {

@@ -1,8 +1,8 @@
 package core
 
 // work is what an activation needs only while it does something: messages, a batch, a round or a
-// request to other members. Most activations do nothing most of the time, so an activation gives
-// its work back when it has finished, and another one uses the memory.
+// request to other members. Most activations do nothing most of the time, so an activation drops
+// its work when it has finished.
 type work struct {
 	operation
 
@@ -29,12 +29,12 @@ func (o *owner) begin(a *activation) {
 	if a.work != &o.nothing {
 		return
 	}
-	a.work = o.scratch.works.take()
+	a.work = new(work)
 	a.mailbox = a.first[:0]
 	a.committed = a.stamp
 }
 
-// rest takes back the work of an activation that has nothing to do. Only its state remains, and all
+// rest drops the work of an activation that has nothing to do. Only its state remains, and all
 // replicas have it.
 func (o *owner) rest(a *activation) {
 	w := a.work
@@ -43,10 +43,4 @@ func (o *owner) rest(a *activation) {
 		return
 	}
 	a.work = &o.nothing
-	clear(w.answers)
-	// The batches change places, so that a work which sends one round at a time uses only one of them.
-	answers, used, unused := w.answers[:0], w.sent.batch, w.batch
-	*w = work{}
-	w.answers, w.batch, w.sent.batch = answers, used, unused
-	o.scratch.works.keep(w, o.scratch.most)
 }

@@ -363,9 +363,6 @@ func (h *host) do(e core.Effect) {
 			return
 		}
 		s.net.post(h, e.Msg)
-		if h.up() {
-			h.cores[e.Msg.Share].Reuse(e)
-		}
 	case *core.Reply:
 		s.replied(h, e)
 	case *core.Execute:

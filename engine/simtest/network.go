@@ -129,20 +129,11 @@ func (n *network) send(ms []core.Message) {
 					s.checks.refused(h, got[0], bent)
 				case len(got) > 1:
 					h.step(&core.Group{Msgs: got})
-					n.spoil(h, got)
 				default:
 					h.step(&core.Recv{Msg: got[0]})
-					n.spoil(h, got)
 				}
 			}
 		})
-	}
-}
-
-// spoil overwrites what a Core must not keep of messages, unless they may still wait for it.
-func (n *network) spoil(h *host, ms []core.Message) {
-	if n.s.o.Net.Wire && len(h.queue)+len(h.late.queue) == 0 { // without Wire, the sender has the same bodies
-		core.Free(ms)
 	}
 }
 

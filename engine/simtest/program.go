@@ -9,7 +9,6 @@ import (
 type program interface {
 	Step(now core.Time, in core.Input, out []core.Effect) []core.Effect
 	Overdue() bool
-	Reuse(*core.Send)
 
 	Placement() *core.Placement
 	Explain(core.Key) core.Explanation
@@ -35,9 +34,7 @@ func (h *host) build() newShares {
 		return older.build
 	}
 	return func(cfg core.Config, shares int, now core.Time, saved *core.Saved) (all []program) {
-		cores := core.NewShares(cfg, shares, now, saved)
-		core.ShareScratch(cores)
-		for _, c := range cores {
+		for _, c := range core.NewShares(cfg, shares, now, saved) {
 			all = append(all, c)
 		}
 		return all

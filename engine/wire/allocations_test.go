@@ -11,8 +11,8 @@ import (
 	"chainmail/engine/core"
 )
 
-// TestAllocations bounds the allocations for a commit of one page that arrives with others: the
-// data, and its part of what the messages share.
+// TestAllocations bounds the allocations for a commit of one page that arrives with others: its
+// body, its list of pages, the data, and its part of what the messages share.
 func TestAllocations(t *testing.T) {
 	const n = 64
 	var ms []core.Message
@@ -25,7 +25,7 @@ func TestAllocations(t *testing.T) {
 		t.Errorf("%.0f allocations to encode %d messages", got, n)
 	}
 	var out []core.Message
-	if got := testing.AllocsPerRun(100, func() { core.Free(out); out, _ = Parse(out[:0], b, 0) }); len(out) != n || got > 1.4*n {
+	if got := testing.AllocsPerRun(100, func() { out, _ = Parse(out[:0], b, 0) }); len(out) != n || got > 3.4*n {
 		t.Errorf("%.0f allocations to decode %d of %d messages", got, len(out), n)
 	}
 }

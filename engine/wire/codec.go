@@ -85,9 +85,10 @@ func Parse(dst []core.Message, src []byte, now core.Time) ([]core.Message, error
 			c.fail(ErrCorrupt)
 			break
 		}
-		if head.Body = c.newBody(core.Kind(k), left); head.Body == nil {
+		if int(k) >= len(bodies) || bodies[k] == nil {
 			return dst, fmt.Errorf("parse message of kind %d: %w", k, ErrUnknownKind)
 		}
+		head.Body = bodies[k]()
 		c.cut = LaneOf(core.Kind(k)) == Bulk
 		c.body(head.Body)
 		head.Share = share
@@ -128,12 +129,14 @@ func (c *coder) sender(m *core.Message) {
 	c.u64(&m.Version)
 }
 
-// bodies makes the bodies of all kinds, except those that come from core.Bodies.
+// bodies has a constructor for the body of each kind.
 var bodies = [...]func() core.Body{
 	core.KindAsk:              func() core.Body { return new(core.Ask) },
 	core.KindAnswer:           func() core.Body { return new(core.Answer) },
 	core.KindPrepare:          func() core.Body { return new(core.Prepare) },
 	core.KindPromise:          func() core.Body { return new(core.Promise) },
+	core.KindAccept:           func() core.Body { return new(core.Accept) },
+	core.KindAccepted:         func() core.Body { return new(core.Accepted) },
 	core.KindConfirm:          func() core.Body { return new(core.Confirm) },
 	core.KindConfirmed:        func() core.Body { return new(core.Confirmed) },
 	core.KindPull:             func() core.Body { return new(core.Pull) },
@@ -149,51 +152,6 @@ var bodies = [...]func() core.Body{
 	core.KindEmptied:          func() core.Body { return new(core.Emptied) },
 	core.KindWantNewPlacement: func() core.Body { return new(core.WantNewPlacement) },
 	core.KindNewPlacement:     func() core.Body { return &core.NewPlacement{Placement: new(core.Placement)} },
-}
-
-// newBody returns a body to decode into, or nil if the kind is unknown. left is how many messages
-// of the frame are still to come, this one included.
-func (c *coder) newBody(k core.Kind, left int) core.Body {
-	switch {
-	case k == core.KindAccept:
-		return c.spare.Accept()
-	case k == core.KindAccepted:
-		return c.spare.Accepted()
-	case k == core.KindAsk && c.several:
-		return next(&c.asks, left)
-	case k == core.KindAnswer && c.several:
-		return next(&c.answers, left)
-	case int(k) >= len(bodies) || bodies[k] == nil:
-		return nil
-	}
-	return bodies[k]()
-}
-
-// groups has the bodies that were allocated together and are not used yet.
-type groups struct {
-	asks    []core.Ask
-	answers []core.Answer
-}
-
-// room returns a list of n elements, in the memory of xs if that is enough.
-func room[T any](xs []T, n int) []T {
-	if n <= cap(xs) {
-		return xs[:n]
-	}
-	return make([]T, n)
-}
-
-// groupMost is the largest number of bodies that are allocated together. Whoever keeps one of them
-// keeps the memory of all.
-const groupMost = 8
-
-func next[T any](free *[]T, left int) *T {
-	if len(*free) == 0 {
-		*free = make([]T, min(left, groupMost))
-	}
-	b := &(*free)[0]
-	*free = (*free)[1:]
-	return b
 }
 
 func (c *coder) body(b core.Body) {
@@ -297,7 +255,7 @@ func (c *coder) bulk(b core.Body) {
 		}
 		c.u64(&b.Now)
 		c.u64(&b.Run)
-		c.pulled(b)
+		c.entries(&b.Entries)
 	case *core.Fetch:
 		c.u64(&b.Session)
 		c.u64(&b.Seq)

@@ -52,8 +52,6 @@ type coder struct {
 	// kept long after the rest of the frame, and must not keep it alive.
 	cut     bool
 	several bool // decoding: the frame has several messages
-	spare   core.Bodies
-	groups
 	pieces
 }
 
@@ -68,7 +66,7 @@ func newCoder(b []byte, dec bool, now core.Time) *coder {
 // free returns a coder to the pool. What it has decoded remains valid.
 func (c *coder) free() {
 	clear(c.words)
-	*c = coder{words: c.words[:0], spare: c.spare}
+	*c = coder{words: c.words[:0]}
 	coders.Put(c)
 }
 

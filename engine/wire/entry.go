@@ -320,28 +320,11 @@ func (c *coder) entries(es *[]core.SentCopy) {
 	if c.dec && n > 0 {
 		*es = make([]core.SentCopy, n)
 	}
-	c.eachEntry(*es)
-}
-
-// roomPages and roomData are what a Room gets for each entry. Entries with more use pieces.
-const roomPages, roomData = 2, 512
-
-// pulled is entries for the answer to a pull. It decodes into the Room of the message.
-func (c *coder) pulled(b *core.Pulled) {
-	if n := c.size(len(b.Entries), entryLeast); c.dec && n > 0 {
-		r := b.Room()
-		r.Pages, r.Data = room(r.Pages, min(n*roomPages, c.left()/pageLeast)), room(r.Data, min(n*roomData, c.left()))
-		b.Entries, c.cells, c.data = room(r.Entries, n), r.Pages, slices.Clip(r.Data)[:0]
-	}
-	c.eachEntry(b.Entries)
-}
-
-func (c *coder) eachEntry(es []core.SentCopy) {
 	if !c.dec {
-		c.b = slices.Grow(c.b, about(es))
+		c.b = slices.Grow(c.b, about(*es))
 	}
 	var last before
-	for i := 0; i < len(es) && c.err == nil; i++ {
-		c.entry(&es[i], &last)
+	for i := 0; i < n && c.err == nil; i++ {
+		c.entry(&(*es)[i], &last)
 	}
 }

@@ -103,28 +103,12 @@ func TestEveryKindIsSampled(t *testing.T) {
 	}
 }
 
-// same reports whether a parsed message equals another one. It leaves out only what shows that memory
-// was used again: the Room of a message, and whether the empty answers of an Accept are nil.
-func same(got, want core.Message) bool {
-	from := reflect.ValueOf(got.Body).Elem()
-	to := reflect.New(from.Type())
-	for i := range from.NumField() {
-		if f := from.Type().Field(i); f.IsExported() {
-			to.Elem().Field(i).Set(from.Field(i))
-		} else if f.Name != "room" && !from.Field(i).IsZero() {
-			return false
-		}
-	}
-	got.Body = to.Interface().(core.Body)
-	return reflect.DeepEqual(got, want)
-}
-
 func TestRoundTrip(t *testing.T) {
 	for _, m := range samples() {
 		m.Sent, m.Cluster = 1_000_000, uint8(upgrade.Supported().Newest)
 		b := encode(&m, 1_000_000)
 		got, err := decode(b, 1_000_000)
-		if err != nil || !same(got, m) {
+		if err != nil || !reflect.DeepEqual(got, m) {
 			t.Errorf("%T: got %+v, %v", m.Body, got.Body, err)
 		}
 		if again := encode(&got, 1_000_000); !bytes.Equal(again, b) {
@@ -294,7 +278,7 @@ func TestManyWords(t *testing.T) {
 	}
 	m := core.Message{From: "m1", To: "m2", Body: &core.Ask{Request: core.Request{Path: path}}}
 	b := encode(&m, 0)
-	if got, err := decode(b, 0); err != nil || !same(got, m) {
+	if got, err := decode(b, 0); err != nil || !reflect.DeepEqual(got, m) {
 		t.Errorf("got %+v, %v", got.Body, err)
 	}
 	if n := bytes.Count(b, []byte("type")); n != words {
@@ -445,7 +429,6 @@ func BenchmarkFrame(b *testing.B) {
 				if got, err = Parse(got[:0], buf, 0); err != nil {
 					b.Fatal(err)
 				}
-				core.Free(got)
 			}
 		})
 	}

@@ -19,7 +19,7 @@ func (c *coder) accept(m *core.Accept) {
 		c.readStamp(&m.Prev)
 		m.Full = c.readFlag()
 		if n := c.readSize(pageLeast); n > 0 {
-			m.Pages = m.EmptyPages(n)
+			m.Pages = make([]core.Page, n)
 		}
 		for i := 0; i < len(m.Pages) && c.err == nil; i++ {
 			c.readPage(&m.Pages[i], &m.Stamp, nil)

@@ -43,7 +43,6 @@ func (c oldCore) Step(now core.Time, in core.Input, out []core.Effect) []core.Ef
 	return append(out, as[[]core.Effect](c.Core.Step(oldcore.Time(now), as[oldcore.Input](in), nil))...)
 }
 
-func (c oldCore) Reuse(*core.Send)            {}
 func (c oldCore) Placement() *core.Placement  { return as[*core.Placement](c.Core.Placement()) }
 func (c oldCore) Stats() core.Stats           { return as[core.Stats](c.Core.Stats()) }
 func (c oldCore) Snapshot() []core.StoredCopy { return as[[]core.StoredCopy](c.Core.Snapshot()) }
