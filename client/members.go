@@ -481,7 +481,7 @@ func (m *members) encode(dst []byte, c *call) []byte {
 	if !c.First.IsZero() {
 		a.Tried = max(time.Since(c.First), 1)
 	}
-	return wire.AppendAsk(append(dst, m.token...), &core.Message{Sent: now}, a)
+	return wire.Append(append(dst, m.token...), []core.Message{{Sent: now, Body: a}}, 0)
 }
 
 // failed is the end of send without an answer. late tells that the caller's time is up, so the member
@@ -520,8 +520,8 @@ func margin(left time.Duration) time.Duration { return left - min(left/8, 20*tim
 
 // answer parses a member's answer.
 func (m *members) answer(from string, b []byte, r *core.Result) error {
-	var a core.Answer
-	if err := wire.ParseAnswer(b, &a); err != nil {
+	_, a, err := wire.ParseOne[*core.Answer](b)
+	if err != nil {
 		return err
 	}
 	if a.Result.Version > m.view.Load().Version {

@@ -46,7 +46,7 @@ func TestTimersOfLongCalls(t *testing.T) {
 	for c.Step(2*watchEvery, &Tick{}, nil); c.Overdue(); c.Step(2*watchEvery, &Again{}, nil) {
 	}
 	left := 0
-	for _, q := range c.timers.slots.all() {
+	for _, q := range c.timers.slots {
 		left += q.len()
 	}
 	if left > 10 {

@@ -35,24 +35,3 @@ func TestParkedInOrder(t *testing.T) {
 		t.Errorf("messages ran as %v, sent as %v", ran, sent)
 	}
 }
-
-// TestParkedCommitStays checks that a commit that waits for a placement is applied as it was sent,
-// although the memory of its message is used again.
-func TestParkedCommitStays(t *testing.T) {
-	s := newScene(2, func(string) *Saved { return nil })
-	s.drop = func(m Message) bool { return m.To == "b" }
-	at := func(version uint64) *Placement {
-		return s.placement(version, version, 0, Stable, "ab", "ab", "", map[string]int{"": 2})
-	}
-	s.step("a", s.now, &PlacementChanged{Placement: at(1)})
-	k, stamp := Key{"t", "k"}, Stamp{Epoch{Version: 2, Number: 1 << bootBits, Member: "b"}, 1}
-	commit := &Accept{Op: 1, Key: k, Stamp: stamp, Full: true, Pages: []Page{{Name: "v", Stamp: stamp, Sum: PageSum("v", []byte("x")), Data: []byte("x")}}}
-	s.step("a", s.now, &Group{[]Message{{From: "b", FromInc: 2, To: "a", Version: 2, Body: commit}}})
-	clear(commit.Pages)
-	*commit = Accept{}
-	s.step("a", s.now, &PlacementChanged{Placement: at(2)})
-	s.pass(100 * ms)
-	if copies := s.cores["a"].Snapshot(); len(copies) != 1 || copies[0].Key != k || len(copies[0].Pages) != 1 || string(copies[0].Pages[0].Data) != "x" {
-		t.Errorf("after the placement, the member has %+v", copies)
-	}
-}

@@ -29,7 +29,7 @@ func TestOnlyTheListedStartAnswers(t *testing.T) {
 		s.queue = nil
 		s.step("b", 0, &Recv{Message{From: "a", To: "b", FromInc: 1, Version: 5, Body: &Ask{ID: 1, Request: Request{Key: owner, Method: "m"}, Deadline: 1000 * ms}}})
 		_, redirects := s.queue[0].Body.(*Answer)
-		if redirects == want || s.cores["b"].len(owner.acts) > 0 != want {
+		if redirects == want || len(s.cores["b"].owner.acts) > 0 != want {
 			t.Errorf("start 7 runs what it is asked: %t, with %d listed", !redirects, listed)
 		}
 	}

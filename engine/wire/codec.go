@@ -101,23 +101,25 @@ func Parse(dst []core.Message, src []byte, now core.Time) ([]core.Message, error
 	return out, nil
 }
 
+// ParseOne parses a frame that must have exactly one message, whose body has type B. The frames
+// between a client and a member are like that. Deadlines are counted from time 0.
+func ParseOne[B core.Body](src []byte) (m core.Message, body B, err error) {
+	ms, err := Parse(make([]core.Message, 0, 1), src, 0)
+	if err != nil {
+		return m, body, err
+	}
+	body, ok := ms[0].Body.(B)
+	if !ok || len(ms) > 1 {
+		return m, body, fmt.Errorf("got %d messages, the first is a %T; want one %T: %w", len(ms), ms[0].Body, body, ErrCorrupt)
+	}
+	return ms[0], body, nil
+}
+
 // messageLeast is the fewest bytes that a message takes in a frame: its kind, its share and an
 // empty list.
 const messageLeast = 3
 
 func (c *coder) head(m *core.Message) {
-	c.sender(m)
-	c.sent(m)
-}
-
-func (c *coder) sent(m *core.Message) {
-	sent := uint64(m.Sent)
-	if c.u64(&sent); c.dec {
-		m.Sent = core.Time(sent)
-	}
-}
-
-func (c *coder) sender(m *core.Message) {
 	c.u8(&m.Cluster)
 	if c.cluster = int(m.Cluster); c.cluster > upgrade.Supported().Newest {
 		c.fail(fmt.Errorf("the sender's cluster has version %d: %w", c.cluster, ErrUnknownKind))
@@ -127,6 +129,10 @@ func (c *coder) sender(m *core.Message) {
 	c.word(&m.To)
 	c.u64(&m.FromInc)
 	c.u64(&m.Version)
+	sent := uint64(m.Sent)
+	if c.u64(&sent); c.dec {
+		m.Sent = core.Time(sent)
+	}
 }
 
 // bodies has a constructor for the body of each kind.
@@ -173,15 +179,21 @@ func (c *coder) body(b core.Body) {
 		c.stamp(&b.Stamp)
 		c.pages(&b.Pages, &b.Stamp, nil)
 	case *core.Accept:
-		c.accept(b)
+		c.u64(&b.Op)
+		c.key(&b.Key)
+		c.stamp(&b.Stamp)
+		c.stamp(&b.Prev)
+		c.flag(&b.Full)
+		c.pages(&b.Pages, &b.Stamp, nil)
+		c.names(&b.Removed)
 	case *core.Accepted:
-		c.agreement(b)
+		c.accepted(b)
 	case *core.Confirm:
 		c.u64(&b.Op)
 		c.key(&b.Key)
 		c.epoch(&b.Epoch)
 	case *core.Confirmed:
-		c.agreement((*core.Accepted)(b))
+		c.accepted((*core.Accepted)(b))
 	case *core.Release:
 		c.u64(&b.Op)
 		c.key(&b.Key)
@@ -223,6 +235,26 @@ func (c *coder) ask(b *core.Ask) {
 	c.str(&b.Metadata, core.MostMetadata)
 	c.flag(&b.Pass)
 	c.deadline(&b.Deadline)
+}
+
+func (c *coder) answer(b *core.Answer) {
+	r := &b.Result
+	c.u64(&b.ID)
+	c.code(&r.Code)
+	c.u16(&r.AppCode)
+	c.text(&r.Text)
+	c.bytes(&r.Body)
+	c.stamp(&r.Stamp)
+	c.word(&r.Owner)
+	c.uv(&r.Version)
+	c.flag(&r.Left)
+}
+
+func (c *coder) accepted(b *core.Accepted) {
+	c.u64(&b.Op)
+	c.key(&b.Key)
+	c.code(&b.Code)
+	c.epoch(&b.Promised)
 }
 
 func (c *coder) bulk(b core.Body) {

@@ -3,6 +3,7 @@ package wire
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"hash/maphash"
 	"math"
 	"slices"
@@ -32,9 +33,6 @@ const (
 // coder encodes or decodes the messages of one frame. Each field function works in both directions,
 // so that a layout is written only once. An encoded message may be in use by other goroutines. So a
 // field function may store through its pointer only while decoding. What it decodes into must be zero.
-//
-// The parts of every write also have a function for each direction, named append... and read....
-// These need fewer calls, and do not wait for the memory that they decode into. See write.go.
 type coder struct {
 	b     []byte // the output so far, or the whole input
 	pos   int    // decoding: the next byte
@@ -42,8 +40,6 @@ type coder struct {
 	err   error
 	now   core.Time
 	words []string // the words of the frame so far
-	// guesses has the likely position of a word in words, by a hash of the word.
-	guesses [32]uint8
 	// cluster is the version of the sender's cluster. Fields that later versions have added are there
 	// only if it is high enough, as in: if c.cluster >= 2 { c.str(&b.New, maxName) }
 	cluster int
@@ -80,6 +76,17 @@ func (c *coder) fail(err error) {
 	}
 }
 
+// end returns why a frame could not be decoded, or nil. Trailing bytes are an error.
+func (c *coder) end() error {
+	if c.left() > 0 {
+		c.fail(ErrCorrupt)
+	}
+	if c.err != nil {
+		return fmt.Errorf("at byte %d: %w", c.pos, c.err)
+	}
+	return nil
+}
+
 func (c *coder) left() int { return len(c.b) - c.pos }
 
 // take returns the next n bytes, or nil if fewer are left.
@@ -109,19 +116,20 @@ func (c *coder) u8(v *uint8) {
 	}
 }
 
-func (c *coder) u64(v *uint64) {
-	if c.dec {
-		*v = c.readUint64()
-	} else {
-		c.b = binary.BigEndian.AppendUint64(c.b, *v)
+func (c *coder) u16(v *uint16) {
+	if !c.dec {
+		c.b = binary.BigEndian.AppendUint16(c.b, *v)
+	} else if b := c.take(2); b != nil {
+		*v = binary.BigEndian.Uint16(b)
 	}
 }
 
-func (c *coder) readUint64() uint64 {
-	if b := c.take(8); b != nil {
-		return binary.BigEndian.Uint64(b)
+func (c *coder) u64(v *uint64) {
+	if !c.dec {
+		c.b = binary.BigEndian.AppendUint64(c.b, *v)
+	} else if b := c.take(8); b != nil {
+		*v = binary.BigEndian.Uint64(b)
 	}
-	return 0
 }
 
 func (c *coder) uv(v *uint64) {
@@ -168,26 +176,16 @@ func (c *coder) readBytes(most int) []byte {
 }
 
 func (c *coder) flag(v *bool) {
-	if c.dec {
-		*v = c.readFlag()
-	} else {
-		c.b = appendFlag(c.b, *v)
+	var x uint8
+	if *v {
+		x = 1
 	}
-}
-
-func appendFlag(b []byte, set bool) []byte {
-	if set {
-		return append(b, 1)
-	}
-	return append(b, 0)
-}
-
-func (c *coder) readFlag() bool {
-	x := c.readByte()
-	if x > 1 {
+	if c.u8(&x); x > 1 {
 		c.fail(ErrCorrupt)
 	}
-	return x == 1
+	if c.dec {
+		*v = x == 1
+	}
 }
 
 // num codes a number from 0 to most.
@@ -210,10 +208,6 @@ func (c *coder) size(have, least int) int {
 		c.b = binary.AppendUvarint(c.b, uint64(have))
 		return have
 	}
-	return c.readSize(least)
-}
-
-func (c *coder) readSize(least int) int {
 	x := c.readNumber()
 	if left := uint64(c.left()); x > left || x*uint64(least) > left { // the product alone could overflow
 		c.fail(ErrShort)
@@ -269,48 +263,32 @@ func (c *coder) path(v *[]core.Key) {
 }
 
 func (c *coder) str(v *string, most int) {
-	if c.dec {
-		*v = c.readString(most)
-	} else {
+	if !c.dec {
 		c.b = fields.Append(c.b, *v)
+	} else if b := c.readBytes(most); len(b) > 0 && (c.cut || c.several) {
+		*v = c.cutText("", b)
+	} else {
+		*v = string(b)
 	}
 }
 
-func (c *coder) readString(most int) string {
-	b := c.readBytes(most)
-	if len(b) > 0 && (c.cut || c.several) {
-		return c.cutText("", b)
+// text codes a text for people. A long one is truncated.
+func (c *coder) text(v *string) {
+	s := (*v)[:min(len(*v), maxText)]
+	if c.str(&s, maxText); c.dec {
+		*v = s
 	}
-	return string(b)
 }
 
 func (c *coder) word(v *string) {
 	if c.dec {
 		*v = c.readWord()
+	} else if i := slices.Index(c.words, *v); i >= 0 {
+		c.b = fields.AppendNumber(c.b, uint64(i))
 	} else {
-		c.b = c.appendWord(c.b, *v)
+		c.b = fields.Append(fields.AppendNumber(c.b, uint64(len(c.words))), *v)
+		c.words = append(c.words, *v)
 	}
-}
-
-func (c *coder) appendWord(b []byte, word string) []byte {
-	hash := 0
-	if n := len(word); n > 0 {
-		hash = n + int(word[n-1]) // ids of members mostly differ at the end
-	}
-	guess := &c.guesses[hash&(len(c.guesses)-1)]
-	if i := *guess; int(i) < len(c.words) && c.words[i] == word {
-		return append(b, i)
-	}
-	i := slices.Index(c.words, word)
-	if i < 0 {
-		i = len(c.words)
-		c.words = append(c.words, word)
-		return fields.Append(fields.AppendNumber(b, uint64(i)), word)
-	}
-	if i < 0x80 { // its number takes one byte
-		*guess = uint8(i)
-	}
-	return fields.AppendNumber(b, uint64(i))
 }
 
 func (c *coder) readWord() string {
@@ -348,66 +326,25 @@ func name(b []byte) string {
 }
 
 func (c *coder) key(k *core.Key) {
-	if c.dec {
-		c.readKey(k)
-	} else {
-		c.b = c.appendKey(c.b, k)
-	}
+	c.word(&k.Type)
+	c.str(&k.Name, maxName)
 }
-
-func (c *coder) appendKey(b []byte, k *core.Key) []byte {
-	return fields.Append(c.appendWord(b, k.Type), k.Name)
-}
-
-func (c *coder) readKey(k *core.Key) { k.Type, k.Name = c.readWord(), c.readString(maxName) }
 
 func (c *coder) epoch(e *core.Epoch) {
-	if c.dec {
-		c.readEpoch(e)
-	} else {
-		c.b = c.appendEpoch(c.b, e)
-	}
-}
-
-func (c *coder) appendEpoch(b []byte, e *core.Epoch) []byte {
-	return c.appendWord(fields.AppendNumber(fields.AppendNumber(b, e.Version), e.Number), e.Member)
-}
-
-func (c *coder) readEpoch(e *core.Epoch) {
-	e.Version, e.Number, e.Member = c.readNumber(), c.readNumber(), c.readWord()
+	c.uv(&e.Version)
+	c.uv(&e.Number)
+	c.word(&e.Member)
 }
 
 func (c *coder) stamp(s *core.Stamp) {
-	if c.dec {
-		c.readStamp(s)
-	} else {
-		c.b = c.appendStamp(c.b, s)
-	}
-}
-
-func (c *coder) appendStamp(b []byte, s *core.Stamp) []byte {
-	return fields.AppendNumber(c.appendEpoch(b, &s.Epoch), s.Seq)
-}
-
-func (c *coder) readStamp(s *core.Stamp) {
-	c.readEpoch(&s.Epoch)
-	s.Seq = c.readNumber()
+	c.epoch(&s.Epoch)
+	c.uv(&s.Seq)
 }
 
 func (c *coder) code(v *core.Code) {
-	if c.dec {
-		*v = c.readCode()
-	} else {
-		c.b = append(c.b, uint8(*v))
-	}
-}
-
-func (c *coder) readCode() core.Code {
-	code := core.Code(c.readByte())
-	if code > core.CodeForgotten {
+	if c.u8((*uint8)(v)); *v > core.CodeForgotten {
 		c.fail(ErrCorrupt)
 	}
-	return code
 }
 
 // sums codes checksums as varints, because the checksum of an empty range is 0.

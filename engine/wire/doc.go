@@ -40,8 +40,8 @@
 // its version and its member are those of the entry before, and so are the low 20 bits of its
 // number. Then only the rest of the number is written (uv).
 //
-// The fields of a body are in the order of engine/core/message.go. The bodies are coded in codec.go
-// and write.go. A deadline is encoded as the time left, in microseconds (uv), because clocks are
+// The fields of a body are in the order of engine/core/message.go. The bodies are coded in
+// codec.go. A deadline is encoded as the time left, in microseconds (uv), because clocks are
 // never compared. The time at which a message was sent is compared only with that of other messages
 // of the same sender, to find messages that were delayed. Nothing may follow the last field.
 //

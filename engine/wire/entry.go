@@ -44,12 +44,12 @@ func (c *coder) pages(ps *[]core.Page, around *core.Stamp, last []core.Page) {
 		if c.dec {
 			c.readPage(&(*ps)[i], around, like)
 		} else {
-			c.b = c.appendPage(c.b, &(*ps)[i], around, like)
+			c.writePage(&(*ps)[i], around, like)
 		}
 	}
 }
 
-func (c *coder) appendPage(b []byte, p *core.Page, around *core.Stamp, like *core.Page) []byte {
+func (c *coder) writePage(p *core.Page, around *core.Stamp, like *core.Page) {
 	var f uint8
 	if p.Stamp == *around {
 		f = pageStamp
@@ -57,19 +57,19 @@ func (c *coder) appendPage(b []byte, p *core.Page, around *core.Stamp, like *cor
 	s := shared(p, like)
 	alike := s != share{}
 	if alike {
-		b = append(b, f|pageLike, uint8(s.name))
+		c.b = append(c.b, f|pageLike, uint8(s.name))
 	} else {
-		b = append(b, f)
+		c.b = append(c.b, f)
 	}
-	b = fields.Append(b, p.Name[s.name:])
+	c.b = fields.Append(c.b, p.Name[s.name:])
 	if f&pageStamp == 0 {
-		b = c.appendStamp(b, &p.Stamp)
+		c.stamp(&p.Stamp)
 	}
-	b = binary.BigEndian.AppendUint32(b, p.Sum)
+	c.b = binary.BigEndian.AppendUint32(c.b, p.Sum)
 	if alike {
-		b = append(b, uint8(s.data))
+		c.b = append(c.b, uint8(s.data))
 	}
-	return fields.Append(b, p.Data[s.data:])
+	c.b = fields.Append(c.b, p.Data[s.data:])
 }
 
 func (c *coder) readPage(p *core.Page, around *core.Stamp, like *core.Page) {
@@ -86,7 +86,7 @@ func (c *coder) readPage(p *core.Page, around *core.Stamp, like *core.Page) {
 	}
 	p.Name = c.readPageName(name)
 	if f&pageStamp == 0 {
-		c.readStamp(&p.Stamp)
+		c.stamp(&p.Stamp)
 	} else {
 		p.Stamp = *around
 	}

@@ -96,8 +96,8 @@ func TestEveryKindIsSampled(t *testing.T) {
 	for _, m := range samples() {
 		have[m.Body.Kind()] = true
 	}
-	for k := range 256 {
-		if new(coder).newBody(core.Kind(k), 1) != nil && !have[core.Kind(k)] {
+	for k, newBody := range bodies {
+		if newBody != nil && !have[core.Kind(k)] {
 			t.Errorf("no sample of kind %d", k)
 		}
 	}
@@ -191,7 +191,7 @@ func TestMessagesShareAFrame(t *testing.T) {
 	ms := several()
 	b := Append(nil, ms, 1_000_000)
 	got, err := Parse(nil, b, 1_000_000)
-	if err != nil || !slices.EqualFunc(got, ms, same) {
+	if err != nil || !slices.EqualFunc(got, ms, func(a, b core.Message) bool { return reflect.DeepEqual(a, b) }) {
 		t.Fatalf("got %+v, %v", got, err)
 	}
 	alone := 0
@@ -367,30 +367,17 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// The functions for frames of clients accept and write what the general ones do.
-func FuzzSingle(f *testing.F) {
+// ParseOne accepts exactly the frames that have one message of the expected kind.
+func FuzzParseOne(f *testing.F) {
 	for _, m := range samples() {
-		b := encode(&m, 0)
-		f.Add(b)
-		f.Add(b[:len(b)-1])
-		f.Add(append(slices.Clone(b), 0))
-		f.Add(encode(&core.Message{Sent: m.Sent, Body: m.Body}, 0)) // as a client sends it
+		f.Add(encode(&m, 0))
 	}
 	f.Add(Append(nil, several(), 0))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		var want, got core.Body
-		if ms, _ := Parse(nil, b, 0); len(ms) == 1 && slices.Contains([]core.Kind{core.KindAsk, core.KindAnswer}, ms[0].Body.Kind()) {
-			want = ms[0].Body
-		}
-		var written []byte
-		head, ask, answer := core.Message{}, &core.Ask{}, &core.Answer{}
-		if ParseAsk(b, &head, ask) == nil {
-			got, written = ask, AppendAsk(nil, &head, ask)
-		} else if ParseAnswer(b, answer) == nil {
-			got, written, head = answer, AppendAnswer(nil, answer), core.Message{}
-		}
-		if head.Body = got; !reflect.DeepEqual(got, want) || got != nil && !bytes.Equal(written, encode(&head, 0)) {
-			t.Errorf("%x is read as %+v and written as %x; want %+v", b, got, written, want)
+		ms, _ := Parse(nil, b, 0)
+		want := len(ms) == 1 && ms[0].Body.Kind() == core.KindAsk
+		if _, _, err := ParseOne[*core.Ask](b); (err == nil) != want {
+			t.Errorf("frame %x: got error %v, want it accepted: %t", b, err, want)
 		}
 	})
 }

@@ -109,8 +109,8 @@ const answerRoom = 96
 // call begins to carry a client's message to its actor. After an error, answer is not called.
 // watch tells that the client has sent it as the request of a watcher.
 func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(typ, method string) bool, answer func([]byte, error)) (cancel func(), err error) {
-	head, a := &core.Message{}, &core.Ask{}
-	if err := wire.ParseAsk(payload, head, a); err != nil {
+	head, a, err := wire.ParseOne[*core.Ask](payload)
+	if err != nil {
 		return nil, fmt.Errorf("parse a client's call: %w", err)
 	}
 	if err := barred(a); err != nil {
@@ -137,7 +137,8 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 	left, id := min(time.Duration(a.Deadline), core.MostWait), a.ID
 	reply := func(r core.Result) {
 		r.Version = max(r.Version, c.latest().Version)
-		answer(wire.AppendAnswer(make([]byte, 0, answerRoom+len(r.Body)), &core.Answer{ID: id, Result: r}), nil)
+		frame := []core.Message{{Body: &core.Answer{ID: id, Result: r}}}
+		answer(wire.Append(make([]byte, 0, answerRoom+len(r.Body)), frame, 0), nil)
 	}
 	if id != 0 {
 		return c.Begin(call, left, reply), nil
