@@ -114,11 +114,11 @@ func TestReadsHaveTheStampOfTheState(t *testing.T) {
 			c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ}})
 			ctx, done := context.WithTimeout(t.Context(), time.Minute)
 			defer done()
-			one, err := actor.MsgPack.Marshal(1)
+			one, err := actor.CBOR.Marshal(1)
 			if err != nil {
 				t.Fatal(err)
 			}
-			none, err := actor.MsgPack.Marshal(actor.None{})
+			none, err := actor.CBOR.Marshal(actor.None{})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -277,7 +277,7 @@ func waysToWrite() (types []actor.Registered, ways map[string]way) {
 			return err
 		}),
 	}
-	for name, codec := range map[string]actor.Codec{"msgpack": actor.MsgPack, "json": actor.JSON, "binary": actor.Binary, "protobuf": actor.Protobuf} {
+	for name, codec := range map[string]actor.Codec{"cbor": actor.CBOR, "json": actor.JSON, "binary": actor.Binary, "protobuf": actor.Protobuf} {
 		l := newLetters("letter-"+name, codec)
 		types = append(types, l.typ)
 		own := func(what string, write func(ctx context.Context, n *chainmail.Node, key string, b []byte) error) {
@@ -403,7 +403,7 @@ func TestAnswersShareNothing(t *testing.T) {
 				}
 			}
 		}
-		l := newLetters("letter-msgpack", actor.MsgPack)
+		l := newLetters("letter-cbor", actor.CBOR)
 		for range 2 { // the caller may also change empty messages and answers
 			ask, err := l.get.Call("none", actor.None{})
 			if err != nil {
@@ -425,7 +425,7 @@ func TestAnswersShareNothing(t *testing.T) {
 			}
 			for _, b := range [][]byte{ask.Body, none} {
 				for i := range b {
-					b[i] = 0xc1 // no MsgPack value begins with this byte
+					b[i] = 0xff // no CBOR value begins with this byte
 				}
 			}
 		}

@@ -4,102 +4,70 @@ import (
 	"bytes"
 	"encoding"
 	"encoding/json"
+	"math"
 	"reflect"
-	"slices"
-	"sync"
-	"time"
 
-	"github.com/hashicorp/go-msgpack/v2/codec"
+	"github.com/fxamacker/cbor/v2"
 	"google.golang.org/protobuf/proto"
 )
 
 // Codec encodes messages and pages. v is always a pointer. Equal values should have equal bytes,
-// because pages with different bytes are sent to the replicas. MsgPack and JSON refuse values that
-// are nested more than about 1,000 levels deep.
+// because pages with different bytes are sent to the replicas.
 type Codec interface {
 	Marshal(v any) ([]byte, error)
 	Unmarshal(data []byte, v any) error
 }
 
-// The codecs for Options. Protobuf is for values that are proto.Messages. Binary is for values that
-// implement encoding.BinaryMarshaler and BinaryUnmarshaler. Both encode all other values with
-// MsgPack.
+// The codecs for Options. CBOR and JSON refuse values that are nested more than 1,000 levels deep,
+// and values that they could not decode again.
 var (
-	MsgPack  Codec = msgpack{}
-	JSON     Codec = jsonCodec{}
+	// CBOR is the default (RFC 8949). Fields are named by the tag cbor, or else by the tag json.
+	// Times are stored in UTC and must lie in the years 0 to 9999. Inside an interface, integers are
+	// decoded as int64, and maps need strings as keys.
+	CBOR Codec = cborCodec{}
+	// JSON uses encoding/json.
+	JSON Codec = jsonCodec{}
+	// Protobuf is for values that are proto.Messages. It encodes all others with CBOR.
 	Protobuf Codec = protobuf{}
-	Binary   Codec = binaryCodec{}
+	// Binary is for values that implement encoding.BinaryMarshaler and BinaryUnmarshaler. It encodes
+	// all others with CBOR.
+	Binary Codec = binaryCodec{}
 )
 
-type msgpack struct{}
-
-var msgpackHandle = func() *codec.MsgpackHandle {
-	h := &codec.MsgpackHandle{WriteExt: true}
-	h.RawToString = true
-	h.Canonical = true // sorts the keys of maps
-	h.MapType = reflect.TypeFor[map[string]any]()
-	h.MapValueReset = true // see immutable
-	return h
-}()
-
-// Encoders and decoders are reused, because each has a buffer of some KiB.
+// These options make the encoding deterministic, and let every Go string, float and slice survive a
+// round trip. The modes fail only for invalid options.
 var (
-	encoders = sync.Pool{New: func() any { return &encoder{e: codec.NewEncoderBytes(new([]byte), msgpackHandle)} }}
-	decoders = sync.Pool{New: func() any { return codec.NewDecoderBytes(nil, msgpackHandle) }}
+	cborEncoder, _ = cbor.EncOptions{
+		Sort:       cbor.SortBytewiseLexical,
+		NaNConvert: cbor.NaNConvertNone,
+		InfConvert: cbor.InfConvertNone,
+		Time:       cbor.TimeRFC3339NanoUTC,
+		TimeTag:    cbor.EncTagRequired,
+	}.EncMode()
+	cborOptions = cbor.DecOptions{
+		MaxNestedLevels:   2 * maxDepth,
+		MaxArrayElements:  math.MaxInt32,
+		MaxMapPairs:       math.MaxInt32,
+		IntDec:            cbor.IntDecConvertSignedOrBigInt,
+		DefaultMapType:    reflect.TypeFor[map[string]any](),
+		UTF8:              cbor.UTF8DecodeInvalid,
+		FieldNameMatching: cbor.FieldNameMatchingCaseSensitive,
+	}
+	cborDecoder, _ = cborOptions.DecMode()
 )
 
-type encoder struct {
-	e   *codec.Encoder
-	buf []byte
-}
+type cborCodec struct{}
 
-// maxScratch is the largest buffer that is kept for reuse.
-const maxScratch = 64 << 10
+func (c cborCodec) Marshal(v any) ([]byte, error) { return marshalChecked(c, cborEncoder.Marshal, v) }
 
-func (msgpack) Marshal(v any) ([]byte, error) {
-	if b := marshalInt(v); b != nil {
-		return b, nil
-	}
-	if err := checkValue(MsgPack, v); err != nil {
-		return nil, err
-	}
-	e := encoders.Get().(*encoder)
-	e.e.ResetBytes(&e.buf)
-	if err := e.e.Encode(v); err != nil { // a failed encoder is not reused, because it has leftovers
-		return nil, err
-	}
-	out := bytes.Clone(e.buf)
-	if cap(e.buf) <= maxScratch {
-		encoders.Put(e)
-	}
-	return out, nil
-}
-
-func (msgpack) Unmarshal(data []byte, v any) error {
-	if unmarshalInt(data, v) {
-		return nil
-	}
-	if retains(reflect.TypeOf(v)) {
-		data = bytes.Clone(data)
-	}
-	d := decoders.Get().(*codec.Decoder)
-	d.ResetBytes(data)
-	err := d.Decode(v)
-	if err == nil {
-		d.ResetBytes(nil)
-		decoders.Put(d)
-	}
-	return err
+// Unmarshal copies data, because an UnmarshalBinary or UnmarshalCBOR may keep it.
+func (cborCodec) Unmarshal(data []byte, v any) error {
+	return cborDecoder.Unmarshal(bytes.Clone(data), v)
 }
 
 type jsonCodec struct{}
 
-func (jsonCodec) Marshal(v any) ([]byte, error) {
-	if err := checkValue(JSON, v); err != nil {
-		return nil, err
-	}
-	return json.Marshal(v)
-}
+func (c jsonCodec) Marshal(v any) ([]byte, error) { return marshalChecked(c, json.Marshal, v) }
 
 // Unmarshal copies data, because an UnmarshalJSON may keep it.
 func (jsonCodec) Unmarshal(data []byte, v any) error { return json.Unmarshal(bytes.Clone(data), v) }
@@ -110,14 +78,14 @@ func (protobuf) Marshal(v any) ([]byte, error) {
 	if m, ok := pointee(v, false).(proto.Message); ok {
 		return proto.MarshalOptions{Deterministic: true}.Marshal(m)
 	}
-	return MsgPack.Marshal(v)
+	return CBOR.Marshal(v)
 }
 
 func (protobuf) Unmarshal(data []byte, v any) error {
 	if m, ok := pointee(v, true).(proto.Message); ok {
 		return proto.Unmarshal(data, m)
 	}
-	return MsgPack.Unmarshal(data, v)
+	return CBOR.Unmarshal(data, v)
 }
 
 type binaryCodec struct{}
@@ -126,14 +94,14 @@ func (binaryCodec) Marshal(v any) ([]byte, error) {
 	if m, ok := pointee(v, false).(encoding.BinaryMarshaler); ok {
 		return m.MarshalBinary()
 	}
-	return MsgPack.Marshal(v)
+	return CBOR.Marshal(v)
 }
 
 func (binaryCodec) Unmarshal(data []byte, v any) error {
 	if m, ok := pointee(v, true).(encoding.BinaryUnmarshaler); ok {
 		return m.UnmarshalBinary(data)
 	}
-	return MsgPack.Unmarshal(data, v)
+	return CBOR.Unmarshal(data, v)
 }
 
 // pointee returns the pointer that a codec needs. That is v, unless v points to another pointer, as
@@ -160,8 +128,8 @@ func pointee(v any, fill bool) any {
 func owned(c Codec) Codec {
 	switch c.(type) {
 	case nil:
-		return MsgPack
-	case msgpack, jsonCodec, protobuf:
+		return CBOR
+	case cborCodec, jsonCodec, protobuf:
 		return c
 	}
 	return copying{c}
@@ -175,40 +143,3 @@ func (c copying) Marshal(v any) ([]byte, error) {
 }
 
 func (c copying) Unmarshal(data []byte, v any) error { return c.Codec.Unmarshal(bytes.Clone(data), v) }
-
-var retainers sync.Map // reflect.Type to bool
-
-// retains reports whether a type decodes itself, or contains such a type. It may then keep the
-// bytes that it is given, so it must get a copy.
-func retains(t reflect.Type) bool {
-	if known, ok := retainers.Load(t); ok {
-		return known.(bool)
-	}
-	yes := readsItself(t, nil)
-	retainers.Store(t, yes)
-	return yes
-}
-
-func readsItself(t reflect.Type, above []reflect.Type) bool {
-	p := reflect.PointerTo(t)
-	switch {
-	case t == reflect.TypeFor[time.Time]() || slices.Contains(above, t):
-		return false
-	case p.Implements(reflect.TypeFor[encoding.BinaryUnmarshaler]()) || p.Implements(reflect.TypeFor[codec.Selfer]()):
-		return true
-	}
-	above = append(above, t)
-	switch t.Kind() {
-	case reflect.Pointer, reflect.Slice, reflect.Array:
-		return readsItself(t.Elem(), above)
-	case reflect.Map:
-		return readsItself(t.Key(), above) || readsItself(t.Elem(), above)
-	case reflect.Struct:
-		for i := range t.NumField() {
-			if readsItself(t.Field(i).Type, above) {
-				return true
-			}
-		}
-	}
-	return false
-}

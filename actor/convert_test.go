@@ -12,7 +12,7 @@ import (
 // migrated writes a state with an earlier program, and returns its pages after the conversion.
 func migrated[Was, Is any](t *testing.T, write func(*Was), migrate func(*Was, *Is)) map[string]core.Page {
 	t.Helper()
-	pages := program(t, MsgPack, map[string]core.Page{}, write)
+	pages := program(t, CBOR, map[string]core.Page{}, write)
 	typ := NewType("typ", Options[Is]{Form: 1, Migrate: func(old *Old, s *Is) error {
 		var was Was
 		if err := old.Read(&was); err != nil {

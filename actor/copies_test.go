@@ -17,9 +17,9 @@ func TestCopyOfContainerHasNoStaleLength(t *testing.T) {
 		L, L2 List[int]
 		B     Blob
 	}
-	pages := program(t, MsgPack, map[string]core.Page{}, func(s *state) { s.L.Append(1, 2, 3); s.B.Set([]byte("abc")) })
+	pages := program(t, CBOR, map[string]core.Page{}, func(s *state) { s.L.Append(1, 2, 3); s.B.Set([]byte("abc")) })
 	var size int64
-	pages = program(t, MsgPack, pages, func(s *state) {
+	pages = program(t, CBOR, pages, func(s *state) {
 		s.L.Len()
 		s.L2 = s.L
 		s.L.PopFront()
@@ -30,7 +30,7 @@ func TestCopyOfContainerHasNoStaleLength(t *testing.T) {
 		s.B = saved
 		size = s.B.Size()
 	})
-	program(t, MsgPack, pages, func(s *state) {
+	program(t, CBOR, pages, func(s *state) {
 		for s.L2.Len() > 0 {
 			if _, ok := s.L2.PopFront(); !ok {
 				t.Errorf("the list has %d elements, but no first one", s.L2.Len())
@@ -43,7 +43,7 @@ func TestCopyOfContainerHasNoStaleLength(t *testing.T) {
 	})
 }
 
-// A new container does not know the codec of its state yet. It keeps values that MsgPack would
+// A new container does not know the codec of its state yet. It keeps values that CBOR would
 // lose.
 func TestNewContainerKeepsValuesOfOtherCodecs(t *testing.T) {
 	type sums struct{ M Map[string, *big.Int] }
@@ -117,11 +117,11 @@ func TestNewContainerKeepsFieldsBesideAMessage(t *testing.T) {
 		Note string
 	}
 	type notes struct{ M Map[string, *entry] }
-	pages := program(t, MsgPack, map[string]core.Page{}, func(s *notes) {
+	pages := program(t, CBOR, map[string]core.Page{}, func(s *notes) {
 		s.M = Map[string, *entry]{}
 		s.M.Set("a", &entry{Note: "x"})
 	})
-	program(t, MsgPack, pages, func(s *notes) {
+	program(t, CBOR, pages, func(s *notes) {
 		if v, _ := s.M.Get("a"); v.Note != "x" {
 			t.Errorf("the note x is read as %q", v.Note)
 		}

@@ -124,15 +124,16 @@ func TestDefinitionMistakes(t *testing.T) {
 		"container in a map":  {state[struct{ A actor.Map[string, actor.Blob] }](), "containers must be fields of the state itself"},
 		"function in a map":   {state[struct{ A actor.Map[string, func()] }](), "func() is a func"},
 		"channel in a list":   {state[struct{ A actor.List[chan int] }](), "chan int is a chan"},
-		"text alone":          {state[struct{ A *big.Int }](), "big.Int has no exported fields, so nothing of it would be encoded; use the codec JSON, or add MarshalBinary"},
-		"text as a message":   {with(func(t *actor.Type[plain]) { actor.Handle(t, "do", nothing[big.Int, int]) }), "the message cannot be sent: big.Int has no"},
+		"text alone":          {state[struct{ A *big.Float }](), "big.Float has no exported fields, so nothing of it would be encoded; use the codec JSON, or add MarshalBinary"},
+		"text as a message":   {with(func(t *actor.Type[plain]) { actor.Handle(t, "do", nothing[big.Float, int]) }), "the message cannot be sent: big.Float has no"},
+		"big integer":         {state[struct{ A *big.Int }](), ""},
 		"text with JSON":      {check("typ", actor.Options[struct{ A *big.Int }]{Codec: actor.JSON}), ""},
 		"half JSON":           {check("typ", actor.Options[struct{ A []halfJSON }]{Codec: actor.JSON}), "halfJSON encodes itself as JSON but cannot decode it"},
 		"half JSON as fields": {state[struct{ A halfJSON }](), ""},
 		"half binary": {check("typ", actor.Options[struct {
 			A actor.Map[string, *halfBinary]
 		}]{Codec: actor.Binary}), "halfBinary has only one of MarshalBinary and UnmarshalBinary"},
-		"half binary as fields": {state[struct{ A halfBinary }](), ""},
+		"half binary as fields": {state[struct{ A halfBinary }](), "halfBinary encodes itself but cannot decode itself"},
 		"two embedded fields of one name": {state[struct {
 			A struct {
 				Head
@@ -149,7 +150,7 @@ func TestDefinitionMistakes(t *testing.T) {
 		"a tag like another field": {state[struct {
 			A struct {
 				B int
-				C int `codec:"B"`
+				C int `cbor:"B"`
 			}
 		}](), `are encoded as "B"`},
 		"container with more fields": {state[struct {
@@ -165,7 +166,7 @@ func TestDefinitionMistakes(t *testing.T) {
 			}
 		}](), ""},
 		"container with methods":              {state[struct{ A struct{ actor.List[int] } }](), ""},
-		"number that encodes itself as a key": {state[struct{ A map[level]int }](), "level encodes itself, but not as the key of a map"},
+		"number that encodes itself as a key": {state[struct{ A map[level]int }](), ""},
 		"struct that encodes itself as a key": {state[struct{ A map[time.Time]level }](), ""},
 		"embedded by a pointer":               {state[struct{ A struct{ *base } }](), "*actor_test.base is embedded in"},
 		"swallowed": {state[struct {

@@ -27,7 +27,7 @@ func TestDepth(t *testing.T) {
 	point = &point
 	var self any
 	self = &self
-	for _, c := range []Codec{MsgPack, JSON} {
+	for _, c := range []Codec{CBOR, JSON} {
 		fine := long(maxDepth - 2)
 		b, err := c.Marshal(&fine)
 		if err != nil {

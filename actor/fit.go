@@ -6,11 +6,12 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"math/big"
 	"reflect"
 	"slices"
 	"strings"
 
-	"github.com/hashicorp/go-msgpack/v2/codec"
+	"github.com/fxamacker/cbor/v2"
 	"google.golang.org/protobuf/proto"
 )
 
@@ -26,33 +27,33 @@ var message = reflect.TypeFor[proto.Message]()
 func writesBinary(t reflect.Type) bool { return has(t, reflect.TypeFor[encoding.BinaryMarshaler]()) }
 func readsBinary(t reflect.Type) bool  { return has(t, reflect.TypeFor[encoding.BinaryUnmarshaler]()) }
 
-func writesJSON(t reflect.Type) bool {
-	return has(t, reflect.TypeFor[json.Marshaler](), reflect.TypeFor[encoding.TextMarshaler]())
+// encodesItself reports whether CBOR or JSON leaves the encoding of a type to its methods.
+func encodesItself(c Codec, t reflect.Type) bool {
+	if c == JSON {
+		return has(t, reflect.TypeFor[json.Marshaler](), reflect.TypeFor[encoding.TextMarshaler]())
+	}
+	return writesBinary(t) || has(t, reflect.TypeFor[cbor.Marshaler]())
 }
 
-func readsJSON(t reflect.Type) bool {
-	return has(t, reflect.TypeFor[json.Unmarshaler](), reflect.TypeFor[encoding.TextUnmarshaler]())
-}
-
-// own reports whether a type encodes and decodes itself with MsgPack or JSON.
+// own reports whether a type both encodes and decodes itself with CBOR or JSON.
 func own(c Codec, t reflect.Type) bool {
 	if c == JSON {
-		return writesJSON(t) && readsJSON(t)
+		return encodesItself(c, t) && has(t, reflect.TypeFor[json.Unmarshaler](), reflect.TypeFor[encoding.TextUnmarshaler]())
 	}
-	return writesBinary(t) && readsBinary(t) || has(t, reflect.TypeFor[codec.Selfer]())
+	return encodesItself(c, t) && (readsBinary(t) || has(t, reflect.TypeFor[cbor.Unmarshaler]())) || t == reflect.TypeFor[big.Int]()
 }
 
-// parts returns the codec that encodes the parts of a value. That is MsgPack or JSON, even for a
+// parts returns the codec that encodes the parts of a value. That is CBOR or JSON, even for a
 // value that Protobuf or Binary cannot encode as a whole. It is nil for codecs of other packages.
 func parts(c Codec) Codec {
 	switch c := c.(type) {
 	case jsonCodec:
 		return c
-	case msgpack, protobuf:
-		return MsgPack
+	case cborCodec, protobuf:
+		return CBOR
 	case copying:
 		if c.Codec == Binary {
-			return MsgPack
+			return CBOR
 		}
 	}
 	return nil
@@ -77,15 +78,17 @@ func embeds(t reflect.Type) bool {
 }
 
 // misfit returns why values of a type cannot be encoded, or would silently lose data. It returns ""
-// if the type is fine. c is MsgPack or JSON.
+// if the type is fine. c is CBOR or JSON.
 func misfit(c Codec, t reflect.Type, above []reflect.Type) string {
 	switch {
 	case slices.Contains(above, t):
 		return ""
 	case own(c, t):
 		return swallowed(c, t)
-	case c == JSON && writesJSON(t):
+	case c == JSON && encodesItself(c, t):
 		return fmt.Sprintf("%s encodes itself as JSON but cannot decode it; add UnmarshalJSON or UnmarshalText", t)
+	case encodesItself(c, t):
+		return fmt.Sprintf("%s encodes itself but cannot decode itself; add UnmarshalBinary or UnmarshalCBOR", t)
 	}
 	above = append(above, t)
 	switch t.Kind() {
@@ -98,9 +101,6 @@ func misfit(c Codec, t reflect.Type, above []reflect.Type) string {
 	case reflect.Pointer, reflect.Slice, reflect.Array:
 		return misfit(c, t.Elem(), above)
 	case reflect.Map:
-		if c != JSON && isScalar(t.Key()) && own(c, t.Key()) { // MsgPack writes the bare key, and reads it with the method
-			return fmt.Sprintf("%s encodes itself, but not as the key of a map; use a plain %s as the key", t.Key(), t.Key().Kind())
-		}
 		if why := misfit(c, t.Key(), above); why != "" {
 			return why
 		}
@@ -109,11 +109,6 @@ func misfit(c Codec, t reflect.Type, above []reflect.Type) string {
 		return misfitStruct(c, t, above)
 	}
 	return ""
-}
-
-// isScalar reports whether a type is a bool, a number or a string.
-func isScalar(t reflect.Type) bool {
-	return t.Kind() <= reflect.Complex128 || t.Kind() == reflect.String
 }
 
 func misfitStruct(c Codec, t reflect.Type, above []reflect.Type) string {
@@ -133,7 +128,7 @@ func misfitStruct(c Codec, t reflect.Type, above []reflect.Type) string {
 	}
 	if n == 0 && t.NumField() > 0 {
 		hint := ""
-		if c != JSON && writesJSON(t) {
+		if c != JSON && encodesItself(JSON, t) {
 			hint = "; use the codec JSON, or add MarshalBinary and UnmarshalBinary"
 		}
 		return fmt.Sprintf("%s has no exported fields, so nothing of it would be encoded%s", t, hint)
@@ -179,13 +174,13 @@ func encodedFields(c Codec, t reflect.Type) (fields map[string]reflect.Type, twi
 	return fields, twin
 }
 
-// tagOf returns the tag of a field that a codec reads. MsgPack reads `json` only if there is no tag
-// `codec`, even if that one has no name.
+// tagOf returns the tag of a field that a codec reads. CBOR reads `json` only if there is no tag
+// `cbor`, even if that one has no name.
 func tagOf(c Codec, f reflect.StructField) string {
 	if c == JSON {
 		return f.Tag.Get("json")
 	}
-	return cmp.Or(f.Tag.Get("codec"), f.Tag.Get("json"))
+	return cmp.Or(f.Tag.Get("cbor"), f.Tag.Get("json"))
 }
 
 // swallowed detects a type that encodes itself only because it embeds another type with such

@@ -88,11 +88,11 @@ func FuzzOwnMessages(f *testing.F) {
 		return sum, nil
 	})
 	methods := []string{doMethod, doneMethod, remindMethod, nextMethod, pushMethod, core.TouchMethod, core.IdleMethod, "count", "sum", "n", ""}
-	one, _ := MsgPack.Marshal(1)
+	one, _ := CBOR.Marshal(1)
 	for i := range methods {
 		f.Add(uint8(i), []byte{}, []byte{})
-		f.Add(uint8(i), pack(&chunk{ID: "x", Seq: 1, Name: "sum", Items: [][]byte{one, one}}), pack(&chunk{ID: "x", Seq: 2, End: true}))
-		f.Add(uint8(i), pack(&chunk{ID: "x", Name: "count", End: true, Err: "e", Code: CodeGone}), []byte("r"))
+		f.Add(uint8(i), marshalInternal(&chunk{ID: "x", Seq: 1, Name: "sum", Items: [][]byte{one, one}}), marshalInternal(&chunk{ID: "x", Seq: 2, End: true}))
+		f.Add(uint8(i), marshalInternal(&chunk{ID: "x", Name: "count", End: true, Err: "e", Code: CodeGone}), []byte("r"))
 		f.Add(uint8(i), []byte("r"), []byte{0, 0, 0, 0, 0, 0, 0, 1})
 	}
 	f.Fuzz(func(t *testing.T, which uint8, first, second []byte) {
@@ -118,9 +118,9 @@ func FuzzOwnMessages(f *testing.F) {
 func FuzzReminderPage(f *testing.F) {
 	typ := NewType("fuzzed", Options[sample]{})
 	Handle(typ, "n", func(ctx context.Context, s *sample, n int) (int, error) { s.N += n; return s.N, nil })
-	one, _ := MsgPack.Marshal(1)
-	good, _ := MsgPack.Marshal(&reminder{At: 1, Every: time.Hour, Method: "n", Body: one})
-	other, _ := MsgPack.Marshal(&reminder{At: 1, Method: "nope"})
+	one, _ := CBOR.Marshal(1)
+	good := marshalInternal(&reminder{At: 1, Every: time.Hour, Method: "n", Body: one})
+	other := marshalInternal(&reminder{At: 1, Method: "nope"})
 	f.Add(good)
 	f.Add(other)
 	f.Add([]byte{})
@@ -143,7 +143,7 @@ func FuzzReminderPage(f *testing.F) {
 // added.
 func FuzzCodecs(f *testing.F) {
 	v := oldAddress{Street: "s", ByName: map[string]struct{ N int }{"a": {1}}}
-	for _, c := range []Codec{MsgPack, JSON, Binary, Protobuf} {
+	for _, c := range []Codec{CBOR, JSON, Binary, Protobuf} {
 		for _, v := range []any{&v, &[]oldAddress{v}, &map[string]any{"x": 1}, new(*inner)} {
 			b, err := c.Marshal(v)
 			if err != nil {
@@ -156,7 +156,7 @@ func FuzzCodecs(f *testing.F) {
 		f.Add(b)
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		for name, c := range map[string]Codec{"msgpack": MsgPack, "json": JSON, "binary": owned(Binary), "protobuf": Protobuf} {
+		for name, c := range map[string]Codec{"cbor": CBOR, "json": JSON, "binary": owned(Binary), "protobuf": Protobuf} {
 			before := bytes.Clone(data)
 			var v oldAddress
 			if err := c.Unmarshal(data, &v); err == nil {

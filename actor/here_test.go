@@ -34,7 +34,7 @@ func TestAnswerWhileAMessageBegins(t *testing.T) {
 			h.Settled(&core.Settled{Activation: 1, Stamp: stamp, Since: 1})
 		}
 	}()
-	answers, read := 0, &core.Request{Key: key, Method: "get", Body: must(actor.MsgPack.Marshal(actor.None{}))}
+	answers, read := 0, &core.Request{Key: key, Method: "get", Body: must(actor.CBOR.Marshal(actor.None{}))}
 	for {
 		select {
 		case <-ended:

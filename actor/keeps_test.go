@@ -16,7 +16,7 @@ func (k *keeper) UnmarshalBinary(b []byte) error { k.b = b; return nil }
 // A decoded value shares no memory with its page, even if its type keeps the bytes. If a page
 // changed, its member would stop because of the wrong checksum.
 func TestReadsShareNothing(t *testing.T) {
-	for name, c := range map[string]Codec{"msgpack": owned(MsgPack), "json": owned(JSON), "binary": owned(Binary), "protobuf": owned(Protobuf)} {
+	for name, c := range map[string]Codec{"cbor": owned(CBOR), "json": owned(JSON), "binary": owned(Binary), "protobuf": owned(Protobuf)} {
 		page, err := c.Marshal(&keeper{[]byte(`"kept"`)})
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)

@@ -315,15 +315,15 @@ type Error struct {
 
 func (e *Error) Error() string { return e.Text }
 
-// nothing is the MsgPack encoding of None. It is shared and never changed.
+// nothing is the CBOR encoding of None. It is shared and never changed.
 var nothing = func() []byte {
-	b, _ := MsgPack.Marshal(new(None))
+	b, _ := CBOR.Marshal(new(None))
 	return slices.Clip(b)
 }()
 
 func isNone[T any](d *def) bool {
 	_, none := any((*T)(nil)).(*None)
-	return none && d.codec == MsgPack
+	return none && d.codec == CBOR
 }
 
 func decode[T any](d *def, body []byte) (v T, err error) {

@@ -99,7 +99,7 @@ func startAccounts(t *testing.T, keys int) *accounts {
 }
 
 func (a *accounts) ask(ctx context.Context, i int, key string, cents int) (sum int, err error) {
-	body, err := actor.MsgPack.Marshal(cents)
+	body, err := actor.CBOR.Marshal(cents)
 	if err != nil {
 		return 0, err
 	}
@@ -107,7 +107,7 @@ func (a *accounts) ask(ctx context.Context, i int, key string, cents int) (sum i
 	if err != nil {
 		return 0, err
 	}
-	return sum, actor.MsgPack.Unmarshal(answer.Body, &sum)
+	return sum, actor.CBOR.Unmarshal(answer.Body, &sum)
 }
 
 func (a *accounts) add(key string, cents, want int) {
@@ -280,7 +280,7 @@ func TestRolloutCanBeUndone(t *testing.T) {
 		var wg sync.WaitGroup
 		for k := range keys {
 			wg.Go(func() {
-				call := actor.Call{Type: "account", Key: fmt.Sprint("k", k), Method: "add", Body: must(actor.MsgPack.Marshal(100)), Once: true}
+				call := actor.Call{Type: "account", Key: fmt.Sprint("k", k), Method: "add", Body: must(actor.CBOR.Marshal(100)), Once: true}
 				for {
 					if _, err := client.AskActor(t.Context(), call); err != nil {
 						t.Errorf("a call has failed: %v", err)

@@ -51,14 +51,14 @@ var fittingCodecs sync.Map // of reflect.Type to Codec, because handlers make ne
 func fittingCodec(elem reflect.Type) Codec {
 	switch {
 	case elem == nil:
-	case embeds(elem) && misfit(MsgPack, elem, nil) == "":
+	case embeds(elem) && misfit(CBOR, elem, nil) == "":
 		// It may embed a message, and Protobuf would lose its other fields.
 	case whole(Protobuf, elem):
 		return Protobuf
-	case misfit(MsgPack, elem, nil) != "" && misfit(JSON, elem, nil) == "":
+	case misfit(CBOR, elem, nil) != "" && misfit(JSON, elem, nil) == "":
 		return JSON
 	}
-	return MsgPack
+	return CBOR
 }
 
 func (p *pages) get(name string) ([]byte, bool) {

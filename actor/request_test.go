@@ -422,7 +422,7 @@ func TestLateFirstAttempt(t *testing.T) {
 	actor.Handle(typ, "add", func(_ context.Context, s *steps, n int) (int, error) { s.N += n; return s.N, nil })
 	bubble(t, 1, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx := within(t, time.Hour)
-		one := must(actor.MsgPack.Marshal(1))
+		one := must(actor.CBOR.Marshal(1))
 		calls := []actor.Call{
 			{Type: "adder", Key: "no ids before", Method: "add", Body: one},
 			{Type: "adder", Key: "an id before", Method: "add", Body: one},

@@ -459,7 +459,7 @@ func (x *machine) moved(t *rapid.T) {
 // build the state again. A failed handler must leave no changes, and no value may share memory with
 // another.
 func TestStateIsItsPages(t *testing.T) {
-	for name, c := range map[string]Codec{"msgpack": MsgPack, "json": JSON, "binary": Binary, "protobuf": Protobuf} {
+	for name, c := range map[string]Codec{"cbor": CBOR, "json": JSON, "binary": Binary, "protobuf": Protobuf} {
 		t.Run(name, func(t *testing.T) {
 			typ := NewType("sample", Options[sample]{Codec: c})
 			if err := Check(typ); err != nil {

@@ -174,7 +174,7 @@ func (d *def) elements(ctx context.Context, a Asker, key, method string, body []
 			if got.End {
 				return
 			}
-			c = Call{Type: d.name, Key: key, Method: nextMethod, Shown: method, Body: pack(&chunk{ID: id, Seq: seq}), Reads: true, made: true}
+			c = Call{Type: d.name, Key: key, Method: nextMethod, Shown: method, Body: marshalInternal(&chunk{ID: id, Seq: seq}), Reads: true, made: true}
 		}
 	}
 }
@@ -191,7 +191,7 @@ func (r *remote) HandlerCode() uint16 { return r.code }
 // closeStream tells the actor that the caller does not want more elements.
 func (d *def) closeStream(ctx context.Context, a Asker, key, method, id string) {
 	if id != "" {
-		a.TellActor(context.WithoutCancel(ctx), Call{Type: d.name, Key: key, Method: nextMethod, Shown: method, Body: pack(&chunk{ID: id, End: true}), made: true})
+		a.TellActor(context.WithoutCancel(ctx), Call{Type: d.name, Key: key, Method: nextMethod, Shown: method, Body: marshalInternal(&chunk{ID: id, End: true}), made: true})
 	}
 }
 
@@ -210,16 +210,8 @@ func askChunk(ctx context.Context, a Asker, c Call) (chunk, error) {
 	return unpack(body)
 }
 
-func pack(c *chunk) []byte {
-	b, err := MsgPack.Marshal(c)
-	if err != nil {
-		panic(err) // a chunk can always be encoded
-	}
-	return b
-}
-
 func unpack(b []byte) (c chunk, err error) {
-	if err := MsgPack.Unmarshal(b, &c); err != nil {
+	if err := unmarshalInternal(b, &c); err != nil {
 		return c, &Error{CodeBadBody, fmt.Sprintf("cannot decode %d bytes as a part of a stream: %v", len(b), err)}
 	}
 	return c, nil
@@ -256,7 +248,7 @@ func (i *instance) endIdle() {
 		if s.push != nil {
 			method, c.Code, c.Err = pushMethod, CodeGone, fmt.Sprintf("the stream was idle for more than %s", streamIdle)
 		}
-		i.h.wg.Go(func() { i.own(method, pack(&c)) })
+		i.h.wg.Go(func() { i.own(method, marshalInternal(&c)) })
 	}
 }
 
@@ -343,12 +335,12 @@ func (i *instance) streamRead(id string, s *stream) ([]byte, error) {
 		}
 		if !ok {
 			out.End = true
-			return pack(&out), nil
+			return marshalInternal(&out), nil
 		}
 		out.Items = append(out.Items, b)
 		size += len(b)
 	}
-	s.last = pack(&out)
+	s.last = marshalInternal(&out)
 	if i.streams[id] != nil {
 		s.seq++
 	}
@@ -455,9 +447,9 @@ func (i *instance) streamPush(ctx context.Context, state any, body []byte) ([]by
 	}()
 	answer, end, err := s.push(&c)
 	if end || err != nil {
-		return pack(&chunk{ID: c.ID, End: true, Body: answer}), err
+		return marshalInternal(&chunk{ID: c.ID, End: true, Body: answer}), err
 	}
-	s.seq, s.last = c.Seq, pack(&chunk{ID: c.ID})
+	s.seq, s.last = c.Seq, marshalInternal(&chunk{ID: c.ID})
 	err = i.keepStream(c.ID, s)
 	goesOn = err == nil
 	return s.last, err
@@ -480,7 +472,7 @@ func (s *Sink[T, Resp]) Send(ctx context.Context, a Asker, key string, in iter.S
 	size := 0
 	var last chunk
 	send := func() bool {
-		last, err = askChunk(ctx, a, Call{Type: s.d.name, Key: key, Method: pushMethod, Shown: s.name, Body: pack(&c), Once: true, Further: c.Seq > 1, made: true})
+		last, err = askChunk(ctx, a, Call{Type: s.d.name, Key: key, Method: pushMethod, Shown: s.name, Body: marshalInternal(&c), Once: true, Further: c.Seq > 1, made: true})
 		c, size = chunk{ID: c.ID, Seq: c.Seq + 1}, 0
 		return err == nil && !last.End
 	}
@@ -506,7 +498,7 @@ func (s *Sink[T, Resp]) Send(ctx context.Context, a Asker, key string, in iter.S
 	if err != nil {
 		if e := coded(nil); !errors.As(err, &e) || e.HandlerCode() == 0 { // the handler may be waiting for more
 			a.TellActor(context.WithoutCancel(ctx), Call{Type: s.d.name, Key: key, Method: pushMethod, Shown: s.name,
-				Body: pack(&chunk{ID: c.ID, End: true, Code: CodeGone, Err: "the sender stopped before the end"}), made: true})
+				Body: marshalInternal(&chunk{ID: c.ID, End: true, Code: CodeGone, Err: "the sender stopped before the end"}), made: true})
 		}
 		return resp, s.d.known(err)
 	}

@@ -200,10 +200,7 @@ func StopReminder(ctx context.Context, name string) {
 }
 
 func (i *instance) setReminder(name string, r reminder) []core.Change {
-	b, err := MsgPack.Marshal(&r)
-	if err != nil {
-		panic(err)
-	}
+	b := marshalInternal(&r)
 	i.armReminder(name, r)
 	return []core.Change{{Name: remindPrefix + name, Data: b}}
 }
@@ -233,7 +230,7 @@ func (i *instance) armReminders(kept core.Pages) {
 	for p := range kept.Each() {
 		if name, ok := strings.CutPrefix(p.Name, remindPrefix); ok {
 			var r reminder
-			if err := MsgPack.Unmarshal(p.Data, &r); err != nil {
+			if err := unmarshalInternal(p.Data, &r); err != nil {
 				i.h.log.Error("cannot decode reminder", "key", i.key.Hashed(), "error", err)
 				continue
 			}
@@ -263,7 +260,7 @@ func (i *instance) reminded(ctx context.Context, t *Turn, e *core.Execute) ([]by
 		return nil, nil
 	}
 	var r reminder
-	if err := MsgPack.Unmarshal(b, &r); err != nil {
+	if err := unmarshalInternal(b, &r); err != nil {
 		return nil, err
 	}
 	if left := time.Until(time.Unix(0, r.At)); left > 0 {

@@ -26,9 +26,9 @@ type oldAddress struct {
 	Geo    struct{ Lat int }
 	ByName map[string]struct{ N int }
 	Opt    *struct{ A int }
-	Zero   int                     `codec:",omitempty" json:",omitempty"`
-	ByYear map[int]struct{ N int } `codec:",omitempty" json:",omitempty"`
-	Stops  []struct{ A int }       `codec:",omitempty" json:",omitempty"`
+	Zero   int                     `cbor:",omitempty" json:",omitempty"`
+	ByYear map[int]struct{ N int } `cbor:",omitempty" json:",omitempty"`
+	Stops  []struct{ A int }       `cbor:",omitempty" json:",omitempty"`
 }
 
 type newAddress struct {
@@ -39,8 +39,8 @@ type newAddress struct {
 	Opt    *struct{ A, B int }
 	Zero   int
 	Tags   []string
-	ByYear map[int]struct{ N, M int } `codec:",omitempty" json:",omitempty"`
-	Stops  []struct{ A, B int }       `codec:",omitempty" json:",omitempty"`
+	ByYear map[int]struct{ N, M int } `cbor:",omitempty" json:",omitempty"`
+	Stops  []struct{ A, B int }       `cbor:",omitempty" json:",omitempty"`
 }
 
 type oldState struct {
@@ -102,7 +102,7 @@ func program[S any](t *testing.T, c Codec, pages map[string]core.Page, f func(*S
 // If an older program writes pages of a newer one, the newer one's data is kept. The newer program
 // also keeps the data of the older one.
 func TestOlderProgramKeepsWhatItDoesNotKnow(t *testing.T) {
-	for name, c := range map[string]Codec{"msgpack": MsgPack, "json": JSON, "binary": Binary, "protobuf": Protobuf} {
+	for name, c := range map[string]Codec{"cbor": CBOR, "json": JSON, "binary": Binary, "protobuf": Protobuf} {
 		t.Run(name, func(t *testing.T) {
 			pages := program(t, c, map[string]core.Page{}, func(s *oldState) { s.Gone = 42 })
 			pages = program(t, c, pages, func(s *newState) {
@@ -182,15 +182,15 @@ func show(a newAddress) string {
 // missing field is zero.
 func TestMapsOfStructs(t *testing.T) {
 	type entry struct {
-		ID   int `codec:",omitempty"`
+		ID   int `cbor:",omitempty"`
 		Tags []string
 		By   map[string]int
 		In   struct{ List []int }
 		Sub  map[int]struct{ L []string }
 	}
 	type key struct {
-		A int `codec:",omitempty"`
-		B int `codec:",omitempty"`
+		A int `cbor:",omitempty"`
+		B int `cbor:",omitempty"`
 	}
 	type all struct {
 		Named map[string]entry
@@ -214,7 +214,7 @@ func TestMapsOfStructs(t *testing.T) {
 		v.Keyed[key{n % 2, n / 2}] = of(n)
 		v.Deep[n%2][fmt.Sprint(n)] = of(n)
 	}
-	for name, c := range map[string]Codec{"msgpack": MsgPack, "binary": Binary, "protobuf": Protobuf} {
+	for name, c := range map[string]Codec{"cbor": CBOR, "binary": Binary, "protobuf": Protobuf} {
 		b, err := c.Marshal(&v)
 		if err != nil {
 			t.Fatal(err)
@@ -281,7 +281,7 @@ func TestUnknownInMapsOfAnyKeys(t *testing.T) {
 			}
 		})
 	}
-	for name, c := range map[string]Codec{"msgpack": MsgPack, "binary": Binary, "protobuf": Protobuf} {
+	for name, c := range map[string]Codec{"cbor": CBOR, "binary": Binary, "protobuf": Protobuf} {
 		t.Run(name, func(t *testing.T) { maps(t, c) })
 	}
 	t.Run("json", func(t *testing.T) { // JSON keys are always strings
@@ -296,15 +296,10 @@ func TestUnknownInMapsOfAnyKeys(t *testing.T) {
 	})
 	// If a key occurs twice, as NaN can, unknown fields are not kept, because the entries cannot be
 	// matched.
-	entry := func(key float64, v any) pair {
-		k, _ := MsgPack.Marshal(key)
-		b, _ := MsgPack.Marshal(v)
-		return pair{string(k), b}
-	}
-	old := msgpackForm.unite([]pair{entry(math.NaN(), newItem{1, 1, "x"}), entry(1, newItem{2, 2, "y"})})
-	b := msgpackForm.unite([]pair{entry(math.NaN(), oldItem{1, 2}), entry(math.NaN(), oldItem{1, 3})})
+	old, _ := CBOR.Marshal(map[float64]newItem{math.NaN(): {1, 1, "x"}, 1: {2, 2, "y"}})
+	b, _ := CBOR.Marshal(map[float64]oldItem{math.NaN(): {1, 2}, math.NaN(): {1, 3}})
 	typ := reflect.TypeFor[map[float64]oldItem]()
-	if kept := formOf(MsgPack, typ).keep(typ, old, b); !bytes.Equal(kept, b) {
+	if kept := formOf(CBOR, typ).keep(typ, old, b); !bytes.Equal(kept, b) {
 		t.Errorf("one NaN became two, and they have %q", kept)
 	}
 }
@@ -346,7 +341,7 @@ func TestUnknownInSlicesIsNotMixed(t *testing.T) {
 		"a copy":               {[]newItem{a, b}, func(s items) items { return append(s, s[0]) }, []newItem{bare(1), b, bare(1)}},
 		"none is left":         {[]newItem{a, b}, func(s items) items { return s[:0] }, []newItem{}},
 	} {
-		for codec, c := range map[string]Codec{"msgpack": MsgPack, "json": JSON} {
+		for codec, c := range map[string]Codec{"cbor": CBOR, "json": JSON} {
 			t.Run(codec+"/"+name, func(t *testing.T) {
 				pages := program(t, c, map[string]core.Page{}, func(s *state[newItem]) {
 					s.In.Items = x.was
@@ -551,9 +546,9 @@ func TestNames(t *testing.T) {
 // A nil element does not cost the other elements of its slice their unknown fields.
 func TestUnknownBesideNilElement(t *testing.T) {
 	type state[V any] struct{ Items []*V }
-	pages := program(t, MsgPack, map[string]core.Page{}, func(s *state[newItem]) { s.Items = []*newItem{{1, 1, "a"}, nil} })
-	pages = program(t, MsgPack, pages, func(*state[oldItem]) {})
-	program(t, MsgPack, pages, func(s *state[newItem]) {
+	pages := program(t, CBOR, map[string]core.Page{}, func(s *state[newItem]) { s.Items = []*newItem{{1, 1, "a"}, nil} })
+	pages = program(t, CBOR, pages, func(*state[oldItem]) {})
+	program(t, CBOR, pages, func(s *state[newItem]) {
 		if len(s.Items) != 2 || s.Items[0].Note != "a" || s.Items[1] != nil {
 			t.Errorf("the page is %q", pages["Items"].Data)
 		}
@@ -564,9 +559,9 @@ func TestUnknownBesideNilElement(t *testing.T) {
 func TestUnknownInZeroArray(t *testing.T) {
 	type older struct{ A [1]struct{ X float64 } }
 	type newer struct{ A [1]struct{ X, Y float64 } }
-	pages := program(t, MsgPack, map[string]core.Page{}, func(s *newer) { s.A[0].Y = 1 })
-	pages = program(t, MsgPack, pages, func(*older) {})
-	program(t, MsgPack, pages, func(s *newer) {
+	pages := program(t, CBOR, map[string]core.Page{}, func(s *newer) { s.A[0].Y = 1 })
+	pages = program(t, CBOR, pages, func(*older) {})
+	program(t, CBOR, pages, func(s *newer) {
 		if s.A[0].Y != 1 {
 			t.Errorf("the array is %v", s.A)
 		}
@@ -579,7 +574,7 @@ func TestUnknownAfterFailedTake(t *testing.T) {
 		Items map[string]V
 		Any   any
 	}
-	pages := program(t, MsgPack, map[string]core.Page{}, func(s *state[newItem]) { s.Items = map[string]newItem{"a": {1, 1, "note"}} })
+	pages := program(t, CBOR, map[string]core.Page{}, func(s *state[newItem]) { s.Items = map[string]newItem{"a": {1, 1, "note"}} })
 	st, err := NewType("typ", Options[state[oldItem]]{}).d.load(pagesOf(pages))
 	if err != nil {
 		t.Fatal(err)
@@ -608,7 +603,7 @@ type onePage[P any] struct {
 // keepsNote checks that a program with the part Old keeps the note of the item that at finds.
 func keepsNote[Old, New any](t *testing.T, name string, at func(*New) *newItem) {
 	t.Helper()
-	for _, c := range []Codec{MsgPack, JSON} {
+	for _, c := range []Codec{CBOR, JSON} {
 		pages := program(t, c, map[string]core.Page{}, func(s *onePage[New]) { *at(&s.V.Part) = newItem{1, 1, "note"} })
 		pages = program(t, c, pages, func(s *onePage[Old]) { s.V.Writes++ })
 		program(t, c, pages, func(s *onePage[New]) {
@@ -622,11 +617,11 @@ func keepsNote[Old, New any](t *testing.T, name string, at func(*New) *newItem) 
 // Unknown fields are found under the name that the codec really uses for the field around them.
 func TestUnknownUnderEveryName(t *testing.T) {
 	type unnamed[V any] struct {
-		In V `codec:",omitempty" json:"in"`
+		In V `cbor:",omitempty" json:"in"`
 	}
 	keepsNote[unnamed[oldItem]](t, "only json has a name", func(s *unnamed[newItem]) *newItem { return &s.In })
 	type twice[V any] struct {
-		In V `codec:"a" json:"b"`
+		In V `cbor:"a" json:"b"`
 	}
 	keepsNote[twice[oldItem]](t, "two names", func(s *twice[newItem]) *newItem { return &s.In })
 	type dash[V any] struct {
@@ -651,12 +646,12 @@ func TestUnknownUnderEveryName(t *testing.T) {
 	keepsNote[hiding[oldItem]](t, "hides another field", func(s *hiding[newItem]) *newItem { return &s.In })
 }
 
-// JSON does not read the tag codec, so that tag excludes no field there.
-func TestJSONIgnoresTagCodec(t *testing.T) {
+// JSON does not read the tag cbor, so that tag excludes no field there.
+func TestJSONIgnoresTagCBOR(t *testing.T) {
 	type state struct {
 		V struct {
 			N int
-			F func() `codec:"-"`
+			F func() `cbor:"-"`
 		}
 	}
 	if err := Check(NewType("typ", Options[state]{})); err != nil {

@@ -45,7 +45,7 @@ type Options[S any] struct {
 	// room for 131,072 ids, 8 bytes each. If it gets more within that time, new requests fail with
 	// chainmail.ErrOverloaded until old ids are forgotten. The default is 1 hour.
 	Remember time.Duration
-	Codec    Codec // of messages and pages; default MsgPack
+	Codec    Codec // of messages and pages; default CBOR
 	// Durable means that the keys must survive a crash of all members. A member without a store
 	// does not start with such a type.
 	Durable bool

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/hashicorp/go-msgpack/v2/codec"
+	"github.com/fxamacker/cbor/v2"
 )
 
 // A newer version of a program may have written pages with fields that this version does not know.
@@ -24,64 +24,67 @@ import (
 // form is how a codec encodes structs (by names), maps (by keys) and lists (by positions).
 type form struct {
 	codec Codec
-	split func(b []byte) (map[string][]byte, bool) // splits a struct
+	split func(b []byte) (map[string][]byte, bool) // splits a struct or a map, by key
 	join  func(map[string][]byte) []byte
-	pairs func(b []byte) ([]pair, bool) // splits a map
-	unite func([]pair) []byte
+	key   func(name string) string        // the key under which split returns a field
 	list  func(b []byte) ([][]byte, bool) // splits a slice or an array
 	chain func([][]byte) []byte
 	fold  bool // upper and lower case in names are the same
 }
 
-// pair is an entry of a map, with its key in encoded form.
-type pair struct {
-	key  string
-	data []byte
+var cborForm = &form{
+	codec: CBOR,
+	split: splitAs[cborKey, cbor.RawMessage](uniqueKeysDecoder.Unmarshal),
+	join:  joinAs[cborKey, cbor.RawMessage](cborEncoder.Marshal),
+	key:   func(name string) string { b, _ := cborEncoder.Marshal(name); return string(b) },
+	list:  listAs[cbor.RawMessage](cborDecoder.Unmarshal),
+	chain: chainAs[cbor.RawMessage](cborEncoder.Marshal),
 }
 
-var msgpackForm = &form{codec: MsgPack, split: splitAs[codec.Raw](unmarshalRaw), join: joinAs[codec.Raw](marshalRaw),
-	pairs: rawPairs, unite: uniteRaw, list: listAs[codec.Raw](unmarshalRaw), chain: chainAs[codec.Raw](marshalRaw)}
+var jsonForm = &form{
+	codec: JSON,
+	split: splitAs[string, json.RawMessage](json.Unmarshal),
+	join:  joinAs[string, json.RawMessage](json.Marshal),
+	key:   func(name string) string { return name },
+	list:  listAs[json.RawMessage](json.Unmarshal),
+	chain: chainAs[json.RawMessage](json.Marshal),
+	fold:  true,
+}
 
-var (
-	splitJSON = splitAs[json.RawMessage](json.Unmarshal)
-	joinJSON  = joinAs[json.RawMessage](json.Marshal)
-)
+// cborKey is a key of any type in its encoded form.
+type cborKey string
 
-var jsonForm = &form{codec: JSON, split: splitJSON, join: joinJSON,
-	pairs: namedPairs, unite: uniteNamed, list: listAs[json.RawMessage](json.Unmarshal), chain: chainAs[json.RawMessage](json.Marshal), fold: true}
+func (k cborKey) MarshalCBOR() ([]byte, error)  { return []byte(k), nil }
+func (k *cborKey) UnmarshalCBOR(b []byte) error { *k = cborKey(b); return nil }
 
-var rawHandle = func() *codec.MsgpackHandle {
-	h := &codec.MsgpackHandle{WriteExt: true}
-	h.RawToString, h.Canonical, h.Raw = true, true, true
-	return h
+// uniqueKeysDecoder refuses a map in which a key occurs twice, as NaN may. Its entries could not be
+// matched with those of another map.
+var uniqueKeysDecoder = func() cbor.DecMode {
+	options := cborOptions
+	options.DupMapKey = cbor.DupMapKeyEnforcedAPF
+	mode, _ := options.DecMode()
+	return mode
 }()
 
-func unmarshalRaw(b []byte, v any) error { return codec.NewDecoderBytes(b, rawHandle).Decode(v) }
-
-func marshalRaw(v any) (b []byte, err error) {
-	err = codec.NewEncoderBytes(&b, rawHandle).Encode(v)
-	return b, err
-}
-
-func splitAs[R ~[]byte](unmarshal func([]byte, any) error) func([]byte) (map[string][]byte, bool) {
+func splitAs[K ~string, R ~[]byte](unmarshal func([]byte, any) error) func([]byte) (map[string][]byte, bool) {
 	return func(b []byte) (map[string][]byte, bool) {
-		var raw map[string]R
+		var raw map[K]R
 		if err := unmarshal(b, &raw); err != nil || raw == nil {
 			return nil, false
 		}
 		out := make(map[string][]byte, len(raw))
 		for k, v := range raw {
-			out[k] = v
+			out[string(k)] = v
 		}
 		return out, true
 	}
 }
 
-func joinAs[R ~[]byte](marshal func(any) ([]byte, error)) func(map[string][]byte) []byte {
+func joinAs[K ~string, R ~[]byte](marshal func(any) ([]byte, error)) func(map[string][]byte) []byte {
 	return func(parts map[string][]byte) []byte {
-		raw := make(map[string]R, len(parts))
+		raw := make(map[K]R, len(parts))
 		for k, v := range parts {
-			raw[k] = v
+			raw[K(k)] = v
 		}
 		b, _ := marshal(raw) // cannot fail: its parts were decoded before
 		return b
@@ -113,51 +116,6 @@ func chainAs[R ~[]byte](marshal func(any) ([]byte, error)) func([][]byte) []byte
 	}
 }
 
-// keysAndValues is a MsgPack map with keys of any type. Each key is followed by its value.
-type keysAndValues []codec.Raw
-
-// MapBySlice tells the codec to encode the slice as a map.
-func (keysAndValues) MapBySlice() {}
-
-func rawPairs(b []byte) ([]pair, bool) {
-	var raw keysAndValues
-	if err := unmarshalRaw(b, &raw); err != nil || raw == nil || len(raw)%2 != 0 {
-		return nil, false
-	}
-	var out []pair
-	for i := 0; i < len(raw); i += 2 {
-		out = append(out, pair{string(raw[i]), raw[i+1]})
-	}
-	return out, true
-}
-
-func uniteRaw(in []pair) []byte {
-	raw := make(keysAndValues, 0, 2*len(in))
-	for _, p := range in {
-		raw = append(raw, codec.Raw(p.key), p.data)
-	}
-	b, _ := marshalRaw(raw)
-	return b
-}
-
-// namedPairs returns the entries of a JSON map. All its keys are strings, and they are sorted.
-func namedPairs(b []byte) ([]pair, bool) {
-	parts, ok := splitJSON(b)
-	var out []pair
-	for _, name := range slices.Sorted(maps.Keys(parts)) {
-		out = append(out, pair{name, parts[name]})
-	}
-	return out, ok
-}
-
-func uniteNamed(in []pair) []byte {
-	parts := make(map[string][]byte, len(in))
-	for _, p := range in {
-		parts[p.key] = p.data
-	}
-	return joinJSON(parts)
-}
-
 // formOf returns the form of a type's values, or nil if they cannot have unknown fields.
 func formOf(c Codec, t reflect.Type) *form {
 	switch in := parts(c); {
@@ -166,7 +124,7 @@ func formOf(c Codec, t reflect.Type) *form {
 	case in == JSON:
 		return jsonForm
 	}
-	return msgpackForm
+	return cborForm
 }
 
 // hasFields reports whether a type is a struct, or contains structs where unknown fields can be
@@ -240,6 +198,7 @@ func (f *form) mergeStruct(t reflect.Type, old, b []byte) ([]byte, bool) {
 	}
 	inside, _ := encodedFields(f.codec, t)
 	for name, t := range inside {
+		name = f.key(name)
 		if was[name] == nil || is[name] == nil {
 			continue
 		}
@@ -257,36 +216,25 @@ func (f *form) mergeStruct(t reflect.Type, old, b []byte) ([]byte, bool) {
 // mergeMap merges the values of keys that are in both maps. Keys with a different encoding are
 // different keys.
 func (f *form) mergeMap(elem reflect.Type, old, b []byte) ([]byte, bool) {
-	had, ok1 := f.pairs(old)
-	is, ok2 := f.pairs(b)
-	was, ok3 := byKey(had)
-	_, ok4 := byKey(is)
-	if !ok1 || !ok2 || !ok3 || !ok4 {
+	was, ok1 := f.split(old)
+	is, ok2 := f.split(b)
+	if !ok1 || !ok2 {
 		return b, false
 	}
 	changed := false
-	for i, p := range is {
-		if was[p.key] == nil {
+	for key, data := range is {
+		if was[key] == nil {
 			continue
 		}
-		if part, yes := f.merge(elem, was[p.key], p.data); yes {
-			is[i].data, changed = part, true
+		if part, yes := f.merge(elem, was[key], data); yes {
+			is[key], changed = part, true
 		}
 	}
 	if !changed {
 		return b, false
 	}
-	out := f.unite(is)
+	out := f.join(is)
 	return out, out != nil
-}
-
-// byKey returns the entries by key. It returns false if a key occurs twice, as NaN may.
-func byKey(in []pair) (map[string][]byte, bool) {
-	out := make(map[string][]byte, len(in))
-	for _, p := range in {
-		out[p.key] = p.data
-	}
-	return out, len(out) == len(in)
 }
 
 // mergeList gives elements back their unknown fields. It compares old and new elements without
@@ -302,9 +250,6 @@ func (f *form) mergeList(elem reflect.Type, old, b []byte) ([]byte, bool) {
 	type alike struct{ was, is []int }
 	looks := map[string]*alike{}
 	for i, data := range was {
-		if len(data) == 0 { // MsgPack returns no bytes for a nil element
-			continue
-		}
 		again, ok := f.again(elem, data)
 		if !ok {
 			return b, false

@@ -28,7 +28,7 @@ func TestWhatCannotBeWritten(t *testing.T) {
 		"a channel": make(chan int), "a function": func() {}, "inside a list": []any{1, make(chan int)}, "inside a map": map[string]any{"a": func() {}},
 		"a field": part{}, "a list of them": []chan int{nil}, "behind a pointer": &part{},
 	}
-	for name, codec := range map[string]actor.Codec{"MsgPack": actor.MsgPack, "JSON": actor.JSON, "Protobuf": actor.Protobuf} {
+	for name, codec := range map[string]actor.Codec{"CBOR": actor.CBOR, "JSON": actor.JSON, "Protobuf": actor.Protobuf} {
 		typ := actor.NewType("doc", actor.Options[doc]{Codec: codec})
 		put := actor.Handle(typ, "put", func(_ context.Context, d *doc, x [2]string) (any, error) {
 			d.N++
@@ -65,12 +65,12 @@ func TestWhatCannotBeWritten(t *testing.T) {
 	}
 }
 
-// MsgPack reads a map in an interface with strings as keys. It refuses to write other keys, because
+// CBOR reads a map in an interface with strings as keys. It refuses to write other keys, because
 // the state could never be loaded again.
 func TestMapInInterfaceHasStringKeys(t *testing.T) {
 	for _, v := range []any{map[int]string{1: "x"}, map[string]any{"a": map[bool]int{true: 1}}, []map[[2]int]int{{{1, 2}: 3}}, map[any]any{1: 2}, map[string]int{"a": 1}} {
 		var back any
-		if b, err := actor.MsgPack.Marshal(&v); err == nil && actor.MsgPack.Unmarshal(b, &back) != nil {
+		if b, err := actor.CBOR.Marshal(&v); err == nil && actor.CBOR.Unmarshal(b, &back) != nil {
 			t.Errorf("%#v is written, but cannot be read", v)
 		}
 	}

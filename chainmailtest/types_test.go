@@ -47,7 +47,7 @@ func (p *programs) config(i int, cfg *chainmail.Config) {
 }
 
 func addTo(ctx context.Context, n *chainmail.Node, key, method string) error {
-	body, err := actor.MsgPack.Marshal(1)
+	body, err := actor.CBOR.Marshal(1)
 	if err != nil {
 		return err
 	}
