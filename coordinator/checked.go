@@ -6,7 +6,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash"
 	"hash/crc32"
 	"io"
 	"runtime"
@@ -36,22 +35,14 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// logSum adds the parts of an entry that Raft uses to a hash, and returns its sum: index (8 bytes),
-// term (8), type (1) and data.
-func logSum(h hash.Hash, l *raft.Log) []byte {
+// logSum returns the SHA-256 of the parts of an entry that Raft uses: index (8 bytes), term (8),
+// type (1) and data.
+func logSum(l *raft.Log) []byte {
+	h := sha256.New()
 	head := binary.BigEndian.AppendUint64(nil, l.Index)
 	h.Write(append(binary.BigEndian.AppendUint64(head, l.Term), byte(l.Type)))
 	h.Write(l.Data)
 	return h.Sum(nil)
-}
-
-// sumFits reports whether an entry matches its checksum. That is a SHA-256, or the CRC-32C of an
-// earlier build.
-func sumFits(l *raft.Log) bool {
-	if len(l.Extensions) == sumSize {
-		return bytes.Equal(l.Extensions, logSum(crc32.New(castagnoli), l))
-	}
-	return bytes.Equal(l.Extensions, logSum(sha256.New(), l))
 }
 
 // write makes a write. Raft would try again after some errors. But then nobody knows what is on the
@@ -74,7 +65,7 @@ func (s checkedStore) StoreLogs(ls []*raft.Log) error {
 	out := make([]*raft.Log, len(ls))
 	for i, l := range ls {
 		c := *l
-		c.Extensions = logSum(sha256.New(), l)
+		c.Extensions = logSum(l)
 		out[i] = &c
 	}
 	return s.write(func() error { return s.BoltStore.StoreLogs(out) })
@@ -92,7 +83,7 @@ func (s checkedStore) GetLog(i uint64, l *raft.Log) error {
 		}
 		return fmt.Errorf("entry %d: %w: %w", i, ErrDamaged, err)
 	}
-	if l.Index != i || !sumFits(l) {
+	if l.Index != i || !bytes.Equal(l.Extensions, logSum(l)) {
 		return fmt.Errorf("entry %d, which says that it is entry %d of term %d, has another checksum: %w", i, l.Index, l.Term, ErrDamaged)
 	}
 	l.Extensions = nil

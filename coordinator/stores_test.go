@@ -184,8 +184,7 @@ func TestFlippedLog(t *testing.T) {
 	}
 }
 
-// Entries of earlier builds, which have a CRC-32C, can still be read. A change that leaves the
-// CRC-32C as it was is detected in entries of this build.
+// The checksum of an entry detects a change that a CRC-32C would miss.
 func TestChecksumsOfEntries(t *testing.T) {
 	path := filepath.Join(t.TempDir(), raftFile)
 	s, err := openBolt(path)
@@ -193,16 +192,12 @@ func TestChecksumsOfEntries(t *testing.T) {
 		t.Fatal(err)
 	}
 	data := bytes.Repeat([]byte("entry "), 20)
-	old := raft.Log{Index: 1, Term: 1, Type: raft.LogCommand, Data: data}
-	old.Extensions = logSum(crc32.New(castagnoli), &old)
-	if err := errors.Join(s.BoltStore.StoreLog(&old), s.StoreLog(&raft.Log{Index: 2, Term: 1, Type: raft.LogCommand, Data: data})); err != nil {
+	if err := s.StoreLog(&raft.Log{Index: 2, Term: 1, Type: raft.LogCommand, Data: data}); err != nil {
 		t.Fatal(err)
 	}
 	var l raft.Log
-	for i := range uint64(2) {
-		if err := s.GetLog(i+1, &l); err != nil || !bytes.Equal(l.Data, data) || l.Extensions != nil {
-			t.Errorf("entry %d is read as %+v, %v", i+1, l, err)
-		}
+	if err := s.GetLog(2, &l); err != nil || !bytes.Equal(l.Data, data) || l.Extensions != nil {
+		t.Errorf("got entry %+v, %v; want data %q", l, err, data)
 	}
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
@@ -216,15 +211,15 @@ func TestChecksumsOfEntries(t *testing.T) {
 		other[50+i] ^= b
 	}
 	swap := func(b []byte) []byte { return bytes.Replace(b, data, other, 1) }
-	if err := errors.Join(edited(db, bucketLogs, 1, swap), edited(db, bucketLogs, 2, swap), db.Close()); err != nil {
+	if err := errors.Join(edited(db, bucketLogs, 2, swap), db.Close()); err != nil {
 		t.Fatal(err)
 	}
 	if s, err = openBolt(path); err != nil {
 		t.Fatal(err)
 	}
 	defer s.Close()
-	if err := s.GetLog(1, &l); err != nil || !bytes.Equal(l.Data, other) {
-		t.Errorf("the change is found by a CRC-32C, so it tests nothing: %v", err)
+	if crc32.Checksum(data, castagnoli) != crc32.Checksum(other, castagnoli) {
+		t.Error("a CRC-32C finds the change, so it tests nothing")
 	}
 	if err := s.GetLog(2, &l); !errors.Is(err, ErrDamaged) {
 		t.Errorf("a changed entry is read: %v", err)

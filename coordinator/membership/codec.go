@@ -21,18 +21,6 @@ var (
 )
 
 const (
-	// commandFormat is the first byte of an encoded command. JSON follows. A command with fields
-	// that older programs do not know has a format of its own, so that those programs stop at it
-	// instead of misreading it. All other commands keep the first format.
-	commandFormat = 1
-	// forgetFormat is the format of a Forget that names an incarnation.
-	forgetFormat = 2
-	// startFormat is the format of a Register that has the number of a start.
-	startFormat = 3
-	// beforeVersions is the difference between the format of a command and the cluster version that
-	// it needs, if that is 2 or later. So a program also knows which version a command needs that it
-	// cannot read.
-	beforeVersions = 2
 	// MaxCommand is the largest size of an encoded command.
 	MaxCommand = 1 << 20
 
@@ -43,7 +31,9 @@ const (
 	MaxSnapshot = 256 << 20
 )
 
-// Encode returns the log entry of a command.
+// Encode returns the log entry of a command: a format byte, followed by JSON. The format is the
+// lowest cluster version that allows the command. So a program that cannot read a command stops at
+// it, and can tell which version it needs.
 func Encode(c Command) ([]byte, error) {
 	c.Format = format(c)
 	b, err := json.Marshal(c)
@@ -56,18 +46,7 @@ func Encode(c Command) ([]byte, error) {
 	return append([]byte{c.Format}, b...), nil
 }
 
-func format(c Command) uint8 {
-	if n := needs(reflect.ValueOf(c)); n > 1 {
-		return uint8(n + beforeVersions)
-	}
-	if c.Forget != nil && c.Forget.Incarnation != 0 {
-		return forgetFormat
-	}
-	if c.Register != nil && c.Register.Member.Start != 0 {
-		return startFormat
-	}
-	return commandFormat
-}
+func format(c Command) uint8 { return uint8(needs(reflect.ValueOf(c))) }
 
 // Decode parses a log entry. It refuses unknown fields and trailing bytes.
 func Decode(b []byte) (Command, error) {
@@ -75,13 +54,11 @@ func Decode(b []byte) (Command, error) {
 	if len(b) == 0 {
 		return c, fmt.Errorf("decode command: %w", ErrShort)
 	}
-	if b[0] < commandFormat {
+	if b[0] == 0 {
 		return c, fmt.Errorf("decode command of format %d: %w", b[0], ErrVersion)
 	}
-	if b[0] > startFormat {
-		if err := Readable(upgrade.Supported(), int(b[0])-beforeVersions); err != nil {
-			return c, fmt.Errorf("decode command: %w", err)
-		}
+	if err := Readable(upgrade.Supported(), int(b[0])); err != nil {
+		return c, fmt.Errorf("decode command: %w", err)
 	}
 	if len(b) > MaxCommand {
 		return c, fmt.Errorf("decode command of %d bytes: %w", len(b), ErrCorrupt)

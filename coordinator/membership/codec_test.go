@@ -176,8 +176,6 @@ func TestDecodeErrors(t *testing.T) {
 		"other format":   {append([]byte{255}, good[1:]...), membership.ErrVersion},
 		"no format":      {append([]byte{0}, good[1:]...), membership.ErrVersion},
 		"a later one":    {append([]byte{good[0] + 1}, good[1:]...), membership.ErrCorrupt},
-		"named in 1":     {[]byte("\x01" + `{"Forget":{"Member":"a","Incarnation":5}}`), membership.ErrCorrupt},
-		"start in 1":     {[]byte("\x01" + `{"Register":{"Member":{"id":"a","incarnation":5,"start":2,"address":"a:1","http":"","weight":1,"state":"standby"}}}`), membership.ErrCorrupt},
 		"too long":       {huge, membership.ErrCorrupt},
 		"trailing bytes": {append(bytes.Clone(good), '{', '}'), membership.ErrCorrupt},
 		"unknown field":  {append([]byte{good[0]}, `{"Format":1,"Explode":{}}`...), membership.ErrCorrupt},

@@ -118,7 +118,7 @@ type DeclareLost struct {
 // log lists another incarnation by then, because the decision was not about that one.
 type Forget struct {
 	Member      string
-	Incarnation uint64 `json:",omitempty"` // 0, from logs of format 1: any
+	Incarnation uint64 `json:",omitempty"` // 0: any
 }
 
 // Upgrade raises the version of the cluster. Every listed member must support it. With a Type, it

@@ -138,11 +138,11 @@ func (p *Placement) Unsupported(m Member) Result {
 // command must not get into the log, because it would stop the members with an older program. This
 // program need not know the command.
 func (p *Placement) TooEarly(command []byte) Result {
-	if len(command) == 0 || int(command[0])-beforeVersions <= p.Cluster() {
+	if len(command) == 0 || int(command[0]) <= p.Cluster() {
 		return Result{}
 	}
 	return Result{Code: CodeVersion, Version: p.Version, Text: fmt.Sprintf(
-		"the command needs version %d of the cluster, which has version %d; see: cluster upgrade status", int(command[0])-beforeVersions, p.Cluster())}
+		"the command needs version %d of the cluster, which has version %d; see: cluster upgrade status", int(command[0]), p.Cluster())}
 }
 
 // upgrade raises the cluster version.

@@ -373,11 +373,8 @@ func fingerprint(id []byte) uint64 {
 // seed belongs to the hashes in Window.recent.
 var seed = maphash.MakeSeed()
 
-// has reports whether an id is in one of the pages of older ids, or in the name of a strange page.
+// has reports whether an id is in one of the pages of older ids.
 func (w *Window) has(state core.Pages, id string) bool {
-	if slices.ContainsFunc(w.strange, func(name string) bool { return name == requestPrefix+id }) {
-		return true
-	}
 	if len(w.old) == 0 {
 		return false
 	}
@@ -479,10 +476,6 @@ func (w *Window) forget(state core.Pages, now core.Time, out []core.Change) []co
 	var older []uint64
 	last := core.Time(0)
 	for _, name := range w.strange {
-		// Earlier builds had a page for each request, with the id in its name.
-		if id, ok := strings.CutPrefix(name, requestPrefix); ok {
-			older, last = append(older, fingerprint([]byte(id))), now
-		}
 		out = append(out, core.Change{Name: name, Delete: true})
 	}
 	w.strange = nil

@@ -265,23 +265,6 @@ func TestWindowAfterDelete(t *testing.T) {
 	}
 }
 
-// Earlier builds had a page for each request, with the id in its name. These requests are not run
-// again, also after their pages were replaced and the key has moved.
-func TestRequestsOfEarlierBuilds(t *testing.T) {
-	for _, drawn := range []bool{true, false} {
-		k := newKeeper(t, Memory{Answers: 3, Remember: time.Hour})
-		k.state[requestPrefix+"old"] = core.Page{Data: make([]byte, 21)}
-		k.is("before a write", "old", time.Second, drawn, RanBefore)
-		k.is("the first write", "new", 0, drawn, New)
-		k.is("after a write", "old", time.Second, drawn, RanBefore)
-		k.move(time.Hour)
-		k.is("after a move", "old", time.Second, drawn, RanBefore)
-		if _, left := k.state[requestPrefix+"old"]; left {
-			t.Error("the old page is still there")
-		}
-	}
-}
-
 // A repeated request gets the stamp of its own write, also if its page has requests of several
 // owners.
 func TestStampsOfSeveralOwners(t *testing.T) {

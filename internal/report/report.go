@@ -71,10 +71,8 @@ func New(c Config) *Reporter {
 // Kinds of the requests between Reporters.
 const (
 	kindStatus   uint8 = 0x50 + iota // the answer is a MemberStatus
-	_                                // was used by earlier builds
 	kindExplain                      // an explainRequest; the answer is an Explanation
 	kindCount                        // the answer is the number of keys and bytes that the member holds, by type
-	_                                // was used by earlier builds
 	kindCopies                       // see list.go
 	kindCopy                         // see settle.go
 	kindActivity                     // the answer is an activity
