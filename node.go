@@ -80,7 +80,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	n := &Node{cfg: cfg, id: id, log: logging.Seldom(logging.New(cfg.Logger)), closed: make(chan struct{})}
+	n := &Node{cfg: cfg, id: id, log: logging.Sampled(logging.New(cfg.Logger)), closed: make(chan struct{})}
 	limits := cfg.Limits.complete()
 	n.limits.Store(&limits)
 	n.watch.Before = cfg.seams.Write

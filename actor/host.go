@@ -14,13 +14,13 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"golang.org/x/time/rate"
 
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
 	"chainmail/internal/feeds"
 	"chainmail/internal/logging"
 	"chainmail/internal/metadata"
-	"chainmail/internal/seldom"
 )
 
 // Host runs the actors of one member. It is the engine's Runner. Handlers of one key run one after
@@ -41,7 +41,7 @@ type Host struct {
 	types map[string]*def
 	keys  keysIn
 
-	panics   sync.Map      // from the name of a method to the *seldom.Gate that limits its log lines
+	panics   sync.Map      // from the name of a method to the *rate.Limiter that limits its log lines
 	panicked atomic.Uint64 // handlers that have panicked
 	ctx      context.Context
 	stop     context.CancelFunc
@@ -482,8 +482,8 @@ func (i *instance) protect(what string, err *error) {
 		return
 	}
 	i.h.panicked.Add(1)
-	told, _ := i.h.panics.LoadOrStore(i.d.name+"."+i.shown(what), &seldom.Gate{})
-	if told.(*seldom.Gate).Pass(panicEvery) {
+	limiter, _ := i.h.panics.LoadOrStore(i.d.name+"."+i.shown(what), rate.NewLimiter(rate.Every(panicEvery), 1))
+	if limiter.(*rate.Limiter).Allow() {
 		i.h.log.Error("handler panicked", "member", i.h.cfg.Member, "key", i.key.Hashed(), "error", i.hidden(p), "stack", string(debug.Stack()))
 	}
 	*err = &Error{CodePanic, fmt.Sprintf("%s of %s panicked: %v", i.shown(what), i.key, p)}

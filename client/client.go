@@ -66,7 +66,8 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 	if cfg.ClusterName == "" {
 		cfg.ClusterName = transport.DefaultCluster
 	}
-	tc := transport.Config{Dial: cfg.Dial, ClusterKeys: cfg.ClusterKeys, Watches: remote.Watch, Logger: logging.New(cfg.Logger)}
+	tc := transport.Config{Dial: cfg.Dial, ClusterKeys: cfg.ClusterKeys, Watches: remote.Watch}
+	tc.Logger = logging.Sampled(logging.New(cfg.Logger))
 	if len(cfg.Token) > remote.MaxToken {
 		return nil, fmt.Errorf("client: the token has %d bytes; at most %d are allowed", len(cfg.Token), remote.MaxToken)
 	}

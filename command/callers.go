@@ -7,11 +7,11 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/hashicorp/go-hclog"
 
-	"chainmail/internal/seldom"
+	"chainmail/internal/logging"
+
 	"chainmail/transport"
 )
 
@@ -23,8 +23,6 @@ const (
 	// cannot take all, and a proxy in front of the members still has many. Loopback addresses can
 	// have all, for a proxy on the member's machine.
 	fromShare = 2
-	// refusedEvery is how often refused connections are logged.
-	refusedEvery = time.Minute
 )
 
 // callers counts the connections of the API, in total and by remote address. When all are taken, a
@@ -32,7 +30,6 @@ const (
 // keep callers out.
 type callers struct {
 	log     hclog.Logger
-	told    seldom.Gate // limits how often refused connections are logged
 	refused atomic.Uint64
 
 	mu     sync.Mutex
@@ -42,7 +39,9 @@ type callers struct {
 	silent []net.Conn // connections that have not sent a request yet, the oldest first
 }
 
-func newCallers(log hclog.Logger) *callers { return &callers{log: log, from: map[netip.Prefix]int{}} }
+func newCallers(log hclog.Logger) *callers {
+	return &callers{log: logging.Sampled(log), from: map[netip.Prefix]int{}}
+}
 
 func (c *callers) limit() int {
 	c.mu.Lock()
@@ -75,9 +74,7 @@ func (c *callers) count(conn net.Conn, s http.ConnState) {
 		if out, limit := c.enter(conn, from); out != nil {
 			out.Close()
 			c.refused.Add(1)
-			if c.told.Pass(refusedEvery) {
-				c.log.Warn("http connection refused: too many are open", "peer", from.String(), "limit", limit)
-			}
+			c.log.Warn("http connection refused: too many are open", "peer", from.String(), "limit", limit)
 		}
 	case http.StateActive:
 		c.mu.Lock()

@@ -8,8 +8,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-
-	"chainmail/internal/seldom"
 )
 
 // maxReceived is how many bytes a member may send before it gets an answer. The longest message is
@@ -50,7 +48,6 @@ func (c *caller) Close() error {
 // doorkeeper checks what other members send to this member's Raft.
 type doorkeeper struct {
 	*local
-	refusedTold seldom.Gate // limits how often refusals are logged
 }
 
 // accept accepts the connections that other members open for Raft messages.
@@ -112,16 +109,10 @@ func (c *doorkeeper) hear(from *caller) {
 	}
 }
 
-// turnAwayEvery is the shortest interval between two log messages about refused messages, because
-// there may be many.
-const turnAwayEvery = 10 * time.Second
-
 // turnAway counts and logs a message or a connection that is not passed to Raft.
 func (c *doorkeeper) turnAway(member string, err error) {
 	c.refused.Add(1)
-	if c.refusedTold.Pass(turnAwayEvery) {
 		c.log.Warn("refused what a member sent to Raft", "peer", member, "error", err)
-	}
 }
 
 // single is a raft.StreamLayer with exactly one connection.

@@ -49,7 +49,7 @@ type answerer struct {
 	*comparison
 	*prover
 	*leader
-	pace pace
+	limiter commandLimiter
 }
 
 // HandleRequest answers a request of another member's coordinator, if that member may make it.
@@ -59,7 +59,7 @@ func (c *answerer) HandleRequest(ctx context.Context, from string, kind uint8, p
 	}
 	switch kind {
 	case KindPropose, KindJoin, KindClaim, KindDepart, KindPass:
-		if !c.pace.allows(from, time.Now()) {
+		if !c.limiter.allow(from, time.Now()) {
 			return nil, fmt.Errorf("request of member %s: %w", from, ErrBusy)
 		}
 	}

@@ -209,27 +209,6 @@ func TestPlainMeetsTLS(t *testing.T) {
 	})
 }
 
-// Strangers cannot fill the log. Each reason is logged once a minute, and at most complainMost
-// reasons are.
-func TestComplaintsAreBounded(t *testing.T) {
-	var c complaints
-	now := time.Now()
-	logged := 0
-	for i := range 10 * complainMost {
-		for range 3 {
-			if c.isNew(fmt.Sprint("reason ", i), now) {
-				logged++
-			}
-		}
-	}
-	if logged != complainMost {
-		t.Errorf("%d warnings in a minute, want %d", logged, complainMost)
-	}
-	if !c.isNew("reason 0", now.Add(complainEvery)) {
-		t.Error("a reason is not logged again after a minute")
-	}
-}
-
 func TestTLSAnyRole(t *testing.T) {
 	n, ca := loopback(t), newAuthority(t)
 	free := ca.config(ca.issue(""))

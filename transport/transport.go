@@ -119,7 +119,7 @@ type Config struct {
 	// Watches is the kind of a client's requests that Service.Watch answers, or 0. The client does not
 	// limit their number.
 	Watches uint8
-	Logger  hclog.Logger
+	Logger  hclog.Logger // should limit repeated lines, because anybody can cause a warning
 	// Pulse receives what heartbeats to the watched members show. nil: no heartbeats are sent. Beat
 	// is the time between two heartbeats; default 200 ms.
 	Pulse Pulse
@@ -170,9 +170,8 @@ type Transport struct {
 	wakeup    wakeup
 	responses sync.Pool // channels of answered requests
 
-	complaints complaints
-	conflicts  conflicts
-	refused    atomic.Pointer[error] // see Refused
+	conflicts conflicts
+	refused   atomic.Pointer[error] // see Refused
 
 	mu       sync.Mutex
 	closed   bool
@@ -336,7 +335,7 @@ func (t *Transport) serve(c net.Conn) {
 	conn, h, err := t.welcome(c)
 	if err != nil {
 		t.stats.refuse(err)
-		t.complain("connection refused", c.RemoteAddr().String(), err)
+		t.logRefusal("connection refused", c.RemoteAddr().String(), err)
 		return
 	}
 	var late *time.Timer
@@ -529,7 +528,7 @@ func (t *Transport) dial(ctx context.Context, addr string, class Class, member s
 		if Lasting(err) {
 			t.refused.Store(&err)
 		}
-		t.complain("connection to a member failed", addr, err)
+		t.logRefusal("connection to a member failed", addr, err)
 		if !refusal(err) {
 			err = fmt.Errorf("%w: %w", ErrUnreachable, err)
 		}

@@ -10,30 +10,22 @@ import (
 	"chainmail/actor"
 	"chainmail/engine/core"
 	"chainmail/engine/wire"
-	"chainmail/internal/seldom"
 	"chainmail/transport"
 )
 
 // carrier carries messages between the engines of this member and of the others.
 type carrier struct {
 	*known
-	late        lateness
-	early       earlyAnswers
-	lastAsk     atomic.Int64 // engine time at which another member or a client last sent a caller's message here
-	droppedTold seldom.Gate  // limits the log lines about dropped messages
+	late    lateness
+	early   earlyAnswers
+	lastAsk atomic.Int64 // engine time at which another member or a client last sent a caller's message here
 }
-
-// droppedEvery is the shortest time between two log lines about dropped messages. A broken member
-// may send many of them.
-const droppedEvery = 10 * time.Second
 
 // dropped logs that a message of another member was dropped, and closes the connection. If the
 // message is of a kind that only later versions know, the connection is closed at the third one,
 // once for each member.
 func (c *carrier) dropped(from transport.Peer, err error) {
-	if c.droppedTold.Pass(droppedEvery) {
-		c.Logger.Warn("dropped a message", "peer", from.Member, "error", err)
-	}
+	c.Logger.Warn("dropped a message", "peer", from.Member, "error", err)
 	if errors.Is(err, wire.ErrUnknownKind) {
 		c.Transport.Skipped(from)
 	} else {

@@ -8,11 +8,12 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/internal/calls"
-	"chainmail/internal/seldom"
 )
 
 // Check is one of the conditions under which a member is ready.
@@ -173,7 +174,7 @@ const readyEvery = 2 * time.Second
 // logReady logs when this member has become ready, and which check fails when it is not. If that
 // changes all the time, the log gets the last state after some minutes.
 func (c *checks) logReady() {
-	var few seldom.Few
+	limiter := rate.NewLimiter(rate.Every(10*time.Minute), 5)
 	began, logged, last := time.Now(), "starting", ""
 	look := time.NewTicker(readyEvery)
 	defer look.Stop()
@@ -191,7 +192,7 @@ func (c *checks) logReady() {
 			}
 		}
 		// Something that has failed only once may be over already.
-		if steady := name == last || name == ""; c.ctx.Err() == nil && steady && name != logged && few.Pass(time.Now()) {
+		if steady := name == last || name == ""; c.ctx.Err() == nil && steady && name != logged && limiter.Allow() {
 			logged = name
 			if name == "" {
 				c.Logger.Info("this member is ready", "member", c.ID, "elapsed", time.Since(began).Round(time.Millisecond).String())

@@ -9,15 +9,15 @@ import (
 	"chainmail/coordinator/membership"
 )
 
-func TestPace(t *testing.T) {
+func TestCommandLimiter(t *testing.T) {
 	t.Parallel()
 	const commandEvery = 10 * time.Millisecond
-	var p pace
+	var p commandLimiter
 	p.set(int(time.Second / commandEvery))
 	now := time.Now()
 	send := func(member string, times int) (allowed int) {
 		for range times {
-			if p.allows(member, now) {
+			if p.allow(member, now) {
 				allowed++
 			}
 		}
@@ -33,28 +33,28 @@ func TestPace(t *testing.T) {
 	if n := send("a", commandBurst); n != 7 {
 		t.Errorf("%d commands are allowed after 7 times %s", n, commandEvery)
 	}
-	for i := range 10 * paceMost {
+	for i := range 10 * maxLimiters {
 		now = now.Add(commandEvery)
 		send(fmt.Sprint("m", i), 1)
 	}
-	if n := len(p.free); n > paceMost+1 {
+	if n := len(p.byMember); n > maxLimiters+1 {
 		t.Errorf("%d members are remembered", n)
 	}
 }
 
-// TestNewPace checks that a member that has used up its burst may send commands as soon as the
+// TestNewCommandLimit checks that a member that has used up its burst may send commands as soon as the
 // limit changes, because it has to wait much longer under the old one.
-func TestNewPace(t *testing.T) {
+func TestNewCommandLimit(t *testing.T) {
 	t.Parallel()
-	var p pace
+	var p commandLimiter
 	p.set(1)
 	now := time.Now()
-	for p.allows("a", now) {
+	for p.allow("a", now) {
 	}
-	if p.set(1); p.allows("a", now) {
+	if p.set(1); p.allow("a", now) {
 		t.Error("setting the same limit again gives a member another burst")
 	}
-	if p.set(100); !p.allows("a", now) {
+	if p.set(100); !p.allow("a", now) {
 		t.Error("a member still waits as long as under the old limit")
 	}
 }

@@ -11,16 +11,15 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"chainmail/internal/seldom"
 	"chainmail/internal/virtualtime"
 )
 
 // However often a warning or an error is repeated, the log gets a few lines an hour. It gets every
 // other line, and the number of those left out.
-func TestRepeatsAreFew(t *testing.T) {
+func TestSamplerAreFew(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		var text bytes.Buffer
-		l := Seldom(New(slog.New(slog.NewTextHandler(&text, &slog.HandlerOptions{AddSource: true})))).Named("raft")
+		l := Sampled(New(slog.New(slog.NewTextHandler(&text, &slog.HandlerOptions{AddSource: true})))).Named("raft")
 		for i := range 24 * 3600 {
 			l.With("member", "a").Error("no heartbeat", "peer", "b", "pause", time.Duration(i), "error", fmt.Errorf("read 10.0.0.1:%d: i/o timeout", i))
 			if i%3600 == 0 {
@@ -39,7 +38,7 @@ func TestRepeatsAreFew(t *testing.T) {
 }
 
 // Each member, peer and key has its own limit, also if their names differ only in a number.
-func TestRepeatsAboutOthers(t *testing.T) {
+func TestSamplerAboutOthers(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		for _, c := range []struct {
 			key           string
@@ -54,7 +53,7 @@ func TestRepeatsAboutOthers(t *testing.T) {
 		} {
 			for _, with := range []bool{false, true} {
 				var text bytes.Buffer
-				l := Seldom(New(slog.New(slog.NewTextHandler(&text, nil))))
+				l := Sampled(New(slog.New(slog.NewTextHandler(&text, nil))))
 				warn := func(value any) {
 					if with {
 						l.With(c.key, value).Warn("slow")
@@ -62,7 +61,7 @@ func TestRepeatsAboutOthers(t *testing.T) {
 						l.Warn("slow", c.key, value)
 					}
 				}
-				for range 2 * seldom.FewBurst {
+				for range 2 * burst {
 					warn(c.first)
 				}
 				text.Reset()
@@ -77,11 +76,11 @@ func TestRepeatsAboutOthers(t *testing.T) {
 
 // Lines whose text others choose do not grow the log or the memory without limit. Lines about many
 // keys do not hold back a line with another text.
-func TestRepeatsOfAnyText(t *testing.T) {
-	r, passed := repeats{}, 0
+func TestSamplerOfAnyText(t *testing.T) {
+	r, passed := newSampler(), 0
 	now := time.Now()
 	many := func(line func(x string) (text, subject string)) {
-		for i := range 10 * mostLines {
+		for i := range 10 * maxLines {
 			text, subject := line(fmt.Sprint(i))
 			if _, ok := r.pass(text, subject, now); ok {
 				passed++
@@ -89,11 +88,11 @@ func TestRepeatsOfAnyText(t *testing.T) {
 		}
 	}
 	many(func(x string) (string, string) { return "call failed", x })
-	if _, ok := r.pass("certificate expires", "", now); !ok || passed > mostLines+seldom.FewBurst {
+	if _, ok := r.pass("certificate expires", "", now); !ok || passed > maxLines+burst {
 		t.Errorf("%d lines about keys have passed; one with another text passes: %t", passed, ok)
 	}
 	many(func(x string) (string, string) { return x, "" })
-	if len(r.lines) > 2*mostLines || passed > 2*mostLines+3*seldom.FewBurst {
+	if len(r.lines) > 2*maxLines || passed > 2*maxLines+3*burst {
 		t.Errorf("%d lines have passed, and %d are known", passed, len(r.lines))
 	}
 	if _, ok := r.pass("new", "", now.Add(24*time.Hour)); !ok || len(r.lines) > 2 {

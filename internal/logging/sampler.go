@@ -11,25 +11,24 @@ import (
 	"unicode"
 
 	"github.com/hashicorp/go-hclog"
-
-	"chainmail/internal/seldom"
+	"golang.org/x/time/rate"
 )
 
-// Seldom returns a logger that limits how often warnings and errors repeat. A member that is down,
+// Sampled returns a logger that limits how often warnings and errors repeat. A member that is down,
 // or a peer that is wrong, can cause the same line several times a second for days. Lines count as
 // the same if only their numbers differ, and if they are about the same member, peer or key. Those
 // left out are logged at the level debug, and the next one at its own level has their number.
-func Seldom(l hclog.Logger) hclog.Logger { return seldomLogger{l, &repeats{}} }
+func Sampled(l hclog.Logger) hclog.Logger { return sampledLogger{l, newSampler()} }
 
-type seldomLogger struct {
+type sampledLogger struct {
 	hclog.Logger
-	repeats *repeats
+	sampler *sampler
 }
 
-func (l seldomLogger) Log(level hclog.Level, msg string, args ...any) {
+func (l sampledLogger) Log(level hclog.Level, msg string, args ...any) {
 	if level >= hclog.Warn {
 		text, subject := parts(slices.Concat(l.ImpliedArgs(), plain(args)))
-		left, ok := l.repeats.pass(l.Name()+msg+text, subject, time.Now())
+		left, ok := l.sampler.pass(l.Name()+msg+text, subject, time.Now())
 		if !ok {
 			level = hclog.Debug
 		} else if left > 0 {
@@ -66,50 +65,60 @@ func withoutDigits(c rune) rune {
 	return c
 }
 
-func (l seldomLogger) Warn(msg string, args ...any)  { l.Log(hclog.Warn, msg, args...) }
-func (l seldomLogger) Error(msg string, args ...any) { l.Log(hclog.Error, msg, args...) }
+func (l sampledLogger) Warn(msg string, args ...any)  { l.Log(hclog.Warn, msg, args...) }
+func (l sampledLogger) Error(msg string, args ...any) { l.Log(hclog.Error, msg, args...) }
 
-func (l seldomLogger) With(args ...any) hclog.Logger {
-	return seldomLogger{l.Logger.With(args...), l.repeats}
+func (l sampledLogger) With(args ...any) hclog.Logger {
+	return sampledLogger{l.Logger.With(args...), l.sampler}
 }
 
-func (l seldomLogger) Named(name string) hclog.Logger {
-	return seldomLogger{l.Logger.Named(name), l.repeats}
+func (l sampledLogger) Named(name string) hclog.Logger {
+	return sampledLogger{l.Logger.Named(name), l.sampler}
 }
 
-func (l seldomLogger) ResetNamed(name string) hclog.Logger {
-	return seldomLogger{l.Logger.ResetNamed(name), l.repeats}
+func (l sampledLogger) ResetNamed(name string) hclog.Logger {
+	return sampledLogger{l.Logger.ResetNamed(name), l.sampler}
 }
 
-// mostLines is how many different lines are told apart. Others can cause lines with any text, so
+// A line is logged burst times, and after that once in each interval.
+const (
+	burst    = 5
+	interval = 10 * time.Minute
+)
+
+// maxLines is how many different lines are told apart. Others can cause lines with any text, so
 // beyond that number new lines with the same text share a limit, whatever they are about. Beyond
 // twice that number all new lines share one.
-const mostLines = 200
+const maxLines = 200
 
-// repeats counts the lines that were logged lately.
-type repeats struct {
-	mu    sync.Mutex
-	lines map[string]*line
-	rest  line
+// sampler counts the lines that were logged lately.
+type sampler struct {
+	mu       sync.Mutex
+	lines    map[string]*line
+	overflow *line // for all lines beyond 2*maxLines
 }
+
+func newSampler() *sampler { return &sampler{lines: map[string]*line{}, overflow: newLine()} }
 
 type line struct {
-	few  seldom.Few
-	left int // how many were left out since the last one
+	limiter *rate.Limiter
+	left    int // how many were left out since the last one
 }
 
+func newLine() *line { return &line{limiter: rate.NewLimiter(rate.Every(interval), burst)} }
+
 // pass reports whether a line may be logged now, and how many were left out before it.
-func (r *repeats) pass(text, subject string, now time.Time) (left int, ok bool) {
+func (r *sampler) pass(text, subject string, now time.Time) (left int, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	l := r.line(text+"\n"+subject, mostLines, now)
+	l := r.line(text+"\n"+subject, maxLines, now)
 	if l == nil {
-		l = r.line(text, 2*mostLines, now)
+		l = r.line(text, 2*maxLines, now)
 	}
 	if l == nil {
-		l = &r.rest
+		l = r.overflow
 	}
-	if !l.few.Pass(now) {
+	if !l.limiter.AllowN(now, 1) {
 		l.left++
 		return 0, false
 	}
@@ -118,20 +127,17 @@ func (r *repeats) pass(text, subject string, now time.Time) (left int, ok bool) 
 }
 
 // line returns the line with a name, or nil if it is new and there are already as many as allowed.
-func (r *repeats) line(name string, most int, now time.Time) *line {
+func (r *sampler) line(name string, limit int, now time.Time) *line {
 	if l := r.lines[name]; l != nil {
 		return l
 	}
-	if len(r.lines) >= most {
-		maps.DeleteFunc(r.lines, func(_ string, l *line) bool { return l.few.Quiet(now) })
+	if len(r.lines) >= limit {
+		maps.DeleteFunc(r.lines, func(_ string, l *line) bool { return l.limiter.TokensAt(now) >= burst })
 	}
-	if len(r.lines) >= most {
+	if len(r.lines) >= limit {
 		return nil
 	}
-	if r.lines == nil {
-		r.lines = map[string]*line{}
-	}
-	l := &line{}
+	l := newLine()
 	r.lines[name] = l
 	return l
 }
