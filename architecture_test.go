@@ -55,6 +55,7 @@ var direction = []struct{ pkg, not, why string }{
 	{"./httpapi", "github.com/jackc/pgx/v5", "only programs that import store/postgres get the driver"},
 	{"./httpapi", "github.com/prometheus", "only programs that import metrics get the library"},
 	{"./command", "github.com/jackc/pgx/v5", "only programs that import store/postgres get the driver"},
+	{"./command", "./internal/navaids", "only programs that import command/demo get its sample data"},
 	{"./cmd/cluster", "./integration", "tests are no part of the command"},
 	{"./cmd/cluster", "./examples", "examples are there to be changed"},
 	{".", "github.com/hashicorp/hcl/v2", "files are the command's"},

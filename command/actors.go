@@ -49,7 +49,7 @@ func (c *cli) actorsListCmd() *cobra.Command {
 			if err != nil && !cut {
 				return err
 			}
-			err = c.print(items, func(w io.Writer) {
+			err = c.Print(items, func(w io.Writer) {
 				fmt.Fprintln(w, "KEY\tOWNER\tVALUE")
 				for _, it := range items {
 					fmt.Fprintf(w, "%s\t%s\t%s\n", oneLine(it.Key), it.Member, shortened(string(it.Value)))
@@ -79,7 +79,7 @@ func (c *cli) actorsShowCmd() *cobra.Command {
 			if err := cl.Do(ctx, http.MethodGet, api.CopiesPath(args[0], args[1]), nil, &es, true); err != nil {
 				return err
 			}
-			return c.print(es, func(w io.Writer) {
+			return c.Print(es, func(w io.Writer) {
 				if len(es) > 0 {
 					fmt.Fprintf(w, "owner %s, replicas %s, next %s, version %d %s\n\n", dash(es[0].Owner), strings.Join(es[0].Base, " "), strings.Join(es[0].Next, " "), es[0].Version, es[0].Stage)
 				}
@@ -121,7 +121,7 @@ func (c *cli) actorsAskCmd() *cobra.Command {
 func (c *cli) counterCmd() *cobra.Command {
 	cmd := &cobra.Command{Use: "counter", Short: "The built-in type counter"}
 	sum := func(s int64) error {
-		return c.print(api.Sum{Sum: s}, func(w io.Writer) { fmt.Fprintln(w, s) })
+		return c.Print(api.Sum{Sum: s}, func(w io.Writer) { fmt.Fprintln(w, s) })
 	}
 	cmd.AddCommand(
 		&cobra.Command{Use: "get KEY", Short: "Print a counter's sum", Args: cobra.ExactArgs(1), RunE: func(cmd *cobra.Command, args []string) error {
@@ -173,7 +173,7 @@ func (c *cli) kvCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.print(api.Value{Stamp: stamp}, func(w io.Writer) { fmt.Fprintln(w, stamp) })
+			return c.Print(api.Value{Stamp: stamp}, func(w io.Writer) { fmt.Fprintln(w, stamp) })
 		})
 	}}
 	put.Flags().StringVar(&expect, "expect", "", "set only if the value has this stamp; \"\": only if there is no value")
@@ -197,7 +197,7 @@ func (c *cli) kvGetCmd() *cobra.Command {
 			}
 			v := api.MakeValue(b)
 			v.Stamp = stamp
-			return c.print(v, nil)
+			return c.Print(v, nil)
 		})
 	}}
 }
@@ -209,7 +209,7 @@ func (c *cli) kvDeleteCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.print(api.Deleted{Deleted: was}, func(w io.Writer) { fmt.Fprintln(w, was) })
+			return c.Print(api.Deleted{Deleted: was}, func(w io.Writer) { fmt.Fprintln(w, was) })
 		})
 	}}
 }

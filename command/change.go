@@ -88,7 +88,7 @@ func (c *cli) planCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := c.print(p, func(w io.Writer) { planTable(w, p) }); err != nil {
+			if err := c.Print(p, func(w io.Writer) { planTable(w, p) }); err != nil {
 				return err
 			}
 			if err := preflight(p); err != nil {
@@ -252,7 +252,7 @@ func (c *cli) apply(ctx context.Context, q coordinator.ChangeRequest, wait bool)
 		return err
 	}
 	if !wait {
-		return c.print(ch, func(w io.Writer) { fmt.Fprintln(w, ch.ID) })
+		return c.Print(ch, func(w io.Writer) { fmt.Fprintln(w, ch.ID) })
 	}
 	return c.watch(ctx, ch.ID)
 }
@@ -289,7 +289,7 @@ func (c *cli) changeStatusCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.print(p, func(w io.Writer) { progressTable(w, p) })
+			return c.Print(p, func(w io.Writer) { progressTable(w, p) })
 		})
 	}}
 }
@@ -427,7 +427,7 @@ func watchLine(p chainmail.ChangeProgress) (line, rest string) {
 }
 
 func (c *cli) watched(p chainmail.ChangeProgress) error {
-	if err := c.print(p.Change, func(w io.Writer) { changeTable(w, p.Change) }); err != nil {
+	if err := c.Print(p.Change, func(w io.Writer) { changeTable(w, p.Change) }); err != nil {
 		return err
 	}
 	if p.Outcome != membership.Done {
@@ -446,7 +446,7 @@ func (c *cli) changeListCmd() *cobra.Command {
 			if len(l.Changes) >= membership.MaxHistory {
 				c.say("only the last %d changes are kept", membership.MaxHistory)
 			}
-			return c.print(l.Changes, func(w io.Writer) {
+			return c.Print(l.Changes, func(w io.Writer) {
 				fmt.Fprintln(w, "ID\tOUTCOME\tSTEPS\tADDS\tREMOVES\tREPLICAS\tTOOK\tBY\tWHY")
 				for _, x := range l.Changes {
 					fmt.Fprintf(w, "%s\t%s\t%d/%d\t%s\t%s\t%s\t%s\t%s\t%s\n", x.ID, outcome(x), x.StepDone, x.Steps, dash(strings.Join(x.Add, ",")), dash(strings.Join(x.Remove, ",")),
@@ -475,7 +475,7 @@ func (c *cli) steerCmd(what, short string) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.print(ch, func(w io.Writer) { changeTable(w, ch) })
+			return c.Print(ch, func(w io.Writer) { changeTable(w, ch) })
 		})
 	}}
 	if what == "abort" {

@@ -22,6 +22,7 @@ import (
 	"golang.org/x/term"
 
 	"chainmail/actor"
+	"chainmail/command/internal/subcommand"
 	"chainmail/internal/api"
 	"chainmail/internal/upgrade"
 )
@@ -78,7 +79,10 @@ func (c *cli) root() *cobra.Command {
 	f.StringVar(&c.format, "format", formatTable, "table, json or ndjson")
 	f.DurationVar(&c.timeout, "timeout", 10*time.Second, "how long to wait for an answer")
 	root.AddCommand(c.agentCmd(), c.bootstrapCmd(), c.joinCmd(), c.leaveCmd(), c.membersCmd(), c.statusCmd(), c.healthCmd(), c.limitsCmd(), c.eventsCmd(), c.topCmd(), c.uiCmd(),
-		c.changeCmd(), c.upgradeCmd(), c.operatorCmd(), c.ringCmd(), c.actorsCmd(), c.watchKeyCmd(), c.kvCmd(), c.counterCmd(), c.snapshotCmd(), c.configCmd(), c.tlsCmd(), c.tokenCmd(), c.demoCmd(), c.versionCmd(), c.completionCmd())
+		c.changeCmd(), c.upgradeCmd(), c.operatorCmd(), c.ringCmd(), c.actorsCmd(), c.watchKeyCmd(), c.kvCmd(), c.counterCmd(), c.snapshotCmd(), c.configCmd(), c.tlsCmd(), c.tokenCmd(), c.versionCmd(), c.completionCmd())
+	for _, newCommand := range subcommand.Optional {
+		root.AddCommand(newCommand(c))
+	}
 	names := "--help"
 	for _, cmd := range root.Commands() {
 		names += "|" + cmd.Name()
@@ -170,8 +174,14 @@ func interruptible(ctx context.Context) (context.Context, context.CancelFunc) {
 	return signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 }
 
-// print writes a result in the chosen format: the API's JSON object, or a table.
-func (c *cli) print(v any, table func(w io.Writer)) error {
+// Stderr implements subcommand.CLI.
+func (c *cli) Stderr() (io.Writer, bool) { return c.talk, isTTY(c.talk) }
+
+// UsageError implements subcommand.CLI.
+func (c *cli) UsageError(format string, args ...any) error { return usage(format, args...) }
+
+// Print writes a result in the chosen format: the API's JSON object, or a table.
+func (c *cli) Print(v any, table func(w io.Writer)) error {
 	v = api.Exact(v)
 	switch c.format {
 	case formatJSON:
@@ -245,7 +255,7 @@ func (c *cli) versionCmd() *cobra.Command {
 			Version  string           `json:"version"`
 			Supports upgrade.Versions `json:"supports"`
 		}{version, upgrade.Supported()}
-		return c.print(v, func(w io.Writer) { fmt.Fprintf(w, "%s %s, supports cluster %s\n", c.name, version, v.Supports) })
+		return c.Print(v, func(w io.Writer) { fmt.Fprintf(w, "%s %s, supports cluster %s\n", c.name, version, v.Supports) })
 	}}
 }
 

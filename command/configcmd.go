@@ -36,7 +36,7 @@ func (c *cli) configCmd() *cobra.Command {
 			}
 			f.HideSecrets()
 			if c.format != formatTable {
-				return c.print(f, nil)
+				return c.Print(f, nil)
 			}
 			_, err = fmt.Fprint(c.out, config.Example(f))
 			return err

@@ -67,7 +67,7 @@ func (c *cli) kvImportCmd() *cobra.Command {
 			return fail(exitFailed, "run the same import again: it writes the same values", "imported %s: %w", plural.Of(n, "row", "rows"), err)
 		}
 		out := imported{n, time.Since(began).Seconds()}
-		return c.print(out, func(w io.Writer) { fmt.Fprintf(w, "%s in %.1f s\n", plural.Of(n, "row", "rows"), out.Seconds) })
+		return c.Print(out, func(w io.Writer) { fmt.Fprintf(w, "%s in %.1f s\n", plural.Of(n, "row", "rows"), out.Seconds) })
 	}}
 	cmd.Flags().StringVar(&key, "key", "", "the file is CSV, and this column has the keys")
 	return cmd

@@ -38,7 +38,7 @@ func (c *cli) declareLostCmd() *cobra.Command {
 					return err
 				}
 				if plan {
-					return c.print(p, func(w io.Writer) { lossTable(w, p) })
+					return c.Print(p, func(w io.Writer) { lossTable(w, p) })
 				}
 				return c.declareLost(ctx, cl, q, p)
 			})
@@ -66,7 +66,7 @@ func (c *cli) declareLost(ctx context.Context, cl *api.Client, q coordinator.Los
 	}
 	if again := len(p.Members) == countGivenUp(p); again {
 		c.say("all of them were given up before, so there is nothing to do")
-		return c.print(membership.Loss{Version: p.Version, Bans: []membership.Ban{}}, func(io.Writer) {})
+		return c.Print(membership.Loss{Version: p.Version, Bans: []membership.Ban{}}, func(io.Writer) {})
 	}
 	if err := c.confirm("Permanently gives up what only "+strings.Join(q.Members, ", ")+" had", q.Members[0]); err != nil {
 		return err
@@ -83,7 +83,7 @@ func (c *cli) declareLost(ctx context.Context, cl *api.Client, q coordinator.Los
 			c.say("%s is down: start it again (it begins without its old copies), or run: cluster change apply --remove %s", m.ID, m.ID)
 		}
 	}
-	return c.print(l, func(w io.Writer) {
+	return c.Print(l, func(w io.Writer) {
 		fmt.Fprintf(w, "declared lost at version %d: %s\n", l.Version, strings.Join(q.Members, ", "))
 	})
 }

@@ -3,9 +3,9 @@
 //	func main() { command.Main(Accounts, Orders) }
 //
 // The program runs members (agent), and it is the command line of the cluster: status, change,
-// actors and so on are clients of the members' HTTP API. It also runs the demo. docs/operations.md
-// describes the commands. They take the name of the program. The environment variables keep theirs:
-// CLUSTER_HTTP_ADDR and so on.
+// actors and so on are clients of the members' HTTP API. docs/operations.md describes the commands.
+// They take the name of the program. The environment variables keep theirs: CLUSTER_HTTP_ADDR and so
+// on. Importing package command/demo adds the demo.
 //
 // Exit codes:
 //

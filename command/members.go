@@ -255,7 +255,7 @@ func (c *cli) membersCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.print(ms, func(w io.Writer) { membersTable(w, ms, detailed) })
+			return c.Print(ms, func(w io.Writer) { membersTable(w, ms, detailed) })
 		})
 	}}
 	cmd.Flags().BoolVar(&detailed, "detailed", false, "also show what each member holds and waits for")
@@ -326,7 +326,7 @@ func (c *cli) statusCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := c.print(s, func(w io.Writer) { statusTable(w, s) }); err != nil {
+			if err := c.Print(s, func(w io.Writer) { statusTable(w, s) }); err != nil {
 				return err
 			}
 			switch {
@@ -362,7 +362,7 @@ func (c *cli) healthCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := c.print(s.Checks, func(w io.Writer) {
+			if err := c.Print(s.Checks, func(w io.Writer) {
 				for _, x := range s.Checks {
 					fmt.Fprintf(w, "%s\t%s\n", x.Name, cmp.Or(x.Why, "ok"))
 				}
@@ -448,7 +448,7 @@ func (c *cli) limitsCmd() *cobra.Command {
 					return err
 				}
 			}
-			return c.print(l, func(w io.Writer) {
+			return c.Print(l, func(w io.Writer) {
 				text := "no limit"
 				if l.Rate > 0 {
 					text = config.FormatSize(l.Rate) + "/s"

@@ -33,7 +33,7 @@ func (c *cli) recoverCmd() *cobra.Command {
 					return err
 				}
 				if plan {
-					return c.print(p, func(w io.Writer) { recoveryTable(w, p, time.Now()) })
+					return c.Print(p, func(w io.Writer) { recoveryTable(w, p, time.Now()) })
 				}
 				return c.recover(ctx, cl, q, p)
 			})
@@ -64,7 +64,7 @@ func (c *cli) recover(ctx context.Context, cl *api.Client, q coordinator.Recover
 		c.say("keys wait for the lost members; to give up what only those had, run: cluster operator declare-lost %s", gone)
 	}
 	c.say("to replace the lost members, run: cluster change apply --remove %s", strings.Join(p.Lost, " --remove "))
-	return c.print(r, func(w io.Writer) {
+	return c.Print(r, func(w io.Writer) {
 		fmt.Fprintf(w, "the log is formed again at version %d; its voters are %s\n", r.Version, strings.Join(p.Voters, ", "))
 	})
 }

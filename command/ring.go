@@ -52,7 +52,7 @@ func (c *cli) ringShowCmd() *cobra.Command {
 				rows = append(rows, ringRow{m.ID, m.Zone, m.Weight, m.Weight * p.Ring.VNodes, owns[m.ID], holds[m.ID]})
 				most = max(most, owns[m.ID])
 			}
-			return c.print(rows, func(w io.Writer) {
+			return c.Print(rows, func(w io.Writer) {
 				fmt.Fprintln(w, "MEMBER\tZONE\tWEIGHT\tTOKENS\tOWNS\tHOLDS")
 				for _, x := range rows {
 					fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%.2f %%\t%.2f %%\n", x.Member, x.Zone, x.Weight, x.Tokens, 100*x.Owns, 100*x.Holds)
@@ -83,7 +83,7 @@ func (c *cli) locateCmd() *cobra.Command {
 			if _, err := clusterTypes(p.Replicas, args[0]); err != nil {
 				return err
 			}
-			return c.print(out, func(w io.Writer) {
+			return c.Print(out, func(w io.Writer) {
 				fmt.Fprintln(w, "KEY\tTOKEN\tOWNER\tREPLICAS\tDESTINATION\tNEXT\tTARGET")
 				for _, l := range out {
 					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", oneLine(l.Key), l.Token, dash(l.Owner), strings.Join(l.Replicas, " "), dash(l.Destination), strings.Join(l.Next, " "), strings.Join(l.Target, " "))
@@ -119,7 +119,7 @@ func (c *cli) ringDiffCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.print(rows, func(w io.Writer) { diffTable(w, rows, ranges) })
+			return c.Print(rows, func(w io.Writer) { diffTable(w, rows, ranges) })
 		})
 	}}
 	cmd.Flags().BoolVar(&ranges, "ranges", false, "list every range instead of sums")

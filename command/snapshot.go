@@ -55,7 +55,7 @@ func (x *content) add(typ string, pages map[string][]byte) {
 }
 
 func (c *cli) printContent(x *content) error {
-	return c.print(x, func(w io.Writer) {
+	return c.Print(x, func(w io.Writer) {
 		fmt.Fprintf(w, "snapshot %s of cluster %s, begun %s", x.ID, dash(x.Cluster), x.Began.Format(time.RFC3339))
 		if x.Base != nil {
 			fmt.Fprintf(w, ", based on %s", x.Base.File)
@@ -366,7 +366,7 @@ func (c *cli) snapshotRestoreCmd() *cobra.Command {
 			return fail(exitFailed, repeatHint(overwrite), "%s restored: %w", plural.Of(out.Written, "key was", "keys were"), err)
 		}
 		out.Seconds = time.Since(began).Seconds()
-		err = c.print(out, func(w io.Writer) {
+		err = c.Print(out, func(w io.Writer) {
 			fmt.Fprintf(w, "%s restored in %.1f s\n", plural.Of(out.Written, "key", "keys"), out.Seconds)
 			fmt.Fprintln(w, plural.Of(out.Same, "key", "keys"), "had the same state already")
 			fmt.Fprintln(w, plural.Of(out.Kept, "key has another state and was kept", "keys have another state and were kept"))

@@ -139,7 +139,7 @@ func (c *cli) tlsCertCmd() *cobra.Command {
 			if file != "" {
 				return c.configure(file, out, r.Hosts)
 			}
-			return c.print(out, out.show(c))
+			return c.Print(out, out.show(c))
 		}}
 	f := cmd.Flags()
 	f.StringVar(&r.Cluster, "cluster-name", config.Default().ClusterName, "cluster_name of the members")

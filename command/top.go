@@ -33,7 +33,7 @@ func (c *cli) uiCmd() *cobra.Command {
 				return err
 			}
 			address := cl.Endpoints()[0] + "/ui/" // of the member that has answered
-			return c.print(map[string]string{"address": address}, func(w io.Writer) { fmt.Fprintln(w, address) })
+			return c.Print(map[string]string{"address": address}, func(w io.Writer) { fmt.Fprintln(w, address) })
 		})
 	}}
 }
@@ -48,7 +48,7 @@ func (c *cli) topCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.print(o, func(w io.Writer) { io.WriteString(w, strings.Join(topLines(o, topWidth, 0), "\n")+"\n") })
+			return c.Print(o, func(w io.Writer) { io.WriteString(w, strings.Join(topLines(o, topWidth, 0), "\n")+"\n") })
 		})
 	}}
 }

@@ -82,7 +82,7 @@ func (c *cli) actorsSchemaCmd() *cobra.Command {
 		if len(out) == 0 {
 			return usage("neither this program nor the asked member knows %s; to see what this program knows, run: cluster actors schema", strings.Join(args, " "))
 		}
-		return c.print(out, func(w io.Writer) {
+		return c.Print(out, func(w io.Writer) {
 			fmt.Fprintln(w, "TYPE\tMETHOD\tCHANGES\tMESSAGE\tANSWER")
 			for _, m := range out {
 				changes := "yes"

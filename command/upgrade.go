@@ -17,7 +17,7 @@ import (
 func (c *cli) upgradeCmd() *cobra.Command {
 	cmd := &cobra.Command{Use: "upgrade", Short: "Show or end an upgrade of the members' programs"}
 	show := func(u membership.UpgradeStatus) error {
-		return c.print(u, func(w io.Writer) { upgradeTable(w, u) })
+		return c.Print(u, func(w io.Writer) { upgradeTable(w, u) })
 	}
 	var typ string
 	finalize := &cobra.Command{Use: "finalize", Short: "Raise the version of the cluster, when all members have the new program", Args: cobra.NoArgs,
@@ -69,7 +69,7 @@ func (c *cli) finalizeSchema(ctx context.Context, cl *api.Client, typ string) er
 	if err != nil {
 		return err
 	}
-	return c.print(u, func(w io.Writer) { upgradeTable(w, u) })
+	return c.Print(u, func(w io.Writer) { upgradeTable(w, u) })
 }
 
 func upgradeTable(w io.Writer, u membership.UpgradeStatus) {

@@ -4,6 +4,7 @@ package main
 import (
 	"chainmail/actor/builtin"
 	"chainmail/command"
+	_ "chainmail/command/demo"   // adds the command demo
 	_ "chainmail/store/postgres" // store.backend can be postgres
 )
 

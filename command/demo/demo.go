@@ -1,6 +1,12 @@
-// Package demo shows on one machine what the cluster does. The members are processes of this
-// binary. They are added, removed, killed and restarted while clients write and read. At the end,
-// every key is read back.
+// Package demo adds the command "demo" to a program that calls command.Main:
+//
+//	import _ "chainmail/command/demo"
+//
+// The demo shows on one machine what the cluster does. The members are processes of the same
+// program. They are added, removed, killed and restarted while clients write and read. At the end,
+// every key is read back. The package embeds 1.5 MB of sample data.
+//
+// This package may change with every version.
 package demo
 
 import (

@@ -1,0 +1,71 @@
+package demo
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/signal"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"chainmail/command/internal/subcommand"
+)
+
+func init() { subcommand.Optional = append(subcommand.Optional, newCommand) }
+
+func newCommand(c subcommand.CLI) *cobra.Command {
+	var opt Options
+	opt.Talk, opt.TTY = c.Stderr()
+	cmd := &cobra.Command{
+		Use:   "demo",
+		Short: "Change, kill and restart members under load on this machine, and check that nothing was lost",
+		Args:  cobra.NoArgs,
+	}
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		switch {
+		case opt.Members < 3:
+			return c.UsageError("--members is %d; at least 3 are needed, so that one can be killed", opt.Members)
+		case !slices.Contains([]string{"memory", "bbolt", "none", "bolt"}, opt.Store):
+			return c.UsageError("--store is %q; use memory or bbolt", opt.Store)
+		case opt.Input != "" && opt.Key == "":
+			return c.UsageError("use --key to name the key column of %s", opt.Input)
+		case opt.Input == "" && opt.Key == "":
+			opt.Key = "id"
+		}
+		var err error
+		if opt.Binary, err = os.Executable(); err != nil {
+			return err
+		}
+		ctx, done := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
+		defer done()
+		v, err := Run(ctx, opt)
+		if ctx.Err() != nil {
+			return fmt.Errorf("interrupted; all members were stopped: %w", context.Canceled)
+		}
+		if errors.Is(err, ErrInput) {
+			return c.UsageError("%v", err)
+		}
+		if err != nil {
+			return err
+		}
+		if err := c.Print(v, v.Table); err != nil {
+			return err
+		}
+		if why := v.Why(); why != "" {
+			return fmt.Errorf("%s; cluster demo --keep keeps the logs", why)
+		}
+		return nil
+	}
+	f := cmd.Flags()
+	f.IntVar(&opt.Members, "members", 3, "number of members at the start")
+	f.StringVar(&opt.Input, "input", "", "CSV file to import; default: the world's radio navigation aids")
+	f.StringVar(&opt.Key, "key", "", "key column of the input")
+	f.DurationVar(&opt.Duration, "duration", 20*time.Second, "minimum duration of the load")
+	f.StringVar(&opt.Store, "store", "bbolt", "where members keep copies: bbolt or memory")
+	f.BoolVar(&opt.Keep, "keep", false, "keep configurations and logs afterwards")
+	return cmd
+}
