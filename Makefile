@@ -29,7 +29,7 @@ SLOWEST := . ./chainmailtest ./integration/... ./engine/simtest
 PURE := ./ring ./coordinator/membership ./engine/core ./engine/kinds ./engine/wire ./internal/pulse
 # The tests of these packages run the goroutines of members and clients.
 CONCURRENT := . ./actor ./client ./coordinator ./engine ./engine/store ./transport ./internal/api \
-	./internal/calls ./internal/member ./internal/stall ./internal/turnlock
+	./internal/calls ./internal/member ./internal/stall ./internal/syncx
 
 .DEFAULT_GOAL := help
 

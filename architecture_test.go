@@ -37,8 +37,8 @@ var direction = []struct{ pkg, not, why string }{
 	{"./transport", "github.com/hashicorp/raft", "only the coordinator knows Raft"},
 	{"./coordinator", "./engine", "internal/member connects them"},
 	{"./coordinator", "./transport", "internal/member connects them"},
-	{"./internal/boltfile", "./", "it knows files, not what is in them"},
-	{"./internal/parallel", "./", "it only starts goroutines"},
+	{"./internal/disk", "./", "it knows files, not what is in them"},
+	{"./internal/syncx", "./", "it only starts goroutines"},
 	{"./internal/calls", "github.com/hashicorp/raft", "clients outside the cluster make calls too"},
 	{"./internal/calls", "go.etcd.io/bbolt", "clients outside the cluster make calls too"},
 	{"./internal/calls", "github.com/jackc/pgx/v5", "clients outside the cluster make calls too"},
@@ -62,7 +62,7 @@ var direction = []struct{ pkg, not, why string }{
 }
 
 // allowed has the exceptions from direction, by package.
-var allowed = map[string][]string{"./internal/boltfile": {"./internal/parallel", "./internal/dirsync"}}
+var allowed = map[string][]string{"./internal/disk": {"./internal/syncx"}}
 
 func TestImports(t *testing.T) {
 	t.Parallel()

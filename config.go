@@ -21,7 +21,7 @@ import (
 	"chainmail/engine/core"
 	"chainmail/engine/store"
 	"chainmail/internal/credentials"
-	"chainmail/internal/dirsync"
+	"chainmail/internal/disk"
 	"chainmail/internal/logging"
 	"chainmail/internal/member"
 	"chainmail/internal/seam"
@@ -403,7 +403,7 @@ func (c *Config) nodeID() (string, error) {
 	if c.DataDir == "" {
 		return id, nil
 	}
-	if err := dirsync.MkdirAll(c.DataDir, 0o700); err != nil {
+	if err := disk.MkdirAll(c.DataDir, 0o700); err != nil {
 		return "", err
 	}
 	path := filepath.Join(c.DataDir, nodeIDFile)
@@ -417,7 +417,7 @@ func (c *Config) nodeID() (string, error) {
 		return "", err
 	}
 	_, err = f.WriteString(id + "\n")
-	if err := errors.Join(err, f.Sync(), f.Close(), dirsync.Sync(c.DataDir)); err != nil {
+	if err := errors.Join(err, f.Sync(), f.Close(), disk.SyncDir(c.DataDir)); err != nil {
 		return "", err
 	}
 	return savedID(path)

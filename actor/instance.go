@@ -12,7 +12,7 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
-	"chainmail/internal/turnlock"
+	"chainmail/internal/syncx"
 )
 
 // instance is one activation of a key.
@@ -23,7 +23,7 @@ type instance struct {
 	ctx lazyCtx // ends with the activation; its Turn is &beside
 
 	clean    atomic.Pointer[core.Settled] // not nil: everything that has run is committed
-	mu       turnlock.Mutex               // held while a message is running
+	mu       syncx.Mutex                  // held while a message is running
 	over     bool
 	st       *state               // nil: not loaded yet
 	window   *kinds.Window        // nil: it is not big, see requests

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"chainmail/engine/core"
-	"chainmail/internal/fields"
+	"chainmail/internal/binenc"
 )
 
 // timer sends its actor a message after some time.
@@ -40,7 +40,7 @@ func setTimer[Req, Resp any](ctx context.Context, name string, first, every time
 		return err
 	}
 	i := t.i
-	c.Method, c.Shown, c.Body = timerMethod, c.Method, append(fields.Append(nil, c.Method), c.Body...)
+	c.Method, c.Shown, c.Body = timerMethod, c.Method, append(binenc.Append(nil, c.Method), c.Body...)
 	if c.Reads {
 		c.Method = pollMethod
 	}
@@ -99,7 +99,7 @@ func (i *instance) send(c Call) {
 
 // timerFired runs the message of a timer.
 func (i *instance) timerFired(ctx context.Context, body []byte) ([]byte, error) {
-	r := fields.NewReader(body)
+	r := binenc.NewReader(body)
 	name := r.Text()
 	m := i.d.methods[name]
 	if m == nil || m.call == nil {

@@ -16,7 +16,7 @@ import (
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/client"
-	"chainmail/internal/fields"
+	"chainmail/internal/binenc"
 	"chainmail/internal/testenv"
 	"chainmail/internal/virtualtime"
 )
@@ -214,8 +214,8 @@ func TestWatchAllRefuses(t *testing.T) {
 			{Type: "@feed", Key: "unknown/@open/mine/", Method: "@open"},
 			{Type: "@feed", Key: "kv/@open/", Method: "@open"},
 			{Type: "@feed", Key: "kv/@keys/", Method: "@keys", Body: []byte{1, 0}},
-			{Type: "@feed", Key: "kv/1", Method: "@watch", Body: fields.Append(nil, "yours/")},
-			{Type: "@feed", Key: "counter/1", Method: "@watch", Body: fields.Append(nil, "mine/")},
+			{Type: "@feed", Key: "kv/1", Method: "@watch", Body: binenc.Append(nil, "yours/")},
+			{Type: "@feed", Key: "counter/1", Method: "@watch", Body: binenc.Append(nil, "mine/")},
 			{Type: "@feed", Key: "kv/1", Method: "@done"},
 			{Type: "kv", Key: "yours/a", Method: "@news", Body: []byte{0, 1}},
 			{Type: "kv", Key: "mine/a", Method: "@news", Body: []byte{1, 1}},

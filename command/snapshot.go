@@ -19,7 +19,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/internal/api"
-	"chainmail/internal/dirsync"
+	"chainmail/internal/disk"
 	"chainmail/internal/plural"
 	"chainmail/internal/snapshot"
 )
@@ -145,7 +145,7 @@ func replaceFile(path string, write func(f *os.File) error) error {
 		err = errors.Join(f.Sync(), f.Close())
 	}
 	if err == nil {
-		err = dirsync.Rename(f.Name(), path)
+		err = disk.Rename(f.Name(), path)
 	}
 	if errors.As(err, new(*os.PathError)) {
 		return fail(exitFailed, "make room, or write the file to another disk", "%w", err)

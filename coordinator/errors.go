@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"chainmail/coordinator/membership"
-	"chainmail/internal/boltfile"
+	"chainmail/internal/disk"
 )
 
 // Errors of a Coordinator.
@@ -27,7 +27,7 @@ var (
 	ErrUnlisted       = errors.New("the log does not list the member; it has to join first: cluster join ADDR, or retry_join in its configuration")
 	ErrBusy           = errors.New("too many commands; try again later")
 	ErrClusterVersion = errors.New("this program does not support the cluster's version")
-	ErrDamaged        = boltfile.ErrDamaged // the file with the Raft log
+	ErrDamaged        = disk.ErrDamaged // the file with the Raft log
 )
 
 // Refusal is the error for a command that the log has refused. Every member refuses it in the same

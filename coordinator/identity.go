@@ -17,7 +17,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"chainmail/coordinator/membership"
-	"chainmail/internal/boltfile"
+	"chainmail/internal/disk"
 )
 
 // A member acts only on what its own cluster says. Names, member IDs and addresses do not identify
@@ -93,7 +93,7 @@ func (c *local) saveClusterID(id string) error {
 	if c.cfg.DataDir == "" {
 		return nil
 	}
-	err := boltfile.Create(filepath.Join(c.cfg.DataDir, clusterIDFile), func(path string) error {
+	err := disk.Create(filepath.Join(c.cfg.DataDir, clusterIDFile), func(path string) error {
 		f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 		if err != nil {
 			return err

@@ -16,7 +16,7 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 
 	"chainmail/coordinator/membership"
-	"chainmail/internal/boltfile"
+	"chainmail/internal/disk"
 	"chainmail/internal/stall"
 )
 
@@ -74,7 +74,7 @@ func explainLog(path, member string, err error) error {
 	case errors.Is(err, ErrDamaged):
 		return fmt.Errorf("%w; the member may have forgotten what it voted for or acknowledged: rename the directory raft, leave the other files as they are, "+
 			"and start it again, so that it joins without a vote. One member at a time", err)
-	case errors.Is(err, boltfile.ErrForeign):
+	case errors.Is(err, disk.ErrForeign):
 		return fmt.Errorf("%w; name another data directory, or move the file away", err)
 	case errors.Is(err, fs.ErrPermission):
 		return fmt.Errorf("%w; let the member's user read and write the file and its directory", err)
@@ -83,7 +83,7 @@ func explainLog(path, member string, err error) error {
 }
 
 func openBolt(path string) (checkedStore, error) {
-	db, err := raftboltdb.New(raftboltdb.Options{Path: path, MsgpackUseNewTimeFormat: true, BoltOptions: boltfile.Options()})
+	db, err := raftboltdb.New(raftboltdb.Options{Path: path, MsgpackUseNewTimeFormat: true, BoltOptions: disk.BoltOptions()})
 	return checkedStore{BoltStore: db, broken: make(chan error, 1), halted: make(chan struct{})}, err
 }
 
@@ -91,7 +91,7 @@ func openBolt(path string) (checkedStore, error) {
 // empty file at the path has lost its content.
 func openLog(path string, skip []uint64) (db checkedStore, err error) {
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-		if err := boltfile.Create(path, func(fresh string) error {
+		if err := disk.Create(path, func(fresh string) error {
 			db, err := openBolt(fresh)
 			if err != nil {
 				return err
@@ -126,7 +126,7 @@ var confKeys = []string{currentTerm, "LastVoteTerm", "LastVoteCand"}
 // checkLog checks the file before bbolt maps it, and returns the indexes of its entries. If bbolt
 // used an older meta page, the member would forget a vote or an acknowledged entry.
 func checkLog(path string) (indexes []uint64, err error) {
-	_, buckets, err := boltfile.Check(path, func(bucket string, key, value []byte) error {
+	_, buckets, err := disk.CheckBolt(path, func(bucket string, key, value []byte) error {
 		switch {
 		case bucket == bucketLogs && len(key) == numberSize:
 			indexes = append(indexes, binary.BigEndian.Uint64(key))
@@ -143,7 +143,7 @@ func checkLog(path string) (indexes []uint64, err error) {
 	case err != nil || slices.Equal(buckets, ours):
 		return indexes, err
 	case slices.ContainsFunc(buckets, func(b string) bool { return !slices.Contains(ours, b) }):
-		return nil, fmt.Errorf("the file has the buckets %q: %w", buckets, boltfile.ErrForeign)
+		return nil, fmt.Errorf("the file has the buckets %q: %w", buckets, disk.ErrForeign)
 	}
 	return nil, fmt.Errorf("the file has only the buckets %q: %w", buckets, ErrDamaged)
 }

@@ -19,7 +19,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"chainmail/coordinator/membership"
-	"chainmail/internal/boltfile"
+	"chainmail/internal/disk"
 	"chainmail/internal/testenv"
 )
 
@@ -202,7 +202,7 @@ func TestChecksumsOfEntries(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	db, err := bbolt.Open(path, 0o600, boltfile.Options())
+	db, err := bbolt.Open(path, 0o600, disk.BoltOptions())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -269,7 +269,7 @@ func TestWrongEntries(t *testing.T) {
 		if err := os.WriteFile(path, raw, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		db, err := bbolt.Open(path, 0o600, boltfile.Options())
+		db, err := bbolt.Open(path, 0o600, disk.BoltOptions())
 		if err != nil {
 			t.Fatal(err)
 		}

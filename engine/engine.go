@@ -15,8 +15,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail/engine/core"
-	"chainmail/internal/parallel"
 	"chainmail/internal/stall"
+	"chainmail/internal/syncx"
 )
 
 // Store makes copies durable. Apply may take long, but must return when ctx ends. It must not keep
@@ -138,7 +138,7 @@ func Start(cfg Config) (*Engine, error) {
 		cfg.Logger = hclog.NewNullLogger()
 	}
 	if cfg.Saved != nil {
-		cfg.Saved.Each = parallel.Each
+		cfg.Saved.Each = syncx.ParallelFor
 	}
 	cfg.Core.Durable = cfg.Store != nil
 	e := &Engine{cfg: cfg, log: cfg.Logger.Named("engine"), prepares: newPrepares(), failed: make(chan struct{})}

@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 
 	"chainmail/engine/core"
-	"chainmail/internal/turnlock"
+	"chainmail/internal/syncx"
 )
 
 // worker steps the cores of some shares. Workers share the committer, the connections and the
@@ -16,13 +16,13 @@ type worker struct {
 	in        inbox
 	transfers transfers
 	ticks     ticks
-	started   atomic.Int64   // open calls at the last Start; 0: Attend was called since
-	rounds    atomic.Uint64  // rounds of the loop, for Config.Watch
-	turn      turnlock.Mutex // held while a core is stepped; only the loop and Close wait for it, others use TryLock
-	alone     bool           // guarded by turn: the turn has only one input, see help
-	sends     outbox         // guarded by turn: messages to other members
-	durable   durable        // guarded by turn: effects for the committer
-	noticed   uint64         // guarded by turn: the last value of served that this worker has seen
+	started   atomic.Int64  // open calls at the last Start; 0: Attend was called since
+	rounds    atomic.Uint64 // rounds of the loop, for Config.Watch
+	turn      syncx.Mutex   // held while a core is stepped; only the loop and Close wait for it, others use TryLock
+	alone     bool          // guarded by turn: the turn has only one input, see help
+	sends     outbox        // guarded by turn: messages to other members
+	durable   durable       // guarded by turn: effects for the committer
+	noticed   uint64        // guarded by turn: the last value of served that this worker has seen
 	unfinished
 	executed func(*core.Executed) // returns an outcome to its core; made once, to save allocations
 }

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"chainmail/internal/fields"
+	"chainmail/internal/binenc"
 )
 
 // words are strings that many copies have in common: the names of pages and members. Packed copies
@@ -79,7 +79,7 @@ func (w *words) pack(b []byte, copied Stamp, ps []Page) []byte {
 		}
 		before = p.Stamp
 		b = binary.BigEndian.AppendUint32(b, p.Sum)
-		b = fields.Append(b, p.Data)
+		b = binenc.Append(b, p.Data)
 	}
 	return b
 }
@@ -88,7 +88,7 @@ func (w *words) appendWord(b []byte, word string, kind, kinds int) []byte {
 	n := w.number(word)
 	b = binary.AppendUvarint(b, uint64(n*kinds+kind))
 	if n == 0 {
-		b = fields.Append(b, word)
+		b = binenc.Append(b, word)
 	}
 	return b
 }
@@ -99,7 +99,7 @@ var damaged = Page{Sum: PageSum("", nil) + 1}
 
 // unpack appends the pages that pack has written to b. Their data is a part of b.
 func (w *words) unpack(ps []Page, copied Stamp, b []byte) []Page {
-	r := unpacker{w, fields.NewReader(b)}
+	r := unpacker{w, binenc.NewReader(b)}
 	n := r.Number()
 	if n > uint64(len(b)) {
 		return append(ps, damaged)
@@ -136,7 +136,7 @@ func (w *words) unpack(ps []Page, copied Stamp, b []byte) []Page {
 // unpacker reads packed pages. After a failure, it returns only zero values.
 type unpacker struct {
 	*words
-	fields.Reader
+	binenc.Reader
 }
 
 func (r *unpacker) word(kinds uint64) (word string, kind int) {

@@ -8,7 +8,7 @@ import (
 	"fmt"
 
 	"chainmail/engine/core"
-	"chainmail/internal/fields"
+	"chainmail/internal/binenc"
 )
 
 // A feed has the last changes of all keys with a prefix. It is a key of type core.FeedType:
@@ -102,7 +102,7 @@ func parseTask(data []byte) task {
 }
 
 func (t *task) page() core.Change {
-	b := fields.Append(nil, t.key)
+	b := binenc.Append(nil, t.key)
 	return core.Change{Name: taskName(t.key), Data: appendStamp(appendStamp(b, t.told), t.since)}
 }
 
@@ -159,7 +159,7 @@ func unwatched(e *core.Execute, x *core.Executed) {
 // AppendDue encodes a message with which an owner tells a feed that a key is due. One message may have
 // several keys.
 func AppendDue(b []byte, key string) []byte {
-	return fields.Append(b, key)
+	return binenc.Append(b, key)
 }
 
 func (f *feed) due(e *core.Execute, x *core.Executed) {
@@ -188,7 +188,7 @@ func (f *feed) tasksAfter(state core.Pages, name string) (b []byte) {
 	n := 0
 	for p := range state.Under(workPrefix, name) {
 		t := parseTask(p.Data)
-		b = fields.Append(fields.Append(appendStamp(b, p.Stamp), p.Name), t.key)
+		b = binenc.Append(binenc.Append(appendStamp(b, p.Stamp), p.Name), t.key)
 		b = appendStamp(b, t.told)
 		if n++; n == tasksAtOnce {
 			break
@@ -231,7 +231,7 @@ func (f *feed) entries(e *core.Execute, x *core.Executed) {
 	for ; n < f.next && len(entries) < FeedBatch; n++ {
 		p, _ := e.State.Get(entryName(n))
 		if entry := newReader(p.Data); bytes.HasPrefix(entry.Bytes(), prefix) {
-			entries = fields.Append(fields.AppendNumber(entries, n), p.Data)
+			entries = binenc.Append(binenc.AppendNumber(entries, n), p.Data)
 		}
 	}
 	x.Body = append(appendStamp(nil, f.position(n)), entries...)
@@ -271,7 +271,7 @@ func (f *feed) done(e *core.Execute, x *core.Executed) {
 		f.first, had = f.next, f.next
 	}
 	for _, t := range all {
-		f.add(e, x, append(fields.Append(nil, t.key), t.news...), had)
+		f.add(e, x, append(binenc.Append(nil, t.key), t.news...), had)
 		t.told, t.since = t.last, e.Next
 		f.put(e, x, t.task)
 	}
@@ -323,6 +323,6 @@ func (t *Task) Message(feed uint64) []byte { return appendTake(nil, feed, t.told
 
 // AppendDone encodes the answer of a task's key for FeedDone. One message may have several.
 func AppendDone(b []byte, t *Task, answer []byte) []byte {
-	b = fields.Append(appendStamp(b, t.stamp), t.Name)
-	return fields.Append(b, answer)
+	b = binenc.Append(appendStamp(b, t.stamp), t.Name)
+	return binenc.Append(b, answer)
 }

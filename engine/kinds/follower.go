@@ -4,7 +4,7 @@ import (
 	"strings"
 
 	"chainmail/engine/core"
-	"chainmail/internal/fields"
+	"chainmail/internal/binenc"
 )
 
 // Follower puts together what a watcher of all keys with a prefix sees. A new watcher takes these steps:
@@ -75,7 +75,7 @@ func (f *Follower) AllRead(end core.Stamp) []Change {
 }
 
 // Next returns the message with core.WatchMethod that the feed has to get.
-func (f *Follower) Next() []byte { return appendStamp(fields.Append(nil, f.prefix), f.at) }
+func (f *Follower) Next() []byte { return appendStamp(binenc.Append(nil, f.prefix), f.at) }
 
 // FollowedPrefix returns the prefix in a message of Follower.Next.
 func FollowedPrefix(message []byte) string {

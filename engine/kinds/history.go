@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"chainmail/engine/core"
-	"chainmail/internal/fields"
+	"chainmail/internal/binenc"
 )
 
 // All types have core.WatchMethod, which returns what has changed in a key since a stamp. The first
@@ -189,7 +189,7 @@ func before(state core.Pages, names []string) []byte {
 
 // appendPage encodes a page, or the fact that there is none with its name.
 func appendPage(b []byte, name string, data []byte, there bool) []byte {
-	b = fields.Append(b, name)
+	b = binenc.Append(b, name)
 	if !there {
 		return append(b, 0)
 	}

@@ -6,7 +6,7 @@ import (
 	"math"
 
 	"chainmail/engine/core"
-	"chainmail/internal/fields"
+	"chainmail/internal/binenc"
 )
 
 // record is one request in a page that remembers requests. It is written like this:
@@ -85,7 +85,7 @@ func appendRecord(dst []byte, r *record, last []byte) []byte {
 		dst = append(dst, r.epoch...)
 	}
 	dst = binary.AppendUvarint(dst, r.seq)
-	return fields.Append(dst, r.answer)
+	return binenc.Append(dst, r.answer)
 }
 
 func appendEpoch(dst []byte, e core.Epoch) []byte {
@@ -130,9 +130,9 @@ func (r record) stamp() core.Stamp {
 }
 
 // reader reads the pages and messages of this package.
-type reader struct{ fields.Reader }
+type reader struct{ binenc.Reader }
 
-func newReader(data []byte) reader { return reader{fields.NewReader(data)} }
+func newReader(data []byte) reader { return reader{binenc.NewReader(data)} }
 
 func (r *reader) short() []byte { return r.Take(uint64(r.Byte())) }
 

@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"chainmail/engine/core"
-	"chainmail/internal/fields"
+	"chainmail/internal/binenc"
 )
 
 // RestoreMethod gives a key the state that it had in a snapshot. All types have this method. The
@@ -38,7 +38,7 @@ func AppendRestore(b []byte, pages map[string][]byte, overwrite bool) []byte {
 		b = append(b, 0)
 	}
 	for _, name := range slices.Sorted(maps.Keys(pages)) {
-		b = binary.AppendUvarint(fields.Append(b, name), uint64(len(pages[name])))
+		b = binary.AppendUvarint(binenc.Append(b, name), uint64(len(pages[name])))
 		b = append(b, pages[name]...)
 	}
 	return b

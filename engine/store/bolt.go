@@ -20,7 +20,7 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 
 	"chainmail/engine/core"
-	"chainmail/internal/boltfile"
+	"chainmail/internal/disk"
 )
 
 // format is the version of the file's layout. A file of another version is refused, except one of
@@ -180,7 +180,7 @@ func (b *Bolt) open() (start Start, err error) {
 	err = contain(func() error {
 		var torn []int64
 		load := func(tx *bbolt.Tx) (err error) { start, torn, err = b.load(tx); return err }
-		if b.db, err = boltfile.Open(b.path, func(db *bbolt.DB) error { return view(db, load) }); err != nil {
+		if b.db, err = disk.OpenBolt(b.path, func(db *bbolt.DB) error { return view(db, load) }); err != nil {
 			return err
 		}
 		if b.journal == nil {
@@ -236,13 +236,13 @@ func view(db *bbolt.DB, f func(*bbolt.Tx) error) error {
 }
 
 func openFile(path string) (*bbolt.DB, error) {
-	return bbolt.Open(path, 0o600, boltfile.Options())
+	return bbolt.Open(path, 0o600, disk.BoltOptions())
 }
 
 // create writes the new file under another name and renames it when it is complete. So an empty
 // file at the path has lost its content and is damaged.
 func (b *Bolt) create() error {
-	return boltfile.Create(b.path, func(path string) (err error) {
+	return disk.Create(b.path, func(path string) (err error) {
 		fresh := newBolt(path, b.owner)
 		if fresh.db, err = openFile(path); err != nil {
 			return err
@@ -296,7 +296,7 @@ func (b *Bolt) putJournalAway() error {
 // inspect checks the file before bbolt maps it.
 func (b *Bolt) inspect() error {
 	b.index = index{}
-	info, buckets, err := boltfile.Check(b.path, b.index.visit, string(bCopies))
+	info, buckets, err := disk.CheckBolt(b.path, b.index.visit, string(bCopies))
 	if err == nil && !slices.Contains(buckets, string(bMeta)) {
 		err = fmt.Errorf("the file has the buckets %q: %w", buckets, ErrForeign)
 	}

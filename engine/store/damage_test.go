@@ -21,7 +21,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"chainmail/engine/core"
-	"chainmail/internal/boltfile"
+	"chainmail/internal/disk"
 	"chainmail/internal/testenv"
 )
 
@@ -437,7 +437,7 @@ func FuzzInspect(f *testing.F) {
 	f.Fuzz(func(t *testing.T, at uint, with []byte) {
 		b := slices.Clone(raw)
 		copy(b[at%uint(len(b)):], with)
-		boltfile.Inspect(bytes.NewReader(b), int64(len(b)), nil)
+		disk.InspectBolt(bytes.NewReader(b), int64(len(b)), nil)
 	})
 }
 
@@ -449,11 +449,11 @@ func TestScrub(t *testing.T) {
 	const keys, part = 500, 10_000
 	fill(t, b, keys)
 	settle(t, b)
-	disk, err := openDisk(path)
+	device, err := openDisk(path)
 	if err != nil {
 		t.Skip("no direct reads here: ", err)
 	}
-	defer disk.Close()
+	defer device.Close()
 	check := func(r io.ReaderAt) (parts int, err error) {
 		for from := []byte(nil); ; {
 			parts++
@@ -462,16 +462,16 @@ func TestScrub(t *testing.T) {
 			}
 		}
 	}
-	if parts, err := check(disk); err != nil || parts < 10 {
+	if parts, err := check(device); err != nil || parts < 10 {
 		t.Errorf("a sound file: %v after %d parts", err, parts)
 	}
 	for _, i := range []int{0, 4, 250, keys - 1} {
 		value := []byte(fmt.Sprint("value ", i, "."))
-		if _, err := check(bentDisk{disk, value}); !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "checksum") {
+		if _, err := check(bentDisk{device, value}); !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "checksum") {
 			t.Errorf("a flipped bit of %q: %v", value, err)
 		}
 	}
-	if _, err := check(bentDisk{disk, nil}); !errors.Is(err, ErrDamaged) || !errors.Is(err, syscall.EIO) {
+	if _, err := check(bentDisk{device, nil}); !errors.Is(err, ErrDamaged) || !errors.Is(err, syscall.EIO) {
 		t.Errorf("a disk that cannot be read: %v", err)
 	}
 }
@@ -501,11 +501,11 @@ func TestScrubRuns(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer b.Close()
-	disk, err := openDisk(path)
+	device, err := openDisk(path)
 	if err != nil {
 		t.Skip("no direct reads here: ", err)
 	}
-	disk.Close()
+	device.Close()
 	fill(t, b, 20)
 	settle(t, b)
 	raw, value := read(t, path), []byte("value 7.")

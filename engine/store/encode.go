@@ -6,17 +6,17 @@ import (
 	"slices"
 
 	"chainmail/engine/core"
-	"chainmail/internal/fields"
+	"chainmail/internal/binenc"
 )
 
 func appendKey(dst []byte, k core.Key) []byte {
-	return fields.Append(fields.Append(dst, k.Type), k.Name)
+	return binenc.Append(binenc.Append(dst, k.Type), k.Name)
 }
 
 func appendEpoch(dst []byte, e core.Epoch) []byte {
 	dst = binary.AppendUvarint(dst, e.Version)
 	dst = binary.AppendUvarint(dst, e.Number)
-	return fields.Append(dst, e.Member)
+	return binenc.Append(dst, e.Member)
 }
 
 func appendStamp(dst []byte, s core.Stamp) []byte {
@@ -25,11 +25,11 @@ func appendStamp(dst []byte, s core.Stamp) []byte {
 
 // reader reads the output of the functions above.
 type reader struct {
-	fields.Reader
+	binenc.Reader
 	names *names
 }
 
-func newReader(data []byte, n *names) reader { return reader{fields.NewReader(data), n} }
+func newReader(data []byte, n *names) reader { return reader{binenc.NewReader(data), n} }
 
 // names has one string for each name that many copies use, such as types, members and pages. Each
 // place has the name that was seen last of those with its hash. nil makes a new string each time.
@@ -101,7 +101,7 @@ const (
 //
 // A dropped copy has only a key and flags.
 func appendRecord(dst []byte, puts []core.Put, placement []byte) []byte {
-	dst = fields.Append(dst, placement)
+	dst = binenc.Append(dst, placement)
 	for i := range puts {
 		dst = appendKey(dst, puts[i].Key)
 		start := len(dst)
@@ -129,18 +129,18 @@ func appendPut(dst []byte, p *core.Put) []byte {
 	}
 	dst = binary.AppendUvarint(dst, uint64(len(p.Removed)))
 	for _, name := range p.Removed {
-		dst = fields.Append(dst, name)
+		dst = binenc.Append(dst, name)
 	}
 	dst = binary.AppendUvarint(dst, uint64(len(p.Pages)))
 	for i := range p.Pages {
 		pg := &p.Pages[i]
-		if dst = fields.Append(dst, pg.Name); pg.Stamp == p.Meta.Stamp {
+		if dst = binenc.Append(dst, pg.Name); pg.Stamp == p.Meta.Stamp {
 			dst = append(dst, 0)
 		} else {
 			dst = appendStamp(append(dst, 1), pg.Stamp)
 		}
 		dst = binary.BigEndian.AppendUint32(dst, pg.Sum)
-		dst = fields.Append(dst, pg.Data)
+		dst = binenc.Append(dst, pg.Data)
 	}
 	return dst
 }

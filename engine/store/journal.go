@@ -9,7 +9,7 @@ import (
 	"io/fs"
 	"os"
 
-	"chainmail/internal/boltfile"
+	"chainmail/internal/disk"
 )
 
 // journal keeps records in two files. They are appended to one file until it is full. Then the
@@ -61,8 +61,8 @@ const (
 	zeroSectors = 32 << 10 / sectorSize
 )
 
-// disk is what a journal needs of an open file. Sync makes the content durable.
-type disk interface {
+// device is what a journal needs of an open file. Sync makes the content durable.
+type device interface {
 	io.ReaderAt
 	io.WriterAt
 	io.Closer
@@ -70,7 +70,7 @@ type disk interface {
 }
 
 type journalFile struct {
-	disk
+	device
 	path    string
 	info    os.FileInfo
 	sectors int64 // with the head
@@ -84,14 +84,14 @@ func journalPath(path string, which int) string { return fmt.Sprint(path, ".jour
 // createJournal writes two empty files.
 func createJournal(path string, incarnation uint64) error {
 	for which := range 2 {
-		err := boltfile.Create(journalPath(path, which), func(fresh string) error {
+		err := disk.Create(journalPath(path, which), func(fresh string) error {
 			f, err := os.OpenFile(fresh, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 			if err != nil {
 				return err
 			}
 			head := append([]byte(journalMagic), journalFormat, byte(which))
 			head = binary.BigEndian.AppendUint64(head, incarnation)
-			j := journalFile{disk: synced{f}, head: head, salt: crc32.Checksum(head, castagnoli), sectors: 1}
+			j := journalFile{device: synced{f}, head: head, salt: crc32.Checksum(head, castagnoli), sectors: 1}
 			return errors.Join(j.grow(stepSectors), f.Close())
 		})
 		if err != nil {
@@ -124,7 +124,7 @@ func openJournalFile(path string, which byte, incarnation uint64) (*journalFile,
 	if err != nil {
 		return nil, err
 	}
-	f := &journalFile{disk: synced{file}, path: path}
+	f := &journalFile{device: synced{file}, path: path}
 	if f.info, err = file.Stat(); err == nil {
 		err = f.readHead(which, incarnation)
 	}
@@ -276,7 +276,7 @@ func (j *journal) Close() error {
 	var errs []error
 	for _, f := range j.files {
 		if f != nil {
-			errs = append(errs, f.disk.Close())
+			errs = append(errs, f.device.Close())
 		}
 	}
 	return errors.Join(errs...)

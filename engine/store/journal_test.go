@@ -454,7 +454,7 @@ func TestOlderThanJournal(t *testing.T) {
 
 // brokenDisk cannot sync once.
 type brokenDisk struct {
-	disk
+	device
 	syncs int
 }
 
@@ -462,14 +462,14 @@ func (d *brokenDisk) Sync() error {
 	if d.syncs++; d.syncs == 1 {
 		return syscall.EIO
 	}
-	return d.disk.Sync()
+	return d.device.Sync()
 }
 
 // After a failed sync, nobody knows what the disk has. So the store is never written again.
 func TestSyncFails(t *testing.T) {
 	b, _ := open(t, filepath.Join(t.TempDir(), "copies.db"))
-	d := &brokenDisk{disk: b.journal.files[0].disk}
-	b.journal.files[0].disk = d
+	d := &brokenDisk{device: b.journal.files[0].device}
+	b.journal.files[0].device = d
 	for range 2 {
 		if err := b.Apply(t.Context(), []core.Put{put("k", 1, 1)}, nil); !errors.Is(err, syscall.EIO) {
 			t.Error(err)

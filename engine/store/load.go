@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"chainmail/engine/core"
-	"chainmail/internal/parallel"
+	"chainmail/internal/syncx"
 )
 
 // load reads everything and checks that nothing is missing. It also returns which sectors of the
@@ -123,7 +123,7 @@ func (b *Bolt) loadCopies(tx *bbolt.Tx, puts []entry) ([]core.Stock, error) {
 	all := &loading{parts: b.index.divide(puts)}
 	b.index = index{}
 	loaders := make([]*loader, min(runtime.GOMAXPROCS(0), len(all.parts)))
-	parallel.Each(len(loaders), func(i int) {
+	syncx.ParallelFor(len(loaders), func(i int) {
 		l := &loader{loading: all, names: new(names), heads: heads{}}
 		loaders[i] = l
 		l.err = view(tx.DB(), l.run)

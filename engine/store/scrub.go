@@ -26,11 +26,11 @@ const (
 // some, the next write fails. It needs not check the journal, because it first moves the content of
 // the journal to the file. That compares all records with their checksums.
 func (b *Bolt) scrub(ctx context.Context) {
-	disk, err := openDisk(b.path)
+	device, err := openDisk(b.path)
 	if err != nil {
 		return // a file system without direct reads
 	}
-	defer disk.Close()
+	defer device.Close()
 	wait := time.NewTimer(b.scrubEvery)
 	defer wait.Stop()
 	for from := []byte(nil); ; {
@@ -44,7 +44,7 @@ func (b *Bolt) scrub(ctx context.Context) {
 				return
 			}
 		}
-		if from, err = b.checkPart(disk, from, scrubPart); err != nil {
+		if from, err = b.checkPart(device, from, scrubPart); err != nil {
 			b.fail(err)
 			return
 		}
@@ -59,9 +59,9 @@ func (b *Bolt) scrub(ctx context.Context) {
 // checkPart compares pages with their checksums, beginning at a key of the pages' bucket, until it
 // has read most bytes. It returns the key at which to continue, or nil at the end. It reads the
 // pages from disk, because the system may have had them in memory since before the damage.
-func (b *Bolt) checkPart(disk io.ReaderAt, from []byte, most int) (next []byte, err error) {
+func (b *Bolt) checkPart(device io.ReaderAt, from []byte, most int) (next []byte, err error) {
 	err = view(b.db, func(tx *bbolt.Tx) error {
-		start, blocks := b.db.Info().Data, blocks{r: disk}
+		start, blocks := b.db.Info().Data, blocks{r: device}
 		pages := tx.Bucket(bPages)
 		// A bucket of less than about 1 KiB has no page of its own. bbolt may return a copy of it,
 		// whose address tells nothing about the file. So it is checked in memory.

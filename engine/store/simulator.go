@@ -73,7 +73,7 @@ func (s *Simulated) Crash(unfinished []core.Put) error {
 		errs = append(errs, s.Apply(unfinished, nil))
 	}
 	for i, d := range s.disks {
-		_, err := d.disk.WriteAt(left[i], 0)
+		_, err := d.device.WriteAt(left[i], 0)
 		errs = append(errs, err)
 	}
 	return errors.Join(append(errs, s.Close())...)
@@ -100,7 +100,7 @@ func (s *Simulated) Close() error { return s.bolt.closeFiles() }
 
 // cachedDisk is a file whose writes reach the disk only with Sync, and before that in any part.
 type cachedDisk struct {
-	disk
+	device
 	synced  []byte
 	written map[int64][]byte // sectors
 	crash   func()           // called wherever the power may fail
@@ -109,8 +109,8 @@ type cachedDisk struct {
 // cache puts a cachedDisk below a file of the journal.
 func cache(f *journalFile, crash func()) (*cachedDisk, error) {
 	synced, err := os.ReadFile(f.path)
-	d := &cachedDisk{disk: f.disk, synced: synced, written: map[int64][]byte{}, crash: crash}
-	f.disk = d
+	d := &cachedDisk{device: f.device, synced: synced, written: map[int64][]byte{}, crash: crash}
+	f.device = d
 	return d, err
 }
 
@@ -124,7 +124,7 @@ func (d *cachedDisk) WriteAt(b []byte, at int64) (int, error) {
 		d.written[at+int64(i)] = sector
 	}
 	d.crash()
-	return d.disk.WriteAt(b, at)
+	return d.device.WriteAt(b, at)
 }
 
 // Sync makes all writes survive a crash.

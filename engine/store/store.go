@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail/engine/core"
-	"chainmail/internal/boltfile"
+	"chainmail/internal/disk"
 )
 
 // Store keeps what one member must not forget. Its methods may be called from any goroutine.
@@ -72,9 +72,9 @@ type Start struct {
 var (
 	ErrInUse    = errors.New("store is in use")
 	ErrIdentity = errors.New("store belongs to another member")
-	ErrForeign  = boltfile.ErrForeign
+	ErrForeign  = disk.ErrForeign
 	ErrFormat   = errors.New("store has an unknown format")
-	ErrDamaged  = boltfile.ErrDamaged
+	ErrDamaged  = disk.ErrDamaged
 	ErrNoSpace  = errors.New("no space left for the store")
 	ErrOlder    = errors.New("change is older than what the store holds")
 	ErrAway     = errors.New("store cannot be reached")

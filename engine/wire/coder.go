@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"chainmail/engine/core"
-	"chainmail/internal/fields"
+	"chainmail/internal/binenc"
 )
 
 // Errors of Parse. They differ in their cause: a message that was cut off, invalid content, or a
@@ -220,7 +220,7 @@ func (c *coder) bytes(v *[]byte) {
 	if c.dec {
 		*v = c.keepData(nil, c.readBytes(math.MaxInt))
 	} else {
-		c.b = fields.Append(c.b, *v)
+		c.b = binenc.Append(c.b, *v)
 	}
 }
 
@@ -264,7 +264,7 @@ func (c *coder) path(v *[]core.Key) {
 
 func (c *coder) str(v *string, most int) {
 	if !c.dec {
-		c.b = fields.Append(c.b, *v)
+		c.b = binenc.Append(c.b, *v)
 	} else if b := c.readBytes(most); len(b) > 0 && (c.cut || c.several) {
 		*v = c.cutText("", b)
 	} else {
@@ -284,9 +284,9 @@ func (c *coder) word(v *string) {
 	if c.dec {
 		*v = c.readWord()
 	} else if i := slices.Index(c.words, *v); i >= 0 {
-		c.b = fields.AppendNumber(c.b, uint64(i))
+		c.b = binenc.AppendNumber(c.b, uint64(i))
 	} else {
-		c.b = fields.Append(fields.AppendNumber(c.b, uint64(len(c.words))), *v)
+		c.b = binenc.Append(binenc.AppendNumber(c.b, uint64(len(c.words))), *v)
 		c.words = append(c.words, *v)
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"chainmail/engine/core"
-	"chainmail/internal/fields"
+	"chainmail/internal/binenc"
 )
 
 // Bits of a page's flags.
@@ -61,7 +61,7 @@ func (c *coder) writePage(p *core.Page, around *core.Stamp, like *core.Page) {
 	} else {
 		c.b = append(c.b, f)
 	}
-	c.b = fields.Append(c.b, p.Name[s.name:])
+	c.b = binenc.Append(c.b, p.Name[s.name:])
 	if f&pageStamp == 0 {
 		c.stamp(&p.Stamp)
 	}
@@ -69,7 +69,7 @@ func (c *coder) writePage(p *core.Page, around *core.Stamp, like *core.Page) {
 	if alike {
 		c.b = append(c.b, uint8(s.data))
 	}
-	c.b = fields.Append(c.b, p.Data[s.data:])
+	c.b = binenc.Append(c.b, p.Data[s.data:])
 }
 
 func (c *coder) readPage(p *core.Page, around *core.Stamp, like *core.Page) {

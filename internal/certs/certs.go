@@ -19,7 +19,7 @@ import (
 	"strings"
 	"time"
 
-	"chainmail/internal/dirsync"
+	"chainmail/internal/disk"
 	"chainmail/transport"
 )
 
@@ -116,7 +116,7 @@ func Renew(file, caDir string, lifetime time.Duration) error {
 	dir, name := filepath.Split(strings.TrimSuffix(file, ".pem"))
 	files, next := pairIn(dir, name), pairIn(dir, name+".new")
 	if _, err := tls.LoadX509KeyPair(next.Cert, files.Key); err == nil { // left by a crash
-		if err := dirsync.Rename(next.Cert, files.Cert); err != nil {
+		if err := disk.Rename(next.Cert, files.Cert); err != nil {
 			return err
 		}
 	}
@@ -146,10 +146,10 @@ func Renew(file, caDir string, lifetime time.Duration) error {
 	if err := errors.Join(os.Chmod(next.Key, key.Mode()), os.Chmod(next.Cert, cert.Mode())); err != nil {
 		return err
 	}
-	if err := dirsync.Rename(next.Key, files.Key); err != nil {
+	if err := disk.Rename(next.Key, files.Key); err != nil {
 		return err
 	}
-	if err := dirsync.Rename(next.Cert, files.Cert); err != nil {
+	if err := disk.Rename(next.Cert, files.Cert); err != nil {
 		return fmt.Errorf("only the key is new, so renew the certificate again: %w", err)
 	}
 	return nil
@@ -212,7 +212,7 @@ func create(c *x509.Certificate, files Pair, ca *tls.Certificate) (Pair, error) 
 	if err != nil {
 		return files, err
 	}
-	if err := dirsync.MkdirAll(filepath.Dir(files.Key), 0o755); err != nil {
+	if err := disk.MkdirAll(filepath.Dir(files.Key), 0o755); err != nil {
 		return files, err
 	}
 	if err := write(files.Key, "PRIVATE KEY", secret, 0o600); err != nil {
@@ -221,7 +221,7 @@ func create(c *x509.Certificate, files Pair, ca *tls.Certificate) (Pair, error) 
 	if err := write(files.Cert, "CERTIFICATE", cert, 0o644); err != nil {
 		return files, errors.Join(err, os.Remove(files.Key))
 	}
-	return files, dirsync.Sync(filepath.Dir(files.Key))
+	return files, disk.SyncDir(filepath.Dir(files.Key))
 }
 
 // write creates a file. If it fails, it leaves nothing behind.

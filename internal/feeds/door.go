@@ -8,7 +8,7 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
-	"chainmail/internal/fields"
+	"chainmail/internal/binenc"
 )
 
 // Methods of a door.
@@ -61,7 +61,7 @@ func (k *Keeper) door(e *core.Execute) ([]byte, error) {
 	if e.Method == openMethod {
 		return k.open(ctx, typ, prefix)
 	}
-	r := fields.NewReader(e.Body)
+	r := binenc.NewReader(e.Body)
 	feed, after := r.Number(), r.Text()
 	if r.Bad() {
 		return nil, &kinds.AppError{Code: kinds.BadRequest, Text: fmt.Sprintf("the message of %d bytes names no feed", len(e.Body))}
@@ -69,7 +69,7 @@ func (k *Keeper) door(e *core.Execute) ([]byte, error) {
 	names, err := k.cluster.Keys(ctx, core.Watched{ID: feed, Type: typ, Prefix: prefix}, after)
 	var answer []byte
 	for _, name := range names {
-		answer = fields.Append(answer, name)
+		answer = binenc.Append(answer, name)
 	}
 	return answer, err
 }
@@ -80,5 +80,5 @@ func (k *Keeper) open(ctx context.Context, typ, prefix string) ([]byte, error) {
 		return nil, err
 	}
 	position, err := k.ask(ctx, w.Feed(), kinds.FeedTail, nil)
-	return append(fields.AppendNumber(nil, w.ID), position...), err
+	return append(binenc.AppendNumber(nil, w.ID), position...), err
 }

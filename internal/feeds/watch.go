@@ -10,7 +10,7 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
-	"chainmail/internal/fields"
+	"chainmail/internal/binenc"
 )
 
 const (
@@ -59,7 +59,7 @@ func (w *watcher) open(ctx context.Context) (feed uint64, end core.Stamp, err er
 	if err != nil {
 		return 0, end, err
 	}
-	r := fields.NewReader(answer)
+	r := binenc.NewReader(answer)
 	feed = r.Number()
 	end, err = kinds.ParsePosition(r.Rest())
 	return feed, end, err
@@ -104,7 +104,7 @@ func (w *watcher) keepUp(ctx context.Context, message []byte) (answers [][]byte)
 
 func (w *watcher) showPresent(ctx context.Context) error {
 	for last := ""; ; {
-		answer, err := w.ask(ctx, doorOf(w.of, keysMethod), keysMethod, fields.Append(fields.AppendNumber(nil, w.of.ID), last))
+		answer, err := w.ask(ctx, doorOf(w.of, keysMethod), keysMethod, binenc.Append(binenc.AppendNumber(nil, w.of.ID), last))
 		if err != nil {
 			return err
 		}
@@ -112,7 +112,7 @@ func (w *watcher) showPresent(ctx context.Context) error {
 			return w.settle(ctx)
 		}
 		var keys []string
-		for r := fields.NewReader(answer); r.More(); {
+		for r := binenc.NewReader(answer); r.More(); {
 			last = r.Text()
 			keys = append(keys, last)
 		}

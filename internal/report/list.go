@@ -15,8 +15,8 @@ import (
 	"chainmail/engine"
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/internal/binenc"
 	"chainmail/internal/calls"
-	"chainmail/internal/fields"
 	"chainmail/ring"
 	"chainmail/transport"
 )
@@ -211,12 +211,12 @@ func (r *Reporter) census(typ string) (*census, error) {
 // askAll asks the members for their copies. It fails if too few of them have answered.
 func (r *Reporter) askAll(ctx context.Context, c *census, q Query) error {
 	ids, without := r.asked(c)
-	ask := fields.Append(fields.Append(fields.Append(nil, q.Type), q.Prefix), q.After)
+	ask := binenc.Append(binenc.Append(binenc.Append(nil, q.Type), q.Prefix), q.After)
 	ask = binary.AppendUvarint(ask, uint64(q.Limit))
 	ask = binary.AppendUvarint(ask, uint64(min(max(pageBytes/max(len(ids), 1), leastRoom), listBytes)))
 	ask = appendBool(ask, q.Requests)
 	for _, id := range without {
-		ask = fields.Append(ask, id)
+		ask = binenc.Append(ask, id)
 	}
 	ctx, done := context.WithTimeout(ctx, c.wait)
 	defer done()
@@ -402,7 +402,7 @@ func (c *census) agreed(name string, sets [][]string) (have copied, member strin
 //	more       1 or 0; with 1, the name after which the list continues
 //	copies     name, stamp, and 1 with the pages or 0 without
 func (r *Reporter) copiesHere(ctx context.Context, payload []byte) ([]byte, error) {
-	q := fields.NewReader(payload)
+	q := binenc.NewReader(payload)
 	typ, prefix, after, limit, room, requests := q.Text(), q.Text(), q.Text(), int(min(q.Number(), 1<<16)), int(min(q.Number(), listBytes)), q.Number() == 1
 	var without []string
 	for q.More() {
@@ -425,7 +425,7 @@ func (r *Reporter) copiesHere(ctx context.Context, payload []byte) ([]byte, erro
 		standing = standing.And(l.Standing)
 		for _, x := range l.Copies {
 			before := len(out)
-			out = fields.Append(fields.Append(out, x.Key.Name), kinds.StampString(x.Stamp))
+			out = binenc.Append(binenc.Append(out, x.Key.Name), kinds.StampString(x.Stamp))
 			if bare := len(out); x.Pages != nil && pagesSize(x.Pages, requests) <= room {
 				out = appendPages(append(out, 1), x.Pages, requests)
 			} else {
@@ -444,7 +444,7 @@ func (r *Reporter) copiesHere(ctx context.Context, payload []byte) ([]byte, erro
 	}
 	head := appendBool(appendBool(binary.AppendUvarint(nil, standing.Version), standing.Holds), standing.Gained)
 	if head = appendBool(head, full); full {
-		head = fields.Append(head, after)
+		head = binenc.Append(head, after)
 	}
 	return append(head, out...), nil
 }
@@ -459,7 +459,7 @@ func pagesSize(ps []core.Page, requests bool) (n int) {
 }
 
 func parseSaid(b []byte) (*said, error) {
-	in := fields.NewReader(b)
+	in := binenc.NewReader(b)
 	x := &said{Standing: core.Standing{Version: in.Number(), Holds: in.Number() == 1, Gained: in.Number() == 1}, copies: map[string]copied{}}
 	if x.more = in.Number() == 1; x.more {
 		x.next = in.Text()

@@ -11,7 +11,7 @@ import (
 	"chainmail/engine"
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
-	"chainmail/internal/fields"
+	"chainmail/internal/binenc"
 )
 
 // fetch returns the state of a key whose pages no member has listed. Either they are too large, and
@@ -92,12 +92,12 @@ func (r *Reporter) confirmed(ctx context.Context, k core.Key) (core.Stamp, error
 func (r *Reporter) copy(ctx context.Context, member string, k core.Key, requests bool) (stamp string, pages map[string][]byte, err error) {
 	var all []byte
 	for {
-		q := fields.Append(appendBool(fields.Append(fields.Append(nil, k.Type), k.Name), requests), stamp)
+		q := binenc.Append(appendBool(binenc.Append(binenc.Append(nil, k.Type), k.Name), requests), stamp)
 		b, err := r.request(ctx, member, kindCopy, binary.AppendUvarint(q, uint64(len(all))))
 		if err != nil {
 			return "", nil, fmt.Errorf("read %s of member %s: %w", k, member, err)
 		}
-		in := fields.NewReader(b)
+		in := binenc.NewReader(b)
 		now, total, from, part := in.Text(), in.Number(), in.Number(), in.Text()
 		if in.Bad() || from > uint64(len(all)) {
 			return "", nil, fmt.Errorf("read %s of member %s: %w", k, member, errTexts)
@@ -106,7 +106,7 @@ func (r *Reporter) copy(ctx context.Context, member string, k core.Key, requests
 		if uint64(len(all)) < total && part != "" {
 			continue
 		}
-		rest := fields.NewReader(all)
+		rest := binenc.NewReader(all)
 		if rest.Number() == 1 {
 			pages = rest.Pages()
 		}
@@ -116,7 +116,7 @@ func (r *Reporter) copy(ctx context.Context, member string, k core.Key, requests
 
 // copyHere answers a request for a part of this member's copy of a key.
 func (r *Reporter) copyHere(ctx context.Context, payload []byte) ([]byte, error) {
-	q := fields.NewReader(payload)
+	q := binenc.NewReader(payload)
 	id := largeCopy{key: core.Key{Type: q.Text(), Name: q.Text()}, requests: q.Number() == 1, stamp: q.Text()}
 	from := q.Number()
 	if q.Bad() {
@@ -137,8 +137,8 @@ func (r *Reporter) copyHere(ctx context.Context, payload []byte) ([]byte, error)
 	}
 	end := min(from+listBytes, uint64(len(all)))
 	r.large.keep(id, all, end < uint64(len(all)))
-	out := binary.AppendUvarint(fields.Append(nil, id.stamp), uint64(len(all)))
-	return fields.Append(binary.AppendUvarint(out, from), string(all[from:end])), nil
+	out := binary.AppendUvarint(binenc.Append(nil, id.stamp), uint64(len(all)))
+	return binenc.Append(binary.AppendUvarint(out, from), string(all[from:end])), nil
 }
 
 // largeCopies has the copies that other members are fetching in parts. Without it, nobody could

@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"chainmail/engine/core"
-	"chainmail/internal/fields"
+	"chainmail/internal/binenc"
 )
 
 // appendPages appends the pages of a copy that a listing has, see listed.
@@ -19,7 +19,7 @@ func appendPages(dst []byte, ps []core.Page, requests bool) []byte {
 	dst = binary.AppendUvarint(dst, uint64(n))
 	for _, p := range ps {
 		if listed(p.Name, requests) {
-			dst = append(binary.AppendUvarint(fields.Append(dst, p.Name), uint64(len(p.Data))), p.Data...)
+			dst = append(binary.AppendUvarint(binenc.Append(dst, p.Name), uint64(len(p.Data))), p.Data...)
 		}
 	}
 	return dst

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"weak"
 
-	"chainmail/internal/fields"
+	"chainmail/internal/binenc"
 	"chainmail/ring"
 )
 
@@ -46,7 +46,7 @@ func find(key string) *ring.Ring {
 func describe(p ring.Params, members []ring.Member) string {
 	b := binary.AppendVarint([]byte{p.Hash}, int64(p.VNodes))
 	for _, m := range members {
-		b = binary.AppendVarint(fields.Append(fields.Append(b, m.ID), m.Zone), int64(m.Weight))
+		b = binary.AppendVarint(binenc.Append(binenc.Append(b, m.ID), m.Zone), int64(m.Weight))
 	}
 	return string(b)
 }

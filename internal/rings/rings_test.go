@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/internal/parallel"
+	"chainmail/internal/syncx"
 	"chainmail/ring"
 )
 
@@ -29,7 +29,7 @@ func TestOnlyEqualRingsAreShared(t *testing.T) {
 
 func TestConcurrentCallersShareOneRing(t *testing.T) {
 	all := make([]*ring.Ring, 8)
-	parallel.Each(len(all), func(i int) {
+	syncx.ParallelFor(len(all), func(i int) {
 		all[i], _ = Get(ring.Params{Hash: ring.HashV1, VNodes: ring.MaxVNodes}, []ring.Member{{ID: "a", Weight: 16}})
 	})
 	if all = slices.Compact(all); len(all) != 1 || all[0] == nil {

@@ -11,7 +11,7 @@ import (
 	"maps"
 	"slices"
 
-	"chainmail/internal/fields"
+	"chainmail/internal/binenc"
 )
 
 // Part has some keys of one type, sorted by key.
@@ -55,13 +55,13 @@ var ErrDamaged = errors.New("the snapshot is damaged")
 //
 // A text is its length (varint) and its bytes.
 func (p *Part) Append(dst []byte) ([]byte, error) {
-	b := fields.Append(nil, p.Type)
+	b := binenc.Append(nil, p.Type)
 	b = append(b, 0)
 	if p.More {
 		b[len(b)-1] = 1
 	}
 	for _, k := range p.Keys {
-		b = fields.Append(fields.Append(b, k.Name), k.Stamp)
+		b = binenc.Append(binenc.Append(b, k.Name), k.Stamp)
 		if k.Pages != nil {
 			b = appendPages(append(b, 1), k.Pages)
 		} else {
@@ -85,7 +85,7 @@ func (p *Part) Append(dst []byte) ([]byte, error) {
 func appendPages(dst []byte, pages map[string][]byte) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(pages)))
 	for _, name := range slices.Sorted(maps.Keys(pages)) {
-		dst = fields.Append(fields.Append(dst, name), pages[name])
+		dst = binenc.Append(binenc.Append(dst, name), pages[name])
 	}
 	return dst
 }
@@ -97,7 +97,7 @@ func ParsePart(b []byte) (*Part, error) {
 	if err != nil || len(raw) > MostPart || packed.Len() > 0 {
 		return nil, fmt.Errorf("%w: a part of %d bytes cannot be decompressed", ErrDamaged, len(b))
 	}
-	r := fields.NewReader(raw)
+	r := binenc.NewReader(raw)
 	p := &Part{Type: r.Text(), More: r.Byte() == 1}
 	for r.More() {
 		k := Key{Name: r.Text(), Stamp: r.Text()}

@@ -1,5 +1,4 @@
-// Package parallel divides work among all processors.
-package parallel
+package syncx
 
 import (
 	"runtime"
@@ -7,9 +6,9 @@ import (
 	"sync/atomic"
 )
 
-// Each calls f for the numbers below n, in one goroutine for each processor. It returns when all
+// ParallelFor calls f for the numbers below n, in one goroutine for each processor. It returns when all
 // calls have returned.
-func Each(n int, f func(i int)) {
+func ParallelFor(n int, f func(i int)) {
 	var taken atomic.Int64
 	var wg sync.WaitGroup
 	for range min(n, runtime.GOMAXPROCS(0)) {

@@ -1,4 +1,4 @@
-package turnlock
+package syncx
 
 import (
 	"sync"

@@ -1,4 +1,4 @@
-package boltfile
+package disk
 
 import (
 	"cmp"
@@ -15,11 +15,9 @@ import (
 	"go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
 	"golang.org/x/sys/unix"
-
-	"chainmail/internal/dirsync"
 )
 
-// Errors of Check and Inspect. ErrForeign means that another program wrote the file. ErrDamaged
+// Errors of CheckBolt and InspectBolt. ErrForeign means that another program wrote the file. ErrDamaged
 // means that bytes are missing or wrong.
 var (
 	ErrForeign = errors.New("not a store of this program")
@@ -37,9 +35,9 @@ const (
 	lockPoll    = 20 * time.Millisecond
 )
 
-// Check inspects a file while it holds bbolt's own lock, because a file that another process is
+// CheckBolt inspects a file while it holds bbolt's own lock, because a file that another process is
 // writing would look damaged. If another process keeps the lock, the error is bbolt's ErrTimeout.
-func Check(path string, visit Visit, only ...string) (info os.FileInfo, buckets []string, err error) {
+func CheckBolt(path string, visit Visit, only ...string) (info os.FileInfo, buckets []string, err error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return nil, nil, err
@@ -52,7 +50,7 @@ func Check(path string, visit Visit, only ...string) (info os.FileInfo, buckets 
 		return nil, nil, err
 	}
 	defer readAhead(f)()
-	buckets, err = Inspect(f, info.Size(), visit, only...)
+	buckets, err = InspectBolt(f, info.Size(), visit, only...)
 	return info, buckets, err
 }
 
@@ -73,7 +71,7 @@ func lock(f *os.File, wait time.Duration) error {
 }
 
 // readAhead brings a file into the system's cache until stop is called. The pages of a tree lie all over
-// the file, and a disk reads them much faster in order. Errors are left to Inspect, which knows whether a
+// the file, and a disk reads them much faster in order. Errors are left to InspectBolt, which knows whether a
 // page is in use.
 func readAhead(f *os.File) (stop func()) {
 	var stopped atomic.Bool
@@ -90,15 +88,15 @@ func readAhead(f *os.File) (stop func()) {
 	}
 }
 
-// Options returns the options for opening a checked file. Each caller gets its own copy.
-func Options() *bbolt.Options {
+// BoltOptions returns the options for opening a checked file. Each caller gets its own copy.
+func BoltOptions() *bbolt.Options {
 	return &bbolt.Options{Timeout: LockTimeout, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType}
 }
 
-// Open opens a checked file for writing. That takes seconds for a large file, because bbolt walks all
-// pages to find the free ones. Meanwhile, Open calls read in another goroutine, with a database that
-// is only for reading. Open closes that database before it returns.
-func Open(path string, read func(*bbolt.DB) error) (db *bbolt.DB, err error) {
+// OpenBolt opens a checked file for writing. That takes seconds for a large file, because bbolt walks all
+// pages to find the free ones. Meanwhile, OpenBolt calls read in another goroutine, with a database that
+// is only for reading. OpenBolt closes that database before it returns.
+func OpenBolt(path string, read func(*bbolt.DB) error) (db *bbolt.DB, err error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return nil, err
@@ -126,7 +124,7 @@ func Open(path string, read func(*bbolt.DB) error) (db *bbolt.DB, err error) {
 // openAgain opens a database on a duplicate of a file's descriptor. Duplicates share one lock, so the
 // writer does not wait for the reader.
 func openAgain(f *os.File, readOnly bool) (*bbolt.DB, error) {
-	o := Options()
+	o := BoltOptions()
 	o.ReadOnly = readOnly
 	o.OpenFile = func(string, int, os.FileMode) (*os.File, error) {
 		fd, err := unix.FcntlInt(f.Fd(), unix.F_DUPFD_CLOEXEC, 0)
@@ -142,7 +140,7 @@ func openAgain(f *os.File, readOnly bool) (*bbolt.DB, error) {
 // it, so the file appears complete or not at all.
 func Create(path string, fill func(path string) error) error {
 	dir := filepath.Dir(path)
-	if err := dirsync.MkdirAll(dir, 0o700); err != nil {
+	if err := MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
 	fresh := path + ".new"

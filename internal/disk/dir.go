@@ -1,6 +1,4 @@
-// Package dirsync makes the names of new files and directories survive a power failure. Syncing a
-// file saves only its content. Its name is part of the directory.
-package dirsync
+package disk
 
 import (
 	"errors"
@@ -13,9 +11,9 @@ import (
 // syncFile is replaced by tests, because nothing shows whether a directory was synced.
 var syncFile = (*os.File).Sync
 
-// Sync saves the names in a directory. It does nothing if the file system cannot sync
+// SyncDir saves the names in a directory. It does nothing if the file system cannot sync
 // directories, as some on the network, or if the directory may be written but not read.
-func Sync(dir string) error {
+func SyncDir(dir string) error {
 	d, err := os.Open(dir)
 	if errors.Is(err, fs.ErrPermission) {
 		return nil
@@ -36,7 +34,7 @@ func Rename(from, to string) error {
 	if err := os.Rename(from, to); err != nil {
 		return err
 	}
-	return Sync(filepath.Dir(to))
+	return SyncDir(filepath.Dir(to))
 }
 
 // MkdirAll is like os.MkdirAll. It also saves the name of each directory that it creates.
@@ -52,7 +50,7 @@ func MkdirAll(dir string, mode os.FileMode) error {
 		return err
 	}
 	for _, parent := range parents {
-		if err := Sync(parent); err != nil {
+		if err := SyncDir(parent); err != nil {
 			return err
 		}
 	}

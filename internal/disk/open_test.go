@@ -1,4 +1,4 @@
-package boltfile
+package disk
 
 import (
 	"errors"
@@ -24,7 +24,7 @@ func locked(t *testing.T, path string, how int) bool {
 
 func fileWithBucket(t *testing.T, name string) (path string) {
 	path = filepath.Join(t.TempDir(), "db")
-	db, err := bbolt.Open(path, 0o600, Options())
+	db, err := bbolt.Open(path, 0o600, BoltOptions())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,11 +35,11 @@ func fileWithBucket(t *testing.T, name string) (path string) {
 	return path
 }
 
-// TestOpenKeepsTheLock checks that nobody else can open the file while Open reads, nor afterwards.
+// TestOpenKeepsTheLock checks that nobody else can open the file while OpenBolt reads, nor afterwards.
 // Closing the reader must not release the lock.
 func TestOpenKeepsTheLock(t *testing.T) {
 	path := fileWithBucket(t, "b")
-	db, err := Open(path, func(db *bbolt.DB) error {
+	db, err := OpenBolt(path, func(db *bbolt.DB) error {
 		return db.View(func(tx *bbolt.Tx) error {
 			if tx.Bucket([]byte("b")) == nil || !locked(t, path, syscall.LOCK_SH) {
 				return errors.New("the reader lacks the bucket or the lock")
@@ -63,7 +63,7 @@ func TestOpenKeepsTheLock(t *testing.T) {
 
 func TestOpenFailsWithItsReader(t *testing.T) {
 	path, bad := fileWithBucket(t, "b"), errors.New("bad")
-	if db, err := Open(path, func(*bbolt.DB) error { return bad }); db != nil || !errors.Is(err, bad) {
+	if db, err := OpenBolt(path, func(*bbolt.DB) error { return bad }); db != nil || !errors.Is(err, bad) {
 		t.Errorf("got %v and %v, want the reader's error", db, err)
 	}
 	if locked(t, path, syscall.LOCK_EX) {
@@ -71,7 +71,7 @@ func TestOpenFailsWithItsReader(t *testing.T) {
 	}
 }
 
-// TestOpenReadsOnlyAlone checks that Open does not read while another process has a shared lock. That
+// TestOpenReadsOnlyAlone checks that OpenBolt does not read while another process has a shared lock. That
 // process may be about to write.
 func TestOpenReadsOnlyAlone(t *testing.T) {
 	path := fileWithBucket(t, "b")
@@ -80,7 +80,7 @@ func TestOpenReadsOnlyAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer other.Close()
-	_, err = Open(path, func(*bbolt.DB) error { t.Error("the file is read"); return nil })
+	_, err = OpenBolt(path, func(*bbolt.DB) error { t.Error("the file is read"); return nil })
 	if !errors.Is(err, bolterrors.ErrTimeout) {
 		t.Errorf("got %v, want ErrTimeout", err)
 	}

@@ -1,6 +1,6 @@
-// Package fields writes and reads the parts of small binary formats. A number is an unsigned varint.
+// Package binenc writes and reads the parts of small binary formats. A number is an unsigned varint.
 // A text or a byte string is its length and its bytes.
-package fields
+package binenc
 
 import "encoding/binary"
 

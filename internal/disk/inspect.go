@@ -1,4 +1,4 @@
-package boltfile
+package disk
 
 import (
 	"bytes"
@@ -12,10 +12,10 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"chainmail/internal/parallel"
+	"chainmail/internal/syncx"
 )
 
-// Inspect reads a bbolt file without mapping it, and checks everything that bbolt relies on. The
+// InspectBolt reads a bbolt file without mapping it, and checks everything that bbolt relies on. The
 // package comment explains why. It returns the names of the buckets, and calls visit, which may be
 // nil, with each entry of a bucket, in order. If only names buckets, the others are not visited,
 // and all processors check them meanwhile. The format is:
@@ -28,7 +28,7 @@ import (
 //	        freelist (8)  pages in use (8)  txid (8)  FNV-1a of these (8)
 //
 // All numbers have the byte order of the machine. [go.etcd.io/bbolt: internal/common]
-func Inspect(r io.ReaderAt, size int64, visit Visit, only ...string) (buckets []string, err error) {
+func InspectBolt(r io.ReaderAt, size int64, visit Visit, only ...string) (buckets []string, err error) {
 	m, err := readMetas(r, size)
 	if err != nil {
 		return nil, err
@@ -250,7 +250,7 @@ func (w *walk) children(es []element, hi []byte, leaf func(*element) error) erro
 	}
 	if w.spread {
 		errs := make([]error, len(es))
-		parallel.Each(len(es), func(i int) { errs[i] = child(&walk{r: w.r, m: w.m, seen: w.seen, spread: len(es) < manyChildren}, i) })
+		syncx.ParallelFor(len(es), func(i int) { errs[i] = child(&walk{r: w.r, m: w.m, seen: w.seen, spread: len(es) < manyChildren}, i) })
 		return cmp.Or(errs...)
 	}
 	for i := range es {

@@ -1,12 +1,11 @@
-// Package turnlock has a mutex that may be held while a handler waits for something.
-//
-// Waiting goroutines block on a channel. With a sync.Mutex, time would stand still in a synctest
-// bubble, and a handler that sleeps would never wake up.
-package turnlock
+package syncx
 
 import "sync/atomic"
 
-// Mutex is a lock. The zero value is unlocked.
+// Mutex is a lock that may be held while a handler waits for something. The zero value is unlocked.
+//
+// Waiting goroutines block on a channel. With a sync.Mutex, time would stand still in a synctest
+// bubble, and a handler that sleeps would never wake up.
 type Mutex struct {
 	held    atomic.Bool
 	waiting atomic.Int32
@@ -34,7 +33,7 @@ func (l *Mutex) Lock() {
 // Unlock releases the lock. It panics if the lock is not held.
 func (l *Mutex) Unlock() {
 	if !l.held.Swap(false) {
-		panic("turnlock: unlock of a lock that is not held")
+		panic("syncx: unlock of a lock that is not held")
 	}
 	if l.waiting.Load() == 0 {
 		return
