@@ -16,13 +16,13 @@ import (
 )
 
 const (
-	// connShare limits the connections of the API to 1/connShare of the file descriptors, so that
+	// connDivisor limits the connections of the API to 1/connDivisor of the file descriptors, so that
 	// some are left for the cluster port and the store.
-	connShare = 4
-	// fromShare limits the connections of one remote address to 1/fromShare of all. So one client
+	connDivisor = 4
+	// perAddressDivisor limits the connections of one remote address to 1/perAddressDivisor of all. So one client
 	// cannot take all, and a proxy in front of the members still has many. Loopback addresses can
 	// have all, for a proxy on the member's machine.
-	fromShare = 2
+	perAddressDivisor = 2
 )
 
 // callers counts the connections of the API, in total and by remote address. When all are taken, a
@@ -52,10 +52,10 @@ func (c *callers) limit() int {
 // setLimit sets how many connections are allowed, in a process that may have so many file
 // descriptors.
 func (c *callers) setLimit(most int, descriptors int64) {
-	if descriptors/connShare < int64(most) {
+	if descriptors/connDivisor < int64(most) {
 		c.log.Warn("few file descriptors, so the API accepts fewer connections; allow more, for example with LimitNOFILE in the systemd unit",
-			"limit", descriptors, "wanted", most*connShare)
-		most = int(descriptors / connShare)
+			"limit", descriptors, "wanted", most*connDivisor)
+		most = int(descriptors / connDivisor)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -93,7 +93,7 @@ func (c *callers) enter(conn net.Conn, from netip.Prefix) (out net.Conn, limit i
 	c.all++
 	c.from[from]++
 	c.silent = append(c.silent, conn)
-	mostFrom := max(c.most/fromShare, 1)
+	mostFrom := max(c.most/perAddressDivisor, 1)
 	switch {
 	case from.IsValid() && c.from[from] > mostFrom:
 		out, limit = conn, mostFrom

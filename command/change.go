@@ -121,7 +121,7 @@ func planTable(w io.Writer, p coordinator.ChangePlan) {
 	for _, s := range p.Steps {
 		name, n := s.Step, fmt.Sprint(s.Ranges)
 		for _, m := range s.Moves {
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%.2f %%\t%s\n", name, n, dash(m.From), dash(m.To), 100*m.Share, about(p, m.Keys, m.Bytes))
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%.2f %%\t%s\n", name, n, dash(m.From), dash(m.To), 100*m.Fraction, about(p, m.Keys, m.Bytes))
 			name, n = "", ""
 		}
 		if name != "" {
@@ -348,12 +348,12 @@ func took(ch membership.Change) time.Duration {
 	return end.Sub(time.UnixMilli(ch.StartedAt)).Round(10 * time.Millisecond)
 }
 
-// fillText describes the progress of a fill: the share of the circle that each source has answered
+// fillText describes the progress of a fill: the fraction of the circle that each source has answered
 // for, and what is missing.
 func fillText(f chainmail.Filling) string {
 	var parts []string
 	for _, s := range f.Sources {
-		t := fmt.Sprintf("%.0f %% of %s", 100*s.Share, s.Member)
+		t := fmt.Sprintf("%.0f %% of %s", 100*s.Fraction, s.Member)
 		if s.Why != "" {
 			t += " (" + s.Why + ")"
 		}

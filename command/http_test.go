@@ -51,7 +51,7 @@ func TestConnectionsAreLimited(t *testing.T) {
 	a := quietAgent()
 	h := httptest.NewUnstartedServer(nil)
 	h.Config = a.httpServer(http.NotFoundHandler())
-	if most := int64(a.callers.most); most < 1 || most > descriptors()/connShare {
+	if most := int64(a.callers.most); most < 1 || most > descriptors()/connDivisor {
 		t.Errorf("%d connections are allowed, with %d file descriptors", most, descriptors())
 	}
 	a.callers.setLimit(2, descriptors())
@@ -111,8 +111,8 @@ func TestOneAddressCannotTakeAllConnections(t *testing.T) {
 		from []string
 		want int
 	}{
-		{[]string{"192.0.2.1"}, most / fromShare},
-		{[]string{"2001:db8::1", "2001:db8::2"}, most / fromShare}, // one network
+		{[]string{"192.0.2.1"}, most / perAddressDivisor},
+		{[]string{"2001:db8::1", "2001:db8::2"}, most / perAddressDivisor}, // one network
 		{[]string{"192.0.2.1", "192.0.2.2"}, most},
 		{[]string{"127.0.0.1"}, most},
 		{[]string{"::1"}, most},

@@ -125,9 +125,9 @@ func lossTable(w io.Writer, p coordinator.LossPlan) {
 	}
 }
 
-// atStake writes a share of the circle and an estimate of its keys.
-func atStake(share float64, keys int) string {
-	s := fmt.Sprintf("%.2f %% of the circle", 100*share)
+// atStake writes a fraction of the circle and an estimate of its keys.
+func atStake(fraction float64, keys int) string {
+	s := fmt.Sprintf("%.2f %% of the circle", 100*fraction)
 	if keys >= 0 {
 		s += ", ~" + plural.Of(keys, "key", "keys")
 	}

@@ -95,12 +95,12 @@ func (c *cli) locateCmd() *cobra.Command {
 
 // diffRow is one range whose replicas differ.
 type diffRow struct {
-	Range string   `json:"range"`
-	Share float64  `json:"share"`
-	From  []string `json:"from"`
-	To    []string `json:"to"`
-	Gains string   `json:"gains"`
-	Loses string   `json:"loses"`
+	Range    string   `json:"range"`
+	Fraction float64  `json:"fraction"`
+	From     []string `json:"from"`
+	To       []string `json:"to"`
+	Gains    string   `json:"gains"`
+	Loses    string   `json:"loses"`
 }
 
 func (c *cli) ringDiffCmd() *cobra.Command {
@@ -179,7 +179,7 @@ func diffTable(w io.Writer, rows []diffRow, ranges bool) {
 	if ranges {
 		fmt.Fprintln(w, "RANGE\tSHARE\tFROM\tTO\tGAINS\tLOSES")
 		for _, r := range rows {
-			fmt.Fprintf(w, "%s\t%.4f %%\t%s\t%s\t%s\t%s\n", r.Range, 100*r.Share, strings.Join(r.From, " "), strings.Join(r.To, " "), dash(r.Gains), dash(r.Loses))
+			fmt.Fprintf(w, "%s\t%.4f %%\t%s\t%s\t%s\t%s\n", r.Range, 100*r.Fraction, strings.Join(r.From, " "), strings.Join(r.To, " "), dash(r.Gains), dash(r.Loses))
 		}
 		return
 	}
@@ -191,8 +191,8 @@ func diffTable(w io.Writer, rows []diffRow, ranges bool) {
 		if _, known := sums[k]; !known {
 			keys = append(keys, k)
 		}
-		sums[k] += r.Share
-		total += r.Share
+		sums[k] += r.Fraction
+		total += r.Fraction
 	}
 	slices.SortFunc(keys, func(a, b [2]string) int { return slices.Compare(a[:], b[:]) })
 	fmt.Fprintln(w, "LOSES\tGAINS\tSHARE")

@@ -10,7 +10,7 @@ import (
 
 func TestRingDiffOfOneRange(t *testing.T) {
 	var out strings.Builder
-	diffTable(&out, []diffRow{{Share: 1}}, false)
+	diffTable(&out, []diffRow{{Fraction: 1}}, false)
 	if !strings.Contains(out.String(), "\n1 range, ") {
 		t.Errorf("one range is shown as %q", out.String())
 	}

@@ -114,7 +114,7 @@ func (p *LossPlan) SetTotals(types []TypeTotal) {
 
 // add counts an arc with its replica set. A write is acknowledged by a majority of the set, and all
 // of these may be among the named members.
-func (x *LossOfType) add(share float64, set, named []string) {
+func (x *LossOfType) add(fraction float64, set, named []string) {
 	n := 0
 	for _, id := range set {
 		if slices.Contains(named, id) {
@@ -123,9 +123,9 @@ func (x *LossOfType) add(share float64, set, named []string) {
 	}
 	switch {
 	case n == len(set):
-		x.Anew += share
+		x.Anew += fraction
 	case n > len(set)/2:
-		x.Behind += share
+		x.Behind += fraction
 	}
 }
 

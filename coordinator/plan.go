@@ -53,18 +53,18 @@ type PlannedStep struct {
 	Ranges int            `json:"ranges"`
 	Moves  []PlannedMoves `json:"moves"`
 
-	shares map[string]map[pair]float64 // shares by type; "" for all types that are not listed
+	fractions map[string]map[pair]float64 // shares by type; "" for all types that are not listed
 }
 
 type pair struct{ from, to string }
 
 // PlannedMoves is what one member gains from another in a step.
 type PlannedMoves struct {
-	From  string  `json:"from"`  // "" if no member leaves the replica sets, because there were fewer members than replicas
-	To    string  `json:"to"`    // "" if no member takes the keys
-	Share float64 `json:"share"` // share of the circle, for types with the default replica count or for the type whose count changes
-	Keys  int     `json:"keys"`  // estimates, see PlanEstimate
-	Bytes int64   `json:"bytes"`
+	From     string  `json:"from"`     // "" if no member leaves the replica sets, because there were fewer members than replicas
+	To       string  `json:"to"`       // "" if no member takes the keys
+	Fraction float64 `json:"fraction"` // share of the circle, for types with the default replica count or for the type whose count changes
+	Keys     int     `json:"keys"`     // estimates, see PlanEstimate
+	Bytes    int64   `json:"bytes"`
 }
 
 // PlanCheck is the result of checking one condition before a change. A warning does not stop the
@@ -126,7 +126,7 @@ func (c *Coordinator) Plan(q ChangeRequest) (ChangePlan, error) {
 // planStep computes what moves between two rings with their replica counts. The shares shown are
 // those of the given type.
 func planStep(name, typ string, base, next *ring.Ring, replicas, then map[string]int) PlannedStep {
-	out := PlannedStep{Step: name, Moves: []PlannedMoves{}, shares: map[string]map[pair]float64{}}
+	out := PlannedStep{Step: name, Moves: []PlannedMoves{}, fractions: map[string]map[pair]float64{}}
 	pairs := map[pair]bool{}
 	same := map[[2]int]map[pair]float64{} // types with the same counts have the same moves
 	for t := range then {
@@ -145,12 +145,12 @@ func planStep(name, typ string, base, next *ring.Ring, replicas, then map[string
 				}
 			}
 		}
-		out.shares[t] = same[n]
+		out.fractions[t] = same[n]
 	}
 	for _, k := range slices.SortedFunc(maps.Keys(pairs), func(a, b pair) int {
 		return cmp.Or(cmp.Compare(a.from, b.from), cmp.Compare(a.to, b.to))
 	}) {
-		out.Moves = append(out.Moves, PlannedMoves{From: k.from, To: k.to, Share: out.shares[typ][k]})
+		out.Moves = append(out.Moves, PlannedMoves{From: k.from, To: k.to, Fraction: out.fractions[typ][k]})
 	}
 	return out
 }
@@ -163,12 +163,12 @@ func (p *ChangePlan) SetTotals(types []TypeTotal, silent []string) {
 			m := &s.Moves[i]
 			keys, bytes := 0.0, 0.0
 			for _, t := range types {
-				share := s.shares[""][pair{m.From, m.To}]
-				if own, listed := s.shares[t.Type]; listed {
-					share = own[pair{m.From, m.To}]
+				fraction := s.fractions[""][pair{m.From, m.To}]
+				if own, listed := s.fractions[t.Type]; listed {
+					fraction = own[pair{m.From, m.To}]
 				}
-				keys += share * float64(t.Keys)
-				bytes += share * float64(t.Bytes)
+				keys += fraction * float64(t.Keys)
+				bytes += fraction * float64(t.Bytes)
 			}
 			m.Keys, m.Bytes = int(math.Round(keys)), int64(math.Round(bytes))
 			if m.To == "" {

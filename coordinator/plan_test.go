@@ -161,7 +161,7 @@ func TestPlan(t *testing.T) {
 			if m.To != "d" || m.From == "" || m.From == "d" {
 				t.Errorf("with one member more %s gains from %s", m.To, m.From)
 			}
-			gained += m.Share
+			gained += m.Fraction
 		}
 		if want := after.Held(3)["d"]; math.Abs(gained-want) > 1e-9 {
 			t.Errorf("d gains %v of the circle and then holds %v", gained, want)
@@ -206,7 +206,7 @@ func TestPlanNames(t *testing.T) {
 	}{
 		{got, []string{"add", "balance_after", "balance_before", "checks", "estimate", "raft", "remove", "steps", "target", "version"}},
 		{first(got["steps"]), []string{"moves", "ranges", "step"}},
-		{first(first(got["steps"]).(map[string]any)["moves"]), []string{"bytes", "from", "keys", "share", "to"}},
+		{first(first(got["steps"]).(map[string]any)["moves"]), []string{"bytes", "fraction", "from", "keys", "to"}},
 		{got["estimate"], []string{"bytes", "dropped", "keys", "silent", "types"}},
 		{first(got["estimate"].(map[string]any)["types"]), []string{"bytes", "keys", "replicas", "type"}},
 		{first(got["checks"]), []string{"name", "ok", "warning", "why"}},
@@ -237,7 +237,7 @@ func TestPlanTotals(t *testing.T) {
 	replicas := map[string]int{"": 3, "one": 1, "all": 4, "pin": membership.Pinned}
 	plan := ChangePlan{Steps: []PlannedStep{planStep("+d", "", base, next, replicas, replicas)}}
 	for _, m := range plan.Steps[0].Moves {
-		if m.From == "" && m.Share != 0 {
+		if m.From == "" && m.Fraction != 0 {
 			t.Errorf("with three replicas somebody gives its place up for d: %+v", m)
 		}
 	}

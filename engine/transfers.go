@@ -7,14 +7,14 @@ import (
 )
 
 const (
-	// While there are callers, the core rests from transfers for restShare times as long as the
+	// While there are callers, the core rests from transfers for throttleFactor times as long as the
 	// last message took, but at most restMost. Otherwise the transfers of all members together
 	// would take all processors, and callers would wait for them. If the processors are busy with
 	// something else, messages take longer, and so do the rests.
-	restShare = 10
-	// repairShare replaces restShare while keys may lack a replica.
-	repairShare = 4
-	restMost    = 10 * time.Millisecond
+	throttleFactor = 10
+	// repairThrottleFactor replaces throttleFactor while keys may lack a replica.
+	repairThrottleFactor = 4
+	restMost             = 10 * time.Millisecond
 )
 
 // transfers has the messages of members that copy many keys. One of them takes the core as
@@ -62,9 +62,9 @@ func restAfter(b core.Body, fragile bool) time.Duration {
 	case fragile && mode == core.PullSwitch:
 		return 0 // calls and listings may need the member that fills
 	case fragile || mode == core.PullRefill:
-		return repairShare
+		return repairThrottleFactor
 	}
-	return restShare
+	return throttleFactor
 }
 
 // notice notes whether a batch has work of callers, or another worker has had some. They all need the same

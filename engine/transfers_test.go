@@ -82,12 +82,12 @@ func TestRestsFollowTheRisk(t *testing.T) {
 		edit         func(v *core.Placement)
 		copy, change time.Duration
 	}{
-		"all is well":        {func(*core.Placement) {}, restShare, restShare},
-		"a stranger is down": {func(v *core.Placement) { v.Members = append(v.Members, core.MemberInfo{ID: "z", Down: true}) }, restShare, restShare},
-		"a member is down":   {func(v *core.Placement) { v.Members[1].Down = true }, repairShare, 0},
-		"a member refills":   {func(v *core.Placement) { v.Members[1].Refilling = true }, repairShare, 0},
-		"two replicas":       {func(v *core.Placement) { v.Replicas["t"] = 2 }, repairShare, 0},
-		"two members":        {func(v *core.Placement) { v.Base = v.Base[:2] }, repairShare, 0},
+		"all is well":        {func(*core.Placement) {}, throttleFactor, throttleFactor},
+		"a stranger is down": {func(v *core.Placement) { v.Members = append(v.Members, core.MemberInfo{ID: "z", Down: true}) }, throttleFactor, throttleFactor},
+		"a member is down":   {func(v *core.Placement) { v.Members[1].Down = true }, repairThrottleFactor, 0},
+		"a member refills":   {func(v *core.Placement) { v.Members[1].Refilling = true }, repairThrottleFactor, 0},
+		"two replicas":       {func(v *core.Placement) { v.Replicas["t"] = 2 }, repairThrottleFactor, 0},
+		"two members":        {func(v *core.Placement) { v.Base = v.Base[:2] }, repairThrottleFactor, 0},
 	} {
 		v := placement("a", "b", "c")
 		x.edit(v)
@@ -95,7 +95,7 @@ func TestRestsFollowTheRisk(t *testing.T) {
 		c.Step(0, &core.PlacementChanged{Placement: v}, nil)
 		for b, want := range map[core.Body]time.Duration{
 			&core.Pull{Mode: core.PullCopy}: x.copy, &core.Pulled{Mode: core.PullSwitch}: x.change,
-			&core.Pull{Mode: core.PullRefill}: repairShare, &core.Offer{}: repairShare,
+			&core.Pull{Mode: core.PullRefill}: repairThrottleFactor, &core.Offer{}: repairThrottleFactor,
 		} {
 			if got := restAfter(b, c.Fragile()); got != want || !patient(b) {
 				t.Errorf("%s: the rest after %+v is %d times its duration, want %d", name, b, got, want)

@@ -28,8 +28,8 @@ func named(format string, n int) []Member {
 // maxToMean returns the largest share of n replicas, as a multiple of the mean.
 func maxToMean(r *Ring, n int) float64 {
 	most := 0.0
-	for _, share := range r.Held(n) {
-		most = max(most, share)
+	for _, fraction := range r.Held(n) {
+		most = max(most, fraction)
 	}
 	return most * float64(len(r.Members())) / float64(n)
 }
@@ -53,9 +53,9 @@ func TestBalanceOfKeys(t *testing.T) {
 	for i := range keys {
 		count[r.Owner(KeyToken(HashV1, "counter", fmt.Sprintf("user-%d", i)))]++
 	}
-	for id, share := range r.Owned() {
-		if got := float64(count[id]) / keys; math.Abs(got-share) > 0.005 {
-			t.Errorf("%s has %.4f of the keys and %.4f of the circle", id, got, share)
+	for id, fraction := range r.Owned() {
+		if got := float64(count[id]) / keys; math.Abs(got-fraction) > 0.005 {
+			t.Errorf("%s has %.4f of the keys and %.4f of the circle", id, got, fraction)
 		}
 		if got := float64(count[id]) / keys * 10; got > 1.15 {
 			t.Errorf("%s has %.3f of the mean of the keys", id, got)

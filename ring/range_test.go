@@ -91,9 +91,9 @@ func checkRange(t *testing.T, lo, hi, x Token) {
 	if got, want := r.Contains(x), at.Cmp(h) <= 0; got != want {
 		t.Fatalf("%v contains %x: %v, want %v", r, x, got, want)
 	}
-	share, _ := new(big.Rat).SetFrac(h.Sub(h, l), circle).Float64()
-	if got := r.Size(); got <= 0 || got > 1 || math.Abs(got-share) > share*1e-15 {
-		t.Fatalf("size of %v is %v, want %v", r, got, share)
+	fraction, _ := new(big.Rat).SetFrac(h.Sub(h, l), circle).Float64()
+	if got := r.Size(); got <= 0 || got > 1 || math.Abs(got-fraction) > fraction*1e-15 {
+		t.Fatalf("size of %v is %v, want %v", r, got, fraction)
 	}
 	if lo != hi && r.Contains(x) == (Range{hi, lo}).Contains(x) {
 		t.Fatalf("%x is in both or none of %v and its complement", x, r)

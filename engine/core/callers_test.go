@@ -24,7 +24,7 @@ func TestManyCallsOfALostMember(t *testing.T) {
 		s.step("a", 0, &Call{ID: i + 1, Request: Request{Key: Key{"t", fmt.Sprint("k", i)}, Method: "m"}, Deadline: 5000 * ms})
 	}
 	s.step("a", 0, &PeerLost{Member: "b"})
-	if n := len(answers); n == 0 || n > 10*callsShare {
+	if n := len(answers); n == 0 || n > 10*callsPerWalkStep {
 		t.Errorf("one step answers %d calls", n)
 	}
 	s.step("a", 0, &Call{ID: many + 1, Request: Request{Key: Key{"t", "late"}, Method: "m"}, Deadline: 5000 * ms})

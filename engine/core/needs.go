@@ -61,7 +61,7 @@ func (r *receiver) surveySome(f *session) bool {
 		return true
 	}
 	widths := r.placement.widths()
-	most := r.walkAlone() * passedShare // each share has keys in all ranges
+	most := r.walkAlone() * skipsPerVisit // each share has keys in all ranges
 	for seen := 0; seen < most; seen += len(widths) {
 		last := r.placement.alikeTo(s.next)
 		for _, w := range widths {

@@ -287,10 +287,10 @@ func (c *cluster) choose(out, xs []keyed, wanted func(*placed) bool) []keyed {
 // alike.
 func (c *cluster) placesSlots() bool { return c.placement.alike.base == 0 }
 
-// glance returns what one placeOf costs a walk. A full look at a slot costs passedShare.
+// glance returns what one placeOf costs a walk. A full look at a slot costs skipsPerVisit.
 func (c *cluster) glance() int {
 	if c.placesSlots() {
-		return passedShare
+		return skipsPerVisit
 	}
 	return 1
 }

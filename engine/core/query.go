@@ -179,8 +179,8 @@ func (c *Core) Standing() Standing {
 	return Standing{c.placement.Version, c.receiver.complete(), f.mode == PullSwitch && f.on && f.done}
 }
 
-// pagesShare is how many pages take about as long to read as one copy.
-const pagesShare = 8
+// pagesPerCopy is how many pages take about as long to read as one copy.
+const pagesPerCopy = 8
 
 // Copies lists copies of one type. It lists names that begin with prefix and come after the name
 // after. Deleted keys and bare promises are left out. One call looks at a limited number of copies,
@@ -211,7 +211,7 @@ func (c *Core) Copies(typ, prefix, after string, limit int, without []string) (o
 		x := ListedCopy{Key: s.id, Stamp: s.stamp}
 		if looked++; firstWithout(c.place(s).s, without) == c.cfg.Self {
 			x.Pages = c.lend(s)
-			looked += len(x.Pages) / pagesShare
+			looked += len(x.Pages) / pagesPerCopy
 		}
 		out.Next = s.id.Name
 		out.Copies = append(out.Copies, x)
@@ -258,7 +258,7 @@ func (c *Core) Count(from ring.Token, most int, into map[string]TypeCount) (next
 			return false
 		}
 		pages := c.look(s)
-		seen, last = seen+1+pages.Len()/pagesShare, s.token
+		seen, last = seen+1+pages.Len()/pagesPerCopy, s.token
 		if !pages.HasState() {
 			return true
 		}
@@ -339,8 +339,8 @@ type FillProgress struct {
 	Sources []SourceProgress
 }
 
-// Share returns the part of the sources' answers that has arrived, from 0 to 1.
-func (p FillProgress) Share() float64 {
+// Fraction returns the part of the sources' answers that has arrived, from 0 to 1.
+func (p FillProgress) Fraction() float64 {
 	if len(p.Sources) == 0 || p.Done {
 		return 1
 	}
@@ -357,12 +357,12 @@ func (c *Core) Progress() (step, refill FillProgress) {
 		p := FillProgress{Active: f.on, Mode: f.mode, Started: f.started, Done: f.done, Wanted: f.wants.len(), Keys: f.keys, Bytes: f.bytes}
 		for _, id := range sortedKeys(f.sources) {
 			src := f.sources[id]
-			share := float64(src.from) / float64(lastToken)
+			fraction := float64(src.from) / float64(lastToken)
 			done := src.done || src.passes > 0
 			if done || src.gave { // later passes only compare
-				share = 1
+				fraction = 1
 			}
-			s := SourceProgress{Member: id, Share: share, Done: done, Why: src.why, LastError: src.lastError}
+			s := SourceProgress{Member: id, Share: fraction, Done: done, Why: src.why, LastError: src.lastError}
 			if !done && c.receiver.waits(f) {
 				s.Why = "member " + c.cfg.Self + " has too little memory left for more copies"
 			}

@@ -116,7 +116,7 @@ func (r *receiver) reviewStep() {
 func (r *receiver) discardGained(f *session) bool {
 	var gone []*slot
 	var last *placed
-	gains, seen, most := false, 0, r.cfg.Sizes.Walk*passedShare
+	gains, seen, most := false, 0, r.cfg.Sizes.Walk*skipsPerVisit
 	f.clearing = false
 	r.slots.walk(f.cleared, 0, each(r.placesSlots(), func(x keyed) bool {
 		if seen >= most && x.token != f.cleared {
@@ -129,7 +129,7 @@ func (r *receiver) discardGained(f *session) bool {
 			last, gains = p, !p.inBase && slices.Contains(p.coming, r.cfg.Self)
 		}
 		if gains {
-			if seen += passedShare; x.hasCopy() {
+			if seen += skipsPerVisit; x.hasCopy() {
 				gone = append(gone, x.slot)
 			}
 		}

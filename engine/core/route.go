@@ -13,9 +13,9 @@ type router struct {
 	relays  relays
 }
 
-// callsShare is how many calls a walk looks at for each element that another walk looks at. It is
+// callsPerWalkStep is how many calls a walk looks at for each element that another walk looks at. It is
 // high because callers are waiting.
-const callsShare = 4
+const callsPerWalkStep = 4
 
 // call accepts a message from a caller at this member.
 func (r *router) call(p *Call) {
@@ -156,7 +156,7 @@ func (r *router) reviewSome() {
 
 // reviewSomeCalls looks at the next calls of the walk.
 func (r *router) reviewSomeCalls() {
-	for n := 0; n < r.cfg.Sizes.Walk*callsShare; n++ {
+	for n := 0; n < r.cfg.Sizes.Walk*callsPerWalkStep; n++ {
 		p := r.callers.order.take()
 		if p == nil {
 			r.callers.lost, r.callers.doubted = nil, nil

@@ -17,10 +17,10 @@ const (
 	// looked at for it. So a pull never delays the member's other messages for long. With millions
 	// of copies, the first look at each one takes up to ten microseconds, mostly to wait for
 	// memory.
-	pullBytes   = 256 << 10
-	pullEntries = 256
-	pullScan    = 2048
-	passedShare = 8 // skipping this many copies by their tokens costs as much as looking at one
+	pullBytes     = 256 << 10
+	pullEntries   = 256
+	pullScan      = 2048
+	skipsPerVisit = 8 // skipping this many copies by their tokens costs as much as looking at one
 	// resentMost is the size of the largest copy that later passes send unasked. To fetch a larger one
 	// costs little beside its bytes.
 	resentMost = 16 << 10
@@ -220,7 +220,7 @@ func (g *giving) enterBucket(bucket int) bool {
 // Slots with the same token stay together.
 func (g *giving) endsBefore(tok ring.Token) bool {
 	z := &g.cfg.Sizes
-	full := g.bytes >= z.PullBytes || len(g.ans.Entries) >= z.PullEntries || g.seen >= z.PullScan*passedShare
+	full := g.bytes >= z.PullBytes || len(g.ans.Entries) >= z.PullEntries || g.seen >= z.PullScan*skipsPerVisit
 	if !full || tok == g.last || tok == g.pull.From {
 		return false
 	}
@@ -255,7 +255,7 @@ func (g *giving) sendsPages(s *slot) bool {
 
 // add adds the entry of a slot that is asked for, unless the receiver knows it.
 func (g *giving) add(x keyed) {
-	g.last, g.seen = x.token, g.seen+passedShare
+	g.last, g.seen = x.token, g.seen+skipsPerVisit
 	s := x.slot
 	if s.seq <= g.since && walked(g.at.placed, g.to) {
 		return

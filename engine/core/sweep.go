@@ -60,13 +60,13 @@ func (w *sweep) tick(busy bool) {
 			w.restart() // marked keys must not wait for delayed offers, which the next walk finds again
 		}
 	}
-	for seen := 0; seen < w.cfg.Sizes.Walk*passedShare; {
+	for seen := 0; seen < w.cfg.Sizes.Walk*skipsPerVisit; {
 		x, ok := w.take(&w.slots, w.warm)
 		if !ok {
 			break
 		}
 		if seen += w.glance(); !w.passed(w.placeOf(x)) && x.indexed {
-			seen += passedShare
+			seen += skipsPerVisit
 			w.sweepSlot(x.slot)
 		}
 	}

@@ -70,14 +70,14 @@ const timersMost = 1024
 // copy. Hundreds of thousands of timers may be due at the same time. Those that do not fit are left
 // to the next step, which Overdue asks for.
 func (c *Core) fireTimers() {
-	most, fired := c.cfg.Sizes.Walk*passedShare, 0
+	most, fired := c.cfg.Sizes.Walk*skipsPerVisit, 0
 	c.timers.run(c.now, most, func(t timer) int {
 		had := len(c.out)
 		c.fire(t)
 		if fired++; fired == timersMost {
 			return most
 		}
-		return 1 + passedShare*(len(c.out)-had)
+		return 1 + skipsPerVisit*(len(c.out)-had)
 	})
 }
 

@@ -96,7 +96,7 @@ func (c *client) call() {
 			o.method = get
 		}
 	}
-	o.local = o.reads() && hist.grows && (s.now < h.exile || s.chance(localShare(hist.key.Type)))
+	o.local = o.reads() && hist.grows && (s.now < h.exile || s.chance(localFraction(hist.key.Type)))
 	if o.local && s.readHere(h, o) {
 		c.next()
 		return
@@ -104,7 +104,7 @@ func (c *client) call() {
 	s.invoke(h, o, s.o.Load.Limit)
 }
 
-func localShare(typ string) float64 {
+func localFraction(typ string) float64 {
 	if typ == "loc" {
 		return 0.5
 	}

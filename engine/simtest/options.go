@@ -56,7 +56,7 @@ type Load struct {
 	Repeats float64       // share of writes that are repeated under a request id after an unknown outcome
 	Window  int           // number of requests that a key remembers
 	Body    int           // largest size of a call's body in bytes
-	// Looks is the share of calls that are reads at a member that is told of no placement, if there
+	// Looks is the fraction of calls that are reads at a member that is told of no placement, if there
 	// is one.
 	Looks    float64
 	Local    bool    // all keys are of a type with local reads
@@ -97,13 +97,13 @@ type Log struct {
 	Outages time.Duration // the log has no leader for a while
 	Behind  time.Duration // a member hears nothing from the log for a while, and little from its peers
 	Leave   float64       // share of new versions at which Behind happens to a member of the ring
-	// Blind is the share of new versions at which some member, often one that has just left the
+	// Blind is the fraction of new versions at which some member, often one that has just left the
 	// ring, learns of no placement for a while.
 	Blind float64
-	// Left is the share of members leaving the ring that learn of no placement for a while. They do
+	// Left is the fraction of members leaving the ring that learn of no placement for a while. They do
 	// not even learn that the switch stage begins.
 	Left float64
-	// Bloc is the share of ends of steps of which a majority of some old replica set does not learn
+	// Bloc is the fraction of ends of steps of which a majority of some old replica set does not learn
 	// for a while.
 	Bloc float64
 	// Spread lets one member tell the others what the log tells it. Every few versions another
@@ -132,7 +132,7 @@ type Trouble struct {
 	Twins     float64 // share of crashes in which another member crashes too
 	Farewells float64 // share of crashes before which the member hands its keys over
 	Sharp     float64 // share of answers to peers after which the member crashes
-	// Ambush is the share of answers to owners after which the owner reaches nobody else. Then one
+	// Ambush is the fraction of answers to owners after which the owner reaches nobody else. Then one
 	// of the two members crashes, or the owner is taken for dead.
 	Ambush     float64
 	Pauses     time.Duration

@@ -16,12 +16,12 @@ import (
 // because bbolt writes whole pages.
 //
 // If a transaction takes longer than checkpointTime, the next ones are smaller, down to a
-// leastShare of the usual size. Close waits for the one that is being written.
+// minDivisor of the usual size. Close waits for the one that is being written.
 const (
 	checkpointPart = 1 << 20
 	changeCost     = 1 << 10
 	checkpointTime = 100 * time.Millisecond
-	leastShare     = 16
+	minDivisor     = 16
 )
 
 // change is what records of the journal do to one copy, as one put.
@@ -218,7 +218,7 @@ func (b *Bolt) checkpoint(ctx context.Context, from position) error {
 		}
 		b.pace.set(len(all.puts), total)
 		if time.Since(began) > checkpointTime {
-			part = max(part/2, b.part/leastShare, 1)
+			part = max(part/2, b.part/minDivisor, 1)
 		} else {
 			part = min(part*2, b.part)
 		}

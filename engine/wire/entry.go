@@ -55,7 +55,7 @@ func (c *coder) writePage(p *core.Page, around *core.Stamp, like *core.Page) {
 		f = pageStamp
 	}
 	s := shared(p, like)
-	alike := s != share{}
+	alike := s != commonPrefix{}
 	if alike {
 		c.b = append(c.b, f|pageLike, uint8(s.name))
 	} else {
@@ -97,7 +97,7 @@ func (c *coder) readPage(p *core.Page, around *core.Stamp, like *core.Page) {
 		data = like.Data[:c.readCommon(len(like.Data))]
 	}
 	p.Data = c.keepData(data, c.readBytes(math.MaxInt))
-	if s := shared(p, like); s != (share{len(name), len(data)}) || alike && s == (share{}) {
+	if s := shared(p, like); s != (commonPrefix{len(name), len(data)}) || alike && s == (commonPrefix{}) {
 		c.fail(ErrCorrupt) // a page has only one valid encoding
 	}
 }
@@ -127,13 +127,13 @@ func (c *coder) readPageName(begin string) string {
 	}
 }
 
-// share is how many bytes two pages have in common at the beginning of their names and of their
+// commonPrefix is how many bytes two pages have in common at the beginning of their names and of their
 // data.
-type share struct{ name, data int }
+type commonPrefix struct{ name, data int }
 
 // shared returns what a page has in common with another one, or nothing if that is less than
 // likeLeast.
-func shared(p, like *core.Page) (s share) {
+func shared(p, like *core.Page) (s commonPrefix) {
 	if like == nil {
 		return s
 	}
@@ -148,7 +148,7 @@ func shared(p, like *core.Page) (s share) {
 		s.data = common(p.Data, like.Data)
 	}
 	if s.name+s.data < likeLeast {
-		return share{}
+		return commonPrefix{}
 	}
 	return s
 }

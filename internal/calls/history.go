@@ -39,10 +39,10 @@ func (l *Load) Calls() (n uint64) {
 	return n
 }
 
-// Quantile estimates the duration that a share of the calls did not exceed. It returns 0 without
+// Quantile estimates the duration that a fraction of the calls did not exceed. It returns 0 without
 // calls, and at most the last of Bounds.
-func (l *Load) Quantile(share float64) time.Duration {
-	left, low := share*float64(l.Calls()), time.Duration(0)
+func (l *Load) Quantile(fraction float64) time.Duration {
+	left, low := fraction*float64(l.Calls()), time.Duration(0)
 	if left == 0 {
 		return 0
 	}

@@ -13,9 +13,9 @@ import (
 const (
 	// pinsEvery is how often a member counts its pinned keys.
 	pinsEvery = time.Second
-	// pinsShare is how much the number must have changed before it is reported again: by more than
-	// one part in pinsShare.
-	pinsShare = 10
+	// pinsChangeDivisor is how much the number must have changed before it is reported again: by more than
+	// one part in pinsChangeDivisor.
+	pinsChangeDivisor = 10
 )
 
 // countPins reports to the log how many pinned keys this member holds. Without that, an operator
@@ -61,7 +61,7 @@ func (r *registrar) newPins(have map[string]int) (out []membership.Pin) {
 			}
 		}
 		keys := have[typ]
-		if (keys == 0) != (told == 0) || max(keys-told, told-keys) > told/pinsShare {
+		if (keys == 0) != (told == 0) || max(keys-told, told-keys) > told/pinsChangeDivisor {
 			out = append(out, membership.Pin{Member: r.ID, Type: typ, Keys: keys})
 		}
 	}

@@ -12,11 +12,11 @@ import (
 )
 
 const (
-	// beatShare is how many heartbeats a member may leave unanswered before it counts as lost. So
-	// the time between two heartbeats is DownAfter / beatShare, within the limits below.
-	beatShare = 5
-	beatMost  = 200 * time.Millisecond
-	beatMin   = 10 * time.Millisecond
+	// heartbeatsPerTimeout is how many heartbeats a member may leave unanswered before it counts as lost. So
+	// the time between two heartbeats is DownAfter / heartbeatsPerTimeout, within the limits below.
+	heartbeatsPerTimeout = 5
+	beatMost             = 200 * time.Millisecond
+	beatMin              = 10 * time.Millisecond
 )
 
 // reach finds out which members can reach each other. It tells the engine, the coordinator and the
@@ -39,7 +39,7 @@ type reach struct {
 }
 
 func newReach(k *known) *reach {
-	r := &reach{known: k, every: max(beatMin, min(k.DownAfter/beatShare, beatMost)), gone: map[string]bool{}, apart: map[string]bool{}, ahead: map[string]time.Time{}}
+	r := &reach{known: k, every: max(beatMin, min(k.DownAfter/heartbeatsPerTimeout, beatMost)), gone: map[string]bool{}, apart: map[string]bool{}, ahead: map[string]time.Time{}}
 	r.d = pulse.New(pulse.Config{Self: r.ID, Start: r.StartNumber(), Every: r.every, Patience: r.DownAfter}, time.Now())
 	r.d.SetAway(true)
 	return r

@@ -21,7 +21,7 @@ const (
 	Scarce       // the member also stops fetching copies of the ranges that it gains
 )
 
-// Each level begins at a share of the limit, and ends when the share is lower by slack. The slack
+// Each level begins at a fraction of the limit, and ends when the share is lower by slack. The slack
 // keeps the level from changing with every few calls.
 var begins = [...]float64{Low: 0.90, Scarce: 0.95}
 
@@ -33,8 +33,8 @@ type Usage struct {
 	Collections uint64 // how often garbage was collected so far
 }
 
-// Share returns the used share of the limit, or 0 without a limit.
-func (u Usage) Share() float64 {
+// Fraction returns the used fraction of the limit, or 0 without a limit.
+func (u Usage) Fraction() float64 {
 	if u.Limit == 0 {
 		return 0
 	}
@@ -53,8 +53,8 @@ const (
 	// collectAfter is how many looks a Gauge waits for a collection that it needs before it starts
 	// one.
 	collectAfter = 10
-	// collectShare limits the time for these collections to one part in collectShare.
-	collectShare = 20
+	// gcTimeDivisor limits the time for these collections to one part in gcTimeDivisor.
+	gcTimeDivisor = 20
 )
 
 // Gauge follows the memory of this process. Only Watch changes it. The other methods may be called
@@ -102,7 +102,7 @@ func (g *Gauge) Watch(ctx context.Context, changed func(Level)) {
 		if g.doubt && g.idle >= max(g.pause, collectAfter) {
 			began := time.Now()
 			runtime.GC()
-			g.pause = int(time.Since(began) * collectShare / lookEvery)
+			g.pause = int(time.Since(began) * gcTimeDivisor / lookEvery)
 		}
 	}
 }
@@ -115,22 +115,22 @@ func (g *Gauge) look(u Usage) bool {
 		g.seen++
 		g.idle = 0
 	}
-	latest := u.Share()
+	latest := u.Fraction()
 	u.Used = slices.Min(g.last[:])
 	g.usage.Store(&u)
 	now := g.Level()
-	next := levelOf(now, u.Share())
+	next := levelOf(now, u.Fraction())
 	g.level.Store(int32(next))
 	g.doubt = next != Enough || latest >= begins[Low]
 	return next != now
 }
 
-// levelOf returns the level for a share of the limit, if the level is l now.
-func levelOf(l Level, share float64) Level {
-	for l < Scarce && share >= begins[l+1] {
+// levelOf returns the level for a fraction of the limit, if the level is l now.
+func levelOf(l Level, fraction float64) Level {
+	for l < Scarce && fraction >= begins[l+1] {
 		l++
 	}
-	for l > Enough && share < begins[l]-slack {
+	for l > Enough && fraction < begins[l]-slack {
 		l--
 	}
 	return l

@@ -99,7 +99,7 @@ func (r *Reporter) Metrics() (out []Metric) {
 		}
 		out = append(out, x)
 	}
-	put(metricMemory, r.Memory.Usage().Share())
+	put(metricMemory, r.Memory.Usage().Fraction())
 	put(metricSaving, float64(r.Memory.Level()))
 	for name, v := range r.Limits() {
 		put(metricLimit, float64(v), name)

@@ -33,8 +33,8 @@ type Circle struct {
 	Then    []int    `json:"then,omitempty"` // the owners after the running change
 }
 
-// Share returns the share of the circle that a member owns, from 0 to 1.
-func (c Circle) Share(member string) float64 {
+// Fraction returns the fraction of the circle that a member owns, from 0 to 1.
+func (c Circle) Fraction(member string) float64 {
 	i, n := slices.Index(c.Members, member), 0
 	for _, owner := range c.Owners {
 		if owner == i && i >= 0 {

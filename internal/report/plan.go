@@ -152,12 +152,12 @@ func totals(p *membership.Placement, counts map[string]map[string]core.TypeCount
 		if held[k] == nil {
 			held[k] = r.Held(k)
 		}
-		share := 0.0
+		fraction := 0.0
 		for id := range counts {
-			share += held[k][id]
+			fraction += held[k][id]
 		}
-		if share > 0 {
-			out = append(out, coordinator.TypeTotal{Type: typ, Replicas: k, Keys: int(math.Round(float64(sum[typ].Keys) / share)), Bytes: int64(math.Round(float64(sum[typ].Bytes) / share))})
+		if fraction > 0 {
+			out = append(out, coordinator.TypeTotal{Type: typ, Replicas: k, Keys: int(math.Round(float64(sum[typ].Keys) / fraction)), Bytes: int64(math.Round(float64(sum[typ].Bytes) / fraction))})
 		}
 	}
 	return out, nil

@@ -22,8 +22,8 @@ func TestTotals(t *testing.T) {
 		t.Fatal(err)
 	}
 	all := map[string]map[string]core.TypeCount{}
-	for id, share := range r.Held(3) {
-		all[id] = map[string]core.TypeCount{"kv": {Keys: int(10000 * share), Bytes: int64(70000 * share)}, "one": {Keys: int(5000 * r.Held(1)[id])}, "pin": {Keys: 7}}
+	for id, fraction := range r.Held(3) {
+		all[id] = map[string]core.TypeCount{"kv": {Keys: int(10000 * fraction), Bytes: int64(70000 * fraction)}, "one": {Keys: int(5000 * r.Held(1)[id])}, "pin": {Keys: 7}}
 	}
 	// Pinned keys do not move.
 	for _, some := range [][]string{{"a", "b", "c", "d", "e"}, {"b", "d"}, {"c"}, {}} {

@@ -53,7 +53,7 @@ type Filling struct {
 	Wanted int    `json:"wanted"` // keys whose state is known to be missing
 	Keys   int    `json:"keys"`   // keys whose state has been received
 	Bytes  int    `json:"bytes"`  // size of these states
-	// KeysLeft and BytesLeft estimate the rest, from the share of the circle for which the sources
+	// KeysLeft and BytesLeft estimate the rest, from the fraction of the circle for which the sources
 	// have answered. They are -1 while nothing is known.
 	KeysLeft  int          `json:"keys_left"`
 	BytesLeft int          `json:"bytes_left"`
@@ -63,7 +63,7 @@ type Filling struct {
 // FillSource is a member from which another member fetches copies.
 type FillSource struct {
 	Member    string        `json:"member"`
-	Share     float64       `json:"share"` // the share of the circle for which it has answered, 0 to 1
+	Fraction  float64       `json:"fraction"` // the fraction of the circle for which it has answered, 0 to 1
 	Done      bool          `json:"done"`
 	Why       string        `json:"why,omitempty"`        // why it sends nothing now
 	LastError string        `json:"last_error,omitempty"` // stays here after later answers
@@ -115,9 +115,9 @@ func filling(what string, p core.FillProgress) Filling {
 	for _, x := range p.Sources {
 		f.Sources = append(f.Sources, FillSource(x))
 	}
-	if share := p.Share(); share > 0 {
-		f.KeysLeft = int(float64(p.Keys)*(1-share)/share) + p.Wanted
-		f.BytesLeft = int(float64(p.Bytes) * (1 - share) / share)
+	if fraction := p.Fraction(); fraction > 0 {
+		f.KeysLeft = int(float64(p.Keys)*(1-fraction)/fraction) + p.Wanted
+		f.BytesLeft = int(float64(p.Bytes) * (1 - fraction) / fraction)
 	}
 	return f
 }

@@ -74,7 +74,7 @@ function showChange(change) {
   $(".chain").replaceChildren(...done.map(s => step(s, "done")), ...chain.map((s, i) => step(s, i ? "" : "now", i ? "" : stage)));
   const reasons = (all.status.waiting ?? []).map(text => text.replace(/^w/, "W"));
   for (const m of change.filling ?? []) for (const f of m.filling) {
-    const share = f.sources.reduce((sum, s) => sum + s.share, 0) / f.sources.length;
+    const share = f.sources.reduce((sum, s) => sum + s.fraction, 0) / f.sources.length;
     reasons.push(`${m.id} has asked for ${percent(share)} of its copies and got ${short(f.keys)}` + (f.keys_left > 0 ? `, about ${short(f.keys_left)} left` : ""));
   }
   for (const e of change.errors ?? []) reasons.push(`Last error of ${e.member}, ${span(e.age_ns)} ago: ${e.what}`);
