@@ -242,7 +242,7 @@ func TestFullOfParkedIsOverloaded(t *testing.T) {
 	const parked = 8192 // the limit in package core
 	k := core.Key{Type: "counter", Name: key}
 	for range parked {
-		owner.engine.Deliver([]core.Message{{From: "x", To: owner.ID(), Version: v.Version, Share: uint8(core.ShareOf(k, core.Shares)), Body: &core.Release{Key: k}}}, false)
+		owner.engine.Deliver([]core.Message{{From: "x", To: owner.ID(), Version: v.Version, Shard: uint8(core.ShardOf(k, core.Shards)), Body: &core.Release{Key: k}}}, false)
 	}
 	if _, err := owner.engine.Stats(ctx); err != nil { // the owner has received them
 		t.Fatal(err)

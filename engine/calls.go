@@ -38,14 +38,14 @@ func (e *Engine) Exchange(ctx context.Context, c *Call, r *core.Result) error {
 	}
 	deadline := e.deadline(ctx)
 	in := e.input(c, deadline)
-	w, shares := e.workerOf(in)
+	w, shards := e.workerOf(in)
 	answer := w.calls.channel()
 	id, n := w.calls.begin(openCall{answer: answer, until: deadline})
 	if id == 0 {
 		return ErrClosed
 	}
 	in.ID = id
-	if !w.in.offer(item{in: in, shares: shares}) {
+	if !w.in.offer(item{in: in, shards: shards}) {
 		w.calls.take(id)
 		*r = e.full()
 		return nil
@@ -99,13 +99,13 @@ func (e *Engine) Start(c Call, left time.Duration, answer func(core.Result)) (ca
 	deadline := e.Now().Add(min(left, core.MostWait))
 	in := e.input(&c, deadline)
 	in.Afar = true
-	w, shares := e.workerOf(in)
+	w, shards := e.workerOf(in)
 	id, n := w.calls.begin(openCall{reply: answer, in: in, until: deadline})
 	if id == 0 {
 		return nil, ErrClosed
 	}
 	in.ID = id
-	if !w.in.offer(item{in: in, shares: shares}) {
+	if !w.in.offer(item{in: in, shards: shards}) {
 		w.calls.answer(id, e.full())
 		return nil, nil
 	}
@@ -144,9 +144,9 @@ func (e *Engine) Tell(ctx context.Context, c Call) error {
 		return ErrClosed
 	}
 	in := e.input(&c, e.deadline(ctx))
-	w, shares := e.workerOf(in)
+	w, shards := e.workerOf(in)
 	in.ID = w.calls.number()
-	if !w.in.offer(item{in: in, shares: shares}) {
+	if !w.in.offer(item{in: in, shards: shards}) {
 		return fmt.Errorf("member %s has too many messages waiting: %w", e.cfg.Core.Self, ErrFull)
 	}
 	w.attend(false, false) // the caller of Tell may hold a lock that a handler takes
@@ -177,10 +177,10 @@ func (e *Engine) input(c *Call, deadline core.Time) *core.Call {
 	return in
 }
 
-// workerOf returns the worker that is responsible for a call, and the bit of its key's share.
-func (e *Engine) workerOf(in *core.Call) (w *worker, shares uint64) {
-	shares = core.Takers(in, core.Shares)
-	return e.workers[bits.TrailingZeros64(shares)%len(e.workers)], shares
+// workerOf returns the worker that is responsible for a call, and the bit of its key's shard.
+func (e *Engine) workerOf(in *core.Call) (w *worker, shards uint64) {
+	shards = core.Takers(in, core.Shards)
+	return e.workers[bits.TrailingZeros64(shards)%len(e.workers)], shards
 }
 
 // first returns Call.First on the engine's clock. A time in the future counts as now.

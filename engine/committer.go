@@ -35,10 +35,10 @@ type durable struct {
 	puts     []core.Put
 	size     int // bytes of their pages
 	messages []core.Message
-	joint    []core.Effect // placements and reports, which concern all shares
+	joint    []core.Effect // placements and reports, which concern all shards
 }
 
-// add takes the content of an effect. It keeps only effects that concern all shares.
+// add takes the content of an effect. It keeps only effects that concern all shards.
 func (d *durable) add(x core.Effect) {
 	if core.Concerns(x) {
 		d.joint = append(d.joint, x)

@@ -1,4 +1,4 @@
-// Package engine runs the protocol cores of one member, one for each share of the keys. It passes
+// Package engine runs the protocol cores of one member, one for each shard of the keys. It passes
 // inputs and the time to the cores and carries out their effects in order. Effects that depend on a
 // write wait until the write is durable.
 //

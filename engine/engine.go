@@ -53,7 +53,7 @@ type Config struct {
 	Report func(ctx context.Context, r core.Report) error
 	// WantPlacement asks for the newest placement of the local log. It does not block.
 	WantPlacement func()
-	// Workers is how many goroutines step cores, 1 to core.Shares. 0: see workersFor.
+	// Workers is how many goroutines step cores, 1 to core.Shards. 0: see workersFor.
 	Workers int
 	Watch   *stall.Watch // detects a core that hangs; nil: nobody does
 	Logger  hclog.Logger
@@ -93,7 +93,7 @@ var (
 type Engine struct {
 	cfg   Config
 	log   hclog.Logger
-	cores []*core.Core // one for each share; each is guarded by its worker's turn
+	cores []*core.Core // one for each shard; each is guarded by its worker's turn
 	start time.Time
 	ctx   context.Context
 	stop  context.CancelFunc
@@ -144,9 +144,9 @@ func Start(cfg Config) (*Engine, error) {
 	e := &Engine{cfg: cfg, log: cfg.Logger.Named("engine"), prepares: newPrepares(), failed: make(chan struct{})}
 	e.start = e.clock()
 	e.ctx, e.stop = context.WithCancel(context.Background())
-	e.cores, e.joint.Joint = core.NewShares(cfg.Core, core.Shares, e.Now(), cfg.Saved), core.NewJoint(core.Shares)
+	e.cores, e.joint.Joint = core.NewShards(cfg.Core, core.Shards, e.Now(), cfg.Saved), core.NewJoint(core.Shards)
 	e.cfg.Saved = nil // it would keep every stored value in memory, also after it was replaced
-	n := min(max(cmp.Or(cfg.Workers, workersFor(runtime.GOMAXPROCS(0))), 1), core.Shares)
+	n := min(max(cmp.Or(cfg.Workers, workersFor(runtime.GOMAXPROCS(0))), 1), core.Shards)
 	for i := range n {
 		e.workers = append(e.workers, newWorker(e, i, n))
 	}
@@ -255,20 +255,20 @@ func (e *Engine) Deliver(ms []core.Message, more bool) (refused []core.Message) 
 	return refused
 }
 
-// deliver passes one message to the shares that take it. It returns false if it has not taken it.
+// deliver passes one message to the shards that take it. It returns false if it has not taken it.
 // alone reports that no other is about to follow.
 func (e *Engine) deliver(m core.Message, alone bool) (taken bool) {
 	if !e.admit(&m) {
 		return false
 	}
 	in, slow := &core.Recv{Msg: m}, patient(m.Body)
-	takers := core.Takers(in, core.Shares)
+	takers := core.Takers(in, core.Shards)
 	for _, w := range e.workers {
 		queue := &w.in
 		if slow {
 			queue = &w.transfers.inbox
 		}
-		if s := takers & w.shares; s != 0 && queue.offer(item{in: in, shares: s}) {
+		if s := takers & w.shards; s != 0 && queue.offer(item{in: in, shards: s}) {
 			taken = true
 			w.attend(alone, slow)
 		}
@@ -324,12 +324,12 @@ func (e *Engine) limit(l core.Limits) {
 	}
 }
 
-// Do runs f between two steps of the core of a share, for queries. If ctx or the engine ends before
+// Do runs f between two steps of the core of a shard, for queries. If ctx or the engine ends before
 // f has begun, Do returns an error and f is not run.
-func (e *Engine) Do(ctx context.Context, share int, f func(*core.Core)) error {
+func (e *Engine) Do(ctx context.Context, shard int, f func(*core.Core)) error {
 	done := make(chan struct{})
 	var taken atomic.Bool // by the core, which then runs f, or by Do, which gives up
-	e.workers[share%len(e.workers)].later(item{shares: 1 << share, do: func(c *core.Core) {
+	e.workers[shard%len(e.workers)].later(item{shards: 1 << shard, do: func(c *core.Core) {
 		if taken.CompareAndSwap(false, true) {
 			f(c)
 			close(done)
@@ -350,7 +350,7 @@ func (e *Engine) Do(ctx context.Context, share int, f func(*core.Core)) error {
 	return nil
 }
 
-// Each runs f for the core of each share, one after the other. Other steps may come between.
+// Each runs f for the core of each shard, one after the other. Other steps may come between.
 func (e *Engine) Each(ctx context.Context, f func(*core.Core)) error {
 	for i := range e.cores {
 		if err := e.Do(ctx, i, f); err != nil {
@@ -362,7 +362,7 @@ func (e *Engine) Each(ctx context.Context, f func(*core.Core)) error {
 
 // With runs f for the core that is responsible for a key. See Do.
 func (e *Engine) With(ctx context.Context, k core.Key, f func(*core.Core)) error {
-	return e.Do(ctx, core.ShareOf(k, core.Shares), f)
+	return e.Do(ctx, core.ShardOf(k, core.Shards), f)
 }
 
 // Stats returns the numbers of all cores together.
@@ -378,7 +378,7 @@ func (e *Engine) Stats(ctx context.Context) (s core.Stats, err error) {
 	return s, err
 }
 
-// Copies lists copies of all shares, as core.Core.Copies does for one.
+// Copies lists copies of all shards, as core.Core.Copies does for one.
 func (e *Engine) Copies(ctx context.Context, typ, prefix, after string, limit int, without []string) (out core.Listing, err error) {
 	first := true
 	err = e.Each(ctx, func(c *core.Core) {
@@ -450,7 +450,7 @@ func (w *worker) carryOut(x core.Effect) {
 	}
 }
 
-// report passes the report of a share on. The caller has made everything before it durable.
+// report passes the report of a shard on. The caller has made everything before it durable.
 func (e *Engine) report(x *core.Report) {
 	if e.passes(x) {
 		e.reports.put(*x)

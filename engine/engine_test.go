@@ -274,7 +274,7 @@ func TestTooMuchWaits(t *testing.T) {
 		}
 	})
 	<-stopped
-	for e.workers[0].in.offer(item{in: &core.Tick{}, shares: 1}) {
+	for e.workers[0].in.offer(item{in: &core.Tick{}, shards: 1}) {
 	}
 	e.workers[0].in.poke()
 	if r := add(t, e, "k", 5*time.Second); r.Code != core.CodeOverloaded {

@@ -10,7 +10,7 @@ import (
 type item struct {
 	in     core.Input
 	do     func(*core.Core)
-	shares uint64 // a bit for each share whose core takes it
+	shards uint64 // a bit for each shard whose core takes it
 }
 
 // Limits of the inputs that wait for the cores. Each worker has an equal part of them. The queue is
@@ -50,11 +50,11 @@ func (q *inbox) init(workers int) {
 }
 
 // limit sets the largest number of pulls and fetches that one member may have in the queue, if all
-// keys were one share.
+// keys were one shard.
 func (q *inbox) limit(pulls int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.pulls = pulls * core.Shares / q.workers
+	q.pulls = pulls * core.Shards / q.workers
 }
 
 func (q *inbox) put(it item) {

@@ -24,9 +24,9 @@ func keyOf(w *worker, typ string, n int) core.Key {
 
 // queueAsk queues a message of member b without waking a loop.
 func queueAsk(w *worker, id uint64, r core.Request) {
-	share := core.ShareOf(r.Key, core.Shares)
-	m := core.Message{From: "b", To: "a", Version: 1, Share: uint8(share), Body: &core.Ask{ID: id, Request: r, Deadline: w.Now().Add(time.Minute)}}
-	w.in.put(item{in: &core.Recv{Msg: m}, shares: 1 << share})
+	shard := core.ShardOf(r.Key, core.Shards)
+	m := core.Message{From: "b", To: "a", Version: 1, Shard: uint8(shard), Body: &core.Ask{ID: id, Request: r, Deadline: w.Now().Add(time.Minute)}}
+	w.in.put(item{in: &core.Recv{Msg: m}, shards: 1 << shard})
 }
 
 // startAnswering starts a member with two workers and a kind "probe". Its method "exit" ends its

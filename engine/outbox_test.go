@@ -116,7 +116,7 @@ func TestOneFrameForATurn(t *testing.T) {
 		clear(frames)
 		var asks []core.Message
 		for i, k := range owners["b"] {
-			asks = append(asks, core.Message{From: "a", FromInc: 7, To: "b", Version: 1, Share: uint8(core.ShareOf(k, core.Shares)),
+			asks = append(asks, core.Message{From: "a", FromInc: 7, To: "b", Version: 1, Shard: uint8(core.ShardOf(k, core.Shards)),
 				Body: &core.Ask{ID: 1000 + uint64(i), Request: core.Request{Key: k, Method: kinds.Add, Body: kinds.AppendInt(nil, 1)}, Deadline: es["b"].Now().Add(time.Second)}})
 		}
 		mu.Unlock()

@@ -25,7 +25,7 @@ func (r *reporter) init(e *Engine) {
 
 func (r *reporter) put(x core.Report) {
 	r.mu.Lock()
-	x.Share = 0 // it holds for all
+	x.Shard = 0 // it holds for all
 	r.next[x.What] = &x
 	r.mu.Unlock()
 	select {

@@ -116,7 +116,7 @@ func (w *worker) transfer() {
 	m := &next[0].in.(*core.Recv).Msg // read before the work, which frees the message
 	endsPull := m.Body.Kind() == core.KindPulled
 	if t.busy {
-		times = restAfter(m.Body, w.cores[m.Share].Fragile())
+		times = restAfter(m.Body, w.cores[m.Shard].Fragile())
 	}
 	w.work(next)
 	if times > 0 {
@@ -125,7 +125,7 @@ func (w *worker) transfer() {
 	}
 	t.busy = false
 	for _, x := range w.workers {
-		if x == w || endsPull { // for the next message, and for shares that wait to begin a pull
+		if x == w || endsPull { // for the next message, and for shards that wait to begin a pull
 			x.in.poke()
 		}
 	}

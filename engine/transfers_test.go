@@ -61,7 +61,7 @@ func callersGoBefore(t *testing.T, body func() core.Body) {
 
 // All callers may use one key. The other workers must slow their transfers down too.
 func TestAllWorkersNoticeCallers(t *testing.T) {
-	e := &Engine{cores: core.NewShares(core.Config{}, core.Shares, 0, nil)}
+	e := &Engine{cores: core.NewShards(core.Config{}, core.Shards, 0, nil)}
 	serving, other := newWorker(e, 0, 2), newWorker(e, 1, 2)
 	if other.notice(nil); other.transfers.busy || other.ticks.busy {
 		t.Error("a worker is busy without callers")

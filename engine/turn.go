@@ -45,9 +45,9 @@ func (w *worker) round(ticked bool) {
 	w.notice(batch)
 	w.work(batch)
 	if ticked {
-		w.work(w.ticks.next(w.shares))
-	} else if shares := w.overdue(); shares != 0 {
-		w.work([]item{{in: &core.Again{}, shares: shares}})
+		w.work(w.ticks.next(w.shards))
+	} else if shards := w.overdue(); shards != 0 {
+		w.work([]item{{in: &core.Again{}, shards: shards}})
 	}
 	if w.overdue() != 0 {
 		w.in.poke()
@@ -145,20 +145,20 @@ func (w *worker) finish() {
 			in := w.local[w.localDone]
 			w.local[w.localDone] = nil
 			w.localDone++
-			w.step(bits.TrailingZeros64(core.Takers(in, core.Shares)), in)
+			w.step(bits.TrailingZeros64(core.Takers(in, core.Shards)), in)
 		case len(w.batch) > 0:
 			it := &w.batch[0]
-			share := bits.TrailingZeros64(it.shares)
-			it.shares &^= 1 << share
-			if it.shares == 0 {
+			shard := bits.TrailingZeros64(it.shards)
+			it.shards &^= 1 << shard
+			if it.shards == 0 {
 				w.batch = w.batch[1:]
 			}
 			w.local, w.localDone = w.local[:0], 0
 			if it.do != nil {
-				it.do(w.cores[share])
+				it.do(w.cores[shard])
 				continue
 			}
-			w.step(share, it.in)
+			w.step(shard, it.in)
 		default:
 			w.sends.flush(true)
 			return
@@ -166,20 +166,20 @@ func (w *worker) finish() {
 	}
 }
 
-func (w *worker) step(share int, in core.Input) {
+func (w *worker) step(shard int, in core.Input) {
 	now := w.Now()
 	if w.sends.late(now) {
 		w.sends.flush(false)
 	}
-	w.out, w.outDone = w.cores[share].Step(now, in, w.out[:0]), 0
+	w.out, w.outDone = w.cores[shard].Step(now, in, w.out[:0]), 0
 }
 
-// overdue returns the shares whose cores are Overdue. The caller holds turn.
-func (w *worker) overdue() (shares uint64) {
-	for share, c := range w.cores {
-		if w.shares>>share&1 != 0 && c.Overdue() {
-			shares |= 1 << share
+// overdue returns the shards whose cores are Overdue. The caller holds turn.
+func (w *worker) overdue() (shards uint64) {
+	for shard, c := range w.cores {
+		if w.shards>>shard&1 != 0 && c.Overdue() {
+			shards |= 1 << shard
 		}
 	}
-	return shares
+	return shards
 }

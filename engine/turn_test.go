@@ -35,7 +35,7 @@ func startProbe(t *testing.T, f func(method string) error, edit func(*Config)) *
 	return e
 }
 
-// oneWorker is for tests in which all shares must wait for each other, however many processors there are.
+// oneWorker is for tests in which all shards must wait for each other, however many processors there are.
 func oneWorker(c *Config) { c.Workers = 1 }
 
 func probe(method string) Call {
@@ -167,9 +167,9 @@ func TestHandlerEndsItsGoroutine(t *testing.T) {
 	<-ran
 	call := func(key, method string) item {
 		in := &core.Call{Request: core.Request{Key: core.Key{Type: "probe", Name: key}, Method: method, ReadLocal: true}, Deadline: e.deadline(t.Context())}
-		w, shares := e.workerOf(in)
+		w, shards := e.workerOf(in)
 		in.ID = w.calls.number()
-		return item{shares: shares, in: in}
+		return item{shards: shards, in: in}
 	}
 	for who, run := range map[string]func([]item){
 		"the loop": func(batch []item) {
@@ -280,7 +280,7 @@ func TestPanicOfTheCore(t *testing.T) {
 		e := startProbe(t, func(string) error { return nil }, nil)
 		mustAsk(t, e, probe("first"))
 		defer func() { recover(); select {} }()
-		e.workers[0].in.put(item{shares: 1, do: func(*core.Core) { panic("it is broken") }})
+		e.workers[0].in.put(item{shards: 1, do: func(*core.Core) { panic("it is broken") }})
 		e.workers[0].help(false)
 		return
 	}

@@ -7,12 +7,12 @@ import (
 	"chainmail/internal/syncx"
 )
 
-// worker steps the cores of some shares. Workers share the committer, the connections and the
+// worker steps the cores of some shards. Workers share the committer, the connections and the
 // runner, and never wait for each other.
 type worker struct {
 	*Engine
-	shares    uint64 // a bit for each share that this worker steps
-	calls     calls  // to keys of these shares
+	shards    uint64 // a bit for each shard that this worker steps
+	calls     calls  // to keys of these shards
 	in        inbox
 	transfers transfers
 	ticks     ticks
@@ -41,11 +41,11 @@ type unfinished struct {
 // for a single worker, while the other processor is idle.
 func workersFor(processors int) int { return max(processors/2, min(processors, 2)) }
 
-// newWorker returns worker i of n. Every n-th share belongs to it.
+// newWorker returns worker i of n. Every n-th shard belongs to it.
 func newWorker(e *Engine, i, n int) *worker {
 	w := &worker{Engine: e}
-	for share := i; share < core.Shares; share += n {
-		w.shares |= 1 << share
+	for shard := i; shard < core.Shards; shard += n {
+		w.shards |= 1 << shard
 	}
 	w.executed = func(x *core.Executed) { e.give(x) }
 	w.sends.e = e
@@ -55,12 +55,12 @@ func newWorker(e *Engine, i, n int) *worker {
 	return w
 }
 
-// give queues an input for the workers whose shares take it.
+// give queues an input for the workers whose shards take it.
 func (e *Engine) give(in core.Input) {
-	takers := core.Takers(in, core.Shares)
+	takers := core.Takers(in, core.Shards)
 	for _, w := range e.workers {
-		if s := takers & w.shares; s != 0 {
-			w.later(item{in: in, shares: s})
+		if s := takers & w.shards; s != 0 {
+			w.later(item{in: in, shards: s})
 		}
 	}
 }
@@ -70,32 +70,32 @@ func (e *Engine) giveAll(ms []core.Message) {
 	for _, w := range e.workers {
 		g := &core.Group{Msgs: make([]core.Message, 0, w.count(ms))}
 		for i := range ms {
-			if w.shares>>ms[i].Share&1 != 0 {
+			if w.shards>>ms[i].Shard&1 != 0 {
 				g.Msgs = append(g.Msgs, ms[i])
 			}
 		}
 		if len(g.Msgs) == 0 {
 			continue
 		}
-		w.later(item{in: g, shares: core.Takers(g, core.Shares)})
+		w.later(item{in: g, shards: core.Takers(g, core.Shards)})
 	}
 }
 
-// count returns how many of the messages are for this worker's shares.
+// count returns how many of the messages are for this worker's shards.
 func (w *worker) count(ms []core.Message) (n int) {
 	for i := range ms {
-		n += int(w.shares >> ms[i].Share & 1)
+		n += int(w.shards >> ms[i].Shard & 1)
 	}
 	return n
 }
 
-// deliver queues those messages of a frame that are for this worker's shares. It returns those that
+// deliver queues those messages of a frame that are for this worker's shards. It returns those that
 // it has not taken.
 func (w *worker) deliver(ms []core.Message) (refused []core.Message) {
 	g := &core.Group{Msgs: make([]core.Message, 0, w.count(ms))}
 	for i := range ms {
 		switch m := &ms[i]; {
-		case w.shares>>m.Share&1 == 0:
+		case w.shards>>m.Shard&1 == 0:
 		case w.admit(m):
 			g.Msgs = append(g.Msgs, *m)
 		default:
@@ -105,7 +105,7 @@ func (w *worker) deliver(ms []core.Message) (refused []core.Message) {
 	if len(g.Msgs) == 0 {
 		return refused
 	}
-	if !w.in.offer(item{in: g, shares: core.Takers(g, core.Shares)}) {
+	if !w.in.offer(item{in: g, shards: core.Takers(g, core.Shards)}) {
 		w.refused.Add(uint64(len(g.Msgs)))
 		return append(refused, g.Msgs...)
 	}

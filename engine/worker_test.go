@@ -13,12 +13,12 @@ import (
 )
 
 // Members with different numbers of workers serve the same keys. No write is lost, and queries
-// cover the keys of all shares.
+// cover the keys of all shards.
 func TestWorkers(t *testing.T) {
 	g := newGroup()
 	stores := map[string]*memory{}
 	var es []*Engine
-	for id, workers := range map[string]int{"a": 1, "b": 3, "c": core.Shares} {
+	for id, workers := range map[string]int{"a": 1, "b": 3, "c": core.Shards} {
 		stores[id] = &memory{recs: map[core.Key]core.CopyMeta{}}
 		es = append(es, g.start(t, id, func(c *Config) { c.Workers, c.Store = workers, stores[id] }))
 	}
@@ -77,15 +77,15 @@ func TestOneWorkerIsFull(t *testing.T) {
 	full := e.workers[1]
 	full.turn.Lock()
 	defer full.turn.Unlock()
-	ask := func(share uint8) core.Message {
-		return core.Message{From: "b", To: "a", Share: share, Body: &core.Ask{Request: core.Request{Key: core.Key{Type: "t", Name: "k"}}}}
+	ask := func(shard uint8) core.Message {
+		return core.Message{From: "b", To: "a", Shard: shard, Body: &core.Ask{Request: core.Request{Key: core.Key{Type: "t", Name: "k"}}}}
 	}
 	for n := 0; len(e.Deliver([]core.Message{ask(1)}, false)) == 0; n++ {
 		if n > 2*maxQueue {
 			t.Fatal("the queue has no limit")
 		}
 	}
-	if refused := e.Deliver([]core.Message{ask(0), ask(1)}, false); len(refused) != 1 || refused[0].Share != 1 {
+	if refused := e.Deliver([]core.Message{ask(0), ask(1)}, false); len(refused) != 1 || refused[0].Shard != 1 {
 		t.Errorf("%d of the messages are returned: %+v", len(refused), refused)
 	}
 }

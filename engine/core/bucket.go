@@ -9,7 +9,7 @@ import (
 )
 
 // bucketBits is the number of token bits that select a bucket of the circle, for a member with one
-// share. Each share has its own buckets, and fewer of them if there are more shares. All members
+// shard. Each shard has its own buckets, and fewer of them if there are more shards. All members
 // must use the same number, because sources and receivers compare the sums of their buckets.
 const bucketBits = 10
 

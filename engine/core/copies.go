@@ -6,7 +6,7 @@ import (
 	"chainmail/ring"
 )
 
-// markType is the actor type of this package's own records in a store. Each share has its own, see
+// markType is the actor type of this package's own records in a store. Each shard has its own, see
 // MarkOf.
 const markType = "@core"
 
@@ -33,7 +33,7 @@ type copies struct {
 
 func newCopies(c *cluster) *copies {
 	x := &copies{cluster: c}
-	x.slots.init(c.shares, c.run)
+	x.slots.init(c.shards, c.run)
 	return x
 }
 

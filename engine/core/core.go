@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// Core is the protocol of one member, for one share of the keys. Only one goroutine may step it at
+// Core is the protocol of one member, for one shard of the keys. Only one goroutine may step it at
 // a time. It passes each input to the role responsible for it. A role calls only the roles listed
 // before it.
 type Core struct {
@@ -25,19 +25,19 @@ type Core struct {
 }
 
 // New returns a Core for all keys. It is for tests of one Core alone.
-func New(cfg Config, now Time, saved *Saved) *Core { return NewShares(cfg, 1, now, saved)[0] }
+func New(cfg Config, now Time, saved *Saved) *Core { return NewShards(cfg, 1, now, saved)[0] }
 
-// NewShares returns the Cores of a member, one for each share of the keys. saved is the content of
+// NewShards returns the Cores of a member, one for each shard of the keys. saved is the content of
 // the store, or nil. The Cores do nothing for other members until a placement lists this start of
 // the member.
-func NewShares(cfg Config, shares int, now Time, saved *Saved) []*Core {
-	cfg.Limits, cfg.Sizes = cfg.Limits.WithDefaults(), cfg.Sizes.withDefaults().divide(shares)
+func NewShards(cfg Config, shards int, now Time, saved *Saved) []*Core {
+	cfg.Limits, cfg.Sizes = cfg.Limits.WithDefaults(), cfg.Sizes.withDefaults().divide(shards)
 	cfg.PurgeAfter, cfg.SweepEvery = cmp.Or(cfg.PurgeAfter, purgeAfter), cmp.Or(cfg.SweepEvery, sweepEvery)
 	cfg.RestAfter = cmp.Or(cfg.RestAfter, restAfter)
-	cores := make([]*Core, shares)
+	cores := make([]*Core, shards)
 	common := &total{}
 	for i := range cores {
-		cores[i] = newCore(newEnv(cfg, now, portion{share: i, shares: shares, total: common}))
+		cores[i] = newCore(newEnv(cfg, now, portion{shard: i, shards: shards, total: common}))
 	}
 	if saved != nil {
 		saved.load(cores)
@@ -79,7 +79,7 @@ func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 		c.take(&in.Msg)
 	case *Group:
 		for i := range in.Msgs {
-			if int(in.Msgs[i].Share) == c.share {
+			if int(in.Msgs[i].Shard) == c.shard {
 				c.take(&in.Msgs[i])
 			}
 		}
@@ -150,7 +150,7 @@ func (c *Core) takeOwn() {
 }
 
 // learn takes a placement from the local log. If this member leads the log, it also sends an urgent
-// placement to the others, once for all its shares. The log itself tells them only with its next
+// placement to the others, once for all its shards. The log itself tells them only with its next
 // message. Without other entries that takes some tenths of a second, and keys would wait for that
 // long.
 //
@@ -162,7 +162,7 @@ func (c *Core) learn(in *PlacementChanged) {
 		old = c.placement.Placement
 	}
 	c.adopt(in.Placement)
-	if !in.Lead || c.share != 0 || old == nil || len(old.Base) == 0 || c.placement.Placement != in.Placement || !urgent(old, in.Placement) {
+	if !in.Lead || c.shard != 0 || old == nil || len(old.Base) == 0 || c.placement.Placement != in.Placement || !urgent(old, in.Placement) {
 		return
 	}
 	for _, m := range c.placement.Members {

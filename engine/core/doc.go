@@ -2,7 +2,7 @@
 // instant, and returns the effects to carry out, in order. The package has no clock, no randomness,
 // no goroutine and no I/O, so that the simulator drives exactly the code that runs in production.
 //
-// A member has one Core for each share of the keys, see Shares. Its Cores may be stepped at the
+// A member has one Core for each shard of the keys, see Shards. Its Cores may be stepped at the
 // same time. What they have in common, some counts and the turns for pulls, guards itself.
 //
 // A Core consists of roles. Each role is a type with its own state. It calls only roles that come

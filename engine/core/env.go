@@ -11,7 +11,7 @@ import (
 // produced so far, and the timers.
 type env struct {
 	cfg     Config
-	portion        // the share of this Core
+	portion        // the shard of this Core
 	run     uint64 // number of this run of the member; no other run has it
 	now     Time
 	out     []Effect
@@ -30,12 +30,12 @@ type env struct {
 
 func newEnv(cfg Config, now Time, p portion) *env {
 	e := &env{cfg: cfg, portion: p, now: now, timers: newWheel(now), run: runOf(cfg)}
-	e.ops = firstOp(e.run) + uint64(p.share)
+	e.ops = firstOp(e.run) + uint64(p.shard)
 	return e
 }
 
-// opShift leaves 2^40 operation numbers to one run of a member. Its shares use them in turn, so the
-// lowest bits of a number are those of its share.
+// opShift leaves 2^40 operation numbers to one run of a member. Its shards use them in turn, so the
+// lowest bits of a number are those of its shard.
 const opShift = 40
 
 // Config holds the parameters of a Core.
@@ -148,12 +148,12 @@ func (z Sizes) withDefaults() Sizes {
 	return z
 }
 
-// divide adapts the sizes to a member with several shares. They do as much work together as one
-// share alone, so that messages between their steps wait no longer. Many shares may fetch at the
+// divide adapts the sizes to a member with several shards. They do as much work together as one
+// shard alone, so that messages between their steps wait no longer. Many shards may fetch at the
 // same time, so the answers are smaller.
-func (z Sizes) divide(shares int) Sizes {
-	z.Walk = max(1, z.Walk/shares)
-	if n := shares / 4; n > 1 {
+func (z Sizes) divide(shards int) Sizes {
+	z.Walk = max(1, z.Walk/shards)
+	if n := shards / 4; n > 1 {
 		for _, p := range [...]*int{&z.FetchKeys, &z.SmallDelta} {
 			*p = max(1, *p/n)
 		}
@@ -161,9 +161,9 @@ func (z Sizes) divide(shares int) Sizes {
 	return z
 }
 
-// walkAlone replaces Sizes.Walk for walks that are not divided evenly among the shares. All their
-// elements may be in one share. Its steps are then as long as those of a member with one share.
-func (e *env) walkAlone() int { return e.cfg.Sizes.Walk * e.shares }
+// walkAlone replaces Sizes.Walk for walks that are not divided evenly among the shards. All their
+// elements may be in one shard. Its steps are then as long as those of a member with one shard.
+func (e *env) walkAlone() int { return e.cfg.Sizes.Walk * e.shards }
 
 // configOf returns the configuration of an actor type. A message asks for it several times, so the
 // last one is kept.
@@ -211,7 +211,7 @@ func (e *env) nextNumber() uint64 {
 }
 
 func (e *env) nextOp() uint64 {
-	e.ops += uint64(e.shares)
+	e.ops += uint64(e.shards)
 	return e.ops
 }
 

@@ -201,5 +201,5 @@ func (r *receiver) report(what Reported) {
 		return
 	}
 	*last = max(r.now, 1)
-	r.emit(&Report{What: what, StageBegan: r.placement.StageBegan, Share: r.share})
+	r.emit(&Report{What: what, StageBegan: r.placement.StageBegan, Shard: r.shard})
 }

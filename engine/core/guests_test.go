@@ -50,16 +50,16 @@ func TestStartsOfOneMember(t *testing.T) {
 }
 
 // TestRefusedStartNamesItsLimit checks that the text for a message that may start no activation has
-// the number that this share allows.
+// the number that this shard allows.
 func TestRefusedStartNamesItsLimit(t *testing.T) {
-	const shares, most = 4, 3
-	c := NewShares(Config{Self: "a", Incarnation: 1, Limits: Limits{Starts: shares * most}}, shares, 0, nil)[0]
+	const shards, most = 4, 3
+	c := NewShards(Config{Self: "a", Incarnation: 1, Limits: Limits{Starts: shards * most}}, shards, 0, nil)[0]
 	s := scene{ids: []string{"a", "b"}}
 	c.Step(0, &PlacementChanged{Placement: s.placement(1, 1, 0, Stable, "a", "a", "", map[string]int{"": 1})}, nil)
 	refused := ""
 	for i := 0; refused == "" && i < 100; i++ {
 		k := Key{"t", fmt.Sprint(i)}
-		if ShareOf(k, shares) != 0 {
+		if ShardOf(k, shards) != 0 {
 			continue
 		}
 		for _, x := range c.Step(0, &Recv{Message{From: "b", FromInc: 2, To: "a", Version: 1, Body: &Ask{ID: uint64(i + 1), Request: Request{Key: k}, Deadline: 5000 * ms}}}, nil) {

@@ -34,7 +34,7 @@ type place struct {
 const (
 	hotWindow = 10 * 1000 * ms
 	hotPlaces = 32
-	// hotTaken is how many messages are counted before the weight doubles. Each share counts so many.
+	// hotTaken is how many messages are counted before the weight doubles. Each shard counts so many.
 	hotTaken = 128
 	// hotSeen is how often a key must have been counted. With many keys and equal load, no key is.
 	hotSeen = 4

@@ -1,23 +1,23 @@
 package core
 
 // Joint is what the Cores of one member have in common when they speak to others. It takes out the
-// effects that another share has caused already, and those that must wait for the other shares.
+// effects that another shard has caused already, and those that must wait for the other shards.
 type Joint struct {
-	shares  int
+	shards  int
 	saved   uint64          // revision of the newest placement that was given to the store
 	told    uint64          // revision of the newest placement that was sent to others
 	pushed  map[string]Time // when it was last sent to each member
 	reports [ReportSingle + 1]joined
 }
 
-// joined lists the shares that have made the same report.
+// joined lists the shards that have made the same report.
 type joined struct {
 	began uint64 // StageBegan of the report
-	by    uint64 // a bit for each share
+	by    uint64 // a bit for each shard
 }
 
-// NewJoint returns the Joint of a member whose Cores NewShares has made.
-func NewJoint(shares int) *Joint { return &Joint{shares: shares, pushed: map[string]Time{}} }
+// NewJoint returns the Joint of a member whose Cores NewShards has made.
+func NewJoint(shards int) *Joint { return &Joint{shards: shards, pushed: map[string]Time{}} }
 
 // Concerns reports whether Passes must be asked about an effect. All other effects pass.
 func Concerns(x Effect) bool {
@@ -48,11 +48,11 @@ func (j *Joint) Passes(now Time, x Effect) bool {
 	return true
 }
 
-// push reports whether a placement must be sent to a member. The member gives it to all its shares.
+// push reports whether a placement must be sent to a member. The member gives it to all its shards.
 func (j *Joint) push(now Time, to string, revision uint64) bool {
 	last, sent := j.pushed[to]
 	switch {
-	case revision < j.told: // this share does not know the newest placement yet
+	case revision < j.told: // this shard does not know the newest placement yet
 		return true
 	case revision > j.told:
 		j.told = revision
@@ -65,8 +65,8 @@ func (j *Joint) push(now Time, to string, revision uint64) bool {
 }
 
 // report reports whether a report must go to the log. The log then takes it for the whole member,
-// so all shares must have made it for the same stage. Each share repeats its report until the log
-// has it, and so does Joint. The first use of a key with one replica concerns no other share.
+// so all shards must have made it for the same stage. Each shard repeats its report until the log
+// has it, and so does Joint. The first use of a key with one replica concerns no other shard.
 func (j *Joint) report(x *Report) bool {
 	r := &j.reports[x.What]
 	switch {
@@ -77,8 +77,8 @@ func (j *Joint) report(x *Report) bool {
 	case x.StageBegan > r.began:
 		*r = joined{began: x.StageBegan}
 	}
-	r.by |= 1 << x.Share
-	if r.by != 1<<j.shares-1 {
+	r.by |= 1 << x.Shard
+	if r.by != 1<<j.shards-1 {
 		return false
 	}
 	r.by = 0

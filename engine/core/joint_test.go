@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// TestJoint checks which effects of several shares a member carries out.
+// TestJoint checks which effects of several shards a member carries out.
 func TestJoint(t *testing.T) {
 	j := NewJoint(2)
 	placement := func(revision uint64) *Persist { return &Persist{Placement: &Placement{Revision: revision}} }
@@ -17,7 +17,7 @@ func TestJoint(t *testing.T) {
 		effect Effect
 		passes bool
 	}{
-		// A report waits for all shares, for the same stage.
+		// A report waits for all shards, for the same stage.
 		{0, &Report{ReportCopied, 5, 0}, false},
 		{0, &Report{ReportCopied, 5, 0}, false},
 		{0, &Report{ReportFilled, 5, 1}, false},
@@ -51,51 +51,51 @@ func TestJoint(t *testing.T) {
 	}
 }
 
-// TestSharesDivideAMember checks that each share gets its own keys from the store, and that the
-// messages waiting at all shares count together.
-func TestSharesDivideAMember(t *testing.T) {
+// TestShardsDivideAMember checks that each shard gets its own keys from the store, and that the
+// messages waiting at all shards count together.
+func TestShardsDivideAMember(t *testing.T) {
 	saved := &Saved{}
 	for _, name := range []string{"a", "b", "c", "d", "e", "f", "g", "h"} {
 		saved.Copies = append(saved.Copies, StoredCopy{Key: Key{"t", name}, Meta: CopyMeta{Promised: Epoch{Version: 1}}})
 	}
 	floor := Epoch{Version: 3}
 	saved.Copies = append(saved.Copies, StoredCopy{Key: MarkOf(floorMark, 2, 4), Meta: CopyMeta{Promised: floor}})
-	cores := NewShares(Config{Limits: Limits{Held: 2, HeldBytes: 10}}, 4, 0, saved)
+	cores := NewShards(Config{Limits: Limits{Held: 2, HeldBytes: 10}}, 4, 0, saved)
 	n := 0
 	for i, c := range cores {
 		for _, r := range c.Snapshot() {
 			n++
-			if ShareOf(r.Key, 4) != i {
-				t.Errorf("share %d has %s of share %d", i, r.Key, ShareOf(r.Key, 4))
+			if ShardOf(r.Key, 4) != i {
+				t.Errorf("shard %d has %s of shard %d", i, r.Key, ShardOf(r.Key, 4))
 			}
 		}
 		if c.floor == floor != (i == 2) {
-			t.Errorf("share %d has floor %s", i, c.floor)
+			t.Errorf("shard %d has floor %s", i, c.floor)
 		}
 		if to := Takers(&Executed{Activation: c.nextOp()}, 4); to != 1<<i {
-			t.Errorf("the outcome of a handler of share %d goes to %b", i, to)
+			t.Errorf("the outcome of a handler of shard %d goes to %b", i, to)
 		}
 	}
 	if n != 8 {
 		t.Errorf("%d of 8 copies", n)
 	}
-	take := func(share, bytes int) bool {
-		l := cores[share].cfg.Limits
-		return cores[share].total.take(bytes, l.Held, l.HeldBytes)
+	take := func(shard, bytes int) bool {
+		l := cores[shard].cfg.Limits
+		return cores[shard].total.take(bytes, l.Held, l.HeldBytes)
 	}
 	if !take(0, 8) || take(1, 3) || !take(2, 2) || take(3, 0) {
-		t.Error("the limits of a member do not hold for its shares together")
+		t.Error("the limits of a member do not hold for its shards together")
 	}
 }
 
-// TestStoreWithOtherShares loads records of builds with another number of shares. What any share
-// has promised still holds. A share has filled its keys only if every share that had some of them
+// TestStoreWithOtherShards loads records of builds with another number of shards. What any shard
+// has promised still holds. A shard has filled its keys only if every shard that had some of them
 // has.
-func TestStoreWithOtherShares(t *testing.T) {
+func TestStoreWithOtherShards(t *testing.T) {
 	e := Epoch{Version: 3, Number: 9}
 	for _, x := range []struct {
 		name             string // of the record, after that of its kind
-		promised, filled string // shares of 4 for which it holds
+		promised, filled string // shards of 4 for which it holds
 	}{
 		{"", "0123", "0123"},
 		{"/6", "2", ""}, // of 16
@@ -109,7 +109,7 @@ func TestStoreWithOtherShares(t *testing.T) {
 			saved.Copies = append(saved.Copies, StoredCopy{Key: mark, Meta: CopyMeta{Promised: e}})
 		}
 		floor, forgotten, filled := "", "", ""
-		for i, c := range NewShares(Config{}, 4, 0, saved) {
+		for i, c := range NewShards(Config{}, 4, 0, saved) {
 			if c.floor == e {
 				floor += strconv.Itoa(i)
 			}
@@ -121,7 +121,7 @@ func TestStoreWithOtherShares(t *testing.T) {
 			}
 		}
 		if floor != x.promised || forgotten != x.promised || filled != x.filled {
-			t.Errorf("records with %q hold for shares %q, %q and %q, want %q and %q", x.name, floor, forgotten, filled, x.promised, x.filled)
+			t.Errorf("records with %q hold for shards %q, %q and %q, want %q and %q", x.name, floor, forgotten, filled, x.promised, x.filled)
 		}
 	}
 }

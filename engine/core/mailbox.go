@@ -69,7 +69,7 @@ func (o *owner) enqueue(s *slot, h *held) {
 		o.callers.answer(h, Result{Code: CodeOverloaded, Text: fmt.Sprintf("%s has %d messages waiting", s.id, len(s.act.mailbox))})
 		return
 	case s.act == nil && h.origin != o.cfg.Self && !o.guests.mayStart(h.origin, o.now, o.each(o.cfg.Limits.Starts)): // its sender repeats it
-		o.callers.answer(h, Result{Code: CodeRedirect, Text: fmt.Sprintf("messages of member %s started %d activations in this share of the keys in this second", h.origin, o.each(o.cfg.Limits.Starts))})
+		o.callers.answer(h, Result{Code: CodeRedirect, Text: fmt.Sprintf("messages of member %s started %d activations in this shard of the keys in this second", h.origin, o.each(o.cfg.Limits.Starts))})
 		return
 	case s.act != nil && o.exceedsKeyBytes(s.act, h):
 		o.callers.answer(h, Result{Code: CodeOverloaded, Text: fmt.Sprintf("the messages that wait for %s have more than %d bytes", s.id, o.cfg.Limits.HeldBytes/reserveFraction)})

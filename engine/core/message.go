@@ -11,7 +11,7 @@ type Message struct {
 	From, To string
 	FromInc  uint64 // sender's incarnation
 	Version  uint64 // sender's placement version
-	Share    uint8  // of the keys; the message goes from one Core of this share to another one
+	Shard    uint8  // of the keys; the message goes from one Core of this shard to another one
 	Cluster  uint8  // sender's version of the cluster, which decides what fields the message has; 0: 1
 	Sent     Time   // on the sender's clock, which a restart does not set back; the shell sets it
 	Body     Body

@@ -19,8 +19,8 @@ type survey struct {
 	fresh bool       // the session has just begun, so old copies of gained keys must be forgotten first
 }
 
-// surveyed is the result of a survey. All shares of a member would find the same. So they use the
-// result of the share that finishes first.
+// surveyed is the result of a survey. All shards of a member would find the same. So they use the
+// result of the shard that finishes first.
 type surveyed struct {
 	revision uint64 // of the placement
 	needs    []need
@@ -61,7 +61,7 @@ func (r *receiver) surveySome(f *session) bool {
 		return true
 	}
 	widths := r.placement.widths()
-	most := r.walkAlone() * skipsPerVisit // each share has keys in all ranges
+	most := r.walkAlone() * skipsPerVisit // each shard has keys in all ranges
 	for seen := 0; seen < most; seen += len(widths) {
 		last := r.placement.alikeTo(s.next)
 		for _, w := range widths {

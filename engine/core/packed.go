@@ -16,7 +16,7 @@ type words struct {
 }
 
 const (
-	// wordsMost is the most words that a share keeps, and wordMost the length of the longest one.
+	// wordsMost is the most words that a shard keeps, and wordMost the length of the longest one.
 	// Keys may have any names for their pages, and most of these belong to one key alone.
 	wordsMost = 1024
 	wordMost  = 32

@@ -100,7 +100,7 @@ func (p *placed) sameSets(o *placed) bool {
 }
 
 // recentPlaces is how many places are kept to use them for other arcs. In a small cluster most arcs
-// have one of few places, and each share of a member has a thousand arcs.
+// have one of few places, and each shard of a member has a thousand arcs.
 const recentPlaces = 256
 
 // shared returns a place with the replica sets of p, and adds who is up and who owns it.
@@ -213,7 +213,7 @@ func (c *cluster) pushPlacement(peer string) {
 // send sends a message to a member. If that is this one, and nothing has to be durable before, the
 // same step takes the message.
 func (c *cluster) send(to string, b Body) {
-	m := Message{From: c.cfg.Self, To: to, FromInc: c.cfg.Incarnation, Share: uint8(c.share), Body: b}
+	m := Message{From: c.cfg.Self, To: to, FromInc: c.cfg.Incarnation, Shard: uint8(c.shard), Body: b}
 	if c.placement != nil {
 		m.Version, m.Cluster = c.placement.Version, uint8(c.placement.Cluster)
 	}

@@ -54,8 +54,8 @@ func (c *Core) Stats() Stats {
 	return s
 }
 
-// Add adds the counts of another share of the member. What must hold for the whole member holds if
-// it does for each share.
+// Add adds the counts of another shard of the member. What must hold for the whole member holds if
+// it does for each shard.
 func (s *Stats) Add(o Stats) {
 	s.Version, s.Revision = min(s.Version, o.Version), min(s.Revision, o.Revision)
 	s.Registered, s.Complete, s.Swept = s.Registered && o.Registered, s.Complete && o.Complete, s.Swept && o.Swept
@@ -162,7 +162,7 @@ type Standing struct {
 	Gained  bool   // it has all keys that it gains in the active step
 }
 
-// And returns what holds for two shares of a member together.
+// And returns what holds for two shards of a member together.
 func (s Standing) And(o Standing) Standing {
 	if s.Version != o.Version {
 		return Standing{}
@@ -318,7 +318,7 @@ func (c *Core) Left(most int) []string {
 // SourceProgress describes how far one source of a fill has answered.
 type SourceProgress struct {
 	Member string
-	Share  float64 // part of the circle that it has answered for, 0 to 1
+	Shard  float64 // part of the circle that it has answered for, 0 to 1
 	Done   bool
 	Why    string // why it sends nothing now, "" if it does
 
@@ -346,7 +346,7 @@ func (p FillProgress) Fraction() float64 {
 	}
 	sum := 0.0
 	for _, s := range p.Sources {
-		sum += s.Share
+		sum += s.Shard
 	}
 	return sum / float64(len(p.Sources))
 }
@@ -362,7 +362,7 @@ func (c *Core) Progress() (step, refill FillProgress) {
 			if done || src.gave { // later passes only compare
 				fraction = 1
 			}
-			s := SourceProgress{Member: id, Share: fraction, Done: done, Why: src.why, LastError: src.lastError}
+			s := SourceProgress{Member: id, Shard: fraction, Done: done, Why: src.why, LastError: src.lastError}
 			if !done && c.receiver.waits(f) {
 				s.Why = "member " + c.cfg.Self + " has too little memory left for more copies"
 			}
@@ -376,10 +376,10 @@ func (c *Core) Progress() (step, refill FillProgress) {
 	return one(&c.receiver.step), one(&c.receiver.refill)
 }
 
-// JoinProgress returns the progress of a member's shares as one.
-func JoinProgress(shares []FillProgress) FillProgress {
+// JoinProgress returns the progress of a member's shards as one.
+func JoinProgress(shards []FillProgress) FillProgress {
 	out, sources, n := FillProgress{Done: true}, map[string]*SourceProgress{}, 0.0
-	for _, p := range shares {
+	for _, p := range shards {
 		if !p.Active {
 			continue
 		}
@@ -392,14 +392,14 @@ func JoinProgress(shares []FillProgress) FillProgress {
 				x = &SourceProgress{Member: s.Member, Done: true}
 				sources[s.Member] = x
 			}
-			x.Share, x.Done, x.Why = x.Share+s.Share, x.Done && s.Done, cmp.Or(x.Why, s.Why)
+			x.Shard, x.Done, x.Why = x.Shard+s.Shard, x.Done && s.Done, cmp.Or(x.Why, s.Why)
 			if s.LastError != "" && (x.LastError == "" || s.ErrorAge < x.ErrorAge) {
 				x.LastError, x.ErrorAge = s.LastError, s.ErrorAge
 			}
 		}
 	}
 	for _, id := range sortedKeys(sources) {
-		sources[id].Share /= n
+		sources[id].Shard /= n
 		out.Sources = append(out.Sources, *sources[id])
 	}
 	return out

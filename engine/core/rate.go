@@ -2,17 +2,17 @@ package core
 
 import "sync"
 
-// rateBurst is how many bytes the shares of a member may save up together.
+// rateBurst is how many bytes the shards of a member may save up together.
 const rateBurst = 1 << 20
 
-// credit is how many bytes a share may pull now. It is negative after a large answer. Each share earns
+// credit is how many bytes a shard may pull now. It is negative after a large answer. Each shard earns
 // an equal part of the rate, so none can starve another.
 type credit struct {
 	bytes  float64
 	earned Time
 }
 
-// surplus has what shares have earned and cannot save. It pays the debts of the other shares. So a
+// surplus has what shards have earned and cannot save. It pays the debts of the other shards. So a
 // few large keys can use the whole rate.
 type surplus struct {
 	mu    sync.Mutex
@@ -29,7 +29,7 @@ func (r *receiver) earn() {
 		c.forgive()
 		return
 	}
-	has := c.bytes + float64(r.now-c.earned)/1e9*rate/float64(r.shares)
+	has := c.bytes + float64(r.now-c.earned)/1e9*rate/float64(r.shards)
 	s := &r.total.surplus
 	s.mu.Lock()
 	defer s.mu.Unlock()

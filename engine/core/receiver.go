@@ -13,7 +13,7 @@ const (
 	fetchKeys    = 128        // most keys in one Fetch
 	smallDelta   = 2048       // the bulk copy ends after a pass that brought no more new entries than this
 	maxPasses    = 6          // the bulk copy also ends after so many passes
-	defaultPulls = 2 * Shares // each share pulls by itself; the default of the configuration file is the same
+	defaultPulls = 2 * Shards // each shard pulls by itself; the default of the configuration file is the same
 )
 
 // receiver pulls copies from the members that hold them. In a step it pulls the keys that this
@@ -31,7 +31,7 @@ type receiver struct {
 }
 
 func newReceiver(c *copies) *receiver {
-	return &receiver{copies: c, stepTurn: turn{turns: &c.total.steps, share: c.share}, refillTurn: turn{turns: &c.total.refills, share: c.share}}
+	return &receiver{copies: c, stepTurn: turn{turns: &c.total.steps, shard: c.shard}, refillTurn: turn{turns: &c.total.refills, shard: c.shard}}
 }
 
 func (r *receiver) turnOf(f *session) *turn {
@@ -42,7 +42,7 @@ func (r *receiver) turnOf(f *session) *turn {
 }
 
 // loadMark restores state from one of this package's own records in the store. It may be from a
-// build with another number of shares.
+// build with another number of shards.
 func (r *receiver) loadMark(x StoredCopy) {
 	mark, some, all := r.markIn(x.Key)
 	switch {
@@ -167,7 +167,7 @@ func (r *receiver) takeTurns() {
 	}
 }
 
-// mostPulls returns how many pulls of one session all shares together may have in progress.
+// mostPulls returns how many pulls of one session all shards together may have in progress.
 func (r *receiver) mostPulls() int { return cmp.Or(max(r.placement.Streams, 0), defaultPulls) }
 
 func (r *receiver) tickSession(f *session) {

@@ -6,13 +6,13 @@ import "slices"
 type Saved struct {
 	Placement *Placement // the newest saved placement, nil if there is none
 	Copies    []StoredCopy
-	Stocks    []Stock // further copies, by share; may be nil. NewShares empties them
+	Stocks    []Stock // further copies, by shard; may be nil. NewShards empties them
 	// Each calls f for the numbers below n, perhaps at the same time, and waits for all. nil: the
-	// shares are loaded one after the other.
+	// shards are loaded one after the other.
 	Each func(n int, f func(i int))
 }
 
-// Stock collects the copies of one share while a store is read. It packs them immediately. Otherwise
+// Stock collects the copies of one shard while a store is read. It packs them immediately. Otherwise
 // a member would need twice as much memory to start as to run.
 type Stock struct {
 	words  words
@@ -74,7 +74,7 @@ func (s *Saved) load(cores []*Core) {
 	})
 	for _, r := range loose {
 		if r.Key.Type != markType {
-			cores[ShareOf(r.Key, len(cores))].loadLoose(r)
+			cores[ShardOf(r.Key, len(cores))].loadLoose(r)
 			continue
 		}
 		for _, c := range cores {

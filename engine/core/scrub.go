@@ -40,7 +40,7 @@ func (b *scrub) tick() {
 		}
 		b.stroll, b.again = stroll{part: b.part[:0]}, b.now.Add(scrubEvery)
 	}
-	b.ahead = max(0, b.ahead-int64(min(b.now-b.last, 1000*ms))*scrubRate/int64(b.shares)/int64(time.Second))
+	b.ahead = max(0, b.ahead-int64(min(b.now-b.last, 1000*ms))*scrubRate/int64(b.shards)/int64(time.Second))
 	b.last = b.now
 	for n := 0; n < b.each(scrubBlocks) && b.ahead < scrubAhead; n++ {
 		if b.of == nil {

@@ -122,7 +122,7 @@ func (f *session) pulls() (n int) {
 	return n
 }
 
-// abandonPulls stops waiting for answers that the session no longer needs. Other shares may need the
+// abandonPulls stops waiting for answers that the session no longer needs. Other shards may need the
 // places of these pulls.
 func (f *session) abandonPulls() {
 	for _, src := range f.sources {

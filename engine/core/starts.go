@@ -16,8 +16,8 @@ const (
 // allowance bounds how many activations the sweep starts at the same time. These are activations of
 // keys that no caller has asked for.
 type allowance struct {
-	fewest  int    // this share's part of fewestStarts
-	most    int    // this share's part of sweepStarts
+	fewest  int    // this shard's part of fewestStarts
+	most    int    // this shard's part of sweepStarts
 	allowed int    // how many may be starting now, fewest to most
 	started int    // activations of this wave that have not committed yet
 	wave    uint64 // number of the current wave; a new wave begins if its activations take too long

@@ -74,9 +74,9 @@ type table struct {
 	latest []uint64
 }
 
-func (t *table) init(shares int, secret uint64) {
+func (t *table) init(shards int, secret uint64) {
 	t.types = map[string]*names{}
-	t.span = span(bucketBits - bits.TrailingZeros(uint(shares)))
+	t.span = span(bucketBits - bits.TrailingZeros(uint(shards)))
 	t.buckets = make([]bucket, 1<<t.span)
 	t.latest = make([]uint64, 1<<(t.span+partBits))
 	for i := range t.buckets {

@@ -82,7 +82,7 @@ func (c *Core) fireTimers() {
 }
 
 // Overdue reports whether there is work that should not wait for the next tick. The last step may have
-// left timers that are due. Or another share may have ended a pull, so that this one may begin one.
+// left timers that are due. Or another shard may have ended a pull, so that this one may begin one.
 // The caller should let other inputs go first, and then step the Core with Again.
 func (c *Core) Overdue() bool {
 	r := c.receiver

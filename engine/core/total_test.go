@@ -7,9 +7,9 @@ import (
 )
 
 // crowd returns the cores of member a, which knows a placement of a to f and stallMembers others.
-func crowd(cfg Config, shares int, stage Stage, base, next string) []*Core {
+func crowd(cfg Config, shards int, stage Stage, base, next string) []*Core {
 	cfg.Self, cfg.Incarnation = "a", 1
-	cores := NewShares(cfg, shares, 0, nil)
+	cores := NewShards(cfg, shards, 0, nil)
 	for _, c := range cores {
 		c.Step(0, &PlacementChanged{Placement: stallPlacement(2, stage, base, next, "")}, nil)
 	}
@@ -29,7 +29,7 @@ func asked(c *Core, id uint64, version uint64, pass bool) (code Code, answered b
 }
 
 // TestBusyKeyHasTheRoomOfItsMember sends messages for one key, which must wait for a placement or
-// are passed on. The key may have all places of the member, and the other shares then have none.
+// are passed on. The key may have all places of the member, and the other shards then have none.
 // When the messages are over, the places are free again.
 func TestBusyKeyHasTheRoomOfItsMember(t *testing.T) {
 	const held = 100
@@ -45,9 +45,9 @@ func TestBusyKeyHasTheRoomOfItsMember(t *testing.T) {
 				t.Fatalf("%d messages %s, and the next one is answered with %s", i, x.what, code)
 			}
 		}
-		for _, share := range []int{5, 6} {
-			if code, _ := asked(cores[share], 1<<20, x.version, x.pass); code != CodeOverloaded {
-				t.Errorf("%d messages %s, and share %d answers the next one with %s", x.most, x.what, share, code)
+		for _, shard := range []int{5, 6} {
+			if code, _ := asked(cores[shard], 1<<20, x.version, x.pass); code != CodeOverloaded {
+				t.Errorf("%d messages %s, and shard %d answers the next one with %s", x.most, x.what, shard, code)
 			}
 		}
 		for _, c := range cores {
@@ -61,10 +61,10 @@ func TestBusyKeyHasTheRoomOfItsMember(t *testing.T) {
 	}
 }
 
-// TestSharesSurveyAsFastAsOne counts the ticks until a joining member knows which sources it needs.
-func TestSharesSurveyAsFastAsOne(t *testing.T) {
-	ticks := func(shares int) int {
-		c := crowd(Config{}, shares, Copy, "+bcd", "abcd")[0]
+// TestShardsSurveyAsFastAsOne counts the ticks until a joining member knows which sources it needs.
+func TestShardsSurveyAsFastAsOne(t *testing.T) {
+	ticks := func(shards int) int {
+		c := crowd(Config{}, shards, Copy, "+bcd", "abcd")[0]
 		for n := 0; ; n++ {
 			if !c.receiver.step.survey.on {
 				return n
@@ -73,53 +73,53 @@ func TestSharesSurveyAsFastAsOne(t *testing.T) {
 		}
 	}
 	if one, many := ticks(1), ticks(16); many > one {
-		t.Errorf("a share of 16 takes %d ticks for what one alone does in %d", many, one)
+		t.Errorf("a shard of 16 takes %d ticks for what one alone does in %d", many, one)
 	}
 }
 
-// TestSharesShareTheSurvey lets one share find the sources of a large ring. Another one takes the result
+// TestSharesShardTheSurvey lets one shard find the sources of a large ring. Another one takes the result
 // immediately, unless it has a newer placement.
-func TestSharesShareTheSurvey(t *testing.T) {
-	cores := crowd(Config{}, Shares, Copy, "+bcd", "abcd")
+func TestSharesShardTheSurvey(t *testing.T) {
+	cores := crowd(Config{}, Shards, Copy, "+bcd", "abcd")
 	first, same, newer := cores[0], cores[1], cores[2]
 	for now := 10 * ms; first.receiver.step.survey.on; now += 10 * ms {
 		first.Step(now, &Tick{}, nil)
 	}
 	same.Step(0, &Tick{}, nil)
 	if want, got := first.receiver.step.needs, same.receiver.step.needs; len(got) == 0 || len(got) != len(want) {
-		t.Errorf("one share has found %d replica sets, and the next one has %d", len(want), len(got))
+		t.Errorf("one shard has found %d replica sets, and the next one has %d", len(want), len(got))
 	}
 	newer.Step(0, &PlacementChanged{Placement: stallPlacement(3, Copy, "+bce", "abce", "")}, nil)
 	if !newer.receiver.step.survey.on {
-		t.Error("a share has taken the survey of an older placement")
+		t.Error("a shard has taken the survey of an older placement")
 	}
 }
 
 // TestSlowTransfersGoOn checks that a member may pull again after a while, however low the rate is.
 func TestSlowTransfersGoOn(t *testing.T) {
-	const shares, rate = 16, 160
-	c := crowd(Config{}, shares, Stable, "a", "a")[0]
+	const shards, rate = 16, 160
+	c := crowd(Config{}, shards, Stable, "a", "a")[0]
 	c.placement.Rate = rate
 	c.receiver.mayPull()
 	c.receiver.credit.bytes = -100
 	began := c.now
 	for !c.receiver.mayPull() {
 		if c.now += 10 * ms; c.now-began > 60_000*ms {
-			t.Fatalf("100 bytes at %d bytes a second are not over after a minute; %v are left", rate/shares, -c.receiver.credit.bytes)
+			t.Fatalf("100 bytes at %d bytes a second are not over after a minute; %v are left", rate/shards, -c.receiver.credit.bytes)
 		}
 	}
 	if took := time.Duration(c.now - began); took < 9*time.Second || took > 11*time.Second {
-		t.Errorf("100 bytes at %d bytes a second took %s", rate/shares, took)
+		t.Errorf("100 bytes at %d bytes a second took %s", rate/shards, took)
 	}
 }
 
-// TestSharesUseTheWholeRate lets some shares pull as fast as they may. Together they must reach the rate
+// TestShardsUseTheWholeRate lets some shards pull as fast as they may. Together they must reach the rate
 // and not exceed it, and each one must get at least its part.
-func TestSharesUseTheWholeRate(t *testing.T) {
+func TestShardsUseTheWholeRate(t *testing.T) {
 	const rate, seconds, size = 1 << 20, 200, 256 << 10
 	answer := []SentCopy{{Has: true, Pages: []Page{{Data: make([]byte, size)}}}}
-	for busy := 1; busy <= Shares; busy++ {
-		cores := crowd(Config{}, Shares, Stable, "a", "a")
+	for busy := 1; busy <= Shards; busy++ {
+		cores := crowd(Config{}, Shards, Stable, "a", "a")
 		all, each := 0, make([]int, busy)
 		for now := Time(0); now < seconds*1000*ms; now += 10 * ms {
 			for i, c := range cores {
@@ -132,20 +132,20 @@ func TestSharesUseTheWholeRate(t *testing.T) {
 			}
 		}
 		const least, most = rate * seconds * 98 / 100, rate * seconds * 102 / 100
-		if all < least || all > most || slices.Min(each) < least/Shares {
-			t.Errorf("%d shares have pulled %d bytes, want %d to %d; each one: %v", busy, all, least, most, each)
+		if all < least || all > most || slices.Min(each) < least/Shards {
+			t.Errorf("%d shards have pulled %d bytes, want %d to %d; each one: %v", busy, all, least, most, each)
 		}
 	}
 }
 
-// TestPullsOfAMemberCountTogether has a joining member whose sources never answer. All its shares
-// together may have as many pulls in progress as the placement allows, and each share gets its
+// TestPullsOfAMemberCountTogether has a joining member whose sources never answer. All its shards
+// together may have as many pulls in progress as the placement allows, and each shard gets its
 // turn.
 func TestPullsOfAMemberCountTogether(t *testing.T) {
 	for _, most := range []int{1, 3} {
 		v := stallPlacement(2, Switch, "bcd", "abcd", "")
 		v.Streams = most
-		cores := NewShares(Config{Self: "a", Incarnation: 1}, 16, 0, nil)
+		cores := NewShards(Config{Self: "a", Incarnation: 1}, 16, 0, nil)
 		asked := map[int]bool{}
 		for now := Time(0); now < 200_000*ms && len(asked) < len(cores); now += 10 * ms {
 			open := 0
@@ -166,7 +166,7 @@ func TestPullsOfAMemberCountTogether(t *testing.T) {
 			}
 		}
 		if len(asked) < len(cores) {
-			t.Errorf("with %d pulls at a time, only the shares %v have asked", most, asked)
+			t.Errorf("with %d pulls at a time, only the shards %v have asked", most, asked)
 		}
 	}
 }

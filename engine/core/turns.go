@@ -5,37 +5,37 @@ import (
 	"sync"
 )
 
-// turns divides the pulls that a member may have in progress among its shares. Shares that have to
+// turns divides the pulls that a member may have in progress among its shards. Shards that have to
 // wait get places in the order in which they asked. So a source that does not answer cannot keep
-// all places for the shares that ask it.
+// all places for the shards that ask it.
 type turns struct {
 	mu    sync.Mutex
 	taken int
-	queue []int // shares that wait
+	queue []int // shards that wait
 }
 
-// turnMost is how long a share may use its places for further pulls while others wait.
+// turnMost is how long a shard may use its places for further pulls while others wait.
 const turnMost = 100 * ms
 
-// turn is what one share has of the turns.
+// turn is what one shard has of the turns.
 type turn struct {
 	*turns
-	share  int
-	places int  // places that this share has taken
+	shard  int
+	places int  // places that this shard has taken
 	since  Time // when it took the last one
 	queued bool // it is in the queue
 	wants  bool // it was refused a place since its last tick
 }
 
-// take takes a place. If there is none, the share waits for one and must ask again at each tick,
+// take takes a place. If there is none, the shard waits for one and must ask again at each tick,
 // or as soon as it is due.
 func (t *turn) take(now Time, most int) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	i := slices.Index(t.queue, t.share)
+	i := slices.Index(t.queue, t.shard)
 	if i < 0 {
 		i = len(t.queue)
-		t.queue = append(t.queue, t.share)
+		t.queue = append(t.queue, t.shard)
 	}
 	if !t.hasPlace(i, most) {
 		t.queued, t.wants = true, true
@@ -47,19 +47,19 @@ func (t *turn) take(now Time, most int) bool {
 	return true
 }
 
-// due reports whether the share waits for a place, and would get one now.
+// due reports whether the shard waits for a place, and would get one now.
 func (t *turn) due(most int) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	i := slices.Index(t.queue, t.share)
+	i := slices.Index(t.queue, t.shard)
 	return i >= 0 && t.hasPlace(i, most)
 }
 
-// hasPlace reports whether a place is left for the share at a position of the queue. The caller
+// hasPlace reports whether a place is left for the shard at a position of the queue. The caller
 // holds mu.
 func (t *turns) hasPlace(position, most int) bool { return t.taken+position < most }
 
-// keep returns the places of a share that its open pulls do not need.
+// keep returns the places of a shard that its open pulls do not need.
 func (t *turn) keep(open int) {
 	if t.places == open {
 		return
@@ -70,13 +70,13 @@ func (t *turn) keep(open int) {
 	t.places = open
 }
 
-// tick ends a tick of the share. A share that has not asked for a place no longer waits.
+// tick ends a tick of the shard. A shard that has not asked for a place no longer waits.
 func (t *turn) tick(open int) {
 	t.keep(open)
 	if t.queued && !t.wants {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		t.queue = slices.DeleteFunc(t.queue, func(share int) bool { return share == t.share })
+		t.queue = slices.DeleteFunc(t.queue, func(shard int) bool { return shard == t.shard })
 		t.queued = false
 	}
 	t.wants = false

@@ -2,9 +2,9 @@ package core
 
 import "testing"
 
-// A share is complete although one source has never answered. It must not keep the place of that pull:
-// the member is complete only when its other shares have had their turns.
-func TestCompleteShareKeepsNoPlace(t *testing.T) {
+// A shard is complete although one source has never answered. It must not keep the place of that pull:
+// the member is complete only when its other shards have had their turns.
+func TestCompleteShardKeepsNoPlace(t *testing.T) {
 	s := newScene(5, func(string) *Saved { return nil })
 	v := s.placement(1, 5, 0, Stable, "abcde", "abcde", "", map[string]int{"": 5})
 	v.Members[0].Refilling = true
@@ -15,9 +15,9 @@ func TestCompleteShareKeepsNoPlace(t *testing.T) {
 	}
 }
 
-// Several shares join with room for one pull. Each gets it as soon as the share before is done, without
+// Several shards join with room for one pull. Each gets it as soon as the shard before is done, without
 // a tick.
-func TestNextSharePullsWithoutTick(t *testing.T) {
+func TestNextShardPullsWithoutTick(t *testing.T) {
 	s := scene{ids: []string{"a", "b"}}
 	v := s.placement(1, 5, 5, Switch, "a", "ab", "", map[string]int{"": 2})
 	v.Streams = 1
@@ -37,7 +37,7 @@ func TestNextSharePullsWithoutTick(t *testing.T) {
 		}
 	}
 	for i, id := range s.ids {
-		cores[id] = NewShares(Config{Self: id, Incarnation: uint64(i + 1)}, Shares, 0, nil)
+		cores[id] = NewShards(Config{Self: id, Incarnation: uint64(i + 1)}, Shards, 0, nil)
 		for _, c := range cores[id] {
 			step(c, &PlacementChanged{Placement: v})
 		}
@@ -46,17 +46,17 @@ func TestNextSharePullsWithoutTick(t *testing.T) {
 		if len(queue) > 1 {
 			t.Fatalf("%d pulls are in progress, want 1", len(queue))
 		}
-		step(cores[queue[0].To][queue[0].Share], &Recv{queue[0]})
+		step(cores[queue[0].To][queue[0].Shard], &Recv{queue[0]})
 		for i, c := range cores["b"] {
 			if !c.Overdue() {
 				continue
 			}
 			if step(c, &Again{}); c.Overdue() {
-				t.Fatalf("share %d is still overdue after its turn", i)
+				t.Fatalf("shard %d is still overdue after its turn", i)
 			}
 		}
 	}
-	if filled != Shares {
-		t.Errorf("%d of %d shares have filled their keys", filled, Shares)
+	if filled != Shards {
+		t.Errorf("%d of %d shards have filled their keys", filled, Shards)
 	}
 }

@@ -198,7 +198,7 @@ type Placement struct {
 	NextKept     []Kept
 	Lost         uint64       // version of the newest declare-lost, 0 if none
 	Rate         int64        // limit for transfers into one member, in bytes per second; 0 for no limit
-	Streams      int          // how many pulls one member may have in progress, for all its shares together
+	Streams      int          // how many pulls one member may have in progress, for all its shards together
 	Made         []*ring.Ring // rings that are already built for some of these sets; may be nil
 }
 

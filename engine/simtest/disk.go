@@ -15,21 +15,21 @@ type disk struct {
 	placement *core.Placement
 	records   map[core.Key]core.StoredCopy
 	starts    []uint64
-	shares    int  // of the keys
+	shards    int  // of the keys
 	inFiles   bool // the member's files hold the same
 }
 
 func (d *disk) clone() disk {
-	return disk{d.placement, maps.Clone(d.records), d.starts, d.shares, false}
+	return disk{d.placement, maps.Clone(d.records), d.starts, d.shards, false}
 }
 
-func newDisk(shares int) disk { return disk{records: map[core.Key]core.StoredCopy{}, shares: shares} }
+func newDisk(shards int) disk { return disk{records: map[core.Key]core.StoredCopy{}, shards: shards} }
 
 // saved returns the data that a start reads back, in the order of the keys.
 func (d *disk) saved() *core.Saved {
-	out := &core.Saved{Placement: d.placement, Stocks: make([]core.Stock, d.shares)}
+	out := &core.Saved{Placement: d.placement, Stocks: make([]core.Stock, d.shards)}
 	for _, k := range slices.SortedFunc(maps.Keys(d.records), compareKeys) {
-		out.Stocks[core.ShareOf(k, d.shares)].Add(0, d.records[k])
+		out.Stocks[core.ShardOf(k, d.shards)].Add(0, d.records[k])
 	}
 	return out
 }
@@ -94,7 +94,7 @@ func (h *host) open() {
 		h.s.fail("%s opens its disk: damaged %v, want %v", h.id, bad, h.bent)
 	}
 	if bad {
-		h.disk, h.bent = newDisk(h.s.o.Cluster.Shares), false
+		h.disk, h.bent = newDisk(h.s.o.Cluster.Shards), false
 	}
 	h.openFiles()
 }
@@ -134,12 +134,12 @@ func compareKeys(a, b core.Key) int {
 	return strings.Compare(a.Name, b.Name)
 }
 
-// mark returns the epoch that the core of a key's share has stored under a name.
+// mark returns the epoch that the core of a key's shard has stored under a name.
 func (d *disk) mark(name string, k core.Key) core.Epoch {
-	return d.records[core.MarkOf(core.Key{Type: "@core", Name: name}, core.ShareOf(k, d.shares), d.shares)].Meta.Promised
+	return d.records[core.MarkOf(core.Key{Type: "@core", Name: name}, core.ShardOf(k, d.shards), d.shards)].Meta.Promised
 }
 
-// floored reports whether this disk has promised an epoch for all keys of some share.
+// floored reports whether this disk has promised an epoch for all keys of some shard.
 func (d *disk) floored() bool {
 	for k := range d.records {
 		if k.Type == "@core" && strings.HasPrefix(k.Name, "floor") {
@@ -149,7 +149,7 @@ func (d *disk) floored() bool {
 	return false
 }
 
-// promise returns the epoch that this disk has promised for a key. All forgotten keys of a share
+// promise returns the epoch that this disk has promised for a key. All forgotten keys of a shard
 // have one promise together.
 func (d *disk) promise(k core.Key) core.Epoch {
 	e := d.records[k].Meta.Promised

@@ -11,7 +11,7 @@ import (
 
 // faultKinds lists all kinds of faults, by the names under which they are counted.
 var faultKinds = []string{
-	"abort", "ambush", "apart", "behind", "belief", "blind", "bloc", "clog", "crash", "cut", "dead", "delay", "double", "echo", "exile", "flip-disk", "flip-page", "gone", "hold", "isolation", "lacking-type", "late-share", "log-double", "log-late",
+	"abort", "ambush", "apart", "behind", "belief", "blind", "bloc", "clog", "crash", "cut", "dead", "delay", "double", "echo", "exile", "flip-disk", "flip-page", "gone", "hold", "isolation", "lacking-type", "late-shard", "log-double", "log-late",
 	"log-lost", "log-skip", "loss", "lost", "mark", "outage", "pause", "put-back", "recount", "release", "sharp", "stall", "torn", "torn-record", "twin",
 	"unsynced", "wipe",
 }
@@ -407,7 +407,7 @@ func (s *Sim) bury() {
 			if h.up() {
 				h.crash(true)
 			}
-			h.inc, h.disk = 0, newDisk(s.o.Cluster.Shares)
+			h.inc, h.disk = 0, newDisk(s.o.Cluster.Shards)
 			s.log.mark(h, true)
 		}
 	}

@@ -149,7 +149,7 @@ func (s *Sim) bereave() {
 }
 
 // copyTime returns how long all copies of all members take at the rate. The history of a watched key
-// alone can take minutes. A share has only its own part of the rate until the others have saved 1 MiB.
+// alone can take minutes. A shard has only its own part of the rate until the others have saved 1 MiB.
 func (s *Sim) copyTime() time.Duration {
 	c, bytes := &s.o.Cluster, 0
 	if c.Rate == 0 {
@@ -162,7 +162,7 @@ func (s *Sim) copyTime() time.Duration {
 			}
 		}
 	}
-	return time.Duration(int64(min(bytes*c.Shares, bytes+1<<20))/c.Rate) * time.Second
+	return time.Duration(int64(min(bytes*c.Shards, bytes+1<<20))/c.Rate) * time.Second
 }
 
 // outside returns a member that is not on the ring, or nil if there is none.

@@ -18,7 +18,7 @@ type host struct {
 	s      *Sim
 	id     string
 	member membership.Member // as it registers, without the incarnation
-	cores  []program         // one for each share; nil while it is down
+	cores  []program         // one for each shard; nil while it is down
 	joint  *core.Joint
 	inc    uint64 // 0: it has lost everything and not started again
 	boot   uint64
@@ -69,7 +69,7 @@ type witness struct {
 }
 
 func newHost(s *Sim, n int) *host {
-	h := &host{s: s, id: fmt.Sprintf("m%d", n), disk: newDisk(s.o.Cluster.Shares), witness: witness{gave: map[core.Key]uint64{}}}
+	h := &host{s: s, id: fmt.Sprintf("m%d", n), disk: newDisk(s.o.Cluster.Shards), witness: witness{gave: map[core.Key]uint64{}}}
 	h.member = membership.Member{ID: h.id, Address: h.id, Weight: 1, Supports: upgrade.Supported()}
 	if z := s.o.Cluster.Zones; z > 0 {
 		h.member.Zone = fmt.Sprintf("z%d", s.rand.IntN(z))
@@ -119,8 +119,8 @@ func (h *host) start() {
 	}
 	h.disk.starts = store.NextStarts(h.disk.starts, h.process(), h.id, h.inc, h.disk.placement)
 	o := h.s.o.Cluster
-	h.joint = core.NewJoint(o.Shares)
-	h.cores = h.build()(core.Config{Self: h.id, Incarnation: h.inc, Boot: h.boot, Start: h.process(), Durable: true, Instant: !o.Durable, Types: withFeeds, Limits: o.Limits, Sizes: o.Sizes, PurgeAfter: o.PurgeAfter, SweepEvery: o.SweepEvery, RestAfter: restAfter}, o.Shares, h.s.now, saved)
+	h.joint = core.NewJoint(o.Shards)
+	h.cores = h.build()(core.Config{Self: h.id, Incarnation: h.inc, Boot: h.boot, Start: h.process(), Durable: true, Instant: !o.Durable, Types: withFeeds, Limits: o.Limits, Sizes: o.Sizes, PurgeAfter: o.PurgeAfter, SweepEvery: o.SweepEvery, RestAfter: restAfter}, o.Shards, h.s.now, saved)
 	h.seen, h.awake, h.stalled = 0, 0, 0
 	h.calls = 0
 	h.queue, h.late, h.out, h.syncing, h.unsynced = nil, late{}, nil, false, nil
@@ -132,7 +132,7 @@ func (h *host) start() {
 	var tick func()
 	tick = func() {
 		if h.run == run && h.up() {
-			h.step(&core.Tick{Busy: h.s.o.Load.Busy && h.s.chance(1-1.0/core.Shares)})
+			h.step(&core.Tick{Busy: h.s.o.Load.Busy && h.s.chance(1-1.0/core.Shards)})
 			h.s.after(tickEvery, tick)
 		}
 	}
@@ -256,7 +256,7 @@ func (h *host) crash(wipe bool) {
 	h.crashFiles(h.tear())
 	h.unsynced, h.out, h.parcels = nil, nil, nil
 	if wipe {
-		h.inc, h.disk, h.stale = 0, newDisk(h.s.o.Cluster.Shares), false
+		h.inc, h.disk, h.stale = 0, newDisk(h.s.o.Cluster.Shards), false
 	}
 	h.s.dropCalls(h)
 }
@@ -276,7 +276,7 @@ func (h *host) step(in core.Input) {
 	run := h.run
 	takers := core.Takers(in, len(h.cores))
 	if takers&(takers-1) != 0 {
-		h.delayShare(in)
+		h.delayShard(in)
 	}
 	for i := 0; takers>>i != 0 && h.run == run; i++ {
 		if takers>>i&1 == 0 {
@@ -286,15 +286,15 @@ func (h *host) step(in core.Input) {
 			h.late.queue = append(h.late.queue, in)
 			continue
 		}
-		h.stepShare(i, in)
+		h.stepShard(i, in)
 	}
 	if h.run == run {
 		h.goOn()
 	}
 }
 
-// stepShare gives an input to the core of one share.
-func (h *host) stepShare(i int, in core.Input) {
+// stepShard gives an input to the core of one shard.
+func (h *host) stepShard(i int, in core.Input) {
 	n := len(h.out)
 	h.out = h.cores[i].Step(h.s.now, in, h.out)
 	for _, e := range h.out[n:] {

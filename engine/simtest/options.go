@@ -34,7 +34,7 @@ type Cluster struct {
 	Zones    int // 0: none
 	Weights  bool
 	Durable  bool  // copies survive crashes
-	Shares   int   // of the keys
+	Shards   int   // of the keys
 	Rate     int64 // transfer limit in bytes per second; 0: none
 	Streams  int
 	Limits   core.Limits
@@ -51,9 +51,9 @@ type Load struct {
 	Gap     time.Duration // mean pause between two calls of a client
 	Handler time.Duration // longest time that a handler takes
 	Limit   time.Duration // deadline of a call
-	Deletes float64       // share of deletes in the calls of types that have them
+	Deletes float64       // fraction of deletes in the calls of types that have them
 	Others  bool          // there are other types besides lists
-	Repeats float64       // share of writes that are repeated under a request id after an unknown outcome
+	Repeats float64       // fraction of writes that are repeated under a request id after an unknown outcome
 	Window  int           // number of requests that a key remembers
 	Body    int           // largest size of a call's body in bytes
 	// Looks is the fraction of calls that are reads at a member that is told of no placement, if there
@@ -61,7 +61,7 @@ type Load struct {
 	Looks    float64
 	Local    bool    // all keys are of a type with local reads
 	Extra    bool    // there are types whose writes need all replicas, and types with local reads
-	Fresh    float64 // share of calls that use a new key
+	Fresh    float64 // fraction of calls that use a new key
 	Watchers int     // each watches one key at a time
 	Follow   int     // watchers of all keys of a type with a prefix
 	Busy     bool    // members have so many callers that most ticks are core.Tick.Busy
@@ -71,8 +71,8 @@ type Load struct {
 type Net struct {
 	Delay, Jitter time.Duration
 	Loss, Dup     float64
-	Echo          float64 // share of redirects that arrive twice
-	Stragglers    float64 // share of messages that take up to 3 s
+	Echo          float64 // fraction of redirects that arrive twice
+	Stragglers    float64 // fraction of messages that take up to 3 s
 	// Cuts is how often one direction between two members is cut.
 	Cuts       time.Duration
 	Isolations time.Duration // all links of a member are cut, one way or both
@@ -84,19 +84,19 @@ type Net struct {
 	// Together is how long messages to one member wait for others, to travel in one frame. 0: each
 	// travels alone.
 	Together time.Duration
-	Flips    float64 // share of bulk copies in which a byte is damaged at the sender
+	Flips    float64 // fraction of bulk copies in which a byte is damaged at the sender
 }
 
 // Log describes what happens between the members and the log.
 type Log struct {
 	Lag     time.Duration // longest time until a member learns a placement
-	Skip    float64       // share of placements that the log does not tell a member
-	Lost    float64       // share of proposals that are lost
-	Late    float64       // share of proposals that take up to 5 s
-	Dup     float64       // share of proposals that are applied twice
+	Skip    float64       // fraction of placements that the log does not tell a member
+	Lost    float64       // fraction of proposals that are lost
+	Late    float64       // fraction of proposals that take up to 5 s
+	Dup     float64       // fraction of proposals that are applied twice
 	Outages time.Duration // the log has no leader for a while
 	Behind  time.Duration // a member hears nothing from the log for a while, and little from its peers
-	Leave   float64       // share of new versions at which Behind happens to a member of the ring
+	Leave   float64       // fraction of new versions at which Behind happens to a member of the ring
 	// Blind is the fraction of new versions at which some member, often one that has just left the
 	// ring, learns of no placement for a while.
 	Blind float64
@@ -115,9 +115,9 @@ type Log struct {
 type Disk struct {
 	Fsync  time.Duration // longest time of a normal sync
 	Stalls time.Duration // a sync takes up to 2 s
-	Flips  float64       // share of crashes after which a byte of a page is damaged
-	Older  float64       // share of crashes after which the disk is as it was before an earlier start
-	Torn   float64       // share of syncs in which the member crashes
+	Flips  float64       // fraction of crashes after which a byte of a page is damaged
+	Older  float64       // fraction of crashes after which the disk is as it was before an earlier start
+	Torn   float64       // fraction of syncs in which the member crashes
 	// Pieces means that an interrupted sync may leave only its first changes. Otherwise it leaves
 	// all or none of them, as a store's Apply does.
 	Pieces bool
@@ -128,10 +128,10 @@ type Disk struct {
 // Trouble describes what happens to members and to the cluster.
 type Trouble struct {
 	Crashes   time.Duration
-	Wipes     float64 // share of crashes after which a durable disk is lost
-	Twins     float64 // share of crashes in which another member crashes too
-	Farewells float64 // share of crashes before which the member hands its keys over
-	Sharp     float64 // share of answers to peers after which the member crashes
+	Wipes     float64 // fraction of crashes after which a durable disk is lost
+	Twins     float64 // fraction of crashes in which another member crashes too
+	Farewells float64 // fraction of crashes before which the member hands its keys over
+	Sharp     float64 // fraction of answers to peers after which the member crashes
 	// Ambush is the fraction of answers to owners after which the owner reaches nobody else. Then one
 	// of the two members crashes, or the owner is taken for dead.
 	Ambush     float64
@@ -142,14 +142,14 @@ type Trouble struct {
 	Beliefs  time.Duration
 	Apart    bool          // in the second phase some members believe that two others are cut off
 	Changes  time.Duration // a change is submitted
-	Aborts   float64       // share of running changes that are aborted or retargeted
-	Drains   float64       // share of members that are told to drain before their removal is submitted
+	Aborts   float64       // fraction of running changes that are aborted or retargeted
+	Drains   float64       // fraction of members that are told to drain before their removal is submitted
 	Holds    bool          // changes are paused and resumed
 	Dead     bool          // in the second phase a member is dead, if each key has a quorum without it
 	Gone     bool          // in the third phase a member dies permanently while another one joins
 	Loss     bool          // more memory is lost than the protocol tolerates
-	Recounts float64       // share of changes that set new replica counts
-	Lacks    float64       // share of starts after which a member's program lacks an actor type
+	Recounts float64       // fraction of changes that set new replica counts
+	Lacks    float64       // fraction of starts after which a member's program lacks an actor type
 	Upgrades bool          // members start older and newer programs, until the cluster version has risen; for TestUpgrades
 }
 
@@ -168,7 +168,7 @@ func (r dice) some(p float64, lo, hi time.Duration) time.Duration {
 	return 0
 }
 
-// rate returns a share up to most with probability p, and 0 otherwise.
+// rate returns a shard up to most with probability p, and 0 otherwise.
 func (r dice) rate(p, most float64) float64 {
 	if x := r.Float64() * most; r.Float64() < p {
 		return x
@@ -255,7 +255,7 @@ func Draw(seed uint64) Options {
 		o.Trouble.Crashes, o.Trouble.Changes, o.Trouble.WrongMarks = r.dur(300*time.Millisecond, 2*time.Second), r.dur(300*time.Millisecond, 2*time.Second), r.dur(500*time.Millisecond, 3*time.Second)
 	}
 	o.Net.Together = r.some(0.4, 20*time.Microsecond, 3*time.Millisecond)
-	o.Cluster.Shares = 1 << r.IntN(3)
+	o.Cluster.Shards = 1 << r.IntN(3)
 	if r.IntN(3) == 0 {
 		o.Load.Watchers = 1 + r.IntN(6)
 		if o.Cluster.Limits.HeldBytes > 0 { // otherwise a watcher's message could never be held
@@ -505,7 +505,7 @@ var troubles = []struct {
 	{"drains", func(o *Options) { o.Trouble.Drains = 0 }},
 	{"rate", func(o *Options) { o.Cluster.Rate, o.Cluster.Streams = 0, 0 }},
 	{"journal", func(o *Options) { o.Disk.Journal = 0 }},
-	{"shares", func(o *Options) { o.Cluster.Shares = 1 }},
+	{"shards", func(o *Options) { o.Cluster.Shards = 1 }},
 	{"zones", func(o *Options) { o.Cluster.Zones = 0 }},
 	{"weights", func(o *Options) { o.Cluster.Weights = false }},
 }

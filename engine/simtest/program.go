@@ -19,22 +19,22 @@ type program interface {
 	RestsEmpty() bool
 }
 
-// newShares is core.NewShares of some build.
-type newShares func(cfg core.Config, shares int, now core.Time, saved *core.Saved) []program
+// newShards is core.NewShards of some build.
+type newShards func(cfg core.Config, shards int, now core.Time, saved *core.Saved) []program
 
 // older is the build that members may run with Trouble.Upgrades. TestUpgrades takes it from git, and
 // compiles the simulator again with testdata/older.go, which sets it.
 var older struct {
-	build    newShares
+	build    newShards
 	supports upgrade.Versions
 }
 
-func (h *host) build() newShares {
+func (h *host) build() newShards {
 	if h.member.Supports == older.supports {
 		return older.build
 	}
-	return func(cfg core.Config, shares int, now core.Time, saved *core.Saved) (all []program) {
-		for _, c := range core.NewShares(cfg, shares, now, saved) {
+	return func(cfg core.Config, shards int, now core.Time, saved *core.Saved) (all []program) {
+		for _, c := range core.NewShards(cfg, shards, now, saved) {
 			all = append(all, c)
 		}
 		return all

@@ -7,9 +7,9 @@ import (
 )
 
 // coreOf returns the core that is responsible for a key.
-func (h *host) coreOf(k core.Key) program { return h.cores[core.ShareOf(k, len(h.cores))] }
+func (h *host) coreOf(k core.Key) program { return h.cores[core.ShardOf(k, len(h.cores))] }
 
-// stats returns the counts of all shares together.
+// stats returns the counts of all shards together.
 func (h *host) stats() core.Stats {
 	s := h.cores[0].Stats()
 	for _, c := range h.cores[1:] {
@@ -26,7 +26,7 @@ func (h *host) busy() (n int) {
 	return n
 }
 
-// snapshot returns the copies of all shares.
+// snapshot returns the copies of all shards.
 func (h *host) snapshot() (out []core.StoredCopy) {
 	for _, c := range h.cores {
 		out = append(out, c.Snapshot()...)
@@ -34,23 +34,23 @@ func (h *host) snapshot() (out []core.StoredCopy) {
 	return out
 }
 
-// late is a share whose core gets its inputs later than the others. In the engine, shares have
+// late is a shard whose core gets its inputs later than the others. In the engine, shards have
 // different workers.
 type late struct {
-	share int
+	shard int
 	until core.Time
 	queue []core.Input
 }
 
-// lagMost is the longest time for which a share is late.
+// lagMost is the longest time for which a shard is late.
 const lagMost = 5 * time.Millisecond
 
-func (l *late) takes(share int, now core.Time) bool {
-	return share == l.share && (now < l.until || len(l.queue) > 0)
+func (l *late) takes(shard int, now core.Time) bool {
+	return shard == l.shard && (now < l.until || len(l.queue) > 0)
 }
 
-// delayShare may make a share late, before a placement or news of the connections reaches it.
-func (h *host) delayShare(in core.Input) {
+// delayShard may make a shard late, before a placement or news of the connections reaches it.
+func (h *host) delayShard(in core.Input) {
 	switch in.(type) {
 	case *core.Recv, *core.PlacementChanged, *core.ReachChanged:
 	default:
@@ -60,14 +60,14 @@ func (h *host) delayShare(in core.Input) {
 	if s.now < h.late.until || len(h.late.queue) > 0 || !s.chance(0.3) {
 		return
 	}
-	s.fault("late-share")
+	s.fault("late-shard")
 	d := s.between(0, lagMost)
-	h.late.share, h.late.until = s.rand.IntN(len(h.cores)), s.now.Add(d)
-	s.trace.add(s.now, "share %d of %s is late until %s", h.late.share, h.id, at(h.late.until))
+	h.late.shard, h.late.until = s.rand.IntN(len(h.cores)), s.now.Add(d)
+	s.trace.add(s.now, "shard %d of %s is late until %s", h.late.shard, h.id, at(h.late.until))
 	h.later(d, h.catchUp)
 }
 
-// catchUp gives the late share what it has missed.
+// catchUp gives the late shard what it has missed.
 func (h *host) catchUp() {
 	if h.s.now < h.awake {
 		h.later(timeLeft(h.s.now, h.awake), h.catchUp)
@@ -77,12 +77,12 @@ func (h *host) catchUp() {
 	for len(h.late.queue) > 0 && h.run == run {
 		in := h.late.queue[0]
 		h.late.queue = h.late.queue[1:]
-		h.stepShare(h.late.share, in)
+		h.stepShard(h.late.shard, in)
 	}
 	if h.run == run {
 		h.goOn()
 	}
 }
 
-// delayed returns the instant until which the process, or one of its shares, took no inputs.
+// delayed returns the instant until which the process, or one of its shards, took no inputs.
 func (h *host) delayed() core.Time { return max(h.awake, h.late.until) }

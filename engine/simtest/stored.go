@@ -12,7 +12,7 @@ import (
 // must not count the sender as a finished source.
 func (c *checks) refused(h *host, m core.Message, bent []core.Key) {
 	done := func() (out [2]bool) {
-		step, refill := h.cores[m.Share].Progress()
+		step, refill := h.cores[m.Shard].Progress()
 		for i, p := range [...]core.FillProgress{step, refill} {
 			for _, s := range p.Sources {
 				out[i] = out[i] || s.Member == m.From && s.Done

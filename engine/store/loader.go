@@ -57,8 +57,8 @@ func (x *index) divide(puts []entry) (parts []part) {
 type loading struct {
 	parts  []part
 	taken  atomic.Int64
-	locks  [core.Shares]sync.Mutex // one for each stock
-	stocks [core.Shares]core.Stock
+	locks  [core.Shards]sync.Mutex // one for each stock
+	stocks [core.Shards]core.Stock
 }
 
 // loader loads one part after the other.
@@ -70,7 +70,7 @@ type loader struct {
 	err   error
 
 	// Of the present part. The data of the pages are still in the file or in the journal.
-	copies [core.Shares][]core.StoredCopy
+	copies [core.Shards][]core.StoredCopy
 	pages  []core.Page
 }
 
@@ -79,8 +79,8 @@ func (l *loader) run(tx *bbolt.Tx) error {
 		if err := l.read(tx, l.parts[i-1]); err != nil {
 			return err
 		}
-		for share := range l.copies {
-			l.stock(i-1, share)
+		for shard := range l.copies {
+			l.stock(i-1, shard)
 		}
 		l.pages = l.pages[:0]
 	}
@@ -143,15 +143,15 @@ func (l *loader) change(journal *changes, r core.StoredCopy) error {
 }
 
 func (l *loader) keep(r core.StoredCopy) {
-	share := core.ShareOf(r.Key, core.Shares)
-	l.copies[share] = append(l.copies[share], r)
+	shard := core.ShardOf(r.Key, core.Shards)
+	l.copies[shard] = append(l.copies[shard], r)
 }
 
-func (l *loader) stock(part, share int) {
-	l.locks[share].Lock()
-	defer l.locks[share].Unlock()
-	for _, r := range l.copies[share] {
-		l.stocks[share].Add(part, r)
+func (l *loader) stock(part, shard int) {
+	l.locks[shard].Lock()
+	defer l.locks[shard].Unlock()
+	for _, r := range l.copies[shard] {
+		l.stocks[shard].Add(part, r)
 	}
-	l.copies[share] = l.copies[share][:0]
+	l.copies[shard] = l.copies[shard][:0]
 }

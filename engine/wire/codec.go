@@ -55,7 +55,7 @@ func Append(dst []byte, ms []core.Message, now core.Time) []byte {
 	c.head(&ms[0])
 	c.size(len(ms), messageLeast)
 	for i := range ms {
-		c.b = append(c.b, uint8(ms[i].Body.Kind()), ms[i].Share)
+		c.b = append(c.b, uint8(ms[i].Body.Kind()), ms[i].Shard)
 		c.body(ms[i].Body)
 	}
 	return c.b
@@ -75,10 +75,10 @@ func Parse(dst []core.Message, src []byte, now core.Time) ([]core.Message, error
 	}
 	c.several = n > 1
 	out := dst
-	var k, share uint8
+	var k, shard uint8
 	for left := n; left > 0 && c.err == nil; left-- {
 		c.u8(&k)
-		if c.u8(&share); c.err != nil {
+		if c.u8(&shard); c.err != nil {
 			break
 		}
 		if c.several && !Together(core.Kind(k)) {
@@ -91,7 +91,7 @@ func Parse(dst []core.Message, src []byte, now core.Time) ([]core.Message, error
 		head.Body = bodies[k]()
 		c.cut = LaneOf(core.Kind(k)) == Bulk
 		c.body(head.Body)
-		head.Share = share
+		head.Shard = shard
 		out = append(out, head)
 	}
 	if err := c.end(); err != nil {
@@ -115,7 +115,7 @@ func ParseOne[B core.Body](src []byte) (m core.Message, body B, err error) {
 	return ms[0], body, nil
 }
 
-// messageLeast is the fewest bytes that a message takes in a frame: its kind, its share and an
+// messageLeast is the fewest bytes that a message takes in a frame: its kind, its shard and an
 // empty list.
 const messageLeast = 3
 

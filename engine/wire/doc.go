@@ -5,7 +5,7 @@
 // A frame has 1 to 256 messages with the same head. The head has the version of the sender's cluster
 // (1 byte), From and To (words), FromInc, Version and the time at which the messages were sent (8
 // bytes each). Then follow the number of
-// messages (uv) and, for each of them, its kind (1 byte), its share of the keys (1 byte) and its
+// messages (uv) and, for each of them, its kind (1 byte), its shard of the keys (1 byte) and its
 // body. [Together] lists the kinds that may share a frame. Messages of all other kinds travel
 // alone. A receiver skips a frame with an unknown kind. At the third one, it closes the connection,
 // once for each member.

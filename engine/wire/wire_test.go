@@ -71,7 +71,7 @@ func samples() []core.Message {
 	}
 	var out []core.Message
 	for _, b := range bodies {
-		out = append(out, core.Message{From: "m1", To: "m2", FromInc: 77, Version: 7, Share: 3, Body: b})
+		out = append(out, core.Message{From: "m1", To: "m2", FromInc: 77, Version: 7, Shard: 3, Body: b})
 	}
 	return out
 }

@@ -127,7 +127,7 @@ type Limits struct {
 
 	Starts   int `hcl:"starts,optional" doc:"keys that messages of one other member may activate in a second"`
 	Prepares int `hcl:"prepares,optional" doc:"how often one other member may take over the same key in a second"`
-	Pulls    int `hcl:"pulls,optional" doc:"requests of one other member for copies that may wait, for each share of the keys"`
+	Pulls    int `hcl:"pulls,optional" doc:"requests of one other member for copies that may wait, for each shard of the keys"`
 	Commands int `hcl:"commands,optional" doc:"requests of one other member to the log in a second; 500 may come together"`
 }
 

@@ -79,7 +79,7 @@ func (c *carrier) unsent(m core.Message, now core.Time, err error) {
 			if errors.Is(err, transport.ErrTooBig) { // too long for every other member too
 				r.Code = core.CodeRejected
 			}
-			c.Engine.Deliver([]core.Message{{From: m.To, To: c.ID, Share: m.Share, Body: &core.Answer{ID: b.ID, Result: r}}}, true)
+			c.Engine.Deliver([]core.Message{{From: m.To, To: c.ID, Shard: m.Shard, Body: &core.Answer{ID: b.ID, Result: r}}}, true)
 		}
 	case *core.Answer:
 		switch {

@@ -132,7 +132,7 @@ func (h *handler) refuse(m *core.Message, why string, x *arrivals) {
 
 // reply adds an answer to x.
 func (h *handler) reply(m *core.Message, a *core.Answer, x *arrivals) {
-	x.answers = append(x.answers, core.Message{From: h.ID, To: m.From, FromInc: h.Incarnation, Version: x.version, Share: m.Share, Body: a})
+	x.answers = append(x.answers, core.Message{From: h.ID, To: m.From, FromInc: h.Incarnation, Version: x.version, Shard: m.Shard, Body: a})
 }
 
 // OnRequest answers a request of another member. A member that the log does not list may only send

@@ -75,9 +75,9 @@ func (k *known) Seen(ctx context.Context, p *membership.Placement) *membership.P
 	if q := k.latest(); q.Revision > p.Revision {
 		newest = q
 	}
-	for share := range core.Shares { // they may use a new placement at different times
+	for shard := range core.Shards { // they may use a new placement at different times
 		var v *core.Placement
-		if err := k.Engine.Do(ctx, share, func(c *core.Core) { v = c.Placement() }); err == nil && v != nil && v.Revision > newest.Revision {
+		if err := k.Engine.Do(ctx, shard, func(c *core.Core) { v = c.Placement() }); err == nil && v != nil && v.Revision > newest.Revision {
 			q := bridge.Seen(*newest, v)
 			newest = &q
 		}

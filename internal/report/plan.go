@@ -88,9 +88,9 @@ const (
 // countHere counts the keys and bytes that this member holds, by type.
 func (r *Reporter) countHere(ctx context.Context) (map[string]core.TypeCount, error) {
 	out := map[string]core.TypeCount{}
-	for share := range core.Shares {
+	for shard := range core.Shards {
 		for from, more := ring.Token(0), true; more; {
-			if err := r.Engine.Do(ctx, share, func(c *core.Core) { from, more = c.Count(from, countStep, out) }); err != nil {
+			if err := r.Engine.Do(ctx, shard, func(c *core.Core) { from, more = c.Count(from, countStep, out) }); err != nil {
 				return nil, err
 			}
 		}

@@ -17,11 +17,11 @@ import (
 
 func init() {
 	older.supports = upgrade.Versions(oldupgrade.Supported())
-	older.build = func(cfg core.Config, shares int, now core.Time, saved *core.Saved) (all []program) {
+	older.build = func(cfg core.Config, shards int, now core.Time, saved *core.Saved) (all []program) {
 		if saved != nil {
 			saved = &core.Saved{Placement: saved.Placement, Copies: saved.All()}
 		}
-		for _, c := range oldcore.NewShares(as[oldcore.Config](cfg), shares, oldcore.Time(now), as[*oldcore.Saved](saved)) {
+		for _, c := range oldcore.NewShards(as[oldcore.Config](cfg), shards, oldcore.Time(now), as[*oldcore.Saved](saved)) {
 			all = append(all, oldCore{c})
 		}
 		return all
