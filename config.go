@@ -161,11 +161,11 @@ type Raft struct {
 
 // MaxMessage is the largest size of a message, of an answer, and of a key's state, in bytes. No
 // member can be configured to allow more.
-const MaxMessage = core.MostState
+const MaxMessage = core.MaxStateBytes
 
 // The transport must be able to carry the largest message between members. If it cannot, this line
 // does not compile.
-const _ = uint(transport.MaxPayload - core.MostMessage)
+const _ = uint(transport.MaxPayload - core.MaxMessageBytes)
 
 // TLS names the files of a member's certificate. Without them, members use plain TCP. That is
 // allowed only if BindAddr, Advertise and RetryJoin are loopback addresses, so that no other

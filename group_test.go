@@ -81,11 +81,11 @@ func (g *group) cut(at string, broken bool, from ...string) {
 	}
 }
 
-func (g *group) until(most time.Duration, what string, ok func() bool) {
+func (g *group) until(maximum time.Duration, what string, ok func() bool) {
 	g.t.Helper()
-	for end := time.Now().Add(most); !ok(); time.Sleep(100 * time.Millisecond) {
+	for end := time.Now().Add(maximum); !ok(); time.Sleep(100 * time.Millisecond) {
 		if time.Now().After(end) {
-			g.t.Fatalf("not within %s: %s", most, what)
+			g.t.Fatalf("not within %s: %s", maximum, what)
 		}
 	}
 }

@@ -397,12 +397,12 @@ func TestStateCostsWhatItHolds(t *testing.T) {
 	}
 	// Connections keep buffers of the size that they once needed, and a slow member may still have
 	// messages to receive.
-	const most = 16 << 20
+	const maximum = 16 << 20
 	grown := heap() - before
-	for end := time.Now().Add(20 * time.Second); grown > most && time.Now().Before(end); grown = heap() - before {
+	for end := time.Now().Add(20 * time.Second); grown > maximum && time.Now().Before(end); grown = heap() - before {
 		time.Sleep(100 * time.Millisecond)
 	}
-	if grown > most {
+	if grown > maximum {
 		t.Errorf("two states of %d KiB were written %d times, and the heap grew by %d KiB", size>>10, times, grown>>10)
 	}
 }

@@ -74,9 +74,9 @@ func TestListIsComplete(t *testing.T) {
 	lists := 0
 	wg.Go(func() {
 		for ; load.Err() == nil; lists++ {
-			var least [keys]int64
-			for i := range least {
-				least[i] = ended[i].Load()
+			var minimum [keys]int64
+			for i := range minimum {
+				minimum[i] = ended[i].Load()
 			}
 			all, err := listed(ctx, c.Any(), "counter", 30)
 			if errors.Is(err, chainmail.ErrClosed) { // that member was killed
@@ -88,8 +88,8 @@ func TestListIsComplete(t *testing.T) {
 			}
 			for i := range keys {
 				n, err := kinds.SumIn(all[fmt.Sprintf("k%03d", i)])
-				if err != nil || n < least[i] || n > begun[i].Load() {
-					t.Errorf("k%03d is listed with %d, not %d to %d; %v", i, n, least[i], begun[i].Load(), err)
+				if err != nil || n < minimum[i] || n > begun[i].Load() {
+					t.Errorf("k%03d is listed with %d, not %d to %d; %v", i, n, minimum[i], begun[i].Load(), err)
 				}
 			}
 		}

@@ -23,16 +23,16 @@ const blockSize = 4 << 10
 // maxBlob is the largest size of a Blob that is not in a state, because Bytes returns all of it.
 const maxBlob = 1 << 30
 
-// most returns the largest allowed size. A Blob may be larger if the limit was higher in the past.
-func (b *Blob) most() int64 {
-	if b.p.most > 0 {
-		return max(b.p.most, b.p.size)
+// maximum returns the largest allowed size. A Blob may be larger if the limit was higher in the past.
+func (b *Blob) maximum() int64 {
+	if b.p.maximum > 0 {
+		return max(b.p.maximum, b.p.size)
 	}
 	return max(maxBlob, b.p.size)
 }
 
 func (b *Blob) tooLong(what string, size int64) error {
-	return fmt.Errorf("%s: a blob would have %d bytes; at most %d are allowed", what, size, b.most())
+	return fmt.Errorf("%s: a blob would have %d bytes; at most %d are allowed", what, size, b.maximum())
 }
 
 func (b *Blob) at() *pages { return b.p }
@@ -44,7 +44,7 @@ func (b *Blob) on(p *pages) {
 		return
 	}
 	old, size := b.p, b.Size()
-	if next := (&Blob{p}); size > next.most() {
+	if next := (&Blob{p}); size > next.maximum() {
 		panic(&Error{CodeFailed, next.tooLong("field "+strings.TrimSuffix(p.prefix, "/"), size).Error()})
 	}
 	for _, name := range old.list().all() {
@@ -121,8 +121,8 @@ func (b *Blob) WriteAt(src []byte, off int64) (n int, err error) {
 	switch {
 	case off < 0:
 		return 0, fmt.Errorf("write at %d: the offset is negative", off)
-	case off > b.most()-int64(len(src)):
-		return 0, fmt.Errorf("write of %d bytes at %d: a blob has at most %d bytes", len(src), off, b.most())
+	case off > b.maximum()-int64(len(src)):
+		return 0, fmt.Errorf("write of %d bytes at %d: a blob has at most %d bytes", len(src), off, b.maximum())
 	}
 	return b.write(src, off), nil
 }
@@ -152,7 +152,7 @@ func (b *Blob) Truncate(size int64) error {
 	switch {
 	case size < 0:
 		return fmt.Errorf("truncate to %d: the size is negative", size)
-	case size > b.most():
+	case size > b.maximum():
 		return b.tooLong(fmt.Sprintf("truncate to %d", size), size)
 	}
 	if size < b.p.size {
@@ -179,8 +179,8 @@ func (b *Blob) Truncate(size int64) error {
 // in the past, the handler fails.
 func (b *Blob) Bytes() []byte {
 	b.pages()
-	if most := cmp.Or(b.p.most, maxBlob); b.p.size > most {
-		panic(&Error{CodeFailed, fmt.Sprintf("a blob has %d bytes, and Bytes returns at most %d; use ReadAt, or Truncate it", b.p.size, most)})
+	if maximum := cmp.Or(b.p.maximum, maxBlob); b.p.size > maximum {
+		panic(&Error{CodeFailed, fmt.Sprintf("a blob has %d bytes, and Bytes returns at most %d; use ReadAt, or Truncate it", b.p.size, maximum)})
 	}
 	out := make([]byte, b.Size())
 	b.ReadAt(out, 0)

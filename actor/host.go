@@ -339,8 +339,8 @@ func (h *Host) interceptRepeat(ctx context.Context, e *core.Execute, x *core.Exe
 // fits refuses an answer that is too large to send, before anything is committed. This also applies
 // to callers on the same member, because callers need not know where a key is.
 func (h *Host) fits(k core.Key, method string, body []byte) error {
-	if most := h.cfg.MaxAnswer; most > 0 && len(body) > most {
-		return &Error{CodeFailed, fmt.Sprintf("the answer of %s of %s has %d bytes; at most %d are allowed; return it in parts, or as a Stream", method, k, len(body), most)}
+	if maximum := h.cfg.MaxAnswer; maximum > 0 && len(body) > maximum {
+		return &Error{CodeFailed, fmt.Sprintf("the answer of %s of %s has %d bytes; at most %d are allowed; return it in parts, or as a Stream", method, k, len(body), maximum)}
 	}
 	return nil
 }

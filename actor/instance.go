@@ -121,8 +121,8 @@ func (i *instance) wakeUp(ctx context.Context, t *Turn, e *core.Execute) ([]core
 		return nil, fmt.Errorf("load %s at stamp %s: %w", e.Key, e.Stamp, err)
 	}
 	i.st, st.exists = st, e.State.HasState()
-	if most := i.h.cfg.MaxState; most != nil {
-		st.bound(int64(most()))
+	if maximum := i.h.cfg.MaxState; maximum != nil {
+		st.bound(int64(maximum()))
 	}
 	for id := range i.streams { // they use the previous state
 		i.dropStream(id)

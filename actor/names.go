@@ -12,13 +12,13 @@ type names struct {
 	blocks [][]string // no block is empty
 }
 
-// namesMost is the largest number of names in a block.
-const namesMost = 256
+// maxBlockNames is the largest number of names in a block.
+const maxBlockNames = 256
 
 func namesOf(all []string) *names {
 	slices.Sort(all)
 	s := &names{n: len(all)}
-	for b := range slices.Chunk(all, namesMost/2) {
+	for b := range slices.Chunk(all, maxBlockNames/2) {
 		s.blocks = append(s.blocks, slices.Clone(b))
 	}
 	return s
@@ -45,7 +45,7 @@ func (s *names) add(name string) {
 	default:
 		all := slices.Insert(s.blocks[b], i, name)
 		s.blocks[b] = all
-		if len(all) > namesMost {
+		if len(all) > maxBlockNames {
 			half := len(all) / 2
 			s.blocks = slices.Replace(s.blocks, b, b+1, all[:half:half], slices.Clone(all[half:]))
 		}

@@ -9,16 +9,16 @@ import (
 // pages gives a container access to its part of a key's pages: those whose names begin with the
 // name of its field. Changes are collected until they are committed or undone.
 type pages struct {
-	read   func(name string) ([]byte, bool) // returns a page as it is committed, or about to be; nil: there are no pages
-	each   func(prefix string) []string     // returns the names of those pages, unsorted
-	codec  Codec
-	prefix string            // common to all names
-	form   *form             // of the values; nil if they cannot have unknown fields
-	elem   reflect.Type      // of the values
-	dirty  map[string][]byte // changed pages by name; nil: removed
-	most   int64             // largest size of the state in bytes; 0: unknown
-	frozen bool              // a query is running, so nothing may change
-	broken bool              // something was changed while frozen
+	read    func(name string) ([]byte, bool) // returns a page as it is committed, or about to be; nil: there are no pages
+	each    func(prefix string) []string     // returns the names of those pages, unsorted
+	codec   Codec
+	prefix  string            // common to all names
+	form    *form             // of the values; nil if they cannot have unknown fields
+	elem    reflect.Type      // of the values
+	dirty   map[string][]byte // changed pages by name; nil: removed
+	maximum int64             // largest size of the state in bytes; 0: unknown
+	frozen  bool              // a query is running, so nothing may change
+	broken  bool              // something was changed while frozen
 
 	owner any    // the container that uses these pages; copies of it must not write
 	names *names // of the entries; nil: not read yet

@@ -254,10 +254,10 @@ func (d *def) loadBut(kept core.Pages, gone *[]string) (*state, error) {
 }
 
 // bound tells the containers how many bytes the state may have.
-func (s *state) bound(most int64) {
+func (s *state) bound(maximum int64) {
 	for _, p := range s.boxes {
 		if p != nil {
-			p.most = most
+			p.maximum = maximum
 		}
 	}
 }

@@ -277,25 +277,25 @@ func (h *Host) do(ctx context.Context, i *instance, body []byte, state any) erro
 
 const (
 	bodyPauseFirst = 100 * time.Millisecond
-	bodyPauseMost  = 30 * time.Second
+	maxBodyPause   = 30 * time.Second
 )
 
 // runBody runs the actor's Run until it returns nil or the activation ends. After an interrupt, it
 // runs again after the longest pause if the member is still there, because nobody can tell whether
 // it returned because of the interrupt.
 func (i *instance) runBody() {
-	for pause := bodyPauseFirst; ; pause = min(2*pause, bodyPauseMost) {
+	for pause := bodyPauseFirst; ; pause = min(2*pause, maxBodyPause) {
 		began, ctx := time.Now(), i.work()
 		err := i.protected("Run", func() error { return i.d.run(ctx, i) })
 		switch {
 		case i.ctx.Err() != nil:
 			return
 		case ctx.Err() != nil:
-			pause, err = bodyPauseMost, ctx.Err()
+			pause, err = maxBodyPause, ctx.Err()
 		case err == nil:
 			i.own(doneMethod, nil)
 			return
-		case time.Since(began) > bodyPauseMost:
+		case time.Since(began) > maxBodyPause:
 			pause = bodyPauseFirst
 		}
 		i.h.log.Warn("body failed and will run again", "key", i.key.Hashed(), "error", i.hidden(err), "pause", pause)

@@ -148,7 +148,7 @@ type Settings struct {
 const (
 	defaultIdle   = 5 * time.Minute
 	defaultWindow = 32
-	mostRemember  = 365 * 24 * time.Hour
+	maxDedupTTL   = 365 * 24 * time.Hour
 	maxTypeName   = 64
 )
 
@@ -186,8 +186,8 @@ func NewType[S any](name string, o Options[S]) *Type[S] {
 		d.fail("a name has 1 to %d bytes, without blanks, / and @", maxTypeName)
 	case err != nil:
 		d.fail("%w", err)
-	case o.Remember < 0 || o.Remember > mostRemember:
-		d.fail("Remember is %s; at most %s is allowed; to keep no request ids, set Window to -1", o.Remember, mostRemember)
+	case o.Remember < 0 || o.Remember > maxDedupTTL:
+		d.fail("Remember is %s; at most %s is allowed; to keep no request ids, set Window to -1", o.Remember, maxDedupTTL)
 	case min(o.Replicas, o.Mailbox, o.Pipeline) < 0:
 		d.fail("Replicas is %d, Mailbox %d, Pipeline %d; none of them may be negative", o.Replicas, o.Mailbox, o.Pipeline)
 	case o.Inline && o.Run != nil:

@@ -79,11 +79,11 @@ func TestBodyIsRunUntilItReturns(t *testing.T) {
 
 // Run runs only at the owner of its key. After a move or a crash it starts there without a message.
 func TestBodyFollowsItsKey(t *testing.T) {
-	var running, most atomic.Int32
+	var running, maximum atomic.Int32
 	var where atomic.Value
 	typ := actor.NewType("work", actor.Options[steps]{Idle: 10 * time.Minute, Run: func(ctx context.Context, self *actor.Self[steps]) error {
-		if n := running.Add(1); n > most.Load() {
-			most.Store(n)
+		if n := running.Add(1); n > maximum.Load() {
+			maximum.Store(n)
 		}
 		defer running.Add(-1)
 		for ctx.Err() == nil {

@@ -72,7 +72,7 @@ func partFloorReplica() error {
 // partFloorMember does for callers in another process what their own process does otherwise.
 func partFloorMember() (err error) {
 	var answers *sender
-	var numbers [mostCallers]atomic.Uint32 // of the writes that are not yet confirmed
+	var numbers [maxCallers]atomic.Uint32 // of the writes that are not yet confirmed
 	f, err := startFloor(func(worker uint32, frame []byte) {
 		if numbers[worker].CompareAndSwap(binary.BigEndian.Uint32(frame[4:]), 0) {
 			answers.send(frame)
@@ -185,8 +185,8 @@ func (f *floor) stop() (err error) {
 	return err
 }
 
-// mostCallers is the largest number of writes in flight.
-const mostCallers = 1 << 10
+// maxCallers is the largest number of writes in flight.
+const maxCallers = 1 << 10
 
 // caller is a worker of the floor, which has one write in flight.
 type caller struct {
@@ -198,7 +198,7 @@ type caller struct {
 
 // partFloor measures the floor. With outside, the callers are in a fourth process.
 func partFloor(inFlight int, outside bool) (_ values, err error) {
-	callers := make([]caller, mostCallers)
+	callers := make([]caller, maxCallers)
 	for i := range callers {
 		callers[i].done = make(chan struct{}, 1)
 	}

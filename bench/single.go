@@ -32,7 +32,7 @@ const restWait = 8 * time.Second
 
 // shrunk returns the heap of a member when it has not become smaller for restWait.
 func shrunk(heap func() (float64, error)) (float64, error) {
-	var least float64
+	var minimum float64
 	look := time.NewTicker(time.Second)
 	defer look.Stop()
 	for since := time.Now(); time.Since(since) < restWait; <-look.C {
@@ -40,8 +40,8 @@ func shrunk(heap func() (float64, error)) (float64, error) {
 		if err != nil {
 			return 0, err
 		}
-		if least == 0 || bytes < least*0.99 {
-			least, since = bytes, time.Now()
+		if minimum == 0 || bytes < minimum*0.99 {
+			minimum, since = bytes, time.Now()
 		}
 	}
 	return heap()

@@ -74,7 +74,7 @@ func TestOneCallerCannotFillAMember(t *testing.T) {
 		name       string
 		keys       int
 		fromClient bool
-		mostHeld   int // parts of 16
+		maxHeld    int // parts of 16
 	}{{"client, one key", 1, true, 4}, {"client, many keys", 10, true, 4}, {"member, one key", 1, false, 4}, {"member, many keys", 10, false, 12}} {
 		t.Run(x.name, func(t *testing.T) {
 			inBubble(t, o, func(t *testing.T, c *chainmailtest.Cluster) {
@@ -89,8 +89,8 @@ func TestOneCallerCannotFillAMember(t *testing.T) {
 					}
 				}
 				fill(heldBytes/16 - 100)
-				if got := c.Node(0).Members(ctx)[0].Held; got > x.mostHeld {
-					t.Errorf("got %d large messages waiting, want at most %d", got, x.mostHeld)
+				if got := c.Node(0).Members(ctx)[0].Held; got > x.maxHeld {
+					t.Errorf("got %d large messages waiting, want at most %d", got, x.maxHeld)
 				}
 				for size := heldBytes / 64; size > 0; size /= 16 {
 					fill(size)

@@ -14,10 +14,10 @@ import (
 
 const (
 	failoverKeys = 24
-	// mostReturn is how long a key may pause when its lost owner comes back and takes it again. A
+	// maxReturn is how long a key may pause when its lost owner comes back and takes it again. A
 	// message that is lost with an old connection is sent again after 100 ms, and after 200 ms
 	// more.
-	mostReturn = 500 * time.Millisecond
+	maxReturn = 500 * time.Millisecond
 )
 
 // answersAfter sends requests for every key to all members of from until each key answers there. It
@@ -73,7 +73,7 @@ func TestFailover(t *testing.T) {
 	for _, x := range []struct {
 		name      string
 		end, back func(*chainmailtest.Cluster, int)
-		most      time.Duration
+		maximum   time.Duration
 	}{
 		{"killed", func(c *chainmailtest.Cluster, i int) { c.Kill(i) }, func(c *chainmailtest.Cluster, i int) { c.Restart(i) }, 300 * time.Millisecond},
 		{"silent", func(c *chainmailtest.Cluster, i int) { c.Pause(i) }, func(c *chainmailtest.Cluster, i int) { c.Resume(i) }, 1500 * time.Millisecond},
@@ -91,8 +91,8 @@ func TestFailover(t *testing.T) {
 						x.end(c, i)
 						took := answersAfter(t, c, rest...)
 						t.Logf("%s", took)
-						if took > x.most {
-							t.Errorf("keys answer after %s, not %s", took, x.most)
+						if took > x.maximum {
+							t.Errorf("keys answer after %s, not %s", took, x.maximum)
 						}
 						if lead {
 							began := time.Now()
@@ -104,7 +104,7 @@ func TestFailover(t *testing.T) {
 						time.Sleep(5 * time.Second)
 						x.back(c, i)
 						for range 40 {
-							if took := answersAfter(t, c, rest...); took > mostReturn {
+							if took := answersAfter(t, c, rest...); took > maxReturn {
 								t.Errorf("keys pause for %s while member %d comes back", took, i)
 							}
 							time.Sleep(50 * time.Millisecond)

@@ -187,15 +187,15 @@ func unknown(ops []porcupine.Operation) (n int) {
 // apart puts messages that never ended into rows of their own, because their clients have
 // continued.
 func apart(ops []porcupine.Operation) []porcupine.Operation {
-	most := 0
+	maximum := 0
 	for _, o := range ops {
-		most = max(most, o.ClientId)
+		maximum = max(maximum, o.ClientId)
 	}
 	out := append([]porcupine.Operation(nil), ops...)
 	for i := range out {
 		if out[i].Return == math.MaxInt64 {
-			most++
-			out[i].ClientId = most
+			maximum++
+			out[i].ClientId = maximum
 		}
 	}
 	return out

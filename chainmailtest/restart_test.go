@@ -66,13 +66,13 @@ func (p *pauses) one(key string) {
 	}
 }
 
-func (p *pauses) end(t *testing.T, what string, most time.Duration) {
+func (p *pauses) end(t *testing.T, what string, maximum time.Duration) {
 	t.Helper()
 	close(p.stop)
 	p.wg.Wait()
 	t.Logf("%s: longest pause %s of %s", what, p.longest, p.where)
-	if p.longest > most {
-		t.Errorf("%s: %s waited for %s, at most %s are allowed", what, p.where, p.longest, most)
+	if p.longest > maximum {
+		t.Errorf("%s: %s waited for %s, at most %s are allowed", what, p.where, p.longest, maximum)
 	}
 	for _, err := range p.errs {
 		t.Errorf("%s: %v", what, err)
@@ -95,17 +95,17 @@ func TestRestartsPauseNothing(t *testing.T) {
 					time.Sleep(300 * time.Millisecond)
 					began := time.Now()
 					c.Stop(i)
-					if took := time.Since(began); took > mostClose {
-						t.Errorf("m%d is closed after %s, at most %s are allowed", i, took, mostClose)
+					if took := time.Since(began); took > maxClose {
+						t.Errorf("m%d is closed after %s, at most %s are allowed", i, took, maxClose)
 					}
 					time.Sleep(300 * time.Millisecond)
-					p.end(t, fmt.Sprintf("m%d stops", i), mostPause)
+					p.end(t, fmt.Sprintf("m%d stops", i), maxRetryPause)
 					time.Sleep(x.away)
 					p = write(c, 8)
 					c.Restart(i)
 					c.Settle()
 					time.Sleep(300 * time.Millisecond)
-					p.end(t, fmt.Sprintf("m%d starts", i), mostPause)
+					p.end(t, fmt.Sprintf("m%d starts", i), maxRetryPause)
 				}
 			})
 		})
@@ -140,19 +140,19 @@ func TestRestartsOnSlowDisks(t *testing.T) {
 			c.Restart(i)
 			c.Settle()
 			time.Sleep(200 * time.Millisecond)
-			if p.end(t, fmt.Sprintf("m%d restarts", i), 2*mostPause); p.longest <= mostPause {
+			if p.end(t, fmt.Sprintf("m%d restarts", i), 2*maxRetryPause); p.longest <= maxRetryPause {
 				return
 			}
 		}
-		t.Errorf("each restart paused keys for more than %s", mostPause)
+		t.Errorf("each restart paused keys for more than %s", maxRetryPause)
 	})
 }
 
-// mostPause is the longest pause that docs/guarantees.md promises for a planned restart.
-const mostPause = 200 * time.Millisecond
+// maxRetryPause is the longest pause that docs/guarantees.md promises for a planned restart.
+const maxRetryPause = 200 * time.Millisecond
 
-// mostClose is the longest time that Node.Close may take, as its comment promises.
-const mostClose = 5 * time.Second
+// maxClose is the longest time that Node.Close may take, as its comment promises.
+const maxClose = 5 * time.Second
 
 // TestComesBackAfterRemoval removes a member while it runs or while it is away, and starts it again
 // with its old directory. The member joins by itself and gets its place on the ring back. Nothing

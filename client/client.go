@@ -92,7 +92,7 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 	return &Client{members: m, calls: &calls.Caller{Config: calls.Config{
 		Self: name, Engine: m, CopiesBody: true, Placement: m.placement, Closed: m.ctx, Outgoing: cfg.Outgoing,
 		Knows:      func(typ string) bool { return builtin[typ] != nil },
-		State:      func() int { return core.MostState }, // the members have limits of their own
+		State:      func() int { return core.MaxStateBytes }, // the members have limits of their own
 		Closing:    func() bool { return m.ctx.Err() != nil },
 		Overloaded: func(core.Key, string) string { return "" },
 	}}}, nil

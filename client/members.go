@@ -29,8 +29,8 @@ const (
 	// that is well usually answers sooner.
 	seedWait = 250 * time.Millisecond
 	// The pauses after a member could not be reached, or none has taken a message.
-	firstPause = 10 * time.Millisecond
-	mostPause  = 500 * time.Millisecond
+	firstPause    = 10 * time.Millisecond
+	maxRetryPause = 500 * time.Millisecond
 )
 
 // members carries messages to the members of a cluster. It follows the placement, which says where
@@ -112,7 +112,7 @@ func (m *members) placement() *membership.Placement { return m.view.Load().Place
 // find asks the members of the configuration for the placement until one of them answers, or all
 // refuse this client.
 func (m *members) find(ctx context.Context) error {
-	for pause := firstPause; ; pause = min(2*pause, mostPause) {
+	for pause := firstPause; ; pause = min(2*pause, maxRetryPause) {
 		refusals, last := m.askSeeds(ctx)
 		if m.view.Load() != nil {
 			if err := m.checkOneCluster(ctx); err != nil {
@@ -292,7 +292,7 @@ func (m *members) follow(at int) {
 		case <-m.ctx.Done():
 		case <-time.After(pause):
 		}
-		pause = min(2*pause, mostPause)
+		pause = min(2*pause, maxRetryPause)
 	}
 }
 
@@ -354,7 +354,7 @@ func (m *members) carry(ctx context.Context, c *call) error {
 	if c.deadline, c.bound = ctx.Deadline(); !c.bound {
 		c.deadline = m.began.Add(time.Duration(m.now()) + core.DefaultTimeout) // time.Now would read two clocks
 	}
-	for pause := firstPause; ; pause = min(2*pause, mostPause) {
+	for pause := firstPause; ; pause = min(2*pause, maxRetryPause) {
 		v := m.view.Load()
 		if m.try(ctx, v, c) {
 			return nil
@@ -435,7 +435,7 @@ func (m *members) avoid(id string) {
 
 // await asks a member for its placement until it answers or is gone.
 func (m *members) await(id string) {
-	for pause := firstPause; m.ctx.Err() == nil; pause = min(2*pause, mostPause) {
+	for pause := firstPause; m.ctx.Err() == nil; pause = min(2*pause, maxRetryPause) {
 		x, listed := m.view.Load().Member(id)
 		if !listed || m.fetchAfter(m.ctx, remote.Seen{}, id, x.Address) == nil {
 			break

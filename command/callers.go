@@ -32,11 +32,11 @@ type callers struct {
 	log     hclog.Logger
 	refused atomic.Uint64
 
-	mu     sync.Mutex
-	most   int
-	all    int
-	from   map[netip.Prefix]int
-	silent []net.Conn // connections that have not sent a request yet, the oldest first
+	mu      sync.Mutex
+	maximum int
+	all     int
+	from    map[netip.Prefix]int
+	silent  []net.Conn // connections that have not sent a request yet, the oldest first
 }
 
 func newCallers(log hclog.Logger) *callers {
@@ -46,20 +46,20 @@ func newCallers(log hclog.Logger) *callers {
 func (c *callers) limit() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.most
+	return c.maximum
 }
 
 // setLimit sets how many connections are allowed, in a process that may have so many file
 // descriptors.
-func (c *callers) setLimit(most int, descriptors int64) {
-	if descriptors/connDivisor < int64(most) {
+func (c *callers) setLimit(maximum int, descriptors int64) {
+	if descriptors/connDivisor < int64(maximum) {
 		c.log.Warn("few file descriptors, so the API accepts fewer connections; allow more, for example with LimitNOFILE in the systemd unit",
-			"limit", descriptors, "wanted", most*connDivisor)
-		most = int(descriptors / connDivisor)
+			"limit", descriptors, "wanted", maximum*connDivisor)
+		maximum = int(descriptors / connDivisor)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.most = most
+	c.maximum = maximum
 }
 
 // count is the server's ConnState hook. It closes connections beyond the limits, and their clients
@@ -93,12 +93,12 @@ func (c *callers) enter(conn net.Conn, from netip.Prefix) (out net.Conn, limit i
 	c.all++
 	c.from[from]++
 	c.silent = append(c.silent, conn)
-	mostFrom := max(c.most/perAddressDivisor, 1)
+	maxPerAddress := max(c.maximum/perAddressDivisor, 1)
 	switch {
-	case from.IsValid() && c.from[from] > mostFrom:
-		out, limit = conn, mostFrom
-	case c.all > c.most:
-		out, limit = c.silent[0], c.most
+	case from.IsValid() && c.from[from] > maxPerAddress:
+		out, limit = conn, maxPerAddress
+	case c.all > c.maximum:
+		out, limit = c.silent[0], c.maximum
 	default:
 		return nil, 0
 	}

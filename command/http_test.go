@@ -51,8 +51,8 @@ func TestConnectionsAreLimited(t *testing.T) {
 	a := quietAgent()
 	h := httptest.NewUnstartedServer(nil)
 	h.Config = a.httpServer(http.NotFoundHandler())
-	if most := int64(a.callers.most); most < 1 || most > descriptors()/connDivisor {
-		t.Errorf("%d connections are allowed, with %d file descriptors", most, descriptors())
+	if maximum := int64(a.callers.maximum); maximum < 1 || maximum > descriptors()/connDivisor {
+		t.Errorf("%d connections are allowed, with %d file descriptors", maximum, descriptors())
 	}
 	a.callers.setLimit(2, descriptors())
 	h.Start()
@@ -106,22 +106,22 @@ func TestConnectionsAreLimited(t *testing.T) {
 // One remote address gets only a part of the connections, so that others find room. Loopback may
 // have all.
 func TestOneAddressCannotTakeAllConnections(t *testing.T) {
-	const most = 8
+	const maximum = 8
 	for _, c := range []struct {
 		from []string
 		want int
 	}{
-		{[]string{"192.0.2.1"}, most / perAddressDivisor},
-		{[]string{"2001:db8::1", "2001:db8::2"}, most / perAddressDivisor}, // one network
-		{[]string{"192.0.2.1", "192.0.2.2"}, most},
-		{[]string{"127.0.0.1"}, most},
-		{[]string{"::1"}, most},
+		{[]string{"192.0.2.1"}, maximum / perAddressDivisor},
+		{[]string{"2001:db8::1", "2001:db8::2"}, maximum / perAddressDivisor}, // one network
+		{[]string{"192.0.2.1", "192.0.2.2"}, maximum},
+		{[]string{"127.0.0.1"}, maximum},
+		{[]string{"::1"}, maximum},
 	} {
 		callers := newCallers(hclog.NewNullLogger())
-		callers.setLimit(most, descriptors())
+		callers.setLimit(maximum, descriptors())
 		var conns []*remoteConn
 		open := 0
-		for i := range 3 * most {
+		for i := range 3 * maximum {
 			conn := &remoteConn{from: &net.TCPAddr{IP: net.ParseIP(c.from[i%len(c.from)])}}
 			callers.count(conn, http.StateNew)
 			if conn.closed {
@@ -157,12 +157,12 @@ func (c *remoteConn) Close() error         { c.closed = true; return nil }
 // A process with few file descriptors warns when it starts, and keeps most of them for the cluster.
 func TestFewDescriptors(t *testing.T) {
 	const wanted = 1000
-	for descriptors, most := range map[int64]int{256: 64, 1 << 20: wanted} {
+	for descriptors, maximum := range map[int64]int{256: 64, 1 << 20: wanted} {
 		var log strings.Builder
 		c := newCallers(hclog.New(&hclog.LoggerOptions{Level: hclog.Warn, Output: &log}))
 		c.setLimit(wanted, descriptors)
-		if warned := strings.Contains(log.String(), "LimitNOFILE"); c.most != most || warned != (most < wanted) {
-			t.Errorf("%d file descriptors: %d connections, want %d; the log has %q", descriptors, c.most, most, log.String())
+		if warned := strings.Contains(log.String(), "LimitNOFILE"); c.maximum != maximum || warned != (maximum < wanted) {
+			t.Errorf("%d file descriptors: %d connections, want %d; the log has %q", descriptors, c.maximum, maximum, log.String())
 		}
 	}
 }

@@ -37,10 +37,10 @@ func TestListsSayWhatIsMissing(t *testing.T) {
 	}))
 	defer h.Close()
 	for _, x := range []struct {
-		args  []string
-		count *int
-		most  int // that is shown without a remark
-		says  string
+		args    []string
+		count   *int
+		maximum int // that is shown without a remark
+		says    string
 	}{
 		{[]string{"actors", "list", "kv"}, &keys, 100, "more keys than these 100"},
 		{[]string{"actors", "list", "kv", "--limit", "2"}, &keys, 2, "use --limit 0"},
@@ -48,7 +48,7 @@ func TestListsSayWhatIsMissing(t *testing.T) {
 		{[]string{"events"}, &before, 0, "1 older event is"},
 	} {
 		for _, format := range []string{formatTable, formatJSON} {
-			for n, want := range map[int]bool{x.most: false, x.most + 1: true} {
+			for n, want := range map[int]bool{x.maximum: false, x.maximum + 1: true} {
 				*x.count = n
 				code, out := ask(t, append(x.args, "--http-addr", h.URL, "--format", format)...)
 				if code != exitOK || strings.Contains(out, x.says) != want {

@@ -47,17 +47,17 @@ func (c *cli) ringShowCmd() *cobra.Command {
 			}
 			owns, holds := r.Owned(), r.Held(p.Replicas[""])
 			rows := []ringRow{}
-			most := 0.0
+			maximum := 0.0
 			for _, m := range r.Members() {
 				rows = append(rows, ringRow{m.ID, m.Zone, m.Weight, m.Weight * p.Ring.VNodes, owns[m.ID], holds[m.ID]})
-				most = max(most, owns[m.ID])
+				maximum = max(maximum, owns[m.ID])
 			}
 			return c.Print(rows, func(w io.Writer) {
 				fmt.Fprintln(w, "MEMBER\tZONE\tWEIGHT\tTOKENS\tOWNS\tHOLDS")
 				for _, x := range rows {
 					fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%.2f %%\t%.2f %%\n", x.Member, x.Zone, x.Weight, x.Tokens, 100*x.Owns, 100*x.Holds)
 				}
-				fmt.Fprintf(w, "\nversion %d, %s, digest %016x, largest share %.3f times the mean\n", p.Version, plural.Of(p.Replicas[""], "replica", "replicas"), r.Digest(), most*float64(len(rows)))
+				fmt.Fprintf(w, "\nversion %d, %s, digest %016x, largest share %.3f times the mean\n", p.Version, plural.Of(p.Replicas[""], "replica", "replicas"), r.Digest(), maximum*float64(len(rows)))
 			})
 		})
 	}}

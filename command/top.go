@@ -165,13 +165,13 @@ func fit(lines []string, height int, parts ...[]string) []string {
 	for i, p := range parts {
 		left := len(p)
 		if height > 0 {
-			least := 0 // for the parts after this one
+			minimum := 0 // for the parts after this one
 			for _, x := range parts[i+1:] {
 				if len(x) > 1 {
-					least += min(len(x), 3) + 1
+					minimum += min(len(x), 3) + 1
 				}
 			}
-			left = min(left, height-len(lines)-1-least)
+			left = min(left, height-len(lines)-1-minimum)
 		}
 		if len(p) > 1 && left > 1 {
 			lines = append(append(lines, ""), p[:left]...)
@@ -219,15 +219,15 @@ func quantile(d time.Duration, faster, slower string) string {
 
 // spark draws the calls of the last hour, with one character for a minute.
 func spark(minutes []chainmail.Minute) string {
-	most := 0.0
+	maximum := 0.0
 	for _, m := range minutes {
-		most = max(most, m.Rate)
+		maximum = max(maximum, m.Rate)
 	}
 	heights, out := []rune("▁▂▃▄▅▆▇█"), ""
 	for _, m := range minutes {
 		i := 0
-		if most > 0 {
-			i = int(m.Rate / most * float64(len(heights)-1))
+		if maximum > 0 {
+			i = int(m.Rate / maximum * float64(len(heights)-1))
 		}
 		out = string(heights[i]) + out
 	}

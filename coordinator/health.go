@@ -27,9 +27,9 @@ type health struct {
 	strays map[string]int       // failed heartbeats since sending has stopped
 }
 
-// straysMost is how many heartbeats may still fail after Raft has stopped sending them: the one in
+// maxStrays is how many heartbeats may still fail after Raft has stopped sending them: the one in
 // progress, and one more.
-const straysMost = 2
+const maxStrays = 2
 
 func (h *health) init(c *local) {
 	h.c, h.silent, h.came, h.ended, h.strays = c, map[string]time.Time{}, map[string]time.Time{}, map[string]time.Time{}, map[string]int{}
@@ -102,7 +102,7 @@ func (h *health) stray(id string, contact time.Time) bool {
 	if t := h.ended[id]; t.After(end) {
 		end = t
 	}
-	if contact.After(end) || h.strays[id] >= straysMost {
+	if contact.After(end) || h.strays[id] >= maxStrays {
 		return false
 	}
 	h.strays[id]++

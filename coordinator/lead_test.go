@@ -76,7 +76,7 @@ func TestPromotion(t *testing.T) {
 		c.eventually("five votes", func() bool { return len(c.votes()) == 5 })
 		list := configurations(t, c.leader())
 		oneByOne(t, list)
-		most := 0
+		maximum := 0
 		for _, x := range list {
 			n := 0
 			for _, s := range x.Servers {
@@ -84,10 +84,10 @@ func TestPromotion(t *testing.T) {
 					n++
 				}
 			}
-			most = max(most, n)
+			maximum = max(maximum, n)
 		}
-		if most != 5 {
-			t.Errorf("there were %d votes at a time, 5 are allowed", most)
+		if maximum != 5 {
+			t.Errorf("there were %d votes at a time, 5 are allowed", maximum)
 		}
 	})
 }
@@ -152,12 +152,12 @@ func TestHeirStays(t *testing.T) {
 
 func TestWantedVotes(t *testing.T) {
 	t.Parallel()
-	for _, c := range []struct{ voters, could, most, want int }{
+	for _, c := range []struct{ voters, could, maximum, want int }{
 		{1, 0, 5, 1}, {1, 1, 5, 1}, {1, 2, 5, 3}, {2, 1, 5, 3}, {3, 1, 5, 3}, {3, 2, 5, 5}, {4, 0, 5, 4}, {4, 1, 5, 5}, {5, 9, 5, 5}, {3, 9, 3, 3},
 		{3, 4, 4, 3}, {7, 0, 5, 7}, {6, 2, 5, 6}, {2, 0, 5, 2},
 	} {
-		if got := wantedVotes(c.voters, c.could, c.most); got != c.want {
-			t.Errorf("%d votes, %d could, at most %d: %d, not %d", c.voters, c.could, c.most, got, c.want)
+		if got := wantedVotes(c.voters, c.could, c.maximum); got != c.want {
+			t.Errorf("%d votes, %d could, at most %d: %d, not %d", c.voters, c.could, c.maximum, got, c.want)
 		}
 	}
 }

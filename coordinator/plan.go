@@ -182,7 +182,7 @@ func (p *ChangePlan) SetTotals(types []TypeTotal, silent []string) {
 }
 
 // planVotes describes the changes of Raft's servers that follow a change.
-func planVotes(p *membership.Placement, servers []Server, target []ring.Member, most int) []string {
+func planVotes(p *membership.Placement, servers []Server, target []ring.Member, maximum int) []string {
 	var out []string
 	var could []string
 	voters := 0
@@ -201,7 +201,7 @@ func planVotes(p *membership.Placement, servers []Server, target []ring.Member, 
 			could = append(could, s.ID)
 		}
 	}
-	for _, id := range could[:max(0, wantedVotes(voters, len(could), most)-voters)] {
+	for _, id := range could[:max(0, wantedVotes(voters, len(could), maximum)-voters)] {
 		out = append(out, "promote "+id+" once it has caught up")
 	}
 	return out
@@ -268,8 +268,8 @@ func planChecks(p *membership.Placement, s Status, q ChangeRequest, target []rin
 	for _, c := range q.Replicas {
 		counts[c.Type] = c.Replicas
 	}
-	most := slices.Max(slices.Collect(maps.Values(counts)))
-	warn("replicas", len(target) >= most, "%s cannot hold %s of each key", plural.Of(len(target), "member", "members"), plural.Of(most, "replica", "replicas"))
+	maximum := slices.Max(slices.Collect(maps.Values(counts)))
+	warn("replicas", len(target) >= maximum, "%s cannot hold %s of each key", plural.Of(len(target), "member", "members"), plural.Of(maximum, "replica", "replicas"))
 	return out
 }
 

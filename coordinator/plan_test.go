@@ -100,7 +100,7 @@ func TestPlanVotes(t *testing.T) {
 	p, s := five(t)
 	for _, x := range []struct {
 		add, remove []string
-		most        int
+		maximum     int
 		want        []string
 	}{
 		{[]string{"e"}, nil, 5, []string{"promote d once it has caught up", "promote e once it has caught up"}},
@@ -113,8 +113,8 @@ func TestPlanVotes(t *testing.T) {
 		if r.Code != membership.CodeOK {
 			t.Fatal(r)
 		}
-		if got := planVotes(p, s.Servers, target, x.most); !slices.Equal(got, x.want) {
-			t.Errorf("add %v remove %v, at most %d votes: %q, not %q", x.add, x.remove, x.most, got, x.want)
+		if got := planVotes(p, s.Servers, target, x.maximum); !slices.Equal(got, x.want) {
+			t.Errorf("add %v remove %v, at most %d votes: %q, not %q", x.add, x.remove, x.maximum, got, x.want)
 		}
 	}
 }

@@ -63,9 +63,9 @@ func (l layer) Dial(id raft.ServerAddress, timeout time.Duration) (net.Conn, err
 const (
 	// maxPool is how many connections to each member Raft keeps. Heartbeats and entries need one
 	// each.
-	maxPool        = 2
-	formedFile     = "formed" // present once this member has been part of a cluster
-	rpcTimeoutMost = 5 * time.Second
+	maxPool       = 2
+	formedFile    = "formed" // present once this member has been part of a cluster
+	maxRPCTimeout = 5 * time.Second
 	// inFlight is how many messages with entries Raft sends to a member before it answers. With
 	// more than one, Raft uses pipelines. If a member refuses an entry while the next one is being
 	// sent, a pipeline stops, and that member gets nothing until the leader restarts
@@ -84,7 +84,7 @@ func (c *local) startRaft() error {
 	cfg.NoLegacyTelemetry = true
 	cfg.Logger = newRaftLog(c.log)
 	c.netTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: layer{c.cfg.Streams, c}, ServerAddressProvider: byID{c}, MaxPool: maxPool, MaxRPCsInFlight: inFlight, Timeout: min(c.cfg.Heartbeat, rpcTimeoutMost), Logger: cfg.Logger, MsgpackUseNewTimeFormat: true,
+		Stream: layer{c.cfg.Streams, c}, ServerAddressProvider: byID{c}, MaxPool: maxPool, MaxRPCsInFlight: inFlight, Timeout: min(c.cfg.Heartbeat, maxRPCTimeout), Logger: cfg.Logger, MsgpackUseNewTimeFormat: true,
 	})
 	has, err := raft.HasExistingState(c.stores.log, c.stores.stable, c.stores.snaps)
 	if err != nil {

@@ -105,12 +105,12 @@ func (c *cluster) grownRemoving(removeAfter time.Duration, ids ...string) {
 func (c *cluster) pass(d time.Duration) { c.sleepUntil(time.Now().Add(d)) }
 
 // within waits for a condition and fails if that takes less or more time than it should.
-func (c *cluster) within(least, most time.Duration, what string, ok func() bool) {
+func (c *cluster) within(minimum, maximum time.Duration, what string, ok func() bool) {
 	c.t.Helper()
 	at := time.Now()
 	c.eventually(what, ok)
-	if d := time.Since(at); d < least || d > most {
-		c.t.Errorf("%s: after %s, not %s to %s", what, d, least, most)
+	if d := time.Since(at); d < minimum || d > maximum {
+		c.t.Errorf("%s: after %s, not %s to %s", what, d, minimum, maximum)
 	}
 }
 
@@ -155,11 +155,11 @@ func TestVirtualDetector(t *testing.T) {
 				}
 				continue
 			}
-			most := defaultDownAfter + defaultHeartbeat // until a heartbeat fails
+			maximum := defaultDownAfter + defaultHeartbeat // until a heartbeat fails
 			if led {
-				most += 4*defaultHeartbeat + settle // and until another leads, and knows enough
+				maximum += 4*defaultHeartbeat + settle // and until another leads, and knows enough
 			}
-			c.within(defaultDownAfter-defaultHeartbeat, most, m.id+" is marked down", func() bool { return c.leaderOfRest(m.id).down(m.id) })
+			c.within(defaultDownAfter-defaultHeartbeat, maximum, m.id+" is marked down", func() bool { return c.leaderOfRest(m.id).down(m.id) })
 			c.pass(time.Duration(r.Int64N(int64(time.Minute))))
 			c.net.heal(addrOf(m.id))
 			c.within(0, 2*defaultHeartbeat+settle, m.id+" is up again", func() bool { return !c.isDown(m.id) })
@@ -472,11 +472,11 @@ func TestVirtualRemoveDown(t *testing.T) {
 		led := m.IsLeader()
 		m.kill()
 		c.forget(m.id)
-		most := after + defaultHeartbeat + time.Second
+		maximum := after + defaultHeartbeat + time.Second
 		if led {
-			most += 6 * defaultHeartbeat // another has to lead first
+			maximum += 6 * defaultHeartbeat // another has to lead first
 		}
-		c.within(after-defaultHeartbeat, most, m.id+" is being removed", func() bool { return !membership.In(c.leaderPlacement().Target, m.id) })
+		c.within(after-defaultHeartbeat, maximum, m.id+" is being removed", func() bool { return !membership.In(c.leaderPlacement().Target, m.id) })
 		c.within(0, time.Minute, m.id+" is forgotten", func() bool {
 			_, listed := c.leaderPlacement().Member(m.id)
 			return !listed && !slices.ContainsFunc(c.leader().Status().Servers, func(s Server) bool { return s.ID == m.id })

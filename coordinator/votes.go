@@ -157,7 +157,7 @@ func (c *leader) passVote(p *membership.Placement, going string) (given bool, er
 }
 
 // heir returns the server that should get a vote next, or nil if none should. See mayVote.
-func heir(p *membership.Placement, servers []raft.Server, going string, most int, caughtUp func(addr string) bool) *raft.Server {
+func heir(p *membership.Placement, servers []raft.Server, going string, maximum int, caughtUp func(addr string) bool) *raft.Server {
 	voters, could := 0, 0
 	var next *raft.Server
 	for _, s := range servers {
@@ -173,7 +173,7 @@ func heir(p *membership.Placement, servers []raft.Server, going string, most int
 			}
 		}
 	}
-	if wantedVotes(voters, could, most) <= voters {
+	if wantedVotes(voters, could, maximum) <= voters {
 		return nil
 	}
 	return next

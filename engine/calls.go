@@ -96,7 +96,7 @@ func (e *Engine) full() core.Result {
 //
 // The call is only queued. Call Attend when no more calls are about to follow.
 func (e *Engine) Start(c Call, left time.Duration, answer func(core.Result)) (cancel func(), err error) {
-	deadline := e.Now().Add(min(left, core.MostWait))
+	deadline := e.Now().Add(min(left, core.MaxWait))
 	in := e.input(&c, deadline)
 	in.Afar = true
 	w, shards := e.workerOf(in)
@@ -155,7 +155,7 @@ func (e *Engine) Tell(ctx context.Context, c Call) error {
 
 func (e *Engine) deadline(ctx context.Context) core.Time {
 	if d, ok := ctx.Deadline(); ok {
-		return e.Now().Add(min(time.Until(d), core.MostWait))
+		return e.Now().Add(min(time.Until(d), core.MaxWait))
 	}
 	return e.Now().Add(core.DefaultTimeout)
 }
@@ -188,7 +188,7 @@ func (e *Engine) first(c *Call) core.Time {
 	if c.First.IsZero() {
 		return 0
 	}
-	ago := min(max(time.Since(c.First), 1), core.MostWait)
+	ago := min(max(time.Since(c.First), 1), core.MaxWait)
 	return cmp.Or(e.Now()-core.Time(ago), -1)
 }
 

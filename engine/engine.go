@@ -317,7 +317,7 @@ func (e *Engine) SetLimits(l core.Limits) {
 // limit sets the limits of what comes to the core.
 func (e *Engine) limit(l core.Limits) {
 	l = l.WithDefaults()
-	e.prepares.most.Store(int64(l.Prepares))
+	e.prepares.maximum.Store(int64(l.Prepares))
 	for _, w := range e.workers {
 		w.in.limit(l.Pulls)
 		w.transfers.limit(l.Pulls)

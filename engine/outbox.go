@@ -25,12 +25,12 @@ type parcel struct {
 }
 
 const (
-	// A parcel is sent as soon as it has wire.Most messages, or parcelBytes of data. Larger
+	// A parcel is sent as soon as it has wire.MaxFrameMessages messages, or parcelBytes of data. Larger
 	// messages travel alone.
 	parcelBytes = 64 << 10
-	// gatherMost is how long messages are gathered, if a turn takes that long. The members that
+	// maxBatchDelay is how long messages are gathered, if a turn takes that long. The members that
 	// wait for them could work meanwhile. A step that has begun may take longer.
-	gatherMost = 2 * time.Millisecond
+	maxBatchDelay = 2 * time.Millisecond
 )
 
 // add gathers a message, or sends it if it cannot wait.
@@ -47,7 +47,7 @@ func (o *outbox) add(m *core.Message) {
 	}
 	p.messages = append(p.messages, *m)
 	p.size += size
-	if !together || p.size >= parcelBytes || len(p.messages) >= wire.Most {
+	if !together || p.size >= parcelBytes || len(p.messages) >= wire.MaxFrameMessages {
 		o.send(p, false)
 	}
 }
@@ -80,9 +80,9 @@ func (o *outbox) flush(alone bool) {
 	o.parcels = o.parcels[:0]
 }
 
-// late reports whether messages have been gathered for gatherMost.
+// late reports whether messages have been gathered for maxBatchDelay.
 func (o *outbox) late(now core.Time) bool {
-	return len(o.parcels) > 0 && time.Duration(now-o.since) > gatherMost
+	return len(o.parcels) > 0 && time.Duration(now-o.since) > maxBatchDelay
 }
 
 func (o *outbox) send(p *parcel, alone bool) {

@@ -36,7 +36,7 @@ func TestOutboxKeepsTheOrder(t *testing.T) {
 				t.Fatalf("%+v is sent together with %+v", m, ms[0])
 			}
 		}
-		if len(ms) > wire.Most || len(ms) > 1 && size > parcelBytes {
+		if len(ms) > wire.MaxFrameMessages || len(ms) > 1 && size > parcelBytes {
 			t.Fatalf("%d messages of %d bytes are sent together", len(ms), size)
 		}
 	}

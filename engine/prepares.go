@@ -17,7 +17,7 @@ const prepareCounters = 1 << 16
 // that prepares a key without pause costs every replica a write to disk each time.
 type prepares struct {
 	seed    maphash.Seed // secret, so that nobody can fill the counters of chosen keys
-	most    atomic.Int64 // core.Limits.Prepares
+	maximum atomic.Int64 // core.Limits.Prepares
 	refused atomic.Uint64
 
 	mu     sync.Mutex
@@ -40,7 +40,7 @@ func (p *prepares) take(member string, k core.Key, now core.Time) bool {
 		clear(p.counts[:])
 		p.until = now.Add(time.Second)
 	}
-	if int64(*n) >= p.most.Load() {
+	if int64(*n) >= p.maximum.Load() {
 		p.refused.Add(1)
 		return false
 	}

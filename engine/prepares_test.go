@@ -15,15 +15,15 @@ func TestPreparesOfOneKey(t *testing.T) {
 	prepare := func(by, key string) bool {
 		return len(e.Deliver([]core.Message{{From: by, To: "a", Body: &core.Prepare{Key: core.Key{Type: "t", Name: key}}}}, false)) == 0
 	}
-	most := core.DefaultLimits.Prepares
+	maximum := core.DefaultLimits.Prepares
 	taken := 0
 	for ; prepare("b", "k"); taken++ {
-		if taken > 100*most {
+		if taken > 100*maximum {
 			t.Fatal("the Prepares of one key have no limit")
 		}
 	}
-	if taken < most {
-		t.Errorf("%d Prepares of one key were taken, want %d", taken, most)
+	if taken < maximum {
+		t.Errorf("%d Prepares of one key were taken, want %d", taken, maximum)
 	}
 	if !prepare("c", "k") || !prepare("b", "other") {
 		t.Error("another member or key is refused too")
@@ -43,7 +43,7 @@ func TestPreparesOfOneKey(t *testing.T) {
 // The new owner of a million keys may prepare all of them in the same second.
 func TestPreparesOfManyKeys(t *testing.T) {
 	p := newPrepares()
-	p.most.Store(int64(core.DefaultLimits.Prepares))
+	p.maximum.Store(int64(core.DefaultLimits.Prepares))
 	for i := range 1_000_000 {
 		if !p.take("b", core.Key{Type: "t", Name: fmt.Sprint(i)}, 0) {
 			t.Fatalf("the Prepare of key %d is refused", i)

@@ -8,13 +8,13 @@ import (
 
 const (
 	// While there are callers, the core rests from transfers for throttleFactor times as long as the
-	// last message took, but at most restMost. Otherwise the transfers of all members together
+	// last message took, but at most maxThrottleDelay. Otherwise the transfers of all members together
 	// would take all processors, and callers would wait for them. If the processors are busy with
 	// something else, messages take longer, and so do the rests.
 	throttleFactor = 10
 	// repairThrottleFactor replaces throttleFactor while keys may lack a replica.
 	repairThrottleFactor = 4
-	restMost             = 10 * time.Millisecond
+	maxThrottleDelay     = 10 * time.Millisecond
 )
 
 // transfers has the messages of members that copy many keys. One of them takes the core as
@@ -121,7 +121,7 @@ func (w *worker) transfer() {
 	w.work(next)
 	if times > 0 {
 		now := time.Now()
-		t.until = now.Add(min(times*now.Sub(began), restMost))
+		t.until = now.Add(min(times*now.Sub(began), maxThrottleDelay))
 	}
 	t.busy = false
 	for _, x := range w.workers {

@@ -67,8 +67,8 @@ func TestConsoleShowsGigabytes(t *testing.T) {
 
 // Calls are measured only up to a limit. The console shows that they took longer.
 func TestConsoleShowsSlowCalls(t *testing.T) {
-	most := calls.Bounds[len(calls.Bounds)-1]
-	minutes := fmt.Sprintf(`"minutes": [{"per_second": 1, "failed": 0, "p50_ns": %d, "p99_ns": %[1]d}]`, most)
+	maximum := calls.Bounds[len(calls.Bounds)-1]
+	minutes := fmt.Sprintf(`"minutes": [{"per_second": 1, "failed": 0, "p50_ns": %d, "p99_ns": %[1]d}]`, maximum)
 	b := openConsole(t, map[string]func() string{
 		"/v1/overview": func() string { return strings.Replace(overview("null"), `"minutes": []`, minutes, 1) },
 	})

@@ -25,8 +25,8 @@ var (
 )
 
 const (
-	least    = 10 // lines of a README
-	most     = 25
+	minimum  = 10 // lines of a README
+	maximum  = 25
 	patience = 90 * time.Second // for one example on a busy machine; they take a few seconds
 )
 
@@ -60,8 +60,8 @@ func TestExamples(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if n := bytes.Count(readme, []byte("\n")); n < least || n > most {
-				t.Errorf("the README has %d lines; %d to %d are wanted", n, least, most)
+			if n := bytes.Count(readme, []byte("\n")); n < minimum || n > maximum {
+				t.Errorf("the README has %d lines; %d to %d are wanted", n, minimum, maximum)
 			}
 			run, prints := howRun.FindSubmatch(readme), howPrint.FindSubmatch(readme)
 			if run == nil || prints == nil || string(run[1]) != name {

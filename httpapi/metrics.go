@@ -53,8 +53,8 @@ func writeMetrics(w io.Writer, metrics []chainmail.Metric) error {
 			write("", m.Value)
 			continue
 		}
-		for _, most := range slices.Sorted(maps.Keys(h.Buckets)) {
-			write("_bucket", float64(h.Buckets[most]), `le="`+number(most)+`"`)
+		for _, maximum := range slices.Sorted(maps.Keys(h.Buckets)) {
+			write("_bucket", float64(h.Buckets[maximum]), `le="`+number(maximum)+`"`)
 		}
 		write("_bucket", float64(h.Count), `le="+Inf"`)
 		write("_sum", h.Sum)

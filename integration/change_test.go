@@ -331,9 +331,9 @@ func (c *cluster) placed(n int) {
 }
 
 const (
-	// mostPause is the longest pause that docs/guarantees.md promises for a planned restart, in
+	// maxRetryPause is the longest pause that docs/guarantees.md promises for a planned restart, in
 	// milliseconds.
-	mostPause = 200
+	maxRetryPause = 200
 	// steps is how many long delays of this machine can hold up one request. A request needs
 	// several messages and writes, one after the other.
 	steps = 4
@@ -344,10 +344,10 @@ const (
 // which the machine held up a thread or a write.
 func short(t *testing.T, what string, p, before load.Pauses, check bool) {
 	t.Helper()
-	most := mostPause + 2*before.Max + steps*max(p.Machine, before.Machine)
-	t.Logf("%s: pauses in ms %+v, before %+v, at most %.0f", what, p, before, most)
-	if testenv.CheckRealTime && check && p.Max > most {
-		t.Errorf("%s: a key paused for %.0f ms, at most %.0f are allowed: %d, and what this machine takes for itself", what, p.Max, most, mostPause)
+	maximum := maxRetryPause + 2*before.Max + steps*max(p.Machine, before.Machine)
+	t.Logf("%s: pauses in ms %+v, before %+v, at most %.0f", what, p, before, maximum)
+	if testenv.CheckRealTime && check && p.Max > maximum {
+		t.Errorf("%s: a key paused for %.0f ms, at most %.0f are allowed: %d, and what this machine takes for itself", what, p.Max, maximum, maxRetryPause)
 	}
 }
 

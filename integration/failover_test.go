@@ -67,10 +67,10 @@ func TestFailoverTimes(t *testing.T) {
 	c := begin(t, 3, defaults(chainmail.StoreBolt))
 	var follower time.Duration // the longest time until all keys answered after a follower was suspended
 	for _, x := range []struct {
-		name string
-		lead bool
-		end  syscall.Signal
-		most time.Duration
+		name    string
+		lead    bool
+		end     syscall.Signal
+		maximum time.Duration
 	}{
 		{"killed", false, syscall.SIGKILL, 300 * time.Millisecond}, {"killed leader", true, syscall.SIGKILL, 300 * time.Millisecond},
 		{"stopped", false, syscall.SIGSTOP, 1500 * time.Millisecond}, {"stopped leader", true, syscall.SIGSTOP, 1500 * time.Millisecond},
@@ -126,8 +126,8 @@ func TestFailoverTimes(t *testing.T) {
 		case usual > follower*3/2+200*time.Millisecond:
 			t.Errorf("%s: keys mostly answer after %s or later, those of another stopped member after %s", x.name, usual, follower)
 		}
-		if most := x.most; *failoverExact && slowest > most {
-			t.Errorf("%s: keys answer after %s, not %s", x.name, slowest, most)
+		if maximum := x.maximum; *failoverExact && slowest > maximum {
+			t.Errorf("%s: keys answer after %s, not %s", x.name, slowest, maximum)
 		}
 	}
 }

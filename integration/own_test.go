@@ -231,7 +231,7 @@ func TestRollingRestart(t *testing.T) {
 
 // activated checks how often each ledger of the mailers was activated. Package chainmailtest checks
 // the exact number that each placement requires, for more keys.
-func (c *cluster) activated(least, most int) {
+func (c *cluster) activated(minimum, maximum int) {
 	c.t.Helper()
 	for _, key := range append([]string{sharedKey}, "s0", "s1", "s2", "s3", "s4", "s5", "s6", "s7") {
 		var on []string
@@ -240,8 +240,8 @@ func (c *cluster) activated(least, most int) {
 				on = append(on, m.ID)
 			}
 		}
-		if len(on) < least || len(on) > most {
-			c.t.Errorf("ledger %s was activated %d times, not %d to %d, on %v", key, len(on), least, most, on)
+		if len(on) < minimum || len(on) > maximum {
+			c.t.Errorf("ledger %s was activated %d times, not %d to %d, on %v", key, len(on), minimum, maximum, on)
 		}
 	}
 }

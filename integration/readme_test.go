@@ -11,8 +11,8 @@ import (
 	"chainmail/internal/testenv"
 )
 
-// mostCommands is how many commands the README may need for a cluster with mutual TLS.
-const mostCommands = 14
+// maxCommands is how many commands the README may need for a cluster with mutual TLS.
+const maxCommands = 14
 
 // The commands of the README form a cluster of three with mutual TLS. They run as written there,
 // except that they use other loopback addresses.
@@ -20,8 +20,8 @@ func TestReadmeCluster(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
 	commands := code(t, "../README.md", "A cluster", "sh")
-	if n := strings.Count(commands, "\n"); n > mostCommands {
-		t.Fatalf("README has %d commands, want at most %d", n, mostCommands)
+	if n := strings.Count(commands, "\n"); n > maxCommands {
+		t.Fatalf("README has %d commands, want at most %d", n, maxCommands)
 	}
 	network, dir := loopback(t), t.TempDir()
 	script := strings.ReplaceAll(commands, "127.0.0.", network) +
@@ -33,8 +33,8 @@ func TestReadmeCluster(t *testing.T) {
 	}
 }
 
-// mostLines is how many lines of Go the README may need for a cluster with an actor type of its own.
-const mostLines = 80
+// maxLines is how many lines of Go the README may need for a cluster with an actor type of its own.
+const maxLines = 80
 
 // The README leads from an empty folder to an own actor type on three members, a caller that is not
 // a member, and a replaced member. Its text runs as written there, except that the ports are others.
@@ -51,8 +51,8 @@ func TestReadmeOwnCluster(t *testing.T) {
 		return strings.NewReplacer("862", http, "863", cluster, "=../chainmail", "="+root).Replace(text)
 	}
 	program := block("go")
-	if n := strings.Count(program, "\n"); n > mostLines {
-		t.Fatalf("README has %d lines of Go, want at most %d", n, mostLines)
+	if n := strings.Count(program, "\n"); n > maxLines {
+		t.Fatalf("README has %d lines of Go, want at most %d", n, maxLines)
 	}
 	dir := t.TempDir()
 	if err := os.Mkdir(filepath.Join(dir, "bank"), 0o700); err != nil {

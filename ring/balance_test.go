@@ -27,11 +27,11 @@ func named(format string, n int) []Member {
 
 // maxToMean returns the largest share of n replicas, as a multiple of the mean.
 func maxToMean(r *Ring, n int) float64 {
-	most := 0.0
+	maximum := 0.0
 	for _, fraction := range r.Held(n) {
-		most = max(most, fraction)
+		maximum = max(maximum, fraction)
 	}
-	return most * float64(len(r.Members())) / float64(n)
+	return maximum * float64(len(r.Members())) / float64(n)
 }
 
 func TestBalance(t *testing.T) {

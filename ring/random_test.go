@@ -43,10 +43,10 @@ var oddIDs = []string{"a", "aa", "a0", "A", "a\x00", "\x00", "käse", "\xff", " 
 
 // someMembers returns up to most members with different ids, in random order, with very uneven
 // zones and weights.
-func someMembers(rnd *rand.Rand, most int) []Member {
+func someMembers(rnd *rand.Rand, maximum int) []Member {
 	zones := rnd.IntN(5)
 	var out []Member
-	for i := range rnd.IntN(most + 1) {
+	for i := range rnd.IntN(maximum + 1) {
 		m := Member{ID: fmt.Sprintf("m%d", i), Weight: 1}
 		if rnd.IntN(4) == 0 {
 			m.ID = oddIDs[rnd.IntN(len(oddIDs))]

@@ -23,9 +23,9 @@ func (t table) at(i int) []string {
 // larger one, and both share a table. They differ if there are several zones and the larger set has
 // places left after the first member of each zone.
 func (r *Ring) tabulate() {
-	most := min(tabled, len(r.members))
-	for n := most; n > 0; n-- {
-		if n < most && (n == 1 || r.nzones == 1 || n < r.nzones) {
+	maximum := min(tabled, len(r.members))
+	for n := maximum; n > 0; n-- {
+		if n < maximum && (n == 1 || r.nzones == 1 || n < r.nzones) {
 			r.sets[n] = table{n, r.sets[n+1].stride, r.sets[n+1].ids}
 		} else {
 			r.sets[n] = r.compute(n)

@@ -45,12 +45,12 @@ func parseFailure(b []byte) error {
 
 // controlServer answers the requests of one connection, of another member or of a client.
 type controlServer struct {
-	t    *Transport
-	conn net.Conn
-	raw  net.Conn // closed after a failed write, because half a frame may have been sent
-	peer Peer
-	room func() (requests, bytes int) // how many requests may be answered at the same time, and their total size
-	most int                          // the largest payload of a response
+	t       *Transport
+	conn    net.Conn
+	raw     net.Conn // closed after a failed write, because half a frame may have been sent
+	peer    Peer
+	room    func() (requests, bytes int) // how many requests may be answered at the same time, and their total size
+	maximum int                          // the largest payload of a response
 	Service
 	begun func(frame) error  // see frameReader
 	admit func([]byte) error // gives the client a place when a request shows that it may call; nil: it has one
@@ -81,7 +81,7 @@ type served struct {
 }
 
 func (t *Transport) serveControl(conn, raw net.Conn, peer Peer) {
-	s := &controlServer{t: t, conn: conn, raw: raw, peer: peer, most: maxControl, code: t.cfg.Handler.ErrorCode}
+	s := &controlServer{t: t, conn: conn, raw: raw, peer: peer, maximum: maxControl, code: t.cfg.Handler.ErrorCode}
 	s.room = func() (int, int) { return maxServed, maxServed * maxControl }
 	s.Rest = func(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
 		return t.cfg.Handler.OnRequest(ctx, peer, kind, payload)
@@ -118,7 +118,7 @@ func (t *Transport) serveClient(conn, raw net.Conn, client Identity) {
 	if tc, ok := conn.(*tls.Conn); ok && !t.cfg.TLS.AnyRole && len(tc.ConnectionState().PeerCertificates) > 0 {
 		certificate = RoleClient + "/" + client.Member // examine has compared them
 	}
-	s := &controlServer{t: t, conn: conn, raw: raw, peer: client.peer(raw.RemoteAddr().String()), most: maxFrame, code: clientCode, Service: t.cfg.Clients(client, certificate)}
+	s := &controlServer{t: t, conn: conn, raw: raw, peer: client.peer(raw.RemoteAddr().String()), maximum: maxFrame, code: clientCode, Service: t.cfg.Clients(client, certificate)}
 	s.room = func() (int, int) {
 		t.mu.Lock()
 		defer t.mu.Unlock()
@@ -170,7 +170,7 @@ func (s *controlServer) serve() {
 		go s.sendCalls(ctx)
 		defer s.cancelAll()
 	}
-	fr := newFrameReader(s.conn, s.most)
+	fr := newFrameReader(s.conn, s.maximum)
 	fr.begun = s.begun
 	s.t.stats.lost(s.t.untilReturn(s.peer, func() error { return s.read(ctx, fr) }))
 }
@@ -276,8 +276,8 @@ func (s *controlServer) sendCalls(ctx context.Context) {
 
 // done queues the answer to a request.
 func (s *controlServer) done(r *served, b []byte, err error) {
-	if err == nil && len(b) > s.most {
-		err = fmt.Errorf("response of %d bytes, at most %d: %w", len(b), s.most, errNoAnswer)
+	if err == nil && len(b) > s.maximum {
+		err = fmt.Errorf("response of %d bytes, at most %d: %w", len(b), s.maximum, errNoAnswer)
 	}
 	if err == nil && len(b) > answersAtOnce {
 		err = s.reserve(r, len(b))
@@ -293,11 +293,11 @@ func (s *controlServer) done(r *served, b []byte, err error) {
 // reserve counts a large answer until it is sent. It fails if too many wait, because a client that does
 // not read could fill the memory with small requests.
 func (s *controlServer) reserve(r *served, size int) error {
-	_, most := s.room()
+	_, maximum := s.room()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.unsent > 0 && s.unsent+size > most {
-		return fmt.Errorf("%d bytes of answers wait for %s, and at most %d are allowed; ask for less at a time, or raise limits.client_bytes: %w", s.unsent, s.peer.Member, most, errNoAnswer)
+	if s.unsent > 0 && s.unsent+size > maximum {
+		return fmt.Errorf("%d bytes of answers wait for %s, and at most %d are allowed; ask for less at a time, or raise limits.client_bytes: %w", s.unsent, s.peer.Member, maximum, errNoAnswer)
 	}
 	r.reserved, s.unsent = size, s.unsent+size
 	return nil

@@ -180,15 +180,15 @@ func TestLimitOfUnknownConnections(t *testing.T) {
 	eventually(t, "traffic begins", func() bool { return len(b.heard()) == 1 })
 	eventually(t, "all are known", func() bool { return b.strangers() == 0 })
 	b.silentFor(time.Hour)
-	const most, mostFrom = 64, 8
-	ends := []func(){silence(t, b, "127.0.0.2", mostFrom)}
+	const maximum, maxPerAddress = 64, 8
+	ends := []func(){silence(t, b, "127.0.0.2", maxPerAddress)}
 	tooMany(t, "127.0.0.2", b.addr)
 	c := n.start("c", &recorder{})
 	if _, err := c.RequestMember(ctx5(t), "b", 1, nil); err != nil {
 		t.Errorf("a member beside a host that is silent too often: %v", err)
 	}
-	for i := range most/mostFrom - 1 {
-		ends = append(ends, silence(t, b, fmt.Sprintf("127.0.0.%d", 3+i), mostFrom))
+	for i := range maximum/maxPerAddress - 1 {
+		ends = append(ends, silence(t, b, fmt.Sprintf("127.0.0.%d", 3+i), maxPerAddress))
 	}
 	eventually(t, "it is counted", func() bool { return b.Stats().Refused[ErrLimit.Error()] == 1 })
 	stop := make(chan struct{})
@@ -202,7 +202,7 @@ func TestLimitOfUnknownConnections(t *testing.T) {
 	if _, err := d.RequestMember(ctx5(t), "b", 1, nil); err != nil {
 		t.Errorf("a member while all places are taken by hosts that say nothing: %v", err)
 	}
-	if k := b.strangers(); k > most {
+	if k := b.strangers(); k > maximum {
 		t.Errorf("%d connections say nothing", k)
 	}
 	close(stop)

@@ -32,7 +32,7 @@ func TestAnswerToOneThatIsBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	eventually(t, "the answer arrives", func() bool { return len(a.heard()) == 1 })
-	if d := time.Since(began); testenv.CheckRealTime && d > dialMost/4 {
+	if d := time.Since(began); testenv.CheckRealTime && d > maxDialBackoff/4 {
 		t.Errorf("the answer took %s", d)
 	}
 }

@@ -304,14 +304,14 @@ func dials(m *member) func() []time.Duration {
 // for one that refuses permanently.
 func TestNoRetryStorm(t *testing.T) {
 	for name, c := range map[string]struct {
-		spoil       func(*Identity)
-		gone        bool
-		least, most int
+		spoil            func(*Identity)
+		gone             bool
+		minimum, maximum int
 	}{
-		"unreachable":     {gone: true, least: 150, most: 320},
-		"another cluster": {spoil: func(i *Identity) { i.ClusterID = "c2" }, least: 5, most: 11},
-		"another ring":    {spoil: func(i *Identity) { i.RingDigest++ }, least: 5, most: 11},
-		"no cluster yet":  {spoil: func(i *Identity) { i.ClusterID = "" }, least: 150, most: 320},
+		"unreachable":     {gone: true, minimum: 150, maximum: 320},
+		"another cluster": {spoil: func(i *Identity) { i.ClusterID = "c2" }, minimum: 5, maximum: 11},
+		"another ring":    {spoil: func(i *Identity) { i.RingDigest++ }, minimum: 5, maximum: 11},
+		"no cluster yet":  {spoil: func(i *Identity) { i.ClusterID = "" }, minimum: 150, maximum: 320},
 	} {
 		t.Run(name, func(t *testing.T) {
 			virtualtime.Test(t, func(t *testing.T) {
@@ -326,8 +326,8 @@ func TestNoRetryStorm(t *testing.T) {
 				for begin := time.Now(); time.Since(begin) < 5*time.Minute; time.Sleep(10 * time.Millisecond) {
 					a.Send("b", Messages, 1, nil)
 				}
-				if k := len(count()); k < c.least || k > c.most {
-					t.Errorf("%d attempts in 5 minutes, want %d to %d", k, c.least, c.most)
+				if k := len(count()); k < c.minimum || k > c.maximum {
+					t.Errorf("%d attempts in 5 minutes, want %d to %d", k, c.minimum, c.maximum)
 				}
 			})
 		})
@@ -403,7 +403,7 @@ func TestNothingComesAfterItsLossWasReported(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 		b := n.start("b", &recorder{})
-		time.Sleep(dialMost)
+		time.Sleep(maxDialBackoff)
 		if a.down() != 1 {
 			t.Errorf("the loss was reported %d times", a.down())
 		}

@@ -123,11 +123,11 @@ func (t *Transport) control(ctx context.Context, until time.Time, addr string) (
 			t.mu.Unlock()
 			return nil, ErrClosed
 		}
-		class, most := t.requests(), maxRequests
+		class, maximum := t.requests(), maxRequests
 		if class == ClassClient {
-			most = t.limits.ClientCalls
+			maximum = t.limits.ClientCalls
 		}
-		c = &control{t: t, class: class, addr: addr, up: make(chan struct{}), over: make(chan struct{}), free: make(chan struct{}, most),
+		c = &control{t: t, class: class, addr: addr, up: make(chan struct{}), over: make(chan struct{}), free: make(chan struct{}, maximum),
 			wake: make(chan struct{}, 1), wait: map[uint64]waiter{}, used: time.Now(), began: time.Now()}
 		t.controls[addr] = c
 		t.wg.Add(1)

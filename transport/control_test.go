@@ -16,11 +16,11 @@ import (
 
 func TestThousandConcurrentRequests(t *testing.T) {
 	n := loopback(t)
-	var most, now atomic.Int64
+	var maximum, now atomic.Int64
 	b := n.start("b", &recorder{onRequest: func(_ context.Context, from Peer, kind uint8, p []byte) ([]byte, error) {
 		k := now.Add(1)
 		defer now.Add(-1)
-		for m := most.Load(); k > m && !most.CompareAndSwap(m, k); m = most.Load() {
+		for m := maximum.Load(); k > m && !maximum.CompareAndSwap(m, k); m = maximum.Load() {
 		}
 		if p[3]%3 == 0 { // so that responses overtake each other
 			time.Sleep(time.Millisecond)
@@ -42,7 +42,7 @@ func TestThousandConcurrentRequests(t *testing.T) {
 	if open := a.Stats().Open; open != 1 {
 		t.Errorf("%d connections for requests to one address", open)
 	}
-	if m := most.Load(); m > maxRequests || m < 2 {
+	if m := maximum.Load(); m > maxRequests || m < 2 {
 		t.Errorf("%d requests at once, at most %d", m, maxRequests)
 	}
 	_, peer, err := a.Request(ctx5(t), b.addr, 1, []byte("1234"))

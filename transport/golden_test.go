@@ -292,9 +292,9 @@ func TestLengthIsCheckedBeforeMemoryIsTaken(t *testing.T) {
 		return append(h, make([]byte, 100)...)
 	}
 	for _, c := range []struct {
-		n    uint32
-		most uint64
-		err  error
+		n       uint32
+		maximum uint64
+		err     error
 	}{
 		{1<<32 - 1, 16 << 10, ErrFrame},
 		{1 << 31, 16 << 10, ErrFrame},
@@ -304,8 +304,8 @@ func TestLengthIsCheckedBeforeMemoryIsTaken(t *testing.T) {
 		fr := reader(claim(c.n), maxFrame)
 		var err error
 		got := allocated(func() { _, err = fr.next() })
-		if !errors.Is(err, c.err) || got > c.most {
-			t.Errorf("a header that claims %d bytes: %d bytes taken, at most %d; %v, want %v", c.n, got, c.most, err, c.err)
+		if !errors.Is(err, c.err) || got > c.maximum {
+			t.Errorf("a header that claims %d bytes: %d bytes taken, at most %d; %v, want %v", c.n, got, c.maximum, err, c.err)
 		}
 	}
 	big := append([]byte(helloMagic), 1, 1, 1, 0, 0xff, 0xff)

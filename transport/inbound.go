@@ -101,20 +101,20 @@ type stranger struct {
 // has fewer. Otherwise somebody with many silent connections could keep members out, which send
 // their HELLO immediately.
 func (s *strangers) enter(c net.Conn, from netip.Prefix, l Limits) error {
-	mine, most := s.from[from], l.SilentFrom
+	mine, maximum := s.from[from], l.SilentFrom
 	if !from.IsValid() || ownHost(c) {
-		most = l.Silent
+		maximum = l.Silent
 	}
-	if mine >= most || len(s.conns) >= l.Silent {
+	if mine >= maximum || len(s.conns) >= l.Silent {
 		top := 0
 		for _, n := range s.from {
 			top = max(top, n)
 		}
 		i := slices.IndexFunc(s.conns, func(x stranger) bool {
-			return x.from == from && time.Since(x.since) >= s.silent || mine < most && mine < top && s.from[x.from] == top
+			return x.from == from && time.Since(x.since) >= s.silent || mine < maximum && mine < top && s.from[x.from] == top
 		})
 		if i < 0 {
-			return fmt.Errorf("%d connections have not said who they are, %d of them from %s; at most %d and %d are allowed: %w", len(s.conns), mine, from, l.Silent, most, ErrLimit)
+			return fmt.Errorf("%d connections have not said who they are, %d of them from %s; at most %d and %d are allowed: %w", len(s.conns), mine, from, l.Silent, maximum, ErrLimit)
 		}
 		out := s.conns[i].c
 		s.leave(out)
@@ -184,13 +184,13 @@ func (t *Transport) seat(c net.Conn) error {
 		return fmt.Errorf("clients have %d connections here, and at most %d are allowed; raise limits.client_connections: %w", all, t.limits.Clients, ErrLimit)
 	case me.client():
 	case mine >= t.limits.OneMember:
-		var most []net.Conn
+		var maximum []net.Conn
 		for _, conns := range ofOne {
-			if len(conns) > len(most) {
-				most = conns
+			if len(conns) > len(maximum) {
+				maximum = conns
 			}
 		}
-		out := slices.MinFunc(most, func(a, b net.Conn) int { return cmp.Compare(t.conns[a].number, t.conns[b].number) })
+		out := slices.MinFunc(maximum, func(a, b net.Conn) int { return cmp.Compare(t.conns[a].number, t.conns[b].number) })
 		g := t.conns[out]
 		g.seated = false
 		t.conns[out] = g

@@ -203,7 +203,7 @@ func (p *pipe) run() {
 				fails = 0
 				continue
 			}
-			if time.Since(begin) > dialMost {
+			if time.Since(begin) > maxDialBackoff {
 				fails = -1 // the connection had worked, so try again immediately
 			}
 		}
@@ -308,7 +308,7 @@ func (t *Transport) Readdress() {
 func (p *pipe) failed(err error, fails int) {
 	var wait time.Duration
 	if fails > 0 {
-		wait = min(dialFirst<<min(fails-1, 10), dialMost)
+		wait = min(dialFirst<<min(fails-1, 10), maxDialBackoff)
 	}
 	if permanent(err) {
 		wait = dialRefused

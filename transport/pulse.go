@@ -35,8 +35,8 @@ const (
 	// than an old one that the network works again.
 	pulseDial = 2 * time.Second
 	// The shortest and the longest pause between two attempts.
-	pulseFirst = 5 * time.Millisecond
-	pulseMost  = 500 * time.Millisecond
+	pulseFirst     = 5 * time.Millisecond
+	maxRedialDelay = 500 * time.Millisecond
 )
 
 // watcher sends heartbeats to one member.
@@ -150,7 +150,7 @@ func (w *watcher) run() {
 			w.beat(conn, raw)
 			w.hold(nil)
 			w.t.untrack(raw)
-			if time.Since(begin) > pulseMost {
+			if time.Since(begin) > maxRedialDelay {
 				pause = 0 // the process may have ended; the next attempt shows it
 			}
 		}
@@ -166,7 +166,7 @@ func (w *watcher) run() {
 				return
 			}
 		}
-		pause = min(max(2*pause, pulseFirst), pulseMost)
+		pause = min(max(2*pause, pulseFirst), maxRedialDelay)
 	}
 }
 

@@ -129,21 +129,21 @@ type Config struct {
 }
 
 const (
-	helloTimeout = 5 * time.Second
-	pingEvery    = 15 * time.Second
-	deadAfter    = 45 * time.Second
-	writeTimeout = 10 * time.Second
-	dialFirst    = 50 * time.Millisecond
-	dialMost     = 2 * time.Second
-	dialSoon     = time.Second      // how long queued frames wait for the first connection
-	dialRefused  = 60 * time.Second // after a refusal that will not change soon
-	queueBytes   = 8 << 20          // queue of one member and lane, in bytes
-	keepBytes    = 1 << 20          // memory that an empty queue keeps after a ping
-	defaultBeat  = 200 * time.Millisecond
-	defaultRenew = 24 * time.Hour
-	renewLate    = 5 * time.Minute // how much later the listener ends a connection that its dialer has not renewed
-	maxRequests  = 64              // requests of one control connection at the same time; further callers wait
-	maxServed    = 4 * maxRequests // more than maxRequests, because a cancelled request is served until its handler returns
+	helloTimeout   = 5 * time.Second
+	pingEvery      = 15 * time.Second
+	deadAfter      = 45 * time.Second
+	writeTimeout   = 10 * time.Second
+	dialFirst      = 50 * time.Millisecond
+	maxDialBackoff = 2 * time.Second
+	dialSoon       = time.Second      // how long queued frames wait for the first connection
+	dialRefused    = 60 * time.Second // after a refusal that will not change soon
+	queueBytes     = 8 << 20          // queue of one member and lane, in bytes
+	keepBytes      = 1 << 20          // memory that an empty queue keeps after a ping
+	defaultBeat    = 200 * time.Millisecond
+	defaultRenew   = 24 * time.Hour
+	renewLate      = 5 * time.Minute // how much later the listener ends a connection that its dialer has not renewed
+	maxRequests    = 64              // requests of one control connection at the same time; further callers wait
+	maxServed      = 4 * maxRequests // more than maxRequests, because a cancelled request is served until its handler returns
 )
 
 // Transport has all connections of one member.

@@ -68,9 +68,9 @@ func TestQueue(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	take := func(within int64, most int) []builtin.Delivery {
+	take := func(within int64, maximum int) []builtin.Delivery {
 		t.Helper()
-		out, err := builtin.Pull.Ask(ctx, n, "q", builtin.Take{Within: within, Most: most})
+		out, err := builtin.Pull.Ask(ctx, n, "q", builtin.Take{Within: within, Max: maximum})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -121,7 +121,7 @@ func TestFullQueue(t *testing.T) {
 		t.Errorf("after %d items: %v", left, err)
 	}
 	for left > 0 {
-		all, err := builtin.Pull.Ask(ctx, n, "q", builtin.Take{Within: 3_600_000, Most: 1000})
+		all, err := builtin.Pull.Ask(ctx, n, "q", builtin.Take{Within: 3_600_000, Max: 1000})
 		if err != nil || len(all) == 0 {
 			t.Fatalf("%d items are left, and none is taken: %v", left, err)
 		}
@@ -177,7 +177,7 @@ func TestPullWithoutRoom(t *testing.T) {
 		_, err = builtin.Push.Ask(ctx, n, "q", builtin.Item{})
 	}
 	for more := true; more; {
-		all, err := builtin.Pull.Ask(ctx, n, "q", builtin.Take{Within: 3_600_000, Most: 1000})
+		all, err := builtin.Pull.Ask(ctx, n, "q", builtin.Take{Within: 3_600_000, Max: 1000})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -21,7 +21,7 @@ type Entry struct {
 // Range asks for the entries that come after a key.
 type Range struct {
 	After string `json:"after"`
-	Most  int    `json:"most"`
+	Max   int    `json:"max"`
 }
 
 // Errors of maps.
@@ -62,12 +62,12 @@ var (
 	})
 	// List returns up to 1,000 entries, sorted by key.
 	List = actor.Query(Maps, "list", func(_ context.Context, m *MapState, r Range) ([]Entry, error) {
-		if r.Most <= 0 || r.Most > maxEntries {
-			r.Most = maxEntries
+		if r.Max <= 0 || r.Max > maxEntries {
+			r.Max = maxEntries
 		}
 		out := []Entry{}
 		for k, v := range m.Entries.From(r.After) {
-			if len(out) == r.Most {
+			if len(out) == r.Max {
 				break
 			}
 			if k > r.After || r.After == "" {

@@ -44,10 +44,10 @@ type Receipt struct {
 // Receipt returns the message for AckDelivery and NackDelivery.
 func (d Delivery) Receipt() Receipt { return Receipt{d.ID, d.Token} }
 
-// Take asks for up to Most items. The receiver has Within milliseconds to acknowledge them.
+// Take asks for up to Max items. The receiver has Within milliseconds to acknowledge them.
 type Take struct {
 	Within int64 `json:"within_ms"`
-	Most   int   `json:"most"`
+	Max    int   `json:"max"`
 }
 
 // Lengths are the numbers of items in a queue.
@@ -90,10 +90,10 @@ var (
 	// Pull takes items. It returns none if the queue is empty. Of an almost full queue, it takes only
 	// as many as there is room for until some are acknowledged.
 	Pull = actor.Handle(Queues, "take", func(ctx context.Context, q *QueueState, t Take) ([]Delivery, error) {
-		if t.Most == 0 {
-			t.Most = 1
+		if t.Max == 0 {
+			t.Max = 1
 		}
-		if t.Within < 1 || t.Within > 86_400_000 || t.Most < 1 || t.Most > 1000 {
+		if t.Within < 1 || t.Within > 86_400_000 || t.Max < 1 || t.Max > 1000 {
 			return nil, ErrWithin
 		}
 		now, held := time.Now().UnixMilli(), q.Taken.Len()
@@ -102,11 +102,11 @@ var (
 		if held == 0 || q.Taken.Len() < held { // no Ack will make room, or giveBack has made some
 			fit = max(fit, 1)
 		}
-		t.Most = min(t.Most, fit)
+		t.Max = min(t.Max, fit)
 		var out []Delivery
 		var token uint64
 		for id, it := range q.Waiting.All() {
-			if len(out) == t.Most {
+			if len(out) == t.Max {
 				break
 			}
 			if it.Tries++; token == 0 {

@@ -25,7 +25,7 @@ import (
 
 const (
 	patience = time.Minute // for the start of the servers
-	mostConn = 8           // connections of the callers; more callers share them
+	maxConn  = 8           // connections of the callers; more callers share them
 )
 
 // settings come from the bench, so that all programs are measured in the same way.
@@ -68,7 +68,7 @@ func run() error {
 	if err != nil {
 		return err
 	}
-	clients := make([]*clientv3.Client, min(s.InFlight, mostConn))
+	clients := make([]*clientv3.Client, min(s.InFlight, maxConn))
 	for i := range clients {
 		if clients[i], err = clientv3.New(clientv3.Config{Endpoints: []string{leader}, DialTimeout: patience, Logger: zap.NewNop()}); err != nil {
 			return err

@@ -154,9 +154,9 @@ func (p *Placement) Lacking() int {
 	if len(p.Base) == 0 {
 		return 0
 	}
-	most := len(p.Base)
+	maximum := len(p.Base)
 	for _, w := range p.widths() {
-		most = max(most, w.base)
+		maximum = max(maximum, w.base)
 	}
-	return most - len(p.Base)
+	return maximum - len(p.Base)
 }

@@ -110,8 +110,8 @@ func (a *activation) mayRun(e *env) bool {
 	if a.round != nil {
 		n += len(a.round.batch.answers)
 	}
-	most := e.configOf(a.slot.id.Type).Pipeline
-	return !a.batch.fullUp(&e.cfg.Sizes) && (most == 0 || n < most)
+	maximum := e.configOf(a.slot.id.Type).Pipeline
+	return !a.batch.fullUp(&e.cfg.Sizes) && (maximum == 0 || n < maximum)
 }
 
 // advance moves to the next stamp of this activation. Callers compare stamps to find out whether
@@ -131,12 +131,12 @@ func (a *activation) next() Stamp {
 // not allowed.
 func (e *Execute) checkChanges(changes []Change) (size int, why string) {
 	for _, ch := range changes {
-		if len(ch.Name) > e.mostName {
-			return 0, fmt.Sprintf("a page of %s has a name of %d bytes; at most %d are allowed", e.Key, len(ch.Name), e.mostName)
+		if len(ch.Name) > e.maxNameBytes {
+			return 0, fmt.Sprintf("a page of %s has a name of %d bytes; at most %d are allowed", e.Key, len(ch.Name), e.maxNameBytes)
 		}
 	}
-	if size = e.sizeAfter(changes); size > max(e.size, e.mostState) {
-		return 0, fmt.Sprintf("state of %s would take %d bytes; at most %d are allowed", e.Key, size, e.mostState)
+	if size = e.sizeAfter(changes); size > max(e.size, e.maxStateBytes) {
+		return 0, fmt.Sprintf("state of %s would take %d bytes; at most %d are allowed", e.Key, size, e.maxStateBytes)
 	}
 	return size, ""
 }

@@ -31,14 +31,14 @@ type arcs struct {
 	last    arc   // the one that was used last; a walk asks for many tokens of an arc in a row
 }
 
-// arcsMost is the most entries. That is enough for 16 members with 256 virtual nodes. In a larger
+// maxArcs is the most entries. That is enough for 16 members with 256 virtual nodes. In a larger
 // ring, several arcs use an entry in turn.
-const arcsMost = 4096
+const maxArcs = 4096
 
 // divideBy sets the ring. The cache must be empty.
 func (c *arcs) divideBy(r *ring.Ring) {
 	c.ring = r
-	if n := min(max(r.Len(), 1), arcsMost); n != len(c.entries) {
+	if n := min(max(r.Len(), 1), maxArcs); n != len(c.entries) {
 		c.entries = make([]arc, n)
 	}
 }
@@ -49,4 +49,4 @@ func (c *arcs) clear() {
 }
 
 // entry returns the entry for a token. It may hold another arc.
-func (c *arcs) entry(t ring.Token) *arc { return &c.entries[c.ring.Index(t)%arcsMost] }
+func (c *arcs) entry(t ring.Token) *arc { return &c.entries[c.ring.Index(t)%maxArcs] }

@@ -70,7 +70,7 @@ func TestLastRoundEnds(t *testing.T) {
 	}
 	s.step("c", s.now, &Call{ID: 2, Request: Request{Key: k, Method: "get"}, Deadline: s.now + 3*lastRoundWait + 1000*ms})
 	s.step("c", s.now, &PlacementChanged{Placement: s.placement(2, 9, 0, Stable, "ab", "ab", "", map[string]int{"": 3})})
-	s.pass(resendMost)
+	s.pass(maxResendDelay)
 	s.step("c", s.now, &Executed{Activation: running.Activation, Seq: running.Seq})
 	for _, want := range []int{1, 0} {
 		if s.pass(2 * lastRoundWait); s.cores["c"].Busy() != want {

@@ -43,9 +43,9 @@ type keyed struct {
 	*slot
 }
 
-// leafMost is the average number of slots in the leaves of a bucket at which the number of leaves
+// maxLeafSlots is the average number of slots in the leaves of a bucket at which the number of leaves
 // doubles.
-const leafMost = 384
+const maxLeafSlots = 384
 
 func compareKeyed(a, b keyed) int {
 	if a.token != b.token {
@@ -70,7 +70,7 @@ func (b *bucket) expect(n int) {
 	b.all.resize(n + n/2 + fewPlaces)
 	clear(b.all.places) // if new memory is read before it is written, the system has to map it twice
 	leaves := 1
-	for n >= leafMost*leaves {
+	for n >= maxLeafSlots*leaves {
 		leaves *= 2
 	}
 	b.leaves = make([]leaf, leaves)
@@ -80,7 +80,7 @@ func (b *bucket) expect(n int) {
 }
 
 func (b *bucket) add(s *slot) {
-	if b.n >= leafMost*len(b.leaves) {
+	if b.n >= maxLeafSlots*len(b.leaves) {
 		b.arrange(max(1, 2*len(b.leaves)))
 	}
 	b.leaves[b.leafOf(s.token, len(b.leaves))].add(keyed{s.token, s})
@@ -95,7 +95,7 @@ func (b *bucket) remove(s *slot) {
 	switch {
 	case b.n == 0:
 		b.leaves = nil
-	case len(b.leaves) > 1 && b.n < leafMost/8*len(b.leaves):
+	case len(b.leaves) > 1 && b.n < maxLeafSlots/8*len(b.leaves):
 		b.arrange(len(b.leaves) / 2)
 	}
 }
@@ -143,7 +143,7 @@ func (l *leaf) sorted() []keyed {
 // is faster than a general sort.
 func sortKeyed(xs []keyed) {
 	const groupBits = 9
-	var room [2 * leafMost]keyed
+	var room [2 * maxLeafSlots]keyed
 	if len(xs) < together || len(xs) > len(room) {
 		slices.SortFunc(xs, compareKeyed)
 		return

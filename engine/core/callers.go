@@ -25,8 +25,8 @@ func newCallers(c *cluster) *callers {
 }
 
 const (
-	retryFirst = 2 * ms
-	retryMost  = 50 * ms
+	retryFirst    = 2 * ms
+	maxRetryDelay = 50 * ms
 	// answerMargin is how long before the caller's deadline a held message is refused, so that the
 	// reason still arrives in time.
 	answerMargin = 50 * ms
@@ -89,7 +89,7 @@ func (c *callers) wait(p *Call, why string) {
 	c.recall(p)
 	p.waiting, p.sentTo, p.why = true, "", why
 	p.held.came = cmp.Or(p.held.came, c.now)
-	d := min(retryFirst<<min(p.attempts, 10), retryMost)
+	d := min(retryFirst<<min(p.attempts, 10), maxRetryDelay)
 	p.attempts++
 	c.timers.set(c.now+d, timer{kind: timerRetry, id: p.ID})
 }
@@ -167,7 +167,7 @@ func (p *Call) tried(now Time) time.Duration {
 		}
 		return 0
 	}
-	return min(time.Duration(max(now-p.First, 1)), MostWait)
+	return min(time.Duration(max(now-p.First, 1)), MaxWait)
 }
 
 // margin returns when the owner should answer: a little before the caller's deadline.

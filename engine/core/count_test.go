@@ -26,17 +26,17 @@ func TestCount(t *testing.T) {
 		}
 		c.touch(s)
 	}
-	for _, most := range []int{1, 7, 100, 499, 500, 10000} {
+	for _, maximum := range []int{1, 7, 100, 499, 500, 10000} {
 		got := map[string]TypeCount{}
 		steps, from, more := 0, ring.Token(0), true
 		for ; more; steps++ {
-			from, more = c.Count(from, most, got)
+			from, more = c.Count(from, maximum, got)
 		}
 		if !maps.Equal(got, want) {
-			t.Errorf("in steps of %d: %v, not %v", most, got, want)
+			t.Errorf("in steps of %d: %v, not %v", maximum, got, want)
 		}
-		if least := 500 / most; steps < least {
-			t.Errorf("%d steps of %d", steps, most)
+		if minimum := 500 / maximum; steps < minimum {
+			t.Errorf("%d steps of %d", steps, maximum)
 		}
 	}
 }

@@ -89,7 +89,7 @@ type Limits struct {
 	HeldBytes int // bytes of those messages
 	Mailbox   int // messages waiting for one key
 	// State bounds the bytes of one key's pages, including their names and pageRoom for each page.
-	// It is at most MostState.
+	// It is at most MaxStateBytes.
 	State int
 	Name  int // bytes of a key's name
 
@@ -110,7 +110,7 @@ func (l Limits) WithDefaults() Limits {
 	setDefault(&l.HeldBytes, d.HeldBytes)
 	setDefault(&l.Mailbox, d.Mailbox)
 	setDefault(&l.State, d.State)
-	l.State = min(l.State, MostState)
+	l.State = min(l.State, MaxStateBytes)
 	setDefault(&l.Name, d.Name)
 	setDefault(&l.Starts, d.Starts)
 	setDefault(&l.Prepares, d.Prepares)
@@ -144,7 +144,7 @@ func (z Sizes) withDefaults() Sizes {
 	setDefault(&z.OfferBytes, offerBytes)
 	setDefault(&z.BatchMessages, batchMessages)
 	setDefault(&z.BatchBytes, batchBytes)
-	setDefault(&z.Walk, walkMost)
+	setDefault(&z.Walk, maxWalkPerTick)
 	return z
 }
 

@@ -57,9 +57,9 @@ func (r *receiver) own(f *session, set []string) int {
 // after a person has declared losses, if these are fewer. Without such a declaration no member is
 // left out, even if it is missing.
 func (r *receiver) enough(f *session, set []string) int {
-	least := R(len(set))
+	minimum := R(len(set))
 	if r.placement.Lost == 0 {
-		return least
+		return minimum
 	}
 	gone, left := false, r.own(f, set)
 	for _, id := range set {
@@ -70,9 +70,9 @@ func (r *receiver) enough(f *session, set []string) int {
 		}
 	}
 	if !gone {
-		return least
+		return minimum
 	}
-	return min(least, left)
+	return min(minimum, left)
 }
 
 // checkSession checks whether all that a session needs has been answered. If so, it reports that

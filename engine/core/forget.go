@@ -22,8 +22,8 @@ const (
 	// forgetOthers is how many times longer than the owner another member waits before it asks. It
 	// has to ask too, because it may have missed the Purge.
 	forgetOthers = 3
-	// touchMost bounds the deleted keys whose owners are asked to write in one tick.
-	touchMost = 64
+	// maxTouchesPerTick bounds the deleted keys whose owners are asked to write in one tick.
+	maxTouchesPerTick = 64
 )
 
 // forgetter forgets copies without a state, with the other members that hold them.
@@ -74,7 +74,7 @@ func (f *forgetter) tick() {
 func (f *forgetter) takeEmpty(q *queue[slotAt], times int, due []*slot) []*slot {
 	wait := time.Duration(times) * f.cfg.PurgeAfter
 	touched := 0
-	for n := min(q.len(), forgetKeys); n > 0 && len(due) < forgetKeys && touched < f.each(touchMost) && q.peek().at.Add(wait) <= f.now; n-- {
+	for n := min(q.len(), forgetKeys); n > 0 && len(due) < forgetKeys && touched < f.each(maxTouchesPerTick) && q.peek().at.Add(wait) <= f.now; n-- {
 		s := q.pop().slot
 		switch {
 		case !s.indexed || s.hasState():

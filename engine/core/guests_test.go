@@ -52,8 +52,8 @@ func TestStartsOfOneMember(t *testing.T) {
 // TestRefusedStartNamesItsLimit checks that the text for a message that may start no activation has
 // the number that this shard allows.
 func TestRefusedStartNamesItsLimit(t *testing.T) {
-	const shards, most = 4, 3
-	c := NewShards(Config{Self: "a", Incarnation: 1, Limits: Limits{Starts: shards * most}}, shards, 0, nil)[0]
+	const shards, maximum = 4, 3
+	c := NewShards(Config{Self: "a", Incarnation: 1, Limits: Limits{Starts: shards * maximum}}, shards, 0, nil)[0]
 	s := scene{ids: []string{"a", "b"}}
 	c.Step(0, &PlacementChanged{Placement: s.placement(1, 1, 0, Stable, "a", "a", "", map[string]int{"": 1})}, nil)
 	refused := ""
@@ -68,7 +68,7 @@ func TestRefusedStartNamesItsLimit(t *testing.T) {
 			}
 		}
 	}
-	if want := fmt.Sprintf("started %d activations", most); !strings.Contains(refused, want) {
+	if want := fmt.Sprintf("started %d activations", maximum); !strings.Contains(refused, want) {
 		t.Errorf("a message is refused with %q, want %q", refused, want)
 	}
 }

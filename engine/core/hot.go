@@ -71,23 +71,23 @@ func (h *hot) turn(now Time) {
 }
 
 func (w *window) add(k *Key, n float64) {
-	least := 0
+	minimum := 0
 	for i := range w.places {
 		p := &w.places[i]
 		if p.key == *k {
 			p.count, p.seen = p.count+n, p.seen+1
 			return
 		}
-		if p.count < w.places[least].count {
-			least = i
+		if p.count < w.places[minimum].count {
+			minimum = i
 		}
 	}
 	if len(w.places) < hotPlaces {
 		w.places = append(w.places, place{key: *k, count: n, seen: 1})
 		return
 	}
-	others := w.places[least].count
-	w.places[least] = place{key: *k, count: others + n, others: others, seen: 1}
+	others := w.places[minimum].count
+	w.places[minimum] = place{key: *k, count: others + n, others: others, seen: 1}
 }
 
 // HotKey is a key that gets many messages.

@@ -192,13 +192,13 @@ type Execute struct {
 	// or the changes of the last one were refused.
 	First bool
 
-	size                int // of State
-	mostState, mostName int // the limits when the Execute was emitted
-	outcome             Executed
+	size                        int // of State
+	maxStateBytes, maxNameBytes int // the limits when the Execute was emitted
+	outcome                     Executed
 }
 
 // Room returns by how many bytes State may grow.
-func (e *Execute) Room() int { return max(e.mostState-e.size, 0) }
+func (e *Execute) Room() int { return max(e.maxStateBytes-e.size, 0) }
 
 // Refuses reports whether the Core will refuse an Executed with these changes, because they exceed
 // a limit.

@@ -16,7 +16,7 @@ const lateWalk = 1 << 14
 
 // Late returns the keys of calls that have not been answered for longer than a time, the oldest
 // first. It returns at most most keys. Watchers do not count, because they may wait for long.
-func (c *Core) Late(longer time.Duration, most int) (out []LateKey) {
+func (c *Core) Late(longer time.Duration, maximum int) (out []LateKey) {
 	at := map[Key]int{}
 	looked := 0
 	for s := c.callers.order.first; s != nil && looked < lateWalk; s = s.then {
@@ -30,7 +30,7 @@ func (c *Core) Late(longer time.Duration, most int) (out []LateKey) {
 			continue
 		}
 		i, ok := at[p.Key]
-		if !ok && len(out) == most {
+		if !ok && len(out) == maximum {
 			continue
 		}
 		if !ok {

@@ -7,35 +7,35 @@ import (
 
 // A copy travels whole, so all that a key may hold must fit into one message between members.
 // Therefore the limits for states, for messages and for the transport depend on each other, and all
-// are derived here. Package transport must carry MostMessage bytes. A key must not remember
-// requests in more than MostRequests bytes. Both are checked when the module is built.
+// are derived here. Package transport must carry MaxMessageBytes bytes. A key must not remember
+// requests in more than MaxDedupBytes bytes. Both are checked when the module is built.
 const (
 	// DefaultState is the default of Limits.State.
 	DefaultState = 4 << 20
 	// DefaultName is the default of Limits.Name.
 	DefaultName = 1 << 10
-	// MostMetadata is the largest Request.Metadata. It has room for a trace and for what an
+	// MaxMetadataBytes is the largest Request.Metadata. It has room for a trace and for what an
 	// application adds.
-	MostMetadata = 4 << 10
-	// MostState is the highest Limits.State. Callers' messages and answers are bounded by it too,
+	MaxMetadataBytes = 4 << 10
+	// MaxStateBytes is the highest Limits.State. Callers' messages and answers are bounded by it too,
 	// so that a whole state can be written or read in one call.
-	MostState = 8<<20 - 64<<10
-	// MostRequests bounds the pages in which a key remembers requests. They do not count for
+	MaxStateBytes = 8<<20 - 64<<10
+	// MaxDedupBytes bounds the pages in which a key remembers requests. They do not count for
 	// Limits.State, because a key must not refuse changes for remembering much.
-	MostRequests = 3584 << 10
-	// MostHistory bounds the pages in which a watched key keeps its last changes.
-	MostHistory = 3 << 20
-	// MostNews is the room that a key has beyond MostHistory for the changes that feeds lack.
-	MostNews = 768 << 10
-	// MostMessage is the largest message between members: one whole copy, after small ones that
+	MaxDedupBytes = 3584 << 10
+	// MaxHistoryBytes bounds the pages in which a watched key keeps its last changes.
+	MaxHistoryBytes = 3 << 20
+	// MaxOutboxBytes is the room that a key has beyond MaxHistoryBytes for the changes that feeds lack.
+	MaxOutboxBytes = 768 << 10
+	// MaxMessageBytes is the largest message between members: one whole copy, after small ones that
 	// together are as large as an answer to a Pull.
-	MostMessage = max(pullBytes, offerBytes) + MostState + MostRequests + MostHistory + MostNews + mostNames
-	// mostNames bounds the rest of a message: keys that did not fit, names of removed pages, the
+	MaxMessageBytes = max(pullBytes, offerBytes) + MaxStateBytes + MaxDedupBytes + MaxHistoryBytes + MaxOutboxBytes + maxNamesBytes
+	// maxNamesBytes bounds the rest of a message: keys that did not fit, names of removed pages, the
 	// path of waiting callers, and metadata.
-	mostNames = 512 << 10
-	// removedMost bounds the names of the pages that a delta removes. If there are more, the whole
+	maxNamesBytes = 512 << 10
+	// maxRemovedBytes bounds the names of the pages that a delta removes. If there are more, the whole
 	// copy is sent.
-	removedMost = mostNames / 2
+	maxRemovedBytes = maxNamesBytes / 2
 
 	// pageRoom is the size of a page in a message without its name and data: its stamp, its sum and
 	// the lengths.
@@ -65,10 +65,10 @@ func (e *SentCopy) Size() int {
 	return n
 }
 
-// MostWait is the longest time that a caller may wait for an answer, and the greatest age of a
+// MaxWait is the longest time that a caller may wait for an answer, and the greatest age of a
 // request. Longer times are cut to it, so that sums of a few of them stay far from the ends of
 // Time.
-const MostWait = 365 * 24 * time.Hour
+const MaxWait = 365 * 24 * time.Hour
 
 // Add returns the instant d later. If that is beyond the range of Time, it returns the first or
 // last instant.
@@ -83,7 +83,7 @@ func (t Time) Add(d time.Duration) Time {
 	return sum
 }
 
-// longer returns the sum of two waiting times, at most MostWait.
+// longer returns the sum of two waiting times, at most MaxWait.
 func longer(a, b time.Duration) time.Duration {
-	return min(min(max(a, 0), MostWait)+min(max(b, 0), MostWait), MostWait)
+	return min(min(max(a, 0), MaxWait)+min(max(b, 0), MaxWait), MaxWait)
 }

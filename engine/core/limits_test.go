@@ -9,8 +9,8 @@ import (
 // TestLongTimes checks that sums of instants and waits do not overflow, however long somebody is
 // ready to wait.
 func TestLongTimes(t *testing.T) {
-	waits := []time.Duration{math.MinInt64, -time.Hour, 0, time.Hour, MostWait, 100 * MostWait, math.MaxInt64}
-	for _, at := range []Time{math.MinInt64, -1, 0, 1, Time(MostWait), math.MaxInt64} {
+	waits := []time.Duration{math.MinInt64, -time.Hour, 0, time.Hour, MaxWait, 100 * MaxWait, math.MaxInt64}
+	for _, at := range []Time{math.MinInt64, -1, 0, 1, Time(MaxWait), math.MaxInt64} {
 		last := Time(math.MinInt64)
 		for _, d := range waits {
 			if sum := at.Add(d); sum < last || d >= 0 && sum < at || d <= 0 && sum > at {
@@ -22,13 +22,13 @@ func TestLongTimes(t *testing.T) {
 	}
 	for _, a := range waits {
 		for _, b := range waits {
-			if sum := longer(a, b); sum < 0 || sum > MostWait || sum < min(max(a, b), MostWait) {
+			if sum := longer(a, b); sum < 0 || sum > MaxWait || sum < min(max(a, b), MaxWait) {
 				t.Errorf("%s and %s are %s", a, b, sum)
 			}
 		}
 		x := &Ask{Request: Request{RequestID: "r"}, Tried: a}
 		x.Delayed(math.MaxInt64)
-		if x.Tried != MostWait {
+		if x.Tried != MaxWait {
 			t.Errorf("a request of %s ago that was delayed for ever is %s old", a, x.Tried)
 		}
 	}

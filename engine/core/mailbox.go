@@ -132,9 +132,9 @@ func (o *owner) exceedsKeyBytes(a *activation, h *held) bool {
 //
 // There is always room for the one message that collects the changes of a feed. Keys announce their
 // changes again until that is done, so their messages could keep it out permanently.
-func (a *activation) crowded(h *held, most int) bool {
+func (a *activation) crowded(h *held, maximum int) bool {
 	n := len(a.mailbox)
-	if n < most || h.Key.Type == FeedType && (h.Method == WorkMethod || h.Method == DoneMethod) {
+	if n < maximum || h.Key.Type == FeedType && (h.Method == WorkMethod || h.Method == DoneMethod) {
 		return false
 	}
 	for _, x := range a.mailbox {
@@ -142,7 +142,7 @@ func (a *activation) crowded(h *held, most int) bool {
 			n--
 		}
 	}
-	return n >= most
+	return n >= maximum
 }
 
 // watchDeadline makes expireHeld run for an activation at the given time or earlier. One timer serves
@@ -242,7 +242,7 @@ func (o *owner) execute(a *activation, h *held) {
 		State: a.pages, Stamp: a.stamp, Next: a.next(),
 		Tried: h.age(a.opened, o.now), Since: a.since, Now: o.now, Deadline: h.until,
 		Feeds: o.feeds(a.slot.id),
-		size:  a.size, mostState: o.cfg.Limits.State, mostName: o.cfg.Limits.Name,
+		size:  a.size, maxStateBytes: o.cfg.Limits.State, maxNameBytes: o.cfg.Limits.Name,
 	}
 	a.execute = e
 	o.emit(e)

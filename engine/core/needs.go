@@ -61,8 +61,8 @@ func (r *receiver) surveySome(f *session) bool {
 		return true
 	}
 	widths := r.placement.widths()
-	most := r.walkAlone() * skipsPerVisit // each shard has keys in all ranges
-	for seen := 0; seen < most; seen += len(widths) {
+	maximum := r.walkAlone() * skipsPerVisit // each shard has keys in all ranges
+	for seen := 0; seen < maximum; seen += len(widths) {
 		last := r.placement.alikeTo(s.next)
 		for _, w := range widths {
 			if set := r.needOf(f.mode, last, w); set != nil {

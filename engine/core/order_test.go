@@ -66,7 +66,7 @@ func compareOrders(t *testing.T, x *table, in []*slot) {
 	got = got[:0]
 	for from, more := ring.Token(0), true; more; {
 		var xs []keyed
-		if xs, from, more = x.part(from); len(xs) > 2*leafMost+20_000/7 {
+		if xs, from, more = x.part(from); len(xs) > 2*maxLeafSlots+20_000/7 {
 			t.Fatalf("a leaf has %d slots, more than those of few tokens explain", len(xs))
 		}
 		for _, y := range xs {

@@ -38,7 +38,7 @@ func newOwner(c *copies, callers *callers, h *handover) *owner {
 		byOp:    map[uint64]*activation{},
 		running: map[uint64]*activation{},
 		copies:  c, callers: callers, handover: h, trust: newTrust(c.env),
-		starts: allowance{wave: 1, fewest: c.each(fewestStarts), most: c.each(sweepStarts), allowed: c.each(sweepStarts)},
+		starts: allowance{wave: 1, fewest: c.each(fewestStarts), maximum: c.each(sweepStarts), allowed: c.each(sweepStarts)},
 		guests: guests{started: map[string]int{}}, lastWatched: map[Key]Time{},
 	}
 }
@@ -56,12 +56,12 @@ const (
 	// ownDeadline is how long the engine's own messages may wait. It is long because no caller
 	// waits for them.
 	ownDeadline = 1000 * 1000 * ms
-	// resendFirst and resendMost bound the pause before an operation is sent again to the members
+	// resendFirst and maxResendDelay bound the pause before an operation is sent again to the members
 	// that have not answered.
-	resendFirst   = 100 * ms
-	resendMost    = 800 * ms
-	refusedPause  = 8 * ms
-	receivingWait = 12 * ms
+	resendFirst    = 100 * ms
+	maxResendDelay = 800 * ms
+	refusedPause   = 8 * ms
+	receivingWait  = 12 * ms
 )
 
 // activate starts an activation of a key that this member owns.
@@ -169,7 +169,7 @@ func (o *owner) startPrepare(a *activation) {
 }
 
 func (o *owner) resendAfter(a *activation) Time {
-	d := min(resendFirst<<min(a.tries, 6), resendMost)
+	d := min(resendFirst<<min(a.tries, 6), maxResendDelay)
 	a.tries++
 	return d + Time(mix(a.op)%uint64(d/4))
 }
@@ -424,7 +424,7 @@ const idleSteps = 128
 
 // watchIdle looks at an activation again after d, or a little later.
 func (o *owner) watchIdle(a *activation, d time.Duration) {
-	d = min(d, MostWait)
+	d = min(d, MaxWait)
 	step := max(Time(d)/idleSteps, 1)
 	at := o.now + Time(d)
 	o.timers.set(at+step-at%step, timer{kind: timerIdle, id: a.id})

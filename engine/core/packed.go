@@ -16,10 +16,10 @@ type words struct {
 }
 
 const (
-	// wordsMost is the most words that a shard keeps, and wordMost the length of the longest one.
+	// maxWords is the most words that a shard keeps, and maxWordBytes the length of the longest one.
 	// Keys may have any names for their pages, and most of these belong to one key alone.
-	wordsMost = 1024
-	wordMost  = 32
+	maxWords     = 1024
+	maxWordBytes = 32
 	// wordsFirst is how many words are compared before the map is asked. Most members have few.
 	wordsFirst = 4
 )
@@ -31,7 +31,7 @@ func (w *words) number(word string) int {
 		return i + 1
 	}
 	n := w.numbers[word]
-	if n == 0 && len(w.list) < wordsMost && len(word) <= wordMost && !strings.HasPrefix(word, HistoryPrefix) {
+	if n == 0 && len(w.list) < maxWords && len(word) <= maxWordBytes && !strings.HasPrefix(word, HistoryPrefix) {
 		if w.numbers == nil {
 			w.numbers = map[string]int{}
 		}

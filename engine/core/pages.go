@@ -22,20 +22,20 @@ type pageBlocks struct {
 }
 
 const (
-	// blockMost is the most pages in a block. It also bounds how many pages a commit of a small
+	// maxBlockPages is the most pages in a block. It also bounds how many pages a commit of a small
 	// state copies.
-	blockMost = 64
+	maxBlockPages = 64
 	// A block with at most blockFew pages is joined with the block before it, if together they have
 	// at most blockFill pages. That leaves room to grow.
-	blockFew  = blockMost / 4
-	blockFill = blockMost * 3 / 4
+	blockFew  = maxBlockPages / 4
+	blockFill = maxBlockPages * 3 / 4
 	// editFew is the largest number of changes to a block that are made one by one, in place.
 	editFew = 8
 )
 
 // NewPages makes a list of sorted pages. The caller must not change the slice afterwards.
 func NewPages(ps []Page) Pages {
-	if len(ps) <= blockMost {
+	if len(ps) <= maxBlockPages {
 		return Pages{one: ps}
 	}
 	return Pages{many: &pageBlocks{len(ps), split(nil, ps)}}
@@ -46,7 +46,7 @@ func split(out [][]Page, ps []Page) [][]Page {
 	parts := (len(ps) + blockFill - 1) / blockFill
 	for i := range parts {
 		lo, hi := i*len(ps)/parts, (i+1)*len(ps)/parts
-		out = append(out, append(make([]Page, 0, blockMost), ps[lo:hi]...))
+		out = append(out, append(make([]Page, 0, maxBlockPages), ps[lo:hi]...))
 	}
 	return out
 }
@@ -221,7 +221,7 @@ func (l Pages) merge(changed []Page, removed []string) Pages {
 		l.many.mergeBlock(b, changed[:c], removed[:r])
 		changed, removed = changed[c:], removed[r:]
 	}
-	if l.many.n <= blockMost {
+	if l.many.n <= maxBlockPages {
 		return Pages{one: l.All()}
 	}
 	return l
@@ -267,7 +267,7 @@ func (m *pageBlocks) mergeBlock(b int, changed []Page, removed []string) {
 	}
 	m.n += len(block) - n
 	switch {
-	case len(block) > blockMost:
+	case len(block) > maxBlockPages:
 		m.blocks = slices.Replace(m.blocks, b, b+1, split(nil, block)...)
 	case len(block) == 0 && len(m.blocks) > 1:
 		m.blocks = slices.Delete(m.blocks, b, b+1)

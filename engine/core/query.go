@@ -250,10 +250,10 @@ type TypeCount struct {
 // Count adds the copies from a token on to into, by type. It looks at about most copies, or fewer
 // if they have many pages, and never stops between copies with the same token. If more is true, the
 // next call continues from next. Deleted keys and bare promises are left out.
-func (c *Core) Count(from ring.Token, most int, into map[string]TypeCount) (next ring.Token, more bool) {
+func (c *Core) Count(from ring.Token, maximum int, into map[string]TypeCount) (next ring.Token, more bool) {
 	seen, last := 0, from
 	c.slots.ascend(from, 0, func(s *slot) bool {
-		if seen >= most && s.token != last {
+		if seen >= maximum && s.token != last {
 			next, more = s.token, true
 			return false
 		}
@@ -294,9 +294,9 @@ func (c *Core) PinnedKeys() map[string]int {
 // Left returns texts about what a leaving member still has, at most most of them. Activations come
 // first, with what they are doing. After them come copies that the last sweep found and that the
 // other members have not all taken.
-func (c *Core) Left(most int) []string {
+func (c *Core) Left(maximum int) []string {
 	var out []string
-	for at := c.owner.order.first; at != nil && len(out) < most; at = at.then {
+	for at := c.owner.order.first; at != nil && len(out) < maximum; at = at.then {
 		a := at.of
 		what := a.state.String()
 		switch {
@@ -308,7 +308,7 @@ func (c *Core) Left(most int) []string {
 		out = append(out, fmt.Sprintf("%s (%s)", a.slot.id.Hashed(), what))
 	}
 	for _, s := range c.sweep.some {
-		if len(out) < most && s.indexed && s.act == nil && !c.place(s).stays {
+		if len(out) < maximum && s.indexed && s.act == nil && !c.place(s).stays {
 			out = append(out, fmt.Sprintf("%s (not taken by all of %v)", s.id.Hashed(), c.place(s).s))
 		}
 	}

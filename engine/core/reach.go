@@ -43,8 +43,8 @@ func (l *links) equal(o *links) bool {
 // join reports whether two members can reach each other, as far as is known.
 func (l *links) join(a, b string) bool { return len(l.apart) == 0 || a == b || !l.apart[pair(a, b)] }
 
-// most reports whether a member can reach a majority of a set.
-func (l *links) most(id string, set []string) bool {
+// reachesMajority reports whether a member can reach a majority of a set.
+func (l *links) reachesMajority(id string, set []string) bool {
 	n := 0
 	for _, x := range set {
 		if l.join(id, x) {
@@ -76,8 +76,8 @@ const (
 	// formerFor is how long after a change of the connections a new owner still asks the former
 	// owner to finish. After that, activations of former owners have ended.
 	formerFor = 5000 * ms
-	// pastMost is the most past changes that are remembered.
-	pastMost = 8
+	// maxPastChanges is the most past changes that are remembered.
+	maxPastChanges = 8
 )
 
 // connect stores what is known of the connections now. It reports whether that differs from before.
@@ -88,7 +88,7 @@ func (c *cluster) connect(r Reach) bool {
 	}
 	c.past = append(c.past, pastLinks{c.links, c.now, c.gen + 1})
 	c.links = now
-	if n := len(c.past) - pastMost; n > 0 {
+	if n := len(c.past) - maxPastChanges; n > 0 {
 		c.past = slices.Delete(c.past, 0, n)
 	}
 	if c.placement != nil {
@@ -102,7 +102,7 @@ func (c *cluster) fitness(l *links, m *MemberInfo, p *placed) fitness {
 	switch {
 	case c.way(l, id, nil) == "":
 		return fitNowhere
-	case !l.most(id, p.s) || !l.most(id, p.sn):
+	case !l.reachesMajority(id, p.s) || !l.reachesMajority(id, p.sn):
 		return fitAlone
 	case l.away[id] || m.Yields:
 		return fitAway

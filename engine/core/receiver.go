@@ -116,10 +116,10 @@ func (r *receiver) reviewStep() {
 func (r *receiver) discardGained(f *session) bool {
 	var gone []*slot
 	var last *placed
-	gains, seen, most := false, 0, r.cfg.Sizes.Walk*skipsPerVisit
+	gains, seen, maximum := false, 0, r.cfg.Sizes.Walk*skipsPerVisit
 	f.clearing = false
 	r.slots.walk(f.cleared, 0, each(r.placesSlots(), func(x keyed) bool {
-		if seen >= most && x.token != f.cleared {
+		if seen >= maximum && x.token != f.cleared {
 			f.clearing, f.cleared = true, x.token
 			return false
 		}
@@ -154,7 +154,7 @@ func (r *receiver) tick() {
 // hasTurn reports whether a session waits for a place that is free now.
 func (r *receiver) hasTurn(f *session) bool {
 	t := r.turnOf(f)
-	return t.queued && t.due(r.mostPulls())
+	return t.queued && t.due(r.maxPulls())
 }
 
 // takeTurns does the work of a tick for the sessions whose turn has come.
@@ -167,8 +167,8 @@ func (r *receiver) takeTurns() {
 	}
 }
 
-// mostPulls returns how many pulls of one session all shards together may have in progress.
-func (r *receiver) mostPulls() int { return cmp.Or(max(r.placement.Streams, 0), defaultPulls) }
+// maxPulls returns how many pulls of one session all shards together may have in progress.
+func (r *receiver) maxPulls() int { return cmp.Or(max(r.placement.Streams, 0), defaultPulls) }
 
 func (r *receiver) tickSession(f *session) {
 	r.advance(f)
@@ -204,7 +204,7 @@ func (r *receiver) askSources(f *session) {
 		}
 	}
 	t, open := r.turnOf(f), f.pulls()
-	if r.now-t.since > turnMost {
+	if r.now-t.since > maxPullSlotTime {
 		t.keep(open)
 	}
 	// Sources with fewer completed passes come first, or a source with much to send would take all
@@ -220,7 +220,7 @@ func (r *receiver) askSources(f *session) {
 			return
 		}
 		if src.seq == 0 && !src.done && r.now >= src.next && !(f.mode == PullCopy && src.gave && src.passes == 0 && f.bringing()) {
-			if open == t.places && !t.take(r.now, r.mostPulls()) {
+			if open == t.places && !t.take(r.now, r.maxPulls()) {
 				return
 			}
 			r.askSource(f, src)

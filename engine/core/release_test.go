@@ -6,7 +6,7 @@ import "testing"
 // the key. The next owner must take the key as soon as it knows that the process has ended. It
 // learns this from its connections or from the placement.
 func TestFormerOwnerIsGone(t *testing.T) {
-	const known, most = 100 * ms, releaseAgain + 20*ms // the scene ticks every 20 ms
+	const known, maximum = 100 * ms, releaseAgain + 20*ms // the scene ticks every 20 ms
 	for _, byPlacement := range []bool{true, false} {
 		s, k, set := reachScene(t)
 		former, next := set[0], set[1]
@@ -48,7 +48,7 @@ func TestFormerOwnerIsGone(t *testing.T) {
 			}
 		}
 		s.run(2000*ms, then)
-		if answered < known || answered > known+most {
+		if answered < known || answered > known+maximum {
 			t.Errorf("by the placement %t: known at %v, and the call is answered at %v", byPlacement, known, answered)
 		}
 	}

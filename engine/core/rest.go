@@ -26,9 +26,9 @@ var resting live
 const (
 	// restAfter is how long a copy does not change before it rests.
 	restAfter = 5 * time.Second
-	// packMost is the size of the largest data that is packed. With more data, the unused end of
+	// maxPackBytes is the size of the largest data that is packed. With more data, the unused end of
 	// the memory for one large string takes about as much as is saved.
-	packMost = 1 << 10
+	maxPackBytes = 1 << 10
 )
 
 // use returns the live part of a slot, of which anything may then be set. The slot rests again
@@ -104,12 +104,12 @@ func (c *copies) change(s *slot, changed []Page, removed []string) {
 }
 
 // small reports whether there are pages, and whether they are worth packing.
-func (l Pages) small() bool { return len(l.one) > 0 && !l.exceeds(packMost) }
+func (l Pages) small() bool { return len(l.one) > 0 && !l.exceeds(maxPackBytes) }
 
 // mayRest reports whether a copy needs no live part.
 func mayRest(m *CopyMeta, pages []Page) bool {
 	ps := Pages{one: pages}
-	return len(pages) <= blockMost && ps.HasState() && ps.small() && !m.Stamp.Epoch.Less(m.Promised)
+	return len(pages) <= maxBlockPages && ps.HasState() && ps.small() && !m.Stamp.Epoch.Less(m.Promised)
 }
 
 // LargeData is the size in bytes from which the data of a decoded page has its own allocation.

@@ -17,7 +17,7 @@ func TestPackedPages(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var w words
 		if rapid.Bool().Draw(t, "all words are taken") {
-			w.list = make([]string, wordsMost)
+			w.list = make([]string, maxWords)
 		}
 		var ps []Page
 		for range rapid.IntRange(1, 4).Draw(t, "pages") {
@@ -120,8 +120,8 @@ func TestSentTogether(t *testing.T) {
 			sent[i] = c.entry(&buf, s, true)
 		}
 	})
-	if most := copies / 10.0; allocations > most {
-		t.Errorf("%d copies take %v allocations, want at most %v", copies, allocations, most)
+	if maximum := copies / 10.0; allocations > maximum {
+		t.Errorf("%d copies take %v allocations, want at most %v", copies, allocations, maximum)
 	}
 	for i, s := range slots {
 		if data := fmt.Sprint("data of ", i); len(sent[i].Pages) != 2 || string(sent[i].Pages[0].Data) != data || !SoundPages(sent[i].Pages) {

@@ -108,10 +108,10 @@ type round struct {
 }
 
 const (
-	// repairFirst and repairMost bound the pause before the state is sent again to a replica that
+	// repairFirst and maxRepairDelay bound the pause before the state is sent again to a replica that
 	// missed a commit.
-	repairFirst = 500 * ms
-	repairMost  = 8000 * ms
+	repairFirst    = 500 * ms
+	maxRepairDelay = 8000 * ms
 )
 
 // flush sends what has been executed, unless a round is in flight.
@@ -122,7 +122,7 @@ func (o *owner) flush(a *activation) {
 	r := &a.sent
 	*r, a.batch = round{batch: a.batch, stamp: a.stamp, began: o.now}, batch{}
 	if r.commit = r.batch.writes || a.full; r.commit {
-		r.full, a.full = a.full || r.batch.removed > removedMost, false
+		r.full, a.full = a.full || r.batch.removed > maxRemovedBytes, false
 		r.listChanges(a.pages)
 	}
 	o.follow(r)
@@ -358,6 +358,6 @@ func (o *owner) repair(a *activation) {
 			o.sendWhole(id, a.slot.id, a.op)
 		}
 	}
-	o.wake(a, min(repairFirst<<min(a.tries, 6), repairMost))
+	o.wake(a, min(repairFirst<<min(a.tries, 6), maxRepairDelay))
 	a.tries++
 }

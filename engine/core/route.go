@@ -25,7 +25,7 @@ func (r *router) call(p *Call) {
 	}
 	r.callers.calls[p.ID] = p
 	r.callers.order.add(&p.seat, p)
-	p.Deadline, p.came = min(p.Deadline, r.now.Add(MostWait)), r.now
+	p.Deadline, p.came = min(p.Deadline, r.now.Add(MaxWait)), r.now
 	r.callers.watchCall(p)
 	r.route(p)
 }

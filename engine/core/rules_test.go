@@ -12,12 +12,12 @@ func stored(key Key, meta CopyMeta) StoredCopy {
 
 // same fails the test unless all members hold the same copy of a key, with at least the given
 // stamp.
-func (s *scene) same(t *testing.T, key Key, least Stamp) {
+func (s *scene) same(t *testing.T, key Key, minimum Stamp) {
 	t.Helper()
 	want := s.cores["a"].Explain(key).Copy.Stamp
 	for _, id := range s.ids {
-		if got := s.cores[id].Explain(key).Copy.Stamp; got != want || got.Less(least) {
-			t.Errorf("%s holds %s of %s, and a %s; %s is the last write", id, got, key, want, least)
+		if got := s.cores[id].Explain(key).Copy.Stamp; got != want || got.Less(minimum) {
+			t.Errorf("%s holds %s of %s, and a %s; %s is the last write", id, got, key, want, minimum)
 		}
 	}
 }

@@ -98,8 +98,8 @@ type total struct {
 type places struct{ taken atomic.Int64 }
 
 // take takes one of most places. It reports false if there is none.
-func (p *places) take(most int) bool {
-	if p.taken.Add(1) <= int64(most) {
+func (p *places) take(maximum int) bool {
+	if p.taken.Add(1) <= int64(maximum) {
 		return true
 	}
 	p.leave(1)

@@ -11,7 +11,7 @@ import (
 // or committed. Messages, the store and the member's own copy share memory with the activation. The
 // state is small or large, because only large ones are changed in place.
 func TestSentPagesStay(t *testing.T) {
-	for _, pages := range []int{3, blockMost + 40} {
+	for _, pages := range []int{3, maxBlockPages + 40} {
 		s := newScene(3, func(string) *Saved { return nil })
 		first := s.placement(1, 1, 0, Stable, "abc", "abc", "", map[string]int{"": 3})
 		key := keyOn(t, first, "a", "b", "c")

@@ -21,9 +21,9 @@ const (
 	pullEntries   = 256
 	pullScan      = 2048
 	skipsPerVisit = 8 // skipping this many copies by their tokens costs as much as looking at one
-	// resentMost is the size of the largest copy that later passes send unasked. To fetch a larger one
+	// maxResentBytes is the size of the largest copy that later passes send unasked. To fetch a larger one
 	// costs little beside its bytes.
-	resentMost = 16 << 10
+	maxResentBytes = 16 << 10
 	// lastToken is the end of a walk over the circle, which starts at 0.
 	lastToken = ^ring.Token(0)
 )
@@ -250,7 +250,7 @@ func (g *giving) brought() bool { return g.begun && len(g.at.placed.up) == len(g
 // is only named, and the receiver fetches it if it lacks that state. Often only the promise is new, or
 // the receiver is fetching the state from another source.
 func (g *giving) sendsPages(s *slot) bool {
-	return g.at.mine && !g.brought() && !s.stamp.IsZero() && (g.since == 0 || !s.loose.exceeds(resentMost))
+	return g.at.mine && !g.brought() && !s.stamp.IsZero() && (g.since == 0 || !s.loose.exceeds(maxResentBytes))
 }
 
 // add adds the entry of a slot that is asked for, unless the receiver knows it.

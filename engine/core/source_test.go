@@ -56,8 +56,8 @@ func TestPagesTravelOnce(t *testing.T) {
 			out = map[string]*Core{"a": a, "b": b}[x.Msg.To].Step(now, (*Recv)(x), out)
 		}
 	}
-	if most := keys + keys/writtenEvery; pages > most {
-		t.Errorf("%d pages were sent, want at most %d", pages, most)
+	if maximum := keys + keys/writtenEvery; pages > maximum {
+		t.Errorf("%d pages were sent, want at most %d", pages, maximum)
 	}
 	if !reflect.DeepEqual(a.Snapshot(), b.Snapshot()) {
 		t.Error("the copies of the two members differ")

@@ -20,7 +20,7 @@ import (
 
 var (
 	stallCopies = flag.Int("copies", 50_000, "copies of the member whose steps are timed")
-	stallMost   = flag.Duration("stall", 5*time.Millisecond, "fail if one step takes more processor time")
+	maxStall    = flag.Duration("stall", 5*time.Millisecond, "fail if one step takes more processor time")
 	stallRuns   = flag.Int("runs", 5, "how often to repeat a run in which a step took too long; a step counts with its shortest time")
 )
 
@@ -28,7 +28,7 @@ var (
 // step may take longer than -stall, because everybody waits for the core meanwhile. After a change
 // to code that walks over copies, run it with -copies 5000000. That takes some minutes and 8 GiB.
 func TestNothingStalls(t *testing.T) {
-	repeat(t, *stallMost, func(x *timings) { scenario(t, x, *stallCopies, Sizes{}) })
+	repeat(t, *maxStall, func(x *timings) { scenario(t, x, *stallCopies, Sizes{}) })
 }
 
 // TestNothingWalks fails if a step looks at all copies, calls, activations or ranges, however
@@ -46,7 +46,7 @@ const walkLimit = 800 * time.Microsecond
 // repeat runs a scenario several times, until the shortest time of every step is within the limit.
 // Other processes, the kernel and neighbours of the machine delay different steps in each run. So
 // the shortest time of a step is the step's own.
-func repeat(t *testing.T, most time.Duration, run func(*timings)) {
+func repeat(t *testing.T, maximum time.Duration, run func(*timings)) {
 	if !testenv.CheckRealTime {
 		t.Skip("measures processor time; needs -tags nightly and no race detector")
 	}
@@ -61,11 +61,11 @@ func repeat(t *testing.T, most time.Duration, run func(*timings)) {
 		if x.next != len(x.took) {
 			t.Fatalf("a run took %d steps, the one before %d: the core depends on more than its inputs", x.next, len(x.took))
 		}
-		if slices.Max(x.took) <= most {
+		if slices.Max(x.took) <= maximum {
 			break
 		}
 	}
-	x.tell(t, most)
+	x.tell(t, maximum)
 }
 
 // timings has the shortest time of each step over several identical runs.
@@ -83,7 +83,7 @@ func (x *timings) add(what string, took time.Duration) {
 	x.next++
 }
 
-func (x *timings) tell(t *testing.T, most time.Duration) {
+func (x *timings) tell(t *testing.T, maximum time.Duration) {
 	steps := map[string][]time.Duration{}
 	for i, what := range x.what {
 		steps[what] = append(steps[what], x.took[i])
@@ -93,8 +93,8 @@ func (x *timings) tell(t *testing.T, most time.Duration) {
 		slices.Sort(took)
 		longest := took[len(took)-1]
 		t.Logf("%-22s %8v, the tenth longest of %7d: %v", what, longest.Round(10*time.Microsecond), len(took), took[max(0, len(took)-10)].Round(10*time.Microsecond))
-		if longest > most {
-			t.Errorf("a step of %q took %v of processor time; nothing may take more than %v", what, longest, most)
+		if longest > maximum {
+			t.Errorf("a step of %q took %v of processor time; nothing may take more than %v", what, longest, maximum)
 		}
 	}
 }

@@ -17,8 +17,8 @@ const (
 // keys that no caller has asked for.
 type allowance struct {
 	fewest  int    // this shard's part of fewestStarts
-	most    int    // this shard's part of sweepStarts
-	allowed int    // how many may be starting now, fewest to most
+	maximum int    // this shard's part of sweepStarts
+	allowed int    // how many may be starting now, fewest to maximum
 	started int    // activations of this wave that have not committed yet
 	wave    uint64 // number of the current wave; a new wave begins if its activations take too long
 	last    Time   // when the last activation was started
@@ -30,7 +30,7 @@ func (l *allowance) adapt(now Time) {
 	if l.ticked != 0 && now-l.ticked > tickLate {
 		l.allowed = max(l.allowed/2, l.fewest)
 	} else {
-		l.allowed = min(l.allowed+1, l.most)
+		l.allowed = min(l.allowed+1, l.maximum)
 	}
 	l.ticked = now
 	if !l.room() && now-l.last >= startsWait {
@@ -82,13 +82,13 @@ type guests struct {
 }
 
 // mayStart reports whether a message of another member may start an activation now, and counts it.
-// It may start most in a second.
-func (g *guests) mayStart(member string, now Time, most int) bool {
+// It may start maximum in a second.
+func (g *guests) mayStart(member string, now Time, maximum int) bool {
 	if now >= g.until {
 		clear(g.started)
 		g.until = now + 1000*ms
 	}
-	if g.started[member] >= most {
+	if g.started[member] >= maximum {
 		g.refused++
 		return false
 	}

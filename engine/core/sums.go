@@ -96,12 +96,12 @@ func (r *receiver) sums(f *session, src *reading) []uint64 {
 	if f.mode == PullRefill || src.since > 0 && len(r.placement.Next) >= len(r.placement.Base) {
 		return nil
 	}
-	most := maxSums
+	maximum := maxSums
 	if src.stride > 0 { // where buckets differ, an answer covers few, and further sums would be wasted
-		most = min(most, src.stride+1)
+		maximum = min(maximum, src.stride+1)
 	}
 	var out []uint64
-	for b, seen := r.slots.bucketOf(src.from), 0; b < len(r.slots.buckets) && len(out) < most && seen < r.cfg.Sizes.PullScan; b++ {
+	for b, seen := r.slots.bucketOf(src.from), 0; b < len(r.slots.buckets) && len(out) < maximum && seen < r.cfg.Sizes.PullScan; b++ {
 		out = append(out, r.sum(b, src.from, src.id, r.cfg.Self, f.mode))
 		seen += r.slots.buckets[b].n
 	}

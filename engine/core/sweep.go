@@ -3,15 +3,15 @@ package core
 import "time"
 
 const (
-	// walkMost is how many elements one walk looks at in one tick. Elements are copies, activations
+	// maxWalkPerTick is how many elements one walk looks at in one tick. Elements are copies, activations
 	// or entries of a queue. Each one takes up to a microsecond, and callers wait meanwhile.
-	walkMost     = 512
-	sweepEvery   = 5 * time.Second
-	offerEntries = 128
-	offerBytes   = 256 << 10
-	offerAgain   = 500 * ms
-	offersOpen   = 1024 // most copies that are being handed over at the same time
-	purgeAfter   = RepeatMost + 3*time.Second
+	maxWalkPerTick = 512
+	sweepEvery     = 5 * time.Second
+	offerEntries   = 128
+	offerBytes     = 256 << 10
+	offerAgain     = 500 * ms
+	offersOpen     = 1024 // most copies that are being handed over at the same time
+	purgeAfter     = RepeatMost + 3*time.Second
 )
 
 // sweep walks the copies after a placement change that may cause work, and regularly in between. It

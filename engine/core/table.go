@@ -193,8 +193,8 @@ func (t *table) namesOf(typ string) *names {
 
 // list puts at most most slots into the names of their types. It reports whether none is missing
 // any more.
-func (t *table) list(most int) bool {
-	for ; most > 0 && t.unlisted.len() > 0; most-- {
+func (t *table) list(maximum int) bool {
+	for ; maximum > 0 && t.unlisted.len() > 0; maximum-- {
 		s := t.unlisted.pop()
 		if s.unlisted = false; s.named {
 			t.namesOf(s.id.Type).add(s)

@@ -80,7 +80,7 @@ func TestLookupLikeMap(t *testing.T) {
 func TestSortKeyed(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 2000 {
-		xs := make([]keyed, r.IntN(3*leafMost))
+		xs := make([]keyed, r.IntN(3*maxLeafSlots))
 		base, spread := r.Uint64(), r.IntN(65)
 		for i := range xs {
 			tok := ring.Token(base ^ r.Uint64()>>spread)

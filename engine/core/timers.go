@@ -45,14 +45,14 @@ func (w *wheel) set(at Time, t timer) {
 // due reports whether a slot has begun that has not fired.
 func (w *wheel) due(now Time) bool { return w.done < int64(now)>>tickShift }
 
-// run fires the timers that are due until their total cost reaches most. The next call fires the
+// run fires the timers that are due until their total cost reaches maximum. The next call fires the
 // others. fire returns the cost of a timer.
-func (w *wheel) run(now Time, most int, fire func(timer) int) {
-	for w.due(now) && most > 0 {
+func (w *wheel) run(now Time, maximum int, fire func(timer) int) {
+	for w.due(now) && maximum > 0 {
 		w.done++
 		q := w.slots[w.done]
-		for q != nil && q.len() > 0 && most > 0 {
-			most -= fire(q.pop())
+		for q != nil && q.len() > 0 && maximum > 0 {
+			maximum -= fire(q.pop())
 		}
 		if q != nil && q.len() > 0 {
 			w.done--
@@ -62,20 +62,20 @@ func (w *wheel) run(now Time, most int, fire func(timer) int) {
 	}
 }
 
-// timersMost is the most timers that one step fires. Most timers are stale, but each one has to be
+// maxTimersPerStep is the most timers that one step fires. Most timers are stale, but each one has to be
 // looked up to find that out.
-const timersMost = 1024
+const maxTimersPerStep = 1024
 
 // fireTimers fires the timers that are due. Each effect of a timer costs as much as looking at a
 // copy. Hundreds of thousands of timers may be due at the same time. Those that do not fit are left
 // to the next step, which Overdue asks for.
 func (c *Core) fireTimers() {
-	most, fired := c.cfg.Sizes.Walk*skipsPerVisit, 0
-	c.timers.run(c.now, most, func(t timer) int {
+	maximum, fired := c.cfg.Sizes.Walk*skipsPerVisit, 0
+	c.timers.run(c.now, maximum, func(t timer) int {
 		had := len(c.out)
 		c.fire(t)
-		if fired++; fired == timersMost {
-			return most
+		if fired++; fired == maxTimersPerStep {
+			return maximum
 		}
 		return 1 + skipsPerVisit*(len(c.out)-had)
 	})

@@ -35,19 +35,19 @@ func TestBusyKeyHasTheRoomOfItsMember(t *testing.T) {
 	const held = 100
 	for _, x := range []struct {
 		what    string
-		most    int
+		maximum int
 		version uint64
 		pass    bool
 	}{{"wait for a placement", maxParked, 3, false}, {"are passed on", held, 2, true}} {
 		cores := crowd(Config{Limits: Limits{Held: held}}, 16, Stable, "cde", "cde")
-		for i := range x.most {
+		for i := range x.maximum {
 			if code, answered := asked(cores[5], uint64(i+1), x.version, x.pass); answered {
 				t.Fatalf("%d messages %s, and the next one is answered with %s", i, x.what, code)
 			}
 		}
 		for _, shard := range []int{5, 6} {
 			if code, _ := asked(cores[shard], 1<<20, x.version, x.pass); code != CodeOverloaded {
-				t.Errorf("%d messages %s, and shard %d answers the next one with %s", x.most, x.what, shard, code)
+				t.Errorf("%d messages %s, and shard %d answers the next one with %s", x.maximum, x.what, shard, code)
 			}
 		}
 		for _, c := range cores {
@@ -131,9 +131,9 @@ func TestShardsUseTheWholeRate(t *testing.T) {
 				}
 			}
 		}
-		const least, most = rate * seconds * 98 / 100, rate * seconds * 102 / 100
-		if all < least || all > most || slices.Min(each) < least/Shards {
-			t.Errorf("%d shards have pulled %d bytes, want %d to %d; each one: %v", busy, all, least, most, each)
+		const minimum, maximum = rate * seconds * 98 / 100, rate * seconds * 102 / 100
+		if all < minimum || all > maximum || slices.Min(each) < minimum/Shards {
+			t.Errorf("%d shards have pulled %d bytes, want %d to %d; each one: %v", busy, all, minimum, maximum, each)
 		}
 	}
 }
@@ -142,9 +142,9 @@ func TestShardsUseTheWholeRate(t *testing.T) {
 // together may have as many pulls in progress as the placement allows, and each shard gets its
 // turn.
 func TestPullsOfAMemberCountTogether(t *testing.T) {
-	for _, most := range []int{1, 3} {
+	for _, maximum := range []int{1, 3} {
 		v := stallPlacement(2, Switch, "bcd", "abcd", "")
-		v.Streams = most
+		v.Streams = maximum
 		cores := NewShards(Config{Self: "a", Incarnation: 1}, 16, 0, nil)
 		asked := map[int]bool{}
 		for now := Time(0); now < 200_000*ms && len(asked) < len(cores); now += 10 * ms {
@@ -161,12 +161,12 @@ func TestPullsOfAMemberCountTogether(t *testing.T) {
 				}
 				open += c.receiver.step.pulls()
 			}
-			if open > most {
-				t.Fatalf("%d pulls are in progress, and %d are allowed", open, most)
+			if open > maximum {
+				t.Fatalf("%d pulls are in progress, and %d are allowed", open, maximum)
 			}
 		}
 		if len(asked) < len(cores) {
-			t.Errorf("with %d pulls at a time, only the shards %v have asked", most, asked)
+			t.Errorf("with %d pulls at a time, only the shards %v have asked", maximum, asked)
 		}
 	}
 }

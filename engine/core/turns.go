@@ -14,8 +14,8 @@ type turns struct {
 	queue []int // shards that wait
 }
 
-// turnMost is how long a shard may use its places for further pulls while others wait.
-const turnMost = 100 * ms
+// maxPullSlotTime is how long a shard may use its places for further pulls while others wait.
+const maxPullSlotTime = 100 * ms
 
 // turn is what one shard has of the turns.
 type turn struct {
@@ -29,7 +29,7 @@ type turn struct {
 
 // take takes a place. If there is none, the shard waits for one and must ask again at each tick,
 // or as soon as it is due.
-func (t *turn) take(now Time, most int) bool {
+func (t *turn) take(now Time, maximum int) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	i := slices.Index(t.queue, t.shard)
@@ -37,7 +37,7 @@ func (t *turn) take(now Time, most int) bool {
 		i = len(t.queue)
 		t.queue = append(t.queue, t.shard)
 	}
-	if !t.hasPlace(i, most) {
+	if !t.hasPlace(i, maximum) {
 		t.queued, t.wants = true, true
 		return false
 	}
@@ -48,16 +48,16 @@ func (t *turn) take(now Time, most int) bool {
 }
 
 // due reports whether the shard waits for a place, and would get one now.
-func (t *turn) due(most int) bool {
+func (t *turn) due(maximum int) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	i := slices.Index(t.queue, t.shard)
-	return i >= 0 && t.hasPlace(i, most)
+	return i >= 0 && t.hasPlace(i, maximum)
 }
 
 // hasPlace reports whether a place is left for the shard at a position of the queue. The caller
 // holds mu.
-func (t *turns) hasPlace(position, most int) bool { return t.taken+position < most }
+func (t *turns) hasPlace(position, maximum int) bool { return t.taken+position < maximum }
 
 // keep returns the places of a shard that its open pulls do not need.
 func (t *turn) keep(open int) {

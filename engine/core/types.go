@@ -269,7 +269,7 @@ type Request struct {
 	Path      []Key  // the keys whose handlers wait for the answer, starting with the first caller
 	Drawn     bool   // RequestID was generated for this request, so its key remembers it for seconds only
 	ReadLocal bool   // a read may be answered from the owner's state without asking its replicas
-	Metadata  string // see internal/metadata; at most MostMetadata bytes
+	Metadata  string // see internal/metadata; at most MaxMetadataBytes bytes
 }
 
 // size returns what a message counts for Limits.HeldBytes. Changes on the way to a feed do not count,

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// waitMost is how long a message waits for a change. Its caller may be gone long before its deadline.
-const waitMost = 10 * time.Second
+// maxChangeWait is how long a message waits for a change. Its caller may be gone long before its deadline.
+const maxChangeWait = 10 * time.Second
 
 // awaitsChange reports whether a message may wait for long although all is well.
 func (r *Request) awaitsChange() bool { return r.Method == WatchMethod || r.Method == WorkMethod }
@@ -30,7 +30,7 @@ func (o *owner) wait(a *activation, x *pendingAnswer) {
 	o.held++
 	o.waiting++
 	o.heldBytes += h.size()
-	h.until = min(h.until, h.came.Add(2*waitMost)) // leaves time to run it once more
+	h.until = min(h.until, h.came.Add(2*maxChangeWait)) // leaves time to run it once more
 	a.waiting = append(a.waiting, h)
 	if x.writes || a.stamp != x.result.Stamp {
 		o.resume(a)
@@ -40,7 +40,7 @@ func (o *owner) wait(a *activation, x *pendingAnswer) {
 
 // waitEnd returns when a message stops waiting for a change. "Nothing is new" is the usual answer, so
 // it must arrive in time on a slow network, too.
-func (h *held) waitEnd() Time { return min(h.until-(h.until-h.came)/8, h.came.Add(waitMost)) }
+func (h *held) waitEnd() Time { return min(h.until-(h.until-h.came)/8, h.came.Add(maxChangeWait)) }
 
 // resume puts the messages that wait for a change into the mailbox, to run them again.
 func (o *owner) resume(a *activation) {

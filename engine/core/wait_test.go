@@ -3,7 +3,7 @@ package core
 import "testing"
 
 // TestWaitingIsBounded has a watcher that would wait for a year. Its message is answered after
-// waitMost, and no longer counts as held.
+// maxChangeWait, and no longer counts as held.
 func TestWaitingIsBounded(t *testing.T) {
 	s := newScene(1, func(string) *Saved { return nil })
 	answered := Time(0)
@@ -17,10 +17,10 @@ func TestWaitingIsBounded(t *testing.T) {
 			}
 		}
 	}
-	s.step("a", 1, &Call{ID: 1, Request: Request{Key: Key{"t", "k"}, Method: WatchMethod, Body: []byte("body"), Metadata: "metadata"}, Deadline: Time(MostWait)})
-	s.run(Time(waitMost)+1000*ms, map[Time]*Placement{20 * ms: s.placement(1, 1, 1, Stable, "a", "a", "", map[string]int{"": 1})})
-	if answered < Time(waitMost) {
-		t.Errorf("answered at %v, want about %v", answered, waitMost)
+	s.step("a", 1, &Call{ID: 1, Request: Request{Key: Key{"t", "k"}, Method: WatchMethod, Body: []byte("body"), Metadata: "metadata"}, Deadline: Time(MaxWait)})
+	s.run(Time(maxChangeWait)+1000*ms, map[Time]*Placement{20 * ms: s.placement(1, 1, 1, Stable, "a", "a", "", map[string]int{"": 1})})
+	if answered < Time(maxChangeWait) {
+		t.Errorf("answered at %v, want about %v", answered, maxChangeWait)
 	}
 	c := s.cores["a"]
 	if st := c.Stats(); st.Held != 0 || st.HeldBytes != 0 || c.owner.total.bytes.Load() != 0 || c.owner.total.messages.Load() != 0 {

@@ -70,7 +70,7 @@ func TestBucketSums(t *testing.T) {
 // cache has entries.
 func TestArcsAreCached(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
-	for _, vnodes := range []int{1, 8, arcsMost} {
+	for _, vnodes := range []int{1, 8, maxArcs} {
 		s := newScene(5, func(string) *Saved { return nil })
 		c := s.cores["a"]
 		for i, rings := range [][2]string{{"abc", "abc"}, {"abc", "abcd"}, {"abcd", "bcd"}, {"bcd", "bcde"}} {

@@ -44,7 +44,7 @@ const (
 	feedPage   = "feed"
 	workPrefix = core.HistoryPrefix + ".work/"
 	// workBytes bounds the tasks. When there are too many, owners tell the feed later.
-	workBytes = core.MostNews / 2
+	workBytes = core.MaxOutboxBytes / 2
 	// entryShift leaves 2^16 numbers for the changes of an entry.
 	entryShift = 16
 	// tasksAtOnce is how many tasks a collector gets.

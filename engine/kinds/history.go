@@ -26,10 +26,10 @@ import (
 // without a watcher.
 
 const (
-	// historyMost and historyBytes bound the changes that a key keeps.
-	historyMost  = 1024
-	historyBytes = core.MostHistory - 4<<10
-	changeBytes  = historyBytes - 1<<10
+	// maxHistoryChanges and historyBytes bound the changes that a key keeps.
+	maxHistoryChanges = 1024
+	historyBytes      = core.MaxHistoryBytes - 4<<10
+	changeBytes       = historyBytes - 1<<10
 	// besideNews replaces historyBytes if feeds may lack changes of the key, which take room too.
 	besideNews = historyBytes / 2
 	// eventsBytes is the size of the events in an answer from which on the others are left to the
@@ -140,15 +140,15 @@ func touched(e *core.Execute, x *core.Executed) (names []string) {
 func (h *history) record(e *core.Execute, x *core.Executed, names []string) {
 	name, data := h.changeName(h.next), before(e.State, names)
 	drop := func() { x.Changes = append(x.Changes, h.drop(e.State)) }
-	most := uint64(historyBytes)
+	maximum := uint64(historyBytes)
 	if len(e.Feeds) > 0 {
-		most = besideNews
+		maximum = besideNews
 	}
-	if uint64(core.PageSize(name, data)) > most {
+	if uint64(core.PageSize(name, data)) > maximum {
 		data = nil
 	}
 	size := uint64(core.PageSize(name, data))
-	for h.first < h.next && (h.next-h.first == historyMost || h.bytes+size > most) {
+	for h.first < h.next && (h.next-h.first == maxHistoryChanges || h.bytes+size > maximum) {
 		drop()
 	}
 	if h.first > h.asked { // nobody could continue from any of these changes

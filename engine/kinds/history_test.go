@@ -95,21 +95,21 @@ func TestHistory(t *testing.T) {
 		}
 		events, _ := k.watch(core.Stamp{}, false)
 		at, state := events[0].Stamp, events[0].Pages
-		most := []int{10, 100, 3000, 1 << 20}[r.IntN(4)]
+		maximum := []int{10, 100, 3000, 1 << 20}[r.IntN(4)]
 		for round := range 15 {
-			writes := r.IntN(min(2*historyMost, 40<<20/most))
+			writes := r.IntN(min(2*maxHistoryChanges, 40<<20/maximum))
 			if round > 0 {
 				writes /= 1 + r.IntN(100)
 			}
 			for range writes {
-				change := core.Change{Name: string(rune('a' + r.IntN(4))), Data: make([]byte, r.IntN(most))}
+				change := core.Change{Name: string(rune('a' + r.IntN(4))), Data: make([]byte, r.IntN(maximum))}
 				if r.IntN(5) == 0 {
 					change = core.Change{Name: []string{"", "a", "b"}[r.IntN(3)], Delete: true}
 				}
 				k.write(change, core.Change{Name: "w", Data: fmt.Append(nil, k.stamp.Seq)})
 			}
-			if n := k.history(); n > core.MostHistory {
-				t.Fatalf("the history has %d bytes; at most %d are allowed", n, core.MostHistory)
+			if n := k.history(); n > core.MaxHistoryBytes {
+				t.Fatalf("the history has %d bytes; at most %d are allowed", n, core.MaxHistoryBytes)
 			}
 			if r.IntN(2) == 0 { // another process continues
 				state = nil
@@ -160,7 +160,7 @@ func (k *watchedKey) after(at core.Stamp) int {
 func TestHistoryEnds(t *testing.T) {
 	k := &watchedKey{pages: map[string]core.Page{}}
 	k.watch(core.Stamp{}, false)
-	for range historyMost {
+	for range maxHistoryChanges {
 		k.write(core.Change{Name: "a"})
 	}
 	if k.history() == 0 {

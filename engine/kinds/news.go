@@ -33,9 +33,9 @@ const (
 	newsPrefix   = core.HistoryPrefix + ".new/"
 	lackedPrefix = core.HistoryPrefix + ".old/"
 	// newsBytes bounds what all feeds together lack of a key. It includes room of the history.
-	newsBytes = core.MostNews + historyBytes - besideNews - 4<<10
-	newsMost  = 8192 // changes that one feed may lack
-	tellAgain = 64   // a feed that takes nothing is told again after so many changes
+	newsBytes        = core.MaxOutboxBytes + historyBytes - besideNews - 4<<10
+	maxOutboxChanges = 8192 // changes that one feed may lack
+	tellAgain        = 64   // a feed that takes nothing is told again after so many changes
 	// newsState is the size of the largest state that a feed takes. Watchers read a larger one from its
 	// key. There is room for the largest value of type kv.
 	newsState = MaxValue + 4<<10
@@ -108,14 +108,14 @@ func lacking(e *core.Execute, except uint64) bool {
 
 // add adds a change. data has the pages that it replaces.
 func (n *news) add(e *core.Execute, x *core.Executed, data []byte) {
-	name, most := n.changeName(n.next), uint64(newsBytes/len(e.Feeds))
+	name, maximum := n.changeName(n.next), uint64(newsBytes/len(e.Feeds))
 	// Each further change needs room for an empty page.
-	reserved := min((newsMost-(n.next-n.first))*uint64(core.PageSize(name, nil)), most/2)
-	if n.bytes+uint64(core.PageSize(name, data))+reserved > most {
+	reserved := min((maxOutboxChanges-(n.next-n.first))*uint64(core.PageSize(name, nil)), maximum/2)
+	if n.bytes+uint64(core.PageSize(name, data))+reserved > maximum {
 		data = nil // the states before this one are lost, but not the fact that there were changes
 	}
 	size := uint64(core.PageSize(name, data))
-	for n.due() && (n.next-n.first == newsMost || n.bytes+size > most) {
+	for n.due() && (n.next-n.first == maxOutboxChanges || n.bytes+size > maximum) {
 		x.Changes = append(x.Changes, n.drop(e.State))
 	}
 	n.next++

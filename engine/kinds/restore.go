@@ -15,9 +15,9 @@ import (
 // requests that the key remembers come from the snapshot, too: they belong to that state.
 const RestoreMethod = "@restore"
 
-// MostRestore is the largest message of RestoreMethod. It has room for the largest state and for all
+// MaxRestoreBytes is the largest message of RestoreMethod. It has room for the largest state and for all
 // requests that a key can remember.
-const MostRestore = core.MostState + core.MostRequests
+const MaxRestoreBytes = core.MaxStateBytes + core.MaxDedupBytes
 
 // Restored is what RestoreMethod has done with a key.
 type Restored byte

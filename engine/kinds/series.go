@@ -28,10 +28,10 @@ type Series struct {
 const (
 	seriesIDBytes = 16
 	numberBits    = 48
-	// seriesMost is how many requests a series has between its oldest open request and its newest
+	// maxSessionSpan is how many requests a series has between its oldest open request and its newest
 	// one. Beyond that, a new series begins, so that one slow request does not make keys remember
 	// all others.
-	seriesMost = 4096
+	maxSessionSpan = 4096
 )
 
 // Begin returns the id of a new request. All requests of the series whose numbers are below over
@@ -44,7 +44,7 @@ func (s *Series) Begin() (id string, over uint64) {
 		rand.Read(b[:]) // never fails
 	}
 	s.mu.Lock()
-	if s.name == 0 || len(s.open) == seriesMost {
+	if s.name == 0 || len(s.open) == maxSessionSpan {
 		s.name, s.first, s.open = max(binary.BigEndian.Uint64(b[:])>>(64-numberBits), 1), 1, nil
 	}
 	name, number, over := s.name, s.first+uint64(len(s.open)), s.first

@@ -79,7 +79,7 @@ func TestSeries(t *testing.T) {
 	var s Series
 	first, _ := s.Begin()
 	name, oldest := numberOf(first)
-	for range 3 * seriesMost {
+	for range 3 * maxSessionSpan {
 		id, over := s.Begin()
 		if series, _ := numberOf(id); series == name && over > oldest {
 			t.Fatalf("all requests below %d are said to be over, but %d is open", over, oldest)
@@ -87,7 +87,7 @@ func TestSeries(t *testing.T) {
 		s.End(id)
 	}
 	if series, _ := numberOf(first); series == s.name {
-		t.Errorf("a series goes on although its first request has been open for %d others", 3*seriesMost)
+		t.Errorf("a series goes on although its first request has been open for %d others", 3*maxSessionSpan)
 	}
 	s.End(first)
 	id, over := s.Begin()

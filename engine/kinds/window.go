@@ -101,8 +101,8 @@ const (
 	keepFor   = slack + core.Time(5*time.Second)
 	keepTimes = 256
 	keepBytes = 256 << 10
-	// answersMost is the largest size of all requests that are kept with their answers.
-	answersMost = 2 << 20
+	// maxAnswerBytes is the largest size of all requests that are kept with their answers.
+	maxAnswerBytes = 2 << 20
 	// foldFrom is how many requests beyond Memory.Answers gather before their ids are folded into a
 	// page of ids. So one write of that page serves many requests.
 	foldFrom = 64
@@ -112,17 +112,17 @@ const (
 	pageBytes    = 512
 	// idsInPage is how many ids a page has before the next page is begun.
 	idsInPage = 1024
-	// idsMost is the largest number of ids in all pages. When a key has no room for more, new
+	// maxIDs is the largest number of ids in all pages. When a key has no room for more, new
 	// requests wait until old ids are forgotten.
-	idsMost = 1 << 17
+	maxIDs  = 1 << 17
 	idBytes = 8
-	// mostBytes is the largest size of all these pages. It includes the last request and the last
+	// maxDedupPageBytes is the largest size of all these pages. It includes the last request and the last
 	// page of ids, which may exceed the other limits.
-	mostBytes = answersMost + 2*MaxKept + idsMost*idBytes + 128<<10
+	maxDedupPageBytes = maxAnswerBytes + 2*MaxKept + maxIDs*idBytes + 128<<10
 )
 
 // This does not compile if the requests that a key remembers do not fit beside its state.
-const _ = uint(core.MostRequests - mostBytes)
+const _ = uint(core.MaxDedupBytes - maxDedupPageBytes)
 
 // idsHead is the size of the time at the beginning of a page of ids. That is when the newest of its
 // requests was run. The sorted fingerprints of the ids follow.
@@ -294,7 +294,7 @@ func (w *Window) Find(e *core.Execute) (*core.Executed, Found) {
 		return nil, RanBefore
 	case ago > 0 && !w.covers(now, ago, e.Drawn):
 		return nil, Unknown
-	case !e.Drawn && w.ids >= idsMost && !w.expired(now):
+	case !e.Drawn && w.ids >= maxIDs && !w.expired(now):
 		return nil, Full
 	}
 	return nil, New
@@ -520,12 +520,12 @@ func (w *Window) tooMany(now core.Time) bool {
 	if len(w.pages) < 2 {
 		return false
 	}
-	n, most := len(w.recent.list), w.mem.Answers
-	if w.bytes > answersMost || n > keepTimes*most {
+	n, maximum := len(w.recent.list), w.mem.Answers
+	if w.bytes > maxAnswerBytes || n > keepTimes*maximum {
 		return true
 	}
 	p := w.pages[0]
-	return n-p.requests >= most && (w.bytes > keepBytes || now-p.last >= keepFor)
+	return n-p.requests >= maximum && (w.bytes > keepBytes || now-p.last >= keepFor)
 }
 
 // fold adds the fingerprints of requests to the newest page of ids, or to a new page if that one is

@@ -119,8 +119,8 @@ func TestChosenIDsAreRunOnce(t *testing.T) {
 	for name, p := range k.state {
 		size += len(name) + len(p.Data)
 	}
-	if most := many*idBytes + 32<<10; size > most || len(k.state) > many/idsInPage+32+foldFrom+2 {
-		t.Errorf("%d ids take %d bytes in %d pages; at most %d bytes are expected", many, size, len(k.state), most)
+	if maximum := many*idBytes + 32<<10; size > maximum || len(k.state) > many/idsInPage+32+foldFrom+2 {
+		t.Errorf("%d ids take %d bytes in %d pages; at most %d bytes are expected", many, size, len(k.state), maximum)
 	}
 	if each := k.written / many; each > 200 {
 		t.Errorf("each message has written %d bytes", each)
@@ -323,7 +323,7 @@ func TestWindowIsFull(t *testing.T) {
 	testenv.SkipIfShort(t)
 	k := newKeeper(t, Memory{Answers: 3, Remember: time.Hour})
 	full := 0
-	for i := range idsMost + 5_000 {
+	for i := range maxIDs + 5_000 {
 		if _, found := k.ask(fmt.Sprint("id", i), 0, false); found == Full {
 			full++
 		} else if found != New || full > 0 {
@@ -338,8 +338,8 @@ func TestWindowIsFull(t *testing.T) {
 	for name, p := range k.state {
 		size += len(name) + len(p.Data)
 	}
-	if size > mostBytes {
-		t.Errorf("the key remembers %d bytes; at most %d are allowed", size, mostBytes)
+	if size > maxDedupPageBytes {
+		t.Errorf("the key remembers %d bytes; at most %d are allowed", size, maxDedupPageBytes)
 	}
 	k.is("an old one", "id0", 0, false, RanBefore)
 	k.is("one that was made up", "drawn", 0, true, New)
@@ -372,8 +372,8 @@ func TestLargeAnswers(t *testing.T) {
 	for name, p := range k.state {
 		size += len(name) + len(p.Data)
 	}
-	if size > mostBytes || size < answersMost-len(long) {
-		t.Errorf("100 answers of %d bytes take %d; at most %d are allowed", len(long), size, mostBytes)
+	if size > maxDedupPageBytes || size < maxAnswerBytes-len(long) {
+		t.Errorf("100 answers of %d bytes take %d; at most %d are allowed", len(long), size, maxDedupPageBytes)
 	}
 	k.is("the first", "id0", 0, false, RanBefore)
 	k.is("the last", "id99", 0, false, Ran)

@@ -67,13 +67,13 @@ func (o Options) kindOf(n int) string {
 	return t
 }
 
-// mostGens limits how often a key is replaced only because callers want fresh keys.
-const mostGens = 30
+// maxGens limits how often a key is replaced only because callers want fresh keys.
+const maxGens = 30
 
 // pick returns the history of the n-th key. A key whose history has grown too long to be checked is
 // replaced by a fresh key. Now and then any other key is replaced too.
 func (c *checks) pick(n int) *history {
-	if c.gens[n] < mostGens && c.s.chance(c.s.o.Load.Fresh) {
+	if c.gens[n] < maxGens && c.s.chance(c.s.o.Load.Fresh) {
 		c.gens[n]++
 	}
 	for {
@@ -97,7 +97,7 @@ func (c *checks) all() []*history { return c.order }
 // made notes what the answer to a new call must include.
 func (c *checks) made(o *op) {
 	h := c.keys[o.key]
-	o.least, o.floor = len(h.longest), h.newest
+	o.minimum, o.floor = len(h.longest), h.newest
 	if o.writes() {
 		h.open++
 		h.made[o.id] = true
@@ -447,11 +447,11 @@ func (c *checks) stepped(h *host) {
 	if c.thorough() && slices.ContainsFunc(h.cores, func(x program) bool { return !x.RestsEmpty() }) {
 		c.s.fail("an activation of %s that has nothing to do was given work", h.id)
 	}
-	most := c.s.o.Cluster.Limits
-	if n := cmp.Or(most.Held, 65536); st.Held > n {
+	maximum := c.s.o.Cluster.Limits
+	if n := cmp.Or(maximum.Held, 65536); st.Held > n {
 		c.s.fail("%s holds %d messages; at most %d are allowed", h.id, st.Held, n)
 	}
-	if n := cmp.Or(most.HeldBytes, 64<<20); st.HeldBytes > n {
+	if n := cmp.Or(maximum.HeldBytes, 64<<20); st.HeldBytes > n {
 		c.s.fail("%s holds messages of %d bytes; at most %d are allowed", h.id, st.HeldBytes, n)
 	}
 }
@@ -463,7 +463,7 @@ const entryWeight = 64
 // limit.
 func (c *checks) bounded(h *host, m core.Message) {
 	z := &c.s.o.Cluster.Sizes
-	entries, bytes, most := 0, 0, 0
+	entries, bytes, maximum := 0, 0, 0
 	switch b := m.Body.(type) {
 	case *core.Pulled:
 		if b.One {
@@ -472,14 +472,14 @@ func (c *checks) bounded(h *host, m core.Message) {
 		if !b.Done && b.Code == core.CodeOK {
 			c.s.reach("pull-cut")
 		}
-		entries, bytes, most = cmp.Or(z.PullEntries, 256)+1, cmp.Or(z.PullBytes, 256<<10), len(b.Entries)
+		entries, bytes, maximum = cmp.Or(z.PullEntries, 256)+1, cmp.Or(z.PullBytes, 256<<10), len(b.Entries)
 	case *core.Fetched:
 		if len(b.Rest) > 0 {
 			c.s.reach("fetch-cut")
 		}
-		entries, bytes, most = cmp.Or(z.FetchKeys, 128), cmp.Or(z.PullBytes, 256<<10), len(b.Entries)
+		entries, bytes, maximum = cmp.Or(z.FetchKeys, 128), cmp.Or(z.PullBytes, 256<<10), len(b.Entries)
 	case *core.Offer:
-		entries, bytes, most = cmp.Or(z.OfferEntries, 128), cmp.Or(z.OfferBytes, 256<<10), len(b.Entries)
+		entries, bytes, maximum = cmp.Or(z.OfferEntries, 128), cmp.Or(z.OfferBytes, 256<<10), len(b.Entries)
 	default:
 		return
 	}
@@ -490,8 +490,8 @@ func (c *checks) bounded(h *host, m core.Message) {
 			weight += entryWeight + weigh(e.Pages)
 		}
 	}
-	if most > entries || weight >= bytes && weight > 0 {
-		c.s.fail("%s sends %d entries, of %d bytes without the last one: %T of at most %d and %d", h.id, most, weight, m.Body, entries, bytes)
+	if maximum > entries || weight >= bytes && weight > 0 {
+		c.s.fail("%s sends %d entries, of %d bytes without the last one: %T of at most %d and %d", h.id, maximum, weight, m.Body, entries, bytes)
 	}
 }
 

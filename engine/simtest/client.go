@@ -37,7 +37,7 @@ type op struct {
 	tries   int
 	begin   int        // event number of the first attempt
 	limit   core.Time  // deadline of this attempt
-	least   int        // bytes of a list that had been answered when the call was made
+	minimum int        // bytes of a list that had been answered when the call was made
 	floor   core.Stamp // the newest stamp that had been answered by then
 	request string     // request id, "" for none
 	chosen  bool       // the caller has chosen the request id itself

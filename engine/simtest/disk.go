@@ -105,15 +105,15 @@ type backup struct {
 	inc, boot uint64
 }
 
-// mostBackups is how many backups are kept for each member.
-const mostBackups = 4
+// maxBackups is how many backups are kept for each member.
+const maxBackups = 4
 
 func (h *host) backUp() {
 	if !h.s.o.Cluster.Durable || h.s.o.Disk.Older == 0 || h.inc == 0 {
 		return
 	}
 	h.older = append(h.older, backup{h.disk.clone(), h.inc, h.boot})
-	h.older = h.older[max(0, len(h.older)-mostBackups):]
+	h.older = h.older[max(0, len(h.older)-maxBackups):]
 }
 
 // putBack gives a member an older disk, from before its last start or an earlier one. The log has

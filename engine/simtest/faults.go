@@ -138,13 +138,13 @@ func (s *Sim) bloc(ids []string) {
 }
 
 // breakLink cuts or clogs one direction between two members.
-func (s *Sim) breakLink(links map[link]core.Time, what string, most time.Duration) {
+func (s *Sim) breakLink(links map[link]core.Time, what string, maximum time.Duration) {
 	l := link{s.anyHost().id, s.anyHost().id}
 	if l.from == l.to {
 		return
 	}
 	s.fault(what)
-	links[l] = s.now.Add(s.between(50*time.Millisecond, most))
+	links[l] = s.now.Add(s.between(50*time.Millisecond, maximum))
 	s.trace.add(s.now, "%s %s->%s until %s", what, l.from, l.to, at(links[l]))
 }
 

@@ -169,7 +169,7 @@ func (s *Sim) bring(w *core.Watched, tasks []kinds.Task, body []byte, then func(
 			if r.Code == core.CodeOK {
 				body = kinds.AppendDone(body, &t, r.Body)
 				if s.feeds.bytes[w.ID] += len(r.Body); len(r.Body) > 0 && r.Body[0] == 1 {
-					s.feeds.bytes[w.ID] += core.MostHistory
+					s.feeds.bytes[w.ID] += core.MaxHistoryBytes
 				}
 			}
 			s.bring(w, tasks[1:], body, then)
@@ -362,7 +362,7 @@ func (f *follower) next() {
 	}
 	s.ask(f.of.Feed(), core.WatchMethod, f.f.Next(), func(answer []byte, gone bool) {
 		if gone {
-			if !s.o.Trouble.Loss && slices.ContainsFunc(s.log.p.Watched, func(w membership.Watched) bool { return w.ID == f.of.ID }) && s.feeds.bytes[f.of.ID] < core.MostHistory/2 {
+			if !s.o.Trouble.Loss && slices.ContainsFunc(s.log.p.Watched, func(w membership.Watched) bool { return w.ID == f.of.ID }) && s.feeds.bytes[f.of.ID] < core.MaxHistoryBytes/2 {
 				s.fail("a watcher of %s/%s* was told that the past is gone", f.typ, f.prefix)
 			}
 			f.again()

@@ -181,8 +181,8 @@ func (h *history) grown(o *op, r core.Result) error {
 	if o.local {
 		return nil // a local read may be old
 	}
-	if len(list) < o.least || o.writes() && len(list) <= o.least {
-		return fmt.Errorf("STALE: #%d of %s saw %s, but %d entries had been answered when it began", o.id, o.key, ids(list), o.least/4)
+	if len(list) < o.minimum || o.writes() && len(list) <= o.minimum {
+		return fmt.Errorf("STALE: #%d of %s saw %s, but %d entries had been answered when it began", o.id, o.key, ids(list), o.minimum/4)
 	}
 	if o.writes() {
 		h.acked[o.id] = true

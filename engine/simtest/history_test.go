@@ -9,8 +9,8 @@ import (
 
 // see gives a history the answer to a call and returns the error that the history reports
 // immediately.
-func see(h *history, id uint32, method, state string, code core.Code, least, begin, end int) error {
-	o := &op{id: id, key: h.key, method: method, tries: 1, begin: begin, least: least}
+func see(h *history, id uint32, method, state string, code core.Code, minimum, begin, end int) error {
+	o := &op{id: id, key: h.key, method: method, tries: 1, begin: begin, minimum: minimum}
 	if o.writes() {
 		h.open++
 		h.made[id] = true

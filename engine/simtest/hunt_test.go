@@ -74,8 +74,8 @@ func (h *hunt) search(choices map[int]int, from, left int) {
 }
 
 // deepen searches without differences, then with one, then with two, and so on.
-func (h *hunt) deepen(most int) {
-	for left := 0; left <= most && h.bad == nil && !h.cut; left++ {
+func (h *hunt) deepen(maximum int) {
+	for left := 0; left <= maximum && h.bad == nil && !h.cut; left++ {
 		h.seen = map[uint64]int{}
 		h.search(map[int]int{}, 0, left)
 	}
@@ -111,11 +111,11 @@ func TestSearch(t *testing.T) {
 				if *searchFor > 0 {
 					hunts[i].until = begin.Add(*searchFor * time.Duration(runtime.GOMAXPROCS(0)) / time.Duration(len(plots)**parts))
 				}
-				most := p.differences
+				maximum := p.differences
 				if *searchDepth > 0 {
-					most = *searchDepth
+					maximum = *searchDepth
 				}
-				hunts[i].deepen(most)
+				hunts[i].deepen(maximum)
 				took[i] = time.Since(begin)
 			}
 		})
@@ -126,15 +126,15 @@ func TestSearch(t *testing.T) {
 		if h == nil {
 			continue
 		}
-		most := plots[i].differences
+		maximum := plots[i].differences
 		if *searchDepth > 0 {
-			most = *searchDepth
+			maximum = *searchDepth
 		}
 		cut := ""
 		if h.cut {
 			cut = ", cut off by time"
 		}
-		fmt.Printf("search: %-8s differences=%d runs=%d states=%d seconds=%.1f  %s%s\n", plots[i].name, most, h.runs, len(h.seen), took[i].Seconds(), plots[i].about, cut)
+		fmt.Printf("search: %-8s differences=%d runs=%d states=%d seconds=%.1f  %s%s\n", plots[i].name, maximum, h.runs, len(h.seen), took[i].Seconds(), plots[i].about, cut)
 		runs, states = runs+h.runs, states+len(h.seen)
 		if h.bad != nil {
 			t.Errorf("plot %s: %v\n%s", plots[i].name, h.bad, h.story())

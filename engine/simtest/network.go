@@ -21,9 +21,9 @@ type network struct {
 	extra map[link]time.Duration // additional delay of each link
 }
 
-// stragglerMost is the longest additional delay of a straggler. It is longer than several steps of
+// maxStragglerDelay is the longest additional delay of a straggler. It is longer than several steps of
 // a change.
-const stragglerMost = 3 * time.Second
+const maxStragglerDelay = 3 * time.Second
 
 func (n *network) init(s *Sim) {
 	*n = network{s: s, cut: map[link]core.Time{}, clog: map[link]core.Time{}, extra: map[link]time.Duration{}}
@@ -114,7 +114,7 @@ func (n *network) send(ms []core.Message) {
 		d := n.delay(l)
 		if !s.calm && s.chance(n.straggles(ms[0].Body)) {
 			s.fault("delay")
-			d += s.between(0, stragglerMost)
+			d += s.between(0, maxStragglerDelay)
 		}
 		if !s.calm {
 			d = max(d, timeLeft(s.now, n.clog[l]))

@@ -168,9 +168,9 @@ func (r dice) some(p float64, lo, hi time.Duration) time.Duration {
 	return 0
 }
 
-// rate returns a shard up to most with probability p, and 0 otherwise.
-func (r dice) rate(p, most float64) float64 {
-	if x := r.Float64() * most; r.Float64() < p {
+// rate returns a fraction up to maximum with probability p, and 0 otherwise.
+func (r dice) rate(p, maximum float64) float64 {
+	if x := r.Float64() * maximum; r.Float64() < p {
 		return x
 	}
 	return 0
@@ -225,7 +225,7 @@ func Draw(seed uint64) Options {
 	}
 	o.Net.Echo, o.Trouble.Ambush = r.rate(0.4, 1), r.rate(0.4, 0.01)
 	if o.Load.Repeats == 0 { // otherwise a request could come again after a delete was forgotten
-		o.Cluster.PurgeAfter = r.some(0.7, purgeLeast, 2*time.Second)
+		o.Cluster.PurgeAfter = r.some(0.7, minPurgeAfter, 2*time.Second)
 	}
 	o.Cluster.SweepEvery = r.some(0.5, 50*time.Millisecond, 2*time.Second)
 	// Each leave makes the sets of act smaller, while the sets of other types gain members.
@@ -295,9 +295,9 @@ func (o *Options) bounds(r dice) {
 	}
 }
 
-// purgeLeast is longer than the pause between two offers of a copy. A member that still offers a
+// minPurgeAfter is longer than the pause between two offers of a copy. A member that still offers a
 // copy from before a delete must find that delete.
-const purgeLeast = 800 * time.Millisecond
+const minPurgeAfter = 800 * time.Millisecond
 
 // theme makes one situation likely that is rare by chance.
 func (o *Options) theme(r dice) {
@@ -305,7 +305,7 @@ func (o *Options) theme(r dice) {
 	case 0: // deletes are forgotten while a member that has not seen them is away
 		o.Load.Repeats, o.Load.Deletes, o.Load.Others, o.Load.Keys = 0, 0.25, true, 2+r.IntN(8)
 		o.Cluster.Durable, o.Cluster.Members, o.Cluster.Start, o.Cluster.Replicas = true, 4, 4, 3
-		o.Cluster.PurgeAfter, o.Cluster.SweepEvery = r.dur(purgeLeast, 1200*time.Millisecond), r.dur(20*time.Millisecond, 200*time.Millisecond)
+		o.Cluster.PurgeAfter, o.Cluster.SweepEvery = r.dur(minPurgeAfter, 1200*time.Millisecond), r.dur(20*time.Millisecond, 200*time.Millisecond)
 		o.Trouble.Crashes, o.Trouble.Wipes, o.Trouble.Loss = r.some(0.5, 300*time.Millisecond, time.Second), 0, false
 		o.Trouble.Changes, o.Net.Cuts = r.some(0.3, 2*time.Second, 5*time.Second), r.dur(30*time.Millisecond, 300*time.Millisecond)
 	case 1:
@@ -375,7 +375,7 @@ func (o *Options) theme(r dice) {
 		// A member leaves a key's replicas without learning of it, and is soon back. Meanwhile the
 		// others forget unused keys.
 		o.Cluster = Cluster{Members: 3 + r.IntN(2), Start: 3, Replicas: 2, VNodes: 1 + r.IntN(4), Durable: true}
-		o.Cluster.PurgeAfter, o.Cluster.SweepEvery = purgeLeast, r.dur(50*time.Millisecond, 500*time.Millisecond)
+		o.Cluster.PurgeAfter, o.Cluster.SweepEvery = minPurgeAfter, r.dur(50*time.Millisecond, 500*time.Millisecond)
 		o.Load = Load{Keys: 10 + r.IntN(20), Clients: 4, Gap: r.dur(50*time.Millisecond, 200*time.Millisecond), Limit: 500 * time.Millisecond}
 		o.Load.Deletes, o.Load.Others, o.Load.Fresh, o.Load.Window = 0.3, true, 0.15, 1
 		o.Net = Net{Delay: 200 * time.Microsecond, Jitter: time.Millisecond}
@@ -383,7 +383,7 @@ func (o *Options) theme(r dice) {
 		o.Trouble = Trouble{Changes: r.dur(700*time.Millisecond, 2*time.Second), Crashes: r.some(0.3, 500*time.Millisecond, 3*time.Second)}
 	case 13: // deletes are forgotten while single links are cut for seconds
 		o.Cluster = Cluster{Members: 3, Start: 3, Replicas: 3, VNodes: 1 + r.IntN(4), Durable: r.IntN(2) == 0}
-		o.Cluster.PurgeAfter, o.Cluster.SweepEvery = purgeLeast, r.dur(50*time.Millisecond, 500*time.Millisecond)
+		o.Cluster.PurgeAfter, o.Cluster.SweepEvery = minPurgeAfter, r.dur(50*time.Millisecond, 500*time.Millisecond)
 		o.Load = Load{Keys: 10 + r.IntN(20), Clients: 6, Gap: r.dur(30*time.Millisecond, 100*time.Millisecond), Limit: 500 * time.Millisecond}
 		o.Load.Deletes, o.Load.Others, o.Load.Fresh, o.Load.Window = 0.3, true, 0.15, 1
 		o.Net = Net{Delay: 200 * time.Microsecond, Jitter: time.Millisecond, Cuts: r.dur(500*time.Millisecond, 2*time.Second)}

@@ -26,9 +26,9 @@ type oracle struct {
 }
 
 const (
-	// lateMost is the longest delay of a late proposal. By then its step or its proposer may be
+	// maxProposalDelay is the longest delay of a late proposal. By then its step or its proposer may be
 	// gone.
-	lateMost = 5 * time.Second
+	maxProposalDelay = 5 * time.Second
 	// earlier is how many placements back the log may start when it tells a member again.
 	earlier = 8
 )
@@ -152,7 +152,7 @@ func (l *oracle) propose(c membership.Command, done func(membership.Result)) {
 		}
 		if s.chance(s.o.Log.Late) {
 			s.fault("log-late")
-			d += s.between(0, lateMost)
+			d += s.between(0, maxProposalDelay)
 		}
 		if s.chance(s.o.Log.Dup) {
 			s.fault("log-double")
@@ -324,9 +324,9 @@ func (l *oracle) submit() {
 			out = append(out, h.id)
 		}
 	}
-	pick := func(from []string, most int) []string {
+	pick := func(from []string, maximum int) []string {
 		r.Shuffle(len(from), func(i, j int) { from[i], from[j] = from[j], from[i] })
-		got := slices.Clone(from[:min(len(from), r.IntN(most+1))])
+		got := slices.Clone(from[:min(len(from), r.IntN(maximum+1))])
 		slices.Sort(got)
 		return got
 	}
@@ -417,7 +417,7 @@ func (l *oracle) dispensable(h *host) bool {
 		return false
 	}
 	for _, n := range l.counts() {
-		if least := min(n[0], n[1]); least-1 < core.W(least) {
+		if minimum := min(n[0], n[1]); minimum-1 < core.W(minimum) {
 			return false
 		}
 		for i, r := range []ring.Layout{l.base, l.next} {

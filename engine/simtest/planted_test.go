@@ -417,9 +417,9 @@ func findAll(ps []*plant, seeds map[string]string, dir string) iter.Seq2[int, fi
 
 // short returns the beginning of a violation.
 func short(s string) string {
-	const most = 100
-	if len(s) > most {
-		return s[:most] + "…"
+	const maximum = 100
+	if len(s) > maximum {
+		return s[:maximum] + "…"
 	}
 	return s
 }

@@ -300,7 +300,7 @@ func (w *world) held() {
 func (w *world) call(id, method string) {
 	x := w.player(id)
 	w.made++
-	o := &op{id: w.made, key: w.key, method: method, tries: 1, least: len(w.hist.longest), floor: w.hist.newest}
+	o := &op{id: w.made, key: w.key, method: method, tries: 1, minimum: len(w.hist.longest), floor: w.hist.newest}
 	var body []byte
 	if o.writes() {
 		body = binary.BigEndian.AppendUint32(nil, o.id)
@@ -518,8 +518,8 @@ func (w *world) settle() {
 }
 
 // until settles until a condition holds, or until the given time has passed.
-func (w *world) until(most core.Time, so func() bool) bool {
-	for end := w.now + most; w.now < end && w.bad == nil && !w.again; w.settle() {
+func (w *world) until(maximum core.Time, so func() bool) bool {
+	for end := w.now + maximum; w.now < end && w.bad == nil && !w.again; w.settle() {
 		if so() {
 			return true
 		}

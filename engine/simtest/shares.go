@@ -42,8 +42,8 @@ type late struct {
 	queue []core.Input
 }
 
-// lagMost is the longest time for which a shard is late.
-const lagMost = 5 * time.Millisecond
+// maxLag is the longest time for which a shard is late.
+const maxLag = 5 * time.Millisecond
 
 func (l *late) takes(shard int, now core.Time) bool {
 	return shard == l.shard && (now < l.until || len(l.queue) > 0)
@@ -61,7 +61,7 @@ func (h *host) delayShard(in core.Input) {
 		return
 	}
 	s.fault("late-shard")
-	d := s.between(0, lagMost)
+	d := s.between(0, maxLag)
 	h.late.shard, h.late.until = s.rand.IntN(len(h.cores)), s.now.Add(d)
 	s.trace.add(s.now, "shard %d of %s is late until %s", h.late.shard, h.id, at(h.late.until))
 	h.later(d, h.catchUp)

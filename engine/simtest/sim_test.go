@@ -30,7 +30,7 @@ var (
 	shrink  = flag.Bool("shrink", false, "turn off what a failing seed does not need to fail")
 	limit   = flag.Duration("for", 0, "stop after so long; 0: when all seeds have run")
 	parts   = flag.Int("parts", 1, "-for and -search are divided by so many")
-	most    = flag.Int("failures", 3, "stop after so many failing seeds")
+	maximum = flag.Int("failures", 3, "stop after so many failing seeds")
 )
 
 // summary is the last line that a run of the tests prints.
@@ -78,7 +78,7 @@ type tally struct {
 func (y *tally) take(until time.Time) (uint64, bool) {
 	y.mu.Lock()
 	defer y.mu.Unlock()
-	if y.next == y.end || len(y.bad) >= *most || !until.IsZero() && time.Now().After(until) {
+	if y.next == y.end || len(y.bad) >= *maximum || !until.IsZero() && time.Now().After(until) {
 		return 0, false
 	}
 	y.next++

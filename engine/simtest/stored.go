@@ -84,10 +84,10 @@ func (c *checks) put(h *host, p *core.Put, by *core.Placement, before, after cor
 		}
 		c.held(k)
 	}
-	if most := c.s.o.Cluster.Limits.State; most > 0 {
+	if maximum := c.s.o.Cluster.Limits.State; maximum > 0 {
 		own := slices.DeleteFunc(slices.Clone(after.Pages), func(p core.Page) bool { return core.Beside(p.Name) })
-		if n := weigh(own); n > most+len(core.ActivePage) {
-			c.s.fail("%s stores %d bytes of %s; at most %d are allowed", h.id, n, p.Key, most)
+		if n := weigh(own); n > maximum+len(core.ActivePage) {
+			c.s.fail("%s stores %d bytes of %s; at most %d are allowed", h.id, n, p.Key, maximum)
 		}
 	}
 	for _, pg := range p.Pages {

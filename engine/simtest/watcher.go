@@ -139,7 +139,7 @@ func (w *watcher) mayForget() bool {
 	}
 	last := events[len(events)-1].state
 	missed := (len(list) - len(last)) / 4
-	room := core.MostHistory
+	room := core.MaxHistoryBytes
 	if w.s.o.Load.Follow > 0 { // feeds take the other half
 		room /= 2
 	}

@@ -372,7 +372,7 @@ func (b *Bolt) append(ctx context.Context, puts []core.Put, placement *core.Plac
 	if err != nil {
 		return err
 	}
-	b.pace.wait(b.journal.pos, b.journal.most)
+	b.pace.wait(b.journal.pos, b.journal.maximum)
 	if b.journal.full(len(record)) {
 		if err := b.wait(ctx); err != nil {
 			return err
@@ -396,7 +396,7 @@ func (b *Bolt) encode(puts []core.Put, placement *core.Placement) (record []byte
 		}
 	}
 	record = appendRecord(b.record[:0], puts, v)
-	if b.record = record; cap(record) > mostKept {
+	if b.record = record; cap(record) > maxKeptBuffer {
 		b.record = nil
 	}
 	return record, nil

@@ -35,11 +35,11 @@ import (
 // was written. Sectors of an earlier use of the file have lower numbers. Unused sectors have the
 // number 0 and a checksum too, so a block that the disk has replaced with zeros is damage.
 type journal struct {
-	files [2]*journalFile
-	at    int    // the file that takes the next record
-	next  uint64 // the number of that record
-	pos   int64  // its first sector
-	most  int64  // see mostSectors
+	files   [2]*journalFile
+	at      int    // the file that takes the next record
+	next    uint64 // the number of that record
+	pos     int64  // its first sector
+	maximum int64  // see maxSectors
 }
 
 const (
@@ -51,11 +51,11 @@ const (
 	sectorData = sectorSize - sectorHead
 	lengthSize = 4
 
-	// A file grows by stepSectors when it is full, up to mostSectors. Only a single record that is
+	// A file grows by stepSectors when it is full, up to maxSectors. Only a single record that is
 	// longer makes it larger. The content of both files bounds the memory that a checkpoint takes,
 	// and the time that the next start needs.
 	stepSectors = 1 << 20 / sectorSize
-	mostSectors = 32 << 20 / sectorSize
+	maxSectors  = 32 << 20 / sectorSize
 	// zeroSectors is how many new sectors are written together. Linux keeps them as one piece of its
 	// cache, and each sync of a small record has to go through that whole piece.
 	zeroSectors = 32 << 10 / sectorSize
@@ -104,7 +104,7 @@ func createJournal(path string, incarnation uint64) error {
 // openJournal opens the files that createJournal has written. The caller has to find the end, see
 // find.
 func openJournal(path string, incarnation uint64) (*journal, error) {
-	j := &journal{most: mostSectors}
+	j := &journal{maximum: maxSectors}
 	for which := range j.files {
 		f, err := openJournalFile(journalPath(path, which), byte(which), incarnation)
 		if errors.Is(err, fs.ErrNotExist) {
@@ -219,7 +219,7 @@ func (f *journalFile) write(pos int64, number uint64, record []byte) error {
 		b = append(b, zeros[:start+sectorSize-len(b)]...)
 		binary.BigEndian.PutUint32(b[start:], f.sum(b[start:], pos+i))
 	}
-	if f.buf = b; cap(b) > mostKept {
+	if f.buf = b; cap(b) > maxKeptBuffer {
 		f.buf = nil
 	}
 	if _, err := f.WriteAt(b, pos*sectorSize); err != nil {
@@ -228,8 +228,8 @@ func (f *journalFile) write(pos int64, number uint64, record []byte) error {
 	return f.Sync()
 }
 
-// mostKept bounds the buffers that are kept between writes.
-const mostKept = 1 << 20
+// maxKeptBuffer bounds the buffers that are kept between writes.
+const maxKeptBuffer = 1 << 20
 
 var zeros [sectorSize]byte
 
@@ -251,7 +251,7 @@ func (j *journal) put(record []byte) error {
 }
 
 // full reports whether the other file has to continue before a record can be appended.
-func (j *journal) full(length int) bool { return j.pos > 1 && j.end(length) > j.most }
+func (j *journal) full(length int) bool { return j.pos > 1 && j.end(length) > j.maximum }
 
 // end returns how many sectors the file needs for a record and for the one that ends the file.
 func (j *journal) end(length int) int64 { return j.pos + sectorsOf(length) + sectorsOf(0) }

@@ -357,7 +357,7 @@ func TestPowerFailsAnywhere(t *testing.T) {
 func TestCheckpointsWhileWriting(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "copies.db")
 	b, _ := open(t, path)
-	b.journal.most = stepSectors
+	b.journal.maximum = stepSectors
 	const keys = 300
 	n := uint64(0)
 	for range 400 {
@@ -393,7 +393,7 @@ func TestCheckpointHangs(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer b.closeFiles()
-	b.journal.most = 2 * stepSectors
+	b.journal.maximum = 2 * stepSectors
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	waits := make(chan uint64)
@@ -411,7 +411,7 @@ func TestCheckpointHangs(t *testing.T) {
 	}()
 	select {
 	case n := <-waits:
-		if most := uint64(4 * stepSectors * sectorSize / 60_000); n < most-4 || n > most {
+		if maximum := uint64(4 * stepSectors * sectorSize / 60_000); n < maximum-4 || n > maximum {
 			t.Errorf("write %d waits", n)
 		}
 	case err := <-ended:
@@ -431,7 +431,7 @@ func TestOlderThanJournal(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer b.closeFiles()
-	b.journal.most = stepSectors
+	b.journal.maximum = stepSectors
 	const half = stepSectors * sectorSize * 6 / 10 // two of them do not fit into a file
 	for _, p := range []core.Put{put("k", 1, 1), put("x", 2, half), put("k", 9, half), put("x", 10, half)} {
 		if len(b.full) > 0 {

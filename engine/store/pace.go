@@ -14,9 +14,9 @@ type pace struct {
 
 const (
 	paceParts = 1 << 16
-	// paceMost is the longest delay of one write. A checkpoint that hangs stops writes only when the
+	// maxThrottleDelay is the longest delay of one write. A checkpoint that hangs stops writes only when the
 	// journal is full.
-	paceMost = 2 * checkpointTime
+	maxThrottleDelay = 2 * checkpointTime
 )
 
 func (p *pace) set(left, total int) {
@@ -38,10 +38,10 @@ func (p *pace) wait(used, size int64) {
 	if !p.ahead(used, size) {
 		return
 	}
-	for most := time.After(paceMost); p.ahead(used, size); {
+	for maximum := time.After(maxThrottleDelay); p.ahead(used, size); {
 		select {
 		case <-p.moved:
-		case <-most:
+		case <-maximum:
 			return
 		}
 	}

@@ -59,7 +59,7 @@ func (b *Bolt) scrub(ctx context.Context) {
 // checkPart compares pages with their checksums, beginning at a key of the pages' bucket, until it
 // has read most bytes. It returns the key at which to continue, or nil at the end. It reads the
 // pages from disk, because the system may have had them in memory since before the damage.
-func (b *Bolt) checkPart(device io.ReaderAt, from []byte, most int) (next []byte, err error) {
+func (b *Bolt) checkPart(device io.ReaderAt, from []byte, maximum int) (next []byte, err error) {
 	err = view(b.db, func(tx *bbolt.Tx) error {
 		start, blocks := b.db.Info().Data, blocks{r: device}
 		pages := tx.Bucket(bPages)
@@ -70,11 +70,11 @@ func (b *Bolt) checkPart(device io.ReaderAt, from []byte, most int) (next []byte
 		}
 		c := pages.Cursor()
 		for k, v := c.Seek(from); k != nil; k, v = c.Next() {
-			if most <= 0 {
+			if maximum <= 0 {
 				next = append([]byte(nil), k...)
 				return nil
 			}
-			most -= len(v)
+			maximum -= len(v)
 			if len(v) == 0 {
 				return soundPage(k, v)
 			}

@@ -29,7 +29,7 @@ func OpenSimulated(path string, sectors int, r *rand.Rand) (*Simulated, *core.Sa
 	if err != nil {
 		return nil, nil, errors.Join(err, b.closeFiles())
 	}
-	b.db.NoSync, b.db.NoGrowSync, b.journal.most = true, true, int64(sectors)
+	b.db.NoSync, b.db.NoGrowSync, b.journal.maximum = true, true, int64(sectors)
 	s := &Simulated{bolt: b, rand: r, watch: func() {}}
 	for i, f := range b.journal.files {
 		if s.disks[i], err = cache(f, func() { s.watch() }); err != nil {
@@ -43,7 +43,7 @@ func OpenSimulated(path string, sectors int, r *rand.Rand) (*Simulated, *core.Sa
 func (s *Simulated) Apply(puts []core.Put, placement *core.Placement) error {
 	ctx, b := context.Background(), s.bolt
 	record, err := b.encode(puts, placement)
-	if err == nil && len(b.full) > 0 && (b.journal.full(len(record)) || b.pace.ahead(b.journal.pos, b.journal.most)) {
+	if err == nil && len(b.full) > 0 && (b.journal.full(len(record)) || b.pace.ahead(b.journal.pos, b.journal.maximum)) {
 		err = b.empty(ctx, <-b.full)
 	}
 	if err != nil {

@@ -33,9 +33,9 @@ func TestNextStarts(t *testing.T) {
 		}
 	}
 	starts := []uint64{1}
-	for i := range uint64(3 * mostStarts) {
+	for i := range uint64(3 * maxStartsKept) {
 		starts = NextStarts(starts, i+2, "a", 7, listed(7, 1))
-		if n := len(starts); n > mostStarts || starts[0] != 1 || starts[n-1] != i+2 || n > 2 && starts[n-2] != i+1 {
+		if n := len(starts); n > maxStartsKept || starts[0] != 1 || starts[n-1] != i+2 || n > 2 && starts[n-2] != i+1 {
 			t.Fatalf("%d starts, the first %d, the last %d", n, starts[0], starts[n-1])
 		}
 	}

@@ -91,10 +91,10 @@ func NewIncarnation() uint64 {
 // NewStart returns a random number for a start. It is never zero.
 func NewStart() uint64 { return NewIncarnation() }
 
-// mostStarts is the largest number of starts kept. A member that cannot register and is restarted
+// maxStartsKept is the largest number of starts kept. A member that cannot register and is restarted
 // again and again exceeds it. Then the first number stays, because the log may list it, and so do
 // the newest ones.
-const mostStarts = 4096
+const maxStartsKept = 4096
 
 // NextStarts returns the numbers of the starts that a store has to remember, with that of the new
 // start at the end. The log may list any start from the one in the saved placement on. It refuses a
@@ -106,8 +106,8 @@ func NextStarts(starts []uint64, fresh uint64, member string, incarnation uint64
 			starts = starts[max(0, slices.Index(starts, m.Start)):]
 		}
 	}
-	if n := len(starts); n >= mostStarts {
-		starts = slices.Delete(slices.Clone(starts), 1, n-mostStarts+2)
+	if n := len(starts); n >= maxStartsKept {
+		starts = slices.Delete(slices.Clone(starts), 1, n-maxStartsKept+2)
 	}
 	return append(slices.Clip(starts), fresh)
 }

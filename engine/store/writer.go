@@ -57,20 +57,20 @@ const (
 	// keys that were added in a run, such as ids that count up. So those pages are filled to runFill.
 	// The file is then smaller, and a start takes less time.
 	runFill = 0.9
-	// runLeast is how many new keys make a run, if no stored key lies between them.
-	runLeast = 64
+	// minRunKeys is how many new keys make a run, if no stored key lies between them.
+	minRunKeys = 64
 )
 
 // applySome applies changes until they have a number of bytes. It returns an error if ctx ends
 // first. On a busy disk it may take seconds to read what is replaced.
-func (w *writer) applySome(ctx context.Context, all *changes, most int) error {
+func (w *writer) applySome(ctx context.Context, all *changes, maximum int) error {
 	if len(all.puts) == 0 {
 		return nil
 	}
 	stored, _ := w.buckets[1].Cursor().Seek(all.puts[0].k) // the first copy that is not before the changes
 	var last []byte
 	run := 0
-	for size := 0; len(all.puts) > 0 && size < most; {
+	for size := 0; len(all.puts) > 0 && size < maximum; {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
@@ -84,7 +84,7 @@ func (w *writer) applySome(ctx context.Context, all *changes, most int) error {
 		size += c.size()
 		run, last = run+1, c.key
 	}
-	if run >= runLeast && (stored == nil || bytes.Compare(last, stored) < 0) {
+	if run >= minRunKeys && (stored == nil || bytes.Compare(last, stored) < 0) {
 		w.buckets[1].FillPercent, w.buckets[2].FillPercent = runFill, runFill
 	}
 	return nil

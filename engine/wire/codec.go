@@ -43,17 +43,17 @@ func Together(k core.Kind) bool {
 	return false
 }
 
-// Most is the largest number of messages in a frame.
-const Most = 256
+// MaxFrameMessages is the largest number of messages in a frame.
+const MaxFrameMessages = 256
 
-// Append appends the encoding of messages that travel in one frame. There are 1 to Most of them.
+// Append appends the encoding of messages that travel in one frame. There are 1 to MaxFrameMessages of them.
 // All have the same head, which is encoded once. If there are several, Together is true for all.
 // Deadlines are encoded relative to now, the sender's present time.
 func Append(dst []byte, ms []core.Message, now core.Time) []byte {
 	c := newCoder(dst, false, now)
 	defer c.free()
 	c.head(&ms[0])
-	c.size(len(ms), messageLeast)
+	c.size(len(ms), minMessageBytes)
 	for i := range ms {
 		c.b = append(c.b, uint8(ms[i].Body.Kind()), ms[i].Shard)
 		c.body(ms[i].Body)
@@ -69,8 +69,8 @@ func Parse(dst []core.Message, src []byte, now core.Time) ([]core.Message, error
 	defer c.free()
 	var head core.Message
 	c.head(&head)
-	n := c.size(0, messageLeast)
-	if c.err == nil && (n == 0 || n > Most) {
+	n := c.size(0, minMessageBytes)
+	if c.err == nil && (n == 0 || n > MaxFrameMessages) {
 		c.fail(ErrCorrupt)
 	}
 	c.several = n > 1
@@ -115,9 +115,9 @@ func ParseOne[B core.Body](src []byte) (m core.Message, body B, err error) {
 	return ms[0], body, nil
 }
 
-// messageLeast is the fewest bytes that a message takes in a frame: its kind, its shard and an
+// minMessageBytes is the fewest bytes that a message takes in a frame: its kind, its shard and an
 // empty list.
-const messageLeast = 3
+const minMessageBytes = 3
 
 func (c *coder) head(m *core.Message) {
 	c.u8(&m.Cluster)
@@ -232,7 +232,7 @@ func (c *coder) ask(b *core.Ask) {
 	}
 	c.path(&b.Path)
 	c.flag(&b.ReadLocal)
-	c.str(&b.Metadata, core.MostMetadata)
+	c.str(&b.Metadata, core.MaxMetadataBytes)
 	c.flag(&b.Pass)
 	c.deadline(&b.Deadline)
 }

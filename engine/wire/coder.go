@@ -24,10 +24,10 @@ var (
 )
 
 const (
-	maxName = 2 << 10       // bytes of a key's or a page's name
-	maxText = 16 << 10      // bytes of a text for people; longer ones are cut
-	maxKept = 64            // bytes of a word that is cached for later messages
-	maxSpan = core.MostWait // longer durations are cut to this
+	maxName = 2 << 10      // bytes of a key's or a page's name
+	maxText = 16 << 10     // bytes of a text for people; longer ones are cut
+	maxKept = 64           // bytes of a word that is cached for later messages
+	maxSpan = core.MaxWait // longer durations are cut to this
 )
 
 // coder encodes or decodes the messages of one frame. Each field function works in both directions,
@@ -161,12 +161,12 @@ func (c *coder) readNumber() uint64 {
 }
 
 // readBytes decodes a length of at most most, and returns that many bytes of the input.
-func (c *coder) readBytes(most int) []byte {
+func (c *coder) readBytes(maximum int) []byte {
 	n := c.readNumber()
 	switch {
 	case n > uint64(c.left()):
 		c.fail(ErrShort)
-	case n > uint64(most):
+	case n > uint64(maximum):
 		c.fail(ErrCorrupt)
 	default:
 		c.pos += int(n)
@@ -188,11 +188,11 @@ func (c *coder) flag(v *bool) {
 	}
 }
 
-// num codes a number from 0 to most.
-func (c *coder) num(v *int, most int) {
+// num codes a number from 0 to maximum.
+func (c *coder) num(v *int, maximum int) {
 	x := uint64(*v)
 	c.uv(&x)
-	if x > uint64(most) {
+	if x > uint64(maximum) {
 		c.fail(ErrCorrupt)
 		x = 0
 	}
@@ -203,13 +203,13 @@ func (c *coder) num(v *int, most int) {
 
 // size codes the length of a list whose elements take at least least bytes each. When decoding, it
 // fails if that many elements cannot follow, so that no memory is allocated for them.
-func (c *coder) size(have, least int) int {
+func (c *coder) size(have, minimum int) int {
 	if !c.dec {
 		c.b = binary.AppendUvarint(c.b, uint64(have))
 		return have
 	}
 	x := c.readNumber()
-	if left := uint64(c.left()); x > left || x*uint64(least) > left { // the product alone could overflow
+	if left := uint64(c.left()); x > left || x*uint64(minimum) > left { // the product alone could overflow
 		c.fail(ErrShort)
 		return 0
 	}
@@ -262,10 +262,10 @@ func (c *coder) path(v *[]core.Key) {
 	}
 }
 
-func (c *coder) str(v *string, most int) {
+func (c *coder) str(v *string, maximum int) {
 	if !c.dec {
 		c.b = binenc.Append(c.b, *v)
-	} else if b := c.readBytes(most); len(b) > 0 && (c.cut || c.several) {
+	} else if b := c.readBytes(maximum); len(b) > 0 && (c.cut || c.several) {
 		*v = c.cutText("", b)
 	} else {
 		*v = string(b)
@@ -380,9 +380,9 @@ func (c *coder) names(ss *[]string) {
 
 // deadline codes an instant as the time left until then.
 func (c *coder) deadline(t *core.Time) {
-	left := uint64(min(max(*t-c.now, 0), core.Time(core.MostWait))) / 1000
+	left := uint64(min(max(*t-c.now, 0), core.Time(core.MaxWait))) / 1000
 	c.uv(&left)
-	if left > uint64(core.MostWait/1000) {
+	if left > uint64(core.MaxWait/1000) {
 		c.fail(ErrCorrupt)
 		return
 	}

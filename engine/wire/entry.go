@@ -18,21 +18,21 @@ const (
 )
 
 const (
-	pageLeast = 7  // the fewest bytes that a page takes
-	shortName = 20 // the length up to which the names of pages are cached
-	// likeLeast is the smallest number of common bytes at which a page is written as a difference.
+	minPageBytes = 7  // the fewest bytes that a page takes
+	shortName    = 20 // the length up to which the names of pages are cached
+	// minCommonBytes is the smallest number of common bytes at which a page is written as a difference.
 	// The two counts of common bytes take a byte each.
-	likeLeast = 3
-	// likeMost is the largest length of names and data that are compared. Pages of one kind have in
-	// common a prefix of the name, and at the beginning of the data a count or a time. likeMost
+	minCommonBytes = 3
+	// maxCompareBytes is the largest length of names and data that are compared. Pages of one kind have in
+	// common a prefix of the name, and at the beginning of the data a count or a time. maxCompareBytes
 	// also limits how much larger a message can become when it is decoded.
-	likeMost = 64
+	maxCompareBytes = 64
 )
 
 // pages codes the pages of a copy. Pages with the stamp of the commit or copy around them leave
 // their own stamp out. last has the pages of the copy before, if there is one.
 func (c *coder) pages(ps *[]core.Page, around *core.Stamp, last []core.Page) {
-	n := c.size(len(*ps), pageLeast)
+	n := c.size(len(*ps), minPageBytes)
 	if c.dec && n > 0 {
 		*ps = c.newPages(n)
 	}
@@ -105,7 +105,7 @@ func (c *coder) readPage(p *core.Page, around *core.Stamp, like *core.Page) {
 // readCommon decodes how many bytes a name or data begins with like another one of some length.
 func (c *coder) readCommon(length int) int {
 	n := int(c.readByte())
-	if n > min(length, likeMost) {
+	if n > min(length, maxCompareBytes) {
 		c.fail(ErrCorrupt)
 		return 0
 	}
@@ -132,22 +132,22 @@ func (c *coder) readPageName(begin string) string {
 type commonPrefix struct{ name, data int }
 
 // shared returns what a page has in common with another one, or nothing if that is less than
-// likeLeast.
+// minCommonBytes.
 func shared(p, like *core.Page) (s commonPrefix) {
 	if like == nil {
 		return s
 	}
 	switch {
-	case len(p.Name) > likeMost || len(like.Name) > likeMost:
+	case len(p.Name) > maxCompareBytes || len(like.Name) > maxCompareBytes:
 	case p.Name == like.Name: // the usual case, and faster than common
 		s.name = len(p.Name)
 	default:
 		s.name = common(p.Name, like.Name)
 	}
-	if len(p.Data) <= likeMost && len(like.Data) <= likeMost {
+	if len(p.Data) <= maxCompareBytes && len(like.Data) <= maxCompareBytes {
 		s.data = common(p.Data, like.Data)
 	}
-	if s.name+s.data < likeLeast {
+	if s.name+s.data < minCommonBytes {
 		return commonPrefix{}
 	}
 	return s
@@ -217,7 +217,7 @@ func (c *coder) newPages(n int) []core.Page {
 		return make([]core.Page, n)
 	}
 	if len(c.cells) < n {
-		c.cells = make([]core.Page, min(pagePiece, n+c.left()/pageLeast))
+		c.cells = make([]core.Page, min(pagePiece, n+c.left()/minPageBytes))
 	}
 	out := c.cells[:n:n]
 	c.cells = c.cells[n:]
@@ -312,11 +312,11 @@ func about(es []core.SentCopy) (n int) {
 	return n
 }
 
-// entryLeast is the fewest bytes that an entry takes.
-const entryLeast = 4
+// minEntryBytes is the fewest bytes that an entry takes.
+const minEntryBytes = 4
 
 func (c *coder) entries(es *[]core.SentCopy) {
-	n := c.size(len(*es), entryLeast)
+	n := c.size(len(*es), minEntryBytes)
 	if c.dec && n > 0 {
 		*es = make([]core.SentCopy, n)
 	}

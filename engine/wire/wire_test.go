@@ -37,7 +37,7 @@ func samples() []core.Message {
 		return core.Page{Name: name, Stamp: st, Sum: core.PageSum(name, []byte(data)), Data: []byte(data)}
 	}
 	for _, ps := range [][]core.Page{{page("a", "xyz"), page("@req/1", "\x00\x00\x00\x07p")}, {page("ab", "xyz12"), page("@req/2", "\x00\x00\x00\x07q"), page("c", "more")}, {page("ab", "xyz12"), {Name: "@req/2", Stamp: old}},
-		{page("ab", strings.Repeat("x", likeMost+1)), page("@req/3", "r")}, {page("ab", strings.Repeat("x", likeMost+1))}, {page(strings.Repeat("n", likeMost+1), "x")}, {page(strings.Repeat("n", likeMost+1), "x")}} {
+		{page("ab", strings.Repeat("x", maxCompareBytes+1)), page("@req/3", "r")}, {page("ab", strings.Repeat("x", maxCompareBytes+1))}, {page(strings.Repeat("n", maxCompareBytes+1), "x")}, {page(strings.Repeat("n", maxCompareBytes+1), "x")}} {
 		entries = append(entries, core.SentCopy{Key: k, Meta: core.CopyMeta{Promised: e, Stamp: st}, Has: true, Pages: ps})
 	}
 	placement := &core.Placement{Revision: 9, Version: 7, StageBegan: 7, StepBegan: 6, Stage: core.Switch, Base: []ring.Member{{ID: "m1", Zone: "z", Weight: 2}}, Next: []ring.Member{{ID: "m1", Zone: "z", Weight: 2}, {ID: "m2", Weight: 1}},
@@ -425,9 +425,9 @@ func BenchmarkFrame(b *testing.B) {
 // allocate memory in proportion to the bytes that are there, whatever the count is.
 func TestCountsTakeNoMemory(t *testing.T) {
 	const (
-		rest  = 1000
-		most  = 100 // bytes of memory for a byte of the message
-		fixed = 64 << 10
+		rest    = 1000
+		maximum = 100 // bytes of memory for a byte of the message
+		fixed   = 64 << 10
 	)
 	frames := [][]byte{Append(nil, several()[:20], 0)}
 	for _, m := range samples() {
@@ -441,7 +441,7 @@ func TestCountsTakeNoMemory(t *testing.T) {
 				runtime.ReadMemStats(&before)
 				decode(b, 0)
 				runtime.ReadMemStats(&after)
-				if took := after.TotalAlloc - before.TotalAlloc; took > uint64(fixed+most*len(b)) {
+				if took := after.TotalAlloc - before.TotalAlloc; took > uint64(fixed+maximum*len(b)) {
 					t.Fatalf("%x with %d at byte %d: %d bytes take %d bytes of memory", whole, count, i, len(b), took)
 				}
 			}

@@ -47,8 +47,8 @@ type Config struct {
 // sooner.
 const attackLimit = 10 * time.Second
 
-// mostSilent is how many silent connections an Attacker keeps open.
-const mostSilent = 40
+// maxSilentConns is how many silent connections an Attacker keeps open.
+const maxSilentConns = 40
 
 // Attacker attacks one member at a time, in random order.
 type Attacker struct {

@@ -30,14 +30,14 @@ func (a *Attacker) knock(ctx context.Context, to Target) {
 		conn.Close()
 		return
 	}
-	if a.silent = append(a.silent, conn); len(a.silent) > mostSilent {
+	if a.silent = append(a.silent, conn); len(a.silent) > maxSilentConns {
 		a.silent[0].Close()
 		a.silent = a.silent[1:]
 	}
 }
 
-// mostCrowd is more connections than the API of a member accepts.
-const mostCrowd = 1100
+// crowdSize is more connections than the API of a member accepts.
+const crowdSize = 1100
 
 // crowd takes all connections that the API accepts, for a moment.
 func (a *Attacker) crowd(ctx context.Context, to Target) {
@@ -45,7 +45,7 @@ func (a *Attacker) crowd(ctx context.Context, to Target) {
 		return
 	}
 	var all []net.Conn
-	for range mostCrowd {
+	for range crowdSize {
 		conn, err := a.dialer().DialContext(ctx, "tcp", to.HTTP)
 		if err != nil {
 			break

@@ -106,11 +106,11 @@ func (c *caller) deadline() (context.Context, limit, context.CancelFunc) {
 }
 
 const (
-	usual     = 5 * time.Second  // for a call without a deadline
-	longest   = 10 * time.Second // the longest deadline, except century
-	century   = 100 * 365 * 24 * time.Hour
-	innerMost = time.Second // the longest time that a handler waits for another key
-	patience  = time.Minute // after which a caller with the deadline century gives up
+	usual            = 5 * time.Second  // for a call without a deadline
+	longest          = 10 * time.Second // the longest deadline, except century
+	century          = 100 * 365 * 24 * time.Hour
+	innerCallTimeout = time.Second // the longest time that a handler waits for another key
+	patience         = time.Minute // after which a caller with the deadline century gives up
 )
 
 // fill returns the bytes of a write, in the caller's buffer.
@@ -208,7 +208,7 @@ func (c *caller) ask(ctx context.Context, m *member, given limit, r *request) {
 	if r.via != "" {
 		id, first = fmt.Sprint(id, "/", c.n), began // each attempt passes the job on again, under its own id
 	}
-	j := job{ID: r.id, First: r.first.UnixNano(), Refuse: r.refuses, Next: r.key, Wait: pick(c.rnd, innerMost, 50*time.Millisecond, 5*time.Millisecond)}
+	j := job{ID: r.id, First: r.first.UnixNano(), Refuse: r.refuses, Next: r.key, Wait: pick(c.rnd, innerCallTimeout, 50*time.Millisecond, 5*time.Millisecond)}
 	if r.via == "" {
 		j.Wait = 0 // the same in every attempt, because an id belongs to one message
 	}

@@ -94,8 +94,8 @@ func (l *load) end(m *message, deadline time.Time, err error) {
 		return
 	}
 	m.until = deadline
-	if most := time.Now().Add(longest); time.Since(m.began) < patience && most.Before(deadline) {
-		m.until = most
+	if maximum := time.Now().Add(longest); time.Since(m.began) < patience && maximum.Before(deadline) {
+		m.until = maximum
 	}
 }
 

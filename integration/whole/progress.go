@@ -30,10 +30,10 @@ const (
 	// gets the same extra time, because two members can take each other for the owner of a key for
 	// a while (seed 59).
 	learnIn = 700 * time.Millisecond
-	// tripsMost is how often a call may cross a slow link. The call goes to the owner, from there
+	// maxTrips is how often a call may cross a slow link. The call goes to the owner, from there
 	// to the replicas, and back. Before that the owner may have to learn a placement and to
 	// activate the key.
-	tripsMost = 8
+	maxTrips = 8
 	// connectIn is how long members may take to connect over a repaired link. They pause for up to
 	// 2 s between two attempts.
 	connectIn = 2200 * time.Millisecond
@@ -61,7 +61,7 @@ func (w *world) judge(m *member, typ, key string, began time.Time, l limit, err 
 		due = settled
 	}
 	late := time.Since(due) > bound
-	ended := l.given <= bound || l.cut > 0 && l.cut <= bound || l.inner && took <= innerMost+bound // the call's own time was too short
+	ended := l.given <= bound || l.cut > 0 && l.cut <= bound || l.inner && took <= innerCallTimeout+bound // the call's own time was too short
 	switch {
 	case err == nil && !late, answered(err), refused(err), ended, l.free != "":
 		return
@@ -179,7 +179,7 @@ func (w *world) bound(l limit, news bool) time.Duration {
 	for _, s := range w.slow {
 		slowest = max(slowest, s)
 	}
-	return d + tripsMost*slowest
+	return d + maxTrips*slowest
 }
 
 // majority reports whether more than half of a set of members run, reach each other, and have

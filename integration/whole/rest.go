@@ -114,9 +114,11 @@ func (w *world) readAll() {
 // leader may keep a second connection to each founder, which is not a leak.
 const forRaft = 3
 
-// raftMost returns the largest number of goroutines that the members may have for Raft. Each
+// maxRaftGoroutines returns the largest number of goroutines that the members may have for Raft. Each
 // founder may have led, and then keeps two connections to each other founder.
-func (w *world) raftMost() int { return 2 * forRaft * w.script.Founders * (w.script.Founders - 1) }
+func (w *world) maxRaftGoroutines() int {
+	return 2 * forRaft * w.script.Founders * (w.script.Founders - 1)
+}
 
 // guests adds members and removes them again. They must leave nothing behind.
 func (w *world) guests() {
@@ -204,7 +206,7 @@ func (w *world) rest() {
 	if more := after.heap - before.heap; more > heapNoise {
 		w.wrong("heap", "the heap of a quiet cluster grew by %d KiB in %s, to %d KiB", more>>10, w.script.Rest, after.heap>>10)
 	}
-	if more := after.goroutines - before.goroutines; more > litter+w.raftMost() {
+	if more := after.goroutines - before.goroutines; more > litter+w.maxRaftGoroutines() {
 		w.wrong("goroutines", "a quiet cluster has %d goroutines more after %s, %d in all", more, w.script.Rest, after.goroutines)
 	}
 	if more := after.placed - before.placed; more > placedNoise {

@@ -15,11 +15,11 @@ import (
 )
 
 var (
-	start = flag.Uint64("start", 1, "first seed")
-	seeds = flag.Uint64("seeds", 6, "number of seeds")
-	most  = flag.Duration("for", 0, "end after this time; 0: run all seeds")
-	rest  = flag.Duration("rest", 0, "how long a cluster rests after its work, for example 48h; 0: as its seed says")
-	logs  = flag.Bool("logs", false, "write the logs of all members to stderr")
+	start   = flag.Uint64("start", 1, "first seed")
+	seeds   = flag.Uint64("seeds", 6, "number of seeds")
+	maximum = flag.Duration("for", 0, "end after this time; 0: run all seeds")
+	rest    = flag.Duration("rest", 0, "how long a cluster rests after its work, for example 48h; 0: as its seed says")
+	logs    = flag.Bool("logs", false, "write the logs of all members to stderr")
 )
 
 const (
@@ -32,7 +32,7 @@ const (
 func TestWhole(t *testing.T) {
 	testenv.SkipIfShort(t)
 	began := time.Now()
-	for seed := *start; seed < *start+*seeds && (*most == 0 || time.Since(began) < *most); seed++ {
+	for seed := *start; seed < *start+*seeds && (*maximum == 0 || time.Since(began) < *maximum); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Run("faults", func(t *testing.T) {
 				s := NewScript(seed)

@@ -548,7 +548,7 @@ func (c *Client) Count(ctx context.Context, key string) (int64, error) {
 // List returns one page of the list of a type's keys.
 func (c *Client) List(ctx context.Context, typ, prefix, after string, limit int) (p Page, err error) {
 	q := url.Values{"type": {typ}, "prefix": {prefix}, "after": {after}, "limit": {fmt.Sprint(limit)}}
-	return p, c.patiently(ctx, partWait, partMost, func(ctx context.Context) error {
+	return p, c.patiently(ctx, partWait, partTimeout, func(ctx context.Context) error {
 		return c.Do(ctx, http.MethodGet, "/v1/actors?"+q.Encode(), nil, &p, true)
 	})
 }
@@ -599,16 +599,16 @@ const (
 	// partWait is how long a client first waits for one part of much data before it asks another
 	// member.
 	partWait = time.Second
-	// partMost is how long a client tries to get one part. Longer waits would look as if the
+	// partTimeout is how long a client tries to get one part. Longer waits would look as if the
 	// command hung.
-	partMost = 30 * time.Second
+	partTimeout = 30 * time.Second
 )
 
 // patiently calls f until it succeeds or fails for another reason than time. f gets the time wait at
 // first, and twice as much at each further try, so that it succeeds in the end with slow members. All
 // tries together take at most the time most.
-func (c *Client) patiently(ctx context.Context, wait, most time.Duration, f func(ctx context.Context) error) error {
-	ctx, done := context.WithTimeout(ctx, most)
+func (c *Client) patiently(ctx context.Context, wait, maximum time.Duration, f func(ctx context.Context) error) error {
+	ctx, done := context.WithTimeout(ctx, maximum)
 	defer done()
 	var said error // the last answer of a member; it is more useful than a timeout
 	for ; ; wait *= 2 {

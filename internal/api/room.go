@@ -10,8 +10,8 @@ import (
 // room limits the total size of the request bodies that the API holds. Without it, callers could
 // fill the memory before the node's own limits apply.
 type room struct {
-	most func() int64
-	used atomic.Int64
+	maximum func() int64
+	used    atomic.Int64
 }
 
 // part is the share of the room that one request uses.
@@ -24,7 +24,7 @@ var errNoRoom = errors.New("the bodies of HTTP requests have reached limits.held
 
 // take reserves n more bytes, or reports false if there is no room.
 func (p *part) take(n int64) bool {
-	if n > 0 && p.room.used.Add(n) > p.room.most() {
+	if n > 0 && p.room.used.Add(n) > p.room.maximum() {
 		p.room.used.Add(-n)
 		return false
 	}
@@ -51,15 +51,15 @@ func (g *growing) Read(b []byte) (int, error) {
 
 // admit reserves room for a request's body, which may have most bytes. If there is none, it reports
 // false, and the body is not read.
-func (p *part) admit(w http.ResponseWriter, r *http.Request, most int64) bool {
-	r.Body = http.MaxBytesReader(w, r.Body, most)
+func (p *part) admit(w http.ResponseWriter, r *http.Request, maximum int64) bool {
+	r.Body = http.MaxBytesReader(w, r.Body, maximum)
 	if r.ContentLength >= 0 {
-		return p.take(min(r.ContentLength, most))
+		return p.take(min(r.ContentLength, maximum))
 	}
 	r.Body = &growing{r.Body, p}
 	return true
 }
 
 func (s *Server) noRoom() *Problem {
-	return problem("overloaded", "member %s holds %d bytes of HTTP requests, and limits.held_bytes is %d; try again later", s.node.ID(), s.room.used.Load(), s.room.most())
+	return problem("overloaded", "member %s holds %d bytes of HTTP requests, and limits.held_bytes is %d; try again later", s.node.ID(), s.room.used.Load(), s.room.maximum())
 }

@@ -75,8 +75,8 @@ type route struct {
 // calls reports whether the route calls a method of an actor.
 func (r route) calls() bool { return strings.Contains(r.pattern, " /v1/actors/{type}/") || r.watches() }
 
-// most returns the size of the largest body.
-func (r route) most() int64 {
+// maximum returns the size of the largest body.
+func (r route) maximum() int64 {
 	if r.pattern == "POST /v1/snapshot" {
 		return maxRestore
 	}
@@ -129,7 +129,7 @@ var routes = []route{
 func NewServer(node *chainmail.Node, opt Options) *Server {
 	s := &Server{node: node, opt: opt, routes: routes, mux: http.NewServeMux(), keyed: map[string]http.Handler{}, closed: make(chan struct{}), types: map[string]actor.Registered{}}
 	s.grants.Store(&opt.Grants)
-	s.room.most = func() int64 { return int64(node.Limits().HeldBytes) }
+	s.room.maximum = func() int64 { return int64(node.Limits().HeldBytes) }
 	for _, t := range node.Types() {
 		s.types[actor.NameOf(t)] = t
 	}
@@ -195,7 +195,7 @@ func (s *Server) serve(to route, w http.ResponseWriter, r *http.Request) error {
 	}
 	mine := &part{room: &s.room}
 	defer mine.leave()
-	if !mine.admit(w, r, to.most()) {
+	if !mine.admit(w, r, to.maximum()) {
 		w.Header().Set("Connection", "close") // the body is not read
 		return s.noRoom()
 	}

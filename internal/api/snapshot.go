@@ -147,16 +147,16 @@ func partlyOverwritten(err error) error {
 
 const (
 	// restoreWait is how long a client first waits for the answer to one part of a restore, and
-	// restoreMost is how long it tries.
-	restoreWait = 10 * time.Second
-	restoreMost = 2 * time.Minute
+	// restoreTimeout is how long it tries.
+	restoreWait    = 10 * time.Second
+	restoreTimeout = 2 * time.Minute
 )
 
 // Snapshot returns the keys of a type after a name, with all that they hold.
 func (c *Client) Snapshot(ctx context.Context, typ, after string) (*snapshot.Part, error) {
 	q := url.Values{"type": {typ}, "after": {after}}
 	var p SnapshotPart
-	err := c.patiently(ctx, partWait, partMost, func(ctx context.Context) error {
+	err := c.patiently(ctx, partWait, partTimeout, func(ctx context.Context) error {
 		return c.Do(ctx, http.MethodGet, "/v1/snapshot?"+q.Encode(), nil, &p, true)
 	})
 	if err != nil {
@@ -175,9 +175,9 @@ func (c *Client) Restore(ctx context.Context, p *snapshot.Part, overwrite bool) 
 		return c.do(ctx, http.MethodPost, "/v1/snapshot", coordinator.NewKey(), q, &out, true)
 	}
 	if !overwrite { // without it, a repeat with another id changes nothing
-		return out, c.patiently(ctx, restoreWait, restoreMost, send)
+		return out, c.patiently(ctx, restoreWait, restoreTimeout, send)
 	}
-	ctx, done := context.WithTimeout(ctx, restoreMost)
+	ctx, done := context.WithTimeout(ctx, restoreTimeout)
 	defer done()
 	return out, send(ctx)
 }

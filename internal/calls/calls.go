@@ -313,12 +313,12 @@ func (x *Caller) validate(c *engine.Call) error {
 		return err
 	}
 	bad := func(format string, args ...any) error { return x.notSent(ErrRejected, c, format, args...) }
-	most := core.MostState
+	maximum := core.MaxStateBytes
 	switch {
 	case c.Method == kinds.RestoreMethod:
-		most = kinds.MostRestore
+		maximum = kinds.MaxRestoreBytes
 	case !strings.HasPrefix(c.Method, "@"): // the parts of a stream have limits of their own
-		most = min(most, x.State())
+		maximum = min(maximum, x.State())
 	}
 	size := len(c.Body) + len(c.Method) + len(c.Key.Type)
 	to := core.PinnedTo(c.Key)
@@ -330,10 +330,10 @@ func (x *Caller) validate(c *engine.Call) error {
 		return bad("key of type %q has %d bytes; 1 to %d are allowed", c.Key.Type, name, core.DefaultName)
 	case c.Method == "" || len(c.Method) > maxNameBytes:
 		return bad("the name of a method has 1 to %d bytes, not %d", maxNameBytes, len(c.Method))
-	case size > most:
-		return bad("a message of %d bytes; at most %d are allowed", size, most)
-	case len(c.Metadata) > core.MostMetadata:
-		return bad("metadata of %d bytes; at most %d are allowed", len(c.Metadata), core.MostMetadata)
+	case size > maximum:
+		return bad("a message of %d bytes; at most %d are allowed", size, maximum)
+	case len(c.Metadata) > core.MaxMetadataBytes:
+		return bad("metadata of %d bytes; at most %d are allowed", len(c.Metadata), core.MaxMetadataBytes)
 	case len(c.RequestID) > kinds.MaxRequestID:
 		return bad("a request id of %d bytes; at most %d are allowed", len(c.RequestID), kinds.MaxRequestID)
 	case c.RequestID != "" && !c.Drawn && c.First.IsZero():

@@ -46,12 +46,12 @@ func (l *Load) Quantile(fraction float64) time.Duration {
 	if left == 0 {
 		return 0
 	}
-	for i, most := range Bounds {
+	for i, maximum := range Bounds {
 		n := float64(l.Within[i])
 		if left <= n {
-			return low + time.Duration(float64(most-low)*left/n)
+			return low + time.Duration(float64(maximum-low)*left/n)
 		}
-		left, low = left-n, most
+		left, low = left-n, maximum
 	}
 	return low
 }

@@ -35,9 +35,9 @@ type Agent struct {
 
 const (
 	heartbeat = 2 * time.Second
-	// downLeast is the smallest down_after. Garbage collection and busy machines can silence a
+	// minDownAfter is the smallest down_after. Garbage collection and busy machines can silence a
 	// healthy member for part of that time.
-	downLeast = 300 * time.Millisecond
+	minDownAfter = 300 * time.Millisecond
 )
 
 // Agent parses the values and refuses settings that contradict each other.
@@ -106,8 +106,8 @@ func (f *File) bindHost() string {
 const (
 	minMultiplier, maxMultiplier = 0.05, 10
 	maxMessageLimit              = chainmail.MaxMessage
-	// memoryLeast is the smallest limits.memory. An idle member needs about a quarter of it.
-	memoryLeast = 64 << 20
+	// minMemory is the smallest limits.memory. An idle member needs about a quarter of it.
+	minMemory = 64 << 20
 )
 
 // check refuses settings that are wrong or contradict another one. chainmail.Config.Check does the
@@ -135,10 +135,10 @@ func (f *File) check(a Agent) error {
 		return fmt.Errorf("limits.max_message is %s; 1KiB to %d bytes are allowed", f.Limits.MaxMessage, maxMessageLimit)
 	case a.Node.Limits.Unset() != "":
 		return fmt.Errorf("limits.%s is 0; it needs at least 1", a.Node.Limits.Unset())
-	case a.Memory > 0 && a.Memory < memoryLeast:
-		return fmt.Errorf("limits.memory is %s; at least %s are needed, or \"0\" for no limit", f.Limits.Memory, FormatSize(memoryLeast))
-	case a.Node.Membership.DownAfter < downLeast:
-		return fmt.Errorf("membership.down_after is %s; at least %s are needed, or healthy members would lose their keys", a.Node.Membership.DownAfter, downLeast)
+	case a.Memory > 0 && a.Memory < minMemory:
+		return fmt.Errorf("limits.memory is %s; at least %s are needed, or \"0\" for no limit", f.Limits.Memory, FormatSize(minMemory))
+	case a.Node.Membership.DownAfter < minDownAfter:
+		return fmt.Errorf("membership.down_after is %s; at least %s are needed, or healthy members would lose their keys", a.Node.Membership.DownAfter, minDownAfter)
 	case a.Node.RetryInterval <= 0:
 		return fmt.Errorf("server.retry_interval is %s; it has to be above 0", f.Server.RetryInterval)
 	case a.LeaveTimeout <= 0: // also without leave_on_terminate, because `cluster leave` uses it

@@ -11,10 +11,10 @@ import (
 )
 
 const (
-	// unwatchedMost is how long a feed goes on without a watcher.
-	unwatchedMost = time.Hour
-	// askedMost is how many keys a collector asks at the same time.
-	askedMost = 1024
+	// idleFeedTTL is how long a feed goes on without a watcher.
+	idleFeedTTL = time.Hour
+	// maxConcurrentAsks is how many keys a collector asks at the same time.
+	maxConcurrentAsks = 1024
 	// slowAfter is how long the changes of other keys wait for a key that is busy or unavailable.
 	slowAfter = 20 * time.Millisecond
 )
@@ -29,7 +29,7 @@ type collector struct {
 	watched atomic.Bool // a watcher has asked since run last looked
 
 	asked   map[string]bool // keys that have not answered yet; only run uses it
-	answers chan taken      // capacity askedMost, so that sending never blocks
+	answers chan taken      // capacity maxConcurrentAsks, so that sending never blocks
 }
 
 // taken is the answer of a task's key.
@@ -40,7 +40,7 @@ type taken struct {
 }
 
 func newCollector(k *Keeper, of core.Watched) *collector {
-	c := &collector{keeper: k, of: of, asked: map[string]bool{}, answers: make(chan taken, askedMost)}
+	c := &collector{keeper: k, of: of, asked: map[string]bool{}, answers: make(chan taken, maxConcurrentAsks)}
 	c.ctx, c.stop = context.WithCancel(k.ctx)
 	return c
 }
@@ -58,7 +58,7 @@ func (c *collector) run() {
 		}
 		if c.watched.Swap(false) {
 			watched = time.Now()
-		} else if time.Since(watched) > unwatchedMost {
+		} else if time.Since(watched) > idleFeedTTL {
 			err = c.end()
 		}
 		if err != nil { // the feed keeps the tasks
@@ -85,7 +85,7 @@ func (c *collector) tasks(after string) ([]kinds.Task, error) {
 
 func (c *collector) start(tasks []kinds.Task) {
 	for _, t := range tasks {
-		if !c.asked[t.Key] && len(c.asked) < askedMost {
+		if !c.asked[t.Key] && len(c.asked) < maxConcurrentAsks {
 			c.asked[t.Key] = true
 			c.wg.Go(func() { c.take(t) })
 		}

@@ -17,8 +17,8 @@ const (
 	keysMethod = "@keys" // the id of the feed, and a name; the answer has the next names, or none at the end
 )
 
-// doorMost is the longest time for a message to a door. The messages of other watchers wait for it.
-const doorMost = 5 * time.Second
+// registryTimeout is the longest time for a message to a door. The messages of other watchers wait for it.
+const registryTimeout = 5 * time.Second
 
 // doorOf returns the door for a prefix. Each method has its own, so that a slow list does not hold up
 // watchers that continue.
@@ -55,7 +55,7 @@ func Watching(r *core.Request) (core.Key, bool) {
 }
 
 func (k *Keeper) door(e *core.Execute) ([]byte, error) {
-	ctx, done := context.WithTimeout(k.ctx, min(time.Duration(e.Deadline-e.Now), doorMost))
+	ctx, done := context.WithTimeout(k.ctx, min(time.Duration(e.Deadline-e.Now), registryTimeout))
 	defer done()
 	typ, prefix, _ := behind(&e.Request)
 	if e.Method == openMethod {

@@ -203,8 +203,8 @@ func (l *Load) add(c *api.Client, k int) {
 		}
 		return
 	}
-	if most := x.tried.Load(); sum <= before || sum > most {
-		l.wrong("add %s gave %d, between %d and %d would be right", counterKey(k), sum, before+1, most)
+	if maximum := x.tried.Load(); sum <= before || sum > maximum {
+		l.wrong("add %s gave %d, between %d and %d would be right", counterKey(k), sum, before+1, maximum)
 	}
 	x.acked.Add(1)
 	l.acknowledged()
@@ -221,8 +221,8 @@ func (l *Load) count(c *api.Client, k int) {
 		return
 	}
 	l.reads.Add(1)
-	if most := x.tried.Load(); sum < before || sum > most {
-		l.wrong("get %s gave %d, between %d and %d would be right", counterKey(k), sum, before, most)
+	if maximum := x.tried.Load(); sum < before || sum > maximum {
+		l.wrong("get %s gave %d, between %d and %d would be right", counterKey(k), sum, before, maximum)
 	}
 }
 
@@ -307,8 +307,8 @@ func (x *row) check(b []byte, before int64) string {
 			return fmt.Sprintf("field %s is %q, not %q", k, got[k], v)
 		}
 	}
-	if most := x.tried.Load(); rev < before || rev > most {
-		return fmt.Sprintf("revision %d, between %d and %d would be right", rev, before, most)
+	if maximum := x.tried.Load(); rev < before || rev > maximum {
+		return fmt.Sprintf("revision %d, between %d and %d would be right", rev, before, maximum)
 	}
 	return ""
 }

@@ -123,14 +123,14 @@ type earlyAnswers struct {
 	list []core.Message
 }
 
-// earlyMost is the largest number of early answers. Beyond it, the oldest ones are dropped.
-const earlyMost = 1024
+// maxEarlyAnswers is the largest number of early answers. Beyond it, the oldest ones are dropped.
+const maxEarlyAnswers = 1024
 
 func (e *earlyAnswers) put(m core.Message) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.list = append(e.list, m)
-	if d := len(e.list) - earlyMost; d > 0 {
+	if d := len(e.list) - maxEarlyAnswers; d > 0 {
 		e.list = slices.Delete(e.list, 0, d)
 	}
 }

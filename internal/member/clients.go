@@ -134,7 +134,7 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 	if a.RequestID != "" && (a.Tried > 0 || !a.Drawn) {
 		call.First = time.Now().Add(-max(a.Tried, 1))
 	}
-	left, id := min(time.Duration(a.Deadline), core.MostWait), a.ID
+	left, id := min(time.Duration(a.Deadline), core.MaxWait), a.ID
 	reply := func(r core.Result) {
 		r.Version = max(r.Version, c.latest().Version)
 		frame := []core.Message{{Body: &core.Answer{ID: id, Result: r}}}

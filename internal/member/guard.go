@@ -23,8 +23,8 @@ const (
 	// slowWaited allows more time on a disk that is often slow: a write hangs only after slowWaited
 	// times the second-longest recent write.
 	slowWaited = 3
-	// hangsMost bounds that time. Calls without a deadline have failed by then.
-	hangsMost = 10 * time.Second
+	// maxStallTimeout bounds that time. Calls without a deadline have failed by then.
+	maxStallTimeout = 10 * time.Second
 	// endAfter is how long a write may take before the member ends.
 	endAfter = 30 * time.Second
 	// handOverLimit is how long a member that has failed has to give up the leadership and its keys
@@ -78,9 +78,9 @@ type stalls struct {
 // member.
 func (s *stalls) patience(loop bool) time.Duration {
 	if loop {
-		return hangsMost
+		return maxStallTimeout
 	}
-	return min(max(hangsAfter, slowWaited*s.slow.Second()), hangsMost)
+	return min(max(hangsAfter, slowWaited*s.slow.Second()), maxStallTimeout)
 }
 
 // lookForStall tells the other members when an operation hangs, and when it no longer does. It

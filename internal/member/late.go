@@ -23,10 +23,10 @@ type lateness struct {
 
 // distance is what this member knows about the difference between a sender's clock and its own.
 type distance struct {
-	start uint64       // of the sender's process; each start has a clock of its own
-	least [2]core.Time // smallest difference after since, and in the period before
-	since core.Time    // when the present period began
-	at    core.Time    // when the last message arrived
+	start   uint64       // of the sender's process; each start has a clock of its own
+	minimum [2]core.Time // smallest difference after since, and in the period before
+	since   core.Time    // when the present period began
+	at      core.Time    // when the last message arrived
 }
 
 const (
@@ -74,12 +74,12 @@ func newDistance(start uint64, sent, now core.Time) *distance {
 // late returns how late a further message is.
 func (p *distance) late(sent, now core.Time) time.Duration {
 	d, drift := now-sent, (now-p.at)/clockDrift
-	p.least[0], p.least[1], p.at = p.least[0]+drift, p.least[1]+drift, now
+	p.minimum[0], p.minimum[1], p.at = p.minimum[0]+drift, p.minimum[1]+drift, now
 	if now-p.since > distanceEvery {
-		p.least, p.since = [2]core.Time{unknownDistance, p.least[0]}, now
+		p.minimum, p.since = [2]core.Time{unknownDistance, p.minimum[0]}, now
 	}
-	late := d - min(p.least[0], p.least[1])
-	p.least[0] = min(p.least[0], d)
+	late := d - min(p.minimum[0], p.minimum[1])
+	p.minimum[0] = min(p.minimum[0], d)
 	return time.Duration(max(late, 0))
 }
 

@@ -61,14 +61,14 @@ const (
 	// A removed member leaves when no message has arrived for lingerQuiet. Members with an old
 	// placement still send messages here, and these have to be redirected.
 	lingerQuiet = 250 * time.Millisecond
-	// lingerMost is the longest time that a removed member waits for lingerQuiet without a message.
-	lingerMost = 3 * time.Second
+	// maxLinger is the longest time that a removed member waits for lingerQuiet without a message.
+	maxLinger = 3 * time.Second
 )
 
 // linger waits until the other members no longer send messages for keys that were here.
 func (l *leaver) linger() {
 	began := l.Engine.Now()
-	for now := began; now < began.Add(lingerMost); now = l.Engine.Now() {
+	for now := began; now < began.Add(maxLinger); now = l.Engine.Now() {
 		last := max(began, core.Time(l.carrier.lastAsk.Load()))
 		if now >= last.Add(lingerQuiet) {
 			return

@@ -33,9 +33,9 @@ func newRegistrar(k *known) *registrar {
 const (
 	registerTimeout = 2 * time.Second
 	// registerAgain is the first pause after a failed attempt to register. The pauses double up to
-	// registerMost.
-	registerAgain = 50 * time.Millisecond
-	registerMost  = time.Second
+	// maxRegisterDelay.
+	registerAgain    = 50 * time.Millisecond
+	maxRegisterDelay = time.Second
 	// servingLook is how long a starting member waits before it checks again whether the log lists
 	// it. The later pauses are longer.
 	servingLook = 20 * time.Millisecond
@@ -104,7 +104,7 @@ func (r *registrar) register() {
 				case <-r.ctx.Done():
 					return
 				}
-				pause = min(2*pause, registerMost)
+				pause = min(2*pause, maxRegisterDelay)
 				continue
 			}
 		}
@@ -121,7 +121,7 @@ func (r *registrar) register() {
 // Until then the other replicas keep the keys, because a member that does not know that it is
 // listed answers no calls.
 func (r *registrar) serve() {
-	for pause := servingLook; r.ctx.Err() == nil; pause = min(2*pause, registerMost) {
+	for pause := servingLook; r.ctx.Err() == nil; pause = min(2*pause, maxRegisterDelay) {
 		m, _ := r.latest().Member(r.ID)
 		switch {
 		case !r.is(m):

@@ -15,8 +15,8 @@ type unproven struct {
 	bySender map[string]core.Message // the newest of each
 }
 
-// unprovenMost is the largest number of members whose placements are checked at the same time.
-const unprovenMost = 64
+// maxUnproven is the largest number of members whose placements are checked at the same time.
+const maxUnproven = 64
 
 // take takes a message that carries a placement, and starts to check it. It reports whether the
 // message was of this kind.
@@ -28,7 +28,7 @@ func (u *unproven) take(m *core.Message) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	last, busy := u.bySender[m.From]
-	if b.Placement.Revision <= u.revision.Load() || busy && b.Placement.Revision <= last.Body.(*core.NewPlacement).Placement.Revision || !busy && len(u.bySender) >= unprovenMost {
+	if b.Placement.Revision <= u.revision.Load() || busy && b.Placement.Revision <= last.Body.(*core.NewPlacement).Placement.Revision || !busy && len(u.bySender) >= maxUnproven {
 		return true
 	}
 	if u.bySender == nil {

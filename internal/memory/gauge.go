@@ -145,8 +145,8 @@ func newReader() func() Usage {
 		{Name: "/memory/classes/heap/free:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
 	return func() Usage {
 		metrics.Read(limit)
-		most := limit[0].Value.Uint64()
-		if most == math.MaxInt64 {
+		maximum := limit[0].Value.Uint64()
+		if maximum == math.MaxInt64 {
 			return Usage{}
 		}
 		metrics.Read(all)
@@ -154,6 +154,6 @@ func newReader() func() Usage {
 		for _, heap := range all[3:] {
 			used -= min(used, heap.Value.Uint64())
 		}
-		return Usage{Used: used, Limit: most, Collections: all[0].Value.Uint64()}
+		return Usage{Used: used, Limit: maximum, Collections: all[0].Value.Uint64()}
 	}
 }

@@ -36,7 +36,7 @@ func (d *Detector) Unconfirmed(now time.Time) []string {
 		return nil
 	}
 	ids := d.reached(func(p *peer) bool { return !d.confirms(p) })
-	if len(ids) > 0 && now.Sub(d.claim.since) < patienceMost*d.cfg.Patience {
+	if len(ids) > 0 && now.Sub(d.claim.since) < maxTimeoutFactor*d.cfg.Patience {
 		return ids
 	}
 	d.claim.confirmed = true

@@ -10,8 +10,8 @@ import (
 var ErrReport = errors.New("report of a heartbeat cannot be read")
 
 const (
-	listMost = 1<<16 - 1
-	nameMost = 1<<8 - 1
+	maxListLen = 1<<16 - 1
+	maxNameLen = 1<<8 - 1
 )
 
 // Append appends an encoded report to dst:
@@ -41,10 +41,10 @@ func (r Report) Append(dst []byte) []byte {
 }
 
 func appendList(dst []byte, ids []string) []byte {
-	ids = ids[:min(len(ids), listMost)]
+	ids = ids[:min(len(ids), maxListLen)]
 	dst = binary.BigEndian.AppendUint16(dst, uint16(len(ids)))
 	for _, id := range ids {
-		id = id[:min(len(id), nameMost)]
+		id = id[:min(len(id), maxNameLen)]
 		dst = append(append(dst, uint8(len(id))), id...)
 	}
 	return dst

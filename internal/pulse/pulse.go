@@ -14,8 +14,8 @@ type Config struct {
 }
 
 const (
-	// patienceMost is the largest factor by which slow answers and late timers extend the patience.
-	patienceMost = 8
+	// maxTimeoutFactor is the largest factor by which slow answers and late timers extend the patience.
+	maxTimeoutFactor = 8
 	// tripsWaited multiplies a slow round trip: an answer may take this many times as long.
 	tripsWaited = 3
 	// steady is how long a member that nobody reached has to be back before it owns keys again. In
@@ -146,7 +146,7 @@ func (d *Detector) Answered(now time.Time, id string, r Report) {
 		return
 	}
 	if p.lost {
-		if d.nowhere(p) && d.most() {
+		if d.nowhere(p) && d.reachesMajority() {
 			p.back = now
 		}
 		p.lost, p.since = false, now
@@ -237,7 +237,7 @@ func (d *Detector) wake(now time.Time) {
 // patience returns how long to wait for an answer of a member.
 func (d *Detector) patience(p *peer) time.Duration {
 	slow := tripsWaited*p.trips.Second() + 2*d.late.Second()
-	return min(max(d.cfg.Patience, slow), patienceMost*d.cfg.Patience)
+	return min(max(d.cfg.Patience, slow), maxTimeoutFactor*d.cfg.Patience)
 }
 
 // nowhere reports whether none of the members that this one reaches is known to reach a lost
@@ -249,8 +249,8 @@ func (d *Detector) nowhere(p *peer) bool {
 	})
 }
 
-// most reports whether this member reaches a majority. If not, it may be the one that is cut off.
-func (d *Detector) most() bool {
+// reachesMajority reports whether this member reaches a majority. If not, it may be the one that is cut off.
+func (d *Detector) reachesMajority() bool {
 	n := 1
 	for _, p := range d.peers {
 		if !p.lost {

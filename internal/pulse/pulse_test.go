@@ -298,7 +298,7 @@ func TestUnconfirmed(t *testing.T) {
 			hear(stale, "[c]")
 			g.now = g.now.Add(time.Minute) // a pause of this member does not count
 			hear(stale, "[c]")
-			for end := g.now.Add(patienceMost * time.Second); g.now.Before(end); g.now = g.now.Add(every) {
+			for end := g.now.Add(maxTimeoutFactor * time.Second); g.now.Before(end); g.now = g.now.Add(every) {
 				g.of["a"].Tick(g.now)
 			}
 			hear(stale, "[]")

@@ -52,8 +52,8 @@ const (
 	pageBytes = 8 << 20
 	// listBytes is the largest size of one answer of a member, because package transport carries
 	// answers of up to 1 MiB. A larger state is fetched in parts.
-	listBytes = 768 << 10
-	leastRoom = 64 << 10
+	listBytes      = 768 << 10
+	minBudgetBytes = 64 << 10
 	// listPause is the pause before the members are asked again, because their placements differed
 	// or too few of them have answered.
 	listPause = 20 * time.Millisecond
@@ -213,7 +213,7 @@ func (r *Reporter) askAll(ctx context.Context, c *census, q Query) error {
 	ids, without := r.asked(c)
 	ask := binenc.Append(binenc.Append(binenc.Append(nil, q.Type), q.Prefix), q.After)
 	ask = binary.AppendUvarint(ask, uint64(q.Limit))
-	ask = binary.AppendUvarint(ask, uint64(min(max(pageBytes/max(len(ids), 1), leastRoom), listBytes)))
+	ask = binary.AppendUvarint(ask, uint64(min(max(pageBytes/max(len(ids), 1), minBudgetBytes), listBytes)))
 	ask = appendBool(ask, q.Requests)
 	for _, id := range without {
 		ask = binenc.Append(ask, id)

@@ -155,9 +155,9 @@ type largeCopy struct {
 }
 
 const (
-	// largeMost is how many copies are kept for those who fetch them. With more, some have to begin
+	// maxLargeCopies is how many copies are kept for those who fetch them. With more, some have to begin
 	// again.
-	largeMost = 4
+	maxLargeCopies = 4
 	// largeFor is how long a copy is kept for somebody who may have given up.
 	largeFor = 10 * time.Second
 )
@@ -183,7 +183,7 @@ func (l *largeCopies) keep(id largeCopy, all []byte, more bool) {
 		l.of = map[largeCopy][]byte{}
 	}
 	for old := range l.of {
-		if len(l.of) >= largeMost {
+		if len(l.of) >= maxLargeCopies {
 			delete(l.of, old)
 		}
 	}

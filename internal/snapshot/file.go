@@ -44,8 +44,8 @@ const (
 	keysKind = 'k'
 	endKind  = 'e'
 
-	blockHead = 1 + 4 + 4
-	mostJSON  = 1 << 20
+	blockHead    = 1 + 4 + 4
+	maxJSONBytes = 1 << 20
 )
 
 var (
@@ -157,13 +157,13 @@ func (r *Reader) block() (kind byte, body []byte, err error) {
 	if err != nil {
 		return 0, nil, err
 	}
-	kind, most := head[0], uint32(mostJSON)
+	kind, maximum := head[0], uint32(maxJSONBytes)
 	if kind == keysKind {
-		most = MostPart + MostPart/8 // data that cannot be compressed take a little more
+		maximum = MaxPartBytes + MaxPartBytes/8 // data that cannot be compressed take a little more
 	}
 	n := binary.BigEndian.Uint32(head[1:])
-	if n > most {
-		return 0, nil, fmt.Errorf("%w: a block of kind %q has %d bytes; at most %d are possible", ErrDamaged, kind, n, most)
+	if n > maximum {
+		return 0, nil, fmt.Errorf("%w: a block of kind %q has %d bytes; at most %d are possible", ErrDamaged, kind, n, maximum)
 	}
 	if body, err = r.read(int(n)); err != nil {
 		return 0, nil, err

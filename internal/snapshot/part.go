@@ -40,8 +40,8 @@ func SumOf(pages map[string][]byte) (sum Sum) {
 	return sum
 }
 
-// MostPart is the largest size of a Part before it is compressed.
-const MostPart = 64 << 20
+// MaxPartBytes is the largest size of a Part before it is compressed.
+const MaxPartBytes = 64 << 20
 
 // ErrDamaged is the error for data that were changed or cannot be read.
 var ErrDamaged = errors.New("the snapshot is damaged")
@@ -68,8 +68,8 @@ func (p *Part) Append(dst []byte) ([]byte, error) {
 			b = append(append(b, 0), k.Sum[:]...)
 		}
 	}
-	if len(b) > MostPart {
-		return nil, fmt.Errorf("keys of type %s take %d bytes in a snapshot; at most %d are allowed together", p.Type, len(b), MostPart)
+	if len(b) > MaxPartBytes {
+		return nil, fmt.Errorf("keys of type %s take %d bytes in a snapshot; at most %d are allowed together", p.Type, len(b), MaxPartBytes)
 	}
 	out := bytes.NewBuffer(dst)
 	w, err := flate.NewWriter(out, flate.BestSpeed)
@@ -93,8 +93,8 @@ func appendPages(dst []byte, pages map[string][]byte) []byte {
 // ParsePart decodes what Append has encoded.
 func ParsePart(b []byte) (*Part, error) {
 	packed := bytes.NewReader(b)
-	raw, err := io.ReadAll(io.LimitReader(flate.NewReader(packed), MostPart+1))
-	if err != nil || len(raw) > MostPart || packed.Len() > 0 {
+	raw, err := io.ReadAll(io.LimitReader(flate.NewReader(packed), MaxPartBytes+1))
+	if err != nil || len(raw) > MaxPartBytes || packed.Len() > 0 {
 		return nil, fmt.Errorf("%w: a part of %d bytes cannot be decompressed", ErrDamaged, len(b))
 	}
 	r := binenc.NewReader(raw)
