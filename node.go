@@ -164,7 +164,7 @@ func (n *Node) parts() member.Parts {
 // missed.
 func (n *Node) renew(ctx context.Context) (start store.Start, err error) {
 	n.log.Info("this member was removed while it was away: it puts its old copies away and joins again", "member", n.id)
-	if err := n.store.PutAway(ctx); err != nil {
+	if err := n.store.Archive(ctx); err != nil {
 		return start, err
 	}
 	n.store = nil

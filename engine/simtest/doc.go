@@ -26,7 +26,7 @@
 //   - messages from one member to a key run in the order in which they came.
 //
 // In some runs the members also write to the store of production (files.go). Their crashes tear records of
-// its journal and interrupt its checkpoints. Each start must read back exactly what was synced.
+// its WAL and interrupt its checkpoints. Each start must read back exactly what was synced.
 //
 // The history of each key is checked for linearizability (history.go). Lists that only grow decide
 // this without a search. Short ones also go to porcupine, as do the histories of all other actors.

@@ -12,7 +12,7 @@ import (
 	"chainmail/engine/store"
 )
 
-// files is the store of production, with its journal and its checkpoints. With Disk.Journal it gets
+// files is the store of production, with its WAL and its checkpoints. With Disk.WAL it gets
 // every sync and every crash of a member. At the next start it must hold the same as the member's disk.
 type files struct {
 	dir   string
@@ -25,7 +25,7 @@ type files struct {
 
 // openFiles opens the store of a member that starts. A disk that was replaced gets new files.
 func (h *host) openFiles() {
-	if h.s.o.Disk.Journal == 0 || !h.s.o.Cluster.Durable {
+	if h.s.o.Disk.WAL == 0 || !h.s.o.Cluster.Durable {
 		return
 	}
 	f, d := &h.files, &h.disk
@@ -37,7 +37,7 @@ func (h *host) openFiles() {
 		}
 	}
 	var saved *core.Saved
-	f.store, saved, err = store.OpenSimulated(filepath.Join(f.dir, "copies.db"), h.s.o.Disk.Journal, rand.New(rand.NewPCG(h.s.o.Seed, h.s.seq)))
+	f.store, saved, err = store.OpenSimulated(filepath.Join(f.dir, "copies.db"), h.s.o.Disk.WAL, rand.New(rand.NewPCG(h.s.o.Seed, h.s.seq)))
 	if !h.filesWork(err) {
 		return
 	}
@@ -55,7 +55,7 @@ func (h *host) openFiles() {
 
 // compareFiles checks that the store has read back what the disk holds.
 func (h *host) compareFiles(saved *core.Saved) {
-	h.s.reach("journal-read")
+	h.s.reach("wal-read")
 	all := saved.All()
 	slices.SortFunc(all, func(a, b core.StoredCopy) int { return compareKeys(a.Key, b.Key) })
 	for _, has := range all {

@@ -121,8 +121,8 @@ type Disk struct {
 	// Pieces means that an interrupted sync may leave only its first changes. Otherwise it leaves
 	// all or none of them, as a store's Apply does.
 	Pieces bool
-	// Journal is the size of a file of the journal, in sectors. If it is not 0, members also write real files.
-	Journal int
+	// WAL is the size of a file of the WAL, in sectors. If it is not 0, members also write real files.
+	WAL int
 }
 
 // Trouble describes what happens to members and to the cluster.
@@ -270,7 +270,7 @@ func Draw(seed uint64) Options {
 		}
 	}
 	if r.IntN(6) == 0 {
-		o.Disk.Journal = 16 << r.IntN(7)
+		o.Disk.WAL = 16 << r.IntN(7)
 	}
 	o.Load.Busy = r.IntN(8) == 0
 	return o
@@ -504,7 +504,7 @@ var troubles = []struct {
 	{"gone", func(o *Options) { o.Trouble.Gone = false }},
 	{"drains", func(o *Options) { o.Trouble.Drains = 0 }},
 	{"rate", func(o *Options) { o.Cluster.Rate, o.Cluster.Streams = 0, 0 }},
-	{"journal", func(o *Options) { o.Disk.Journal = 0 }},
+	{"wal", func(o *Options) { o.Disk.WAL = 0 }},
 	{"shards", func(o *Options) { o.Cluster.Shards = 1 }},
 	{"zones", func(o *Options) { o.Cluster.Zones = 0 }},
 	{"weights", func(o *Options) { o.Cluster.Weights = false }},

@@ -24,7 +24,7 @@ import (
 )
 
 // format is the version of the file's layout. A file of another version is refused, except one of
-// formatAlone, which has no journal beside it. Each file begins with that.
+// formatAlone, which has no WAL beside it. Each file begins with that.
 //
 // An older program must be able to open the file until an upgrade is finalized. So write a new format
 // only when the saved placement has a new cluster version.
@@ -46,12 +46,12 @@ var (
 	kBoot        = []byte("boot")
 	kStarts      = []byte("starts")
 	kPlacement   = []byte("view")
-	kTally       = []byte("tally")
-	kJournal     = []byte("journal")
+	kChecksum    = []byte("tally")
+	kWAL         = []byte("wal")
 )
 
-// Bolt is a Store in a bbolt file and a journal. Changes are durable as soon as they are in the
-// journal. Checkpoints move them to the file.
+// Bolt is a Store in a bbolt file and a WAL. Changes are durable as soon as they are in the
+// WAL. Checkpoints move them to the file.
 //
 //	goroutine    started by  ended by  waited for by
 //	checkpoints  start       Close     Close
@@ -64,15 +64,15 @@ type Bolt struct {
 	size  atomic.Int64 // of the file after the last commit
 	index index        // of the file when it was opened
 
-	mu      sync.Mutex // guards the next fields, and the file of the journal that takes records
-	journal *journal
-	first   uint64   // the number of the first record in that file
-	record  []byte   // reused
-	heads   [2]heads // of the copies changed in that file, and in the other one
+	mu     sync.Mutex // guards the next fields, and the file of the WAL that takes records
+	wal    *wal
+	first  uint64   // the number of the first record in that file
+	record []byte   // reused
+	heads  [2]heads // of the copies changed in that file, and in the other one
 
-	free chan struct{} // holds a token while the other file of the journal is free; see wait
-	full chan position // a file of the journal that waits for its checkpoint
-	pace pace
+	free     chan struct{} // holds a token while the other file of the WAL is free; see wait
+	full     chan position // a file of the WAL that waits for its checkpoint
+	throttle throttle
 
 	part       int                // see checkpointPart
 	scrubEvery time.Duration      // the pause between two checks of the whole file
@@ -100,7 +100,7 @@ func OpenBolt(path string, o Owner) (*Bolt, Start, error) {
 
 func newBolt(path string, o Owner) *Bolt {
 	return &Bolt{path: path, owner: o, part: checkpointPart, scrubEvery: scrubEvery, heads: [2]heads{{}, {}},
-		free: make(chan struct{}, 1), full: make(chan position, 1), pace: pace{moved: make(chan struct{}, 1)}, failed: make(chan struct{})}
+		free: make(chan struct{}, 1), full: make(chan position, 1), throttle: throttle{moved: make(chan struct{}, 1)}, failed: make(chan struct{})}
 }
 
 // start opens the files and starts the goroutines.
@@ -122,9 +122,9 @@ func (b *Bolt) closeFiles() error {
 	if b.db != nil {
 		errs = append(errs, b.db.Close())
 	}
-	if b.journal != nil {
-		errs = append(errs, b.journal.Close())
-		b.journal = nil
+	if b.wal != nil {
+		errs = append(errs, b.wal.Close())
+		b.wal = nil
 	}
 	return errors.Join(errs...)
 }
@@ -170,7 +170,7 @@ func (b *Bolt) explain(verb string, err error) error {
 
 func (b *Bolt) open() (start Start, err error) {
 	if _, err := os.Stat(b.path); errors.Is(err, fs.ErrNotExist) {
-		if err := errors.Join(b.putJournalAway(), b.create()); err != nil {
+		if err := errors.Join(b.archiveWAL(), b.create()); err != nil {
 			return start, err
 		}
 	}
@@ -183,12 +183,12 @@ func (b *Bolt) open() (start Start, err error) {
 		if b.db, err = disk.OpenBolt(b.path, func(db *bbolt.DB) error { return view(db, load) }); err != nil {
 			return err
 		}
-		if b.journal == nil {
-			if err := b.beginJournal(start.Incarnation); err != nil {
+		if b.wal == nil {
+			if err := b.beginWAL(start.Incarnation); err != nil {
 				return err
 			}
 		}
-		if err := b.journal.cut(torn); err != nil {
+		if err := b.wal.cut(torn); err != nil {
 			return err
 		}
 		start.Boot++
@@ -204,16 +204,16 @@ func (b *Bolt) begun(w *writer, start Start) error {
 		{kStarts, AppendStarts(nil, start.Starts)}, {kBoot, binary.BigEndian.AppendUint64(nil, start.Boot)}}))
 }
 
-// noteEnd records where the journal ends now. If a later start finds fewer records, it is damaged.
+// noteEnd records where the WAL ends now. If a later start finds fewer records, it is damaged.
 func (b *Bolt) noteEnd(w *writer) error {
 	from := position{next: 1}
-	if v := w.buckets[0].Get(kJournal); v != nil {
+	if v := w.buckets[0].Get(kWAL); v != nil {
 		var err error
 		if from, err = parsePosition(v); err != nil {
 			return err
 		}
 	}
-	from.reached = b.journal.next
+	from.reached = b.wal.next
 	return w.putPosition(from)
 }
 
@@ -259,7 +259,7 @@ func (b *Bolt) begin() error {
 				return err
 			}
 		}
-		return tx.Bucket(bMeta).Put(kTally, tally{}.append(nil))
+		return tx.Bucket(bMeta).Put(kChecksum, checksum{}.append(nil))
 	})
 	if err != nil {
 		return err
@@ -270,22 +270,22 @@ func (b *Bolt) begin() error {
 	})
 }
 
-// beginJournal begins the journal of a file that has none.
-func (b *Bolt) beginJournal(incarnation uint64) (err error) {
-	if err := errors.Join(b.putJournalAway(), createJournal(b.path, incarnation)); err != nil {
+// beginWAL begins the WAL of a file that has none.
+func (b *Bolt) beginWAL(incarnation uint64) (err error) {
+	if err := errors.Join(b.archiveWAL(), createWAL(b.path, incarnation)); err != nil {
 		return err
 	}
-	if b.journal, err = openJournal(b.path, incarnation); err != nil {
+	if b.wal, err = openWAL(b.path, incarnation); err != nil {
 		return err
 	}
 	_, err = b.replay(position{next: 1})
 	return err
 }
 
-// putJournalAway renames the files of a journal whose bbolt file is gone or never knew it.
-func (b *Bolt) putJournalAway() error {
+// archiveWAL renames the files of a WAL whose bbolt file is gone or never knew it.
+func (b *Bolt) archiveWAL() error {
 	for which := range 2 {
-		path := journalPath(b.path, which)
+		path := walPath(b.path, which)
 		if err := os.Rename(path, path+".old"); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
@@ -304,30 +304,30 @@ func (b *Bolt) inspect() error {
 	return err
 }
 
-// PutAway renames the files to .old, where a person can look at the copies, and closes the store.
+// Archive renames the files to .old, where a person can look at the copies, and closes the store.
 // When the store is opened again, it is empty and begins a new incarnation. Older .old files are
-// replaced. If the process ends in between, opening the store puts the journal away.
-func (b *Bolt) PutAway(context.Context) error {
+// replaced. If the process ends in between, opening the store puts the WAL away.
+func (b *Bolt) Archive(context.Context) error {
 	if err := b.Close(); err != nil {
 		return b.explain("put away", err)
 	}
 	if err := os.Rename(b.path, b.path+".old"); err != nil {
 		return b.explain("put away", err)
 	}
-	if err := b.putJournalAway(); err != nil {
+	if err := b.archiveWAL(); err != nil {
 		return b.explain("put away", err)
 	}
 	return nil
 }
 
-// Close closes the files. The next start reads the journal.
+// Close closes the files. The next start reads the WAL.
 func (b *Bolt) Close() error {
 	b.fail(ErrClosed)
 	b.stop()
 	b.running.Wait()
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.journal != nil && errors.Is(b.failure, ErrClosed) && same(b.path, b.file, b.size.Load()) == nil {
+	if b.wal != nil && errors.Is(b.failure, ErrClosed) && same(b.path, b.file, b.size.Load()) == nil {
 		b.commit(b.noteEnd) // if this fails, the next start is as after a crash
 	}
 	return b.closeFiles()
@@ -350,7 +350,7 @@ func (b *Bolt) Bind(_ context.Context, cluster string) error {
 	return nil
 }
 
-// Apply makes changes durable in one record of the journal, see [Store].
+// Apply makes changes durable in one record of the WAL, see [Store].
 func (b *Bolt) Apply(ctx context.Context, puts []core.Put, placement *core.Placement) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -365,15 +365,15 @@ func (b *Bolt) append(ctx context.Context, puts []core.Put, placement *core.Plac
 	if err := b.there(); err != nil {
 		return err
 	}
-	if err := b.journal.there(); err != nil {
+	if err := b.wal.there(); err != nil {
 		return err
 	}
 	record, err := b.encode(puts, placement)
 	if err != nil {
 		return err
 	}
-	b.pace.wait(b.journal.pos, b.journal.maximum)
-	if b.journal.full(len(record)) {
+	b.throttle.wait(b.wal.pos, b.wal.maximum)
+	if b.wal.full(len(record)) {
 		if err := b.wait(ctx); err != nil {
 			return err
 		}
@@ -384,7 +384,7 @@ func (b *Bolt) append(ctx context.Context, puts []core.Put, placement *core.Plac
 	if err := b.admit(puts); err != nil { // after the turn, because heads are kept by file
 		return err
 	}
-	return b.journal.append(record)
+	return b.wal.append(record)
 }
 
 // encode returns the record for some changes. It is valid until the next call.
@@ -470,11 +470,11 @@ func (b *Bolt) update(f func(*writer) error) error {
 func (b *Bolt) commit(f func(*writer) error) error {
 	err := b.db.Update(func(tx *bbolt.Tx) error {
 		w := writer{buckets: [...]*bbolt.Bucket{tx.Bucket(bMeta), tx.Bucket(bCopies), tx.Bucket(bPages)}}
-		w.tally, _ = parseTally(w.buckets[0].Get(kTally))
+		w.checksum, _ = parseChecksum(w.buckets[0].Get(kChecksum))
 		if err := f(&w); err != nil {
 			return err
 		}
-		return w.buckets[0].Put(kTally, w.tally.append(nil))
+		return w.buckets[0].Put(kChecksum, w.checksum.append(nil))
 	})
 	if err != nil {
 		return err

@@ -24,7 +24,7 @@ const (
 	minDivisor     = 16
 )
 
-// change is what records of the journal do to one copy, as one put.
+// change is what records of the WAL do to one copy, as one put.
 type change struct {
 	key []byte // as in the file
 	core.Put
@@ -38,7 +38,7 @@ func (c *change) size() int {
 	return n
 }
 
-// changes are the content of records of the journal.
+// changes are the content of records of the WAL.
 type changes struct {
 	puts      []entry // sorted by key, those of one copy in the order of the records
 	placement []byte  // empty: no record has one
@@ -171,7 +171,7 @@ func changed(r core.StoredCopy, p *core.Put) core.StoredCopy {
 	return core.StoredCopy{Key: p.Key, Meta: p.Meta, Pages: pages}
 }
 
-// checkpoints copies each file of the journal that is full to the bbolt file, until ctx ends.
+// checkpoints copies each file of the WAL that is full to the bbolt file, until ctx ends.
 func (b *Bolt) checkpoints(ctx context.Context) {
 	for {
 		select {
@@ -186,37 +186,37 @@ func (b *Bolt) checkpoints(ctx context.Context) {
 	}
 }
 
-// empty makes a full file of the journal free.
+// empty makes a full file of the WAL free.
 func (b *Bolt) empty(ctx context.Context, from position) error {
 	if err := contain(func() error { return b.checkpoint(ctx, from) }); err != nil {
 		return err
 	}
-	b.pace.set(0, 1)
+	b.throttle.set(0, 1)
 	b.free <- struct{}{}
 	return nil
 }
 
-// checkpoint copies the records of a full file of the journal to the bbolt file. If it is
+// checkpoint copies the records of a full file of the WAL to the bbolt file. If it is
 // interrupted, it can be repeated.
 func (b *Bolt) checkpoint(ctx context.Context, from position) error {
-	f := b.journal.files[from.file]
+	f := b.wal.files[from.file]
 	c, err := f.read(from.next)
 	if err == nil && !c.turned {
-		err = fmt.Errorf("journal %s ends with record %d: %w", f.path, c.next-1, ErrDamaged)
+		err = fmt.Errorf("WAL %s ends with record %d: %w", f.path, c.next-1, ErrDamaged)
 	}
 	if err != nil {
 		return err
 	}
 	all, err := gather(c.records)
 	if err != nil {
-		return fmt.Errorf("journal %s: %w", f.path, err)
+		return fmt.Errorf("WAL %s: %w", f.path, err)
 	}
 	for part, total := b.part, len(all.puts); len(all.puts) > 0; {
 		began := time.Now()
 		if err := b.update(func(w *writer) error { return w.applySome(ctx, &all, part) }); err != nil {
 			return err
 		}
-		b.pace.set(len(all.puts), total)
+		b.throttle.set(len(all.puts), total)
 		if time.Since(began) > checkpointTime {
 			part = max(part/2, b.part/minDivisor, 1)
 		} else {
@@ -233,7 +233,7 @@ func (b *Bolt) checkpoint(ctx context.Context, from position) error {
 	})
 }
 
-// settle moves everything that the journal holds now to the bbolt file.
+// settle moves everything that the WAL holds now to the bbolt file.
 func (b *Bolt) settle(ctx context.Context) error {
 	if err := b.idle(ctx); err != nil {
 		return err
@@ -242,12 +242,12 @@ func (b *Bolt) settle(ctx context.Context) error {
 	var err error
 	select {
 	case <-b.free:
-		if b.journal.pos == 1 {
+		if b.wal.pos == 1 {
 			b.free <- struct{}{}
 		} else {
 			err = b.turn()
 		}
-	default: // a write has turned the journal since
+	default: // a write has turned the WAL since
 	}
 	b.mu.Unlock()
 	if err != nil {
@@ -266,7 +266,7 @@ func (b *Bolt) idle(ctx context.Context) error {
 	return err
 }
 
-// wait waits until one file of the journal is free. The caller then owns that file.
+// wait waits until one file of the WAL is free. The caller then owns that file.
 func (b *Bolt) wait(ctx context.Context) error {
 	select {
 	case <-b.free:
@@ -278,15 +278,15 @@ func (b *Bolt) wait(ctx context.Context) error {
 	}
 }
 
-// turn continues the journal in its free file. The caller holds mu and owns that file.
+// turn continues the WAL in its free file. The caller holds mu and owns that file.
 func (b *Bolt) turn() error {
-	full := position{next: b.first, file: byte(b.journal.at)}
-	if err := b.journal.turn(); err != nil {
+	full := position{next: b.first, file: byte(b.wal.at)}
+	if err := b.wal.turn(); err != nil {
 		return err
 	}
-	b.first = b.journal.next
+	b.first = b.wal.next
 	b.heads = [2]heads{{}, b.heads[0]}
-	b.pace.set(1, 1)
+	b.throttle.set(1, 1)
 	b.full <- full
 	return nil
 }

@@ -24,7 +24,7 @@ func BenchmarkBolt(b *testing.B) {
 	storetest.Bench(b, func(o store.Owner) (store.Store, store.Start, error) { return store.OpenBolt(path, o) })
 }
 
-// The contract also holds if the journal is emptied after each change, so that all is in the bbolt
+// The contract also holds if the WAL is emptied after each change, so that all is in the bbolt
 // file.
 func TestCheckpointed(t *testing.T) {
 	testenv.SkipIfShort(t)

@@ -55,7 +55,7 @@ func fill(t *testing.T, b *Bolt, keys int) {
 	}
 }
 
-// settle empties the journal.
+// settle empties the WAL.
 func settle(t *testing.T, b *Bolt) {
 	t.Helper()
 	if err := b.settle(t.Context()); err != nil {

@@ -93,7 +93,7 @@ const (
 	putOwn // the copy is promised to the epoch of its stamp
 )
 
-// appendRecord encodes one call of Apply for the journal: the length and the JSON of the placement,
+// appendRecord encodes one call of Apply for the WAL: the length and the JSON of the placement,
 // then the puts. What is usually the same is written once, so that a small change takes few bytes.
 //
 //	put   key  length of the rest  flags (1)  stamp  promised epoch (without putOwn)  removed names  pages
@@ -163,7 +163,7 @@ func readRecord(b []byte, puts []entry) (all []entry, placement []byte, err erro
 	return puts, placement, nil
 }
 
-var errRecord = fmt.Errorf("a record of the journal cannot be decoded: %w", ErrDamaged)
+var errRecord = fmt.Errorf("a record of the WAL cannot be decoded: %w", ErrDamaged)
 
 // readPut decodes a put of a record, without its key. Data of pages stays where it is, and is not
 // compared with its checksum.

@@ -17,7 +17,7 @@ import (
 var update = flag.Bool("update", false, "write the files of the present format, if they are missing")
 
 // TestFormats opens stores that earlier programs have written. Their files have four records of one key,
-// and the journal has not been copied to copies.db.
+// and the WAL has not been copied to copies.db.
 func TestFormats(t *testing.T) {
 	present := fmt.Sprintf("testdata/format-%d.tar.gz", format)
 	if _, err := os.Stat(present); errors.Is(err, fs.ErrNotExist) && *update {

@@ -12,12 +12,12 @@ import (
 	"chainmail/internal/disk"
 )
 
-// journal keeps records in two files. They are appended to one file until it is full. Then the
+// wal keeps records in two files. They are appended to one file until it is full. Then the
 // other file continues, and a checkpoint copies the records of the full file to the bbolt file.
 // After that, the full file can be overwritten.
 //
 //	file    head  sectors
-//	head    "journal\n" (8)  format (1)  which of the two (1)  incarnation (8)  sectors (8)  CRC-32C of these (4)
+//	head    "chainwal" (8)  format (1)  which of the two (1)  incarnation (8)  sectors (8)  CRC-32C of these (4)
 //	sector  CRC-32C (4)  number of its record (8)  a part of the record (500)
 //	record  length (4)  content; a record without content tells that the other file continues
 //
@@ -28,14 +28,14 @@ import (
 //
 //   - A last record of which sectors are missing was never acknowledged. It is cut off.
 //   - A sector with a wrong checksum is damaged.
-//   - A record that is followed by a later one was acknowledged. If it is not complete, the journal
+//   - A record that is followed by a later one was acknowledged. If it is not complete, the WAL
 //     is damaged.
 //
 // Checksums depend on the incarnation, the file and the position, so a sector counts only where it
 // was written. Sectors of an earlier use of the file have lower numbers. Unused sectors have the
 // number 0 and a checksum too, so a block that the disk has replaced with zeros is damage.
-type journal struct {
-	files   [2]*journalFile
+type wal struct {
+	files   [2]*walFile
 	at      int    // the file that takes the next record
 	next    uint64 // the number of that record
 	pos     int64  // its first sector
@@ -43,8 +43,8 @@ type journal struct {
 }
 
 const (
-	journalMagic  = "journal\n"
-	journalFormat = 2
+	walMagic  = "chainwal"
+	walFormat = 2
 
 	sectorSize = 512
 	sectorHead = 12
@@ -61,7 +61,7 @@ const (
 	zeroSectors = 32 << 10 / sectorSize
 )
 
-// device is what a journal needs of an open file. Sync makes the content durable.
+// device is what a WAL needs of an open file. Sync makes the content durable.
 type device interface {
 	io.ReaderAt
 	io.WriterAt
@@ -69,7 +69,7 @@ type device interface {
 	Sync() error
 }
 
-type journalFile struct {
+type walFile struct {
 	device
 	path    string
 	info    os.FileInfo
@@ -79,19 +79,19 @@ type journalFile struct {
 	buf     []byte
 }
 
-func journalPath(path string, which int) string { return fmt.Sprint(path, ".journal", which) }
+func walPath(path string, which int) string { return fmt.Sprint(path, ".wal", which) }
 
-// createJournal writes two empty files.
-func createJournal(path string, incarnation uint64) error {
+// createWAL writes two empty files.
+func createWAL(path string, incarnation uint64) error {
 	for which := range 2 {
-		err := disk.Create(journalPath(path, which), func(fresh string) error {
+		err := disk.Create(walPath(path, which), func(fresh string) error {
 			f, err := os.OpenFile(fresh, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 			if err != nil {
 				return err
 			}
-			head := append([]byte(journalMagic), journalFormat, byte(which))
+			head := append([]byte(walMagic), walFormat, byte(which))
 			head = binary.BigEndian.AppendUint64(head, incarnation)
-			j := journalFile{device: synced{f}, head: head, salt: crc32.Checksum(head, castagnoli), sectors: 1}
+			j := walFile{device: synced{f}, head: head, salt: crc32.Checksum(head, castagnoli), sectors: 1}
 			return errors.Join(j.grow(stepSectors), f.Close())
 		})
 		if err != nil {
@@ -101,14 +101,14 @@ func createJournal(path string, incarnation uint64) error {
 	return nil
 }
 
-// openJournal opens the files that createJournal has written. The caller has to find the end, see
+// openWAL opens the files that createWAL has written. The caller has to find the end, see
 // find.
-func openJournal(path string, incarnation uint64) (*journal, error) {
-	j := &journal{maximum: maxSectors}
+func openWAL(path string, incarnation uint64) (*wal, error) {
+	j := &wal{maximum: maxSectors}
 	for which := range j.files {
-		f, err := openJournalFile(journalPath(path, which), byte(which), incarnation)
+		f, err := openWALFile(walPath(path, which), byte(which), incarnation)
 		if errors.Is(err, fs.ErrNotExist) {
-			err = fmt.Errorf("its journal %s is missing: %w", journalPath(path, which), ErrDamaged)
+			err = fmt.Errorf("its WAL %s is missing: %w", walPath(path, which), ErrDamaged)
 		}
 		if err != nil {
 			j.Close()
@@ -119,24 +119,24 @@ func openJournal(path string, incarnation uint64) (*journal, error) {
 	return j, nil
 }
 
-func openJournalFile(path string, which byte, incarnation uint64) (*journalFile, error) {
+func openWALFile(path string, which byte, incarnation uint64) (*walFile, error) {
 	file, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return nil, err
 	}
-	f := &journalFile{device: synced{file}, path: path}
+	f := &walFile{device: synced{file}, path: path}
 	if f.info, err = file.Stat(); err == nil {
 		err = f.readHead(which, incarnation)
 	}
 	if err != nil {
 		file.Close()
-		return nil, fmt.Errorf("journal %s: %w", path, err)
+		return nil, fmt.Errorf("WAL %s: %w", path, err)
 	}
 	return f, nil
 }
 
-func (f *journalFile) readHead(which byte, incarnation uint64) error {
-	b := make([]byte, len(journalMagic)+2+8+8+4)
+func (f *walFile) readHead(which byte, incarnation uint64) error {
+	b := make([]byte, len(walMagic)+2+8+8+4)
 	if _, err := f.ReadAt(b, 0); err != nil {
 		return fmt.Errorf("read %d bytes: %w: %w", len(b), ErrDamaged, err)
 	}
@@ -147,12 +147,12 @@ func (f *journalFile) readHead(which byte, incarnation uint64) error {
 	switch {
 	case crc32.Checksum(b[:sum], castagnoli) != binary.BigEndian.Uint32(b[sum:]):
 		return fmt.Errorf("its head does not match its checksum: %w", ErrDamaged)
-	case string(b[:len(journalMagic)]) != journalMagic:
+	case string(b[:len(walMagic)]) != walMagic:
 		return ErrForeign
-	case b[len(journalMagic)] != journalFormat:
-		return fmt.Errorf("it has format %d, but this version can read only %d: %w", b[len(journalMagic)], journalFormat, ErrFormat)
-	case inc != incarnation || b[len(journalMagic)+1] != which:
-		return fmt.Errorf("it is file %d of incarnation %x, not file %d of %x: %w", b[len(journalMagic)+1], inc, which, incarnation, ErrDamaged)
+	case b[len(walMagic)] != walFormat:
+		return fmt.Errorf("it has format %d, but this version can read only %d: %w", b[len(walMagic)], walFormat, ErrFormat)
+	case inc != incarnation || b[len(walMagic)+1] != which:
+		return fmt.Errorf("it is file %d of incarnation %x, not file %d of %x: %w", b[len(walMagic)+1], inc, which, incarnation, ErrDamaged)
 	case f.info.Size() < f.sectors*sectorSize:
 		return fmt.Errorf("it has %d bytes instead of %d: %w", f.info.Size(), f.sectors*sectorSize, ErrDamaged)
 	}
@@ -161,7 +161,7 @@ func (f *journalFile) readHead(which byte, incarnation uint64) error {
 
 // grow makes room for a number of sectors. It writes the new ones, because overwriting is faster
 // than appending.
-func (f *journalFile) grow(sectors int64) error {
+func (f *walFile) grow(sectors int64) error {
 	sectors = (sectors + stepSectors - 1) / stepSectors * stepSectors
 	if sectors <= f.sectors {
 		return nil
@@ -184,7 +184,7 @@ func (f *journalFile) grow(sectors int64) error {
 }
 
 // writeUnused marks the sectors from pos on as unused. Except for their checksums, b has only zeros.
-func (f *journalFile) writeUnused(b []byte, pos int64) error {
+func (f *walFile) writeUnused(b []byte, pos int64) error {
 	for i := 0; i < len(b); i += sectorSize {
 		binary.BigEndian.PutUint32(b[i:], f.sum(b[i:i+sectorSize], pos+int64(i/sectorSize)))
 	}
@@ -195,7 +195,7 @@ func (f *journalFile) writeUnused(b []byte, pos int64) error {
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // sum returns the checksum of the sector at a position.
-func (f *journalFile) sum(sector []byte, pos int64) uint32 {
+func (f *walFile) sum(sector []byte, pos int64) uint32 {
 	return crc32.Update(f.salt^uint32(pos), castagnoli, sector[4:])
 }
 
@@ -205,7 +205,7 @@ func sectorsOf(length int) int64 {
 }
 
 // write makes a record durable.
-func (f *journalFile) write(pos int64, number uint64, record []byte) error {
+func (f *walFile) write(pos int64, number uint64, record []byte) error {
 	b := f.buf[:0]
 	rest := record
 	for i := range sectorsOf(len(record)) {
@@ -234,14 +234,14 @@ const maxKeptBuffer = 1 << 20
 var zeros [sectorSize]byte
 
 // append makes a record durable.
-func (j *journal) append(record []byte) error {
+func (j *wal) append(record []byte) error {
 	if err := j.files[j.at].grow(j.end(len(record))); err != nil {
 		return err
 	}
 	return j.put(record)
 }
 
-func (j *journal) put(record []byte) error {
+func (j *wal) put(record []byte) error {
 	if err := j.files[j.at].write(j.pos, j.next, record); err != nil {
 		return err
 	}
@@ -251,13 +251,13 @@ func (j *journal) put(record []byte) error {
 }
 
 // full reports whether the other file has to continue before a record can be appended.
-func (j *journal) full(length int) bool { return j.pos > 1 && j.end(length) > j.maximum }
+func (j *wal) full(length int) bool { return j.pos > 1 && j.end(length) > j.maximum }
 
 // end returns how many sectors the file needs for a record and for the one that ends the file.
-func (j *journal) end(length int) int64 { return j.pos + sectorsOf(length) + sectorsOf(0) }
+func (j *wal) end(length int) int64 { return j.pos + sectorsOf(length) + sectorsOf(0) }
 
 // turn continues in the other file, which must be free.
-func (j *journal) turn() error {
+func (j *wal) turn() error {
 	if err := j.put(nil); err != nil {
 		return err
 	}
@@ -266,13 +266,13 @@ func (j *journal) turn() error {
 }
 
 // there checks that the file that takes records is still the one that was opened.
-func (j *journal) there() error {
+func (j *wal) there() error {
 	f := j.files[j.at]
 	return same(f.path, f.info, f.sectors*sectorSize)
 }
 
 // Close closes the files.
-func (j *journal) Close() error {
+func (j *wal) Close() error {
 	var errs []error
 	for _, f := range j.files {
 		if f != nil {
@@ -282,7 +282,7 @@ func (j *journal) Close() error {
 	return errors.Join(errs...)
 }
 
-// contents is what a file of a journal holds.
+// contents is what a file of a WAL holds.
 type contents struct {
 	records [][]byte
 	next    uint64  // the number after the last record
@@ -292,21 +292,21 @@ type contents struct {
 }
 
 // read reads the records of a file. The first one must have the number next.
-func (f *journalFile) read(next uint64) (contents, error) {
+func (f *walFile) read(next uint64) (contents, error) {
 	c := contents{next: next, pos: 1}
 	data := make([]byte, f.sectors*sectorSize)
 	if _, err := f.ReadAt(data, 0); err != nil {
-		return c, fmt.Errorf("journal %s: read %d bytes: %w: %w", f.path, len(data), ErrDamaged, err)
+		return c, fmt.Errorf("WAL %s: read %d bytes: %w: %w", f.path, len(data), ErrDamaged, err)
 	}
 	err := f.parse(data, &c)
 	if err != nil {
-		err = fmt.Errorf("journal %s: record %d, sector %d: %w", f.path, c.next, c.pos, err)
+		err = fmt.Errorf("WAL %s: record %d, sector %d: %w", f.path, c.next, c.pos, err)
 	}
 	return c, err
 }
 
 // parse finds the records in the content of a file. It joins the parts of each record in place.
-func (f *journalFile) parse(data []byte, c *contents) error {
+func (f *walFile) parse(data []byte, c *contents) error {
 	joined := data[:0]
 	for !c.turned {
 		n, err := f.whole(data, c)
@@ -333,7 +333,7 @@ func (f *journalFile) parse(data []byte, c *contents) error {
 }
 
 // whole returns how many sectors the next record has, or 0 if it is not complete.
-func (f *journalFile) whole(data []byte, c *contents) (int64, error) {
+func (f *walFile) whole(data []byte, c *contents) (int64, error) {
 	n := int64(1)
 	for i := int64(0); i < n; i++ {
 		if c.pos+i >= f.sectors {
@@ -351,7 +351,7 @@ func (f *journalFile) whole(data []byte, c *contents) (int64, error) {
 }
 
 // number returns the number of the record that a sector belongs to, or 0 if it was never written.
-func (f *journalFile) number(data []byte, pos int64) (uint64, error) {
+func (f *walFile) number(data []byte, pos int64) (uint64, error) {
 	s := data[pos*sectorSize:][:sectorSize]
 	if f.sum(s, pos) != binary.BigEndian.Uint32(s) {
 		return 0, fmt.Errorf("sector %d does not match its checksum: %w", pos, ErrDamaged)
@@ -360,7 +360,7 @@ func (f *journalFile) number(data []byte, pos int64) (uint64, error) {
 }
 
 // parseRest checks that nothing follows the last record, except parts of one that is not complete.
-func (f *journalFile) parseRest(data []byte, c *contents) error {
+func (f *walFile) parseRest(data []byte, c *contents) error {
 	for pos := c.pos; pos < f.sectors; pos++ {
 		switch number, err := f.number(data, pos); {
 		case err != nil:
@@ -378,7 +378,7 @@ func (f *journalFile) parseRest(data []byte, c *contents) error {
 type position struct {
 	next    uint64 // the number of the first one
 	file    byte   // the file that begins with it
-	reached uint64 // the journal had all records before this one when the position was written
+	reached uint64 // the WAL had all records before this one when the position was written
 }
 
 func (p position) append(dst []byte) []byte {
@@ -387,14 +387,14 @@ func (p position) append(dst []byte) []byte {
 
 func parsePosition(b []byte) (position, error) {
 	if len(b) != 17 || b[8] > 1 {
-		return position{}, fmt.Errorf("the position in the journal is %x: %w", b, ErrDamaged)
+		return position{}, fmt.Errorf("the position in the WAL is %x: %w", b, ErrDamaged)
 	}
 	return position{binary.BigEndian.Uint64(b), b[8], binary.BigEndian.Uint64(b[9:])}, nil
 }
 
 // find reads all records from a position on, and finds the end. The records that both files hold
 // are returned separately. It changes nothing, see cut.
-func (j *journal) find(p position) (parts []contents, err error) {
+func (j *wal) find(p position) (parts []contents, err error) {
 	for j.at, j.next = int(p.file), p.next; ; j.at = 1 - j.at {
 		c, err := j.files[j.at].read(j.next)
 		if err != nil {
@@ -404,9 +404,9 @@ func (j *journal) find(p position) (parts []contents, err error) {
 		j.next, j.pos = c.next, c.pos
 		switch {
 		case c.turned && len(parts) == len(j.files):
-			return nil, fmt.Errorf("journal %s: both files are full: %w", j.files[j.at].path, ErrDamaged)
+			return nil, fmt.Errorf("WAL %s: both files are full: %w", j.files[j.at].path, ErrDamaged)
 		case !c.turned && c.next < p.reached:
-			return nil, fmt.Errorf("journal %s ends with record %d, but %d were written: %w", j.files[j.at].path, c.next-1, p.reached-1, ErrDamaged)
+			return nil, fmt.Errorf("WAL %s ends with record %d, but %d were written: %w", j.files[j.at].path, c.next-1, p.reached-1, ErrDamaged)
 		case !c.turned && len(parts) == 1:
 			return parts, j.files[1-j.at].older(p.next)
 		case !c.turned:
@@ -416,24 +416,24 @@ func (j *journal) find(p position) (parts []contents, err error) {
 }
 
 // older checks that a file has no record from a number on.
-func (f *journalFile) older(next uint64) error {
+func (f *walFile) older(next uint64) error {
 	b := make([]byte, 2*sectorSize)
 	if _, err := f.ReadAt(b, 0); err != nil {
-		return fmt.Errorf("journal %s: read %d bytes: %w: %w", f.path, len(b), ErrDamaged, err)
+		return fmt.Errorf("WAL %s: read %d bytes: %w: %w", f.path, len(b), ErrDamaged, err)
 	}
 	number, err := f.number(b, 1)
 	if err == nil && number >= next {
 		err = fmt.Errorf("it begins with record %d, and the one before is missing: %w", number, ErrDamaged)
 	}
 	if err != nil {
-		return fmt.Errorf("journal %s: %w", f.path, err)
+		return fmt.Errorf("WAL %s: %w", f.path, err)
 	}
 	return nil
 }
 
 // cut removes what find has found of an incomplete record. It also makes the records before it
 // durable, because the process that has written them may have ended before it could.
-func (j *journal) cut(torn []int64) error {
+func (j *wal) cut(torn []int64) error {
 	for _, pos := range torn {
 		if err := j.files[j.at].writeUnused(make([]byte, sectorSize), pos); err != nil {
 			return err

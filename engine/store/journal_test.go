@@ -46,10 +46,10 @@ func crash(b *Bolt) {
 	b.Close()
 }
 
-// unwrite returns sectors of a journal's file, whose content is raw, to their state before any write.
+// unwrite returns sectors of a WAL's file, whose content is raw, to their state before any write.
 func unwrite(raw []byte, first, count int) {
-	head := raw[:len(journalMagic)+2+8]
-	f := journalFile{salt: crc32.Checksum(head, castagnoli)}
+	head := raw[:len(walMagic)+2+8]
+	f := walFile{salt: crc32.Checksum(head, castagnoli)}
 	for pos := first; pos < first+count; pos++ {
 		sector := raw[pos*sectorSize:][:sectorSize]
 		clear(sector)
@@ -75,7 +75,7 @@ func journaledUntil(t *testing.T, n uint64, end func(*Bolt)) (path string) {
 
 // Synced records must not disappear unnoticed. Zeros are damage after any end. After Close, so are
 // sectors that have returned to their earlier content.
-func TestLostEndOfJournalIsDamage(t *testing.T) {
+func TestLostEndOfWALIsDamage(t *testing.T) {
 	closed := func(b *Bolt) { b.Close() }
 	zero := func(raw []byte, first, count int) { clear(raw[first*sectorSize:][:count*sectorSize]) }
 	for _, c := range []struct {
@@ -84,7 +84,7 @@ func TestLostEndOfJournalIsDamage(t *testing.T) {
 		lose func(raw []byte, first, count int)
 	}{{"zeros after a crash", crash, zero}, {"zeros after Close", closed, zero}, {"old sectors after Close", closed, unwrite}} {
 		path := journaledUntil(t, 8, c.end)
-		file := journalPath(path, 0)
+		file := walPath(path, 0)
 		whole := read(t, file)
 		end := bytes.LastIndex(whole, bytes.Repeat([]byte{8}, 100))/sectorSize + 1
 		for first := 1; first < end; first++ {
@@ -102,7 +102,7 @@ func TestLostEndOfJournalIsDamage(t *testing.T) {
 // it was acknowledged. Later records take its place.
 func TestTornRecord(t *testing.T) {
 	path := journaled(t, 8) // the last one has 4 sectors
-	file := journalPath(path, 0)
+	file := walPath(path, 0)
 	db, raw := read(t, path), read(t, file)
 	end := bytes.LastIndex(raw, bytes.Repeat([]byte{8}, 100))/sectorSize + 1
 	for missing := 1; missing < 1<<4; missing++ {
@@ -130,7 +130,7 @@ func TestTornRecord(t *testing.T) {
 // Two records that were torn at the same place do not add up to one.
 func TestTornTwice(t *testing.T) {
 	path := journaled(t, 8) // the last one has 4 sectors
-	file := journalPath(path, 0)
+	file := walPath(path, 0)
 	torn := read(t, file)
 	first := bytes.LastIndex(torn, bytes.Repeat([]byte{8}, 100))/sectorSize - 3
 	unwrite(torn, first, 1)
@@ -148,12 +148,12 @@ func TestTornTwice(t *testing.T) {
 	}
 }
 
-// Damage to the journal is found, and the error says what to do.
-func TestDamagedJournal(t *testing.T) {
+// Damage to the WAL is found, and the error says what to do.
+func TestDamagedWAL(t *testing.T) {
 	testenv.SkipIfShort(t)
 	path := journaled(t, 8)
 	other := journaled(t, 8)
-	first, second := journalPath(path, 0), journalPath(path, 1)
+	first, second := walPath(path, 0), walPath(path, 1)
 	files := map[string][]byte{path: read(t, path), first: read(t, first), second: read(t, second)}
 	refused := func(what string, harm func() error) {
 		t.Helper()
@@ -191,15 +191,15 @@ func TestDamagedJournal(t *testing.T) {
 	refused("files are exchanged", func() error {
 		return errors.Join(os.WriteFile(first, files[second], 0o600), os.WriteFile(second, files[first], 0o600))
 	})
-	refused("a file of another store", func() error { return os.WriteFile(first, read(t, journalPath(other, 0)), 0o600) })
+	refused("a file of another store", func() error { return os.WriteFile(first, read(t, walPath(other, 0)), 0o600) })
 	refused("another file", func() error { return os.WriteFile(first, bytes.Repeat([]byte("text "), 1<<18), 0o600) })
 }
 
-// The journal must not be older than the bbolt file, nor begin after it. The second happens if the
-// journal is overwritten before the checkpoint of its content is durable.
-func TestJournalAndFileDiffer(t *testing.T) {
+// The WAL must not be older than the bbolt file, nor begin after it. The second happens if the
+// WAL is overwritten before the checkpoint of its content is durable.
+func TestWALAndFileDiffer(t *testing.T) {
 	path := journaled(t, 3)
-	file := journalPath(path, 0)
+	file := walPath(path, 0)
 	oldFile, oldJournal := read(t, path), read(t, file)
 	b, _ := open(t, path)
 	for i := range uint64(3) {
@@ -231,12 +231,12 @@ func TestJournalAndFileDiffer(t *testing.T) {
 	newFile := read(t, path)
 	write(t, path, oldFile)
 	if _, _, err := OpenBolt(path, owner); !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "record") {
-		t.Errorf("with a journal that was cut too early: %v", err)
+		t.Errorf("with a WAL that was cut too early: %v", err)
 	}
 	write(t, path, newFile)
 }
 
-// A checkpoint does not forget how far the journal had come at the last start.
+// A checkpoint does not forget how far the WAL had come at the last start.
 func TestCheckpointKeepsReached(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "copies.db")
 	for range 2 {
@@ -264,7 +264,7 @@ func TestCheckpointKeepsReached(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	second := journalPath(path, 1)
+	second := walPath(path, 1)
 	raw := read(t, second)
 	unwrite(raw, 1, len(raw)/sectorSize-1)
 	write(t, second, raw)
@@ -273,7 +273,7 @@ func TestCheckpointKeepsReached(t *testing.T) {
 	}
 }
 
-// The power fails before and after every write and every sync of the journal, and between the parts
+// The power fails before and after every write and every sync of the WAL, and between the parts
 // of each checkpoint. Everything that was acknowledged is there after that. What was not is there
 // completely or not at all.
 func TestPowerFailsAnywhere(t *testing.T) {
@@ -295,7 +295,7 @@ func TestPowerFailsAnywhere(t *testing.T) {
 		crashes++
 		write(t, crashed, read(t, path))
 		for i, d := range disks {
-			write(t, journalPath(crashed, i), d.after(r, 0))
+			write(t, walPath(crashed, i), d.after(r, 0))
 		}
 		c, start := open(t, crashed)
 		defer c.Close()
@@ -314,7 +314,7 @@ func TestPowerFailsAnywhere(t *testing.T) {
 			}
 		}
 	}
-	for i, f := range b.journal.files {
+	for i, f := range b.wal.files {
 		var err error
 		if disks[i], err = cache(f, crash); err != nil {
 			t.Fatal(err)
@@ -357,7 +357,7 @@ func TestPowerFailsAnywhere(t *testing.T) {
 func TestCheckpointsWhileWriting(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "copies.db")
 	b, _ := open(t, path)
-	b.journal.maximum = stepSectors
+	b.wal.maximum = stepSectors
 	const keys = 300
 	n := uint64(0)
 	for range 400 {
@@ -370,8 +370,8 @@ func TestCheckpointsWhileWriting(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if b.journal.next < 410 || b.journal.files[0].sectors != stepSectors {
-		t.Errorf("%d records, and the journal has %d sectors", b.journal.next, b.journal.files[0].sectors)
+	if b.wal.next < 410 || b.wal.files[0].sectors != stepSectors {
+		t.Errorf("%d records, and the WAL has %d sectors", b.wal.next, b.wal.files[0].sectors)
 	}
 	b.Close()
 	_, start := open(t, path)
@@ -386,21 +386,21 @@ func TestCheckpointsWhileWriting(t *testing.T) {
 	}
 }
 
-// If checkpoints do not get on, the journal ends at its limit, and writes wait.
+// If checkpoints do not get on, the WAL ends at its limit, and writes wait.
 func TestCheckpointHangs(t *testing.T) {
 	b := newBolt(filepath.Join(t.TempDir(), "copies.db"), owner)
 	if _, err := b.open(); err != nil {
 		t.Fatal(err)
 	}
 	defer b.closeFiles()
-	b.journal.maximum = 2 * stepSectors
+	b.wal.maximum = 2 * stepSectors
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	waits := make(chan uint64)
 	ended := make(chan error)
 	go func() {
 		for n := uint64(1); ; n++ {
-			if b.journal.full(60_100) && len(b.free) == 0 {
+			if b.wal.full(60_100) && len(b.free) == 0 {
 				waits <- n
 			}
 			if err := b.Apply(ctx, []core.Put{put("k", n, 60_000)}, nil); err != nil {
@@ -425,13 +425,13 @@ func TestCheckpointHangs(t *testing.T) {
 
 // What a put is compared with is known as long as the bbolt file lacks it, also if its record was
 // the first one of a file.
-func TestOlderThanJournal(t *testing.T) {
+func TestOlderThanWAL(t *testing.T) {
 	b := newBolt(filepath.Join(t.TempDir(), "copies.db"), owner)
 	if _, err := b.open(); err != nil {
 		t.Fatal(err)
 	}
 	defer b.closeFiles()
-	b.journal.maximum = stepSectors
+	b.wal.maximum = stepSectors
 	const half = stepSectors * sectorSize * 6 / 10 // two of them do not fit into a file
 	for _, p := range []core.Put{put("k", 1, 1), put("x", 2, half), put("k", 9, half), put("x", 10, half)} {
 		if len(b.full) > 0 {
@@ -445,7 +445,7 @@ func TestOlderThanJournal(t *testing.T) {
 		}
 	}
 	if len(b.full) == 0 {
-		t.Fatal("the journal has not turned")
+		t.Fatal("the WAL has not turned")
 	}
 	if err := b.Apply(t.Context(), []core.Put{put("k", 5, 1)}, nil); !errors.Is(err, ErrOlder) {
 		t.Errorf("an older put: %v", err)
@@ -468,8 +468,8 @@ func (d *brokenDisk) Sync() error {
 // After a failed sync, nobody knows what the disk has. So the store is never written again.
 func TestSyncFails(t *testing.T) {
 	b, _ := open(t, filepath.Join(t.TempDir(), "copies.db"))
-	d := &brokenDisk{device: b.journal.files[0].device}
-	b.journal.files[0].device = d
+	d := &brokenDisk{device: b.wal.files[0].device}
+	b.wal.files[0].device = d
 	for range 2 {
 		if err := b.Apply(t.Context(), []core.Put{put("k", 1, 1)}, nil); !errors.Is(err, syscall.EIO) {
 			t.Error(err)
@@ -480,8 +480,8 @@ func TestSyncFails(t *testing.T) {
 	}
 }
 
-// A file of an earlier version has no journal. It gets one.
-func TestFileWithoutJournal(t *testing.T) {
+// A file of an earlier version has no WAL. It gets one.
+func TestFileWithoutWAL(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "copies.db")
 	old := newBolt(path, owner)
 	if err := old.create(); err != nil {
@@ -508,18 +508,18 @@ func TestFileWithoutJournal(t *testing.T) {
 	}
 }
 
-// If a person moves the damaged bbolt file away, its journal does not count any more.
-func TestJournalAlone(t *testing.T) {
+// If a person moves the damaged bbolt file away, its WAL does not count any more.
+func TestWALAlone(t *testing.T) {
 	path := journaled(t, 3)
-	file := read(t, journalPath(path, 0))
+	file := read(t, walPath(path, 0))
 	if err := os.Rename(path, path+".damaged"); err != nil {
 		t.Fatal(err)
 	}
 	if _, start := open(t, path); len(start.Saved.All()) > 0 || start.Boot != 1 {
 		t.Errorf("%+v", start)
 	}
-	if !bytes.Equal(read(t, journalPath(path, 0)+".old"), file) {
-		t.Error("the journal was not kept")
+	if !bytes.Equal(read(t, walPath(path, 0)+".old"), file) {
+		t.Error("the WAL was not kept")
 	}
 }
 
@@ -621,25 +621,25 @@ func TestInterruptedCheckpoint(t *testing.T) {
 	}
 }
 
-// The journal has changed, dropped and added copies before, in, between and after the parts of the file.
+// The WAL has changed, dropped and added copies before, in, between and after the parts of the file.
 func TestLoadInParts(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "copies.db")
 	b, _ := open(t, path)
 	want := map[string]uint64{}
-	var file, journal []core.Put
+	var file, wal []core.Put
 	for i := range 5*partSize + 1 {
 		key := fmt.Sprintf("%05d", i)
 		if i%2 == 1 {
 			file, want[key] = append(file, put(key, 1, i%1500)), 1
 		}
 		if i%5 == 1 {
-			journal = append(journal, core.Put{Key: core.Key{Type: "kv", Name: key}, Drop: true})
+			wal = append(wal, core.Put{Key: core.Key{Type: "kv", Name: key}, Drop: true})
 			delete(want, key)
 		} else if i%5 != 3 {
-			journal, want[key] = append(journal, put(key, 2, 10)), 2
+			wal, want[key] = append(wal, put(key, 2, 10)), 2
 		}
 	}
-	if err := errors.Join(b.Apply(t.Context(), file, nil), b.settle(t.Context()), b.Apply(t.Context(), journal, nil), b.Close()); err != nil {
+	if err := errors.Join(b.Apply(t.Context(), file, nil), b.settle(t.Context()), b.Apply(t.Context(), wal, nil), b.Close()); err != nil {
 		t.Fatal(err)
 	}
 	_, start := open(t, path)

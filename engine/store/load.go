@@ -15,7 +15,7 @@ import (
 )
 
 // load reads everything and checks that nothing is missing. It also returns which sectors of the
-// journal belong to a record that is not complete.
+// WAL belong to a record that is not complete.
 func (b *Bolt) load(tx *bbolt.Tx) (start Start, torn []int64, err error) {
 	start = Start{Saved: &core.Saved{}}
 	m := tx.Bucket(bMeta)
@@ -34,7 +34,7 @@ func (b *Bolt) load(tx *bbolt.Tx) (start Start, torn []int64, err error) {
 	placement := m.Get(kPlacement)
 	var all changes
 	if f[0] != formatAlone {
-		if all, torn, err = b.loadJournal(m.Get(kJournal), start.Incarnation); err != nil {
+		if all, torn, err = b.loadWAL(m.Get(kWAL), start.Incarnation); err != nil {
 			return start, nil, err
 		}
 		if len(all.placement) > 0 {
@@ -69,13 +69,13 @@ func (b *Bolt) loadMeta(m *bbolt.Bucket, start *Start) error {
 	return err
 }
 
-// loadJournal opens the journal and reads what the file lacks.
-func (b *Bolt) loadJournal(at []byte, incarnation uint64) (all changes, torn []int64, err error) {
+// loadWAL opens the WAL and reads what the file lacks.
+func (b *Bolt) loadWAL(at []byte, incarnation uint64) (all changes, torn []int64, err error) {
 	from, err := parsePosition(at)
 	if err != nil {
 		return all, nil, err
 	}
-	if b.journal, err = openJournal(b.path, incarnation); err != nil {
+	if b.wal, err = openWAL(b.path, incarnation); err != nil {
 		return all, nil, err
 	}
 	parts, err := b.replay(from)
@@ -90,16 +90,16 @@ func (b *Bolt) loadJournal(at []byte, incarnation uint64) (all changes, torn []i
 	return all, torn, err
 }
 
-// replay finds the end of the journal. If both of its files hold records that the bbolt file lacks,
+// replay finds the end of the WAL. If both of its files hold records that the bbolt file lacks,
 // the first one has to wait for its checkpoint.
 func (b *Bolt) replay(from position) ([]contents, error) {
-	parts, err := b.journal.find(from)
+	parts, err := b.wal.find(from)
 	if err != nil {
 		return nil, err
 	}
 	if b.first = from.next; len(parts) > 1 {
 		b.first = parts[0].next
-		b.pace.set(1, 1)
+		b.throttle.set(1, 1)
 		b.full <- from
 	} else {
 		b.free <- struct{}{}
@@ -107,12 +107,12 @@ func (b *Bolt) replay(from position) ([]contents, error) {
 	return parts, nil
 }
 
-// loadCopies returns all copies, with the changes that puts of the journal make. It checks that no entry
+// loadCopies returns all copies, with the changes that puts of the WAL make. It checks that no entry
 // is missing.
 func (b *Bolt) loadCopies(tx *bbolt.Tx, puts []entry) ([]core.Stock, error) {
-	var have tally
+	var have checksum
 	err := tx.Bucket(bMeta).ForEach(func(k, v []byte) error {
-		if string(k) != string(kTally) {
+		if string(k) != string(kChecksum) {
 			have.add(kindMeta, k, v)
 		}
 		return nil
@@ -132,14 +132,14 @@ func (b *Bolt) loadCopies(tx *bbolt.Tx, puts []entry) ([]core.Stock, error) {
 		if l.err != nil {
 			return nil, l.err
 		}
-		have.join(l.tally)
+		have.join(l.checksum)
 		maps.Copy(b.heads[0], l.heads) // they stay until two turns later, so longer than needed
 	}
-	return slices.Clone(all.stocks[:]), checkTally(tx, have)
+	return slices.Clone(all.stocks[:]), verifyChecksum(tx, have)
 }
 
-func checkTally(tx *bbolt.Tx, have tally) error {
-	want, ok := parseTally(tx.Bucket(bMeta).Get(kTally))
+func verifyChecksum(tx *bbolt.Tx, have checksum) error {
+	want, ok := parseChecksum(tx.Bucket(bMeta).Get(kChecksum))
 	switch {
 	case !ok || have.n != want.n:
 		return fmt.Errorf("the file has %d entries, but %d were written: %w", have.n, want.n, ErrDamaged)

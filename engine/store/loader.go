@@ -31,13 +31,13 @@ func (x *index) visit(_ string, k, _ []byte) error {
 	return nil
 }
 
-// part is a range of keys, with the puts that the journal has for them.
+// part is a range of keys, with the puts that the WAL has for them.
 type part struct {
 	from, end []byte // nil: no limit
 	puts      []entry
 }
 
-// divide returns the parts of the file and the journal. puts must be sorted by key.
+// divide returns the parts of the file and the WAL. puts must be sorted by key.
 func (x *index) divide(puts []entry) (parts []part) {
 	cuts := slices.Clone(x.cuts)
 	for i := partSize; i < len(puts); i += partSize {
@@ -64,12 +64,12 @@ type loading struct {
 // loader loads one part after the other.
 type loader struct {
 	*loading
-	names *names
-	tally tally // of all that it has read in the file
-	heads heads // of the copies that the journal has changed
-	err   error
+	names    *names
+	checksum checksum // of all that it has read in the file
+	heads    heads    // of the copies that the WAL has changed
+	err      error
 
-	// Of the present part. The data of the pages are still in the file or in the journal.
+	// Of the present part. The data of the pages are still in the file or in the WAL.
 	copies [core.Shards][]core.StoredCopy
 	pages  []core.Page
 }
@@ -88,50 +88,50 @@ func (l *loader) run(tx *bbolt.Tx) error {
 }
 
 // read reads the copies of a part and their pages. Both buckets are sorted by key. Pages that belong to
-// no copy are missing in the tally.
+// no copy are missing in the checksum.
 func (l *loader) read(tx *bbolt.Tx, p part) error {
 	pages, copies := tx.Bucket(bPages).Cursor(), tx.Bucket(bCopies).Cursor()
-	journal := &changes{puts: p.puts, names: l.names}
+	wal := &changes{puts: p.puts, names: l.names}
 	pk, pv := pages.Seek(p.from)
 	for k, v := copies.Seek(p.from); k != nil && (p.end == nil || bytes.Compare(k, p.end) < 0); k, v = copies.Next() {
 		r, err := readCopy(k, v, l.names)
 		if err != nil {
 			return err
 		}
-		l.tally.add(kindCopy, k, v)
+		l.checksum.add(kindCopy, k, v)
 		first := len(l.pages)
 		for ; bytes.HasPrefix(pk, k); pk, pv = pages.Next() {
 			page, err := readPage(pk[len(k):], pv, l.names)
 			if err != nil {
 				return fmt.Errorf("key %s: %w", r.Key.Hashed(), err)
 			}
-			l.tally.join(tally{1, hashOfHead(kindPage, pk, pv, len(pv)-len(page.Data))})
+			l.checksum.join(checksum{1, hashOfHead(kindPage, pk, pv, len(pv)-len(page.Data))})
 			l.pages = append(l.pages, page)
 		}
 		r.Pages = slices.Clip(l.pages[first:])
-		if err := l.createBefore(journal, k); err != nil {
+		if err := l.createBefore(wal, k); err != nil {
 			return err
 		}
-		if len(journal.puts) == 0 || !bytes.Equal(journal.puts[0].k, k) {
+		if len(wal.puts) == 0 || !bytes.Equal(wal.puts[0].k, k) {
 			l.keep(r)
-		} else if err := l.change(journal, r); err != nil {
+		} else if err := l.change(wal, r); err != nil {
 			return err
 		}
 	}
-	return l.createBefore(journal, nil)
+	return l.createBefore(wal, nil)
 }
 
-// createBefore keeps the copies that only the journal has, up to a key. nil means all.
-func (l *loader) createBefore(journal *changes, key []byte) (err error) {
-	for err == nil && len(journal.puts) > 0 && (key == nil || bytes.Compare(journal.puts[0].k, key) < 0) {
-		err = l.change(journal, core.StoredCopy{})
+// createBefore keeps the copies that only the WAL has, up to a key. nil means all.
+func (l *loader) createBefore(wal *changes, key []byte) (err error) {
+	for err == nil && len(wal.puts) > 0 && (key == nil || bytes.Compare(wal.puts[0].k, key) < 0) {
+		err = l.change(wal, core.StoredCopy{})
 	}
 	return err
 }
 
-// change keeps a copy as it is after the next change of the journal.
-func (l *loader) change(journal *changes, r core.StoredCopy) error {
-	c, err := journal.next()
+// change keeps a copy as it is after the next change of the WAL.
+func (l *loader) change(wal *changes, r core.StoredCopy) error {
+	c, err := wal.next()
 	if err != nil {
 		return err
 	}

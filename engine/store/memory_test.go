@@ -123,8 +123,8 @@ func (s *memoryStore) Bind(_ context.Context, cluster string) error {
 	return nil
 }
 
-// PutAway deletes everything: there is no place to keep the copies.
-func (s *memoryStore) PutAway(context.Context) error {
+// Archive deletes everything: there is no place to keep the copies.
+func (s *memoryStore) Archive(context.Context) error {
 	err := s.Close()
 	s.m.mu.Lock()
 	defer s.m.mu.Unlock()

@@ -7,11 +7,11 @@ import (
 	"chainmail/internal/virtualtime"
 )
 
-// Writes that could fill the journal immediately last until a slow checkpoint ends. None waits for long.
+// Writes that could fill the WAL immediately last until a slow checkpoint ends. None waits for long.
 func TestPace(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		const steps, size = 100, 1000
-		p := pace{moved: make(chan struct{}, 1)}
+		p := throttle{moved: make(chan struct{}, 1)}
 		p.set(1, 1)
 		go func() {
 			for left := steps - 1; left >= 0; left-- {
@@ -27,7 +27,7 @@ func TestPace(t *testing.T) {
 			}
 		}
 		if left := p.left.Load(); left > 0 {
-			t.Errorf("the journal is full, and %d of %d parts of the checkpoint are left", left, paceParts)
+			t.Errorf("the WAL is full, and %d of %d parts of the checkpoint are left", left, throttleParts)
 		}
 	})
 }

@@ -23,8 +23,8 @@ const (
 
 // scrub checks the pages in the file from time to time, until ctx ends. Otherwise damage would be
 // found only at the next start, when other members may have lost their copies too. If it finds
-// some, the next write fails. It needs not check the journal, because it first moves the content of
-// the journal to the file. That compares all records with their checksums.
+// some, the next write fails. It needs not check the WAL, because it first moves the content of
+// the WAL to the file. That compares all records with their checksums.
 func (b *Bolt) scrub(ctx context.Context) {
 	device, err := openDisk(b.path)
 	if err != nil {

@@ -21,7 +21,7 @@ type Simulated struct {
 	watch func() // see cachedDisk.crash
 }
 
-// OpenSimulated opens or creates a store whose journal turns after a number of sectors. r decides
+// OpenSimulated opens or creates a store whose WAL rotates after a number of sectors. r decides
 // what a crash leaves.
 func OpenSimulated(path string, sectors int, r *rand.Rand) (*Simulated, *core.Saved, error) {
 	b := newBolt(path, Owner{})
@@ -29,9 +29,9 @@ func OpenSimulated(path string, sectors int, r *rand.Rand) (*Simulated, *core.Sa
 	if err != nil {
 		return nil, nil, errors.Join(err, b.closeFiles())
 	}
-	b.db.NoSync, b.db.NoGrowSync, b.journal.maximum = true, true, int64(sectors)
+	b.db.NoSync, b.db.NoGrowSync, b.wal.maximum = true, true, int64(sectors)
 	s := &Simulated{bolt: b, rand: r, watch: func() {}}
-	for i, f := range b.journal.files {
+	for i, f := range b.wal.files {
 		if s.disks[i], err = cache(f, func() { s.watch() }); err != nil {
 			return nil, nil, errors.Join(err, b.closeFiles())
 		}
@@ -43,7 +43,7 @@ func OpenSimulated(path string, sectors int, r *rand.Rand) (*Simulated, *core.Sa
 func (s *Simulated) Apply(puts []core.Put, placement *core.Placement) error {
 	ctx, b := context.Background(), s.bolt
 	record, err := b.encode(puts, placement)
-	if err == nil && len(b.full) > 0 && (b.journal.full(len(record)) || b.pace.ahead(b.journal.pos, b.journal.maximum)) {
+	if err == nil && len(b.full) > 0 && (b.wal.full(len(record)) || b.throttle.ahead(b.wal.pos, b.wal.maximum)) {
 		err = b.empty(ctx, <-b.full)
 	}
 	if err != nil {
@@ -65,7 +65,7 @@ func (s *Simulated) Crash(unfinished []core.Put) error {
 	if len(unfinished) == 0 {
 		fail()
 	} else {
-		s.watch = func() { // the journal may have to grow or turn first
+		s.watch = func() { // the WAL may have to grow or rotate first
 			if len(s.disks[0].written)+len(s.disks[1].written) > 0 && (left[0] == nil || s.rand.IntN(2) == 0) {
 				fail()
 			}
@@ -106,8 +106,8 @@ type cachedDisk struct {
 	crash   func()           // called wherever the power may fail
 }
 
-// cache puts a cachedDisk below a file of the journal.
-func cache(f *journalFile, crash func()) (*cachedDisk, error) {
+// cache puts a cachedDisk below a file of the WAL.
+func cache(f *walFile, crash func()) (*cachedDisk, error) {
 	synced, err := os.ReadFile(f.path)
 	d := &cachedDisk{device: f.device, synced: synced, written: map[int64][]byte{}, crash: crash}
 	f.device = d

@@ -30,9 +30,9 @@ type Store interface {
 	// Bind notes the cluster that the copies belong to. From then on, Bind returns ErrIdentity for
 	// any other cluster.
 	Bind(ctx context.Context, cluster string) error
-	// PutAway moves the copies to where a person can look at them, and closes the store. When the
+	// Archive moves the copies to where a person can look at them, and closes the store. When the
 	// store is opened again, it is empty and begins a new incarnation.
-	PutAway(ctx context.Context) error
+	Archive(ctx context.Context) error
 	// Close ends the use of the store. It can be opened again.
 	Close() error
 }
@@ -70,15 +70,15 @@ type Start struct {
 
 // Errors of stores. The text around them says what to do next.
 var (
-	ErrInUse    = errors.New("store is in use")
-	ErrIdentity = errors.New("store belongs to another member")
-	ErrForeign  = disk.ErrForeign
-	ErrFormat   = errors.New("store has an unknown format")
-	ErrDamaged  = disk.ErrDamaged
-	ErrNoSpace  = errors.New("no space left for the store")
-	ErrOlder    = errors.New("change is older than what the store holds")
-	ErrAway     = errors.New("store cannot be reached")
-	ErrClosed   = errors.New("store is closed")
+	ErrInUse       = errors.New("store is in use")
+	ErrIdentity    = errors.New("store belongs to another member")
+	ErrForeign     = disk.ErrForeign
+	ErrFormat      = errors.New("store has an unknown format")
+	ErrDamaged     = disk.ErrDamaged
+	ErrNoSpace     = errors.New("no space left for the store")
+	ErrOlder       = errors.New("change is older than what the store holds")
+	ErrUnreachable = errors.New("store cannot be reached")
+	ErrClosed      = errors.New("store is closed")
 )
 
 // NewIncarnation returns a random number for an incarnation. It is never zero.

@@ -2,25 +2,25 @@ package store
 
 import "encoding/binary"
 
-// tally is a digest of all entries of a file: their number and the sum of their hashes, which does
+// checksum is a digest of all entries of a file: their number and the sum of their hashes, which does
 // not depend on their order. Each commit updates it. So a check finds entries that have vanished or
 // were replaced by older ones.
-type tally struct{ n, sum uint64 }
+type checksum struct{ n, sum uint64 }
 
-func (t *tally) add(kind byte, k, v []byte)    { t.n++; t.sum += entryHash(kind, k, v) }
-func (t *tally) remove(kind byte, k, v []byte) { t.n--; t.sum -= entryHash(kind, k, v) }
+func (t *checksum) add(kind byte, k, v []byte)    { t.n++; t.sum += entryHash(kind, k, v) }
+func (t *checksum) remove(kind byte, k, v []byte) { t.n--; t.sum -= entryHash(kind, k, v) }
 
-func (t *tally) join(o tally) { t.n += o.n; t.sum += o.sum }
+func (t *checksum) join(o checksum) { t.n += o.n; t.sum += o.sum }
 
-func (t tally) append(dst []byte) []byte {
+func (t checksum) append(dst []byte) []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(dst, t.n), t.sum)
 }
 
-func parseTally(b []byte) (t tally, ok bool) {
+func parseChecksum(b []byte) (t checksum, ok bool) {
 	if len(b) != 16 {
 		return t, false
 	}
-	return tally{binary.BigEndian.Uint64(b), binary.BigEndian.Uint64(b[8:])}, true
+	return checksum{binary.BigEndian.Uint64(b), binary.BigEndian.Uint64(b[8:])}, true
 }
 
 // Kinds of entries.

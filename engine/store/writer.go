@@ -10,18 +10,18 @@ import (
 
 type entry struct{ k, v []byte }
 
-// writer changes entries and keeps the tally up to date.
+// writer changes entries and keeps the checksum up to date.
 type writer struct {
-	buckets [3]*bbolt.Bucket // by kind
-	tally   tally
+	buckets  [3]*bbolt.Bucket // by kind
+	checksum checksum
 }
 
 func (w *writer) put(kind byte, k, v []byte) error {
 	b := w.buckets[kind-kindMeta]
 	if old := b.Get(k); old != nil {
-		w.tally.remove(kind, k, old)
+		w.checksum.remove(kind, k, old)
 	}
-	w.tally.add(kind, k, v)
+	w.checksum.add(kind, k, v)
 	return b.Put(k, v)
 }
 
@@ -34,12 +34,12 @@ func (w *writer) putMeta(es []entry) error {
 	return nil
 }
 
-// putPosition notes where the journal continues. The number that it has reached never goes back.
+// putPosition notes where the WAL continues. The number that it has reached never goes back.
 func (w *writer) putPosition(p position) error {
-	if old, err := parsePosition(w.buckets[0].Get(kJournal)); err == nil {
+	if old, err := parsePosition(w.buckets[0].Get(kWAL)); err == nil {
 		p.reached = max(p.reached, old.reached)
 	}
-	return w.put(kindMeta, kJournal, p.append(nil))
+	return w.put(kindMeta, kWAL, p.append(nil))
 }
 
 func (w *writer) delete(kind byte, k []byte) error {
@@ -48,7 +48,7 @@ func (w *writer) delete(kind byte, k []byte) error {
 	if old == nil {
 		return nil
 	}
-	w.tally.remove(kind, k, old)
+	w.checksum.remove(kind, k, old)
 	return b.Delete(k)
 }
 

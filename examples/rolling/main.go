@@ -25,16 +25,16 @@ const (
 	deadline = 5 * time.Second // of one ask
 )
 
-type tally struct{ Sum int64 }
+type counter struct{ Sum int64 }
 
-var tallies = actor.NewType("tally", actor.Options[tally]{})
+var counters = actor.NewType("tally", actor.Options[counter]{})
 
-var count = actor.Handle(tallies, "count", func(_ context.Context, t *tally, by int64) (int64, error) {
+var count = actor.Handle(counters, "count", func(_ context.Context, t *counter, by int64) (int64, error) {
 	t.Sum += by
 	return t.Sum, nil
 })
 
-var sum = actor.Query(tallies, "sum", func(_ context.Context, t *tally, _ actor.None) (int64, error) { return t.Sum, nil })
+var sum = actor.Query(counters, "sum", func(_ context.Context, t *counter, _ actor.None) (int64, error) { return t.Sum, nil })
 
 func main() {
 	ctx, done := context.WithTimeout(context.Background(), time.Minute)
@@ -95,7 +95,7 @@ func name(i int) string { return string(rune('a' + i)) }
 // start starts a member with its directory, at the address that the others know.
 func (c *cluster) start(ctx context.Context, i int) error {
 	s := &c.slots[i]
-	cfg := chainmail.Config{DataDir: filepath.Join(c.dir, name(i)), Types: []actor.Registered{tallies}}
+	cfg := chainmail.Config{DataDir: filepath.Join(c.dir, name(i)), Types: []actor.Registered{counters}}
 	if s.node != nil {
 		cfg.BindAddr = s.node.Addr()
 	}

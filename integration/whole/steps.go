@@ -190,7 +190,7 @@ func (f *fleet) wipe(p *process) {
 func (f *fleet) loseWALBlocks(p *process) bool {
 	const sector, block = 512, 4096
 	f.end(p, f.script.Seed%2 == 0)
-	file := filepath.Join(p.disk, "copies.db.journal0")
+	file := filepath.Join(p.disk, "copies.db.wal0")
 	wal, err := os.ReadFile(file)
 	if err == nil {
 		end := sector // an unused sector has a checksum of 4 bytes, and zeros

@@ -139,10 +139,10 @@ func (s *Store) load(ctx context.Context, c *pgx.Conn) (*core.Saved, error) {
 	return saved, err
 }
 
-// PutAway renames the tables to old_copies and old_pages, where a person can look at them, and
+// Archive renames the tables to old_copies and old_pages, where a person can look at them, and
 // closes the store. When the store is opened again, it is empty and begins a new incarnation. Older
 // tables with these names are dropped.
-func (s *Store) PutAway(ctx context.Context) error {
+func (s *Store) Archive(ctx context.Context) error {
 	err := s.do(ctx, "put away", func(ctx context.Context, c *pgx.Conn) error {
 		return pgx.BeginFunc(ctx, c, func(tx pgx.Tx) error {
 			var incarnation int64
@@ -152,7 +152,7 @@ func (s *Store) PutAway(ctx context.Context) error {
 			if uint64(incarnation) != s.start.Incarnation {
 				return nil // an earlier attempt has succeeded, and another would drop the old tables
 			}
-			if _, err := tx.Exec(ctx, s.sql.putAway, pgx.QueryExecModeSimpleProtocol); err != nil {
+			if _, err := tx.Exec(ctx, s.sql.archive, pgx.QueryExecModeSimpleProtocol); err != nil {
 				return err
 			}
 			return s.fill(ctx, tx)

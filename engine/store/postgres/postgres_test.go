@@ -297,7 +297,7 @@ CREATE VIEW @pages AS SELECT * FROM @many WHERE (SELECT true FROM pg_sleep(0.6))
 	w.check(t, cfg)
 }
 
-// putAwayOnce: the connection is cut after every message of PutAway in turn. The copies are put
+// putAwayOnce: the connection is cut after every message of Archive in turn. The copies are put
 // away once, so the old tables have them.
 func putAwayOnce(t *testing.T, srv *pgtest.Server) {
 	cfg := settings(srv.DSN())
@@ -310,7 +310,7 @@ func putAwayOnce(t *testing.T, srv *pgtest.Server) {
 		w := &writer{s: s, want: storetest.Model{}}
 		w.puts(t, 3)
 		s.disconnect() // the next connection is the one that is cut
-		if err := s.PutAway(t.Context()); err != nil {
+		if err := s.Archive(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		var n int
@@ -409,10 +409,10 @@ func away(t *testing.T, srv *pgtest.Server) {
 	if err := srv.Stop(syscall.SIGQUIT); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.put(); !errors.Is(err, store.ErrAway) || !strings.Contains(err.Error(), "bring the database back") {
+	if err := w.put(); !errors.Is(err, store.ErrUnreachable) || !strings.Contains(err.Error(), "bring the database back") {
 		t.Errorf("a database that is away gives %v", err)
 	}
-	if _, _, err := Open(context.Background(), cfg); !errors.Is(err, store.ErrAway) {
+	if _, _, err := Open(context.Background(), cfg); !errors.Is(err, store.ErrUnreachable) {
 		t.Errorf("to open one that is away gives %v", err)
 	}
 	if err := srv.Run(); err != nil {

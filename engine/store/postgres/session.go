@@ -159,7 +159,7 @@ func classOf(err error) error {
 	case errors.As(err, &pg) && pg.Code == "53100":
 		return store.ErrNoSpace
 	}
-	return store.ErrAway
+	return store.ErrUnreachable
 }
 
 // explain adds to an error which store failed and what to do next.
@@ -171,7 +171,7 @@ func (s *Store) explain(what string, err error) error {
 		next = "stop the process that has it open"
 	case errors.Is(err, store.ErrNoSpace):
 		next = "make room for the database and start the member again: nothing that was acknowledged is lost"
-	case errors.Is(err, store.ErrAway):
+	case errors.Is(err, store.ErrUnreachable):
 		next = "bring the database back and start the member again: nothing that was acknowledged is lost"
 	case errors.Is(err, store.ErrIdentity):
 		next = "give every member of every cluster a node_id of its own in this database"

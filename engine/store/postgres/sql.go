@@ -35,7 +35,7 @@ func lockOf(schema string) int64 {
 
 // statements has the SQL statements for one schema.
 type statements struct {
-	putAway, session, tables, create, fill, identify, format, identity, boot, copies, pages, bind, bound string
+	archive, session, tables, create, fill, identify, format, identity, boot, copies, pages, bind, bound string
 	fence, state, older, wipe, drop, remove, putCopies, putPages, finish, unhurried                      string
 }
 
@@ -62,7 +62,7 @@ func newStatements(schema string) *statements {
 	cluster text, incarnation bigint NOT NULL, boot bigint NOT NULL, starts bytea NOT NULL, applied bigint NOT NULL, entries bigint NOT NULL, view bytea);
 CREATE TABLE @copies (type bytea, name bytea, promised bytea NOT NULL, stamp bytea NOT NULL, PRIMARY KEY (type, name));
 CREATE TABLE @pages (type bytea, name bytea, page bytea, stamp bytea NOT NULL, sum bigint NOT NULL, data bytea NOT NULL, PRIMARY KEY (type, name, page))`),
-		putAway: in(`DROP TABLE IF EXISTS @old_pages, @old_copies;
+		archive: in(`DROP TABLE IF EXISTS @old_pages, @old_copies;
 ALTER TABLE @copies RENAME TO old_copies;
 ALTER TABLE @pages RENAME TO old_pages;
 DROP TABLE @identity`),

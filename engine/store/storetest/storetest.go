@@ -32,7 +32,7 @@ func Run(t *testing.T, fresh func(t *testing.T) Open) {
 		name string
 		f    func(*testing.T, Open)
 	}{
-		{"identity", identity}, {"cluster", cluster}, {"placement", placementIsKept}, {"changes", changes}, {"older", older}, {"sizes", sizes}, {"put away", putAway}, {"closed", closed},
+		{"identity", identity}, {"cluster", cluster}, {"placement", placementIsKept}, {"changes", changes}, {"older", older}, {"sizes", sizes}, {"put away", archive}, {"closed", closed},
 	} {
 		t.Run(c.name, func(t *testing.T) { c.f(t, fresh(t)) })
 	}
@@ -343,9 +343,9 @@ func sizes(t *testing.T, open Open) {
 	}
 }
 
-// putAway empties a store, twice: it begins a new incarnation and takes the copies that the old one
+// archive empties a store, twice: it begins a new incarnation and takes the copies that the old one
 // had.
-func putAway(t *testing.T, open Open) {
+func archive(t *testing.T, open Open) {
 	s, start := must(t, open)
 	for i := range uint64(2) {
 		stamp := core.Stamp{Epoch: Epoch(5-i, 1), Seq: 1}
@@ -353,7 +353,7 @@ func putAway(t *testing.T, open Open) {
 		if err := s.Bind(context.Background(), fmt.Sprint("cluster ", i)); err != nil {
 			t.Fatal(err)
 		}
-		if err := s.PutAway(context.Background()); err != nil {
+		if err := s.Archive(context.Background()); err != nil {
 			t.Fatal(err)
 		}
 		before := start
