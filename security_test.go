@@ -248,7 +248,7 @@ func TestOnlyListedMembersSend(t *testing.T) {
 	until(t, "the incarnation that left is refused", func() bool {
 		return errors.Is(n.self.Admit(transport.Identity{Member: gone.ID(), Incarnation: gone.Incarnation()}, transport.ClassControl), transport.ErrRemoved)
 	})
-	for class := transport.ClassRaft; class <= transport.ClassPulse; class++ {
+	for class := transport.ClassRaft; class <= transport.ClassHeartbeat; class++ {
 		joins := class == transport.ClassRaft || class == transport.ClassControl
 		for _, id := range []string{"stranger", gone.ID(), nodes[1].ID()} {
 			err := n.self.Admit(transport.Identity{Member: id, Incarnation: 99}, class)

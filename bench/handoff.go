@@ -101,7 +101,7 @@ func three() ([]*chainmail.Node, error) {
 // enter puts a member that has joined on the ring. It returns how long the change took, from its
 // submission to its end in the log.
 func enter(n *chainmail.Node, id string) (time.Duration, error) {
-	ctx, done := context.WithTimeout(context.Background(), patience)
+	ctx, done := context.WithTimeout(context.Background(), waitTimeout)
 	defer done()
 	log := n.Coordinator()
 	if err := log.Await(ctx, func(p *membership.Placement) bool {

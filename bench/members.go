@@ -14,8 +14,8 @@ import (
 	"chainmail"
 )
 
-// patience is how long the bench waits for members to start, and for changes.
-const patience = 2 * time.Minute
+// waitTimeout is how long the bench waits for members to start, and for changes.
+const waitTimeout = 2 * time.Minute
 
 // settings returns the settings of a member. Without a directory its copies are in memory.
 func settings(id, dir string, join ...string) chainmail.Config {
@@ -127,7 +127,7 @@ func (c *cluster) form(dir string) error {
 	if err := c.Coordinator().Bootstrap(voters, true); err != nil {
 		return err
 	}
-	ctx, done := context.WithTimeout(context.Background(), patience)
+	ctx, done := context.WithTimeout(context.Background(), waitTimeout)
 	defer done()
 	return c.WaitReady(ctx)
 }

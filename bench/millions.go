@@ -24,7 +24,7 @@ func alone(dir string) (*chainmail.Node, error) {
 	if err := n.Coordinator().Bootstrap(map[string]string{n.ID(): n.Addr()}, true); err != nil {
 		return nil, err
 	}
-	ctx, done := context.WithTimeout(context.Background(), patience)
+	ctx, done := context.WithTimeout(context.Background(), waitTimeout)
 	defer done()
 	return n, n.WaitReady(ctx)
 }

@@ -75,8 +75,8 @@ func partRaft(inFlight int) (_ values, err error) {
 	}
 	select {
 	case <-leader.LeaderCh():
-	case <-time.After(patience):
-		return nil, fmt.Errorf("hashicorp/raft has elected no leader within %s", patience)
+	case <-time.After(waitTimeout):
+		return nil, fmt.Errorf("hashicorp/raft has elected no leader within %s", waitTimeout)
 	}
 	var followers []*child
 	for _, id := range []string{"r2", "r3"} {
@@ -89,13 +89,13 @@ func partRaft(inFlight int) (_ values, err error) {
 		if err := f.Decode(&s); err != nil {
 			return nil, err
 		}
-		if err := leader.AddVoter(s.ID, s.Address, 0, patience).Error(); err != nil {
+		if err := leader.AddVoter(s.ID, s.Address, 0, waitTimeout).Error(); err != nil {
 			return nil, err
 		}
 		followers = append(followers, f)
 	}
 	return measureWrites(inFlight, followers, func(_ int, r *rand.Rand) error {
 		entry := binary.BigEndian.AppendUint64(make([]byte, 0, 8+valueSize), r.Uint64N(manyKeys))
-		return leader.Apply(entry[:8+valueSize], patience).Error()
+		return leader.Apply(entry[:8+valueSize], waitTimeout).Error()
 	})
 }

@@ -41,15 +41,15 @@ const (
 // pace holds the settings that depend on whether the clock is virtual.
 type pace struct {
 	heartbeat, commit, downAfter time.Duration
-	patience                     time.Duration // how long the Cluster waits for anything before it fails the test
+	waitTimeout                  time.Duration // how long the Cluster waits for anything before it fails the test
 	workers                      int           // of each engine; 0: as in production
 }
 
 // In a bubble, the times are those of production. Commits are announced later, because each message
 // that only saves time makes a virtual hour take longer. So do the ticks of each worker.
 var (
-	realPace   = pace{heartbeat: 200 * time.Millisecond, downAfter: time.Second, patience: 2 * time.Minute}
-	bubblePace = pace{heartbeat: 2 * time.Second, commit: 250 * time.Millisecond, downAfter: time.Second, patience: 5 * time.Minute, workers: 1}
+	realPace   = pace{heartbeat: 200 * time.Millisecond, downAfter: time.Second, waitTimeout: 2 * time.Minute}
+	bubblePace = pace{heartbeat: 2 * time.Second, commit: 250 * time.Millisecond, downAfter: time.Second, waitTimeout: 5 * time.Minute, workers: 1}
 )
 
 // paceHere recognises a synctest bubble by its clock, which starts in the year 2000.
@@ -102,7 +102,7 @@ func New(t TB, o Options) *Cluster {
 	if o.Heartbeat != 0 {
 		c.pace.heartbeat = o.Heartbeat
 	}
-	c.pace.patience += o.RemoveDownAfter
+	c.pace.waitTimeout += o.RemoveDownAfter
 	t.Cleanup(c.close)
 	voters := map[string]string{}
 	for i := range min(o.Members, firstVoters) {
@@ -421,7 +421,7 @@ func (c *Cluster) retire(i int) {
 func (c *Cluster) ready(which ...int) {
 	c.t.Helper()
 	for _, i := range which {
-		ctx, done := context.WithTimeout(context.Background(), c.pace.patience)
+		ctx, done := context.WithTimeout(context.Background(), c.pace.waitTimeout)
 		err := c.Node(i).WaitReady(ctx)
 		done()
 		if err != nil {
@@ -433,7 +433,7 @@ func (c *Cluster) ready(which ...int) {
 // until repeats f until it succeeds. If that takes too long, it fails the test.
 func (c *Cluster) until(what string, f func(ctx context.Context) error) {
 	c.t.Helper()
-	ctx, done := context.WithTimeout(context.Background(), c.pace.patience)
+	ctx, done := context.WithTimeout(context.Background(), c.pace.waitTimeout)
 	defer done()
 	for why := error(nil); ; {
 		err := f(ctx)
@@ -446,7 +446,7 @@ func (c *Cluster) until(what string, f func(ctx context.Context) error) {
 		select {
 		case <-time.After(lookEvery):
 		case <-ctx.Done():
-			c.t.Fatalf("chainmailtest: not in %s: %s: %v", c.pace.patience, what, why)
+			c.t.Fatalf("chainmailtest: not in %s: %s: %v", c.pace.waitTimeout, what, why)
 		}
 	}
 }

@@ -153,11 +153,11 @@ func (a *agent) run(ctx context.Context) error {
 				signal.Reset(os.Interrupt, syscall.SIGTERM) // a second signal ends the process immediately
 				return nil
 			}
-			return a.goAway(ctx, signals, false)
+			return a.leaveCluster(ctx, signals, false)
 		case <-look.C:
 			a.readTokens(false)
 		case dropPinned := <-a.leave:
-			return a.goAway(ctx, signals, dropPinned)
+			return a.leaveCluster(ctx, signals, dropPinned)
 		case <-a.node.Removed():
 			return a.wasRemoved()
 		case <-a.node.Failed():
@@ -178,9 +178,9 @@ func (a *agent) wasRemoved() error {
 	return nil
 }
 
-// goAway leaves the cluster within leave_timeout. A second signal stops the member immediately. If
-// something was left behind, goAway returns an error.
-func (a *agent) goAway(ctx context.Context, signals <-chan os.Signal, dropPinned bool) error {
+// leaveCluster leaves the cluster within leave_timeout. A second signal stops the member immediately. If
+// something was left behind, leaveCluster returns an error.
+func (a *agent) leaveCluster(ctx context.Context, signals <-chan os.Signal, dropPinned bool) error {
 	a.log.Info("leaving the cluster", "member", a.node.ID(), "timeout", a.cfg.LeaveTimeout.String())
 	a.api.Leaving()
 	var opts []chainmail.ChangeOption

@@ -60,7 +60,7 @@ func (c *cli) recover(ctx context.Context, cl *api.Client, q coordinator.Recover
 	if err != nil {
 		return err
 	}
-	if gone := strings.Join(append(p.Lost, p.Away...), " "); waiting(p.Loss) {
+	if gone := strings.Join(append(p.Lost, p.Unreachable...), " "); waiting(p.Loss) {
 		c.say("keys wait for the lost members; to give up what only those had, run: cluster operator declare-lost %s", gone)
 	}
 	c.say("to replace the lost members, run: cluster change apply --remove %s", strings.Join(p.Lost, " --remove "))
@@ -85,7 +85,7 @@ func recoveryTable(w io.Writer, p coordinator.RecoveryPlan, now time.Time) {
 		written = fmt.Sprintf("%s, %s ago", p.Written.Local().Format(time.DateTime), now.Sub(p.Written).Round(time.Second))
 	}
 	fmt.Fprintf(w, "voters that do not answer\t%s\n", dash(strings.Join(p.Lost, " ")))
-	fmt.Fprintf(w, "other members that do not answer\t%s\n", dash(strings.Join(p.Away, " ")))
+	fmt.Fprintf(w, "other members that do not answer\t%s\n", dash(strings.Join(p.Unreachable, " ")))
 	fmt.Fprintf(w, "voters of the new log\t%s\n", strings.Join(p.Voters, " "))
 	fmt.Fprintf(w, "newest log that is left\tof %s, placement version %d; last entry written %s\n\n", p.Newest, p.Version, written)
 	fmt.Fprintf(w, "What this may cost:\n")

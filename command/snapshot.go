@@ -333,13 +333,13 @@ func (c *cli) snapshotRestoreCmd() *cobra.Command {
 		}
 		cl.Hasty = false // from now on, wait for members that restart
 		var out restored
-		away := map[string]bool{} // members that the cluster lacks, and to which keys are pinned
+		missing := map[string]bool{} // members that the cluster lacks, and to which keys are pinned
 		want := func(typ string, k *snapshot.Key) bool {
 			if len(args) > 1 && typ != args[1] || len(args) > 2 && k.Name != args[2] {
 				return false
 			}
 			if to := core.PinnedTo(core.Key{Type: typ, Name: k.Name}); p.Count(typ) == membership.Pinned && !p.Places(to) {
-				away[to] = true
+				missing[to] = true
 				return false
 			}
 			return true
@@ -357,7 +357,7 @@ func (c *cli) snapshotRestoreCmd() *cobra.Command {
 		switch {
 		case len(unknown) > 0:
 			return fail(exitFailed, "start the members with a program that has these types, or restore one type: cluster snapshot restore FILE TYPE", "nothing was restored, because no member has the types %s", strings.Join(unknown, ", "))
-		case len(x.Types) == 0 && len(args) > 1 && len(away) == 0:
+		case len(x.Types) == 0 && len(args) > 1 && len(missing) == 0:
 			return usage("%s does not have %s", args[0], strings.Join(args[1:], "/"))
 		}
 		r := restorer{cli: c, client: cl, overwrite: overwrite}
@@ -374,8 +374,8 @@ func (c *cli) snapshotRestoreCmd() *cobra.Command {
 		switch {
 		case err != nil:
 			return err
-		case len(away) > 0:
-			return fail(exitFailed, "add the members, and "+repeatHint(overwrite), "keys that are pinned to %s were not restored, because the cluster does not have these members", strings.Join(slices.Sorted(maps.Keys(away)), ", "))
+		case len(missing) > 0:
+			return fail(exitFailed, "add the members, and "+repeatHint(overwrite), "keys that are pinned to %s were not restored, because the cluster does not have these members", strings.Join(slices.Sorted(maps.Keys(missing)), ", "))
 		case out.Kept > 0 && len(args) == 3:
 			return fail(exitConflict, "add --overwrite to replace it", "%s/%s has another state and was kept", args[1], args[2])
 		case out.Kept > 0:

@@ -83,7 +83,7 @@ func (c *doorkeeper) hear(from *caller) {
 				return
 			}
 			if err := c.examine(from.Member(), &rpc); err != nil {
-				c.turnAway(from.Member(), err)
+				c.logRefusal(from.Member(), err)
 				refuse(rpc, err)
 				continue
 			}
@@ -92,7 +92,7 @@ func (c *doorkeeper) hear(from *caller) {
 				continue
 			}
 			if err := c.checkCluster(from); err != nil {
-				c.turnAway(from.Member(), err)
+				c.logRefusal(from.Member(), err)
 				refuse(rpc, err)
 				return // the peer may have learned the cluster ID since it dialed, and must show it again
 			}
@@ -109,8 +109,8 @@ func (c *doorkeeper) hear(from *caller) {
 	}
 }
 
-// turnAway counts and logs a message or a connection that is not passed to Raft.
-func (c *doorkeeper) turnAway(member string, err error) {
+// logRefusal counts and logs a message or a connection that is not passed to Raft.
+func (c *doorkeeper) logRefusal(member string, err error) {
 	c.refused.Add(1)
 		c.log.Warn("refused what a member sent to Raft", "peer", member, "error", err)
 }

@@ -10,9 +10,9 @@ import (
 	"chainmail/coordinator/membership"
 )
 
-// joinPatience times DownAfter is how long the cluster waits for a member that died while it
+// joinTimeoutFactor times DownAfter is how long the cluster waits for a member that died while it
 // joined. Nothing depends on its copies yet, but no other change can begin before this one ends.
-const joinPatience = 10
+const joinTimeoutFactor = 10
 
 // gone reports whether the cluster continues without a member. A member with pinned keys is never
 // gone. The log would refuse to take it off the ring, and other dead members would wait behind it.
@@ -35,7 +35,7 @@ func (c *leader) downForLong(m membership.Member, joins bool) bool {
 		down = c.health.silentFor
 	}
 	if joins {
-		return down(m.ID, joinPatience*c.cfg.DownAfter)
+		return down(m.ID, joinTimeoutFactor*c.cfg.DownAfter)
 	}
 	return c.cfg.RemoveDownAfter > 0 && down(m.ID, c.cfg.RemoveDownAfter)
 }

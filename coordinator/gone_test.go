@@ -39,7 +39,7 @@ func TestVirtualJoinerDies(t *testing.T) {
 		if p := c.leaderPlacement(); p.Stage == membership.StageSwitch && p.Running.ID == ch.ID {
 			c.t.Errorf("the step stays in switch without d: %s", p)
 		}
-		c.within(joinPatience*defaultDownAfter-2*defaultHeartbeat, joinPatience*defaultDownAfter+3*defaultHeartbeat, "the change goes on without d", func() bool {
+		c.within(joinTimeoutFactor*defaultDownAfter-2*defaultHeartbeat, joinTimeoutFactor*defaultDownAfter+3*defaultHeartbeat, "the change goes on without d", func() bool {
 			h, _ := findChange(c.leaderPlacement(), ch.ID)
 			return h.Outcome == membership.Retargeted && strings.Contains(h.Because, "d died while joining")
 		})

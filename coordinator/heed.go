@@ -41,7 +41,7 @@ func (c *doorkeeper) heeds(from *caller) bool {
 	}
 	if !c.vouched(from.Member()) {
 		if c.ctx.Err() == nil {
-			c.turnAway(from.Member(), errNoVote)
+			c.logRefusal(from.Member(), errNoVote)
 		}
 		return false
 	}

@@ -248,11 +248,11 @@ func planChecks(p *membership.Placement, s Status, q ChangeRequest, target []rin
 		}
 	}
 	quorum := p.Replicas[""]/2 + 1
-	away := fmt.Sprintf("%s down and %s refilling", plural.Of(down, "member of the ring is", "members of the ring are"), plural.Of(refilling, "is", "are"))
-	check("quorums", down+refilling < quorum, "%s; keys with %s on them would wait", away, plural.Of(quorum, "replica", "replicas"))
+	unavailable := fmt.Sprintf("%s down and %s refilling", plural.Of(down, "member of the ring is", "members of the ring are"), plural.Of(refilling, "is", "are"))
+	check("quorums", down+refilling < quorum, "%s; keys with %s on them would wait", unavailable, plural.Of(quorum, "replica", "replicas"))
 	for _, typ := range slices.Sorted(maps.Keys(p.Replicas)) {
 		if n := p.Replicas[typ]; n > 1 && down+refilling > n/2 && down+refilling < quorum {
-			warn("quorums of "+typ, false, "%s; keys of type %s have %d replicas, so some would wait", away, typ, n)
+			warn("quorums of "+typ, false, "%s; keys of type %s have %d replicas, so some would wait", unavailable, typ, n)
 		}
 	}
 	for _, x := range p.MissingTypes(membership.ChangeCommand{Add: q.Add, Remove: q.Remove}) {

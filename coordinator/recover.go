@@ -53,15 +53,15 @@ type remains struct {
 
 // RecoveryPlan shows what forming the log again would do and cost.
 type RecoveryPlan struct {
-	ID      string    `json:"id"`               // a request to recover names it, and is refused if anything has changed
-	Version uint64    `json:"version"`          // of the newest placement that is left
-	Newest  string    `json:"newest"`           // the member with the newest log
-	Written time.Time `json:"written"`          // when the last entry of that log was written; zero: unknown
-	Voters  []string  `json:"voters"`           // voters of the new log
-	Lost    []string  `json:"lost"`             // voters that do not answer, and that the new log leaves out
-	Away    []string  `json:"away,omitempty"`   // other members that do not answer
-	Change  string    `json:"change,omitempty"` // the running change, which ends
-	Loss    LossPlan  `json:"loss"`             // keys that wait for the members that do not answer
+	ID          string    `json:"id"`                    // a request to recover names it, and is refused if anything has changed
+	Version     uint64    `json:"version"`               // of the newest placement that is left
+	Newest      string    `json:"newest"`                // the member with the newest log
+	Written     time.Time `json:"written"`               // when the last entry of that log was written; zero: unknown
+	Voters      []string  `json:"voters"`                // voters of the new log
+	Lost        []string  `json:"lost"`                  // voters that do not answer, and that the new log leaves out
+	Unreachable []string  `json:"unreachable,omitempty"` // other members that do not answer
+	Change      string    `json:"change,omitempty"`      // the running change, which ends
+	Loss        LossPlan  `json:"loss"`                  // keys that wait for the members that do not answer
 }
 
 // RecoveryRequest asks to form the log again as a RecoveryPlan shows it.
@@ -235,7 +235,7 @@ func planRecovery(have []remains) (plan RecoveryPlan, p membership.Placement, se
 	gone := slices.Clone(plan.Lost)
 	for _, m := range p.Members {
 		if !here(m.ID) && !slices.Contains(plan.Lost, m.ID) {
-			plan.Away = append(plan.Away, m.ID)
+			plan.Unreachable = append(plan.Unreachable, m.ID)
 			gone = append(gone, m.ID)
 		}
 	}

@@ -101,7 +101,7 @@
 //
 // On a connection of class pulse, the dialer sends a ping every 200 ms, unless the last one was not
 // answered yet, and one-way frames between pings. The listener answers each ping with a pong. The
-// payload of all of them is what [Pulse.Tell] returned (at most 64 KiB). In other classes, pings
+// payload of all of them is what [HeartbeatHandler.Tell] returned (at most 64 KiB). In other classes, pings
 // and pongs have no payload.
 //
 // Except on raft and pulse connections, the dialer pings every 15 seconds and the listener answers

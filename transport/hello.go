@@ -16,7 +16,7 @@ const (
 	ClassMessages
 	ClassReplication
 	ClassBulk
-	ClassPulse
+	ClassHeartbeat
 	ClassClient // opened by clients, see [Transport.Request]
 )
 

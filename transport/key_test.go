@@ -67,7 +67,7 @@ func TestClusterKey(t *testing.T) {
 			b := n.start("b", &recorder{}, sharing(c.listener...), listenerLog.take)
 			b.RaftLayer().Close() // nobody accepts its connections here
 			for range 2 {
-				for class := ClassRaft; class <= ClassPulse; class++ {
+				for class := ClassRaft; class <= ClassHeartbeat; class++ {
 					_, raw, _, err := a.dial(ctx5(t), b.addr, class, "b")
 					if err == nil {
 						a.untrack(raw)

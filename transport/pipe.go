@@ -21,17 +21,17 @@ type pipe struct {
 	t   *Transport
 	key pipeKey
 
-	mu     sync.Mutex
-	queue  []byte
-	spare  []byte
-	sleep  bool      // the writer waits for wake; whoever sets this to false must send wake, or set it to true again
-	away   time.Time // no dial before this time; frames are refused until then
-	reason error
-	heard  time.Time // when the member last opened a connection to this one
-	addr   string    // address of the present connection
-	raw    net.Conn  // the present connection
-	wake   chan struct{}
-	over   chan struct{} // closed when the member has left: see Forget
+	mu           sync.Mutex
+	queue        []byte
+	spare        []byte
+	sleep        bool      // the writer waits for wake; whoever sets this to false must send wake, or set it to true again
+	backoffUntil time.Time // no dial before this time; frames are refused until then
+	reason       error
+	heard        time.Time // when the member last opened a connection to this one
+	addr         string    // address of the present connection
+	raw          net.Conn  // the present connection
+	wake         chan struct{}
+	over         chan struct{} // closed when the member has left: see Forget
 
 	direct  func(data []byte) int // writes to the present connection, see directTo; nil: not possible
 	lent    bool                  // a sender is writing
@@ -77,7 +77,7 @@ func (t *Transport) pipe(to string, lane Lane) (*pipe, error) {
 func (p *pipe) send(kind uint8, alone bool, add func(dst []byte) []byte) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.reason != nil && time.Now().Before(p.away) {
+	if p.reason != nil && time.Now().Before(p.backoffUntil) {
 		return p.reason
 	}
 	start := len(p.queue)
@@ -249,7 +249,7 @@ func (t *Transport) hears(member string) {
 		t.mu.Unlock()
 		if p != nil {
 			p.mu.Lock()
-			p.heard, p.away, p.reason = time.Now(), time.Time{}, nil
+			p.heard, p.backoffUntil, p.reason = time.Now(), time.Time{}, nil
 			p.mu.Unlock()
 		}
 	}
@@ -265,10 +265,10 @@ func (p *pipe) connectSoon() (conn, raw net.Conn, addr string, err error) {
 	for {
 		conn, raw, addr, err = p.connect()
 		p.mu.Lock()
-		away := p.reason != nil // earlier attempts have failed too
+		failedBefore := p.reason != nil // earlier attempts have failed too
 		back := p.isBack()
 		p.mu.Unlock()
-		if err == nil || p.t.ctx.Err() != nil || !back && (away || permanent(err) || time.Since(begin) > dialSoon) {
+		if err == nil || p.t.ctx.Err() != nil || !back && (failedBefore || permanent(err) || time.Since(begin) > dialSoon) {
 			return conn, raw, addr, err
 		}
 		select {
@@ -316,7 +316,7 @@ func (p *pipe) failed(err error, fails int) {
 	p.mu.Lock()
 	if !p.isBack() {
 		p.queue = p.queue[:0]
-		p.away = time.Now().Add(wait/2 + rand.N(wait/2+1))
+		p.backoffUntil = time.Now().Add(wait/2 + rand.N(wait/2+1))
 		p.reason = fmt.Errorf("member %s, %s: %w", p.key.member, p.key.lane.class(), err)
 		if !errors.Is(err, ErrUnreachable) && !permanent(err) {
 			p.reason = fmt.Errorf("member %s, %s: %w: %w", p.key.member, p.key.lane.class(), ErrUnreachable, err)

@@ -12,9 +12,9 @@ import (
 	"time"
 )
 
-// Pulse receives what heartbeats show about other members. Its methods are called from several
+// HeartbeatHandler receives what heartbeats show about other members. Its methods are called from several
 // goroutines and must return immediately, because they delay the answers to heartbeats.
-type Pulse interface {
+type HeartbeatHandler interface {
 	// Tell returns the payload for each heartbeat and for each answer to one.
 	Tell() []byte
 	// Asked is called before a heartbeat is sent.
@@ -30,12 +30,12 @@ type Pulse interface {
 }
 
 const (
-	maxPulse = 64 << 10
-	// pulseDial is the limit of one attempt. After a network failure, a new attempt notices sooner
+	maxHeartbeatBytes = 64 << 10
+	// heartbeatDialTimeout is the limit of one attempt. After a network failure, a new attempt notices sooner
 	// than an old one that the network works again.
-	pulseDial = 2 * time.Second
+	heartbeatDialTimeout = 2 * time.Second
 	// The shortest and the longest pause between two attempts.
-	pulseFirst     = 5 * time.Millisecond
+	minRedialDelay = 5 * time.Millisecond
 	maxRedialDelay = 500 * time.Millisecond
 )
 
@@ -52,11 +52,11 @@ type watcher struct {
 	raw net.Conn // nil: not connected
 }
 
-// Watch sets the members that get heartbeats. It has no effect without Config.Pulse.
+// Watch sets the members that get heartbeats. It has no effect without Config.HeartbeatHandler.
 func (t *Transport) Watch(members []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.closed || t.cfg.Pulse == nil {
+	if t.closed || t.cfg.HeartbeatHandler == nil {
 		return
 	}
 	for id, w := range t.watchers {
@@ -78,11 +78,11 @@ func (t *Transport) Watch(members []string) {
 	}
 }
 
-// Tell sends the present result of Pulse.Tell to all watched members, without waiting for the next
+// Tell sends the present result of HeartbeatHandler.Tell to all watched members, without waiting for the next
 // heartbeat.
 func (t *Transport) Tell() {
 	for _, w := range t.allWatchers() {
-		poke(w.tell)
+		wake(w.tell)
 	}
 }
 
@@ -92,7 +92,7 @@ func (t *Transport) allWatchers() []*watcher {
 	return slices.Collect(maps.Values(t.watchers))
 }
 
-func poke(ch chan struct{}) {
+func wake(ch chan struct{}) {
 	select {
 	case ch <- struct{}{}:
 	default: // it is due already
@@ -157,7 +157,7 @@ func (w *watcher) run() {
 		if w.ctx.Err() != nil {
 			return
 		}
-		w.t.cfg.Pulse.Ended(w.member, isDead(err))
+		w.t.cfg.HeartbeatHandler.Ended(w.member, isDead(err))
 		if pause > 0 {
 			select {
 			case <-time.After(pause):
@@ -166,7 +166,7 @@ func (w *watcher) run() {
 				return
 			}
 		}
-		pause = min(max(2*pause, pulseFirst), maxRedialDelay)
+		pause = min(max(2*pause, minRedialDelay), maxRedialDelay)
 	}
 }
 
@@ -175,9 +175,9 @@ func (w *watcher) connect() (conn, raw net.Conn, err error) {
 	if !ok {
 		return nil, nil, ErrUnknownMember
 	}
-	ctx, done := context.WithTimeout(w.ctx, pulseDial)
+	ctx, done := context.WithTimeout(w.ctx, heartbeatDialTimeout)
 	defer done()
-	conn, raw, _, err = w.t.dial(ctx, addr, ClassPulse, w.member)
+	conn, raw, _, err = w.t.dial(ctx, addr, ClassHeartbeat, w.member)
 	return conn, raw, err
 }
 
@@ -192,14 +192,14 @@ func isDead(err error) bool {
 // beat sends heartbeats on a connection until it ends. It sends no further heartbeat before the
 // last one was answered. Meanwhile, news are sent in one-way frames.
 func (w *watcher) beat(conn, raw net.Conn) {
-	p := w.t.cfg.Pulse
+	p := w.t.cfg.HeartbeatHandler
 	ended := make(chan struct{})
 	var owed atomic.Bool
 	w.t.wg.Add(1)
 	go func() {
 		defer w.t.wg.Done()
 		defer close(ended)
-		fr := newFrameReader(conn, maxPulse)
+		fr := newFrameReader(conn, maxHeartbeatBytes)
 		for {
 			f, err := fr.next()
 			if err != nil || f.typ != pong {
@@ -249,10 +249,10 @@ func (w *watcher) beat(conn, raw net.Conn) {
 	}
 }
 
-// servePulse answers the heartbeats of a member. A member that has opened a connection is
+// serveHeartbeats answers the heartbeats of a member. A member that has opened a connection is
 // reachable, so it is dialled immediately.
-func (t *Transport) servePulse(conn net.Conn, peer Peer) {
-	p := t.cfg.Pulse
+func (t *Transport) serveHeartbeats(conn net.Conn, peer Peer) {
+	p := t.cfg.HeartbeatHandler
 	if p == nil {
 		return
 	}
@@ -261,9 +261,9 @@ func (t *Transport) servePulse(conn net.Conn, peer Peer) {
 	w := t.watchers[peer.Member]
 	t.mu.Unlock()
 	if w != nil {
-		poke(w.seek)
+		wake(w.seek)
 	}
-	fr := newFrameReader(conn, maxPulse)
+	fr := newFrameReader(conn, maxHeartbeatBytes)
 	for {
 		f, err := fr.next()
 		if err == nil && f.typ != ping && f.typ != oneWay {

@@ -38,7 +38,7 @@ func (p *pulses) has(what string) func() bool {
 }
 
 func beats(p *pulses) func(*member, *Config) {
-	return func(_ *member, c *Config) { c.Pulse, c.Beat = p, 10*time.Millisecond }
+	return func(_ *member, c *Config) { c.HeartbeatHandler, c.Beat = p, 10*time.Millisecond }
 }
 
 // TestPulse checks that heartbeats are answered, and that the end of a process is noticed before

@@ -120,10 +120,10 @@ type Config struct {
 	// limit their number.
 	Watches uint8
 	Logger  hclog.Logger // should limit repeated lines, because anybody can cause a warning
-	// Pulse receives what heartbeats to the watched members show. nil: no heartbeats are sent. Beat
+	// HeartbeatHandler receives what heartbeats to the watched members show. nil: no heartbeats are sent. Beat
 	// is the time between two heartbeats; default 200 ms.
-	Pulse Pulse
-	Beat  time.Duration
+	HeartbeatHandler HeartbeatHandler
+	Beat             time.Duration
 
 	Limits Limits
 }
@@ -355,8 +355,8 @@ func (t *Transport) serve(c net.Conn) {
 		t.serveControl(conn, c, peer)
 	case ClassClient:
 		t.serveClient(conn, c, h.id)
-	case ClassPulse:
-		t.servePulse(conn, peer)
+	case ClassHeartbeat:
+		t.serveHeartbeats(conn, peer)
 	default:
 		lane := Lane(h.class - ClassMessages)
 		done := t.takeOver(c, pipeKey{peer.Member, lane})

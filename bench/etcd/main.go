@@ -24,8 +24,8 @@ import (
 )
 
 const (
-	patience = time.Minute // for the start of the servers
-	maxConn  = 8           // connections of the callers; more callers share them
+	waitTimeout = time.Minute // for the start of the servers
+	maxConn     = 8           // connections of the callers; more callers share them
 )
 
 // settings come from the bench, so that all programs are measured in the same way.
@@ -70,7 +70,7 @@ func run() error {
 	}
 	clients := make([]*clientv3.Client, min(s.InFlight, maxConn))
 	for i := range clients {
-		if clients[i], err = clientv3.New(clientv3.Config{Endpoints: []string{leader}, DialTimeout: patience, Logger: zap.NewNop()}); err != nil {
+		if clients[i], err = clientv3.New(clientv3.Config{Endpoints: []string{leader}, DialTimeout: waitTimeout, Logger: zap.NewNop()}); err != nil {
 			return err
 		}
 		defer clients[i].Close()
@@ -140,12 +140,12 @@ func freePorts(count int) (ports []int, err error) {
 
 // leaderOf waits until the servers have a leader, and returns its address.
 func leaderOf(endpoints []string) (string, error) {
-	c, err := clientv3.New(clientv3.Config{Endpoints: endpoints, DialTimeout: patience, Logger: zap.NewNop()})
+	c, err := clientv3.New(clientv3.Config{Endpoints: endpoints, DialTimeout: waitTimeout, Logger: zap.NewNop()})
 	if err != nil {
 		return "", err
 	}
 	defer c.Close()
-	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
+	for end := time.Now().Add(waitTimeout); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
 		for _, e := range endpoints {
 			ctx, done := context.WithTimeout(context.Background(), time.Second)
 			s, err := c.Status(ctx, e)
@@ -155,5 +155,5 @@ func leaderOf(endpoints []string) (string, error) {
 			}
 		}
 	}
-	return "", fmt.Errorf("no leader within %s", patience)
+	return "", fmt.Errorf("no leader within %s", waitTimeout)
 }

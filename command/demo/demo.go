@@ -48,12 +48,12 @@ type Options struct {
 }
 
 const (
-	counters     = 2000
-	workers      = 8
-	pace         = 2 * time.Millisecond
-	startLimit   = 2 * time.Minute // machines are busy
-	changeLimit  = 3 * time.Minute
-	stopPatience = 5 * time.Second
+	counters    = 2000
+	workers     = 8
+	pace        = 2 * time.Millisecond
+	startLimit  = 2 * time.Minute // machines are busy
+	changeLimit = 3 * time.Minute
+	stopTimeout = 5 * time.Second
 )
 
 // ErrInput means that the input cannot be read. Nothing was started.
@@ -119,7 +119,7 @@ func (d *demo) explained(err error) error {
 func (d *demo) cleanUp() {
 	var wg sync.WaitGroup
 	for _, m := range d.all {
-		wg.Go(func() { m.Stop(stopPatience) })
+		wg.Go(func() { m.Stop(stopTimeout) })
 	}
 	wg.Wait()
 	if d.client != nil {

@@ -105,13 +105,13 @@ func TestWriteAllSaysHowMany(t *testing.T) {
 	s.run(1000*ms, nil)
 	call(1, "write")
 	s.run(2000*ms, nil)
-	away := "" // the first replica that the owner asks
+	yielding := "" // the first replica that the owner asks
 	s.drop = func(m Message) bool {
 		_, accept := m.Body.(*Accept)
-		if accept && away == "" {
-			away = m.To
+		if accept && yielding == "" {
+			yielding = m.To
 		}
-		return accept && m.To == away
+		return accept && m.To == yielding
 	}
 	call(2, "write")
 	call(3, "read")
@@ -119,7 +119,7 @@ func TestWriteAllSaysHowMany(t *testing.T) {
 	if r := answers[1]; r.Code != CodeOK {
 		t.Errorf("with all replicas: %v", r)
 	}
-	if r := answers[2]; r.Code != CodeUnknownOutcome || !strings.Contains(r.Text, "needs 3 of [") || !strings.Contains(r.Text, "missing "+away+" (no answer)") {
+	if r := answers[2]; r.Code != CodeUnknownOutcome || !strings.Contains(r.Text, "needs 3 of [") || !strings.Contains(r.Text, "missing "+yielding+" (no answer)") {
 		t.Errorf("with one away: %v", r)
 	}
 	if r := answers[3]; r.Code != CodeUnavailable {

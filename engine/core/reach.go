@@ -10,34 +10,34 @@ import (
 // sent. It never decides which answers count. Two members with different knowledge may both try to
 // own a key, but only one of them can commit.
 type Reach struct {
-	Apart [][2]string // pairs of members that cannot reach each other, in any order
-	Away  []string    // members that should own keys only if no other can: they are starting, just back, or about to stop
+	Apart    [][2]string // pairs of members that cannot reach each other, in any order
+	Yielding []string    // members that should own keys only if no other can: they are starting, just back, or about to stop
 }
 
 // links is a Reach in a form for fast lookups. It never changes. In the zero value all members
 // reach each other.
 type links struct {
-	apart map[[2]string]bool
-	away  map[string]bool
+	apart    map[[2]string]bool
+	yielding map[string]bool
 }
 
 func newLinks(r Reach) links {
-	l := links{apart: map[[2]string]bool{}, away: map[string]bool{}}
+	l := links{apart: map[[2]string]bool{}, yielding: map[string]bool{}}
 	for _, p := range r.Apart {
 		l.apart[pair(p[0], p[1])] = true
 	}
-	for _, id := range r.Away {
-		l.away[id] = true
+	for _, id := range r.Yielding {
+		l.yielding[id] = true
 	}
 	return l
 }
 
 func pair(a, b string) [2]string { return [2]string{min(a, b), max(a, b)} }
 
-func (l *links) whole() bool { return len(l.apart)+len(l.away) == 0 }
+func (l *links) whole() bool { return len(l.apart)+len(l.yielding) == 0 }
 
 func (l *links) equal(o *links) bool {
-	return maps.Equal(l.apart, o.apart) && maps.Equal(l.away, o.away)
+	return maps.Equal(l.apart, o.apart) && maps.Equal(l.yielding, o.yielding)
 }
 
 // join reports whether two members can reach each other, as far as is known.
@@ -59,10 +59,10 @@ func (l *links) reachesMajority(id string, set []string) bool {
 type fitness int
 
 const (
-	fit        fitness = iota
-	fitAway            // it could commit, but asks that others own its keys
-	fitAlone           // it cannot reach a majority of the key's replicas
-	fitNowhere         // this member cannot reach it, not even through another member
+	fit         fitness = iota
+	fitYielding         // it could commit, but asks that others own its keys
+	fitAlone            // it cannot reach a majority of the key's replicas
+	fitNowhere          // this member cannot reach it, not even through another member
 )
 
 // pastLinks is what was known of the connections before a change.
@@ -104,8 +104,8 @@ func (c *cluster) fitness(l *links, m *MemberInfo, p *placed) fitness {
 		return fitNowhere
 	case !l.reachesMajority(id, p.s) || !l.reachesMajority(id, p.sn):
 		return fitAlone
-	case l.away[id] || m.Yields:
-		return fitAway
+	case l.yielding[id] || m.Yields:
+		return fitYielding
 	}
 	return fit
 }

@@ -51,9 +51,9 @@ func TestOwnerByConnections(t *testing.T) {
 		{"the first reaches no other replica", Reach{Apart: [][2]string{{y, x}, {x, z}}}, y},
 		{"the first is gone", Reach{Apart: all(x)}, y},
 		{"two are gone", Reach{Apart: append(all(x), all(y)...)}, z},
-		{"the first is away", Reach{Away: []string{x}}, y},
-		{"all are away", Reach{Away: set}, x},
-		{"the others are away and the first is gone", Reach{Apart: all(x), Away: []string{y, z}}, y},
+		{"the first is away", Reach{Yielding: []string{x}}, y},
+		{"all are away", Reach{Yielding: set}, x},
+		{"the others are away and the first is gone", Reach{Apart: all(x), Yielding: []string{y, z}}, y},
 	} {
 		s.know(c.r, s.ids...)
 		for _, id := range rest {

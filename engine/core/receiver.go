@@ -6,7 +6,7 @@ import (
 )
 
 const (
-	pullTimeout  = 1000 * ms // a silent source is asked again after this; see reading.patience
+	pullTimeout  = 1000 * ms // a silent source is asked again after this; see reading.answerTimeout
 	pullAgain    = 30 * ms   // pause before a source that was not ready is asked again
 	passAgain    = 250 * ms  // pause before another pass of the copy stage, if the last pass brought little
 	reportAgain  = 1000 * ms
@@ -197,7 +197,7 @@ func (r *receiver) askSources(f *session) {
 	ids := sortedKeys(f.sources)
 	for _, id := range ids {
 		src := f.sources[id]
-		if src.seq != 0 && r.now-src.sent > src.patience() {
+		if src.seq != 0 && r.now-src.sent > src.answerTimeout() {
 			src.seq = 0
 			src.late++
 			src.fail("no answer", r.now)

@@ -86,9 +86,9 @@ type reading struct {
 	failedAt  Time
 }
 
-// patience returns how long to wait for an answer of a source. An answer has at least one whole
+// answerTimeout returns how long to wait for an answer of a source. An answer has at least one whole
 // copy. On a slow connection the source must not be asked again and again before that can arrive.
-func (s *reading) patience() Time { return pullTimeout << min(s.late, 5) }
+func (s *reading) answerTimeout() Time { return pullTimeout << min(s.late, 5) }
 
 // fail records why a source sends nothing now.
 func (s *reading) fail(why string, now Time) {

@@ -144,7 +144,7 @@ func (r *receiver) fetchWants(f *session) {
 			continue
 		}
 		from := first(s.want.newest())
-		if src := f.sources[from]; src != nil && (src.fetch == 0 || r.now-src.fetchT > src.patience()) && r.now >= src.next && len(ask[from]) < r.cfg.Sizes.FetchKeys {
+		if src := f.sources[from]; src != nil && (src.fetch == 0 || r.now-src.fetchT > src.answerTimeout()) && r.now >= src.next && len(ask[from]) < r.cfg.Sizes.FetchKeys {
 			s.want.tries++
 			ask[from] = append(ask[from], s.id)
 		}

@@ -37,7 +37,7 @@ func (s *Sim) belief(truth bool) (r core.Reach) {
 			}
 		}
 		if s.chance(0.1) {
-			r.Away = append(r.Away, a.id)
+			r.Yielding = append(r.Yielding, a.id)
 		}
 	}
 	return r

@@ -95,13 +95,13 @@ func (c *caller) deadline() (context.Context, limit, context.CancelFunc) {
 	}
 	switch {
 	case l.given == century:
-		l.cut = patience
+		l.cut = waitTimeout
 	case c.rnd.IntN(10) == 0:
 		// The extra nanosecond keeps this apart from the ticks of the engine. An answer in the same
 		// instant could come before the cancellation.
 		l.cut = time.Duration(1+c.rnd.IntN(20))*time.Millisecond + time.Nanosecond
 	}
-	t := time.AfterFunc(cmp.Or(l.cut, patience), done) // patience only ends calls that would never end
+	t := time.AfterFunc(cmp.Or(l.cut, waitTimeout), done) // patience only ends calls that would never end
 	return ctx, l, func() { t.Stop(); done() }
 }
 
@@ -110,7 +110,7 @@ const (
 	longest          = 10 * time.Second // the longest deadline, except century
 	century          = 100 * 365 * 24 * time.Hour
 	innerCallTimeout = time.Second // the longest time that a handler waits for another key
-	patience         = time.Minute // after which a caller with the deadline century gives up
+	waitTimeout      = time.Minute // after which a caller with the deadline century gives up
 )
 
 // fill returns the bytes of a write, in the caller's buffer.

@@ -94,7 +94,7 @@ func (l *load) end(m *message, deadline time.Time, err error) {
 		return
 	}
 	m.until = deadline
-	if maximum := time.Now().Add(longest); time.Since(m.began) < patience && maximum.Before(deadline) {
+	if maximum := time.Now().Add(longest); time.Since(m.began) < waitTimeout && maximum.Before(deadline) {
 		m.until = maximum
 	}
 }

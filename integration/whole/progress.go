@@ -74,7 +74,7 @@ func (w *world) judge(m *member, typ, key string, began time.Time, l limit, err 
 		return
 	}
 	kind := "progress"
-	if l.given == century && took >= patience {
+	if l.given == century && took >= waitTimeout {
 		kind = "century"
 	}
 	w.wrong(kind, "a call from %s to %s/%s failed or was slow, although a connected majority of its replicas runs, and no fault had an effect since %s: it took %s of %s: %v",

@@ -80,10 +80,10 @@ func (s *Server) follow(w http.ResponseWriter, r *http.Request, events func(ctx 
 	})
 }
 
-// watchPatience is how long a client tries to continue after it has lost its member.
-const watchPatience = 10 * time.Second
+// watchResumeTimeout is how long a client tries to continue after it has lost its member.
+const watchResumeTimeout = 10 * time.Second
 
-// watchLasted is how long an attempt must take so that watchPatience begins again.
+// watchLasted is how long an attempt must take so that watchResumeTimeout begins again.
 const watchLasted = time.Second
 
 // Watch returns the state of a key now and after each change. With the token of a change, it
@@ -115,7 +115,7 @@ func (c *Client) follow(ctx context.Context, from string, path func(from string)
 			case !fresh && from == "": // a new beginning would repeat them
 				yield(Watched{}, fmt.Errorf("the present states are incomplete, so watch again: %w", err))
 				return
-			case ctx.Err() != nil, !mayRetry(err, true), time.Since(lost) > watchPatience, c.Hasty && fresh && tries >= len(all)-1:
+			case ctx.Err() != nil, !mayRetry(err, true), time.Since(lost) > watchResumeTimeout, c.Hasty && fresh && tries >= len(all)-1:
 				yield(Watched{}, err)
 				return
 			}

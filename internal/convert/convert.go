@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	lookEvery = 30 * time.Second // pause between two walks over the keys of this member
-	atOnce    = 16               // keys that are converted at the same time; only they need memory for that
-	pageSize  = 256              // keys that are looked at in one step
-	patience  = time.Minute      // for one key
+	lookEvery  = 30 * time.Second // pause between two walks over the keys of this member
+	atOnce     = 16               // keys that are converted at the same time; only they need memory for that
+	pageSize   = 256              // keys that are looked at in one step
+	keyTimeout = time.Minute      // for one key
 )
 
 // Converter converts the keys that one member owns.
@@ -81,7 +81,7 @@ func (c *Converter) look(ctx context.Context, t actor.Registered) {
 		free <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-free }()
-			ctx, done := context.WithTimeout(ctx, patience)
+			ctx, done := context.WithTimeout(ctx, keyTimeout)
 			defer done()
 			if actor.Convert(ctx, c.Asker, t, key) == nil {
 				left.Add(-1)

@@ -73,10 +73,10 @@ type stalls struct {
 	slow pulse.Worst   // the slowest writes that have ended
 }
 
-// patience returns how long an operation may take before it counts as hanging. The engine's loop
+// stallTimeout returns how long an operation may take before it counts as hanging. The engine's loop
 // gets more time: on a slow machine one handler may take long, and would take as long on another
 // member.
-func (s *stalls) patience(loop bool) time.Duration {
+func (s *stalls) stallTimeout(loop bool) time.Duration {
 	if loop {
 		return maxStallTimeout
 	}
@@ -97,7 +97,7 @@ func (g *guard) lookForStall(s *stalls) error {
 	switch {
 	case took >= endAfter:
 		return fmt.Errorf("member %s cannot serve: %s has taken more than %s; look at its disk and the kernel's log before you start it again", g.ID, what, endAfter)
-	case !hangs && took >= s.patience(loop):
+	case !hangs && took >= s.stallTimeout(loop):
 		g.stalled.Store(&what)
 		g.Logger.Error("this member cannot serve: others take its keys over until that has ended", "member", g.ID, "reason", what, "elapsed", took)
 		if loop {

@@ -20,7 +20,7 @@ const (
 )
 
 // reach finds out which members can reach each other. It tells the engine, the coordinator and the
-// other members. It implements transport.Pulse and coordinator.Peers.
+// other members. It implements transport.HeartbeatHandler and coordinator.Peers.
 type reach struct {
 	*known
 	every time.Duration
@@ -40,8 +40,8 @@ type reach struct {
 
 func newReach(k *known) *reach {
 	r := &reach{known: k, every: max(beatMin, min(k.DownAfter/heartbeatsPerTimeout, beatMost)), gone: map[string]bool{}, apart: map[string]bool{}, ahead: map[string]time.Time{}}
-	r.d = pulse.New(pulse.Config{Self: r.ID, Start: r.StartNumber(), Every: r.every, Patience: r.DownAfter}, time.Now())
-	r.d.SetAway(true)
+	r.d = pulse.New(pulse.Config{Self: r.ID, Start: r.StartNumber(), Every: r.every, Timeout: r.DownAfter}, time.Now())
+	r.d.SetYielding(true)
 	return r
 }
 
@@ -52,9 +52,9 @@ func (r *reach) run() {
 	for {
 		select {
 		case <-tick.C:
-			away := !r.serves()
+			yielding := !r.serves()
 			r.do(func(now time.Time) {
-				r.d.SetAway(away)
+				r.d.SetYielding(yielding)
 				r.d.Tick(now)
 			})
 		case <-r.ctx.Done():
@@ -77,13 +77,13 @@ func (r *reach) watch(p *membership.Placement) {
 			ids = append(ids, m.ID)
 		}
 	}
-	away := !r.serves()
+	yielding := !r.serves()
 	self, _ := p.Member(r.ID)
 	// Joining the ring does not change this, because a standby must stay ready during the change.
 	unfilled := len(p.Base) == 0 || self.Refilling && membership.In(p.Base, r.ID)
 	eligible := r.is(self) && self.Phase == membership.Serving && !self.Down && !unfilled
 	r.do(func(now time.Time) {
-		r.d.SetAway(away)
+		r.d.SetYielding(yielding)
 		r.d.Watch(now, p.Revision, ids)
 		r.d.SetEligible(now, eligible)
 		r.cluster = p.Cluster()
@@ -144,7 +144,7 @@ func (r *reach) review() (dropped []string, changed bool) {
 }
 
 // Tell returns the report that heartbeats carry. Tell, Asked, Answered, Told and Ended implement
-// transport.Pulse.
+// transport.HeartbeatHandler.
 func (r *reach) Tell() []byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()

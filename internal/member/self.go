@@ -68,7 +68,7 @@ func New(c Config, tc transport.Config) (*Self, error) {
 	s.follower = &follower{known: k, registrar: s.registrar, carrier: s.carrier, reach: s.reach, entrance: s.entrance, leaver: s.leaver}
 
 	tc.Advertise, tc.Logger, tc.Identity, tc.Resolve = c.Address, c.Logger, k.Identity, k.resolve
-	tc.Handler, tc.Diverged, tc.Pulse, tc.Beat, tc.Clients = s.handler, s.diverged, s.reach, s.every, s.welcome
+	tc.Handler, tc.Diverged, tc.HeartbeatHandler, tc.Beat, tc.Clients = s.handler, s.diverged, s.reach, s.every, s.welcome
 	t, err := transport.New(tc)
 	if err != nil {
 		return nil, err

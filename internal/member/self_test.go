@@ -157,7 +157,7 @@ func TestJoinerTakesNoMessages(t *testing.T) {
 			then.Members = then.Members[1:]
 		}
 		s.newest.Store(&then)
-		for class := transport.ClassRaft; class <= transport.ClassPulse; class++ {
+		for class := transport.ClassRaft; class <= transport.ClassHeartbeat; class++ {
 			engine := class == transport.ClassMessages || class == transport.ClassReplication || class == transport.ClassBulk
 			err := s.Admit(transport.Identity{Member: "removed since", Incarnation: 7}, class)
 			if may := c.joined || !engine; may != (err == nil) || err != nil && !errors.Is(err, transport.ErrUnlisted) {

@@ -256,7 +256,7 @@ func (m *Member) Tail(lines int) string {
 }
 
 // Stop stops the process. If that takes longer than patience, it kills the process.
-func (m *Member) Stop(patience time.Duration) error {
+func (m *Member) Stop(timeout time.Duration) error {
 	if !m.Running() {
 		return nil
 	}
@@ -268,7 +268,7 @@ func (m *Member) Stop(patience time.Duration) error {
 	select {
 	case <-exited:
 		return nil
-	case <-time.After(patience):
+	case <-time.After(timeout):
 		return m.Kill()
 	}
 }

@@ -25,10 +25,10 @@ func (d *Detector) SetEligible(now time.Time, eligible bool) {
 // Unconfirmed returns the reachable members that may still send this member's keys to another
 // replica. After all have confirmed, it returns nil until this member is away or ineligible again.
 //
-// It waits at most 8 times Config.Patience. Otherwise one faulty member, for example behind a
+// It waits at most 8 times Config.Timeout. Otherwise one faulty member, for example behind a
 // firewall that lets connections through in one direction only, would keep this one from serving.
 func (d *Detector) Unconfirmed(now time.Time) []string {
-	if !d.claim.eligible || slices.Contains(d.Links().Away, d.cfg.Self) {
+	if !d.claim.eligible || slices.Contains(d.Links().Yielding, d.cfg.Self) {
 		d.claim = claim{eligible: d.claim.eligible, revision: d.revision, since: now}
 		return d.reached(func(*peer) bool { return true })
 	}
@@ -36,7 +36,7 @@ func (d *Detector) Unconfirmed(now time.Time) []string {
 		return nil
 	}
 	ids := d.reached(func(p *peer) bool { return !d.confirms(p) })
-	if len(ids) > 0 && now.Sub(d.claim.since) < maxTimeoutFactor*d.cfg.Patience {
+	if len(ids) > 0 && now.Sub(d.claim.since) < maxTimeoutFactor*d.cfg.Timeout {
 		return ids
 	}
 	d.claim.confirmed = true
@@ -67,7 +67,7 @@ func (d *Detector) confirms(p *peer) bool {
 // this member has. Links to a member that nobody reaches do not count.
 func (d *Detector) degraded() []string {
 	links := d.Links()
-	ids := links.Away
+	ids := links.Yielding
 	for _, pair := range links.Apart {
 		_, firstGone := d.Gone(pair[0])
 		_, secondGone := d.Gone(pair[1])

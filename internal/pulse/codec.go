@@ -29,7 +29,7 @@ func (r Report) Append(dst []byte) []byte {
 	} else {
 		dst = append(dst, 0)
 	}
-	for _, ids := range [][]string{r.Apart, r.Away, r.Unsure} {
+	for _, ids := range [][]string{r.Apart, r.Yielding, r.Unsure} {
 		dst = appendList(dst, ids)
 	}
 	if r.Seq == 0 {
@@ -57,7 +57,7 @@ func Parse(b []byte) (r Report, err error) {
 	}
 	r.Revision, r.Hangs = binary.BigEndian.Uint64(b), b[8] == 1
 	b = b[9:]
-	for _, ids := range []*[]string{&r.Apart, &r.Away, &r.Unsure} {
+	for _, ids := range []*[]string{&r.Apart, &r.Yielding, &r.Unsure} {
 		if *ids, b, err = parseList(b); err != nil {
 			return Report{}, err
 		}

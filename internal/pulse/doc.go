@@ -5,7 +5,7 @@
 // not reach. A member is not reached
 //
 //   - when its process is dead: nothing listens at its address
-//   - when it has not answered for Config.Patience
+//   - when it has not answered for Config.Timeout
 //   - when it reports that it hangs.
 //
 // What one member finds out concerns only its own connection. If others reach the same member, it

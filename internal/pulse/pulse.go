@@ -7,14 +7,14 @@ import (
 
 // Config configures a Detector.
 type Config struct {
-	Self     string
-	Start    uint64        // differs for each start of this member
-	Every    time.Duration // time between two heartbeats to a member
-	Patience time.Duration // a member that has not answered for this long is not reached
+	Self    string
+	Start   uint64        // differs for each start of this member
+	Every   time.Duration // time between two heartbeats to a member
+	Timeout time.Duration // a member that has not answered for this long is not reached
 }
 
 const (
-	// maxTimeoutFactor is the largest factor by which slow answers and late timers extend the patience.
+	// maxTimeoutFactor is the largest factor by which slow answers and late timers extend the timeout.
 	maxTimeoutFactor = 8
 	// tripsWaited multiplies a slow round trip: an answer may take this many times as long.
 	tripsWaited = 3
@@ -28,7 +28,7 @@ type Report struct {
 	Revision uint64   // of the newest placement that the member knows
 	Hangs    bool     // the member answers, but one of its writes does not end, so it cannot serve
 	Apart    []string // members that it does not reach
-	Away     []string // members that should own keys only if no other member can
+	Yielding []string // members that should own keys only if no other member can
 	Unsure   []string // members that have not answered yet, so it is unknown whether they are reached
 
 	// The other fields need version 2 of the cluster. Seq is 0 in a report without them.
@@ -44,24 +44,24 @@ type Report struct {
 
 // Links is what is known about the connections between all members.
 type Links struct {
-	Apart [][2]string // pairs that do not reach each other
-	Away  []string
+	Apart    [][2]string // pairs that do not reach each other
+	Yielding []string
 }
 
 // Equal reports whether l and o are the same.
 func (l Links) Equal(o Links) bool {
-	return slices.Equal(l.Apart, o.Apart) && slices.Equal(l.Away, o.Away)
+	return slices.Equal(l.Apart, o.Apart) && slices.Equal(l.Yielding, o.Yielding)
 }
 
 // Detector is the knowledge of one member. Only one goroutine at a time may call its methods.
 type Detector struct {
-	cfg   Config
-	peers []*peer // by id
-	away  bool    // this member asks the others to own its keys
-	hangs bool    // this member asks the others to treat it as lost
-	ran   time.Time
-	late  Worst     // how late this member's own timers were
-	stood time.Time // when this member's last long pause ended
+	cfg      Config
+	peers    []*peer // by id
+	yielding bool    // this member asks the others to own its keys
+	hangs    bool    // this member asks the others to treat it as lost
+	ran      time.Time
+	late     Worst     // how late this member's own timers were
+	stood    time.Time // when this member's last long pause ended
 
 	revision uint64 // of the last call of Watch
 	seq      uint64 // of the last report
@@ -110,8 +110,8 @@ func find(ps []*peer, id string) *peer {
 	return nil
 }
 
-// SetAway sets whether this member asks the others to own its keys.
-func (d *Detector) SetAway(away bool) { d.away = away }
+// SetYielding sets whether this member asks the others to own its keys.
+func (d *Detector) SetYielding(yielding bool) { d.yielding = yielding }
 
 // SetHangs sets whether this member cannot serve although it answers heartbeats. The others then
 // treat it as lost.
@@ -192,7 +192,7 @@ func (d *Detector) Ended(now time.Time, id string, dead bool) {
 func (d *Detector) Tick(now time.Time) {
 	d.wake(now)
 	for _, p := range d.peers {
-		if !p.due.IsZero() && now.Sub(p.due) >= d.patience(p) {
+		if !p.due.IsZero() && now.Sub(p.due) >= d.answerTimeout(p) {
 			d.lose(now, p)
 		}
 		if !p.back.IsZero() && now.Sub(p.back) >= steady {
@@ -209,7 +209,7 @@ func (d *Detector) lose(now time.Time, p *peer) {
 
 // wake excludes the time in which this member did not run, because it could not read answers then.
 //
-// Pauses extend the patience, because the others may run on the same slow machine. A single long
+// Pauses extend the timeout, because the others may run on the same slow machine. A single long
 // pause does not: it only shows that this member was stopped. Two long pauses shortly after each
 // other show a slow machine.
 func (d *Detector) wake(now time.Time) {
@@ -219,8 +219,8 @@ func (d *Detector) wake(now time.Time) {
 	if late <= d.cfg.Every/4 {
 		return
 	}
-	long := late > d.cfg.Patience/2
-	if !long || now.Add(-late).Sub(d.stood) < d.cfg.Patience {
+	long := late > d.cfg.Timeout/2
+	if !long || now.Add(-late).Sub(d.stood) < d.cfg.Timeout {
 		d.late.Add(now, late)
 	}
 	if long {
@@ -234,10 +234,10 @@ func (d *Detector) wake(now time.Time) {
 	}
 }
 
-// patience returns how long to wait for an answer of a member.
-func (d *Detector) patience(p *peer) time.Duration {
+// answerTimeout returns how long to wait for an answer of a member.
+func (d *Detector) answerTimeout(p *peer) time.Duration {
 	slow := tripsWaited*p.trips.Second() + 2*d.late.Second()
-	return min(max(d.cfg.Patience, slow), maxTimeoutFactor*d.cfg.Patience)
+	return min(max(d.cfg.Timeout, slow), maxTimeoutFactor*d.cfg.Timeout)
 }
 
 // nowhere reports whether none of the members that this one reaches is known to reach a lost
@@ -299,8 +299,8 @@ func (d *Detector) Report(revision uint64) Report {
 // observed returns what this member has found out by itself.
 func (d *Detector) observed() Report {
 	r := Report{Hangs: d.hangs}
-	if d.away {
-		r.Away = append(r.Away, d.cfg.Self)
+	if d.yielding {
+		r.Yielding = append(r.Yielding, d.cfg.Self)
 	}
 	for _, p := range d.peers {
 		if p.unsure() {
@@ -309,8 +309,8 @@ func (d *Detector) observed() Report {
 		switch {
 		case p.lost:
 			r.Apart = append(r.Apart, p.id)
-		case !p.back.IsZero() || slices.Contains(p.told.Away, p.id):
-			r.Away = append(r.Away, p.id)
+		case !p.back.IsZero() || slices.Contains(p.told.Yielding, p.id):
+			r.Yielding = append(r.Yielding, p.id)
 		}
 	}
 	return r
@@ -325,7 +325,7 @@ func (d *Detector) Links() Links {
 				l.Apart = append(l.Apart, [2]string{min(from, id), max(from, id)})
 			}
 		}
-		l.Away = append(l.Away, r.Away...)
+		l.Yielding = append(l.Yielding, r.Yielding...)
 	}
 	add(d.cfg.Self, d.observed())
 	for _, p := range d.peers {
@@ -335,7 +335,7 @@ func (d *Detector) Links() Links {
 	}
 	slices.SortFunc(l.Apart, func(a, b [2]string) int { return slices.Compare(a[:], b[:]) })
 	l.Apart = slices.Compact(l.Apart)
-	slices.Sort(l.Away)
-	l.Away = slices.Compact(l.Away)
+	slices.Sort(l.Yielding)
+	l.Yielding = slices.Compact(l.Yielding)
 	return l
 }

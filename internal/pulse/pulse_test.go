@@ -38,7 +38,7 @@ func newGroup(n int) *group {
 	}
 	for _, id := range g.ids {
 		g.knows[id] = revision
-		g.of[id] = New(Config{Self: id, Every: every, Patience: time.Second}, g.now)
+		g.of[id] = New(Config{Self: id, Every: every, Timeout: time.Second}, g.now)
 		g.of[id].Watch(g.now, revision, g.ids)
 	}
 	return g
@@ -115,7 +115,7 @@ func TestDead(t *testing.T) {
 		t.Error("a is dead and not gone")
 	}
 	delete(g.dead, "a")
-	g.of["a"] = New(Config{Self: "a", Every: every, Patience: time.Second}, g.now)
+	g.of["a"] = New(Config{Self: "a", Every: every, Timeout: time.Second}, g.now)
 	g.of["a"].Watch(g.now, revision, g.ids)
 	g.run(2*every, nil)
 	g.want(t, "{[] [a]}", "a", "b", "c")
@@ -147,7 +147,7 @@ func TestNewcomer(t *testing.T) {
 		}
 		gone()
 		g.ids = append(g.ids, "d")
-		g.of["d"] = New(Config{Self: "d", Every: every, Patience: time.Second}, g.now)
+		g.of["d"] = New(Config{Self: "d", Every: every, Timeout: time.Second}, g.now)
 		g.knows["d"] = 0
 		for _, id := range []string{"b", "c"} {
 			g.of[id].Watch(g.now, revision+1, g.ids)
@@ -216,7 +216,7 @@ func TestStopped(t *testing.T) {
 		g.of["a"].Tick(g.now)
 		g.want(t, "{[] []}", "a")
 		for _, id := range []string{"b", "c"} { // they ran meanwhile, and heard each other
-			g.of[id] = New(Config{Self: id, Every: every, Patience: time.Second}, g.now)
+			g.of[id] = New(Config{Self: id, Every: every, Timeout: time.Second}, g.now)
 			g.of[id].Watch(g.now, revision, g.ids)
 		}
 		g.run(time.Second, nil)
@@ -294,7 +294,7 @@ func TestUnconfirmed(t *testing.T) {
 			hear(stale, "[c]")
 			hear(current, "[]")
 			hear(stale, "[]") // a confirmed claim stays confirmed
-			hear(Report{Revision: revision, Away: []string{"a"}}, "[b c]")
+			hear(Report{Revision: revision, Yielding: []string{"a"}}, "[b c]")
 			hear(stale, "[c]")
 			g.now = g.now.Add(time.Minute) // a pause of this member does not count
 			hear(stale, "[c]")
@@ -310,9 +310,9 @@ func TestUnconfirmed(t *testing.T) {
 func TestOlderReportIsIgnored(t *testing.T) {
 	g := newGroup(3)
 	g.of["a"].Told(g.now, "b", Report{Start: 1, Seq: 9})
-	g.of["a"].Answered(g.now, "b", Report{Start: 1, Seq: 8, Away: []string{"c"}, Hangs: true})
+	g.of["a"].Answered(g.now, "b", Report{Start: 1, Seq: 8, Yielding: []string{"c"}, Hangs: true})
 	g.want(t, "{[] []}", "a")
-	g.of["a"].Told(g.now, "b", Report{Start: 2, Seq: 1, Away: []string{"b"}})
+	g.of["a"].Told(g.now, "b", Report{Start: 2, Seq: 1, Yielding: []string{"b"}})
 	g.want(t, "{[] [b]}", "a")
 }
 

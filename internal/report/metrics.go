@@ -57,7 +57,7 @@ var (
 	metricLeader      = gauge("raft_leader", "1 on the leader.")
 	metricLag         = gauge("raft_apply_lag", "Log entries that are known here and not applied yet.")
 	metricSkipped     = counter("raft_skipped_entries_total", "Log entries that mean nothing and were skipped.")
-	metricTurnedAway  = counter("raft_refused_total", "Connections and messages of other members that were not let through to Raft.")
+	metricRaftRefused = counter("raft_refused_total", "Connections and messages of other members that were not let through to Raft.")
 	metricOld         = gauge("old_states", "Keys that this member owns and whose state has an earlier form of its type.", "type")
 	metricCopies      = gauge("copies", "Keys of which something is stored here.")
 	metricActivations = gauge("activations", "Keys that are active here.")
@@ -164,7 +164,7 @@ func (r *Reporter) placement(put func(*metric, float64, ...string)) {
 	put(metricLeader, truth(st.State == "leader"))
 	put(metricLag, float64(st.LastIndex-min(st.LastIndex, st.Applied)))
 	put(metricSkipped, float64(st.Skipped))
-	put(metricTurnedAway, float64(st.Refused))
+	put(metricRaftRefused, float64(st.Refused))
 	put(metricRefusals, float64(r.Log.RefusedCommands()), "commands")
 }
 

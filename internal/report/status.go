@@ -103,7 +103,7 @@ func (r *Reporter) self(ctx context.Context) (MemberStatus, error) {
 		}
 	}
 	links := r.Links()
-	out.BrokenLinks, out.Yielding = links.Apart, links.Away
+	out.BrokenLinks, out.Yielding = links.Apart, links.Yielding
 	out.UnconfirmedBy = r.Unconfirmed()
 	bulk := r.Transport.Stats().Lanes["bulk"]
 	out.BytesIn, out.BytesOut = bulk.BytesIn, bulk.BytesOut

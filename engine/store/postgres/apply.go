@@ -18,7 +18,7 @@ import (
 const maxChunk = 32 << 20
 
 // Apply makes changes durable in one transaction, see [store.Store]. While the database cannot be
-// reached, it tries again for as long as Config.Patience.
+// reached, it tries again for as long as Config.RetryTimeout.
 func (s *Store) Apply(ctx context.Context, puts []core.Put, placement *core.Placement) error {
 	changes, err := fold(puts)
 	if err != nil {

@@ -15,7 +15,7 @@
 // a commit, it shows whether the commit succeeded. entries counts the rows of copies and pages, so
 // that an incomplete restore is detected.
 //
-// While the server is slow, full or unreachable, Apply tries again for as long as Config.Patience.
+// While the server is slow, full or unreachable, Apply tries again for as long as Config.RetryTimeout.
 // Nothing that depends on it is answered meanwhile. Then Apply fails, and the member stops.
 //
 // The member must connect to the server directly, or through a pooler that keeps sessions. Never

@@ -18,12 +18,12 @@ import (
 // Config has the settings of a store: its database, its owner, and how long to wait for the
 // database.
 type Config struct {
-	DSN      string // a URL or key=value pairs; what it leaves out comes from PGPASSWORD, PGPASSFILE and so on
-	Owner    store.Owner
-	Schema   string        // default: a name that no other member uses
-	Attempt  time.Duration // limit of one attempt, except for reading the store; default 10 s
-	Patience time.Duration // how long to keep trying; default 30 s
-	Logger   hclog.Logger
+	DSN          string // a URL or key=value pairs; what it leaves out comes from PGPASSWORD, PGPASSFILE and so on
+	Owner        store.Owner
+	Schema       string        // default: a name that no other member uses
+	Attempt      time.Duration // limit of one attempt, except for reading the store; default 10 s
+	RetryTimeout time.Duration // how long to keep trying; default 30 s
+	Logger       hclog.Logger
 }
 
 // Store is the store of one member. It connects when it needs to, and again after an error.
@@ -47,13 +47,13 @@ type Store struct {
 var errFenced = fmt.Errorf("another process has opened it since: %w", store.ErrInUse)
 
 // Open opens the schema of a member, or creates it. While the database cannot be reached, it tries
-// again for as long as Config.Patience.
+// again for as long as Config.RetryTimeout.
 func Open(ctx context.Context, cfg Config) (*Store, store.Start, error) {
 	if cfg.Attempt == 0 {
 		cfg.Attempt = 10 * time.Second
 	}
-	if cfg.Patience == 0 {
-		cfg.Patience = 30 * time.Second
+	if cfg.RetryTimeout == 0 {
+		cfg.RetryTimeout = 30 * time.Second
 	}
 	if cfg.Schema == "" {
 		cfg.Schema = schemaOf(cfg.Owner)

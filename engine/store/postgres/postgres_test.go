@@ -29,7 +29,7 @@ var owner = storetest.Owner
 
 // settings are those of a member that does not wait long.
 func settings(dsn string) Config {
-	return Config{DSN: dsn, Owner: owner, Attempt: 5 * time.Second, Patience: time.Second}
+	return Config{DSN: dsn, Owner: owner, Attempt: 5 * time.Second, RetryTimeout: time.Second}
 }
 
 func open(t *testing.T, cfg Config) (*Store, store.Start) {
@@ -129,7 +129,7 @@ func TestPostgres(t *testing.T) {
 		name string
 		f    func(*testing.T, *pgtest.Server)
 	}{
-		{"connection lost", connectionLost}, {"slow", slow}, {"full", full}, {"away", away}, {"taken over", takenOver}, {"damaged", damaged}, {"not allowed", notAllowed}, {"close", closes},
+		{"connection lost", connectionLost}, {"slow", slow}, {"full", full}, {"away", yielding}, {"taken over", takenOver}, {"damaged", damaged}, {"not allowed", notAllowed}, {"close", closes},
 		{"long load", longLoad}, {"put away once", putAwayOnce}, {"pooler", pooler}, {"plans", plans},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -144,7 +144,7 @@ func TestPostgres(t *testing.T) {
 func TestStandbyAway(t *testing.T) {
 	srv := pgtest.Start(t)
 	cfg := settings(srv.DSN())
-	cfg.Attempt, cfg.Patience = time.Second, 3*time.Second
+	cfg.Attempt, cfg.RetryTimeout = time.Second, 3*time.Second
 	s, _ := open(t, cfg)
 	w := &writer{s: s, want: storetest.Model{}}
 	w.puts(t, 3)
@@ -245,7 +245,7 @@ func (p *proxy) hand(in, out net.Conn, cut int) {
 func connectionLost(t *testing.T, srv *pgtest.Server) {
 	w := &writer{want: storetest.Model{}}
 	cfg := settings(srv.DSN())
-	cfg.Patience = 20 * time.Second
+	cfg.RetryTimeout = 20 * time.Second
 	for cut := range 24 {
 		cfg := cfg
 		cfg.DSN = newProxy(t, srv, cut)
@@ -262,7 +262,7 @@ func connectionLost(t *testing.T, srv *pgtest.Server) {
 // slow: a write that takes too long is given up and tried again; it happens once.
 func slow(t *testing.T, srv *pgtest.Server) {
 	cfg := settings(srv.DSN())
-	cfg.Attempt, cfg.Patience = 300*time.Millisecond, 30*time.Second
+	cfg.Attempt, cfg.RetryTimeout = 300*time.Millisecond, 30*time.Second
 	s, _ := open(t, cfg)
 	w := &writer{s: s, want: storetest.Model{}}
 	w.puts(t, 3)
@@ -293,7 +293,7 @@ func longLoad(t *testing.T, srv *pgtest.Server) {
 	w.puts(t, 3)
 	exec(t, admin(t, srv), `ALTER TABLE @pages RENAME TO many;
 CREATE VIEW @pages AS SELECT * FROM @many WHERE (SELECT true FROM pg_sleep(0.6))`)
-	cfg.Attempt, cfg.Patience = 300*time.Millisecond, 10*time.Second
+	cfg.Attempt, cfg.RetryTimeout = 300*time.Millisecond, 10*time.Second
 	w.check(t, cfg)
 }
 
@@ -301,7 +301,7 @@ CREATE VIEW @pages AS SELECT * FROM @many WHERE (SELECT true FROM pg_sleep(0.6))
 // away once, so the old tables have them.
 func putAwayOnce(t *testing.T, srv *pgtest.Server) {
 	cfg := settings(srv.DSN())
-	cfg.Patience = 20 * time.Second
+	cfg.RetryTimeout = 20 * time.Second
 	a := admin(t, srv)
 	count := "SELECT count(*) FROM " + pgx.Identifier{schemaOf(owner), "old_copies"}.Sanitize()
 	for cut := range 12 {
@@ -349,7 +349,7 @@ func plans(t *testing.T, srv *pgtest.Server) {
 // acknowledged is lost.
 func full(t *testing.T, srv *pgtest.Server) {
 	cfg := settings(srv.DSN())
-	cfg.Patience = 30 * time.Second
+	cfg.RetryTimeout = 30 * time.Second
 	s, _ := open(t, cfg)
 	w := &writer{s: s, want: storetest.Model{}}
 	w.puts(t, 3)
@@ -369,7 +369,7 @@ CREATE TRIGGER full_disk BEFORE INSERT ON @pages FOR EACH ROW EXECUTE FUNCTION @
 	if err := <-done; err != nil {
 		t.Fatal(err)
 	}
-	cfg.Patience = time.Second
+	cfg.RetryTimeout = time.Second
 	w.check(t, cfg)
 	exec(t, a, "CREATE TRIGGER full_disk BEFORE INSERT ON @pages FOR EACH ROW EXECUTE FUNCTION @full()")
 	if err := w.put(); !errors.Is(err, store.ErrNoSpace) || !strings.Contains(err.Error(), "make room") || !strings.Contains(err.Error(), "member a") {
@@ -379,10 +379,10 @@ CREATE TRIGGER full_disk BEFORE INSERT ON @pages FOR EACH ROW EXECUTE FUNCTION @
 	w.check(t, cfg)
 }
 
-// away: a server that was killed is waited for, and fails the store when it stays away.
-func away(t *testing.T, srv *pgtest.Server) {
+// yielding: a server that was killed is waited for, and fails the store when it stays away.
+func yielding(t *testing.T, srv *pgtest.Server) {
 	cfg := settings(srv.DSN())
-	cfg.Patience = 60 * time.Second
+	cfg.RetryTimeout = 60 * time.Second
 	s, _ := open(t, cfg)
 	w := &writer{s: s, want: storetest.Model{}}
 	w.puts(t, 20)
@@ -404,7 +404,7 @@ func away(t *testing.T, srv *pgtest.Server) {
 	if err := <-done; err != nil {
 		t.Fatal(err)
 	}
-	cfg.Patience = time.Second
+	cfg.RetryTimeout = time.Second
 	w.check(t, cfg)
 	if err := srv.Stop(syscall.SIGQUIT); err != nil {
 		t.Fatal(err)
@@ -510,7 +510,7 @@ func notAllowed(t *testing.T, srv *pgtest.Server) {
 // closes: a close, or the end of the context, ends a write that waits.
 func closes(t *testing.T, srv *pgtest.Server) {
 	cfg := settings(srv.DSN())
-	cfg.Attempt, cfg.Patience = time.Minute, time.Minute
+	cfg.Attempt, cfg.RetryTimeout = time.Minute, time.Minute
 	a := admin(t, srv)
 	for _, want := range []error{context.Canceled, store.ErrClosed} {
 		s, _ := open(t, cfg)

@@ -55,7 +55,7 @@ func (s *Store) do(ctx context.Context, what string, f func(context.Context, *pg
 		if !passes(err) {
 			return s.explain(what, err)
 		}
-		if took := time.Since(began); took+wait > s.cfg.Patience {
+		if took := time.Since(began); took+wait > s.cfg.RetryTimeout {
 			return s.explain(what, fmt.Errorf("%w after %d tries in %s: %w", classOf(err), tries, took.Round(time.Millisecond), err))
 		}
 		s.retries.Add(1)
