@@ -9,9 +9,9 @@ import (
 	"chainmail/internal/metadata"
 )
 
-// Settled records that everything that an activation has run is committed, and since when its
+// GrantLease records that everything that an activation has run is committed, and since when its
 // replicas have confirmed that.
-func (h *Host) Settled(e *core.Settled) {
+func (h *Host) GrantLease(e *core.GrantLease) {
 	h.mu.RLock()
 	i := h.acts[e.Activation]
 	h.mu.RUnlock()
@@ -20,12 +20,12 @@ func (h *Host) Settled(e *core.Settled) {
 	}
 }
 
-// Distrust makes reads on this member require that the instance was settled after a certain time.
+// RevokeLeases makes reads on this member require that the instance was settled after a certain time.
 // Other members may have taken over keys that were settled before.
-func (h *Host) Distrust(e *core.Distrust) {
+func (h *Host) RevokeLeases(e *core.RevokeLeases) {
 	for { // the highest time of all shares counts
-		last := h.distrust.Load()
-		if int64(e.Until) <= last || h.distrust.CompareAndSwap(last, int64(e.Until)) {
+		last := h.revokedUntil.Load()
+		if int64(e.Until) <= last || h.revokedUntil.CompareAndSwap(last, int64(e.Until)) {
 			return
 		}
 	}
@@ -166,8 +166,8 @@ func (h *Host) readable(k core.Key) (*instance, core.Stamp) {
 
 // trusts reports whether the replicas have confirmed a state recently enough. Distrust alone would
 // come too late after a pause of the process, or while the engine is held up.
-func (h *Host) trusts(s *core.Settled) bool {
-	return int64(s.Since) > h.distrust.Load() && (h.cfg.Now == nil || h.cfg.Now() < s.Since.Add(core.LocalFor))
+func (h *Host) trusts(s *core.GrantLease) bool {
+	return int64(s.Since) > h.revokedUntil.Load() && (h.cfg.Now == nil || h.cfg.Now() < s.Since.Add(core.LocalFor))
 }
 
 // here runs a query. If it fails, here undoes its changes, because another message may come next.

@@ -31,7 +31,7 @@ func TestAnswerWhileAMessageBegins(t *testing.T) {
 			if h.Run(e, func(x *core.Executed) { done <- x }) == nil {
 				<-done
 			}
-			h.Settled(&core.Settled{Activation: 1, Stamp: stamp, Since: 1})
+			h.GrantLease(&core.GrantLease{Activation: 1, Stamp: stamp, Since: 1})
 		}
 	}()
 	answers, read := 0, &core.Request{Key: key, Method: "get", Body: must(actor.CBOR.Marshal(actor.None{}))}
@@ -70,7 +70,7 @@ func TestQueryReleasesItsKey(t *testing.T) {
 	})
 }
 
-// An engine that is held up sends no Distrust, and neither does one whose process was just resumed.
+// An engine that is held up sends no RevokeLeases, and neither does one whose process was just resumed.
 // The state must not be read for longer than LocalFor anyway.
 func TestLocalReadsEndWithoutTheEngine(t *testing.T) {
 	typ, get, inc := edgeType("edge", actor.Options[edge]{Inline: true, LocalReads: true})

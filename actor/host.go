@@ -47,7 +47,7 @@ type Host struct {
 	stop     context.CancelFunc
 	wg       sync.WaitGroup
 
-	distrust atomic.Int64 // see Distrust
+	revokedUntil atomic.Int64 // see RevokeLeases
 
 	mu      sync.RWMutex
 	closed  bool
@@ -65,7 +65,7 @@ type HostConfig struct {
 	Plain  map[string]kinds.Handler // built-in types: pure functions
 	Asker  Asker                    // receives the calls that actors make
 	Logger *slog.Logger
-	Now    func() core.Time // the engine's clock; nil: only Distrust limits the age of local reads
+	Now    func() core.Time // the engine's clock; nil: only RevokeLeases limits the age of local reads
 
 	// Closing reports whether the member refuses new calls. It may be nil.
 	Closing func() bool

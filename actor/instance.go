@@ -22,8 +22,8 @@ type instance struct {
 	key core.Key
 	ctx lazyCtx // ends with the activation; its Turn is &beside
 
-	clean    atomic.Pointer[core.Settled] // not nil: everything that has run is committed
-	mu       syncx.Mutex                  // held while a message is running
+	clean    atomic.Pointer[core.GrantLease] // not nil: everything that has run is committed
+	mu       syncx.Mutex                     // held while a message is running
 	over     bool
 	st       *state               // nil: not loaded yet
 	window   *kinds.Window        // nil: it is not big, see requests

@@ -410,13 +410,13 @@ func (w *worker) carryOut(x core.Effect) {
 		if done := w.cfg.Runner.Run(x, w.executed); done != nil {
 			w.local = append(w.local, done)
 		}
-	case *core.Settled:
-		if r, ok := w.cfg.Runner.(interface{ Settled(*core.Settled) }); ok {
-			r.Settled(x)
+	case *core.GrantLease:
+		if r, ok := w.cfg.Runner.(interface{ GrantLease(*core.GrantLease) }); ok {
+			r.GrantLease(x)
 		}
-	case *core.Distrust:
-		if r, ok := w.cfg.Runner.(interface{ Distrust(*core.Distrust) }); ok {
-			r.Distrust(x)
+	case *core.RevokeLeases:
+		if r, ok := w.cfg.Runner.(interface{ RevokeLeases(*core.RevokeLeases) }); ok {
+			r.RevokeLeases(x)
 		}
 	case *core.Ended:
 		w.cfg.Runner.Ended(x)

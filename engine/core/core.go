@@ -114,7 +114,7 @@ func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 		c.receiveParked()
 	}
 	if tick, ok := in.(*Tick); ok {
-		c.owner.trust.tell(distrustStep)
+		c.owner.readLeases.tell(revokeInterval)
 		c.owner.hot.turn(c.now)
 		c.owner.reviewSome()
 		c.router.reviewSome()
@@ -190,7 +190,7 @@ func (c *Core) learnReach(r Reach) {
 	if !c.connect(r) || c.placement == nil {
 		return
 	}
-	c.owner.trust.doubt()
+	c.owner.readLeases.doubt()
 	clear(c.owner.lastWatched)
 	c.owner.review()
 	c.router.review()
@@ -211,7 +211,7 @@ func (c *Core) adopt(p *Placement) {
 	}
 	c.receiver.review(old)
 	if old == nil || !c.placement.sameOwners(old) {
-		c.owner.trust.doubt()
+		c.owner.readLeases.doubt()
 		clear(c.owner.lastWatched)
 	}
 	if old == nil || !c.placement.sameQuorums(old) {

@@ -73,7 +73,7 @@ type Config struct {
 type TypeConfig struct {
 	Idle    time.Duration // an activation ends after this time without messages; 0: never
 	Active  bool          // activations have work of their own: their commits set ActivePage
-	Local   bool          // the runner serves local reads: it gets Settled and Distrust effects
+	Local   bool          // the runner serves local reads: it gets GrantLease and RevokeLeases effects
 	All     bool          // a commit needs every replica, not a majority
 	Mailbox int           // largest number of messages waiting for one key; 0: Limits.Mailbox
 

@@ -215,19 +215,19 @@ func (e *Execute) Outcome() *Executed {
 	return &e.outcome
 }
 
-// Settled reports that all that an activation has executed is committed. Until its next Execute,
-// the state may be read without asking replicas, unless a Distrust forbids it. Settled is emitted
+// GrantLease reports that all that an activation has executed is committed. Until its next Execute,
+// the state may be read without asking replicas, unless a RevokeLeases forbids it. Settled is emitted
 // for types with TypeConfig.Local, before the replies to the committed messages.
-type Settled struct {
+type GrantLease struct {
 	Activation uint64
 	Stamp      Stamp // of the state
-	Since      Time  // its epoch was confirmed after this instant; see Distrust
+	Since      Time  // its epoch was confirmed after this instant; see RevokeLeases
 }
 
-// Distrust reports that other members may have taken over keys. A state whose Settled.Since is not
+// RevokeLeases reports that other members may have taken over keys. A state whose GrantLease.Since is not
 // after Until must no longer be read without asking replicas. Distrust is emitted if there are
 // types with TypeConfig.Local.
-type Distrust struct{ Until Time }
+type RevokeLeases struct{ Until Time }
 
 // DefaultTimeout is the time for a call whose context has no deadline.
 const DefaultTimeout = 5 * time.Second
@@ -292,8 +292,8 @@ func (*Persist) effect()       {}
 func (*Send) effect()          {}
 func (*Reply) effect()         {}
 func (*Execute) effect()       {}
-func (*Settled) effect()       {}
-func (*Distrust) effect()      {}
+func (*GrantLease) effect()    {}
+func (*RevokeLeases) effect()  {}
 func (*Ended) effect()         {}
 func (*Report) effect()        {}
 func (*WantPlacement) effect() {}

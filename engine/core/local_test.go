@@ -11,15 +11,15 @@ type localScene struct {
 	*scene
 	key   Key
 	calls uint64
-	until Time // the latest Distrust.Until that a's runner was told
-	since Time // the latest Settled.Since of a
+	until Time // the latest RevokeLeases.Until that a's runner was told
+	since Time // the latest GrantLease.Since of a
 	codes []Code
 }
 
 func newLocalScene() *localScene {
 	s := &localScene{scene: newScene(3, func(string) *Saved { return nil })}
 	for _, c := range s.cores {
-		c.cfg.Types, c.owner.trust.locals = map[string]TypeConfig{"loc": {Local: true}}, true
+		c.cfg.Types, c.owner.readLeases.locals = map[string]TypeConfig{"loc": {Local: true}}, true
 	}
 	s.on = func(id string, x Effect) {
 		switch x := x.(type) {
@@ -34,9 +34,9 @@ func newLocalScene() *localScene {
 			s.step(id, s.now, done)
 		case *Reply:
 			s.codes = append(s.codes, x.Result.Code)
-		case *Settled:
+		case *GrantLease:
 			s.since = x.Since
-		case *Distrust:
+		case *RevokeLeases:
 			s.until = x.Until
 		}
 	}

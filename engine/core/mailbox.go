@@ -280,8 +280,8 @@ func (o *owner) executed(in *Executed) {
 	if r.Stamp = in.Stamp; r.Stamp.IsZero() {
 		r.Stamp = a.stamp
 	}
-	if h.ReadLocal && len(in.Changes) == 0 && a.round == nil && a.batch.empty() && !a.full && a.sure > o.trust.since() {
-		o.settled(a)
+	if h.ReadLocal && len(in.Changes) == 0 && a.round == nil && a.batch.empty() && !a.full && a.sure > o.readLeases.since() {
+		o.grantLease(a)
 		o.callers.answer(h, r)
 	} else {
 		a.batch.add(pendingAnswer{held: h, result: r, writes: writes, waits: in.Waits})

@@ -10,9 +10,9 @@ import (
 // round.go, review.go, starts.go and work.go.
 type owner struct {
 	*copies
-	callers  *callers
-	handover *handover
-	trust    *trust
+	callers    *callers
+	handover   *handover
+	readLeases *readLeases
 
 	acts    map[uint64]*activation // by id
 	order   roll[activation]       // the same activations, in the order in which they started
@@ -37,7 +37,7 @@ func newOwner(c *copies, callers *callers, h *handover) *owner {
 		acts:    map[uint64]*activation{},
 		byOp:    map[uint64]*activation{},
 		running: map[uint64]*activation{},
-		copies:  c, callers: callers, handover: h, trust: newTrust(c.env),
+		copies:  c, callers: callers, handover: h, readLeases: newReadLeases(c.env),
 		starts: allowance{wave: 1, fewest: c.each(fewestStarts), maximum: c.each(sweepStarts), allowed: c.each(sweepStarts)},
 		guests: guests{started: map[string]int{}}, lastWatched: map[Key]Time{},
 	}

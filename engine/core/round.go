@@ -277,12 +277,12 @@ func (o *owner) quorumOf(a *activation) func(n int) int {
 	return W
 }
 
-// settled tells the runner of a type with TypeConfig.Local that everything executed is committed.
+// grantLease tells the runner of a type with TypeConfig.Local that everything executed is committed.
 // It does so only if the replicas have confirmed the epoch recently enough for local reads, and if
 // the runner's state has no refused changes.
-func (o *owner) settled(a *activation) {
-	if o.configOf(a.slot.id.Type).Local && a.loaded && a.round == nil && a.executing == nil && a.batch.empty() && !a.full && a.sure > o.trust.since() {
-		o.emit(&Settled{a.id, a.committed, a.sure})
+func (o *owner) grantLease(a *activation) {
+	if o.configOf(a.slot.id.Type).Local && a.loaded && a.round == nil && a.executing == nil && a.batch.empty() && !a.full && a.sure > o.readLeases.since() {
+		o.emit(&GrantLease{a.id, a.committed, a.sure})
 	}
 }
 
@@ -294,7 +294,7 @@ func (o *owner) committed(a *activation) {
 	o.rounds--
 	a.committed, a.sure = r.stamp, r.began
 	o.starts.begun(a)
-	o.settled(a)
+	o.grantLease(a)
 	for i := range r.batch.answers {
 		x := &r.batch.answers[i]
 		if x.waits {

@@ -119,7 +119,7 @@ func (h *host) ran(e *core.Execute, done *core.Executed) {
 	h.shown[e.Key] = x
 }
 
-func (h *host) settled(e *core.Settled) {
+func (h *host) settled(e *core.GrantLease) {
 	for _, x := range h.shown { // there is one for each activation
 		if x.activation == e.Activation {
 			x.settled = e.Since

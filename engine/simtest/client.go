@@ -115,7 +115,7 @@ func localFraction(typ string) float64 {
 // that was possible.
 func (s *Sim) readHere(h *host, o *op) bool {
 	x := h.shown[o.key]
-	if x == nil || x.settled <= h.distrust || s.now < h.delayed()+2*core.Time(tickEvery) {
+	if x == nil || x.settled <= h.revokedUntil || s.now < h.delayed()+2*core.Time(tickEvery) {
 		return false
 	}
 	s.reach("local-read")

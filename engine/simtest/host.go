@@ -58,14 +58,14 @@ type hindered struct {
 
 // witness is what the checks know about a member.
 type witness struct {
-	seen     uint64 // newest revision that the log has told this process
-	must     map[core.Key]mustHold
-	gave     map[core.Key]uint64 // by key: version by which it last dropped a copy
-	came     int                 // number of callers' messages from other members
-	arrived  map[uint32]arrival  // messages of callers to this process, by the number of the call
-	turns    map[fromTo]arrival  // the last message that was run
-	shown    map[core.Key]*shown // states from which local reads are answered
-	distrust core.Time           // local reads use only states that were settled after this
+	seen         uint64 // newest revision that the log has told this process
+	must         map[core.Key]mustHold
+	gave         map[core.Key]uint64 // by key: version by which it last dropped a copy
+	came         int                 // number of callers' messages from other members
+	arrived      map[uint32]arrival  // messages of callers to this process, by the number of the call
+	turns        map[fromTo]arrival  // the last message that was run
+	shown        map[core.Key]*shown // states from which local reads are answered
+	revokedUntil core.Time           // local reads use only states that were settled after this
 }
 
 func newHost(s *Sim, n int) *host {
@@ -126,7 +126,7 @@ func (h *host) start() {
 	h.queue, h.late, h.out, h.syncing, h.unsynced = nil, late{}, nil, false, nil
 	h.by = map[*core.Persist]*core.Placement{}
 	h.arrived, h.turns = map[uint32]arrival{}, map[fromTo]arrival{}
-	h.shown, h.distrust, h.drained, h.again = map[core.Key]*shown{}, 0, false, false
+	h.shown, h.revokedUntil, h.drained, h.again = map[core.Key]*shown{}, 0, false, false
 	h.s.trace.add(h.s.now, "%s starts, incarnation %x boot %d", h.id, h.inc, h.boot)
 	run := h.run
 	var tick func()
@@ -397,10 +397,10 @@ func (h *host) do(e core.Effect) {
 		if x := h.shown[e.Key]; x != nil && x.activation == e.Activation {
 			delete(h.shown, e.Key)
 		}
-	case *core.Settled:
+	case *core.GrantLease:
 		h.settled(e)
-	case *core.Distrust:
-		h.distrust = max(h.distrust, e.Until)
+	case *core.RevokeLeases:
+		h.revokedUntil = max(h.revokedUntil, e.Until)
 	case *core.Corrupt:
 		s.fail("%s finds a damaged page in the %s of %s", h.id, e.What, e.Key)
 	case *core.Persist:
