@@ -101,7 +101,7 @@ func TestClientsOnlySendMessagesToKeys(t *testing.T) {
 		}
 	}
 	// A request that was on its way for long may have been repeated and forgotten meanwhile.
-	late := core.Message{Sent: -core.Time(10 * time.Minute), Body: add(func(a *core.Ask) { a.RequestID, a.Drawn, a.Deadline = "late", true, core.Time(time.Hour) })}
+	late := core.Message{Sent: -core.Time(10 * time.Minute), Body: add(func(a *core.Ask) { a.RequestID, a.Generated, a.Deadline = "late", true, core.Time(time.Hour) })}
 	if r, err := send(remote.Call, wire.Append(nil, []core.Message{late}, 0)); err != nil || r.AppCode != actor.CodeUnknown {
 		t.Errorf("a request that is ten minutes late: %+v, %v", r, err)
 	}

@@ -16,7 +16,7 @@ import (
 
 type alarm struct{ Set, Rung int }
 
-var alarms = actor.NewType("alarm", actor.Options[alarm]{Remember: 5 * time.Minute})
+var alarms = actor.NewType("alarm", actor.Options[alarm]{DedupTTL: 5 * time.Minute})
 
 var ring = actor.Handle(alarms, "ring", func(_ context.Context, a *alarm, _ actor.None) (int, error) { a.Rung++; return a.Rung, nil })
 

@@ -52,9 +52,9 @@ type Host struct {
 	mu      sync.RWMutex
 	closed  bool
 	acts    map[uint64]*instance
-	byKey   map[core.Key]*instance   // instances of types with LocalReads
-	plain   map[uint64]*kinds.Window // big Windows of activations of built-in types
-	jobs    map[uint64]*job          // functions that wait for their actor's turn, see Self.Do
+	byKey   map[core.Key]*instance       // instances of types with LocalReads
+	plain   map[uint64]*kinds.DedupTable // big Windows of activations of built-in types
+	jobs    map[uint64]*job              // functions that wait for their actor's turn, see Self.Do
 	lastJob uint64
 }
 
@@ -87,11 +87,11 @@ type HostConfig struct {
 }
 
 // plainMemory limits what keys of the built-in types remember of requests.
-var plainMemory = kinds.Memory{Answers: 8, Remember: kinds.DefaultRemember}
+var plainMemory = kinds.Memory{Answers: 8, DedupTTL: kinds.DefaultDedupTTL}
 
 // NewHost returns a Host. It fails if a type is invalid or listed twice.
 func NewHost(cfg HostConfig) (*Host, error) {
-	h := &Host{cfg: cfg, log: logging.New(cfg.Logger).Named("actor"), types: map[string]*def{}, acts: map[uint64]*instance{}, byKey: map[core.Key]*instance{}, plain: map[uint64]*kinds.Window{}, jobs: map[uint64]*job{}}
+	h := &Host{cfg: cfg, log: logging.New(cfg.Logger).Named("actor"), types: map[string]*def{}, acts: map[uint64]*instance{}, byKey: map[core.Key]*instance{}, plain: map[uint64]*kinds.DedupTable{}, jobs: map[uint64]*job{}}
 	for _, t := range cfg.Types {
 		if err := Check(t); err != nil {
 			return nil, err
@@ -327,7 +327,7 @@ func (h *Host) interceptRepeat(ctx context.Context, e *core.Execute, x *core.Exe
 	switch {
 	case allowed && (err == nil || x.AppCode != 0):
 		return x
-	case e.Drawn: // its caller does not know that it was repeated, and a refusal would say that nothing has changed
+	case e.Generated: // its caller does not know that it was repeated, and a refusal would say that nothing has changed
 		return failed(e, &Error{CodeUnknown, fmt.Sprintf("an interceptor has refused the repeat of a request of %s, which may have taken effect: %v", e.Key, err)})
 	}
 	if out = failed(e, err); h.cfg.Class != nil {
@@ -352,7 +352,7 @@ func (h *Host) restore(d *def, e *core.Execute) *core.Executed {
 	if d != nil {
 		version = d.form
 		if mem = nil; d.set.Window >= 0 {
-			mem = &kinds.Memory{Answers: d.set.Window, Remember: d.set.Remember}
+			mem = &kinds.Memory{Answers: d.set.Window, DedupTTL: d.set.DedupTTL}
 		}
 	}
 	if mem != nil && e.RequestID != "" {
@@ -385,7 +385,7 @@ func (h *Host) dropWindow(activation uint64) {
 
 // window returns what the key of a built-in type remembers of its requests, or nil if the message
 // has no request id. kept reports that later messages use the same Window.
-func (h *Host) window(e *core.Execute) (w *kinds.Window, kept bool) {
+func (h *Host) window(e *core.Execute) (w *kinds.DedupTable, kept bool) {
 	if e.RequestID == "" {
 		return nil, false
 	}
@@ -405,7 +405,7 @@ func (h *Host) window(e *core.Execute) (w *kinds.Window, kept bool) {
 
 // before returns the outcome of a message that must not be run, because it was run before or may
 // have been. It returns nil if the message has to run.
-func before(w *kinds.Window, e *core.Execute) *core.Executed {
+func before(w *kinds.DedupTable, e *core.Execute) *core.Executed {
 	refused := func(code uint16, format string, args ...any) *core.Executed {
 		x := failed(e, &Error{code, fmt.Sprintf("request %q of %s ", e.RequestID, e.Key) + fmt.Sprintf(format, args...)})
 		x.Left = code == CodeUnknown
@@ -421,7 +421,7 @@ func before(w *kinds.Window, e *core.Execute) *core.Executed {
 	case kinds.Unknown:
 		return refused(CodeUnknown, "was first sent %s ago, which is longer than the key remembers; it may have taken effect, so it was not run again; read what it changes", e.Tried)
 	case kinds.Full:
-		return refused(CodeFull, "was not run, because the key has no room to remember its id; it keeps the ids of the last %s; try again later, or choose a shorter Options.Remember", w.Remember())
+		return refused(CodeFull, "was not run, because the key has no room to remember its id; it keeps the ids of the last %s; try again later, or choose a shorter Options.Remember", w.DedupTTL())
 	}
 	return x
 }
@@ -430,8 +430,8 @@ func before(w *kinds.Window, e *core.Execute) *core.Executed {
 // changed nothing may run again, so it needs no record. For a message that changed only other
 // actors, a record costs a commit. It gets one only if its caller chose the id. undone means that
 // the handler failed and its changes were undone.
-func noted(w *kinds.Window, e *core.Execute, x *core.Executed, undone bool) *core.Executed {
-	reached := x.Left && !undone && !e.Drawn
+func noted(w *kinds.DedupTable, e *core.Execute, x *core.Executed, undone bool) *core.Executed {
+	reached := x.Left && !undone && !e.Generated
 	if w != nil && (len(x.Changes) > 0 || reached) {
 		w.Note(e, x)
 	}

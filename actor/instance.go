@@ -26,7 +26,7 @@ type instance struct {
 	mu       syncx.Mutex                     // held while a message is running
 	over     bool
 	st       *state               // nil: not loaded yet
-	window   *kinds.Window        // nil: it is not big, see requests
+	window   *kinds.DedupTable    // nil: it is not big, see requests
 	awake    bool                 // OnActivate has been called on st
 	unsaved  bool                 // st has changes of OnActivate that were not committed, because the key does not exist
 	turn     atomic.Pointer[Turn] // of the running message, or nil
@@ -157,13 +157,13 @@ func (i *instance) protected(what string, f func() error) (err error) {
 func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 	t := &ctx.turn
 	reads := i.reads(e.Method)
-	var w *kinds.Window
+	var w *kinds.DedupTable
 	if e.RequestID != "" && !reads && i.d.set.Window >= 0 {
 		w = i.requests(e)
 	}
 	switch {
 	case w != nil || reads:
-	case e.RequestID != "" && !e.Drawn:
+	case e.RequestID != "" && !e.Generated:
 		return failed(e, &Error{CodeNoIDs, fmt.Sprintf("request %q of %s was not run: type %s keeps no request ids, so the message could take effect twice; set Options.Window, or send the message without an id", e.RequestID, e.Key, i.d.name)})
 	case e.Tried > 0:
 		return failed(e, &Error{CodeUnknown, fmt.Sprintf("a request of %s was repeated %s after its first attempt, and its type keeps no request ids; it may have taken effect", e.Key, e.Tried)})
@@ -219,11 +219,11 @@ func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 }
 
 // requests returns what the key remembers of earlier requests.
-func (i *instance) requests(e *core.Execute) *kinds.Window {
+func (i *instance) requests(e *core.Execute) *kinds.DedupTable {
 	if i.window != nil {
 		return i.window
 	}
-	w := kinds.NewWindow(e, kinds.Memory{Answers: i.d.set.Window, Remember: i.d.set.Remember})
+	w := kinds.NewWindow(e, kinds.Memory{Answers: i.d.set.Window, DedupTTL: i.d.set.DedupTTL})
 	if w.Big() {
 		i.window = w
 	}

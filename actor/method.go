@@ -31,7 +31,7 @@ type Call struct {
 	Shown             string    // name of the method in errors; "": Method
 	RequestID         string    // "": none
 	First             time.Time // when the message was first sent under RequestID; required with it
-	Drawn             bool      // RequestID was created for this message, so keys remember it for seconds only; First is zero until a repeat
+	Generated         bool      // RequestID was created for this message, so keys remember it for seconds only; First is zero until a repeat
 	Once              bool      // create a request id, and repeat the message under it while the outcome is unknown
 	Reads             bool      // the handler changes nothing, so it may run again
 	ReadLocal         bool      // for a read: the owner may answer without asking the replicas
@@ -48,7 +48,7 @@ func (c *Call) Request() core.Request {
 	if !c.made {
 		body = bytes.Clone(body)
 	}
-	return core.Request{Key: core.Key{Type: c.Type, Name: c.Key}, Method: c.Method, Body: body, RequestID: c.RequestID, Drawn: c.Drawn, ReadLocal: c.ReadLocal}
+	return core.Request{Key: core.Key{Type: c.Type, Name: c.Key}, Method: c.Method, Body: body, RequestID: c.RequestID, Generated: c.Generated, ReadLocal: c.ReadLocal}
 }
 
 // Reserved reports whether the call names a type or method of the engine, and was not made by this
@@ -194,7 +194,7 @@ func (m *Method[Req, Resp]) Ask(ctx context.Context, a Asker, key string, req Re
 //   - A repeat returns the first answer while the key keeps it, see Options.Window.
 //   - Later, or if the answer was above 64 KiB, it fails with chainmail.ErrUnknownOutcome. If the
 //     key still knows that the message took effect, the text says so. The key forgets that after
-//     Options.Remember, or some seconds after a delete.
+//     Options.DedupTTL, or some seconds after a delete.
 //   - If the id was used for another message of the key, with another method or req, the error is
 //     chainmail.ErrRejected. So req must not contain anything that differs between attempts, such
 //     as the time.

@@ -220,7 +220,7 @@ func TestForgottenRequestsAreNotRun(t *testing.T) {
 	testenv.SkipIfShort(t)
 	var mu sync.Mutex
 	runs := map[string]int{} // kept outside the key, so that a delete does not reset it
-	typ := actor.NewType("adder", actor.Options[steps]{Window: 1, Remember: time.Minute})
+	typ := actor.NewType("adder", actor.Options[steps]{Window: 1, DedupTTL: time.Minute})
 	add := actor.Handle(typ, "add", func(_ context.Context, s *steps, id string) (int, error) {
 		mu.Lock()
 		defer mu.Unlock()

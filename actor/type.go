@@ -40,11 +40,11 @@ type Options[S any] struct {
 	// The default is 32. With a negative value, the type keeps no request ids. If you change that,
 	// a key does not know the requests from before.
 	Window int
-	// Remember is how long a key remembers the ids given to AskOnce. Within that time it can tell a
+	// DedupTTL is how long a key remembers the ids given to AskOnce. Within that time it can tell a
 	// late first attempt from a repeat. Later both fail with chainmail.ErrUnknownOutcome. A key has
 	// room for 131,072 ids, 8 bytes each. If it gets more within that time, new requests fail with
 	// chainmail.ErrOverloaded until old ids are forgotten. The default is 1 hour.
-	Remember time.Duration
+	DedupTTL time.Duration
 	Codec    Codec // of messages and pages; default CBOR
 	// Durable means that the keys must survive a crash of all members. A member without a store
 	// does not start with such a type.
@@ -142,7 +142,7 @@ type def struct {
 type Settings struct {
 	Replicas, Mailbox, Pipeline, Window   int
 	Pinned, WriteAll, LocalReads, Durable bool
-	Idle, Remember                        time.Duration
+	Idle, DedupTTL                        time.Duration
 }
 
 const (
@@ -157,14 +157,14 @@ const (
 func NewType[S any](name string, o Options[S]) *Type[S] {
 	d := &def{
 		name: name, codec: owned(o.Codec), errors: o.Errors, failure: o.OnFailure, inline: o.Inline, methods: map[string]*methodDef{},
-		set:      Settings{o.Replicas, o.Mailbox, o.Pipeline, o.Window, o.Pinned, o.WriteAll, o.LocalReads, o.Durable, o.Idle, o.Remember},
+		set:      Settings{o.Replicas, o.Mailbox, o.Pipeline, o.Window, o.Pinned, o.WriteAll, o.LocalReads, o.Durable, o.Idle, o.DedupTTL},
 		newState: func() reflect.Value { return reflect.New(reflect.TypeFor[S]()) },
 	}
 	if d.set.Window == 0 {
 		d.set.Window = defaultWindow
 	}
-	if d.set.Remember == 0 {
-		d.set.Remember = kinds.DefaultRemember
+	if d.set.DedupTTL == 0 {
+		d.set.DedupTTL = kinds.DefaultDedupTTL
 	}
 	if d.set.Idle == 0 && o.Run == nil {
 		d.set.Idle = defaultIdle
@@ -186,8 +186,8 @@ func NewType[S any](name string, o Options[S]) *Type[S] {
 		d.fail("a name has 1 to %d bytes, without blanks, / and @", maxTypeName)
 	case err != nil:
 		d.fail("%w", err)
-	case o.Remember < 0 || o.Remember > maxDedupTTL:
-		d.fail("Remember is %s; at most %s is allowed; to keep no request ids, set Window to -1", o.Remember, maxDedupTTL)
+	case o.DedupTTL < 0 || o.DedupTTL > maxDedupTTL:
+		d.fail("Remember is %s; at most %s is allowed; to keep no request ids, set Window to -1", o.DedupTTL, maxDedupTTL)
 	case min(o.Replicas, o.Mailbox, o.Pipeline) < 0:
 		d.fail("Replicas is %d, Mailbox %d, Pipeline %d; none of them may be negative", o.Replicas, o.Mailbox, o.Pipeline)
 	case o.Inline && o.Run != nil:

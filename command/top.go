@@ -139,7 +139,7 @@ func topLines(o api.Overview, width, height int) []string {
 		hot = append(hot, row(width, k.Type+" "+k.Key, k.Member, "", fmt.Sprintf("%.1f", k.Rate)))
 	}
 	for _, k := range o.Late {
-		late = append(late, cut(fmt.Sprintf("%s %s, %s, %s: %s", k.Type, k.Key, plural.Of(k.Calls, "call", "calls"), brief(k.Age), k.Why), width))
+		late = append(late, cut(fmt.Sprintf("%s %s, %s, %s: %s", k.Type, k.Key, plural.Of(k.Calls, "call", "calls"), formatDuration(k.Age), k.Why), width))
 	}
 	for _, e := range o.Events {
 		events = append(events, cut(e.At.Local().Format(time.TimeOnly)+"  "+e.Text, width))
@@ -195,8 +195,8 @@ func cut(s string, width int) string {
 	return string(r)
 }
 
-// brief writes a duration with two or three digits.
-func brief(d time.Duration) string {
+// formatDuration writes a duration with two or three digits.
+func formatDuration(d time.Duration) string {
 	for _, unit := range []time.Duration{time.Second, time.Millisecond, time.Microsecond} {
 		if d >= 10*unit {
 			return d.Round(unit).String()
@@ -212,9 +212,9 @@ func brief(d time.Duration) string {
 // bound of the measurement, it is only known that the slower calls took longer.
 func quantile(d time.Duration, faster, slower string) string {
 	if d >= calls.Bounds[len(calls.Bounds)-1] {
-		return slower + " over " + brief(d)
+		return slower + " over " + formatDuration(d)
 	}
-	return faster + " within " + brief(d)
+	return faster + " within " + formatDuration(d)
 }
 
 // spark draws the calls of the last hour, with one character for a minute.

@@ -29,7 +29,7 @@ type Call struct {
 	ID uint64 // unique among the calls of this Core
 	Request
 	// First is when the request was first made under RequestID. 0 means now. It may be left out
-	// only if Drawn is true and the request is not repeated.
+	// only if Generated is true and the request is not repeated.
 	First    Time
 	Deadline Time
 	// Afar reports that the caller is not at this member. If it loses the connection, it may repeat

@@ -265,9 +265,9 @@ type Request struct {
 	Method    string
 	Body      []byte // never changes
 	RequestID string // "" for none
-	Over      uint64 // the caller has ended all requests of the same series with lower numbers, see kinds.Series; 0: RequestID has no number
+	Over      uint64 // the caller has ended all requests of the same series with lower numbers, see kinds.ClientSession; 0: RequestID has no number
 	Path      []Key  // the keys whose handlers wait for the answer, starting with the first caller
-	Drawn     bool   // RequestID was generated for this request, so its key remembers it for seconds only
+	Generated bool   // RequestID was generated for this request, so its key remembers it for seconds only
 	ReadLocal bool   // a read may be answered from the owner's state without asking its replicas
 	Metadata  string // see internal/metadata; at most MaxMetadataBytes bytes
 }

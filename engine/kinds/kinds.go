@@ -1,5 +1,5 @@
 // Package kinds has the built-in actor types: kv, a value under a key, and counter. It also
-// remembers requests, so that a repeated one is not run again (see Window). Handlers are pure:
+// remembers requests, so that a repeated one is not run again (see DedupTable). Handlers are pure:
 // their result depends only on the state and the message.
 //
 // This package may change with every version.

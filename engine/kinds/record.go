@@ -32,11 +32,11 @@ type record struct {
 }
 
 const (
-	flagTooLong  = 1  // the answer was too long to be kept
-	flagDrawn    = 2  // the id was made up for one message, not chosen by the caller
-	flagFailed   = 4  // the answer is an error
-	flagEpoch    = 8  // the epoch is not that of the record before
-	flagNumbered = 16 // the id is of a Series
+	flagTooLong   = 1  // the answer was too long to be kept
+	flagGenerated = 2  // the id was made up for one message, not chosen by the caller
+	flagFailed    = 4  // the answer is an error
+	flagEpoch     = 8  // the epoch is not that of the record before
+	flagNumbered  = 16 // the id is of a ClientSession
 )
 
 // recordRoom is how many bytes most records take without their answers.
@@ -45,12 +45,12 @@ const recordRoom = 64
 // newRecord returns the record of a message with its outcome. It uses room for the parts that it
 // has to write.
 func newRecord(room []byte, e *core.Execute, x *core.Executed, at core.Time) record {
-	r := record{at: at, sum: sumOf(e, e.Drawn), over: e.Over, seq: e.Next.Seq, answer: x.Body}
+	r := record{at: at, sum: sumOf(e, e.Generated), over: e.Over, seq: e.Next.Seq, answer: x.Body}
 	room = append(room, e.RequestID...)
 	r.id, room = room, room[len(room):]
 	r.epoch = appendEpoch(room, e.Next.Epoch)
-	if e.Drawn {
-		r.flags |= flagDrawn
+	if e.Generated {
+		r.flags |= flagGenerated
 	}
 	if e.Over > 0 {
 		r.flags |= flagNumbered

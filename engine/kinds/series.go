@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// Series numbers the requests of one caller. With each request, the caller says which earlier ones
+// ClientSession numbers the requests of one caller. With each request, the caller says which earlier ones
 // are over. A key then forgets those, so that it rarely remembers more than its last request. The
 // id of a request has these parts:
 //
@@ -16,7 +16,7 @@ import (
 //	         series as its copy, but another salt
 //
 // The zero value is ready to use. All its methods may be called from any goroutine.
-type Series struct {
+type ClientSession struct {
 	Draw func() [seriesIDBytes]byte // draws random bytes; nil: those of crypto/rand
 
 	mu    sync.Mutex
@@ -36,7 +36,7 @@ const (
 
 // Begin returns the id of a new request. All requests of the series whose numbers are below over
 // have ended.
-func (s *Series) Begin() (id string, over uint64) {
+func (s *ClientSession) Begin() (id string, over uint64) {
 	var b [seriesIDBytes]byte
 	if s.Draw != nil {
 		b = s.Draw()
@@ -56,7 +56,7 @@ func (s *Series) Begin() (id string, over uint64) {
 }
 
 // End tells that a request is over: it is not sent again, and nobody waits for its answer.
-func (s *Series) End(id string) {
+func (s *ClientSession) End(id string) {
 	name, number := numberOf(id)
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -8,17 +8,17 @@ import (
 )
 
 // numbered returns a new request of a series.
-func numbered(s *Series) core.Request {
+func numbered(s *ClientSession) core.Request {
 	id, over := s.Begin()
-	return core.Request{RequestID: id, Over: over, Drawn: true}
+	return core.Request{RequestID: id, Over: over, Generated: true}
 }
 
 // A key forgets requests as soon as it hears that they are over, and runs none of them again. It
 // answers those that are not over.
 func TestRequestsThatAreOver(t *testing.T) {
 	for _, moves := range []bool{false, true} {
-		k := newKeeper(t, Memory{Answers: 8, Remember: time.Hour})
-		var s, other Series
+		k := newKeeper(t, Memory{Answers: 8, DedupTTL: time.Hour})
+		var s, other ClientSession
 		slow := numbered(&other)
 		k.send(slow, 0)
 		var past []core.Request
@@ -53,8 +53,8 @@ func TestRequestsThatAreOver(t *testing.T) {
 
 // A page that is full of open requests stays as it is, and they are all found.
 func TestOpenRequestsStay(t *testing.T) {
-	k := newKeeper(t, Memory{Answers: 2, Remember: time.Hour})
-	var s Series
+	k := newKeeper(t, Memory{Answers: 2, DedupTTL: time.Hour})
+	var s ClientSession
 	var open []core.Request
 	for i := range 5 * pageRequests {
 		r := numbered(&s)
@@ -76,7 +76,7 @@ func TestOpenRequestsStay(t *testing.T) {
 // Begin says of no open request that it is over. A request that never ends holds up only its own
 // series, which ends at some length.
 func TestSeries(t *testing.T) {
-	var s Series
+	var s ClientSession
 	first, _ := s.Begin()
 	name, oldest := numberOf(first)
 	for range 3 * maxSessionSpan {

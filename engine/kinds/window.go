@@ -18,14 +18,14 @@ import (
 // Memory limits what a key remembers of the requests that have changed it.
 type Memory struct {
 	Answers  int           // how many of the last requests are kept with their answers
-	Remember time.Duration // how long ids chosen by callers are kept
+	DedupTTL time.Duration // how long ids chosen by callers are kept
 }
 
-// DefaultRemember is how long a key remembers ids chosen by callers, unless its type sets another
+// DefaultDedupTTL is how long a key remembers ids chosen by callers, unless its type sets another
 // time.
-const DefaultRemember = time.Hour
+const DefaultDedupTTL = time.Hour
 
-// Window remembers the requests that have changed a key, so that a repeated one is answered and not
+// DedupTable remembers the requests that have changed a key, so that a repeated one is answered and not
 // run again. Its memory consists of pages of the key, which move with the key. When the key is
 // deleted, they stay for at least core.RepeatMost. A Window is one activation's view of these
 // pages. Make a new one for each message, unless the last one is Big. After the state was loaded
@@ -33,7 +33,7 @@ const DefaultRemember = time.Hour
 //
 //	page     what it holds                        how long it is kept
 //	@req/N   requests with their answers          the last Memory.Answers, and all of the last 7 s
-//	@reqs/N  fingerprints of up to 1024 older ids Memory.Remember, except ids that were drawn
+//	@reqs/N  fingerprints of up to 1024 older ids Memory.DedupTTL, except ids that were drawn
 //
 // Each request is added to the newest page until that page is full. A page is removed when none of
 // its requests needs to keep its answer.
@@ -42,7 +42,7 @@ const DefaultRemember = time.Hour
 // continues from the newest page. So the key's clock may be slow but is never fast: a request is
 // remembered for too long rather than too short a time. The clocks of two members are never
 // compared.
-type Window struct {
+type DedupTable struct {
 	mem     Memory
 	ahead   core.Time     // the key's time minus the owner's time
 	recent  hashes        // of the ids of requests that have their answers
@@ -52,7 +52,7 @@ type Window struct {
 	dropped core.Time     // when the newest forgotten request with a drawn id was run, or later
 	old     []idPage      // pages of older ids, the oldest first
 	ids     int           // number of ids in old
-	strange []string      // names of pages that this version cannot read, see forget
+	strange []string      // names of pages that this version cannot read, see evict
 	newest  []record      // the requests of the newest page; empty: they have to be parsed again
 }
 
@@ -65,7 +65,7 @@ type requestPage struct {
 	chosen   bool      // a caller has chosen one of its ids
 }
 
-// ended says which requests of a Series are over.
+// ended says which requests of a ClientSession are over.
 type ended struct {
 	series uint64
 	below  uint64    // those with lower numbers
@@ -128,10 +128,10 @@ const _ = uint(core.MaxDedupBytes - maxDedupPageBytes)
 // requests was run. The sorted fingerprints of the ids follow.
 const idsHead = 8
 
-// Found is what a Window knows of a request.
+// Found is what a DedupTable knows of a request.
 type Found uint8
 
-// Results of Window.Find.
+// Results of DedupTable.Find.
 const (
 	New       Found = iota // it was never run
 	Ran                    // it was run, and its answer is known
@@ -141,10 +141,10 @@ const (
 	Full                   // it was never run, but the key has no room to remember it now
 )
 
-// NewWindow reads the Window from the state that a message is run on.
-func NewWindow(e *core.Execute, mem Memory) *Window {
-	w := windows.Get().(*Window)
-	*w = Window{mem: mem, recent: hashes{list: w.recent.list[:0]}, series: w.series[:0], pages: w.pages[:0], old: w.old[:0], newest: w.newest[:0]}
+// NewWindow reads the DedupTable from the state that a message is run on.
+func NewWindow(e *core.Execute, mem Memory) *DedupTable {
+	w := windows.Get().(*DedupTable)
+	*w = DedupTable{mem: mem, recent: hashes{list: w.recent.list[:0]}, series: w.series[:0], pages: w.pages[:0], old: w.old[:0], newest: w.newest[:0]}
 	newest := unused
 	for page := range e.State.Each() { // the oldest first
 		name, data := page.Name, page.Data
@@ -176,22 +176,22 @@ func NewWindow(e *core.Execute, mem Memory) *Window {
 }
 
 // windows has the memory of Windows that are not used any more.
-var windows = sync.Pool{New: func() any { return new(Window) }}
+var windows = sync.Pool{New: func() any { return new(DedupTable) }}
 
-// Free makes the memory of a Window available for others. The Window must not be used afterwards.
-func (w *Window) Free() {
+// Free makes the memory of a DedupTable available for others. The Window must not be used afterwards.
+func (w *DedupTable) Free() {
 	w.dropNewest()
 	windows.Put(w)
 }
 
 // dropNewest empties newest. Its records point into a page, and would keep its data in memory.
-func (w *Window) dropNewest() {
+func (w *DedupTable) dropNewest() {
 	clear(w.newest[:cap(w.newest)])
 	w.newest = w.newest[:0]
 }
 
 // mark notes what a request says about its series.
-func (w *Window) mark(r *record) {
+func (w *DedupTable) mark(r *record) {
 	if r.over == 0 {
 		return
 	}
@@ -206,7 +206,7 @@ func (w *Window) mark(r *record) {
 }
 
 // isOver reports whether the caller of a request has ended it.
-func (w *Window) isOver(series, number uint64) bool {
+func (w *DedupTable) isOver(series, number uint64) bool {
 	return slices.ContainsFunc(w.series, func(x ended) bool { return x.series == series && number < x.below })
 }
 
@@ -231,10 +231,10 @@ func pageNumber(name string) (first uint64, ok bool) {
 	return first, err == nil
 }
 
-// Big reports whether the key remembers so many requests that the Window should be kept for the
+// Big reports whether the key remembers so many requests that the DedupTable should be kept for the
 // next message. Otherwise a new one takes little time, and the memory of most keys is more
 // precious.
-func (w *Window) Big() bool { return len(w.pages) > 1 || len(w.old) > 0 }
+func (w *DedupTable) Big() bool { return len(w.pages) > 1 || len(w.old) > 0 }
 
 // parseRequests reads a page of requests into room.
 func parseRequests(room []record, name string, data []byte) (p requestPage, rs []record, ok bool) {
@@ -246,7 +246,7 @@ func parseRequests(room []record, name string, data []byte) (p requestPage, rs [
 	}
 	for _, r := range rs {
 		p.last = max(p.last, r.at)
-		p.chosen = p.chosen || r.flags&flagDrawn == 0
+		p.chosen = p.chosen || r.flags&flagGenerated == 0
 	}
 	p.name, p.requests, p.size = name, len(rs), core.PageSize(name, data)
 	return p, rs, true
@@ -273,14 +273,14 @@ func appendTime(dst []byte, t core.Time) []byte {
 	return binary.BigEndian.AppendUint64(dst, uint64(max(t, 0)/ms))
 }
 
-// Remember returns how long ids are remembered.
-func (w *Window) Remember() time.Duration { return w.mem.Remember }
+// DedupTTL returns how long ids are remembered.
+func (w *DedupTable) DedupTTL() time.Duration { return w.mem.DedupTTL }
 
 // now returns the time on the key's clock.
-func (w *Window) now(e *core.Execute) core.Time { return e.Now + w.ahead }
+func (w *DedupTable) now(e *core.Execute) core.Time { return e.Now + w.ahead }
 
 // Find looks for an earlier run of a message. With Ran, it also returns the earlier outcome.
-func (w *Window) Find(e *core.Execute) (*core.Executed, Found) {
+func (w *DedupTable) Find(e *core.Execute) (*core.Executed, Found) {
 	if r, ok := w.find(e.State, e.RequestID); ok {
 		return answerOf(e, r)
 	}
@@ -288,13 +288,13 @@ func (w *Window) Find(e *core.Execute) (*core.Executed, Found) {
 	switch {
 	case e.Over > 0 && w.isOver(numberOf(e.RequestID)):
 		return nil, Unknown // the message was held up, and may have been run and forgotten; nobody waits for its answer
-	case e.Drawn && ago <= 0:
+	case e.Generated && ago <= 0:
 		return nil, New
 	case w.has(e.State, e.RequestID):
 		return nil, RanBefore
-	case ago > 0 && !w.covers(now, ago, e.Drawn):
+	case ago > 0 && !w.covers(now, ago, e.Generated):
 		return nil, Unknown
-	case !e.Drawn && w.ids >= maxIDs && !w.expired(now):
+	case !e.Generated && w.ids >= maxIDs && !w.expired(now):
 		return nil, Full
 	}
 	return nil, New
@@ -307,15 +307,15 @@ func dataOf(state core.Pages, name string) []byte {
 
 // covers reports whether a request that was not found can never have run. That is so if it was
 // first sent after everything that the key has forgotten. ago is the time since then.
-func (w *Window) covers(now, ago core.Time, drawn bool) bool {
-	if drawn {
+func (w *DedupTable) covers(now, ago core.Time, generated bool) bool {
+	if generated {
 		return ago <= now-w.dropped-slack
 	}
-	return ago+ago/drift <= min(now-slack, core.Time(w.mem.Remember))
+	return ago+ago/drift <= min(now-slack, core.Time(w.mem.DedupTTL))
 }
 
 // find returns the record of a request whose answer may still be known.
-func (w *Window) find(state core.Pages, id string) (record, bool) {
+func (w *DedupTable) find(state core.Pages, id string) (record, bool) {
 	hash := maphash.String(seed, id)
 	if !w.recent.has(hash) {
 		return record{}, false
@@ -336,7 +336,7 @@ func (w *Window) find(state core.Pages, id string) (record, bool) {
 
 func answerOf(e *core.Execute, r record) (*core.Executed, Found) {
 	switch {
-	case r.sum != sumOf(e, r.flags&flagDrawn != 0):
+	case r.sum != sumOf(e, r.flags&flagGenerated != 0):
 		return nil, Another
 	case r.flags&flagTooLong != 0:
 		return nil, RanBefore
@@ -356,8 +356,8 @@ func answerOf(e *core.Execute, r record) (*core.Executed, Found) {
 // same id. That is a mistake of the caller, so 32 bits are enough. A drawn id belongs to only one
 // message. Its body is left out, because members of different versions may encode the same message
 // differently.
-func sumOf(e *core.Execute, drawn bool) uint32 {
-	if drawn {
+func sumOf(e *core.Execute, generated bool) uint32 {
+	if generated {
 		return core.PageSum(e.Method, nil)
 	}
 	return core.PageSum(e.Method, e.Body)
@@ -370,11 +370,11 @@ func fingerprint(id []byte) uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// seed belongs to the hashes in Window.recent.
+// seed belongs to the hashes in DedupTable.recent.
 var seed = maphash.MakeSeed()
 
 // has reports whether an id is in one of the pages of older ids.
-func (w *Window) has(state core.Pages, id string) bool {
+func (w *DedupTable) has(state core.Pages, id string) bool {
 	if len(w.old) == 0 {
 		return false
 	}
@@ -399,7 +399,7 @@ func (w *Window) has(state core.Pages, id string) bool {
 
 // Note adds to the outcome of a message the changes that store it, and those that remove requests
 // that need not be remembered any more.
-func (w *Window) Note(e *core.Execute, x *core.Executed) {
+func (w *DedupTable) Note(e *core.Execute, x *core.Executed) {
 	now := w.now(e)
 	var parts [2 * MaxRequestID]byte
 	r := newRecord(parts[:0], e, x, now)
@@ -409,16 +409,16 @@ func (w *Window) Note(e *core.Execute, x *core.Executed) {
 	w.recent.add(maphash.Bytes(seed, r.id))
 	p.requests++
 	p.last = now
-	p.chosen = p.chosen || !e.Drawn
+	p.chosen = p.chosen || !e.Generated
 	w.bytes -= p.size
 	p.size = core.PageSize(p.name, data)
 	w.bytes += p.size
-	x.Changes = w.forget(e.State, now, append(x.Changes, core.Change{Name: p.name, Data: data}))
+	x.Changes = w.evict(e.State, now, append(x.Changes, core.Change{Name: p.name, Data: data}))
 }
 
 // room returns the page for the next request, its present data without the requests that are over,
 // and the epoch of the last request in it.
-func (w *Window) room(state core.Pages) (p *requestPage, data, epoch []byte) {
+func (w *DedupTable) room(state core.Pages) (p *requestPage, data, epoch []byte) {
 	next := uint64(0)
 	if n := len(w.pages); n > 0 {
 		p = &w.pages[n-1]
@@ -450,7 +450,7 @@ func (w *Window) room(state core.Pages) (p *requestPage, data, epoch []byte) {
 
 // open returns the requests of a page that are not over. The first one stays if earlier pages were
 // removed, because it shows when.
-func (w *Window) open(p *requestPage, rs []record) []record {
+func (w *DedupTable) open(p *requestPage, rs []record) []record {
 	stay := 0
 	if p.first > 0 {
 		stay = min(1, len(rs))
@@ -460,7 +460,7 @@ func (w *Window) open(p *requestPage, rs []record) []record {
 }
 
 // keep removes all requests of the newest page but those listed.
-func (w *Window) keep(p *requestPage, rs []record) {
+func (w *DedupTable) keep(p *requestPage, rs []record) {
 	if len(rs) == p.requests {
 		return
 	}
@@ -471,8 +471,8 @@ func (w *Window) keep(p *requestPage, rs []record) {
 	p.requests = len(rs)
 }
 
-// forget adds the changes that remove what need not be remembered any more.
-func (w *Window) forget(state core.Pages, now core.Time, out []core.Change) []core.Change {
+// evict adds the changes that remove what need not be remembered any more.
+func (w *DedupTable) evict(state core.Pages, now core.Time, out []core.Change) []core.Change {
 	var older []uint64
 	last := core.Time(0)
 	for _, name := range w.strange {
@@ -496,7 +496,7 @@ func (w *Window) forget(state core.Pages, now core.Time, out []core.Change) []co
 			last = max(last, p.last)
 			rs, _ := parseRecords(nil, dataOf(state, p.name))
 			for _, r := range rs {
-				if r.flags&flagDrawn == 0 {
+				if r.flags&flagGenerated == 0 {
 					older = append(older, fingerprint(r.id))
 				}
 			}
@@ -510,13 +510,13 @@ func (w *Window) forget(state core.Pages, now core.Time, out []core.Change) []co
 }
 
 // expired reports whether the oldest page of ids need not be remembered any more.
-func (w *Window) expired(now core.Time) bool {
-	return len(w.old) > 0 && now-w.old[0].last > core.Time(w.mem.Remember)+2*slack
+func (w *DedupTable) expired(now core.Time) bool {
+	return len(w.old) > 0 && now-w.old[0].last > core.Time(w.mem.DedupTTL)+2*slack
 }
 
 // tooMany reports whether the requests of the oldest page need not keep their answers. The newest
 // page always stays.
-func (w *Window) tooMany(now core.Time) bool {
+func (w *DedupTable) tooMany(now core.Time) bool {
 	if len(w.pages) < 2 {
 		return false
 	}
@@ -530,7 +530,7 @@ func (w *Window) tooMany(now core.Time) bool {
 
 // fold adds the fingerprints of requests to the newest page of ids, or to a new page if that one is
 // full. last is when the newest of these requests was run.
-func (w *Window) fold(state core.Pages, older []uint64, last core.Time) core.Change {
+func (w *DedupTable) fold(state core.Pages, older []uint64, last core.Time) core.Change {
 	ids := make([]uint64, 0, idsInPage)
 	if n := len(w.old); n == 0 || w.old[n-1].ids >= idsInPage {
 		number := 0

@@ -23,7 +23,7 @@ type keeper struct {
 	ahead   core.Time // how far the owner's clock is from that
 	changed core.Time // when the state changed last, in real time
 	owners  uint64    // how many there were
-	w       *Window
+	w       *DedupTable
 	ran     map[string]int
 	written int // bytes of pages
 }
@@ -47,15 +47,15 @@ func (k *keeper) delete() {
 	k.stamp.Seq++
 }
 
-// forget forgets a deleted key, as the Core does after a while.
-func (k *keeper) forget() {
+// evict forgets a deleted key, as the Core does after a while.
+func (k *keeper) evict() {
 	clear(k.state)
 	k.w, k.stamp, k.changed = nil, core.Stamp{}, k.real
 }
 
 // ask sends a message that was first sent the given time ago, and returns what Find knew of it.
-func (k *keeper) ask(id string, tried time.Duration, drawn bool) (*core.Executed, Found) {
-	return k.send(core.Request{RequestID: id, Drawn: drawn}, tried)
+func (k *keeper) ask(id string, tried time.Duration, generated bool) (*core.Executed, Found) {
+	return k.send(core.Request{RequestID: id, Generated: generated}, tried)
 }
 
 func (k *keeper) send(r core.Request, tried time.Duration) (*core.Executed, Found) {
@@ -85,9 +85,9 @@ func (k *keeper) send(r core.Request, tried time.Duration) (*core.Executed, Foun
 	return x, New
 }
 
-func (k *keeper) is(what, id string, tried time.Duration, drawn bool, want ...Found) {
+func (k *keeper) is(what, id string, tried time.Duration, generated bool, want ...Found) {
 	k.t.Helper()
-	_, found := k.ask(id, tried, drawn)
+	_, found := k.ask(id, tried, generated)
 	for _, w := range want {
 		if found == w {
 			return
@@ -99,7 +99,7 @@ func (k *keeper) is(what, id string, tried time.Duration, drawn bool, want ...Fo
 // An id that a caller chose is never run twice while it is remembered, whatever happens in between
 // and whoever owns the key. The caller need not say that it repeats the message.
 func TestChosenIDsAreRunOnce(t *testing.T) {
-	k := newKeeper(t, Memory{Answers: 32, Remember: 24 * time.Hour})
+	k := newKeeper(t, Memory{Answers: 32, DedupTTL: 24 * time.Hour})
 	const every, many = 700 * time.Millisecond, 60_000
 	for i := range many { // half a day
 		k.is("at first", fmt.Sprint("id", i), 0, false, New)
@@ -168,20 +168,20 @@ func pagesOf(m map[string]core.Page) core.Pages {
 // that took effect is not new, and a new message is run.
 func TestOwnersWithOtherClocks(t *testing.T) {
 	testenv.SkipIfShort(t)
-	for _, drawn := range []bool{true, false} {
+	for _, generated := range []bool{true, false} {
 		for _, ahead := range []time.Duration{-time.Hour, -5 * time.Second, 5 * time.Second, 1000 * time.Hour} {
-			k := newKeeper(t, Memory{Answers: 4, Remember: time.Minute})
+			k := newKeeper(t, Memory{Answers: 4, DedupTTL: time.Minute})
 			for i := range 3000 {
-				k.is("at first", fmt.Sprint("id", i), 0, drawn, New)
+				k.is("at first", fmt.Sprint("id", i), 0, generated, New)
 				k.wait(time.Millisecond)
 			}
 			k.move(ahead)
-			what := fmt.Sprintf("drawn %t, an owner whose clock is %s ahead", drawn, ahead)
+			what := fmt.Sprintf("drawn %t, an owner whose clock is %s ahead", generated, ahead)
 			for i := range 3000 {
-				k.is(what, fmt.Sprint("id", i), time.Duration(3000-i)*time.Millisecond+time.Second, drawn, Ran, RanBefore, Unknown)
+				k.is(what, fmt.Sprint("id", i), time.Duration(3000-i)*time.Millisecond+time.Second, generated, Ran, RanBefore, Unknown)
 			}
 			k.wait(10 * time.Second)
-			k.is(what, "a new one", time.Second, drawn, New)
+			k.is(what, "a new one", time.Second, generated, New)
 		}
 	}
 }
@@ -189,7 +189,7 @@ func TestOwnersWithOtherClocks(t *testing.T) {
 // Drawn ids are soon forgotten, because callers report when they repeat them. A message that may
 // have been forgotten is not run.
 func TestDrawnIDsAreForgotten(t *testing.T) {
-	k := newKeeper(t, Memory{Answers: 3, Remember: time.Hour})
+	k := newKeeper(t, Memory{Answers: 3, DedupTTL: time.Hour})
 	for i := range 10 {
 		k.is("at first", fmt.Sprint(i), 0, true, New)
 		k.wait(10 * time.Second)
@@ -214,7 +214,7 @@ func TestDrawnIDsAreForgotten(t *testing.T) {
 // answer. It does not keep them without limit, nor for longer than necessary.
 func TestWindowOfBusyKey(t *testing.T) {
 	const size, every = 4, 100 * time.Millisecond
-	k := newKeeper(t, Memory{Answers: size, Remember: time.Hour})
+	k := newKeeper(t, Memory{Answers: size, DedupTTL: time.Hour})
 	n := 0
 	add := func(many int, pause time.Duration) {
 		for range many {
@@ -243,24 +243,24 @@ func TestWindowOfBusyKey(t *testing.T) {
 // A request is not run again after its key was deleted, however soon it is repeated. Once the
 // deleted key is forgotten, requests that it may have run are not run either.
 func TestWindowAfterDelete(t *testing.T) {
-	for _, drawn := range []bool{true, false} {
+	for _, generated := range []bool{true, false} {
 		for _, moved := range []bool{true, false} {
-			k := newKeeper(t, Memory{Answers: 3, Remember: time.Hour})
-			what := fmt.Sprintf("drawn %t, moved %t, ", drawn, moved)
-			k.is(what+"on an unused key", "a", core.RepeatMost+time.Second, drawn, Unknown)
-			k.is(what+"on an unused key", "a", core.RepeatMost/2, drawn, New)
+			k := newKeeper(t, Memory{Answers: 3, DedupTTL: time.Hour})
+			what := fmt.Sprintf("drawn %t, moved %t, ", generated, moved)
+			k.is(what+"on an unused key", "a", core.RepeatMost+time.Second, generated, Unknown)
+			k.is(what+"on an unused key", "a", core.RepeatMost/2, generated, New)
 			k.delete()
 			if moved {
 				k.move(-time.Hour)
 			}
-			k.is(what+"at the same instant", "a", 0, drawn, Ran)
-			k.is(what+"at the same instant", "a", 1, drawn, Ran)
-			k.is(what+"at the same instant", "b", 1, drawn, New)
+			k.is(what+"at the same instant", "a", 0, generated, Ran)
+			k.is(what+"at the same instant", "a", 1, generated, Ran)
+			k.is(what+"at the same instant", "b", 1, generated, New)
 			k.wait(core.RepeatMost + time.Millisecond)
-			k.is(what+"later", "a", core.RepeatMost, drawn, Ran)
-			k.forget()
-			k.is(what+"forgotten", "a", core.RepeatMost+time.Second, drawn, Unknown)
-			k.is(what+"forgotten", "c", time.Second, drawn, New)
+			k.is(what+"later", "a", core.RepeatMost, generated, Ran)
+			k.evict()
+			k.is(what+"forgotten", "a", core.RepeatMost+time.Second, generated, Unknown)
+			k.is(what+"forgotten", "c", time.Second, generated, New)
 		}
 	}
 }
@@ -268,7 +268,7 @@ func TestWindowAfterDelete(t *testing.T) {
 // A repeated request gets the stamp of its own write, also if its page has requests of several
 // owners.
 func TestStampsOfSeveralOwners(t *testing.T) {
-	k := newKeeper(t, Memory{Answers: 10, Remember: time.Hour})
+	k := newKeeper(t, Memory{Answers: 10, DedupTTL: time.Hour})
 	want := map[string]core.Stamp{}
 	for i := range 6 {
 		if i%2 == 0 {
@@ -290,7 +290,7 @@ func TestStampsOfSeveralOwners(t *testing.T) {
 
 // A key that was written without request ids runs new requests, however soon they follow.
 func TestNewRequestAfterOtherWrites(t *testing.T) {
-	k := newKeeper(t, Memory{Answers: 3, Remember: time.Hour})
+	k := newKeeper(t, Memory{Answers: 3, DedupTTL: time.Hour})
 	k.state["v"], k.stamp.Seq = core.Page{Name: "v"}, 1
 	k.is("sent before the write", "a", time.Second, false, New)
 }
@@ -300,7 +300,7 @@ func TestNewRequestAfterOtherWrites(t *testing.T) {
 func TestAgesNearTheEnd(t *testing.T) {
 	for _, remember := range []time.Duration{time.Second, time.Minute, 24 * time.Hour} {
 		for _, off := range []time.Duration{-2 * time.Second, -remember / 500, -remember / drift, -time.Millisecond, 0, time.Second} {
-			k := newKeeper(t, Memory{Answers: 1, Remember: remember})
+			k := newKeeper(t, Memory{Answers: 1, DedupTTL: remember})
 			more := func(what string) { // forgets the answers of earlier requests
 				for i := range 2 * keepTimes {
 					k.is(what, fmt.Sprint(what, i), 0, false, New)
@@ -321,7 +321,7 @@ func TestAgesNearTheEnd(t *testing.T) {
 func TestWindowIsFull(t *testing.T) {
 	testenv.SkipIfRace(t)
 	testenv.SkipIfShort(t)
-	k := newKeeper(t, Memory{Answers: 3, Remember: time.Hour})
+	k := newKeeper(t, Memory{Answers: 3, DedupTTL: time.Hour})
 	full := 0
 	for i := range maxIDs + 5_000 {
 		if _, found := k.ask(fmt.Sprint("id", i), 0, false); found == Full {
@@ -349,7 +349,7 @@ func TestWindowIsFull(t *testing.T) {
 
 // Large answers are kept while there is room for them, and never more than fit beside the state.
 func TestLargeAnswers(t *testing.T) {
-	k := newKeeper(t, Memory{Answers: 1000, Remember: time.Hour})
+	k := newKeeper(t, Memory{Answers: 1000, DedupTTL: time.Hour})
 	long := strings.Repeat("x", 60<<10)
 	for i := range 100 {
 		id := fmt.Sprint("id", i)
@@ -382,7 +382,7 @@ func TestLargeAnswers(t *testing.T) {
 // A repeated request gets its first answer, including an error. With another method or body it gets
 // no answer.
 func TestAnswersOfRequests(t *testing.T) {
-	k := newKeeper(t, Memory{Answers: 3, Remember: time.Hour})
+	k := newKeeper(t, Memory{Answers: 3, DedupTTL: time.Hour})
 	e := func(method, id string) *core.Execute {
 		return &core.Execute{Request: core.Request{Method: method, RequestID: id}, State: pagesOf(k.state), Stamp: k.stamp, Now: k.real}
 	}
@@ -409,10 +409,10 @@ func TestAnswersOfRequests(t *testing.T) {
 	if x, found := w.Find(other); found != Another || x != nil {
 		t.Errorf("the same id for another body gives %+v, %d", x, found)
 	}
-	drawn := e("add", "drawn")
-	drawn.Drawn = true
+	generated := e("add", "drawn")
+	generated.Generated = true
 	sum := &core.Executed{Body: []byte("sum")}
-	w.Note(drawn, sum)
+	w.Note(generated, sum)
 	for _, ch := range sum.Changes {
 		k.state[ch.Name] = core.Page{Data: ch.Data}
 	}
@@ -423,7 +423,7 @@ func TestAnswersOfRequests(t *testing.T) {
 	}
 }
 
-// FuzzWindow builds a Window from any pages. It must stay within its size and find what it notes.
+// FuzzWindow builds a DedupTable from any pages. It must stay within its size and find what it notes.
 func FuzzWindow(f *testing.F) {
 	e := core.Execute{Request: core.Request{Method: "add", RequestID: "id"}, Next: core.Stamp{Epoch: core.Epoch{Member: "m"}, Seq: 1}}
 	r := newRecord(nil, &e, &core.Executed{Body: []byte("answer")}, 0)
@@ -438,15 +438,15 @@ func FuzzWindow(f *testing.F) {
 			t.Skip("no key counts so far")
 		}
 		n := int(size%8) + 1
-		k := newKeeper(t, Memory{Answers: n, Remember: time.Minute})
+		k := newKeeper(t, Memory{Answers: n, DedupTTL: time.Minute})
 		k.state = map[string]core.Page{name1: {Data: page1}, name2: {Data: page2}, "v": {Data: []byte("x")}}
 		k.stamp.Seq = 1
 		for i := range keepTimes*n + 2 {
-			id, drawn := fmt.Sprint("fresh", i), i%2 == 0
-			if _, found := k.ask(id, 0, drawn); found != New && !(found == Full && !drawn) {
+			id, generated := fmt.Sprint("fresh", i), i%2 == 0
+			if _, found := k.ask(id, 0, generated); found != New && !(found == Full && !generated) {
 				t.Fatalf("a new message gives %d", found)
 			}
-			if x, found := k.ask(id, 0, drawn); found != Ran || string(x.Body) != id {
+			if x, found := k.ask(id, 0, generated); found != Ran || string(x.Body) != id {
 				t.Fatalf("what was noted is found as %v %d", x, found)
 			}
 			k.wait(time.Millisecond)

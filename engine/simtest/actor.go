@@ -80,7 +80,7 @@ func executeOnce(e *core.Execute, window int) *core.Executed {
 	if e.RequestID == "" {
 		return handle(e)
 	}
-	w := kinds.NewWindow(e, kinds.Memory{Answers: window, Remember: 2 * time.Duration(window) * time.Second})
+	w := kinds.NewWindow(e, kinds.Memory{Answers: window, DedupTTL: 2 * time.Duration(window) * time.Second})
 	switch x, found := w.Find(e); {
 	case found == kinds.Ran:
 		return x

@@ -122,7 +122,7 @@ func (n *network) send(ms []core.Message) {
 		s.after(d, func() {
 			if h := s.host(l.to); h != nil && h.up() && !n.isCut(l) && h.reads(int(ms[0].Cluster)) {
 				for _, m := range ms {
-					s.trace.add(s.now, "%s<-%s v%d %s", m.To, m.From, m.Version, brief(m.Body))
+					s.trace.add(s.now, "%s<-%s v%d %s", m.To, m.From, m.Version, describeBody(m.Body))
 				}
 				switch got := deliver(); {
 				case len(bent) > 0:
@@ -256,7 +256,7 @@ func (n *network) carry(ms []core.Message) func() []core.Message {
 	b := wire.Append(nil, ms, sent)
 	return func() []core.Message {
 		what := func() string {
-			return fmt.Sprintf("frame of %s to %s, which begins with %s,", ms[0].From, ms[0].To, brief(ms[0].Body))
+			return fmt.Sprintf("frame of %s to %s, which begins with %s,", ms[0].From, ms[0].To, describeBody(ms[0].Body))
 		}
 		if now := wire.Append(nil, ms, sent); !bytes.Equal(b, now) {
 			n.s.fail("%s was changed after it was sent", what())
@@ -291,8 +291,8 @@ func (s *Sim) host(id string) *host {
 	return nil
 }
 
-// brief formats a body for a trace. The text is short and deterministic.
-func brief(b core.Body) string {
+// describeBody formats a body for a trace. The text is short and deterministic.
+func describeBody(b core.Body) string {
 	switch b := b.(type) {
 	case *core.Ask:
 		return fmt.Sprintf("ask#%d %s %s", b.ID, b.Key, b.Method)
@@ -324,10 +324,10 @@ func brief(b core.Body) string {
 	case *core.Emptied:
 		return fmt.Sprintf("%d copies kept", len(b.Kept))
 	}
-	return briefBulk(b)
+	return describeBulk(b)
 }
 
-func briefBulk(b core.Body) string {
+func describeBulk(b core.Body) string {
 	entries := func(es []core.SentCopy) (s string) {
 		for _, e := range es {
 			s += fmt.Sprintf(" [%s %s %s %v]", e.Key, e.Meta.Promised, e.Meta.Stamp, e.Has)

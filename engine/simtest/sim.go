@@ -31,9 +31,9 @@ type Sim struct {
 	feeds    feeds
 	checks   checks
 	calls    map[callID]*op
-	series   kinds.Series    // of the request ids that no caller has chosen
-	made     uint32          // calls
-	left     map[uint32]bool // calls whose handler has changed another actor
+	series   kinds.ClientSession // of the request ids that no caller has chosen
+	made     uint32              // calls
+	left     map[uint32]bool     // calls whose handler has changed another actor
 
 	calm   bool      // the second phase has begun
 	healed core.Time // when the second phase began

@@ -226,8 +226,8 @@ func (c *coder) ask(b *core.Ask) {
 	c.bytes(&b.Body)
 	c.str(&b.RequestID, maxName)
 	c.span(&b.Tried)
-	c.flag(&b.Drawn)
-	if b.Drawn {
+	c.flag(&b.Generated)
+	if b.Generated {
 		c.uv(&b.Over)
 	}
 	c.path(&b.Path)

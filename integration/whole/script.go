@@ -44,7 +44,7 @@ type TypeOptions struct {
 	Answer            int // bytes of each answer
 	Idle              time.Duration
 	OnFailure         actor.Failure
-	Remember          time.Duration // how long request ids are remembered; callers also repeat older requests
+	DedupTTL          time.Duration // how long request ids are remembered; callers also repeat older requests
 }
 
 // Clock is the error of a member's clock.
@@ -157,7 +157,7 @@ func NewScript(seed uint64) *Script {
 	if r.IntN(3) == 0 {
 		s.Events = append(s.Events, Event{At: time.Duration(r.IntN(40)) * time.Second, What: Recount, Who: 1 + r.IntN(4)})
 	}
-	s.Type.Remember = pick[time.Duration](r, 0, 10, 60) * time.Second
+	s.Type.DedupTTL = pick[time.Duration](r, 0, 10, 60) * time.Second
 	s.drawLimits(rand.New(rand.NewPCG(seed, 2)))
 	if r := rand.New(rand.NewPCG(seed, 3)); s.Founders == 5 && r.IntN(2) == 0 {
 		s.Events = append(s.Events, Event{At: time.Duration(10+r.IntN(50)) * time.Second, What: Split, Lasts: time.Duration(1+r.IntN(60)) * time.Second})

@@ -215,12 +215,12 @@ func (s *Server) ask(w http.ResponseWriter, r *http.Request) error {
 	if err := body(r, &raw); err != nil {
 		return err
 	}
-	out, err := actor.AskJSON(ctx, s.node, s.types[typ], actor.Call{Key: r.PathValue("key"), Method: name, Body: raw, RequestID: id.text, First: id.first, Drawn: id.brief})
+	out, err := actor.AskJSON(ctx, s.node, s.types[typ], actor.Call{Key: r.PathValue("key"), Method: name, Body: raw, RequestID: id.text, First: id.first, Generated: id.generatedKey})
 	var bad *actor.Error
 	switch {
 	case errors.As(err, &bad) && bad.Code == actor.CodeUnknown: // a repeat would get the same answer
 		p := problem("unknown-outcome", "%v", err)
-		p.Forgotten = true
+		p.Expired = true
 		return p
 	case bad != nil: // an error in the call itself
 		return problem("bad-request", "%v", err)
@@ -290,39 +290,39 @@ func (s *Server) typeNames() []string {
 
 // idHeader is the caller's id for a request. A request with an id takes effect once. ageHeader is
 // the time since the request was first sent, 0s for a new one. From it, the key knows whether it
-// may have forgotten the request. Clients that create an id for each message set briefHeader to
+// may have forgotten the request. Clients that create an id for each message set generatedKeyHeader to
 // true. A key remembers such an id for seconds only.
 const (
-	idHeader    = "Idempotency-Key"
-	ageHeader   = "Idempotency-Age"
-	briefHeader = "Idempotency-Brief"
+	idHeader           = "Idempotency-Key"
+	ageHeader          = "Idempotency-Age"
+	generatedKeyHeader = "Idempotency-Brief"
 )
 
 type requestID struct {
-	text  string // "" for none
-	first time.Time
-	brief bool
+	text         string // "" for none
+	first        time.Time
+	generatedKey bool
 }
 
 // requestIDOf parses these headers.
 func requestIDOf(r *http.Request) (id requestID, err error) {
-	age, brief := r.Header.Get(ageHeader), r.Header.Get(briefHeader)
-	id.text, id.brief = r.Header.Get(idHeader), brief == "true"
+	age, generatedKey := r.Header.Get(ageHeader), r.Header.Get(generatedKeyHeader)
+	id.text, id.generatedKey = r.Header.Get(idHeader), generatedKey == "true"
 	switch {
-	case id.text == "" && age+brief == "":
+	case id.text == "" && age+generatedKey == "":
 		return id, nil
 	case id.text == "":
-		return id, problem("bad-request", "%s and %s need %s; add it, or leave them out", ageHeader, briefHeader, idHeader)
+		return id, problem("bad-request", "%s and %s need %s; add it, or leave them out", ageHeader, generatedKeyHeader, idHeader)
 	case age == "":
 		return id, problem("bad-request", "%s needs %s, the time since the request was first sent; send 0s with a new request, and for example 1.5s with a repeat", idHeader, ageHeader)
-	case brief != "" && !id.brief:
-		return id, problem("bad-request", "%s is %q; send true, or leave it out", briefHeader, brief)
+	case generatedKey != "" && !id.generatedKey:
+		return id, problem("bad-request", "%s is %q; send true, or leave it out", generatedKeyHeader, generatedKey)
 	}
 	d, err := time.ParseDuration(age)
 	if err != nil || d < 0 {
 		return id, problem("bad-request", "%s is %q; send a duration, for example 1.5s, or 0s with a new request", ageHeader, age)
 	}
-	if d > 0 || !id.brief {
+	if d > 0 || !id.generatedKey {
 		id.first = time.Now().Add(-d)
 	}
 	return id, nil
@@ -342,7 +342,7 @@ func (s *Server) askPlain(ctx context.Context, w http.ResponseWriter, r *http.Re
 	if m.reads {
 		ask = s.node.Read
 	}
-	a, err := ask(ctx, r.PathValue("type"), r.PathValue("key"), r.PathValue("method"), in, func(c *engine.Call) { c.RequestID, c.First, c.Drawn = id.text, id.first, id.brief })
+	a, err := ask(ctx, r.PathValue("type"), r.PathValue("key"), r.PathValue("method"), in, func(c *engine.Call) { c.RequestID, c.First, c.Generated = id.text, id.first, id.generatedKey })
 	if err != nil {
 		return err
 	}

@@ -306,7 +306,7 @@ func TestAnswerWithoutJSON(t *testing.T) {
 	c := NewClient([]string{serve(t, NewServer(n, Options{})).URL}, "", nil)
 	defer c.Close()
 	var p *Problem
-	if err := c.Ask(t.Context(), "mean", "k", "add", false, nil, nil); !errors.As(err, &p) || !p.UnknownOutcome || !p.Forgotten {
+	if err := c.Ask(t.Context(), "mean", "k", "add", false, nil, nil); !errors.As(err, &p) || !p.UnknownOutcome || !p.Expired {
 		t.Errorf("the error is %#v", err)
 	}
 }

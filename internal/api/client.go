@@ -202,7 +202,7 @@ func (c *Client) try(ctx context.Context, method, path, id string, in, out any, 
 			// attempt.
 			h[strings.ToLower(idHeader)] = []string{id}
 			h.Set(ageHeader, "0s")
-			h.Set(briefHeader, "true")
+			h.Set(generatedKeyHeader, "true")
 		}
 		if maybe {
 			h.Set(ageHeader, time.Since(began).String())
@@ -269,7 +269,7 @@ func mayRetry(err error, again bool) bool {
 	switch {
 	case errors.As(err, &n):
 		return true
-	case !errors.As(err, &p) || p.Forgotten || errors.Is(err, errCutOff):
+	case !errors.As(err, &p) || p.Expired || errors.Is(err, errCutOff):
 		return false
 	case p.Code == "unavailable" || p.Code == "closed":
 		return true

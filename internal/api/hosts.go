@@ -51,7 +51,7 @@ func shared(w http.ResponseWriter, r *http.Request) (asked bool) {
 		return false
 	}
 	h.Set("Access-Control-Allow-Methods", "GET, POST, PUT")
-	h.Set("Access-Control-Allow-Headers", strings.Join([]string{"Authorization", "Content-Type", idHeader, ageHeader, briefHeader, lastEventHeader}, ", "))
+	h.Set("Access-Control-Allow-Headers", strings.Join([]string{"Authorization", "Content-Type", idHeader, ageHeader, generatedKeyHeader, lastEventHeader}, ", "))
 	w.WriteHeader(http.StatusNoContent)
 	return true
 }

@@ -36,7 +36,7 @@ var (
 var idHeaders = []parameter{
 	{idHeader, "string", "Your id for this request. A request with the same id takes effect once, however often it is sent, and to whichever members.", false},
 	{ageHeader, "string", "Required with " + idHeader + ": the time since the request was first sent, 0s for a new one, and for example 1.5s for a repeat.", false},
-	{briefHeader, "string", "true: the id is used for this request only, so the key remembers it for seconds only.", false},
+	{generatedKeyHeader, "string", "true: the id is used for this request only, so the key remembers it for seconds only.", false},
 }
 
 // operations describe the routes by pattern. Routes that call actors are described by the methods

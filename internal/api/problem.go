@@ -24,8 +24,8 @@ type Problem struct {
 	Change         string `json:"change,omitempty"`
 	Version        uint64 `json:"version,omitempty"` // version of the placement that led to the error
 	UnknownOutcome bool   `json:"unknown_outcome,omitempty"`
-	Forgotten      bool   `json:"forgotten,omitempty"` // the key does not know the outcome any more, so a repeat is useless
-	Silent         bool   `json:"-"`                   // set by the client if the member did not answer before the deadline
+	Expired        bool   `json:"expired,omitempty"` // the key does not know the outcome any more, so a repeat is useless
+	Silent         bool   `json:"-"`                 // set by the client if the member did not answer before the deadline
 }
 
 func (p *Problem) Error() string { return p.Detail }
@@ -102,7 +102,7 @@ func problemOf(err error) *Problem {
 			code = "key-reused"
 		}
 		p = problem(code, "%v", err)
-		p.Version, p.Forgotten = call.Version, call.AppCode != 0 && p.UnknownOutcome
+		p.Version, p.Expired = call.Version, call.AppCode != 0 && p.UnknownOutcome
 		p.Hint = strings.NewReplacer("TYPE", call.Type, "KEY", call.Key).Replace(p.Hint)
 		return p
 	case errors.As(err, &refused):

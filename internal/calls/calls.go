@@ -33,13 +33,13 @@ func ReadLocal() Option { return func(c *engine.Call) { c.ReadLocal = true } }
 
 // Once returns the option of package chainmail with this name.
 func Once(id string, first time.Time) Option {
-	return func(c *engine.Call) { c.RequestID, c.First, c.Drawn = id, first, false }
+	return func(c *engine.Call) { c.RequestID, c.First, c.Generated = id, first, false }
 }
 
 // Caller makes calls. It may be used from any goroutine.
 type Caller struct {
 	Config
-	series [64]kinds.Series // of request ids, for the keys with the same hash; one slow request holds up only its own series
+	series [64]kinds.ClientSession // of request ids, for the keys with the same hash; one slow request holds up only its own series
 }
 
 // Engine carries messages to their actors, on whatever member they are. An *engine.Engine is one,
@@ -126,7 +126,7 @@ func (x *Caller) send(ctx context.Context, e *exchange) (err error) {
 	if e.once && e.RequestID == "" {
 		series := x.seriesOf(e.Key)
 		e.RequestID, e.Over = series.Begin()
-		e.First, e.Drawn = time.Time{}, true
+		e.First, e.Generated = time.Time{}, true
 		defer series.End(e.RequestID)
 	}
 	if len(x.Outgoing) > 0 {
@@ -286,7 +286,7 @@ func messageOf(c *actor.Call) engine.Call {
 
 var seed = maphash.MakeSeed()
 
-func (x *Caller) seriesOf(k core.Key) *kinds.Series {
+func (x *Caller) seriesOf(k core.Key) *kinds.ClientSession {
 	return &x.series[maphash.String(seed, k.Name)%uint64(len(x.series))]
 }
 
@@ -336,7 +336,7 @@ func (x *Caller) validate(c *engine.Call) error {
 		return bad("metadata of %d bytes; at most %d are allowed", len(c.Metadata), core.MaxMetadataBytes)
 	case len(c.RequestID) > kinds.MaxRequestID:
 		return bad("a request id of %d bytes; at most %d are allowed", len(c.RequestID), kinds.MaxRequestID)
-	case c.RequestID != "" && !c.Drawn && c.First.IsZero():
+	case c.RequestID != "" && !c.Generated && c.First.IsZero():
 		return bad("request id %q comes without the time of its first use, so nobody could tell whether the message was run before; add it, time.Now() for a new request", c.RequestID)
 	case x.pinnedType(c.Key.Type) && (to == "" || to == c.Key.Name):
 		return bad("keys of a pinned type are written key@member")
