@@ -81,8 +81,8 @@ func (w *twoClusters) run(disk, host string, expect int, seeds ...string) *chain
 	})
 }
 
-// form forms a cluster of processes that run on the hosts with their names, and returns its ID.
-func (w *twoClusters) form(disks ...string) string {
+// schemaVersion forms a cluster of processes that run on the hosts with their names, and returns its ID.
+func (w *twoClusters) schemaVersion(disks ...string) string {
 	w.t.Helper()
 	for _, disk := range disks {
 		w.run(disk, disk, len(disks), disks...)
@@ -130,7 +130,7 @@ func (w *twoClusters) dial(clusterID string, seeds ...string) (*client.Client, e
 // must not take that for their removal.
 func TestOtherClusterCannotRemoveMembers(t *testing.T) {
 	withTwoClusters(t, func(t *testing.T, w *twoClusters) {
-		w.form("x1", "x2", "x3")
+		w.schemaVersion("x1", "x2", "x3")
 		if _, err := w.nodes["x1"].Counter().Add(t.Context(), "balance", 100); err != nil {
 			t.Fatal(err)
 		}
@@ -171,7 +171,7 @@ func TestNoClusterFormsBesideSilentMembers(t *testing.T) {
 	withTwoClusters(t, func(t *testing.T, w *twoClusters) {
 		old, fresh := []string{"x1", "x2", "x3"}, []string{"y4", "y5", "y6"}
 		all := slices.Concat(old, fresh)
-		oldID := w.form(old...)
+		oldID := w.schemaVersion(old...)
 		if _, err := w.nodes["x1"].KV().Put(t.Context(), "k", []byte("v")); err != nil {
 			t.Fatal(err)
 		}
@@ -236,7 +236,7 @@ func TestMembersOfTwoClustersExchangeAddresses(t *testing.T) {
 				testenv.SkipIfShort(t)
 			}
 			withTwoClusters(t, func(t *testing.T, w *twoClusters) {
-				x, y := w.form("x1", "x2", "x3"), w.form("y1", "y2", "y3")
+				x, y := w.schemaVersion("x1", "x2", "x3"), w.schemaVersion("y1", "y2", "y3")
 				w.kill("x3")
 				w.kill("y3")
 				if wiped {
@@ -270,7 +270,7 @@ func TestMembersOfTwoClustersExchangeAddresses(t *testing.T) {
 // sides must report the split.
 func TestSplitAfterRecoveryIsReported(t *testing.T) {
 	withTwoClusters(t, func(t *testing.T, w *twoClusters) {
-		w.form("x1", "x2", "x3")
+		w.schemaVersion("x1", "x2", "x3")
 		w.kill("x1")
 		w.kill("x2")
 		w.recover(w.nodes["x3"], "m1", "m2")
@@ -294,7 +294,7 @@ func TestSplitAfterRecoveryIsReported(t *testing.T) {
 func TestRecoveryBesideWipedMembers(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		w := &twoClusters{group: newGroup(t)}
-		w.form("x1", "x2", "x3")
+		w.schemaVersion("x1", "x2", "x3")
 		for _, disk := range []string{"x1", "x2"} {
 			w.kill(disk)
 			w.wipe(disk)
@@ -331,14 +331,14 @@ func (g *group) recover(n *chainmail.Node, lost ...string) {
 // After "form a new cluster, restore", a client of the old cluster must say what is wrong.
 func TestClientNamesTheNewCluster(t *testing.T) {
 	withTwoClusters(t, func(t *testing.T, w *twoClusters) {
-		w.form("x1")
+		w.schemaVersion("x1")
 		c, err := w.dial("", "x1")
 		if err != nil {
 			t.Fatal(err)
 		}
 		w.kill("x1")
 		w.wipe("x1")
-		fresh := w.form("x1")
+		fresh := w.schemaVersion("x1")
 		_, err = c.KV().Put(t.Context(), "k", nil)
 		if text := fmt.Sprint(err); !errors.Is(err, client.ErrRejected) || !strings.Contains(text, fresh) || !strings.Contains(text, "Dial") {
 			t.Errorf("got %v, want a rejection that names cluster %s and the remedy", err, fresh)
@@ -351,7 +351,7 @@ func TestClientNamesTheNewCluster(t *testing.T) {
 func TestMixedDataDirectoryIsRefused(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		w := &twoClusters{group: newGroup(t)}
-		x, y := w.form("x1"), w.form("y1")
+		x, y := w.schemaVersion("x1"), w.schemaVersion("y1")
 		w.kill("x1")
 		w.kill("y1")
 		raft := filepath.Join(w.dir, "x1", "raft")

@@ -24,7 +24,7 @@ func typesOf(types []actor.Registered) []membership.Type {
 	}
 	for _, t := range types {
 		s := actor.SettingsOf(t)
-		x := membership.Type{Name: actor.NameOf(t), Replicas: s.Replicas, Methods: append(actor.Forms(t), actor.AllMethods(t)...)}
+		x := membership.Type{Name: actor.NameOf(t), Replicas: s.Replicas, Methods: append(actor.SchemaVersions(t), actor.AllMethods(t)...)}
 		if s.Pinned {
 			x.Replicas = membership.Pinned
 		}

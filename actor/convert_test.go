@@ -13,7 +13,7 @@ import (
 func migrated[Was, Is any](t *testing.T, write func(*Was), migrate func(*Was, *Is)) map[string]core.Page {
 	t.Helper()
 	pages := program(t, CBOR, map[string]core.Page{}, write)
-	typ := NewType("typ", Options[Is]{Form: 1, Migrate: func(old *Old, s *Is) error {
+	typ := NewType("typ", Options[Is]{SchemaVersion: 1, Migrate: func(old *PreviousState, s *Is) error {
 		var was Was
 		if err := old.Read(&was); err != nil {
 			return err
@@ -21,7 +21,7 @@ func migrated[Was, Is any](t *testing.T, write func(*Was), migrate func(*Was, *I
 		migrate(&was, s)
 		return nil
 	}})
-	_, changes, err := typ.d.loadForm(typ.d.anyKey(), pagesOf(pages))
+	_, changes, err := typ.d.loadAndMigrate(typ.d.anyKey(), pagesOf(pages))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -33,7 +33,7 @@ func TestFieldBecomesContainer(t *testing.T) {
 	type was struct{ Items map[string]int }
 	type is struct{ Items Map[string, int] }
 	pages := migrated(t, func(s *was) { s.Items = map[string]int{"a": 1} }, func(old *was, s *is) { s.Items.Set("a", old.Items["a"]) })
-	if got := slices.Sorted(maps.Keys(pages)); !slices.Equal(got, []string{formPage, "Items/a"}) {
+	if got := slices.Sorted(maps.Keys(pages)); !slices.Equal(got, []string{schemaPage, "Items/a"}) {
 		t.Errorf("the pages are %q", got)
 	}
 }
@@ -71,7 +71,7 @@ func TestContainerChangesItsKind(t *testing.T) {
 		v, _ := old.ByID.Get(7)
 		s.ByID.Set("7", v)
 	})
-	want := []string{formPage, "ByID/7", "Log/" + number(0)}
+	want := []string{schemaPage, "ByID/7", "Log/" + number(0)}
 	if got := slices.Sorted(maps.Keys(pages)); !slices.Equal(got, want) {
 		t.Errorf("the pages are %q, want %q", got, want)
 	}

@@ -51,10 +51,10 @@
 //	Owner string `page:"Name"` // was called Name
 //
 // If the new struct cannot read the old pages, or has to compute something from them, raise
-// Options.Form and convert the states with Options.Migrate:
+// Options.SchemaVersion and convert the states with Options.Migrate:
 //
-//	var Accounts = actor.NewType("bank.account", actor.Options[Account]{Form: 1, Migrate: func(old *actor.Old, a *Account) error {
-//		var was struct{ Balance float64 } // the fields of form 0 that are needed
+//	var Accounts = actor.NewType("bank.account", actor.Options[Account]{SchemaVersion: 1, Migrate: func(old *actor.PreviousState, a *Account) error {
+//		var was struct{ Balance float64 } // the fields of schema version 0 that are needed
 //		if err := old.Read(&was); err != nil {
 //			return err
 //		}

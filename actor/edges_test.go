@@ -218,7 +218,7 @@ func TestInlineHandlerEndsAReader(t *testing.T) {
 	var runs atomic.Int32
 	exit := func(context.Context, *edge, actor.None) (int, error) { runs.Add(1); runtime.Goexit(); return 0, nil }
 	write, query := actor.Handle(inline, "write", exit), actor.Query(inline, "query", exit)
-	other := actor.NewType("other", actor.Options[edge]{Window: -1}) // so its calls are not repeated
+	other := actor.NewType("other", actor.Options[edge]{DedupSize: -1}) // so its calls are not repeated
 	slow := actor.Handle(other, "slow", func(_ context.Context, s *edge, _ actor.None) (int, error) {
 		time.Sleep(time.Second)
 		s.N++

@@ -171,7 +171,7 @@ func FuzzCodecs(f *testing.F) {
 				if b2, _ := c.Marshal(&again); !bytes.Equal(b, b2) {
 					t.Errorf("%s: %x is written again as %x", name, b, b2)
 				}
-				kept := formOf(c, reflect.TypeFor[oldAddress]()).keep(reflect.TypeFor[oldAddress](), data, b)
+				kept := mergerOf(c, reflect.TypeFor[oldAddress]()).keep(reflect.TypeFor[oldAddress](), data, b)
 				if err := c.Unmarshal(kept, &again); err != nil {
 					t.Errorf("%s: with what is unknown it is %q, which cannot be read: %v", name, kept, err)
 				}

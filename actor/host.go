@@ -350,9 +350,9 @@ func (h *Host) fits(k core.Key, method string, body []byte) error {
 func (h *Host) restore(d *def, e *core.Execute) *core.Executed {
 	mem, version := &plainMemory, 0
 	if d != nil {
-		version = d.form
-		if mem = nil; d.set.Window >= 0 {
-			mem = &kinds.Memory{Answers: d.set.Window, DedupTTL: d.set.DedupTTL}
+		version = d.schemaVersion
+		if mem = nil; d.set.DedupSize >= 0 {
+			mem = &kinds.Memory{Answers: d.set.DedupSize, DedupTTL: d.set.DedupTTL}
 		}
 	}
 	if mem != nil && e.RequestID != "" {
@@ -370,7 +370,7 @@ func (h *Host) restore(d *def, e *core.Execute) *core.Executed {
 	return x
 }
 
-// dropWindow forgets the kept Window of an activation, because it may include changes that were
+// dropWindow forgets the kept DedupSize of an activation, because it may include changes that were
 // refused. Most activations have none, and need not make all workers wait for the lock.
 func (h *Host) dropWindow(activation uint64) {
 	h.mu.RLock()
@@ -384,7 +384,7 @@ func (h *Host) dropWindow(activation uint64) {
 }
 
 // window returns what the key of a built-in type remembers of its requests, or nil if the message
-// has no request id. kept reports that later messages use the same Window.
+// has no request id. kept reports that later messages use the same DedupSize.
 func (h *Host) window(e *core.Execute) (w *kinds.DedupTable, kept bool) {
 	if e.RequestID == "" {
 		return nil, false

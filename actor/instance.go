@@ -87,7 +87,7 @@ func (i *instance) run(e *core.Execute) *core.Executed {
 		x.Changes = append(first, x.Changes...)
 	}
 	x = i.mark(e, x)
-	x.Changes = st.noteForm(e.State, x.Changes)
+	x.Changes = st.stampSchemaVersion(e.State, x.Changes)
 	i.h.record(e, x)
 	i.settleTimers(t, e, x.Changes)
 	return x
@@ -116,7 +116,7 @@ func (i *instance) wakeUp(ctx context.Context, t *Turn, e *core.Execute) ([]core
 	i.awake, i.unsaved = false, false
 	var st *state
 	var out []core.Change
-	err := i.protected("load", func() (err error) { st, out, err = i.d.loadForm(e.Key, e.State); return err })
+	err := i.protected("load", func() (err error) { st, out, err = i.d.loadAndMigrate(e.Key, e.State); return err })
 	if err != nil {
 		return nil, fmt.Errorf("load %s at stamp %s: %w", e.Key, e.Stamp, err)
 	}
@@ -158,7 +158,7 @@ func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 	t := &ctx.turn
 	reads := i.reads(e.Method)
 	var w *kinds.DedupTable
-	if e.RequestID != "" && !reads && i.d.set.Window >= 0 {
+	if e.RequestID != "" && !reads && i.d.set.DedupSize >= 0 {
 		w = i.requests(e)
 	}
 	switch {
@@ -223,7 +223,7 @@ func (i *instance) requests(e *core.Execute) *kinds.DedupTable {
 	if i.window != nil {
 		return i.window
 	}
-	w := kinds.NewWindow(e, kinds.Memory{Answers: i.d.set.Window, DedupTTL: i.d.set.DedupTTL})
+	w := kinds.NewWindow(e, kinds.Memory{Answers: i.d.set.DedupSize, DedupTTL: i.d.set.DedupTTL})
 	if w.Big() {
 		i.window = w
 	}

@@ -191,7 +191,7 @@ func (m *Method[Req, Resp]) Ask(ctx context.Context, a Asker, key string, req Re
 // time when the message was first sent under that id: time.Now() for a new one. Store id and first
 // before you send the message, and pass both again with each repeat. The message takes effect once
 // for each id, even if another member repeats it after a failure:
-//   - A repeat returns the first answer while the key keeps it, see Options.Window.
+//   - A repeat returns the first answer while the key keeps it, see Options.DedupSize.
 //   - Later, or if the answer was above 64 KiB, it fails with chainmail.ErrUnknownOutcome. If the
 //     key still knows that the message took effect, the text says so. The key forgets that after
 //     Options.DedupTTL, or some seconds after a delete.
@@ -250,7 +250,7 @@ func (m *Method[Req, Resp]) Call(key string, req Req) (Call, error) {
 // message is like Call, but only for this package, which does not change the body.
 func (m *Method[Req, Resp]) message(key string, req *Req) (Call, error) {
 	body, err := encode(m.d, req)
-	return Call{Type: m.d.name, Key: key, Method: m.name, Body: body, Once: !m.m.reads && m.d.set.Window > 0, Reads: m.m.reads, ReadLocal: m.m.local, made: true}, err
+	return Call{Type: m.d.name, Key: key, Method: m.name, Body: body, Once: !m.m.reads && m.d.set.DedupSize > 0, Reads: m.m.reads, ReadLocal: m.m.local, made: true}, err
 }
 
 // coded is an error with the code of a handler's error.
@@ -420,7 +420,7 @@ func AskJSON(ctx context.Context, a Asker, t Registered, c Call) ([]byte, error)
 	if err != nil {
 		return nil, err
 	}
-	c.Type, c.Body, c.made, c.Reads, c.ReadLocal, c.Once = d.name, body, true, m.reads, m.local, !m.reads && d.set.Window > 0
+	c.Type, c.Body, c.made, c.Reads, c.ReadLocal, c.Once = d.name, body, true, m.reads, m.local, !m.reads && d.set.DedupSize > 0
 	out, err := a.AskActor(ctx, c)
 	if err != nil {
 		return nil, d.known(err)

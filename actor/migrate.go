@@ -14,16 +14,16 @@ import (
 	"chainmail/engine/kinds"
 )
 
-// formPage has the number of the form in which a state is stored.
-const formPage = kinds.FormPage
+// schemaPage has the number of the schema version in which a state is stored.
+const schemaPage = kinds.SchemaPage
 
 // convertMethod has no body. It loads the state, which converts it, and ends the activation if there
 // was none before.
 const convertMethod = "@convert"
 
-// Old is a state that was stored in an earlier form.
-type Old struct {
-	Form int // the Options.Form of the program that stored it
+// PreviousState is a state that was stored in an earlier schema version.
+type PreviousState struct {
+	SchemaVersion int // the Options.SchemaVersion of the program that stored it
 
 	d    *def
 	into *state // the new state
@@ -31,10 +31,10 @@ type Old struct {
 	read []field // fields of the structs that Read was called with
 }
 
-// Read reads the state into the struct that the program had for this form. state is a pointer to it.
+// Read reads the state into the struct that the program had for this schema version. state is a pointer to it.
 // Pages of its fields that the new state does not have are removed. So are those of a
 // container that has become another kind of container, or a Map with another kind of keys.
-func (o *Old) Read(state any) error {
+func (o *PreviousState) Read(state any) error {
 	v := reflect.ValueOf(state)
 	if v.Kind() != reflect.Pointer || v.IsNil() {
 		return fmt.Errorf("%T is not a pointer to a struct", state)
@@ -70,50 +70,50 @@ func (s *state) dropForeign(was *state) {
 	}
 }
 
-// IsNewer reports whether a state has a later form than the type knows. pages has its pages by name.
+// IsNewer reports whether a state has a later schema version than the type knows. pages has its pages by name.
 func IsNewer(t Registered, pages map[string][]byte) bool {
-	form, _ := strconv.Atoi(string(pages[formPage]))
-	return form > t.definition().form
+	schemaVersion, _ := strconv.Atoi(string(pages[schemaPage]))
+	return schemaVersion > t.definition().schemaVersion
 }
 
-// IsOld reports whether a state has an earlier form than the type has now. pages has the names and
+// IsOld reports whether a state has an earlier schema version than the type has now. pages has the names and
 // the contents of its pages.
 func IsOld(t Registered, pages iter.Seq2[string, []byte]) bool {
-	form, exists := 0, false
+	schemaVersion, exists := 0, false
 	for name, data := range pages {
-		if name == formPage {
-			form, _ = strconv.Atoi(string(data))
+		if name == schemaPage {
+			schemaVersion, _ = strconv.Atoi(string(data))
 		}
-		if exists = exists || !core.Beside(name); form >= t.definition().form {
+		if exists = exists || !core.Beside(name); schemaVersion >= t.definition().schemaVersion {
 			return false
 		}
 	}
 	return exists
 }
 
-// Forms returns a name for each form of states that a type knows besides the first one. The log lists
+// SchemaVersions returns a name for each schema version of states that a type knows besides the first one. The log lists
 // them with the methods of the type. No method can have such a name.
-func Forms(t Registered) (out []string) {
-	for n := range t.definition().form {
-		out = append(out, fmt.Sprint(formPage, n+1))
+func SchemaVersions(t Registered) (out []string) {
+	for n := range t.definition().schemaVersion {
+		out = append(out, fmt.Sprint(schemaPage, n+1))
 	}
 	return out
 }
 
-// loadForm is load for states of any form. The changes convert the state to the present form. They
-// are nil if it has that form.
-func (d *def) loadForm(k core.Key, kept core.Pages) (*state, []core.Change, error) {
+// loadAndMigrate is load for states of any schema version. The changes convert the state to the present schema version. They
+// are nil if it has that schema version.
+func (d *def) loadAndMigrate(k core.Key, kept core.Pages) (*state, []core.Change, error) {
 	have := kinds.SchemaVersion(kept)
 	switch {
-	case have > d.form:
-		return nil, nil, &Error{CodeNewer, fmt.Sprintf("%s is stored in form %d, and this member's program knows only form %d: start the member with the later program, or stop it", k, have, d.form)}
-	case have == d.form || !kept.HasState():
+	case have > d.schemaVersion:
+		return nil, nil, &Error{CodeNewer, fmt.Sprintf("%s is stored in schema version %d, and this member's program knows only schema version %d: start the member with the later program, or stop it", k, have, d.schemaVersion)}
+	case have == d.schemaVersion || !kept.HasState():
 		s, err := d.load(kept)
 		return s, nil, err
 	}
 	s, changes, err := d.convert(kept, have)
 	if err != nil {
-		return nil, nil, fmt.Errorf("convert %s from form %d to %d: %w", k, have, d.form, err)
+		return nil, nil, fmt.Errorf("convert %s from schema version %d to %d: %w", k, have, d.schemaVersion, err)
 	}
 	return s, changes, nil
 }
@@ -121,9 +121,9 @@ func (d *def) loadForm(k core.Key, kept core.Pages) (*state, []core.Change, erro
 // anyKey stands in errors for a key whose name the caller adds.
 func (d *def) anyKey() core.Key { return core.Key{Type: d.name, Name: "*"} }
 
-// present returns the pages that a state has after its conversion to the present form.
+// present returns the pages that a state has after its conversion to the present schema version.
 func (d *def) present(pages map[string][]byte) (map[string][]byte, error) {
-	_, changes, err := d.loadForm(d.anyKey(), pagesFrom(pages))
+	_, changes, err := d.loadAndMigrate(d.anyKey(), pagesFrom(pages))
 	pages = maps.Clone(pages)
 	for _, ch := range changes {
 		if pages[ch.Name] = ch.Data; ch.Delete {
@@ -133,14 +133,14 @@ func (d *def) present(pages map[string][]byte) (map[string][]byte, error) {
 	return pages, err
 }
 
-// convert builds a state from pages of an earlier form.
-func (d *def) convert(kept core.Pages, form int) (*state, []core.Change, error) {
+// convert builds a state from pages of an earlier schema version.
+func (d *def) convert(kept core.Pages, schemaVersion int) (*state, []core.Change, error) {
 	var gone []string // pages that the new state does not have
 	s, err := d.loadBut(kept, &gone)
 	if err != nil {
 		return nil, nil, err
 	}
-	old := &Old{Form: form, d: d, into: s, kept: kept}
+	old := &PreviousState{SchemaVersion: schemaVersion, d: d, into: s, kept: kept}
 	s.keepUnknown(false) // fields that an old entry has in addition are converted, and not newer
 	if err := d.migrate(old, s.ptr.Interface()); err != nil {
 		return nil, nil, err
@@ -176,9 +176,9 @@ func (s *state) keepUnknown(keep bool) {
 		switch {
 		case p == nil:
 		case keep:
-			p.form = s.d.plan[i].form
+			p.merger = s.d.plan[i].merger
 		default:
-			p.form = nil
+			p.merger = nil
 		}
 	}
 }
@@ -193,30 +193,30 @@ func (f *field) has(page string) bool {
 
 // schemaChange returns the change that records the schema version of a state.
 func (d *def) schemaChange() core.Change {
-	return core.Change{Name: formPage, Data: []byte(strconv.Itoa(d.form))}
+	return core.Change{Name: schemaPage, Data: []byte(strconv.Itoa(d.schemaVersion))}
 }
 
-// noteForm adds to the changes of a message what keeps the form page right. A state of form 0 has that
+// stampSchemaVersion adds to the changes of a message what keeps the schema version page right. A state of schema version 0 has that
 // page only while it has no page of a field.
-func (s *state) noteForm(kept core.Pages, changes []core.Change) []core.Change {
+func (s *state) stampSchemaVersion(kept core.Pages, changes []core.Change) []core.Change {
 	if len(changes) == 0 || deletes(changes) {
 		return changes
 	}
-	_, has := kept.Get(formPage)
+	_, has := kept.Get(schemaPage)
 	hasField := false
 	for _, ch := range changes {
-		has = has || ch.Name == formPage
+		has = has || ch.Name == schemaPage
 		if !hasField && !strings.HasPrefix(ch.Name, "@") {
 			_, hasField = s.page(ch.Name) // a later change may have deleted it again
 		}
 	}
-	switch needs := s.d.form > 0 || !hasField && s.empty(); {
+	switch needs := s.d.schemaVersion > 0 || !hasField && s.empty(); {
 	case needs && !has:
 		return append(changes, s.d.schemaChange())
 	case has && !needs:
-		changes = slices.DeleteFunc(changes, func(ch core.Change) bool { return ch.Name == formPage })
-		if _, stored := kept.Get(formPage); stored {
-			changes = append(changes, core.Change{Name: formPage, Delete: true})
+		changes = slices.DeleteFunc(changes, func(ch core.Change) bool { return ch.Name == schemaPage })
+		if _, stored := kept.Get(schemaPage); stored {
+			changes = append(changes, core.Change{Name: schemaPage, Delete: true})
 		}
 	}
 	return changes
@@ -235,7 +235,7 @@ func (s *state) empty() bool {
 	return true
 }
 
-// Convert converts the state of a key to the present form, if nobody has done that yet.
+// Convert converts the state of a key to the present schema version, if nobody has done that yet.
 func Convert(ctx context.Context, a Asker, t Registered, key string) error {
 	_, err := a.AskActor(ctx, Call{Type: NameOf(t), Key: key, Method: convertMethod, Shown: "convert", made: true})
 	return err

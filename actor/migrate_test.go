@@ -49,7 +49,7 @@ func earlier() actor.Registered {
 
 // later returns the later program. Its Migrate calls before first, if that is not nil.
 func later(before func(cents int) error) actor.Registered {
-	typ := actor.NewType("account", actor.Options[textAccount]{Form: 1, Migrate: func(old *actor.Old, a *textAccount) error {
+	typ := actor.NewType("account", actor.Options[textAccount]{SchemaVersion: 1, Migrate: func(old *actor.PreviousState, a *textAccount) error {
 		var was numberAccount
 		if err := old.Read(&was); err != nil {
 			return err
@@ -131,7 +131,7 @@ func (a *accounts) upgrade(typ actor.Registered, members ...int) {
 	}
 }
 
-// old returns the number of keys whose states have the earlier form, as the metric shows it.
+// old returns the number of keys whose states have the earlier schema version, as the metric shows it.
 func (a *accounts) old() (n int) {
 	for i := range a.Len() {
 		for _, m := range a.Node(i).Metrics() {
@@ -184,7 +184,7 @@ func TestMigrateWhileUpgrading(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		if n := a.old(); n > 0 {
-			t.Errorf("after a minute, %d keys still have the earlier form", n)
+			t.Errorf("after a minute, %d keys still have the earlier schema version", n)
 		}
 		active := 0
 		for _, m := range a.Node(0).Members(t.Context()) {
@@ -248,12 +248,12 @@ func TestMigrateFails(t *testing.T) {
 		}), 0, 1, 2)
 		before := a.state("k3")
 		_, err := a.ask(t.Context(), 0, "k3", 1)
-		if !errors.Is(err, chainmail.ErrFailed) || !strings.Contains(err.Error(), "convert account/k3 from form 0 to 1: no account has 3.50") {
+		if !errors.Is(err, chainmail.ErrFailed) || !strings.Contains(err.Error(), "convert account/k3 from schema version 0 to 1: no account has 3.50") {
 			t.Errorf("the error is %v", err)
 		}
 		time.Sleep(2 * time.Minute)
 		if n := a.old(); n != 1 {
-			t.Errorf("%d keys have the earlier form", n)
+			t.Errorf("%d keys have the earlier schema version", n)
 		}
 		if after := a.state("k3"); !maps.EqualFunc(before, after, func(x, y []byte) bool { return string(x) == string(y) }) {
 			t.Errorf("the state was %q, and is %q", before, after)
@@ -330,7 +330,7 @@ func TestEarlierProgramKeepsConvertedState(t *testing.T) {
 		}
 		a.upgrade(earlier(), 0)
 		a.ask(t.Context(), 1, "k", 1) // the first call on a new connection may be sent twice, which makes its outcome unknown
-		const want = "is stored in form 1, and this member's program knows only form 0: start the member with the later program"
+		const want = "is stored in schema version 1, and this member's program knows only schema version 0: start the member with the later program"
 		if sum, err := a.ask(t.Context(), 1, "k", 1); !errors.Is(err, chainmail.ErrUnavailable) || !strings.Contains(err.Error(), want) {
 			t.Errorf("the earlier program answers %d, %v", sum, err)
 		}
@@ -342,10 +342,10 @@ func TestEarlierProgramKeepsConvertedState(t *testing.T) {
 
 type sum struct{ N int }
 
-// summing returns a program in which each form has a unit that is 100 times smaller than before.
+// summing returns a program in which each schema version has a unit that is 100 times smaller than before.
 // Its method fails if it is asked to add 0.
-func summing(form int, o actor.Options[sum]) actor.Registered {
-	o.Form, o.Migrate = form, func(_ *actor.Old, s *sum) error { s.N *= 100; return nil }
+func summing(schemaVersion int, o actor.Options[sum]) actor.Registered {
+	o.SchemaVersion, o.Migrate = schemaVersion, func(_ *actor.PreviousState, s *sum) error { s.N *= 100; return nil }
 	typ := actor.NewType("account", o)
 	actor.Handle(typ, "add", func(_ context.Context, s *sum, n int) (int, error) {
 		if n == 0 {
@@ -357,7 +357,7 @@ func summing(form int, o actor.Options[sum]) actor.Registered {
 	return typ
 }
 
-// A state that its conversion has left empty still has a form. So what the next program writes is not
+// A state that its conversion has left empty still has a schema version. So what the next program writes is not
 // converted once more.
 func TestEmptyStateGetsTheNewForm(t *testing.T) {
 	testenv.SkipIfShort(t)
@@ -365,7 +365,7 @@ func TestEmptyStateGetsTheNewForm(t *testing.T) {
 		a := startAccounts(t, 0)
 		a.upgrade(summing(1, actor.Options[sum]{}), 0, 1, 2)
 		a.add("k", 1, 1)
-		dropping := actor.NewType("account", actor.Options[sum]{Form: 2, Migrate: func(_ *actor.Old, s *sum) error { s.N = 0; return nil }})
+		dropping := actor.NewType("account", actor.Options[sum]{SchemaVersion: 2, Migrate: func(_ *actor.PreviousState, s *sum) error { s.N = 0; return nil }})
 		a.upgrade(dropping, 0, 1, 2)
 		if err := actor.Convert(t.Context(), a.Node(0), dropping, "k"); err != nil {
 			t.Fatal(err)
@@ -379,7 +379,7 @@ func TestEmptyStateGetsTheNewForm(t *testing.T) {
 }
 
 // The changes of OnActivate are committed also if the first message fails. They have the present
-// form.
+// schema version.
 func TestFormIsNotedAfterReset(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		a := startAccounts(t, 0)

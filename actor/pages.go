@@ -13,7 +13,7 @@ type pages struct {
 	each    func(prefix string) []string     // returns the names of those pages, unsorted
 	codec   Codec
 	prefix  string            // common to all names
-	form    *form             // of the values; nil if they cannot have unknown fields
+	merger  *fieldMerger      // of the values; nil if they cannot have unknown fields
 	elem    reflect.Type      // of the values
 	dirty   map[string][]byte // changed pages by name; nil: removed
 	maximum int64             // largest size of the state in bytes; 0: unknown
@@ -86,9 +86,9 @@ func (p *pages) put(name string, b []byte) {
 
 // replace writes a value. If the entry exists, its unknown fields are kept.
 func (p *pages) replace(name string, b []byte) {
-	if p.form != nil {
+	if p.merger != nil {
 		if old, ok := p.get(name); ok {
-			b = p.form.keep(p.elem, old, b)
+			b = p.merger.keep(p.elem, old, b)
 		}
 	}
 	p.put(name, b)

@@ -19,7 +19,7 @@ import (
 // A message that is repeated with its id takes effect once and returns the first answer. That holds
 // on the same member, after a move, after a crash, and while members join and leave.
 func TestRepeatedRequests(t *testing.T) {
-	typ := actor.NewType("adder", actor.Options[steps]{Window: 64})
+	typ := actor.NewType("adder", actor.Options[steps]{DedupSize: 64})
 	add := actor.Handle(typ, "add", func(_ context.Context, s *steps, n int) (int, error) { s.N += n; return s.N, nil })
 	look := actor.Query(typ, "look", func(_ context.Context, s *steps, _ actor.None) (int, error) { return s.N, nil })
 	bubble(t, 4, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
@@ -92,7 +92,7 @@ func TestRepeatedRequests(t *testing.T) {
 // The requests that a key remembers are limited in number and bytes. Even then, the key never
 // treats an old request as new.
 func TestWindowIsBounded(t *testing.T) {
-	typ := actor.NewType("adder", actor.Options[steps]{Window: 8})
+	typ := actor.NewType("adder", actor.Options[steps]{DedupSize: 8})
 	add := actor.Handle(typ, "add", func(_ context.Context, s *steps, n int) (string, error) {
 		s.N++
 		return strings.Repeat("x", n), nil
@@ -220,7 +220,7 @@ func TestForgottenRequestsAreNotRun(t *testing.T) {
 	testenv.SkipIfShort(t)
 	var mu sync.Mutex
 	runs := map[string]int{} // kept outside the key, so that a delete does not reset it
-	typ := actor.NewType("adder", actor.Options[steps]{Window: 1, DedupTTL: time.Minute})
+	typ := actor.NewType("adder", actor.Options[steps]{DedupSize: 1, DedupTTL: time.Minute})
 	add := actor.Handle(typ, "add", func(_ context.Context, s *steps, id string) (int, error) {
 		mu.Lock()
 		defer mu.Unlock()
@@ -336,7 +336,7 @@ func TestAskOnceOfMessenger(t *testing.T) {
 
 // A type that keeps no request ids refuses messages with an id, because it could run them twice.
 func TestAskOnceOfTypeWithoutWindow(t *testing.T) {
-	typ := actor.NewType("adder", actor.Options[steps]{Window: -1})
+	typ := actor.NewType("adder", actor.Options[steps]{DedupSize: -1})
 	add := actor.Handle(typ, "add", func(_ context.Context, s *steps, n int) (int, error) { s.N += n; return s.N, nil })
 	bubble(t, 1, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx, began := within(t, time.Minute), time.Now()
@@ -350,7 +350,7 @@ func TestAskOnceOfTypeWithoutWindow(t *testing.T) {
 }
 
 func TestRequestTakesEffectOnce(t *testing.T) {
-	b := newBank(actor.Options[account]{Window: 4})
+	b := newBank(actor.Options[account]{DedupSize: 4})
 	ctx, n := devNode(t, b.t)
 	c, err := b.deposit.Call("alice", 10)
 	if err != nil {
@@ -372,7 +372,7 @@ func TestRequestTakesEffectOnce(t *testing.T) {
 	if sum, err := b.balance.Ask(ctx, n, "alice", actor.None{}); err != nil || sum != 20 {
 		t.Errorf("two requests, repeated, give %d, %v", sum, err)
 	}
-	for i := range 1100 { // for some seconds, the key keeps 256 times Window answers, but no more
+	for i := range 1100 { // for some seconds, the key keeps 256 times DedupSize answers, but no more
 		c.RequestID = fmt.Sprint("later", i)
 		n.AskActor(ctx, c)
 	}
@@ -395,7 +395,7 @@ func TestRequestTakesEffectOnce(t *testing.T) {
 
 // A request is not run if it is repeated so late that the key may have forgotten it.
 func TestLateRepeatIsNotRunTwice(t *testing.T) {
-	b := newBank(actor.Options[account]{Window: 2})
+	b := newBank(actor.Options[account]{DedupSize: 2})
 	ctx, n := devNode(t, b.t)
 	for i := range 5 {
 		if _, err := b.deposit.Ask(ctx, n, "alice", 1); err != nil {

@@ -12,7 +12,7 @@ import (
 func ShowState(t Registered, kept map[string][]byte) (json.RawMessage, error) {
 	d := t.definition()
 	if IsNewer(t, kept) {
-		return nil, &Error{CodeNewer, fmt.Sprintf("the state has form %s of type %s, and this program knows only form %d; ask a member with the later program", kept[formPage], d.name, d.form)}
+		return nil, &Error{CodeNewer, fmt.Sprintf("the state has schema version %s of type %s, and this program knows only schema version %d; ask a member with the later program", kept[schemaPage], d.name, d.schemaVersion)}
 	}
 	if IsOld(t, maps.All(kept)) {
 		if converted, err := d.present(kept); err == nil { // otherwise people need to see what Migrate fails on

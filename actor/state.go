@@ -14,12 +14,12 @@ import (
 
 // field is an exported field of a state. It has one page, or, as a container, several.
 type field struct {
-	name  string // of its page; the pages of a container begin with this name and "/"
-	index int
-	box   bool
-	plain bool         // == finds every change
-	form  *form        // nil: neither it nor its values can have unknown fields
-	elem  reflect.Type // of a container's values; nil: bytes
+	name   string // of its page; the pages of a container begin with this name and "/"
+	index  int
+	box    bool
+	plain  bool         // == finds every change
+	merger *fieldMerger // nil: neither it nor its values can have unknown fields
+	elem   reflect.Type // of a container's values; nil: bytes
 }
 
 // maxPageName is the largest length of a field's page name. Names of a container's pages begin with
@@ -75,7 +75,7 @@ func (d *def) planOf(t reflect.Type) ([]field, error) {
 			x.elem = inside
 		}
 		if inside != nil {
-			x.form = formOf(d.codec, inside)
+			x.merger = mergerOf(d.codec, inside)
 		}
 		x.plain = !x.box && isPlain(f.Type)
 		plan = append(plan, x)
@@ -237,7 +237,7 @@ func (d *def) loadBut(kept core.Pages, gone *[]string) (*state, error) {
 	s.last = reflect.New(s.ptr.Elem().Type()).Elem()
 	for i, f := range d.plan {
 		if f.box {
-			s.boxes[i] = &pages{read: s.page, each: s.names, codec: d.codec, prefix: f.name + "/", form: f.form, elem: f.elem}
+			s.boxes[i] = &pages{read: s.page, each: s.names, codec: d.codec, prefix: f.name + "/", merger: f.merger, elem: f.elem}
 			s.box(i).on(s.boxes[i])
 			continue
 		}
@@ -350,7 +350,7 @@ func (s *state) take(out []core.Change) ([]core.Change, error) {
 
 func (s *state) takeField(f field, v reflect.Value) (ch core.Change, changed bool, err error) {
 	old, had := s.page(f.name)
-	if v.IsZero() && (!had || f.form == nil || s.known[f.name] || v.Kind() != reflect.Struct && v.Kind() != reflect.Array) {
+	if v.IsZero() && (!had || f.merger == nil || s.known[f.name] || v.Kind() != reflect.Struct && v.Kind() != reflect.Array) {
 		return core.Change{Name: f.name, Delete: true}, had, nil
 	}
 	b, err := s.d.codec.Marshal(v.Addr().Interface())
@@ -361,8 +361,8 @@ func (s *state) takeField(f field, v reflect.Value) (ch core.Change, changed boo
 		b = []byte{}
 	}
 	extra := false
-	if had && !bytes.Equal(old, b) && f.form != nil && !s.known[f.name] {
-		with := f.form.keep(v.Type(), old, b)
+	if had && !bytes.Equal(old, b) && f.merger != nil && !s.known[f.name] {
+		with := f.merger.keep(v.Type(), old, b)
 		extra = !bytes.Equal(with, b)
 		if s.known == nil {
 			s.known = map[string]bool{}

@@ -299,7 +299,7 @@ func TestUnknownInMapsOfAnyKeys(t *testing.T) {
 	old, _ := CBOR.Marshal(map[float64]newItem{math.NaN(): {1, 1, "x"}, 1: {2, 2, "y"}})
 	b, _ := CBOR.Marshal(map[float64]oldItem{math.NaN(): {1, 2}, math.NaN(): {1, 3}})
 	typ := reflect.TypeFor[map[float64]oldItem]()
-	if kept := formOf(CBOR, typ).keep(typ, old, b); !bytes.Equal(kept, b) {
+	if kept := mergerOf(CBOR, typ).keep(typ, old, b); !bytes.Equal(kept, b) {
 		t.Errorf("one NaN became two, and they have %q", kept)
 	}
 }
@@ -600,12 +600,12 @@ type onePage[P any] struct {
 	}
 }
 
-// keepsNote checks that a program with the part Old keeps the note of the item that at finds.
-func keepsNote[Old, New any](t *testing.T, name string, at func(*New) *newItem) {
+// keepsNote checks that a program with the part PreviousState keeps the note of the item that at finds.
+func keepsNote[PreviousState, New any](t *testing.T, name string, at func(*New) *newItem) {
 	t.Helper()
 	for _, c := range []Codec{CBOR, JSON} {
 		pages := program(t, c, map[string]core.Page{}, func(s *onePage[New]) { *at(&s.V.Part) = newItem{1, 1, "note"} })
-		pages = program(t, c, pages, func(s *onePage[Old]) { s.V.Writes++ })
+		pages = program(t, c, pages, func(s *onePage[PreviousState]) { s.V.Writes++ })
 		program(t, c, pages, func(s *onePage[New]) {
 			if at(&s.V.Part).Note != "note" {
 				t.Errorf("%s, %T: the page is %q", name, c, pages["V"].Data)

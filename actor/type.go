@@ -35,11 +35,11 @@ type Options[S any] struct {
 	Idle     time.Duration
 	Mailbox  int // largest number of messages that wait for one key; default: the member's limit
 	Pipeline int // largest number of messages of a key that have run but are not committed yet; 1: each waits for the previous one; default 512
-	// Window is the number of requests whose answers a key keeps, so that a repeat returns the
+	// DedupSize is the number of requests whose answers a key keeps, so that a repeat returns the
 	// first answer. Answers above 64 KiB are not kept, and all of them together take at most 2 MiB.
 	// The default is 32. With a negative value, the type keeps no request ids. If you change that,
 	// a key does not know the requests from before.
-	Window int
+	DedupSize int
 	// DedupTTL is how long a key remembers the ids given to AskOnce. Within that time it can tell a
 	// late first attempt from a repeat. Later both fail with chainmail.ErrUnknownOutcome. A key has
 	// room for 131,072 ids, 8 bytes each. If it gets more within that time, new requests fail with
@@ -59,17 +59,17 @@ type Options[S any] struct {
 	// OnFailure is what happens to the state when a handler returns an error or panics.
 	OnFailure Failure
 
-	// Form is the number of the form in which this program stores states. Raise it by one when
+	// SchemaVersion is the version of the schema in which this program stores states. Raise it by one when
 	// fields change so that the new struct cannot read the old pages, or has to compute something
 	// from them. Migrate then converts each state once. New fields need neither, and for a renamed
 	// field the tag page is enough.
-	Form int
-	// Migrate converts a state of an earlier Form. It gets the old state, and the new one with the
+	SchemaVersion int
+	// Migrate converts a state of an earlier SchemaVersion. It gets the old state, and the new one with the
 	// fields that can read their old pages. Migrate runs before the first message of an activation,
 	// and its changes are committed with that message. If it returns an error, the message fails
 	// with it, and the old state stays as it is. Migrate may run again after a failure, so it must
 	// do nothing but convert.
-	Migrate func(old *Old, state *S) error
+	Migrate func(old *PreviousState, state *S) error
 
 	// OnActivate is called before the first message of an activation. Its changes are committed
 	// with that message, if the key exists then. If it returns an error, the message fails with it, and
@@ -130,19 +130,19 @@ type def struct {
 	methods map[string]*methodDef
 	err     error // the first error in its definition
 
-	form         int
-	migrate      func(old *Old, state any) error
-	newState     func() reflect.Value // a *S
-	onActivate   func(ctx context.Context, state any) error
-	onDeactivate func(ctx context.Context, state any, reason string)
-	run          func(ctx context.Context, i *instance) error
+	schemaVersion int
+	migrate       func(old *PreviousState, state any) error
+	newState      func() reflect.Value // a *S
+	onActivate    func(ctx context.Context, state any) error
+	onDeactivate  func(ctx context.Context, state any, reason string)
+	run           func(ctx context.Context, i *instance) error
 }
 
 // Settings are the options of a type that the engine needs.
 type Settings struct {
-	Replicas, Mailbox, Pipeline, Window   int
-	Pinned, WriteAll, LocalReads, Durable bool
-	Idle, DedupTTL                        time.Duration
+	Replicas, Mailbox, Pipeline, DedupSize int
+	Pinned, WriteAll, LocalReads, Durable  bool
+	Idle, DedupTTL                         time.Duration
 }
 
 const (
@@ -157,11 +157,11 @@ const (
 func NewType[S any](name string, o Options[S]) *Type[S] {
 	d := &def{
 		name: name, codec: owned(o.Codec), errors: o.Errors, failure: o.OnFailure, inline: o.Inline, methods: map[string]*methodDef{},
-		set:      Settings{o.Replicas, o.Mailbox, o.Pipeline, o.Window, o.Pinned, o.WriteAll, o.LocalReads, o.Durable, o.Idle, o.DedupTTL},
+		set:      Settings{o.Replicas, o.Mailbox, o.Pipeline, o.DedupSize, o.Pinned, o.WriteAll, o.LocalReads, o.Durable, o.Idle, o.DedupTTL},
 		newState: func() reflect.Value { return reflect.New(reflect.TypeFor[S]()) },
 	}
-	if d.set.Window == 0 {
-		d.set.Window = defaultWindow
+	if d.set.DedupSize == 0 {
+		d.set.DedupSize = defaultWindow
 	}
 	if d.set.DedupTTL == 0 {
 		d.set.DedupTTL = kinds.DefaultDedupTTL
@@ -170,7 +170,7 @@ func NewType[S any](name string, o Options[S]) *Type[S] {
 		d.set.Idle = defaultIdle
 	}
 	if f := o.Migrate; f != nil {
-		d.form, d.migrate = o.Form, func(old *Old, s any) error { return f(old, s.(*S)) }
+		d.schemaVersion, d.migrate = o.SchemaVersion, func(old *PreviousState, s any) error { return f(old, s.(*S)) }
 	}
 	if f := o.OnActivate; f != nil {
 		d.onActivate = func(ctx context.Context, s any) error { return f(ctx, s.(*S)) }
@@ -194,8 +194,8 @@ func NewType[S any](name string, o Options[S]) *Type[S] {
 		d.fail("an Inline type cannot have a Run, because Run waits; remove one of them")
 	case o.Pinned && o.Replicas > 1:
 		d.fail("pinned keys have one copy, but Replicas is %d", o.Replicas)
-	case o.Form < 0 || (o.Form > 0) != (o.Migrate != nil):
-		d.fail("Form is %d, and Migrate is set: %t; a type has both, with a Form above 0, or none", o.Form, o.Migrate != nil)
+	case o.SchemaVersion < 0 || (o.SchemaVersion > 0) != (o.Migrate != nil):
+		d.fail("Form is %d, and Migrate is set: %t; a type has both, with a Form above 0, or none", o.SchemaVersion, o.Migrate != nil)
 	case o.OnFailure > Stop:
 		d.fail("OnFailure is %d; use Undo, Reset, Keep or Stop", o.OnFailure)
 	default:

@@ -21,8 +21,8 @@ import (
 // changed element loses them, because it could as well be a new element in the same place. To keep
 // them in any case, use a Map, a List or a map.
 
-// form is how a codec encodes structs (by names), maps (by keys) and lists (by positions).
-type form struct {
+// fieldMerger is how a codec encodes structs (by names), maps (by keys) and lists (by positions).
+type fieldMerger struct {
 	codec Codec
 	split func(b []byte) (map[string][]byte, bool) // splits a struct or a map, by key
 	join  func(map[string][]byte) []byte
@@ -32,7 +32,7 @@ type form struct {
 	fold  bool // upper and lower case in names are the same
 }
 
-var cborForm = &form{
+var cborMerger = &fieldMerger{
 	codec: CBOR,
 	split: splitAs[cborKey, cbor.RawMessage](uniqueKeysDecoder.Unmarshal),
 	join:  joinAs[cborKey, cbor.RawMessage](cborEncoder.Marshal),
@@ -41,7 +41,7 @@ var cborForm = &form{
 	chain: chainAs[cbor.RawMessage](cborEncoder.Marshal),
 }
 
-var jsonForm = &form{
+var jsonMerger = &fieldMerger{
 	codec: JSON,
 	split: splitAs[string, json.RawMessage](json.Unmarshal),
 	join:  joinAs[string, json.RawMessage](json.Marshal),
@@ -116,15 +116,15 @@ func chainAs[R ~[]byte](marshal func(any) ([]byte, error)) func([][]byte) []byte
 	}
 }
 
-// formOf returns the form of a type's values, or nil if they cannot have unknown fields.
-func formOf(c Codec, t reflect.Type) *form {
+// mergerOf returns the form of a type's values, or nil if they cannot have unknown fields.
+func mergerOf(c Codec, t reflect.Type) *fieldMerger {
 	switch in := parts(c); {
 	case in == nil || whole(c, t) || !hasFields(in, t, nil):
 		return nil
 	case in == JSON:
-		return jsonForm
+		return jsonMerger
 	}
-	return cborForm
+	return cborMerger
 }
 
 // hasFields reports whether a type is a struct, or contains structs where unknown fields can be
@@ -140,7 +140,7 @@ func hasFields(c Codec, t reflect.Type, above []reflect.Type) bool {
 }
 
 // keep returns the encoding of a value that replaces old. It adds the unknown fields of old.
-func (f *form) keep(t reflect.Type, old, b []byte) []byte {
+func (f *fieldMerger) keep(t reflect.Type, old, b []byte) []byte {
 	if f == nil || old == nil {
 		return b
 	}
@@ -154,7 +154,7 @@ func (f *form) keep(t reflect.Type, old, b []byte) []byte {
 }
 
 // again decodes a value and encodes it again, which drops unknown fields.
-func (f *form) again(t reflect.Type, old []byte) ([]byte, bool) {
+func (f *fieldMerger) again(t reflect.Type, old []byte) ([]byte, bool) {
 	v := reflect.New(t)
 	if err := f.codec.Unmarshal(old, v.Interface()); err != nil {
 		return nil, false
@@ -163,7 +163,7 @@ func (f *form) again(t reflect.Type, old []byte) ([]byte, bool) {
 	return b, err == nil
 }
 
-func (f *form) merge(t reflect.Type, old, b []byte) ([]byte, bool) {
+func (f *fieldMerger) merge(t reflect.Type, old, b []byte) ([]byte, bool) {
 	for t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
@@ -179,7 +179,7 @@ func (f *form) merge(t reflect.Type, old, b []byte) ([]byte, bool) {
 	return b, false
 }
 
-func (f *form) mergeStruct(t reflect.Type, old, b []byte) ([]byte, bool) {
+func (f *fieldMerger) mergeStruct(t reflect.Type, old, b []byte) ([]byte, bool) {
 	was, ok1 := f.split(old)
 	is, ok2 := f.split(b)
 	if !ok1 || !ok2 {
@@ -215,7 +215,7 @@ func (f *form) mergeStruct(t reflect.Type, old, b []byte) ([]byte, bool) {
 
 // mergeMap merges the values of keys that are in both maps. Keys with a different encoding are
 // different keys.
-func (f *form) mergeMap(elem reflect.Type, old, b []byte) ([]byte, bool) {
+func (f *fieldMerger) mergeMap(elem reflect.Type, old, b []byte) ([]byte, bool) {
 	was, ok1 := f.split(old)
 	is, ok2 := f.split(b)
 	if !ok1 || !ok2 {
@@ -241,7 +241,7 @@ func (f *form) mergeMap(elem reflect.Type, old, b []byte) ([]byte, bool) {
 // unknown fields. If several old elements look the same, an element gets its fields only if it is
 // at its old position, or if the unknown fields are the same. There must also be no more such
 // elements than before, because then some of them are new.
-func (f *form) mergeList(elem reflect.Type, old, b []byte) ([]byte, bool) {
+func (f *fieldMerger) mergeList(elem reflect.Type, old, b []byte) ([]byte, bool) {
 	was, ok1 := f.list(old)
 	is, ok2 := f.list(b)
 	if !ok1 || !ok2 {
@@ -284,7 +284,7 @@ func (f *form) mergeList(elem reflect.Type, old, b []byte) ([]byte, bool) {
 	return out, out != nil
 }
 
-func (f *form) has(m map[string][]byte, name string) bool {
+func (f *fieldMerger) has(m map[string][]byte, name string) bool {
 	if _, ok := m[name]; ok || !f.fold {
 		return ok
 	}

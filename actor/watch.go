@@ -66,7 +66,7 @@ func (t *Type[S]) WatchAll(ctx context.Context, a Asker, prefix, token string, o
 
 // read returns the state that pages stand for. It converts a state of an earlier form.
 func (t *Type[S]) read(pages map[string][]byte) (*S, error) {
-	s, _, err := t.d.loadForm(t.d.anyKey(), pagesFrom(pages))
+	s, _, err := t.d.loadAndMigrate(t.d.anyKey(), pagesFrom(pages))
 	if err != nil {
 		return nil, err
 	}

@@ -224,7 +224,7 @@ func comeBack(t *testing.T, c *chainmailtest.Cluster, i int) {
 // request that was held up must not take effect again.
 func TestHeldUpRequest(t *testing.T) {
 	type tally struct{ N int }
-	typ := actor.NewType("tally", actor.Options[tally]{Window: 1})
+	typ := actor.NewType("tally", actor.Options[tally]{DedupSize: 1})
 	add := actor.Handle(typ, "add", func(_ context.Context, s *tally, n int) (int, error) { s.N += n; return s.N, nil })
 	inBubble(t, chainmailtest.Options{Types: []actor.Registered{typ}}, func(t *testing.T, c *chainmailtest.Cluster) {
 		leader := -1

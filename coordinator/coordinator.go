@@ -35,11 +35,11 @@ type Coordinator struct {
 	*leader
 	*answerer
 
-	formMu    sync.Mutex  // one bootstrap at a time
-	departed  atomic.Bool // this member is leaving and must not rejoin
-	aside     atomic.Bool // StepAside was called
-	closeOnce sync.Once
-	closeErr  error
+	bootstrapMu sync.Mutex  // one bootstrap at a time
+	departed    atomic.Bool // this member is leaving and must not rejoin
+	aside       atomic.Bool // StepAside was called
+	closeOnce   sync.Once
+	closeErr    error
 }
 
 // local is this member's part of the log: its Raft node, and the placement that it has applied.

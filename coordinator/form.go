@@ -74,8 +74,8 @@ func (c *local) formedAt(voters map[string]string) string {
 }
 
 func (c *Coordinator) bootstrap(voters map[string]string, ifNeeded bool) error {
-	c.formMu.Lock()
-	defer c.formMu.Unlock()
+	c.bootstrapMu.Lock()
+	defer c.bootstrapMu.Unlock()
 	if voters[c.cfg.Self.ID] == "" {
 		return fmt.Errorf("bootstrap: member %s is not among the voters; run it on one that is", c.cfg.Self.ID)
 	}
@@ -403,9 +403,9 @@ func (c *Coordinator) noteNotJoined(err error) {
 // sorted returns the keys of a map in order.
 func sorted[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
 
-// formRing proposes the first entries of a new cluster: its id, and then, when all initial voters
+// initCluster proposes the first entries of a new cluster: its id, and then, when all initial voters
 // have registered, the change that puts them on the ring.
-func (c *leader) formRing(p *membership.Placement) {
+func (c *leader) initCluster(p *membership.Placement) {
 	ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat)
 	defer done()
 	if p.ClusterID == "" {

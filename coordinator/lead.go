@@ -91,7 +91,7 @@ func (c *leader) hasReadLog() bool {
 func (c *leader) moveOn(since time.Time) {
 	p := c.Placement()
 	if p.ClusterID == "" || len(p.Base) == 0 {
-		c.formRing(p)
+		c.initCluster(p)
 		return
 	}
 	if c.due(p) && c.seated(p) {

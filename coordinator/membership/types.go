@@ -193,8 +193,8 @@ type Missing struct {
 // String returns a sentence that names the member, what it lacks, and who has it.
 func (m Missing) String() string {
 	what := "type " + m.Type
-	if form, ok := strings.CutPrefix(m.Method, SchemaPrefix); ok {
-		what = "form " + form + " of the states of type " + m.Type
+	if schemaVersion, ok := strings.CutPrefix(m.Method, SchemaPrefix); ok {
+		what = "form " + schemaVersion + " of the states of type " + m.Type
 	} else if m.Method != "" {
 		what = "method " + m.Method + " of " + what
 	}

@@ -85,19 +85,19 @@ func (h *history) changes(state core.Pages, from core.Stamp) (out []core.Page) {
 	return out
 }
 
-// FormPage names the form of a state. Watchers need it to read the other pages. A state of form 0 has
+// SchemaPage names the form of a state. Watchers need it to read the other pages. A state of form 0 has
 // it only if it has no other page, because a key exists whatever its value is.
-const FormPage = "@form"
+const SchemaPage = "@form"
 
 // SchemaVersion returns the schema version in which a state is stored.
 func SchemaVersion(state core.Pages) int {
-	data, _ := state.Data(FormPage)
+	data, _ := state.Data(SchemaPage)
 	n, _ := strconv.Atoi(string(data))
 	return n
 }
 
 // isOwn reports whether a page belongs to the state that watchers see.
-func isOwn(page string) bool { return !strings.HasPrefix(page, "@") || page == FormPage }
+func isOwn(page string) bool { return !strings.HasPrefix(page, "@") || page == SchemaPage }
 
 // Record adds the changes of a message to the history of its key, if the key has one, and to what
 // feeds lack of the key. It reports whether the feeds in e.Feeds must be told that they lack something.

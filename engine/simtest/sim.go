@@ -144,7 +144,7 @@ func (s *Sim) Run() (err error) {
 		defer h.removeFiles()
 		h.start()
 	}
-	s.log.form()
+	s.log.formCluster()
 	for _, c := range s.clients {
 		c.next()
 	}

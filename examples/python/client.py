@@ -20,11 +20,11 @@ PATIENCE = 30  # seconds for all attempts of a call
 class Problem(Exception):
     """An error of the API. Its code does not change between versions."""
 
-    def __init__(self, code, detail, unknown_outcome=False, forgotten=False, **_):
+    def __init__(self, code, detail, unknown_outcome=False, expired=False, **_):
         super().__init__(f"{code}: {detail}")
         self.code = code
         self.unknown_outcome = unknown_outcome  # the call may have taken effect
-        self.forgotten = forgotten  # a repeat cannot find out any more
+        self.expired = expired  # a repeat cannot find out any more
 
 
 class Cluster:
@@ -71,7 +71,7 @@ class Cluster:
             except Problem as p:
                 unclear = unclear or p.unknown_outcome
                 again = p.unknown_outcome or p.code in ("unavailable", "closed")
-                if p.forgotten or not again or passed > PATIENCE:
+                if p.expired or not again or passed > PATIENCE:
                     p.unknown_outcome = unclear and p.code not in ("handler-failed", "not-found", "stamp-mismatch")
                     raise
             time.sleep(0.05)

@@ -58,7 +58,7 @@ type accountProgram struct {
 }
 
 var (
-	accountsV1 = actor.NewType(accountType, accountOptions[accountV1](actor.Options[accountV1]{Form: 1, Migrate: func(old *actor.Old, a *accountV1) error {
+	accountsV1 = actor.NewType(accountType, accountOptions[accountV1](actor.Options[accountV1]{SchemaVersion: 1, Migrate: func(old *actor.PreviousState, a *accountV1) error {
 		var was accountV0
 		err := old.Read(&was)
 		a.set(was.get())

@@ -71,8 +71,8 @@ func (f *fleet) addresses() (addrs []string) {
 	return addrs
 }
 
-// form forms both clusters, and reports whether they serve.
-func (f *fleet) form() bool {
+// formCluster forms both clusters, and reports whether they serve.
+func (f *fleet) formCluster() bool {
 	if !f.start(f.other) || !f.start(f.members...) || !f.awaitReady(append([]*process{f.other}, f.members...)...) {
 		return false
 	}

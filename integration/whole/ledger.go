@@ -55,7 +55,7 @@ func newLedgers(w *world) *ledgers {
 	o := w.script.Type
 	l := &ledgers{w: w}
 	l.typ = actor.NewType(ledgerType, actor.Options[entries]{
-		Replicas: o.Replicas, Mailbox: o.Mailbox, Window: o.Window, DedupTTL: o.DedupTTL, Idle: o.Idle, Pipeline: o.Pipeline, LocalReads: o.LocalReads, OnFailure: o.OnFailure, Errors: map[uint16]error{1: errNo},
+		Replicas: o.Replicas, Mailbox: o.Mailbox, DedupSize: o.DedupSize, DedupTTL: o.DedupTTL, Idle: o.Idle, Pipeline: o.Pipeline, LocalReads: o.LocalReads, OnFailure: o.OnFailure, Errors: map[uint16]error{1: errNo},
 		OnDeactivate: l.ended,
 	})
 	l.do = actor.Handle(l.typ, "do", l.run)

@@ -13,7 +13,7 @@ import (
 func Run(t testing.TB, s *Script, log hclog.Logger) string {
 	w := newWorld(t, s, log)
 	defer w.close()
-	w.form()
+	w.formCluster()
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 	var callers sync.WaitGroup
@@ -36,8 +36,8 @@ func Run(t testing.TB, s *Script, log hclog.Logger) string {
 	return w.found.String()
 }
 
-// form starts the founders, the last one later than the others.
-func (w *world) form() {
+// formCluster starts the founders, the last one later than the others.
+func (w *world) formCluster() {
 	for i := range w.script.Founders {
 		w.add(false)
 		w.members[i].ringed = true

@@ -37,14 +37,14 @@ type Script struct {
 
 // TypeOptions are the options of the script's actor type.
 type TypeOptions struct {
-	Replicas, Window  int
-	Mailbox, Pipeline int
-	LocalReads        bool
-	Body              int // bytes of the state of each key
-	Answer            int // bytes of each answer
-	Idle              time.Duration
-	OnFailure         actor.Failure
-	DedupTTL          time.Duration // how long request ids are remembered; callers also repeat older requests
+	Replicas, DedupSize int
+	Mailbox, Pipeline   int
+	LocalReads          bool
+	Body                int // bytes of the state of each key
+	Answer              int // bytes of each answer
+	Idle                time.Duration
+	OnFailure           actor.Failure
+	DedupTTL            time.Duration // how long request ids are remembered; callers also repeat older requests
 }
 
 // Clock is the error of a member's clock.
@@ -123,7 +123,7 @@ func NewScript(seed uint64) *Script {
 		Callers: 2 + r.IntN(4), Pause: pick[time.Duration](r, 50, 200, 1000) * time.Millisecond, Keys: 2 + r.IntN(8),
 		Big: pick(r, 0, 0, 10_000, 1<<20), Length: time.Duration(60+r.IntN(120)) * time.Second, Rest: pick[time.Duration](r, 1, 10, 60) * time.Minute,
 		Type: TypeOptions{
-			Replicas: pick(r, 0, 0, 1, 2, 3), Window: pick(r, 0, 0, 1, 4), Idle: pick[time.Duration](r, 0, 1, 10) * time.Second,
+			Replicas: pick(r, 0, 0, 1, 2, 3), DedupSize: pick(r, 0, 0, 1, 4), Idle: pick[time.Duration](r, 0, 1, 10) * time.Second,
 			Pipeline: pick(r, 0, 0, 1, 3), LocalReads: r.IntN(4) == 0,
 			OnFailure: pick(r, actor.Undo, actor.Reset, actor.Keep, actor.Stop),
 		},
@@ -140,7 +140,7 @@ func NewScript(seed uint64) *Script {
 		s.Clocks = append(s.Clocks, c)
 	}
 	if r.IntN(6) == 0 { // the largest answers that are remembered, and a state that leaves little other room
-		s.Type.Body, s.Type.Answer, s.Type.Window, s.Keys = 2500<<10, 60<<10, 0, 1
+		s.Type.Body, s.Type.Answer, s.Type.DedupSize, s.Keys = 2500<<10, 60<<10, 0, 1
 		if r.IntN(2) == 0 { // or the largest state, which a new member has to take over
 			s.Limits.State, s.Type.Body, s.Type.Answer = chainmail.MaxMessage, chainmail.MaxMessage-128<<10, 0
 			s.Events = append(s.Events, Event{At: 20 * time.Second, What: Enter})

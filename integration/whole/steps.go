@@ -62,8 +62,8 @@ func (f *fleet) stayOnSchema(version int) bool {
 	return f.until("list the accounts", func(ctx context.Context) error {
 		page, err := f.node(0).List(ctx, "", accountType, "", "", 100)
 		for _, x := range page.Items {
-			if form := string(x.Pages["@form"]); form != "" && form != fmt.Sprint(version) {
-				f.found.add("schema", "%s was written in schema version %s, which a running member cannot read", x.Key, form)
+			if schemaVersion := string(x.Pages["@form"]); schemaVersion != "" && schemaVersion != fmt.Sprint(version) {
+				f.found.add("schema", "%s was written in schema version %s, which a running member cannot read", x.Key, schemaVersion)
 			}
 		}
 		return err

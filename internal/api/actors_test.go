@@ -151,7 +151,7 @@ func TestRequestIsForgotten(t *testing.T) {
 	for i := range 2100 {
 		ask(fmt.Sprint("more", i), "0s", 200, "sum")
 	}
-	ask("first", "1m", 504, `"forgotten":true`)
+	ask("first", "1m", 504, `"expired":true`)
 	ask("first", "soon", 400, "Idempotency-Age")
 	ask("", "1s", 400, "Idempotency-Age")
 	c := NewClient([]string{h.URL}, "", nil)

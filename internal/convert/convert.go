@@ -1,4 +1,4 @@
-// Package convert converts the stored states of idle keys after a program with a later form of them
+// Package convert converts the stored states of idle keys after a program with a later schema version of them
 // has been started. Keys in use convert themselves, see actor.Options.Migrate.
 package convert
 
@@ -34,8 +34,8 @@ type Converter struct {
 	old sync.Map // from the name of a type to the *atomic.Int64 with its number of old states
 }
 
-// Old returns how many states of this member's keys had an earlier form at the last look and were not
-// converted since, by type. It leaves out types that have only one form.
+// Old returns how many states of this member's keys had an earlier schema version at the last look and were not
+// converted since, by type. It leaves out types that have only one schema version.
 func (c *Converter) Old() map[string]int64 {
 	out := map[string]int64{}
 	c.old.Range(func(typ, n any) bool { out[typ.(string)] = n.(*atomic.Int64).Load(); return true })
@@ -44,7 +44,7 @@ func (c *Converter) Old() map[string]int64 {
 
 // Run converts keys until ctx ends.
 func (c *Converter) Run(ctx context.Context) {
-	types := slices.DeleteFunc(slices.Clone(c.Types), func(t actor.Registered) bool { return len(actor.Forms(t)) == 0 })
+	types := slices.DeleteFunc(slices.Clone(c.Types), func(t actor.Registered) bool { return len(actor.SchemaVersions(t)) == 0 })
 	if len(types) == 0 {
 		return
 	}
@@ -62,7 +62,7 @@ func (c *Converter) Run(ctx context.Context) {
 	}
 }
 
-// look counts the old states of a type, and converts them if the rollout of the new form is finished.
+// look counts the old states of a type, and converts them if the rollout of the new schema version is finished.
 func (c *Converter) look(ctx context.Context, t actor.Registered) {
 	found := int64(0)
 	if c.walk(ctx, t, func(string) { found++ }) != nil {
@@ -72,7 +72,7 @@ func (c *Converter) look(ctx context.Context, t actor.Registered) {
 	v, _ := c.old.LoadOrStore(typ, new(atomic.Int64))
 	left := v.(*atomic.Int64)
 	left.Store(found)
-	if found == 0 || c.Placement().Schemas[typ] < len(actor.Forms(t)) {
+	if found == 0 || c.Placement().Schemas[typ] < len(actor.SchemaVersions(t)) {
 		return
 	}
 	var wg sync.WaitGroup
@@ -90,11 +90,11 @@ func (c *Converter) look(ctx context.Context, t actor.Registered) {
 	})
 	wg.Wait()
 	if n := left.Load(); n > 0 && ctx.Err() == nil {
-		c.Logger.Warn("states keep their earlier form: see cluster actors list --old, and ask one of the keys for the reason", "type", typ, "keys", n)
+		c.Logger.Warn("states keep their earlier schema version: see cluster actors list --old, and ask one of the keys for the reason", "type", typ, "keys", n)
 	}
 }
 
-// walk calls f with the keys of a type that this member owns and that have an earlier form.
+// walk calls f with the keys of a type that this member owns and that have an earlier schema version.
 func (c *Converter) walk(ctx context.Context, t actor.Registered, f func(key string)) error {
 	var down []string // the first replica that is not among them has the pages
 	for _, m := range c.Placement().Members {
