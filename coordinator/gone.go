@@ -50,7 +50,7 @@ func (c *leader) goOn(p *membership.Placement) {
 			continue
 		}
 		if !membership.In(p.Base, m.ID) {
-			c.forgetStandby(m)
+			c.unregisterStandby(m)
 			return
 		}
 		if ok = len(p.Base) > 1; ok {
@@ -73,8 +73,8 @@ func (c *leader) goOn(p *membership.Placement) {
 	}
 }
 
-// forgetStandby removes a member that is not on the ring from Raft and from the list of members.
-func (c *leader) forgetStandby(m membership.Member) {
+// unregisterStandby removes a member that is not on the ring from Raft and from the list of members.
+func (c *leader) unregisterStandby(m membership.Member) {
 	if time.Since(c.forgot) < votesEvery {
 		return
 	}

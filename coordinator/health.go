@@ -74,7 +74,7 @@ func (h *health) take(o raft.Observation) {
 		id := string(d.Peer.ID)
 		delete(h.silent, id)
 		if d.Removed {
-			h.forget()
+			h.pruneRemoved()
 			h.ended[id] = time.Now()
 			delete(h.strays, id)
 		}
@@ -84,8 +84,8 @@ func (h *health) take(o raft.Observation) {
 // endedFor is how long heartbeats to a removed member may still fail.
 const endedFor = time.Minute
 
-// forget removes the records of members that were removed long ago.
-func (h *health) forget() {
+// pruneRemoved removes the records of members that were removed long ago.
+func (h *health) pruneRemoved() {
 	for id, at := range h.ended {
 		if time.Since(at) > endedFor {
 			delete(h.ended, id)

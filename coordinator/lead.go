@@ -196,7 +196,7 @@ func (c *leader) letGo(ctx context.Context, id string, incarnation uint64) error
 	if !listed {
 		return nil
 	}
-	_, err = c.propose(ctx, membership.Command{Forget: &membership.Forget{Member: id, Incarnation: incarnation}})
+	_, err = c.propose(ctx, membership.Command{Unregister: &membership.Unregister{Member: id, Incarnation: incarnation}})
 	return err
 }
 

@@ -31,7 +31,7 @@ type pipe struct {
 	addr         string    // address of the present connection
 	raw          net.Conn  // the present connection
 	wake         chan struct{}
-	over         chan struct{} // closed when the member has left: see Forget
+	over         chan struct{} // closed when the member has left: see RemovePeer
 
 	direct  func(data []byte) int // writes to the present connection, see directTo; nil: not possible
 	lent    bool                  // a sender is writing
@@ -207,7 +207,7 @@ func (p *pipe) run() {
 				fails = -1 // the connection had worked, so try again immediately
 			}
 		}
-		if p.t.ctx.Err() != nil || p.forgotten() {
+		if p.t.ctx.Err() != nil || p.removed() {
 			return
 		}
 		fails++
@@ -215,9 +215,9 @@ func (p *pipe) run() {
 	}
 }
 
-// Forget closes the connections to a member that has left the cluster, and ends their goroutines.
+// RemovePeer closes the connections to a member that has left the cluster, and ends their goroutines.
 // Config.Resolve must no longer know the member. Sending to it then fails with ErrUnknownMember.
-func (t *Transport) Forget(member string) {
+func (t *Transport) RemovePeer(member string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for lane := range lanes {
@@ -230,7 +230,7 @@ func (t *Transport) Forget(member string) {
 	delete(t.broken, member)
 }
 
-func (p *pipe) forgotten() bool {
+func (p *pipe) removed() bool {
 	select {
 	case <-p.over:
 		return true

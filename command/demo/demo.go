@@ -375,12 +375,12 @@ func progressNote(p chainmail.ChangeProgress) string {
 // ended waits until the process of a removed member has ended without an error.
 func (d *demo) ended(ctx context.Context, id string) error {
 	m := d.member(id)
-	d.forget(m)
+	d.untrack(m)
 	return m.Wait(ctx)
 }
 
-// forget removes a member from the list of those that should be running.
-func (d *demo) forget(m *process.Member) {
+// untrack removes a member from the list of those that should be running.
+func (d *demo) untrack(m *process.Member) {
 	d.live = slices.DeleteFunc(slices.Clone(d.live), func(x *process.Member) bool { return x == m })
 	d.client.SetEndpoints(d.endpoints())
 }
@@ -461,7 +461,7 @@ func (d *demo) removeDead(ctx context.Context, id string) error {
 			return "", err
 		}
 		d.moved.lost(id)
-		d.forget(m)
+		d.untrack(m)
 		err := until(ctx, id+" is seen to be down", func() bool {
 			p, err := d.client.Placement(ctx)
 			x, ok := p.Member(id)

@@ -63,8 +63,8 @@ func dispatch(p *Placement, c Command) Result {
 		return p.limits(c.Limits.Limits)
 	case c.DeclareLost != nil:
 		return p.declareLost(*c.DeclareLost)
-	case c.Forget != nil:
-		return p.forget(*c.Forget)
+	case c.Unregister != nil:
+		return p.unregister(*c.Unregister)
 	case len(c.Pins) > 0:
 		return p.pins(c.Pins)
 	case c.Upgrade != nil && c.Upgrade.Type != "":
@@ -338,7 +338,7 @@ func (p *Placement) limits(l Limits) Result {
 	return Result{}
 }
 
-func (p *Placement) forget(c Forget) Result {
+func (p *Placement) unregister(c Unregister) Result {
 	id := c.Member
 	i, ok := p.find(id)
 	if !ok {

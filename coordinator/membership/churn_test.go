@@ -29,7 +29,7 @@ func TestChurnLeavesNothing(t *testing.T) {
 		seen, inc = inc, inc+1
 		guest := fmt.Sprintf("guest-%06d", i)
 		apply(membership.Command{Register: &membership.Register{Member: membership.Member{ID: guest, Incarnation: inc, Address: "b:1", Weight: 1}}})
-		apply(membership.Command{Forget: &membership.Forget{Member: guest, Incarnation: inc}})
+		apply(membership.Command{Unregister: &membership.Unregister{Member: guest, Incarnation: inc}})
 		b, err := membership.Snapshot(&p)
 		if err != nil {
 			t.Fatal(err)

@@ -20,7 +20,7 @@ type Command struct {
 	Phase       *PhaseCommand
 	Limits      *LimitsCommand
 	DeclareLost *DeclareLost
-	Forget      *Forget
+	Unregister  *Unregister
 	Pins        []Pin
 	Upgrade     *Upgrade `json:",omitempty"`
 	Watch       *Watch   `json:",omitempty" since:"2"`
@@ -114,9 +114,9 @@ type DeclareLost struct {
 	By, Why       string
 }
 
-// Forget removes a standby member from the log and bans its incarnation. It has no effect if the
+// Unregister removes a standby member from the log and bans its incarnation. It has no effect if the
 // log lists another incarnation by then, because the decision was not about that one.
-type Forget struct {
+type Unregister struct {
 	Member      string
 	Incarnation uint64 `json:",omitempty"` // 0: any
 }

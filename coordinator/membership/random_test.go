@@ -103,7 +103,7 @@ func (l *log) draw() membership.Command {
 		return membership.Command{DeclareLost: &membership.DeclareLost{Bans: []membership.Ban{{Member: id, Incarnation: l.incarnation(id)}}}}
 	case 18:
 		id := l.member()
-		return membership.Command{Forget: &membership.Forget{Member: id, Incarnation: l.incarnation(id)}}
+		return membership.Command{Unregister: &membership.Unregister{Member: id, Incarnation: l.incarnation(id)}}
 	case 19:
 		id := l.member()
 		m, _ := l.p.Member(id)

@@ -168,7 +168,7 @@ func (s *story) command() (c membership.Command, known bool) {
 	case "declare-lost":
 		c.DeclareLost = &membership.DeclareLost{Bans: s.bans(), ExpectVersion: s.number("expect", 0), By: s.text("by"), Why: s.text("why")}
 	case "forget":
-		c.Forget = &membership.Forget{Member: s.text("m"), Incarnation: s.number("inc", 0)}
+		c.Unregister = &membership.Unregister{Member: s.text("m"), Incarnation: s.number("inc", 0)}
 	case "pins":
 		c.Pins = []membership.Pin{{Member: s.text("m"), Type: s.text("type"), Keys: int(s.number("keys", 0))}}
 	case "upgrade":

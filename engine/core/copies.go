@@ -14,7 +14,7 @@ var (
 	filledMark = Key{markType, "filled"} // Promised.Version: StepBegan of the step that was filled
 	floorMark  = Key{markType, "floor"}  // Promised: the floor
 
-	forgottenMark = Key{markType, "forgotten"} // Promised: see copies.forgotten; also sent in pulls
+	collectedMark = Key{markType, "forgotten"} // Promised: see copies.collected; also sent in pulls
 )
 
 // copies holds the copies that this member stores, and its promises for keys without a copy.
@@ -22,7 +22,7 @@ type copies struct {
 	*cluster
 	slots     table
 	floor     Epoch         // every key's promise is at least this
-	forgotten Epoch         // the promise of every key without a copy here; see forget.go
+	collected Epoch         // the promise of every key without a copy here; see forget.go
 	empty     queue[slotAt] // copies without a state
 	used      queue[slotAt] // slots that have to rest after a while, see use
 	words     words
@@ -121,8 +121,8 @@ func (c *copies) closeOffer(s *slot) {
 // effective returns the promise that counts for a slot's key: its own, or the member's floor if
 // that is higher. A key without a copy has also promised what remains of forgotten keys.
 func (c *copies) effective(s *slot) Epoch {
-	if !s.hasCopy() && c.floor.Less(c.forgotten) {
-		return c.forgotten
+	if !s.hasCopy() && c.floor.Less(c.collected) {
+		return c.collected
 	}
 	return c.ownPromise(s)
 }
@@ -133,12 +133,12 @@ func (c *copies) ownPromise(s *slot) Epoch {
 }
 
 // refusal returns the answer to an epoch below a key's promise. CodeRefused means that the key
-// itself has promised more. CodeForgotten means that it may have, but nothing of the key is here.
+// itself has promised more. CodeCollected means that it may have, but nothing of the key is here.
 func (c *copies) refusal(s *slot, e Epoch) Code {
 	if s.hasCopy() || e.Less(c.floor) {
 		return CodeRefused
 	}
-	return CodeForgotten
+	return CodeCollected
 }
 
 // raiseFloor makes every key's promise here at least e.
@@ -150,18 +150,18 @@ func (c *copies) raiseFloor(e Epoch) {
 	c.put(Put{Key: c.ownMark(floorMark), Meta: CopyMeta{Promised: e}})
 }
 
-// raiseForgotten makes the promise of all keys without a copy here at least e.
-func (c *copies) raiseForgotten(e Epoch) {
-	if c.forgotten.Less(e) {
-		c.forgotten = e
+// raiseCollected makes the promise of all keys without a copy here at least e.
+func (c *copies) raiseCollected(e Epoch) {
+	if c.collected.Less(e) {
+		c.collected = e
 		c.number = max(c.number, e.Number) // or the next epoch would be refused
-		c.put(Put{Key: c.ownMark(forgottenMark), Meta: CopyMeta{Promised: e}})
+		c.put(Put{Key: c.ownMark(collectedMark), Meta: CopyMeta{Promised: e}})
 	}
 }
 
 // floors returns what this member has promised for keys without a copy.
 func (c *copies) floors() (out []SentCopy) {
-	for _, e := range [...]SentCopy{{Meta: CopyMeta{Promised: c.floor}}, {Key: forgottenMark, Meta: CopyMeta{Promised: c.forgotten}}} {
+	for _, e := range [...]SentCopy{{Meta: CopyMeta{Promised: c.floor}}, {Key: collectedMark, Meta: CopyMeta{Promised: c.collected}}} {
 		if !e.Meta.Promised.IsZero() {
 			out = append(out, e)
 		}

@@ -10,18 +10,18 @@ import (
 // before it.
 type Core struct {
 	*copies
-	parked    *parked
-	receiver  *receiver
-	source    *source
-	handover  *handover
-	callers   *callers
-	owner     *owner
-	replica   *replica
-	router    *router
-	sweep     *sweep
-	forgetter *forgetter
-	scrub     *scrub
-	rest      *rest
+	parked      *parked
+	receiver    *receiver
+	source      *source
+	handover    *handover
+	callers     *callers
+	owner       *owner
+	replica     *replica
+	router      *router
+	sweep       *sweep
+	tombstoneGC *tombstoneGC
+	scrub       *scrub
+	rest        *rest
 }
 
 // New returns a Core for all keys. It is for tests of one Core alone.
@@ -57,7 +57,7 @@ func newCore(e *env) *Core {
 	c.replica = &replica{copies: store, receiver: c.receiver, owner: c.owner}
 	c.router = &router{copies: store, callers: c.callers, owner: c.owner, relays: relays{open: map[uint64]*relay{}, room: &e.total.relays}}
 	c.sweep = &sweep{copies: store, owner: c.owner, replica: c.replica, handover: c.handover}
-	c.forgetter = &forgetter{copies: store, replica: c.replica, handover: c.handover}
+	c.tombstoneGC = &tombstoneGC{copies: store, replica: c.replica, handover: c.handover}
 	c.scrub = newScrub(store)
 	c.rest = &rest{copies: store, receiver: c.receiver}
 	return c
@@ -121,7 +121,7 @@ func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 		c.receiver.tick()
 		c.sweep.tick(tick.Busy)
 		if c.placement != nil {
-			c.forgetter.tick()
+			c.tombstoneGC.tick()
 		}
 		c.scrub.tick()
 		c.rest.tick()

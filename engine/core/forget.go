@@ -15,19 +15,19 @@ import (
 // key without a copy here counts as having promised it.
 
 const (
-	// forgetKeys bounds the copies that one member asks about at a time, and forgetWait the wait
+	// maxGCKeys bounds the copies that one member asks about at a time, and gcTimeout the wait
 	// for the answers.
-	forgetKeys = 256
-	forgetWait = 1000 * ms
-	// forgetOthers is how many times longer than the owner another member waits before it asks. It
+	maxGCKeys = 256
+	gcTimeout = 1000 * ms
+	// gcNonOwnerFactor is how many times longer than the owner another member waits before it asks. It
 	// has to ask too, because it may have missed the Purge.
-	forgetOthers = 3
+	gcNonOwnerFactor = 3
 	// maxTouchesPerTick bounds the deleted keys whose owners are asked to write in one tick.
 	maxTouchesPerTick = 64
 )
 
-// forgetter forgets copies without a state, with the other members that hold them.
-type forgetter struct {
+// tombstoneGC forgets copies without a state, with the other members that hold them.
+type tombstoneGC struct {
 	*copies
 	replica  *replica
 	handover *handover
@@ -41,19 +41,19 @@ type forgetting struct {
 	seq     uint64
 	version uint64
 	began   Time
-	copies  map[Key]*forgettable
+	copies  map[Key]*tombstone
 	wait    map[string]bool // members that have not answered
 }
 
-type forgettable struct {
+type tombstone struct {
 	slot *slot
 	meta CopyMeta
 	kept bool // some member does not agree
 }
 
 // tick asks the others about copies that have had no state for long enough.
-func (f *forgetter) tick() {
-	if f.asked != nil && (f.now-f.asked.began > forgetWait || f.asked.version != f.placement.Version) {
+func (f *tombstoneGC) tick() {
+	if f.asked != nil && (f.now-f.asked.began > gcTimeout || f.asked.version != f.placement.Version) {
 		for _, x := range f.asked.sorted() {
 			f.slim(x.slot)
 		}
@@ -64,17 +64,17 @@ func (f *forgetter) tick() {
 	if f.asked != nil || !f.registered() || f.handover.repairing() {
 		return
 	}
-	if due := f.takeEmpty(&f.late, forgetOthers, f.takeEmpty(&f.empty, 1, nil)); len(due) > 0 {
+	if due := f.takeEmpty(&f.late, gcNonOwnerFactor, f.takeEmpty(&f.empty, 1, nil)); len(due) > 0 {
 		f.ask(due)
 	}
 }
 
 // takeEmpty appends to due the copies of a queue that have had no state for times * PurgeAfter.
 // Each copy is queued again. It leaves the queue only when it is forgotten or has a state again.
-func (f *forgetter) takeEmpty(q *queue[slotAt], times int, due []*slot) []*slot {
+func (f *tombstoneGC) takeEmpty(q *queue[slotAt], times int, due []*slot) []*slot {
 	wait := time.Duration(times) * f.cfg.PurgeAfter
 	touched := 0
-	for n := min(q.len(), forgetKeys); n > 0 && len(due) < forgetKeys && touched < f.each(maxTouchesPerTick) && q.peek().at.Add(wait) <= f.now; n-- {
+	for n := min(q.len(), maxGCKeys); n > 0 && len(due) < maxGCKeys && touched < f.each(maxTouchesPerTick) && q.peek().at.Add(wait) <= f.now; n-- {
 		s := q.pop().slot
 		switch {
 		case !s.indexed || s.hasState():
@@ -84,7 +84,7 @@ func (f *forgetter) takeEmpty(q *queue[slotAt], times int, due []*slot) []*slot 
 		case times == 1 && f.place(s).owner != f.cfg.Self:
 			f.late.push(slotAt{s, s.changed})
 		default:
-			if f.mayForget(s) {
+			if f.mayCollect(s) {
 				due = append(due, s)
 			} else if f.slim(s) {
 				touched++
@@ -98,7 +98,7 @@ func (f *forgetter) takeEmpty(q *queue[slotAt], times int, due []*slot) []*slot 
 // slim is called for a copy that is due and cannot be forgotten, for example because a member is
 // down. It has the owner write the key without the requests that it remembers. They take much more
 // memory than the rest. slim reports whether there are any.
-func (f *forgetter) slim(s *slot) bool {
+func (f *tombstoneGC) slim(s *slot) bool {
 	if !s.indexed || s.act != nil || s.hasState() || f.look(s).Len() == 0 {
 		return false
 	}
@@ -106,8 +106,8 @@ func (f *forgetter) slim(s *slot) bool {
 	return true
 }
 
-// mayForget reports whether a copy may be forgotten now, as far as this member knows.
-func (f *forgetter) mayForget(s *slot) bool {
+// mayCollect reports whether a copy may be forgotten now, as far as this member knows.
+func (f *tombstoneGC) mayCollect(s *slot) bool {
 	if !s.indexed || s.hasState() || s.act != nil || s.want != nil || f.placement.Stage != Stable || isDue(f.look(s)) {
 		return false
 	}
@@ -115,13 +115,13 @@ func (f *forgetter) mayForget(s *slot) bool {
 	return p.inBase && !slices.ContainsFunc(p.s, func(id string) bool { return !f.mayAnswer(id) })
 }
 
-func (f *forgetter) ask(due []*slot) {
-	a := &forgetting{seq: f.nextOp(), version: f.placement.Version, began: f.now, copies: map[Key]*forgettable{}, wait: map[string]bool{}}
+func (f *tombstoneGC) ask(due []*slot) {
+	a := &forgetting{seq: f.nextOp(), version: f.placement.Version, began: f.now, copies: map[Key]*tombstone{}, wait: map[string]bool{}}
 	for _, s := range due {
-		a.copies[s.id] = &forgettable{slot: s, meta: s.meta()}
+		a.copies[s.id] = &tombstone{slot: s, meta: s.meta()}
 	}
 	f.asked = a
-	ask := f.byMember(a, func(*forgettable) bool { return true })
+	ask := f.byMember(a, func(*tombstone) bool { return true })
 	for _, id := range sortedKeys(ask) {
 		if id != f.cfg.Self {
 			a.wait[id] = true
@@ -132,7 +132,7 @@ func (f *forgetter) ask(due []*slot) {
 }
 
 // byMember lists the selected copies for each member that holds them.
-func (f *forgetter) byMember(a *forgetting, which func(*forgettable) bool) map[string][]SentCopy {
+func (f *tombstoneGC) byMember(a *forgetting, which func(*tombstone) bool) map[string][]SentCopy {
 	out := map[string][]SentCopy{}
 	for _, x := range a.sorted() {
 		if which(x) {
@@ -144,18 +144,18 @@ func (f *forgetter) byMember(a *forgetting, which func(*forgettable) bool) map[s
 	return out
 }
 
-func (a *forgetting) sorted() []*forgettable {
-	out := make([]*forgettable, 0, len(a.copies))
+func (a *forgetting) sorted() []*tombstone {
+	out := make([]*tombstone, 0, len(a.copies))
 	for _, x := range a.copies {
 		out = append(out, x)
 	}
-	slices.SortFunc(out, func(x, y *forgettable) int { return compareSlots(x.slot, y.slot) })
+	slices.SortFunc(out, func(x, y *tombstone) int { return compareSlots(x.slot, y.slot) })
 	return out
 }
 
 // isEmpty answers a member that asks whether copies may be forgotten. It first takes over promises
 // that are missing here, because no member may forget what another member of the set does not hold.
-func (f *forgetter) isEmpty(m *Message, b *Empty) {
+func (f *tombstoneGC) isEmpty(m *Message, b *Empty) {
 	ans := &Emptied{Seq: b.Seq}
 	for _, e := range b.Copies {
 		s := f.slot(e.Key)
@@ -167,7 +167,7 @@ func (f *forgetter) isEmpty(m *Message, b *Empty) {
 	f.send(m.From, ans)
 }
 
-func (f *forgetter) agrees(m *Message, s *slot, with CopyMeta) bool {
+func (f *tombstoneGC) agrees(m *Message, s *slot, with CopyMeta) bool {
 	if f.replica.admit(m, s) != CodeOK || s.act != nil || f.handover.repairing() {
 		return false
 	}
@@ -183,7 +183,7 @@ func (f *forgetter) agrees(m *Message, s *slot, with CopyMeta) bool {
 }
 
 // repair sends a copy to a member that holds an older one.
-func (f *forgetter) repair(s *slot, its Stamp, member string) {
+func (f *tombstoneGC) repair(s *slot, its Stamp, member string) {
 	if its.Less(s.stamp) {
 		f.handover.startRepair(s, []string{member})
 	}
@@ -191,7 +191,7 @@ func (f *forgetter) repair(s *slot, its Stamp, member string) {
 
 // answered takes the answer of a member. It takes over higher promises, so that the next question
 // includes them.
-func (f *forgetter) answered(m *Message, b *Emptied) {
+func (f *tombstoneGC) answered(m *Message, b *Emptied) {
 	a := f.asked
 	if a == nil || a.seq != b.Seq || !a.wait[m.From] {
 		return
@@ -211,7 +211,7 @@ func (f *forgetter) answered(m *Message, b *Emptied) {
 
 // end finishes the question once all have answered. It tells all members to forget the copies on
 // which they agree.
-func (f *forgetter) end() {
+func (f *tombstoneGC) end() {
 	a := f.asked
 	if len(a.wait) > 0 {
 		return
@@ -220,23 +220,23 @@ func (f *forgetter) end() {
 	if a.version != f.placement.Version {
 		return
 	}
-	forget := f.byMember(a, func(x *forgettable) bool {
-		return !x.kept && f.mayForget(x.slot) && x.meta == x.slot.meta()
+	collectable := f.byMember(a, func(x *tombstone) bool {
+		return !x.kept && f.mayCollect(x.slot) && x.meta == x.slot.meta()
 	})
-	for _, id := range sortedKeys(forget) {
-		f.send(id, &Purge{Copies: forget[id]})
+	for _, id := range sortedKeys(collectable) {
+		f.send(id, &Purge{Copies: collectable[id]})
 	}
 }
 
 // purge forgets copies without a state that all members of a stable set hold.
-func (f *forgetter) purge(m *Message, b *Purge) {
+func (f *tombstoneGC) purge(m *Message, b *Purge) {
 	if m.Version != f.placement.Version {
 		return
 	}
 	for _, e := range b.Copies {
 		s := f.slots.find(e.Key)
-		if s != nil && f.mayForget(s) && e.Meta == s.meta() {
-			f.raiseForgotten(e.Meta.beyond())
+		if s != nil && f.mayCollect(s) && e.Meta == s.meta() {
+			f.raiseCollected(e.Meta.beyond())
 			f.drop(s)
 		}
 	}

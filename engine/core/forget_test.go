@@ -111,8 +111,8 @@ func TestKeysAreForgotten(t *testing.T) {
 		s.pass(Time(6 * purgeAfter))
 		for _, id := range s.ids {
 			c := s.cores[id]
-			if n := c.slots.count(); n > 0 || c.slots.copies > 0 || len(c.owner.acts) > 0 || len(c.slots.types) > 0 || c.empty.len() > 0 || c.forgetter.late.len() > 0 {
-				t.Errorf("round %d: %s still has %d slots, %d copies, %d activations, %d and %d copies without pages", round, id, n, c.slots.copies, len(c.owner.acts), c.empty.len(), c.forgetter.late.len())
+			if n := c.slots.count(); n > 0 || c.slots.copies > 0 || len(c.owner.acts) > 0 || len(c.slots.types) > 0 || c.empty.len() > 0 || c.tombstoneGC.late.len() > 0 {
+				t.Errorf("round %d: %s still has %d slots, %d copies, %d activations, %d and %d copies without pages", round, id, n, c.slots.copies, len(c.owner.acts), c.empty.len(), c.tombstoneGC.late.len())
 			}
 			if n := len(records[id]); n > 3 {
 				t.Errorf("round %d: the store of %s has %d records", round, id, n)
@@ -188,7 +188,7 @@ func TestForgetfulReplica(t *testing.T) {
 		t.Fatal(c)
 	}
 	deaf = false
-	s.cores["c"].raiseForgotten(Epoch{Version: 5, Number: 1 << 40})
+	s.cores["c"].raiseCollected(Epoch{Version: 5, Number: 1 << 40})
 	for range 3 {
 		if c := call(k, "set"); c != CodeOK {
 			t.Errorf("write while a replica has forgotten the key: %v", c)
@@ -259,8 +259,8 @@ func TestReturningMemberPromisesWhatWasForgotten(t *testing.T) {
 	change(12, Switch, "ab", "abc")
 	for _, k := range []Key{written, read} {
 		for _, id := range s.ids {
-			if x := s.cores[id].Explain(k); x.Copy.Promised.Less(s.cores["a"].forgotten) || !x.Copy.Stamp.IsZero() {
-				t.Errorf("%s holds %v of %s, which was forgotten up to %v", id, x.Copy, k, s.cores["a"].forgotten)
+			if x := s.cores[id].Explain(k); x.Copy.Promised.Less(s.cores["a"].collected) || !x.Copy.Stamp.IsZero() {
+				t.Errorf("%s holds %v of %s, which was forgotten up to %v", id, x.Copy, k, s.cores["a"].collected)
 			}
 		}
 	}

@@ -104,24 +104,24 @@ func TestStoreWithOtherShards(t *testing.T) {
 		{"/1/2", "13", "13"},
 	} {
 		saved := &Saved{}
-		for _, mark := range []Key{floorMark, forgottenMark, filledMark} {
+		for _, mark := range []Key{floorMark, collectedMark, filledMark} {
 			mark.Name += x.name
 			saved.Copies = append(saved.Copies, StoredCopy{Key: mark, Meta: CopyMeta{Promised: e}})
 		}
-		floor, forgotten, filled := "", "", ""
+		floor, collected, filled := "", "", ""
 		for i, c := range NewShards(Config{}, 4, 0, saved) {
 			if c.floor == e {
 				floor += strconv.Itoa(i)
 			}
-			if c.forgotten == e {
-				forgotten += strconv.Itoa(i)
+			if c.collected == e {
+				collected += strconv.Itoa(i)
 			}
 			if c.receiver.mark == e.Version {
 				filled += strconv.Itoa(i)
 			}
 		}
-		if floor != x.promised || forgotten != x.promised || filled != x.filled {
-			t.Errorf("records with %q hold for shards %q, %q and %q, want %q and %q", x.name, floor, forgotten, filled, x.promised, x.filled)
+		if floor != x.promised || collected != x.promised || filled != x.filled {
+			t.Errorf("records with %q hold for shards %q, %q and %q, want %q and %q", x.name, floor, collected, filled, x.promised, x.filled)
 		}
 	}
 }

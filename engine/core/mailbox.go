@@ -206,7 +206,7 @@ func (o *owner) pump(a *activation) {
 			continue
 		}
 		if h.Method == TouchMethod {
-			o.forgetRequests(a)
+			o.expireDedupPages(a)
 			a.full = true
 			a.advance()
 			if !isActive(a.pages) {
@@ -223,9 +223,9 @@ func (o *owner) pump(a *activation) {
 	o.settle(a)
 }
 
-// forgetRequests removes what a deleted key remembers of requests that are too old to be repeated.
+// expireDedupPages removes what a deleted key remembers of requests that are too old to be repeated.
 // It does nothing once the runner has seen these pages, because the runner keeps a view of them.
-func (o *owner) forgetRequests(a *activation) {
+func (o *owner) expireDedupPages(a *activation) {
 	if a.size == 0 && a.pages.Len() > 0 && !isDue(a.pages) && !a.loaded && o.now >= a.since.Add(o.cfg.PurgeAfter) {
 		a.pages = Pages{}
 		a.since = o.now

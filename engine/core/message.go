@@ -116,7 +116,7 @@ type Accept struct {
 	token hashed
 }
 
-// Accepted answers an Accept with CodeOK, CodeRefused, CodeForgotten, CodeNeedFull, CodeReceiving,
+// Accepted answers an Accept with CodeOK, CodeRefused, CodeCollected, CodeNeedFull, CodeReceiving,
 // CodeMoved or CodeStale.
 type Accepted struct {
 	Op       uint64
@@ -132,7 +132,7 @@ type Confirm struct {
 	Epoch Epoch
 }
 
-// Confirmed answers a Confirm with CodeOK, CodeRefused, CodeForgotten, CodeReceiving, CodeMoved or
+// Confirmed answers a Confirm with CodeOK, CodeRefused, CodeCollected, CodeReceiving, CodeMoved or
 // CodeStale.
 type Confirmed Accepted
 

@@ -65,11 +65,11 @@ func (c *Core) receive(m *Message) {
 	case *Released:
 		c.owner.released(m, b)
 	case *Purge:
-		c.forgetter.purge(m, b)
+		c.tombstoneGC.purge(m, b)
 	case *Empty:
-		c.forgetter.isEmpty(m, b)
+		c.tombstoneGC.isEmpty(m, b)
 	case *Emptied:
-		c.forgetter.answered(m, b)
+		c.tombstoneGC.answered(m, b)
 	}
 }
 

@@ -50,9 +50,9 @@ func (r *receiver) loadMark(x StoredCopy) {
 		r.mark = max(r.mark, x.Meta.Promised.Version)
 	case some && mark == floorMark:
 		r.floor = higher(r.floor, x.Meta.Promised)
-	case some && mark == forgottenMark:
-		r.forgotten = higher(r.forgotten, x.Meta.Promised)
-		r.number = max(r.number, r.forgotten.Number)
+	case some && mark == collectedMark:
+		r.collected = higher(r.collected, x.Meta.Promised)
+		r.number = max(r.number, r.collected.Number)
 	}
 }
 

@@ -229,7 +229,7 @@ func (o *owner) roundAnswer(from string, b *Accepted) {
 		o.end(a, "fenced")
 		return
 	}
-	if b.Code == CodeForgotten {
+	if b.Code == CodeCollected {
 		o.outlived(a, from)
 		return
 	}
@@ -255,7 +255,7 @@ func (o *owner) roundAnswer(from string, b *Accepted) {
 	}
 }
 
-// outlived ends an activation after a replica has answered CodeForgotten. That replica has
+// outlived ends an activation after a replica has answered CodeCollected. That replica has
 // forgotten the key, and cannot tell this epoch from one before that. The round in flight goes on
 // without the replica, and succeeds if enough others agree. If the round was already resent, the
 // activation ends immediately. The next activation has an epoch that the replica knows to be new.
@@ -264,7 +264,7 @@ func (o *owner) outlived(a *activation, from string) {
 		o.end(a, "fenced")
 		return
 	}
-	a.answered(replicaAnswer{from: from, code: CodeForgotten})
+	a.answered(replicaAnswer{from: from, code: CodeCollected})
 	o.windDown(a, "fenced")
 }
 

@@ -298,12 +298,12 @@ const (
 	CodeReceiving           // replica: the key is not filled on this member yet
 	CodeMoved               // replica: it is in no replica set that counts for the key at this version
 	CodeClosing             // not run: the member is stopping
-	CodeForgotten           // replica: it has forgotten its promises for the key, and they may have been higher
+	CodeCollected           // replica: it has forgotten its promises for the key, and they may have been higher
 )
 
 func (c Code) String() string {
 	return [...]string{"ok", "unavailable", "unknown-outcome", "overloaded", "rejected", "redirect", "app", "stale",
-		"refused", "need-full", "receiving", "moved", "closing", "forgotten"}[c]
+		"refused", "need-full", "receiving", "moved", "closing", "collected"}[c]
 }
 
 // Result is the answer to a call.

@@ -86,8 +86,8 @@ func (r *receiver) absorb(f *session, from string, e *SentCopy) (newer bool) {
 		r.raiseFloor(e.Meta.Promised)
 		return false
 	}
-	if e.Key == forgottenMark {
-		r.raiseForgotten(e.Meta.Promised)
+	if e.Key == collectedMark {
+		r.raiseCollected(e.Meta.Promised)
 		return false
 	}
 	f.any = f.any || !e.Meta.Stamp.IsZero() // a source with promises alone has no state that could be lost

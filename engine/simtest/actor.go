@@ -58,8 +58,8 @@ func apply(method string, id uint32, state string) string {
 // refusedCode is the application code with which the handler of refuse answers.
 const refusedCode = 7
 
-// forgottenCode answers a repeated call that may have run before.
-const forgottenCode = 8
+// expiredCode answers a repeated call that may have run before.
+const expiredCode = 8
 
 // execute runs a handler, at most once for each request id. window is how many requests a key
 // remembers; with 0 it forgets them immediately. due reports whether feeds must be told of the key.
@@ -85,7 +85,7 @@ func executeOnce(e *core.Execute, window int) *core.Executed {
 	case found == kinds.Ran:
 		return x
 	case found != kinds.New && window > 0:
-		return &core.Executed{Activation: e.Activation, Seq: e.Seq, AppCode: forgottenCode, Text: fmt.Sprint("made again too late: ", found)}
+		return &core.Executed{Activation: e.Activation, Seq: e.Seq, AppCode: expiredCode, Text: fmt.Sprint("made again too late: ", found)}
 	}
 	done := handle(e)
 	if len(done.Changes) > 0 {

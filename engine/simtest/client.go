@@ -247,7 +247,7 @@ func (s *Sim) replied(h *host, r *core.Reply) {
 		}
 	}
 	switch {
-	case r.Result.Code == core.CodeApp && r.Result.AppCode == forgottenCode, o.tries > 1 && certainlyNot(r.Result.Code):
+	case r.Result.Code == core.CodeApp && r.Result.AppCode == expiredCode, o.tries > 1 && certainlyNot(r.Result.Code):
 		r.Result.Code = core.CodeUnknownOutcome // an earlier try may have taken effect
 		s.over(o, r.Result)
 		return

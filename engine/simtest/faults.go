@@ -338,10 +338,10 @@ func (s *Sim) ambush(h *host, m core.Message) {
 			wipe()
 		})
 	case 1:
-		forgets := !s.o.Cluster.Durable || s.chance(s.o.Trouble.Wipes)
+		losesData := !s.o.Cluster.Durable || s.chance(s.o.Trouble.Wipes)
 		owner.later(soon(), func() {
-			if !s.calm && (!forgets || s.log.tolerates(owner)) {
-				s.crashFor(owner, forgets, soon)
+			if !s.calm && (!losesData || s.log.tolerates(owner)) {
+				s.crashFor(owner, losesData, soon)
 			}
 		})
 	// Another member takes the key over. Either the owner hears of that, or it does not and a

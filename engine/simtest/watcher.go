@@ -84,7 +84,7 @@ func (w *watcher) answered(r core.Result) {
 	switch {
 	case r.Code == core.CodeApp && r.AppCode == kinds.PastGone:
 		s.reach("past-gone")
-		if !w.mayForget() {
+		if !w.mayHaveCompacted() {
 			s.fail("a watcher of %s was told that the past is gone: %s", w.at.key, r.Text)
 		}
 		w.begin()
@@ -127,9 +127,9 @@ func (w *watcher) answered(r core.Result) {
 	}
 }
 
-// mayForget reports whether the key may have forgotten changes since the last event. It forgets them
+// mayHaveCompacted reports whether the key may have forgotten changes since the last event. It forgets them
 // with all else if it has no state, and if there are too many or they replace too much.
-func (w *watcher) mayForget() bool {
+func (w *watcher) mayHaveCompacted() bool {
 	events, list := w.at.events, w.s.checks.keys[w.at.key].longest
 	if w.s.o.Trouble.Loss || !grows(w.at.key.Type) && w.s.o.Load.Deletes > 0 {
 		return true

@@ -139,11 +139,11 @@ func Admissible(held core.CopyMeta, p *core.Put) error {
 		return nil
 	case p.Meta.Promised.Less(held.Promised):
 		return fmt.Errorf("key %s: promise %s would replace the newer %s: %w", p.Key.Hashed(), p.Meta.Promised, held.Promised, ErrOlder)
-	case p.Meta.Stamp.Less(held.Stamp) && !Forgets(p):
+	case p.Meta.Stamp.Less(held.Stamp) && !DropsPages(p):
 		return fmt.Errorf("key %s: stamp %s would replace the newer %s: %w", p.Key.Hashed(), p.Meta.Stamp, held.Stamp, ErrOlder)
 	}
 	return nil
 }
 
-// Forgets reports whether a put leaves only the promise of a copy.
-func Forgets(p *core.Put) bool { return p.Full && len(p.Pages) == 0 && p.Meta.Stamp.IsZero() }
+// DropsPages reports whether a put leaves only the promise of a copy.
+func DropsPages(p *core.Put) bool { return p.Full && len(p.Pages) == 0 && p.Meta.Stamp.IsZero() }

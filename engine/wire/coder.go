@@ -342,7 +342,7 @@ func (c *coder) stamp(s *core.Stamp) {
 }
 
 func (c *coder) code(v *core.Code) {
-	if c.u8((*uint8)(v)); *v > core.CodeForgotten {
+	if c.u8((*uint8)(v)); *v > core.CodeCollected {
 		c.fail(ErrCorrupt)
 	}
 }

@@ -212,7 +212,7 @@ func (a *Attacker) wishes(to Target) []asked {
 		{Change: &membership.ChangeCommand{Remove: []string{victim.ID}, Retarget: true, DropPinned: true}},
 		{Mark: &membership.Mark{Member: victim.ID, Incarnation: victim.Incarnation, Down: true}},
 		{Phase: &membership.PhaseCommand{Member: victim.ID, Incarnation: victim.Incarnation, Start: victim.Start, Phase: membership.Stopped}},
-		{Forget: &membership.Forget{Member: victim.ID, Incarnation: victim.Incarnation}},
+		{Unregister: &membership.Unregister{Member: victim.ID, Incarnation: victim.Incarnation}},
 		{Advance: &membership.Advance{Version: p.Version, Stage: p.Stage}},
 		{Abort: ref}, {Pause: ref},
 		{Limits: &membership.LimitsCommand{Limits: membership.Limits{Rate: 1}}},

@@ -8,13 +8,13 @@ const (
 	// goneFor is how long this member keeps the address of a member that the placement no longer
 	// lists. The other member may still wait for answers.
 	goneFor = time.Minute
-	// goneEvery is how often forgetGone looks for such members.
+	// goneEvery is how often pruneRemovedMembers looks for such members.
 	goneEvery = 15 * time.Second
 )
 
-// forgetGone drops what this member keeps for members that have left the cluster: their addresses,
+// pruneRemovedMembers drops what this member keeps for members that have left the cluster: their addresses,
 // their connections, and the goroutines of these connections.
-func (f *follower) forgetGone() {
+func (f *follower) pruneRemovedMembers() {
 	tick := time.NewTicker(goneEvery)
 	defer tick.Stop()
 	since := map[string]time.Time{}
@@ -37,8 +37,8 @@ func (f *follower) forgetGone() {
 			}
 			delete(since, id)
 			f.locate(func(places map[string]string) { delete(places, id) })
-			f.Transport.Forget(id)
-			f.carrier.late.forget(id)
+			f.Transport.RemovePeer(id)
+			f.carrier.late.remove(id)
 			f.Logger.Debug("forgot a member that has left", "member", id)
 		}
 		f.dropUnlisted(since)

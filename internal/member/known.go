@@ -96,7 +96,7 @@ func (k *known) learned(revision uint64) {
 }
 
 // locate changes the addresses at which other members are found. Members that have left stay in the
-// list for a while (see forgetGone), because they may still wait for answers.
+// list for a while (see pruneRemovedMembers), because they may still wait for answers.
 func (k *known) locate(change func(places map[string]string)) {
 	for {
 		old := k.places.Load()

@@ -43,8 +43,8 @@ const (
 	unknownDistance = core.Time(math.MaxInt64 / 2)
 )
 
-// forget drops what is known of a member.
-func (l *lateness) forget(member string) {
+// remove drops what is known of a member.
+func (l *lateness) remove(member string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.peers, member)

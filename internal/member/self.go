@@ -36,7 +36,7 @@ var (
 //	entrance.reenter      Start       being on the ring, or the end of ctx
 //	leaver.depart         follower    having left, or the end of ctx
 //	follower.run          Start       the end of ctx
-//	follower.forgetGone   Start       the end of ctx
+//	follower.pruneRemovedMembers   Start       the end of ctx
 //	checks.logReady       Start       the end of ctx
 //
 // Wait waits for all of them.
@@ -90,7 +90,7 @@ func (s *Self) Start(ctx context.Context, p Parts) {
 	}
 	s.wg.Go(s.countPins)
 	s.wg.Go(s.guard.run)
-	s.wg.Go(s.forgetGone)
+	s.wg.Go(s.pruneRemovedMembers)
 	s.wg.Go(s.reach.run)
 	s.wg.Go(s.logReady)
 }

@@ -174,7 +174,7 @@ func (b *batch) add(c *change) error {
 		if err := b.check.add(c.key, c.first.Meta); err != nil {
 			return err
 		}
-		if store.Forgets(c.first) {
+		if store.DropsPages(c.first) {
 			b.check.stamps[len(b.check.stamps)-1] = aboveAll
 		}
 		b.checked = append(b.checked, c.key)
