@@ -237,7 +237,7 @@ func TestReplaceCertificates(t *testing.T) {
 	trust(t, shared, next)
 	c := testConfig(t, "m4")
 	c.TLS, c.RetryJoin = next.issue("default", "m4"), []string{nodes[0].Addr()}
-	if err := start(t, c).Enter(patient(t)); err != nil {
+	if err := start(t, c).JoinRing(patient(t)); err != nil {
 		t.Error(err)
 	}
 	l.stop(t, nodes[0], false)

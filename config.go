@@ -94,10 +94,10 @@ type Config struct {
 	// is called only for messages with metadata, see actor.WithMetadata. It must not block, because
 	// the member waits for it.
 	Spans func(Span)
-	// BeforeGoing is called once, after this member was removed from the ring and has handed
+	// OnRemoved is called once, after this member was removed from the ring and has handed
 	// everything over. The application should stop taking requests in it: when it returns, the
 	// member leaves the cluster, and calls made here are no longer answered.
-	BeforeGoing func(context.Context)
+	OnRemoved func(context.Context)
 
 	seams seam.Seams // set by tests
 }

@@ -230,7 +230,7 @@ func TestCloseLeaderWhoseLogHangs(t *testing.T) {
 		var d disks
 		g := newGroup(t)
 		n := g.start("a", "a", func(c *chainmail.Config) { c.BootstrapExpect = 1; d.use(0, c) })
-		if err := g.start("b", "b", joinFounders).Enter(t.Context()); err != nil {
+		if err := g.start("b", "b", joinFounders).JoinRing(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		goOn := d.hang(n, "Raft")

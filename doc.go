@@ -16,7 +16,7 @@
 // Calls can be made at any member. Each message goes to the owner of its key. A write is answered
 // once a majority of the key's replicas has the new state.
 //
-// Node.Enter and Node.Leave change the members, and Coordinator.Submit submits any other change.
+// Node.JoinRing and Node.Leave change the members, and Coordinator.Submit submits any other change.
 // Copies and ownership then move range by range, and calls continue meanwhile.
 //
 // The class of an error tells the caller what to do. See ErrUnavailable, ErrUnknownOutcome,

@@ -120,11 +120,11 @@ func TestRingLacksMembers(t *testing.T) {
 				t.Errorf("%s: no event says %q: %+v", when, event, list)
 			}
 			seen = list[len(list)-1].Seq
-			if is := gauge(t, n, "chainmail_ring_lacking_members"); is != want {
+			if is := gauge(t, n, "chainmail_ring_missing_members"); is != want {
 				t.Errorf("%s: the metric is %v; want %v", when, is, want)
 			}
 		}
-		if is := gauge(t, n, "chainmail_ring_lacking_members"); is != 0 {
+		if is := gauge(t, n, "chainmail_ring_missing_members"); is != 0 {
 			t.Errorf("at first: the metric is %v", is)
 		}
 		c.Remove(2)

@@ -32,7 +32,7 @@ func TestEnterAndLeave(t *testing.T) {
 	var wg sync.WaitGroup
 	for _, n := range nodes { // the first member is on the ring already
 		wg.Go(func() {
-			if err := n.Enter(ctx); err != nil {
+			if err := n.JoinRing(ctx); err != nil {
 				t.Error(err)
 			}
 		})
@@ -43,7 +43,7 @@ func TestEnterAndLeave(t *testing.T) {
 	}
 	nodes[2].Close()
 	again := startJoining(t, "c", first)
-	if err := again.Enter(ctx); err != nil {
+	if err := again.JoinRing(ctx); err != nil {
 		t.Fatal(err)
 	}
 	if p := again.Coordinator().Placement(); len(p.Base) != 4 || !p.Places("c") {
@@ -120,16 +120,16 @@ func TestLeaveWhenClosed(t *testing.T) {
 	}
 }
 
-// Without a cluster, Enter waits until its context ends. On a closed node it fails.
+// Without a cluster, JoinRing waits until its context ends. On a closed node it fails.
 func TestEnterInTime(t *testing.T) {
 	n := start(t, testConfig(t, "a"))
 	ctx, done := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer done()
-	if err := n.Enter(ctx); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "member a") {
+	if err := n.JoinRing(ctx); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "member a") {
 		t.Errorf("entering no cluster gives %v", err)
 	}
 	n.Close()
-	if err := n.Enter(t.Context()); !errors.Is(err, ErrClosed) {
+	if err := n.JoinRing(t.Context()); !errors.Is(err, ErrClosed) {
 		t.Errorf("entering with a closed node gives %v", err)
 	}
 }
@@ -143,7 +143,7 @@ func TestFirstMemberEnters(t *testing.T) {
 		c.BootstrapExpect = 1
 		c.Raft.Heartbeat = 100 * time.Millisecond
 		n := start(t, c)
-		if err := n.Enter(patient(t)); err != nil {
+		if err := n.JoinRing(patient(t)); err != nil {
 			t.Fatal(err)
 		}
 		n.Close()
@@ -155,7 +155,7 @@ func TestFirstMemberEnters(t *testing.T) {
 func TestReadyDuringChanges(t *testing.T) {
 	a := startFirst(t)
 	ctx := patient(t)
-	if err := a.Enter(ctx); err != nil {
+	if err := a.JoinRing(ctx); err != nil {
 		t.Fatal(err)
 	}
 	over, looks := make(chan struct{}), 0
@@ -177,7 +177,7 @@ func TestReadyDuringChanges(t *testing.T) {
 	})
 	for i := range 3 {
 		b := startJoining(t, fmt.Sprint("b", i), a)
-		if err := b.Enter(ctx); err != nil {
+		if err := b.JoinRing(ctx); err != nil {
 			t.Error(err)
 		}
 		if err := b.Leave(ctx); err != nil {
@@ -191,7 +191,7 @@ func TestReadyDuringChanges(t *testing.T) {
 }
 
 // TestEnterWithoutAType starts a member that lacks an actor type of the others. It enters the ring
-// only with LackTypes.
+// only with AllowMissingTypes.
 func TestEnterWithoutAType(t *testing.T) {
 	t.Parallel()
 	type none struct{}
@@ -199,11 +199,11 @@ func TestEnterWithoutAType(t *testing.T) {
 	nodes := cluster(t, 1, func(c *Config) { c.Types = []actor.Registered{typ} })
 	n := startJoining(t, "old", nodes[0])
 	ctx := patient(t)
-	err := n.Enter(ctx)
+	err := n.JoinRing(ctx)
 	if err == nil || !strings.Contains(err.Error(), "member old does not have type orders, but member m1 has it") {
 		t.Fatalf("a member without the type enters: %v", err)
 	}
-	if err := n.Enter(ctx, LackTypes()); err != nil {
+	if err := n.JoinRing(ctx, AllowMissingTypes()); err != nil {
 		t.Fatal(err)
 	}
 }

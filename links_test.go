@@ -82,7 +82,7 @@ func TestJoinWhileFounderIsAway(t *testing.T) {
 					g.start("a", "a", founder)
 					g.ready("a")
 					for _, id := range []string{"b", "c"} {
-						if err := g.start(id, id, joiner).Enter(t.Context()); err != nil {
+						if err := g.start(id, id, joiner).JoinRing(t.Context()); err != nil {
 							t.Fatal(err)
 						}
 					}
@@ -91,7 +91,7 @@ func TestJoinWhileFounderIsAway(t *testing.T) {
 					time.Sleep(away)
 					g.start("a", "a", founder)
 					g.until(30*time.Second, "the new member has a placement", func() bool { return d.Coordinator().Placement().ClusterID != "" })
-					if err := d.Enter(t.Context()); err != nil {
+					if err := d.JoinRing(t.Context()); err != nil {
 						t.Error(err)
 					}
 					g.ready("a")
@@ -195,7 +195,7 @@ func TestNewMemberWithoutLink(t *testing.T) {
 		g.cut(away, true, leader)
 		ctx, done := context.WithTimeout(t.Context(), time.Minute)
 		defer done()
-		if err := g.start("d", "d", joinFounders).Enter(ctx); err != nil {
+		if err := g.start("d", "d", joinFounders).JoinRing(ctx); err != nil {
 			t.Fatal(err)
 		}
 		writeAll(t, g.nodes[away], 10*time.Second)

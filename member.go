@@ -20,26 +20,26 @@ func (n *Node) Ready(ctx context.Context) []Check { return n.self.Ready(ctx) }
 // that has failed.
 func (n *Node) WaitReady(ctx context.Context) error { return n.self.WaitReady(ctx) }
 
-// ChangeOption is an option for the change that Enter or Leave submits.
+// ChangeOption is an option for the change that JoinRing or Leave submits.
 type ChangeOption = member.ChangeOption
 
 // DropPinned lets a member leave although it holds pinned keys. These keys are lost.
 func DropPinned() ChangeOption { return func(q *coordinator.ChangeRequest) { q.DropPinned = true } }
 
-// LackTypes lets a member enter although it lacks actor types that other members have. Fewer
+// AllowMissingTypes lets a member enter although it lacks actor types that other members have. Fewer
 // members can then run the keys of those types.
-func LackTypes() ChangeOption { return member.LackTypes }
+func AllowMissingTypes() ChangeOption { return member.AllowMissingTypes }
 
-// Enter puts this member on the ring. It is the opposite of Leave. A member that has only joined a
+// JoinRing puts this member on the ring. It is the opposite of Leave. A member that has only joined a
 // cluster, with Config.RetryJoin, follows the log and owns no keys. The members that form a cluster
-// are on the ring without Enter.
+// are on the ring without JoinRing.
 //
-// Enter waits until other changes have ended, submits the change that adds this member, and returns
+// JoinRing waits until other changes have ended, submits the change that adds this member, and returns
 // when the member holds its ranges and serves. If ctx ends earlier, a change that was submitted
-// continues. A member that lacks actor types of the other members is refused, unless LackTypes
+// continues. A member that lacks actor types of the other members is refused, unless AllowMissingTypes
 // allows it.
-func (n *Node) Enter(ctx context.Context, opts ...ChangeOption) error {
-	return n.self.Enter(ctx, opts...)
+func (n *Node) JoinRing(ctx context.Context, opts ...ChangeOption) error {
+	return n.self.JoinRing(ctx, opts...)
 }
 
 // Leave removes this member from the cluster. It submits the change, serves until its ranges have

@@ -151,7 +151,7 @@ func (n *Node) open(ctx context.Context) error {
 func (n *Node) parts() member.Parts {
 	p := member.Parts{Coordinator: n.coord, Engine: n.engine, Host: n.host, Watch: &n.watch,
 		Changed: n.reporter.Changed, Answer: n.reporter.Answer, Begin: n.calls.Begin, Pass: n.calls.Pass,
-		Limits: func() core.Limits { return n.Limits().core().WithDefaults() }, AllowClient: n.cfg.AllowClient, Closing: n.closing.Load, Overloaded: n.memory.Overloaded, BeforeGoing: n.cfg.BeforeGoing, Abort: n.Abort}
+		Limits: func() core.Limits { return n.Limits().core().WithDefaults() }, AllowClient: n.cfg.AllowClient, Closing: n.closing.Load, Overloaded: n.memory.Overloaded, OnRemoved: n.cfg.OnRemoved, Abort: n.Abort}
 	if n.store != nil {
 		p.Bind = n.store.Bind
 	}

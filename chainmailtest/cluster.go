@@ -80,11 +80,11 @@ type member struct {
 	node    *chainmail.Node
 	dead    bool
 	removed bool
-	going   bool // it is being removed
+	leaving bool // it is being removed
 	paused  bool
 }
 
-func (m *member) works() bool { return !m.dead && !m.paused && !m.going }
+func (m *member) works() bool { return !m.dead && !m.paused && !m.leaving }
 
 // New starts a cluster in this process, and returns when all members serve. The cluster is closed
 // when the test ends.
@@ -134,7 +134,7 @@ func (c *Cluster) config(i int, h *host) chainmail.Config {
 		cfg.Store = chainmail.StoreBolt
 	}
 	seam.Set(&cfg, seam.Seams{Workers: c.pace.workers})
-	cfg.BeforeGoing = func(ctx context.Context) { c.letGo(ctx, i) }
+	cfg.OnRemoved = func(ctx context.Context) { c.letGo(ctx, i) }
 	if c.opts.Config != nil {
 		c.opts.Config(i, &cfg)
 	}
@@ -381,7 +381,7 @@ func (c *Cluster) finish(id string) {
 func (c *Cluster) letGo(ctx context.Context, i int) {
 	c.mu.Lock()
 	m := c.members[i]
-	m.going = true
+	m.leaving = true
 	c.mu.Unlock()
 	for open := 1; open > 0; {
 		select {

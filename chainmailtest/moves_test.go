@@ -214,7 +214,7 @@ func comeBack(t *testing.T, c *chainmailtest.Cluster, i int) {
 			}
 		}
 	}
-	if err := c.Node(i).Enter(ctx); err != nil {
+	if err := c.Node(i).JoinRing(ctx); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -252,7 +252,7 @@ func (a *agent) start(ctx context.Context) error {
 	a.cfg.Node.HTTPAddr = announced(l.Addr(), a.cfg.Node.Advertise)
 	a.cfg.Node.Logger = logging.Slog(a.log)
 	a.cfg.Node.Version = version
-	a.cfg.Node.BeforeGoing = func(context.Context) { a.stopHTTP() }
+	a.cfg.Node.OnRemoved = func(context.Context) { a.stopHTTP() }
 	read := a.cfg.Node
 	if a.adapt != nil {
 		a.adapt(&a.cfg.Node)

@@ -36,7 +36,7 @@ type changeFlags struct {
 	add, remove, replace []string
 	replicas             []string
 	retarget, dropPinned bool
-	lackTypes            bool
+	allowMissingTypes    bool
 }
 
 func (f *changeFlags) bind(cmd *cobra.Command) {
@@ -46,11 +46,11 @@ func (f *changeFlags) bind(cmd *cobra.Command) {
 	cmd.Flags().StringSliceVar(&f.replicas, "replicas", nil, "TYPE=N: keep N copies of each key of an actor type; N: the same for all types without their own count")
 	cmd.Flags().BoolVar(&f.retarget, "retarget", false, "replace the running change")
 	cmd.Flags().BoolVar(&f.dropPinned, "drop-pinned", false, "give up the pinned keys of removed members")
-	cmd.Flags().BoolVar(&f.lackTypes, "lack-types", false, "add members even if they lack actor types that the others have")
+	cmd.Flags().BoolVar(&f.allowMissingTypes, "allow-missing-types", false, "add members even if they lack actor types that the others have")
 }
 
 func (f *changeFlags) request() (coordinator.ChangeRequest, error) {
-	q := coordinator.ChangeRequest{Add: f.add, Remove: f.remove, Retarget: f.retarget, DropPinned: f.dropPinned, LackTypes: f.lackTypes}
+	q := coordinator.ChangeRequest{Add: f.add, Remove: f.remove, Retarget: f.retarget, DropPinned: f.dropPinned, AllowMissingTypes: f.allowMissingTypes}
 	for _, r := range f.replace {
 		old, next, ok := strings.Cut(r, "=")
 		if !ok || old == "" || next == "" {
@@ -220,7 +220,7 @@ func (f *changeFlags) applied(args []string) (coordinator.ChangeRequest, error) 
 	if p.Version == 0 || len(p.Add)+len(p.Remove)+len(p.Replicas) == 0 {
 		return coordinator.ChangeRequest{}, usage("the plan in %s changes nothing; create a plan with cluster change plan --format json", args[0])
 	}
-	return coordinator.ChangeRequest{Add: p.Add, Remove: p.Remove, Replicas: p.Replicas, ExpectVersion: p.Version, Retarget: f.retarget, DropPinned: f.dropPinned, LackTypes: f.lackTypes}, nil
+	return coordinator.ChangeRequest{Add: p.Add, Remove: p.Remove, Replicas: p.Replicas, ExpectVersion: p.Version, Retarget: f.retarget, DropPinned: f.dropPinned, AllowMissingTypes: f.allowMissingTypes}, nil
 }
 
 func (c *cli) apply(ctx context.Context, q coordinator.ChangeRequest, wait bool) error {

@@ -56,7 +56,7 @@ func TestLeaveWithTLS(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { n.Close() })
-		if err := n.Enter(ctx); err != nil {
+		if err := n.JoinRing(ctx); err != nil {
 			t.Fatal(err)
 		}
 		return n

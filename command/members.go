@@ -345,8 +345,8 @@ func (c *cli) statusCmd() *cobra.Command {
 			case len(s.Keepers) > 0:
 				return fail(exitUnhealthy, "start them again, or if their disks are lost: cluster operator declare-lost "+strings.Join(s.Keepers, " "),
 					"removed members are down, and have the only copies of some keys: %v", s.Keepers)
-			case s.Lacking > 0:
-				return fail(exitUnhealthy, "cluster change apply --add ID", "the ring has %s, %d too few for the replica count of the keys", plural.Of(len(s.Ring), "member", "members"), s.Lacking)
+			case s.MissingMembers > 0:
+				return fail(exitUnhealthy, "cluster change apply --add ID", "the ring has %s, %d too few for the replica count of the keys", plural.Of(len(s.Ring), "member", "members"), s.MissingMembers)
 			}
 			return nil
 		})
@@ -389,8 +389,8 @@ func statusTable(w io.Writer, s api.Status) {
 	}
 	fmt.Fprintf(w, "ring\t%s\n", strings.Join(s.Ring, " "))
 	fmt.Fprintf(w, "replicas\t%d\n", s.Replicas)
-	if s.Lacking > 0 {
-		fmt.Fprintf(w, "lacking\t%s on the ring: keys have fewer copies than they should\n", plural.Of(s.Lacking, "member", "members"))
+	if s.MissingMembers > 0 {
+		fmt.Fprintf(w, "lacking\t%s on the ring: keys have fewer copies than they should\n", plural.Of(s.MissingMembers, "member", "members"))
 	}
 	for _, x := range s.Checks {
 		mark := "ok"

@@ -63,7 +63,7 @@ func TestHangUpWhileLeaving(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer b.Close()
-	if err := b.Enter(t.Context()); err != nil {
+	if err := b.JoinRing(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	for i := range 16 {

@@ -161,7 +161,7 @@ func TestStuckChange(t *testing.T) {
 		end, done := context.WithCancel(context.Background())
 		return func(_ int, c *chainmail.Config) {
 			if c.NodeID == id {
-				c.BeforeGoing = func(ctx context.Context) {
+				c.OnRemoved = func(ctx context.Context) {
 					select {
 					case <-end.Done():
 					case <-ctx.Done():

@@ -61,7 +61,7 @@ func TestCertificatesServe(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := n.Enter(ctx); err != nil {
+		if err := n.JoinRing(ctx); err != nil {
 			t.Fatal(err)
 		}
 		if sum, err := n.Counter().Add(ctx, "members", 1); err != nil || sum != int64(i+1) {

@@ -60,7 +60,7 @@ func (c *cli) top(ctx context.Context, in, out *os.File) error {
 		return err
 	}
 	defer done()
-	before, err := term.MakeRaw(int(in.Fd())) // passes on each key without Enter
+	before, err := term.MakeRaw(int(in.Fd())) // passes on each key without JoinRing
 	if err != nil {
 		return err
 	}

@@ -42,7 +42,7 @@ func (c *answerer) listing(q claimRequest) Listed {
 	leads := c.IsLeader() && c.fsm.term.Load() == c.raft.CurrentTerm()
 	p := c.Placement()
 	m, _ := p.Member(q.ID)
-	if m.State == membership.Standby && m.Removed && !p.Keeps(q.ID) || p.Recovered.Lacks(q.Version) {
+	if m.State == membership.Standby && m.Removed && !p.Keeps(q.ID) || p.Recovered.IsInLostLog(q.Version) {
 		m.Incarnation = 0
 	}
 	return Listed{p.Revision, m.Incarnation, leads}

@@ -157,7 +157,7 @@ func (c *doorkeeper) examineSnapshot(q *raft.InstallSnapshotRequest, rpc *raft.R
 	if mine := c.Placement().ClusterID; mine != "" && p.ClusterID != mine {
 		return fmt.Errorf("snapshot belongs to cluster %s, but this member to %s: %w", p.ClusterID, mine, ErrWrongCluster)
 	}
-	if mine := c.Placement(); mine.Recovered.Began() < p.Recovered.Began() && p.Recovered.Lacks(mine.Version) {
+	if mine := c.Placement(); mine.Recovered.Began() < p.Recovered.Began() && p.Recovered.IsInLostLog(mine.Version) {
 		return fmt.Errorf("the log was formed again at version %d and lacks version %d, which member %s knows; stop it, rename the directory raft in its data_dir, and start it again: it archives its copies and fills from the others", p.Version, mine.Version, c.cfg.Self.ID)
 	}
 	// The leader may have sent a snapshot again because the first copy took too long. If that copy

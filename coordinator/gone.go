@@ -62,7 +62,7 @@ func (c *leader) goOn(p *membership.Placement) {
 	}
 	ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat)
 	defer done()
-	id, err := c.submit(ctx, ChangeRequest{Add: q.Add, Remove: q.Remove, ExpectVersion: q.ExpectVersion, Retarget: q.Retarget, LackTypes: q.LackTypes, By: c.cfg.Self.ID, Why: q.Why})
+	id, err := c.submit(ctx, ChangeRequest{Add: q.Add, Remove: q.Remove, ExpectVersion: q.ExpectVersion, Retarget: q.Retarget, AllowMissingTypes: q.AllowMissingTypes, By: c.cfg.Self.ID, Why: q.Why})
 	var r *Refusal
 	if errors.As(err, &r) {
 		c.refusedAt = p.Revision // the log would refuse it again at the same placement

@@ -178,22 +178,22 @@ type ChangeRequest struct {
 	Remove []string `json:"remove,omitempty"`
 	// Replicas are new replica counts. Type "" is the default, for types without a count of their
 	// own.
-	Replicas      []membership.Count `json:"replicas,omitempty"`
-	Release       bool               `json:"release,omitempty"`        // move the keys of kept members that are back
-	ExpectVersion uint64             `json:"expect_version,omitempty"` // 0: any
-	Key           string             `json:"idempotency_key,omitempty"`
-	Retarget      bool               `json:"retarget,omitempty"`    // replace the running change
-	DropPinned    bool               `json:"drop_pinned,omitempty"` // accept that the pinned keys of removed members are lost
-	LackTypes     bool               `json:"lack_types,omitempty"`  // allow adding members that lack actor types of others
-	By            string             `json:"by,omitempty"`
-	Why           string             `json:"why,omitempty"`
+	Replicas          []membership.Count `json:"replicas,omitempty"`
+	Release           bool               `json:"release,omitempty"`        // move the keys of kept members that are back
+	ExpectVersion     uint64             `json:"expect_version,omitempty"` // 0: any
+	Key               string             `json:"idempotency_key,omitempty"`
+	Retarget          bool               `json:"retarget,omitempty"`            // replace the running change
+	DropPinned        bool               `json:"drop_pinned,omitempty"`         // accept that the pinned keys of removed members are lost
+	AllowMissingTypes bool               `json:"allow_missing_types,omitempty"` // allow adding members that lack actor types of others
+	By                string             `json:"by,omitempty"`
+	Why               string             `json:"why,omitempty"`
 }
 
 // command returns the request as a command of the log, with its replica counts sorted by type.
 func (q ChangeRequest) command() *membership.ChangeCommand {
 	counts := slices.SortedStableFunc(slices.Values(q.Replicas), func(a, b membership.Count) int { return cmp.Compare(a.Type, b.Type) })
 	return &membership.ChangeCommand{Add: q.Add, Remove: q.Remove, Replicas: counts, Release: q.Release, ExpectVersion: q.ExpectVersion, Key: q.Key,
-		Retarget: q.Retarget, DropPinned: q.DropPinned, LackTypes: q.LackTypes, By: q.By, Why: q.Why}
+		Retarget: q.Retarget, DropPinned: q.DropPinned, AllowMissingTypes: q.AllowMissingTypes, By: q.By, Why: q.Why}
 }
 
 // Submit starts a change and returns it as the log has it. A repeated idempotency key returns the

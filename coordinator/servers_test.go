@@ -22,8 +22,8 @@ func TestVirtualVotersDepartTogether(t *testing.T) {
 		c.grown(names(4)...)
 		l := c.leader()
 		others := slices.DeleteFunc(names(4), func(id string) bool { return id == l.id })
-		dead, going := others[0], others[1:]
-		c.submit(l, ChangeRequest{Remove: going})
+		dead, leaving := others[0], others[1:]
+		c.submit(l, ChangeRequest{Remove: leaving})
 		c.placed(l.id, dead)
 		c.members[dead].kill()
 		c.forget(dead)
@@ -33,7 +33,7 @@ func TestVirtualVotersDepartTogether(t *testing.T) {
 		defer done()
 		l.hang(leadEvery) // both requests arrive during one write
 		var wg sync.WaitGroup
-		for _, id := range going {
+		for _, id := range leaving {
 			wg.Go(func() { _ = l.letGo(ctx, id, 1) })
 		}
 		wg.Wait()

@@ -76,8 +76,8 @@ func (c *leader) votesKnown(p *membership.Placement) bool {
 	return true
 }
 
-// LacksVote reports whether this member should have a vote and does not have it yet.
-func (c *leader) LacksVote() bool {
+// AwaitsVote reports whether this member should have a vote and does not have it yet.
+func (c *leader) AwaitsVote() bool {
 	p, servers := c.Placement(), c.servers()
 	i := slices.IndexFunc(servers, func(s raft.Server) bool { return string(s.ID) == c.cfg.Self.ID })
 	if i < 0 || servers[i].Suffrage == raft.Voter || !mayVote(p, c.cfg.Self.ID) {
@@ -143,9 +143,9 @@ func (c *leader) moveServer(p *membership.Placement) bool {
 // passVote gives a vote to at most one member that should have one, and reports whether it did. It
 // does not count the votes of members that leave or are about to, because others must first take
 // their place.
-func (c *leader) passVote(p *membership.Placement, going string) (given bool, err error) {
+func (c *leader) passVote(p *membership.Placement, leaving string) (given bool, err error) {
 	servers := c.configured()
-	next := heir(p, servers, going, c.cfg.MaxVoters, c.caughtUp)
+	next := heir(p, servers, leaving, c.cfg.MaxVoters, c.caughtUp)
 	if next == nil {
 		return false, nil
 	}
@@ -157,12 +157,12 @@ func (c *leader) passVote(p *membership.Placement, going string) (given bool, er
 }
 
 // heir returns the server that should get a vote next, or nil if none should. See mayVote.
-func heir(p *membership.Placement, servers []raft.Server, going string, maximum int, caughtUp func(addr string) bool) *raft.Server {
+func heir(p *membership.Placement, servers []raft.Server, leaving string, maximum int, caughtUp func(addr string) bool) *raft.Server {
 	voters, could := 0, 0
 	var next *raft.Server
 	for _, s := range servers {
 		m, ok := p.Member(string(s.ID))
-		if s.Suffrage == raft.Voter && (string(s.ID) == going || ok && m.Removed) {
+		if s.Suffrage == raft.Voter && (string(s.ID) == leaving || ok && m.Removed) {
 			continue
 		} else if s.Suffrage == raft.Voter {
 			voters++

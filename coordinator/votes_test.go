@@ -27,7 +27,7 @@ func TestVotesComeFirst(t *testing.T) {
 			t.Fatalf("the change is done and the votes are those of %v", v)
 		}
 		for _, m := range c.members {
-			if m.LacksVote() {
+			if m.AwaitsVote() {
 				t.Errorf("%s lacks its vote", m.id)
 			}
 		}

@@ -30,7 +30,7 @@ groups:
           summary: "Members of {{ $labels.job }} were lost {{ $value | humanize }} times in an hour"
           runbook: docs/alerts.md#chainmailmemberslost
       - alert: ChainmailTooFewMembers
-        expr: max by (job) (chainmail_ring_lacking_members) > 0
+        expr: max by (job) (chainmail_ring_missing_members) > 0
         for: 10m
         labels: {severity: critical}
         annotations:

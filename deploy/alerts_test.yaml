@@ -11,7 +11,7 @@ tests:
       - {series: 'chainmail_members_down{job="chainmail", instance="m2"}', values: "0x20 1 0x101"}
       - {series: 'chainmail_members_lost_total{job="chainmail", instance="m2"}', values: "0x20 1x102"}
       - {series: 'chainmail_members_refilling{job="chainmail", instance="m2"}', values: "0x20 1x5 0x97"}
-      - {series: 'chainmail_ring_lacking_members{job="chainmail", instance="m2"}', values: "0x122"}
+      - {series: 'chainmail_ring_missing_members{job="chainmail", instance="m2"}', values: "0x122"}
       - {series: 'chainmail_change_stage{job="chainmail", instance="m2"}', values: "0x60 1x20 2x20 0x22"}
       - {series: 'chainmail_placement_version{job="chainmail", instance="m2"}', values: "1x60 2x20 3x20 4x22"}
       - {series: 'chainmail_requests_total{job="chainmail", instance="m2", outcome="ok"}', values: "0+1000x122"}
@@ -79,7 +79,7 @@ tests:
               runbook: docs/alerts.md#chainmailmemberslost
   - interval: 1m
     input_series:
-      - {series: 'chainmail_ring_lacking_members{job="chainmail", instance="m1"}', values: "0x9 1x60"}
+      - {series: 'chainmail_ring_missing_members{job="chainmail", instance="m1"}', values: "0x9 1x60"}
     alert_rule_test:
       - {alertname: ChainmailTooFewMembers, eval_time: 19m}
       - alertname: ChainmailTooFewMembers

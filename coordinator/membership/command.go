@@ -67,15 +67,15 @@ type Register struct {
 // ChangeCommand submits a change. With Retarget, it replaces the running change. A Retarget that
 // names nothing restarts the active step of the running change with the members that are up now.
 type ChangeCommand struct {
-	Add, Remove   []string
-	Replicas      []Count `json:",omitempty"` // new replica counts, sorted by type
-	Release       bool    `json:",omitempty"` // move the keys of kept members that are back; every change also does this at its end
-	ExpectVersion uint64  // 0: any
-	Key           string  // idempotency key, "" for none
-	Retarget      bool
-	DropPinned    bool `json:",omitempty"` // allow removing members that hold pinned keys, which are then lost
-	LackTypes     bool `json:",omitempty"` // allow adding members that lack actor types of others
-	By, Why       string
+	Add, Remove       []string
+	Replicas          []Count `json:",omitempty"` // new replica counts, sorted by type
+	Release           bool    `json:",omitempty"` // move the keys of kept members that are back; every change also does this at its end
+	ExpectVersion     uint64  // 0: any
+	Key               string  // idempotency key, "" for none
+	Retarget          bool
+	DropPinned        bool `json:",omitempty"` // allow removing members that hold pinned keys, which are then lost
+	AllowMissingTypes bool `json:",omitempty"` // allow adding members that lack actor types of others
+	By, Why           string
 }
 
 // Advance ends the present stage of the active step. It is refused if the version or the stage is

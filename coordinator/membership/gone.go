@@ -72,7 +72,7 @@ func WithoutGone(p *Placement, gone func(m Member, joins bool) bool) (ChangeComm
 	if p.Running == nil || p.Running.Paused {
 		return ChangeCommand{}, false
 	}
-	c := ChangeCommand{Retarget: true, LackTypes: true, ExpectVersion: p.Version}
+	c := ChangeCommand{Retarget: true, AllowMissingTypes: true, ExpectVersion: p.Version}
 	var joined, were []string
 	for _, x := range p.Target {
 		m, _ := p.Member(x.ID)

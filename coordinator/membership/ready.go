@@ -40,10 +40,10 @@ func (w Waiter) String() string {
 func Waiting(p *Placement) []Waiter {
 	switch p.Stage {
 	case StageCopy:
-		return p.lacking(Copied, func(id string) bool { return p.fit(id) && p.reported(id, Copied) }, p.fit)
+		return p.awaited(Copied, func(id string) bool { return p.fit(id) && p.reported(id, Copied) }, p.fit)
 	case StageSwitch:
 		filled := func(id string) bool { return p.reported(id, Filled) }
-		return p.lacking(Filled, filled, filled)
+		return p.awaited(Filled, filled, filled)
 	}
 	return nil
 }
@@ -55,12 +55,12 @@ func Ready(p *Placement) bool {
 }
 
 // absent returns the members that are down or refilling and that the active step needs to end.
-func (p *Placement) absent() []Waiter { return p.lacking(0, p.fit, p.fit) }
+func (p *Placement) absent() []Waiter { return p.awaited(0, p.fit, p.fit) }
 
-// lacking returns the members that the active step still needs. These are members that gain ranges
+// awaited returns the members that the active step still needs. These are members that gain ranges
 // and for which done is false. They are also members for which holds is false, in replica sets that
 // change and in which fewer than a majority hold the copies.
-func (p *Placement) lacking(what What, done, holds func(id string) bool) []Waiter {
+func (p *Placement) awaited(what What, done, holds func(id string) bool) []Waiter {
 	base, next, err := p.Layouts()
 	if err != nil {
 		return []Waiter{{Why: err.Error()}}
@@ -148,9 +148,9 @@ func (p *Placement) reported(id string, what What) bool {
 	return slices.Contains(p.Reports, Report{id, m.Incarnation, p.StageBegan, what})
 }
 
-// Lacking returns how many more members the ring needs for the largest replica count in use. Until
+// MissingMembers returns how many more members the ring needs for the largest replica count in use. Until
 // they join, keys have fewer copies than they should.
-func (p *Placement) Lacking() int {
+func (p *Placement) MissingMembers() int {
 	if len(p.Base) == 0 {
 		return 0
 	}

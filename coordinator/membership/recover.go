@@ -51,9 +51,9 @@ func Recover(p Placement, r Recovery) Placement {
 	return p
 }
 
-// Lacks reports whether only a lost log may have had a version. A member that has seen this version may
+// IsInLostLog reports whether only a lost log may have had a version. A member that has seen this version may
 // have dropped keys that other members got then. So its copies prove nothing.
-func (r *Recovery) Lacks(version uint64) bool {
+func (r *Recovery) IsInLostLog(version uint64) bool {
 	return r != nil && slices.ContainsFunc(r.Forgot, func(g Gap) bool { return g.After < version && version < g.Before })
 }
 

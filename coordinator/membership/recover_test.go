@@ -31,7 +31,7 @@ func TestRecoverRandom(t *testing.T) {
 			if next.Stage != membership.StageStable || !slices.Equal(next.Base, l.p.Base) || next.Version <= l.p.Version+1000 || next.Revision <= l.p.Revision+1000 || next.Recovered.Began() != next.Version {
 				t.Fatalf("from %s, %s becomes %s", what, &l.p, &next)
 			}
-			if v := l.p.Version; next.Recovered.Lacks(v) || !next.Recovered.Lacks(v+1) || next.Recovered.Lacks(next.Version) {
+			if v := l.p.Version; next.Recovered.IsInLostLog(v) || !next.Recovered.IsInLostLog(v+1) || next.Recovered.IsInLostLog(next.Version) {
 				t.Fatalf("from %s, it is wrong which versions are known: %+v", what, next.Recovered)
 			}
 			for _, m := range l.p.Members {

@@ -137,7 +137,7 @@ func (s *story) command() (c membership.Command, known bool) {
 		c.Register = &membership.Register{Member: m, Seen: s.number("seen", listed.Incarnation), Placed: s.d.HasArg("placed"), Starts: s.numbers("starts"), Types: s.types()}
 	case "change":
 		c.Change = &membership.ChangeCommand{Add: s.list("add"), Remove: s.list("remove"), ExpectVersion: s.number("expect", 0), Key: s.text("key"),
-			Retarget: s.d.HasArg("retarget"), LackTypes: s.d.HasArg("lack-types"), Release: s.d.HasArg("release"), Replicas: s.counts(), DropPinned: s.d.HasArg("drop-pinned"), By: s.text("by")}
+			Retarget: s.d.HasArg("retarget"), AllowMissingTypes: s.d.HasArg("allow-missing-types"), Release: s.d.HasArg("release"), Replicas: s.counts(), DropPinned: s.d.HasArg("drop-pinned"), By: s.text("by")}
 	case "report":
 		what := map[string]membership.What{"copied": membership.Copied, "filled": membership.Filled, "refilled": membership.Refilled, "single": membership.Single}[s.text("what")]
 		c.Report = []membership.Report{{Member: s.text("m"), Incarnation: s.incarnation(), StageBegan: s.number("step", s.p.StageBegan), What: what}}

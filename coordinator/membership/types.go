@@ -244,7 +244,7 @@ func (p *Placement) MissingTypes(c ChangeCommand) (out []Missing) {
 // could run keys of that type. A missing method is allowed, because otherwise no upgrade could
 // remove one.
 func (p *Placement) typed(c ChangeCommand) Result {
-	if c.LackTypes {
+	if c.AllowMissingTypes {
 		return Result{}
 	}
 	for _, m := range p.MissingTypes(c) {

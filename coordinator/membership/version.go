@@ -75,7 +75,7 @@ func (p *Placement) prevents(version int) []string {
 	out := []string{}
 	for _, m := range p.Members {
 		if !m.Supports.Has(version) {
-			out = append(out, p.lacks(m, version))
+			out = append(out, p.unsupportedText(m, version))
 		}
 	}
 	return out
@@ -110,8 +110,8 @@ func (p *Placement) Upgrade() UpgradeStatus {
 	return u
 }
 
-// lacks returns a sentence about a member whose program does not support a cluster version.
-func (p *Placement) lacks(m Member, version int) string {
+// unsupportedText returns a sentence about a member whose program does not support a cluster version.
+func (p *Placement) unsupportedText(m Member, version int) string {
 	s := fmt.Sprintf("member %s has a program%s that supports %s of the cluster, not %d: start it with ", m.ID, program(m), m.Supports, version)
 	if i := slices.IndexFunc(p.Members, func(o Member) bool { return o.ID != m.ID && o.Supports.Has(version) }); i >= 0 {
 		return s + "the program that member " + p.Members[i].ID + " has" + program(p.Members[i])
@@ -129,7 +129,7 @@ func program(m Member) string {
 // Unsupported returns a refusal if a member's program does not support the cluster's version.
 func (p *Placement) Unsupported(m Member) Result {
 	if v := p.Cluster(); p.ClusterID != "" && !m.Supports.Has(v) {
-		return Result{Code: CodeVersion, Version: p.Version, Text: p.lacks(m, v)}
+		return Result{Code: CodeVersion, Version: p.Version, Text: p.unsupportedText(m, v)}
 	}
 	return Result{}
 }
@@ -153,8 +153,8 @@ func (p *Placement) upgrade(c Upgrade) Result {
 	if c.To > p.newest() {
 		return invalid("no member supports version %d of the cluster", c.To)
 	}
-	if lack := p.prevents(c.To); len(lack) > 0 {
-		return Result{Code: CodeVersion, Text: strings.Join(lack, "; ")}
+	if reasons := p.prevents(c.To); len(reasons) > 0 {
+		return Result{Code: CodeVersion, Text: strings.Join(reasons, "; ")}
 	}
 	p.ClusterVersion = c.To
 	return Result{}

@@ -98,8 +98,8 @@ func markDue(e *core.Execute, x *core.Executed, due bool) {
 	}
 }
 
-// lacking reports whether a feed other than the given one lacks changes of a key.
-func lacking(e *core.Execute, except uint64) bool {
+// anyFeedBehind reports whether a feed other than the given one lacks changes of a key.
+func anyFeedBehind(e *core.Execute, except uint64) bool {
 	return slices.ContainsFunc(e.Feeds, func(w core.Watched) bool {
 		n, _ := newsOf(e.State, w.ID)
 		return w.ID != except && n.due()
@@ -159,7 +159,7 @@ func appendTake(b []byte, feed uint64, told core.Stamp) []byte {
 func RunNews(e *core.Execute) (x *core.Executed, due bool) {
 	x = &core.Executed{Activation: e.Activation, Seq: e.Seq}
 	if len(e.Body) == 0 {
-		due = lacking(e, 0)
+		due = anyFeedBehind(e, 0)
 		markDue(e, x, due)
 		return x, due
 	}
@@ -174,13 +174,13 @@ func RunNews(e *core.Execute) (x *core.Executed, due bool) {
 	case how == readState:
 		x.Body, due = appendState(nil, e, known, n.due()), n.due() // a feed that was lost does not know
 	case how == awaitFeed:
-		if x.Waits = n.lacks(e.State, r.stamp()); !x.Waits {
+		if x.Waits = n.isBehind(e.State, r.stamp()); !x.Waits {
 			x.Body = []byte{1}
 		}
 	case known:
 		n.acknowledge(e, x, r.stamp())
 		x.Body = n.appendLacked(nil, e.State)
-		markDue(e, x, n.due() || lacking(e, feed))
+		markDue(e, x, n.due() || anyFeedBehind(e, feed))
 	}
 	return x, due
 }
@@ -221,8 +221,8 @@ func ParseState(b []byte) (State, error) {
 	return State{events[0], flags&stateChanged != 0, flags&stateDue != 0}, nil
 }
 
-// lacks reports whether the feed lacks a change up to a stamp.
-func (n *news) lacks(state core.Pages, upTo core.Stamp) bool {
+// isBehind reports whether the feed lacks a change up to a stamp.
+func (n *news) isBehind(state core.Pages, upTo core.Stamp) bool {
 	oldest, _ := state.Get(n.changeName(n.first))
 	return n.due() && !upTo.Less(oldest.Stamp)
 }
@@ -232,7 +232,7 @@ func (n *news) acknowledge(e *core.Execute, x *core.Executed, told core.Stamp) {
 	if !n.told.Less(told) {
 		return
 	}
-	for n.lacks(e.State, told) {
+	for n.isBehind(e.State, told) {
 		x.Changes = append(x.Changes, n.drop(e.State))
 	}
 	n.since, n.told = higher(n.since, told), told

@@ -179,7 +179,7 @@ func (c *checks) everywhere(h *history, r core.Result) {
 	}
 	c.s.reach("write-to-all")
 	for _, id := range l.set(h.key) {
-		if !l.lacks(id) && c.s.host(id).disk.records[h.key].Meta.Stamp.Less(r.Stamp) {
+		if !l.lostCopies(id) && c.s.host(id).disk.records[h.key].Meta.Stamp.Less(r.Stamp) {
 			c.s.fail("a write to all replicas of %s was answered with %s, and %s holds %s", h.key, r.Stamp, id, c.s.host(id).disk.records[h.key].Meta.Stamp)
 		}
 	}
@@ -203,18 +203,18 @@ func (c *checks) held(h *history) {
 		return
 	}
 	set := l.set(h.key)
-	var lack []string
+	var missing []string
 	for _, id := range set {
-		if l.lacks(id) {
+		if l.lostCopies(id) {
 			continue // counts for nothing
 		}
 		d := &c.s.host(id).disk
 		if d.records[h.key].Meta.Stamp.Less(h.newest) && !(c.deleted(h.key, h.newest) && h.newest.Epoch.Less(d.promise(h.key))) {
-			lack = append(lack, id)
+			missing = append(missing, id)
 		}
 	}
-	if len(lack) >= core.R(len(set)) {
-		c.s.fail("%s of %s was answered, and %v of %v count without it at %s", h.newest, h.key, lack, set, l.p.String())
+	if len(missing) >= core.R(len(set)) {
+		c.s.fail("%s of %s was answered, and %v of %v count without it at %s", h.newest, h.key, missing, set, l.p.String())
 	}
 }
 
@@ -239,14 +239,14 @@ func (c *checks) promised(h *history) {
 		return
 	}
 	set := l.set(h.key)
-	var lack []string
+	var missing []string
 	for _, id := range set {
-		if d := c.s.host(id).disk; !l.lacks(id) && d.promise(h.key).Less(h.epoch) {
-			lack = append(lack, id)
+		if d := c.s.host(id).disk; !l.lostCopies(id) && d.promise(h.key).Less(h.epoch) {
+			missing = append(missing, id)
 		}
 	}
-	if len(lack) >= core.R(len(set)) {
-		c.s.fail("%s of %s was at work, and %v of %v count without having promised it at %s", h.epoch, h.key, lack, set, l.p.String())
+	if len(missing) >= core.R(len(set)) {
+		c.s.fail("%s of %s was at work, and %v of %v count without having promised it at %s", h.epoch, h.key, missing, set, l.p.String())
 	}
 }
 

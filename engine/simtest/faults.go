@@ -384,7 +384,7 @@ func (s *Sim) heal() {
 	}
 	s.enlighten()
 	for _, h := range s.hosts {
-		h.lacks = "" // the upgrade is over everywhere
+		h.lostCopies = "" // the upgrade is over everywhere
 		if s.o.Trouble.Upgrades && h.up() && h != s.dead && h.member.Supports != upgrade.Supported() {
 			h.crash(false)
 			h.start()

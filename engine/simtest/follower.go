@@ -267,7 +267,7 @@ func (f *follower) list() {
 	}
 	answers := func(id string) bool {
 		h := s.host(id)
-		return h.up() && s.now >= h.awake && !s.log.lacks(id) && !slices.ContainsFunc(h.cores, func(c program) bool {
+		return h.up() && s.now >= h.awake && !s.log.lostCopies(id) && !slices.ContainsFunc(h.cores, func(c program) bool {
 			p := c.Placement()
 			return p == nil || !slices.Contains(p.Watched, f.of)
 		})

@@ -32,19 +32,19 @@ type host struct {
 	hindered
 	witness
 
-	disk     disk
-	files    files
-	parcels  []*envelope                       // messages that wait to travel together
-	out      []core.Effect                     // effects that are not carried out yet
-	by       map[*core.Persist]*core.Placement // the placement by which each Persist in out was made
-	syncing  bool
-	unsynced []core.Effect
-	synced   core.Time // when the last sync ends
-	drained  bool
-	again    bool       // a step for overdue work is scheduled
-	lacks    string     // an actor type that its program does not have, "" for none
-	beliefs  int        // number of beliefs that it was given
-	belief   core.Reach // its belief in the second phase
+	disk       disk
+	files      files
+	parcels    []*envelope                       // messages that wait to travel together
+	out        []core.Effect                     // effects that are not carried out yet
+	by         map[*core.Persist]*core.Placement // the placement by which each Persist in out was made
+	syncing    bool
+	unsynced   []core.Effect
+	synced     core.Time // when the last sync ends
+	drained    bool
+	again      bool       // a step for overdue work is scheduled
+	lostCopies string     // an actor type that its program does not have, "" for none
+	beliefs    int        // number of beliefs that it was given
+	belief     core.Reach // its belief in the second phase
 }
 
 // hindered has the faults of a member. Each lasts until an instant.
@@ -155,7 +155,7 @@ func (h *host) registration(seen uint64) *membership.Register {
 // types lists the actor types of the member's program.
 func (h *host) types() (out []membership.Type) {
 	for _, typ := range slices.Sorted(maps.Keys(types)) {
-		if typ == h.lacks {
+		if typ == h.lostCopies {
 			continue
 		}
 		n := map[string]int{"cnt": h.s.o.Cluster.Counters, "act": h.s.o.Cluster.Acts}[typ]
@@ -174,11 +174,11 @@ func (h *host) upgrade() {
 			h.s.older++
 		}
 	}
-	h.lacks = ""
-	if !h.s.calm && h.s.chance(h.s.o.Trouble.Lacks) {
+	h.lostCopies = ""
+	if !h.s.calm && h.s.chance(h.s.o.Trouble.MissingTypes) {
 		h.s.fault("lacking-type")
 		all := slices.Sorted(maps.Keys(types))
-		h.lacks = all[h.s.rand.IntN(len(all))]
+		h.lostCopies = all[h.s.rand.IntN(len(all))]
 	}
 }
 
@@ -367,7 +367,7 @@ func (h *host) do(e core.Effect) {
 		s.replied(h, e)
 	case *core.Execute:
 		// If all members lack the type, the log does not know it.
-		if e.Key.Type == h.lacks && slices.ContainsFunc(s.hosts, func(o *host) bool { return o.lacks != h.lacks }) {
+		if e.Key.Type == h.lostCopies && slices.ContainsFunc(s.hosts, func(o *host) bool { return o.lostCopies != h.lostCopies }) {
 			s.fail("%s runs %s, and its program does not have the type", h.id, e.Key)
 		}
 		s.checks.runs(h, e)

@@ -139,18 +139,18 @@ type Trouble struct {
 	WrongMarks time.Duration // a healthy member is marked down
 	// Beliefs is how often one member or all of them believe something about the connections for a
 	// while. It may be true or not.
-	Beliefs  time.Duration
-	Apart    bool          // in the second phase some members believe that two others are cut off
-	Changes  time.Duration // a change is submitted
-	Aborts   float64       // fraction of running changes that are aborted or retargeted
-	Drains   float64       // fraction of members that are told to drain before their removal is submitted
-	Holds    bool          // changes are paused and resumed
-	Dead     bool          // in the second phase a member is dead, if each key has a quorum without it
-	Gone     bool          // in the third phase a member dies permanently while another one joins
-	Loss     bool          // more memory is lost than the protocol tolerates
-	Recounts float64       // fraction of changes that set new replica counts
-	Lacks    float64       // fraction of starts after which a member's program lacks an actor type
-	Upgrades bool          // members start older and newer programs, until the cluster version has risen; for TestUpgrades
+	Beliefs      time.Duration
+	Apart        bool          // in the second phase some members believe that two others are cut off
+	Changes      time.Duration // a change is submitted
+	Aborts       float64       // fraction of running changes that are aborted or retargeted
+	Drains       float64       // fraction of members that are told to drain before their removal is submitted
+	Holds        bool          // changes are paused and resumed
+	Dead         bool          // in the second phase a member is dead, if each key has a quorum without it
+	Gone         bool          // in the third phase a member dies permanently while another one joins
+	Loss         bool          // more memory is lost than the protocol tolerates
+	Recounts     float64       // fraction of changes that set new replica counts
+	MissingTypes float64       // fraction of starts after which a member's program lacks an actor type
+	Upgrades     bool          // members start older and newer programs, until the cluster version has risen; for TestUpgrades
 }
 
 // dice draws options.
@@ -245,7 +245,7 @@ func Draw(seed uint64) Options {
 	}
 	o.Log.Spread = r.IntN(3) == 0
 	o.Disk.Older = r.rate(0.4, 0.7)
-	o.Trouble.Lacks = r.rate(0.4, 0.7)
+	o.Trouble.MissingTypes = r.rate(0.4, 0.7)
 	o.Trouble.Farewells = r.rate(0.6, 1)
 	o.Trouble.Beliefs, o.Trouble.Apart = r.some(0.5, 50*time.Millisecond, 3*time.Second), r.IntN(3) == 0
 	o.Trouble.Gone = r.IntN(3) == 0 && !o.Trouble.Loss && !o.Trouble.Dead
@@ -456,7 +456,7 @@ var troubles = []struct {
 	{"beliefs", func(o *Options) { o.Trouble.Beliefs, o.Trouble.Apart = 0, false }},
 	{"changes", func(o *Options) { o.Trouble.Changes = 0 }},
 	{"aborts", func(o *Options) { o.Trouble.Aborts = 0 }},
-	{"lacks", func(o *Options) { o.Trouble.Lacks = 0 }},
+	{"lacks", func(o *Options) { o.Trouble.MissingTypes = 0 }},
 	{"busy", func(o *Options) { o.Load.Busy = false }},
 	{"recounts", func(o *Options) { o.Trouble.Recounts = 0 }},
 	{"holds", func(o *Options) { o.Trouble.Holds = false }},

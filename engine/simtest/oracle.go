@@ -208,7 +208,7 @@ func (l *oracle) formCluster() {
 // lists reports whether the log lists a member's process as up and with the types of its program.
 func (l *oracle) lists(h *host) bool {
 	m, _ := l.p.Member(h.id)
-	return l.knows(h) && !m.Down && (h.lacks == "" || !slices.Contains(l.p.Knowing(h.lacks, ""), h.id)) && l.hasAll(m, h)
+	return l.knows(h) && !m.Down && (h.lostCopies == "" || !slices.Contains(l.p.Knowing(h.lostCopies, ""), h.id)) && l.hasAll(m, h)
 }
 
 // hasAll reports whether the log lists all types of a member's program.
@@ -330,7 +330,7 @@ func (l *oracle) submit() {
 		slices.Sort(got)
 		return got
 	}
-	c := &membership.ChangeCommand{Add: pick(out, 3), Remove: pick(in, 2), Retarget: l.p.Running != nil, LackTypes: true}
+	c := &membership.ChangeCommand{Add: pick(out, 3), Remove: pick(in, 2), Retarget: l.p.Running != nil, AllowMissingTypes: true}
 	if l.s.chance(l.s.o.Trouble.Recounts) {
 		l.s.fault("recount")
 		if c.Replicas = l.recount(); r.IntN(2) == 0 {
@@ -375,9 +375,9 @@ func (l *oracle) hold() {
 	l.propose(membership.Command{Pause: ref}, nil)
 }
 
-// lacks reports whether the incarnation that the log lists for a member has lost its copies, wholly
+// lostCopies reports whether the incarnation that the log lists for a member has lost its copies, wholly
 // or in part.
-func (l *oracle) lacks(id string) bool {
+func (l *oracle) lostCopies(id string) bool {
 	m, ok := l.p.Member(id)
 	h := l.s.host(id)
 	return !ok || m.Refilling || m.Incarnation != h.inc || h.stale
@@ -391,7 +391,7 @@ func (l *oracle) tolerates(h *host) bool {
 	if l.base.Ring == nil {
 		return false
 	}
-	gone := func(id string) bool { return id == h.id || l.lacks(id) }
+	gone := func(id string) bool { return id == h.id || l.lostCopies(id) }
 	for _, n := range l.counts() {
 		for _, r := range []ring.Layout{l.base, l.next} {
 			for _, arc := range r.Arcs() {
@@ -413,7 +413,7 @@ func (l *oracle) dispensable(h *host) bool {
 			stay++
 		}
 	}
-	if l.base.Ring == nil || l.lacks(h.id) || stay < core.W(2)+1 {
+	if l.base.Ring == nil || l.lostCopies(h.id) || stay < core.W(2)+1 {
 		return false
 	}
 	for _, n := range l.counts() {
@@ -424,7 +424,7 @@ func (l *oracle) dispensable(h *host) bool {
 			for _, arc := range r.Arcs() {
 				set, gone := r.Replicas(arc.Hi, n[i]), 0
 				for _, id := range set {
-					if id == h.id || l.lacks(id) {
+					if id == h.id || l.lostCopies(id) {
 						gone++
 					}
 				}

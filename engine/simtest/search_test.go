@@ -281,18 +281,18 @@ func (w *world) held() {
 		return
 	}
 	set := r.Replicas(ring.KeyToken(ring.HashV1, w.key.Type, w.key.Name), w.plot.replicas)
-	var lack []string
+	var missing []string
 	for _, id := range set {
 		x := w.player(id)
 		if m, ok := w.p.Member(id); !ok || m.Refilling || m.Incarnation != x.inc {
 			continue
 		}
 		if x.core.Explain(w.key).Copy.Stamp.Less(w.hist.newest) {
-			lack = append(lack, id)
+			missing = append(missing, id)
 		}
 	}
-	if len(lack) >= core.R(len(set)) {
-		w.fail("%s was answered, and %v of %v count without it at %s", w.hist.newest, lack, set, w.p.String())
+	if len(missing) >= core.R(len(set)) {
+		w.fail("%s was answered, and %v of %v count without it at %s", w.hist.newest, missing, set, w.p.String())
 	}
 }
 

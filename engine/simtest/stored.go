@@ -117,7 +117,7 @@ func (c *checks) dropped(h *host, by *core.Placement, r core.StoredCopy) {
 	for _, id := range e.Base {
 		m, ok := by.Member(id)
 		o := c.s.host(id)
-		if !ok || m.Down || m.Incarnation != o.inc || c.s.log.lacks(id) || o.gave[r.Key] > e.Version || !k.purged.Less(r.Meta.Stamp) {
+		if !ok || m.Down || m.Incarnation != o.inc || c.s.log.lostCopies(id) || o.gave[r.Key] > e.Version || !k.purged.Less(r.Meta.Stamp) {
 			continue
 		}
 		if o.up() && o.coreOf(r.Key).Placement().Version > e.Version && !slices.Contains(o.coreOf(r.Key).Explain(r.Key).Base, id) {

@@ -72,9 +72,9 @@ func start(ctx context.Context, cfg chainmail.Config, addr string) (*host, error
 	}
 	cfg.HTTPAddr = l.Addr().String() + operations
 	cfg.Types = []actor.Registered{carts}
-	// A leaving member serves until other members have its carts. Then it calls BeforeGoing, so
+	// A leaving member serves until other members have its carts. Then it calls OnRemoved, so
 	// that the last requests are still answered here.
-	cfg.BeforeGoing = func(ctx context.Context) { h.http.Shutdown(ctx) }
+	cfg.OnRemoved = func(ctx context.Context) { h.http.Shutdown(ctx) }
 	if h.node, err = chainmail.Start(ctx, cfg); err != nil {
 		l.Close()
 		return nil, err
@@ -86,7 +86,7 @@ func start(ctx context.Context, cfg chainmail.Config, addr string) (*host, error
 			log.Print(err)
 		}
 	}()
-	if err := h.node.Enter(ctx); err != nil {
+	if err := h.node.JoinRing(ctx); err != nil {
 		h.http.Close()
 		h.node.Close()
 		return nil, err

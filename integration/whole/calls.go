@@ -51,7 +51,7 @@ func (c *caller) step(m *member) {
 		c.put(ctx, m, given)
 	case k < 6:
 		c.swap(ctx, m, given)
-	case m.lacking:
+	case m.missingType:
 		c.get(ctx, m, given)
 	case k == 6 && c.rnd.IntN(5) == 0:
 		c.web(m)

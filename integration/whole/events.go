@@ -49,8 +49,8 @@ func (w *world) carryOut(e Event) {
 			w.terminate(e.Who)
 			w.again(e)
 		}
-	case Enter, Lacking:
-		w.enter(w.add(e.What == Lacking))
+	case JoinRing, MissingType:
+		w.enter(w.add(e.What == MissingType))
 	case EnterDie:
 		i := w.add(false)
 		w.wg.Go(func() { w.enter(i) })
@@ -210,11 +210,11 @@ func (w *world) enter(i int) {
 	}
 	w.mu.Lock()
 	node := m.node
-	m.ringed = !m.lacking
+	m.ringed = !m.missingType
 	w.mu.Unlock()
 	for {
 		ctx, done := context.WithTimeout(context.Background(), 30*time.Second)
-		err := node.Enter(ctx)
+		err := node.JoinRing(ctx)
 		done()
 		if err == nil || errors.Is(err, chainmail.ErrClosed) {
 			return
@@ -339,7 +339,7 @@ func (w *world) spoil(e Event) {
 	m.sick, m.lost = true, true
 	w.disturb(hangsIn)
 	w.mu.Unlock()
-	w.noteLacks()
+	w.noteLostMajorities()
 	defer func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()

@@ -54,7 +54,7 @@ func (w *world) judge(m *member, typ, key string, began time.Time, l limit, err 
 	_, placed := w.versions()
 	w.mu.Lock()
 	settled, bound := w.settled, w.bound(l, placed != l.placed)
-	lacked, lacks := w.lacked[path{m.id, typ, key}]
+	lacked, since := w.lacked[path{m.id, typ, key}]
 	w.mu.Unlock()
 	due := began
 	if settled.After(began) {
@@ -65,7 +65,7 @@ func (w *world) judge(m *member, typ, key string, began time.Time, l limit, err 
 	switch {
 	case err == nil && !late, answered(err), refused(err), ended, l.free != "":
 		return
-	case lacks && !lacked.Before(began): // it may have waited until the fault ended
+	case since && !lacked.Before(began): // it may have waited until the fault ended
 		return
 	case !late && settled.After(began): // the member that had the call may have been lost
 		return
@@ -81,9 +81,9 @@ func (w *world) judge(m *member, typ, key string, began time.Time, l limit, err 
 		m.id, typ, key, time.Since(settled).Truncate(time.Millisecond), took, l.given, err)
 }
 
-// noteLacks notes which keys have no connected majority now that a fault has begun. A call that is
+// noteLostMajorities notes which keys have no connected majority now that a fault has begun. A call that is
 // under way may wait until the fault ends.
-func (w *world) noteLacks() {
+func (w *world) noteLostMajorities() {
 	w.mu.Lock()
 	all := slices.Clone(w.members)
 	w.mu.Unlock()

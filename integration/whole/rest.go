@@ -38,7 +38,7 @@ func (w *world) healed() error {
 	defer w.mu.Unlock()
 	may := map[string]bool{}
 	for _, m := range w.members {
-		if m.ringed || m.lacking {
+		if m.ringed || m.missingType {
 			may[m.id] = true
 		}
 	}
@@ -84,7 +84,7 @@ func (w *world) readAll() {
 		}
 	}
 	for _, m := range all {
-		if m.lacking {
+		if m.missingType {
 			continue
 		}
 		for _, key := range w.book.keys() {

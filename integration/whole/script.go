@@ -57,21 +57,21 @@ type Clock struct {
 type What string
 
 const (
-	Cut       What = "cut"        // the link from Who to Whom breaks
-	CutBoth   What = "cut both"   // the link between Who and Whom breaks
-	Slow      What = "slow"       // messages from Who to Whom arrive later, by up to a second
-	Isolate   What = "isolate"    // all links of Who break
-	Split     What = "split"      // members reach each other only in pairs: the log has no majority, but some keys have one
-	Kill      What = "kill"       // Who is killed, and started again after Lasts; if that is 0, it stays dead
-	Terminate What = "terminate"  // Who is told to stop, as by SIGTERM, and started again after Lasts
-	Enter     What = "enter"      // a new member enters
-	EnterDie  What = "enter, die" // a new member enters and is killed after Lasts
-	Lacking   What = "lacking"    // a new member without the actor type enters
-	Visit     What = "visit"      // a new member follows the log without entering, is killed after Lasts, and is removed
-	Stray     What = "stray"      // a second process with the id of Who and an empty directory runs for Lasts
-	Hang      What = "hang"       // the disk of Who hangs for Lasts
-	Break     What = "break"      // the disk of Who fails
-	Recount   What = "recount"    // the actor type gets Who replicas
+	Cut         What = "cut"        // the link from Who to Whom breaks
+	CutBoth     What = "cut both"   // the link between Who and Whom breaks
+	Slow        What = "slow"       // messages from Who to Whom arrive later, by up to a second
+	Isolate     What = "isolate"    // all links of Who break
+	Split       What = "split"      // members reach each other only in pairs: the log has no majority, but some keys have one
+	Kill        What = "kill"       // Who is killed, and started again after Lasts; if that is 0, it stays dead
+	Terminate   What = "terminate"  // Who is told to stop, as by SIGTERM, and started again after Lasts
+	JoinRing    What = "enter"      // a new member enters
+	EnterDie    What = "enter, die" // a new member enters and is killed after Lasts
+	MissingType What = "lacking"    // a new member without the actor type enters
+	Visit       What = "visit"      // a new member follows the log without entering, is killed after Lasts, and is removed
+	Stray       What = "stray"      // a second process with the id of Who and an empty directory runs for Lasts
+	Hang        What = "hang"       // the disk of Who hangs for Lasts
+	Break       What = "break"      // the disk of Who fails
+	Recount     What = "recount"    // the actor type gets Who replicas
 )
 
 // Event is one fault or change of a script.
@@ -143,7 +143,7 @@ func NewScript(seed uint64) *Script {
 		s.Type.Body, s.Type.Answer, s.Type.DedupSize, s.Keys = 2500<<10, 60<<10, 0, 1
 		if r.IntN(2) == 0 { // or the largest state, which a new member has to take over
 			s.Limits.State, s.Type.Body, s.Type.Answer = chainmail.MaxMessage, chainmail.MaxMessage-128<<10, 0
-			s.Events = append(s.Events, Event{At: 20 * time.Second, What: Enter})
+			s.Events = append(s.Events, Event{At: 20 * time.Second, What: JoinRing})
 		}
 		s.Pause = time.Second // each call moves many bytes
 	}
@@ -183,11 +183,11 @@ func (s *Script) drawLimits(r *rand.Rand) {
 
 // drawEvents draws up to a handful of events, which may overlap.
 func (s *Script) drawEvents(r *rand.Rand) {
-	kinds := []What{Cut, CutBoth, CutBoth, Slow, Slow, Isolate, Kill, Kill, Terminate, Enter, Enter, EnterDie, Lacking, Stray, Hang, Hang, Break, Visit}
+	kinds := []What{Cut, CutBoth, CutBoth, Slow, Slow, Isolate, Kill, Kill, Terminate, JoinRing, JoinRing, EnterDie, MissingType, Stray, Hang, Hang, Break, Visit}
 	at := time.Duration(0)
 	if s.Founders == 1 && r.IntN(2) == 0 { // it grows to three members and then loses the first one
 		at = 5 * time.Second
-		s.Events = append(s.Events, Event{At: time.Second, What: Enter}, Event{At: time.Second, What: Enter}, Event{At: 1500 * time.Millisecond, What: Kill})
+		s.Events = append(s.Events, Event{At: time.Second, What: JoinRing}, Event{At: time.Second, What: JoinRing}, Event{At: 1500 * time.Millisecond, What: Kill})
 	}
 	for range r.IntN(6) {
 		at += time.Duration(r.ExpFloat64() * float64(15*time.Second))
@@ -201,7 +201,7 @@ func (s *Script) drawEvents(r *rand.Rand) {
 			if r.IntN(3) == 0 {
 				e.Lasts = 0
 			}
-		case Enter, Lacking:
+		case JoinRing, MissingType:
 			e.Lasts = 0
 		case EnterDie:
 			e.Lasts = time.Duration(r.IntN(2000)) * time.Millisecond

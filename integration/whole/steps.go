@@ -101,7 +101,7 @@ func (f *fleet) enterAndLeave() bool {
 	guest.schema = f.members[0].schema
 	defer f.kill(guest)
 	return f.start(guest) &&
-		f.until("enter", func(ctx context.Context) error { return guest.node.Enter(ctx) }) &&
+		f.until("enter", func(ctx context.Context) error { return guest.node.JoinRing(ctx) }) &&
 		f.until("leave", func(ctx context.Context) error { return guest.node.Leave(ctx) })
 }
 

@@ -57,18 +57,18 @@ type path struct{ from, typ, key string }
 
 // member is one member of the cluster. Its processes may come and go. The world's mu guards it.
 type member struct {
-	id      string
-	host    *chainmailtest.Host
-	node    *chainmail.Node
-	disk    *disk
-	up      bool
-	ringed  bool // it should be on the ring
-	ready   bool // it has been ready since it was started
-	leaves  bool // it was told to stop
-	lacking bool // it does not have the actor type
-	sick    bool // its disk hangs or fails
-	lost    bool // others took its keys without being asked, and it does not have them back yet
-	robbed  bool // a stray process may have taken its place, so that its copies count no more
+	id          string
+	host        *chainmailtest.Host
+	node        *chainmail.Node
+	disk        *disk
+	up          bool
+	ringed      bool // it should be on the ring
+	ready       bool // it has been ready since it was started
+	leaves      bool // it was told to stop
+	missingType bool // it does not have the actor type
+	sick        bool // its disk hangs or fails
+	lost        bool // others took its keys without being asked, and it does not have them back yet
+	robbed      bool // a stray process may have taken its place, so that its copies count no more
 }
 
 func newWorld(t testing.TB, s *Script, log hclog.Logger) *world {
@@ -129,7 +129,7 @@ func (w *world) config(i int, m *member) chainmail.Config {
 	if i < w.script.Founders && !w.script.ByHand {
 		c.BootstrapExpect = w.script.Founders
 	}
-	if !m.lacking {
+	if !m.missingType {
 		c.Types = []actor.Registered{w.types.typ}
 	}
 	if w.script.Durable {
@@ -192,10 +192,10 @@ func (w *world) awaitReady(m *member) {
 }
 
 // add adds a new member that does not run yet, and returns its number.
-func (w *world) add(lacking bool) int {
+func (w *world) add(missingType bool) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.members = append(w.members, &member{id: fmt.Sprint("m", len(w.members)), lacking: lacking})
+	w.members = append(w.members, &member{id: fmt.Sprint("m", len(w.members)), missingType: missingType})
 	return len(w.members) - 1
 }
 
@@ -213,7 +213,7 @@ func (w *world) kill(i int) {
 	if !up {
 		return
 	}
-	w.noteLacks()
+	w.noteLostMajorities()
 	w.bereave(m)
 	host.Kill()
 	if m.disk != nil {
@@ -267,7 +267,7 @@ func (w *world) link(from, to string, broken bool) {
 	}
 	w.mu.Unlock()
 	if now {
-		w.noteLacks()
+		w.noteLostMajorities()
 	}
 	w.net.Cut(from, to, now)
 }
@@ -288,7 +288,7 @@ func (w *world) delay(from, to string, d time.Duration) {
 	w.slow[link{from, to}] = d
 	w.disturb(silentIn)
 	w.mu.Unlock()
-	w.noteLacks()
+	w.noteLostMajorities()
 	w.net.Delay(from, to, d)
 }
 

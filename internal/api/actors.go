@@ -265,8 +265,8 @@ func (s *Server) missing(typ, name string, unknown error) error {
 	if len(ids) == 0 || t != nil && slices.Contains(actor.AllMethods(t), name) { // its message is a stream
 		return unknown
 	}
-	lacks := membership.Missing{Member: s.node.ID(), Type: typ, Method: name, Others: ids}
-	return problem("unavailable", "%s: ask there, or start %s with the same program", lacks, s.node.ID())
+	missing := membership.Missing{Member: s.node.ID(), Type: typ, Method: name, Others: ids}
+	return problem("unavailable", "%s: ask there, or start %s with the same program", missing, s.node.ID())
 }
 
 func (s *Server) unknownType(typ string) error {

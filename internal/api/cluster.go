@@ -14,25 +14,25 @@ import (
 
 // Status is an overview of the cluster, as the asked member sees it.
 type Status struct {
-	Member    string            `json:"member"`
-	Program   string            `json:"program_version"`
-	ClusterID string            `json:"cluster_id"`
-	Version   uint64            `json:"version"`
-	Stage     string            `json:"stage"`
-	NotJoined string            `json:"not_joined,omitempty"` // why the cluster that it has found does not let it in
-	Leader    string            `json:"leader"`               // "" if none can be reached
-	Ready     bool              `json:"ready"`
-	Checks    []chainmail.Check `json:"checks"`
-	Members   int               `json:"members"`
-	Up        int               `json:"up"`
-	Refilling []string          `json:"refilling,omitempty"`
-	Down      []string          `json:"down,omitempty"`          // members of the ring, or joining it
-	Keepers   []string          `json:"down_keepers,omitempty"`  // removed members that are down, with the only copies of keys
-	Standbys  []string          `json:"down_standbys,omitempty"` // standbys that are down; they hold nothing, so nobody waits for them
-	Ring      []string          `json:"ring"`                    // members of the base ring
-	Replicas  int               `json:"replicas"`
-	Lacking   int               `json:"lacking_members,omitempty"` // how many more members the ring needs for the largest replica count in use
-	Limits    membership.Limits `json:"limits"`
+	Member         string            `json:"member"`
+	Program        string            `json:"program_version"`
+	ClusterID      string            `json:"cluster_id"`
+	Version        uint64            `json:"version"`
+	Stage          string            `json:"stage"`
+	NotJoined      string            `json:"not_joined,omitempty"` // why the cluster that it has found does not let it in
+	Leader         string            `json:"leader"`               // "" if none can be reached
+	Ready          bool              `json:"ready"`
+	Checks         []chainmail.Check `json:"checks"`
+	Members        int               `json:"members"`
+	Up             int               `json:"up"`
+	Refilling      []string          `json:"refilling,omitempty"`
+	Down           []string          `json:"down,omitempty"`          // members of the ring, or joining it
+	Keepers        []string          `json:"down_keepers,omitempty"`  // removed members that are down, with the only copies of keys
+	Standbys       []string          `json:"down_standbys,omitempty"` // standbys that are down; they hold nothing, so nobody waits for them
+	Ring           []string          `json:"ring"`                    // members of the base ring
+	Replicas       int               `json:"replicas"`
+	MissingMembers int               `json:"missing_members,omitempty"` // how many more members the ring needs for the largest replica count in use
+	Limits         membership.Limits `json:"limits"`
 	// Cluster is the version of the cluster, and Newest the one that its members could have.
 	Cluster int                `json:"cluster_version"`
 	Newest  int                `json:"newest_cluster_version"`
@@ -64,7 +64,7 @@ func (s *Server) statusNow(ctx context.Context) Status {
 	raft := s.node.Coordinator().Status()
 	out := Status{Member: s.node.ID(), Program: s.opt.Version, ClusterID: raft.ClusterID, Version: p.Version, Stage: p.Stage.String(),
 		Leader: raft.LeaderID, Checks: s.node.Ready(ctx), Ready: true, Members: len(p.Members),
-		Replicas: p.Replicas[""], Lacking: p.Lacking(), Limits: p.Limits, Ring: []string{}, Conflicts: s.node.Conflicts()}
+		Replicas: p.Replicas[""], MissingMembers: p.MissingMembers(), Limits: p.Limits, Ring: []string{}, Conflicts: s.node.Conflicts()}
 	u := p.Upgrade()
 	out.Cluster, out.Newest = u.Version, u.Newest
 	if p.Running != nil {

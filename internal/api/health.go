@@ -46,8 +46,8 @@ func healthOf(o Overview) Health {
 		return Health{levelWarning, plural.Of(len(o.Late), "key keeps its callers waiting", "keys keep their callers waiting"), "cluster actors show TYPE KEY"}
 	case len(o.Minutes) > 0 && o.Minutes[0].Failed > 0:
 		return Health{levelWarning, plural.Of(o.Minutes[0].Failed, "call failed in the last minute", "calls failed in the last minute"), "look for chainmail_requests_total in /metrics"}
-	case s.Lacking > 0:
-		return Health{levelWarning, fmt.Sprintf("The ring has %s, %d too few for all copies of its keys", plural.Of(len(s.Ring), "member", "members"), s.Lacking), "cluster change apply --add ID"}
+	case s.MissingMembers > 0:
+		return Health{levelWarning, fmt.Sprintf("The ring has %s, %d too few for all copies of its keys", plural.Of(len(s.Ring), "member", "members"), s.MissingMembers), "cluster change apply --add ID"}
 	case s.Running != nil && s.Running.Paused:
 		return Health{levelWarning, "The change of members is paused", "cluster change resume"}
 	case s.Running != nil:

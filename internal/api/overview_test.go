@@ -131,7 +131,7 @@ func TestHealth(t *testing.T) {
 		"busy: Removing b":                                                      func(o *Overview) { o.Status.Running = &membership.Change{Remove: []string{"b"}} },
 		"warning: The change of members is paused":                              func(o *Overview) { o.Status.Running = &membership.Change{Paused: true} },
 		"busy: b is fetching copies from the others":                            func(o *Overview) { o.Status.Refilling = []string{"b"} },
-		"warning: The ring has 0 members, 3 too few for all copies of its keys": func(o *Overview) { o.Status.Lacking = 3 },
+		"warning: The ring has 0 members, 3 too few for all copies of its keys": func(o *Overview) { o.Status.MissingMembers = 3 },
 		"bad: d is down, with the only copies of some keys":                     func(o *Overview) { o.Status.Keepers = []string{"d"} },
 		"warning: d is down, and not on the ring":                               func(o *Overview) { o.Status.Standbys = []string{"d"} },
 		"warning: a is not ready: the disk is full":                             func(o *Overview) { o.Status.Checks = []chainmail.Check{{Name: "disk", Why: "the disk is full"}} },

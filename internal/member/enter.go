@@ -10,11 +10,11 @@ import (
 	"chainmail/internal/calls"
 )
 
-// ChangeOption is an option for the change that Enter or Leave submits.
+// ChangeOption is an option for the change that JoinRing or Leave submits.
 type ChangeOption func(*coordinator.ChangeRequest)
 
-// LackTypes lets a member enter although it lacks actor types that other members have.
-func LackTypes(q *coordinator.ChangeRequest) { q.LackTypes = true }
+// AllowMissingTypes lets a member enter although it lacks actor types that other members have.
+func AllowMissingTypes(q *coordinator.ChangeRequest) { q.AllowMissingTypes = true }
 
 // entrance puts this member on the ring.
 type entrance struct {
@@ -25,8 +25,8 @@ type entrance struct {
 	stop      context.CancelFunc
 }
 
-// Enter puts this member on the ring, and returns when it serves. See Node.Enter.
-func (e *entrance) Enter(ctx context.Context, opts ...ChangeOption) error {
+// JoinRing puts this member on the ring, and returns when it serves. See Node.JoinRing.
+func (e *entrance) JoinRing(ctx context.Context, opts ...ChangeOption) error {
 	w := e.Coordinator.Watch()
 	defer w.Close()
 	var sent entry
@@ -46,7 +46,7 @@ func (e *entrance) Enter(ctx context.Context, opts ...ChangeOption) error {
 			return fmt.Errorf("enter as member %s: %w", e.ID, err)
 		}
 		select {
-		case <-w.C(): // everything that Enter waits for shows in a placement
+		case <-w.C(): // everything that JoinRing waits for shows in a placement
 		case <-e.registrar.removed:
 			return e.registrar.banned
 		case <-e.ctx.Done():

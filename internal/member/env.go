@@ -47,7 +47,7 @@ type Parts struct {
 	Limits      func() core.Limits                                                    // of the engine, with defaults
 	Closing     func() bool                                                           // reports whether new calls are refused
 	Overloaded  func(to core.Key, method string) string                               // returns why this member cannot take a caller's message now, or ""
-	BeforeGoing func(context.Context)                                                 // called before this member leaves the cluster; nil: nothing
+	OnRemoved   func(context.Context)                                                 // called before this member leaves the cluster; nil: nothing
 	Abort       func() error                                                          // stops the member as a crash would
 }
 

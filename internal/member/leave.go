@@ -48,8 +48,8 @@ func (l *leaver) depart() {
 		return
 	}
 	l.linger()
-	if l.BeforeGoing != nil {
-		l.BeforeGoing(l.ctx)
+	if l.OnRemoved != nil {
+		l.OnRemoved(l.ctx)
 	}
 	if err := l.Coordinator.Depart(l.ctx, l.Incarnation); err != nil && l.ctx.Err() == nil {
 		l.Logger.Warn("the leader did not let this member go", "member", l.ID, "error", err)

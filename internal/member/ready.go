@@ -62,7 +62,7 @@ func (c *checks) Ready(ctx context.Context) []Check {
 		// The member is ready only when the log also shows that it has filled. Until the other
 		// members know that, no other member may be stopped.
 		check("filled", err == nil && (s.Complete && !m.Refilling || !placed) && (placed || len(p.Base) > 0), unfilledText(p)),
-		check("vote", !c.Coordinator.LacksVote(), "this member is on the ring and does not vote in the log yet"),
+		check("vote", !c.Coordinator.AwaitsVote(), "this member is on the ring and does not vote in the log yet"),
 		check("serving", !m.Down && m.Phase == membership.Serving, fmt.Sprintf("the log lists this member as %s, down %t", m.Phase, m.Down)),
 		check("owner", len(unconfirmed) == 0, strings.Join(unconfirmed, ", ")+" may still send this member's keys to other replicas; wait a moment"),
 		check("memory", short == "", short),

@@ -110,7 +110,7 @@ func (e *env) notePlaced() {
 func (e *entrance) reenter() {
 	for {
 		if e.serves() {
-			err := e.Enter(e.entering, LackTypes) // a restart may be an upgrade to a program without some type
+			err := e.JoinRing(e.entering, AllowMissingTypes) // a restart may be an upgrade to a program without some type
 			if err == nil || e.entering.Err() != nil {
 				return
 			}

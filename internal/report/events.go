@@ -121,7 +121,7 @@ func differences(old, p *membership.Placement) (out []string) {
 	if p.Version != old.Version {
 		add("placement %s", p)
 	}
-	if was, is := old.Lacking(), p.Lacking(); was != is && len(old.Base) > 0 {
+	if was, is := old.MissingMembers(), p.MissingMembers(); was != is && len(old.Base) > 0 {
 		if is > 0 {
 			add("the ring has %s, %d too few for the replicas that keys are to have", plural.Of(len(p.Base), "member", "members"), is)
 		} else {

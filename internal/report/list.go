@@ -255,7 +255,7 @@ func (r *Reporter) askAll(ctx context.Context, c *census, q Query) error {
 			return again("member %s does not know placement version %d yet, which %s has", r.ID, x.Version, id)
 		}
 	}
-	if err := c.lacking(c.counts); err != nil {
+	if err := c.checkMajorities(c.counts); err != nil {
 		r.deaf.Clear() // members that were left out are needed after all
 		return err
 	}
@@ -282,7 +282,7 @@ func (r *Reporter) asked(c *census) (ids, without []string) {
 			ids = append(ids, m.ID)
 		}
 	}
-	if len(deaf) > 0 && c.lacking(func(id string, _ bool) bool { return slices.Contains(ids, id) }) != nil {
+	if len(deaf) > 0 && c.checkMajorities(func(id string, _ bool) bool { return slices.Contains(ids, id) }) != nil {
 		return append(ids, deaf...), without
 	}
 	return ids, append(without, deaf...)
@@ -328,9 +328,9 @@ func majority(sets [][]string, agrees func(id string, gains bool) bool) bool {
 	return true
 }
 
-// lacking returns an error if some key of the type may exist although no majority of its replicas
+// checkMajorities returns an error if some key of the type may exist although no majority of its replicas
 // counts.
-func (c *census) lacking(counts func(id string, gains bool) bool) error {
+func (c *census) checkMajorities(counts func(id string, gains bool) bool) error {
 	var silent []string
 	pinned := c.of.Count(c.typ) == membership.Pinned
 	for _, m := range c.of.Members {

@@ -191,7 +191,7 @@ func (v *view) causes(w membership.Waiter) (out []Wait) {
 	}
 	rate := v.p.Limits.Rate
 	for _, f := range m.Filling {
-		for _, s := range lacking(f) {
+		for _, s := range pendingSources(f) {
 			from, _ := v.p.Member(s.Member)
 			if rate > 0 && !from.Down && !from.Refilling { // its answer may only be slow
 				continue
@@ -231,9 +231,9 @@ func (v *view) giveUp() string {
 	return out
 }
 
-// lacking returns the sources that a fill waits for because they send nothing, if the others have
+// pendingSources returns the sources that a fill waits for because they send nothing, if the others have
 // sent all that they have.
-func lacking(f Filling) (out []FillSource) {
+func pendingSources(f Filling) (out []FillSource) {
 	for _, s := range f.Sources {
 		if !s.Done && s.Why == "" {
 			return nil

@@ -50,7 +50,7 @@ func Add(ctx context.Context, cfg chainmail.Config, id string, known ...*chainma
 	if err != nil {
 		return nil, err
 	}
-	if err := n.Enter(ctx); err != nil {
+	if err := n.JoinRing(ctx); err != nil {
 		n.Close()
 		return nil, err
 	}
