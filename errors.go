@@ -33,9 +33,9 @@ var (
 	ErrNotFound = calls.ErrNotFound
 	// ErrStampMismatch means that a compare-and-swap found a stamp other than the expected one.
 	ErrStampMismatch = calls.ErrStampMismatch
-	// ErrPastGone means that a key no longer knows all of its changes after a token. Watch it without
+	// ErrCompacted means that a key no longer knows all of its changes after a token. Watch it without
 	// a token: the first event then has the present state.
-	ErrPastGone = calls.ErrPastGone
+	ErrCompacted = calls.ErrCompacted
 	// ErrLastMember means that this is the last member of its cluster, which cannot leave.
 	ErrLastMember = member.ErrLastMember
 	// ErrNoCluster means that this member is part of no cluster.

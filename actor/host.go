@@ -263,7 +263,7 @@ func (h *Host) runPlain(e *core.Execute, done func(*core.Executed)) (x *core.Exe
 	if f == nil {
 		return failed(e, &Error{CodeNoMethod, fmt.Sprintf("actor type %q is not known on member %s; register it there", e.Key.Type, h.cfg.Member)})
 	}
-	if e.Method == core.WatchMethod || e.Method == core.NewsMethod {
+	if e.Method == core.WatchMethod || e.Method == core.OutboxMethod {
 		return h.watched(h.received(e), e)
 	}
 	w, kept := h.window(e)

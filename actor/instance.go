@@ -68,7 +68,7 @@ func (i *instance) run(e *core.Execute) *core.Executed {
 	if e.First || i.unsaved && !i.reads(e.Method) {
 		i.st = nil
 	}
-	if e.Method == core.WatchMethod || e.Method == core.NewsMethod { // they must not wake the actor, which could change its state
+	if e.Method == core.WatchMethod || e.Method == core.OutboxMethod { // they must not wake the actor, which could change its state
 		return i.h.watched(ctx, e)
 	}
 	first, err := i.wakeUp(ctx, t, e)

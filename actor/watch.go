@@ -48,7 +48,7 @@ const (
 // changes only from its first watcher on, and until nobody has watched it for an hour.
 //
 // While the key is unavailable, Watch waits. It ends with an error when ctx ends, and with
-// chainmail.ErrPastGone if the key no longer knows all changes after the token. Watch it without a
+// chainmail.ErrCompacted if the key no longer knows all changes after the token. Watch it without a
 // token then.
 func (t *Type[S]) Watch(ctx context.Context, a Asker, key, token string, opts ...WatchOption) iter.Seq2[Event[*S], error] {
 	return Events(WatchPages(ctx, a, t.d.name, key, token), t.read, opts...)

@@ -18,7 +18,7 @@ func (h *Host) record(e *core.Execute, x *core.Executed) {
 
 // runFeed is Run for the keys of package feeds.
 func (h *Host) runFeed(e *core.Execute, done func(*core.Executed)) *core.Executed {
-	if !feeds.ForDoor(&e.Request) {
+	if !feeds.ForRegistry(&e.Request) {
 		return h.watched(h.received(e), e)
 	}
 	h.wg.Go(func() { done(h.watched(h.received(e), e)) })
@@ -36,9 +36,9 @@ func (h *Host) watched(ctx context.Context, e *core.Execute) (x *core.Executed) 
 		switch {
 		case e.Key.Type == core.FeedType:
 			x, err = h.cfg.Feeds.Run(e)
-		case e.Method == core.NewsMethod:
+		case e.Method == core.OutboxMethod:
 			var due bool
-			if x, due = kinds.RunNews(e); due {
+			if x, due = kinds.RunOutbox(e); due {
 				h.cfg.Feeds.Tell(e.Key.Name, e.Feeds)
 			}
 		default:

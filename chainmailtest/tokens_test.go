@@ -113,8 +113,8 @@ func TestNewClusterRefusesOldStamps(t *testing.T) {
 			if _, err := fresh.Any().KV().CompareAndSwap(ctx, "k", stamp, nil); !errors.Is(err, chainmail.ErrStampMismatch) {
 				t.Errorf("swap with stamp %s: got %v, want ErrStampMismatch", stamp, err)
 			}
-			if _, err := testenv.First(fresh.Any().KV().Watch(ctx, "k", stamp)); !errors.Is(err, chainmail.ErrPastGone) {
-				t.Errorf("watch from stamp %s: got %v, want ErrPastGone", stamp, err)
+			if _, err := testenv.First(fresh.Any().KV().Watch(ctx, "k", stamp)); !errors.Is(err, chainmail.ErrCompacted) {
+				t.Errorf("watch from stamp %s: got %v, want ErrCompacted", stamp, err)
 			}
 		}
 	})
@@ -143,8 +143,8 @@ func TestWatcherOfALostWriteEnds(t *testing.T) {
 				for e, err := range events {
 					if err == nil {
 						seen = append(seen, e.State)
-					} else if !errors.Is(err, chainmail.ErrPastGone) || !slices.Equal(seen, []int64{1, 101}) {
-						t.Errorf("got the sums %v and then %v, want 1, 101 and ErrPastGone", seen, err)
+					} else if !errors.Is(err, chainmail.ErrCompacted) || !slices.Equal(seen, []int64{1, 101}) {
+						t.Errorf("got the sums %v and then %v, want 1, 101 and ErrCompacted", seen, err)
 					}
 				}
 			})

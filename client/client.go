@@ -162,7 +162,7 @@ var (
 	ErrClosed         = calls.ErrClosed
 	ErrNotFound       = calls.ErrNotFound
 	ErrStampMismatch  = calls.ErrStampMismatch
-	ErrPastGone       = calls.ErrPastGone
+	ErrCompacted      = calls.ErrCompacted
 )
 
 // ReadLocal and Once are options for calls, as in package chainmail.

@@ -126,7 +126,7 @@ func TestWatchValue(t *testing.T) {
 		if got := fmt.Sprint(seen); got != "[1 false 2 false  true 3 false]" {
 			t.Errorf("seen %s", got)
 		}
-		if err := firstError(kv.Watch(ctx, "k", first)); !errors.Is(err, client.ErrPastGone) || !errors.Is(err, chainmail.ErrPastGone) {
+		if err := firstError(kv.Watch(ctx, "k", first)); !errors.Is(err, client.ErrCompacted) || !errors.Is(err, chainmail.ErrCompacted) {
 			t.Errorf("a stamp from before the history has the error %v", err)
 		}
 		if firstError(kv.Watch(ctx, "k", "yesterday")) == nil {

@@ -122,7 +122,7 @@ func TestWatchAllLargestValues(t *testing.T) {
 				t.Fatalf("change %d has another value", i)
 			}
 		}
-		if err := firstError(x.KV().WatchAll(t.Context(), "", token)); !errors.Is(err, client.ErrPastGone) {
+		if err := firstError(x.KV().WatchAll(t.Context(), "", token)); !errors.Is(err, client.ErrCompacted) {
 			t.Errorf("6 MiB after its token, a watcher gets %v", err)
 		}
 	})
@@ -184,7 +184,7 @@ func TestWatchAllEnds(t *testing.T) {
 			t.Errorf("still watched: %v", left)
 		}
 		put(t, x, "a", []byte("later"))
-		if err := firstError(x.KV().WatchAll(t.Context(), "", token)); !errors.Is(err, client.ErrPastGone) {
+		if err := firstError(x.KV().WatchAll(t.Context(), "", token)); !errors.Is(err, client.ErrCompacted) {
 			t.Errorf("with the old token, a watcher gets %v", err)
 		}
 		if e := pulled(t, x.KV().WatchAll(t.Context(), "", ""))(); string(e.State) != "later" {

@@ -29,7 +29,7 @@ import (
 type Coordinator struct {
 	*local
 	*proposer
-	*doorkeeper
+	*rpcFilter
 	*comparison
 	*prover
 	*leader
@@ -101,7 +101,7 @@ func Open(cfg Config) (*Coordinator, error) {
 		l.stores.close.Close()
 		return nil, err
 	}
-	c := &Coordinator{local: l, proposer: &proposer{local: l}, doorkeeper: &doorkeeper{local: l}, prover: &prover{local: l}}
+	c := &Coordinator{local: l, proposer: &proposer{local: l}, rpcFilter: &rpcFilter{local: l}, prover: &prover{local: l}}
 	c.comparison = &comparison{local: l, suspect: make(chan uint64, 1), failed: make(chan struct{}), end: c.Close}
 	c.leader = &leader{local: l, proposer: c.proposer, nudge: make(chan struct{}, 1)}
 	c.answerer = &answerer{local: l, proposer: c.proposer, comparison: c.comparison, prover: c.prover, leader: c.leader}

@@ -45,13 +45,13 @@ func (c *caller) Close() error {
 	return c.Conn.Close()
 }
 
-// doorkeeper checks what other members send to this member's Raft.
-type doorkeeper struct {
+// rpcFilter checks what other members send to this member's Raft.
+type rpcFilter struct {
 	*local
 }
 
 // accept accepts the connections that other members open for Raft messages.
-func (c *doorkeeper) accept() {
+func (c *rpcFilter) accept() {
 	for {
 		conn, err := c.cfg.Streams.Accept()
 		switch peer, ok := conn.(Peer); {
@@ -67,9 +67,9 @@ func (c *doorkeeper) accept() {
 
 // hear checks the messages of one connection and passes them to Raft. Each connection has its own
 // Raft transport, because a transport does not report from which connection a message came.
-func (c *doorkeeper) hear(from *caller) {
+func (c *rpcFilter) hear(from *caller) {
 	defer from.Close()
-	if !c.heeds(from) {
+	if !c.authorize(from) {
 		return
 	}
 	t := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
@@ -79,10 +79,10 @@ func (c *doorkeeper) hear(from *caller) {
 	for {
 		select {
 		case rpc := <-t.Consumer():
-			if !c.heeds(from) {
+			if !c.authorize(from) {
 				return
 			}
-			if err := c.examine(from.Member(), &rpc); err != nil {
+			if err := c.validateRPC(from.Member(), &rpc); err != nil {
 				c.logRefusal(from.Member(), err)
 				refuse(rpc, err)
 				continue
@@ -110,7 +110,7 @@ func (c *doorkeeper) hear(from *caller) {
 }
 
 // logRefusal counts and logs a message or a connection that is not passed to Raft.
-func (c *doorkeeper) logRefusal(member string, err error) {
+func (c *rpcFilter) logRefusal(member string, err error) {
 	c.refused.Add(1)
 		c.log.Warn("refused what a member sent to Raft", "peer", member, "error", err)
 }

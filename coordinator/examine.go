@@ -22,10 +22,10 @@ const (
 	maxSnapshot = membership.MaxSnapshot
 )
 
-// examine returns why a message must not reach Raft, or nil. Raft ends the process if it cannot
+// validateRPC returns why a message must not reach Raft, or nil. Raft ends the process if it cannot
 // read an entry, a configuration or a type of entry. So this check lets nothing into the log that
 // this member could not read after a restart.
-func (c *doorkeeper) examine(member string, rpc *raft.RPC) error {
+func (c *rpcFilter) validateRPC(member string, rpc *raft.RPC) error {
 	q, ok := rpc.Command.(raft.WithRPCHeader)
 	if !ok {
 		return fmt.Errorf("message %T has no header", rpc.Command)
@@ -41,9 +41,9 @@ func (c *doorkeeper) examine(member string, rpc *raft.RPC) error {
 	}
 	switch q := q.(type) {
 	case *raft.AppendEntriesRequest:
-		return c.examineEntries(q)
+		return c.validateEntries(q)
 	case *raft.InstallSnapshotRequest:
-		return c.examineSnapshot(q, rpc)
+		return c.validateSnapshot(q, rpc)
 	case *raft.RequestVoteRequest:
 		// Raft remembers a vote by the address in the message. Another member may have this address
 		// later in the same term, and would get the vote, too. So the vote is for the member's id. Only
@@ -51,16 +51,16 @@ func (c *doorkeeper) examine(member string, rpc *raft.RPC) error {
 		if _, leader := c.raft.LeaderWithID(); string(leader) != member {
 			q.Addr = []byte(member)
 		}
-		return c.examineTerm(q.Term)
+		return c.validateTerm(q.Term)
 	case *raft.RequestPreVoteRequest:
-		return c.examineTerm(q.Term)
+		return c.validateTerm(q.Term)
 	case *raft.TimeoutNowRequest:
 		return nil
 	}
 	return fmt.Errorf("message %T is not known", q)
 }
 
-func (c *doorkeeper) examineTerm(term uint64) error {
+func (c *rpcFilter) validateTerm(term uint64) error {
 	now := c.raft.CurrentTerm()
 	if term > now+maxAhead {
 		return fmt.Errorf("term %d cannot follow term %d", term, now)
@@ -71,7 +71,7 @@ func (c *doorkeeper) examineTerm(term uint64) error {
 	return nil
 }
 
-func (c *doorkeeper) examineEntries(q *raft.AppendEntriesRequest) error {
+func (c *rpcFilter) validateEntries(q *raft.AppendEntriesRequest) error {
 	if len(q.Entries) > maxEntries {
 		return fmt.Errorf("message has %d entries; at most %d are allowed", len(q.Entries), maxEntries)
 	}
@@ -95,11 +95,11 @@ func (c *doorkeeper) examineEntries(q *raft.AppendEntriesRequest) error {
 	if q.PrevLogEntry > 0 && q.PrevLogEntry < c.raft.LastIndex() && c.snapshotEndsAt(q.PrevLogEntry, q.PrevLogTerm) {
 		q.PrevLogEntry, q.PrevLogTerm = 0, 0
 	}
-	return c.examineTerm(q.Term)
+	return c.validateTerm(q.Term)
 }
 
 // snapshotEndsAt reports whether this entry is the last one in the snapshot that Raft uses.
-func (c *doorkeeper) snapshotEndsAt(index, term uint64) bool {
+func (c *rpcFilter) snapshotEndsAt(index, term uint64) bool {
 	stats := c.raft.Stats()
 	return stats["last_snapshot_index"] == fmt.Sprint(index) && stats["last_snapshot_term"] == fmt.Sprint(term)
 }
@@ -134,9 +134,9 @@ func readableConfiguration(b []byte) (err error) {
 	return errors.New("configuration of Raft's servers: no server has a vote")
 }
 
-// examineSnapshot reads a whole snapshot, which is one placement. Raft would store a snapshot that
+// validateSnapshot reads a whole snapshot, which is one placement. Raft would store a snapshot that
 // it cannot restore, and try it again at each start.
-func (c *doorkeeper) examineSnapshot(q *raft.InstallSnapshotRequest, rpc *raft.RPC) error {
+func (c *rpcFilter) validateSnapshot(q *raft.InstallSnapshotRequest, rpc *raft.RPC) error {
 	if q.SnapshotVersion != raft.SnapshotVersionMax || q.Size < 0 || q.Size > maxSnapshot || q.LastLogTerm > q.Term || q.ConfigurationIndex > q.LastLogIndex {
 		return fmt.Errorf("snapshot of version %d with %d bytes, up to entry %d of term %d, in term %d", q.SnapshotVersion, q.Size, q.LastLogIndex, q.LastLogTerm, q.Term)
 	}
@@ -167,5 +167,5 @@ func (c *doorkeeper) examineSnapshot(q *raft.InstallSnapshotRequest, rpc *raft.R
 		return fmt.Errorf("snapshot up to entry %d is old, entry %d is applied", q.LastLogIndex, applied)
 	}
 	rpc.Reader = bytes.NewReader(b)
-	return c.examineTerm(q.Term)
+	return c.validateTerm(q.Term)
 }

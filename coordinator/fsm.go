@@ -40,7 +40,7 @@ func newFSM(supports upgrade.Versions) *fsm {
 }
 
 // Apply applies one committed entry. Entries that no version can read do not get here; see
-// legibleStore.
+// sanitizingStore.
 func (f *fsm) Apply(l *raft.Log) any {
 	if f.stuck.Load() {
 		return membership.Result{Code: membership.CodeVersion}

@@ -24,19 +24,19 @@ import (
 // members in Config.RetryJoin is part of a cluster, or does not answer, which leaves that open. Its
 // gate decides what it takes part in.
 
-// heededFor is how long the answers of others remain valid. By then, this member's own log has
+// authorizationTTL is how long the answers of others remain valid. By then, this member's own log has
 // usually caught up.
-const heededFor = 10 * time.Second
+const authorizationTTL = 10 * time.Second
 
 var errNoVote = errors.New("it has no vote, as far as this member and those that it asked know; if it leads the cluster, " +
 	"name members that run now in retry_join and start this one again")
 
-// heeds reports whether the member at the other end of a connection may send messages to Raft.
-func (c *doorkeeper) heeds(from *caller) bool {
+// authorize reports whether the member at the other end of a connection may send messages to Raft.
+func (c *rpcFilter) authorize(from *caller) bool {
 	if from.Member() == "" {
 		return false
 	}
-	if hasVote(c.servers(), from.Member()) || !from.heard.IsZero() && time.Since(from.heard) < heededFor {
+	if hasVote(c.servers(), from.Member()) || !from.heard.IsZero() && time.Since(from.heard) < authorizationTTL {
 		return true
 	}
 	if !c.vouched(from.Member()) {
@@ -54,7 +54,7 @@ func hasVote(servers []raft.Server, id string) bool {
 }
 
 // vouched asks other members whether a member has a vote.
-func (c *doorkeeper) vouched(id string) bool {
+func (c *rpcFilter) vouched(id string) bool {
 	ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat/2)
 	defer done()
 	var (

@@ -11,7 +11,7 @@ import (
 	"chainmail/coordinator/membership"
 )
 
-// legibleStore replaces meaningless entries by entries that do nothing. Otherwise such an entry,
+// sanitizingStore replaces meaningless entries by entries that do nothing. Otherwise such an entry,
 // once committed, would stop every member, and none could start again.
 //
 // All members must skip the same entries, even if their programs differ. So an entry is skipped in
@@ -21,7 +21,7 @@ import (
 //
 // A leader sends entries as this store returns them, so members with an older version also get an
 // entry that they can apply.
-type legibleStore struct {
+type sanitizingStore struct {
 	raft.LogStore
 	log     hclog.Logger
 	skip    []uint64 // Config.SkipEntries
@@ -29,18 +29,18 @@ type legibleStore struct {
 	told    *atomic.Uint64 // index of the last skipped entry that was logged
 }
 
-func newLegibleStore(s raft.LogStore, log hclog.Logger, skip []uint64) legibleStore {
-	return legibleStore{s, log, skip, new(atomic.Uint64), new(atomic.Uint64)}
+func newSanitizingStore(s raft.LogStore, log hclog.Logger, skip []uint64) sanitizingStore {
+	return sanitizingStore{s, log, skip, new(atomic.Uint64), new(atomic.Uint64)}
 }
 
-func (s legibleStore) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
+func (s sanitizingStore) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
 
 // StoreLogs first deletes all old entries if the new ones do not follow them. That is so after Raft
 // has installed a snapshot, which has the missing ones. readLog would take the gap for damage.
 //
 // Raft itself could delete the old entries when it installs a snapshot (raft.MonotonicLogStore).
 // But it would also delete those after the snapshot, which this member may have acknowledged.
-func (s legibleStore) StoreLogs(ls []*raft.Log) error {
+func (s sanitizingStore) StoreLogs(ls []*raft.Log) error {
 	// If the file cannot be read, it cannot be written either. The write then reports it.
 	if last, err := s.LastIndex(); err == nil && last > 0 && len(ls) > 0 && ls[0].Index > last+1 {
 		first, err := s.FirstIndex()
@@ -54,7 +54,7 @@ func (s legibleStore) StoreLogs(ls []*raft.Log) error {
 	return s.LogStore.StoreLogs(ls)
 }
 
-func (s legibleStore) GetLog(i uint64, l *raft.Log) error {
+func (s sanitizingStore) GetLog(i uint64, l *raft.Log) error {
 	if err := s.LogStore.GetLog(i, l); err != nil {
 		return err
 	}

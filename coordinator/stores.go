@@ -22,7 +22,7 @@ import (
 
 // stores are where a Raft node keeps its state.
 type stores struct {
-	log    legibleStore
+	log    sanitizingStore
 	stable raft.StableStore
 	snaps  raft.SnapshotStore
 	close  io.Closer
@@ -39,7 +39,7 @@ const (
 func openStores(dir, member string, log hclog.Logger, watch *stall.Watch, skip []uint64) (*stores, error) {
 	if dir == "" {
 		mem := raft.NewInmemStore()
-		return &stores{log: newLegibleStore(mem, log, skip), stable: mem, snaps: raft.NewInmemSnapshotStore(), close: io.NopCloser(nil)}, nil
+		return &stores{log: newSanitizingStore(mem, log, skip), stable: mem, snaps: raft.NewInmemSnapshotStore(), close: io.NopCloser(nil)}, nil
 	}
 	path := filepath.Join(dir, raftFile)
 	db, err := openLog(path, skip)
@@ -62,7 +62,7 @@ func openStores(dir, member string, log hclog.Logger, watch *stall.Watch, skip [
 		db.Close()
 		return nil, explainLog(path, member, err)
 	}
-	return &stores{log: newLegibleStore(cache, log, skip), stable: db, snaps: snaps, close: db, broken: db.broken, halted: db.halted}, nil
+	return &stores{log: newSanitizingStore(cache, log, skip), stable: db, snaps: snaps, close: db, broken: db.broken, halted: db.halted}, nil
 }
 
 // explainLog adds to an error what to do about a log that cannot be opened.
@@ -149,7 +149,7 @@ func checkLog(path string) (indexes []uint64, err error) {
 }
 
 // readLog reads all entries once, because Raft would end the process at an entry that cannot be
-// read. Meaningless entries are skipped later; see legibleStore.
+// read. Meaningless entries are skipped later; see sanitizingStore.
 func readLog(db checkedStore, indexes, skip []uint64) error {
 	term, err := db.GetUint64([]byte(currentTerm))
 	if err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {

@@ -444,7 +444,7 @@ func (t *Transport) welcome(c net.Conn) (net.Conn, hello, error) {
 			conn.Write(hello{protocol, protocol, h.class, t.cfg.Identity()}.append(nil)) // the dialer finds the same conflict
 			return nil, h, err
 		}
-		err = t.examine(conn, self, h)
+		err = t.validatePeer(conn, self, h)
 	}
 	if err == nil && (h.class != ClassClient || t.cfg.AnyClient == nil) { // otherwise the client has to show first that it may call
 		err = t.seat(c)
@@ -477,8 +477,8 @@ func (t *Transport) checkCertificate(conn net.Conn, h hello) error {
 	return nil
 }
 
-// examine checks whether a peer of this member's cluster may open or accept a connection.
-func (t *Transport) examine(conn net.Conn, self Identity, h hello) error {
+// validatePeer checks whether a peer of this member's cluster may open or accept a connection.
+func (t *Transport) validatePeer(conn net.Conn, self Identity, h hello) error {
 	peer, class := h.id, h.class
 	if err := t.know(conn, class, peer.Member); err != nil {
 		return err
@@ -575,7 +575,7 @@ func (t *Transport) greet(ctx context.Context, raw net.Conn, addr string, class 
 	if member != "" && h.id.Member != member {
 		return nil, h, fmt.Errorf("wanted member %s, %s answered: %w", member, h.id.Member, ErrWrongMember)
 	}
-	if err := t.examine(conn, self, h); err != nil {
+	if err := t.validatePeer(conn, self, h); err != nil {
 		return nil, h, err
 	}
 	raw.SetDeadline(time.Time{})

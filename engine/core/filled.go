@@ -182,7 +182,7 @@ func (r *receiver) checkCopied(f *session) {
 	for _, id := range sortedKeys(f.sources) {
 		src := f.sources[id]
 		if src.done {
-			little := src.news <= r.cfg.Sizes.SmallDelta || src.passes >= maxPasses
+			little := src.newer <= r.cfg.Sizes.SmallDelta || src.passes >= maxPasses
 			ready = ready && little
 			src.restart()
 			if little {

@@ -22,9 +22,9 @@ const (
 	// StampMethod changes nothing and is answered without the runner. Its answer has the stamp of
 	// the present state, which a quorum of the replicas has confirmed.
 	StampMethod = "@stamp"
-	// NewsMethod asks the runner for changes that a feed lacks. Without a body, it asks the runner
+	// OutboxMethod asks the runner for changes that a feed lacks. Without a body, it asks the runner
 	// to tell the feeds that there are some. The runner does not load the state for it.
-	NewsMethod = "@news"
+	OutboxMethod = "@news"
 	// WorkMethod asks a feed which keys it lacks changes of, and waits until there are some.
 	WorkMethod = "@work"
 	// DoneMethod brings changes to a feed.
@@ -138,7 +138,7 @@ func (a *activation) crowded(h *held, maximum int) bool {
 		return false
 	}
 	for _, x := range a.mailbox {
-		if x.Method == TouchMethod || x.Method == expireMethod || x.Method == IdleMethod || x.Method == WatchMethod || x.Method == NewsMethod || h.RequestID != "" && x.RequestID == h.RequestID {
+		if x.Method == TouchMethod || x.Method == expireMethod || x.Method == IdleMethod || x.Method == WatchMethod || x.Method == OutboxMethod || h.RequestID != "" && x.RequestID == h.RequestID {
 			n--
 		}
 	}
@@ -246,7 +246,7 @@ func (o *owner) execute(a *activation, h *held) {
 	}
 	a.execute = e
 	o.emit(e)
-	a.loaded = a.loaded || h.Method != NewsMethod
+	a.loaded = a.loaded || h.Method != OutboxMethod
 }
 
 // executed takes a handler's outcome. The answer joins the next batch, or leaves immediately if it

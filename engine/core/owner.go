@@ -265,7 +265,7 @@ func (o *owner) resumeWork(a *activation) {
 		o.tell(a, TouchMethod)
 	}
 	if isDue(a.pages) {
-		o.tell(a, NewsMethod)
+		o.tell(a, OutboxMethod)
 	}
 }
 

@@ -68,7 +68,7 @@ type reading struct {
 	stride int    // buckets that the last answer has reached into; 0: there was none
 	gave   bool   // copy stage: it has sent all copies that it has to bring, see bringer
 	passes int    // complete passes after that
-	news   int    // entries of this pass that were newer than the copies here
+	newer  int    // entries of this pass that were newer than the copies here
 	seq    uint64 // of the Pull under way, 0 if none
 	fetch  uint64 // of the Fetch under way, 0 if none
 	keys   []Key  // keys that this Fetch asks for

@@ -369,8 +369,8 @@ func TestFencedReadIsRunAgain(t *testing.T) {
 func TestMarkAfterAnyMessage(t *testing.T) {
 	key, e := Key{"act", "k"}, Epoch{Version: 5, Number: 1, Member: "a"}
 	v := (&scene{ids: []string{"a"}}).placement(1, 5, 0, Stable, "a", "a", "", map[string]int{"": 3})
-	for mark, want := range map[string]string{ActivePage: TouchMethod, DuePage: NewsMethod} {
-		for _, first := range []string{StampMethod, NewsMethod} {
+	for mark, want := range map[string]string{ActivePage: TouchMethod, DuePage: OutboxMethod} {
+		for _, first := range []string{StampMethod, OutboxMethod} {
 			s := newScene(1, func(string) *Saved {
 				return &Saved{Placement: v, Copies: []StoredCopy{{key, CopyMeta{e, Stamp{e, 1}}, []Page{{Name: mark, Sum: PageSum(mark, nil)}}}}}
 			})

@@ -68,14 +68,14 @@ func (r *receiver) absorbAll(f *session, from string, entries []SentCopy) bool {
 			return false
 		}
 	}
-	news := 0
+	newer := 0
 	for i := range entries {
 		if r.absorb(f, from, &entries[i]) {
-			news++
+			newer++
 		}
 	}
 	if src := f.sources[from]; src != nil {
-		src.news += news
+		src.newer += newer
 	}
 	return true
 }

@@ -75,6 +75,6 @@ func (o *owner) remind(s *slot) {
 	}
 	a := o.renewed(s.act.id)
 	if a != nil && a.ending == "" && len(a.mailbox) == 0 && o.total.messages.Load() < int64(o.cfg.Limits.Held) {
-		o.tell(a, NewsMethod)
+		o.tell(a, OutboxMethod)
 	}
 }

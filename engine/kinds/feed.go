@@ -241,24 +241,24 @@ func (f *feed) entries(e *core.Execute, x *core.Executed) {
 func (f *feed) done(e *core.Execute, x *core.Executed) {
 	type result struct {
 		task
-		news []byte
-		last core.Stamp
+		changes []byte
+		last    core.Stamp
 	}
 	var all []result
 	lost := false
 	for r := newReader(e.Body); r.More(); {
-		stamp, name, news := r.stamp(), r.Text(), r.Bytes()
+		stamp, name, changes := r.stamp(), r.Text(), r.Bytes()
 		p, ok := e.State.Get(name)
 		switch {
 		case !ok || stamp.Less(parseTask(p.Data).since):
-		case len(news) == 0 && p.Stamp != stamp: // the key has become due again
-		case len(news) == 0:
+		case len(changes) == 0 && p.Stamp != stamp: // the key has become due again
+		case len(changes) == 0:
 			f.work -= uint64(core.PageSize(p.Name, p.Data))
 			x.Changes = append(x.Changes, core.Change{Name: name, Delete: true})
 		default:
-			if events, err := ParseEvents(news[1:]); err == nil && len(events) > 0 {
-				all = append(all, result{parseTask(p.Data), news[1:], events[len(events)-1].Stamp})
-				lost = lost || news[0] == someLost
+			if events, err := ParseEvents(changes[1:]); err == nil && len(events) > 0 {
+				all = append(all, result{parseTask(p.Data), changes[1:], events[len(events)-1].Stamp})
+				lost = lost || changes[0] == someLost
 			}
 		}
 	}
@@ -271,7 +271,7 @@ func (f *feed) done(e *core.Execute, x *core.Executed) {
 		f.first, had = f.next, f.next
 	}
 	for _, t := range all {
-		f.add(e, x, append(binenc.Append(nil, t.key), t.news...), had)
+		f.add(e, x, append(binenc.Append(nil, t.key), t.changes...), had)
 		t.told, t.since = t.last, e.Next
 		f.put(e, x, t.task)
 	}
@@ -318,7 +318,7 @@ func ParseTasks(b []byte) (out []Task, err error) {
 	return out, nil
 }
 
-// Message returns the message with core.NewsMethod that the task's key has to get.
+// Message returns the message with core.OutboxMethod that the task's key has to get.
 func (t *Task) Message(feed uint64) []byte { return appendTake(nil, feed, t.told) }
 
 // AppendDone encodes the answer of a task's key for FeedDone. One message may have several.

@@ -38,10 +38,10 @@ func (w *watchedKeys) ask(method string, body []byte) *core.Executed {
 	return x
 }
 
-func (w *watchedKeys) news(key string, body []byte) []byte {
+func (w *watchedKeys) changes(key string, body []byte) []byte {
 	return w.keys[key].run(func(e *core.Execute) *core.Executed {
-		e.Feeds, e.Method, e.Body = feedOfAll, core.NewsMethod, body
-		x, _ := RunNews(e)
+		e.Feeds, e.Method, e.Body = feedOfAll, core.OutboxMethod, body
+		x, _ := RunOutbox(e)
 		return x
 	}).Body
 }
@@ -68,7 +68,7 @@ func (w *watchedKeys) work(r *rand.Rand) (did int) {
 		w.t.Fatal(err)
 	}
 	for _, task := range tasks {
-		body := AppendDone(nil, &task, w.news(task.Key, task.Message(feedOfAll[0].ID)))
+		body := AppendDone(nil, &task, w.changes(task.Key, task.Message(feedOfAll[0].ID)))
 		w.late = append(w.late, body)
 		if r.IntN(4) > 0 {
 			w.ask(FeedDone, body)
@@ -86,7 +86,7 @@ func (w *watchedKeys) begin(r *rand.Rand) (*Follower, map[string]core.Stamp, []C
 	var all []Change
 	read := map[string]core.Stamp{}
 	for name := range w.keys {
-		answer := w.news(name, AppendRead(nil, feedOfAll[0].ID))
+		answer := w.changes(name, AppendRead(nil, feedOfAll[0].ID))
 		if len(answer) == 0 {
 			w.t.Fatalf("%s does not answer", name)
 		}
@@ -98,7 +98,7 @@ func (w *watchedKeys) begin(r *rand.Rand) (*Follower, map[string]core.Stamp, []C
 		all = append(all, f.Read(name, state)...)
 	}
 	for _, name := range slices.Sorted(maps.Keys(read)) {
-		for len(w.news(name, AppendAwait(nil, feedOfAll[0].ID, read[name]))) == 0 {
+		for len(w.changes(name, AppendAwait(nil, feedOfAll[0].ID, read[name]))) == 0 {
 			w.work(r)
 		}
 	}
@@ -197,7 +197,7 @@ func TestFeedTaskStays(t *testing.T) {
 	w := newWatchedKeys(t, "a")
 	w.ask(FeedDue, AppendDue(nil, "a"))
 	tasks, _ := ParseTasks(w.ask(FeedWork, nil).Body)
-	nothing := w.news("a", tasks[0].Message(feedOfAll[0].ID))
+	nothing := w.changes("a", tasks[0].Message(feedOfAll[0].ID))
 	w.write("a", core.Change{Name: "p"})
 	w.ask(FeedDone, AppendDone(nil, &tasks[0], nothing))
 	if w.ask(FeedWork, nil).Waits {

@@ -30,8 +30,8 @@ const (
 	maxHistoryChanges = 1024
 	historyBytes      = core.MaxHistoryBytes - 4<<10
 	changeBytes       = historyBytes - 1<<10
-	// besideNews replaces historyBytes if feeds may lack changes of the key, which take room too.
-	besideNews = historyBytes / 2
+	// historyBytesWithOutbox replaces historyBytes if feeds may lack changes of the key, which take room too.
+	historyBytesWithOutbox = historyBytes / 2
 	// eventsBytes is the size of the events in an answer from which on the others are left to the
 	// next one.
 	eventsBytes = 256 << 10
@@ -142,7 +142,7 @@ func (h *history) record(e *core.Execute, x *core.Executed, names []string) {
 	drop := func() { x.Changes = append(x.Changes, h.drop(e.State)) }
 	maximum := uint64(historyBytes)
 	if len(e.Feeds) > 0 {
-		maximum = besideNews
+		maximum = historyBytesWithOutbox
 	}
 	if uint64(core.PageSize(name, data)) > maximum {
 		data = nil

@@ -14,7 +14,7 @@ import (
 // it are committed together:
 //
 //	page               what it holds
-//	@past.new/FEED     see news
+//	@past.new/FEED     see outbox
 //	@past.old/FEED/N   a change that the feed lacks: the pages that it has replaced
 //	@past.due          nothing; the key has such changes. The sweep activates it at each new owner,
 //	                   which tells the feed
@@ -22,30 +22,30 @@ import (
 // The feed then takes the changes. Each time it says which ones it has, and these are removed here. So
 // nothing is lost and nothing comes twice, whoever dies and whatever is repeated.
 
-// news is what one feed lacks of the changes of a key.
-type news struct {
+// outbox is what one feed lacks of the changes of a key.
+type outbox struct {
 	history
 	feed uint64
 	told core.Stamp // the feed has all changes up to this one; lower than since: some are lost
 }
 
 const (
-	newsPrefix   = core.HistoryPrefix + ".new/"
+	outboxPrefix = core.HistoryPrefix + ".new/"
 	lackedPrefix = core.HistoryPrefix + ".old/"
-	// newsBytes bounds what all feeds together lack of a key. It includes room of the history.
-	newsBytes        = core.MaxOutboxBytes + historyBytes - besideNews - 4<<10
+	// outboxBytes bounds what all feeds together lack of a key. It includes room of the history.
+	outboxBytes      = core.MaxOutboxBytes + historyBytes - historyBytesWithOutbox - 4<<10
 	maxOutboxChanges = 8192 // changes that one feed may lack
 	tellAgain        = 64   // a feed that takes nothing is told again after so many changes
-	// newsState is the size of the largest state that a feed takes. Watchers read a larger one from its
+	// maxFeedStateBytes is the size of the largest state that a feed takes. Watchers read a larger one from its
 	// key. There is room for the largest value of type kv.
-	newsState = MaxValue + 4<<10
+	maxFeedStateBytes = MaxValue + 4<<10
 )
 
-func newsPage(feed uint64) string { return newsPrefix + strconv.FormatUint(feed, 16) }
+func outboxPage(feed uint64) string { return outboxPrefix + strconv.FormatUint(feed, 16) }
 
-func newsOf(state core.Pages, feed uint64) (n news, ok bool) {
+func outboxOf(state core.Pages, feed uint64) (n outbox, ok bool) {
 	n.feed, n.name = feed, lackedPrefix+strconv.FormatUint(feed, 16)
-	p, ok := state.Get(newsPage(feed))
+	p, ok := state.Get(outboxPage(feed))
 	if !ok {
 		return n, false
 	}
@@ -54,8 +54,8 @@ func newsOf(state core.Pages, feed uint64) (n news, ok bool) {
 	return n, !r.Bad()
 }
 
-func (n *news) page() core.Change {
-	return core.Change{Name: newsPage(n.feed), Data: appendStamp(n.history.page().Data, n.told)}
+func (n *outbox) page() core.Change {
+	return core.Change{Name: outboxPage(n.feed), Data: appendStamp(n.history.page().Data, n.told)}
 }
 
 // feeds reports whether changes are announced to a feed.
@@ -63,13 +63,13 @@ func feeds(e *core.Execute, id uint64) bool {
 	return slices.ContainsFunc(e.Feeds, func(w core.Watched) bool { return w.ID == id })
 }
 
-func (n *news) due() bool { return n.first < n.next }
+func (n *outbox) due() bool { return n.first < n.next }
 
 // announce adds a change to what the feeds of its key lack. names are the changed pages. It reports
 // whether the feeds must be told.
 func announce(e *core.Execute, x *core.Executed, names []string) (tell bool) {
 	for _, w := range e.Feeds {
-		n, _ := newsOf(e.State, w.ID)
+		n, _ := outboxOf(e.State, w.ID)
 		var replaced []byte
 		if n.due() { // otherwise nobody needs the state before
 			replaced = before(e.State, names)
@@ -88,9 +88,9 @@ func markDue(e *core.Execute, x *core.Executed, due bool) {
 	if _, was := e.State.Get(core.DuePage); was != due {
 		x.Changes = append(x.Changes, core.Change{Name: core.DuePage, Delete: !due})
 	}
-	for p := range e.State.Under(newsPrefix, "") {
-		if id, _ := strconv.ParseUint(p.Name[len(newsPrefix):], 16, 64); !feeds(e, id) {
-			for n, _ := newsOf(e.State, id); n.due(); {
+	for p := range e.State.Under(outboxPrefix, "") {
+		if id, _ := strconv.ParseUint(p.Name[len(outboxPrefix):], 16, 64); !feeds(e, id) {
+			for n, _ := outboxOf(e.State, id); n.due(); {
 				x.Changes = append(x.Changes, n.drop(e.State))
 			}
 			x.Changes = append(x.Changes, core.Change{Name: p.Name, Delete: true})
@@ -101,14 +101,14 @@ func markDue(e *core.Execute, x *core.Executed, due bool) {
 // anyFeedBehind reports whether a feed other than the given one lacks changes of a key.
 func anyFeedBehind(e *core.Execute, except uint64) bool {
 	return slices.ContainsFunc(e.Feeds, func(w core.Watched) bool {
-		n, _ := newsOf(e.State, w.ID)
+		n, _ := outboxOf(e.State, w.ID)
 		return w.ID != except && n.due()
 	})
 }
 
 // add adds a change. data has the pages that it replaces.
-func (n *news) add(e *core.Execute, x *core.Executed, data []byte) {
-	name, maximum := n.changeName(n.next), uint64(newsBytes/len(e.Feeds))
+func (n *outbox) add(e *core.Execute, x *core.Executed, data []byte) {
+	name, maximum := n.changeName(n.next), uint64(outboxBytes/len(e.Feeds))
 	// Each further change needs room for an empty page.
 	reserved := min((maxOutboxChanges-(n.next-n.first))*uint64(core.PageSize(name, nil)), maximum/2)
 	if n.bytes+uint64(core.PageSize(name, data))+reserved > maximum {
@@ -123,40 +123,40 @@ func (n *news) add(e *core.Execute, x *core.Executed, data []byte) {
 	x.Changes = append(x.Changes, core.Change{Name: name, Data: data}, n.page())
 }
 
-// Requests of core.NewsMethod.
+// Requests of core.OutboxMethod.
 const (
-	readState = iota // the present state
-	takeNews         // the changes that the feed lacks
-	awaitFeed        // nothing, as soon as the feed has certain changes
+	readState  = iota // the present state
+	takeOutbox        // the changes that the feed lacks
+	awaitFeed         // nothing, as soon as the feed has certain changes
 )
 
-// AppendRead encodes a message of core.NewsMethod that asks for the present state. ParseState decodes
+// AppendRead encodes a message of core.OutboxMethod that asks for the present state. ParseState decodes
 // the answer.
 func AppendRead(b []byte, feed uint64) []byte {
 	return binary.AppendUvarint(append(b, readState), feed)
 }
 
-// AppendAwait encodes a message of core.NewsMethod that waits until the feed has all changes up to a
+// AppendAwait encodes a message of core.OutboxMethod that waits until the feed has all changes up to a
 // stamp. The answer is empty if that takes too long.
 func AppendAwait(b []byte, feed uint64, upTo core.Stamp) []byte {
 	return appendStamp(binary.AppendUvarint(append(b, awaitFeed), feed), upTo)
 }
 
-// ReadsState reports whether a message of core.NewsMethod only reads.
-func ReadsState(body []byte) bool { return len(body) > 0 && body[0] != takeNews }
+// ReadsState reports whether a message of core.OutboxMethod only reads.
+func ReadsState(body []byte) bool { return len(body) > 0 && body[0] != takeOutbox }
 
 // someLost tells a feed that a key had no room for all changes that the feed lacks.
 const someLost = 1
 
-// appendTake encodes a message of core.NewsMethod. The feed has the changes up to told. The answer has
+// appendTake encodes a message of core.OutboxMethod. The feed has the changes up to told. The answer has
 // those after them: a byte that may be someLost, and the rest as for ParseEvents.
 func appendTake(b []byte, feed uint64, told core.Stamp) []byte {
-	return appendStamp(binary.AppendUvarint(append(b, takeNews), feed), told)
+	return appendStamp(binary.AppendUvarint(append(b, takeOutbox), feed), told)
 }
 
-// RunNews runs a message with core.NewsMethod. It reports whether the feeds must be told that they
+// RunOutbox runs a message with core.OutboxMethod. It reports whether the feeds must be told that they
 // lack something.
-func RunNews(e *core.Execute) (x *core.Executed, due bool) {
+func RunOutbox(e *core.Execute) (x *core.Executed, due bool) {
 	x = &core.Executed{Activation: e.Activation, Seq: e.Seq}
 	if len(e.Body) == 0 {
 		due = anyFeedBehind(e, 0)
@@ -165,7 +165,7 @@ func RunNews(e *core.Execute) (x *core.Executed, due bool) {
 	}
 	r := newReader(e.Body)
 	how, feed := r.Byte(), r.Number()
-	n, known := newsOf(e.State, feed)
+	n, known := outboxOf(e.State, feed)
 	switch {
 	case r.Bad() || how > awaitFeed:
 		x.AppCode, x.Text = BadRequest, fmt.Sprintf("the message of %d bytes names no feed", len(e.Body))
@@ -222,13 +222,13 @@ func ParseState(b []byte) (State, error) {
 }
 
 // isBehind reports whether the feed lacks a change up to a stamp.
-func (n *news) isBehind(state core.Pages, upTo core.Stamp) bool {
+func (n *outbox) isBehind(state core.Pages, upTo core.Stamp) bool {
 	oldest, _ := state.Get(n.changeName(n.first))
 	return n.due() && !upTo.Less(oldest.Stamp)
 }
 
 // acknowledge removes the changes that the feed has.
-func (n *news) acknowledge(e *core.Execute, x *core.Executed, told core.Stamp) {
+func (n *outbox) acknowledge(e *core.Execute, x *core.Executed, told core.Stamp) {
 	if !n.told.Less(told) {
 		return
 	}
@@ -240,7 +240,7 @@ func (n *news) acknowledge(e *core.Execute, x *core.Executed, told core.Stamp) {
 }
 
 // appendLacked encodes the oldest changes that the feed lacks, see appendTake.
-func (n *news) appendLacked(b []byte, state core.Pages) []byte {
+func (n *outbox) appendLacked(b []byte, state core.Pages) []byte {
 	if !n.due() {
 		return b
 	}
@@ -252,7 +252,7 @@ func (n *news) appendLacked(b []byte, state core.Pages) []byte {
 	events, _ := n.after(state, n.since, false)
 	big := false
 	for _, event := range events {
-		if big = stateSize(event.Pages) > newsState || big && !event.Whole; big {
+		if big = stateSize(event.Pages) > maxFeedStateBytes || big && !event.Whole; big {
 			event = Event{Stamp: event.Stamp, Whole: true, Lost: true}
 		}
 		if b = event.append(b); len(b) > eventsBytes {

@@ -67,8 +67,8 @@ func execute(e *core.Execute, window int) (done *core.Executed, due bool) {
 	switch {
 	case e.Key.Type == core.FeedType:
 		return kinds.RunFeed(e), false
-	case e.Method == core.NewsMethod:
-		return kinds.RunNews(e)
+	case e.Method == core.OutboxMethod:
+		return kinds.RunOutbox(e)
 	case e.Method == core.WatchMethod:
 		return kinds.RunWatch(e), false
 	}

@@ -165,7 +165,7 @@ func (s *Sim) bring(w *core.Watched, tasks []kinds.Task, body []byte, then func(
 		return
 	case len(tasks) > 0 && len(body) < 1<<20:
 		t := tasks[0]
-		s.invoke(h, &op{key: core.Key{Type: w.Type, Name: t.Key}, method: core.NewsMethod, body: t.Message(w.ID), then: func(r core.Result) {
+		s.invoke(h, &op{key: core.Key{Type: w.Type, Name: t.Key}, method: core.OutboxMethod, body: t.Message(w.ID), then: func(r core.Result) {
 			if r.Code == core.CodeOK {
 				body = kinds.AppendDone(body, &t, r.Body)
 				if s.feeds.bytes[w.ID] += len(r.Body); len(r.Body) > 0 && r.Body[0] == 1 {
@@ -331,7 +331,7 @@ func (f *follower) read(names []string) {
 		return
 	}
 	k := core.Key{Type: f.typ, Name: names[0]}
-	f.ask(k, core.NewsMethod, kinds.AppendRead(nil, f.of.ID), func(answer []byte) {
+	f.ask(k, core.OutboxMethod, kinds.AppendRead(nil, f.of.ID), func(answer []byte) {
 		state, err := kinds.ParseState(answer)
 		if err != nil || len(state.Pages) > 0 && state.Stamp.Less(f.at(k).from) {
 			f.s.fail("a new watcher reads %s of %s, of which %s was answered before: %v", state.Stamp, k, f.at(k).from, err)
@@ -341,7 +341,7 @@ func (f *follower) read(names []string) {
 			f.read(names[1:])
 			return
 		}
-		f.ask(k, core.NewsMethod, kinds.AppendAwait(nil, f.of.ID, state.Stamp), func([]byte) { f.read(names[1:]) })
+		f.ask(k, core.OutboxMethod, kinds.AppendAwait(nil, f.of.ID, state.Stamp), func([]byte) { f.read(names[1:]) })
 	})
 }
 

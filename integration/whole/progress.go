@@ -167,12 +167,12 @@ func (m *member) serves() bool { return m.up && m.ready && !m.leaves && !m.sick 
 
 // bound returns how long a call may take while no fault is new. news means that some members had to
 // learn a placement. The caller holds mu.
-func (w *world) bound(l limit, news bool) time.Duration {
+func (w *world) bound(l limit, fresh bool) time.Duration {
 	d := answerIn
 	if w.script.Timers { // handlers sleep for timerJob
 		d += time.Duration(w.load.waited(l.sent)+1) * timerJob
 	}
-	if (news || l.inner) && w.parted() {
+	if (fresh || l.inner) && w.parted() {
 		d += learnIn
 	}
 	var slowest time.Duration

@@ -224,7 +224,7 @@ func (w *worker) watch(ctx context.Context) {
 		for e, err := range accountsV1.Watch(ctx, w.f.client, w.key, "") {
 			if err != nil {
 				// A key that does not exist may be forgotten while it is unavailable.
-				expected := errors.Is(err, chainmail.ErrPastGone) && (w.f.lostSince(began) || !last.exists && !w.f.calmSince(began))
+				expected := errors.Is(err, chainmail.ErrCompacted) && (w.f.lostSince(began) || !last.exists && !w.f.calmSince(began))
 				if !expected && ctx.Err() == nil {
 					w.f.found.add("watch", "the watcher of %s has ended: %v", w.key, err)
 					return

@@ -323,7 +323,7 @@ func (x *Caller) validate(c *engine.Call) error {
 	size := len(c.Body) + len(c.Method) + len(c.Key.Type)
 	to := core.PinnedTo(c.Key)
 	switch name := len(c.Key.Name); {
-	case name > core.DefaultName && feeds.ForDoor(&c.Request): // the key of a door has the prefix
+	case name > core.DefaultName && feeds.ForRegistry(&c.Request): // the key of a door has the prefix
 		of, _ := feeds.Watching(&c.Request)
 		return bad("the prefix to watch has %d bytes; at most %d are allowed", len(of.Name)-len("*"), membership.MaxPrefix)
 	case name == 0 || name > core.DefaultName:

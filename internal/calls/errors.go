@@ -24,7 +24,7 @@ var (
 	ErrClosed         = errors.New("node is closed")
 	ErrNotFound       = errors.New("not found")
 	ErrStampMismatch  = errors.New("stamp differs")
-	ErrPastGone       = errors.New("past is gone")
+	ErrCompacted      = errors.New("past is gone")
 	// ErrKeyReused is no class of its own. An error that matches it also matches ErrRejected.
 	ErrKeyReused = errors.New("idempotency key was used for another request")
 )
@@ -78,7 +78,7 @@ func codeOf(class error) string {
 // classes maps the codes of the HTTP API to the error classes.
 var classes = map[string]error{
 	"unavailable": ErrUnavailable, "unknown-outcome": ErrUnknownOutcome, "overloaded": ErrOverloaded, "rejected": ErrRejected,
-	"not-found": ErrNotFound, "handler-failed": ErrFailed, "stamp-mismatch": ErrStampMismatch, "past-gone": ErrPastGone, "closed": ErrClosed,
+	"not-found": ErrNotFound, "handler-failed": ErrFailed, "stamp-mismatch": ErrStampMismatch, "past-gone": ErrCompacted, "closed": ErrClosed,
 }
 
 // ErrorClass returns the error class for a code of the HTTP API, or nil for an unknown code.
@@ -98,7 +98,7 @@ var passedOn = []struct {
 	{ErrRejected, ErrRejected, true},
 	{ErrNotFound, ErrNotFound, false},
 	{ErrStampMismatch, ErrStampMismatch, false},
-	{ErrPastGone, ErrPastGone, false},
+	{ErrCompacted, ErrCompacted, false},
 }
 
 // PassOn returns the code of the class with which a handler's error reaches the handler's caller.
@@ -166,7 +166,7 @@ func resultError(k core.Key, method string, r core.Result) error {
 	case kinds.StampMismatch:
 		e.Class = ErrStampMismatch
 	case kinds.PastGone:
-		e.Class = ErrPastGone
+		e.Class = ErrCompacted
 	case actor.CodeUnknown:
 		e.Class = ErrUnknownOutcome
 	case actor.CodeFull:

@@ -34,9 +34,9 @@ type collector struct {
 
 // taken is the answer of a task's key.
 type taken struct {
-	task kinds.Task
-	news []byte
-	err  error
+	task    kinds.Task
+	changes []byte
+	err     error
 }
 
 func newCollector(k *Keeper, of core.Watched) *collector {
@@ -93,11 +93,11 @@ func (c *collector) start(tasks []kinds.Task) {
 }
 
 func (c *collector) take(t kinds.Task) {
-	news, err := c.keeper.ask(c.ctx, core.Key{Type: c.of.Type, Name: t.Key}, core.NewsMethod, t.Message(c.of.ID))
+	changes, err := c.keeper.ask(c.ctx, core.Key{Type: c.of.Type, Name: t.Key}, core.OutboxMethod, t.Message(c.of.ID))
 	if err != nil {
 		pause(c.ctx)
 	}
-	c.answers <- taken{t, news, err}
+	c.answers <- taken{t, changes, err}
 }
 
 // bring sends the answers of the keys to the feed. Slow keys are left to a later call.
@@ -119,7 +119,7 @@ func (c *collector) gather() (body []byte) {
 		select {
 		case x := <-c.answers:
 			if delete(c.asked, x.task.Key); x.err == nil {
-				body = kinds.AppendDone(body, &x.task, x.news)
+				body = kinds.AppendDone(body, &x.task, x.changes)
 			}
 		case <-slow:
 			return body

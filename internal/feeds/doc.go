@@ -2,12 +2,12 @@
 // in a feed, which is a replicated key too. Package kinds has the rules. This package sends the
 // messages: a [Keeper] does so for a member, and [Watch] for a watcher.
 //
-//	watcher ──@open──► door     puts the prefix into the log, and returns a position in the feed
-//	        ──@keys──► door     lists the keys
+//	watcher ──@open──► registry     puts the prefix into the log, and returns a position in the feed
+//	        ──@keys──► registry     lists the keys
 //	        ──@news──► each key returns its present state
 //	        ──@watch─► feed     returns the changes after the position, again and again
 //
-// A door is a key without a state. Through it, clients reach the log and the list of keys.
+// A registry is a key without a state. Through it, clients reach the log and the list of keys.
 //
 // Every message may be repeated or lost. Nothing here has to survive its process.
 package feeds

@@ -11,22 +11,22 @@ import (
 	"chainmail/internal/binenc"
 )
 
-// Methods of a door.
+// Methods of a registry.
 const (
 	openMethod = "@open" // no body; the answer is the id of the feed, and its answer to kinds.FeedTail
 	keysMethod = "@keys" // the id of the feed, and a name; the answer has the next names, or none at the end
 )
 
-// registryTimeout is the longest time for a message to a door. The messages of other watchers wait for it.
+// registryTimeout is the longest time for a message to a registry. The messages of other watchers wait for it.
 const registryTimeout = 5 * time.Second
 
-// doorOf returns the door for a prefix. Each method has its own, so that a slow list does not hold up
+// registryOf returns the registry for a prefix. Each method has its own, so that a slow list does not hold up
 // watchers that continue.
-func doorOf(w core.Watched, method string) core.Key {
+func registryOf(w core.Watched, method string) core.Key {
 	return core.Key{Type: core.FeedType, Name: w.Type + "/" + method + "/" + w.Prefix}
 }
 
-// behind returns the type and the prefix of the door that a message is for.
+// behind returns the type and the prefix of the registry that a message is for.
 func behind(r *core.Request) (typ, prefix string, ok bool) {
 	if r.Key.Type != core.FeedType || r.Method != openMethod && r.Method != keysMethod {
 		return "", "", false
@@ -34,8 +34,8 @@ func behind(r *core.Request) (typ, prefix string, ok bool) {
 	return strings.Cut(r.Key.Name, "/"+r.Method+"/")
 }
 
-// ForDoor reports whether a message is for a door. It waits for other members while it runs.
-func ForDoor(r *core.Request) bool {
+// ForRegistry reports whether a message is for a registry. It waits for other members while it runs.
+func ForRegistry(r *core.Request) bool {
 	_, _, ok := behind(r)
 	return ok
 }
@@ -44,17 +44,17 @@ func ForDoor(r *core.Request) bool {
 // returns false for messages that Watch does not send.
 func Watching(r *core.Request) (core.Key, bool) {
 	switch {
-	case ForDoor(r):
+	case ForRegistry(r):
 		typ, prefix, _ := behind(r)
 		return core.Key{Type: typ, Name: prefix + "*"}, true
 	case r.Key.Type == core.FeedType:
 		typ, _, _ := strings.Cut(r.Key.Name, "/")
 		return core.Key{Type: typ, Name: kinds.FollowedPrefix(r.Body) + "*"}, r.Method == core.WatchMethod
 	}
-	return r.Key, r.Method == core.NewsMethod && kinds.ReadsState(r.Body)
+	return r.Key, r.Method == core.OutboxMethod && kinds.ReadsState(r.Body)
 }
 
-func (k *Keeper) door(e *core.Execute) ([]byte, error) {
+func (k *Keeper) serveRegistry(e *core.Execute) ([]byte, error) {
 	ctx, done := context.WithTimeout(k.ctx, min(time.Duration(e.Deadline-e.Now), registryTimeout))
 	defer done()
 	typ, prefix, _ := behind(&e.Request)

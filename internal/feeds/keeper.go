@@ -64,10 +64,10 @@ func (k *Keeper) Close() {
 	k.wg.Wait()
 }
 
-// Run runs a message to a feed or a door.
+// Run runs a message to a feed or a registry.
 func (k *Keeper) Run(e *core.Execute) (*core.Executed, error) {
-	if ForDoor(&e.Request) {
-		answer, err := k.door(e)
+	if ForRegistry(&e.Request) {
+		answer, err := k.serveRegistry(e)
 		return &core.Executed{Activation: e.Activation, Seq: e.Seq, Body: answer}, err
 	}
 	if len(e.Feeds) > 0 {

@@ -55,7 +55,7 @@ func Watch(ctx context.Context, ask Ask, typ, prefix string, from core.Stamp) it
 
 // open returns the id of the feed, and the position of its end.
 func (w *watcher) open(ctx context.Context) (feed uint64, end core.Stamp, err error) {
-	answer, err := w.ask(ctx, doorOf(w.of, openMethod), openMethod, nil)
+	answer, err := w.ask(ctx, registryOf(w.of, openMethod), openMethod, nil)
 	if err != nil {
 		return 0, end, err
 	}
@@ -104,7 +104,7 @@ func (w *watcher) keepUp(ctx context.Context, message []byte) (answers [][]byte)
 
 func (w *watcher) showPresent(ctx context.Context) error {
 	for last := ""; ; {
-		answer, err := w.ask(ctx, doorOf(w.of, keysMethod), keysMethod, binenc.Append(binenc.AppendNumber(nil, w.of.ID), last))
+		answer, err := w.ask(ctx, registryOf(w.of, keysMethod), keysMethod, binenc.Append(binenc.AppendNumber(nil, w.of.ID), last))
 		if err != nil {
 			return err
 		}
@@ -152,7 +152,7 @@ func (w *watcher) read(ctx context.Context, key string) (kinds.State, error) {
 // askKey repeats a message while the key has waited in vain.
 func (w *watcher) askKey(ctx context.Context, key string, message []byte) (answer []byte, err error) {
 	for len(answer) == 0 && err == nil {
-		answer, err = w.ask(ctx, core.Key{Type: w.of.Type, Name: key}, core.NewsMethod, message)
+		answer, err = w.ask(ctx, core.Key{Type: w.of.Type, Name: key}, core.OutboxMethod, message)
 	}
 	return answer, err
 }

@@ -113,7 +113,7 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 	if err != nil {
 		return nil, fmt.Errorf("parse a client's call: %w", err)
 	}
-	if err := barred(a); err != nil {
+	if err := validateClientRequest(a); err != nil {
 		return nil, err
 	}
 	if watch && a.Method != core.WatchMethod {
@@ -151,10 +151,10 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 	return nil, nil
 }
 
-// barred returns why a client may not send a message, or nil. Clients are not handlers, for which
+// validateClientRequest returns why a client may not send a message, or nil. Clients are not handlers, for which
 // others wait. Of the methods and types of the engine, they need only the parts of streams and
 // what watchers send.
-func barred(a *core.Ask) error {
+func validateClientRequest(a *core.Ask) error {
 	of, watches := feeds.Watching(&a.Request)
 	switch {
 	case len(a.Path) > 0:

@@ -37,9 +37,9 @@ func (r *registrar) countPins() {
 		}) != nil {
 			continue
 		}
-		if news := r.newPins(have); len(news) > 0 {
+		if fresh := r.newPins(have); len(fresh) > 0 {
 			ctx, done := context.WithTimeout(r.ctx, registerTimeout)
-			if err := r.Coordinator.ReportPins(ctx, news); err != nil {
+			if err := r.Coordinator.ReportPins(ctx, fresh); err != nil {
 				r.Logger.Debug("pinned keys not told yet", "error", err)
 			}
 			done()

@@ -45,7 +45,7 @@ func (s *Saver) why() string {
 // Overloaded returns why the member cannot take a caller's message now, or "". Deletes of values
 // are taken, because they free memory. So does the work of feeds: keys keep their changes until then.
 func (s *Saver) Overloaded(to core.Key, method string) string {
-	if s.Level() == Enough || to.Type == kinds.KV && method == kinds.Delete || to.Type == core.FeedType || method == core.NewsMethod {
+	if s.Level() == Enough || to.Type == kinds.KV && method == kinds.Delete || to.Type == core.FeedType || method == core.OutboxMethod {
 		return ""
 	}
 	return s.why()
