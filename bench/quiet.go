@@ -15,14 +15,14 @@ import (
 
 const (
 	quietEnough = 0.25        // processors that others may use
-	glance      = time.Second // how long the machine is watched before a measurement
+	sampleTime  = time.Second // how long the machine is watched before a measurement
 	glances     = 3           // one of them has to be quiet when the program starts
 	quietWithin = time.Minute // how long a later round waits for others
 	attempts    = 5           // how often a round is measured, if others disturb it
 )
 
 // refuseIfBusy returns an error if other processes use the processors.
-func refuseIfBusy() error { return waitQuiet(glances * glance) }
+func refuseIfBusy() error { return waitQuiet(glances * sampleTime) }
 
 // waitQuiet waits until nothing uses the processors while this process does nothing.
 func waitQuiet(limit time.Duration) error {
@@ -32,7 +32,7 @@ func waitQuiet(limit time.Duration) error {
 			return err
 		}
 		w := startWatch()
-		time.Sleep(glance)
+		time.Sleep(sampleTime)
 		after, err := allProcessors()
 		if err != nil {
 			return err

@@ -9,7 +9,7 @@ import (
 // Client connects a program that is not a member to the cluster. It is closed when the test ends.
 func (c *Cluster) Client(options ...func(*client.Config)) *client.Client {
 	c.t.Helper()
-	ctx, done := context.WithTimeout(c.t.Context(), c.pace.waitTimeout)
+	ctx, done := context.WithTimeout(c.t.Context(), c.timing.waitTimeout)
 	defer done()
 	h := c.net.host("client")
 	cfg := client.Config{ClusterName: c.t.Name(), Dial: h.Dial}

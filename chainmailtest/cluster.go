@@ -38,8 +38,8 @@ const (
 	lookEvery   = 10 * time.Millisecond
 )
 
-// pace holds the settings that depend on whether the clock is virtual.
-type pace struct {
+// timing holds the settings that depend on whether the clock is virtual.
+type timing struct {
 	heartbeat, commit, downAfter time.Duration
 	waitTimeout                  time.Duration // how long the Cluster waits for anything before it fails the test
 	workers                      int           // of each engine; 0: as in production
@@ -48,26 +48,26 @@ type pace struct {
 // In a bubble, the times are those of production. Commits are announced later, because each message
 // that only saves time makes a virtual hour take longer. So do the ticks of each worker.
 var (
-	realPace   = pace{heartbeat: 200 * time.Millisecond, downAfter: time.Second, waitTimeout: 2 * time.Minute}
-	bubblePace = pace{heartbeat: 2 * time.Second, commit: 250 * time.Millisecond, downAfter: time.Second, waitTimeout: 5 * time.Minute, workers: 1}
+	realTiming    = timing{heartbeat: 200 * time.Millisecond, downAfter: time.Second, waitTimeout: 2 * time.Minute}
+	virtualTiming = timing{heartbeat: 2 * time.Second, commit: 250 * time.Millisecond, downAfter: time.Second, waitTimeout: 5 * time.Minute, workers: 1}
 )
 
-// paceHere recognises a synctest bubble by its clock, which starts in the year 2000.
-func paceHere() pace {
+// currentTiming recognises a synctest bubble by its clock, which starts in the year 2000.
+func currentTiming() timing {
 	if time.Now().Year() < 2010 {
-		return bubblePace
+		return virtualTiming
 	}
-	return realPace
+	return realTiming
 }
 
 // Cluster is a running cluster. Its members have numbers, starting from 0. A removed member keeps
 // its number.
 type Cluster struct {
-	t    TB
-	opts Options
-	pace pace
-	net  *network
-	dir  string
+	t      TB
+	opts   Options
+	timing timing
+	net    *network
+	dir    string
 
 	mu      sync.Mutex
 	members []*member
@@ -98,11 +98,11 @@ func New(t TB, o Options) *Cluster {
 	if o.Members < 0 || o.Replicas < 0 || o.Heartbeat < 0 || o.RemoveDownAfter < 0 {
 		t.Fatalf("chainmailtest: Members is %d, Replicas %d, Heartbeat %s, RemoveDownAfter %s; none of them may be negative", o.Members, o.Replicas, o.Heartbeat, o.RemoveDownAfter)
 	}
-	c := &Cluster{t: t, opts: o, pace: paceHere(), net: newNetwork(), dir: t.TempDir()}
+	c := &Cluster{t: t, opts: o, timing: currentTiming(), net: newNetwork(), dir: t.TempDir()}
 	if o.Heartbeat != 0 {
-		c.pace.heartbeat = o.Heartbeat
+		c.timing.heartbeat = o.Heartbeat
 	}
-	c.pace.waitTimeout += o.RemoveDownAfter
+	c.timing.waitTimeout += o.RemoveDownAfter
 	t.Cleanup(c.close)
 	voters := map[string]string{}
 	for i := range min(o.Members, firstVoters) {
@@ -127,13 +127,13 @@ func New(t TB, o Options) *Cluster {
 func (c *Cluster) config(i int, h *host) chainmail.Config {
 	cfg := chainmail.Config{
 		NodeID: h.name, ClusterName: c.t.Name(), BindAddr: address(h.name), Network: h, DataDir: filepath.Join(c.dir, h.name), Store: chainmail.StoreMemory,
-		Replicas: c.opts.Replicas, Types: c.opts.Types, Raft: chainmail.Raft{Heartbeat: c.pace.heartbeat, CommitTimeout: c.pace.commit},
-		Membership: chainmail.Membership{DownAfter: c.pace.downAfter, RemoveDownAfter: c.opts.RemoveDownAfter}, TLS: chainmail.TLS{Mode: chainmail.TLSInsecure},
+		Replicas: c.opts.Replicas, Types: c.opts.Types, Raft: chainmail.Raft{Heartbeat: c.timing.heartbeat, CommitTimeout: c.timing.commit},
+		Membership: chainmail.Membership{DownAfter: c.timing.downAfter, RemoveDownAfter: c.opts.RemoveDownAfter}, TLS: chainmail.TLS{Mode: chainmail.TLSInsecure},
 	}
 	if c.opts.Durable {
 		cfg.Store = chainmail.StoreBolt
 	}
-	seam.Set(&cfg, seam.Seams{Workers: c.pace.workers})
+	seam.Set(&cfg, seam.Seams{Workers: c.timing.workers})
 	cfg.OnRemoved = func(ctx context.Context) { c.letGo(ctx, i) }
 	if c.opts.Config != nil {
 		c.opts.Config(i, &cfg)
@@ -338,7 +338,7 @@ func (c *Cluster) submit(q coordinator.ChangeRequest) (id string) {
 			if !m.works() {
 				continue
 			}
-			ctx, done := context.WithTimeout(ctx, 5*c.pace.heartbeat)
+			ctx, done := context.WithTimeout(ctx, 5*c.timing.heartbeat)
 			ch, e := m.node.Coordinator().Submit(ctx, q) // the idempotency key makes it one change, however often it is sent
 			done()
 			if e == nil {
@@ -421,7 +421,7 @@ func (c *Cluster) retire(i int) {
 func (c *Cluster) ready(which ...int) {
 	c.t.Helper()
 	for _, i := range which {
-		ctx, done := context.WithTimeout(context.Background(), c.pace.waitTimeout)
+		ctx, done := context.WithTimeout(context.Background(), c.timing.waitTimeout)
 		err := c.Node(i).WaitReady(ctx)
 		done()
 		if err != nil {
@@ -433,7 +433,7 @@ func (c *Cluster) ready(which ...int) {
 // until repeats f until it succeeds. If that takes too long, it fails the test.
 func (c *Cluster) until(what string, f func(ctx context.Context) error) {
 	c.t.Helper()
-	ctx, done := context.WithTimeout(context.Background(), c.pace.waitTimeout)
+	ctx, done := context.WithTimeout(context.Background(), c.timing.waitTimeout)
 	defer done()
 	for why := error(nil); ; {
 		err := f(ctx)
@@ -446,7 +446,7 @@ func (c *Cluster) until(what string, f func(ctx context.Context) error) {
 		select {
 		case <-time.After(lookEvery):
 		case <-ctx.Done():
-			c.t.Fatalf("chainmailtest: not in %s: %s: %v", c.pace.waitTimeout, what, why)
+			c.t.Fatalf("chainmailtest: not in %s: %s: %v", c.timing.waitTimeout, what, why)
 		}
 	}
 }

@@ -144,7 +144,7 @@ func TestManyKeysAreReactivated(t *testing.T) {
 			fore = append(fore, key)
 		}
 	}
-	const pace = time.Millisecond
+	const timing = time.Millisecond
 	ask := func(until func() bool) (waits, late []time.Duration) { // late: how much longer than pace the machine slept
 		for i := 0; !until(); i++ {
 			began := time.Now()
@@ -152,8 +152,8 @@ func TestManyKeysAreReactivated(t *testing.T) {
 				t.Errorf("a foreground ask: %v", err)
 			}
 			answered := time.Now()
-			time.Sleep(pace)
-			waits, late = append(waits, answered.Sub(began)), append(late, time.Since(answered)-pace)
+			time.Sleep(timing)
+			waits, late = append(waits, answered.Sub(began)), append(late, time.Since(answered)-timing)
 		}
 		return waits, late
 	}

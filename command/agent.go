@@ -114,8 +114,8 @@ func readConfig(path string) (*config.File, config.Agent, error) {
 // seeExample is the command that shows every key with its default.
 const seeExample = "cluster config example"
 
-// whenMended is what to do after an error that says what to mend.
-const whenMended = "start it again when that is mended"
+// restartHint is what to do after an error that says what to mend.
+const restartHint = "start it again when that is mended"
 
 // run runs the member until it is told to stop, leaves, is removed, or fails.
 func (a *agent) run(ctx context.Context) error {
@@ -127,7 +127,7 @@ func (a *agent) run(ctx context.Context) error {
 	limitMemory(a.cfg.Memory)
 	defer limitMemory(0)
 	if err := a.start(ctx); err != nil {
-		return fail(exitFailed, whenMended, "start: %w", err)
+		return fail(exitFailed, restartHint, "start: %w", err)
 	}
 	defer a.stop()
 	telling, told := context.WithCancel(ctx)
@@ -161,7 +161,7 @@ func (a *agent) run(ctx context.Context) error {
 		case <-a.node.Removed():
 			return a.wasRemoved()
 		case <-a.node.Failed():
-			return fail(exitFailed, whenMended, "member %s has failed: %w", a.node.ID(), a.node.Err())
+			return fail(exitFailed, restartHint, "member %s has failed: %w", a.node.ID(), a.node.Err())
 		case <-ended:
 			return nil
 		case <-ctx.Done():

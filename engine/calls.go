@@ -50,7 +50,7 @@ func (e *Engine) Exchange(ctx context.Context, c *Call, r *core.Result) error {
 		*r = e.full()
 		return nil
 	}
-	w.attend(n <= fewCalls, false)
+	w.schedule(n <= fewCalls, false)
 	if !await(ctx, answer, r) {
 		w.giveUp(ctx, id, answer, r)
 		return nil
@@ -94,7 +94,7 @@ func (e *Engine) full() core.Result {
 // before Start returns, and must not block. left is the time left for the answer. cancel gives up
 // the call, whose outcome is then unknown. After an error, answer is not called.
 //
-// The call is only queued. Call Attend when no more calls are about to follow.
+// The call is only queued. Call Flush when no more calls are about to follow.
 func (e *Engine) Start(c Call, left time.Duration, answer func(core.Result)) (cancel func(), err error) {
 	deadline := e.Now().Add(min(left, core.MaxWait))
 	in := e.input(&c, deadline)
@@ -116,9 +116,9 @@ func (e *Engine) Start(c Call, left time.Duration, answer func(core.Result)) (ca
 	}, nil
 }
 
-// Attend makes the workers take the calls that Start has queued. Without it, they wait for the next
+// Flush makes the workers take the calls that Start has queued. Without it, they wait for the next
 // tick. Like Deliver, it may run an Inline handler.
-func (e *Engine) Attend() {
+func (e *Engine) Flush() {
 	var own *worker // comes last, because the others must not wait for its step
 	for _, w := range e.workers {
 		switch n := w.started.Swap(0); {
@@ -126,11 +126,11 @@ func (e *Engine) Attend() {
 		case n <= fewCalls && own == nil:
 			own = w
 		default:
-			w.in.poke()
+			w.in.wakeLoop()
 		}
 	}
 	if own != nil {
-		own.attend(true, false)
+		own.schedule(true, false)
 	}
 }
 
@@ -149,7 +149,7 @@ func (e *Engine) Tell(ctx context.Context, c Call) error {
 	if !w.in.offer(item{in: in, shards: shards}) {
 		return fmt.Errorf("member %s has too many messages waiting: %w", e.cfg.Core.Self, ErrFull)
 	}
-	w.attend(false, false) // the caller of Tell may hold a lock that a handler takes
+	w.schedule(false, false) // the caller of Tell may hold a lock that a handler takes
 	return nil
 }
 

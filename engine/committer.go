@@ -32,16 +32,16 @@ func (c *committer) init(e *Engine) {
 
 // durable has what the store must write, and the effects that must wait for that.
 type durable struct {
-	puts     []core.Put
-	size     int // bytes of their pages
-	messages []core.Message
-	joint    []core.Effect // placements and reports, which concern all shards
+	puts       []core.Put
+	size       int // bytes of their pages
+	messages   []core.Message
+	memberWide []core.Effect // placements and reports, which concern all shards
 }
 
 // add takes the content of an effect. It keeps only effects that concern all shards.
 func (d *durable) add(x core.Effect) {
 	if core.Concerns(x) {
-		d.joint = append(d.joint, x)
+		d.memberWide = append(d.memberWide, x)
 		return
 	}
 	switch x := x.(type) {
@@ -55,7 +55,7 @@ func (d *durable) add(x core.Effect) {
 	}
 }
 
-func (d *durable) len() int { return len(d.puts) + len(d.messages) + len(d.joint) }
+func (d *durable) len() int { return len(d.puts) + len(d.messages) + len(d.memberWide) }
 
 // takeFrom moves the content of o behind that of d.
 func (d *durable) takeFrom(o *durable) {
@@ -63,7 +63,7 @@ func (d *durable) takeFrom(o *durable) {
 		*d, *o = *o, *d
 		return
 	}
-	*d = durable{append(d.puts, o.puts...), d.size + o.size, append(d.messages, o.messages...), append(d.joint, o.joint...)}
+	*d = durable{append(d.puts, o.puts...), d.size + o.size, append(d.messages, o.messages...), append(d.memberWide, o.memberWide...)}
 	o.reset()
 }
 
@@ -144,7 +144,7 @@ func (c *committer) end() {
 // commit makes a batch durable and then carries out its other effects.
 func (c *committer) commit(batch *durable) error {
 	var placement *core.Placement
-	for _, x := range batch.joint {
+	for _, x := range batch.memberWide {
 		if p, ok := x.(*core.Persist); ok && c.e.passes(p) {
 			placement = p.Placement
 		}
@@ -161,7 +161,7 @@ func (c *committer) commit(batch *durable) error {
 		c.sends.add(&batch.messages[i])
 	}
 	c.sends.flush(true)
-	for _, x := range batch.joint {
+	for _, x := range batch.memberWide {
 		if r, ok := x.(*core.Report); ok {
 			c.e.report(r)
 		}

@@ -3,7 +3,7 @@
 // write wait until the write is durable.
 //
 // Each core belongs to a worker. One goroutine at a time steps the cores of a worker: the one that
-// holds worker.turn. Usually that is the worker's loop, which takes all queued inputs. A caller or
+// holds worker.lock. Usually that is the worker's loop, which takes all queued inputs. A caller or
 // a connection's reader steps the core itself if the worker is idle and its own input is the only
 // one queued. This saves a single message two goroutine switches. Such a goroutine never waits,
 // neither for another one's step nor for the store. Many inputs at once are left to the loop, so

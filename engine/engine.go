@@ -93,39 +93,39 @@ var (
 type Engine struct {
 	cfg   Config
 	log   hclog.Logger
-	cores []*core.Core // one for each shard; each is guarded by its worker's turn
+	cores []*core.Core // one for each shard; each is guarded by its worker's lock
 	start time.Time
 	ctx   context.Context
 	stop  context.CancelFunc
 	wg    sync.WaitGroup
 
-	workers  []*worker
-	joint    joint
-	prepares *prepares
-	refused  atomic.Uint64 // messages for which the queue had no room
-	served   atomic.Uint64 // batches with work of callers, see notice
-	commits  committer
-	reports  reporter
+	workers    []*worker
+	aggregator aggregator
+	prepares   *prepares
+	refused    atomic.Uint64 // messages for which the queue had no room
+	served     atomic.Uint64 // batches with work of callers, see notice
+	commits    committer
+	reports    reporter
 
 	failOnce sync.Once
 	failed   chan struct{}
 	failure  error
 }
 
-// joint is the core.Joint of this member.
-type joint struct {
+// aggregator is the core.Aggregator of this member.
+type aggregator struct {
 	mu sync.Mutex
-	*core.Joint
+	*core.Aggregator
 }
 
-// passes reports whether an effect must be carried out, see core.Joint.
+// passes reports whether an effect must be carried out, see core.Aggregator.
 func (e *Engine) passes(x core.Effect) bool {
 	if !core.Concerns(x) {
 		return true
 	}
-	e.joint.mu.Lock()
-	defer e.joint.mu.Unlock()
-	return e.joint.Passes(e.Now(), x)
+	e.aggregator.mu.Lock()
+	defer e.aggregator.mu.Unlock()
+	return e.aggregator.Passes(e.Now(), x)
 }
 
 // Start creates the cores and begins to run them. It answers other members as soon as a placement
@@ -144,7 +144,7 @@ func Start(cfg Config) (*Engine, error) {
 	e := &Engine{cfg: cfg, log: cfg.Logger.Named("engine"), prepares: newPrepares(), failed: make(chan struct{})}
 	e.start = e.clock()
 	e.ctx, e.stop = context.WithCancel(context.Background())
-	e.cores, e.joint.Joint = core.NewShards(cfg.Core, core.Shards, e.Now(), cfg.Saved), core.NewJoint(core.Shards)
+	e.cores, e.aggregator.Aggregator = core.NewShards(cfg.Core, core.Shards, e.Now(), cfg.Saved), core.NewAggregator(core.Shards)
 	e.cfg.Saved = nil // it would keep every stored value in memory, also after it was replaced
 	n := min(max(cmp.Or(cfg.Workers, workersFor(runtime.GOMAXPROCS(0))), 1), core.Shards)
 	for i := range n {
@@ -221,8 +221,8 @@ func (e *Engine) Close() error {
 	e.stop()
 	e.wg.Wait()
 	for _, w := range e.workers {
-		w.turn.Lock() // waits for the last step
-		defer w.turn.Unlock()
+		w.lock.Lock() // waits for the last step
+		defer w.lock.Unlock()
 	}
 	return nil
 }
@@ -241,7 +241,7 @@ func (e *Engine) SetPlacement(v *core.Placement, lead bool) {
 // except callers' messages, which must be refused. more reports that another message is about to
 // follow. Deliver does not keep the slice, but nobody else may use the messages afterwards. The
 // caller must not hold a lock that an Inline handler
-// takes, because Deliver may run one (see attend).
+// takes, because Deliver may run one (see schedule).
 func (e *Engine) Deliver(ms []core.Message, more bool) (refused []core.Message) {
 	if len(ms) == 1 {
 		if !e.deliver(ms[0], !more) {
@@ -261,7 +261,7 @@ func (e *Engine) deliver(m core.Message, alone bool) (taken bool) {
 	if !e.admit(&m) {
 		return false
 	}
-	in, slow := &core.Recv{Msg: m}, patient(m.Body)
+	in, slow := &core.Recv{Msg: m}, isTransfer(m.Body)
 	takers := core.Takers(in, core.Shards)
 	for _, w := range e.workers {
 		queue := &w.in
@@ -270,7 +270,7 @@ func (e *Engine) deliver(m core.Message, alone bool) (taken bool) {
 		}
 		if s := takers & w.shards; s != 0 && queue.offer(item{in: in, shards: s}) {
 			taken = true
-			w.attend(alone, slow)
+			w.schedule(alone, slow)
 		}
 	}
 	if !taken {
@@ -329,7 +329,7 @@ func (e *Engine) limit(l core.Limits) {
 func (e *Engine) Do(ctx context.Context, shard int, f func(*core.Core)) error {
 	done := make(chan struct{})
 	var taken atomic.Bool // by the core, which then runs f, or by Do, which gives up
-	e.workers[shard%len(e.workers)].later(item{shards: 1 << shard, do: func(c *core.Core) {
+	e.workers[shard%len(e.workers)].enqueue(item{shards: 1 << shard, do: func(c *core.Core) {
 		if taken.CompareAndSwap(false, true) {
 			f(c)
 			close(done)

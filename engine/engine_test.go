@@ -276,7 +276,7 @@ func TestTooMuchWaits(t *testing.T) {
 	<-stopped
 	for e.workers[0].in.offer(item{in: &core.Tick{}, shards: 1}) {
 	}
-	e.workers[0].in.poke()
+	e.workers[0].in.wakeLoop()
 	if r := add(t, e, "k", 5*time.Second); r.Code != core.CodeOverloaded {
 		t.Errorf("%+v", r)
 	}

@@ -26,7 +26,7 @@ const (
 
 // inbox is the queue of inputs for the core. put always succeeds, because a member's inputs to
 // itself are limited by its work in progress. offer fails if the sender has too much in the queue:
-// messages of other members are then dropped, and callers are refused. After either, Engine.attend
+// messages of other members are then dropped, and callers are refused. After either, Engine.schedule
 // or poke makes sure that the input is taken.
 type inbox struct {
 	wake chan struct{} // capacity 1: the loop has something to do
@@ -153,16 +153,16 @@ func pageData(pages []core.Page) (n int) {
 	return n
 }
 
-// poke wakes the loop.
-func (q *inbox) poke() {
+// wakeLoop wakes the loop.
+func (q *inbox) wakeLoop() {
 	select {
 	case q.wake <- struct{}{}:
 	default:
 	}
 }
 
-// unpoke takes back a poke, for a loop that is about to look at its queues anyway.
-func (q *inbox) unpoke() {
+// clearWake takes back a poke, for a loop that is about to look at its queues anyway.
+func (q *inbox) clearWake() {
 	select {
 	case <-q.wake:
 	default:

@@ -67,7 +67,7 @@ func TestBatchIsSentAfterGoexit(t *testing.T) {
 		w := e.workers[0]
 		queueAsk(w, 1, core.Request{Key: keyOf(w, "probe", 0)})
 		queueAsk(w, 2, core.Request{Key: keyOf(w, "probe", 1), Method: "exit"})
-		w.in.poke()
+		w.in.wakeLoop()
 		time.Sleep(tickEvery)
 		if got, want := fmt.Sprint(frames()), "[[1]]"; got != want {
 			t.Errorf("got frames %s, want %s", got, want)

@@ -12,12 +12,12 @@ import (
 // than most messages. The messages of a lane leave in the order in which they were added.
 type outbox struct {
 	e       *Engine
-	parcels []parcel
+	batches []messageBatch
 	since   core.Time // when the first of the gathered messages was added
 }
 
-// parcel has messages that may share a frame.
-type parcel struct {
+// messageBatch has messages that may share a frame.
+type messageBatch struct {
 	to       string
 	lane     wire.Lane
 	messages []core.Message
@@ -25,9 +25,9 @@ type parcel struct {
 }
 
 const (
-	// A parcel is sent as soon as it has wire.MaxFrameMessages messages, or parcelBytes of data. Larger
+	// A batch is sent as soon as it has wire.MaxFrameMessages messages, or maxBatchBytes of data. Larger
 	// messages travel alone.
-	parcelBytes = 64 << 10
+	maxBatchBytes = 64 << 10
 	// maxBatchDelay is how long messages are gathered, if a turn takes that long. The members that
 	// wait for them could work meanwhile. A step that has begun may take longer.
 	maxBatchDelay = 2 * time.Millisecond
@@ -35,57 +35,57 @@ const (
 
 // add gathers a message, or sends it if it cannot wait.
 func (o *outbox) add(m *core.Message) {
-	if len(o.parcels) == 0 {
+	if len(o.batches) == 0 {
 		o.since = o.e.Now()
 	}
 	kind := m.Body.Kind()
-	p := o.parcel(m.To, wire.LaneOf(kind))
+	p := o.batchFor(m.To, wire.LaneOf(kind))
 	size := dataOf(m.Body)
 	together := wire.Together(kind)
-	if n := len(p.messages); n > 0 && (!together || p.size+size > parcelBytes || p.messages[0].Version != m.Version) {
+	if n := len(p.messages); n > 0 && (!together || p.size+size > maxBatchBytes || p.messages[0].Version != m.Version) {
 		o.send(p, false)
 	}
 	p.messages = append(p.messages, *m)
 	p.size += size
-	if !together || p.size >= parcelBytes || len(p.messages) >= wire.MaxFrameMessages {
+	if !together || p.size >= maxBatchBytes || len(p.messages) >= wire.MaxFrameMessages {
 		o.send(p, false)
 	}
 }
 
-// parcel returns the parcel for a member and lane. The memory of earlier parcels is used again.
-func (o *outbox) parcel(to string, lane wire.Lane) *parcel {
-	for i := range o.parcels {
-		if p := &o.parcels[i]; p.lane == lane && p.to == to {
+// batchFor returns the batch for a member and lane. The memory of earlier batches is used again.
+func (o *outbox) batchFor(to string, lane wire.Lane) *messageBatch {
+	for i := range o.batches {
+		if p := &o.batches[i]; p.lane == lane && p.to == to {
 			return p
 		}
 	}
-	n := len(o.parcels)
-	if n < cap(o.parcels) {
-		o.parcels = o.parcels[:n+1]
+	n := len(o.batches)
+	if n < cap(o.batches) {
+		o.batches = o.batches[:n+1]
 	} else {
-		o.parcels = append(o.parcels, parcel{})
+		o.batches = append(o.batches, messageBatch{})
 	}
-	p := &o.parcels[n]
+	p := &o.batches[n]
 	p.to, p.lane = to, lane
 	return p
 }
 
 // flush sends everything. alone reports that no other message is about to follow.
 func (o *outbox) flush(alone bool) {
-	for i := range o.parcels {
-		if p := &o.parcels[i]; len(p.messages) > 0 {
+	for i := range o.batches {
+		if p := &o.batches[i]; len(p.messages) > 0 {
 			o.send(p, alone)
 		}
 	}
-	o.parcels = o.parcels[:0]
+	o.batches = o.batches[:0]
 }
 
 // late reports whether messages have been gathered for maxBatchDelay.
 func (o *outbox) late(now core.Time) bool {
-	return len(o.parcels) > 0 && time.Duration(now-o.since) > maxBatchDelay
+	return len(o.batches) > 0 && time.Duration(now-o.since) > maxBatchDelay
 }
 
-func (o *outbox) send(p *parcel, alone bool) {
+func (o *outbox) send(p *messageBatch, alone bool) {
 	now := o.e.Now()
 	sent := max(now, 1) // 0 marks a message that no engine has sent
 	for i := range p.messages {

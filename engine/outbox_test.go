@@ -36,7 +36,7 @@ func TestOutboxKeepsTheOrder(t *testing.T) {
 				t.Fatalf("%+v is sent together with %+v", m, ms[0])
 			}
 		}
-		if len(ms) > wire.MaxFrameMessages || len(ms) > 1 && size > parcelBytes {
+		if len(ms) > wire.MaxFrameMessages || len(ms) > 1 && size > maxBatchBytes {
 			t.Fatalf("%d messages of %d bytes are sent together", len(ms), size)
 		}
 	}
@@ -52,9 +52,9 @@ func TestOutboxKeepsTheOrder(t *testing.T) {
 		case 1:
 			body = &core.WantNewPlacement{}
 		case 2:
-			body = &core.Ask{Request: core.Request{Body: make([]byte, r.IntN(2*parcelBytes))}}
+			body = &core.Ask{Request: core.Request{Body: make([]byte, r.IntN(2*maxBatchBytes))}}
 		case 3:
-			body = &core.Accept{Pages: []core.Page{{Data: make([]byte, r.IntN(parcelBytes/2))}}}
+			body = &core.Accept{Pages: []core.Page{{Data: make([]byte, r.IntN(maxBatchBytes/2))}}}
 		case 4, 5, 6:
 			body = &core.Ask{}
 		default:

@@ -2,7 +2,7 @@ package engine
 
 import "chainmail/engine/core"
 
-// ticks is what a worker knows for its next tick. It is guarded by worker.turn.
+// ticks is what a worker knows for its next tick. It is guarded by worker.lock.
 type ticks struct {
 	busy    bool   // the member has worked for callers since the last tick
 	waiting uint64 // a bit for each shard that has not had its turn

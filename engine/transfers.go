@@ -22,7 +22,7 @@ const (
 type transfers struct {
 	inbox
 
-	// The rest is guarded by worker.turn.
+	// The rest is guarded by worker.lock.
 	batch []item      // taken from the queue and not handled yet
 	until time.Time   // the core rests until then
 	timer *time.Timer // wakes the loop after a rest
@@ -34,9 +34,9 @@ func (t *transfers) init(workers int) {
 	t.timer = time.NewTimer(0)
 }
 
-// patient reports whether a message belongs to a transfer. The pull of a single key does not,
+// isTransfer reports whether a message belongs to a transfer. The pull of a single key does not,
 // because a caller waits for it.
-func patient(b core.Body) bool {
+func isTransfer(b core.Body) bool {
 	switch b := b.(type) {
 	case *core.Pull:
 		return !b.One
@@ -68,7 +68,7 @@ func restAfter(b core.Body, fragile bool) time.Duration {
 }
 
 // notice notes whether a batch has work of callers, or another worker has had some. They all need the same
-// processors. The caller holds turn.
+// processors. The caller holds lock.
 func (w *worker) notice(batch []item) {
 	if serves(batch) {
 		w.served.Add(1)
@@ -96,7 +96,7 @@ func serves(batch []item) bool {
 }
 
 // transfer steps the core with the next message of a transfer, if there is one and no rest. The
-// caller holds turn.
+// caller holds lock.
 func (w *worker) transfer() {
 	t := &w.transfers
 	if len(t.batch) == 0 {
@@ -126,7 +126,7 @@ func (w *worker) transfer() {
 	t.busy = false
 	for _, x := range w.workers {
 		if x == w || endsPull { // for the next message, and for shards that wait to begin a pull
-			x.in.poke()
+			x.in.wakeLoop()
 		}
 	}
 }

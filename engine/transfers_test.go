@@ -97,12 +97,12 @@ func TestRestsFollowTheRisk(t *testing.T) {
 			&core.Pull{Mode: core.PullCopy}: x.copy, &core.Pulled{Mode: core.PullSwitch}: x.change,
 			&core.Pull{Mode: core.PullRefill}: repairThrottleFactor, &core.Offer{}: repairThrottleFactor,
 		} {
-			if got := restAfter(b, c.Fragile()); got != want || !patient(b) {
+			if got := restAfter(b, c.Fragile()); got != want || !isTransfer(b) {
 				t.Errorf("%s: the rest after %+v is %d times its duration, want %d", name, b, got, want)
 			}
 		}
 	}
-	if patient(&core.Pull{One: true}) || patient(&core.Pulled{One: true}) {
+	if isTransfer(&core.Pull{One: true}) || isTransfer(&core.Pulled{One: true}) {
 		t.Error("the pull of a single key waits behind transfers")
 	}
 }

@@ -25,7 +25,7 @@ func (w *worker) loop() {
 		select {
 		case <-w.in.wake:
 			runtime.Gosched() // whoever is ready to run may queue more, and then all of it is answered together
-			w.in.unpoke()
+			w.in.clearWake()
 		case <-w.transfers.timer.C:
 		case <-tick.C:
 			ticked = true
@@ -38,8 +38,8 @@ func (w *worker) loop() {
 
 // round steps the core with all queued inputs.
 func (w *worker) round(ticked bool) {
-	w.turn.Lock()
-	defer w.endTurn()
+	w.lock.Lock()
+	defer w.unlock()
 	w.finish()
 	batch := w.in.take()
 	w.notice(batch)
@@ -50,40 +50,40 @@ func (w *worker) round(ticked bool) {
 		w.work([]item{{in: &core.Again{}, shards: shards}})
 	}
 	if w.overdue() != 0 {
-		w.in.poke()
+		w.in.wakeLoop()
 	}
 	w.transfer()
 	w.commits.take(&w.durable, true)
 	w.rounds.Add(1)
 }
 
-// later queues an input for the loop.
-func (w *worker) later(it item) {
+// enqueue queues an input for the loop.
+func (w *worker) enqueue(it item) {
 	w.in.put(it)
-	w.in.poke()
+	w.in.wakeLoop()
 }
 
-// attend makes sure that the input that the caller has just queued is taken. With self, and if
+// schedule makes sure that the input that the caller has just queued is taken. With self, and if
 // nothing else is queued, the caller steps the core itself. Otherwise the loop does.
 //
 // A caller that steps the core also runs the Inline handler that its input is for, if there is one.
 // So a caller that may hold a lock that such a handler takes must pass false. slow tells that the
 // input is in transfers.
-func (w *worker) attend(self, slow bool) {
-	if !self || !w.help(slow) {
-		w.in.poke()
+func (w *worker) schedule(self, slow bool) {
+	if !self || !w.stepInline(slow) {
+		w.in.wakeLoop()
 	}
 }
 
-// help steps the core in the goroutine that has queued an input. The core is usually idle then, and
+// stepInline steps the core in the goroutine that has queued an input. The core is usually idle then, and
 // switching to the loop and back takes longer than the work. help never waits and does nobody
 // else's work. It returns false if another goroutine steps the core, if more inputs are queued, or
 // if the store is behind.
-func (w *worker) help(slow bool) bool {
-	if !w.turn.TryLock() {
+func (w *worker) stepInline(slow bool) bool {
+	if !w.lock.TryLock() {
 		return false
 	}
-	defer w.endTurn()
+	defer w.unlock()
 	if w.ctx.Err() != nil {
 		return true
 	}
@@ -105,27 +105,27 @@ func (w *worker) help(slow bool) bool {
 	return true
 }
 
-// endTurn lets the next goroutine step the core. If the core has panicked, endTurn ends the process
+// unlock lets the next goroutine step the core. If the core has panicked, unlock ends the process
 // instead. It panics in a new goroutine, because a caller might recover from the panic and go on
 // with a broken core.
-func (w *worker) endTurn() {
+func (w *worker) unlock() {
 	if p := recover(); p != nil {
 		text := fmt.Sprintf("%v\n%s", p, debug.Stack())
 		go panic(text)
 		select {}
 	}
 	w.alone = false
-	w.turn.Unlock()
+	w.lock.Unlock()
 }
 
-// work steps the core with a batch of items. The caller holds turn.
+// work steps the core with a batch of items. The caller holds lock.
 func (w *worker) work(batch []item) {
 	w.batch = batch
 	w.finish()
 }
 
 // finish does all work that is left in this turn, and sends its messages. Between turns something
-// is left only if a handler has ended the goroutine that did the work. The caller holds turn.
+// is left only if a handler has ended the goroutine that did the work. The caller holds lock.
 //
 // It carries out the effects of the last step, then takes the inputs that these have made, then the
 // next item of the batch. With alone, messages to other members leave before this member takes its
@@ -174,7 +174,7 @@ func (w *worker) step(shard int, in core.Input) {
 	w.out, w.outDone = w.cores[shard].Step(now, in, w.out[:0]), 0
 }
 
-// overdue returns the shards whose cores are Overdue. The caller holds turn.
+// overdue returns the shards whose cores are Overdue. The caller holds lock.
 func (w *worker) overdue() (shards uint64) {
 	for shard, c := range w.cores {
 		if w.shards>>shard&1 != 0 && c.Overdue() {

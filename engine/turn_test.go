@@ -173,17 +173,17 @@ func TestHandlerEndsItsGoroutine(t *testing.T) {
 	}
 	for who, run := range map[string]func([]item){
 		"the loop": func(batch []item) {
-			e.workers[0].turn.Lock() // so that the loop finds the whole batch
-			defer e.workers[0].turn.Unlock()
+			e.workers[0].lock.Lock() // so that the loop finds the whole batch
+			defer e.workers[0].lock.Unlock()
 			for _, it := range batch {
-				e.workers[0].later(it)
+				e.workers[0].enqueue(it)
 			}
 		},
 		"a caller": func(batch []item) {
 			var wg sync.WaitGroup
 			wg.Go(func() {
-				e.workers[0].turn.Lock()
-				defer e.workers[0].endTurn()
+				e.workers[0].lock.Lock()
+				defer e.workers[0].unlock()
 				e.workers[0].work(batch)
 				t.Error("the caller went on")
 			})
@@ -257,8 +257,8 @@ func TestStoreIsBehindByBytes(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		e := startProbe(t, func(string) error { return nil }, func(c *Config) { c.Store = stuck{} })
 		queue := func(size int) {
-			e.workers[0].turn.Lock()
-			defer e.workers[0].turn.Unlock()
+			e.workers[0].lock.Lock()
+			defer e.workers[0].lock.Unlock()
 			e.workers[0].durable.add(&core.Persist{Puts: []core.Put{{Pages: []core.Page{{Data: make([]byte, size)}}}}})
 			e.commits.take(&e.workers[0].durable, false)
 		}
@@ -281,7 +281,7 @@ func TestPanicOfTheCore(t *testing.T) {
 		mustAsk(t, e, probe("first"))
 		defer func() { recover(); select {} }()
 		e.workers[0].in.put(item{shards: 1, do: func(*core.Core) { panic("it is broken") }})
-		e.workers[0].help(false)
+		e.workers[0].stepInline(false)
 		return
 	}
 	cmd := exec.Command(os.Args[0], "-test.run", "^TestPanicOfTheCore$", "-test.timeout", "20s")
@@ -292,7 +292,7 @@ func TestPanicOfTheCore(t *testing.T) {
 	}
 }
 
-// After Attend, no call of a client waits for a tick, however many there are at each worker.
+// After Flush, no call of a client waits for a tick, however many there are at each worker.
 func TestAttendNeedsNoTick(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		e := startProbe(t, func(string) error { return nil }, func(c *Config) { c.Workers = 4 })
@@ -306,7 +306,7 @@ func TestAttendNeedsNoTick(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			e.Attend()
+			e.Flush()
 			if synctest.Wait(); len(answers) != calls {
 				t.Fatalf("%d of %d calls are answered", len(answers), calls)
 			}
@@ -328,7 +328,7 @@ func TestQueuedCallsRunInTurn(t *testing.T) {
 		for range calls {
 			e.Start(probe("x"), inTime*time.Millisecond, func(r core.Result) { codes <- r.Code })
 		}
-		e.Attend()
+		e.Flush()
 		for range calls {
 			if code := <-codes; code == core.CodeOverloaded {
 				t.Errorf("a call is answered with %s", code)

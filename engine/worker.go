@@ -18,16 +18,16 @@ type worker struct {
 	ticks     ticks
 	started   atomic.Int64  // open calls at the last Start; 0: Attend was called since
 	rounds    atomic.Uint64 // rounds of the loop, for Config.Watch
-	turn      syncx.Mutex   // held while a core is stepped; only the loop and Close wait for it, others use TryLock
-	alone     bool          // guarded by turn: the turn has only one input, see help
-	sends     outbox        // guarded by turn: messages to other members
-	durable   durable       // guarded by turn: effects for the committer
-	noticed   uint64        // guarded by turn: the last value of served that this worker has seen
+	lock      syncx.Mutex   // held while a core is stepped; only the loop and Close wait for it, others use TryLock
+	alone     bool          // guarded by lock: the turn has only one input, see stepInline
+	sends     outbox        // guarded by lock: messages to other members
+	durable   durable       // guarded by lock: effects for the committer
+	noticed   uint64        // guarded by lock: the last value of served that this worker has seen
 	unfinished
 	executed func(*core.Executed) // returns an outcome to its core; made once, to save allocations
 }
 
-// unfinished is the work that is left in a turn, see finish. It is guarded by worker.turn.
+// unfinished is the work that is left in a turn, see finish. It is guarded by worker.lock.
 type unfinished struct {
 	batch     []item
 	local     []core.Input  // inputs that effects of the batch's last item have made
@@ -60,7 +60,7 @@ func (e *Engine) give(in core.Input) {
 	takers := core.Takers(in, core.Shards)
 	for _, w := range e.workers {
 		if s := takers & w.shards; s != 0 {
-			w.later(item{in: in, shards: s})
+			w.enqueue(item{in: in, shards: s})
 		}
 	}
 }
@@ -77,7 +77,7 @@ func (e *Engine) giveAll(ms []core.Message) {
 		if len(g.Msgs) == 0 {
 			continue
 		}
-		w.later(item{in: g, shards: core.Takers(g, core.Shards)})
+		w.enqueue(item{in: g, shards: core.Takers(g, core.Shards)})
 	}
 }
 
@@ -109,6 +109,6 @@ func (w *worker) deliver(ms []core.Message) (refused []core.Message) {
 		w.refused.Add(uint64(len(g.Msgs)))
 		return append(refused, g.Msgs...)
 	}
-	w.in.poke()
+	w.in.wakeLoop()
 	return refused
 }

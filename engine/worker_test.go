@@ -75,8 +75,8 @@ func TestWorkers(t *testing.T) {
 func TestOneWorkerIsFull(t *testing.T) {
 	e := newGroup().start(t, "a", func(c *Config) { c.Workers = 2 })
 	full := e.workers[1]
-	full.turn.Lock()
-	defer full.turn.Unlock()
+	full.lock.Lock()
+	defer full.lock.Unlock()
 	ask := func(shard uint8) core.Message {
 		return core.Message{From: "b", To: "a", Shard: shard, Body: &core.Ask{Request: core.Request{Key: core.Key{Type: "t", Name: "k"}}}}
 	}

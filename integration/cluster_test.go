@@ -364,7 +364,7 @@ func (c *cluster) importRows(k int) {
 // start starts the load and waits until it runs.
 func (c *cluster) start() {
 	c.t.Helper()
-	c.load = load.Start(load.Config{Endpoints: c.endpoints(), TLS: c.tls, Counters: 200, Rows: c.rows, Writers: 4, Readers: 4, Pace: time.Millisecond, Seed: 1})
+	c.load = load.Start(load.Config{Endpoints: c.endpoints(), TLS: c.tls, Counters: 200, Rows: c.rows, Writers: 4, Readers: 4, Interval: time.Millisecond, Seed: 1})
 	c.more(500)
 }
 

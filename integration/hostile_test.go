@@ -70,7 +70,7 @@ func TestHostileClient(t *testing.T) {
 	removed := s.join(1)[0]
 	s.comeAndGo(removed)
 	s.guest = s.join(1)[0]
-	s.load = load.Start(load.Config{Endpoints: s.endpoints(), TLS: s.tls, Counters: 100, Rows: s.rows, Writers: 2, Readers: 2, Pace: 5 * time.Millisecond, Seed: s.seed, Deadline: patience})
+	s.load = load.Start(load.Config{Endpoints: s.endpoints(), TLS: s.tls, Counters: 100, Rows: s.rows, Writers: 2, Readers: 2, Interval: 5 * time.Millisecond, Seed: s.seed, Deadline: patience})
 	s.more(500)
 	before := s.usage() // by now everything has happened once
 	s.arm(removed.ID)
@@ -126,7 +126,7 @@ func (s *siege) arm(removed string) {
 		{Name: "a member of another cluster", ID: "m1", Certificate: s.certificate(certs.Request{Cluster: "other", Role: transport.RoleMember, ID: "m1"})},
 		{Name: "nobody", ID: "nobody"},
 	} {
-		a.Seed, a.Pace, a.Look, a.Messages = s.seed+uint64(i), 10*time.Millisecond, s.seen.Load, messages
+		a.Seed, a.Interval, a.Look, a.Messages = s.seed+uint64(i), 10*time.Millisecond, s.seen.Load, messages
 		a.From = fmt.Sprintf("127.0.0.%d", 10+i)
 		l, err := net.Listen("tcp", a.From+":0")
 		if err != nil {

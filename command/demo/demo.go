@@ -48,12 +48,12 @@ type Options struct {
 }
 
 const (
-	counters    = 2000
-	workers     = 8
-	pace        = 2 * time.Millisecond
-	startLimit  = 2 * time.Minute // machines are busy
-	changeLimit = 3 * time.Minute
-	stopTimeout = 5 * time.Second
+	counters        = 2000
+	workers         = 8
+	requestInterval = 2 * time.Millisecond
+	startLimit      = 2 * time.Minute // machines are busy
+	changeLimit     = 3 * time.Minute
+	stopTimeout     = 5 * time.Second
 )
 
 // ErrInput means that the input cannot be read. Nothing was started.
@@ -247,7 +247,7 @@ func (d *demo) importRows(ctx context.Context) error {
 }
 
 func (d *demo) startLoad(ctx context.Context) error {
-	d.load.Store(load.Start(load.Config{Endpoints: d.endpoints(), Counters: counters, Rows: d.rows, Writers: workers, Readers: workers, Pace: pace, Seed: 1}))
+	d.load.Store(load.Start(load.Config{Endpoints: d.endpoints(), Counters: counters, Rows: d.rows, Writers: workers, Readers: workers, Interval: requestInterval, Seed: 1}))
 	return d.warm(ctx, 1000)
 }
 

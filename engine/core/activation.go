@@ -11,23 +11,23 @@ import (
 //	     the former owner      W(S) and W(S')     moved, fenced, idle
 //	     has let go            have promised
 type activation struct {
-	id      uint64
-	slot    *slot
-	seat    seat[activation]
-	gen     uint64 // generation of the placement that it was last brought in line with
-	epoch   Epoch
-	execSeq uint64
-	used    Time
-	sure    Time // its epoch was confirmed by its replicas after this instant
-	state   actState
-	missed  bool  // some replica has not agreed to the last commit yet
-	full    bool  // the next commit carries all pages: the write-back
-	loaded  bool  // the runner has the present state
-	pages   Pages // speculative: all that has been executed
-	size    int   // what the pages count for Limits.State
-	stamp   Stamp // of pages; each write has its own stamp
-	since   Time  // pages remember no request that was run after this instant
-	*work         // owner.nothing while it has nothing to do, see begin
+	id       uint64
+	slot     *slot
+	listNode listNode[activation]
+	gen      uint64 // generation of the placement that it was last brought in line with
+	epoch    Epoch
+	execSeq  uint64
+	used     Time
+	sure     Time // its epoch was confirmed by its replicas after this instant
+	state    actState
+	missed   bool  // some replica has not agreed to the last commit yet
+	full     bool  // the next commit carries all pages: the write-back
+	loaded   bool  // the runner has the present state
+	pages    Pages // speculative: all that has been executed
+	size     int   // what the pages count for Limits.State
+	stamp    Stamp // of pages; each write has its own stamp
+	since    Time  // pages remember no request that was run after this instant
+	*work          // owner.nothing while it has nothing to do, see begin
 }
 
 // operation is a request of an activation to other members: to let go of the key, to promise an

@@ -14,7 +14,7 @@ type callers struct {
 
 	// order lists the calls in the order in which they came. They are reviewed in parts, because
 	// tens of thousands may wait when a member is lost.
-	order roll[Call]
+	order linkedList[Call]
 	// lost maps each member whose connection was lost to the last attempt that may be lost with it.
 	// doubted does the same for members whose answers may be lost.
 	lost, doubted map[string]uint64
@@ -48,7 +48,7 @@ type progress struct {
 	left     bool
 	attempts int32
 	why      string // reason of the last refusal
-	seat     seat[Call]
+	listNode listNode[Call]
 	gen      uint64 // generation of the placement by which it was last routed
 
 	held  held // if this member owns the key; came is set as soon as the message waits here
@@ -121,7 +121,7 @@ func (c *callers) done(p *Call, r Result) {
 	}
 	c.recall(p)
 	delete(c.calls, p.ID)
-	c.order.remove(&p.seat)
+	c.order.remove(&p.listNode)
 	p.reply = Reply{ID: p.ID, Result: r}
 	c.emit(&p.reply)
 }

@@ -71,7 +71,7 @@ func (c *copies) touch(s *slot) {
 	}
 	b.sum += s.sum
 	c.slots.setNamed(s, s.hasState())
-	if s.live != &resting {
+	if s.live != &packedLive {
 		c.use(s)
 	}
 }
@@ -103,7 +103,7 @@ func (c *copies) set(s *slot, promised Epoch, stamp Stamp, pages []Page) {
 func (c *copies) drop(s *slot) {
 	c.closeOffer(s)
 	s.stamp, s.packed = Stamp{}, ""
-	if s.live != &resting {
+	if s.live != &packedLive {
 		s.above, s.loose = Epoch{}, Pages{}
 	}
 	c.touch(s)

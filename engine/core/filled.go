@@ -24,7 +24,7 @@ func (r *receiver) covered(f *session, s *slot) bool {
 	if !f.on || f.done {
 		return f.on
 	}
-	if s.wants() {
+	if s.hasPendingFetch() {
 		return false
 	}
 	return r.answers(f, s) >= r.enough(f, r.place(s).s)
@@ -80,7 +80,7 @@ func (r *receiver) enough(f *session, set []string) int {
 func (r *receiver) checkSession(f *session) {
 	switch {
 	// Once the session is done, states that are named later no longer hold it up.
-	case !f.on || f.survey.on || f.clearing || !f.done && f.wants.len() > 0:
+	case !f.on || f.survey.on || f.clearing || !f.done && f.hasPendingFetch.len() > 0:
 		return
 	case f.mode == PullCopy:
 		r.checkCopied(f)

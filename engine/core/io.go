@@ -248,7 +248,7 @@ type Ended struct {
 type Report struct {
 	What       Reported
 	StageBegan uint64 // as in the placement
-	Shard      int    // the shard that has made it; see Joint
+	Shard      int    // the shard that has made it; see Aggregator
 }
 
 // Reported is the subject of a Report.

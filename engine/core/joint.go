@@ -1,8 +1,8 @@
 package core
 
-// Joint is what the Cores of one member have in common when they speak to others. It takes out the
+// Aggregator is what the Cores of one member have in common when they speak to others. It takes out the
 // effects that another shard has caused already, and those that must wait for the other shards.
-type Joint struct {
+type Aggregator struct {
 	shards  int
 	saved   uint64          // revision of the newest placement that was given to the store
 	told    uint64          // revision of the newest placement that was sent to others
@@ -16,8 +16,10 @@ type joined struct {
 	by    uint64 // a bit for each shard
 }
 
-// NewJoint returns the Joint of a member whose Cores NewShards has made.
-func NewJoint(shards int) *Joint { return &Joint{shards: shards, pushed: map[string]Time{}} }
+// NewAggregator returns the Aggregator of a member whose Cores NewShards has made.
+func NewAggregator(shards int) *Aggregator {
+	return &Aggregator{shards: shards, pushed: map[string]Time{}}
+}
 
 // Concerns reports whether Passes must be asked about an effect. All other effects pass.
 func Concerns(x Effect) bool {
@@ -34,7 +36,7 @@ func Concerns(x Effect) bool {
 
 // Passes reports whether the caller must carry out an effect at the instant now. It must be asked
 // when everything that the effect has to wait for is durable.
-func (j *Joint) Passes(now Time, x Effect) bool {
+func (j *Aggregator) Passes(now Time, x Effect) bool {
 	switch x := x.(type) {
 	case *Report:
 		return j.report(x)
@@ -49,7 +51,7 @@ func (j *Joint) Passes(now Time, x Effect) bool {
 }
 
 // push reports whether a placement must be sent to a member. The member gives it to all its shards.
-func (j *Joint) push(now Time, to string, revision uint64) bool {
+func (j *Aggregator) push(now Time, to string, revision uint64) bool {
 	last, sent := j.pushed[to]
 	switch {
 	case revision < j.told: // this shard does not know the newest placement yet
@@ -66,8 +68,8 @@ func (j *Joint) push(now Time, to string, revision uint64) bool {
 
 // report reports whether a report must go to the log. The log then takes it for the whole member,
 // so all shards must have made it for the same stage. Each shard repeats its report until the log
-// has it, and so does Joint. The first use of a key with one replica concerns no other shard.
-func (j *Joint) report(x *Report) bool {
+// has it, and so does Aggregator. The first use of a key with one replica concerns no other shard.
+func (j *Aggregator) report(x *Report) bool {
 	r := &j.reports[x.What]
 	switch {
 	case x.What == ReportSingle:

@@ -7,7 +7,7 @@ import (
 
 // TestJoint checks which effects of several shards a member carries out.
 func TestJoint(t *testing.T) {
-	j := NewJoint(2)
+	j := NewAggregator(2)
 	placement := func(revision uint64) *Persist { return &Persist{Placement: &Placement{Revision: revision}} }
 	push := func(to string, revision uint64) *Send {
 		return &Send{Message{To: to, Body: &NewPlacement{&Placement{Revision: revision}}}}

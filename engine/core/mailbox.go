@@ -68,7 +68,7 @@ func (o *owner) enqueue(s *slot, h *held) {
 	case s.act != nil && s.act.crowded(h, cmp.Or(o.configOf(s.id.Type).Mailbox, o.cfg.Limits.Mailbox)):
 		o.callers.answer(h, Result{Code: CodeOverloaded, Text: fmt.Sprintf("%s has %d messages waiting", s.id, len(s.act.mailbox))})
 		return
-	case s.act == nil && h.origin != o.cfg.Self && !o.guests.mayStart(h.origin, o.now, o.each(o.cfg.Limits.Starts)): // its sender repeats it
+	case s.act == nil && h.origin != o.cfg.Self && !o.remoteStartLimiter.mayStart(h.origin, o.now, o.each(o.cfg.Limits.Starts)): // its sender repeats it
 		o.callers.answer(h, Result{Code: CodeRedirect, Text: fmt.Sprintf("messages of member %s started %d activations in this shard of the keys in this second", h.origin, o.each(o.cfg.Limits.Starts))})
 		return
 	case s.act != nil && o.exceedsKeyBytes(s.act, h):

@@ -42,7 +42,7 @@ func TestOrders(t *testing.T) {
 				s.live = page
 				x.index(s)
 			} else {
-				s.live = &resting
+				s.live = &packedLive
 				x.unindex(s)
 			}
 			x.setNamed(s, s.hasState())

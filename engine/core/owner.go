@@ -14,14 +14,14 @@ type owner struct {
 	handover   *handover
 	readLeases *readLeases
 
-	acts    map[uint64]*activation // by id
-	order   roll[activation]       // the same activations, in the order in which they started
-	byOp    map[uint64]*activation // by the number of the operation that they wait for
-	running map[uint64]*activation // by id, those whose handler is running
-	starts  allowance
-	unsent  []uint64 // operations whose rounds this step has to send, see sendRounds
-	guests  guests
-	hot     hot
+	acts               map[uint64]*activation // by id
+	order              linkedList[activation] // the same activations, in the order in which they started
+	byOp               map[uint64]*activation // by the number of the operation that they wait for
+	running            map[uint64]*activation // by id, those whose handler is running
+	starts             startLimiter
+	unsent             []uint64 // operations whose rounds this step has to send, see sendRounds
+	remoteStartLimiter remoteStartLimiter
+	hot                hot
 
 	lastWatched map[Key]Time // of the keys with a history, see checkHistory
 
@@ -38,8 +38,8 @@ func newOwner(c *copies, callers *callers, h *handover) *owner {
 		byOp:    map[uint64]*activation{},
 		running: map[uint64]*activation{},
 		copies:  c, callers: callers, handover: h, readLeases: newReadLeases(c.env),
-		starts: allowance{wave: 1, fewest: c.each(fewestStarts), maximum: c.each(sweepStarts), allowed: c.each(sweepStarts)},
-		guests: guests{started: map[string]int{}}, lastWatched: map[Key]Time{},
+		starts:             startLimiter{wave: 1, fewest: c.each(fewestStarts), maximum: c.each(sweepStarts), allowed: c.each(sweepStarts)},
+		remoteStartLimiter: remoteStartLimiter{started: map[string]int{}}, lastWatched: map[Key]Time{},
 	}
 }
 
@@ -70,7 +70,7 @@ func (o *owner) activate(s *slot) {
 	o.begin(a)
 	s.own().act = a
 	o.acts[a.id] = a
-	o.order.add(&a.seat, a)
+	o.order.add(&a.listNode, a)
 	former := o.formerOwner(s)
 	if !o.canRelease(former) {
 		o.startPrepare(a)
@@ -343,7 +343,7 @@ func (o *owner) end(a *activation, reason string) {
 		return
 	}
 	delete(o.acts, a.id)
-	o.order.remove(&a.seat)
+	o.order.remove(&a.listNode)
 	o.closeOp(a)
 	o.starts.begun(a)
 	a.slot.act = nil

@@ -287,8 +287,8 @@ func (c *cluster) choose(out, xs []keyed, wanted func(*placed) bool) []keyed {
 // alike.
 func (c *cluster) placesSlots() bool { return c.placement.alike.base == 0 }
 
-// glance returns what one placeOf costs a walk. A full look at a slot costs skipsPerVisit.
-func (c *cluster) glance() int {
+// placeCost returns what one placeOf costs a walk. A full look at a slot costs skipsPerVisit.
+func (c *cluster) placeCost() int {
 	if c.placesSlots() {
 		return skipsPerVisit
 	}

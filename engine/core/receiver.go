@@ -123,7 +123,7 @@ func (r *receiver) discardGained(f *session) bool {
 			f.clearing, f.cleared = true, x.token
 			return false
 		}
-		seen += r.glance()
+		seen += r.placeCost()
 		f.cleared = x.token
 		if p := r.placeOf(x); p != last {
 			last, gains = p, !p.inBase && slices.Contains(p.coming, r.cfg.Self)
@@ -161,7 +161,7 @@ func (r *receiver) hasTurn(f *session) bool {
 func (r *receiver) takeTurns() {
 	for _, f := range []*session{&r.step, &r.refill} {
 		if r.hasTurn(f) {
-			r.turnOf(f).wants = false // it leaves the queue unless it is refused again
+			r.turnOf(f).hasPendingFetch = false // it leaves the queue unless it is refused again
 			r.tickSession(f)
 		}
 	}
@@ -182,7 +182,7 @@ func (r *receiver) advance(f *session) {
 	}
 	if !f.done || !r.vouched(f) {
 		r.askSources(f)
-		r.fetchWants(f)
+		r.fetchPending(f)
 	} else {
 		f.abandonPulls()
 	}
@@ -303,7 +303,7 @@ func (r *receiver) pulled(m *Message, b *Pulled) {
 		src.done, src.since = true, src.now
 		src.passes++
 	}
-	r.fetchWants(f)
+	r.fetchPending(f)
 	r.checkSession(f)
 	if f.on && !f.done {
 		r.askSources(f)

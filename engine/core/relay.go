@@ -6,13 +6,13 @@ import "fmt"
 // owner of the key. A message is passed on only once. The owner's answer goes back to the sender,
 // even if it is a redirect.
 type relay struct {
-	origin string // the sender
-	id     uint64 // number of the message at the sender
-	to     string // the owner
-	inc    uint64 // its incarnation
-	op     uint64 // the number under which the owner answers
-	until  Time   // the sender's deadline
-	seat   seat[relay]
+	origin   string // the sender
+	id       uint64 // number of the message at the sender
+	to       string // the owner
+	inc      uint64 // its incarnation
+	op       uint64 // the number under which the owner answers
+	until    Time   // the sender's deadline
+	listNode listNode[relay]
 }
 
 // relays holds the messages that this member has passed on. After a member is lost they are looked
@@ -20,13 +20,13 @@ type relay struct {
 type relays struct {
 	open  map[uint64]*relay // by op
 	room  *places           // each open relay has one place
-	order roll[relay]
+	order linkedList[relay]
 	lost  map[string]uint64 // lost members, each with the last op that may have been lost with its connection
 }
 
 func (r *relays) add(x *relay) {
 	r.open[x.op] = x
-	r.order.add(&x.seat, x)
+	r.order.add(&x.listNode, x)
 }
 
 // remove removes the relay with a number and returns it, or nil if there is none.
@@ -34,7 +34,7 @@ func (r *relays) remove(op uint64) *relay {
 	x := r.open[op]
 	if x != nil {
 		delete(r.open, op)
-		r.order.remove(&x.seat)
+		r.order.remove(&x.listNode)
 		r.room.leave(1)
 	}
 	return x

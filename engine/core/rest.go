@@ -20,8 +20,8 @@ type live struct {
 	one   *answered
 }
 
-// resting is the live part of all slots at rest. It stays empty.
-var resting live
+// packedLive is the live part of all slots at rest. It stays empty.
+var packedLive live
 
 const (
 	// restAfter is how long a copy does not change before it rests.
@@ -43,7 +43,7 @@ func (c *copies) use(s *slot) *live {
 
 // own is use without a rest later. An activation calls it when it begins, and use when it ends.
 func (s *slot) own() *live {
-	if s.live == &resting {
+	if s.live == &packedLive {
 		s.live = &live{}
 	}
 	return s.live
@@ -130,7 +130,7 @@ func ownPages(ps []Page) []Page {
 // installPulled is install for a copy from a pull. Most such keys are not used soon, so their
 // copies are packed immediately.
 func (c *copies) installPulled(s *slot, e *SentCopy) {
-	if s.live != &resting || !mayRest(&e.Meta, e.Pages) {
+	if s.live != &packedLive || !mayRest(&e.Meta, e.Pages) {
 		c.install(s, e.Meta.Promised, e.Meta.Stamp, ownPages(e.Pages))
 		return
 	}
@@ -175,7 +175,7 @@ func (r *rest) tick() {
 			}
 			r.pack(s)
 			if s.loose.Len() == 0 && !s.stamp.Epoch.Less(s.above) {
-				s.live = &resting
+				s.live = &packedLive
 			}
 			r.slots.release(s)
 		}

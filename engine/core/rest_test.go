@@ -70,7 +70,7 @@ func TestRest(t *testing.T) {
 	check := func(rests bool) {
 		t.Helper()
 		s := c.slots.find(k)
-		if got := s.live == &resting && s.packed != ""; got != rests {
+		if got := s.live == &packedLive && s.packed != ""; got != rests {
 			t.Errorf("at %d, the copy rests: %t, want %t", now, got, rests)
 		}
 		if stamp, got := c.State(k); stamp != last || !reflect.DeepEqual(got, want) {
@@ -95,8 +95,8 @@ func TestRest(t *testing.T) {
 	pass(2 * Time(restAfter))
 	check(true)
 	c.drop(c.slots.find(k))
-	if n := c.slots.count(); n > 0 || !reflect.ValueOf(resting).IsZero() {
-		t.Errorf("after the drop, %d slots are left, and slots at rest share %v", n, resting)
+	if n := c.slots.count(); n > 0 || !reflect.ValueOf(packedLive).IsZero() {
+		t.Errorf("after the drop, %d slots are left, and slots at rest share %v", n, packedLive)
 	}
 }
 

@@ -1,20 +1,20 @@
 package core
 
-// roll lists elements in the order in which they were added. A walk over them can stop and continue
+// linkedList lists elements in the order in which they were added. A walk over them can stop and continue
 // later, while elements are added and removed. It sees each element that stays.
-type roll[T any] struct {
-	first, last *seat[T]
-	next        *seat[T] // where the walk continues; nil when the walk is over
+type linkedList[T any] struct {
+	first, last *listNode[T]
+	next        *listNode[T] // where the walk continues; nil when the walk is over
 }
 
-// seat is an element's place in a roll. It is a field of the element.
-type seat[T any] struct {
+// listNode is an element's place in a roll. It is a field of the element.
+type listNode[T any] struct {
 	of           *T
-	before, then *seat[T]
+	before, then *listNode[T]
 }
 
-func (r *roll[T]) add(s *seat[T], of *T) {
-	*s = seat[T]{of: of, before: r.last}
+func (r *linkedList[T]) add(s *listNode[T], of *T) {
+	*s = listNode[T]{of: of, before: r.last}
 	if r.last == nil {
 		r.first = s
 	} else {
@@ -24,7 +24,7 @@ func (r *roll[T]) add(s *seat[T], of *T) {
 }
 
 // remove removes an element. Removing it again is harmless.
-func (r *roll[T]) remove(s *seat[T]) {
+func (r *linkedList[T]) remove(s *listNode[T]) {
 	if s.of == nil {
 		return
 	}
@@ -41,14 +41,14 @@ func (r *roll[T]) remove(s *seat[T]) {
 	} else {
 		s.then.before = s.before
 	}
-	*s = seat[T]{}
+	*s = listNode[T]{}
 }
 
 // begin starts the walk at the first element.
-func (r *roll[T]) begin() { r.next = r.first }
+func (r *linkedList[T]) begin() { r.next = r.first }
 
 // take returns the next element of the walk, or nil at its end.
-func (r *roll[T]) take() *T {
+func (r *linkedList[T]) take() *T {
 	s := r.next
 	if s == nil {
 		return nil

@@ -24,7 +24,7 @@ func (r *router) call(p *Call) {
 		return
 	}
 	r.callers.calls[p.ID] = p
-	r.callers.order.add(&p.seat, p)
+	r.callers.order.add(&p.listNode, p)
 	p.Deadline, p.came = min(p.Deadline, r.now.Add(MaxWait)), r.now
 	r.callers.watchCall(p)
 	r.route(p)

@@ -31,7 +31,7 @@ func (k *Stock) Add(part int, r StoredCopy) {
 			k.parts = append(k.parts, nil)
 		}
 		k.packed++
-		k.parts[part] = append(k.parts[part], &slot{id: r.Key, token: tokenOf(r.Key), live: &resting, stamp: r.Meta.Stamp, packed: string(k.data)})
+		k.parts[part] = append(k.parts[part], &slot{id: r.Key, token: tokenOf(r.Key), live: &packedLive, stamp: r.Meta.Stamp, packed: string(k.data)})
 		return
 	}
 	r.Pages = append([]Page(nil), r.Pages...)

@@ -19,7 +19,7 @@ const (
 // the other, until none is left. If a page is damaged, this Core ends.
 type scrub struct {
 	*copies
-	stroll
+	cursor
 	again Time  // when the next walk begins
 	of    *slot // the copy that is being checked, or nil
 	block int   // its next block of pages
@@ -29,7 +29,7 @@ type scrub struct {
 }
 
 func newScrub(c *copies) *scrub {
-	return &scrub{copies: c, stroll: stroll{ended: true}, again: c.now.Add(scrubEvery)}
+	return &scrub{copies: c, cursor: cursor{ended: true}, again: c.now.Add(scrubEvery)}
 }
 
 // tick checks the next pages.
@@ -38,7 +38,7 @@ func (b *scrub) tick() {
 		if b.now < b.again {
 			return
 		}
-		b.stroll, b.again = stroll{part: b.part[:0]}, b.now.Add(scrubEvery)
+		b.cursor, b.again = cursor{part: b.part[:0]}, b.now.Add(scrubEvery)
 	}
 	b.ahead = max(0, b.ahead-int64(min(b.now-b.last, 1000*ms))*scrubRate/int64(b.shards)/int64(time.Second))
 	b.last = b.now

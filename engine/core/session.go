@@ -10,22 +10,22 @@ import (
 // session collects the answers of sources. A key is filled when R members of its replica set on
 // Base have answered for it completely.
 type session struct {
-	on      bool
-	id      uint64 // StepBegan, or the incarnation that refills
-	serial  uint64 // unique among all sessions of all runs
-	mode    PullMode
-	started uint64 // placement version at which it began
-	survey  survey
-	needs   []need // replica sets; R members of each have to answer
-	sources map[string]*reading
-	wants   queue[*slot]     // copies of which a newer state is known; checked again in turn
-	singles map[single]retry // pulls of single keys that are not answered
-	done    bool
-	any     bool // this member has filled something
-	anew    bool // all members of some replica set lost their memory, so its keys start again
-	keys    int  // states copied from sources
-	bytes   int  // bytes of those states
-	copied  bool
+	on              bool
+	id              uint64 // StepBegan, or the incarnation that refills
+	serial          uint64 // unique among all sessions of all runs
+	mode            PullMode
+	started         uint64 // placement version at which it began
+	survey          survey
+	needs           []need // replica sets; R members of each have to answer
+	sources         map[string]*reading
+	hasPendingFetch queue[*slot]     // copies of which a newer state is known; checked again in turn
+	singles         map[single]retry // pulls of single keys that are not answered
+	done            bool
+	any             bool // this member has filled something
+	anew            bool // all members of some replica set lost their memory, so its keys start again
+	keys            int  // states copied from sources
+	bytes           int  // bytes of those states
+	copied          bool
 
 	// While clearing is true, old copies of gained keys are still being forgotten, and no source is
 	// asked for anything. The next copies to look at have tokens from cleared on.

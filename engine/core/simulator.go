@@ -13,10 +13,10 @@ func (c *Core) Placement() *Placement {
 	return c.placement.Placement
 }
 
-// RestsEmpty reports whether the activations that have nothing to do share an empty work, and the
+// SharedPartsAreEmpty reports whether the activations that have nothing to do share an empty work, and the
 // slots at rest an empty live part.
-func (c *Core) RestsEmpty() bool {
-	return reflect.ValueOf(c.owner.nothing).IsZero() && reflect.ValueOf(resting).IsZero()
+func (c *Core) SharedPartsAreEmpty() bool {
+	return reflect.ValueOf(c.owner.nothing).IsZero() && reflect.ValueOf(packedLive).IsZero()
 }
 
 // Snapshot returns all copies in the order of their tokens, including deleted keys and bare

@@ -181,7 +181,7 @@ func (g *giving) some(xs []keyed) bool {
 	if g.unchanged > 0 {
 		xs = g.slots.changedAfter(g.unchanged, make([]keyed, 0, together), xs)
 	}
-	g.seen += len(xs) * (g.glance() - 1)
+	g.seen += len(xs) * (g.placeCost() - 1)
 	if g.since == 0 {
 		g.warm(xs)
 	}

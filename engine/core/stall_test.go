@@ -429,7 +429,7 @@ func (s *stalls) fill(n int) {
 	slots := make([]slot, n) // sorted by token
 	for i := range slots {
 		k := Key{"t", records[i].Key.Name}
-		slots[i] = slot{id: k, token: ring.KeyToken(ring.HashV1, k.Type, k.Name), stamp: records[i].Meta.Stamp, live: &resting}
+		slots[i] = slot{id: k, token: ring.KeyToken(ring.HashV1, k.Type, k.Name), stamp: records[i].Meta.Stamp, live: &packedLive}
 	}
 	slices.SortFunc(slots, func(a, b slot) int { return cmp.Compare(a.token, b.token) })
 	s.step("joining", &PlacementChanged{Placement: v})

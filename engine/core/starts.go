@@ -13,9 +13,9 @@ const (
 	tickLate     = 20 * ms
 )
 
-// allowance bounds how many activations the sweep starts at the same time. These are activations of
+// startLimiter bounds how many activations the sweep starts at the same time. These are activations of
 // keys that no caller has asked for.
-type allowance struct {
+type startLimiter struct {
 	fewest  int    // this shard's part of fewestStarts
 	maximum int    // this shard's part of sweepStarts
 	allowed int    // how many may be starting now, fewest to maximum
@@ -26,7 +26,7 @@ type allowance struct {
 }
 
 // adapt sets how many activations may be starting now.
-func (l *allowance) adapt(now Time) {
+func (l *startLimiter) adapt(now Time) {
 	if l.ticked != 0 && now-l.ticked > tickLate {
 		l.allowed = max(l.allowed/2, l.fewest)
 	} else {
@@ -39,10 +39,10 @@ func (l *allowance) adapt(now Time) {
 	}
 }
 
-func (l *allowance) room() bool { return l.started < l.allowed }
+func (l *startLimiter) room() bool { return l.started < l.allowed }
 
 // begun records that an activation has committed for the first time, or has ended.
-func (l *allowance) begun(a *activation) {
+func (l *startLimiter) begun(a *activation) {
 	if a.wave == l.wave {
 		l.started--
 		a.wave = 0
@@ -73,9 +73,9 @@ const (
 	othersPulls = 8
 )
 
-// guests counts the activations that messages of other members have started in the current second,
+// remoteStartLimiter counts the activations that messages of other members have started in the current second,
 // by member.
-type guests struct {
+type remoteStartLimiter struct {
 	until   Time // end of the current second
 	started map[string]int
 	refused uint64
@@ -83,7 +83,7 @@ type guests struct {
 
 // mayStart reports whether a message of another member may start an activation now, and counts it.
 // It may start maximum in a second.
-func (g *guests) mayStart(member string, now Time, maximum int) bool {
+func (g *remoteStartLimiter) mayStart(member string, now Time, maximum int) bool {
 	if now >= g.until {
 		clear(g.started)
 		g.until = now + 1000*ms

@@ -2,9 +2,9 @@ package core
 
 import "chainmail/ring"
 
-// stroll is a walk over all copies in the order of their tokens. It stops and continues at any
+// cursor is a walk over all copies in the order of their tokens. It stops and continues at any
 // time, while copies come and go. The zero value stands at the beginning.
-type stroll struct {
+type cursor struct {
 	next   ring.Token // the walk continues with the copies from this token on
 	ended  bool       // no copies are left beyond those in part
 	part   []keyed    // the copies before next that are being looked at
@@ -12,11 +12,11 @@ type stroll struct {
 }
 
 // over reports whether the walk has reached its end.
-func (w *stroll) over() bool { return w.ended && w.looked == len(w.part) }
+func (w *cursor) over() bool { return w.ended && w.looked == len(w.part) }
 
 // take returns the next copy, or false at the end. The copy may have been dropped meanwhile. warm
 // is given the next copies in advance, to read what will be needed of them.
-func (w *stroll) take(t *table, warm func([]keyed)) (keyed, bool) {
+func (w *cursor) take(t *table, warm func([]keyed)) (keyed, bool) {
 	for w.looked == len(w.part) {
 		if w.ended {
 			return keyed{}, false

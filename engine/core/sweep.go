@@ -24,7 +24,7 @@ type sweep struct {
 	replica  *replica
 	handover *handover
 
-	stroll
+	cursor
 	again   Time
 	orphans int          // copies that this member need not hold, found in the walk so far
 	left    int          // orphans of the last complete walk
@@ -35,7 +35,7 @@ type sweep struct {
 
 // restart begins the walk again.
 func (w *sweep) restart() {
-	w.stroll, w.again, w.orphans, w.some = stroll{}, 0, 0, nil
+	w.cursor, w.again, w.orphans, w.some = cursor{}, 0, 0, nil
 	w.toStart.clear()
 	w.toOffer.clear()
 	w.handover.remind()
@@ -65,7 +65,7 @@ func (w *sweep) tick(busy bool) {
 		if !ok {
 			break
 		}
-		if seen += w.glance(); !w.passed(w.placeOf(x)) && x.indexed {
+		if seen += w.placeCost(); !w.passed(w.placeOf(x)) && x.indexed {
 			seen += skipsPerVisit
 			w.sweepSlot(x.slot)
 		}

@@ -129,7 +129,7 @@ func (t *table) at(tok ring.Token, k Key) *slot { return t.lookupOf(tok).find(to
 
 // add makes a slot for a key that has none.
 func (t *table) add(tok ring.Token, k Key) *slot {
-	s := &slot{id: k, token: tok, live: &resting}
+	s := &slot{id: k, token: tok, live: &packedLive}
 	t.enter(s)
 	return s
 }

@@ -20,11 +20,11 @@ const maxPullSlotTime = 100 * ms
 // turn is what one shard has of the turns.
 type turn struct {
 	*turns
-	shard  int
-	places int  // places that this shard has taken
-	since  Time // when it took the last one
-	queued bool // it is in the queue
-	wants  bool // it was refused a place since its last tick
+	shard           int
+	places          int  // places that this shard has taken
+	since           Time // when it took the last one
+	queued          bool // it is in the queue
+	hasPendingFetch bool // it was refused a place since its last tick
 }
 
 // take takes a place. If there is none, the shard waits for one and must ask again at each tick,
@@ -38,7 +38,7 @@ func (t *turn) take(now Time, maximum int) bool {
 		t.queue = append(t.queue, t.shard)
 	}
 	if !t.hasPlace(i, maximum) {
-		t.queued, t.wants = true, true
+		t.queued, t.hasPendingFetch = true, true
 		return false
 	}
 	t.queue = slices.Delete(t.queue, i, i+1)
@@ -73,11 +73,11 @@ func (t *turn) keep(open int) {
 // tick ends a tick of the shard. A shard that has not asked for a place no longer waits.
 func (t *turn) tick(open int) {
 	t.keep(open)
-	if t.queued && !t.wants {
+	if t.queued && !t.hasPendingFetch {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		t.queue = slices.DeleteFunc(t.queue, func(shard int) bool { return shard == t.shard })
 		t.queued = false
 	}
-	t.wants = false
+	t.hasPendingFetch = false
 }

@@ -54,8 +54,8 @@ func first(ids iter.Seq[string]) string {
 	return ""
 }
 
-// wants reports whether a source has named a newer state than the one here.
-func (s *slot) wants() bool {
+// hasPendingFetch reports whether a source has named a newer state than the one here.
+func (s *slot) hasPendingFetch() bool {
 	return s.want != nil && slices.ContainsFunc(s.want.named, func(n naming) bool { return s.stamp.Less(n.stamp) })
 }
 
@@ -116,27 +116,27 @@ func (r *receiver) noteWant(f *session, s *slot, from string, stamp Stamp) {
 	}
 	if !slices.Contains(s.want.lists, f.serial) {
 		s.want.lists = append(s.want.lists, f.serial)
-		f.wants.push(s)
+		f.hasPendingFetch.push(s)
 	}
 	s.want.name(from, stamp)
 }
 
-// fetchWants fetches states that are known to be missing. It waits until enough sources have
+// fetchPending fetches states that are known to be missing. It waits until enough sources have
 // answered for the key, because the source that sends the pages may still do so. Each call looks at
 // a part of the missing states, beginning with those that were not looked at for the longest time.
-func (r *receiver) fetchWants(f *session) {
+func (r *receiver) fetchPending(f *session) {
 	ask, lost, losses := map[string][]Key{}, map[string][]Key{}, r.lostSource()
 	paused := r.waits(f) || f.mode == PullCopy && !r.mayPull()
-	for n := min(f.wants.len(), r.cfg.Sizes.Walk); n > 0; n-- {
-		s := f.wants.pop()
-		if !s.wants() {
+	for n := min(f.hasPendingFetch.len(), r.cfg.Sizes.Walk); n > 0; n-- {
+		s := f.hasPendingFetch.pop()
+		if !s.hasPendingFetch() {
 			if s.want != nil { // otherwise the slot may rest
 				s.want = nil
 			}
 			r.slots.release(s)
 			continue
 		}
-		f.wants.push(s)
+		f.hasPendingFetch.push(s)
 		if losses {
 			r.addLost(lost, s)
 		}
@@ -201,7 +201,7 @@ func (r *receiver) fetched(m *Message, b *Fetched) {
 		} else {
 			r.vanished(m.From, keys, b.Rest)
 		}
-		r.fetchWants(f)
+		r.fetchPending(f)
 		r.checkSession(f)
 		return
 	}
@@ -214,7 +214,7 @@ func (r *receiver) vanished(from string, keys, rest []Key) {
 	gone := false
 	for _, k := range keys {
 		s := r.slots.find(k)
-		if s == nil || !s.wants() || slices.Contains(rest, k) {
+		if s == nil || !s.hasPendingFetch() || slices.Contains(rest, k) {
 			continue
 		}
 		gone = true
@@ -222,7 +222,7 @@ func (r *receiver) vanished(from string, keys, rest []Key) {
 		if s.one != nil {
 			s.one.by = slices.DeleteFunc(s.one.by, func(id string) bool { return id == from })
 		}
-		if !s.wants() {
+		if !s.hasPendingFetch() {
 			s.want = nil
 		}
 	}

@@ -444,7 +444,7 @@ func (c *checks) stepped(h *host) {
 	if st.Held < 0 || st.HeldBytes < 0 {
 		c.s.fail("%s counts %d messages of %d bytes that wait", h.id, st.Held, st.HeldBytes)
 	}
-	if c.thorough() && slices.ContainsFunc(h.cores, func(x program) bool { return !x.RestsEmpty() }) {
+	if c.thorough() && slices.ContainsFunc(h.cores, func(x program) bool { return !x.SharedPartsAreEmpty() }) {
 		c.s.fail("an activation of %s that has nothing to do was given work", h.id)
 	}
 	maximum := c.s.o.Cluster.Limits

@@ -19,7 +19,7 @@ type host struct {
 	id     string
 	member membership.Member // as it registers, without the incarnation
 	cores  []program         // one for each shard; nil while it is down
-	joint  *core.Joint
+	joint  *core.Aggregator
 	inc    uint64 // 0: it has lost everything and not started again
 	boot   uint64
 	older  []backup     // copies of its disk, made while it was down
@@ -34,7 +34,7 @@ type host struct {
 
 	disk       disk
 	files      files
-	parcels    []*envelope                       // messages that wait to travel together
+	batches    []*envelope                       // messages that wait to travel together
 	out        []core.Effect                     // effects that are not carried out yet
 	by         map[*core.Persist]*core.Placement // the placement by which each Persist in out was made
 	syncing    bool
@@ -119,7 +119,7 @@ func (h *host) start() {
 	}
 	h.disk.starts = store.NextStarts(h.disk.starts, h.process(), h.id, h.inc, h.disk.placement)
 	o := h.s.o.Cluster
-	h.joint = core.NewJoint(o.Shards)
+	h.joint = core.NewAggregator(o.Shards)
 	h.cores = h.build()(core.Config{Self: h.id, Incarnation: h.inc, Boot: h.boot, Start: h.process(), Durable: true, Instant: !o.Durable, Types: withFeeds, Limits: o.Limits, Sizes: o.Sizes, PurgeAfter: o.PurgeAfter, SweepEvery: o.SweepEvery, RestAfter: restAfter}, o.Shards, h.s.now, saved)
 	h.seen, h.awake, h.stalled = 0, 0, 0
 	h.calls = 0
@@ -254,7 +254,7 @@ func (h *host) crash(wipe bool) {
 	h.cores = nil
 	h.run++
 	h.crashFiles(h.tear())
-	h.unsynced, h.out, h.parcels = nil, nil, nil
+	h.unsynced, h.out, h.batches = nil, nil, nil
 	if wipe {
 		h.inc, h.disk, h.stale = 0, newDisk(h.s.o.Cluster.Shards), false
 	}

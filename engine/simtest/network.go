@@ -59,16 +59,16 @@ func (n *network) post(h *host, m core.Message) {
 		return
 	}
 	lane := wire.LaneOf(kind)
-	for _, p := range h.parcels {
+	for _, p := range h.batches {
 		if first := p.ms[0]; p.lane == lane && first.To == m.To && first.Version == m.Version {
 			p.ms = append(p.ms, m)
 			return
 		}
 	}
 	p := &envelope{[]core.Message{m}, lane}
-	h.parcels = append(h.parcels, p)
+	h.batches = append(h.batches, p)
 	h.later(n.s.between(0, n.s.o.Net.Together), func() {
-		h.parcels = slices.DeleteFunc(h.parcels, func(x *envelope) bool { return x == p })
+		h.batches = slices.DeleteFunc(h.batches, func(x *envelope) bool { return x == p })
 		n.send(p.ms)
 	})
 }

@@ -16,7 +16,7 @@ type program interface {
 	Stats() core.Stats
 	Busy() int
 	Snapshot() []core.StoredCopy
-	RestsEmpty() bool
+	SharedPartsAreEmpty() bool
 }
 
 // newShards is core.NewShards of some build.

@@ -65,12 +65,12 @@ var plots = []plot{
 	{name: "abort", start: []string{"a", "b", "c", "d"}, replicas: 3, remove: []string{"a"}, owners: [2]string{"a", "b"}, abort: true, differences: 1, writers: "a", other: "c", about: "abc -> bcd, aborted, and begun again"},
 }
 
-// parcel is an input on its way to a member.
+// batch is an input on its way to a member.
 type parcel struct {
 	from, to string
 	in       core.Input
 	id       uint64
-	until    uint64 // the parcel is kept back until this version
+	until    uint64 // the batch is kept back until this version
 }
 
 // player is a member of the search.
@@ -87,7 +87,7 @@ type player struct {
 // turn is a place where a run may differ from the default.
 type turn struct {
 	state uint64
-	ways  []string // possible ways to treat the parcel, the default first
+	ways  []string // possible ways to treat the batch, the default first
 }
 
 // world is one run.
@@ -364,7 +364,7 @@ func (w *world) state() uint64 {
 	return h
 }
 
-// ways lists the ways in which a parcel may be treated, the default first. It returns nil if there
+// ways lists the ways in which a batch may be treated, the default first. It returns nil if there
 // is only the default.
 func (w *world) ways(p *parcel) []string {
 	v := w.p.Version
@@ -393,7 +393,7 @@ func (w *world) ways(p *parcel) []string {
 	return nil
 }
 
-// deliver takes the next parcel from the queue and treats it in the chosen way.
+// deliver takes the next batch from the queue and treats it in the chosen way.
 func (w *world) deliver() {
 	p := w.queue[0]
 	w.queue = w.queue[1:]
@@ -420,7 +420,7 @@ func (w *world) deliver() {
 	w.give(x, p.in, p.id)
 }
 
-// blocked keeps a parcel back if its receiver is cut off, or is behind and must not learn a
+// blocked keeps a batch back if its receiver is cut off, or is behind and must not learn a
 // placement yet. It reports whether it did.
 func (w *world) blocked(x *player, p *parcel) bool {
 	until := x.cut
@@ -434,7 +434,7 @@ func (w *world) blocked(x *player, p *parcel) bool {
 	return until > 0
 }
 
-// differs treats a parcel in another way than the default. It reports whether the parcel is
+// differs treats a batch in another way than the default. It reports whether the batch is
 // delivered anyway.
 func (w *world) differs(x *player, p *parcel, way string) bool {
 	w.note("%s: %s", describe(p), way)
@@ -471,7 +471,7 @@ func (w *world) choose(p *parcel, ways []string) string {
 	return ways[w.choices[n]]
 }
 
-// release puts parcels back into the queue: those that were kept back until the present version, or
+// release puts batches back into the queue: those that were kept back until the present version, or
 // all.
 func (w *world) release(all bool) {
 	v := w.p.Version
@@ -494,7 +494,7 @@ func (w *world) release(all bool) {
 	w.kept = keep
 }
 
-// settle delivers all queued parcels and then lets one tick pass.
+// settle delivers all queued batches and then lets one tick pass.
 func (w *world) settle() {
 	for len(w.queue) > 0 && w.bad == nil && !w.again {
 		w.deliver()
@@ -580,7 +580,7 @@ func (w *world) served() {
 
 func (w *world) going() bool { return w.bad == nil && !w.again }
 
-// describe formats a parcel for the trace.
+// describe formats a batch for the trace.
 func describe(p *parcel) string {
 	switch in := p.in.(type) {
 	case *core.Recv:

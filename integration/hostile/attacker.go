@@ -38,7 +38,7 @@ type Config struct {
 	Keys        bool             // the certificate allows reading and changing keys over HTTP
 	From        string           // address of this host to connect from
 	Seed        uint64
-	Pace        time.Duration // between two attacks
+	Interval    time.Duration // between two attacks
 	Look        func() *Cluster
 	Messages    []core.Message // samples
 }
@@ -81,7 +81,7 @@ func (a *Attacker) Run(ctx context.Context) {
 		done()
 		a.tried.Add(1)
 		select {
-		case <-time.After(a.Pace):
+		case <-time.After(a.Interval):
 		case <-ctx.Done():
 		}
 	}

@@ -219,7 +219,7 @@ const (
 // carries reports whether a link works and is fast enough for the largest values. No protocol can
 // answer in time over a link that is too narrow for what callers send.
 func (w *world) carries(l link) bool {
-	return w.cut[l] == 0 && time.Since(w.mended[l]) > connectIn && !w.narrow(l)
+	return w.cut[l] == 0 && time.Since(w.healedAt[l]) > connectIn && !w.narrow(l)
 }
 
 // narrow reports whether a link is too slow for the largest values.

@@ -120,11 +120,11 @@ func (w *world) maxRaftGoroutines() int {
 	return 2 * forRaft * w.script.Founders * (w.script.Founders - 1)
 }
 
-// guests adds members and removes them again. They must leave nothing behind.
-func (w *world) guests() {
+// addAndRemoveMembers adds members and removes them again. They must leave nothing behind.
+func (w *world) addAndRemoveMembers() {
 	count := func() int { time.Sleep(5 * time.Minute); return runtime.NumGoroutine() }
 	var before int
-	for k := range w.script.Guests {
+	for k := range w.script.Visitors {
 		i := w.add(false)
 		w.enter(i)
 		w.leave(i)
@@ -133,11 +133,11 @@ func (w *world) guests() {
 			before = count() // the first guest may have changed which members vote
 		}
 	}
-	if w.script.Guests < 2 {
+	if w.script.Visitors < 2 {
 		return
 	}
-	if more := count() - before; more >= max(w.script.Guests-1, forRaft*(len(w.running())-1)+1) {
-		w.wrong("goroutines", "%d members came and went, and left %d goroutines behind, %d in all", w.script.Guests-1, more, before+more)
+	if more := count() - before; more >= max(w.script.Visitors-1, forRaft*(len(w.running())-1)+1) {
+		w.wrong("goroutines", "%d members came and went, and left %d goroutines behind, %d in all", w.script.Visitors-1, more, before+more)
 	}
 }
 
@@ -215,7 +215,7 @@ func (w *world) rest() {
 	if more := after.copies - before.copies; w.script.Rest >= time.Hour && more > litter/10 {
 		w.wrong("copies", "%d keys were deleted and %d were only read; %s later there are %d copies more than before", litter, litter, w.script.Rest, more)
 	}
-	w.guests()
+	w.addAndRemoveMembers()
 	if n := after.logged - before.logged; n > uint64(5+w.script.Rest/time.Minute) {
 		w.wrong("log", "the log of a quiet cluster grew by %d entries in %s", n, w.script.Rest)
 	}

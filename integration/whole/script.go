@@ -30,7 +30,7 @@ type Script struct {
 	Big      int // bytes of some values
 	Length   time.Duration
 	Rest     time.Duration // quiet time after the work
-	Guests   int           // members that come and go in that time
+	Visitors int           // members that come and go in that time
 	Timers   bool          // ledgers set timers
 	Events   []Event
 }
@@ -108,7 +108,7 @@ func (e Event) delay() time.Duration { return e.Lasts / 60 }
 func (s *Script) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "seed %d: %d founders, the last %s late, formed by hand %t; %d replicas, durable %t; type %+v\nlimits %+v, transfers %+v\n", s.Seed, s.Founders, s.Late, s.ByHand, s.Replicas, s.Durable, s.Type, s.Limits, s.Transfer)
-	fmt.Fprintf(&b, "clocks %v; %d callers, one call each %s, %d keys, values up to %d bytes; %s of work, %s of rest with %d guests; timers %t\n", s.Clocks, s.Callers, s.Pause, s.Keys, s.Big, s.Length, s.Rest, s.Guests, s.Timers)
+	fmt.Fprintf(&b, "clocks %v; %d callers, one call each %s, %d keys, values up to %d bytes; %s of work, %s of rest with %d guests; timers %t\n", s.Clocks, s.Callers, s.Pause, s.Keys, s.Big, s.Length, s.Rest, s.Visitors, s.Timers)
 	for _, e := range s.Events {
 		fmt.Fprintf(&b, "%s\n", e)
 	}
@@ -148,7 +148,7 @@ func NewScript(seed uint64) *Script {
 		s.Pause = time.Second // each call moves many bytes
 	}
 	if r.IntN(4) == 0 {
-		s.Guests = 1 + r.IntN(8)
+		s.Visitors = 1 + r.IntN(8)
 	}
 	if s.Timers = r.IntN(12) == 0 && s.Type.Body == 0; s.Timers { // messages wait while a handler sleeps; large states need a slower pace
 		s.Keys, s.Pause, s.Callers = 1, 50*time.Millisecond, 5

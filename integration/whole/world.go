@@ -40,14 +40,14 @@ type world struct {
 
 	watches sync.WaitGroup // waits for members to become ready
 
-	mu      sync.Mutex
-	members []*member
-	cut     map[link]int // how many events break each link now
-	slow    map[link]time.Duration
-	mended  map[link]time.Time
-	settled time.Time          // from this time on, the faults so far may not delay calls
-	lone    map[string]*member // by ledger: the member that died with the only copy
-	lacked  map[path]time.Time // when a fault last left a key without a connected majority
+	mu       sync.Mutex
+	members  []*member
+	cut      map[link]int // how many events break each link now
+	slow     map[link]time.Duration
+	healedAt map[link]time.Time
+	settled  time.Time          // from this time on, the faults so far may not delay calls
+	lone     map[string]*member // by ledger: the member that died with the only copy
+	lacked   map[path]time.Time // when a fault last left a key without a connected majority
 }
 
 type link struct{ from, to string }
@@ -72,7 +72,7 @@ type member struct {
 }
 
 func newWorld(t testing.TB, s *Script, log hclog.Logger) *world {
-	w := &world{t: t, script: s, log: log, dir: fastDir(t), began: time.Now(), net: chainmailtest.NewNetwork(), cut: map[link]int{}, slow: map[link]time.Duration{}, mended: map[link]time.Time{}, lone: map[string]*member{}, lacked: map[path]time.Time{}}
+	w := &world{t: t, script: s, log: log, dir: fastDir(t), began: time.Now(), net: chainmailtest.NewNetwork(), cut: map[link]int{}, slow: map[link]time.Duration{}, healedAt: map[link]time.Time{}, lone: map[string]*member{}, lacked: map[path]time.Time{}}
 	w.found.began = w.began
 	w.types = newLedgers(w)
 	w.load = newLoad(s)
@@ -263,7 +263,7 @@ func (w *world) link(from, to string, broken bool) {
 	if now {
 		w.disturb(silentIn)
 	} else {
-		w.mended[l] = time.Now()
+		w.healedAt[l] = time.Now()
 	}
 	w.mu.Unlock()
 	if now {

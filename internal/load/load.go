@@ -29,7 +29,7 @@ type Config struct {
 	Rows      []rows.Row // rows that were imported before; may be nil
 	Writers   int
 	Readers   int
-	Pace      time.Duration // time between two requests of a worker
+	Interval  time.Duration // time between two requests of a worker
 	Deadline  time.Duration // of a request; default 5 s
 	Seed      uint64
 }
@@ -162,9 +162,9 @@ func (l *Load) work(c *api.Client, rng *rand.Rand, worker int) {
 		k = min(k, len(l.counters)+len(l.rows)-1)
 		l.note(window, k, time.Since(began))
 		l.ops.Add(1)
-		if l.cfg.Pace > 0 {
+		if l.cfg.Interval > 0 {
 			select {
-			case <-time.After(l.cfg.Pace):
+			case <-time.After(l.cfg.Interval):
 			case <-l.ctx.Done():
 			}
 		}

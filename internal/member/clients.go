@@ -64,7 +64,7 @@ func (c *clients) welcome(client transport.Identity, certificate string) transpo
 		Watches: remote.Watch, Watch: serve(true),
 		Pause: func() {
 			if c.isOpen() {
-				c.Engine.Attend()
+				c.Engine.Flush()
 			}
 		},
 		Rest: func(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
