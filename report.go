@@ -28,14 +28,14 @@ type (
 	Event = report.Event
 	// Overview shows what the members of a cluster are doing now.
 	Overview = report.Overview
-	// Circle shows who owns the keys.
-	Circle = report.Circle
+	// Ownership shows who owns the keys.
+	Ownership = report.Ownership
 	// Minute has the calls that callers and clients made in a minute.
 	Minute = report.Minute
 	// HotKey is a key that gets many messages.
 	HotKey = report.HotKey
-	// LateKey is a key whose callers wait for long.
-	LateKey = report.LateKey
+	// SlowKey is a key whose callers wait for long.
+	SlowKey = report.SlowKey
 	// Metric is a value that a member measures.
 	Metric = report.Metric
 	// Histogram has the durations of a Metric.

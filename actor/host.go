@@ -504,6 +504,6 @@ func (p *panicked) Unwrap() []error { return []error{p.err, p.cause} }
 //
 //go:noinline
 func growStack(i int) byte {
-	var room [4 << 10]byte
-	return room[i]
+	var buf [4 << 10]byte
+	return buf[i]
 }

@@ -59,7 +59,7 @@ const (
 
 // run runs one message, and returns its changes and its answer. The caller holds mu.
 func (i *instance) run(e *core.Execute) *core.Executed {
-	ctx := &turnCtx{turn: Turn{i: i, path: e.Path, room: e.Room()}, meta: e.Metadata}
+	ctx := &turnCtx{turn: Turn{i: i, path: e.Path, freeBytes: e.FreeBytes()}, meta: e.Metadata}
 	t := &ctx.turn
 	ctx.lazyCtx = lazyCtx{Context: &i.ctx, of: t, deadline: time.Now().Add(time.Duration(e.Deadline - e.Now))}
 	i.turn.Store(t)

@@ -15,10 +15,10 @@ import (
 // Turn is the run of one message by its actor. Handlers get it from Current. Hooks that run besides
 // messages also have a Turn: it knows the actor, but cannot change anything.
 type Turn struct {
-	i      *instance
-	path   []core.Key // keys that wait for this turn's answer
-	beside bool       // it belongs to Run, to OnDeactivate or to an ended stream, not to a message
-	room   int        // see Room
+	i         *instance
+	path      []core.Key // keys that wait for this turn's answer
+	beside    bool       // it belongs to Run, to OnDeactivate or to an ended stream, not to a message
+	freeBytes int        // see FreeBytes
 
 	mu     sync.Mutex // needed because a handler's goroutines may outlive it
 	reads  bool       // it belongs to a query, which must not change anything
@@ -63,10 +63,10 @@ func (t *Turn) Key() string { return t.i.key.Name }
 // Member returns the id of the member on which the actor is running.
 func (t *Turn) Member() string { return t.i.h.cfg.Member }
 
-// Room returns how many bytes the state lacked of its largest size when the message began. A write
+// FreeBytes returns how many bytes the state lacked of its largest size when the message began. A write
 // that needs more is rejected. Each page counts its name, its data and 24 bytes. Room is meant for
 // methods defined with Handle; elsewhere it may be 0.
-func (t *Turn) Room() int { return t.room }
+func (t *Turn) FreeBytes() int { return t.freeBytes }
 
 // Delete removes the key if the handler succeeds: its state, timers and reminders. The key
 // remembers for some more seconds which requests it has run (see AskOnce). In a query, Delete makes

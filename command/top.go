@@ -132,7 +132,7 @@ func topLines(o api.Overview, width, height int) []string {
 		if state == "up" {
 			state = map[bool]string{true: "leader", false: m.State.String()}[m.Leader]
 		}
-		members = append(members, row(width, m.ID, state, fmt.Sprintf("%.0f %%", 100*o.Circle.Fraction(m.ID)), fmt.Sprint(m.Copies)))
+		members = append(members, row(width, m.ID, state, fmt.Sprintf("%.0f %%", 100*o.Ownership.Fraction(m.ID)), fmt.Sprint(m.Copies)))
 	}
 	hot, late, events := []string{row(width, "BUSY KEY", "OWNER", "", "CALLS/S")}, []string{"KEYS THAT WAIT"}, []string{"EVENTS"}
 	for _, k := range o.Hot {

@@ -25,14 +25,14 @@ func large() api.Overview {
 		m := api.MemberStatus{}
 		m.ID, m.Reachable, m.Down = fmt.Sprint("m", i), true, i == 77
 		o.Members = append(o.Members, m)
-		o.Circle.Members, o.Circle.Owners = append(o.Circle.Members, m.ID), append(o.Circle.Owners, i)
+		o.Ownership.Members, o.Ownership.Owners = append(o.Ownership.Members, m.ID), append(o.Ownership.Owners, i)
 	}
 	for i := range 10 {
 		o.Hot = append(o.Hot, chainmail.HotKey{Type: "kv", Key: strings.Repeat("é", 200), Member: "m1", Rate: 10 / float64(i+1)})
 		o.Events = append(o.Events, chainmail.Event{At: time.Now(), Text: strings.Repeat("x", 200)})
 		o.Minutes = append(o.Minutes, chainmail.Minute{Calls: 60, Rate: float64(i), P50: 1234567, P99: 98765432})
 	}
-	o.Late = []chainmail.LateKey{{Type: "kv", Key: "\x1b[2J", Calls: 2, Age: 3 * time.Second, Why: "m1 is down"}}
+	o.Late = []chainmail.SlowKey{{Type: "kv", Key: "\x1b[2J", Calls: 2, Age: 3 * time.Second, Why: "m1 is down"}}
 	return o
 }
 

@@ -84,10 +84,10 @@ func (p *places) apply(servers []raft.Server) []raft.Server {
 // be there. The log and Raft's configuration allow each address only once.
 func nowhere(id string) string { return id + ".invalid:1" }
 
-// makeRoom removes an address in the log from a member that is no longer there, if the registering
+// releaseAddress removes an address in the log from a member that is no longer there, if the registering
 // member answers there now. Otherwise two members that exchange their addresses would wait for each
 // other.
-func (c *proposer) makeRoom(ctx context.Context, m membership.Member) error {
+func (c *proposer) releaseAddress(ctx context.Context, m membership.Member) error {
 	p := c.Placement()
 	for _, o := range p.Members {
 		if o.Address != m.Address || o.ID == m.ID || !c.answersAt(m.ID, m.Address) {

@@ -90,7 +90,7 @@ func (c *proposer) applyHere(ctx context.Context, b []byte) (membership.Result, 
 		}
 	}
 	if cmd, err := membership.Decode(b); err == nil && cmd.Register != nil {
-		if err := c.makeRoom(ctx, cmd.Register.Member); err != nil {
+		if err := c.releaseAddress(ctx, cmd.Register.Member); err != nil {
 			return membership.Result{}, err
 		}
 	}

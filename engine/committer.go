@@ -18,15 +18,15 @@ type committer struct {
 	writes atomic.Uint64
 	took   atomic.Int64 // nanoseconds that the writes took
 
-	mu   sync.Mutex
-	room *sync.Cond
-	wait durable
-	wake chan struct{} // capacity 1
+	mu      sync.Mutex
+	notFull *sync.Cond
+	wait    durable
+	wake    chan struct{} // capacity 1
 }
 
 func (c *committer) init(e *Engine) {
 	c.e, c.sends.e = e, e
-	c.room = sync.NewCond(&c.mu)
+	c.notFull = sync.NewCond(&c.mu)
 	c.wake = make(chan struct{}, 1)
 }
 
@@ -100,7 +100,7 @@ func (c *committer) take(d *durable, wait bool) {
 	}
 	c.mu.Lock()
 	for wait && c.full() && c.e.ctx.Err() == nil {
-		c.room.Wait()
+		c.notFull.Wait()
 	}
 	c.wait.takeFrom(d)
 	c.mu.Unlock()
@@ -121,7 +121,7 @@ func (c *committer) run() {
 		}
 		c.mu.Lock()
 		batch.takeFrom(&c.wait)
-		c.room.Broadcast()
+		c.notFull.Broadcast()
 		c.mu.Unlock()
 		if err := c.commit(&batch); err != nil {
 			if c.e.ctx.Err() == nil { // an error after Close is no failure
@@ -137,7 +137,7 @@ func (c *committer) run() {
 // the signal between checking ctx and waiting.
 func (c *committer) end() {
 	c.mu.Lock()
-	c.room.Broadcast()
+	c.notFull.Broadcast()
 	c.mu.Unlock()
 }
 

@@ -45,12 +45,12 @@ func parseFailure(b []byte) error {
 
 // controlServer answers the requests of one connection, of another member or of a client.
 type controlServer struct {
-	t       *Transport
-	conn    net.Conn
-	raw     net.Conn // closed after a failed write, because half a frame may have been sent
-	peer    Peer
-	room    func() (requests, bytes int) // how many requests may be answered at the same time, and their total size
-	maximum int                          // the largest payload of a response
+	t        *Transport
+	conn     net.Conn
+	raw      net.Conn // closed after a failed write, because half a frame may have been sent
+	peer     Peer
+	capacity func() (requests, bytes int) // how many requests may be answered at the same time, and their total size
+	maximum  int                          // the largest payload of a response
 	Service
 	begun func(frame) error  // see frameReader
 	admit func([]byte) error // gives the client a place when a request shows that it may call; nil: it has one
@@ -82,7 +82,7 @@ type served struct {
 
 func (t *Transport) serveControl(conn, raw net.Conn, peer Peer) {
 	s := &controlServer{t: t, conn: conn, raw: raw, peer: peer, maximum: maxControl, code: t.cfg.Handler.ErrorCode}
-	s.room = func() (int, int) { return maxServed, maxServed * maxControl }
+	s.capacity = func() (int, int) { return maxServed, maxServed * maxControl }
 	s.Rest = func(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
 		return t.cfg.Handler.OnRequest(ctx, peer, kind, payload)
 	}
@@ -119,7 +119,7 @@ func (t *Transport) serveClient(conn, raw net.Conn, client Identity) {
 		certificate = RoleClient + "/" + client.Member // examine has compared them
 	}
 	s := &controlServer{t: t, conn: conn, raw: raw, peer: client.peer(raw.RemoteAddr().String()), maximum: maxFrame, code: clientCode, Service: t.cfg.Clients(client, certificate)}
-	s.room = func() (int, int) {
+	s.capacity = func() (int, int) {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		return t.limits.ClientCalls, t.limits.ClientBytes
@@ -293,7 +293,7 @@ func (s *controlServer) done(r *served, b []byte, err error) {
 // reserve counts a large answer until it is sent. It fails if too many wait, because a client that does
 // not read could fill the memory with small requests.
 func (s *controlServer) reserve(r *served, size int) error {
-	_, maximum := s.room()
+	_, maximum := s.capacity()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.unsent > 0 && s.unsent+size > maximum {
@@ -346,7 +346,7 @@ const watchesPerCall = 4
 // enter adds a request to the running ones. It returns ErrBusy if that would exceed a limit.
 func (s *controlServer) enter(r *served) error {
 	id, size := r.answer.correlation, r.size
-	requests, bytes := s.room()
+	requests, bytes := s.capacity()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if _, ok := s.running[id]; ok {

@@ -80,7 +80,7 @@ var (
 	// Push adds an item and returns its ID, which is higher than all earlier ones of the queue. It
 	// fails with ErrFull if the state of the queue is almost as large as it may be.
 	Push = actor.Handle(Queues, "push", func(ctx context.Context, q *QueueState, it Item) (uint64, error) {
-		if len(it.Data)+pushLeaves > actor.Current(ctx).Room() {
+		if len(it.Data)+pushLeaves > actor.Current(ctx).FreeBytes() {
 			return 0, ErrFull
 		}
 		id := actor.Current(ctx).NextToken()
@@ -98,7 +98,7 @@ var (
 		}
 		now, held := time.Now().UnixMilli(), q.Taken.Len()
 		q.giveBack(now)
-		fit := actor.Current(ctx).Room() / takenExtra
+		fit := actor.Current(ctx).FreeBytes() / takenExtra
 		if held == 0 || q.Taken.Len() < held { // no Ack will make room, or giveBack has made some
 			fit = max(fit, 1)
 		}

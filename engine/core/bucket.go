@@ -143,8 +143,8 @@ func (l *leaf) sorted() []keyed {
 // is faster than a general sort.
 func sortKeyed(xs []keyed) {
 	const groupBits = 9
-	var room [2 * maxLeafSlots]keyed
-	if len(xs) < together || len(xs) > len(room) {
+	var buf [2 * maxLeafSlots]keyed
+	if len(xs) < together || len(xs) > len(buf) {
 		slices.SortFunc(xs, compareKeyed)
 		return
 	}
@@ -161,7 +161,7 @@ func sortKeyed(xs []keyed) {
 	for g := range 1 << groupBits {
 		next[g+1] += next[g]
 	}
-	for _, x := range room[:copy(room[:], xs)] {
+	for _, x := range buf[:copy(buf[:], xs)] {
 		xs[next[groupOf(x)]] = x
 		next[groupOf(x)]++
 	}

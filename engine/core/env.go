@@ -88,7 +88,7 @@ type Limits struct {
 	Held      int // messages waiting for all keys together
 	HeldBytes int // bytes of those messages
 	Mailbox   int // messages waiting for one key
-	// State bounds the bytes of one key's pages, including their names and pageRoom for each page.
+	// State bounds the bytes of one key's pages, including their names and pageOverhead for each page.
 	// It is at most MaxStateBytes.
 	State int
 	Name  int // bytes of a key's name

@@ -197,8 +197,8 @@ type Execute struct {
 	outcome                     Executed
 }
 
-// Room returns by how many bytes State may grow.
-func (e *Execute) Room() int { return max(e.maxStateBytes-e.size, 0) }
+// FreeBytes returns by how many bytes State may grow.
+func (e *Execute) FreeBytes() int { return max(e.maxStateBytes-e.size, 0) }
 
 // Refuses reports whether the Core will refuse an Executed with these changes, because they exceed
 // a limit.

@@ -2,8 +2,8 @@ package core
 
 import "time"
 
-// LateKey is a key for which callers at this member have waited for long.
-type LateKey struct {
+// SlowKey is a key for which callers at this member have waited for long.
+type SlowKey struct {
 	Key   Key
 	Calls int           // that wait
 	Age   time.Duration // of the oldest call
@@ -16,7 +16,7 @@ const lateWalk = 1 << 14
 
 // Late returns the keys of calls that have not been answered for longer than a time, the oldest
 // first. It returns at most most keys. Watchers do not count, because they may wait for long.
-func (c *Core) Late(longer time.Duration, maximum int) (out []LateKey) {
+func (c *Core) Late(longer time.Duration, maximum int) (out []SlowKey) {
 	at := map[Key]int{}
 	looked := 0
 	for s := c.callers.order.first; s != nil && looked < lateWalk; s = s.then {
@@ -36,7 +36,7 @@ func (c *Core) Late(longer time.Duration, maximum int) (out []LateKey) {
 		if !ok {
 			i = len(out)
 			at[p.Key] = i
-			out = append(out, LateKey{Key: p.Key, Age: age})
+			out = append(out, SlowKey{Key: p.Key, Age: age})
 			if p.waiting {
 				out[i].Why = p.why
 			}

@@ -37,16 +37,16 @@ const (
 	// copy is sent.
 	maxRemovedBytes = maxNamesBytes / 2
 
-	// pageRoom is the size of a page in a message without its name and data: its stamp, its sum and
+	// pageOverhead is the size of a page in a message without its name and data: its stamp, its sum and
 	// the lengths.
-	pageRoom = 24
-	// entryRoom is the size of a copy in a message without its pages and the name of its key.
-	entryRoom = 64
+	pageOverhead = 24
+	// entryOverhead is the size of a copy in a message without its pages and the name of its key.
+	entryOverhead = 64
 )
 
 // PageSize returns the size of a page in a message. Pages count for Limits.State with the same
 // size, except those that are kept beside the state.
-func PageSize(name string, data []byte) int { return len(name) + len(data) + pageRoom }
+func PageSize(name string, data []byte) int { return len(name) + len(data) + pageOverhead }
 
 // stateSize returns what a page counts for Limits.State: 0 if it is kept beside the state.
 func stateSize(name string, data []byte) int {
@@ -58,7 +58,7 @@ func stateSize(name string, data []byte) int {
 
 // Size returns the size of a copy in a message.
 func (e *SentCopy) Size() int {
-	n := entryRoom + len(e.Key.Type) + len(e.Key.Name)
+	n := entryOverhead + len(e.Key.Type) + len(e.Key.Name)
 	for i := range e.Pages {
 		n += PageSize(e.Pages[i].Name, e.Pages[i].Data)
 	}

@@ -117,14 +117,14 @@ func (o *owner) limitsFor(a *activation) (messages, bytes int) {
 // exceedsKeyBytes reports whether a key would have more than its part of Limits.HeldBytes with
 // another message. One message may always wait.
 func (o *owner) exceedsKeyBytes(a *activation, h *held) bool {
-	room := o.cfg.Limits.HeldBytes/reserveFraction - h.size()
-	if len(a.mailbox) == 0 || h.size() == 0 || o.total.bytes.Load() <= int64(room) {
+	freeBytes := o.cfg.Limits.HeldBytes/reserveFraction - h.size()
+	if len(a.mailbox) == 0 || h.size() == 0 || o.total.bytes.Load() <= int64(freeBytes) {
 		return false
 	}
 	for _, x := range a.mailbox {
-		room -= x.size()
+		freeBytes -= x.size()
 	}
-	return room < 0
+	return freeBytes < 0
 }
 
 // crowded reports whether a message finds most others in the mailbox. An earlier attempt of the same

@@ -97,8 +97,8 @@ func sorted(b *nameBlock) []*slot {
 	if !b.mixed {
 		return b.in
 	}
-	var room [blockNames + 1]named
-	by := room[:len(b.in)]
+	var buf [blockNames + 1]named
+	by := buf[:len(b.in)]
 	for i, s := range b.in {
 		by[i] = named{s.id.Name, s}
 	}

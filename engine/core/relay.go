@@ -18,10 +18,10 @@ type relay struct {
 // relays holds the messages that this member has passed on. After a member is lost they are looked
 // at in parts, because there may be as many as Limits.Held.
 type relays struct {
-	open  map[uint64]*relay // by op
-	room  *places           // each open relay has one place
-	order linkedList[relay]
-	lost  map[string]uint64 // lost members, each with the last op that may have been lost with its connection
+	open        map[uint64]*relay // by op
+	hasCapacity *places           // each open relay has one place
+	order       linkedList[relay]
+	lost        map[string]uint64 // lost members, each with the last op that may have been lost with its connection
 }
 
 func (r *relays) add(x *relay) {
@@ -35,7 +35,7 @@ func (r *relays) remove(op uint64) *relay {
 	if x != nil {
 		delete(r.open, op)
 		r.order.remove(&x.listNode)
-		r.room.leave(1)
+		r.hasCapacity.leave(1)
 	}
 	return x
 }
@@ -44,7 +44,7 @@ func (r *router) passOn(m *Message, b *Ask, owner string) {
 	x := *b
 	x.Pass = false
 	if b.ID != 0 { // otherwise nobody waits for an answer
-		if !r.relays.room.take(r.cfg.Limits.Held) {
+		if !r.relays.hasCapacity.take(r.cfg.Limits.Held) {
 			r.send(m.From, &Answer{ID: b.ID, Result: r.result(CodeOverloaded, fmt.Sprintf("member %s passes %d messages on already", r.cfg.Self, r.cfg.Limits.Held))})
 			return
 		}

@@ -33,13 +33,13 @@ func (l *startLimiter) adapt(now Time) {
 		l.allowed = min(l.allowed+1, l.maximum)
 	}
 	l.ticked = now
-	if !l.room() && now-l.last >= startsWait {
+	if !l.hasCapacity() && now-l.last >= startsWait {
 		l.started = 0
 		l.wave++
 	}
 }
 
-func (l *startLimiter) room() bool { return l.started < l.allowed }
+func (l *startLimiter) hasCapacity() bool { return l.started < l.allowed }
 
 // begun records that an activation has committed for the first time, or has ended.
 func (l *startLimiter) begun(a *activation) {

@@ -121,7 +121,7 @@ func (w *sweep) sweepSlot(s *slot) {
 // messages leave room.
 func (w *sweep) startNext() {
 	w.owner.starts.adapt(w.now)
-	for n := 0; n < w.cfg.Sizes.Walk && w.toStart.len() > 0 && w.owner.starts.room() && w.total.messages.Load() < int64(w.cfg.Limits.Held); n++ {
+	for n := 0; n < w.cfg.Sizes.Walk && w.toStart.len() > 0 && w.owner.starts.hasCapacity() && w.total.messages.Load() < int64(w.cfg.Limits.Held); n++ {
 		if s := w.toStart.pop(); s.indexed && w.due(s) == dueStart {
 			w.owner.start(s)
 		}

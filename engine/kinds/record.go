@@ -39,16 +39,16 @@ const (
 	flagNumbered  = 16 // the id is of a ClientSession
 )
 
-// recordRoom is how many bytes most records take without their answers.
-const recordRoom = 64
+// recordOverhead is how many bytes most records take without their answers.
+const recordOverhead = 64
 
 // newRecord returns the record of a message with its outcome. It uses room for the parts that it
 // has to write.
-func newRecord(room []byte, e *core.Execute, x *core.Executed, at core.Time) record {
+func newRecord(buf []byte, e *core.Execute, x *core.Executed, at core.Time) record {
 	r := record{at: at, sum: sumOf(e, e.Generated), over: e.Over, seq: e.Next.Seq, answer: x.Body}
-	room = append(room, e.RequestID...)
-	r.id, room = room, room[len(room):]
-	r.epoch = appendEpoch(room, e.Next.Epoch)
+	buf = append(buf, e.RequestID...)
+	r.id, buf = buf, buf[len(buf):]
+	r.epoch = appendEpoch(buf, e.Next.Epoch)
 	if e.Generated {
 		r.flags |= flagGenerated
 	}

@@ -237,11 +237,11 @@ func pageNumber(name string) (first uint64, ok bool) {
 func (w *DedupTable) Big() bool { return len(w.pages) > 1 || len(w.old) > 0 }
 
 // parseRequests reads a page of requests into room.
-func parseRequests(room []record, name string, data []byte) (p requestPage, rs []record, ok bool) {
+func parseRequests(buf []record, name string, data []byte) (p requestPage, rs []record, ok bool) {
 	if p.first, ok = pageNumber(name); !ok {
 		return p, nil, false
 	}
-	if rs, ok = parseRecords(room, data); !ok {
+	if rs, ok = parseRecords(buf, data); !ok {
 		return p, nil, false
 	}
 	for _, r := range rs {
@@ -404,8 +404,8 @@ func (w *DedupTable) Note(e *core.Execute, x *core.Executed) {
 	var parts [2 * MaxRequestID]byte
 	r := newRecord(parts[:0], e, x, now)
 	w.mark(&r)
-	p, old, epoch := w.room(e.State)
-	data := appendRecord(slices.Grow(old[:len(old):len(old)], recordRoom+len(r.answer)), &r, epoch)
+	p, old, epoch := w.nextPage(e.State)
+	data := appendRecord(slices.Grow(old[:len(old):len(old)], recordOverhead+len(r.answer)), &r, epoch)
 	w.recent.add(maphash.Bytes(seed, r.id))
 	p.requests++
 	p.last = now
@@ -416,9 +416,9 @@ func (w *DedupTable) Note(e *core.Execute, x *core.Executed) {
 	x.Changes = w.evict(e.State, now, append(x.Changes, core.Change{Name: p.name, Data: data}))
 }
 
-// room returns the page for the next request, its present data without the requests that are over,
+// nextPage returns the page for the next request, its present data without the requests that are over,
 // and the epoch of the last request in it.
-func (w *DedupTable) room(state core.Pages) (p *requestPage, data, epoch []byte) {
+func (w *DedupTable) nextPage(state core.Pages) (p *requestPage, data, epoch []byte) {
 	next := uint64(0)
 	if n := len(w.pages); n > 0 {
 		p = &w.pages[n-1]

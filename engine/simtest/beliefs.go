@@ -63,7 +63,7 @@ func (h *host) learns(r core.Reach) {
 // anyway.
 func (s *Sim) enlighten() {
 	var r core.Reach
-	if a, b := s.anyHost(), s.anyHost(); s.o.Trouble.Apart && a != b && slices.ContainsFunc(s.hosts, func(h *host) bool { return h != a && h != b && h != s.dead }) {
+	if a, b := s.anyHost(), s.anyHost(); s.o.Faults.Apart && a != b && slices.ContainsFunc(s.hosts, func(h *host) bool { return h != a && h != b && h != s.dead }) {
 		s.fault("apart")
 		r.Apart = [][2]string{{a.id, b.id}}
 	}

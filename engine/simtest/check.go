@@ -106,7 +106,7 @@ func (c *checks) made(o *op) {
 
 // answered checks the answer to a call.
 func (c *checks) answered(o *op, r core.Result) {
-	if c.s.o.Trouble.Loss {
+	if c.s.o.Faults.Loss {
 		return
 	}
 	h := c.keys[o.key]
@@ -199,7 +199,7 @@ func (c *checks) deleted(k core.Key, s core.Stamp) bool { return c.stamps[stampO
 // to ask.
 func (c *checks) held(h *history) {
 	l := &c.s.log
-	if c.s.o.Trouble.Loss || h.newest.IsZero() {
+	if c.s.o.Faults.Loss || h.newest.IsZero() {
 		return
 	}
 	set := l.set(h.key)
@@ -235,7 +235,7 @@ func (c *checks) opened(h *host, k core.Key) {
 // filling receiver has to ask.
 func (c *checks) promised(h *history) {
 	l := &c.s.log
-	if c.s.o.Trouble.Loss || h.epoch.IsZero() {
+	if c.s.o.Faults.Loss || h.epoch.IsZero() {
 		return
 	}
 	set := l.set(h.key)
@@ -302,7 +302,7 @@ func (c *checks) sent(h *host, m core.Message) {
 
 func (c *checks) counts(h *host, m core.Message, k core.Key, does string, with core.Stamp) {
 	must, ok := h.must[k]
-	if !ok || m.Version < must.version || c.s.o.Trouble.Loss {
+	if !ok || m.Version < must.version || c.s.o.Faults.Loss {
 		return
 	}
 	delete(h.must, k)
@@ -534,7 +534,7 @@ func (c *checks) final() {
 	for _, h := range c.s.hosts {
 		c.kept(h)
 	}
-	if c.s.o.Trouble.Loss {
+	if c.s.o.Faults.Loss {
 		return
 	}
 	for _, h := range c.order {

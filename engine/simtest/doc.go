@@ -31,7 +31,7 @@
 // The history of each key is checked for linearizability (history.go). Lists that only grow decide
 // this without a search. Short ones also go to porcupine, as do the histories of all other actors.
 //
-// Loss runs (Options.Trouble.Loss) destroy more than the protocol tolerates. They check only
+// Loss runs (Options.Faults.Loss) destroy more than the protocol tolerates. They check only
 // uniqueness, answering and the end of the second phase.
 //
 // Nothing here is safe for concurrent use, but several Sims may run side by side. The package does

@@ -51,22 +51,22 @@ func (s *Sim) faults() {
 	if !o.Cluster.Durable { // there is no disk
 		stalls = 0
 	}
-	s.every(o.Trouble.Changes, s.log.submit)
-	s.every(o.Trouble.Crashes, func() {
+	s.every(o.Faults.Changes, s.log.submit)
+	s.every(o.Faults.Crashes, func() {
 		s.crash(s.anyHost())
-		if s.chance(o.Trouble.Twins) {
+		if s.chance(o.Faults.Twins) {
 			s.fault("twin")
 			s.crash(s.anyHost())
 		}
 	})
-	s.every(o.Trouble.Pauses, func() { s.pause(s.anyHost()) })
-	s.every(o.Trouble.WrongMarks, func() {
+	s.every(o.Faults.Pauses, func() { s.pause(s.anyHost()) })
+	s.every(o.Faults.WrongMarks, func() {
 		h := s.anyHost()
 		s.fault("mark")
 		s.log.mark(h, true)
 		s.after(s.between(10*time.Millisecond, 2*time.Second), func() { s.log.mark(h, false) })
 	})
-	s.every(o.Trouble.Beliefs, s.believe)
+	s.every(o.Faults.Beliefs, s.believe)
 	s.every(o.Net.Cuts, func() { s.breakLink(s.net.cut, "cut", 3*time.Second) })
 	s.every(o.Net.Clogs, func() { s.breakLink(s.net.clog, "clog", 4*time.Second) })
 	s.every(o.Net.Isolations, func() { s.isolate(s.anyHost()) })
@@ -222,11 +222,11 @@ func (s *Sim) crash(h *host) {
 	if !h.up() {
 		return
 	}
-	wipe := !s.o.Cluster.Durable || s.chance(s.o.Trouble.Wipes)
-	if wipe && !s.o.Trouble.Loss && !s.log.tolerates(h) {
+	wipe := !s.o.Cluster.Durable || s.chance(s.o.Faults.Wipes)
+	if wipe && !s.o.Faults.Loss && !s.log.tolerates(h) {
 		return
 	}
-	if s.chance(s.o.Trouble.Farewells) {
+	if s.chance(s.o.Faults.Farewells) {
 		s.farewell(h, wipe)
 		return
 	}
@@ -243,7 +243,7 @@ func (s *Sim) farewell(h *host, wipe bool) {
 			s.log.phase(h, membership.Stopped)
 		}
 		h.later(s.between(0, 30*time.Millisecond), func() {
-			s.crashFor(h, wipe && !s.calm && (s.o.Trouble.Loss || s.log.tolerates(h)), s.backAfter)
+			s.crashFor(h, wipe && !s.calm && (s.o.Faults.Loss || s.log.tolerates(h)), s.backAfter)
 		})
 	})
 }
@@ -291,7 +291,7 @@ func (s *Sim) crashFor(h *host, wipe bool, back func() time.Duration) {
 func (s *Sim) spoil(h *host, known bool) {
 	flip, older := s.chance(s.o.Disk.Flips), known && len(h.older) > 0 && s.chance(s.o.Disk.Older)
 	switch {
-	case !flip && !older || !s.o.Trouble.Loss && !s.log.tolerates(h):
+	case !flip && !older || !s.o.Faults.Loss && !s.log.tolerates(h):
 	case flip:
 		h.flip()
 	default:
@@ -311,7 +311,7 @@ func (s *Sim) ambush(h *host, m core.Message) {
 		code = b.Code
 	}
 	owner := s.host(m.To)
-	if code != core.CodeOK || s.calm || owner == h || !owner.up() || !s.chance(s.o.Trouble.Ambush) {
+	if code != core.CodeOK || s.calm || owner == h || !owner.up() || !s.chance(s.o.Faults.Ambush) {
 		return
 	}
 	s.fault("ambush")
@@ -338,7 +338,7 @@ func (s *Sim) ambush(h *host, m core.Message) {
 			wipe()
 		})
 	case 1:
-		losesData := !s.o.Cluster.Durable || s.chance(s.o.Trouble.Wipes)
+		losesData := !s.o.Cluster.Durable || s.chance(s.o.Faults.Wipes)
 		owner.later(soon(), func() {
 			if !s.calm && (!losesData || s.log.tolerates(owner)) {
 				s.crashFor(owner, losesData, soon)
@@ -366,7 +366,7 @@ func (s *Sim) ambush(h *host, m core.Message) {
 func (s *Sim) sharp(h *host, b core.Body) {
 	switch b.(type) {
 	case *core.Promise, *core.Accepted, *core.Confirmed, *core.Pulled, *core.Offered:
-		if !s.calm && s.chance(s.o.Trouble.Sharp) {
+		if !s.calm && s.chance(s.o.Faults.Sharp) {
 			s.fault("sharp")
 			h.later(s.between(0, 2*time.Millisecond), func() { s.crash(h) })
 		}
@@ -379,13 +379,13 @@ func (s *Sim) heal() {
 	s.healed = s.now
 	s.trace.add(s.now, "all faults end")
 	s.net.heal()
-	if s.o.Trouble.Dead {
+	if s.o.Faults.Dead {
 		s.bury()
 	}
 	s.enlighten()
 	for _, h := range s.hosts {
 		h.lostCopies = "" // the upgrade is over everywhere
-		if s.o.Trouble.Upgrades && h.up() && h != s.dead && h.member.Supports != upgrade.Supported() {
+		if s.o.Faults.Upgrades && h.up() && h != s.dead && h.member.Supports != upgrade.Supported() {
 			h.crash(false)
 			h.start()
 		}
@@ -438,7 +438,7 @@ func (s *Sim) settle() {
 	if r := s.log.p.Running; r != nil && r.Paused {
 		s.log.apply(membership.Command{Resume: &membership.ChangeRef{ID: r.ID}})
 	}
-	if s.o.Trouble.Loss && s.now > s.healed.Add(lostAfter) {
+	if s.o.Faults.Loss && s.now > s.healed.Add(lostAfter) {
 		s.declareLost()
 	}
 	s.log.goOn()

@@ -362,7 +362,7 @@ func (f *follower) next() {
 	}
 	s.ask(f.of.Feed(), core.WatchMethod, f.f.Next(), func(answer []byte, gone bool) {
 		if gone {
-			if !s.o.Trouble.Loss && slices.ContainsFunc(s.log.p.Watched, func(w membership.Watched) bool { return w.ID == f.of.ID }) && s.feeds.bytes[f.of.ID] < core.MaxHistoryBytes/2 {
+			if !s.o.Faults.Loss && slices.ContainsFunc(s.log.p.Watched, func(w membership.Watched) bool { return w.ID == f.of.ID }) && s.feeds.bytes[f.of.ID] < core.MaxHistoryBytes/2 {
 				s.fail("a watcher of %s/%s* was told that the past is gone", f.typ, f.prefix)
 			}
 			f.again()
@@ -428,7 +428,7 @@ func (f *follower) sees(all []kinds.Change) {
 		}
 		w := f.at(core.Key{Type: f.typ, Name: c.Key})
 		is := seenEvent{c.Stamp, string(c.State[statePage])}
-		if n := len(w.events); n > 0 && !s.o.Trouble.Loss {
+		if n := len(w.events); n > 0 && !s.o.Faults.Loss {
 			s.reach("followed")
 			was := w.events[n-1]
 			if !was.stamp.Less(is.stamp) {
@@ -440,7 +440,7 @@ func (f *follower) sees(all []kinds.Change) {
 		}
 		if c.Lost {
 			is.state = lostState
-		} else if has, kept := s.checks.stamps[stampOf{w.key, is.stamp}]; kept && has.own != ownSum(c.State) && !s.o.Trouble.Loss {
+		} else if has, kept := s.checks.stamps[stampOf{w.key, is.stamp}]; kept && has.own != ownSum(c.State) && !s.o.Faults.Loss {
 			s.fail("a watcher of %s/%s* saw %s of %s with stamp %s, which means %s", f.typ, f.prefix, ids(is.state), w.key, is.stamp, ids(string(has.state)))
 		}
 		w.events = append(w.events, is)

@@ -102,7 +102,7 @@ func (p *probe) look() {
 // all the time, and the change must end without an operator.
 func (s *Sim) bereave() {
 	joiner := s.outside()
-	if !s.o.Trouble.Gone || s.dead != nil || joiner == nil || s.bad != nil ||
+	if !s.o.Faults.Gone || s.dead != nil || joiner == nil || s.bad != nil ||
 		s.o.Cluster.Limits.HeldBytes != 0 { // the writes of its probes may be too large to be held
 		return
 	}

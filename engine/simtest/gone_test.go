@@ -17,7 +17,7 @@ func TestGone(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		o.Trouble.Gone, o.Trouble.Loss, o.Length = true, false, 500*time.Millisecond
+		o.Faults.Gone, o.Faults.Loss, o.Length = true, false, 500*time.Millisecond
 		o.Cluster.Start = 1 + int(seed%4)
 		o.Cluster.Members = o.Cluster.Start + 1
 		o.Cluster.Replicas, o.Cluster.Counters, o.Cluster.Acts = 2+int(seed%3)/2, 0, 0

@@ -167,7 +167,7 @@ func (h *host) types() (out []membership.Type) {
 // upgrade draws the program of the next process. During a rolling upgrade it is the older or the newer
 // one, and it may lack an actor type that the upgrade adds or takes back.
 func (h *host) upgrade() {
-	if h.s.o.Trouble.Upgrades {
+	if h.s.o.Faults.Upgrades {
 		h.member.Supports = upgrade.Supported()
 		if !h.s.calm && older.supports.Has(h.s.log.p.Cluster()) && (h.run == 1 || h.s.chance(0.5)) {
 			h.member.Supports = older.supports
@@ -175,7 +175,7 @@ func (h *host) upgrade() {
 		}
 	}
 	h.lostCopies = ""
-	if !h.s.calm && h.s.chance(h.s.o.Trouble.MissingTypes) {
+	if !h.s.calm && h.s.chance(h.s.o.Faults.MissingTypes) {
 		h.s.fault("lacking-type")
 		all := slices.Sorted(maps.Keys(types))
 		h.lostCopies = all[h.s.rand.IntN(len(all))]
@@ -185,7 +185,7 @@ func (h *host) upgrade() {
 // reads reports whether the program of a member can read what members of a cluster with a version write.
 // It must be able to if the log lists this process.
 func (h *host) reads(cluster int) bool {
-	if !h.s.o.Trouble.Upgrades || h.member.Supports.Has(max(cluster, 1)) {
+	if !h.s.o.Faults.Upgrades || h.member.Supports.Has(max(cluster, 1)) {
 		return true
 	}
 	if h.s.log.lists(h) {

@@ -20,7 +20,7 @@ type Options struct {
 	Net     Net
 	Log     Log
 	Disk    Disk
-	Trouble Trouble
+	Faults  Faults
 }
 
 // Cluster describes the members.
@@ -125,8 +125,8 @@ type Disk struct {
 	WAL int
 }
 
-// Trouble describes what happens to members and to the cluster.
-type Trouble struct {
+// Faults describes what happens to members and to the cluster.
+type Faults struct {
 	Crashes   time.Duration
 	Wipes     float64 // fraction of crashes after which a durable disk is lost
 	Twins     float64 // fraction of crashes in which another member crashes too
@@ -206,7 +206,7 @@ func Draw(seed uint64) Options {
 		o.Log.Lag = r.dur(time.Second, 5*time.Second)
 	}
 	o.Disk = Disk{Fsync: r.dur(100*time.Microsecond, 5*time.Millisecond), Stalls: r.some(0.2, 500*time.Millisecond, 5*time.Second)}
-	o.Trouble = Trouble{
+	o.Faults = Faults{
 		Crashes: r.some(0.6, time.Second, 8*time.Second), Wipes: r.rate(0.5, 0.5), Pauses: r.some(0.3, 2*time.Second, 8*time.Second),
 		WrongMarks: r.some(0.3, time.Second, 6*time.Second), Changes: r.some(0.85, 500*time.Millisecond, 5*time.Second),
 		Aborts: r.rate(0.4, 0.6), Holds: r.IntN(5) == 0, Loss: r.IntN(25) == 0,
@@ -223,7 +223,7 @@ func Draw(seed uint64) Options {
 	if r.IntN(2) == 0 {
 		o.Cluster.Acts = 3 + r.IntN(3)
 	}
-	o.Net.Echo, o.Trouble.Ambush = r.rate(0.4, 1), r.rate(0.4, 0.01)
+	o.Net.Echo, o.Faults.Ambush = r.rate(0.4, 1), r.rate(0.4, 0.01)
 	if o.Load.Repeats == 0 { // otherwise a request could come again after a delete was forgotten
 		o.Cluster.PurgeAfter = r.some(0.7, minPurgeAfter, 2*time.Second)
 	}
@@ -234,25 +234,25 @@ func Draw(seed uint64) Options {
 	}
 	o.Disk.Torn, o.Disk.Pieces = r.rate(0.4, 0.03), r.IntN(2) == 0
 	o.Net.Flips, o.Disk.Flips = r.rate(0.3, 0.1), r.rate(0.4, 0.4)
-	o.Load.Extra, o.Trouble.Drains = r.IntN(2) == 0, r.rate(0.5, 1)
+	o.Load.Extra, o.Faults.Drains = r.IntN(2) == 0, r.rate(0.5, 1)
 	o.bounds(r)
 	dead := r.IntN(6) == 0
 	o.theme(r)
 	// Writes to all replicas, and deletes that are to be forgotten, would wait for the dead member
 	// forever.
-	if dead && !o.Trouble.Loss {
-		o.Trouble.Dead, o.Load.Extra, o.Load.Deletes = true, false, 0
+	if dead && !o.Faults.Loss {
+		o.Faults.Dead, o.Load.Extra, o.Load.Deletes = true, false, 0
 	}
 	o.Log.Spread = r.IntN(3) == 0
 	o.Disk.Older = r.rate(0.4, 0.7)
-	o.Trouble.MissingTypes = r.rate(0.4, 0.7)
-	o.Trouble.Farewells = r.rate(0.6, 1)
-	o.Trouble.Beliefs, o.Trouble.Apart = r.some(0.5, 50*time.Millisecond, 3*time.Second), r.IntN(3) == 0
-	o.Trouble.Gone = r.IntN(3) == 0 && !o.Trouble.Loss && !o.Trouble.Dead
-	o.Trouble.Recounts = r.rate(0.5, 0.5)
+	o.Faults.MissingTypes = r.rate(0.4, 0.7)
+	o.Faults.Farewells = r.rate(0.6, 1)
+	o.Faults.Beliefs, o.Faults.Apart = r.some(0.5, 50*time.Millisecond, 3*time.Second), r.IntN(3) == 0
+	o.Faults.Gone = r.IntN(3) == 0 && !o.Faults.Loss && !o.Faults.Dead
+	o.Faults.Recounts = r.rate(0.5, 0.5)
 	if r.IntN(10) == 0 { // keys with one replica, whose members are down while the ring changes
-		o.Cluster.Counters, o.Load.Others, o.Trouble.Dead = 1, true, false
-		o.Trouble.Crashes, o.Trouble.Changes, o.Trouble.WrongMarks = r.dur(300*time.Millisecond, 2*time.Second), r.dur(300*time.Millisecond, 2*time.Second), r.dur(500*time.Millisecond, 3*time.Second)
+		o.Cluster.Counters, o.Load.Others, o.Faults.Dead = 1, true, false
+		o.Faults.Crashes, o.Faults.Changes, o.Faults.WrongMarks = r.dur(300*time.Millisecond, 2*time.Second), r.dur(300*time.Millisecond, 2*time.Second), r.dur(500*time.Millisecond, 3*time.Second)
 	}
 	o.Net.Together = r.some(0.4, 20*time.Microsecond, 3*time.Millisecond)
 	o.Cluster.Shards = 1 << r.IntN(3)
@@ -262,7 +262,7 @@ func Draw(seed uint64) Options {
 			o.Cluster.Limits.HeldBytes = max(o.Cluster.Limits.HeldBytes, 64)
 		}
 	}
-	if r.IntN(3) == 0 && !o.Trouble.Loss { // a feed that is lost begins again much later
+	if r.IntN(3) == 0 && !o.Faults.Loss { // a feed that is lost begins again much later
 		o.Load.Follow = 1 + r.IntN(4)
 		o.Cluster.Limits.HeldBytes = 0 // messages to feeds are larger
 		if o.Cluster.Limits.Held > 0 {
@@ -306,8 +306,8 @@ func (o *Options) theme(r dice) {
 		o.Load.Repeats, o.Load.Deletes, o.Load.Others, o.Load.Keys = 0, 0.25, true, 2+r.IntN(8)
 		o.Cluster.Durable, o.Cluster.Members, o.Cluster.Start, o.Cluster.Replicas = true, 4, 4, 3
 		o.Cluster.PurgeAfter, o.Cluster.SweepEvery = r.dur(minPurgeAfter, 1200*time.Millisecond), r.dur(20*time.Millisecond, 200*time.Millisecond)
-		o.Trouble.Crashes, o.Trouble.Wipes, o.Trouble.Loss = r.some(0.5, 300*time.Millisecond, time.Second), 0, false
-		o.Trouble.Changes, o.Net.Cuts = r.some(0.3, 2*time.Second, 5*time.Second), r.dur(30*time.Millisecond, 300*time.Millisecond)
+		o.Faults.Crashes, o.Faults.Wipes, o.Faults.Loss = r.some(0.5, 300*time.Millisecond, time.Second), 0, false
+		o.Faults.Changes, o.Net.Cuts = r.some(0.3, 2*time.Second, 5*time.Second), r.dur(30*time.Millisecond, 300*time.Millisecond)
 	case 1:
 		// A member that has left the ring continues by its old placement, and one replica is enough
 		// for that.
@@ -315,20 +315,20 @@ func (o *Options) theme(r dice) {
 		o.Cluster.Counters, o.Cluster.Acts, o.Load.Keys, o.Load.Fresh = 0, 0, 2+r.IntN(4), 0
 		o.Load.Clients, o.Load.Gap = 8, r.dur(5*time.Millisecond, 20*time.Millisecond)
 		o.Log.Blind, o.Log.Lag, o.Log.Outages = 1, r.dur(time.Millisecond, 50*time.Millisecond), 0
-		o.Trouble.Changes, o.Trouble.Crashes = r.dur(500*time.Millisecond, 2*time.Second), 0
+		o.Faults.Changes, o.Faults.Crashes = r.dur(500*time.Millisecond, 2*time.Second), 0
 	case 2: // some replica sets shrink while others change
 		o.Cluster.Members = 3 + r.IntN(3)
 		o.Cluster.Start, o.Cluster.Acts, o.Cluster.Replicas, o.Cluster.VNodes = o.Cluster.Members, o.Cluster.Members, 2+r.IntN(2), 1+r.IntN(4)
 		o.Load.Others, o.Load.Keys, o.Net.Cuts = true, 4+r.IntN(12), r.dur(50*time.Millisecond, 300*time.Millisecond)
-		o.Trouble.Changes = r.dur(300*time.Millisecond, time.Second)
+		o.Faults.Changes = r.dur(300*time.Millisecond, time.Second)
 	case 3: // many replicas: some lose their memory while others are out of reach
 		o.Cluster.Members, o.Cluster.Start, o.Cluster.Replicas = 6, 6, 4+r.IntN(2)
-		o.Cluster.Durable, o.Trouble.Wipes, o.Trouble.Ambush, o.Trouble.Loss = true, 0.5, 0.02, false
-		o.Trouble.Changes, o.Trouble.Crashes, o.Log.Lag, o.Load.Limit = 0, 0, r.dur(time.Millisecond, 20*time.Millisecond), 3*time.Second
+		o.Cluster.Durable, o.Faults.Wipes, o.Faults.Ambush, o.Faults.Loss = true, 0.5, 0.02, false
+		o.Faults.Changes, o.Faults.Crashes, o.Log.Lag, o.Load.Limit = 0, 0, r.dur(time.Millisecond, 20*time.Millisecond), 3*time.Second
 	case 4: // few replicas know of a key's first use, and they lose their memory
 		o.Cluster.Members, o.Cluster.Start, o.Cluster.Replicas, o.Cluster.Counters, o.Cluster.Acts = 4, 4, 3, 0, 0
-		o.Load.Others, o.Load.Keys, o.Load.Fresh, o.Trouble.Ambush, o.Trouble.Loss = true, 4+r.IntN(20), 0.3, 0.02, false
-		o.Trouble.Changes = r.some(0.3, 2*time.Second, 5*time.Second)
+		o.Load.Others, o.Load.Keys, o.Load.Fresh, o.Faults.Ambush, o.Faults.Loss = true, 4+r.IntN(20), 0.3, 0.02, false
+		o.Faults.Changes = r.some(0.3, 2*time.Second, 5*time.Second)
 	case 6, 7:
 		// Callers ask a former owner that does not know that it has left, while other members have
 		// taken its keys over.
@@ -341,7 +341,7 @@ func (o *Options) theme(r dice) {
 		o.Load.Handler, o.Log.Blind, o.Log.Left, o.Log.Leave, o.Log.Behind = 0, 0, 1, 0, 0
 		o.Log.Lag, o.Log.Outages, o.Net.Isolations = r.dur(time.Millisecond, 20*time.Millisecond), 0, 0
 		o.Net.Delay, o.Net.Jitter = 200*time.Microsecond, time.Millisecond
-		o.Trouble.Changes, o.Trouble.Crashes, o.Trouble.Pauses, o.Trouble.Aborts = r.dur(300*time.Millisecond, 2*time.Second), 0, 0, 0
+		o.Faults.Changes, o.Faults.Crashes, o.Faults.Pauses, o.Faults.Aborts = r.dur(300*time.Millisecond, 2*time.Second), 0, 0, 0
 	case 8:
 		// The old replicas of a key continue among themselves after the end of a step, while the
 		// new ones take the key over.
@@ -352,7 +352,7 @@ func (o *Options) theme(r dice) {
 		o.Cluster.Limits, o.Cluster.Sizes = core.Limits{}, core.Sizes{}
 		o.Log = Log{Lag: r.dur(time.Millisecond, 20*time.Millisecond), Bloc: 0.9}
 		o.Net.Isolations, o.Net.Delay, o.Net.Jitter = 0, 200*time.Microsecond, time.Millisecond
-		o.Trouble.Changes, o.Trouble.Crashes, o.Trouble.Pauses, o.Trouble.Aborts = r.dur(300*time.Millisecond, 2*time.Second), 0, 0, 0
+		o.Faults.Changes, o.Faults.Crashes, o.Faults.Pauses, o.Faults.Aborts = r.dur(300*time.Millisecond, 2*time.Second), 0, 0, 0
 	case 9:
 		// An owner that is cut off still answers local reads, while another member has taken its
 		// keys over.
@@ -361,7 +361,7 @@ func (o *Options) theme(r dice) {
 		o.Load.Local, o.Load.Clients, o.Load.Keys, o.Load.Fresh, o.Load.Looks = true, 8, 1+r.IntN(4), 0, 0.5
 		o.Load.Gap, o.Load.Limit, o.Cluster.Limits = r.dur(5*time.Millisecond, 30*time.Millisecond), 300*time.Millisecond, core.Limits{}
 		o.Net = Net{Delay: 200 * time.Microsecond, Jitter: time.Millisecond, Exiles: r.dur(2*time.Second, 4*time.Second)}
-		o.Log, o.Trouble, o.Disk.Stalls = Log{Lag: r.dur(time.Millisecond, 20*time.Millisecond)}, Trouble{}, 0
+		o.Log, o.Faults, o.Disk.Stalls = Log{Lag: r.dur(time.Millisecond, 20*time.Millisecond)}, Faults{}, 0
 	case 10:
 		// A short cut keeps writes from one replica. Soon another replica loses its memory while
 		// ranges move.
@@ -370,7 +370,7 @@ func (o *Options) theme(r dice) {
 		o.Load.Others, o.Load.Extra, o.Load.Keys, o.Load.Fresh = r.IntN(2) == 0, false, 4+r.IntN(12), r.rate(0.5, 0.2)
 		o.Net = Net{Delay: 200 * time.Microsecond, Jitter: r.dur(0, 5*time.Millisecond), Cuts: r.dur(30*time.Millisecond, 200*time.Millisecond)}
 		o.Log = Log{Lag: r.dur(time.Millisecond, 20*time.Millisecond)}
-		o.Trouble = Trouble{Crashes: r.dur(300*time.Millisecond, 1500*time.Millisecond), Wipes: 1, Changes: r.dur(300*time.Millisecond, 1500*time.Millisecond), Aborts: r.rate(0.5, 0.5)}
+		o.Faults = Faults{Crashes: r.dur(300*time.Millisecond, 1500*time.Millisecond), Wipes: 1, Changes: r.dur(300*time.Millisecond, 1500*time.Millisecond), Aborts: r.rate(0.5, 0.5)}
 	case 12:
 		// A member leaves a key's replicas without learning of it, and is soon back. Meanwhile the
 		// others forget unused keys.
@@ -380,21 +380,21 @@ func (o *Options) theme(r dice) {
 		o.Load.Deletes, o.Load.Others, o.Load.Fresh, o.Load.Window = 0.3, true, 0.15, 1
 		o.Net = Net{Delay: 200 * time.Microsecond, Jitter: time.Millisecond}
 		o.Log = Log{Lag: r.dur(time.Millisecond, 20*time.Millisecond), Left: 1}
-		o.Trouble = Trouble{Changes: r.dur(700*time.Millisecond, 2*time.Second), Crashes: r.some(0.3, 500*time.Millisecond, 3*time.Second)}
+		o.Faults = Faults{Changes: r.dur(700*time.Millisecond, 2*time.Second), Crashes: r.some(0.3, 500*time.Millisecond, 3*time.Second)}
 	case 13: // deletes are forgotten while single links are cut for seconds
 		o.Cluster = Cluster{Members: 3, Start: 3, Replicas: 3, VNodes: 1 + r.IntN(4), Durable: r.IntN(2) == 0}
 		o.Cluster.PurgeAfter, o.Cluster.SweepEvery = minPurgeAfter, r.dur(50*time.Millisecond, 500*time.Millisecond)
 		o.Load = Load{Keys: 10 + r.IntN(20), Clients: 6, Gap: r.dur(30*time.Millisecond, 100*time.Millisecond), Limit: 500 * time.Millisecond}
 		o.Load.Deletes, o.Load.Others, o.Load.Fresh, o.Load.Window = 0.3, true, 0.15, 1
 		o.Net = Net{Delay: 200 * time.Microsecond, Jitter: time.Millisecond, Cuts: r.dur(500*time.Millisecond, 2*time.Second)}
-		o.Log, o.Trouble = Log{Lag: r.dur(time.Millisecond, 20*time.Millisecond)}, Trouble{}
+		o.Log, o.Faults = Log{Lag: r.dur(time.Millisecond, 20*time.Millisecond)}, Faults{}
 	case 5:
 		// More is lost than is tolerated, and members that have begun again are restarted with
 		// their new disks.
 		o.Cluster.Members, o.Cluster.Replicas, o.Cluster.Durable = 2+r.IntN(3), 2+r.IntN(2), true
 		o.Cluster.Start = o.Cluster.Members
-		o.Trouble.Loss, o.Trouble.Wipes, o.Trouble.Twins = true, 0.5, 0.6
-		o.Trouble.Crashes, o.Trouble.Changes = r.dur(200*time.Millisecond, time.Second), r.some(0.3, 2*time.Second, 5*time.Second)
+		o.Faults.Loss, o.Faults.Wipes, o.Faults.Twins = true, 0.5, 0.6
+		o.Faults.Crashes, o.Faults.Changes = r.dur(200*time.Millisecond, time.Second), r.some(0.3, 2*time.Second, 5*time.Second)
 	}
 }
 
@@ -412,9 +412,9 @@ func (o *Options) dense(r dice) {
 	o.Net.Jitter = r.dur(0, 2*o.Net.Delay)
 	o.Net.Cuts, o.Net.Isolations = r.some(0.5, 50*time.Millisecond, time.Second), r.some(0.5, 300*time.Millisecond, 2*time.Second)
 	o.Log.Lag, o.Log.Leave, o.Log.Outages = r.dur(time.Millisecond, 500*time.Millisecond), r.rate(0.7, 0.8), 0
-	o.Trouble.Changes = r.dur(100*time.Millisecond, time.Second)
-	if o.Trouble.Crashes > 0 {
-		o.Trouble.Crashes = r.dur(200*time.Millisecond, 2*time.Second)
+	o.Faults.Changes = r.dur(100*time.Millisecond, time.Second)
+	if o.Faults.Crashes > 0 {
+		o.Faults.Crashes = r.dur(200*time.Millisecond, 2*time.Second)
 	}
 }
 
@@ -439,27 +439,27 @@ func (r dice) cluster() Cluster {
 	return c
 }
 
-// troubles lists the kinds of trouble that can be turned off by name, to find out which ones a
+// faultSwitches lists the kinds of trouble that can be turned off by name, to find out which ones a
 // violation needs.
-var troubles = []struct {
+var faultSwitches = []struct {
 	name string
 	off  func(*Options)
 }{
-	{"crashes", func(o *Options) { o.Trouble.Crashes = 0 }},
-	{"wipes", func(o *Options) { o.Trouble.Wipes = 0 }},
-	{"twins", func(o *Options) { o.Trouble.Twins = 0 }},
-	{"ambush", func(o *Options) { o.Trouble.Ambush = 0 }},
-	{"farewells", func(o *Options) { o.Trouble.Farewells = 0 }},
-	{"sharp", func(o *Options) { o.Trouble.Sharp = 0 }},
-	{"pauses", func(o *Options) { o.Trouble.Pauses = 0 }},
-	{"marks", func(o *Options) { o.Trouble.WrongMarks = 0 }},
-	{"beliefs", func(o *Options) { o.Trouble.Beliefs, o.Trouble.Apart = 0, false }},
-	{"changes", func(o *Options) { o.Trouble.Changes = 0 }},
-	{"aborts", func(o *Options) { o.Trouble.Aborts = 0 }},
-	{"lacks", func(o *Options) { o.Trouble.MissingTypes = 0 }},
+	{"crashes", func(o *Options) { o.Faults.Crashes = 0 }},
+	{"wipes", func(o *Options) { o.Faults.Wipes = 0 }},
+	{"twins", func(o *Options) { o.Faults.Twins = 0 }},
+	{"ambush", func(o *Options) { o.Faults.Ambush = 0 }},
+	{"farewells", func(o *Options) { o.Faults.Farewells = 0 }},
+	{"sharp", func(o *Options) { o.Faults.Sharp = 0 }},
+	{"pauses", func(o *Options) { o.Faults.Pauses = 0 }},
+	{"marks", func(o *Options) { o.Faults.WrongMarks = 0 }},
+	{"beliefs", func(o *Options) { o.Faults.Beliefs, o.Faults.Apart = 0, false }},
+	{"changes", func(o *Options) { o.Faults.Changes = 0 }},
+	{"aborts", func(o *Options) { o.Faults.Aborts = 0 }},
+	{"lacks", func(o *Options) { o.Faults.MissingTypes = 0 }},
 	{"busy", func(o *Options) { o.Load.Busy = false }},
-	{"recounts", func(o *Options) { o.Trouble.Recounts = 0 }},
-	{"holds", func(o *Options) { o.Trouble.Holds = false }},
+	{"recounts", func(o *Options) { o.Faults.Recounts = 0 }},
+	{"holds", func(o *Options) { o.Faults.Holds = false }},
 	{"outages", func(o *Options) { o.Log.Outages = 0 }},
 	{"behind", func(o *Options) { o.Log.Behind = 0 }},
 	{"leave", func(o *Options) { o.Log.Leave = 0 }},
@@ -500,9 +500,9 @@ var troubles = []struct {
 	{"sizes", func(o *Options) { o.Cluster.Sizes = core.Sizes{} }},
 	{"bodies", func(o *Options) { o.Load.Body = 0 }},
 	{"extra", func(o *Options) { o.Load.Extra = false }},
-	{"dead", func(o *Options) { o.Trouble.Dead = false }},
-	{"gone", func(o *Options) { o.Trouble.Gone = false }},
-	{"drains", func(o *Options) { o.Trouble.Drains = 0 }},
+	{"dead", func(o *Options) { o.Faults.Dead = false }},
+	{"gone", func(o *Options) { o.Faults.Gone = false }},
+	{"drains", func(o *Options) { o.Faults.Drains = 0 }},
 	{"rate", func(o *Options) { o.Cluster.Rate, o.Cluster.Streams = 0, 0 }},
 	{"wal", func(o *Options) { o.Disk.WAL = 0 }},
 	{"shards", func(o *Options) { o.Cluster.Shards = 1 }},
@@ -514,7 +514,7 @@ var troubles = []struct {
 func (o Options) Without(names ...string) (Options, error) {
 	for _, n := range names {
 		found := n == "all"
-		for _, k := range troubles {
+		for _, k := range faultSwitches {
 			if k.name == n || n == "all" {
 				k.off(&o)
 				found = true
@@ -530,7 +530,7 @@ func (o Options) Without(names ...string) (Options, error) {
 // Kinds returns the names that Without accepts, except "all".
 func Kinds() []string {
 	var out []string
-	for _, k := range troubles {
+	for _, k := range faultSwitches {
 		out = append(out, k.name)
 	}
 	return out
@@ -567,7 +567,7 @@ func Shrink(o Options) (Options, []string) {
 	}
 	failing := func(o Options) (Options, bool) { return failing(o, violationKind(first)) }
 	var off []string
-	for _, k := range troubles {
+	for _, k := range faultSwitches {
 		less := o
 		k.off(&less)
 		if less == o {

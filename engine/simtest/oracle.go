@@ -272,7 +272,7 @@ func (l *oracle) drive() {
 	switch {
 	case membership.Ready(&l.p):
 		l.propose(membership.Command{Advance: &membership.Advance{Version: l.p.Version, Stage: l.p.Stage}}, nil)
-	case l.s.o.Trouble.Upgrades && l.upgradable():
+	case l.s.o.Faults.Upgrades && l.upgradable():
 		l.propose(membership.Command{Upgrade: &membership.Upgrade{To: l.p.Upgrade().Newest}}, nil)
 	case l.p.Releasable():
 		l.s.fault("release")
@@ -300,11 +300,11 @@ func (l *oracle) phase(h *host, p membership.Phase) {
 func (l *oracle) submit() {
 	r := l.s.rand
 	if l.p.Running != nil {
-		if l.s.o.Trouble.Holds && r.IntN(2) == 0 {
+		if l.s.o.Faults.Holds && r.IntN(2) == 0 {
 			l.hold()
 			return
 		}
-		if !l.s.chance(l.s.o.Trouble.Aborts) {
+		if !l.s.chance(l.s.o.Faults.Aborts) {
 			return
 		}
 		l.s.fault("abort")
@@ -331,14 +331,14 @@ func (l *oracle) submit() {
 		return got
 	}
 	c := &membership.ChangeCommand{Add: pick(out, 3), Remove: pick(in, 2), Retarget: l.p.Running != nil, AllowMissingTypes: true}
-	if l.s.chance(l.s.o.Trouble.Recounts) {
+	if l.s.chance(l.s.o.Faults.Recounts) {
 		l.s.fault("recount")
 		if c.Replicas = l.recount(); r.IntN(2) == 0 {
 			c.Add, c.Remove = nil, nil
 		}
 	}
 	for _, id := range c.Remove {
-		if h := l.s.host(id); h.up() && l.s.chance(l.s.o.Trouble.Drains) {
+		if h := l.s.host(id); h.up() && l.s.chance(l.s.o.Faults.Drains) {
 			l.s.reach("drain")
 			l.s.trace.add(l.s.now, "%s drains", id)
 			h.drained = true

@@ -22,7 +22,7 @@ type program interface {
 // newShards is core.NewShards of some build.
 type newShards func(cfg core.Config, shards int, now core.Time, saved *core.Saved) []program
 
-// older is the build that members may run with Trouble.Upgrades. TestUpgrades takes it from git, and
+// older is the build that members may run with Faults.Upgrades. TestUpgrades takes it from git, and
 // compiles the simulator again with testdata/older.go, which sets it.
 var older struct {
 	build    newShards

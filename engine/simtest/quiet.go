@@ -109,7 +109,7 @@ func (s *Sim) unequal() string {
 		if why := s.missing(k.key, r, ok); why != "" {
 			return why
 		}
-		if !ok && !s.o.Trouble.Loss && !s.lonely(k.key) && !k.newest.IsZero() && !s.checks.deleted(k.key, k.newest) {
+		if !ok && !s.o.Faults.Loss && !s.lonely(k.key) && !k.newest.IsZero() && !s.checks.deleted(k.key, k.newest) {
 			return fmt.Sprintf("nobody holds %s, of which %s was answered", k.key, k.newest)
 		}
 	}
@@ -132,7 +132,7 @@ func (s *Sim) missing(k core.Key, r core.StoredCopy, ok bool) string {
 			continue
 		}
 		e := s.host(id).coreOf(k).Explain(k)
-		if e.Copy.Stamp != r.Meta.Stamp && s.o.Trouble.Loss {
+		if e.Copy.Stamp != r.Meta.Stamp && s.o.Faults.Loss {
 			// More members lost their memory than a key can bear. One of them found nobody who knew
 			// the key and began it again. Another one came later and still had the key. The next
 			// use of the key takes the newest copy.

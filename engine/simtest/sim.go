@@ -43,7 +43,7 @@ type Sim struct {
 
 	Events int            // number of events that were run
 	Faults map[string]int // number of injected faults, by kind
-	older  int            // starts of an older program, with Trouble.Upgrades
+	older  int            // starts of an older program, with Faults.Upgrades
 	Reach  map[string]int // how often the run reached each kind of rare situation
 }
 

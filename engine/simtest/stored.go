@@ -106,7 +106,7 @@ func (c *checks) put(h *host, p *core.Put, by *core.Placement, before, after cor
 // their memory since, or dropped their own copy by a newer placement, are excused.
 func (c *checks) dropped(h *host, by *core.Placement, r core.StoredCopy) {
 	k := c.keys[r.Key]
-	if r.Meta.Stamp.IsZero() || k == nil || c.s.o.Trouble.Loss || !h.up() || by == nil {
+	if r.Meta.Stamp.IsZero() || k == nil || c.s.o.Faults.Loss || !h.up() || by == nil {
 		return
 	}
 	e := h.coreOf(r.Key).Explain(r.Key)

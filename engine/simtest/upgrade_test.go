@@ -34,8 +34,8 @@ func TestUpgrades(t *testing.T) {
 	starts, raised := 0, 0
 	for seed := range *upgrades {
 		o := Draw(seed + 1)
-		o.Trouble.Upgrades = true
-		o.Trouble.Dead = false // a dead member with the older program prevents the upgrade
+		o.Faults.Upgrades = true
+		o.Faults.Dead = false // a dead member with the older program prevents the upgrade
 		s := New(o)
 		if err := s.Run(); err != nil {
 			t.Fatalf("seed %d: %v\n%s", o.Seed, err, strings.Join(s.Trace(), "\n"))

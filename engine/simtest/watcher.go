@@ -131,7 +131,7 @@ func (w *watcher) answered(r core.Result) {
 // with all else if it has no state, and if there are too many or they replace too much.
 func (w *watcher) mayHaveCompacted() bool {
 	events, list := w.at.events, w.s.checks.keys[w.at.key].longest
-	if w.s.o.Trouble.Loss || !grows(w.at.key.Type) && w.s.o.Load.Deletes > 0 {
+	if w.s.o.Faults.Loss || !grows(w.at.key.Type) && w.s.o.Load.Deletes > 0 {
 		return true
 	}
 	if len(events) == 0 { // it asked for no past
@@ -139,11 +139,11 @@ func (w *watcher) mayHaveCompacted() bool {
 	}
 	last := events[len(events)-1].state
 	missed := (len(list) - len(last)) / 4
-	room := core.MaxHistoryBytes
+	freeBytes := core.MaxHistoryBytes
 	if w.s.o.Load.Follow > 0 { // feeds take the other half
-		room /= 2
+		freeBytes /= 2
 	}
-	return last == "" || missed > 500 || missed*(len(list)+3*w.s.o.Load.Body) > room/2
+	return last == "" || missed > 500 || missed*(len(list)+3*w.s.o.Load.Body) > freeBytes/2
 }
 
 // sees checks one event.
@@ -158,7 +158,7 @@ func (w *watcher) sees(e kinds.Event) {
 	}
 	s, k := w.s, w.at.key
 	is := seenEvent{e.Stamp, string(w.pages[statePage])}
-	if n := len(w.at.events); n > 0 && !s.o.Trouble.Loss { // otherwise answered writes may be lost
+	if n := len(w.at.events); n > 0 && !s.o.Faults.Loss { // otherwise answered writes may be lost
 		s.reach("watched")
 		was := w.at.events[n-1]
 		if !was.stamp.Less(is.stamp) {
@@ -168,7 +168,7 @@ func (w *watcher) sees(e kinds.Event) {
 			s.fail("a watcher of %s saw %s with stamp %s, and then %s with %s", k, ids(was.state), was.stamp, ids(is.state), is.stamp)
 		}
 	}
-	if has, kept := s.checks.stamps[stampOf{k, is.stamp}]; kept && has.own != ownSum(w.pages) && !s.o.Trouble.Loss {
+	if has, kept := s.checks.stamps[stampOf{k, is.stamp}]; kept && has.own != ownSum(w.pages) && !s.o.Faults.Loss {
 		s.fail("a watcher of %s saw %s with stamp %s, which means %s", k, ids(is.state), is.stamp, ids(string(has.state)))
 	}
 	w.at.events = append(w.at.events, is)

@@ -143,7 +143,7 @@ func (c *caller) put(ctx context.Context, m *member, given limit) {
 	i, r := c.draw()
 	x, id := c.newWrite(), fmt.Sprintf("p%d.%d", c.id, c.n)
 	given.big = c.w.script.tooBig(len(x.value()))
-	began, floor := c.begin(m, kinds.KV, r.key, &given, x.size+valueRoom, ""), r.begin(x)
+	began, floor := c.begin(m, kinds.KV, r.key, &given, x.size+valueOverhead, ""), r.begin(x)
 	stamp, err := m.node.KV().Put(ctx, r.key, c.fill(x), chainmail.Once(id, began))
 	clear(c.buf)
 	c.told("put", m, kinds.KV, r.key, began, given, err, r.wrote(x, floor, stamp, err))
@@ -152,7 +152,7 @@ func (c *caller) put(ctx context.Context, m *member, given limit) {
 	}
 	c.last[i] = stamp
 	if c.rnd.IntN(4) == 0 { // repeat it, as after a lost answer
-		sent := c.w.load.begin(x.size+valueRoom, kinds.KV+"/"+r.key)
+		sent := c.w.load.begin(x.size+valueOverhead, kinds.KV+"/"+r.key)
 		again, err := m.node.KV().Put(ctx, r.key, c.fill(x), chainmail.Once(id, began))
 		c.w.load.end(sent, began.Add(given.given), err)
 		clear(c.buf)
@@ -172,7 +172,7 @@ func (c *caller) swap(ctx context.Context, m *member, given limit) {
 	x.swaps = true
 	x.expect, _ = parseStamp(c.last[i])
 	given.big = c.w.script.tooBig(len(x.value()))
-	began, floor := c.begin(m, kinds.KV, r.key, &given, x.size+valueRoom, ""), r.begin(x)
+	began, floor := c.begin(m, kinds.KV, r.key, &given, x.size+valueOverhead, ""), r.begin(x)
 	stamp, err := m.node.KV().CompareAndSwap(ctx, r.key, c.last[i], c.fill(x))
 	clear(c.buf)
 	c.told("compare-and-swap", m, kinds.KV, r.key, began, given, err, r.wrote(x, floor, stamp, err))
@@ -202,7 +202,7 @@ func (c *caller) ask(ctx context.Context, m *member, given limit, r *request) {
 		key, method, inner = r.via, l.pass, r.key
 	}
 	c.w.book.begin(r)
-	began := c.begin(m, ledgerType, key, &given, jobRoom, inner)
+	began := c.begin(m, ledgerType, key, &given, jobOverhead, inner)
 	given.grown = c.w.script.Type.Body+c.w.book.size(r.key) > cmp.Or(c.w.script.Limits.State, core.DefaultState)
 	id, first := r.id, r.first
 	if r.via != "" {

@@ -65,7 +65,7 @@ func (d *deleter) step(m *member) {
 func (d *deleter) call(r *register, f func(ctx context.Context) error) error {
 	ctx, done := context.WithTimeout(context.Background(), usual)
 	defer done()
-	sent, deadline := d.w.load.begin(valueRoom, kinds.KV+"/"+r.key), time.Now().Add(usual)
+	sent, deadline := d.w.load.begin(valueOverhead, kinds.KV+"/"+r.key), time.Now().Add(usual)
 	err := f(ctx)
 	d.w.load.end(sent, deadline, err)
 	return err

@@ -189,7 +189,7 @@ func (b *book) size(key string) (n int) {
 	defer b.mu.Unlock()
 	for _, r := range b.all {
 		if r.key == key {
-			n += entryRoom
+			n += entryOverhead
 		}
 	}
 	return n

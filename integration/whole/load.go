@@ -10,13 +10,13 @@ import (
 )
 
 const (
-	// valueRoom is an upper bound for what a message or a state needs for a value besides its
+	// valueOverhead is an upper bound for what a message or a state needs for a value besides its
 	// bytes: names, lengths and an expected stamp.
-	valueRoom = 256
-	// jobRoom is an upper bound for the size of a job in a message.
-	jobRoom = 256
-	// entryRoom is an upper bound for the size of a request in the state of a ledger.
-	entryRoom = 64
+	valueOverhead = 256
+	// jobOverhead is an upper bound for the size of a job in a message.
+	jobOverhead = 256
+	// entryOverhead is an upper bound for the size of a request in the state of a ledger.
+	entryOverhead = 64
 )
 
 // load is the model of what the limits refuse. It knows which messages of all callers may be

@@ -177,7 +177,7 @@ func (s *Script) drawLimits(r *rand.Rand) {
 		s.Limits.State = pick(r, 0, 20_000, 300_000, chainmail.MaxMessage)
 	}
 	if state := s.Limits.State; state > 0 && state < kinds.MaxValue {
-		s.Big = pick(r, s.Big, state-valueRoom, state+1)
+		s.Big = pick(r, s.Big, state-valueOverhead, state+1)
 	}
 }
 

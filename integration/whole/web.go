@@ -22,7 +22,7 @@ var names = []string{"/", "a/b", "a b", "%2F", "a?b#c", "ä", "a//b"}
 // web puts a value over HTTP, under a key that needs escaping.
 func (c *caller) web(m *member) {
 	name := pick(c.rnd, names...)
-	sent := c.w.load.begin(valueRoom, kinds.KV+"/"+name)
+	sent := c.w.load.begin(valueOverhead, kinds.KV+"/"+name)
 	a := serveHTTP(context.Background(), m.node, kinds.KV, name, "put", map[string]string{"value": fmt.Sprint(c.n)})
 	c.w.load.end(sent, time.Now().Add(usual), nil)
 	if a.Code < 200 || a.Code >= 500 { // faults may cause this

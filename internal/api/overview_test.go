@@ -60,7 +60,7 @@ func TestOverview(t *testing.T) {
 	if m := o.Minutes[0]; m.Calls != 20 || m.Failed != 0 || m.Rate <= 0 || m.P50 <= 0 || m.P99 < m.P50 {
 		t.Errorf("the last minute: %+v", m)
 	}
-	if len(o.Members) != 1 || o.Members[0].ID != "dev" || o.Members[0].Incarnation == 0 || o.Circle.Fraction("dev") != 1 || o.Circle.Fraction("other") != 0 || len(o.Events) == 0 {
+	if len(o.Members) != 1 || o.Members[0].ID != "dev" || o.Members[0].Incarnation == 0 || o.Ownership.Fraction("dev") != 1 || o.Ownership.Fraction("other") != 0 || len(o.Events) == 0 {
 		t.Errorf("members %+v, events %v", o.Members, o.Events)
 	}
 	if o.Right != "operate" || o.Status.Program != "7" || o.Health != (Health{levelWarning, "1 key keeps its callers waiting", "cluster actors show TYPE KEY"}) {

@@ -7,25 +7,25 @@ import (
 	"sync/atomic"
 )
 
-// room limits the total size of the request bodies that the API holds. Without it, callers could
+// budget limits the total size of the request bodies that the API holds. Without it, callers could
 // fill the memory before the node's own limits apply.
-type room struct {
+type budget struct {
 	maximum func() int64
 	used    atomic.Int64
 }
 
 // part is the share of the room that one request uses.
 type part struct {
-	room  *room
-	taken int64
+	budget *budget
+	taken  int64
 }
 
-var errNoRoom = errors.New("the bodies of HTTP requests have reached limits.held_bytes of this member; try again later")
+var errBodyBudget = errors.New("the bodies of HTTP requests have reached limits.held_bytes of this member; try again later")
 
 // take reserves n more bytes, or reports false if there is no room.
 func (p *part) take(n int64) bool {
-	if n > 0 && p.room.used.Add(n) > p.room.maximum() {
-		p.room.used.Add(-n)
+	if n > 0 && p.budget.used.Add(n) > p.budget.maximum() {
+		p.budget.used.Add(-n)
 		return false
 	}
 	p.taken += max(n, 0)
@@ -33,7 +33,7 @@ func (p *part) take(n int64) bool {
 }
 
 // leave frees what the request has reserved.
-func (p *part) leave() { p.room.used.Add(-p.taken) }
+func (p *part) leave() { p.budget.used.Add(-p.taken) }
 
 // growing is a body of unknown length. It reserves room while it arrives.
 type growing struct {
@@ -44,7 +44,7 @@ type growing struct {
 func (g *growing) Read(b []byte) (int, error) {
 	n, err := g.ReadCloser.Read(b)
 	if !g.part.take(int64(n)) {
-		return 0, errNoRoom
+		return 0, errBodyBudget
 	}
 	return n, err
 }
@@ -60,6 +60,6 @@ func (p *part) admit(w http.ResponseWriter, r *http.Request, maximum int64) bool
 	return true
 }
 
-func (s *Server) noRoom() *Problem {
-	return problem("overloaded", "member %s holds %d bytes of HTTP requests, and limits.held_bytes is %d; try again later", s.node.ID(), s.room.used.Load(), s.room.maximum())
+func (s *Server) overloaded() *Problem {
+	return problem("overloaded", "member %s holds %d bytes of HTTP requests, and limits.held_bytes is %d; try again later", s.node.ID(), s.budget.used.Load(), s.budget.maximum())
 }

@@ -35,9 +35,9 @@ func TestBodiesAreBounded(t *testing.T) {
 	}
 	used := func(want int64) {
 		t.Helper()
-		for end := time.Now().Add(time.Minute); s.room.used.Load() != want; time.Sleep(time.Millisecond) {
+		for end := time.Now().Add(time.Minute); s.budget.used.Load() != want; time.Sleep(time.Millisecond) {
 			if time.Now().After(end) {
-				t.Fatalf("%d bytes are held, want %d", s.room.used.Load(), want)
+				t.Fatalf("%d bytes are held, want %d", s.budget.used.Load(), want)
 			}
 		}
 	}

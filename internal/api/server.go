@@ -47,7 +47,7 @@ type Server struct {
 	keyed                  map[string]http.Handler // those with a key, by HTTP method and the beginning of the path; see byKey
 	grants                 atomic.Pointer[Grants]
 	running                sync.Map // the requests that are being answered, see watched
-	room                   room
+	budget                 budget
 	overviews              overviews
 	clusterWaits, keyWaits waiters
 	leaving                atomic.Bool
@@ -129,7 +129,7 @@ var routes = []route{
 func NewServer(node *chainmail.Node, opt Options) *Server {
 	s := &Server{node: node, opt: opt, routes: routes, mux: http.NewServeMux(), keyed: map[string]http.Handler{}, closed: make(chan struct{}), types: map[string]actor.Registered{}}
 	s.grants.Store(&opt.Grants)
-	s.room.maximum = func() int64 { return int64(node.Limits().HeldBytes) }
+	s.budget.maximum = func() int64 { return int64(node.Limits().HeldBytes) }
 	for _, t := range node.Types() {
 		s.types[actor.NameOf(t)] = t
 	}
@@ -193,11 +193,11 @@ func (s *Server) serve(to route, w http.ResponseWriter, r *http.Request) error {
 	if err := s.allowed(r, to); err != nil {
 		return err
 	}
-	mine := &part{room: &s.room}
+	mine := &part{budget: &s.budget}
 	defer mine.leave()
 	if !mine.admit(w, r, to.maximum()) {
 		w.Header().Set("Connection", "close") // the body is not read
-		return s.noRoom()
+		return s.overloaded()
 	}
 	return to.handle(s, w, r)
 }
@@ -221,7 +221,7 @@ func bodyLike(r *http.Request, v any, shown reflect.Type) error {
 	}
 	var big *http.MaxBytesError
 	switch {
-	case errors.Is(err, errNoRoom):
+	case errors.Is(err, errBodyBudget):
 		return problem("overloaded", "%v", err)
 	case errors.As(err, &big):
 		return problem("bad-request", "the body has more than %d bytes", big.Limit)

@@ -103,8 +103,8 @@ func (c *clientConn) reserveTell(size int, l core.Limits) (release func()) {
 
 var errNotAllowed = errors.New("the client's token and certificate allow no calls; a token file needs a line `ask TYPE.METHOD` or `operate` for one of them")
 
-// answerRoom is the memory for what is sent with the body of an answer. More is allocated if needed.
-const answerRoom = 96
+// answerOverhead is the memory for what is sent with the body of an answer. More is allocated if needed.
+const answerOverhead = 96
 
 // call begins to carry a client's message to its actor. After an error, answer is not called.
 // watch tells that the client has sent it as the request of a watcher.
@@ -138,7 +138,7 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 	reply := func(r core.Result) {
 		r.Version = max(r.Version, c.latest().Version)
 		frame := []core.Message{{Body: &core.Answer{ID: id, Result: r}}}
-		answer(wire.Append(make([]byte, 0, answerRoom+len(r.Body)), frame, 0), nil)
+		answer(wire.Append(make([]byte, 0, answerOverhead+len(r.Body)), frame, 0), nil)
 	}
 	if id != 0 {
 		return c.Begin(call, left, reply), nil

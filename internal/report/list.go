@@ -403,7 +403,7 @@ func (c *census) agreed(name string, sets [][]string) (have copied, member strin
 //	copies     name, stamp, and 1 with the pages or 0 without
 func (r *Reporter) copiesHere(ctx context.Context, payload []byte) ([]byte, error) {
 	q := binenc.NewReader(payload)
-	typ, prefix, after, limit, room, requests := q.Text(), q.Text(), q.Text(), int(min(q.Number(), 1<<16)), int(min(q.Number(), listBytes)), q.Number() == 1
+	typ, prefix, after, limit, budget, requests := q.Text(), q.Text(), q.Text(), int(min(q.Number(), 1<<16)), int(min(q.Number(), listBytes)), q.Number() == 1
 	var without []string
 	for q.More() {
 		without = append(without, q.Text())
@@ -426,12 +426,12 @@ func (r *Reporter) copiesHere(ctx context.Context, payload []byte) ([]byte, erro
 		for _, x := range l.Copies {
 			before := len(out)
 			out = binenc.Append(binenc.Append(out, x.Key.Name), kinds.StampString(x.Stamp))
-			if bare := len(out); x.Pages != nil && pagesSize(x.Pages, requests) <= room {
+			if bare := len(out); x.Pages != nil && pagesSize(x.Pages, requests) <= budget {
 				out = appendPages(append(out, 1), x.Pages, requests)
 			} else {
 				out = append(out[:bare], 0)
 			}
-			if n > 0 && len(out) > room {
+			if n > 0 && len(out) > budget {
 				out, full = out[:before], true
 				break
 			}

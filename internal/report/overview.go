@@ -16,25 +16,25 @@ import (
 
 // Overview shows what the members of a cluster are doing now.
 type Overview struct {
-	At      time.Time       `json:"at"`
-	Members []MemberStatus  `json:"members"`
-	Circle  Circle          `json:"circle"`
-	Change  *ChangeProgress `json:"change,omitempty"` // the running change
-	Minutes []Minute        `json:"minutes"`          // calls of the last hour, the last minute first
-	Hot     []HotKey        `json:"hot"`              // keys that get the most messages, the busiest first
-	Late    []LateKey       `json:"late"`             // keys whose callers wait for long, the oldest call first
-	Events  []Event         `json:"events"`           // that the asked member has seen, the newest first
+	At        time.Time       `json:"at"`
+	Members   []MemberStatus  `json:"members"`
+	Ownership Ownership       `json:"circle"`
+	Change    *ChangeProgress `json:"change,omitempty"` // the running change
+	Minutes   []Minute        `json:"minutes"`          // calls of the last hour, the last minute first
+	Hot       []HotKey        `json:"hot"`              // keys that get the most messages, the busiest first
+	Late      []SlowKey       `json:"late"`             // keys whose callers wait for long, the oldest call first
+	Events    []Event         `json:"events"`           // that the asked member has seen, the newest first
 }
 
-// Circle shows who owns the keys. It divides the circle of tokens into equal parts.
-type Circle struct {
+// Ownership shows who owns the keys. It divides the circle of tokens into equal parts.
+type Ownership struct {
 	Members []string `json:"members"`
 	Owners  []int    `json:"owners"`         // of each part, as an index of Members; -1: nobody
 	Then    []int    `json:"then,omitempty"` // the owners after the running change
 }
 
 // Fraction returns the fraction of the circle that a member owns, from 0 to 1.
-func (c Circle) Fraction(member string) float64 {
+func (c Ownership) Fraction(member string) float64 {
 	i, n := slices.Index(c.Members, member), 0
 	for _, owner := range c.Owners {
 		if owner == i && i >= 0 {
@@ -63,8 +63,8 @@ type HotKey struct {
 	Rate   float64 `json:"per_second"` // messages, estimated from the last 10 to 20 seconds
 }
 
-// LateKey is a key whose callers wait for long.
-type LateKey struct {
+// SlowKey is a key whose callers wait for long.
+type SlowKey struct {
 	Type  string        `json:"type"`
 	Key   string        `json:"key"`
 	Calls int           `json:"calls"`  // that wait
@@ -86,7 +86,7 @@ const (
 type activity struct {
 	Minutes []calls.Load
 	Hot     []core.HotKey
-	Late    []core.LateKey
+	Late    []core.SlowKey
 }
 
 func (r *Reporter) activityHere(ctx context.Context) (activity, error) {
@@ -106,7 +106,7 @@ func (r *Reporter) Overview(ctx context.Context) (Overview, error) {
 	p := r.Log.Placement()
 	out := Overview{At: time.Now(), Hot: []HotKey{}, Events: []Event{}}
 	var err error
-	if out.Circle, err = r.circle(p); err != nil {
+	if out.Ownership, err = r.circle(p); err != nil {
 		return out, err
 	}
 	var wg sync.WaitGroup
@@ -170,20 +170,20 @@ func minutes(now time.Time, all []activity) []Minute {
 
 // late joins the keys for which callers at several members wait. If an owner has the calls of a key,
 // it is asked what the key waits for.
-func (r *Reporter) late(ctx context.Context, all []activity) []LateKey {
-	out, at := []LateKey{}, map[core.Key]int{}
+func (r *Reporter) late(ctx context.Context, all []activity) []SlowKey {
+	out, at := []SlowKey{}, map[core.Key]int{}
 	for _, a := range all {
 		for _, k := range a.Late {
 			i, ok := at[k.Key]
 			if !ok {
 				i, at[k.Key] = len(out), len(out)
-				out = append(out, LateKey{Type: k.Key.Type, Key: k.Key.Name})
+				out = append(out, SlowKey{Type: k.Key.Type, Key: k.Key.Name})
 			}
 			x := &out[i]
 			x.Calls, x.Age, x.Why = x.Calls+k.Calls, max(x.Age, k.Age), cmp.Or(x.Why, k.Why)
 		}
 	}
-	slices.SortStableFunc(out, func(a, b LateKey) int { return cmp.Compare(b.Age, a.Age) })
+	slices.SortStableFunc(out, func(a, b SlowKey) int { return cmp.Compare(b.Age, a.Age) })
 	out = out[:min(len(out), shownLate)]
 	var wg sync.WaitGroup
 	for i := range out {
@@ -211,8 +211,8 @@ func (r *Reporter) why(ctx context.Context, typ, key string) string {
 }
 
 // circle returns the owners of keys whose types have no replica count of their own.
-func (r *Reporter) circle(p *membership.Placement) (c Circle, err error) {
-	c = Circle{Members: []string{}, Owners: []int{}}
+func (r *Reporter) circle(p *membership.Placement) (c Ownership, err error) {
+	c = Ownership{Members: []string{}, Owners: []int{}}
 	if len(p.Base) == 0 {
 		return c, nil
 	}

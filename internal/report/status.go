@@ -17,7 +17,7 @@ type MemberStatus struct {
 	membership.Member
 	Reachable   bool          `json:"reachable"`
 	Error       string        `json:"error,omitempty"`   // why the member is not reachable
-	Trouble     string        `json:"trouble,omitempty"` // why the member cannot serve, or takes no more copies, although it is reachable
+	Problem     string        `json:"problem,omitempty"` // why the member cannot serve, or takes no more copies, although it is reachable
 	Role        string        `json:"role"`              // in Raft: voter, non-voter or none
 	Leader      bool          `json:"leader"`
 	Version     uint64        `json:"version"`
@@ -78,11 +78,11 @@ func (r *Reporter) self(ctx context.Context) (MemberStatus, error) {
 	out := MemberStatus{Member: m, Reachable: true, Leader: st.State == "leader", Version: st.Version, Revision: st.Revision, Applied: st.Applied, LastContact: st.LastContact, Uptime: time.Since(r.Began), Seen: r.seen(),
 		Wiped: !st.HasState}
 	if what := r.Hangs(); what != "" { // the engine might not answer
-		out.Trouble = what + " hangs"
+		out.Problem = what + " hangs"
 		return out, nil
 	}
 	if r.Memory.Level() == memory.Scarce {
-		out.Trouble = r.Memory.Usage().String()
+		out.Problem = r.Memory.Usage().String()
 	}
 	s, err := r.Engine.Stats(ctx)
 	out.Copies, out.Activations, out.Held, out.Calls = s.Copies, s.Activations, s.Held, s.Calls

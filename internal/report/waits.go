@@ -180,14 +180,14 @@ func (v *view) causes(w membership.Waiter) (out []Wait) {
 		return []Wait{{w, age, help}}
 	}
 	switch {
-	case w.Down && m.Trouble != "":
-		return one(v.ages[isDown+w.Member], v.without(w.Member, "look at its disk, and "+restart), "it cannot serve: %s", m.Trouble)
+	case w.Down && m.Problem != "":
+		return one(v.ages[isDown+w.Member], v.without(w.Member, "look at its disk, and "+restart), "it cannot serve: %s", m.Problem)
 	case w.Down:
 		return one(v.ages[isDown+w.Member], v.without(w.Member, restart), "it is down")
 	case !m.Reachable:
 		return one(stage, v.without(w.Member, restart), "it does not answer: %s", m.Error)
-	case m.Trouble != "":
-		return one(stage, v.without(w.Member, "give its process more memory, and "+restart), "it takes no more copies: %s", m.Trouble)
+	case m.Problem != "":
+		return one(stage, v.without(w.Member, "give its process more memory, and "+restart), "it takes no more copies: %s", m.Problem)
 	}
 	rate := v.p.Limits.Rate
 	for _, f := range m.Filling {
