@@ -335,7 +335,7 @@ func TestDistrustedReadsAskTheReplicas(t *testing.T) {
 	if _, _, here := n.host.Answer(read); !here {
 		t.Error("what was committed just now is not answered here")
 	}
-	n.host.Distrust(&core.Distrust{Until: n.engine.Now()})
+	n.host.RevokeLeases(&core.RevokeLeases{Until: n.engine.Now()})
 	if _, _, here := n.host.Answer(read); here {
 		t.Error("what was settled before is answered here")
 	}

@@ -217,7 +217,7 @@ func TestCallersOfAStuckStore(t *testing.T) {
 		e := startProbe(t, func(string) error { return nil }, func(c *Config) { c.Store = stuck{} })
 		synctest.Wait()
 		e.commits.mu.Lock()
-		e.commits.wait.joint = make([]core.Effect, maxEffects+1)
+		e.commits.wait.memberWide = make([]core.Effect, maxEffects+1)
 		e.commits.mu.Unlock()
 		for _, d := range []time.Duration{time.Second, 0, core.DefaultTimeout} {
 			ctx, want := context.Background(), core.DefaultTimeout
@@ -234,7 +234,7 @@ func TestCallersOfAStuckStore(t *testing.T) {
 			}
 		}
 		e.commits.mu.Lock()
-		e.commits.wait.joint = nil
+		e.commits.wait.memberWide = nil
 		e.commits.mu.Unlock()
 		var wg sync.WaitGroup
 		began := time.Now()

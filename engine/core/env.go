@@ -60,7 +60,7 @@ type Config struct {
 	Spans   bool // there are Span effects
 	// PurgeAfter is the least time for which a delete is remembered. It must be longer than the
 	// pause before copies are offered again (half a second). 0 means a default longer than
-	// RepeatMost, so that the key still knows the requests that may be repeated.
+	// MaxRetryAge, so that the key still knows the requests that may be repeated.
 	PurgeAfter time.Duration
 	// SweepEvery is the pause between two walks of the sweep while the placement does not change. 0
 	// means 5 s.

@@ -232,9 +232,9 @@ type RevokeLeases struct{ Until Time }
 // DefaultTimeout is the time for a call whose context has no deadline.
 const DefaultTimeout = 5 * time.Second
 
-// RepeatMost is how long a request may be repeated under its id. After that, nobody can tell any
+// MaxRetryAge is how long a request may be repeated under its id. After that, nobody can tell any
 // more whether a key that looks unused was used before.
-const RepeatMost = 12 * time.Second
+const MaxRetryAge = 12 * time.Second
 
 // Ended reports that an activation is over. The runner cancels its context and drops what it has
 // cached for it.

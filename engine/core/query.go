@@ -317,10 +317,10 @@ func (c *Core) Left(maximum int) []string {
 
 // SourceProgress describes how far one source of a fill has answered.
 type SourceProgress struct {
-	Member string
-	Shard  float64 // part of the circle that it has answered for, 0 to 1
-	Done   bool
-	Why    string // why it sends nothing now, "" if it does
+	Member   string
+	Fraction float64 // part of the circle that it has answered for, 0 to 1
+	Done     bool
+	Why      string // why it sends nothing now, "" if it does
 
 	LastError string        // its last failure, even if it has answered since; "" if it never failed
 	ErrorAge  time.Duration // how long ago that was
@@ -346,7 +346,7 @@ func (p FillProgress) Fraction() float64 {
 	}
 	sum := 0.0
 	for _, s := range p.Sources {
-		sum += s.Shard
+		sum += s.Fraction
 	}
 	return sum / float64(len(p.Sources))
 }
@@ -362,7 +362,7 @@ func (c *Core) Progress() (step, refill FillProgress) {
 			if done || src.gave { // later passes only compare
 				fraction = 1
 			}
-			s := SourceProgress{Member: id, Shard: fraction, Done: done, Why: src.why, LastError: src.lastError}
+			s := SourceProgress{Member: id, Fraction: fraction, Done: done, Why: src.why, LastError: src.lastError}
 			if !done && c.receiver.waits(f) {
 				s.Why = "member " + c.cfg.Self + " has too little memory left for more copies"
 			}
@@ -392,14 +392,14 @@ func JoinProgress(shards []FillProgress) FillProgress {
 				x = &SourceProgress{Member: s.Member, Done: true}
 				sources[s.Member] = x
 			}
-			x.Shard, x.Done, x.Why = x.Shard+s.Shard, x.Done && s.Done, cmp.Or(x.Why, s.Why)
+			x.Fraction, x.Done, x.Why = x.Fraction+s.Fraction, x.Done && s.Done, cmp.Or(x.Why, s.Why)
 			if s.LastError != "" && (x.LastError == "" || s.ErrorAge < x.ErrorAge) {
 				x.LastError, x.ErrorAge = s.LastError, s.ErrorAge
 			}
 		}
 	}
 	for _, id := range sortedKeys(sources) {
-		sources[id].Shard /= n
+		sources[id].Fraction /= n
 		out.Sources = append(out.Sources, *sources[id])
 	}
 	return out

@@ -11,7 +11,7 @@ const (
 	offerBytes     = 256 << 10
 	offerAgain     = 500 * ms
 	offersOpen     = 1024 // most copies that are being handed over at the same time
-	purgeAfter     = RepeatMost + 3*time.Second
+	purgeAfter     = MaxRetryAge + 3*time.Second
 )
 
 // sweep walks the copies after a placement change that may cause work, and regularly in between. It

@@ -27,7 +27,7 @@ const DefaultDedupTTL = time.Hour
 
 // DedupTable remembers the requests that have changed a key, so that a repeated one is answered and not
 // run again. Its memory consists of pages of the key, which move with the key. When the key is
-// deleted, they stay for at least core.RepeatMost. A Window is one activation's view of these
+// deleted, they stay for at least core.MaxRetryAge. A Window is one activation's view of these
 // pages. Make a new one for each message, unless the last one is Big. After the state was loaded
 // again, always make a new one.
 //
@@ -91,7 +91,7 @@ const (
 	slack = core.Time(2 * time.Second)
 	// unused is the time on the clock of a key that remembers no requests. It has run none for at
 	// least that long, because the requests of a deleted key are kept for longer.
-	unused = core.Time(core.RepeatMost) + slack
+	unused = core.Time(core.MaxRetryAge) + slack
 	// drift limits how much the clocks of a caller and of a key's owner may differ: by one
 	// thousandth of the time that passes.
 	drift = 1000

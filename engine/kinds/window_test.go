@@ -247,8 +247,8 @@ func TestWindowAfterDelete(t *testing.T) {
 		for _, moved := range []bool{true, false} {
 			k := newKeeper(t, Memory{Answers: 3, DedupTTL: time.Hour})
 			what := fmt.Sprintf("drawn %t, moved %t, ", generated, moved)
-			k.is(what+"on an unused key", "a", core.RepeatMost+time.Second, generated, Unknown)
-			k.is(what+"on an unused key", "a", core.RepeatMost/2, generated, New)
+			k.is(what+"on an unused key", "a", core.MaxRetryAge+time.Second, generated, Unknown)
+			k.is(what+"on an unused key", "a", core.MaxRetryAge/2, generated, New)
 			k.delete()
 			if moved {
 				k.move(-time.Hour)
@@ -256,10 +256,10 @@ func TestWindowAfterDelete(t *testing.T) {
 			k.is(what+"at the same instant", "a", 0, generated, Ran)
 			k.is(what+"at the same instant", "a", 1, generated, Ran)
 			k.is(what+"at the same instant", "b", 1, generated, New)
-			k.wait(core.RepeatMost + time.Millisecond)
-			k.is(what+"later", "a", core.RepeatMost, generated, Ran)
+			k.wait(core.MaxRetryAge + time.Millisecond)
+			k.is(what+"later", "a", core.MaxRetryAge, generated, Ran)
 			k.evict()
-			k.is(what+"forgotten", "a", core.RepeatMost+time.Second, generated, Unknown)
+			k.is(what+"forgotten", "a", core.MaxRetryAge+time.Second, generated, Unknown)
 			k.is(what+"forgotten", "c", time.Second, generated, New)
 		}
 	}

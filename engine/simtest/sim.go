@@ -105,8 +105,8 @@ func (s *Sim) fail(format string, args ...any) {
 // New prepares a run.
 func New(o Options) *Sim {
 	s := &Sim{o: o, rand: rand.New(rand.NewPCG(o.Seed, 1+o.Roll)), trace: newTrace(), calls: map[callID]*op{}, left: map[uint32]bool{}, Faults: map[string]int{}, Reach: map[string]int{}}
-	drawn := uint64(0)
-	s.series.Draw = func() (b [16]byte) { drawn++; binary.BigEndian.PutUint64(b[:], drawn<<16); return b }
+	sessions := uint64(0)
+	s.series.Draw = func() (b [16]byte) { sessions++; binary.BigEndian.PutUint64(b[:], sessions<<16); return b }
 	s.net.init(s)
 	s.log.init(s)
 	s.checks.init(s)

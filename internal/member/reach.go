@@ -15,7 +15,7 @@ const (
 	// heartbeatsPerTimeout is how many heartbeats a member may leave unanswered before it counts as lost. So
 	// the time between two heartbeats is DownAfter / heartbeatsPerTimeout, within the limits below.
 	heartbeatsPerTimeout = 5
-	beatMost             = 200 * time.Millisecond
+	maxHeartbeatInterval = 200 * time.Millisecond
 	beatMin              = 10 * time.Millisecond
 )
 
@@ -39,7 +39,7 @@ type reach struct {
 }
 
 func newReach(k *known) *reach {
-	r := &reach{known: k, every: max(beatMin, min(k.DownAfter/heartbeatsPerTimeout, beatMost)), gone: map[string]bool{}, apart: map[string]bool{}, ahead: map[string]time.Time{}}
+	r := &reach{known: k, every: max(beatMin, min(k.DownAfter/heartbeatsPerTimeout, maxHeartbeatInterval)), gone: map[string]bool{}, apart: map[string]bool{}, ahead: map[string]time.Time{}}
 	r.d = pulse.New(pulse.Config{Self: r.ID, Start: r.StartNumber(), Every: r.every, Timeout: r.DownAfter}, time.Now())
 	r.d.SetYielding(true)
 	return r
