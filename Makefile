@@ -26,7 +26,7 @@ export RAPID_SEED = $(CHAINMAIL_SEED)
 # These packages start first, so that none of them runs alone at the end.
 SLOWEST := . ./chainmailtest ./integration/... ./engine/simtest
 # These packages have no goroutines, no clock and no I/O.
-PURE := ./ring ./coordinator/membership ./engine/core ./engine/kinds ./engine/wire ./internal/pulse
+PURE := ./ring ./coordinator/membership ./engine/core ./engine/kinds ./engine/wire ./internal/detector
 # The tests of these packages run the goroutines of members and clients.
 CONCURRENT := . ./actor ./client ./coordinator ./engine ./engine/store ./transport ./internal/api \
 	./internal/calls ./internal/member ./internal/stall ./internal/syncx

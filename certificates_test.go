@@ -206,7 +206,7 @@ func TestReplaceCertificates(t *testing.T) {
 	trust(t, shared, old)
 	files := map[string]TLS{}
 	nodes := cluster(t, 3, func(c *Config) {
-		c.TLS, c.seams.Renew = old.issue("default", c.NodeID), time.Second
+		c.TLS, c.hooks.Renew = old.issue("default", c.NodeID), time.Second
 		c.TLS.CAFile = shared
 		files[c.NodeID] = c.TLS
 	})

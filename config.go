@@ -24,7 +24,7 @@ import (
 	"chainmail/internal/disk"
 	"chainmail/internal/logging"
 	"chainmail/internal/member"
-	"chainmail/internal/seam"
+	"chainmail/internal/testhook"
 	"chainmail/ring"
 	"chainmail/transport"
 )
@@ -99,11 +99,11 @@ type Config struct {
 	// member leaves the cluster, and calls made here are no longer answered.
 	OnRemoved func(context.Context)
 
-	seams seam.Seams // set by tests
+	hooks testhook.Hooks // set by tests
 }
 
 func init() {
-	seam.Set = func(c any, s seam.Seams) { c.(*Config).seams = s }
+	testhook.Set = func(c any, s testhook.Hooks) { c.(*Config).hooks = s }
 }
 
 // Span is a part of the way of a message.
@@ -195,8 +195,8 @@ const (
 
 // complete fills in the defaults, then calls Check.
 func (c *Config) complete() error {
-	if c.seams.Digest == nil {
-		c.seams.Digest = new(member.RingDigests).Of
+	if c.hooks.Digest == nil {
+		c.hooks.Digest = new(member.RingDigests).Of
 	}
 	if c.Dev {
 		if c.DataDir != "" || len(c.RetryJoin) > 0 || c.BootstrapExpect > 0 {

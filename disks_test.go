@@ -13,8 +13,8 @@ import (
 	"chainmail"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator/membership"
-	"chainmail/internal/seam"
 	"chainmail/internal/testenv"
+	"chainmail/internal/testhook"
 	"chainmail/internal/virtualtime"
 )
 
@@ -25,7 +25,7 @@ type disks struct{ slow sync.Map }
 // use makes a member write to these disks.
 func (d *disks) use(_ int, c *chainmail.Config) {
 	id := c.NodeID
-	seam.Set(c, seam.Seams{Write: func(what string) {
+	testhook.Set(c, testhook.Hooks{Write: func(what string) {
 		if slow, ok := d.slow.Load(id); ok {
 			slow.(func(string))(what)
 		}

@@ -12,7 +12,7 @@ import (
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/internal/memory"
-	"chainmail/internal/seam"
+	"chainmail/internal/testhook"
 	"chainmail/internal/virtualtime"
 )
 
@@ -21,7 +21,7 @@ func useMemory(member int, used *atomic.Uint64) func(int, *chainmail.Config) {
 	var looks atomic.Uint64
 	return func(i int, c *chainmail.Config) {
 		if i == member {
-			seam.Set(c, seam.Seams{Memory: func() memory.Usage {
+			testhook.Set(c, testhook.Hooks{Memory: func() memory.Usage {
 				return memory.Usage{Used: used.Load() << 20, Limit: 100 << 20, Collections: looks.Add(1)}
 			}})
 		}

@@ -83,9 +83,9 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	n := &Node{cfg: cfg, id: id, log: logging.Sampled(logging.New(cfg.Logger)), closed: make(chan struct{})}
 	limits := cfg.Limits.complete()
 	n.limits.Store(&limits)
-	n.watch.Before = cfg.seams.Write
+	n.watch.Before = cfg.hooks.Write
 	n.ctx, n.stop = context.WithCancel(context.Background())
-	n.memory.Read, n.memory.Member, n.memory.Logger = cfg.seams.Memory, id, n.log
+	n.memory.Read, n.memory.Member, n.memory.Logger = cfg.hooks.Memory, id, n.log
 	if n.tls, n.revoked, err = cfg.readFiles(id); err != nil {
 		return nil, fmt.Errorf("start member %s: %w", id, err)
 	}
@@ -188,12 +188,12 @@ func (n *Node) listen(ctx context.Context, start store.Start) error {
 		return err
 	}
 	mc := member.Config{ID: n.id, ClusterID: clusterID, Incarnation: start.Incarnation, Starts: start.Starts, DataDir: n.cfg.DataDir,
-		DownAfter: n.cfg.Membership.DownAfter, Digest: n.cfg.seams.Digest, Logger: n.log}
+		DownAfter: n.cfg.Membership.DownAfter, Digest: n.cfg.hooks.Digest, Logger: n.log}
 	if mc.Address, err = n.cfg.advertised(l); err != nil {
 		l.Close()
 		return err
 	}
-	tc := transport.Config{Listener: l, Dial: n.cfg.Network.Dial, TLS: n.tls, Renew: n.cfg.seams.Renew, Revoked: n.Revoked, ClusterKeys: n.cfg.ClusterKeys, Limits: n.Limits().transport()}
+	tc := transport.Config{Listener: l, Dial: n.cfg.Network.Dial, TLS: n.tls, Renew: n.cfg.hooks.Renew, Revoked: n.Revoked, ClusterKeys: n.cfg.ClusterKeys, Limits: n.Limits().transport()}
 	if may := n.cfg.AllowClient; may != nil {
 		tc.AnyClient = func(certificate string, start []byte) bool {
 			token, _, err := remote.CutToken(start)
@@ -239,7 +239,7 @@ func (n *Node) openCoordinator() error {
 	n.coord, err = coordinator.Open(coordinator.Config{
 		Self:      membership.Member{ID: n.id, Address: n.Addr(), HTTP: n.cfg.HTTPAddr, Zone: n.cfg.Zone, Weight: n.cfg.Weight, NonVoter: n.cfg.NonVoter, Program: n.cfg.Version},
 		ClusterID: n.self.ClusterID, Bound: n.self.SetClusterID,
-		DataDir: n.raftDir(), Streams: n.transport.RaftLayer(), Requests: member.Requests{Transport: n.transport}, ClusterName: n.cfg.ClusterName, Rings: n.cfg.seams.Digest, Digest: member.PlacementDigest, Seen: n.self.Seen,
+		DataDir: n.raftDir(), Streams: n.transport.RaftLayer(), Requests: member.Requests{Transport: n.transport}, ClusterName: n.cfg.ClusterName, Rings: n.cfg.hooks.Digest, Digest: member.PlacementDigest, Seen: n.self.Seen,
 		BootstrapExpect: n.cfg.BootstrapExpect, RetryJoin: n.cfg.RetryJoin, RetryInterval: n.cfg.RetryInterval,
 		Peers: n.self, MaxVoters: n.cfg.Membership.MaxVoters, DownAfter: n.cfg.Membership.DownAfter, RemoveDownAfter: max(n.cfg.Membership.RemoveDownAfter, 0),
 		Types: typesOf(n.cfg.Types), Init: membership.Init{Ring: n.cfg.Ring, Replicas: n.cfg.Replicas, Limits: n.cfg.Transfer},
@@ -277,8 +277,8 @@ func (n *Node) openEngine(start store.Start) error {
 	ec := engine.Config{
 		Core: core.Config{Self: n.id, Incarnation: start.Incarnation, Boot: boot, Start: n.self.StartNumber(), Types: n.coreTypes(),
 			Limits: n.Limits().core()},
-		Saved: start.Saved, Runner: n.host, Send: n.self.Send, Report: n.self.Report, WantPlacement: n.self.WantPlacement, Watch: &n.watch, Logger: n.log, Now: n.cfg.seams.Now,
-		Workers: n.cfg.seams.Workers,
+		Saved: start.Saved, Runner: n.host, Send: n.self.Send, Report: n.self.Report, WantPlacement: n.self.WantPlacement, Watch: &n.watch, Logger: n.log, Now: n.cfg.hooks.Now,
+		Workers: n.cfg.hooks.Workers,
 	}
 	if f := n.cfg.Spans; f != nil {
 		ec.Core.Spans = true

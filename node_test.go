@@ -151,7 +151,7 @@ func TestOddRings(t *testing.T) {
 	var odd atomic.Bool
 	edit := func(c *Config) {
 		right := new(member.RingDigests)
-		c.seams.Digest = func(p *membership.Placement) uint64 {
+		c.hooks.Digest = func(p *membership.Placement) uint64 {
 			if odd.Load() {
 				return right.Of(p) + 1
 			}

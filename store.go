@@ -28,7 +28,7 @@ func (n *Node) openStore(ctx context.Context) (start store.Start, err error) {
 	if err != nil {
 		return start, err
 	}
-	if wrap := n.cfg.seams.Disk; wrap != nil {
+	if wrap := n.cfg.hooks.Disk; wrap != nil {
 		s = wrap(s)
 	}
 	n.store = watchedStore{s, &n.watch}

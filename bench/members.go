@@ -101,11 +101,11 @@ func startCluster(dir string) (*cluster, error) {
 		return nil, err
 	}
 	c := &cluster{Node: n}
-	return c, c.formCluster(dir)
+	return c, c.bootstrap(dir)
 }
 
-// formCluster starts the other members, and waits until the cluster serves.
-func (c *cluster) formCluster(dir string) error {
+// bootstrap starts the other members, and waits until the cluster serves.
+func (c *cluster) bootstrap(dir string) error {
 	voters := map[string]string{c.ID(): c.Addr()}
 	for _, id := range []string{"m2", "m3"} {
 		m, err := startChild("member", id, dir, "")

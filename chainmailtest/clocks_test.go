@@ -6,7 +6,7 @@ import (
 
 	"chainmail"
 	"chainmail/chainmailtest"
-	"chainmail/internal/seam"
+	"chainmail/internal/testhook"
 )
 
 // A member's wall clock is corrected while it restarts. The others must not take its messages for late.
@@ -14,7 +14,7 @@ func TestRestartWithCorrectedClock(t *testing.T) {
 	offset := time.Hour
 	o := chainmailtest.Options{Durable: true, Config: func(i int, c *chainmail.Config) {
 		if ahead := offset; i == 0 {
-			seam.Set(c, seam.Seams{Workers: 1, Now: func() time.Time { return time.Now().Add(ahead) }})
+			testhook.Set(c, testhook.Hooks{Workers: 1, Now: func() time.Time { return time.Now().Add(ahead) }})
 		}
 	}}
 	inBubble(t, o, func(t *testing.T, c *chainmailtest.Cluster) {

@@ -13,7 +13,7 @@ import (
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/report"
-	"chainmail/internal/seam"
+	"chainmail/internal/testhook"
 )
 
 // Options configure the cluster that New starts. A zero field means its default.
@@ -133,7 +133,7 @@ func (c *Cluster) config(i int, h *host) chainmail.Config {
 	if c.opts.Durable {
 		cfg.Store = chainmail.StoreBolt
 	}
-	seam.Set(&cfg, seam.Seams{Workers: c.timing.workers})
+	testhook.Set(&cfg, testhook.Hooks{Workers: c.timing.workers})
 	cfg.OnRemoved = func(ctx context.Context) { c.letGo(ctx, i) }
 	if c.opts.Config != nil {
 		c.opts.Config(i, &cfg)

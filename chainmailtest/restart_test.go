@@ -15,8 +15,8 @@ import (
 	"chainmail/coordinator"
 	"chainmail/engine/core"
 	"chainmail/engine/store"
-	"chainmail/internal/seam"
 	"chainmail/internal/testenv"
+	"chainmail/internal/testhook"
 	"chainmail/internal/virtualtime"
 )
 
@@ -131,7 +131,7 @@ func (s slowStore) Apply(ctx context.Context, puts []core.Put, placement *core.P
 func TestRestartsOnSlowDisks(t *testing.T) {
 	slow := func(s store.Store) store.Store { return slowStore{s, 20 * time.Millisecond} }
 	virtualtime.Test(t, func(t *testing.T) {
-		c := chainmailtest.New(t, chainmailtest.Options{Durable: true, Config: func(_ int, c *chainmail.Config) { seam.Set(c, seam.Seams{Disk: slow}) }})
+		c := chainmailtest.New(t, chainmailtest.Options{Durable: true, Config: func(_ int, c *chainmail.Config) { testhook.Set(c, testhook.Hooks{Disk: slow}) }})
 		for i := range c.Len() {
 			p := write(c, 32)
 			time.Sleep(200 * time.Millisecond)

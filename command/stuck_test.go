@@ -23,8 +23,8 @@ import (
 	"chainmail/internal/api"
 	"chainmail/internal/memory"
 	"chainmail/internal/report"
-	"chainmail/internal/seam"
 	"chainmail/internal/testenv"
+	"chainmail/internal/testhook"
 	"chainmail/internal/virtualtime"
 )
 
@@ -54,7 +54,7 @@ func (s fullStore) Apply(ctx context.Context, puts []core.Put, p *core.Placement
 func (s *scene) config(i int, c *chainmail.Config) {
 	id := c.NodeID
 	has := func(m *sync.Map) bool { _, ok := m.Load(id); return ok }
-	seam.Set(c, seam.Seams{
+	testhook.Set(c, testhook.Hooks{
 		Now: func() time.Time { return time.Now().Add(time.Duration(i) * time.Hour) }, // only one clock is right
 		Write: func(what string) {
 			if f, ok := s.write.Load(id); ok {

@@ -1,93 +1,341 @@
 package engine
 
 import (
+	"context"
 	"fmt"
+	"os"
+	"os/exec"
 	"runtime"
+	"runtime/debug"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"chainmail/engine/core"
+	"chainmail/engine/kinds"
 	"chainmail/internal/virtualtime"
 )
 
-// keyOf returns a key that a worker is responsible for.
-func keyOf(w *worker, typ string, n int) core.Key {
-	for i := 0; ; i++ {
-		k := core.Key{Type: typ, Name: fmt.Sprint("k", n, ".", i)}
-		if is, _ := w.workerOf(&core.Call{Request: core.Request{Key: k}}); is == w {
-			return k
+// startProbe starts a member that owns all keys, with a kind "probe" whose handler is f.
+func startProbe(t *testing.T, f func(method string) error, edit func(*Config)) *Engine {
+	t.Helper()
+	e := newGroup().start(t, "a", func(c *Config) {
+		hs := kinds.Builtin()
+		hs["probe"] = func(_ core.Pages, method string, _ []byte) ([]byte, []core.Change, error) {
+			return nil, nil, f(method)
 		}
+		c.Runner = Kinds(hs)
+		if edit != nil {
+			edit(c)
+		}
+	})
+	e.SetPlacement(placement("a"), false)
+	return e
+}
+
+// oneWorker is for tests in which all shards must wait for each other, however many processors there are.
+func oneWorker(c *Config) { c.Workers = 1 }
+
+func probe(method string) Call {
+	return Call{Request: core.Request{Key: core.Key{Type: "probe", Name: "k"}, Method: method, ReadLocal: true}}
+}
+
+func mustAsk(t *testing.T, e *Engine, c Call) {
+	t.Helper()
+	ctx, done := context.WithTimeout(context.Background(), 5*time.Second)
+	defer done()
+	if r, err := e.Ask(ctx, c); err != nil || r.Code != core.CodeOK {
+		t.Fatalf("%s: %+v %v", c.Method, r, err)
 	}
 }
 
-// queueAsk queues a message of member b without waking a loop.
-func queueAsk(w *worker, id uint64, r core.Request) {
-	shard := core.ShardOf(r.Key, core.Shards)
-	m := core.Message{From: "b", To: "a", Version: 1, Shard: uint8(shard), Body: &core.Ask{ID: id, Request: r, Deadline: w.Now().Add(time.Minute)}}
-	w.in.put(item{in: &core.Recv{Msg: m}, shards: 1 << shard})
+// A caller that finds the core idle steps it itself. If the core is busy, the caller does not wait
+// for it beyond its deadline.
+func TestCallerStepsTheCore(t *testing.T) {
+	var mu sync.Mutex
+	stacks := map[string]string{}
+	e := startProbe(t, func(method string) error {
+		mu.Lock()
+		defer mu.Unlock()
+		stacks[method] = string(debug.Stack())
+		return nil
+	}, oneWorker)
+	mustAsk(t, e, probe("first"))
+	helped := func() bool {
+		mustAsk(t, e, probe("alone"))
+		s := stacks["alone"]
+		return strings.Contains(s, ".Ask(") && !strings.Contains(s, ".loop(")
+	}
+	tries := 0
+	for ; tries < 50 && !helped(); tries++ { // the loop may be handling a tick
+	}
+	if tries == 50 {
+		t.Errorf("a caller that is alone leaves its message to the loop:\n%s", stacks["alone"])
+	}
+	at, goOn := make(chan struct{}), make(chan struct{})
+	var wg sync.WaitGroup
+	wg.Go(func() { e.Do(context.Background(), 0, func(*core.Core) { close(at); <-goOn }) })
+	<-at
+	ctx, done := context.WithTimeout(context.Background(), 10*time.Millisecond)
+	defer done()
+	if r, err := e.Ask(ctx, probe("late")); err != nil || r.Code != core.CodeUnknownOutcome {
+		t.Errorf("while the core is at work: %+v %v", r, err)
+	}
+	close(goOn)
+	wg.Wait()
+	mustAsk(t, e, probe("last"))
 }
 
-// startAnswering starts a member with two workers and a kind "probe". Its method "exit" ends its
-// goroutine. frames returns the IDs of the answers in each frame that the member has sent.
-func startAnswering(t *testing.T) (e *Engine, frames func() [][]uint64) {
+// Messages of one caller run in the order in which they were sent, whichever goroutine steps the
+// core.
+func TestOrderOfOneCaller(t *testing.T) {
+	var got []string // used only in the core's turn
+	e := startProbe(t, func(method string) error { got = append(got, method); return nil }, nil)
+	mustAsk(t, e, probe("start"))
+	got = nil
+	var want []string
+	for i := range 300 {
+		m := string(rune('a'+i%26)) + strings.Repeat("x", i%3)
+		want = append(want, m)
+		if i%4 == 3 {
+			mustAsk(t, e, probe(m))
+		} else if err := e.Tell(context.Background(), probe(m)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	mustAsk(t, e, probe("end"))
+	e.Do(context.Background(), 0, func(*core.Core) {
+		if s := strings.Join(got, " "); s != strings.Join(append(want, "end"), " ") {
+			t.Errorf("run as %s", s)
+		}
+	})
+}
+
+// A caller of Tell may hold a lock that a handler needs.
+func TestTellUnderALock(t *testing.T) {
 	var mu sync.Mutex
-	var sent [][]uint64
+	ran := make(chan struct{}, 1)
+	e := startProbe(t, func(method string) error {
+		mu.Lock()
+		defer mu.Unlock()
+		if method == "told" {
+			ran <- struct{}{}
+		}
+		return nil
+	}, nil)
+	mustAsk(t, e, probe("first"))
+	mu.Lock()
+	if err := e.Tell(context.Background(), probe("told")); err != nil {
+		t.Error(err)
+	}
+	mu.Unlock()
+	<-ran
+}
+
+// A handler may call Tell, even if a caller's goroutine runs the handler.
+func TestTellInAHandler(t *testing.T) {
+	told := make(chan struct{}, 1)
+	var e *Engine
 	e = startProbe(t, func(method string) error {
+		switch method {
+		case "tells":
+			return e.Tell(context.Background(), probe("told"))
+		case "told":
+			told <- struct{}{}
+		}
+		return nil
+	}, nil)
+	mustAsk(t, e, probe("first"))
+	mustAsk(t, e, probe("tells"))
+	<-told
+}
+
+// If a handler ends its goroutine, that may be the goroutine of a caller. The core continues and
+// does all remaining work, even if the loop itself ran the handler.
+func TestHandlerEndsItsGoroutine(t *testing.T) {
+	ran := make(chan string, 2)
+	e := startProbe(t, func(method string) error {
 		if method == "exit" {
 			runtime.Goexit()
 		}
+		ran <- method
 		return nil
-	}, func(c *Config) {
-		c.Workers = 2
-		c.Send = func(ms []core.Message, _ core.Time, _ bool) {
-			var ids []uint64
-			for _, m := range ms {
-				ids = append(ids, m.Body.(*core.Answer).ID)
+	}, oneWorker)
+	mustAsk(t, e, probe("first"))
+	<-ran
+	call := func(key, method string) item {
+		in := &core.Call{Request: core.Request{Key: core.Key{Type: "probe", Name: key}, Method: method, ReadLocal: true}, Deadline: e.deadline(t.Context())}
+		w, shards := e.workerOf(in)
+		in.ID = w.calls.number()
+		return item{shards: shards, in: in}
+	}
+	for who, run := range map[string]func([]item){
+		"the loop": func(batch []item) {
+			e.workers[0].lock.Lock() // so that the loop finds the whole batch
+			defer e.workers[0].lock.Unlock()
+			for _, it := range batch {
+				e.workers[0].enqueue(it)
 			}
-			mu.Lock()
-			defer mu.Unlock()
-			sent = append(sent, ids)
+		},
+		"a caller": func(batch []item) {
+			var wg sync.WaitGroup
+			wg.Go(func() {
+				e.workers[0].lock.Lock()
+				defer e.workers[0].unlock()
+				e.workers[0].work(batch)
+				t.Error("the caller went on")
+			})
+			wg.Wait()
+		},
+	} {
+		run([]item{call("ended by "+who, "exit"), call("another", "after "+who)})
+		select {
+		case got := <-ran:
+			if got != "after "+who {
+				t.Errorf("after %s: %q was run", who, got)
+			}
+		case <-time.After(time.Minute):
+			t.Fatalf("what was behind a handler that has ended %s was not run", who)
 		}
-	})
-	synctest.Wait()
-	return e, func() [][]uint64 {
-		synctest.Wait()
-		mu.Lock()
-		defer mu.Unlock()
-		return sent
 	}
 }
 
-// The answers that a worker has batched must be sent even if the next handler ends its goroutine.
-func TestBatchIsSentAfterGoexit(t *testing.T) {
+// stuck is a store that never finishes a write.
+type stuck struct{}
+
+func (stuck) Apply(ctx context.Context, _ []core.Put, _ *core.Placement) error {
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+// A slow store stops the loop. It does not hold up a caller beyond its deadline, nor a caller
+// without one, and Close still returns in time.
+func TestCallersOfAStuckStore(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
-		e, frames := startAnswering(t)
-		w := e.workers[0]
-		queueAsk(w, 1, core.Request{Key: keyOf(w, "probe", 0)})
-		queueAsk(w, 2, core.Request{Key: keyOf(w, "probe", 1), Method: "exit"})
-		w.in.wakeLoop()
-		time.Sleep(tickEvery)
-		if got, want := fmt.Sprint(frames()), "[[1]]"; got != want {
-			t.Errorf("got frames %s, want %s", got, want)
+		e := startProbe(t, func(string) error { return nil }, func(c *Config) { c.Store = stuck{} })
+		synctest.Wait()
+		e.commits.mu.Lock()
+		e.commits.wait.memberWide = make([]core.Effect, maxEffects+1)
+		e.commits.mu.Unlock()
+		for _, d := range []time.Duration{time.Second, 0, core.DefaultTimeout} {
+			ctx, want := context.Background(), core.DefaultTimeout
+			if d > 0 {
+				var done context.CancelFunc
+				ctx, done = context.WithTimeout(ctx, d)
+				defer done()
+				want = d
+			}
+			began := time.Now()
+			r, err := e.Ask(ctx, probe("x"))
+			if took := time.Since(began); err != nil || r.Code != core.CodeUnknownOutcome || took < want || took > want+2*tickEvery+2*watchEvery {
+				t.Errorf("a call of %s: %+v %v after %s", want, r, err, took)
+			}
+		}
+		e.commits.mu.Lock()
+		e.commits.wait.memberWide = nil
+		e.commits.mu.Unlock()
+		var wg sync.WaitGroup
+		began := time.Now()
+		wg.Go(func() {
+			if r, err := e.Ask(context.Background(), probe("x")); err != nil || r.Code != core.CodeUnknownOutcome || !strings.Contains(r.Text, "closing") {
+				t.Errorf("a call at the time of Close: %+v %v", r, err)
+			}
+		})
+		synctest.Wait()
+		e.Close()
+		wg.Wait()
+		if d := time.Since(began); d > time.Second {
+			t.Errorf("Close took %s", d)
 		}
 	})
 }
 
-// Whichever goroutine runs a handler, the loops wait for it without stopping virtual time.
-func TestHandlerSleepsInVirtualTime(t *testing.T) {
+// Few effects with large pages also make the core wait for a slow store.
+func TestStoreIsBehindByBytes(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
-		e := startProbe(t, func(string) error { time.Sleep(5 * tickEvery); return nil }, func(c *Config) { c.Workers = 2 })
-		for _, w := range e.workers {
-			c := Call{Request: core.Request{Key: keyOf(w, "probe", 0)}}
-			synctest.Wait()
-			if err := e.Tell(t.Context(), c); err != nil { // run by the loop
-				t.Fatal(err)
+		e := startProbe(t, func(string) error { return nil }, func(c *Config) { c.Store = stuck{} })
+		queue := func(size int) {
+			e.workers[0].lock.Lock()
+			defer e.workers[0].lock.Unlock()
+			e.workers[0].durable.add(&core.Persist{Puts: []core.Put{{Pages: []core.Page{{Data: make([]byte, size)}}}}})
+			e.commits.take(&e.workers[0].durable, false)
+		}
+		queue(0)
+		synctest.Wait() // the committer is writing now, and takes no more
+		for size := 0; size < 2*maxBytes; size += 4 << 20 {
+			if behind := e.commits.behind(); behind != (size > maxBytes) {
+				t.Errorf("behind is %t with %d bytes", behind, size)
 			}
-			mustAsk(t, e, c)
-			synctest.Wait()
-			mustAsk(t, e, c) // run by its caller
+			queue(4 << 20)
+		}
+	})
+}
+
+// A core that panics ends the process, whichever goroutine steps it. Otherwise a caller could
+// recover from the panic and continue with a broken core.
+func TestPanicOfTheCore(t *testing.T) {
+	if os.Getenv("CHAINMAIL_PANIC") != "" {
+		e := startProbe(t, func(string) error { return nil }, nil)
+		mustAsk(t, e, probe("first"))
+		defer func() { recover(); select {} }()
+		e.workers[0].in.put(item{shards: 1, do: func(*core.Core) { panic("it is broken") }})
+		e.workers[0].stepInline(false)
+		return
+	}
+	cmd := exec.Command(os.Args[0], "-test.run", "^TestPanicOfTheCore$", "-test.timeout", "20s")
+	cmd.Env = append(os.Environ(), "CHAINMAIL_PANIC=1")
+	out, err := cmd.CombinedOutput()
+	if err == nil || !strings.Contains(string(out), "panic: it is broken") {
+		t.Errorf("%v\n%s", err, out)
+	}
+}
+
+// After Flush, no call of a client waits for a tick, however many there are at each worker.
+func TestAttendNeedsNoTick(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		e := startProbe(t, func(string) error { return nil }, func(c *Config) { c.Workers = 4 })
+		synctest.Wait()
+		for calls := range 20 {
+			answers := make(chan core.Result, calls)
+			for i := range calls {
+				c := probe("x")
+				c.Key.Name = fmt.Sprint(i)
+				if _, err := e.Start(c, time.Second, func(r core.Result) { answers <- r }); err != nil {
+					t.Fatal(err)
+				}
+			}
+			e.Flush()
+			if synctest.Wait(); len(answers) != calls {
+				t.Fatalf("%d of %d calls are answered", len(answers), calls)
+			}
+		}
+	})
+}
+
+// Calls that were queued together still run one after the other. None fills the mailbox of its key,
+// and none starts after its deadline.
+func TestQueuedCallsRunInTurn(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		const calls, inTime = 20, 10
+		ran := 0
+		e := startProbe(t, func(string) error { ran++; time.Sleep(time.Millisecond); return nil }, func(c *Config) { c.Core.Limits.Mailbox = 2 })
+		mustAsk(t, e, probe("first"))
+		synctest.Wait()
+		ran = 0
+		codes := make(chan core.Code, calls)
+		for range calls {
+			e.Start(probe("x"), inTime*time.Millisecond, func(r core.Result) { codes <- r.Code })
+		}
+		e.Flush()
+		for range calls {
+			if code := <-codes; code == core.CodeOverloaded {
+				t.Errorf("a call is answered with %s", code)
+			}
+		}
+		if synctest.Wait(); ran != inTime {
+			t.Errorf("%d handlers have run, want %d", ran, inTime)
 		}
 	})
 }

@@ -22,7 +22,7 @@ type copies struct {
 	*cluster
 	slots     table
 	floor     Epoch         // every key's promise is at least this
-	collected Epoch         // the promise of every key without a copy here; see forget.go
+	collected Epoch         // the promise of every key without a copy here; see tombstones.go
 	empty     queue[slotAt] // copies without a state
 	used      queue[slotAt] // slots that have to rest after a while, see use
 	words     words

@@ -9,7 +9,7 @@
 // before it in this list:
 //
 //	env        env.go                  configuration, time, effects and timers
-//	cluster    placing.go, reach.go    placements, connections, and the place of each key
+//	cluster    placing.go, reachability.go    placements, connections, and the place of each key
 //	copies     copies.go, table.go     what this member stores, and what it has promised
 //	parked     parked.go               messages that wait for a newer placement
 //	receiver   receiver.go, filled.go  pulls copies from other members
@@ -20,9 +20,9 @@
 //	replica    replica.go              answers owners that ask it to promise, accept or confirm
 //	router     route.go, relay.go      takes messages to the owners of their keys
 //	sweep      sweep.go                starts, hands over or drops copies as needed
-//	forgetter  forget.go               forgets deleted keys
+//	forgetter  tombstones.go               forgets deleted keys
 //	scrub      scrub.go                looks for damaged pages
-//	rest       rest.go                 makes the memory of unused copies smaller
+//	rest       packer.go                 makes the memory of unused copies smaller
 //	Core       core.go, receive.go     passes each input, message and timer to its role
 //
 // The rules are those of docs/protocol.md. The caller must:

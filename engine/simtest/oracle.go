@@ -190,8 +190,8 @@ func (l *oracle) late(c membership.Command) bool {
 	return c.Change != nil // it may rely on the dead member
 }
 
-// formCluster forms the cluster: all members register, and the first ones form the ring.
-func (l *oracle) formCluster() {
+// bootstrap forms the cluster: all members register, and the first ones form the ring.
+func (l *oracle) bootstrap() {
 	o := l.s.o.Cluster
 	l.apply(membership.Command{Init: &membership.Init{ClusterID: "sim", Ring: ring.Params{Hash: ring.HashV1, VNodes: o.VNodes},
 		Replicas: o.Replicas, Limits: membership.Limits{Rate: o.Rate, MaxConcurrent: o.Streams}}})

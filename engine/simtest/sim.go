@@ -144,7 +144,7 @@ func (s *Sim) Run() (err error) {
 		defer h.removeFiles()
 		h.start()
 	}
-	s.log.formCluster()
+	s.log.bootstrap()
 	for _, c := range s.clients {
 		c.next()
 	}

@@ -71,7 +71,7 @@ const stepPause = 4 * time.Second
 func RunFeatures(t testing.TB, s *FeatureScript, log hclog.Logger) string {
 	f := newFleet(t, s, log)
 	defer f.close()
-	if !f.formCluster() {
+	if !f.bootstrap() {
 		return f.found.String()
 	}
 	ctx, stop := context.WithCancel(context.Background())

@@ -16,7 +16,7 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/client"
 	"chainmail/internal/logging"
-	"chainmail/internal/seam"
+	"chainmail/internal/testhook"
 )
 
 // fleet has the processes of a FeatureScript: the cluster under test, and the only member of another
@@ -71,8 +71,8 @@ func (f *fleet) addresses() (addrs []string) {
 	return addrs
 }
 
-// formCluster forms both clusters, and reports whether they serve.
-func (f *fleet) formCluster() bool {
+// bootstrap forms both clusters, and reports whether they serve.
+func (f *fleet) bootstrap() bool {
 	if !f.start(f.other) || !f.start(f.members...) || !f.awaitReady(append([]*process{f.other}, f.members...)...) {
 		return false
 	}
@@ -107,7 +107,7 @@ func (f *fleet) tryStart(p *process) error {
 		c.BootstrapExpect, c.RetryJoin = 1, nil
 	}
 	offset := p.clockOffset
-	seam.Set(&c, seam.Seams{Workers: 1, Now: func() time.Time { return time.Now().Add(offset) }})
+	testhook.Set(&c, testhook.Hooks{Workers: 1, Now: func() time.Time { return time.Now().Add(offset) }})
 	node, err := chainmail.Start(context.Background(), c)
 	if err != nil {
 		return err

@@ -13,7 +13,7 @@ import (
 func Run(t testing.TB, s *Script, log hclog.Logger) string {
 	w := newWorld(t, s, log)
 	defer w.close()
-	w.formCluster()
+	w.bootstrap()
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 	var callers sync.WaitGroup
@@ -36,8 +36,8 @@ func Run(t testing.TB, s *Script, log hclog.Logger) string {
 	return w.found.String()
 }
 
-// formCluster starts the founders, the last one later than the others.
-func (w *world) formCluster() {
+// bootstrap starts the founders, the last one later than the others.
+func (w *world) bootstrap() {
 	for i := range w.script.Founders {
 		w.add(false)
 		w.members[i].ringed = true

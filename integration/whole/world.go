@@ -18,7 +18,7 @@ import (
 	"chainmail/engine/core"
 	"chainmail/engine/store"
 	"chainmail/internal/logging"
-	"chainmail/internal/seam"
+	"chainmail/internal/testhook"
 )
 
 // world is the state of a running script. Its many methods are the steps that a script can have,
@@ -135,7 +135,7 @@ func (w *world) config(i int, m *member) chainmail.Config {
 	if w.script.Durable {
 		c.Store = chainmail.StoreBolt
 	}
-	seam.Set(&c, seam.Seams{Now: w.clock(i), Disk: func(s store.Store) store.Store { m.disk = newDisk(s); return m.disk }})
+	testhook.Set(&c, testhook.Hooks{Now: w.clock(i), Disk: func(s store.Store) store.Store { m.disk = newDisk(s); return m.disk }})
 	return c
 }
 

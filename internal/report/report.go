@@ -22,8 +22,8 @@ import (
 	"chainmail/engine/core"
 	"chainmail/engine/store"
 	"chainmail/internal/calls"
+	"chainmail/internal/detector"
 	"chainmail/internal/memory"
-	"chainmail/internal/pulse"
 	"chainmail/transport"
 )
 
@@ -48,7 +48,7 @@ type Config struct {
 	Logger      hclog.Logger
 
 	Request     func(ctx context.Context, member string, kind uint8, payload []byte) ([]byte, error) // asks another member's Reporter
-	Links       func() pulse.Links                                                                   // broken links between members
+	Links       func() detector.Links                                                                // broken links between members
 	Unconfirmed func() []string                                                                      // see MemberStatus.UnconfirmedBy
 	Hangs       func() string                                                                        // the operation that hangs, so that this member cannot serve; "": none
 	Gone        func() (now int, ever uint64)                                                        // number of members that are gone, and how often a member was found to be gone

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"chainmail/internal/pulse"
+	"chainmail/internal/detector"
 )
 
 // A member whose disk hangs looks alive to the other members, because it answers heartbeats, but it
@@ -68,9 +68,9 @@ func (g *guard) run() {
 
 // stalls is what the guard remembers about slow operations.
 type stalls struct {
-	took time.Duration // how long the oldest operation had taken at the last look
-	loop bool          // that operation was a turn of the engine's loop, not a write
-	slow pulse.Worst   // the slowest writes that have ended
+	took time.Duration  // how long the oldest operation had taken at the last look
+	loop bool           // that operation was a turn of the engine's loop, not a write
+	slow detector.Worst // the slowest writes that have ended
 }
 
 // stallTimeout returns how long an operation may take before it counts as hanging. The engine's loop

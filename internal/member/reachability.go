@@ -8,7 +8,7 @@ import (
 
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
-	"chainmail/internal/pulse"
+	"chainmail/internal/detector"
 )
 
 const (
@@ -27,20 +27,20 @@ type reach struct {
 
 	mu      sync.Mutex
 	lost    uint64 // how often a member was found gone
-	d       *pulse.Detector
-	links   pulse.Links          // the links that the engine was told last
+	d       *detector.Detector
+	links   detector.Links       // the links that the engine was told last
 	members []string             // members that get heartbeats
 	gone    map[string]bool      // members that no member reaches
 	apart   map[string]bool      // members that this member does not reach
 	ahead   map[string]time.Time // members with a newer placement than this one, and since when
 	cluster int                  // version of the cluster
 
-	unconfirmed []string // see pulse.Detector.Unconfirmed
+	unconfirmed []string // see detector.Detector.Unconfirmed
 }
 
 func newReach(k *known) *reach {
 	r := &reach{known: k, every: max(beatMin, min(k.DownAfter/heartbeatsPerTimeout, maxHeartbeatInterval)), gone: map[string]bool{}, apart: map[string]bool{}, ahead: map[string]time.Time{}}
-	r.d = pulse.New(pulse.Config{Self: r.ID, Start: r.StartNumber(), Every: r.every, Timeout: r.DownAfter}, time.Now())
+	r.d = detector.New(detector.Config{Self: r.ID, Start: r.StartNumber(), Every: r.every, Timeout: r.DownAfter}, time.Now())
 	r.d.SetYielding(true)
 	return r
 }
@@ -158,15 +158,15 @@ func (r *reach) Tell() []byte {
 func (r *reach) Asked(member string) { r.do(func(now time.Time) { r.d.Asked(now, member) }) }
 
 func (r *reach) Answered(member string, told []byte) {
-	r.heard(member, told, (*pulse.Detector).Answered)
+	r.heard(member, told, (*detector.Detector).Answered)
 }
 
 func (r *reach) Told(member string, told []byte) {
-	r.heard(member, told, (*pulse.Detector).Told)
+	r.heard(member, told, (*detector.Detector).Told)
 }
 
-func (r *reach) heard(member string, told []byte, note func(*pulse.Detector, time.Time, string, pulse.Report)) {
-	report, err := pulse.Parse(told)
+func (r *reach) heard(member string, told []byte, note func(*detector.Detector, time.Time, string, detector.Report)) {
+	report, err := detector.Parse(told)
 	if err != nil {
 		r.Logger.Warn("heartbeat cannot be read", "peer", member, "error", err)
 		return
@@ -248,7 +248,7 @@ func (r *reach) Counts() (gone int, lost uint64) {
 }
 
 // Links returns the broken links that the engine was told last.
-func (r *reach) Links() pulse.Links {
+func (r *reach) Links() detector.Links {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.links // without a copy, because the lists in it are never changed

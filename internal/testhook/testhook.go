@@ -1,6 +1,6 @@
-// Package seam lets tests replace the clock, the disk and other parts of a node. Embedders
+// Package testhook lets tests replace the clock, the disk and other parts of a node. Embedders
 // cannot use it.
-package seam
+package testhook
 
 import (
 	"time"
@@ -10,8 +10,8 @@ import (
 	"chainmail/internal/memory"
 )
 
-// Seams are the parts that a test can replace. Those that are nil are not replaced.
-type Seams struct {
+// Hooks are the parts that a test can replace. Those that are nil are not replaced.
+type Hooks struct {
 	// Now is the member's clock. It may be off and drift, but it must not go back.
 	Now func() time.Time
 	// Disk wraps the store of the member's copies.
@@ -29,5 +29,5 @@ type Seams struct {
 	Workers int
 }
 
-// Set stores the seams in a *chainmail.Config. The root package sets this function.
-var Set func(config any, s Seams)
+// Set stores the hooks in a *chainmail.Config. The root package sets this function.
+var Set func(config any, s Hooks)

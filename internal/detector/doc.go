@@ -1,4 +1,4 @@
-// Package pulse finds out from heartbeats which members reach each other. It is pure: time is
+// Package detector finds out from heartbeats which members reach each other. It is pure: time is
 // passed in, and nothing is sent.
 //
 // Each member sends heartbeats to all others. A heartbeat lists the members that its sender does
@@ -17,4 +17,4 @@
 // A slow machine is no reason to treat a member as lost. Time in which this member's own timers did
 // not run does not count. The patience grows with slow round trips and with delays of this member's
 // own timers.
-package pulse
+package detector
