@@ -421,7 +421,7 @@ func before(w *kinds.DedupTable, e *core.Execute) *core.Executed {
 	case kinds.Unknown:
 		return refused(CodeUnknown, "was first sent %s ago, which is longer than the key remembers; it may have taken effect, so it was not run again; read what it changes", e.Tried)
 	case kinds.Full:
-		return refused(CodeFull, "was not run, because the key has no room to remember its id; it keeps the ids of the last %s; try again later, or choose a shorter Options.Remember", w.DedupTTL())
+		return refused(CodeFull, "was not run, because the key has no room to remember its id; it keeps the ids of the last %s; try again later, or choose a shorter Options.DedupTTL", w.DedupTTL())
 	}
 	return x
 }

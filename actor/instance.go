@@ -164,7 +164,7 @@ func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 	switch {
 	case w != nil || reads:
 	case e.RequestID != "" && !e.Generated:
-		return failed(e, &Error{CodeNoIDs, fmt.Sprintf("request %q of %s was not run: type %s keeps no request ids, so the message could take effect twice; set Options.Window, or send the message without an id", e.RequestID, e.Key, i.d.name)})
+		return failed(e, &Error{CodeNoIDs, fmt.Sprintf("request %q of %s was not run: type %s keeps no request ids, so the message could take effect twice; set Options.DedupSize, or send the message without an id", e.RequestID, e.Key, i.d.name)})
 	case e.Tried > 0:
 		return failed(e, &Error{CodeUnknown, fmt.Sprintf("a request of %s was repeated %s after its first attempt, and its type keeps no request ids; it may have taken effect", e.Key, e.Tried)})
 	}

@@ -340,7 +340,7 @@ func TestAskOnceOfTypeWithoutWindow(t *testing.T) {
 	add := actor.Handle(typ, "add", func(_ context.Context, s *steps, n int) (int, error) { s.N += n; return s.N, nil })
 	bubble(t, 1, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx, began := within(t, time.Minute), time.Now()
-		if n, err := add.AskOnce(ctx, c, "a", "id", began, 1); !errors.Is(err, chainmail.ErrRejected) || !strings.Contains(err.Error(), "Window") {
+		if n, err := add.AskOnce(ctx, c, "a", "id", began, 1); !errors.Is(err, chainmail.ErrRejected) || !strings.Contains(err.Error(), "DedupSize") {
 			t.Errorf("AskOnce gives %d, %v", n, err)
 		}
 		if n := must(add.Ask(ctx, c, "a", 1)); n != 1 {

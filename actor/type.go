@@ -187,7 +187,7 @@ func NewType[S any](name string, o Options[S]) *Type[S] {
 	case err != nil:
 		d.fail("%w", err)
 	case o.DedupTTL < 0 || o.DedupTTL > maxDedupTTL:
-		d.fail("Remember is %s; at most %s is allowed; to keep no request ids, set Window to -1", o.DedupTTL, maxDedupTTL)
+		d.fail("DedupTTL is %s; at most %s is allowed; to keep no request ids, set DedupSize to -1", o.DedupTTL, maxDedupTTL)
 	case min(o.Replicas, o.Mailbox, o.Pipeline) < 0:
 		d.fail("Replicas is %d, Mailbox %d, Pipeline %d; none of them may be negative", o.Replicas, o.Mailbox, o.Pipeline)
 	case o.Inline && o.Run != nil:
@@ -195,7 +195,7 @@ func NewType[S any](name string, o Options[S]) *Type[S] {
 	case o.Pinned && o.Replicas > 1:
 		d.fail("pinned keys have one copy, but Replicas is %d", o.Replicas)
 	case o.SchemaVersion < 0 || (o.SchemaVersion > 0) != (o.Migrate != nil):
-		d.fail("Form is %d, and Migrate is set: %t; a type has both, with a Form above 0, or none", o.SchemaVersion, o.Migrate != nil)
+		d.fail("SchemaVersion is %d, and Migrate is set: %t; a type has both, with a SchemaVersion above 0, or none", o.SchemaVersion, o.Migrate != nil)
 	case o.OnFailure > Stop:
 		d.fail("OnFailure is %d; use Undo, Reset, Keep or Stop", o.OnFailure)
 	default:

@@ -64,7 +64,7 @@ func (t *Type[S]) WatchAll(ctx context.Context, a Asker, prefix, token string, o
 	return Events(WatchAllPages(ctx, a, t.d.name, prefix, token), t.read, opts...)
 }
 
-// read returns the state that pages stand for. It converts a state of an earlier form.
+// read returns the state that pages stand for. It converts a state of an earlier schema version.
 func (t *Type[S]) read(pages map[string][]byte) (*S, error) {
 	s, _, err := t.d.loadAndMigrate(t.d.anyKey(), pagesFrom(pages))
 	if err != nil {

@@ -56,7 +56,7 @@ func (c *cli) actorsListCmd() *cobra.Command {
 				}
 			})
 			if old && !cut {
-				c.say("%s an earlier form", plural.Of(len(items), "key has", "keys have"))
+				c.say("%s an earlier schema version", plural.Of(len(items), "key has", "keys have"))
 			}
 			if cut {
 				c.say("there are more keys than these %d; to see all, use --limit 0", limit)
@@ -65,7 +65,7 @@ func (c *cli) actorsListCmd() *cobra.Command {
 		})
 	}}
 	cmd.Flags().StringVar(&prefix, "prefix", "", "only keys with this prefix")
-	cmd.Flags().BoolVar(&old, "old", false, "only keys whose state has an earlier form of the type")
+	cmd.Flags().BoolVar(&old, "old", false, "only keys whose state has an earlier schema version of the type")
 	cmd.Flags().IntVar(&limit, "limit", 100, "largest number of keys; 0: all")
 	return cmd
 }

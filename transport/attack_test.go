@@ -331,8 +331,8 @@ func TestHalfOpenConnectionsLeaveNothing(t *testing.T) {
 // TestLimitsFitALargeCluster checks that each of 200 members may open all its connections, as
 // DefaultLimits counts them.
 func TestLimitsFitALargeCluster(t *testing.T) {
-	const others, raft, control, pulses = 199, 2, 1, 1
-	each := raft + control + int(lanes) + pulses
+	const others, raft, control, heartbeats = 199, 2, 1, 1
+	each := raft + control + int(lanes) + heartbeats
 	if d := DefaultLimits; d.OneMember < each || d.Members < others*each {
 		t.Errorf("%+v do not allow %d connections of each of %d members", d, each, others)
 	}

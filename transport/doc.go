@@ -4,7 +4,7 @@
 // # Connections
 //
 // Each connection has a class: raft (1), control (2), messages (3), replication (4), bulk (5),
-// pulse (6), client (7). A member opens one connection for each other member and lane, and only
+// heartbeat (6), client (7). A member opens one connection for each other member and lane, and only
 // sends on it. Answers come on the other member's own connection. So bulk transfers never delay
 // messages, replication or Raft. Raft connections are handed over raw after the handshake
 // ([Transport.RaftLayer]). Control connections carry requests and their responses in both
@@ -99,12 +99,12 @@
 // that the socket does not accept immediately, so no sender waits for a connection. Frames are sent
 // in the order in which they were queued. With TLS, the writer writes everything.
 //
-// On a connection of class pulse, the dialer sends a ping every 200 ms, unless the last one was not
+// On a connection of class heartbeat, the dialer sends a ping every 200 ms, unless the last one was not
 // answered yet, and one-way frames between pings. The listener answers each ping with a pong. The
 // payload of all of them is what [HeartbeatHandler.Tell] returned (at most 64 KiB). In other classes, pings
 // and pongs have no payload.
 //
-// Except on raft and pulse connections, the dialer pings every 15 seconds and the listener answers
+// Except on raft and heartbeat connections, the dialer pings every 15 seconds and the listener answers
 // with a pong. A connection is dead if nothing arrives for 45 seconds, or if it accepts less than
 // 256 KiB of the written bytes in 10 seconds. A client pings every 500 ms while it waits for a
 // response, and closes the connection after 1.5 seconds without an answer. The dialer closes a

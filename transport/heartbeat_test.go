@@ -8,14 +8,14 @@ import (
 	"time"
 )
 
-// pulses records what heartbeats show.
-type pulses struct {
+// heartbeats records what heartbeats show.
+type heartbeats struct {
 	self string
 	mu   sync.Mutex
 	saw  []string // without what came twice in a row
 }
 
-func (p *pulses) note(format string, args ...any) {
+func (p *heartbeats) note(format string, args ...any) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if s := fmt.Sprintf(format, args...); len(p.saw) == 0 || p.saw[len(p.saw)-1] != s {
@@ -23,13 +23,13 @@ func (p *pulses) note(format string, args ...any) {
 	}
 }
 
-func (p *pulses) Tell() []byte                   { return []byte("from " + p.self) }
-func (p *pulses) Asked(string)                   {}
-func (p *pulses) Answered(m string, told []byte) { p.note("%s answered: %s", m, told) }
-func (p *pulses) Told(m string, told []byte)     { p.note("%s told: %s", m, told) }
-func (p *pulses) Ended(m string, dead bool)      { p.note("%s ended, dead %t", m, dead) }
+func (p *heartbeats) Tell() []byte                   { return []byte("from " + p.self) }
+func (p *heartbeats) Asked(string)                   {}
+func (p *heartbeats) Answered(m string, told []byte) { p.note("%s answered: %s", m, told) }
+func (p *heartbeats) Told(m string, told []byte)     { p.note("%s told: %s", m, told) }
+func (p *heartbeats) Ended(m string, dead bool)      { p.note("%s ended, dead %t", m, dead) }
 
-func (p *pulses) has(what string) func() bool {
+func (p *heartbeats) has(what string) func() bool {
 	return func() bool {
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -37,7 +37,7 @@ func (p *pulses) has(what string) func() bool {
 	}
 }
 
-func beats(p *pulses) func(*member, *Config) {
+func beats(p *heartbeats) func(*member, *Config) {
 	return func(_ *member, c *Config) { c.HeartbeatHandler, c.Beat = p, 10*time.Millisecond }
 }
 
@@ -45,7 +45,7 @@ func beats(p *pulses) func(*member, *Config) {
 // the next heartbeat is due.
 func TestPulse(t *testing.T) {
 	n := loopback(t)
-	pa, pb := &pulses{self: "a"}, &pulses{self: "b"}
+	pa, pb := &heartbeats{self: "a"}, &heartbeats{self: "b"}
 	a := n.start("a", &recorder{}, beats(pa))
 	b := n.start("b", &recorder{}, beats(pb))
 	a.Watch([]string{"b"})
@@ -61,9 +61,9 @@ func TestPulse(t *testing.T) {
 // its process takes no part.
 func TestPulseRefused(t *testing.T) {
 	n := loopback(t)
-	p := &pulses{self: "a"}
+	p := &heartbeats{self: "a"}
 	a := n.start("a", &recorder{}, beats(p))
-	n.start("c", &recorder{}, beats(&pulses{self: "c"}))
+	n.start("c", &recorder{}, beats(&heartbeats{self: "c"}))
 	addr, _ := n.resolve("c")
 	n.place("b", addr)
 	a.Watch([]string{"b"})

@@ -25,7 +25,7 @@ func (c Class) String() string {
 	if c < ClassRaft || c > ClassClient {
 		return fmt.Sprintf("class(%d)", uint8(c))
 	}
-	return [...]string{"raft", "control", "messages", "replication", "bulk", "pulse", "client"}[c-1]
+	return [...]string{"raft", "control", "messages", "replication", "bulk", "heartbeat", "client"}[c-1]
 }
 
 // Identity is what a member or a client sends about itself when a connection opens.

@@ -26,8 +26,8 @@ type Limits struct {
 }
 
 // DefaultLimits has the defaults of Limits. A member opens up to seven connections to another one:
-// two for Raft, one for control, one for each lane and one for pulses. Members has room for those
-// of several hundred members. If pulses were refused, healthy members would count as lost.
+// two for Raft, one for control, one for each lane and one for heartbeats. Members has room for those
+// of several hundred members. If heartbeats were refused, healthy members would count as lost.
 // ClientBytes has room for several of the largest messages.
 var DefaultLimits = Limits{Members: 4096, OneMember: 16, Silent: 64, SilentFrom: 8, Clients: 1024, ClientCalls: 1024, ClientBytes: 64 << 20}
 

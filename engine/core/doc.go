@@ -8,22 +8,22 @@
 // A Core consists of roles. Each role is a type with its own state. It calls only roles that come
 // before it in this list:
 //
-//	env        env.go                  configuration, time, effects and timers
-//	cluster    placing.go, reachability.go    placements, connections, and the place of each key
-//	copies     copies.go, table.go     what this member stores, and what it has promised
-//	parked     parked.go               messages that wait for a newer placement
-//	receiver   receiver.go, filled.go  pulls copies from other members
-//	source     source.go               answers members that pull
-//	handover   handover.go             offers copies to the members that should hold them
-//	callers    callers.go              messages of callers at this member, until they are answered
-//	owner      owner.go, round.go      activations of the keys that this member owns
-//	replica    replica.go              answers owners that ask it to promise, accept or confirm
-//	router     route.go, relay.go      takes messages to the owners of their keys
-//	sweep      sweep.go                starts, hands over or drops copies as needed
-//	forgetter  tombstones.go               forgets deleted keys
-//	scrub      scrub.go                looks for damaged pages
-//	rest       packer.go                 makes the memory of unused copies smaller
-//	Core       core.go, receive.go     passes each input, message and timer to its role
+//	env          env.go                  configuration, time, effects and timers
+//	cluster      placing.go              placements, connections, and the place of each key
+//	copies       copies.go, table.go     what this member stores, and what it has promised
+//	parked       parked.go               messages that wait for a newer placement
+//	receiver     receiver.go, filled.go  pulls copies from other members
+//	source       source.go               answers members that pull
+//	handover     handover.go             offers copies to the members that should hold them
+//	callers      callers.go              messages of callers at this member, until they are answered
+//	owner        owner.go, round.go      activations of the keys that this member owns
+//	replica      replica.go              answers owners that ask it to promise, accept or confirm
+//	router       route.go, relay.go      takes messages to the owners of their keys
+//	sweep        sweep.go                starts, hands over or drops copies as needed
+//	tombstoneGC  tombstones.go           removes the tombstones of deleted keys
+//	scrub        scrub.go                looks for damaged pages
+//	rest         packer.go               makes the memory of unused copies smaller
+//	Core         core.go, receive.go     passes each input, message and timer to its role
 //
 // The rules are those of docs/protocol.md. The caller must:
 //   - carry out effects in order

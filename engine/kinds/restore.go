@@ -64,7 +64,7 @@ func RunRestore(e *core.Execute, mem *Memory, maxVersion int) *core.Executed {
 	}
 	saved := core.NewPages(pages)
 	if have := SchemaVersion(saved); have > maxVersion {
-		x.AppCode, x.Text = BadRequest, fmt.Sprintf("the snapshot has %s in form %d, and the members have form %d; upgrade them first", e.Key, have, maxVersion)
+		x.AppCode, x.Text = BadRequest, fmt.Sprintf("the snapshot has %s in schema version %d, and the members have version %d; upgrade them first", e.Key, have, maxVersion)
 		return x
 	}
 	// What was loaded or started from the old state must not go on.

@@ -21,7 +21,7 @@ var update = flag.Bool("update", false, "write the files of the present format, 
 func TestFormats(t *testing.T) {
 	present := fmt.Sprintf("testdata/format-%d.tar.gz", format)
 	if _, err := os.Stat(present); errors.Is(err, fs.ErrNotExist) && *update {
-		pack(t, present, filepath.Dir(journaled(t, 4)))
+		pack(t, present, filepath.Dir(withWAL(t, 4)))
 	}
 	files, _ := filepath.Glob("testdata/format-*.tar.gz")
 	if _, err := os.Stat(present); err != nil {

@@ -57,10 +57,10 @@ func unwrite(raw []byte, first, count int) {
 	}
 }
 
-// journaled returns a crashed store whose file has n records, of up to four sectors each.
-func journaled(t *testing.T, n uint64) (path string) { return journaledUntil(t, n, crash) }
+// withWAL returns a crashed store whose file has n records, of up to four sectors each.
+func withWAL(t *testing.T, n uint64) (path string) { return withWALUntil(t, n, crash) }
 
-func journaledUntil(t *testing.T, n uint64, end func(*Bolt)) (path string) {
+func withWALUntil(t *testing.T, n uint64, end func(*Bolt)) (path string) {
 	t.Helper()
 	path = filepath.Join(t.TempDir(), "copies.db")
 	b, _ := open(t, path)
@@ -83,7 +83,7 @@ func TestLostEndOfWALIsDamage(t *testing.T) {
 		end  func(*Bolt)
 		lose func(raw []byte, first, count int)
 	}{{"zeros after a crash", crash, zero}, {"zeros after Close", closed, zero}, {"old sectors after Close", closed, unwrite}} {
-		path := journaledUntil(t, 8, c.end)
+		path := withWALUntil(t, 8, c.end)
 		file := walPath(path, 0)
 		whole := read(t, file)
 		end := bytes.LastIndex(whole, bytes.Repeat([]byte{8}, 100))/sectorSize + 1
@@ -101,7 +101,7 @@ func TestLostEndOfWALIsDamage(t *testing.T) {
 // A last record of which any sectors are missing is cut off. It can only come from a crash before
 // it was acknowledged. Later records take its place.
 func TestTornRecord(t *testing.T) {
-	path := journaled(t, 8) // the last one has 4 sectors
+	path := withWAL(t, 8) // the last one has 4 sectors
 	file := walPath(path, 0)
 	db, raw := read(t, path), read(t, file)
 	end := bytes.LastIndex(raw, bytes.Repeat([]byte{8}, 100))/sectorSize + 1
@@ -129,7 +129,7 @@ func TestTornRecord(t *testing.T) {
 
 // Two records that were torn at the same place do not add up to one.
 func TestTornTwice(t *testing.T) {
-	path := journaled(t, 8) // the last one has 4 sectors
+	path := withWAL(t, 8) // the last one has 4 sectors
 	file := walPath(path, 0)
 	torn := read(t, file)
 	first := bytes.LastIndex(torn, bytes.Repeat([]byte{8}, 100))/sectorSize - 3
@@ -151,8 +151,8 @@ func TestTornTwice(t *testing.T) {
 // Damage to the WAL is found, and the error says what to do.
 func TestDamagedWAL(t *testing.T) {
 	testenv.SkipIfShort(t)
-	path := journaled(t, 8)
-	other := journaled(t, 8)
+	path := withWAL(t, 8)
+	other := withWAL(t, 8)
 	first, second := walPath(path, 0), walPath(path, 1)
 	files := map[string][]byte{path: read(t, path), first: read(t, first), second: read(t, second)}
 	refused := func(what string, harm func() error) {
@@ -198,7 +198,7 @@ func TestDamagedWAL(t *testing.T) {
 // The WAL must not be older than the bbolt file, nor begin after it. The second happens if the
 // WAL is overwritten before the checkpoint of its content is durable.
 func TestWALAndFileDiffer(t *testing.T) {
-	path := journaled(t, 3)
+	path := withWAL(t, 3)
 	file := walPath(path, 0)
 	oldFile, oldJournal := read(t, path), read(t, file)
 	b, _ := open(t, path)
@@ -510,7 +510,7 @@ func TestFileWithoutWAL(t *testing.T) {
 
 // If a person moves the damaged bbolt file away, its WAL does not count any more.
 func TestWALAlone(t *testing.T) {
-	path := journaled(t, 3)
+	path := withWAL(t, 3)
 	file := read(t, walPath(path, 0))
 	if err := os.Rename(path, path+".damaged"); err != nil {
 		t.Fatal(err)

@@ -392,7 +392,7 @@ type Item struct {
 	Member string          `json:"member"` // the owner of the key
 	Stamp  string          `json:"stamp"`
 	Value  json.RawMessage `json:"value"`
-	Old    bool            `json:"old,omitempty"`   // the state has an earlier form, so Value is null; see actor.Options.Migrate
+	Old    bool            `json:"old,omitempty"`   // the state has an earlier schema version, so Value is null; see actor.Options.Migrate
 	Newer  bool            `json:"newer,omitempty"` // the state has a later form than the asked member knows, so Value is null
 }
 

@@ -58,7 +58,7 @@ var (
 	metricLag            = gauge("raft_apply_lag", "Log entries that are known here and not applied yet.")
 	metricSkipped        = counter("raft_skipped_entries_total", "Log entries that mean nothing and were skipped.")
 	metricRaftRefused    = counter("raft_refused_total", "Connections and messages of other members that were not let through to Raft.")
-	metricOld            = gauge("old_states", "Keys that this member owns and whose state has an earlier form of its type.", "type")
+	metricOld            = gauge("old_states", "Keys that this member owns and whose state has an earlier schema version of its type.", "type")
 	metricCopies         = gauge("copies", "Keys of which something is stored here.")
 	metricActivations    = gauge("activations", "Keys that are active here.")
 	metricCalls          = gauge("calls", "Calls of callers here that are not answered yet.")

@@ -55,7 +55,7 @@ type Config struct {
 	Memory      *memory.Gauge                                                                        // level and use of this process's memory
 	Requests    func() []calls.Measured                                                              // what was measured of calls
 	Minutes     func() []calls.Load                                                                  // the same by minute, the last minute first
-	Old         func() map[string]int64                                                              // number of keys whose states have an earlier form, by type
+	Old         func() map[string]int64                                                              // number of keys whose states have an earlier schema version, by type
 	Panics      func() uint64                                                                        // number of handlers that have panicked
 	Limits      func() map[string]int                                                                // limits of this member, by name
 	Certificate func() *tls.Certificate                                                              // nil: without TLS
