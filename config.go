@@ -12,6 +12,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -183,8 +184,8 @@ const TLSInsecure = "insecure"
 
 // Values of Config.Store.
 const (
-	StoreMemory   = "memory"   // also "none"
-	StoreBolt     = "bbolt"    // also "bolt": files in DataDir
+	StoreMemory   = "memory"
+	StoreBolt     = "bbolt"    // files in DataDir
 	StorePostgres = "postgres" // the database of StoreDSN, with one schema for each member; import package store/postgres, too
 )
 
@@ -223,9 +224,6 @@ func (c *Config) complete() error {
 			c.Store = StoreBolt
 		}
 	}
-	if name := storeName(c.Store); name != "" {
-		c.Store = name
-	}
 	if c.Weight == 0 {
 		c.Weight = 1
 	}
@@ -245,9 +243,9 @@ func (c *Config) complete() error {
 func (c *Config) Check() error {
 	bad := func(format string, args ...any) error { return fmt.Errorf("config: "+format, args...) }
 	switch {
-	case c.Store != "" && storeName(c.Store) == "":
+	case !slices.Contains([]string{"", StoreMemory, StoreBolt, StorePostgres}, c.Store):
 		return bad("store %q is not known; use %q, %q or %q", c.Store, StoreMemory, StoreBolt, StorePostgres)
-	case (storeName(c.Store) == StoreBolt || c.Store == StorePostgres) && c.DataDir == "":
+	case (c.Store == StoreBolt || c.Store == StorePostgres) && c.DataDir == "":
 		return bad("store %q needs a data_dir: the log of the cluster is kept there", c.Store)
 	case (c.Store == StorePostgres) != (c.StoreDSN != ""):
 		return bad("store %q and a dsn need each other", StorePostgres)
@@ -286,7 +284,7 @@ func (c *Config) Check() error {
 		if err := actor.Check(t); err != nil {
 			return err
 		}
-		if actor.SettingsOf(t).Durable && (storeName(c.Store) == StoreMemory || c.Store == "" && c.DataDir == "") {
+		if actor.SettingsOf(t).Durable && (c.Store == StoreMemory || c.Store == "" && c.DataDir == "") {
 			return bad("actor type %q is durable, but the store is %q; choose %q or %q", actor.NameOf(t), StoreMemory, StoreBolt, StorePostgres)
 		}
 	}
@@ -375,20 +373,6 @@ func loopback(addr string) bool {
 		host = h
 	}
 	return host == "localhost" || net.ParseIP(host).IsLoopback()
-}
-
-// storeName returns the main name of a store, given any of its names. For an unknown name it
-// returns "".
-func storeName(s string) string {
-	switch s {
-	case StoreMemory, "none":
-		return StoreMemory
-	case StoreBolt, "bolt":
-		return StoreBolt
-	case StorePostgres:
-		return s
-	}
-	return ""
 }
 
 // nodeID returns the member's id: from the configuration, else from the data directory, else a new

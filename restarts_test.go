@@ -129,7 +129,7 @@ func TestPinnedKeysRestart(t *testing.T) {
 // durable has the stores that outlive a process. Each function prepares the store of a new cluster,
 // and returns a function that sets it in a member's configuration.
 var durable = map[string]func(t *testing.T) func(*Config){
-	StoreBolt: func(*testing.T) func(*Config) { return func(c *Config) { c.Store = "bolt" } },
+	StoreBolt: func(*testing.T) func(*Config) { return func(c *Config) { c.Store = "bbolt" } },
 	StorePostgres: func(t *testing.T) func(*Config) {
 		dsn := pgtest.Start(t).DSN()
 		return func(c *Config) { c.Store, c.StoreDSN = StorePostgres, dsn }

@@ -101,10 +101,10 @@ func TestFiveJoinAtOnce(t *testing.T) {
 func TestLeaveOnSIGTERM(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	for _, store := range []string{"none", "bolt"} {
+	for _, store := range []string{"memory", "bbolt"} {
 		t.Run(store, func(t *testing.T) {
 			set := process.Settings{Store: store}
-			if store == "bolt" {
+			if store == "bbolt" {
 				set.Extra = "membership {\n  down_after = \"1500ms\"\n  leave_on_terminate = true\n}\n"
 			}
 			c := begin(t, 4, set)
@@ -311,7 +311,7 @@ func TestIdempotencyKeyAndExpectedVersion(t *testing.T) {
 func TestRemovedMemberComesBack(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
-	c := begin(t, 4, process.Settings{Store: "bolt"})
+	c := begin(t, 4, process.Settings{Store: "bbolt"})
 	c.importRows(300)
 	c.start()
 	m := c.members[3]
@@ -356,7 +356,7 @@ func short(t *testing.T, what string, p, before load.Pauses, check bool) {
 // and all members stop.
 func TestRestartWithDefaults(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
-	for _, store := range []string{"none", "bolt"} {
+	for _, store := range []string{"memory", "bbolt"} {
 		t.Run(store, func(t *testing.T) {
 			c := begin(t, 3, process.Settings{Store: store})
 			c.importRows(300)
@@ -373,7 +373,7 @@ func TestRestartWithDefaults(t *testing.T) {
 				w := c.load.Open()
 				stop(m)
 				c.more(200)
-				if store == "none" { // a member in memory leaves when it stops
+				if store == "memory" { // a member in memory leaves when it stops
 					expect(t, c, exitUnhealthy, "1 too few", "status")
 				}
 				c.must(m.Start())
@@ -382,9 +382,9 @@ func TestRestartWithDefaults(t *testing.T) {
 				c.ready(c.members...)
 				c.more(200) // it gets its keys back when it is ready
 				c.load.Shut()
-				short(t, m.ID+" restarts", load.PausesOf(w), load.PausesOf(quiet), store != "none")
+				short(t, m.ID+" restarts", load.PausesOf(w), load.PausesOf(quiet), store != "memory")
 			}
-			c.check(store == "none")
+			c.check(store == "memory")
 			values := func() (out []string) {
 				for _, r := range c.rows {
 					v, stamp, err := c.client.Get(patient(t), r.Key)
@@ -401,7 +401,7 @@ func TestRestartWithDefaults(t *testing.T) {
 			c.placed(3)
 			c.ready(c.members...)
 			for i, v := range values() {
-				if store != "none" && v != before[i] { // data in memory is lost when all members stop
+				if store != "memory" && v != before[i] { // data in memory is lost when all members stop
 					t.Fatalf("after a restart of all: %s; before: %s", v, before[i])
 				}
 			}

@@ -111,7 +111,7 @@ func begin(t *testing.T, n int, set process.Settings) *cluster {
 func beginWith(t *testing.T, binary string, n int, set process.Settings, place func(int) *process.Place) *cluster {
 	t.Helper()
 	if set.Store == "" {
-		set.Store = "none"
+		set.Store = "memory"
 	}
 	c := &cluster{t: t, binary: binary, dir: t.TempDir(), set: set, place: place}
 	if set.Certs != "" {

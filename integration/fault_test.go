@@ -51,7 +51,7 @@ func TestRestartEachInTurn(t *testing.T) {
 func TestWipeEachInTurn(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := begin(t, 3, process.Settings{Store: "bolt"})
+	c := begin(t, 3, process.Settings{Store: "bbolt"})
 	c.importRows(500)
 	c.start()
 	for _, m := range c.members {

@@ -207,7 +207,7 @@ func (p *parser) leaves(text, store string) bool {
 	case "true", "false":
 		return text == "true"
 	case "auto":
-		return store == chainmail.StoreMemory || store == "none"
+		return store == chainmail.StoreMemory
 	}
 	if p.err == nil {
 		p.err = fmt.Errorf("membership.leave_on_terminate is %q; use \"auto\", true or false", text)
