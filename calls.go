@@ -23,33 +23,33 @@ type (
 // another member has taken the key over meanwhile, the answer may be up to 2 seconds old.
 func ReadLocal() CallOption { return calls.ReadLocal() }
 
-// Once gives a message a request id, so that it takes effect only once, however often it is sent.
-// first is the time at which the message was first sent with that id: time.Now() for a new request.
-// Store the id and the time before you send the request, and pass both again with each repeat.
+// Once attaches the idempotency key id to a message, so that it takes effect at most once, however
+// often it is sent. first is the time of the first attempt with that id: time.Now() for a new
+// request. Persist id and first before sending the request, and pass both again with each retry.
 //
-// A repeat gets the first answer for as long as the key keeps that answer. After that, the error is
-// ErrUnknownOutcome, as it is whenever the key cannot know whether the message took effect. The
-// message is never run again.
+// A retry gets the original answer for as long as the actor's dedup table retains it. After that,
+// or whenever the actor cannot tell whether the message took effect, the error is
+// ErrUnknownOutcome. The message is never run again.
 //
-// Do not pass a time before the true one. The key remembers only its recent requests, so it may
-// refuse a new request that claims to be old, also with ErrUnknownOutcome.
+// first must not be earlier than the real first attempt. The dedup table covers only recent
+// requests, so a new request that claims to be old may be refused, also with ErrUnknownOutcome.
 func Once(id string, first time.Time) CallOption { return calls.Once(id, first) }
 
-// Ask sends a message to the actor with a type and key, on whatever member it is, and waits for the
-// answer. It waits until ctx ends, or for 5 seconds if ctx has no deadline. The error is a
-// *CallError, or ErrClosed.
+// Ask sends a message to the actor with the given type and key, on whichever member owns it, and
+// waits for the answer. It waits until ctx ends, or for 5 seconds if ctx has no deadline. The
+// error is a *CallError, or ErrClosed.
 func (n *Node) Ask(ctx context.Context, typ, key, method string, body []byte, opts ...CallOption) (Answer, error) {
 	return n.calls.Ask(ctx, typ, key, method, body, opts...)
 }
 
-// Read is like Ask, for a method that changes nothing. While the outcome is unknown, the message is
-// sent again. If no answer comes in time, the error is ErrUnavailable.
+// Read is like Ask, for a read-only method. It retries while the outcome is unknown. If no answer
+// comes in time, the error is ErrUnavailable.
 func (n *Node) Read(ctx context.Context, typ, key, method string, body []byte, opts ...CallOption) (Answer, error) {
 	return n.calls.Read(ctx, typ, key, method, body, opts...)
 }
 
-// Once is like Ask, but the message has a request id. While the outcome is unknown, the message is
-// sent again, and it still takes effect only once.
+// Once is like Ask, but the message carries an idempotency key. It is retried while the outcome is
+// unknown, and still takes effect at most once.
 func (n *Node) Once(ctx context.Context, typ, key, method string, body []byte, opts ...CallOption) (Answer, error) {
 	return n.calls.Once(ctx, typ, key, method, body, opts...)
 }
@@ -61,7 +61,7 @@ func (n *Node) AskActor(ctx context.Context, c actor.Call) ([]byte, error) {
 }
 
 // TellActor sends a message to an actor and does not wait for an answer. The message is delivered
-// at most once. After an error, which is a *CallError or ErrClosed, the message was not sent.
+// at most once. An error, which is a *CallError or ErrClosed, means that the message was not sent.
 func (n *Node) TellActor(ctx context.Context, c actor.Call) error { return n.calls.TellActor(ctx, c) }
 
 // KV returns the client of the built-in actor type kv.

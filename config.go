@@ -32,34 +32,35 @@ import (
 
 // Config holds the settings of a Node. Fields with the zero value take the defaults named below.
 //
-// What many applications set is one flat list, as in http.Server and tls.Config. So the
-// configuration of a member is one short literal. Settings that few applications change are in
-// groups.
+// Common settings are top-level fields, as in http.Server and tls.Config, so that a typical
+// configuration is one short literal. Rarely changed settings are grouped in nested structs.
 type Config struct {
-	NodeID      string // default: the file node-id in DataDir, created once
-	Version     string // version of your program; `cluster upgrade status` shows it
+	NodeID      string // member ID; default: generated once and saved in the file node-id in DataDir
+	Version     string // version of your application; `cluster upgrade status` shows it
 	ClusterName string // default "default"; members of a cluster with another name are refused
-	DataDir     string // "": nothing is kept on disk, not even the log; if a majority of the voters stops, the cluster is lost
+	DataDir     string // "": nothing is persisted, not even the Raft log, so the cluster is lost if a majority of the voters stops
 	BindAddr    string // host:port of the transport; default 127.0.0.1:8621
 	Advertise   string // host or host:port that others dial; default: the bound address
 	HTTPAddr    string // address of the HTTP API as others reach it: host:port, or host:port/prefix; package httpapi serves it
 	Zone        string // replicas prefer distinct zones
-	Weight      int    // share of ranges, relative to the other members; default 1
+	Weight      int    // how much of the ring this member gets, relative to the others; default 1
 	Dev         bool   // run a cluster of one member, in memory, on a free port
 
-	BootstrapExpect int // form the cluster when this many members see each other; odd
-	// RetryJoin says where to find the cluster: transport addresses of members as host:port,
-	// dns:NAME:PORT for all addresses of a name, or srv:NAME for its SRV records.
+	BootstrapExpect int // bootstrap the cluster once this many members see each other; must be odd
+	// RetryJoin lists the seed addresses at which to find the cluster. Each is host:port of a
+	// member's transport, dns:NAME:PORT for all addresses of a name, or srv:NAME for its SRV
+	// records.
 	RetryJoin []string
-	// RetryInterval is the pause between attempts to find the cluster, but at most 1 s. It is also the
-	// limit of one attempt, but at least 5 s. The default is 5 s.
+	// RetryInterval sets the timing of attempts to join the cluster. The pause between attempts is
+	// min(RetryInterval, 1 s), and the timeout of an attempt is max(RetryInterval, 5 s). The
+	// default is 5 s.
 	RetryInterval time.Duration
-	NonVoter      bool // this member never gets a vote in the log
+	NonVoter      bool // this member never becomes a Raft voter
 
 	Ring     ring.Params // used only when the cluster is formed; default 256 virtual nodes
 	Replicas int         // used only when the cluster is formed; default 3, or 1 with Dev
 
-	Types []actor.Registered // actor types of the application; only members that have a type own its keys
+	Types []actor.Registered // the application's actor types; only members that register a type can own its keys
 
 	Membership Membership
 	Raft       Raft
@@ -68,36 +69,40 @@ type Config struct {
 	Store      string            // "memory", "bbolt" or "postgres"; default "bbolt" with a DataDir, else "memory"
 	StoreDSN   string            // the PostgreSQL database: a URL or key=value pairs, as for libpq
 	TLS        TLS
-	// ClusterKeys are secrets of at least 32 bytes that the members share. Members without one of
-	// them are refused. Listeners prove the first and accept all, so that a key can be replaced on
-	// one member after the other. Without TLS this keeps out mistakes and casual strangers, but
-	// nobody who can read or change the traffic.
+	// ClusterKeys are shared secrets, of at least 32 bytes each, that authenticate members. A
+	// member that has none of them is refused. A listener authenticates itself with the first key
+	// and accepts any of them, so keys can be rotated one member at a time. Without TLS, they
+	// protect against misconfiguration and casual access, but not against an attacker who can read
+	// or modify the traffic.
 	ClusterKeys [][]byte
-	// AllowClient returns a function that reports whether a client may call a method of an actor
-	// type; see package client. It returns nil if the client may call nothing. certificate is
-	// client/ID, with the id in the client's certificate. It is "" without a certificate, which
-	// clients do not need if AllowClient is set. token is "" if the client has none. AllowClient is
-	// called for each request, by several goroutines. For the parts of a stream after the first
-	// one, method is "".
+	// AllowClient authorizes the requests of clients; see package client. It returns a function
+	// that reports whether the client may call a method of an actor type, or nil if the client may
+	// call nothing. It is called for each request and must be safe for concurrent use.
+	//
+	// certificate is "client/ID", with the ID from the client's certificate, or "" if the client
+	// has no certificate. Clients do not need one if AllowClient is set. token is "" if the client
+	// sent none. method is "" for the chunks of a stream after the first.
 	AllowClient func(certificate, token string) (may func(typ, method string) bool)
 	Network     Network // default: TCP
-	// Logger gets what the member logs. Its handler decides which levels are logged. The attribute
-	// "logger" names the part of the member. Default: nothing is logged.
+	// Logger receives the member's log output. Its handler decides which levels are logged. The
+	// attribute "logger" names the component. By default, nothing is logged.
 	Logger *slog.Logger
-	// Outgoing run around the calls that are made through this Node, and Incoming around the handlers
-	// that run on this member, also for calls from elsewhere. The first one is the outermost. With
-	// any, a query of a type with LocalReads is no longer answered in the caller's goroutine.
+	// Outgoing interceptors wrap the calls made through this Node. Incoming interceptors wrap the
+	// handlers that run on this member, wherever the call came from. The first in each list is the
+	// outermost. Setting either disables the fast path that answers queries of LocalReads types on
+	// the caller's goroutine.
 	//
-	// Around handlers of kv, counter and Inline types, the Incoming run in the engine's goroutine.
-	// There they must not block, because many other keys would wait.
+	// For kv, counter and Inline types, Incoming interceptors run on the engine's goroutine. They
+	// must not block there, because that would stall many other keys.
 	Outgoing, Incoming []actor.Interceptor
-	// Spans is called with what this member has done for a message besides running its handler. It
-	// is called only for messages with metadata, see actor.WithMetadata. It must not block, because
-	// the member waits for it.
+	// Spans receives tracing spans for the time that a message spends on this member outside its
+	// handler. Only messages with metadata are traced; see actor.WithMetadata. It is called
+	// synchronously and must not block.
 	Spans func(Span)
-	// OnRemoved is called once, after this member was removed from the ring and has handed
-	// everything over. The application should stop taking requests in it: when it returns, the
-	// member leaves the cluster, and calls made here are no longer answered.
+	// OnRemoved is called once, after this member has been removed from the ring and has handed
+	// over all its copies. The application should stop accepting requests before OnRemoved
+	// returns: the member then leaves the cluster, and calls made through it are no longer
+	// answered.
 	OnRemoved func(context.Context)
 
 	hooks testhook.Hooks // set by tests
@@ -107,13 +112,13 @@ func init() {
 	testhook.Set = func(c any, s testhook.Hooks) { c.(*Config).hooks = s }
 }
 
-// Span is a part of the way of a message.
+// Span is a tracing span for one phase in the processing of a message. Name is one of:
 //
-//   - "waiting": the time at the caller's member until a member could take the message, if none could
-//     at first
+//   - "waiting": the time at the caller's member until some member could accept the message, if
+//     none could at first
 //   - "held": the time from its arrival at the owner of its key until its handler could run
 //   - "activation": the part of that time in which the key was being activated
-//   - "commit": the time until one replica had agreed to the change; there is one Span for each
+//   - "commit": the time until a replica acknowledged the write; there is one Span per replica
 //   - "confirm": the same for a read, until the replica had confirmed the state that was read
 type Span struct {
 	Name         string
@@ -123,9 +128,8 @@ type Span struct {
 	Began, Ended time.Time
 }
 
-// Network opens the connections between members. All that a member sends to other members goes
-// through them. Addresses are host:port. Package chainmailtest has a Network in memory, in which
-// tests can cause faults.
+// Network opens the connections that carry all traffic between members. Addresses are host:port.
+// Package chainmailtest has an in-memory Network with fault injection.
 type Network interface {
 	Listen(ctx context.Context, addr string) (net.Listener, error)
 	Dial(ctx context.Context, addr string) (net.Conn, error)
@@ -144,24 +148,24 @@ func (tcp) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return d.DialContext(ctx, "tcp", addr)
 }
 
-// Membership holds the times of failure detection and leaving.
+// Membership holds the settings for failure detection, automatic removal and Raft voters.
 type Membership struct {
-	DownAfter       time.Duration // after this silence other members take over a member's keys; default 1 s
+	DownAfter       time.Duration // other members take over a member's keys after it has been unreachable this long; default 1 s
 	RemoveDownAfter time.Duration // a member that is down this long is removed; default 5 min; negative: never
-	MaxVoters       int           // how many members vote in the log at most; default 5
+	MaxVoters       int           // maximum number of Raft voters; default 5
 }
 
-// Raft holds the settings of the replicated log.
+// Raft holds the settings of the Raft log.
 type Raft struct {
-	Heartbeat         time.Duration // also the election timeout; default 2 s
+	Heartbeat         time.Duration // heartbeat timeout, and also the election timeout; default 2 s
 	CommitTimeout     time.Duration // an idle leader announces commits after this time; default 50 ms, at most 1/10 of Heartbeat
 	SnapshotThreshold uint64        // log entries after which a new snapshot is taken; default 8192
 	TrailingLogs      uint64        // log entries kept after a snapshot; default 10240, at least SnapshotThreshold
 	SkipEntries       []uint64      // indexes of log entries to skip; the same on all members
 }
 
-// MaxMessage is the largest size of a message, of an answer, and of a key's state, in bytes. No
-// member can be configured to allow more.
+// MaxMessage is the maximum size in bytes of a message, an answer, or a key's state. No member can
+// be configured to allow more.
 const MaxMessage = core.MaxStateBytes
 
 // The transport must be able to carry the largest message between members. If it cannot, this line
@@ -174,8 +178,8 @@ const _ = uint(transport.MaxPayload - core.MaxMessageBytes)
 type TLS struct {
 	Mode                      string // TLSInsecure, or "" for the rule above
 	CAFile, CertFile, KeyFile string
-	RevokedFile               string // refused members and certificates, in lines `member ID` and `serial HEX`; read again every 2 s
-	AnyRole                   bool   // also accept certificates of the CA that name no role
+	RevokedFile               string // revocation list with lines `member ID` and `serial HEX`; reloaded every 2 s
+	AnyRole                   bool   // also accept certificates signed by the CA that carry no role (member or client)
 }
 
 // TLSInsecure allows plain TCP on all addresses. Everybody who can connect can then read and change
@@ -291,9 +295,9 @@ func (c *Config) Check() error {
 	return c.checkTLS()
 }
 
-// CheckFiles returns an error if a file of TLS cannot be used, or if the certificate is not the one
-// of the member with NodeID. Unlike Start, it also refuses a certificate that is not valid now, or
-// that no CA in the CA file has signed. It also checks StoreDSN, which may name files.
+// CheckFiles returns an error if one of the TLS files cannot be used, or if the certificate was
+// not issued for NodeID. Unlike Start, it also rejects a certificate that is outside its validity
+// period or not signed by a CA in the CA file. It also checks StoreDSN, which may name files.
 func (c *Config) CheckFiles() error {
 	if c.Store == StorePostgres {
 		if err := store.Postgres.Check(c.StoreDSN); err != nil {
@@ -313,8 +317,9 @@ func (c *Config) CheckFiles() error {
 	return nil
 }
 
-// readFiles reads the files of TLS for the member with an id. "" stands for an id that is not known
-// yet. If there is no certificate, secure is nil.
+// readFiles loads the TLS files and the revocation list, and checks that the certificate was
+// issued for member id. An empty id skips that check. secure is nil if no certificate is
+// configured.
 func (c *Config) readFiles(id string) (secure *transport.TLS, revoked *credentials.Revoked, err error) {
 	log := logging.New(c.Logger)
 	revoked, err = credentials.ReadRevoked(c.TLS.RevokedFile, log)
@@ -365,8 +370,8 @@ func (c *Config) checkTLS() error {
 	return nil
 }
 
-// loopback reports whether an address, with or without a port, can only be reached from this
-// machine. Names other than localhost are not looked up, because they may lead elsewhere tomorrow.
+// loopback reports whether addr, with or without a port, is a loopback address. Host names other
+// than localhost are not resolved, because what they resolve to can change.
 func loopback(addr string) bool {
 	host := addr
 	if h, _, err := net.SplitHostPort(addr); err == nil {
@@ -391,11 +396,12 @@ func (c *Config) nodeID() (string, error) {
 		return "", err
 	}
 	path := filepath.Join(c.DataDir, nodeIDFile)
-	// The file is empty if an earlier start has failed to write it. That id was never used.
+	// The file is empty if an earlier start failed to write it. That start never used its ID, so a
+	// new one is safe.
 	if old, err := savedID(path); old != "" || err != nil {
 		return old, err
 	}
-	// If two processes start together, both append their id and use the first one.
+	// If two processes start concurrently, each appends its ID, and both use the first line.
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return "", err

@@ -1,8 +1,8 @@
 // Package chainmail runs replicated, stateful actors, each with a key. They stay available and lose
 // no state while the members of the cluster change.
 //
-// A Node is one member. It connects three parts: the replicated log that decides who the members
-// are (package coordinator), the engine that replicates and moves state (package engine), and the
+// A Node is one member. It connects three parts: the Raft log that decides who the members are
+// (package coordinator), the engine that replicates and moves state (package engine), and the
 // transport between members (package transport).
 //
 //	node, err := chainmail.Start(ctx, chainmail.Config{Dev: true}) // one member, in memory
@@ -16,11 +16,12 @@
 // Calls can be made at any member. Each message goes to the owner of its key. A write is answered
 // once a majority of the key's replicas has the new state.
 //
-// Node.JoinRing and Node.Leave change the members, and Coordinator.Submit submits any other change.
-// Copies and ownership then move range by range, and calls continue meanwhile.
+// Node.JoinRing and Node.Leave add and remove this member, and Coordinator.Submit submits any
+// other membership change. Copies and ownership then move range by range while calls continue to
+// be served.
 //
-// The class of an error tells the caller what to do. See ErrUnavailable, ErrUnknownOutcome,
-// ErrOverloaded and ErrRejected.
+// Each error of a call belongs to a class, which tells the caller whether and how to retry. Test
+// for it with errors.Is; see ErrUnavailable, ErrUnknownOutcome, ErrOverloaded and ErrRejected.
 //
 // A Node may be used from any goroutine. Close may be called at any time and returns within 5
 // seconds, or after 10 seconds with an error if a disk hangs.

@@ -15,10 +15,10 @@ import (
 	"chainmail/internal/report"
 )
 
-// feedCluster is the feeds.Cluster of a node.
+// feedCluster implements feeds.Cluster for a Node.
 type feedCluster struct{ n *Node }
 
-// keysAtOnce is how many keys are listed together for a new watcher.
+// keysAtOnce is the page size for listing the existing keys for a new watcher.
 const keysAtOnce = 1000
 
 func (c feedCluster) Open(ctx context.Context, typ, prefix string) (core.Watched, error) {
@@ -45,7 +45,8 @@ func (c feedCluster) Open(ctx context.Context, typ, prefix string) (core.Watched
 	return core.Watched(w), err
 }
 
-// validStart returns a prefix up to its first byte that is not UTF-8. The log would change that byte.
+// validStart truncates prefix at its first invalid UTF-8 byte. Such a byte would not survive the
+// encoding of a Raft entry.
 func validStart(prefix string) string {
 	if i := strings.IndexRune(prefix, utf8.RuneError); i >= 0 {
 		return prefix[:i]
@@ -57,7 +58,9 @@ func (c feedCluster) End(ctx context.Context, feed uint64) error { return c.n.co
 
 func (c feedCluster) Ended(feed uint64) bool { return c.n.coord.Placement().FeedEnded(feed) }
 
-// Keys waits until this member's log has the feed. A list counts only members that are as far.
+// Keys returns the next page of key names that the feed covers. It first waits until this member
+// has applied the Raft entry that created the feed. A listing uses only members that are as up to
+// date as this one, so they all know the feed.
 func (c feedCluster) Keys(ctx context.Context, w core.Watched, after string) (names []string, err error) {
 	if err := c.await(ctx, func(p *membership.Placement) bool { return p.Revision >= w.ID }); err != nil {
 		return nil, err
@@ -76,8 +79,8 @@ func (c feedCluster) await(ctx context.Context, has func(*membership.Placement) 
 	return nil
 }
 
-// classed is an error that matches a class in errors.Is. Its text leaves the class out, because
-// the watcher adds it.
+// classed attaches an error class, such as ErrRejected, to an error for errors.Is. The class is
+// not part of the error text, because the watcher adds it.
 type classed struct {
 	error
 	class error
@@ -85,7 +88,8 @@ type classed struct {
 
 func (e classed) Unwrap() error { return e.class }
 
-// ask sends a message for a feed. It is no call of the application, so it is not measured.
+// ask sends a message on behalf of a feed. It calls the engine directly, so that the message is
+// not counted in the metrics of the application's calls.
 func (c feedCluster) ask(ctx context.Context, k core.Key, method string, body []byte) ([]byte, error) {
 	call := engine.Call{Request: core.Request{Key: k, Method: method, Body: body}}
 	r, err := c.n.engine.Ask(ctx, call)

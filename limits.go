@@ -9,40 +9,40 @@ import (
 	"chainmail/transport"
 )
 
-// Limits bounds what one member holds for others, and what they can make it do. Fields with the
-// zero value take the values of DefaultLimits. Node.SetLimits replaces the limits of a running
-// member.
+// Limits bounds the resources that callers, clients and other members can use on one member.
+// Fields with the zero value take the values of DefaultLimits. Node.SetLimits replaces the limits
+// of a running member.
 type Limits struct {
-	Held      int // messages that wait for their key
-	HeldBytes int // total size of these messages; HTTP request bodies have the same limit of their own
-	Mailbox   int // messages that wait for one key
-	// State is the largest size of a key's state, and of a message, in bytes. Each page of a state
-	// (a field, entry or block) counts 24 bytes more than its name and data. The maximum is
-	// MaxMessage.
+	Held      int // queued messages, over all keys
+	HeldBytes int // total size of queued messages; also limits HTTP request bodies, which are counted separately
+	Mailbox   int // queued messages per key
+	// State is the maximum size in bytes of a key's state, and of a message. Each page of a state
+	// (a field, entry or block) counts as its name and data plus 24 bytes of overhead. State must
+	// not exceed MaxMessage.
 	State int
 
-	// Limits of the connections that others open to BindAddr.
-	Connections       int // connections of members
-	MemberConnections int // the same, of one member
-	SilentConnections int // connections that have not said who they are
-	SilentPerAddress  int // the same, from one remote address; this machine's own may have all
+	// Limits on inbound connections to BindAddr.
+	Connections       int // connections from all members
+	MemberConnections int // connections from one member
+	SilentConnections int // connections that have not identified themselves yet
+	SilentPerAddress  int // the same, per remote address; local connections are exempt
 
 	// Limits of clients, which are not members. See package client.
 	ClientConnections int // connections of all clients
-	ClientCalls       int // calls of one connection that are not answered yet
+	ClientCalls       int // in-flight calls per connection
 	ClientBytes       int // total size of these calls
 
-	// Limits of what one other member can make this one do.
-	Starts   int // keys activated by its messages, in a second
-	Prepares int // times that it becomes the owner of the same key, in a second
-	Pulls    int // requests for copies that wait
-	Commands int // requests to the log, in a second; 500 may come together
+	// Limits on the load that each other member can cause on this one.
+	Starts   int // activations started by its messages, per second
+	Prepares int // its attempts to take ownership of the same key, per second
+	Pulls    int // its queued requests for copies
+	Commands int // its Raft commands per second, with bursts of up to 500
 }
 
 // DefaultLimits returns the defaults of Limits.
 func DefaultLimits() Limits { return Limits{}.complete() }
 
-// namedLimit is one of the Limits, under its name in config.hcl.
+// namedLimit is a field of Limits with its name in config.hcl and its default (normal).
 type namedLimit struct {
 	name   string
 	value  *int
@@ -67,7 +67,7 @@ func (l Limits) complete() Limits {
 	return l
 }
 
-// Unset returns the name in config.hcl of a limit that is zero, or "" if there is none.
+// Unset returns the config.hcl name of the first limit that is zero, or "" if there is none.
 func (l Limits) Unset() string {
 	for _, x := range l.all() {
 		if *x.value == 0 {
@@ -98,8 +98,8 @@ func (l Limits) transport() transport.Limits {
 		Clients: l.ClientConnections, ClientCalls: l.ClientCalls, ClientBytes: l.ClientBytes}
 }
 
-// SetLimits replaces the limits of this member. What is above a new limit stays: only new messages,
-// connections and changes are refused.
+// SetLimits replaces the limits of this member. Nothing is evicted when a limit is lowered: only
+// new messages, connections and writes are refused.
 func (n *Node) SetLimits(l Limits) error {
 	if err := l.check(); err != nil {
 		return err
@@ -124,7 +124,7 @@ func (n *Node) SetLimits(l Limits) error {
 // Limits returns the limits of this member.
 func (n *Node) Limits() Limits { return *n.limits.Load() }
 
-// stateLimit returns the largest size of a key's state.
+// stateLimit returns the maximum size of a key's state, in bytes.
 func (n *Node) stateLimit() int { return n.limits.Load().State }
 
 // limitsByName returns the limits under their names in config.hcl.

@@ -33,13 +33,15 @@ import (
 	"chainmail/transport"
 )
 
-// Node is one running member. It opens the parts of the member, and connects them:
-//   - self takes part in the cluster
-//   - calls makes calls to actors
-//   - reporter shows what happens
+// Node is one running member. It opens the member's components and connects them. Most of its
+// methods delegate to one of these:
+//   - self handles joining, leaving and readiness
+//   - calls sends messages to actors
+//   - reporter provides status, listings and metrics
 //
-// Close stops the parts and waits for their goroutines. The Node itself has two: one follows the
-// list of revoked members, and one the memory of the process.
+// Close stops the components and waits for their goroutines. The Node itself runs three: one
+// reloads the revocation list, one migrates stored states to the current schema version, and one
+// monitors the memory usage of the process.
 type Node struct {
 	cfg  Config
 	id   string
@@ -56,7 +58,7 @@ type Node struct {
 	host      *actor.Host
 	feeds     *feeds.Keeper
 	engine    *engine.Engine
-	watch     stall.Watch // operations that may hang
+	watch     stall.Watch // in-flight operations that the watchdog checks for hangs
 	memory    memory.Saver
 	limits    atomic.Pointer[Limits]
 
@@ -70,8 +72,8 @@ type Node struct {
 	closeErr error         // set before closed is closed
 }
 
-// Start starts a member. It does not wait until the member serves; use WaitReady for that. Only
-// with Config.Dev does Start itself wait. ctx bounds the start, not the life of the Node.
+// Start starts a member. Unless Config.Dev is set, it does not wait until the member is ready to
+// serve; use WaitReady for that. ctx bounds the startup, not the lifetime of the Node.
 func Start(ctx context.Context, cfg Config) (*Node, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, err
@@ -110,7 +112,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	return n, nil
 }
 
-// open opens the parts of the node. Each part comes after the parts that it needs.
+// open opens the node's components in dependency order.
 func (n *Node) open(ctx context.Context) error {
 	began := time.Now()
 	start, err := n.openStore(ctx)
@@ -120,7 +122,7 @@ func (n *Node) open(ctx context.Context) error {
 	if err := n.listen(ctx, start); err != nil {
 		return err
 	}
-	join, _ := coordinator.Resolve(ctx, n.cfg.RetryJoin) // the store knows other members, too
+	join, _ := coordinator.Resolve(ctx, n.cfg.RetryJoin) // the error is ignored: the store also has addresses of other members
 	if n.self.WasRemoved(ctx, join, start.Saved) {
 		if start, err = n.renew(ctx); err != nil {
 			return err
@@ -142,12 +144,12 @@ func (n *Node) open(ctx context.Context) error {
 	}
 	n.reporter = report.New(rc)
 	if n.cfg.HTTPAddr != "" {
-		n.calls.Measures.Read() // begins to measure, so that the API knows the last hour
+		n.calls.Measures.Read() // the first Read starts sampling, so that the HTTP API can show the last hour
 	}
 	return nil
 }
 
-// parts returns what the member needs to take part in its cluster.
+// parts returns the components and callbacks that member.Self needs.
 func (n *Node) parts() member.Parts {
 	p := member.Parts{Coordinator: n.coord, Engine: n.engine, Host: n.host, Watch: &n.watch,
 		Changed: n.reporter.Changed, Answer: n.reporter.Answer, Begin: n.calls.Begin, Pass: n.calls.Pass,
@@ -158,10 +160,9 @@ func (n *Node) parts() member.Parts {
 	return p
 }
 
-// renew starts a new incarnation of a member that was removed while it was away. It puts the old
-// copies away, and the member fills its ranges from the others. The old copies must not be used:
-// the other members have continued without them, and may have forgotten deletes that these copies
-// missed.
+// renew starts a new incarnation of a member that was removed while it was down. It archives the
+// old copies, and the member then fills its ranges from the others. The old copies must not be
+// used: they may have missed deletes whose tombstones have since been garbage-collected.
 func (n *Node) renew(ctx context.Context) (start store.Start, err error) {
 	n.log.Info("this member was removed while it was away: it puts its old copies away and joins again", "member", n.id)
 	if err := n.store.Archive(ctx); err != nil {
@@ -177,7 +178,7 @@ func (n *Node) renew(ctx context.Context) (start store.Start, err error) {
 	return start, n.listen(ctx, start)
 }
 
-// listen opens the transport, at which other members reach this start of the member.
+// listen opens the listener and creates the transport and member.Self for this process.
 func (n *Node) listen(ctx context.Context, start store.Start) error {
 	clusterID, err := n.savedClusterID(start)
 	if err != nil {
@@ -271,8 +272,8 @@ func (n *Node) openEngine(start store.Start) error {
 	if err != nil {
 		return err
 	}
-	// Stamps contain the boot count. It begins at a random number, so that a new cluster does not
-	// repeat the stamps of an earlier one with the same member IDs.
+	// Stamps contain the boot count. Offsetting it by the random incarnation number keeps a new
+	// cluster from repeating the stamps of an earlier one with the same member IDs.
 	boot := start.Incarnation + start.Boot
 	ec := engine.Config{
 		Core: core.Config{Self: n.id, Incarnation: start.Incarnation, Boot: boot, Start: n.self.StartNumber(), Types: n.coreTypes(),
@@ -293,7 +294,7 @@ func (n *Node) openEngine(start store.Start) error {
 	return err
 }
 
-// Revoked returns an error if TLS.RevokedFile lists a member or a certificate of its chain. For a
+// Revoked returns an error if TLS.RevokedFile lists the member or any certificate in chain. For a
 // caller that is not a member, pass "" as the member.
 func (n *Node) Revoked(member string, chain []*x509.Certificate) error {
 	return n.revoked.Check(member, chain)
@@ -310,6 +311,6 @@ func (n *Node) Addr() string { return n.self.Address }
 // as long as the member keeps its copies.
 func (n *Node) Incarnation() uint64 { return n.self.Incarnation }
 
-// Coordinator returns this member's access to the replicated log. It submits changes, and returns
-// placements and the state of Raft.
+// Coordinator returns this member's interface to the Raft log. Use it to submit changes and to
+// read the placement and the Raft status.
 func (n *Node) Coordinator() *coordinator.Coordinator { return n.coord }

@@ -16,13 +16,14 @@ type (
 	Filling = report.Filling
 	// FillSource is a member from which another member fetches copies.
 	FillSource = report.FillSource
-	// Explanation is what one member knows about a key, with the reason if the key waits there.
+	// Explanation is one member's view of a key, including why its messages are waiting there, if
+	// they are.
 	Explanation = report.Explanation
-	// Location is the place of a key: its range, its owner and its replicas.
+	// Location is the position of a key on the ring: its range, its owner and its replicas.
 	Location = report.Location
 	// ChangeProgress is the progress of a change.
 	ChangeProgress = report.ChangeProgress
-	// ProgressError is the last error that a change met at one member.
+	// ProgressError is the most recent error that one member had while carrying out a change.
 	ProgressError = report.ProgressError
 	// Event is something that happened in the cluster, as this member saw it.
 	Event = report.Event
@@ -30,15 +31,15 @@ type (
 	Overview = report.Overview
 	// Ownership shows who owns the keys.
 	Ownership = report.Ownership
-	// Minute has the calls that callers and clients made in a minute.
+	// Minute holds the call statistics of one minute: counts, rate and latency.
 	Minute = report.Minute
 	// HotKey is a key that gets many messages.
 	HotKey = report.HotKey
-	// SlowKey is a key whose callers wait for long.
+	// SlowKey is a key whose callers have been waiting for a long time.
 	SlowKey = report.SlowKey
 	// Metric is a value that a member measures.
 	Metric = report.Metric
-	// Histogram has the durations of a Metric.
+	// Histogram is the distribution of a Metric that measures durations, in seconds.
 	Histogram = report.Histogram
 	// Item is one key in a listing, with its state.
 	Item = report.Item
@@ -46,16 +47,16 @@ type (
 	ListPage = report.ListPage
 )
 
-// Members asks every member of the placement for its status. A member that does not answer within a
-// second is returned with the data from the log, and with Reachable false.
+// Members asks every member of the placement for its status. A member that does not answer within
+// a second is returned with only its data from the Raft log, and with Reachable false.
 func (n *Node) Members(ctx context.Context) []MemberStatus { return n.reporter.Members(ctx) }
 
-// Overview asks every member what it is doing. Members that do not answer within a second are
-// missing in the sums.
+// Overview asks every member what it is doing. Members that do not answer within a second are left
+// out of the totals.
 func (n *Node) Overview(ctx context.Context) (Overview, error) { return n.reporter.Overview(ctx) }
 
 // Explain asks every member of a key's replica sets what it knows about the key. If the key is
-// unavailable, the field Why of its owner has the reason.
+// unavailable, the field Why in the owner's Explanation has the reason.
 func (n *Node) Explain(ctx context.Context, typ, key string) ([]Explanation, error) {
 	return n.reporter.Explain(ctx, typ, key)
 }
@@ -64,13 +65,13 @@ func (n *Node) Explain(ctx context.Context, typ, key string) ([]Explanation, err
 // a while, if the owner has just started or cannot be reached. Explain shows who owns it now.
 func (n *Node) Locate(typ, key string) (Location, error) { return n.reporter.Locate(typ, key) }
 
-// List returns keys of a type with their states, sorted by key. They begin with prefix and come after
-// the key in after, and there are at most limit of them. member may name an owner, to get only its
-// keys.
+// List returns up to limit keys of a type with their states, sorted by key. It returns only keys
+// that begin with prefix and sort after the argument after. If member is not empty, it returns
+// only keys that this member owns.
 //
-// No key is missing: if no majority of the replicas answers for some keys, List tries until ctx ends,
-// or for 5 s if ctx has no deadline, and then fails. Each state is one that a read of the key could
-// have returned during the call.
+// List never silently omits a key. If a majority of the replicas of some keys does not answer,
+// List retries until ctx ends, or for 5 s if ctx has no deadline, and then fails. Each state is
+// one that a read of the key could have returned during the call.
 func (n *Node) List(ctx context.Context, member, typ, prefix, after string, limit int) (ListPage, error) {
 	return n.reporter.List(ctx, report.Query{Type: typ, Prefix: prefix, After: after, Limit: limit, Member: member})
 }
@@ -87,27 +88,27 @@ func (n *Node) Progress(ctx context.Context, id string) (ChangeProgress, error) 
 	return n.reporter.Progress(ctx, id)
 }
 
-// PlanLoss returns what would be given up if members were declared lost. It estimates the number of
-// keys from the counts that the other members report.
+// PlanLoss is a dry run of DeclareLost: it returns what would be given up. It estimates the number
+// of keys from the counts that the other members report.
 func (n *Node) PlanLoss(ctx context.Context, q coordinator.LossRequest) (coordinator.LossPlan, error) {
 	return n.reporter.PlanLoss(ctx, q)
 }
 
-// DeclareLost gives up the copies of members whose memory is lost permanently. Keys that wait for
-// these members then become available again, without the data that only these members had. See
-// coordinator.LossRequest.
+// DeclareLost declares that the copies on some members are permanently lost. Keys that were
+// blocked on these members become available again, without the data that only these members had.
+// See coordinator.LossRequest.
 func (n *Node) DeclareLost(ctx context.Context, q coordinator.LossRequest) (membership.Loss, error) {
 	return n.coord.DeclareLost(ctx, q)
 }
 
-// PlanRecovery returns what it would mean to form the log again from the members that answer, after a
-// majority of the voters was lost permanently.
+// PlanRecovery is a dry run of Recover. It returns a plan for rebuilding the Raft cluster from the
+// members that answer, after a majority of the voters has been lost permanently.
 func (n *Node) PlanRecovery(ctx context.Context) (coordinator.RecoveryPlan, error) {
 	return n.reporter.PlanRecovery(ctx)
 }
 
-// Recover forms the log again as a plan of PlanRecovery shows it. The voters that did not answer must
-// not run any more. If they come back with their old log, they stop.
+// Recover rebuilds the Raft cluster according to a plan from PlanRecovery. The voters that did not
+// answer must no longer be running. If they come back with their old Raft log, they stop.
 func (n *Node) Recover(ctx context.Context, q coordinator.RecoveryRequest) (membership.Recovery, error) {
 	return n.coord.Recover(ctx, q)
 }
@@ -116,6 +117,6 @@ func (n *Node) Recover(ctx context.Context, q coordinator.RecoveryRequest) (memb
 // are more.
 func (n *Node) Events(after uint64) ([]Event, <-chan struct{}) { return n.reporter.Events(after) }
 
-// Metrics returns the current metrics of this member, sorted by name. Package metrics hands them to
-// Prometheus.
+// Metrics returns the current metrics of this member, sorted by name. Package metrics exports them
+// to Prometheus.
 func (n *Node) Metrics() []Metric { return n.reporter.Metrics() }

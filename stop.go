@@ -24,9 +24,9 @@ func (n *Node) Close() error { return n.close(true) }
 // over. The other members take over its keys as soon as they notice.
 func (n *Node) Abort() error { return n.close(false) }
 
-// close stops the member. Only the first call does the work, and later calls wait for it on a
-// channel. A sync.Once would not do: in a synctest bubble, time stands still while a goroutine
-// waits for one.
+// close stops the member; orderly selects Close rather than Abort. Only the first call does the
+// work, and later calls wait for it on a channel. It does not use sync.Once, because a goroutine
+// blocked on one keeps the virtual clock of a synctest bubble from advancing.
 func (n *Node) close(orderly bool) error {
 	if n.closing.Swap(true) {
 		<-n.closed

@@ -35,7 +35,7 @@ func (n *Node) openStore(ctx context.Context) (start store.Start, err error) {
 	return start, nil
 }
 
-// watchedStore lets the watchdog see writes that hang.
+// watchedStore registers each write with the watchdog, which detects writes that hang.
 type watchedStore struct {
 	store.Store
 	watch *stall.Watch
@@ -53,5 +53,5 @@ func (s watchedStore) Bind(ctx context.Context, cluster string) error {
 	return s.Store.Bind(ctx, cluster)
 }
 
-// Unwrap returns the store itself, which may have metrics.
+// Unwrap returns the underlying store, which may provide metrics.
 func (s watchedStore) Unwrap() store.Store { return s.Store }

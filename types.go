@@ -12,11 +12,11 @@ import (
 // Types returns the actor types of Config.Types, without the built-in types kv and counter.
 func (n *Node) Types() []actor.Registered { return n.cfg.Types }
 
-// Actors returns the host that runs this member's actors. Package actor uses it to answer local
-// reads immediately.
+// Actors returns the host that runs this member's actors. Package actor uses it for the fast path
+// of local reads, which bypasses the engine.
 func (n *Node) Actors() *actor.Host { return n.host }
 
-// typesOf returns the actor types of a program in the form in which the log stores them.
+// typesOf describes the built-in types and the given ones for the Raft log, sorted by name.
 func typesOf(types []actor.Registered) []membership.Type {
 	var out []membership.Type
 	for name := range kinds.Builtin() {

@@ -10,20 +10,22 @@ import (
 	"strings"
 )
 
-// Blob is a sequence of bytes in pages of 4 KiB. A write replicates only the pages that it touches.
-// A Blob is an io.ReaderAt and an io.WriterAt. As a field of an actor's state it is kept; elsewhere
-// it holds bytes in memory. Bytes that were never written are zero and take no room, but count
-// towards the size. In a state, the size is at most chainmail.Limits.State, and elsewhere 1 GiB.
+// Blob is a sequence of bytes in pages of 4 KiB. A write replicates only the pages that it
+// touches. A Blob is an io.ReaderAt and an io.WriterAt. It is persisted if it is a field of an
+// actor's state, and is in memory only otherwise. It is sparse: bytes that were never written read
+// as zero and use no storage, but count towards the size. The size is limited to
+// chainmail.Limits.State in a state, and to 1 GiB elsewhere.
 type Blob struct{ p *pages }
 
-// blockSize is a compromise. Smaller blocks need more names and stamps. Larger blocks send more
-// bytes for a small change.
+// blockSize is a trade-off. Smaller blocks have more per-page overhead (name and stamp). Larger
+// blocks replicate more bytes for a small change.
 const blockSize = 4 << 10
 
-// maxBlob is the largest size of a Blob that is not in a state, because Bytes returns all of it.
+// maxBlob is the maximum size of a Blob outside a state. It bounds what Bytes allocates.
 const maxBlob = 1 << 30
 
-// maximum returns the largest allowed size. A Blob may be larger if the limit was higher in the past.
+// maximum returns the size up to which the Blob may be written: the limit, or the current size if
+// the Blob grew beyond that under an earlier, higher limit.
 func (b *Blob) maximum() int64 {
 	if b.p.maximum > 0 {
 		return max(b.p.maximum, b.p.size)
@@ -60,7 +62,7 @@ func (b *Blob) elem() reflect.Type { return nil }
 
 func (b *Blob) layout() string { return "blob" }
 
-// to returns the pages for writing.
+// to returns the pages for writing. It panics if b is a copy of a state's container.
 func (b *Blob) to() *pages {
 	b.pages().mine(b)
 	return b.p
@@ -187,8 +189,8 @@ func (b *Blob) Bytes() []byte {
 	return out
 }
 
-// Set replaces the whole content. If that is too much for the state, the message is refused after
-// the handler has returned.
+// Set replaces the whole content. If the state then exceeds its size limit, the message is
+// rejected after the handler returns.
 func (b *Blob) Set(data []byte) {
 	b.Truncate(0)
 	b.write(data, 0)

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Codec encodes messages and pages. v is always a pointer. Equal values should have equal bytes,
-// because pages with different bytes are sent to the replicas.
+// Codec encodes messages and pages. v is always a pointer. The encoding should be deterministic,
+// because a page is replicated whenever its bytes change.
 type Codec interface {
 	Marshal(v any) ([]byte, error)
 	Unmarshal(data []byte, v any) error
@@ -35,7 +35,7 @@ var (
 )
 
 // These options make the encoding deterministic, and let every Go string, float and slice survive a
-// round trip. The modes fail only for invalid options.
+// round trip. EncMode and DecMode fail only for invalid options, so their errors are ignored.
 var (
 	cborEncoder, _ = cbor.EncOptions{
 		Sort:       cbor.SortBytewiseLexical,
@@ -104,9 +104,9 @@ func (binaryCodec) Unmarshal(data []byte, v any) error {
 	return CBOR.Unmarshal(data, v)
 }
 
-// pointee returns the pointer that a codec needs. That is v, unless v points to another pointer, as
-// for a field of type *T. Then it is the inner pointer. If the inner pointer is nil, pointee
-// returns a new T, and also stores it if fill is set.
+// pointee removes one level of indirection if v is a **T, as for a field of type *T, and returns
+// the *T. Otherwise it returns v. If the *T is nil, pointee allocates a T, and stores the new
+// pointer through v if fill is true.
 func pointee(v any, fill bool) any {
 	p := reflect.ValueOf(v)
 	if p.Kind() != reflect.Pointer || p.Elem().Kind() != reflect.Pointer {
@@ -122,9 +122,9 @@ func pointee(v any, fill bool) any {
 	return made.Interface()
 }
 
-// owned returns a codec that shares no memory with its callers. Encoded bytes must not change with
-// the value, nor a page with a decoded value. The codecs of this package copy data themselves,
-// except Binary, where it depends on the type.
+// owned wraps c, if necessary, so that encoded bytes and Go values never alias. Otherwise
+// modifying a value could modify its page. CBOR, JSON and Protobuf already copy. Binary is
+// wrapped, because aliasing depends on the methods of the value's type. A nil c means CBOR.
 func owned(c Codec) Codec {
 	switch c.(type) {
 	case nil:

@@ -9,12 +9,12 @@ import (
 	"chainmail/internal/metadata"
 )
 
-// lazyCtx is the context of an activation or of a handler. What its Done needs is created only if
-// somebody waits for it, because most do not.
+// lazyCtx is the context of an activation or of a handler. It creates its Done channel and timer
+// on the first call of Done, because most handlers never call it.
 type lazyCtx struct {
 	context.Context // the parent
 	of              *Turn
-	deadline        time.Time // zero: that of the parent
+	deadline        time.Time // zero: use the parent's deadline
 
 	mu    sync.Mutex
 	timed context.Context // nil until Done is called
@@ -68,13 +68,14 @@ func (c *lazyCtx) Value(k any) any {
 	c.mu.Lock()
 	timed := c.timed
 	c.mu.Unlock()
-	if timed != nil { // package context finds it here, and then needs no goroutine for a child
+	if timed != nil { // exposes timed to package context, so that child contexts need no goroutine
 		return timed.Value(k)
 	}
 	return c.Context.Value(k)
 }
 
-// end ends the context when the handler has returned or the activation has ended, or earlier.
+// end cancels the context. It is called when the handler returns or is interrupted, or when the
+// activation ends.
 func (c *lazyCtx) end() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -84,13 +85,13 @@ func (c *lazyCtx) end() {
 	}
 }
 
-// turnCtx is the context of a handler. It has room for the turn and for what the handler changes,
-// because one object is cheaper than several.
+// turnCtx is the context of a handler. It also holds the Turn and a small buffer for the handler's
+// changes, so that all three take a single allocation.
 type turnCtx struct {
 	lazyCtx
 	turn    Turn
 	changes [2]core.Change
-	meta    string // of the message
+	meta    string // encoded metadata of the message
 }
 
 func (c *turnCtx) Value(k any) any {
@@ -105,7 +106,7 @@ func (c *turnCtx) Value(k any) any {
 type streamCtx struct {
 	context.Context
 	i     *instance
-	first context.Context // of the message that began the stream; only its values are used
+	first context.Context // context of the message that opened the stream; only its values are used
 }
 
 func (c streamCtx) Value(k any) any {
@@ -119,7 +120,7 @@ func (c streamCtx) Value(k any) any {
 			return m.meta
 		}
 	}
-	if v := c.Context.Value(k); v != nil { // package context must not find the end of first
+	if v := c.Context.Value(k); v != nil { // tried first, so that child contexts do not inherit the cancellation of c.first
 		return v
 	}
 	return c.first.Value(k)

@@ -11,9 +11,9 @@ import (
 // the stack.
 const maxDepth = 1000
 
-// marshalChecked encodes a value, and makes sure that c can decode the result. For most values,
-// Check has shown that from the type. Values with interfaces or recursive types are tried out,
-// because a state that cannot be decoded could never be loaded again.
+// marshalChecked encodes v and ensures that c can decode the result, because a state that cannot
+// be decoded could never be loaded again. For most types, Check has already verified this
+// statically. Values with interfaces or recursive types get a depth check and a trial decode.
 func marshalChecked(c Codec, marshal func(any) ([]byte, error), v any) ([]byte, error) {
 	p := reflect.ValueOf(v)
 	if !p.IsValid() || !mayBeDeep(c, p.Type()) {
@@ -42,7 +42,7 @@ func checkDepth(c Codec, v reflect.Value, left int) error {
 	}
 	switch v.Kind() {
 	case reflect.Pointer:
-		if v.Type().Elem().Kind() != reflect.Pointer { // an interface adds no level of its own
+		if v.Type().Elem().Kind() != reflect.Pointer { // a pointer counts as a level only if it points to a pointer
 			left++
 		}
 		return checkDepth(c, v.Elem(), left-1)
@@ -79,7 +79,8 @@ type codecType struct {
 
 var deepTypes sync.Map // of codecType to bool
 
-// mayBeDeep reports whether values of a type can contain values of the same type, or of any type.
+// mayBeDeep reports whether values of t can be nested without bound, because t contains a
+// recursive type or an interface. The result is cached.
 func mayBeDeep(c Codec, t reflect.Type) bool {
 	if known, ok := deepTypes.Load(codecType{c, t}); ok {
 		return known.(bool)
@@ -98,7 +99,7 @@ func isDeep(c Codec, t reflect.Type, above []reflect.Type) bool {
 	}
 	above = append(above, t)
 	switch t.Kind() {
-	case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map: // keys cannot be nested without end
+	case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map: // map keys are not checked: they cannot nest without bound
 		return isDeep(c, t.Elem(), above)
 	case reflect.Struct:
 		for i := range t.NumField() {

@@ -32,21 +32,21 @@
 // # State
 //
 // Each exported field is one page. A page is the unit of replication: a change sends the whole
-// page. Map, List and Blob have a page for each entry or block, so that a small change of a big
-// state stays small on the wire. They can only be fields of the state itself, not of structs inside
-// it. A field with the tag `page:"-"`, or an unexported field, is not kept: it lives as long as the
-// activation.
+// page. The container types Map, List and Blob have a page for each entry or block, so that a
+// small change of a big state stays small on the wire. Containers must be direct fields of the
+// state, not of nested structs. Unexported fields and fields with the tag `page:"-"` are not
+// persisted: they last only as long as the activation.
 //
 // A container that is assigned to another field shares its content with the original until the
 // handler returns. To move the content, assign a new container to the original field afterwards.
 //
-// Data that a newer version of the program has written, and that this version does not know, is
-// kept. That holds for whole pages, and for unknown fields of a struct, of a map's value or of a
-// container's entry. A slice's element keeps its unknown fields only until this version changes the
-// element. Otherwise another element could take them over.
+// Data that a newer version of the application has written, and that this version does not know,
+// is preserved. This applies to whole pages, and to unknown fields of a struct, of a map's value
+// or of a container's entry. A slice element loses its unknown fields when this version changes
+// it, because a changed element cannot be told apart from a new one.
 //
-// The tag `page:"NAME"` gives the page of a field another name. So a field can be renamed in the
-// program: its tag keeps the old name.
+// The tag `page:"NAME"` overrides the name of a field's page. To rename a field in the code
+// without a migration, keep the old name in its tag:
 //
 //	Owner string `page:"Name"` // was called Name
 //
@@ -62,19 +62,21 @@
 //		return nil
 //	}})
 //
-// Nothing is converted until the rollout of the new program is finished: a majority of the members has
-// it, and no running member lacks it. Until then, members with the new program own no keys of the
-// type, so they can be rolled back. A key waits if none of its running replicas has the old program.
-// The command "cluster upgrade finalize --type" finishes the rollout earlier.
+// Nothing is converted until the rollout of the new binary is finalized, which happens when a
+// majority of the members has it and no running member lacks it. Until then, members with the new
+// binary own no keys of the type, so they can be rolled back. A key is unavailable meanwhile if
+// none of its running replicas has the old binary. The command "cluster upgrade finalize --type"
+// finalizes the rollout earlier.
 //
-// After that, each state is converted once, when its key gets a message. The members also convert the
-// keys that nobody uses, a few at a time.
+// After that, each state is converted once, when its key gets a message. The members also convert
+// unused keys in the background, a few at a time.
 //
 // # Existence
 //
-// A key exists from the first method defined with Handle that succeeds, until a handler calls
-// Turn.Delete. Its state may be the zero value. A query for a key that does not exist sees the zero
-// value after OnActivate, but nothing is stored, and neither timers nor Run start.
+// A key is created by the first successful call of a method defined with Handle, and exists until
+// a handler calls Turn.Delete. Its state may be the zero value. A query for a key that does not
+// exist sees the zero value plus any changes by OnActivate, but nothing is stored, and neither
+// timers nor Run start.
 //
 // # Concurrency
 //

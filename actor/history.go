@@ -9,14 +9,16 @@ import (
 	"chainmail/internal/feeds"
 )
 
-// record keeps the changes of a message for those who watch its key.
+// record adds a message's changes to the key's watch history and to its outbox for feeds, and
+// notifies the feeds if necessary.
 func (h *Host) record(e *core.Execute, x *core.Executed) {
 	if kinds.Record(e, x) {
 		h.cfg.Feeds.Tell(e.Key.Name, e.Feeds)
 	}
 }
 
-// runFeed is Run for the keys of package feeds.
+// runFeed implements Run for keys of core.FeedType. Messages for a watch registry get their own
+// goroutine, because they wait for other members.
 func (h *Host) runFeed(e *core.Execute, done func(*core.Executed)) *core.Executed {
 	if !feeds.ForRegistry(&e.Request) {
 		return h.watched(h.received(e), e)
@@ -25,7 +27,7 @@ func (h *Host) runFeed(e *core.Execute, done func(*core.Executed)) *core.Execute
 	return nil
 }
 
-// watched answers a watcher or a feed, inside of the interceptors.
+// watched handles a message from a watcher or a feed, wrapped in the Incoming interceptors.
 func (h *Host) watched(ctx context.Context, e *core.Execute) (x *core.Executed) {
 	defer func() {
 		if p := recover(); p != nil {

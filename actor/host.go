@@ -23,25 +23,23 @@ import (
 	"chainmail/internal/metadata"
 )
 
-// Host runs the actors of one member. It is the engine's Runner. Handlers of one key run one after
-// the other. A handler runs in a goroutine of its own, unless its type is Inline. While the state
-// of an Inline actor is being read, its messages also get a goroutine, so that the engine does not
-// wait.
+// Host runs the actors of one member. It is the engine's Runner. Handlers of one key run one at a
+// time. A handler runs on its own goroutine, unless its type is Inline. An Inline handler also
+// gets a goroutine if a local read holds the actor's lock, so that the engine does not block.
 //
-//	goroutine     started by          ended by                   waited for by
-//	a handler     Host.Run            its return                 Close
-//	a body (Run)  first message       its activation's end       Close
-//	a timer's     the timer           its message's answer       Close
-//	an idle       the next stream     its message's answer       Close
-//	stream's end
-//	OnDeactivate  Ended               its return                 Close
+//	goroutine          started by           ended by               waited for by
+//	handler            Host.Run             its return             Close
+//	Run function       the first message    end of the activation  Close
+//	timer message      the timer            the answer             Close
+//	idle stream close  the next new stream  the answer             Close
+//	OnDeactivate       Ended                its return             Close
 type Host struct {
 	cfg   HostConfig
 	log   hclog.Logger
 	types map[string]*def
 	keys  keysIn
 
-	panics   sync.Map      // from the name of a method to the *rate.Limiter that limits its log lines
+	panics   sync.Map      // "type.method" -> *rate.Limiter for its panic log lines
 	panicked atomic.Uint64 // handlers that have panicked
 	ctx      context.Context
 	stop     context.CancelFunc
@@ -53,8 +51,8 @@ type Host struct {
 	closed  bool
 	acts    map[uint64]*instance
 	byKey   map[core.Key]*instance       // instances of types with LocalReads
-	plain   map[uint64]*kinds.DedupTable // big Windows of activations of built-in types
-	jobs    map[uint64]*job              // functions that wait for their actor's turn, see Self.Do
+	plain   map[uint64]*kinds.DedupTable // cached large dedup tables of built-in types, by activation
+	jobs    map[uint64]*job              // pending Self.Do calls, by job ID
 	lastJob uint64
 }
 
@@ -70,23 +68,24 @@ type HostConfig struct {
 	// Closing reports whether the member refuses new calls. It may be nil.
 	Closing func() bool
 
-	// Class returns the class of the call that an error comes from, or "". A handler that returns
-	// such an error is answered with that class. left means that some effect of the handler stays,
-	// so the class must not say that nothing happened. Class may be nil.
+	// Class returns the error class, such as "unavailable", if err came from a call to another
+	// actor, and "" otherwise. If a handler returns such an error, its caller gets that class.
+	// left is true if some effect of the handler persists; the class must then not imply that
+	// nothing happened. Class may be nil.
 	Class func(err error, left bool) string
 
-	Incoming []Interceptor // run around handlers
-	// Intercepted reports that there are interceptors for calls or for handlers. Then no query takes
-	// a way around them.
+	Incoming []Interceptor // wrap every handler
+	// Intercepted is true if any Incoming or Outgoing interceptor is set. It disables the fast
+	// path for local reads, which would bypass them.
 	Intercepted bool
 
-	MaxState  func() int // returns the largest state of a key in bytes; nil: unknown
-	MaxAnswer int        // largest answer in bytes; 0: unknown
+	MaxState  func() int // returns the maximum size of a key's state in bytes; nil: unknown
+	MaxAnswer int        // maximum size of an answer in bytes; 0: unknown
 
-	Feeds *feeds.Keeper // needed if somebody watches all keys with a prefix
+	Feeds *feeds.Keeper // required for prefix watches
 }
 
-// plainMemory limits what keys of the built-in types remember of requests.
+// plainMemory holds the size and retention of the dedup tables of the built-in types.
 var plainMemory = kinds.Memory{Answers: 8, DedupTTL: kinds.DefaultDedupTTL}
 
 // NewHost returns a Host. It fails if a type is invalid or listed twice.
@@ -102,7 +101,7 @@ func NewHost(cfg HostConfig) (*Host, error) {
 		}
 		h.types[d.name] = d
 	}
-	h.lastJob = rand.Uint64() // a late message of a key's former owner must not name a job of this member
+	h.lastJob = rand.Uint64() // random, so that a delayed message from a former owner matches no job here
 	h.keys = newKeysIn(h.typeNames())
 	h.ctx, h.stop = context.WithCancel(context.Background())
 	return h, nil
@@ -111,7 +110,8 @@ func NewHost(cfg HostConfig) (*Host, error) {
 // Knows reports whether this member has a type.
 func (h *Host) Knows(typ string) bool { return h.types[typ] != nil || h.cfg.Plain[typ] != nil }
 
-// Run runs one message.
+// Run runs one message. It either returns the outcome, or returns nil and passes the outcome to
+// done later.
 func (h *Host) Run(e *core.Execute, done func(*core.Executed)) *core.Executed {
 	d := h.types[e.Key.Type]
 	if e.Method == kinds.RestoreMethod && h.Knows(e.Key.Type) {
@@ -128,7 +128,7 @@ func (h *Host) Run(e *core.Execute, done func(*core.Executed)) *core.Executed {
 		return failed(e, &Error{CodeFailed, "member " + h.cfg.Member + " is closing"})
 	}
 	i.clean.Store(nil)
-	if d.inline && i.mu.TryLock() { // while the state is being read, the core must not wait for it
+	if d.inline && i.mu.TryLock() { // the engine must not block on a lock held by a local read
 		return i.runToEnd(e, done)
 	}
 	h.wg.Go(func() {
@@ -139,15 +139,16 @@ func (h *Host) Run(e *core.Execute, done func(*core.Executed)) *core.Executed {
 	return nil
 }
 
-// runToEnd runs a message and releases mu, which the caller holds. If the handler ends its
-// goroutine, as FailNow in a test does, runToEnd does not return, and done gets the answer.
+// runToEnd runs a message and releases mu, which the caller holds. If the handler calls
+// runtime.Goexit, as t.FailNow does, runToEnd does not return and passes a failure to done
+// instead.
 func (i *instance) runToEnd(e *core.Execute, done func(*core.Executed)) (x *core.Executed) {
 	defer func() {
 		if x != nil {
 			i.mu.Unlock()
 			return
 		}
-		i.st = nil // undoes what the handler has changed
+		i.st = nil // discards the handler's changes; the next message reloads the state
 		x = exited(e, i.shown(e.Method))
 		i.mu.Unlock()
 		done(x)
@@ -155,14 +156,15 @@ func (i *instance) runToEnd(e *core.Execute, done func(*core.Executed)) (x *core
 	return i.run(e)
 }
 
-// exited returns the outcome of a message whose handler has ended its goroutine.
+// exited returns the outcome of a message whose handler called runtime.Goexit.
 func exited(e *core.Execute, method string) *core.Executed {
 	x := failed(e, &Error{CodePanic, fmt.Sprintf("%s of %s ended its goroutine", method, e.Key)})
-	x.Left = true // it may have changed other actors before
+	x.Left = true // the handler may already have changed other actors
 	return x
 }
 
-// instance returns the instance of an activation, or nil if the Host is closed.
+// instance returns the instance of an activation, creating it if necessary. It returns nil if the
+// Host is closed.
 func (h *Host) instance(d *def, e *core.Execute) *instance {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -205,8 +207,8 @@ func (h *Host) Ended(e *core.Ended) {
 	}
 }
 
-// Interrupt cancels the contexts of the handlers and bodies that are running. Later messages run
-// normally. The result of an interrupted handler counts as usual.
+// Interrupt cancels the contexts of the handlers and Run functions that are currently running.
+// Later messages run normally. The result of an interrupted handler is processed as usual.
 func (h *Host) Interrupt() {
 	h.mu.Lock()
 	acts := slices.Collect(maps.Values(h.acts))
@@ -246,8 +248,8 @@ func (h *Host) Close() error {
 	}
 }
 
-// runPlain runs a message of a built-in type. If an interceptor ends its goroutine, done gets the
-// answer.
+// runPlain runs a message of a built-in type. If an interceptor calls runtime.Goexit, runPlain
+// does not return and passes a failure to done instead.
 func (h *Host) runPlain(e *core.Execute, done func(*core.Executed)) (x *core.Executed) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -289,7 +291,8 @@ func (h *Host) runPlain(e *core.Execute, done func(*core.Executed)) (x *core.Exe
 	return x
 }
 
-// received returns the context for the interceptors of a message that no instance runs.
+// received returns a context with e's metadata, for intercepting a message that has no instance
+// and therefore no handler context.
 func (h *Host) received(e *core.Execute) context.Context {
 	return context.WithValue(h.ctx, metadata.Received, e.Metadata)
 }
@@ -305,8 +308,9 @@ func (h *Host) interceptPlain(f kinds.Handler, e *core.Execute) kinds.Handler {
 	}
 }
 
-// interceptRepeat passes a message that is answered with x, and not run, through the interceptors.
-// Otherwise a caller whom they refuse could get the answer to the request of another one.
+// interceptRepeat runs the Incoming interceptors for a duplicate request, which is answered with x
+// from the dedup table instead of being run. Otherwise a caller that the interceptors reject could
+// obtain the answer to another caller's request.
 func (h *Host) interceptRepeat(ctx context.Context, e *core.Execute, x *core.Executed) (out *core.Executed) {
 	if len(h.cfg.Incoming) == 0 {
 		return x
@@ -327,7 +331,7 @@ func (h *Host) interceptRepeat(ctx context.Context, e *core.Execute, x *core.Exe
 	switch {
 	case allowed && (err == nil || x.AppCode != 0):
 		return x
-	case e.Generated: // its caller does not know that it was repeated, and a refusal would say that nothing has changed
+	case e.Generated: // an automatic retry: a plain rejection would wrongly tell the caller that nothing changed
 		return failed(e, &Error{CodeUnknown, fmt.Sprintf("an interceptor has refused the repeat of a request of %s, which may have taken effect: %v", e.Key, err)})
 	}
 	if out = failed(e, err); h.cfg.Class != nil {
@@ -336,8 +340,9 @@ func (h *Host) interceptRepeat(ctx context.Context, e *core.Execute, x *core.Exe
 	return out
 }
 
-// fits refuses an answer that is too large to send, before anything is committed. This also applies
-// to callers on the same member, because callers need not know where a key is.
+// fits returns an error if an answer exceeds MaxAnswer. It is checked before anything is
+// committed. The limit also applies to callers on the same member, so that behavior does not
+// depend on where a key is.
 func (h *Host) fits(k core.Key, method string, body []byte) error {
 	if maximum := h.cfg.MaxAnswer; maximum > 0 && len(body) > maximum {
 		return &Error{CodeFailed, fmt.Sprintf("the answer of %s of %s has %d bytes; at most %d are allowed; return it in parts, or as a Stream", method, k, len(body), maximum)}
@@ -345,8 +350,8 @@ func (h *Host) fits(k core.Key, method string, body []byte) error {
 	return nil
 }
 
-// restore gives a key the state that it had in a snapshot. d is nil for a built-in type. The instance
-// with the old state ends.
+// restore replaces a key's state with one from a backup, and ends the instance that holds the old
+// state. d is nil for a built-in type.
 func (h *Host) restore(d *def, e *core.Execute) *core.Executed {
 	mem, version := &plainMemory, 0
 	if d != nil {
@@ -370,8 +375,9 @@ func (h *Host) restore(d *def, e *core.Execute) *core.Executed {
 	return x
 }
 
-// dropWindow forgets the kept DedupSize of an activation, because it may include changes that were
-// refused. Most activations have none, and need not make all workers wait for the lock.
+// dropWindow discards the cached dedup table of an activation, because it may include writes that
+// were rejected. Most activations have none, so it checks under the read lock first to avoid
+// blocking all workers.
 func (h *Host) dropWindow(activation uint64) {
 	h.mu.RLock()
 	_, kept := h.plain[activation]
@@ -383,8 +389,9 @@ func (h *Host) dropWindow(activation uint64) {
 	}
 }
 
-// window returns what the key of a built-in type remembers of its requests, or nil if the message
-// has no request id. kept reports that later messages use the same DedupSize.
+// window returns the dedup table for a key of a built-in type, or nil if the message has no
+// idempotency key. kept reports whether the table is cached for later messages; if not, the caller
+// must free it.
 func (h *Host) window(e *core.Execute) (w *kinds.DedupTable, kept bool) {
 	if e.RequestID == "" {
 		return nil, false
@@ -393,7 +400,7 @@ func (h *Host) window(e *core.Execute) (w *kinds.DedupTable, kept bool) {
 	w, kept = h.plain[e.Activation]
 	h.mu.RUnlock()
 	if !kept {
-		w = kinds.NewWindow(e, plainMemory) // without the lock, for which all workers would wait
+		w = kinds.NewWindow(e, plainMemory) // built outside the lock, which all workers share
 		if kept = w.Big(); kept {
 			h.mu.Lock()
 			h.plain[e.Activation] = w
@@ -403,8 +410,8 @@ func (h *Host) window(e *core.Execute) (w *kinds.DedupTable, kept bool) {
 	return w, kept
 }
 
-// before returns the outcome of a message that must not be run, because it was run before or may
-// have been. It returns nil if the message has to run.
+// before looks e up in the dedup table. It returns nil if the message is new and must run.
+// Otherwise it returns the outcome to use instead: the stored answer, or an error.
 func before(w *kinds.DedupTable, e *core.Execute) *core.Executed {
 	refused := func(code uint16, format string, args ...any) *core.Executed {
 		x := failed(e, &Error{code, fmt.Sprintf("request %q of %s ", e.RequestID, e.Key) + fmt.Sprintf(format, args...)})
@@ -426,10 +433,10 @@ func before(w *kinds.DedupTable, e *core.Execute) *core.Executed {
 	return x
 }
 
-// noted adds a record of the message to its changes, so that a repeat is recognised. A message that
-// changed nothing may run again, so it needs no record. For a message that changed only other
-// actors, a record costs a commit. It gets one only if its caller chose the id. undone means that
-// the handler failed and its changes were undone.
+// noted records the message in the dedup table w, as part of x.Changes, so that a retry is
+// recognized. A message that changed nothing can safely run again and is not recorded. Recording a
+// message that changed only other actors costs an extra commit, so it is done only if the caller
+// chose the idempotency key. undone means that the handler failed and was rolled back.
 func noted(w *kinds.DedupTable, e *core.Execute, x *core.Executed, undone bool) *core.Executed {
 	reached := x.Left && !undone && !e.Generated
 	if w != nil && (len(x.Changes) > 0 || reached) {
@@ -447,7 +454,7 @@ func deletes(changes []core.Change) bool {
 	return false
 }
 
-// maxErrorText is the largest text of an error on the wire, in bytes.
+// maxErrorText is the maximum length of an error text on the wire, in bytes.
 const maxErrorText = 2 << 10
 
 func failed(e *core.Execute, err error) *core.Executed {
@@ -464,14 +471,14 @@ func failed(e *core.Execute, err error) *core.Executed {
 	return x
 }
 
-// panicEvery is the shortest time between two log lines about panics of a method, because a caller
-// can cause many. The caller gets an error for each panic.
+// panicEvery is the minimum interval between log lines about panics of one method, so that a
+// caller cannot flood the log. The caller still gets an error for each panic.
 const panicEvery = 10 * time.Second
 
 // Panics returns how many messages have ended with a panic.
 func (h *Host) Panics() uint64 { return h.panicked.Load() }
 
-// protect turns a panic into an error.
+// protect recovers from a panic and stores it in *err. It must be deferred.
 func (i *instance) protect(what string, err *error) {
 	p := recover()
 	if p == nil {
@@ -492,15 +499,16 @@ func (i *instance) protect(what string, err *error) {
 	}
 }
 
-// panicked is the error of a handler that panicked with an error as its value. That error may come
-// from a call.
+// panicked is the error of a handler that called panic with an error value. It also wraps that
+// value, which may be the error of a call and carry its class.
 type panicked struct{ err, cause error }
 
 func (p *panicked) Error() string   { return p.err.Error() }
 func (p *panicked) Unwrap() []error { return []error{p.err, p.cause} }
 
-// growStack grows the stack of a new goroutine to 8 KiB. Go copies a stack to grow it. That is cheap
-// while the stack is almost empty. Later it takes longer than most handlers.
+// growStack grows the stack of a new goroutine to 8 KiB up front. Go grows a stack by copying it,
+// which is cheap while the stack is almost empty. Later it would take longer than most handlers
+// do.
 //
 //go:noinline
 func growStack(i int) byte {

@@ -22,21 +22,21 @@ type instance struct {
 	key core.Key
 	ctx lazyCtx // ends with the activation; its Turn is &beside
 
-	clean    atomic.Pointer[core.GrantLease] // not nil: everything that has run is committed
+	clean    atomic.Pointer[core.GrantLease] // the read lease; non-nil only while all executed messages are committed
 	mu       syncx.Mutex                     // held while a message is running
 	over     bool
 	st       *state               // nil: not loaded yet
-	window   *kinds.DedupTable    // nil: it is not big, see requests
+	window   *kinds.DedupTable    // dedup table, cached only if it is large; see requests
 	awake    bool                 // OnActivate has been called on st
 	unsaved  bool                 // st has changes of OnActivate that were not committed, because the key does not exist
 	turn     atomic.Pointer[Turn] // of the running message, or nil
-	beside   Turn                 // Turn of the hooks that run besides messages, see Turn.beside
+	beside   Turn                 // Turn of code that runs outside a message, see Turn.beside
 	body     bool                 // Run was started
 	bodyDone bool                 // Run has returned nil
 
 	timers  map[string]*timer
 	remind  map[string]*timer
-	retryAt time.Time // see armReminders
+	retryAt time.Time // earliest retry of a failed reminder, see armReminders
 	streams map[string]*stream
 	flowing string // method of the last stream that ran
 
@@ -46,15 +46,15 @@ type instance struct {
 	stopWork context.CancelFunc
 }
 
-// Internal methods of this package, in addition to those of the core.
+// Internal methods of this package, in addition to those of package core.
 const (
-	doMethod     = "@do"     // body: number of a job on this member
+	doMethod     = "@do"     // body: ID of a Self.Do job on this member
 	doneMethod   = "@done"   // Run has returned nil
 	remindMethod = "@remind" // body: name of a reminder
 	timerMethod  = "@timer"  // body: name of a method, and its message; interceptors do not see it
-	pollMethod   = "@poll"   // as timerMethod, for a query
-	nextMethod   = "@next"   // next part of a stream that the actor sends, see stream.go
-	pushMethod   = "@push"   // next part of a stream that the actor receives
+	pollMethod   = "@poll"   // like timerMethod, for a query
+	nextMethod   = "@next"   // next chunk of a stream that the actor sends, see stream.go
+	pushMethod   = "@push"   // next chunk of a stream that the actor receives
 )
 
 // run runs one message, and returns its changes and its answer. The caller holds mu.
@@ -75,7 +75,7 @@ func (i *instance) run(e *core.Execute) *core.Executed {
 	if err != nil {
 		return i.failed(t, e, err, false)
 	}
-	st := i.st // a message that fails may drop it
+	st := i.st // a failing message may set i.st to nil
 	x := i.message(ctx, e)
 	if !st.exists && !changesState(x.Changes) { // a query or a failed handler must not create the key
 		i.unsaved = i.d.onActivate != nil
@@ -93,19 +93,20 @@ func (i *instance) run(e *core.Execute) *core.Executed {
 	return x
 }
 
-// reads reports whether messages with a method cannot change the state.
+// reads reports whether method is read-only.
 func (i *instance) reads(method string) bool {
 	m := i.d.methods[method]
 	return method == nextMethod || method == pollMethod || m != nil && m.reads
 }
 
-// changesState reports whether changes touch more than what a key keeps beside its state.
+// changesState reports whether changes touch any page other than the key's dedup table and watch
+// history.
 func changesState(changes []core.Change) bool {
 	return slices.ContainsFunc(changes, func(ch core.Change) bool { return !core.Beside(ch.Name) })
 }
 
-// wakeUp loads the state if necessary, and returns the changes that convert it, and those of
-// OnActivate.
+// wakeUp loads the state if it is not loaded, which includes running Migrate and OnActivate. It
+// returns the changes that those two made.
 func (i *instance) wakeUp(ctx context.Context, t *Turn, e *core.Execute) ([]core.Change, error) {
 	if i.st != nil {
 		if !i.unsaved {
@@ -218,7 +219,8 @@ func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 	return noted(w, e, x, false)
 }
 
-// requests returns what the key remembers of earlier requests.
+// requests returns the key's dedup table. A large table is cached in i.window; a small one is
+// rebuilt for each message.
 func (i *instance) requests(e *core.Execute) *kinds.DedupTable {
 	if i.window != nil {
 		return i.window
@@ -230,7 +232,8 @@ func (i *instance) requests(e *core.Execute) *kinds.DedupTable {
 	return w
 }
 
-// query runs a handler that must not change anything.
+// query runs f as a read-only handler. It returns an error if it detects that f changed, or asked
+// to change, anything.
 func (i *instance) query(t *Turn, method string, f func() error) error {
 	t.query(true)
 	i.st.freeze(true)
@@ -254,7 +257,7 @@ func (i *instance) intercepted(ctx context.Context, t *Turn, e *core.Execute) (b
 	return body, err
 }
 
-// call runs the handler or the internal function that a message is for.
+// call dispatches a message to its handler or to an internal function.
 func (i *instance) call(ctx context.Context, t *Turn, e *core.Execute) ([]byte, error) {
 	state := i.st.ptr.Interface()
 	switch e.Method {
@@ -296,7 +299,8 @@ func (i *instance) call(ctx context.Context, t *Turn, e *core.Execute) ([]byte, 
 // while a reminder is pending.
 func (i *instance) mayIdle() bool { return len(i.remind) == 0 }
 
-// shown returns the name of a method in errors. An internal message has the name of its purpose.
+// shown returns the method name to use in error messages. The internal methods for streams and
+// Self.Do are replaced with names that the user knows.
 func (i *instance) shown(method string) string {
 	switch {
 	case (method == nextMethod || method == pushMethod) && i.flowing != "":
@@ -307,7 +311,7 @@ func (i *instance) shown(method string) string {
 	return method
 }
 
-// coded adds to an error the code under which it is sent.
+// coded converts err to an *Error with its wire code, unless it already wraps one.
 func (i *instance) coded(err error) error {
 	var own *Error
 	if errors.As(err, &own) {
@@ -316,9 +320,9 @@ func (i *instance) coded(err error) error {
 	return &Error{i.d.codeOf(err), err.Error()}
 }
 
-// failed returns the answer of a handler that returned an error. If the error comes from a call,
-// the body is the class of that call. kept means that the handler's changes are committed anyway.
-// They are no reason to set Left, because the commit may still be refused.
+// failed returns the outcome of a handler that returned err. If err came from a call to another
+// actor, the body holds its error class. kept means that the handler's changes will be committed
+// despite the error. That alone does not set Left, because the commit may still be rejected.
 func (i *instance) failed(t *Turn, e *core.Execute, err error, kept bool) *core.Executed {
 	x := failed(e, i.coded(err))
 	x.Left = t.reaches()
@@ -331,8 +335,8 @@ func (i *instance) failed(t *Turn, e *core.Execute, err error, kept bool) *core.
 	return x
 }
 
-// failure undoes, keeps or drops the changes of a failed handler. Changes of a query are never
-// kept.
+// failure applies Options.OnFailure after a handler has failed, and returns the outcome. Changes
+// made by a query are never kept.
 func (i *instance) failure(t *Turn, e *core.Execute, reads bool, err error) *core.Executed {
 	x := i.failed(t, e, err, false)
 	if i.d.failure == Keep && !reads {
@@ -352,14 +356,15 @@ func (i *instance) failure(t *Turn, e *core.Execute, reads bool, err error) *cor
 	return x
 }
 
-// undo takes back what a failed handler has changed.
+// undo rolls back the changes of a failed handler.
 func (i *instance) undo() {
 	if i.d.failure == Reset || i.protected("undo", func() error { return i.st.undo() }) != nil {
 		i.st = nil // the next message loads the state again and reports what is wrong
 	}
 }
 
-// mark keeps the page ActivePage as long as the actor has work of its own, and starts Run.
+// mark adds or removes the @active marker, so that it is present while the actor has an unfinished
+// Run function or pending reminders. It also starts Run if that has not happened yet.
 func (i *instance) mark(e *core.Execute, x *core.Executed) *core.Executed {
 	if deletes(x.Changes) {
 		return x
@@ -376,9 +381,9 @@ func (i *instance) mark(e *core.Execute, x *core.Executed) *core.Executed {
 	return x
 }
 
-// work returns the context of everything besides messages: the body, streams and local queries. It
-// ends with the activation, or earlier with interrupt. Work that begins after an interrupt gets a
-// new context.
+// work returns the parent context for the Run function, streams and local queries. It is cancelled
+// when the activation ends or by interrupt. Work that begins after an interrupt gets a new
+// context.
 func (i *instance) work() context.Context {
 	i.workMu.Lock()
 	defer i.workMu.Unlock()
@@ -388,7 +393,8 @@ func (i *instance) work() context.Context {
 	return i.workCtx
 }
 
-// interrupt ends the contexts of what is running now. Later work is not affected.
+// interrupt cancels the contexts of the running handler and of the current work. Later work is not
+// affected.
 func (i *instance) interrupt() {
 	if ctx := i.running.Load(); ctx != nil {
 		ctx.end()
@@ -401,7 +407,8 @@ func (i *instance) interrupt() {
 	}
 }
 
-// end is called once, after the activation has ended.
+// end cleans up after the activation has ended: it stops timers and streams and calls
+// OnDeactivate. Repeated calls have no effect.
 func (i *instance) end(reason string) {
 	i.ctx.end()
 	i.mu.Lock()

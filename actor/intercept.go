@@ -11,15 +11,16 @@ import (
 	"chainmail/internal/metadata"
 )
 
-// WithMetadata returns a context whose calls carry names with values to their handlers, such as the
-// user for whom a call is made. Names that ctx already has get the new value. All names and values
-// of a call together may have about 4 KiB.
+// WithMetadata returns a context that attaches name/value pairs to the calls made with it, such as
+// the user on whose behalf a call is made. The pairs are merged with those already in ctx, and
+// override them. The metadata of a call is limited to about 4 KiB in total.
 //
-// A handler gets them from Metadata. Its own calls carry them only if it passes them on:
+// A handler reads the pairs with Metadata. They propagate to its own calls only if it passes them
+// on:
 //
 //	ctx = actor.WithMetadata(ctx, actor.Metadata(ctx))
 //
-// Metadata prove nothing: whoever may call can send any names and values.
+// Metadata is not authenticated: any caller can send any pairs.
 func WithMetadata(ctx context.Context, pairs map[string]string) context.Context {
 	if len(pairs) == 0 {
 		return ctx
@@ -42,20 +43,20 @@ func Metadata(ctx context.Context) map[string]string {
 // Message tells an Interceptor which message it is called for.
 type Message struct{ Type, Key, Method string }
 
-// Interceptor runs around the calls that a program makes, or around the handlers that run on a
-// member: see Outgoing and Incoming in the configuration. It calls next with ctx, or with a context
-// made from it, and returns the error of next or another one. If it does not call next, the message
-// is not sent or not run, and the interceptor must return an error. The changes of a handler are
-// undone if its interceptor returns an error. It must not return while next is running.
+// Interceptor wraps outgoing calls or incoming handlers; see Outgoing and Incoming in
+// chainmail.Config. It calls next with ctx or a context derived from it, and returns the error of
+// next or one of its own. If it does not call next, the message is not sent or not run, and the
+// interceptor must return an error. The changes of a handler are undone if its interceptor returns
+// an error. It must not return while next is running.
 //
-// Of a stream, interceptors see the message that begins it, not its parts. A watcher of a key sends
-// a message with the method "watch" each time it asks for further changes. For a watcher of many
-// keys, the key is the prefix followed by "*". To allow that is to allow all these keys.
-// Timers, reminders and Self.Do are no calls.
+// For a stream, interceptors see only the message that opens it. A watcher sends a message with
+// the method "watch" each time it polls for changes. For a prefix watch, Message.Key is the prefix
+// followed by "*", and allowing the message grants access to all keys with that prefix. Timers,
+// reminders and Self.Do are not intercepted.
 type Interceptor func(ctx context.Context, m Message, next func(context.Context) error) error
 
-// Intercept runs f, which sends or runs a message, inside of interceptors. The first one is the
-// outermost.
+// Intercept calls f, which sends or runs the request r, wrapped in the given interceptors. The
+// first one is the outermost. Internal messages bypass the interceptors.
 func Intercept(ctx context.Context, all []Interceptor, r *core.Request, f func(context.Context) error) error {
 	if k, ok := feeds.Watching(r); ok {
 		return inside(ctx, all, Message{k.Type, k.Name, "watch"}, f)

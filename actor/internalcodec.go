@@ -2,9 +2,9 @@ package actor
 
 import "github.com/hashicorp/go-msgpack/v2/codec"
 
-// Reminders and the chunks of streams are encoded with MessagePack, whatever the codec of their
-// actor type is. They are flat structs. States do not use go-msgpack, because it lets the structs in
-// a decoded map share memory.
+// internalHandle encodes reminders and stream chunks with MessagePack, regardless of the codec of
+// their actor type. That is safe because they are flat structs. States do not use go-msgpack,
+// because the structs in a map that it decodes can alias each other.
 var internalHandle = &codec.MsgpackHandle{WriteExt: true}
 
 func marshalInternal[T chunk | reminder](v *T) (b []byte) {

@@ -7,10 +7,11 @@ import (
 	"reflect"
 )
 
-// List is a list with a page for each element. Only added or replaced elements are replicated. Each
-// element has a number that never changes. PopFront and Trim remove the first elements, so a List
-// can be a log or a queue. As a field of an actor's state it is kept; elsewhere it is a list in
-// memory. At and All return copies of the values. To change a value, call Set.
+// List is a list with a page for each element. Only added or replaced elements are replicated.
+// Each element has a number, its index, which stays the same when earlier elements are removed.
+// PopFront and Trim remove elements from the front, so a List can serve as a log or a queue. It is
+// persisted if it is a field of an actor's state, and is in memory only otherwise. At and All
+// return copies of the values. To change a value, call Set.
 type List[T any] struct{ p *pages }
 
 func (l *List[T]) at() *pages { return l.p }
@@ -34,7 +35,7 @@ func (l *List[T]) elem() reflect.Type { return reflect.TypeFor[T]() }
 
 func (l *List[T]) layout() string { return "list" }
 
-// to returns the pages for writing.
+// to returns the pages for writing. It panics if l is a copy of a state's container.
 func (l *List[T]) to() *pages {
 	l.pages().mine(l)
 	return l.p
@@ -42,8 +43,8 @@ func (l *List[T]) to() *pages {
 
 func number(i uint64) string { return string(binary.BigEndian.AppendUint64(nil, i)) }
 
-// pages returns the pages, after it has read the bounds. They are a page, too: the one without a
-// number.
+// pages returns the list's pages. On first use it decodes the bounds lo and hi from the header
+// page, whose name is empty.
 func (l *List[T]) pages() *pages {
 	if l.p == nil {
 		l.p = empty(l.elem())
@@ -72,8 +73,8 @@ func (l *List[T]) bounds(lo, hi uint64) {
 // Len returns the number of elements.
 func (l *List[T]) Len() int { l.pages(); return int(l.p.hi - l.p.lo) }
 
-// First returns the number of the first element. It is the number of elements that were removed
-// before it.
+// First returns the number of the first element, which equals how many elements have been removed
+// from the front.
 func (l *List[T]) First() uint64 { l.pages(); return l.p.lo }
 
 // Next returns the number of the next element to be appended.
@@ -130,7 +131,7 @@ func (l *List[T]) PopBack() (v T, ok bool) {
 	return v, ok
 }
 
-// Trim removes all elements with lower numbers than before.
+// Trim removes all elements whose number is less than before.
 func (l *List[T]) Trim(before uint64) {
 	p := l.to()
 	before = min(before, l.p.hi)
@@ -143,10 +144,11 @@ func (l *List[T]) Trim(before uint64) {
 	l.bounds(before, l.p.hi)
 }
 
-// All returns the elements with their numbers. It includes elements that are appended meanwhile.
+// All iterates over the elements and their numbers, including elements that are appended during
+// the iteration.
 func (l *List[T]) All() iter.Seq2[uint64, T] { return l.From(0) }
 
-// From returns the elements from number first on, like All.
+// From is like All, but starts at number first.
 func (l *List[T]) From(first uint64) iter.Seq2[uint64, T] {
 	return func(yield func(uint64, T) bool) {
 		for i := max(first, l.First()); i < l.Next(); i++ {

@@ -9,8 +9,8 @@ import (
 	"chainmail/internal/metadata"
 )
 
-// GrantLease records that everything that an activation has run is committed, and since when its
-// replicas have confirmed that.
+// GrantLease stores a read lease for an activation. The lease states that all its executed
+// messages are committed, and when the replicas last confirmed its epoch.
 func (h *Host) GrantLease(e *core.GrantLease) {
 	h.mu.RLock()
 	i := h.acts[e.Activation]
@@ -20,10 +20,10 @@ func (h *Host) GrantLease(e *core.GrantLease) {
 	}
 }
 
-// RevokeLeases makes reads on this member require that the instance was settled after a certain time.
-// Other members may have taken over keys that were settled before.
+// RevokeLeases invalidates all read leases that were confirmed at or before e.Until, because other
+// members may have taken over those keys.
 func (h *Host) RevokeLeases(e *core.RevokeLeases) {
-	for { // the highest time of all shares counts
+	for { // keep the maximum over all shards
 		last := h.revokedUntil.Load()
 		if int64(e.Until) <= last || h.revokedUntil.CompareAndSwap(last, int64(e.Until)) {
 			return
@@ -34,9 +34,10 @@ func (h *Host) RevokeLeases(e *core.RevokeLeases) {
 // hosted is an Asker that runs actors itself.
 type hosted interface{ Actors() *Host }
 
-// askHere answers a query of a type with LocalReads in the caller's own goroutine. That is possible
-// if the actor runs on this member and everything that it has done is committed. Nothing is
-// encoded, because message and answer contain no pointers.
+// askHere is the fast path for a query of a type with LocalReads: it runs the query on the
+// caller's goroutine. That requires that the actor is active on this member and has a valid read
+// lease. Nothing is encoded, because message and answer contain no pointers. If here is false, the
+// caller must send the query through the engine.
 func (m *Method[Req, Resp]) askHere(ctx context.Context, a Asker, key string, req Req) (resp Resp, here bool) {
 	n, ok := a.(hosted)
 	if !ok || ctx.Err() != nil {
@@ -53,7 +54,7 @@ func (m *Method[Req, Resp]) askHere(ctx context.Context, a Asker, key string, re
 	defer i.mu.Unlock()
 	path, err := Path(ctx, k)
 	if err != nil {
-		return resp, false // the normal way reports the error
+		return resp, false // the regular path reports the error
 	}
 	hc := &hereCtx{Context: ctx, turn: Turn{i: i, path: path}}
 	return resp, i.here(hc, m.name, func() (err error) {
@@ -91,10 +92,10 @@ func (h *Host) Answer(r *core.Request) (answer []byte, stamp core.Stamp, here bo
 	})
 }
 
-// hereCtx is the context of a query that askHere or Answer runs. It ends with the caller's context,
-// with the query and with the activation. Setting that up costs more than most queries do, so it
-// happens at the first call of Deadline, Done or Err. If the caller has no deadline, the default
-// time begins then.
+// hereCtx is the context of a query that askHere or Answer runs. It is cancelled when the caller's
+// context ends, the query returns or the activation ends. Setting that up costs more than most
+// queries do, so it is deferred to the first call of Deadline, Done or Err. If the caller has no
+// deadline, core.DefaultTimeout starts at that call.
 type hereCtx struct {
 	context.Context // of the caller
 	turn            Turn
@@ -138,7 +139,7 @@ func (c *hereCtx) Value(k any) any {
 	switch k {
 	case turnKey{}:
 		return &c.turn
-	case metadata.Received: // there was no message on the way
+	case metadata.Received: // no message was sent, so use the caller's outgoing metadata
 		return c.Context.Value(metadata.Sent)
 	case metadata.Sent:
 		return nil
@@ -146,9 +147,10 @@ func (c *hereCtx) Value(k any) any {
 	return c.Context.Value(k)
 }
 
-// readable locks a key's instance, and returns it with the stamp of the state. It returns nil
-// unless the state is loaded and completely committed. Callers must not read instance.clean: the
-// engine clears it for the next message before it has the lock.
+// readable returns a key's instance, locked, and the stamp of its state. It returns nil unless the
+// instance is idle, is loaded and has a valid read lease. Callers must use the returned stamp and
+// not reload instance.clean, which the engine clears for the next message without holding the
+// lock.
 func (h *Host) readable(k core.Key) (*instance, core.Stamp) {
 	h.mu.RLock()
 	i := h.byKey[k]
@@ -164,18 +166,19 @@ func (h *Host) readable(k core.Key) (*instance, core.Stamp) {
 	return i, s.Stamp
 }
 
-// trusts reports whether the replicas have confirmed a state recently enough. Distrust alone would
-// come too late after a pause of the process, or while the engine is held up.
+// trusts reports whether a read lease is neither revoked nor expired. Revocation alone is not
+// enough, because it arrives late after a process pause or while the engine is stalled.
 func (h *Host) trusts(s *core.GrantLease) bool {
 	return int64(s.Since) > h.revokedUntil.Load() && (h.cfg.Now == nil || h.cfg.Now() < s.Since.Add(core.LocalFor))
 }
 
-// here runs a query. If it fails, here undoes its changes, because another message may come next.
-// The normal way then runs the query again and reports the error.
+// here runs a query on the fast path and reports whether it succeeded. If it fails, here rolls
+// back its changes before another message can see them. The caller then falls back to the regular
+// path, which runs the query again and reports the error.
 func (i *instance) here(ctx *hereCtx, method string, f func() error) bool {
 	returned := false
 	defer func() {
-		if ctx.end(); !returned { // the query has ended its goroutine
+		if ctx.end(); !returned { // the query called runtime.Goexit
 			i.st = nil
 		}
 	}()
@@ -187,7 +190,8 @@ func (i *instance) here(ctx *hereCtx, method string, f func() error) bool {
 	return err == nil
 }
 
-// isValue reports whether a copy of a value shares nothing with the original.
+// isValue reports whether assigning a value of type t yields a copy that shares no mutable memory
+// with the original.
 func isValue(t reflect.Type) bool {
 	switch t.Kind() {
 	case reflect.Float32, reflect.Float64, reflect.Complex64, reflect.Complex128:

@@ -11,10 +11,10 @@ type MapKey interface {
 	~string | ~int | ~int8 | ~int16 | ~int32 | ~int64 | ~uint | ~uint8 | ~uint16 | ~uint32 | ~uint64
 }
 
-// Map is a map with a page for each entry. A change of one entry replicates only that entry. As a
-// field of an actor's state it is kept; elsewhere it is a map in memory. Get and All return copies
-// of the values. To change a value, call Set. Entries are sorted by key. A string key has at most
-// about 1,000 bytes, because it is part of a page's name.
+// Map is a map with a page for each entry. A change of one entry replicates only that entry. It is
+// persisted if it is a field of an actor's state, and is in memory only otherwise. Get and All
+// return copies of the values. To change a value, call Set. Entries are sorted by key. A string
+// key has at most about 1,000 bytes, because it is part of a page's name.
 type Map[K MapKey, V any] struct{ p *pages }
 
 func (m *Map[K, V]) pages() *pages {
@@ -38,9 +38,9 @@ func (m *Map[K, V]) on(p *pages) {
 
 func (m *Map[K, V]) elem() reflect.Type { return reflect.TypeFor[V]() }
 
-func (m *Map[K, V]) layout() string { return "map " + nameOf(*new(K)) } // differs for texts, ints and uints
+func (m *Map[K, V]) layout() string { return "map " + nameOf(*new(K)) } // differs for string, int and uint keys
 
-// to returns the pages for writing.
+// to returns the pages for writing. It panics if m is a copy of a state's container.
 func (m *Map[K, V]) to() *pages {
 	m.pages().mine(m)
 	return m.p
@@ -63,8 +63,8 @@ func (m *Map[K, V]) Has(k K) bool {
 	return ok
 }
 
-// Set stores a value under a key. If it replaces a value, fields that this program does not know
-// are kept.
+// Set stores a value under a key. If it replaces a value, fields of the old value that this binary
+// does not know are preserved.
 func (m *Map[K, V]) Set(k K, v V) { m.to().replace(nameOf(k), m.p.encode(&v)) }
 
 // Delete removes a key and reports whether it existed.
@@ -76,13 +76,13 @@ func (m *Map[K, V]) Delete(k K) bool {
 	return true
 }
 
-// Len returns the number of keys. Its first call in an activation reads all names, like All.
+// Len returns the number of keys. Like All, its first call in an activation scans all page names.
 func (m *Map[K, V]) Len() int { return m.pages().list().n }
 
-// All returns all keys with their values, sorted by key. Each value is read when its turn comes.
+// All iterates over the entries in key order. Each value is decoded when the iteration reaches it.
 func (m *Map[K, V]) All() iter.Seq2[K, V] { return m.after("") }
 
-// From returns the entries from key k on, like All.
+// From is like All, but starts at the first key that is not less than k.
 func (m *Map[K, V]) From(k K) iter.Seq2[K, V] { return m.after(nameOf(k)) }
 
 func (m *Map[K, V]) after(first string) iter.Seq2[K, V] {
@@ -107,7 +107,7 @@ func (m *Map[K, V]) Clear() {
 	}
 }
 
-// nameOf encodes a key. The names have the same order as the keys.
+// nameOf encodes a key as a page name. The encoding preserves the order of the keys.
 func nameOf[K MapKey](k K) string {
 	v := reflect.ValueOf(k)
 	switch {

@@ -24,25 +24,25 @@ import (
 // None is an empty message or answer.
 type None struct{}
 
-// Call is a message on its way to its actor.
+// Call is an encoded message to an actor, with its delivery options.
 type Call struct {
 	Type, Key, Method string
 	Body              []byte
 	Shown             string    // name of the method in errors; "": Method
-	RequestID         string    // "": none
-	First             time.Time // when the message was first sent under RequestID; required with it
-	Generated         bool      // RequestID was created for this message, so keys remember it for seconds only; First is zero until a repeat
-	Once              bool      // create a request id, and repeat the message under it while the outcome is unknown
+	RequestID         string    // idempotency key; "": none
+	First             time.Time // time of the first attempt with RequestID; required if RequestID is set
+	Generated         bool      // RequestID was generated automatically and is retained only for seconds; First is zero until a retry
+	Once              bool      // generate an idempotency key, and retry with it while the outcome is unknown
 	Reads             bool      // the handler changes nothing, so it may run again
 	ReadLocal         bool      // for a read: the owner may answer without asking the replicas
-	Further           bool      // an earlier part of the stream was taken, so an error must not say that nothing was run
+	Further           bool      // an earlier chunk of the stream was accepted, so an error must not claim that nothing ran
 
 	made bool // Body was created by this package, and nobody else uses it
 }
 
-// Request returns the message in the form in which it travels to its handler. It copies Body,
-// unless this package has just created it: the message may still wait when the call has returned,
-// and then the caller may reuse its buffer.
+// Request converts c to a request for the engine. It copies Body unless this package created it,
+// because the message may still be queued after the call has returned and the caller has reused
+// its buffer.
 func (c *Call) Request() core.Request {
 	body := c.Body
 	if !c.made {
@@ -57,7 +57,7 @@ func (c *Call) Reserved() bool {
 	return !c.made && (strings.HasPrefix(c.Type, "@") || strings.HasPrefix(c.Method, "@"))
 }
 
-// Asker sends messages to actors. A *chainmail.Node is one.
+// Asker sends messages to actors. *chainmail.Node implements it.
 type Asker interface {
 	// AskActor sends a message to its actor and waits for the answer.
 	AskActor(ctx context.Context, c Call) ([]byte, error)
@@ -65,12 +65,13 @@ type Asker interface {
 	TellActor(ctx context.Context, c Call) error
 }
 
-// Method is a message of an actor type, together with its answer.
+// Method is a typed handle for calling one method of an actor type, with message type Req and
+// answer type Resp. Handle and Query create it.
 type Method[Req, Resp any] struct {
 	d    *def
 	name string
 	m    *methodDef
-	fast func(ctx context.Context, state any, req Req) (Resp, error) // for queries that the owner answers alone; else nil
+	fast func(ctx context.Context, state any, req Req) (Resp, error) // the handler without encoding, for local reads (see askHere); else nil
 }
 
 // methodDef is a Method without its type parameters.
@@ -86,26 +87,27 @@ type methodDef struct {
 	toJSON   func(body []byte) ([]byte, error)
 }
 
-// Handle adds a message whose handler may change the state.
+// Handle defines a method of t whose handler f may change the state.
 func Handle[S, Req, Resp any](t *Type[S], name string, f func(ctx context.Context, state *S, req Req) (Resp, error)) *Method[Req, Resp] {
 	return add(t, name, false, f)
 }
 
-// Query adds a message whose handler must not change anything. It is answered without a commit.
+// Query defines a read-only method of t. Its handler f must not change anything, and it is
+// answered without a commit.
 //
 // If the handler changes a container, or a field without pointers, the change is undone and the
-// query fails. Changes behind a field's pointers, slices and maps are not detected. They are not
-// undone either, and the next message that changes the state may commit them. Timers, reminders,
-// Delete and Stop are not allowed in queries: see After and Turn.
+// query fails. Changes made through a field's pointers, slices and maps are neither detected nor
+// undone, and the next write may commit them. Timers, reminders, Delete and Stop are not allowed
+// in queries: see After and Turn.
 //
-// A query may run more than once for one call, and so may each Tell in it. With Options.LocalReads,
-// that is usual for a query that fails.
+// A query may run more than once for one call, and so may each Tell in it. With
+// Options.LocalReads, a query that fails usually runs twice.
 func Query[S, Req, Resp any](t *Type[S], name string, f func(ctx context.Context, state *S, req Req) (Resp, error)) *Method[Req, Resp] {
 	return add(t, name, true, f)
 }
 
-// exchange is a message and its answer. Codecs take pointers, so both have to be allocated, which
-// is cheaper together.
+// exchange holds a message and its answer. Codecs take pointers, so both escape to the heap;
+// combining them saves an allocation.
 type exchange[Req, Resp any] struct {
 	req  Req
 	resp Resp
@@ -133,11 +135,11 @@ func add[S, Req, Resp any](t *Type[S], name string, reads bool, f func(context.C
 	return out
 }
 
-// maxMethodName is the largest length of a method's name, in bytes.
+// maxMethodName is the maximum length of a method's name, in bytes.
 const maxMethodName = 128
 
-// define adds a method to its type. It records what is wrong with the method: its handler, its
-// name, or the types of its message and answer.
+// define adds a method to d. A nil handler (missing), an invalid name, or a message or answer type
+// that cannot be encoded is recorded in d.err.
 func define[Req, Resp any](d *def, name string, missing bool, m *methodDef) {
 	if missing {
 		d.fail("method %q has no handler", name)
@@ -173,10 +175,10 @@ func (d *def) add(name string, m *methodDef) {
 // Name returns the method's name, as it is sent to other members.
 func (m *Method[Req, Resp]) Name() string { return m.name }
 
-// Ask sends the message to the actor of a key and waits for the answer, until ctx ends. If ctx has
-// no deadline, it waits 5 seconds. A message that changes the state carries a request id, so that
-// it takes effect once, however often it is sent. The error matches an error of package chainmail
-// or of Options.Errors with errors.Is. If the answer of a write cannot be decoded, that is
+// Ask sends the message to the actor of a key and waits for the answer until ctx ends, or for 5
+// seconds if ctx has no deadline. A write carries a generated idempotency key, so that automatic
+// retries take effect at most once. Use errors.Is to match the error against those of package
+// chainmail and of Options.Errors. If the answer of a write cannot be decoded, the error matches
 // chainmail.ErrUnknownOutcome.
 func (m *Method[Req, Resp]) Ask(ctx context.Context, a Asker, key string, req Req) (Resp, error) {
 	if m.fast != nil {
@@ -187,25 +189,27 @@ func (m *Method[Req, Resp]) Ask(ctx context.Context, a Asker, key string, req Re
 	return m.ask(ctx, a, key, req, "", time.Time{})
 }
 
-// AskOnce is like Ask, but uses a request id that you choose, of at most 128 bytes. first is the
-// time when the message was first sent under that id: time.Now() for a new one. Store id and first
-// before you send the message, and pass both again with each repeat. The message takes effect once
-// for each id, even if another member repeats it after a failure:
-//   - A repeat returns the first answer while the key keeps it, see Options.DedupSize.
-//   - Later, or if the answer was above 64 KiB, it fails with chainmail.ErrUnknownOutcome. If the
-//     key still knows that the message took effect, the text says so. The key forgets that after
-//     Options.DedupTTL, or some seconds after a delete.
-//   - If the id was used for another message of the key, with another method or req, the error is
+// AskOnce is like Ask, but uses the caller's idempotency key id, of at most 128 bytes. first is
+// the time of the first attempt with that id: time.Now() for a new one. Persist id and first
+// before sending the message, and pass both again with each retry. The message takes effect at
+// most once for each id, even if it is retried through another member after a failure:
+//   - A retry returns the original answer while the dedup table has it; see Options.DedupSize.
+//   - After that, or if the answer was above 64 KiB, a retry fails with
+//     chainmail.ErrUnknownOutcome. The error text says so if the message is still known to have
+//     taken effect. That record expires after Options.DedupTTL, or some seconds after the actor is
+//     deleted.
+//   - If id was already used for this actor with a different method or req, the error is
 //     chainmail.ErrRejected. So req must not contain anything that differs between attempts, such
 //     as the time.
 //
-// A message that changed neither its key nor another actor leaves no trace, so a repeat runs again.
-// The same holds for a message that failed, unless Options.OnFailure is Keep.
+// A message that changed neither this actor nor another one is not recorded, so a retry runs it
+// again. The same holds for a message that failed, unless Options.OnFailure is Keep.
 func (m *Method[Req, Resp]) AskOnce(ctx context.Context, a Asker, key, id string, first time.Time, req Req) (Resp, error) {
 	return m.ask(ctx, a, key, req, id, first)
 }
 
-// ask sends a message. Without an id, the Asker draws one if the message needs it.
+// ask sends a message and decodes the answer. If id is empty, the Asker generates an idempotency
+// key where one is needed.
 func (m *Method[Req, Resp]) ask(ctx context.Context, a Asker, key string, req Req, id string, first time.Time) (Resp, error) {
 	x := &exchange[Req, Resp]{req: req}
 	c, err := m.message(key, &x.req)
@@ -223,8 +227,8 @@ func (m *Method[Req, Resp]) ask(ctx context.Context, a Asker, key string, req Re
 	return x.resp, err
 }
 
-// tookEffect returns the error for a write whose answer is of no use to its caller. It does not
-// wrap err, because the code of err would promise that nothing has changed.
+// tookEffect returns the error for a write that was committed but whose answer cannot be decoded
+// or converted. It does not wrap err, because the code of err would imply that nothing changed.
 func (d *def) tookEffect(method, key, what string, err error) error {
 	text := fmt.Sprintf("%s of %s/%s took effect, but its answer %s: %v; read what it changed", method, d.name, key, what, err)
 	return &knownError{outcome.ErrUnknown, &Error{CodeUnknown, text}}
@@ -240,26 +244,27 @@ func (m *Method[Req, Resp]) Tell(ctx context.Context, a Asker, key string, req R
 	return a.TellActor(ctx, c)
 }
 
-// Call returns the message in the form in which it is sent. The caller may change it.
+// Call encodes the message as a Call, without sending it. The caller may modify the result.
 func (m *Method[Req, Resp]) Call(key string, req Req) (Call, error) {
 	c, err := m.message(key, &req)
 	c.Body, c.made = bytes.Clone(c.Body), false
 	return c, err
 }
 
-// message is like Call, but only for this package, which does not change the body.
+// message is like Call, but does not copy the body, which may be shared and must not be modified.
 func (m *Method[Req, Resp]) message(key string, req *Req) (Call, error) {
 	body, err := encode(m.d, req)
 	return Call{Type: m.d.name, Key: key, Method: m.name, Body: body, Once: !m.m.reads && m.d.set.DedupSize > 0, Reads: m.m.reads, ReadLocal: m.m.local, made: true}, err
 }
 
-// coded is an error with the code of a handler's error.
+// coded is an error that carries the wire code of a handler's error.
 type coded interface {
 	error
 	HandlerCode() uint16
 }
 
-// known returns the error of Options.Errors that a received error stands for, or the error itself.
+// known wraps a received error so that it also matches the entry of Options.Errors with its code.
+// If there is no such entry, it returns err unchanged.
 func (d *def) known(err error) error {
 	var c coded
 	if errors.As(err, &c) && c.HandlerCode() >= firstCode {
@@ -270,7 +275,8 @@ func (d *def) known(err error) error {
 	return err
 }
 
-// knownError is the error of a call that also matches one of Options.Errors, or a class.
+// knownError wraps the error of a call so that it also matches listed, which is an entry of
+// Options.Errors or an error class.
 type knownError struct{ listed, call error }
 
 // Error returns the text of the call's error, which includes that of the handler.
@@ -300,14 +306,14 @@ const (
 	CodeBadBody                      // the message cannot be decoded
 	CodeUnknown                      // the request may have taken effect, but its answer is lost
 	CodeGone                         // the stream is no longer on this member
-	CodeReused                       // the request's id was already used for another message
-	CodeFull                         // the key has no room to remember the request's id
-	CodeNoIDs                        // the type keeps no request ids
-	CodeNewer                        // the state has a form that only a later program knows
+	CodeReused                       // the idempotency key was already used for another message
+	CodeFull                         // the key's dedup table is full
+	CodeNoIDs                        // the type has deduplication disabled
+	CodeNewer                        // the state has a newer schema version than this binary knows
 	firstCode    uint16 = 1000
 )
 
-// Error is an error with the code under which it is sent.
+// Error is a handler's error as it is sent on the wire: a code, such as CodeFailed, and a text.
 type Error struct {
 	Code uint16
 	Text string
@@ -352,7 +358,7 @@ func encode[T any](d *def, v *T) ([]byte, error) {
 	return b, nil
 }
 
-// answer encodes an answer. The caller may change the bytes.
+// answer is like encode, but never returns shared bytes, so the caller may modify them.
 func answer[T any](d *def, v *T) ([]byte, error) {
 	if isNone[T](d) {
 		return bytes.Clone(nothing), nil
@@ -408,8 +414,8 @@ func marshalJSON(v any) ([]byte, error) {
 	return json.Marshal(v)
 }
 
-// AskJSON sends a message with a JSON body and returns the answer as JSON. It sets Type in c, and
-// all fields that depend on the method.
+// AskJSON sends c, whose Body is JSON, to an actor of type t and returns the answer as JSON. The
+// caller sets Key, Method and Body. AskJSON fills in Type, Reads, ReadLocal and Once.
 func AskJSON(ctx context.Context, a Asker, t Registered, c Call) ([]byte, error) {
 	d := t.definition()
 	m, err := d.asked(c.Method)
@@ -431,7 +437,7 @@ func AskJSON(ctx context.Context, a Asker, t Registered, c Call) ([]byte, error)
 	return out, err
 }
 
-// asked returns a method that is not a stream.
+// asked looks up a method by name. It returns an error if the method is unknown or is a stream.
 func (d *def) asked(method string) (*methodDef, error) {
 	m := d.methods[method]
 	if m == nil || m.call == nil {
@@ -440,7 +446,7 @@ func (d *def) asked(method string) (*methodDef, error) {
 	return m, nil
 }
 
-// CheckJSON returns an error if a JSON text is not a message of a method, as AskJSON takes it.
+// CheckJSON returns an error if AskJSON would not accept message as the JSON body for method.
 func CheckJSON(t Registered, method string, message []byte) error {
 	d := t.definition()
 	m, err := d.asked(method)
@@ -450,7 +456,7 @@ func CheckJSON(t Registered, method string, message []byte) error {
 	return err
 }
 
-// Signature is a method of a type, for tools that show or call it.
+// Signature describes a method of a type, for tools that display or call it.
 type Signature struct {
 	Name            string
 	Reads           bool         // the method changes nothing

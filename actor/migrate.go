@@ -14,16 +14,16 @@ import (
 	"chainmail/engine/kinds"
 )
 
-// schemaPage has the number of the schema version in which a state is stored.
+// schemaPage is the name of the page that holds a state's schema version.
 const schemaPage = kinds.SchemaPage
 
-// convertMethod has no body. It loads the state, which converts it, and ends the activation if there
-// was none before.
+// convertMethod is an internal method without a body. It loads the state, which migrates it. If
+// the key was activated only for this message, the activation then ends.
 const convertMethod = "@convert"
 
 // PreviousState is a state that was stored in an earlier schema version.
 type PreviousState struct {
-	SchemaVersion int // the Options.SchemaVersion of the program that stored it
+	SchemaVersion int // the Options.SchemaVersion of the binary that stored it
 
 	d    *def
 	into *state // the new state
@@ -31,9 +31,10 @@ type PreviousState struct {
 	read []field // fields of the structs that Read was called with
 }
 
-// Read reads the state into the struct that the program had for this schema version. state is a pointer to it.
-// Pages of its fields that the new state does not have are removed. So are those of a
-// container that has become another kind of container, or a Map with another kind of keys.
+// Read decodes the old state into state, a pointer to a struct with fields of the old schema
+// version. The migration then deletes the pages of those fields that the new state no longer has.
+// It also deletes the old pages of a field that has become another kind of container, or a Map
+// with another kind of key.
 func (o *PreviousState) Read(state any) error {
 	v := reflect.ValueOf(state)
 	if v.Kind() != reflect.Pointer || v.IsNil() {
@@ -52,8 +53,8 @@ func (o *PreviousState) Read(state any) error {
 	return err
 }
 
-// dropForeign removes the old pages of each container that was another kind of container before.
-// Pages that Migrate has already written stay.
+// dropForeign removes the old pages of each container whose layout differs from that of the same
+// field in was. Pages that Migrate has already written stay.
 func (s *state) dropForeign(was *state) {
 	for i, f := range s.d.plan {
 		j := slices.IndexFunc(was.d.plan, func(x field) bool { return x.box && x.name == f.name })
@@ -70,14 +71,14 @@ func (s *state) dropForeign(was *state) {
 	}
 }
 
-// IsNewer reports whether a state has a later schema version than the type knows. pages has its pages by name.
+// IsNewer reports whether a state, given as its pages by name, has a later schema version than t.
 func IsNewer(t Registered, pages map[string][]byte) bool {
 	schemaVersion, _ := strconv.Atoi(string(pages[schemaPage]))
 	return schemaVersion > t.definition().schemaVersion
 }
 
-// IsOld reports whether a state has an earlier schema version than the type has now. pages has the names and
-// the contents of its pages.
+// IsOld reports whether a state exists and has an earlier schema version than t. pages yields the
+// name and content of each of its pages.
 func IsOld(t Registered, pages iter.Seq2[string, []byte]) bool {
 	schemaVersion, exists := 0, false
 	for name, data := range pages {
@@ -91,8 +92,9 @@ func IsOld(t Registered, pages iter.Seq2[string, []byte]) bool {
 	return exists
 }
 
-// SchemaVersions returns a name for each schema version of states that a type knows besides the first one. The log lists
-// them with the methods of the type. No method can have such a name.
+// SchemaVersions returns a pseudo method name for each schema version of t above 0. A member
+// publishes them in the Raft log along with the type's methods, to show which versions it
+// supports. They cannot collide with the names of real methods.
 func SchemaVersions(t Registered) (out []string) {
 	for n := range t.definition().schemaVersion {
 		out = append(out, fmt.Sprint(schemaPage, n+1))
@@ -100,8 +102,9 @@ func SchemaVersions(t Registered) (out []string) {
 	return out
 }
 
-// loadAndMigrate is load for states of any schema version. The changes convert the state to the present schema version. They
-// are nil if it has that schema version.
+// loadAndMigrate is like load, but first migrates a state of an earlier schema version. It returns
+// the page changes of the migration, or nil if none was needed. A later schema version is an
+// error.
 func (d *def) loadAndMigrate(k core.Key, kept core.Pages) (*state, []core.Change, error) {
 	have := kinds.SchemaVersion(kept)
 	switch {
@@ -118,10 +121,10 @@ func (d *def) loadAndMigrate(k core.Key, kept core.Pages) (*state, []core.Change
 	return s, changes, nil
 }
 
-// anyKey stands in errors for a key whose name the caller adds.
+// anyKey returns a placeholder key for error messages, for use where the key's name is not known.
 func (d *def) anyKey() core.Key { return core.Key{Type: d.name, Name: "*"} }
 
-// present returns the pages that a state has after its conversion to the present schema version.
+// present returns a copy of pages, migrated to the current schema version.
 func (d *def) present(pages map[string][]byte) (map[string][]byte, error) {
 	_, changes, err := d.loadAndMigrate(d.anyKey(), pagesFrom(pages))
 	pages = maps.Clone(pages)
@@ -141,14 +144,14 @@ func (d *def) convert(kept core.Pages, schemaVersion int) (*state, []core.Change
 		return nil, nil, err
 	}
 	old := &PreviousState{SchemaVersion: schemaVersion, d: d, into: s, kept: kept}
-	s.keepUnknown(false) // fields that an old entry has in addition are converted, and not newer
+	s.keepUnknown(false) // extra fields of old entries are obsolete, not from a newer version
 	if err := d.migrate(old, s.ptr.Interface()); err != nil {
 		return nil, nil, err
 	}
 	s.keepUnknown(true)
 	s.known = map[string]bool{}
 	for _, f := range old.read {
-		s.known[f.name] = true // what the new struct lacks of a page was converted, so it is not kept
+		s.known[f.name] = true // fields missing from the new struct were migrated, so do not preserve them
 		for p := range kept.Each() {
 			if f.has(p.Name) && !slices.ContainsFunc(d.plan, func(x field) bool { return x.has(p.Name) }) {
 				gone = append(gone, p.Name)
@@ -196,8 +199,9 @@ func (d *def) schemaChange() core.Change {
 	return core.Change{Name: schemaPage, Data: []byte(strconv.Itoa(d.schemaVersion))}
 }
 
-// stampSchemaVersion adds to the changes of a message what keeps the schema version page right. A state of schema version 0 has that
-// page only while it has no page of a field.
+// stampSchemaVersion adjusts a message's changes to add or remove the schema version page as
+// needed. Above version 0, every state has that page. At version 0, a state has it only while it
+// has no field pages, so that a key with a zero state still exists.
 func (s *state) stampSchemaVersion(kept core.Pages, changes []core.Change) []core.Change {
 	if len(changes) == 0 || deletes(changes) {
 		return changes
@@ -229,13 +233,13 @@ func (s *state) empty() bool {
 			return false
 		}
 	}
-	for range s.recent.names() { // only fields have changes here
+	for range s.recent.names() { // s.recent holds only pages of fields
 		return false
 	}
 	return true
 }
 
-// Convert converts the state of a key to the present schema version, if nobody has done that yet.
+// Convert migrates the state of a key to the current schema version, unless it already has it.
 func Convert(ctx context.Context, a Asker, t Registered, key string) error {
 	_, err := a.AskActor(ctx, Call{Type: NameOf(t), Key: key, Method: convertMethod, Shown: "convert", made: true})
 	return err

@@ -64,8 +64,7 @@ func (s *names) remove(name string) {
 	}
 }
 
-// from returns the first name that is equal to or above the given one. With after set, it must be
-// above.
+// from returns the smallest name that is >= name, or > name if after is true.
 func (s *names) from(name string, after bool) (string, bool) {
 	b, i, found := s.at(name)
 	if found && after {

@@ -9,24 +9,25 @@ import (
 // pages gives a container access to its part of a key's pages: those whose names begin with the
 // name of its field. Changes are collected until they are committed or undone.
 type pages struct {
-	read    func(name string) ([]byte, bool) // returns a page as it is committed, or about to be; nil: there are no pages
-	each    func(prefix string) []string     // returns the names of those pages, unsorted
+	read    func(name string) ([]byte, bool) // returns a page without the changes in dirty; nil: not attached to a state
+	each    func(prefix string) []string     // returns the names of the pages that read can return, unsorted
 	codec   Codec
 	prefix  string            // common to all names
-	merger  *fieldMerger      // of the values; nil if they cannot have unknown fields
+	merger  *fieldMerger      // preserves unknown fields of the values; nil if they cannot have any
 	elem    reflect.Type      // of the values
 	dirty   map[string][]byte // changed pages by name; nil: removed
-	maximum int64             // largest size of the state in bytes; 0: unknown
+	maximum int64             // maximum size of the state in bytes; 0: unknown
 	frozen  bool              // a query is running, so nothing may change
 	broken  bool              // something was changed while frozen
 
 	owner any    // the container that uses these pages; copies of it must not write
-	names *names // of the entries; nil: not read yet
+	names *names // sorted index of the entries' names; nil: not built yet
 	head
 }
 
-// head is the decoded page without a name of a List or a Blob. It is not a part of the container,
-// because a copy of the container would miss later changes.
+// head is the decoded header page of a List or a Blob, which is the page with the empty name. It
+// is stored in pages rather than in the container, so that a copy of the container sees later
+// changes.
 type head struct {
 	decoded bool   // the other fields are valid
 	lo, hi  uint64 // numbers of the elements of a List: lo to hi-1
@@ -46,13 +47,13 @@ func empty(elem reflect.Type) *pages {
 
 var fittingCodecs sync.Map // of reflect.Type to Codec, because handlers make new containers often
 
-// fittingCodec returns a codec that keeps all of a value. A new container needs it, because it may
-// be assigned to a state with any codec later.
+// fittingCodec returns a codec that encodes values of type elem without loss. A new container
+// needs one, because it may later be assigned to a state that uses any codec.
 func fittingCodec(elem reflect.Type) Codec {
 	switch {
 	case elem == nil:
 	case embeds(elem) && misfit(CBOR, elem, nil) == "":
-		// It may embed a message, and Protobuf would lose its other fields.
+		// elem may be a proto.Message only by embedding one. Protobuf would drop its other fields.
 	case whole(Protobuf, elem):
 		return Protobuf
 	case misfit(CBOR, elem, nil) != "" && misfit(JSON, elem, nil) == "":
@@ -94,7 +95,7 @@ func (p *pages) replace(name string, b []byte) {
 	p.put(name, b)
 }
 
-// note updates names after an entry was added or removed.
+// note updates the index p.names, if it exists, after an entry was added or removed.
 func (p *pages) note(name string, there bool) {
 	switch {
 	case p.names == nil:
@@ -105,7 +106,7 @@ func (p *pages) note(name string, there bool) {
 	}
 }
 
-// list returns the names of the entries. The first call reads them.
+// list returns the sorted index of the entries' names, which it builds on first use.
 func (p *pages) list() *names {
 	if p.names != nil {
 		return p.names
@@ -143,7 +144,8 @@ func (p *pages) undo() {
 	p.broken, p.head = false, head{}
 }
 
-// mine stops a handler that changes a copy of a container. The pages belong to the original.
+// mine panics, which fails the handler, if c is a copy of the state's container that owns p. Only
+// the original may write.
 func (p *pages) mine(c box) {
 	if p.read != nil && p.owner != any(c) {
 		panic(&Error{CodeFailed, "a copy of the container " + strings.TrimSuffix(p.prefix, "/") + " was changed; use a pointer to the original, or a new container"})
@@ -169,7 +171,7 @@ func (p *pages) decode(name string, b []byte, v any) {
 	}
 }
 
-// recoded returns an entry of other pages in the encoding of p.
+// recoded converts the entry b from the codec of old to the codec of p.
 func recoded[V any](p, old *pages, b []byte) []byte {
 	if b == nil { // a stored page without bytes; nil would remove the entry
 		b = []byte{}
@@ -182,7 +184,7 @@ func recoded[V any](p, old *pages, b []byte) []byte {
 	return p.encode(&v)
 }
 
-// box is a container: a field of a state with pages of its own.
+// box is the interface of the containers Map, List and Blob: state fields that span several pages.
 type box interface {
 	// on attaches the container to a key's pages. If it held values in memory only, they are
 	// written there. If that panics, the container is not attached.
@@ -191,6 +193,7 @@ type box interface {
 	at() *pages
 	// elem returns the type of the values, or nil for bytes.
 	elem() reflect.Type
-	// layout names the meaning of its pages' names. Containers with another layout cannot use them.
+	// layout identifies how the container names its pages. Containers with different layouts
+	// cannot read each other's pages.
 	layout() string
 }

@@ -10,16 +10,16 @@ import (
 	"chainmail/engine/core"
 )
 
-// keysIn finds keys in the texts of errors and panics. The log shows hashes in their place, because
-// names of keys may be personal data. The errors themselves have to name keys for their callers,
-// and handlers often return the error of a call that they made.
+// keysIn holds the patterns that find keys in the texts of errors and panics, so that log output
+// can show hashes instead. Key names may be personal data. The errors themselves must name keys
+// for their callers, and handlers often return the error of a call that they made.
 type keysIn struct {
-	called *regexp.Regexp // in errors of calls, which have "TYPE/NAME at version N": NAME may have blanks
-	any    *regexp.Regexp // everywhere: NAME ends at a blank
+	called *regexp.Regexp // matches "TYPE/NAME at version N" in errors of calls; NAME may contain spaces
+	any    *regexp.Regexp // matches "TYPE/NAME" anywhere; NAME ends at a space or delimiter
 }
 
-// shortName is the length below which a name is only searched for behind its type. It would be
-// found in unrelated words and numbers.
+// shortName is the minimum length at which a key's name is redacted wherever it occurs. A shorter
+// name would match unrelated words and numbers, so it is redacted only as "TYPE/NAME".
 const shortName = 4
 
 func (h *Host) typeNames() []string {
@@ -36,7 +36,7 @@ func newKeysIn(types []string) keysIn {
 
 var hashed = regexp.MustCompile(`^#[0-9a-f]{16}$`)
 
-// hidden returns the text of an error, or of the value of a panic, with hashes in place of keys.
+// hidden formats an error or panic value for log output, with key names replaced by hashes.
 func (i *instance) hidden(v any) string {
 	text, keys := fmt.Sprint(v), []core.Key{i.key}
 	for _, m := range i.h.keys.called.FindAllStringSubmatch(text, -1) {

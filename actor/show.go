@@ -7,15 +7,15 @@ import (
 	"strings"
 )
 
-// ShowState returns a key's pages as JSON for people: fields with their values, and containers with
-// the number of their pages. Values that JSON cannot represent are shown as text.
+// ShowState renders a key's pages as human-readable JSON: fields with their values, and containers
+// with the number of their pages. Values that JSON cannot represent are shown as text.
 func ShowState(t Registered, kept map[string][]byte) (json.RawMessage, error) {
 	d := t.definition()
 	if IsNewer(t, kept) {
 		return nil, &Error{CodeNewer, fmt.Sprintf("the state has schema version %s of type %s, and this program knows only schema version %d; ask a member with the later program", kept[schemaPage], d.name, d.schemaVersion)}
 	}
 	if IsOld(t, maps.All(kept)) {
-		if converted, err := d.present(kept); err == nil { // otherwise people need to see what Migrate fails on
+		if converted, err := d.present(kept); err == nil { // if Migrate fails, show the old state to help debug it
 			kept = converted
 		}
 	}

@@ -12,21 +12,22 @@ import (
 	"chainmail/engine/core"
 )
 
-// field is an exported field of a state. It has one page, or, as a container, several.
+// field describes a persisted field of a state. It has one page, or several if it is a container
+// (box).
 type field struct {
 	name   string // of its page; the pages of a container begin with this name and "/"
 	index  int
 	box    bool
-	plain  bool         // == finds every change
+	plain  bool         // comparing with == detects every change, see isPlain
 	merger *fieldMerger // nil: neither it nor its values can have unknown fields
 	elem   reflect.Type // of a container's values; nil: bytes
 }
 
-// maxPageName is the largest length of a field's page name. Names of a container's pages begin with
-// it, and are limited, too.
+// maxPageName is the maximum length of a field's page name. That name is also the prefix of a
+// container's page names, whose total length is limited.
 const maxPageName = 128
 
-// planOf returns the fields of a state type that are kept.
+// planOf validates the state type t and returns its persisted fields.
 func (d *def) planOf(t reflect.Type) ([]field, error) {
 	if t.Kind() != reflect.Struct {
 		return nil, fmt.Errorf("the state %s is not a struct", t)
@@ -101,8 +102,9 @@ func promotes(t reflect.Type) bool {
 
 var boxType = reflect.TypeFor[box]()
 
-// besideBox returns the name of an exported field that a struct has besides the container that it
-// embeds, or "". Such a struct counts as that container, because it has its methods.
+// besideBox returns the name of an exported field that t has in addition to an embedded container,
+// or "". Such a field would not be persisted: t gets the container's methods by promotion, and is
+// therefore treated as that container.
 func besideBox(t reflect.Type) string {
 	for _, f := range reflect.VisibleFields(t) {
 		excluded := f.Tag.Get("page") == "-" || t.Field(f.Index[0]).Tag.Get("page") == "-"
@@ -163,16 +165,17 @@ type state struct {
 	d      *def
 	ptr    reflect.Value // *S
 	last   reflect.Value // value of S when its changes were last taken; used for its plain fields
-	boxes  []*pages      // by field of the plan; nil for fields that are not containers
+	boxes  []*pages      // indexed like d.plan; nil for fields that are not containers
 	kept   core.Pages
-	recent taken           // taken, but not in kept yet
+	recent taken           // changes returned by take that are not in kept yet
 	exists bool            // the key has been written and not deleted
-	known  map[string]bool // pages that this program has written, so they have no unknown fields
+	known  map[string]bool // pages that this binary has written and that have no unknown fields
 }
 
-// taken has changes to pages. Most actors change few pages, and then a map would take much memory.
+// taken is a set of page changes by name. Most actors change only a few pages, so the first few
+// are stored in a slice, which uses less memory than a map.
 type taken struct {
-	few  []core.Change     // not more than fewTaken, one for each page
+	few  []core.Change     // at most fewTaken, one per page
 	many map[string][]byte // the others; nil: removed
 }
 
@@ -230,8 +233,9 @@ func (t *taken) clear() {
 // load builds the state from its pages. Pages of unknown fields stay as they are.
 func (d *def) load(kept core.Pages) (*state, error) { return d.loadBut(kept, nil) }
 
-// loadBut is load for a state that is about to be converted: fields whose pages cannot be decoded
-// stay zero, and the pages are removed and added to gone. If gone is nil, they are an error.
+// loadBut is like load, but can tolerate pages that cannot be decoded, as a migration needs. If
+// gone is not nil, such a page is removed, its name is added to gone, and its field stays zero. If
+// gone is nil, such a page is an error.
 func (d *def) loadBut(kept core.Pages, gone *[]string) (*state, error) {
 	s := &state{d: d, ptr: d.newState(), kept: kept, boxes: make([]*pages, len(d.plan))}
 	s.last = reflect.New(s.ptr.Elem().Type()).Elem()
@@ -253,7 +257,7 @@ func (d *def) loadBut(kept core.Pages, gone *[]string) (*state, error) {
 	return s, nil
 }
 
-// bound tells the containers how many bytes the state may have.
+// bound passes the maximum size of the state, in bytes, to the containers.
 func (s *state) bound(maximum int64) {
 	for _, p := range s.boxes {
 		if p != nil {
@@ -280,14 +284,14 @@ func (s *state) read(f field) error {
 	return nil
 }
 
-// on replaces the committed pages.
+// on rebases the state on kept, which must include all changes taken so far.
 func (s *state) on(kept core.Pages) {
 	s.kept = kept
 	s.recent.clear()
 }
 
-// emptied returns an empty map. It does not reuse a map that was big, because clearing it always
-// takes as long as when it was full.
+// emptied returns an empty map, reusing m if it is small. A large map is dropped, because clearing
+// a map takes time proportional to its peak size.
 func emptied(m map[string][]byte) map[string][]byte {
 	if len(m) > 64 {
 		return map[string][]byte{}
@@ -320,8 +324,8 @@ func (s *state) names(prefix string) []string {
 	return out
 }
 
-// take appends the changes since its last call to out, which must be empty. A field with its zero
-// value has no page. If it fails, no change counts as taken.
+// take collects the page changes since its last call and appends them to out, which must be empty.
+// A field with its zero value has no page. If take fails, all changes remain pending.
 func (s *state) take(out []core.Change) ([]core.Change, error) {
 	s.replaced() // first, because it may panic
 	for _, f := range s.d.plan {
@@ -331,7 +335,7 @@ func (s *state) take(out []core.Change) ([]core.Change, error) {
 		}
 		ch, changed, err := s.takeField(f, v)
 		if err != nil {
-			s.known = nil // it may speak of pages that are not written now
+			s.known = nil // it may list pages that will now not be written
 			return nil, err
 		}
 		if changed {
@@ -375,8 +379,9 @@ func (s *state) takeField(f field, v reflect.Value) (ch core.Change, changed boo
 	return core.Change{Name: f.name, Data: b}, !had || !bytes.Equal(old, b), nil
 }
 
-// replaced attaches containers that a handler has assigned to fields to the pages of these fields.
-// It copies their content first, because two containers may have changed places.
+// replaced finds the container fields to which a handler has assigned another container, and
+// rewrites their pages with the new content. It first copies all new contents, because two
+// containers may have been swapped.
 func (s *state) replaced() {
 	var which []int
 	for i, f := range s.d.plan {
@@ -395,7 +400,7 @@ func (s *state) replaced() {
 	}
 }
 
-// takeBox returns a container's changes.
+// takeBox appends the changes of the container in field i to out, and clears its dirty pages.
 func (s *state) takeBox(out []core.Change, i int) []core.Change {
 	p := s.boxes[i]
 	for _, n := range slices.Sorted(maps.Keys(p.dirty)) {
@@ -433,8 +438,9 @@ func (s *state) undo() error {
 	return nil
 }
 
-// freeze marks the beginning and the end of a query. At the end, spoiled returns the field that the
-// query has changed, or "" if no change was detected.
+// freeze marks the beginning (on) and the end of a query. Containers record any write in between.
+// Afterwards, spoiled returns the name of a field that the query changed, or "" if it detects
+// none.
 func (s *state) freeze(on bool) {
 	for _, p := range s.boxes {
 		if p != nil {

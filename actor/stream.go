@@ -12,39 +12,40 @@ import (
 	"chainmail/engine/core"
 )
 
-// ErrStreamGone is the error of a stream that ended early because its key moved, its actor
-// ended, or its last answer was lost. The error also matches chainmail.ErrUnavailable, or
+// ErrStreamGone means that a stream ended early because its key moved, its activation ended, or
+// its last answer was lost. The error also matches chainmail.ErrUnavailable, or
 // chainmail.ErrUnknownOutcome if the actor has received elements.
 var ErrStreamGone = errors.New("stream is gone")
 
 const (
-	streamItems = 64       // most elements in one answer
-	streamBytes = 64 << 10 // an answer ends with the element that exceeds this size
-	maxStreams  = 256      // most open streams of one activation
+	streamItems = 64       // maximum number of elements in a chunk
+	streamBytes = 64 << 10 // a chunk ends with the element that reaches this size
+	maxStreams  = 256      // maximum number of open streams per activation
 	streamIdle  = time.Minute
 )
 
-// stream is an open stream at its actor: an iterator that continues in the actor's turn whenever
-// the caller asks.
+// stream is the actor's side of an open stream: a suspended iterator that is resumed, in a turn of
+// the actor, for each chunk that the caller requests or sends.
 type stream struct {
 	name string                                // of the method
 	next func() ([]byte, error, bool)          // for a stream that the actor sends
 	push func(in *chunk) ([]byte, bool, error) // for a stream that the actor receives
 	stop func()
 	used time.Time
-	late bool   // it was idle for too long, and the message that ends it is on its way
+	late bool   // idle for too long; the message that closes it has been sent
 	fail error  // error of the handler; reported after the elements before it
-	seq  uint64 // number of the last part
-	last []byte // answer to the last part
+	seq  uint64 // sequence number of the last chunk
+	last []byte // answer to the last chunk, kept for retries
 }
 
-// IsStream reports whether a method carries the parts of streams. Callers send such messages, but
-// other methods that begin with @ only the engine.
+// IsStream reports whether method is one of the internal methods that carry stream chunks. Callers
+// may send these, unlike the engine's own methods, whose names also begin with "@".
 func IsStream(method string) bool { return method == nextMethod || method == pushMethod }
 
-// Called returns the name of the method that a caller's message is for. For a watcher's message it
-// is watch. For a stream to an actor, it is in the body of the first part. For further parts of any
-// stream, it returns "". They reach only a stream whose random id the caller knows.
+// Called returns the application-level method name of a message, for authorization and
+// interceptors. It is "watch" for a watcher's message. For the first chunk of a stream to an
+// actor, it is the name in body. For later chunks of any stream, it is "". Those need no check,
+// because the caller must know the stream's random ID.
 func Called(method string, body []byte) string {
 	if method == core.WatchMethod {
 		return "watch"
@@ -62,25 +63,26 @@ func Called(method string, body []byte) string {
 // chunk is a part of a stream on the wire.
 type chunk struct {
 	ID    string
-	Seq   uint64 `codec:",omitempty"` // number of the part, from 1 on; a repeated part gets the same answer; 0: no number
+	Seq   uint64 `codec:",omitempty"` // sequence number from 1, so that a retry gets the same answer; 0: unnumbered
 	Items [][]byte
-	End   bool   // this is the last part
+	End   bool   // this is the last chunk
 	Err   string // error that ended the stream
 	Code  uint16
 	Name  string // name of the method, in the caller's first chunk
 	Body  []byte // answer at the end of a stream that the actor receives
 }
 
-// Source is a message that is answered with a stream of elements.
+// Source is a typed handle for calling a method that answers with a stream of T (server
+// streaming). Stream creates it.
 type Source[Req, T any] struct {
 	d    *def
 	name string
 }
 
-// Stream adds a message that is answered with a stream. The handler must not change anything. The
-// iterator that it returns runs in the actor's turns, a few elements at a time, whenever the caller
-// wants more. Other messages run in between. So each element shows the state at its time, and a
-// slow caller delays nobody.
+// Stream defines a read-only method of t that answers with a stream. The iterator that f returns
+// runs in the actor's turns, a few elements at a time, whenever the caller wants more. Other
+// messages run in between. So the stream is not a snapshot: each element reflects the state when
+// it was produced. A slow caller does not block the actor.
 func Stream[S, Req, T any](t *Type[S], name string, f func(ctx context.Context, state *S, req Req) iter.Seq2[T, error]) *Source[Req, T] {
 	d := t.d
 	define[Req, T](d, name, f == nil, &methodDef{reads: true, fromJSON: fromJSON[Req](d), toJSON: toJSON[T](d), open: func(ctx context.Context, state any, body []byte) (func() ([]byte, error, bool), func(), error) {
@@ -101,8 +103,8 @@ func Stream[S, Req, T any](t *Type[S], name string, f func(ctx context.Context, 
 	return &Source[Req, T]{d, name}
 }
 
-// Ask starts the stream. If an error occurs, it comes with the last element. If the key moved
-// before the end, the error is ErrStreamGone.
+// Ask opens the stream and iterates over its elements. An error is yielded last and ends the
+// iteration. If the key moved before the end, the error is ErrStreamGone.
 func (s *Source[Req, T]) Ask(ctx context.Context, a Asker, key string, req Req) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		var zero T
@@ -124,8 +126,8 @@ func (s *Source[Req, T]) Ask(ctx context.Context, a Asker, key string, req Req) 
 	}
 }
 
-// StreamJSON starts a stream with a JSON message and returns its elements as JSON. Errors come as
-// with Source.Ask.
+// StreamJSON opens a stream with a JSON message and returns its elements as JSON. Errors are
+// reported as in Source.Ask.
 func StreamJSON(ctx context.Context, a Asker, t Registered, key, method string, message []byte) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
 		d := t.definition()
@@ -236,8 +238,9 @@ func newID() string {
 	return hex.EncodeToString(b[:])
 }
 
-// endIdle ends streams that nobody has used for long, each in a turn of its own. Their handlers
-// must not run in the turn of the current message, which may be a query or may fail.
+// endIdle closes the streams that have been unused for longer than streamIdle, by sending the
+// actor a message for each. Closing a stream resumes its handler, which must not happen in the
+// current turn, because that may be a query or may fail.
 func (i *instance) endIdle() {
 	for id, s := range i.streams {
 		if s.late || time.Since(s.used) <= streamIdle {
@@ -271,9 +274,9 @@ func (i *instance) keepStream(id string, s *stream) error {
 	return nil
 }
 
-// dropStream ends a stream without an answer. Its handler is told, and may still run some code. It
-// has no turn in which it could change the state. There are three cases: the caller wants no more
-// elements, the state was loaded again, or the activation has ended.
+// dropStream closes a stream without an answer. Its handler is resumed so that it can return, but
+// gets no Turn in which to change the state. It is called when the caller wants no more elements,
+// when the state is reloaded, and when the activation ends.
 func (i *instance) dropStream(id string) {
 	if s := i.streams[id]; s != nil {
 		delete(i.streams, id)
@@ -299,7 +302,7 @@ func (i *instance) streamNext(body []byte) ([]byte, error) {
 	}
 	switch {
 	case c.End:
-		if s != nil && s.next != nil { // a stream that the actor receives may change something, so streamPush ends it
+		if s != nil && s.next != nil { // closing an inbound stream may change the state, so streamPush does that
 			i.dropStream(c.ID)
 		}
 		return nil, nil
@@ -326,7 +329,7 @@ func (i *instance) streamRead(id string, s *stream) ([]byte, error) {
 	}
 	for size := 0; len(out.Items) < streamItems && size < streamBytes; {
 		b, failed, ok := s.next()
-		if failed != nil && len(out.Items) > 0 { // reported with the next part, like errors of other handlers
+		if failed != nil && len(out.Items) > 0 { // deliver the elements first, and fail the next request
 			s.fail = failed
 			break
 		}
@@ -352,15 +355,16 @@ func (i *instance) streamRead(id string, s *stream) ([]byte, error) {
 	return s.last, err
 }
 
-// Sink is a message that consists of a stream of elements.
+// Sink is a typed handle for calling a method that receives a stream of T and answers with a Resp
+// (client streaming). Collect creates it.
 type Sink[T, Resp any] struct {
 	d    *def
 	name string
 }
 
-// Collect adds a message that is a stream of elements. The handler receives them in the actor's
-// turns, a few at a time. Other messages run in between. Changes are committed at the end of each
-// turn. So if the stream breaks off, the changes for earlier elements stay.
+// Collect defines a method of t that receives a stream of elements. The handler receives them in
+// the actor's turns, a few at a time. Other messages run in between. Changes are committed at the
+// end of each turn, so if the stream is interrupted, the changes for earlier elements persist.
 func Collect[S, T, Resp any](t *Type[S], name string, f func(ctx context.Context, state *S, in iter.Seq2[T, error]) (Resp, error)) *Sink[T, Resp] {
 	d := t.d
 	define[T, Resp](d, name, f == nil, &methodDef{take: func(ctx context.Context, state any) *stream { return collect(d, ctx, state.(*S), f) }})
@@ -379,7 +383,7 @@ func collect[S, T, Resp any](d *def, ctx context.Context, state *S, f func(conte
 			for {
 				for len(in.Items) > 0 {
 					v, err := decode[T](d, in.Items[0])
-					in.Items = in.Items[1:] // a later loop of the handler continues after it
+					in.Items = in.Items[1:] // consumed first, so that a second loop in the handler resumes after it
 					if !yield(v, err) || err != nil {
 						return
 					}
@@ -463,10 +467,11 @@ func broken(in *chunk) error {
 	return &remote{in.Code, in.Err}
 }
 
-// Send sends the elements of a stream, as fast as the actor receives them, and returns the answer.
-// The actor may answer before the end. An error in the stream is passed to the handler and ends the
-// stream. If the key moved meanwhile, Send returns ErrStreamGone. If the stream broke off after the
-// actor received elements, the outcome is unknown, and changes that were committed until then stay.
+// Send streams the elements of in to the actor, as fast as it accepts them, and returns its
+// answer. The actor may answer before the end. An error yielded by in is passed to the handler and
+// ends the stream. If the key moved meanwhile, Send returns ErrStreamGone. If the stream is
+// interrupted after the actor has received elements, the outcome is unknown, and the changes
+// committed so far persist.
 func (s *Sink[T, Resp]) Send(ctx context.Context, a Asker, key string, in iter.Seq2[T, error]) (resp Resp, err error) {
 	c := chunk{ID: newID(), Seq: 1, Name: s.name}
 	size := 0

@@ -16,17 +16,16 @@ type timer struct{ t *time.Timer }
 
 func (t *timer) stop() { t.t.Stop() }
 
-// After sends a message to the actor itself, once, after d. It takes effect only if the handler
-// succeeds, and only while the activation lives. It replaces a timer with the same name. It fails
-// in a Query, and after the handler of ctx has returned.
+// After sets a timer that sends req to the actor's own method m once, after d. The timer is set
+// only if the handler succeeds, and ends with the activation. It replaces a timer with the same
+// name. After returns an error in a Query, or if the handler of ctx has already returned.
 func After[Req, Resp any](ctx context.Context, name string, d time.Duration, m *Method[Req, Resp], req Req) error {
 	return setTimer(ctx, name, d, 0, m, req)
 }
 
-// Every sends a message to the actor itself repeatedly. Each message is sent d after the answer to
-// the previous one. It takes effect only if the handler succeeds, and only while the activation
-// lives. So OnActivate is the right place for it. It replaces a timer with the same name. Errors
-// are the same as for After.
+// Every is like After, but the timer repeats: each message is sent d after the previous one was
+// answered. d must be positive. The timer ends with the activation, so OnActivate is the usual
+// place to call Every.
 func Every[Req, Resp any](ctx context.Context, name string, d time.Duration, m *Method[Req, Resp], req Req) error {
 	if d <= 0 {
 		return fmt.Errorf("timer %q for %s: the interval %s is not above 0", name, m.name, d)
@@ -49,14 +48,15 @@ func setTimer[Req, Resp any](ctx context.Context, name string, first, every time
 	}))
 }
 
-// thenTimer is thenLater for a change of a timer. Timers are not stored, so a change could not be
-// taken back if the write were refused.
+// thenTimer is like thenLater, but defers f further, to settleTimers. Timers are not persisted, so
+// a change to one could not be rolled back if the write were then rejected.
 func (t *Turn) thenTimer(f func()) func() {
 	return t.thenLater(func() []core.Change { t.timers = append(t.timers, f); return nil })
 }
 
-// settleTimers changes the timers as a message has asked for. If the engine will refuse the changes
-// of the message, timers stay as they are, and reminders are set as the state has them.
+// settleTimers applies the timer changes that a handler requested. If the engine is going to
+// reject the message's changes, it leaves the timers alone and rearms the reminders from the
+// previous state.
 func (i *instance) settleTimers(t *Turn, e *core.Execute, changes []core.Change) {
 	switch {
 	case !t.timed:
@@ -69,7 +69,7 @@ func (i *instance) settleTimers(t *Turn, e *core.Execute, changes []core.Change)
 	}
 }
 
-// toSelf returns the turn, and the message to the actor itself.
+// toSelf returns the current turn and a Call of m addressed to that turn's own actor.
 func toSelf[Req, Resp any](ctx context.Context, m *Method[Req, Resp], req Req) (*Turn, Call, error) {
 	t := Current(ctx)
 	if t == nil {
@@ -150,7 +150,8 @@ func (i *instance) fire(in map[string]*timer, name string, t *timer, fire func()
 	}
 }
 
-// begin counts work that the engine did not start. It returns false if the Host is closed.
+// begin adds a goroutine that the engine did not start to h.wg. It returns false, and adds
+// nothing, if the Host is closed.
 func (h *Host) begin() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -163,7 +164,7 @@ func (h *Host) begin() bool {
 
 const remindPrefix = "@remind/"
 
-// reminder is a page: a message, and when to send it.
+// reminder is the content of a reminder's page: a message, and when to send it.
 type reminder struct {
 	At     int64 // Unix time in nanoseconds
 	Every  time.Duration
@@ -171,11 +172,11 @@ type reminder struct {
 	Body   []byte
 }
 
-// Remind sends a message to the actor itself at a time, and then repeatedly after every interval.
-// If every is 0, the message is sent once. The reminder is stored with the state, so it survives
-// crashes, moves and idle times. Each message takes effect once, but may be late if the actor could
-// not run. Times refer to the owner's clock. It replaces a reminder with the same name. Errors are
-// the same as for After.
+// Remind sets a durable timer that sends req to the actor's own method m at time at, and then at
+// intervals of every. If every is 0, the message is sent once. The reminder is stored with the
+// state, so it survives crashes, moves and deactivation. Each message takes effect once, but may
+// be late if the actor could not run. Times refer to the owner's clock. It replaces a reminder
+// with the same name. Errors are the same as for After.
 func Remind[Req, Resp any](ctx context.Context, name string, at time.Time, every time.Duration, m *Method[Req, Resp], req Req) error {
 	switch {
 	case every < 0:
@@ -213,18 +214,18 @@ func (i *instance) dropReminder(name string) []core.Change {
 	return []core.Change{{Name: remindPrefix + name, Delete: true}}
 }
 
-// remindAgain is the pause after a reminder whose message was not answered.
+// remindAgain is the retry interval for a reminder or other internal message that failed.
 const remindAgain = time.Second
 
 func (i *instance) armReminder(name string, r reminder) {
 	i.arm(&i.remind, name, time.Until(time.Unix(0, r.At)), func() time.Duration {
 		i.ask(Call{Method: remindMethod, Body: []byte(name)})
-		return remindAgain // the message has set the timer again, or it failed
+		return remindAgain // used only on failure: a successful message replaces or removes this timer
 	})
 }
 
-// armReminders replaces the timers of all reminders with those that the pages have. None is due
-// before retryAt, because a reminder that fails may lead to this call.
+// armReminders rebuilds the timers of all reminders from the pages in kept. None fires before
+// retryAt, because a failing reminder can itself cause this call and would otherwise spin.
 func (i *instance) armReminders(kept core.Pages) {
 	disarmAll(i.remind)
 	for p := range kept.Each() {
@@ -242,8 +243,8 @@ func (i *instance) armReminders(kept core.Pages) {
 	}
 }
 
-// nanos returns a time in the format of a reminder. Times after the last possible one are never
-// due.
+// nanos returns t as Unix time in nanoseconds. A time that would overflow is clamped to the
+// maximum, so that it is never due.
 func nanos(t time.Time) int64 {
 	if last := time.Unix(0, math.MaxInt64); t.After(last) {
 		return math.MaxInt64
@@ -251,7 +252,8 @@ func nanos(t time.Time) int64 {
 	return t.UnixNano()
 }
 
-// reminded runs a reminder's message if it is due. The same commit sets the next time.
+// reminded runs a reminder's message if it is due. The reminder is rescheduled or removed in the
+// same commit.
 func (i *instance) reminded(ctx context.Context, t *Turn, e *core.Execute) ([]byte, error) {
 	name := string(e.Body)
 	b, ok := i.st.page(remindPrefix + name)

@@ -7,9 +7,9 @@ import (
 	"chainmail/engine/kinds"
 )
 
-// NextToken returns a number that is higher than all that it has returned for this key in handlers
-// that were committed. Use it for fencing tokens, receipts and IDs that others rely on. A counter in
-// the state would go back with the state: after a delete, a restore, or a declared loss.
+// NextToken returns a number that is higher than any that it returned to a committed handler of
+// this key. Use it for fencing tokens, receipts and IDs that others rely on. A counter in the
+// state is not enough for those, because a delete, a restore or a declared loss would set it back.
 //
 // The numbers are not consecutive. They are at least the Unix time in microseconds, so they fit into
 // the 53 bits of a JSON number. If the key has lost its last number, the next one is higher provided

@@ -12,11 +12,12 @@ import (
 	"chainmail/engine/core"
 )
 
-// Turn is the run of one message by its actor. Handlers get it from Current. Hooks that run besides
-// messages also have a Turn: it knows the actor, but cannot change anything.
+// Turn is the execution of one message by an actor. Handlers get it from Current. Code that runs
+// outside a message, such as Options.Run and OnDeactivate, also has a Turn, which identifies the
+// actor but cannot change anything.
 type Turn struct {
 	i         *instance
-	path      []core.Key // keys that wait for this turn's answer
+	path      []core.Key // the call chain: keys that are waiting for this turn's answer
 	beside    bool       // it belongs to Run, to OnDeactivate or to an ended stream, not to a message
 	freeBytes int        // see FreeBytes
 
@@ -29,11 +30,11 @@ type Turn struct {
 	gone   bool
 	token  uint64                 // the last result of NextToken
 	reach  bool                   // the handler may have changed another actor
-	later  []func() []core.Change // what the handler asked for; done if it succeeds
+	later  []func() []core.Change // deferred actions, run only if the handler succeeds
 
 	// Only the goroutine that runs the message uses these, see instance.settleTimers.
 	timed  bool     // timers or reminders have changed
-	timers []func() // change timers, unless the changes of the message are refused
+	timers []func() // timer changes, applied unless the message's write is rejected
 }
 
 type turnKey struct{}
@@ -63,25 +64,25 @@ func (t *Turn) Key() string { return t.i.key.Name }
 // Member returns the id of the member on which the actor is running.
 func (t *Turn) Member() string { return t.i.h.cfg.Member }
 
-// FreeBytes returns how many bytes the state lacked of its largest size when the message began. A write
-// that needs more is rejected. Each page counts its name, its data and 24 bytes. Room is meant for
-// methods defined with Handle; elsewhere it may be 0.
+// FreeBytes returns by how many bytes the state may grow, measured when the message began. A write
+// that needs more is rejected. Each page counts as its name and data plus 24 bytes. The result is
+// meaningful in methods defined with Handle; elsewhere it may be 0.
 func (t *Turn) FreeBytes() int { return t.freeBytes }
 
-// Delete removes the key if the handler succeeds: its state, timers and reminders. The key
-// remembers for some more seconds which requests it has run (see AskOnce). In a query, Delete makes
-// the query fail.
+// Delete removes the key if the handler succeeds: its state, timers and reminders. Its dedup table
+// is retained for a few more seconds (see AskOnce). In a query, Delete makes the query fail.
 func (t *Turn) Delete() { t.must("Delete", func() { t.gone = true }) }
 
 // stopped is the reason that OnDeactivate gets after Turn.Stop or a failure.
 const stopped = "stopped"
 
 // Stop ends the activation after the handler has succeeded and its changes are committed. The next
-// message starts a new activation. Until then, the body (Options.Run) does not run again. In a
-// query it makes the query fail.
+// message starts a new activation. Until then, Options.Run does not run again. In a query, Stop
+// makes the query fail.
 func (t *Turn) Stop() { t.must("Stop", func() { t.stop, t.reason = true, stopped }) }
 
-// ask records a request of a handler. It fails for a query, and after the handler has returned.
+// ask calls f under t.mu if the turn may still make changes. It returns an error in a query,
+// outside a message, and after the handler has returned. what names the operation in that error.
 func (t *Turn) ask(what string, f func()) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -97,8 +98,8 @@ func (t *Turn) ask(what string, f func()) error {
 	return nil
 }
 
-// must is ask for functions that return no error. If a query calls one, the query fails instead. If
-// the handler has already returned, the error is only logged.
+// must is like ask, for operations that cannot return an error. In a query, the error makes the
+// query fail later. Outside a message, or after the handler has returned, it is only logged.
 func (t *Turn) must(what string, f func()) {
 	err := t.ask(what, f)
 	if err == nil {
@@ -138,7 +139,8 @@ func (t *Turn) query(on bool) error {
 	return nil
 }
 
-// apply does what a handler has asked for, and returns the changes.
+// apply ends the turn and carries out the Delete or the deferred actions that the handler
+// requested. It returns the resulting page changes.
 func (i *instance) apply(t *Turn) []core.Change {
 	t.end()
 	if t.gone {
@@ -178,13 +180,13 @@ func (t *Turn) reaches() bool {
 	return t.reach
 }
 
-// maxPath is the largest number of actors that may wait for each other in a chain.
+// maxPath is the maximum depth of a chain of nested calls between actors.
 const maxPath = 32
 
-// Path returns the keys that wait for the answer to a call from a handler; the handler's own key is
-// the last. Outside of handlers it is empty. It fails if the called key is one of them, because the
-// answer could never come. It also fails for calls from Inline handlers, because these must not
-// wait.
+// Path returns the call chain for a call to the key to: the keys that will wait for its answer,
+// ending with that of the handler of ctx. Outside a handler it is empty. Path fails if to is
+// already in the chain, which would deadlock, or if the chain has more than 32 keys. It also fails
+// in Inline handlers, which must not block.
 func Path(ctx context.Context, to core.Key) ([]core.Key, error) {
 	t := Current(ctx)
 	if t == nil || t.beside {
@@ -202,7 +204,7 @@ func Path(ctx context.Context, to core.Key) ([]core.Key, error) {
 	return path, nil
 }
 
-// Self is the actor to which a Run belongs.
+// Self is the handle through which an Options.Run function accesses its actor.
 type Self[S any] struct{ i *instance }
 
 // Key returns the actor's key.
@@ -218,7 +220,7 @@ func (s *Self[S]) Do(ctx context.Context, f func(ctx context.Context, state *S) 
 	return s.i.h.inTurn(ctx, s.i, func(ctx context.Context, state any) error { return f(ctx, state.(*S)) })
 }
 
-// job is a function that waits for its actor's turn.
+// job is a pending Self.Do call: a function that waits to run in its actor's turn.
 type job struct {
 	i     *instance
 	f     func(ctx context.Context, state any) error
@@ -254,8 +256,8 @@ func (h *Host) inTurn(ctx context.Context, i *instance, f func(context.Context, 
 	return err
 }
 
-// do runs a job in its actor's turn. It does not run jobs of an earlier activation, whose body was
-// told to end.
+// do runs the job whose ID is in body. It rejects jobs of an earlier activation, whose Run
+// function has been cancelled.
 func (h *Host) do(ctx context.Context, i *instance, body []byte, state any) error {
 	var j *job
 	if len(body) == 8 {
@@ -280,9 +282,9 @@ const (
 	maxBodyPause   = 30 * time.Second
 )
 
-// runBody runs the actor's Run until it returns nil or the activation ends. After an interrupt, it
-// runs again after the longest pause if the member is still there, because nobody can tell whether
-// it returned because of the interrupt.
+// runBody calls the actor's Run function, with exponential backoff, until it returns nil or the
+// activation ends. After an interrupt, even a nil result may only be due to the cancellation. Run
+// is then restarted after maxBodyPause, if the activation still exists.
 func (i *instance) runBody() {
 	for pause := bodyPauseFirst; ; pause = min(2*pause, maxBodyPause) {
 		began, ctx := time.Now(), i.work()
@@ -309,8 +311,9 @@ func (i *instance) runBody() {
 
 const ownTimeout = 30 * time.Second
 
-// own sends the actor an internal message. It repeats it until it is answered or the activation has
-// ended. Attempts begin remindAgain apart, because a refusal comes immediately.
+// own sends the actor an internal message, and retries until it is handled or the activation ends.
+// Attempts start at least remindAgain apart, because a rejection returns immediately and would
+// otherwise cause a busy loop.
 func (i *instance) own(method string, body []byte) {
 	for i.ctx.Err() == nil {
 		next := time.Now().Add(remindAgain)

@@ -16,74 +16,78 @@ import (
 
 // Options configure how the keys of a type are stored and run. A zero field means its default.
 type Options[S any] struct {
-	// Replicas is the number of copies of each key. 0 leaves it to the cluster: a new type starts
-	// with the cluster's default. A member does not start if its count differs from that of a type
-	// in use.
+	// Replicas is the number of copies of each key. 0 means the count that the cluster has
+	// recorded for the type, or the cluster's default for a new type. A member refuses to start if
+	// the type is already in use with a different count.
 	Replicas int
-	// Pinned keys have a single copy, on the member that is part of the key: "key@member". They
-	// never move. While that member is away, they wait. If it leaves permanently, or restarts
-	// without a store, they are lost. Replicas is ignored.
+	// Pinned keys have a single copy, on the member named in the key: "key@member". They never
+	// move, and are unavailable while that member is down. They are lost if it leaves permanently
+	// or restarts without a store. Replicas is ignored.
 	Pinned   bool
 	WriteAll bool // a write needs every replica instead of a majority, so a dead replica blocks it until it is removed
-	// LocalReads lets the owner answer queries alone. Answers may be up to 2 seconds old, see
-	// ReadLocal. On the caller's own member, a message and an answer without pointers are usually
-	// not encoded, and then their size is not checked.
+	// LocalReads lets the owner answer queries without contacting the other replicas. Answers may
+	// be up to 2 seconds stale; see chainmail.ReadLocal. If the caller is on the owner, and
+	// message and answer contain no pointers, they are usually not encoded, and their size is then
+	// not checked.
 	LocalReads bool
-	// Idle is the time without messages after which an activation ends. The default is 5 min. A
-	// negative value means never, and so does the default if there is a Run. If you set Idle, it
-	// also ends Run, and Run starts again only when the key gets a message.
+	// Idle is how long an activation may go without messages before it ends. A negative value
+	// means that it never ends for that reason. The default is 5 min, or never if Run is set. An
+	// explicit Idle also ends Run, which starts again only when the key gets a message.
 	Idle     time.Duration
-	Mailbox  int // largest number of messages that wait for one key; default: the member's limit
-	Pipeline int // largest number of messages of a key that have run but are not committed yet; 1: each waits for the previous one; default 512
-	// DedupSize is the number of requests whose answers a key keeps, so that a repeat returns the
-	// first answer. Answers above 64 KiB are not kept, and all of them together take at most 2 MiB.
-	// The default is 32. With a negative value, the type keeps no request ids. If you change that,
-	// a key does not know the requests from before.
+	Mailbox  int // maximum number of queued messages per key; default: the member's limit
+	Pipeline int // maximum number of executed but uncommitted messages per key; 1 disables pipelining; default 512
+	// DedupSize is the number of recent answers in a key's dedup table, from which a retried
+	// request gets its original answer. Answers above 64 KiB are not stored, and all answers
+	// together take at most 2 MiB. The default is 32. A negative value disables deduplication.
+	// Requests made while it was disabled are not recognized after it is enabled.
 	DedupSize int
-	// DedupTTL is how long a key remembers the ids given to AskOnce. Within that time it can tell a
-	// late first attempt from a repeat. Later both fail with chainmail.ErrUnknownOutcome. A key has
-	// room for 131,072 ids, 8 bytes each. If it gets more within that time, new requests fail with
-	// chainmail.ErrOverloaded until old ids are forgotten. The default is 1 hour.
+	// DedupTTL is the retention of the idempotency keys passed to AskOnce. Within that time, an
+	// actor can tell a delayed first attempt from a retry. After it, both fail with
+	// chainmail.ErrUnknownOutcome. An actor stores up to 131,072 idempotency keys, at 8 bytes
+	// each. When it is at capacity, new requests fail with chainmail.ErrOverloaded until old
+	// entries expire. The default is 1 hour.
 	DedupTTL time.Duration
-	Codec    Codec // of messages and pages; default CBOR
+	Codec    Codec // encodes messages and pages; default CBOR
 	// Durable means that the keys must survive a crash of all members. A member without a store
 	// does not start with such a type.
 	Durable bool
-	// Inline means that no handler waits for anything: no Ask, no I/O, no lock. Handlers then run
-	// in the engine's goroutine or in that of the caller, which saves two switches between
-	// goroutines.
+	// Inline declares that the type's handlers never block: no Ask, no I/O, no locks. They then
+	// run on the engine's or the caller's goroutine, which saves two goroutine switches.
 	Inline bool
-	// Errors are errors that handlers return and that callers can compare with errors.Is. The key
-	// is the error's code. Never change a code.
+	// Errors lists the sentinel errors that handlers return and that callers can test for with
+	// errors.Is. The map key is the error's code on the wire. Never change a code.
 	Errors map[uint16]error
 	// OnFailure is what happens to the state when a handler returns an error or panics.
 	OnFailure Failure
 
-	// SchemaVersion is the version of the schema in which this program stores states. Raise it by one when
-	// fields change so that the new struct cannot read the old pages, or has to compute something
-	// from them. Migrate then converts each state once. New fields need neither, and for a renamed
-	// field the tag page is enough.
+	// SchemaVersion is the schema version in which this binary stores states. Increment it when
+	// the new struct cannot read the old pages, or has to compute something from them. Migrate
+	// then converts each state once. Adding a field needs no new version, and a renamed field
+	// needs only the tag `page:"OLDNAME"`.
 	SchemaVersion int
-	// Migrate converts a state of an earlier SchemaVersion. It gets the old state, and the new one with the
-	// fields that can read their old pages. Migrate runs before the first message of an activation,
-	// and its changes are committed with that message. If it returns an error, the message fails
-	// with it, and the old state stays as it is. Migrate may run again after a failure, so it must
-	// do nothing but convert.
+	// Migrate converts a state from an earlier SchemaVersion. old gives access to the stored
+	// state. state is the new one, with those fields already filled in that could be decoded from
+	// their old pages. Migrate runs before the first message of an activation, and its changes are
+	// committed with that message. If it returns an error, the message fails with that error and
+	// the stored state is unchanged. Migrate may run again after a failure, so it must have no
+	// side effects.
 	Migrate func(old *PreviousState, state *S) error
 
 	// OnActivate is called before the first message of an activation. Its changes are committed
-	// with that message, if the key exists then. If it returns an error, the message fails with it, and
-	// the next message tries again. OnActivate is called again whenever the state is built again: with Reset, after
-	// Delete, and after a change that was refused because it was too big.
+	// with that message, provided that the key then exists. If it returns an error, the message
+	// fails with that error, and the next message tries again. OnActivate is also called whenever
+	// the state is reloaded: after a failure with Reset, after Turn.Delete, and after a write that
+	// was rejected as too large.
 	OnActivate func(ctx context.Context, state *S) error
-	// OnDeactivate is called when an activation has ended. The reason is moved, fenced (another
-	// member took over), idle, stopped (by Turn.Stop or OnFailure) or closing. Its changes are not
-	// kept.
+	// OnDeactivate is called when an activation has ended. reason is "moved", "fenced" (another
+	// member took over), "idle", "stopped" (by Turn.Stop or OnFailure) or "closing". Its changes
+	// to the state are discarded.
 	OnDeactivate func(ctx context.Context, state *S, reason string)
-	// Run is the actor's own work besides messages. It starts with the activation of a key that
-	// exists. ctx ends with the activation, or when the time of a leaving member is over. Until Run returns nil, the key
-	// is marked as active: when it gets a new owner, Run starts there. If Run returns an error or
-	// panics, it runs again after a pause that grows. Setting Idle limits Run, see there.
+	// Run is the actor's background work, which runs concurrently with its messages. It starts
+	// when an existing key is activated. ctx is cancelled when the activation ends, or when
+	// Node.Leave times out on this member. Until Run returns nil, the key is marked as active, so
+	// that a new owner restarts Run. If Run returns an error or panics, it is restarted with
+	// exponential backoff. An explicit Idle also ends Run.
 	Run func(ctx context.Context, self *Self[S]) error
 }
 
@@ -93,7 +97,7 @@ type Failure uint8
 const (
 	// Undo undoes the handler's changes to pages. Fields that are not pages keep their changes.
 	Undo Failure = iota
-	// Reset builds the state again from the committed pages, and calls OnActivate again.
+	// Reset reloads the state from the committed pages and calls OnActivate again.
 	Reset
 	// Keep commits the changes that the handler made before it failed.
 	Keep
@@ -104,7 +108,8 @@ const (
 // Type is an actor type whose state is an S.
 type Type[S any] struct{ d *def }
 
-// Registered is a Type with any state. chainmail.Config.Types lists the types of a member.
+// Registered is implemented by every *Type[S], whatever S is. chainmail.Config.Types lists the
+// types of a member.
 type Registered interface{ definition() *def }
 
 func (t *Type[S]) definition() *def {
@@ -117,13 +122,13 @@ func (t *Type[S]) definition() *def {
 // Name returns the type's name.
 func (t *Type[S]) Name() string { return t.d.name }
 
-// def is a type without its type parameter.
+// def is the non-generic definition behind a Type.
 type def struct {
 	name    string
 	set     Settings
 	codec   Codec
 	errors  map[uint16]error
-	codes   []uint16 // of errors, sorted
+	codes   []uint16 // keys of errors, sorted
 	failure Failure
 	inline  bool
 	plan    []field
@@ -132,7 +137,7 @@ type def struct {
 
 	schemaVersion int
 	migrate       func(old *PreviousState, state any) error
-	newState      func() reflect.Value // a *S
+	newState      func() reflect.Value // returns a new *S
 	onActivate    func(ctx context.Context, state any) error
 	onDeactivate  func(ctx context.Context, state any, reason string)
 	run           func(ctx context.Context, i *instance) error
@@ -153,7 +158,8 @@ const (
 )
 
 // NewType defines an actor type. The name must not change while the cluster stores keys of the
-// type. Check reports errors in the definition, and so does starting a member with the type.
+// type. Errors in the definition are reported later, by Check or when a member starts with the
+// type.
 func NewType[S any](name string, o Options[S]) *Type[S] {
 	d := &def{
 		name: name, codec: owned(o.Codec), errors: o.Errors, failure: o.OnFailure, inline: o.Inline, methods: map[string]*methodDef{},

@@ -43,8 +43,8 @@ func own(c Codec, t reflect.Type) bool {
 	return encodesItself(c, t) && (readsBinary(t) || has(t, reflect.TypeFor[cbor.Unmarshaler]())) || t == reflect.TypeFor[big.Int]()
 }
 
-// parts returns the codec that encodes the parts of a value. That is CBOR or JSON, even for a
-// value that Protobuf or Binary cannot encode as a whole. It is nil for codecs of other packages.
+// parts returns the codec that c uses for ordinary Go values: JSON for JSON, and CBOR for CBOR and
+// as the fallback of Protobuf and Binary. It returns nil for a custom codec.
 func parts(c Codec) Codec {
 	switch c := c.(type) {
 	case jsonCodec:
@@ -59,7 +59,8 @@ func parts(c Codec) Codec {
 	return nil
 }
 
-// whole reports whether a type encodes itself as a whole with Protobuf or Binary.
+// whole reports whether c is Protobuf or Binary and encodes t natively, without falling back to
+// CBOR.
 func whole(c Codec, t reflect.Type) bool {
 	if t.Kind() == reflect.Pointer {
 		t = t.Elem()
@@ -140,8 +141,8 @@ func misfitStruct(c Codec, t reflect.Type, above []reflect.Type) string {
 }
 
 // encodedFields returns the types of a struct's fields by their encoded names. As in Go, a field
-// may hide those that are embedded more deeply. twin is a name that two fields have, or "". A codec
-// would drop one of them, or both.
+// shadows those that are embedded more deeply. twin is a name shared by two fields at the same
+// depth, or "". A codec would drop one or both of those fields.
 func encodedFields(c Codec, t reflect.Type) (fields map[string]reflect.Type, twin string) {
 	fields, seen := map[string]reflect.Type{}, map[reflect.Type]bool{}
 	for level := []reflect.Type{t}; len(level) > 0; {
@@ -174,8 +175,8 @@ func encodedFields(c Codec, t reflect.Type) (fields map[string]reflect.Type, twi
 	return fields, twin
 }
 
-// tagOf returns the tag of a field that a codec reads. CBOR reads `json` only if there is no tag
-// `cbor`, even if that one has no name.
+// tagOf returns the struct tag that codec c uses for f. CBOR falls back to the `json` tag only if
+// there is no `cbor` tag; a `cbor` tag without a name still takes precedence.
 func tagOf(c Codec, f reflect.StructField) string {
 	if c == JSON {
 		return f.Tag.Get("json")
@@ -183,8 +184,8 @@ func tagOf(c Codec, f reflect.StructField) string {
 	return cmp.Or(f.Tag.Get("cbor"), f.Tag.Get("json"))
 }
 
-// swallowed detects a type that encodes itself only because it embeds another type with such
-// methods. Its other fields would be lost.
+// swallowed returns an error text if the struct t gets its marshaling methods from an embedded
+// field and has other exported fields, which would be lost. Otherwise it returns "".
 func swallowed(c Codec, t reflect.Type) string {
 	if t.Kind() != reflect.Struct {
 		return ""
@@ -206,8 +207,8 @@ func written(c Codec, f reflect.StructField) bool {
 	return (f.IsExported() || f.Anonymous) && tagOf(c, f) != "-"
 }
 
-// misfit returns why a type does not fit the codec of this actor type, or "". Codecs of other
-// packages may accept more than this package knows.
+// misfit returns why t cannot be encoded with this actor type's codec, or "" if it can. Types are
+// not checked for a custom codec, whose rules this package does not know.
 func (d *def) misfit(t reflect.Type) string {
 	c, one := parts(d.codec), t
 	if t.Kind() == reflect.Pointer {

@@ -11,17 +11,17 @@ import (
 	"github.com/fxamacker/cbor/v2"
 )
 
-// A newer version of a program may have written pages with fields that this version does not know.
-// When this version writes such a page, it keeps these fields: in structs, in structs inside
-// structs, and in structs that are values of a map, under the same key. Protobuf does this by
-// itself.
+// A newer version of the application may have written pages with fields that this version does not
+// know. When this version rewrites such a page, it preserves those fields: in structs, in nested
+// structs, and in structs that are map values under the same key. Protobuf does this by itself.
 //
-// Elements of slices and arrays have no keys. An element keeps its unknown fields, even at another
-// position, as long as the known fields are unchanged and no other element could be meant. A
-// changed element loses them, because it could as well be a new element in the same place. To keep
-// them in any case, use a Map, a List or a map.
+// Elements of slices and arrays have no keys, so they are matched by their known fields. An
+// element keeps its unknown fields, even at another position, if its known fields are unchanged
+// and the match is unambiguous. A changed element loses them, because it cannot be told apart from
+// a new element. To always preserve them, use a Map, a List or a map.
 
-// fieldMerger is how a codec encodes structs (by names), maps (by keys) and lists (by positions).
+// fieldMerger copies unknown fields from the old encoding of a value to its new encoding. Its
+// functions split and reassemble the encoded structs, maps and lists of one codec.
 type fieldMerger struct {
 	codec Codec
 	split func(b []byte) (map[string][]byte, bool) // splits a struct or a map, by key
@@ -29,7 +29,7 @@ type fieldMerger struct {
 	key   func(name string) string        // the key under which split returns a field
 	list  func(b []byte) ([][]byte, bool) // splits a slice or an array
 	chain func([][]byte) []byte
-	fold  bool // upper and lower case in names are the same
+	fold  bool // field names are case-insensitive
 }
 
 var cborMerger = &fieldMerger{
@@ -116,7 +116,8 @@ func chainAs[R ~[]byte](marshal func(any) ([]byte, error)) func([][]byte) []byte
 	}
 }
 
-// mergerOf returns the form of a type's values, or nil if they cannot have unknown fields.
+// mergerOf returns the fieldMerger for values of type t, or nil if they cannot have unknown
+// fields.
 func mergerOf(c Codec, t reflect.Type) *fieldMerger {
 	switch in := parts(c); {
 	case in == nil || whole(c, t) || !hasFields(in, t, nil):
@@ -139,7 +140,8 @@ func hasFields(c Codec, t reflect.Type, above []reflect.Type) bool {
 	return t.Kind() == reflect.Struct
 }
 
-// keep returns the encoding of a value that replaces old. It adds the unknown fields of old.
+// keep returns b, the new encoding of a value of type t, with the unknown fields of its previous
+// encoding old added.
 func (f *fieldMerger) keep(t reflect.Type, old, b []byte) []byte {
 	if f == nil || old == nil {
 		return b
@@ -237,10 +239,10 @@ func (f *fieldMerger) mergeMap(elem reflect.Type, old, b []byte) ([]byte, bool) 
 	return out, out != nil
 }
 
-// mergeList gives elements back their unknown fields. It compares old and new elements without
-// unknown fields. If several old elements look the same, an element gets its fields only if it is
-// at its old position, or if the unknown fields are the same. There must also be no more such
-// elements than before, because then some of them are new.
+// mergeList restores the unknown fields of list elements. It matches old and new elements by their
+// known fields. A group of elements with equal known fields is restored if it occupies the same
+// positions as before. Otherwise all its old elements must have the same unknown fields, and the
+// group must not have grown, because some of its elements would then be new.
 func (f *fieldMerger) mergeList(elem reflect.Type, old, b []byte) ([]byte, bool) {
 	was, ok1 := f.list(old)
 	is, ok2 := f.list(b)

@@ -16,10 +16,10 @@ import (
 // Event is the state of a key after a change.
 type Event[T any] struct {
 	Key     string
-	Token   string // to continue after this event
+	Token   string // resume token: pass it to Watch or WatchAll to continue after this event
 	Deleted bool   // the key has no state: it was deleted, or never written
 	State   T      // the zero value if Deleted is true
-	// Progress marks a notification that is no change, see WithProgress. It has no Key and no State.
+	// Progress marks a progress notification, which has no Key and no State; see WithProgress.
 	Progress bool
 }
 
@@ -28,43 +28,45 @@ type WatchOption func(*watchOptions)
 
 type watchOptions struct{ progress bool }
 
-// WithProgress makes a watcher get an event with Progress about every 5 seconds while nothing changes.
-// It confirms that the watcher has seen all changes, as a progress notification of etcd does. If no
-// event comes for longer, the watcher is cut off or the key is unavailable, and its state may be old.
+// WithProgress requests an event with Progress set about every 5 seconds while nothing changes.
+// Like a progress notification of etcd, it confirms that the watcher has seen all changes. A
+// longer silence means that the watcher is disconnected or the key is unavailable, so the last
+// state may be stale.
 func WithProgress() WatchOption { return func(o *watchOptions) { o.progress = true } }
 
 const (
-	// watchWait is how long a key waits for a change before it answers a watcher that there is none.
-	// An owner that another member has replaced without its knowledge holds a watcher up for at most
-	// that long.
+	// watchWait is the timeout of a watcher's long poll: a key that has not changed by then sends
+	// an empty answer. It also bounds how long a watcher can be stuck at an owner that does not
+	// know that it has been replaced.
 	watchWait = 5 * time.Second
-	// watchPause is the pause of a watcher while a key is not available.
+	// watchPause is a watcher's retry interval while the key is unavailable.
 	watchPause = 100 * time.Millisecond
 )
 
-// Watch returns a key's state after each change, every change once and in order, also while members
-// fail or change. Without a token, the first event is the present state. With the token of an
-// event, Watch continues after that event. The stamp of a write is such a token, too. A key keeps
-// changes only from its first watcher on, and until nobody has watched it for an hour.
+// Watch yields a key's state after each change. Every change is delivered once and in order, even
+// across member failures and membership changes. If token is empty, the first event is the current
+// state. Otherwise token is the resume token of an event or the stamp of a write, and Watch
+// continues after it. A key starts recording its history when it is first watched, and stops after
+// an hour without watchers.
 //
 // While the key is unavailable, Watch waits. It ends with an error when ctx ends, and with
-// chainmail.ErrCompacted if the key no longer knows all changes after the token. Watch it without a
-// token then.
+// chainmail.ErrCompacted if the changes after token are no longer retained. In that case, watch
+// again without a token.
 func (t *Type[S]) Watch(ctx context.Context, a Asker, key, token string, opts ...WatchOption) iter.Seq2[Event[*S], error] {
 	return Events(WatchPages(ctx, a, t.d.name, key, token), t.read, opts...)
 }
 
-// WatchAll is Watch for all keys that begin with a prefix. With the prefix "", these are all keys of the
-// type. The first events are the present states of the keys that have one. After that comes every
-// change, the changes of each key in their order.
+// WatchAll is like Watch, for all keys that begin with prefix. The prefix "" selects all keys of
+// the type. The first events are the current states of the existing keys. Every change follows, in
+// order for each key.
 //
-// The first events have no token, because somebody who continues there could miss something. The
-// last of them has one.
+// Of the initial events, only the last has a resume token, because resuming from an earlier one
+// could miss keys.
 func (t *Type[S]) WatchAll(ctx context.Context, a Asker, prefix, token string, opts ...WatchOption) iter.Seq2[Event[*S], error] {
 	return Events(WatchAllPages(ctx, a, t.d.name, prefix, token), t.read, opts...)
 }
 
-// read returns the state that pages stand for. It converts a state of an earlier schema version.
+// read decodes a state from its pages, migrating it if it has an earlier schema version.
 func (t *Type[S]) read(pages map[string][]byte) (*S, error) {
 	s, _, err := t.d.loadAndMigrate(t.d.anyKey(), pagesFrom(pages))
 	if err != nil {
@@ -81,8 +83,9 @@ func pagesFrom(pages map[string][]byte) core.Pages {
 	return core.NewPages(kept)
 }
 
-// Events returns events with the states that read makes of pages. Those without a key become progress
-// notifications, or are left out.
+// Events converts the raw events of WatchPages or WatchAllPages to typed events, using read to
+// decode each state. Raw events without a key become progress notifications if WithProgress is
+// set, and are dropped otherwise.
 func Events[T any](in iter.Seq2[Event[map[string][]byte], error], read func(pages map[string][]byte) (T, error),
 	opts ...WatchOption) iter.Seq2[Event[T], error] {
 	var o watchOptions
@@ -105,8 +108,9 @@ func Events[T any](in iter.Seq2[Event[map[string][]byte], error], read func(page
 	}
 }
 
-// WatchPages is Watch for keys of any type. A state consists of pages, which must not be changed.
-// An event without a key comes every few seconds while nothing changes. It has only a token.
+// WatchPages is like Type.Watch, but takes a type name and yields each state as raw pages, which
+// the caller must not modify. While nothing changes, it yields an event with only a Token every
+// few seconds.
 func WatchPages(ctx context.Context, a Asker, typ, key, token string) iter.Seq2[Event[map[string][]byte], error] {
 	return func(yield func(Event[map[string][]byte], error) bool) {
 		at, err := parseToken(token, kinds.ParseStamp)
@@ -122,7 +126,7 @@ func WatchPages(ctx context.Context, a Asker, typ, key, token string) iter.Seq2[
 				return
 			}
 			for _, e := range events {
-				state, at = e.Apply(state), e.Stamp // the caller may have the state before
+				state, at = e.Apply(state), e.Stamp // Apply copies: the caller may still hold the previous state
 				if !yield(Event[map[string][]byte]{Key: key, Token: kinds.StampString(at), Deleted: len(state) == 0, State: state}, nil) {
 					return
 				}
@@ -151,7 +155,7 @@ func WatchAllPages(ctx context.Context, a Asker, typ, prefix, token string) iter
 	}
 }
 
-// parseToken returns the stamp in a token. It is zero for "".
+// parseToken returns the stamp in a resume token, or the zero stamp for "".
 func parseToken(token string, parse func(string) (core.Stamp, error)) (core.Stamp, error) {
 	if token == "" {
 		return core.Stamp{}, nil
@@ -163,7 +167,8 @@ func parseToken(token string, parse func(string) (core.Stamp, error)) (core.Stam
 	return at, nil
 }
 
-// insist sends a message of a watcher. It tries again while the key is not available.
+// insist sends a watcher's message, and retries until ctx ends while the key is unavailable or
+// overloaded or the outcome is unknown.
 func insist(ctx context.Context, a Asker, c Call) ([]byte, error) {
 	c.Shown, c.Reads, c.made = "watch", true, true
 	for {

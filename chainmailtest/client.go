@@ -6,7 +6,8 @@ import (
 	"chainmail/client"
 )
 
-// Client connects a program that is not a member to the cluster. It is closed when the test ends.
+// Client returns a client that is connected to the cluster without being a member. The options may
+// modify its configuration. The client is closed when the test ends.
 func (c *Cluster) Client(options ...func(*client.Config)) *client.Client {
 	c.t.Helper()
 	ctx, done := context.WithTimeout(c.t.Context(), c.timing.waitTimeout)

@@ -20,16 +20,17 @@ import (
 type Options struct {
 	Members  int                // default 3
 	Types    []actor.Registered // in addition to the built-in types
-	Replicas int                // copies of a key; default 3
+	Replicas int                // replicas of each key; default 3
 	Durable  bool               // keep state on disk; otherwise a killed member loses it
-	// Heartbeat is the time after which a silent leader of the log is replaced. The default is 200
-	// ms. In a synctest bubble it is 2 s, so that hours pass quickly. Members count as lost after 1
-	// s.
+	// Heartbeat is the Raft heartbeat timeout, after which a silent leader is replaced. The
+	// default is 200 ms, or 2 s in a synctest bubble, so that hours of virtual time pass quickly.
+	// Independently of it, a silent member is marked down after 1 s.
 	Heartbeat time.Duration
 	// RemoveDownAfter is the time after which the leader removes a member that is down from the
 	// ring. The default is 5 minutes, as in production. If it is set, Settle waits for the removal.
 	RemoveDownAfter time.Duration
-	// Config may change a member's configuration before each of its starts.
+	// Config, if not nil, is called before each start of member i and may modify its
+	// configuration.
 	Config func(i int, c *chainmail.Config)
 }
 
@@ -41,12 +42,13 @@ const (
 // timing holds the settings that depend on whether the clock is virtual.
 type timing struct {
 	heartbeat, commit, downAfter time.Duration
-	waitTimeout                  time.Duration // how long the Cluster waits for anything before it fails the test
-	workers                      int           // of each engine; 0: as in production
+	waitTimeout                  time.Duration // limit for any wait; the test fails after it
+	workers                      int           // workers per engine; 0: as in production
 }
 
-// In a bubble, the times are those of production. Commits are announced later, because each message
-// that only saves time makes a virtual hour take longer. So do the ticks of each worker.
+// virtualTiming, which is used in a synctest bubble, has the production timeouts. It uses a longer
+// Raft commit timeout and only one worker. The extra commit messages would only reduce latency,
+// and both they and each worker's ticks make virtual time slower to simulate.
 var (
 	realTiming    = timing{heartbeat: 200 * time.Millisecond, downAfter: time.Second, waitTimeout: 2 * time.Minute}
 	virtualTiming = timing{heartbeat: 2 * time.Second, commit: 250 * time.Millisecond, downAfter: time.Second, waitTimeout: 5 * time.Minute, workers: 1}
@@ -60,8 +62,8 @@ func currentTiming() timing {
 	return realTiming
 }
 
-// Cluster is a running cluster. Its members have numbers, starting from 0. A removed member keeps
-// its number.
+// Cluster is a cluster that runs inside the test process. Members are identified by index,
+// starting at 0. A removed member keeps its index.
 type Cluster struct {
 	t      TB
 	opts   Options
@@ -71,7 +73,7 @@ type Cluster struct {
 
 	mu      sync.Mutex
 	members []*member
-	next    int // for Any
+	next    int // round-robin counter of Any
 }
 
 type member struct {
@@ -141,7 +143,7 @@ func (c *Cluster) config(i int, h *host) chainmail.Config {
 	return cfg
 }
 
-// start starts a member, for the first time or again.
+// start starts or restarts member i.
 func (c *Cluster) start(i int) *member {
 	c.t.Helper()
 	name := fmt.Sprintf("m%d", i)
@@ -162,8 +164,8 @@ func (c *Cluster) start(i int) *member {
 	return m
 }
 
-// close ends all members as if they were killed, because no other member is left to take over their
-// keys.
+// close kills all members. A graceful stop is not possible, because no member would be left to
+// take over the keys.
 func (c *Cluster) close() {
 	var wg sync.WaitGroup
 	for _, m := range c.all() {
@@ -179,7 +181,7 @@ func (c *Cluster) close() {
 	wg.Wait()
 }
 
-// all returns the current members.
+// all returns a snapshot of all members, including dead and removed ones.
 func (c *Cluster) all() []member {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -193,16 +195,16 @@ func (c *Cluster) all() []member {
 // Len returns the number of members that were ever started.
 func (c *Cluster) Len() int { return len(c.all()) }
 
-// Node returns a member. After Kill, its calls fail with chainmail.ErrClosed. After Restart, Node
-// returns a new node.
+// Node returns the node of member i. After Kill, calls on it fail with chainmail.ErrClosed. After
+// Restart, Node returns a new node.
 func (c *Cluster) Node(i int) *chainmail.Node {
 	c.t.Helper()
 	c.known("Node", i)
 	return c.all()[i].node
 }
 
-// known fails the test if a number does not belong to a member. Callers use it before they change
-// anything or take a lock.
+// known fails the test if a member index is out of range. what names the calling method. Call it
+// before changing anything or taking a lock.
 func (c *Cluster) known(what string, which ...int) {
 	c.t.Helper()
 	n := c.Len()
@@ -213,7 +215,7 @@ func (c *Cluster) known(what string, which ...int) {
 	}
 }
 
-// Any returns a running member. Successive calls return different members.
+// Any returns a running member, in round-robin order. It panics if there is none.
 func (c *Cluster) Any() *chainmail.Node {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -237,7 +239,7 @@ func (c *Cluster) TellActor(ctx context.Context, call actor.Call) error {
 	return c.Any().TellActor(ctx, call)
 }
 
-// Owner returns the number of the member that owns a key in the newest placement, or -1.
+// Owner returns the index of the member that owns a key in the newest placement, or -1.
 func (c *Cluster) Owner(typ, key string) int {
 	c.t.Helper()
 	all := c.all()
@@ -267,15 +269,17 @@ func newest(all []member) (best *chainmail.Node) {
 	return best
 }
 
-// Add starts k members and puts them on the ring. It returns their numbers when the change is done.
+// Add starts k members and puts them on the ring. It returns their indexes when the change is
+// done.
 func (c *Cluster) Add(k int) []int { c.t.Helper(); return c.Change(k) }
 
 // Remove takes members off the ring, and closes them after they have handed everything over. It
 // also removes killed members.
 func (c *Cluster) Remove(which ...int) { c.t.Helper(); c.Change(0, which...) }
 
-// Change adds and removes members in one change, and waits until it is done and the members agree
-// on owners. It returns the numbers of the new members.
+// Change starts add new members and removes the given ones, in a single change. It waits until the
+// change is done and the members agree on key ownership, and returns the indexes of the new
+// members.
 func (c *Cluster) Change(add int, remove ...int) []int {
 	c.t.Helper()
 	c.known("Change", remove...)
@@ -308,7 +312,7 @@ func (c *Cluster) Change(add int, remove ...int) []int {
 	return added
 }
 
-// join makes a member follow the log, and waits until the log lists it.
+// join adds m to the Raft group, and waits until the placement lists its incarnation.
 func (c *Cluster) join(m *member) {
 	c.t.Helper()
 	var addrs []string
@@ -339,7 +343,7 @@ func (c *Cluster) submit(q coordinator.ChangeRequest) (id string) {
 				continue
 			}
 			ctx, done := context.WithTimeout(ctx, 5*c.timing.heartbeat)
-			ch, e := m.node.Coordinator().Submit(ctx, q) // the idempotency key makes it one change, however often it is sent
+			ch, e := m.node.Coordinator().Submit(ctx, q) // q.Key makes retries idempotent
 			done()
 			if e == nil {
 				id = ch.ID
@@ -356,7 +360,7 @@ func (c *Cluster) submit(q coordinator.ChangeRequest) (id string) {
 	return id
 }
 
-// finish waits for the end of a change.
+// finish waits until the change with the given ID is done.
 func (c *Cluster) finish(id string) {
 	c.t.Helper()
 	c.until("change "+id+" is done", func(ctx context.Context) error {
@@ -376,8 +380,8 @@ func (c *Cluster) finish(id string) {
 	})
 }
 
-// letGo stops Any from returning a removed member, and waits until the calls through it are
-// answered.
+// letGo drains member i after its removal: it stops Any from returning the member, and waits until
+// the calls in flight through it have been answered.
 func (c *Cluster) letGo(ctx context.Context, i int) {
 	c.mu.Lock()
 	m := c.members[i]
@@ -385,7 +389,7 @@ func (c *Cluster) letGo(ctx context.Context, i int) {
 	c.mu.Unlock()
 	for open := 1; open > 0; {
 		select {
-		case <-time.After(lookEvery): // a caller that has just got the member is about to ask it
+		case <-time.After(lookEvery): // a caller may have just got the member from Any
 		case <-ctx.Done():
 			return
 		}
@@ -417,7 +421,7 @@ func (c *Cluster) retire(i int) {
 	c.mu.Unlock()
 }
 
-// ready waits until members serve.
+// ready waits until the given members are serving.
 func (c *Cluster) ready(which ...int) {
 	c.t.Helper()
 	for _, i := range which {
@@ -430,7 +434,7 @@ func (c *Cluster) ready(which ...int) {
 	}
 }
 
-// until repeats f until it succeeds. If that takes too long, it fails the test.
+// until retries f until it succeeds, and fails the test after waitTimeout.
 func (c *Cluster) until(what string, f func(ctx context.Context) error) {
 	c.t.Helper()
 	ctx, done := context.WithTimeout(context.Background(), c.timing.waitTimeout)
@@ -440,7 +444,7 @@ func (c *Cluster) until(what string, f func(ctx context.Context) error) {
 		if err == nil {
 			return
 		}
-		if why == nil || ctx.Err() == nil { // the end of ctx explains nothing
+		if why == nil || ctx.Err() == nil { // prefer the real cause to an error from the expired ctx
 			why = err
 		}
 		select {

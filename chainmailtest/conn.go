@@ -43,10 +43,11 @@ func (c *conn) SetDeadline(t time.Time) error {
 func (c *conn) SetReadDeadline(t time.Time) error  { c.in.until(&c.in.readEnd, t); return nil }
 func (c *conn) SetWriteDeadline(t time.Time) error { c.out.until(&c.out.writeEnd, t); return nil }
 
-// lineBytes is the capacity of one direction of a connection. A writer waits when it is full.
+// lineBytes is the buffer size of one direction of a connection. Write blocks while the buffer is
+// full.
 const lineBytes = 256 << 10
 
-// line is one direction of a connection.
+// line is one direction of a connection: a buffered pipe that can be delayed or blocked.
 type line struct {
 	n    *network
 	way  way
@@ -64,9 +65,9 @@ type line struct {
 	changed  chan struct{} // nil while nobody waits
 }
 
-// part is the data of one Write. Without data, it is the end of the connection.
+// part is the data of one Write. A part without data marks EOF.
 type part struct {
-	due  time.Time // when it arrives; zero: immediately
+	due  time.Time // delivery time; zero means immediately
 	data []byte
 }
 
@@ -83,7 +84,7 @@ func (n *network) pair(a, b string) (there, back *line) {
 	return there, back
 }
 
-// do changes the line and wakes all waiting goroutines.
+// do calls f with mu held, and then wakes all goroutines that wait on the line.
 func (l *line) do(f func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -102,15 +103,14 @@ func (l *line) wake() {
 func (l *line) until(end *time.Time, t time.Time) { l.do(func() { *end = t }) }
 func (l *line) isOpen() bool                      { l.mu.Lock(); defer l.mu.Unlock(); return l.open }
 
-// set changes whether data passes, and its delay. It also wakes the writer of the other direction,
-// which may now learn that nobody reads.
+// set opens or blocks the line and sets its delay. It also wakes the writer of the opposite
+// direction, which may now find out that its reader has closed the connection.
 func (l *line) set(open bool, delay time.Duration) {
 	l.do(func() { l.open, l.delay = open, delay })
 	l.back.do(func() {})
 }
 
-// finish is the writer's Close. The reader first gets everything that was written, and then the
-// end.
+// finish closes the writing end. The reader gets all data written so far, and then EOF.
 func (l *line) finish() {
 	l.do(func() {
 		if !l.finished {
@@ -120,7 +120,7 @@ func (l *line) finish() {
 	})
 }
 
-// leave is the reader's Close.
+// leave closes the reading end and discards buffered data.
 func (l *line) leave() {
 	l.do(func() { l.left, l.parts = true, nil })
 	l.n.mu.Lock()
@@ -128,8 +128,8 @@ func (l *line) leave() {
 	l.n.mu.Unlock()
 }
 
-// due returns when data that is sent now arrives. It never overtakes earlier data. The caller holds
-// mu.
+// due returns the delivery time for data that is written now. It is never before that of earlier
+// data. The caller holds mu.
 func (l *line) due() (at time.Time) {
 	if l.delay > 0 {
 		at = time.Now().Add(l.delay)
@@ -163,7 +163,7 @@ func (l *line) read(b []byte) (int, error) {
 	}
 }
 
-// take returns data that has arrived. The caller holds mu.
+// take copies delivered data from the first part into b. The caller holds mu.
 func (l *line) take(b []byte) (int, error) {
 	p := &l.parts[0]
 	if len(p.data) == 0 {
@@ -183,7 +183,7 @@ func (l *line) take(b []byte) (int, error) {
 
 func (l *line) write(b []byte) (n int, err error) {
 	for len(b) > 0 {
-		heard := l.back.isOpen() // the writer learns over the other direction that the reader has closed
+		heard := l.back.isOpen() // the reader's Close is reported over the opposite direction
 		l.mu.Lock()
 		switch {
 		case l.finished:
@@ -209,8 +209,8 @@ func (l *line) write(b []byte) (n int, err error) {
 	return n, nil
 }
 
-// wait waits for a change, or until end if that is not zero. The caller holds mu, which is released
-// meanwhile.
+// wait blocks until the line changes, or until the deadline end if that is not zero. The caller
+// holds mu. wait releases it and returns without it.
 func (l *line) wait(end time.Time) {
 	if l.changed == nil {
 		l.changed = make(chan struct{})

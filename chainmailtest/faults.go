@@ -33,9 +33,10 @@ func (c *Cluster) Stop(which ...int) {
 	}
 }
 
-// Kill ends members like SIGKILL. Their connections are closed, and what they had in memory is
-// lost. With Durable, their directories stay. Calls that they were handling have an unknown
-// outcome. The contexts of their handlers end, and nothing that these do afterwards has an effect.
+// Kill ends members like SIGKILL. Their connections are closed and their in-memory state is lost.
+// With Options.Durable, their data directories are kept. Calls that they were handling have an
+// unknown outcome. The contexts of their handlers are canceled, and nothing that those handlers do
+// afterwards has an effect.
 func (c *Cluster) Kill(which ...int) {
 	c.t.Helper()
 	c.known("Kill", which...)

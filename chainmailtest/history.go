@@ -16,35 +16,39 @@ import (
 	"chainmail"
 )
 
-// Model describes how an actor handles its messages one after the other. A history is correct if
-// such an order explains all answers. S is the state, I a message and O its answer.
+// Model is the sequential specification of an actor. A history is linearizable if some sequential
+// order of its messages, consistent with real time, produces all observed replies. S is the type
+// of the state, I that of a message and O that of a reply.
 type Model[S, I, O any] struct {
-	// Step returns the state after a message, and the answer. It must not change the given state.
-	// The first state is the zero value.
+	// Step returns the state after a message, and the reply. It must not modify the given state.
+	// The initial state is the zero value.
 	Step func(state S, in I) (S, O)
-	// Reads reports whether a message changes nothing. Failed reads are ignored. Optional.
+	// Reads reports whether a message is read-only. Failed reads are left out of the history.
+	// Optional.
 	Reads func(in I) bool
 	// Key returns the actor that a message is for. Each actor has its own state. Optional.
 	Key func(in I) string
 }
 
-// History records the messages of clients and their answers. It is safe for concurrent use.
+// History records messages and their replies for a linearizability check. It is safe for
+// concurrent use.
 type History[I, O any] struct {
 	t     TB
 	model porcupine.Model
 	reads func(I) bool
-	clock atomic.Int64 // orders calls and answers; wall clocks, and those of bubbles, have equal times
-	steps atomic.Int64 // of the search
+	clock atomic.Int64 // logical clock; wall and synctest clocks can return equal times
+	steps atomic.Int64 // steps taken by the linearizability search
 
 	mu  sync.Mutex
 	ops []porcupine.Operation
 }
 
-// maxSteps limits the search for an order. The search is exponential in the number of messages that
-// overlap or have an unknown outcome.
+// maxSteps limits the search for a linearization. The search is exponential in the number of
+// messages that overlap or have an unknown outcome.
 const maxSteps = 2e6
 
-// output is what is known about an answer.
+// output is the result of a call. If known is false, the call failed with err and its outcome is
+// unknown.
 type output[O any] struct {
 	known bool
 	value O
@@ -59,7 +63,7 @@ func NewHistory[S, I, O any](t TB, m Model[S, I, O]) *History[I, O] {
 		Equal: func(a, b any) bool { return reflect.DeepEqual(a, b) },
 		Step: func(state, in, out any) (bool, any) {
 			if h.steps.Add(1) > maxSteps {
-				return false, state // the search ends soon; check says that it was given up
+				return false, state // ends the search quickly; Check reports that it gave up
 			}
 			next, value := m.Step(state.(S), in.(I))
 			o := out.(output[O])
@@ -97,11 +101,13 @@ func partition[I any](ops []porcupine.Operation, key func(I) string) (out [][]po
 	return out
 }
 
-// Do calls f, which sends the message in and returns its answer, and records the result. A message
-// that fails with chainmail.ErrUnavailable, ErrOverloaded, ErrRejected or ErrClosed was not run.
-// After any other error, the message may have taken effect, or may still do so. If an error is an
-// answer of the actor, f must return it as an output. client is the number of the client, starting
-// from 0. The picture of Check shows it.
+// Do calls f, which must send the message in and return its reply. Do records the result and
+// returns it. client is the index of the calling client, starting at 0. It is shown in the
+// visualization that Check writes.
+//
+// A message that fails with chainmail.ErrUnavailable, ErrOverloaded, ErrRejected or ErrClosed is
+// treated as not executed. After any other error, the message may have taken effect, or may still
+// do so. If an error is a regular reply of the actor, f must return it as part of the output O.
 func (h *History[I, O]) Do(client int, in I, f func() (O, error)) (O, error) {
 	x := porcupine.Operation{ClientId: client, Input: in, Call: h.clock.Add(1)}
 	value, err := f()
@@ -133,9 +139,9 @@ func notRun(err error) bool {
 // Len returns the number of recorded messages.
 func (h *History[I, O]) Len() int { h.mu.Lock(); defer h.mu.Unlock(); return len(h.ops) }
 
-// Check fails the test if no order of the messages explains all answers. It then writes a picture
-// and logs its name; go test -artifacts keeps the file. Check reports whether there is an order.
-// A history without any answer fails, too, because it shows nothing.
+// Check reports whether the history is linearizable. If it is not, Check fails the test, writes an
+// HTML visualization and logs its path; go test -artifacts keeps the file. A history without any
+// reply fails too, because it proves nothing.
 func (h *History[I, O]) Check() bool {
 	h.t.Helper()
 	h.mu.Lock()
@@ -184,8 +190,8 @@ func unknown(ops []porcupine.Operation) (n int) {
 	return n
 }
 
-// apart puts messages that never ended into rows of their own, because their clients have
-// continued.
+// apart gives each call with an unknown outcome its own client ID, and thus its own row in the
+// visualization. Such a call never returns, so it would overlap its client's later calls.
 func apart(ops []porcupine.Operation) []porcupine.Operation {
 	maximum := 0
 	for _, o := range ops {
@@ -201,11 +207,11 @@ func apart(ops []porcupine.Operation) []porcupine.Operation {
 	return out
 }
 
-// maxShown is the largest number of messages that an error shows as text.
+// maxShown is the maximum number of messages in each list of a failure message.
 const maxShown = 8
 
-// stuck describes the first key that is wrong: the end of the longest order found, and the messages
-// that cannot follow.
+// stuck describes the first key whose history is not linearizable. It lists the end of the longest
+// partial linearization, and the messages that are not part of it.
 func stuck(m porcupine.Model, info porcupine.LinearizationInfo, ops []porcupine.Operation) string {
 	parts := [][]porcupine.Operation{ops}
 	if m.Partition != nil {

@@ -1,7 +1,7 @@
 package chainmailtest
 
-// Counter is the model of one counter. A message is the number to add, or 0 to read. The answer is
-// the sum.
+// Counter returns the model of a counter. A message is the number to add, or 0 to read. The reply
+// is the resulting value.
 func Counter() Model[int64, int64, int64] {
 	return Model[int64, int64, int64]{
 		Step:  func(sum, add int64) (int64, int64) { return sum + add, sum + add },
@@ -21,8 +21,8 @@ func Write[V any](v V) RegisterOp[V] { return RegisterOp[V]{true, v} }
 // Read returns the message that reads the value of a Register.
 func Read[V any]() RegisterOp[V] { return RegisterOp[V]{} }
 
-// Register is the model of a single value. The answer to Write is the written value. The answer to
-// Read is the last written value, or the zero value.
+// Register returns the model of a read/write register. The reply to Write is the written value.
+// The reply to Read is the last written value, or the zero value.
 func Register[V any]() Model[V, RegisterOp[V], V] {
 	return Model[V, RegisterOp[V], V]{
 		Step: func(v V, op RegisterOp[V]) (V, V) {
@@ -35,17 +35,17 @@ func Register[V any]() Model[V, RegisterOp[V], V] {
 	}
 }
 
-// Keyed is a message for one of many actors.
+// Keyed is a message together with the key of the actor that it is addressed to. See ByKey.
 type Keyed[I any] struct {
 	Key string
 	In  I
 }
 
-// At returns a message for the actor of a key.
+// At returns the message in, addressed to the actor with the given key.
 func At[I any](key string, in I) Keyed[I] { return Keyed[I]{key, in} }
 
-// ByKey is the model of many actors that each follow the model m. Each key is checked separately,
-// which is much faster than one long history.
+// ByKey returns the model of many independent actors that each follow the model m. Each key is
+// checked separately, which is much faster than checking one long history.
 func ByKey[S, I, O any](m Model[S, I, O]) Model[S, Keyed[I], O] {
 	out := Model[S, Keyed[I], O]{
 		Step: func(s S, in Keyed[I]) (S, O) { return m.Step(s, in.In) },
@@ -57,9 +57,9 @@ func ByKey[S, I, O any](m Model[S, I, O]) Model[S, Keyed[I], O] {
 	return out
 }
 
-// KeyValue is the model of many values, with the messages Put and Get. The answer to Put is the
-// written value. The answer to Get is the value, or "" if there is none. Putting "" deletes a
-// value.
+// KeyValue returns the model of a key-value store with the messages Put and Get. The reply to Put
+// is the written value. The reply to Get is the value, or "" if there is none. Putting "" deletes
+// the value.
 func KeyValue() Model[string, Keyed[RegisterOp[string]], string] { return ByKey(Register[string]()) }
 
 // Put returns the message that sets a value of KeyValue.

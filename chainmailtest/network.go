@@ -9,8 +9,9 @@ import (
 	"time"
 )
 
-// network connects the members of a cluster in memory. While the way between two hosts is closed,
-// data waits. Otherwise it arrives after the way's delay. As with TCP, nothing is lost or reset.
+// network connects the members of a cluster in memory. While a link is cut or paused, its data is
+// buffered. Otherwise data arrives after the link's delay. As with TCP, no data is lost, and no
+// connection is reset.
 type network struct {
 	mu        sync.Mutex
 	listeners map[string]*listener // by address
@@ -18,10 +19,10 @@ type network struct {
 	delay     map[way]time.Duration
 	paused    map[string]bool
 	lines     map[*line]bool // lines that their reader has not closed
-	moved     chan struct{}  // closed and replaced when a way changes
+	moved     chan struct{}  // closed and replaced when a link changes
 }
 
-// way is one direction between two hosts.
+// way is a directed link from one host to another.
 type way struct{ from, to string }
 
 func newNetwork() *network {
@@ -29,7 +30,8 @@ func newNetwork() *network {
 		lines: map[*line]bool{}, moved: make(chan struct{})}
 }
 
-// change changes ways and wakes everybody who waits for one.
+// change calls f, which modifies links, with mu held. It then applies the result to the existing
+// connections and wakes all goroutines that wait for a link.
 func (n *network) change(f func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -41,7 +43,7 @@ func (n *network) change(f func()) {
 	n.moved = make(chan struct{})
 }
 
-// open reports whether a way is open. The caller holds mu.
+// open reports whether data can pass over the link w. The caller holds mu.
 func (n *network) open(w way) bool {
 	return w.from == w.to || !n.cut[w] && !n.paused[w.from] && !n.paused[w.to]
 }
@@ -93,8 +95,8 @@ func (h *host) Listen(_ context.Context, addr string) (net.Listener, error) {
 	return l, nil
 }
 
-// Dial implements chainmail.Network. While one of the two directions is closed it waits, as if a
-// SYN was lost.
+// Dial implements chainmail.Network. It blocks while the link is cut or paused in either
+// direction, as if the SYN had been lost.
 func (h *host) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	to, _, err := net.SplitHostPort(addr)
 	if err != nil {

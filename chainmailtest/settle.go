@@ -11,10 +11,10 @@ import (
 	"chainmail/internal/report"
 )
 
-// Settle waits until the cluster has nothing left to do. Then no change is running, every running
-// member serves and has the newest placement, and all others are listed as down. Votes are where
-// they should be, no member holds copies of others, and all agree on the owner of each key. Members
-// that cannot reach each other never settle, so call Heal first.
+// Settle waits until the cluster is stable: no change is running, every running member is serving
+// and has the newest placement, and all other members are marked down. In addition, the Raft
+// voters are assigned, no member stores copies that belong to other members, and all members agree
+// on the owner of each key. Members that cannot reach each other never settle, so call Heal first.
 func (c *Cluster) Settle() {
 	c.t.Helper()
 	c.until("the cluster has settled", func(ctx context.Context) error {
@@ -42,7 +42,7 @@ func (c *Cluster) Settle() {
 	})
 }
 
-// settled returns an error while m is not ready, or while the other members do not know its state.
+// settled returns an error while m is not ready, or while placement p does not reflect m's state.
 func (m *member) settled(ctx context.Context, p *membership.Placement) error {
 	listed, ok := p.Member(m.id)
 	switch {
@@ -69,8 +69,9 @@ func (m *member) settled(ctx context.Context, p *membership.Placement) error {
 	return nil
 }
 
-// votesSettled returns an error while a member lacks a vote that it should have. An even number of
-// votes is not intended.
+// votesSettled returns an error while the Raft configuration contains a removed member, or has too
+// few voters. The cluster avoids an even number of voters, so one eligible member may remain a
+// non-voter.
 func votesSettled(n *chainmail.Node, p *membership.Placement) error {
 	voters, could := 0, 0
 	for _, s := range n.Coordinator().Status().Servers {
@@ -91,8 +92,8 @@ func votesSettled(n *chainmail.Node, p *membership.Placement) error {
 	return nil
 }
 
-// swept returns an error while a member holds copies that belong to others, or does not know yet
-// who owns which keys.
+// swept returns an error while a member still stores copies that belong to other members, or has
+// an outdated view of key ownership.
 func swept(ctx context.Context, n *chainmail.Node, all []member) error {
 	works := func(id string) bool {
 		return slices.ContainsFunc(all, func(m member) bool { return m.id == id && m.works() })
@@ -112,7 +113,8 @@ func swept(ctx context.Context, n *chainmail.Node, all []member) error {
 	return report.CheckOwnership(members)
 }
 
-// agrees returns an error while a member still treats a working member as unable to own keys.
+// agrees returns an error while the member with status s still considers a working member
+// unreachable or unable to own keys.
 func agrees(s chainmail.MemberStatus, works func(id string) bool) error {
 	for _, l := range s.BrokenLinks {
 		if works(l[0]) && works(l[1]) {

@@ -10,14 +10,14 @@ type Network struct{ n *network }
 // NewNetwork returns a network without hosts. All its links work.
 func NewNetwork() *Network { return &Network{newNetwork()} }
 
-// Host is the network of one process. Set it as that process's chainmail.Config.Network.
+// Host is one process's access to a Network. Set it as that process's chainmail.Config.Network.
 type Host struct{ *host }
 
-// Host returns the network for a process that listens at Address(name). Each start of a process
-// needs a new one.
+// Host returns a Host for a process that listens at Address(name). Each start of a process needs a
+// new Host.
 func (n *Network) Host(name string) *Host { return &Host{n.n.host(name)} }
 
-// Address returns the address at which the process of a host listens.
+// Address returns the listen address of the host with the given name.
 func Address(name string) string { return address(name) }
 
 // Kill closes everything that the process has open, like a kernel when a process ends. Close its

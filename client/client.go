@@ -19,33 +19,34 @@ import (
 	"chainmail/transport"
 )
 
-// Config has the settings of a Client. Only Members is needed.
+// Config configures a Client. Only Members is required.
 type Config struct {
-	// Members are the addresses of some members, host:port of their cluster port. They are used to
-	// find the others.
+	// Members are seed addresses: the host:port of the cluster port of some members. The client
+	// discovers the other members through them.
 	Members     []string
 	ClusterName string // as in the certificates; default "default"
 	// ClusterID is the ID that `cluster status` shows. If it is set, members of other clusters are
-	// ignored. Otherwise Dial fails if Members belong to several clusters. Either way, a Client stays
-	// with one cluster. Its calls are rejected when all of Members belong to another one.
+	// ignored. Otherwise Dial fails if Members belong to several clusters. Either way, a Client
+	// never switches clusters. Its calls are rejected if all addresses that it knows answer for a
+	// different cluster.
 	ClusterID string
 	TLS       TLS
-	// Token replaces the certificate if the members have a token file.
+	// Token authenticates the client in place of a certificate, if the members have a token file.
 	Token string
 	// ClusterKeys has the cluster key, if the members have one.
 	ClusterKeys [][]byte
 	Dial        func(ctx context.Context, addr string) (net.Conn, error) // default: TCP
 	Logger      *slog.Logger                                             // default: nothing is logged
-	// Outgoing run around the calls of this client. The first one is the outermost.
+	// Outgoing are interceptors that wrap each call of this client. The first is the outermost.
 	Outgoing []actor.Interceptor
 }
 
-// TLS names the files of a certificate with the role client, in PEM format. They are read again
-// when they change. With a Token, only CAFile is needed. Without any, the client uses plain TCP,
-// which members with certificates refuse.
+// TLS names the PEM files of a certificate with the role "client". They are reloaded when they
+// change. With a Token, only CAFile is needed. If TLS is the zero value, the client uses plain
+// TCP, which members with certificates refuse.
 type TLS struct {
 	CAFile, CertFile, KeyFile string
-	AnyRole                   bool // as at the members: certificates of the CA need not name a role
+	AnyRole                   bool // as on members: accept certificates of the CA that name no role
 }
 
 // Client makes calls to the actors of a cluster. It may be used from any goroutine.
@@ -54,11 +55,11 @@ type Client struct {
 	members *members
 }
 
-// A Client can be used wherever a member can.
+// A Client can be used as an actor.Asker, like a member.
 var _ actor.Asker = (*Client)(nil)
 
-// Dial connects to a cluster. It returns when a member has sent the placement. If ctx has no
-// deadline, it waits 5 seconds.
+// Dial connects to a cluster. It returns once a member has sent the placement. If ctx has no
+// deadline, it times out after 5 seconds.
 func Dial(ctx context.Context, cfg Config) (*Client, error) {
 	if len(cfg.Members) == 0 {
 		return nil, errors.New("client: the configuration names no member")
@@ -98,8 +99,8 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 	}}}, nil
 }
 
-// readTLS reads the files of the certificate, and returns the name of the client in it. Without a
-// certificate, the client needs no name.
+// readTLS loads the TLS files into tc, and returns the client's name from its certificate. Without
+// a certificate, or with AnyRole, it returns a placeholder name.
 func (c *Config) readTLS(tc *transport.Config) (name string, err error) {
 	const anyName = "client"
 	if c.TLS == (TLS{}) {
@@ -146,12 +147,12 @@ func (c *Client) KV() calls.KV { return c.calls.KV() }
 // Counter returns the client of the built-in actor type counter.
 func (c *Client) Counter() calls.Counter { return c.calls.Counter() }
 
-// Error is the error of a failed call. errors.Is finds its class, which tells whether the message
-// was run.
+// Error describes a failed call. Use errors.Is to test for its class, such as ErrUnavailable. The
+// class tells whether the message was run.
 type Error = calls.Error
 
-// Classes of errors. They are the errors of package chainmail with the same names, which describes
-// them.
+// Error classes. They are identical to the errors of the same names in package chainmail, which
+// documents them.
 var (
 	ErrUnavailable    = calls.ErrUnavailable
 	ErrUnknownOutcome = calls.ErrUnknownOutcome

@@ -1,14 +1,14 @@
 // Package client makes calls to the actors of a Chainmail cluster from programs that are not
 // members. A [Client] is an actor.Asker, so every typed method works with it, including streams.
 //
-// The client follows the cluster's placement, computes the ring itself, and sends each message
-// directly to the member that owns the key, over the transport of the members. If the key has just
-// moved, the member that was asked passes the message on, and the client asks for the newer
-// placement. If a member cannot be reached, another one passes messages on.
+// The client tracks the cluster's placement, computes the ring itself, and sends each message
+// directly to the member that owns the key. It uses the same transport as the members. If the key
+// has just moved, the receiving member forwards the message, and the client fetches the newer
+// placement. If the owner is unreachable, the client sends through another member.
 //
-// A message that changes something carries a request id. If its answer is lost, because a
-// connection or a member has ended, the client sends it again, and it still takes effect only once.
-// Errors mean the same as at a member, and [errors.Is] finds the errors of package chainmail, too.
+// A write carries an idempotency key. If its answer is lost because a connection or a member
+// failed, the client retries it, and it still takes effect only once. Errors mean the same as on a
+// member, and [errors.Is] also matches them against the errors of package chainmail.
 //
 // The package imports neither Raft nor a database driver.
 package client

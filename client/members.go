@@ -22,47 +22,48 @@ import (
 )
 
 const (
-	// followWait is how long a member may take to say whether there is a newer placement. Then
-	// another member is asked.
+	// followWait is the timeout of one long poll for a newer placement. After it, another member
+	// is asked.
 	followWait = remote.Wait + time.Second
-	// seedWait is how long Dial waits for one member before it also asks the next one. A member
-	// that is well usually answers sooner.
+	// seedWait is how long Dial waits for one seed before it also asks the next one. A healthy
+	// member usually answers sooner.
 	seedWait = 250 * time.Millisecond
-	// The pauses after a member could not be reached, or none has taken a message.
+	// Bounds of the exponential backoff after a member was unreachable, or no member accepted a
+	// message.
 	firstPause    = 10 * time.Millisecond
 	maxRetryPause = 500 * time.Millisecond
 )
 
-// members carries messages to the members of a cluster. It follows the placement, which says where
-// each key is.
+// members routes a client's messages to the members of a cluster. It keeps the placement up to
+// date, to know the owner of each key.
 //
-//	goroutine  started by  ended by
-//	a request  askSeeds    its answer, or that of another member
-//	follow, 2  find        close
-//	catchUp    find        close
-//	await      avoid       an answer of the member, or close
+//	goroutine     started by  ended by
+//	seed request  askSeeds    its answer, or that of another member
+//	follow (two)  find        close
+//	catchUp       find        close
+//	await         avoid       an answer of the member, or close
 type members struct {
 	name  string
-	token []byte // what each request begins with
-	run   uint64 // random number of this run, in place of an incarnation
+	token []byte // the encoded token, a prefix of every request
+	run   uint64 // random ID of this Client, sent in place of an incarnation
 	began time.Time
 	seeds []string
 	want  string // Config.ClusterID
 	t     *transport.Transport
-	ctx   context.Context // ends with close
+	ctx   context.Context // canceled by close
 	stop  context.CancelFunc
 	wg    sync.WaitGroup
-	id    atomic.Uint64 // of the last message
+	id    atomic.Uint64 // ID of the last message
 
 	lookupHost func(ctx context.Context, host string) ([]string, error)
 
 	view  atomic.Pointer[view] // nil until find has returned
 	newer chan hint            // capacity 1: one hint is enough, because the next answer brings another
 
-	anyAvoided atomic.Bool // saves most calls the lock
+	anyAvoided atomic.Bool // whether avoided is non-empty; lets most calls skip the lock
 
 	mu      sync.Mutex
-	avoided map[string]bool // members that do not answer; others are asked instead
+	avoided map[string]bool // unresponsive members; messages go to others instead
 }
 
 // hint names a member that has a newer placement.
@@ -71,12 +72,12 @@ type hint struct {
 	version uint64
 }
 
-// connect returns the connections of a client. They are opened when they are needed.
+// connect creates the members value and its transport. Connections are opened on demand.
 func connect(name string, cfg Config, tc transport.Config) (*members, error) {
 	m := &members{name: name, token: remote.AppendToken(nil, cfg.Token), run: rand.Uint64(), began: time.Now(),
 		seeds: cfg.Members, want: cfg.ClusterID, newer: make(chan hint, 1), avoided: map[string]bool{}}
 	m.lookupHost = net.DefaultResolver.LookupHost
-	if cfg.Dial != nil { // its names need not be those of DNS
+	if cfg.Dial != nil { // a custom dialer's addresses need not be DNS names
 		m.lookupHost = func(context.Context, string) ([]string, error) { return nil, nil }
 	}
 	m.ctx, m.stop = context.WithCancel(context.Background())
@@ -86,8 +87,8 @@ func connect(name string, cfg Config, tc transport.Config) (*members, error) {
 	return m, err
 }
 
-// now returns the time on the clock that this client shows to members. They use it only to find out
-// how long a message was on its way.
+// now returns the client's monotonic time, which is sent to members. They use it only to measure
+// how long a message was in transit.
 func (m *members) now() core.Time { return core.Time(time.Since(m.began)) }
 
 func (m *members) identity() transport.Identity {
@@ -99,7 +100,7 @@ func (m *members) identity() transport.Identity {
 }
 
 func (m *members) close() error {
-	m.mu.Lock() // avoid starts no more goroutines afterwards
+	m.mu.Lock() // so that avoid cannot start a goroutine after stop
 	m.stop()
 	m.mu.Unlock()
 	err := m.t.Close()
@@ -109,8 +110,8 @@ func (m *members) close() error {
 
 func (m *members) placement() *membership.Placement { return m.view.Load().Placement }
 
-// find asks the members of the configuration for the placement until one of them answers, or all
-// refuse this client.
+// find asks the seeds for the placement, and then starts the goroutines that keep it up to date.
+// It retries until a seed answers, all seeds refuse this client, or ctx ends.
 func (m *members) find(ctx context.Context) error {
 	for pause := firstPause; ; pause = min(2*pause, maxRetryPause) {
 		refusals, last := m.askSeeds(ctx)
@@ -118,7 +119,7 @@ func (m *members) find(ctx context.Context) error {
 			if err := m.checkOneCluster(ctx); err != nil {
 				return err
 			}
-			at := rand.IntN(1 << 20) // not all clients ask the same member
+			at := rand.IntN(1 << 20) // spreads the clients over the members
 			m.wg.Go(func() { m.follow(at) })
 			m.wg.Go(func() { m.follow(at + 1) })
 			m.wg.Go(m.catchUp)
@@ -135,8 +136,8 @@ func (m *members) find(ctx context.Context) error {
 	}
 }
 
-// checkOneCluster returns an error if a member of the configuration belongs to another cluster than
-// the one that has answered first, and the configuration does not say which one is right.
+// checkOneCluster returns an error if Config.ClusterID is not set and a seed belongs to a
+// different cluster than the seed that answered first.
 func (m *members) checkOneCluster(ctx context.Context) error {
 	if m.want != "" {
 		return nil
@@ -158,8 +159,8 @@ func (m *members) checkOneCluster(ctx context.Context) error {
 	return nil
 }
 
-// resolveSeeds returns all addresses behind the names of the configuration. A name that cannot be
-// looked up stays as it is.
+// resolveSeeds expands each seed whose host name resolves to several IP addresses. Other seeds are
+// returned unchanged.
 func (m *members) resolveSeeds(ctx context.Context) (addrs []string) {
 	for _, seed := range m.seeds {
 		host, port, _ := net.SplitHostPort(seed)
@@ -175,9 +176,9 @@ func (m *members) resolveSeeds(ctx context.Context) (addrs []string) {
 	return addrs
 }
 
-// askSeeds asks the members of the configuration in their order, until one sends the placement.
-// After seedWait it also asks the next one, so that silent members do not use up the time of ctx.
-// It returns how many members have refused this client, and the last error.
+// askSeeds asks the seeds in order until one sends the placement. After seedWait it also asks the
+// next one, so that unresponsive seeds do not use up the deadline of ctx. It returns the number of
+// seeds that refused this client, and the last error.
 func (m *members) askSeeds(ctx context.Context) (refusals int, last error) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
@@ -197,7 +198,7 @@ func (m *members) askSeeds(ctx context.Context) (refusals int, last error) {
 			if transport.Lasting(err) || errors.Is(err, &transport.RemoteError{Code: transport.ClientBad}) { // such as a token that is not valid
 				refusals++
 			}
-			if last == nil || ctx.Err() == nil { // the end of ctx explains nothing
+			if last == nil || ctx.Err() == nil { // keep a real error rather than the cancellation
 				last = err
 			}
 		})
@@ -213,8 +214,8 @@ func (m *members) askSeeds(ctx context.Context) (refusals int, last error) {
 	return refusals, last
 }
 
-// fetch asks a member for a newer placement, and waits a while for one. member may be "" if only
-// the address is known.
+// fetch long-polls a member for a placement newer than the current one, and adopts it. member may
+// be "" if only the address is known.
 func (m *members) fetch(ctx context.Context, member, addr string) error {
 	var seen remote.Seen
 	if v := m.view.Load(); v != nil {
@@ -246,8 +247,9 @@ func (m *members) fetchAfter(ctx context.Context, seen remote.Seen, member, addr
 	return nil
 }
 
-// adopt goes by a newer placement from now on. It closes the connections to members that are down
-// or gone, so that calls which wait for them are sent elsewhere.
+// adopt decodes a placement and makes it the current view if it is newer. It closes the
+// connections to members that are down or removed, so that calls waiting on them can be retried
+// elsewhere.
 func (m *members) adopt(b []byte) error {
 	p, seen, err := remote.Parse(b)
 	if err != nil {
@@ -276,8 +278,8 @@ func (m *members) adopt(b []byte) error {
 	return nil
 }
 
-// follow asks one member after the other for newer placements. Two goroutines do that, because a
-// member that hangs does not say that it is down.
+// follow long-polls the members round-robin for newer placements. Two goroutines run it, so that
+// updates still arrive while one of them waits for a hung member.
 func (m *members) follow(at int) {
 	for pause := firstPause; m.ctx.Err() == nil; at++ {
 		x := inTurn(at, m.view.Load().Members, m.seeds)
@@ -296,8 +298,9 @@ func (m *members) follow(at int) {
 	}
 }
 
-// inTurn returns whom to ask at a turn. Each round has all members and one address of the configuration,
-// which has no id. These addresses find the cluster again when all known members are gone.
+// inTurn returns the target of the poll with the number turn. Each round visits all members and
+// then one seed address, which has no ID. The seeds let the client find the cluster again when all
+// members that it knows are gone.
 func inTurn(turn int, members []membership.Member, seeds []string) membership.Member {
 	round, i := turn/(len(members)+1), turn%(len(members)+1)
 	if i < len(members) {
@@ -306,7 +309,7 @@ func inTurn(turn int, members []membership.Member, seeds []string) membership.Me
 	return membership.Member{Address: seeds[round%len(seeds)]}
 }
 
-// catchUp asks members for newer placements that they have mentioned in their answers.
+// catchUp fetches the placement from a member whose answer carried a newer version.
 func (m *members) catchUp() {
 	for {
 		select {
@@ -321,9 +324,9 @@ func (m *members) catchUp() {
 	}
 }
 
-// Exchange sends a message to the owner of its key and waits for the answer. If the owner cannot be
-// reached, it sends the message to another member, which passes it on. Only a message that was
-// certainly not run is sent again.
+// Exchange sends a message to the owner of its key and waits for the answer. If the owner is
+// unreachable, it sends the message to another member, which forwards it. It resends a message
+// only if it was certainly not run.
 func (m *members) Exchange(ctx context.Context, c *engine.Call, r *core.Result) error {
 	return m.carry(ctx, &call{Call: c, result: r, id: m.id.Add(1)})
 }
@@ -332,24 +335,26 @@ func (m *members) Exchange(ctx context.Context, c *engine.Call, r *core.Result) 
 func (m *members) Tell(ctx context.Context, c engine.Call) error {
 	var r core.Result
 	err := m.carry(ctx, &call{Call: &c, result: &r})
-	if err != nil || r.Code == core.CodeUnknownOutcome { // a message that nobody waits for may be lost
+	if err != nil || r.Code == core.CodeUnknownOutcome { // Tell is at-most-once, so a loss is no error
 		return err
 	}
 	return calls.ResultError(&c, r)
 }
 
-// call is a message on its way.
+// call is a message in flight.
 type call struct {
 	*engine.Call
 	result   *core.Result // of the last attempt
 	id       uint64       // 0: nobody waits for its result
 	deadline time.Time
-	bound    bool // its context has this deadline
+	bound    bool // deadline comes from the caller's context
 }
 
+// over reports whether the call was canceled or its deadline has passed.
 func (c *call) over(ctx context.Context) bool { return ctx.Err() != nil || time.Until(c.deadline) <= 0 }
 
-// carry sends a message until a member has answered it, or may have run it.
+// carry retries a message with backoff until a member has answered it or may have run it, or until
+// the call times out. The outcome is in c.result.
 func (m *members) carry(ctx context.Context, c *call) error {
 	if c.deadline, c.bound = ctx.Deadline(); !c.bound {
 		c.deadline = m.began.Add(time.Duration(m.now()) + core.DefaultTimeout) // time.Now would read two clocks
@@ -373,15 +378,15 @@ func (m *members) carry(ctx context.Context, c *call) error {
 	}
 }
 
-// try offers a message to the owner of its key and then to the other members, until one takes it.
-// It reports whether one has.
+// try sends a message to the owner of its key and then to the other members, until one accepts it.
+// It reports whether c.result is final.
 func (m *members) try(ctx context.Context, v *view, c *call) bool {
 	owner := v.owner(c.Key)
 	*c.result = core.Result{Code: core.CodeUnavailable, Version: v.Version, Text: "no member could be reached"}
 	if x := v.members[owner]; x != nil && x.Address != "" && !m.avoids(owner) && m.send(ctx, x, c) {
 		return true
 	}
-	// Begin at another member each time, so that the load of a lost one is divided.
+	// Start at a different member for each call, to spread the load of a failed owner.
 	for i, n := 0, len(v.Members); i < n && !c.over(ctx); i++ {
 		x := &v.Members[(int(c.id)+i)%n]
 		if x.ID != owner && !x.Down && !m.avoids(x.ID) && m.send(ctx, x, c) {
@@ -391,8 +396,9 @@ func (m *members) try(ctx context.Context, v *view, c *call) bool {
 	return m.explainConflicts(v, c.result)
 }
 
-// explainConflicts adds to the result of a message that no member took that another cluster answers.
-// If that is so at all addresses that this client knows, it rejects the message and returns true.
+// explainConflicts is called when no member accepted a message. If some address answers for a
+// different cluster, it says so in r. If all addresses that this client knows do, it rejects the
+// message and returns true.
 func (m *members) explainConflicts(v *view, r *core.Result) bool {
 	others := m.t.Conflicts()
 	if len(others) == 0 {
@@ -412,7 +418,7 @@ func (m *members) explainConflicts(v *view, r *core.Result) bool {
 	return true
 }
 
-// avoids reports whether a member does not answer at the moment.
+// avoids reports whether a member is currently marked as unresponsive.
 func (m *members) avoids(id string) bool {
 	if !m.anyAvoided.Load() {
 		return false
@@ -422,7 +428,8 @@ func (m *members) avoids(id string) bool {
 	return m.avoided[id]
 }
 
-// avoid sends messages to other members until this one answers again.
+// avoid marks a member as unresponsive, so that messages go to other members until it answers
+// again.
 func (m *members) avoid(id string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -433,7 +440,8 @@ func (m *members) avoid(id string) {
 	}
 }
 
-// await asks a member for its placement until it answers or is gone.
+// await probes an avoided member until it answers or leaves the placement, and then clears the
+// mark.
 func (m *members) await(id string) {
 	for pause := firstPause; m.ctx.Err() == nil; pause = min(2*pause, maxRetryPause) {
 		x, listed := m.view.Load().Member(id)
@@ -473,19 +481,20 @@ func (m *members) send(ctx context.Context, to *membership.Member, c *call) (tak
 	return c.result.Code != core.CodeClosing
 }
 
-// encode appends a message. Its head has no names, because both sides know them from the handshake.
+// encode appends the request for c to dst. The message header omits the sender and the receiver,
+// because both are known from the handshake.
 func (m *members) encode(dst []byte, c *call) []byte {
 	now := m.now()
 	a := &core.Ask{ID: c.id, Request: c.Request, Deadline: core.Time(margin(c.deadline.Sub(m.began) - time.Duration(now)))}
-	a.Path = nil // handlers of another cluster do not wait in this one
+	a.Path = nil // the call chain, if any, belongs to another cluster
 	if !c.First.IsZero() {
 		a.Tried = max(time.Since(c.First), 1)
 	}
 	return wire.Append(append(dst, m.token...), []core.Message{{Sent: now, Body: a}}, 0)
 }
 
-// failed is the end of send without an answer. late tells that the caller's time is up, so the member
-// may be well.
+// failed returns the results of send for a request that failed with err. late means that the call
+// was canceled or timed out. The member may be healthy then, so it is not marked as unresponsive.
 func (m *members) failed(to *membership.Member, err error, late bool) (r core.Result, taken bool) {
 	r.Version = m.view.Load().Version
 	var told *transport.RemoteError
@@ -514,11 +523,12 @@ func (m *members) failed(to *membership.Member, err error, late bool) (r core.Re
 	return r, true
 }
 
-// margin returns how much of the time for a call the members get, so that their answer arrives in
-// time.
+// margin returns the timeout to give to the member: the time left, minus a margin for the answer
+// to travel back.
 func margin(left time.Duration) time.Duration { return left - min(left/8, 20*time.Millisecond) }
 
-// answer parses a member's answer.
+// answer decodes a member's answer into r. If it carries a newer placement version, answer wakes
+// catchUp.
 func (m *members) answer(from string, b []byte, r *core.Result) error {
 	_, a, err := wire.ParseOne[*core.Answer](b)
 	if err != nil {

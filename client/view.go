@@ -9,17 +9,18 @@ import (
 	"chainmail/ring"
 )
 
-// view is a placement with the rings that place its keys. It never changes.
+// view is an immutable placement, together with the rings computed from it.
 type view struct {
 	*membership.Placement
 	seen    remote.Seen
-	keys    ring.Layout // where keys are now
+	keys    ring.Layout // the current mapping from keys to replicas
 	members map[string]*membership.Member
 	uniform bool          // the first replica of each key is its owner
 	over    chan struct{} // closed when there is a newer view
 }
 
-// newView builds the rings of a placement, or takes them from the view before it. That may be nil.
+// newView builds the view for p. It reuses the rings of the previous view, old, if they are
+// unchanged. old may be nil.
 func newView(p *membership.Placement, seen remote.Seen, old *view) (*view, error) {
 	v := &view{Placement: p, seen: seen, members: map[string]*membership.Member{}, over: make(chan struct{})}
 	for i := range p.Members {

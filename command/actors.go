@@ -30,7 +30,7 @@ func (c *cli) actorsListCmd() *cobra.Command {
 	var limit int
 	var old bool
 	cmd := &cobra.Command{Use: "list TYPE", Short: "List the keys of a type, in their order", Args: cobra.ExactArgs(1), ValidArgsFunction: c.complete(typeArg), RunE: func(cmd *cobra.Command, args []string) error {
-		if old || limit == 0 { // it may have to look at a million keys
+		if old || limit == 0 { // the command may have to scan a million keys
 			c.defaultTimeout(cmd, bulkTimeout)
 		}
 		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {

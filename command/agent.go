@@ -35,7 +35,7 @@ import (
 // agent is one running member with its HTTP API.
 type agent struct {
 	cfg      config.Agent
-	path     string       // of the configuration; "" with --dev
+	path     string       // configuration file or directory; "" with --dev
 	file     *config.File // the configuration with which the agent was started
 	log      hclog.InterceptLogger
 	node     *chainmail.Node
@@ -46,13 +46,13 @@ type agent struct {
 	tokens   tokenFile // used only by run, once the agent has started
 	valid    atomic.Pointer[api.Grants]
 	stopOnce sync.Once
-	leave    chan bool      // the API was asked to leave; true: pinned keys may be lost. Capacity 1: one request is enough
-	hangUps  chan os.Signal // SIGHUP. Capacity 1: one reload is enough for several
-	lifeline io.Reader      // if not nil, the agent stops when it ends
+	leave    chan bool      // leave requests from the API; true: drop pinned keys. Capacity 1: one is enough
+	hangUps  chan os.Signal // SIGHUP. Capacity 1: several signals coalesce into one reload
+	lifeline io.Reader      // if not nil, the agent stops when this reader reaches EOF
 	raftSink *prometheus.Registry
 
-	adapt func(*chainmail.Config) // see Run
-	// keep sets the limits that adapt has changed in a configuration that was read again.
+	adapt func(*chainmail.Config) // the configure argument of Run
+	// keep reapplies the limits that adapt changed at startup to a reloaded configuration.
 	keep func(*chainmail.Config)
 }
 
@@ -111,16 +111,17 @@ func readConfig(path string) (*config.File, config.Agent, error) {
 	return f, a, nil
 }
 
-// seeExample is the command that shows every key with its default.
+// seeExample is the hint for configuration errors: the command that prints every setting with its
+// default.
 const seeExample = "cluster config example"
 
-// restartHint is what to do after an error that says what to mend.
+// restartHint is the "Next:" hint for errors that already name their remedy.
 const restartHint = "start it again when that is mended"
 
 // run runs the member until it is told to stop, leaves, is removed, or fails.
 func (a *agent) run(ctx context.Context) error {
-	// Without a handler, SIGHUP ends the process. So it is handled from before the start until after
-	// the stop.
+	// By default, SIGHUP kills the process. The handler is therefore installed before the member
+	// starts, and removed only after it has stopped.
 	a.hangUps = make(chan os.Signal, 1)
 	signal.Notify(a.hangUps, syscall.SIGHUP)
 	defer signal.Stop(a.hangUps)
@@ -140,7 +141,7 @@ func (a *agent) run(ctx context.Context) error {
 	defer look.Stop()
 	ended := make(chan struct{})
 	if a.lifeline != nil {
-		go func() { io.Copy(io.Discard, a.lifeline); close(ended) }() // ends at the latest with the process
+		go func() { io.Copy(io.Discard, a.lifeline); close(ended) }() // may block until the process exits
 	}
 	for {
 		select {
@@ -178,8 +179,9 @@ func (a *agent) wasRemoved() error {
 	return nil
 }
 
-// leaveCluster leaves the cluster within leave_timeout. A second signal stops the member immediately. If
-// something was left behind, leaveCluster returns an error.
+// leaveCluster leaves the cluster within leave_timeout. A second signal stops the member
+// immediately. It returns an error if the member could not finish leaving, unless there was no
+// other member to hand over to.
 func (a *agent) leaveCluster(ctx context.Context, signals <-chan os.Signal, dropPinned bool) error {
 	a.log.Info("leaving the cluster", "member", a.node.ID(), "timeout", a.cfg.LeaveTimeout.String())
 	a.api.Leaving()
@@ -202,8 +204,8 @@ func (a *agent) leaveCluster(ctx context.Context, signals <-chan os.Signal, drop
 	return nil
 }
 
-// handOver calls Node.Leave. The member serves meanwhile, so it still reads its configuration and
-// its tokens again.
+// handOver calls Node.Leave and waits for it. The member keeps serving meanwhile, so handOver
+// still reloads the configuration and the token file.
 func (a *agent) handOver(ctx context.Context, signals <-chan os.Signal, opts []chainmail.ChangeOption) error {
 	ctx, done := context.WithTimeout(ctx, a.cfg.LeaveTimeout)
 	defer done()
@@ -346,7 +348,8 @@ func (a *agent) reload(ctx context.Context) {
 	a.log.Info("configuration read again", "log_level", next.LogLevel.String())
 }
 
-// copyChanged copies the fields of the struct after that differ from those of before.
+// copyChanged copies to *to each field of after that differs from the same field of before. T must
+// be a struct.
 func copyChanged[T comparable](to *T, before, after T) {
 	b, a := reflect.ValueOf(before), reflect.ValueOf(after)
 	for i := range a.NumField() {
@@ -356,8 +359,8 @@ func copyChanged[T comparable](to *T, before, after T) {
 	}
 }
 
-// bridgeRaftMetrics passes the metrics of hashicorp/raft to Prometheus. They never expire, because
-// a gap would look like a reset.
+// bridgeRaftMetrics exports the metrics of hashicorp/raft to Prometheus. Idle series never expire,
+// because a gap would look like a counter reset.
 func (a *agent) bridgeRaftMetrics() {
 	if !a.cfg.Prometheus {
 		return

@@ -16,18 +16,18 @@ import (
 )
 
 const (
-	// connDivisor limits the connections of the API to 1/connDivisor of the file descriptors, so that
-	// some are left for the cluster port and the store.
+	// connDivisor limits API connections to 1/connDivisor of the file descriptor limit, which
+	// leaves the rest for the cluster port and the store.
 	connDivisor = 4
-	// perAddressDivisor limits the connections of one remote address to 1/perAddressDivisor of all. So one client
-	// cannot take all, and a proxy in front of the members still has many. Loopback addresses can
-	// have all, for a proxy on the member's machine.
+	// perAddressDivisor limits one remote address to 1/perAddressDivisor of the connection limit.
+	// One client therefore cannot take all connections, while a proxy in front of the members
+	// still gets many. Loopback addresses are exempt, for a proxy on the member's host.
 	perAddressDivisor = 2
 )
 
-// callers counts the connections of the API, in total and by remote address. When all are taken, a
-// new connection replaces the oldest one that has not sent a request. So idle connections cannot
-// keep callers out.
+// callers limits the API's connections, in total and per remote address. At the total limit, a new
+// connection evicts the oldest one that has not sent a request yet, so connections that never send
+// anything cannot lock clients out.
 type callers struct {
 	log     hclog.Logger
 	refused atomic.Uint64
@@ -49,8 +49,8 @@ func (c *callers) limit() int {
 	return c.maximum
 }
 
-// setLimit sets how many connections are allowed, in a process that may have so many file
-// descriptors.
+// setLimit sets the maximum number of connections. It lowers the value if descriptors, the
+// process's file descriptor limit, is too small for it.
 func (c *callers) setLimit(maximum int, descriptors int64) {
 	if descriptors/connDivisor < int64(maximum) {
 		c.log.Warn("few file descriptors, so the API accepts fewer connections; allow more, for example with LimitNOFILE in the systemd unit",
@@ -62,12 +62,12 @@ func (c *callers) setLimit(maximum int, descriptors int64) {
 	c.maximum = maximum
 }
 
-// count is the server's ConnState hook. It closes connections beyond the limits, and their clients
-// try another member.
+// count is the http.Server.ConnState hook. It closes connections that exceed a limit; their
+// clients then try another member.
 func (c *callers) count(conn net.Conn, s http.ConnState) {
 	from := transport.Origin(conn.RemoteAddr())
 	if a, ok := conn.RemoteAddr().(*net.TCPAddr); ok && a.IP.IsLoopback() {
-		from = netip.Prefix{} // bounded only in total
+		from = netip.Prefix{} // exempt from the per-address limit
 	}
 	switch s {
 	case http.StateNew:
@@ -85,8 +85,8 @@ func (c *callers) count(conn net.Conn, s http.ConnState) {
 	}
 }
 
-// enter counts a connection. If that exceeds a limit, enter returns the limit and the connection to
-// close.
+// enter registers a new connection. If that exceeds a limit, it returns the connection to close
+// and the limit. Otherwise out is nil.
 func (c *callers) enter(conn net.Conn, from netip.Prefix) (out net.Conn, limit int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -106,7 +106,7 @@ func (c *callers) enter(conn net.Conn, from netip.Prefix) (out net.Conn, limit i
 	return out, limit
 }
 
-// heard removes a connection from the silent ones. The caller holds c.mu.
+// heard removes conn from c.silent. The caller must hold c.mu.
 func (c *callers) heard(conn net.Conn) {
 	if i := slices.Index(c.silent, conn); i >= 0 {
 		c.silent = slices.Delete(c.silent, i, i+1)
@@ -123,7 +123,7 @@ func (c *callers) leave(conn net.Conn, from netip.Prefix) {
 	}
 }
 
-// open returns the number of connections.
+// open returns the number of open connections.
 func (c *callers) open() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -163,7 +163,7 @@ func planTable(w io.Writer, p coordinator.ChangePlan) {
 	}
 }
 
-// about writes an estimated number of keys and bytes.
+// about formats an estimated number of keys and bytes as two table cells.
 func about(p coordinator.ChangePlan, keys int, bytes int64) string {
 	if p.Estimate == nil {
 		return "?\t?"
@@ -203,8 +203,8 @@ func (c *cli) applyCmd() *cobra.Command {
 	return cmd
 }
 
-// applied returns the change that the flags describe, or the change in a saved plan. A saved plan
-// can be applied only to the placement version for which it was made.
+// applied returns the change request to apply: from the saved plan in args[0], or from the flags
+// if args is empty. A saved plan applies only to the placement version for which it was made.
 func (f *changeFlags) applied(args []string) (coordinator.ChangeRequest, error) {
 	if len(args) == 0 {
 		return f.request()
@@ -230,7 +230,7 @@ func (c *cli) apply(ctx context.Context, q coordinator.ChangeRequest, wait bool)
 		if err == nil {
 			err = preflight(p)
 		}
-		if err != nil && !submitted(ctx, cl, q.Key) { // a repeat returns the change that exists
+		if err != nil && !submitted(ctx, cl, q.Key) { // if already submitted, Submit returns the existing change
 			return err
 		}
 		for _, x := range p.Checks {
@@ -257,12 +257,12 @@ func (c *cli) apply(ctx context.Context, q coordinator.ChangeRequest, wait bool)
 	return c.watch(ctx, ch.ID)
 }
 
-// submitted reports whether the log has a change with an idempotency key.
+// submitted reports whether a change with the given idempotency key has already been committed.
 func submitted(ctx context.Context, cl *api.Client, key string) bool {
 	if key == "" {
 		return false
 	}
-	if _, err := cl.CurrentStatus(ctx); err != nil { // the member catches up with the leader
+	if _, err := cl.CurrentStatus(ctx); err != nil { // makes the member catch up with the leader
 		return false
 	}
 	p, err := cl.Placement(ctx)
@@ -270,8 +270,8 @@ func submitted(ctx context.Context, cl *api.Client, key string) bool {
 	return err == nil && slices.ContainsFunc(p.Changes(), same)
 }
 
-// removed returns the members that a change removes. A change that replaces the running one also
-// removes members that only the running one names.
+// removed returns the IDs of the members that a change removes. With --retarget, these can include
+// members that q does not name, because the running change already removes them.
 func removed(q coordinator.ChangeRequest, p coordinator.ChangePlan) []string {
 	ids := slices.Clone(q.Remove)
 	for _, s := range p.Steps {
@@ -348,8 +348,8 @@ func took(ch membership.Change) time.Duration {
 	return end.Sub(time.UnixMilli(ch.StartedAt)).Round(10 * time.Millisecond)
 }
 
-// fillText describes the progress of a fill: the fraction of the circle that each source has answered
-// for, and what is missing.
+// fillText describes the progress of a fill: the fraction of the token space received from each
+// source, the keys and bytes received, and an estimate of the rest.
 func fillText(f chainmail.Filling) string {
 	var parts []string
 	for _, s := range f.Sources {
@@ -372,8 +372,8 @@ func (c *cli) watchCmd() *cobra.Command {
 	}}
 }
 
-// watch prints a line for each new state of a change. On a terminal it updates the last line
-// instead.
+// watch follows a change until it ends, and prints a line whenever its state changes. On a
+// terminal it updates a single line instead.
 func (c *cli) watch(ctx context.Context, id string) error {
 	cl, ctx, done, err := c.open(ctx)
 	if err != nil {
@@ -414,8 +414,8 @@ func (c *cli) watch(ctx context.Context, id string) error {
 	}
 }
 
-// watchLine returns the state of a change, and separately what is not worth a new line: how long it
-// has waited, which changes all the time.
+// watchLine returns the progress line of a change in two parts. line is the state; watch prints a
+// new line when it changes. rest has the waiting time, which changes constantly, and a hint.
 func watchLine(p chainmail.ChangeProgress) (line, rest string) {
 	line = p.String()
 	if len(p.Waiting) > 0 {

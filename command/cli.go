@@ -33,15 +33,15 @@ var version = "dev"
 // cli holds what all commands share: streams, global flags and the API client's settings. Each
 // command is a method.
 type cli struct {
-	name      string                  // of the program
-	types     []actor.Registered      // of its members, besides kv and counter
-	adapt     func(*chainmail.Config) // see Run
+	name      string                  // name of the binary
+	types     []actor.Registered      // actor types of its members, in addition to kv and counter
+	adapt     func(*chainmail.Config) // the configure argument of Run
 	in        io.Reader
 	out, talk io.Writer         // stdout for data, stderr for messages
 	inside    http.RoundTripper // answers requests to inside://HOST; only tests set it
-	terminal  bool              // in counts as a terminal; only tests set it
+	terminal  bool              // treat the stream in as a terminal; only tests set it
 
-	advice                *regexp.Regexp // matches "cluster" and the name of a command
+	advice                *regexp.Regexp // matches "cluster COMMAND" in hints; see named
 	addrs                 []string
 	token, ca, cert, pkey string
 	format                string
@@ -136,7 +136,7 @@ func (c *cli) client() (*api.Client, error) {
 	return cl, nil
 }
 
-// ask runs f with a client and a context that ends after --timeout or at an interrupt.
+// ask calls f with an API client and a context that expires after --timeout.
 func (c *cli) ask(ctx context.Context, f func(ctx context.Context, cl *api.Client) error) error {
 	cl, err := c.client()
 	if err != nil {
@@ -149,8 +149,8 @@ func (c *cli) ask(ctx context.Context, f func(ctx context.Context, cl *api.Clien
 	return f(ctx, cl)
 }
 
-// askOne is ask for a command that changes the asked agent itself. With several addresses, it could
-// be the wrong agent.
+// askOne is like ask, for commands that act on the queried agent itself. It requires exactly one
+// --http-addr, because failover to another address would act on the wrong agent.
 func (c *cli) askOne(cmd *cobra.Command, f func(ctx context.Context, cl *api.Client) error) error {
 	if len(c.addrs) != 1 {
 		return usage("%s acts on one agent, but --http-addr (or CLUSTER_HTTP_ADDR) has %d addresses: name only that agent", cmd.Name(), len(c.addrs))
@@ -158,8 +158,8 @@ func (c *cli) askOne(cmd *cobra.Command, f func(ctx context.Context, cl *api.Cli
 	return c.ask(cmd.Context(), f)
 }
 
-// open is for commands that may take long. It returns a client, and a context that ends with an interrupt
-// instead of the timeout. The caller calls done at the end.
+// open is the alternative to ask for long-running commands. It returns an API client and a context
+// that has no timeout, but is canceled by SIGINT or SIGTERM. The caller must call done.
 func (c *cli) open(ctx context.Context) (cl *api.Client, until context.Context, done func(), err error) {
 	if cl, err = c.client(); err != nil {
 		return nil, nil, nil, err
@@ -169,7 +169,7 @@ func (c *cli) open(ctx context.Context) (cl *api.Client, until context.Context, 
 	return cl, until, func() { stop(); cl.Close() }, nil
 }
 
-// interruptible returns a context that an interrupt cancels.
+// interruptible returns a context that is canceled by SIGINT or SIGTERM.
 func interruptible(ctx context.Context) (context.Context, context.CancelFunc) {
 	return signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 }
@@ -203,13 +203,13 @@ func (c *cli) Print(v any, table func(w io.Writer)) error {
 	return writeTable(c.out, table)
 }
 
-// say writes a message for people to stderr.
+// say writes a human-readable message to stderr.
 func (c *cli) say(format string, args ...any) {
 	io.WriteString(c.talk, escaped(fmt.Sprintf(c.named(format)+"\n", args...), "\n"))
 }
 
-// named replaces the name cluster by that of this program where a text names a command to run, as
-// in "see cluster members".
+// named replaces "cluster" with the name of this binary wherever text suggests a command to run,
+// as in "see cluster members".
 func (c *cli) named(text string) string {
 	return c.advice.ReplaceAllString(text, strings.ReplaceAll(c.name, "$", "$$")+" $1")
 }
@@ -220,13 +220,13 @@ func isTTY(w any) bool {
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-// asks gives a command that calls confirm its flag.
+// asks adds the --yes flag to cmd. Every command that calls confirm needs it.
 func (c *cli) asks(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&c.yes, "yes", false, "do not ask for confirmation; needed in scripts")
 }
 
-// confirm asks the user to type a member's id (or another word). Without a terminal, --yes is
-// needed.
+// confirm prints what and requires the user to type word, usually a member's ID. --yes skips the
+// prompt, and is required if stdin is not a terminal.
 func (c *cli) confirm(what, word string) error {
 	if c.yes {
 		return nil
@@ -243,8 +243,8 @@ func (c *cli) confirm(what, word string) error {
 	return nil
 }
 
-// afterConfirm returns a context with a new timeout. A person may need longer than the timeout to
-// read the question and to answer it.
+// afterConfirm returns a context with a fresh --timeout, for the requests after confirm. The
+// original timeout may have expired while the user was answering the prompt.
 func (c *cli) afterConfirm(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(ctx), c.timeout)
 }

@@ -48,8 +48,8 @@ func (c *cli) configCmd() *cobra.Command {
 	return cmd
 }
 
-// check returns an error if the actor types of the program do not fit a configuration, or if a file
-// that it names cannot be used. Otherwise it returns the content of the token file.
+// check validates a configuration against the binary's actor types, and checks that the files it
+// names are usable. It returns the grants of the token file.
 func check(a config.Agent) (api.Grants, error) {
 	grants, _, err := (&tokenFile{path: a.TokenFile}).read()
 	_, keys := clusterKeys(a.ClusterKeyFile)

@@ -4,6 +4,6 @@ package command
 
 import "math"
 
-// descriptors returns the largest number of file descriptors of this process. This system has no
-// limit.
+// descriptors returns the maximum number of open file descriptors. Non-Unix systems are treated as
+// having no limit.
 func descriptors() int64 { return math.MaxInt64 }

@@ -7,7 +7,8 @@ import (
 	"syscall"
 )
 
-// descriptors returns the largest number of file descriptors of this process.
+// descriptors returns the maximum number of open file descriptors (the soft RLIMIT_NOFILE), or
+// math.MaxInt64 if the limit cannot be read.
 func descriptors() int64 {
 	var l syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &l); err != nil {

@@ -21,9 +21,9 @@ import (
 const (
 	headerTimeout = 5 * time.Second
 	bodyTimeout   = 30 * time.Second
-	answerTimeout = bodyTimeout + api.MaxWait + bodyTimeout // from the header of a request to the end of its answer
+	answerTimeout = bodyTimeout + api.MaxWait + bodyTimeout // from reading the request header to the end of the response
 	headerBytes   = 16 << 10
-	httpDrain     = 3 * time.Second // for requests under way when the member stops
+	httpDrain     = 3 * time.Second // how long a stopping member waits for requests in flight
 	idleGrace     = 500 * time.Millisecond
 )
 
@@ -35,9 +35,9 @@ func (a *agent) httpServer(h http.Handler) *http.Server {
 		ErrorLog: a.log.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug})}
 }
 
-// stopHTTP stops accepting requests and waits for running ones. From now on, each answer ends its
-// connection. Unused connections are closed a moment later, because a request may already be on its
-// way.
+// stopHTTP shuts the HTTP server down gracefully. First, every response starts to close its
+// connection. Idle connections stay open for up to idleGrace, because a request may already be on
+// its way. Then the server stops accepting requests and waits up to httpDrain for running ones.
 func (a *agent) stopHTTP() {
 	a.stopOnce.Do(func() {
 		a.api.Leaving()
@@ -54,8 +54,8 @@ func (a *agent) stopHTTP() {
 	})
 }
 
-// announced returns the API's address for other members: the bound host, or the advertised one if
-// the bound host is a wildcard.
+// announced returns the API address to advertise to other members. That is the bound address,
+// unless its host is a wildcard. Then the host is taken from advertise, or else from os.Hostname.
 func announced(bound net.Addr, advertise string) string {
 	host, port, err := net.SplitHostPort(bound.String())
 	if err != nil {
@@ -73,8 +73,8 @@ func announced(bound net.Addr, advertise string) string {
 	return net.JoinHostPort(advertise, port)
 }
 
-// hosts returns the names that callers may use for the API: the configured ones, and the addresses
-// that other members know.
+// hosts returns the host names that the API accepts in the Host header: those of the member's
+// advertised and bound addresses, and the configured ones.
 func (a *agent) hosts() []string {
 	var out []string
 	for _, h := range append([]string{a.cfg.Node.HTTPAddr, a.cfg.HTTPBind, a.cfg.Node.Advertise}, a.cfg.Hosts...) {
@@ -83,8 +83,8 @@ func (a *agent) hosts() []string {
 	return out
 }
 
-// credentials returns the member's certificate and CAs, or nil without TLS. As at the cluster port,
-// the certificate of another member does not replace this member's own.
+// credentials loads the member's certificate and CAs for the API, or returns nil without TLS. As
+// on the cluster port, a certificate file that was issued for another member is not accepted.
 func (a *agent) credentials() (*credentials.Set, error) {
 	t := a.cfg.Node.TLS
 	if t.CAFile == "" {
@@ -95,8 +95,8 @@ func (a *agent) credentials() (*credentials.Set, error) {
 	return credentials.Load(credentials.Files{CA: t.CAFile, Cert: t.CertFile, Key: t.KeyFile}, mine, a.log)
 }
 
-// certifies returns the cluster name that callers' certificates must have, or "" if certificates
-// give no rights.
+// certifies returns the cluster name that client certificates must contain, or "" if certificates
+// grant no rights.
 func certifies(c chainmail.Config) string {
 	if c.TLS.CAFile == "" || c.TLS.AnyRole {
 		return ""
@@ -104,8 +104,8 @@ func certifies(c chainmail.Config) string {
 	return c.ClusterName
 }
 
-// secure wraps a listener in TLS. Callers need a certificate of the CA, unless tokens identify
-// them.
+// secure wraps a listener in TLS. Clients must present a certificate signed by the CA. If tokens
+// is set, the certificate is optional, because clients can authenticate with a token.
 func secure(l net.Listener, c *credentials.Set, tokens bool) net.Listener {
 	auth := tls.RequireAndVerifyClientCert
 	if tokens {

@@ -58,8 +58,8 @@ func userName() string {
 	return ""
 }
 
-// declareLost shows the plan, asks for confirmation, and declares the members lost. If all of them
-// were given up before, it does nothing.
+// declareLost shows the plan, asks for confirmation, and declares the members lost. It does
+// nothing if all of them have already been declared lost.
 func (c *cli) declareLost(ctx context.Context, cl *api.Client, q coordinator.LossRequest, p coordinator.LossPlan) error {
 	if err := writeTable(c.talk, func(w io.Writer) { lossTable(w, p) }); err != nil {
 		return err
@@ -125,7 +125,8 @@ func lossTable(w io.Writer, p coordinator.LossPlan) {
 	}
 }
 
-// atStake writes a fraction of the circle and an estimate of its keys.
+// atStake formats a fraction of the token space and the estimated number of keys in it. A negative
+// number of keys means unknown and is omitted.
 func atStake(fraction float64, keys int) string {
 	s := fmt.Sprintf("%.2f %% of the circle", 100*fraction)
 	if keys >= 0 {

@@ -1,11 +1,12 @@
-// Package command makes a program the whole tool for a cluster with its own actor types:
+// Package command builds the complete server and command-line tool for a cluster with an
+// application's own actor types:
 //
 //	func main() { command.Main(Accounts, Orders) }
 //
-// The program runs members (agent), and it is the command line of the cluster: status, change,
-// actors and so on are clients of the members' HTTP API. docs/operations.md describes the commands.
-// They take the name of the program. The environment variables keep theirs: CLUSTER_HTTP_ADDR and so
-// on. Importing package command/demo adds the demo.
+// The subcommand agent runs a member. Most other subcommands (status, change, actors and so on)
+// are clients of the members' HTTP API. docs/operations.md describes the commands. Help texts and
+// hints use the name of the binary. Environment variables always have the prefix CLUSTER_, as in
+// CLUSTER_HTTP_ADDR. Importing package command/demo adds the subcommand demo.
 //
 // Exit codes:
 //
@@ -55,11 +56,12 @@ const (
 	exitDetached  = 130
 )
 
-// reasons maps an exit code to the error code that is shown if no server has sent one.
+// reasons maps an exit code to the text of the "Why:" line of an error. It is the fallback for
+// errors that carry no problem code from a server.
 var reasons = map[int]string{exitFailed: "failed", exitUsage: "usage", exitNoLeader: "no-leader", exitUnhealthy: "unhealthy", exitConflict: "conflict",
 	exitGaveUp: "gave-up", exitPreflight: "preflight", exitChanges: "changes", exitDetached: "detached"}
 
-// exitError is an error with the exit code of the process and the next command to run.
+// exitError is an error that carries the process exit code and a hint on what to run next.
 type exitError struct {
 	code int
 	next string
@@ -69,7 +71,8 @@ type exitError struct {
 func (e *exitError) Error() string { return e.err.Error() }
 func (e *exitError) Unwrap() error { return e.err }
 
-// runError is any error of a command that has begun to run. It is not one of cobra or pflag.
+// runError wraps an error returned by a command's RunE, to distinguish it from the usage errors of
+// cobra and pflag.
 type runError struct{ error }
 
 func (e runError) Unwrap() error { return e.error }
@@ -80,20 +83,21 @@ func fail(code int, next, format string, args ...any) error {
 
 func usage(format string, args ...any) error { return fail(exitUsage, "", format, args...) }
 
-// Main runs the command that the program's arguments name, and ends the process. Its members have
-// the given actor types, besides kv and counter.
+// Main runs the command given by os.Args and exits the process. Members that it starts host the
+// given actor types in addition to the built-in types kv and counter.
 func Main(types ...actor.Registered) { os.Exit(Run(nil, types...)) }
 
-// Run is like Main, but returns the exit code. If the command runs a member, configure may first change
-// its configuration, for example to add interceptors or traces. It may be nil. Limits that it
-// changes stay when SIGHUP reads the configuration again.
+// Run is like Main, but returns the exit code. If configure is not nil and the command starts a
+// member, Run first calls it to modify the member's configuration, for example to add interceptors
+// or tracing. Limits that configure changes keep their values when SIGHUP reloads the
+// configuration.
 func Run(configure func(*chainmail.Config), types ...actor.Registered) int {
 	name := strings.TrimSuffix(filepath.Base(os.Args[0]), ".exe")
 	c := &cli{name: name, types: types, adapt: configure, in: os.Stdin, out: os.Stdout, talk: os.Stderr}
 	return c.run(context.Background(), os.Args[1:])
 }
 
-// run is the whole program, except for the process: it returns the exit code.
+// run executes the command line args and returns the exit code. It does not exit the process.
 func (c *cli) run(ctx context.Context, args []string) int {
 	root := c.root()
 	for _, t := range c.types {
@@ -113,9 +117,10 @@ func (c *cli) run(ctx context.Context, args []string) int {
 	return c.explain(cmd, err)
 }
 
-// plain improves cobra's errors. A command names the arguments that it takes, not only their
-// number. A command group refuses unknown subcommands. A command marks its own errors, so that
-// they are not taken for wrong usage.
+// plain improves cobra's error handling for cmd and all its subcommands. A wrong argument count
+// reports the usage line, not only the expected number. A command group rejects unknown
+// subcommands. Errors from RunE are wrapped in runError, so that they are not mistaken for usage
+// errors.
 func plain(cmd *cobra.Command) {
 	if run := cmd.RunE; run != nil {
 		cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -149,7 +154,8 @@ func plain(cmd *cobra.Command) {
 	}
 }
 
-// longFlags makes -flag work like --flag. It does not change the values of flags.
+// longFlags rewrites -flag to --flag in args, so that both forms work. It leaves flag values
+// unchanged.
 func longFlags(root *cobra.Command, args []string) []string {
 	out := make([]string, len(args))
 	for i := 0; i < len(args); i++ {
@@ -170,7 +176,8 @@ func longFlags(root *cobra.Command, args []string) []string {
 	return out
 }
 
-// takesValue reports whether a command or one below it has a flag of a name that needs a value.
+// takesValue reports whether cmd or one of its subcommands has a flag with the given name that
+// requires a value.
 func takesValue(cmd *cobra.Command, name string) bool {
 	if f := cmp.Or(cmd.Flags().Lookup(name), cmd.PersistentFlags().Lookup(name)); f != nil {
 		return f.NoOptDefVal == ""
@@ -180,8 +187,8 @@ func takesValue(cmd *cobra.Command, name string) bool {
 
 var negative = regexp.MustCompile(`^-[0-9]`)
 
-// negativeLast keeps a negative number at the end from being read as a flag, as in: counter add k -5.
-// After a flag, the number is that flag's value.
+// negativeLast inserts "--" before a final negative number, as in "counter add k -5", so that it
+// is not parsed as a flag. A number that follows a flag is that flag's value and is left alone.
 func negativeLast(args []string) []string {
 	n := len(args) - 1
 	if n < 1 || !negative.MatchString(args[n]) || strings.HasPrefix(args[n-1], "-") || slices.Contains(args, "--") {
@@ -194,7 +201,7 @@ func negativeLast(args []string) []string {
 // exit code.
 func (c *cli) explain(cmd *cobra.Command, err error) int {
 	code, why, next := exitFailed, "", ""
-	text, similar, _ := strings.Cut(err.Error(), "\n\nDid you mean this?\n") // cobra's words
+	text, similar, _ := strings.Cut(err.Error(), "\n\nDid you mean this?\n") // cobra appends suggestions after this text
 	var x *exitError
 	var p *api.Problem
 	switch {
@@ -205,7 +212,7 @@ func (c *cli) explain(cmd *cobra.Command, err error) int {
 		}
 	case errors.As(err, &p):
 		code, why, next = codeOf(p), p.Code, p.Hint
-	case errors.Is(err, context.Canceled): // an interrupted request also counts as not answered
+	case errors.Is(err, context.Canceled): // checked first: an interrupted request also matches ErrNoEndpoint
 		code = exitDetached
 	case api.CertificateRefused(err):
 		code, why, next = exitNoLeader, "the API accepts only callers with a certificate of its CA", "set --cert-file and --key-file, or CLUSTER_CERT_FILE and CLUSTER_KEY_FILE"
@@ -242,7 +249,8 @@ func codeOf(p *api.Problem) int {
 	return exitFailed
 }
 
-// fromEnv sets each flag that is not on the command line from CLUSTER_<FLAG>.
+// fromEnv sets each flag that was not given on the command line from the environment variable
+// CLUSTER_<FLAG>.
 func fromEnv(flags *pflag.FlagSet) (err error) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		name := "CLUSTER_" + strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_"))

@@ -41,7 +41,7 @@ func (c *cli) bootstrapCmd() *cobra.Command {
 		if len(q.Voters) == 0 {
 			return usage("name the voters with --voter ID=HOST:PORT")
 		}
-		c.addrs = c.addrs[:min(len(c.addrs), 1)] // two members must not form two clusters
+		c.addrs = c.addrs[:min(len(c.addrs), 1)] // use one address only: a retry at another member could form a second cluster
 		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
 			cl.Hasty = false // the agent may still be starting
 			if err := cl.Do(ctx, http.MethodPost, "/v1/bootstrap", q, nil, ifNeeded); err != nil {
@@ -84,7 +84,7 @@ func (c *cli) joinCmd() *cobra.Command {
 
 const lookEvery = 50 * time.Millisecond
 
-// until calls f repeatedly until it reports that it is done, or ctx ends.
+// until polls f every lookEvery until it reports done or fails, or until ctx is done.
 func until(ctx context.Context, f func() (done bool, err error)) error {
 	for {
 		done, err := f()
@@ -99,8 +99,8 @@ func until(ctx context.Context, f func() (done bool, err error)) error {
 	}
 }
 
-// waitRegistered waits until the cluster lists the asked member, and returns its status. Before that,
-// no change can add the member.
+// waitRegistered waits until the queried member is registered in the cluster, and returns its
+// status. A change cannot add a member to the ring before that.
 func (c *cli) waitRegistered(ctx context.Context, cl *api.Client) (api.Status, error) {
 	var last api.Status
 	err := until(ctx, func() (bool, error) {
@@ -117,8 +117,9 @@ func (c *cli) waitRegistered(ctx context.Context, cl *api.Client) (api.Status, e
 	return last, err
 }
 
-// waitReady waits until the asked member is ready and ownership has settled. The member may not even
-// listen yet. An old placement does not count.
+// waitReady waits until the queried member is ready and the members agree on the owners of keys.
+// It keeps trying if the member is not listening yet. The member must have caught up with the
+// leader, so a stale placement cannot make it look ready.
 func (c *cli) waitReady(ctx context.Context, cl *api.Client) error {
 	var failed error
 	waits := ""
@@ -127,7 +128,7 @@ func (c *cli) waitReady(ctx context.Context, cl *api.Client) error {
 		defer done()
 		why, err := whyNotReady(q, cl)
 		if err != nil && ctx.Err() != nil {
-			return false, nil // the previous error says more
+			return false, nil // keep the previous error, which is more useful than the timeout
 		}
 		if failed = err; mayCome(err) {
 			return false, nil
@@ -148,7 +149,7 @@ func (c *cli) waitReady(ctx context.Context, cl *api.Client) error {
 	return fail(exitGaveUp, "cluster status", "not ready after %s: %s", c.timeout, waits)
 }
 
-// whyNotReady returns what waitReady still waits for, or "".
+// whyNotReady returns the reason why waitReady must keep waiting, or "" if there is none.
 func whyNotReady(ctx context.Context, cl *api.Client) (string, error) {
 	s, err := cl.CurrentStatus(ctx)
 	if err != nil || !s.Ready {
@@ -164,10 +165,10 @@ func whyNotReady(ctx context.Context, cl *api.Client) (string, error) {
 	return "", nil
 }
 
-// askEvery limits each single question to a member that is not ready yet.
+// askEvery is the timeout of each poll in waitReady.
 const askEvery = 2 * time.Second
 
-// mayCome reports whether an error may go away with time.
+// mayCome reports whether err is transient, so that a later attempt may succeed.
 func mayCome(err error) bool {
 	var p *api.Problem
 	if errors.As(err, &p) {
@@ -219,8 +220,8 @@ func (c *cli) leaveCmd() *cobra.Command {
 	return cmd
 }
 
-// waitGone asks the other members until they no longer list a member. If none of them has an API,
-// it does not wait.
+// waitGone polls the other members until the placement no longer lists member id. If none of them
+// has an HTTP API, it returns without waiting.
 func (c *cli) waitGone(ctx context.Context, cl *api.Client, id string, p membership.Placement) error {
 	var others []string
 	for _, m := range p.Members {
@@ -282,7 +283,7 @@ func membersTable(w io.Writer, ms []chainmail.MemberStatus, detailed bool) {
 	}
 }
 
-// stateOf returns "up" for a member without troubles, or what its trouble is.
+// stateOf returns the health of m for display: "up", or a short description of its problem.
 func stateOf(m chainmail.MemberStatus, ms []chainmail.MemberStatus) string {
 	switch {
 	case m.Down:
@@ -302,7 +303,7 @@ func stateOf(m chainmail.MemberStatus, ms []chainmail.MemberStatus) string {
 	return "up"
 }
 
-// unreached returns the members that are up, but that m does not reach.
+// unreached returns the IDs of the members that are up, but whose link to m is broken.
 func unreached(m chainmail.MemberStatus, ms []chainmail.MemberStatus) (ids []string) {
 	for _, o := range ms {
 		pair := [2]string{min(m.ID, o.ID), max(m.ID, o.ID)}

@@ -5,9 +5,9 @@ import (
 	"runtime/debug"
 )
 
-// ownLimit is the soft memory limit with which the process was started: that of GOMEMLIMIT, or
-// none.
+// ownLimit is the Go runtime's soft memory limit at process start: the value of GOMEMLIMIT, or no
+// limit.
 var ownLimit = debug.SetMemoryLimit(-1)
 
-// limitMemory sets the soft memory limit of the process. 0 means ownLimit.
+// limitMemory sets the soft memory limit of the process to n bytes. Zero restores ownLimit.
 func limitMemory(n int64) { debug.SetMemoryLimit(cmp.Or(n, ownLimit)) }

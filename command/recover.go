@@ -13,8 +13,8 @@ import (
 	"chainmail/internal/api"
 )
 
-// recoverTime is how long the members have at least to form the log again. They first wait until no
-// leader can be elected any more, and then elect one.
+// recoverTime is the minimum timeout for a recovery of the Raft cluster. Recovery is slow because
+// the members first wait until no leader can be elected any more, and only then elect a new one.
 const recoverTime = time.Minute
 
 func (c *cli) recoverCmd() *cobra.Command {
@@ -45,7 +45,8 @@ func (c *cli) recoverCmd() *cobra.Command {
 	return cmd
 }
 
-// recover shows the plan, asks for confirmation, and forms the log again.
+// recover shows the plan, asks for confirmation, and re-forms the Raft cluster from the surviving
+// members.
 func (c *cli) recover(ctx context.Context, cl *api.Client, q coordinator.RecoveryRequest, p coordinator.RecoveryPlan) error {
 	if err := writeTable(c.talk, func(w io.Writer) { recoveryTable(w, p, time.Now()) }); err != nil {
 		return err
@@ -69,7 +70,8 @@ func (c *cli) recover(ctx context.Context, cl *api.Client, q coordinator.Recover
 	})
 }
 
-// waiting reports whether keys wait for members.
+// waiting reports whether some keys are unavailable because a majority of their replicas is on the
+// lost members.
 func waiting(p coordinator.LossPlan) bool {
 	for _, x := range p.Types {
 		if x.Anew+x.Behind > 0 {

@@ -24,13 +24,13 @@ func (c *cli) ringCmd() *cobra.Command {
 	return cmd
 }
 
-// ringRow is one member of the ring.
+// ringRow describes one member in the output of "ring show".
 type ringRow struct {
 	Member string  `json:"member"`
 	Zone   string  `json:"zone"`
 	Weight int     `json:"weight"`
 	Tokens int     `json:"tokens"`
-	Owns   float64 `json:"owns"` // share of the circle
+	Owns   float64 `json:"owns"` // fraction of the token space
 	Holds  float64 `json:"holds"`
 }
 
@@ -75,7 +75,8 @@ func (c *cli) locateCmd() *cobra.Command {
 				}
 				out = append(out, l)
 			}
-			// The type is checked last, so that a member without a cluster reports that instead.
+			// Validate the type last, so that a member that has not joined a cluster reports that
+			// instead of an unknown type.
 			p, err := cl.Placement(ctx)
 			if err != nil {
 				return err
@@ -93,7 +94,7 @@ func (c *cli) locateCmd() *cobra.Command {
 	}}
 }
 
-// diffRow is one range whose replicas differ.
+// diffRow describes a range whose replica set differs between two rings.
 type diffRow struct {
 	Range    string   `json:"range"`
 	Fraction float64  `json:"fraction"`
@@ -139,7 +140,8 @@ func diffRows(p *membership.Placement, from, to string) ([]diffRow, error) {
 	}
 	rows := []diffRow{}
 	for _, m := range ring.Diff(rings[0], rings[1], p.Replicas[""]) {
-		// m.Gains and m.Loses name only one member, and these rings may be several steps apart.
+		// m.Gains and m.Loses each name only one member. That is not enough here, because the two
+		// rings may be several steps apart.
 		gains, loses := without(m.To, m.From), without(m.From, m.To)
 		rows = append(rows, diffRow{m.Range.String(), m.Range.Size(), m.From, m.To, gains, loses})
 	}

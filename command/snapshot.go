@@ -30,7 +30,7 @@ func (c *cli) snapshotCmd() *cobra.Command {
 	return cmd
 }
 
-// content is what a snapshot has.
+// content summarizes a snapshot: its header, and the number of keys and bytes of each type.
 type content struct {
 	File string `json:"file"`
 	snapshot.Head
@@ -40,7 +40,7 @@ type content struct {
 type typeContent struct {
 	Type  string `json:"type"`
 	Keys  int    `json:"keys"`
-	Bytes int    `json:"bytes"` // of their states, with what they remember
+	Bytes int    `json:"bytes"` // size of the keys' pages, including their dedup tables
 }
 
 func (x *content) add(typ string, pages map[string][]byte) {
@@ -114,8 +114,9 @@ func (c *cli) snapshotSaveCmd() *cobra.Command {
 	return cmd
 }
 
-// followLink returns the file in the same folder to which a link leads. It returns other paths
-// unchanged. A link such as "latest" will lead to another snapshot tomorrow.
+// followLink resolves path if it is a symlink to a file in the same directory, and returns other
+// paths unchanged. An incremental snapshot must record the real name of its base, because a link
+// such as "latest" will later point to another snapshot.
 func followLink(path string) string {
 	file, err := filepath.EvalSymlinks(path)
 	if err != nil {
@@ -129,8 +130,9 @@ func followLink(path string) string {
 	return filepath.Join(filepath.Dir(path), filepath.Base(file))
 }
 
-// replaceFile writes a file under another name first, so that an interrupted command leaves no file
-// that looks whole. It does not replace devices: for root, that would be the end of /dev/null.
+// replaceFile replaces path atomically: write fills a temporary file, which is then synced and
+// renamed. An interrupted command therefore leaves no partial file under the final name. Only
+// regular files are replaced; otherwise root could overwrite a device such as /dev/null.
 func replaceFile(path string, write func(f *os.File) error) error {
 	if s, err := os.Stat(path); err == nil && !s.Mode().IsRegular() {
 		return usage("%s exists and is not a regular file; name another one", path)
@@ -139,7 +141,7 @@ func replaceFile(path string, write func(f *os.File) error) error {
 	if err != nil {
 		return usage("%v", err)
 	}
-	defer os.Remove(f.Name()) // fails after the rename
+	defer os.Remove(f.Name()) // fails harmlessly after a successful rename
 	defer f.Close()
 	if err = write(f); err == nil {
 		err = errors.Join(f.Sync(), f.Close())
@@ -153,8 +155,8 @@ func replaceFile(path string, write func(f *os.File) error) error {
 	return err
 }
 
-// placement asks for the placement within the timeout. The commands for snapshots have no timeout
-// as a whole, so they would wait forever for a member that is frozen.
+// placement fetches the placement, limited by --timeout. The snapshot commands have no overall
+// timeout, so without this limit they would wait forever for a frozen member.
 func (c *cli) placement(ctx context.Context, cl *api.Client) (membership.Placement, error) {
 	ctx, done := context.WithTimeout(ctx, c.timeout)
 	defer done()
@@ -165,16 +167,17 @@ func (c *cli) placement(ctx context.Context, cl *api.Client) (membership.Placeme
 type saver struct {
 	*cli
 	client  *api.Client
-	base    *snapshot.Chain // nil: the snapshot is complete by itself
+	base    *snapshot.Chain // base of an incremental snapshot; nil for a full snapshot
 	content *content
 
-	typ string       // of the next key of base
-	key snapshot.Key // "": there is none any more
+	typ string       // actor type of key
+	key snapshot.Key // cursor in base; its Name is "" once base is exhausted
 }
 
 func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only []string) error {
-	// A member that has just started, or that does not reach the others, may not know all types.
-	// Without a leader there are no new ones.
+	// Let the member catch up with the leader first: one that has just started or is partitioned
+	// may not know all actor types. A missing leader is not an error, because no types can be
+	// added without one.
 	var why *api.Problem
 	first, done := context.WithTimeout(ctx, s.timeout)
 	defer done()
@@ -234,7 +237,7 @@ func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only 
 			}
 		}
 	}
-	for s.key.Name != "" { // the rest of the base must be sound, too
+	for s.key.Name != "" { // read the rest of the base to verify its integrity
 		if err := s.nextOfBase(); err != nil {
 			return err
 		}
@@ -242,7 +245,8 @@ func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only 
 	return w.Close()
 }
 
-// unchanged reports whether a key had the same state in the base.
+// unchanged reports whether k has the same state in the base snapshot. It advances the cursor in
+// the base, so keys must be passed in order.
 func (s *saver) unchanged(typ string, k *snapshot.Key) (bool, error) {
 	for s.key.Name != "" && (s.typ < typ || s.typ == typ && s.key.Name < k.Name) {
 		if err := s.nextOfBase(); err != nil {
@@ -270,7 +274,8 @@ func (c *cli) snapshotVerifyCmd() *cobra.Command {
 	}}
 }
 
-// verify reads a whole snapshot, and returns what it has of the wanted keys.
+// verify reads and checks a whole snapshot. It returns a summary of the keys for which want
+// returns true.
 func verify(path string, want func(typ string, k *snapshot.Key) bool) (*content, error) {
 	x := &content{File: path, Types: []typeContent{}}
 	var err error
@@ -283,7 +288,7 @@ func verify(path string, want func(typ string, k *snapshot.Key) bool) (*content,
 	return x, err
 }
 
-// eachKey calls f with every key of a snapshot, in their order.
+// eachKey calls f for every key of a snapshot, ordered by type and name.
 func eachKey(path string, f func(typ string, k snapshot.Key) error) (snapshot.Head, error) {
 	in, err := snapshot.Open(path)
 	if err != nil {
@@ -333,7 +338,7 @@ func (c *cli) snapshotRestoreCmd() *cobra.Command {
 		}
 		cl.Hasty = false // from now on, wait for members that restart
 		var out restored
-		missing := map[string]bool{} // members that the cluster lacks, and to which keys are pinned
+		missing := map[string]bool{} // members that keys are pinned to, but that the cluster does not have
 		want := func(typ string, k *snapshot.Key) bool {
 			if len(args) > 1 && typ != args[1] || len(args) > 2 && k.Name != args[2] {
 				return false
@@ -387,7 +392,7 @@ func (c *cli) snapshotRestoreCmd() *cobra.Command {
 	return cmd
 }
 
-// repeatHint tells how to finish a restore that has ended early.
+// repeatHint returns the hint on how to complete a restore that ended early.
 func repeatHint(overwrite bool) string {
 	if overwrite {
 		return "run the same command again, but stop the writers first: it starts over, and replaces what was written since"
@@ -396,8 +401,8 @@ func repeatHint(overwrite bool) string {
 }
 
 const (
-	// restoreBytes and restoreKeys are the size from which on keys are sent, and restoreParts is how
-	// many requests are sent at the same time.
+	// restoreBytes and restoreKeys limit the batch of keys in one restore request; a single larger
+	// key is sent alone. restoreParts is the number of concurrent requests.
 	restoreBytes = 1 << 20
 	restoreKeys  = 512
 	restoreParts = 4

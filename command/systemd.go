@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// notifyEvery is how often systemd is told that the member still runs. It has to be less than half
-// of WatchdogSec in the unit.
+// notifyEvery is the interval between keep-alive pings to systemd's watchdog. It must be less than
+// half of WatchdogSec in the unit.
 const notifyEvery = time.Second
 
 // notify sends a state to systemd, in the format of sd_notify(3). It does nothing if systemd did
@@ -29,8 +29,9 @@ func (a *agent) notify(state string) {
 	}
 }
 
-// notifyReady tells systemd when the member serves, and until then what it waits for. If the member
-// hangs, so does notifyReady, and the watchdog of systemd ends the process.
+// notifyReady pings systemd's watchdog every notifyEvery until ctx is done. Each ping reports
+// either that the member is ready or the first readiness check that fails. If the member hangs,
+// the pings stop and systemd kills the process.
 func (a *agent) notifyReady(ctx context.Context) {
 	if os.Getenv("NOTIFY_SOCKET") == "" {
 		return

@@ -15,7 +15,7 @@ import (
 // oneLine escapes every character that is not printable, including line breaks and tabs.
 func oneLine(s string) string { return escaped(s, "") }
 
-// shortened returns the beginning of a long text, with a mark that there is more.
+// shortened truncates s to at most longest characters, and marks the cut with an ellipsis.
 func shortened(s string) string {
 	if r := []rune(s); len(r) > longest {
 		return string(r[:longest-1]) + "…"
@@ -23,10 +23,11 @@ func shortened(s string) string {
 	return s
 }
 
-// longest is how many characters of a value a table shows.
+// longest is the maximum number of characters of a value that a table shows.
 const longest = 80
 
-// escaped writes each character that is neither printable nor in keep as a Go escape sequence.
+// escaped returns s with each character that is neither printable nor in keep replaced by a Go
+// escape sequence.
 func escaped(s, keep string) string {
 	var b strings.Builder
 	for len(s) > 0 {

@@ -26,7 +26,8 @@ const day = 24 * time.Hour
 // maxDays is the longest lifetime that fits in a time.Duration, about 292 years.
 const maxDays = int(math.MaxInt64 / day)
 
-// lifetime returns the value of --days as a duration. what names the CA or certificate in errors.
+// lifetime validates the value of --days and returns it as a duration. The argument what ("a CA"
+// or "a certificate") is used in the error message.
 func lifetime(what string, days int) (time.Duration, error) {
 	if days < 1 || days > maxDays {
 		return 0, usage("--days=%d: %s is valid for 1 to %d days", days, what, maxDays)
@@ -117,7 +118,7 @@ func (c *cli) tlsCertCmd() *cobra.Command {
 				if r.Role != transport.RoleMember {
 					return usage("--config is for members, and the role is %s", r.Role)
 				}
-				if _, err := os.Lstat(file); !errors.Is(err, os.ErrNotExist) { // before the certificate is created
+				if _, err := os.Lstat(file); !errors.Is(err, os.ErrNotExist) { // fail before the certificate is created
 					return fail(exitFailed, "", "%s exists and will not be overwritten", file)
 				}
 			}
@@ -156,8 +157,9 @@ func (c *cli) tlsCertCmd() *cobra.Command {
 	return cmd
 }
 
-// folder creates a folder with the CA's certificate, the member's own and a configuration. They
-// belong in the folder target of the member's host.
+// folder implements --install. It creates a directory named after the member, with the CA
+// certificate, the member's certificate and key, and a configuration. The configuration expects
+// these files in the directory target on the member's host.
 func (c *cli) folder(r certs.Request, caDir, target string, join []string) (err error) {
 	ca, err := os.ReadFile(certs.CA(caDir).Cert)
 	if err != nil {
@@ -167,7 +169,7 @@ func (c *cli) folder(r certs.Request, caDir, target string, join []string) (err 
 		return fail(exitFailed, "", "%w", err)
 	}
 	defer func() {
-		if err != nil { // or the corrected command would find the folder, and fail
+		if err != nil { // otherwise a second attempt would fail because the directory exists
 			os.RemoveAll(r.ID)
 		}
 	}()
@@ -188,7 +190,8 @@ func (c *cli) folder(r certs.Request, caDir, target string, join []string) (err 
 	if err := writeConfig(config, x, r.Hosts, server); err != nil {
 		return err
 	}
-	// On the host, the service is in the group of the folder. Here, nobody else can open the folder.
+	// Make the files group-readable: on the member's host, the service reads them through the
+	// directory's group. That is safe here, because only the owner can open this directory.
 	for _, file := range []string{files.Key, files.Cert, filepath.Join(r.ID, "ca.pem"), config} {
 		if err := os.Chmod(file, 0o640); err != nil {
 			return fail(exitFailed, "", "%w", err)
@@ -211,8 +214,9 @@ func (c *cli) configure(file string, x issued, hosts []string) error {
 	return nil
 }
 
-// writeConfig writes a new configuration. If a host is an IP address, the member listens only there.
-// Otherwise the others find it by the first name.
+// writeConfig creates a member's configuration file, including the additional lines in more. If
+// one of hosts is an IP address, the member binds to it. Otherwise it advertises the first host
+// name.
 func writeConfig(file string, x issued, hosts []string, more string) error {
 	var b bytes.Buffer
 	x.configuration(&b)
@@ -233,7 +237,7 @@ func writeConfig(file string, x issued, hosts []string, more string) error {
 	return nil
 }
 
-// configuration writes the lines that use the certificate of a member.
+// configuration writes the configuration lines that make a member use this certificate.
 func (x issued) configuration(w io.Writer) {
 	fmt.Fprintf(w, "node_id      = %q\ncluster_name = %q\ntls {\n", x.ID, x.Cluster)
 	fmt.Fprintf(w, "  ca_file   = %q\n  cert_file = %q\n  key_file  = %q\n}\n", x.CA, x.Cert, x.Key)

@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	// minToken is the minimum length of a token, in characters. So a random one has 128 bits or
-	// more, even if it is written in hexadecimal.
+	// minToken is the minimum length of an API token, in characters. A random token of this length
+	// has at least 128 bits, even in hexadecimal.
 	minToken = 32
 	// tokensEvery is how often the agent checks whether the token file has changed.
 	tokensEvery = time.Second
@@ -51,13 +51,15 @@ func (c *cli) tokenCmd() *cobra.Command {
 		}}
 }
 
-// tokenFile is the file that says who may do what. An empty path means that there is none.
+// tokenFile is the access control file (acl.token_file), which grants rights to tokens and
+// certificates. An empty path means that none is configured.
 type tokenFile struct {
 	path string
-	seen string // the content that was read last
+	seen string // content or error text of the last read, to detect changes
 }
 
-// read returns the lines, and reports whether the file has changed since the last call.
+// read parses the file and returns its grants. It also reports whether the file has changed since
+// the last call.
 func (f *tokenFile) read() (g api.Grants, changed bool, err error) {
 	if f.path == "" {
 		return nil, false, nil
@@ -72,8 +74,8 @@ func (f *tokenFile) read() (g api.Grants, changed bool, err error) {
 	return g, changed, err
 }
 
-// secretLines returns the lines of a file with secrets, by number. Empty lines and comments are
-// left out.
+// secretLines iterates over the lines of a token or key file, with their line numbers (from 1). It
+// skips empty lines and comments.
 func secretLines(text string) iter.Seq2[int, string] {
 	return func(yield func(int, string) bool) {
 		for i, line := range strings.Split(text, "\n") {
@@ -84,7 +86,8 @@ func secretLines(text string) iter.Seq2[int, string] {
 	}
 }
 
-// parseGrants parses lines that each consist of a right or a permission, and of who has it.
+// parseGrants parses a token file. Each line has a right or a permission, followed by the token or
+// certificate that holds it. At least one line must grant the right operate.
 func parseGrants(path, text string) (api.Grants, error) {
 	var all api.Grants
 	operates := false
@@ -128,8 +131,8 @@ func parseGrant(line string) (g api.Grant, err error) {
 	return g, err
 }
 
-// certificateName returns ROLE/ID if a certificate can have them. Members need no rights of the
-// file.
+// certificateName validates name as the ROLE/ID of a certificate and returns it. It rejects the
+// role member, because members need no grants from the token file.
 func certificateName(name string) (string, error) {
 	role, id, _ := strings.Cut(name, "/")
 	_, err := transport.Name(transport.DefaultCluster, role, id)
@@ -139,11 +142,12 @@ func certificateName(name string) (string, error) {
 	return name, nil
 }
 
-// idle returns a text for each line that gives nothing here, which may be a mistake. It may also be
-// for an actor type that comes later.
+// idle returns a warning for each grant that has no effect on this member. Such a grant may be a
+// mistake, but it may also be meant for an actor type that is deployed later. certificates is true
+// if client certificates identify callers.
 func idle(all api.Grants, types []actor.Registered, certificates bool) (why []string) {
 	known := api.Signatures(types)
-	for typ := range known { // all keys can be watched
+	for typ := range known { // every type also has the pseudo-method watch
 		known[typ] = append(known[typ], actor.Signature{Name: "watch"})
 	}
 	for _, g := range all {
@@ -157,8 +161,8 @@ func idle(all api.Grants, types []actor.Registered, certificates bool) (why []st
 	return why
 }
 
-// tokenHash returns the hash of a token that is written as itself, or as sha256: and the hash in
-// hexadecimal.
+// tokenHash returns the hash of a token from the token file. The file has either the token in
+// plain text, or "sha256:" followed by its hash in hexadecimal.
 func tokenHash(token string) (h api.TokenHash, err error) {
 	if strings.Contains(token, " #") || strings.Contains(token, "\t#") {
 		return h, errors.New("a comment would become a part of the token; put it on a line of its own")
@@ -179,8 +183,8 @@ func tokenHash(token string) (h api.TokenHash, err error) {
 	return api.HashToken(token), nil
 }
 
-// clusterKeys reads the keys that members share, one on each line. An empty path means that there
-// are none.
+// clusterKeys reads the members' pre-shared secret keys (cluster_key_file), one per line. It
+// returns nil if path is empty.
 func clusterKeys(path string) (keys [][]byte, err error) {
 	if path == "" {
 		return nil, nil
@@ -201,8 +205,8 @@ func clusterKeys(path string) (keys [][]byte, err error) {
 	return keys, nil
 }
 
-// readTokens reads the token file if it has changed, or always if must is set. If the file is
-// wrong, the old content stays valid.
+// readTokens reloads the token file if it has changed, or unconditionally if must is set. If the
+// file is invalid, the previous grants stay in effect.
 func (a *agent) readTokens(must bool) {
 	g, changed, err := a.tokens.read()
 	switch {
@@ -217,7 +221,7 @@ func (a *agent) readTokens(must bool) {
 	}
 }
 
-// reportIdle logs the lines of the token file that may be mistakes.
+// reportIdle logs a warning for each grant that has no effect; see idle.
 func (a *agent) reportIdle(g api.Grants) {
 	for _, why := range idle(g, a.cfg.Node.Types, certifies(a.cfg.Node) != "") {
 		a.log.Warn("a line of the token file has no effect", "error", why)

@@ -19,9 +19,9 @@ import (
 
 const (
 	topEvery  = 2 * time.Second
-	topWidth  = 80 // without a terminal, or if it does not tell its size
+	topWidth  = 80 // default if there is no terminal or its size is unknown
 	topHeight = 24
-	ctrlC     = 3 // a terminal that passes on each key sends no signal
+	ctrlC     = 3 // in raw mode, Ctrl-C arrives as this byte instead of as SIGINT
 
 	eraseAll, eraseLine, eraseBelow, toBegin = "\x1b[2J", "\x1b[K", "\x1b[J", "\x1b[H"
 )
@@ -32,7 +32,7 @@ func (c *cli) uiCmd() *cobra.Command {
 			if err := cl.Do(ctx, "GET", "/livez", nil, nil, true); err != nil {
 				return err
 			}
-			address := cl.Endpoints()[0] + "/ui/" // of the member that has answered
+			address := cl.Endpoints()[0] + "/ui/" // the first endpoint is the one that answered
 			return c.Print(map[string]string{"address": address}, func(w io.Writer) { fmt.Fprintln(w, address) })
 		})
 	}}
@@ -53,20 +53,21 @@ func (c *cli) topCmd() *cobra.Command {
 	}}
 }
 
-// top shows the cluster on a terminal until somebody presses q.
+// top redraws the cluster overview on a terminal every topEvery, until the user presses q or
+// Ctrl-C.
 func (c *cli) top(ctx context.Context, in, out *os.File) error {
 	cl, ctx, done, err := c.open(ctx)
 	if err != nil {
 		return err
 	}
 	defer done()
-	before, err := term.MakeRaw(int(in.Fd())) // passes on each key without JoinRing
+	before, err := term.MakeRaw(int(in.Fd())) // deliver each key press without waiting for Enter
 	if err != nil {
 		return err
 	}
 	defer term.Restore(int(in.Fd()), before)
 	defer io.WriteString(out, "\r\n")
-	go func() { // ends with the process
+	go func() { // may stay blocked in Read until the process exits
 		key := make([]byte, 1)
 		for {
 			if n, err := in.Read(key); err != nil || n == 1 && (key[0] == 'q' || key[0] == ctrlC) {
@@ -100,8 +101,8 @@ func (c *cli) top(ctx context.Context, in, out *os.File) error {
 	}
 }
 
-// topLines returns an overview as lines of at most width characters. Without a height, nothing is
-// left out.
+// topLines renders an overview as lines of at most width characters. It shortens the tables to fit
+// in height lines; a height of 0 means no limit.
 func topLines(o api.Overview, width, height int) []string {
 	var head []string
 	add := func(format string, args ...any) { head = append(head, cut(fmt.Sprintf(format, args...), width)) }
@@ -147,7 +148,7 @@ func topLines(o api.Overview, width, height int) []string {
 	return fit(head, height, members, late, hot, events)
 }
 
-// troubledFirst returns members with those first that may need somebody.
+// troubledFirst returns the members reordered so that those whose state is not "up" come first.
 func troubledFirst(all []chainmail.MemberStatus) (out []chainmail.MemberStatus) {
 	for _, up := range []bool{false, true} {
 		for _, m := range all {
@@ -159,8 +160,9 @@ func troubledFirst(all []chainmail.MemberStatus) (out []chainmail.MemberStatus) 
 	return out
 }
 
-// fit joins the parts of a screen, with an empty line before each. Parts without content are left
-// out. If there are too many lines, the last parts lose theirs first.
+// fit appends the parts (tables) to lines, with an empty line before each. It skips parts that
+// have only a header line. If height is positive, it truncates the parts to fit: earlier parts
+// take priority, but leave space for up to three lines of each later one.
 func fit(lines []string, height int, parts ...[]string) []string {
 	for i, p := range parts {
 		left := len(p)
@@ -180,13 +182,13 @@ func fit(lines []string, height int, parts ...[]string) []string {
 	return lines
 }
 
-// row aligns four cells. The last two are numbers.
+// row formats a table row of four cells. The last two are numbers and are right-aligned.
 func row(width int, name, state, a, b string) string {
 	name, state = cut(name, width-40), cut(state, 20)
 	return fmt.Sprintf("%-*s %-20s %8s %9s", width-40, name, state, a, b)
 }
 
-// cut returns a text as one line of at most width characters.
+// cut escapes s to a single line and truncates it to at most width characters.
 func cut(s string, width int) string {
 	r := []rune(oneLine(s))
 	if len(r) > max(width, 1) {
@@ -195,7 +197,7 @@ func cut(s string, width int) string {
 	return string(r)
 }
 
-// formatDuration writes a duration with two or three digits.
+// formatDuration formats d rounded to two or three significant digits.
 func formatDuration(d time.Duration) string {
 	for _, unit := range []time.Duration{time.Second, time.Millisecond, time.Microsecond} {
 		if d >= 10*unit {
@@ -208,8 +210,9 @@ func formatDuration(d time.Duration) string {
 	return d.String()
 }
 
-// quantile describes the duration that divides the faster calls from the slower ones. At the last
-// bound of the measurement, it is only known that the slower calls took longer.
+// quantile formats the latency quantile d, for example as "99 % within 5ms". faster and slower
+// name the fractions of calls below and above it. If d reaches the histogram's highest bucket
+// bound, it is only a lower bound, so the text has the form "1 % over d".
 func quantile(d time.Duration, faster, slower string) string {
 	if d >= calls.Bounds[len(calls.Bounds)-1] {
 		return slower + " over " + formatDuration(d)
@@ -217,7 +220,7 @@ func quantile(d time.Duration, faster, slower string) string {
 	return faster + " within " + formatDuration(d)
 }
 
-// spark draws the calls of the last hour, with one character for a minute.
+// spark draws a sparkline of the call rate with one character per minute, oldest first.
 func spark(minutes []chainmail.Minute) string {
 	maximum := 0.0
 	for _, m := range minutes {

@@ -17,7 +17,7 @@ import (
 	"chainmail/internal/schema"
 )
 
-// signature returns a method, if this program knows it.
+// signature returns the signature of a method, and whether this binary knows the method.
 func (c *cli) signature(typ, method string) (s actor.Signature, ok bool) {
 	all := api.Signatures(c.types)[typ]
 	i := slices.IndexFunc(all, func(s actor.Signature) bool { return s.Name == method })
@@ -27,9 +27,9 @@ func (c *cli) signature(typ, method string) (s actor.Signature, ok bool) {
 	return all[i], true
 }
 
-// checkMessage refuses a message with fields that its method does not have. It also refuses a call
-// without the message that the method needs; message is nil then. It leaves types and methods that
-// this program does not know to the members, which may run another version.
+// checkMessage validates a JSON message before it is sent. It rejects a message with fields that
+// the method does not have, and a missing (nil) message if the method needs one. Types and methods
+// that this binary does not know pass, because the members may run another version.
 func (c *cli) checkMessage(typ, method string, message []byte) error {
 	s, ok := c.signature(typ, method)
 	if !ok {
@@ -53,8 +53,9 @@ func (c *cli) checkMessage(typ, method string, message []byte) error {
 	return nil
 }
 
-// clusterTypes returns the types in the replica counts of a placement, or an error if a needed type
-// is missing. A type stays there when no member runs it any more, because its keys may still exist.
+// clusterTypes returns the sorted names of the actor types in replicas, the replica counts of a
+// placement. It fails if one of the needed types is missing. A type stays in the placement even
+// when no member runs it any more, because its keys may still exist.
 func clusterTypes(replicas map[string]int, needed ...string) ([]string, error) {
 	types := slices.DeleteFunc(slices.Sorted(maps.Keys(replicas)), func(typ string) bool { return typ == "" })
 	for _, typ := range needed {
@@ -95,18 +96,18 @@ func (c *cli) actorsSchemaCmd() *cobra.Command {
 	}}
 }
 
-// argument is what an argument of a command names.
+// argument is the kind of a positional argument, for shell completion.
 type argument int
 
 const (
 	otherArg argument = iota
 	typeArg
-	methodArg  // of the type in the first argument, without those that take a stream
-	messageArg // for the method in the argument before
+	methodArg  // a method of the type in the first argument, except those that take a stream
+	messageArg // the message for the method in the preceding argument
 )
 
-// complete returns the completion of a command's arguments. Names come from the types that this
-// program knows, so no member has to answer.
+// complete returns the shell completion function for a command with the given kinds of arguments.
+// It completes from the types compiled into this binary, so it works without a running member.
 func (c *cli) complete(takes ...argument) cobra.CompletionFunc {
 	return func(_ *cobra.Command, args []string, _ string) (out []cobra.Completion, _ cobra.ShellCompDirective) {
 		if len(args) >= len(takes) {

@@ -13,22 +13,24 @@ import (
 )
 
 // Raft's configuration has an address for each server, and only a leader can change it. If most
-// voters get new addresses at the same time, they must find each other before there is a leader. So
-// Raft dials members by their ids, and each member remembers where it has found the others.
+// voters get new addresses at the same time, they must find each other before they can elect a
+// leader. Raft therefore dials members by ID, and each member keeps its own table of the addresses
+// at which it has found the others.
 //
-// Anybody may say that a member is at an address. Only the id counts that the connection to this
-// address proves. Raft's connections prove it again; see layer.Dial.
+// An address that somebody reports is only a hint. It is used only after a connection to it has
+// authenticated the expected member ID. Raft's connections check the ID again; see layer.Dial.
 
-// places has the addresses of servers that are not where Raft's configuration says.
+// places overrides the addresses in Raft's configuration for servers that have moved.
 type places struct {
 	self  membership.Member
 	mu    sync.Mutex
-	found map[string]place  // by member
-	told  map[string]string // where servers say that they are; the next search looks there
+	found map[string]place  // verified addresses, by member ID
+	told  map[string]string // unverified addresses that servers have reported; search tries them
 }
 
-// place is where a server was found. It is forgotten when Raft's configuration has another address
-// than listed.
+// place is an address override. addr is where the server was found, and listed is the address that
+// Raft's configuration had at that time. The override is dropped when the configured address
+// changes.
 type place struct{ addr, listed string }
 
 func (p *places) set(s raft.Server, addr string) {
@@ -40,14 +42,15 @@ func (p *places) set(s raft.Server, addr string) {
 	p.found[string(s.ID)] = place{addr, string(s.Address)}
 }
 
-// remove makes Raft's configuration count for a server again.
+// remove drops the override for a server, so that its address in Raft's configuration applies
+// again.
 func (p *places) remove(id string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.found, id)
 }
 
-// hear notes where a server says that it is.
+// hear records the address that a server reports for itself.
 func (p *places) hear(id, addr string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -57,14 +60,14 @@ func (p *places) hear(id, addr string) {
 	p.told[id] = addr
 }
 
-// heard returns where servers have said that they are.
+// heard returns the addresses that servers have reported for themselves.
 func (p *places) heard() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Collect(maps.Values(p.told))
 }
 
-// apply sets the addresses of servers to those at which they were found.
+// apply replaces the addresses in servers with their overrides, in place, and returns servers.
 func (p *places) apply(servers []raft.Server) []raft.Server {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -73,20 +76,21 @@ func (p *places) apply(servers []raft.Server) []raft.Server {
 			servers[i].Address = raft.ServerAddress(p.self.Address)
 		} else if at, ok := p.found[string(s.ID)]; ok && (at.listed == string(s.Address) || nowhere(string(s.ID)) == string(s.Address)) {
 			servers[i].Address = raft.ServerAddress(at.addr)
-		} else { // otherwise it would count again when the server returns to the listed address
+		} else { // drop a stale override, or it would apply again if the old address returns
 			delete(p.found, string(s.ID))
 		}
 	}
 	return servers
 }
 
-// nowhere returns an address for a member whose address now belongs to another one. Nobody will ever
-// be there. The log and Raft's configuration allow each address only once.
+// nowhere returns an unresolvable placeholder address for a member whose address another member
+// has taken over. It is needed because addresses must be unique, both in the placement and in
+// Raft's configuration.
 func nowhere(id string) string { return id + ".invalid:1" }
 
-// releaseAddress removes an address in the log from a member that is no longer there, if the registering
-// member answers there now. Otherwise two members that exchange their addresses would wait for each
-// other.
+// releaseAddress frees the address of the registering member m if the placement lists it for
+// another member, but m answers there now. The other member gets a placeholder address. Without
+// this, two members that swap their addresses would wait for each other forever.
 func (c *proposer) releaseAddress(ctx context.Context, m membership.Member) error {
 	p := c.Placement()
 	for _, o := range p.Members {
@@ -104,8 +108,8 @@ func (c *proposer) releaseAddress(ctx context.Context, m membership.Member) erro
 	return nil
 }
 
-// byID makes Raft dial the other members by their ids. For this member it returns the address that
-// the others see.
+// byID is a raft.ServerAddressProvider that makes Raft dial the other members by ID. For this
+// member, it returns the advertised address.
 type byID struct{ *local }
 
 func (c byID) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
@@ -115,7 +119,8 @@ func (c byID) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 	return raft.ServerAddress(id), nil
 }
 
-// answersAt reports whether a member answers at an address. The connection proves its id.
+// answersAt reports whether the member with the given ID answers at an address. The connection
+// authenticates the ID.
 func (c *local) answersAt(id, addr string) bool {
 	if id == c.cfg.Self.ID {
 		return addr == c.cfg.Self.Address
@@ -124,15 +129,16 @@ func (c *local) answersAt(id, addr string) bool {
 	return err == nil
 }
 
-// statusOfMember returns the status of a member at an address, if it answers immediately.
+// statusOfMember requests the status of the given member at an address. It times out after half a
+// heartbeat timeout.
 func (c *local) statusOfMember(id, addr string) (Status, error) {
 	ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat/2)
 	defer done()
 	return readStatus(c.cfg.Requests.RequestAt(ctx, addr, id, KindStatus, nil))
 }
 
-// meet notes that a server of the Raft group is at another address than before, if it answers there
-// and no longer at the old one.
+// meet records a new address for a server of the Raft group, if the server answers there and no
+// longer answers at its old address.
 func (c *local) meet(id, addr string) {
 	s, ok := c.server(id)
 	if !ok || id == c.cfg.Self.ID || string(s.Address) == addr || c.answersAt(id, string(s.Address)) || !c.answersAt(id, addr) {
@@ -146,8 +152,8 @@ func (c *local) meet(id, addr string) {
 	}
 }
 
-// search asks for other members at all addresses where they may be, and at those that the members
-// there name. It returns the addresses that answer.
+// search requests the status at all known addresses and, recursively, at the addresses in the
+// responses. It records servers that have moved, and returns the addresses that responded.
 func (c *local) search(ctx context.Context) (answer []string) {
 	ctx, done := context.WithTimeout(ctx, c.cfg.Heartbeat)
 	defer done()

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// known returns the addresses at which the cluster may be found: those in the configuration, those
-// of Raft, those in the placement, and those that members have told.
+// known returns all addresses at which other members may be found: those from Config.RetryJoin,
+// Raft's configuration and the placement, and those that members have reported.
 func (c *local) known() []string {
 	addrs := append(c.places.heard(), c.found.Load().addrs...)
 	for _, s := range c.servers() {
@@ -24,9 +24,9 @@ func (c *local) known() []string {
 	return slices.DeleteFunc(slices.Compact(addrs), func(a string) bool { return a == c.cfg.Self.Address })
 }
 
-// toLeader sends a request to the leader. If this member does not know the leader, it asks the
-// other members. The one that answers then passes the request on, because this member may be unable
-// to reach the leader itself.
+// toLeader sends a request to the leader. If this member knows no leader, it asks the other
+// members. It then relays the request through the member that knew the leader, because it may be
+// unable to reach the leader directly.
 func (c *local) toLeader(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
 	if addr, _ := c.raft.LeaderWithID(); addr != "" && string(addr) != c.cfg.Self.Address {
 		return c.cfg.Requests.Request(ctx, string(addr), kind, payload)
@@ -41,8 +41,8 @@ func (c *local) toLeader(ctx context.Context, kind uint8, payload []byte) ([]byt
 	return c.cfg.Requests.Request(ctx, via, KindPass, append([]byte{kind}, payload...))
 }
 
-// passOn sends the leader a request that another member could not send itself. A request is passed
-// on only once.
+// passOn relays a KindPass request to the leader, for a member that could not send it directly. A
+// request is relayed at most once.
 func (c *answerer) passOn(ctx context.Context, b []byte) ([]byte, error) {
 	if len(b) == 0 || b[0] == KindPass {
 		return nil, errors.New("request to pass on: it has no kind, or was passed on before")
@@ -57,11 +57,11 @@ func (c *answerer) passOn(ctx context.Context, b []byte) ([]byte, error) {
 	return c.cfg.Requests.Request(ctx, string(addr), b[0], b[1:])
 }
 
-// askForLeader asks all members that it knows for the leader, at the same time, because some may
-// not answer. via is the address of the member that knew the leader.
+// askForLeader asks all known members for the leader's address. It asks them concurrently, because
+// some may not respond. via is the address of the member that knew the leader.
 //
-// A member that was removed while it was away no longer gets the log. It learns of its removal
-// here, from ErrRemoved.
+// A member that was removed while it was offline no longer receives the Raft log. It learns of its
+// removal here, from ErrRemoved.
 func (c *local) askForLeader(ctx context.Context) (leader, via string, err error) {
 	ctx, done := context.WithTimeout(ctx, c.cfg.Heartbeat/2)
 	defer done()
@@ -94,17 +94,17 @@ func (c *local) askForLeader(ctx context.Context) (leader, via string, err error
 	return "", "", ErrNoLeader
 }
 
-// rejoin searches for the other members while there is no leader, because they may have new addresses.
-// It also asks the cluster to let this member in again if it was taken out of the Raft group while it
-// was away. The member has its log, but nobody sends it new entries. If the member is still in the
-// group, asking changes nothing.
+// rejoin runs until Close. Whenever there is no leader, it searches for the other members, which
+// may have new addresses, and sends them a join request. This readmits a member that was removed
+// from the Raft group while it was offline: such a member still has its Raft log, but receives no
+// new entries. For a member that is still in the group, the request has no effect.
 func (c *Coordinator) rejoin() {
 	for c.sleep(c.ctx, min(c.cfg.Heartbeat, time.Second)) == nil {
 		if c.Led() || c.departed.Load() {
 			continue
 		}
 		ctx, done := context.WithTimeout(c.ctx, max(c.cfg.RetryInterval, joinLimit))
-		c.seeds(ctx) // without a name server, the old addresses have to do
+		c.seeds(ctx) // if the DNS lookup fails, the previous addresses are used
 		if err := c.joinInOrder(ctx, c.ClusterID(), c.search(ctx)); errors.Is(err, ErrClusterVersion) {
 			c.fail(err)
 		} else if err != nil {
@@ -119,9 +119,10 @@ func (c *local) statusAt(ctx context.Context, addr string) (Status, error) {
 	return readStatus(c.cfg.Requests.Request(ctx, addr, KindStatus, nil))
 }
 
-// statusOf asks for the status at several addresses at the same time, because a silent one would
-// use up the time of the others. It returns the statuses and the errors by address, and skips this
-// member's own address. Once a member has named a leader, the others have straggleTimeout left.
+// statusOf requests the status at several addresses, skipping this member's own, and returns the
+// statuses and the errors by address. The requests run concurrently, so that an unresponsive
+// address does not delay the others. Once a response names a leader, statusOf waits at most
+// straggleTimeout for the rest.
 func (c *local) statusOf(ctx context.Context, addrs []string) (map[string]Status, map[string]error) {
 	ctx, done := context.WithTimeout(ctx, max(c.cfg.RetryInterval, joinLimit))
 	defer done()
@@ -155,8 +156,8 @@ func (c *local) statusOf(ctx context.Context, addrs []string) (map[string]Status
 	return statuses, errs
 }
 
-// straggleTimeout is how long statusOf waits for more answers after a useful one. They may show that
-// the first one came from another cluster.
+// straggleTimeout is how long statusOf waits for more responses after one has named a leader. They
+// may reveal that the first response came from another cluster.
 const straggleTimeout = 250 * time.Millisecond
 
 // readStatus parses the answer to a status request.
@@ -167,7 +168,7 @@ func readStatus(b []byte, err error) (s Status, _ error) {
 	return s, err
 }
 
-// statusSoon is statusAt with a short limit, for members that should answer immediately.
+// statusSoon is like statusAt, but times out after half a heartbeat timeout.
 func (c *local) statusSoon(ctx context.Context, addr string) (Status, error) {
 	ctx, done := context.WithTimeout(ctx, c.cfg.Heartbeat/2)
 	defer done()

@@ -10,28 +10,28 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Only members with a vote may send messages to Raft, because only they lead or ask for votes. A
-// single message of anybody else could end a leader's term, or put an entry into the log.
+// Only voters may send Raft RPCs, because only they lead or request votes. A single RPC from any
+// other process could end a leader's term, or append an entry to the Raft log.
 //
-// A member that was away for long does not know who has a vote now. So if the sender has no vote in
-// this member's own configuration, it immediately asks others. It believes
+// A member that was offline for a long time does not know the current voters. If the sender is not
+// a voter in this member's own configuration, it therefore asks other members at once. It accepts
+// confirmation from
+//   - the servers in its own configuration, except the sender
+//   - the members at the addresses in Config.RetryJoin, if no server in its own configuration
+//     responds and knows a leader
 //
-//   - the members of its own configuration, except for the sender
-//   - the members at the addresses of Config.RetryJoin, if no member of its own configuration that
-//     knows a leader answers
-//
-// A member without any Raft state belongs to no cluster yet. It listens to anybody until one of the
-// members in Config.RetryJoin is part of a cluster, or does not answer, which leaves that open. Its
-// gate decides what it takes part in.
+// A member without Raft state belongs to no cluster yet. It accepts any sender, unless a member in
+// Config.RetryJoin is part of a cluster, or does not respond and so might be. The gate then
+// decides which RPCs reach Raft.
 
-// authorizationTTL is how long the answers of others remain valid. By then, this member's own log has
-// usually caught up.
+// authorizationTTL is how long a confirmation from other members is cached. By then, this member's
+// own Raft log has usually caught up.
 const authorizationTTL = 10 * time.Second
 
 var errNoVote = errors.New("it has no vote, as far as this member and those that it asked know; if it leads the cluster, " +
 	"name members that run now in retry_join and start this one again")
 
-// authorize reports whether the member at the other end of a connection may send messages to Raft.
+// authorize reports whether the peer of a connection may send Raft RPCs.
 func (c *rpcFilter) authorize(from *caller) bool {
 	if from.Member() == "" {
 		return false
@@ -53,18 +53,19 @@ func hasVote(servers []raft.Server, id string) bool {
 	return slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == id && s.Suffrage == raft.Voter })
 }
 
-// vouched asks other members whether a member has a vote.
+// vouched asks other members whether the member id is a voter, and reports whether to accept its
+// RPCs under the rules at the top of this file.
 func (c *rpcFilter) vouched(id string) bool {
 	ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat/2)
 	defer done()
 	var (
 		wg     sync.WaitGroup
 		mu     sync.Mutex
-		yes    bool // a member of the configuration confirms the vote
-		led    bool // a member that knows a leader has answered
-		named  bool // a member in RetryJoin confirms the vote
+		yes    bool // a server in Raft's configuration confirms that id is a voter
+		led    bool // a server in Raft's configuration knows a leader
+		named  bool // a member in RetryJoin confirms that id is a voter
 		formed bool // a member in RetryJoin is part of a cluster
-		silent bool // a member in RetryJoin may be, but does not answer
+		silent bool // a member in RetryJoin does not respond, so it might be part of a cluster
 	)
 	ask := func(request func() ([]byte, error), note func(s Status, votes bool)) {
 		wg.Go(func() {
@@ -90,7 +91,8 @@ func (c *rpcFilter) vouched(id string) bool {
 		}
 	}
 	s, err := c.seeds(ctx)
-	silent = err != nil || len(s.names) > 0 && len(s.addrs) < c.cfg.BootstrapExpect // others may not be listed yet
+	// DNS may not list all expected members yet.
+	silent = err != nil || len(s.names) > 0 && len(s.addrs) < c.cfg.BootstrapExpect
 	for _, addr := range s.addrs {
 		if addr != c.cfg.Self.Address {
 			ask(func() ([]byte, error) {

@@ -10,12 +10,14 @@ import (
 	"chainmail/coordinator/membership"
 )
 
-// joinTimeoutFactor times DownAfter is how long the cluster waits for a member that died while it
-// joined. Nothing depends on its copies yet, but no other change can begin before this one ends.
+// joinTimeoutFactor, multiplied by Config.DownAfter, is how long the cluster waits for a member
+// that went down while joining. The wait is short because nothing depends on the member's copies
+// yet, and the stalled change blocks all others.
 const joinTimeoutFactor = 10
 
-// gone reports whether the cluster continues without a member. A member with pinned keys is never
-// gone. The log would refuse to take it off the ring, and other dead members would wait behind it.
+// gone reports whether the cluster should give up on a member that is down. It never does for a
+// member with pinned keys: the change that removes it would be rejected, and would hold up the
+// removal of other dead members.
 func (c *leader) gone(m membership.Member, joins bool) bool {
 	if !c.downForLong(m, joins) {
 		return false
@@ -31,7 +33,7 @@ func (c *leader) gone(m membership.Member, joins bool) bool {
 
 func (c *leader) downForLong(m membership.Member, joins bool) bool {
 	down := c.health.down
-	if m.Incarnation == 0 { // its copies were declared lost, so Config.Peers does not watch it
+	if m.Incarnation == 0 { // its copies were declared lost, so Config.Peers does not monitor it
 		down = c.health.silentFor
 	}
 	if joins {
@@ -40,12 +42,13 @@ func (c *leader) downForLong(m membership.Member, joins bool) bool {
 	return c.cfg.RemoveDownAfter > 0 && down(m.ID, c.cfg.RemoveDownAfter)
 }
 
-// goOn lets the cluster continue without members that are gone. It retargets the running change,
-// removes a member from the ring, or forgets a standby. Each call does at most one of these.
+// goOn automatically removes members that are gone. Each call does at most one thing: it retargets
+// the running change, removes a member from the ring, or unregisters a standby.
 func (c *leader) goOn(p *membership.Placement) {
 	q, ok := membership.WithoutGone(p, c.gone)
 	for _, m := range p.Members {
-		keeps := !membership.In(p.Base, m.ID) && p.Keeps(m.ID) // it has left the ring with the only copies of some keys
+		// A member may be off the ring and still have the only copies of some keys.
+		keeps := !membership.In(p.Base, m.ID) && p.Keeps(m.ID)
 		if ok || p.Running != nil || !m.Down || keeps || !c.gone(m, false) {
 			continue
 		}
@@ -65,7 +68,7 @@ func (c *leader) goOn(p *membership.Placement) {
 	id, err := c.submit(ctx, ChangeRequest{Add: q.Add, Remove: q.Remove, ExpectVersion: q.ExpectVersion, Retarget: q.Retarget, AllowMissingTypes: q.AllowMissingTypes, By: c.cfg.Self.ID, Why: q.Why})
 	var r *Refusal
 	if errors.As(err, &r) {
-		c.refusedAt = p.Revision // the log would refuse it again at the same placement
+		c.refusedAt = p.Revision // do not retry until the placement has changed
 	}
 	c.warn(fmt.Sprintf("go on without %v", q.Remove), err)
 	if err == nil {

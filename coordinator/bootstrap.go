@@ -32,10 +32,10 @@ func (c *local) sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// Bootstrap forms the cluster with the given voters, a map from id to address. This member must be
-// one of them. Several of them may be given the same voters. If the cluster already exists,
-// Bootstrap returns ErrFormed, or nil with ifNeeded. It looks for the cluster here, at the
-// addresses of the voters, and at those of Config.RetryJoin.
+// Bootstrap forms a new cluster with the given voters, a map from ID to address that must include
+// this member. It is safe to call on several of the voters with the same map. If the cluster
+// already exists, Bootstrap returns ErrFormed, or nil if ifNeeded is set. It checks for an
+// existing cluster locally, at the voters' addresses, and at those in Config.RetryJoin.
 func (c *Coordinator) Bootstrap(voters map[string]string, ifNeeded bool) error {
 	if addr := c.formedAt(voters); addr != "" && !ifNeeded {
 		return fmt.Errorf("bootstrap on member %s: %w: the member at %s belongs to it. Join it there. For another cluster, name other voters, and take the address out of retry_join", c.cfg.Self.ID, ErrFormed, addr)
@@ -45,13 +45,15 @@ func (c *Coordinator) Bootstrap(voters map[string]string, ifNeeded bool) error {
 	return c.bootstrap(voters, ifNeeded)
 }
 
-// formedAt returns the address of another member that belongs to a formed cluster, or "". It asks
-// the voters and Config.RetryJoin. A cluster that the given voters are just forming does not count.
-// Once it has a ring, this member has been part of it and has lost its log. It must not vote again
-// before the leader has let it in.
+// formedAt returns the address of another member that belongs to an existing cluster, or "". It
+// asks the voters and the members in Config.RetryJoin.
+//
+// A cluster with exactly these voters does not count while it is still bootstrapping. It does
+// count once it has a ring, because this member must then have been part of it and lost its Raft
+// log. Such a member must not vote until the leader has readmitted it.
 func (c *local) formedAt(voters map[string]string) string {
 	addrs := map[string]bool{}
-	s, _ := c.seeds(c.ctx) // the voters are asked anyway
+	s, _ := c.seeds(c.ctx) // ignore lookup errors: the voters are asked in any case
 	for _, addr := range slices.AppendSeq(slices.Clone(s.addrs), maps.Values(voters)) {
 		addrs[addr] = addr != c.cfg.Self.Address
 	}
@@ -82,7 +84,8 @@ func (c *Coordinator) bootstrap(voters map[string]string, ifNeeded bool) error {
 	if id := c.cfg.ClusterID; id != "" && c.raft.LastIndex() == 0 {
 		return fmt.Errorf("bootstrap on member %s: %w: its data belongs to cluster %s; join that one", c.cfg.Self.ID, ErrFormed, id)
 	}
-	if c.raft.LastIndex() > 0 || c.ClusterID() != "" { // a member learns the ID before it gets the first entry
+	// A member learns the cluster ID before it receives the first entry.
+	if c.raft.LastIndex() > 0 || c.ClusterID() != "" {
 		if ifNeeded {
 			return nil
 		}
@@ -106,8 +109,8 @@ func (c *Coordinator) bootstrap(voters map[string]string, ifNeeded bool) error {
 	return nil
 }
 
-// Join asks the cluster at any of the addresses to let this member in. The member then follows the
-// log, without a vote and without a place on the ring. Join returns ErrWrongCluster if the addresses
+// Join asks the cluster at any of the addresses to admit this member. The member then follows the
+// Raft log as a non-voter and is not on the ring. Join returns ErrWrongCluster if the addresses
 // belong to several clusters, or if the member is bound to another one.
 func (c *Coordinator) Join(ctx context.Context, addrs []string) error {
 	addrs, unresolved := Resolve(ctx, addrs)
@@ -126,8 +129,8 @@ func (c *Coordinator) Join(ctx context.Context, addrs []string) error {
 	return c.joinInOrder(ctx, id, append(sorted(members), silent...))
 }
 
-// joinInOrder asks to join the cluster with an ID, or any cluster for "". It asks at one address
-// after the other, so a silent one uses up the time of the rest.
+// joinInOrder asks to join the cluster with the given ID, or any cluster if it is "". It tries the
+// addresses in order, so an unresponsive one can use up the whole deadline of ctx.
 func (c *Coordinator) joinInOrder(ctx context.Context, clusterID string, addrs []string) error {
 	last := errors.New("no address of another member was given")
 	for _, addr := range addrs {
@@ -135,7 +138,7 @@ func (c *Coordinator) joinInOrder(ctx context.Context, clusterID string, addrs [
 			continue
 		}
 		last = fmt.Errorf("%s: %w", addr, ErrNoLeader)
-		for range 2 { // the first member asked may name the leader
+		for range 2 { // follow one redirect to the leader
 			q, err := json.Marshal(joinRequest{c.claimed(), c.cfg.ClusterName, clusterID})
 			if err != nil {
 				return err
@@ -152,7 +155,9 @@ func (c *Coordinator) joinInOrder(ctx context.Context, clusterID string, addrs [
 				c.gate.open()
 				return nil
 			}
-			clusterID = cmp.Or(clusterID, s.ClusterID) // the leader's address may have passed to another cluster
+			// Insist on this cluster: a member of another one may have the leader's address by
+			// now.
+			clusterID = cmp.Or(clusterID, s.ClusterID)
 			if s.LeaderAddr == "" {
 				break
 			}
@@ -165,11 +170,12 @@ func (c *Coordinator) joinInOrder(ctx context.Context, clusterID string, addrs [
 	return fmt.Errorf("join as member %s: %w", c.cfg.Self.ID, last)
 }
 
-// Joined reports whether this member is part of a cluster, even if it has not received the log yet.
+// Joined reports whether this member is part of a cluster, even if it has not received the Raft
+// log yet.
 func (c *local) Joined() bool { return c.gate.isOpen() }
 
-// NotJoined returns why this member could not join the cluster that it has found, or why none is
-// formed. It returns nil if it has joined, or has seen no other member.
+// NotJoined returns why this member could not join the cluster that it found, or why no cluster
+// has been formed yet. It returns nil if the member has joined, or has seen no other member.
 func (c *local) NotJoined() error {
 	if err := c.notJoined.Load(); err != nil && c.raft.LastIndex() == 0 {
 		return *err
@@ -177,8 +183,8 @@ func (c *local) NotJoined() error {
 	return nil
 }
 
-// admit lets a member in as a non-voter if this member leads. Otherwise its answer names the
-// leader.
+// admit handles a join request. The leader adds the member as a non-voter. Any other member
+// responds with its status, which names the leader.
 func (c *answerer) admit(ctx context.Context, q joinRequest) ([]byte, error) {
 	if q.ClusterName != c.cfg.ClusterName {
 		return nil, fmt.Errorf("member %s belongs to cluster %q, but this is cluster %q: %w", q.ID, q.ClusterName, c.cfg.ClusterName, ErrWrongCluster)
@@ -190,12 +196,14 @@ func (c *answerer) admit(ctx context.Context, q joinRequest) ([]byte, error) {
 	if _, known := c.server(q.ID); known {
 		c.places.hear(q.ID, q.Address)
 	}
-	// A leader's status opens the gate of the asking member. So the status that decides is the one
-	// that is sent. With a second one, this member could be elected in between.
+	// A status in state "leader" opens the gate of the joining member. So send the very status
+	// that was checked. With a second call of Status, this member could be elected in between, and
+	// the gate would open without the checks below.
 	if s := c.Status(); s.State != "leader" {
 		return json.Marshal(s)
 	}
-	for c.IsLeader() && c.Placement().ClusterID == "" { // the member binds itself to the ID in the answer
+	// Wait for the cluster ID, because the joining member binds itself to the ID in the response.
+	for c.IsLeader() && c.Placement().ClusterID == "" {
 		if err := c.sleep(ctx, retryPause); err != nil {
 			return nil, err
 		}
@@ -223,14 +231,17 @@ func (c *answerer) admit(ctx context.Context, q joinRequest) ([]byte, error) {
 	return json.Marshal(c.Status())
 }
 
-// letIn makes a member part of the Raft group. A voter that comes without its log has lost its
-// disk. It loses its vote, and gets it back after it has caught up. Committing or confirming this
-// needs a majority without that member. So it also shows that this member leads and knows all that
-// was committed.
+// letIn adds a member to the Raft group. A voter that joins with an empty Raft log has lost its
+// disk. It is demoted, and promoted again after it has caught up.
+//
+// For a member with an empty log, letIn commits a configuration change or confirms its leadership.
+// Either needs a majority without that member, which proves that this member is the leader and has
+// all committed entries.
 func (c *answerer) letIn(q joinRequest) error {
 	s, ok := c.server(q.ID)
 	known, votes := ok && string(s.Address) == q.Address, ok && s.Suffrage == raft.Voter
-	// A member that has not registered is about to form the cluster with the others.
+	// A voter that has not registered yet is a founder that is still bootstrapping, and keeps its
+	// vote.
 	if _, registered := c.Placement().Member(q.ID); q.Empty && votes && registered {
 		c.log.Warn("a voter comes back without its log: it is demoted", "member", q.ID)
 		demote := func() raft.IndexFuture { return c.raft.DemoteVoter(s.ID, 0, queueTimeout) }
@@ -238,7 +249,7 @@ func (c *answerer) letIn(q joinRequest) error {
 			return err
 		}
 	}
-	if !known { // for a known id this changes only the address
+	if !known { // for an existing server, AddNonvoter changes only the address
 		c.places.remove(q.ID)
 		return c.changeServers(nil, func() raft.IndexFuture {
 			return c.raft.AddNonvoter(raft.ServerID(q.ID), raft.ServerAddress(q.Address), 0, queueTimeout)
@@ -250,8 +261,8 @@ func (c *answerer) letIn(q joinRequest) error {
 	return nil
 }
 
-// joinLimit is how long an attempt to join may take at least, even if RetryInterval is shorter. On a
-// busy machine, the answers take long.
+// joinLimit is the minimum timeout of a join attempt, even if RetryInterval is shorter. Responses
+// can be slow on a busy machine.
 const joinLimit = defaultRetry
 
 // findCluster joins a cluster if there is one. Otherwise it forms one as soon as the expected
@@ -280,8 +291,9 @@ func (c *Coordinator) findCluster() {
 	}
 }
 
-// joinOrBootstrap makes one attempt to join or to form a cluster. Joining has priority, so that no second
-// cluster is formed beside a running one. The error tells why this member still waits.
+// joinOrBootstrap makes one attempt to join or to form a cluster. Joining has priority, so that no
+// second cluster is formed beside a running one. leader is the address of a leader that has
+// contacted this member, or "". The error says why this member is still waiting.
 func (c *Coordinator) joinOrBootstrap(leader string) error {
 	seeds, unresolved := c.seeds(c.ctx)
 	members, errs := c.statusOf(c.ctx, seeds.addrs)
@@ -296,8 +308,9 @@ func (c *Coordinator) joinOrBootstrap(leader string) error {
 			formed = append(formed, addr)
 		}
 	}
-	// The leader may belong to another cluster, whose member had this address. It refuses if it is asked
-	// for the right ID. So without an ID, it is asked only if there are no seeds that could tell one.
+	// The leader that contacted this member may belong to another cluster, which had a member at
+	// this address. Such a leader rejects a join request that names the right cluster ID. If the
+	// ID is unknown, ask the leader only if there are no seeds from which to learn it.
 	id = cmp.Or(c.ClusterID(), id)
 	if leader != "" && (id != "" || len(members)+len(errs) == 0 && unresolved == nil) {
 		formed = append(formed, leader)
@@ -310,7 +323,7 @@ func (c *Coordinator) joinOrBootstrap(leader string) error {
 	for _, addr := range sorted(errs) {
 		if errors.Is(errs[addr], ErrWrongCluster) {
 			seeds.names = append(slices.Clip(seeds.names), errs[addr].Error())
-			delete(errs, addr) // no member of this cluster hides there
+			delete(errs, addr) // so the address does not count as unresponsive below
 		}
 	}
 	if id != "" {
@@ -326,18 +339,18 @@ func (c *Coordinator) joinOrBootstrap(leader string) error {
 	return c.autoBootstrap(members, seeds, sorted(errs), unresolved)
 }
 
-// autoBootstrap forms a cluster if this member is the first of exactly Config.BootstrapExpect
-// members that all see each other. Otherwise two groups that each see a part of the seeds would
-// form two clusters.
+// autoBootstrap forms a cluster if exactly Config.BootstrapExpect members all see each other, and
+// this member has the lowest ID among them. With a weaker condition, two groups that each see some
+// of the seeds could form two clusters.
 //
-// Every seed must answer. A silent one may be a member with data, and a second cluster beside it
-// would serve empty keys. Only a person can know better, and says so with Bootstrap.
+// Every seed must respond. An unresponsive one may be a member with data, and a second cluster
+// beside it would serve its keys as empty. An operator can override this check with Bootstrap.
 func (c *Coordinator) autoBootstrap(members map[string]Status, seeds seeds, silent []string, unresolved error) error {
 	expect := c.cfg.BootstrapExpect
 	founders := map[string]string{c.cfg.Self.ID: c.cfg.Self.Address}
 	for _, addr := range seeds.addrs {
-		// Members with another BootstrapExpect only join. This member may be listed under another
-		// name of its address.
+		// Members with a different BootstrapExpect are not founders; they join later. Also skip
+		// this member itself, which the seeds may list under an alias of its address.
 		if s, ok := members[addr]; ok && s.Expects == expect && s.Member != c.cfg.Self.ID {
 			founders[s.Member] = addr
 		}
@@ -345,7 +358,7 @@ func (c *Coordinator) autoBootstrap(members map[string]Status, seeds seeds, sile
 	ids := sorted(founders)
 	sees := fmt.Sprintf("%d members are to form a cluster, and this one sees %s", expect, strings.Join(ids, ", "))
 	if len(silent) > 0 || unresolved != nil {
-		c.sees.Store(nil) // so the others do not form a cluster either
+		c.sees.Store(nil) // keeps the other members from forming a cluster, too
 	} else {
 		c.sees.Store(&ids)
 	}
@@ -376,7 +389,7 @@ func (c *Coordinator) autoBootstrap(members map[string]Status, seeds seeds, sile
 	return c.bootstrap(founders, true)
 }
 
-// waitingFor returns an error with a reason to wait, and with what is known about the seeds.
+// waitingFor returns an error with the reason for waiting and the results of the seed lookups.
 func waitingFor(reason string, s seeds) error {
 	if len(s.names) == 0 {
 		return errors.New(reason)
@@ -395,7 +408,7 @@ func (c *Coordinator) noteNotJoined(err error) {
 	}
 	level := hclog.Info
 	if errors.Is(err, ErrAddress) || errors.Is(err, ErrWrongCluster) || errors.Is(err, ErrTaken) || errors.Is(err, ErrNotFound) {
-		level = hclog.Error // mostly a person has to correct something
+		level = hclog.Error // these usually need an operator
 	}
 	c.log.Log(level, "still looking for a cluster", "member", c.cfg.Self.ID, "reason", err)
 }
@@ -403,8 +416,8 @@ func (c *Coordinator) noteNotJoined(err error) {
 // sorted returns the keys of a map in order.
 func sorted[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
 
-// initCluster proposes the first entries of a new cluster: its id, and then, when all initial voters
-// have registered, the change that puts them on the ring.
+// initCluster proposes the first commands of a new cluster, one per call: Init and then, once all
+// initial voters have registered, the change that puts them on the ring.
 func (c *leader) initCluster(p *membership.Placement) {
 	ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat)
 	defer done()
@@ -429,9 +442,10 @@ func (c *leader) initCluster(p *membership.Placement) {
 	c.warn("place the first members", err)
 }
 
-// dropAbsent removes one server from Raft that the log does not list. An unlisted voter is a
-// founder that the first change has left out. Any other unlisted server was let in to join and
-// should register soon. If it does not, Raft would try to reach it forever.
+// dropAbsent removes at most one server from Raft that the placement does not list, and reports
+// whether it did. An unlisted voter is a founder that the first change left out, and is removed at
+// once. An unlisted non-voter has joined and gets departGrace to register. If it stayed, Raft
+// would try to reach it forever.
 func (c *leader) dropAbsent(p *membership.Placement) bool {
 	servers, absent := c.configured(), map[string]time.Time{}
 	if c.raft.CurrentTerm() != c.readIn { // another leader may have added members since p was read

@@ -17,13 +17,13 @@ import (
 )
 
 // checkedStore is a BoltStore that adds checksums to entries, terms and votes, because bbolt's
-// pages have none. The checksum of an entry is in its Extensions field, which Raft leaves to log
-// stores. For all other values it follows the value.
+// data pages have none. The checksum of an entry is stored in its Extensions field, which Raft
+// does not interpret. For all other values, the checksum is appended to the value.
 type checkedStore struct {
 	*raftboltdb.BoltStore
-	watch  *stall.Watch  // of its writes
-	broken chan error    // gets the error of a write that failed
-	halted chan struct{} // closed when Raft's main loop has ended because of that
+	watch  *stall.Watch  // detects writes that hang
+	broken chan error    // receives the error of a failed write
+	halted chan struct{} // closed when a failed write has ended Raft's main loop; see SetUint64
 }
 
 const logWrite = "a write to Raft's log"
@@ -45,8 +45,8 @@ func logSum(l *raft.Log) []byte {
 	return h.Sum(nil)
 }
 
-// write makes a write. Raft would try again after some errors. But then nobody knows what is on the
-// disk, so the member has to stop.
+// write runs the write f and reports a failure on s.broken, which stops the member. Raft would
+// retry after some errors, but the state of the disk is unknown after a failed write.
 func (s checkedStore) write(f func() error) error {
 	defer s.watch.Begin(logWrite)()
 	err := f()
@@ -90,7 +90,7 @@ func (s checkedStore) GetLog(i uint64, l *raft.Log) error {
 	return nil
 }
 
-// withSum appends to a value the checksum of its key and the value.
+// withSum returns value followed by a checksum of key and value.
 func withSum(key, value []byte) []byte {
 	sum := crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, value)
 	return binary.BigEndian.AppendUint32(bytes.Clone(value), sum)
@@ -117,8 +117,9 @@ func (s checkedStore) Get(key []byte) ([]byte, error) {
 	return valueOf(key, b)
 }
 
-// SetUint64 does not return if it cannot write the current term. Raft would panic and so end the
-// whole process. Instead only the calling goroutine ends, which is Raft's main loop or startRaft's.
+// SetUint64 calls runtime.Goexit if it cannot write the current term. Given an error, Raft would
+// panic and crash the whole process. This way only the calling goroutine ends, which is Raft's
+// main loop or the goroutine in startRaft.
 func (s checkedStore) SetUint64(key []byte, v uint64) error {
 	err := s.Set(key, binary.BigEndian.AppendUint64(nil, v))
 	if err != nil && string(key) == currentTerm {
@@ -139,8 +140,8 @@ func (s checkedStore) GetUint64(key []byte) (uint64, error) {
 	return binary.BigEndian.Uint64(b), nil
 }
 
-// checkedSnapshots also compares a snapshot with the SHA-256 at its end, whenever it is read.
-// Package membership writes that one.
+// checkedSnapshots is a SnapshotStore that verifies a snapshot whenever it is opened, using the
+// SHA-256 that membership.Snapshot appends.
 type checkedSnapshots struct{ raft.SnapshotStore }
 
 func (s checkedSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {

@@ -13,30 +13,33 @@ import (
 	"chainmail/internal/upgrade"
 )
 
-// claimRequest asks whether a process may take part as a member.
+// claimRequest asks whether a process may run under a member ID.
 type claimRequest struct {
 	ID      string `json:"id"`
 	Address string `json:"address"`
 	Process string `json:"process"`
 	Empty   bool   `json:"empty,omitempty"`   // the process does not have the member's Raft state
-	Version uint64 `json:"version,omitempty"` // of the newest placement that its copies have seen; only for KindListed
-	// Recovered is the version at which its log was formed again last.
+	Version uint64 `json:"version,omitempty"` // only for KindListed; see ListedRequest
+	// Recovered is the placement version of the last recovery that the process knows of, or 0.
 	Recovered uint64 `json:"recovered,omitempty"`
 	// Program and Supports are those of membership.Member.
 	Program  string           `json:"program"`
 	Supports upgrade.Versions `json:"supports"`
 }
 
-// Listed is how a placement lists a member.
+// Listed is the response to a ListedRequest. It says which incarnation of a member the responder's
+// placement lists.
 type Listed struct {
 	Revision    uint64 `json:"revision"`
 	Incarnation uint64 `json:"incarnation"` // 0: the member is not listed
-	Leads       bool   `json:"leads"`       // the answering member leads the log, so its placement is the newest
+	Leads       bool   `json:"leads"`       // the responder is the leader and is up to date
 }
 
-// listing returns how this member's placement lists a member. A member that a change has removed
-// will soon be forgotten. So it counts as not listed, unless it has the only copies of some keys. Nor
-// does a member count that has seen more of the old log than the new one knows.
+// listing handles a KindListed request. Two kinds of members are reported as not listed, although
+// the placement has them:
+//   - a removed member that is about to be unregistered, unless it has the only copies of some
+//     keys
+//   - a member that has seen a placement version that was lost in a recovery
 func (c *answerer) listing(q claimRequest) Listed {
 	// A new leader has the newest placement only after it has applied an entry of its own term.
 	leads := c.IsLeader() && c.fsm.term.Load() == c.raft.CurrentTerm()
@@ -48,12 +51,13 @@ func (c *answerer) listing(q claimRequest) Listed {
 	return Listed{p.Revision, m.Incarnation, leads}
 }
 
-// ListedRequest returns the request that asks a member how its placement lists another one, whose copies
-// have seen the placement of a version. The answer is a Listed.
+// ListedRequest builds a request that asks another member which incarnation its placement lists
+// for the member id. version is the newest placement version that the stored copies of id have
+// seen. The response is a Listed in JSON.
 func ListedRequest(id string, version uint64) (kind uint8, payload []byte) {
 	b, err := json.Marshal(claimRequest{ID: id, Version: version})
 	if err != nil {
-		panic("coordinator: " + err.Error()) // two strings
+		panic("coordinator: " + err.Error()) // cannot happen: the struct has only plain fields
 	}
 	return KindListed, b
 }
@@ -63,7 +67,7 @@ func (c *Coordinator) claimed() claimRequest {
 		Program: c.cfg.Self.Program, Supports: c.cfg.Self.Supports}
 }
 
-// claim asks the leader whether this process may take part under its id. It returns ErrTaken if
+// claim asks the leader whether this process may run under its member ID. It returns ErrTaken if
 // another process already does.
 func (c *Coordinator) claim(ctx context.Context) error {
 	b, err := json.Marshal(c.claimed())
@@ -74,14 +78,15 @@ func (c *Coordinator) claim(ctx context.Context) error {
 	return err
 }
 
-// findAt returns an error unless a new member answers at the address that it names. Without this
-// check, a process could take the address of another one that is about to join, and keep it out.
-// A member that is part of the Raft group may move while the leader cannot connect to it.
+// findAt returns ErrNotFound unless a new member answers at the address that it advertises.
+// Without this check, a process could claim the address of another one that is about to join, and
+// lock it out. Servers of the Raft group are exempt, because they may change their address while
+// the leader cannot connect to them.
 func (c *answerer) findAt(ctx context.Context, id, addr string) error {
 	if _, known := c.server(id); known {
 		return nil
 	}
-	// Use half of the time that the asking member waits, so that a refusal still reaches it.
+	// Use at most half of the caller's remaining time, so that the error still reaches it.
 	timeout := joinLimit
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = min(timeout, time.Until(deadline)/2)
@@ -94,12 +99,12 @@ func (c *answerer) findAt(ctx context.Context, id, addr string) error {
 	return nil
 }
 
-// keepDefault is how long the id of a silent member is reserved for it if dead members are never
-// removed.
+// keepDefault is how long the ID of an unreachable member stays reserved if Config.RemoveDownAfter
+// is 0.
 const keepDefault = 150 * time.Second
 
-// refuseProgram returns ErrClusterVersion if the program of the asking process does not support the
-// cluster's version. It could not read the log.
+// refuseProgram returns ErrClusterVersion if the requester's binary does not support the cluster
+// version, and so could not read the Raft log.
 func (c *answerer) refuseProgram(q claimRequest) error {
 	if r := c.Placement().Unsupported(membership.Member{ID: q.ID, Program: q.Program, Supports: q.Supports}); r.Code != membership.CodeOK {
 		return fmt.Errorf("%w: %s", ErrClusterVersion, r.Text)
@@ -107,15 +112,15 @@ func (c *answerer) refuseProgram(q claimRequest) error {
 	return nil
 }
 
-// refuseTwin returns ErrTaken if the asking process must not take part under its id, because the
-// member runs or may run. Without this check, a stray process with a copied configuration would
-// take the vote, the address and the place of a running member.
+// refuseTwin returns ErrTaken if another process is running, or may be running, under the
+// requester's member ID. Without this check, a process started with a copied configuration would
+// take over the vote, the address and the ring position of a running member.
 //
-// The leader asks at each address that the cluster knows for the member. The id is free if nobody
-// listens there, or if the process there is another member or not part of this cluster. If there is
-// no answer at all, the member may have died with its machine, or may only be cut off. A process
-// that has the member's Raft state then gets the id as soon as no member reaches the old process.
-// Any other process has to wait longer.
+// The leader probes every address that the cluster knows for the member. The ID is free if nothing
+// listens there, or if the process there is a different member or belongs to another cluster. If
+// there is no response at all, the member's machine may be dead or only partitioned. A requester
+// that has the member's Raft state then gets the ID as soon as no member can reach the old
+// process. Any other requester has to wait longer; see keepID.
 func (c *answerer) refuseTwin(ctx context.Context, q claimRequest) error {
 	if q.Process == c.process {
 		return nil
@@ -131,7 +136,7 @@ func (c *answerer) refuseTwin(ctx context.Context, q claimRequest) error {
 	if s, ok := c.server(q.ID); ok {
 		known[string(s.Address)] = true
 	}
-	delete(known, c.cfg.Self.Address) // the member was there before this one
+	delete(known, c.cfg.Self.Address) // this member has taken over that address
 	mayRun := listed && m.Phase != membership.Stopped && !c.health.down(q.ID, c.keepID(q.Empty))
 	for addr := range known {
 		s, err := c.statusSoon(ctx, addr)
@@ -146,8 +151,9 @@ func (c *answerer) refuseTwin(ctx context.Context, q claimRequest) error {
 	return nil
 }
 
-// keepID returns how long the id of a member that nobody reaches is reserved for it. This time ends
-// before the member is removed, so that a new machine can take the place of a dead one on the ring.
+// keepID returns how long the ID of an unreachable member stays reserved. empty is true if the
+// process that wants the ID has no Raft state. The reservation ends before the member is removed
+// automatically, so that a new machine can take over a dead one's position on the ring.
 func (c *local) keepID(empty bool) time.Duration {
 	switch {
 	case !empty:
@@ -158,8 +164,8 @@ func (c *local) keepID(empty bool) time.Duration {
 	return keepDefault
 }
 
-// nobodyListens reports whether an error shows that no process listens at an address, or that the
-// address is gone.
+// nobodyListens reports whether err proves that no process listens at an address: the connection
+// was refused, or the host name does not exist.
 func nobodyListens(err error) bool {
 	var name *net.DNSError
 	return errors.Is(err, syscall.ECONNREFUSED) || errors.As(err, &name) && name.IsNotFound

@@ -38,31 +38,34 @@ type Requester interface {
 	// other side's HandleRequest returned must match the same error here under errors.Is. ErrorCode
 	// and ErrorOf make that possible.
 	Request(ctx context.Context, addr string, kind uint8, payload []byte) ([]byte, error)
-	// RequestAt is like Request, but sends nothing if a member other than the named one answers at
-	// the address.
+	// RequestAt is like Request, but fails without sending the request unless the peer at addr is
+	// the given member.
 	RequestAt(ctx context.Context, addr, member string, kind uint8, payload []byte) ([]byte, error)
 }
 
 // Config has the settings of a Coordinator. Durations and counts that are zero get their defaults.
 type Config struct {
 	Self        membership.Member // its incarnation is set later, by Register
-	Types       []membership.Type // types of the member's program, sorted by name
+	Types       []membership.Type // actor types of this binary, sorted by name
 	DataDir     string            // "": everything is in memory, for a single process or tests
 	Streams     StreamLayer
 	Requests    Requester
 	ClusterName string // the member refuses to join a cluster with another name
-	// ClusterID is the cluster that the member's other data belongs to, or "" if there is none. Bound
-	// is called when the member is bound to a cluster; it may be nil. See Bind.
+	// ClusterID is the ID of the cluster that the member's data outside DataDir belongs to, or ""
+	// if there is none. Bound, if not nil, is called when the member is bound to a cluster. See
+	// Bind.
 	ClusterID string
 	Bound     func(clusterID string)
-	// Rings returns a digest of the rings that this member builds for a placement. nil: 0.
+	// Rings returns a digest of the rings that this member builds for a placement. Members compare
+	// it to detect divergence. It may be nil.
 	Rings func(*membership.Placement) uint64
-	// Digest returns a digest of the part of a placement that members send each other.
+	// Digest returns a digest of the part of a placement that members send each other outside
+	// Raft. See Proven.
 	Digest func(*membership.Placement) []byte
-	// Seen returns the newest placement that a leader has sent to this member directly, if it is newer
-	// than the given one. Otherwise it returns nil. nil: always nil.
+	// Seen returns the newest placement that a leader has sent to this member outside Raft, or nil
+	// unless that is newer than the given one. Recovery uses it. It may be nil.
 	Seen  func(context.Context, *membership.Placement) *membership.Placement
-	Peers Peers // nil: only Raft's heartbeats show who is down
+	Peers Peers // failure detector; if nil, only Raft's heartbeats show who is down
 
 	BootstrapExpect int      // form the cluster when this many members see each other; odd; 0: never
 	RetryJoin       []string // where to look for a cluster: host:port, dns:NAME:PORT or srv:NAME
@@ -70,19 +73,23 @@ type Config struct {
 	MaxVoters       int
 	DownAfter       time.Duration
 	RemoveDownAfter time.Duration // 0: never
-	Commands        int           // how many requests to the log another member may send in a second, after a burst; default 20
+	// Commands limits the requests per second that each other member may send for the Raft log,
+	// after an initial burst. The default is 20.
+	Commands int
 
-	Init membership.Init // settings of a cluster that this member forms; ClusterID, Founders and ClusterVersion are set then
+	// Init has the settings for a cluster that this member forms. Its ClusterID, Founders and
+	// ClusterVersion are filled in at that time.
+	Init membership.Init
 	Raft
 	Logger hclog.Logger
-	Watch  *stall.Watch // detects a write to Raft's log that hangs; nil: nobody does
+	Watch  *stall.Watch // detects writes to the Raft log that hang; may be nil
 
-	carry func(*raft.NetworkTransport) raft.Transport // for tests: replaces the transport of Raft's messages
+	carry func(*raft.NetworkTransport) raft.Transport // for tests: replaces Raft's transport
 }
 
 // Raft holds the settings of Raft and of its log.
 type Raft struct {
-	Heartbeat         time.Duration // also the election timeout; default 2 s
+	Heartbeat         time.Duration // heartbeat timeout and election timeout; default 2 s
 	CommitTimeout     time.Duration // default 50 ms, at most 1/10 of Heartbeat
 	SnapshotThreshold uint64        // default 8192
 	TrailingLogs      uint64        // default 10240, at least SnapshotThreshold
@@ -139,9 +146,9 @@ func (c *Config) complete() error {
 	return c.Raft.Check()
 }
 
-// Check returns an error if fewer log entries are kept than there are between two snapshots. Then a
-// follower that needs a snapshot while the leader has dropped the logs behind it can livelock
-// (hashicorp/raft#697).
+// Check returns an error if TrailingLogs is less than SnapshotThreshold. With such settings, a
+// follower can livelock: it needs a snapshot, but the leader has already compacted the entries
+// that follow it (hashicorp/raft#697).
 func (r Raft) Check() error {
 	threshold, trailing := cmp.Or(r.SnapshotThreshold, defaultSnapshot), cmp.Or(r.TrailingLogs, defaultTrailing)
 	if trailing < threshold {

@@ -14,8 +14,8 @@ import (
 	"chainmail/coordinator/membership"
 )
 
-// Coordinator connects one member to the replicated log. Each of its roles calls only the roles
-// before it.
+// Coordinator connects one member to the Raft group. It consists of the components embedded below,
+// each of which calls only those listed before it. It runs these goroutines:
 //
 //	goroutine           started by  ended by              waited for by
 //	Raft's own          Open        Close                 Close
@@ -24,6 +24,7 @@ import (
 //	probeSeeds          Open        Close                 Close
 //	accept              Open        Close                 Close
 //	hear                accept      its connection, Close Close
+//	stopWhenBroken      Open        Close, or a failure   Close
 //	observations        Open        Close                 Close
 //	comparison          Open        Close, or a failure   Close
 type Coordinator struct {
@@ -35,18 +36,19 @@ type Coordinator struct {
 	*leader
 	*answerer
 
-	bootstrapMu sync.Mutex  // one bootstrap at a time
+	bootstrapMu sync.Mutex  // serializes bootstrap
 	departed    atomic.Bool // this member is leaving and must not rejoin
 	aside       atomic.Bool // StepAside was called
 	closeOnce   sync.Once
 	closeErr    error
 }
 
-// local is this member's part of the log: its Raft node, and the placement that it has applied.
+// local is the state that all components of a Coordinator share: this member's Raft node, and the
+// placement that it has applied.
 type local struct {
 	cfg     Config
 	log     hclog.Logger
-	process string // random id of this process, to detect others that run as the same member
+	process string // random process ID, to detect two processes with the same member ID
 	fsm     *fsm
 	stores  *stores
 	raft    *raft.Raft
@@ -59,25 +61,25 @@ type local struct {
 	gate         *gate
 	ended        chan struct{} // closed when Raft has stopped, or was not started
 	hadState     bool
-	rpcs         chan raft.RPC            // messages for this member's Raft: checked ones from other members, and its own
-	transferred  atomic.Uint64            // the last term in which this member tried to transfer the leadership
-	refused      atomic.Uint64            // connections and messages that Raft did not see
-	sees         atomic.Pointer[[]string] // the members seen at the last search for a cluster
-	found        atomic.Pointer[seeds]    // the last addresses that were found for Config.RetryJoin
+	rpcs         chan raft.RPC            // RPCs for Raft: validated remote ones, and local ones
+	transferred  atomic.Uint64            // last term with a leadership transfer attempt
+	refused      atomic.Uint64            // number of connections and RPCs that rpcFilter rejected
+	sees         atomic.Pointer[[]string] // IDs of the founders that autoBootstrap last saw
+	found        atomic.Pointer[seeds]    // last resolved addresses of Config.RetryJoin
 	notJoined    atomic.Pointer[error]    // why the last attempt to join a cluster failed
-	places       places                   // where servers of the Raft group were found
+	places       places                   // address overrides for servers that have moved
 	identity     identity
-	bindMu       sync.Mutex // one Bind at a time
+	bindMu       sync.Mutex // serializes Bind
 
-	askMu      sync.Mutex     // held while ctx is ended, so that no call of Raft begins afterwards
-	asking     sync.WaitGroup // calls that Raft has not answered yet
-	unanswered atomic.Int32   // the number of those calls; raised only under askMu
+	askMu      sync.Mutex     // held while ctx is canceled, so that ask starts no call afterwards
+	asking     sync.WaitGroup // Raft calls started by ask that are still pending
+	unanswered atomic.Int32   // the number of those calls; incremented only under askMu
 
-	changing chan struct{} // capacity 1: full while Raft's servers are changed; see changeServers
+	changing chan struct{} // capacity 1: lock that serializes changeServers
 }
 
-// Open starts the member's Raft node with the content of its data directory. If there is none, the
-// member waits until it is bootstrapped or joins a cluster.
+// Open starts the member's Raft node from the state in its data directory. If there is no state,
+// the member waits until it is bootstrapped or joins a cluster.
 func Open(cfg Config) (*Coordinator, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, err
@@ -123,8 +125,8 @@ func Open(cfg Config) (*Coordinator, error) {
 	return c, nil
 }
 
-// Limits for Raft's last answers and for stopping it. Together with half a heartbeat for handing
-// over the leadership, Close takes less than 5 seconds with the default heartbeat.
+// Timeouts in Close, for pending Raft calls and for Raft's shutdown. Together with half a
+// heartbeat timeout for the leadership transfer, they add up to less than 5 seconds by default.
 const (
 	answerLimit   = 1800 * time.Millisecond
 	shutdownLimit = 1500 * time.Millisecond
@@ -155,8 +157,8 @@ func (c *Coordinator) Close() error {
 	return c.closeErr
 }
 
-// StepAside hands the leadership over before this member stops, so that the other members need not
-// first notice that it is gone. It returns when another leader is known, or after half a heartbeat
+// StepAside transfers the leadership before this member stops, so that the other members need not
+// wait for an election timeout. It returns when another leader is known, or after half a heartbeat
 // timeout. Only the first call has an effect.
 func (c *Coordinator) StepAside(ctx context.Context) {
 	if !c.aside.Swap(true) {
@@ -176,11 +178,11 @@ func (c *local) handLeadershipOver(ctx context.Context) {
 	}
 }
 
-// servers returns the servers of the Raft group, each with the address at which it was found last.
+// servers returns the servers of the Raft group, with the address overrides of c.places applied.
 func (c *local) servers() []raft.Server { return c.places.apply(c.configured()) }
 
-// configured returns the servers of the Raft group as Raft's configuration has them. It returns a copy,
-// because Raft gives the same list to all callers.
+// configured returns the servers in Raft's configuration, without address overrides. It returns a
+// copy, because Raft hands the same slice to all callers.
 func (c *local) configured() []raft.Server {
 	f := c.raft.GetConfiguration()
 	if f.Error() != nil {
@@ -189,7 +191,7 @@ func (c *local) configured() []raft.Server {
 	return slices.Clone(f.Configuration().Servers)
 }
 
-// server returns what Raft knows about a member, and whether the member is part of the Raft group.
+// server returns a member's entry in servers, and whether it has one.
 func (c *local) server(id string) (raft.Server, bool) {
 	servers := c.servers()
 	i := slices.IndexFunc(servers, func(s raft.Server) bool { return string(s.ID) == id })
@@ -213,13 +215,14 @@ func (c *local) otherVoters() int {
 // cluster is formed. It must not be changed.
 func (c *local) Placement() *membership.Placement { return c.fsm.p.Load() }
 
-// PlacementsAfter returns the placements that this member has applied after a revision, oldest
-// first. Only the last ones are kept. A Watcher skips those that were replaced before it was read.
+// PlacementsAfter returns the placements above a revision that this member has applied, oldest
+// first. Only the most recent ones are retained. Use it to get the intermediate placements that a
+// Watcher skips.
 func (c *local) PlacementsAfter(revision uint64) []*membership.Placement {
 	return c.fsm.after(revision)
 }
 
-// Watch returns a Watcher for the placements of this member, beginning with the present one.
+// Watch returns a Watcher that delivers this member's placements, starting with the current one.
 func (c *local) Watch() *Watcher { return c.fsm.watch() }
 
 // Server is one server of the Raft group.
@@ -248,12 +251,15 @@ type Status struct {
 	HasRing     bool          `json:"has_ring"` // the cluster is formed, and members hold keys
 	Version     uint64        `json:"version"`
 	Revision    uint64        `json:"revision"`
-	// Recovered is how the log was formed again last. nil: never.
+	// Recovered describes the last recovery from a lost Raft majority, or is nil if there was
+	// none.
 	Recovered *membership.Recovery `json:"recovered,omitempty"`
-	Skipped   uint64               `json:"skipped_entries,omitempty"`  // log entries that have no meaning
-	Refused   uint64               `json:"refused_messages,omitempty"` // messages that were refused before they reached Raft
+	Skipped   uint64               `json:"skipped_entries,omitempty"`  // entries read as no-ops
+	Refused   uint64               `json:"refused_messages,omitempty"` // rejected by rpcFilter
 	Expects   int                  `json:"bootstrap_expect"`
-	Sees      []string             `json:"sees,omitempty"` // members that expect as many first members; only while no cluster is found
+	// Sees lists the reachable members with the same BootstrapExpect, including this one. It is
+	// set only while this member has no Raft state.
+	Sees []string `json:"sees,omitempty"`
 }
 
 // Status returns the present state of this member's Raft node.
@@ -289,7 +295,7 @@ func stateName(s raft.RaftState) string {
 	return map[raft.RaftState]string{raft.Follower: "follower", raft.Candidate: "candidate", raft.Leader: "leader", raft.Shutdown: "shutdown"}[s]
 }
 
-// IsLeader reports whether this member leads the log.
+// IsLeader reports whether this member is the Raft leader.
 func (c *local) IsLeader() bool { return c.raft.State() == raft.Leader }
 
 // Led reports whether this member knows a leader, which may be itself.

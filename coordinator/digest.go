@@ -12,15 +12,17 @@ import (
 	"chainmail/coordinator/membership"
 )
 
-// The same log produces the same placement everywhere, unless memory, a disk or the program is
-// broken. A broken member would place keys differently without anybody noticing. So each member
-// compares the digest of its placement with the leader's, at the same revision. If they differ,
-// both count which members have which digest, and a member in the minority stops.
+// The same Raft log yields the same placement on every member, unless memory or a disk is corrupt
+// or there is a bug. A member that has diverged would silently assign keys to different replicas.
+// Each member therefore compares the digest of its placement with the leader's, at the same
+// revision. If they differ, both collect the digests of all members, and a member in the minority
+// stops.
 
-// comparison compares this member's digest with those of the others.
+// comparison detects whether this member's placement has diverged from the others'. It also stops
+// the member after any fatal error; see fail.
 type comparison struct {
 	*local
-	suspect  chan uint64 // capacity 1: a revision at which another member has a different placement
+	suspect  chan uint64 // capacity 1: a revision at which another member's digest differs
 	failOnce sync.Once
 	failed   chan struct{}
 	failure  error        // set before failed is closed
@@ -69,7 +71,8 @@ func (c *comparison) answerDigest(q digestRequest) digestAnswer {
 		return digestAnswer{Member: c.cfg.Self.ID}
 	}
 	a := c.digestHere(q.Revision)
-	if a.Known && a.Revision == q.Revision && a.Digest != q.Digest && !q.Counting { // whoever counts knows already
+	// A member that is counting digests already knows of the mismatch.
+	if a.Known && a.Revision == q.Revision && a.Digest != q.Digest && !q.Counting {
 		c.lookInto(q.Revision)
 	}
 	return a
@@ -82,12 +85,12 @@ func (c *comparison) lookInto(revision uint64) {
 	}
 }
 
-// Suspect tells the coordinator that another member was seen with a different ring. If this member
-// is in the minority, it soon stops.
+// Suspect tells the coordinator that another member appears to have a different ring. The
+// coordinator compares digests in the background, and stops this member if it is in the minority.
 func (c *comparison) Suspect() { c.lookInto(c.Placement().Revision) }
 
-// compare is the loop that compares this member's digest with the leader's. It counts the digests
-// of all members when a difference was found.
+// compare is the loop that compares this member's digest with the leader's. After a mismatch, it
+// collects the digests of all members. It also stops a member whose Raft log is outdated.
 func (c *comparison) compare() {
 	tick := time.NewTicker(c.compareEvery())
 	defer tick.Stop()
@@ -170,7 +173,7 @@ func (c *comparison) countDigests(revision uint64) error {
 	v := judge(mine.Member, string(leader), len(servers), have)
 	text := fmt.Sprintf("member %s has digest %016x of placement version %d and its rings, revision %d; %s", mine.Member, mine.Digest, mine.Version, revision, v.text)
 	if !v.differ {
-		return nil // it was a member that does not take part, or its answer was lost
+		return nil // the mismatch came from outside the Raft group, or a response was lost
 	}
 	if !v.odd {
 		c.log.Error("members have different placements or rings", "member", mine.Member, "version", mine.Version, "error", text)
@@ -183,14 +186,14 @@ func (c *comparison) countDigests(revision uint64) error {
 // verdict is the result of comparing digests: whether this member must stop, and who has which
 // digest.
 type verdict struct {
-	differ bool // somebody has another digest
+	differ bool // some member has a different digest
 	odd    bool
 	text   string
 }
 
-// judge compares the known digests of n members. A member must stop if more than half of all
-// members have one other digest. If the members are split into two halves, the half with the
-// leader is right.
+// judge decides whether the member self has diverged, and sets odd if so. have holds the digests
+// that were collected, and n is the total number of members. self has diverged if more than half
+// of all members agree on a different digest, or exactly half including the leader.
 func judge(self, leader string, n int, have map[string]uint64) verdict {
 	who := map[uint64][]string{}
 	for m, d := range have {
@@ -227,8 +230,8 @@ func (c *comparison) fail(err error) {
 	})
 }
 
-// stopWhenBroken stops this member when its log cannot be written, or when only a later version of
-// the program can read it.
+// stopWhenBroken stops this member if a write to the Raft log fails, or if the log contains
+// something that only a newer binary can read.
 func (c *comparison) stopWhenBroken() {
 	select {
 	case err := <-c.stores.broken:
@@ -251,7 +254,7 @@ func (c *local) unwritable(err error) error {
 // The member then stops by itself, and Err returns the reason.
 func (c *comparison) Failed() <-chan struct{} { return c.failed }
 
-// Err returns why this member has stopped, or nil while Failed is open.
+// Err returns why this member has stopped, or nil if the channel of Failed is not closed yet.
 func (c *comparison) Err() error {
 	select {
 	case <-c.failed:

@@ -1,13 +1,14 @@
-// Package coordinator decides who the members are. Some of them form a Raft group
-// (hashicorp/raft), which keeps the placement of package membership. Every member follows its log,
-// with or without a vote.
+// Package coordinator manages cluster membership. It replicates the placement of package
+// membership with Raft (hashicorp/raft). Every member follows the Raft log, as a voter or as a
+// non-voter.
 //
 // Any member accepts commands and forwards them to the leader. Each command is idempotent or names
-// the version that it was made for. So a command whose outcome is unknown is simply sent again.
+// the version that it was proposed for, so a command whose outcome is unknown is simply retried.
 //
-// The leader also runs the loops that move a change forward. It proposes the advances that are due,
-// marks members down, removes dead members, and adjusts the votes to the placement, one server at a
-// time. It keeps no state for that, so the next leader continues where it stopped.
+// The leader also drives changes forward. It advances steps that are ready, marks members down,
+// removes dead members, and reconciles Raft's configuration with the placement, one server at a
+// time. This needs no durable state besides the placement, so the next leader continues where the
+// last one stopped.
 //
 // Reads and writes of actors never pass through this package.
 //

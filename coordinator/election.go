@@ -7,37 +7,37 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Peers knows which members can be reached. It has its own heartbeats.
+// Peers is a failure detector. It uses its own heartbeats, independently of Raft's.
 type Peers interface {
-	// Gone reports whether no member reaches a member, and since when.
+	// Gone reports whether the given member is unreachable from all members, and since when.
 	Gone(member string) (since time.Time, gone bool)
-	// Reached reports whether this member reaches a member, and since when.
+	// Reached reports whether the given member is reachable from this one, and since when.
 	Reached(member string) (since time.Time, reached bool)
-	// Unsure reports whether it is not known yet if this member reaches a member.
+	// Unsure reports whether the given member's reachability from this one is still unknown.
 	Unsure(member string) bool
-	// Apart reports whether this member has found that it cannot reach a member.
+	// Apart reports whether the given member is known to be unreachable from this one.
 	Apart(member string) bool
 }
 
 const (
-	// successorsPause is the time between the attempts of two members to succeed a leader that is
-	// gone. If both tried at the same time, they could split the votes, which would cost more time.
+	// successorsPause staggers the elections that voters start when the leader is gone. If two
+	// started at the same time, a split vote could cost more time than this delay.
 	successorsPause = 300 * time.Millisecond
-	// succeedAgain is how long a member waits after an attempt before it tries again.
+	// succeedAgain is the minimum time between two elections that this member starts early.
 	succeedAgain = time.Second
-	// electionTime is how long an attempt of another member is left undisturbed, because a second
-	// candidate would only take votes away from it.
+	// electionTime is how long this member starts no election after it sees a new term. Another
+	// candidate is probably campaigning, and a second one would only split the vote.
 	electionTime = 300 * time.Millisecond
 )
 
-// succession is what a follower knows about its present or last leader. Only the leader loop uses
-// it.
+// succession is a follower's state for starting an election early; see succeed. Only the leader
+// loop uses it.
 type succession struct {
 	leader string
 	lost   time.Time // when the leader was first seen to be gone; zero: it is not gone
-	tried  time.Time // when this member last asked for votes
+	tried  time.Time // when this member last started an election
 	term   uint64    // the newest term seen
-	other  time.Time // when that term was first seen; a new term means that somebody asks for votes
+	other  time.Time // when that term was first seen; a new term implies an election
 }
 
 // Nudge makes the leader loop check Config.Peers immediately.
@@ -48,8 +48,8 @@ func (c *leader) Nudge() {
 	}
 }
 
-// succeed makes this member ask for votes if the leader is gone. Raft itself would wait for up to
-// two heartbeat timeouts.
+// succeed starts an election as soon as the failure detector reports the leader gone. Raft on its
+// own would wait for up to two heartbeat timeouts.
 func (c *leader) succeed(now time.Time) {
 	s := &c.succession
 	if c.cfg.Peers == nil || c.raft.State() != raft.Follower {
@@ -88,9 +88,10 @@ func (c *leader) succeed(now time.Time) {
 	}
 }
 
-// turn returns this member's position among the voters that may succeed a leader. It returns -1 if
-// this member has no vote, or if it does not reach a majority. In the second case this member is
-// the one that is cut off, and the others need no election.
+// turn returns this member's rank among the voters that could replace the given leader, which
+// decides how long it waits before it starts an election. It returns -1 if this member is not a
+// voter, or cannot reach a majority. In the latter case it is the one that is partitioned, and the
+// others need no election.
 func (c *leader) turn(leader string) int {
 	voters := 0
 	var ids []string

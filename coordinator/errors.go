@@ -27,11 +27,11 @@ var (
 	ErrUnlisted       = errors.New("the log does not list the member; it has to join first: cluster join ADDR, or retry_join in its configuration")
 	ErrBusy           = errors.New("too many commands; try again later")
 	ErrClusterVersion = errors.New("this program does not support the cluster's version")
-	ErrDamaged        = disk.ErrDamaged // the file with the Raft log
+	ErrDamaged        = disk.ErrDamaged // the Raft log file is corrupt
 )
 
-// Refusal is the error for a command that the log has refused. Every member refuses it in the same
-// way. It matches ErrRefused.
+// Refusal is the error for a command that the state machine has rejected. The rejection is
+// deterministic, so it is the same on every member. A Refusal matches ErrRefused.
 type Refusal struct{ membership.Result }
 
 // Error returns the result's code, version, change and text.
@@ -46,8 +46,9 @@ func (r *Refusal) Error() string {
 // Is makes every Refusal match ErrRefused.
 func (r *Refusal) Is(target error) bool { return target == ErrRefused }
 
-// codes has the numbers of the errors that are sent to other members. An error that matches several
-// of them is sent as the first. So an unknown outcome never arrives as a refusal.
+// codes assigns wire codes to the errors that are sent to other members. An error that matches
+// several entries gets the code of the first. ErrUnknownOutcome comes first, so that an unknown
+// outcome is never reported as a definite failure.
 var codes = []struct {
 	code uint16
 	err  error
@@ -55,7 +56,7 @@ var codes = []struct {
 	{0x4003, ErrUnknownOutcome}, {0x4005, ErrWrongCluster}, {0x4004, ErrFormed}, {0x4001, ErrNotLeader}, {0x4002, ErrNoLeader}, {0x4006, ErrClosed}, {0x4007, ErrRemoved}, {0x4008, ErrAddress}, {0x4009, ErrTaken}, {0x400a, ErrUnlisted}, {0x400b, ErrBusy}, {0x400c, ErrNotFound}, {0x400d, ErrFormedAgain}, {0x400e, ErrClusterVersion},
 }
 
-// ErrorCode returns the number under which an error is sent to other members, or 0 if it has none.
+// ErrorCode returns the wire code with which err is sent to other members, or 0 if it has none.
 func ErrorCode(err error) uint16 {
 	for _, c := range codes {
 		if errors.Is(err, c.err) {
@@ -65,7 +66,7 @@ func ErrorCode(err error) uint16 {
 	return 0
 }
 
-// ErrorOf returns the error with a number from ErrorCode, or nil if the number is unknown.
+// ErrorOf is the inverse of ErrorCode. It returns nil for an unknown code.
 func ErrorOf(code uint16) error {
 	for _, c := range codes {
 		if c.code == code {

@@ -14,14 +14,14 @@ import (
 	"chainmail/internal/upgrade"
 )
 
-// fsm applies the entries of the log and passes each new placement to the watchers. A slow watcher
-// never delays the log.
+// fsm is the raft.FSM. It applies committed entries and publishes each new placement to the
+// watchers. A slow watcher never blocks Raft.
 type fsm struct {
 	p        atomic.Pointer[membership.Placement]
 	term     atomic.Uint64    // term of the last applied command
 	index    atomic.Uint64    // index of the last applied entry
-	supports upgrade.Versions // of this program
-	ahead    chan error       // capacity 1: why this program cannot continue the log; see tooNew
+	supports upgrade.Versions // cluster versions that this binary supports
+	ahead    chan error       // capacity 1: why this binary is too old; see tooNew
 	stuck    atomic.Bool      // tooNew was called
 
 	mu       sync.Mutex
@@ -39,8 +39,8 @@ func newFSM(supports upgrade.Versions) *fsm {
 	return f
 }
 
-// Apply applies one committed entry. Entries that no version can read do not get here; see
-// sanitizingStore.
+// Apply applies one committed entry. It never sees entries that no version can decode, because
+// sanitizingStore turns them into no-ops.
 func (f *fsm) Apply(l *raft.Log) any {
 	if f.stuck.Load() {
 		return membership.Result{Code: membership.CodeVersion}
@@ -65,9 +65,9 @@ func (f *fsm) Apply(l *raft.Log) any {
 	return r
 }
 
-// tooNew stops this member at an entry or a snapshot that only later versions of the program can
-// read. The member keeps its placement, and takes no snapshot of it. If it skipped the entry, it
-// would place keys differently from the others.
+// tooNew stops this member at an entry or a snapshot that only a newer binary can read. From then
+// on, the fsm applies nothing and takes no snapshots. Skipping the entry instead would make this
+// member's placement diverge from the others'.
 func (f *fsm) tooNew(err error) {
 	if !f.stuck.Swap(true) {
 		f.ahead <- err
@@ -78,7 +78,7 @@ func (f *fsm) set(p *membership.Placement) {
 	f.p.Store(p)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	// After a snapshot was restored, the revisions may continue from a lower number.
+	// Restoring a snapshot may move the revision backwards. Drop the placements that p supersedes.
 	if i := slices.IndexFunc(f.recent, func(o *membership.Placement) bool { return o.Revision >= p.Revision }); i >= 0 {
 		f.recent = f.recent[:i]
 	}
@@ -118,8 +118,8 @@ func (f *fsm) after(revision uint64) []*membership.Placement {
 	return slices.Clone(f.recent[i:])
 }
 
-// StoreConfiguration implements raft.ConfigurationStore. Without it, a cluster without new commands
-// cannot take a snapshot after a change of its servers.
+// StoreConfiguration implements raft.ConfigurationStore. Without it, Raft could not take a
+// snapshot after a configuration change until another command is applied.
 func (f *fsm) StoreConfiguration(index uint64, _ raft.Configuration) { f.index.Store(index) }
 
 func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
@@ -143,7 +143,7 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 		f.tooNew(err)
 	}
 	if f.stuck.Load() {
-		return membership.ErrVersion // Raft would continue with an older snapshot
+		return membership.ErrVersion // otherwise Raft would fall back to an older snapshot
 	}
 	if err != nil {
 		return err
@@ -184,8 +184,8 @@ func (w *Watcher) Close() {
 	w.f.mu.Unlock()
 }
 
-// give delivers a placement and never blocks. The caller holds the fsm's lock, so nobody else fills
-// the channel.
+// give delivers a placement, replacing an unread one. It never blocks: the caller holds fsm.mu, so
+// there is no other sender.
 func (w *Watcher) give(p *membership.Placement) {
 	select {
 	case <-w.c:

@@ -8,19 +8,19 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// gate keeps a member with an empty Raft state out of Raft until it is certain that the member has
-// forgotten nothing, or that the cluster has taken its vote. A voter that has lost its disk must
-// not vote or acknowledge entries under its old name. With its help, the outvoted members could
-// commit something that contradicts committed entries. Raft itself cannot tell such a voter from a
-// new member.
+// gate keeps RPCs from reaching Raft while this member's Raft state is empty, until it is certain
+// that the member is new or has been demoted. A voter that has lost its disk must not vote or
+// acknowledge entries under its old ID. Together with a minority that lacks committed entries, it
+// could form a majority and overwrite them. Raft itself cannot tell such a voter from a new
+// member.
 //
-// The gate opens when this member takes part in forming the cluster. It also opens when a leader
-// has let the member in, after a majority of the others has confirmed that leader. The leader
-// demotes the member first if it has a vote. Refused messages leave no trace in the Raft state, so
-// it is still empty after a restart.
+// The gate opens when this member takes part in bootstrapping the cluster. It also opens when a
+// leader has admitted the member, after a majority of the other voters has confirmed that leader.
+// If the member is a voter, the leader demotes it first. Rejected RPCs do not touch the Raft
+// state, so it is still empty after a restart.
 type gate struct {
 	opened atomic.Bool
-	heard  chan string // capacity 1: the address of a leader whose message was refused
+	heard  chan string // capacity 1: the address of a leader whose RPC was rejected
 }
 
 func newGate(open bool) *gate {
@@ -34,12 +34,13 @@ func (g *gate) isOpen() bool { return g.opened.Load() }
 
 var errNotLetIn = errors.New("this member's Raft state is empty and no leader has let it in yet")
 
-// formedLog is the last index of a candidate whose log has only the initial configuration of a
-// cluster.
+// formedLog is the index of a cluster's initial configuration entry. A candidate whose Raft log
+// ends there is bootstrapping the cluster.
 const formedLog = 1
 
-// passes reports whether a message may reach Raft. If either side already knows of a cluster,
-// formed is true, and this member takes no part in forming one.
+// passes reports whether an RPC may reach Raft. A vote request from a bootstrapping candidate
+// opens the gate, unless formed is true, which means that the sender or this member already knows
+// of an existing cluster.
 func (g *gate) passes(cmd any, formed bool) bool {
 	if g.isOpen() {
 		return true
@@ -62,9 +63,9 @@ func (g *gate) passes(cmd any, formed bool) bool {
 	return g.isOpen()
 }
 
-// refuse answers a message that is not passed to Raft.
+// refuse responds to an RPC with an error, instead of passing it to Raft.
 func refuse(rpc raft.RPC, err error) {
-	if rpc.Reader != nil { // a snapshot: unread bytes would be taken for the next message
+	if rpc.Reader != nil { // drain a snapshot, or its bytes would be parsed as the next RPC
 		io.Copy(io.Discard, rpc.Reader)
 	}
 	rpc.Respond(nil, err)

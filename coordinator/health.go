@@ -7,12 +7,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// observeBuffer is how many of Raft's observations may be queued. A dropped one is replaced at the
-// next heartbeat.
+// observeBuffer is the capacity of the channel for Raft's observations. If it is full, an
+// observation is dropped, and the next heartbeat produces a new one.
 const observeBuffer = 256
 
-// health knows which members are down. A member is down if Config.Peers reports it gone. It is also
-// down if it is reachable but does not answer Raft's heartbeats, because its disk may hang.
+// health tracks which members are down. A member is down if Config.Peers reports it gone. It is
+// also down if it is reachable but does not answer Raft's heartbeats, as happens when its disk
+// hangs.
 type health struct {
 	c   *local
 	obs *raft.Observer
@@ -22,13 +23,13 @@ type health struct {
 	mu     sync.Mutex
 	silent map[string]time.Time // members that do not answer heartbeats, and since when
 	came   map[string]time.Time // when each member last registered
-	ended  map[string]time.Time // when Raft stopped sending to a removed member
-	lost   time.Time            // when this member last stopped leading, and so stopped sending heartbeats
-	strays map[string]int       // failed heartbeats since sending has stopped
+	ended  map[string]time.Time // when Raft stopped replicating to each removed member
+	lost   time.Time            // when this member last lost the leadership
+	strays map[string]int       // failed heartbeats that were ignored, by member; see stray
 }
 
-// maxStrays is how many heartbeats may still fail after Raft has stopped sending them: the one in
-// progress, and one more.
+// maxStrays is the maximum number of heartbeats that can still fail after Raft has stopped
+// replicating to a member: the one in flight, and one more.
 const maxStrays = 2
 
 func (h *health) init(c *local) {
@@ -81,10 +82,10 @@ func (h *health) take(o raft.Observation) {
 	}
 }
 
-// endedFor is how long heartbeats to a removed member may still fail.
+// endedFor is how long after a member's removal a heartbeat to it may still fail.
 const endedFor = time.Minute
 
-// pruneRemoved removes the records of members that were removed long ago.
+// pruneRemoved deletes the records of members that were removed more than endedFor ago.
 func (h *health) pruneRemoved() {
 	for id, at := range h.ended {
 		if time.Since(at) > endedFor {
@@ -94,9 +95,11 @@ func (h *health) pruneRemoved() {
 	}
 }
 
-// stray reports whether a failed heartbeat was sent before Raft stopped sending to the member, or
-// before this member last stopped leading. Such a heartbeat may have waited for a member that hung.
-// No later success would correct this failure, because newer heartbeats were answered all along.
+// stray reports whether a failed heartbeat is stale and must be ignored: it was sent before Raft
+// stopped replicating to the member, or before this member last lost the leadership. Such a
+// heartbeat may have been blocked on a member that hung. If it counted, the member would stay
+// marked as silent, because Raft reports resumed heartbeats only after a failure, and the newer
+// ones never failed.
 func (h *health) stray(id string, contact time.Time) bool {
 	end := h.lost
 	if t := h.ended[id]; t.After(end) {
@@ -109,7 +112,7 @@ func (h *health) stray(id string, contact time.Time) bool {
 	return true
 }
 
-// over records that this member has stopped leading.
+// over records that this member has lost the leadership.
 func (h *health) over() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -117,16 +120,16 @@ func (h *health) over() {
 	clear(h.strays)
 }
 
-// fresh clears what is known about silent members. A new leader gives every member time to answer.
+// fresh forgets all failed heartbeats, so that a new leader gives every member time to respond.
 func (h *health) fresh() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	clear(h.silent)
 }
 
-// heard records that a registering member is alive. Heartbeats to a member that was away are far
-// apart. Without this record, it could be marked down again before the next heartbeat. The log
-// still lists the member as down until it is registered.
+// heard records that a member is registering, and so is alive. Raft backs off its heartbeats to a
+// member that was down, so without this record the member could be marked down again before the
+// next one. The placement lists the member as down until the registration is applied.
 func (h *health) heard(id string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -136,21 +139,23 @@ func (h *health) heard(id string) {
 	}
 }
 
-// down reports whether a member has been gone or silent for at least d. A member that others reach
-// is not gone: only its connection to this member is broken.
+// down reports whether a member has been gone, or has failed Raft's heartbeats, for at least d. A
+// member that only others can reach is not down: only its link to this member is broken.
 func (h *health) down(id string, d time.Duration) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.c != nil && h.c.cfg.Peers != nil {
 		if since, gone := h.c.cfg.Peers.Gone(id); gone {
-			return time.Since(since) >= d && time.Since(h.came[id]) >= d // a registering member gets its first heartbeat only afterwards
+			// Also allow d after a registration, because the member gets its first heartbeat only
+			// after it has registered.
+			return time.Since(since) >= d && time.Since(h.came[id]) >= d
 		}
 		reached, ok := h.c.cfg.Peers.Reached(id)
 		if !ok {
 			return false
 		}
-		// A busy member answers Raft late. After a member has returned, Raft sends it the next
-		// heartbeat only after a while.
+		// Allow extra time: a busy member answers Raft late, and after a member has come back,
+		// Raft's next heartbeat is delayed by its backoff.
 		if d > 0 {
 			d = max(d, h.c.cfg.Heartbeat*3/2)
 		}
@@ -162,8 +167,8 @@ func (h *health) down(id string, d time.Duration) bool {
 	return ok && time.Since(since) >= d
 }
 
-// answers reports whether a member is known to be up. Config.Peers may begin or stop to watch it
-// between two calls, so answers checks before and after that Peers is sure.
+// answers reports whether a member is known to be up. Config.Peers may start or stop monitoring
+// the member at any time, so answers checks Unsure both before and after it calls down.
 func (h *health) answers(id string) bool {
 	sure := func() bool { return h.c.cfg.Peers == nil || !h.c.cfg.Peers.Unsure(id) }
 	return sure() && !h.down(id, 0) && sure()

@@ -20,13 +20,14 @@ import (
 	"chainmail/internal/disk"
 )
 
-// A member acts only on what its own cluster says. Names, member IDs and addresses do not identify
-// a cluster, because two clusters may share all of them. Only the random cluster ID does.
+// A member acts only on messages from its own cluster. Cluster names, member IDs and addresses do
+// not identify a cluster, because two clusters may share all of them. Only the random cluster ID
+// does.
 //
 // A member is bound to a cluster ID when it joins or forms a cluster, and stays bound across
-// restarts. From then on, the transport's handshake refuses members of other clusters. Before that,
-// the member has no data, and deals only with the cluster that findCluster has chosen, or that it
-// is a founder of.
+// restarts. From then on, the transport's handshake rejects members of other clusters. Before
+// that, the member has no data, and talks only to the cluster that findCluster has chosen, or to
+// the one that it is a founder of.
 
 // clusterIDFile is the file in Config.DataDir that holds the cluster ID.
 const clusterIDFile = "cluster-id"
@@ -44,7 +45,7 @@ func SavedClusterID(dataDir string) (string, error) {
 	return strings.TrimSpace(string(b)), err
 }
 
-// identity holds the cluster that this member deals with.
+// identity records which cluster this member belongs to, or is trying to join.
 type identity struct {
 	mu     sync.Mutex
 	bound  string // never changes once it is set
@@ -124,8 +125,8 @@ func (c *local) foundersDigest() string {
 	return fmt.Sprintf("%08x", crc32.ChecksumIEEE(first.Data))
 }
 
-// newClusterID returns a random ID that ends with the foundersDigest. So a founder that has not
-// learned the ID yet can tell it from that of a cluster with other founders.
+// newClusterID returns a random ID that ends with foundersDigest. The suffix lets a founder that
+// has not learned the ID yet tell its own cluster from one with other founders.
 func (c *local) newClusterID() string { return randomID()[:24] + c.foundersDigest() }
 
 // knownCluster returns the ID of the cluster that this member is bound to or has chosen, or "".
@@ -147,13 +148,14 @@ func (c *local) isOwnID(id string) bool {
 	return id == chosen || chosen == "" && c.gate.isOpen()
 }
 
-// isOwn reports whether a status is that of a member of this member's cluster.
+// isOwn reports whether s came from a member of this member's cluster.
 func (c *local) isOwn(s Status) bool {
 	return s.ClusterName == c.cfg.ClusterName && c.isOwnID(s.ClusterID)
 }
 
-// checkCluster returns ErrWrongCluster unless a peer may send messages to this member's Raft, and
-// binds this member to the peer's cluster. The handshake cannot decide this if one side is unbound.
+// checkCluster returns ErrWrongCluster if the peer of a Raft connection belongs to another
+// cluster. Otherwise it binds this member to the peer's cluster. The transport's handshake cannot
+// make this check while one side is unbound.
 func (c *local) checkCluster(peer Peer) error {
 	if id := peer.ClusterID(); !c.isOwnID(id) {
 		return fmt.Errorf("member %s with cluster ID %q does not belong to the cluster of member %s: %w",
@@ -162,8 +164,8 @@ func (c *local) checkCluster(peer Peer) error {
 	return c.Bind(peer.ClusterID())
 }
 
-// onlyCluster returns the ID of the cluster that members belong to, or "" if none of them is bound.
-// members has their statuses by address. If there are several clusters, the error names them all.
+// onlyCluster returns the one cluster ID in the given statuses, which are keyed by address, or ""
+// if no member is bound. If there are several IDs, it returns an ErrWrongCluster that lists them.
 func onlyCluster(members map[string]Status) (string, error) {
 	var ids, where []string
 	for _, addr := range sorted(members) {
@@ -182,8 +184,8 @@ func onlyCluster(members map[string]Status) (string, error) {
 		strings.Join(where, ", "), ErrWrongCluster)
 }
 
-// Generation returns 1 plus the number of times that the Raft log was formed again, according to the
-// leader that this member follows. It returns 0 if the member knows no leader.
+// Generation returns 1 plus the number of recoveries of the Raft log (see Recover), according to
+// the term of the current leader. It returns 0 if this member knows no leader.
 func (c *local) Generation() uint64 {
 	if !c.Led() {
 		return 0
@@ -194,12 +196,13 @@ func (c *local) Generation() uint64 {
 // probeInterval is the time between two probes of the addresses in Config.RetryJoin.
 const probeInterval = 20 * time.Second
 
-// probeSeeds regularly connects to the addresses in Config.RetryJoin at which no member of the
-// cluster is. If another cluster answers there, the transport reports it.
+// probeSeeds periodically connects to the addresses in Config.RetryJoin that belong to no listed
+// member. If another cluster answers at one of them, the transport reports the conflict.
 func (c *local) probeSeeds() {
 	for c.sleep(c.ctx, probeInterval) == nil {
 		ctx, done := context.WithTimeout(c.ctx, joinLimit)
-		seeds, _ := c.seeds(ctx) // a name that cannot be looked up hides no cluster from a new member either
+		// Ignore lookup errors: a name that does not resolve cannot mislead a new member either.
+		seeds, _ := c.seeds(ctx)
 		members := c.Placement().Members
 		c.statusOf(ctx, slices.DeleteFunc(slices.Clone(seeds.addrs), func(addr string) bool {
 			return slices.ContainsFunc(members, func(m membership.Member) bool { return m.Address == addr })

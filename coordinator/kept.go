@@ -6,8 +6,8 @@ import (
 	"chainmail/coordinator/membership"
 )
 
-// releaseKept submits a change that moves keys with one replica to where the ring places them, if
-// the member that kept them is back.
+// releaseKept submits a change that moves the single-replica keys of a kept member to where the
+// ring places them, once that member is back. See membership.Kept.
 func (c *leader) releaseKept(p *membership.Placement) {
 	if !p.Releasable() {
 		return

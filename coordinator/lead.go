@@ -15,7 +15,8 @@ import (
 
 const leadEvery = 100 * time.Millisecond
 
-// leader does what only the leader of the log does. On other members it waits.
+// leader runs the leader loop, which performs the duties of the Raft leader. The loop runs on
+// every member. On the others, it mainly watches for a missing leader.
 type leader struct {
 	*local
 	*proposer
@@ -24,23 +25,25 @@ type leader struct {
 	votes      votes
 	alone      alone
 	succession succession
-	readIn     uint64    // the last term in which this member has applied the entries of earlier leaders
-	notReady   uint64    // the revision that waits for reports
-	refusedAt  uint64    // the revision at which removing absent members was refused
-	forgot     time.Time // when it last tried to forget a standby
+	readIn     uint64    // last term in which hasReadLog succeeded
+	notReady   uint64    // last revision at which the active step was not ready
+	refusedAt  uint64    // last revision at which an automatic removal was rejected
+	forgot     time.Time // last attempt to unregister a standby
 
-	spared map[string]uint64 // members with pinned keys that are down, and the revision of the last warning
+	// spared has, for each down member that is not removed because it has pinned keys, the
+	// revision at which the last warning was logged.
+	spared map[string]uint64
 }
 
-// lead is the leader's loop. Its actions depend only on the placement and on what it observes now,
-// so another leader does the same.
+// lead is the leader loop. Its actions depend only on the placement and on current observations,
+// so a new leader continues the same work.
 func (c *leader) lead() {
 	w := c.Watch()
 	defer w.Close()
 	tick := time.NewTicker(leadEvery)
 	defer tick.Stop()
-	leading := c.raft.LeaderCh() // not Config.NotifyCh: Raft would stand still while nobody reads that
-	var since time.Time          // when this member began to lead; zero: it does not lead
+	leading := c.raft.LeaderCh() // not Config.NotifyCh, which blocks Raft until it is read
+	var since time.Time          // when this member became leader; zero if it is not the leader
 	for {
 		select {
 		case <-c.ctx.Done():
@@ -75,9 +78,9 @@ func (c *leader) lead() {
 	}
 }
 
-// hasReadLog waits until this leader has applied the entries of earlier leaders, and reports
-// whether it has. Until then its placement may be that of an old snapshot, while Raft's servers are
-// the newest. The leader would remove voters that have joined since.
+// hasReadLog waits until this leader has applied the entries of earlier terms, and reports whether
+// it has. Until then, its placement may come from an old snapshot, while Raft's configuration is
+// already current. Acting on that mismatch, it would remove voters that have joined since.
 func (c *leader) hasReadLog() bool {
 	if term := c.raft.CurrentTerm(); term != c.readIn {
 		if _, err := c.newest(c.ctx); err != nil {
@@ -100,7 +103,8 @@ func (c *leader) moveOn(since time.Time) {
 		done()
 		c.warn("advance the change", err)
 	}
-	if c.cfg.Peers != nil || time.Since(since) > max(c.cfg.DownAfter, 2*c.cfg.Heartbeat) { // by now, each member has answered a heartbeat or failed to
+	// Without a failure detector, wait until every member has answered or failed a heartbeat.
+	if c.cfg.Peers != nil || time.Since(since) > max(c.cfg.DownAfter, 2*c.cfg.Heartbeat) {
 		c.markMembers(p)
 		c.goOn(p)
 		c.releaseKept(c.Placement())
@@ -108,8 +112,8 @@ func (c *leader) moveOn(since time.Time) {
 	c.balanceVotes(p)
 }
 
-// due reports whether the active step may advance. It remembers a revision that is not ready,
-// because only a new revision can change that.
+// due reports whether the active step is ready to advance. It caches a negative result until the
+// revision changes.
 func (c *leader) due(p *membership.Placement) bool {
 	if p.Stage == membership.StageStable || p.Revision == c.notReady {
 		return false
@@ -121,19 +125,19 @@ func (c *leader) due(p *membership.Placement) bool {
 	return true
 }
 
-// markMembers records in the log which members are down and which are up again.
+// markMembers proposes a Mark command for each member that has gone down or come back up.
 func (c *leader) markMembers(p *membership.Placement) {
 	asked := map[string]bool{} // members that get heartbeats
 	for _, s := range c.servers() {
 		asked[string(s.ID)] = true
 	}
 	for _, m := range p.Members {
-		// A member that another leader has marked down is up only if it answers this leader. It may
-		// not have been silent for long enough yet to count as down here, in particular if this
-		// leader has just started.
+		// A member that is marked down stays down until it answers this leader. It is not enough
+		// that health.down returns false: a new leader has not observed the member for long enough
+		// yet.
 		staysDown := m.Down && !(asked[m.ID] && c.health.answers(m.ID))
 		down := m.ID != c.cfg.Self.ID && (staysDown || c.health.down(m.ID, c.cfg.DownAfter))
-		down = down || m.Phase == membership.Stopped // answers from before it ended mean nothing
+		down = down || m.Phase == membership.Stopped // ignore heartbeats from before its shutdown
 		if down != m.Down {
 			ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat)
 			_, err := c.propose(ctx, membership.Command{Mark: &membership.Mark{Member: m.ID, Incarnation: m.Incarnation, Down: down}})
@@ -148,9 +152,9 @@ func (c *leader) markMembers(p *membership.Placement) {
 // rejoin the Raft group after it was removed from it.
 func (c *Coordinator) StayOut(on bool) { c.departed.Store(on) }
 
-// Depart tells the leader that this incarnation of the member has handed everything over, after a
-// change has removed it. It returns when the member is no longer part of the Raft group. If another
-// incarnation has taken its place, Depart returns ErrRemoved and leaves that one alone.
+// Depart tells the leader that this incarnation, which a change has removed, has handed over all
+// its copies. It returns once the member is no longer in the Raft group. If a newer incarnation
+// has registered meanwhile, Depart returns ErrRemoved and does not affect that one.
 func (c *Coordinator) Depart(ctx context.Context, incarnation uint64) error {
 	b, err := json.Marshal(departRequest{c.cfg.Self.ID, incarnation})
 	if err != nil {
@@ -160,14 +164,14 @@ func (c *Coordinator) Depart(ctx context.Context, incarnation uint64) error {
 	return err
 }
 
-// letGo removes an incarnation that has departed from Raft and from the list of members. It does
-// not touch a newer incarnation of the same member.
+// letGo removes a departed incarnation from Raft's configuration and from the placement. It does
+// not affect a newer incarnation of the same member.
 func (c *leader) letGo(ctx context.Context, id string, incarnation uint64) error {
 	if !c.IsLeader() {
 		return ErrNotLeader
 	}
-	// Read the servers first. If a newer incarnation changes them afterwards, removing the server
-	// fails.
+	// Read Raft's configuration before the placement. If a newer incarnation changes the
+	// configuration after this point, removeServer fails.
 	servers := c.configured()
 	p, err := c.newest(ctx) // a new leader may not know yet that the member is back
 	if err != nil {
@@ -175,7 +179,9 @@ func (c *leader) letGo(ctx context.Context, id string, incarnation uint64) error
 	}
 	m, listed := p.Member(id)
 	if !listed && slices.Contains(p.Banned, membership.Ban{Member: id, Incarnation: incarnation}) {
-		return nil // done before; a server with this name is a newer incarnation that has not registered yet
+		// Already unregistered. If Raft has a server with this ID, it is a newer incarnation that
+		// has not registered yet.
+		return nil
 	}
 	if listed && m.Incarnation != incarnation {
 		return fmt.Errorf("incarnation %x of member %s departs, but %x is listed: %w", incarnation, id, m.Incarnation, ErrRemoved)
@@ -200,15 +206,16 @@ func (c *leader) letGo(ctx context.Context, id string, incarnation uint64) error
 	return err
 }
 
-// removeServer removes a server from Raft, if the servers are still the given ones.
+// removeServer removes a server from Raft, demoting it first if it is a voter. It fails if Raft's
+// configuration no longer equals servers.
 func (c *leader) removeServer(id string, servers []raft.Server) error {
 	for i, s := range servers {
 		if string(s.ID) != id {
 			continue
 		}
 		if s.Suffrage == raft.Voter {
-			// If others have just joined, a leaving voter passes its vote to one of them. Otherwise
-			// the next failure could cost the majority.
+			// If a non-voter can replace the leaving voter, promote it first. Otherwise the next
+			// failure could cost the majority.
 			if given, err := c.passVote(c.Placement(), id); err != nil {
 				return fmt.Errorf("member %s has a vote that nobody could take over: %w", id, err)
 			} else if given {

@@ -9,47 +9,48 @@ import (
 	"chainmail/coordinator/membership"
 )
 
-// LossRequest names members whose copies a person gives up, with everything that only they had.
+// LossRequest names the members whose copies an operator declares lost. Data that only these
+// members had is lost permanently.
 type LossRequest struct {
 	Members       []string `json:"members"`
-	ExpectVersion uint64   `json:"expect_version"` // version of the LossPlan that the person has read; 0: any
+	ExpectVersion uint64   `json:"expect_version"` // version of the reviewed LossPlan; 0: any
 	By            string   `json:"by,omitempty"`
 	Why           string   `json:"why,omitempty"`
 }
 
-// LossPlan shows what a declared loss would give up, at one version of the placement.
+// LossPlan is the result of a dry run of DeclareLost, valid for one version of the placement.
 type LossPlan struct {
 	Version uint64       `json:"version"`
 	Members []LossMember `json:"members"`
-	Others  []string     `json:"others"` // members of the ring that are up and complete
+	Others  []string     `json:"others"` // members of the ring that are up and not refilling
 	Types   []LossOfType `json:"types"`
 	Silent  []string     `json:"silent,omitempty"` // members of Others that did not report what they hold
 }
 
-// LossMember is a member whose copies would be given up.
+// LossMember is a member whose copies would be declared lost.
 type LossMember struct {
 	ID          string `json:"id"`
 	Incarnation uint64 `json:"incarnation,string"`
-	Down        bool   `json:"down"`     // false: it runs, but without its memory
-	GivenUp     bool   `json:"given_up"` // its copies were given up by an earlier loss
+	Down        bool   `json:"down"`     // false: it is running, but has lost its data
+	GivenUp     bool   `json:"given_up"` // its copies were already declared lost
 	OnRing      bool   `json:"on_ring"`  // it must fill again, or be removed
 	Pinned      int    `json:"pinned"`   // pinned keys, which no other member has
 }
 
-// LossOfType is what the types with one replica count would lose, as shares of the circle and as
-// estimated numbers of keys.
+// LossOfType estimates what one actor type would lose, as fractions of the token space and as
+// numbers of keys.
 type LossOfType struct {
 	Type       string  `json:"type"` // "" for all types with the default count
 	Replicas   int     `json:"replicas"`
-	Anew       float64 `json:"anew"`        // all replicas are given up: these keys start empty
-	Behind     float64 `json:"behind"`      // a majority is given up: these keys may lack their last writes
+	Anew       float64 `json:"anew"`        // all replicas are lost: these keys start empty
+	Behind     float64 `json:"behind"`      // a majority is lost: recent writes may be missing
 	Keys       int     `json:"keys"`        // number of keys, according to the other members; -1: unknown
-	KeysAnew   int     `json:"keys_anew"`   // of them; -1: not known
-	KeysBehind int     `json:"keys_behind"` // of them; -1: not known
+	KeysAnew   int     `json:"keys_anew"`   // Keys times Anew; -1: unknown
+	KeysBehind int     `json:"keys_behind"` // Keys times Behind; -1: unknown
 }
 
-// PlanLoss computes what a loss would give up, from the leader's placement. If the log would refuse
-// the loss, the error is a *Refusal.
+// PlanLoss computes from the leader's placement what DeclareLost would lose. If the request would
+// be rejected, the error is a *Refusal.
 func (c *Coordinator) PlanLoss(ctx context.Context, q LossRequest) (LossPlan, error) {
 	p, err := c.LeaderPlacement(ctx)
 	if err != nil {
@@ -95,8 +96,8 @@ func planLoss(p *membership.Placement, ids []string) (LossPlan, error) {
 	return out, nil
 }
 
-// SetTotals fills in the estimated numbers of keys. Types that the log does not name have the
-// default replica count.
+// SetTotals fills in the estimated numbers of keys, given the totals per type. Types without an
+// entry in p.Types count towards the default type "".
 func (p *LossPlan) SetTotals(types []TypeTotal) {
 	for i := range p.Types {
 		x := &p.Types[i]
@@ -112,8 +113,9 @@ func (p *LossPlan) SetTotals(types []TypeTotal) {
 	}
 }
 
-// add counts an arc with its replica set. A write is acknowledged by a majority of the set, and all
-// of these may be among the named members.
+// add accounts for one range, given its fraction of the token space, its replica set, and the
+// members to be declared lost. If a majority of the set is lost, acknowledged writes may be
+// missing, because a write needs only a majority.
 func (x *LossOfType) add(fraction float64, set, named []string) {
 	n := 0
 	for _, id := range set {
@@ -144,8 +146,7 @@ func unique(ids []string) []string {
 	return slices.Compact(out)
 }
 
-// lossOf returns the command for a loss. It names the incarnations that the members have in a
-// placement.
+// lossOf builds the DeclareLost command for a request, with the members' incarnations from p.
 func lossOf(p *membership.Placement, q LossRequest) *membership.DeclareLost {
 	d := &membership.DeclareLost{ExpectVersion: q.ExpectVersion, By: q.By, Why: q.Why}
 	for _, id := range unique(q.Members) {
@@ -155,9 +156,9 @@ func lossOf(p *membership.Placement, q LossRequest) *membership.DeclareLost {
 	return d
 }
 
-// DeclareLost gives up the copies of members that are down, or that have come back without their
-// memory. It returns the loss as it stands in the log. A request that is repeated with the same
-// version declares no second loss.
+// DeclareLost declares the copies of members lost. The members must be down or refilling. It
+// returns the loss as the placement records it. A retry with the same non-zero ExpectVersion
+// returns the same loss and does not declare a second one.
 func (c *Coordinator) DeclareLost(ctx context.Context, q LossRequest) (membership.Loss, error) {
 	p, err := c.LeaderPlacement(ctx)
 	if err != nil {
@@ -168,7 +169,7 @@ func (c *Coordinator) DeclareLost(ctx context.Context, q LossRequest) (membershi
 	}
 	d := lossOf(p, q)
 	if d.ExpectVersion == 0 {
-		d.ExpectVersion = p.Version // the incarnations are those of this version
+		d.ExpectVersion = p.Version // the incarnations in d were read at this version
 	}
 	if err := c.order(ctx, "declare lost", membership.Command{DeclareLost: d}); err != nil {
 		return membership.Loss{}, err
@@ -176,7 +177,8 @@ func (c *Coordinator) DeclareLost(ctx context.Context, q LossRequest) (membershi
 	return membership.Loss{Version: d.ExpectVersion + 1, Bans: d.Bans, By: d.By, Why: d.Why}, nil
 }
 
-// lossAfter finds the loss that a request became. The members' incarnations are others by then.
+// lossAfter returns the loss that an earlier attempt of the same request recorded, if any. It
+// compares only member IDs, because the incarnations may have changed since.
 func lossAfter(p *membership.Placement, q LossRequest) (membership.Loss, bool) {
 	for _, l := range p.Lost {
 		var ids []string

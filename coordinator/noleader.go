@@ -10,18 +10,19 @@ import (
 )
 
 const (
-	aloneAfter = 10 // heartbeat timeouts without a leader; an election takes one or two
+	aloneAfter = 10 // heartbeat timeouts until the first warning; an election takes one or two
 	aloneAgain = time.Minute
 )
 
-// alone records how long there has been no leader. Only the leader loop uses it, except for why.
+// alone tracks how long this member has been without a leader. Only the leader loop uses it,
+// except that Alone reads the field why.
 type alone struct {
 	since, told time.Time
 	why         atomic.Pointer[string]
 }
 
-// lookForLeader logs a warning when there has been no leader for long, and repeats it every
-// aloneAgain.
+// lookForLeader logs a warning once there has been no leader for aloneAfter heartbeat timeouts,
+// and repeats it every aloneAgain.
 func (c *leader) lookForLeader(now time.Time) {
 	a := &c.alone
 	if c.Led() || c.raft.LastIndex() == 0 {
@@ -57,8 +58,8 @@ func (c *leader) whyAlone(d time.Duration) string {
 		"If a majority of the voters is lost permanently, run: cluster operator recover", why, strings.Join(silent, ", "))
 }
 
-// Alone returns why there has been no leader for long. It returns "" if there is a leader, or if it
-// is missing only briefly.
+// Alone returns an explanation for operators if this member has been without a leader for a long
+// time. It returns "" if there is a leader, or if it has been missing only briefly.
 func (c *leader) Alone() string {
 	if why := c.alone.why.Load(); why != nil {
 		return *why

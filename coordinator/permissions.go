@@ -8,11 +8,14 @@ import (
 	"chainmail/coordinator/membership"
 )
 
-// allow returns an error for a request that its sender may not make. Members in the log may make
-// all requests. Another process may also have a member's certificate. It may only ask to join under
-// its own id, and read what a joining member needs to know.
+// allow authorizes a request from the member from. Members that the placement lists may make any
+// request, except that they may join only under their own ID, and only voters may send KindRecover
+// to a voter. An unlisted process may also hold a valid member certificate. It may only join,
+// register or depart under its own ID, and read what a joining member needs to know.
 func (c *answerer) allow(from string, kind uint8, payload []byte) error {
-	if kind == KindPass && len(payload) > 0 { // the leader sees only the member that passes a request on, so that member checks the sender
+	// Check a relayed request here, because the leader sees only the relaying member as the
+	// sender.
+	if kind == KindPass && len(payload) > 0 {
 		kind, payload = payload[0], payload[1:]
 	}
 	if servers := c.servers(); kind == KindRecover && hasVote(servers, c.cfg.Self.ID) && !hasVote(servers, from) {
@@ -27,7 +30,9 @@ func (c *answerer) allow(from string, kind uint8, payload []byte) error {
 	switch kind {
 	case KindStatus, KindPlacement, KindDigest, KindListed, KindProof:
 		return nil
-	case KindRemains, KindRecover: // without a leader, a member that has started does not know the placement yet
+	case KindRemains, KindRecover:
+		// A member that restarted without a leader may not have a placement yet, so use Raft's
+		// configuration.
 		if _, known := c.server(from); known {
 			return nil
 		}
@@ -49,7 +54,8 @@ func (c *answerer) allow(from string, kind uint8, payload []byte) error {
 	return fmt.Errorf("request of member %s, which version %d does not list: %w", from, p.Version, ErrUnlisted)
 }
 
-// registers returns the member that a command registers, or "" if the command does anything else.
+// registers returns the member ID in an encoded Register command, or "" if b is anything other
+// than a plain Register command.
 func registers(b []byte) string {
 	cmd, err := membership.Decode(b)
 	if err != nil || cmd.Register == nil || !reflect.DeepEqual(cmd, membership.Command{Format: cmd.Format, At: cmd.At, Register: cmd.Register}) {

@@ -20,23 +20,26 @@ type ChangePlan struct {
 	Replicas      []membership.Count `json:"replicas,omitempty"`
 	Target        []string           `json:"target"`
 	Steps         []PlannedStep      `json:"steps"`
-	BalanceBefore map[string]float64 `json:"balance_before"` // share of the circle that each member owns
+	BalanceBefore map[string]float64 `json:"balance_before"` // fraction of all tokens, by owner
 	BalanceAfter  map[string]float64 `json:"balance_after"`
-	Raft          []string           `json:"raft,omitempty"` // what happens to the votes, in words
+	Raft          []string           `json:"raft,omitempty"` // changes to Raft's servers, in words
 	Checks        []PlanCheck        `json:"checks"`
-	Estimate      *PlanEstimate      `json:"estimate,omitempty"` // nil: it is not known what the members hold
+	Estimate      *PlanEstimate      `json:"estimate,omitempty"` // nil until SetTotals is called
 }
 
-// PlanEstimate is what the estimated keys and bytes of a plan are based on. The log knows neither.
-// The members report what they hold now, and keys are assumed to be spread evenly over the circle.
+// PlanEstimate estimates how much data a change moves. The placement has no key counts or sizes,
+// so the members report what they hold now. Keys are assumed to be spread evenly over the token
+// space.
 type PlanEstimate struct {
 	Types []TypeTotal `json:"types"`
 	Keys  int         `json:"keys"`  // number of copies that move in all steps
 	Bytes int64       `json:"bytes"` // size of their states
-	// Dropped is the number of copies that leave a member and move nowhere, because no other member
-	// needs them.
-	Dropped int      `json:"dropped"`
-	Silent  []string `json:"silent,omitempty"` // members that did not report what they hold; it is estimated from the others
+	// Dropped is the number of copies that a member deletes without a transfer, because no other
+	// member needs them.
+	Dropped int `json:"dropped"`
+	// Silent lists the members that did not report what they hold. Their part is extrapolated from
+	// the others.
+	Silent []string `json:"silent,omitempty"`
 }
 
 // TypeTotal is roughly how many keys and bytes one actor type has. Each key is counted once.
@@ -53,17 +56,21 @@ type PlannedStep struct {
 	Ranges int            `json:"ranges"`
 	Moves  []PlannedMoves `json:"moves"`
 
-	fractions map[string]map[pair]float64 // shares by type; "" for all types that are not listed
+	// fractions has the fraction of the token space that each pair of members moves, by type. The
+	// entry "" applies to all types that have none.
+	fractions map[string]map[pair]float64
 }
 
 type pair struct{ from, to string }
 
 // PlannedMoves is what one member gains from another in a step.
 type PlannedMoves struct {
-	From     string  `json:"from"`     // "" if no member leaves the replica sets, because there were fewer members than replicas
-	To       string  `json:"to"`       // "" if no member takes the keys
-	Fraction float64 `json:"fraction"` // share of the circle, for types with the default replica count or for the type whose count changes
-	Keys     int     `json:"keys"`     // estimates, see PlanEstimate
+	From string `json:"from"` // "" if no member leaves the replica sets, because there were fewer members than replicas
+	To   string `json:"to"`   // "" if no member takes the keys
+	// Fraction is the fraction of the token space that moves. It applies to types with the default
+	// replica count, or to the type whose count changes in this step.
+	Fraction float64 `json:"fraction"`
+	Keys     int     `json:"keys"` // estimates, see PlanEstimate
 	Bytes    int64   `json:"bytes"`
 }
 
@@ -81,12 +88,12 @@ func (p ChangePlan) OK() bool {
 	return !slices.ContainsFunc(p.Checks, func(c PlanCheck) bool { return !c.OK && !c.Warning })
 }
 
-// Plan computes what a change would do, from this member's placement. If the log would refuse the
-// change, the error is a *Refusal.
+// Plan computes from this member's placement what a change would do, without submitting it. If the
+// change would be rejected, the error is a *Refusal.
 func (c *Coordinator) Plan(q ChangeRequest) (ChangePlan, error) {
 	p := c.Placement()
 	cmd := q.command()
-	cmd.DropPinned = true // the checks below warn about these keys
+	cmd.DropPinned = true // planChecks reports pinned keys instead
 	target, steps, r := membership.Preview(p, *cmd)
 	r.Version = p.Version
 	if err := refusal(r); err != nil {
@@ -123,8 +130,8 @@ func (c *Coordinator) Plan(q ChangeRequest) (ChangePlan, error) {
 	return out, nil
 }
 
-// planStep computes what moves between two rings with their replica counts. The shares shown are
-// those of the given type.
+// planStep computes what moves from the ring base with the counts replicas to the ring next with
+// the counts then. Ranges and Fraction in the result refer to the type typ.
 func planStep(name, typ string, base, next *ring.Ring, replicas, then map[string]int) PlannedStep {
 	out := PlannedStep{Step: name, Moves: []PlannedMoves{}, fractions: map[string]map[pair]float64{}}
 	pairs := map[pair]bool{}
@@ -181,7 +188,7 @@ func (p *ChangePlan) SetTotals(types []TypeTotal, silent []string) {
 	}
 }
 
-// planVotes describes the changes of Raft's servers that follow a change.
+// planVotes describes in words the changes to Raft's configuration that a change would cause.
 func planVotes(p *membership.Placement, servers []Server, target []ring.Member, maximum int) []string {
 	var out []string
 	var could []string

@@ -13,32 +13,33 @@ import (
 	"chainmail/coordinator/membership"
 )
 
-// Members send each other placements, because the log may reach some of them late or not at all.
-// Anybody could invent one. So a member that receives a placement asks members with a vote whether
-// it is in their log. It takes the voters and their addresses from its own Raft configuration,
-// whoever sent the placement.
+// Members also send each other placements outside Raft, because the Raft log may reach some of
+// them late or not at all. Such a placement could be forged. The receiver therefore asks the
+// voters whether they have applied it. It takes the voters and their addresses from its own Raft
+// configuration, never from the sender.
 
-// proofRequest asks for the digest of the log's placement at a revision.
+// proofRequest asks for the digest of the committed placement at a revision.
 type proofRequest struct {
 	Revision uint64 `json:"revision"`
 }
 
-// proofAnswer has the digest. It is empty if the member does not know that placement.
+// proofAnswer is the response to a proofRequest. Digest is empty if the member does not have that
+// revision.
 type proofAnswer struct {
 	Digest []byte `json:"digest,omitempty"`
 	Leads  bool   `json:"leads,omitempty"`
 }
 
-// prover finds out whether a placement is in the log.
+// prover verifies that a placement received outside Raft was committed.
 type prover struct{ *local }
 
-// proofWait returns how long a member waits for its log to deliver the requested placement. An idle
-// leader tells its followers of a commit after one or two times CommitTimeout. With a shorter wait,
-// they would deny a placement that is committed.
+// proofWait returns how long answerProof waits for the requested revision to be applied locally.
+// An idle leader tells its followers of a commit after one to two times CommitTimeout. With a
+// shorter wait, they would deny a placement that is committed.
 func (c *prover) proofWait() time.Duration { return 2*c.cfg.CommitTimeout + 100*time.Millisecond }
 
-// proofTimeout returns how long the leader has to answer, and then the other voters. Meanwhile the
-// log may deliver the placement.
+// proofTimeout returns the timeout of one poll, first of the leader and then of all voters. It is
+// longer than proofWait, which the responder may spend waiting for the placement.
 func (c *prover) proofTimeout() time.Duration { return c.proofWait() + 200*time.Millisecond }
 
 func (c *prover) answerProof(ctx context.Context, payload []byte) ([]byte, error) {
@@ -66,8 +67,8 @@ func (c *prover) answerProof(ctx context.Context, payload []byte) ([]byte, error
 	}
 }
 
-// digestAt returns the digest of the log's placement at a revision, or nil if this member does not
-// have it.
+// digestAt returns the digest of the placement that this member applied at a revision, or nil if
+// it does not have that revision.
 func (c *prover) digestAt(revision uint64) []byte {
 	if p := c.fsm.at(revision); p != nil && p.Revision == revision {
 		return c.cfg.Digest(p)
@@ -75,15 +76,17 @@ func (c *prover) digestAt(revision uint64) []byte {
 	return nil
 }
 
-// Proven reports whether the placement with a revision and a digest is in the log. The leader's
-// confirmation is enough. Without it, more of the answering voters must confirm the placement than
-// deny it.
+// Proven reports whether the placement with the given revision and digest was committed. It checks
+// locally if it can, and otherwise asks the voters. The leader's confirmation is enough. Without
+// it, more of the responding voters must confirm the placement than deny it.
 func (c *prover) Proven(ctx context.Context, revision uint64, digest []byte) bool {
 	if mine := c.digestAt(revision); mine != nil {
 		return bytes.Equal(mine, digest)
 	}
 	if p := c.Placement(); p.ClusterID != "" && revision >= membership.Beyond(p.Revision) {
-		return false // the log was formed again; only its own log may tell this member whether its copies still count
+		// The revision is from after a recovery. This member must learn of that through Raft,
+		// which decides whether its copies are still valid.
+		return false
 	}
 	var leader, others []raft.Server
 	_, leads := c.raft.LeaderWithID()
@@ -103,9 +106,9 @@ func (c *prover) Proven(ctx context.Context, revision uint64, digest []byte) boo
 	return yes > no
 }
 
-// electorate returns Raft's servers according to this member's configuration. If it has none,
-// because its state was in memory, it asks the members in RetryJoin. The answer with the longest
-// log counts.
+// electorate returns the servers in this member's Raft configuration. If that is empty, because
+// the Raft state was only in memory, it asks the members in Config.RetryJoin and uses the response
+// with the highest applied index.
 func (c *prover) electorate(ctx context.Context) (servers []raft.Server) {
 	if own := c.servers(); len(own) > 0 {
 		return own
@@ -115,7 +118,7 @@ func (c *prover) electorate(ctx context.Context) (servers []raft.Server) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	last := uint64(0)
-	seeds, _ := c.seeds(ctx) // those that cannot be looked up cannot be asked
+	seeds, _ := c.seeds(ctx) // ignore lookup errors, and ask the seeds that resolved
 	for _, addr := range seeds.addrs {
 		wg.Go(func() {
 			s, err := c.statusAt(ctx, addr)
@@ -138,9 +141,9 @@ func (c *prover) electorate(ctx context.Context) (servers []raft.Server) {
 	return servers
 }
 
-// poll asks members whether their logs have a placement. It skips members that this one cannot
-// reach, because they would only cause a delay. It ends early when the leader has confirmed the
-// placement.
+// poll asks servers whether they have applied a placement, and counts confirmations and denials.
+// It skips servers that are known to be unreachable, which would only delay it. It returns early
+// when the leader confirms.
 func (c *prover) poll(ctx context.Context, servers []raft.Server, revision uint64, digest []byte) (yes, no int) {
 	q, err := json.Marshal(proofRequest{revision})
 	if err != nil {
@@ -164,7 +167,7 @@ func (c *prover) poll(ctx context.Context, servers []raft.Server, revision uint6
 			defer mu.Unlock()
 			switch confirmed := len(a.Digest) > 0 && bytes.Equal(a.Digest, digest); {
 			case confirmed && a.Leads:
-				yes += len(servers) // more than there can be denials
+				yes += len(servers) // the leader outweighs all denials
 				done()
 			case confirmed:
 				yes++

@@ -17,22 +17,22 @@ import (
 )
 
 const (
-	queueTimeout = 2 * time.Second // limit for getting a place in Raft's queue
+	queueTimeout = 2 * time.Second // timeout for enqueuing an operation in Raft
 	retryPause   = 50 * time.Millisecond
 )
 
-// proposer puts commands into the log.
+// proposer proposes commands to Raft.
 type proposer struct{ *local }
 
-// propose puts a command into the log, from any member, and returns its result. Every command may
-// be sent twice. So propose repeats it until the result is known or ctx ends.
+// propose commits a command through Raft and returns its result. It works on any member. All
+// commands are safe to retry, so propose retries until the result is known or ctx ends.
 func (c *proposer) propose(ctx context.Context, cmd membership.Command) (membership.Result, error) {
 	cmd.At = time.Now().UnixMilli()
 	b, err := membership.Encode(cmd)
 	if err != nil {
 		return membership.Result{}, err
 	}
-	unknown := false // one of the attempts may have reached the log
+	unknown := false // an attempt may have been appended to the Raft log
 	for {
 		r, err := c.proposeOnce(ctx, b)
 		if err == nil {
@@ -51,8 +51,8 @@ func (c *proposer) propose(ctx context.Context, cmd membership.Command) (members
 	}
 }
 
-// notTaken reports whether an attempt certainly did not reach the log. An error on the way to the
-// leader does not show that.
+// notTaken reports whether err proves that the command was not appended to the Raft log. A network
+// error on the way to the leader does not.
 func notTaken(err error) bool {
 	before := []error{ErrNotLeader, ErrNoLeader, ErrClosed, ErrUnlisted, ErrBusy, ErrNotFound}
 	return !errors.Is(err, ErrUnknownOutcome) && slices.ContainsFunc(before, func(e error) bool { return errors.Is(err, e) })
@@ -81,7 +81,7 @@ func (c *proposer) proposeOnce(ctx context.Context, b []byte) (membership.Result
 
 func (c *proposer) applyHere(ctx context.Context, b []byte) (membership.Result, error) {
 	if r := c.Placement().TooEarly(b); r.Code != membership.CodeOK {
-		p, err := c.newest(ctx) // the version may have risen in entries that are not applied yet
+		p, err := c.newest(ctx) // unapplied entries may have raised the cluster version
 		if err != nil {
 			return membership.Result{}, err
 		}
@@ -101,7 +101,7 @@ func (c *proposer) applyHere(ctx context.Context, b []byte) (membership.Result, 
 }
 
 func (c *proposer) enterLog(ctx context.Context, b []byte) (membership.Result, error) {
-	if ctx.Err() != nil { // the command is not given to Raft, so its outcome is known
+	if ctx.Err() != nil { // the command never reaches Raft, so its outcome is known
 		return membership.Result{}, ErrNoLeader
 	}
 	var f raft.ApplyFuture
@@ -123,8 +123,9 @@ func (c *proposer) enterLog(ctx context.Context, b []byte) (membership.Result, e
 	}
 }
 
-// foreseen returns the result of a command that the log would refuse, or that changes nothing. Such
-// a command needs no entry, however often it is sent.
+// foreseen returns a command's result and true if the command would be rejected or have no effect.
+// Such a command needs no Raft log entry, so retries do not grow the log. It returns false unless
+// this member is the leader and its placement is up to date.
 func (c *proposer) foreseen(ctx context.Context, b []byte) (membership.Result, bool) {
 	term, ok := c.appliedAll()
 	if !ok {
@@ -141,33 +142,36 @@ func (c *proposer) foreseen(ctx context.Context, b []byte) (membership.Result, b
 	return r, true
 }
 
-// newest returns a placement that is at least as new as any that a member has seen. Only the leader
-// can return one.
+// newest performs a linearizable read of the placement: the result is at least as new as any
+// placement that a member has seen. It succeeds only on the leader.
 func (c *proposer) newest(ctx context.Context) (*membership.Placement, error) {
 	if term, ok := c.appliedAll(); ok {
 		if p := c.Placement(); c.leads(ctx, term) {
 			return p, nil
 		}
 	}
-	nothing, err := membership.Encode(membership.Command{}) // it changes nothing, but is applied after all entries before it
+	// An empty command acts as a barrier: it changes nothing, but is applied after all earlier
+	// entries.
+	nothing, err := membership.Encode(membership.Command{})
 	if err == nil {
 		_, err = c.enterLog(ctx, nothing)
 	}
-	if err != nil && ctx.Err() != nil { // a read has no outcome that could be unknown
+	if err != nil && ctx.Err() != nil { // never report an unknown outcome for a read
 		return nil, ErrNoLeader
 	}
 	return c.Placement(), err
 }
 
-// appliedAll reports whether this member has applied everything that was committed when it was
-// called. If it also leads in the returned term, no member had applied more. A follower may apply
-// an entry before the leader does, but not before the leader commits it.
+// appliedAll returns the current term, and reports whether this member has applied a command of
+// that term and all entries up to its commit index. If it is also the leader in that term, no
+// member had applied more at the time of the call: a follower may apply an entry before the leader
+// does, but not before the leader commits it.
 func (c *proposer) appliedAll() (term uint64, ok bool) {
 	term, committed := c.raft.CurrentTerm(), c.raft.CommitIndex()
 	return term, c.fsm.term.Load() == term && c.fsm.index.Load() >= committed
 }
 
-// leads reports whether this member leads in a term. It asks a majority.
+// leads reports whether this member is the leader in the given term, as confirmed by a majority.
 func (c *proposer) leads(ctx context.Context, term uint64) bool {
 	return c.confirm(ctx) == nil && c.raft.CurrentTerm() == term
 }
@@ -189,15 +193,15 @@ type ChangeRequest struct {
 	Why               string             `json:"why,omitempty"`
 }
 
-// command returns the request as a command of the log, with its replica counts sorted by type.
+// command converts the request to a ChangeCommand, with its replica counts sorted by type.
 func (q ChangeRequest) command() *membership.ChangeCommand {
 	counts := slices.SortedStableFunc(slices.Values(q.Replicas), func(a, b membership.Count) int { return cmp.Compare(a.Type, b.Type) })
 	return &membership.ChangeCommand{Add: q.Add, Remove: q.Remove, Replicas: counts, Release: q.Release, ExpectVersion: q.ExpectVersion, Key: q.Key,
 		Retarget: q.Retarget, DropPinned: q.DropPinned, AllowMissingTypes: q.AllowMissingTypes, By: q.By, Why: q.Why}
 }
 
-// Submit starts a change and returns it as the log has it. A repeated idempotency key returns the
-// same change again.
+// Submit starts a change and returns it as the placement records it. A retry with the same
+// idempotency key returns the same change. If the change is rejected, the error is a *Refusal.
 func (c *Coordinator) Submit(ctx context.Context, q ChangeRequest) (membership.Change, error) {
 	id, err := c.submit(ctx, q)
 	if err != nil {
@@ -241,8 +245,8 @@ func (c *Coordinator) Await(ctx context.Context, met func(*membership.Placement)
 	return nil
 }
 
-// CatchUp waits until this member has the leader's placement. It waits for one heartbeat or one
-// second, whichever is longer. Without a leader it returns immediately.
+// CatchUp waits until this member has applied the leader's placement, for at most one heartbeat
+// timeout or one second, whichever is longer. Without a leader it returns immediately.
 func (c *Coordinator) CatchUp(ctx context.Context) {
 	if !c.Led() {
 		return
@@ -254,7 +258,7 @@ func (c *Coordinator) CatchUp(ctx context.Context) {
 	}
 }
 
-// changeAtLeader is Change with the newest state of the change.
+// changeAtLeader is like Change, but always reads the leader's placement.
 func (c *Coordinator) changeAtLeader(ctx context.Context, id string) (membership.Change, error) {
 	p, err := c.LeaderPlacement(ctx)
 	if err != nil {
@@ -295,9 +299,9 @@ func (c *Coordinator) order(ctx context.Context, what string, cmd membership.Com
 	return nil
 }
 
-// steer sends a command about a change, and returns the change as the leader has it afterwards. This
-// member's own log may be behind. If id is "", steer first looks up the id of the running change.
-// Otherwise a repeated command could affect the next change.
+// steer proposes an Abort, Pause or Resume command, and returns the change from the leader's
+// placement, because this member's may lag. If id is "", steer first looks up the ID of the
+// running change, so that a retry cannot affect the next change.
 func (c *Coordinator) steer(ctx context.Context, what, id string, command func(*membership.ChangeRef) membership.Command) (membership.Change, error) {
 	if id == "" {
 		ch, err := c.changeAtLeader(ctx, id)
@@ -333,7 +337,7 @@ func (c *Coordinator) SetLimits(ctx context.Context, l membership.Limits) error 
 	return c.order(ctx, "set limits", membership.Command{Limits: &membership.LimitsCommand{Limits: l}})
 }
 
-// Upgrade returns how far an upgrade of the members' programs is.
+// Upgrade returns the progress of a rolling upgrade, according to the leader's placement.
 func (c *Coordinator) Upgrade(ctx context.Context) (membership.UpgradeStatus, error) {
 	p, err := c.LeaderPlacement(ctx)
 	if err != nil {
@@ -342,8 +346,9 @@ func (c *Coordinator) Upgrade(ctx context.Context) (membership.UpgradeStatus, er
 	return p.Upgrade(), nil
 }
 
-// FinalizeUpgrade raises the version of the cluster to the highest one that a member supports. Then
-// no older program can be started again. All members must support that version.
+// FinalizeUpgrade raises the cluster version to the highest one that any member supports. It fails
+// with a *Refusal unless all members support that version. Afterwards, older binaries can no
+// longer be started.
 func (c *Coordinator) FinalizeUpgrade(ctx context.Context) (membership.UpgradeStatus, error) {
 	u, err := c.Upgrade(ctx)
 	if err == nil {
@@ -355,9 +360,10 @@ func (c *Coordinator) FinalizeUpgrade(ctx context.Context) (membership.UpgradeSt
 	return c.Upgrade(ctx)
 }
 
-// FinalizeSchema lets the members write the newest schema version of an actor type that one of them
-// has. Programs without that version cannot read the keys that are converted from then on. Without
-// FinalizeSchema, this happens when no running member lacks the version.
+// FinalizeSchema allows members to write the newest schema version that a member on the ring has
+// for an actor type. Binaries without that version cannot read the keys that are converted from
+// then on. A rollout also finishes by itself once a majority of the ring has the version and no
+// running member lacks it.
 func (c *Coordinator) FinalizeSchema(ctx context.Context, typ string) (membership.UpgradeStatus, error) {
 	if err := c.order(ctx, "finalize the schema of type "+typ, membership.Command{Upgrade: &membership.Upgrade{Type: typ}}); err != nil {
 		return membership.UpgradeStatus{}, err
@@ -365,37 +371,38 @@ func (c *Coordinator) FinalizeSchema(ctx context.Context, typ string) (membershi
 	return c.Upgrade(ctx)
 }
 
-// ReportPins records in the log how many pinned keys members hold.
+// ReportPins records in the placement how many pinned keys members hold.
 func (c *Coordinator) ReportPins(ctx context.Context, ps []membership.Pin) error {
 	return c.order(ctx, "report pinned keys", membership.Command{Pins: ps})
 }
 
-// BeginFeed has the changes of all keys of a type that begin with a prefix announced to a feed, from
-// the next placement on. EndFeed ends that.
+// BeginFeed starts a feed for the keys of a type whose names have the given prefix. From the next
+// placement on, their owners send every change to the feed, until EndFeed is called.
 func (c *Coordinator) BeginFeed(ctx context.Context, typ, prefix string) error {
 	return c.order(ctx, "begin a feed", membership.Command{Watch: &membership.Watch{Type: typ, Prefix: prefix}})
 }
 
-// EndFeed ends what BeginFeed began.
+// EndFeed ends the feed with the given ID; see membership.Watched.
 func (c *Coordinator) EndFeed(ctx context.Context, id uint64) error {
 	return c.order(ctx, "end a feed", membership.Command{Watch: &membership.Watch{End: id}})
 }
 
-// Report records the engine's reports in the log.
+// Report commits the engine's progress reports through Raft.
 func (c *Coordinator) Report(ctx context.Context, rs []membership.Report) error {
 	return c.order(ctx, "report", membership.Command{Report: rs})
 }
 
-// SetPhase records in the log the next phase of a start of this member. It returns when the log has
-// it.
+// SetPhase moves this member's process, identified by incarnation and start, to a later phase. It
+// returns once the command is committed.
 func (c *Coordinator) SetPhase(ctx context.Context, incarnation, start uint64, p membership.Phase) error {
 	return c.order(ctx, fmt.Sprintf("tell the log that member %s is %s", c.cfg.Self.ID, p),
 		membership.Command{Phase: &membership.PhaseCommand{Member: c.cfg.Self.ID, Incarnation: incarnation, Start: start, Phase: p}})
 }
 
-// Register records this member's incarnation and start in the log, and returns when the log has
-// them. starts are the numbers of the incarnation's starts that its store knows, with the present
-// one last. placed reports that the incarnation was on the ring.
+// Register records this member's incarnation and start ID in the placement, and returns once they
+// are committed. starts are the IDs of the incarnation's starts that its store knows of, ending
+// with the current one. placed is true if the incarnation has been on the ring. Register returns
+// ErrTaken if another process runs as this member.
 func (c *Coordinator) Register(ctx context.Context, incarnation uint64, starts []uint64, placed bool) error {
 	m, n := c.cfg.Self, len(starts)-1
 	m.Incarnation, m.Start = incarnation, starts[n]
@@ -411,7 +418,7 @@ func (c *Coordinator) Register(ctx context.Context, incarnation uint64, starts [
 	if !errors.As(err, &r) || r.Code != membership.CodeStale {
 		return err
 	}
-	p, lost := c.LeaderPlacement(ctx) // after a start, this member's own log may be behind for seconds
+	p, lost := c.LeaderPlacement(ctx) // after a restart, the local placement may lag for seconds
 	if lost != nil {
 		return err
 	}

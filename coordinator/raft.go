@@ -12,22 +12,23 @@ import (
 	"chainmail/coordinator/membership"
 )
 
-// serialTransport sends heartbeats through Raft's main loop. Raft's fast path answers them outside
-// that loop. A leader of an old term can then write with the new leader's term
-// (hashicorp/raft#695), and two state machines diverge.
+// serialTransport sends heartbeats through Raft's main loop. Raft's fast path handles them outside
+// that loop, which lets a deposed leader write entries with the new leader's term
+// (hashicorp/raft#695), so that state machines diverge.
 type serialTransport struct {
 	*raft.NetworkTransport
 	rpcs <-chan raft.RPC
 }
 
-// Consumer returns the channel of checked messages from other members, and of this member's
-// messages to itself.
+// Consumer returns the channel of RPCs for Raft: validated ones from other members, and those that
+// this member injects itself.
 func (t serialTransport) Consumer() <-chan raft.RPC { return t.rpcs }
 
 // SetHeartbeatHandler ignores the handler, so that heartbeats are treated like all other messages.
 func (serialTransport) SetHeartbeatHandler(func(raft.RPC)) {}
 
-// layer lets Raft connect to other members. It accepts no connections, because the doorkeeper does.
+// layer is the raft.StreamLayer for outgoing connections. It accepts no connections, because
+// rpcFilter does that.
 type layer struct {
 	StreamLayer
 	c *local
@@ -41,8 +42,8 @@ func (l layer) Accept() (net.Conn, error) {
 	return nil, net.ErrClosed
 }
 
-// Dial connects to a member, which byID has put in place of an address. It fails if another member
-// answers, because answers of a stranger could end a leader's term.
+// Dial connects to the member with the given ID, which byID passes in place of an address. It
+// fails if a different member answers, because that member's responses could end a leader's term.
 func (l layer) Dial(id raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	<-l.c.opened
 	s, ok := l.c.server(string(id))
@@ -61,14 +62,14 @@ func (l layer) Dial(id raft.ServerAddress, timeout time.Duration) (net.Conn, err
 }
 
 const (
-	// maxPool is how many connections to each member Raft keeps. Heartbeats and entries need one
-	// each.
+	// maxPool is the number of connections that Raft keeps to each member: one for heartbeats and
+	// one for entries.
 	maxPool       = 2
 	formedFile    = "formed" // present once this member has been part of a cluster
 	maxRPCTimeout = 5 * time.Second
-	// inFlight is how many messages with entries Raft sends to a member before it answers. With
-	// more than one, Raft uses pipelines. If a member refuses an entry while the next one is being
-	// sent, a pipeline stops, and that member gets nothing until the leader restarts
+	// inFlight is the maximum number of unanswered AppendEntries RPCs per member. A value above 1
+	// enables Raft's pipelining. A pipeline can hang if the member rejects an entry while the next
+	// one is being sent, and the member then receives nothing until the leader restarts
 	// (hashicorp/raft#612).
 	inFlight = 1
 )
@@ -90,7 +91,8 @@ func (c *local) startRaft() error {
 	if err != nil {
 		return err
 	}
-	// A snapshot alone does not tell for whom the member has voted.
+	// A member that was part of a cluster also needs its stable store. A snapshot alone does not
+	// record whom it voted for.
 	if _, err := c.stores.stable.GetUint64([]byte(currentTerm)); c.formedBefore() && (!has || err != nil) {
 		return fmt.Errorf("member %s, data directory %s: %w; rename this directory, keep everything else, and start the member again under the same id: it joins without a vote, and gets its vote back", c.cfg.Self.ID, c.cfg.DataDir, ErrWiped)
 	}
@@ -101,7 +103,7 @@ func (c *local) startRaft() error {
 	}
 	var r *raft.Raft
 	done := make(chan struct{})
-	go func() { // in a goroutine of its own, because it ends if the term cannot be written
+	go func() { // a separate goroutine, because checkedStore.SetUint64 may call Goexit
 		defer close(done)
 		r, err = raft.NewRaft(cfg, c.fsm, c.stores.log, c.stores.stable, c.stores.snaps, carrier)
 	}()
@@ -128,8 +130,8 @@ func (c *local) formedBefore() bool {
 	return err == nil
 }
 
-// noteFormed creates a file that shows that this member has been part of a cluster. If its Raft
-// state is missing later, the member must not form a second cluster or vote again.
+// noteFormed creates a marker file once this member is part of a cluster. If its Raft state is
+// lost later, the file keeps the member from forming a second cluster or voting again.
 func (c *local) noteFormed(p *membership.Placement) error {
 	if c.cfg.DataDir == "" || p.ClusterID == "" || c.formedBefore() {
 		return nil

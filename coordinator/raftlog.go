@@ -11,8 +11,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// raftLog is the log of Raft. Raft logs errors when another member stops as planned, and when a new
-// leader follows. These are only debug messages here: the leader logs which members are down.
+// raftLog is the logger for hashicorp/raft. It lowers to debug level the errors that Raft logs
+// during a planned shutdown of another member or a leadership transfer. The leader loop already
+// logs which members are down.
 type raftLog struct{ hclog.Logger }
 
 func newRaftLog(l hclog.Logger) raftLog { return raftLog{l.Named("raft")} }
@@ -28,11 +29,10 @@ func (l raftLog) Error(message string, args ...any) {
 	l.Logger.Error(message, args...)
 }
 
-// hasEnded reports whether x is the error of a connection that one side has closed, or that could
-// not be made because no process listens.
+// hasEnded reports whether x is an error for a connection that was closed, reset or refused.
 func hasEnded(x any) bool {
 	err, _ := x.(error)
-	if c, ok := x.(interface{ Cause() error }); ok { // an error of the msgpack decoder, which errors.Is does not look into
+	if c, ok := x.(interface{ Cause() error }); ok { // msgpack errors have Cause instead of Unwrap
 		err = c.Cause()
 	}
 	ends := []error{io.EOF, io.ErrUnexpectedEOF, net.ErrClosed, raft.ErrTransportShutdown, syscall.ECONNRESET, syscall.EPIPE, syscall.ECONNREFUSED}

@@ -16,7 +16,7 @@ const (
 	DefaultCommands = 20
 	// commandBurst is how many commands a member can send at once.
 	commandBurst = 500
-	// maxLimiters is the number of members above which the limiters of idle ones are removed.
+	// maxLimiters is the number of per-member limiters above which idle ones are evicted.
 	maxLimiters = 1024
 )
 
@@ -35,7 +35,8 @@ func (c *answerer) SetCommands(perSecond int) { c.limiter.set(cmp.Or(perSecond, 
 // RefusedCommands returns how many requests were refused because of Config.Commands.
 func (c *answerer) RefusedCommands() uint64 { return c.limiter.refused.Load() }
 
-// set must be called before allow. A new rate gives every member a full burst.
+// set changes the rate, and must be called before allow. A new rate resets every member to a full
+// burst.
 func (l *commandLimiter) set(perSecond int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

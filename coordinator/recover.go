@@ -21,22 +21,23 @@ import (
 )
 
 // If a majority of the voters is lost permanently, there is no leader, and only a leader could
-// replace them. Then a person can form the log again from the members that are left:
+// replace them. An operator can then recover the cluster, by starting a new Raft log from the
+// surviving members:
+//   - Each survivor reports the state of its Raft log. The most up-to-date of these logs contains
+//     every committed entry that any survivor has.
+//   - The placement at the end of that log becomes the first snapshot of the new log. Each
+//     survivor passes the snapshot to its Raft node, as if a leader had sent it. No process has to
+//     restart, so copies in memory survive.
+//   - The survivors elect a leader.
 //
-//   - Each of them shows what it has of the log. The newest of these logs has everything that was
-//     committed and that any of them knows.
-//   - From it the first snapshot of the new log is made. Each member gets it and passes it to its
-//     Raft, as if a leader had sent it. So no process has to restart, and copies in memory stay.
-//   - These members elect a leader.
-//
-// The new log's terms, indexes and versions are far above those of the old one. A lost voter that
-// comes back finds out that it is not part of the new log, and stops. See outdated.
+// The terms, indexes and versions of the new log are far above those of the old one. A lost voter
+// that comes back detects that it is not part of the new log, and stops. See outdated.
 
 // quietBeats is how many heartbeat timeouts a member must have been without a leader before it
-// accepts a new log. An election takes one or two.
+// accepts a recovered Raft log. An election takes one or two.
 const quietBeats = 5
 
-// remains is what a member has of the log.
+// remains is the Raft state that a surviving member reports for a recovery.
 type remains struct {
 	Member    string                `json:"member"`
 	Address   string                `json:"address"`
@@ -46,32 +47,32 @@ type remains struct {
 	LastIndex uint64                `json:"last_index"`
 	Written   time.Time             `json:"written"` // when its leader wrote the last entry; zero: unknown
 	Servers   []Server              `json:"servers"`
-	Placement *membership.Placement `json:"placement"` // after all entries, also those that may not be committed
-	// Seen is a newer placement that a leader has sent to this member directly, or nil.
+	Placement *membership.Placement `json:"placement"` // after all entries, committed or not
+	// Seen is a newer placement that a leader has sent to this member outside Raft, or nil.
 	Seen *membership.Placement `json:"seen,omitempty"`
 }
 
-// RecoveryPlan shows what forming the log again would do and cost.
+// RecoveryPlan is the result of a dry run of Recover: what it would do, and what may be lost.
 type RecoveryPlan struct {
-	ID          string    `json:"id"`                    // a request to recover names it, and is refused if anything has changed
-	Version     uint64    `json:"version"`               // of the newest placement that is left
+	ID          string    `json:"id"`                    // the value for RecoveryRequest.Plan
+	Version     uint64    `json:"version"`               // of the newest surviving placement
 	Newest      string    `json:"newest"`                // the member with the newest log
 	Written     time.Time `json:"written"`               // when the last entry of that log was written; zero: unknown
 	Voters      []string  `json:"voters"`                // voters of the new log
 	Lost        []string  `json:"lost"`                  // voters that do not answer, and that the new log leaves out
 	Unreachable []string  `json:"unreachable,omitempty"` // other members that do not answer
-	Change      string    `json:"change,omitempty"`      // the running change, which ends
-	Loss        LossPlan  `json:"loss"`                  // keys that wait for the members that do not answer
+	Change      string    `json:"change,omitempty"`      // the running change, which is aborted
+	Loss        LossPlan  `json:"loss"`                  // keys that depend on the missing members
 }
 
-// RecoveryRequest asks to form the log again as a RecoveryPlan shows it.
+// RecoveryRequest asks to carry out the RecoveryPlan whose ID is Plan.
 type RecoveryRequest struct {
 	Plan string `json:"plan"`
 	By   string `json:"by,omitempty"`
 	Why  string `json:"why,omitempty"`
 }
 
-// newLog is the beginning of a new log.
+// newLog is the initial state of a recovered Raft log.
 type newLog struct {
 	Term     uint64   `json:"term"`
 	Index    uint64   `json:"index"`
@@ -79,7 +80,8 @@ type newLog struct {
 	Snapshot []byte   `json:"snapshot"`
 }
 
-// readLog returns the placement after all entries of this member's log, and the last entry.
+// readLog replays this member's snapshot and all its Raft log entries, committed or not. It
+// returns the resulting placement and the last entry.
 func (c *local) readLog() (p membership.Placement, last raft.Log, err error) {
 	list, err := c.stores.snaps.List()
 	if err != nil {
@@ -88,7 +90,7 @@ func (c *local) readLog() (p membership.Placement, last raft.Log, err error) {
 	for _, s := range list {
 		_, r, err := c.stores.snaps.Open(s.ID)
 		if err != nil {
-			continue // Raft uses the next one, too
+			continue // fall back to an older snapshot, as Raft does
 		}
 		b, err := io.ReadAll(r)
 		r.Close()
@@ -131,7 +133,7 @@ func (c *local) remains(ctx context.Context) (remains, error) {
 	return out, nil
 }
 
-// gather asks all members that this one knows for what they have of the log.
+// gather collects the remains of this member and of all known members that respond, sorted by ID.
 func (c *answerer) gather(ctx context.Context) ([]remains, error) {
 	mine, err := c.remains(ctx)
 	if err != nil {
@@ -151,7 +153,8 @@ func (c *answerer) gather(ctx context.Context) ([]remains, error) {
 	var wg sync.WaitGroup
 	for id, addr := range at {
 		wg.Go(func() {
-			if s, err := c.statusOfMember(id, addr); err != nil || !s.HasState { // a member that was wiped is lost too
+			// A member without Raft state counts as lost, too.
+			if s, err := c.statusOfMember(id, addr); err != nil || !s.HasState {
 				return
 			}
 			var r remains
@@ -161,7 +164,7 @@ func (c *answerer) gather(ctx context.Context) ([]remains, error) {
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			if err != nil { // without its log, a newer one might be forgotten
+			if err != nil { // do not skip this member: it may have the newest log
 				errs = append(errs, fmt.Errorf("member %s answers, but does not show its log: %w; stop it if it is to be left out", id, err))
 				return
 			}
@@ -176,16 +179,16 @@ func (c *answerer) gather(ctx context.Context) ([]remains, error) {
 	return out, nil
 }
 
-// newestLog returns the remains with the newest log, in the order by which Raft elects leaders. It has
-// all committed entries that any of the others has.
+// newestLog returns the remains with the most up-to-date Raft log, by last term and then last
+// index, as in an election. That log contains every committed entry that any of the others has.
 func newestLog(have []remains) remains {
 	return slices.MaxFunc(have, func(a, b remains) int {
 		return cmp.Or(cmp.Compare(a.LastTerm, b.LastTerm), cmp.Compare(a.LastIndex, b.LastIndex), cmp.Compare(b.Member, a.Member))
 	})
 }
 
-// planRecovery decides how the log is formed again from what is left. It returns the plan, the newest
-// placement, and the servers of the new log.
+// planRecovery plans a recovery from the survivors' remains. It returns the plan, the newest
+// placement, and the servers of the new Raft log.
 func planRecovery(have []remains) (plan RecoveryPlan, p membership.Placement, servers []Server, err error) {
 	best := newestLog(have)
 	p = *best.Placement
@@ -195,12 +198,13 @@ func planRecovery(have []remains) (plan RecoveryPlan, p membership.Placement, se
 	here := func(id string) bool {
 		return slices.ContainsFunc(have, func(r remains) bool { return r.Member == id })
 	}
-	same := true // all have the same log, or the old one
+	same := true // false if an interrupted recovery has reached only some survivors
 	for _, r := range have {
 		switch {
 		case r.Leader == r.Member:
 			return plan, p, nil, refuse("member %s leads, so the log works; to remove dead members, use: cluster change apply --remove ID", r.Member)
-		case r.Leader != "" && !here(r.Leader): // another leader here would say so itself
+		case r.Leader != "" && !here(r.Leader):
+			// A leader among the survivors is handled by the case above.
 			return plan, p, nil, refuse("member %s has heard from the leader %s some seconds ago; wait a moment and try again", r.Member, r.Leader)
 		}
 		if r.Seen != nil && r.Seen.Revision > p.Revision {
@@ -249,7 +253,8 @@ func planRecovery(have []remains) (plan RecoveryPlan, p membership.Placement, se
 	return plan, p, servers, nil
 }
 
-// planID returns a short text that differs for different remains.
+// planID returns a short hash of the survivors' log positions and of the missing members. Recover
+// uses it to detect that a plan is out of date.
 func planID(have []remains, gone []string) string {
 	h := sha256.New()
 	for _, r := range have {
@@ -259,8 +264,8 @@ func planID(have []remains, gone []string) string {
 	return hex.EncodeToString(h.Sum(nil)[:8])
 }
 
-// PlanRecovery shows what it would mean to form the log again from the members that answer. The error
-// is a *Refusal if there is no need.
+// PlanRecovery returns what Recover would do with the members that respond now. The error is a
+// *Refusal if recovery is unnecessary or not possible yet.
 func (c *Coordinator) PlanRecovery(ctx context.Context) (RecoveryPlan, error) {
 	have, err := c.gather(ctx)
 	if err != nil {
@@ -270,8 +275,9 @@ func (c *Coordinator) PlanRecovery(ctx context.Context) (RecoveryPlan, error) {
 	return plan, err
 }
 
-// Recover forms the log again from the members that answer, and returns when there is a leader. If it
-// fails in the middle, it can be repeated with a new plan.
+// Recover starts a new Raft log from the members that respond, after a majority of the voters was
+// lost permanently. It returns once there is a leader. If it fails partway, it can be repeated
+// with a new plan. If the plan is out of date, the error is a *Refusal.
 func (c *Coordinator) Recover(ctx context.Context, q RecoveryRequest) (membership.Recovery, error) {
 	have, err := c.gather(ctx)
 	if err != nil {
@@ -324,13 +330,14 @@ func (c *Coordinator) Recover(ctx context.Context, q RecoveryRequest) (membershi
 	return *p.Recovered, nil
 }
 
-// leaderless reports whether this member has been without a leader for so long that a new log may
-// replace its own.
+// leaderless reports whether this member has been without a leader for long enough to accept a
+// recovered Raft log.
 func (c *local) leaderless() bool {
 	return !c.Led() && time.Since(c.raft.LastContact()) >= quietBeats*c.cfg.Heartbeat
 }
 
-// beginAgain passes the beginning of a new log to this member's Raft, as a snapshot of a leader.
+// beginAgain installs the initial state of a recovered Raft log, an encoded newLog. It passes it
+// to this member's Raft node as an InstallSnapshot RPC.
 func (c *answerer) beginAgain(ctx context.Context, payload []byte) error {
 	var n newLog
 	if err := json.Unmarshal(payload, &n); err != nil {
@@ -387,8 +394,8 @@ func (c *answerer) beginAgain(ctx context.Context, payload []byte) error {
 	}
 }
 
-// refuseOld returns ErrFormedAgain for a voter that was lost when the log was formed again, and that
-// registers with the old log.
+// refuseOld returns ErrFormedAgain if the requester is a voter that the last recovery left out,
+// and still has the Raft log from before that recovery.
 func (c *local) refuseOld(q claimRequest) error {
 	r := c.Placement().Recovered
 	if r == nil || q.Empty || q.Recovered >= r.Version || !slices.Contains(r.Lost, q.ID) {
@@ -401,13 +408,14 @@ func formedAgain(id string) error {
 	return fmt.Errorf("member %s: %w; rename the directory raft in its data_dir, keep everything else, and start the member again under the same id: it joins without a vote, and its copies count", id, ErrFormedAgain)
 }
 
-// outdated returns ErrFormedAgain if this member has come back with a vote in a log that was formed
-// again without it. With other lost voters it could elect a leader, and there would be two logs.
+// outdated returns ErrFormedAgain if this member has restarted as a voter of an old Raft log, and
+// the cluster has since been recovered without it. It must then stop. Otherwise it could elect a
+// leader with other lost voters, and two logs would be active.
 //
-// There are two cases in which it must not stop, because it may have the only copies of keys:
-//   - It has been running since the old log worked, so it was only cut off. It asks to be let in,
-//     and gets the new log.
-//   - The old log has a leader. Then it was a mistake to form a new one, and a person has to decide.
+// In two cases it keeps running, because it may have the only copies of keys:
+//   - This process has seen the old log working, so it was only partitioned. It asks to rejoin,
+//     and receives the new log.
+//   - The old log has a leader. The recovery was then a mistake, which an operator has to resolve.
 //     The transport reports that there are two logs.
 func (c *local) outdated() error {
 	if !hasVote(c.servers(), c.cfg.Self.ID) {
@@ -423,8 +431,9 @@ func (c *local) outdated() error {
 // hadLeader reports whether this process has led, or has heard from a leader.
 func (c *local) hadLeader() bool { return c.raft.CommitIndex() > 0 }
 
-// laterLog returns how the log was formed again without a member, according to the voters of the
-// member's log, or nil. led reports whether a voter knows a leader of the member's log.
+// laterLog inspects the statuses of the other voters. later is a recovery that is newer than mine
+// and left out the member self, or nil. led reports whether a voter that has not seen a newer
+// recovery knows a leader.
 func laterLog(self string, mine *membership.Recovery, voters map[string]Status) (later *membership.Recovery, led bool) {
 	for _, s := range voters {
 		if s.Recovered.Began() <= mine.Began() {

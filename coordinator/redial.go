@@ -7,9 +7,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// redialing keeps trying to send the log to a member that cannot be reached. Raft would pause for up
-// to 10 seconds after repeated errors, and a member that comes back would not be ready for that long.
-// To Raft this looks like a slow network. Heartbeats still fail, so the member is marked down.
+// redialing is a transport that retries AppendEntries while a member cannot be dialed. Given
+// repeated errors, Raft would back off for up to 10 seconds, and a member that comes back would
+// wait that long to catch up. To Raft, the retries look like a slow network. Heartbeats are not
+// retried, so the member is still marked down.
 type redialing struct {
 	serialTransport
 	c *local
@@ -20,7 +21,7 @@ type noConnection struct{ error }
 
 func (e noConnection) Unwrap() error { return e.error }
 
-// AppendEntries sends entries of the log, or a heartbeat.
+// AppendEntries sends the RPC, and retries after a failed dial unless it is a heartbeat.
 func (t redialing) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	heartbeat := req.PrevLogEntry == 0 && len(req.Entries) == 0
 	for {
@@ -39,10 +40,11 @@ func (t redialing) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *r
 	}
 }
 
-// mayRetry reports whether Raft still sends the log of a term to a member.
+// mayRetry reports whether Raft is still replicating to a member in the given term.
 //
-// After an attempt to transfer the leadership, it returns false for the rest of the term. Even a transfer
-// that has timed out may wait for AppendEntries to return, and Raft takes no entries meanwhile.
+// After an attempt to transfer the leadership, it returns false for the rest of the term. Even a
+// transfer that has timed out may wait for AppendEntries to return, and Raft accepts no new
+// entries meanwhile.
 func (t redialing) mayRetry(id raft.ServerID, term uint64) bool {
 	_, listed := t.c.server(string(id))
 	return listed && t.c.IsLeader() && t.c.raft.CurrentTerm() == term && t.c.transferred.Load() != term

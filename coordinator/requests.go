@@ -17,20 +17,20 @@ const (
 	KindPropose   uint8 = 0x40 + iota // a command for the leader; the answer is a membership.Result
 	KindStatus                        // the answer is a Status
 	KindJoin                          // a joinRequest for the leader; the answer is a Status
-	KindPlacement                     // the leader's placement, as a snapshot
-	KindDepart                        // a departRequest: a removed member has handed everything over
+	KindPlacement                     // the answer is the leader's placement, as a snapshot
+	KindDepart                        // a departRequest for the leader; see Depart
 	KindDigest                        // a digestRequest; the answer is a digestAnswer
 	KindClaim                         // a claimRequest for the leader; the answer is empty or an error
 	KindListed                        // a claimRequest for any member; the answer is a Listed
-	KindPass                          // the kind and payload of a request that is for the leader; the answer is the leader's
+	KindPass                          // a request's kind and payload, to be relayed to the leader
 	KindProof                         // a proofRequest; the answer is a proofAnswer
 	KindRemains                       // the answer is a remains
 	KindRecover                       // a newLog
 	KindLast
 )
 
-// joinRequest asks the leader to let a process in. A process without Raft state takes no part in
-// Raft before the leader has answered.
+// joinRequest asks the leader to add a process to the Raft group. A process without Raft state
+// takes no part in Raft until the leader has responded; see gate.
 type joinRequest struct {
 	claimRequest
 	ClusterName string `json:"cluster_name"`
@@ -42,7 +42,8 @@ type departRequest struct {
 	Incarnation uint64 `json:"incarnation"`
 }
 
-// answerer answers requests of the other members, and of this one if it leads.
+// answerer handles requests from other members, and this member's own requests to the leader while
+// it is the leader.
 type answerer struct {
 	*local
 	*proposer
@@ -52,7 +53,9 @@ type answerer struct {
 	limiter commandLimiter
 }
 
-// HandleRequest answers a request of another member's coordinator, if that member may make it.
+// HandleRequest authorizes, rate-limits and handles a request from the coordinator of the member
+// from. It returns ErrUnlisted if the sender has to join first, and ErrBusy if the sender exceeds
+// Config.Commands.
 func (c *answerer) HandleRequest(ctx context.Context, from string, kind uint8, payload []byte) ([]byte, error) {
 	if err := c.allow(from, kind, payload); err != nil {
 		return nil, err
@@ -66,7 +69,7 @@ func (c *answerer) HandleRequest(ctx context.Context, from string, kind uint8, p
 	return c.answer(ctx, kind, payload)
 }
 
-// answer answers a request that has passed the checks of HandleRequest.
+// answer dispatches a request by its kind. It does not authorize or rate-limit it.
 func (c *answerer) answer(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
 	switch kind {
 	case KindPropose:
@@ -74,7 +77,8 @@ func (c *answerer) answer(ctx context.Context, kind uint8, payload []byte) ([]by
 			return nil, ErrNotLeader
 		}
 		cmd, err := membership.Decode(payload)
-		if err != nil && !errors.Is(err, membership.ErrVersion) { // applyHere refuses those of later versions
+		// Commands of a newer version pass here, because applyHere rejects them.
+		if err != nil && !errors.Is(err, membership.ErrVersion) {
 			return nil, err
 		}
 		if cmd.Register != nil {
@@ -111,7 +115,7 @@ func (c *answerer) answer(ctx context.Context, kind uint8, payload []byte) ([]by
 		if !c.IsLeader() {
 			return nil, ErrNotLeader
 		}
-		if _, err := c.newest(ctx); err != nil { // a new leader may not list the member yet
+		if _, err := c.newest(ctx); err != nil { // a new leader's placement may not list it yet
 			return nil, fmt.Errorf("%w: %w", ErrNotLeader, err)
 		}
 		if err := c.refuseOld(q); err != nil {
@@ -152,7 +156,7 @@ func (c *answerer) answer(ctx context.Context, kind uint8, payload []byte) ([]by
 	return nil, fmt.Errorf("coordinator request of kind %d is not known", kind)
 }
 
-// confirm asks a majority whether this member still leads. It returns nil if so.
+// confirm verifies with a majority that this member is still the leader, and returns nil if so.
 func (c *local) confirm(ctx context.Context) error {
 	err := c.ask(ctx, func() error { return c.raft.VerifyLeader().Error() })
 	if err != nil && !errors.Is(err, ErrClosed) {
@@ -161,17 +165,17 @@ func (c *local) confirm(ctx context.Context) error {
 	return err
 }
 
-// maxUnanswered is how many calls may wait for Raft. A call cannot be taken back, so abandoned
-// calls would pile up while the log hangs. A log that works has far fewer.
+// maxUnanswered is the maximum number of pending Raft calls. A call cannot be canceled, so
+// abandoned calls would pile up while Raft is stuck. A healthy member has far fewer.
 const maxUnanswered = 1024
 
-// ask runs a call that waits for Raft's answer. Raft never answers calls that are still queued when
-// it stops. So Close waits for all of them before it stops Raft. That does not take long, because
-// Raft ends such calls soon after it has lost its majority. After a failure to write the log, Raft
-// answers nothing any more.
+// ask runs f, which blocks on a Raft future, and tracks it so that Close can wait for it. Raft
+// never completes futures that are still queued when it shuts down, so Close waits for all calls
+// first. That is quick, because Raft fails them soon after it loses its majority. After a failed
+// write to the Raft log, Raft may complete no more futures; see unlessHalted.
 //
-// If ctx ends first, the outcome is unknown. The call goes on, and Close still waits for it. If too
-// many calls wait already, ask returns ErrBusy and does not run f.
+// If ctx ends first, ask returns ErrUnknownOutcome. f keeps running, and Close still waits for it.
+// If maxUnanswered calls are pending, ask returns ErrBusy without running f.
 func (c *local) ask(ctx context.Context, f func() error) error {
 	c.askMu.Lock()
 	if c.ctx.Err() != nil {
@@ -211,7 +215,8 @@ func (c *local) unlessHalted(f func() error) error {
 	}
 }
 
-// lastAnswers ends every loop, prevents new calls of ask, and waits for the running ones.
+// lastAnswers cancels c.ctx, which stops all loops and makes ask reject new calls. It then waits
+// up to answerLimit for the pending calls.
 func (c *local) lastAnswers() {
 	c.askMu.Lock()
 	c.stop()
@@ -225,8 +230,9 @@ func (c *local) lastAnswers() {
 	}
 }
 
-// leaderRequest sends a request to the leader until it is answered or ctx ends. It retries because
-// a leader that does not answer may be about to be replaced. So the leader may get a request twice.
+// leaderRequest sends a request to the leader, and retries until it succeeds, fails with
+// ErrRemoved or ErrTaken, or ctx ends. An unresponsive leader may be about to be replaced. Because
+// of the retries, the leader may receive a request twice.
 func (c *answerer) leaderRequest(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
 	for {
 		var b []byte

@@ -10,20 +10,20 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// maxReceived is how many bytes a member may send before it gets an answer. The longest message is
-// a snapshot.
+// maxReceived is the maximum number of bytes that a peer may send between two responses. It bounds
+// the size of an RPC, the largest of which is a snapshot.
 const maxReceived = maxSnapshot + 1<<20
 
 var errTooLong = fmt.Errorf("a message of Raft has more than %d bytes", maxReceived)
 
-// caller is a connection that another member has opened for Raft messages.
+// caller is an incoming Raft connection. It limits each RPC to maxReceived bytes.
 type caller struct {
 	net.Conn
 	Peer
 	left  int // bytes that may still arrive before the next answer
 	once  sync.Once
 	ended chan struct{}
-	heard time.Time // when other members last confirmed that this one has a vote
+	heard time.Time // when other members last confirmed that the peer is a voter
 }
 
 func (c *caller) Read(b []byte) (int, error) {
@@ -45,7 +45,7 @@ func (c *caller) Close() error {
 	return c.Conn.Close()
 }
 
-// rpcFilter checks what other members send to this member's Raft.
+// rpcFilter authorizes and validates incoming RPCs before they reach Raft.
 type rpcFilter struct {
 	*local
 }
@@ -65,8 +65,9 @@ func (c *rpcFilter) accept() {
 	}
 }
 
-// hear checks the messages of one connection and passes them to Raft. Each connection has its own
-// Raft transport, because a transport does not report from which connection a message came.
+// hear serves one connection: it checks each RPC and passes it to Raft. Each connection gets its
+// own raft.NetworkTransport, because a transport does not report which connection an RPC came
+// from.
 func (c *rpcFilter) hear(from *caller) {
 	defer from.Close()
 	if !c.authorize(from) {
@@ -109,7 +110,7 @@ func (c *rpcFilter) hear(from *caller) {
 	}
 }
 
-// logRefusal counts and logs a message or a connection that is not passed to Raft.
+// logRefusal counts and logs a rejected RPC or connection.
 func (c *rpcFilter) logRefusal(member string, err error) {
 	c.refused.Add(1)
 		c.log.Warn("refused what a member sent to Raft", "peer", member, "error", err)

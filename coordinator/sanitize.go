@@ -11,16 +11,16 @@ import (
 	"chainmail/coordinator/membership"
 )
 
-// sanitizingStore replaces meaningless entries by entries that do nothing. Otherwise such an entry,
-// once committed, would stop every member, and none could start again.
+// sanitizingStore is a LogStore that returns no-ops in place of undecodable entries. Otherwise
+// such an entry, once committed, would crash every member, and again at each restart.
 //
-// All members must skip the same entries, even if their programs differ. So an entry is skipped in
-// only two cases: no version could ever have written it (see membership.Meaningless), or an
-// operator lists its index on all members. An entry of a later version is not skipped. That version
-// applies it, so this one must stop.
+// All members must skip the same entries, even if they run different versions. An entry is
+// therefore skipped in only two cases: no version could have written it (see
+// membership.Meaningless), or an operator lists its index in Config.SkipEntries on all members. An
+// entry from a newer version is not skipped. Newer members apply it, so this one must stop.
 //
-// A leader sends entries as this store returns them, so members with an older version also get an
-// entry that they can apply.
+// A leader replicates entries as this store returns them, so members with an older version also
+// receive the no-op.
 type sanitizingStore struct {
 	raft.LogStore
 	log     hclog.Logger
@@ -35,13 +35,14 @@ func newSanitizingStore(s raft.LogStore, log hclog.Logger, skip []uint64) saniti
 
 func (s sanitizingStore) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
 
-// StoreLogs first deletes all old entries if the new ones do not follow them. That is so after Raft
-// has installed a snapshot, which has the missing ones. readLog would take the gap for damage.
+// StoreLogs first deletes all existing entries if there is a gap between them and the new ones.
+// That happens after Raft has installed a snapshot, which covers the gap. At the next start,
+// readLog would mistake the gap for corruption.
 //
-// Raft itself could delete the old entries when it installs a snapshot (raft.MonotonicLogStore).
+// Raft could delete the old entries itself when it installs a snapshot (raft.MonotonicLogStore).
 // But it would also delete those after the snapshot, which this member may have acknowledged.
 func (s sanitizingStore) StoreLogs(ls []*raft.Log) error {
-	// If the file cannot be read, it cannot be written either. The write then reports it.
+	// Ignore an error from LastIndex. If the file cannot be read, the write below fails too.
 	if last, err := s.LastIndex(); err == nil && last > 0 && len(ls) > 0 && ls[0].Index > last+1 {
 		first, err := s.FirstIndex()
 		if err == nil {
@@ -73,7 +74,8 @@ func (s sanitizingStore) GetLog(i uint64, l *raft.Log) error {
 	return nil
 }
 
-// meaningless returns why no member can use an entry, or "" if some member may.
+// meaningless returns why no version of this software can apply an entry, or "" if some version
+// might.
 func meaningless(l *raft.Log) string {
 	switch l.Type {
 	case raft.LogNoop, raft.LogBarrier:

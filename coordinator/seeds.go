@@ -13,14 +13,16 @@ import (
 	"time"
 )
 
-// Entries of Config.RetryJoin are addresses, or names that are looked up each time a cluster is
-// searched. Their addresses change while members start, and after restarts.
+// An entry of Config.RetryJoin, a seed, is either an address or a DNS name with one of these
+// prefixes. Names are looked up again for each search, because their addresses change as members
+// start and restart.
 const (
 	dnsName = "dns:" // dns:NAME:PORT stands for all addresses of NAME
 	srvName = "srv:" // srv:NAME stands for the hosts and ports of NAME's SRV records
 )
 
-// CheckSeed returns an error if text is not an entry of Config.RetryJoin.
+// CheckSeed returns an error unless text is valid in Config.RetryJoin: host:port, dns:NAME:PORT or
+// srv:NAME.
 func CheckSeed(text string) error {
 	if name, ok := strings.CutPrefix(text, srvName); ok {
 		if name == "" || strings.Contains(name, ":") {
@@ -35,17 +37,17 @@ func CheckSeed(text string) error {
 	return nil
 }
 
-// isName reports whether an entry has to be looked up.
+// isName reports whether a seed needs a DNS lookup.
 func isName(seed string) bool {
 	return strings.HasPrefix(seed, dnsName) || strings.HasPrefix(seed, srvName)
 }
 
 const (
-	lookupLimit = time.Second // for all names together
-	lookupKept  = time.Second // names are not looked up more often
+	lookupLimit = time.Second // timeout for looking up all names
+	lookupKept  = time.Second // how long the result is cached
 )
 
-// lookup returns the addresses behind one entry.
+// lookup resolves one dns: or srv: seed to addresses.
 func lookup(ctx context.Context, seed string) (addrs []string, err error) {
 	if name, ok := strings.CutPrefix(seed, srvName); ok {
 		_, records, err := net.DefaultResolver.LookupSRV(ctx, "", "", name)
@@ -65,17 +67,17 @@ func lookup(ctx context.Context, seed string) (addrs []string, err error) {
 	return addrs, err
 }
 
-// Resolve returns the addresses behind entries of Config.RetryJoin. An error says which names could
-// not be looked up. The addresses of the others are returned anyway.
+// Resolve resolves seeds, in the syntax of Config.RetryJoin, to addresses. If some lookups fail,
+// it returns an error that names them, along with the addresses of the other seeds.
 func Resolve(ctx context.Context, seeds []string) (addrs []string, err error) {
 	s, err := resolve(ctx, seeds)
 	return s.addrs, err
 }
 
-// seeds are the addresses behind Config.RetryJoin at some time.
+// seeds is the result of resolving Config.RetryJoin.
 type seeds struct {
 	addrs []string
-	names []string // what each name stands for, as text for people
+	names []string // the result of each DNS lookup, for error messages
 	at    time.Time
 }
 
@@ -106,8 +108,8 @@ func resolve(ctx context.Context, list []string) (seeds, error) {
 	return s, errors.Join(errs...)
 }
 
-// seeds returns the addresses at which to look for a cluster. If a name cannot be looked up, it also
-// returns those that were found before.
+// seeds resolves Config.RetryJoin, or returns the cached result. If a lookup fails, the result
+// also includes the previously resolved addresses.
 func (c *local) seeds(ctx context.Context) (seeds, error) {
 	last := c.found.Load()
 	if time.Since(last.at) < lookupKept || !slices.ContainsFunc(c.cfg.RetryJoin, isName) {
@@ -122,7 +124,7 @@ func (c *local) seeds(ctx context.Context) (seeds, error) {
 	return s, nil
 }
 
-// literal returns the entries that need no lookup.
+// literal returns the seeds in list that are plain addresses.
 func literal(list []string) *seeds {
 	return &seeds{addrs: slices.DeleteFunc(slices.Clone(list), isName)}
 }

@@ -10,12 +10,12 @@ import (
 
 var errServersChanged = errors.New("the servers of the Raft group have changed meanwhile")
 
-// changeServers makes one change of Raft's servers, if they are still those that the caller has
-// seen. If seen is nil, the change does not depend on them. Without this check, two voters could
-// depart at the same time, each because the other one stays.
+// changeServers makes one change to Raft's configuration, provided that the configuration still
+// equals seen. A nil seen skips the check. Without it, two voters could depart at the same time,
+// each on the assumption that the other stays.
 //
-// Raft's own check with prevIndex cannot be used, because GetConfiguration always returns index 0.
-// A change that waits in Raft's queue is refused when this member stops leading.
+// Raft's own prevIndex check cannot be used, because GetConfiguration always returns index 0. A
+// change that is still in Raft's queue fails when this member loses the leadership.
 func (c *local) changeServers(seen []raft.Server, change func() raft.IndexFuture) error {
 	return c.ask(c.ctx, func() error {
 		select {

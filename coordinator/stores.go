@@ -26,8 +26,8 @@ type stores struct {
 	stable raft.StableStore
 	snaps  raft.SnapshotStore
 	close  io.Closer
-	broken <-chan error    // gets the error of a write that failed; nil without files
-	halted <-chan struct{} // closed when Raft's main loop has ended because of that; nil without files
+	broken <-chan error    // receives the error of a failed write; nil for in-memory stores
+	halted <-chan struct{} // closed when such an error has ended Raft's main loop; nil likewise
 }
 
 const (
@@ -65,7 +65,7 @@ func openStores(dir, member string, log hclog.Logger, watch *stall.Watch, skip [
 	return &stores{log: newSanitizingStore(cache, log, skip), stable: db, snaps: snaps, close: db, broken: db.broken, halted: db.halted}, nil
 }
 
-// explainLog adds to an error what to do about a log that cannot be opened.
+// explainLog wraps an error from opening the Raft log, and appends the remedy if one is known.
 func explainLog(path, member string, err error) error {
 	err = fmt.Errorf("open the Raft log %s of member %s: %w", path, member, err)
 	switch {
@@ -87,8 +87,8 @@ func openBolt(path string) (checkedStore, error) {
 	return checkedStore{BoltStore: db, broken: make(chan error, 1), halted: make(chan struct{})}, err
 }
 
-// openLog opens the log, or creates it under another name and renames it when it is complete. So an
-// empty file at the path has lost its content.
+// openLog opens and verifies the Raft log file. A new file is created under a temporary name and
+// renamed when it is complete, so an empty file at path always means that data was lost.
 func openLog(path string, skip []uint64) (db checkedStore, err error) {
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
 		if err := disk.Create(path, func(fresh string) error {
@@ -114,8 +114,8 @@ func openLog(path string, skip []uint64) (db checkedStore, err error) {
 	return db, err
 }
 
-// The buckets of hashicorp/raft-boltdb. In the second one, hashicorp/raft keeps two terms and an
-// address.
+// The buckets of hashicorp/raft-boltdb. In bucketConf, hashicorp/raft stores the current term, and
+// the term and candidate of the last vote.
 const (
 	bucketLogs, bucketConf = "logs", "conf"
 	currentTerm            = "CurrentTerm"
@@ -123,8 +123,9 @@ const (
 
 var confKeys = []string{currentTerm, "LastVoteTerm", "LastVoteCand"}
 
-// checkLog checks the file before bbolt maps it, and returns the indexes of its entries. If bbolt
-// used an older meta page, the member would forget a vote or an acknowledged entry.
+// checkLog verifies the file before bbolt maps it, and returns the indexes of its entries. If a
+// meta page is corrupt, bbolt falls back to the older one, and the member would forget a vote or
+// an acknowledged entry.
 func checkLog(path string) (indexes []uint64, err error) {
 	_, buckets, err := disk.CheckBolt(path, func(bucket string, key, value []byte) error {
 		switch {
@@ -148,8 +149,8 @@ func checkLog(path string) (indexes []uint64, err error) {
 	return nil, fmt.Errorf("the file has only the buckets %q: %w", buckets, ErrDamaged)
 }
 
-// readLog reads all entries once, because Raft would end the process at an entry that cannot be
-// read. Meaningless entries are skipped later; see sanitizingStore.
+// readLog verifies all entries at startup, because Raft would panic on an entry that it cannot
+// read. It tolerates the entries that sanitizingStore skips later.
 func readLog(db checkedStore, indexes, skip []uint64) error {
 	term, err := db.GetUint64([]byte(currentTerm))
 	if err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {
@@ -191,12 +192,15 @@ func soundSnapshot(snaps raft.SnapshotStore) (index, term uint64, err error) {
 	return 0, 0, nil
 }
 
-// repairLog deletes a log that does not fit the newest snapshot. The snapshot has only committed
-// entries, so it is right. If entries are missing between the two, a snapshot is damaged.
-//   - The entry at the snapshot's index may have another term in the log. A follower would then
-//     install the same snapshot again and again (hashicorp/raft#697).
-//   - The log may end before that index. Then the member stopped while it installed the snapshot,
-//     and the next entries would not follow those in the log.
+// repairLog deletes all entries of a Raft log that conflicts with the newest intact snapshot. The
+// snapshot wins, because it covers only committed entries. There are two kinds of conflict:
+//   - The log has a different term at the snapshot's index. A follower would then install the same
+//     snapshot over and over (hashicorp/raft#697).
+//   - The log ends before that index, because the member stopped while it was installing the
+//     snapshot. New entries would then leave a gap.
+//
+// If the log starts too late to continue the snapshot, a newer snapshot must be corrupt, and
+// repairLog returns ErrDamaged.
 func repairLog(log raft.LogStore, snaps raft.SnapshotStore) error {
 	index, term, err := soundSnapshot(snaps)
 	if err != nil {

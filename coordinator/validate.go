@@ -13,18 +13,19 @@ import (
 )
 
 const (
-	// maxEntries is the largest number of entries in one message. Raft sends at most 64.
+	// maxEntries is the maximum number of entries in one AppendEntries RPC. Raft sends at most 64.
 	maxEntries = 1024
-	// maxAhead is how far a term or an index may be ahead of this member's. No cluster ever counts
-	// that far. From a value near the largest number, Raft could not continue to count.
+	// maxAhead is how far a term or an index in an RPC may be ahead of this member's. No real
+	// cluster gets that far. The limit keeps a bogus value from making Raft's counters overflow.
 	maxAhead = 1 << 40
-	// maxSnapshot is the largest body of a snapshot, which is one placement.
+	// maxSnapshot is the maximum size of a snapshot, which holds one placement, in bytes.
 	maxSnapshot = membership.MaxSnapshot
 )
 
-// validateRPC returns why a message must not reach Raft, or nil. Raft ends the process if it cannot
-// read an entry, a configuration or a type of entry. So this check lets nothing into the log that
-// this member could not read after a restart.
+// validateRPC returns an error if an RPC from the given member must not reach Raft. Raft panics on
+// an entry or a configuration that it cannot decode, and on an unknown entry type. This check
+// therefore keeps everything out of the Raft log that this member could not read after a restart.
+// It may modify the RPC.
 func (c *rpcFilter) validateRPC(member string, rpc *raft.RPC) error {
 	q, ok := rpc.Command.(raft.WithRPCHeader)
 	if !ok {
@@ -45,9 +46,9 @@ func (c *rpcFilter) validateRPC(member string, rpc *raft.RPC) error {
 	case *raft.InstallSnapshotRequest:
 		return c.validateSnapshot(q, rpc)
 	case *raft.RequestVoteRequest:
-		// Raft remembers a vote by the address in the message. Another member may have this address
-		// later in the same term, and would get the vote, too. So the vote is for the member's id. Only
-		// for the present leader Raft compares the address.
+		// Raft records a vote under the candidate's address. Another member could take over that
+		// address in the same term and get the vote too, so substitute the member ID. The current
+		// leader is the exception, because Raft recognises it by its address.
 		if _, leader := c.raft.LeaderWithID(); string(leader) != member {
 			q.Addr = []byte(member)
 		}
@@ -89,16 +90,17 @@ func (c *rpcFilter) validateEntries(q *raft.AppendEntriesRequest) error {
 			return fmt.Errorf("entry %d of term %d would replace one of term %d, which is committed", e.Index, e.Term, have.Term)
 		}
 	}
-	// Raft looks for the previous entry only in the log, unless it is the member's last one. So it
-	// would refuse the first entry after an installed snapshot if that comes again, and the leader
-	// would send that snapshot for ever. Without a previous entry, Raft does not look.
+	// Raft looks for the previous entry only in the log, not in the snapshot, unless it is the
+	// member's last entry. If the entries after an installed snapshot are sent again, it would
+	// reject them, and the leader would resend the snapshot forever. Clearing the previous entry
+	// makes Raft skip that check.
 	if q.PrevLogEntry > 0 && q.PrevLogEntry < c.raft.LastIndex() && c.snapshotEndsAt(q.PrevLogEntry, q.PrevLogTerm) {
 		q.PrevLogEntry, q.PrevLogTerm = 0, 0
 	}
 	return c.validateTerm(q.Term)
 }
 
-// snapshotEndsAt reports whether this entry is the last one in the snapshot that Raft uses.
+// snapshotEndsAt reports whether Raft's latest snapshot ends at the given index and term.
 func (c *rpcFilter) snapshotEndsAt(index, term uint64) bool {
 	stats := c.raft.Stats()
 	return stats["last_snapshot_index"] == fmt.Sprint(index) && stats["last_snapshot_term"] == fmt.Sprint(term)
@@ -134,8 +136,9 @@ func readableConfiguration(b []byte) (err error) {
 	return errors.New("configuration of Raft's servers: no server has a vote")
 }
 
-// validateSnapshot reads a whole snapshot, which is one placement. Raft would store a snapshot that
-// it cannot restore, and try it again at each start.
+// validateSnapshot reads and validates an entire snapshot, and replaces rpc.Reader with the
+// buffered bytes. Raft would store a snapshot that it cannot restore, and try it again at each
+// start.
 func (c *rpcFilter) validateSnapshot(q *raft.InstallSnapshotRequest, rpc *raft.RPC) error {
 	if q.SnapshotVersion != raft.SnapshotVersionMax || q.Size < 0 || q.Size > maxSnapshot || q.LastLogTerm > q.Term || q.ConfigurationIndex > q.LastLogIndex {
 		return fmt.Errorf("snapshot of version %d with %d bytes, up to entry %d of term %d, in term %d", q.SnapshotVersion, q.Size, q.LastLogIndex, q.LastLogTerm, q.Term)
@@ -160,9 +163,9 @@ func (c *rpcFilter) validateSnapshot(q *raft.InstallSnapshotRequest, rpc *raft.R
 	if mine := c.Placement(); mine.Recovered.Began() < p.Recovered.Began() && p.Recovered.IsInLostLog(mine.Version) {
 		return fmt.Errorf("the log was formed again at version %d and lacks version %d, which member %s knows; stop it, rename the directory raft in its data_dir, and start it again: it archives its copies and fills from the others", p.Version, mine.Version, c.cfg.Self.ID)
 	}
-	// The leader may have sent a snapshot again because the first copy took too long. If that copy
-	// arrives later, Raft would go back to it, and miss the entries that came with a newer
-	// snapshot.
+	// The leader may have resent a snapshot because the first transfer was slow. If that transfer
+	// arrives late, Raft would roll back to it, and lose the entries that a newer snapshot
+	// covered.
 	if applied := c.raft.AppliedIndex(); q.LastLogIndex < applied {
 		return fmt.Errorf("snapshot up to entry %d is old, entry %d is applied", q.LastLogIndex, applied)
 	}

@@ -13,29 +13,31 @@ import (
 
 const (
 	votesEvery = time.Second
-	// nearLog is how many entries a member's log may be behind the leader's when the member gets a
-	// vote.
+	// nearLog is the maximum number of entries by which a member may lag behind the leader and
+	// still be promoted to voter.
 	nearLog = 256
 	// departGrace is how long the leader waits for a removed member to report that it has handed
 	// everything over.
 	departGrace = 2 * time.Minute
-	// seatLimit is how long the end of a change waits until new voters have their votes. A member
-	// whose log stays behind gets its vote later.
+	// seatLimit is how long the last step of a change waits for new voters to be promoted. A
+	// member that still lags by then is promoted later.
 	seatLimit = 5 * time.Second
 )
 
-// votes is what the leader remembers about votes. Only the leader loop uses it.
+// votes is the leader's state for promoting and removing Raft servers. Only the leader loop uses
+// it.
 type votes struct {
 	looked   time.Time
 	departed map[string]time.Time // removed members, and when each was first seen
 	absent   map[string]time.Time // servers that have not registered, and when each was first seen
-	seating  uint64               // version at which the last step of a change waits for votes
+	seating  uint64               // version at which the last step began to wait in seated
 	since    time.Time            // when that wait began
 }
 
-// seated gives votes to the members that need one when the running change ends, and reports whether
-// the change may end. After a change, an operator may stop any one member. So the log must not
-// depend on a single vote.
+// seated reports whether the active step may advance, as far as Raft's voters are concerned.
+// Before the last step of a change ends, it promotes the members that should then be voters, and
+// returns false until that is done or seatLimit has passed. An operator may stop any one member
+// right after a change, so Raft's majority must not depend on a single voter.
 func (c *leader) seated(p *membership.Placement) bool {
 	if p.Stage != membership.StageSwitch || !slices.Equal(p.Next, p.Target) {
 		return true
@@ -56,9 +58,9 @@ func (c *leader) seated(p *membership.Placement) bool {
 		heir(&after, c.servers(), "", c.cfg.MaxVoters, func(string) bool { return true }) == nil && c.votesKnown(p)
 }
 
-// votesKnown reports whether every voter that is up knows all voters. A member that has not heard
-// of a new voter refuses to vote for it. If its vote is needed for a majority, no leader could ever
-// be elected again.
+// votesKnown reports whether every voter that is up has all current voters in its configuration. A
+// member refuses to vote for a candidate that it does not know as a voter. If its vote is needed
+// for a majority, no leader could ever be elected again.
 func (c *leader) votesKnown(p *membership.Placement) bool {
 	servers := c.servers()
 	for _, s := range servers {
@@ -76,7 +78,8 @@ func (c *leader) votesKnown(p *membership.Placement) bool {
 	return true
 }
 
-// AwaitsVote reports whether this member should have a vote and does not have it yet.
+// AwaitsVote reports whether this member is a non-voter that is eligible for promotion while the
+// cluster needs more voters.
 func (c *leader) AwaitsVote() bool {
 	p, servers := c.Placement(), c.servers()
 	i := slices.IndexFunc(servers, func(s raft.Server) bool { return string(s.ID) == c.cfg.Self.ID })
@@ -86,17 +89,18 @@ func (c *leader) AwaitsVote() bool {
 	return heir(p, servers, "", c.cfg.MaxVoters, func(string) bool { return true }) != nil
 }
 
-// mayVote reports whether a member may get a vote. It must be on the ring and stay there, because a
-// member that the running change removes would have to pass its vote on immediately.
+// mayVote reports whether a member is eligible to become a voter. It must be up, and be on the
+// ring both now and after the running change. A member that is leaving would have to be demoted
+// again immediately.
 func mayVote(p *membership.Placement, id string) bool {
 	m, ok := p.Member(id)
 	return ok && !m.Down && !m.NonVoter && membership.In(p.Base, id) && membership.In(p.Target, id)
 }
 
-// balanceVotes adjusts Raft's servers to the placement by at most one step. First it removes a
-// removed member that is down or silent. Then it gives a vote to a member of the ring that has
-// caught up, while there are fewer than max_voters. An even number of votes remains only if no
-// further member can have one.
+// balanceVotes makes at most one change to Raft's configuration, to reconcile it with the
+// placement. In order of priority, it updates an address, removes a server that never registered
+// or has departed, or promotes a member of the ring that has caught up. The number of voters is
+// limited by Config.MaxVoters, and stays even only if no further member can be promoted.
 func (c *leader) balanceVotes(p *membership.Placement) {
 	if time.Since(c.votes.looked) < min(votesEvery, c.cfg.Heartbeat) {
 		return
@@ -111,13 +115,13 @@ func (c *leader) balanceVotes(p *membership.Placement) {
 	given, err := c.passVote(p, "")
 	c.warn("give another member a vote", err)
 	if given {
-		c.votes.looked = time.Time{} // continue immediately, because an even number of votes should not last
+		c.votes.looked = time.Time{} // run again at once, to keep an even number of voters brief
 	}
 }
 
-// moveServer updates the address of one member in Raft, and reports whether it did. The member must
-// have registered the new address and answer there. If it was let in without its log, Raft knows
-// the new address already.
+// moveServer updates at most one address in Raft's configuration, and reports whether it did. The
+// member must have registered the new address and answer there. For a member that joined with an
+// empty Raft log, letIn has already updated the address.
 func (c *leader) moveServer(p *membership.Placement) bool {
 	servers := c.configured()
 	for _, s := range servers {
@@ -127,11 +131,13 @@ func (c *leader) moveServer(p *membership.Placement) bool {
 		}
 		to := m.Address
 		if i := slices.IndexFunc(servers, func(o raft.Server) bool { return string(o.Address) == to }); i >= 0 {
-			s, to = servers[i], nowhere(string(servers[i].ID)) // it is elsewhere now, and makes room first
+			// Another server still has this address in the configuration. Give it a placeholder
+			// first.
+			s, to = servers[i], nowhere(string(servers[i].ID))
 		}
 		c.log.Info("a member has another address", "member", string(s.ID), "address", to, "before", string(s.Address))
 		err := c.changeServers(servers, func() raft.IndexFuture {
-			// Despite its name, AddNonvoter leaves a voter its vote.
+			// For an existing voter, AddNonvoter changes only the address and does not demote it.
 			return c.raft.AddNonvoter(s.ID, raft.ServerAddress(to), 0, queueTimeout)
 		})
 		c.warn("change the address of "+m.ID, err)
@@ -140,9 +146,9 @@ func (c *leader) moveServer(p *membership.Placement) bool {
 	return false
 }
 
-// passVote gives a vote to at most one member that should have one, and reports whether it did. It
-// does not count the votes of members that leave or are about to, because others must first take
-// their place.
+// passVote promotes at most one member to voter, and reports whether it did. The member leaving
+// and members marked as removed do not count as voters, so that their replacements are promoted
+// before they go.
 func (c *leader) passVote(p *membership.Placement, leaving string) (given bool, err error) {
 	servers := c.configured()
 	next := heir(p, servers, leaving, c.cfg.MaxVoters, c.caughtUp)
@@ -156,7 +162,7 @@ func (c *leader) passVote(p *membership.Placement, leaving string) (given bool, 
 	return true, nil
 }
 
-// heir returns the server that should get a vote next, or nil if none should. See mayVote.
+// heir returns the server to promote to voter next, or nil if there is none. See mayVote.
 func heir(p *membership.Placement, servers []raft.Server, leaving string, maximum int, caughtUp func(addr string) bool) *raft.Server {
 	voters, could := 0, 0
 	var next *raft.Server
@@ -179,9 +185,9 @@ func heir(p *membership.Placement, servers []raft.Server, leaving string, maximu
 	return next
 }
 
-// wantedVotes returns how many votes there should be, up to a limit. have is the number of votes
-// now, and more is how many servers can get one. An odd number does not become an even one, because
-// that would make the log no safer.
+// wantedVotes returns the desired number of voters, given the current number have, the number of
+// eligible non-voters more, and a limit. It is never less than have. It grows only to an odd
+// number, because an even number tolerates no additional failure.
 func wantedVotes(have, more, limit int) int {
 	want := min(limit, have+more)
 	if want%2 == 0 && want > have {
@@ -190,8 +196,8 @@ func wantedVotes(have, more, limit int) int {
 	return max(want, have)
 }
 
-// dropDeparted removes one member that a change has removed, if the member is down or has been
-// silent for long.
+// dropDeparted unregisters at most one member that a change has removed, and reports whether it
+// did. The member must be down, or have failed to call Depart within departGrace.
 func (c *leader) dropDeparted(p *membership.Placement) bool {
 	if c.votes.departed == nil {
 		c.votes.departed = map[string]time.Time{}
@@ -218,7 +224,8 @@ func (c *leader) dropDeparted(p *membership.Placement) bool {
 	return false
 }
 
-// canSpare reports whether the voters that are up keep a majority without a given one.
+// canSpare reports whether a majority of the remaining voters would be up if the voter id were
+// removed.
 func (c *leader) canSpare(id string) bool {
 	voters, healthy := 0, 0
 	p := c.Placement()

@@ -11,27 +11,29 @@ import (
 	"chainmail/engine/core"
 )
 
-// Call is a message for an actor, as Ask and Tell take it. Its Body must not be changed afterwards:
-// when Ask has given up, the message may still be queued.
+// Call is a message for an actor, the argument of Ask and Tell. Its Body must not be modified
+// afterwards, because the message may still be queued after Ask has returned.
 type Call struct {
 	core.Request
 	Shown string    // the method's name in errors; "": Method
 	First time.Time // as in core.Call
 }
 
-// fewCalls is the largest number of open calls at which the caller of a new one steps the core
-// itself. With more, the loop does it, so that their messages go out together.
+// fewCalls is the maximum number of pending calls at which a new caller steps the core inline.
+// With more, the loop does it, so that their messages are batched.
 const fewCalls = 2
 
-// Ask sends a message to its actor, on whatever member it is, and waits for the answer. If ctx ends
-// first, the outcome is unknown. If too many messages are queued on this member, Ask returns
-// CodeOverloaded immediately.
+// Ask sends a message to its actor, on whichever member owns it, and waits for the answer.
+// Failures are reported in the result's Code: CodeUnknownOutcome if ctx is done first, and
+// CodeOverloaded, immediately, if too many messages are queued on this member. The only error is
+// ErrClosed. If ctx has no deadline, the timeout is core.DefaultTimeout.
 func (e *Engine) Ask(ctx context.Context, c Call) (r core.Result, err error) {
 	err = e.Exchange(ctx, &c, &r)
 	return r, err
 }
 
-// Exchange is Ask for callers that have memory for the call and its result. It keeps neither pointer.
+// Exchange is like Ask, but takes the call by pointer and stores the result in *r. It retains
+// neither pointer.
 func (e *Engine) Exchange(ctx context.Context, c *Call, r *core.Result) error {
 	if e.ctx.Err() != nil {
 		return ErrClosed
@@ -75,8 +77,8 @@ func await(ctx context.Context, answer <-chan core.Result, r *core.Result) bool 
 	}
 }
 
-// giveUp ends a call whose context has ended. It waits a moment, because the core answers at the
-// deadline, and says more than ctx.Err does.
+// giveUp completes a call whose context is done. It first waits two ticks for the core, which
+// answers at the deadline with a more specific error than ctx.Err.
 func (w *worker) giveUp(ctx context.Context, id uint64, answer <-chan core.Result, r *core.Result) {
 	select {
 	case *r = <-answer:
@@ -90,9 +92,10 @@ func (e *Engine) full() core.Result {
 	return core.Result{Code: core.CodeOverloaded, Text: "member " + e.cfg.Core.Self + " has too many messages waiting"}
 }
 
-// Start is Ask for a client's call, which nobody here waits for. answer is called once with the result, perhaps
-// before Start returns, and must not block. left is the time left for the answer. cancel gives up
-// the call, whose outcome is then unknown. After an error, answer is not called.
+// Start is the asynchronous form of Ask, for calls from remote clients. answer is called once with
+// the result, possibly before Start returns, and must not block. left is the timeout. cancel
+// abandons the call, whose outcome is then unknown; it is nil if the call was refused immediately.
+// If Start returns an error (ErrClosed), answer is not called.
 //
 // The call is only queued. Call Flush when no more calls are about to follow.
 func (e *Engine) Start(c Call, left time.Duration, answer func(core.Result)) (cancel func(), err error) {
@@ -111,15 +114,15 @@ func (e *Engine) Start(c Call, left time.Duration, answer func(core.Result)) (ca
 	}
 	w.started.Store(int64(n))
 	return func() {
-		// Not immediately, or a client that gives up all its calls could fill the core with them.
+		// Delay the answer, or a client that cancels all its calls could flood the core with them.
 		time.AfterFunc(giveUpAfter, func() { w.calls.answer(id, core.Result{Code: core.CodeUnknownOutcome, Text: "the caller gave up"}) })
 	}, nil
 }
 
-// Flush makes the workers take the calls that Start has queued. Without it, they wait for the next
-// tick. Like Deliver, it may run an Inline handler.
+// Flush makes the workers process the calls that Start has queued, which otherwise wait for the
+// next tick. Like Deliver, it may run the handler of an Inline actor type.
 func (e *Engine) Flush() {
-	var own *worker // comes last, because the others must not wait for its step
+	var own *worker // stepped inline, after the other workers have been woken
 	for _, w := range e.workers {
 		switch n := w.started.Swap(0); {
 		case n == 0:
@@ -134,11 +137,12 @@ func (e *Engine) Flush() {
 	}
 }
 
-// giveUpAfter is how much longer a call takes when its caller has given up.
+// giveUpAfter is the delay between the cancellation of a call from Start and its answer.
 const giveUpAfter = 100 * time.Millisecond
 
-// Tell sends a message to its actor, on whatever member it is, and does not wait. Nobody learns the
-// outcome. The deadline of ctx limits when the actor may run the message.
+// Tell sends a message to its actor, on whichever member owns it, without waiting. The outcome is
+// not reported. The actor does not run the message after the deadline of ctx. Tell returns
+// ErrClosed after Close, and an error that wraps ErrFull if too many messages are queued.
 func (e *Engine) Tell(ctx context.Context, c Call) error {
 	if e.ctx.Err() != nil {
 		return ErrClosed
@@ -160,10 +164,11 @@ func (e *Engine) deadline(ctx context.Context) core.Time {
 	return e.Now().Add(core.DefaultTimeout)
 }
 
-// inputs has the memory of calls that were answered.
+// inputs is a pool of core.Call values.
 var inputs = sync.Pool{New: func() any { return new(core.Call) }}
 
-// reuse takes back a call with its answer, if the core has given it up.
+// reuse returns an answered call to the pool. The core is certain to have released it only if code
+// is CodeOK.
 func reuse(in *core.Call, code core.Code) {
 	if code == core.CodeOK {
 		*in = core.Call{}
@@ -192,12 +197,12 @@ func (e *Engine) first(c *Call) core.Time {
 	return cmp.Or(e.Now()-core.Time(ago), -1)
 }
 
-// watchEvery is the interval between searches for calls that the core has not answered in time.
+// watchEvery is the interval between scans for calls that the core has not answered in time.
 const watchEvery = 50 * time.Millisecond
 
-// watch ends calls that the core does not end. A core that waits for its disk must not hold up a
-// caller beyond its deadline, and a stopped core answers nobody. A timer for each call would cost
-// more than the rest of the call.
+// watch fails overdue calls, and all pending calls when the engine stops. The core cannot be
+// relied on for this: it may be blocked on the disk beyond a caller's deadline, or have stopped.
+// watch scans periodically, because a timer per call would cost more than the rest of the call.
 func (e *Engine) watch() {
 	tick := time.NewTicker(watchEvery)
 	defer tick.Stop()
@@ -216,19 +221,19 @@ func (e *Engine) watch() {
 	}
 }
 
-// calls are the open calls of callers at this member. Whoever removes a call sends its answer, so
-// each call gets exactly one.
+// calls is the table of a worker's pending calls. Whoever removes a call sends its answer, so each
+// call gets exactly one.
 type calls struct {
 	mu    sync.Mutex
 	last  uint64
 	open  map[uint64]openCall // nil once the engine has ended
-	spare sync.Pool           // channels of answered calls: empty, and nobody else uses them
+	spare sync.Pool           // pool of empty answer channels
 }
 
 type openCall struct {
-	answer chan core.Result  // capacity 1, so that sending never blocks; nil: reply takes the answer
-	reply  func(core.Result) // does not block
-	in     *core.Call        // with reply
+	answer chan core.Result  // capacity 1, so that sending never blocks; nil if reply is used
+	reply  func(core.Result) // must not block
+	in     *core.Call        // set only if reply is
 	until  core.Time
 }
 
@@ -261,7 +266,7 @@ func (c *calls) number() uint64 {
 	return c.last
 }
 
-// channel returns a channel for an answer. free takes it back.
+// channel returns an answer channel from the pool. free puts it back.
 func (c *calls) channel() chan core.Result {
 	if answer, ok := c.spare.Get().(chan core.Result); ok {
 		return answer

@@ -9,14 +9,14 @@ import (
 	"chainmail/engine/core"
 )
 
-// committer makes everything that has gathered at all workers durable with one write to the store.
-// Then it sends the messages and reports that had to wait for that.
+// committer implements group commit. It writes the pending records of all workers to the store in
+// one call. Then it sends the messages and reports that had to wait for the write.
 type committer struct {
 	e     *Engine
-	sends outbox // only for the committer's goroutine: messages that had to wait for the disk
+	sends outbox // messages that waited for the disk; used only by the committer's goroutine
 
 	writes atomic.Uint64
-	took   atomic.Int64 // nanoseconds that the writes took
+	took   atomic.Int64 // total duration of the writes, in nanoseconds
 
 	mu      sync.Mutex
 	notFull *sync.Cond
@@ -30,7 +30,7 @@ func (c *committer) init(e *Engine) {
 	c.wake = make(chan struct{}, 1)
 }
 
-// durable has what the store must write, and the effects that must wait for that.
+// durable is a batch of records to write, with the effects that must wait until they are durable.
 type durable struct {
 	puts       []core.Put
 	size       int // bytes of their pages
@@ -38,7 +38,8 @@ type durable struct {
 	memberWide []core.Effect // placements and reports, which concern all shards
 }
 
-// add takes the content of an effect. It keeps only effects that concern all shards.
+// add appends an effect to the batch. Member-wide effects are kept whole. Of the others, only the
+// message or the records are copied.
 func (d *durable) add(x core.Effect) {
 	if core.Concerns(x) {
 		d.memberWide = append(d.memberWide, x)
@@ -57,7 +58,7 @@ func (d *durable) add(x core.Effect) {
 
 func (d *durable) len() int { return len(d.puts) + len(d.messages) + len(d.memberWide) }
 
-// takeFrom moves the content of o behind that of d.
+// takeFrom appends the content of o to d, and leaves o empty.
 func (d *durable) takeFrom(o *durable) {
 	if d.len() == 0 {
 		*d, *o = *o, *d
@@ -67,7 +68,7 @@ func (d *durable) takeFrom(o *durable) {
 	o.reset()
 }
 
-// spareEffects is the most effects whose memory is used again.
+// spareEffects is the maximum length of a batch whose buffers are kept for reuse.
 const spareEffects = 4096
 
 func (d *durable) reset() {
@@ -80,7 +81,7 @@ func (d *durable) reset() {
 	*d = durable{puts: d.puts[:0], messages: d.messages[:0]}
 }
 
-// behind reports whether more is queued than maxEffects or maxBytes.
+// behind reports whether the backlog exceeds maxEffects or maxBytes.
 func (c *committer) behind() bool {
 	if c.e.cfg.Store == nil {
 		return false
@@ -90,10 +91,11 @@ func (c *committer) behind() bool {
 	return c.full()
 }
 
-// full is behind for a caller that holds mu.
+// full is like behind, but the caller holds mu.
 func (c *committer) full() bool { return c.wait.len() > maxEffects || c.wait.size > maxBytes }
 
-// take queues a worker's effects. With wait, it first waits while the committer is behind.
+// take moves a worker's effects from d into the backlog. If wait is true, it first blocks until
+// the backlog is within its limits.
 func (c *committer) take(d *durable, wait bool) {
 	if d.len() == 0 {
 		return
@@ -133,8 +135,8 @@ func (c *committer) run() {
 	}
 }
 
-// end wakes a loop that waits for room. It holds the lock, because otherwise the loop could miss
-// the signal between checking ctx and waiting.
+// end wakes the workers that are blocked in take, when the committer exits. It holds mu, because a
+// worker could otherwise miss the signal between checking ctx and waiting.
 func (c *committer) end() {
 	c.mu.Lock()
 	c.notFull.Broadcast()

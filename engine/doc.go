@@ -2,22 +2,22 @@
 // inputs and the time to the cores and carries out their effects in order. Effects that depend on a
 // write wait until the write is durable.
 //
-// Each core belongs to a worker. One goroutine at a time steps the cores of a worker: the one that
-// holds worker.lock. Usually that is the worker's loop, which takes all queued inputs. A caller or
-// a connection's reader steps the core itself if the worker is idle and its own input is the only
-// one queued. This saves a single message two goroutine switches. Such a goroutine never waits,
-// neither for another one's step nor for the store. Many inputs at once are left to the loop, so
-// that the messages that they cause go out together. For the same reason, workers work in pairs:
-// while the second one has few inputs, the loop of the first one steps both. While calls keep
-// coming, a loop also lets their callers run before it sends.
+// Each core belongs to a worker. Only the goroutine that holds worker.lock steps the cores of a
+// worker. Usually that is the worker's loop, which processes all queued inputs as a batch. As a
+// fast path, a caller or a connection's reader steps the core inline if the worker is idle and its
+// own input is the only one queued. This saves two goroutine switches for a lone message. Such a
+// goroutine never blocks, either on another goroutine's step or on the store. If several inputs
+// are queued, they are left to the loop, so that the resulting messages are sent together. For the
+// same reason, a loop that is woken first yields the processor, so that runnable callers can queue
+// more inputs.
 //
-// With a durable store, another goroutine, the committer, makes the effects of all workers durable
-// and carries out the effects that have to follow them. Everything that gathers during a write goes
-// into the next write. Effects that need not wait for the disk (core.Early) bypass the committer.
-// Handlers of actors run where the Runner runs them.
+// With a durable store, a separate goroutine, the committer, writes the records of all workers and
+// then carries out the effects that had to wait for them. Whatever accumulates during one write
+// goes into the next (group commit). Effects that need not wait for the disk (see core.Early)
+// bypass the committer. The Runner decides on which goroutine the handlers of actors run.
 //
-// An Engine may be used from any goroutine. If its store fails, the engine stops (see
-// Engine.Failed), because a member must not have promised more to others than its store holds.
+// An Engine is safe for concurrent use. If its store fails, the engine stops (see Engine.Failed),
+// because a member must never promise or acknowledge anything that it has not stored.
 //
 // This package may change with every version.
 package engine

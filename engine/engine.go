@@ -19,8 +19,8 @@ import (
 	"chainmail/internal/syncx"
 )
 
-// Store makes copies durable. Apply may take long, but must return when ctx ends. It must not keep
-// the list of puts.
+// Store makes copies durable. Apply may be slow, but must return when ctx is done. It must not
+// retain the puts slice.
 type Store interface {
 	Apply(ctx context.Context, puts []core.Put, placement *core.Placement) error
 }
@@ -28,9 +28,9 @@ type Store interface {
 // Runner runs the handlers of actors. Several workers may call it at the same time, for different
 // activations.
 //
-// Run runs one message. It returns the outcome if it is available immediately. Otherwise it
-// returns nil and calls done exactly once, later and from another goroutine. The core waits while
-// Run runs, and Run may be called in the goroutine of a caller. Ended tells the Runner that an
+// Run handles one message. It returns the outcome if it is available immediately. Otherwise it
+// returns nil and calls done exactly once, later and from another goroutine. Run blocks the core
+// until it returns, and may be called on the goroutine of a caller. Ended tells the Runner that an
 // activation has ended.
 type Runner interface {
 	Run(e *core.Execute, done func(*core.Executed)) *core.Executed
@@ -43,19 +43,20 @@ type Config struct {
 	Saved  *core.Saved // the content of the store when it was opened
 	Store  Store       // nil: state is in memory only
 	Runner Runner
-	// Send sends messages to another member. They have the same head and lane, and may share a
-	// frame (see wire.Append). Send does not block, and must not keep the slice. Deadlines in the
-	// messages are relative to now. alone reports that no other message is about to follow. Several
-	// workers may call Send and WantPlacement at the same time.
+	// Send sends messages to another member. They have the same header fields and lane, so they
+	// may share a frame (see wire.Append). Send must not block or retain the slice. now is the
+	// engine's time, against which deadlines are encoded. alone reports that no other message is
+	// about to follow. Several workers may call Send and WantPlacement concurrently.
 	Send func(ms []core.Message, now core.Time, alone bool)
-	// Report submits a report to the log. It is called in a goroutine of its own and may block
-	// until ctx ends.
+	// Report submits a report to Raft. It is called on a dedicated goroutine and may block until
+	// ctx is done.
 	Report func(ctx context.Context, r core.Report) error
-	// WantPlacement asks for the newest placement of the local log. It does not block.
+	// WantPlacement asks for the newest placement in the local Raft log. It must not block.
 	WantPlacement func()
-	// Workers is how many goroutines step cores, 1 to core.Shards. 0: see workersFor.
+	// Workers is the number of goroutines that step cores, from 1 to core.Shards. 0 means half of
+	// GOMAXPROCS, but at least 2 if GOMAXPROCS is at least 2.
 	Workers int
-	Watch   *stall.Watch // detects a core that hangs; nil: nobody does
+	Watch   *stall.Watch // watchdog that detects a hung core; nil: none
 	Logger  hclog.Logger
 	Now     func() time.Time // the member's clock; nil: time.Now
 	// Span is called for each core.Span, if Core.Spans is set. It must not block.
@@ -64,8 +65,9 @@ type Config struct {
 
 const (
 	tickEvery = 10 * time.Millisecond
-	// maxEffects and maxBytes limit what may wait for the committer. Beyond them, the core waits.
-	// Otherwise a disk that is slower than those of the other replicas would fill the memory.
+	// maxEffects and maxBytes limit the committer's backlog. Beyond them, the workers block.
+	// Without this backpressure, a member whose disk is slower than those of the other replicas
+	// would run out of memory.
 	maxEffects    = 65536
 	maxBytes      = 64 << 20
 	reportTimeout = 2 * time.Second
@@ -75,11 +77,12 @@ const (
 var (
 	// ErrClosed is returned for calls after Close.
 	ErrClosed = errors.New("engine is closed")
-	// ErrStore stops the member: its store failed.
+	// ErrStore is wrapped by the result of Engine.Err if the store has failed.
 	ErrStore = errors.New("store failed")
 	// ErrFull is returned by Tell if too many inputs are queued.
 	ErrFull = errors.New("queue is full")
-	// ErrMemory stops the member: a page in its memory does not match its checksum.
+	// ErrMemory is wrapped by the result of Engine.Err if a page in memory does not match its
+	// checksum.
 	ErrMemory = errors.New("memory is damaged")
 )
 
@@ -102,8 +105,8 @@ type Engine struct {
 	workers    []*worker
 	aggregator aggregator
 	prepares   *prepares
-	refused    atomic.Uint64 // messages for which the queue had no room
-	served     atomic.Uint64 // batches with work of callers, see notice
+	refused    atomic.Uint64 // messages refused because the queue was full
+	served     atomic.Uint64 // number of batches that contained foreground work, see notice
 	commits    committer
 	reports    reporter
 
@@ -112,7 +115,7 @@ type Engine struct {
 	failure  error
 }
 
-// aggregator is the core.Aggregator of this member.
+// aggregator guards this member's core.Aggregator with a mutex.
 type aggregator struct {
 	mu sync.Mutex
 	*core.Aggregator
@@ -128,8 +131,9 @@ func (e *Engine) passes(x core.Effect) bool {
 	return e.aggregator.Passes(e.Now(), x)
 }
 
-// Start creates the cores and begins to run them. It answers other members as soon as a placement
-// lists its incarnation.
+// Start creates the cores and starts the engine's goroutines. The engine serves other members as
+// soon as a placement lists this incarnation and start. Start returns an error if cfg.Runner,
+// cfg.Send or cfg.Report is nil.
 func Start(cfg Config) (*Engine, error) {
 	if cfg.Runner == nil || cfg.Send == nil || cfg.Report == nil {
 		return nil, errors.New("engine: a runner, a sender and a reporter are needed")
@@ -145,7 +149,7 @@ func Start(cfg Config) (*Engine, error) {
 	e.start = e.clock()
 	e.ctx, e.stop = context.WithCancel(context.Background())
 	e.cores, e.aggregator.Aggregator = core.NewShards(cfg.Core, core.Shards, e.Now(), cfg.Saved), core.NewAggregator(core.Shards)
-	e.cfg.Saved = nil // it would keep every stored value in memory, also after it was replaced
+	e.cfg.Saved = nil // or it would pin every loaded value in memory, even after it is overwritten
 	n := min(max(cmp.Or(cfg.Workers, workersFor(runtime.GOMAXPROCS(0))), 1), core.Shards)
 	for i := range n {
 		e.workers = append(e.workers, newWorker(e, i, n))
@@ -180,13 +184,13 @@ func (e *Engine) clock() time.Time {
 	return e.cfg.Now()
 }
 
-// Writes returns how many writes the store has done, and the time that they took.
+// Writes returns the number of writes to the store, and their total duration.
 func (e *Engine) Writes() (n uint64, took time.Duration) {
 	return e.commits.writes.Load(), time.Duration(e.commits.took.Load())
 }
 
-// Refused returns how many messages of other members were refused because too many were queued, and
-// how many because their sender prepared the same key too often.
+// Refused returns how many messages from other members were refused because the queue was full,
+// and how many Prepares were refused by the rate limit core.Limits.Prepares.
 func (e *Engine) Refused() (full, prepares uint64) {
 	return e.refused.Load(), e.prepares.refused.Load()
 }
@@ -205,8 +209,8 @@ func (e *Engine) Err() error {
 	}
 }
 
-// Fail stops the engine because of an error that the member must not survive. Only the first error
-// counts.
+// Fail stops the engine because of a fatal error, and closes the Failed channel. Only the first
+// call has an effect.
 func (e *Engine) Fail(err error) {
 	e.failOnce.Do(func() {
 		e.failure = err
@@ -216,7 +220,8 @@ func (e *Engine) Fail(err error) {
 	})
 }
 
-// Close stops all goroutines and answers the open calls. Their outcome is unknown.
+// Close stops all goroutines and waits for them. Pending calls are answered with
+// core.CodeUnknownOutcome. It always returns nil.
 func (e *Engine) Close() error {
 	e.stop()
 	e.wg.Wait()
@@ -227,21 +232,24 @@ func (e *Engine) Close() error {
 	return nil
 }
 
-// SetPlacement passes a placement of the local log to the core. Older placements are ignored. lead
-// reports that this member leads the log.
+// SetPlacement passes a placement from the local Raft log to the cores. Older placements are
+// ignored. lead reports that this member is the Raft leader.
 func (e *Engine) SetPlacement(v *core.Placement, lead bool) {
 	if v != nil {
 		e.give(&core.PlacementChanged{Placement: withRings(v), Lead: lead})
 	}
 }
 
-// Deliver passes messages of another member to the core, in order. They have come in one frame. It
-// drops the Prepares of a member that prepares the same key too often. It returns the messages that
-// it has not taken, also because too many of that member are queued. The sender sends them again,
-// except callers' messages, which must be refused. more reports that another message is about to
-// follow. Deliver does not keep the slice, but nobody else may use the messages afterwards. The
-// caller must not hold a lock that an Inline handler
-// takes, because Deliver may run one (see schedule).
+// Deliver passes the messages of one frame from another member to the cores, in order. more
+// reports that another message is about to follow.
+//
+// It returns the messages that it refused, because their sender has too many queued or prepares
+// the same key too often. The sender retransmits protocol messages by itself, but the caller must
+// answer a refused core.Ask with an error.
+//
+// Deliver does not retain the slice, but takes ownership of the messages that it accepts. It may
+// run the handler of an Inline actor type on the calling goroutine (see schedule), so the caller
+// must not hold a lock that such a handler takes.
 func (e *Engine) Deliver(ms []core.Message, more bool) (refused []core.Message) {
 	if len(ms) == 1 {
 		if !e.deliver(ms[0], !more) {
@@ -255,8 +263,8 @@ func (e *Engine) Deliver(ms []core.Message, more bool) (refused []core.Message) 
 	return refused
 }
 
-// deliver passes one message to the shards that take it. It returns false if it has not taken it.
-// alone reports that no other is about to follow.
+// deliver queues one message for the shards that it is addressed to, and reports whether it was
+// accepted. alone reports that no other message is about to follow.
 func (e *Engine) deliver(m core.Message, alone bool) (taken bool) {
 	if !e.admit(&m) {
 		return false
@@ -279,7 +287,8 @@ func (e *Engine) deliver(m core.Message, alone bool) (taken bool) {
 	return taken
 }
 
-// admit makes a message ready for the core, or returns false if it must be dropped.
+// admit builds the rings of a NewPlacement, and applies the rate limit to a Prepare. It returns
+// false if the message must be dropped.
 func (e *Engine) admit(m *core.Message) bool {
 	switch b := m.Body.(type) {
 	case *core.NewPlacement:
@@ -296,13 +305,14 @@ func (e *Engine) PeerLost(member string) { e.give(&core.PeerLost{Member: member}
 // AnswersLost tells the core that answers from a member may have been lost.
 func (e *Engine) AnswersLost(member string) { e.give(&core.AnswersLost{Member: member}) }
 
-// SetReach tells the core what this member knows about the connections between members.
+// SetReach tells the core which members can reach each other, as far as this member knows.
 func (e *Engine) SetReach(r core.Reach) { e.give(&core.ReachChanged{Reach: r}) }
 
-// Behind tells the core that a member knows a newer placement than this member's log.
+// Behind tells the core that member has a newer placement than the local Raft log.
 func (e *Engine) Behind(member string) { e.give(&core.Behind{Member: member}) }
 
-// Drain tells the core to start no new activations on this member.
+// Drain stops the sweep from starting activations on this member, before a shutdown. Calls still
+// start them.
 func (e *Engine) Drain() { e.give(&core.Drain{}) }
 
 // SaveMemory tells the core whether this member has too little memory for more copies.
@@ -314,7 +324,7 @@ func (e *Engine) SetLimits(l core.Limits) {
 	e.give(&core.SetLimits{Limits: l})
 }
 
-// limit sets the limits of what comes to the core.
+// limit applies the limits that the engine enforces in front of the cores: Prepares and Pulls.
 func (e *Engine) limit(l core.Limits) {
 	l = l.WithDefaults()
 	e.prepares.maximum.Store(int64(l.Prepares))
@@ -324,11 +334,11 @@ func (e *Engine) limit(l core.Limits) {
 	}
 }
 
-// Do runs f between two steps of the core of a shard, for queries. If ctx or the engine ends before
-// f has begun, Do returns an error and f is not run.
+// Do runs f on the core of a shard, between two steps. It is meant for queries. If ctx is done or
+// the engine stops before f has begun, Do returns ctx.Err() or ErrClosed and does not run f.
 func (e *Engine) Do(ctx context.Context, shard int, f func(*core.Core)) error {
 	done := make(chan struct{})
-	var taken atomic.Bool // by the core, which then runs f, or by Do, which gives up
+	var taken atomic.Bool // set by whichever comes first: the worker, to run f, or Do, to give up
 	e.workers[shard%len(e.workers)].enqueue(item{shards: 1 << shard, do: func(c *core.Core) {
 		if taken.CompareAndSwap(false, true) {
 			f(c)
@@ -350,7 +360,8 @@ func (e *Engine) Do(ctx context.Context, shard int, f func(*core.Core)) error {
 	return nil
 }
 
-// Each runs f for the core of each shard, one after the other. Other steps may come between.
+// Each runs f on the core of each shard in sequence, as Do does. The cores keep running between
+// the calls, so f does not see a consistent snapshot.
 func (e *Engine) Each(ctx context.Context, f func(*core.Core)) error {
 	for i := range e.cores {
 		if err := e.Do(ctx, i, f); err != nil {
@@ -365,7 +376,7 @@ func (e *Engine) With(ctx context.Context, k core.Key, f func(*core.Core)) error
 	return e.Do(ctx, core.ShardOf(k, core.Shards), f)
 }
 
-// Stats returns the numbers of all cores together.
+// Stats returns the combined statistics of all cores.
 func (e *Engine) Stats(ctx context.Context) (s core.Stats, err error) {
 	n := 0
 	err = e.Each(ctx, func(c *core.Core) {
@@ -384,7 +395,7 @@ func (e *Engine) Copies(ctx context.Context, typ, prefix, after string, limit in
 	err = e.Each(ctx, func(c *core.Core) {
 		x := c.Copies(typ, prefix, after, limit, without)
 		out.Copies = append(out.Copies, x.Copies...)
-		if x.More && (!out.More || x.Next < out.Next) { // the names beyond are not complete
+		if x.More && (!out.More || x.Next < out.Next) { // this shard has not listed the names after x.Next
 			out.Next, out.More = x.Next, true
 		}
 		if first {
@@ -450,7 +461,8 @@ func (w *worker) carryOut(x core.Effect) {
 	}
 }
 
-// report passes the report of a shard on. The caller has made everything before it durable.
+// report submits a shard's report once the aggregator lets it pass. The caller must have made all
+// earlier effects durable.
 func (e *Engine) report(x *core.Report) {
 	if e.passes(x) {
 		e.reports.put(*x)

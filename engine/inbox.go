@@ -10,36 +10,37 @@ import (
 type item struct {
 	in     core.Input
 	do     func(*core.Core)
-	shards uint64 // a bit for each shard whose core takes it
+	shards uint64 // bit mask of the shards that must process it
 }
 
-// Limits of the inputs that wait for the cores. Each worker has an equal part of them. The queue is
-// short, unless a disk hangs or a member sends more than this one can handle. Each sender may have
-// as much in the queue as is still free. So nobody fills it alone, and the others always find room.
+// Limits on the inputs queued for the cores. They are divided equally among the workers. The queue
+// is normally short. It grows if the disk hangs, or if a peer sends more than this member can
+// handle. A sender is refused once it occupies as much of the queue as is still free. So no single
+// sender can fill the queue and lock the others out.
 const (
 	maxQueue = 128 << 10
 	maxData  = 256 << 20 // bytes of pages and of callers' messages
-	// Below fewItems and fewData, nobody counts who has sent what, because that takes time.
+	// Below fewItems and fewData, per-sender accounting is skipped to save time.
 	fewItems = 1 << 10
 	fewData  = 4 << 20
 )
 
-// inbox is the queue of inputs for the core. put always succeeds, because a member's inputs to
-// itself are limited by its work in progress. offer fails if the sender has too much in the queue:
-// messages of other members are then dropped, and callers are refused. After either, Engine.schedule
-// or poke makes sure that the input is taken.
+// inbox is a worker's input queue. put always succeeds. It is for the member's own inputs, which
+// are bounded by its work in progress. offer fails if the sender has too much queued; a peer's
+// message is then dropped, and a call is refused. After either method, call worker.schedule or
+// wakeLoop to have the input processed.
 type inbox struct {
 	wake chan struct{} // capacity 1: the loop has something to do
 
 	mu       sync.Mutex
 	items    []item
 	spare    []item
-	messages int             // how many are in items; an item may have several
+	messages int             // messages in items; one item may hold several
 	data     int             // bytes in items
-	counted  int             // how many of the items are in from
+	counted  int             // items[:counted] are accounted for in from
 	from     map[string]load // by sender; "" is this member itself
-	pulls    int             // largest number of pulls and fetches of one member
-	workers  int             // that share the limits
+	pulls    int             // maximum number of queued pulls and fetches per sender
+	workers  int             // number of workers that the limits are divided among
 }
 
 // load is what one sender has in the queue.
@@ -49,8 +50,8 @@ func (q *inbox) init(workers int) {
 	q.wake, q.from, q.workers = make(chan struct{}, 1), map[string]load{}, workers
 }
 
-// limit sets the largest number of pulls and fetches that one member may have in the queue, if all
-// keys were one shard.
+// limit sets the maximum number of queued pulls and fetches per sender. pulls is the limit for one
+// shard, and is multiplied by the number of shards per worker.
 func (q *inbox) limit(pulls int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -92,7 +93,7 @@ func (q *inbox) count() {
 	}
 }
 
-// weigh returns who has sent an input, and how it loads the queue.
+// weigh returns the sender of an input, and the load that the input adds to the queue.
 func weigh(in core.Input) (sender string, l load) {
 	switch in := in.(type) {
 	case *core.Call:
@@ -108,7 +109,7 @@ func weigh(in core.Input) (sender string, l load) {
 			l.pulls = 1
 		}
 		return in.Msg.From, l
-	case *core.Group: // without pulls, which travel alone
+	case *core.Group: // never contains pulls, which are sent in frames of their own
 		for i := range in.Msgs {
 			l.data += dataOf(in.Msgs[i].Body)
 		}
@@ -118,7 +119,7 @@ func weigh(in core.Input) (sender string, l load) {
 	return "", load{messages: 1}
 }
 
-// dataOf returns the bytes of a message's data.
+// dataOf returns the size of a message's payload in bytes.
 func dataOf(b core.Body) int {
 	switch b := b.(type) {
 	case *core.Ask:
@@ -161,7 +162,7 @@ func (q *inbox) wakeLoop() {
 	}
 }
 
-// clearWake takes back a poke, for a loop that is about to look at its queues anyway.
+// clearWake discards a pending wake-up. The loop calls it just before it drains its queues.
 func (q *inbox) clearWake() {
 	select {
 	case <-q.wake:

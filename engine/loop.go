@@ -10,8 +10,8 @@ import (
 	"chainmail/engine/core"
 )
 
-// loop steps the core for everybody who does not do it themselves. If a handler ends this
-// goroutine, the loop continues in a new one.
+// loop is the worker's goroutine. It processes ticks and all inputs that are not stepped inline.
+// If a handler exits the goroutine (runtime.Goexit), the loop restarts in a new one.
 func (w *worker) loop() {
 	defer func() {
 		if w.ctx.Err() == nil {
@@ -24,7 +24,7 @@ func (w *worker) loop() {
 		var ticked bool
 		select {
 		case <-w.in.wake:
-			runtime.Gosched() // whoever is ready to run may queue more, and then all of it is answered together
+			runtime.Gosched() // let runnable goroutines queue more inputs, for a larger batch
 			w.in.clearWake()
 		case <-w.transfers.timer.C:
 		case <-tick.C:
@@ -36,7 +36,8 @@ func (w *worker) loop() {
 	}
 }
 
-// round steps the core with all queued inputs.
+// round is one iteration of the loop. It steps the cores with all queued inputs, then with any
+// tick or overdue work, and then with at most one transfer message.
 func (w *worker) round(ticked bool) {
 	w.lock.Lock()
 	defer w.unlock()
@@ -63,22 +64,23 @@ func (w *worker) enqueue(it item) {
 	w.in.wakeLoop()
 }
 
-// schedule makes sure that the input that the caller has just queued is taken. With self, and if
-// nothing else is queued, the caller steps the core itself. Otherwise the loop does.
+// schedule ensures that the input that the caller has just queued is processed. If self is true
+// and nothing else is queued, it tries to step the core on the calling goroutine. Otherwise it
+// wakes the loop.
 //
-// A caller that steps the core also runs the Inline handler that its input is for, if there is one.
-// So a caller that may hold a lock that such a handler takes must pass false. slow tells that the
-// input is in transfers.
+// Stepping the core may run the handler of an Inline actor type. So a caller that may hold a lock
+// that such a handler takes must pass false for self. slow reports that the input was queued in
+// w.transfers.
 func (w *worker) schedule(self, slow bool) {
 	if !self || !w.stepInline(slow) {
 		w.in.wakeLoop()
 	}
 }
 
-// stepInline steps the core in the goroutine that has queued an input. The core is usually idle then, and
-// switching to the loop and back takes longer than the work. help never waits and does nobody
-// else's work. It returns false if another goroutine steps the core, if more inputs are queued, or
-// if the store is behind.
+// stepInline steps the core on the goroutine that has just queued an input. The core is usually
+// idle, and switching to the loop and back would take longer than the work itself. stepInline
+// never blocks and does not process a backlog of other inputs: it returns false if another
+// goroutine holds the lock, if several inputs are queued, or if the committer is behind.
 func (w *worker) stepInline(slow bool) bool {
 	if !w.lock.TryLock() {
 		return false
@@ -105,9 +107,9 @@ func (w *worker) stepInline(slow bool) bool {
 	return true
 }
 
-// unlock lets the next goroutine step the core. If the core has panicked, unlock ends the process
-// instead. It panics in a new goroutine, because a caller might recover from the panic and go on
-// with a broken core.
+// unlock releases w.lock, and must be deferred. If the core has panicked, unlock crashes the
+// process instead. It re-panics in a new goroutine, because a caller might recover from the panic
+// and continue with a broken core.
 func (w *worker) unlock() {
 	if p := recover(); p != nil {
 		text := fmt.Sprintf("%v\n%s", p, debug.Stack())
@@ -124,12 +126,13 @@ func (w *worker) work(batch []item) {
 	w.finish()
 }
 
-// finish does all work that is left in this turn, and sends its messages. Between turns something
-// is left only if a handler has ended the goroutine that did the work. The caller holds lock.
+// finish completes the work recorded in w.unfinished, and flushes the outgoing messages. Work is
+// left over from an earlier holder of the lock only if a handler exited that goroutine. The caller
+// holds lock.
 //
-// It carries out the effects of the last step, then takes the inputs that these have made, then the
-// next item of the batch. With alone, messages to other members leave before this member takes its
-// own messages, because the others take longer to answer.
+// It carries out the effects of the last step first, then processes the inputs that those effects
+// produced, then the next item of the batch. If w.alone is set, messages to other members are
+// flushed before such local inputs are processed, because remote answers take longer.
 func (w *worker) finish() {
 	for {
 		switch {

@@ -7,16 +7,16 @@ import (
 	"chainmail/engine/wire"
 )
 
-// outbox gathers messages to members, so that those for one member travel in one frame. Each
-// frame costs a header, a checksum, a few locks and often a system call, which together take longer
-// than most messages. The messages of a lane leave in the order in which they were added.
+// outbox batches outgoing messages, so that those for the same member share a frame. Each frame
+// costs a header, a checksum, a few locks and often a system call, which together cost more than
+// most messages do. Messages of one lane are sent in the order in which they were added.
 type outbox struct {
 	e       *Engine
 	batches []messageBatch
-	since   core.Time // when the first of the gathered messages was added
+	since   core.Time // when the oldest buffered message was added
 }
 
-// messageBatch has messages that may share a frame.
+// messageBatch holds messages for one member and lane that may share a frame.
 type messageBatch struct {
 	to       string
 	lane     wire.Lane
@@ -25,15 +25,15 @@ type messageBatch struct {
 }
 
 const (
-	// A batch is sent as soon as it has wire.MaxFrameMessages messages, or maxBatchBytes of data. Larger
-	// messages travel alone.
+	// maxBatchBytes is the payload size at which a batch is sent immediately, as it is at
+	// wire.MaxFrameMessages messages. A larger message gets a frame of its own.
 	maxBatchBytes = 64 << 10
-	// maxBatchDelay is how long messages are gathered, if a turn takes that long. The members that
-	// wait for them could work meanwhile. A step that has begun may take longer.
+	// maxBatchDelay limits how long messages are buffered while a worker processes a long batch of
+	// inputs, so that their recipients are not left idle. It is checked only between steps.
 	maxBatchDelay = 2 * time.Millisecond
 )
 
-// add gathers a message, or sends it if it cannot wait.
+// add buffers a message. It sends the batch if that is full or the message cannot share a frame.
 func (o *outbox) add(m *core.Message) {
 	if len(o.batches) == 0 {
 		o.since = o.e.Now()
@@ -52,7 +52,7 @@ func (o *outbox) add(m *core.Message) {
 	}
 }
 
-// batchFor returns the batch for a member and lane. The memory of earlier batches is used again.
+// batchFor returns the batch for a member and lane. It reuses the buffers of earlier batches.
 func (o *outbox) batchFor(to string, lane wire.Lane) *messageBatch {
 	for i := range o.batches {
 		if p := &o.batches[i]; p.lane == lane && p.to == to {
@@ -80,7 +80,7 @@ func (o *outbox) flush(alone bool) {
 	o.batches = o.batches[:0]
 }
 
-// late reports whether messages have been gathered for maxBatchDelay.
+// late reports whether the oldest buffered message has waited longer than maxBatchDelay.
 func (o *outbox) late(now core.Time) bool {
 	return len(o.batches) > 0 && time.Duration(now-o.since) > maxBatchDelay
 }

@@ -9,14 +9,16 @@ import (
 	"chainmail/engine/core"
 )
 
-// prepareCounters is so large that a million Prepares in a second put about 15 on each counter.
-// So the new owner of many keys is never refused because its keys share counters.
+// prepareCounters is the number of counters that (sender, key) pairs are hashed to. A million
+// Prepares per second put only about 15 on each, so hash collisions do not throttle a member that
+// takes over many keys.
 const prepareCounters = 1 << 16
 
-// prepares counts the Prepares of other members in the current second, by sender and key. A member
-// that prepares a key without pause costs every replica a write to disk each time.
+// prepares rate-limits the Prepares of other members, per sender and key, in windows of one
+// second. Each Prepare costs every replica a disk write, so a member must not prepare a key in a
+// tight loop.
 type prepares struct {
-	seed    maphash.Seed // secret, so that nobody can fill the counters of chosen keys
+	seed    maphash.Seed // secret, so that nobody can craft collisions with chosen keys
 	maximum atomic.Int64 // core.Limits.Prepares
 	refused atomic.Uint64
 

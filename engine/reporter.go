@@ -7,9 +7,9 @@ import (
 	"chainmail/engine/core"
 )
 
-// reporter sends the core's reports to the log. A newer report replaces an unsent one of the
-// same kind. Failures are not retried here, because the core repeats a report until the
-// placement shows it.
+// reporter submits the cores' reports to Raft. A newer report replaces an unsent one of the same
+// kind. Failures are not retried here, because the core repeats a report until the placement
+// reflects it.
 type reporter struct {
 	e    *Engine
 	wake chan struct{} // capacity 1
@@ -25,7 +25,7 @@ func (r *reporter) init(e *Engine) {
 
 func (r *reporter) put(x core.Report) {
 	r.mu.Lock()
-	x.Shard = 0 // it holds for all
+	x.Shard = 0 // the report is for the whole member
 	r.next[x.What] = &x
 	r.mu.Unlock()
 	select {

@@ -8,8 +8,9 @@ import (
 	"chainmail/ring"
 )
 
-// withRings returns a copy of a placement, with its rings. The core would serve nobody while it builds
-// them. If a ring cannot be built, the core tries again and reports the error.
+// withRings returns a copy of a placement with its rings prebuilt in Made. Building them in the
+// core would block all other inputs. If a ring cannot be built, the core tries again and reports
+// the error.
 func withRings(given *core.Placement) *core.Placement {
 	v := *given
 	v.Made = nil

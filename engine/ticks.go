@@ -2,15 +2,15 @@ package engine
 
 import "chainmail/engine/core"
 
-// ticks is what a worker knows for its next tick. It is guarded by worker.lock.
+// ticks decides which of a worker's shards get a Busy tick. It is guarded by worker.lock.
 type ticks struct {
-	busy    bool   // the member has worked for callers since the last tick
-	waiting uint64 // a bit for each shard that has not had its turn
+	busy    bool   // the member has done foreground work since the last tick
+	waiting uint64 // shards still due a non-Busy tick in this rotation, as a bit mask
 }
 
-// next returns the Ticks for the shards of a worker. While there are callers, these shards take
-// turns to hand over copies. After a change, all of them together would keep the processors busy
-// for seconds.
+// next returns the Ticks for the shards of a worker. While the member serves calls, only one shard
+// per tick, in round-robin order, gets a non-Busy Tick and may start handovers. If all did so
+// after a change, they would saturate the CPUs for seconds.
 func (t *ticks) next(shards uint64) []item {
 	if t.waiting == 0 {
 		t.waiting = shards

@@ -7,26 +7,27 @@ import (
 )
 
 const (
-	// While there are callers, the core rests from transfers for throttleFactor times as long as the
-	// last message took, but at most maxThrottleDelay. Otherwise the transfers of all members together
-	// would take all processors, and callers would wait for them. If the processors are busy with
-	// something else, messages take longer, and so do the rests.
+	// throttleFactor throttles transfers while the member serves calls. After each transfer
+	// message, the worker pauses transfers for throttleFactor times as long as the message took,
+	// but at most maxThrottleDelay. Otherwise transfers would use all CPUs and delay calls. The
+	// pause adapts to load: on a busy machine messages take longer, and so do the pauses.
 	throttleFactor = 10
 	// repairThrottleFactor replaces throttleFactor while keys may lack a replica.
 	repairThrottleFactor = 4
 	maxThrottleDelay     = 10 * time.Millisecond
 )
 
-// transfers has the messages of members that copy many keys. One of them takes the core as
-// long as hundreds of others. So each has to wait until nothing else is queued at its worker.
+// transfers is a worker's low-priority queue for bulk transfer messages (see isTransfer). One of
+// them takes the core as long as hundreds of ordinary messages. So they are handled one at a time,
+// each after the ordinary queue has been drained.
 type transfers struct {
 	inbox
 
-	// The rest is guarded by worker.lock.
+	// The remaining fields are guarded by worker.lock.
 	batch []item      // taken from the queue and not handled yet
-	until time.Time   // the core rests until then
-	timer *time.Timer // wakes the loop after a rest
-	busy  bool        // the member has worked for callers since the last message
+	until time.Time   // transfers are paused until then
+	timer *time.Timer // wakes the loop after a pause
+	busy  bool        // the member has done foreground work since the last transfer message
 }
 
 func (t *transfers) init(workers int) {
@@ -48,10 +49,10 @@ func isTransfer(b core.Body) bool {
 	return false
 }
 
-// restAfter returns the length of the rest after a patient message, as a multiple of the time that
-// the message took. fragile is the result of core.Core.Fragile.
+// restAfter returns the length of the pause after a transfer message, as a multiple of the time
+// that the message took. fragile is the result of core.Core.Fragile.
 func restAfter(b core.Body, fragile bool) time.Duration {
-	mode := core.PullRefill // offers repair copies too
+	mode := core.PullRefill // offers are throttled like refills, because they also repair copies
 	switch b := b.(type) {
 	case *core.Pull:
 		mode = b.Mode
@@ -60,15 +61,15 @@ func restAfter(b core.Body, fragile bool) time.Duration {
 	}
 	switch {
 	case fragile && mode == core.PullSwitch:
-		return 0 // calls and listings may need the member that fills
+		return 0 // calls and listings may need the filling member for a quorum
 	case fragile || mode == core.PullRefill:
 		return repairThrottleFactor
 	}
 	return throttleFactor
 }
 
-// notice notes whether a batch has work of callers, or another worker has had some. They all need the same
-// processors. The caller holds lock.
+// notice marks the worker as busy if batch contains foreground work, or if another worker has had
+// some since the last call. All workers compete for the same CPUs. The caller holds lock.
 func (w *worker) notice(batch []item) {
 	if serves(batch) {
 		w.served.Add(1)
@@ -79,7 +80,8 @@ func (w *worker) notice(batch []item) {
 	}
 }
 
-// serves reports whether some inputs are the work of callers, who would notice a transfer.
+// serves reports whether batch contains foreground work: calls, or the replication requests that
+// they cause. An unthrottled transfer would delay these.
 func serves(batch []item) bool {
 	for _, it := range batch {
 		switch in := it.in.(type) {
@@ -95,8 +97,8 @@ func serves(batch []item) bool {
 	return false
 }
 
-// transfer steps the core with the next message of a transfer, if there is one and no rest. The
-// caller holds lock.
+// transfer steps the core with the next transfer message, unless there is none or transfers are
+// paused. The caller holds lock.
 func (w *worker) transfer() {
 	t := &w.transfers
 	if len(t.batch) == 0 {
@@ -113,7 +115,7 @@ func (w *worker) transfer() {
 	next := t.batch[:1]
 	t.batch = t.batch[1:]
 	var times time.Duration
-	m := &next[0].in.(*core.Recv).Msg // read before the work, which frees the message
+	m := &next[0].in.(*core.Recv).Msg // inspect it before the core takes ownership of it
 	endsPull := m.Body.Kind() == core.KindPulled
 	if t.busy {
 		times = restAfter(m.Body, w.cores[m.Shard].Fragile())

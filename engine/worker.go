@@ -12,14 +12,14 @@ import (
 type worker struct {
 	*Engine
 	shards    uint64 // a bit for each shard that this worker steps
-	calls     calls  // to keys of these shards
+	calls     calls  // pending calls to keys of these shards
 	in        inbox
 	transfers transfers
 	ticks     ticks
-	started   atomic.Int64  // open calls at the last Start; 0: Attend was called since
-	rounds    atomic.Uint64 // rounds of the loop, for Config.Watch
+	started   atomic.Int64  // number of pending calls at the last Start; reset to 0 by Flush
+	rounds    atomic.Uint64 // iterations of the loop, for the watchdog (Config.Watch)
 	lock      syncx.Mutex   // held while a core is stepped; only the loop and Close wait for it, others use TryLock
-	alone     bool          // guarded by lock: the turn has only one input, see stepInline
+	alone     bool          // guarded by lock: a single input is being processed, see stepInline
 	sends     outbox        // guarded by lock: messages to other members
 	durable   durable       // guarded by lock: effects for the committer
 	noticed   uint64        // guarded by lock: the last value of served that this worker has seen
@@ -27,18 +27,19 @@ type worker struct {
 	executed func(*core.Executed) // returns an outcome to its core; made once, to save allocations
 }
 
-// unfinished is the work that is left in a turn, see finish. It is guarded by worker.lock.
+// unfinished is the work that the holder of worker.lock has left to do, see finish. It is guarded
+// by that lock.
 type unfinished struct {
 	batch     []item
-	local     []core.Input  // inputs that effects of the batch's last item have made
-	localDone int           // how many of local the cores have taken
+	local     []core.Input  // inputs produced by the effects of the current item
+	localDone int           // number of elements of local already processed
 	out       []core.Effect // effects of the last step
-	outDone   int           // how many of out were carried out
+	outDone   int           // number of elements of out already carried out
 }
 
-// workersFor returns the default number of workers. That is half the processors, because handlers and
-// connections need the others. It is at least two if there are two processors: callers would often all wait
-// for a single worker, while the other processor is idle.
+// workersFor returns the default number of workers: half the processors, because handlers and
+// connections need the rest. With two or three processors it is two, because callers would often
+// queue behind a single worker while another processor is idle.
 func workersFor(processors int) int { return max(processors/2, min(processors, 2)) }
 
 // newWorker returns worker i of n. Every n-th shard belongs to it.
@@ -55,7 +56,7 @@ func newWorker(e *Engine, i, n int) *worker {
 	return w
 }
 
-// give queues an input for the workers whose shards take it.
+// give queues an input for each worker that has a shard that must process it.
 func (e *Engine) give(in core.Input) {
 	takers := core.Takers(in, core.Shards)
 	for _, w := range e.workers {
@@ -65,7 +66,8 @@ func (e *Engine) give(in core.Input) {
 	}
 }
 
-// giveAll queues messages of this member to itself, which have waited for its disk.
+// giveAll queues the messages that this member has sent to itself, once the writes that they
+// waited for are durable.
 func (e *Engine) giveAll(ms []core.Message) {
 	for _, w := range e.workers {
 		g := &core.Group{Msgs: make([]core.Message, 0, w.count(ms))}
@@ -89,8 +91,8 @@ func (w *worker) count(ms []core.Message) (n int) {
 	return n
 }
 
-// deliver queues those messages of a frame that are for this worker's shards. It returns those that
-// it has not taken.
+// deliver queues those messages of a frame that are for this worker's shards. It returns the ones
+// that it refused.
 func (w *worker) deliver(ms []core.Message) (refused []core.Message) {
 	g := &core.Group{Msgs: make([]core.Message, 0, w.count(ms))}
 	for i := range ms {

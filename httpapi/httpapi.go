@@ -1,6 +1,6 @@
-// Package httpapi serves the HTTP API of a member from an application's own HTTP server. It has all
-// routes that the command cluster uses. So `cluster status`, `cluster change plan` and `cluster
-// actors show` work for the application and its own actor types:
+// Package httpapi serves the HTTP API of a member from an application's own HTTP server. It has
+// all the routes that the `cluster` command uses, so `cluster status`, `cluster change plan` and
+// `cluster actors show` work with the application and its actor types:
 //
 //	h := httpapi.New(node, httpapi.Options{Allow: rights})
 //	mux.Handle("/chainmail/", http.StripPrefix("/chainmail", h))
@@ -8,11 +8,13 @@
 //
 //	cluster --http-addr http://127.0.0.1:8080/chainmail status
 //
-// The console for browsers is at /chainmail/ui/. Everybody may load the page. What it shows and does
-// needs the rights of whoever looks, by the application's own login or by a token.
+// The web console is at /chainmail/ui/. Loading the page needs no rights. The data that it shows
+// and the actions that it offers need the viewer's rights, from the application's own login or
+// from a token.
 //
-// Set chainmail.Config.HTTPAddr to the address with the prefix, here 127.0.0.1:8080/chainmail.
-// Commands that ask every member find the others by it. docs/reference.md describes the routes.
+// Set chainmail.Config.HTTPAddr to the address including the prefix, here
+// 127.0.0.1:8080/chainmail. Commands that contact other members find them by this address.
+// docs/reference.md describes the routes.
 package httpapi
 
 import (
@@ -23,37 +25,38 @@ import (
 	"chainmail/internal/api"
 )
 
-// Right is what the sender of a request may do. Each right includes the smaller ones.
+// Right is the access level of a request's sender. Each right includes the lower ones.
 type Right = api.Right
 
-// The rights, the smallest first.
+// The rights, from lowest to highest.
 const (
 	Open    = api.Open    // only health checks: /livez and /readyz
-	Read    = api.Read    // look at the cluster and at keys
+	Read    = api.Read    // read keys and the cluster's state
 	Write   = api.Write   // call methods that change keys
 	Operate = api.Operate // change the cluster
 )
 
 // Options configure a Handler. Only Allow is required.
 type Options struct {
-	// Allow returns what the sender of a request may do. The application decides that in its own
-	// way, for example by a session or a token. If it checks all requests before they reach the
-	// Handler, Allow can always return Operate. It may be called by several goroutines.
+	// Allow authorizes a request by returning the right of its sender. The application chooses
+	// how, for example by a session or a token. If the application authorizes all requests before
+	// they reach the Handler, Allow can always return Operate. It must be safe for concurrent use.
 	//
-	// If the request calls an actor, r.PathValue("type") and r.PathValue("method") name what it
-	// calls. So Allow can permit single methods: it returns Write for them, and Open otherwise.
+	// If the request calls an actor, r.PathValue("type") and r.PathValue("method") name the
+	// method. Allow can thus permit individual methods, by returning Write for them and Open
+	// otherwise.
 	Allow func(r *http.Request) Right
-	// Hosts are the names of the application's server, for example shop.example. Requests for other
-	// names are refused, because a web page can point its own name at this server. Loopback names
-	// and the address that the connection was made to are always allowed.
+	// Hosts are the host names of the application's server, for example shop.example. Requests
+	// with another Host header are refused, to prevent DNS rebinding attacks. Loopback names and
+	// the connection's local address are always allowed.
 	Hosts []string
-	// Origins are the web pages whose scripts may use the API, as https://shop.example. Pages of the
-	// application's own server may use it anyway.
+	// Origins are the origins that may make cross-origin (CORS) requests to the API, for example
+	// https://shop.example. Same-origin requests are always allowed.
 	Origins []string
-	// Leave is called when `cluster leave` asks this member to leave. It starts the same shutdown
-	// as a signal would, and returns immediately. It may be called more than once. dropPinned
-	// allows the loss of pinned keys, see chainmail.DropPinned. If Leave is nil, the request is
-	// refused.
+	// Leave is called when `cluster leave` asks this member to leave. It should start the same
+	// shutdown as a signal would, and return immediately. It may be called more than once.
+	// dropPinned allows the loss of pinned keys; see chainmail.DropPinned. If Leave is nil, the
+	// request is refused.
 	Leave func(dropPinned bool)
 	// Version is the application's version. `cluster status` shows it.
 	Version string
@@ -62,8 +65,9 @@ type Options struct {
 // Handler serves the API. It is safe for concurrent use.
 type Handler struct{ server *api.Server }
 
-// New returns a handler with all routes. It works under any prefix that http.StripPrefix removes.
-// New panics if Options.Allow is nil, because nobody would have decided who may change the cluster.
+// New returns a handler with all routes. It can be mounted under any prefix with http.StripPrefix.
+// New panics if Options.Allow is nil, because there is no safe default for who may change the
+// cluster.
 func New(node *chainmail.Node, o Options) *Handler {
 	if o.Allow == nil {
 		panic("httpapi: Options.Allow is nil; return httpapi.Operate from it if everybody who reaches the handler may do everything")
@@ -81,6 +85,6 @@ func New(node *chainmail.Node, o Options) *Handler {
 // ServeHTTP answers one request.
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) { h.server.ServeHTTP(w, r) }
 
-// Close ends the feeds and the blocking queries, which otherwise hold up http.Server.Shutdown for
-// minutes. Other requests continue. Close may be called more than once.
+// Close ends all event streams and blocking queries (long polls), which would otherwise delay
+// http.Server.Shutdown for minutes. Other requests continue. Close may be called more than once.
 func (h *Handler) Close() { h.server.Close() }

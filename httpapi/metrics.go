@@ -13,8 +13,9 @@ import (
 	"chainmail"
 )
 
-// metricsOf serves the metrics of a member in the text format of Prometheus. The library of
-// Prometheus does the same, but every program with an HTTP API would then contain it.
+// metricsOf returns a handler that serves a member's metrics in the Prometheus text format. It
+// avoids the Prometheus client library, which would otherwise be linked into every binary that has
+// an HTTP API.
 func metricsOf(node *chainmail.Node) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
@@ -22,12 +23,13 @@ func metricsOf(node *chainmail.Node) http.Handler {
 	})
 }
 
-// escape is what the format requires in label values. Help texts have no special characters.
+// escape escapes label values as the text format requires. Help texts contain no special
+// characters, so they are not escaped.
 var escape = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`)
 
 func number(v float64) string { return strconv.FormatFloat(v, 'g', -1, 64) }
 
-// writeMetrics writes metrics that are sorted by name.
+// writeMetrics writes metrics in the Prometheus text format. They must be sorted by name.
 func writeMetrics(w io.Writer, metrics []chainmail.Metric) error {
 	b := bufio.NewWriter(w)
 	for i, m := range metrics {

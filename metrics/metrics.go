@@ -1,9 +1,9 @@
-// Package metrics passes the metrics of a member to Prometheus:
+// Package metrics exports the metrics of a member to Prometheus:
 //
 //	prometheus.MustRegister(metrics.Collector(node))
 //
-// Programs that do not import this package do not contain the library of Prometheus. The HTTP API of
-// package httpapi serves the same metrics at /metrics without it.
+// Only programs that import this package link the Prometheus client library. Package httpapi
+// serves the same metrics at /metrics without that library.
 package metrics
 
 import (
@@ -17,7 +17,8 @@ func Collector(node *chainmail.Node) prometheus.Collector { return collector{nod
 
 type collector struct{ node *chainmail.Node }
 
-// Describe sends nothing, because what a member measures depends on its configuration.
+// Describe sends no descriptors, which makes this an unchecked collector. The set of metrics
+// depends on the member's configuration.
 func (collector) Describe(chan<- *prometheus.Desc) {}
 
 func (c collector) Collect(ch chan<- prometheus.Metric) {

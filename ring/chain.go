@@ -22,7 +22,8 @@ func (k Kind) String() string {
 	return "leave"
 }
 
-// Step is one transition of a chain. Base and Next differ only by Member. Both are sorted by id.
+// Step is one transition of a chain. Base and Next are the member sets before and after it, sorted
+// by id. They differ only by Member.
 type Step struct {
 	Kind       Kind
 	Member     Member
@@ -37,14 +38,16 @@ func (s Step) String() string {
 	return "-" + s.Member.ID
 }
 
-// Chain returns the steps from one member set to another. Departing members that are down go first,
-// then members join, then the other departing members go. Each group is sorted by id.
+// Chain returns the steps that lead from the previous member set to the target. First the
+// departing members that are down leave, then the new members join, then the other departing
+// members leave. Each group is sorted by id. down reports whether a member is down, and may be
+// nil.
 //
-// A member that is down has no copies that count, so removing it first loses nothing. Keys that
-// lacked a quorum because of it get one again before anything else moves. Joins come before the
-// departure of members that are up. So no ring of the chain has fewer members that are up than the
-// smaller end. If every member is down and departs, the joins come first, because a ring is never
-// empty.
+// A member that is down cannot contribute to a quorum, so removing it first loses nothing. Keys
+// that had lost their quorum because of it regain one before anything else moves. Live members
+// leave only after the joins, so the number of live members never drops below the smaller of its
+// values at the start and at the end. If all previous members are down and departing, the joins
+// come first, because a ring must not become empty.
 //
 // Chain returns an error if the target is empty, if an id is listed twice, or if a member of both
 // sets has a different weight or zone.

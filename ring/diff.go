@@ -11,8 +11,9 @@ type Move struct {
 }
 
 // Diff returns the ranges whose set of n replicas differs between two rings, in ascending order.
-// Adjacent ranges with the same change are joined, and the first range may pass zero. The rings
-// should be one step apart: for others, Gains and Loses name only the first of several members.
+// Adjacent ranges with the same change are merged, and the first range may wrap around zero. The
+// rings should be one step apart. Otherwise several members may enter or leave a set, and Gains
+// and Loses name only the first.
 func Diff(base, next *Ring, n int) []Move {
 	bounds := merge(base.tokens, next.tokens)
 	if len(bounds) == 0 {
@@ -30,7 +31,8 @@ func Diff(base, next *Ring, n int) []Move {
 	return joinEnds(out)
 }
 
-// join appends a move, or extends the last one if it has the same sets.
+// join appends m to out, or extends the last move if m is adjacent to it and has the same replica
+// sets.
 func join(out []Move, m Move) []Move {
 	if k := len(out) - 1; k >= 0 && out[k].meets(m) {
 		out[k].Range.Hi = m.Range.Hi
@@ -39,7 +41,8 @@ func join(out []Move, m Move) []Move {
 	return append(out, m)
 }
 
-// joinEnds joins the last move with the first if they meet at zero and have the same sets.
+// joinEnds merges the last move into the first if they are adjacent across zero and have the same
+// replica sets.
 func joinEnds(out []Move) []Move {
 	if k := len(out) - 1; k > 0 && out[k].meets(out[0]) {
 		out[0].Range.Lo = out[k].Range.Lo
@@ -66,7 +69,7 @@ func merge(a, b []Token) []Token {
 	return slices.Compact(append(append(out, a...), b...))
 }
 
-// cursor walks once around a ring's table. This saves a lookup for each token.
+// cursor scans a ring's token table in ascending order, which saves a lookup for each token.
 type cursor struct {
 	r    *Ring
 	sets table

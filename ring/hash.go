@@ -21,7 +21,7 @@ func fnv(h uint64, s string) uint64 {
 	return h
 }
 
-// fnvLen adds a length to the hash, seven bits at a time, so that ("ab","c") and ("a","bc") differ.
+// fnvLen adds a length to the hash as a varint, so that ("ab","c") and ("a","bc") differ.
 func fnvLen(h uint64, n int) uint64 {
 	for n >= 0x80 {
 		h = (h ^ uint64(n&0x7f|0x80)) * fnvPrime

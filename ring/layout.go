@@ -2,22 +2,22 @@ package ring
 
 import "slices"
 
-// Layout maps tokens to the members that hold their keys. These are the replicas on a ring, with
-// one exception: a key with one replica stays with a member that is away, because nobody else has
-// the key.
+// Layout maps tokens to the members that store their keys. These are the replicas on Ring, with
+// one exception: a key with a single replica stays on a member that was down when the ring changed
+// (see Kept), because no other member has a copy.
 type Layout struct {
 	Ring *Ring
-	Kept []Kept // if several keep a token, the first one counts
+	Kept []Kept // if several entries cover a token, the first one wins
 }
 
-// Kept is a member that keeps the keys with one replica that it had on an earlier ring.
+// Kept is a member that keeps the single-replica keys that it owned on an earlier ring, Ring.
 type Kept struct {
 	Member string
 	Ring   *Ring
 }
 
-// Replicas returns the n members that hold a token's keys. Its slice is shared, as that of
-// [Ring.Replicas].
+// Replicas returns the n members that store the keys of a token. As with [Ring.Replicas], the
+// slice is shared and must not be changed.
 func (l Layout) Replicas(t Token, n int) []string {
 	if n == 1 {
 		for _, k := range l.Kept {
@@ -30,7 +30,7 @@ func (l Layout) Replicas(t Token, n int) []string {
 }
 
 // Arcs returns the ranges of the layout in ascending order. All tokens of a range have the same
-// replica sets. The first range may pass zero.
+// replica sets. The first range may wrap around zero.
 func (l Layout) Arcs() []Range { return arcs(l.bounds(nil)) }
 
 func (l Layout) bounds(tokens []Token) []Token {

@@ -16,7 +16,7 @@ type Member struct {
 	Weight int    `json:"weight"` // at least 1; the member has Params.VNodes times Weight virtual nodes
 }
 
-// Params decides how a ring is built. All members of a cluster use the same Params.
+// Params holds the parameters for building a ring. All members of a cluster use the same Params.
 type Params struct {
 	Hash   uint8 `json:"hash"`
 	VNodes int   `json:"vnodes"` // virtual nodes of a member of weight 1
@@ -42,13 +42,13 @@ type Ring struct {
 	tokens  []Token  // ascending
 	owner   []uint32 // index in members, for each token
 	sets    [tabled + 1]table
-	first   []int32 // for each value of a token's top bits: the first index that may hold such a token
+	first   []int32 // first[b] is the index of the first token with token>>shift >= b
 	shift   uint
 }
 
-// New builds a ring. The order of members does not matter, and no members make an empty ring. New
-// returns an error if an id is empty, too long or listed twice, or if a weight or a parameter is
-// out of bounds.
+// New builds a ring. The order of members does not matter, and an empty list gives an empty ring.
+// New returns an error if an id is empty, too long or listed twice, or if a weight or a parameter
+// is out of bounds.
 func New(p Params, members []Member) (*Ring, error) {
 	if p.Hash != HashV1 {
 		return nil, fmt.Errorf("ring: unknown hash algorithm %d; this version knows %d", p.Hash, HashV1)
@@ -105,12 +105,13 @@ func (r *Ring) vnodes() (tokens []Token, owner []uint32) {
 	return tokens, owner
 }
 
-// arrange fills the token table and its index. About one token falls on each value of the top bits,
-// so a lookup reads the index once and then scans a few tokens.
+// arrange builds the sorted token table and its index, r.first. The index divides the tokens into
+// buckets by their top bits, with about one token per bucket. So a lookup reads the index once and
+// then scans a few tokens.
 //
-// The same index sorts the tokens: each one goes to the place of its top bits, and is then at most
-// a few places away from its final one. Both passes keep the order of equal tokens. Members come
-// sorted by id, so a tie goes to the smaller id.
+// The buckets also speed up sorting: a counting sort by bucket puts each token close to its final
+// position, and an insertion sort finishes the job. Both passes are stable, and the input is
+// ordered by member id, so of two equal tokens the one with the smaller id comes first.
 func (r *Ring) arrange(tokens []Token, owner []uint32) {
 	bits := uint(1)
 	for 1<<bits < len(tokens) && bits < 20 {
@@ -141,8 +142,8 @@ func (r *Ring) arrange(tokens []Token, owner []uint32) {
 	}
 }
 
-// Index returns the number of the arc that contains a token. That is the index of the first table
-// entry at or after the token, clockwise. An empty ring returns 0.
+// Index returns the index of the arc that contains t: that of the first table entry at or after t,
+// clockwise. It returns 0 for an empty ring.
 func (r *Ring) Index(t Token) int {
 	i := int(r.first[t>>r.shift])
 	for i < len(r.tokens) && r.tokens[i] < t {
@@ -155,22 +156,22 @@ func (r *Ring) Index(t Token) int {
 }
 
 // Replicas returns the replica set of a token: n distinct members, or all members if there are
-// fewer. They are in the order in which a clockwise walk from the token first meets them. The slice
-// is shared and must not be changed. An n above MaxReplicas counts as MaxReplicas.
+// fewer. They are in the order in which a clockwise walk from the token first meets them. The
+// slice is shared and must not be changed. An n above MaxReplicas counts as MaxReplicas.
 //
-// The walk takes the first member that it meets of each zone, up to n zones. If there are fewer
-// zones than n, the remaining places go to the other members that it meets first. Members without a
-// zone are all in zone "".
+// The walk selects the first member that it meets in each zone, for up to n zones. Call these
+// members the representatives of their zones. If there are fewer than n zones, the remaining slots
+// go to the first other members that it meets, the extras. Members without a zone are all in zone
+// "".
 //
-// A member x that joins takes at most one member out of a set and never reorders the others. The
-// order is that of first appearance, which the tokens of x do not change. For the set, let z be the
-// zone of x:
-//   - If z was not represented, x takes one place: the last zone's, or that of the last of the
-//     other members.
-//   - If the walk meets x before z's representative m, x takes m's place. Now m is one of the other
-//     members. It takes the place of the last of them, or drops out.
-//   - If the walk meets x after m, x is one of the other members. It takes the place of the last of
-//     them, or does not enter the set.
+// A member x that joins displaces at most one member of a set and never reorders the others. The
+// order is that of first appearance in the walk, which the tokens of x do not change. To see that
+// at most one member is displaced, let z be the zone of x:
+//   - If z had no representative in the set, x displaces at most one member: the last
+//     representative or the last extra.
+//   - If the walk meets x before z's representative m, x replaces m as the representative. Then m
+//     either displaces the last extra or drops out.
+//   - If the walk meets x after m, x either displaces the last extra or does not enter the set.
 //
 // Removing a member is the same in reverse.
 func (r *Ring) Replicas(t Token, n int) []string {
@@ -218,8 +219,8 @@ func (r *Ring) Arc(t Token) Range {
 // Len returns the number of arcs in the table.
 func (r *Ring) Len() int { return len(r.tokens) }
 
-// Arcs returns every arc of the table once, by ascending Hi. The first arc may pass zero. Empty
-// arcs, which lie between equal tokens, are left out.
+// Arcs returns every arc of the table once, by ascending Hi. The first arc may wrap around zero.
+// Empty arcs, which lie between equal tokens, are left out.
 func (r *Ring) Arcs() iter.Seq[Range] {
 	return func(yield func(Range) bool) {
 		for i, t := range r.tokens {
@@ -253,10 +254,10 @@ func (r *Ring) Digest() uint64 {
 	return h
 }
 
-// Owned returns the share of the circle that each member owns. The shares add up to 1.
+// Owned returns the fraction of the circle that each member owns. The fractions add up to 1.
 func (r *Ring) Owned() map[string]float64 { return r.Held(1) }
 
-// Held returns the share of the circle for which each member is one of n replicas.
+// Held returns, for each member, the fraction of the circle for which it is one of the n replicas.
 func (r *Ring) Held(n int) map[string]float64 {
 	out := map[string]float64{}
 	for _, m := range r.members {

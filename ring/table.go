@@ -1,11 +1,11 @@
 package ring
 
-// tabled is the largest replica count whose sets are computed in advance. Looking them up allocates
-// nothing.
+// tabled is the largest replica count whose replica sets are precomputed. Looking them up does not
+// allocate.
 const tabled = 3
 
-// table has the replica set of each entry of the token table. A set has size ids, and the next one
-// begins stride ids later.
+// table stores the replica set of each entry of the token table in one flat slice. The set of
+// entry i is the size ids that begin at ids[i*stride].
 type table struct {
 	size, stride int
 	ids          []string
@@ -19,9 +19,9 @@ func (t table) at(i int) []string {
 	return t.ids[lo:hi:hi]
 }
 
-// tabulate computes the sets that are looked up most. Usually a smaller set is the beginning of a
-// larger one, and both share a table. They differ if there are several zones and the larger set has
-// places left after the first member of each zone.
+// tabulate precomputes the replica sets for all replica counts up to tabled. Usually the set for n
+// replicas is a prefix of the set for n+1, and the two tables share their ids. That may not hold
+// if there are several zones, but fewer than n+1, so such a table is computed separately.
 func (r *Ring) tabulate() {
 	maximum := min(tabled, len(r.members))
 	for n := maximum; n > 0; n-- {
@@ -52,11 +52,11 @@ func (r *Ring) compute(n int) table {
 }
 
 // appendSet appends the n replicas of table entry i to dst. n must be at most MaxReplicas and at
-// most the number of members. Only the members taken are remembered: a member that was passed over
-// once is passed over again.
+// most the number of members. It need not track skipped members: a member that was skipped once is
+// skipped again for the same reason.
 func (r *Ring) appendSet(dst []string, i, n int) []string {
 	var taken [MaxReplicas]uint32
-	others := max(0, n-r.nzones) // places for members of zones that are represented
+	others := max(0, n-r.nzones) // slots for further members of zones already in the set
 	for k := 0; k < n; {
 		m := r.owner[i]
 		if i++; i == len(r.tokens) {

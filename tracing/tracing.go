@@ -6,21 +6,23 @@
 //	t.Member(&cfg)
 //	node, err := chainmail.Start(ctx, cfg)
 //
-// A call has these spans. All but the first have the first as their parent, wherever they happen:
+// A call has the following spans. The first is the parent of all others, on whichever member they
+// are recorded:
 //
 //	book bank.account    the call, at the member or client that makes it
 //	  waiting            at the caller's member, if at first no member could take the message
 //	  held               from the arrival at the owner of the key until the handler can run
-//	  activation         the part of that in which the key is being activated
-//	  run bank.account   the handler; its own calls are below it
-//	  commit             until one replica has agreed to the change, for each replica
-//	  confirm            the same for a read that changes nothing
+//	  activation         the part of held in which the key is being activated
+//	  run bank.account   the handler; the calls that it makes are its children
+//	  commit             one span per replica, until that replica acknowledges the write
+//	  confirm            like commit, for the confirmation round of a read-only call
 //
-// The commit is complete when a majority has agreed. The span of a slower replica is missing if the
-// next commit of the key begins before that replica has answered.
+// A commit completes when a majority of the replicas has acknowledged it. A slower replica has no
+// span if the key's next commit begins before that replica responds.
 //
-// The trace travels in the metadata of the call, as traceparent and tracestate of W3C Trace Context.
-// The attributes name types, methods and members, but not keys, because keys may be personal data.
+// The trace context is propagated in the call's metadata, as the W3C Trace Context fields
+// traceparent and tracestate. Span attributes name types, methods and members, but not keys,
+// because keys may be personal data.
 package tracing
 
 import (
@@ -37,14 +39,14 @@ import (
 	"chainmail/client"
 )
 
-// Tracer makes spans for members and clients. It may be used for several of them.
+// Tracer creates spans for members and clients. Several of them may share one Tracer.
 type Tracer struct{ tracer trace.Tracer }
 
 // New returns a Tracer that sends its spans to a provider.
 func New(p trace.TracerProvider) *Tracer { return &Tracer{p.Tracer("chainmail/tracing")} }
 
-// Member adds the Tracer to the configuration of a member. Interceptors that are already there run
-// around its spans.
+// Member adds the Tracer to the configuration of a member. Interceptors that are already in the
+// configuration run outside the Tracer's spans.
 func (t *Tracer) Member(c *chainmail.Config) {
 	c.Outgoing = append(c.Outgoing, t.call)
 	c.Incoming = append(c.Incoming, t.run)
@@ -56,7 +58,8 @@ func (t *Tracer) Client(c *client.Config) { c.Outgoing = append(c.Outgoing, t.ca
 
 var w3c propagation.TraceContext
 
-// call makes the span of a call.
+// call is the outgoing interceptor. It creates the span of a call, and injects the trace context
+// into the call's metadata.
 func (t *Tracer) call(ctx context.Context, m actor.Message, next func(context.Context) error) error {
 	ctx, span := t.start(ctx, m.Method+" "+m.Type, trace.SpanKindClient, m)
 	defer span.End()
@@ -65,7 +68,8 @@ func (t *Tracer) call(ctx context.Context, m actor.Message, next func(context.Co
 	return failed(span, next(actor.WithMetadata(ctx, sent)))
 }
 
-// run makes the span of a handler.
+// run is the incoming interceptor. It creates the span of a handler if the caller sent a trace
+// context.
 func (t *Tracer) run(ctx context.Context, m actor.Message, next func(context.Context) error) error {
 	ctx, traced := caller(ctx, actor.Metadata(ctx))
 	if !traced {
@@ -79,7 +83,8 @@ func (t *Tracer) run(ctx context.Context, m actor.Message, next func(context.Con
 	return failed(span, next(ctx))
 }
 
-// span makes a span of what a member has done besides running the handler.
+// span records a stage of a call outside the handler, such as activation or commit, after the
+// member has reported it.
 func (t *Tracer) span(s chainmail.Span) {
 	ctx, traced := caller(context.Background(), s.Metadata)
 	if !traced {
@@ -90,7 +95,8 @@ func (t *Tracer) span(s chainmail.Span) {
 	span.End(trace.WithTimestamp(s.Ended))
 }
 
-// caller returns a context with the span of the caller, and whether there is one.
+// caller extracts the caller's span context from the metadata sent and adds it to ctx. It reports
+// whether the metadata had a valid one.
 func caller(ctx context.Context, sent map[string]string) (context.Context, bool) {
 	from := trace.SpanContextFromContext(w3c.Extract(context.Background(), propagation.MapCarrier(sent)))
 	return trace.ContextWithRemoteSpanContext(ctx, from), from.IsValid()
@@ -100,8 +106,8 @@ func (t *Tracer) start(ctx context.Context, name string, kind trace.SpanKind, m 
 	return t.tracer.Start(ctx, name, trace.WithSpanKind(kind), trace.WithAttributes(attribute.String("chainmail.type", m.Type), attribute.String("chainmail.method", m.Method)))
 }
 
-// failed records an error of a call or handler, and returns it. Its text may name a key, so only
-// its class is recorded.
+// failed marks span as failed if err is not nil, and returns err. It records only the error's
+// class, because the error text may contain a key.
 func failed(span trace.Span, err error) error {
 	if err != nil {
 		span.SetStatus(codes.Error, classOf(err))

@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-// A request's payload is the time left until its deadline, or 0 for none, and then the handler's
-// payload.
+// appendRequest appends the payload of a request frame: the milliseconds left until the deadline
+// (0 for none), followed by the handler's payload.
 func appendRequest(dst []byte, left time.Duration, payload []byte) []byte {
 	dst = binary.BigEndian.AppendUint32(dst, uint32(min(left.Milliseconds(), 1<<31)))
 	return append(dst, payload...)
@@ -28,14 +28,15 @@ func parseRequest(b []byte) (left time.Duration, payload []byte, err error) {
 	return time.Duration(binary.BigEndian.Uint32(b)) * time.Millisecond, b[4:], nil
 }
 
-// maxFailure is the largest text of an error response.
+// maxFailure is the maximum length of the text of an error response, in bytes.
 const maxFailure = 16 << 10
 
 func appendFailure(dst []byte, code uint16, text string) []byte {
 	return append(binary.BigEndian.AppendUint16(dst, code), text[:min(len(text), maxFailure)]...)
 }
 
-// parseFailure returns a *RemoteError, or ErrFrame.
+// parseFailure decodes an error response into a *RemoteError. It returns ErrFrame if b is too
+// short.
 func parseFailure(b []byte) error {
 	if len(b) < 2 {
 		return fmt.Errorf("error response of %d bytes: %w", len(b), ErrFrame)
@@ -43,32 +44,31 @@ func parseFailure(b []byte) error {
 	return &RemoteError{binary.BigEndian.Uint16(b), string(b[2:])}
 }
 
-// controlServer answers the requests of one connection, of another member or of a client.
+// controlServer serves the requests on one inbound connection from a member or a client.
 type controlServer struct {
 	t        *Transport
 	conn     net.Conn
 	raw      net.Conn // closed after a failed write, because half a frame may have been sent
 	peer     Peer
-	capacity func() (requests, bytes int) // how many requests may be answered at the same time, and their total size
-	maximum  int                          // the largest payload of a response
+	capacity func() (requests, bytes int) // limits on the number and total size of concurrent requests
+	maximum  int                          // maximum payload size of a request or response
 	Service
 	begun func(frame) error  // see frameReader
-	admit func([]byte) error // gives the client a place when a request shows that it may call; nil: it has one
-	code  func(error) uint16 // the number under which an error is sent
-	// turn has capacity 1. The goroutine that writes a frame holds it. It is not a sync.Mutex,
-	// because a write may block, and in a synctest bubble time stops while a goroutine waits
-	// for a mutex.
+	admit func([]byte) error // takes a client slot once a request authenticates; nil if not needed
+	code  func(error) uint16 // maps an error to its wire code
+	// turn is the write lock, a channel of capacity 1. It is not a sync.Mutex because a write may
+	// block, and time does not advance in a synctest bubble while a goroutine waits for a mutex.
 	turn  chan struct{}
-	spare []byte    // for the next write; used by the holder of turn
-	sent  []*served // the memory for ready; used by the holder of turn
+	spare []byte    // buffer for the next write; guarded by turn
+	sent  []*served // slice to reuse as the next ready; guarded by turn
 
 	mu      sync.Mutex
-	running map[uint64]*served // by their numbers
+	running map[uint64]*served // requests in progress, by correlation ID
 	bytes   int                // total size of the requests in running
-	watches int                // how many of them Service.Watch answers
-	unsent  int                // total size of the large answers among them
-	ready   []*served          // their answers are not sent yet; they are still in running
-	wake    chan struct{}      // capacity 1: answers of Service.Call are ready
+	watches int                // number of watch requests in running
+	unsent  int                // total size of the large answers that are not sent yet
+	ready   []*served          // requests in running whose answers wait to be sent
+	wake    chan struct{}      // capacity 1; signals sendCalls that answers are ready
 }
 
 // served is a request that is being answered.
@@ -76,7 +76,7 @@ type served struct {
 	answer   frame
 	size     int
 	watch    bool   // Service.Watch answers it
-	reserved int    // its part of unsent
+	reserved int    // bytes that its answer adds to controlServer.unsent
 	cancel   func() // may be nil; used only by the reader of the connection
 }
 
@@ -89,15 +89,15 @@ func (t *Transport) serveControl(conn, raw net.Conn, peer Peer) {
 	s.serve()
 }
 
-// Codes of the errors that a client may be sent instead of an answer.
+// Values of RemoteError.Code in the error responses that clients receive.
 const (
-	ClientBusy  uint16 = 1 + iota // the request was not handled, because too many were being answered
-	ClientBad                     // the request breaks a rule
-	ClientEarly                   // the request was not handled, because the member is still starting or has no place for the client
-	ClientLost                    // the request may have been carried out, and there is no answer
+	ClientBusy  uint16 = 1 + iota // not handled: too many requests were in progress
+	ClientBad                     // the request is invalid or not allowed
+	ClientEarly                   // not handled: the member is starting or has too many clients
+	ClientLost                    // unknown outcome: the request may have been executed
 )
 
-// errNoAnswer means that a request may have been carried out, although it has no answer.
+// errNoAnswer means that a request may have been executed, but its answer cannot be delivered.
 var errNoAnswer = errors.New("the answer is lost")
 
 func clientCode(err error) uint16 {
@@ -116,7 +116,7 @@ func clientCode(err error) uint16 {
 func (t *Transport) serveClient(conn, raw net.Conn, client Identity) {
 	certificate := ""
 	if tc, ok := conn.(*tls.Conn); ok && !t.cfg.TLS.AnyRole && len(tc.ConnectionState().PeerCertificates) > 0 {
-		certificate = RoleClient + "/" + client.Member // examine has compared them
+		certificate = RoleClient + "/" + client.Member // checkCertificate has verified this name
 	}
 	s := &controlServer{t: t, conn: conn, raw: raw, peer: client.peer(raw.RemoteAddr().String()), maximum: maxFrame, code: clientCode, Service: t.cfg.Clients(client, certificate)}
 	s.capacity = func() (int, int) {
@@ -127,7 +127,7 @@ func (t *Transport) serveClient(conn, raw net.Conn, client Identity) {
 	if t.cfg.AnyClient != nil {
 		s.begun = func(f frame) error {
 			payload, err := t.introduced(certificate, f)
-			if err == nil && s.admit != nil { // now, because the rest may take longer than strangers may stay
+			if err == nil && s.admit != nil { // admit now: reading the rest may take longer than helloTimeout
 				err = s.admit(payload)
 			}
 			return err
@@ -136,7 +136,7 @@ func (t *Transport) serveClient(conn, raw net.Conn, client Identity) {
 		defer late.Stop()
 		s.admit = func(payload []byte) error {
 			if !t.cfg.AnyClient(certificate, payload) {
-				return nil // the answer says why
+				return nil // the service will reject the request and give the reason
 			}
 			if err := t.seat(raw); err != nil {
 				t.stats.refuse(err)
@@ -150,8 +150,9 @@ func (t *Transport) serveClient(conn, raw net.Conn, client Identity) {
 	s.serve()
 }
 
-// introduced returns the beginning of a long request. It refuses a client that has not shown who it
-// is, because strangers could fill the memory.
+// introduced checks the first part of a large frame, and returns the request payload read so far.
+// It returns ErrFrame unless the client is authenticated. Otherwise anybody could exhaust the
+// member's memory with large requests.
 func (t *Transport) introduced(certificate string, f frame) ([]byte, error) {
 	_, payload, err := parseRequest(f.payload)
 	if err == nil && (f.typ != request || !t.cfg.AnyClient(certificate, payload)) {
@@ -204,8 +205,8 @@ func (s *controlServer) take(ctx context.Context, f frame) error {
 	return fmt.Errorf("frame of type %d: %w", f.typ, ErrFrame)
 }
 
-// begin starts a request. If there are too many, it answers ErrBusy and does not wait, because the
-// reader must continue with cancels and pings.
+// begin starts to serve a request. If too many are in progress, it responds with ErrBusy instead
+// of waiting, because the reader must keep handling cancels and pings.
 func (s *controlServer) begin(ctx context.Context, f frame) error {
 	left, payload, err := parseRequest(f.payload)
 	if err != nil {
@@ -242,8 +243,8 @@ func (s *controlServer) begin(ctx context.Context, f frame) error {
 	return nil
 }
 
-// start is begin for a request that needs no goroutine. If Service.Call panics, the connection ends,
-// so that the client does not wait.
+// start runs call (Service.Call or Service.Watch) on the connection's reader goroutine. If call
+// panics, start returns an error. That closes the connection, so the client is not left waiting.
 func (s *controlServer) start(call func([]byte, func([]byte, error)) func(), r *served, payload []byte) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -261,7 +262,8 @@ func (s *controlServer) start(call func([]byte, func([]byte, error)) func(), r *
 	return nil
 }
 
-// sendCalls sends the answers of Service.Call.
+// sendCalls sends the answers of Service.Call and Service.Watch as they become ready, until ctx
+// ends.
 func (s *controlServer) sendCalls(ctx context.Context) {
 	defer s.t.wg.Done()
 	for {
@@ -290,8 +292,9 @@ func (s *controlServer) done(r *served, b []byte, err error) {
 	s.ready = append(s.ready, r)
 }
 
-// reserve counts a large answer until it is sent. It fails if too many wait, because a client that does
-// not read could fill the memory with small requests.
+// reserve charges a large answer to the connection's byte budget until it is sent, and fails if
+// that would exceed the budget. Otherwise a client that sends small requests and never reads the
+// answers could exhaust the member's memory.
 func (s *controlServer) reserve(r *served, size int) error {
 	_, maximum := s.capacity()
 	s.mu.Lock()
@@ -303,16 +306,15 @@ func (s *controlServer) reserve(r *served, size int) error {
 	return nil
 }
 
-// answersAtOnce is how many bytes of answers go into one write, unless a single one is longer. Each
-// connection keeps that much memory.
+// answersAtOnce is the maximum number of bytes of answers that are batched into one write. A
+// larger answer is written alone. Each connection keeps a write buffer of about this size.
 const answersAtOnce = 16 << 10
 
-// sendReady sends the answers that are ready. There may be none, because another goroutine has sent
-// them.
+// sendReady sends the queued answers. There may be none, if another goroutine has sent them.
 func (s *controlServer) sendReady() {
 	s.turn <- struct{}{}
 	defer func() { <-s.turn }()
-	runtime.Gosched() // requests that are almost done get their answers into the same write
+	runtime.Gosched() // lets answers that are almost ready join this write
 	s.mu.Lock()
 	ready := s.ready
 	s.ready, s.sent = s.sent[:0], ready
@@ -323,7 +325,7 @@ func (s *controlServer) sendReady() {
 		for ; n < len(ready) && (n == 0 || len(b)+len(ready[n].answer.payload) <= answersAtOnce); n++ {
 			b = appendFrame(b, ready[n].answer)
 		}
-		s.leave(ready[:n]) // before the answers, because the next request may follow immediately
+		s.leave(ready[:n]) // free the slots first: the next request may follow the answer immediately
 		ready = ready[n:]
 		s.send(b)
 		s.spare = nil
@@ -340,10 +342,11 @@ func within(ctx context.Context, left time.Duration) (context.Context, context.C
 	return context.WithTimeout(ctx, left)
 }
 
-// watchesPerCall times Limits.ClientCalls is the number of watchers that one connection may have.
+// watchesPerCall times Limits.ClientCalls is the maximum number of watch requests per connection.
 const watchesPerCall = 4
 
-// enter adds a request to the running ones. It returns ErrBusy if that would exceed a limit.
+// enter adds r to running. It returns ErrBusy if that would exceed a limit, and ErrFrame if the
+// correlation ID is in use.
 func (s *controlServer) enter(r *served) error {
 	id, size := r.answer.correlation, r.size
 	requests, bytes := s.capacity()
@@ -395,7 +398,8 @@ func (s *controlServer) handle(ctx context.Context, kind uint8, payload []byte) 
 	return s.Rest(ctx, kind, payload)
 }
 
-// cancel ends the context of a request. The request ends when its handler returns.
+// cancel cancels the request with the given correlation ID. The request stays in running until its
+// handler has answered.
 func (s *controlServer) cancel(id uint64) {
 	s.mu.Lock()
 	r := s.running[id]
@@ -415,7 +419,7 @@ func (s *controlServer) cancelAll() {
 	}
 }
 
-// leave removes requests that were answered.
+// leave removes answered requests from running, and releases their part of the limits.
 func (s *controlServer) leave(answered []*served) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -425,6 +429,6 @@ func (s *controlServer) leave(answered []*served) {
 		if r.watch {
 			s.watches--
 		}
-		r.answer.payload = nil // the others of its batch may wait for long
+		r.answer.payload = nil // free it now: the rest of the batch may take long to send
 	}
 }

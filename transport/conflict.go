@@ -8,11 +8,11 @@ import (
 	"time"
 )
 
-// Conflict is the error of a handshake with a peer that belongs to another cluster, or that follows
-// the leader of another Raft log of this cluster. It matches ErrWrongCluster.
+// Conflict is the error of a handshake with a peer that belongs to another cluster, or that
+// follows the leader of another Raft log of this cluster. It matches ErrWrongCluster.
 type Conflict struct {
 	Member    string `json:"member"`
-	Address   string `json:"address"`    // only the host, if the peer has opened the connection
+	Address   string `json:"address"`    // without the port if the peer opened the connection
 	ClusterID string `json:"cluster_id"` // of the peer
 	Own       string `json:"own_cluster_id"`
 }
@@ -33,7 +33,8 @@ func (c Conflict) Error() string {
 // Is makes every Conflict match ErrWrongCluster.
 func (c Conflict) Is(target error) bool { return target == ErrWrongCluster }
 
-// conflictsWith reports whether two processes must not exchange anything.
+// conflictsWith reports whether id and peer belong to different clusters, or to different Raft
+// logs of one cluster. Unknown cluster IDs and generations never conflict.
 func (id Identity) conflictsWith(peer Identity) bool {
 	if id.ClusterID == "" || peer.ClusterID == "" {
 		return false
@@ -42,10 +43,10 @@ func (id Identity) conflictsWith(peer Identity) bool {
 }
 
 const (
-	// conflictTTL is how long a conflict is reported after it was seen last. Members look for other
-	// clusters several times within it.
+	// conflictTTL is how long a conflict is reported after it was last seen. Members probe for
+	// other clusters several times in this period.
 	conflictTTL = time.Minute
-	// maxConflicts bounds the memory that peers with invented cluster IDs can take.
+	// maxConflicts bounds the memory that peers with made-up cluster IDs can consume.
 	maxConflicts = 16
 )
 
@@ -69,14 +70,14 @@ func (cs *conflicts) add(c Conflict) {
 	cs.seen = slices.Delete(cs.seen, 0, max(len(cs.seen)-maxConflicts, 0))
 }
 
-// resolve forgets the conflicts at an address.
+// resolve removes the conflicts recorded for addr.
 func (cs *conflicts) resolve(addr string) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	cs.seen = slices.DeleteFunc(cs.seen, func(s seenConflict) bool { return s.Address == addr })
 }
 
-// Conflicts returns the members of other clusters that were met in the last minute.
+// Conflicts returns the conflicts that handshakes have detected in the last minute, oldest first.
 func (t *Transport) Conflicts() []Conflict {
 	t.conflicts.mu.Lock()
 	defer t.conflicts.mu.Unlock()
@@ -92,8 +93,8 @@ func (t *Transport) Conflicts() []Conflict {
 // checkCluster returns a Conflict if the peer of a connection belongs to another cluster. addr is
 // the address that was dialed, or "" for a connection that the peer has opened.
 func (t *Transport) checkCluster(raw net.Conn, addr string, h hello) error {
-	// Record the peer's cluster first. Then either the check below sees this member's new cluster ID,
-	// or DropOtherClusters sees the connection.
+	// Record the peer's cluster ID before reading our own. If ours is set concurrently, then
+	// either the check below sees it, or DropOtherClusters sees this connection.
 	t.mu.Lock()
 	if g, ok := t.conns[raw]; ok {
 		g.clusterID, g.member, g.class = h.id.ClusterID, h.id.Member, h.class
@@ -115,8 +116,9 @@ func (t *Transport) checkCluster(raw net.Conn, addr string, h hello) error {
 	return c
 }
 
-// DropOtherClusters closes the connections whose handshake did not show this process's cluster ID.
-// Call it when Config.Identity has begun to return one. Clients that know no cluster yet may stay.
+// DropOtherClusters closes the connections whose peer did not send this process's cluster ID in
+// the handshake. Call it once Config.Identity returns a cluster ID. Clients that sent an empty ID
+// stay connected.
 func (t *Transport) DropOtherClusters() {
 	own := t.cfg.Identity().ClusterID
 	t.drop(func(_ net.Conn, g guest) bool { return g.clusterID != own && (g.clusterID != "" || !g.client()) })

@@ -11,58 +11,59 @@ import (
 	"time"
 )
 
-// control is a connection for requests to one address. It has the class control, or client if this
-// is the transport of a client. Requests are queued as frames, and one writer sends them. So a
-// caller never waits for a stuck connection for longer than its context allows.
+// control is an outbound connection for requests to one address. Its class is control, or client
+// if the Transport is a client's. Callers queue their requests as frames, and one writer goroutine
+// sends them. So a stuck connection never blocks a caller for longer than its context allows.
 type control struct {
 	t     *Transport
 	class Class
 	addr  string
 	up    chan struct{} // closed when the dial has ended; raw, conn and peer are set before that
 	over  chan struct{} // closed when the connection has ended
-	free  chan struct{} // one element for each request in progress
-	wake  chan struct{} // capacity 1: there is something in the queue
+	free  chan struct{} // semaphore: holds one element per request in flight
+	wake  chan struct{} // capacity 1; signals the writer that queue is not empty
 	raw   net.Conn
 	conn  net.Conn
 	peer  Peer
 	began time.Time
-	heard atomic.Int64 // how long after began the last bytes arrived
+	heard atomic.Int64 // when bytes last arrived, in nanoseconds since began
 
 	mu    sync.Mutex
 	next  uint64
 	wait  map[uint64]waiter
 	alarm alarm
 	queue []byte
-	old   bool      // the connection needs a new handshake, and takes no more requests
+	old   bool      // the connection is due for TLS renewal and accepts no more requests
 	used  time.Time // when the last request ended
 	err   error     // why no more requests can be sent
 }
 
 // waiter is a request that waits for its response.
 type waiter struct {
-	response chan frame // capacity 1; a frame of type cancel tells that the time is up
-	until    time.Time  // zero: only its context ends it
+	response chan frame // capacity 1; a frame of type cancel means that until has passed
+	until    time.Time  // deadline; zero if only the context limits the wait
 }
 
-// alarm is the one timer for the deadlines of all waiters of a connection.
+// alarm is a timer shared by all waiters of a connection. It fires at their earliest deadline.
 type alarm struct {
 	timer *time.Timer
-	at    time.Time // zero: it is not set
+	at    time.Time // when timer fires; zero if it is not armed
 }
 
 // errNotSent means that the connection ended before the request was queued, so another connection
 // may be tried.
 var errNotSent = errors.New("connection has ended")
 
-// Request sends a request to the member that listens at an address and waits for the response. An
-// error of the handler there is a *RemoteError. After ErrUnreachable and ErrBusy, nothing was sent.
-// After other errors, the request may have been carried out.
+// Request sends a request to the member that listens at addr and waits for the response. An error
+// from the remote handler is returned as a *RemoteError. ErrUnreachable and ErrBusy mean that
+// nothing was sent. After any other error, the request may have been executed.
 func (t *Transport) Request(ctx context.Context, addr string, kind uint8, payload []byte) ([]byte, Peer, error) {
 	return t.request(ctx, time.Time{}, addr, "", kind, whole(payload))
 }
 
-// RequestMember is like Request, but finds the member by its id. If another member listens at its
-// address, nothing is sent.
+// RequestMember is like Request, but resolves the address from the member's id. It returns
+// ErrUnknownMember if there is no address. If a different member listens there, it sends nothing
+// and returns ErrWrongMember.
 func (t *Transport) RequestMember(ctx context.Context, member string, kind uint8, payload []byte) ([]byte, error) {
 	addr, ok := t.cfg.Resolve(member)
 	if !ok {
@@ -77,9 +78,10 @@ func (t *Transport) RequestAt(ctx context.Context, addr, member string, kind uin
 	return t.RequestUntil(ctx, time.Time{}, addr, member, kind, whole(payload))
 }
 
-// RequestUntil is like RequestAt, with a deadline for a context that has none. That costs much less
-// than another context. Zero means no deadline. The deadline is not sent; the request is cancelled
-// when it has passed. add appends the payload, as for SendFunc.
+// RequestUntil is like RequestAt, but also gives up at the deadline until, which is much cheaper
+// than deriving a context with a deadline. A zero until means no deadline. Unlike the deadline of
+// ctx, until is not sent to the peer: when it passes, the request is cancelled. add appends the
+// payload, as for SendFunc.
 func (t *Transport) RequestUntil(ctx context.Context, until time.Time, addr, member string, kind uint8, add func(dst []byte) []byte) ([]byte, error) {
 	b, _, err := t.request(ctx, until, addr, member, kind, add)
 	return b, err
@@ -106,7 +108,7 @@ func (t *Transport) request(ctx context.Context, until time.Time, addr, member s
 	}
 }
 
-// requests returns the class of the connections for requests.
+// requests returns the connection class that this Transport uses to send requests.
 func (t *Transport) requests() Class {
 	if t.cfg.Listener == nil {
 		return ClassClient
@@ -114,7 +116,8 @@ func (t *Transport) requests() Class {
 	return ClassControl
 }
 
-// control returns the connection to an address. Concurrent callers wait for the same dial.
+// control returns the request connection to addr, and dials it if necessary. Concurrent callers
+// share one dial.
 func (t *Transport) control(ctx context.Context, until time.Time, addr string) (*control, error) {
 	t.mu.Lock()
 	c := t.controls[addr]
@@ -143,8 +146,8 @@ func (t *Transport) control(ctx context.Context, until time.Time, addr string) (
 	return c, nil
 }
 
-// opened waits until the dial has ended. A client does not wait long, because it can ask another
-// member.
+// opened waits until the dial has succeeded or failed. A client waits for at most hangsAfter,
+// because it can try another member.
 func (c *control) opened(ctx context.Context, until time.Time) error {
 	select {
 	case <-c.up:
@@ -165,7 +168,7 @@ func (c *control) opened(ctx context.Context, until time.Time) error {
 	}
 }
 
-// run dials, reads until the connection ends, and then informs the callers that wait.
+// run dials, reads responses until the connection ends, and then fails the pending requests.
 func (c *control) run() {
 	defer c.t.wg.Done()
 	defer close(c.over)
@@ -174,7 +177,7 @@ func (c *control) run() {
 		switch {
 		case c.t.ctx.Err() != nil:
 			err = ErrClosed
-		case c.class == ClassClient && !errors.Is(err, ErrUnreachable): // a client has to know that nothing was sent
+		case c.class == ClassClient && !errors.Is(err, ErrUnreachable): // tell the client that nothing was sent
 			err = fmt.Errorf("%w: %w", ErrUnreachable, err)
 		}
 		c.end(err)
@@ -219,7 +222,7 @@ func (c *control) read() error {
 	}
 }
 
-// end removes the connection from use and fails the open requests.
+// end removes the connection from the Transport and fails all pending requests.
 func (c *control) end(err error) {
 	c.t.mu.Lock()
 	if c.t.controls[c.addr] == c {
@@ -240,8 +243,9 @@ func (c *control) end(err error) {
 	}
 }
 
-// retire removes the connection from use if it was idle for a while or needs a new handshake. It
-// reports whether the connection may be closed, because no request waits for its response.
+// retire stops new requests from using the connection if it has been idle for deadAfter or is due
+// for TLS renewal. It reports whether the connection can be closed now: it is retired, and no
+// request is pending.
 func (c *control) retire() bool {
 	c.t.mu.Lock()
 	defer c.t.mu.Unlock()
@@ -260,16 +264,16 @@ func (c *control) retire() bool {
 	return true
 }
 
-// A member that hangs keeps its connections. Other members take its keys over, so a client must not
-// wait for it until its calls have failed. Therefore a client pings often while requests wait.
+// A hung member keeps its connections open while other members take over its keys. A client must
+// notice that before its calls time out, so it pings every clientPing while requests are pending.
 const (
 	clientPing = 500 * time.Millisecond
-	// hangsAfter is how long a member may be silent after a client's ping. It has a second more
-	// for each writeStep bytes that were sent since then.
+	// hangsAfter is how long a client waits for any data after a ping before it considers the
+	// member hung. The timeout grows by a second for every writeStep bytes written since the ping.
 	hangsAfter = 1500 * time.Millisecond
 )
 
-// hearing notes when bytes arrive on a connection.
+// hearing wraps a connection to record in control.heard when bytes last arrived.
 type hearing struct {
 	net.Conn
 	c *control
@@ -283,17 +287,18 @@ func (h hearing) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// vigil is what the writer of a client's connection knows about its pings.
+// vigil is the ping state with which a client's writer goroutine detects a hung member.
 type vigil struct {
-	pinged time.Duration // how long after control.began the last ping was sent
-	wrote  int           // bytes since then
+	pinged time.Duration // when the last ping was sent, relative to control.began
+	wrote  int           // bytes written since that ping
 }
 
-// look reports whether the other side hangs, and whether another ping is due.
+// look reports whether the peer is hung, and whether another ping is due. If one is due, look
+// records it as sent.
 func (v *vigil) look(c *control) (hangs, due bool) {
 	now := time.Since(c.began)
 	if time.Duration(c.heard.Load()) < v.pinged {
-		silent := (now - v.pinged).Round(clientPing) // a tick that is a little early must not cost another one
+		silent := (now - v.pinged).Round(clientPing) // rounded, so that a slightly early tick does not delay detection
 		return silent >= hangsAfter+time.Duration(v.wrote/writeStep)*time.Second, false
 	}
 	c.mu.Lock()
@@ -321,7 +326,7 @@ func (c *control) send() {
 	for {
 		select {
 		case <-c.wake:
-			runtime.Gosched() // callers that are ready to run may queue more, and then all of it is sent together
+			runtime.Gosched() // lets runnable callers add their requests to this write
 		case <-tick.C:
 			if c.retire() {
 				return
@@ -365,7 +370,7 @@ func (c *control) push(f frame) {
 func (c *control) awake() {
 	select {
 	case c.wake <- struct{}{}:
-	default: // it will see this too
+	default: // a wakeup is already pending
 	}
 }
 
@@ -375,8 +380,9 @@ func (c *control) failure() error {
 	return c.err
 }
 
-// ended returns the error for a request whose context ended after it was sent. The cause is only
-// quoted, because it may be the error of another request that was not sent.
+// ended returns the error for a request whose context ended after it was sent. The context's cause
+// is included as text but not wrapped. It may be another request's error, such as ErrUnreachable,
+// which would wrongly tell the caller that nothing was sent.
 func ended(ctx context.Context) error {
 	if cause := context.Cause(ctx); cause != ctx.Err() {
 		return fmt.Errorf("%w: %v", ctx.Err(), cause)
@@ -400,7 +406,7 @@ func (c *control) request(ctx context.Context, until time.Time, kind uint8, add 
 	}
 	var f frame
 	var open bool
-	if done := ctx.Done(); done == nil { // saves the select
+	if done := ctx.Done(); done == nil { // avoids the cost of a select
 		f, open = <-ch
 	} else {
 		select {
@@ -423,7 +429,7 @@ func (c *control) request(ctx context.Context, until time.Time, kind uint8, add 
 	return nil, context.DeadlineExceeded
 }
 
-// giveUp tells the other side that nobody waits for a response any more.
+// giveUp removes the waiter for request id and sends a cancel frame to the peer.
 func (c *control) giveUp(id uint64) {
 	c.mu.Lock()
 	delete(c.wait, id)
@@ -432,8 +438,9 @@ func (c *control) giveUp(id uint64) {
 	c.push(frame{typ: cancel, correlation: id})
 }
 
-// enter waits until fewer requests are in progress than the connection allows. They all end with the
-// connection.
+// enter acquires a slot for a request in flight. It returns ErrBusy if ctx ends or until passes
+// first. It need not watch for the end of the connection, because all pending requests then fail
+// and release their slots.
 func (c *control) enter(ctx context.Context, until time.Time) error {
 	select {
 	case c.free <- struct{}{}:
@@ -457,7 +464,7 @@ func bounded(ctx context.Context, until time.Time) (context.Context, context.Can
 	return context.WithDeadline(ctx, until)
 }
 
-// watch makes sure that the alarm is not later than a deadline. The caller holds mu.
+// watch arms the alarm to fire no later than until. A zero until is ignored. The caller holds mu.
 func (c *control) watch(until time.Time) {
 	a := &c.alarm
 	switch {
@@ -471,7 +478,7 @@ func (c *control) watch(until time.Time) {
 	a.at = until
 }
 
-// expire ends the requests whose time is up.
+// expire fails the requests whose deadline has passed, and rearms the alarm for the others.
 func (c *control) expire() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -482,12 +489,12 @@ func (c *control) expire() {
 			continue
 		}
 		delete(c.wait, id)
-		w.response <- frame{typ: cancel} // never blocks: only who removes a waiter sends to it
+		w.response <- frame{typ: cancel} // never blocks: only the goroutine that removes a waiter sends to it
 	}
 }
 
-// ask queues a request. It returns the request's number and the channel for the response. add
-// writes directly into the queue, so it runs under the lock.
+// ask queues a request, and returns its correlation ID and the channel for the response. add
+// writes directly into the queue, so it is called with mu held.
 func (c *control) ask(ctx context.Context, until time.Time, kind uint8, add func([]byte) []byte) (uint64, chan frame, error) {
 	var left time.Duration
 	if d, ok := ctx.Deadline(); ok {
@@ -517,7 +524,7 @@ func (c *control) ask(ctx context.Context, until time.Time, kind uint8, add func
 	endFrame(q, start)
 	c.queue, c.wait[c.next] = q, waiter{ch, until}
 	c.watch(until)
-	if start == 0 { // otherwise the writer was woken for the frames before
+	if start == 0 { // otherwise an earlier frame has already woken the writer
 		c.awake()
 	}
 	return c.next, ch, nil

@@ -1,13 +1,13 @@
 package transport
 
-// directBytes is the largest number of bytes that a sender writes itself. Writing more takes so
-// long that the switch to the writer is worth its cost.
+// directBytes is the maximum number of bytes that a sender writes to the socket itself. A larger
+// write takes long enough to justify a switch to the writer goroutine.
 const directBytes = 16 << 10
 
-// writeNow writes the queue in the sender's goroutine, which saves a switch to the sleeping writer.
-// It never waits. The writer gets whatever the socket does not accept immediately, and whatever
-// others have queued meanwhile. So frames are sent in the order in which they were queued. The
-// caller holds mu and has set sleep to false.
+// writeNow writes the queue from the sender's goroutine, which saves waking the writer goroutine.
+// It never blocks. Bytes that the socket does not accept immediately, and frames that others queue
+// meanwhile, are left to the writer, so the order of frames is preserved. The caller holds mu and
+// has set sleep to false. mu is released during the write.
 func (p *pipe) writeNow() {
 	write, data := p.direct, p.queue
 	p.queue, p.spare, p.lent = p.spare[:0], nil, true
@@ -22,14 +22,14 @@ func (p *pipe) writeNow() {
 	}
 	if p.awaited || p.rest != nil || len(p.queue) > 0 {
 		p.awaited = false
-		p.wake <- struct{}{} // never blocks: the capacity is 1, and only the goroutine that has set sleep to false sends
+		p.wake <- struct{}{} // never blocks: capacity is 1, and only the goroutine that cleared sleep sends
 		return
 	}
 	p.sleep = true
 }
 
-// takeRest returns the bytes that a sender could not write. They begin in the middle of a frame, so
-// they must be sent before anything else.
+// takeRest removes and returns the bytes that writeNow could not write. They may begin in the
+// middle of a frame, so they must be sent before anything else.
 func (p *pipe) takeRest() []byte {
 	p.mu.Lock()
 	defer p.mu.Unlock()

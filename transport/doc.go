@@ -1,34 +1,37 @@
-// Package transport carries the messages between members, and the requests of clients. Each member
-// listens on one TCP port. This comment is the specification of the bytes.
+// Package transport carries messages between members, and requests from clients. Each member
+// listens on one TCP port. This comment specifies the wire protocol.
 //
 // # Connections
 //
 // Each connection has a class: raft (1), control (2), messages (3), replication (4), bulk (5),
-// heartbeat (6), client (7). A member opens one connection for each other member and lane, and only
-// sends on it. Answers come on the other member's own connection. So bulk transfers never delay
-// messages, replication or Raft. Raft connections are handed over raw after the handshake
-// ([Transport.RaftLayer]). Control connections carry requests and their responses in both
-// directions.
+// heartbeat (6), client (7). The classes messages, replication and bulk are the lanes ([Lane]). A
+// member opens one connection per peer and lane, and only sends on it. Replies arrive on the
+// connection that the peer has opened. Separate connections keep bulk transfers from delaying
+// messages, replication or Raft. After the handshake, a raft connection is handed to Raft as a
+// plain byte stream ([Transport.RaftLayer]). A control connection carries requests one way and
+// their responses the other way.
 //
-// A client is a program that is no member. It may only open connections of class client, and a
-// member may not. They carry requests of the client and their responses. A client's HELLO has its
-// name in place of the member id, and a random number in place of the incarnation.
+// A client is a program that is not a member. Clients may only open connections of class client,
+// and members may not use that class. Such a connection carries the client's requests and their
+// responses. In a client's HELLO (see Handshake), the member id is the client's name, and the
+// incarnation is a random number.
 //
-// With TLS, which is the outermost layer, both sides show certificates and name the protocol (TLS
-// 1.3, ALPN "chainmail/1"); see [TLS]. If the dialer does not use TLS, a listener with TLS answers
-// REFUSED with code 1, in plain bytes.
+// If TLS is configured, it is the outermost layer (TLS 1.3, ALPN "chainmail/1"), and both sides
+// present certificates; see [TLS]. If the dialer does not use TLS, a listener that does answers
+// REFUSED with code 1, in plaintext.
 //
-// The dialer ends a connection with TLS after 24 hours ([Config.Renew]) and opens a new one when
-// all of its frames have been handled. A connection of class raft is replaced between an answer and
-// the next message. The listener ends a connection that is 5 minutes older than that.
+// The dialer closes a TLS connection after 24 hours ([Config.Renew]), and opens a new one once all
+// frames of the old one have been handled. A raft connection is replaced between a response and
+// the next request. If the dialer has not renewed a connection 5 minutes after it was due, the
+// listener closes it.
 //
-// A new connection of a member and lane ends the previous one. Its frames are handled after the
-// last frame of the previous one.
+// A new connection for the same member and lane closes the previous one. Its frames are handled
+// only after the last frame of the previous one.
 //
 // # Handshake
 //
-// The dialer sends HELLO. The listener answers HELLO or REFUSED. This must take less than 5
-// seconds. Integers are big-endian.
+// The dialer sends HELLO. The listener answers HELLO or REFUSED. The handshake must finish within
+// 5 seconds. Integers are big-endian, and sizes in parentheses are in bytes.
 //
 //	HELLO    magic "CML1" | lowest protocol (1) | highest protocol (1) | class (1) | zero (1)
 //	         | length of the rest (2)
@@ -37,46 +40,51 @@
 //	         | start (8) | clock (8) | CRC-32C of all before (4)
 //	REFUSED  magic "CMLX" | code (2) | length (2) | text | CRC-32C of all before (4)
 //
-// The listener's HELLO has the chosen protocol as lowest and highest, and the requested class. If
-// the first bytes are not a HELLO, the answer is REFUSED with code 8.
+// In the listener's HELLO, the lowest and the highest protocol are both the chosen version, and
+// the class is the requested one. If the dialer's first bytes are not a HELLO, the answer is
+// REFUSED with code 8.
 //
-// Members may share a secret, the cluster key ([Config.ClusterKeys]). Then both sides prove that
-// they have it before the dialer sends its HELLO. n and m are random.
+// Members may share a secret, the cluster key ([Config.ClusterKeys]). In that case both sides
+// prove that they know it before the dialer sends its HELLO. n and m are random nonces.
 //
 //	dialer    magic "CMLK" | n (32)
 //	listener  magic "CMLK" | m (32) | HMAC-SHA256(key, "listener" n m), or REFUSED
 //	dialer    HMAC-SHA256(key, "dialer" n m)
 //
-// This keeps out members of other clusters and casual strangers. It does not protect against
-// somebody on the path, who can change everything after the handshake. Only TLS does.
+// This keeps out members of other clusters and casual intruders. It does not protect against an
+// on-path attacker, who can modify everything after the handshake. Only TLS does.
 //
-// Connections are limited, see [Limits]. By default, 64 may be without a HELLO, 8 of them from one
-// remote address (an IPv4 address or an IPv6 network of 64 bits). Any more are closed immediately,
-// with two exceptions. A connection without a HELLO for a second is replaced by another one from
-// its address. If the 64 places are taken, a connection from an address with few of them replaces
-// the oldest from the address with the most. The members on the listener's own machine start
-// together, so they may have all 64 places.
+// Inbound connections are limited; see [Limits]. A connection is unidentified until its HELLO has
+// been accepted. By default there may be 64 unidentified connections, and 8 of them from one
+// remote address (an IPv4 address or an IPv6 /64 network). A connection beyond these limits is
+// closed immediately, unless it can evict another one. It can evict a connection from its own
+// address that has been unidentified for a second. If all 64 slots are taken and its address has
+// only few of them, it can also evict the oldest connection of the address that has the most.
+// Members on the listener's own machine start at the same time, so they may use all 64 slots.
 //
-// Members may have 4096 connections, and each of them 16. Beyond 4096, the answer to a HELLO is
-// REFUSED with code 7. A member that opens a 17th connection loses an old one.
+// A listener accepts 4096 connections from members in total, and 16 from each member. Beyond 4096,
+// the answer to a HELLO is REFUSED with code 7. A member's 17th connection evicts one of its older
+// ones.
 //
-// Clients may have 1024 connections. Beyond that, the answer to a HELLO is REFUSED with code 7,
-// too. If clients need no certificate, see [Config.AnyClient], a connection counts as one without a
-// HELLO until a request shows that its client may call. After 5 seconds it is closed. So strangers
-// cannot take the places of clients.
+// A listener accepts 1024 connections from clients. Beyond that, the answer to a HELLO is also
+// REFUSED with code 7. If clients need no certificate ([Config.AnyClient]), a connection stays
+// unidentified until a request authenticates its client, and is closed if that takes more than 5
+// seconds. So unauthenticated peers cannot use up the slots of clients.
 //
-// A member that the log does not list may only open raft and control connections, and only to join.
-// A revoked member may open no connection. Those that it has are closed.
+// A member that is not listed in the placement may only open raft and control connections, and
+// only in order to join. A revoked member may not connect at all, and its existing connections are
+// closed.
 //
-// Processes with different cluster ids refuse each other. So do members with different generations
-// other than 0, which follow the leaders of two Raft logs. The listener then answers HELLO and closes
-// the connection, so that both sides can report the [Conflict]. A member with an empty cluster id,
-// which has not joined a cluster yet, may only open raft and control connections.
+// Processes with different cluster ids refuse each other. So do members whose generations are
+// non-zero and differ: they follow the leaders of two different Raft logs (split brain). In both
+// cases the listener answers HELLO and then closes the connection, so that both sides can report
+// the [Conflict]. A member that has not joined a cluster yet has an empty cluster id, and may only
+// open raft and control connections.
 //
-// If two members have the same placement version but different ring digests, they would place
-// keys differently. They log an error and refuse all connections except raft and control.
-// Through control they find out which of them is wrong. The rings of a process that may only
-// join do not count.
+// If two members have the same placement version but different ring digests, they would place keys
+// differently. They log an error and refuse all connections except raft and control. They use the
+// control connections to find out which of them is wrong. The ring digest of a process that is
+// only allowed to join is ignored.
 //
 // # Frames
 //
@@ -85,39 +93,41 @@
 //
 // The type is 0 one-way, 1 request, 2 response, 3 error response, 4 cancel, 5 ping, 6 pong. The
 // length is checked against the limit of the class (control 1 MiB, others 16 MiB) before memory is
-// allocated. Memory then grows with the bytes that arrive.
+// allocated. The buffer then grows only as the bytes arrive.
 //
 // A request's payload begins with the milliseconds left until its deadline (4 bytes). An error
-// response is a code (2 bytes) and a text of at most 16 KiB. A correlation may not be reused while
-// its request is being answered. A listener answers at most 256 requests of one connection at the
-// same time and refuses more. For a client, that are 1024 requests with together 64 MiB, and
-// 4,096 requests of watchers. Zero bytes must be zero, and nothing may follow a payload.
-// A frame that breaks a rule closes its connection.
+// response is a code (2 bytes) and a text of at most 16 KiB. A correlation ID may not be reused
+// while its request is in progress. A listener serves at most 256 concurrent requests per
+// connection and refuses more. On a client's connection, the limits are 1024 requests, a further
+// 4096 watch requests, and 64 MiB in total. Bytes marked as zero must be zero, and nothing may
+// follow a payload. A frame that violates these rules closes its connection.
 //
-// Each connection of a lane has a writer. Frames that are queued while it writes are sent together.
-// If the writer sleeps, a sender with a single frame writes it itself. The writer gets the part
-// that the socket does not accept immediately, so no sender waits for a connection. Frames are sent
-// in the order in which they were queued. With TLS, the writer writes everything.
+// Each connection of a lane has a writer goroutine. Frames that are queued during one write are
+// batched into the next. If the writer is idle, a sender with a single frame writes it to the
+// socket itself. It leaves to the writer whatever the socket does not accept immediately, so a
+// sender never blocks on a connection. Frames are sent in the order in which they were queued.
+// With TLS, all writes go through the writer.
 //
-// On a connection of class heartbeat, the dialer sends a ping every 200 ms, unless the last one was not
-// answered yet, and one-way frames between pings. The listener answers each ping with a pong. The
-// payload of all of them is what [HeartbeatHandler.Tell] returned (at most 64 KiB). In other classes, pings
-// and pongs have no payload.
+// On a heartbeat connection, the dialer sends a ping every 200 ms, unless the previous ping is
+// still unanswered. It may also send one-way frames between pings. The listener answers each ping
+// with a pong. The payload of all these frames is the result of [HeartbeatHandler.Tell] (at most
+// 64 KiB). In other classes, pings and pongs have no payload.
 //
-// Except on raft and heartbeat connections, the dialer pings every 15 seconds and the listener answers
-// with a pong. A connection is dead if nothing arrives for 45 seconds, or if it accepts less than
-// 256 KiB of the written bytes in 10 seconds. A client pings every 500 ms while it waits for a
-// response, and closes the connection after 1.5 seconds without an answer. The dialer closes a
-// control connection that had no request for 45 seconds.
+// Except on raft and heartbeat connections, the dialer pings every 15 seconds and the listener
+// answers with a pong. A connection is considered dead if nothing arrives for 45 seconds, or if a
+// write of up to 256 KiB takes more than 10 seconds. A client pings every 500 ms while it waits
+// for a response, and closes the connection after 1.5 seconds without an answer. The dialer closes
+// a control connection that has carried no request for 45 seconds.
 //
 // One-way frames are delivered at most once, in order for each member and lane. Frames that were
-// queued when a connection failed are lost. For the lane messages, [Handler.OnPeerDown] reports
-// that to the sender, and [Handler.OnMissed] to the receiver. The pauses between attempts to
-// reconnect get longer, and frames are refused during them. If the other member opens a connection
-// itself, it is reachable: for a second from then on, frames for it are queued, and attempts
-// continue.
+// queued when a connection failed are lost. For the Messages lane, [Handler.OnPeerDown] reports
+// the loss to the sender, and [Handler.OnMissed] to the receiver. The sender reconnects with
+// exponential backoff, and refuses new frames while it backs off. An inbound connection from the
+// peer shows that the peer is reachable again. For one second after that, frames for it are
+// queued, and the sender keeps dialing.
 //
-// A member that has failed closes all its connections and every new one; see [Transport.Silence].
+// A member that has failed closes all its connections and refuses new ones; see
+// [Transport.Silence].
 //
 // This package may change with every version.
 package transport

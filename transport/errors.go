@@ -5,8 +5,8 @@ import (
 	"fmt"
 )
 
-// Errors of a Transport. Those in refusals are sent to the other side of a handshake, where
-// errors.Is matches them too.
+// Errors of a Transport. When a handshake is refused, the reason is sent to the peer as a code
+// (see refusals), so errors.Is matches it on both sides.
 var (
 	ErrClosed        = errors.New("transport is closed")
 	ErrBusy          = errors.New("send queue is full")
@@ -27,12 +27,12 @@ var (
 	ErrClusterKey   = errors.New("no cluster key in common")
 	ErrUnlisted     = errors.New("the log does not list it; it has to join first")
 
-	// ErrCertificate means that TLS refused the certificate of one side. It needs no code, because
-	// TLS informs the other side.
+	// ErrCertificate means that the TLS handshake rejected the certificate of either side. It
+	// needs no refusal code, because TLS itself informs the peer.
 	ErrCertificate = errors.New("certificate is not accepted")
 )
 
-// refusals has the codes of the errors that are sent in a handshake.
+// refusals maps the codes of a REFUSED message to their errors.
 var refusals = map[uint16]error{1: ErrProtocol, 2: ErrWrongCluster, 3: ErrNoCluster, 4: ErrRingDiverged, 5: ErrRemoved, 6: ErrWrongMember, 7: ErrLimit, 8: ErrFrame, 9: ErrRevoked, 10: ErrUnlisted, 11: ErrClusterKey}
 
 func codeOf(err error) uint16 {
@@ -44,8 +44,8 @@ func codeOf(err error) uint16 {
 	return 8
 }
 
-// refusal reports whether one side has refused the other. Other errors of a handshake come from
-// the network.
+// refusal reports whether err means that one side of a handshake refused the other, as opposed to
+// a network error.
 func refusal(err error) bool {
 	for _, e := range refusals {
 		if errors.Is(err, e) {
@@ -55,7 +55,7 @@ func refusal(err error) bool {
 	return false
 }
 
-// permanent reports whether it is useless to dial again soon.
+// permanent reports whether err is a refusal that redialing soon is unlikely to fix.
 func permanent(err error) bool {
 	return errors.Is(err, ErrProtocol) || errors.Is(err, ErrWrongCluster) || errors.Is(err, ErrRingDiverged) || errors.Is(err, ErrRemoved) || errors.Is(err, ErrRevoked) || errors.Is(err, ErrClusterKey)
 }

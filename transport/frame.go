@@ -25,12 +25,13 @@ const (
 
 const (
 	headerSize = 20
-	// readStep is how much memory is allocated before the bytes for it have arrived.
+	// readStep is how many bytes of a payload buffer are allocated ahead of the data. It is also
+	// the size of the read buffer.
 	readStep = 64 << 10
-	// writeStep is how much a connection must accept within one writeTimeout.
+	// writeStep is how many bytes a connection must accept within one writeTimeout.
 	writeStep = 256 << 10
-	// deadStep is how much too early a read's deadline may be. So not every read has to set it
-	// again.
+	// deadStep is how stale the read deadline may get before it is extended. This saves a call of
+	// SetReadDeadline on most reads.
 	deadStep   = 100 * time.Millisecond
 	maxControl = 1 << 20
 	maxFrame   = 16 << 20
@@ -82,7 +83,7 @@ type frameReader struct {
 	conn  net.Conn // nil: no deadlines
 	r     *bufio.Reader
 	limit int
-	begun func(frame) error // if set, may refuse a long frame after its first bytes
+	begun func(frame) error // if set, may reject a frame larger than readStep after its first chunk
 	head  [headerSize]byte
 	buf   []byte
 	until time.Time // the deadline that was set last
@@ -92,8 +93,8 @@ func newFrameReader(conn net.Conn, limit int) *frameReader {
 	return &frameReader{conn: conn, r: bufio.NewReaderSize(conn, readStep), limit: limit}
 }
 
-// fill reads one piece of a frame. Each piece gets its own deadline, because a slow connection is
-// not a dead one. On a fast connection, a deadline that was set a moment ago is reused.
+// fill reads the next len(b) bytes of a frame. Each chunk gets a new read deadline, so that a slow
+// connection is not mistaken for a dead one. A deadline set within the last deadStep is reused.
 func (fr *frameReader) fill(b []byte) error {
 	if fr.conn != nil && fr.r.Buffered() < len(b) {
 		if until := time.Now().Add(deadAfter); until.Sub(fr.until) > deadStep {
@@ -105,8 +106,8 @@ func (fr *frameReader) fill(b []byte) error {
 	return err
 }
 
-// short turns the end of the stream into io.ErrUnexpectedEOF. It is used inside a frame, to
-// distinguish that from an end between two frames.
+// short converts io.EOF to io.ErrUnexpectedEOF. It is used for reads inside a frame, to
+// distinguish a truncated frame from a clean close between frames.
 func short(err error) error {
 	if err == io.EOF {
 		return io.ErrUnexpectedEOF
@@ -114,7 +115,7 @@ func short(err error) error {
 	return err
 }
 
-// ready reports whether the whole next frame has arrived.
+// ready reports whether the next frame is completely buffered.
 func (fr *frameReader) ready() bool {
 	b, _ := fr.r.Peek(fr.r.Buffered())
 	return len(b) >= headerSize && binary.BigEndian.Uint32(b[4:]) <= uint32(len(b)-headerSize)
@@ -137,7 +138,7 @@ func (fr *frameReader) next() (frame, error) {
 	buf := fr.buf[:0]
 	for len(buf) < n {
 		old := len(buf)
-		step := min(n-old, max(readStep, min(cap(buf)-old, writeStep))) // larger if memory was allocated before
+		step := min(n-old, max(readStep, min(cap(buf)-old, writeStep))) // larger steps if the buffer already has the capacity
 		buf = slices.Grow(buf, step)[:old+step]
 		if err := fr.fill(buf[old:]); err != nil {
 			return frame{}, short(err)
@@ -149,7 +150,7 @@ func (fr *frameReader) next() (frame, error) {
 		}
 	}
 	fr.buf = buf
-	if cap(fr.buf) > readStep && n < readStep/4 && (f.typ != oneWay || cap(fr.buf) > keepBytes) { // a transfer keeps its memory until the next ping
+	if cap(fr.buf) > readStep && n < readStep/4 && (f.typ != oneWay || cap(fr.buf) > keepBytes) { // a bulk transfer keeps its buffer until the next ping
 		fr.buf = nil
 	}
 	sum := crc32.Update(crc32.Checksum(h[:16], castagnoli), castagnoli, buf)
@@ -160,9 +161,9 @@ func (fr *frameReader) next() (frame, error) {
 	return f, nil
 }
 
-// writeAll writes data in steps, each with its own deadline. When a full step was accepted, the
-// other side is reading. So it gets more time for its pong, which comes only after it has read all
-// these bytes.
+// writeAll writes data in chunks of writeStep bytes, each with its own deadline. Each full chunk
+// also extends the read deadline: it shows that the peer is reading, and the peer cannot answer a
+// ping until it has read all the bytes before it.
 func writeAll(conn net.Conn, data []byte) error {
 	for len(data) > 0 {
 		step := data[:min(len(data), writeStep)]

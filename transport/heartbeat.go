@@ -12,8 +12,9 @@ import (
 	"time"
 )
 
-// HeartbeatHandler receives what heartbeats show about other members. Its methods are called from several
-// goroutines and must return immediately, because they delay the answers to heartbeats.
+// HeartbeatHandler supplies the payload of heartbeats and receives their events, for a failure
+// detector. Its methods are called concurrently. They must return quickly, because they delay the
+// answers to heartbeats.
 type HeartbeatHandler interface {
 	// Tell returns the payload for each heartbeat and for each answer to one.
 	Tell() []byte
@@ -21,20 +22,21 @@ type HeartbeatHandler interface {
 	Asked(member string)
 	// Answered is called when the answer to a heartbeat has arrived.
 	Answered(member string, told []byte)
-	// Told is called with the payload of another member's heartbeat, or of a frame between two
-	// heartbeats.
+	// Told is called with the payload of another member's heartbeat, or of an update that it sent
+	// between heartbeats (see Transport.Tell).
 	Told(member string, told []byte)
-	// Ended is called when the connection to a member has ended or could not be opened. dead
-	// reports that no process of that member listens at its address.
+	// Ended is called when the heartbeat connection to a member has ended or could not be opened.
+	// dead reports that the member is known to be down: nothing listens at its address, or the
+	// process there takes no part in the cluster as that member.
 	Ended(member string, dead bool)
 }
 
 const (
 	maxHeartbeatBytes = 64 << 10
-	// heartbeatDialTimeout is the limit of one attempt. After a network failure, a new attempt notices sooner
-	// than an old one that the network works again.
+	// heartbeatDialTimeout limits one dial. It is short because, after a network outage, a new
+	// dial succeeds sooner than one that was already pending.
 	heartbeatDialTimeout = 2 * time.Second
-	// The shortest and the longest pause between two attempts.
+	// Bounds of the exponential backoff between dials.
 	minRedialDelay = 5 * time.Millisecond
 	maxRedialDelay = 500 * time.Millisecond
 )
@@ -45,14 +47,15 @@ type watcher struct {
 	member string
 	ctx    context.Context
 	stop   context.CancelFunc
-	tell   chan struct{} // capacity 1: send the payload now
-	seek   chan struct{} // capacity 1: try again now
+	tell   chan struct{} // capacity 1; signals to send the payload now
+	seek   chan struct{} // capacity 1; signals to skip the backoff and redial now
 
 	mu  sync.Mutex
 	raw net.Conn // nil: not connected
 }
 
-// Watch sets the members that get heartbeats. It has no effect without Config.HeartbeatHandler.
+// Watch sets the members to which heartbeats are sent. It has no effect without
+// Config.HeartbeatHandler.
 func (t *Transport) Watch(members []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -78,8 +81,8 @@ func (t *Transport) Watch(members []string) {
 	}
 }
 
-// Tell sends the present result of HeartbeatHandler.Tell to all watched members, without waiting for the next
-// heartbeat.
+// Tell sends the current result of HeartbeatHandler.Tell to all watched members, without waiting
+// for the next heartbeat.
 func (t *Transport) Tell() {
 	for _, w := range t.allWatchers() {
 		wake(w.tell)
@@ -95,12 +98,13 @@ func (t *Transport) allWatchers() []*watcher {
 func wake(ch chan struct{}) {
 	select {
 	case ch <- struct{}{}:
-	default: // it is due already
+	default: // a signal is already pending
 	}
 }
 
-// Drop closes the connections to a member that does not answer. After it has returned, new frames
-// must not wait behind old ones that the network could not deliver.
+// Drop closes the outbound heartbeat and lane connections to an unresponsive member. Then, when
+// the member is reachable again, new frames do not wait behind old ones that the network could not
+// deliver.
 func (t *Transport) Drop(member string) {
 	t.mu.Lock()
 	w := t.watchers[member]
@@ -151,7 +155,7 @@ func (w *watcher) run() {
 			w.hold(nil)
 			w.t.untrack(raw)
 			if time.Since(begin) > maxRedialDelay {
-				pause = 0 // the process may have ended; the next attempt shows it
+				pause = 0 // redial at once to learn whether the process has exited
 			}
 		}
 		if w.ctx.Err() != nil {
@@ -181,16 +185,16 @@ func (w *watcher) connect() (conn, raw net.Conn, err error) {
 	return conn, raw, err
 }
 
-// isDead reports whether a failed attempt shows that no process of the member listens there, or
-// that the process takes no part in the cluster. A process that has just started is not dead,
-// although it does not know its cluster yet.
+// isDead reports whether a dial error shows that the member is down: nothing listens at its
+// address, or the process there takes no part in the cluster as that member. Temporary refusals do
+// not count, such as that of a process that has just started and does not know its cluster yet.
 func isDead(err error) bool {
 	soon := errors.Is(err, ErrLimit) || errors.Is(err, ErrFrame) || errors.Is(err, ErrNoCluster) || errors.Is(err, ErrUnlisted)
 	return errors.Is(err, syscall.ECONNREFUSED) || refusal(err) && !soon
 }
 
-// beat sends heartbeats on a connection until it ends. It sends no further heartbeat before the
-// last one was answered. Meanwhile, news are sent in one-way frames.
+// beat sends heartbeats on a connection until it ends. At most one heartbeat is unanswered at a
+// time. Updates requested by Transport.Tell are sent as one-way frames, which need no answer.
 func (w *watcher) beat(conn, raw net.Conn) {
 	p := w.t.cfg.HeartbeatHandler
 	ended := make(chan struct{})
@@ -249,8 +253,8 @@ func (w *watcher) beat(conn, raw net.Conn) {
 	}
 }
 
-// serveHeartbeats answers the heartbeats of a member. A member that has opened a connection is
-// reachable, so it is dialled immediately.
+// serveHeartbeats answers the heartbeats on an inbound connection. The connection shows that the
+// peer is reachable, so this member redials it without waiting for its backoff.
 func (t *Transport) serveHeartbeats(conn net.Conn, peer Peer) {
 	p := t.cfg.HeartbeatHandler
 	if p == nil {

@@ -33,12 +33,14 @@ type Identity struct {
 	ClusterID   string // "" until the process has joined or formed a cluster
 	Member      string // or the name of a client
 	Incarnation uint64
-	Version     uint64 // version of its placement
+	Version     uint64 // version of the sender's placement
 	RingDigest  uint64 // digest of that placement's rings
-	// Generation tells Raft logs of one cluster apart. It is 0 unless the member follows a leader.
+	// Generation distinguishes the Raft logs of one cluster: it increases when the Raft log is
+	// formed again by a recovery. It is 0 unless the member knows a leader.
 	Generation uint64
-	// Start differs for each start of the process. Clock is the time in nanoseconds on a monotonic
-	// clock of that start. With both, a receiver can tell how long later messages were delayed.
+	// Start identifies this start of the process. Clock is the reading of that process's monotonic
+	// clock, in nanoseconds. The receiver uses both as a baseline to measure the delay of later
+	// messages.
 	Start, Clock uint64
 }
 
@@ -51,12 +53,12 @@ const (
 	helloMagic   = "CML1"
 	refusedMagic = "CMLX"
 	protocol     = 7
-	headLen      = 8 // bytes that show which message it is
+	headLen      = 8 // bytes read first, to identify a handshake message
 	helloFixed   = 10
 	maxHello     = 600
 	maxIdent     = 128
 	maxReason    = 1024
-	tlsHandshake = 22 // the first byte of TLS
+	tlsHandshake = 22 // first byte of a TLS handshake record
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -185,7 +187,7 @@ func readHelloAfter(r io.Reader, head []byte) (hello, error) {
 		return hello{}, fmt.Errorf("the dialer uses TLS and the listener does not: %w", ErrProtocol)
 	}
 	if string(head[:4]) == keyMagic {
-		io.CopyN(io.Discard, r, int64(len(keyMagic)+nonceLen-headLen)) // otherwise the dialer might lose the answer
+		io.CopyN(io.Discard, r, int64(len(keyMagic)+nonceLen-headLen)) // drain: closing with unread data could discard the refusal
 		return hello{}, fmt.Errorf("the dialer has a cluster key and the listener has none; give all members the same cluster_key_file: %w", ErrClusterKey)
 	}
 	if string(head[:4]) != helloMagic {

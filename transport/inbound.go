@@ -11,24 +11,26 @@ import (
 	"time"
 )
 
-// Limits bound the connections that others open. Zero fields take the values of DefaultLimits.
+// Limits bounds inbound connections and their requests. Zero fields take the values of
+// DefaultLimits.
 type Limits struct {
-	Members   int // connections of members
-	OneMember int // the same, of one member
-	// Silent connections have not sent their HELLO yet, or are of clients that have not shown yet
-	// that they may call.
+	Members   int // connections from all members together
+	OneMember int // connections from a single member
+	// Silent limits unidentified connections: those that have not sent their HELLO yet, and those
+	// of clients that have not authenticated yet.
 	Silent     int
-	SilentFrom int // the same, from one remote address; this machine's own members may have all
+	SilentFrom int // unidentified connections per remote address; the local host is exempt
 
-	Clients     int // connections of clients
-	ClientCalls int // requests of one connection of a client that are being answered
-	ClientBytes int // their total size
+	Clients     int // connections from all clients together
+	ClientCalls int // concurrent requests per client connection
+	ClientBytes int // total size of those requests, in bytes
 }
 
-// DefaultLimits has the defaults of Limits. A member opens up to seven connections to another one:
-// two for Raft, one for control, one for each lane and one for heartbeats. Members has room for those
-// of several hundred members. If heartbeats were refused, healthy members would count as lost.
-// ClientBytes has room for several of the largest messages.
+// DefaultLimits holds the defaults for Limits. A member opens up to seven connections to each
+// peer: two for Raft, one for control, one for each lane and one for heartbeats. So the Members
+// limit is enough for several hundred members. It must not be tight: if heartbeat connections were
+// refused, healthy members would be considered unreachable. ClientBytes fits several messages of
+// the maximum size.
 var DefaultLimits = Limits{Members: 4096, OneMember: 16, Silent: 64, SilentFrom: 8, Clients: 1024, ClientCalls: 1024, ClientBytes: 64 << 20}
 
 func (l Limits) withDefaults() Limits {
@@ -37,25 +39,26 @@ func (l Limits) withDefaults() Limits {
 		cmp.Or(l.Clients, d.Clients), cmp.Or(l.ClientCalls, d.ClientCalls), cmp.Or(l.ClientBytes, d.ClientBytes)}
 }
 
-// SetLimits replaces the limits. Open connections stay.
+// SetLimits replaces the limits. It does not close existing connections.
 func (t *Transport) SetLimits(l Limits) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.limits = l.withDefaults()
 }
 
-// After silentFor without a HELLO, a connection may be replaced by a new one from the same address.
-// Members send their HELLO much sooner.
+// silentFor is how long a connection may stay unidentified before a new one from the same address
+// can evict it. Members send their HELLO much sooner.
 const silentFor = time.Second
 
-// maxSkipped is the number of frames of unknown kinds at which a connection is closed. A few may
-// come from a later version during an upgrade. If the member then goes on, it certainly has one,
-// and its connections stay.
+// maxSkipped is the number of frames of unknown kinds at which a connection is closed. A newer
+// version may send a few such frames during an upgrade. If a member keeps sending them after it
+// has reconnected, it is assumed to run a newer version, and its connections stay open.
 const maxSkipped = 3
 
-// Origin returns the addresses from which one host can connect: its IPv4 address, or its IPv6
-// network of 64 bits, in which it can choose any address. If the address is not an IP address, the
-// result is not valid. Such connections are limited only in total.
+// Origin returns the prefix that identifies a remote host for per-host limits: its IPv4 address,
+// or its IPv6 /64 network, because a host can choose any address in that network. If a is not a
+// TCP address, Origin returns an invalid prefix, and only the total limit applies to the
+// connection.
 func Origin(a net.Addr) netip.Prefix {
 	t, ok := a.(*net.TCPAddr)
 	if !ok {
@@ -81,8 +84,8 @@ func ownHost(c net.Conn) bool {
 	return ok && (from.IP.Equal(to.IP) || from.IP.Equal(net.IPv4(127, 0, 0, 1)))
 }
 
-// strangers has the connections that have not said who they are, in the order in which they came.
-// The Transport's mutex guards it.
+// strangers tracks the unidentified inbound connections (see Limits.Silent), oldest first. It is
+// guarded by Transport.mu.
 type strangers struct {
 	conns  []stranger
 	from   map[netip.Prefix]int // number of connections by origin
@@ -95,11 +98,13 @@ type stranger struct {
 	since time.Time
 }
 
-// enter adds a connection, or returns why there is no room for it. If its origin has all the places
-// that it may have, its oldest connection gives way, if that was silent for long. If all places are
-// taken, the oldest connection of the origin with the most also gives way, if the new one's origin
-// has fewer. Otherwise somebody with many silent connections could keep members out, which send
-// their HELLO immediately.
+// enter adds c. If the total limit or the limit of c's origin is reached, enter evicts the oldest
+// connection that meets one of these conditions, or returns ErrLimit if there is none:
+//   - It has the same origin as c and has been unidentified for silentFor.
+//   - Its origin has the most connections, and c's origin has fewer and is below its limit.
+//
+// Without eviction, an attacker could lock out members by holding idle connections. Members send
+// their HELLO immediately, so they are rarely evicted.
 func (s *strangers) enter(c net.Conn, from netip.Prefix, l Limits) error {
 	mine, maximum := s.from[from], l.SilentFrom
 	if !from.IsValid() || ownHost(c) {
@@ -125,7 +130,7 @@ func (s *strangers) enter(c net.Conn, from netip.Prefix, l Limits) error {
 	return nil
 }
 
-// leave removes a connection, unless it was removed before.
+// leave removes c if it is present.
 func (s *strangers) leave(c net.Conn) {
 	i := slices.IndexFunc(s.conns, func(x stranger) bool { return x.c == c })
 	if i < 0 {
@@ -138,7 +143,8 @@ func (s *strangers) leave(c net.Conn) {
 	s.conns = slices.Delete(s.conns, i, i+1)
 }
 
-// letIn registers an accepted connection, or returns why there is no room for it.
+// letIn registers an accepted connection as unidentified. It returns an error if a limit is
+// reached, or if the Transport is closed or silenced.
 func (t *Transport) letIn(c net.Conn) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -157,10 +163,12 @@ func (t *Transport) letIn(c net.Conn) error {
 	return nil
 }
 
-// seat takes a place for a connection of another member or of a client, which is no stranger from
-// now on. It returns an error if there is none. A member that already has all places of one member
-// loses the oldest connection of the class that has the most. After a power failure, it has many
-// that are dead, and must not wait until that is found out.
+// seat marks c as identified, and counts it against the limit for members or for clients. It
+// returns ErrLimit if that limit is reached.
+//
+// If c's member is at Limits.OneMember, seat instead evicts that member's oldest connection in the
+// class in which it has the most. A member that lost power leaves many dead connections behind,
+// and should not have to wait until they time out.
 func (t *Transport) seat(c net.Conn) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -205,25 +213,24 @@ func (t *Transport) seat(c net.Conn) error {
 	return nil
 }
 
-// guest is what is known about a connection: whether another member opened it, and who is at the
-// other end.
+// guest describes a tracked connection, inbound or outbound, and its peer.
 type guest struct {
-	in     bool
-	seated bool   // see seat
-	number uint64 // later connections have higher ones
+	in     bool   // the peer opened the connection
+	seated bool   // counts against the member or client limit; see seat
+	number uint64 // arrival order of an inbound connection
 	class  Class
 	member string              // or the name of a client
 	chain  []*x509.Certificate // nil without TLS
 
-	clusterID string // in its HELLO
-	skipped   int    // frames for which Skipped was called
+	clusterID string // from the peer's HELLO
+	skipped   int    // number of frames for which Skipped was called
 }
 
 // client reports whether a client opened the connection.
 func (g guest) client() bool { return g.in && g.class == ClassClient }
 
-// know records who is at the other end of a connection, and returns an error if that member is
-// revoked.
+// know records the class, member id and certificate chain of a connection's peer. It returns an
+// error if the peer is revoked.
 func (t *Transport) know(conn net.Conn, class Class, member string) error {
 	var chain []*x509.Certificate
 	if tc, ok := conn.(*tls.Conn); ok {
@@ -242,8 +249,8 @@ func (t *Transport) know(conn net.Conn, class Class, member string) error {
 	return t.revoked(g)
 }
 
-// revoked returns an error if the member or client at the other end of a connection is revoked. The
-// names of clients are not ids of members.
+// revoked returns an error if the peer of a connection is revoked. For a client it checks only the
+// certificates, because a client's name is not a member id.
 func (t *Transport) revoked(g guest) error {
 	if g.client() {
 		return t.cfg.Revoked("", g.chain)
@@ -256,23 +263,23 @@ func (t *Transport) DropRevoked() {
 	t.drop(func(_ net.Conn, g guest) bool { return t.revoked(g) != nil })
 }
 
-// DropUnlisted closes the connections to members that the log no longer lists, except those that a
-// member needs to join. Connections that clients have opened stay.
+// DropUnlisted closes the connections of members for which unlisted returns true. It keeps raft
+// and control connections, which a member needs to join, and connections from clients.
 func (t *Transport) DropUnlisted(unlisted func(member string) bool) {
 	t.drop(func(_ net.Conn, g guest) bool {
 		return g.class != ClassRaft && g.class != ClassControl && !g.client() && unlisted(g.member)
 	})
 }
 
-// Reject closes the connection on which a frame came that breaks a rule of the handler, and counts
-// it like a frame that breaks a rule of this package.
+// Reject closes the inbound connection of from, and counts it in Stats.BadFrames. The handler
+// calls it when it has received an invalid frame.
 func (t *Transport) Reject(from Peer) {
 	t.stats.bad.Add(1)
 	t.drop(func(c net.Conn, g guest) bool { return g.is(c, from) })
 }
 
-// Skipped counts a frame that the handler has skipped, because it does not know what kind it is.
-// The third one closes its connection, as Reject does. That happens once for each member.
+// Skipped records that the handler has ignored a frame of an unknown kind. The third such frame on
+// a connection closes it, as Reject does, but only once per member.
 func (t *Transport) Skipped(from Peer) {
 	n := 0
 	t.mu.Lock()
@@ -293,13 +300,13 @@ func (t *Transport) Skipped(from Peer) {
 	}
 }
 
-// is reports whether c, about which g is known, is the connection that a peer has opened.
+// is reports whether c, which g describes, is the inbound connection of p.
 func (g guest) is(c net.Conn, p Peer) bool {
 	return g.in && g.member == p.Member && c.RemoteAddr().String() == p.Addr
 }
 
-// drop closes the connections to known members for which which returns true. which must not call
-// the Transport.
+// drop closes every connection whose peer has sent a HELLO and that matches the predicate which.
+// The predicate runs with mu held, so it must not call the Transport.
 func (t *Transport) drop(which func(net.Conn, guest) bool) {
 	t.mu.Lock()
 	var drop []net.Conn

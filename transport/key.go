@@ -12,18 +12,19 @@ import (
 	"slices"
 )
 
-// MinClusterKey is the smallest length of a cluster key, in bytes. A shorter one could be guessed
-// from a proof.
+// MinClusterKey is the minimum length of a cluster key, in bytes. A shorter key could be
+// brute-forced from a proof seen in a handshake.
 const MinClusterKey = 32
 
 const (
-	keyMagic = "CMLK" // the first bytes of both challenges, in place of those of a HELLO
+	keyMagic = "CMLK" // starts the challenge of either side, in place of helloMagic
 	nonceLen = 32
 	proofLen = sha256.Size
 )
 
-// prove is the dialer's part before its HELLO. The listener proves that it has a cluster key of
-// this member, and then this member proves that to the listener. Without keys, prove does nothing.
+// prove runs the dialer's side of the cluster key exchange, which precedes the HELLO. First the
+// listener proves that it knows one of this member's keys, then this member proves that it knows
+// the same key. Without keys, prove does nothing.
 func (t *Transport) prove(conn net.Conn) error {
 	if len(t.cfg.ClusterKeys) == 0 {
 		return nil
@@ -36,7 +37,7 @@ func (t *Transport) prove(conn net.Conn) error {
 	}
 	i := slices.IndexFunc(t.cfg.ClusterKeys, func(k []byte) bool { return hmac.Equal(proof, proofOf(k, listenerProves, mine, theirs)) })
 	key := t.cfg.ClusterKeys[max(i, 0)]
-	// Without a common key the listener still gets a proof, so that its log says what is wrong.
+	// Send a proof even if there is no common key, so that the listener logs the mismatch too.
 	_, lost = conn.Write(proofOf(key, dialerProves, mine, theirs))
 	if i < 0 {
 		return errOtherKey
@@ -44,8 +45,9 @@ func (t *Transport) prove(conn net.Conn) error {
 	return lost
 }
 
-// demandProof is the listener's part before it reads a HELLO. It returns an error unless the dialer
-// has proved that it has a cluster key of this member. Without keys, demandProof does nothing.
+// demandProof runs the listener's side of the cluster key exchange, which precedes the HELLO. It
+// returns an error unless the dialer proves that it knows one of this member's keys. Without keys,
+// demandProof does nothing.
 func (t *Transport) demandProof(conn net.Conn) error {
 	if len(t.cfg.ClusterKeys) == 0 {
 		return nil
@@ -78,21 +80,23 @@ func nonce() []byte {
 
 func challenge(nonce []byte) []byte { return append([]byte(keyMagic), nonce...) }
 
-// Who makes a proof. Without this part, a proof could be sent back to the side that made it.
+// Role labels that are part of each proof. They prevent a reflection attack, in which a proof is
+// sent back to the side that made it.
 const (
 	listenerProves = "listener"
 	dialerProves   = "dialer"
 )
 
-// proofOf returns what only an owner of the key can compute for the two nonces.
+// proofOf returns the HMAC-SHA256 of the role label and both nonces under key.
 func proofOf(key []byte, role string, dialer, listener []byte) []byte {
 	m := hmac.New(sha256.New, key)
 	m.Write(slices.Concat([]byte(role), dialer, listener))
 	return m.Sum(nil)
 }
 
-// readChallenge reads the dialer's nonce. A HELLO in its place is read to its end. Otherwise the
-// dialer might lose the answer.
+// readChallenge reads the dialer's nonce. If the dialer sent a HELLO instead, readChallenge
+// consumes all of it and returns ErrClusterKey. Closing with unread data would reset the
+// connection, and the dialer might not receive the refusal.
 func readChallenge(r io.Reader) ([]byte, error) {
 	head := make([]byte, headLen)
 	if _, err := io.ReadFull(r, head); err != nil {
@@ -112,8 +116,9 @@ func readChallenge(r io.Reader) ([]byte, error) {
 	return b[len(keyMagic):], nil
 }
 
-// readProof reads the listener's nonce and proof. The listener may refuse instead. It has proved
-// nothing then, so no other reason than a missing key or another protocol is believed.
+// readProof reads the listener's nonce and proof. The listener may send a refusal instead. It is
+// not authenticated at that point, so any reason other than ErrClusterKey or ErrProtocol is not
+// trusted, and is reported as ErrClusterKey.
 func readProof(r io.Reader) (nonce, proof []byte, err error) {
 	head := make([]byte, headLen)
 	if _, err := io.ReadFull(r, head); err != nil {

@@ -13,10 +13,11 @@ import (
 	"time"
 )
 
-// pipe sends the frames of one lane to one member, over one connection at a time. Frames are
-// encoded directly into the queue. The writer takes the whole queue and writes it in one call, so
-// frames that gather meanwhile are sent together. While the writer sleeps, a sender may write
-// instead (writeNow). Only one of them writes at a time.
+// pipe sends the frames of one lane to one member, over one connection at a time. Senders encode
+// frames directly into the queue. The writer goroutine takes the whole queue and writes it at
+// once, so frames that are queued during one write are batched into the next. While the writer
+// sleeps, a sender may write to the socket itself (see writeNow). Only one of them writes at a
+// time.
 type pipe struct {
 	t   *Transport
 	key pipeKey
@@ -24,28 +25,28 @@ type pipe struct {
 	mu           sync.Mutex
 	queue        []byte
 	spare        []byte
-	sleep        bool      // the writer waits for wake; whoever sets this to false must send wake, or set it to true again
+	sleep        bool      // the writer waits on wake; whoever clears this must send on wake or set it again
 	backoffUntil time.Time // no dial before this time; frames are refused until then
 	reason       error
 	heard        time.Time // when the member last opened a connection to this one
-	addr         string    // address of the present connection
-	raw          net.Conn  // the present connection
+	addr         string    // address of the current connection
+	raw          net.Conn  // the current connection
 	wake         chan struct{}
 	over         chan struct{} // closed when the member has left: see RemovePeer
 
-	direct  func(data []byte) int // writes to the present connection, see directTo; nil: not possible
-	lent    bool                  // a sender is writing
-	awaited bool                  // the writer waits until that sender has finished
-	rest    []byte                // bytes that the socket did not accept from a sender
+	direct  func(data []byte) int // non-blocking write to the current connection (see directTo), or nil
+	lent    bool                  // a sender is writing in writeNow
+	awaited bool                  // the writer is waiting for that sender to finish
+	rest    []byte                // bytes that writeNow could not write
 }
 
 // SendFunc queues a one-way frame for a member and returns immediately. After an error (ErrBusy,
 // ErrTooBig, ErrUnknownMember, ErrUnreachable or ErrClosed) the frame will not be delivered.
 // Without an error it may still be lost.
 //
-// add appends the payload to the queue. alone reports that no other frame is about to follow. If
-// nothing else is being sent to the member, the caller then writes the frame itself, as far as the
-// connection accepts it immediately.
+// add appends the payload to dst, which is the send queue. alone is a hint that no other frame is
+// about to follow. If the connection is idle, SendFunc may then write the frame from the calling
+// goroutine, without blocking.
 func (t *Transport) SendFunc(to string, lane Lane, kind uint8, alone bool, add func(dst []byte) []byte) error {
 	p, err := t.pipe(to, lane)
 	if err != nil {
@@ -99,19 +100,19 @@ func (p *pipe) send(kind uint8, alone bool, add func(dst []byte) []byte) error {
 		p.writeNow()
 	default:
 		p.sleep = false
-		p.wake <- struct{}{} // never blocks: the capacity is 1, and only the goroutine that has set sleep to false sends
+		p.wake <- struct{}{} // never blocks: capacity is 1, and only the goroutine that cleared sleep sends
 	}
 	return nil
 }
 
-// take waits until there is something to send, a ping is due, or the connection ends. In the last
-// two cases it returns no data. closed reports that the transport was closed or the member
-// forgotten. A due ping has priority, because a queue that never empties must not delay pings.
+// take waits for data to send, and returns it. It returns no data if a ping is due (tick) or the
+// connection has ended (dead). closed reports that the Transport was closed or the member removed.
+// A due ping has priority, so that a queue that never empties cannot starve pings.
 func (p *pipe) take(tick <-chan time.Time, dead <-chan struct{}) (data []byte, closed bool) {
 	select {
 	case <-tick:
 		return nil, false
-	case <-dead: // the queue is for the next connection
+	case <-dead: // leave the queue for the next connection
 		return nil, false
 	default:
 	}
@@ -132,7 +133,7 @@ func (p *pipe) take(tick <-chan time.Time, dead <-chan struct{}) (data []byte, c
 		p.mu.Unlock()
 		select {
 		case <-p.wake:
-			runtime.Gosched() // senders that are ready to run add their frames to the same write
+			runtime.Gosched() // lets runnable senders add their frames to this write
 			continue
 		case <-tick:
 		case <-dead:
@@ -146,8 +147,9 @@ func (p *pipe) take(tick <-chan time.Time, dead <-chan struct{}) (data []byte, c
 	}
 }
 
-// awake marks the writer as awake and removes a wake that came meanwhile. If a sender is writing,
-// awake waits for it. It returns false if the transport is closed first.
+// awake clears sleep when the writer has woken for a reason other than a signal on wake. If a
+// sender cleared sleep first, awake consumes that sender's signal, which may mean waiting for
+// writeNow to finish. It returns false if the transport is closed first.
 func (p *pipe) awake() bool {
 	p.mu.Lock()
 	pending := !p.sleep
@@ -164,15 +166,16 @@ func (p *pipe) awake() bool {
 	}
 }
 
-// give hands back a buffer for the next queue.
+// give returns a written buffer for reuse as the next queue.
 func (p *pipe) give(b []byte) {
 	p.mu.Lock()
 	p.spare = b[:0]
 	p.mu.Unlock()
 }
 
-// shrink frees large buffers that are not in use. It is called for each ping and after each
-// connection. A transfer empties the queue many times a second, so it keeps its memory until then.
+// shrink frees large buffers that are not in use. It is called only at each ping and after each
+// connection, because a bulk transfer empties the queue many times a second and should reuse its
+// buffers.
 func (p *pipe) shrink() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -215,8 +218,9 @@ func (p *pipe) run() {
 	}
 }
 
-// RemovePeer closes the connections to a member that has left the cluster, and ends their goroutines.
-// Config.Resolve must no longer know the member. Sending to it then fails with ErrUnknownMember.
+// RemovePeer closes the outbound lane connections to a member that has left the cluster, and stops
+// their goroutines. Config.Resolve must no longer know the member. Sending to it then fails with
+// ErrUnknownMember.
 func (t *Transport) RemovePeer(member string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -239,9 +243,9 @@ func (p *pipe) removed() bool {
 	}
 }
 
-// hears allows sending to a member immediately, because the member has just opened a connection and
-// so is reachable. Otherwise, after it was away, answers to it would be refused until the next
-// attempt is due.
+// hears clears the backoff of all lanes to a member that has just been found reachable, because a
+// connection to or from it was opened. Otherwise replies to a member that has come back would be
+// refused until the backoff expires.
 func (t *Transport) hears(member string) {
 	for lane := range lanes {
 		t.mu.Lock()
@@ -255,11 +259,13 @@ func (t *Transport) hears(member string) {
 	}
 }
 
-// isBack reports whether the member has connected a moment ago. A failed attempt or an ended
-// connection then belonged to its previous run. The caller holds mu.
+// isBack reports whether hears was called for the member within the last dialSoon. If so, a failed
+// dial or a closed connection is attributed to the member's previous process. The caller holds mu.
 func (p *pipe) isBack() bool { return time.Since(p.heard) < dialSoon }
 
-// connectSoon tries to connect for a while, so that frames sent while a member starts are not lost.
+// connectSoon dials, and retries for about dialSoon so that frames sent while the member starts
+// are not lost. It does not retry after a permanent error or if the pipe was already failing,
+// unless the member has just come back (see isBack).
 func (p *pipe) connectSoon() (conn, raw net.Conn, addr string, err error) {
 	begin, wait := time.Now(), dialFirst/4
 	for {
@@ -288,8 +294,9 @@ func (p *pipe) connect() (conn, raw net.Conn, addr string, err error) {
 	return conn, raw, addr, err
 }
 
-// Readdress closes connections whose member has a new address according to Config.Resolve. The
-// process at the old address may still run and answer pings. The next frames go to the new address.
+// Readdress closes the lane connections whose member has a new address according to
+// Config.Resolve, so that the next frames go there. They might not fail by themselves, because the
+// process at the old address may still run and answer pings.
 func (t *Transport) Readdress() {
 	t.mu.Lock()
 	pipes := slices.Collect(maps.Values(t.pipes))
@@ -303,8 +310,9 @@ func (t *Transport) Readdress() {
 	}
 }
 
-// failed drops the queue after a failed connection. The senders must send again or give up. If the
-// member has just returned, the queue is kept.
+// failed handles a failed dial or connection. It drops the queued frames and starts a backoff,
+// unless the member has just come back (see isBack). Senders must resend or give up. fails is the
+// number of consecutive failures.
 func (p *pipe) failed(err error, fails int) {
 	var wait time.Duration
 	if fails > 0 {
@@ -385,11 +393,11 @@ func (p *pipe) pump(conn, raw net.Conn, addr string, data []byte) error {
 	}
 }
 
-// errAged means that a connection was ended in order, to be replaced by a new one. Nothing is lost.
+// errAged means that a connection was closed gracefully for TLS renewal. No frames were lost.
 var errAged = errors.New("connection needs a new handshake")
 
-// finish writes the rest and waits until the other side has handled all frames and closes the
-// connection.
+// finish closes a TLS connection gracefully. It writes rest, closes the write side, and waits
+// until the peer has handled all frames and closed its side. It returns errAged on success.
 func finish(conn net.Conn, rest []byte, dead <-chan struct{}) error {
 	if err := writeAll(conn, rest); err != nil {
 		return err

@@ -4,6 +4,6 @@ package transport
 
 import "syscall"
 
-// Only Linux allows programs to make raw system calls. The race detector needs the ordinary calls to see
-// which memory they use.
+// rawRead and rawWrite are ordinary system calls here. Only Linux supports raw system calls, and
+// the race detector needs the ordinary ones to see which memory they access.
 var rawRead, rawWrite = syscall.Read, syscall.Write

@@ -5,12 +5,14 @@ import (
 	"runtime/debug"
 )
 
-// Lasting reports whether a person must fix the cause of a refused connection.
+// Lasting reports whether err is a connection failure that an operator must fix, such as a bad
+// certificate, a wrong cluster key or a connection limit.
 func Lasting(err error) bool {
 	return errors.Is(err, ErrCertificate) || errors.Is(err, ErrWrongMember) || errors.Is(err, ErrWrongCluster) || errors.Is(err, ErrProtocol) || errors.Is(err, ErrClusterKey) || errors.Is(err, ErrLimit)
 }
 
-// logRefusal logs that this member or the other one has refused a connection.
+// logRefusal logs a failed handshake: as a warning if an operator must fix it, otherwise at debug
+// level.
 func (t *Transport) logRefusal(message, peer string, err error) {
 	if Lasting(err) {
 		t.log.Warn(message, "peer", peer, "error", err)
@@ -24,8 +26,9 @@ func (t *Transport) panicked(message, peer string, value any) {
 	t.log.Error(message, "peer", peer, "error", value, "stack", string(debug.Stack()))
 }
 
-// Refused returns why the last attempt to connect to another member failed, if a person must fix
-// the cause. Otherwise it returns nil.
+// Refused returns the error of the last outbound handshake that failed for a reason that an
+// operator must fix (see Lasting). It returns nil if there is none, or if a dial has succeeded
+// since.
 func (t *Transport) Refused() error {
 	if err := t.refused.Load(); err != nil {
 		return *err

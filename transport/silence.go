@@ -8,9 +8,9 @@ import (
 
 var errSilent = fmt.Errorf("this member cannot serve and has closed its connections: %w", ErrUnreachable)
 
-// Silence closes all connections, including those of Raft, and prevents new ones until it is called
-// with false. To other members it looks as if this process had ended. Frames sent meanwhile wait or
-// are lost, as with a broken network.
+// Silence(true) closes all connections, including those of Raft, and prevents new ones until
+// Silence(false) is called. To other members it looks as if this process had exited. Frames sent
+// meanwhile are delayed or lost, as in a network outage.
 func (t *Transport) Silence(on bool) {
 	t.mu.Lock()
 	t.silent = on
@@ -23,7 +23,7 @@ func (t *Transport) Silence(on bool) {
 	}
 }
 
-// notTracked returns why a connection that was just opened could not be kept.
+// notTracked returns the reason why track refused a connection: ErrClosed or errSilent.
 func (t *Transport) notTracked() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()

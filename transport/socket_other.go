@@ -4,8 +4,8 @@ package transport
 
 import "net"
 
-// directTo returns nil, so the writer sends everything.
+// directTo returns nil: on this platform, all writes go through the writer goroutine.
 func directTo(net.Conn) func(data []byte) int { return nil }
 
-// quick returns the connection as it is.
+// quick returns c unchanged: this platform has no fast path for sockets.
 func quick(c net.Conn, _ *wakeup) net.Conn { return c }

@@ -9,35 +9,37 @@ import (
 	"syscall"
 )
 
-// socket is a TCP connection that reads and writes without telling Go's scheduler.
+// socket is a TCP connection that reads and writes with raw system calls, which bypass the Go
+// scheduler.
 //
-// An ordinary system call may block. So it wakes the runtime's monitor thread, which then looks at all
-// threads every 20 µs. That takes up to a fifth of the time of a replicated write. Calls on a socket of
-// package net never block, so they do not need the monitor.
+// An ordinary system call may block, so it wakes the runtime's monitor thread (sysmon), which then
+// polls all threads every 20 µs. That costs up to a fifth of the time of a replicated write. The
+// sockets of package net are non-blocking, so their calls do not need sysmon.
 //
-// If a socket can move nothing, for example after a deadline, it falls back to net.TCPConn. So its errors are
-// those of package net.
+// If a raw call transfers no bytes, for example after a deadline, socket falls back to
+// net.TCPConn. So its errors are those of package net.
 type socket struct {
 	*net.TCPConn
 	raw     syscall.RawConn
 	in, out transfer
 
-	// These are made once, to save allocations.
+	// Callbacks for raw, created once to avoid an allocation per call.
 	read, write func(fd uintptr) (done bool)
 	offer       func(fd uintptr)
 }
 
-// transfer is the read or the write that a socket is making.
+// transfer holds the buffer and the result of a socket's current read or write.
 type transfer struct {
-	mu    sync.Mutex // held while the call waits, as in package net; Close and deadlines do not need it
+	mu    sync.Mutex // held for the whole call, as in package net; Close and deadlines do not take it
 	data  []byte
 	moved int
-	// err is what the system has answered. It reports a reset connection only once, so asking again would
-	// find an orderly end instead.
+	// err is the error of the system call. It must be kept: the kernel reports a connection reset
+	// only once, so a repeated call would see a clean EOF instead.
 	err error
 }
 
-// begin takes at most writeStep bytes, because a garbage collection has to wait for the call.
+// begin locks x and sets its buffer. It uses at most writeStep bytes of data, because the garbage
+// collector cannot stop a goroutine during a raw system call.
 func (x *transfer) begin(data []byte) {
 	x.mu.Lock()
 	x.data, x.moved, x.err = data[:min(len(data), writeStep)], 0, nil
@@ -48,7 +50,7 @@ func (x *transfer) end() {
 	x.mu.Unlock()
 }
 
-// quick returns a socket for a TCP connection, and other connections as they are.
+// quick wraps a TCP connection in a socket. It returns other connections unchanged.
 func quick(c net.Conn, t *wakeup) net.Conn {
 	tcp, ok := c.(*net.TCPConn)
 	if !ok {
@@ -96,7 +98,8 @@ func (s *socket) Write(b []byte) (int, error) {
 	return n + rest, err
 }
 
-// failure returns an error of the system as package net would, or nil if the call may be repeated.
+// failure wraps the error of a system call as package net would. It returns nil if there is no
+// error or the call can be retried.
 func (s *socket) failure(op string, err error) error {
 	if err == nil || err == syscall.EAGAIN || err == syscall.EINTR {
 		return nil
@@ -104,9 +107,10 @@ func (s *socket) failure(op string, err error) error {
 	return &net.OpError{Op: op, Net: "tcp", Source: s.LocalAddr(), Addr: s.RemoteAddr(), Err: os.NewSyscallError(op, err)}
 }
 
-// directTo returns a function that writes as much to a connection's socket as it accepts
-// immediately, and returns the number of bytes. If an error stopped it, writing the rest fails too.
-// Nobody else may write meanwhile. For connections that are not plain TCP, directTo returns nil.
+// directTo returns a non-blocking write function for c, or nil if c is not plain TCP. The function
+// writes as many bytes as the socket accepts immediately, and returns their number. It reports no
+// error, because a later write of the remaining bytes fails too. It must not run concurrently with
+// other writes to c.
 func directTo(c net.Conn) func(data []byte) int {
 	s, ok := c.(*socket)
 	if !ok {

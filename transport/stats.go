@@ -7,17 +7,17 @@ import (
 	"sync/atomic"
 )
 
-// LaneStats has the number of frames and bytes of one lane.
+// LaneStats counts the frames and bytes of one lane.
 type LaneStats struct{ FramesIn, FramesOut, BytesIn, BytesOut uint64 }
 
-// Stats has the counts of a Transport since it was created.
+// Stats holds the counters of a Transport since it was created.
 type Stats struct {
 	Lanes      map[string]LaneStats
 	Refused    map[string]uint64 // refused handshakes, by reason
-	BadFrames  uint64            // connections closed because a frame broke a rule
-	Busy       uint64            // refused requests, because too many of one connection were being answered
+	BadFrames  uint64            // connections closed because of an invalid frame
+	Busy       uint64            // requests refused because their connection had too many in progress
 	Reconnects uint64
-	Renewed    uint64 // connections that were replaced because they needed a new handshake
+	Renewed    uint64 // TLS connections replaced because of their age; see Config.Renew
 	Open       int    // open connections
 }
 
@@ -45,14 +45,14 @@ func (c *counters) out(l Lane, n int) {
 func (c *counters) refuse(err error) { c.refused[codeOf(err)].Add(1) }
 func (c *counters) reconnect()       { c.reconnects.Add(1) }
 
-// lost counts a connection that ended because of invalid bytes.
+// lost counts a closed connection in BadFrames if err shows that an invalid frame ended it.
 func (c *counters) lost(err error) {
 	if err != nil && errors.Is(err, ErrFrame) && !errors.Is(err, io.EOF) && !errors.Is(err, net.ErrClosed) {
 		c.bad.Add(1)
 	}
 }
 
-// Stats returns the present counts.
+// Stats returns a snapshot of the counters.
 func (t *Transport) Stats() Stats {
 	s := Stats{Lanes: map[string]LaneStats{}, Refused: map[string]uint64{}, BadFrames: t.stats.bad.Load(), Busy: t.stats.busy.Load(), Reconnects: t.stats.reconnects.Load(), Renewed: t.stats.renewed.Load()}
 	for l := Messages; l < lanes; l++ {

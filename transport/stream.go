@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// StreamLayer provides the connections of class raft, raw after the handshake. The Transport tracks
-// them and closes them all when it closes, because hashicorp/raft's own transport neither closes
-// accepted connections nor waits for them.
+// StreamLayer provides Raft with the connections of class raft, which are plain byte streams after
+// the handshake. The Transport tracks them and closes them all when it closes, because
+// hashicorp/raft's own transport neither closes accepted connections nor waits for them.
 type StreamLayer struct {
 	t      *Transport
 	in     chan net.Conn
@@ -26,8 +26,8 @@ func (l *StreamLayer) done() chan struct{} {
 	return l.closed
 }
 
-// deliver passes an accepted connection to Accept, and reports whether it was taken. While Raft is
-// not open yet, nobody takes it.
+// deliver passes an inbound connection to Accept, and reports whether Accept took it. It gives up
+// after helloTimeout, for example if Raft has not started yet.
 func (l *StreamLayer) deliver(c net.Conn) bool {
 	select {
 	case l.in <- c:
@@ -50,9 +50,9 @@ func (l *StreamLayer) Accept() (net.Conn, error) {
 	return nil, net.ErrClosed
 }
 
-// Dial opens a connection to an address, which is resolved each time. The caller must read
-// the answer to a message before it writes the next one, because the connection is renewed
-// between them.
+// Dial opens a raft connection to addr, which is resolved on every dial. The caller must read the
+// response to each message before it writes the next one, because the connection may be replaced
+// between the two (see Config.Renew).
 func (l *StreamLayer) Dial(addr string, timeout time.Duration) (net.Conn, error) {
 	ctx, done := context.WithTimeout(l.t.ctx, timeout)
 	defer done()
@@ -71,7 +71,8 @@ func (l *StreamLayer) dial(ctx context.Context, addr, member string) (*streamCon
 	return &streamConn{Conn: conn, raw: raw, t: l.t, peer: h.id}, nil
 }
 
-// Close ends Accept. The Transport closes the connections.
+// Close makes Accept return net.ErrClosed. It leaves the connections open; Transport.Close closes
+// them.
 func (l *StreamLayer) Close() error {
 	l.once.Do(func() { close(l.done()) })
 	return nil
@@ -91,14 +92,14 @@ type streamConn struct {
 	raw  net.Conn
 	t    *Transport
 	peer Identity
-	late *time.Timer // ends a connection that its dialer has not renewed; nil at the dialer
+	late *time.Timer // closes an inbound connection that is not renewed in time; nil if outbound
 }
 
 // Member returns the id of the member at the other end. With TLS, its certificate has proved the
 // id.
 func (c *streamConn) Member() string { return c.peer.Member }
 
-// ClusterID returns the cluster ID that the other end has shown in the handshake, or "".
+// ClusterID returns the cluster ID that the peer sent in the handshake, or "".
 func (c *streamConn) ClusterID() string { return c.peer.ClusterID }
 
 func (c *streamConn) Close() error {
@@ -109,9 +110,8 @@ func (c *streamConn) Close() error {
 	return nil
 }
 
-// renewedConn is a connection that this member has opened. When it needs a new handshake, it is
-// replaced by another connection before the next message. So no message is lost, and Raft does
-// not notice.
+// renewedConn is an outbound raft connection. When it is due for TLS renewal, it redials between a
+// response and the next request. So no message is lost, and Raft does not notice.
 type renewedConn struct {
 	*streamConn
 	addr     string

@@ -14,12 +14,13 @@ import (
 	"time"
 )
 
-// DefaultCluster is the name of a cluster that was given none. Members and clients must agree.
+// DefaultCluster is the cluster name that is used if none is configured. Members and clients must
+// use the same name.
 const DefaultCluster = "default"
 
-// TLS has the settings for encrypted connections. Both sides show a certificate. Its identity is
-// the URI chainmail://<cluster name>/<role>/<member id>, with the roles member, client and admin.
-// Clients may only open connections of class client. Admins use the HTTP API.
+// TLS configures mutual TLS. A certificate identifies its holder by the URI chainmail://<cluster
+// name>/<role>/<member id>, where the role is member, client or admin. Clients may only open
+// connections of class client. Admins use the HTTP API.
 type TLS struct {
 	Cluster string // the cluster's name, as in the certificates
 	// Roots and Certificate are called for each handshake, so that renewed certificates are used
@@ -43,8 +44,8 @@ const (
 // Roles returns all roles.
 func Roles() []string { return []string{RoleMember, RoleAdmin, RoleClient} }
 
-// Name returns the URI that a certificate needs. It returns an error for names that no member would
-// accept.
+// Name returns the URI that identifies the given cluster, role and id in a certificate. It returns
+// an error if members would not accept that URI.
 func Name(cluster, role, id string) (*url.URL, error) {
 	u := &url.URL{Scheme: "chainmail", Host: cluster, Path: "/" + role + "/" + id}
 	back, err := url.Parse(u.String())
@@ -58,8 +59,8 @@ func Name(cluster, role, id string) (*url.URL, error) {
 		role, id, cluster, strings.Join(Roles(), ", "))
 }
 
-// server returns the configuration of a listener. With anyClient, the dialer need not show a
-// certificate.
+// server returns the listener's TLS configuration. If anyClient is true, the dialer need not
+// present a certificate.
 func (t *TLS) server(anyClient bool) *tls.Config {
 	auth := tls.RequireAndVerifyClientCert
 	if anyClient {
@@ -72,7 +73,8 @@ func (t *TLS) server(anyClient bool) *tls.Config {
 	}
 }
 
-// spoken refuses a peer that did not name the protocol. crypto/tls accepts a peer that names none.
+// spoken rejects a peer that did not negotiate this package's ALPN protocol. By itself, crypto/tls
+// accepts a peer that offers no protocol.
 func spoken(cs tls.ConnectionState) error {
 	if cs.NegotiatedProtocol != alpn {
 		return fmt.Errorf("tls: protocol %q, not %q: %w", cs.NegotiatedProtocol, alpn, ErrProtocol)
@@ -83,10 +85,10 @@ func spoken(cs tls.ConnectionState) error {
 func (t *TLS) client() *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, NextProtos: []string{alpn},
-		// Not Certificates: this way a certificate that the listener does not accept is sent too,
-		// and the listener can say what is wrong with it.
+		// Unlike Certificates, this callback sends the certificate even if the listener will not
+		// accept it, so the listener can report what is wrong with it.
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return t.Certificate(), nil },
-		// Members are identified by their URI and not by a host name, so the chain is checked here.
+		// Members are identified by URI, not by host name, so VerifyConnection checks the chain.
 		InsecureSkipVerify: true,
 		VerifyConnection: func(cs tls.ConnectionState) error {
 			if err := spoken(cs); err != nil {
@@ -105,8 +107,7 @@ func (t *TLS) client() *tls.Config {
 	}
 }
 
-// certificate marks an error of a connection with TLS as ErrCertificate, unless the network caused
-// it.
+// certificate wraps the error of a TLS connection in ErrCertificate, unless it is a network error.
 func certificate(err error) error {
 	var op *net.OpError
 	var network net.Error
@@ -117,7 +118,7 @@ func certificate(err error) error {
 		return fmt.Errorf("the dialer uses TLS and the listener does not: %w", ErrCertificate)
 	case errors.As(err, &op) && op.Op == "remote error":
 		return fmt.Errorf("%w by the other side: %w", ErrCertificate, err)
-	case errors.As(err, &invalid) && invalid.Reason == x509.Expired: // its own text has the time, so each one would be new
+	case errors.As(err, &invalid) && invalid.Reason == x509.Expired: // x509's text contains the current time, which would defeat log deduplication
 		c := invalid.Cert
 		return fmt.Errorf("%w: it has expired or is not valid yet: it is valid from %s to %s", ErrCertificate, c.NotBefore.Format(time.RFC3339), c.NotAfter.Format(time.RFC3339))
 	case errors.As(err, &network), errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, io.ErrClosedPipe), errors.Is(err, context.Canceled):
@@ -126,8 +127,8 @@ func certificate(err error) error {
 	return fmt.Errorf("%w: %w", ErrCertificate, err)
 }
 
-// refuseTLS returns the reason of a failed handshake at the listener. If the dialer does not use
-// TLS, refuseTLS also informs the dialer.
+// refuseTLS returns the error for a TLS handshake that failed at the listener. If the dialer does
+// not use TLS, refuseTLS also sends it a plaintext REFUSED.
 func refuseTLS(c net.Conn, err error) error {
 	var plain tls.RecordHeaderError
 	if errors.As(err, &plain) && plain.Conn != nil {
@@ -138,11 +139,11 @@ func refuseTLS(c net.Conn, err error) error {
 	return certificate(err)
 }
 
-// Check returns an error if a certificate is not one of the given member. A listener calls it with
-// the id that a peer claims.
+// Check returns an error that matches ErrWrongMember unless c identifies the given member. A
+// listener calls it with the id that a peer claims. With AnyRole, it accepts every certificate.
 func (t *TLS) Check(c *x509.Certificate, member string) error { return t.check(c, RoleMember, member) }
 
-// check returns an error if a certificate does not have a role and an id.
+// check is like Check, for any role.
 func (t *TLS) check(c *x509.Certificate, role, id string) error {
 	if t.AnyRole {
 		return nil
@@ -178,8 +179,8 @@ func (t *TLS) name(u *url.URL) (role, id string, ok bool) {
 	return role, id, ok && id != "" && !strings.Contains(id, "/")
 }
 
-// ClientID returns the id in a client's certificate of a cluster. It returns an error if the
-// certificate is for somebody else.
+// ClientID returns the client id in c. It returns an error that matches ErrWrongMember if c is not
+// a client certificate for the given cluster.
 func ClientID(c *x509.Certificate, cluster string) (string, error) {
 	t := TLS{Cluster: cluster}
 	for _, u := range c.URIs {

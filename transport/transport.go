@@ -17,7 +17,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// Lane is a separate stream of one-way frames to a member. Lanes do not delay each other.
+// Lane is an independent stream of one-way frames to a member. Each lane has its own connection,
+// so lanes do not delay each other.
 type Lane uint8
 
 const (
@@ -41,49 +42,51 @@ func (id Identity) peer(addr string) Peer { return Peer{id.Member, id.Incarnatio
 
 // Handler receives frames and requests, and decides who may connect.
 type Handler interface {
-	// OnFrame receives a one-way frame. It is called in order for each connection. payload is valid
-	// only during the call. more reports that something behind the frame has already arrived, so it
-	// is better to send the reactions to both together. If OnFrame ends its goroutine, the next
-	// frame comes in a new one.
+	// OnFrame receives a one-way frame. It is called in order for each connection. payload is
+	// valid only during the call. more reports that further data is already buffered, so the
+	// handler may batch its output with that for the next frame. If OnFrame calls runtime.Goexit,
+	// reading continues in a new goroutine.
 	OnFrame(from Peer, lane Lane, kind uint8, payload []byte, more bool)
-	// OnRequest answers a request of the control class. ctx has the caller's deadline, and ends
-	// with the connection.
+	// OnRequest answers a request on a control connection. ctx has the caller's deadline, and is
+	// cancelled when the connection ends.
 	OnRequest(ctx context.Context, from Peer, kind uint8, payload []byte) ([]byte, error)
-	// OnPeerDown reports that frames sent to a member in the lane Messages may have been lost.
+	// OnPeerDown reports that frames sent to member on the Messages lane may have been lost.
 	OnPeerDown(member string)
-	// OnMissed reports that frames from a member in the lane Messages may have been lost. It is
-	// called when the member's connection has broken, and again when its next one begins.
+	// OnMissed reports that frames from member on the Messages lane may have been lost. It is
+	// called when the member's connection breaks, and again when the member reconnects.
 	OnMissed(member string)
 	// Admit returns an error for a peer that may not connect, for example ErrRemoved for a banned
 	// incarnation.
 	Admit(peer Identity, class Class) error
-	// ErrorCode returns the number under which an error of OnRequest is sent.
+	// ErrorCode returns the wire code for an error that OnRequest has returned.
 	ErrorCode(err error) uint16
 }
 
 // Answerer answers the requests of one connection, as [Handler.OnRequest] does.
 type Answerer func(ctx context.Context, kind uint8, payload []byte) ([]byte, error)
 
-// Service answers the requests of a client that has connected.
+// Service holds the request handlers for one client connection.
 type Service struct {
-	// Call begins to answer a request of the kind Calls, and does not wait. It may be nil. answer is
-	// called once, perhaps before Call returns, and does not block. Call does not keep the payload.
-	// cancel is called if nobody waits for the answer any more. It may be nil, too. All calls of a
-	// connection begin in one goroutine.
+	// Call starts a request whose kind equals Calls, and returns without waiting for the result.
+	// It must call answer exactly once, possibly before it returns; answer does not block. It must
+	// not retain payload. The transport calls cancel when the client no longer waits for the
+	// answer. Both Call and cancel may be nil. All calls of one connection start on its reader
+	// goroutine.
 	Call  func(payload []byte, answer func([]byte, error)) (cancel func())
 	Calls uint8
-	// Watch is like Call, for requests of the kind Watches. They wait for long, so they do not count
-	// for Limits.ClientCalls. A connection may have watchesPerCall times as many of them.
+	// Watch is like Call, for requests whose kind equals Watches. These are long polls, so they do
+	// not count against Limits.ClientCalls. They have their own limit per connection:
+	// watchesPerCall times Limits.ClientCalls.
 	Watch   func(payload []byte, answer func([]byte, error)) (cancel func())
 	Watches uint8
-	// Pause is called when no further request has arrived yet. So calls that came together can be
-	// handled together. It may be nil.
+	// Pause is called when no further complete request is buffered, so that the service can flush
+	// the calls that arrived together as one batch. It may be nil.
 	Pause func()
-	Rest  Answerer // answers requests of other kinds, each in a goroutine of its own
+	Rest  Answerer // answers all other kinds of requests, each in its own goroutine
 }
 
-// Config has the settings of a Transport. A Transport without a Listener and a Handler is that of
-// a client. It only sends requests, on connections of class client.
+// Config configures a Transport. If Listener and Handler are both nil, the Transport is a
+// client's: it only sends requests, on connections of class client.
 type Config struct {
 	Listener  net.Listener
 	Advertise string                                     // host:port that others dial
@@ -93,35 +96,36 @@ type Config struct {
 	Dial      func(ctx context.Context, addr string) (net.Conn, error) // nil: TCP
 	TLS       *TLS                                                     // nil: no encryption
 	// ClusterKeys are secrets that the members share. If there are any, both sides of a connection
-	// prove that they have one of them before they exchange anything else. The first is the one
-	// that a listener proves. The others are accepted, so that a key can be replaced on one member
-	// after the other.
+	// prove that they know one of them before they exchange anything else. A listener always uses
+	// the first key for its own proof. The other keys are accepted too, so that a key can be
+	// rotated one member at a time.
 	ClusterKeys [][]byte
-	// Renew is how long a connection with TLS may last. Its successor needs a new handshake, so
-	// certificates that have expired or were replaced are no longer accepted. Default 24 h.
+	// Renew is the maximum lifetime of a TLS connection. The replacement connection needs a new
+	// handshake, which rejects certificates that have since expired or been replaced. Default 24
+	// h.
 	Renew time.Duration
-	// Revoked returns an error for a member that may not connect, or for a chain with a certificate
-	// that may not be used. It must not call the Transport. nil: nothing is revoked. See
-	// DropRevoked.
+	// Revoked returns an error if the member, or a certificate in its chain, has been revoked. It
+	// must not call the Transport. If it is nil, nothing is revoked. See DropRevoked.
 	Revoked func(member string, chain []*x509.Certificate) error
-	// Diverged is called when a peer has another ring at the same placement version. It may be nil.
-	// The two then refuse all connections to each other except raft and control, through which all
-	// members find out which one is wrong.
+	// Diverged is called when a peer has a different ring at the same placement version. It may be
+	// nil. The two members then refuse all connections to each other except raft and control,
+	// which the cluster needs to find out which ring is wrong.
 	Diverged func()
-	// Clients returns what answers the requests of a client that has connected. It is called once
-	// for each connection. certificate is ROLE/ID in the client's certificate, or "" if there is
-	// none that names them. nil: clients are refused.
+	// Clients returns the Service for a new client connection. It is called once per connection.
+	// certificate is the "ROLE/ID" from the client's certificate, or "" if there is no certificate
+	// with such a name. If Clients is nil, clients are refused.
 	Clients func(client Identity, certificate string) Service
-	// AnyClient lets clients connect without a certificate, because Clients decides who they are.
-	// It reports whether the certificate, as for Clients, or the beginning of a request shows that.
-	// Until then, the client gets no place, and may send no long request.
+	// AnyClient, if set, lets clients connect without a certificate, and leaves authentication to
+	// the Service. It reports whether certificate (as for Clients) or start, the first bytes of a
+	// request, authenticates the client. Until it returns true, the connection counts against
+	// Limits.Silent instead of Limits.Clients, and may not send a request of more than 64 KiB.
 	AnyClient func(certificate string, start []byte) bool
-	// Watches is the kind of a client's requests that Service.Watch answers, or 0. The client does not
-	// limit their number.
+	// Watches is the kind of the requests that Service.Watch answers, or 0. A client's Transport
+	// does not limit how many of these are in flight.
 	Watches uint8
-	Logger  hclog.Logger // should limit repeated lines, because anybody can cause a warning
-	// HeartbeatHandler receives what heartbeats to the watched members show. nil: no heartbeats are sent. Beat
-	// is the time between two heartbeats; default 200 ms.
+	Logger  hclog.Logger // should rate-limit repeated lines, because any peer can cause a warning
+	// HeartbeatHandler receives the events of the heartbeats with the members passed to Watch. If
+	// it is nil, no heartbeats are sent. Beat is the heartbeat interval; default 200 ms.
 	HeartbeatHandler HeartbeatHandler
 	Beat             time.Duration
 
@@ -136,27 +140,27 @@ const (
 	dialFirst      = 50 * time.Millisecond
 	maxDialBackoff = 2 * time.Second
 	dialSoon       = time.Second      // how long queued frames wait for the first connection
-	dialRefused    = 60 * time.Second // after a refusal that will not change soon
-	queueBytes     = 8 << 20          // queue of one member and lane, in bytes
-	keepBytes      = 1 << 20          // memory that an empty queue keeps after a ping
+	dialRefused    = 60 * time.Second // backoff after a refusal that is unlikely to change soon
+	queueBytes     = 8 << 20          // send queue limit per member and lane
+	keepBytes      = 1 << 20          // largest idle buffer that is kept after a ping
 	defaultBeat    = 200 * time.Millisecond
 	defaultRenew   = 24 * time.Hour
-	renewLate      = 5 * time.Minute // how much later the listener ends a connection that its dialer has not renewed
-	maxRequests    = 64              // requests of one control connection at the same time; further callers wait
-	maxServed      = 4 * maxRequests // more than maxRequests, because a cancelled request is served until its handler returns
+	renewLate      = 5 * time.Minute // grace period after Config.Renew before the listener closes a connection
+	maxRequests    = 64              // concurrent requests per control connection; further callers wait
+	maxServed      = 4 * maxRequests // larger, because a cancelled request counts until its handler returns
 )
 
-// Transport has all connections of one member.
+// Transport owns all connections of one member, and these goroutines:
 //
 //	goroutine            started by        ended by                       waited for by
 //	accept loop          New               closing the listener           Close
-//	one a connection in  accept loop       its end, or Close closing it   Close
+//	inbound connection   accept loop       its end, or Close closing it   Close
 //	  and its reader     the one above     its connection's end           the one above
-//	one a request in     its connection    the handler's return; ctx      Close
-//	one a pipe out       first SendFunc    Close                          Close
+//	inbound request      its connection    the handler's return; ctx      Close
+//	writer of a pipe     first SendFunc    Close                          Close
 //	reader of a pipe     its pipe          its connection's end           Close
-//	a control's two      Request           its connection's end           Close
-//	a watched member's   Watch             Watch without it, or Close     Close
+//	control's run, send  Request           its connection's end           Close
+//	heartbeat sender     Watch             Watch without it, or Close     Close
 //	  and its reader     the one above     its connection's end           Close
 type Transport struct {
 	cfg   Config
@@ -168,7 +172,7 @@ type Transport struct {
 	stats counters
 
 	wakeup    wakeup
-	responses sync.Pool // channels of answered requests
+	responses sync.Pool // reusable response channels
 
 	conflicts conflicts
 	refused   atomic.Pointer[error] // see Refused
@@ -177,15 +181,15 @@ type Transport struct {
 	closed   bool
 	silent   bool // see Silence
 	conns    map[net.Conn]guest
-	arrived  uint64    // connections that others have opened so far
-	unknown  strangers // those of them that have not sent a HELLO yet
+	arrived  uint64    // number of inbound connections so far
+	unknown  strangers // inbound connections that are still unidentified
 	limits   Limits
-	later    map[string]bool // members that have sent maxSkipped frames of unknown kinds
+	later    map[string]bool // members assumed to run a newer version; see maxSkipped
 	pipes    map[pipeKey]*pipe
 	controls map[string]*control
 	inbound  map[pipeKey]*inbound
 	watchers map[string]*watcher
-	broken   map[string]bool // members whose connection in the lane Messages has broken
+	broken   map[string]bool // members whose inbound Messages connection has broken
 }
 
 type pipeKey struct {
@@ -196,10 +200,11 @@ type pipeKey struct {
 // inbound is the connection on which another member sends in one lane.
 type inbound struct {
 	raw  net.Conn
-	done chan struct{} // closed when its last frame was handled
+	done chan struct{} // closed once its last frame has been handled
 }
 
-// New starts to listen if there is a listener, which from now on belongs to the Transport.
+// New returns a Transport. If cfg.Listener is set, the Transport takes ownership of it and starts
+// to accept connections.
 func New(cfg Config) (*Transport, error) {
 	client := cfg.Listener == nil && cfg.Handler == nil
 	if cfg.Identity == nil || !client && (cfg.Listener == nil || cfg.Resolve == nil || cfg.Handler == nil) {
@@ -258,7 +263,7 @@ func (t *Transport) Close() error {
 	return err
 }
 
-// aged reports whether a connection that began at the given time needs a new handshake.
+// aged reports whether a TLS connection opened at began is due for renewal; see Config.Renew.
 func (t *Transport) aged(began time.Time) bool {
 	return t.cfg.TLS != nil && time.Since(began) >= t.cfg.Renew
 }
@@ -266,8 +271,8 @@ func (t *Transport) aged(began time.Time) bool {
 // pingTick returns the interval at which a connection is checked for a due ping or renewal.
 func (t *Transport) pingTick() time.Duration { return min(pingEvery, t.cfg.Renew) }
 
-// track registers a connection that this member has opened, so that Close closes it. It returns
-// false if the Transport is closed or silent.
+// track registers an outbound connection, so that Close closes it. If the Transport is closed or
+// silenced, track closes c and returns false.
 func (t *Transport) track(c net.Conn) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -372,7 +377,8 @@ func (t *Transport) serve(c net.Conn) {
 	}
 }
 
-// broke notes that the connection has broken on which a member sends in the lane Messages.
+// broke records that the inbound Messages connection from member has broken, and calls
+// Handler.OnMissed.
 func (t *Transport) broke(member string) {
 	t.mu.Lock()
 	t.broken[member] = true
@@ -380,7 +386,8 @@ func (t *Transport) broke(member string) {
 	t.cfg.Handler.OnMissed(member)
 }
 
-// unbroken notes that the member has such a connection again.
+// unbroken records that member has opened a new Messages connection. If the previous one had
+// broken, it calls Handler.OnMissed again.
 func (t *Transport) unbroken(member string) {
 	t.mu.Lock()
 	was := t.broken[member]
@@ -391,8 +398,9 @@ func (t *Transport) unbroken(member string) {
 	}
 }
 
-// takeOver closes the connection on which the member sent before, and waits until its last frame
-// was handled. Otherwise frames of the old and the new connection would be handled in any order.
+// takeOver makes c the inbound connection for a member and lane. It closes the previous connection
+// and waits until its last frame has been handled. Otherwise frames of the two connections could
+// be reordered. The caller calls done after it has handled the last frame of c.
 func (t *Transport) takeOver(c net.Conn, k pipeKey) (done func()) {
 	in := &inbound{raw: c, done: make(chan struct{})}
 	t.mu.Lock()
@@ -401,7 +409,7 @@ func (t *Transport) takeOver(c net.Conn, k pipeKey) (done func()) {
 	t.mu.Unlock()
 	if old != nil {
 		old.raw.Close()
-		<-old.done // its handler returns, as at Close
+		<-old.done // like Close, this relies on the frame handler returning
 	}
 	return func() {
 		t.mu.Lock()
@@ -413,7 +421,7 @@ func (t *Transport) takeOver(c net.Conn, k pipeKey) (done func()) {
 	}
 }
 
-// welcome does the listener's side of the handshake.
+// welcome performs the listener's side of the handshake.
 func (t *Transport) welcome(c net.Conn) (net.Conn, hello, error) {
 	c.SetDeadline(time.Now().Add(helloTimeout))
 	conn := c
@@ -441,12 +449,12 @@ func (t *Transport) welcome(c net.Conn) (net.Conn, hello, error) {
 	}
 	if err == nil {
 		if err := t.checkCluster(c, "", h); err != nil {
-			conn.Write(hello{protocol, protocol, h.class, t.cfg.Identity()}.append(nil)) // the dialer finds the same conflict
+			conn.Write(hello{protocol, protocol, h.class, t.cfg.Identity()}.append(nil)) // lets the dialer detect the conflict too
 			return nil, h, err
 		}
 		err = t.validatePeer(conn, self, h)
 	}
-	if err == nil && (h.class != ClassClient || t.cfg.AnyClient == nil) { // otherwise the client has to show first that it may call
+	if err == nil && (h.class != ClassClient || t.cfg.AnyClient == nil) { // with AnyClient, a client gets its slot only after it has authenticated
 		err = t.seat(c)
 	}
 	if err != nil {
@@ -485,7 +493,7 @@ func (t *Transport) validatePeer(conn net.Conn, self Identity, h hello) error {
 	}
 	early := class == ClassRaft || class == ClassControl
 	switch {
-	case class == ClassClient: // it has no ring, and the log does not list it
+	case class == ClassClient: // a client has no ring and is not in the placement
 		if t.cfg.Listener != nil && t.cfg.Clients == nil {
 			return fmt.Errorf("member %s serves no clients here: %w", self.Member, ErrUnlisted)
 		}
@@ -493,7 +501,7 @@ func (t *Transport) validatePeer(conn net.Conn, self Identity, h hello) error {
 	case !early && (self.ClusterID == "" || peer.ClusterID == ""):
 		return fmt.Errorf("peer %s, member %s: %w", peer.Member, self.Member, ErrNoCluster)
 	case self.Version == peer.Version && self.Version != 0 && self.RingDigest != peer.RingDigest &&
-		t.cfg.Handler.Admit(peer, ClassMessages) == nil: // the rings of a process that is not admitted mean nothing
+		t.cfg.Handler.Admit(peer, ClassMessages) == nil: // ignore the rings of a process that is not admitted
 		err := fmt.Errorf("peer %s has ring %x at placement version %d, member %s has %x: %w", peer.Member, peer.RingDigest, peer.Version, self.Member, self.RingDigest, ErrRingDiverged)
 		t.diverged(peer.Member, err)
 		if !early {
@@ -510,8 +518,9 @@ func (t *Transport) diverged(peer string, err error) {
 	}
 }
 
-// dial opens a connection and does the handshake. member is the expected member, or "" for any. The
-// handshake itself needs only a deadline, because Close closes every tracked connection.
+// dial opens a connection and performs the handshake. member is the expected peer, or "" for any.
+// It returns the connection to use and the raw one beneath TLS. The handshake needs only a
+// deadline and no cancellation, because Close closes every tracked connection.
 func (t *Transport) dial(ctx context.Context, addr string, class Class, member string) (net.Conn, net.Conn, hello, error) {
 	ctx, done := context.WithTimeout(ctx, helloTimeout)
 	defer done()
@@ -582,13 +591,14 @@ func (t *Transport) greet(ctx context.Context, raw net.Conn, addr string, class 
 	return conn, h, nil
 }
 
-// introduce proves the cluster key, sends the HELLO and reads the answer.
+// introduce runs the cluster key exchange, sends the HELLO and reads the listener's answer.
 func (t *Transport) introduce(conn net.Conn, class Class, self Identity) (hello, error) {
 	if err := t.prove(conn); err != nil {
 		return hello{}, err
 	}
 	_, lost := conn.Write(hello{protocol, protocol, class, self}.append(nil))
-	// Read even after a failed write: a listener that refuses the certificate says so and closes.
+	// Read even after a failed write: a listener that rejects the certificate sends the reason
+	// before it closes the connection.
 	h, err := readAnswer(conn)
 	if err == nil {
 		err = lost
@@ -596,14 +606,15 @@ func (t *Transport) introduce(conn net.Conn, class Class, self Identity) (hello,
 	return h, err
 }
 
-// serveFrames handles the frames of a connection, and returns why it has ended.
+// serveFrames handles the frames of a lane's connection, and returns the error that ended it.
 func (t *Transport) serveFrames(conn net.Conn, peer Peer, lane Lane) error {
 	fr := newFrameReader(conn, limit(lane.class()))
 	return t.untilReturn(peer, func() error { return t.readFrames(fr, conn, peer, lane) })
 }
 
-// untilReturn calls read in a goroutine of its own, and again whenever that goroutine ends before
-// read has returned. A reader may run an actor's handler, and that may call runtime.Goexit.
+// untilReturn runs read in a new goroutine and returns its result. If the goroutine exits before
+// read returns, it starts read again. That can happen because read may run an actor's handler,
+// which may call runtime.Goexit. A panic is logged and returned as an error.
 func (t *Transport) untilReturn(peer Peer, read func() error) (err error) {
 	for returned := false; !returned; {
 		ended := make(chan struct{})

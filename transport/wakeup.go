@@ -5,25 +5,27 @@ import (
 	"time"
 )
 
-// wakeup keeps a timer running while sockets are read. It ends by itself, at most two time slices
-// after the last read.
+// wakeup keeps a short timer pending while sockets are being read, so that the Go runtime keeps
+// preempting goroutines. The timer stops at most two time slices after the last read.
 //
-// The runtime's monitor interrupts goroutines that compute for long. In an idle program it sleeps until
-// the next timer or the next ordinary system call. So a socket may avoid those calls only while a timer
-// is near. Otherwise a goroutine that it wakes could keep the others from running.
+// The runtime's monitor thread (sysmon) preempts long-running goroutines. In an idle process it
+// sleeps until the next timer or the next ordinary system call. So a socket may use raw system
+// calls only while a timer is about to fire. Otherwise the goroutine that handles the data could
+// starve the others.
 type wakeup struct{ state atomic.Int32 }
 
 // States of a wakeup.
 const (
 	noTimer = iota
-	notRead // since the timer was set
-	wasRead
+	notRead // the timer is pending, and there was no read since it was set
+	wasRead // the timer is pending, and there was a read since it was set
 )
 
-// timeSlice is how long Go lets a goroutine run while others wait.
+// timeSlice is how long the Go scheduler lets a goroutine run before it preempts it.
 const timeSlice = 10 * time.Millisecond
 
-// keep notes a read. It reports whether the timer was running before.
+// keep records a read, and starts the timer if necessary. It reports whether the timer was already
+// pending, in which case the read may use a raw system call.
 func (t *wakeup) keep() bool {
 	if t.state.Load() == wasRead || t.state.Swap(wasRead) != noTimer {
 		return true

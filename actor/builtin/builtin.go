@@ -1,6 +1,6 @@
-// Package builtin has actor types that many applications need: Lock, Queue and Map. They only use
-// package actor, so they are also examples for it. The cluster command registers all of them. An
-// application lists the ones that it needs in chainmail.Config.Types.
+// Package builtin provides commonly needed actor types: Locks, Queues and Maps. They use only
+// package actor, so they also serve as examples of it. The cluster command registers all of them.
+// An application lists the ones that it needs in chainmail.Config.Types.
 //
 //	want := builtin.Want{Holder: host, TTL: 30_000}
 //	token, err := builtin.Acquire.Ask(ctx, node, "nightly-job", want)

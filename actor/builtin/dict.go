@@ -7,7 +7,7 @@ import (
 	"chainmail/actor"
 )
 
-// MapState is the state of a map from text to text.
+// MapState is the state of a map from strings to strings.
 type MapState struct {
 	Entries actor.Map[string, string]
 }
@@ -18,7 +18,7 @@ type Entry struct {
 	Value string `json:"value"`
 }
 
-// Range asks for the entries that come after a key.
+// Range is the request of List. It selects up to Max entries whose keys sort after After.
 type Range struct {
 	After string `json:"after"`
 	Max   int    `json:"max"`
@@ -35,8 +35,8 @@ const (
 	maxEntries = 1000
 )
 
-// Maps is the type map: many small entries under one key of the cluster. A change replicates only
-// the changed entry. The other variables are its messages.
+// Maps is the actor type "map", which stores many small entries in one actor. A write replicates
+// only the changed entry. The other variables in this block are its methods.
 var (
 	Maps = actor.NewType("map", actor.Options[MapState]{Errors: map[uint16]error{1: ErrNoEntry, 2: ErrKey}})
 

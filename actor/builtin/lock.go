@@ -12,19 +12,20 @@ import (
 // LockState is the state of a lock: a lease with a fencing token.
 type LockState struct {
 	Holder string
-	Token  uint64 // of the last lease; each new lease has a higher token, see actor.Turn.NextToken
-	Until  int64  // Unix time in milliseconds, on the owner's clock
+	Token  uint64 // fencing token of the latest lease; increases with each new one, see actor.Turn.NextToken
+	Until  int64  // expiry as Unix time in milliseconds, on the owner's clock
 }
 
-// Want asks for a lease, or extends the lease that Holder has already.
+// Want is the request of Acquire. It asks for a lease of TTL milliseconds, or renews the lease
+// that Holder already has.
 type Want struct {
 	Holder string `json:"holder"`
 	TTL    int64  `json:"ttl_ms"`
 }
 
-// Lease is a lock that somebody holds. Pass Token to the resource that the lock protects. The
-// resource must refuse a token that is lower than one it has seen, because a holder may not notice
-// in time that its lease has expired.
+// Lease describes a held lock. Left is its remaining time in milliseconds. Token is a fencing
+// token: pass it to the resource that the lock protects. The resource must refuse a token that is
+// lower than one it has seen, because a holder may not notice in time that its lease has expired.
 type Lease struct {
 	Holder string `json:"holder"`
 	Token  uint64 `json:"token"`
@@ -41,7 +42,7 @@ var (
 // maxLease prevents a mistyped duration from locking everybody out permanently.
 const maxLease = 24 * time.Hour
 
-// Locks is the type lock. The other variables are its messages.
+// Locks is the actor type "lock". The other variables in this block are its methods.
 var (
 	Locks = actor.NewType("lock", actor.Options[LockState]{Errors: map[uint16]error{1: ErrHeld, 2: ErrNoHold, 3: ErrTTL}})
 
@@ -54,7 +55,7 @@ var (
 		}
 		if left := l.left(now); left > 0 && l.Holder != w.Holder {
 			return Lease{}, fmt.Errorf("%w by %s for %d ms more", ErrHeld, l.Holder, left)
-		} else if turn := actor.Current(ctx); left <= 0 || l.Token < turn.LastToken() { // or the lease was restored
+		} else if turn := actor.Current(ctx); left <= 0 || l.Token < turn.LastToken() { // expired, or restored from a backup
 			l.Token = turn.NextToken()
 		}
 		l.Holder, l.Until = w.Holder, now.UnixMilli()+w.TTL

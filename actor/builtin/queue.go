@@ -9,7 +9,7 @@ import (
 )
 
 // QueueState is the state of a queue: waiting items, and taken items that are not acknowledged yet.
-// Keys are the numbers that Push returned.
+// The keys of both maps are the item IDs that Push returned.
 type QueueState struct {
 	Waiting actor.Map[uint64, Item]
 	Taken   actor.Map[uint64, taken]
@@ -23,12 +23,12 @@ type Item struct {
 
 type taken struct {
 	Item  Item
-	Until int64  // Unix time in milliseconds, on the owner's clock
-	Token uint64 // of this delivery
+	Until int64  // acknowledgement deadline as Unix time in milliseconds, on the owner's clock
+	Token uint64 // identifies this delivery
 }
 
-// Delivery is an item that was taken. Acknowledge it with AckDelivery before the requested time
-// is over. Otherwise it is delivered again.
+// Delivery is an item that Pull has returned. Acknowledge it with AckDelivery within Take.Within
+// milliseconds, or it is delivered again.
 type Delivery struct {
 	ID    uint64 `json:"id"`
 	Item  Item   `json:"item"`
@@ -44,7 +44,8 @@ type Receipt struct {
 // Receipt returns the message for AckDelivery and NackDelivery.
 func (d Delivery) Receipt() Receipt { return Receipt{d.ID, d.Token} }
 
-// Take asks for up to Max items. The receiver has Within milliseconds to acknowledge them.
+// Take is the request of Pull. It asks for up to Max items (default 1). The receiver has Within
+// milliseconds to acknowledge them.
 type Take struct {
 	Within int64 `json:"within_ms"`
 	Max    int   `json:"max"`
@@ -64,21 +65,21 @@ var (
 )
 
 const (
-	// takenExtra is the most bytes that a taken item needs in addition to a waiting one.
+	// takenExtra is the maximum number of bytes by which the state grows when an item is taken.
 	takenExtra = 48
-	// pushLeaves is the room that Push leaves besides the item's data. Without it, nobody could take
-	// items from a full queue.
+	// pushLeaves is the headroom in bytes that Push keeps free besides the item's data. Taking an
+	// item grows the state, so without headroom nobody could take items from a full queue.
 	pushLeaves = 128 * takenExtra
 )
 
-// Queues is the type queue. Items are delivered in the order in which they were pushed, and until
-// they are acknowledged. Items that were not acknowledged in time come first. The other variables
-// are its messages.
+// Queues is the actor type "queue". Items are delivered in the order in which they were pushed,
+// and are redelivered until they are acknowledged. Items that were not acknowledged in time come
+// first. The other variables in this block are its methods.
 var (
 	Queues = actor.NewType("queue", actor.Options[QueueState]{Errors: map[uint16]error{1: ErrNotTaken, 2: ErrWithin, 3: ErrFull}})
 
-	// Push adds an item and returns its ID, which is higher than all earlier ones of the queue. It
-	// fails with ErrFull if the state of the queue is almost as large as it may be.
+	// Push adds an item and returns its ID, which is higher than all earlier IDs of the queue. It
+	// fails with ErrFull if the queue's state is close to its size limit.
 	Push = actor.Handle(Queues, "push", func(ctx context.Context, q *QueueState, it Item) (uint64, error) {
 		if len(it.Data)+pushLeaves > actor.Current(ctx).FreeBytes() {
 			return 0, ErrFull
@@ -87,8 +88,9 @@ var (
 		q.Waiting.Set(id, Item{Data: it.Data})
 		return id, nil
 	})
-	// Pull takes items. It returns none if the queue is empty. Of an almost full queue, it takes only
-	// as many as there is room for until some are acknowledged.
+	// Pull takes items from the queue. It returns none if the queue is empty. Taking an item grows
+	// the state, so an almost full queue may return fewer items than requested until some are
+	// acknowledged.
 	Pull = actor.Handle(Queues, "take", func(ctx context.Context, q *QueueState, t Take) ([]Delivery, error) {
 		if t.Max == 0 {
 			t.Max = 1
@@ -99,7 +101,7 @@ var (
 		now, held := time.Now().UnixMilli(), q.Taken.Len()
 		q.giveBack(now)
 		fit := actor.Current(ctx).FreeBytes() / takenExtra
-		if held == 0 || q.Taken.Len() < held { // no Ack will make room, or giveBack has made some
+		if held == 0 || q.Taken.Len() < held { // no Ack can free space, or giveBack has just freed some
 			fit = max(fit, 1)
 		}
 		t.Max = min(t.Max, fit)
@@ -118,17 +120,17 @@ var (
 		}
 		return out, nil
 	})
-	// Ack removes a taken item permanently. All deliveries of an item have the same ID. So a late
-	// Ack also succeeds if another receiver has taken the item since. That one gets ErrNotTaken.
-	// AckDelivery prevents that.
+	// Ack permanently removes the taken item with the given ID. All deliveries of an item have the
+	// same ID, so a late Ack succeeds even if the item has been redelivered to another receiver.
+	// That receiver's Ack then fails with ErrNotTaken. Use AckDelivery to avoid this.
 	Ack = actor.Handle(Queues, "ack", func(_ context.Context, q *QueueState, id uint64) (actor.None, error) {
 		if !q.Taken.Delete(id) {
 			return actor.None{}, ErrNotTaken
 		}
 		return actor.None{}, nil
 	})
-	// Nack puts a taken item back immediately, whoever has taken it. After the requested time, that
-	// may be another receiver. NackDelivery prevents that.
+	// Nack returns a taken item to the queue immediately, whoever has taken it. A late Nack can
+	// therefore cancel the delivery to another receiver. Use NackDelivery to avoid this.
 	Nack = actor.Handle(Queues, "nack", func(_ context.Context, q *QueueState, id uint64) (actor.None, error) {
 		t, ok := q.Taken.Get(id)
 		if !ok {
@@ -173,7 +175,8 @@ func (q *QueueState) putBack(id uint64, t taken) {
 	q.Waiting.Set(id, t.Item)
 }
 
-// held returns the taken item of a receipt, if that is for its latest delivery.
+// held returns the taken item that r refers to, or ErrNotTaken unless r is for its latest
+// delivery.
 func (q *QueueState) held(r Receipt) (taken, error) {
 	t, ok := q.Taken.Get(r.ID)
 	if !ok || t.Token != r.Token {

@@ -2,9 +2,9 @@
 //
 //	import _ "chainmail/command/demo"
 //
-// The demo shows on one machine what the cluster does. The members are processes of the same
-// program. They are added, removed, killed and restarted while clients write and read. At the end,
-// every key is read back. The package embeds 1.5 MB of sample data.
+// The demo runs a cluster on one machine, with each member as a process of the same binary.
+// Members are added, removed, killed and restarted while clients write and read. At the end, every
+// key is read back. The package embeds 1.5 MB of sample data.
 //
 // This package may change with every version.
 package demo
@@ -43,7 +43,7 @@ type Options struct {
 	Duration time.Duration
 	Store    string
 	Keep     bool      // keep the directory with configurations and logs
-	Talk     io.Writer // progress
+	Talk     io.Writer // receives progress messages
 	TTY      bool
 }
 
@@ -51,12 +51,12 @@ const (
 	counters        = 2000
 	workers         = 8
 	requestInterval = 2 * time.Millisecond
-	startLimit      = 2 * time.Minute // machines are busy
+	startLimit      = 2 * time.Minute // generous, because the machine may be busy
 	changeLimit     = 3 * time.Minute
 	stopTimeout     = 5 * time.Second
 )
 
-// ErrInput means that the input cannot be read. Nothing was started.
+// ErrInput is returned by Run if the input file cannot be read. No member has been started then.
 var ErrInput = errors.New("input")
 
 // demo is one run of the demo.
@@ -69,8 +69,8 @@ type demo struct {
 	client  *api.Client
 	load    atomic.Pointer[load.Load] // nil before the load starts; other goroutines show its progress
 	verdict Verdict
-	windows []*load.Window // of the events in the verdict
-	planned []*load.Window // of the planned events, which should cost callers nothing
+	windows []*load.Window // latency measurement windows, one for each of verdict.Events
+	planned []*load.Window // the windows of planned events, which should not delay callers
 	began   time.Time
 	plan    []phase
 	phase   atomic.Pointer[running]
@@ -107,7 +107,8 @@ func Run(ctx context.Context, opt Options) (Verdict, error) {
 	return d.verdict, nil
 }
 
-// explained adds the directory of the logs to an error, and keeps that directory.
+// explained adds the current phase and the log directory to err, and keeps that directory from
+// being deleted.
 func (d *demo) explained(err error) error {
 	if errors.Is(err, context.Canceled) {
 		return err
@@ -251,7 +252,7 @@ func (d *demo) startLoad(ctx context.Context) error {
 	return d.warm(ctx, 1000)
 }
 
-// warm waits until n further requests were answered.
+// warm waits until the load generator has completed n more requests.
 func (d *demo) warm(ctx context.Context, n int64) error {
 	want := d.load.Load().Ops() + n
 	ctx, done := context.WithTimeout(ctx, startLimit)
@@ -306,9 +307,9 @@ func (d *demo) registered(ctx context.Context, ids []string) error {
 	})
 }
 
-// event runs do, and records how long it took, what it moved and how long callers waited meanwhile.
-// do changes the members and returns the id of its change, if there is one. Planned events should
-// cost callers nothing.
+// event runs do and records an Event: its duration, the data moved and the callers' latency
+// meanwhile. do changes the membership or restarts a member, and returns the ID of its change, if
+// any. planned marks events that should not delay callers, in contrast to crashes.
 func (d *demo) event(ctx context.Context, kind string, planned bool, do func(ctx context.Context) (id string, err error)) error {
 	ctx, done := context.WithTimeout(ctx, changeLimit)
 	defer done()
@@ -320,7 +321,7 @@ func (d *demo) event(ctx context.Context, kind string, planned bool, do func(ctx
 	}
 	id, err := do(ctx)
 	took := time.Since(began)
-	if err == nil { // a restarted member gets its keys back when it is ready
+	if err == nil { // keep measuring: a restarted member takes its keys back only once it is ready
 		err = d.warm(ctx, 300)
 	}
 	d.load.Load().Shut()
@@ -372,7 +373,7 @@ func progressNote(p chainmail.ChangeProgress) string {
 	return s
 }
 
-// ended waits until the process of a removed member has ended without an error.
+// ended waits for the process of a removed member to exit, and fails if it exits with an error.
 func (d *demo) ended(ctx context.Context, id string) error {
 	m := d.member(id)
 	d.untrack(m)
@@ -394,8 +395,8 @@ func (d *demo) member(id string) *process.Member {
 	panic("no member " + id)
 }
 
-// restartAll restarts the members one after the other, as an upgrade does: with SIGTERM, and then
-// with the same disk.
+// restartAll performs a rolling restart, as an upgrade does: each member is stopped with SIGTERM
+// and started again with the same data directory.
 func (d *demo) restartAll(ctx context.Context) error {
 	for _, m := range d.live {
 		d.phase.Load().note.Store(m.ID)
@@ -424,7 +425,7 @@ func (d *demo) startAgain(ctx context.Context, m *process.Member) error {
 	return d.ready(ctx, m)
 }
 
-// killLeader kills the process of the log's leader, and starts it again after a while.
+// killLeader kills the process of the Raft leader, and starts it again after a while.
 func (d *demo) killLeader(ctx context.Context) error {
 	id, err := d.leader(ctx)
 	if err != nil {
@@ -474,7 +475,8 @@ func (d *demo) removeDead(ctx context.Context, id string) error {
 	})
 }
 
-// leave tells a member to leave: it submits the change itself, hands its keys over and ends.
+// leave asks a member to leave. The member submits the change itself, hands over its keys and
+// exits.
 func (d *demo) leave(ctx context.Context, id string) error {
 	m := d.member(id)
 	return d.event(ctx, "leave "+id, true, func(ctx context.Context) (string, error) {

@@ -10,8 +10,8 @@ import (
 	"chainmail/internal/plural"
 )
 
-// phase is a part of the demo. Its duration in seconds on a small machine is used to estimate the
-// remaining time.
+// phase is one stage of the demo. seconds is its typical duration on a small machine, which is
+// used to estimate the remaining time.
 type phase struct {
 	name    string
 	seconds float64
@@ -45,8 +45,8 @@ const (
 	lineEvery = 5 * time.Second
 )
 
-// show updates one line on a terminal. Elsewhere it prints a line for each new phase and every few
-// seconds.
+// show displays progress until ctx is done. On a terminal it updates a single line. Otherwise it
+// prints a line for each new phase and every few seconds.
 func (d *demo) show(ctx context.Context) {
 	tick := time.NewTicker(drawEvery)
 	defer tick.Stop()
@@ -91,11 +91,12 @@ func comma(s string) string {
 	return s
 }
 
-// moved adds up what members have received in bulk, over all their restarts.
+// moved totals the keys and bytes that members have received through handoff. A member's own
+// counters reset when it restarts, so moved accumulates them across restarts.
 type moved struct {
 	mu     sync.Mutex
 	latest map[string][2]uint64 // member -> keys and bytes of its current process
-	before [2]uint64            // of processes that have ended
+	before [2]uint64            // total keys and bytes of processes that have exited
 }
 
 func (m *moved) note(id string, keys, bytes uint64) {
@@ -108,7 +109,7 @@ func (m *moved) note(id string, keys, bytes uint64) {
 	m.latest[id] = [2]uint64{max(old[0], keys), max(old[1], bytes)}
 }
 
-// lost adds the counts of a process that has ended.
+// lost moves the counts of member id into m.before after its process has exited.
 func (m *moved) lost(id string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -15,27 +15,27 @@ import (
 // Verdict is the result of the demo.
 type Verdict struct {
 	Verdict string   `json:"verdict"` // pass or fail
-	Members []string `json:"members"` // at the end
+	Members []string `json:"members"` // IDs of the members at the end of the demo
 	load.Report
 	Imported int         `json:"imported_rows"`
-	Pause    load.Pauses `json:"pause_ms"` // longest request of each key during the planned events
+	Pause    load.Pauses `json:"pause_ms"` // distribution of the worst latency per key during planned events
 	Events   []Event     `json:"changes"`
 	Seconds  float64     `json:"seconds"`
 	failures []string
 }
 
-// Event is a change, a restart or the death of a member.
+// Event is a membership change, a restart or a crash of a member during the demo.
 type Event struct {
-	ID      string      `json:"id"` // of the change; "" for a restart
+	ID      string      `json:"id"` // ID of the change; "" for a restart
 	Kind    string      `json:"kind"`
 	Seconds float64     `json:"seconds"`
-	Waited  load.Pauses `json:"waited_ms"` // longest request of each key during the event
+	Waited  load.Pauses `json:"waited_ms"` // distribution of the worst latency per key during the event
 	Keys    uint64      `json:"keys_moved"`
 	Bytes   uint64      `json:"bytes_moved"`
 }
 
-// judge passes a run if nothing was lost, read wrongly or left unanswered, and every imported row
-// was read back unchanged.
+// judge sets v.Verdict. The demo passes if some writes were acknowledged and none was lost, no
+// read was wrong, every request was answered, and all rows were imported and read back unchanged.
 func (v *Verdict) judge(rows int) {
 	for what, n := range map[[2]string]int64{
 		{"write is lost", "writes are lost"}:                                     v.Lost,
@@ -57,7 +57,7 @@ func (v *Verdict) judge(rows int) {
 	}
 }
 
-// Why says what has gone wrong, or "" if nothing has.
+// Why returns the reasons why the demo failed, or "" if it passed.
 func (v *Verdict) Why() string { return strings.Join(v.failures, ", ") }
 
 // Table writes the verdict as a table.

@@ -8,8 +8,8 @@ import (
 	"chainmail/ring"
 )
 
-// Apply returns the placement after a command, and the command's result. It never changes what p
-// refers to.
+// Apply applies a command to p and returns the new placement and the command's result. It never
+// modifies the slices and maps of p. Unless the result has CodeOK, it returns p itself.
 func Apply(p Placement, c Command) (Placement, Result) {
 	n := p
 	r := dispatch(&n, c)
@@ -81,7 +81,7 @@ func invalid(format string, args ...any) Result {
 	return Result{Code: CodeInvalid, Text: fmt.Sprintf(format, args...)}
 }
 
-// bump begins a new version.
+// bump increments the placement version.
 func (p *Placement) bump() { p.Version++ }
 
 func (p *Placement) init(c Init) Result {
@@ -101,13 +101,13 @@ func (p *Placement) init(c Init) Result {
 	return Result{}
 }
 
-// find returns the index of a member in Members. If there is none, it returns where the member
-// belongs and false.
+// find returns the index of a member in Members and true. If the member is not listed, it returns
+// the index at which to insert it and false.
 func (p *Placement) find(id string) (int, bool) {
 	return slices.BinarySearchFunc(p.Members, id, func(m Member, id string) int { return cmp.Compare(m.ID, id) })
 }
 
-// Member returns the member with an id, or false if the log does not list it.
+// Member returns the member with the given ID, or false if the placement does not list it.
 func (p *Placement) Member(id string) (Member, bool) {
 	if i, ok := p.find(id); ok {
 		return p.Members[i], true
@@ -115,9 +115,10 @@ func (p *Placement) Member(id string) (Member, bool) {
 	return Member{}, false
 }
 
-// Owner returns the member of a replica set that owns its keys of a type. This is the first one
-// that has the type and is up, complete and serving. If none is serving, it is the first that is up
-// and complete. If there is none, Owner returns "".
+// Owner returns the member of a replica set that owns the set's keys of the given type. Candidates
+// are the members that may run the type and are neither down nor refilling. The owner is the first
+// candidate in phase Serving or, failing that, the first candidate. Owner returns "" if there is
+// no candidate.
 func (p *Placement) Owner(typ string, set []string) string {
 	owner := ""
 	for _, id := range set {
@@ -133,13 +134,14 @@ func (p *Placement) Owner(typ string, set []string) string {
 	return owner
 }
 
-// edit copies the list of members and returns a member of the copy, which may be changed.
+// edit clones p.Members and returns a pointer to element i of the clone, so that the caller can
+// modify the member without affecting older placements.
 func (p *Placement) edit(i int) *Member {
 	p.Members = slices.Clone(p.Members)
 	return &p.Members[i]
 }
 
-// In reports whether a set contains a member.
+// In reports whether set contains the member with the given ID.
 func In(set []ring.Member, id string) bool {
 	return slices.ContainsFunc(set, func(m ring.Member) bool { return m.ID == id })
 }
@@ -164,7 +166,7 @@ func (p *Placement) ban(id string, inc uint64) {
 	}
 }
 
-// gaveUp reports whether a person has declared the copies of an incarnation lost.
+// gaveUp reports whether an operator has declared the copies of the incarnation b lost.
 func (p *Placement) gaveUp(b Ban) bool {
 	return slices.ContainsFunc(p.Lost, func(l Loss) bool { return slices.Contains(l.Bans, b) })
 }
@@ -185,7 +187,8 @@ func (p *Placement) register(c Register) Result {
 	if r := p.Unsupported(m); r.Code != CodeOK {
 		return r
 	}
-	// A member that no ring accepts would stop every member as soon as it is placed.
+	// Validate the ID, zone and weight now. If package ring rejected them only when the member is
+	// added to the ring, every member would fail.
 	if _, err := ring.New(ring.Params{Hash: p.Ring.Hash, VNodes: 1}, []ring.Member{{ID: m.ID, Zone: m.Zone, Weight: m.Weight}}); err != nil {
 		return invalid("%v", err)
 	}
@@ -239,7 +242,7 @@ func (p *Placement) reregister(i int, m Member, seen uint64, starts []uint64) Re
 	if old.Incarnation != m.Incarnation {
 		p.ban(m.ID, old.Incarnation)
 		p.dropReports(m.ID)
-		if old.State == Standby { // a leaving member still leaves
+		if old.State == Standby { // a member that is leaving stays marked as removed
 			next.Removed = false
 		}
 		if In(p.Base, m.ID) {
@@ -309,8 +312,8 @@ func (p *Placement) mark(c Mark) Result {
 	return Result{}
 }
 
-// phase moves a start of a member to a later phase. A command that arrives late or twice changes
-// nothing.
+// phase moves a member's current process to a later phase. A delayed or duplicate command has no
+// effect.
 func (p *Placement) phase(c PhaseCommand) Result {
 	i, ok := p.find(c.Member)
 	if !ok {

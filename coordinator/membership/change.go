@@ -35,8 +35,8 @@ func (p *Placement) change(c ChangeCommand, at int64) Result {
 	p.Single = p.Single || slices.ContainsFunc(c.Replicas, func(x Count) bool { return x.Replicas == 1 })
 	p.Previous, p.Target = p.Base, target
 	for _, id := range c.Remove {
-		// A member that died while it joined becomes a standby again, as after an abort, so it may
-		// come back and join.
+		// A member that went down while it was joining is not marked as removed. It becomes a
+		// standby again, as after an abort, so that it can join when it comes back.
 		if i, ok := p.find(id); ok && !(p.Members[i].Down && In(was, id) && !In(p.Base, id)) {
 			p.edit(i).Removed = true
 		}
@@ -53,8 +53,9 @@ func (p *Placement) change(c ChangeCommand, at int64) Result {
 	return Result{ID: ch.ID}
 }
 
-// Preview returns the member set that a change leads to and the chain to it, or the reason why the
-// change would be refused. It ignores whether another change is running.
+// Preview validates a change without applying it. It returns the target member set and the chain
+// of steps that leads there, or a Result that says why the change would be rejected. It ignores
+// whether another change is running.
 func Preview(p *Placement, c ChangeCommand) ([]ring.Member, []ring.Step, Result) {
 	if c.ExpectVersion != 0 && c.ExpectVersion != p.Version {
 		return nil, nil, Result{Code: CodeStale, Text: fmt.Sprintf("planned for version %d, but the version is %d now; plan again", c.ExpectVersion, p.Version)}
@@ -79,7 +80,7 @@ func Preview(p *Placement, c ChangeCommand) ([]ring.Member, []ring.Step, Result)
 	return target, steps, Result{}
 }
 
-// pinned refuses to remove members that hold pinned keys, unless the change has DropPinned.
+// pinned rejects a change that removes a member with pinned keys, unless DropPinned is set.
 func (p *Placement) pinned(c ChangeCommand) Result {
 	if c.DropPinned {
 		return Result{}
@@ -93,7 +94,8 @@ func (p *Placement) pinned(c ChangeCommand) Result {
 	return Result{}
 }
 
-// sameKey returns the result for a change whose idempotency key was used before.
+// sameKey reports whether the idempotency key of c was used before. If so, it also returns the
+// result: CodeUnchanged for a retry of the same change, CodeKeyReused for a different change.
 func (p *Placement) sameKey(c ChangeCommand) (Result, bool) {
 	if c.Key == "" {
 		return Result{}, false
@@ -114,7 +116,7 @@ func (p *Placement) sameKey(c ChangeCommand) (Result, bool) {
 	return Result{}, false
 }
 
-// goal returns the member set that a change leads to.
+// goal validates the members that a change adds and removes, and returns the target member set.
 func (p *Placement) goal(c ChangeCommand) ([]ring.Member, Result) {
 	if len(c.Add)+len(c.Remove)+len(c.Replicas) == 0 && !(c.Release && p.Releasable()) {
 		return nil, invalid("the change is empty; name members to add or remove, or a replica count")
@@ -145,7 +147,7 @@ func (p *Placement) goal(c ChangeCommand) ([]ring.Member, Result) {
 		case slices.Contains(c.Remove, id) || slices.Contains(c.Add[:i], id):
 			return nil, invalid("member %s cannot be added: the change names it twice", id)
 		case In(out, id):
-			continue // asking for what is true already is no error
+			continue // adding a member of the target again is not an error
 		case m.Incarnation == 0:
 			return nil, invalid("member %s has not registered yet; start it first", id)
 		}
@@ -158,8 +160,9 @@ func (p *Placement) goal(c ChangeCommand) ([]ring.Member, Result) {
 	return out, Result{}
 }
 
-// founded adds the founders to the first change, whoever submits it. A ring without them would keep
-// too few copies of each key. A change can remove a founder that never starts, and so leave it out.
+// founded adds the founders (the initial voters) to the cluster's first change, whoever submits
+// it. Without them, the first ring would store too few copies of each key. To leave out a founder
+// that never starts, the change must list it in Remove.
 func (p *Placement) founded(c ChangeCommand) (ChangeCommand, Result) {
 	if len(p.Founders) == 0 {
 		return c, Result{}
@@ -179,9 +182,9 @@ func (p *Placement) founded(c ChangeCommand) (ChangeCommand, Result) {
 	return c, Result{}
 }
 
-// removable returns OK if a change may remove a member that is not on the ring. That is so if the
-// member is down, which the leader then forgets, or if it was removed before. A standby that is up can
-// be told to leave instead.
+// removable checks whether a change may remove a member that is not in the target set. It may if
+// the member is already leaving or removed, or if it is a standby that is down, which the leader
+// then unregisters. A standby that is up must be told to leave instead.
 func (p *Placement) removable(id string) Result {
 	switch m, ok := p.Member(id); {
 	case !ok && slices.ContainsFunc(p.Banned, func(b Ban) bool { return b.Member == id }):
@@ -199,8 +202,8 @@ func (p *Placement) isDown(id string) bool {
 	return m.Down
 }
 
-// start begins the first of the given steps, or ends the change if there is none. It keeps the
-// present version.
+// start begins the first of the given steps. If there is none, it begins the next shift (see
+// Shift), or else ends the change. It does not increment the version.
 func (p *Placement) start(steps []ring.Step, at int64) {
 	p.Reports = nil
 	p.StageBegan, p.StepBegan = p.Version, p.Version
@@ -228,9 +231,9 @@ func (p *Placement) start(steps []ring.Step, at int64) {
 	p.states()
 }
 
-// conclude moves the running change to the history. because is the reason if no person asked for
-// that end. It becomes part of the placement, so all versions of the program must produce the
-// same text.
+// conclude ends the running change with the given outcome and moves it to the history. because
+// gives the reason if no operator asked for this outcome. The text becomes part of the replicated
+// state, so every version of the binary must produce exactly the same text.
 func (p *Placement) conclude(o Outcome, because string, at int64) {
 	if p.Running == nil {
 		return
@@ -244,9 +247,9 @@ func (p *Placement) conclude(o Outcome, because string, at int64) {
 	p.Running, p.Counts = nil, nil
 }
 
-// Changes returns the running change, if any, and then the ended ones, newest first. A change that
-// replaced another one also does the rest of that one. So it is returned with the members and
-// replica counts that it took over.
+// Changes returns the running change, if any, followed by the ended ones, newest first. A change
+// that retargeted another one inherits its unfinished work, so the returned Add, Remove and
+// Replicas include the inherited entries.
 func (p *Placement) Changes() []Change {
 	out := slices.Clone(p.History)
 	if p.Running != nil {
@@ -264,13 +267,13 @@ func (p *Placement) Changes() []Change {
 	return out
 }
 
-// withRest returns a list with the members of an older one that a change has not named again.
+// withRest returns list, followed by the IDs in older that are not in named.
 func withRest(list, older, named []string) []string {
 	rest := slices.DeleteFunc(slices.Clone(older), func(id string) bool { return slices.Contains(named, id) })
 	return slices.Concat(list, rest)
 }
 
-// states sets every member's state according to the ring.
+// states recomputes the State of every member from Base, Next and Target.
 func (p *Placement) states() {
 	p.Members = slices.Clone(p.Members)
 	for i := range p.Members {
@@ -289,8 +292,8 @@ func (p *Placement) states() {
 	}
 }
 
-// Steps returns the rest of the chain, from Base to Target. It treats members as down that are down
-// now.
+// Steps returns the remaining steps of the running change, from Base to Target, or nil if no step
+// is active. Their order depends on which members are down now.
 func Steps(p *Placement) []ring.Step {
 	if p.Stage == StageStable {
 		return nil
@@ -299,7 +302,7 @@ func Steps(p *Placement) []ring.Step {
 	if err != nil {
 		return nil
 	}
-	// The active step stays first, whatever has been marked since it began.
+	// The active step stays first, even if members were marked down or up since it began.
 	if len(steps) > 0 && !slices.Equal(steps[0].Next, p.Next) {
 		rest, err := ring.Chain(p.Next, p.Target, p.isDown)
 		if err == nil {
@@ -325,8 +328,8 @@ func stepTo(base, next []ring.Member) ring.Step {
 	return s
 }
 
-// advance ends the present stage. The command must name the present version and stage, and all
-// needed reports must have arrived.
+// advance ends the current stage of the active step. The command must name the current version and
+// stage, and all required reports must have arrived.
 func (p *Placement) advance(c Advance, at int64) Result {
 	if p.Stage == StageStable || c.Version != p.Version || c.Stage != p.Stage {
 		return Result{Code: CodeStale, Text: fmt.Sprintf("made for version %d, stage %s, but now it is version %d, stage %s", c.Version, c.Stage, p.Version, p.Stage)}
@@ -366,8 +369,8 @@ func (p *Placement) running(ref ChangeRef) Result {
 	return Result{Code: CodeUnknownChange, ID: ref.ID, Text: fmt.Sprintf("no change %q is running", ref.ID)}
 }
 
-// abort ends the running change after the last finished step. The active step is given up, and the
-// members of Base stay. Finished steps are not undone. To undo them, submit an ordinary change.
+// abort ends the running change at its last finished step. The active step is abandoned, and Base
+// remains the ring. Finished steps are not undone; that takes a new change.
 func (p *Placement) abort(ref ChangeRef, at int64) Result {
 	if r := p.running(ref); r.Code != CodeOK {
 		return r

@@ -21,19 +21,19 @@ var (
 )
 
 const (
-	// MaxCommand is the largest size of an encoded command.
+	// MaxCommand is the maximum size of an encoded command, in bytes.
 	MaxCommand = 1 << 20
 
 	snapshotMagic   = "CMSN"
 	snapshotVersion = 1
 	snapshotHead    = 4 + 1 + 3 + 8 // magic, version, cluster version, zero, length of the body
-	// MaxSnapshot is the largest size of a snapshot's body.
+	// MaxSnapshot is the maximum size of a snapshot's body, in bytes.
 	MaxSnapshot = 256 << 20
 )
 
-// Encode returns the log entry of a command: a format byte, followed by JSON. The format is the
-// lowest cluster version that allows the command. So a program that cannot read a command stops at
-// it, and can tell which version it needs.
+// Encode encodes a command as a Raft log entry: a format byte, followed by JSON. The format is the
+// lowest cluster version that allows the command. A binary that is too old for a command can
+// therefore stop at that entry and report which version it needs.
 func Encode(c Command) ([]byte, error) {
 	c.Format = format(c)
 	b, err := json.Marshal(c)
@@ -48,7 +48,8 @@ func Encode(c Command) ([]byte, error) {
 
 func format(c Command) uint8 { return uint8(needs(reflect.ValueOf(c))) }
 
-// Decode parses a log entry. It refuses unknown fields and trailing bytes.
+// Decode parses a Raft log entry written by Encode. It rejects unknown fields and trailing bytes.
+// An error matches ErrShort, ErrVersion or ErrCorrupt.
 func Decode(b []byte) (Command, error) {
 	var c Command
 	if len(b) == 0 {
@@ -72,9 +73,9 @@ func Decode(b []byte) (Command, error) {
 	return c, nil
 }
 
-// Meaningless reports whether an entry is not a command of any version of this program. Every
-// command begins with the number of its format, and its JSON repeats that number. Later versions
-// will do the same, so all versions agree on which entries are meaningless.
+// Meaningless reports whether no version of this software, past or future, could have written b as
+// a command. Every command starts with a format byte, and its JSON repeats that number. Future
+// versions must keep this layout, so that all versions agree on which entries are meaningless.
 func Meaningless(b []byte) bool {
 	if _, err := Decode(b); err == nil {
 		return false
@@ -110,7 +111,7 @@ func Snapshot(p *Placement) ([]byte, error) {
 	return append(out, sum[:]...), nil
 }
 
-// Restore parses the output of Snapshot.
+// Restore parses the output of Snapshot. An error matches ErrShort, ErrVersion or ErrCorrupt.
 func Restore(b []byte) (*Placement, error) {
 	if len(b) < snapshotHead+sha256.Size {
 		return nil, fmt.Errorf("restore snapshot of %d bytes: %w", len(b), ErrShort)
@@ -142,11 +143,11 @@ func Restore(b []byte) (*Placement, error) {
 	return p, nil
 }
 
-// Digest returns a fingerprint of a placement. Equal placements have equal digests on every member.
-// Members with different versions of the program compare digests too. So a new field must be left
-// out of the JSON until something sets it.
+// Digest returns a hash of a placement. Equal placements have equal digests on every member.
+// Members that run different versions also compare digests, so a new field must be omitted from
+// the JSON while it is unset.
 func Digest(p *Placement) uint64 {
-	b, err := json.Marshal(p) // struct order and sorted map keys: the same bytes everywhere
+	b, err := json.Marshal(p) // deterministic: fields are in struct order, map keys are sorted
 	if err != nil {
 		panic("membership: placement cannot be encoded: " + err.Error())
 	}

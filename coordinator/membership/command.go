@@ -2,11 +2,11 @@ package membership
 
 import "chainmail/ring"
 
-// Command is one log entry. Format is the version of its encoding. Exactly one of the other fields
-// is set, apart from At.
+// Command is the content of one Raft log entry. Format is the version of its encoding. Apart from
+// Format and At, exactly one field is set.
 type Command struct {
 	Format uint8
-	At     int64 // Unix milliseconds on the proposer's clock; for people only
+	At     int64 // Unix milliseconds on the proposer's clock; informational only
 
 	Init        *Init
 	Register    *Register
@@ -33,59 +33,64 @@ type Init struct {
 	Replicas  int
 	Limits    Limits
 	Founders  []string `json:",omitempty"` // the initial voters, which the first change places on the ring
-	// ClusterVersion is what the cluster has until its first ring is formed. That ring raises it to
+	// ClusterVersion is the cluster version until the first ring is formed. It is then raised to
 	// the highest version that all members support.
 	ClusterVersion int `json:",omitempty"`
 }
 
-// Register lists a member, or updates its incarnation, start or address.
+// Register adds a member to the placement, or updates its incarnation, start ID or address.
 //
-// A new incarnation of a member of Base makes it refilling. For a member that is only in Next,
-// filling starts again. A banned incarnation is refused.
+// A member of Base that registers a new incarnation is marked as refilling. A member that is only
+// in Next has to fill its ranges again. A banned incarnation is rejected.
 //
-// A new start of the same incarnation is noted in Member.Marked. That start may have lost what was
-// not durable yet, and other members may lack its last writes.
+// A restart with the same incarnation is recorded in Member.Marked, because the member may have
+// lost writes that were not durable yet, and other members may lack its last writes.
 type Register struct {
-	Member Member // only ID, Incarnation, Start, Address, HTTP, Zone, Weight, NonVoter, Program and Supports are used
-	// Seen is the incarnation of the member that the process saw in the log, or 0 for none. If the
-	// log lists neither Seen nor the new incarnation, the command comes late from an older process.
-	// It must not replace the running one.
+	// Of Member, only ID, Incarnation, Start, Address, HTTP, Zone, Weight, NonVoter, Program and
+	// Supports are used.
+	Member Member
+	// Seen is the member's incarnation in the placement that the registering process has read, or
+	// 0 for none. If the placement now lists neither Seen nor the new incarnation, this is a
+	// delayed command from an older process. It is rejected, so that it cannot displace the
+	// running process.
 	Seen uint64
-	// Starts are the numbers of earlier starts of the incarnation that the process knows. If the
-	// log lists a start that is not among them, the process has an older state of its store, or its
-	// command is late.
+	// Starts are the IDs of the incarnation's earlier starts (see Member.Start) that the process
+	// knows of. If the placement lists a start that is not among them, either the process runs on
+	// an outdated copy of its store, or the command was delayed.
 	Starts []uint64 `json:",omitempty"`
-	// Placed reports that this incarnation was on the ring. If the log no longer lists it, the
-	// others have continued without its copies, and the member must begin without them. Bans have
-	// the same effect, but only the newest bans are kept.
+	// Placed is true if this incarnation has been on the ring. If the placement no longer lists
+	// it, the cluster has moved on without its copies, and the member must start again without
+	// them. A ban has the same effect, but only the newest bans are kept.
 	Placed bool `json:",omitempty"`
-	// Types are the actor types of the member's program, sorted by name. nil differs from empty: a
-	// member that does not report its types counts as having all.
+	// Types are the actor types of the member's binary, sorted by name. nil differs from empty: it
+	// means that the member does not report its types, and is assumed to have all.
 	Types []Type
 }
 
-// ChangeCommand submits a change. With Retarget, it replaces the running change. A Retarget that
-// names nothing restarts the active step of the running change with the members that are up now.
+// ChangeCommand submits a change. With Retarget, it replaces the running change. A command that
+// names no member and no replica count is rejected, unless it releases a kept member.
 type ChangeCommand struct {
-	Add, Remove       []string
-	Replicas          []Count `json:",omitempty"` // new replica counts, sorted by type
-	Release           bool    `json:",omitempty"` // move the keys of kept members that are back; every change also does this at its end
-	ExpectVersion     uint64  // 0: any
-	Key               string  // idempotency key, "" for none
+	Add, Remove []string
+	Replicas    []Count `json:",omitempty"` // new replica counts, sorted by type
+	// Release asks to move the keys of kept members that are back (see Kept). Every change also
+	// does this at its end.
+	Release           bool   `json:",omitempty"`
+	ExpectVersion     uint64 // reject the change at any other version; 0 accepts any
+	Key               string // idempotency key, "" for none
 	Retarget          bool
 	DropPinned        bool `json:",omitempty"` // allow removing members that hold pinned keys, which are then lost
 	AllowMissingTypes bool `json:",omitempty"` // allow adding members that lack actor types of others
 	By, Why           string
 }
 
-// Advance ends the present stage of the active step. It is refused if the version or the stage is
-// no longer the one that it names.
+// Advance ends the current stage of the active step. It is rejected with CodeStale unless Version
+// and Stage still match the placement.
 type Advance struct {
 	Version uint64
 	Stage   Stage
 }
 
-// ChangeRef names a change. "" is the running one.
+// ChangeRef identifies a change. An empty ID means the running change.
 type ChangeRef struct{ ID string }
 
 // Mark records whether a member is down. It applies only to the incarnation that was observed.
@@ -95,7 +100,8 @@ type Mark struct {
 	Down        bool
 }
 
-// PhaseCommand moves one start of a member to its next phase. Only the member itself proposes it.
+// PhaseCommand moves a member's process, identified by Incarnation and Start, to a later phase.
+// Only the member itself proposes it.
 type PhaseCommand struct {
 	Member             string
 	Incarnation, Start uint64
@@ -105,60 +111,63 @@ type PhaseCommand struct {
 // LimitsCommand sets the transfer limits.
 type LimitsCommand struct{ Limits Limits }
 
-// DeclareLost gives up the copies of the named incarnations. The other members then fill from the
-// complete sources that are left. The command must name every member of the ring that is down or
-// refilling. Members that are down are banned, so they come back empty.
+// DeclareLost declares the copies of the named incarnations permanently lost. The other members
+// then fill from the remaining sources that have all their data. The command must name every
+// member of the ring that is down or refilling. Incarnations that are down are banned, so those
+// members come back empty.
 type DeclareLost struct {
 	Bans          []Ban
 	ExpectVersion uint64
 	By, Why       string
 }
 
-// Unregister removes a standby member from the log and bans its incarnation. It has no effect if the
-// log lists another incarnation by then, because the decision was not about that one.
+// Unregister removes a standby member from the placement and bans its incarnation. It is rejected
+// if the placement lists another incarnation by then, because the decision to remove the member
+// was about the old one.
 type Unregister struct {
 	Member      string
 	Incarnation uint64 `json:",omitempty"` // 0: any
 }
 
-// Upgrade raises the version of the cluster. Every listed member must support it. With a Type, it
-// finishes the rollout of that type's newest schema version instead.
+// Upgrade raises the cluster version to To, which every listed member must support. If Type is
+// set, it instead finalizes the rollout of that type's newest schema version.
 type Upgrade struct {
 	To   int
 	Type string `json:",omitempty" since:"2"`
 }
 
-// Watch begins to announce the changes of all keys of a type that begin with a prefix, or ends that.
+// Watch starts or ends a feed, which collects the changes of all keys of a type whose names have a
+// prefix. See Watched.
 type Watch struct {
 	Type, Prefix string `json:",omitempty" since:"2"`
-	End          uint64 `json:",omitempty" since:"2"` // the id of the Watched that ends; 0: begin
+	End          uint64 `json:",omitempty" since:"2"` // ID of the feed to end; 0 starts a feed
 }
 
-// Code is the result of a command.
+// Code classifies the result of a command.
 type Code uint8
 
 const (
 	CodeOK        Code = iota
-	CodeUnchanged      // took effect before, or changes nothing
+	CodeUnchanged      // the command was applied before, or has no effect
 	CodeStale          // the expected version or stage has changed
 	CodeRunning        // another change is running; ID names it
 	CodeUnknownMember
 	CodeUnknownChange
 	CodeInvalid // the command is wrong; Text says how to correct it
 	CodeBanned
-	CodeNotReady  // reports are missing; Text names the member
+	CodeNotReady  // the step is paused or waits for a member; see Text
 	CodeKeyReused // the idempotency key was used for another change
 	CodePinned    // a member that the change removes holds pinned keys
-	// CodeSuperseded: the log lists a start of the incarnation that the registering process does
-	// not know.
+	// CodeSuperseded means that the placement lists a start of the incarnation that the
+	// registering process does not know of. See Register.Starts.
 	CodeSuperseded
-	CodeTypes // a member's actor types do not fit those of the cluster
-	// CodeVersion: the cluster's version does not allow the command, or a member's program does not
-	// support that version.
+	CodeTypes // a member's actor types conflict with those of the cluster
+	// CodeVersion means that the cluster version does not allow the command, or that a member's
+	// binary does not support the cluster version.
 	CodeVersion
 )
 
-// Result is what became of a command. It is the same on every member.
+// Result is the outcome of applying a command. It is the same on every member.
 type Result struct {
 	Code    Code
 	Text    string

@@ -9,13 +9,14 @@ import (
 	"chainmail/ring"
 )
 
-// A step stays in the stage switch only while its members can end it. In that stage each write
-// needs a majority of the next replica set too. So a member that dies while joining would block
-// keys whose present replicas are all there. In the stage copy, an absent member does no harm.
+// A step stays in the switch stage only while the members that it needs are available. In that
+// stage, each write also needs a majority of the next replica set. A member that dies while
+// joining could therefore block keys whose current replicas are all up. In the copy stage, an
+// unavailable member blocks no writes.
 //
-// Going back from a stage is always safe, because each write also had its quorum in Base.
+// Restarting a step is always safe, because every write also reached a quorum in Base.
 
-// weaker reports whether a member has gone down or lost its memory since the old placement.
+// weaker reports whether any member has gone down or lost its data since the old placement.
 func (p *Placement) weaker(old *Placement) bool {
 	return slices.ContainsFunc(p.Members, func(m Member) bool {
 		o, ok := old.Member(m.ID)
@@ -23,16 +24,20 @@ func (p *Placement) weaker(old *Placement) bool {
 	})
 }
 
-// reordered reports whether a member is back that was down. The step of another one that is still down
-// may come first now. Programs for cluster version 1 do not notice that.
+// reordered reports whether a member of Base has come back up during the copy stage. That can
+// change the order of the steps: the step for another member that is still down may now come
+// first. It returns false at cluster version 1, because binaries of that version lack this check.
 func (p *Placement) reordered(old *Placement) bool {
 	return p.Cluster() >= 2 && p.Stage == StageCopy &&
 		slices.ContainsFunc(p.Base, func(m ring.Member) bool { return old.isDown(m.ID) && !p.isDown(m.ID) })
 }
 
-// replan starts the chain from Base again if the active step cannot end because a member is absent.
-// It always does so in the stage switch. In the stage copy it does so only if another step now
-// comes first. It also starts again if the step would now move different keys with one replica.
+// replan recomputes the chain from Base and restarts it in these cases:
+//   - The step would now move different single-replica keys, or take them from a member that is
+//     down.
+//   - In the switch stage, the step needs an unavailable member, or the joining member has lost
+//     its data.
+//   - In the copy stage, the step needs an unavailable member, and another step now comes first.
 func (p *Placement) replan(old *Placement, at int64) {
 	steps, err := ring.Chain(p.Base, p.Target, p.isDown)
 	if err != nil { // cannot happen: both ends were checked when the change began
@@ -51,8 +56,9 @@ func (p *Placement) replan(old *Placement, at int64) {
 	p.start(steps, at)
 }
 
-// forgot reports whether the member that joins in this step has restarted without its memory. It
-// must then copy everything again. A member of Base to which this happens is refilling instead.
+// forgot reports whether the member that joins in this step has lost its data, that is, has a new
+// incarnation. It must then copy everything again. (A member of Base that loses its data is marked
+// as refilling instead.)
 func (p *Placement) forgot(old *Placement) bool {
 	return slices.ContainsFunc(p.Next, func(x ring.Member) bool {
 		m, _ := p.Member(x.ID)
@@ -61,13 +67,13 @@ func (p *Placement) forgot(old *Placement) bool {
 	})
 }
 
-// WithoutGone returns a change that replaces the running one because members of its target are
-// gone. It returns false if no member is gone, or if a person has paused the change. gone reports
-// whether the cluster should continue without a member that is down. joins is true for a member
-// that is not on the ring yet.
+// WithoutGone returns a command that retargets the running change to exclude members that are
+// gone. The callback gone reports whether the cluster should give up on a member that is down;
+// joins is true if the member is not in Base yet. WithoutGone returns false if no change is
+// running, the change is paused, or no member of the target is gone.
 //
-// For each member that died while it joined, a member that was about to leave stays, so that the
-// cluster does not shrink. One also stays if the whole target is gone.
+// For each member that died while joining, one member that was about to leave stays instead, so
+// that the cluster does not shrink. One also stays if all members of the target are gone.
 func WithoutGone(p *Placement, gone func(m Member, joins bool) bool) (ChangeCommand, bool) {
 	if p.Running == nil || p.Running.Paused {
 		return ChangeCommand{}, false

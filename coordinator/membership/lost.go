@@ -32,17 +32,18 @@ func (p *Placement) declareLost(c DeclareLost) Result {
 	}
 	p.bump()
 	p.Lost = append(slices.Clip(p.Lost), Loss{Version: p.Version, Bans: slices.Clone(c.Bans), By: c.By, Why: c.Why})
-	p.Watched = nil // keys may go back to earlier states, and no feed would show that
+	p.Watched = nil // end all feeds: keys may roll back, which a feed cannot report
 	for _, b := range c.Bans {
 		p.giveUp(b)
 	}
 	return Result{}
 }
 
-// giveUp makes all members stop waiting for a member's copies. A member that is down counts as
-// empty from now on. If it could return with its copies, old state would reappear beside what was
-// written since. A member that is up and refilling has no old copies. Either way, GivenUp stays set
-// until the member has filled again, also for a new incarnation.
+// giveUp marks a member's copies as lost, so that nobody waits for them any more. A member that is
+// down is also banned and counts as empty from now on. If it could return with its copies, stale
+// state would reappear beside newer writes. A member that is up and refilling has no stale copies
+// and needs no ban. In both cases, GivenUp stays set until the member has refilled, even across
+// incarnations.
 func (p *Placement) giveUp(b Ban) {
 	i, _ := p.find(b.Member)
 	m := p.edit(i)
@@ -56,13 +57,13 @@ func (p *Placement) giveUp(b Ban) {
 	p.unkeep(b.Member)
 }
 
-// is reports whether a loss was recorded by this command. A command whose outcome was unknown is
-// sent again.
+// is reports whether l is the loss that this command recorded. It detects the retry of a command
+// whose outcome was unknown.
 func (c DeclareLost) is(l Loss) bool {
 	return (c.ExpectVersion == 0 || l.Version == c.ExpectVersion+1) && slices.Equal(l.Bans, c.Bans) && l.By == c.By && l.Why == c.Why
 }
 
-// missing returns the members of the ring that cannot be asked for copies and for which f is true.
+// missing returns the members of Base or Next that are down or refilling and satisfy f.
 func (p *Placement) missing(f func(m Member) bool) (out []string) {
 	for _, m := range p.Members {
 		if (In(p.Base, m.ID) || In(p.Next, m.ID)) && (m.Down || m.Refilling) && f(m) {
@@ -72,7 +73,8 @@ func (p *Placement) missing(f func(m Member) bool) (out []string) {
 	return out
 }
 
-// LostAt returns the version of the newest loss, or 0 if nothing was lost.
+// LostAt returns the placement version at which copies were last declared lost, or 0 if they never
+// were.
 func (p *Placement) LostAt() uint64 {
 	if len(p.Lost) == 0 {
 		return 0

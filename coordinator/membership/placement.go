@@ -5,24 +5,24 @@ import (
 	"chainmail/ring"
 )
 
-// Stage is how far the active step is.
+// Stage is the stage of the active step.
 type Stage uint8
 
 const (
-	// StageStable: no step is active, and Base equals Next.
+	// StageStable means that no step is active. Base equals Next.
 	StageStable Stage = iota
-	// StageCopy: the receivers pull copies in bulk. Quorums are still those of Base alone.
+	// StageCopy means that the receivers pull copies in bulk. Quorums still come from Base alone.
 	StageCopy
-	// StageSwitch: quorums need members of both Base and Next. Only what changed since the bulk
-	// copy still moves.
+	// StageSwitch means that an operation needs a quorum in both Base and Next. The receivers pull
+	// only what has changed since the bulk copy.
 	StageSwitch
 )
 
-// State is whether a member is on the ring, or is leaving it.
+// State says whether a member is a standby, is on the ring, or is leaving it.
 type State uint8
 
 const (
-	// Standby members are listed in the log and own nothing.
+	// Standby members are listed in the placement, but are not on the ring and own no keys.
 	Standby State = iota
 	// Active members are in the target set.
 	Active
@@ -30,51 +30,57 @@ const (
 	Leaving
 )
 
-// Phase is how far one start of a member is, from its first entry in the log to its end. It decides
-// who owns keys but never affects quorums: a member counts as a replica in every phase. Within one
-// start the phase only moves forward.
+// Phase is the lifecycle phase of a member's process, from its registration to its shutdown. The
+// phase decides who owns keys but never affects quorums: a member counts as a replica in every
+// phase. Until the next restart, it only moves forward: Starting, Serving, Stopping, Stopped.
 type Phase uint8
 
 const (
 	// Serving members own their keys.
 	Serving Phase = iota
-	// Starting members were on the ring before this start. Other replicas own their keys until the
-	// member knows that the log lists its new start.
+	// Starting members were already on the ring and have just restarted. Other replicas own their
+	// keys until the member sees its new start ID in the placement.
 	Starting
-	// Stopping members hand their keys to the other replicas and then end.
+	// Stopping members pass the ownership of their keys to the other replicas and then exit.
 	Stopping
-	// Stopped members have shut down cleanly. They are down until another start registers.
+	// Stopped members have shut down cleanly. They are down until they restart and register.
 	Stopped
 )
 
-// Member is what the log knows about one member.
+// Member is the placement's record of one member.
 type Member struct {
-	ID          string `json:"id"`
-	Incarnation uint64 `json:"incarnation"`        // 0: the member has not registered yet, or its copies were declared lost while it was down
-	Start       uint64 `json:"start,omitempty"`    // random number of this start of the incarnation; 0: not reported
-	GivenUp     bool   `json:"given_up,omitempty"` // a person has declared its copies lost, and it has not filled again
-	Address     string `json:"address"`            // host:port of the cluster transport
-	HTTP        string `json:"http"`               // host:port of the HTTP API, "" if none
-	Zone        string `json:"zone,omitempty"`
-	Weight      int    `json:"weight"`
-	State       State  `json:"state"`
-	Phase       Phase  `json:"phase,omitempty"`
-	Down        bool   `json:"down,omitempty"`
-	// Refilling members lost their copies. They count in no quorum for a key until they have filled
-	// it.
+	ID string `json:"id"`
+	// Incarnation is 0 if the member has not registered yet, or if its copies were declared lost
+	// while it was down.
+	Incarnation uint64 `json:"incarnation"`
+	// Start is the start ID, a random number that changes with every restart of the member. It is
+	// 0 if the member has not reported one.
+	Start uint64 `json:"start,omitempty"`
+	// GivenUp is set from when an operator declares the member's copies lost until it has
+	// refilled.
+	GivenUp bool   `json:"given_up,omitempty"`
+	Address string `json:"address"` // host:port of the cluster transport
+	HTTP    string `json:"http"`    // host:port of the HTTP API, "" if none
+	Zone    string `json:"zone,omitempty"`
+	Weight  int    `json:"weight"`
+	State   State  `json:"state"`
+	Phase   Phase  `json:"phase,omitempty"`
+	Down    bool   `json:"down,omitempty"`
+	// Refilling is set for a member that has lost its copies. It does not count in the quorum of a
+	// key until it has filled that key again.
 	Refilling bool `json:"refilling,omitempty"`
-	// Marked is the revision at which Incarnation, Start, Down or Refilling last changed. A reader
-	// that has skipped revisions sees by it that one of them changed in between.
+	// Marked is the revision at which Incarnation, Start, Down or Refilling last changed. It lets
+	// a reader that has skipped revisions detect such a change, even one that was reverted.
 	Marked uint64 `json:"marked,omitempty"`
-	// Removed members were taken off the ring by a change. They hand over what they hold and leave
-	// the log. A new incarnation or another change can bring them back.
+	// Removed is set for a member that a change has removed. The member hands over its copies and
+	// is then unregistered. A new incarnation or another change can bring it back.
 	Removed bool `json:"removed,omitempty"`
 	// NonVoter members never get a Raft vote.
 	NonVoter bool `json:"non_voter,omitempty"`
-	// Types is the id of the member's TypeSet. 0: the member has not reported its types, and counts
-	// as having all.
+	// Types is the ID of the member's TypeSet. 0 means that the member has not reported its types
+	// and is assumed to have all.
 	Types uint64 `json:"types,omitempty"`
-	// Program is the version of the member's program, for people.
+	// Program is the version of the member's binary. It is informational only.
 	Program  string           `json:"program,omitempty"`
 	Supports upgrade.Versions `json:"supports,omitzero"` // cluster versions
 }
@@ -85,45 +91,48 @@ type Ban struct {
 	Incarnation uint64 `json:"incarnation"`
 }
 
-// Placement is the state of the replicated log. Every member derives its behaviour from it. It is a
-// value: Apply returns a new Placement and never changes slices or maps of the old one.
+// Placement is the membership state that Raft replicates. Every member derives its behaviour from
+// it. It is immutable: Apply returns a new Placement and never modifies the slices or maps of the
+// old one.
 //
-// It has many fields because it is all that the log knows, and many methods because every question
-// about it is answered here, from that value alone.
+// It has many fields because it is the entire replicated state, and many methods because all
+// queries on that state are pure functions of it.
 type Placement struct {
 	ClusterID string `json:"cluster_id"` // 128 random bits in hex, set by the first entry
-	// Revision grows by one with every entry that changes something. It orders placements with the
-	// same version.
+	// Revision grows by one with every command that changes the placement. It orders placements
+	// that have the same version.
 	Revision uint64 `json:"revision"`
-	// At is Command.At of the entry that made this revision. Snapshots do not have it, so it is 0
-	// after one was restored.
+	// At is Command.At of the command that produced this revision. Snapshots omit it, so it is 0
+	// after a restore.
 	At int64 `json:"-"`
-	// Version grows whenever quorums may change. That is so for a change of Stage, Base, Next or
-	// the replica counts, for a new incarnation or refilling mark of a member of Base or Next, and
-	// when copies are declared lost.
+	// Version grows whenever quorums may change: when Stage, Base, Next or the replica counts
+	// change, when a member of Base or Next gets a new incarnation or starts or stops refilling,
+	// and when copies are declared lost.
 	Version uint64 `json:"version"`
 
-	// Previous and Target are the ends of the running change. They are equal if none runs. Base and
-	// Next are the ends of the active step. They are equal if the stage is stable. All four are
-	// sorted by id.
+	// Previous and Target are the member sets before and after the running change. They are equal
+	// if no change is running. Base and Next are the member sets before and after the active step.
+	// They are equal in StageStable. All four are sorted by ID.
 	Previous []ring.Member `json:"previous"`
 	Target   []ring.Member `json:"target"`
 	Base     []ring.Member `json:"base"`
 	Next     []ring.Member `json:"next"`
 	Stage    Stage         `json:"stage"`
-	// StageBegan is the version at which the present stage of the active step began. Reports of
-	// copied and filled ranges name it.
+	// StageBegan is the version at which the current stage of the active step began. Copied and
+	// Filled reports carry it to identify their stage.
 	StageBegan uint64 `json:"step"`
-	// StepBegan is the version at which the active step began. Pulls for the step name it.
+	// StepBegan is the version at which the active step began. Pulls carry it to identify their
+	// step.
 	StepBegan uint64 `json:"began"`
 
 	Members []Member `json:"members"` // sorted by id
-	// Founders are the ids of the members that form the ring together. It is empty as soon as they
-	// have. See founded.
+	// Founders are the IDs of the initial voters, which the first change puts on the ring. It is
+	// empty once the first ring exists. See founded.
 	Founders []string `json:"founders,omitempty"`
-	// Banned has the incarnations that were replaced or removed last, at most MaxBanned of them. A
-	// late command or process of a banned incarnation is refused. An incarnation that was dropped
-	// from this list counts as a new one, which is in no quorum until it has filled.
+	// Banned lists the incarnations that were most recently replaced or removed, at most MaxBanned
+	// of them. Delayed commands and old processes of a banned incarnation are rejected. An
+	// incarnation that has dropped off this list is treated as a new one, so it counts in no
+	// quorum until it has filled.
 	Banned []Ban `json:"banned,omitempty"`
 
 	Ring ring.Params `json:"ring"`
@@ -131,26 +140,27 @@ type Placement struct {
 	// or 0 for the default. The default is the count of type "".
 	Replicas map[string]int `json:"replicas"`
 	Counts   []Count        `json:"counts,omitempty"`    // replica counts that the running change leads to, sorted by type
-	Former   []Count        `json:"former,omitempty"`    // replica counts that changes have replaced
-	Single   bool           `json:"single,omitempty"`    // keys with one replica may have been used
+	Former   []Count        `json:"former,omitempty"`    // earlier counts; Register accepts them
+	Single   bool           `json:"single,omitempty"`    // single-replica keys may exist
 	Kept     []Kept         `json:"kept,omitempty"`      // oldest first
-	Shift    *Shift         `json:"shift,omitempty"`     // nil unless the active step leaves the ring as it is
-	TypeSets []TypeSet      `json:"type_sets,omitempty"` // of the members, oldest first
+	Shift    *Shift         `json:"shift,omitempty"`     // set if the active step is a Shift
+	TypeSets []TypeSet      `json:"type_sets,omitempty"` // the members' actor types, oldest first
 
 	Running *Change  `json:"running,omitempty"`
 	History []Change `json:"history,omitempty"` // ended changes, newest last, at most MaxHistory
-	// Reports of the active step and of refilling members, in the order in which they arrived.
+	// Reports are the Copied and Filled reports for the current stage, in order of arrival.
 	Reports   []Report  `json:"reports,omitempty"`
 	Limits    Limits    `json:"limits"`
 	Lost      []Loss    `json:"lost,omitempty"` // copies that were declared lost, newest last
 	Pins      []Pin     `json:"pins,omitempty"`
-	Recovered *Recovery `json:"recovered,omitempty"` // how the log was formed again last; nil: never
-	// ClusterVersion decides which commands and fields the log may have. 0: 1, from logs of earlier
-	// programs. See package upgrade.
+	Recovered *Recovery `json:"recovered,omitempty"` // the last recovery; nil if there was none
+	// ClusterVersion decides which commands and fields may appear in the Raft log. 0 means 1, and
+	// occurs in state written by older binaries. See package upgrade.
 	ClusterVersion int `json:"cluster_version,omitempty"`
-	// Watched names the keys whose changes are announced, because somebody watches them together.
+	// Watched lists the key prefixes that have a feed.
 	Watched []Watched `json:"watched,omitempty" since:"2"`
-	// Schemas has the schema version that may be written, for the types with one above 0.
+	// Schemas maps an actor type to the schema version that members may write. Types at version 0
+	// are omitted.
 	Schemas map[string]int `json:"schemas,omitempty" since:"2"`
 }
 
@@ -167,7 +177,7 @@ type Limits struct {
 	MaxConcurrent int   `json:"max_concurrent"`
 }
 
-// Loss records that a person declared the copies of some incarnations lost.
+// Loss records that an operator declared the copies of some incarnations lost.
 type Loss struct {
 	Version uint64 `json:"version"`
 	Bans    []Ban  `json:"bans"`
@@ -175,25 +185,26 @@ type Loss struct {
 	Why     string `json:"why,omitempty"`
 }
 
-// What is the content of a report.
+// What is the kind of a Report.
 type What uint8
 
 const (
-	// Copied: the member has copied the ranges that it gains, up to a small rest.
+	// Copied reports that the member has finished the bulk copy of the ranges that it gains. A
+	// small remainder may still be missing.
 	Copied What = iota + 1
-	// Filled: the member has filled every changed range of the step that it will hold. These
-	// include ranges that it held before.
+	// Filled reports that the member has filled every range whose replica set changes in the step
+	// and includes the member afterwards. This includes ranges that it already held.
 	Filled
-	// Refilled: the member holds every range of Base again.
+	// Refilled reports that a refilling member holds all its ranges of Base again.
 	Refilled
-	// Single: a key with one replica is about to be used for the first time. It waits until the log
-	// has recorded that such keys exist.
+	// Single reports that a single-replica key is about to be used for the first time. The key
+	// waits until Placement.Single records that such keys exist.
 	Single
 )
 
-// Report is what one member reports about the active step or about its refilling. It counts only if
-// its incarnation is the listed one. A Copied or Filled report must also be about the present
-// stage.
+// Report is a member's progress report on the active step or on its refilling. It is ignored
+// unless Incarnation matches the placement. A Copied or Filled report is also ignored unless it is
+// for the current stage.
 type Report struct {
 	Member      string `json:"member"`
 	Incarnation uint64 `json:"incarnation"`
@@ -221,22 +232,22 @@ type Change struct {
 	By       string   `json:"by,omitempty"`
 	Why      string   `json:"why,omitempty"`
 	Outcome  Outcome  `json:"outcome"`
-	Because  string   `json:"because,omitempty"` // why it ended, if no person asked for that
+	Because  string   `json:"because,omitempty"` // why it ended, unless an operator ended it
 	Paused   bool     `json:"paused,omitempty"`
 	Started  uint64   `json:"started_version"`
 	Ended    uint64   `json:"ended_version,omitempty"`
 	Steps    int      `json:"steps"`      // steps in the chain
 	StepDone int      `json:"steps_done"` // steps that have ended
-	// Unix milliseconds on the clock of the member that proposed the entry. They are for people
-	// only: no decision depends on them.
+	// StartedAt and EndedAt are Unix milliseconds on the clock of the member that proposed the
+	// command. They are informational only: no decision depends on them.
 	StartedAt int64 `json:"started_at"`
 	EndedAt   int64 `json:"ended_at,omitempty"`
 }
 
-// MaxHistory is how many ended changes a placement keeps. A change's idempotency key is forgotten
-// with the change.
+// MaxHistory is the maximum number of ended changes that a placement keeps. The idempotency key of
+// a change expires when the change drops out of the history.
 const MaxHistory = 64
 
-// MaxBanned is how many bans a placement keeps. Bans of incarnations whose copies were declared
-// lost are kept beyond that.
+// MaxBanned is the maximum number of bans that a placement keeps. The oldest ban is evicted first,
+// but bans of incarnations whose copies were declared lost are evicted last.
 const MaxBanned = 128

@@ -10,9 +10,10 @@ import (
 // Waiter is a member that the active step waits for.
 type Waiter struct {
 	Member string `json:"member"`
-	What   What   `json:"what,omitempty"` // the missing report; 0 if the member only has to be up and complete
-	Down   bool   `json:"down,omitempty"`
-	Why    string `json:"why"`
+	// What is the missing report, or 0 if the member only has to be up and not refilling.
+	What What   `json:"what,omitempty"`
+	Down bool   `json:"down,omitempty"`
+	Why  string `json:"why"`
 }
 
 // String returns a text that names the member, the missing report, and why it is needed.
@@ -28,15 +29,15 @@ func (w Waiter) String() string {
 	return s
 }
 
-// Waiting returns the members that the next advance still needs. If there are none, the advance may
-// be proposed.
+// Waiting returns the members that the active step is waiting for. If there are none, the leader
+// may propose an Advance.
 //
 // A step can end only when all members that gain ranges have filled them, and a majority of each
-// changed replica set holds the copies. Both stages therefore need the same members. In copy, these
-// must be up and complete, and members that gain ranges must report copied. In switch, all of them
-// must report filled.
+// changed replica set holds the copies. Both stages therefore need the same members. In the copy
+// stage, they must be up and not refilling, and those that gain ranges must report Copied. In the
+// switch stage, all of them must report Filled.
 //
-// Members whose copies were declared lost while they were down are needed in neither stage.
+// Neither stage waits for members whose copies were declared lost while they were down.
 func Waiting(p *Placement) []Waiter {
 	switch p.Stage {
 	case StageCopy:
@@ -54,12 +55,13 @@ func Ready(p *Placement) bool {
 	return p.Stage != StageStable && !p.Running.Paused && len(Waiting(p)) == 0
 }
 
-// absent returns the members that are down or refilling and that the active step needs to end.
+// absent returns the members that the active step needs but that are down or refilling.
 func (p *Placement) absent() []Waiter { return p.awaited(0, p.fit, p.fit) }
 
-// awaited returns the members that the active step still needs. These are members that gain ranges
-// and for which done is false. They are also members for which holds is false, in replica sets that
-// change and in which fewer than a majority hold the copies.
+// awaited returns the members that the active step is still waiting for:
+//   - members that gain ranges and for which done is false
+//   - members for which holds is false, in each changed replica set where holds is true for less
+//     than a majority
 func (p *Placement) awaited(what What, done, holds func(id string) bool) []Waiter {
 	base, next, err := p.Layouts()
 	if err != nil {
@@ -97,8 +99,7 @@ func (p *Placement) awaited(what What, done, holds func(id string) bool) []Waite
 	return out
 }
 
-// once returns a function that calls f only once for each member. A member is in many of the
-// replica sets that change.
+// once memoizes f. It saves work because each member appears in many replica sets.
 func once(f func(id string) bool) func(id string) bool {
 	known := map[string]bool{}
 	return func(id string) bool {
@@ -111,9 +112,9 @@ func once(f func(id string) bool) func(id string) bool {
 	}
 }
 
-// majority returns how many members of a replica set must hold its copies. Members whose copies
-// were declared lost while they were down have none. If fewer than a majority are left, all of
-// those must hold the copies. The others count again after they have filled from them.
+// majority returns how many members of a replica set must hold its copies. This is a majority, or
+// the number of members that are not vacant if that is smaller. Vacant members have no copies, and
+// count again after they have filled from the others.
 func majority(set []string, vacant func(id string) bool) int {
 	n := 0
 	for _, id := range set {
@@ -124,22 +125,23 @@ func majority(set []string, vacant func(id string) bool) int {
 	return min(n, len(set)/2+1)
 }
 
-// fit reports whether a member can take part in a step now: it is up, and it has not lost its
-// copies.
+// fit reports whether a member can take part in a step now: it is neither down nor refilling.
 func (p *Placement) fit(id string) bool {
 	m, _ := p.Member(id)
 	return !m.Down && !m.Refilling
 }
 
-// vacant reports whether a member's copies were declared lost while it was down. It counts in no
-// quorum until it is back and has filled all its ranges, whatever they are by then.
+// vacant reports whether a member's copies were declared lost while it was down, and it has not
+// registered since. Such a member counts in no quorum until it has come back and filled all the
+// ranges that it has by then.
 func (p *Placement) vacant(id string) bool {
 	m, _ := p.Member(id)
 	return m.Incarnation == 0 && m.Refilling
 }
 
-// reported reports whether a member's present incarnation has made a report for the present stage.
-// A refilling member cannot have filled a step, because it has too few copies.
+// reported reports whether a member's current incarnation has sent the given report for the
+// current stage. The Filled report of a refilling member does not count, because the member still
+// lacks copies.
 func (p *Placement) reported(id string, what What) bool {
 	m, _ := p.Member(id)
 	if what == Filled && m.Refilling {
@@ -148,8 +150,8 @@ func (p *Placement) reported(id string, what What) bool {
 	return slices.Contains(p.Reports, Report{id, m.Incarnation, p.StageBegan, what})
 }
 
-// MissingMembers returns how many more members the ring needs for the largest replica count in use. Until
-// they join, keys have fewer copies than they should.
+// MissingMembers returns how many more members the ring needs to satisfy the largest replica count
+// in use. Until they join, keys are under-replicated.
 func (p *Placement) MissingMembers() int {
 	if len(p.Base) == 0 {
 		return 0

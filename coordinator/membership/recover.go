@@ -2,38 +2,43 @@ package membership
 
 import "slices"
 
-// Recovery records that a person has formed the log again, because a majority of its voters was lost.
+// Recovery records that an operator has recovered from the loss of a majority of the voters, by
+// starting a new Raft log from the surviving members.
 type Recovery struct {
-	Version uint64   `json:"version"` // the first version of the new log
-	Lost    []string `json:"lost"`    // voters of the old log that the new one began without
-	At      int64    `json:"at"`      // Unix milliseconds; for people only
+	Version uint64   `json:"version"` // the first placement version of the new log
+	Lost    []string `json:"lost"`    // voters of the old log that the new one leaves out
+	At      int64    `json:"at"`      // Unix milliseconds; informational only
 	By      string   `json:"by,omitempty"`
 	Why     string   `json:"why,omitempty"`
-	Forgot  []Gap    `json:"forgot,omitempty"` // what this log and the ones before it lack, oldest first
+	Forgot  []Gap    `json:"forgot,omitempty"` // versions skipped by all recoveries, oldest first
 }
 
-// Gap has the versions between two others. Only a lost log may have had them.
+// Gap is the range of placement versions strictly between After and Before, which a recovery
+// skipped. Such versions can have existed only in a lost Raft log.
 type Gap struct {
 	After  uint64 `json:"after"`
 	Before uint64 `json:"before"`
 }
 
-// recoveryGap is what a new log leaves free for numbers that only lost members have seen. Its own
-// numbers begin at the next multiple, so people recognise them.
+// recoveryGap separates the versions, revisions, terms and indexes of a recovered Raft log from
+// those of the old one, of which lost members may have seen more. The new log starts at the next
+// multiple of recoveryGap, which operators can recognise easily.
 const recoveryGap = 1_000_000
 
-// Beyond returns the first number of a new log after a number of the old one.
+// Beyond returns the version, revision, term or index at which a recovered Raft log starts, given
+// the last known value n of the old log. It is the next multiple of one million above n.
 func Beyond(n uint64) uint64 { return (n/recoveryGap + 1) * recoveryGap }
 
-// Generation returns 1 for a number of the first log, 2 for one of the log that was formed next, and
-// so on.
+// Generation returns which Raft log a version, revision, term or index belongs to: 1 for the
+// original log, 2 for the log after the first recovery, and so on.
 func Generation(n uint64) uint64 { return n/recoveryGap + 1 }
 
-// Recover returns the placement with which a new log begins. p is the newest one that is left.
+// Recover returns the initial placement of a recovered Raft log. p is the newest placement that
+// survived.
 //
-// The version is above everything that any member has seen. So replicas refuse messages from members
-// that continue with the old log. A running change ends at its base ring, where every write is; its
-// next stage may be known only to lost members.
+// The new version is higher than any that a member has seen, so replicas reject messages from
+// members that still use the old log. A running change is aborted at its base ring, which has
+// every write. It cannot continue, because only the lost members may know of its next stage.
 func Recover(p Placement, r Recovery) Placement {
 	after := p.Version
 	if p.Running != nil {
@@ -47,17 +52,19 @@ func Recover(p Placement, r Recovery) Placement {
 	}
 	r.Forgot = append(r.Forgot, Gap{after, p.Version})
 	p.Recovered = &r
-	p.Watched = nil // the lost log may have ended a feed, which then lacks changes
+	// End all feeds. The lost log may have ended one, which would then have missed changes.
+	p.Watched = nil
 	return p
 }
 
-// IsInLostLog reports whether only a lost log may have had a version. A member that has seen this version may
-// have dropped keys that other members got then. So its copies prove nothing.
+// IsInLostLog reports whether a placement version can have existed only in a lost Raft log. A
+// member that has seen such a version may have dropped keys that moved to other members at that
+// version, so its copies cannot be relied on. It returns false if r is nil.
 func (r *Recovery) IsInLostLog(version uint64) bool {
 	return r != nil && slices.ContainsFunc(r.Forgot, func(g Gap) bool { return g.After < version && version < g.Before })
 }
 
-// Began returns the version at which the log was formed again, or 0 if r is nil.
+// Began returns the first placement version of the recovered Raft log, or 0 if r is nil.
 func (r *Recovery) Began() uint64 {
 	if r == nil {
 		return 0

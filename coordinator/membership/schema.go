@@ -6,19 +6,18 @@ import (
 	"strings"
 )
 
-// A program stores the states of each actor type in one schema version, and can read that version and
-// the earlier ones. The log decides which version may be written:
-//
-//   - Until the rollout of a version is finished, members that would write it own no keys of the type.
-//     So these members can be stopped or rolled back at any time.
-//   - A rollout is finished when a majority of the ring has the version and no running member on the
-//     ring lacks it, or when a person finalizes it. It cannot be undone.
+// A binary writes the state of each actor type in one schema version, and can read that version
+// and all earlier ones. The placement decides which version may be written:
+//   - Until the rollout of a version is finished, members that would write it own no keys of the
+//     type. They can therefore be stopped or rolled back at any time.
+//   - A rollout finishes when a majority of the ring has the version and no running member of the
+//     ring lacks it, or when an operator finalizes it. This cannot be undone.
 
-// SchemaPrefix begins the entries of Type.Methods that stand for schema versions: one for each
-// version above 0.
+// SchemaPrefix is the prefix of the pseudo-methods in Type.Methods that encode the schema version.
+// There is one such entry for each version above 0.
 const SchemaPrefix = "@form"
 
-// Schema returns the schema version in which the program stores states of the type.
+// Schema returns the schema version in which the member's binary writes the state of the type.
 func (t Type) Schema() (version int) {
 	for _, m := range t.Methods {
 		if strings.HasPrefix(m, SchemaPrefix) {
@@ -28,8 +27,8 @@ func (t Type) Schema() (version int) {
 	return version
 }
 
-// Rollout is the state of an actor type of which members have another schema version than the
-// cluster.
+// Rollout describes an actor type for which some members have a different schema version from the
+// one that the cluster may write.
 type Rollout struct {
 	Type    string   `json:"type"`
 	Version int      `json:"version"`          // the schema version that may be written
@@ -38,7 +37,8 @@ type Rollout struct {
 	Behind  []string `json:"behind,omitempty"` // members with a lower version
 }
 
-// schemasOnRing returns the schema version of each member on the ring that has a type.
+// schemasOnRing returns the schema version of a type by member ID, for the members on the ring
+// that have the type.
 func (p *Placement) schemasOnRing(typ string) map[string]int {
 	versions := map[string]int{}
 	for _, m := range p.Members {
@@ -50,7 +50,8 @@ func (p *Placement) schemasOnRing(typ string) map[string]int {
 	return versions
 }
 
-// versionedTypes returns the types of which some member has a schema version above 0, or had one.
+// versionedTypes returns the sorted names of the types whose schema version is above 0, either in
+// the cluster or on some member.
 func (p *Placement) versionedTypes() []string {
 	names := slices.Collect(maps.Keys(p.Schemas))
 	for _, set := range p.TypeSets {
@@ -64,8 +65,8 @@ func (p *Placement) versionedTypes() []string {
 	return slices.Compact(names)
 }
 
-// Rollouts returns the types whose members on the ring do not all have the cluster's schema version,
-// sorted by type.
+// Rollouts returns a Rollout for each type for which some member on the ring has a different
+// schema version from the cluster, sorted by type.
 func (p *Placement) Rollouts() (out []Rollout) {
 	for _, typ := range p.versionedTypes() {
 		r, versions := Rollout{Type: typ, Version: p.Schemas[typ]}, p.schemasOnRing(typ)
@@ -84,8 +85,9 @@ func (p *Placement) Rollouts() (out []Rollout) {
 	return out
 }
 
-// finishRollouts raises the schema versions whose rollouts are finished. A member that is stopping
-// does not count as running, so that the last member can hand its keys over.
+// finishRollouts raises the cluster's schema version of each type whose rollout is finished. A
+// stopping member does not count as running. Otherwise the last member with the old version could
+// not pass its keys to anybody.
 func (p *Placement) finishRollouts() {
 	for _, r := range p.Rollouts() {
 		versions, lowest := p.schemasOnRing(r.Type), r.Newest
@@ -106,7 +108,7 @@ func (p *Placement) finishRollouts() {
 	}
 }
 
-// finalizeSchema finishes the rollout of a type because a person has asked for it.
+// finalizeSchema finishes the rollout of a type at an operator's request.
 func (p *Placement) finalizeSchema(typ string) Result {
 	if len(p.Knowing(typ, "")) == 0 {
 		return invalid("no member has the actor type %q", typ)
@@ -127,10 +129,11 @@ func (p *Placement) setSchema(typ string, version int) {
 	p.Schemas = schemas
 }
 
-// MayOwn reports whether members whose program has the type t may own its keys.
+// MayOwn reports whether a member whose binary defines a type as t may own keys of that type. It
+// may if its schema version equals the cluster's, and may not if its version is higher.
 //
-// A member with a lower schema version than the cluster cannot read the keys that were converted. It
-// leaves all keys to the others if each key has a replica among those.
+// A member with a lower version cannot read keys that were already converted. It may own keys only
+// if so many members are behind that a replica set could consist of them alone.
 func (p *Placement) MayOwn(t Type) bool {
 	version := p.Schemas[t.Name]
 	if t.Schema() >= version {

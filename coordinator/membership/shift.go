@@ -10,19 +10,20 @@ import (
 	"chainmail/ring"
 )
 
-// Kept is a member that was down when a step began. Its keys with one replica stay with it, because
-// nobody else has them. They wait until the member is back, or until a person declares its copies
-// lost. All other keys move on without it.
+// Kept records a member that was down when a step began. Its single-replica keys stay assigned to
+// it, because no other member has them. They are unavailable until the member is back, or until an
+// operator declares its copies lost. All other keys move without it.
 type Kept struct {
 	Member string        `json:"member"`
-	Ring   []ring.Member `json:"ring"` // Base when the step began; it determines which keys are kept
+	Ring   []ring.Member `json:"ring"` // Base when the step began; selects the kept keys
 }
 
-// Shift is a step that does not change the ring. Either it changes a replica count by one, or it
-// moves the keys of a kept member that is back. One of the two fields is set.
+// Shift is a step that leaves the ring unchanged. It either raises or lowers a replica count by
+// one, or releases a kept member that is back, by moving its single-replica keys to where the ring
+// places them. Exactly one field is set.
 type Shift struct {
 	Count   *Count `json:"count,omitempty"`
-	Release string `json:"release,omitempty"` // id of the last member of Kept; its keys move to where the ring places them
+	Release string `json:"release,omitempty"` // ID of the member to release, the last in Kept
 }
 
 // Count is the replica count of an actor type. Type "" is the default.
@@ -73,16 +74,16 @@ func without(kept []Kept, id string) []Kept {
 	return slices.DeleteFunc(slices.Clone(kept), func(k Kept) bool { return k.Member == id })
 }
 
-// Keeps reports whether a member is in Kept. Its keys with one replica wait for it, or stay with it
-// until a change has moved them.
+// Keeps reports whether a member is in Kept. If so, its single-replica keys stay assigned to it,
+// whatever the ring says, until a change moves them.
 func (p *Placement) Keeps(id string) bool {
 	return slices.ContainsFunc(p.Kept, func(k Kept) bool { return k.Member == id })
 }
 
-// Layout returns where keys are before the active step.
+// Layout returns the assignment of keys to members before the active step.
 func (p *Placement) Layout() (ring.Layout, error) { return layout(p.Ring, p.Base, p.Kept) }
 
-// Layouts returns where keys are before and after the active step.
+// Layouts returns the assignment of keys to members before and after the active step.
 func (p *Placement) Layouts() (base, next ring.Layout, err error) {
 	if base, err = p.Layout(); err == nil {
 		next, err = layout(p.Ring, p.Next, p.NextKept())
@@ -107,7 +108,8 @@ func layout(params ring.Params, set []ring.Member, kept []Kept) (l ring.Layout, 
 // width is a replica count before and after the active step.
 type width struct{ base, next int }
 
-// widths returns the replica counts that keys may have, in ascending order.
+// widths returns the distinct replica counts in use, in ascending order. It omits pinned types,
+// and omits a count of 1 unless single-replica keys may exist.
 func (p *Placement) widths() []width {
 	next := p.NextReplicas()
 	var out []width
@@ -120,8 +122,9 @@ func (p *Placement) widths() []width {
 	return out
 }
 
-// keep adds members that are down to Kept when a step begins, if there are keys with one replica.
-// It leaves out members whose copies were declared lost, because there is nothing to wait for.
+// keep runs when a step begins. If single-replica keys may exist, it adds the members of Base that
+// are down to Kept. It skips members whose copies were declared lost, because there is nothing to
+// wait for.
 func (p *Placement) keep() {
 	if p.Running == nil || !slices.ContainsFunc(p.widths(), func(w width) bool { return w.base == 1 }) {
 		return
@@ -133,11 +136,12 @@ func (p *Placement) keep() {
 	}
 }
 
-// unkeep removes a member from Kept because its copies are gone. Its keys with one replica start
-// empty where the ring places them.
+// unkeep removes a member from Kept because its copies are lost. Its single-replica keys start
+// empty on the members that the ring assigns them to.
 func (p *Placement) unkeep(id string) { p.Kept = without(p.Kept, id) }
 
-// settle removes members from Kept whose keys are where the ring places them.
+// settle drops trailing entries of Kept whose ring equals Base. Their keys are already where the
+// ring places them.
 func (p *Placement) settle() {
 	for n := len(p.Kept); n > 0 && slices.Equal(p.Kept[n-1].Ring, p.Base); n-- {
 		p.Kept = slices.Clip(p.Kept[:n-1])
@@ -147,9 +151,10 @@ func (p *Placement) settle() {
 	}
 }
 
-// Shifts returns the steps of the running change that follow after the changes of the ring. There
-// is one for each kept member that is back, and one for each replica more or less. The last kept
-// member is released first, because the keys of the others can be determined without it.
+// Shifts returns the steps of the running change that come after all ring changes: one for each
+// kept member that is back, and one for each increment or decrement of a replica count. Kept
+// members are released newest first, because the keys of older entries do not depend on newer
+// ones.
 func (p *Placement) Shifts() (out []Shift) {
 	if p.Running == nil {
 		return nil
@@ -160,8 +165,8 @@ func (p *Placement) Shifts() (out []Shift) {
 	return append(out, CountSteps(p, p.Counts)...)
 }
 
-// CountSteps returns the steps to new replica counts. Each changes the number of copies of one type
-// by one.
+// CountSteps returns the steps that lead to the given replica counts. Each step raises or lowers
+// the count of one type by one.
 func CountSteps(p *Placement, counts []Count) (out []Shift) {
 	for _, c := range counts {
 		for n := p.Count(c.Type); n != c.Replicas; {
@@ -176,12 +181,12 @@ func CountSteps(p *Placement, counts []Count) (out []Shift) {
 	return out
 }
 
-// CountsAfter returns the replica counts that a change leads to. If the change replaces the running
-// one, it keeps the counts of that one that it does not name.
+// CountsAfter returns the replica counts that a change leads to. A change that replaces the
+// running one inherits its counts for the types that it does not name itself.
 func (p *Placement) CountsAfter(c ChangeCommand) []Count { return countsWith(c.Replicas, p.Counts) }
 
-// countsWith returns counts with those of an older list whose types they do not name, sorted by
-// type.
+// countsWith merges two lists of counts and sorts the result by type. For a type that is in both,
+// counts overrides older.
 func countsWith(counts, older []Count) []Count {
 	out := slices.Clone(counts)
 	for _, x := range older {
@@ -193,8 +198,8 @@ func countsWith(counts, older []Count) []Count {
 	return out
 }
 
-// outOfReach returns why the replica count of a type cannot be raised from one now, or "" if it
-// can. A member that is away may have the only copies of its keys.
+// outOfReach returns why the replica count of a type cannot be raised above 1 now, or "" if it
+// can. The obstacle is an unavailable member, which may have the only copies of its keys.
 //
 // The text becomes part of the placement (see conclude), so it must never change.
 func (p *Placement) outOfReach(typ string) string {
@@ -220,8 +225,8 @@ func (p *Placement) Releasable() bool {
 	return p.Running == nil && len(p.Kept) > 0 && p.isBack(p.Kept[len(p.Kept)-1].Member)
 }
 
-// takesFromDead reports whether the active step takes keys with one replica from a member that is
-// down.
+// takesFromDead reports whether the active step would copy single-replica keys from a member that
+// is down.
 func (p *Placement) takesFromDead() bool {
 	dead := func(id string) bool { m, _ := p.Member(id); return m.Down && m.Incarnation != 0 }
 	base, next, err := p.Layouts()
@@ -241,8 +246,8 @@ func (p *Placement) has(typ string) bool {
 	return ok
 }
 
-// replaces adds the counts that a change replaces to Former. Programs of members may still have
-// them until they are restarted.
+// replaces records in Former the replica counts that a change is about to replace. The binaries of
+// members may still ask for those counts until they are redeployed.
 func (p *Placement) replaces(counts []Count) {
 	for _, c := range counts {
 		if old := (Count{c.Type, p.Count(c.Type)}); !slices.Contains(p.Former, old) {
@@ -251,7 +256,8 @@ func (p *Placement) replaces(counts []Count) {
 	}
 }
 
-// planned reports whether a type had a replica count earlier, or is about to get it.
+// planned reports whether n is a former replica count of a type, or the count that the running
+// change leads to.
 func (p *Placement) planned(typ string, n int) bool {
 	if p.Replicas[typ] == 0 && typ != "" && p.planned("", n) {
 		return true
@@ -259,7 +265,7 @@ func (p *Placement) planned(typ string, n int) bool {
 	return slices.Contains(p.Former, Count{typ, n}) || slices.Contains(p.Counts, Count{typ, n})
 }
 
-// counted checks the replica counts that a change asks for.
+// counted validates the replica counts that a change asks for.
 func (p *Placement) counted(c ChangeCommand) Result {
 	for i, x := range c.Replicas {
 		switch have := p.Count(x.Type); {

@@ -29,7 +29,7 @@ func (c Code) String() string {
 	return name([]string{"ok", "unchanged", "stale", "change-running", "unknown-member", "unknown-change", "invalid", "banned", "not-ready", "key-reused", "pinned", "superseded", "types", "cluster-version"}, uint8(c))
 }
 
-// parse returns the number of a name, for JSON.
+// parse returns the index of b in names. It implements the UnmarshalText methods.
 func parse(names []string, b []byte) (uint8, error) {
 	for i, n := range names {
 		if n == string(b) {

@@ -11,28 +11,28 @@ import (
 	"chainmail/ring"
 )
 
-// Pinned is the replica count of types with pinned keys. Each key of such a type names a member and
-// has its only copy there.
+// Pinned is the replica count of types with pinned keys. The name of such a key selects the member
+// that stores its only copy.
 const Pinned = -1
 
-// Type is an actor type as a member's program defines it.
+// Type is an actor type as a member's binary defines it.
 type Type struct {
 	Name string `json:"name"`
-	// Replicas is how many copies of each key the program asks for, or Pinned. With 0, the cluster
-	// decides.
+	// Replicas is the replica count that the binary asks for, or Pinned. 0 accepts the cluster's
+	// count.
 	Replicas int      `json:"replicas,omitempty"`
 	Methods  []string `json:"methods,omitempty"` // sorted
 }
 
-// TypeSet is a list of types that at least one member has. Members with the same program share one
-// set.
+// TypeSet is the list of types of one or more members. Members with identical types refer to the
+// same set.
 type TypeSet struct {
 	ID    uint64 `json:"id"` // the revision that added the set; 0 means no set
 	Types []Type `json:"types"`
 }
 
-// The most types, and methods of a type, that one member may register. These limits keep the
-// placement small.
+// The maximum number of types that one member may register, and of methods per type. These limits
+// keep the placement small.
 const (
 	maxTypes   = 1024
 	maxMethods = 1024
@@ -46,7 +46,8 @@ func (t Type) equal(o Type) bool {
 // Count returns the replica count of an actor type, or Pinned.
 func (p *Placement) Count(typ string) int { return CountOf(p.Replicas, typ) }
 
-// CountOf returns the replica count of an actor type from the replica counts of a placement.
+// CountOf looks up the replica count of an actor type in a map like Placement.Replicas. It falls
+// back to the default count.
 func CountOf(replicas map[string]int, typ string) int {
 	if n := replicas[typ]; n != 0 {
 		return n
@@ -64,8 +65,8 @@ func (p *Placement) TypesOf(m Member) ([]Type, bool) {
 	return p.TypeSets[i].Types, true
 }
 
-// Knowing returns the members that have a type and one of its methods. If method is "", the type is
-// enough.
+// Knowing returns the IDs of the members that have registered the given method of a type. If
+// method is "", it returns all members that have registered the type.
 func (p *Placement) Knowing(typ, method string) (ids []string) {
 	for _, m := range p.Members {
 		types, _ := p.TypesOf(m)
@@ -76,8 +77,8 @@ func (p *Placement) Knowing(typ, method string) (ids []string) {
 	return ids
 }
 
-// Runs reports whether a member may own keys of a type. If nobody has registered the type, it is
-// built in or unknown to all, and Runs returns true.
+// Runs reports whether a member may own keys of a type. If no member has registered the type, it
+// is either built in or unknown everywhere, and Runs returns true.
 func (p *Placement) Runs(m Member, typ string) bool {
 	types, told := p.TypesOf(m)
 	if t, ok := findType(types, typ); ok {
@@ -94,8 +95,8 @@ func findType(types []Type, name string) (Type, bool) {
 	return types[i], true
 }
 
-// checkTypes refuses types that no cluster can have, and replica counts that differ from the
-// cluster's.
+// checkTypes validates the types that a member registers. It rejects malformed lists, and replica
+// counts that conflict with the cluster's.
 func (p *Placement) checkTypes(id string, types []Type) Result {
 	if len(types) > maxTypes {
 		return invalid("member %s has %d actor types; at most %d are allowed", id, len(types), maxTypes)
@@ -140,8 +141,9 @@ func countText(n int) string {
 }
 
 // declare records the replica counts of types that are new to the cluster. Such a type has no keys
-// yet, because no member could run it. declare reports whether a new version is needed. That is so
-// for a count other than the default, because until now members placed the type by the default.
+// yet, because no member could run it. declare reports whether the placement version must be
+// incremented. That is the case if a count differs from the default, which members have assumed
+// for the type so far.
 func (p *Placement) declare(types []Type) (moves bool) {
 	next := maps.Clone(p.Replicas)
 	for _, t := range types {
@@ -156,8 +158,8 @@ func (p *Placement) declare(types []Type) (moves bool) {
 	return moves
 }
 
-// typeSet returns the id of the set with these types. It adds the set if no member has the same
-// types.
+// typeSet returns the ID of the TypeSet with exactly these types, and adds one if necessary. It
+// returns 0 if types is nil.
 func (p *Placement) typeSet(types []Type) uint64 {
 	if types == nil {
 		return 0
@@ -240,9 +242,9 @@ func (p *Placement) MissingTypes(c ChangeCommand) (out []Missing) {
 	return out
 }
 
-// typed refuses to add members that lack a whole type, unless the change allows it. Fewer members
-// could run keys of that type. A missing method is allowed, because otherwise no upgrade could
-// remove one.
+// typed rejects a change that adds a member that lacks an entire actor type, unless
+// AllowMissingTypes is set, because fewer members could then run keys of that type. A missing
+// method is allowed; otherwise no upgrade could remove a method.
 func (p *Placement) typed(c ChangeCommand) Result {
 	if c.AllowMissingTypes {
 		return Result{}

@@ -10,14 +10,15 @@ import (
 	"chainmail/internal/upgrade"
 )
 
-// The cluster version decides which commands and fields the log may have, see package upgrade. A
-// command or a field that needs version 2 or later has that version in the tag since:
+// The cluster version decides which commands and fields may appear in the Raft log; see package
+// upgrade. A command or a field that needs version 2 or later declares it in a "since" struct tag:
 //
 //	Watched []string `json:"watched,omitempty" since:"2"`
 //
 // Encode, Apply and TestVersions use the tag.
 
-// Readable returns ErrVersion if a program cannot read the log of a cluster with a version.
+// Readable returns an error that matches ErrVersion if the given cluster version is too new for a
+// binary that supports the versions s.
 func Readable(s upgrade.Versions, version int) error {
 	if version > s.Newest {
 		return fmt.Errorf("version %d of the cluster is needed, but this program supports %s: %w", version, s, ErrVersion)
@@ -25,8 +26,8 @@ func Readable(s upgrade.Versions, version int) error {
 	return nil
 }
 
-// needs returns the lowest cluster version that allows a value. This is the highest one in the tags
-// of the fields that are set.
+// needs returns the lowest cluster version that allows v: the highest "since" tag among the fields
+// that are set, at any depth, and at least 1.
 func needs(v reflect.Value) int {
 	n := 1
 	switch v.Kind() {
@@ -49,7 +50,7 @@ func needs(v reflect.Value) int {
 	return n
 }
 
-// Cluster returns the version of the cluster.
+// Cluster returns the cluster version, which is at least 1.
 func (p *Placement) Cluster() int { return max(p.ClusterVersion, 1) }
 
 // newest returns the highest cluster version that a listed member supports.
@@ -70,7 +71,7 @@ func (p *Placement) common() int {
 	return n
 }
 
-// prevents returns a sentence for each listed member that does not support a cluster version.
+// prevents returns an explanation for each listed member that does not support a cluster version.
 func (p *Placement) prevents(version int) []string {
 	out := []string{}
 	for _, m := range p.Members {
@@ -81,17 +82,20 @@ func (p *Placement) prevents(version int) []string {
 	return out
 }
 
-// UpgradeStatus is how far an upgrade of the members' programs is.
+// UpgradeStatus describes the progress of a rolling upgrade of the members' binaries.
 type UpgradeStatus struct {
-	Version int `json:"version"` // of the cluster
-	Newest  int `json:"newest"`  // the highest version that a member supports, which finalizing leads to
-	// Prevents has a sentence for each member that does not support the newest version.
+	Version int `json:"version"` // the current cluster version
+	// Newest is the highest cluster version that any member supports. Finalizing raises Version to
+	// it.
+	Newest int `json:"newest"`
+	// Prevents has an explanation for each member that does not support Newest, and so prevents
+	// finalizing the upgrade.
 	Prevents []string  `json:"prevents"`
 	Members  []Program `json:"members"`
-	Rollouts []Rollout `json:"rollouts,omitempty"` // of schema versions
+	Rollouts []Rollout `json:"rollouts,omitempty"` // schema rollouts in progress
 }
 
-// Program is the program of a member.
+// Program describes the binary that a member runs.
 type Program struct {
 	Member   string           `json:"member"`
 	Version  string           `json:"program"`
@@ -99,8 +103,8 @@ type Program struct {
 	Down     bool             `json:"down"`
 }
 
-// Upgrade returns how far an upgrade of the members' programs is. It is finalized if Newest is the
-// cluster's version.
+// Upgrade returns the progress of a rolling upgrade. The upgrade is finalized if Newest equals
+// Version.
 func (p *Placement) Upgrade() UpgradeStatus {
 	n := p.newest()
 	u := UpgradeStatus{Version: p.Cluster(), Newest: n, Prevents: p.prevents(n), Members: []Program{}, Rollouts: p.Rollouts()}
@@ -110,7 +114,8 @@ func (p *Placement) Upgrade() UpgradeStatus {
 	return u
 }
 
-// unsupportedText returns a sentence about a member whose program does not support a cluster version.
+// unsupportedText returns the error text for a member whose binary does not support a cluster
+// version.
 func (p *Placement) unsupportedText(m Member, version int) string {
 	s := fmt.Sprintf("member %s has a program%s that supports %s of the cluster, not %d: start it with ", m.ID, program(m), m.Supports, version)
 	if i := slices.IndexFunc(p.Members, func(o Member) bool { return o.ID != m.ID && o.Supports.Has(version) }); i >= 0 {
@@ -126,7 +131,8 @@ func program(m Member) string {
 	return " (" + m.Program + ")"
 }
 
-// Unsupported returns a refusal if a member's program does not support the cluster's version.
+// Unsupported returns a Result with CodeVersion if a member's binary does not support the cluster
+// version, and CodeOK otherwise.
 func (p *Placement) Unsupported(m Member) Result {
 	if v := p.Cluster(); p.ClusterID != "" && !m.Supports.Has(v) {
 		return Result{Code: CodeVersion, Version: p.Version, Text: p.unsupportedText(m, v)}
@@ -134,9 +140,10 @@ func (p *Placement) Unsupported(m Member) Result {
 	return Result{}
 }
 
-// TooEarly returns a refusal if the cluster version does not allow an encoded command yet. Such a
-// command must not get into the log, because it would stop the members with an older program. This
-// program need not know the command.
+// TooEarly returns a Result with CodeVersion if an encoded command needs a higher cluster version,
+// and CodeOK otherwise. Such a command must not enter the Raft log, because it would stop members
+// with an older binary. TooEarly reads only the format byte, so it also works for commands that
+// this binary does not know.
 func (p *Placement) TooEarly(command []byte) Result {
 	if len(command) == 0 || int(command[0]) <= p.Cluster() {
 		return Result{}

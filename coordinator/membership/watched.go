@@ -5,24 +5,24 @@ import (
 	"strings"
 )
 
-// Watched names keys that somebody watches together: those of a type that begin with a prefix. Their
-// owners announce each change to the feed with this id.
+// Watched describes a feed. It covers the keys of Type whose names start with Prefix. The owners
+// of these keys send each change to the feed with this ID.
 type Watched struct {
-	ID     uint64 `json:"id,omitempty" since:"2"` // the revision that began it
+	ID     uint64 `json:"id,omitempty" since:"2"` // the revision that started the feed
 	Type   string `json:"type,omitempty" since:"2"`
 	Prefix string `json:"prefix,omitempty" since:"2"`
 }
 
 const (
-	// MaxWatched is how many prefixes can be watched at the same time. Each message to a key looks at
-	// all of them.
+	// MaxWatched is the maximum number of prefixes that can be watched at the same time. Every
+	// message to a key is matched against all of them.
 	MaxWatched = 64
-	// MaxPrefix is the largest length of a watched prefix, in bytes.
+	// MaxPrefix is the maximum length of a watched prefix, in bytes.
 	MaxPrefix = 512
 )
 
-// FeedOf returns what announces the changes of all keys of a type that begin with a prefix. It may
-// have more keys. It returns false if there is none.
+// FeedOf returns a feed that covers all keys of a type that start with prefix, or false if there
+// is none. The feed may have a shorter prefix, and so cover other keys too.
 func (p *Placement) FeedOf(typ, prefix string) (Watched, bool) {
 	i := slices.IndexFunc(p.Watched, func(w Watched) bool { return w.Type == typ && strings.HasPrefix(prefix, w.Prefix) })
 	if i < 0 {
@@ -31,7 +31,8 @@ func (p *Placement) FeedOf(typ, prefix string) (Watched, bool) {
 	return p.Watched[i], true
 }
 
-// FeedEnded reports whether a feed has ended. A placement from before its beginning reports false.
+// FeedEnded reports whether the feed with the given ID has ended. It returns false if p is older
+// than the feed.
 func (p *Placement) FeedEnded(id uint64) bool {
 	return p.Revision >= id && !slices.ContainsFunc(p.Watched, func(w Watched) bool { return w.ID == id })
 }
@@ -43,7 +44,7 @@ func (p *Placement) watch(c Watch) Result {
 			return Result{Code: CodeUnchanged}
 		}
 		p.Watched = rest
-		p.bump() // or some owners would announce changes, and others not
+		p.bump() // otherwise some owners would still send changes to the feed, and others not
 		return Result{}
 	}
 	if _, ok := p.FeedOf(c.Type, c.Prefix); ok {
@@ -57,7 +58,7 @@ func (p *Placement) watch(c Watch) Result {
 	case len(p.Watched) >= MaxWatched:
 		return invalid("%d prefixes are watched, which is the limit; a prefix is free an hour after its last watcher; then watch a shorter one first, which covers several", MaxWatched)
 	}
-	// Owners that do not know of it must not write any more.
+	// Increment the version, so that owners that do not know of the feed yet can no longer write.
 	p.Watched = append(slices.Clip(p.Watched), Watched{p.Revision + 1, c.Type, c.Prefix})
 	p.bump()
 	return Result{}

@@ -9,37 +9,37 @@ import (
 //
 //	releasing ──► preparing ──► active ──► (ended)
 //	     the former owner      W(S) and W(S')     moved, fenced, idle
-//	     has let go            have promised
+//	     released the key      have promised
 type activation struct {
 	id       uint64
 	slot     *slot
 	listNode listNode[activation]
-	gen      uint64 // generation of the placement that it was last brought in line with
+	gen      uint64 // value of cluster.gen when it was last updated, see owner.renew
 	epoch    Epoch
 	execSeq  uint64
 	used     Time
-	sure     Time // its epoch was confirmed by its replicas after this instant
+	sure     Time // the replicas last confirmed the epoch at or after this time
 	state    actState
-	missed   bool  // some replica has not agreed to the last commit yet
-	full     bool  // the next commit carries all pages: the write-back
-	loaded   bool  // the runner has the present state
-	pages    Pages // speculative: all that has been executed
-	size     int   // what the pages count for Limits.State
-	stamp    Stamp // of pages; each write has its own stamp
-	since    Time  // pages remember no request that was run after this instant
-	*work          // owner.nothing while it has nothing to do, see begin
+	missed   bool  // some replica has not acknowledged the last commit yet
+	full     bool  // the next commit carries all pages, to write them under this epoch
+	loaded   bool  // the runner has loaded the current state
+	pages    Pages // speculative state: includes writes that are not committed yet
+	size     int   // bytes that pages count against Limits.State
+	stamp    Stamp // stamp of pages; each write has its own stamp
+	since    Time  // no request in the dedup table was executed after this time
+	*work          // points to owner.nothing while idle, see owner.begin
 }
 
-// operation is a request of an activation to other members: to let go of the key, to promise an
-// epoch, or to take a commit.
+// operation tracks an activation's outstanding request to other members, and their answers. The
+// request is a Release, a Prepare or a round.
 type operation struct {
-	op      uint64 // its number, 0 for none
-	version uint64 // of the quorums that the answers count for
+	op      uint64 // operation number, which answers repeat; 0: none is outstanding
+	version uint64 // placement version whose quorums the answers count toward
 	answers []replicaAnswer
-	due     Time // when it is sent again, 0 if it is not
+	due     Time // when to resend the request; 0: no resend is scheduled
 	tries   int
-	have    Stamp  // own stamp when the Prepare was sent
-	former  string // releasing: the former owner, which is asked to let go until giveUp
+	have    Stamp  // stamp of the local copy when the Prepare was sent
+	former  string // while releasing: the former owner, which is sent Release until giveUp
 	giveUp  Time
 }
 
@@ -84,7 +84,8 @@ func (o *operation) answered(x replicaAnswer) {
 	o.answers = append(o.answers, x)
 }
 
-// has reports whether a message is here and not answered yet.
+// has reports whether the activation holds the unanswered message id from member origin, in any
+// stage of processing.
 func (a *activation) has(origin string, id uint64) bool {
 	is := func(h *held) bool { return h.origin == origin && h.id == id }
 	sent := func(x pendingAnswer) bool { return is(x.held) }
@@ -104,7 +105,8 @@ type releaser struct {
 	op     uint64
 }
 
-// mayRun reports whether another message may run on a state that is not committed yet.
+// mayRun reports whether another message may be executed before the pending ones are committed.
+// That requires space in the batch and in the type's pipeline limit.
 func (a *activation) mayRun(e *env) bool {
 	n := len(a.batch.answers)
 	if a.round != nil {
@@ -114,9 +116,8 @@ func (a *activation) mayRun(e *env) bool {
 	return !a.batch.fullUp(&e.cfg.Sizes) && (maximum == 0 || n < maximum)
 }
 
-// advance moves to the next stamp of this activation. Callers compare stamps to find out whether
-// somebody else has written. So each write has its own stamp, even if one commit carries several
-// writes.
+// advance assigns the stamp for a new write. Each write has its own stamp, even if one commit
+// carries several, because callers compare stamps to detect writes by others.
 func (a *activation) advance() { a.stamp = a.next() }
 
 // next returns the stamp of the activation's next write.
@@ -127,8 +128,8 @@ func (a *activation) next() Stamp {
 	return Stamp{a.epoch, a.stamp.Seq + 1}
 }
 
-// checkChanges returns the size of the pages after some changes, or the reason why the changes are
-// not allowed.
+// checkChanges returns the size that the state would have after changes. If the changes exceed a
+// limit, it returns the reason instead.
 func (e *Execute) checkChanges(changes []Change) (size int, why string) {
 	for _, ch := range changes {
 		if len(ch.Name) > e.maxNameBytes {
@@ -141,7 +142,7 @@ func (e *Execute) checkChanges(changes []Change) (size int, why string) {
 	return size, ""
 }
 
-// sizeAfter returns the size of the pages after some changes.
+// sizeAfter returns the size that the state would have after changes.
 func (e *Execute) sizeAfter(changes []Change) int {
 	size, had := e.size, func(name string) int { return pageSize(e.State, name) }
 	var new map[string]int // sizes of the pages changed so far; nil if only one is changed
@@ -151,7 +152,7 @@ func (e *Execute) sizeAfter(changes []Change) int {
 			clear(new)
 			continue
 		}
-		if Beside(ch.Name) { // it does not count
+		if Beside(ch.Name) { // dedup and history pages do not count against the limit
 			continue
 		}
 		old, again := new[ch.Name]

@@ -1,7 +1,8 @@
 package core
 
-// Aggregator is what the Cores of one member have in common when they speak to others. It takes out the
-// effects that another shard has caused already, and those that must wait for the other shards.
+// Aggregator merges the member-wide effects of a member's Cores: placements to save or send, and
+// reports to Raft. It drops an effect that another shard has already produced, and holds back a
+// report until all shards have made it. It is not safe for concurrent use.
 type Aggregator struct {
 	shards  int
 	saved   uint64          // revision of the newest placement that was given to the store
@@ -10,18 +11,19 @@ type Aggregator struct {
 	reports [ReportSingle + 1]joined
 }
 
-// joined lists the shards that have made the same report.
+// joined records which shards have made the same report.
 type joined struct {
 	began uint64 // StageBegan of the report
 	by    uint64 // a bit for each shard
 }
 
-// NewAggregator returns the Aggregator of a member whose Cores NewShards has made.
+// NewAggregator returns an Aggregator for a member with the given number of shards.
 func NewAggregator(shards int) *Aggregator {
 	return &Aggregator{shards: shards, pushed: map[string]Time{}}
 }
 
-// Concerns reports whether Passes must be asked about an effect. All other effects pass.
+// Concerns reports whether x is a member-wide effect, which the caller must check with
+// Aggregator.Passes. All other effects are carried out unconditionally.
 func Concerns(x Effect) bool {
 	switch x := x.(type) {
 	case *Send:
@@ -34,8 +36,8 @@ func Concerns(x Effect) bool {
 	return false
 }
 
-// Passes reports whether the caller must carry out an effect at the instant now. It must be asked
-// when everything that the effect has to wait for is durable.
+// Passes reports whether the caller should carry out x at time now, or drop it. Call it only after
+// all writes that x must wait for are durable.
 func (j *Aggregator) Passes(now Time, x Effect) bool {
 	switch x := x.(type) {
 	case *Report:
@@ -50,7 +52,8 @@ func (j *Aggregator) Passes(now Time, x Effect) bool {
 	return true
 }
 
-// push reports whether a placement must be sent to a member. The member gives it to all its shards.
+// push reports whether the placement with the given revision should be sent to member to. One
+// message is enough for all shards, because the recipient passes it to each of its own.
 func (j *Aggregator) push(now Time, to string, revision uint64) bool {
 	last, sent := j.pushed[to]
 	switch {
@@ -66,9 +69,10 @@ func (j *Aggregator) push(now Time, to string, revision uint64) bool {
 	return true
 }
 
-// report reports whether a report must go to the log. The log then takes it for the whole member,
-// so all shards must have made it for the same stage. Each shard repeats its report until the log
-// has it, and so does Aggregator. The first use of a key with one replica concerns no other shard.
+// report reports whether x should be submitted to Raft. Raft applies a report to the whole member,
+// so it passes only once all shards have made it for the same stage. The shards repeat their
+// reports until Raft has recorded them, and each complete set passes again. ReportSingle passes
+// immediately, because it does not depend on other shards.
 func (j *Aggregator) report(x *Report) bool {
 	r := &j.reports[x.What]
 	switch {

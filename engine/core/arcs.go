@@ -2,8 +2,8 @@ package core
 
 import "chainmail/ring"
 
-// arc is the place of the tokens from first to last. In every placement that is kept, all these
-// tokens have the same replica sets.
+// arc caches the replica sets of the tokens from first to last, inclusive. These tokens have the
+// same replica sets as each other in every placement in cluster.hist.
 type arc struct {
 	first, last ring.Token
 	width       width
@@ -12,7 +12,7 @@ type arc struct {
 
 func (a *arc) has(t ring.Token, w width) bool { return a.first <= t && t <= a.last && a.width == w }
 
-// narrow shrinks the arc to the tokens that are in t's arc of a ring.
+// narrow intersects the arc with the range of r that contains t.
 func (a *arc) narrow(r *ring.Ring, t ring.Token) {
 	x := r.Arc(t)
 	if x.Lo < t {
@@ -23,19 +23,19 @@ func (a *arc) narrow(r *ring.Ring, t ring.Token) {
 	}
 }
 
-// arcs caches the places of arcs. It has an entry for each arc of the largest ring. The other rings
-// rarely divide such an arc, so most places are computed once.
+// arcs caches replica sets by token range. It has one entry for each range of the largest ring.
+// The other rings rarely split such a range, so most entries are computed only once.
 type arcs struct {
 	ring    *ring.Ring
-	entries []arc // an empty one has the width 0, which no key has
-	last    arc   // the one that was used last; a walk asks for many tokens of an arc in a row
+	entries []arc // an unused entry has width 0, which matches no key
+	last    arc   // most recently used; a scan looks up many consecutive tokens of one arc
 }
 
-// maxArcs is the most entries. That is enough for 16 members with 256 virtual nodes. In a larger
-// ring, several arcs use an entry in turn.
+// maxArcs is the maximum number of cache entries. It is enough for 16 members with 256 virtual
+// nodes each. In a larger ring, several arcs share an entry and evict each other.
 const maxArcs = 4096
 
-// divideBy sets the ring. The cache must be empty.
+// divideBy sets the ring whose ranges index the cache. The cache must be empty.
 func (c *arcs) divideBy(r *ring.Ring) {
 	c.ring = r
 	if n := min(max(r.Len(), 1), maxArcs); n != len(c.entries) {
@@ -48,5 +48,5 @@ func (c *arcs) clear() {
 	c.last = arc{}
 }
 
-// entry returns the entry for a token. It may hold another arc.
+// entry returns the cache entry for t. The entry may currently hold a different arc.
 func (c *arcs) entry(t ring.Token) *arc { return &c.entries[c.ring.Index(t)%maxArcs] }

@@ -10,7 +10,7 @@ import (
 
 // bucketBits is the number of token bits that select a bucket of the circle, for a member with one
 // shard. Each shard has its own buckets, and fewer of them if there are more shards. All members
-// must use the same number, because sources and receivers compare the sums of their buckets.
+// must use the same number, because sources and receivers compare their range digests.
 const bucketBits = 10
 
 // span is the number of token bits that select a bucket of a table.
@@ -43,8 +43,8 @@ type keyed struct {
 	*slot
 }
 
-// maxLeafSlots is the average number of slots in the leaves of a bucket at which the number of leaves
-// doubles.
+// maxLeafSlots is the average number of slots in the leaves of a bucket at which the number of
+// leaves doubles.
 const maxLeafSlots = 384
 
 func compareKeyed(a, b keyed) int {
@@ -64,7 +64,7 @@ func (b span) leafStart(bucket, leaf, leaves int) ring.Token {
 	return ring.Token(bucket)<<(64-b) + ring.Token(leaf)<<(64-int(b)-bits.TrailingZeros(uint(leaves)))
 }
 
-// expect makes room for n slots in an empty bucket. Tokens are spread evenly, so few leaves will
+// expect preallocates n slots in an empty bucket. Tokens are spread evenly, so few leaves will
 // have to grow.
 func (b *bucket) expect(n int) {
 	b.all.resize(n + n/2 + fewPlaces)
@@ -117,7 +117,7 @@ func (l *leaf) add(x keyed) {
 	l.slots = appendTight(l.slots, x)
 }
 
-// tightFrom is the length from which appendTight adds room for a quarter.
+// tightFrom is the length from which appendTight grows the capacity by a quarter.
 const tightFrom = 32
 
 // appendTight is append for one of many slices that grow slowly. If they doubled, much memory would

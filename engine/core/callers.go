@@ -6,17 +6,17 @@ import (
 	"time"
 )
 
-// callers keeps the messages of callers at this member until they are answered.
+// callers tracks the calls made at this member until they are answered.
 type callers struct {
 	*cluster
 	calls map[uint64]*Call // by id
-	asks  map[uint64]*Call // calls that another member has now, by the number of that attempt
+	asks  map[uint64]*Call // calls sent to another member, by attempt ID
 
-	// order lists the calls in the order in which they came. They are reviewed in parts, because
-	// tens of thousands may wait when a member is lost.
+	// order lists the calls in order of arrival, so that they can be reviewed incrementally. Tens
+	// of thousands may be pending when a member is lost.
 	order linkedList[Call]
-	// lost maps each member whose connection was lost to the last attempt that may be lost with it.
-	// doubted does the same for members whose answers may be lost.
+	// lost maps each member whose connection broke to the highest attempt ID that may have been
+	// lost with it. doubted does the same for members whose answers may have been lost.
 	lost, doubted map[string]uint64
 }
 
@@ -27,44 +27,44 @@ func newCallers(c *cluster) *callers {
 const (
 	retryFirst    = 2 * ms
 	maxRetryDelay = 50 * ms
-	// answerMargin is how long before the caller's deadline a held message is refused, so that the
-	// reason still arrives in time.
+	// answerMargin is how long before the caller's deadline the owner gives up on a queued
+	// message, so that the error with the reason still reaches the caller in time.
 	answerMargin = 50 * ms
 )
 
-// progress is what becomes of a Call until it is answered. It is a part of the Call, because one
-// object is cheaper than several.
+// progress is the routing and retry state of a Call. It is embedded in the Call to save an
+// allocation.
 type progress struct {
 	token   hashed
 	came    Time
-	sentTo  string // the member that has it now; "" while it waits to be routed
+	sentTo  string // the member it was sent to; "" while it waits to be routed
 	sentInc uint64
-	ask     uint64 // number of this attempt at another member; 0: none has it
-	asked   Time   // when another member was first asked
-	again   uint64 // number of a second attempt at the same member, see answersLost; 0: there is none
+	ask     uint64 // ID of the current attempt at another member; 0: none
+	asked   Time   // when it was first sent to another member
+	again   uint64 // ID of a second attempt at the same member, see answersLost; 0: none
 	waiting bool
-	// left reports that an earlier run, which ended without an answer, may have left an effect. See
-	// Executed.Left.
+	// left reports that an earlier execution, which ended without an answer, may have had side
+	// effects. See Executed.Left.
 	left     bool
 	attempts int32
-	why      string // reason of the last refusal
+	why      string // why the last attempt failed
 	listNode listNode[Call]
-	gen      uint64 // generation of the placement by which it was last routed
+	gen      uint64 // value of cluster.gen when it was last routed
 
-	held  held // if this member owns the key; came is set as soon as the message waits here
+	held  held // the mailbox entry if this member owns the key; held.came is set when the call first waits
 	reply Reply
 }
 
-// watchEvery is the longest time for which a call's timer is set. A timer stays until then, even if
-// the call is answered earlier.
+// watchEvery is how far ahead a call's timer is set at most. Timers cannot be cancelled, so a
+// timer uses memory until it fires, even if the call is answered earlier.
 const watchEvery = 10000 * ms
 
-// watchStep is the distance between the instants at which calls are looked at long before their
-// deadlines. Timers at few instants take less memory than timers at many.
+// watchStep is the granularity to which distant call timers are rounded down. Timers take less
+// memory if many of them share a firing time.
 const watchStep = 250 * ms
 
-// watchCall sets a call's timer for its deadline, or for a check before that. Most calls are over
-// long before their deadline.
+// watchCall sets a timer for the call's deadline. If the deadline is distant, the timer fires
+// earlier and is set again, which is rare: most calls finish long before their deadline.
 func (c *callers) watchCall(p *Call) {
 	at := min(p.Deadline, c.now+watchEvery)
 	if at > c.now+2*watchStep {
@@ -73,8 +73,8 @@ func (c *callers) watchCall(p *Call) {
 	c.timers.set(at, timer{kind: timerCall, id: p.ID})
 }
 
-// recall makes this member ignore further answers to the last attempt. Otherwise a redirect that
-// arrives twice would send the message out again while the owner has it.
+// recall abandons the call's current attempt, so that further answers to it are ignored. Otherwise
+// a duplicated redirect would resend the message while the owner already has it.
 func (c *callers) recall(p *Call) {
 	if p.ask == 0 {
 		return
@@ -84,7 +84,8 @@ func (c *callers) recall(p *Call) {
 	p.ask, p.again = 0, 0
 }
 
-// wait routes a message again after a short pause.
+// wait schedules the call to be routed again, with exponential backoff. why is the error text to
+// use if the call expires first.
 func (c *callers) wait(p *Call, why string) {
 	c.recall(p)
 	p.waiting, p.sentTo, p.why = true, "", why
@@ -94,7 +95,8 @@ func (c *callers) wait(p *Call, why string) {
 	c.timers.set(c.now+d, timer{kind: timerRetry, id: p.ID})
 }
 
-// finish takes the owner's answer to a call. It follows a redirect.
+// finish handles the owner's answer to a call. It retries the call after a redirect, and completes
+// it otherwise.
 func (c *callers) finish(p *Call, r Result) {
 	if r.Code == CodeRedirect {
 		p.left = p.left || r.Left
@@ -109,8 +111,8 @@ func (c *callers) finish(p *Call, r Result) {
 	c.done(p, r)
 }
 
-// done answers a call. If an earlier run may have left an effect, a refusal now does not undo that:
-// the outcome is unknown.
+// done completes a call and emits its Reply. If an earlier execution may have had side effects, a
+// result that means "not executed" becomes CodeUnknownOutcome.
 func (c *callers) done(p *Call, r Result) {
 	if p.left {
 		r.Left = true
@@ -141,7 +143,8 @@ func (c *callers) answer(h *held, r Result) {
 	c.send(h.origin, &Answer{ID: h.id, Result: r})
 }
 
-// expired answers a call whose time is up.
+// expired handles a call's timer. It fails the call if the deadline has passed, and otherwise sets
+// the timer again.
 func (c *callers) expired(id uint64) {
 	p := c.calls[id]
 	if p == nil {
@@ -158,8 +161,8 @@ func (c *callers) expired(id uint64) {
 	c.done(p, r)
 }
 
-// tried returns how long ago the request was first made, or 0 if it is certainly sent for the first
-// time.
+// tried returns how long ago the request was first made, or 0 if this is certainly its first
+// attempt.
 func (p *Call) tried(now Time) time.Duration {
 	if p.First == 0 {
 		if waited := time.Duration(now - p.came); p.Afar && waited > freshWaiting {

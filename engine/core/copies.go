@@ -6,29 +6,29 @@ import (
 	"chainmail/ring"
 )
 
-// markType is the actor type of this package's own records in a store. Each shard has its own, see
-// MarkOf.
+// markType is the reserved actor type under which this package stores its own metadata records
+// (marks). Each shard has its own records, see MarkOf.
 const markType = "@core"
 
 var (
-	filledMark = Key{markType, "filled"} // Promised.Version: StepBegan of the step that was filled
-	floorMark  = Key{markType, "floor"}  // Promised: the floor
+	filledMark = Key{markType, "filled"} // Promised.Version holds StepBegan of the last filled step
+	floorMark  = Key{markType, "floor"}  // Promised holds copies.floor
 
-	collectedMark = Key{markType, "forgotten"} // Promised: see copies.collected; also sent in pulls
+	collectedMark = Key{markType, "forgotten"} // Promised holds copies.collected; also sent in pulls
 )
 
 // copies holds the copies that this member stores, and its promises for keys without a copy.
 type copies struct {
 	*cluster
 	slots     table
-	floor     Epoch         // every key's promise is at least this
-	collected Epoch         // the promise of every key without a copy here; see tombstones.go
-	empty     queue[slotAt] // copies without a state
-	used      queue[slotAt] // slots that have to rest after a while, see use
+	floor     Epoch         // lower bound of every key's promise
+	collected Epoch         // implicit promise of every key without a copy here; see tombstones.go
+	empty     queue[slotAt] // tombstones that await garbage collection
+	used      queue[slotAt] // recently used slots, to be packed later; see use
 	words     words
-	looked    pageBuffer // for look and pack
+	looked    pageBuffer // scratch buffer for look and pack
 
-	counted, skipped [][]keyed // for sum
+	counted, skipped [][]keyed // scratch buffers for sum
 }
 
 func newCopies(c *cluster) *copies {
@@ -37,7 +37,7 @@ func newCopies(c *cluster) *copies {
 	return x
 }
 
-// slotAt is a slot in a queue, and the instant at which it came there or its copy last changed.
+// slotAt is a queued slot, with the time at which it was queued or its copy last changed.
 type slotAt struct {
 	*slot
 	at Time
@@ -45,7 +45,7 @@ type slotAt struct {
 
 func (c *copies) slot(k Key) *slot { return c.slotOf(tokenOf(k), k) }
 
-// slotOf returns the slot of a key with this token. It makes one if there is none.
+// slotOf returns the slot of k, and creates it if needed. tok must be the token of k.
 func (c *copies) slotOf(tok ring.Token, k Key) *slot {
 	if s := c.slots.at(tok, k); s != nil {
 		return s
@@ -53,7 +53,8 @@ func (c *copies) slotOf(tok ring.Token, k Key) *slot {
 	return c.slots.add(tok, k)
 }
 
-// touch notes that a slot's copy has changed.
+// touch must be called after a slot's copy has changed. It updates the change sequence numbers,
+// the range digest and the indexes.
 func (c *copies) touch(s *slot) {
 	c.slots.seq++
 	s.seq = c.slots.seq
@@ -99,7 +100,7 @@ func (c *copies) set(s *slot, promised Epoch, stamp Stamp, pages []Page) {
 	s.above = higher(s.above, promised)
 }
 
-// drop forgets a copy altogether.
+// drop removes a copy, including its promise, from memory and from the store.
 func (c *copies) drop(s *slot) {
 	c.closeOffer(s)
 	s.stamp, s.packed = Stamp{}, ""
@@ -118,8 +119,9 @@ func (c *copies) closeOffer(s *slot) {
 	}
 }
 
-// effective returns the promise that counts for a slot's key: its own, or the member's floor if
-// that is higher. A key without a copy has also promised what remains of forgotten keys.
+// effective returns the promise that applies to a slot's key: the higher of its own promise and
+// the floor. For a key without a copy it is at least c.collected, because the key's promise may
+// have been garbage-collected.
 func (c *copies) effective(s *slot) Epoch {
 	if !s.hasCopy() && c.floor.Less(c.collected) {
 		return c.collected
@@ -132,8 +134,9 @@ func (c *copies) ownPromise(s *slot) Epoch {
 	return higher(s.promised(), c.floor)
 }
 
-// refusal returns the answer to an epoch below a key's promise. CodeRefused means that the key
-// itself has promised more. CodeCollected means that it may have, but nothing of the key is here.
+// refusal returns the code with which to refuse e, an epoch below the key's effective promise.
+// CodeRefused means that a higher epoch was definitely promised. CodeCollected means that one may
+// have been: the key has no copy here, and e is only below c.collected.
 func (c *copies) refusal(s *slot, e Epoch) Code {
 	if s.hasCopy() || e.Less(c.floor) {
 		return CodeRefused
@@ -159,7 +162,8 @@ func (c *copies) raiseCollected(e Epoch) {
 	}
 }
 
-// floors returns what this member has promised for keys without a copy.
+// floors returns the non-zero ones of c.floor and c.collected, as pseudo-entries for the answer to
+// a Pull. They stand for this member's promises for keys without a copy.
 func (c *copies) floors() (out []SentCopy) {
 	for _, e := range [...]SentCopy{{Meta: CopyMeta{Promised: c.floor}}, {Key: collectedMark, Meta: CopyMeta{Promised: c.collected}}} {
 		if !e.Meta.Promised.IsZero() {
@@ -169,7 +173,8 @@ func (c *copies) floors() (out []SentCopy) {
 	return out
 }
 
-// entry returns a copy for a message. Its pages are unpacked into r.
+// entry returns the slot's copy as a SentCopy. If pages is true, it includes the pages, and
+// unpacks them into r if they are packed.
 func (c *copies) entry(r *pageBuffer, s *slot, pages bool) SentCopy {
 	e := SentCopy{Key: s.id, Meta: CopyMeta{c.ownPromise(s), s.stamp}, Has: pages}
 	if pages {
@@ -178,8 +183,8 @@ func (c *copies) entry(r *pageBuffer, s *slot, pages bool) SentCopy {
 	return e
 }
 
-// give returns all pages of a copy, for another member or for an activation that begins. If a page
-// is corrupt, this Core ends.
+// give returns all pages of a copy, to send to another member or to start an activation. It
+// verifies their checksums, and stops the Core if one is wrong.
 func (c *copies) give(s *slot) []Page { return c.checked(s, c.lend(s)) }
 
 func (c *copies) checked(s *slot, ps []Page) []Page {

@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// Core is the protocol of one member, for one shard of the keys. Only one goroutine may step it at
-// a time. It passes each input to the role responsible for it. A role calls only the roles listed
-// before it.
+// Core is the protocol state machine of one member, for one shard of the keys. Only one goroutine
+// may step it at a time. It dispatches each input to the role (a field of Core) that is
+// responsible for it. A role calls only the roles listed before it.
 type Core struct {
 	*copies
 	parked      *parked
@@ -24,12 +24,12 @@ type Core struct {
 	rest        *rest
 }
 
-// New returns a Core for all keys. It is for tests of one Core alone.
+// New returns a single, unsharded Core that handles all keys. It is meant for tests.
 func New(cfg Config, now Time, saved *Saved) *Core { return NewShards(cfg, 1, now, saved)[0] }
 
 // NewShards returns the Cores of a member, one for each shard of the keys. saved is the content of
-// the store, or nil. The Cores do nothing for other members until a placement lists this start of
-// the member.
+// the store, or nil. The Cores do not serve other members until a placement lists this process,
+// that is, cfg.Incarnation and cfg.Start.
 func NewShards(cfg Config, shards int, now Time, saved *Saved) []*Core {
 	cfg.Limits, cfg.Sizes = cfg.Limits.WithDefaults(), cfg.Sizes.withDefaults().divide(shards)
 	cfg.PurgeAfter, cfg.SweepEvery = cmp.Or(cfg.PurgeAfter, purgeAfter), cmp.Or(cfg.SweepEvery, sweepEvery)
@@ -63,7 +63,8 @@ func newCore(e *env) *Core {
 	return c
 }
 
-// Step takes one input at the instant now, and returns out with the effects appended.
+// Step processes one input at time now. It appends the resulting effects to out and returns the
+// extended slice.
 func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 	if c.corrupt != nil {
 		return out
@@ -135,8 +136,8 @@ func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 	return out
 }
 
-// takeOwn handles the messages of this member to itself, and those that follow from them. Then it
-// sends the rounds to the others.
+// takeOwn processes the messages that this member has sent to itself, including any that are
+// queued while it does so. Then it sends the pending rounds to the other replicas.
 func (c *Core) takeOwn() {
 	if len(c.own)+len(c.owner.unsent) == 0 {
 		return
@@ -149,13 +150,13 @@ func (c *Core) takeOwn() {
 	c.owner.sendRounds()
 }
 
-// learn takes a placement from the local log. If this member leads the log, it also sends an urgent
-// placement to the others, once for all its shards. The log itself tells them only with its next
-// message. Without other entries that takes some tenths of a second, and keys would wait for that
-// long.
+// learn adopts a placement from the local Raft log. If this member is the Raft leader and the
+// placement is urgent, shard 0 also pushes it to the other members. Raft itself tells followers of
+// a commit only with its next message. On an idle log that takes a few hundred milliseconds, and
+// calls would stall for that long.
 //
-// Until the cluster is formed, only the log tells the others, because they accept placements from
-// nowhere else before they know that it is formed.
+// Nothing is pushed until the cluster is formed, because until then members accept placements only
+// from Raft.
 func (c *Core) learn(in *PlacementChanged) {
 	var old *Placement
 	if c.placement != nil {
@@ -172,9 +173,9 @@ func (c *Core) learn(in *PlacementChanged) {
 	}
 }
 
-// urgent reports whether keys may wait until members know the newer of two placements. That is so
-// when a change enters a new stage, when members start, stop or go down, when the first key with one
-// replica is about to be used, and when somebody begins to watch keys.
+// urgent reports whether calls may stall until all members have moved from placement old to p.
+// That is the case when a change enters a new stage, when members start, stop or go down, when a
+// key with one replica is about to be used for the first time, and when a new prefix is watched.
 func urgent(old, p *Placement) bool {
 	switch {
 	case old.NoSingles && !p.NoSingles, len(old.Watched) < len(p.Watched):
@@ -185,7 +186,8 @@ func urgent(old, p *Placement) bool {
 	return old.Stage != Stable || p.Stage != Stable || !slices.Equal(old.Members, p.Members) || !sameTypes(old, p)
 }
 
-// learnReach takes what this member has found out about the connections between members.
+// learnReach applies new information about which members can reach each other. Keys may get other
+// owners as a result.
 func (c *Core) learnReach(r Reach) {
 	if !c.connect(r) || c.placement == nil {
 		return
@@ -197,7 +199,7 @@ func (c *Core) learnReach(r Reach) {
 	c.sweep.restart()
 }
 
-// adopt takes a newer placement and brings everything here in line with it.
+// adopt makes p the current placement if it is newer, and updates all roles to match it.
 func (c *Core) adopt(p *Placement) {
 	old := c.placement
 	if !c.enter(p) {

@@ -2,20 +2,21 @@ package core
 
 import "chainmail/ring"
 
-// cursor is a walk over all copies in the order of their tokens. It stops and continues at any
-// time, while copies come and go. The zero value stands at the beginning.
+// cursor iterates over all copies in token order. The iteration can be paused and resumed while
+// copies are added and removed. The zero value is positioned at the beginning.
 type cursor struct {
-	next   ring.Token // the walk continues with the copies from this token on
-	ended  bool       // no copies are left beyond those in part
-	part   []keyed    // the copies before next that are being looked at
-	looked int        // how many of them have been looked at
+	next   ring.Token // first token of the next chunk
+	ended  bool       // part is the last chunk
+	part   []keyed    // the current chunk
+	looked int        // number of elements of part already returned
 }
 
-// over reports whether the walk has reached its end.
+// over reports whether the cursor has reached the end.
 func (w *cursor) over() bool { return w.ended && w.looked == len(w.part) }
 
-// take returns the next copy, or false at the end. The copy may have been dropped meanwhile. warm
-// is given the next copies in advance, to read what will be needed of them.
+// take returns the next copy, or false at the end. The copy may have been dropped since its chunk
+// was read. take calls warm with the upcoming copies, so that warm can prefetch them into the CPU
+// cache.
 func (w *cursor) take(t *table, warm func([]keyed)) (keyed, bool) {
 	for w.looked == len(w.part) {
 		if w.ended {

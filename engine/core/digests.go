@@ -6,15 +6,15 @@ import (
 	"chainmail/ring"
 )
 
-// maxSums is the most sums in one Pull.
+// maxSums is the maximum number of range digests in one Pull.
 const maxSums = 256
 
-// A sum is a hash of the copies that a member holds of one bucket. It covers only the keys that a
-// receiver needs from a source. If the source finds the same sum as the receiver, the receiver
-// already has every entry that the source would send. This holds even if the two use different
-// placements. The source then sends no entries, and its answer is still complete. Copies that
-// differ have different epochs or sequence numbers. Two different sets of copies have the same sum
-// by chance once in 2^64 cases.
+// A range digest ("sum" in identifiers) is a hash of the copies that a member holds in one bucket.
+// It covers only the keys that a given receiver needs from a given source. If both compute the
+// same digest, the receiver already has every entry that the source would send, even if the two
+// use different placements. The source then sends no entries for the bucket, and its answer still
+// counts as complete. Pages need not be hashed, because copies that differ have different epochs
+// or sequence numbers. Two different sets of copies collide with probability 2^-64.
 
 func sumCopy(s *slot, promised Epoch) uint64 {
 	h := sumEpoch(mix(uint64(s.token)+1), promised)
@@ -33,8 +33,8 @@ func sumText(h uint64, text string) uint64 {
 	return h
 }
 
-// needs reports whether a member has to get the keys of an arc from a source in a pull of the given
-// mode.
+// needs reports whether the member to must pull the keys placed at p from source, in a pull of the
+// given mode.
 func needs(p *placed, source, to string, mode PullMode) bool {
 	if !slices.Contains(p.s, source) {
 		return false
@@ -48,8 +48,9 @@ func needs(p *placed, source, to string, mode PullMode) bool {
 	return slices.Contains(p.coming, to) && (!slices.Contains(p.s, to) || len(p.coming) < len(p.s))
 }
 
-// sum returns the sum of a bucket's copies from a token on, for the keys that the member to has to
-// get from source. It reads few slots if nearly all are needed, or nearly none.
+// sum returns the range digest of a bucket, starting at token from. It covers the keys that the
+// member to must pull from source. If that is nearly all of the bucket, sum subtracts the rest
+// from the bucket's running total, so that it reads few slots.
 func (c *copies) sum(bucket int, from ring.Token, source, to string, mode PullMode) (sum uint64) {
 	b, start := &c.slots.buckets[bucket], c.slots.leafStart(bucket, 0, 1)
 	in, out, slotsIn := c.counted[:0], c.skipped[:0], 0
@@ -90,14 +91,14 @@ func sumRuns(runs [][]keyed) (sum uint64) {
 	return sum
 }
 
-// sums returns the sums of the buckets that a pull begins with. It returns nil for a pull that asks
-// only for changes, and for a refill.
+// sums returns the range digests to send in the next Pull to src, starting with the bucket of
+// src.from. It returns nil for a refill, and for a pull that asks only for changes.
 func (r *receiver) sums(f *session, src *reading) []uint64 {
 	if f.mode == PullRefill || src.since > 0 && len(r.placement.Next) >= len(r.placement.Base) {
 		return nil
 	}
 	maximum := maxSums
-	if src.stride > 0 { // where buckets differ, an answer covers few, and further sums would be wasted
+	if src.stride > 0 { // the last answer covered only stride buckets; more digests would be wasted
 		maximum = min(maximum, src.stride+1)
 	}
 	var out []uint64

@@ -7,25 +7,25 @@ import (
 	"time"
 )
 
-// env is shared by all roles: the configuration, the instant of the current step, the effects
-// produced so far, and the timers.
+// env holds the state that all roles share: the configuration, the time of the current step, the
+// effects produced so far, and the timers.
 type env struct {
 	cfg     Config
 	portion        // the shard of this Core
-	run     uint64 // number of this run of the member; no other run has it
+	run     uint64 // identifies this process; differs for each start of the member
 	now     Time
 	out     []Effect
 	given   int       // number of effects at the start of out that belong to earlier steps
-	saves   *Persist  // takes the further records of this step; nil: the next record needs a new Persist
-	ops     uint64    // last operation number; activations and requests take theirs from it too
+	saves   *Persist  // collects this step's records; nil: the next record starts a new Persist
+	ops     uint64    // last operation number; also the source of activation and request IDs
 	number  uint64    // last epoch number
-	own     []Message // messages of this member to itself, which this step will take
+	own     []Message // messages to this member itself, processed within this step
 	timers  wheel
 	drained bool     // the sweep starts no more activations here
-	corrupt *Corrupt // not nil: this Core has ended
+	corrupt *Corrupt // set once corruption is found; the Core then ignores all input
 
 	lastType   string
-	lastConfig TypeConfig // of lastType, see configOf
+	lastConfig TypeConfig // cached configuration of lastType, see configOf
 }
 
 func newEnv(cfg Config, now Time, p portion) *env {
@@ -34,72 +34,74 @@ func newEnv(cfg Config, now Time, p portion) *env {
 	return e
 }
 
-// opShift leaves 2^40 operation numbers to one run of a member. Its shards use them in turn, so the
-// lowest bits of a number are those of its shard.
+// opShift gives each process a range of 2^40 operation numbers. The shards interleave their
+// numbers, so the lowest bits of a number identify its shard.
 const opShift = 40
 
 // Config holds the parameters of a Core.
 type Config struct {
 	Self        string
 	Incarnation uint64
-	// Boot grows with each start of one incarnation, and is durable before the Core is made. So two
-	// runs never use the same epoch.
+	// Boot increases with each start of an incarnation, and must be durable before the Core is
+	// created. This ensures that two processes never use the same epoch.
 	Boot uint64
-	// Start is a number that no other start has drawn, not even a start from the same state of a
-	// store.
+	// Start is a random number that identifies this start of the member. Unlike Boot, it differs
+	// even between two starts from the same backup of a store.
 	Start uint64
 	// Durable reports that there is a store, so that the copies of this incarnation survive a
 	// restart. Without a store there are no Persist effects.
 	Durable bool
-	// Instant reports that nothing has to wait for the store. The simulator has such stores, to see
-	// what members keep in memory.
+	// Instant reports that writes to the store are durable immediately, so nothing waits for them.
+	// The simulator uses such stores to observe what members hold in memory.
 	Instant bool
 	Types   map[string]TypeConfig
 	Limits  Limits
 	Sizes   Sizes
-	Spans   bool // there are Span effects
-	// PurgeAfter is the least time for which a delete is remembered. It must be longer than the
-	// pause before copies are offered again (half a second). 0 means a default longer than
-	// MaxRetryAge, so that the key still knows the requests that may be repeated.
+	Spans   bool // emit Span effects, for tracing
+	// PurgeAfter is the minimum time for which the tombstone of a deleted key is kept. It must
+	// exceed the interval at which offers are resent (half a second). 0 selects a default above
+	// MaxRetryAge, so that the key's dedup table outlives all retries.
 	PurgeAfter time.Duration
-	// SweepEvery is the pause between two walks of the sweep while the placement does not change. 0
-	// means 5 s.
+	// SweepEvery is the pause between two passes of the sweep while the placement does not change.
+	// 0 means 5 s.
 	SweepEvery time.Duration
-	// RestAfter is how long a copy does not change before its memory is made smaller. 0 means 5 s.
+	// RestAfter is how long a copy must stay unchanged before it is packed to save memory. 0 means
+	// 5 s.
 	RestAfter time.Duration
 }
 
 // TypeConfig is what the engine needs to know about an actor type.
 type TypeConfig struct {
 	Idle    time.Duration // an activation ends after this time without messages; 0: never
-	Active  bool          // activations have work of their own: their commits set ActivePage
+	Active  bool          // activations do background work, so their commits set ActivePage
 	Local   bool          // the runner serves local reads: it gets GrantLease and RevokeLeases effects
 	All     bool          // a commit needs every replica, not a majority
-	Mailbox int           // largest number of messages waiting for one key; 0: Limits.Mailbox
+	Mailbox int           // maximum number of messages queued for one key; 0: Limits.Mailbox
 
-	// Pipeline bounds the messages of a key that have run but are not committed. 0 means as many as
-	// two commits carry.
+	// Pipeline is the maximum number of messages of one key that have been executed but not
+	// committed. 0 means as many as fit into two commits.
 	Pipeline int
 }
 
-// Limits bound what a Core holds, and what one other member can make it do. Zero fields take the
-// values of DefaultLimits.
+// Limits bound the memory that a Core uses, and the load that any one peer can put on it. Zero
+// fields take the values of DefaultLimits.
 type Limits struct {
-	Held      int // messages waiting for all keys together
+	Held      int // messages queued for all keys together
 	HeldBytes int // bytes of those messages
-	Mailbox   int // messages waiting for one key
+	Mailbox   int // messages queued for one key
 	// State bounds the bytes of one key's pages, including their names and pageOverhead for each page.
 	// It is at most MaxStateBytes.
 	State int
 	Name  int // bytes of a key's name
 
-	Starts int // activations that the messages of one other member start in a second
-	// The caller of the Core enforces the next two, because they keep messages out of its queue.
-	Prepares int // Prepares of one key by one other member in a second
-	Pulls    int // pulls and fetches of one other member that wait for one Core
+	Starts int // activations per second that one peer's messages may start
+	// Prepares and Pulls are enforced by the caller of the Core, because they limit what enters
+	// its input queue.
+	Prepares int // Prepares per second for one key from one peer
+	Pulls    int // pulls and fetches from one peer that may be queued for one Core
 }
 
-// DefaultLimits has the defaults of Limits.
+// DefaultLimits holds the default value of each field of Limits.
 var DefaultLimits = Limits{Held: 65536, HeldBytes: 64 << 20, Mailbox: 1024, State: DefaultState, Name: DefaultName,
 	Starts: othersStarts, Prepares: othersPrepares, Pulls: othersPulls}
 
@@ -148,9 +150,9 @@ func (z Sizes) withDefaults() Sizes {
 	return z
 }
 
-// divide adapts the sizes to a member with several shards. They do as much work together as one
-// shard alone, so that messages between their steps wait no longer. Many shards may fetch at the
-// same time, so the answers are smaller.
+// divide scales the sizes down for a member with several shards. Together the shards then do as
+// much background work per tick as a single shard would, so messages are not delayed any longer.
+// Fetches get smaller too, because many shards may fetch at the same time.
 func (z Sizes) divide(shards int) Sizes {
 	z.Walk = max(1, z.Walk/shards)
 	if n := shards / 4; n > 1 {
@@ -161,12 +163,13 @@ func (z Sizes) divide(shards int) Sizes {
 	return z
 }
 
-// walkAlone replaces Sizes.Walk for walks that are not divided evenly among the shards. All their
-// elements may be in one shard. Its steps are then as long as those of a member with one shard.
+// walkAlone returns the undivided Sizes.Walk. It is the per-step budget of scans whose work is not
+// spread evenly over the shards and may all fall on one. A step then takes no longer than on a
+// member with a single shard.
 func (e *env) walkAlone() int { return e.cfg.Sizes.Walk * e.shards }
 
-// configOf returns the configuration of an actor type. A message asks for it several times, so the
-// last one is kept.
+// configOf returns the configuration of an actor type. It caches the last result, because
+// processing one message looks it up several times.
 func (e *env) configOf(typ string) *TypeConfig {
 	if e.lastType != typ {
 		e.lastType, e.lastConfig = typ, e.cfg.Types[typ]
@@ -174,7 +177,7 @@ func (e *env) configOf(typ string) *TypeConfig {
 	return &e.lastConfig
 }
 
-// waits reports whether agreements have to wait for a store.
+// waits reports whether a replica's acknowledgements must wait for a write to the store.
 func (c *Config) waits() bool { return c.Durable && !c.Instant }
 
 func (e *env) emit(x Effect) { e.out = append(e.out, x) }
@@ -183,7 +186,8 @@ func (e *env) note(what string, k Key, peer, text string) {
 	e.emit(&Note{What: what, Key: k, Peer: peer, Text: text})
 }
 
-// put makes one record durable, in the same Persist as the records before it in this step.
+// put adds a record to the current step's Persist effect, and emits a new Persist if none is open.
+// It does nothing without a store.
 func (e *env) put(x Put) {
 	if !e.cfg.Durable {
 		return
@@ -195,16 +199,16 @@ func (e *env) put(x Put) {
 	e.saves.Puts = append(e.saves.Puts, x)
 }
 
-// keepPersists drops the effects of adopting a saved placement, except those that change the store.
-// These are carried out with the first step. Other members are told nothing before the log has
-// shown that it lists this run.
+// keepPersists discards all pending effects except Persists, which the first Step then returns. It
+// is called after a saved placement is adopted at startup. Nothing may be sent to other members
+// before a placement from Raft lists this process.
 func (e *env) keepPersists() {
 	e.out = slices.DeleteFunc(e.out, func(x Effect) bool { _, ok := x.(*Persist); return !ok })
 }
 
-// nextNumber returns the number for a new epoch. It is above all numbers that this run has used or
-// seen, and no other run uses it. The run is in the lowest bits. So when a run goes beyond a number
-// of another member, it does not reach the numbers of its own next run.
+// nextNumber returns the number for a new epoch. It is higher than every number that this process
+// has used or seen. Its lowest bits hold Config.Boot, so no other process of this member uses the
+// same number, however far this one advances to overtake other members' numbers.
 func (e *env) nextNumber() uint64 {
 	e.number = EpochNumber(CountOf(e.number)+1, e.cfg.Boot)
 	return e.number
@@ -215,16 +219,16 @@ func (e *env) nextOp() uint64 {
 	return e.ops
 }
 
-// runOf returns the number of a run of a member.
+// runOf returns a non-zero process ID that differs for each start of a member.
 func runOf(c Config) uint64 { return mix(mix(c.Incarnation)^mix(c.Start)) | 1 }
 
-// firstOp returns the number at which a run begins to number its requests to other members. Each
-// run begins elsewhere, so that it does not take answers to an earlier run for its own. The numbers
-// of two runs are at least 2^opShift apart, except in one of 2^24 cases.
+// firstOp returns the first operation number for the process with the ID run. Each process starts
+// at a different number, so that it does not mistake answers to an earlier process for its own.
+// Two processes start at least 2^opShift apart, except with probability 2^-24.
 func firstOp(run uint64) uint64 { return run >> opShift << opShift }
 
-// mix spreads a number over 64 bits. It replaces random jitter, because this package has no
-// randomness.
+// mix hashes x (it is the MurmurHash3 finalizer). It also serves as a source of jitter, because
+// this package has no randomness.
 func mix(x uint64) uint64 {
 	x ^= x >> 33
 	x *= 0xff51afd7ed558ccd

@@ -5,12 +5,12 @@ import (
 	"time"
 )
 
-// The history of a watched key ends when nobody has watched the key for historyTTL. The time is
-// measured on the owner's monotonic clock. It begins again when keys get other owners, because
-// watchers may have asked those.
+// The change history of a watched key expires when nobody has watched the key for historyTTL. The
+// time is measured on the owner's monotonic clock. It restarts whenever key ownership may have
+// changed, because watchers may have contacted another owner in the meantime.
 
 const (
-	// historyTTL is how long a watcher can be away and still continue with its token.
+	// historyTTL is how long a watcher can be disconnected and still use its resume token.
 	historyTTL = time.Hour
 	// expireMethod removes the history of a key, if that has expired. The runner does not see it.
 	expireMethod = "@expire"
@@ -29,8 +29,9 @@ func (o *owner) historyExpired(k Key) bool {
 	return tracked && o.now >= last.Add(historyTTL)
 }
 
-// checkHistory is called by the sweep for each copy that this member owns. The history of a key
-// without a state needs no check, because it is forgotten with the key.
+// checkHistory starts the removal of a key's history if it has expired. The sweep calls it for
+// each copy that this member owns. A deleted key needs no check, because its history is
+// garbage-collected with its tombstone.
 func (o *owner) checkHistory(s *slot) {
 	if _, has := o.look(s).Get(HistoryPrefix); !has || !s.hasState() || s.id.Type == FeedType {
 		delete(o.lastWatched, s.id)
@@ -50,7 +51,7 @@ func (o *owner) checkHistory(s *slot) {
 	}
 }
 
-// expireHistory runs expireMethod.
+// expireHistory handles expireMethod: it removes the history pages in a write of its own.
 func (o *owner) expireHistory(a *activation, h *held) {
 	if !o.historyExpired(a.slot.id) {
 		return // a watcher has come in the meantime

@@ -5,17 +5,18 @@ import (
 	"slices"
 )
 
-// want is a newer state of a key that sources have named and that is not here yet. The newest state
-// named is fetched. If its source is lost, the newest state that another source has named is
-// enough. That source still counts as having answered, and it named nothing newer.
+// want records that sources have advertised a newer state of a key than the local copy. The
+// receiver fetches the newest advertised state. If the source of that state is lost, the newest
+// state advertised by another source is sufficient: that source still counts as having answered,
+// and it had nothing newer.
 type want struct {
 	named []naming
 	tries int
-	fetch uint64   // number of the last Fetch that asked for it
-	lists []uint64 // serials of the sessions that cannot be done before the state is here
+	fetch uint64   // Seq of the last Fetch that asked for the key
+	lists []uint64 // serials of the sessions that cannot finish until the state arrives
 }
 
-// naming is the newest state that a source has named.
+// naming is the newest stamp that one source has advertised for a key.
 type naming struct {
 	from  string
 	stamp Stamp
@@ -30,7 +31,8 @@ func (w *want) name(from string, stamp Stamp) {
 	}
 }
 
-// newest returns the sources that named the newest state. Each try begins with another source.
+// newest returns the sources that advertised the newest state. The order rotates with w.tries, so
+// that retries go to different sources.
 func (w *want) newest() iter.Seq[string] {
 	return func(yield func(string) bool) {
 		var top Stamp
@@ -54,13 +56,13 @@ func first(ids iter.Seq[string]) string {
 	return ""
 }
 
-// hasPendingFetch reports whether a source has named a newer state than the one here.
+// hasPendingFetch reports whether a source has advertised a newer state than the local copy.
 func (s *slot) hasPendingFetch() bool {
 	return s.want != nil && slices.ContainsFunc(s.want.named, func(n naming) bool { return s.stamp.Less(n.stamp) })
 }
 
-// absorbAll takes over the entries of an answer. If a page does not match its checksum, the whole
-// answer is ignored and it reports false.
+// absorbAll applies the entries of a source's answer. If any page fails its checksum, it applies
+// none of them and returns false.
 func (r *receiver) absorbAll(f *session, from string, entries []SentCopy) bool {
 	for i := range entries {
 		if e := &entries[i]; !SoundPages(e.Pages) {
@@ -80,7 +82,8 @@ func (r *receiver) absorbAll(f *session, from string, entries []SentCopy) bool {
 	return true
 }
 
-// absorb takes over an entry. It reports whether the entry is newer than the copy here.
+// absorb merges one entry from a source into the local copy. It reports whether the entry is
+// newer.
 func (r *receiver) absorb(f *session, from string, e *SentCopy) (newer bool) {
 	if e.Key == (Key{}) {
 		r.raiseFloor(e.Meta.Promised)
@@ -90,7 +93,7 @@ func (r *receiver) absorb(f *session, from string, e *SentCopy) (newer bool) {
 		r.raiseCollected(e.Meta.Promised)
 		return false
 	}
-	f.any = f.any || !e.Meta.Stamp.IsZero() // a source with promises alone has no state that could be lost
+	f.any = f.any || !e.Meta.Stamp.IsZero() // a promise alone is not state that could be lost
 	s := r.slot(e.Key)
 	newer = s.stamp.Less(e.Meta.Stamp)
 	if !newer || !e.Has {
@@ -109,7 +112,7 @@ func (r *receiver) absorb(f *session, from string, e *SentCopy) (newer bool) {
 	return newer
 }
 
-// noteWant notes that a source has a newer state, which the session needs.
+// noteWant records that the source from has a newer state of the key, which session f must fetch.
 func (r *receiver) noteWant(f *session, s *slot, from string, stamp Stamp) {
 	if s.want == nil {
 		r.use(s).want = &want{}
@@ -121,16 +124,16 @@ func (r *receiver) noteWant(f *session, s *slot, from string, stamp Stamp) {
 	s.want.name(from, stamp)
 }
 
-// fetchPending fetches states that are known to be missing. It waits until enough sources have
-// answered for the key, because the source that sends the pages may still do so. Each call looks at
-// a part of the missing states, beginning with those that were not looked at for the longest time.
+// fetchPending sends Fetches for advertised states that have not arrived. It skips a key until
+// enough sources have answered for it, because the pages may still come with a pull (see bringer).
+// Each call checks a bounded number of keys, in round-robin order.
 func (r *receiver) fetchPending(f *session) {
 	ask, lost, losses := map[string][]Key{}, map[string][]Key{}, r.lostSource()
 	paused := r.waits(f) || f.mode == PullCopy && !r.mayPull()
 	for n := min(f.hasPendingFetch.len(), r.cfg.Sizes.Walk); n > 0; n-- {
 		s := f.hasPendingFetch.pop()
 		if !s.hasPendingFetch() {
-			if s.want != nil { // otherwise the slot may rest
+			if s.want != nil { // the slot may be packed, and then must not be written to
 				s.want = nil
 			}
 			r.slots.release(s)
@@ -168,18 +171,20 @@ func (r *receiver) fetchPending(f *session) {
 	}
 }
 
-// bringWait is how long to wait for an answer of the source that should send the pages. After that,
+// bringWait is how long to wait for the source that is expected to send a key's pages. After that,
 // the pages are fetched from another source.
 const bringWait = 300 * ms
 
-// comes reports whether the source that sends a key's pages is still expected to reach the key.
+// comes reports whether a key's pages are still expected to arrive with a pull: the source that is
+// designated to send them (see bringer) is responsive and has not reached the key yet.
 func (r *receiver) comes(f *session, s *slot) bool {
 	src := f.sources[bringer(r.place(s), r.slots.bucketOf(s.token), r.cfg.Self, f.mode)]
 	return src != nil && !src.done && src.passes == 0 && src.from <= s.token && src.why == "" && (src.seq == 0 || r.now-src.sent < bringWait)
 }
 
-// fetching reports whether the bulk copy expects a key from a source that it has asked. Later stages
-// ask the other sources too, because callers may wait.
+// fetching reports whether a recent Fetch for the key is outstanding in the copy stage. In the
+// other modes it returns false, so that other sources are asked too, because callers may be
+// waiting.
 func (r *receiver) fetching(f *session, s *slot) bool {
 	return f.mode == PullCopy && slices.ContainsFunc(s.want.named, func(n naming) bool {
 		src := f.sources[n.from]
@@ -207,9 +212,10 @@ func (r *receiver) fetched(m *Message, b *Fetched) {
 	}
 }
 
-// vanished looks for copies that a source has named and no longer has, for instance because it lost
-// its memory. The source's earlier answers are then void. It is asked again from the beginning, and
-// counts only when it has answered again.
+// vanished handles keys that a source advertised but can no longer supply, for instance because it
+// lost its data. Keys in rest are exempt. If any key has vanished, the source's earlier answers
+// are discarded: it is pulled again from the beginning, and counts only once it has answered
+// again.
 func (r *receiver) vanished(from string, keys, rest []Key) {
 	gone := false
 	for _, k := range keys {
@@ -233,8 +239,8 @@ func (r *receiver) vanished(from string, keys, rest []Key) {
 	}
 }
 
-// lostSource reports whether a member that may have named copies is down or removed. Only then are
-// the wants searched for lost sources, because there are many of them.
+// lostSource reports whether any member that may have advertised copies is down or removed. It is
+// a cheap test that usually saves calling addLost for each of the many pending fetches.
 func (r *receiver) lostSource() bool {
 	for _, m := range r.placement.Members {
 		if m.Down {
@@ -251,8 +257,9 @@ func (r *receiver) lostSource() bool {
 	return false
 }
 
-// addLost records the sources that named the newest state of a copy and are down or removed, so
-// that they cannot be asked for it. If that state was committed, enough other members have it.
+// addLost adds the slot's key to lost, under each source that advertised its newest state and is
+// now down or removed. Giving up on such a source is safe: if the state was committed, enough
+// other members have it.
 func (r *receiver) addLost(lost map[string][]Key, s *slot) {
 	for id := range s.want.newest() {
 		if m, ok := r.placement.Member(id); !ok || m.Down {

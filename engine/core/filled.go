@@ -7,8 +7,9 @@ func (r *receiver) complete() bool {
 	return !r.placement.self.Refilling || r.refill.on && r.refill.done
 }
 
-// filledKey reports whether this member counts as a replica of a key. It does if it is in S and
-// complete, or if it has filled the key in this session.
+// filledKey reports whether this member has filled a key, and so counts in its quorums. That is
+// true if it is in the key's replica set on Base and is not refilling. Otherwise the refill or the
+// switch stage must have covered the key.
 func (r *receiver) filledKey(s *slot) bool {
 	p := r.place(s)
 	switch {
@@ -42,10 +43,10 @@ func (r *receiver) answers(f *session, s *slot) int {
 	return n
 }
 
-// own returns 1 if this member itself counts among the members of a set that have answered, else 0.
-// It counts in the switch stage, for keys that it keeps, unless it has to refill them first.
-// Otherwise a set could not shrink after a member is permanently lost. Of three members R(S) is
-// two, and only one other member is left.
+// own returns 1 if this member counts as one of the sources in set that have answered, and 0
+// otherwise. It counts in the switch stage for keys that it keeps, unless it must refill them
+// first. Without this, a set could not shrink after a member is permanently lost: a set of three
+// needs R(S) = 2 answers, but only one other member is left.
 func (r *receiver) own(f *session, set []string) int {
 	if f.mode == PullSwitch && slices.Contains(set, r.cfg.Self) && r.complete() {
 		return 1
@@ -53,9 +54,9 @@ func (r *receiver) own(f *session, set []string) int {
 	return 0
 }
 
-// enough returns how many members of a set must have answered: R of the set, or all that are left
-// after a person has declared losses, if these are fewer. Without such a declaration no member is
-// left out, even if it is missing.
+// enough returns how many members of set must answer before a key is filled. That is normally
+// R(len(set)), however many members are missing. If an operator has declared members of the set
+// lost, it is at most the number of remaining members.
 func (r *receiver) enough(f *session, set []string) int {
 	minimum := R(len(set))
 	if r.placement.Lost == 0 {
@@ -75,11 +76,11 @@ func (r *receiver) enough(f *session, set []string) int {
 	return min(minimum, left)
 }
 
-// checkSession checks whether all that a session needs has been answered. If so, it reports that
-// until the placement shows it.
+// checkSession marks a session as done once enough sources have answered. From then on it repeats
+// the report to Raft until the placement reflects it.
 func (r *receiver) checkSession(f *session) {
 	switch {
-	// Once the session is done, states that are named later no longer hold it up.
+	// States that are advertised after the session is done do not delay its report.
 	case !f.on || f.survey.on || f.clearing || !f.done && f.hasPendingFetch.len() > 0:
 		return
 	case f.mode == PullCopy:
@@ -127,10 +128,11 @@ func (r *receiver) satisfied(f *session, set []string) bool {
 	return true
 }
 
-// vouched reports whether this member may stop being marked as refilling. If all members of a set
-// have lost their memory, each finds that out because all are marked. If one lost its mark
-// immediately, the others would wait for each other. So the mark stays until R members of each set
-// are complete. The rest can fill from those.
+// vouched reports whether this member may report its refill as finished, which clears its
+// Refilling flag. This matters only if all members of a replica set lost their data. Each of them
+// detects that by seeing the flag on all (see allLost). If one cleared its flag immediately, the
+// others would never detect it, and would wait for each other. So the flag stays until R members
+// of each set are complete. The remaining members can fill from those.
 func (r *receiver) vouched(f *session) bool {
 	if !f.anew {
 		return true
@@ -150,9 +152,9 @@ func (r *receiver) vouched(f *session) bool {
 	return true
 }
 
-// allLost reports whether every member of a set has lost its memory, and every other one has said
-// what it holds: all that it has filled since, or nothing. Then nothing older is left anywhere, and
-// the keys start again.
+// allLost reports whether every member of set has lost its data, and each of the others has either
+// sent all that it has filled since or answered that it has nothing. In that case no older state
+// survives anywhere, and the keys start empty.
 func (r *receiver) allLost(f *session, set []string) bool {
 	for _, id := range set {
 		if m, ok := r.placement.Member(id); !ok || !m.Refilling {
@@ -165,8 +167,9 @@ func (r *receiver) allLost(f *session, set []string) bool {
 	return true
 }
 
-// checkCopied ends the bulk copy when the last pass of enough sources has brought little. It also
-// starts further passes.
+// checkCopied reports the bulk copy as finished once enough sources have completed a pass and the
+// latest passes brought few new entries. It also starts the next pass over each source that has
+// completed one.
 func (r *receiver) checkCopied(f *session) {
 	gains := len(f.needs) > 0
 	ready := gains

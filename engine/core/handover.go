@@ -6,19 +6,20 @@ import (
 	"slices"
 )
 
-// handover offers copies to other members that should hold them. These are copies that this member
-// need not hold, and copies that the others may have missed.
+// handover pushes copies to other members that should hold them, by sending offers. It does so
+// before this member drops a copy that it no longer has to hold, and to repair replicas that may
+// have missed commits.
 type handover struct {
 	*copies
-	offered queue[*offer]          // open offers, and some that have ended
+	offered queue[*offer]          // open offers; closed ones are removed lazily
 	batches map[string]*offerBatch // offers to be sent, by member
-	back    map[string]bool        // members that were lost and are back; they may have missed commits
-	// gone lists members that were lost. Perhaps only a minority of the rest holds their last
-	// commits.
+	back    map[string]bool        // members that were down or refilling and may have missed commits
+	// gone lists members that went down or lost their data. Their last commits may have reached
+	// only a minority of the remaining replicas.
 	gone    map[string]bool
-	resumed bool // this member was lost and is back: others may lack what it holds
-	// mute lists members that did not take offers in time. The next walk treats them like those in
-	// back.
+	resumed bool // this member was down or refilling, so others may lack copies that it holds
+	// mute lists members that did not acknowledge a repair within repairLimit. The next sweep
+	// treats them like the members in back.
 	mute map[string]bool
 }
 
@@ -26,14 +27,15 @@ func newHandover(c *copies) *handover {
 	return &handover{copies: c, batches: map[string]*offerBatch{}, back: map[string]bool{}, gone: map[string]bool{}, mute: map[string]bool{}}
 }
 
-// remind is called when a walk begins. It has copies offered again to the members that did not take
-// them in time.
+// remind is called when a sweep begins. It makes the sweep offer copies again to the members in
+// mute.
 func (h *handover) remind() {
 	maps.Copy(h.back, h.mute)
 	clear(h.mute)
 }
 
-// done forgets which members were lost, because all that they may have missed has been offered.
+// done clears the record of lost and returned members. It is called once every copy that they may
+// have missed has been offered.
 func (h *handover) done() {
 	clear(h.back)
 	clear(h.gone)
@@ -47,10 +49,10 @@ type offer struct {
 	since  Time
 	sent   Time
 	acked  []string // members that hold the stamp or a newer one
-	repair bool     // the copy stays here, and goes to members that may have missed it
-	to     []string // the members that a repair is for; nil: all others of S and S'
-	fence  uint64   // the key's fence when the offer was made
-	reason string   // the last answer, with the member that gave it
+	repair bool     // the copy is not dropped afterwards; it goes to members that may have missed it
+	to     []string // recipients of a repair; nil: all other members of S and S'
+	fence  uint64   // the key's placed.fence when the offer was made
+	reason string   // the last answer and its sender, for diagnostics
 }
 
 type offerBatch struct {
@@ -59,9 +61,9 @@ type offerBatch struct {
 	bytes   int
 }
 
-// returned notes the members that were lost since the placement before, and those that are back or
-// have filled what they lost. It compares their marks, so it also notices a loss in a placement
-// that was not seen here. The walk that follows repairs copies accordingly.
+// returned records which members were lost between placements old and p, and which came back or
+// finished refilling. It compares MemberInfo.Marked, so it also detects an outage that began and
+// ended in placements that this member skipped. The next sweep repairs copies accordingly.
 func (h *handover) returned(old, p *Placement) {
 	for _, m := range p.Members {
 		o, ok := old.Member(m.ID)
@@ -81,9 +83,10 @@ func (h *handover) returned(old, p *Placement) {
 	}
 }
 
-// repairs reports whether others may lack a copy that stays here. A commit needs only a majority.
-// Its owner then brings it to the others, unless the owner is lost. Every member that holds the
-// copy offers it, because none knows which others hold it.
+// repairs reports whether a copy that this member keeps should be offered to other replicas,
+// because they may lack it. A commit needs only a majority. The owner normally sends it to the
+// remaining replicas later, but not if the owner is lost. Every holder of the copy then offers it,
+// because none knows who else holds it.
 func (h *handover) repairs(s *slot, p *placed) bool {
 	return p.stays && !s.stamp.IsZero() &&
 		(h.owed(s) || slices.ContainsFunc(p.s, h.isBack) || slices.ContainsFunc(p.sn, h.isBack))
@@ -95,7 +98,7 @@ func (h *handover) isBack(id string) bool { return h.back[id] }
 // the copy was lost.
 func (h *handover) owed(s *slot) bool { return h.resumed || h.gone[s.stamp.Epoch.Member] }
 
-// repairing reports whether members may lack copies that the walk has not offered to them yet.
+// repairing reports whether members may lack copies that the sweep has not offered to them yet.
 func (h *handover) repairing() bool { return len(h.back) > 0 || len(h.gone) > 0 || h.resumed }
 
 // missed returns the members that may lack a copy, or nil for all.
@@ -111,9 +114,9 @@ func (h *handover) missed(s *slot, p *placed) (ids []string) {
 	return ids
 }
 
-// startRepair offers a copy to some other members of S and S', or to all if to is nil. It replaces
-// an open offer and includes that offer's members. If the open offer already covers everything, it
-// stays.
+// startRepair offers a copy to the members in to, or to all other members of S and S' if to is
+// nil. If an open offer already covers all members, it is left alone. Otherwise the new offer
+// replaces it and inherits its recipients.
 func (h *handover) startRepair(s *slot, to []string) {
 	o, fence := s.offer, h.place(s).fence
 	// A lost member may also have lost copies that it had acknowledged.
@@ -136,7 +139,7 @@ func (h *handover) startOffer(s *slot) {
 	h.open(&offer{slot: s, stamp: s.stamp, since: h.now, fence: h.place(s).fence})
 }
 
-// open begins an offer. It replaces the offer that the slot has.
+// open registers and sends an offer. It replaces any open offer of the same slot.
 func (h *handover) open(o *offer) {
 	h.closeOffer(o.slot)
 	h.use(o.slot).offer = o
@@ -196,7 +199,7 @@ func (h *handover) flush() {
 	clear(h.batches)
 }
 
-// reoffer repeats offers that were not answered, and ends those that no longer apply.
+// reoffer resends unanswered offers, and closes those that are obsolete.
 func (h *handover) reoffer() {
 	for n := min(h.offered.len(), h.cfg.Sizes.Walk); n > 0; n-- {
 		o := h.offered.pop()
@@ -217,12 +220,12 @@ func (h *handover) reoffer() {
 	}
 }
 
-// repairLimit is how long a repair is offered to members that do not take it. Then it ends, because
-// other offers wait for their turn.
+// repairLimit is how long a repair is retried for members that do not acknowledge it. It is then
+// abandoned, so that it does not hold up other offers.
 const repairLimit = 10000 * ms
 
-// stale reports whether an offer has lost its reason: a repair has taken too long, or a copy that
-// was to be dropped stays here now.
+// stale reports whether an offer is obsolete: it is a repair older than repairLimit, or its copy
+// was to be dropped but now belongs on this member again.
 func (h *handover) stale(o *offer) bool {
 	if o.repair {
 		return h.now-o.since > repairLimit
@@ -230,8 +233,8 @@ func (h *handover) stale(o *offer) bool {
 	return h.place(o.slot).stays
 }
 
-// abandon ends an offer that no longer applies. A repair goes on with the present replica sets. If
-// it has taken too long, the next walk offers the copy again.
+// abandon closes an obsolete offer. A repair that is still needed restarts with the current
+// replica sets. If the repair timed out, the next sweep offers the copy again instead.
 func (h *handover) abandon(s *slot) {
 	o := s.offer
 	if o == nil || !o.repair || o.stamp != s.stamp || !h.place(s).stays {
@@ -251,7 +254,8 @@ func (h *handover) abandon(s *slot) {
 	h.closeOffer(s)
 }
 
-// answered counts the members that hold an offered copy. It ignores answers about an older stamp.
+// answered processes a member's answers to an Offer. It ignores answers about a stamp other than
+// the one currently offered.
 func (h *handover) answered(m *Message, b *Offered) {
 	for _, a := range b.Answers {
 		s := h.slots.find(a.Key)
@@ -277,19 +281,19 @@ func (h *handover) answered(m *Message, b *Offered) {
 	}
 }
 
-// touchOwner asks the owner of a key to write once under a new epoch. Then all replicas hold the
-// same state, whichever of them was ahead and whatever was promised meanwhile. The message may be
-// lost, or the owner may not know yet that it is the owner. So the offer stays open, and each
-// answer to it touches the owner again until the copy has changed.
+// touchOwner asks the owner of a key to rewrite the state under a new epoch. That makes all
+// replicas converge, whichever was ahead and whatever they have promised. The message may be lost,
+// or the owner may not know yet that it owns the key. So the offer stays open, and each further
+// answer repeats the request until the local copy changes.
 func (h *handover) touchOwner(s *slot) {
 	if o := h.place(s).owner; o != "" {
 		h.send(o, &Ask{Request: Request{Key: s.id, Method: TouchMethod}, Deadline: h.now + 10*offerAgain})
 	}
 }
 
-// check ends an offer once every live member that should hold the copy has it. It then drops the
-// copy, unless the copy stays here. To drop it, at least one member must have confirmed. check uses
-// the present placement.
+// check closes an offer once every live recipient has acknowledged it. It then drops the copy if
+// the current placement no longer puts it on this member. In that case at least one recipient must
+// have acknowledged.
 func (h *handover) check(s *slot) {
 	p := h.place(s)
 	o := s.offer

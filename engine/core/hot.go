@@ -5,38 +5,40 @@ import (
 	"slices"
 )
 
-// hot estimates which keys get the most messages. It counts in a few places, by the algorithm
-// Space-Saving (Metwally, Agrawal, El Abbadi 2005), so the number of keys does not matter. With
-// little load it counts every message. With more load it counts fewer of them, each for several
-// others, so that most messages cost one subtraction.
+// hot estimates which keys get the most messages. It uses the Space-Saving algorithm (Metwally,
+// Agrawal, El Abbadi 2005) with a fixed number of counters, so its size does not depend on the
+// number of keys. At low load it counts every message. At higher load it samples messages and
+// weights the samples, so that most messages cost a single decrement.
 type hot struct {
-	skip   int // messages until the next one that is counted
-	weight int // for how many messages one of them counts
-	taken  int // messages counted with this weight
+	skip   int // messages until the next sample
+	weight int // number of messages that one sample stands for
+	taken  int // samples taken with this weight
 	random uint64
 
 	now, last window
 }
 
-// window has the counts of hotWindow.
+// window holds the counters for one interval of length hotWindow.
 type window struct {
 	began  Time
 	places []place
 }
 
+// place is one Space-Saving counter.
 type place struct {
 	key    Key
-	count  float64 // messages, and those of other keys that had the place before
-	others float64 // the part of count that may belong to other keys
-	seen   int     // how many messages were counted
+	count  float64 // estimated messages, including those of keys evicted from this counter
+	others float64 // the part of count inherited from evicted keys
+	seen   int     // number of samples of this key
 }
 
 const (
 	hotWindow = 10 * 1000 * ms
 	hotPlaces = 32
-	// hotTaken is how many messages are counted before the weight doubles. Each shard counts so many.
+	// hotTaken is the number of samples, per shard, after which the weight doubles.
 	hotTaken = 128
-	// hotSeen is how often a key must have been counted. With many keys and equal load, no key is.
+	// hotSeen is the minimum number of samples for a key to be reported. If the load is spread
+	// evenly over many keys, none reaches it.
 	hotSeen = 4
 )
 
@@ -53,12 +55,12 @@ func (h *hot) take(k *Key, now Time) {
 	if h.taken++; h.taken == hotTaken {
 		h.taken, h.weight = 0, 2*h.weight
 	}
-	// The distance is random, because callers may use their keys in turn.
+	// The sampling interval is pseudo-random, because callers may cycle through their keys.
 	h.random = h.random*6364136223846793005 + 1442695040888963407
 	h.skip = 1 + int(h.random>>33)%(2*h.weight-1)
 }
 
-// turn begins a new window when the current one is over.
+// turn starts a new window if the current one has ended.
 func (h *hot) turn(now Time) {
 	if h.weight != 0 && now-h.now.began < hotWindow {
 		return

@@ -2,38 +2,38 @@ package core
 
 import "time"
 
-// Input is one event that a Core is stepped with.
+// Input is an event that is passed to Core.Step.
 type Input interface{ input() }
 
-// PlacementChanged brings a newer placement from the local log. Older and equal revisions are
-// ignored.
+// PlacementChanged delivers a placement from the local Raft log. It is ignored unless its revision
+// is higher than the current one.
 type PlacementChanged struct {
 	Placement *Placement
-	// Lead reports that this member leads the log. It then sends the placement to the others, who
-	// would hear of it later from the log.
+	// Lead reports that this member is the Raft leader. It then pushes urgent placements to the
+	// other members, which would learn of them later through Raft.
 	Lead bool
 }
 
-// Recv is a message from another member, or from this one if it had to wait for the disk.
-// After the step, it may be given to Free.
+// Recv delivers a message from another member. It also delivers a message of this member to itself
+// that had to wait for a write to the store.
 type Recv struct{ Msg Message }
 
-// Group is several messages of a member that came together. They are taken in order, in one step.
-// After it, they may be given to Free.
+// Group delivers several messages that arrived together from one member. They are processed in
+// order, in one step.
 type Group struct{ Msgs []Message }
 
-// Call is a request from a caller at this member. Exactly one Reply effect with its ID answers it,
-// at Deadline at the latest. The Core keeps the Call and changes it, so nobody else may use it. After
-// a Reply with CodeOK, the Core has given it up.
+// Call is a request that enters the cluster at this member. It is answered by exactly one Reply
+// effect with the same ID, no later than Deadline. The Core takes ownership of the Call and
+// modifies it. The Call may be reused only after a Reply with CodeOK.
 type Call struct {
 	ID uint64 // unique among the calls of this Core
 	Request
-	// First is when the request was first made under RequestID. 0 means now. It may be left out
-	// only if Generated is true and the request is not repeated.
+	// First is when the request was first made with this idempotency key (RequestID). 0 means now.
+	// It may be 0 only if Generated is true and this is not a retry.
 	First    Time
 	Deadline Time
-	// Afar reports that the caller is not at this member. If it loses the connection, it may repeat
-	// the request at another one, while this one still waits.
+	// Afar reports that the caller is a remote client. If the client loses its connection, it may
+	// retry the request at another member while this Call is still pending.
 	Afar bool
 	progress
 }
@@ -42,39 +42,41 @@ type Call struct {
 type Executed struct {
 	Activation uint64
 	Seq        uint64 // of the Execute
-	Body       []byte // the answer; with AppCode, further details of the error for the caller
+	Body       []byte // the answer, or error details for the caller if AppCode is set
 	AppCode    uint16 // not 0: the handler failed with Text
 	Text       string
-	Changes    []Change // none: a read
-	Stamp      Stamp    // of the earlier write whose answer is repeated; zero: that of the state
+	Changes    []Change // empty for a read
+	Stamp      Stamp    // for a duplicate request, the original write's stamp; zero: the state's stamp
 	Stop       bool     // the activation ends once this is committed
-	Reason     string   // with Stop: why, a constant text; "" means idle
-	// Waits reports that the caller need not be answered before the state changes. The message is run
-	// again then, also if Changes changed it. If its time is up before that, the answer is empty.
+	Reason     string   // constant text that explains Stop; "" means idle
+	// Waits makes the message a long poll: the Core withholds the answer, and executes the message
+	// again when the state changes, including through Changes. If the time runs out first, the
+	// caller gets an empty answer.
 	Waits bool
-	// Left reports that the message has had an effect that stays, even if this activation ends and
-	// Changes are never committed. Its handler has changed other actors, or may have. Or the
-	// message took effect before.
+	// Left reports that the message has side effects that remain even if the activation ends and
+	// Changes are never committed. Either its handler may have changed other actors, or an earlier
+	// attempt of the request took effect.
 	Left bool
 }
 
-// Change is what a handler did to one page. A Change with an empty Name and Delete set deletes the
-// key's state: all pages except those that remember requests.
+// Change is a handler's write or deletion of one page. A Change with an empty Name and Delete set
+// deletes the key's whole state, but not its dedup table or history (see Beside).
 type Change struct {
 	Name   string
 	Data   []byte
 	Delete bool
 }
 
-// Tick lets time pass. The caller must send one at least every 20 ms of its clock. More are
+// Tick drives timers and background work. The caller must send one at least every 20 ms. More are
 // harmless.
 type Tick struct {
-	// Busy reports that callers need the processor. The Core then begins to hand over copies only
-	// if somebody waits for that. Some ticks must not be Busy, or old copies would stay forever.
+	// Busy reports that the member is serving calls, which take priority over background work. The
+	// Core then starts only handovers that something is waiting for. Some ticks must have Busy
+	// false, or obsolete copies would never be dropped.
 	Busy bool
 }
 
-// Again makes a Core do the work that Core.Overdue has reported.
+// Again makes a Core do the pending work that Core.Overdue has reported.
 type Again struct{}
 
 // PeerLost is a hint that messages to a member may have been lost.
@@ -83,23 +85,24 @@ type PeerLost struct{ Member string }
 // AnswersLost is a hint that answers from a member may have been lost.
 type AnswersLost struct{ Member string }
 
-// ReachChanged reports what this member has found out about the connections between members.
+// ReachChanged delivers this member's current view of which members can reach each other.
 type ReachChanged struct{ Reach Reach }
 
-// Behind reports that another member has a newer placement, which the local log has not brought for
-// a while.
+// Behind reports that Member has had a newer placement than the local Raft log for some time. The
+// Core asks Member for it.
 type Behind struct{ Member string }
 
 // Drain stops the sweep from starting activations here, because this member is about to stop.
 // Messages of callers still start them while this member owns their keys.
 type Drain struct{}
 
-// SaveMemory reports whether this member has too little memory for more copies. While On is true,
-// the bulk copy of the keys that it gains waits. Everything else continues: other members rely on
-// this one's replicas, and a refill brings back replicas that keys lack.
+// SaveMemory tells the Core whether this member is short of memory. While On is true, the bulk
+// copy of newly gained ranges is paused. Everything else continues, because other members depend
+// on this one as a replica, and a refill restores lost redundancy.
 type SaveMemory struct{ On bool }
 
-// SetLimits replaces Config.Limits. What is already held stays.
+// SetLimits replaces Config.Limits. Messages and states that exceed the new limits are not
+// evicted.
 type SetLimits struct{ Limits Limits }
 
 func (*PlacementChanged) input() {}
@@ -128,7 +131,7 @@ type Effect interface{ effect() }
 //     acknowledged. Each acknowledgement waits for the disk, including the owner's own. If this
 //     member crashes, its activations end with it.
 //   - Release and Released. They concern activations, which are in memory only.
-//   - NewPlacement and WantNewPlacement. The log has already stored each placement.
+//   - NewPlacement and WantNewPlacement. Raft has already stored each placement.
 func Early(e Effect) bool {
 	switch e := e.(type) {
 	case *Reply:
@@ -147,13 +150,14 @@ func early(b Body) bool {
 	return false
 }
 
-// Persist makes records durable. It is emitted only if Config.Durable is true.
+// Persist asks the caller to make records durable. It is emitted only if Config.Durable is true.
 type Persist struct {
 	Placement *Placement // not nil: save it as the newest placement
 	Puts      []Put
 }
 
-// Put replaces the meta of a copy and the pages listed. With Drop the whole copy is removed.
+// Put updates one stored copy: it replaces the metadata and writes the listed pages. If Drop is
+// set, it removes the whole copy instead.
 type Put struct {
 	Key     Key
 	Meta    CopyMeta
@@ -163,9 +167,9 @@ type Put struct {
 	Drop    bool
 }
 
-// Send delivers Msg to the member Msg.To. This may be this member itself, if the message must wait
-// until Persists are durable. It then comes back as a Recv. Delivery is best effort, and in order
-// within a lane.
+// Send asks the caller to deliver Msg to the member Msg.To. A message to this member itself is
+// emitted as a Send if it must wait for earlier Persists, and comes back as a Recv. Delivery is
+// best effort, and ordered within a lane (see wire.Lane).
 type Send struct{ Msg Message }
 
 // Reply answers a Call.
@@ -174,20 +178,21 @@ type Reply struct {
 	Result Result
 }
 
-// Execute runs a handler on a key's state. An activation has at most one Execute under way. The
-// runner must not change State, and must not use the Execute after its Executed.
+// Execute asks the runner, which runs the handlers of actors, to handle a message on a key's
+// state. An activation has at most one Execute outstanding. The runner must not modify State, and
+// must not use the Execute after it has returned the Executed.
 type Execute struct {
-	Activation uint64 // unique in this run of the member
+	Activation uint64 // unique within this process
 	Seq        uint64
 	Request
-	Tried    time.Duration // time since the request was first made; 0: this is the first time
-	State    Pages         // the Core leaves it as it is until the Executed
-	Stamp    Stamp         // of State once it is committed; zero: the key is as if never used
-	Next     Stamp         // of the state that this message leaves, if it changes anything
-	Since    Time          // State remembers no request that was run after this instant
+	Tried    time.Duration // time since the request was first made; 0: this is the first attempt
+	State    Pages         // the Core does not modify it before the Executed
+	Stamp    Stamp         // stamp of State once committed; zero: never written, or garbage-collected
+	Next     Stamp         // stamp that the state gets if this message changes it
+	Since    Time          // no request in State's dedup table was executed after this time
 	Now      Time          // when the Execute was emitted
 	Deadline Time
-	Feeds    []Watched // whose feeds must learn of each change; for a feed: itself, unless it has ended
+	Feeds    []Watched // feeds to notify of each change; for a feed's key: itself, unless it has ended
 	// First reports that the runner must load State. This is the first Execute of the activation,
 	// or the changes of the last one were refused.
 	First bool
@@ -207,33 +212,35 @@ func (e *Execute) Refuses(changes []Change) bool {
 	return why != ""
 }
 
-// Outcome returns an Executed without an answer and without changes. It saves an allocation, because
-// it is a part of the Execute. So each call resets it, and nobody may use it after the Core has
-// taken it.
+// Outcome returns an empty Executed for e, for the runner to fill in. The value is stored inside e
+// to save an allocation. So each call resets it, and it must not be used after it has been passed
+// to the Core.
 func (e *Execute) Outcome() *Executed {
 	e.outcome = Executed{Activation: e.Activation, Seq: e.Seq}
 	return &e.outcome
 }
 
-// GrantLease reports that all that an activation has executed is committed. Until its next Execute,
-// the state may be read without asking replicas, unless a RevokeLeases forbids it. Settled is emitted
-// for types with TypeConfig.Local, before the replies to the committed messages.
+// GrantLease grants the runner a read lease for an activation: everything that the activation has
+// executed is committed. The runner may serve reads from the state without consulting the
+// replicas, until the activation's next Execute or until a RevokeLeases revokes the lease.
+// GrantLease is emitted only for types with TypeConfig.Local, before the replies to the committed
+// messages.
 type GrantLease struct {
 	Activation uint64
 	Stamp      Stamp // of the state
-	Since      Time  // its epoch was confirmed after this instant; see RevokeLeases
+	Since      Time  // the replicas confirmed the epoch at or after this time; see RevokeLeases
 }
 
-// RevokeLeases reports that other members may have taken over keys. A state whose GrantLease.Since is not
-// after Until must no longer be read without asking replicas. Distrust is emitted if there are
-// types with TypeConfig.Local.
+// RevokeLeases revokes all read leases whose GrantLease.Since is at or before Until, because other
+// members may have taken over those keys. It is emitted only if some type has TypeConfig.Local.
 type RevokeLeases struct{ Until Time }
 
-// DefaultTimeout is the time for a call whose context has no deadline.
+// DefaultTimeout is the timeout of a call whose context has no deadline.
 const DefaultTimeout = 5 * time.Second
 
-// MaxRetryAge is how long a request may be repeated under its id. After that, nobody can tell any
-// more whether a key that looks unused was used before.
+// MaxRetryAge is how long a request may be retried with the same idempotency key. After that, a
+// key's tombstone may have been garbage-collected with its dedup table, so a duplicate can no
+// longer be detected.
 const MaxRetryAge = 12 * time.Second
 
 // Ended reports that an activation is over. The runner cancels its context and drops what it has
@@ -244,7 +251,8 @@ type Ended struct {
 	Reason     string // constant: "moved", "fenced", "idle", "overtaken", "watched", or Executed.Reason
 }
 
-// Report asks the caller to report What to the log. It is repeated until a placement shows it.
+// Report asks the caller to submit What to Raft. The Core repeats it until a placement reflects
+// it.
 type Report struct {
 	What       Reported
 	StageBegan uint64 // as in the placement
@@ -259,18 +267,18 @@ const (
 	ReportCopied Reported = iota + 1
 	// ReportFilled: this member has filled what the switch stage needs.
 	ReportFilled
-	// ReportRefilled: this member has filled again the copies that it had lost.
+	// ReportRefilled: this member has refilled the copies that it had lost.
 	ReportRefilled
 	// ReportSingle: a key with one replica is about to be used for the first time. See
 	// Placement.NoSingles.
 	ReportSingle
 )
 
-// WantPlacement asks the local log for its newest placement, because a message showed that a newer
-// one exists.
+// WantPlacement asks the caller for the newest placement in the local Raft log, because a message
+// showed that a newer one exists.
 type WantPlacement struct{ Version uint64 }
 
-// Note is an entry for logs and traces. It changes nothing.
+// Note is a diagnostic event for log output and traces. It needs no other action.
 type Note struct {
 	What string // constant lower-case phrase
 	Key  Key
@@ -279,8 +287,8 @@ type Note struct {
 }
 
 // Corrupt reports that a page in this member's memory does not match its checksum, so this member
-// must stop. It is the last effect of a Core, and the only one of its step. Other members still
-// have the key. If they were sent such a page, they have refused it.
+// must stop. It is the only effect of its step, and the Core emits nothing afterwards. The other
+// replicas still have an intact copy, because they reject corrupt pages.
 type Corrupt struct {
 	Key   Key
 	Stamp Stamp // of the copy

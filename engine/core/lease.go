@@ -2,11 +2,13 @@ package core
 
 import "time"
 
-// readLeases decides for how long the state of an activation may answer local reads.
+// readLeases tracks which read leases are still valid, that is, which activations may answer reads
+// without consulting their replicas.
 type readLeases struct {
 	*env
 	locals bool // some type has local reads
-	// As far as this member knows, no other member has owned its keys since doubted.
+	// doubted is the last time at which, as far as this member knows, another member may have
+	// owned its keys.
 	doubted Time
 	told    Time // Until of the last RevokeLeases
 }
@@ -19,24 +21,27 @@ func newReadLeases(e *env) *readLeases {
 	return t
 }
 
-// LocalFor bounds how old the answer to a local read may be. The owner of a key cannot know by
-// itself whether another member has taken the key over. So it answers a read from its own state
-// only if the read came within this time after its replicas last confirmed its epoch.
+// LocalFor is the duration of a read lease, and so bounds how stale a local read can be. An owner
+// cannot tell by itself whether another member has taken over its key. So it answers a read
+// locally only within this time after the replicas last confirmed its epoch.
 const LocalFor = 2 * time.Second
 
-// revokeInterval is how far the last RevokeLeases may fall behind before the next one is sent.
+// revokeInterval is the minimum interval between the periodic RevokeLeases effects that expire old
+// leases.
 const revokeInterval = 50 * ms
 
-// doubt notes that other members may have owned this member's keys until now.
+// doubt revokes all read leases, because other members may have owned this member's keys until
+// now.
 func (t *readLeases) doubt() {
 	t.doubted = t.now
 	t.tell(0)
 }
 
-// since returns the instant after which an epoch must have been confirmed for a local read.
+// since returns the cutoff for read leases: a lease is valid only if its epoch was confirmed after
+// this time.
 func (t *readLeases) since() Time { return max(t.doubted, t.now.Add(-LocalFor)) }
 
-// tell emits a RevokeLeases if since has advanced by more than step after the last one.
+// tell emits a RevokeLeases if the cutoff has advanced by more than step since the last one.
 func (t *readLeases) tell(step Time) {
 	if since := t.since(); t.locals && since > t.told+step {
 		t.told = since

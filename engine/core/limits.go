@@ -5,30 +5,31 @@ import (
 	"time"
 )
 
-// A copy travels whole, so all that a key may hold must fit into one message between members.
-// Therefore the limits for states, for messages and for the transport depend on each other, and all
-// are derived here. Package transport must carry MaxMessageBytes bytes. A key must not remember
-// requests in more than MaxDedupBytes bytes. Both are checked when the module is built.
+// A copy is transferred in one piece, so everything that a key may hold must fit into one message
+// between members. The limits for states, messages and the transport therefore depend on each
+// other, and are all derived here. Package transport must carry MaxMessageBytes bytes, and a key's
+// dedup table must not exceed MaxDedupBytes. Both are checked at compile time.
 const (
 	// DefaultState is the default of Limits.State.
 	DefaultState = 4 << 20
 	// DefaultName is the default of Limits.Name.
 	DefaultName = 1 << 10
-	// MaxMetadataBytes is the largest Request.Metadata. It has room for a trace and for what an
-	// application adds.
+	// MaxMetadataBytes is the maximum size of Request.Metadata. It is enough for a trace context
+	// plus the application's own entries.
 	MaxMetadataBytes = 4 << 10
 	// MaxStateBytes is the highest Limits.State. Callers' messages and answers are bounded by it too,
 	// so that a whole state can be written or read in one call.
 	MaxStateBytes = 8<<20 - 64<<10
-	// MaxDedupBytes bounds the pages in which a key remembers requests. They do not count for
-	// Limits.State, because a key must not refuse changes for remembering much.
+	// MaxDedupBytes bounds the pages of a key's dedup table. They do not count against
+	// Limits.State, so that a large dedup table never causes writes to be rejected.
 	MaxDedupBytes = 3584 << 10
-	// MaxHistoryBytes bounds the pages in which a watched key keeps its last changes.
+	// MaxHistoryBytes bounds the pages in which a watched key keeps its recent changes.
 	MaxHistoryBytes = 3 << 20
-	// MaxOutboxBytes is the room that a key has beyond MaxHistoryBytes for the changes that feeds lack.
+	// MaxOutboxBytes is a key's budget, on top of MaxHistoryBytes, for changes that its feeds have
+	// not received yet.
 	MaxOutboxBytes = 768 << 10
-	// MaxMessageBytes is the largest message between members: one whole copy, after small ones that
-	// together are as large as an answer to a Pull.
+	// MaxMessageBytes is the maximum size of a message between members. The worst case is a nearly
+	// full Offer or answer to a Pull, followed by one copy of the maximum size.
 	MaxMessageBytes = max(pullBytes, offerBytes) + MaxStateBytes + MaxDedupBytes + MaxHistoryBytes + MaxOutboxBytes + maxNamesBytes
 	// maxNamesBytes bounds the rest of a message: keys that did not fit, names of removed pages, the
 	// path of waiting callers, and metadata.
@@ -37,18 +38,19 @@ const (
 	// copy is sent.
 	maxRemovedBytes = maxNamesBytes / 2
 
-	// pageOverhead is the size of a page in a message without its name and data: its stamp, its sum and
-	// the lengths.
+	// pageOverhead is the size of a page in a message, excluding its name and data. It covers the
+	// stamp, the checksum and the length prefixes.
 	pageOverhead = 24
 	// entryOverhead is the size of a copy in a message without its pages and the name of its key.
 	entryOverhead = 64
 )
 
-// PageSize returns the size of a page in a message. Pages count for Limits.State with the same
-// size, except those that are kept beside the state.
+// PageSize returns the size of a page in a message, in bytes. A page counts against Limits.State
+// with the same size, unless it is a dedup or history page (see Beside).
 func PageSize(name string, data []byte) int { return len(name) + len(data) + pageOverhead }
 
-// stateSize returns what a page counts for Limits.State: 0 if it is kept beside the state.
+// stateSize returns the bytes that a page counts against Limits.State: 0 for a dedup or history
+// page.
 func stateSize(name string, data []byte) int {
 	if Beside(name) {
 		return 0
@@ -65,13 +67,11 @@ func (e *SentCopy) Size() int {
 	return n
 }
 
-// MaxWait is the longest time that a caller may wait for an answer, and the greatest age of a
-// request. Longer times are cut to it, so that sums of a few of them stay far from the ends of
-// Time.
+// MaxWait is the maximum timeout of a call, and the maximum age of a request. Longer durations are
+// clamped to it, so that adding a few of them cannot overflow Time.
 const MaxWait = 365 * 24 * time.Hour
 
-// Add returns the instant d later. If that is beyond the range of Time, it returns the first or
-// last instant.
+// Add returns t+d. On overflow it saturates at the minimum or maximum Time.
 func (t Time) Add(d time.Duration) Time {
 	sum := t + Time(d)
 	switch {
@@ -83,7 +83,7 @@ func (t Time) Add(d time.Duration) Time {
 	return sum
 }
 
-// longer returns the sum of two waiting times, at most MaxWait.
+// longer returns a+b, capped at MaxWait. Negative arguments count as 0.
 func longer(a, b time.Duration) time.Duration {
 	return min(min(max(a, 0), MaxWait)+min(max(b, 0), MaxWait), MaxWait)
 }

@@ -1,13 +1,14 @@
 package core
 
-// linkedList lists elements in the order in which they were added. A walk over them can stop and continue
-// later, while elements are added and removed. It sees each element that stays.
+// linkedList is an intrusive doubly linked list in insertion order, with one built-in cursor. An
+// iteration can be paused and resumed while elements are added and removed. It visits every
+// element that stays in the list.
 type linkedList[T any] struct {
 	first, last *listNode[T]
-	next        *listNode[T] // where the walk continues; nil when the walk is over
+	next        *listNode[T] // the cursor; nil when the iteration has ended
 }
 
-// listNode is an element's place in a roll. It is a field of the element.
+// listNode links an element into a linkedList. It is a field of the element.
 type listNode[T any] struct {
 	of           *T
 	before, then *listNode[T]
@@ -44,10 +45,10 @@ func (r *linkedList[T]) remove(s *listNode[T]) {
 	*s = listNode[T]{}
 }
 
-// begin starts the walk at the first element.
+// begin moves the cursor to the first element.
 func (r *linkedList[T]) begin() { r.next = r.first }
 
-// take returns the next element of the walk, or nil at its end.
+// take returns the element at the cursor and advances the cursor. It returns nil at the end.
 func (r *linkedList[T]) take() *T {
 	s := r.next
 	if s == nil {

@@ -9,42 +9,45 @@ import (
 	"time"
 )
 
-// Methods of the engine itself.
+// Method names that are reserved for the engine.
 const (
-	// TouchMethod makes the owner write its state under a new epoch. The runner sees the message
-	// only if the key is marked active, and then starts the work that the mark stands for.
+	// TouchMethod makes the owner rewrite the whole state under a new epoch. The runner sees the
+	// message only if the key has an ActivePage, and then resumes the actor's background work.
 	TouchMethod = "@touch"
-	// IdleMethod asks the runner whether a marked activation that has had no messages for a while
-	// may end. Executed.Stop means yes.
+	// IdleMethod asks the runner whether an idle activation whose key has an ActivePage may end.
+	// The runner agrees by setting Executed.Stop.
 	IdleMethod = "@idle"
 	// WatchMethod asks the runner what has changed since a stamp. Callers send it.
 	WatchMethod = "@watch"
-	// StampMethod changes nothing and is answered without the runner. Its answer has the stamp of
-	// the present state, which a quorum of the replicas has confirmed.
+	// StampMethod is a read that is answered without the runner. The answer carries the stamp of
+	// the current state, confirmed by a quorum of the replicas.
 	StampMethod = "@stamp"
-	// OutboxMethod asks the runner for changes that a feed lacks. Without a body, it asks the runner
-	// to tell the feeds that there are some. The runner does not load the state for it.
+	// OutboxMethod asks the runner for the key's changes that a feed has not received yet. With an
+	// empty body, it asks the runner to notify the feeds that such changes exist. The runner does
+	// not load the actor's state for it.
 	OutboxMethod = "@news"
-	// WorkMethod asks a feed which keys it lacks changes of, and waits until there are some.
+	// WorkMethod asks a feed which keys have pending changes for it. It waits until there are
+	// some.
 	WorkMethod = "@work"
-	// DoneMethod brings changes to a feed.
+	// DoneMethod delivers changes to a feed.
 	DoneMethod = "@done"
 )
 
-// held is a message at the owner of its key, from its arrival until it is answered.
+// held is a message that has arrived at the owner of its key and has not been answered yet.
 type held struct {
 	*Request
 	origin string        // the member that sent it
-	id     uint64        // its number there; 0: nobody waits for an answer
+	id     uint64        // its ID at origin; 0: nobody waits for an answer
 	tried  time.Duration // as in Execute, on arrival
 	came   Time
-	until  Time // it is answered by then, run or not, so that the caller still waits
+	until  Time // deadline for answering, executed or not; just before the caller's deadline
 }
 
-// age returns how long ago a request was first made, or 0 for the first time. A request that is
-// sent for the first time has an age only if it waited long before its activation was ready. Its
-// caller may have repeated it elsewhere meanwhile. Waiting after that does no harm, because a later
-// commit elsewhere fences this activation.
+// age returns the value for Execute.Tried: how long ago the request was first made, or 0 for a
+// first attempt. A first attempt also gets an age if it waited longer than freshWaiting before the
+// activation became active at time opened, because the caller may have retried it elsewhere
+// meanwhile. Waiting after opened is harmless, because a later commit elsewhere fences this
+// activation.
 func (h *held) age(opened, now Time) time.Duration {
 	waited := time.Duration(now - h.came)
 	if h.tried <= 0 && (h.RequestID == "" || min(waited, time.Duration(opened-h.came)) <= freshWaiting) {
@@ -68,7 +71,7 @@ func (o *owner) enqueue(s *slot, h *held) {
 	case s.act != nil && s.act.crowded(h, cmp.Or(o.configOf(s.id.Type).Mailbox, o.cfg.Limits.Mailbox)):
 		o.callers.answer(h, Result{Code: CodeOverloaded, Text: fmt.Sprintf("%s has %d messages waiting", s.id, len(s.act.mailbox))})
 		return
-	case s.act == nil && h.origin != o.cfg.Self && !o.remoteStartLimiter.mayStart(h.origin, o.now, o.each(o.cfg.Limits.Starts)): // its sender repeats it
+	case s.act == nil && h.origin != o.cfg.Self && !o.remoteStartLimiter.mayStart(h.origin, o.now, o.each(o.cfg.Limits.Starts)): // the sender retries
 		o.callers.answer(h, Result{Code: CodeRedirect, Text: fmt.Sprintf("messages of member %s started %d activations in this shard of the keys in this second", h.origin, o.each(o.cfg.Limits.Starts))})
 		return
 	case s.act != nil && o.exceedsKeyBytes(s.act, h):
@@ -91,7 +94,7 @@ func (o *owner) enqueue(s *slot, h *held) {
 	if h.Method == WatchMethod {
 		o.noteWatcher(s.id)
 	}
-	until := h.until // pump may answer the message, and then its memory is used again
+	until := h.until // read now: pump may answer the message, after which h may be reused
 	if a.state == active {
 		o.pump(a)
 	}
@@ -100,12 +103,13 @@ func (o *owner) enqueue(s *slot, h *held) {
 	}
 }
 
-// reserveFraction divides the room for waiting messages. One key may take one part of the bytes. One
-// part is reserved for keys that are not busy, so that slow keys cannot keep callers from the others.
+// reserveFraction is the divisor for two limits on queued messages. One key may use at most
+// 1/reserveFraction of the byte budget. The same fraction of the total capacity is reserved for
+// keys that are not busy, so that slow keys cannot starve the others.
 const reserveFraction = 4
 
-// limitsFor returns the limits for all waiting messages that apply to a new message for an
-// activation, which may be nil.
+// limitsFor returns the member-wide limits on queued messages that apply to a new message for a,
+// which may be nil. A busy activation may not use the reserved capacity.
 func (o *owner) limitsFor(a *activation) (messages, bytes int) {
 	messages, bytes = o.cfg.Limits.Held, o.cfg.Limits.HeldBytes
 	if a == nil || a.executing == nil && len(a.mailbox) == 0 {
@@ -114,8 +118,8 @@ func (o *owner) limitsFor(a *activation) (messages, bytes int) {
 	return messages - messages/reserveFraction, bytes - bytes/reserveFraction
 }
 
-// exceedsKeyBytes reports whether a key would have more than its part of Limits.HeldBytes with
-// another message. One message may always wait.
+// exceedsKeyBytes reports whether adding h would take the mailbox above one key's fraction of
+// Limits.HeldBytes. An empty mailbox always accepts a message.
 func (o *owner) exceedsKeyBytes(a *activation, h *held) bool {
 	freeBytes := o.cfg.Limits.HeldBytes/reserveFraction - h.size()
 	if len(a.mailbox) == 0 || h.size() == 0 || o.total.bytes.Load() <= int64(freeBytes) {
@@ -127,11 +131,13 @@ func (o *owner) exceedsKeyBytes(a *activation, h *held) bool {
 	return freeBytes < 0
 }
 
-// crowded reports whether a message finds most others in the mailbox. An earlier attempt of the same
-// request does not count, nor do watchers and the engine's own messages.
+// crowded reports whether the mailbox is full for h, that is, whether it already holds maximum
+// messages. Earlier attempts of the same request, watch requests and the engine's own messages are
+// not counted.
 //
-// There is always room for the one message that collects the changes of a feed. Keys announce their
-// changes again until that is done, so their messages could keep it out permanently.
+// The one message that collects changes for a feed (WorkMethod or DoneMethod) is always admitted.
+// Keys keep announcing their changes until they are collected, so the announcements could
+// otherwise lock it out forever.
 func (a *activation) crowded(h *held, maximum int) bool {
 	n := len(a.mailbox)
 	if n < maximum || h.Key.Type == FeedType && (h.Method == WorkMethod || h.Method == DoneMethod) {
@@ -145,8 +151,8 @@ func (a *activation) crowded(h *held, maximum int) bool {
 	return n >= maximum
 }
 
-// watchDeadline makes expireHeld run for an activation at the given time or earlier. One timer serves
-// all of its messages. A timer cannot be removed, so none is set far ahead.
+// watchDeadline ensures that expireHeld runs for the activation no later than at. One timer serves
+// all of its messages. Timers cannot be cancelled, so none is set more than watchEvery ahead.
 func (o *owner) watchDeadline(a *activation, at Time) {
 	if at = min(at, o.now+watchEvery); a.work != &o.nothing && (a.watched == 0 || at < a.watched) {
 		a.watched = max(at, 1)
@@ -154,7 +160,7 @@ func (o *owner) watchDeadline(a *activation, at Time) {
 	}
 }
 
-// watchDeadlines calls watchDeadline for the first deadline of the messages that an activation holds.
+// watchDeadlines calls watchDeadline with the earliest deadline of the activation's messages.
 func (o *owner) watchDeadlines(a *activation) {
 	first := Time(math.MaxInt64)
 	for _, h := range a.mailbox {
@@ -175,7 +181,7 @@ func (o *owner) watchDeadlines(a *activation) {
 	}
 }
 
-// unhold counts a message that no longer waits.
+// unhold removes h from the counts of queued messages and bytes.
 func (o *owner) unhold(h *held) {
 	o.held--
 	o.heldBytes -= h.size()
@@ -223,8 +229,9 @@ func (o *owner) pump(a *activation) {
 	o.settle(a)
 }
 
-// expireDedupPages removes what a deleted key remembers of requests that are too old to be repeated.
-// It does nothing once the runner has seen these pages, because the runner keeps a view of them.
+// expireDedupPages removes the dedup table of a deleted key once its entries are too old to be
+// retried. It does nothing if the runner has loaded the pages, because the runner caches a view of
+// them.
 func (o *owner) expireDedupPages(a *activation) {
 	if a.size == 0 && a.pages.Len() > 0 && !isDue(a.pages) && !a.loaded && o.now >= a.since.Add(o.cfg.PurgeAfter) {
 		a.pages = Pages{}
@@ -249,8 +256,8 @@ func (o *owner) execute(a *activation, h *held) {
 	a.loaded = a.loaded || h.Method != OutboxMethod
 }
 
-// executed takes a handler's outcome. The answer joins the next batch, or leaves immediately if it
-// is a local read that needs no confirmation.
+// executed processes a handler's outcome. The answer is added to the next batch, or sent
+// immediately if it is a local read under a valid read lease.
 func (o *owner) executed(in *Executed) {
 	a := o.renewedIn(o.running, in.Activation)
 	if a == nil || a.execSeq != in.Seq {
@@ -268,7 +275,7 @@ func (o *owner) executed(in *Executed) {
 		a.loaded = false // the runner's state includes the refused changes
 	} else if len(in.Changes) > 0 {
 		a.size = size
-		// A message that has changed only the pages for watchers may run again.
+		// A message that changed only history pages is safe to execute again.
 		writes = slices.ContainsFunc(in.Changes, func(ch Change) bool { return !strings.HasPrefix(ch.Name, HistoryPrefix) })
 		if slices.ContainsFunc(in.Changes, func(ch Change) bool { return RemembersRequests(ch.Name) }) {
 			a.since = e.Now
@@ -296,8 +303,8 @@ func (o *owner) executed(in *Executed) {
 	o.pump(a)
 }
 
-// expireHeld answers the messages of a slow activation whose time is up. Some have not run. Some
-// have read a state that is not confirmed. Some have made a write that may still be committed.
+// expireHeld answers the activation's messages whose deadline has passed. They may be unexecuted,
+// reads that await confirmation, or writes that may still be committed.
 func (o *owner) expireHeld(a *activation) {
 	if a.watched == 0 || a.watched > o.now {
 		return // the timer is stale
@@ -316,7 +323,7 @@ func (o *owner) expireHeld(a *activation) {
 	o.watchDeadlines(a)
 }
 
-// expireMailbox answers the messages that have not run and whose time is up.
+// expireMailbox fails the unexecuted messages whose deadline has passed.
 func (o *owner) expireMailbox(a *activation) {
 	keep, why := a.mailbox[:0], ""
 	for _, h := range a.mailbox {
@@ -334,9 +341,9 @@ func (o *owner) expireMailbox(a *activation) {
 	a.mailbox = keep
 }
 
-// expireSent answers the executed messages that wait for replicas and whose time is up. The batch
-// stays, but has nobody to answer for them. If a message changed nothing here and left nothing
-// elsewhere, it counts as not run.
+// expireSent fails the messages in b whose deadline has passed while they waited for the replicas.
+// They stay in the batch, but are not answered again. A message without writes or side effects
+// gets CodeUnavailable, as if it had not run. The others get CodeUnknownOutcome.
 func (o *owner) expireSent(a *activation, b *batch) {
 	for i := range b.answers {
 		if x := &b.answers[i]; x.held.id != 0 && x.held.until <= o.now {
@@ -350,8 +357,9 @@ func (o *owner) expireSent(a *activation, b *batch) {
 	}
 }
 
-// why returns what an activation waits for: its handler, or its replicas. For replicas it names the
-// step, and the members that have not answered or do not count.
+// why describes, for error messages, what an activation is waiting for: its handler or its
+// replicas. In the second case it names the step, the quorum needed, and the members that have not
+// agreed.
 func (o *owner) why(a *activation) string {
 	if a.executing != nil {
 		return fmt.Sprintf("%s is running %s", a.slot.id, a.executing.Method)

@@ -11,17 +11,17 @@ type Message struct {
 	From, To string
 	FromInc  uint64 // sender's incarnation
 	Version  uint64 // sender's placement version
-	Shard    uint8  // of the keys; the message goes from one Core of this shard to another one
-	Cluster  uint8  // sender's version of the cluster, which decides what fields the message has; 0: 1
-	Sent     Time   // on the sender's clock, which a restart does not set back; the shell sets it
+	Shard    uint8  // shard of both the sending and the receiving Core
+	Cluster  uint8  // sender's cluster version, which determines the encoded fields; 0 means 1
+	Sent     Time   // send time on the sender's clock, monotonic across restarts; set outside the Core
 	Body     Body
-	came     Time // when it began to wait for a placement; 0: it did not wait
+	came     Time // when it was parked to wait for a placement; 0: it was not
 }
 
 // Body is one of the message kinds below.
 type Body interface{ Kind() Kind }
 
-// Kind is the number of a body's type on the wire.
+// Kind identifies the type of a Body on the wire.
 type Kind uint8
 
 const (
@@ -50,26 +50,26 @@ const (
 
 // Ask carries a caller's message to the owner.
 type Ask struct {
-	ID uint64 // number of this attempt at the sender; 0: nobody waits for an answer
+	ID uint64 // the sender's ID for this attempt; 0: nobody waits for an answer
 	Request
-	Again    uint64        // number of the first attempt, if its answer may have been lost; see answersLost
+	Again    uint64        // ID of the first attempt, if its answer may have been lost; see answersLost
 	Tried    time.Duration // as in Execute
-	Pass     bool          // the sender does not reach the owner: pass the message on
-	Deadline Time          // on the wire: the time left until then
+	Pass     bool          // the sender cannot reach the owner, so the recipient should relay the message
+	Deadline Time          // encoded on the wire as the time remaining
 }
 
-// A message that is sent for the first time may be on its way for freshOnWay, and wait for
-// freshWaiting, without being taken for a repeated one. One case is not covered, see
-// docs/guarantees.md: the caller repeats its request sooner than that, on a key that forgets the
-// request even sooner.
+// A first attempt may spend up to freshOnWay in transit and freshWaiting in queues before it is
+// treated as a possible retry. This leaves one gap, see docs/guarantees.md: the caller retries
+// sooner than that, and the key drops the request from its dedup table sooner still.
 const (
 	freshOnWay   = 200 * time.Millisecond
 	freshWaiting = 500 * time.Millisecond
 )
 
-// Delayed notes that a message was on its way for d longer than others. This matters only for
-// messages with a request id. After a long delay the caller may have repeated the request
-// elsewhere, and the request may have been run and forgotten there.
+// Delayed records that the message spent d longer in transit than usual, by adding d to Tried. It
+// affects only messages with an idempotency key, and ignores a short delay of a first attempt.
+// During a long delay, a retry may have been executed elsewhere and already dropped from the dedup
+// table.
 func (a *Ask) Delayed(d time.Duration) {
 	if a.RequestID != "" && (a.Tried > 0 || d > freshOnWay) {
 		a.Tried = longer(a.Tried, d)
@@ -83,7 +83,7 @@ type Answer struct {
 }
 
 // Prepare asks replicas to promise an epoch. Have is the stamp of the state that the owner already
-// holds. A promise brings pages only if the replica has a higher stamp.
+// holds. A Promise includes pages only if the replica has a higher stamp.
 type Prepare struct {
 	Op    uint64
 	Key   Key
@@ -110,7 +110,7 @@ type Accept struct {
 	Stamp   Stamp
 	Prev    Stamp
 	Full    bool
-	Pages   []Page   // the changed pages, or with Full all; shared, so nobody may change the list
+	Pages   []Page   // the changed pages, or all pages if Full; shared, so it must not be modified
 	Removed []string // names of removed pages
 
 	token hashed
@@ -140,34 +140,33 @@ type Confirmed Accepted
 type PullMode uint8
 
 const (
-	// PullCopy is for the copy stage. It asks for gained keys. The answers do not prove
-	// completeness yet.
+	// PullCopy is the bulk copy in the copy stage. It asks for the keys that the receiver gains.
+	// Its answers are not enough to fill a key.
 	PullCopy PullMode = iota + 1
-	// PullSwitch is for the switch stage. It asks for gained keys, and for all kept keys whose
-	// replica set shrinks.
+	// PullSwitch is for the switch stage. It asks for the keys that the receiver gains, and for
+	// those that it keeps while their replica set shrinks.
 	PullSwitch
-	// PullRefill asks for the keys of Base that the asking member lost.
+	// PullRefill asks for all of the receiver's keys on Base, after it has lost its data.
 	PullRefill
 )
 
-// Pull asks a source for its copies of the keys that the asking member must hold, in the order of
-// tokens.
+// Pull asks a source for its copies of the keys that the receiver must hold, in token order.
 type Pull struct {
-	Session uint64 // StepBegan or, for a refill, the asking member's incarnation
+	Session uint64 // StepBegan or, for a refill, the receiver's incarnation
 	Mode    PullMode
 	Seq     uint64     // number of this request; the answer repeats it
 	From    ring.Token // first token asked for
-	// Since asks only for copies that changed after this sequence number, which the source gave in
-	// its run Run. 0 asks for all.
+	// Since restricts the answer to copies that changed after this sequence number, an earlier
+	// Pulled.Now. It applies only if Run still identifies the source's process. 0 asks for all.
 	Since uint64
 	Run   uint64
-	// Bring asks only for the copies whose pages this source is the one to bring (see bringer). The
-	// answer does not prove completeness.
+	// Bring restricts the answer to the copies whose pages this source is designated to send (see
+	// bringer). Such an answer is partial, so it does not count toward filling a key.
 	Bring bool
-	// Sums are checksums of what the asking member holds, one for each bucket, beginning with the
-	// bucket of From. The source sends nothing of a bucket for which it has the same sum.
+	// Sums are the receiver's range digests, one for each bucket, starting with the bucket of
+	// From. The source skips each bucket for which its own digest is equal.
 	Sums []uint64
-	One  bool // asks for the key Key alone
+	One  bool // asks only for Key
 	Key  Key
 }
 
@@ -179,12 +178,12 @@ type SentCopy struct {
 	Pages []Page
 }
 
-// Pulled answers a Pull for the tokens From to To, both included. This range never wraps. If Done
-// is true, it ends with the last token of the circle.
+// Pulled answers a Pull for the tokens From to To, inclusive. This range never wraps around. If
+// Done is true, it ends at the highest token.
 //
-// CodeReceiving means that the source is not complete itself. Empty then reports that it has filled
-// nothing. CodeStale means that the source has another version or step. CodeMoved means that it
-// does not hold the one key asked for.
+// CodeReceiving means that the source is refilling itself; Empty then reports that it has filled
+// nothing yet. CodeStale means that the source is at a different version or step. CodeMoved means
+// that it is not a replica of the single key requested.
 type Pulled struct {
 	Session uint64
 	Mode    PullMode
@@ -196,8 +195,8 @@ type Pulled struct {
 	Done    bool
 	One     bool
 	Key     Key
-	Now     uint64 // the source's sequence number; the first answer of a pass gives the next Since
-	Run     uint64 // the source's run, to which Now belongs
+	Now     uint64 // the source's change sequence number; the first one of a pass is the next pass's Since
+	Run     uint64 // ID of the source's process; Now is valid only within it
 	Entries []SentCopy
 }
 
@@ -216,9 +215,9 @@ type Fetched struct {
 	Rest    []Key
 }
 
-// Offer offers copies to a member that should hold them. The sender is going to drop them, or the
-// receiver may have missed them. They are offered without pages first. The pages follow if the
-// receiver answers CodeNeedFull.
+// Offer offers copies to a member that should hold them, because the sender is about to drop them
+// or the recipient may have missed them. The first offer omits the pages. They follow if the
+// recipient answers CodeNeedFull.
 type Offer struct {
 	Seq     uint64
 	Entries []SentCopy
@@ -240,7 +239,7 @@ type OfferAnswer struct {
 	Stamp Stamp // the stamp that the replica holds now
 }
 
-// Release asks the former owner of a key to finish its commits and to end its activation.
+// Release asks the former owner of a key to finish its commits and end its activation.
 type Release struct {
 	Op       uint64
 	Key      Key
@@ -253,25 +252,26 @@ type Released struct {
 	Key Key
 }
 
-// Empty asks the members of a replica set, while no change is under way, about copies without a
-// state: whether they hold the same ones, and have no activation of those keys.
+// Empty is the first phase of tombstone garbage collection. It asks the other members of a replica
+// set whether they hold the same tombstones and have no activation of those keys. It is sent only
+// while no change is in progress.
 type Empty struct {
 	Seq    uint64
 	Copies []SentCopy // without pages
 }
 
-// Emptied answers an Empty. Kept lists the copies for which the answer is no, as the answering
-// member holds them.
+// Emptied answers an Empty. Kept lists the keys that cannot be garbage-collected yet, each with
+// the answering member's own metadata.
 type Emptied struct {
 	Seq  uint64
 	Kept []SentCopy // without pages
 }
 
-// Purge tells the members of a replica set to forget copies without a state. All of them hold the
-// same ones.
+// Purge tells the members of a replica set to garbage-collect tombstones, after all of them have
+// confirmed that they hold the same ones.
 type Purge struct{ Copies []SentCopy }
 
-// WantNewPlacement asks the receiver for its placement, if that is newer than Revision.
+// WantNewPlacement asks the recipient for its placement, if that is newer than Revision.
 type WantNewPlacement struct{ Revision uint64 }
 
 // NewPlacement carries the sender's placement.

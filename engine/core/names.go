@@ -27,7 +27,8 @@ type part[T any] struct {
 }
 
 const (
-	// blockNames is the most slots in a block, and groupBlocks the most blocks in a group.
+	// blockNames is the maximum number of slots in a block, and groupBlocks the maximum number of
+	// blocks in a group.
 	blockNames  = 64
 	groupBlocks = 256
 )

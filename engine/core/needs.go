@@ -6,20 +6,21 @@ import (
 	"chainmail/ring"
 )
 
-// need is one replica set that ranges have to be filled from. Each distinct set is listed once.
+// need is a replica set from which a session must fill some ranges. Each distinct set is listed
+// once.
 type need struct{ from []string }
 
-// survey finds the replica sets that a session needs. It looks at all ranges, in parts, because a
-// large cluster has tens of thousands. Until it has looked at all of them, the session cannot be
-// done.
+// survey is the scan of all ranges that finds the replica sets a session must pull from. It runs
+// incrementally, because a large cluster has tens of thousands of ranges. The session cannot
+// finish before the survey does.
 type survey struct {
 	on    bool
 	next  ring.Token // the next range begins here
 	found []need     // sorted
-	fresh bool       // the session has just begun, so old copies of gained keys must be forgotten first
+	fresh bool       // the session is new, so stale copies of gained keys must be dropped first
 }
 
-// surveyed is the result of a survey. All shards of a member would find the same. So they use the
+// surveyed is the result of a survey. It is the same for all shards of a member, so they reuse the
 // result of the shard that finishes first.
 type surveyed struct {
 	revision uint64 // of the placement
@@ -35,8 +36,8 @@ func (s *survey) add(set []string) {
 	}
 }
 
-// alikeTo returns the end of the range of tokens, beginning with t, that all have the same replica
-// sets before the active step, and the same ones after it.
+// alikeTo returns the last token of the range that starts at t and whose tokens all have the same
+// replica sets, both before and after the active step.
 func (p *placement) alikeTo(t ring.Token) ring.Token {
 	a := arc{last: lastToken}
 	a.narrow(p.base, t)
@@ -49,7 +50,7 @@ func (p *placement) alikeTo(t ring.Token) ring.Token {
 	return a.last
 }
 
-// surveySome looks at the next ranges. It reports whether all ranges have been looked at.
+// surveySome scans the next batch of ranges. It reports whether the survey is finished.
 func (r *receiver) surveySome(f *session) bool {
 	s := &f.survey
 	if !s.on {

@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// owner runs the activations of the keys that this member owns. It has many methods because each
-// step in the life of an activation is one. Those that belong together have a file: mailbox.go,
-// round.go, review.go, starts.go and work.go.
+// owner runs the activations of the keys that this member owns. It has a method for each step in
+// the life cycle of an activation. Related methods are grouped in mailbox.go, round.go, review.go,
+// starts.go and work.go.
 type owner struct {
 	*copies
 	callers    *callers
@@ -23,12 +23,12 @@ type owner struct {
 	remoteStartLimiter remoteStartLimiter
 	hot                hot
 
-	lastWatched map[Key]Time // of the keys with a history, see checkHistory
+	lastWatched map[Key]Time // when each key with a history was last watched, see checkHistory
 
-	nothing work // of activations that have nothing to do; it stays empty
+	nothing work // shared by all idle activations; it must stay empty
 
-	held, heldBytes int // messages that wait in mailboxes, and the bytes of their bodies
-	waiting         int // those of them that wait for a change
+	held, heldBytes int // number and total size of queued messages
+	waiting         int // how many of them wait for a state change
 	rounds          int // activations with a round in flight
 }
 
@@ -47,14 +47,15 @@ const (
 	// releaseWait is how long a new owner waits for the former owner to finish. After that it takes
 	// over the key without an answer.
 	releaseWait = 500 * ms
-	// releaseAgain is the pause before the former owner is asked again. A message may be lost while
-	// connections are being made.
+	// releaseAgain is the interval for resending Release. A message may be lost while connections
+	// are being established.
 	releaseAgain = 50 * ms
-	// lastRoundWait limits the last round of an activation, because its replicas may be gone permanently.
-	// It counts from the start of the round. The round goes on while a caller waits for it.
+	// lastRoundWait is the timeout for the final round of an ending activation, whose replicas may
+	// be gone permanently. It is measured from the start of the round, and does not apply while a
+	// caller still waits for the round.
 	lastRoundWait = 5000 * ms
-	// ownDeadline is how long the engine's own messages may wait. It is long because no caller
-	// waits for them.
+	// ownDeadline is the timeout for the engine's own messages. It is long because no caller waits
+	// for them.
 	ownDeadline = 1000 * 1000 * ms
 	// resendFirst and maxResendDelay bound the pause before an operation is sent again to the members
 	// that have not answered.
@@ -108,8 +109,8 @@ func (o *owner) renumber(a *activation) {
 	a.due = 0
 }
 
-// wake schedules another look at the activation's operation after d, unless an earlier look is
-// already scheduled. However many answers ask for it, the operation is sent again only once.
+// wake schedules a call of again for the activation's operation after d, unless an earlier one is
+// already scheduled. So several answers that ask for a retry cause only one resend.
 func (o *owner) wake(a *activation, d Time) {
 	if a.due != 0 && a.due <= o.now+d {
 		return
@@ -118,8 +119,8 @@ func (o *owner) wake(a *activation, d Time) {
 	o.timers.set(a.due, timer{kind: timerAct, id: a.op})
 }
 
-// release answers a member that asks for a key's activation to end. If another member owns the key
-// now, the activation ends once its work in progress is committed.
+// release handles a new owner's request to end a key's activation. If this member agrees that the
+// key has moved, the activation ends once its work in progress is committed.
 func (o *owner) release(m *Message, b *Release) {
 	s := o.slots.find(b.Key)
 	o.renewAt(s)
@@ -134,8 +135,8 @@ func (o *owner) release(m *Message, b *Release) {
 				o.windDown(s.act, "moved")
 				return
 			}
-			// The sender has a newer placement, or knows more about the connections. The activation
-			// ends, and the sender is told, once this member knows the same.
+			// The sender has a newer placement or newer reachability information. Once this member
+			// catches up, the activation ends and the sender is answered.
 			if b.Revision > revision {
 				o.send(m.From, &WantNewPlacement{Revision: revision})
 			}
@@ -183,7 +184,7 @@ func (o *owner) sendPrepare(a *activation, only func(*replicaAnswer) bool) {
 	}
 }
 
-// promised takes one replica's answer to a Prepare.
+// promised handles one replica's answer to a Prepare.
 func (o *owner) promised(m *Message, b *Promise) {
 	a := o.waitsFor(b.Op)
 	if a == nil || a.state != preparing {
@@ -214,7 +215,7 @@ func (o *owner) promised(m *Message, b *Promise) {
 	}
 }
 
-// pause has an activation prepare again after about d, under a new epoch.
+// pause abandons the current Prepare, and schedules one with a new epoch after d, with jitter.
 func (o *owner) pause(a *activation, d Time) {
 	o.renumber(a)
 	a.state = preparing
@@ -222,9 +223,9 @@ func (o *owner) pause(a *activation, d Time) {
 	o.wake(a, d/2+Time(mix(a.op)%uint64(d)))
 }
 
-// opened makes an activation active with the newest state among the answers. The first commit
-// writes that state back under the new epoch before any message is answered. This is not needed if
-// no counted answer holds a copy.
+// opened is called once a quorum has promised. It makes the activation active, with the newest
+// state among the promises. The first commit writes that state back under the new epoch before any
+// message is answered. The write-back is skipped if the key was never written.
 func (o *owner) opened(a *activation) {
 	best, pages := a.slot.stamp, []Page(nil)
 	for _, x := range a.answers {
@@ -255,8 +256,9 @@ func (o *owner) opened(a *activation) {
 	o.resumeWork(a)
 }
 
-// resumeWork starts the work that the marks of a key stand for. The sweep passes keys that have an
-// activation, and the message that has started this one may not reach the actor.
+// resumeWork restarts the background work that a key's ActivePage or DuePage calls for. Nothing
+// else would: the sweep skips keys that have an activation, and the message that started this
+// activation may never reach the actor.
 func (o *owner) resumeWork(a *activation) {
 	if a.ending != "" {
 		return
@@ -269,7 +271,8 @@ func (o *owner) resumeWork(a *activation) {
 	}
 }
 
-// again resends an operation that has not been answered for a while.
+// again handles the retry timer of an activation's operation. Depending on the state, it resends
+// the request, moves on without an answer, or repairs lagging replicas.
 func (o *owner) again(a *activation) {
 	switch a.state {
 	case releasing:
@@ -302,8 +305,8 @@ func (o *owner) again(a *activation) {
 	o.wake(a, o.resendAfter(a))
 }
 
-// windDown lets an activation commit what it has executed, and redirects the messages that have not
-// run.
+// windDown ends an activation gracefully. It redirects the messages that have not been executed,
+// and lets the executed ones commit first.
 func (o *owner) windDown(a *activation, reason string) {
 	o.begin(a)
 	if a.ending == "" {
@@ -324,8 +327,8 @@ func (o *owner) windDown(a *activation, reason string) {
 	o.settle(a)
 }
 
-// settle ends an activation that is winding down once it has no work in progress. Another one may
-// rest.
+// settle ends an activation that is winding down, once it has no work in progress. For any other
+// idle activation it frees the work struct.
 func (o *owner) settle(a *activation) {
 	if a.ending != "" && a.executing == nil && a.round == nil && a.batch.empty() && o.acts[a.id] == a {
 		o.end(a, a.ending)
@@ -333,11 +336,11 @@ func (o *owner) settle(a *activation) {
 	o.rest(a)
 }
 
-// end removes an activation and answers its messages. A write in flight may or may not be
-// committed, so its caller gets CodeUnknownOutcome. All other messages are redirected and run
-// again. If such a message has run here, its result also carries Left, because that run may have
-// changed other actors. The caller must learn that if the message cannot be run again in time. For
-// a handler that is still running nobody knows yet, so Left is true.
+// end removes an activation and answers all its messages. A write in flight may or may not be
+// committed, so its caller gets CodeUnknownOutcome. All other messages are redirected, to be
+// executed again. If such a message was already executed here, the redirect carries its Left flag,
+// because the handler may have changed other actors. The caller needs to know that if the retry
+// does not succeed in time. Left is assumed true for a handler that is still running.
 func (o *owner) end(a *activation, reason string) {
 	if o.acts[a.id] != a {
 		return
@@ -376,16 +379,16 @@ func (o *owner) end(a *activation, reason string) {
 		o.send(r.member, &Released{Op: r.op, Key: a.slot.id})
 	}
 	o.emit(&Ended{Activation: a.id, Key: a.slot.id, Reason: reason})
-	// The write in flight may have reached only this member, or only others. A copy that does not
-	// stay here is handed over anyway.
+	// Repair the replicas: the write in flight may have reached only some of them. A copy that
+	// this member does not keep needs no repair, because it is handed over anyway.
 	if (a.missed || a.round != nil && a.round.commit) && o.place(a.slot).stays {
 		o.handover.startRepair(a.slot, nil)
 	}
 	o.slots.release(a.slot)
 }
 
-// missingKeyIdleTimeout ends the activation of a key without a state, if its type has no idle time.
-// Otherwise each read of a key that does not exist would take memory for ever.
+// missingKeyIdleTimeout is the idle timeout for the activation of a key without a state, if its
+// type sets none. Without it, each read of a nonexistent key would use memory forever.
 const missingKeyIdleTimeout = 5 * time.Minute
 
 // idleTimeout returns the time without messages after which an activation ends, or 0 for never.
@@ -397,8 +400,8 @@ func (o *owner) idleTimeout(a *activation) time.Duration {
 	return d
 }
 
-// idle ends an activation that has had no messages for the idle time of its type. If the key is
-// marked active, the runner is asked first.
+// idle ends an activation that has had no messages for its idle timeout. If the key has an
+// ActivePage, the runner is asked first.
 func (o *owner) idle(a *activation) {
 	d := o.idleTimeout(a)
 	if d == 0 {
@@ -418,11 +421,11 @@ func (o *owner) idle(a *activation) {
 	o.watchIdle(a, d)
 }
 
-// idleSteps is how exactly idle activations end. Their timers lie far ahead, and few instants take
-// less memory than many.
+// idleSteps sets the granularity of idle timers: they are rounded up to a multiple of 1/idleSteps
+// of the timeout. They are long-lived, and take less memory if many share a firing time.
 const idleSteps = 128
 
-// watchIdle looks at an activation again after d, or a little later.
+// watchIdle schedules an idle check of the activation after d, or slightly later.
 func (o *owner) watchIdle(a *activation, d time.Duration) {
 	d = min(d, MaxWait)
 	step := max(Time(d)/idleSteps, 1)

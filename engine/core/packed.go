@@ -16,8 +16,9 @@ type words struct {
 }
 
 const (
-	// maxWords is the most words that a shard keeps, and maxWordBytes the length of the longest one.
-	// Keys may have any names for their pages, and most of these belong to one key alone.
+	// maxWords is the maximum number of words that a shard keeps, and maxWordBytes the length of
+	// the longest one. Keys may have any names for their pages, and most of these belong to one
+	// key alone.
 	maxWords     = 1024
 	maxWordBytes = 32
 	// wordsFirst is how many words are compared before the map is asked. Most members have few.
@@ -51,7 +52,7 @@ const (
 	stampKinds
 )
 
-// pack appends pages in the form in which copies at rest keep them. It begins with the number of
+// pack appends pages in the format in which packed copies keep them. It begins with the number of
 // pages. Each page has:
 //
 //	name         a word; its number is multiplied by stampKinds, and the kind of the stamp added

@@ -7,8 +7,8 @@ import (
 )
 
 // Most keys are not used most of the time. After a while without changes, the slot of such a key
-// rests. It then has its pages in one string, and shares the rest of its live part with all other
-// slots at rest. That takes less than half of the memory.
+// is packed. It then has its pages in one string, and shares one empty live part with all other
+// packed slots. That takes less than half of the memory.
 
 // live is what a slot has only while its key is used. Call copies.use before setting any of it.
 type live struct {
@@ -20,18 +20,18 @@ type live struct {
 	one   *answered
 }
 
-// packedLive is the live part of all slots at rest. It stays empty.
+// packedLive is the live part of all packed slots. It stays empty.
 var packedLive live
 
 const (
-	// restAfter is how long a copy does not change before it rests.
+	// restAfter is how long a copy must stay unchanged before it is packed.
 	restAfter = 5 * time.Second
 	// maxPackBytes is the size of the largest data that is packed. With more data, the unused end of
 	// the memory for one large string takes about as much as is saved.
 	maxPackBytes = 1 << 10
 )
 
-// use returns the live part of a slot, of which anything may then be set. The slot rests again
+// use returns the live part of a slot, of which anything may then be set. The slot is packed again
 // later.
 func (c *copies) use(s *slot) *live {
 	if !s.used && s.act == nil {
@@ -41,7 +41,8 @@ func (c *copies) use(s *slot) *live {
 	return s.own()
 }
 
-// own is use without a rest later. An activation calls it when it begins, and use when it ends.
+// own is use without queueing the slot for packing. An activation calls it when it begins, and use
+// when it ends.
 func (s *slot) own() *live {
 	if s.live == &packedLive {
 		s.live = &live{}
@@ -106,7 +107,7 @@ func (c *copies) change(s *slot, changed []Page, removed []string) {
 // small reports whether there are pages, and whether they are worth packing.
 func (l Pages) small() bool { return len(l.one) > 0 && !l.exceeds(maxPackBytes) }
 
-// mayRest reports whether a copy needs no live part.
+// mayRest reports whether a copy can be packed, so that it needs no live part.
 func mayRest(m *CopyMeta, pages []Page) bool {
 	ps := Pages{one: pages}
 	return len(pages) <= maxBlockPages && ps.HasState() && ps.small() && !m.Stamp.Epoch.Less(m.Promised)
@@ -151,7 +152,7 @@ func (c *copies) pack(s *slot) {
 	}
 }
 
-// rest lets slots rest that were not used for a while.
+// rest is the packer: it packs slots that were not used for a while.
 type rest struct {
 	*copies
 	receiver *receiver
@@ -169,7 +170,7 @@ func (r *rest) tick() {
 			r.used.push(slotAt{s, r.now})
 		default:
 			s.used, s.one = false, nil
-			if s.hasCopy() && !s.hasState() && !s.empty { // the forgetter waits longer
+			if s.hasCopy() && !s.hasState() && !s.empty { // tombstoneGC waits longer
 				s.empty = true
 				r.empty.push(slotAt{s, s.changed})
 			}

@@ -8,9 +8,10 @@ import (
 	"unsafe"
 )
 
-// Pages holds the pages of a key, sorted by name. A small list is one slice that does not change
-// while others have it: a commit then makes a new slice. A large list is split into blocks that are
-// changed in place and not shared, because copying all pages would take longer than the commit.
+// Pages holds the pages of a key, sorted by name. A small list (up to maxBlockPages pages) is a
+// single copy-on-write slice: while it is shared, a commit allocates a new slice. A large list is
+// split into blocks that are modified in place and never shared, because copying all pages would
+// take longer than the commit itself.
 type Pages struct {
 	one  []Page      // all pages, if they fit into one block
 	many *pageBlocks // otherwise
@@ -22,18 +23,20 @@ type pageBlocks struct {
 }
 
 const (
-	// maxBlockPages is the most pages in a block. It also bounds how many pages a commit of a small
-	// state copies.
+	// maxBlockPages is the maximum number of pages in a block. It also bounds how many pages a
+	// commit copies for a small list.
 	maxBlockPages = 64
 	// A block with at most blockFew pages is joined with the block before it, if together they have
 	// at most blockFill pages. That leaves room to grow.
 	blockFew  = maxBlockPages / 4
 	blockFill = maxBlockPages * 3 / 4
-	// editFew is the largest number of changes to a block that are made one by one, in place.
+	// editFew is the maximum number of changes to a block that are applied one by one, in place.
+	// With more changes, the block is rebuilt.
 	editFew = 8
 )
 
-// NewPages makes a list of sorted pages. The caller must not change the slice afterwards.
+// NewPages returns a Pages that holds ps, which must be sorted by name. The caller must not modify
+// ps afterwards.
 func NewPages(ps []Page) Pages {
 	if len(ps) <= maxBlockPages {
 		return Pages{one: ps}
@@ -41,7 +44,7 @@ func NewPages(ps []Page) Pages {
 	return Pages{many: &pageBlocks{len(ps), split(nil, ps)}}
 }
 
-// split appends copies of pages as blocks of about the same size.
+// split copies ps into new blocks of about equal size and appends the blocks to out.
 func split(out [][]Page, ps []Page) [][]Page {
 	parts := (len(ps) + blockFill - 1) / blockFill
 	for i := range parts {
@@ -59,13 +62,14 @@ func (l Pages) Len() int {
 	return len(l.one)
 }
 
-// HasState reports whether the key exists: it has a page that is not kept beside the state.
+// HasState reports whether the key exists, that is, whether it has any page other than dedup and
+// history pages (see Beside).
 func (l Pages) HasState() bool {
 	last := l.one
 	if l.many != nil {
 		last = l.many.blocks[len(l.many.blocks)-1]
 	}
-	if len(last) > 0 && !Beside(last[len(last)-1].Name) { // skips a long history in the usual case
+	if len(last) > 0 && !Beside(last[len(last)-1].Name) { // fast path: avoids scanning a long history
 		return true
 	}
 	for p := range l.Each() {
@@ -76,7 +80,7 @@ func (l Pages) HasState() bool {
 	return false
 }
 
-// exceeds reports whether the names and data of all pages have more than some bytes.
+// exceeds reports whether the total size of all page names and data is greater than bytes.
 func (l Pages) exceeds(bytes int) bool {
 	for p := range l.Each() {
 		if bytes -= len(p.Name) + len(p.Data); bytes < 0 {
@@ -95,7 +99,7 @@ func (l Pages) All() []Page {
 	return l.one
 }
 
-// Each returns the pages in order.
+// Each returns an iterator over the pages in name order.
 func (l Pages) Each() iter.Seq[*Page] {
 	return func(yield func(*Page) bool) {
 		if l.many == nil {
@@ -110,7 +114,8 @@ func (l Pages) Each() iter.Seq[*Page] {
 	}
 }
 
-// Under returns the pages whose names begin with a prefix and come after a name, in order.
+// Under returns an iterator, in name order, over the pages whose names begin with prefix and are
+// greater than after.
 func (l Pages) Under(prefix, after string) iter.Seq[*Page] {
 	return func(yield func(*Page) bool) {
 		b, from := 0, max(prefix, after)
@@ -138,7 +143,7 @@ func eachOf(ps []Page, yield func(*Page) bool) bool {
 	return true
 }
 
-// blockAt returns a block of pages, and whether there are more behind it.
+// blockAt returns the pages of block i, and whether more blocks follow.
 func (l Pages) blockAt(i int) (ps []Page, more bool) {
 	switch {
 	case l.many == nil:
@@ -149,7 +154,7 @@ func (l Pages) blockAt(i int) (ps []Page, more bool) {
 	return l.many.blocks[i], i+1 < len(l.many.blocks)
 }
 
-// Get returns the page with a name.
+// Get returns the page with the given name, and whether it exists.
 func (l Pages) Get(name string) (Page, bool) {
 	if p := l.find(name); p != nil {
 		return *p, true
@@ -157,7 +162,7 @@ func (l Pages) Get(name string) (Page, bool) {
 	return Page{}, false
 }
 
-// Data returns the data of the page with a name.
+// Data returns the data of the page with the given name, and whether the page exists.
 func (l Pages) Data(name string) ([]byte, bool) {
 	if p := l.find(name); p != nil {
 		return p.Data, true
@@ -176,8 +181,8 @@ func (l Pages) find(name string) *Page {
 	return nil
 }
 
-// searchPages returns where a page is in sorted pages, or where it would be. slices.BinarySearchFunc
-// would copy each page that it looks at.
+// searchPages does a binary search for name in ps. It returns the index of the page, or the index
+// at which it would be inserted. slices.BinarySearchFunc would copy each page that it compares.
 func searchPages(ps []Page, name string) (at int, found bool) {
 	for end := len(ps); at < end; {
 		switch i := (at + end) / 2; strings.Compare(name, ps[i].Name) {
@@ -192,8 +197,8 @@ func searchPages(ps []Page, name string) (at int, found bool) {
 	return at, false
 }
 
-// blockOf returns the index of the block that a name belongs to. That is the last block whose first
-// name is not above it.
+// blockOf returns the index of the block that name belongs to: the last block whose first name is
+// not greater than name, or else block 0.
 func (m *pageBlocks) blockOf(name string) int {
 	i, ok := slices.BinarySearchFunc(m.blocks, name, func(b []Page, n string) int { return strings.Compare(b[0].Name, n) })
 	if !ok && i > 0 {
@@ -202,8 +207,8 @@ func (m *pageBlocks) blockOf(name string) int {
 	return i
 }
 
-// merge returns the list with the pages of changed put in and the names of removed taken out.
-// changed must be sorted. The old list must not be used afterwards.
+// merge returns the list with the pages in changed added or replaced, and the pages named in
+// removed deleted. changed must be sorted by name. l must not be used afterwards.
 func (l Pages) merge(changed []Page, removed []string) Pages {
 	if !slices.IsSorted(removed) {
 		removed = slices.Sorted(slices.Values(removed))
@@ -227,8 +232,8 @@ func (l Pages) merge(changed []Page, removed []string) Pages {
 	return l
 }
 
-// overwrite changes a small list in place, which nobody else may have. If it has no page of some
-// name in changed, it stays as it is, and overwrite returns false.
+// overwrite replaces existing pages of a small list in place. The list must not be shared. If
+// changed contains a name that is not in the list, overwrite modifies nothing and returns false.
 func (l Pages) overwrite(changed []Page) bool {
 	if sameNames(l.one, changed) {
 		copy(l.one, changed)
@@ -243,7 +248,8 @@ func (l Pages) overwrite(changed []Page) bool {
 	return true
 }
 
-// sameNames reports whether two lists have the same names. A small key often changes all its pages.
+// sameNames reports whether a and b have the same page names in the same order. This is a common
+// case: a write to a small key often changes all its pages.
 func sameNames(a, b []Page) bool {
 	if len(a) != len(b) {
 		return false
@@ -279,7 +285,7 @@ func (m *pageBlocks) mergeBlock(b int, changed []Page, removed []string) {
 	}
 }
 
-// editPages is mergePages for few changes. It changes the old slice.
+// editPages is like mergePages, but modifies ps in place. It is used when there are few changes.
 func editPages(ps, changed []Page, removed []string) []Page {
 	for _, name := range removed {
 		if i, ok := searchPages(ps, name); ok {
@@ -303,8 +309,8 @@ func firstName(changed []Page, removed []string) string {
 	return removed[0]
 }
 
-// mergePages returns old with changed put in and removed taken out. All three must be sorted by
-// name. The old slice does not change.
+// mergePages returns a new slice: old with the pages in changed added or replaced, and the pages
+// named in removed deleted. All three must be sorted by name. old is not modified.
 func mergePages(old, changed []Page, removed []string) []Page {
 	if len(removed) == 0 && sameNames(old, changed) {
 		return append(make([]Page, 0, len(changed)), changed...)
@@ -335,16 +341,17 @@ func mergePages(old, changed []Page, removed []string) []Page {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// PageSum returns the checksum that a Page carries from its writer to every reader: CRC-32C over
-// name and data.
+// PageSum returns the checksum for Page.Sum: the CRC-32C of the name followed by the data. It is
+// an end-to-end checksum, computed once when the page is written.
 func PageSum(name string, data []byte) uint32 {
 	return crc32.Update(nameSum(name), castagnoli, data)
 }
 
 var firstRequestsSum = crc32.Checksum([]byte(FirstRequestPage), castagnoli)
 
-// nameSum returns the CRC-32C of a name. Package crc32 needs a hundred instructions even for one
-// byte, and most names are short or FirstRequestPage.
+// nameSum returns the CRC-32C of a page name. It has fast paths for short names and for
+// FirstRequestPage, which are the common cases, because package crc32 needs a hundred instructions
+// even for one byte.
 func nameSum(name string) uint32 {
 	switch {
 	case name == FirstRequestPage:
@@ -359,7 +366,7 @@ func nameSum(name string) uint32 {
 	return ^sum
 }
 
-// SoundPages reports whether pages match the checksums that their writers gave them.
+// SoundPages reports whether every page in ps matches its checksum, Page.Sum.
 func SoundPages(ps []Page) bool {
 	for i := range ps {
 		if p := &ps[i]; PageSum(p.Name, p.Data) != p.Sum {

@@ -5,17 +5,19 @@ import (
 	"slices"
 )
 
-// parked keeps messages that need a newer placement than this member has.
+// parked buffers incoming requests whose sender has a newer placement than this member, until this
+// member has caught up.
 type parked struct {
 	*cluster
 	messages []Message
-	expires  Time           // earliest deadline of a caller's message in messages, 0 for none
+	expires  Time           // earliest deadline of an Ask in messages, 0 for none
 	ready    queue[Message] // messages whose placement has arrived
 }
 
-// release makes all messages ready, because a newer placement has arrived.
+// release moves all parked messages to the ready queue. It is called when a newer placement has
+// been adopted.
 func (p *parked) release() {
-	rest := p.ready // messages that came later; they may still wait when the next placement arrives
+	rest := p.ready // these arrived after the parked messages, so they stay behind them
 	p.ready = queue[Message]{}
 	for _, m := range p.messages {
 		p.ready.push(m)
@@ -27,12 +29,12 @@ func (p *parked) release() {
 	p.messages = nil
 }
 
-// maxParked is the most messages of a member that wait for a newer placement.
+// maxParked is the maximum number of parked messages on a member, across all shards.
 const maxParked = 8192
 
-// add keeps a request until this member has caught up. If there is no room, the request is dropped.
-// Requests to replicas are sent again by their sender. The sender of a caller's message is told
-// that it was not run.
+// add parks a request until this member has caught up. If the buffer is full, the request is
+// dropped. An Ask is then answered with CodeOverloaded, so that its sender knows that it did not
+// run. Requests to replicas get no answer, because their senders retry them.
 func (p *parked) add(m Message) {
 	b, ask := m.Body.(*Ask)
 	switch {
@@ -46,13 +48,14 @@ func (p *parked) add(m Message) {
 	}
 }
 
-// kept returns a message that begins to wait now.
+// kept returns m with the current time recorded as the start of its wait.
 func (p *parked) kept(m Message) Message {
 	m.came = max(p.now, 1)
 	return m
 }
 
-// watch sets the timer for the earliest deadline. One timer serves all parked messages.
+// watch sets the expiry timer to deadline, unless it is already set to fire sooner. One timer
+// serves all parked messages.
 func (p *parked) watch(deadline Time) {
 	if p.expires == 0 || deadline < p.expires {
 		p.expires = max(deadline, 1)
@@ -60,11 +63,11 @@ func (p *parked) watch(deadline Time) {
 	}
 }
 
-// expire answers callers' messages whose deadline has passed while they waited for a placement.
-// Many may have the same deadline, so it answers some of them now and the others a little later.
+// expire answers parked Asks whose deadline has passed with CodeUnavailable. Many may have the
+// same deadline, so one call handles a bounded number and sets the timer again for the others.
 func (p *parked) expire() {
 	if p.expires == 0 || p.expires > p.now {
-		return // this timer was set for a message that is no longer the first
+		return // stale timer: its deadline is no longer the earliest one
 	}
 	p.expires = 0
 	left := p.walkAlone()

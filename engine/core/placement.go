@@ -8,37 +8,40 @@ import (
 	"chainmail/ring"
 )
 
-// placement is a Placement with its rings and what is derived from them.
+// placement is a Placement together with its built rings and other derived data.
 type placement struct {
 	*Placement
 	base, next *ring.Ring
 	target     *ring.Ring
 	self       MemberInfo
 	gen        uint64 // value of cluster.gen when this placement was adopted
-	// The layouts that place keys before the active step, after it, and at the end of the change.
+	// The layouts that map keys to replicas: now before the active step, then after it, and end at
+	// the end of the whole change.
 	now, then, end ring.Layout
-	// relaid is true if replica counts or kept members differ from the placement before.
+	// relaid is true if the replica counts or the Kept lists differ from the previous placement.
 	relaid bool
-	// watched is true if other keys are watched than in the placement before.
+	// watched is true if the Watched list differs from the previous placement.
 	watched bool
-	// jump is true if this member did not see all versions between the placement before and this
-	// one. Every key then counts as changed.
+	// jump is true if this member skipped versions between the previous placement and this one.
+	// The replica sets of every key are then assumed to have changed.
 	jump bool
-	// trimmed is true if older placements were forgotten when this placement was adopted. That may
-	// have raised fences.
+	// trimmed is true if old placements were dropped from cluster.hist when this one was adopted.
+	// That may have raised the fences of keys (see placed.fence).
 	trimmed bool
-	// sameRuns is true if all members have the same incarnations as in the placement before.
+	// sameRuns is true if the members and their incarnations are the same as in the previous
+	// placement.
 	sameRuns bool
-	// alike is the replica count of all types. It is zero if the counts differ, if some types are
-	// pinned, or if some member cannot run all types.
+	// alike is the replica count that all types share, so that a key's replicas and owner depend
+	// on its token alone. It is zero if the counts differ, if some type is pinned, or if some
+	// member cannot run all types.
 	alike   width
 	knowing knowing
 	named   string // cached result of where, "" until the first call
-	// lastType and lastWidth cache the last lookup, because consecutive questions are mostly about
-	// keys of one type.
+	// lastType and lastWidth cache the last result of width, because consecutive lookups are
+	// mostly for the same type.
 	lastType   string
 	lastWidth  width
-	lastListed *MemberInfo // see lists; consecutive messages mostly have the same sender
+	lastListed *MemberInfo // cache for lists; consecutive messages mostly have the same sender
 }
 
 // width holds the number of replicas that the keys of a type have on Base and on Next.
@@ -98,7 +101,7 @@ func withRings(v *Placement, old *placement, self string) (*placement, error) {
 	return p, nil
 }
 
-// lists reports whether a member is listed with an incarnation.
+// lists reports whether the placement contains member id with the given incarnation.
 func (p *placement) lists(id string, incarnation uint64) bool {
 	if p.lastListed == nil || p.lastListed.ID != id {
 		p.lastListed = p.member(id)
@@ -106,14 +109,14 @@ func (p *placement) lists(id string, incarnation uint64) bool {
 	return p.lastListed != nil && p.lastListed.Incarnation == incarnation
 }
 
-// holdsNext reports whether a member may hold keys after the active step. It may if it is on the
-// next ring or keeps keys with one replica.
+// holdsNext reports whether a member may hold keys after the active step: it is on the next ring,
+// or it keeps single-replica keys (see Kept).
 func (p *placement) holdsNext(id string) bool {
 	return p.next.Has(id) || slices.ContainsFunc(p.NextKept, func(k Kept) bool { return k.Member == id })
 }
 
-// where describes the version, the active step and its stage. The text is built once, because many
-// callers may be given it at the same time.
+// where describes the version, the active step and its stage, for error messages. The text is
+// cached, because many calls may fail with it at the same time.
 func (p *placement) where() string {
 	if p.named == "" {
 		p.named = p.Placement.where()
@@ -121,7 +124,7 @@ func (p *placement) where() string {
 	return p.named
 }
 
-// layOut builds the layouts from the rings and the kept members.
+// layOut builds the layouts now, then and end from the rings and the Kept lists, and sets relaid.
 func (p *placement) layOut(old *placement, made func([]ring.Member) (*ring.Ring, error)) error {
 	kept := func(ks []Kept) (out []ring.Kept, err error) {
 		for _, k := range ks {
@@ -143,8 +146,8 @@ func (p *placement) layOut(old *placement, made func([]ring.Member) (*ring.Ring,
 	return err
 }
 
-// sameLayout reports whether two placements have the same replica counts and kept members. A new
-// type with the default count makes no difference.
+// sameLayout reports whether two placements have the same replica counts and Kept lists. Adding a
+// type with the default replica count is not a difference.
 func sameLayout(a, b *Placement) bool {
 	if !slices.EqualFunc(a.Kept, b.Kept, Kept.equal) || !slices.EqualFunc(a.NextKept, b.NextKept, Kept.equal) {
 		return false
@@ -186,10 +189,10 @@ func (p *placement) width(typ string) width {
 	return p.lastWidth
 }
 
-// pinned reports whether the keys of a type are pinned to the members that their names contain.
+// pinned reports whether the keys of a type are pinned keys (see Pinned).
 func (p *placement) pinned(typ string) bool { return p.width(typ).base == Pinned }
 
-// widths lists the replica counts in use, ascending.
+// widths returns the distinct replica counts in use, in ascending order. Pinned types are ignored.
 func (p *Placement) widths() []width {
 	out := []width{p.width("")}
 	for _, counts := range [2]map[string]int{p.Replicas, p.NextReplicas} {
@@ -223,8 +226,9 @@ func (p *placement) sets(t ring.Token, w width) (s, sn []string) {
 	return s, s
 }
 
-// owner returns the first member of s that is up, complete, able to run the type and not yielding.
-// If all such members yield, it returns the first of them. If there is none, it returns "".
+// owner selects the owner from the replica set s. Candidates are the members that are neither down
+// nor refilling and can run the type. It returns the first candidate without MemberInfo.Yields, or
+// else the first candidate, or "" if there is none.
 func (p *placement) owner(s []string, typ string) string {
 	owner := ""
 	for _, id := range s {
@@ -251,8 +255,8 @@ func (p *placement) up(s []string) []string {
 	return out
 }
 
-// sameSets reports whether a key has the same replica sets, with the same incarnations, in a
-// placement and in the one before it.
+// sameSets reports whether token t has the same replica sets, with the same incarnations, in a and
+// b. b must be the placement directly before a.
 func sameSets(a, b *placement, t ring.Token, w width) bool {
 	as, asn := a.sets(t, w)
 	bs, bsn := b.sets(t, w)
@@ -279,8 +283,9 @@ func equalSets(a, b []string) bool {
 	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) || slices.Equal(a, b)
 }
 
-// quiet reports whether two placements differ in nothing that this member acts on. Most revisions
-// are like that: another report has arrived, or a change was submitted that has not begun.
+// quiet reports whether two placements are equal in every field that this member acts on. That is
+// true for most new revisions, for example when one only records a progress report, or a submitted
+// change that has not begun.
 func quiet(old, p *Placement) bool {
 	return old.Version == p.Version && old.Rate == p.Rate && old.Streams == p.Streams && slices.Equal(old.Members, p.Members) &&
 		maps.Equal(old.Replicas, p.Replicas) && slices.Equal(old.Target, p.Target) && slices.Equal(old.Watched, p.Watched) && sameTypes(old, p)
@@ -291,24 +296,25 @@ func sameRuns(a, b *Placement) bool {
 	return slices.EqualFunc(a.Members, b.Members, func(x, y MemberInfo) bool { return x.ID == y.ID && x.Incarnation == y.Incarnation })
 }
 
-// sameOwners reports whether all keys have the same owners as in the placement before.
+// sameOwners reports whether every key has the same owner as in old, the previous placement.
 func (p *placement) sameOwners(old *placement) bool {
-	if p.pins() && (p.next != old.next || p.target != old.target) { // any of the rings keeps a pinned key in place
+	// a pinned key's member may be on any of the three rings
+	if p.pins() && (p.next != old.next || p.target != old.target) {
 		return false
 	}
 	return !p.jump && !p.relaid && p.sameRuns && p.base == old.base && maps.Equal(p.Replicas, old.Replicas) && slices.Equal(p.Members, old.Members) &&
 		sameTypes(p.Placement, old.Placement)
 }
 
-// sameQuorums reports whether all keys have the same owners, the same replica sets that count, and
-// the same fences as in the placement before.
+// sameQuorums reports whether every key has the same owner, the same quorums and the same fence
+// (see placed.fence) as in old, the previous placement.
 func (p *placement) sameQuorums(old *placement) bool {
 	return !p.trimmed && !p.watched && p.sameOwners(old) && p.Stage != Switch && old.Stage != Switch
 }
 
-// sameSweep reports whether a sweep would find the same work as in the placement before. That is so
-// if this member owns the same keys and may drop the same copies. A join changes neither before it
-// ends.
+// sameSweep reports whether a sweep would find the same work as under old, the previous placement:
+// this member owns the same keys and may drop the same copies. A join changes neither until it
+// completes.
 func (p *placement) sameSweep(old *placement) bool {
 	return p.sameOwners(old) && (p.next == old.next && p.target == old.target || old.next == old.base && old.target == old.base)
 }

@@ -9,19 +9,19 @@ import (
 	"chainmail/ring"
 )
 
-// cluster is what this member knows of all members: the placements it has seen and which members
-// can reach each other. From that it computes where each key is.
+// cluster is this member's view of the cluster: the placements it has adopted, and which members
+// can reach each other. From these it computes the location of each key (see placed).
 type cluster struct {
 	*env
 	placement *placement
-	gen       uint64                 // generation; grows whenever keys may have moved
-	hist      []*placement           // adopted placements, oldest first; the last one is the current placement
-	arcs      arcs                   // cache for generation gen
-	known     map[knownPlace]*placed // places for generation gen that depend on the key's type or pinned member
-	recent    [recentPlaces]*placed  // places of arcs, by a hash of their replica sets
-	rings     []*ring.Ring           // all different rings in hist, and the target
+	gen       uint64                 // generation; incremented whenever keys may have moved
+	hist      []*placement           // adopted placements, oldest first; the last is the current one
+	arcs      arcs                   // locations by token range, cached for generation gen
+	known     map[knownPlace]*placed // locations that depend on the type or pinned member, for gen
+	recent    [recentPlaces]*placed  // interned locations, by a hash of their replica sets
+	rings     []*ring.Ring           // the distinct rings in hist, and the target ring
 	watches   []watch
-	hadFeeds  bool // watches was not always empty
+	hadFeeds  bool // watches has been non-empty at some time
 	links     links
 	past      []pastLinks // earlier states of links, oldest first
 
@@ -34,8 +34,8 @@ func newCluster(e *env) *cluster {
 	return &cluster{env: e, pushed: map[string]pushMark{}, known: map[knownPlace]*placed{}}
 }
 
-// enter makes a newer placement the current one. It reports whether anything changes that this
-// member acts on.
+// enter makes v the current placement, unless it is outdated or invalid. It reports whether
+// anything has changed that this member must act on.
 func (c *cluster) enter(v *Placement) bool {
 	old := c.placement
 	if old != nil && v.Revision <= old.Revision {
@@ -74,36 +74,44 @@ func (c *cluster) enter(v *Placement) bool {
 	return true
 }
 
-// placeAgain clears the caches of where keys are, because keys may have moved.
+// placeAgain starts a new generation and invalidates all cached key locations. It is called
+// whenever keys may have moved.
 func (c *cluster) placeAgain() {
 	c.gen++
 	c.arcs.clear()
 	clear(c.known)
 }
 
-// placed is where the keys of an arc are in one placement. It never changes.
+// placed is the location of the keys of one token range (an arc) in one generation: their replica
+// sets and their owner. It is immutable and shared by many keys.
 type placed struct {
-	s, sn  []string // replica sets whose quorums count: on Base, and in the switch stage also on Next (else the same slice)
+	// s is the replica set on Base. sn is the set on Next in the switch stage, and otherwise the
+	// same slice as s. A quorum is needed in both.
+	s, sn  []string
 	coming []string // replica set on Next, in any stage
 	up     []string // members of s that are neither down nor refilling
-	owner  string   // the fittest member of up that can run the key's type, "" if there is none; see ownerBy
+	owner  string   // the best member of up that can run the key's type, or ""; see ownerBy
 	inBase bool     // this member is in s
-	counts bool     // this member is in s or sn, so its answers count
+	counts bool     // this member is in s or sn, so it counts towards quorums
 	stays  bool     // this member is in a replica set on Base, Next or Target
-	fence  uint64   // the last version at which s, sn or an incarnation in them changed
-	gen    uint64   // value of cluster.gen for which it holds
+	// fence is the last placement version at which s, sn or an incarnation in them changed, or may
+	// have. Replicas reject requests sent under an older version.
+	fence uint64
+	gen   uint64 // value of cluster.gen for which this location is valid
 }
 
-// sameSets reports whether two places of arcs are equal. The other fields follow from these.
+// sameSets reports whether two locations of token ranges are equal. The fields that it does not
+// compare are derived from those that it does.
 func (p *placed) sameSets(o *placed) bool {
 	return p.gen == o.gen && p.fence == o.fence && p.stays == o.stays && equalSets(p.s, o.s) && equalSets(p.coming, o.coming)
 }
 
-// recentPlaces is how many places are kept to use them for other arcs. In a small cluster most arcs
-// have one of few places, and each shard of a member has a thousand arcs.
+// recentPlaces is the size of the cache that lets arcs share equal locations. Each shard of a
+// member has about a thousand arcs, but a small cluster has only a few distinct locations.
 const recentPlaces = 256
 
-// shared returns a place with the replica sets of p, and adds who is up and who owns it.
+// shared interns p. It returns a shared location with the replica sets of p and with the derived
+// fields set (see derive).
 func (c *cluster) shared(p placed) *placed {
 	h := p.fence
 	for _, set := range [...][]string{p.s, p.coming} {
@@ -120,7 +128,8 @@ func (c *cluster) shared(p placed) *placed {
 	return *recent
 }
 
-// derive sets the fields of a place that follow from its replica sets.
+// derive sets the fields of p that are computed from its replica sets: inBase, counts, up and
+// owner.
 func (c *cluster) derive(p *placed, typ string) {
 	p.inBase = slices.Contains(p.s, c.cfg.Self)
 	p.counts = p.inBase || slices.Contains(p.sn, c.cfg.Self)
@@ -128,7 +137,8 @@ func (c *cluster) derive(p *placed, typ string) {
 	p.owner, _ = c.ownerBy(&c.links, p, typ)
 }
 
-// listRings sets rings. Most placements have the same ones as the placement before.
+// listRings recomputes c.rings. The list is short, because consecutive placements mostly share
+// their rings.
 func (c *cluster) listRings() {
 	c.rings = []*ring.Ring{c.placement.target}
 	add := func(r *ring.Ring) {
@@ -145,9 +155,10 @@ func (c *cluster) listRings() {
 	}
 }
 
-// maxHist is how many adopted placements are kept to compute fences and former owners. Anything
-// older counts as changed. Half of the placements are forgotten together, because each time the
-// fences of all keys may rise and everything in flight is sent again.
+// maxHist is the maximum number of adopted placements that are kept to compute fences and former
+// owners. Every key is assumed to have changed at the oldest one. The history is trimmed by half
+// at a time, because each trim may raise the fences of all keys, and all operations in flight are
+// then resent.
 const maxHist = 24
 
 type pushMark struct {
@@ -155,10 +166,11 @@ type pushMark struct {
 	at       Time
 }
 
-// registered reports whether the placement lists this start of the member. Until it does, the
-// member answers no replication message. Its store may have been restored from an older state,
-// which lacks what later starts promised and wrote. The log refuses such a start. If a crash kept
-// writes from the store, the other members offer them once they see that this member has started.
+// registered reports whether the placement lists the incarnation and the start ID (Config.Start)
+// of this process. Until it does, the member answers no replication messages, because its store
+// may have been restored from an older state that lacks later promises and writes. The Raft state
+// machine refuses to register such a start. If a crash only kept some writes from reaching the
+// store, the other members offer them once they see that this member has restarted.
 func (c *cluster) registered() bool {
 	if c.placement == nil {
 		return false
@@ -183,14 +195,15 @@ func (c *cluster) revision() uint64 {
 	return c.placement.Revision
 }
 
-// askPlacementEvery is the shortest pause between two requests for the same placement, and between
-// two pushes of it to the same peer. Without it, every message that shows that a member is behind
-// would cause another one.
+// askPlacementEvery is the minimum interval between two requests for the same placement, and
+// between two pushes of it to the same peer. Without it, every message that reveals an outdated
+// placement would trigger another request or push.
 const askPlacementEvery = 10 * ms
 
-// wantNewer asks for a placement that a peer is known to have. A version higher than the last
-// requested one is requested immediately. The message that waits for it here may be the only one
-// before its sender gives up.
+// wantNewer requests a newer placement version from local Raft and from peer, which is known to
+// have it. Requests are rate limited, but a version higher than the last requested one is
+// requested immediately. The message that revealed it may be the only one to arrive before its
+// sender gives up, so there may be no later trigger.
 func (c *cluster) wantNewer(peer string, version uint64) {
 	if c.wantAt != 0 && c.now-c.wantAt < askPlacementEvery && version <= c.wantV {
 		return
@@ -210,8 +223,8 @@ func (c *cluster) pushPlacement(peer string) {
 	c.send(peer, &NewPlacement{Placement: c.placement.Placement})
 }
 
-// send sends a message to a member. If that is this one, and nothing has to be durable before, the
-// same step takes the message.
+// send sends a message to a member. A message to this member itself is handled within the current
+// Step, unless it has to wait until earlier writes are durable.
 func (c *cluster) send(to string, b Body) {
 	m := Message{From: c.cfg.Self, To: to, FromInc: c.cfg.Incarnation, Shard: uint8(c.shard), Body: b}
 	if c.placement != nil {
@@ -224,7 +237,7 @@ func (c *cluster) send(to string, b Body) {
 	}
 }
 
-// place returns where a slot's key is now.
+// place returns the current location of a slot's key. The result is cached in the slot.
 func (c *cluster) place(s *slot) *placed {
 	if s.placed == nil || s.placed.gen != c.gen {
 		if w := c.placement.width(s.id.Type); w.base == Pinned {
@@ -236,7 +249,8 @@ func (c *cluster) place(s *slot) *placed {
 	return s.placed
 }
 
-// placeOf is like place, but mostly does not need to read the slot.
+// placeOf is like place, but uses only the token where possible. That avoids a CPU cache miss on
+// the slot.
 func (c *cluster) placeOf(x keyed) *placed {
 	if c.placesSlots() {
 		return c.place(x.slot)
@@ -244,8 +258,8 @@ func (c *cluster) placeOf(x keyed) *placed {
 	return c.placeToken(x.token, c.placement.alike)
 }
 
-// runs divides slots, which are in the order of their tokens, into runs that have the same place. It
-// mostly does not need to read the slots.
+// runs splits xs, which is sorted by token, into runs of consecutive slots with the same location.
+// Like placeOf, it avoids reading the slots where possible.
 func (c *cluster) runs(xs []keyed) iter.Seq2[*placed, []keyed] {
 	return func(yield func(*placed, []keyed) bool) {
 		if c.placesSlots() {
@@ -261,19 +275,19 @@ func (c *cluster) runs(xs []keyed) iter.Seq2[*placed, []keyed] {
 	}
 }
 
-// firstRun returns the place and the length of the first run of some slots.
+// firstRun returns the location and the length of the first run of xs (see runs).
 func (c *cluster) firstRun(xs []keyed) (p *placed, n int) {
 	p = c.placeOf(xs[0])
 	if c.placesSlots() {
 		return p, 1
 	}
-	end := c.arcs.last.last // placeOf has left the arc there
+	end := c.arcs.last.last // placeOf has cached the arc of xs[0] in arcs.last
 	for n = 1; n < len(xs) && xs[n].token <= end; n++ {
 	}
 	return p, n
 }
 
-// choose appends the slots of xs whose places are wanted to out.
+// choose appends to out the slots of xs whose location satisfies wanted.
 func (c *cluster) choose(out, xs []keyed, wanted func(*placed) bool) []keyed {
 	for p, run := range c.runs(xs) {
 		if wanted(p) {
@@ -283,11 +297,12 @@ func (c *cluster) choose(out, xs []keyed, wanted func(*placed) bool) []keyed {
 	return out
 }
 
-// placesSlots reports whether placeOf has to read each slot. It does if not all types are placed
-// alike.
+// placesSlots reports whether a key's location depends on more than its token, so that placeOf has
+// to read each slot. See placement.alike.
 func (c *cluster) placesSlots() bool { return c.placement.alike.base == 0 }
 
-// placeCost returns what one placeOf costs a walk. A full look at a slot costs skipsPerVisit.
+// placeCost returns what one placeOf call charges to the work budget of a scan: 1 if it needs only
+// the token, and skipsPerVisit if it has to read the slot.
 func (c *cluster) placeCost() int {
 	if c.placesSlots() {
 		return skipsPerVisit
@@ -295,30 +310,30 @@ func (c *cluster) placeCost() int {
 	return 1
 }
 
-// Pinned is the replica count in Placement.Replicas of a type whose keys have one copy, on the
-// member that the key names: "key@member". Such keys are not placed by rings.
+// Pinned is the value in Placement.Replicas for a type with pinned keys. A pinned key is named
+// "key@member" and has a single copy, on that member. Its token does not affect its location.
 const Pinned = -1
 
 // PinnedTo returns the member that a pinned key names. That is the part of the key's name after the
 // last "@", or the whole name if it has no "@".
 func PinnedTo(k Key) string { return k.Name[strings.LastIndexByte(k.Name, '@')+1:] }
 
-// placePinned returns the place of a pinned key. All keys of a type that are pinned to the same
-// member share one place.
+// placePinned returns the location of a pinned key. All keys of a type that are pinned to the same
+// member share one location.
 func (c *cluster) placePinned(k Key) *placed {
 	at := knownPlace{typ: k.Type, member: PinnedTo(k)}
 	if p := c.known[at]; p != nil {
 		return p
 	}
 	p := c.pinnedTo(at.member, k.Type)
-	if _, ok := c.placement.Member(at.member); ok { // callers could otherwise fill the map with invented names
+	if _, ok := c.placement.Member(at.member); ok { // otherwise callers could fill the map with made-up names
 		c.known[at] = p
 	}
 	return p
 }
 
-// pinnedTo returns the place of the keys that are pinned to a member. The member holds them as long
-// as it is on Base, Next or Target.
+// pinnedTo computes the location of the keys that are pinned to member id. The member holds them
+// as long as it is on Base, Next or Target.
 func (c *cluster) pinnedTo(id, typ string) *placed {
 	v := c.placement
 	p := &placed{fence: c.hist[0].Version, gen: c.gen}
@@ -361,6 +376,7 @@ func (c *cluster) inRings(p *placed, t ring.Token, w width) bool {
 		c.placement.target != c.placement.next && slices.Contains(c.placement.end.Replicas(t, w.next), c.cfg.Self)
 }
 
+// fence computes placed.fence for token t from the history of placements.
 func (c *cluster) fence(t ring.Token, w width) uint64 {
 	i := len(c.hist) - 1
 	for ; i > 0; i-- {
@@ -374,9 +390,8 @@ func (c *cluster) fence(t ring.Token, w width) uint64 {
 	return c.hist[i].Version
 }
 
-// formerOwner returns the last other owner of a key before this member became its owner, "" if none
-// is known. It goes back through the changes of the placement and of the connections, the latest
-// first.
+// formerOwner returns the most recent owner of a key other than this member, or "" if none is
+// known. It searches the history of placements and reachability changes, newest first.
 func (c *cluster) formerOwner(s *slot) string {
 	if c.placement.pinned(s.id.Type) {
 		return ""
@@ -395,7 +410,7 @@ func (c *cluster) formerOwner(s *slot) string {
 	}
 }
 
-// ownerThen returns the owner of a key under an earlier placement and earlier connections.
+// ownerThen returns the owner of a key under an earlier placement h and earlier reachability l.
 func (c *cluster) ownerThen(h *placement, l *links, s *slot) string {
 	w := h.Placement.width(s.id.Type)
 	if l.whole() {

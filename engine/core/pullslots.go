@@ -5,30 +5,33 @@ import (
 	"sync"
 )
 
-// turns divides the pulls that a member may have in progress among its shards. Shards that have to
-// wait get places in the order in which they asked. So a source that does not answer cannot keep
-// all places for the shards that ask it.
+// turns is a FIFO semaphore that limits the concurrent pulls of a member across all its shards.
+// Each pull needs one permit (a "place" in the identifiers). Waiting shards get permits in the
+// order in which they asked, so the shards that pull from an unresponsive source cannot keep all
+// permits.
 type turns struct {
 	mu    sync.Mutex
 	taken int
-	queue []int // shards that wait
+	queue []int // shards that wait for a permit, oldest first
 }
 
-// maxPullSlotTime is how long a shard may use its places for further pulls while others wait.
+// maxPullSlotTime is how long a shard may reuse its permits for further pulls. After that it must
+// release its idle permits and queue again.
 const maxPullSlotTime = 100 * ms
 
-// turn is what one shard has of the turns.
+// turn is one shard's handle on the turns semaphore.
 type turn struct {
 	*turns
 	shard           int
-	places          int  // places that this shard has taken
-	since           Time // when it took the last one
-	queued          bool // it is in the queue
-	hasPendingFetch bool // it was refused a place since its last tick
+	places          int  // permits that this shard holds
+	since           Time // when it last acquired a permit
+	queued          bool // it is in turns.queue
+	hasPendingFetch bool // it was denied a permit since its last tick
 }
 
-// take takes a place. If there is none, the shard waits for one and must ask again at each tick,
-// or as soon as it is due.
+// take tries to acquire one of maximum permits, and reports whether it succeeded. If not, the
+// shard is queued. It must call take again on each tick to stay in the queue, and should do so as
+// soon as due reports true.
 func (t *turn) take(now Time, maximum int) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -47,7 +50,7 @@ func (t *turn) take(now Time, maximum int) bool {
 	return true
 }
 
-// due reports whether the shard waits for a place, and would get one now.
+// due reports whether the shard is queued and take would now succeed.
 func (t *turn) due(maximum int) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -55,11 +58,11 @@ func (t *turn) due(maximum int) bool {
 	return i >= 0 && t.hasPlace(i, maximum)
 }
 
-// hasPlace reports whether a place is left for the shard at a position of the queue. The caller
-// holds mu.
+// hasPlace reports whether a permit is available for the shard at the given queue position, after
+// those ahead of it have been served. The caller must hold mu.
 func (t *turns) hasPlace(position, maximum int) bool { return t.taken+position < maximum }
 
-// keep returns the places of a shard that its open pulls do not need.
+// keep releases the shard's idle permits. It keeps open permits, one for each pull in flight.
 func (t *turn) keep(open int) {
 	if t.places == open {
 		return
@@ -70,7 +73,8 @@ func (t *turn) keep(open int) {
 	t.places = open
 }
 
-// tick ends a tick of the shard. A shard that has not asked for a place no longer waits.
+// tick is called at the end of each of the shard's ticks. It releases idle permits, and removes
+// the shard from the queue unless it was denied a permit since the last tick.
 func (t *turn) tick(open int) {
 	t.keep(open)
 	if t.queued && !t.hasPendingFetch {

@@ -10,27 +10,28 @@ import (
 	"chainmail/ring"
 )
 
-// Stats describes what a Core holds at one moment.
+// Stats is a snapshot of the counters and status of a Core.
 type Stats struct {
 	Version, Revision uint64
 	Registered        bool
 	Complete          bool // the member holds every key of its ranges in Base
 	Copies            int  // keys with a stored state or promise
 	Activations       int
-	Calls             int  // calls from callers at this member that are not answered yet
-	Held              int  // messages that wait for their key's activation; watchers that wait for a change do not count
-	HeldBytes         int  // with those of watchers
-	Orphans           int  // copies that this member need not hold, at the last complete sweep
-	Swept             bool // the walk of the sweep has reached its end; a placement change or the next sweep restarts it
+	Calls             int  // unanswered calls from local callers
+	Held              int  // messages queued for activations, excluding watchers that wait for a change
+	HeldBytes         int  // bytes of the queued messages, including those of watchers
+	Orphans           int  // copies that no longer belong on this member, as of the last full sweep
+	Swept             bool // the sweep has finished its scan; reset when the next scan begins
 	HandingOver       int
 	Wanted            int    // copies known to be missing here
 	Taken             uint64 // states that were copied from other members
 	Scrubbed          uint64 // copies that were checked for damage
-	Postponed         uint64 // messages that were sent back because their sender had started too many activations
+	Postponed         uint64 // messages rejected because their sender exceeded Limits.Starts
 }
 
-// Fragile reports whether some keys may have no replica to spare. That is so if a member of the
-// active step is down or refilling, or if some type has fewer than three replicas.
+// Fragile reports whether some keys may be unable to tolerate the loss of another replica. That is
+// the case if a member on Base or Next is down or refilling, if some type has fewer than three
+// replicas, or if no placement is known.
 func (c *Core) Fragile() bool {
 	p := c.placement
 	few := func(w width) bool { return min(w.base, w.next, len(p.Base), len(p.Next)) < 3 }
@@ -54,8 +55,8 @@ func (c *Core) Stats() Stats {
 	return s
 }
 
-// Add adds the counts of another shard of the member. What must hold for the whole member holds if
-// it does for each shard.
+// Add merges o, the Stats of another shard of the same member, into s. Counters are summed,
+// Version and Revision take the minimum, and a flag stays true only if it is true in both.
 func (s *Stats) Add(o Stats) {
 	s.Version, s.Revision = min(s.Version, o.Version), min(s.Revision, o.Revision)
 	s.Registered, s.Complete, s.Swept = s.Registered && o.Registered, s.Complete && o.Complete, s.Swept && o.Swept
@@ -66,9 +67,9 @@ func (s *Stats) Add(o Stats) {
 	s.Taken, s.Scrubbed, s.Postponed = s.Taken+o.Taken, s.Scrubbed+o.Scrubbed, s.Postponed+o.Postponed
 }
 
-// Busy returns the number of messages that wait or run at activations here, plus the commits in
-// progress. It is not 0 either while activations may still have to end because other members own
-// their keys now.
+// Busy returns the number of messages that are queued or running at activations here, plus the
+// rounds in flight. It adds 1 while the activations are still being checked against a new
+// placement, because some may have to end. Watchers that wait for a change are not counted.
 func (c *Core) Busy() int {
 	n := c.owner.held - c.owner.waiting + len(c.owner.running) + c.owner.rounds
 	if c.owner.order.next != nil {
@@ -77,8 +78,8 @@ func (c *Core) Busy() int {
 	return n
 }
 
-// Underway returns the number of calls from callers at this member that are not answered yet.
-// Watchers do not count, because they may wait for long.
+// Underway returns the number of unanswered calls from local callers. Watchers are excluded,
+// because they normally wait for a long time.
 func (c *Core) Underway() (n int) {
 	for _, p := range c.callers.calls {
 		if !p.awaitsChange() {
@@ -93,20 +94,20 @@ type Explanation struct {
 	Key         Key
 	Version     uint64
 	Stage       Stage
-	Owner       string   // "" if no member of Base is up and complete
+	Owner       string   // "" if no replica on Base is eligible
 	Destination string   // the member that will own the key on Next
 	Base, Next  []string // replica sets
-	Fence       uint64   // the last version at which the replica sets that count, or the incarnations in them, changed
+	Fence       uint64   // last version at which the key's quorums changed; older requests are rejected
 	Copy        CopyMeta // what this member stores, without the pages
 	Pages       int
-	Filled      bool   // this member counts as a replica of the key
+	Filled      bool   // this member has filled the key, so it counts in quorums
 	Activation  string // state of the activation: releasing, preparing or active; "" if there is none
 	Epoch       Epoch  // epoch of the activation, zero until it prepares
 	Waiting     int    // messages in its mailbox
 	Why         string // what the key waits for, "" for nothing
 }
 
-// Explain returns what this member knows of a key.
+// Explain returns this member's view of a key, for diagnostics.
 func (c *Core) Explain(k Key) Explanation {
 	e := Explanation{Key: k}
 	if c.placement == nil {
@@ -140,10 +141,10 @@ func (c *Core) Explain(k Key) Explanation {
 	return e
 }
 
-// Listing is a part of the list of the copies that a member holds, sorted by name.
+// Listing is one batch of a paginated list of the copies that a member holds, sorted by name.
 type Listing struct {
 	Copies []ListedCopy
-	Next   string // with More, the list continues after this name
+	Next   string // if More is true, the value of after for the next Core.Copies call
 	More   bool
 	Standing
 }
@@ -155,14 +156,15 @@ type ListedCopy struct {
 	Pages []Page // nil if another member is to send them, see Core.Copies
 }
 
-// Standing tells for which keys a member counts as a replica.
+// Standing describes for which keys a member has complete data and so counts in quorums.
 type Standing struct {
-	Version uint64 // of the placement for which it holds; 0: the member counts for no key
+	Version uint64 // placement version that this applies to; 0: the member counts for no key
 	Holds   bool   // it has all keys of its ranges on Base
 	Gained  bool   // it has all keys that it gains in the active step
 }
 
-// And returns what holds for two shards of a member together.
+// And combines the Standing of two shards of a member. A flag is true if it is true in both. If
+// the versions differ, the result is the zero Standing.
 func (s Standing) And(o Standing) Standing {
 	if s.Version != o.Version {
 		return Standing{}
@@ -170,7 +172,7 @@ func (s Standing) And(o Standing) Standing {
 	return Standing{s.Version, s.Holds && o.Holds, s.Gained && o.Gained}
 }
 
-// Standing returns for which keys this member counts as a replica.
+// Standing returns this shard's Standing, or the zero value if the member is not registered.
 func (c *Core) Standing() Standing {
 	if c.placement == nil || !c.registered() {
 		return Standing{}
@@ -179,15 +181,16 @@ func (c *Core) Standing() Standing {
 	return Standing{c.placement.Version, c.receiver.complete(), f.mode == PullSwitch && f.on && f.done}
 }
 
-// pagesPerCopy is how many pages take about as long to read as one copy.
+// pagesPerCopy converts pages into work budget: reading this many pages takes about as long as
+// visiting one copy.
 const pagesPerCopy = 8
 
-// Copies lists copies of one type. It lists names that begin with prefix and come after the name
-// after. Deleted keys and bare promises are left out. One call looks at a limited number of copies,
-// so it may return fewer than limit, or none.
+// Copies lists up to limit copies of type typ, in name order, whose names begin with prefix and
+// are greater than after. Tombstones and copies that hold only a promise are omitted. The work per
+// call is bounded, so it may return fewer than limit copies, or none, with Listing.More set.
 //
-// Every replica lists a key, but only one sends its pages: the first that is not among the members
-// in without. These do not take part.
+// Every replica lists a key, but only one includes its pages: the first member of the replica set
+// that is not in without. without names the members that do not take part in the listing.
 func (c *Core) Copies(typ, prefix, after string, limit int, without []string) (out Listing) {
 	out.Standing = c.Standing()
 	if c.placement == nil {
@@ -247,9 +250,10 @@ type TypeCount struct {
 	Bytes int64 `json:"bytes"`
 }
 
-// Count adds the copies from a token on to into, by type. It looks at about most copies, or fewer
-// if they have many pages, and never stops between copies with the same token. If more is true, the
-// next call continues from next. Deleted keys and bare promises are left out.
+// Count adds the copies with tokens >= from to the totals in into, by type. It visits about
+// maximum copies, or fewer if they have many pages, and never stops between copies with the same
+// token. If more is true, call it again with next to continue. Tombstones and copies that hold
+// only a promise are omitted.
 func (c *Core) Count(from ring.Token, maximum int, into map[string]TypeCount) (next ring.Token, more bool) {
 	seen, last := 0, from
 	c.slots.ascend(from, 0, func(s *slot) bool {
@@ -291,9 +295,9 @@ func (c *Core) PinnedKeys() map[string]int {
 	return out
 }
 
-// Left returns texts about what a leaving member still has, at most most of them. Activations come
-// first, with what they are doing. After them come copies that the last sweep found and that the
-// other members have not all taken.
+// Left describes up to maximum keys that still remain on a leaving member, for diagnostics. It
+// lists activations first, with what they are doing. Then it lists copies that the last sweep
+// found and whose handover is not finished.
 func (c *Core) Left(maximum int) []string {
 	var out []string
 	for at := c.owner.order.first; at != nil && len(out) < maximum; at = at.then {
@@ -315,12 +319,12 @@ func (c *Core) Left(maximum int) []string {
 	return out
 }
 
-// SourceProgress describes how far one source of a fill has answered.
+// SourceProgress describes the progress of pulling from one source during a fill.
 type SourceProgress struct {
 	Member   string
-	Fraction float64 // part of the circle that it has answered for, 0 to 1
+	Fraction float64 // fraction of the token space that has been pulled from it, 0 to 1
 	Done     bool
-	Why      string // why it sends nothing now, "" if it does
+	Why      string // why the pull is stalled, "" if it is not
 
 	LastError string        // its last failure, even if it has answered since; "" if it never failed
 	ErrorAge  time.Duration // how long ago that was
@@ -339,7 +343,8 @@ type FillProgress struct {
 	Sources []SourceProgress
 }
 
-// Fraction returns the part of the sources' answers that has arrived, from 0 to 1.
+// Fraction returns the overall progress from 0 to 1: the mean of the sources' fractions, or 1 if
+// the fill is done or has no sources.
 func (p FillProgress) Fraction() float64 {
 	if len(p.Sources) == 0 || p.Done {
 		return 1
@@ -359,7 +364,7 @@ func (c *Core) Progress() (step, refill FillProgress) {
 			src := f.sources[id]
 			fraction := float64(src.from) / float64(lastToken)
 			done := src.done || src.passes > 0
-			if done || src.gave { // later passes only compare
+			if done || src.gave { // later passes only look for differences
 				fraction = 1
 			}
 			s := SourceProgress{Member: id, Fraction: fraction, Done: done, Why: src.why, LastError: src.lastError}
@@ -376,7 +381,8 @@ func (c *Core) Progress() (step, refill FillProgress) {
 	return one(&c.receiver.step), one(&c.receiver.refill)
 }
 
-// JoinProgress returns the progress of a member's shards as one.
+// JoinProgress merges the progress of a member's shards into one FillProgress. Shards without an
+// active fill are ignored.
 func JoinProgress(shards []FillProgress) FillProgress {
 	out, sources, n := FillProgress{Done: true}, map[string]*SourceProgress{}, 0.0
 	for _, p := range shards {

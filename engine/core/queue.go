@@ -1,16 +1,16 @@
 package core
 
-// queue is a first-in, first-out queue. It grows by blocks. A single slice with millions of
-// elements would be copied when it grows, and everything else would wait for that.
+// queue is a FIFO queue that grows in blocks. A single slice with millions of elements would have
+// to be copied when it grows, which would stall the Core.
 type queue[T any] struct {
 	blocks [][]T // new elements go into the last block
-	taken  int   // how many elements of the first block were taken out
+	taken  int   // number of elements already popped from the first block
 	n      int
 }
 
 const queueBlock = 1024
 
-// queueKept is the largest block that an empty queue keeps.
+// queueKept is the maximum capacity of a block that an empty queue keeps for reuse.
 const queueKept = 64
 
 func (q *queue[T]) len() int { return q.n }

@@ -2,8 +2,9 @@ package core
 
 import "slices"
 
-// quorum reports whether enough members of a key's replica set satisfy ok. need returns how many
-// are enough for a set of a given size. In the switch stage the set on Next must have enough too.
+// quorum reports whether the members for which ok is true form a quorum of a key's replica set.
+// need returns the quorum size for a set of a given size. In the switch stage, a quorum is needed
+// in both the set on Base and the set on Next (joint consensus).
 func (c *cluster) quorum(p *placed, need func(int) int, ok func(id string) bool) bool {
 	count := func(set []string) int {
 		n := 0
@@ -20,7 +21,7 @@ func (c *cluster) quorum(p *placed, need func(int) int, ok func(id string) bool)
 	return c.placement.Stage != Switch || count(p.sn) >= need(len(p.sn))
 }
 
-// mayAnswer reports whether a member is up and has its memory, according to the placement.
+// mayAnswer reports whether the placement lists a member as neither down nor refilling.
 func (c *cluster) mayAnswer(id string) bool {
 	m, ok := c.placement.Member(id)
 	return ok && !m.Down && !m.Refilling
@@ -31,11 +32,11 @@ func (c *cluster) isDown(id string) bool {
 	return !ok || m.Down
 }
 
-// W returns the size of a majority of n members, which a write needs.
+// W returns the write quorum size for a replica set of n members: a majority.
 func W(n int) int { return n/2 + 1 }
 
-// R returns the smallest number of members of a set of n that always includes a member of each
-// majority.
+// R returns the read quorum size for a replica set of n members: the smallest number of members
+// that intersects every write quorum.
 func R(n int) int { return n - W(n) + 1 }
 
 // union returns the members of a, followed by the members of b that are not in a.

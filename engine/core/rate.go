@@ -2,27 +2,30 @@ package core
 
 import "sync"
 
-// rateBurst is how many bytes the shards of a member may save up together.
+// rateBurst is the burst size of the transfer rate limit, in bytes, for all shards together.
 const rateBurst = 1 << 20
 
-// credit is how many bytes a shard may pull now. It is negative after a large answer. Each shard earns
-// an equal part of the rate, so none can starve another.
+// credit is a shard's token bucket for the transfer rate limit: how many bytes it may pull now. It
+// goes negative after a large response. Each shard's bucket fills at an equal fraction of the
+// rate, so no shard can starve another.
 type credit struct {
 	bytes  float64
 	earned Time
 }
 
-// surplus has what shards have earned and cannot save. It pays the debts of the other shards. So a
-// few large keys can use the whole rate.
+// surplus collects the credit that overflows from full buckets. Shards with negative credit draw
+// on it, so that a few large keys can still use the member's whole rate.
 type surplus struct {
 	mu    sync.Mutex
 	bytes float64
 }
 
-// surplusSeconds is how many seconds of the rate the surplus holds. It has to last until the next tick.
+// surplusSeconds caps the surplus, in seconds' worth of the rate. It must be enough to cover the
+// time until the next tick.
 const surplusSeconds = 0.1
 
-// earn brings the credit up to date.
+// earn adds the credit that has accrued since the last call. Overflow goes to the surplus, and
+// negative credit is paid off from the surplus.
 func (r *receiver) earn() {
 	c, rate := &r.credit, float64(r.placement.Rate)
 	if rate <= 0 {
@@ -41,6 +44,7 @@ func (r *receiver) earn() {
 	s.bytes += has - c.bytes
 }
 
+// forgive resets negative credit to zero.
 func (c *credit) forgive() { c.bytes = max(c.bytes, 0) }
 
 // mayPull reports whether the transfer rate allows another pull now.
@@ -49,8 +53,9 @@ func (r *receiver) mayPull() bool {
 	return r.credit.bytes >= 0
 }
 
-// charge counts an answer for the transfer rate. Single keys that callers wait for are not counted.
-// The rate does not hold them back, so they could use it up and stop the session.
+// charge deducts the size of entries from the credit. It is not called for pulls of single keys,
+// which callers wait for. Those bypass the rate limit, so they could otherwise use up all credit
+// and stall the session.
 func (r *receiver) charge(entries []SentCopy) {
 	if r.placement.Rate <= 0 {
 		return

@@ -5,17 +5,19 @@ import (
 	"slices"
 )
 
-// Reach is what a member knows of the connections between members. Like MemberInfo.Down it is only
-// a hint. It decides which member this one takes for a key's owner, and which way a message is
-// sent. It never decides which answers count. Two members with different knowledge may both try to
-// own a key, but only one of them can commit.
+// Reach is a member's view of which members can reach each other. Like MemberInfo.Down, it is only
+// a hint. It determines which member this one regards as a key's owner, and how messages are
+// routed. It never affects quorums. Two members with different views may both try to own a key,
+// but only one of them can commit.
 type Reach struct {
-	Apart    [][2]string // pairs of members that cannot reach each other, in any order
-	Yielding []string    // members that should own keys only if no other can: they are starting, just back, or about to stop
+	Apart [][2]string // pairs of members that cannot reach each other, in any order
+	// Yielding lists members that should own keys only if no other member can, because they are
+	// starting, have just come back, or are about to stop.
+	Yielding []string
 }
 
-// links is a Reach in a form for fast lookups. It never changes. In the zero value all members
-// reach each other.
+// links is a Reach indexed for fast lookups. It is immutable. The zero value means that all
+// members reach each other.
 type links struct {
 	apart    map[[2]string]bool
 	yielding map[string]bool
@@ -34,6 +36,7 @@ func newLinks(r Reach) links {
 
 func pair(a, b string) [2]string { return [2]string{min(a, b), max(a, b)} }
 
+// whole reports whether all members reach each other and none is yielding.
 func (l *links) whole() bool { return len(l.apart)+len(l.yielding) == 0 }
 
 func (l *links) equal(o *links) bool {
@@ -54,18 +57,18 @@ func (l *links) reachesMajority(id string, set []string) bool {
 	return n >= W(len(set))
 }
 
-// fitness ranks the members that may own a key, the fittest first. Among equally fit members the
-// first one in the replica set owns the key.
+// fitness ranks the candidates for owning a key; lower is better. Ties go to the member that comes
+// first in the replica set.
 type fitness int
 
 const (
 	fit         fitness = iota
-	fitYielding         // it could commit, but asks that others own its keys
+	fitYielding         // it could commit, but prefers that others own its keys
 	fitAlone            // it cannot reach a majority of the key's replicas
 	fitNowhere          // this member cannot reach it, not even through another member
 )
 
-// pastLinks is what was known of the connections before a change.
+// pastLinks is an earlier reachability view, which was replaced at time until.
 type pastLinks struct {
 	links
 	until Time
@@ -73,14 +76,14 @@ type pastLinks struct {
 }
 
 const (
-	// formerFor is how long after a change of the connections a new owner still asks the former
-	// owner to finish. After that, activations of former owners have ended.
+	// formerFor is how long after a reachability change a new owner still sends a Release to the
+	// former owner. After that time, the former owners' activations have ended.
 	formerFor = 5000 * ms
-	// maxPastChanges is the most past changes that are remembered.
+	// maxPastChanges is the maximum number of entries in cluster.past.
 	maxPastChanges = 8
 )
 
-// connect stores what is known of the connections now. It reports whether that differs from before.
+// connect makes r the current reachability view. It reports whether the view has changed.
 func (c *cluster) connect(r Reach) bool {
 	now := newLinks(r)
 	if now.equal(&c.links) {
@@ -110,8 +113,8 @@ func (c *cluster) fitness(l *links, m *MemberInfo, p *placed) fitness {
 	return fit
 }
 
-// ownerBy returns the owner of a key under the given connections, and how fit that owner is. typ is
-// the key's type, or "" if all members can run it.
+// ownerBy returns the owner of a key under the reachability view l, and that owner's fitness. typ
+// is the key's type, or "" if all members can run it.
 func (c *cluster) ownerBy(l *links, p *placed, typ string) (owner string, how fitness) {
 	if l.whole() {
 		return c.placement.owner(p.s, typ), fit
@@ -126,9 +129,9 @@ func (c *cluster) ownerBy(l *links, p *placed, typ string) (owner string, how fi
 	return owner, how
 }
 
-// way returns the next member on the way of a message to a given member. If the given member can be
-// reached, it is that member itself. Otherwise it is a member that can pass the message on,
-// preferably one in first, because those know the key. It returns "" if there is no way.
+// way returns the next hop for a message to member to. That is to itself if it is directly
+// reachable, and otherwise a member that can forward the message. Members in first are preferred,
+// because they know the key. It returns "" if there is no route.
 func (c *cluster) way(l *links, to string, first []string) string {
 	self := c.cfg.Self
 	if l.join(self, to) {
@@ -149,8 +152,8 @@ func (c *cluster) way(l *links, to string, first []string) string {
 	return ""
 }
 
-// canRelease reports whether a member can probably answer a Release. A stopping member may be gone
-// before the new owner has asked it.
+// canRelease reports whether a member is likely to answer a Release. This is only a guess: a
+// stopping member may be gone before the new owner has asked it.
 func (c *cluster) canRelease(id string) bool {
 	m, ok := c.placement.Member(id)
 	return ok && !m.Down && c.links.join(c.cfg.Self, id)

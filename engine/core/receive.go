@@ -1,8 +1,9 @@
 package core
 
-// receive handles one message. Requests with a newer placement version wait until this member has
-// that placement. Replication messages are dropped if this member is not registered, or if the
-// placement does not list the sender's incarnation.
+// receive dispatches one message to the role that handles it. A request from a sender with a newer
+// placement version is parked until this member has that placement. Replication messages are
+// dropped if this member is not registered, or if the placement does not list the sender's
+// incarnation.
 func (c *Core) receive(m *Message) {
 	switch b := m.Body.(type) {
 	case *NewPlacement:
@@ -81,8 +82,8 @@ func isAnswer(b Body) bool {
 	return false
 }
 
-// take handles a message in its turn. Requests that have waited for a placement are handled before
-// new ones, so that the requests of one member run in the order in which they arrived.
+// take handles an incoming message, or queues it if it is a request and previously parked requests
+// are still waiting to be handled. That keeps each member's requests in arrival order.
 func (c *Core) take(m *Message) {
 	if _, placement := m.Body.(*NewPlacement); c.parked.ready.len() == 0 || placement || isAnswer(m.Body) {
 		c.receive(m)
@@ -91,7 +92,7 @@ func (c *Core) take(m *Message) {
 	c.parked.ready.push(c.parked.kept(*m))
 }
 
-// receiveParked handles some of the messages whose placement has arrived.
+// receiveParked handles a bounded number of the parked messages whose placement has arrived.
 func (c *Core) receiveParked() {
 	for n := min(c.parked.ready.len(), c.walkAlone()/4+1); n > 0; n-- {
 		m := c.parked.ready.pop()

@@ -6,28 +6,28 @@ import (
 )
 
 const (
-	pullTimeout  = 1000 * ms // a silent source is asked again after this; see reading.answerTimeout
-	pullAgain    = 30 * ms   // pause before a source that was not ready is asked again
-	passAgain    = 250 * ms  // pause before another pass of the copy stage, if the last pass brought little
+	pullTimeout  = 1000 * ms // initial timeout of a Pull or Fetch; see reading.answerTimeout
+	pullAgain    = 30 * ms   // delay before retrying a source that was not ready
+	passAgain    = 250 * ms  // delay before the next pass of the copy stage, if the last found few changes
 	reportAgain  = 1000 * ms
-	fetchKeys    = 128        // most keys in one Fetch
-	smallDelta   = 2048       // the bulk copy ends after a pass that brought no more new entries than this
-	maxPasses    = 6          // the bulk copy also ends after so many passes
-	defaultPulls = 2 * Shards // each shard pulls by itself; the default of the configuration file is the same
+	fetchKeys    = 128        // maximum number of keys in one Fetch
+	smallDelta   = 2048       // the bulk copy ends after a pass with at most this many newer entries
+	maxPasses    = 6          // the bulk copy also ends after this many passes
+	defaultPulls = 2 * Shards // shards pull independently; equals the default in the configuration file
 )
 
 // receiver pulls copies from the members that hold them. In a step it pulls the keys that this
-// member gains. After this member has lost its memory it pulls all its keys.
+// member gains. After this member has lost its data, it refills all its keys.
 type receiver struct {
 	*copies
 	step, refill session
-	mark         uint64                 // StepBegan of the last step that this member has filled, also in an earlier run
+	mark         uint64                 // StepBegan of the last step filled here; survives restarts
 	reported     [ReportSingle + 1]Time // when each kind of report was last sent
 	credit       credit
 	taken        uint64 // states installed from pulls
 	saving       bool   // see SaveMemory
 
-	stepTurn, refillTurn turn // for the pulls of each session
+	stepTurn, refillTurn turn // pull permits of the step and refill sessions
 }
 
 func newReceiver(c *copies) *receiver {
@@ -41,8 +41,8 @@ func (r *receiver) turnOf(f *session) *turn {
 	return &r.stepTurn
 }
 
-// loadMark restores state from one of this package's own records in the store. It may be from a
-// build with another number of shards.
+// loadMark restores state from one of this package's internal records in the store (see markType).
+// The record may have been written by a binary with a different number of shards.
 func (r *receiver) loadMark(x StoredCopy) {
 	mark, some, all := r.markIn(x.Key)
 	switch {
@@ -56,7 +56,7 @@ func (r *receiver) loadMark(x StoredCopy) {
 	}
 }
 
-// review brings the sessions in line with a new placement.
+// review starts, restarts or ends the step and refill sessions to match a new placement.
 func (r *receiver) review(old *placement) {
 	v := r.placement.Placement
 	if v.Stage == Stable || !r.placement.holdsNext(r.cfg.Self) || !r.registered() {
@@ -72,8 +72,8 @@ func (r *receiver) review(old *placement) {
 		fallthrough
 	default:
 		if !r.refill.done && old != nil && (old.base != r.placement.base || r.placement.relaid) {
-			// Sources answered for the keys that they had to hold then. Those answers do not cover
-			// keys that the sources have gained since.
+			// The replica sets have changed, so start over. The sources' earlier answers cover
+			// only the keys that they held at the time, not keys that they have gained since.
 			r.refill = session{on: true, serial: r.nextOp(), id: r.refill.id, mode: PullRefill, started: r.refill.started, any: r.refill.any, sources: map[string]*reading{}}
 		}
 		r.refill.beginSurvey()
@@ -101,7 +101,7 @@ func (r *receiver) reviewStep() {
 	}
 	if f.mode != mode {
 		f.mode, f.done, f.started = mode, false, v.Version
-		r.credit.forgive() // the last answer of the bulk copy must not delay the switch
+		r.credit.forgive() // rate limit debt from the bulk copy must not delay the switch
 		for _, src := range f.sources {
 			src.restart()
 		}
@@ -109,10 +109,11 @@ func (r *receiver) reviewStep() {
 	f.beginSurvey()
 }
 
-// discardGained forgets old copies of keys that this member gains in the step, because they were
-// not kept up to date. Promises are forgotten too. If the other members have forgotten a key since,
-// an old promise would still count for it, and could be lower than the promise that they keep for
-// forgotten keys. Each call does a part of the work and reports whether all of it is done.
+// discardGained drops leftover copies of the keys that this member gains in the step, because they
+// were not kept up to date. It drops their promises too. If the other members have
+// garbage-collected such a key since, a leftover promise would override copies.collected here, and
+// could be lower than the promise that the others keep for collected keys. Each call does a
+// bounded amount of work and reports whether all of it is done.
 func (r *receiver) discardGained(f *session) bool {
 	var gone []*slot
 	var last *placed
@@ -141,7 +142,7 @@ func (r *receiver) discardGained(f *session) bool {
 	return !f.clearing
 }
 
-// tick asks the sources that are due, repeats reports, and checks whether a session is complete.
+// tick sends the pulls that are due, repeats reports, and checks whether a session is complete.
 func (r *receiver) tick() {
 	if r.placement == nil {
 		return
@@ -151,13 +152,14 @@ func (r *receiver) tick() {
 	r.tickSession(&r.refill)
 }
 
-// hasTurn reports whether a session waits for a place that is free now.
+// hasTurn reports whether a session is waiting for a pull permit that is now available.
 func (r *receiver) hasTurn(f *session) bool {
 	t := r.turnOf(f)
 	return t.queued && t.due(r.maxPulls())
 }
 
-// takeTurns does the work of a tick for the sessions whose turn has come.
+// takeTurns advances the sessions that can now get a pull permit, without waiting for the next
+// tick.
 func (r *receiver) takeTurns() {
 	for _, f := range []*session{&r.step, &r.refill} {
 		if r.hasTurn(f) {
@@ -167,7 +169,8 @@ func (r *receiver) takeTurns() {
 	}
 }
 
-// maxPulls returns how many pulls of one session all shards together may have in progress.
+// maxPulls returns the maximum number of concurrent pulls across all shards. The limit applies
+// separately to the step and to the refill.
 func (r *receiver) maxPulls() int { return cmp.Or(max(r.placement.Streams, 0), defaultPulls) }
 
 func (r *receiver) tickSession(f *session) {
@@ -189,8 +192,9 @@ func (r *receiver) advance(f *session) {
 	r.checkSession(f)
 }
 
-// waits reports whether a session waits until there is more memory. Only the bulk copy does. What
-// the switch stage brings is little, and keys may wait for it.
+// waits reports whether a session is paused because this member is low on memory (see SaveMemory).
+// Only the bulk copy pauses. The switch stage transfers little data, and requests may be waiting
+// for it.
 func (r *receiver) waits(f *session) bool { return r.saving && f.mode == PullCopy }
 
 func (r *receiver) askSources(f *session) {
@@ -207,9 +211,9 @@ func (r *receiver) askSources(f *session) {
 	if r.now-t.since > maxPullSlotTime {
 		t.keep(open)
 	}
-	// Sources with fewer completed passes come first, or a source with much to send would take all
-	// streams. Among equal ones the source that was asked longest ago comes first, or sources with
-	// nothing to send would keep the others from being asked.
+	// Ask the sources with fewer completed passes first; otherwise a source with much to send
+	// would take all pull permits. Break ties by asking the least recently asked source first;
+	// otherwise sources with nothing to send would starve the others.
 	slices.SortStableFunc(ids, func(a, b string) int {
 		x, y := f.sources[a], f.sources[b]
 		return cmp.Or(cmp.Compare(x.passes, y.passes), cmp.Compare(x.sent, y.sent))
@@ -256,8 +260,8 @@ func (r *receiver) sessionOf(mode PullMode, id uint64) *session {
 	return f
 }
 
-// pulled takes a source's answer to a Pull. An entry replaces the copy here only if the entry is
-// newer. The source has then answered for all tokens up to the last one of the answer.
+// pulled handles a source's response to a Pull. An entry replaces the local copy only if it is
+// newer. The source then counts as having answered for all tokens up to b.To.
 func (r *receiver) pulled(m *Message, b *Pulled) {
 	f := r.sessionOf(b.Mode, b.Session)
 	if f == nil {
@@ -284,10 +288,10 @@ func (r *receiver) pulled(m *Message, b *Pulled) {
 	src.why = ""
 	if src.from == 0 {
 		if src.run != b.Run {
-			src.since = 0 // the source has restarted and numbers its changes again
+			src.since = 0 // the source has restarted, so its change sequence numbers start over
 		}
 		src.now, src.run = b.Now, b.Run
-	} else if src.run != b.Run { // the source has restarted, so this answer does not continue the walk
+	} else if src.run != b.Run { // the source has restarted, so the scan must start over
 		src.since = 0
 		src.restart()
 		return
@@ -311,7 +315,7 @@ func (r *receiver) pulled(m *Message, b *Pulled) {
 }
 
 func (r *receiver) pulledOne(f *session, from string, b *Pulled) {
-	if b.Seq != f.serial { // asked in an earlier run or before the sets changed, so the answer covers too little
+	if b.Seq != f.serial { // sent by an earlier process or for other replica sets, so it proves too little
 		return
 	}
 	delete(f.singles, single{b.Key, from})
@@ -327,13 +331,14 @@ func (r *receiver) pulledOne(f *session, from string, b *Pulled) {
 	}
 }
 
-// asks reports whether the session with this serial still fills keys.
+// asks reports whether the session with the given serial is still running.
 func (r *receiver) asks(serial uint64) bool {
 	open := func(f *session) bool { return f.on && !f.done && f.serial == serial }
 	return open(&r.step) || open(&r.refill)
 }
 
-// fillOne asks the sources for one key ahead of the others, because a request needs it.
+// fillOne pulls a single key from its sources ahead of the range pulls, because a request is
+// waiting for it.
 func (r *receiver) fillOne(s *slot) {
 	f := &r.refill
 	p := r.place(s)

@@ -2,26 +2,26 @@ package core
 
 import "fmt"
 
-// relay is a caller's message that this member has passed on, because the sender cannot reach the
-// owner of the key. A message is passed on only once. The owner's answer goes back to the sender,
-// even if it is a redirect.
+// relay tracks an Ask that this member has forwarded, because the sender cannot reach the key's
+// owner. A message is forwarded at most once. The owner's answer goes back to the sender, even if
+// it is a redirect.
 type relay struct {
 	origin   string // the sender
-	id       uint64 // number of the message at the sender
+	id       uint64 // the sender's Ask.ID
 	to       string // the owner
 	inc      uint64 // its incarnation
-	op       uint64 // the number under which the owner answers
+	op       uint64 // ID of the forwarded Ask, which the owner's answer repeats
 	until    Time   // the sender's deadline
 	listNode listNode[relay]
 }
 
-// relays holds the messages that this member has passed on. After a member is lost they are looked
-// at in parts, because there may be as many as Limits.Held.
+// relays tracks the forwarded messages that await an answer. After a member is lost they are
+// scanned incrementally, because there may be as many as Limits.Held.
 type relays struct {
 	open        map[uint64]*relay // by op
-	hasCapacity *places           // each open relay has one place
+	hasCapacity *places           // member-wide semaphore; each open relay holds one permit
 	order       linkedList[relay]
-	lost        map[string]uint64 // lost members, each with the last op that may have been lost with its connection
+	lost        map[string]uint64 // by lost member, the last op issued before its connection was lost
 }
 
 func (r *relays) add(x *relay) {
@@ -29,7 +29,7 @@ func (r *relays) add(x *relay) {
 	r.order.add(&x.listNode, x)
 }
 
-// remove removes the relay with a number and returns it, or nil if there is none.
+// remove removes and returns the relay for op. It returns nil if there is none.
 func (r *relays) remove(op uint64) *relay {
 	x := r.open[op]
 	if x != nil {
@@ -40,6 +40,7 @@ func (r *relays) remove(op uint64) *relay {
 	return x
 }
 
+// passOn forwards an Ask to the key's owner on behalf of its sender.
 func (r *router) passOn(m *Message, b *Ask, owner string) {
 	x := *b
 	x.Pass = false
@@ -56,7 +57,7 @@ func (r *router) passOn(m *Message, b *Ask, owner string) {
 	r.send(owner, &x)
 }
 
-// expireRelay forgets a relay whose sender has given up, or looks at it again later.
+// expireRelay removes a relay whose deadline has passed. Otherwise it sets the timer again.
 func (r *router) expireRelay(op uint64) {
 	if x := r.relays.open[op]; x != nil && x.until > r.now {
 		r.timers.set(min(x.until, r.now+watchEvery), timer{kind: timerRelay, id: op})
@@ -65,14 +66,14 @@ func (r *router) expireRelay(op uint64) {
 	r.relays.remove(op)
 }
 
-// relayed sends an answer back to the member whose message was passed on.
+// relayed removes the relay for op and sends result back to the original sender.
 func (r *router) relayed(op uint64, result Result) {
 	x := r.relays.remove(op)
 	r.send(x.origin, &Answer{ID: x.id, Result: result})
 }
 
-// relaysLost answers the messages that were passed on to a lost member. Their outcome is unknown,
-// because the member may have run them.
+// relaysLost fails the messages that were forwarded to a member whose connection was lost. They
+// get CodeUnknownOutcome, because the member may have run them.
 func (r *router) relaysLost(member string) {
 	if r.relays.lost == nil {
 		r.relays.lost = map[string]uint64{}
@@ -81,14 +82,14 @@ func (r *router) relaysLost(member string) {
 	r.reviewRelays()
 }
 
-// reviewRelays begins a walk over the messages that were passed on. It is called when the placement
-// or the connections have changed.
+// reviewRelays starts a scan for forwarded messages that can no longer be answered. It is called
+// when the placement or reachability has changed.
 func (r *router) reviewRelays() {
 	r.relays.order.begin()
 	r.reviewSomeRelays()
 }
 
-// reviewSomeRelays looks at the next relays of the walk.
+// reviewSomeRelays continues that scan for a bounded number of relays.
 func (r *router) reviewSomeRelays() {
 	for n := 0; n < r.walkAlone(); n++ {
 		x := r.relays.order.take()

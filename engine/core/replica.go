@@ -2,15 +2,16 @@ package core
 
 import "slices"
 
-// replica answers the owners of keys: it promises epochs, accepts commits and confirms promises.
+// replica is the Paxos acceptor role. It handles Prepare, Accept and Confirm requests from owners.
 type replica struct {
 	*copies
 	receiver *receiver
 	owner    *owner
 }
 
-// admit returns CodeOK if this member may act as a replica for a key in a request of the given
-// version. Otherwise it returns the reason.
+// admit returns CodeOK if this member may serve request m as a replica of the slot's key.
+// Otherwise it returns CodeStale (the sender's placement is too old), CodeMoved (this member is
+// not a replica) or CodeReceiving (it is not ready to serve the key yet).
 func (r *replica) admit(m *Message, s *slot) Code {
 	p := r.place(s)
 	if m.Version < p.fence {
@@ -32,7 +33,7 @@ func (r *replica) admit(m *Message, s *slot) Code {
 }
 
 func (r *replica) prepare(m *Message, b *Prepare) {
-	r.number = max(r.number, b.Epoch.Number) // keep up, because members that forget keys refuse low numbers
+	r.number = max(r.number, b.Epoch.Number) // keep up: after tombstone GC, members refuse low epoch numbers
 	s := r.slot(b.Key)
 	ans := &Promise{Op: b.Op, Key: b.Key, Code: r.admit(m, s)}
 	if ans.Code == CodeOK {
@@ -52,7 +53,7 @@ func (r *replica) prepare(m *Message, b *Prepare) {
 	r.slots.release(s)
 }
 
-// accept applies a commit.
+// accept handles an Accept: it verifies the page checksums, applies the commit and answers.
 func (r *replica) accept(m *Message, b *Accept) {
 	s := r.slotOf(b.token.of(&b.Key), b.Key)
 	ans := Accepted{Op: b.Op, Code: r.admit(m, s)}
@@ -79,7 +80,8 @@ func (r *replica) accept(m *Message, b *Accept) {
 }
 
 // acceptCommit applies a commit to the copy. It refuses an epoch below the promise, and skips a
-// commit that is not newer than the copy. A delta applies only to exactly the state before it.
+// commit that is not newer than the copy. A delta applies only if the copy's stamp is exactly
+// b.Prev.
 func (r *replica) acceptCommit(s *slot, b *Accept) Code {
 	if b.Stamp.Epoch.Less(r.effective(s)) {
 		return r.refusal(s, b.Stamp.Epoch)
@@ -95,8 +97,9 @@ func (r *replica) acceptCommit(s *slot, b *Accept) Code {
 		return CodeNeedFull
 	}
 	if a := s.act; a != nil && a.stamp == b.Stamp && a.pages.many == nil {
-		// The commit is the last write of this member's own activation, so both have the same
-		// pages. A small list is shared. A large one is not, because it changes in place.
+		// The commit is the latest write of the local activation, so the activation already has
+		// the resulting pages. A small list can be shared with it. A large list cannot, because it
+		// is modified in place.
 		r.hold(s, a.pages, false)
 	} else {
 		r.change(s, b.Pages, b.Removed)
@@ -109,7 +112,8 @@ func (r *replica) acceptCommit(s *slot, b *Accept) Code {
 	return CodeOK
 }
 
-// confirm confirms an epoch.
+// confirm handles a Confirm. It answers CodeOK, and promises the epoch, unless a higher epoch has
+// been promised.
 func (r *replica) confirm(m *Message, b *Confirm) {
 	s := r.slot(b.Key)
 	ans := &Confirmed{Op: b.Op, Key: b.Key, Code: r.admit(m, s)}

@@ -1,11 +1,11 @@
 package core
 
-// Activations are adapted to a new placement in parts, because there may be a million. Until its
-// turn comes, an activation uses the placement before. So renew must look at an activation before
-// anything else happens to it.
+// Activations are updated for a new placement incrementally, because there may be a million of
+// them. Until the scan reaches an activation, it still reflects the previous placement. So renew
+// must be called on an activation before anything else uses it.
 
-// renew adapts an activation to the current placement, if it is not nil. Afterwards the activation
-// may have ended, or may have another operation in flight.
+// renew updates an activation for the current placement and reachability. a may be nil. Afterwards
+// the activation may have ended, or may have a different operation in flight.
 func (o *owner) renew(a *activation) {
 	if a == nil || a.gen == o.gen {
 		return
@@ -32,10 +32,12 @@ func (o *owner) renewAt(s *slot) {
 	}
 }
 
-// renewed renews the activation with an id and returns it, or nil if there is none any more.
+// renewed calls renew on the activation with the given ID and returns it. It returns nil if the
+// activation does not exist or has just ended.
 func (o *owner) renewed(id uint64) *activation { return o.renewedIn(o.acts, id) }
 
-// waitsFor is renewed for the activation that waits for an operation.
+// waitsFor calls renew on the activation that is waiting for operation op, and returns it. It
+// returns nil if no activation is waiting for op afterwards.
 func (o *owner) waitsFor(op uint64) *activation { return o.renewedIn(o.byOp, op) }
 
 func (o *owner) renewedIn(acts map[uint64]*activation, number uint64) *activation {
@@ -47,13 +49,14 @@ func (o *owner) renewedIn(acts map[uint64]*activation, number uint64) *activatio
 	return acts[number]
 }
 
-// review begins a walk over all activations, because their keys may have moved.
+// review starts a scan that renews all activations. It is called when keys may have moved.
 func (o *owner) review() {
 	o.order.begin()
 	o.reviewSome()
 }
 
-// reviewSome renews the next activations of the walk. It stops early if that causes many messages.
+// reviewSome continues that scan for a bounded number of activations. It stops early once it has
+// produced many messages.
 func (o *owner) reviewSome() {
 	had := len(o.out)
 	for n := 0; n < o.cfg.Sizes.Walk && len(o.out)-had+2*len(o.unsent) < 2*o.cfg.Sizes.Walk; n++ {
@@ -82,8 +85,8 @@ func (o *owner) reviewActivation(a *activation) {
 	}
 }
 
-// reviewRound sends the operation in flight again if the key's quorums changed. Answers that belong
-// to different quorums must not be added up.
+// reviewRound resends the operation in flight under a new number if the key's quorums have
+// changed. Answers given under different quorum configurations must not be counted together.
 func (o *owner) reviewRound(a *activation, p *placed) {
 	if a.version == p.fence || a.round == nil && a.op == 0 {
 		return
@@ -100,9 +103,9 @@ func (o *owner) reviewRound(a *activation, p *placed) {
 }
 
 // overtakenSince reports whether another member may have taken over the key of an idle activation
-// since a generation. That is possible if this member could not reach a majority of the key's
-// replicas for a while. An activation with work in progress needs no such check, because the
-// replicas will refuse or accept that work.
+// since generation gen. That is possible if this member was temporarily cut off from a majority of
+// the key's replicas. An activation with work in progress needs no such check, because the
+// replicas will refuse that work if its epoch is outdated.
 func (o *owner) overtakenSince(a *activation, gen uint64) bool {
 	if len(o.past) == 0 || a.state != active || a.round != nil || a.executing != nil || !a.batch.empty() {
 		return false
@@ -119,11 +122,11 @@ func (o *owner) overtakenSince(a *activation, gen uint64) bool {
 	return false
 }
 
-// overtaken ends an activation whose key was taken over by another activation while a handler runs
-// here, or while messages wait for a change. The handler's changes can never be committed, and it
-// may be waiting for something. If a
-// round is in flight, the activation stays until the round is answered. Every message from the new
-// owner leads to this check, because its Prepare may have been lost with a connection.
+// overtaken ends the slot's activation if this member has promised a higher epoch while a handler
+// is running or messages are waiting for a change. The handler's changes can never be committed,
+// and it may be blocked. If a round is in flight, the activation stays until the round is
+// answered. The check runs on every request from the new owner, not only on its Prepare, which may
+// have been lost with a connection.
 func (o *owner) overtaken(s *slot) {
 	if a := s.act; a != nil && a.state == active && (a.executing != nil || len(a.waiting) > 0) && a.round == nil && a.epoch.Less(s.promised()) {
 		o.end(a, "fenced")

@@ -5,12 +5,13 @@ import (
 	"strings"
 )
 
-// batch is what an activation has executed and not sent yet. It becomes one commit, or one
-// confirmation if nothing in it changed the state. The answers are in the order of execution.
+// batch holds the results of messages that an activation has executed but not yet sent to the
+// replicas. It becomes one commit, or one confirmation if no message changed the state. answers is
+// in execution order.
 type batch struct {
 	answers []pendingAnswer
 	changed []string // names of the pages that were changed or removed
-	writes  bool     // a message has changed the state, even if no page is left of it
+	writes  bool     // some message changed the state, even if no page remains as a result
 	bytes   int
 	removed int // bytes of the names of removed pages
 }
@@ -23,8 +24,8 @@ type pendingAnswer struct {
 }
 
 const (
-	// batchMessages and batchBytes bound what one commit carries, so that answers do not wait long
-	// for it.
+	// batchMessages and batchBytes limit the size of one commit, to bound the latency of its
+	// answers.
 	batchMessages = 256
 	batchBytes    = 1 << 20
 )
@@ -67,7 +68,8 @@ func (o *owner) change(a *activation, changes []Change, marked bool) {
 	}
 }
 
-// putPages writes pages to the speculative state. If a name occurs several times, the last wins.
+// putPages writes pages to the speculative state. If a name occurs several times, the last put
+// wins.
 func (o *owner) putPages(a *activation, puts ...Change) {
 	if len(puts) == 0 {
 		return
@@ -96,11 +98,12 @@ func (o *owner) removePages(a *activation, names ...string) {
 type round struct {
 	batch  batch
 	commit bool
-	slow   bool // it was not answered in time, so the callers' deadlines are watched
+	slow   bool // it was resent after a timeout, so the callers' deadlines now have timers
 	began  Time
 	stamp  Stamp // stamp of the state after the round
-	// A commit brings these changes to the state before it, or with full the whole state. The lists
-	// never change, because the messages to all replicas share them.
+	// For a commit, pages and removed are the delta to the previous state. If full is set, pages
+	// is the whole state. The slices are immutable, because the messages to all replicas share
+	// them.
 	full     bool
 	pages    []Page
 	removed  []string
@@ -108,13 +111,13 @@ type round struct {
 }
 
 const (
-	// repairFirst and maxRepairDelay bound the pause before the state is sent again to a replica that
-	// missed a commit.
+	// repairFirst and maxRepairDelay are the initial and the maximum delay before the state is
+	// resent to a replica that missed a commit.
 	repairFirst    = 500 * ms
 	maxRepairDelay = 8000 * ms
 )
 
-// flush sends what has been executed, unless a round is in flight.
+// flush starts a round for the current batch, unless the batch is empty or a round is in flight.
 func (o *owner) flush(a *activation) {
 	if a.state != active || a.round != nil || a.batch.empty() {
 		return
@@ -135,7 +138,7 @@ func (o *owner) flush(a *activation) {
 	o.wake(a, o.resendAfter(a))
 }
 
-// listChanges sets the pages and the removed names of a commit. state is the state after it.
+// listChanges sets r.pages and r.removed for a commit. state is the state after the commit.
 func (r *round) listChanges(state Pages) {
 	b := &r.batch
 	slices.Sort(b.changed)
@@ -154,8 +157,8 @@ func (r *round) listChanges(state Pages) {
 	}
 }
 
-// sendRound sends the round to the members of both replica sets that have not agreed to it. This
-// member comes first. The others follow at the end of the step, see sendRounds.
+// sendRound sends the round to the members of both replica sets that have not acknowledged it. It
+// sends to this member at once, and to the others at the end of the Step (see sendRounds).
 func (o *owner) sendRound(a *activation) {
 	if o.place(a.slot).counts && !a.agrees(o.cfg.Self) {
 		o.sendRoundTo(a, o.cfg.Self)
@@ -163,8 +166,9 @@ func (o *owner) sendRound(a *activation) {
 	o.unsent = append(o.unsent, a.op)
 }
 
-// sendRounds sends the rounds of this step to the other members. This member has taken its own
-// messages by then, so that it has agreed, unless it has a store.
+// sendRounds sends the rounds queued during this Step to the other members. By then this member
+// has handled its messages to itself, so its own acknowledgement is already counted, unless it has
+// to wait for the store.
 func (o *owner) sendRounds() {
 	for _, op := range o.unsent {
 		a := o.byOp[op]
@@ -193,11 +197,12 @@ func (o *owner) sendRoundTo(a *activation, id string) {
 	})
 }
 
-// sendWhole sends the full state to a replica that lacks the state before a commit. The state comes
-// from this member's own copy. op is the operation that has shown the lack.
+// sendWhole sends the full state to a replica that cannot apply a delta because it lacks the
+// previous state. The state comes from this member's own copy. op is the operation that the
+// replica failed to apply.
 //
-// A replica that was paused refuses thousands of deltas together. The state is sent for the first
-// one. That serves all deltas which left before it.
+// A replica that was paused rejects thousands of deltas at once. Only the first rejection triggers
+// a send, because that full state supersedes all deltas sent before it.
 func (o *owner) sendWhole(to string, k Key, op uint64) {
 	s := o.slots.find(k)
 	if s == nil || s.act == nil || s.act.state != active || op < s.act.wholes[to] {
@@ -215,7 +220,8 @@ func (o *owner) sendWhole(to string, k Key, op uint64) {
 	o.rest(a)
 }
 
-// roundAnswer takes one replica's answer to the round in flight, or to the last one.
+// roundAnswer handles a replica's answer to the round in flight, or a late answer to the last
+// round.
 func (o *owner) roundAnswer(from string, b *Accepted) {
 	if b.Code == CodeNeedFull {
 		o.sendWhole(from, b.Key, b.Op)
@@ -224,7 +230,7 @@ func (o *owner) roundAnswer(from string, b *Accepted) {
 	if a == nil || a.state != active {
 		return
 	}
-	if b.Code == CodeRefused { // also after the commit, because the replica accepts nothing more under this epoch
+	if b.Code == CodeRefused { // even after the commit: the replica rejects this epoch from now on
 		o.number = max(o.number, b.Promised.Number)
 		o.end(a, "fenced")
 		return
@@ -256,9 +262,10 @@ func (o *owner) roundAnswer(from string, b *Accepted) {
 }
 
 // outlived ends an activation after a replica has answered CodeCollected. That replica has
-// forgotten the key, and cannot tell this epoch from one before that. The round in flight goes on
-// without the replica, and succeeds if enough others agree. If the round was already resent, the
-// activation ends immediately. The next activation has an epoch that the replica knows to be new.
+// garbage-collected the key, and cannot tell whether this epoch predates the collection. The round
+// in flight continues without the replica, and succeeds if the others form a quorum. If the round
+// has already been resent, the activation ends immediately. The next activation gets an epoch high
+// enough for the replica to accept.
 func (o *owner) outlived(a *activation, from string) {
 	if a.round != nil && a.tries > 1 {
 		o.end(a, "fenced")
@@ -268,8 +275,9 @@ func (o *owner) outlived(a *activation, from string) {
 	o.windDown(a, "fenced")
 }
 
-// quorumOf returns the function that maps the size of a replica set to the number of its members
-// that must agree to the round in flight, or to the Prepare.
+// quorumOf returns the function that gives the quorum size of the activation's current operation
+// for a replica set of n members: n for a commit of a type with TypeConfig.All, and otherwise a
+// majority.
 func (o *owner) quorumOf(a *activation) func(n int) int {
 	if a.round != nil && a.round.commit && o.configOf(a.slot.id.Type).All {
 		return func(n int) int { return n }
@@ -277,17 +285,18 @@ func (o *owner) quorumOf(a *activation) func(n int) int {
 	return W
 }
 
-// grantLease tells the runner of a type with TypeConfig.Local that everything executed is committed.
-// It does so only if the replicas have confirmed the epoch recently enough for local reads, and if
-// the runner's state has no refused changes.
+// grantLease emits a GrantLease, which lets the runner serve local reads, for a type with
+// TypeConfig.Local. It does so only if everything executed is committed, the replicas have
+// confirmed the epoch recently enough, and the runner's state contains no rejected changes.
 func (o *owner) grantLease(a *activation) {
 	if o.configOf(a.slot.id.Type).Local && a.loaded && a.round == nil && a.executing == nil && a.batch.empty() && !a.full && a.sure > o.readLeases.since() {
 		o.emit(&GrantLease{a.id, a.committed, a.sure})
 	}
 }
 
-// committed answers the messages of a round and continues with the next ones. Replicas that have
-// not agreed to a commit are sent the state again later.
+// committed completes a round that has reached a quorum. It answers the round's messages and
+// continues with the next ones. Replicas that have not acknowledged a commit are sent the state
+// again later.
 func (o *owner) committed(a *activation) {
 	r, commit := a.round, a.round.commit
 	a.round, a.tries = nil, 0
@@ -307,7 +316,7 @@ func (o *owner) committed(a *activation) {
 	all := o.caughtUp(a, "", CodeOK)
 	if commit {
 		a.missed = !all
-	} else if a.missed { // answers to the last commit no longer count, because this confirmation replaced it
+	} else if a.missed { // this confirmation replaced the last commit, so late answers to it are ignored
 		o.handover.startRepair(a.slot, nil)
 	}
 	o.pump(a)
@@ -316,8 +325,8 @@ func (o *owner) committed(a *activation) {
 	}
 }
 
-// caughtUp records an answer to the last round, if from is not "". It reports whether all replicas
-// have agreed to that round.
+// caughtUp records a replica's answer to the last round, unless from is "". It reports whether all
+// replicas have acknowledged that round, and if so closes the operation.
 func (o *owner) caughtUp(a *activation, from string, code Code) bool {
 	if from != "" {
 		a.answered(replicaAnswer{from: from, code: code})
@@ -335,8 +344,8 @@ func (o *owner) caughtUp(a *activation, from string, code Code) bool {
 	return true
 }
 
-// agreed records a late answer to the last round. Once all replicas have agreed, none of them
-// misses the last commit.
+// agreed records a late answer to the last round. Once all replicas have acknowledged the round,
+// it clears a.missed, because no repair is needed.
 func (o *owner) agreed(a *activation, from string, code Code) {
 	if o.caughtUp(a, from, code) {
 		a.missed = false

@@ -13,11 +13,11 @@ type router struct {
 	relays  relays
 }
 
-// callsPerWalkStep is how many calls a walk looks at for each element that another walk looks at. It is
-// high because callers are waiting.
+// callsPerWalkStep multiplies the usual scan budget, Sizes.Walk, for the scan of pending calls.
+// That scan gets a larger budget because callers are waiting.
 const callsPerWalkStep = 4
 
-// call accepts a message from a caller at this member.
+// call validates, registers and routes a call from a local caller.
 func (r *router) call(p *Call) {
 	if n := len(p.Key.Name); n == 0 || n > r.cfg.Limits.Name {
 		r.emit(&Reply{ID: p.ID, Result: r.result(CodeRejected, fmt.Sprintf("key of type %q has %d bytes; 1 to %d are allowed", p.Key.Type, n, r.cfg.Limits.Name))})
@@ -30,7 +30,8 @@ func (r *router) call(p *Call) {
 	r.route(p)
 }
 
-// route sends a message to the owner of its key.
+// route sends a call to the owner of its key, directly or through a forwarding member. If that is
+// not possible now, the call waits and is routed again later.
 func (r *router) route(p *Call) {
 	p.waiting, p.sentTo, p.gen = false, "", r.gen
 	r.callers.recall(p)
@@ -73,7 +74,8 @@ func (r *router) route(p *Call) {
 	r.send(to, &Ask{ID: p.ask, Request: p.Request, Tried: p.tried(r.now), Pass: to != pl.owner, Deadline: margin(r.now, p.Deadline)})
 }
 
-// ask accepts a caller's message that another member has sent here.
+// ask handles a call that another member has sent here. It queues the call if this member owns the
+// key, and otherwise forwards or redirects it.
 func (r *router) ask(m *Message, b *Ask) {
 	s := r.slot(b.Key)
 	defer r.slots.release(s)
@@ -115,17 +117,17 @@ func (r *router) answered(m *Message, b *Answer) {
 	r.callers.finish(p, b.Result)
 }
 
-// peerLost answers the calls that were sent to a lost member. Their outcome is unknown, because the
-// member may have run them.
+// peerLost fails the calls that were sent to a member whose connection was lost. They get
+// CodeUnknownOutcome, because the member may have run them.
 func (r *router) peerLost(member string) {
 	r.reviewCallsAt(member, &r.callers.lost)
 	r.relaysLost(member)
 }
 
-// answersLost sends the calls that a member has once more, because their answers may have been
-// lost. The first attempt may still be answered, too. Calls without a request id go on waiting,
-// because the member would run them twice. So do calls whose answer was lost on its way to a member
-// that had passed them on.
+// answersLost resends the calls that are pending at a member, because their answers may have been
+// lost. The first attempt may still be answered too. Calls without an idempotency key are not
+// resent and keep waiting, because the member would run them twice. Calls also keep waiting if the
+// answer was lost between the owner and a forwarding member.
 func (r *router) answersLost(member string) { r.reviewCallsAt(member, &r.callers.doubted) }
 
 func (r *router) reviewCallsAt(member string, last *map[string]uint64) {
@@ -140,21 +142,21 @@ func (r *router) reviewCallsAt(member string, last *map[string]uint64) {
 	r.reviewSomeCalls()
 }
 
-// review begins a walk over the calls that are not answered and over the messages that were passed
-// on. It is called when the placement or the connections have changed.
+// review starts scans of the pending calls and of the forwarded messages. It is called when the
+// placement or reachability has changed.
 func (r *router) review() {
 	r.callers.order.begin()
 	r.reviewSomeCalls()
 	r.reviewRelays()
 }
 
-// reviewSome continues the walks that review and peerLost began.
+// reviewSome continues the scans that review, peerLost or answersLost started.
 func (r *router) reviewSome() {
 	r.reviewSomeCalls()
 	r.reviewSomeRelays()
 }
 
-// reviewSomeCalls looks at the next calls of the walk.
+// reviewSomeCalls continues the scan of pending calls for a bounded number of calls.
 func (r *router) reviewSomeCalls() {
 	for n := 0; n < r.cfg.Sizes.Walk*callsPerWalkStep; n++ {
 		p := r.callers.order.take()

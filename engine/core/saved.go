@@ -2,28 +2,30 @@ package core
 
 import "slices"
 
-// Saved is what a store returns when a member starts. It is nil without a durable store.
+// Saved is the state that a member loads from its store at startup. Without a durable store, the
+// *Saved is nil.
 type Saved struct {
 	Placement *Placement // the newest saved placement, nil if there is none
 	Copies    []StoredCopy
-	Stocks    []Stock // further copies, by shard; may be nil. NewShards empties them
-	// Each calls f for the numbers below n, perhaps at the same time, and waits for all. nil: the
-	// shards are loaded one after the other.
+	Stocks    []Stock // more copies, indexed by shard; may be nil. NewShards empties them
+	// Each calls f(i) for every i in [0, n), possibly concurrently, and waits for all calls. It is
+	// used to load shards in parallel. If Each is nil, they are loaded sequentially.
 	Each func(n int, f func(i int))
 }
 
-// Stock collects the copies of one shard while a store is read. It packs them immediately. Otherwise
-// a member would need twice as much memory to start as to run.
+// Stock collects the copies of one shard while the store is read. It packs each copy as it is
+// added. Otherwise a member would need twice as much memory at startup as in steady state.
 type Stock struct {
 	words  words
 	parts  [][]*slot
 	packed int          // slots in all parts
-	loose  []StoredCopy // those that cannot rest
-	data   []byte       // reused
+	loose  []StoredCopy // copies that cannot be packed
+	data   []byte       // scratch buffer
 }
 
-// Add adds a copy. It keeps neither the list of its pages nor their data. Parts of a store may
-// be read in any order. Loading is fastest if the names ascend with the numbers of the parts.
+// Add adds a copy that was read from the given part of the store. It does not retain r.Pages or
+// the page data. Parts may be read in any order. Loading is fastest if key names ascend with the
+// part numbers.
 func (k *Stock) Add(part int, r StoredCopy) {
 	if mayRest(&r.Meta, r.Pages) {
 		k.data = k.words.pack(k.data[:0], r.Meta.Stamp, r.Pages)
@@ -41,7 +43,7 @@ func (k *Stock) Add(part int, r StoredCopy) {
 	k.loose = append(k.loose, r)
 }
 
-// All returns all copies, in no order.
+// All returns all saved copies, in unspecified order.
 func (s *Saved) All() []StoredCopy {
 	all := s.loose()
 	for i := range s.Stocks {
@@ -103,13 +105,13 @@ func (s *Saved) each(n int, f func(i int)) {
 func (c *Core) loadPacked(k *Stock) {
 	c.words = k.words
 	for _, part := range k.parts {
-		for _, s := range part { // a loop of its own, so that the waits for memory overlap
+		for _, s := range part { // a separate loop, so that the CPU cache misses overlap
 			c.slots.enter(s)
 		}
 		for _, s := range part {
 			c.slots.setNamed(s, true)
 			c.touch(s)
-			c.slots.list(1) // in the order of names it takes little time
+			c.slots.list(1) // cheap, because the slots arrive in name order
 		}
 	}
 	*k = Stock{}

@@ -3,27 +3,27 @@ package core
 import "time"
 
 const (
-	// scrubEvery is the shortest time between the beginnings of two walks.
+	// scrubEvery is the minimum interval between the starts of two scrub passes.
 	scrubEvery = time.Hour
-	// scrubRate is how many bytes are checked in a second: a terabyte in three days.
+	// scrubRate is how many bytes a member checks per second: a terabyte in three days.
 	scrubRate = 4 << 20
-	// scrubAhead is how many bytes may be checked at once.
+	// scrubAhead is the burst size for scrubRate, in bytes.
 	scrubAhead = 64 << 10
-	// scrubBlocks is the most blocks of pages that are checked in one tick. That is 5 million
-	// copies in half an hour.
+	// scrubBlocks is the maximum number of page blocks that a member checks per tick. That allows
+	// 5 million copies in half an hour.
 	scrubBlocks = 32
 )
 
-// scrub checks the pages of all copies against their checksums, again and again. Pages are also
-// checked when they are used. But a copy that nobody uses could become damaged at one replica after
-// the other, until none is left. If a page is damaged, this Core ends.
+// scrub periodically verifies the page checksums of all copies. Pages are also verified when they
+// are used, but an unused copy could otherwise become corrupt on one replica after another until
+// no intact one is left. If a page is corrupt, the Core emits Corrupt and stops.
 type scrub struct {
 	*copies
 	cursor
-	again Time  // when the next walk begins
+	again Time  // when the next pass begins
 	of    *slot // the copy that is being checked, or nil
 	block int   // its next block of pages
-	ahead int64 // bytes that were checked before scrubRate allows it
+	ahead int64 // bytes checked in excess of what scrubRate has allowed so far
 	last  Time  // when ahead was last reduced
 	done  uint64
 }

@@ -7,46 +7,48 @@ import (
 	"chainmail/ring"
 )
 
-// session collects the answers of sources. A key is filled when R members of its replica set on
-// Base have answered for it completely.
+// session is the state of one fill, for a step or for a refill. It tracks how far each source has
+// answered. A key is filled when a read quorum (see R) of its replica set on Base has answered for
+// it completely.
 type session struct {
 	on              bool
 	id              uint64 // StepBegan, or the incarnation that refills
-	serial          uint64 // unique among all sessions of all runs
+	serial          uint64 // unique among all sessions, also across restarts
 	mode            PullMode
 	started         uint64 // placement version at which it began
 	survey          survey
-	needs           []need // replica sets; R members of each have to answer
+	needs           []need // replica sets to fill from; each needs a read quorum
 	sources         map[string]*reading
-	hasPendingFetch queue[*slot]     // copies of which a newer state is known; checked again in turn
-	singles         map[single]retry // pulls of single keys that are not answered
+	hasPendingFetch queue[*slot]     // slots for which a source has a newer state; checked round-robin
+	singles         map[single]retry // unanswered single-key pulls
 	done            bool
 	any             bool // this member has filled something
-	anew            bool // all members of some replica set lost their memory, so its keys start again
+	anew            bool // a whole replica set lost its data, so its keys start out empty
 	keys            int  // states copied from sources
 	bytes           int  // bytes of those states
 	copied          bool
 
-	// While clearing is true, old copies of gained keys are still being forgotten, and no source is
-	// asked for anything. The next copies to look at have tokens from cleared on.
+	// While clearing is true, leftover copies of gained keys are still being dropped (see
+	// discardGained), and nothing is pulled. cleared is the token at which that scan resumes.
 	clearing bool
 	cleared  ring.Token
 }
 
-// single is the pull of one key from one source.
+// single identifies the pull of one key from one source.
 type single struct {
 	key  Key
 	from string
 }
 
-// retry tells when a request may be sent again.
+// retry is the backoff state of a request: when it may be resent, and the current delay.
 type retry struct{ at, pause Time }
 
-// singleAgain is the first pause before a single key is pulled again.
+// singleAgain is the initial delay before a single-key pull is retried.
 const singleAgain = 2 * receivingWait
 
-// mayAsk reports whether a single key may be pulled now, and records the pull. Each answer has the
-// whole state, so the pauses grow while one may be on its way.
+// mayAsk reports whether a single-key pull may be sent now, and if so records it. Retries back off
+// exponentially, because each response carries the key's whole state and one may still be in
+// transit.
 func (f *session) mayAsk(x single, now Time) bool {
 	last := f.singles[x]
 	if now < last.at {
@@ -60,49 +62,55 @@ func (f *session) mayAsk(x single, now Time) bool {
 	return true
 }
 
-// reading is the walk over one source's copies.
+// reading tracks the progress of pulling from one source. Each pass scans the source's copies in
+// token order.
 type reading struct {
 	id     string
 	from   ring.Token // the source has answered for all tokens below this, unless done
 	done   bool
-	stride int    // buckets that the last answer has reached into; 0: there was none
-	gave   bool   // copy stage: it has sent all copies that it has to bring, see bringer
-	passes int    // complete passes after that
+	stride int    // number of buckets that the last response spanned; 0: no response yet
+	gave   bool   // copy stage: the initial Pull.Bring pass is finished, see bringer
+	passes int    // full passes completed, not counting the Pull.Bring pass
 	newer  int    // entries of this pass that were newer than the copies here
-	seq    uint64 // of the Pull under way, 0 if none
-	fetch  uint64 // of the Fetch under way, 0 if none
+	seq    uint64 // Seq of the Pull in flight, 0 if none
+	fetch  uint64 // Seq of the Fetch in flight, 0 if none
 	keys   []Key  // keys that this Fetch asks for
 	sent   Time
 	fetchT Time
 	next   Time // the source is not asked before this time
 	late   int  // consecutive requests that were not answered in time
-	since  uint64
-	now    uint64
-	run    uint64
-	empty  bool   // it reported that it is refilling too and has filled nothing
-	why    string // why it sends nothing now, "" if it does
+	// since is the Pull.Since of this pass. now is the source's change sequence number at the
+	// start of this pass, and becomes since when the pass completes. run identifies the source's
+	// process, to which both numbers belong.
+	since uint64
+	now   uint64
+	run   uint64
+	empty bool   // it reported that it is refilling too and has filled nothing
+	why   string // why the pull is stalled, "" if it is not
 
 	lastError string // the last value of why that was not ""
 	failedAt  Time
 }
 
-// answerTimeout returns how long to wait for an answer of a source. An answer has at least one whole
-// copy. On a slow connection the source must not be asked again and again before that can arrive.
+// answerTimeout returns how long to wait for a response from the source. It doubles with each
+// consecutive timeout. A response carries at least one whole copy, so on a slow connection a fixed
+// timeout could keep expiring before the response arrives.
 func (s *reading) answerTimeout() Time { return pullTimeout << min(s.late, 5) }
 
-// fail records why a source sends nothing now.
+// fail records why the pull from this source is stalled.
 func (s *reading) fail(why string, now Time) {
 	s.why, s.lastError, s.failedAt = why, why, now
 }
 
-// restart begins another walk over the source's copies. It asks only for changes since the last
-// complete walk.
+// restart begins a new pass over the source's copies. The pass asks only for changes since the
+// last complete pass.
 func (s *reading) restart() {
 	*s = reading{id: s.id, gave: s.gave, passes: s.passes, since: s.since, run: s.run, sent: s.sent}
 }
 
-// bringing reports whether some sources are still sending the copies that they have to bring. The
-// first complete answers come after that. They are short if all those copies are here.
+// bringing reports whether some responsive source is still in its initial Pull.Bring pass. The
+// first full passes wait for that, because their responses are short once all those copies are
+// here.
 func (f *session) bringing() bool {
 	for _, src := range f.sources {
 		if !src.gave && src.why == "" {
@@ -122,15 +130,15 @@ func (f *session) pulls() (n int) {
 	return n
 }
 
-// abandonPulls stops waiting for answers that the session no longer needs. Other shards may need the
-// places of these pulls.
+// abandonPulls stops waiting for responses that the session no longer needs, so that other shards
+// can use the pull permits.
 func (f *session) abandonPulls() {
 	for _, src := range f.sources {
 		src.seq = 0
 	}
 }
 
-// missing lists the sources that a session waits for, with the reasons.
+// missing describes the sources that the session still waits for, and why, for diagnostics.
 func (f *session) missing() string {
 	var out []string
 	for _, id := range sortedKeys(f.sources) {

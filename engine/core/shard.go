@@ -8,23 +8,23 @@ import (
 	"chainmail/ring"
 )
 
-// Shards is how many shards the keys of a cluster are divided into. Each member has one Core for
-// each shard, and a Core exchanges messages only with the Cores of the same shard. So each shard is
-// a complete instance of the protocol, and several processors can work on different shards. All
-// members must use the same number, whatever processors they have. So a new number needs a new
-// protocol number in package transport. It is a power of two.
+// Shards is the number of shards into which the keys of a cluster are divided. Each member has one
+// Core per shard, and a Core exchanges messages only with the Cores of the same shard. Each shard
+// is thus an independent instance of the protocol, and shards can run in parallel on different
+// CPUs. All members must use the same number, regardless of their CPU count, so changing it
+// requires a new protocol version in package transport. It must be a power of two.
 const Shards = 8
 
-// ShardOf returns the shard of a key. The ring uses the high bits of a token, so each shard has an
-// equal part of every range.
+// ShardOf returns the shard of a key, given the number of shards (a power of two). It uses the low
+// bits of the token. The ring uses the high bits, so each shard has an equal part of every range.
 func ShardOf(k Key, shards int) int { return shardOf(tokenOf(k), shards) }
 
 func shardOf(t ring.Token, shards int) int { return int(t) & (shards - 1) }
 
-// Takers returns the shards that must take an input, with a bit for each. Most inputs are for one
-// shard. Placements, ticks and news of the connections are for all. A Group is for the shards of
-// its messages, and a Core skips the messages of others. Nobody else may use a Call meanwhile,
-// because Takers notes its token in it.
+// Takers returns a bitmask of the shards that must be stepped with an input. Most inputs go to one
+// shard. Placements, ticks and connectivity events go to all. A Group goes to every shard that has
+// a message in it, and each Core skips the messages of other shards. Takers caches the key's token
+// in a Call, so the Call must not be used concurrently.
 func Takers(in Input, shards int) uint64 {
 	switch in := in.(type) {
 	case *Recv:
@@ -42,25 +42,28 @@ func Takers(in Input, shards int) uint64 {
 	case *Executed:
 		return 1 << (in.Activation & uint64(shards-1))
 	case *Behind:
-		return 1 // the answer goes to all
+		return 1 // shard 0 asks; the NewPlacement in response goes to all shards
 	}
 	return 1<<shards - 1
 }
 
-// portion is the part of a member that one Core has.
+// portion identifies the shard of a Core and links to the state that all shards of the member
+// share.
 type portion struct {
 	shard, shards int
 	total         *total
 }
 
-// each returns the part of a limit that one shard may use. The keys are spread evenly.
+// each returns one shard's equal part of a member-wide limit, at least 1. This is fair because
+// keys are spread evenly over the shards.
 func (p *portion) each(limit int) int { return max(1, limit/p.shards) }
 
-// ownMark returns the key under which this shard keeps a record of this package in the store.
+// ownMark returns MarkOf(k) for this shard.
 func (p *portion) ownMark(k Key) Key { return MarkOf(k, p.shard, p.shards) }
 
-// MarkOf returns the key under which a shard keeps a record of this package in the store. It has
-// the number of shards, because later builds may have another one.
+// MarkOf returns the store key under which a shard keeps k, one of this package's internal
+// records. The key includes the number of shards, because a later version may use a different
+// number.
 func MarkOf(k Key, shard, shards int) Key {
 	if shards > 1 {
 		k.Name += fmt.Sprintf("/%d/%d", shard, shards)
@@ -68,8 +71,9 @@ func MarkOf(k Key, shard, shards int) Key {
 	return k
 }
 
-// markIn returns the record that a key of MarkOf stands for. some reports whether it concerns any
-// key of this shard, and all whether it concerns all of them.
+// markIn parses a key made by MarkOf and returns the original key as mark. The record may have
+// been written with a different number of shards: some reports whether it applies to any key of
+// this shard, and all whether it applies to all of them.
 func (p *portion) markIn(k Key) (mark Key, some, all bool) {
 	name, of, divided := strings.Cut(k.Name, "/")
 	if k.Name = name; !divided {
@@ -81,23 +85,23 @@ func (p *portion) markIn(k Key) (mark Key, some, all bool) {
 	return k, some, some && shards <= p.shards
 }
 
-// total counts the messages that wait at a member, and the bytes of their bodies. Its limits are
-// not divided among the shards. One message may be larger than such a part, and all messages for a
-// busy key are in one shard.
+// total is the state that all shards of a member share. messages and bytes count the queued
+// messages and their size. Their limits are not divided among the shards, because a single message
+// may be larger than one shard's part, and all messages for a hot key go to the same shard.
 type total struct {
 	messages, bytes atomic.Int64
 	parked          places  // messages that wait for a newer placement
-	relays          places  // messages that were passed on
-	steps, refills  turns   // pulls for changes, and for lost copies
-	surplus         surplus // of the transfer rate
+	relays          places  // forwarded messages
+	steps, refills  turns   // pull permits for steps and for refills
+	surplus         surplus // unused credit of the transfer rate limit
 
-	surveyed [PullRefill + 1]atomic.Pointer[surveyed] // the last one, by mode
+	surveyed [PullRefill + 1]atomic.Pointer[surveyed] // latest survey result, by PullMode
 }
 
-// places counts how many places of a member its shards have taken.
+// places is a non-blocking counting semaphore that the shards of a member share.
 type places struct{ taken atomic.Int64 }
 
-// take takes one of most places. It reports false if there is none.
+// take acquires one of maximum permits. It reports false if none is available.
 func (p *places) take(maximum int) bool {
 	if p.taken.Add(1) <= int64(maximum) {
 		return true
@@ -108,7 +112,8 @@ func (p *places) take(maximum int) bool {
 
 func (p *places) leave(n int) { p.taken.Add(-int64(n)) }
 
-// take makes room for a message. It reports false if there is none.
+// take reserves capacity for one message of the given size. It reports false if that would exceed
+// maxMessages or maxBytes.
 func (t *total) take(bytes, maxMessages, maxBytes int) bool {
 	t.add(1, bytes)
 	if t.messages.Load() <= int64(maxMessages) && t.bytes.Load() <= int64(maxBytes) {

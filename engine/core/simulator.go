@@ -2,8 +2,8 @@ package core
 
 import "reflect"
 
-// This file has what package engine/simtest needs. It compares what a Core holds with what it should
-// hold.
+// This file has the accessors that package engine/simtest uses to compare a Core's state with the
+// expected state.
 
 // Placement returns the placement that the Core uses, nil before the first one.
 func (c *Core) Placement() *Placement {
@@ -13,14 +13,15 @@ func (c *Core) Placement() *Placement {
 	return c.placement.Placement
 }
 
-// SharedPartsAreEmpty reports whether the activations that have nothing to do share an empty work, and the
-// slots at rest an empty live part.
+// SharedPartsAreEmpty reports whether two shared placeholders still have their zero value, as they
+// always must: the work of idle activations (owner.nothing) and the live part of packed slots
+// (packedLive).
 func (c *Core) SharedPartsAreEmpty() bool {
 	return reflect.ValueOf(c.owner.nothing).IsZero() && reflect.ValueOf(packedLive).IsZero()
 }
 
-// Snapshot returns all copies in the order of their tokens, including deleted keys and bare
-// promises.
+// Snapshot returns all copies in token order, including tombstones and copies that hold only a
+// promise.
 func (c *Core) Snapshot() []StoredCopy {
 	out := make([]StoredCopy, 0, c.slots.copies)
 	c.slots.ascend(0, 0, func(s *slot) bool {

@@ -2,20 +2,20 @@ package core
 
 import "time"
 
-// SlowKey is a key for which callers at this member have waited for long.
+// SlowKey describes a key for which local calls have been pending for a long time.
 type SlowKey struct {
 	Key   Key
-	Calls int           // that wait
+	Calls int           // number of such calls
 	Age   time.Duration // of the oldest call
-	Why   string        // why no member has that call; "" if one has it
+	Why   string        // why that call could not be routed; "" if it was delivered or sent
 }
 
-// lateWalk is how many calls Late looks at. It is above what a member usually has, and takes about a
-// millisecond.
+// lateWalk is the maximum number of calls that Late examines. It is more than a member usually has
+// pending, and takes about a millisecond to scan.
 const lateWalk = 1 << 14
 
-// Late returns the keys of calls that have not been answered for longer than a time, the oldest
-// first. It returns at most most keys. Watchers do not count, because they may wait for long.
+// Late returns up to maximum keys with calls that have been pending for more than the duration
+// longer, oldest first. Watchers are excluded, because they normally wait for a long time.
 func (c *Core) Late(longer time.Duration, maximum int) (out []SlowKey) {
 	at := map[Key]int{}
 	looked := 0

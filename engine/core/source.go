@@ -6,35 +6,36 @@ import (
 	"chainmail/ring"
 )
 
-// source answers members that pull copies from this one. It keeps no state about them.
+// source serves Pull and Fetch requests from other members. It keeps no state between requests.
 type source struct {
 	*copies
 	receiver *receiver
 }
 
 const (
-	// pullBytes and pullEntries bound one answer to a Pull. pullScan bounds the copies that are
-	// looked at for it. So a pull never delays the member's other messages for long. With millions
-	// of copies, the first look at each one takes up to ten microseconds, mostly to wait for
-	// memory.
+	// pullBytes and pullEntries limit the size of one response to a Pull, and pullScan limits the
+	// number of copies visited for it. This keeps a pull from delaying the member's other messages
+	// for long. With millions of copies, the first visit to each one takes up to ten microseconds,
+	// mostly in CPU cache misses.
 	pullBytes     = 256 << 10
 	pullEntries   = 256
 	pullScan      = 2048
-	skipsPerVisit = 8 // skipping this many copies by their tokens costs as much as looking at one
-	// maxResentBytes is the size of the largest copy that later passes send unasked. To fetch a larger one
-	// costs little beside its bytes.
+	skipsPerVisit = 8 // visiting one copy costs as much as skipping this many by their tokens
+	// maxResentBytes is the maximum size of a copy whose pages are included in passes after the
+	// first. A larger copy is only listed, and the receiver fetches it if needed. The extra round
+	// trip is cheap compared with the transfer.
 	maxResentBytes = 16 << 10
-	// lastToken is the end of a walk over the circle, which starts at 0.
+	// lastToken is the highest token. A scan of the ring runs from 0 to lastToken.
 	lastToken = ^ring.Token(0)
 )
 
-// bringer returns the source that sends the pages for the keys of an arc in a bucket, together with
-// their index entries. The other sources send only the entries. It returns "" if no source sends
-// pages. All keys of a bucket and arc have the same bringer, so that one answer can make the sums
-// of the bucket equal.
+// bringer selects the one source that sends pages to member to, for the keys with location p in
+// the given bucket. The other sources send only metadata (key, stamp and promise). It returns ""
+// if no source sends pages. All keys of a bucket and arc have the same bringer, so that one
+// response can make the bucket's range digests equal.
 func bringer(p *placed, bucket int, to string, mode PullMode) string {
 	if mode == PullSwitch && slices.Contains(p.s, to) {
-		return "" // it already holds a copy, mostly with the same stamp
+		return "" // the receiver already holds a copy, usually with the same stamp
 	}
 	n := len(p.up)
 	if slices.Contains(p.up, to) {
@@ -56,20 +57,21 @@ func bringer(p *placed, bucket int, to string, mode PullMode) string {
 	return ""
 }
 
-// gain holds what a pull needs to know about the keys of an arc in a bucket: whether the receiver
-// needs them from this source, and whether this source sends their pages.
+// gain caches two facts about the keys of one arc in one bucket: whether the receiver needs them
+// from this source (needed), and whether this source is their bringer (mine).
 type gain struct {
 	placed       *placed
 	bucket       int
 	needed, mine bool
 }
 
-// walked reports whether earlier passes of the same session covered a key. Passes in the copy stage
-// cover only keys that the receiver gains. Keys that it keeps while their replica set shrinks are
-// first asked for in the switch stage, from the beginning.
+// walked reports whether earlier passes of the session covered the keys with location p. Passes in
+// the copy stage cover only keys that the receiver gains. Keys that it keeps while their replica
+// set shrinks are first requested in the switch stage, so all of them must be sent then, not only
+// the changed ones.
 func walked(p *placed, to string) bool { return !slices.Contains(p.s, to) }
 
-// pull answers a receiver with the copies that it has to hold, in the order of their tokens.
+// pull handles a Pull. It responds with the copies that the receiver must hold, in token order.
 func (src *source) pull(m *Message, b *Pull) {
 	ans := &Pulled{Session: b.Session, Mode: b.Mode, Seq: b.Seq, From: b.From, To: b.From, One: b.One, Key: b.Key, Run: src.run, Now: src.slots.seq}
 	switch ans.Code = src.pullable(m, b); {
@@ -83,8 +85,9 @@ func (src *source) pull(m *Message, b *Pull) {
 	src.send(m.From, ans)
 }
 
-// pullable returns CodeOK if this member can answer the request. Otherwise it returns the reason:
-// the request belongs to another session, or this member is not complete itself.
+// pullable returns CodeOK if this member can serve a Pull. It returns CodeStale if the request's
+// session does not match the current placement, and CodeReceiving if a range is requested while
+// this member is itself still refilling.
 func (src *source) pullable(m *Message, b *Pull) Code {
 	v := src.placement.Placement
 	switch b.Mode {
@@ -130,7 +133,7 @@ func (src *source) pullOne(to string, b *Pull, ans *Pulled) {
 	ans.Done = true
 }
 
-// giving is the walk that answers one Pull of a range.
+// giving is the state of the scan that builds the response to one range Pull.
 type giving struct {
 	*source
 	pull *Pull
@@ -138,16 +141,16 @@ type giving struct {
 	ans  *Pulled
 	buf  pageBuffer
 
-	since     uint64 // the receiver knows the copies that it gains and that have not changed since
-	unchanged uint64 // parts of the circle without changes after this number are skipped
+	since     uint64 // the receiver already has the gained copies last changed at or before this number
+	unchanged uint64 // token ranges with no change after this sequence number are skipped
 
-	bytes, seen int // of the entries so far, and the cost of the walk
-	summed      int // slots in the buckets that were compared
+	bytes, seen int // size of the entries so far, and work budget used
+	summed      int // slots in the buckets whose digests were compared
 	last        ring.Token
 	at          gain
-	bucket      int  // the one that is being walked
-	equal       bool // the receiver has the same copies in it
-	begun       bool // the receiver has something of it from the bulk copy
+	bucket      int  // the bucket being scanned
+	equal       bool // the receiver's digest of the bucket matches
+	begun       bool // the receiver already has copies in the bucket from the bulk copy
 }
 
 func (src *source) pullRange(to string, b *Pull, ans *Pulled) {
@@ -165,7 +168,8 @@ func (src *source) pullRange(to string, b *Pull, ans *Pulled) {
 	src.slots.walk(b.From, g.unchanged, g.some)
 }
 
-// some adds slots of one bucket to the answer. It reports whether the walk goes on.
+// some adds xs, which are slots of one bucket, to the response. It reports whether the scan should
+// continue.
 func (g *giving) some(xs []keyed) bool {
 	if b := g.slots.bucketOf(xs[0].token); b != g.bucket && !g.enterBucket(b) {
 		g.endBefore(xs[0].token)
@@ -199,8 +203,9 @@ func (g *giving) some(xs []keyed) bool {
 	return true
 }
 
-// enterBucket compares a bucket with that of the receiver. It returns false if the bucket is left to
-// the next pull, which brings more sums.
+// enterBucket starts on a bucket and compares its digest with the receiver's. It returns false if
+// the bucket must be left to the next pull, because the request's digests or the work budget are
+// used up.
 func (g *giving) enterBucket(bucket int) bool {
 	g.bucket = bucket
 	sums, i := g.pull.Sums, bucket-g.slots.bucketOf(g.pull.From)
@@ -216,8 +221,8 @@ func (g *giving) enterBucket(bucket int) bool {
 	return true
 }
 
-// endsBefore ends the answer before a token if the answer is full, and reports whether it has done so.
-// Slots with the same token stay together.
+// endsBefore ends the response before tok if the response is full, and reports whether it did.
+// Slots with the same token are never split across responses.
 func (g *giving) endsBefore(tok ring.Token) bool {
 	z := &g.cfg.Sizes
 	full := g.bytes >= z.PullBytes || len(g.ans.Entries) >= z.PullEntries || g.seen >= z.PullScan*skipsPerVisit
@@ -230,7 +235,8 @@ func (g *giving) endsBefore(tok ring.Token) bool {
 
 func (g *giving) endBefore(tok ring.Token) { g.ans.To, g.ans.Done = tok-1, false }
 
-// asked reports whether the pull asks for the slots of this bucket that have a place, and sets at.
+// asked reports whether the pull requests the keys with location p in the current bucket. It
+// updates g.at.
 func (g *giving) asked(p *placed) bool {
 	if p != g.at.placed || g.bucket != g.at.bucket {
 		g.at = gain{p, g.bucket, needs(p, g.cfg.Self, g.to, g.pull.Mode), bringer(p, g.bucket, g.to, g.pull.Mode) == g.cfg.Self}
@@ -238,22 +244,24 @@ func (g *giving) asked(p *placed) bool {
 	return g.at.needed && (g.at.mine || !g.pull.Bring)
 }
 
-// warm reads side by side what add will need of some slots.
+// warm prefetches into the CPU cache the data that add will read for xs.
 func (g *giving) warm(xs []keyed) { readCopies(g.choose(make([]keyed, 0, together), xs, g.asked)) }
 
-// brought reports whether the bulk copy has probably brought the keys of at. One write makes a whole
-// bucket differ, so their pages are not sent again. The receiver fetches the few that it lacks. If a
-// source is down, the bringers may have changed since.
+// brought reports whether the bulk copy has probably already delivered the keys described by g.at.
+// Their pages are then not sent again, although the digests differ: a single write changes the
+// digest of the whole bucket. The receiver fetches the few copies that it lacks. If a replica is
+// down, brought reports false, because the bringers may have changed.
 func (g *giving) brought() bool { return g.begun && len(g.at.placed.up) == len(g.at.placed.s) }
 
-// sendsPages reports whether the entry of a slot has its pages. After the first pass, a large copy
-// is only named, and the receiver fetches it if it lacks that state. Often only the promise is new, or
-// the receiver is fetching the state from another source.
+// sendsPages reports whether the entry for s includes its pages. After the first pass, a large
+// copy is sent without pages, and the receiver fetches it if it lacks that state. Often only the
+// promise has changed, or the receiver is already fetching the state from another source.
 func (g *giving) sendsPages(s *slot) bool {
 	return g.at.mine && !g.brought() && !s.stamp.IsZero() && (g.since == 0 || !s.loose.exceeds(maxResentBytes))
 }
 
-// add adds the entry of a slot that is asked for, unless the receiver knows it.
+// add appends the entry for a requested slot to the response, unless an earlier pass covered it
+// and it has not changed since.
 func (g *giving) add(x keyed) {
 	g.last, g.seen = x.token, g.seen+skipsPerVisit
 	s := x.slot
@@ -265,7 +273,7 @@ func (g *giving) add(x keyed) {
 	g.ans.Entries = append(g.ans.Entries, e)
 }
 
-// fetch answers with whole copies, as many as fit into one message.
+// fetch handles a Fetch. It responds with as many whole copies as fit into one message.
 func (src *source) fetch(m *Message, b *Fetch) {
 	ans := &Fetched{Session: b.Session, Seq: b.Seq}
 	var buf pageBuffer

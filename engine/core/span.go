@@ -1,7 +1,8 @@
 package core
 
-// Span tells how long a part of the way of a message took. It changes nothing. There are Spans
-// only for messages with metadata, and only if Config.Spans is set.
+// Span is a tracing effect: it reports how long one phase of handling a message took. It has no
+// influence on the protocol. Spans are emitted only for messages with metadata, and only if
+// Config.Spans is set.
 type Span struct {
 	Name         string // one of the names below
 	Member       string // the replica of a commit or confirmation, otherwise this member
@@ -12,21 +13,22 @@ type Span struct {
 
 // Names of Spans.
 const (
-	SpanWaiting    = "waiting"    // at the caller's member, until a member could take it
-	SpanHeld       = "held"       // from the arrival at the owner until the handler could run
-	SpanActivation = "activation" // the part of that in which the key had no activation yet
-	SpanCommit     = "commit"     // until one replica had agreed to the commit
-	SpanConfirm    = "confirm"    // until one replica had confirmed the state that was read
+	SpanWaiting    = "waiting"    // on the caller's member, until the message could be routed
+	SpanHeld       = "held"       // queued at the owner, from arrival until the handler could run
+	SpanActivation = "activation" // the part of SpanHeld spent waiting for the activation to be ready
+	SpanCommit     = "commit"     // until one replica acknowledged the commit
+	SpanConfirm    = "confirm"    // until one replica confirmed the epoch for a read
 )
 
-// beforeSending tells how long a caller's message has waited, which is about to leave for its owner.
+// beforeSending emits SpanWaiting for a call that had to wait and is about to be sent to its
+// owner.
 func (c *callers) beforeSending(p *Call) {
 	if c.cfg.Spans && p.Metadata != "" && p.held.came != 0 {
 		c.emit(&Span{SpanWaiting, c.cfg.Self, p.Key, p.Metadata, p.held.came, c.now})
 	}
 }
 
-// beforeRun tells how long a message has waited, which is about to run.
+// beforeRun emits SpanHeld, and SpanActivation if it applies, for a message that is about to run.
 func (o *owner) beforeRun(a *activation, h *held) {
 	if !o.cfg.Spans || h.Metadata == "" {
 		return
@@ -37,7 +39,7 @@ func (o *owner) beforeRun(a *activation, h *held) {
 	}
 }
 
-// follow notes the metadata of the messages in a round that is about to be sent.
+// follow records the metadata of the messages in a round that is about to be sent, for agreedSpan.
 func (o *owner) follow(r *round) {
 	if !o.cfg.Spans {
 		return
@@ -49,8 +51,8 @@ func (o *owner) follow(r *round) {
 	}
 }
 
-// agreedSpan tells how long a replica has taken to agree to the last round, also if the round has
-// already succeeded without that replica.
+// agreedSpan emits SpanCommit or SpanConfirm with the time that a replica took to acknowledge the
+// latest round, even if the round has already reached a quorum without that replica.
 func (o *owner) agreedSpan(a *activation, from string) {
 	name := SpanConfirm
 	if a.sent.commit {

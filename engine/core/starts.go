@@ -1,31 +1,32 @@
 package core
 
 const (
-	// sweepStarts is the most activations that the sweep starts at the same time. Messages of
-	// callers wait behind the messages of these activations, here and at the replicas. Activations
-	// that take longer than startsWait no longer count.
+	// sweepStarts is the maximum number of activations that the sweep may be starting at once. It
+	// is limited because their messages delay those of callers, here and on the replicas.
+	// Activations that take longer than startsWait to start no longer count against the limit.
 	sweepStarts = 32
 	startsWait  = 500 * ms
-	// An overloaded member starts fewer. A tick that comes more than tickLate after the one before
-	// halves the number, down to fewestStarts. Each tick in time raises it by one, up to
-	// sweepStarts.
+	// The limit adapts to load (additive increase, multiplicative decrease). A tick that comes
+	// more than tickLate after the previous one halves it, down to fewestStarts. Each punctual
+	// tick raises it by one, up to sweepStarts.
 	fewestStarts = 4
 	tickLate     = 20 * ms
 )
 
-// startLimiter bounds how many activations the sweep starts at the same time. These are activations of
-// keys that no caller has asked for.
+// startLimiter limits how many activations the sweep may be starting at once. It does not apply to
+// activations that callers trigger.
 type startLimiter struct {
 	fewest  int    // this shard's part of fewestStarts
 	maximum int    // this shard's part of sweepStarts
-	allowed int    // how many may be starting now, fewest to maximum
+	allowed int    // current limit, between fewest and maximum
 	started int    // activations of this wave that have not committed yet
-	wave    uint64 // number of the current wave; a new wave begins if its activations take too long
+	wave    uint64 // incremented when started is reset because activations take too long
 	last    Time   // when the last activation was started
 	ticked  Time
 }
 
-// adapt sets how many activations may be starting now.
+// adapt adjusts the limit on each tick. If the limit is reached and nothing has been started for
+// startsWait, it begins a new wave, so that the slow activations no longer count.
 func (l *startLimiter) adapt(now Time) {
 	if l.ticked != 0 && now-l.ticked > tickLate {
 		l.allowed = max(l.allowed/2, l.fewest)
@@ -41,7 +42,8 @@ func (l *startLimiter) adapt(now Time) {
 
 func (l *startLimiter) hasCapacity() bool { return l.started < l.allowed }
 
-// begun records that an activation has committed for the first time, or has ended.
+// begun stops counting an activation against the limit. It is called when the activation completes
+// a round or ends.
 func (l *startLimiter) begun(a *activation) {
 	if a.wave == l.wave {
 		l.started--
@@ -49,7 +51,8 @@ func (l *startLimiter) begun(a *activation) {
 	}
 }
 
-// start activates a key that no caller has asked for, because its activation has work of its own.
+// start activates a key for the sweep, without a call, because the key has background work (see
+// ActivePage and DuePage).
 func (o *owner) start(s *slot) {
 	o.activate(s)
 	s.act.wave = o.starts.wave
@@ -58,31 +61,33 @@ func (o *owner) start(s *slot) {
 	o.tell(s.act, TouchMethod)
 }
 
-// Defaults of what one other member may do here. Correct members stay below them.
+// Default limits on the load that one peer may put on this member (see Limits). Correctly working
+// members stay below them.
 const (
-	// othersStarts is about half of the activations that this member can start in a second. A
-	// cluster of three makes about 13,000 first writes a second, to all owners together.
+	// othersStarts is the default of Limits.Starts. It is about half of the activations that a
+	// member can start per second. For comparison, a cluster of three handles about 13,000 writes
+	// to new keys per second in total.
 	othersStarts = 20_000
-	// An owner prepares a key once for each activation. If handlers stop their activation after
-	// each message, a caller that does not pause makes 850 Prepares a second. othersPrepares leaves
-	// room for faster machines.
+	// othersPrepares is the default of Limits.Prepares. An owner prepares a key once per
+	// activation. If a handler stops its activation after each message, a caller in a tight loop
+	// causes 850 Prepares per second. The limit leaves headroom for faster machines.
 	othersPrepares = 5000
-	// othersPulls is twice what a member has under way: one pull and one fetch for a step, and the
-	// same for a refill. They take the core much longer than other messages. A member repeats those
-	// that are not answered.
+	// othersPulls is the default of Limits.Pulls. It is twice what one peer has in flight per
+	// shard: one pull and one fetch for a step, and the same for a refill. These requests take the
+	// Core much longer than other messages. The peer retries those that get no answer.
 	othersPulls = 8
 )
 
-// remoteStartLimiter counts the activations that messages of other members have started in the current second,
-// by member.
+// remoteStartLimiter is a per-peer rate limiter for the activations that messages from other
+// members start here. It counts in fixed one-second windows.
 type remoteStartLimiter struct {
-	until   Time // end of the current second
+	until   Time // end of the current window
 	started map[string]int
 	refused uint64
 }
 
-// mayStart reports whether a message of another member may start an activation now, and counts it.
-// It may start maximum in a second.
+// mayStart reports whether a message from member may start an activation now, and counts the
+// attempt. Each member may start up to maximum activations per second.
 func (g *remoteStartLimiter) mayStart(member string, now Time, maximum int) bool {
 	if now >= g.until {
 		clear(g.started)

@@ -3,21 +3,22 @@ package core
 import "time"
 
 const (
-	// maxWalkPerTick is how many elements one walk looks at in one tick. Elements are copies, activations
-	// or entries of a queue. Each one takes up to a microsecond, and callers wait meanwhile.
+	// maxWalkPerTick is the maximum number of elements (copies, activations or queue entries) that
+	// one scan visits per tick. Each takes up to a microsecond, during which callers wait.
 	maxWalkPerTick = 512
 	sweepEvery     = 5 * time.Second
 	offerEntries   = 128
 	offerBytes     = 256 << 10
 	offerAgain     = 500 * ms
-	offersOpen     = 1024 // most copies that are being handed over at the same time
+	offersOpen     = 1024 // maximum number of concurrent handovers on a member
 	purgeAfter     = MaxRetryAge + 3*time.Second
 )
 
-// sweep walks the copies after a placement change that may cause work, and regularly in between. It
-// starts activations that are marked active. It hands over and drops copies that this member need
-// not hold. It repairs copies that other members may have missed. The walk only finds the work.
-// Work that has to wait is checked again when its turn comes.
+// sweep scans all copies after each placement change that may create work, and periodically in
+// between. It starts the activations of keys that are marked active. It hands over and drops
+// copies that no longer belong on this member (orphans). It repairs copies that other members may
+// have missed. The scan mostly just queues the work, and each queued item is checked again when it
+// is dequeued.
 type sweep struct {
 	*copies
 	owner    *owner
@@ -26,14 +27,14 @@ type sweep struct {
 
 	cursor
 	again   Time
-	orphans int          // copies that this member need not hold, found in the walk so far
-	left    int          // orphans of the last complete walk
+	orphans int          // orphans found so far in the current scan
+	left    int          // orphans found in the last complete scan
 	toStart queue[*slot] // copies whose activations have to run here
 	toOffer queue[*slot] // copies to offer to other members
-	some    []*slot      // a few orphans of the last walk
+	some    []*slot      // a sample of the orphans, for Core.Left
 }
 
-// restart begins the walk again.
+// restart discards the queued work and starts the scan from the beginning.
 func (w *sweep) restart() {
 	w.cursor, w.again, w.orphans, w.some = cursor{}, 0, 0, nil
 	w.toStart.clear()
@@ -41,7 +42,7 @@ func (w *sweep) restart() {
 	w.handover.remind()
 }
 
-// tick does a limited part of the walk and of the waiting work. busy is Tick.Busy.
+// tick does a bounded part of the scan and of the queued work. busy is Tick.Busy.
 func (w *sweep) tick(busy bool) {
 	if w.placement == nil || !w.registered() {
 		return
@@ -57,7 +58,7 @@ func (w *sweep) tick(busy bool) {
 				w.restart()
 			}
 		} else if delay && w.toStart.len() == 0 && w.now >= w.again {
-			w.restart() // marked keys must not wait for delayed offers, which the next walk finds again
+			w.restart() // active keys must not wait for postponed offers; the next scan finds those again
 		}
 	}
 	for seen := 0; seen < w.cfg.Sizes.Walk*skipsPerVisit; {
@@ -78,21 +79,21 @@ func (w *sweep) tick(busy bool) {
 	w.handover.flush()
 }
 
-// urgent reports whether somebody waits for the offers. Other members may lack copies, this member
-// may need the memory, or it is not on Base and may be leaving.
+// urgent reports whether offers must be sent even when this member is busy: other members may lack
+// copies, this member is low on memory, or it is not on Base and may be leaving.
 func (w *sweep) urgent() bool {
 	return w.handover.repairing() || w.replica.receiver.saving || !w.placement.base.Has(w.cfg.Self)
 }
 
-// warm reads those of some slots that the walk will not skip.
+// warm prefetches into the CPU cache the slots of xs that the scan will not skip.
 func (w *sweep) warm(xs []keyed) {
 	readLive(w.choose(make([]keyed, 0, together), xs, func(p *placed) bool { return !w.passed(p) }))
 }
 
-// someOrphans is how many orphans are kept, so that their keys can be reported.
+// someOrphans is the maximum size of sweep.some, the sample of orphans kept for diagnostics.
 const someOrphans = 16
 
-// sweepSlot looks at one copy.
+// sweepSlot examines one copy, and does or queues the work that it needs.
 func (w *sweep) sweepSlot(s *slot) {
 	if !w.place(s).stays {
 		if w.orphans++; len(w.some) < someOrphans {
@@ -117,8 +118,8 @@ func (w *sweep) sweepSlot(s *slot) {
 	}
 }
 
-// startNext starts activations that the walk has found, as far as the allowance permits and other
-// messages leave room.
+// startNext starts the activations queued in toStart, as far as the startLimiter and Limits.Held
+// allow.
 func (w *sweep) startNext() {
 	w.owner.starts.adapt(w.now)
 	for n := 0; n < w.cfg.Sizes.Walk && w.toStart.len() > 0 && w.owner.starts.hasCapacity() && w.total.messages.Load() < int64(w.cfg.Limits.Held); n++ {
@@ -128,7 +129,7 @@ func (w *sweep) startNext() {
 	}
 }
 
-// offerNext offers copies that the walk has found, unless too many offers are open.
+// offerNext offers the copies queued in toOffer, until the limit of open offers is reached.
 func (w *sweep) offerNext() {
 	for n := 0; n < w.cfg.Sizes.Walk && w.toOffer.len() > 0 && w.slots.offers < w.each(offersOpen); n++ {
 		s := w.toOffer.pop()
@@ -146,7 +147,7 @@ func (w *sweep) offerNext() {
 	}
 }
 
-// due is what the sweep has to do with a copy.
+// due is the action that the sweep must take for a copy.
 type due uint8
 
 const (
@@ -156,7 +157,7 @@ const (
 	dueStart
 )
 
-// passed reports whether the sweep can skip all copies of an arc without looking at them.
+// passed reports whether the sweep can skip all copies with location p without reading them.
 func (w *sweep) passed(p *placed) bool {
 	return p.stays && p.owner != w.cfg.Self && !w.handover.repairing()
 }
@@ -172,16 +173,16 @@ func (w *sweep) due(s *slot) due {
 	case p.owner != w.cfg.Self || s.act != nil:
 		return dueNothing
 	}
-	// Without a quorum the activation could not begin. The walk after the next placement change
-	// looks at the copy again.
+	// Without a quorum of live replicas the activation could not start. The scan after the next
+	// placement change checks the copy again.
 	if ps := w.look(s); (isDue(ps) || isActive(ps) && !w.drained) && w.quorum(p, W, w.mayAnswer) {
 		return dueStart
 	}
 	return dueNothing
 }
 
-// offered takes copies that another member hands over or repairs. They are installed like writes,
-// after a check against the promise.
+// offered handles an Offer of copies that another member hands over or repairs. Like a write, a
+// copy is installed only if it is newer than the local one and its epoch is not below the promise.
 func (w *sweep) offered(m *Message, b *Offer) {
 	ans := &Offered{Seq: b.Seq}
 	for _, e := range b.Entries {

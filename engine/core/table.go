@@ -14,18 +14,18 @@ import (
 type slot struct {
 	token    ring.Token // first for locality
 	placed   *placed    // where the key was when that was last asked; shared with other keys
-	seq      uint64     // number of the copy's last change in this run, see table.seq
-	sum      uint64     // sum of the copy, without the floor, or 0; see sumCopy
+	seq      uint64     // number of the copy's last change in this process, see table.seq
+	sum      uint64     // digest of the copy, without the floor, or 0; see sumCopy
 	changed  Time       // when the copy last changed, its promise included
 	indexed  bool       // the slot is in its bucket
 	named    bool       // the copy has a state, so the slot is in the names of its type, unless it is unlisted
 	unlisted bool       // the slot is in table.unlisted
-	empty    bool       // the slot is in a queue of copies without a state
-	used     bool       // the slot is in the queue of those that have to rest later
+	empty    bool       // the slot is in a queue of tombstones
+	used     bool       // the slot is in the queue of slots to pack later
 	alone    bool       // nobody else has the loose pages, so they may change in place
 
-	*live         // &resting if the slot rests, see copies.use
-	packed string // the pages of a slot at rest, see words.pack
+	*live         // &packedLive if the slot is packed, see copies.use
+	packed string // the pages of a packed slot, see words.pack
 	id     Key
 	stamp  Stamp
 }
@@ -52,7 +52,7 @@ func (s *slot) meta() CopyMeta { return CopyMeta{s.promised(), s.stamp} }
 // hasState reports whether there is a page that is not kept beside the state.
 func (s *slot) hasState() bool {
 	if s.packed != "" {
-		return s.named // the slot was named before it came to rest
+		return s.named // the slot was named before it was packed
 	}
 	return s.loose.HasState()
 }
@@ -84,7 +84,7 @@ func (t *table) init(shards int, secret uint64) {
 	}
 }
 
-// expect makes room for n slots with a copy. The table must be empty.
+// expect allocates capacity for n slots with a copy. The table must be empty.
 func (t *table) expect(n int) {
 	for i := range t.buckets {
 		t.buckets[i].expect(n / len(t.buckets))
@@ -191,8 +191,8 @@ func (t *table) namesOf(typ string) *names {
 	return t.lastNames
 }
 
-// list puts at most most slots into the names of their types. It reports whether none is missing
-// any more.
+// list puts at most maximum slots into the names of their types. It reports whether none is
+// missing any more.
 func (t *table) list(maximum int) bool {
 	for ; maximum > 0 && t.unlisted.len() > 0; maximum-- {
 		s := t.unlisted.pop()

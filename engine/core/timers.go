@@ -1,7 +1,7 @@
 package core
 
-// timer names something to look at again at a later time. Its handler recognises and ignores a
-// stale timer.
+// timer identifies an object to check at a later time. Timers are never cancelled: the handler
+// detects and ignores a stale timer.
 type timer struct {
 	kind timerKind
 	id   uint64
@@ -10,19 +10,20 @@ type timer struct {
 type timerKind uint8
 
 const (
-	timerCall   timerKind = iota // a call's deadline: id
-	timerRetry                   // a call that waits to be routed again: id
-	timerHeld                    // an activation's waiting messages have deadlines: id
-	timerParked                  // a parked message has a deadline
-	timerRelay                   // a message that was passed on has a deadline: id
-	timerAct                     // an activation's operation is sent again: its number
-	timerIdle                    // an activation may be idle: id
+	timerCall   timerKind = iota // deadline of a call; id is the Call.ID
+	timerRetry                   // route a waiting call again; id is the Call.ID
+	timerHeld                    // deadline of an activation's queued messages; id is the activation's
+	timerParked                  // earliest deadline of the parked messages; id is unused
+	timerRelay                   // deadline of a forwarded message; id is the relay's op
+	timerAct                     // resend an activation's operation; id is the operation number
+	timerIdle                    // idle timeout of an activation; id is the activation's
 )
 
 // tickShift makes the wheel's slots about 4 ms wide.
 const tickShift = 22
 
-// wheel holds timers in slots of time. Timers of one slot fire in the order in which they were set.
+// wheel is a timer wheel: it groups timers into fixed-width time slots. The timers of one slot
+// fire in the order in which they were set.
 type wheel struct {
 	slots map[int64]*queue[timer] // none is empty
 	done  int64                   // last slot that has fired
@@ -62,13 +63,13 @@ func (w *wheel) run(now Time, maximum int, fire func(timer) int) {
 	}
 }
 
-// maxTimersPerStep is the most timers that one step fires. Most timers are stale, but each one has to be
-// looked up to find that out.
+// maxTimersPerStep is the maximum number of timers that one Step fires. Most timers are stale, but
+// detecting that still costs a lookup.
 const maxTimersPerStep = 1024
 
-// fireTimers fires the timers that are due. Each effect of a timer costs as much as looking at a
-// copy. Hundreds of thousands of timers may be due at the same time. Those that do not fit are left
-// to the next step, which Overdue asks for.
+// fireTimers fires due timers within a work budget, because hundreds of thousands may be due at
+// once. Each effect that a timer emits is charged like a visit to one copy. Timers that exceed the
+// budget are left for the next Step, and Overdue then reports true.
 func (c *Core) fireTimers() {
 	maximum, fired := c.cfg.Sizes.Walk*skipsPerVisit, 0
 	c.timers.run(c.now, maximum, func(t timer) int {
@@ -81,9 +82,9 @@ func (c *Core) fireTimers() {
 	})
 }
 
-// Overdue reports whether there is work that should not wait for the next tick. The last step may have
-// left timers that are due. Or another shard may have ended a pull, so that this one may begin one.
-// The caller should let other inputs go first, and then step the Core with Again.
+// Overdue reports whether there is work that should not wait for the next tick: the last Step left
+// due timers unfired, or another shard has released a pull permit that this one is waiting for.
+// The caller should handle other pending inputs first, and then step the Core with Again.
 func (c *Core) Overdue() bool {
 	r := c.receiver
 	return c.corrupt == nil && (c.timers.due(c.now) || r.hasTurn(&r.step) || r.hasTurn(&r.refill))

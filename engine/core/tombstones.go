@@ -5,38 +5,39 @@ import (
 	"time"
 )
 
-// When a key is deleted, or was only read, a copy without a state remains. It may have pages in
-// which the key remembers requests, so that a request from before the delete is not run again. The
-// copy is forgotten once all members of a stable set hold the same one. To find that out, a member
-// sends the stamps of such copies to the others. When all agree, it tells them to forget these
-// copies.
+// A key that was deleted, or was only ever read, leaves a tombstone: a copy without state. A
+// tombstone may still have dedup pages, so that a request from before the delete does not run
+// again. It is garbage-collected once all members of the replica set hold the same tombstone and
+// no step is active. To find that out, a member sends the tombstones' stamps and promises to the
+// other replicas (Empty). If all agree (Emptied), it tells them to drop the tombstones (Purge).
 //
-// One epoch remains for all forgotten keys together. It is above the promise of each of them. Every
-// key without a copy here counts as having promised it.
+// A single epoch, copies.collected, replaces the promises of all collected keys and is higher than
+// each of them. Every key without a local copy is treated as having promised that epoch.
 
 const (
-	// maxGCKeys bounds the copies that one member asks about at a time, and gcTimeout the wait
-	// for the answers.
+	// maxGCKeys is the maximum number of tombstones in one GC poll, and gcTimeout is how long the
+	// poll waits for answers.
 	maxGCKeys = 256
 	gcTimeout = 1000 * ms
-	// gcNonOwnerFactor is how many times longer than the owner another member waits before it asks. It
-	// has to ask too, because it may have missed the Purge.
+	// gcNonOwnerFactor is how many times longer than the owner a non-owner waits before it polls
+	// for a tombstone. Non-owners must poll too, because they may have missed the Purge.
 	gcNonOwnerFactor = 3
-	// maxTouchesPerTick bounds the deleted keys whose owners are asked to write in one tick.
+	// maxTouchesPerTick is the maximum number of tombstones per tick whose owners are asked to
+	// rewrite them (see slim).
 	maxTouchesPerTick = 64
 )
 
-// tombstoneGC forgets copies without a state, with the other members that hold them.
+// tombstoneGC garbage-collects tombstones, in agreement with the other replicas.
 type tombstoneGC struct {
 	*copies
 	replica  *replica
 	handover *handover
-	late     queue[slotAt] // copies without a state whose keys other members own
-	asked    *forgetting   // the open question; nil: none
+	late     queue[slotAt] // tombstones of keys that other members own
+	asked    *forgetting   // the poll in progress, or nil
 }
 
-// forgetting is one question to the other members: whether they hold the same copies without a
-// state, and have no activation of their keys.
+// forgetting is one GC poll. It asks the other replicas whether they hold the same tombstones and
+// have no activation for those keys.
 type forgetting struct {
 	seq     uint64
 	version uint64
@@ -51,16 +52,17 @@ type tombstone struct {
 	kept bool // some member does not agree
 }
 
-// tick asks the others about copies that have had no state for long enough.
+// tick abandons a poll that has timed out or whose placement version is outdated. It then starts a
+// new poll for the tombstones that are old enough.
 func (f *tombstoneGC) tick() {
 	if f.asked != nil && (f.now-f.asked.began > gcTimeout || f.asked.version != f.placement.Version) {
 		for _, x := range f.asked.sorted() {
 			f.slim(x.slot)
 		}
-		f.asked = nil // its copies are still queued
+		f.asked = nil // its tombstones are still queued
 	}
-	// While copies are being repaired, one may be older than the epoch that remains of forgotten
-	// keys.
+	// Do not collect during a repair: a copy being repaired may have an epoch below
+	// copies.collected.
 	if f.asked != nil || !f.registered() || f.handover.repairing() {
 		return
 	}
@@ -69,8 +71,9 @@ func (f *tombstoneGC) tick() {
 	}
 }
 
-// takeEmpty appends to due the copies of a queue that have had no state for times * PurgeAfter.
-// Each copy is queued again. It leaves the queue only when it is forgotten or has a state again.
+// takeEmpty appends to due the collectable tombstones in q that have not changed for times *
+// PurgeAfter. Each tombstone is queued again. It leaves the queues only once it has been collected
+// or the key has state again.
 func (f *tombstoneGC) takeEmpty(q *queue[slotAt], times int, due []*slot) []*slot {
 	wait := time.Duration(times) * f.cfg.PurgeAfter
 	touched := 0
@@ -95,9 +98,9 @@ func (f *tombstoneGC) takeEmpty(q *queue[slotAt], times int, due []*slot) []*slo
 	return due
 }
 
-// slim is called for a copy that is due and cannot be forgotten, for example because a member is
-// down. It has the owner write the key without the requests that it remembers. They take much more
-// memory than the rest. slim reports whether there are any.
+// slim shrinks a tombstone that is old enough but cannot be collected, for example because a
+// replica is down. It asks the owner to rewrite the key without its dedup pages, which take much
+// more memory than the rest of the tombstone. It reports whether it did so.
 func (f *tombstoneGC) slim(s *slot) bool {
 	if !s.indexed || s.act != nil || s.hasState() || f.look(s).Len() == 0 {
 		return false
@@ -106,7 +109,8 @@ func (f *tombstoneGC) slim(s *slot) bool {
 	return true
 }
 
-// mayCollect reports whether a copy may be forgotten now, as far as this member knows.
+// mayCollect reports whether, by this member's local knowledge, s is a tombstone that may be
+// garbage-collected now.
 func (f *tombstoneGC) mayCollect(s *slot) bool {
 	if !s.indexed || s.hasState() || s.act != nil || s.want != nil || f.placement.Stage != Stable || isDue(f.look(s)) {
 		return false
@@ -131,7 +135,7 @@ func (f *tombstoneGC) ask(due []*slot) {
 	f.end()
 }
 
-// byMember lists the selected copies for each member that holds them.
+// byMember groups the poll's tombstones that satisfy which by the members that replicate them.
 func (f *tombstoneGC) byMember(a *forgetting, which func(*tombstone) bool) map[string][]SentCopy {
 	out := map[string][]SentCopy{}
 	for _, x := range a.sorted() {
@@ -153,8 +157,9 @@ func (a *forgetting) sorted() []*tombstone {
 	return out
 }
 
-// isEmpty answers a member that asks whether copies may be forgotten. It first takes over promises
-// that are missing here, because no member may forget what another member of the set does not hold.
+// isEmpty handles a GC poll from another member, and answers with the tombstones that must be
+// kept. It first adopts the sender's promises where they are higher, because a tombstone may be
+// collected only when all replicas hold the same one.
 func (f *tombstoneGC) isEmpty(m *Message, b *Empty) {
 	ans := &Emptied{Seq: b.Seq}
 	for _, e := range b.Copies {
@@ -172,7 +177,7 @@ func (f *tombstoneGC) agrees(m *Message, s *slot, with CopyMeta) bool {
 		return false
 	}
 	if !s.hasCopy() && !f.effective(s).Less(with.beyond()) {
-		return true // it was forgotten here
+		return true // already collected here
 	}
 	if s.stamp != with.Stamp {
 		f.repair(s, with.Stamp, m.From)
@@ -182,15 +187,15 @@ func (f *tombstoneGC) agrees(m *Message, s *slot, with CopyMeta) bool {
 	return !s.hasState() && s.promised() == with.Promised
 }
 
-// repair sends a copy to a member that holds an older one.
+// repair offers the local copy to member if that member's stamp, its, is older.
 func (f *tombstoneGC) repair(s *slot, its Stamp, member string) {
 	if its.Less(s.stamp) {
 		f.handover.startRepair(s, []string{member})
 	}
 }
 
-// answered takes the answer of a member. It takes over higher promises, so that the next question
-// includes them.
+// answered handles a member's answer to the current poll. It adopts higher promises from the
+// answer, so that the next poll includes them.
 func (f *tombstoneGC) answered(m *Message, b *Emptied) {
 	a := f.asked
 	if a == nil || a.seq != b.Seq || !a.wait[m.From] {
@@ -209,8 +214,8 @@ func (f *tombstoneGC) answered(m *Message, b *Emptied) {
 	f.end()
 }
 
-// end finishes the question once all have answered. It tells all members to forget the copies on
-// which they agree.
+// end finishes the poll if all members have answered. It sends a Purge to every replica for the
+// tombstones on which all agree.
 func (f *tombstoneGC) end() {
 	a := f.asked
 	if len(a.wait) > 0 {
@@ -228,7 +233,8 @@ func (f *tombstoneGC) end() {
 	}
 }
 
-// purge forgets copies without a state that all members of a stable set hold.
+// purge handles a Purge. It drops the listed tombstones, provided that they and the placement
+// version have not changed since the poll.
 func (f *tombstoneGC) purge(m *Message, b *Purge) {
 	if m.Version != f.placement.Version {
 		return
@@ -242,7 +248,7 @@ func (f *tombstoneGC) purge(m *Message, b *Purge) {
 	}
 }
 
-// beyond returns the first epoch above everything that a copy without pages has promised.
+// beyond returns an epoch just above both the promise and the stamp's epoch of a tombstone.
 func (m CopyMeta) beyond() Epoch {
 	e := m.Promised
 	if e.Less(m.Stamp.Epoch) {

@@ -19,8 +19,8 @@ type Key struct{ Type, Name string }
 
 func (k Key) String() string { return k.Type + "/" + k.Name }
 
-// Hashed returns the type and the token of a key. Logs show this, because names of keys may be
-// personal data. `cluster ring locate` shows the token of a key.
+// Hashed formats the key as its type and token. Log output uses this form, because key names may
+// contain personal data. `cluster ring locate` shows the token of a key.
 func (k Key) Hashed() string { return fmt.Sprintf("%s/#%016x", k.Type, uint64(tokenOf(k))) }
 
 // Epoch identifies one activation of a key. Version is the placement version when its Prepare was
@@ -31,19 +31,19 @@ type Epoch struct {
 	Member          string
 }
 
-// bootBits is how many of the lowest bits of an epoch's number hold the run of the member. The bits
-// above them hold a count.
+// bootBits is the number of low bits of Epoch.Number that hold the member's boot number,
+// Config.Boot. The higher bits hold a counter.
 const bootBits = 20
 
-// EpochNumber returns the epoch number for a count and a run of the member. CountOf and RunOf
-// return its two parts.
+// EpochNumber builds an Epoch.Number from a counter and run, the member's boot number
+// (Config.Boot). CountOf and RunOf extract the two parts.
 func EpochNumber(count, run uint64) uint64 { return count<<bootBits | run&(1<<bootBits-1) }
 
-// CountOf returns the count in a number made by EpochNumber.
+// CountOf returns the counter in a number made by EpochNumber.
 func CountOf(number uint64) uint64 { return number >> bootBits }
 
-// RunOf returns the run of the member in a number made by EpochNumber. Only the lowest bits of the
-// run are kept.
+// RunOf returns the boot number in a number made by EpochNumber. Only its low 20 bits are
+// preserved.
 func RunOf(number uint64) uint64 { return number & (1<<bootBits - 1) }
 
 // Less reports whether e is lower than o.
@@ -98,43 +98,46 @@ type Page struct {
 	Data  []byte
 }
 
-// ActivePage is the name of the page that marks a key whose activation has work of its own. The
-// sweep starts such an activation again on whichever member owns the key.
+// ActivePage is the name of the marker page of a key whose activation has background work, and so
+// must run even without calls. The sweep restarts such an activation on whichever member owns the
+// key.
 const ActivePage = "@active"
 
 // Prefixes of pages that are not part of a key's state, see Beside.
 const (
-	RequestPrefix = "@req"  // pages in which a key remembers requests
-	HistoryPrefix = "@past" // pages in which a watched key keeps its last changes
+	RequestPrefix = "@req"  // pages of the key's dedup table
+	HistoryPrefix = "@past" // pages with the recent changes of a watched key
 )
 
-// FirstRequestPage is the name of the page that begins with the first request of a key. Most keys
-// have no other page of requests.
+// FirstRequestPage is the name of the first page of a key's dedup table. Most keys have no other
+// dedup page.
 const FirstRequestPage = RequestPrefix + "/000000000000"
 
-// DuePage is the name of the page that marks a key with changes that a feed lacks. Like ActivePage,
-// it makes the sweep start the activation again.
+// DuePage is the name of the marker page of a key with changes that have not been delivered to a
+// feed yet. Like ActivePage, it makes the sweep restart the activation.
 const DuePage = HistoryPrefix + ".due"
 
-// isActive reports whether an actor has work of its own.
+// isActive reports whether pages contains ActivePage, that is, whether the actor has background
+// work.
 func isActive(pages Pages) bool {
 	_, active := pages.Get(ActivePage)
 	return active
 }
 
-// isDue reports whether a feed lacks changes of a key. They must not be forgotten.
+// isDue reports whether pages contains DuePage, that is, whether the key has changes that a feed
+// has not received. Such a key must not be garbage-collected.
 func isDue(pages Pages) bool {
 	_, due := pages.Get(DuePage)
 	return due
 }
 
-// Beside reports whether a page is kept beside the state of its key. Such pages have their own
-// limits, and they stay when the state is deleted.
+// Beside reports whether the named page is a dedup or history page, and so not part of the actor's
+// state. Such pages have their own size limits, and they remain when the state is deleted.
 func Beside(page string) bool {
 	return strings.HasPrefix(page, RequestPrefix) || strings.HasPrefix(page, HistoryPrefix)
 }
 
-// RemembersRequests reports whether a page is one in which a key remembers requests.
+// RemembersRequests reports whether the named page belongs to a key's dedup table.
 func RemembersRequests(page string) bool { return strings.HasPrefix(page, RequestPrefix) }
 
 // Stage is the stage of the active step in a placement.
@@ -148,33 +151,33 @@ const (
 
 func (s Stage) String() string { return [...]string{"stable", "copy", "switch"}[s%3] }
 
-// MemberInfo is the engine's part of a member's entry in the placement.
+// MemberInfo is the part of a member's entry in the placement that the engine uses.
 type MemberInfo struct {
 	ID          string
 	Incarnation uint64
-	Start       uint64 // number drawn by this start of the incarnation; 0 if the log was not told
+	Start       uint64 // ID generated by the member's current process (Config.Start); 0 if not in Raft yet
 	Address     string
-	Yields      bool // starting or stopping: it owns keys only if no other replica is up and complete
+	Yields      bool // starting or stopping: it owns a key only if no other replica is eligible
 	Down        bool
 	Refilling   bool
-	GivenUp     bool   // an operator declared its data lost, and it has not filled again since
+	GivenUp     bool   // an operator declared its data lost, and it has not refilled since
 	Marked      uint64 // revision at which Incarnation, Start, Down or Refilling last changed
 	Types       uint64 // id of the TypeSet that the member can run; 0: it can run all types
 }
 
-// Watched names keys that somebody watches together: those of a type that begin with a prefix.
-// Their changes are announced to the feed with this id, see Feed.
+// Watched describes a prefix watch: all keys of Type whose names begin with Prefix. Their changes
+// are published to the watch's feed, see Feed.
 type Watched struct {
-	ID           uint64 // no other Watched ever has it
+	ID           uint64 // unique and never reused
 	Type, Prefix string
 }
 
-// Placement is what the engine needs of the log's placement. It must not be changed after it was
-// handed to a Core.
+// Placement is the engine's view of the placement that Raft replicates. It must not be modified
+// after it has been passed to a Core.
 type Placement struct {
 	Revision   uint64 // orders placements; two placements with the same revision are equal
 	Version    uint64 // quorums do not change within one version
-	Cluster    int    // version of the cluster; new kinds of messages and new fields wait for it, see package upgrade
+	Cluster    int    // cluster version; gates new message kinds and fields, see package upgrade
 	StageBegan uint64 // version at which the active step's current stage began
 	StepBegan  uint64 // version at which the active step began
 	Stage      Stage
@@ -185,25 +188,25 @@ type Placement struct {
 	Ring       ring.Params
 	Replicas   map[string]int // replica count by actor type; "" is the default, which also applies to types with 0
 	Types      []TypeSet      // the type sets that Members refer to
-	Kept       []Kept         // members that keep their keys with one replica
+	Kept       []Kept         // members that retain their single-replica keys
 	Watched    []Watched      `json:",omitempty"` // each change of the list comes with a new version
-	// NoSingles is true if no key with one replica was ever used, not even read. The log is told
-	// before the first use. From then on, promises that one member made alone must be known
-	// wherever its keys go.
+	// NoSingles is true if no single-replica key has ever been used, not even read. It is cleared
+	// through Raft before the first such use. From then on, handoff must also transfer the ranges
+	// of single-replica keys, because promises that one member made alone must move with its keys.
 	NoSingles bool
 
-	// NextReplicas and NextKept belong to Next, as Replicas and Kept belong to Base. They differ
+	// NextReplicas and NextKept apply to Next, as Replicas and Kept apply to Base. They differ
 	// from Replicas and Kept in a step that does not change the ring.
 	NextReplicas map[string]int
 	NextKept     []Kept
-	Lost         uint64       // version of the newest declare-lost, 0 if none
+	Lost         uint64       // version at which an operator last declared data lost, 0 if never
 	Rate         int64        // limit for transfers into one member, in bytes per second; 0 for no limit
-	Streams      int          // how many pulls one member may have in progress, for all its shards together
-	Made         []*ring.Ring // rings that are already built for some of these sets; may be nil
+	Streams      int          // maximum number of concurrent pulls per member, across all its shards
+	Made         []*ring.Ring // prebuilt rings for some of the member sets above; may be nil
 }
 
-// Kept is a member that keeps its keys with one replica. Ring is the ring from when the member went
-// down. It determines which keys these are.
+// Kept records that a member which went down retains its single-replica keys, whatever the current
+// ring says. Ring is the ring at the time it went down, and determines which keys these are.
 type Kept struct {
 	Member string
 	Ring   []ring.Member
@@ -236,7 +239,7 @@ func (p *Placement) member(id string) *MemberInfo {
 	return nil
 }
 
-// where describes the version, the active step, if any, and the stage for error texts.
+// where describes the version, the active step, if any, and the stage for error messages.
 func (p *Placement) where() string {
 	step := ""
 	if steps, err := ring.Chain(p.Base, p.Next, nil); err == nil && len(steps) > 0 {
@@ -245,7 +248,7 @@ func (p *Placement) where() string {
 	return fmt.Sprintf("version %d%s, stage %s", p.Version, step, p.Stage)
 }
 
-// CopyMeta is a copy without its pages.
+// CopyMeta is the metadata of a copy: the highest epoch promised, and the stamp of its state.
 type CopyMeta struct {
 	Promised Epoch
 	Stamp    Stamp
@@ -255,25 +258,30 @@ type CopyMeta struct {
 type StoredCopy struct {
 	Key   Key
 	Meta  CopyMeta
-	Pages []Page // sorted by name; a deleted key has only pages that remember requests
+	Pages []Page // sorted by name; a deleted key has only dedup and history pages
 }
 
-// Request is a message for an actor. It travels unchanged from the caller to the handler. Each type
-// that carries it adds what holds only there, such as the time left.
+// Request is a message for an actor. It travels unchanged from the caller to the handler. The
+// types that embed it (Call, Ask, Execute) add the fields that are specific to one hop, such as
+// the deadline.
 type Request struct {
 	Key       Key
 	Method    string
-	Body      []byte // never changes
-	RequestID string // "" for none
-	Over      uint64 // the caller has ended all requests of the same series with lower numbers, see kinds.ClientSession; 0: RequestID has no number
-	Path      []Key  // the keys whose handlers wait for the answer, starting with the first caller
-	Generated bool   // RequestID was generated for this request, so its key remembers it for seconds only
+	Body      []byte // must not be modified
+	RequestID string // idempotency key; "" for none
+	// Over is the acknowledged sequence number: the caller has finished all requests of the same
+	// client session with lower numbers. See kinds.ClientSession. It is 0 if RequestID has no
+	// sequence number.
+	Over      uint64
+	Path      []Key  // call chain: the keys whose handlers wait for the answer, outermost first
+	Generated bool   // RequestID was generated, not chosen by the caller; it is retained only for seconds
 	ReadLocal bool   // a read may be answered from the owner's state without asking its replicas
 	Metadata  string // see internal/metadata; at most MaxMetadataBytes bytes
 }
 
-// size returns what a message counts for Limits.HeldBytes. Changes on the way to a feed do not count,
-// because a low limit would stop the feed permanently. Each feed gets one such message at a time.
+// size returns the number of bytes that a message counts against Limits.HeldBytes. Changes being
+// delivered to a feed count as 0, because a low limit would otherwise block the feed permanently.
+// Each feed gets only one such message at a time.
 func (r *Request) size() int {
 	if r.Method == DoneMethod && r.Key.Type == FeedType {
 		return 0
@@ -286,19 +294,19 @@ type Code uint8
 
 const (
 	CodeOK             Code = iota
-	CodeUnavailable         // not run: there was no quorum, or the key was not ready in time; Text names the missing members
+	CodeUnavailable         // not run: no quorum, or the key was not ready in time; Text names the missing members
 	CodeUnknownOutcome      // the call may or may not have taken effect
 	CodeOverloaded          // not run: a limit was reached
 	CodeRejected            // the call is wrong; Text tells how to fix it
 	CodeRedirect            // not run here; Owner is the member to ask, if known
 	CodeApp                 // the handler returned an error (AppCode, Text)
-	CodeStale               // replica: the sender's version is behind the key's fence
+	CodeStale               // replica: the key's quorums changed after the sender's placement version
 	CodeRefused             // replica: a higher epoch is promised
-	CodeNeedFull            // replica: it lacks the state before this commit
+	CodeNeedFull            // replica: it lacks the state that the delta applies to
 	CodeReceiving           // replica: the key is not filled on this member yet
-	CodeMoved               // replica: it is in no replica set that counts for the key at this version
+	CodeMoved               // replica: it is not in the key's current replica sets
 	CodeClosing             // not run: the member is stopping
-	CodeCollected           // replica: it has forgotten its promises for the key, and they may have been higher
+	CodeCollected           // replica: it garbage-collected the key and may have promised a higher epoch
 )
 
 func (c Code) String() string {
@@ -315,7 +323,7 @@ type Result struct {
 	Stamp   Stamp  // stamp of the state that the answer reflects; for a write, the write's own stamp
 	Owner   string // with CodeRedirect
 	Version uint64 // version of the placement that the answer is based on
-	Left    bool   // see Executed.Left; true if it was set for this run of the message or an earlier one
+	Left    bool   // this or an earlier attempt may have left side effects; see Executed.Left
 }
 
 // String returns the placement's version, revision, stage and member sets in short notation.

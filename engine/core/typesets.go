@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// TypeSet lists the actor types whose keys some members may own. It changes when the rollout of a
-// schema version is finished.
+// TypeSet is a set of actor types. A member that refers to it in MemberInfo.Types may own keys of
+// these types. It changes when the rollout of a schema version finishes.
 type TypeSet struct {
 	ID    uint64
 	Names []string // sorted
@@ -18,9 +18,9 @@ func sameTypes(a, b *Placement) bool {
 	return slices.EqualFunc(a.Types, b.Types, func(x, y TypeSet) bool { return x.ID == y.ID && slices.Equal(x.Names, y.Names) })
 }
 
-// knowing covers the actor types that some possible owner of keys cannot run. It maps each of them
-// to the ids of the TypeSets that include it. It is nil if all members can run the same types,
-// which is the usual case and costs nothing.
+// knowing has an entry for each actor type that some potential owner cannot run. It maps the type
+// to the IDs of the TypeSets that include it. In the usual case all members can run all types, and
+// it is nil and costs nothing.
 type knowing map[string][]uint64
 
 func knowingOf(p *placement) knowing {
@@ -63,17 +63,17 @@ func (p *placement) runs(m MemberInfo, typ string) bool {
 	return !partly || m.Types == 0 || slices.Contains(ids, m.Types)
 }
 
-// knownPlace identifies the place of a type's keys in an arc, or of a type's keys that are pinned
-// to a member.
+// knownPlace is the key of the cache cluster.known. It identifies the keys of one type, either in
+// one arc or pinned to one member.
 type knownPlace struct {
 	arc    *placed
 	typ    string
 	member string
 }
 
-// placeKnown returns the place of a key whose type only some members can run. Any member may hold
-// the copies, but only a replica that can run the type may own the key. The result is kept, so that
-// the keys of an arc share it.
+// placeKnown adjusts the location p for a type that only some members can run. For other types it
+// returns p. Any member may hold copies, but the owner must be a replica that can run the type.
+// The result is cached, so that the keys of an arc share it.
 func (c *cluster) placeKnown(p *placed, typ string) *placed {
 	if _, partly := c.placement.knowing[typ]; !partly {
 		return p
@@ -88,8 +88,8 @@ func (c *cluster) placeKnown(p *placed, typ string) *placed {
 	return q
 }
 
-// unknown returns the reason why a key has no owner if none of its replicas can run its type, else
-// "".
+// unknown returns the error text for a key that has no owner because none of its live replicas can
+// run its type. It returns "" if that is not the cause.
 func (c *cluster) unknown(k Key, p *placed) string {
 	if len(p.up) == 0 || c.placement.knowing[k.Type] == nil {
 		return ""
@@ -104,7 +104,7 @@ func (c *cluster) unknown(k Key, p *placed) string {
 		"if `cluster upgrade status` shows a rollout of the type, finish it or undo it", strings.Join(p.up, ", "), k.Type, strings.Join(others, ", "))
 }
 
-// nobody returns the reason why a key has no owner.
+// nobody returns an error text that explains why a key has no owner.
 func (c *cluster) nobody(k Key, p *placed) string {
 	if len(c.placement.Base) == 0 {
 		return "the cluster has not formed yet, so no member holds keys; to see what it waits for, run: cluster status"

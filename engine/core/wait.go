@@ -5,23 +5,26 @@ import (
 	"time"
 )
 
-// maxChangeWait is how long a message waits for a change. Its caller may be gone long before its deadline.
+// maxChangeWait is the maximum time for which a message waits for a state change. The deadline
+// alone is not enough, because the caller may be gone long before it.
 const maxChangeWait = 10 * time.Second
 
-// awaitsChange reports whether a message may wait for long although all is well.
+// awaitsChange reports whether a request is a long poll, which may wait for a long time in normal
+// operation.
 func (r *Request) awaitsChange() bool { return r.Method == WatchMethod || r.Method == WorkMethod }
 
-// wait keeps a message until the state changes, because its handler has found nothing new, see
-// Executed.Waits. The replicas have just confirmed that it saw the newest state. So a message does
-// not wait for long at an owner that another member has replaced: its caller sends it again when its
-// time is up.
+// wait suspends a long poll until the state changes, because its handler found nothing new (see
+// Executed.Waits). The replicas have just confirmed that the handler saw the latest state. If
+// another member takes over the key later, the message is not stuck here for long: its wait times
+// out, and its caller sends it again.
 func (o *owner) wait(a *activation, x *pendingAnswer) {
 	h := x.held
-	// The other half of the room is for messages that do not wait for a change. But one message may
-	// always wait if there is no other, or its caller would ask without end.
+	// Long polls may use only half of the queue capacity; the other half is reserved for other
+	// messages. But a single message may always wait, whatever its size, if nothing else is
+	// queued. Otherwise its caller would retry forever.
 	maxMessages, maxBytes := (o.cfg.Limits.Held+1)/2, max(o.cfg.Limits.HeldBytes/2, h.size())
 	switch {
-	case h.id == 0: // it was answered, because its time was up
+	case h.id == 0: // already answered, because its deadline passed
 		return
 	case !o.total.take(h.size(), maxMessages, maxBytes):
 		o.callers.answer(h, Result{Code: CodeOverloaded, Text: fmt.Sprintf("member %s holds %d messages", o.cfg.Self, o.total.messages.Load())})
@@ -38,11 +41,12 @@ func (o *owner) wait(a *activation, x *pendingAnswer) {
 	o.watchDeadline(a, h.waitEnd())
 }
 
-// waitEnd returns when a message stops waiting for a change. "Nothing is new" is the usual answer, so
-// it must arrive in time on a slow network, too.
+// waitEnd returns when a long poll times out: after 7/8 of the time until its deadline, and after
+// maxChangeWait at most. "No change" is the usual answer, so it must reach the caller before the
+// deadline even on a slow network.
 func (h *held) waitEnd() Time { return min(h.until-(h.until-h.came)/8, h.came.Add(maxChangeWait)) }
 
-// resume puts the messages that wait for a change into the mailbox, to run them again.
+// resume moves the messages that wait for a change back to the mailbox, so that they run again.
 func (o *owner) resume(a *activation) {
 	if len(a.waiting) > 0 {
 		o.waiting -= len(a.waiting)
@@ -51,7 +55,7 @@ func (o *owner) resume(a *activation) {
 	}
 }
 
-// expireWaiting answers the messages that have waited for a change in vain.
+// expireWaiting gives an empty answer to the messages whose wait for a change has timed out.
 func (o *owner) expireWaiting(a *activation) {
 	keep := a.waiting[:0]
 	for _, h := range a.waiting {

@@ -6,31 +6,33 @@ import (
 	"strings"
 )
 
-// When somebody watches keys with a prefix, their owners must announce every change from then on. So
-// the log is told first, and the placement with the new Watched has a new version. Replicas that
-// know that version accept nothing more from an owner that does not. And an owner that learns of it
-// does not commit what was executed before.
+// Once a key prefix is watched, the owners of those keys must publish every change to the watch's
+// feed. So the watch is first committed through Raft, and the placement with the new Watched entry
+// gets a new version. Replicas that know this version reject requests from owners that do not. An
+// owner that learns of the version does not commit what it executed before.
 //
-// So whoever then lists all keys finds those that were changed without an announcement: enough
-// replicas must answer, and each of them knows the version.
+// A listing of all keys made after that point therefore sees every change that was not published:
+// it needs answers from a quorum of replicas, and each of them knows the version.
 //
-// The end of a watch has a new version too, because some owners would otherwise announce changes and
-// others not.
+// Removing a watch also creates a new version. Otherwise some owners would publish changes and
+// others would not.
 
-// FeedType is the type of feeds, see kinds.RunFeed.
+// FeedType is the actor type of feeds, see kinds.RunFeed.
 const FeedType = "@feed"
 
-// Feed returns the key of the feed to which the changes are announced.
+// Feed returns the key of the feed to which changes of the watched keys are published.
 func (w *Watched) Feed() Key { return Key{FeedType, w.Type + "/" + strconv.FormatUint(w.ID, 16)} }
 
-// watch is a Watched and the generation in which this member has learned of it.
+// watch is a Watched together with the generation (cluster.gen) in which this member learned of
+// it.
 type watch struct {
 	Watched
 	gen  uint64
 	feed Key
 }
 
-// watch takes over what is watched. It reports whether that has changed.
+// watch replaces c.watches with the list from a new placement. It reports whether the list has
+// changed.
 func (c *cluster) watch(all []Watched) (changed bool) {
 	old := c.watches
 	c.watches = nil
@@ -47,8 +49,8 @@ func (c *cluster) watch(all []Watched) (changed bool) {
 
 func (w *watch) has(k Key) bool { return w.Type == k.Type && strings.HasPrefix(k.Name, w.Prefix) }
 
-// feeds returns the feeds to which the changes of a key are announced. For a feed, it returns that
-// feed itself, unless it has ended.
+// feeds returns the watches whose feeds must receive the changes of key k. If k is itself a feed,
+// it returns that feed's watch, unless the watch has been removed.
 func (c *cluster) feeds(k Key) (all []Watched) {
 	for i := range c.watches {
 		if w := &c.watches[i]; w.has(k) || w.feed == k {
@@ -58,8 +60,9 @@ func (c *cluster) feeds(k Key) (all []Watched) {
 	return all
 }
 
-// unannounced reports whether an activation has unanswered messages that ran before it knew that its
-// key is watched. Their changes lack the announcement, and their answers may deny the feed.
+// unannounced reports whether an activation has unanswered messages that ran without knowing of a
+// watch on its key that was added after generation gen. Their changes would not be published. If
+// the key is the watch's feed, their answers may wrongly say that the feed does not exist.
 func (o *owner) unannounced(a *activation, gen uint64) bool {
 	if a.executing == nil && a.batch.empty() && a.round == nil {
 		return false
@@ -67,8 +70,9 @@ func (o *owner) unannounced(a *activation, gen uint64) bool {
 	return slices.ContainsFunc(o.watches, func(w watch) bool { return w.gen > gen && (w.has(a.slot.id) || w.feed == a.slot.id) })
 }
 
-// remind has the runner look again at an activation whose changes no feed takes. The feed may have
-// ended, or all its copies may have been lost.
+// remind sends OutboxMethod to an activation that has undelivered changes, so that the runner
+// checks its outbox again. Otherwise the changes could stay there forever: the feed may have been
+// removed, or all copies of the feed may have been lost.
 func (o *owner) remind(s *slot) {
 	if !o.hadFeeds || s.act == nil || !isDue(s.act.pages) {
 		return

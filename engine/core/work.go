@@ -1,30 +1,31 @@
 package core
 
-// work is what an activation needs only while it does something: messages, a batch, a round or a
-// request to other members. Most activations do nothing most of the time, so an activation drops
-// its work when it has finished.
+// work holds the fields that an activation needs only while it is busy with messages, a batch, a
+// round or a request to other members. Most activations are idle most of the time, so an idle
+// activation releases this struct to save memory.
 type work struct {
 	operation
 
 	mailbox   []*held
-	first     [1]*held // room for the mailbox of a key that is not busy
-	watched   Time     // when expireHeld looks at the deadlines; 0: never
-	waiting   []*held  // until the state changes, see owner.wait
+	first     [1]*held // initial backing array of mailbox, which saves an allocation
+	watched   Time     // when expireHeld next checks the deadlines; 0: not scheduled
+	waiting   []*held  // messages that wait for a state change, see owner.wait
 	executing *held
-	execute   *Execute // what the runner has got for that message
+	execute   *Execute // the Execute emitted for that message
 	batch     batch    // executed, not sent
 	round     *round   // sent, not committed; points to sent, or nil
 	sent      round
 
 	committed Stamp  // of the last commit
 	opened    Time   // when the activation became active, or was prepared again
-	wave      uint64 // of the sweep that started it, until its first commit; 0: none
-	ending    string // not "": the reason why it ends once nothing is under way
+	wave      uint64 // startLimiter.wave if the sweep started it, until its first commit; else 0
+	ending    string // if not "", it ends for this reason once its work is finished
 	releasers []releaser
 	wholes    map[string]uint64 // by replica, the last operation in which it was sent the whole state
 }
 
-// begin must be called before an activation does anything. It sets activation.work.
+// begin allocates a.work if the activation is idle. It must be called before any field of work is
+// modified.
 func (o *owner) begin(a *activation) {
 	if a.work != &o.nothing {
 		return
@@ -34,8 +35,8 @@ func (o *owner) begin(a *activation) {
 	a.committed = a.stamp
 }
 
-// rest drops the work of an activation that has nothing to do. Only its state remains, and all
-// replicas have it.
+// rest releases a.work if the activation is idle. Only the actor's state remains, which all
+// replicas have by then.
 func (o *owner) rest(a *activation) {
 	w := a.work
 	if w == &o.nothing || a.state != active || a.full || len(w.mailbox)+len(w.waiting) > 0 || w.executing != nil || !w.batch.empty() ||

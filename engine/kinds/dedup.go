@@ -15,63 +15,67 @@ import (
 	"chainmail/engine/core"
 )
 
-// Memory limits what a key remembers of the requests that have changed it.
+// Memory configures the retention of a key's dedup table.
 type Memory struct {
-	Answers  int           // how many of the last requests are kept with their answers
-	DedupTTL time.Duration // how long ids chosen by callers are kept
+	Answers  int           // number of most recent requests that are kept with their answers
+	DedupTTL time.Duration // retention of idempotency keys chosen by callers
 }
 
-// DefaultDedupTTL is how long a key remembers ids chosen by callers, unless its type sets another
-// time.
+// DefaultDedupTTL is the retention of idempotency keys chosen by callers, unless the actor type
+// sets its own.
 const DefaultDedupTTL = time.Hour
 
-// DedupTable remembers the requests that have changed a key, so that a repeated one is answered and not
-// run again. Its memory consists of pages of the key, which move with the key. When the key is
-// deleted, they stay for at least core.MaxRetryAge. A Window is one activation's view of these
-// pages. Make a new one for each message, unless the last one is Big. After the state was loaded
-// again, always make a new one.
+// DedupTable records the requests that have changed a key, by idempotency key ("id" in this file),
+// so that a retry is answered without running again. The table is stored in pages of the key and
+// moves with it. When the key is deleted, these pages stay for at least core.MaxRetryAge.
 //
-//	page     what it holds                        how long it is kept
+// A DedupTable value is one activation's view of these pages. Create one with NewWindow for each
+// message, unless the previous one reports Big. Always create a new one after the state was
+// reloaded.
+//
+//	page     content                              retention
 //	@req/N   requests with their answers          the last Memory.Answers, and all of the last 7 s
-//	@reqs/N  fingerprints of up to 1024 older ids Memory.DedupTTL, except ids that were drawn
+//	@reqs/N  fingerprints of up to 1024 older ids Memory.DedupTTL; generated ids are not stored
 //
-// Each request is added to the newest page until that page is full. A page is removed when none of
-// its requests needs to keep its answer.
+// Each request is appended to the newest page until that page is full. A page is removed when none
+// of its answers has to be kept any longer.
 //
-// Each key has its own clock. It runs with the monotonic clock of its owner, and the next owner
-// continues from the newest page. So the key's clock may be slow but is never fast: a request is
-// remembered for too long rather than too short a time. The clocks of two members are never
-// compared.
+// Each key has its own clock. It advances with the monotonic clock of the owner, and the next
+// owner continues from the time in the newest page. So the key's clock may be slow but is never
+// fast: a request may be retained too long, but never expires early. The clocks of two members are
+// never compared.
 type DedupTable struct {
 	mem     Memory
 	ahead   core.Time     // the key's time minus the owner's time
-	recent  hashes        // of the ids of requests that have their answers
-	series  []ended       // what their callers have said of their series
+	recent  hashes        // hashes of the ids whose answers are still stored
+	series  []ended       // acknowledged sequence numbers of the sessions of these requests
 	pages   []requestPage // the pages of these requests, the oldest first
 	bytes   int           // size of these pages
-	dropped core.Time     // when the newest forgotten request with a drawn id was run, or later
+	dropped core.Time     // no evicted request with a generated id ran later than this
 	old     []idPage      // pages of older ids, the oldest first
 	ids     int           // number of ids in old
-	strange []string      // names of pages that this version cannot read, see evict
-	newest  []record      // the requests of the newest page; empty: they have to be parsed again
+	strange []string      // names of pages that this version cannot parse; evict deletes them
+	newest  []record      // cached records of the newest page; empty: not cached
 }
 
+// requestPage describes a page of requests with their answers.
 type requestPage struct {
 	name     string
-	first    uint64 // number of its first request; the key has counted them since it was first used
+	first    uint64 // index of its first request, counted since the key was first used
 	requests int
 	size     int
 	last     core.Time // when its newest request was run
-	chosen   bool      // a caller has chosen one of its ids
+	chosen   bool      // at least one of its ids was chosen by a caller, not generated
 }
 
-// ended says which requests of a ClientSession are over.
+// ended is the acknowledged sequence number of one ClientSession.
 type ended struct {
-	series uint64
-	below  uint64    // those with lower numbers
-	at     core.Time // when the newest request of the series was run
+	series uint64    // session ID
+	below  uint64    // all requests with lower numbers have ended
+	at     core.Time // when the session's newest request ran
 }
 
+// idPage describes a page with the fingerprints of older ids, whose answers were dropped.
 type idPage struct {
 	name string
 	last core.Time // when the newest request was run
@@ -81,54 +85,54 @@ type idPage struct {
 const (
 	requestPrefix = core.RequestPrefix + "/"
 	idsPrefix     = core.RequestPrefix + "s/"
-	// MaxRequestID is the largest length of a request id, in bytes.
+	// MaxRequestID is the maximum length of an idempotency key, in bytes.
 	MaxRequestID = 128
-	// MaxKept is the largest answer that is kept. For a larger one only the fact that the request
-	// ran is kept.
+	// MaxKept is the maximum size of a stored answer, in bytes. For a larger answer, the dedup
+	// table only records that the request ran.
 	MaxKept = 64 << 10
 
-	// slack is how much longer a message may have travelled than its sender knows.
+	// slack is a safety margin for transit time of a message that its sender cannot measure.
 	slack = core.Time(2 * time.Second)
-	// unused is the time on the clock of a key that remembers no requests. It has run none for at
-	// least that long, because the requests of a deleted key are kept for longer.
+	// unused is the initial clock value of a key with an empty dedup table. Such a key has run no
+	// request for at least that long, because the dedup table of a deleted key is kept for longer.
 	unused = core.Time(core.MaxRetryAge) + slack
-	// drift limits how much the clocks of a caller and of a key's owner may differ: by one
-	// thousandth of the time that passes.
+	// drift bounds the assumed clock drift between a caller and a key's owner: 1/drift of the
+	// elapsed time.
 	drift = 1000
-	// keepFor is how long a request keeps its answer, even if more than Memory.Answers requests
-	// came after it. Callers repeat a request for 5 s unless they ask for more. At most keepTimes
-	// times Memory.Answers requests are kept this way, with at most keepBytes bytes.
+	// keepFor is how long an answer is kept even if more than Memory.Answers requests came after
+	// it. By default, callers retry for 5 s. This keeps at most keepTimes * Memory.Answers
+	// requests, and at most keepBytes bytes.
 	keepFor   = slack + core.Time(5*time.Second)
 	keepTimes = 256
 	keepBytes = 256 << 10
-	// maxAnswerBytes is the largest size of all requests that are kept with their answers.
+	// maxAnswerBytes is the maximum total size of the requests that are kept with their answers.
 	maxAnswerBytes = 2 << 20
-	// foldFrom is how many requests beyond Memory.Answers gather before their ids are folded into a
-	// page of ids. So one write of that page serves many requests.
+	// foldFrom is how many requests beyond Memory.Answers accumulate before their ids move to an
+	// id page. This amortizes one write of that page over many requests.
 	foldFrom = 64
-	// A page gets no more requests when it has pageRequests of them, or pageBytes bytes. Each
-	// request writes its page again, and each page costs memory and time of its own.
+	// A request page is full at pageRequests requests or pageBytes bytes. This is a trade-off:
+	// each request rewrites its whole page, but each page has a fixed cost in memory and time.
 	pageRequests = 8
 	pageBytes    = 512
-	// idsInPage is how many ids a page has before the next page is begun.
+	// idsInPage is the number of ids at which an id page is full.
 	idsInPage = 1024
-	// maxIDs is the largest number of ids in all pages. When a key has no room for more, new
-	// requests wait until old ids are forgotten.
+	// maxIDs is the maximum number of ids in all id pages. At this limit, new requests with ids
+	// chosen by callers are refused (see Full) until old ids expire.
 	maxIDs  = 1 << 17
 	idBytes = 8
-	// maxDedupPageBytes is the largest size of all these pages. It includes the last request and the last
-	// page of ids, which may exceed the other limits.
+	// maxDedupPageBytes is the maximum total size of the dedup table's pages. It allows for the
+	// last request and the last id page, which may exceed the other limits.
 	maxDedupPageBytes = maxAnswerBytes + 2*MaxKept + maxIDs*idBytes + 128<<10
 )
 
-// This does not compile if the requests that a key remembers do not fit beside its state.
+// Compile-time assertion that the dedup table fits into core.MaxDedupBytes.
 const _ = uint(core.MaxDedupBytes - maxDedupPageBytes)
 
-// idsHead is the size of the time at the beginning of a page of ids. That is when the newest of its
-// requests was run. The sorted fingerprints of the ids follow.
+// idsHead is the size of an id page's header, which holds the time when the page's newest request
+// ran. The sorted fingerprints of the ids follow.
 const idsHead = 8
 
-// Found is what a DedupTable knows of a request.
+// Found is the result of looking up a request in a DedupTable.
 type Found uint8
 
 // Results of DedupTable.Find.
@@ -137,11 +141,11 @@ const (
 	Ran                    // it was run, and its answer is known
 	RanBefore              // it was run, but its answer was not kept
 	Another                // its id was used for a message with another method or body
-	Unknown                // it may have been run, and was forgotten
-	Full                   // it was never run, but the key has no room to remember it now
+	Unknown                // it may have been run, and evicted since
+	Full                   // it was never run, but the table is too full to record it now
 )
 
-// NewWindow reads the DedupTable from the state that a message is run on.
+// NewWindow loads the DedupTable from e.State.
 func NewWindow(e *core.Execute, mem Memory) *DedupTable {
 	w := windows.Get().(*DedupTable)
 	*w = DedupTable{mem: mem, recent: hashes{list: w.recent.list[:0]}, series: w.series[:0], pages: w.pages[:0], old: w.old[:0], newest: w.newest[:0]}
@@ -154,7 +158,7 @@ func NewWindow(e *core.Execute, mem Memory) *DedupTable {
 		if p, rs, ok := parseRequests(w.newest[:0], name, data); ok {
 			w.newest = rs
 			if len(w.pages) == 0 && p.first > 0 {
-				w.dropped = rs[0].at // requests were forgotten, all of them older than this one
+				w.dropped = rs[0].at // earlier requests were evicted, all of them older than this one
 			}
 			w.pages = append(w.pages, p)
 			w.bytes += p.size
@@ -175,22 +179,23 @@ func NewWindow(e *core.Execute, mem Memory) *DedupTable {
 	return w
 }
 
-// windows has the memory of Windows that are not used any more.
+// windows is a pool of unused DedupTables.
 var windows = sync.Pool{New: func() any { return new(DedupTable) }}
 
-// Free makes the memory of a DedupTable available for others. The Window must not be used afterwards.
+// Free returns the DedupTable to a pool. It must not be used afterwards.
 func (w *DedupTable) Free() {
 	w.dropNewest()
 	windows.Put(w)
 }
 
-// dropNewest empties newest. Its records point into a page, and would keep its data in memory.
+// dropNewest clears w.newest. Its records point into a page, and would keep the page's data from
+// being garbage-collected.
 func (w *DedupTable) dropNewest() {
 	clear(w.newest[:cap(w.newest)])
 	w.newest = w.newest[:0]
 }
 
-// mark notes what a request says about its series.
+// mark updates the acknowledged sequence number of the session that r belongs to, if any.
 func (w *DedupTable) mark(r *record) {
 	if r.over == 0 {
 		return
@@ -205,12 +210,12 @@ func (w *DedupTable) mark(r *record) {
 	x.below, x.at = max(x.below, r.over), max(x.at, r.at)
 }
 
-// isOver reports whether the caller of a request has ended it.
+// isOver reports whether the client session has acknowledged the request with this number.
 func (w *DedupTable) isOver(series, number uint64) bool {
 	return slices.ContainsFunc(w.series, func(x ended) bool { return x.series == series && number < x.below })
 }
 
-// pageName returns the name of the page that begins with a request.
+// pageName returns the name of the request page whose first request has the given index.
 func pageName(first uint64) string {
 	if first == 0 {
 		return core.FirstRequestPage
@@ -218,7 +223,7 @@ func pageName(first uint64) string {
 	return fmt.Sprintf("%s%012x", requestPrefix, first)
 }
 
-// pageNumber returns the number of the request with which a page begins.
+// pageNumber is the inverse of pageName.
 func pageNumber(name string) (first uint64, ok bool) {
 	if name == core.FirstRequestPage {
 		return 0, true
@@ -231,12 +236,11 @@ func pageNumber(name string) (first uint64, ok bool) {
 	return first, err == nil
 }
 
-// Big reports whether the key remembers so many requests that the DedupTable should be kept for the
-// next message. Otherwise a new one takes little time, and the memory of most keys is more
-// precious.
+// Big reports whether the table is large enough to be worth caching for the next message. A small
+// table is cheap to load again, and not caching it saves memory for most keys.
 func (w *DedupTable) Big() bool { return len(w.pages) > 1 || len(w.old) > 0 }
 
-// parseRequests reads a page of requests into room.
+// parseRequests decodes a request page, and appends its records to buf.
 func parseRequests(buf []record, name string, data []byte) (p requestPage, rs []record, ok bool) {
 	if p.first, ok = pageNumber(name); !ok {
 		return p, nil, false
@@ -261,8 +265,9 @@ func parseIDs(name string, data []byte) (idPage, bool) {
 
 const ms = core.Time(time.Millisecond)
 
-// Times are written in milliseconds. Their first bytes are then the same in many pages, which makes
-// transfers smaller. A time is at most latest, so that sums stay in range whatever a page holds.
+// latest is the maximum stored time, in milliseconds. Decoded times are clamped to it, so that
+// arithmetic cannot overflow whatever a page holds. With millisecond precision, the leading bytes
+// of a time are the same in many pages, which makes transfers smaller.
 const latest = 1 << 41
 
 func timeOf(b []byte) core.Time { return timeFrom(binary.BigEndian.Uint64(b)) }
@@ -273,13 +278,14 @@ func appendTime(dst []byte, t core.Time) []byte {
 	return binary.BigEndian.AppendUint64(dst, uint64(max(t, 0)/ms))
 }
 
-// DedupTTL returns how long ids are remembered.
+// DedupTTL returns the retention of idempotency keys chosen by callers.
 func (w *DedupTable) DedupTTL() time.Duration { return w.mem.DedupTTL }
 
 // now returns the time on the key's clock.
 func (w *DedupTable) now(e *core.Execute) core.Time { return e.Now + w.ahead }
 
-// Find looks for an earlier run of a message. With Ran, it also returns the earlier outcome.
+// Find looks up the idempotency key of message e. If the result is Ran, it also returns the stored
+// outcome.
 func (w *DedupTable) Find(e *core.Execute) (*core.Executed, Found) {
 	if r, ok := w.find(e.State, e.RequestID); ok {
 		return answerOf(e, r)
@@ -287,7 +293,7 @@ func (w *DedupTable) Find(e *core.Execute) (*core.Executed, Found) {
 	now, ago := w.now(e), core.Time(e.Tried)
 	switch {
 	case e.Over > 0 && w.isOver(numberOf(e.RequestID)):
-		return nil, Unknown // the message was held up, and may have been run and forgotten; nobody waits for its answer
+		return nil, Unknown // a delayed message: it may have run and been evicted; nobody waits for it
 	case e.Generated && ago <= 0:
 		return nil, New
 	case w.has(e.State, e.RequestID):
@@ -305,8 +311,9 @@ func dataOf(state core.Pages, name string) []byte {
 	return data
 }
 
-// covers reports whether a request that was not found can never have run. That is so if it was
-// first sent after everything that the key has forgotten. ago is the time since then.
+// covers reports whether the table reaches back far enough to prove that a request it does not
+// contain has never run. That is so if the request was first sent after every evicted request. ago
+// is the time since it was first sent.
 func (w *DedupTable) covers(now, ago core.Time, generated bool) bool {
 	if generated {
 		return ago <= now-w.dropped-slack
@@ -314,7 +321,7 @@ func (w *DedupTable) covers(now, ago core.Time, generated bool) bool {
 	return ago+ago/drift <= min(now-slack, core.Time(w.mem.DedupTTL))
 }
 
-// find returns the record of a request whose answer may still be known.
+// find returns the record for id from the request pages, if it is still there.
 func (w *DedupTable) find(state core.Pages, id string) (record, bool) {
 	hash := maphash.String(seed, id)
 	if !w.recent.has(hash) {
@@ -334,6 +341,7 @@ func (w *DedupTable) find(state core.Pages, id string) (record, bool) {
 	return record{}, false
 }
 
+// answerOf rebuilds the outcome of message e from the record with the same id.
 func answerOf(e *core.Execute, r record) (*core.Executed, Found) {
 	switch {
 	case r.sum != sumOf(e, r.flags&flagGenerated != 0):
@@ -348,13 +356,13 @@ func answerOf(e *core.Execute, r record) (*core.Executed, Found) {
 		x.AppCode, x.Body, x.Text = binary.BigEndian.Uint16(body), bytes.Clone(body[3:end]), string(body[end:])
 		return x, Ran
 	}
-	x.Body = bytes.Clone(body) // copied, because the caller may change the answer but nobody may change the page
+	x.Body = bytes.Clone(body) // the caller may modify the answer, but the page must stay immutable
 	return x, Ran
 }
 
 // sumOf returns a checksum of a message's method and body, to detect different messages with the
-// same id. That is a mistake of the caller, so 32 bits are enough. A drawn id belongs to only one
-// message. Its body is left out, because members of different versions may encode the same message
+// same id. That is a bug in the caller, so 32 bits are enough. A generated id is never reused. For
+// it the body is left out, because members of different versions may encode the same message
 // differently.
 func sumOf(e *core.Execute, generated bool) uint32 {
 	if generated {
@@ -363,14 +371,14 @@ func sumOf(e *core.Execute, generated bool) uint32 {
 	return core.PageSum(e.Method, e.Body)
 }
 
-// fingerprint returns a hash that stands for an id. A new id has the same fingerprint as one of
-// 2^17 others once in 10^14 cases.
+// fingerprint returns the 64-bit hash that an id page stores in place of an id. The probability
+// that a new id collides with one of 2^17 others is about 1 in 10^14.
 func fingerprint(id []byte) uint64 {
 	sum := sha256.Sum256(id)
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// seed belongs to the hashes in DedupTable.recent.
+// seed is the seed of the hashes in DedupTable.recent.
 var seed = maphash.MakeSeed()
 
 // has reports whether an id is in one of the pages of older ids.
@@ -397,8 +405,8 @@ func (w *DedupTable) has(state core.Pages, id string) bool {
 	return false
 }
 
-// Note adds to the outcome of a message the changes that store it, and those that remove requests
-// that need not be remembered any more.
+// Note records message e and its outcome x in the table. It appends to x.Changes the page changes
+// that store the request, and those that evict expired requests.
 func (w *DedupTable) Note(e *core.Execute, x *core.Executed) {
 	now := w.now(e)
 	var parts [2 * MaxRequestID]byte
@@ -416,8 +424,8 @@ func (w *DedupTable) Note(e *core.Execute, x *core.Executed) {
 	x.Changes = w.evict(e.State, now, append(x.Changes, core.Change{Name: p.name, Data: data}))
 }
 
-// nextPage returns the page for the next request, its present data without the requests that are over,
-// and the epoch of the last request in it.
+// nextPage returns the page to append the next request to, the page's current data without
+// acknowledged requests, and the epoch of the last record in that data.
 func (w *DedupTable) nextPage(state core.Pages) (p *requestPage, data, epoch []byte) {
 	next := uint64(0)
 	if n := len(w.pages); n > 0 {
@@ -448,8 +456,9 @@ func (w *DedupTable) nextPage(state core.Pages) (p *requestPage, data, epoch []b
 	return &w.pages[len(w.pages)-1], nil, nil
 }
 
-// open returns the requests of a page that are not over. The first one stays if earlier pages were
-// removed, because it shows when.
+// open returns the records of a page that their sessions have not acknowledged. If earlier pages
+// were evicted, the first record always stays, because NewWindow derives DedupTable.dropped from
+// its time.
 func (w *DedupTable) open(p *requestPage, rs []record) []record {
 	stay := 0
 	if p.first > 0 {
@@ -459,7 +468,7 @@ func (w *DedupTable) open(p *requestPage, rs []record) []record {
 	return rs[:stay+len(open)]
 }
 
-// keep removes all requests of the newest page but those listed.
+// keep updates w.recent and p, the newest page, after its records were reduced to rs.
 func (w *DedupTable) keep(p *requestPage, rs []record) {
 	if len(rs) == p.requests {
 		return
@@ -471,7 +480,8 @@ func (w *DedupTable) keep(p *requestPage, rs []record) {
 	p.requests = len(rs)
 }
 
-// evict adds the changes that remove what need not be remembered any more.
+// evict appends to out the changes that remove what is past its retention. Ids chosen by callers
+// move from evicted request pages to an id page.
 func (w *DedupTable) evict(state core.Pages, now core.Time, out []core.Change) []core.Change {
 	var older []uint64
 	last := core.Time(0)
@@ -509,13 +519,13 @@ func (w *DedupTable) evict(state core.Pages, now core.Time, out []core.Change) [
 	return out
 }
 
-// expired reports whether the oldest page of ids need not be remembered any more.
+// expired reports whether the oldest id page is past its retention.
 func (w *DedupTable) expired(now core.Time) bool {
 	return len(w.old) > 0 && now-w.old[0].last > core.Time(w.mem.DedupTTL)+2*slack
 }
 
-// tooMany reports whether the requests of the oldest page need not keep their answers. The newest
-// page always stays.
+// tooMany reports whether the oldest request page may be evicted, because of its age or the limits
+// on number and size. The newest page always stays.
 func (w *DedupTable) tooMany(now core.Time) bool {
 	if len(w.pages) < 2 {
 		return false
@@ -528,8 +538,8 @@ func (w *DedupTable) tooMany(now core.Time) bool {
 	return n-p.requests >= maximum && (w.bytes > keepBytes || now-p.last >= keepFor)
 }
 
-// fold adds the fingerprints of requests to the newest page of ids, or to a new page if that one is
-// full. last is when the newest of these requests was run.
+// fold adds the fingerprints in older to the newest id page, or to a new page if that one is full.
+// last is when the newest of these requests ran.
 func (w *DedupTable) fold(state core.Pages, older []uint64, last core.Time) core.Change {
 	ids := make([]uint64, 0, idsInPage)
 	if n := len(w.old); n == 0 || w.old[n-1].ids >= idsInPage {

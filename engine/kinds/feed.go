@@ -11,52 +11,58 @@ import (
 	"chainmail/internal/binenc"
 )
 
-// A feed has the last changes of all keys with a prefix. It is a key of type core.FeedType:
+// A feed is a log of the recent changes of all keys with a prefix. It is a key of type
+// core.FeedType:
 //
-//	page              what it holds
-//	feed              see feed
+//	page              content
+//	feed              the header, see type feed
 //	@past/N           an entry: a key and some of its changes, as for ParseEvents
-//	@past.work/KEY    a key that may have changes that the feed lacks, see task
+//	@past.work/KEY    a task: a key whose outbox may have pending changes
 //
-// Owners of keys tell the feed which keys are due. For each task, a collector takes the
-// news of the key and brings them here. They count only if nobody has brought others meanwhile. So
-// any number of collectors may work at the same time, at any members, and repeat what they do.
+// The owner of a key notifies the feed when the key is due, that is, has pending changes in its
+// outbox. The feed stores a task for it. For each task, a collector fetches the pending changes
+// from the key and delivers them to the feed. The feed ignores a delivery if another one for that
+// key was accepted in the meantime. So any number of collectors may run concurrently, on any
+// members, and may retry.
 //
 //	owner of a key ──@due──► feed ──@work──► collector ──@news──► owner of the key
 //	                          ▲                 │
 //	                          └─────@done───────┘
 //
-// A task ends when its key has heard that the feed has its changes, and has no others. Until then the
-// task knows which changes the feed has. So the feed never takes a change twice.
+// A task ends when its key has received the acknowledgement and has no further pending changes.
+// Until then, the task records the last change that the feed has, so the feed never accepts a
+// change twice.
 
 // Methods of a feed, besides core.WatchMethod.
 const (
-	FeedDue  = "@due"          // the output of AppendDue
-	FeedWork = core.WorkMethod // the name of the last task that the collector has got, or nothing; the answer is for ParseTasks
-	FeedDone = core.DoneMethod // the output of AppendDone
-	FeedTail = "@tail"         // the answer is for ParsePosition
+	FeedDue  = "@due"          // adds tasks; the body is encoded by AppendDue
+	FeedWork = core.WorkMethod // lists the tasks after the task name in the body, if any; see ParseTasks
+	FeedDone = core.DoneMethod // delivers changes; the body is encoded by AppendDone
+	FeedTail = "@tail"         // returns the end position; see ParsePosition
 )
 
-// FeedBatch is the size from which on a message to or from a feed takes no further entry.
+// FeedBatch is a soft limit on the size of a message to or from a feed, in bytes. Once it is
+// reached, no further entry is added.
 const FeedBatch = 1 << 20
 
 const (
 	feedPage   = "feed"
 	workPrefix = core.HistoryPrefix + ".work/"
-	// workBytes bounds the tasks. When there are too many, owners tell the feed later.
+	// workBytes is the maximum total size of the tasks. Beyond it, FeedDue fails and owners retry
+	// later.
 	workBytes = core.MaxOutboxBytes / 2
-	// entryShift leaves 2^16 numbers for the changes of an entry.
+	// entryShift is the number of low bits of a position that count the changes within an entry.
 	entryShift = 16
-	// tasksAtOnce is how many tasks a collector gets.
+	// tasksAtOnce is the maximum number of tasks in one answer to FeedWork.
 	tasksAtOnce = 64
 )
 
-// feed is what a feed knows about its entries. A position in the feed is a stamp with its epoch. Its
-// sequence number is that of an entry, and in the lowest bits how many changes of the entry come
-// before the position.
+// feed is the header of a feed. A position in the feed is encoded as a stamp with the epoch born.
+// The high bits of its sequence number are the number of an entry. The low entryShift bits are the
+// number of changes in that entry that come before the position.
 type feed struct {
-	born        core.Epoch // when it was first written; a feed that was lost begins again with another one
-	first, next uint64     // entries that are kept, and the next one
+	born        core.Epoch // epoch of the first write; differs after a feed was lost and recreated
+	first, next uint64     // numbers of the oldest kept entry and of the next entry
 	bytes, work uint64     // sizes of the entries and of the tasks
 }
 
@@ -84,11 +90,11 @@ func (f *feed) position(entry uint64) core.Stamp {
 
 func entryName(n uint64) string { return fmt.Sprintf("%s/%012x", core.HistoryPrefix, n) }
 
-// task is a key that may have changes that the feed lacks.
+// task records that a key's outbox may have pending changes for the feed.
 type task struct {
 	key   string
-	told  core.Stamp // the last change of the key that this task has brought; zero: none
-	since core.Stamp // of the feed when told was set; what a collector has asked before that is outdated
+	told  core.Stamp // last change of the key delivered under this task; zero: none
+	since core.Stamp // the feed's stamp when told was set; deliveries for an older task are stale
 }
 
 func taskName(key string) string {
@@ -106,7 +112,8 @@ func (t *task) page() core.Change {
 	return core.Change{Name: taskName(t.key), Data: appendStamp(appendStamp(b, t.told), t.since)}
 }
 
-// put changes or adds a task. Its page gets a new stamp, so that no collector that has it now can end it.
+// put adds or updates a task. Its page gets a new stamp, so a collector that read the task earlier
+// cannot end it.
 func (f *feed) put(e *core.Execute, x *core.Executed, t task) {
 	ch := t.page()
 	if old, ok := e.State.Get(ch.Name); ok {
@@ -116,7 +123,7 @@ func (f *feed) put(e *core.Execute, x *core.Executed, t task) {
 	x.Changes = append(x.Changes, ch)
 }
 
-// RunFeed runs a message of type core.FeedType.
+// RunFeed handles a message to a key of type core.FeedType.
 func RunFeed(e *core.Execute) *core.Executed {
 	f, x := feedOf(e)
 	if len(e.Feeds) == 0 {
@@ -144,8 +151,9 @@ func RunFeed(e *core.Execute) *core.Executed {
 	return x
 }
 
-// unwatched answers for a feed that has ended, and removes it. This member may also not have heard of a new
-// one yet. Then there is nothing to remove.
+// unwatched fails a message to a feed that is not in the placement. Either the feed has ended, and
+// its state is deleted. Or it is new and this member has not learned of it yet, and there is
+// nothing to delete.
 func unwatched(e *core.Execute, x *core.Executed) {
 	x.AppCode, x.Text, x.Body = Internal, fmt.Sprintf("%s is not known here", e.Key), []byte("unavailable") // see calls.ErrorClass
 	if e.Method == core.WatchMethod {
@@ -156,8 +164,8 @@ func unwatched(e *core.Execute, x *core.Executed) {
 	}
 }
 
-// AppendDue encodes a message with which an owner tells a feed that a key is due. One message may have
-// several keys.
+// AppendDue appends a key to the body of a FeedDue message, which notifies a feed that the key has
+// pending changes. One message may have several keys.
 func AppendDue(b []byte, key string) []byte {
 	return binenc.Append(b, key)
 }
@@ -175,8 +183,8 @@ func (f *feed) due(e *core.Execute, x *core.Executed) {
 	}
 }
 
-// tasks answers a collector with the tasks after the last one that it has got. It begins again after the
-// last task of all.
+// tasks handles FeedWork. It returns the tasks after the last one that the collector has received,
+// and wraps around at the end.
 func (f *feed) tasks(e *core.Execute, x *core.Executed) {
 	if x.Body = f.tasksAfter(e.State, string(e.Body)); len(x.Body) == 0 {
 		x.Body = f.tasksAfter(e.State, "")
@@ -197,7 +205,7 @@ func (f *feed) tasksAfter(state core.Pages, name string) (b []byte) {
 	return b
 }
 
-// tail answers with the position after the last entry.
+// tail handles FeedTail. It returns the position after the last entry.
 func (f *feed) tail(e *core.Execute, x *core.Executed) {
 	if _, ok := e.State.Get(feedPage); !ok {
 		x.Changes = append(x.Changes, f.page())
@@ -214,8 +222,8 @@ func ParsePosition(b []byte) (core.Stamp, error) {
 	return core.Stamp{}, appErr(Internal, "cannot decode %d bytes as a position in a feed", len(b))
 }
 
-// entries answers a watcher, see Follower.Next. The answer has the position to continue from, and the
-// entries of the watcher's keys before it, each with its number.
+// entries handles a watcher's request, see Follower.Next. The answer is the position to continue
+// from, followed by the entries up to there that match the watcher's prefix, each with its number.
 func (f *feed) entries(e *core.Execute, x *core.Executed) {
 	r := newReader(e.Body)
 	prefix, from := r.Bytes(), r.stamp()
@@ -237,7 +245,8 @@ func (f *feed) entries(e *core.Execute, x *core.Executed) {
 	x.Body = append(appendStamp(nil, f.position(n)), entries...)
 }
 
-// done takes what a collector brings, see AppendDone. It ignores what is outdated.
+// done handles FeedDone. It appends the changes that a collector delivers, and ends the tasks of
+// keys that have none. It ignores stale deliveries. See AppendDone.
 func (f *feed) done(e *core.Execute, x *core.Executed) {
 	type result struct {
 		task
@@ -263,7 +272,7 @@ func (f *feed) done(e *core.Execute, x *core.Executed) {
 		}
 	}
 	had := f.next
-	if lost { // no watcher can continue from before this
+	if lost { // the feed has a gap, so invalidate all earlier positions
 		for f.first < had {
 			f.drop(e, x)
 		}
@@ -277,7 +286,8 @@ func (f *feed) done(e *core.Execute, x *core.Executed) {
 	}
 }
 
-// add adds an entry. had is the number of the first one that this message has added.
+// add appends an entry, and drops old ones to stay within historyBytes. had is the number of the
+// first entry added by the current message. Entries from there on are not dropped.
 func (f *feed) add(e *core.Execute, x *core.Executed, data []byte, had uint64) {
 	name := entryName(f.next)
 	size := uint64(core.PageSize(name, data))
@@ -298,7 +308,7 @@ func (f *feed) drop(e *core.Execute, x *core.Executed) {
 	x.Changes = append(x.Changes, core.Change{Name: name, Delete: true})
 }
 
-// Task is the work on one key that may have changes that a feed lacks.
+// Task tells a collector to fetch the pending changes of one key for a feed.
 type Task struct {
 	Name  string
 	Key   string
@@ -306,7 +316,8 @@ type Task struct {
 	told  core.Stamp
 }
 
-// ParseTasks decodes the answer to FeedWork. It has no tasks if there was no work for a while.
+// ParseTasks decodes the answer to FeedWork. It returns no tasks if the request timed out without
+// work.
 func ParseTasks(b []byte) (out []Task, err error) {
 	r := newReader(b)
 	for r.More() {
@@ -318,10 +329,11 @@ func ParseTasks(b []byte) (out []Task, err error) {
 	return out, nil
 }
 
-// Message returns the message with core.OutboxMethod that the task's key has to get.
+// Message returns the body of the core.OutboxMethod message to send to the task's key.
 func (t *Task) Message(feed uint64) []byte { return appendTake(nil, feed, t.told) }
 
-// AppendDone encodes the answer of a task's key for FeedDone. One message may have several.
+// AppendDone appends a key's answer to Task.Message to the body of a FeedDone message. One message
+// may have several answers.
 func AppendDone(b []byte, t *Task, answer []byte) []byte {
 	b = binenc.Append(appendStamp(b, t.stamp), t.Name)
 	return binenc.Append(b, answer)

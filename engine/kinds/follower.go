@@ -7,35 +7,38 @@ import (
 	"chainmail/internal/binenc"
 )
 
-// Follower puts together what a watcher of all keys with a prefix sees. A new watcher takes these steps:
+// Follower computes the events of a prefix watch from the current states of the keys and the
+// entries of their feed. A new watcher takes these steps:
 //
-//  1. It notes the end of the feed, see NewFollower.
-//  2. It reads the present state of each key, see Read.
-//  3. It waits until the feed has all changes in these states, see AppendAwait.
-//  4. It notes the end of the feed again, see AllRead.
+//  1. It records the end position of the feed, see NewFollower.
+//  2. It reads the current state of each key, see Read.
+//  3. It waits until the feed has all changes that these states include, see AppendAwait.
+//  4. It records the end position of the feed again, see AllRead.
 //  5. It follows the feed from the first position on, see Follow.
 //
-// Between the two positions, the Follower leaves out the changes that are part of the states. Another
-// process could not do that, so there are no tokens before the second position. The last event is held
-// back until then, and gets the first token.
+// Between the two positions, the Follower skips changes that the states of step 2 already include.
+// A watcher that resumed in another process would not know these states, so no resume token is
+// issued before the second position. The latest event is buffered until then, and carries the
+// first token.
 type Follower struct {
 	prefix  string
 	at      core.Stamp            // position in the feed
-	read    map[string]core.Stamp // of the states that were read; nil after the second position
+	read    map[string]core.Stamp // stamps of the states read in step 2; nil after the second position
 	settled core.Stamp            // the second position; zero before AllRead
-	held    *Change
+	held    *Change               // the buffered event, or nil
 }
 
-// Change is an event of one of many keys.
+// Change is one event of a prefix watch.
 type Change struct {
 	Key   string // "": nothing has changed, but there is a newer token
-	Token string // "": the present states are not complete yet
+	Token string // resume token; "": the initial states are not complete yet
 	Stamp core.Stamp
-	Lost  bool              // the state has to be read from the key, which may have a later one
+	Lost  bool              // State is missing; read it from the key, which may have a newer one
 	State map[string][]byte // empty: the key has no state
 }
 
-// NewFollower returns a Follower that reads all keys first. end is the answer to FeedTail.
+// NewFollower returns a Follower for a watcher that starts by reading the current state of all
+// keys. end is the position returned by FeedTail.
 func NewFollower(prefix string, end core.Stamp) *Follower {
 	return &Follower{prefix: prefix, at: end, read: map[string]core.Stamp{}}
 }
@@ -45,7 +48,8 @@ func Resume(prefix string, at core.Stamp) *Follower {
 	return &Follower{prefix: prefix, at: at, settled: at}
 }
 
-// tokenMark begins the tokens of a feed, so that they are not taken for stamps of a key.
+// tokenMark is the prefix of a feed's resume tokens. It keeps them from being mistaken for the
+// stamps of a single key.
 const tokenMark = "all-"
 
 // ParseToken returns the position in the token of a Change.
@@ -57,7 +61,8 @@ func ParseToken(token string) (core.Stamp, error) {
 	return core.Stamp{}, appErr(BadRequest, "%q is not a token from watching a prefix; those begin with %q", token, tokenMark)
 }
 
-// Read takes the state of a key. It returns the events that can be shown now.
+// Read records the current state of a key (step 2). It returns the events that are ready for
+// delivery.
 func (f *Follower) Read(key string, s State) []Change {
 	if s.changed {
 		f.read[key] = s.Stamp
@@ -68,13 +73,14 @@ func (f *Follower) Read(key string, s State) []Change {
 	return f.show(Change{Key: key, Stamp: s.Stamp, State: s.Pages})
 }
 
-// AllRead takes the second position. It returns the events that can be shown now.
+// AllRead records the feed's end position after all keys were read (step 4). It returns the events
+// that are ready for delivery.
 func (f *Follower) AllRead(end core.Stamp) []Change {
 	f.settled = end
 	return f.release()
 }
 
-// Next returns the message with core.WatchMethod that the feed has to get.
+// Next returns the body of the next core.WatchMethod message to send to the feed.
 func (f *Follower) Next() []byte { return appendStamp(binenc.Append(nil, f.prefix), f.at) }
 
 // FollowedPrefix returns the prefix in a message of Follower.Next.
@@ -83,13 +89,15 @@ func FollowedPrefix(message []byte) string {
 	return r.Text()
 }
 
-// NextAfter returns what Follower.Next will return after an answer of the feed that is not empty.
+// NextAfter returns what Follower.Next will return once the given answer of the feed has been
+// processed. The answer must not be empty.
 func NextAfter(prefix string, answer []byte) []byte {
 	r := newReader(answer)
 	return Resume(prefix, r.stamp()).Next()
 }
 
-// Follow takes the answer of the feed to Next. It returns the events that can be shown now.
+// Follow processes the feed's answer to the message from Next. It returns the events that are
+// ready for delivery.
 func (f *Follower) Follow(answer []byte) (out []Change, err error) {
 	if len(answer) == 0 {
 		return f.release(), nil
@@ -107,7 +115,7 @@ func (f *Follower) Follow(answer []byte) (out []Change, err error) {
 		for i, event := range events {
 			state = event.Apply(state)
 			if after := n<<entryShift + uint64(i+1); after > f.at.Seq && f.read[key].Less(event.Stamp) {
-				if f.at.Seq = after; i == len(events)-1 { // so the token outlives this entry
+				if f.at.Seq = after; i == len(events)-1 { // the token stays valid if this entry is dropped
 					f.at.Seq = (n + 1) << entryShift
 				}
 				out = append(out, f.show(Change{Key: key, Stamp: event.Stamp, Lost: event.Lost, State: state})...)
@@ -121,8 +129,8 @@ func (f *Follower) Follow(answer []byte) (out []Change, err error) {
 	return out, nil
 }
 
-// show returns the event that was held back, and holds this one back instead. Once there are tokens,
-// it returns this one.
+// show buffers c and returns the previously buffered event. Once resume tokens are issued, it also
+// returns c immediately.
 func (f *Follower) show(c Change) (out []Change) {
 	if f.held != nil {
 		out = append(out, *f.held)
@@ -131,8 +139,8 @@ func (f *Follower) show(c Change) (out []Change) {
 	return append(out, f.release()...)
 }
 
-// release returns the present token, with the event that was held back. It returns nil if there is no
-// token yet.
+// release returns the buffered event, or an empty one, with the current resume token. It returns
+// nil until the Follower has reached the second position.
 func (f *Follower) release() []Change {
 	if f.settled.IsZero() || f.at.Less(f.settled) {
 		return nil

@@ -2,14 +2,15 @@ package kinds
 
 import "slices"
 
-// hashes has the hashes of a key's recent requests, the oldest first. A key that is busy has up to
-// thousands of them, so they are also counted in a map. Most keys have a few, and no map.
+// hashes is a queue of the hashes of a key's recent idempotency keys, oldest first. A busy key can
+// have thousands, so a long list is also indexed by a map for fast lookup. Most keys have only a
+// few, and no map.
 type hashes struct {
 	list  []uint64
-	count map[uint64]int // nil: the list is short
+	count map[uint64]int // occurrences of each hash in list; nil while the list is short
 }
 
-// countFrom is the length of a list from which its hashes are counted.
+// countFrom is the list length at which the count map is built.
 const countFrom = 64
 
 func (h *hashes) add(x uint64) {

@@ -12,40 +12,42 @@ import (
 	"chainmail/internal/binenc"
 )
 
-// All types have core.WatchMethod, which returns what has changed in a key since a stamp. The first
-// such message begins the key's history, and Record adds each later change to it. The history
-// consists of pages of the key, which are committed with the changes and move with the key:
+// All types have core.WatchMethod, which returns the changes of a key since a stamp. The first
+// such message starts the key's history, and Record adds each later change to it. The history is
+// an undo log. It is stored in pages of the key, so it is committed with the changes and moves
+// with the key:
 //
-//	page     what it holds
-//	@past    see history
-//	@past/N  the pages of the state that a change has replaced, as they were before
+//	page     content
+//	@past    the header, see type history
+//	@past/N  one change: the previous content of the pages that it replaced
 //
-// So the states after all these changes can be built from the present one. The oldest changes are
-// dropped when there are too many. The history ends when all changes are dropped that it had when
-// somebody last asked. Nobody could continue from it any more. The engine ends it after an hour
-// without a watcher.
+// Earlier states are rebuilt by undoing changes, starting from the current state. The oldest
+// changes are dropped when a limit is reached. The history is deleted once it has dropped changes
+// made after the last watch request, because no watcher could resume from it any more. The engine
+// also deletes it after an hour without a watcher.
 
 const (
 	// maxHistoryChanges and historyBytes bound the changes that a key keeps.
 	maxHistoryChanges = 1024
 	historyBytes      = core.MaxHistoryBytes - 4<<10
 	changeBytes       = historyBytes - 1<<10
-	// historyBytesWithOutbox replaces historyBytes if feeds may lack changes of the key, which take room too.
+	// historyBytesWithOutbox replaces historyBytes while the key has feeds, whose outboxes need
+	// part of the budget.
 	historyBytesWithOutbox = historyBytes / 2
-	// eventsBytes is the size of the events in an answer from which on the others are left to the
-	// next one.
+	// eventsBytes is a soft limit on the size of the events in one answer. Once it is exceeded,
+	// the remaining events are left for the next request.
 	eventsBytes = 256 << 10
 )
 
-// history is what a key knows about the changes that it keeps.
+// history is the header of a key's undo log.
 type history struct {
-	name  string     // the names of the pages with its changes begin with it
+	name  string     // name prefix of the pages that hold the changes
 	since core.Stamp // every change after this one is kept
-	alias core.Stamp // a later stamp of the state at since, which a watcher may have as its token
+	alias core.Stamp // a later stamp for the same state as since; also valid as a resume token
 	first uint64     // number of the oldest change that is kept
 	next  uint64     // number of the next change
-	asked uint64     // no watcher has asked while next was above this
-	bytes uint64     // size of the pages
+	asked uint64     // upper bound of next at the time of the last watch request
+	bytes uint64     // total size of the pages that hold the changes
 }
 
 func (h *history) page() core.Change {
@@ -73,7 +75,7 @@ func (r *reader) history(name string) history {
 
 func (h *history) changeName(n uint64) string { return fmt.Sprintf("%s/%012x", h.name, n) }
 
-// changes returns the pages with the changes after a stamp, the newest first.
+// changes returns the pages that hold the changes after from, newest first.
 func (h *history) changes(state core.Pages, from core.Stamp) (out []core.Page) {
 	for n := h.next; n > h.first; n-- {
 		p, _ := state.Get(h.changeName(n - 1))
@@ -85,8 +87,9 @@ func (h *history) changes(state core.Pages, from core.Stamp) (out []core.Page) {
 	return out
 }
 
-// SchemaPage names the form of a state. Watchers need it to read the other pages. A state of form 0 has
-// it only if it has no other page, because a key exists whatever its value is.
+// SchemaPage is the page that holds the schema version of a state. Watchers need it to decode the
+// other pages. With schema version 0, it is stored only if the state has no other page, so that
+// the key exists whatever its value is.
 const SchemaPage = "@form"
 
 // SchemaVersion returns the schema version in which a state is stored.
@@ -99,8 +102,8 @@ func SchemaVersion(state core.Pages) int {
 // isOwn reports whether a page belongs to the state that watchers see.
 func isOwn(page string) bool { return !strings.HasPrefix(page, "@") || page == SchemaPage }
 
-// Record adds the changes of a message to the history of its key, if the key has one, and to what
-// feeds lack of the key. It reports whether the feeds in e.Feeds must be told that they lack something.
+// Record adds the changes of a message to the key's history, if it has one, and to the outboxes of
+// its feeds. It reports whether the feeds in e.Feeds must be notified of pending changes.
 func Record(e *core.Execute, x *core.Executed) (due bool) {
 	if len(x.Changes) == 0 {
 		return false
@@ -119,7 +122,7 @@ func Record(e *core.Execute, x *core.Executed) (due bool) {
 	return announce(e, x, names)
 }
 
-// touched returns the names of the pages of the state that a message has changed.
+// touched returns the sorted names of the watcher-visible pages that a message has changed.
 func touched(e *core.Execute, x *core.Executed) (names []string) {
 	for _, ch := range x.Changes {
 		switch {
@@ -151,7 +154,7 @@ func (h *history) record(e *core.Execute, x *core.Executed, names []string) {
 	for h.first < h.next && (h.next-h.first == maxHistoryChanges || h.bytes+size > maximum) {
 		drop()
 	}
-	if h.first > h.asked { // nobody could continue from any of these changes
+	if h.first > h.asked { // no watcher could resume from this history, so delete it
 		for h.first < h.next {
 			drop()
 		}
@@ -163,7 +166,7 @@ func (h *history) record(e *core.Execute, x *core.Executed, names []string) {
 	x.Changes = append(x.Changes, core.Change{Name: name, Data: data}, h.page())
 }
 
-// drop returns the change that removes the oldest change that is kept.
+// drop removes the oldest entry from h, and returns the page change that deletes it.
 func (h *history) drop(state core.Pages) core.Change {
 	name := h.changeName(h.first)
 	p, _ := state.Get(name)
@@ -173,8 +176,8 @@ func (h *history) drop(state core.Pages) core.Change {
 	return core.Change{Name: name, Delete: true}
 }
 
-// before encodes pages as they are before a change. The result is empty if they are too large to be
-// kept.
+// before encodes the undo record of a change: the named pages as they are in state. The result is
+// empty if it would exceed changeBytes.
 func before(state core.Pages, names []string) []byte {
 	var b []byte
 	for _, name := range names {
@@ -187,7 +190,7 @@ func before(state core.Pages, names []string) []byte {
 	return b
 }
 
-// appendPage encodes a page, or the fact that there is none with its name.
+// appendPage encodes a page. If there is false, it encodes that the page does not exist.
 func appendPage(b []byte, name string, data []byte, there bool) []byte {
 	b = binenc.Append(b, name)
 	if !there {
@@ -204,15 +207,16 @@ func (r *reader) page() (name string, data []byte, there bool) {
 	return name, nil, false
 }
 
-// Event is the state of a key after a change, or the difference from the event before.
+// Event describes one change of a key: either the whole state after it, or the difference from the
+// previous event.
 type Event struct {
 	Stamp core.Stamp
 	Whole bool              // Pages are the whole state
 	Lost  bool              // the state is not known any more, and Pages are nil
-	Pages map[string][]byte // nil: the page was removed
+	Pages map[string][]byte // a nil value means that the page was removed
 }
 
-// Apply returns the state after the event. state is the one before it, and does not change.
+// Apply returns the state after the event, given the state before it. It does not modify state.
 func (x *Event) Apply(state map[string][]byte) map[string][]byte {
 	if x.Whole {
 		state = nil
@@ -226,9 +230,9 @@ func (x *Event) Apply(state map[string][]byte) map[string][]byte {
 	return out
 }
 
-// AppendWatch encodes the message of core.WatchMethod. A zero stamp asks for the present state and then for all
-// changes. With have, the caller has the state at the stamp, so that the first event may be a
-// difference.
+// AppendWatch encodes the body of a core.WatchMethod message, which asks for the changes after
+// from. A zero from starts a watch and asks for the current state. have means that the caller has
+// the state at from, so the first event may be a difference.
 func AppendWatch(b []byte, from core.Stamp, have bool) []byte {
 	if have {
 		return appendStamp(append(b, 1), from)
@@ -236,7 +240,8 @@ func AppendWatch(b []byte, from core.Stamp, have bool) []byte {
 	return appendStamp(append(b, 0), from)
 }
 
-// ParseEvents decodes the answer to core.WatchMethod. It has no events if nothing has changed for a while.
+// ParseEvents decodes the answer to core.WatchMethod. It returns no events if the request timed
+// out without a change.
 func ParseEvents(b []byte) (out []Event, err error) {
 	r := newReader(b)
 	for r.More() {
@@ -274,10 +279,10 @@ func (x *Event) append(b []byte) []byte {
 	return b
 }
 
-// past is a state of a key before some changes.
+// past is an earlier state of a key: the current state with some changes undone.
 type past struct {
 	state core.Pages
-	undo  map[string][]byte // pages that were different then; nil: there was none
+	undo  map[string][]byte // earlier content of the pages that differ; nil value: did not exist
 }
 
 func (p *past) get(name string) []byte {
@@ -290,7 +295,7 @@ func (p *past) get(name string) []byte {
 	return nil
 }
 
-// some returns data that is not nil, because nil stands for a page that is not there.
+// some turns nil into an empty slice, because nil stands for a page that does not exist.
 func some(data []byte) []byte {
 	if data == nil {
 		return []byte{}
@@ -298,7 +303,7 @@ func some(data []byte) []byte {
 	return data
 }
 
-// whole returns all pages.
+// whole returns all pages of the earlier state that watchers see.
 func (p *past) whole() map[string][]byte {
 	out := map[string][]byte{}
 	for page := range p.state.Each() {
@@ -311,7 +316,7 @@ func (p *past) whole() map[string][]byte {
 	return out
 }
 
-// RunWatch runs a message with core.WatchMethod.
+// RunWatch handles a core.WatchMethod message.
 func RunWatch(e *core.Execute) *core.Executed {
 	x := &core.Executed{Activation: e.Activation, Seq: e.Seq}
 	r := newReader(e.Body)
@@ -322,7 +327,7 @@ func RunWatch(e *core.Execute) *core.Executed {
 		x.AppCode, x.Text = BadRequest, fmt.Sprintf("the message of %d bytes has no stamp", len(e.Body))
 		return x
 	case from.IsZero():
-		if !kept { // earlier stamps must not count, because the key may have been forgotten since
+		if !kept { // earlier stamps are invalid: the key may have been garbage-collected since
 			h = history{name: core.HistoryPrefix, since: e.Next}
 			x.Changes = append(x.Changes, h.page())
 		}
@@ -352,7 +357,7 @@ func RunWatch(e *core.Execute) *core.Executed {
 	return x
 }
 
-// newest returns the stamp of the last change, or that at which the history has begun.
+// newest returns the stamp of the last change, or h.since if the history has no changes.
 func (h *history) newest(state core.Pages) core.Stamp {
 	if p, ok := state.Get(h.changeName(h.next - 1)); ok && h.next > h.first {
 		return p.Stamp
@@ -360,9 +365,10 @@ func (h *history) newest(state core.Pages) core.Stamp {
 	return h.since
 }
 
-// includes reports whether the key certainly had a state with a stamp, and all later changes are
-// kept. A stamp in the right range is not enough. It may be that of a write which was declared lost,
-// or come from another cluster. But within one epoch, each stamp includes those before it.
+// includes reports whether a watcher can resume from stamp: the key certainly had a state with
+// that stamp, and all later changes are kept. It is not enough that the stamp is in the right
+// range. It may belong to a write that was declared lost, or come from another cluster. Within one
+// epoch, though, a stamp implies all lower ones.
 func (h *history) includes(e *core.Execute, stamp core.Stamp) bool {
 	covers := func(s core.Stamp) bool { return s.Epoch == stamp.Epoch && stamp.Seq <= s.Seq }
 	if stamp.Less(h.since) {
@@ -380,9 +386,9 @@ func (h *history) includes(e *core.Execute, stamp core.Stamp) bool {
 	return false
 }
 
-// lastWrite reports whether a stamp is that of the write that gave a built-in key its state. The
-// key itself may have a later stamp, for example from a new activation. Other types have several
-// pages, and a removed page leaves no stamp.
+// lastWrite reports whether stamp belongs to the write that set the current value of a kv or
+// counter key. The key itself may have a later stamp, for example from a new activation. For other
+// types it returns false: they have several pages, and a removed page leaves no stamp.
 func lastWrite(e *core.Execute, stamp core.Stamp) bool {
 	var page string
 	switch e.Key.Type {
@@ -397,22 +403,25 @@ func lastWrite(e *core.Execute, stamp core.Stamp) bool {
 	return ok && p.Stamp == stamp
 }
 
-// noteWatcher makes the history go on while it has the changes from now on.
+// noteWatcher records a watch request, so that the history is not deleted while it still has all
+// changes from now on.
 func (h *history) noteWatcher(x *core.Executed) {
 	if h.next > h.asked {
-		h.asked = h.next + (h.next-h.first)/2 // ahead, so that few questions cause a write
+		h.asked = h.next + (h.next-h.first)/2 // overestimate, so that few watch requests cause a write
 		x.Changes = append(x.Changes, h.page())
 	}
 }
 
+// gone sets x to the error for a watch whose changes after from were compacted.
 func gone(e *core.Execute, x *core.Executed, from core.Stamp) *core.Executed {
 	x.AppCode = PastGone
 	x.Text = fmt.Sprintf("%s does not know all of its changes after %s: it keeps only the last ones, none from before its first watcher, and none that were lost; watch it without a stamp, the first event then has the present state", e.Key, StampString(from))
 	return x
 }
 
-// after returns the changes after a stamp, the oldest first. It goes back from the present state. ok
-// is false if a state on the way was too large to be kept, so that the older ones are lost.
+// after returns the events after from, oldest first. It rebuilds them by undoing changes, starting
+// from the current state. ok is false if an undo record was too large to be kept, so that the
+// states before it are lost. For have, see AppendWatch.
 func (h *history) after(state core.Pages, from core.Stamp, have bool) (out []Event, ok bool) {
 	changes := h.changes(state, from)
 	at := past{state: state, undo: map[string][]byte{}}
@@ -434,7 +443,8 @@ func (h *history) after(state core.Pages, from core.Stamp, have bool) (out []Eve
 	return out, !broken
 }
 
-// back goes to the state before a change. It returns the changed pages as they were after it.
+// back undoes one change, given its undo record. It returns the changed pages as they were after
+// the change.
 func (p *past) back(change []byte) map[string][]byte {
 	after := map[string][]byte{}
 	for r := newReader(change); r.More(); {

@@ -1,6 +1,7 @@
-// Package kinds has the built-in actor types: kv, a value under a key, and counter. It also
-// remembers requests, so that a repeated one is not run again (see DedupTable). Handlers are pure:
-// their result depends only on the state and the message.
+// Package kinds implements the built-in actor types kv (one value per key) and counter. It also
+// implements what all actor types share: request deduplication (see DedupTable), change history
+// and feeds for watchers, and restore from a snapshot. Handlers are pure: their result depends
+// only on the state and the message.
 //
 // This package may change with every version.
 package kinds
@@ -19,7 +20,7 @@ import (
 // changes to the pages. A read changes nothing.
 type Handler func(state core.Pages, method string, body []byte) ([]byte, []core.Change, error)
 
-// AppError is an error that a handler returns on purpose. Its code is sent to the caller.
+// AppError is an application-level error that a handler returns. Its code is sent to the caller.
 type AppError struct {
 	Code uint16
 	Text string
@@ -36,10 +37,10 @@ const (
 	Overflow                        // the sum does not fit into 64 bits
 	TooLarge                        // the value is longer than MaxValue
 	Internal                        // the handler panicked, or the state is invalid
-	PastGone                        // the key does not know all of its changes after the stamp any more
+	PastGone                        // the changes after the stamp or resume token were compacted
 )
 
-// MaxValue is the largest kv value, in bytes.
+// MaxValue is the maximum size of a kv value, in bytes.
 const MaxValue = 1 << 20
 
 // Names of the types, their methods and their pages.
@@ -66,9 +67,9 @@ func appErr(code uint16, format string, args ...any) error {
 	return &AppError{code, fmt.Sprintf(format, args...)}
 }
 
-// kv handles the messages of a value. get and delete have no body, put has the value, and cas has
-// the output of AppendCAS. The answer to get is the output of AppendValue. The answer to delete is
-// one byte, 1 if there was a value.
+// kv is the Handler of type kv. get and delete have no body. The body of put is the value, and
+// that of cas is encoded by AppendCAS. The answer to get is encoded by AppendValue. The answer to
+// delete is one byte, 1 if there was a value.
 func kv(state core.Pages, method string, body []byte) ([]byte, []core.Change, error) {
 	if method == Put {
 		return kvPut(body)
@@ -109,8 +110,8 @@ func kvPut(value []byte) ([]byte, []core.Change, error) {
 	return nil, changed(valuePage, value), nil // not copied, because bodies never change
 }
 
-// counter handles the messages of a counter. add has the signed amount as its body, and get has
-// none. Both answer with the sum. Numbers are encoded by AppendInt.
+// counter is the Handler of type counter. The body of add is the signed amount, and get has no
+// body. Both return the current sum. Numbers are encoded by AppendInt.
 func counter(state core.Pages, method string, body []byte) ([]byte, []core.Change, error) {
 	var n int64
 	if p, ok := state.Get(countPage); ok {
@@ -130,13 +131,14 @@ func counter(state core.Pages, method string, body []byte) ([]byte, []core.Chang
 		if d > 0 && n > math.MaxInt64-d || d < 0 && n < math.MinInt64-d {
 			return nil, nil, appErr(Overflow, "%d and %d do not fit into 64 bits", n, d)
 		}
-		// Encoded twice, because the caller may change the answer but nobody may change the page.
+		// Encode twice: the caller may modify the answer, but the page must stay immutable.
 		return AppendInt(nil, n+d), changed(countPage, AppendInt(nil, n+d)), nil
 	}
 	return nil, nil, appErr(BadRequest, "counter has no method %q; it has add and get", method)
 }
 
-// changed returns the change of one page, with room for the page that remembers the request.
+// changed returns a change list that writes one page. It has spare capacity for the page that the
+// dedup table appends.
 func changed(page string, data []byte) []core.Change {
 	return append(make([]core.Change, 0, 2), core.Change{Name: page, Data: data})
 }
@@ -182,7 +184,7 @@ func ValueIn(pages map[string][]byte) []byte { return pages[valuePage] }
 // SumIn returns the sum in the pages of a counter.
 func SumIn(pages map[string][]byte) (int64, error) { return ParseInt(pages[countPage]) }
 
-// StampString returns a stamp in the form that people and the HTTP API use:
+// StampString formats a stamp as it is shown to users and in the HTTP API:
 // version.number.sequence@member.
 func StampString(s core.Stamp) string {
 	b := make([]byte, 0, 64) // not Sprintf, because each answer to a write has a stamp

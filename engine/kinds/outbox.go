@@ -9,35 +9,37 @@ import (
 	"chainmail/engine/core"
 )
 
-// If somebody watches all keys with a prefix, the changes of these keys go to a feed, in an order that
-// survives all members. The feed is a key too, see feed.go. A change and the fact that the feed lacks
-// it are committed together:
+// While a prefix is watched, the changes of its keys are delivered to a feed, which gives them an
+// order that survives member failures. The feed is itself a key, see feed.go. Delivery uses a
+// transactional outbox: each change is committed together with its outbox entry.
 //
-//	page               what it holds
-//	@past.new/FEED     see outbox
-//	@past.old/FEED/N   a change that the feed lacks: the pages that it has replaced
-//	@past.due          nothing; the key has such changes. The sweep activates it at each new owner,
-//	                   which tells the feed
+//	page               content
+//	@past.new/FEED     the header of the outbox for one feed, see type outbox
+//	@past.old/FEED/N   a pending change: the previous content of the pages that it replaced
+//	@past.due          empty; marks a key with pending changes. The sweep activates such a key
+//	                   on each new owner, which notifies the feed
 //
-// The feed then takes the changes. Each time it says which ones it has, and these are removed here. So
-// nothing is lost and nothing comes twice, whoever dies and whatever is repeated.
+// The feed then fetches the pending changes. Each fetch acknowledges the changes that the feed
+// already has, and those are removed from the outbox. So no change is lost or duplicated, even if
+// members crash and messages are retried.
 
-// outbox is what one feed lacks of the changes of a key.
+// outbox holds the changes of a key that one feed has not acknowledged yet.
 type outbox struct {
 	history
 	feed uint64
-	told core.Stamp // the feed has all changes up to this one; lower than since: some are lost
+	told core.Stamp // last change acknowledged by the feed; if below since, changes were dropped
 }
 
 const (
 	outboxPrefix = core.HistoryPrefix + ".new/"
 	lackedPrefix = core.HistoryPrefix + ".old/"
-	// outboxBytes bounds what all feeds together lack of a key. It includes room of the history.
+	// outboxBytes is the maximum total size of a key's outboxes. It includes the part of the
+	// history's budget that is given up while the key has feeds (see historyBytesWithOutbox).
 	outboxBytes      = core.MaxOutboxBytes + historyBytes - historyBytesWithOutbox - 4<<10
-	maxOutboxChanges = 8192 // changes that one feed may lack
-	tellAgain        = 64   // a feed that takes nothing is told again after so many changes
-	// maxFeedStateBytes is the size of the largest state that a feed takes. Watchers read a larger one from its
-	// key. There is room for the largest value of type kv.
+	maxOutboxChanges = 8192 // maximum number of pending changes per feed
+	tellAgain        = 64   // an unresponsive feed is notified again after this many changes
+	// maxFeedStateBytes is the maximum size of a state that is stored in a feed. Watchers read a
+	// larger state directly from its key. The largest value of type kv fits.
 	maxFeedStateBytes = MaxValue + 4<<10
 )
 
@@ -58,32 +60,33 @@ func (n *outbox) page() core.Change {
 	return core.Change{Name: outboxPage(n.feed), Data: appendStamp(n.history.page().Data, n.told)}
 }
 
-// feeds reports whether changes are announced to a feed.
+// feeds reports whether the key's changes are delivered to the feed with this id.
 func feeds(e *core.Execute, id uint64) bool {
 	return slices.ContainsFunc(e.Feeds, func(w core.Watched) bool { return w.ID == id })
 }
 
+// due reports whether the outbox has pending changes.
 func (n *outbox) due() bool { return n.first < n.next }
 
-// announce adds a change to what the feeds of its key lack. names are the changed pages. It reports
-// whether the feeds must be told.
+// announce adds a change to the outbox of each of the key's feeds. names are the changed pages. It
+// reports whether the feeds must be notified.
 func announce(e *core.Execute, x *core.Executed, names []string) (tell bool) {
 	for _, w := range e.Feeds {
 		n, _ := outboxOf(e.State, w.ID)
 		var replaced []byte
-		if n.due() { // otherwise nobody needs the state before
+		if n.due() { // the previous state is only needed to rebuild earlier pending changes
 			replaced = before(e.State, names)
 		}
 		n.add(e, x, replaced)
-		// Once is enough, unless all copies of the feed were lost.
+		// The first notification is enough, unless all copies of the feed were lost.
 		tell = tell || (n.next-n.first)%tellAgain == 1
 	}
 	markDue(e, x, len(e.Feeds) > 0)
 	return tell
 }
 
-// markDue sets or removes core.DuePage. It also removes the pages of feeds that have ended, because
-// other feeds and the history may use their room now.
+// markDue sets or removes core.DuePage. It also deletes the outboxes of feeds that have ended,
+// because their budget now belongs to the other feeds and the history.
 func markDue(e *core.Execute, x *core.Executed, due bool) {
 	if _, was := e.State.Get(core.DuePage); was != due {
 		x.Changes = append(x.Changes, core.Change{Name: core.DuePage, Delete: !due})
@@ -98,7 +101,7 @@ func markDue(e *core.Execute, x *core.Executed, due bool) {
 	}
 }
 
-// anyFeedBehind reports whether a feed other than the given one lacks changes of a key.
+// anyFeedBehind reports whether the key has pending changes for any feed other than except.
 func anyFeedBehind(e *core.Execute, except uint64) bool {
 	return slices.ContainsFunc(e.Feeds, func(w core.Watched) bool {
 		n, _ := outboxOf(e.State, w.ID)
@@ -106,13 +109,14 @@ func anyFeedBehind(e *core.Execute, except uint64) bool {
 	})
 }
 
-// add adds a change. data has the pages that it replaces.
+// add appends a change to the outbox, and drops the oldest ones if a limit is exceeded. data is
+// the previous content of the changed pages, see before.
 func (n *outbox) add(e *core.Execute, x *core.Executed, data []byte) {
 	name, maximum := n.changeName(n.next), uint64(outboxBytes/len(e.Feeds))
-	// Each further change needs room for an empty page.
+	// Reserve space for future changes: each needs at least an empty page.
 	reserved := min((maxOutboxChanges-(n.next-n.first))*uint64(core.PageSize(name, nil)), maximum/2)
 	if n.bytes+uint64(core.PageSize(name, data))+reserved > maximum {
-		data = nil // the states before this one are lost, but not the fact that there were changes
+		data = nil // earlier states are lost, but the feed still learns of the changes
 	}
 	size := uint64(core.PageSize(name, data))
 	for n.due() && (n.next-n.first == maxOutboxChanges || n.bytes+size > maximum) {
@@ -123,39 +127,40 @@ func (n *outbox) add(e *core.Execute, x *core.Executed, data []byte) {
 	x.Changes = append(x.Changes, core.Change{Name: name, Data: data}, n.page())
 }
 
-// Requests of core.OutboxMethod.
+// Operations of core.OutboxMethod, in the first byte of the body.
 const (
-	readState  = iota // the present state
-	takeOutbox        // the changes that the feed lacks
-	awaitFeed         // nothing, as soon as the feed has certain changes
+	readState  = iota // return the current state
+	takeOutbox        // acknowledge changes, and return the pending ones
+	awaitFeed         // wait until the feed has acknowledged the changes up to a stamp
 )
 
-// AppendRead encodes a message of core.OutboxMethod that asks for the present state. ParseState decodes
-// the answer.
+// AppendRead encodes a core.OutboxMethod message that asks for the key's current state. ParseState
+// decodes the answer.
 func AppendRead(b []byte, feed uint64) []byte {
 	return binary.AppendUvarint(append(b, readState), feed)
 }
 
-// AppendAwait encodes a message of core.OutboxMethod that waits until the feed has all changes up to a
-// stamp. The answer is empty if that takes too long.
+// AppendAwait encodes a core.OutboxMethod message that waits until the feed has all changes of the
+// key up to upTo. The answer is empty if the wait times out.
 func AppendAwait(b []byte, feed uint64, upTo core.Stamp) []byte {
 	return appendStamp(binary.AppendUvarint(append(b, awaitFeed), feed), upTo)
 }
 
-// ReadsState reports whether a message of core.OutboxMethod only reads.
+// ReadsState reports whether a core.OutboxMethod message is read-only.
 func ReadsState(body []byte) bool { return len(body) > 0 && body[0] != takeOutbox }
 
-// someLost tells a feed that a key had no room for all changes that the feed lacks.
+// someLost is a flag in the answer to takeOutbox: the outbox overflowed and dropped changes.
 const someLost = 1
 
-// appendTake encodes a message of core.OutboxMethod. The feed has the changes up to told. The answer has
-// those after them: a byte that may be someLost, and the rest as for ParseEvents.
+// appendTake encodes a core.OutboxMethod message that acknowledges the changes up to told and
+// fetches the later ones. The answer is empty if there are none. Otherwise it is one byte, 0 or
+// someLost, followed by events for ParseEvents.
 func appendTake(b []byte, feed uint64, told core.Stamp) []byte {
 	return appendStamp(binary.AppendUvarint(append(b, takeOutbox), feed), told)
 }
 
-// RunOutbox runs a message with core.OutboxMethod. It reports whether the feeds must be told that they
-// lack something.
+// RunOutbox handles a core.OutboxMethod message. It reports whether the feeds must be notified of
+// pending changes.
 func RunOutbox(e *core.Execute) (x *core.Executed, due bool) {
 	x = &core.Executed{Activation: e.Activation, Seq: e.Seq}
 	if len(e.Body) == 0 {
@@ -172,7 +177,7 @@ func RunOutbox(e *core.Execute) (x *core.Executed, due bool) {
 	case !feeds(e, feed):
 		x.AppCode, x.Text = PastGone, fmt.Sprintf("changes of %s are not announced to feed %x any more; watch without a token", e.Key, feed)
 	case how == readState:
-		x.Body, due = appendState(nil, e, known, n.due()), n.due() // a feed that was lost does not know
+		x.Body, due = appendState(nil, e, known, n.due()), n.due() // notify again, in case the feed was lost
 	case how == awaitFeed:
 		if x.Waits = n.isBehind(e.State, r.stamp()); !x.Waits {
 			x.Body = []byte{1}
@@ -185,7 +190,7 @@ func RunOutbox(e *core.Execute) (x *core.Executed, due bool) {
 	return x, due
 }
 
-// State is the present state of a key, for a watcher that begins.
+// State is the current state of a key, as read by a new prefix watcher.
 type State struct {
 	Event
 	changed bool // the feed has changes of the key, or will get them
@@ -221,13 +226,13 @@ func ParseState(b []byte) (State, error) {
 	return State{events[0], flags&stateChanged != 0, flags&stateDue != 0}, nil
 }
 
-// isBehind reports whether the feed lacks a change up to a stamp.
+// isBehind reports whether the outbox has a pending change at or before upTo.
 func (n *outbox) isBehind(state core.Pages, upTo core.Stamp) bool {
 	oldest, _ := state.Get(n.changeName(n.first))
 	return n.due() && !upTo.Less(oldest.Stamp)
 }
 
-// acknowledge removes the changes that the feed has.
+// acknowledge removes the changes up to told, which the feed has received.
 func (n *outbox) acknowledge(e *core.Execute, x *core.Executed, told core.Stamp) {
 	if !n.told.Less(told) {
 		return
@@ -239,7 +244,7 @@ func (n *outbox) acknowledge(e *core.Execute, x *core.Executed, told core.Stamp)
 	x.Changes = append(x.Changes, n.page())
 }
 
-// appendLacked encodes the oldest changes that the feed lacks, see appendTake.
+// appendLacked encodes the oldest pending changes as the answer to takeOutbox, see appendTake.
 func (n *outbox) appendLacked(b []byte, state core.Pages) []byte {
 	if !n.due() {
 		return b

@@ -9,15 +9,16 @@ import (
 	"chainmail/internal/binenc"
 )
 
-// record is one request in a page that remembers requests. It is written like this:
+// record is one request in a page of the dedup table. Its encoding is:
 //
 //	flags    1 byte
-//	id       length (1 byte), bytes
-//	at       when it was run, in the key's time in milliseconds (varint)
+//	id       idempotency key: length (1 byte), bytes
+//	at       when it ran, in milliseconds on the key's clock (varint)
 //	sum      checksum of its message (4 bytes)
-//	over     only with flagNumbered: how far Request.Over is below its number (varint)
+//	over     only with flagNumbered: the request's session sequence number minus
+//	         Request.Over (varint)
 //	epoch    only with flagEpoch: version, number (varints), member (1 byte for its length, bytes)
-//	seq      its write's number within the epoch (varint)
+//	seq      sequence number of its write within the epoch (varint)
 //	answer   length (varint), bytes; with flagFailed, the code of the error (2 bytes), the
 //	         length of its body (1 byte), its body and its text
 type record struct {
@@ -25,25 +26,25 @@ type record struct {
 	id     []byte
 	at     core.Time
 	sum    uint32
-	over   uint64 // as in core.Request
-	epoch  []byte // as written, perhaps with an earlier record of the page
+	over   uint64 // the session's acknowledged sequence number, see core.Request.Over
+	epoch  []byte // encoded; may be inherited from an earlier record of the page
 	seq    uint64
 	answer []byte
 }
 
 const (
-	flagTooLong   = 1  // the answer was too long to be kept
-	flagGenerated = 2  // the id was made up for one message, not chosen by the caller
+	flagTooLong   = 1  // the answer exceeded MaxKept and was not stored
+	flagGenerated = 2  // the id was generated for one message, not chosen by the caller
 	flagFailed    = 4  // the answer is an error
-	flagEpoch     = 8  // the epoch is not that of the record before
-	flagNumbered  = 16 // the id is of a ClientSession
+	flagEpoch     = 8  // the epoch differs from that of the previous record
+	flagNumbered  = 16 // the id comes from a ClientSession and has a sequence number
 )
 
-// recordOverhead is how many bytes most records take without their answers.
+// recordOverhead is the number of bytes that is enough for most records, excluding the answer.
 const recordOverhead = 64
 
-// newRecord returns the record of a message with its outcome. It uses room for the parts that it
-// has to write.
+// newRecord returns the record for message e and its outcome x. It uses buf as scratch space for
+// the id and the encoded epoch.
 func newRecord(buf []byte, e *core.Execute, x *core.Executed, at core.Time) record {
 	r := record{at: at, sum: sumOf(e, e.Generated), over: e.Over, seq: e.Next.Seq, answer: x.Body}
 	buf = append(buf, e.RequestID...)
@@ -68,7 +69,8 @@ func newRecord(buf []byte, e *core.Execute, x *core.Executed, at core.Time) reco
 	return r
 }
 
-// appendRecord writes a record. last is the epoch of the record before it, nil if there is none.
+// appendRecord encodes a record. last is the epoch of the previous record, or nil if there is
+// none.
 func appendRecord(dst []byte, r *record, last []byte) []byte {
 	r.flags &^= flagEpoch
 	if !bytes.Equal(r.epoch, last) {
@@ -98,8 +100,8 @@ func appendStamp(dst []byte, s core.Stamp) []byte {
 	return binary.AppendUvarint(appendEpoch(dst, s.Epoch), s.Seq)
 }
 
-// parseRecords appends the records of a page to rs, in the order in which they were added. It
-// reports whether there is at least one and nothing else.
+// parseRecords appends the records of a page to rs, oldest first. It reports whether the page is
+// well-formed and has at least one record.
 func parseRecords(rs []record, data []byte) ([]record, bool) {
 	var epoch []byte
 	r := newReader(data)
@@ -129,11 +131,12 @@ func (r record) stamp() core.Stamp {
 	return core.Stamp{Epoch: in.epoch(), Seq: r.seq}
 }
 
-// reader reads the pages and messages of this package.
+// reader decodes the pages and messages of this package.
 type reader struct{ binenc.Reader }
 
 func newReader(data []byte) reader { return reader{binenc.NewReader(data)} }
 
+// short reads a byte string with a one-byte length prefix.
 func (r *reader) short() []byte { return r.Take(uint64(r.Byte())) }
 
 func (r *reader) epoch() core.Epoch {

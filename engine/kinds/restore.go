@@ -11,26 +11,26 @@ import (
 	"chainmail/internal/binenc"
 )
 
-// RestoreMethod gives a key the state that it had in a snapshot. All types have this method. The
-// requests that the key remembers come from the snapshot, too: they belong to that state.
+// RestoreMethod sets a key to the state that it had in a snapshot. All types have this method. The
+// key's dedup table is restored from the snapshot too, because it must match the state.
 const RestoreMethod = "@restore"
 
-// MaxRestoreBytes is the largest message of RestoreMethod. It has room for the largest state and for all
-// requests that a key can remember.
+// MaxRestoreBytes is the maximum size of a RestoreMethod message. It fits the largest state plus
+// the largest dedup table.
 const MaxRestoreBytes = core.MaxStateBytes + core.MaxDedupBytes
 
-// Restored is what RestoreMethod has done with a key.
+// Restored is the result of RestoreMethod for one key.
 type Restored byte
 
 // Results of RestoreMethod.
 const (
 	Written Restored = iota + 1 // the key has the state of the snapshot now
 	Same                        // it had that state already
-	Kept                        // it has another state, which was not to be overwritten
+	Kept                        // it has a different state, and overwrite was not set
 )
 
-// AppendRestore encodes the message of RestoreMethod. Without overwrite, only a key without a state
-// changes.
+// AppendRestore encodes the body of a RestoreMethod message. Unless overwrite is set, the key is
+// restored only if it has no state.
 func AppendRestore(b []byte, pages map[string][]byte, overwrite bool) []byte {
 	if overwrite {
 		b = append(b, 1)
@@ -44,7 +44,7 @@ func AppendRestore(b []byte, pages map[string][]byte, overwrite bool) []byte {
 	return b
 }
 
-// RunRestore runs a message with RestoreMethod. mem is nil if the type remembers no requests.
+// RunRestore handles a RestoreMethod message. mem is nil if the type has no dedup table.
 // maxVersion is the highest schema version that may be written.
 func RunRestore(e *core.Execute, mem *Memory, maxVersion int) *core.Executed {
 	x := &core.Executed{Activation: e.Activation, Seq: e.Seq}
@@ -67,7 +67,7 @@ func RunRestore(e *core.Execute, mem *Memory, maxVersion int) *core.Executed {
 		x.AppCode, x.Text = BadRequest, fmt.Sprintf("the snapshot has %s in schema version %d, and the members have version %d; upgrade them first", e.Key, have, maxVersion)
 		return x
 	}
-	// What was loaded or started from the old state must not go on.
+	// Stop the activation, so that nothing loaded or started from the old state keeps running.
 	done := func(what Restored) *core.Executed {
 		x.Body, x.Stop, x.Reason = []byte{byte(what)}, what == Written || e.First, "restored"
 		return x
@@ -91,8 +91,8 @@ func RunRestore(e *core.Execute, mem *Memory, maxVersion int) *core.Executed {
 	}
 	x = done(Written)
 	if mem != nil && e.RequestID != "" {
-		// The key remembers this message, too, so that a repeat does not overwrite what came after
-		// it. Its clock goes on from the newest request in the snapshot.
+		// Record this request in the restored dedup table, so that a retry does not overwrite
+		// later writes. The key's clock continues from the newest request in the snapshot.
 		then := *e
 		then.State, then.Since = core.NewPages(pages), e.Now
 		w := NewWindow(&then, *mem)
@@ -102,7 +102,8 @@ func RunRestore(e *core.Execute, mem *Memory, maxVersion int) *core.Executed {
 	return x
 }
 
-// compare reports whether a key has a state, and whether that is the one in pages.
+// compare reports whether the key has a state, and whether that state equals pages. It ignores
+// tokenPage and the pages kept beside the state (see core.Beside).
 func compare(state core.Pages, pages []core.Page) (has, same bool) {
 	compared := func(name string) bool { return !core.Beside(name) && name != tokenPage }
 	now, then := 0, 0

@@ -6,36 +6,37 @@ import (
 	"sync"
 )
 
-// ClientSession numbers the requests of one caller. With each request, the caller says which earlier ones
-// are over. A key then forgets those, so that it rarely remembers more than its last request. The
-// id of a request has these parts:
+// ClientSession generates idempotency keys that number the requests of one caller. Each request
+// also carries the acknowledged sequence number (core.Request.Over): all requests with lower
+// numbers have ended. An actor drops those from its dedup table, so it rarely stores more than the
+// last request. An idempotency key has these parts:
 //
-//	series   6 bytes, drawn
-//	number   6 bytes
-//	salt     4 bytes, drawn for each request; a process that was copied while it ran has the same
-//	         series as its copy, but another salt
+//	session  6 bytes, random
+//	number   6 bytes, the sequence number
+//	salt     4 bytes, random for each request; a process that was cloned while running has the
+//	         same session ID as its clone, but different salts
 //
 // The zero value is ready to use. All its methods may be called from any goroutine.
 type ClientSession struct {
-	Draw func() [seriesIDBytes]byte // draws random bytes; nil: those of crypto/rand
+	Draw func() [seriesIDBytes]byte // returns random bytes; nil: crypto/rand is used
 
 	mu    sync.Mutex
-	name  uint64 // 0: there is none yet
-	first uint64 // requests with lower numbers are over
-	open  []bool // of the requests from first on: it is not over yet
+	name  uint64 // session ID; 0: none yet
+	first uint64 // all requests with lower numbers have ended
+	open  []bool // open[i] reports whether request first+i is still in flight
 }
 
 const (
 	seriesIDBytes = 16
 	numberBits    = 48
-	// maxSessionSpan is how many requests a series has between its oldest open request and its newest
-	// one. Beyond that, a new series begins, so that one slow request does not make keys remember
-	// all others.
+	// maxSessionSpan is the maximum number of requests from a session's oldest open request to its
+	// newest one. Beyond that a new session begins, so that one slow request does not keep all
+	// later ones in the dedup tables.
 	maxSessionSpan = 4096
 )
 
-// Begin returns the id of a new request. All requests of the series whose numbers are below over
-// have ended.
+// Begin returns the idempotency key for a new request, and the acknowledged sequence number: all
+// requests of the session with numbers below over have ended.
 func (s *ClientSession) Begin() (id string, over uint64) {
 	var b [seriesIDBytes]byte
 	if s.Draw != nil {
@@ -55,7 +56,7 @@ func (s *ClientSession) Begin() (id string, over uint64) {
 	return string(b[:]), over
 }
 
-// End tells that a request is over: it is not sent again, and nobody waits for its answer.
+// End marks a request as ended: it will not be retried, and nobody waits for its answer.
 func (s *ClientSession) End(id string) {
 	name, number := numberOf(id)
 	s.mu.Lock()
@@ -70,7 +71,8 @@ func (s *ClientSession) End(id string) {
 	}
 }
 
-// numberOf returns the parts of an id that Begin has made. Of another id, it returns anything.
+// numberOf returns the session ID and the sequence number of an idempotency key from Begin. For
+// any other id, the result is meaningless.
 func numberOf[T string | []byte](id T) (series, number uint64) {
 	if len(id) != seriesIDBytes {
 		return 0, 0

@@ -9,13 +9,13 @@ import (
 	"chainmail/engine/kinds"
 )
 
-// The actors of the simulator are pure functions of a string:
+// The simulated actors are pure functions of a state, which is a string. Their types are:
 //
-//	list, act, box   a list of call numbers, 4 bytes each: append and get; box also has delete,
-//	                 and act has work of its own (core.TypeConfig.Active)
-//	all, loc         lists too: a write to all needs every replica, loc may be read locally
-//	cnt              the number of adds, 8 bytes: add, get, delete
-//	reg              the number of the last set, 4 bytes: set, get, delete
+//	list, act, box   a list of call IDs, 4 bytes each: append and get; box also has delete,
+//	                 and act does background work (core.TypeConfig.Active)
+//	all, loc         also lists; writes to "all" need every replica, "loc" allows local reads
+//	cnt              a counter of adds, 8 bytes: add, get, delete
+//	reg              a register with the call ID of the last set, 4 bytes: set, get, delete
 //
 // "" is the state of a key that was never written or was deleted.
 
@@ -28,7 +28,7 @@ const (
 	refuse = "refuse" // the handler answers with an error
 )
 
-// statePage is the page that holds the state. All other pages are ballast.
+// statePage is the page that holds the actor's state. The actor's other pages are filler.
 const statePage = "v"
 
 func valueOf(state core.Pages) string {
@@ -55,14 +55,16 @@ func apply(method string, id uint32, state string) string {
 	return state
 }
 
-// refusedCode is the application code with which the handler of refuse answers.
+// refusedCode is the application error code that the method refuse returns.
 const refusedCode = 7
 
-// expiredCode answers a repeated call that may have run before.
+// expiredCode is the application error code for a retry that the dedup table can no longer decide.
+// The call may have been executed before.
 const expiredCode = 8
 
-// execute runs a handler, at most once for each request id. window is how many requests a key
-// remembers; with 0 it forgets them immediately. due reports whether feeds must be told of the key.
+// execute runs a handler, at most once for each idempotency key. window is the capacity of the
+// key's dedup table; with 0 nothing is retained. due reports whether feeds must be notified of
+// pending changes.
 func execute(e *core.Execute, window int) (done *core.Executed, due bool) {
 	switch {
 	case e.Key.Type == core.FeedType:
@@ -94,15 +96,17 @@ func executeOnce(e *core.Execute, window int) *core.Executed {
 	return done
 }
 
-// shown is the state of an activation of a type with local reads, as its runner knows it.
+// shown is the cached state of an activation, from which local reads are served.
 type shown struct {
 	activation uint64
 	state      string
-	// If not 0, the whole state is committed, which was confirmed after this instant.
+	// settled is GrantLease.Since of the read lease, or 0 if there is no lease. With a lease, the
+	// state is committed, and its epoch was confirmed after this time.
 	settled core.Time
 }
 
-// ran notes the state that a handler has left. States that may be refused are not shown.
+// ran records the result of a handler: whether it had a side effect, and the new state for local
+// reads. Nothing is cached if there is a state size limit, because the core may reject the state.
 func (h *host) ran(e *core.Execute, done *core.Executed) {
 	if e.Method == refuse && done.Left {
 		h.s.left[binary.BigEndian.Uint32(e.Body)] = true
@@ -127,8 +131,8 @@ func (h *host) settled(e *core.GrantLease) {
 	}
 }
 
-// handle runs a handler. The state is the page "v". Further pages come and go so that deltas have
-// something to carry.
+// handle runs an actor's method. The state is in statePage. Writes also create and delete filler
+// pages, to exercise the replication of deltas.
 func handle(e *core.Execute) *core.Executed {
 	done := &core.Executed{Activation: e.Activation, Seq: e.Seq}
 	state := valueOf(e.State)
@@ -151,7 +155,7 @@ func handle(e *core.Execute) *core.Executed {
 		done.Changes = []core.Change{{Delete: true}}
 		return done
 	}
-	id := binary.BigEndian.Uint32(e.Body) // the rest of the body is ballast
+	id := binary.BigEndian.Uint32(e.Body) // the rest of the body is padding
 	next := []byte(apply(e.Method, id, state))
 	done.Body = next
 	done.Changes = []core.Change{{Name: statePage, Data: next}, {Name: "a" + string(rune('0'+id%3)), Data: e.Body}, {Name: "z" + string(rune('0'+id%2)), Delete: true}}

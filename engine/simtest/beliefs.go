@@ -7,8 +7,8 @@ import (
 	"chainmail/engine/core"
 )
 
-// believe makes one member, or all of them, believe something about the connections for a while.
-// The belief may be true or made up.
+// believe gives one member, or all of them, a temporary reachability report (a "belief"), as the
+// failure detector would. The report may be true or random.
 func (s *Sim) believe() {
 	s.fault("belief")
 	truth, all := s.chance(0.5), s.chance(0.4)
@@ -26,8 +26,8 @@ func (s *Sim) believe() {
 	}
 }
 
-// belief draws a belief about the connections. With truth it names the connections that are really
-// broken.
+// belief generates a reachability report. With truth, it lists the links that are really broken.
+// Otherwise it lists random ones.
 func (s *Sim) belief(truth bool) (r core.Reach) {
 	for i, a := range s.hosts {
 		for _, b := range s.hosts[:i] {
@@ -43,7 +43,8 @@ func (s *Sim) belief(truth bool) (r core.Reach) {
 	return r
 }
 
-// learns gives a member's present process a belief, which ends after some seconds at most.
+// learns delivers a reachability report to the member's current process, and withdraws it after at
+// most 3 s.
 func (h *host) learns(r core.Reach) {
 	if !h.up() || h.s.calm {
 		return
@@ -58,9 +59,9 @@ func (h *host) learns(r core.Reach) {
 	})
 }
 
-// enlighten ends all beliefs for the second phase. Some members may still believe that two members
-// do not reach each other. Their messages then take another way, and everything must be served
-// anyway.
+// enlighten resets all reachability reports for the second phase. With Faults.Apart, some members
+// keep the false belief that two members cannot reach each other. Their messages are then routed
+// differently, and the cluster must recover anyway.
 func (s *Sim) enlighten() {
 	var r core.Reach
 	if a, b := s.anyHost(), s.anyHost(); s.o.Faults.Apart && a != b && slices.ContainsFunc(s.hosts, func(h *host) bool { return h != a && h != b && h != s.dead }) {

@@ -28,8 +28,8 @@ type stampOf struct {
 	stamp core.Stamp
 }
 
-// shownAs is the state that answers with one stamp have shown, and the write that was answered with
-// that stamp.
+// shownAs records the state that replies with a given stamp have returned, and the write that was
+// acknowledged with that stamp.
 type shownAs struct {
 	state string
 	write uint32 // 0: only reads were answered with this stamp
@@ -43,9 +43,9 @@ type epochOf struct {
 // stored is the state that belongs to a stamp.
 type stored struct {
 	digest uint64
-	gone   bool // a delete
+	gone   bool // a tombstone
 	state  []byte
-	own    uint64 // sum of the pages of the state, if there are watchers; see ownSum
+	own    uint64 // checksum of the actor's own pages, if there are watchers; see ownSum
 }
 
 func (c *checks) init(s *Sim) {
@@ -67,7 +67,7 @@ func (o Options) kindOf(n int) string {
 	return t
 }
 
-// maxGens limits how often a key is replaced only because callers want fresh keys.
+// maxGens is the maximum number of times that a key is replaced because of Load.Fresh.
 const maxGens = 30
 
 // pick returns the history of the n-th key. A key whose history has grown too long to be checked is
@@ -94,7 +94,7 @@ func (c *checks) pick(n int) *history {
 // all returns the histories of all keys.
 func (c *checks) all() []*history { return c.order }
 
-// made notes what the answer to a new call must include.
+// made records the start of a call, and the acknowledged state that its reply must include.
 func (c *checks) made(o *op) {
 	h := c.keys[o.key]
 	o.minimum, o.floor = len(h.longest), h.newest
@@ -137,10 +137,10 @@ func (c *checks) answered(o *op, r core.Result) {
 	}
 }
 
-// witnessed checks an answer against its stamp. One stamp means one state for every caller, and no
-// two writes are answered with the same stamp. That stamp, or a later one of the same epoch, must
-// have been stored: a commit may hold several writes. For a list, a higher stamp means a longer
-// list. The values of other types are checked by porcupine.
+// witnessed checks a reply against its stamp. All replies with one stamp must show the same state,
+// and no two writes may be acknowledged with the same stamp. The stamp must have been stored, or a
+// later one of the same epoch, because a commit may contain several writes. For a list, a higher
+// stamp means a longer list. The values of other types are checked by porcupine.
 func (c *checks) witnessed(h *history, o *op, r core.Result) {
 	if r.Stamp.IsZero() {
 		return
@@ -169,9 +169,9 @@ func (c *checks) witnessed(h *history, o *op, r core.Result) {
 	c.shown[at] = is
 }
 
-// everywhere checks that all members of a key's set hold a write to all replicas that was answered.
-// It checks this only if the placement is still the one of the answer. A member that has lost its
-// memory has filled since, or does not count.
+// everywhere checks that an acknowledged write of the type "all" is stored on every replica. It
+// applies only if the placement is stable and still has the version of the reply. A member that
+// has lost its data has either refilled since, or is skipped.
 func (c *checks) everywhere(h *history, r core.Result) {
 	l := &c.s.log
 	if l.p.Version != r.Version || l.p.Stage != membership.StageStable {
@@ -194,9 +194,9 @@ func higher(a, b core.Stamp) core.Stamp {
 
 func (c *checks) deleted(k core.Key, s core.Stamp) bool { return c.stamps[stampOf{k, s}].gone }
 
-// held checks that answered writes of a key cannot be lost. Of the members that count in the key's
-// set at the newest placement, fewer may lack the newest answered stamp than a filling receiver has
-// to ask.
+// held checks that the acknowledged writes of a key cannot be lost. Among the key's replicas with
+// intact data, those that lack the newest acknowledged stamp must be fewer than a read quorum
+// (core.R). Otherwise a receiver could fill from them alone. The newest placement applies.
 func (c *checks) held(h *history) {
 	l := &c.s.log
 	if c.s.o.Faults.Loss || h.newest.IsZero() {
@@ -206,7 +206,7 @@ func (c *checks) held(h *history) {
 	var missing []string
 	for _, id := range set {
 		if l.lostCopies(id) {
-			continue // counts for nothing
+			continue // it does not count toward quorums
 		}
 		d := &c.s.host(id).disk
 		if d.records[h.key].Meta.Stamp.Less(h.newest) && !(c.deleted(h.key, h.newest) && h.newest.Epoch.Less(d.promise(h.key))) {
@@ -218,9 +218,9 @@ func (c *checks) held(h *history) {
 	}
 }
 
-// opened notes the epoch of an activation that runs a message. From then on no lower epoch may be
-// promised or committed. The next activation may already be preparing, and its epoch is not noted
-// yet.
+// opened records the epoch of an activation that executes a message. From then on, no lower epoch
+// may win a quorum of promises or commit. If the next activation is already in its prepare phase,
+// its epoch is not recorded yet.
 func (c *checks) opened(h *host, k core.Key) {
 	if hist := c.keys[k]; hist != nil {
 		if e := h.coreOf(k).Explain(k); e.Activation == "active" && hist.epoch.Less(e.Epoch) {
@@ -230,9 +230,9 @@ func (c *checks) opened(h *host, k core.Key) {
 	}
 }
 
-// promised checks that no quorum can accept an epoch below one that has run a message. Of the
-// members that count in the key's set at the newest placement, fewer may have promised less than a
-// filling receiver has to ask.
+// promised checks that no quorum can accept an epoch lower than one that has executed a message.
+// Among the key's replicas with intact data, those with a lower promise must be fewer than a read
+// quorum (core.R). The newest placement applies.
 func (c *checks) promised(h *history) {
 	l := &c.s.log
 	if c.s.o.Faults.Loss || h.epoch.IsZero() {
@@ -250,16 +250,17 @@ func (c *checks) promised(h *history) {
 	}
 }
 
-// mustHold is the stamp that a member has to hold of a key before it counts for the key, at this
-// version or a later one. What the member says by an older placement counts for nothing.
+// mustHold is the minimum stamp that a member must store for a key before it may count in the
+// key's quorums. It applies to messages sent under this placement version or a later one. Messages
+// under an older version do not count anyway.
 type mustHold struct {
 	stamp   core.Stamp
 	version uint64
 }
 
-// answeredStamps returns the newest answered stamp of each key. A member that begins again counts
-// for a key only once it holds that stamp or a newer one, because it fills from enough other
-// members.
+// answeredStamps returns the newest acknowledged stamp of each key. A member that has lost its
+// data refills from a read quorum, so it must have at least that stamp before it counts in quorums
+// again.
 func (c *checks) answeredStamps() map[core.Key]mustHold {
 	out := map[core.Key]mustHold{}
 	for _, h := range c.order {
@@ -270,8 +271,8 @@ func (c *checks) answeredStamps() map[core.Key]mustHold {
 	return out
 }
 
-// gaining notes what the receivers of a step have to hold before they count. It is called when the
-// switch stage begins.
+// gaining records the stamps that the receivers of a step must store before they count in quorums.
+// It is called when the switch stage begins.
 func (c *checks) gaining() {
 	l := &c.s.log
 	for _, h := range c.order {
@@ -284,8 +285,9 @@ func (c *checks) gaining() {
 	}
 }
 
-// sent checks that promises and confirmations that count come only from members that have filled
-// the key. A message may have waited for the disk, so the placement at its creation is used.
+// sent checks the size of an outgoing message, and that only members that have filled a key send a
+// successful Promise or Confirmed for it. A message may have waited for the disk, so the placement
+// version at its creation applies.
 func (c *checks) sent(h *host, m core.Message) {
 	c.bounded(h, m)
 	switch b := m.Body.(type) {
@@ -311,25 +313,25 @@ func (c *checks) counts(h *host, m core.Message, k core.Key, does string, with c
 	}
 }
 
-// arrival records a caller's message that reached the owner of its key. It was the n-th such
-// message there.
+// arrival records that a call forwarded by a member has reached the key's owner, as the n-th such
+// call there.
 type arrival struct {
 	from string
 	n    int
-	// version is the sender's. If it is newer than the receiver's, the message waits for the
-	// placement, and messages with older versions may overtake it.
+	// version is the sender's placement version. If it is newer than the receiver's, the message
+	// waits for that placement, and messages with older versions may overtake it.
 	version uint64
-	twice   bool // the call was made again meanwhile, so it is not known which of the two is run
+	twice   bool // the call was retried, so it is not known which attempt is executed
 }
 
-// fromTo names the messages of one member to one activation of a key. They have an order.
+// fromTo identifies the stream of messages from one member to one activation, which must be FIFO.
 type fromTo struct {
 	activation uint64
 	from       string
 }
 
-// came notes the arrival of a caller's message. It comes from another member, or it is a call at
-// this member, whose place in the order is not known.
+// came records the arrival of a call for the FIFO check. Calls made at this member itself are
+// exempt, because their position in the order is not known.
 func (c *checks) came(h *host, in core.Input) {
 	switch in := in.(type) {
 	case *core.Call:
@@ -359,7 +361,7 @@ func (c *checks) cameFrom(h *host, m core.Message) {
 	h.arrived[id] = arrival{m.From, h.came, m.Version, ok && (was.twice || was.from != m.From || b.RequestID != "")}
 }
 
-// runs checks that messages from one member to a key are run in the order in which they came.
+// runs checks that messages from one member to a key are executed in arrival order.
 func (c *checks) runs(h *host, e *core.Execute) {
 	id, _ := numbered(&e.Request)
 	a, ok := h.arrived[id] // no call has the number 0
@@ -373,12 +375,12 @@ func (c *checks) runs(h *host, e *core.Execute) {
 	h.turns[t] = a
 }
 
-// thorough reports whether this event also gets the checks that take much longer than the event
-// itself. They look for damage that stays.
+// thorough reports whether the expensive checks run for this event. Sampling is enough, because
+// they look for damage that persists.
 func (c *checks) thorough() bool { return c.s.Events%64 == 0 }
 
-// state remembers the state that a handler was given. The check that it returns fails the run if
-// anybody has changed that state since.
+// state checksums the state that is passed to a handler. The returned function fails the run if
+// that state has been modified since.
 func (c *checks) state(e *core.Execute) (check func()) {
 	all := c.thorough()
 	sum := func() (n uint64) {
@@ -402,21 +404,21 @@ func (c *checks) state(e *core.Execute) (check func()) {
 	}
 }
 
-// placement checks that a member uses a placement that the log has had, and never an older one than
-// before.
+// placement checks that a member uses only placements that Raft has committed, and never goes back
+// to an older one.
 func (c *checks) placement(h *host, v *core.Placement) {
 	all := c.s.log.placements
 	if v.Revision == 0 || v.Revision > uint64(len(all)) || all[v.Revision-1] != v && !reflect.DeepEqual(all[v.Revision-1], v) {
 		c.s.fail("%s goes by %s, which the log never had", h.id, v)
 	}
-	// A start uses the saved placement again.
+	// The revision may be equal, because a restart reuses the saved placement.
 	if old := h.disk.placement; old != nil && v.Revision < old.Revision {
 		c.s.fail("%s goes by %s after %s", h.id, v, old)
 	}
 }
 
-// kept checks that a member's disk matches its memory. It checks this only while nothing is under
-// way.
+// kept checks that the copies on a member's disk match those in its memory. It does nothing while
+// the member is down or paused, or has pending effects.
 func (c *checks) kept(h *host) {
 	if !h.up() || h.syncing || len(h.out) > 0 || c.s.now < h.awake {
 		return
@@ -438,7 +440,7 @@ func (c *checks) kept(h *host) {
 	}
 }
 
-// stepped checks the bounds on held messages after a step.
+// stepped checks the limits on queued messages after a step.
 func (c *checks) stepped(h *host) {
 	st := h.stats()
 	if st.Held < 0 || st.HeldBytes < 0 {
@@ -456,11 +458,11 @@ func (c *checks) stepped(h *host) {
 	}
 }
 
-// entryWeight is the weight of an entry without its pages.
+// entryWeight is the size in bytes that is counted for an entry, in addition to its pages.
 const entryWeight = 64
 
-// bounded checks that a message is not larger than allowed. Only its last entry may exceed the
-// limit.
+// bounded checks that a bulk message respects its limits on entries and bytes. Only its last entry
+// may exceed the byte limit.
 func (c *checks) bounded(h *host, m core.Message) {
 	z := &c.s.o.Cluster.Sizes
 	entries, bytes, maximum := 0, 0, 0
@@ -502,7 +504,8 @@ func weigh(ps []core.Page) (n int) {
 	return n
 }
 
-// placed checks that a new placement follows the rules of the log.
+// placed checks that placement p is a valid successor of old, and that acknowledged writes and
+// promises are still safe under it.
 func (c *checks) placed(old, p *membership.Placement) {
 	diff := 0
 	for _, m := range p.Base {

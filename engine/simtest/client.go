@@ -14,8 +14,8 @@ import (
 // client calls random keys at random members, one call at a time.
 type client struct{ s *Sim }
 
-// callID names a call. It includes the number of the host's process, because the core's call
-// numbers start again with each process.
+// callID identifies one attempt of a call. It includes the host's process number, because each
+// process numbers its calls from the start.
 type callID struct {
 	host string
 	run  int
@@ -24,24 +24,24 @@ type callID struct {
 
 // op is one call of a client, with all its attempts.
 type op struct {
-	id      uint32 // unique in the run; a write leaves it in the state
+	id      uint32 // unique in the run; a write stores it in the actor's state
 	key     core.Key
 	method  string
 	local   bool
 	client  *client
-	watcher *watcher // the call is that of a watcher, and nothing below applies
+	watcher *watcher // set for a watcher's call; the history is not checked
 	probe   *probe
 	body    []byte            // only with then
-	then    func(core.Result) // the call belongs to a feed or its watcher, and nothing below applies
+	then    func(core.Result) // callback of a feed-related call; the history is not checked
 	final   bool
 	tries   int
 	begin   int        // event number of the first attempt
 	limit   core.Time  // deadline of this attempt
-	minimum int        // bytes of a list that had been answered when the call was made
-	floor   core.Stamp // the newest stamp that had been answered by then
-	request string     // request id, "" for none
-	chosen  bool       // the caller has chosen the request id itself
-	over    uint64     // as in core.Request
+	minimum int        // acknowledged length of the list in bytes when the call began
+	floor   core.Stamp // newest acknowledged stamp when the call began
+	request string     // idempotency key, "" for none
+	chosen  bool       // the caller supplied the idempotency key; it was not generated
+	over    uint64     // acknowledged sequence number, see core.Request.Over
 	call    *core.Call // of the last attempt
 	first   core.Time  // time of the first attempt
 }
@@ -49,10 +49,10 @@ type op struct {
 func (o *op) reads() bool  { return o.method == get }
 func (o *op) writes() bool { return o.method != get && o.method != refuse }
 
-// loadAfterHeal is how long callers continue in the second phase.
+// loadAfterHeal is how long clients keep calling in the second phase.
 const loadAfterHeal = 4 * time.Second
 
-// maxTries is how often a call with an unknown outcome is made in all.
+// maxTries is the maximum number of attempts of a call whose outcome is unknown.
 const maxTries = 4
 
 func (c *client) next() {
@@ -65,7 +65,7 @@ func (c *client) next() {
 	})
 }
 
-// anyUp draws a running member. It returns nil if there is none.
+// anyUp returns a random member that is running and not paused, or nil if there is none.
 func (s *Sim) anyUp() *host {
 	var up []*host
 	for _, h := range s.hosts {
@@ -92,7 +92,7 @@ func (c *client) call() {
 		if b := s.blindUp(); b != nil && s.chance(s.o.Load.Looks) {
 			h = b
 		}
-		if s.now < h.blind { // a write that waits there would delay the calls after it
+		if s.now < h.blind { // a write could block there and delay the client's later calls
 			o.method = get
 		}
 	}
@@ -111,8 +111,8 @@ func localFraction(typ string) float64 {
 	return 0.1
 }
 
-// readHere answers a local read from the state that the member's runner shows. It reports whether
-// that was possible.
+// readHere serves a local read from the member's cached state, if that has a valid read lease. It
+// reports whether it did.
 func (s *Sim) readHere(h *host, o *op) bool {
 	x := h.shown[o.key]
 	if x == nil || x.settled <= h.revokedUntil || s.now < h.delayed()+2*core.Time(tickEvery) {
@@ -125,7 +125,7 @@ func (s *Sim) readHere(h *host, o *op) bool {
 	return true
 }
 
-// blindUp returns a running member that is told of no placement, or nil if there is none.
+// blindUp returns a running member that is currently cut off from placement updates, or nil.
 func (s *Sim) blindUp() *host {
 	for _, h := range s.hosts {
 		if h.up() && s.now >= h.awake && s.now < h.blind {
@@ -135,7 +135,7 @@ func (s *Sim) blindUp() *host {
 	return nil
 }
 
-// method draws the method of a call.
+// method picks a random method for a call to an actor of type typ.
 func (s *Sim) method(typ string) string {
 	switch x := s.rand.Float64(); {
 	case x < 0.4:
@@ -154,7 +154,7 @@ func (s *Sim) method(typ string) string {
 	return app
 }
 
-// invoke makes a call for the first time or repeats it.
+// invoke sends one attempt of o through member h, with the timeout limit.
 func (s *Sim) invoke(h *host, o *op, limit time.Duration) {
 	o.tries++
 	if o.tries == 1 {
@@ -197,13 +197,13 @@ func (s *Sim) invoke(h *host, o *op, limit time.Duration) {
 	s.after(limit+2*tickEvery+time.Millisecond, func() { s.overdue(h, id, 0) })
 }
 
-// overdueLooks is how often a late call is checked again while the disk is busy. Syncs are short,
-// and an answer waits only for the running sync and the next one.
+// overdueLooks is the maximum number of times that an overdue call is checked again while the disk
+// is syncing. Syncs are short, and a reply waits only for the current sync and the next one.
 const overdueLooks = 8
 
-// overdue checks a call whose deadline and two more ticks have passed. The check is repeated later
-// if the process could not answer: it is paused, has not had two ticks since its pause, or has a
-// busy disk.
+// overdue fails the run if a call is still unanswered two ticks after its deadline. The check is
+// postponed if the process had no chance to answer: it is paused, has not had two ticks since its
+// pause, or is waiting for its disk.
 func (s *Sim) overdue(h *host, id callID, looks int) {
 	o, open := s.calls[id]
 	if !open || h.run != id.run {
@@ -230,7 +230,7 @@ func (s *Sim) replied(h *host, r *core.Reply) {
 	delete(s.calls, id)
 	if r.Result.Code == core.CodeOK {
 		answer := *r
-		r, *o.call = &answer, core.Call{} // its memory may be used again
+		r, *o.call = &answer, core.Call{} // a caller may reuse the Call, so clear it
 	}
 	s.trace.add(s.now, "answer to #%d: %s %s %s len %d", o.id, r.Result.Code, r.Result.Text, r.Result.Stamp, len(r.Result.Body))
 	if o.watcher != nil || o.then != nil {
@@ -255,8 +255,8 @@ func (s *Sim) replied(h *host, r *core.Reply) {
 	if r.Result.Code == core.CodeUnknownOutcome && o.request != "" && o.tries < maxTries {
 		if again := s.anyUp(); again != nil {
 			pause := s.between(0, 50*time.Millisecond)
-			// Sometimes the pause is so long that the key may have been deleted or has forgotten
-			// the request.
+			// Sometimes pause so long that the key may have been deleted, or the request may have
+			// expired from its dedup table.
 			if o.id%8 < 2 && !s.calm {
 				pause *= 100
 			}
@@ -273,7 +273,7 @@ func (s *Sim) replied(h *host, r *core.Reply) {
 	s.over(o, r.Result)
 }
 
-// over ends a client's call.
+// over completes a call with its final result. It checks the result and notifies the caller.
 func (s *Sim) over(o *op, r core.Result) {
 	if o.then != nil {
 		o.then(r)
@@ -304,8 +304,8 @@ func (s *Sim) over(o *op, r core.Result) {
 	}
 }
 
-// dropCalls ends the calls of a process that died. Their callers died with it or cannot know the
-// outcome.
+// dropCalls completes all calls through a crashed process with an unknown outcome. Their callers
+// either died with it or cannot know the result.
 func (s *Sim) dropCalls(h *host) {
 	for _, id := range sortedCalls(s.calls) {
 		if id.host == h.id {

@@ -15,8 +15,8 @@ type disk struct {
 	placement *core.Placement
 	records   map[core.Key]core.StoredCopy
 	starts    []uint64
-	shards    int  // of the keys
-	inFiles   bool // the member's files hold the same
+	shards    int  // number of shards
+	inFiles   bool // host.files has the same content
 }
 
 func (d *disk) clone() disk {
@@ -50,7 +50,7 @@ func spoiled(ps []core.Page) bool {
 	return slices.ContainsFunc(ps, func(p core.Page) bool { return core.PageSum(p.Name, p.Data) != p.Sum })
 }
 
-// flip changes a byte of some page on the disk, if there is one.
+// flip corrupts one bit of a random page on the disk, if any page has data.
 func (h *host) flip() {
 	var keys []core.Key
 	for k, r := range h.disk.records {
@@ -116,9 +116,9 @@ func (h *host) backUp() {
 	h.older = h.older[max(0, len(h.older)-maxBackups):]
 }
 
-// putBack gives a member an older disk, from before its last start or an earlier one. The log has
-// listed the last start, so it will refuse the next one. Until then the member must not count for
-// anything.
+// putBack restores a member's disk from a backup taken before an earlier start. The Raft log has
+// recorded the latest start, so it will reject the next registration. Until then, the member must
+// not count toward any quorum.
 func (h *host) putBack() {
 	b := h.older[h.s.rand.IntN(len(h.older))]
 	h.disk, h.inc, h.boot, h.stale = b.disk.clone(), b.inc, b.boot, true
@@ -134,12 +134,13 @@ func compareKeys(a, b core.Key) int {
 	return strings.Compare(a.Name, b.Name)
 }
 
-// mark returns the epoch that the core of a key's shard has stored under a name.
+// mark returns the epoch in the internal "@core" record with the given name, for the shard of key
+// k.
 func (d *disk) mark(name string, k core.Key) core.Epoch {
 	return d.records[core.MarkOf(core.Key{Type: "@core", Name: name}, core.ShardOf(k, d.shards), d.shards)].Meta.Promised
 }
 
-// floored reports whether this disk has promised an epoch for all keys of some shard.
+// floored reports whether the disk has an epoch floor, which is a promise for all keys of a shard.
 func (d *disk) floored() bool {
 	for k := range d.records {
 		if k.Type == "@core" && strings.HasPrefix(k.Name, "floor") {
@@ -149,8 +150,9 @@ func (d *disk) floored() bool {
 	return false
 }
 
-// promise returns the epoch that this disk has promised for a key. All forgotten keys of a shard
-// have one promise together.
+// promise returns the effective promised epoch of key k on this disk. Keys without a record use
+// the single promise that their shard keeps for garbage-collected keys. The shard's floor is a
+// lower bound.
 func (d *disk) promise(k core.Key) core.Epoch {
 	e := d.records[k].Meta.Promised
 	if _, ok := d.records[k]; !ok {
@@ -173,7 +175,7 @@ func (d *disk) put(p *core.Put) (before, after core.StoredCopy) {
 	if !p.Full {
 		pages = before.Pages
 	}
-	if len(p.Pages)+len(p.Removed) > 0 { // backups share the old list
+	if len(p.Pages)+len(p.Removed) > 0 { // copy on write: backups share the old slice
 		pages = append(make([]core.Page, 0, len(pages)+len(p.Pages)), pages...)
 	}
 	find := func(name string) (int, bool) {
@@ -196,7 +198,7 @@ func (d *disk) put(p *core.Put) (before, after core.StoredCopy) {
 	return before, after
 }
 
-// persist carries out one Persist of a host and checks each change of a copy.
+// persist applies a Persist effect to the disk, and checks each change of a copy.
 func (h *host) persist(p *core.Persist) {
 	by := h.by[p]
 	delete(h.by, p)
@@ -211,7 +213,7 @@ func (h *host) persist(p *core.Persist) {
 	}
 }
 
-// hurry carries out the effects from the n-th on that need not wait for the disk.
+// hurry executes those effects in h.out[n:] that need not wait for the disk (core.Early).
 func (h *host) hurry(n int) {
 	if !h.s.o.Cluster.Durable {
 		return
@@ -222,9 +224,9 @@ func (h *host) hurry(n int) {
 	h.doAll(early)
 }
 
-// drain carries out the effects in order. Effects before the first Persist need not wait. The
-// others wait until the disk has synced. All effects that gather during a sync go into the next
-// one.
+// drain executes the pending effects in order. Those before the first Persist run immediately, and
+// the others after the disk has synced. Effects that accumulate during a sync form the next batch
+// (group commit).
 func (h *host) drain() {
 	if h.syncing {
 		return
@@ -260,8 +262,8 @@ func (h *host) drain() {
 
 func isPersist(e core.Effect) bool { _, ok := e.(*core.Persist); return ok }
 
-// torn may crash a member in the middle of a sync. Large syncs are rare, so they have a higher
-// chance.
+// torn may crash the member during the current sync, which takes d. The probability grows with the
+// number of changes, because large syncs are rare.
 func (h *host) torn(d time.Duration) {
 	n := 0
 	for _, e := range h.unsynced {
@@ -278,9 +280,9 @@ func (h *host) torn(d time.Duration) {
 	}
 }
 
-// tear decides which of the unsynced changes are on the disk after a crash. A store makes all of
-// them durable or none (store.Store). The core requires less: earlier changes must be durable
-// before later ones. With Pieces, only some of the first changes may be there. It returns the others.
+// tear decides which unsynced changes survive a crash, persists them, and returns the lost ones. A
+// store persists all of them or none (store.Store). The core requires only that earlier changes
+// become durable before later ones, so with Disk.Pieces any prefix may survive.
 func (h *host) tear() (lost []*core.Persist) {
 	var puts []*core.Persist // with one change each
 	for _, e := range h.unsynced {
@@ -313,15 +315,16 @@ func (h *host) tear() (lost []*core.Persist) {
 	return puts[n:]
 }
 
-// part returns p, which holds a part of the Persist of, after noting that both were made by the
-// same placement.
+// part records that p, which was split off from the Persist of, was created under the same
+// placement. It returns p.
 func (h *host) part(of, p *core.Persist) *core.Persist {
 	h.by[p] = h.by[of]
 	return p
 }
 
-// doAll makes the Persists of a batch durable, and then carries out the other effects. Each message
-// is checked against the Persists before it. A later one may drop the copy that it speaks of.
+// doAll makes the Persists of a batch durable, and then executes the other effects. Each outgoing
+// message is checked against the disk as of its position in the batch, because a later Persist may
+// drop the copy that it refers to.
 func (h *host) doAll(batch []core.Effect) {
 	for _, e := range batch {
 		switch e := e.(type) {

@@ -1,38 +1,40 @@
-// Package simtest runs whole clusters in one goroutine on virtual time. It runs the cores of
-// engine/core and the placement of coordinator/membership, exactly as in production, against an
-// adversarial log, network and disk. The same seed produces the same run and the same trace, event
-// by event.
+// Package simtest is a deterministic simulator. It runs whole clusters in one goroutine on virtual
+// time. It uses the production code of engine/core and coordinator/membership, with an adversarial
+// simulation of Raft, the network and the disks. The same seed produces the same run and the same
+// trace, event by event.
 //
 // A run has up to three phases:
-//   - In the first phase things go wrong. Messages are lost, doubled, delayed, clogged and cut off.
-//     Members crash with and without their memory, pause, have slow disks, and learn placements
-//     late or skip them. Proposals are lost, late or doubled. Changes are submitted, paused,
-//     aborted and retargeted.
-//   - In the second phase everything heals, and everything must be served. Every call is answered,
-//     the change finishes, and all copies of a key are equal on its replica set and nowhere else.
-//   - Some runs have a third phase, in which a member dies permanently while another one joins.
-//     Keys that have a majority must be served all the time, and the cluster must go on without the
-//     dead member by itself.
+//   - The first phase injects faults. Messages are dropped, duplicated and delayed, and links are
+//     stalled or cut. Members crash with and without data loss, pause, have slow disks, and
+//     receive placements late or skip them. Proposals are lost, delayed or duplicated. Changes are
+//     submitted, paused, aborted and retargeted.
+//   - In the second phase all faults end, and the cluster must recover. Every call is answered,
+//     the change finishes, and each key has identical copies on its replica set and none
+//     elsewhere.
+//   - Some runs have a third phase, in which a member dies permanently during a join. Keys that
+//     still have a majority must stay available, and the cluster must remove the dead member
+//     without an operator.
 //
-// Checked throughout (check.go):
-//   - no two states have the same stamp;
-//   - promises and stamps of a copy never go back within an incarnation, except by a legal drop or
-//     discard;
-//   - answered writes stay held: fewer than R(S) counting members of a key's set lack the newest
-//     answered stamp;
-//   - stamps of answers follow real time;
-//   - placements form one sequence, and the bounds on held messages are kept;
-//   - each call is answered exactly once and in time;
-//   - messages from one member to a key run in the order in which they came.
+// These invariants are checked throughout (check.go):
+//   - no two different states of a key have the same stamp;
+//   - the promised epoch and the stamp of a copy never decrease within an incarnation, unless the
+//     copy is legitimately dropped or discarded;
+//   - acknowledged writes are durable: every read quorum (core.R) of a key's replicas with intact
+//     data includes one that has the newest acknowledged stamp;
+//   - the stamps of replies are consistent with real-time order;
+//   - placements form a single sequence, and the limits on queued messages are respected;
+//   - each call is answered exactly once, by its deadline;
+//   - messages from one member to a key are executed in arrival order.
 //
-// In some runs the members also write to the store of production (files.go). Their crashes tear records of
-// its WAL and interrupt its checkpoints. Each start must read back exactly what was synced.
+// In some runs the members also write to the production store (files.go). Crashes then tear its
+// WAL records and interrupt its checkpoints. Each restart must read back exactly what was synced.
 //
-// The history of each key is checked for linearizability (history.go). Lists that only grow decide
-// this without a search. Short ones also go to porcupine, as do the histories of all other actors.
+// The history of each key is checked for linearizability (history.go). For append-only lists this
+// needs no search. Short list histories, and the histories of all other actors, are checked with
+// porcupine.
 //
-// Loss runs (Options.Faults.Loss) destroy more than the protocol tolerates. They check only
-// uniqueness, answering and the end of the second phase.
+// Loss runs (Options.Faults.Loss) destroy more data than the protocol tolerates. They check only
+// that stamps are unique, that calls are answered, and that the second phase completes.
 //
 // Nothing here is safe for concurrent use, but several Sims may run side by side. The package does
 // not test Raft, sockets or PostgreSQL, which have tests of their own.

@@ -19,14 +19,15 @@ var faultKinds = []string{
 // fault counts a fault.
 func (s *Sim) fault(kind string) { s.Faults[kind]++ }
 
-// reachKinds lists the rare situations that runs have to reach, by the names under which they are
-// counted.
+// reachKinds lists the coverage points: rare situations that the runs must reach, by the names
+// under which they are counted.
 var reachKinds = []string{"drain", "farewell", "feed-gone", "fetch-cut", "floor-restored", "followed", "wal-read", "left", "local-read", "overload", "passed-on", "past-gone", "pull-cut", "together", "too-large", "watched", "write-to-all"}
 
-// reach counts a rare situation.
+// reach counts a hit of a coverage point.
 func (s *Sim) reach(kind string) { s.Reach[kind]++ }
 
-// every repeats something in the first phase. mean is the average time between two repetitions.
+// every calls do at random times during the first phase. mean is the mean interval, and 0 means
+// never.
 func (s *Sim) every(mean time.Duration, do func()) {
 	if mean <= 0 {
 		return
@@ -85,8 +86,8 @@ func (s *Sim) faults() {
 	})
 }
 
-// leaveBehind keeps news of the log from a member: the log tells it nothing, and about half of its
-// peers do not reach it. Its own messages arrive.
+// leaveBehind makes a member fall behind on placements. For a while, it receives nothing from Raft
+// and nothing from about half of its peers. Its own messages are still delivered.
 func (s *Sim) leaveBehind(h *host) {
 	s.fault("behind")
 	h.deaf = s.now.Add(s.between(50*time.Millisecond, 3*time.Second))
@@ -98,9 +99,9 @@ func (s *Sim) leaveBehind(h *host) {
 	}
 }
 
-// blind keeps every placement from a member, whether from the log or from peers, and nothing else.
-// Some of its peers do not hear it. It continues with the others by its old placement, while they
-// may have gone on without it.
+// blind cuts a member off from all placement updates for d, both from Raft and from peers. It
+// still receives other messages, but its links to some peers are cut. The member keeps working
+// under its old placement, while the others may have moved on without it.
 func (s *Sim) blind(h *host, d time.Duration) {
 	s.fault("blind")
 	h.blind = s.now.Add(d)
@@ -113,8 +114,9 @@ func (s *Sim) blind(h *host, d time.Duration) {
 	}
 }
 
-// bloc cuts some members off from the others and from every placement. They continue among
-// themselves by their old placement. The others soon take them for dead and go on without them.
+// bloc partitions the given members from the others and from all placement updates. They keep
+// working among themselves under their old placement. They are soon marked down, and the others
+// continue without them.
 func (s *Sim) bloc(ids []string) {
 	if len(ids) == 0 {
 		return
@@ -180,15 +182,15 @@ func (s *Sim) cutOff(h *host, until core.Time, way int) {
 	}
 }
 
-// missed makes the log list a member as down for a while, because nobody hears it until the given
-// time.
+// missed marks an unresponsive member down after a short delay, and marks it up again shortly
+// after until.
 func (s *Sim) missed(h *host, until core.Time) {
 	s.after(s.between(0, time.Second), func() { s.log.mark(h, true) })
 	s.after(timeLeft(s.now, until)+s.between(0, time.Second), func() { s.log.mark(h, false) })
 }
 
-// exile cuts off a member that has served local reads. The log does not reach it either, and takes
-// it for dead.
+// exile partitions a member that serves local reads from its peers and from Raft, for longer than
+// its read leases last. The member is marked down meanwhile.
 func (s *Sim) exile() {
 	h := s.anyHost()
 	v := s.log.newest()
@@ -202,8 +204,8 @@ func (s *Sim) exile() {
 	s.missed(h, until)
 }
 
-// pause stops a process and later continues it where it was. All timers and messages of that time
-// then reach it together.
+// pause suspends a process for a while, like SIGSTOP. When it resumes, it gets all ticks and
+// messages of that period at once.
 func (s *Sim) pause(h *host) {
 	if !h.up() || s.now < h.awake {
 		return
@@ -216,8 +218,8 @@ func (s *Sim) pause(h *host) {
 	}
 }
 
-// crash ends a member and starts it again later. The member may lose its memory only while the
-// protocol tolerates that for all keys. Loss runs ignore this limit.
+// crash crashes a member and restarts it later. The member may lose its data only if the protocol
+// tolerates that for all keys. Loss runs ignore this limit.
 func (s *Sim) crash(h *host) {
 	if !h.up() {
 		return
@@ -233,8 +235,8 @@ func (s *Sim) crash(h *host) {
 	s.crashFor(h, wipe, s.backAfter)
 }
 
-// farewell lets a member hand its keys over before it ends, as in an orderly stop. The log may hear
-// of the end too late or never.
+// farewell stops a member gracefully, so that it can hand its keys over first. The Stopped phase
+// may reach the Raft log late or never.
 func (s *Sim) farewell(h *host, wipe bool) {
 	s.reach("farewell")
 	s.log.phase(h, membership.Stopping)
@@ -248,7 +250,7 @@ func (s *Sim) farewell(h *host, wipe bool) {
 	})
 }
 
-// backAfter draws how long a member stays away.
+// backAfter returns a random downtime for a crashed member.
 func (s *Sim) backAfter() time.Duration {
 	if s.chance(0.3) {
 		return s.between(time.Millisecond, 150*time.Millisecond)
@@ -256,8 +258,8 @@ func (s *Sim) backAfter() time.Duration {
 	return s.between(10*time.Millisecond, 4*time.Second)
 }
 
-// crashFor ends a member and starts it again after a while. Other members may notice, and the log
-// may be told.
+// crashFor crashes a member and restarts it after the time that back returns. With wipe, its disk
+// is lost. Meanwhile, peers may notice the crash, and the member may be marked down.
 func (s *Sim) crashFor(h *host, wipe bool, back func() time.Duration) {
 	s.fault("crash")
 	if wipe {
@@ -285,9 +287,10 @@ func (s *Sim) crashFor(h *host, wipe bool, back func() time.Duration) {
 	s.after(back(), h.start)
 }
 
-// spoil may damage the disk of a crashed member, or replace it by an older one, if the member's
-// keys tolerate that. An older disk is put back only if the log has listed the last process,
-// because otherwise the log could not detect it.
+// spoil may corrupt the disk of a crashed member, or restore it from an old backup, if the
+// protocol tolerates the loss. known reports whether the Raft log had recorded the crashed
+// process. A backup is restored only in that case, because the rollback could not be detected
+// otherwise.
 func (s *Sim) spoil(h *host, known bool) {
 	flip, older := s.chance(s.o.Disk.Flips), known && len(h.older) > 0 && s.chance(s.o.Disk.Older)
 	switch {
@@ -299,9 +302,10 @@ func (s *Sim) spoil(h *host, known bool) {
 	}
 }
 
-// ambush strikes when a replica has answered an owner, because these two may be the only members
-// that know of the operation. The owner reaches nobody else for a while. Meanwhile the replica
-// loses its memory, the owner crashes, or the owner is taken for dead.
+// ambush may inject a fault right after replica h has sent a successful Promise or Accepted to an
+// owner, when these two may be the only members that know of the operation. The owner is cut off
+// from all other members for a while. Meanwhile the replica loses its data, the owner crashes, or
+// the owner is marked down.
 func (s *Sim) ambush(h *host, m core.Message) {
 	code := core.CodeRefused
 	switch b := m.Body.(type) {
@@ -330,8 +334,8 @@ func (s *Sim) ambush(h *host, m core.Message) {
 		}
 	}
 	switch kind {
-	// The replica's answer still counts. When the replica is back, it asks other members than the
-	// owner.
+	// The replica loses its data, but its reply still counts. After its restart, it must refill
+	// from members other than the owner.
 	case 0:
 		s.after(0, func() {
 			s.net.cut[link{owner.id, h.id}] = until
@@ -344,8 +348,8 @@ func (s *Sim) ambush(h *host, m core.Message) {
 				s.crashFor(owner, losesData, soon)
 			}
 		})
-	// Another member takes the key over. Either the owner hears of that, or it does not and a
-	// member that knew loses its memory.
+	// Another member takes over the key. Either the owner learns of that, or it does not and a
+	// replica that knew loses its data.
 	default:
 		s.log.mark(owner, true)
 		s.after(timeLeft(s.now, until), func() { s.log.mark(owner, false) })
@@ -362,7 +366,7 @@ func (s *Sim) ambush(h *host, m core.Message) {
 	}
 }
 
-// sharp crashes a member soon after it has sent an answer on which the receiver relies.
+// sharp may crash a member within 2 ms after it has sent a reply on which the receiver relies.
 func (s *Sim) sharp(h *host, b core.Body) {
 	switch b.(type) {
 	case *core.Promise, *core.Accepted, *core.Confirmed, *core.Pulled, *core.Offered:
@@ -384,7 +388,7 @@ func (s *Sim) heal() {
 	}
 	s.enlighten()
 	for _, h := range s.hosts {
-		h.lostCopies = "" // the upgrade is over everywhere
+		h.lostCopies = "" // from now on, every binary has all actor types
 		if s.o.Faults.Upgrades && h.up() && h != s.dead && h.member.Supports != upgrade.Supported() {
 			h.crash(false)
 			h.start()
@@ -396,7 +400,8 @@ func (s *Sim) heal() {
 	s.settle()
 }
 
-// bury ends one member permanently and destroys its disk.
+// bury kills one member permanently and destroys its disk, if there is one that all keys can
+// spare.
 func (s *Sim) bury() {
 	first := s.rand.IntN(len(s.hosts))
 	for i := range s.hosts {
@@ -413,11 +418,12 @@ func (s *Sim) bury() {
 	}
 }
 
-// settleEvery is how often the second phase does the work of a log with a leader: it clears marks,
-// sends the newest placement and drives the change.
+// settleEvery is how often settle does the work of a healthy Raft leader in the second phase: it
+// marks running members up, distributes the newest placement and drives the change.
 const settleEvery = 200 * time.Millisecond
 
-// lostAfter is when an operator gives up what a loss run has destroyed.
+// lostAfter is the time after healing at which the simulated operator declares the data of a loss
+// run lost.
 const lostAfter = 15 * time.Second
 
 func (s *Sim) settle() {
@@ -429,7 +435,7 @@ func (s *Sim) settle() {
 			s.log.tell(h, v)
 		}
 	}
-	// A late proposal of its own may have cleared the mark.
+	// A delayed proposal may have marked the dead member up again.
 	if s.dead != nil && s.now > s.died.Add(noticed) {
 		if m, ok := s.log.p.Member(s.dead.id); ok && !m.Down {
 			s.log.mark(s.dead, true)
@@ -446,7 +452,7 @@ func (s *Sim) settle() {
 	s.after(settleEvery, s.settle)
 }
 
-// declareLost gives up the data that refilling members have lost, as an operator would.
+// declareLost declares the data of all refilling members lost, as an operator would.
 func (s *Sim) declareLost() {
 	var bans []membership.Ban
 	for _, m := range s.log.p.Members {

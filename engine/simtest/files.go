@@ -12,13 +12,14 @@ import (
 	"chainmail/engine/store"
 )
 
-// files is the store of production, with its WAL and its checkpoints. With Disk.WAL it gets
-// every sync and every crash of a member. At the next start it must hold the same as the member's disk.
+// files runs the production store, with its WAL and checkpoints, alongside the simulated disk. If
+// Disk.WAL is set, every sync and crash of the member is applied to it too. After a restart, its
+// content must equal that of the simulated disk.
 type files struct {
 	dir   string
 	store *store.Simulated // nil while the member is down
 
-	// What the disk has taken since the last record:
+	// Changes applied to the simulated disk since the last WAL record:
 	puts      []core.Put
 	placement *core.Placement
 }
@@ -53,7 +54,7 @@ func (h *host) openFiles() {
 	h.syncFiles()
 }
 
-// compareFiles checks that the store has read back what the disk holds.
+// compareFiles checks that the data recovered from the store equals that of the simulated disk.
 func (h *host) compareFiles(saved *core.Saved) {
 	h.s.reach("wal-read")
 	all := saved.All()
@@ -84,7 +85,7 @@ func (f *files) add(p core.Put) {
 	}
 }
 
-// syncFiles writes one record.
+// syncFiles writes the pending changes to the store as one WAL record.
 func (h *host) syncFiles() {
 	f := &h.files
 	if f.store != nil && (len(f.puts) > 0 || f.placement != nil) {
@@ -93,7 +94,8 @@ func (h *host) syncFiles() {
 	f.puts, f.placement = f.puts[:0], nil
 }
 
-// crashFiles lets the power fail while changes are being written that the disk loses.
+// crashFiles simulates a power failure while the store is writing lost, the changes that did not
+// reach the simulated disk.
 func (h *host) crashFiles(lost []*core.Persist) {
 	if h.files.store == nil {
 		return
@@ -118,8 +120,8 @@ func (h *host) removeFiles() {
 	h.files = files{}
 }
 
-// filesWork reports whether err is nil. An error is a violation. Its text loses the name of the
-// directory, which differs from run to run.
+// filesWork reports whether err is nil, and fails the run otherwise. It strips the temporary
+// directory from the message to keep the trace deterministic.
 func (h *host) filesWork(err error) bool {
 	if err != nil {
 		h.s.fail("the files of %s: %s", h.id, strings.ReplaceAll(err.Error(), h.files.dir, ""))

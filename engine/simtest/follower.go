@@ -11,14 +11,16 @@ import (
 	"chainmail/engine/kinds"
 )
 
-// feeds has the watchers of many keys, and what members do for them.
+// feeds is the simulator's state for prefix watches: the watchers, and the notifications that
+// members send to feeds.
 type feeds struct {
 	all   []*follower
-	due   map[dueAt]bool // what members are telling feeds; true: they have to tell it again
-	bytes map[uint64]int // what each feed has got, or more if some changes were lost
+	due   map[dueAt]bool // notifications in flight; true: must be sent once more
+	bytes map[uint64]int // bytes delivered to each feed; inflated if changes were lost
 }
 
-// dueAt is a key that a process tells a feed of.
+// dueAt identifies a notification from one process to a feed, which says that a key has pending
+// changes.
 type dueAt struct {
 	host string
 	run  int
@@ -26,7 +28,8 @@ type dueAt struct {
 	key  core.Key
 }
 
-// follow starts the watchers of many keys, and workers of the feeds. These run at any members.
+// follow starts the prefix watchers, and the workers that move changes from keys to feeds. All of
+// them call through random members. It also ends a random feed from time to time.
 func (s *Sim) follow() {
 	if s.o.Load.Follow == 0 {
 		return
@@ -47,8 +50,8 @@ func (s *Sim) follow() {
 	})
 }
 
-// unannounced describes a watcher of many keys that goes on, or a feed that has not ended after the
-// last one.
+// unannounced describes a prefix watcher that has not finished, or a feed that still exists after
+// all of them have. It returns "" if there is neither.
 func (s *Sim) unannounced() string {
 	if f := s.following(); f != nil {
 		return fmt.Sprintf("a watcher of %s/%s* goes on: %s", f.typ, f.prefix, s.due())
@@ -59,7 +62,7 @@ func (s *Sim) unannounced() string {
 	return ""
 }
 
-// following returns a watcher of many keys that is not done, or nil.
+// following returns a prefix watcher that has not finished, or nil.
 func (s *Sim) following() *follower {
 	for _, f := range s.feeds.all {
 		if !f.done {
@@ -69,7 +72,8 @@ func (s *Sim) following() *follower {
 	return nil
 }
 
-// ask sends a message to a key until it is answered.
+// ask calls a key through random members until it gets a reply, and passes that to then. gone is
+// true if the reply is an application error.
 func (s *Sim) ask(k core.Key, method string, body []byte, then func(answer []byte, gone bool)) {
 	again := func() { s.after(s.between(0, tickEvery), func() { s.ask(k, method, body, then) }) }
 	h := s.anyUp()
@@ -89,8 +93,8 @@ func (s *Sim) ask(k core.Key, method string, body []byte, then func(answer []byt
 	}}, s.o.Load.Limit)
 }
 
-// announce tells feeds that they lack changes of a key that this member owns. While it is telling one
-// of them, it notes that it has to tell it once more.
+// announce notifies the given feeds that key k, which this member owns, has pending changes. If a
+// notification is already in flight, it is marked to be sent once more.
 func (h *host) announce(k core.Key, all []core.Watched) {
 	for _, w := range all {
 		at := dueAt{h.id, h.run, w.ID, k}
@@ -119,7 +123,9 @@ func (h *host) tell(at dueAt, w core.Watched) {
 	}}, s.o.Load.Limit)
 }
 
-// work does the next tasks of some feed. last is the task before them.
+// work is the loop of a feed worker. It fetches the next tasks from a feed and runs them. A task
+// collects the pending changes of one key. of is the feed that the worker served before, or nil,
+// and last is the name of its last task there.
 func (s *Sim) work(last string, of *core.Watched) {
 	all := s.log.p.Watched
 	if len(all) > 0 && s.following() == nil {
@@ -130,7 +136,7 @@ func (s *Sim) work(last string, of *core.Watched) {
 		s.after(tickEvery, func() { s.work("", nil) })
 		return
 	}
-	if of == nil || s.chance(0.3) { // elsewhere each feed has a worker of its own
+	if of == nil || s.chance(0.3) { // in production, each feed has its own worker
 		w := core.Watched(all[s.rand.IntN(len(all))])
 		of, last = &w, ""
 	}
@@ -156,7 +162,8 @@ func (s *Sim) work(last string, of *core.Watched) {
 	}}, min(s.o.Load.Limit, time.Second))
 }
 
-// bring takes the news of some keys to a feed.
+// bring runs tasks: it reads the outbox of each task's key, accumulates the changes in body, and
+// delivers them to the feed w. Finally it calls then.
 func (s *Sim) bring(w *core.Watched, tasks []kinds.Task, body []byte, then func()) {
 	h := s.anyUp()
 	switch {
@@ -180,7 +187,7 @@ func (s *Sim) bring(w *core.Watched, tasks []kinds.Task, body []byte, then func(
 		return
 	}
 	o := op{key: w.Feed(), method: kinds.FeedDone, body: body, then: func(core.Result) { then() }}
-	if s.chance(0.1) { // it is repeated, and comes late
+	if s.chance(0.1) { // also deliver a delayed duplicate
 		twice := o
 		twice.then = func(core.Result) {}
 		s.after(s.between(0, time.Second), func() {
@@ -192,13 +199,13 @@ func (s *Sim) bring(w *core.Watched, tasks []kinds.Task, body []byte, then func(
 	s.invoke(h, &o, s.o.Load.Limit)
 }
 
-// follower watches all keys of a type that begin with a prefix.
+// follower is a simulated prefix watcher. It watches all keys of a type that begin with a prefix.
 type follower struct {
 	s      *Sim
 	typ    string
 	prefix string
 	of     core.Watched
-	began  uint64 // version at which the log got it
+	began  uint64 // placement version at which the feed was created
 	f      *kinds.Follower
 	token  string
 	seen   map[core.Key]*watched
@@ -226,7 +233,7 @@ func (f *follower) begin() {
 	})
 }
 
-// ask sends a message until its answer is not empty. If the feed has ended, the watcher begins again.
+// ask repeats a call until its reply is not empty. If the feed has ended, the watcher starts over.
 func (f *follower) ask(k core.Key, method string, body []byte, then func(answer []byte)) {
 	f.s.ask(k, method, body, func(answer []byte, gone bool) {
 		switch {
@@ -251,14 +258,16 @@ func (f *follower) atEnd(then func(core.Stamp)) {
 	})
 }
 
-// again begins from the start, because the past is gone.
+// again restarts the watcher from scratch, because its feed has ended or its resume token is too
+// old.
 func (f *follower) again() {
 	f.s.reach("feed-gone")
 	f.of = core.Watched{}
 	f.s.after(f.s.between(0, time.Second), f.begin)
 }
 
-// list finds all keys. For each key, enough members that know what is watched must list what they hold.
+// list collects the names of all watched keys, and then reads them. It waits until each replica
+// set has a read quorum of members whose placement includes the feed.
 func (f *follower) list() {
 	s := f.s
 	if !slices.ContainsFunc(s.log.p.Watched, func(w membership.Watched) bool { return w.ID == f.of.ID }) {
@@ -310,7 +319,7 @@ func (f *follower) watches(k core.Key) bool {
 	return k.Type == f.typ && strings.HasPrefix(k.Name, f.prefix)
 }
 
-// at returns what was seen of a key.
+// at returns the observed history of key k, creating it if necessary.
 func (f *follower) at(k core.Key) *watched {
 	w := f.seen[k]
 	if w == nil {
@@ -321,7 +330,7 @@ func (f *follower) at(k core.Key) *watched {
 	return w
 }
 
-// read reads the present state of each key.
+// read reads the current state of each named key, and then starts to follow the feed.
 func (f *follower) read(names []string) {
 	if len(names) == 0 {
 		f.atEnd(func(end core.Stamp) {
@@ -345,15 +354,16 @@ func (f *follower) read(names []string) {
 	})
 }
 
-// next follows the feed.
+// next fetches and checks the next changes from the feed, and schedules itself again until the
+// watcher is done.
 func (f *follower) next() {
 	s := f.s
 	last := s.calm && s.now > s.healed.Add(loadAfterHeal) && s.due() == ""
 	var before map[core.Key]core.Stamp
-	if last { // a late repeat of a write may still commit during this call
+	if last { // a delayed retry of a write may still commit during this call
 		before = f.newest()
 	}
-	if f.token != "" && s.chance(0.1) { // another process continues
+	if f.token != "" && s.chance(0.1) { // as if another process resumed from the token
 		at, err := kinds.ParseToken(f.token)
 		if err != nil {
 			s.fail("%v", err)
@@ -375,7 +385,7 @@ func (f *follower) next() {
 		f.sees(all)
 		if last && len(answer) == 0 {
 			f.done = true
-			for _, h := range s.checks.all() { // the order of a map would differ from run to run
+			for _, h := range s.checks.all() { // map iteration order would be nondeterministic
 				if stamp, ok := before[h.key]; ok {
 					f.at(h.key).until = higher(f.at(h.key).until, stamp)
 				}
@@ -386,7 +396,7 @@ func (f *follower) next() {
 	})
 }
 
-// newest returns the newest answered stamp of each key that is watched.
+// newest returns the newest acknowledged stamp of each watched key.
 func (f *follower) newest() map[core.Key]core.Stamp {
 	all := map[core.Key]core.Stamp{}
 	for _, h := range f.s.checks.all() {
@@ -397,7 +407,8 @@ func (f *follower) newest() map[core.Key]core.Stamp {
 	return all
 }
 
-// due describes what the feeds lack, or what may still change. It returns "" if there is nothing.
+// due describes why feeds may still receive changes: a notification, a client call or an outbox is
+// pending. It returns "" if nothing is.
 func (s *Sim) due() string {
 	if n := len(s.feeds.due); n > 0 {
 		return fmt.Sprintf("%d keys are due", n)
@@ -419,7 +430,8 @@ func (s *Sim) due() string {
 	return ""
 }
 
-// sees checks events.
+// sees records changes from the feed, and checks each against the key's previous event and the
+// stored copies.
 func (f *follower) sees(all []kinds.Change) {
 	s := f.s
 	for _, c := range all {
@@ -448,5 +460,5 @@ func (f *follower) sees(all []kinds.Change) {
 	}
 }
 
-// lostState stands for a state that the feed did not have.
+// lostState is the placeholder for the state of a change that the feed reported as lost.
 const lostState = "lost"

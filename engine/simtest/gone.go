@@ -9,24 +9,24 @@ import (
 )
 
 const (
-	// goneAfter is how long the log's leader waits for a dead member before it goes on without it.
-	// It is longer than serveLimit, so that keys must be served before that.
+	// goneAfter is how long the Raft leader waits before it removes a dead member. It is longer
+	// than serveLimit, so keys must become available again before the removal.
 	goneAfter = 6 * time.Second
-	// noticed is the longest time until the log lists a dead member as down.
+	// noticed is the maximum time until a dead member is marked down.
 	noticed = time.Second
-	// serveLimit is the longest time for which a key may take no write although a majority of its
-	// replicas is up. It covers the time until the log lists the dead member as down, and until the
-	// next attempt after that.
+	// serveLimit is the maximum time for which a key may be unavailable for writes while a
+	// majority of its replicas is up. It covers the time until the dead member is marked down, and
+	// the next retry after that.
 	serveLimit = noticed + 2*time.Second
-	// probes is how many keys are written to in the third phase. The pause before each write is
-	// probeEvery, and its deadline is probeLimit.
+	// probes is the number of keys that are written in the third phase. probeEvery is the pause
+	// before each write, and probeLimit is its timeout.
 	probes     = 8
 	probeEvery = 100 * time.Millisecond
 	probeLimit = 500 * time.Millisecond
 )
 
-// goOn does what the log's leader does about a dead member. It retargets the running change without
-// that member, or removes the member from the ring.
+// goOn does what the Raft leader does once a member has been dead for goneAfter. It retargets the
+// running change to exclude that member, or removes the member from the ring.
 func (l *oracle) goOn() {
 	dead := l.s.dead
 	if dead == nil || l.s.now < l.s.died.Add(goneAfter) {
@@ -41,12 +41,12 @@ func (l *oracle) goOn() {
 	}
 }
 
-// probe writes to the n-th key again and again.
+// probe writes to the n-th key repeatedly, to check its availability.
 type probe struct {
 	s    *Sim
 	n    int
 	key  core.Key
-	good core.Time // the key has to take a write within serveLimit after this
+	good core.Time // a write must succeed within serveLimit after this time
 	over bool
 }
 
@@ -74,8 +74,8 @@ func (p *probe) answered(r core.Result) {
 	p.next()
 }
 
-// look checks that the key takes writes while a majority of its replicas is up. Some types need all
-// replicas.
+// look fails the run if the key has accepted no write for serveLimit although a majority of its
+// replicas is up. For the type "all", every replica must be up.
 func (p *probe) look() {
 	if p.over || p.key.Name == "" {
 		return
@@ -97,13 +97,13 @@ func (p *probe) look() {
 	}
 }
 
-// bereave is the third phase. Everything is well and a member joins. In one of the stages of that
-// change, the new member or another one dies permanently. Keys that have a majority must be served
-// all the time, and the change must end without an operator.
+// bereave runs the third phase. A member joins the healthy cluster. In a random stage of that
+// change, the new member or another one dies permanently. Keys that still have a majority must
+// stay available, and the change must finish without an operator.
 func (s *Sim) bereave() {
 	joiner := s.outside()
 	if !s.o.Faults.Gone || s.dead != nil || joiner == nil || s.bad != nil ||
-		s.o.Cluster.Limits.HeldBytes != 0 { // the writes of its probes may be too large to be held
+		s.o.Cluster.Limits.HeldBytes != 0 { // the probes' writes might not fit into the queue
 		return
 	}
 	victim, c := joiner, &membership.ChangeCommand{Add: []string{joiner.id}}
@@ -148,8 +148,10 @@ func (s *Sim) bereave() {
 	s.awaitQuiet(victim.id + " died")
 }
 
-// copyTime returns how long all copies of all members take at the rate. The history of a watched key
-// alone can take minutes. A shard has only its own part of the rate until the others have saved 1 MiB.
+// copyTime returns the time needed to transfer all copies of all members at the configured rate
+// limit. The change history of one watched key alone can take minutes. The result allows for the
+// fact that a shard gets only its fraction of the rate until the other shards have accumulated 1
+// MiB of unused budget.
 func (s *Sim) copyTime() time.Duration {
 	c, bytes := &s.o.Cluster, 0
 	if c.Rate == 0 {
@@ -175,8 +177,8 @@ func (s *Sim) outside() *host {
 	return nil
 }
 
-// die ends a member permanently and destroys its disk, unless it is or may soon be the only member
-// on the ring. The log is told after a while.
+// die kills a member permanently and destroys its disk, unless it is or may soon be the only
+// member on the ring. The member is marked down after a delay.
 func (s *Sim) die(h *host) {
 	alone := func(ms []ring.Member) bool { return len(ms) == 1 && ms[0].ID == h.id }
 	if p := &s.log.p; p.Running == nil || s.bad != nil || alone(p.Base) || alone(p.Next) {
@@ -186,7 +188,7 @@ func (s *Sim) die(h *host) {
 	s.dead, s.died = h, s.now
 	s.trace.add(s.now, "%s is gone for good", h.id)
 	h.crash(true)
-	for _, o := range s.hosts { // the dead member may have been the only one that passed messages on
+	for _, o := range s.hosts { // the dead member may have been the only relay between two others
 		o.belief = core.Reach{}
 		if o.up() {
 			o.step(&core.ReachChanged{})

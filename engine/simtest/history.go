@@ -12,38 +12,38 @@ import (
 	"chainmail/engine/core"
 )
 
-// history is what callers have seen of one key.
+// history records the calls of one key and their results, for the linearizability check.
 type history struct {
 	key   core.Key
-	grows bool // a list that is never deleted
+	grows bool // the key is an append-only list
 
-	newest  core.Stamp // newest answered stamp, which must never be lost
-	purged  core.Stamp // of the newest forgotten delete; older writes may be forgotten too
+	newest  core.Stamp // newest acknowledged stamp, which must never be lost
+	purged  core.Stamp // newest garbage-collected delete; older writes may be gone too
 	epoch   core.Epoch // highest epoch that has run a message; no lower one may run any more
 	count   int        // of answers
 	unknown int        // writes with an unknown outcome
 	open    int        // writes without an answer yet
 
-	longest string          // longest answered state of a list that grows
-	grew    []growth        // its recent growth
+	longest string          // longest state of an append-only list seen in a reply
+	grew    []growth        // recent lengths of longest, for checking local reads
 	made    map[uint32]bool // all appends
 	acked   map[uint32]bool // appends that were answered with success
-	refused map[uint32]bool // appends that were answered as certainly not run
+	refused map[uint32]bool // appends that failed with a code that means "not executed"
 	ops     []porcupine.Operation
 }
 
-// growth records how many bytes of a list had been answered at an instant.
+// growth records the acknowledged length of a list, in bytes, at a point in time.
 type growth struct {
 	at core.Time
 	n  int
 }
 
-// localSlack is how much older than core.LocalFor the answer to a local read may be. The runner
-// learns of the time only in steps of the core.
+// localSlack is the staleness that a local read may have beyond core.LocalFor. It is needed
+// because time advances for the reader only when the core is stepped.
 const localSlack = 100 * time.Millisecond
 
-// aged checks that the answer to a local read is not too old. It must include everything that had
-// been answered core.LocalFor before the call was made.
+// aged checks the staleness bound of a local read. The result must include everything that had
+// been acknowledged at least core.LocalFor before the call began.
 func (h *history) aged(o *op, list string) error {
 	must, limit := 0, o.first.Add(-core.LocalFor-localSlack)
 	for _, g := range h.grew {
@@ -57,7 +57,7 @@ func (h *history) aged(o *op, list string) error {
 	return nil
 }
 
-// noteGrowth records how much of a list has been answered.
+// noteGrowth records the current acknowledged length of the list, and drops old records.
 func (h *history) noteGrowth(now core.Time) {
 	if n := len(h.grew); n == 0 && h.longest != "" || n > 0 && h.grew[n-1].n < len(h.longest) {
 		h.grew = append(h.grew, growth{now, len(h.longest)})
@@ -67,12 +67,12 @@ func (h *history) noteGrowth(now core.Time) {
 	}
 }
 
-// A history for porcupine stays small. Its search is exponential in the writes with an unknown
-// outcome, because each of them may have happened at any later time.
+// Histories for porcupine must stay small. Its search is exponential in the number of writes with
+// an unknown outcome, because each of them may have taken effect at any later time.
 const (
 	maxOps     = 400
 	maxUnknown = 6
-	searchTime = time.Minute // a longer search fails the run, because nothing is known of the history
+	searchTime = time.Minute // a longer search fails the run, because the history is unverified
 )
 
 const undecided = "not decided within the time for a search"
@@ -81,18 +81,19 @@ func newHistory(k core.Key) *history {
 	return &history{key: k, grows: grows(k.Type), made: map[uint32]bool{}, acked: map[uint32]bool{}, refused: map[uint32]bool{}}
 }
 
-// grows reports whether actors of a type are lists that only grow.
+// grows reports whether actors of a type are append-only lists.
 func grows(typ string) bool { return typ == "list" || typ == "act" || typ == "all" || typ == "loc" }
 
-// full reports whether callers must turn to another key.
+// full reports whether the history has reached the size limit for porcupine, so that clients must
+// switch to another key.
 func (h *history) full() bool {
 	return !h.grows && (len(h.ops) >= maxOps || h.unknown+h.open >= maxUnknown)
 }
 
-// short reports whether a search of the history ends soon.
+// short reports whether the history is small enough for porcupine.
 func (h *history) short() bool { return h.count < maxOps && h.unknown < maxUnknown }
 
-// certainlyNot reports whether a call with this code has certainly not been run.
+// certainlyNot reports whether the code guarantees that the call did not take effect.
 func certainlyNot(c core.Code) bool {
 	switch c {
 	case core.CodeUnavailable, core.CodeOverloaded, core.CodeRejected, core.CodeRedirect, core.CodeClosing, core.CodeApp:
@@ -129,8 +130,8 @@ type seen struct {
 	state string
 }
 
-// record keeps an operation for porcupine. For a list that has grown too long for a search, it
-// drops all operations.
+// record adds an operation to the history for porcupine. Once the history of an append-only list
+// is too long for a search, it drops all operations instead.
 func (h *history) record(o *op, r core.Result, event int) {
 	if h.grows && !h.short() {
 		h.ops = nil
@@ -158,11 +159,11 @@ var model = porcupine.Model{
 	DescribeOperation: func(in, out any) string { return fmt.Sprintf("%v -> %x", in, out) },
 }
 
-// grown checks an answer of a list that only grows. Such a history is linearizable exactly if:
+// grown checks a reply from an append-only list. Such a history is linearizable if and only if:
 //   - all observed lists are prefixes of one another;
-//   - each observed list is at least as long as every list that was answered before its call began;
-//   - an append's own number is the last in the list that it observed;
-//   - no number is in a list twice, or before its append was made.
+//   - each observed list is at least as long as every list returned before its call began;
+//   - the list that an append returns ends with the append's own ID;
+//   - no ID is in a list twice, or before its append was called.
 func (h *history) grown(o *op, r core.Result) error {
 	if r.Code != core.CodeOK {
 		if o.writes() && certainlyNot(r.Code) && o.tries == 1 {
@@ -179,7 +180,7 @@ func (h *history) grown(o *op, r core.Result) error {
 		return fmt.Errorf("FORK of %s: #%d saw %s, before %s was answered", o.key, o.id, ids(list), ids(h.longest))
 	}
 	if o.local {
-		return nil // a local read may be old
+		return nil // a local read may be stale
 	}
 	if len(list) < o.minimum || o.writes() && len(list) <= o.minimum {
 		return fmt.Errorf("STALE: #%d of %s saw %s, but %d entries had been answered when it began", o.id, o.key, ids(list), o.minimum/4)
@@ -239,8 +240,8 @@ func (h *history) search() error {
 	return nil
 }
 
-// whole checks the final state of a list that only grows. Each answered append is there exactly
-// once, and no refused append is there.
+// whole checks the final state of an append-only list. It must contain each acknowledged append
+// exactly once, and no rejected append.
 func (h *history) whole() error {
 	seen := map[uint32]bool{}
 	for b := []byte(h.longest); len(b) >= 4; b = b[4:] {

@@ -12,21 +12,21 @@ import (
 	"chainmail/internal/upgrade"
 )
 
-// host is one member: its process, its disk and what the log has told it. It has many fields
-// because every fault is planned here.
+// host is one simulated member: its process, its disk and the placements that it has received. It
+// has many fields because it also holds the state of every fault.
 type host struct {
 	s      *Sim
 	id     string
 	member membership.Member // as it registers, without the incarnation
 	cores  []program         // one for each shard; nil while it is down
 	joint  *core.Aggregator
-	inc    uint64 // 0: it has lost everything and not started again
+	inc    uint64 // incarnation; 0: it has no data and has not restarted yet
 	boot   uint64
 	older  []backup     // copies of its disk, made while it was down
-	stale  bool         // an older disk was put back, and the log has not refused it yet
-	bent   bool         // a byte on its disk was changed, so the next start must refuse the disk
+	stale  bool         // restored from an old backup, which Raft has not rejected yet
+	bent   bool         // the disk is corrupt, so the next start must reject it
 	run    int          // number of the process; events of older processes are ignored
-	calls  uint64       // made by this process
+	calls  uint64       // number of calls made through this process
 	queue  []core.Input // inputs that came during a pause
 	late   late
 	hindered
@@ -34,38 +34,38 @@ type host struct {
 
 	disk       disk
 	files      files
-	batches    []*envelope                       // messages that wait to travel together
+	batches    []*envelope                       // batches of messages that are not sent yet
 	out        []core.Effect                     // effects that are not carried out yet
-	by         map[*core.Persist]*core.Placement // the placement by which each Persist in out was made
+	by         map[*core.Persist]*core.Placement // placement under which each Persist in out was made
 	syncing    bool
 	unsynced   []core.Effect
 	synced     core.Time // when the last sync ends
 	drained    bool
-	again      bool       // a step for overdue work is scheduled
-	lostCopies string     // an actor type that its program does not have, "" for none
-	beliefs    int        // number of beliefs that it was given
-	belief     core.Reach // its belief in the second phase
+	again      bool       // a core.Again step is scheduled
+	lostCopies string     // name of the actor type that its binary lacks, "" for none
+	beliefs    int        // counts reachability reports; only the latest one may expire
+	belief     core.Reach // its view of reachability in the second phase
 }
 
-// hindered has the faults of a member. Each lasts until an instant.
+// hindered holds the temporary faults of a member. Each field is the time at which the fault ends.
 type hindered struct {
 	awake   core.Time // the process is paused
 	stalled core.Time // its disk hangs
-	deaf    core.Time // the log tells it nothing
-	exile   core.Time // it cannot reach the log
-	blind   core.Time // no placement that a peer sends arrives
+	deaf    core.Time // it receives no placements from Raft
+	exile   core.Time // it cannot register with Raft
+	blind   core.Time // it receives no placements from peers
 }
 
-// witness is what the checks know about a member.
+// witness is the per-member state of the invariant checks.
 type witness struct {
-	seen         uint64 // newest revision that the log has told this process
+	seen         uint64 // newest revision that Raft has delivered to this process
 	must         map[core.Key]mustHold
-	gave         map[core.Key]uint64 // by key: version by which it last dropped a copy
-	came         int                 // number of callers' messages from other members
-	arrived      map[uint32]arrival  // messages of callers to this process, by the number of the call
-	turns        map[fromTo]arrival  // the last message that was run
+	gave         map[core.Key]uint64 // placement version under which it last dropped each key
+	came         int                 // number of calls that other members have forwarded to it
+	arrived      map[uint32]arrival  // calls that have reached this process, by op.id
+	turns        map[fromTo]arrival  // last executed message, by sender and activation
 	shown        map[core.Key]*shown // states from which local reads are answered
-	revokedUntil core.Time           // local reads use only states that were settled after this
+	revokedUntil core.Time           // read leases from this time or earlier are revoked
 }
 
 func newHost(s *Sim, n int) *host {
@@ -82,21 +82,22 @@ func newHost(s *Sim, n int) *host {
 
 func (h *host) up() bool { return h.cores != nil }
 
-// types are the actor types of the simulator. Most end idle activations soon, so that runs see many
-// activations.
+// types configures the simulator's actor types. Most have short idle timeouts, so that a run has
+// many activations.
 var types = map[string]core.TypeConfig{
 	"list": {Idle: 700 * time.Millisecond}, "act": {Active: true, Idle: 4 * time.Second}, "cnt": {Idle: 100 * time.Millisecond}, "reg": {Idle: 2 * time.Second}, "box": {Idle: 150 * time.Millisecond},
 	"all": {All: true, Idle: 500 * time.Millisecond}, "loc": {Local: true, Idle: 3 * time.Second},
 }
 
-// withFeeds has the feeds too, whose type no member registers.
+// withFeeds is types plus the built-in feed type, which members do not register.
 var withFeeds = func() map[string]core.TypeConfig {
 	all := maps.Clone(types)
 	all[core.FeedType] = core.TypeConfig{Active: true}
 	return all
 }()
 
-// start begins a process. It has the member's disk, or it has nothing and is a new incarnation.
+// start starts a new process of the member. It recovers from the member's disk, or becomes a new
+// incarnation if the data was lost.
 func (h *host) start() {
 	if h.up() || h == h.s.dead {
 		return
@@ -142,17 +143,18 @@ func (h *host) start() {
 	h.s.log.catchUp(h)
 }
 
-// process returns a number that no other start of the member has.
+// process returns an ID that is unique to this start of the member.
 func (h *host) process() uint64 { return uint64(h.run) + 1 }
 
-// registration returns the command with which the member registers this process in the log.
+// registration returns the Raft command that registers this process. seen is the member's
+// incarnation in the newest placement that the process knows.
 func (h *host) registration(seen uint64) *membership.Register {
 	m, n := h.member, len(h.disk.starts)-1
 	m.Incarnation, m.Start = h.inc, h.disk.starts[n]
 	return &membership.Register{Member: m, Seen: seen, Starts: h.disk.starts[:n], Types: h.types()}
 }
 
-// types lists the actor types of the member's program.
+// types returns the actor types of the member's binary.
 func (h *host) types() (out []membership.Type) {
 	for _, typ := range slices.Sorted(maps.Keys(types)) {
 		if typ == h.lostCopies {
@@ -164,8 +166,8 @@ func (h *host) types() (out []membership.Type) {
 	return out
 }
 
-// upgrade draws the program of the next process. During a rolling upgrade it is the older or the newer
-// one, and it may lack an actor type that the upgrade adds or takes back.
+// upgrade picks the binary for the next process. During a rolling upgrade it is either the older
+// or the newer one. It may also lack an actor type, as when an upgrade adds or removes one.
 func (h *host) upgrade() {
 	if h.s.o.Faults.Upgrades {
 		h.member.Supports = upgrade.Supported()
@@ -182,8 +184,8 @@ func (h *host) upgrade() {
 	}
 }
 
-// reads reports whether the program of a member can read what members of a cluster with a version write.
-// It must be able to if the log lists this process.
+// reads reports whether the member's binary can decode data of the given cluster version. If it
+// cannot although the placement lists this process, the run fails.
 func (h *host) reads(cluster int) bool {
 	if !h.s.o.Faults.Upgrades || h.member.Supports.Has(max(cluster, 1)) {
 		return true
@@ -194,16 +196,17 @@ func (h *host) reads(cluster int) bool {
 	return false
 }
 
-// restAfter is how long copies do not change before their memory is made smaller. It is short, so
-// that copies rest and are used again all the time.
+// restAfter is the time without changes after which a copy is packed to save memory. It is short,
+// so that copies are packed and unpacked all the time.
 const restAfter = 50 * time.Millisecond
 
-// registerAgain is how often a process checks whether the log still lists it.
+// registerAgain is how often a process checks whether the placement still lists it.
 const registerAgain = 200 * time.Millisecond
 
-// register registers this process whenever the log does not list it. The log may refuse: the
-// incarnation was banned, for example by a late proposal of an older process, or the disk is an
-// older one. Then the member begins again with nothing.
+// register starts a loop that registers this process whenever the placement does not list it. The
+// registration is rejected if the incarnation was banned, for example by a delayed proposal of an
+// older process, or if the disk was restored from a backup. The member then restarts with an empty
+// disk.
 func (h *host) register() {
 	run := h.run
 	var again func()
@@ -218,7 +221,7 @@ func (h *host) register() {
 			h.s.after(registerAgain, again)
 			return
 		}
-		var seen uint64 // as this member's core knows the log, which may be behind
+		var seen uint64 // from this member's own placement, which may be stale
 		if v := h.cores[0].Placement(); v != nil {
 			listed, _ := v.Member(h.id)
 			seen = listed.Incarnation
@@ -231,7 +234,7 @@ func (h *host) register() {
 				h.crash(true)
 				h.start()
 			}
-			if h.run == run && r.Code == membership.CodeVersion { // it names the newer program, which starts next
+			if h.run == run && r.Code == membership.CodeVersion { // the binary is too old; restart with the newer one
 				h.crash(false)
 				h.start()
 			}
@@ -241,14 +244,15 @@ func (h *host) register() {
 	h.s.after(h.s.between(0, 20*time.Millisecond), again)
 }
 
-// starting reports whether the member knows that the log lists this process, while the log still
-// has it in phase Starting.
+// starting reports whether the process knows that it is registered, but is still in phase
+// Starting.
 func (h *host) starting() bool {
 	m, _ := h.s.log.p.Member(h.id)
 	return h.stats().Registered && h.s.log.knows(h) && m.Phase == membership.Starting
 }
 
-// crash ends the process. All that was not durable is lost, and with wipe the disk too.
+// crash kills the process. Everything that was not durable is lost. With wipe, the disk is lost
+// too.
 func (h *host) crash(wipe bool) {
 	h.s.trace.add(h.s.now, "%s crashes, wiped %v", h.id, wipe)
 	h.cores = nil
@@ -307,11 +311,11 @@ func (h *host) stepShard(i int, in core.Input) {
 	h.drain()
 }
 
-// againAfter is the pause before the core continues with work that did not fit into a step. Other
+// againAfter is the delay before a core continues work that did not fit into one step. Other
 // inputs can run meanwhile.
 const againAfter = 50 * time.Microsecond
 
-// goOn schedules another step of the core if work is overdue.
+// goOn schedules a core.Again input if a core has unfinished work.
 func (h *host) goOn() {
 	if h.again || !h.up() || !slices.ContainsFunc(h.cores, program.Overdue) {
 		return
@@ -342,8 +346,8 @@ func (h *host) wake(run int) {
 	}
 }
 
-// ahead is how far this member's clock is ahead of the simulation's clock. No rule may compare the
-// clocks of two members.
+// ahead returns the offset of this member's clock from the simulation's clock. Each member has a
+// different one, because the protocol must never compare the clocks of two members.
 func (h *host) ahead() core.Time {
 	return core.Time(core.PageSum(h.id, nil)%1000) * core.Time(time.Minute)
 }
@@ -366,7 +370,8 @@ func (h *host) do(e core.Effect) {
 	case *core.Reply:
 		s.replied(h, e)
 	case *core.Execute:
-		// If all members lack the type, the log does not know it.
+		// If all members lack the type, the placement does not know it and cannot route around
+		// them.
 		if e.Key.Type == h.lostCopies && slices.ContainsFunc(s.hosts, func(o *host) bool { return o.lostCopies != h.lostCopies }) {
 			s.fail("%s runs %s, and its program does not have the type", h.id, e.Key)
 		}
@@ -409,7 +414,7 @@ func (h *host) do(e core.Effect) {
 	}
 }
 
-// later does something after a while if the same process still runs.
+// later calls do after d, unless the process has crashed by then.
 func (h *host) later(d time.Duration, do func()) {
 	run := h.run
 	h.s.after(d, func() {

@@ -10,19 +10,20 @@ import (
 	"chainmail/engine/wire"
 )
 
-// link is a direction between two members.
+// link is a directed link from one member to another.
 type link struct{ from, to string }
 
-// network carries messages with delay, loss, doubling, reordering, one-way cuts and clogs.
+// network delivers messages between members. It can delay, drop, duplicate and reorder them. It
+// can also cut a link in one direction, or clog it, which queues its messages for a while.
 type network struct {
 	s     *Sim
 	cut   map[link]core.Time     // the link is cut until then
-	clog  map[link]core.Time     // messages that would arrive before then arrive then
+	clog  map[link]core.Time     // the link queues messages until then
 	extra map[link]time.Duration // additional delay of each link
 }
 
-// maxStragglerDelay is the longest additional delay of a straggler. It is longer than several steps of
-// a change.
+// maxStragglerDelay is the maximum extra delay of a straggler, a message that is very late. It is
+// longer than several steps of a change.
 const maxStragglerDelay = 3 * time.Second
 
 func (n *network) init(s *Sim) {
@@ -37,21 +38,21 @@ func (n *network) heal() {
 
 func (n *network) isCut(l link) bool { return !n.s.calm && n.s.now < n.cut[l] }
 
-// hides reports whether a message is a placement that its receiver must not see yet.
+// hides reports whether m carries a placement to a member that is cut off from placement updates.
 func (n *network) hides(m core.Message) bool {
 	_, placement := m.Body.(*core.NewPlacement)
 	h := n.s.host(m.To)
 	return placement && h != nil && n.s.now < h.blind
 }
 
-// envelope has messages of a process to one member that wait to travel together.
+// envelope is a batch of messages from one process to one member, waiting to be sent in one frame.
 type envelope struct {
 	ms   []core.Message
 	lane wire.Lane
 }
 
-// post sends a message of a process. With Net.Together it may wait for others to the same member,
-// as in the engine's outbox. Messages that still wait when the process ends are lost.
+// post sends a message from h. With Net.Together it may be batched with other messages to the same
+// member, as in the engine's outbox. Unsent batches are lost when the process crashes.
 func (n *network) post(h *host, m core.Message) {
 	kind := m.Body.Kind()
 	if n.s.o.Net.Together == 0 || !wire.Together(kind) {
@@ -73,8 +74,8 @@ func (n *network) post(h *host, m core.Message) {
 	})
 }
 
-// send delivers the messages of a frame to the process that the receiver has when they arrive, if
-// any. They are lost, delayed and doubled together.
+// send transmits one frame. Its messages are dropped, delayed or duplicated together. They are
+// delivered to whichever process of the receiver is running when they arrive, if any.
 func (n *network) send(ms []core.Message) {
 	s := n.s
 	l := link{ms[0].From, ms[0].To}
@@ -137,9 +138,9 @@ func (n *network) send(ms []core.Message) {
 	}
 }
 
-// flip may change a byte of a page in a message, as if the page had been damaged in its sender's
-// memory. It returns the keys of damaged pages. Damage on the way is not simulated: the frame's
-// checksum detects it, so it is the same as a loss.
+// flip may corrupt a page in a message, as if by a bit flip in the sender's memory. It returns the
+// message and the keys of corrupted pages. Corruption in transit is not simulated: the frame's
+// checksum detects it, so it is equivalent to a loss.
 func (n *network) flip(m core.Message) (core.Message, []core.Key) {
 	body, key := n.flipped(m.Body)
 	if body == nil {
@@ -151,12 +152,12 @@ func (n *network) flip(m core.Message) (core.Message, []core.Key) {
 	return m, []core.Key{key}
 }
 
-// commitFlips is how much less often commits are damaged than bulk copies, because there are many
-// more commits.
+// commitFlips divides the corruption probability for Accept messages, because they are much more
+// frequent than bulk transfers.
 const commitFlips = 4
 
-// flipped returns a body with a changed byte in one of its pages, or nil if the body stays as it
-// is.
+// flipped may return a copy of body with one page corrupted, and that page's key. Otherwise it
+// returns nil.
 func (n *network) flipped(body core.Body) (core.Body, core.Key) {
 	now := func(ps []core.Page, p float64) bool {
 		return !n.s.calm && slices.ContainsFunc(ps, hasData) && n.s.chance(p)
@@ -182,7 +183,8 @@ func (n *network) flipped(body core.Body) (core.Body, core.Key) {
 	}
 	i := n.s.rand.IntN(len(entries))
 	e := &entries[i]
-	// An offer may have a copy twice. The other one would be sound, so neither is damaged.
+	// An offer may contain a key twice. Do not corrupt such a key, because the receiver could
+	// still accept the intact entry.
 	again := func(o core.SentCopy) bool { return o.Key == e.Key }
 	if slices.ContainsFunc(entries[i+1:], again) || slices.ContainsFunc(entries[:i], again) || !now(e.Pages, flips) {
 		return nil, core.Key{}
@@ -217,8 +219,8 @@ func entriesOf(b core.Body) []core.SentCopy {
 	return nil
 }
 
-// bulkStraggles is how much more often bulk transfers are late. They travel separately and wait
-// behind one another.
+// bulkStraggles multiplies the straggler probability for bulk transfers. They travel separately
+// and queue behind one another.
 const bulkStraggles = 10
 
 func (n *network) straggles(b core.Body) float64 {
@@ -229,13 +231,14 @@ func (n *network) straggles(b core.Body) float64 {
 	return n.s.o.Net.Stragglers
 }
 
-// isAsk reports whether a message is a caller's. A transport delivers those at most once.
+// isAsk reports whether m is a forwarded call. The transport delivers those at most once.
 func isAsk(m core.Message) bool {
 	_, ask := m.Body.(*core.Ask)
 	return ask
 }
 
-// delay draws the delay of a message. Links differ, and so do the two directions of a link.
+// delay returns a random latency for one message. Each link has its own base latency, in each
+// direction.
 func (n *network) delay(l link) time.Duration {
 	more, ok := n.extra[l]
 	if !ok {
@@ -245,9 +248,9 @@ func (n *network) delay(l link) time.Duration {
 	return n.s.o.Net.Delay + more + n.s.between(0, n.s.o.Net.Jitter)
 }
 
-// carry returns a function that returns the messages of a frame as they arrive. With Net.Wire they
-// are encoded and parsed. In that case carry also checks that nobody has changed them since they
-// were sent.
+// carry returns a function that yields the messages of a frame at delivery time. With Net.Wire
+// they are encoded and parsed again, and the function also checks that they were not modified
+// after they were sent.
 func (n *network) carry(ms []core.Message) func() []core.Message {
 	sent := n.s.now
 	if !n.s.o.Net.Wire {
@@ -270,7 +273,7 @@ func (n *network) carry(ms []core.Message) func() []core.Message {
 	}
 }
 
-// late records in callers' messages how long they were under way.
+// late records the transit time in each Ask message of ms.
 func (n *network) late(ms []core.Message, sent core.Time) []core.Message {
 	for i := range ms {
 		if a, ok := ms[i].Body.(*core.Ask); ok {

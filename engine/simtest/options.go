@@ -9,11 +9,12 @@ import (
 	"chainmail/engine/core"
 )
 
-// Options are the sizes and rates of one run. Draw takes them from the seed; a test may set its
-// own. A rate that is a duration is the mean time between two such events, and 0 means never.
+// Options holds the sizes and fault rates of one run. Draw derives them from a seed, or a test may
+// set them itself. Where a duration gives the rate of an event, it is the mean interval between
+// two such events, and 0 means never.
 type Options struct {
 	Seed    uint64
-	Roll    uint64        // selects a further run with the same options
+	Roll    uint64        // selects another random sequence for the same options
 	Length  time.Duration // of the first phase
 	Cluster Cluster
 	Load    Load
@@ -25,103 +26,104 @@ type Options struct {
 
 // Cluster describes the members.
 type Cluster struct {
-	Members  int // largest number of members
+	Members  int // total number of members, on the ring or not
 	Start    int // members in the first ring
 	Replicas int
-	Counters int // replica count of counters; 0: as other types
-	Acts     int // replica count of the active type; 0: as other types
+	Counters int // replica count of the type cnt; 0: Replicas
+	Acts     int // replica count of the type act; 0: Replicas
 	VNodes   int
 	Zones    int // 0: none
 	Weights  bool
 	Durable  bool  // copies survive crashes
-	Shards   int   // of the keys
+	Shards   int   // shards per member
 	Rate     int64 // transfer limit in bytes per second; 0: none
 	Streams  int
 	Limits   core.Limits
 	Sizes    core.Sizes
 
-	PurgeAfter time.Duration // how long deletes are remembered; 0: as in production
+	PurgeAfter time.Duration // tombstone retention; 0: as in production
 	SweepEvery time.Duration // 0: as in production
 }
 
-// Load describes what callers do.
+// Load describes the client workload.
 type Load struct {
 	Keys    int
 	Clients int           // at most 8, because histories of more clients cannot be checked
 	Gap     time.Duration // mean pause between two calls of a client
-	Handler time.Duration // longest time that a handler takes
+	Handler time.Duration // maximum execution time of a handler
 	Limit   time.Duration // deadline of a call
 	Deletes float64       // fraction of deletes in the calls of types that have them
-	Others  bool          // there are other types besides lists
-	Repeats float64       // fraction of writes that are repeated under a request id after an unknown outcome
-	Window  int           // number of requests that a key remembers
-	Body    int           // largest size of a call's body in bytes
-	// Looks is the fraction of calls that are reads at a member that is told of no placement, if there
-	// is one.
+	Others  bool          // use other actor types besides lists
+	Repeats float64       // fraction of writes that have an idempotency key and are retried
+	Window  int           // capacity of each key's dedup table
+	Body    int           // maximum size of a call's body in bytes
+	// Looks is the fraction of calls that are sent, as reads, to a member that is cut off from
+	// placement updates, if there is one.
 	Looks    float64
 	Local    bool    // all keys are of a type with local reads
 	Extra    bool    // there are types whose writes need all replicas, and types with local reads
 	Fresh    float64 // fraction of calls that use a new key
-	Watchers int     // each watches one key at a time
-	Follow   int     // watchers of all keys of a type with a prefix
-	Busy     bool    // members have so many callers that most ticks are core.Tick.Busy
+	Watchers int     // number of single-key watchers
+	Follow   int     // number of prefix watchers
+	Busy     bool    // simulate high load: most ticks have core.Tick.Busy set
 }
 
-// Net describes what happens to messages.
+// Net describes network latency and faults.
 type Net struct {
 	Delay, Jitter time.Duration
 	Loss, Dup     float64
 	Echo          float64 // fraction of redirects that arrive twice
-	Stragglers    float64 // fraction of messages that take up to 3 s
+	Stragglers    float64 // fraction of messages that are delayed by up to 3 s
 	// Cuts is how often one direction between two members is cut.
 	Cuts       time.Duration
 	Isolations time.Duration // all links of a member are cut, one way or both
-	// Exiles is how often all links of a key's owner are cut in both directions, for longer than it
-	// may answer local reads by itself.
+	// Exiles is how often a key's owner is partitioned from all other members, for longer than its
+	// read lease lasts.
 	Exiles time.Duration
-	Clogs  time.Duration // a link stops, and later delivers everything together
+	Clogs  time.Duration // a link stalls, and later delivers all queued messages at once
 	Wire   bool          // messages are encoded and parsed
-	// Together is how long messages to one member wait for others, to travel in one frame. 0: each
-	// travels alone.
+	// Together is the maximum time for which messages to one member wait to be batched into one
+	// frame. 0 disables batching.
 	Together time.Duration
-	Flips    float64 // fraction of bulk copies in which a byte is damaged at the sender
+	Flips    float64 // fraction of bulk transfers in which the sender corrupts a page
 }
 
-// Log describes what happens between the members and the log.
+// Log describes the latency and faults of the simulated Raft log.
 type Log struct {
-	Lag     time.Duration // longest time until a member learns a placement
-	Skip    float64       // fraction of placements that the log does not tell a member
+	Lag     time.Duration // maximum delay until a member receives a placement
+	Skip    float64       // fraction of placements that Raft does not deliver to a member
 	Lost    float64       // fraction of proposals that are lost
-	Late    float64       // fraction of proposals that take up to 5 s
+	Late    float64       // fraction of proposals that are delayed by up to 5 s
 	Dup     float64       // fraction of proposals that are applied twice
-	Outages time.Duration // the log has no leader for a while
-	Behind  time.Duration // a member hears nothing from the log for a while, and little from its peers
-	Leave   float64       // fraction of new versions at which Behind happens to a member of the ring
-	// Blind is the fraction of new versions at which some member, often one that has just left the
-	// ring, learns of no placement for a while.
+	Outages time.Duration // Raft has no leader for a while
+	Behind  time.Duration // for a while, a member hears neither Raft nor about half of its peers
+	Leave   float64       // fraction of new versions that trigger Behind for a ring member
+	// Blind is the fraction of new versions at which a member is cut off from all placement
+	// updates for a while. Often it is a member that has just left the ring.
 	Blind float64
-	// Left is the fraction of members leaving the ring that learn of no placement for a while. They do
-	// not even learn that the switch stage begins.
+	// Left is the fraction of leaving members that are cut off from all placement updates for a
+	// while, just before they would learn that the switch stage has begun.
 	Left float64
-	// Bloc is the fraction of ends of steps of which a majority of some old replica set does not learn
-	// for a while.
+	// Bloc is the fraction of completed steps after which a majority of an old replica set is
+	// partitioned off for a while, without learning that the step has ended.
 	Bloc float64
-	// Spread lets one member tell the others what the log tells it. Every few versions another
-	// member does this.
+	// Spread makes one member act as the Raft leader and forward placements to the others. The
+	// role moves to another member every few versions.
 	Spread bool
 }
 
 // Disk describes the behavior of a durable store.
 type Disk struct {
-	Fsync  time.Duration // longest time of a normal sync
-	Stalls time.Duration // a sync takes up to 2 s
+	Fsync  time.Duration // maximum duration of a normal sync
+	Stalls time.Duration // the disk hangs for up to 2 s
 	Flips  float64       // fraction of crashes after which a byte of a page is damaged
-	Older  float64       // fraction of crashes after which the disk is as it was before an earlier start
+	Older  float64       // fraction of crashes after which the disk is restored from an old backup
 	Torn   float64       // fraction of syncs in which the member crashes
-	// Pieces means that an interrupted sync may leave only its first changes. Otherwise it leaves
+	// Pieces lets an interrupted sync persist only a prefix of its changes. Otherwise it persists
 	// all or none of them, as a store's Apply does.
 	Pieces bool
-	// WAL is the size of a file of the WAL, in sectors. If it is not 0, members also write real files.
+	// WAL is the size of a WAL file in sectors. If it is not 0, members also write to the
+	// production store, on real files.
 	WAL int
 }
 
@@ -131,36 +133,36 @@ type Faults struct {
 	Wipes     float64 // fraction of crashes after which a durable disk is lost
 	Twins     float64 // fraction of crashes in which another member crashes too
 	Farewells float64 // fraction of crashes before which the member hands its keys over
-	Sharp     float64 // fraction of answers to peers after which the member crashes
-	// Ambush is the fraction of answers to owners after which the owner reaches nobody else. Then one
-	// of the two members crashes, or the owner is taken for dead.
+	Sharp     float64 // fraction of replies to peers right after which the member crashes
+	// Ambush is the fraction of a replica's replies to an owner after which the owner is cut off
+	// from all other members. Then one of the two crashes, or the owner is marked down.
 	Ambush     float64
 	Pauses     time.Duration
 	WrongMarks time.Duration // a healthy member is marked down
-	// Beliefs is how often one member or all of them believe something about the connections for a
-	// while. It may be true or not.
+	// Beliefs is how often one member or all of them get a temporary report on reachability
+	// (core.Reach), which may be true or false.
 	Beliefs      time.Duration
-	Apart        bool          // in the second phase some members believe that two others are cut off
+	Apart        bool          // in the second phase, some members wrongly consider one link broken
 	Changes      time.Duration // a change is submitted
 	Aborts       float64       // fraction of running changes that are aborted or retargeted
 	Drains       float64       // fraction of members that are told to drain before their removal is submitted
 	Holds        bool          // changes are paused and resumed
-	Dead         bool          // in the second phase a member is dead, if each key has a quorum without it
+	Dead         bool          // a member stays dead in the second phase, if all keys keep a quorum
 	Gone         bool          // in the third phase a member dies permanently while another one joins
-	Loss         bool          // more memory is lost than the protocol tolerates
+	Loss         bool          // more data is lost than the protocol tolerates
 	Recounts     float64       // fraction of changes that set new replica counts
-	MissingTypes float64       // fraction of starts after which a member's program lacks an actor type
-	Upgrades     bool          // members start older and newer programs, until the cluster version has risen; for TestUpgrades
+	MissingTypes float64       // fraction of starts with a binary that lacks an actor type
+	Upgrades     bool          // mix old and new binaries until the upgrade ends; for TestUpgrades
 }
 
-// dice draws options.
+// dice generates random option values.
 type dice struct{ *rand.Rand }
 
 func (r dice) dur(lo, hi time.Duration) time.Duration {
 	return lo + time.Duration(r.Int64N(int64(hi-lo)+1))
 }
 
-// some returns a duration with probability p, and 0 otherwise.
+// some returns a random duration in [lo, hi] with probability p, and 0 otherwise.
 func (r dice) some(p float64, lo, hi time.Duration) time.Duration {
 	if d := r.dur(lo, hi); r.Float64() < p {
 		return d
@@ -216,19 +218,20 @@ func Draw(seed uint64) Options {
 		o.dense(r)
 	}
 	o.Load.Repeats, o.Load.Window = r.rate(0.6, 1), 1+r.IntN(6)
-	// New options are drawn after the older ones. A seed then keeps the values of its older
-	// options.
+	// Generate new options after the existing ones, so that a seed keeps its values for the
+	// existing options.
 	o.Log.Blind = r.rate(0.6, 0.8)
 	o.Load.Fresh = r.rate(0.5, 0.1)
 	if r.IntN(2) == 0 {
 		o.Cluster.Acts = 3 + r.IntN(3)
 	}
 	o.Net.Echo, o.Faults.Ambush = r.rate(0.4, 1), r.rate(0.4, 0.01)
-	if o.Load.Repeats == 0 { // otherwise a request could come again after a delete was forgotten
+	if o.Load.Repeats == 0 { // otherwise a retry could arrive after the tombstone was collected
 		o.Cluster.PurgeAfter = r.some(0.7, minPurgeAfter, 2*time.Second)
 	}
 	o.Cluster.SweepEvery = r.some(0.5, 50*time.Millisecond, 2*time.Second)
-	// Each leave makes the sets of act smaller, while the sets of other types gain members.
+	// Replicate act on all members, up to 5. A leave then shrinks its replica sets, while the sets
+	// of other types gain a member.
 	if r.IntN(4) == 0 {
 		o.Cluster.Acts = min(o.Cluster.Members, 5)
 	}
@@ -238,8 +241,8 @@ func Draw(seed uint64) Options {
 	o.bounds(r)
 	dead := r.IntN(6) == 0
 	o.theme(r)
-	// Writes to all replicas, and deletes that are to be forgotten, would wait for the dead member
-	// forever.
+	// Writes to all replicas, and the garbage collection of tombstones, would wait for the dead
+	// member forever.
 	if dead && !o.Faults.Loss {
 		o.Faults.Dead, o.Load.Extra, o.Load.Deletes = true, false, 0
 	}
@@ -258,11 +261,11 @@ func Draw(seed uint64) Options {
 	o.Cluster.Shards = 1 << r.IntN(3)
 	if r.IntN(3) == 0 {
 		o.Load.Watchers = 1 + r.IntN(6)
-		if o.Cluster.Limits.HeldBytes > 0 { // otherwise a watcher's message could never be held
+		if o.Cluster.Limits.HeldBytes > 0 { // otherwise a watcher's message would never fit into the queue
 			o.Cluster.Limits.HeldBytes = max(o.Cluster.Limits.HeldBytes, 64)
 		}
 	}
-	if r.IntN(3) == 0 && !o.Faults.Loss { // a feed that is lost begins again much later
+	if r.IntN(3) == 0 && !o.Faults.Loss { // a lost feed would take too long to restart
 		o.Load.Follow = 1 + r.IntN(4)
 		o.Cluster.Limits.HeldBytes = 0 // messages to feeds are larger
 		if o.Cluster.Limits.Held > 0 {
@@ -276,7 +279,7 @@ func Draw(seed uint64) Options {
 	return o
 }
 
-// bounds draws the sizes of calls, and limits that such calls reach.
+// bounds picks random body sizes, and limits that are small enough for such calls to reach them.
 func (o *Options) bounds(r dice) {
 	if r.IntN(3) == 0 {
 		o.Load.Body = r.IntN(2000)
@@ -295,22 +298,22 @@ func (o *Options) bounds(r dice) {
 	}
 }
 
-// minPurgeAfter is longer than the pause between two offers of a copy. A member that still offers a
-// copy from before a delete must find that delete.
+// minPurgeAfter is the minimum tombstone retention. It is longer than the retry interval of
+// offers, because a member that still offers a copy from before a delete must find the tombstone.
 const minPurgeAfter = 800 * time.Millisecond
 
-// theme makes one situation likely that is rare by chance.
+// theme may override options to provoke one scenario that is rare with independent random options.
 func (o *Options) theme(r dice) {
 	switch r.IntN(14) {
-	case 0: // deletes are forgotten while a member that has not seen them is away
+	case 0: // tombstones are collected while a member that missed the deletes is away
 		o.Load.Repeats, o.Load.Deletes, o.Load.Others, o.Load.Keys = 0, 0.25, true, 2+r.IntN(8)
 		o.Cluster.Durable, o.Cluster.Members, o.Cluster.Start, o.Cluster.Replicas = true, 4, 4, 3
 		o.Cluster.PurgeAfter, o.Cluster.SweepEvery = r.dur(minPurgeAfter, 1200*time.Millisecond), r.dur(20*time.Millisecond, 200*time.Millisecond)
 		o.Faults.Crashes, o.Faults.Wipes, o.Faults.Loss = r.some(0.5, 300*time.Millisecond, time.Second), 0, false
 		o.Faults.Changes, o.Net.Cuts = r.some(0.3, 2*time.Second, 5*time.Second), r.dur(30*time.Millisecond, 300*time.Millisecond)
 	case 1:
-		// A member that has left the ring continues by its old placement, and one replica is enough
-		// for that.
+		// A member that has left the ring keeps using its old placement, in which one replica is
+		// enough to serve a key.
 		o.Cluster.Members, o.Cluster.Start, o.Cluster.Replicas = 2+r.IntN(3), 2, 1+r.IntN(2)
 		o.Cluster.Counters, o.Cluster.Acts, o.Load.Keys, o.Load.Fresh = 0, 0, 2+r.IntN(4), 0
 		o.Load.Clients, o.Load.Gap = 8, r.dur(5*time.Millisecond, 20*time.Millisecond)
@@ -321,11 +324,11 @@ func (o *Options) theme(r dice) {
 		o.Cluster.Start, o.Cluster.Acts, o.Cluster.Replicas, o.Cluster.VNodes = o.Cluster.Members, o.Cluster.Members, 2+r.IntN(2), 1+r.IntN(4)
 		o.Load.Others, o.Load.Keys, o.Net.Cuts = true, 4+r.IntN(12), r.dur(50*time.Millisecond, 300*time.Millisecond)
 		o.Faults.Changes = r.dur(300*time.Millisecond, time.Second)
-	case 3: // many replicas: some lose their memory while others are out of reach
+	case 3: // many replicas: some lose their data while others are unreachable
 		o.Cluster.Members, o.Cluster.Start, o.Cluster.Replicas = 6, 6, 4+r.IntN(2)
 		o.Cluster.Durable, o.Faults.Wipes, o.Faults.Ambush, o.Faults.Loss = true, 0.5, 0.02, false
 		o.Faults.Changes, o.Faults.Crashes, o.Log.Lag, o.Load.Limit = 0, 0, r.dur(time.Millisecond, 20*time.Millisecond), 3*time.Second
-	case 4: // few replicas know of a key's first use, and they lose their memory
+	case 4: // few replicas know of a key's first use, and they lose their data
 		o.Cluster.Members, o.Cluster.Start, o.Cluster.Replicas, o.Cluster.Counters, o.Cluster.Acts = 4, 4, 3, 0, 0
 		o.Load.Others, o.Load.Keys, o.Load.Fresh, o.Faults.Ambush, o.Faults.Loss = true, 4+r.IntN(20), 0.3, 0.02, false
 		o.Faults.Changes = r.some(0.3, 2*time.Second, 5*time.Second)
@@ -343,8 +346,8 @@ func (o *Options) theme(r dice) {
 		o.Net.Delay, o.Net.Jitter = 200*time.Microsecond, time.Millisecond
 		o.Faults.Changes, o.Faults.Crashes, o.Faults.Pauses, o.Faults.Aborts = r.dur(300*time.Millisecond, 2*time.Second), 0, 0, 0
 	case 8:
-		// The old replicas of a key continue among themselves after the end of a step, while the
-		// new ones take the key over.
+		// After a step has ended, the old replicas of a key keep serving it among themselves,
+		// while the new replicas take it over.
 		o.Cluster.Members, o.Cluster.Replicas, o.Cluster.VNodes, o.Cluster.Rate = 4+r.IntN(2), 3, 1+r.IntN(4), 0
 		o.Cluster.Start, o.Cluster.Counters, o.Cluster.Acts = 3+r.IntN(2), 0, 0
 		o.Load.Looks, o.Load.Clients, o.Load.Keys, o.Load.Fresh, o.Load.Others = 0.7, 8, 2+r.IntN(6), 0, r.IntN(2) == 0
@@ -363,8 +366,8 @@ func (o *Options) theme(r dice) {
 		o.Net = Net{Delay: 200 * time.Microsecond, Jitter: time.Millisecond, Exiles: r.dur(2*time.Second, 4*time.Second)}
 		o.Log, o.Faults, o.Disk.Stalls = Log{Lag: r.dur(time.Millisecond, 20*time.Millisecond)}, Faults{}, 0
 	case 10:
-		// A short cut keeps writes from one replica. Soon another replica loses its memory while
-		// ranges move.
+		// One replica misses writes during a short partition. Soon afterwards, another replica
+		// loses its data during handoff.
 		o.Cluster.Members, o.Cluster.Start, o.Cluster.Replicas, o.Cluster.VNodes, o.Cluster.Rate = 4+r.IntN(2), 3+r.IntN(2), 3, 1+r.IntN(4), 0
 		o.Cluster.Counters, o.Cluster.Acts, o.Cluster.Durable, o.Cluster.Limits = 0, 0, r.IntN(3) == 0, core.Limits{}
 		o.Load.Others, o.Load.Extra, o.Load.Keys, o.Load.Fresh = r.IntN(2) == 0, false, 4+r.IntN(12), r.rate(0.5, 0.2)
@@ -372,8 +375,8 @@ func (o *Options) theme(r dice) {
 		o.Log = Log{Lag: r.dur(time.Millisecond, 20*time.Millisecond)}
 		o.Faults = Faults{Crashes: r.dur(300*time.Millisecond, 1500*time.Millisecond), Wipes: 1, Changes: r.dur(300*time.Millisecond, 1500*time.Millisecond), Aborts: r.rate(0.5, 0.5)}
 	case 12:
-		// A member leaves a key's replicas without learning of it, and is soon back. Meanwhile the
-		// others forget unused keys.
+		// A member is removed from a key's replica set without learning of it, and is soon added
+		// again. Meanwhile the others garbage-collect unused keys.
 		o.Cluster = Cluster{Members: 3 + r.IntN(2), Start: 3, Replicas: 2, VNodes: 1 + r.IntN(4), Durable: true}
 		o.Cluster.PurgeAfter, o.Cluster.SweepEvery = minPurgeAfter, r.dur(50*time.Millisecond, 500*time.Millisecond)
 		o.Load = Load{Keys: 10 + r.IntN(20), Clients: 4, Gap: r.dur(50*time.Millisecond, 200*time.Millisecond), Limit: 500 * time.Millisecond}
@@ -381,7 +384,7 @@ func (o *Options) theme(r dice) {
 		o.Net = Net{Delay: 200 * time.Microsecond, Jitter: time.Millisecond}
 		o.Log = Log{Lag: r.dur(time.Millisecond, 20*time.Millisecond), Left: 1}
 		o.Faults = Faults{Changes: r.dur(700*time.Millisecond, 2*time.Second), Crashes: r.some(0.3, 500*time.Millisecond, 3*time.Second)}
-	case 13: // deletes are forgotten while single links are cut for seconds
+	case 13: // tombstones are collected while single links are cut for seconds
 		o.Cluster = Cluster{Members: 3, Start: 3, Replicas: 3, VNodes: 1 + r.IntN(4), Durable: r.IntN(2) == 0}
 		o.Cluster.PurgeAfter, o.Cluster.SweepEvery = minPurgeAfter, r.dur(50*time.Millisecond, 500*time.Millisecond)
 		o.Load = Load{Keys: 10 + r.IntN(20), Clients: 6, Gap: r.dur(30*time.Millisecond, 100*time.Millisecond), Limit: 500 * time.Millisecond}
@@ -389,8 +392,8 @@ func (o *Options) theme(r dice) {
 		o.Net = Net{Delay: 200 * time.Microsecond, Jitter: time.Millisecond, Cuts: r.dur(500*time.Millisecond, 2*time.Second)}
 		o.Log, o.Faults = Log{Lag: r.dur(time.Millisecond, 20*time.Millisecond)}, Faults{}
 	case 5:
-		// More is lost than is tolerated, and members that have begun again are restarted with
-		// their new disks.
+		// More data is lost than the protocol tolerates, and members whose disks were wiped
+		// restart again with their new disks.
 		o.Cluster.Members, o.Cluster.Replicas, o.Cluster.Durable = 2+r.IntN(3), 2+r.IntN(2), true
 		o.Cluster.Start = o.Cluster.Members
 		o.Faults.Loss, o.Faults.Wipes, o.Faults.Twins = true, 0.5, 0.6
@@ -398,8 +401,8 @@ func (o *Options) theme(r dice) {
 	}
 }
 
-// dense makes a run with few keys and many calls. Changes follow one another closely, and news of
-// them is slow. Such runs reach situations that need several things at the same time.
+// dense configures a run with few keys, many calls, frequent changes and slow propagation of
+// placements. Such runs reach situations that need several events to coincide.
 func (o *Options) dense(r dice) {
 	o.Length = r.dur(3*time.Second, 8*time.Second)
 	o.Cluster.Replicas = 1 + r.IntN(5)
@@ -439,8 +442,8 @@ func (r dice) cluster() Cluster {
 	return c
 }
 
-// faultSwitches lists the kinds of trouble that can be turned off by name, to find out which ones a
-// violation needs.
+// faultSwitches lists the faults and features that can be disabled by name, to find out which of
+// them are needed to reproduce a violation.
 var faultSwitches = []struct {
 	name string
 	off  func(*Options)
@@ -510,7 +513,8 @@ var faultSwitches = []struct {
 	{"weights", func(o *Options) { o.Cluster.Weights = false }},
 }
 
-// Without returns the options with kinds of trouble turned off. "all" turns off every kind.
+// Without returns o with the named faults and features disabled. Kinds lists the valid names, and
+// "all" disables all of them. An unknown name is an error.
 func (o Options) Without(names ...string) (Options, error) {
 	for _, n := range names {
 		found := n == "all"
@@ -536,12 +540,13 @@ func Kinds() []string {
 	return out
 }
 
-// shrinkRolls is how many runs Shrink tries without a kind of trouble before it keeps that kind. It
-// needs several, because turning a kind off changes all later draws.
+// shrinkRolls is the number of runs in which Shrink tries to reproduce a violation without a
+// fault, before it keeps that fault. One run is not enough, because disabling a fault changes all
+// later random choices.
 const shrinkRolls = 12
 
-// violationKind returns the first words of a violation that do not depend on members, keys or
-// numbers.
+// violationKind classifies a violation by the first words of its message, skipping those that
+// contain member IDs, keys or numbers.
 func violationKind(err error) string {
 	var words []string
 	for w := range strings.FieldsSeq(err.Error()) {
@@ -557,9 +562,9 @@ func violationKind(err error) string {
 
 const kindWords = 5
 
-// Shrink reduces the options of a failing run. It turns off all trouble that the run does not need
-// to fail with a violation of the same kind, and shortens the run. It also returns the names of the
-// kinds that it turned off.
+// Shrink minimizes the options of a failing run. It disables each fault that is not needed to
+// reproduce the same kind of violation, and reduces the run's length and number of keys. It also
+// returns the names of the disabled faults.
 func Shrink(o Options) (Options, []string) {
 	first := New(o).Run()
 	if first == nil {

@@ -12,9 +12,10 @@ import (
 	"chainmail/ring"
 )
 
-// oracle is the log: totally ordered commands that are applied by membership.Apply. Members learn
-// of them late, in jumps, or from each other. Proposals may be lost, come late or be applied twice.
-// They may also take effect without an answer to the proposer.
+// oracle simulates Raft: it puts commands in a total order and applies them with membership.Apply.
+// Members receive the resulting placements late, skip some, or get them from each other. Proposals
+// may be lost, delayed or applied twice. They may also take effect without a reply to the
+// proposer.
 type oracle struct {
 	s          *Sim
 	p          membership.Placement
@@ -26,16 +27,17 @@ type oracle struct {
 }
 
 const (
-	// maxProposalDelay is the longest delay of a late proposal. By then its step or its proposer may be
-	// gone.
+	// maxProposalDelay is the maximum extra delay of a proposal. By then, the step that it refers
+	// to may be over, or its proposer may have crashed.
 	maxProposalDelay = 5 * time.Second
-	// earlier is how many placements back the log may start when it tells a member again.
+	// earlier is the number of recent placements from which catchUp picks one.
 	earlier = 8
 )
 
 func (l *oracle) init(s *Sim) { l.s = s }
 
-// apply adds a command to the log.
+// apply commits a command, distributes the new placement, and may inject faults that are triggered
+// by it.
 func (l *oracle) apply(c membership.Command) membership.Result {
 	p, r := membership.Apply(l.p, c)
 	if r.Code != membership.CodeOK {
@@ -73,9 +75,9 @@ func (l *oracle) apply(c membership.Command) membership.Result {
 	return r
 }
 
-// oldMajority draws a majority of some old replica set that the last step has changed. The majority
-// contains the key's old owner and a member that has left the set, so that the other members are a
-// majority of the new set.
+// oldMajority picks a random replica set that the last step has changed, and returns a majority of
+// its old members, or nil. The majority contains the old owner and a member that has left the set,
+// so that the other members are a majority of the new set.
 func (l *oracle) oldMajority(old *membership.Placement) []string {
 	was, err := ring.New(old.Ring, old.Base)
 	if err != nil {
@@ -99,8 +101,8 @@ func (l *oracle) oldMajority(old *membership.Placement) []string {
 	return changed[l.s.rand.IntN(len(changed))]
 }
 
-// blinds returns the probability that a member does not learn of the newest placement. It is lower
-// if the version is still the same, because there are many such placements.
+// blinds returns the probability that the newest placement triggers Sim.blind. It is lower if the
+// version has not changed, because there are many such placements.
 func (l *oracle) blinds(old *membership.Placement) float64 {
 	if l.p.Version == old.Version {
 		return l.s.o.Log.Blind / 8
@@ -108,8 +110,8 @@ func (l *oracle) blinds(old *membership.Placement) float64 {
 	return l.s.o.Log.Blind
 }
 
-// blinded draws the member that does not learn of a placement. This is often a member that has just
-// left the ring.
+// blinded picks the member to cut off from placement updates. It prefers one that has just left
+// the ring.
 func (l *oracle) blinded(old *membership.Placement) string {
 	for _, m := range old.Base {
 		if !membership.In(l.p.Base, m.ID) && l.s.chance(0.5) {
@@ -139,8 +141,8 @@ func (l *oracle) spread(v *core.Placement) {
 	}
 }
 
-// propose sends a command to the log, as a member or a driver does. The proposer may never learn
-// the outcome.
+// propose submits a command to Raft, as a member or the leader's driver does. done, if not nil,
+// gets the result. With faults it may be called twice or never.
 func (l *oracle) propose(c membership.Command, done func(membership.Result)) {
 	s := l.s
 	d := s.between(time.Millisecond, 20*time.Millisecond)
@@ -173,8 +175,8 @@ func (l *oracle) propose(c membership.Command, done func(membership.Result)) {
 	}
 }
 
-// late reports whether a command has no effect. Either there is no leader, or the command is from
-// before the healing and no longer fits.
+// late reports whether a proposal must be dropped on arrival. In the first phase, that is so while
+// there is no leader. Afterwards, it is so for a delayed proposal that would disturb the recovery.
 func (l *oracle) late(c membership.Command) bool {
 	s := l.s
 	switch {
@@ -205,26 +207,27 @@ func (l *oracle) bootstrap() {
 	l.apply(membership.Command{Change: &membership.ChangeCommand{Add: add}})
 }
 
-// lists reports whether the log lists a member's process as up and with the types of its program.
+// lists reports whether the placement lists h's current process as up, with exactly the actor
+// types of its binary.
 func (l *oracle) lists(h *host) bool {
 	m, _ := l.p.Member(h.id)
 	return l.knows(h) && !m.Down && (h.lostCopies == "" || !slices.Contains(l.p.Knowing(h.lostCopies, ""), h.id)) && l.hasAll(m, h)
 }
 
-// hasAll reports whether the log lists all types of a member's program.
+// hasAll reports whether the placement lists as many actor types for m as h's binary has.
 func (l *oracle) hasAll(m membership.Member, h *host) bool {
 	listed, _ := l.p.TypesOf(m)
 	return len(listed) == len(h.types())
 }
 
-// knows reports whether the log lists a member's process.
+// knows reports whether the placement lists h's current incarnation and process.
 func (l *oracle) knows(h *host) bool {
 	m, ok := l.p.Member(h.id)
 	return ok && m.Incarnation == h.inc && m.Start == h.process()
 }
 
-// tell gives a member a placement, unless it is down, does not hear the log, or has seen this
-// placement or a newer one.
+// tell delivers a placement to a member, unless the member is down, is cut off from Raft, or has
+// already been given this placement or a newer one.
 func (l *oracle) tell(h *host, v *core.Placement) {
 	if v == nil || !h.up() || v.Revision <= h.seen || l.s.now < h.deaf && !l.s.calm {
 		return
@@ -236,7 +239,8 @@ func (l *oracle) tell(h *host, v *core.Placement) {
 	h.step(&core.PlacementChanged{Placement: v, Lead: l.s.o.Log.Spread && h == l.s.hosts[v.Version/termVersions%uint64(len(l.s.hosts))]})
 }
 
-// termVersions is for how many versions a member leads.
+// termVersions is the number of placement versions after which the simulated leadership moves to
+// the next member.
 const termVersions = 4
 
 func (l *oracle) newest() *core.Placement {
@@ -246,7 +250,8 @@ func (l *oracle) newest() *core.Placement {
 	return l.placements[len(l.placements)-1]
 }
 
-// catchUp gives a member one of the last placements of the log.
+// catchUp delivers a recent placement to a member after a short delay. In the first phase it may
+// be an outdated one.
 func (l *oracle) catchUp(h *host) {
 	n := len(l.placements)
 	if n == 0 {
@@ -266,8 +271,9 @@ func (l *oracle) report(h *host, e *core.Report) {
 	l.propose(membership.Command{Report: []membership.Report{r}}, nil)
 }
 
-// drive proposes the next advance if it is due, as the leader's driver does. As with two leaders,
-// this may happen twice, and once late.
+// drive proposes the next stage of the change if it is ready, as the leader's driver does. It may
+// also propose an upgrade or a release. A proposal may be made twice, and one of the two may be
+// late, as if there were two leaders.
 func (l *oracle) drive() {
 	switch {
 	case membership.Ready(&l.p):
@@ -280,7 +286,8 @@ func (l *oracle) drive() {
 	}
 }
 
-// upgradable reports whether an operator may raise the cluster version. Mostly the operator waits.
+// upgradable reports whether the simulated operator raises the cluster version now. In the first
+// phase, the operator usually waits even if an upgrade is possible.
 func (l *oracle) upgradable() bool {
 	u := l.p.Upgrade()
 	return u.Newest > u.Version && len(u.Prevents) == 0 && (l.s.calm || l.s.chance(0.1))
@@ -353,7 +360,7 @@ func (l *oracle) submit() {
 	l.propose(membership.Command{Change: c}, nil)
 }
 
-// recount draws new replica counts for one or two types.
+// recount picks random new replica counts for one or two types.
 func (l *oracle) recount() (out []membership.Count) {
 	all := append([]string{""}, slices.Sorted(maps.Keys(types))...)
 	first := l.s.rand.IntN(len(all))
@@ -375,18 +382,21 @@ func (l *oracle) hold() {
 	l.propose(membership.Command{Pause: ref}, nil)
 }
 
-// lostCopies reports whether the incarnation that the log lists for a member has lost its copies, wholly
-// or in part.
+// lostCopies reports whether a member, in the incarnation that the placement lists, has lost some
+// or all of its copies.
 func (l *oracle) lostCopies(id string) bool {
 	m, ok := l.p.Member(id)
 	h := l.s.host(id)
 	return !ok || m.Refilling || m.Incarnation != h.inc || h.stale
 }
 
-// tolerates reports whether a member may lose its memory now. In every key's S and S', the members
-// without memory must stay fewer than a write needs. The model with which the protocol was chosen
-// allows more losses in S', because there the log learns of a new incarnation in the same instant.
-// Here the log may advance because of what the dead incarnation had reported.
+// tolerates reports whether h may lose its data now without exceeding the protocol's fault
+// tolerance. In every replica set, on the base ring (S) and on the next ring (S'), the members
+// that have lost their data must remain fewer than a write quorum.
+//
+// The model that was used to design the protocol allows more losses in S', because there the Raft
+// log learns of a new incarnation instantly. Here a change may still advance because of a report
+// from the dead incarnation.
 func (l *oracle) tolerates(h *host) bool {
 	if l.base.Ring == nil {
 		return false
@@ -404,8 +414,9 @@ func (l *oracle) tolerates(h *host) bool {
 	return true
 }
 
-// dispensable reports whether a member that has memory may leave permanently. Each of its replica
-// sets must have enough other members, and so must those that still fill from it.
+// dispensable reports whether h, whose data must be intact, may die permanently. Each of its
+// replica sets, on the base ring and on the next ring, must keep a write quorum of members with
+// intact data.
 func (l *oracle) dispensable(h *host) bool {
 	stay := 0 // members on all rings of the chain
 	for _, m := range l.p.Base {
@@ -455,7 +466,8 @@ func (l *oracle) tolerated(s, sn []string, id string, gone func(string) bool) bo
 	return true
 }
 
-// counts lists the pairs of replica counts in use, on Base and on Next.
+// counts returns the distinct pairs of replica counts in use: on the base ring and on the next
+// ring.
 func (l *oracle) counts() (out [][2]int) {
 	next := l.p.NextReplicas()
 	for typ := range next {
@@ -466,7 +478,7 @@ func (l *oracle) counts() (out [][2]int) {
 	return out
 }
 
-// set returns a key's replica set S at the newest placement.
+// set returns a key's replica set on the base ring (S) of the newest placement.
 func (l *oracle) set(k core.Key) []string {
 	return l.base.Replicas(ring.KeyToken(ring.HashV1, k.Type, k.Name), l.p.Count(k.Type))
 }

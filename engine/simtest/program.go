@@ -5,7 +5,8 @@ import (
 	"chainmail/internal/upgrade"
 )
 
-// program is a core.Core of this build or of an older one.
+// program is the interface of core.Core, so that a host can run either the current build or an
+// older one.
 type program interface {
 	Step(now core.Time, in core.Input, out []core.Effect) []core.Effect
 	Overdue() bool
@@ -19,11 +20,11 @@ type program interface {
 	SharedPartsAreEmpty() bool
 }
 
-// newShards is core.NewShards of some build.
+// newShards is the signature of core.NewShards in either build.
 type newShards func(cfg core.Config, shards int, now core.Time, saved *core.Saved) []program
 
-// older is the build that members may run with Faults.Upgrades. TestUpgrades takes it from git, and
-// compiles the simulator again with testdata/older.go, which sets it.
+// older is the older build that members may run with Faults.Upgrades. TestUpgrades checks it out
+// from git, and recompiles the simulator with testdata/older.go, which sets this variable.
 var older struct {
 	build    newShards
 	supports upgrade.Versions

@@ -9,8 +9,9 @@ import (
 	"chainmail/engine/core"
 )
 
-// awaitQuiet runs until everything is in order. That must take at most healLimit. A change that still
-// runs then also gets the time that its rate limit needs.
+// awaitQuiet runs until the cluster has converged (see unquiet), and fails the run if that takes
+// longer than healLimit. If a change is still running by then, it also gets the time that the
+// transfer rate limit requires. after names the preceding event, for the failure message.
 func (s *Sim) awaitQuiet(after string) {
 	began := s.now
 	within := func(d time.Duration) bool { return s.until(s.now.Add(d), func() bool { return s.unquiet() == "" }) }
@@ -19,9 +20,9 @@ func (s *Sim) awaitQuiet(after string) {
 	}
 }
 
-// unquiet describes the first thing that is not in order yet. This may be an open call, a running
-// change, an incomplete member, keys left to hand over, or a key whose copies differ on its set or
-// exist elsewhere. It returns "" if all is well.
+// unquiet returns the first reason why the cluster has not converged, or "". Examples are an open
+// call, a running change, a member that is still refilling, a pending handover, or a key whose
+// copies differ or exist outside its replica set.
 func (s *Sim) unquiet() string {
 	if s.now <= s.healed.Add(loadAfterHeal) {
 		return "callers go on"
@@ -80,8 +81,9 @@ func (s *Sim) restless(h *host) string {
 	return ""
 }
 
-// unequal describes a key whose copies differ within its set, are missing there, or exist outside
-// it. A member that missed the purge of a delete may keep the delete until the key is used again.
+// unequal describes a key whose copies differ within its replica set, are missing there, or exist
+// outside it. It returns "" if there is none. Tombstones are not compared: a member that missed a
+// purge may keep one until the key is used again.
 func (s *Sim) unequal() string {
 	want := map[core.Key]core.StoredCopy{}
 	for _, h := range s.hosts {
@@ -133,9 +135,9 @@ func (s *Sim) missing(k core.Key, r core.StoredCopy, ok bool) string {
 		}
 		e := s.host(id).coreOf(k).Explain(k)
 		if e.Copy.Stamp != r.Meta.Stamp && s.o.Faults.Loss {
-			// More members lost their memory than a key can bear. One of them found nobody who knew
-			// the key and began it again. Another one came later and still had the key. The next
-			// use of the key takes the newest copy.
+			// More replicas lost their data than the protocol tolerates. One of them found no
+			// other copy and recreated the key, while another returned later with the old copy.
+			// The next use of the key picks the newest copy.
 			continue
 		}
 		if e.Copy.Stamp != r.Meta.Stamp {

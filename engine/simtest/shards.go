@@ -34,22 +34,23 @@ func (h *host) snapshot() (out []core.StoredCopy) {
 	return out
 }
 
-// late is a shard whose core gets its inputs later than the others. In the engine, shards have
-// different workers.
+// late describes a shard whose inputs are delayed relative to the other shards. That can happen in
+// the engine, where shards run on different workers.
 type late struct {
 	shard int
 	until core.Time
 	queue []core.Input
 }
 
-// maxLag is the longest time for which a shard is late.
+// maxLag is the maximum delay of a late shard.
 const maxLag = 5 * time.Millisecond
 
 func (l *late) takes(shard int, now core.Time) bool {
 	return shard == l.shard && (now < l.until || len(l.queue) > 0)
 }
 
-// delayShard may make a shard late, before a placement or news of the connections reaches it.
+// delayShard may delay a random shard, just before a placement or a reachability change reaches
+// it.
 func (h *host) delayShard(in core.Input) {
 	switch in.(type) {
 	case *core.Recv, *core.PlacementChanged, *core.ReachChanged:
@@ -67,7 +68,7 @@ func (h *host) delayShard(in core.Input) {
 	h.later(d, h.catchUp)
 }
 
-// catchUp gives the late shard what it has missed.
+// catchUp delivers the queued inputs to the late shard.
 func (h *host) catchUp() {
 	if h.s.now < h.awake {
 		h.later(timeLeft(h.s.now, h.awake), h.catchUp)
@@ -84,5 +85,6 @@ func (h *host) catchUp() {
 	}
 }
 
-// delayed returns the instant until which the process, or one of its shards, took no inputs.
+// delayed returns the time at which the last pause of the process, or delay of one of its shards,
+// ends.
 func (h *host) delayed() core.Time { return max(h.awake, h.late.until) }

@@ -12,8 +12,8 @@ import (
 	"chainmail/engine/kinds"
 )
 
-// Sim is one run of the simulator. Its many methods are mostly faults and checks, which need all of
-// its parts.
+// Sim is one simulation run. Most of its methods inject faults or check invariants. They are on
+// Sim because they need access to the whole cluster.
 type Sim struct {
 	o      Options
 	rand   *rand.Rand
@@ -31,19 +31,19 @@ type Sim struct {
 	feeds    feeds
 	checks   checks
 	calls    map[callID]*op
-	series   kinds.ClientSession // of the request ids that no caller has chosen
-	made     uint32              // calls
-	left     map[uint32]bool     // calls whose handler has changed another actor
+	series   kinds.ClientSession // generates idempotency keys for calls that bring none
+	made     uint32              // number of calls so far; the last op.id
+	left     map[uint32]bool     // calls whose handler had a side effect on another actor
 
-	calm   bool      // the second phase has begun
+	calm   bool      // the second phase has begun: no more faults
 	healed core.Time // when the second phase began
 	dead   *host     // the member that died permanently, or nil
 	died   core.Time // when it died
-	toRead int       // keys that still have to be read for the last time
+	toRead int       // keys whose final read has not been sent yet
 
 	Events int            // number of events that were run
 	Faults map[string]int // number of injected faults, by kind
-	older  int            // starts of an older program, with Faults.Upgrades
+	older  int            // starts of the older binary, with Faults.Upgrades
 	Reach  map[string]int // how often the run reached each kind of rare situation
 }
 
@@ -79,7 +79,7 @@ func (s *Sim) after(d time.Duration, do func()) {
 	heap.Push(&s.events, event{s.now.Add(max(d, 0)), s.seq, do})
 }
 
-// between draws a duration.
+// between returns a random duration in [lo, hi), or lo if that range is empty.
 func (s *Sim) between(lo, hi time.Duration) time.Duration {
 	if hi <= lo {
 		return lo
@@ -87,7 +87,7 @@ func (s *Sim) between(lo, hi time.Duration) time.Duration {
 	return lo + time.Duration(s.rand.Int64N(int64(hi-lo)))
 }
 
-// exp draws an exponentially distributed duration around mean.
+// exp returns an exponentially distributed random duration with the given mean.
 func (s *Sim) exp(mean time.Duration) time.Duration {
 	return time.Duration(s.rand.ExpFloat64() * float64(mean))
 }
@@ -122,17 +122,18 @@ func New(o Options) *Sim {
 const (
 	// tickEvery is how often a core is ticked.
 	tickEvery = 10 * time.Millisecond
-	// healLimit is the longest time after the last fault until everything must be served.
+	// healLimit is the time that the cluster has to recover completely after the last fault.
 	healLimit = 60 * time.Second
 	// lookEvery is how often a phase checks whether it can end.
 	lookEvery = 100 * time.Millisecond
-	// lastLimit is the deadline of the last read of each key. lastGap is the pause between two such
-	// reads. It is long enough for them to run one at a time, so that no limit is reached.
+	// lastLimit is the timeout of the final read of each key. lastGap is the interval between
+	// these reads. It is long enough that they run one at a time and hit no capacity limit.
 	lastLimit = 1500 * time.Millisecond
 	lastGap   = 200 * time.Millisecond
 )
 
-// Run carries out all phases and returns the first violation. A panic of a core is a violation too.
+// Run runs all phases and returns the first invariant violation, or nil. A panic in a core counts
+// as a violation.
 func (s *Sim) Run() (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -163,7 +164,8 @@ func (s *Sim) Run() (err error) {
 	return s.bad
 }
 
-// until runs events up to an instant. It returns true as soon as ok does.
+// until processes events up to the virtual time end, or the first violation. It polls ok every
+// lookEvery, and returns true as soon as ok does.
 func (s *Sim) until(end core.Time, ok func() bool) bool {
 	look := s.now
 	for s.bad == nil && len(s.events) > 0 && s.events[0].at <= end {

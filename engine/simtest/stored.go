@@ -8,8 +8,8 @@ import (
 	"chainmail/engine/core"
 )
 
-// refused delivers a message with a damaged page. The member must take nothing of that key, and
-// must not count the sender as a finished source.
+// refused delivers a message in which pages of the keys in bent are corrupt. It checks that the
+// member stores none of these pages, and does not count the sender as a finished source.
 func (c *checks) refused(h *host, m core.Message, bent []core.Key) {
 	done := func() (out [2]bool) {
 		step, refill := h.cores[m.Shard].Progress()
@@ -32,7 +32,7 @@ func (c *checks) refused(h *host, m core.Message, bent []core.Key) {
 	if h.run != run {
 		return
 	}
-	// Sound copies may come from messages that were waiting.
+	// A copy may also change because queued messages delivered an intact one.
 	if has := copies(); !slices.Equal(has, had) && damaged(h, bent) {
 		c.s.fail("%s took a damaged page of %v from %s: it held %v and holds %v", h.id, bent, m.From, had, has)
 	}
@@ -54,8 +54,8 @@ func damaged(h *host, of []core.Key) bool {
 	})
 }
 
-// put checks one change of a copy on a member's disk. by is the placement by which the change was
-// made.
+// put checks one change of a copy on a member's disk. by is the placement under which the change
+// was made.
 func (c *checks) put(h *host, p *core.Put, by *core.Placement, before, after core.StoredCopy) {
 	if p.Key.Type == "@core" {
 		return
@@ -101,9 +101,9 @@ func (c *checks) put(h *host, p *core.Put, by *core.Placement, before, after cor
 	}
 }
 
-// dropped checks that a member drops a copy only when all members of the key's set that are up have
-// it. The set is taken from the placement that the dropping member uses. Members that have lost
-// their memory since, or dropped their own copy by a newer placement, are excused.
+// dropped checks that a member drops a copy only if all live members of the key's replica set have
+// it, according to the dropping member's placement. Members are exempt if they have lost their
+// data since, or have dropped their own copy under a newer placement.
 func (c *checks) dropped(h *host, by *core.Placement, r core.StoredCopy) {
 	k := c.keys[r.Key]
 	if r.Meta.Stamp.IsZero() || k == nil || c.s.o.Faults.Loss || !h.up() || by == nil {
@@ -111,7 +111,7 @@ func (c *checks) dropped(h *host, by *core.Placement, r core.StoredCopy) {
 	}
 	e := h.coreOf(r.Key).Explain(r.Key)
 	if !slices.Contains(e.Base, h.id) && slices.Contains(e.Next, h.id) {
-		return // it discards a copy that it is about to gain
+		return // it discards an old copy of a key that it is about to receive
 	}
 	h.gave[r.Key] = e.Version
 	for _, id := range e.Base {
@@ -131,7 +131,7 @@ func (c *checks) dropped(h *host, by *core.Placement, r core.StoredCopy) {
 	}
 }
 
-// stamped checks that one stamp means one state wherever it is stored.
+// stamped checks that all copies of a key with the same stamp have the same state.
 func (c *checks) stamped(h *host, r core.StoredCopy) {
 	is := stored{digest: digest(r.Pages), gone: !hasState(r.Pages), state: stateOf(r.Pages)}
 	if c.s.o.Load.Watchers+c.s.o.Load.Follow > 0 {
@@ -156,7 +156,7 @@ func hasState(ps []core.Page) bool {
 	return slices.ContainsFunc(ps, func(p core.Page) bool { return !core.Beside(p.Name) })
 }
 
-// stateOf returns the state in pages.
+// stateOf returns the data of statePage, or nil.
 func stateOf(ps []core.Page) []byte {
 	for _, p := range ps {
 		if p.Name == statePage {
@@ -166,7 +166,8 @@ func stateOf(ps []core.Page) []byte {
 	return nil
 }
 
-// digest returns a hash of pages. Their checksums stand for their names and bytes.
+// digest returns a hash of pages and their stamps. It uses each page's checksum in place of its
+// name and data.
 func digest(ps []core.Page) (h uint64) {
 	add := func(n uint64) { h = bits.RotateLeft64((h^n)*0x9e3779b97f4a7c15, 29) }
 	for i := range ps {

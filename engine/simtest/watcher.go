@@ -10,25 +10,25 @@ import (
 	"chainmail/engine/kinds"
 )
 
-// watcher watches one key after the other, at any members. It checks that it sees every write once
-// and in order.
+// watcher is a simulated client that watches one key at a time, through random members. It checks
+// that it sees every write exactly once and in order.
 type watcher struct {
 	s     *Sim
 	at    *watched
-	pages map[string][]byte // the state after the last event; nil: it has to be sent as a whole
-	last  bool              // the present call was made when nothing else was going on
-	floor core.Stamp        // the newest stamp that had been answered by then
+	pages map[string][]byte // state after the last event; nil: request the full state
+	last  bool              // the current call began after all client calls had ended
+	floor core.Stamp        // newest acknowledged stamp when the current call began
 	done  bool
 }
 
-// watched is what a watcher has seen of a key without a break.
+// watched is the history that a watcher has observed for one key, without interruption.
 type watched struct {
 	key    core.Key
 	events []seenEvent
-	until  core.Stamp // all writes that were answered up to this one must be among the events
-	from   core.Stamp // and after this one
-	many   bool       // seen by a watcher of many keys, which may also see the first write
-	since  uint64     // with many: version from which on the changes were announced
+	until  core.Stamp // events must include all acknowledged writes in (from, until]
+	from   core.Stamp // used only with many; otherwise the first event is the lower bound
+	many   bool       // observed by a prefix watcher, which may also see the first write
+	since  uint64     // with many: the placement version at which the feed was created
 }
 
 type seenEvent struct {
@@ -36,7 +36,7 @@ type seenEvent struct {
 	state string
 }
 
-// watchPause is the longest pause of a watcher before it continues.
+// watchPause is the maximum pause of a watcher between two calls.
 const watchPause = 2 * time.Second
 
 func (s *Sim) watch() {
@@ -48,7 +48,7 @@ func (s *Sim) watch() {
 	}
 }
 
-// begin turns to another key, and sometimes to the same one.
+// begin starts a new watch on a random key, which may be the same as before.
 func (w *watcher) begin() {
 	c := &w.s.checks
 	w.at, w.pages = &watched{key: c.pick(w.s.rand.IntN(w.s.o.Load.Keys)).key}, nil
@@ -77,8 +77,8 @@ func (w *watcher) message() []byte {
 	return kinds.AppendWatch(nil, from, w.pages != nil)
 }
 
-// answered takes the answer to a call. The outcome of a failed call does not matter, because it is
-// made again.
+// answered handles the reply to a watch call. A failed call is simply retried, so its outcome does
+// not matter.
 func (w *watcher) answered(r core.Result) {
 	s := w.s
 	switch {
@@ -94,7 +94,8 @@ func (w *watcher) answered(r core.Result) {
 		s.fail("watching %s failed: %s", w.at.key, r.Text)
 		return
 	case r.Code == core.CodeOverloaded && s.calm:
-		// Real watchers pause too. Without that, their retries alone can fill a tiny limit for ever.
+		// Back off as real watchers do. Otherwise the retries alone can exhaust a tiny limit
+		// forever.
 		w.next(s.between(tickEvery, watchPause))
 		return
 	case r.Code != core.CodeOK:
@@ -119,7 +120,7 @@ func (w *watcher) answered(r core.Result) {
 	case s.chance(0.02):
 		w.begin()
 		w.next(0)
-	case s.chance(0.1): // as another process with the same token
+	case s.chance(0.1): // as if another process resumed from the same token
 		w.pages = nil
 		w.next(s.between(0, watchPause))
 	default:
@@ -127,26 +128,28 @@ func (w *watcher) answered(r core.Result) {
 	}
 }
 
-// mayHaveCompacted reports whether the key may have forgotten changes since the last event. It forgets them
-// with all else if it has no state, and if there are too many or they replace too much.
+// mayHaveCompacted reports whether the key may legitimately have discarded changes after the last
+// event seen. A key's change history is garbage-collected together with its tombstone, and is
+// compacted when it has too many entries or bytes.
 func (w *watcher) mayHaveCompacted() bool {
 	events, list := w.at.events, w.s.checks.keys[w.at.key].longest
 	if w.s.o.Faults.Loss || !grows(w.at.key.Type) && w.s.o.Load.Deletes > 0 {
 		return true
 	}
-	if len(events) == 0 { // it asked for no past
+	if len(events) == 0 { // the watcher did not ask for past changes
 		return false
 	}
 	last := events[len(events)-1].state
 	missed := (len(list) - len(last)) / 4
 	freeBytes := core.MaxHistoryBytes
-	if w.s.o.Load.Follow > 0 { // feeds take the other half
+	if w.s.o.Load.Follow > 0 { // feeds use the other half
 		freeBytes /= 2
 	}
 	return last == "" || missed > 500 || missed*(len(list)+3*w.s.o.Load.Body) > freeBytes/2
 }
 
-// sees checks one event.
+// sees applies one event to the watcher's state, and checks it against the previous event and the
+// stored copies.
 func (w *watcher) sees(e kinds.Event) {
 	if e.Whole {
 		w.pages = map[string][]byte{}
@@ -158,7 +161,7 @@ func (w *watcher) sees(e kinds.Event) {
 	}
 	s, k := w.s, w.at.key
 	is := seenEvent{e.Stamp, string(w.pages[statePage])}
-	if n := len(w.at.events); n > 0 && !s.o.Faults.Loss { // otherwise answered writes may be lost
+	if n := len(w.at.events); n > 0 && !s.o.Faults.Loss { // loss runs may lose acknowledged writes
 		s.reach("watched")
 		was := w.at.events[n-1]
 		if !was.stamp.Less(is.stamp) {
@@ -175,7 +178,8 @@ func (w *watcher) sees(e kinds.Event) {
 	w.at.until = is.stamp
 }
 
-// follows reports whether one write can turn a state into another one.
+// follows reports whether a single write to an actor of type typ can lead from the first state to
+// the second.
 func follows(typ, was, is string) bool {
 	switch {
 	case is == "":
@@ -196,7 +200,7 @@ func ownSum(pages map[string][]byte) (sum uint64) {
 	return sum
 }
 
-// watchedAll checks that watchers have seen every write that was answered.
+// watchedAll checks that no watcher has missed an acknowledged write.
 func (c *checks) watchedAll() {
 	byKey := map[core.Key][]*watched{}
 	for _, w := range c.watched {
@@ -216,13 +220,14 @@ func (c *checks) watchedAll() {
 	}
 }
 
-// merged reports whether a write was under way when the changes of many keys were first announced. It
-// may be shown together with the next one.
+// merged reports whether the write with stamp s may have been in flight when the feed was created.
+// Such a write may be merged into the next event.
 func (w *watched) merged(s core.Stamp) bool {
 	return w.many && s.Epoch.Version < w.since && len(w.events) > 0 && s.Less(w.events[0].stamp)
 }
 
-// has reports whether a write was seen. A delete changes nothing if there was no state.
+// has reports whether the watcher saw the write with the given stamp. Deleting a key that has no
+// state causes no event, and counts as seen.
 func (w *watched) has(stamp core.Stamp, state string) bool {
 	i, found := slices.BinarySearchFunc(w.events, stamp, func(e seenEvent, s core.Stamp) int {
 		switch {
@@ -236,7 +241,8 @@ func (w *watched) has(stamp core.Stamp, state string) bool {
 	return found || state == "" && (i == 0 || w.events[i-1].state == "")
 }
 
-// numbered returns the number of the call that a message belongs to. Those of watchers have none.
+// numbered returns the call ID (op.id) in the body of a request. Reads and internal methods, such
+// as watches, carry none.
 func numbered(r *core.Request) (id uint32, ok bool) {
 	if len(r.Body) == 0 || strings.HasPrefix(r.Method, "@") {
 		return 0, false

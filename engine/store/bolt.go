@@ -26,8 +26,8 @@ import (
 // format is the version of the file's layout. A file of another version is refused, except one of
 // formatAlone, which has no WAL beside it. Each file begins with that.
 //
-// An older program must be able to open the file until an upgrade is finalized. So write a new format
-// only when the saved placement has a new cluster version.
+// An older binary must be able to open the file until an upgrade is finalized. So write a new
+// format only when the saved placement has a new cluster version.
 const (
 	format      = 3
 	formatAlone = 2
@@ -381,7 +381,7 @@ func (b *Bolt) append(ctx context.Context, puts []core.Put, placement *core.Plac
 			return err
 		}
 	}
-	if err := b.admit(puts); err != nil { // after the turn, because heads are kept by file
+	if err := b.admit(puts); err != nil { // after the rotation, because heads are kept per WAL file
 		return err
 	}
 	return b.wal.append(record)

@@ -247,7 +247,7 @@ func (b *Bolt) settle(ctx context.Context) error {
 		} else {
 			err = b.turn()
 		}
-	default: // a write has turned the WAL since
+	default: // a write has rotated the WAL since
 	}
 	b.mu.Unlock()
 	if err != nil {
@@ -278,7 +278,7 @@ func (b *Bolt) wait(ctx context.Context) error {
 	}
 }
 
-// turn continues the WAL in its free file. The caller holds mu and owns that file.
+// turn rotates the WAL to its free file. The caller holds mu and owns that file.
 func (b *Bolt) turn() error {
 	full := position{next: b.first, file: byte(b.wal.at)}
 	if err := b.wal.turn(); err != nil {

@@ -1,4 +1,4 @@
-// Package store keeps what a member must not forget when it restarts. Promises and pages are
+// Package store persists the state that must survive a restart. Promises and pages are
 // durable when Apply returns, and opening the store again returns them. Each store belongs to one
 // incarnation of one member of one cluster. It counts its starts durably, so that no epoch is ever
 // used twice. Package storetest has the contract as a test, which runs against Memory, Bolt, and
@@ -14,7 +14,7 @@
 //
 // Bolt is a bbolt file and a WAL. Each call of Apply appends one record to the WAL and
 // syncs it. In the background, checkpoints move the records to the bbolt file. The WAL is
-// overwritten only after that is durable. It consists of two files, whose format type WAL
+// overwritten only after that is durable. It consists of two files, whose format type wal
 // describes. When the store is opened, the records that the bbolt file lacks are applied to its
 // content in memory.
 //
@@ -31,7 +31,7 @@
 // entries and the sum of their FNV-1a hashes.
 //
 // bbolt maps its file and trusts its content. So the length, the meta pages and every page in use
-// are checked before bbolt opens the file. Checksums and the checksum are checked afterwards.
+// are checked before bbolt opens the file. The checksums are verified afterwards.
 //
 // This package may change with every version.
 package store

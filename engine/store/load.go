@@ -133,7 +133,7 @@ func (b *Bolt) loadCopies(tx *bbolt.Tx, puts []entry) ([]core.Stock, error) {
 			return nil, l.err
 		}
 		have.join(l.checksum)
-		maps.Copy(b.heads[0], l.heads) // they stay until two turns later, so longer than needed
+		maps.Copy(b.heads[0], l.heads) // they stay for two WAL rotations, so longer than needed
 	}
 	return slices.Clone(all.stocks[:]), verifyChecksum(tx, have)
 }

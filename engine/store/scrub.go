@@ -57,7 +57,7 @@ func (b *Bolt) scrub(ctx context.Context) {
 }
 
 // checkPart compares pages with their checksums, beginning at a key of the pages' bucket, until it
-// has read most bytes. It returns the key at which to continue, or nil at the end. It reads the
+// has read maximum bytes. It returns the key at which to continue, or nil at the end. It reads the
 // pages from disk, because the system may have had them in memory since before the damage.
 func (b *Bolt) checkPart(device io.ReaderAt, from []byte, maximum int) (next []byte, err error) {
 	err = view(b.db, func(tx *bbolt.Tx) error {

@@ -14,7 +14,7 @@ import (
 	"chainmail/internal/disk"
 )
 
-// Store keeps what one member must not forget. Its methods may be called from any goroutine.
+// Store persists the state of one member. Its methods may be called from any goroutine.
 //
 // After any error except ErrIdentity the member must stop, because it may have told others more
 // than the store holds. When the store is opened again, it has all changes of the failed call or
@@ -22,8 +22,8 @@ import (
 type Store interface {
 	// Apply makes changes durable before it returns: all of them, in their order, or none. If a put
 	// would lower a copy's promise or stamp, Apply changes nothing and returns ErrOlder. There are
-	// two exceptions: dropping a copy forgets its promise and its stamp, and a Full put without
-	// pages forgets its stamp.
+	// two exceptions: dropping a copy discards its promise and its stamp, and a Full put without
+	// pages discards its stamp.
 	//
 	// If ctx ends first, the outcome is unknown. Apply must not keep the list of puts.
 	Apply(ctx context.Context, puts []core.Put, placement *core.Placement) error
@@ -37,8 +37,8 @@ type Store interface {
 	Close() error
 }
 
-// Postgres opens stores in a PostgreSQL database. It is nil in a program that does not import package
-// store/postgres, which sets it.
+// Postgres opens stores in a PostgreSQL database. It is nil in a binary that does not import
+// package store/postgres, which sets it.
 var Postgres interface {
 	// Check returns an error if Open would refuse the DSN without asking the database.
 	Check(dsn string) error
@@ -91,15 +91,15 @@ func NewIncarnation() uint64 {
 // NewStart returns a random number for a start. It is never zero.
 func NewStart() uint64 { return NewIncarnation() }
 
-// maxStartsKept is the largest number of starts kept. A member that cannot register and is restarted
-// again and again exceeds it. Then the first number stays, because the log may list it, and so do
-// the newest ones.
+// maxStartsKept is the maximum number of starts kept. A member that cannot register and is
+// restarted again and again exceeds it. Then the first number stays, because the Raft log may list
+// it, and so do the newest ones.
 const maxStartsKept = 4096
 
-// NextStarts returns the numbers of the starts that a store has to remember, with that of the new
-// start at the end. The log may list any start from the one in the saved placement on. It refuses a
-// start whose store does not know the listed one: this detects a store that was restored from an
-// older state.
+// NextStarts returns the numbers of the starts that a store has to keep, with that of the new
+// start at the end. The Raft log may list any start from the one in the saved placement on. It
+// refuses a start whose store does not know the listed one: this detects a store that was restored
+// from an older state.
 func NextStarts(starts []uint64, fresh uint64, member string, incarnation uint64, v *core.Placement) []uint64 {
 	if v != nil {
 		if m, ok := v.Member(member); ok && m.Incarnation == incarnation {

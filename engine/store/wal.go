@@ -159,8 +159,8 @@ func (f *walFile) readHead(which byte, incarnation uint64) error {
 	return nil
 }
 
-// grow makes room for a number of sectors. It writes the new ones, because overwriting is faster
-// than appending.
+// grow extends the file to hold a number of sectors. It writes the new ones, because overwriting
+// is faster than appending.
 func (f *walFile) grow(sectors int64) error {
 	sectors = (sectors + stepSectors - 1) / stepSectors * stepSectors
 	if sectors <= f.sectors {
@@ -256,7 +256,7 @@ func (j *wal) full(length int) bool { return j.pos > 1 && j.end(length) > j.maxi
 // end returns how many sectors the file needs for a record and for the one that ends the file.
 func (j *wal) end(length int) int64 { return j.pos + sectorsOf(length) + sectorsOf(0) }
 
-// turn continues in the other file, which must be free.
+// turn rotates the WAL to the other file, which must be free.
 func (j *wal) turn() error {
 	if err := j.put(nil); err != nil {
 		return err
@@ -287,7 +287,7 @@ type contents struct {
 	records [][]byte
 	next    uint64  // the number after the last record
 	pos     int64   // the sector after it
-	turned  bool    // the other file continues
+	turned  bool    // the WAL was rotated: it continues in the other file
 	torn    []int64 // the sectors of a record that is not complete
 }
 

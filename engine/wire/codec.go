@@ -11,13 +11,13 @@ import (
 	"chainmail/ring"
 )
 
-// Lane is a group of messages. Messages of different lanes never wait for each other.
+// Lane is a traffic class. Messages in different lanes never block each other.
 type Lane uint8
 
 const (
 	Messages    Lane = iota // callers' messages and their answers
-	Replication             // promises, commits, confirmations, placements by value
-	Bulk                    // copies in transfer
+	Replication             // promises, commits, confirmations and placements
+	Bulk                    // transfers of copies, and tombstone garbage collection
 )
 
 // LaneOf returns the lane of a kind of message.
@@ -32,8 +32,9 @@ func LaneOf(k core.Kind) Lane {
 	return Replication
 }
 
-// Together reports whether messages of this kind may share a frame with others. All versions must
-// know these kinds, because a frame cannot be read beyond an unknown message.
+// Together reports whether messages of kind k may share a frame with other messages. Every version
+// must know these kinds, because a parser cannot skip an unknown message to reach the rest of the
+// frame.
 func Together(k core.Kind) bool {
 	switch k {
 	case core.KindAsk, core.KindAnswer, core.KindRelease, core.KindReleased, core.KindPrepare, core.KindPromise,
@@ -43,12 +44,13 @@ func Together(k core.Kind) bool {
 	return false
 }
 
-// MaxFrameMessages is the largest number of messages in a frame.
+// MaxFrameMessages is the maximum number of messages in a frame.
 const MaxFrameMessages = 256
 
-// Append appends the encoding of messages that travel in one frame. There are 1 to MaxFrameMessages of them.
-// All have the same head, which is encoded once. If there are several, Together is true for all.
-// Deadlines are encoded relative to now, the sender's present time.
+// Append encodes ms as one frame, appends it to dst and returns the extended slice. ms must hold 1
+// to MaxFrameMessages messages with the same header fields, which are encoded once, from ms[0]. If
+// there are several messages, Together must be true for all their kinds. Deadlines are encoded
+// relative to now, the sender's current time.
 func Append(dst []byte, ms []core.Message, now core.Time) []byte {
 	c := newCoder(dst, false, now)
 	defer c.free()
@@ -61,9 +63,10 @@ func Append(dst []byte, ms []core.Message, now core.Time) []byte {
 	return c.b
 }
 
-// Parse appends the messages of a frame to dst. They share no memory with src. now is the
-// receiver's present time, from which deadlines are counted. If any message is invalid, Parse
-// returns none.
+// Parse decodes the frame src and appends its messages to dst. The messages share no memory with
+// src. Deadlines are computed relative to now, the receiver's current time. If any message is
+// invalid, Parse appends none, and returns an error that wraps ErrShort, ErrCorrupt or
+// ErrUnknownKind.
 func Parse(dst []core.Message, src []byte, now core.Time) ([]core.Message, error) {
 	c := newCoder(src, true, now)
 	defer c.free()
@@ -101,8 +104,9 @@ func Parse(dst []core.Message, src []byte, now core.Time) ([]core.Message, error
 	return out, nil
 }
 
-// ParseOne parses a frame that must have exactly one message, whose body has type B. The frames
-// between a client and a member are like that. Deadlines are counted from time 0.
+// ParseOne parses a frame that must contain exactly one message, with a body of type B, as the
+// frames between a client and a member do. Deadlines are computed relative to time 0. It returns
+// the errors of Parse, or one that wraps ErrCorrupt if the frame has other content.
 func ParseOne[B core.Body](src []byte) (m core.Message, body B, err error) {
 	ms, err := Parse(make([]core.Message, 0, 1), src, 0)
 	if err != nil {
@@ -115,8 +119,7 @@ func ParseOne[B core.Body](src []byte) (m core.Message, body B, err error) {
 	return ms[0], body, nil
 }
 
-// minMessageBytes is the fewest bytes that a message takes in a frame: its kind, its shard and an
-// empty list.
+// minMessageBytes is the minimum encoded size of a message: its kind, its shard and an empty list.
 const minMessageBytes = 3
 
 func (c *coder) head(m *core.Message) {
@@ -327,8 +330,8 @@ func (c *coder) mode(m *core.PullMode) {
 	}
 }
 
-// maxSet is the largest number of members of a placement, and maxCount the largest value of its
-// small numbers.
+// maxSet is the maximum length of a list in a placement, such as its members. maxCount is the
+// maximum value of its small integers, such as weights and replica counts.
 const (
 	maxSet   = 4096
 	maxCount = 1 << 20
@@ -395,7 +398,8 @@ func (c *coder) set(ms *[]ring.Member) {
 	})
 }
 
-// shortList writes or reads at most maxSet items. Each one takes at least minBytes.
+// shortList encodes or decodes a list of at most maxSet items. minBytes is the minimum encoded
+// size of an item.
 func shortList[T any](c *coder, items *[]T, minBytes int, item func(*T)) {
 	n := min(c.size(len(*items), minBytes), maxSet)
 	if c.dec && n > 0 {
@@ -420,12 +424,12 @@ func (c *coder) kept(ks *[]core.Kept) {
 	})
 }
 
-// replicas encodes the map sorted by key. An empty map becomes nil when it is decoded.
+// replicas encodes or decodes a map of replica counts, sorted by key. An empty map decodes as nil.
 func (c *coder) replicas(m *map[string]int) {
 	n := c.size(len(*m), 2)
 	if !c.dec {
 		for _, k := range slices.Sorted(maps.Keys(*m)) {
-			v := (*m)[k] + 1 // not negative, because core.Pinned is -1
+			v := (*m)[k] + 1 // add 1 so that core.Pinned (-1) is not negative
 			c.str(&k, maxName)
 			c.num(&v, maxCount)
 		}

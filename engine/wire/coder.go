@@ -15,8 +15,9 @@ import (
 	"chainmail/internal/binenc"
 )
 
-// Errors of Parse. They differ in their cause: a message that was cut off, invalid content, or a
-// sender of a newer version.
+// Errors that Parse wraps. ErrShort means that the input is truncated, and ErrCorrupt that its
+// content is invalid. ErrUnknownKind means that the message kind or the cluster version is
+// unknown, because the sender runs a newer version.
 var (
 	ErrShort       = errors.New("message is cut off")
 	ErrCorrupt     = errors.New("message is corrupt")
@@ -24,28 +25,30 @@ var (
 )
 
 const (
-	maxName = 2 << 10      // bytes of a key's or a page's name
-	maxText = 16 << 10     // bytes of a text for people; longer ones are cut
-	maxKept = 64           // bytes of a word that is cached for later messages
-	maxSpan = core.MaxWait // longer durations are cut to this
+	maxName = 2 << 10      // maximum bytes in the name of a key or page
+	maxText = 16 << 10     // maximum bytes in a human-readable text; longer ones are truncated
+	maxKept = 64           // maximum bytes in a word that is cached in names
+	maxSpan = core.MaxWait // longer durations are clamped to this
 )
 
-// coder encodes or decodes the messages of one frame. Each field function works in both directions,
-// so that a layout is written only once. An encoded message may be in use by other goroutines. So a
-// field function may store through its pointer only while decoding. What it decodes into must be zero.
+// coder encodes or decodes the messages of one frame. Each field method "codes" a value: it
+// encodes or decodes it, depending on dec, so that each layout is written only once. Other
+// goroutines may be reading a message while it is encoded, so a field method may write through its
+// pointer only when decoding. The value decoded into must be zero.
 type coder struct {
 	b     []byte // the output so far, or the whole input
 	pos   int    // decoding: the next byte
 	dec   bool   // decoding
 	err   error
 	now   core.Time
-	words []string // the words of the frame so far
-	// cluster is the version of the sender's cluster. Fields that later versions have added are there
-	// only if it is high enough, as in: if c.cluster >= 2 { c.str(&b.New, maxName) }
+	words []string // the frame's string table so far; see "word" in the package comment
+	// cluster is the sender's cluster version. A field added in a later version is present only if
+	// cluster is high enough, as in: if c.cluster >= 2 { c.str(&b.New, maxName) }
 	cluster int
-	// b is reused by its owner after decoding, so the parts that are kept are copied. With cut,
-	// many of them share a piece of memory. Otherwise the data get their own memory. They may be
-	// kept long after the rest of the frame, and must not keep it alive.
+	// The caller reuses b after decoding, so decoded strings and data are copied out of it. If cut
+	// is set (for the Bulk lane), they are allocated from shared blocks, see pieces. Otherwise
+	// each byte slice gets its own allocation, because it may long outlive the rest of the frame
+	// and must not keep that memory alive.
 	cut     bool
 	several bool // decoding: the frame has several messages
 	pieces
@@ -66,7 +69,8 @@ func (c *coder) free() {
 	coders.Put(c)
 }
 
-// fail notes the first error. It cuts off the rest of the input, so that nothing more is read.
+// fail records the first error. When decoding, it also discards the remaining input, so that
+// nothing more is read.
 func (c *coder) fail(err error) {
 	if c.err == nil {
 		c.err = err
@@ -76,7 +80,7 @@ func (c *coder) fail(err error) {
 	}
 }
 
-// end returns why a frame could not be decoded, or nil. Trailing bytes are an error.
+// end finishes decoding and returns the first error, or nil. Trailing bytes are an error.
 func (c *coder) end() error {
 	if c.left() > 0 {
 		c.fail(ErrCorrupt)
@@ -160,7 +164,8 @@ func (c *coder) readNumber() uint64 {
 	return 0
 }
 
-// readBytes decodes a length of at most most, and returns that many bytes of the input.
+// readBytes decodes a length-prefixed byte string of at most maximum bytes. The result aliases the
+// input.
 func (c *coder) readBytes(maximum int) []byte {
 	n := c.readNumber()
 	switch {
@@ -201,8 +206,9 @@ func (c *coder) num(v *int, maximum int) {
 	}
 }
 
-// size codes the length of a list whose elements take at least least bytes each. When decoding, it
-// fails if that many elements cannot follow, so that no memory is allocated for them.
+// size codes the length of a list and returns it. have is the length to encode, and minimum is the
+// minimum encoded size of an element. Decoding fails if the remaining input is too short for that
+// many elements, so that a corrupt length cannot cause a large allocation.
 func (c *coder) size(have, minimum int) int {
 	if !c.dec {
 		c.b = binary.AppendUvarint(c.b, uint64(have))
@@ -224,7 +230,7 @@ func (c *coder) bytes(v *[]byte) {
 	}
 }
 
-// keepData returns a copy of data in two parts. It returns nil if both are empty.
+// keepData returns a copy of a followed by b, or nil if both are empty.
 func (c *coder) keepData(a, b []byte) []byte {
 	switch {
 	case len(a)+len(b) == 0:
@@ -237,7 +243,7 @@ func (c *coder) keepData(a, b []byte) []byte {
 	return own
 }
 
-// span codes a duration. A negative one becomes 0.
+// span codes a duration, clamped to the range from 0 to maxSpan.
 func (c *coder) span(v *time.Duration) {
 	x := uint64(min(max(*v, 0), maxSpan))
 	c.uv(&x)
@@ -246,7 +252,7 @@ func (c *coder) span(v *time.Duration) {
 	}
 }
 
-// path codes the keys whose handlers wait for the answer.
+// path codes Request.Path, the chain of calling keys.
 func (c *coder) path(v *[]core.Key) {
 	n := c.size(len(*v), 2)
 	if !c.dec {
@@ -272,7 +278,7 @@ func (c *coder) str(v *string, maximum int) {
 	}
 }
 
-// text codes a text for people. A long one is truncated.
+// text codes a human-readable text, truncated to maxText bytes.
 func (c *coder) text(v *string) {
 	s := (*v)[:min(len(*v), maxText)]
 	if c.str(&s, maxText); c.dec {
@@ -280,6 +286,8 @@ func (c *coder) text(v *string) {
 	}
 }
 
+// word codes a string as an index into the frame's string table. On its first occurrence, the
+// string itself follows the index.
 func (c *coder) word(v *string) {
 	if c.dec {
 		*v = c.readWord()
@@ -303,8 +311,8 @@ func (c *coder) readWord() string {
 	return c.words[i]
 }
 
-// names caches the words that were decoded last, one for each hash value. Members, types and
-// methods come with every message.
+// names is a direct-mapped cache that interns recently decoded words. It saves allocations,
+// because the same member IDs, types and methods occur in every message.
 var (
 	names    [512]atomic.Pointer[string]
 	nameSeed = maphash.MakeSeed()
@@ -312,7 +320,7 @@ var (
 
 func name(b []byte) string {
 	if len(b) <= 1 {
-		return string(b) // needs no memory
+		return string(b) // does not allocate
 	}
 	last := &names[maphash.Bytes(nameSeed, b)%uint64(len(names))]
 	if s := last.Load(); s != nil && *s == string(b) {
@@ -347,7 +355,7 @@ func (c *coder) code(v *core.Code) {
 	}
 }
 
-// sums codes checksums as varints, because the checksum of an empty range is 0.
+// sums codes range digests. They are varints, because the digest of an empty range is 0.
 func (c *coder) sums(xs *[]uint64) {
 	n := c.size(len(*xs), 1)
 	if c.dec && n > 0 {
@@ -378,7 +386,7 @@ func (c *coder) names(ss *[]string) {
 	}
 }
 
-// deadline codes an instant as the time left until then.
+// deadline codes a deadline as the time remaining, in microseconds.
 func (c *coder) deadline(t *core.Time) {
 	left := uint64(min(max(*t-c.now, 0), core.Time(core.MaxWait))) / 1000
 	c.uv(&left)

@@ -2,55 +2,56 @@
 //
 // # Layout
 //
-// A frame has 1 to 256 messages with the same head. The head has the version of the sender's cluster
-// (1 byte), From and To (words), FromInc, Version and the time at which the messages were sent (8
-// bytes each). Then follow the number of
-// messages (uv) and, for each of them, its kind (1 byte), its shard of the keys (1 byte) and its
-// body. [Together] lists the kinds that may share a frame. Messages of all other kinds travel
-// alone. A receiver skips a frame with an unknown kind. At the third one, it closes the connection,
-// once for each member.
+// A frame holds 1 to 256 messages that share one header. The header has the sender's cluster
+// version (1 byte), From and To (words), and FromInc, Version and the send time (8 bytes each). It
+// is followed by the number of messages (uv) and, for each message, its kind (1 byte), its shard
+// (1 byte) and its body. [Together] lists the kinds that may share a frame. A message of any other
+// kind has a frame of its own. A receiver skips a frame with an unknown kind. On the third such
+// frame it closes the connection, but only once per member.
 //
 // Integers of fixed width are big-endian. The abbreviation uv stands for an unsigned varint as in
 // encoding/binary. A string or byte string is its length (uv) and its bytes. A bool is one byte, 0
 // or 1. A list is its count (uv) and its elements.
 //
-// A word is a string that a frame may repeat, such as a member id or an actor type. The words of a
-// frame are numbered in the order in which they first appear. A word is its number (uv). If the
-// number is new, the string follows.
+// A word is a string that is likely to repeat within a frame, such as a member ID or an actor type.
+// Words are numbered in order of first appearance in the frame, which forms a string table. A word
+// is encoded as its number (uv). On its first appearance, the string follows the number.
 //
 //	key    = word type, string name
 //	epoch  = uv version, uv number, word member
 //	stamp  = epoch, uv sequence
 //	page   = flags, name, [stamp], sum (4), data
-//	         flags: 1 its stamp is that of the commit or copy around it, 2 written as a difference
+//	         flags: 1 stamp omitted (same as the enclosing commit or copy), 2 prefix-compressed
 //	entry  = key, flags, epoch, [uv sequence],
 //	         [epoch promised], [list of pages]
 //	         flags: 1 the promise is the stamp's epoch, 2 no stamp, 4 pages follow,
-//	         8 epoch is shortened
-//	sum    = uv
-//	result = code (1), app code (2), string text, bytes body, stamp, word owner, uv version
+//	         8 epoch is abbreviated
+//	digest = uv (a range digest in Pull.Sums)
+//	result = code (1), app code (2), string text, bytes body, stamp, word owner, uv version,
+//	         bool left
 //
-// A page's name is a string and its data are bytes. In a list of entries, a page may be written as
-// its difference from another page: the page at the same position in the last entry that had pages.
-// Name and data are then each written as the number of bytes that both begin with (uv) and the rest
-// (a string, or bytes). This form is used if the names and the data together have at least 3 such
-// bytes. Names of which one is longer than 64 bytes count as having none in common, and so do data.
+// An entry is one copy (core.SentCopy). A page's name is a string and its data is a byte string. In
+// a list of entries, a page may be prefix-compressed against the page at the same index in the last
+// entry that had pages. Name and data are then each written as the length of the shared prefix (uv)
+// followed by the suffix (a string or byte string). This encoding is used if the two prefixes total
+// at least 3 bytes. If either name is longer than 64 bytes, the names count as having no shared
+// prefix. The same rule applies to the data.
 //
 // The first epoch of an entry is that of its stamp, or its promise if it has no stamp. With flag 8,
-// its version and its member are those of the entry before, and so are the low 20 bits of its
-// number. Then only the rest of the number is written (uv).
+// the epoch's version, its member and the low 20 bits of its number are those of the previous
+// entry, and only the remaining high bits of the number are written (uv).
 //
-// The fields of a body are in the order of engine/core/message.go. The bodies are coded in
-// codec.go. A deadline is encoded as the time left, in microseconds (uv), because clocks are
-// never compared. The time at which a message was sent is compared only with that of other messages
-// of the same sender, to find messages that were delayed. Nothing may follow the last field.
+// The bodies are declared in engine/core/message.go, and codec.go defines their field order. A
+// deadline is encoded as the time remaining, in microseconds (uv), because the clocks of different
+// members are never compared. The send time is compared only with that of other messages from the
+// same sender, to detect delayed messages. Trailing bytes after the last field are an error.
 //
-// The cluster version decides which kinds of messages and which fields there are. So members with
-// older programs can read every message; see package upgrade. A receiver skips a frame of a version
-// that it does not know.
+// The cluster version determines which message kinds and fields are in use, so that members with an
+// older binary can read every message; see package upgrade. A receiver skips a frame with a cluster
+// version that it does not know.
 //
-// Page sums are not checked here. The writer of a page computes its sum, and stores and receivers
-// check it.
+// This package does not verify page checksums. The writer of a page computes its checksum, and
+// stores and receivers verify it.
 //
 // This package may change with every version.
 package wire

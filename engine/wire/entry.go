@@ -12,25 +12,25 @@ import (
 
 // Bits of a page's flags.
 const (
-	pageStamp uint8 = 1 << iota // its stamp is that of the commit or copy around it
-	pageLike                    // written as the difference from the page at the same position in the copy before
+	pageStamp uint8 = 1 << iota // stamp omitted: it equals that of the enclosing commit or copy
+	pageLike                    // prefix-compressed against the page at the same index in the previous copy
 	pageBits  = 1<<iota - 1
 )
 
 const (
-	minPageBytes = 7  // the fewest bytes that a page takes
-	shortName    = 20 // the length up to which the names of pages are cached
-	// minCommonBytes is the smallest number of common bytes at which a page is written as a difference.
-	// The two counts of common bytes take a byte each.
+	minPageBytes = 7  // minimum encoded size of a page
+	shortName    = 20 // maximum length of a page name that is interned
+	// minCommonBytes is the minimum number of shared prefix bytes for which a page is
+	// prefix-compressed. The two prefix lengths take one byte each, so fewer would save nothing.
 	minCommonBytes = 3
-	// maxCompareBytes is the largest length of names and data that are compared. Pages of one kind have in
-	// common a prefix of the name, and at the beginning of the data a count or a time. maxCompareBytes
-	// also limits how much larger a message can become when it is decoded.
+	// maxCompareBytes is the maximum length of a name or of data that is considered for prefix
+	// compression. Similar pages typically share a name prefix, and a count or timestamp at the
+	// start of the data. The limit also bounds how much a message can expand when it is decoded.
 	maxCompareBytes = 64
 )
 
-// pages codes the pages of a copy. Pages with the stamp of the commit or copy around them leave
-// their own stamp out. last has the pages of the copy before, if there is one.
+// pages codes the pages of a commit or copy whose stamp is around. A page with that same stamp
+// omits its own. last holds the pages of the previous copy, if any, for prefix compression.
 func (c *coder) pages(ps *[]core.Page, around *core.Stamp, last []core.Page) {
 	n := c.size(len(*ps), minPageBytes)
 	if c.dec && n > 0 {
@@ -79,7 +79,7 @@ func (c *coder) readPage(p *core.Page, around *core.Stamp, like *core.Page) {
 		c.fail(ErrCorrupt)
 		return
 	}
-	var name string // what the page has in common with like
+	var name string // the prefixes that the page shares with like
 	var data []byte
 	if alike {
 		name = like.Name[:c.readCommon(len(like.Name))]
@@ -102,7 +102,8 @@ func (c *coder) readPage(p *core.Page, around *core.Stamp, like *core.Page) {
 	}
 }
 
-// readCommon decodes how many bytes a name or data begins with like another one of some length.
+// readCommon decodes the length of a prefix shared with the previous page's name or data, which is
+// length bytes long.
 func (c *coder) readCommon(length int) int {
 	n := int(c.readByte())
 	if n > min(length, maxCompareBytes) {
@@ -112,8 +113,8 @@ func (c *coder) readCommon(length int) int {
 	return n
 }
 
-// readPageName decodes the rest of a page's name. Most actors of a type have the same pages, so short
-// names are cached like words.
+// readPageName decodes the suffix of a page name and returns it appended to the shared prefix
+// begin. Most actors of a type use the same page names, so short names are interned like words.
 func (c *coder) readPageName(begin string) string {
 	switch b := c.readBytes(maxName - len(begin)); {
 	case len(b) == 0:
@@ -127,12 +128,11 @@ func (c *coder) readPageName(begin string) string {
 	}
 }
 
-// commonPrefix is how many bytes two pages have in common at the beginning of their names and of their
-// data.
+// commonPrefix holds the lengths of the common prefixes of two pages' names and data.
 type commonPrefix struct{ name, data int }
 
-// shared returns what a page has in common with another one, or nothing if that is less than
-// minCommonBytes.
+// shared returns the prefix lengths that p shares with like. It returns zeros if like is nil or if
+// they total less than minCommonBytes.
 func shared(p, like *core.Page) (s commonPrefix) {
 	if like == nil {
 		return s
@@ -161,9 +161,9 @@ func common[T string | []byte](a, b T) int {
 	return n
 }
 
-// pieces has blocks of memory for the decoded entries of a message. They save an allocation for
-// each part of each copy. A part that is kept keeps its whole block alive. So blocks are small, and
-// no larger than the rest of the message.
+// pieces is an arena from which decoded strings, data and pages are allocated in blocks. It saves
+// several allocations per copy. Any value that is retained keeps its whole block alive, so blocks
+// are small, and sized by the remaining input.
 type pieces struct {
 	letters strings.Builder
 	data    []byte
@@ -172,14 +172,14 @@ type pieces struct {
 
 const (
 	textPiece = 4 << 10
-	// namePiece is the size for the names in a frame with several messages. It is small, because
-	// only the names of new keys are kept.
+	// namePiece is the block size for strings in a frame with several messages. It is small,
+	// because only the names of new keys are retained, and each keeps its block alive.
 	namePiece = 256
 	dataPiece = 16 << 10
 	pagePiece = 64
 )
 
-// cutText returns a string made of two parts.
+// cutText returns the concatenation of a and b, allocated from the arena.
 func (c *coder) cutText(a string, b []byte) string {
 	n := len(a) + len(b)
 	if c.letters.Cap()-c.letters.Len() < n {
@@ -196,7 +196,8 @@ func (c *coder) cutText(a string, b []byte) string {
 	return c.letters.String()[at:]
 }
 
-// cutData returns data made of two parts.
+// cutData returns the concatenation of a and b. It is allocated from the arena if it is smaller
+// than core.LargeData.
 func (c *coder) cutData(a, b []byte) []byte {
 	n := len(a) + len(b)
 	if n >= core.LargeData {
@@ -210,8 +211,8 @@ func (c *coder) cutData(a, b []byte) []byte {
 	return c.data[at:len(c.data):len(c.data)]
 }
 
-// newPages returns room for n pages. They share a block if the message has many copies with few
-// pages.
+// newPages returns a slice of n zero pages. Short slices in Bulk messages are allocated from the
+// arena, because those messages carry many copies.
 func (c *coder) newPages(n int) []core.Page {
 	if !c.cut || n > pagePiece/4 {
 		return make([]core.Page, n)
@@ -229,11 +230,11 @@ const (
 	entryPromised uint8 = 1 << iota // the promise is the stamp's epoch
 	entryNoStamp                    // the key was never written: only the promise follows
 	entryPages                      // pages follow
-	entrySame                       // version, member and run of the epoch are those of the entry before
+	entrySame                       // the epoch's version, member and boot number equal the previous entry's
 	entryBits     = 1<<iota - 1
 )
 
-// entryFlags returns the flags of an entry. prev is the epoch of the entry before.
+// entryFlags returns the flags of an entry. prev is the epoch of the previous entry.
 func entryFlags(e *core.SentCopy, prev *core.Epoch) uint8 {
 	var f uint8
 	first := &e.Meta.Stamp.Epoch
@@ -251,8 +252,9 @@ func entryFlags(e *core.SentCopy, prev *core.Epoch) uint8 {
 	return f
 }
 
-// entry codes a copy of a key. Its epoch is shortened if it resembles that of the entry before,
-// because few members at one version wrote most copies of a range.
+// entry codes one copy. Its epoch is abbreviated if only the counter differs from the previous
+// entry's epoch. That is common, because most copies of a range were written by a few members
+// under the same version.
 func (c *coder) entry(e *core.SentCopy, last *before) {
 	prev := &last.epoch
 	c.key(&e.Key)
@@ -297,14 +299,14 @@ func (c *coder) entry(e *core.SentCopy, last *before) {
 	}
 }
 
-// before is what an entry is compared with: the epoch of the entry before, and the pages of the
-// last entry that had some.
+// before is the compression context of an entry: the epoch of the previous entry, and the pages of
+// the last entry that had pages.
 type before struct {
 	epoch core.Epoch
 	pages []core.Page
 }
 
-// about returns roughly how many bytes entries take, or somewhat more.
+// about estimates the encoded size of es in bytes. It tends to overestimate.
 func about(es []core.SentCopy) (n int) {
 	for i := range es {
 		n += es[i].Size()
@@ -312,7 +314,7 @@ func about(es []core.SentCopy) (n int) {
 	return n
 }
 
-// minEntryBytes is the fewest bytes that an entry takes.
+// minEntryBytes is the minimum encoded size of an entry.
 const minEntryBytes = 4
 
 func (c *coder) entries(es *[]core.SentCopy) {

@@ -46,8 +46,8 @@ func MakeValue(b []byte) Value {
 	return Value{Content: Content{Base64: &s}}
 }
 
-// MakeMessage is MakeValue for the body of a request. JSON takes up to 6 bytes for a byte of text.
-// So a long text is sent as base64, or it might not fit into a body.
+// MakeMessage is like MakeValue, for request bodies. It always encodes large values in base64,
+// because JSON escaping can expand a byte of text to 6 bytes and exceed the body size limit.
 func MakeMessage(b []byte) Value {
 	if len(b) <= maxBody/8 {
 		return MakeValue(b)
@@ -56,7 +56,7 @@ func MakeMessage(b []byte) Value {
 	return Value{Content: Content{Base64: &s}}
 }
 
-// Bytes returns the value itself.
+// Bytes returns the decoded value. It fails unless exactly one of Text and Base64 is set.
 func (v Content) Bytes() ([]byte, error) {
 	switch {
 	case v.Text != nil && v.Base64 == nil:
@@ -82,16 +82,17 @@ type Sum struct {
 	Sum int64 `json:"sum"`
 }
 
-// method converts the JSON body of a request for a handler, and the handler's answer to JSON.
-// Methods that only read can be called with GET.
+// method describes a method of a built-in type. in converts the JSON request body to the handler's
+// binary message, and out converts the handler's answer to a value for JSON. Read-only methods can
+// be called with GET.
 type method struct {
 	reads           bool
-	message, answer reflect.Type // the fields that are in use
+	message, answer reflect.Type // JSON shapes for schemas, with only the fields that the method uses
 	in              func(r *http.Request) ([]byte, error)
 	out             func(a chainmail.Answer) (any, error)
 }
 
-// Messages and answers of kv that have only some fields of Value.
+// These types describe the kv messages and answers that use only some fields of Value.
 type (
 	justStamp struct {
 		Stamp string `json:"stamp"`
@@ -182,7 +183,8 @@ func Signatures(types []actor.Registered) map[string][]actor.Signature {
 	return out
 }
 
-// CheckBuiltIn returns an error if a JSON text is not a message of a method of kv or counter.
+// CheckBuiltIn returns an error if message is not a valid JSON message for the named method of kv
+// or counter. The method must exist.
 func CheckBuiltIn(typ, name string, message []byte) error {
 	_, err := methods[typ][name].in(&http.Request{Body: io.NopCloser(bytes.NewReader(message))})
 	return err
@@ -218,11 +220,11 @@ func (s *Server) ask(w http.ResponseWriter, r *http.Request) error {
 	out, err := actor.AskJSON(ctx, s.node, s.types[typ], actor.Call{Key: r.PathValue("key"), Method: name, Body: raw, RequestID: id.text, First: id.first, Generated: id.generatedKey})
 	var bad *actor.Error
 	switch {
-	case errors.As(err, &bad) && bad.Code == actor.CodeUnknown: // a repeat would get the same answer
+	case errors.As(err, &bad) && bad.Code == actor.CodeUnknown: // a retry would get the same answer
 		p := problem("unknown-outcome", "%v", err)
 		p.Expired = true
 		return p
-	case bad != nil: // an error in the call itself
+	case bad != nil: // the call is invalid
 		return problem("bad-request", "%v", err)
 	case err != nil:
 		return err
@@ -230,7 +232,8 @@ func (s *Server) ask(w http.ResponseWriter, r *http.Request) error {
 	return reply(w, http.StatusOK, json.RawMessage(out))
 }
 
-// reads reports whether this program has a method, and the method changes nothing.
+// reads reports whether this binary has the method and the method is read-only. Streaming methods
+// count as read-only.
 func (s *Server) reads(typ, name string) bool {
 	t := s.types[typ]
 	if t == nil {
@@ -257,12 +260,12 @@ func (s *Server) known(typ, name string) error {
 	return nil
 }
 
-// missing returns the error for a method that this member's program does not have. That is unknown,
-// unless other members have the method. Then this member is behind in an upgrade, and the call is
-// right.
+// missing returns the error for a method that this member's binary does not have. Normally that is
+// the argument unknown. But if other members have the method, the call is valid and this member
+// has not been upgraded yet, so missing returns a retryable "unavailable" problem.
 func (s *Server) missing(typ, name string, unknown error) error {
 	t, ids := s.types[typ], s.node.Coordinator().Placement().Knowing(typ, name)
-	if len(ids) == 0 || t != nil && slices.Contains(actor.AllMethods(t), name) { // its message is a stream
+	if len(ids) == 0 || t != nil && slices.Contains(actor.AllMethods(t), name) { // the method exists, but takes a stream
 		return unknown
 	}
 	missing := membership.Missing{Member: s.node.ID(), Type: typ, Method: name, Others: ids}
@@ -288,10 +291,11 @@ func (s *Server) typeNames() []string {
 	})
 }
 
-// idHeader is the caller's id for a request. A request with an id takes effect once. ageHeader is
-// the time since the request was first sent, 0s for a new one. From it, the key knows whether it
-// may have forgotten the request. Clients that create an id for each message set generatedKeyHeader to
-// true. A key remembers such an id for seconds only.
+// The headers for idempotent requests. idHeader is the idempotency key: a request with a key takes
+// effect at most once. ageHeader is the time since the first attempt, 0s for a new request. The
+// actor uses it to tell whether the request's entry may have expired from its dedup table. Clients
+// that generate a fresh key for each message set generatedKeyHeader to true; the dedup table
+// retains such a key for only seconds.
 const (
 	idHeader           = "Idempotency-Key"
 	ageHeader          = "Idempotency-Age"
@@ -304,7 +308,7 @@ type requestID struct {
 	generatedKey bool
 }
 
-// requestIDOf parses these headers.
+// requestIDOf parses and validates the idempotency headers of r.
 func requestIDOf(r *http.Request) (id requestID, err error) {
 	age, generatedKey := r.Header.Get(ageHeader), r.Header.Get(generatedKeyHeader)
 	id.text, id.generatedKey = r.Header.Get(idHeader), generatedKey == "true"
@@ -367,7 +371,7 @@ func (s *Server) explain(w http.ResponseWriter, r *http.Request) error {
 // Name is the name of a key in JSON.
 type Name struct {
 	Key string `json:"key"`
-	Raw []byte `json:"key_base64,omitempty"` // the key, if it is not valid UTF-8; Key then has other characters in place of some bytes
+	Raw []byte `json:"key_base64,omitempty"` // set only if the key is not valid UTF-8; Key then has U+FFFD for the invalid bytes
 }
 
 // MakeName returns the JSON form of a key.
@@ -386,17 +390,17 @@ func (n Name) String() string {
 	return n.Key
 }
 
-// Item is one key of a list. The meaning of its value depends on the type.
+// Item is one key in a listing. The format of Value depends on the actor type.
 type Item struct {
 	Name
 	Member string          `json:"member"` // the owner of the key
 	Stamp  string          `json:"stamp"`
 	Value  json.RawMessage `json:"value"`
 	Old    bool            `json:"old,omitempty"`   // the state has an earlier schema version, so Value is null; see actor.Options.Migrate
-	Newer  bool            `json:"newer,omitempty"` // the state has a later form than the asked member knows, so Value is null
+	Newer  bool            `json:"newer,omitempty"` // the state has a newer schema version than the queried member knows, so Value is null
 }
 
-// Page is one page of the list of a type's keys, in their order.
+// Page is one page of a listing of a type's keys, in key order.
 type Page struct {
 	Items []Item `json:"items"`
 	More  bool   `json:"more"` // there are more keys; use after=LAST KEY to get them
@@ -404,8 +408,8 @@ type Page struct {
 
 const defaultLimit, maxLimit = 100, 1000
 
-// list answers with keys of ?type=. They start with ?prefix= and come after ?after=. No key is
-// missing in between.
+// list serves one page of the keys of ?type= that start with ?prefix= and sort after ?after=. The
+// page has no gaps: it never skips a key.
 func (s *Server) list(w http.ResponseWriter, r *http.Request) error {
 	q := r.URL.Query()
 	limit, err := number(r, "limit", defaultLimit)
@@ -444,7 +448,8 @@ func (s *Server) list(w http.ResponseWriter, r *http.Request) error {
 	return reply(w, http.StatusOK, out)
 }
 
-// notListed returns the problem for a failed listing. Members are the cause, not a single key.
+// notListed converts the error of a failed listing to a problem. It replaces the hint of
+// "unavailable", because the cause is unavailable members and not one particular key.
 func notListed(err error) error {
 	p := problemOf(err)
 	if p.Code == "unavailable" {

@@ -14,7 +14,7 @@ type budget struct {
 	used    atomic.Int64
 }
 
-// part is the share of the room that one request uses.
+// part is one request's reservation in the budget.
 type part struct {
 	budget *budget
 	taken  int64
@@ -22,7 +22,7 @@ type part struct {
 
 var errBodyBudget = errors.New("the bodies of HTTP requests have reached limits.held_bytes of this member; try again later")
 
-// take reserves n more bytes, or reports false if there is no room.
+// take reserves n more bytes. It returns false if that would exceed the budget.
 func (p *part) take(n int64) bool {
 	if n > 0 && p.budget.used.Add(n) > p.budget.maximum() {
 		p.budget.used.Add(-n)
@@ -32,10 +32,11 @@ func (p *part) take(n int64) bool {
 	return true
 }
 
-// leave frees what the request has reserved.
+// leave releases the request's reservation.
 func (p *part) leave() { p.budget.used.Add(-p.taken) }
 
-// growing is a body of unknown length. It reserves room while it arrives.
+// growing wraps a request body of unknown length, and reserves budget for the bytes as they are
+// read.
 type growing struct {
 	io.ReadCloser
 	part *part
@@ -49,8 +50,9 @@ func (g *growing) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// admit reserves room for a request's body, which may have most bytes. If there is none, it reports
-// false, and the body is not read.
+// admit limits r's body to maximum bytes and reserves budget for it. It returns false, without
+// reading the body, if the budget is exhausted. A body of unknown length is always admitted, and
+// is charged as it is read.
 func (p *part) admit(w http.ResponseWriter, r *http.Request, maximum int64) bool {
 	r.Body = http.MaxBytesReader(w, r.Body, maximum)
 	if r.ContentLength >= 0 {

@@ -22,15 +22,17 @@ import (
 	"chainmail/coordinator/membership"
 )
 
-// ErrNoEndpoint is the error if no endpoint could be reached.
+// ErrNoEndpoint is returned if no endpoint could be reached.
 var ErrNoEndpoint = errors.New("no endpoint can be reached")
 
-// Client is a client of the API. It asks any of several members, and is safe for concurrent use.
+// Client is an API client that fails over between the endpoints of several members. It is safe for
+// concurrent use.
 type Client struct {
 	http  *http.Client
 	token string
-	// Hasty makes calls fail when every endpoint was tried once and none was reached. Otherwise,
-	// and after any member has answered, they try until their context ends.
+	// Hasty makes a request fail fast: it gives up after trying each endpoint once without
+	// reaching any. If Hasty is false, or once a member has responded, the request is retried
+	// until its context's deadline.
 	Hasty bool
 
 	mu    sync.Mutex
@@ -39,7 +41,7 @@ type Client struct {
 
 const (
 	dialTimeout = time.Second
-	keepIdle    = 64 // connections to one member
+	keepIdle    = 64 // maximum number of idle connections per member
 	retryPause  = 20 * time.Millisecond
 	answerTime  = 250 * time.Millisecond
 )
@@ -79,7 +81,8 @@ func (c *Client) Endpoints() []string {
 	return slices.Clone(c.bases)
 }
 
-// Refresh replaces the endpoints by those of the current members. It prefers members on the ring.
+// Refresh replaces the endpoints with those of the members that are up, according to the
+// placement. It uses members off the ring only if none on the ring is available.
 func (c *Client) Refresh(ctx context.Context) error {
 	p, err := c.Placement(ctx)
 	if err != nil {
@@ -96,7 +99,7 @@ func endpoints(p membership.Placement, scheme string) []string {
 	for _, m := range p.Members {
 		switch {
 		case m.HTTP == "" || m.Down:
-		case membership.In(p.Base, m.ID) && membership.In(p.Target, m.ID): // not one that is still joining, and may hang
+		case membership.In(p.Base, m.ID) && membership.In(p.Target, m.ID): // excludes joining members, which may hang
 			on = append(on, scheme+m.HTTP)
 		default:
 			off = append(off, scheme+m.HTTP)
@@ -108,7 +111,7 @@ func endpoints(p membership.Placement, scheme string) []string {
 	return off
 }
 
-// Scheme returns how the endpoints are asked: "https://" or "http://".
+// Scheme returns the URL scheme of the first endpoint: "https://" or "http://".
 func (c *Client) Scheme() string {
 	if b := c.Endpoints(); len(b) > 0 && strings.HasPrefix(b[0], "https://") {
 		return "https://"
@@ -119,8 +122,9 @@ func (c *Client) Scheme() string {
 // firstWait is how long SkipSilent waits for one endpoint.
 const firstWait = time.Second
 
-// SkipSilent moves the first endpoints to the end of the list, until one answers. The system of a
-// frozen member still accepts connections, so a request to it would take all of its time.
+// SkipSilent probes the endpoints in order until one responds, and moves those that do not to the
+// end of the list. The kernel still accepts connections for a frozen member, so a real request to
+// that member would use up its whole timeout.
 func (c *Client) SkipSilent(ctx context.Context) {
 	bases := c.Endpoints()
 	if len(bases) < 2 {
@@ -154,15 +158,17 @@ func (c *Client) failed(base string) {
 	}
 }
 
-// Do sends a request and parses the JSON answer into out. Until ctx ends, it tries one endpoint
-// after the other, as long as the request was certainly not run. If again is set, the request is
-// safe to repeat, so Do repeats it after unclear errors, too. Errors are *Problem or ErrNoEndpoint.
+// Do sends a request with in as its JSON body, and decodes the JSON response into out. Either may
+// be nil. As long as the request was certainly not executed, Do tries the endpoints in turn: until
+// ctx's deadline, or once each if ctx has none. Set again if the request is idempotent; Do then
+// also retries when the outcome is unknown. A failed request returns a *Problem or an error that
+// matches ErrNoEndpoint.
 func (c *Client) Do(ctx context.Context, method, path string, in, out any, again bool) error {
 	return c.do(ctx, method, path, "", in, out, again)
 }
 
-// do is Do with an optional request id. With an id, the request takes effect once, however often it
-// is sent.
+// do is like Do, with an optional idempotency key id. With a key, the request takes effect at most
+// once, however often it is sent.
 func (c *Client) do(ctx context.Context, method, path, id string, in, out any, again bool) error {
 	err := c.try(ctx, method, path, id, in, out, again)
 	if err != nil && ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
@@ -171,14 +177,15 @@ func (c *Client) do(ctx context.Context, method, path, id string, in, out any, a
 	return err
 }
 
-// ended is the error of a request whose context ended. errors.Is finds both the context's error and
-// the request's class.
+// ended is the error of a request whose context is done. errors.Is matches both the request's
+// error and the context's error.
 type ended struct{ err, cause error }
 
 func (e *ended) Error() string   { return e.err.Error() }
 func (e *ended) Unwrap() []error { return []error{e.err, e.cause} }
 
-// try sends a request until it is answered, may not be sent again, or ctx ends.
+// try is the retry loop of do. It sends the request until it succeeds, fails with an error that is
+// not retryable, or runs out of time.
 func (c *Client) try(ctx context.Context, method, path, id string, in, out any, again bool) error {
 	began, maybe := time.Now(), false // maybe: an attempt may have taken effect
 	var payload []byte
@@ -189,7 +196,7 @@ func (c *Client) try(ctx context.Context, method, path, id string, in, out any, 
 		}
 	}
 	tried := 0
-	var said error // the last answer of a member; it is more useful than a timeout or a dead endpoint
+	var said error // last error from a member; more useful than a timeout or a connection error
 	for {
 		bases := c.Endpoints()
 		if len(bases) == 0 {
@@ -197,9 +204,9 @@ func (c *Client) try(ctx context.Context, method, path, id string, in, out any, 
 		}
 		h := http.Header{}
 		if id != "" {
-			// The name is in lower case on purpose. With the usual name, package http would repeat
-			// the request itself after a lost connection, and report only the error of the last
-			// attempt.
+			// The header name is in lower case on purpose. If net/http sees the canonical name, it
+			// retries the request itself after a lost connection, and reports only the error of
+			// the last attempt.
 			h[strings.ToLower(idHeader)] = []string{id}
 			h.Set(ageHeader, "0s")
 			h.Set(generatedKeyHeader, "true")
@@ -232,7 +239,7 @@ func (c *Client) try(ctx context.Context, method, path, id string, in, out any, 
 			return unknownIf(maybe, err)
 		}
 		if d, _ := ctx.Deadline(); said != nil && time.Until(d) < answerTime {
-			return unknownIf(maybe, said) // no time for another answer: a timeout would hide this one
+			return unknownIf(maybe, said) // too late for another attempt; its timeout would hide this error
 		}
 		select {
 		case <-time.After(retryPause):
@@ -242,9 +249,9 @@ func (c *Client) try(ctx context.Context, method, path, id string, in, out any, 
 	}
 }
 
-// unknownIf returns the final error of a request. If an earlier attempt may have taken effect, the
-// outcome is unknown, even if the last attempt was not run. Only an answer of the handler settles
-// it.
+// unknownIf returns the final error of a request whose last attempt failed with err. If maybe is
+// set, an earlier attempt may have taken effect, so the outcome is unknown even if the last
+// attempt was not executed. Only an error from the actor's handler makes the outcome certain.
 func unknownIf(maybe bool, err error) error {
 	var p *Problem
 	if !maybe || errors.As(err, &p) && (p.UnknownOutcome || slices.Contains(handlerCodes, p.Code)) {
@@ -253,16 +260,18 @@ func unknownIf(maybe bool, err error) error {
 	return problem("unknown-outcome", "repeated: %v", err)
 }
 
-// handlerCodes are the codes of problems that only a handler causes.
+// handlerCodes are the problem codes that only an actor's handler produces.
 var handlerCodes = []string{"handler-failed", "not-found", "stamp-mismatch", "past-gone"}
 
-// errNotSent means that the endpoint was not reached, so nothing was run.
+// errNotSent wraps a transport error after which the request certainly had no effect: the endpoint
+// was not reached, or the request is read-only. It matches ErrNoEndpoint.
 type errNotSent struct{ err error }
 
 func (e *errNotSent) Error() string   { return e.err.Error() }
 func (e *errNotSent) Unwrap() []error { return []error{ErrNoEndpoint, e.err} }
 
-// mayRetry reports whether a request may be sent again, perhaps to another member.
+// mayRetry reports whether a request that failed with err may be retried, possibly at another
+// member. again is true if the request is idempotent.
 func mayRetry(err error, again bool) bool {
 	var p *Problem
 	var n *errNotSent
@@ -281,7 +290,7 @@ func mayRetry(err error, again bool) bool {
 
 func (c *Client) once(ctx context.Context, method, base, path string, h http.Header, payload []byte, out any) error {
 	target := base + path
-	short := false // too little time is left for an answer
+	short := false // the deadline is too close to expect a response
 	if d, ok := ctx.Deadline(); ok {
 		mark := "?"
 		if strings.Contains(path, "?") {
@@ -321,23 +330,24 @@ func (c *Client) once(ctx context.Context, method, base, path string, h http.Hea
 	return nil
 }
 
-// changes reports whether a request may change something.
+// changes reports whether a request may modify state. GET and ":plan" requests do not.
 func changes(method, path string) bool {
 	path, _, _ = strings.Cut(path, "?")
 	return method != http.MethodGet && !strings.HasSuffix(path, ":plan")
 }
 
-// problemIn returns the problem in the body of an answer that is an error. The body is plain text
-// if the API did not answer itself. Then the request may have been run: an application's server
-// answers so after a panic, and a proxy after a lost connection.
+// problemIn decodes the Problem in the body of an error response. If the response did not come
+// from the API, it derives a Problem from the status and the body. A 5xx response of that kind to
+// a modifying request (changes is true) has an unknown outcome: an application's server sends one
+// after a panic, and a proxy after losing its connection.
 func problemIn(base, status string, body []byte, changes bool) *Problem {
 	p := &Problem{}
 	switch {
 	case json.Unmarshal(body, p) == nil && p.Code != "":
 		return p
 	case strings.HasPrefix(base, "http://") && bytes.Contains(body, []byte("HTTPS")):
-		// Package http refuses a request without TLS before the API sees it. Only the text shows
-		// why.
+		// net/http rejects a plaintext request to a TLS port before the API sees it. Only the text
+		// of the body shows the reason.
 		return problem("needs-tls", "the API at %s uses TLS, but the request did not", strings.TrimPrefix(base, "http://"))
 	}
 	if changes && strings.HasPrefix(status, "5") {
@@ -366,8 +376,8 @@ func (c *Client) send(ctx context.Context, method, base, target string, h http.H
 	return resp, nil
 }
 
-// CertificateRefused reports whether a member ended the TLS handshake because the caller's
-// certificate is missing or not valid there. So the request was not run.
+// CertificateRefused reports whether err means that a member aborted the TLS handshake because the
+// client certificate was missing or invalid. The request was then not executed.
 func CertificateRefused(err error) bool {
 	var op *net.OpError // package tls has no exported type for alerts over TCP
 	return errors.As(err, &op) && op.Op == "remote error" && strings.Contains(op.Err.Error(), "certificate")
@@ -386,7 +396,7 @@ func sendError(method, path, base string, err error) error {
 	return p
 }
 
-// Placement returns the asked member's placement.
+// Placement returns the placement as the queried member knows it.
 func (c *Client) Placement(ctx context.Context) (membership.Placement, error) {
 	var p Placement
 	err := c.Do(ctx, http.MethodGet, "/v1/placement", nil, &p, true)
@@ -410,12 +420,12 @@ func (c *Client) Overview(ctx context.Context) (o Overview, err error) {
 	return o, c.Do(ctx, http.MethodGet, "/v1/overview", nil, &o, true)
 }
 
-// CurrentStatus returns the same as Status, after the asked member has caught up with the leader.
+// CurrentStatus is like Status, but the queried member first catches up with the leader.
 func (c *Client) CurrentStatus(ctx context.Context) (s Status, err error) {
 	return s, c.Do(ctx, http.MethodGet, "/v1/status?current=true", nil, &s, true)
 }
 
-// Submit starts a change. If q has no idempotency key, Submit creates one, so that a repeat is
+// Submit starts a change. If q has no idempotency key, Submit generates one, so that retries are
 // safe.
 func (c *Client) Submit(ctx context.Context, q coordinator.ChangeRequest) (ch membership.Change, err error) {
 	if q.Key == "" {
@@ -429,7 +439,7 @@ func (c *Client) Plan(ctx context.Context, q coordinator.ChangeRequest) (p coord
 	return p, c.Do(ctx, http.MethodPost, "/v1/changes:plan", q, &p, true)
 }
 
-// Upgrade returns the version of the cluster, and what prevents a newer one.
+// Upgrade returns the cluster version, and what prevents raising it.
 func (c *Client) Upgrade(ctx context.Context) (u membership.UpgradeStatus, err error) {
 	return u, c.Do(ctx, http.MethodGet, "/v1/upgrade", nil, &u, true)
 }
@@ -444,23 +454,25 @@ func (c *Client) FinalizeUpgrade(ctx context.Context) (u membership.UpgradeStatu
 	return u, c.Do(ctx, http.MethodPost, "/v1/upgrade:finalize", nil, &u, true)
 }
 
-// PlanLoss returns what declaring members lost would give up.
+// PlanLoss estimates the data that DeclareLost would give up. It changes nothing.
 func (c *Client) PlanLoss(ctx context.Context, q coordinator.LossRequest) (p coordinator.LossPlan, err error) {
 	return p, c.Do(ctx, http.MethodPost, "/v1/operator/losses:plan", q, &p, true)
 }
 
-// PlanRecovery returns what it would mean to form the log again.
+// PlanRecovery returns the plan for re-forming the Raft cluster after the loss of a majority of
+// its voters. It changes nothing.
 func (c *Client) PlanRecovery(ctx context.Context) (p coordinator.RecoveryPlan, err error) {
 	return p, c.Do(ctx, http.MethodPost, "/v1/operator/recovery:plan", nil, &p, true)
 }
 
-// Recover forms the log again as a plan shows it.
+// Recover re-forms the Raft cluster from the surviving members. q.Plan must be the ID of a plan
+// from PlanRecovery.
 func (c *Client) Recover(ctx context.Context, q coordinator.RecoveryRequest) (r membership.Recovery, err error) {
 	return r, c.Do(ctx, http.MethodPost, "/v1/operator/recovery", q, &r, false)
 }
 
-// DeclareLost gives up the copies of members. Set the version of the plan in q: it makes a repeat
-// safe.
+// DeclareLost permanently gives up the copies stored on the members in q. q.ExpectVersion must be
+// the version from PlanLoss, which makes retries safe.
 func (c *Client) DeclareLost(ctx context.Context, q coordinator.LossRequest) (membership.Loss, error) {
 	var l Loss
 	err := c.Do(ctx, http.MethodPost, "/v1/operator/losses", q, &l, true)
@@ -477,8 +489,8 @@ func (c *Client) Progress(ctx context.Context, id string) (chainmail.ChangeProgr
 	return p.plain(), err
 }
 
-// Steer pauses, resumes or aborts a change, and returns its new state. An empty id means the running
-// one.
+// Steer applies the action what ("pause", "resume" or "abort") to a change, and returns the
+// change's new state. An empty id means the running change.
 func (c *Client) Steer(ctx context.Context, id, what string) (ch membership.Change, err error) {
 	if id == "" {
 		id = "running"
@@ -486,8 +498,9 @@ func (c *Client) Steer(ctx context.Context, id, what string) (ch membership.Chan
 	return ch, c.Do(ctx, http.MethodPost, "/v1/changes/"+esc(id)+":"+what, nil, &ch, true)
 }
 
-// Ask asks an actor. Set read if the method changes nothing. Other methods get a request id, so
-// that they can be repeated, even at other members, and take effect once.
+// Ask calls a method of an actor with the message in, and decodes the answer into out. Set read if
+// the method is read-only. Other calls get an idempotency key, so they take effect at most once
+// even if they are retried at other members.
 func (c *Client) Ask(ctx context.Context, typ, key, method string, read bool, in, out any) error {
 	if key == "" { // no route matches an empty key
 		return problem("rejected", "%s %s: the key is empty", method, typ)
@@ -545,7 +558,8 @@ func (c *Client) Count(ctx context.Context, key string) (int64, error) {
 	return s.Sum, err
 }
 
-// List returns one page of the list of a type's keys.
+// List returns one page of at most limit keys of a type. The keys begin with prefix and sort after
+// the key after.
 func (c *Client) List(ctx context.Context, typ, prefix, after string, limit int) (p Page, err error) {
 	q := url.Values{"type": {typ}, "prefix": {prefix}, "after": {after}, "limit": {fmt.Sprint(limit)}}
 	return p, c.patiently(ctx, partWait, partTimeout, func(ctx context.Context) error {
@@ -553,7 +567,8 @@ func (c *Client) List(ctx context.Context, typ, prefix, after string, limit int)
 	})
 }
 
-// Stream opens a feed of events. It ends with ctx. The caller closes it.
+// Stream opens a stream of server-sent events at the first endpoint, without retries. The stream
+// ends when ctx is done. The caller must close it.
 func (c *Client) Stream(ctx context.Context, path string) (io.ReadCloser, error) {
 	bases := c.Endpoints()
 	if len(bases) == 0 {
@@ -577,7 +592,8 @@ func (c *Client) Stream(ctx context.Context, path string) (io.ReadCloser, error)
 // pageSize is the number of keys that Each fetches with one request.
 const pageSize = 500
 
-// Each calls f with every key of a type, in their order. It fails if some keys cannot be listed.
+// Each calls f for every key of a type that begins with prefix, in key order. It fails if some
+// keys cannot be listed.
 func (c *Client) Each(ctx context.Context, typ, prefix string, f func(Item) error) error {
 	for after, more := "", true; more; {
 		p, err := c.List(ctx, typ, prefix, after, pageSize)
@@ -596,21 +612,21 @@ func (c *Client) Each(ctx context.Context, typ, prefix string, f func(Item) erro
 }
 
 const (
-	// partWait is how long a client first waits for one part of much data before it asks another
-	// member.
+	// partWait is the timeout of the first attempt to fetch one page of a listing or snapshot.
+	// After it, the client tries another member.
 	partWait = time.Second
-	// partTimeout is how long a client tries to get one part. Longer waits would look as if the
-	// command hung.
+	// partTimeout is the total timeout for fetching one page. With a longer one, the command would
+	// appear to hang.
 	partTimeout = 30 * time.Second
 )
 
-// patiently calls f until it succeeds or fails for another reason than time. f gets the time wait at
-// first, and twice as much at each further try, so that it succeeds in the end with slow members. All
-// tries together take at most the time most.
+// patiently calls f, and retries at the next endpoint while f times out or fails with
+// chainmail.ErrUnavailable. The first attempt has the timeout wait. The timeout doubles with each
+// retry, so that slow members eventually succeed. All attempts together are limited to maximum.
 func (c *Client) patiently(ctx context.Context, wait, maximum time.Duration, f func(ctx context.Context) error) error {
 	ctx, done := context.WithTimeout(ctx, maximum)
 	defer done()
-	var said error // the last answer of a member; it is more useful than a timeout
+	var said error // last error from a member; more useful than a timeout
 	for ; ; wait *= 2 {
 		try, done := context.WithTimeout(ctx, wait)
 		err := f(try)

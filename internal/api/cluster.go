@@ -12,37 +12,40 @@ import (
 	"chainmail/internal/plural"
 )
 
-// Status is an overview of the cluster, as the asked member sees it.
+// Status is an overview of the cluster, as the queried member sees it.
 type Status struct {
 	Member         string            `json:"member"`
 	Program        string            `json:"program_version"`
 	ClusterID      string            `json:"cluster_id"`
 	Version        uint64            `json:"version"`
 	Stage          string            `json:"stage"`
-	NotJoined      string            `json:"not_joined,omitempty"` // why the cluster that it has found does not let it in
+	NotJoined      string            `json:"not_joined,omitempty"` // why the cluster refuses to admit this member
 	Leader         string            `json:"leader"`               // "" if none can be reached
 	Ready          bool              `json:"ready"`
 	Checks         []chainmail.Check `json:"checks"`
 	Members        int               `json:"members"`
 	Up             int               `json:"up"`
 	Refilling      []string          `json:"refilling,omitempty"`
-	Down           []string          `json:"down,omitempty"`          // members of the ring, or joining it
-	Keepers        []string          `json:"down_keepers,omitempty"`  // removed members that are down, with the only copies of keys
-	Standbys       []string          `json:"down_standbys,omitempty"` // standbys that are down; they hold nothing, so nobody waits for them
+	Down           []string          `json:"down,omitempty"`          // members that are down and are on the ring or joining it
+	Keepers        []string          `json:"down_keepers,omitempty"`  // removed members that are down and hold the only copies of some keys
+	Standbys       []string          `json:"down_standbys,omitempty"` // standbys that are down; they hold no keys, so nothing waits for them
 	Ring           []string          `json:"ring"`                    // members of the base ring
 	Replicas       int               `json:"replicas"`
 	MissingMembers int               `json:"missing_members,omitempty"` // how many more members the ring needs for the largest replica count in use
 	Limits         membership.Limits `json:"limits"`
-	// Cluster is the version of the cluster, and Newest the one that its members could have.
+	// Cluster is the current cluster version, and Newest is the newest one that its members
+	// support.
 	Cluster int                `json:"cluster_version"`
 	Newest  int                `json:"newest_cluster_version"`
 	Running *membership.Change `json:"running,omitempty"`
 	Waiting []string           `json:"waiting,omitempty"`
-	// Conflicts are the members of other clusters that the asked member has met in the last minute.
+	// Conflicts lists the members of other clusters that the queried member has encountered in the
+	// last minute.
 	Conflicts []chainmail.Conflict `json:"conflicts,omitempty"`
 }
 
-// Split returns the conflict with a second Raft log of the same cluster, or nil.
+// Split reports a split brain. It returns the first conflict with a peer that has the same cluster
+// ID but follows a different Raft log, or nil.
 func (s Status) Split() error {
 	if i := slices.IndexFunc(s.Conflicts, chainmail.Conflict.IsSplit); i >= 0 {
 		return s.Conflicts[i]
@@ -98,7 +101,7 @@ func (s *Server) statusNow(ctx context.Context) Status {
 		out.Ring = append(out.Ring, m.ID)
 	}
 	if all := p.Changes(); len(all) > 0 {
-		last, _ := s.node.Progress(ctx, all[0].ID) // without an error, because this member knows the change
+		last, _ := s.node.Progress(ctx, all[0].ID) // cannot fail, because this member knows the change
 		for _, x := range last.Waiting {
 			out.Waiting = append(out.Waiting, x.String())
 		}
@@ -106,8 +109,8 @@ func (s *Server) statusNow(ctx context.Context) Status {
 	return out
 }
 
-// catchUp waits until this member has the leader's current placement. A member that has just been
-// started may have an old one, in which nobody is down.
+// catchUp waits until this member has the leader's current placement. A member that has just
+// started may have a stale one that shows every member as up.
 func (s *Server) catchUp(r *http.Request) error {
 	ctx, done, err := due(r)
 	if err != nil {
@@ -208,7 +211,7 @@ func (s *Server) bootstrap(w http.ResponseWriter, r *http.Request) error {
 
 // JoinRequest asks the member to join a cluster.
 type JoinRequest struct {
-	Addresses []string `json:"addresses"` // of cluster ports
+	Addresses []string `json:"addresses"` // host:port of the cluster ports of existing members
 }
 
 func (s *Server) join(w http.ResponseWriter, r *http.Request) error {
@@ -233,7 +236,7 @@ func (s *Server) join(w http.ResponseWriter, r *http.Request) error {
 	return reply(w, http.StatusOK, struct{}{})
 }
 
-// Leaving is the answer of a member that leaves.
+// Leaving is the response to an accepted leave request.
 type Leaving struct {
 	Member string `json:"member"`
 }

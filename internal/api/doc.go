@@ -1,8 +1,9 @@
-// Package api is the HTTP API of a member, and its client. Bodies are JSON, errors are RFC 9457
-// problems with stable codes, and events are server-sent events. Any member answers every request:
-// it forwards decisions to the leader, and calls of an actor to the actor's owner.
+// Package api implements the HTTP API of a member, and a client for it. Bodies are JSON, errors
+// are RFC 9457 problem details with stable codes, and events are server-sent events. Any member
+// can serve any request: it forwards cluster operations to the Raft leader, and actor calls to the
+// actor's owner.
 //
-// A request that ends with a problem had no effect, unless the problem has unknown_outcome. The
-// client tries the endpoints that it knows until one answers. It repeats a call only if the call
-// was certainly not run, or if a request id prevents a second run.
+// A request that fails with a Problem had no effect, unless unknown_outcome is set. The client
+// tries its endpoints in turn until one responds. It retries a call only if the call was certainly
+// not executed, or if an idempotency key prevents a second execution.
 package api

@@ -5,9 +5,10 @@ import (
 	"chainmail/coordinator/membership"
 )
 
-// Incarnations and starts are random numbers of 64 bits. Many programs, such as JavaScript and jq,
-// keep only 53 bits of a number in JSON. So the API and the command line write them as strings, in
-// the types below. The log and the members write numbers, in the types of package membership.
+// Incarnation and Start are random 64-bit numbers. Many JSON consumers, such as JavaScript and jq,
+// keep only 53 bits of a number. The API and the command line therefore encode them as strings,
+// using the types below. The Raft log and messages between members encode them as numbers, using
+// the types of package membership.
 
 // Placement is a membership.Placement in the JSON of the API.
 type Placement struct {
@@ -58,7 +59,8 @@ type ChangeProgress struct {
 	Filling []MemberStatus `json:"filling,omitempty"`
 }
 
-// Exact returns the value to write as JSON for v: one of the types above, or v itself.
+// Exact prepares v for JSON encoding without loss of precision. If v has a counterpart above that
+// encodes 64-bit IDs as strings, Exact converts it. Otherwise it returns v.
 func Exact(v any) any {
 	switch v := v.(type) {
 	case *membership.Placement:
@@ -115,7 +117,8 @@ func (p ChangeProgress) plain() chainmail.ChangeProgress {
 	return p.ChangeProgress
 }
 
-// each returns f of each element. A nil list stays nil, which is null in JSON.
+// each returns the results of applying f to each element of list. A nil list stays nil, which is
+// null in JSON.
 func each[A, B any](list []A, f func(A) B) []B {
 	if list == nil {
 		return nil

@@ -8,7 +8,7 @@ import (
 	"chainmail/internal/plural"
 )
 
-// Health tells in one line how a cluster is.
+// Health is a one-line summary of a cluster's health.
 type Health struct {
 	Level string `json:"level"` // good, busy, warning or bad
 	Text  string `json:"text"`
@@ -18,12 +18,12 @@ type Health struct {
 // The levels of Health.
 const (
 	levelGood    = "good"
-	levelBusy    = "busy" // it changes, and nobody has to do anything
+	levelBusy    = "busy" // a change or refill is in progress; no action is needed
 	levelWarning = "warning"
 	levelBad     = "bad"
 )
 
-// healthOf returns the most urgent fact of an overview.
+// healthOf summarizes an overview by its most urgent condition.
 func healthOf(o Overview) Health {
 	s := o.Status
 	switch {
@@ -69,7 +69,7 @@ func healthOf(o Overview) Health {
 	return Health{Level: levelGood, Text: fmt.Sprintf("All %d members are up", s.Members)}
 }
 
-// changing tells what a change does.
+// changing describes a running change in a short phrase.
 func changing(ch membership.Change) string {
 	add, remove := strings.Join(ch.Add, ", "), strings.Join(ch.Remove, ", ")
 	switch {
@@ -83,7 +83,7 @@ func changing(ch membership.Change) string {
 	return "Changing the number of copies"
 }
 
-// list joins the ids of members for a sentence about them.
+// list formats member IDs as the start of a sentence: "a is", or "a, b and c are".
 func list(ids []string) string {
 	if n := len(ids); n > 1 {
 		return strings.Join(ids[:n-1], ", ") + " and " + ids[n-1] + " are"

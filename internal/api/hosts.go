@@ -8,11 +8,13 @@ import (
 	"strings"
 )
 
-// DNS rebinding: a web page can point its own host name at the address of a member, and then ask
-// the member as if it was the page's server. The browser sends that name in Host, so a member
-// answers only to its own names. Requests of other web pages have the header Origin.
+// This file protects the API from malicious web pages. With DNS rebinding, a page points its own
+// host name at a member's address, so that the browser treats the member as the page's origin. The
+// browser then sends that name in the Host header, so a member accepts only its own names.
+// Ordinary cross-origin requests are recognized by their Origin header.
 
-// elsewhere refuses a request that a web page may have sent. It returns nil for other requests.
+// elsewhere returns an error if the Host header of r does not name this member, or if r comes from
+// an origin that is not allowed.
 func (s *Server) elsewhere(r *http.Request) error {
 	if !s.named(r) {
 		return problem("wrong-host", "member %s does not answer to the name %q; if it is this member's, add it to acl.hosts in its configuration, or to httpapi.Options.Hosts", s.node.ID(), r.Host)
@@ -25,9 +27,9 @@ func (s *Server) elsewhere(r *http.Request) error {
 	return nil
 }
 
-// own reports whether a web page comes from the server that it asks, as the console does. The server
-// answers only to its own names, so this cannot be somebody else's page. Behind a proxy with TLS, only
-// the browser knows.
+// own reports whether r is a same-origin request, like those of the console. Host has already been
+// validated, so a matching origin cannot be a foreign page. Behind a TLS-terminating proxy the
+// origin does not match, so own also accepts the browser's Sec-Fetch-Site header.
 func own(r *http.Request, origin string) bool {
 	scheme := "http://"
 	if r.TLS != nil {
@@ -36,8 +38,8 @@ func own(r *http.Request, origin string) bool {
 	return strings.EqualFold(origin, scheme+r.Host) || r.Header.Get("Sec-Fetch-Site") == "same-origin"
 }
 
-// shared lets an allowed web page read the answer. It answers the question that a browser asks with
-// OPTIONS before the page's own request, and reports whether it was that question.
+// shared sets the CORS response headers for a request whose origin has been accepted. If r is a
+// preflight (OPTIONS) request, it also sends the response and returns true.
 func shared(w http.ResponseWriter, r *http.Request) (asked bool) {
 	origin := r.Header.Get("Origin")
 	if origin == "" {
@@ -56,9 +58,9 @@ func shared(w http.ResponseWriter, r *http.Request) (asked bool) {
 	return true
 }
 
-// named reports whether the Host of a request names this member. Loopback names, the configured
-// names, the names in the member's certificate, and the address that the connection was made to are
-// allowed. So is a request without a name, because browsers always send one.
+// named reports whether the Host header of r names this member. It accepts loopback names, the
+// configured names, the names in the member's certificate, and the connection's local address. It
+// also accepts an empty Host, because browsers always send one.
 func (s *Server) named(r *http.Request) bool {
 	host := HostName(r.Host)
 	if host == "" || host == "localhost" || slices.Contains(s.opt.Hosts, host) {
@@ -77,8 +79,8 @@ func (s *Server) named(r *http.Request) bool {
 	return ip.Unmap().IsLoopback() || local != nil && ip.Unmap() == local.AddrPort().Addr().Unmap().WithZone("")
 }
 
-// HostName returns the host of an address in the form of Options.Hosts. The address may have a
-// port.
+// HostName normalizes an address for Options.Hosts. It removes the port, IPv6 brackets and a
+// trailing dot, and converts the name to lower case.
 func HostName(addr string) string {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {

@@ -6,13 +6,14 @@ import (
 	"strings"
 )
 
-// A key may contain any text, even "/" and "..". http.ServeMux would clean such paths. So routes
-// whose path contains a key are matched here. Slashes in the key may be plain or written as %2F.
-// That is clear, because types and methods contain none.
+// A key may contain any text, even "/" and "..", which http.ServeMux would clean from the path.
+// Routes that contain a key are therefore matched here. Slashes in a key may be literal or escaped
+// as %2F. This is unambiguous, because type and method names contain no slashes.
 
 const actorsPath = "/v1/actors/"
 
-// keyedPaths maps the beginning of each path with a key to whether a method follows the key.
+// keyedPaths has the path prefixes of the routes that contain a key. The value is true if a method
+// name follows the key.
 var keyedPaths = map[string]bool{actorsPath: true, "/v1/copies/": false, "/v1/watch/": false}
 
 // keyedPath returns the entry of keyedPaths that a path or pattern begins with, or "".
@@ -63,7 +64,7 @@ func ActorPath(typ, key, method string) string {
 	return actorsPath + esc(typ) + "/" + esc(key) + "/" + esc(method)
 }
 
-// CopiesPath returns the path that explains the copies of a key.
+// CopiesPath returns the path that reports the state of a key on each replica.
 func CopiesPath(typ, key string) string { return "/v1/copies/" + esc(typ) + "/" + esc(key) }
 
 // WatchPath returns the path that watches a key.
@@ -76,7 +77,7 @@ func WatchAllPath(typ, prefix, from string) string {
 	return "/v1/watch/" + esc(typ) + "?" + url.Values{"prefix": {prefix}, "from": {from}}.Encode()
 }
 
-// esc writes a text as one segment of a path. It also escapes the dots of "." and "..".
+// esc escapes s as one path segment. Unlike url.PathEscape, it also escapes "." and "..".
 func esc(s string) string {
 	if s == "." || s == ".." {
 		return strings.ReplaceAll(s, ".", "%2E")

@@ -7,13 +7,13 @@ import (
 	"strings"
 )
 
-// An application can mount the API under a prefix with http.StripPrefix. That removes the prefix
-// from r.URL, but not from r.RequestURI. Everything that is sent back has to contain it.
+// An application can mount the API under a prefix with http.StripPrefix, which removes the prefix
+// from r.URL but not from r.RequestURI. Every path in a response must include the prefix.
 
-// asked returns the method and the path of a request for error texts.
+// asked returns the method and the full path of r, for use in error messages.
 func asked(r *http.Request) string { return r.Method + " " + full(r, r.URL.Path) }
 
-// full returns a path of the API as the caller of r has to write it.
+// full prepends to path the prefix under which the API is mounted, as derived from r.
 func full(r *http.Request, path string) string {
 	sent, err := url.ParseRequestURI(r.RequestURI)
 	if err != nil {
@@ -26,8 +26,8 @@ func full(r *http.Request, path string) string {
 	return prefix + path
 }
 
-// rooted returns a request whose path begins with a slash. http.StripPrefix("/prefix/", h) removes
-// the slash, too.
+// rooted returns r, or a copy of it with a leading slash added to the path. The slash is missing
+// after http.StripPrefix("/prefix/", h).
 func rooted(r *http.Request) *http.Request {
 	if strings.HasPrefix(r.URL.Path, "/") || r.URL.Path == "*" {
 		return r
@@ -41,8 +41,9 @@ func rooted(r *http.Request) *http.Request {
 	return &out
 }
 
-// redirected answers a request with an unclean path, such as //v1/status or /ui, by the clean one.
-// http.ServeMux would do the same without the prefix.
+// redirected redirects a request for a non-canonical path, such as //v1/status or /ui, to the
+// canonical one, and reports whether it did. http.ServeMux would also redirect, but would drop the
+// mount prefix.
 func redirected(w http.ResponseWriter, r *http.Request) bool {
 	given := r.URL.EscapedPath()
 	clean := path.Clean(given)

@@ -18,15 +18,15 @@ import (
 // object is an object of the OpenAPI document.
 type object = map[string]any
 
-// document is an OpenAPI document in the making.
+// document is an OpenAPI document under construction.
 type document struct {
 	server *Server
 	paths  map[string]object
 	parts  *schema.Components
 }
 
-// openapi answers with the OpenAPI 3.1 document of this member. It has a path for each method of
-// each actor type, also for the program's own types.
+// openapi serves the OpenAPI 3.1 document of this member. It has a path for each method of each
+// actor type, including the application's own types.
 func (s *Server) openapi(w http.ResponseWriter, r *http.Request) error {
 	d := document{s, map[string]object{}, schema.NewComponents("#/components/schemas/")}
 	d.parts.Of(reflect.TypeFor[chainmail.Event]())
@@ -66,10 +66,10 @@ func (s *Server) openapi(w http.ResponseWriter, r *http.Request) error {
 	return reply(w, http.StatusOK, out)
 }
 
-// addCalls adds the methods of actors that a route calls. Only methods that need no message use
-// GET, because browsers send no body with it.
+// addCalls adds an operation for each actor method that is called with verb. Only read-only
+// methods without a message use GET, because browsers cannot send a body with GET.
 func (d *document) addCalls(to route, verb string, types map[string][]actor.Signature) {
-	for _, typ := range slices.Sorted(maps.Keys(types)) { // the order decides the names of the schemas
+	for _, typ := range slices.Sorted(maps.Keys(types)) { // sorted, because schema names depend on the order
 		for _, m := range types[typ] {
 			empty := m.Message == reflect.TypeFor[actor.None]()
 			if m.StreamsMessage || (m.Reads && empty) != (verb == http.MethodGet) {
@@ -127,13 +127,14 @@ func (p parameter) in(place string) object {
 	return object{"name": p.name, "in": place, "required": p.required, "description": p.about, "schema": object{"type": p.kind}}
 }
 
-// security returns how a caller shows that it has a right. In an application, that is up to the
-// application; the API's own client sends a token.
+// security returns the OpenAPI security requirements of a route that needs the given right. With
+// Options.Allow, the application decides how to authenticate, so the result lists an optional
+// token, which is what this package's Client sends.
 func (s *Server) security(needs Right) []object {
 	right := []string{needs.String()}
 	own, tokens := s.opt.Allow != nil, len(*s.grants.Load()) > 0
 	switch {
-	case !own && !tokens && s.opt.Cluster != "": // also for health checks
+	case !own && !tokens && s.opt.Cluster != "": // mutual TLS applies even to health checks
 		return []object{{"certificate": right}}
 	case needs == Open || !own && !tokens:
 		return []object{}

@@ -12,13 +12,13 @@ import (
 type operation struct {
 	name, summary   string
 	query, headers  []parameter
-	message, answer reflect.Type // a nil message: no body; a nil answer: text
-	status          int          // of the answer; 0: 200
-	media           string       // of the answer; "": JSON, or plain text
-	actions         []string     // what follows the path after a colon; the summary has %s for it
+	message, answer reflect.Type // request and response bodies; nil message: no body; nil answer: text
+	status          int          // HTTP status on success; 0: 200
+	media           string       // media type of the response; "": JSON, or plain text
+	actions         []string     // path suffixes, as in {id}:pause; each replaces %s in summary
 }
 
-// parameter is a parameter or a header of a request.
+// parameter describes a path parameter, query parameter or header of a request.
 type parameter struct {
 	name, kind, about string
 	required          bool
@@ -32,15 +32,15 @@ var (
 	blocking         = []parameter{{"index", "integer", indexAbout, false}, {"wait", "string", "How long to wait for that, for example 30s. The default is 5s, and the most is 5m.", false}}
 )
 
-// idHeaders make a call safe to repeat.
+// idHeaders describes the idempotency headers, which make a call safe to retry.
 var idHeaders = []parameter{
 	{idHeader, "string", "Your id for this request. A request with the same id takes effect once, however often it is sent, and to whichever members.", false},
 	{ageHeader, "string", "Required with " + idHeader + ": the time since the request was first sent, 0s for a new one, and for example 1.5s for a repeat.", false},
 	{generatedKeyHeader, "string", "true: the id is used for this request only, so the key remembers it for seconds only.", false},
 }
 
-// operations describe the routes by pattern. Routes that call actors are described by the methods
-// of the actor types.
+// operations describes the routes, keyed by pattern. Routes that call actors are not listed;
+// addCalls generates their descriptions from the methods of the actor types.
 var operations = map[string]operation{
 	"GET /livez":           {name: "livez", summary: "Check that the member has not failed"},
 	"GET /readyz":          {name: "readyz", summary: "Check that the member is ready; 503 with the reasons if not", query: []parameter{{"verbose", "string", "List all checks.", false}}},

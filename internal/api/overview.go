@@ -9,7 +9,8 @@ import (
 	"chainmail"
 )
 
-// Overview shows what the members of a cluster are doing now, and what the caller may do about it.
+// Overview describes the current activity of a cluster's members. It includes the caller's right,
+// which determines the actions available to the caller.
 type Overview struct {
 	Health Health `json:"health"`
 	Status Status `json:"status"`
@@ -20,13 +21,13 @@ type Overview struct {
 }
 
 const (
-	// overviewFresh is how long an overview is given to all who ask. So it does not matter to the
-	// members how many people look at the cluster.
+	// overviewFresh is how long an overview is cached. The cache makes the load on the members
+	// independent of the number of viewers.
 	overviewFresh = time.Second
 	overviewDue   = 5 * time.Second
 )
 
-// overviews makes one overview at a time for everybody who asks.
+// overviews caches the latest overview. Concurrent requests share one computation.
 type overviews struct {
 	mu   sync.Mutex
 	last *overviewed
@@ -39,7 +40,8 @@ type overviewed struct {
 	err error
 }
 
-// get returns the last overview, or begins to make another one if that is too old.
+// get returns the cached overview if it is fresh or still being computed. Otherwise it starts
+// create in the background. The caller must wait for the result's channel made.
 func (o *overviews) get(create func(context.Context) (Overview, error)) *overviewed {
 	o.mu.Lock()
 	defer o.mu.Unlock()

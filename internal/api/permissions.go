@@ -10,21 +10,23 @@ import (
 	"chainmail/actor"
 )
 
-// Permission allows calls of actors.
-type Permission struct{ Type, Method string } // all: every type, every method
+// Permission allows calls to a method of an actor type.
+type Permission struct{ Type, Method string } // "*" matches every type or every method
 
-// Grant is a line of the token file: what the owner of a token or of a certificate may do.
+// Grant is one line of the token file. It gives a right or a permission to the holder of a token
+// or certificate.
 type Grant struct {
 	Token       TokenHash
 	Certificate string // ROLE/ID; "": the grant is for the token
-	Right       Right  // Read or Operate, or Open in a grant with a permission
+	Right       Right  // Read or Operate; Open if the grant gives Permission instead
 	Permission  Permission
 }
 
-// Grants are the lines of the token file. If there are any, only they give rights.
+// Grants are the lines of the token file. If there is at least one, callers have only the rights
+// granted here; the role in a certificate alone gives none.
 type Grants []Grant
 
-// Caller is what a request shows of its sender.
+// Caller holds the credentials that a request presents.
 type Caller struct {
 	Token       string
 	Certificate string // ROLE/ID in a valid certificate of the cluster; "": there is none
@@ -56,8 +58,8 @@ func ParsePermission(text string) (Permission, error) {
 
 func (p Permission) String() string { return "ask " + p.Type + "." + p.Method }
 
-// allows reports whether a method may be called. An empty method stands for any one of the type.
-// The permission bank.* also covers types such as bank.account.
+// allows reports whether p permits calling a method of type typ. An empty method asks whether any
+// method of the type is permitted. The permission bank.* also covers types such as bank.account.
 func (p Permission) allows(typ, method string) bool {
 	if rest, ok := strings.CutPrefix(typ, p.Type); ok && p.Method == all && strings.HasPrefix(rest, ".") {
 		return true
@@ -65,7 +67,8 @@ func (p Permission) allows(typ, method string) bool {
 	return (p.Type == all || p.Type == typ) && (p.Method == all || p.Method == method || method == "")
 }
 
-// Matches reports whether one of the methods, which are given by actor type, may be called.
+// Matches reports whether p permits at least one of the given methods. The map is keyed by actor
+// type.
 func (p Permission) Matches(methods map[string][]actor.Signature) bool {
 	for typ, all := range methods {
 		if slices.ContainsFunc(all, func(m actor.Signature) bool { return p.allows(typ, m.Name) }) {
@@ -75,8 +78,8 @@ func (p Permission) Matches(methods map[string][]actor.Signature) bool {
 	return false
 }
 
-// of returns the right of a caller, and the permissions that it has besides. It compares hashes in
-// constant time, so that timing reveals nothing.
+// of returns the highest right granted to c, and its per-method permissions. It compares token
+// hashes in constant time to prevent timing attacks.
 func (g Grants) of(c Caller) (right Right, calls permissions) {
 	token := HashToken(c.Token)
 	for _, x := range g {
@@ -100,9 +103,9 @@ func (ps permissions) allow(typ, method string) bool {
 	return slices.ContainsFunc(ps, func(p Permission) bool { return p.allows(typ, method) })
 }
 
-// Calls returns a function that reports whether a caller may call a method, as
-// chainmail.Config.AllowClient does. It returns nil if the caller may call none, besides those that
-// the right Read includes.
+// Calls returns a function that reports whether c may call a method, for use in
+// chainmail.Config.AllowClient. It returns nil if c has neither a permission nor at least the
+// right Write. The read-only calls that the right Read allows are not considered.
 func (g Grants) Calls(c Caller) func(typ, method string) bool {
 	right, calls := g.of(c)
 	switch {

@@ -13,7 +13,7 @@ import (
 	"chainmail/coordinator"
 )
 
-// Problem is an error of the API: an RFC 9457 object with additional fields.
+// Problem is the error type of the API: an RFC 9457 problem details object with additional fields.
 type Problem struct {
 	Type           string `json:"type"` // "urn:chainmail:problem:" + Code
 	Title          string `json:"title"`
@@ -24,13 +24,14 @@ type Problem struct {
 	Change         string `json:"change,omitempty"`
 	Version        uint64 `json:"version,omitempty"` // version of the placement that led to the error
 	UnknownOutcome bool   `json:"unknown_outcome,omitempty"`
-	Expired        bool   `json:"expired,omitempty"` // the key does not know the outcome any more, so a repeat is useless
+	Expired        bool   `json:"expired,omitempty"` // the dedup table no longer has the outcome, so a retry is useless
 	Silent         bool   `json:"-"`                 // set by the client if the member did not answer before the deadline
 }
 
 func (p *Problem) Error() string { return p.Detail }
 
-// Is lets errors.Is find the class of a call's error on the client.
+// Is reports whether target is the sentinel error for p.Code, so that clients can write
+// errors.Is(err, chainmail.ErrNotFound) and the like.
 func (p *Problem) Is(target error) bool {
 	if p.Code == "key-reused" {
 		return target == chainmail.ErrRejected || target == chainmail.ErrKeyReused

@@ -11,24 +11,26 @@ import (
 	"chainmail/transport"
 )
 
-// Right is what a route requires of its caller. Each right includes the smaller ones.
+// Right is the access level that a route requires of its caller. Each right includes the lower
+// ones.
 type Right uint8
 
 const (
 	Open    Right = iota // health checks
-	Read                 // looks only
+	Read                 // reads keys and the cluster's state
 	Write                // changes keys
 	Operate              // changes the cluster
 )
 
 func (r Right) String() string { return [...]string{"open", "read", "write", "operate"}[r] }
 
-// rolesMay are the rights of certificates by role. A member may do the same as an admin, because it
-// can do so over the cluster port, too. This holds only while the log lists the member.
+// rolesMay maps the role in a client certificate to its right. A member has the same right as an
+// admin, because it can do the same things over the cluster port. That applies only while it is
+// listed in the placement; see certified.
 var rolesMay = map[string]Right{transport.RoleClient: Write, transport.RoleAdmin: Operate, transport.RoleMember: Operate}
 
-// allowed refuses a request if its caller lacks the right that the route needs. To call an actor, a
-// permission for the method is enough.
+// allowed authorizes a request: it returns an error if the caller lacks the right that the route
+// needs. For an actor call or a watch, a permission for the method also suffices.
 func (s *Server) allowed(r *http.Request, to route) error {
 	has, may, err := s.rights(r)
 	if err != nil {
@@ -38,7 +40,7 @@ func (s *Server) allowed(r *http.Request, to route) error {
 	if to.watches() {
 		call.Method = "watch"
 	}
-	if to.calls() && s.reads(call.Type, call.Method) { // also with POST, because browsers send no message with GET
+	if to.calls() && s.reads(call.Type, call.Method) { // even with POST: browsers cannot send a body with GET
 		to.right = Read
 	}
 	if has >= to.right || to.calls() && may.allow(call.Type, call.Method) {
@@ -46,7 +48,7 @@ func (s *Server) allowed(r *http.Request, to route) error {
 	}
 	needs := "the right " + to.right.String()
 	if to.calls() && len(*s.grants.Load()) > 0 {
-		if to.right == Write { // a token file has no such line
+		if to.right == Write { // a token file cannot grant the right write
 			needs = "the right " + Operate.String()
 		}
 		needs += fmt.Sprintf(" or the permission %q", call)
@@ -67,7 +69,7 @@ func (s *Server) allowed(r *http.Request, to route) error {
 	return problem("unauthorized", "%s needs a token", asked(r))
 }
 
-// rights returns the right of a request's sender, and the permissions that it has besides.
+// rights returns the right of a request's sender, and its per-method permissions.
 func (s *Server) rights(r *http.Request) (has Right, may permissions, err error) {
 	grants := *s.grants.Load()
 	switch {
@@ -88,7 +90,7 @@ func (s *Server) rights(r *http.Request) (has Right, may permissions, err error)
 	return Operate, nil, nil
 }
 
-// caller returns what a request shows of its sender.
+// caller returns the credentials that r presents.
 func (s *Server) caller(r *http.Request) (c Caller) {
 	c.Token, _ = strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
 	if role, id := s.certified(r); role != "" {
@@ -97,8 +99,8 @@ func (s *Server) caller(r *http.Request) (c Caller) {
 	return c
 }
 
-// SetGrants replaces the content of the token file. Requests that are being answered end if the new
-// one does not allow them.
+// SetGrants replaces the grants, after the token file has changed. It cancels requests in flight
+// that the new grants do not allow.
 func (s *Server) SetGrants(g Grants) {
 	s.grants.Store(&g)
 	s.running.Range(func(_, look any) bool { look.(func())(); return true })
@@ -108,7 +110,8 @@ func (s *Server) SetGrants(g Grants) {
 // been revoked, or have expired.
 const certificateEvery = 2 * time.Second
 
-// watched returns a request that ends when its caller loses the right to it.
+// watched returns r with a context that is canceled if the caller loses its authorization, through
+// SetGrants or because its certificate expires or is revoked. Call done when the request ends.
 func (s *Server) watched(r *http.Request, to route) (_ *http.Request, done func()) {
 	certificate := s.opt.Allow == nil && r.TLS != nil && len(r.TLS.PeerCertificates) > 0
 	if len(*s.grants.Load()) == 0 && !certificate {
@@ -152,7 +155,7 @@ func (s *Server) certified(r *http.Request) (role, id string) {
 	}
 	role, id = name(r.TLS.PeerCertificates[0], s.opt.Cluster)
 	if role == transport.RoleMember && id != s.node.ID() && !s.node.Trusts(id) {
-		return "", "" // otherwise a joining member would do for strangers what they may not do themselves
+		return "", "" // else an unadmitted member could use this one as a proxy for what it may not do itself
 	}
 	return role, id
 }

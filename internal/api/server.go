@@ -22,19 +22,19 @@ import (
 
 // Options configure a Server.
 type Options struct {
-	// Allow returns what the sender of a request may do. If it is set, grants and certificates do
-	// not count.
+	// Allow returns the right of a request's sender. If it is set, Grants and client certificates
+	// are ignored.
 	Allow   func(r *http.Request) Right
 	Grants  Grants
-	Cluster string                // name of the cluster in the certificates of callers. Without grants, they need one. "": certificates do not count, and without grants everybody may do everything
+	Cluster string                // cluster name in client certificates, which are required if there are no Grants; "": certificates grant nothing, and without Grants all callers have all rights
 	Metrics http.Handler          // serves /metrics; may be nil
 	Leave   func(dropPinned bool) // starts leaving in the background; may be called more than once
-	Version string                // version of the program
-	Hosts   []string              // names of this member, as HostName returns them; loopback names are always allowed
-	// Certificate returns the member's certificate. The names in it are the member's, too. It is
-	// nil without TLS.
+	Version string                // version of the binary
+	Hosts   []string              // accepted Host header values, normalized by HostName; loopback names are always accepted
+	// Certificate returns the member's certificate, whose names are accepted in addition to Hosts.
+	// It is nil without TLS.
 	Certificate func() (*tls.Certificate, error)
-	Origins     []string // web pages that may use the API, as https://host:port in lower case
+	Origins     []string // allowed CORS origins, as https://host:port in lower case
 }
 
 // Server serves the API of one member.
@@ -44,23 +44,24 @@ type Server struct {
 	types                  map[string]actor.Registered // besides kv and counter
 	mux                    *http.ServeMux
 	routes                 []route
-	keyed                  map[string]http.Handler // those with a key, by HTTP method and the beginning of the path; see byKey
+	keyed                  map[string]http.Handler // handlers of routes that contain a key, by "METHOD path-prefix"; see byKey
 	grants                 atomic.Pointer[Grants]
-	running                sync.Map // the requests that are being answered, see watched
+	running                sync.Map // requests in flight -> function that authorizes them again; see watched
 	budget                 budget
 	overviews              overviews
 	clusterWaits, keyWaits waiters
 	leaving                atomic.Bool
-	closed                 chan struct{} // closed when feeds and blocking queries have to end
+	closed                 chan struct{} // closed to end event streams and blocking queries
 	closing                sync.Once
 }
 
-// MaxWait is the largest timeout of a request. Callers that want to wait longer ask again.
+// MaxWait is the maximum timeout of a request. Callers that want to wait longer must send the
+// request again.
 const MaxWait = 5 * time.Minute
 
 const (
-	maxBody    = 2 << 20  // a kv value of 1 MiB in base64, and some reserve
-	maxRestore = 16 << 20 // one key with the largest state in base64, and all requests that it can remember
+	maxBody    = 2 << 20  // fits a 1 MiB kv value in base64, with some headroom
+	maxRestore = 16 << 20 // fits one key with the maximum state size and a full dedup table, in base64
 	defaultDue = 5 * time.Second
 )
 
@@ -72,10 +73,10 @@ type route struct {
 	handle  handle
 }
 
-// calls reports whether the route calls a method of an actor.
+// calls reports whether the route calls a method of an actor or watches keys.
 func (r route) calls() bool { return strings.Contains(r.pattern, " /v1/actors/{type}/") || r.watches() }
 
-// maximum returns the size of the largest body.
+// maximum returns the maximum size of the route's request body, in bytes.
 func (r route) maximum() int64 {
 	if r.pattern == "POST /v1/snapshot" {
 		return maxRestore
@@ -85,7 +86,8 @@ func (r route) maximum() int64 {
 
 func (r route) watches() bool { return strings.Contains(r.pattern, " /v1/watch/") }
 
-// routes are all routes of the API. A test calls each one without the right that it needs.
+// routes lists all routes of the API. A test checks that each one rejects callers without the
+// required right.
 var routes = []route{
 	{"GET /livez", Open, (*Server).livez},
 	{"GET /readyz", Open, (*Server).readyz},
@@ -152,8 +154,9 @@ func NewServer(node *chainmail.Node, opt Options) *Server {
 	return s
 }
 
-// Leaving makes the server close each connection after its next answer, so that clients use other
-// members before this one stops. If a change removes the member, this happens automatically.
+// Leaving makes the server close each connection after its next response, so that clients move to
+// other members before this one stops. The server does so automatically while a change is removing
+// the member.
 func (s *Server) Leaving() { s.leaving.Store(true) }
 
 func (s *Server) goes() bool {
@@ -161,7 +164,7 @@ func (s *Server) goes() bool {
 	return s.leaving.Load() || membership.In(p.Previous, s.node.ID()) && !membership.In(p.Target, s.node.ID())
 }
 
-// Close ends the feeds and the blocking queries. Other requests continue.
+// Close ends all event streams and blocking queries. Other requests continue.
 func (s *Server) Close() { s.closing.Do(func() { close(s.closed) }) }
 
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -185,8 +188,8 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// serve answers a request, if its caller has the right and there is room for its body. Callers
-// without the right take no room.
+// serve authorizes a request, reserves memory budget for its body and calls the route's handler.
+// Authorization comes first, so that unauthorized callers cannot use up the budget.
 func (s *Server) serve(to route, w http.ResponseWriter, r *http.Request) error {
 	r, done := s.watched(r, to)
 	defer done()
@@ -211,7 +214,7 @@ func reply(w http.ResponseWriter, status int, v any) error {
 // body parses a JSON body. Unknown fields are an error.
 func body(r *http.Request, v any) error { return bodyLike(r, v, reflect.TypeOf(v).Elem()) }
 
-// bodyLike is body with the type that errors show in place of v's.
+// bodyLike is like body, but its error messages describe the type shown instead of v's type.
 func bodyLike(r *http.Request, v any, shown reflect.Type) error {
 	d := json.NewDecoder(r.Body)
 	d.DisallowUnknownFields()
@@ -234,7 +237,7 @@ func bodyLike(r *http.Request, v any, shown reflect.Type) error {
 	return nil
 }
 
-// due returns a context that ends after the request's parameter timeout, or after 5 s.
+// due returns the request's context with the timeout from ?timeout=, which defaults to 5 s.
 func due(r *http.Request) (context.Context, context.CancelFunc, error) {
 	d, err := duration(r, "timeout", defaultDue)
 	if err != nil {
@@ -244,7 +247,8 @@ func due(r *http.Request) (context.Context, context.CancelFunc, error) {
 	return ctx, cancel, nil
 }
 
-// duration returns a parameter that is a time to wait, but at most MaxWait.
+// duration parses the named query parameter as a duration, capped at MaxWait. The argument without
+// is the default if the parameter is absent.
 func duration(r *http.Request, name string, without time.Duration) (time.Duration, error) {
 	d, err := anyDuration(r, name, without)
 	return min(d, MaxWait), err

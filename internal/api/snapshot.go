@@ -14,22 +14,23 @@ import (
 	"chainmail/internal/snapshot"
 )
 
-// SnapshotPart has some keys of one type with all that they hold, in the format of package snapshot.
+// SnapshotPart is a batch of keys of one type with all their pages, encoded in the format of
+// package snapshot.
 type SnapshotPart struct {
 	Part []byte `json:"part"`
 }
 
-// RestoreRequest asks to give keys the states that they have in a snapshot.
+// RestoreRequest is a request to restore the keys in one part of a snapshot.
 type RestoreRequest struct {
 	SnapshotPart
-	Overwrite bool `json:"overwrite,omitempty"` // also keys that have another state now
+	Overwrite bool `json:"overwrite,omitempty"` // also replace keys whose current state differs
 }
 
-// Restored counts the keys of a restore.
+// Restored counts the keys of a restore by outcome.
 type Restored struct {
-	Written int `json:"written"` // have the state of the snapshot now
-	Same    int `json:"same"`    // had it already
-	Kept    int `json:"kept"`    // have another state, which was not to be overwritten
+	Written int `json:"written"` // set to the state in the snapshot
+	Same    int `json:"same"`    // already had that state
+	Kept    int `json:"kept"`    // had a different state, and were kept because Overwrite was not set
 }
 
 // Add adds the counts of another part.
@@ -37,13 +38,13 @@ func (r *Restored) Add(o Restored) {
 	r.Written, r.Same, r.Kept = r.Written+o.Written, r.Same+o.Same, r.Kept+o.Kept
 }
 
-// Sum returns the number of all keys.
+// Sum returns the total number of keys.
 func (r Restored) Sum() int { return r.Written + r.Same + r.Kept }
 
-// restoreTogether is how many keys of a request are written at the same time.
+// restoreTogether is the number of keys that one restore request writes concurrently.
 const restoreTogether = 16
 
-// save answers with the keys of ?type= after ?after=, as one part of a snapshot.
+// save serves one part of a snapshot: the keys of ?type= that sort after ?after=.
 func (s *Server) save(w http.ResponseWriter, r *http.Request) error {
 	ctx, done, err := due(r)
 	if err != nil {
@@ -66,7 +67,7 @@ func (s *Server) save(w http.ResponseWriter, r *http.Request) error {
 	return reply(w, http.StatusOK, SnapshotPart{b})
 }
 
-// snapshotKeys is the most keys in one part of a snapshot.
+// snapshotKeys is the maximum number of keys in one part of a snapshot.
 const snapshotKeys = 1 << 14
 
 // restore writes the keys of a part of a snapshot. It is safe to repeat.
@@ -135,9 +136,9 @@ func (s *Server) restore(w http.ResponseWriter, r *http.Request) error {
 	return context.Cause(ctx)
 }
 
-// partlyOverwritten returns the error of a restore that may have overwritten some keys. An error that
-// invites a repeat must say so, or the repeat would count as a first attempt. It could then
-// overwrite what was written in between.
+// partlyOverwritten returns the error for a restore that failed after it may have overwritten some
+// keys. It turns retryable errors (503 and 429) into unknown-outcome. Otherwise the client would
+// send its retry as a first attempt, which could overwrite writes made in the meantime.
 func partlyOverwritten(err error) error {
 	if s := problemOf(err).Status; s == http.StatusServiceUnavailable || s == http.StatusTooManyRequests {
 		return problem("unknown-outcome", "some keys may have been overwritten: %v", err)
@@ -146,13 +147,14 @@ func partlyOverwritten(err error) error {
 }
 
 const (
-	// restoreWait is how long a client first waits for the answer to one part of a restore, and
-	// restoreTimeout is how long it tries.
+	// restoreWait is the timeout of the first attempt to restore one part. restoreTimeout is the
+	// timeout for all attempts together.
 	restoreWait    = 10 * time.Second
 	restoreTimeout = 2 * time.Minute
 )
 
-// Snapshot returns the keys of a type after a name, with all that they hold.
+// Snapshot returns the next part of a snapshot: keys of a type that sort after the key after, with
+// all their pages.
 func (c *Client) Snapshot(ctx context.Context, typ, after string) (*snapshot.Part, error) {
 	q := url.Values{"type": {typ}, "after": {after}}
 	var p SnapshotPart
@@ -165,7 +167,8 @@ func (c *Client) Snapshot(ctx context.Context, typ, after string) (*snapshot.Par
 	return snapshot.ParsePart(p.Part)
 }
 
-// Restore gives keys the states that they have in a part of a snapshot.
+// Restore restores the keys in one part of a snapshot. Keys whose current state differs are
+// replaced only if overwrite is set.
 func (c *Client) Restore(ctx context.Context, p *snapshot.Part, overwrite bool) (out Restored, err error) {
 	q := RestoreRequest{Overwrite: overwrite}
 	if q.Part, err = p.Append(nil); err != nil {
@@ -174,7 +177,7 @@ func (c *Client) Restore(ctx context.Context, p *snapshot.Part, overwrite bool) 
 	send := func(ctx context.Context) error {
 		return c.do(ctx, http.MethodPost, "/v1/snapshot", coordinator.NewKey(), q, &out, true)
 	}
-	if !overwrite { // without it, a repeat with another id changes nothing
+	if !overwrite { // without overwrite, a retry with a new idempotency key is harmless
 		return out, c.patiently(ctx, restoreWait, restoreTimeout, send)
 	}
 	ctx, done := context.WithTimeout(ctx, restoreTimeout)

@@ -56,7 +56,8 @@ func (s *Server) planLoss(w http.ResponseWriter, r *http.Request) error {
 	return reply(w, http.StatusOK, p)
 }
 
-// declareLost requires the version of a plan, so that somebody has looked at what is lost.
+// declareLost declares members lost. The request must carry the placement version from a plan, so
+// that the operator has seen what will be lost.
 func (s *Server) declareLost(w http.ResponseWriter, r *http.Request) error {
 	var q coordinator.LossRequest
 	if err := body(r, &q); err != nil {
@@ -90,7 +91,8 @@ func (s *Server) planRecovery(w http.ResponseWriter, r *http.Request) error {
 	return reply(w, http.StatusOK, p)
 }
 
-// recover requires a plan, so that somebody has looked at what is lost.
+// recover re-forms the Raft cluster from the surviving members. The request must carry the ID of a
+// plan, so that the operator has seen what may be lost.
 func (s *Server) recover(w http.ResponseWriter, r *http.Request) error {
 	var q coordinator.RecoveryRequest
 	if err := body(r, &q); err != nil {
@@ -111,7 +113,8 @@ func (s *Server) recover(w http.ResponseWriter, r *http.Request) error {
 	return reply(w, http.StatusOK, x)
 }
 
-// ofRecovery returns the problem of an error with hints about recoveries instead of changes.
+// ofRecovery converts err to a problem whose hint suits a Raft recovery. The default hints are
+// written for membership changes.
 func ofRecovery(err error) error {
 	p := problemOf(err)
 	switch p.Code {
@@ -123,7 +126,8 @@ func ofRecovery(err error) error {
 	return p
 }
 
-// ofLoss returns the problem of an error with hints about losses instead of changes.
+// ofLoss converts err to a problem whose hint suits declare-lost. The default hints are written
+// for membership changes.
 func ofLoss(err error) error {
 	p := problemOf(err)
 	switch p.Code {

@@ -15,9 +15,9 @@ import (
 	"chainmail/internal/plural"
 )
 
-// stream answers a call whose answer is a stream with server-sent events. The data of each event is
-// an element in JSON. The last event has the type end, or problem if the stream ended early.
-// The parameter timeout limits the whole stream. Without it, each part gets the time of a call.
+// stream serves a call to a streaming method as server-sent events, each with one element in JSON.
+// The last event has the type "end", or "problem" if the stream ended early. ?timeout= limits the
+// whole stream. Without it, each part of the stream has the default timeout of a call.
 func (s *Server) stream(w http.ResponseWriter, r *http.Request) error {
 	var message json.RawMessage
 	if err := body(r, &message); err != nil {
@@ -44,7 +44,8 @@ func (s *Server) stream(w http.ResponseWriter, r *http.Request) error {
 	})
 }
 
-// bounded waits at most MaxWait for each part of a stream. The whole stream may take longer.
+// bounded is an actor.Asker that limits the call for each part of a stream to MaxWait. The whole
+// stream may take longer.
 type bounded struct{ actor.Asker }
 
 func (b bounded) AskActor(ctx context.Context, c actor.Call) ([]byte, error) {
@@ -53,8 +54,9 @@ func (b bounded) AskActor(ctx context.Context, c actor.Call) ([]byte, error) {
 	return b.Asker.AskActor(ctx, c)
 }
 
-// feed answers with server-sent events. If an error comes before the first one, it is the answer.
-// Later it is the last event, of the type problem.
+// feed writes events to w as a stream of server-sent events. An error before the first event is
+// returned, and becomes an ordinary error response. A later error is sent as a final event of type
+// "problem".
 func (s *Server) feed(w http.ResponseWriter, r *http.Request, events iter.Seq2[string, error]) error {
 	exit, err := s.enterKeyWait(r)
 	if err != nil {
@@ -77,7 +79,7 @@ func (s *Server) feed(w http.ResponseWriter, r *http.Request, events iter.Seq2[s
 	}
 	for text, err := range events {
 		var bad *actor.Error
-		if errors.As(err, &bad) { // an error in the call itself
+		if errors.As(err, &bad) { // the call is invalid
 			err = problem("bad-request", "%v", err)
 		}
 		if err != nil && !began {
@@ -87,7 +89,8 @@ func (s *Server) feed(w http.ResponseWriter, r *http.Request, events iter.Seq2[s
 			breakOff(err)
 			return nil
 		}
-		// After HEAD, the connection waits for the caller's next request.
+		// A HEAD request must end here, or it would block the caller's next request on this
+		// connection.
 		if !send(text) || r.Method == http.MethodHead {
 			return nil
 		}
@@ -127,7 +130,8 @@ func readEvent(in *bufio.Reader) (e sentEvent, err error) {
 	}
 }
 
-// Lines writes the answer of [Client.Ask] as one line of JSON. For a stream, it writes one line per element.
+// Lines can be passed as the argument out of [Client.Ask]. It writes the answer to To as one line
+// of JSON, or one line per element if the answer is a stream.
 type Lines struct{ To io.Writer }
 
 // UnmarshalJSON writes one line.
@@ -136,7 +140,8 @@ func (l *Lines) UnmarshalJSON(b []byte) error {
 	return err
 }
 
-// errCutOff prevents another attempt, which would write elements twice.
+// errCutOff marks a stream that failed after it had started. The request must not be retried,
+// because that would write elements twice.
 var errCutOff = errors.New("the stream ended early")
 
 // stream writes the elements as they come.

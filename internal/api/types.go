@@ -9,16 +9,17 @@ import (
 	"chainmail/internal/schema"
 )
 
-// TypeMethod is a method of an actor type, with the JSON of its message and its answer.
+// TypeMethod describes a method of an actor type, with the JSON schemas of its message and its
+// answer.
 type TypeMethod struct {
 	Type           string `json:"type"`
 	Method         string `json:"method"`
-	Reads          bool   `json:"reads"`                     // changes nothing
-	Takes          string `json:"takes"`                     // the message on one line, for people
-	Returns        string `json:"returns"`                   // the answer on one line, for people
+	Reads          bool   `json:"reads"`                     // the method is read-only
+	Takes          string `json:"takes"`                     // human-readable summary of Message
+	Returns        string `json:"returns"`                   // human-readable summary of Answer
 	Message        any    `json:"message"`                   // JSON Schema
 	Answer         any    `json:"answer"`                    // JSON Schema
-	StreamsMessage bool   `json:"streams_message,omitempty"` // the message is a stream of such elements
+	StreamsMessage bool   `json:"streams_message,omitempty"` // the method takes a stream, and Message describes one element
 	StreamsAnswer  bool   `json:"streams_answer,omitempty"`
 }
 

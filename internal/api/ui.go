@@ -10,21 +10,22 @@ import (
 	"strings"
 )
 
-// The console is one page. Its style and its script are files of their own only here, so that
-// editors understand them.
+// consoleFiles holds the sources of the web console. The console is served as a single page. Its
+// CSS and JavaScript are separate files only so that editors recognize them.
 //
 //go:embed ui
 var consoleFiles embed.FS
 
 var console, consolePolicy = buildConsole()
 
-// buildConsole returns the page, and a policy that lets browsers run nothing but its own style and
-// script, and send data nowhere but to the server of the page.
+// buildConsole inlines the CSS and JavaScript into the page. It also returns a
+// Content-Security-Policy that allows only that style and script, and connections only to the
+// page's own origin.
 func buildConsole() (page, policy string) {
 	read := func(name string) string {
 		b, err := consoleFiles.ReadFile("ui/" + name)
 		if err != nil {
-			panic(err) // it is embedded
+			panic(err) // cannot happen: the file is embedded
 		}
 		return string(b)
 	}
@@ -38,10 +39,10 @@ func buildConsole() (page, policy string) {
 		"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'", hash(style), hash(script))
 }
 
-// ui sends the console. It contains nothing about the cluster, so everybody may have it. The data
-// come from the other routes, with the rights of whoever looks.
+// ui serves the web console. The page is static and contains no cluster data, so it needs no
+// authorization. It fetches its data from the other routes, with the viewer's rights.
 func (s *Server) ui(w http.ResponseWriter, r *http.Request) error {
-	if r.URL.Path != "/ui/" { // the page finds the API by its own path
+	if r.URL.Path != "/ui/" { // the page derives the API's URL from its own path
 		http.Redirect(w, r, full(r, "/ui/"), http.StatusTemporaryRedirect)
 		return nil
 	}

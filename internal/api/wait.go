@@ -12,16 +12,16 @@ import (
 )
 
 const (
-	// maxClusterWaits limits the event feeds and blocking queries of one caller at one member, because
-	// each of them keeps a connection for minutes.
+	// maxClusterWaits is the maximum number of concurrent event streams and blocking queries (long
+	// polls) per caller at one member. Each of them occupies a connection for minutes.
 	maxClusterWaits = 100
-	// fullCallers is how many callers must use all of their places before a member refuses the others.
+	// fullCallers sets the limit for all callers together: fullCallers times the per-caller limit.
 	fullCallers = 4
-	// feedTimeout is the time that a caller may take to receive an event.
+	// feedTimeout is the write timeout for each server-sent event.
 	feedTimeout = 30 * time.Second
 )
 
-// waiters counts requests that wait for long, by caller.
+// waiters counts long-lived requests, in total and per caller, in order to limit them.
 type waiters struct {
 	mu       sync.Mutex
 	total    int
@@ -31,8 +31,9 @@ type waiters struct {
 // caller identifies who has sent a request, as far as the member can tell.
 type caller struct{ host, certificate, authorization string }
 
-// callerOf identifies the caller of a request that was authorized. A token counts only if it is what
-// was checked. Otherwise one caller could pose as many.
+// callerOf identifies the caller of an authorized request. It uses the Authorization header only
+// if that header is what authenticated the request. Otherwise one caller could evade its limit by
+// varying the header.
 func (s *Server) callerOf(r *http.Request) (c caller) {
 	c.host, _, _ = net.SplitHostPort(r.RemoteAddr)
 	if r.TLS != nil && len(r.TLS.PeerCertificates) > 0 {
@@ -43,7 +44,8 @@ func (s *Server) callerOf(r *http.Request) (c caller) {
 	return c
 }
 
-// enter reserves one of limit places of a caller. exit frees it.
+// enter reserves a slot for caller c, who may have at most limit of them. ok is false if c or all
+// callers together are at their limit. exit releases the slot.
 func (ws *waiters) enter(c caller, limit int) (exit func(), ok bool) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
@@ -65,7 +67,7 @@ func (ws *waiters) enter(c caller, limit int) (exit func(), ok bool) {
 	}, true
 }
 
-// enterClusterWait reserves a place for an event feed or a blocking query.
+// enterClusterWait reserves a slot for a stream of cluster events or a blocking query.
 func (s *Server) enterClusterWait(r *http.Request) (exit func(), err error) {
 	exit, ok := s.clusterWaits.enter(s.callerOf(r), maxClusterWaits)
 	if !ok {
@@ -75,7 +77,8 @@ func (s *Server) enterClusterWait(r *http.Request) (exit func(), err error) {
 	return exit, nil
 }
 
-// enterKeyWait reserves a place for a watcher or a stream. These cannot take the places of operators.
+// enterKeyWait reserves a slot for a key watch or an actor's streamed answer. These have a
+// separate pool, so that they cannot use up the slots of enterClusterWait, which operators need.
 func (s *Server) enterKeyWait(r *http.Request) (exit func(), err error) {
 	limit := s.node.Limits().ClientCalls
 	exit, ok := s.keyWaits.enter(s.callerOf(r), limit)
@@ -86,8 +89,9 @@ func (s *Server) enterKeyWait(r *http.Request) (exit func(), err error) {
 	return exit, nil
 }
 
-// flush sends a part of a feed. It reports false if the caller has disconnected or is too slow. The
-// deadline is removed afterwards, because HTTP/2 ends a stream at its deadline even if it is quiet.
+// flush writes text to an event stream and flushes it. It returns false if the caller has
+// disconnected or is too slow. It clears the write deadline afterwards, because HTTP/2 ends a
+// stream at its deadline even if the stream is idle.
 func flush(w http.ResponseWriter, text string) bool {
 	limitWrites(w)
 	c := http.NewResponseController(w)
@@ -96,16 +100,18 @@ func flush(w http.ResponseWriter, text string) bool {
 	return err == nil && c.Flush() == nil
 }
 
-// limitWrites sets the deadline for the next writes to feedTimeout from now. It ignores errors,
-// because the recorder in tests has no deadlines.
+// limitWrites sets the write deadline to feedTimeout from now. It ignores errors, because the
+// response recorder in tests does not support deadlines.
 func limitWrites(w http.ResponseWriter) {
 	http.NewResponseController(w).SetWriteDeadline(time.Now().Add(feedTimeout))
 }
 
-// indexHeader carries the index for the next blocking query.
+// indexHeader is the response header with the placement's revision. Clients pass its value as
+// ?index= in their next blocking query.
 const indexHeader = "X-Cluster-Index"
 
-// block waits until the placement's revision is above ?index=, or until ?wait= is over.
+// block implements blocking queries (long polling). If ?index= is set, it waits until the
+// placement's revision exceeds it, or until ?wait= has elapsed. Then it sets indexHeader.
 func (s *Server) block(w http.ResponseWriter, r *http.Request) error {
 	index, err := number(r, "index", 0)
 	if err != nil {
@@ -124,8 +130,8 @@ func (s *Server) block(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// await waits until the placement's revision is above index, or until wait is over. It fails if too
-// many requests wait already.
+// await waits until the placement's revision exceeds index, or until wait has elapsed. It fails if
+// too many requests are already waiting.
 func (s *Server) await(r *http.Request, index uint64, wait time.Duration) error {
 	exit, err := s.enterClusterWait(r)
 	if err != nil {

@@ -15,34 +15,36 @@ import (
 	"chainmail/actor"
 )
 
-// lastEventHeader carries the token with which a browser continues a feed.
+// lastEventHeader is the header in which a browser sends its resume token when it reconnects.
 const lastEventHeader = "Last-Event-ID"
 
-// Watched is the state of a key after a change. The value is as in Item, and null if there is none.
+// Watched is a watch event: the state of a key after a change. Value has the same format as in
+// Item, and is null if the key has no state.
 type Watched struct {
 	Name
-	Token string          `json:"token"` // to continue after this change; "" if the present states of many keys are not complete yet
+	Token string          `json:"token"` // resume token; "" while a prefix watch is still sending the initial states
 	Value json.RawMessage `json:"value"`
 }
 
-// event returns the server-sent event. Without a key it has no data, and browsers only note its token.
+// event formats w as a server-sent event. A progress notification, which has no key, has no data
+// either, so browsers only record its resume token.
 func (w Watched) event() string {
 	if w.Key == "" {
 		return fmt.Sprintf("id: %s\n\n", w.Token)
 	}
-	text, _ := json.Marshal(w) // an error would be in Value, which itemValue has encoded
+	text, _ := json.Marshal(w) // cannot fail: Value is valid JSON from itemValue
 	return fmt.Sprintf("id: %s\ndata: %s\n\n", w.Token, text)
 }
 
-// watch answers with the state of a key after each change. It continues after ?from=, or after the
-// last event that a browser has got.
+// watch streams the state of a key after each change. It resumes after the token in the
+// Last-Event-ID header, or else after the one in ?from=.
 func (s *Server) watch(w http.ResponseWriter, r *http.Request) error {
 	return s.follow(w, r, func(ctx context.Context, typ, from string) iter.Seq2[actor.Event[map[string][]byte], error] {
 		return actor.WatchPages(ctx, s.node, typ, r.PathValue("key"), from)
 	})
 }
 
-// watchAll is watch for all keys that begin with ?prefix=.
+// watchAll is like watch, for all keys that begin with ?prefix=.
 func (s *Server) watchAll(w http.ResponseWriter, r *http.Request) error {
 	return s.follow(w, r, func(ctx context.Context, typ, from string) iter.Seq2[actor.Event[map[string][]byte], error] {
 		return actor.WatchAllPages(ctx, s.node, typ, r.URL.Query().Get("prefix"), from)
@@ -80,19 +82,21 @@ func (s *Server) follow(w http.ResponseWriter, r *http.Request, events func(ctx 
 	})
 }
 
-// watchResumeTimeout is how long a client tries to continue after it has lost its member.
+// watchResumeTimeout is how long a client tries to resume a watch after losing its connection.
 const watchResumeTimeout = 10 * time.Second
 
-// watchLasted is how long an attempt must take so that watchResumeTimeout begins again.
+// watchLasted is how long a connection must last to count as successful even without events. A
+// successful connection restarts watchResumeTimeout.
 const watchLasted = time.Second
 
-// Watch returns the state of a key now and after each change. With the token of a change, it
-// continues after that change. If a member stops or is lost, it continues at another one.
+// Watch yields the current state of a key, and then its state after each change. If from is a
+// resume token, it starts after that change instead. If the member stops or becomes unreachable,
+// the watch resumes at another one.
 func (c *Client) Watch(ctx context.Context, typ, key, from string) iter.Seq2[Watched, error] {
 	return c.follow(ctx, from, func(from string) string { return WatchPath(typ, key, from) })
 }
 
-// WatchAll is Watch for all keys that begin with a prefix.
+// WatchAll is like Watch, for all keys that begin with prefix.
 func (c *Client) WatchAll(ctx context.Context, typ, prefix, from string) iter.Seq2[Watched, error] {
 	return c.follow(ctx, from, func(from string) string { return WatchAllPath(typ, prefix, from) })
 }
@@ -106,13 +110,13 @@ func (c *Client) follow(ctx context.Context, from string, path func(from string)
 				from, lost, fresh = w.Token, time.Now(), false
 				return w.Key == "" || yield(w, nil)
 			})
-			if time.Since(began) > watchLasted { // the keys were only quiet
+			if time.Since(began) > watchLasted { // the connection worked, even if no key changed
 				lost = time.Now()
 			}
 			switch {
 			case err == nil:
 				return
-			case !fresh && from == "": // a new beginning would repeat them
+			case !fresh && from == "": // no resume token yet; starting over would repeat the initial states
 				yield(Watched{}, fmt.Errorf("the present states are incomplete, so watch again: %w", err))
 				return
 			case ctx.Err() != nil, !mayRetry(err, true), time.Since(lost) > watchResumeTimeout, c.Hasty && fresh && tries >= len(all)-1:
@@ -128,10 +132,12 @@ func (c *Client) follow(ctx context.Context, from string, path func(from string)
 	}
 }
 
-// watchSilence is how long a member may send nothing. It repeats the token every 5 s.
+// watchSilence is the idle timeout of a watch connection. A healthy member resends the resume
+// token every 5 s as a heartbeat.
 const watchSilence = 15 * time.Second
 
-// timed lets a timer run only while it waits for bytes, and not while they are being used.
+// timed is a reader that runs the idle timer only during Read, so that the time the consumer
+// spends on events does not count toward watchSilence.
 type timed struct {
 	io.Reader
 	silence *time.Timer
@@ -143,7 +149,8 @@ func (r timed) Read(b []byte) (int, error) {
 	return r.Reader.Read(b)
 }
 
-// watchOne passes on the events of one member. It returns nil if yield has returned false.
+// watchOne opens one watch connection and passes its events to yield until the connection fails.
+// It returns nil if yield returns false.
 func (c *Client) watchOne(ctx context.Context, path string, yield func(Watched) bool) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)

@@ -1,41 +1,42 @@
-// Package binenc writes and reads the parts of small binary formats. A number is an unsigned varint.
-// A text or a byte string is its length and its bytes.
+// Package binenc encodes and decodes the fields of small binary formats. A number is an unsigned
+// varint. A string or byte slice is prefixed with its length.
 package binenc
 
 import "encoding/binary"
 
-// AppendNumber appends a number.
+// AppendNumber appends n as an unsigned varint.
 func AppendNumber(dst []byte, n uint64) []byte { return binary.AppendUvarint(dst, n) }
 
-// Append appends a text or a byte string.
+// Append appends a length-prefixed string or byte slice.
 func Append[T string | []byte](dst []byte, s T) []byte {
 	return append(AppendNumber(dst, uint64(len(s))), s...)
 }
 
-// Reader reads one part after the other. Once a part is cut off, nothing is left and all further
-// parts are zero. So it is enough to call Bad at the end.
+// Reader decodes fields in sequence. Errors are sticky: after a truncated field, the rest of the
+// input is dropped and all further reads return zero values. So it is enough to call Bad at the
+// end.
 type Reader struct {
 	data []byte
-	at   int // the next byte; storing a shorter slice instead would need a write barrier
+	at   int // read offset; reslicing data instead would need a GC write barrier
 	bad  bool
 }
 
-// NewReader returns a Reader. The byte strings that it returns are parts of data.
+// NewReader returns a Reader for data. The byte slices that the Reader returns alias data.
 func NewReader(data []byte) Reader { return Reader{data: data} }
 
-// Bad reports whether a part could not be read.
+// Bad reports whether a read has failed or Fail was called.
 func (r *Reader) Bad() bool { return r.bad }
 
-// Whole reports whether all parts could be read, and nothing is left.
+// Whole reports whether the input was consumed completely and without error.
 func (r *Reader) Whole() bool { return !r.bad && !r.More() }
 
-// Fail makes the Reader bad.
+// Fail puts the Reader into the error state and drops the remaining input.
 func (r *Reader) Fail() { *r = Reader{bad: true} }
 
-// More reports whether something is left.
+// More reports whether unread input remains.
 func (r *Reader) More() bool { return r.at < len(r.data) }
 
-// Rest returns what is left, without reading it.
+// Rest returns the unread input without consuming it.
 func (r *Reader) Rest() []byte { return r.data[r.at:] }
 
 // Take reads n bytes.
@@ -67,7 +68,7 @@ func (r *Reader) Uint32() uint32 {
 	return 0
 }
 
-// Number reads a number.
+// Number reads an unsigned varint.
 func (r *Reader) Number() uint64 {
 	if i := r.at; uint(i) < uint(len(r.data)) && r.data[i] < 0x80 { // most numbers have one byte
 		r.at++
@@ -82,13 +83,13 @@ func (r *Reader) Number() uint64 {
 	return x
 }
 
-// Bytes reads a byte string.
+// Bytes reads a length-prefixed byte slice.
 func (r *Reader) Bytes() []byte { return r.Take(r.Number()) }
 
-// Text reads a text.
+// Text reads a length-prefixed string.
 func (r *Reader) Text() string { return string(r.Bytes()) }
 
-// Pages reads a number, and that many names with their data.
+// Pages reads a count, followed by that many pairs of page name and data.
 func (r *Reader) Pages() map[string][]byte {
 	out := map[string][]byte{}
 	for n := r.Number(); n > 0 && !r.bad; n-- {

@@ -1,6 +1,6 @@
-// Package bridge converts the log's placement into the engine's, and the engine's reports into the
-// log's. So the log and the engine need not know each other. Package member and the simulator use
-// it.
+// Package bridge converts between the types of the membership state machine, which Raft
+// replicates, and those of the engine: placements in one direction and progress reports in the
+// other. So neither has to import the other. Package member and the simulator use it.
 package bridge
 
 import (
@@ -11,7 +11,7 @@ import (
 	"chainmail/ring"
 )
 
-// Placement returns what the engine needs of the log's placement, or nil before the cluster is
+// Placement returns the engine's view of the replicated placement p, or nil before the cluster is
 // formed.
 func Placement(p *membership.Placement) *core.Placement {
 	if p.ClusterID == "" {
@@ -50,16 +50,16 @@ func kept(in []membership.Kept) (out []core.Kept) {
 	return out
 }
 
-// What returns the log's name for a report of the engine.
+// What converts the kind of an engine progress report to its membership equivalent.
 func What(r core.Reported) membership.What {
 	return map[core.Reported]membership.What{
 		core.ReportCopied: membership.Copied, core.ReportFilled: membership.Filled, core.ReportRefilled: membership.Refilled, core.ReportSingle: membership.Single,
 	}[r]
 }
 
-// Seen returns the log's placement according to a newer one of the engine. p is the newest placement
-// that is left of the log. A change has ended at the base ring, because what else belongs to it is
-// known only to the log.
+// Seen reconstructs a membership placement from the engine's placement v, for recovery after Raft
+// log entries were lost. p is the newest surviving membership placement, and v is newer than p. A
+// running change is ended at v's base ring, because only the Raft log had the rest of its state.
 func Seen(p membership.Placement, v *core.Placement) membership.Placement {
 	if p.Running != nil {
 		p, _ = membership.Apply(p, membership.Command{Abort: &membership.ChangeRef{}})
@@ -85,7 +85,7 @@ func Seen(p membership.Placement, v *core.Placement) membership.Placement {
 		}
 		m.Incarnation, m.Start, m.Address, m.Down, m.Refilling, m.GivenUp, m.Marked, m.Types = x.Incarnation, x.Start, x.Address, x.Down, x.Refilling, x.GivenUp, x.Marked, x.Types
 		if !slices.ContainsFunc(p.TypeSets, func(s membership.TypeSet) bool { return s.ID == m.Types }) {
-			m.Types = 0 // it registers them at its next start
+			m.Types = 0 // the member registers its types again at its next start
 		}
 		i := slices.IndexFunc(v.Base, func(b ring.Member) bool { return b.ID == x.ID })
 		m.Removed = m.Removed || i < 0 && m.State != membership.Standby

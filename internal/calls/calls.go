@@ -1,8 +1,8 @@
-// Package calls makes calls to actors. It checks each call, gives it a request id where needed, and
-// repeats it while the outcome is unknown. It turns results into errors whose class tells the
-// caller what to do.
+// Package calls makes calls to actors. It validates each call, adds an idempotency key where
+// needed, and retries while the outcome is unknown. It turns results into errors whose class tells
+// the caller what to do.
 //
-// The package uses neither Raft nor a store, so that a client outside the cluster could use it too.
+// The package uses neither Raft nor a store, so that clients outside the cluster can use it too.
 package calls
 
 import (
@@ -28,10 +28,12 @@ import (
 // Option is an option for one call.
 type Option func(*engine.Call)
 
-// ReadLocal returns the option of package chainmail with this name.
+// ReadLocal implements chainmail.ReadLocal: the owner may answer a read without asking the other
+// replicas.
 func ReadLocal() Option { return func(c *engine.Call) { c.ReadLocal = true } }
 
-// Once returns the option of package chainmail with this name.
+// Once implements chainmail.Once: it sets the call's idempotency key, and the time of its first
+// use.
 func Once(id string, first time.Time) Option {
 	return func(c *engine.Call) { c.RequestID, c.First, c.Generated = id, first, false }
 }
@@ -39,17 +41,17 @@ func Once(id string, first time.Time) Option {
 // Caller makes calls. It may be used from any goroutine.
 type Caller struct {
 	Config
-	series [64]kinds.ClientSession // of request ids, for the keys with the same hash; one slow request holds up only its own series
+	series [64]kinds.ClientSession // generate idempotency keys; chosen by key hash, so a slow request delays only one session's acknowledgements
 }
 
-// Engine carries messages to their actors, on whatever member they are. An *engine.Engine is one,
-// and so is the connection of a client to its cluster.
+// Engine delivers messages to their actors, on whichever member they run. It is implemented by
+// *engine.Engine and by a client's connections to its cluster.
 type Engine interface {
 	Exchange(ctx context.Context, c *engine.Call, r *core.Result) error
 	Tell(ctx context.Context, c engine.Call) error
 }
 
-// Config is what a Caller needs.
+// Config holds the dependencies of a Caller.
 type Config struct {
 	Self   string // id of this member
 	Engine Engine // finds the owner and follows redirects
@@ -58,13 +60,13 @@ type Config struct {
 	// Start is [engine.Engine.Start]. Only members need it, because they serve clients.
 	Start     func(c engine.Call, left time.Duration, answer func(core.Result)) (cancel func(), err error)
 	Placement func() *membership.Placement
-	Types     []actor.Registered    // the actor types of this program
-	Knows     func(typ string) bool // reports whether this program can run a type
-	State     func() int            // returns the largest size of a key's state, in bytes
+	Types     []actor.Registered    // the actor types registered in this binary
+	Knows     func(typ string) bool // reports whether this binary can run a type
+	State     func() int            // returns the maximum size of a key's state, in bytes
 	Closing   func() bool           // reports whether new calls are refused
-	// Overloaded returns why this member cannot take a message now, or "".
+	// Overloaded returns the reason why this member cannot accept a message now, or "".
 	Overloaded func(to core.Key, method string) string
-	Closed     context.Context // ends when calls can no longer be answered
+	Closed     context.Context // canceled when calls can no longer be answered
 	Outgoing   []actor.Interceptor
 	Measures   *Measures // nil: nothing is measured
 }
@@ -72,10 +74,10 @@ type Config struct {
 // Answer is an actor's answer to a message.
 type Answer struct {
 	Body []byte
-	// Stamp identifies the state that the answer shows, as version.number.sequence@member. After a
-	// write, it is the stamp of that write.
+	// Stamp identifies the state that the answer reflects, as version.number.sequence@member.
+	// After a write, it is the stamp of that write.
 	Stamp   string
-	Version uint64 // of the placement
+	Version uint64 // placement version
 }
 
 // AskActor sends a message to an actor and waits for the answer. The typed methods of package actor
@@ -91,20 +93,20 @@ func (x *Caller) AskActor(ctx context.Context, c actor.Call) ([]byte, error) {
 	return e.result.Body, err
 }
 
-// exchange is a call and its result. Both are large, so they are not passed by value: with hundreds of
-// callers, their stacks would push everything else out of the processor's cache.
+// exchange is a call and its result. Both are large, so they are pooled and passed by pointer.
+// Otherwise the stacks of hundreds of callers would evict everything else from the CPU cache.
 type exchange struct {
 	engine.Call
 	how
 	result core.Result
 }
 
-// how tells what a call is besides its message. With once or reads, it is repeated while the outcome is
-// unknown.
+// how holds the retry properties of a call. If once or reads is set, the call is retried while its
+// outcome is unknown.
 type how struct {
-	once    bool // it has a request id
-	reads   bool // it changes nothing
-	further bool // see actor.Call
+	once    bool // it has an idempotency key
+	reads   bool // it is read-only
+	further bool // an earlier part of the same stream was accepted, see actor.Call.Further
 }
 
 var exchanges = sync.Pool{New: func() any { return new(exchange) }}
@@ -118,7 +120,7 @@ func (e *exchange) rejected(why string) error {
 	return &Error{Class: ErrRejected, Type: e.Key.Type, Key: e.Key.Name, Method: cmp.Or(e.Shown, e.Method), Text: why}
 }
 
-// send makes a call through the interceptors.
+// send adds an idempotency key if the call needs one, and makes the call through the interceptors.
 func (x *Caller) send(ctx context.Context, e *exchange) (err error) {
 	if e.Path, err = actor.Path(ctx, e.Key); err != nil {
 		return e.rejected(err.Error())
@@ -135,7 +137,8 @@ func (x *Caller) send(ctx context.Context, e *exchange) (err error) {
 	return x.sendNow(ctx, e)
 }
 
-// intercepted works on a copy, because an interceptor may keep what it was given.
+// intercepted makes the call through the interceptors. It passes them a copy of e, because e is
+// pooled and an interceptor may retain its argument.
 func (x *Caller) intercepted(ctx context.Context, e *exchange) error {
 	own := *e
 	err := actor.Intercept(ctx, x.Outgoing, &own.Request, func(ctx context.Context) error { return x.sendNow(ctx, &own) })
@@ -156,9 +159,9 @@ func (x *Caller) sendNow(ctx context.Context, e *exchange) (err error) {
 	return err
 }
 
-// returned is called at the end of each call, and returns the error for the caller. If a handler
-// made the call and the other actor may have changed, returned records that for the handler. A
-// handler that failed may have changed its actor, if the type keeps such changes.
+// returned finishes a call, and returns the error for the caller. If a handler made the call and
+// the callee may have changed, returned records that side effect with actor.Reached. That includes
+// ErrFailed, because some types keep the changes of a failed handler.
 func (x *Caller) returned(ctx context.Context, e *exchange, err error) error {
 	if e.Path != nil && !e.reads && (e.result.Left || err == nil || errors.Is(err, ErrUnknownOutcome) || errors.Is(err, ErrFailed)) {
 		actor.Reached(ctx)
@@ -166,17 +169,17 @@ func (x *Caller) returned(ctx context.Context, e *exchange, err error) error {
 	return x.because(ctx, err)
 }
 
-// oneAttempt is the age up to which a request counts as new. An older request may have been sent
-// before, and the earlier attempt may have taken effect.
+// oneAttempt is the age up to which a request counts as a first attempt. An older request may have
+// been sent before, and the earlier attempt may have taken effect.
 const oneAttempt = 100 * time.Millisecond
 
-// untilKnown repeats a call while its outcome is unknown. If the time for a read ends, the error is
-// ErrUnavailable, because a read changes nothing.
+// untilKnown retries a call while its outcome is unknown. A read that times out fails with
+// ErrUnavailable, because it changes nothing.
 //
-// An attempt may fail with an error that promises that nothing happened. That promise does not
-// cover earlier attempts: they may have taken effect, or changed other actors. The outcome of the
-// message is then still unknown. The same is true for a part of a stream after other parts were
-// taken.
+// An attempt may fail with an error that guarantees that it had no effect. That guarantee does not
+// cover earlier attempts, which may have taken effect or changed other actors. In that case
+// untilKnown returns ErrUnknownOutcome. It does the same for a part of a stream whose earlier
+// parts were accepted.
 func (x *Caller) untilKnown(ctx context.Context, e *exchange) error {
 	began, maybe := time.Now(), !e.reads && (e.further || !e.First.IsZero() && time.Since(e.First) > oneAttempt)
 	why := "repeated: "
@@ -190,12 +193,12 @@ func (x *Caller) untilKnown(ctx context.Context, e *exchange) error {
 		}
 		var call *Error
 		errors.As(err, &call)
-		// With an AppCode, the key itself answered that it does not know. Repeating cannot help.
+		// With an AppCode, the actor itself reported the unknown outcome, so a retry cannot help.
 		if call == nil || call.Class != ErrUnknownOutcome || call.AppCode != 0 {
 			e.result.Left = e.result.Left || maybe
 			if maybe && nothingHappened(err) {
 				unknown := &Error{Class: ErrUnknownOutcome, Type: e.Key.Type, Key: e.Key.Name, Method: cmp.Or(e.Shown, e.Method), Version: e.result.Version, AppCode: handlers(call), Text: why + err.Error()}
-				if call == nil && errors.Is(err, ErrClosed) { // a member refuses calls before Closed ends
+				if call == nil && errors.Is(err, ErrClosed) { // a closing member refuses calls before x.Closed is canceled
 					unknown.Cause = ErrClosed
 				}
 				return unknown
@@ -263,7 +266,7 @@ func (x *Caller) tell(ctx context.Context, c *engine.Call) error {
 	switch {
 	case errors.Is(err, engine.ErrFull):
 		return x.notSent(ErrOverloaded, c, "%v", err)
-	case errors.As(err, new(*Error)): // the answer of a member to a client
+	case errors.As(err, new(*Error)): // on a client: the error that the member returned
 		return err
 	case err != nil:
 		return ErrClosed
@@ -271,8 +274,8 @@ func (x *Caller) tell(ctx context.Context, c *engine.Call) error {
 	return nil
 }
 
-// overloaded returns ErrOverloaded if this member cannot take a message now. Handlers that run here
-// may send theirs, because memory is free when they have ended.
+// overloaded returns ErrOverloaded if this member cannot accept a message now. Calls from handlers
+// running on this member are exempt, because letting them finish frees memory.
 func (x *Caller) overloaded(ctx context.Context, c *engine.Call) error {
 	if why := x.Overloaded(c.Key, c.Method); why != "" && actor.Current(ctx) == nil {
 		return x.notSent(ErrOverloaded, c, "%s", why)
@@ -286,6 +289,7 @@ func messageOf(c *actor.Call) engine.Call {
 
 var seed = maphash.MakeSeed()
 
+// seriesOf returns the client session that generates the idempotency keys for calls to k.
 func (x *Caller) seriesOf(k core.Key) *kinds.ClientSession {
 	return &x.series[maphash.String(seed, k.Name)%uint64(len(x.series))]
 }
@@ -297,7 +301,8 @@ func (x *Caller) notSent(class error, c *engine.Call, format string, args ...any
 		Method: short(cmp.Or(c.Shown, c.Method), maxNameBytes), Version: x.Placement().Version, Text: fmt.Sprintf(format, args...)}
 }
 
-// shownKey returns the key that the errors of a call name. For a feed, that is what is watched.
+// shownKey returns the key to name in the errors of a call. For a feed, that is the watched type
+// and prefix.
 func shownKey(c *engine.Call) core.Key {
 	if c.Key.Type != core.FeedType {
 		return c.Key
@@ -306,8 +311,8 @@ func shownKey(c *engine.Call) core.Key {
 	return key
 }
 
-// validate returns the error for a message that must not be routed, or nil. Every message of a Node, a
-// client and the HTTP API passes here, so nothing is stored for a key that cannot exist.
+// validate returns an error if a message is invalid and must not be routed. Every message from a
+// Node, a client or the HTTP API passes through it, so nothing is ever stored for an invalid key.
 func (x *Caller) validate(c *engine.Call) error {
 	if err := x.validateType(c); err != nil {
 		return err
@@ -323,7 +328,7 @@ func (x *Caller) validate(c *engine.Call) error {
 	size := len(c.Body) + len(c.Method) + len(c.Key.Type)
 	to := core.PinnedTo(c.Key)
 	switch name := len(c.Key.Name); {
-	case name > core.DefaultName && feeds.ForRegistry(&c.Request): // the key of a door has the prefix
+	case name > core.DefaultName && feeds.ForRegistry(&c.Request): // the name of a watch registry contains the prefix
 		of, _ := feeds.Watching(&c.Request)
 		return bad("the prefix to watch has %d bytes; at most %d are allowed", len(of.Name)-len("*"), membership.MaxPrefix)
 	case name == 0 || name > core.DefaultName:
@@ -344,14 +349,14 @@ func (x *Caller) validate(c *engine.Call) error {
 	return nil
 }
 
-// reservedText is the reason why a call is rejected, see actor.Call.Reserved.
+// reservedText is the error text for a call to a reserved type or method, see actor.Call.Reserved.
 const reservedText = "types and methods that begin with @ are the engine's own"
 
-// maxNameBytes is the length of the longest name of a method that package actor allows. Names of types
-// are shorter.
+// maxNameBytes is the maximum length of a method name that package actor allows. Type names are
+// shorter.
 const maxNameBytes = 128
 
-// validateType returns an error unless a member has the type that a message is for.
+// validateType returns an error unless some member has registered the message's actor type.
 func (x *Caller) validateType(c *engine.Call) error {
 	typ := c.Key.Type
 	if typ == core.FeedType {
@@ -370,12 +375,13 @@ func (x *Caller) validateType(c *engine.Call) error {
 	return x.notSent(ErrRejected, c, "actor type %.64q is not known on any member; start the members with it", typ)
 }
 
-// stopped returns why a call cannot begin now, or nil.
+// stopped returns an error if the call must not start: this member is closing or overloaded, ctx
+// has ended, or the message is invalid.
 func (x *Caller) stopped(ctx context.Context, c *engine.Call) error {
-	if x.Closing() && len(c.Path) == 0 { // handlers that still run here may finish, and so may their calls
+	if x.Closing() && len(c.Path) == 0 { // calls from running handlers are allowed, so that those can finish
 		return ErrClosed
 	}
-	if err := ctx.Err(); err != nil { // an actor on this member would answer anyway
+	if err := ctx.Err(); err != nil { // checked here, because a local actor would answer regardless
 		return x.notSent(ErrUnavailable, c, "not sent: %v", err)
 	}
 	if err := x.validate(c); err != nil {
@@ -399,7 +405,7 @@ func (x *Caller) ask(ctx context.Context, e *exchange) error {
 	return x.explain(&e.Call, &e.result)
 }
 
-// explain returns the error for the result of a call that has failed.
+// explain converts the result of a failed call into an error.
 func (x *Caller) explain(c *engine.Call, r *core.Result) error {
 	key, method := shownKey(c), cmp.Or(c.Shown, c.Method)
 	if r.Code == core.CodeApp && r.AppCode == actor.CodeNoMethod {
@@ -408,7 +414,7 @@ func (x *Caller) explain(c *engine.Call, r *core.Result) error {
 		}
 	}
 	err := resultError(key, method, *r)
-	r.Body = nil // for an error, Body has only its class
+	r.Body = nil // the Body of an error holds only its class code
 	return err
 }
 
@@ -419,19 +425,20 @@ func (x *Caller) Ask(ctx context.Context, typ, key, method string, body []byte, 
 	return x.call(ctx, how{}, typ, key, method, x.own(body), opts)
 }
 
-// Read is like Ask, for a method that changes nothing. While the outcome is unknown, the message is
-// sent again. If no answer comes in time, the error is ErrUnavailable.
+// Read is like Ask, for a read-only method. It retries while the outcome is unknown. If no answer
+// comes in time, the error is ErrUnavailable.
 func (x *Caller) Read(ctx context.Context, typ, key, method string, body []byte, opts ...Option) (Answer, error) {
 	return x.call(ctx, how{reads: true}, typ, key, method, x.own(body), opts)
 }
 
-// Once is like Ask, but the message has a request id. While the outcome is unknown, the message is
-// sent again, and it still takes effect only once.
+// Once is like Ask, but the message has an idempotency key. It retries while the outcome is
+// unknown, and the message still takes effect only once.
 func (x *Caller) Once(ctx context.Context, typ, key, method string, body []byte, opts ...Option) (Answer, error) {
 	return x.call(ctx, how{once: true}, typ, key, method, x.own(body), opts)
 }
 
-// own returns a body that stays as it is for as long as it is needed.
+// own returns a copy of body if the Engine or an interceptor may use it after the call has
+// returned. Otherwise it returns body itself.
 func (x *Caller) own(body []byte) []byte {
 	if x.CopiesBody && len(x.Outgoing) == 0 {
 		return body
@@ -463,7 +470,8 @@ func newExchange(h how, typ, key, method string, body []byte, opts []Option) *ex
 	return e
 }
 
-// Restore sets the pages of a key to those from a snapshot. It repeats the message like Once.
+// Restore sets the pages of a key to those from a snapshot. Unless overwrite is set, a key that
+// has a state is left unchanged. It retries like Once.
 func (x *Caller) Restore(ctx context.Context, typ, key string, pages map[string][]byte, overwrite bool, opts ...Option) (kinds.Restored, error) {
 	e := newExchange(how{once: true}, typ, key, kinds.RestoreMethod, kinds.AppendRestore(nil, pages, overwrite), opts)
 	defer e.free()

@@ -14,7 +14,8 @@ import (
 	"chainmail/internal/outcome"
 )
 
-// Errors of calls. Package chainmail exports them, and describes there what a caller may do.
+// Error classes of calls. Package chainmail re-exports them, and documents how a caller should
+// react to each.
 var (
 	ErrUnavailable    = errors.New("unavailable")
 	ErrUnknownOutcome = outcome.ErrUnknown
@@ -25,11 +26,11 @@ var (
 	ErrNotFound       = errors.New("not found")
 	ErrStampMismatch  = errors.New("stamp differs")
 	ErrCompacted      = errors.New("past is gone")
-	// ErrKeyReused is no class of its own. An error that matches it also matches ErrRejected.
+	// ErrKeyReused is not a separate class. An error that matches it also matches ErrRejected.
 	ErrKeyReused = errors.New("idempotency key was used for another request")
 )
 
-// Error is the error of a failed call. errors.Is finds its class and its cause. Only the class
+// Error describes a failed call. errors.Is matches both its Class and its Cause. Only the class
 // tells whether the message was run.
 type Error struct {
 	Class error // one of the errors above
@@ -39,7 +40,7 @@ type Error struct {
 	Type    string
 	Key     string
 	Method  string
-	Version uint64 // of the placement when the call failed
+	Version uint64 // placement version when the call failed
 	AppCode uint16 // error code from the actor's answer; 0: the actor did not answer
 	Text    string
 }
@@ -84,12 +85,12 @@ var classes = map[string]error{
 // ErrorClass returns the error class for a code of the HTTP API, or nil for an unknown code.
 func ErrorClass(code string) error { return classes[code] }
 
-// passedOn lists the error classes that pass through a handler. If a handler returns the error of a
-// call that it made, its own caller gets an error of the same meaning. The first entry that matches
-// counts. An error of any other class reaches the caller as ErrFailed.
+// passedOn lists the error classes that propagate through a handler. If a handler returns the
+// error of a nested call, and that matches err, the handler's caller gets the class as. The first
+// match wins. An error of any other class reaches the caller as ErrFailed.
 var passedOn = []struct {
 	err, as error
-	nothing bool // the class promises that nothing happened
+	nothing bool // the class guarantees that the call had no effect
 }{
 	{ErrUnknownOutcome, ErrUnknownOutcome, false},
 	{ErrClosed, ErrUnavailable, true}, // the handler's member is closing, not the caller's
@@ -101,9 +102,9 @@ var passedOn = []struct {
 	{ErrCompacted, ErrCompacted, false},
 }
 
-// PassOn returns the code of the class with which a handler's error reaches the handler's caller.
-// It returns "" for ErrFailed. left means that something the handler did remains, although its
-// changes to its own actor were undone.
+// PassOn returns the code of the error class that a handler's caller gets when the handler returns
+// err. It returns "" for ErrFailed. left means that the handler had side effects that remain,
+// although the changes to its own actor were rolled back.
 func PassOn(err error, left bool) string {
 	for _, p := range passedOn {
 		if errors.Is(err, p.err) {
@@ -116,10 +117,10 @@ func PassOn(err error, left bool) string {
 	return ""
 }
 
-// nothingHappened reports whether a call's error promises that the message changed nothing.
+// nothingHappened reports whether a call's error guarantees that the message had no effect.
 func nothingHappened(err error) bool {
 	var call *Error
-	if errors.As(err, &call) && call.AppCode == actor.CodeReused { // an earlier message was run with the same request id
+	if errors.As(err, &call) && call.AppCode == actor.CodeReused { // an earlier message with this idempotency key has run
 		return false
 	}
 	for _, p := range passedOn {
@@ -130,8 +131,8 @@ func nothingHappened(err error) bool {
 	return false
 }
 
-// handlers returns the AppCode of an error if the handler itself returned it. Otherwise it returns
-// 0, and the message may be sent again.
+// handlers returns e.AppCode if the error came from the handler itself. Otherwise it returns 0,
+// which allows the message to be retried.
 func handlers(e *Error) uint16 {
 	if e == nil || e.AppCode == actor.CodeFull || e.AppCode == actor.CodeNoMethod || e.AppCode == actor.CodeBadBody || e.AppCode == actor.CodeNoIDs || e.AppCode == actor.CodeNewer {
 		return 0
@@ -139,7 +140,7 @@ func handlers(e *Error) uint16 {
 	return e.AppCode
 }
 
-// ResultError returns the error of a call for its result, or nil if the result is OK.
+// ResultError converts the result of a call into an error. It returns nil if the result is OK.
 func ResultError(c *engine.Call, r core.Result) error {
 	return resultError(c.Key, cmp.Or(c.Shown, c.Method), r)
 }
@@ -179,27 +180,27 @@ func resultError(k core.Key, method string, r core.Result) error {
 			e.Class = ErrFailed
 		}
 	}
-	if class := ErrorClass(string(r.Body)); class != nil { // the handler returned the error of a call that it made
+	if class := ErrorClass(string(r.Body)); class != nil { // the handler propagated the error of a nested call
 		e.Class = class
 	}
 	switch {
 	case !r.Left || !nothingHappened(e):
 	case r.Code == core.CodeRejected: // the handler's changes to its own actor are undone, but those to other actors remain
 		e.Class = ErrFailed
-	default: // an earlier run of the handler has changed something that remains
+	default: // an earlier execution of the handler had side effects that remain
 		e.Class, e.AppCode = ErrUnknownOutcome, handlers(e)
 	}
 	return e
 }
 
-// answerMargin is how long before the deadline a call may be answered with an error, so that the
-// error arrives in time.
+// answerMargin is how long before its deadline a call may be failed, so that the error reaches the
+// caller in time. Such an error counts as a timeout.
 const answerMargin = 50 * time.Millisecond
 
 // because sets the Cause of a call's error if the call ended before the actor answered.
 func (x *Caller) because(ctx context.Context, err error) error {
 	if err == nil {
-		return nil // returns before call is declared, because that costs an allocation
+		return nil // return early, because declaring call allocates
 	}
 	var call *Error
 	if !errors.As(err, &call) || call.AppCode != 0 || call.Cause != nil {

@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-// Load has the calls of a minute, of all methods together.
+// Load summarizes the calls of one minute, over all methods.
 type Load struct {
-	Seconds float64                 `json:"seconds"` // that were measured, of the 60
+	Seconds float64                 `json:"seconds"` // how many of the 60 seconds were measured
 	Failed  uint64                  `json:"failed"`  // calls that the cluster did not serve, see unserved
-	Within  [len(Bounds) + 1]uint64 `json:"within"`  // calls in each class of Bounds
+	Within  [len(Bounds) + 1]uint64 `json:"within"`  // calls in each latency bucket of Bounds
 }
 
 // Add adds the calls that another member measured in the same minute.
@@ -22,7 +22,7 @@ func (l *Load) Add(o Load) {
 	}
 }
 
-// less returns the calls that were made since an earlier reading.
+// less returns l minus an earlier reading o.
 func (l Load) less(o Load) Load {
 	l.Failed -= o.Failed
 	for i, n := range o.Within {
@@ -39,8 +39,8 @@ func (l *Load) Calls() (n uint64) {
 	return n
 }
 
-// Quantile estimates the duration that a fraction of the calls did not exceed. It returns 0 without
-// calls, and at most the last of Bounds.
+// Quantile estimates the latency quantile for a fraction between 0 and 1. It returns 0 if there
+// were no calls, and never more than the last of Bounds.
 func (l *Load) Quantile(fraction float64) time.Duration {
 	left, low := fraction*float64(l.Calls()), time.Duration(0)
 	if left == 0 {
@@ -56,24 +56,24 @@ func (l *Load) Quantile(fraction float64) time.Duration {
 	return low
 }
 
-// unserved are the outcomes of calls that the cluster did not serve. The other errors are answers of
-// the application.
+// unserved lists the error codes that count as failures of the cluster. All other errors are
+// answers from the application.
 var unserved = []string{"unavailable", "unknown-outcome", "overloaded", "closed"}
 
 const (
 	loadStep = 5 * time.Second
-	// KeptMinutes is how many minutes of the past are known.
+	// KeptMinutes is how many minutes of call history are kept.
 	KeptMinutes = 60
 )
 
-// history has the calls of the last hour in steps of loadStep. It needs no goroutine, because the
-// first call after a step ends it.
+// history holds the call counts of the last hour, in intervals ("steps") of loadStep. It needs no
+// goroutine, because the first call after the end of a step closes that step.
 type history struct {
 	ends  atomic.Int64 // when the current step ends, in nanoseconds since 1970; 0: nothing is measured
 	mu    sync.Mutex
 	since time.Time // when measuring began
 	began time.Time // when the current step began
-	sum   Load      // all calls before that
+	sum   Load      // totals at the start of the current step
 	past  []step    // complete steps with calls, the oldest first
 }
 
@@ -82,8 +82,8 @@ type step struct {
 	Load
 }
 
-// follow begins a new step at the instant now if the current one is over. total returns all calls
-// since the start.
+// follow closes the current step and starts a new one, if the current step has ended by now. total
+// returns the cumulative counts of all calls.
 func (h *history) follow(now time.Time, total func() Load) {
 	if now.UnixNano() < h.ends.Load() {
 		return
@@ -126,15 +126,15 @@ func (h *history) minutes() []Load {
 	return out
 }
 
-// Minutes returns the calls of the last hour by minute, the last minute first. Calls of the last
-// seconds are not in it yet. Measuring begins with the first call of Minutes or Read.
+// Minutes returns the calls of the last hour by minute, newest first. Calls of the last few
+// seconds are not included yet. Measuring starts with the first call of Minutes or Read.
 func (m *Measures) Minutes() []Load {
 	m.on.Store(true)
 	m.history.follow(time.Now(), m.total)
 	return m.history.minutes()
 }
 
-// total returns all calls since the start.
+// total returns the cumulative counts of all calls since measuring started.
 func (m *Measures) total() (l Load) {
 	for _, x := range m.methods {
 		for i := range x.within {

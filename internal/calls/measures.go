@@ -12,10 +12,10 @@ import (
 	"chainmail/engine/kinds"
 )
 
-// Measures counts calls and measures how long they take, by type and method. Only methods that this
-// program has are measured, so callers cannot make the number of values grow. Measuring begins when
-// the values are read for the first time, because the clock costs a member without metrics about 2%
-// of a local call. A member with an HTTP API reads them at its start.
+// Measures records call counts and latencies, by actor type and method. Only methods registered in
+// this binary are measured, so callers cannot increase the cardinality. Measuring starts when the
+// values are first read, because reading the clock would cost a member without metrics about 2% of
+// a local call. A member with an HTTP API reads them at startup.
 //
 // Queries that are answered in the caller's own goroutine (see actor.Options.LocalReads) are not
 // measured. Reading the clock would take longer than many of them.
@@ -27,21 +27,22 @@ type Measures struct {
 
 type method struct{ typ, name string }
 
-// measure has the values of one method.
+// measure holds the counters and the latency histogram of one method.
 type measure struct {
-	outcomes map[string]*atomic.Uint64 // the codes of errors, and "ok"
-	took     atomic.Int64              // nanoseconds of all calls together
+	outcomes map[string]*atomic.Uint64 // number of calls by error code, or "ok"
+	took     atomic.Int64              // total duration of all calls, in nanoseconds
 	within   [len(Bounds) + 1]atomic.Uint64
 }
 
-// Bounds are the upper bounds of the classes of durations. The last class has no bound.
+// Bounds are the upper bounds of the latency histogram's buckets. One more bucket, without a
+// bound, follows them.
 var Bounds = [...]time.Duration{10 * time.Microsecond, 100 * time.Microsecond, 500 * time.Microsecond, time.Millisecond, 2500 * time.Microsecond,
 	5 * time.Millisecond, 10 * time.Millisecond, 25 * time.Millisecond, 50 * time.Millisecond, 100 * time.Millisecond, 250 * time.Millisecond,
 	500 * time.Millisecond, time.Second, 2500 * time.Millisecond, 5 * time.Second}
 
 const outcomeOK = "ok"
 
-// NewMeasures returns the measures for the built-in types and those of a program.
+// NewMeasures returns Measures for the built-in types and the given ones.
 func NewMeasures(types []actor.Registered) *Measures {
 	m := &Measures{methods: map[method]*measure{}}
 	add := func(typ string, names ...string) {
@@ -61,7 +62,7 @@ func NewMeasures(types []actor.Registered) *Measures {
 	return m
 }
 
-// begin returns the time at which a call begins, or the zero time if it is not measured.
+// begin returns the start time of a call, or the zero time if measuring is off.
 func (m *Measures) begin() (t time.Time) {
 	if m != nil && m.on.Load() {
 		t = time.Now()
@@ -69,7 +70,7 @@ func (m *Measures) begin() (t time.Time) {
 	return t
 }
 
-// end counts a call that began at a time that begin has returned.
+// end records a finished call. began is the result of begin.
 func (m *Measures) end(c *engine.Call, began time.Time, err error) {
 	if began.IsZero() {
 		return
@@ -97,15 +98,16 @@ func outcomeOf(err error) string {
 	return codeOf(ErrClosed)
 }
 
-// Measured has what was measured of one method.
+// Measured is a snapshot of the measurements of one method.
 type Measured struct {
 	Type, Method string
-	Outcomes     map[string]uint64 // those that occurred
+	Outcomes     map[string]uint64 // calls by error code, or "ok"; zero counts are omitted
 	Took         time.Duration
-	Within       [len(Bounds) + 1]uint64 // calls in each class of Bounds
+	Within       [len(Bounds) + 1]uint64 // calls in each bucket of Bounds, not cumulative
 }
 
-// Read returns the values of all methods that were called, sorted.
+// Read returns the measurements of all methods that were called, sorted by type and method. It
+// turns measuring on.
 func (m *Measures) Read() (out []Measured) {
 	m.on.Store(true)
 	for k, x := range m.methods {

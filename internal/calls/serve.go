@@ -9,10 +9,11 @@ import (
 	"chainmail/engine/core"
 )
 
-// Begin begins one attempt of a client's call, and does not wait. The client repeats the call if
-// that is needed, and turns the result into an error. answer is called once with the result, perhaps
-// before Begin returns, and must not block. cancel gives up the call. It may be nil.
-// [engine.Engine.Attend] must follow after the last of several calls.
+// Begin starts one attempt of a remote client's call, without waiting for it. Retries and the
+// conversion of the result into an error are left to the client. left is the timeout. answer is
+// called once with the result, possibly before Begin returns, and must not block. cancel abandons
+// the call, and may be nil. Begin only queues the call: call [engine.Engine.Flush] after the last
+// one of a batch.
 func (x *Caller) Begin(c engine.Call, left time.Duration, answer func(core.Result)) (cancel func()) {
 	if err := x.stopped(context.Background(), &c); err != nil {
 		answer(x.failed(err))
@@ -25,7 +26,7 @@ func (x *Caller) Begin(c engine.Call, left time.Duration, answer func(core.Resul
 	return cancel
 }
 
-// measured returns a function that counts a call and then passes its result on.
+// measured wraps answer so that it also records the call in x.Measures.
 func (x *Caller) measured(k core.Key, method string, answer func(core.Result)) func(core.Result) {
 	began := x.Measures.begin()
 	if began.IsZero() {
@@ -38,8 +39,9 @@ func (x *Caller) measured(k core.Key, method string, answer func(core.Result)) f
 	}
 }
 
-// Pass sends a client's message, and does not wait for an answer. done is called once, when the message
-// no longer takes any memory, perhaps before Pass returns. [engine.Engine.Attend] must follow.
+// Pass forwards a remote client's one-way message, without waiting for an answer. The result tells
+// whether it was accepted. done is called once, when the message no longer uses any memory,
+// possibly before Pass returns. As with Begin, call [engine.Engine.Flush] afterwards.
 func (x *Caller) Pass(c engine.Call, left time.Duration, done func()) core.Result {
 	if err := x.stopped(context.Background(), &c); err != nil {
 		done()
@@ -60,7 +62,8 @@ func (x *Caller) Pass(c engine.Call, left time.Duration, done func()) core.Resul
 	return x.failed(nil)
 }
 
-// failed returns the result for an error of a message that was not run, or CodeOK for none.
+// failed converts the error of a message that was not run into a result. For a nil error, the code
+// is CodeOK.
 func (x *Caller) failed(err error) core.Result {
 	r := core.Result{Version: x.Placement().Version}
 	var call *Error

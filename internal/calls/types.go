@@ -21,14 +21,14 @@ func (x *Caller) Known(typ string) bool {
 	return x.Knows(typ) || len(x.Placement().Knowing(typ, "")) > 0
 }
 
-// elsewhere returns the members that have a method which the owner of a key does not have. It
-// returns nil if no member lacks the method. If no member has it, the result is empty, because the
-// call is wrong.
+// elsewhere is called when a key's owner lacks a method, and returns the members that have it. The
+// result is empty if all members have the method, or if none has, which means that the call is
+// wrong.
 func (x *Caller) elsewhere(typ, method string) []string {
 	p := x.Placement()
 	ids := p.Knowing(typ, method)
 	if len(ids) == 0 && x.has(typ, method) {
-		return []string{x.Self} // it has just started, and the log does not list its types yet
+		return []string{x.Self} // this member has just started, and the placement lacks its types
 	}
 	if !slices.ContainsFunc(p.Members, func(m membership.Member) bool { return !slices.Contains(ids, m.ID) }) {
 		return nil
@@ -36,7 +36,7 @@ func (x *Caller) elsewhere(typ, method string) []string {
 	return ids
 }
 
-// has reports whether this program has a method of an actor type.
+// has reports whether this binary has registered the method for the actor type.
 func (x *Caller) has(typ, method string) bool {
 	return slices.ContainsFunc(x.Types, func(t actor.Registered) bool {
 		return actor.NameOf(t) == typ && slices.Contains(actor.AllMethods(t), method)

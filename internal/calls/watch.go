@@ -9,15 +9,16 @@ import (
 	"chainmail/engine/kinds"
 )
 
-// Watch returns the value of a key after each change, every change once and in order, also while
-// members fail or change. Without a token, the first event is the present value. With the token of
-// an event, or the stamp of a write, Watch continues after that. It ends as the Watch of an actor
-// type does.
+// Watch yields the value of a key after each change. Each change is delivered once and in order,
+// even during member failures and membership changes. With an empty token, the first event is the
+// current value. With the resume token of an event, or the stamp of a write, Watch resumes after
+// that point. It ends under the same conditions as the Watch method of an actor type.
 func (k KV) Watch(ctx context.Context, key, token string, opts ...actor.WatchOption) iter.Seq2[actor.Event[[]byte], error] {
 	return actor.Events(actor.WatchPages(ctx, k.x, kinds.KV, key, token), valueIn, opts...)
 }
 
-// WatchAll is Watch for all keys that begin with a prefix, as the WatchAll of an actor type.
+// WatchAll is like Watch, for all keys that begin with prefix. It behaves like the WatchAll method
+// of an actor type.
 func (k KV) WatchAll(ctx context.Context, prefix, token string, opts ...actor.WatchOption) iter.Seq2[actor.Event[[]byte], error] {
 	return actor.Events(actor.WatchAllPages(ctx, k.x, kinds.KV, prefix, token), valueIn, opts...)
 }

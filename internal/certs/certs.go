@@ -29,8 +29,7 @@ const (
 	CertLifetime = 365 * 24 * time.Hour
 )
 
-// early is how long before its creation a certificate becomes valid, because clocks of machines
-// differ.
+// early is how far NotBefore is backdated, to allow for clock skew between machines.
 const early = time.Hour
 
 const caName = "ca"
@@ -94,7 +93,7 @@ func Create(dir, caDir string, r Request) (Pair, error) {
 	return create(c, pairIn(dir, r.ID), &ca)
 }
 
-// last sets from when to when a certificate is valid.
+// last sets the validity period of c. It returns an error if c would outlive its CA.
 func last(c *x509.Certificate, lifetime time.Duration, ca *x509.Certificate) error {
 	now := time.Now()
 	c.NotBefore, c.NotAfter = now.Add(-early), now.Add(lifetime)
@@ -105,9 +104,9 @@ func last(c *x509.Certificate, lifetime time.Duration, ca *x509.Certificate) err
 	return nil
 }
 
-// Renew replaces a certificate and its key by new ones for the same holder and hosts, signed by the
-// CA in caDir. Two files cannot be replaced in one step. If a crash leaves the new key with the old
-// certificate, the next call repairs that.
+// Renew replaces the certificate in file, and its key, with new ones for the same subject and
+// hosts, signed by the CA in caDir. The two files cannot be replaced atomically. If a crash leaves
+// the new key with the old certificate, the next call repairs that.
 func Renew(file, caDir string, lifetime time.Duration) error {
 	ca, err := load(CA(caDir))
 	if err != nil {
@@ -155,10 +154,10 @@ func Renew(file, caDir string, lifetime time.Duration) error {
 	return nil
 }
 
-// isKey reports whether a file begins with a private key. Its name does not tell, because an id may
-// end with -key.
+// isKey reports whether a file begins with a private key. The file name is not enough to decide,
+// because an ID may itself end with -key.
 func isKey(file string) bool {
-	b, _ := os.ReadFile(file) // a file that cannot be read has no block
+	b, _ := os.ReadFile(file) // an unreadable file yields no PEM block
 	block, _ := pem.Decode(b)
 	return block != nil && strings.HasSuffix(block.Type, "PRIVATE KEY")
 }
@@ -187,8 +186,8 @@ func load(p Pair) (tls.Certificate, error) {
 	return ca, nil
 }
 
-// create creates a key and its certificate, and writes both. If ca is nil, the certificate signs
-// itself.
+// create generates a key and its certificate, and writes both. If ca is nil, the certificate is
+// self-signed.
 func create(c *x509.Certificate, files Pair, ca *tls.Certificate) (Pair, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -224,7 +223,7 @@ func create(c *x509.Certificate, files Pair, ca *tls.Certificate) (Pair, error) 
 	return files, disk.SyncDir(filepath.Dir(files.Key))
 }
 
-// write creates a file. If it fails, it leaves nothing behind.
+// write creates a new PEM file. If writing fails, it removes the file.
 func write(path, kind string, der []byte, mode os.FileMode) error {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, mode)
 	if errors.Is(err, os.ErrExist) {

@@ -17,7 +17,7 @@ import (
 	"chainmail/ring"
 )
 
-// Agent is a checked configuration, ready to start an agent with.
+// Agent is a validated configuration, from which an agent can be started.
 type Agent struct {
 	Node             chainmail.Config // without a logger and actor types
 	HTTPBind         string           // host:port
@@ -30,17 +30,17 @@ type Agent struct {
 	Prometheus       bool
 	TokenFile        string
 	ClusterKeyFile   string
-	Hosts, Origins   []string // host names and web pages that the API answers to, besides the member's own
+	Hosts, Origins   []string // accepted by the HTTP API, besides the member's own
 }
 
 const (
 	heartbeat = 2 * time.Second
-	// minDownAfter is the smallest down_after. Garbage collection and busy machines can silence a
-	// healthy member for part of that time.
+	// minDownAfter is the minimum of down_after. A healthy member can be silent for a good part of
+	// that time, because of GC pauses or an overloaded machine.
 	minDownAfter = 300 * time.Millisecond
 )
 
-// Agent parses the values and refuses settings that contradict each other.
+// Agent parses and validates f. It returns an error for invalid or contradictory settings.
 func (f *File) Agent() (Agent, error) {
 	p := parser{}
 	a := Agent{
@@ -83,7 +83,8 @@ func (f *File) Agent() (Agent, error) {
 	return a, a.Node.Check()
 }
 
-// httpHost returns the address of the API: loopback, unless callers are authenticated.
+// httpHost returns the host that the HTTP API binds to: loopback, unless TLS or tokens are
+// configured.
 func (f *File) httpHost() string {
 	if f.TLS.CAFile != "" || f.ACL.TokenFile != "" {
 		return f.bindHost()
@@ -110,8 +111,7 @@ const (
 	minMemory = 64 << 20
 )
 
-// check refuses settings that are wrong or contradict another one. chainmail.Config.Check does the
-// rest.
+// check rejects invalid or contradictory settings. chainmail.Config.Check validates the rest.
 func (f *File) check(a Agent) error {
 	m := f.Raft.PerformanceMultiplier
 	switch {
@@ -200,8 +200,8 @@ func (p *parser) duration(key, text string) time.Duration {
 	return d
 }
 
-// leaves reports whether SIGTERM takes a member off the ring. By default it does so only for copies
-// in memory, because they would be lost with the process.
+// leaves parses leave_on_terminate, and reports whether the member leaves the ring on SIGTERM.
+// With "auto" it does so only if its copies are in memory, where they would be lost on exit.
 func (p *parser) leaves(text, store string) bool {
 	switch text {
 	case "true", "false":
@@ -244,7 +244,8 @@ func ParseSize(text string) (int64, error) {
 	return 0, fmt.Errorf("%q is not a size; write 64MiB, 1GB or a number of bytes", text)
 }
 
-// FormatSize writes a number of bytes with a unit and one decimal. ParseSize reads it again.
+// FormatSize formats a number of bytes with a binary unit and at most one decimal. ParseSize
+// accepts the result.
 func FormatSize(n int64) string {
 	for i := 3; i >= 0; i-- {
 		if u := units[i]; n >= u.size {

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// Example returns a configuration with every key, its value and a comment. The file
-// config.hcl.example is the Example of Default.
+// Example formats f as HCL, with every key, its value and its documentation. The file
+// config.hcl.example is the output for Default().
 func Example(f *File) string {
 	var b strings.Builder
 	b.WriteString("# Every key with its default. All keys are optional.\n" +
@@ -43,7 +43,7 @@ func writeBody(b *strings.Builder, v reflect.Value, indent string) {
 	}
 }
 
-// Changed returns the keys with different values in two configurations, as block.key.
+// Changed returns the keys whose values differ between a and b, in the form block.key.
 func Changed(a, b *File) []string {
 	return changed(reflect.ValueOf(a).Elem(), reflect.ValueOf(b).Elem(), "")
 }

@@ -49,7 +49,7 @@ type Server struct {
 	NonVoter        bool     `hcl:"non_voter,optional" doc:"never gets a vote in Raft"`
 }
 
-// Raft configures the log.
+// Raft configures Raft's snapshots, log retention and timeouts.
 type Raft struct {
 	SnapshotThreshold     uint64   `hcl:"snapshot_threshold,optional" doc:"log entries between two snapshots"`
 	TrailingLogs          uint64   `hcl:"trailing_logs,optional" doc:"log entries kept after a snapshot; at least snapshot_threshold"`
@@ -63,7 +63,7 @@ type Ring struct {
 	Replicas int `hcl:"replicas,optional"`
 }
 
-// Membership configures failure detection, votes and leaving.
+// Membership configures failure detection, the number of Raft voters, and leaving the cluster.
 type Membership struct {
 	DownAfter        string `hcl:"down_after,optional" doc:"after this time, other members take over the keys of a silent member; if its process has died, they do so sooner"`
 	RemoveDownAfter  string `hcl:"remove_down_after,optional" doc:"after this time, a member that is down is removed from the ring; \"0\": never"`
@@ -72,7 +72,7 @@ type Membership struct {
 	LeaveTimeout     string `hcl:"leave_timeout,optional"`
 }
 
-// Transfer limits the copies that are sent to one member.
+// Transfer limits the handoff traffic into one member.
 type Transfer struct {
 	RateLimit     string `hcl:"rate_limit,optional" doc:"bytes per second, for example 64MiB; \"0\": no limit"`
 	MaxConcurrent int    `hcl:"max_concurrent,optional" doc:"requests for copies that one member may have in progress"`
@@ -94,7 +94,7 @@ type TLS struct {
 	VerifyRole  bool   `hcl:"verify_role,optional" doc:"certificates of other members need the role member"`
 }
 
-// ACL configures who may use the HTTP API, and the names under which it answers.
+// ACL configures who may use the HTTP API, and which host names and origins it accepts.
 type ACL struct {
 	TokenFile   string   `hcl:"token_file,optional" doc:"who may do what, one on each line: read TOKEN, ask TYPE.METHOD TOKEN, or operate TOKEN; sha256:HASH or certificate:ROLE/ID can stand for TOKEN, see docs/reference.md; read again when it changes"`
 	PlainTokens bool     `hcl:"plain_tokens,optional" doc:"allow tokens without tls on all addresses; then everybody who can read the traffic can use them"`
@@ -107,7 +107,8 @@ type Telemetry struct {
 	Prometheus bool `hcl:"prometheus,optional" doc:"serve /metrics"`
 }
 
-// Limits limit what an agent holds for others, and what they can make it do.
+// Limits bounds the memory, connections and work that clients and other members can demand of an
+// agent.
 type Limits struct {
 	MaxMessage   string `hcl:"max_message,optional" doc:"largest message, and largest state of a key; at most 8 MiB less 64 KiB"`
 	HeldMessages int    `hcl:"held_messages,optional" doc:"messages that may wait in a member"`
@@ -141,7 +142,7 @@ func defaultLimits() *Limits {
 	}
 }
 
-// Default returns the configuration that an empty file stands for.
+// Default returns the default configuration, which is the result of reading an empty file.
 func Default() *File {
 	return &File{
 		ClusterName: transport.DefaultCluster, DataDir: "/var/lib/cluster", LogLevel: "info", Weight: 1,

@@ -46,7 +46,7 @@ func Read(path string) (*File, error) {
 	return decode(hcl.MergeFiles(files))
 }
 
-// parse parses the text of a file. Errors call it by the given name.
+// parse parses HCL source. name is the file name used in error messages.
 func parse(src []byte, name string) (*hcl.File, error) {
 	f, diags := hclsyntax.ParseConfig(src, name, hcl.InitialPos)
 	if diags.HasErrors() {
@@ -64,8 +64,8 @@ func decode(body hcl.Body) (*File, error) {
 	return out, nil
 }
 
-// env is the function env of configuration files. It returns the value of an environment variable.
-// An empty value is refused, because the key would silently get its default.
+// env implements the HCL function env(NAME), which returns the value of an environment variable.
+// An empty value is an error, because the setting would otherwise silently get its default.
 var env = function.New(&function.Spec{
 	Params: []function.Parameter{{Name: "name", Type: cty.String}},
 	Type:   function.StaticReturnType(cty.String),
@@ -79,7 +79,8 @@ var env = function.New(&function.Spec{
 	},
 })
 
-// diagnosed returns one line for each error: file:line, the problem, and the parser's hint.
+// diagnosed converts HCL diagnostics to an error with one line each: file:line, the problem, and
+// the parser's hint.
 func diagnosed(diags hcl.Diagnostics) error {
 	var errs []error
 	for _, d := range diags {

@@ -2,11 +2,12 @@ package config
 
 import "regexp"
 
-// hidden replaces a password.
+// hidden is the placeholder for a redacted password.
 const hidden = "xxxxx"
 
-// passwords finds passwords in a DSN: before the host of a URL, in its parameters, and in key=value
-// pairs. In an invalid DSN, more than the password may be hidden.
+// passwords lists the patterns that match a password in a DSN: in the user info of a URL, in its
+// query parameters, and in key=value pairs. In an invalid DSN they may match more than the
+// password.
 var passwords = []struct {
 	in   *regexp.Regexp
 	with string
@@ -16,7 +17,7 @@ var passwords = []struct {
 	{regexp.MustCompile(`(?i)(^|\s)(\w*password\s*=\s*)('(?:\\.|[^'\\])*'?|(?:\\.|[^\s\\])*)`), "${1}${2}" + hidden},
 }
 
-// HideSecrets replaces passwords, so that the configuration can be shown.
+// HideSecrets redacts passwords in f, so that the configuration can be displayed.
 func (f *File) HideSecrets() {
 	for _, p := range passwords {
 		f.Store.DSN = p.in.ReplaceAllString(f.Store.DSN, p.with)

@@ -1,5 +1,6 @@
-// Package convert converts the stored states of idle keys after a program with a later schema version of them
-// has been started. Keys in use convert themselves, see actor.Options.Migrate.
+// Package convert migrates the stored state of idle keys in the background, after a binary with a
+// newer schema version has been deployed. Keys that are in use migrate themselves, see
+// actor.Options.Migrate.
 package convert
 
 import (
@@ -17,13 +18,13 @@ import (
 )
 
 const (
-	lookEvery  = 30 * time.Second // pause between two walks over the keys of this member
-	atOnce     = 16               // keys that are converted at the same time; only they need memory for that
-	pageSize   = 256              // keys that are looked at in one step
-	keyTimeout = time.Minute      // for one key
+	lookEvery  = 30 * time.Second // interval between scans of this member's keys
+	atOnce     = 16               // concurrent migrations; bounds their memory use
+	pageSize   = 256              // keys per listing request
+	keyTimeout = time.Minute      // for migrating one key
 )
 
-// Converter converts the keys that one member owns.
+// Converter migrates the keys that one member owns to the current schema version.
 type Converter struct {
 	Types     []actor.Registered
 	Placement func() *membership.Placement
@@ -31,18 +32,18 @@ type Converter struct {
 	Asker     actor.Asker
 	Logger    hclog.Logger
 
-	old sync.Map // from the name of a type to the *atomic.Int64 with its number of old states
+	old sync.Map // type name -> *atomic.Int64: the number of keys with an old schema version
 }
 
-// Old returns how many states of this member's keys had an earlier schema version at the last look and were not
-// converted since, by type. It leaves out types that have only one schema version.
+// Old returns, by type, the number of this member's keys that had an old schema version at the
+// last scan and have not been migrated since. Types with only one schema version are omitted.
 func (c *Converter) Old() map[string]int64 {
 	out := map[string]int64{}
 	c.old.Range(func(typ, n any) bool { out[typ.(string)] = n.(*atomic.Int64).Load(); return true })
 	return out
 }
 
-// Run converts keys until ctx ends.
+// Run scans and migrates keys periodically until ctx is done.
 func (c *Converter) Run(ctx context.Context) {
 	types := slices.DeleteFunc(slices.Clone(c.Types), func(t actor.Registered) bool { return len(actor.SchemaVersions(t)) == 0 })
 	if len(types) == 0 {
@@ -62,7 +63,8 @@ func (c *Converter) Run(ctx context.Context) {
 	}
 }
 
-// look counts the old states of a type, and converts them if the rollout of the new schema version is finished.
+// look counts the keys of type t that have an old schema version. It migrates them if the rollout
+// of the new schema version is finished.
 func (c *Converter) look(ctx context.Context, t actor.Registered) {
 	found := int64(0)
 	if c.walk(ctx, t, func(string) { found++ }) != nil {
@@ -94,9 +96,9 @@ func (c *Converter) look(ctx context.Context, t actor.Registered) {
 	}
 }
 
-// walk calls f with the keys of a type that this member owns and that have an earlier schema version.
+// walk calls f for each key of type t that this member owns and that has an old schema version.
 func (c *Converter) walk(ctx context.Context, t actor.Registered, f func(key string)) error {
-	var down []string // the first replica that is not among them has the pages
+	var down []string // Copies returns a key's pages only on its first replica that is not down
 	for _, m := range c.Placement().Members {
 		if m.Down {
 			down = append(down, m.ID)

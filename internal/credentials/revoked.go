@@ -16,15 +16,15 @@ import (
 	"chainmail/transport"
 )
 
-// Revoked has the members and certificates that may no longer connect. It may be used from any
-// goroutine.
+// Revoked is the revocation list: the members and certificates that may no longer connect. It is
+// safe for concurrent use.
 type Revoked struct {
 	path string // "": nobody is revoked
 	log  hclog.Logger
 	now  atomic.Pointer[revoked]
 }
 
-// revoked is the content of the file.
+// revoked is the parsed content of the revocation file.
 type revoked struct {
 	text    []byte
 	members map[string]bool
@@ -98,7 +98,7 @@ func (r *Revoked) Check(member string, chain []*x509.Certificate) error {
 // readEvery is how often Follow reads the file.
 const readEvery = 2 * time.Second
 
-// Follow regularly reads the file again, until ctx ends. It calls changed after each change.
+// Follow polls the revocation file until ctx is done, and calls changed after each change.
 func (r *Revoked) Follow(ctx context.Context, changed func()) {
 	if r.path == "" {
 		return

@@ -15,9 +15,9 @@ import (
 // Files names the files of a certificate, in PEM format.
 type Files struct{ CA, Cert, Key string }
 
-// Set holds a certificate and the CAs that its user trusts. The files are read again at each
-// handshake. While the certificate and its key are replaced one after the other, they do not match
-// for a moment. The last good ones are used then.
+// Set holds a certificate and the trusted CAs. The files are reloaded at each handshake. During a
+// rotation, the certificate file and the key file briefly do not match. The last valid pair is
+// used in that case.
 type Set struct {
 	log   hclog.Logger
 	roots reread[x509.CertPool]
@@ -27,11 +27,11 @@ type Set struct {
 // expiresSoon is how long before a certificate expires the member starts to warn.
 const expiresSoon = 7 * 24 * time.Hour
 
-// Load reads the files. Without the name of a certificate, it reads only the CA. It returns an
-// error if they cannot be used, or if check returns one for the certificate. check may be nil. A
-// certificate that replaces this one later is checked too.
+// Load reads the files. If f names no certificate and key, it reads only the CA. It returns an
+// error if the files cannot be used, or if check rejects the certificate. check may be nil. It is
+// also called for each certificate that is reloaded later.
 //
-// Load accepts a certificate that Verify refuses, because the clock may be wrong at a start.
+// Load accepts a certificate that Verify would reject, because the clock may be wrong at startup.
 func Load(f Files, check func(*x509.Certificate) error, log hclog.Logger) (*Set, error) {
 	c := &Set{log: log}
 	c.roots.read = func() (*x509.CertPool, error) {
@@ -93,8 +93,9 @@ func (c *Set) Certificate() *tls.Certificate {
 	return cert
 }
 
-// mayReplace returns an error if the certificate in use is to stay, because the next one would be
-// refused. The clock never counts against the certificate in use, because it may be wrong.
+// mayReplace returns an error if next must not replace the current certificate, because peers
+// would reject it. The current certificate is verified as of its NotBefore time, because the clock
+// may be wrong.
 func (c *Set) mayReplace(next *tls.Certificate) error {
 	last := c.cert.last.Load()
 	if last == nil || last.Leaf.Equal(next.Leaf) {
@@ -102,12 +103,12 @@ func (c *Set) mayReplace(next *tls.Certificate) error {
 	}
 	roots := c.Roots()
 	if Verify(last, roots, last.Leaf.NotBefore) != nil {
-		return nil // the CA file does not tell which certificates the others accept
+		return nil // the CA file does not show which certificates peers accept
 	}
 	return Verify(next, roots, time.Now())
 }
 
-// Verify returns an error if no chain from a certificate to one of the roots is valid at a time.
+// Verify returns an error unless cert has a chain to one of the roots that is valid at time at.
 func Verify(cert *tls.Certificate, roots *x509.CertPool, at time.Time) error {
 	o := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool(), CurrentTime: at,
 		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}
@@ -122,7 +123,8 @@ func Verify(cert *tls.Certificate, roots *x509.CertPool, at time.Time) error {
 	if err == nil {
 		return nil
 	}
-	// The texts of x509 have the present time, so each one would be logged as new.
+	// x509 errors contain the current time, which would defeat the deduplication of log lines.
+	// Return errors with a stable text instead.
 	var invalid x509.CertificateInvalidError
 	if errors.As(err, &invalid) && invalid.Reason == x509.Expired {
 		x := invalid.Cert
@@ -135,7 +137,8 @@ func Verify(cert *tls.Certificate, roots *x509.CertPool, at time.Time) error {
 	return err
 }
 
-// reread reads a file again at each use, and keeps the last value that was read without an error.
+// reread reloads a value from its file at each use, and caches the last one that loaded
+// successfully.
 type reread[T any] struct {
 	read func() (*T, error)
 	last atomic.Pointer[T]
@@ -152,7 +155,8 @@ func (r *reread[T]) get() (*T, error) {
 	return v, nil
 }
 
-// isNew reports whether a text differs from the last text that was logged, and remembers it.
+// isNew records text as the last logged message, and reports whether it differs from the previous
+// one.
 func (r *reread[T]) isNew(text string) bool {
 	old := r.told.Swap(&text)
 	return old == nil || *old != text

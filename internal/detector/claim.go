@@ -5,12 +5,13 @@ import (
 	"time"
 )
 
-// claim tracks whether the other members send this member's keys to it. It opens when the member
-// starts or returns, and is confirmed when all reachable members do. It then stays confirmed, so
-// that the start or failure of another member does not affect the readiness of this one.
+// claim tracks whether the other members route this member's keys to it. A claim is opened when
+// the member starts or comes back, and is confirmed once all reachable members do so. It then
+// stays confirmed, so that the start or failure of another member does not affect the readiness of
+// this one.
 type claim struct {
 	eligible  bool      // the placement lets this member own keys
-	revision  uint64    // of the placement that the other members must know
+	revision  uint64    // placement revision that the other members must have seen
 	since     time.Time // when the claim was opened
 	confirmed bool
 }
@@ -22,11 +23,13 @@ func (d *Detector) SetEligible(now time.Time, eligible bool) {
 	}
 }
 
-// Unconfirmed returns the reachable members that may still send this member's keys to another
-// replica. After all have confirmed, it returns nil until this member is away or ineligible again.
+// Unconfirmed returns the reachable members that may still route this member's keys to another
+// replica. Once all have confirmed, it returns nil until this member is yielding or ineligible
+// again.
 //
-// It waits at most 8 times Config.Timeout. Otherwise one faulty member, for example behind a
-// firewall that lets connections through in one direction only, would keep this one from serving.
+// After 8 times Config.Timeout, it treats all members as having confirmed. Otherwise one faulty
+// member, for example behind a firewall that allows connections in one direction only, would keep
+// this one from serving.
 func (d *Detector) Unconfirmed(now time.Time) []string {
 	if !d.claim.eligible || slices.Contains(d.Links().Yielding, d.cfg.Self) {
 		d.claim = claim{eligible: d.claim.eligible, revision: d.revision, since: now}
@@ -43,7 +46,7 @@ func (d *Detector) Unconfirmed(now time.Time) []string {
 	return nil
 }
 
-// reached returns the members that this one reaches and that match.
+// reached returns the ids of the reachable peers for which match returns true.
 func (d *Detector) reached(match func(*peer) bool) (ids []string) {
 	for _, p := range d.peers {
 		if !p.lost && match(p) {
@@ -53,18 +56,19 @@ func (d *Detector) reached(match func(*peer) bool) (ids []string) {
 	return ids
 }
 
-// confirms reports whether the last report of p shows that it lets this member own its keys.
+// confirms reports whether p's last report shows that p treats this member as the owner of its
+// keys.
 func (d *Detector) confirms(p *peer) bool {
 	if !p.sure || p.told.Revision < d.claim.revision || slices.Contains(p.told.Apart, d.cfg.Self) {
 		return false
 	}
-	// If this member really has a broken link, the others are right to list it.
+	// If this member really has a broken link, p is right to list it as degraded.
 	hasBrokenLink := slices.ContainsFunc(d.peers, func(q *peer) bool { return q.lost && !d.nowhere(q) })
 	return hasBrokenLink || !slices.Contains(p.told.Degraded, d.cfg.Self)
 }
 
-// degraded returns the members that are away or have a broken link, according to all reports that
-// this member has. Links to a member that nobody reaches do not count.
+// degraded returns the members that are yielding or have a broken link, according to all reports
+// that this member has. Links to a member that is gone do not count.
 func (d *Detector) degraded() []string {
 	links := d.Links()
 	ids := links.Yielding

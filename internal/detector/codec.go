@@ -19,7 +19,7 @@ const (
 //	revision (8)
 //	1 if this member hangs, else 0 (1)
 //	Apart: number of members (2), then the length (1) and the id of each
-//	Away: the same
+//	Yielding: the same
 //	Unsure: the same
 //	only if Seq is not 0: Start (8), Seq (8), and Degraded like the other lists
 func (r Report) Append(dst []byte) []byte {

@@ -8,44 +8,46 @@ import (
 // Config configures a Detector.
 type Config struct {
 	Self    string
-	Start   uint64        // differs for each start of this member
-	Every   time.Duration // time between two heartbeats to a member
-	Timeout time.Duration // a member that has not answered for this long is not reached
+	Start   uint64        // identifies this start of the member's process
+	Every   time.Duration // heartbeat interval
+	Timeout time.Duration // minimum time without an answer after which a member is unreachable
 }
 
 const (
-	// maxTimeoutFactor is the largest factor by which slow answers and late timers extend the timeout.
+	// maxTimeoutFactor caps the factor by which slow answers and late timers extend the timeout.
 	maxTimeoutFactor = 8
-	// tripsWaited multiplies a slow round trip: an answer may take this many times as long.
+	// tripsWaited is the multiple of a peer's slow round-trip time that the timeout allows for;
+	// see answerTimeout.
 	tripsWaited = 3
-	// steady is how long a member that nobody reached has to be back before it owns keys again. In
-	// this time it learns what it has missed.
+	// steady is how long a member that was gone must be reachable again before it owns keys. It
+	// uses this time to catch up on what it has missed.
 	steady = time.Second
 )
 
-// Report is what a member tells the others with each heartbeat.
+// Report is the payload of a heartbeat: the sender's own state and its view of the other members.
 type Report struct {
-	Revision uint64   // of the newest placement that the member knows
-	Hangs    bool     // the member answers, but one of its writes does not end, so it cannot serve
-	Apart    []string // members that it does not reach
+	Revision uint64   // revision of the newest placement that the sender knows
+	Hangs    bool     // the sender answers heartbeats, but is stalled and cannot serve
+	Apart    []string // members that the sender cannot reach
 	Yielding []string // members that should own keys only if no other member can
-	Unsure   []string // members that have not answered yet, so it is unknown whether they are reached
+	Unsure   []string // members that have neither answered nor timed out yet
 
-	// The other fields need version 2 of the cluster. Seq is 0 in a report without them.
+	// The remaining fields require cluster version 2. Seq is 0 in a report without them.
 
-	// Start and Seq order the reports of one start of a member. Reports travel on two connections, so
-	// an older one can arrive later. It would move keys back to another owner for a moment.
+	// Start identifies the sender's process, and Seq orders that process's reports. Reports travel
+	// on two connections, so they can be reordered. Applying a stale one would briefly move keys
+	// back to another owner.
 	Start, Seq uint64
-	// Degraded has the members that are away or have a broken link, according to all reports that
-	// the sender has. A receiver only looks for itself in it, to learn whether the sender routes its
-	// keys to other replicas.
+	// Degraded lists the members that are yielding or have a broken link, according to all reports
+	// that the sender has. A receiver only checks whether it is listed itself, to learn whether
+	// the sender routes its keys to other replicas.
 	Degraded []string
 }
 
-// Links is what is known about the connections between all members.
+// Links is a member's view of the connectivity of the whole cluster.
 type Links struct {
-	Apart    [][2]string // pairs that do not reach each other
-	Yielding []string
+	Apart    [][2]string // pairs of members that cannot reach each other
+	Yielding []string    // see Report.Yielding
 }
 
 // Equal reports whether l and o are the same.
@@ -53,18 +55,18 @@ func (l Links) Equal(o Links) bool {
 	return slices.Equal(l.Apart, o.Apart) && slices.Equal(l.Yielding, o.Yielding)
 }
 
-// Detector is the knowledge of one member. Only one goroutine at a time may call its methods.
+// Detector is the failure detector of one member. It is not safe for concurrent use.
 type Detector struct {
 	cfg      Config
-	peers    []*peer // by id
+	peers    []*peer // sorted by id
 	yielding bool    // this member asks the others to own its keys
-	hangs    bool    // this member asks the others to treat it as lost
+	hangs    bool    // this member is stalled, and asks the others to treat it as unreachable
 	ran      time.Time
-	late     Worst     // how late this member's own timers were
+	late     Worst     // recent delays of this member's own timers
 	stood    time.Time // when this member's last long pause ended
 
-	revision uint64 // of the last call of Watch
-	seq      uint64 // of the last report
+	revision uint64 // placement revision passed to the last call of Watch
+	seq      uint64 // sequence number of the last report
 	claim    claim
 }
 
@@ -72,21 +74,21 @@ type peer struct {
 	id     string
 	listed uint64    // revision at which this member began to watch it
 	due    time.Time // when the oldest unanswered heartbeat was sent; zero: all are answered
-	lost   bool      // this member does not reach it
+	lost   bool      // it is unreachable from this member
 	since  time.Time // when lost changed last
-	back   time.Time // when it came back after nobody had reached it; zero: long ago
+	back   time.Time // when it came back after being gone; reset to zero after steady
 	told   Report
 	heard  bool // it has sent a report
 	sure   bool // it has answered a heartbeat
 	trips  Worst
-	late   bool // its last answer came after it was considered lost
+	late   bool // its last answer arrived after it was marked lost
 }
 
 // New returns a Detector that does not watch any member yet.
 func New(cfg Config, now time.Time) *Detector { return &Detector{cfg: cfg, ran: now} }
 
-// Watch sets the members to watch, which a placement with the given revision lists. What is known
-// about members that stay is kept. New members have time to answer.
+// Watch sets the members to monitor: ids, from the placement with the given revision. Members that
+// were already monitored keep their state. New members count as reachable until they time out.
 func (d *Detector) Watch(now time.Time, revision uint64, ids []string) {
 	d.wake(now)
 	old := d.peers
@@ -113,8 +115,8 @@ func find(ps []*peer, id string) *peer {
 // SetYielding sets whether this member asks the others to own its keys.
 func (d *Detector) SetYielding(yielding bool) { d.yielding = yielding }
 
-// SetHangs sets whether this member cannot serve although it answers heartbeats. The others then
-// treat it as lost.
+// SetHangs sets whether this member is stalled: it answers heartbeats, but cannot serve. The
+// others then treat it as unreachable.
 func (d *Detector) SetHangs(hangs bool) { d.hangs = hangs }
 
 // Asked records that a heartbeat was sent.
@@ -136,7 +138,7 @@ func (d *Detector) Answered(now time.Time, id string, r Report) {
 	p.sure = true
 	switch trip := now.Sub(p.due); {
 	case p.due.IsZero():
-	case !p.lost || p.late: // one late answer comes from a member that was stopped; two in a row come from a slow one
+	case !p.lost || p.late: // ignore a single late answer (a pause); two in a row mean that the peer is slow
 		p.trips.Add(now, trip)
 	}
 	p.late = p.lost
@@ -153,8 +155,8 @@ func (d *Detector) Answered(now time.Time, id string, r Report) {
 	}
 }
 
-// Told records a report that came without being asked for. It does not show that the other member
-// hears this one.
+// Told records an unsolicited report, such as the one in the peer's own heartbeat. Unlike an
+// answer, it does not prove that the peer receives this member's messages.
 func (d *Detector) Told(now time.Time, id string, r Report) {
 	d.wake(now)
 	if p := find(d.peers, id); p != nil {
@@ -188,7 +190,8 @@ func (d *Detector) Ended(now time.Time, id string, dead bool) {
 	}
 }
 
-// Tick marks members that have not answered in time. Call it at least once every Config.Every.
+// Tick marks members that have not answered in time as unreachable. Call it at least once every
+// Config.Every.
 func (d *Detector) Tick(now time.Time) {
 	d.wake(now)
 	for _, p := range d.peers {
@@ -207,11 +210,12 @@ func (d *Detector) lose(now time.Time, p *peer) {
 	}
 }
 
-// wake excludes the time in which this member did not run, because it could not read answers then.
+// wake detects whether this process was paused since the last call, and excludes the pause from
+// all running timeouts, because no answers could be read during it.
 //
-// Pauses extend the timeout, because the others may run on the same slow machine. A single long
-// pause does not: it only shows that this member was stopped. Two long pauses shortly after each
-// other show a slow machine.
+// Pauses also lengthen future timeouts, because the other members may run on the same slow
+// machine. An isolated long pause does not: it only shows that this process was suspended. Two
+// long pauses in quick succession indicate a slow machine, so the second one counts.
 func (d *Detector) wake(now time.Time) {
 	late := now.Sub(d.ran) - d.cfg.Every
 	d.ran = now
@@ -234,22 +238,24 @@ func (d *Detector) wake(now time.Time) {
 	}
 }
 
-// answerTimeout returns how long to wait for an answer of a member.
+// answerTimeout returns how long to wait for p's answer to a heartbeat: Config.Timeout, extended
+// if round trips or this member's timers have recently been slow.
 func (d *Detector) answerTimeout(p *peer) time.Duration {
 	slow := tripsWaited*p.trips.Second() + 2*d.late.Second()
 	return min(max(d.cfg.Timeout, slow), maxTimeoutFactor*d.cfg.Timeout)
 }
 
-// nowhere reports whether none of the members that this one reaches is known to reach a lost
-// member. A member that has just started does not know yet, and may not even know that there is
-// such a member.
+// nowhere reports whether no reachable peer is known to reach p, which this member has lost. A
+// peer's report counts only if it covers p: a peer that has just started may not have heard from p
+// yet, or may have an old placement that does not list p.
 func (d *Detector) nowhere(p *peer) bool {
 	return !slices.ContainsFunc(d.peers, func(q *peer) bool {
 		return !q.lost && q.heard && q.told.Revision >= p.listed && !slices.Contains(q.told.Apart, p.id) && !slices.Contains(q.told.Unsure, p.id)
 	})
 }
 
-// reachesMajority reports whether this member reaches a majority. If not, it may be the one that is cut off.
+// reachesMajority reports whether this member reaches a majority of the members, counting itself.
+// If not, it may be the one that is partitioned.
 func (d *Detector) reachesMajority() bool {
 	n := 1
 	for _, p := range d.peers {
@@ -279,8 +285,9 @@ func (d *Detector) Reached(id string) (since time.Time, reached bool) {
 	return p.since, true
 }
 
-// Unsure reports whether it is not known yet if this member reaches one start of a member. That is so
-// if the member has never answered and still has time to, or if another start of it answers.
+// Unsure reports whether it is still unknown if this member reaches the process of member id that
+// start identifies. That is the case if the member is not monitored, if it has neither answered
+// nor timed out yet, or if its last report came from a different process.
 func (d *Detector) Unsure(id string, start uint64) bool {
 	p := find(d.peers, id)
 	return p == nil || p.unsure() || p.told.Seq != 0 && p.told.Start != start
@@ -296,7 +303,7 @@ func (d *Detector) Report(revision uint64) Report {
 	return r
 }
 
-// observed returns what this member has found out by itself.
+// observed returns the part of the report that comes from this member's direct observations.
 func (d *Detector) observed() Report {
 	r := Report{Hangs: d.hangs}
 	if d.yielding {
@@ -316,7 +323,8 @@ func (d *Detector) observed() Report {
 	return r
 }
 
-// Links returns what this member and the members that it reaches have found out.
+// Links combines this member's own observations with the last reports of the members that it
+// reaches.
 func (d *Detector) Links() Links {
 	var l Links
 	add := func(from string, r Report) {

@@ -1,20 +1,20 @@
-// Package detector finds out from heartbeats which members reach each other. It is pure: time is
-// passed in, and nothing is sent.
+// Package detector is the failure detector: it determines from heartbeats which members can reach
+// each other. It is pure: time is passed in, and it does no I/O.
 //
-// Each member sends heartbeats to all others. A heartbeat lists the members that its sender does
-// not reach. A member is not reached
+// Each member sends heartbeats to all others. A heartbeat carries a [Report], which lists the
+// members that its sender cannot reach. A member is considered unreachable
 //
 //   - when its process is dead: nothing listens at its address
 //   - when it has not answered for Config.Timeout
 //   - when it reports that it hangs.
 //
-// What one member finds out concerns only its own connection. If others reach the same member, it
-// is not lost. See [Links].
+// One member's observation applies only to its own link. A member is gone only if no other member
+// is known to reach it either. See [Links] and [Detector.Gone].
 //
-// The reports also show whether the other members send this member's keys to it. A member waits
+// The reports also show whether the other members route this member's keys to it. A member waits
 // for that, up to a limit, before it reports ready. See [Detector.Unconfirmed].
 //
-// A slow machine is no reason to treat a member as lost. Time in which this member's own timers did
-// not run does not count. The patience grows with slow round trips and with delays of this member's
-// own timers.
+// A slow machine should not make members look unreachable. So time in which this process was
+// paused does not count towards the timeout, and the timeout grows when round trips are slow or
+// this member's own timers fire late.
 package detector

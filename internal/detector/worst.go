@@ -2,17 +2,18 @@ package detector
 
 import "time"
 
-// Worst remembers the longest durations of the last seconds. A single long one may mean that a
-// member was stopped for a moment. Two mean that its machine is slow, so callers use Second.
+// Worst tracks the two longest durations in a sliding window of the current and the previous
+// period (see worstFor). One long duration may only mean that a process was paused briefly. Two
+// indicate a slow machine, so callers use Second.
 type Worst struct {
-	now, before [2]time.Duration // longest first
+	now, before [2]time.Duration // of the current and the previous period, longest first
 	began       time.Time
 }
 
-// worstFor is the minimum time for which a duration is remembered.
+// worstFor is the length of a period, and so the minimum time for which a duration is kept.
 const worstFor = 15 * time.Second
 
-// Age forgets old durations. A caller that calls Add only rarely must call Age regularly.
+// Age expires old durations. A caller that calls Add only rarely must call Age regularly.
 func (w *Worst) Age(now time.Time) {
 	if now.Sub(w.began) > worstFor {
 		w.before, w.now, w.began = w.now, [2]time.Duration{}, now
@@ -30,7 +31,7 @@ func (w *Worst) Add(now time.Time, d time.Duration) {
 	}
 }
 
-// Second returns the second longest duration.
+// Second returns the second longest duration in the window.
 func (w *Worst) Second() time.Duration {
 	if w.now[0] > w.before[0] {
 		return max(w.now[1], w.before[0])

@@ -28,15 +28,16 @@ var (
 // error, the file counts as damaged.
 type Visit func(bucket string, key, value []byte) error
 
-// LockTimeout is how long to wait for another process that has the file open. LockPoll is the time
-// between two attempts.
+// LockTimeout is how long to wait for another process to release the file lock. lockPoll is the
+// interval between attempts.
 const (
 	LockTimeout = time.Second
 	lockPoll    = 20 * time.Millisecond
 )
 
-// CheckBolt inspects a file while it holds bbolt's own lock, because a file that another process is
-// writing would look damaged. If another process keeps the lock, the error is bbolt's ErrTimeout.
+// CheckBolt runs InspectBolt on a file while holding bbolt's file lock, because a file that
+// another process is writing would look damaged. If the lock is not released within LockTimeout,
+// it returns bbolt's ErrTimeout.
 func CheckBolt(path string, visit Visit, only ...string) (info os.FileInfo, buckets []string, err error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
@@ -54,8 +55,8 @@ func CheckBolt(path string, visit Visit, only ...string) (info os.FileInfo, buck
 	return info, buckets, err
 }
 
-// lock takes the exclusive lock of a file. There is no call that waits for a lock with a time limit,
-// so it tries repeatedly.
+// lock takes an exclusive flock on f, waiting at most wait. It polls, because flock has no
+// timeout.
 func lock(f *os.File, wait time.Duration) error {
 	for end := time.Now().Add(wait); ; time.Sleep(lockPoll) {
 		err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
@@ -70,9 +71,9 @@ func lock(f *os.File, wait time.Duration) error {
 	}
 }
 
-// readAhead brings a file into the system's cache until stop is called. The pages of a tree lie all over
-// the file, and a disk reads them much faster in order. Errors are left to InspectBolt, which knows whether a
-// page is in use.
+// readAhead reads f sequentially in the background to warm the OS page cache, until stop is
+// called. The pages of a B+tree are scattered over the file, and sequential reads are much faster.
+// Read errors are left to InspectBolt, which knows whether the page is in use.
 func readAhead(f *os.File) (stop func()) {
 	var stopped atomic.Bool
 	var reader sync.WaitGroup
@@ -93,9 +94,10 @@ func BoltOptions() *bbolt.Options {
 	return &bbolt.Options{Timeout: LockTimeout, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType}
 }
 
-// OpenBolt opens a checked file for writing. That takes seconds for a large file, because bbolt walks all
-// pages to find the free ones. Meanwhile, OpenBolt calls read in another goroutine, with a database that
-// is only for reading. OpenBolt closes that database before it returns.
+// OpenBolt opens a file for writing that has passed CheckBolt. That takes seconds for a large
+// file, because bbolt walks all pages to rebuild its freelist. Meanwhile, OpenBolt calls read in
+// another goroutine with a read-only database. It waits for read and closes that database before
+// it returns.
 func OpenBolt(path string, read func(*bbolt.DB) error) (db *bbolt.DB, err error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
@@ -106,14 +108,15 @@ func OpenBolt(path string, read func(*bbolt.DB) error) (db *bbolt.DB, err error)
 	if err != nil {
 		return nil, err
 	}
-	// The reader's lock is shared. If another process has it too, that process may write next.
-	// There is only one attempt, because a failed one may lose the lock, and the file may then change.
+	// Upgrade the reader's shared lock to an exclusive one. Another process that also holds the
+	// shared lock might otherwise be the next to write. Try only once: a failed upgrade may
+	// release the lock, and the file could then change.
 	if err := lock(f, 0); err != nil {
 		return nil, errors.Join(err, reader.Close())
 	}
 	done := make(chan error, 1)
 	go func() { done <- read(reader) }()
-	defer func() { // also after a panic over a damaged page
+	defer func() { // also runs if bbolt panics on a damaged page
 		if err = cmp.Or(err, errors.Join(<-done, reader.Close())); err != nil && db != nil {
 			db, err = nil, errors.Join(err, db.Close())
 		}
@@ -136,8 +139,8 @@ func openAgain(f *os.File, readOnly bool) (*bbolt.DB, error) {
 	return bbolt.Open(f.Name(), 0, o)
 }
 
-// Create creates a file that does not exist yet. fill writes it under a temporary name and closes
-// it, so the file appears complete or not at all.
+// Create atomically creates a file that does not exist yet. fill must write and close the file at
+// the temporary path that it is given. Create then renames it and syncs the directory.
 func Create(path string, fill func(path string) error) error {
 	dir := filepath.Dir(path)
 	if err := MkdirAll(dir, 0o700); err != nil {

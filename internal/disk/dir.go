@@ -8,11 +8,12 @@ import (
 	"syscall"
 )
 
-// syncFile is replaced by tests, because nothing shows whether a directory was synced.
+// syncFile is replaced in tests, which cannot otherwise observe whether a directory was synced.
 var syncFile = (*os.File).Sync
 
-// SyncDir saves the names in a directory. It does nothing if the file system cannot sync
-// directories, as some on the network, or if the directory may be written but not read.
+// SyncDir fsyncs a directory, which makes its entries durable. It does nothing if the file system
+// cannot sync directories, like some network file systems, or if the directory is writable but not
+// readable.
 func SyncDir(dir string) error {
 	d, err := os.Open(dir)
 	if errors.Is(err, fs.ErrPermission) {
@@ -29,7 +30,7 @@ func SyncDir(dir string) error {
 	return err
 }
 
-// Rename is like os.Rename within one directory. It also saves the new name.
+// Rename is like os.Rename within one directory, and also syncs that directory.
 func Rename(from, to string) error {
 	if err := os.Rename(from, to); err != nil {
 		return err
@@ -37,7 +38,7 @@ func Rename(from, to string) error {
 	return SyncDir(filepath.Dir(to))
 }
 
-// MkdirAll is like os.MkdirAll. It also saves the name of each directory that it creates.
+// MkdirAll is like os.MkdirAll, and also syncs the parent of each directory that it creates.
 func MkdirAll(dir string, mode os.FileMode) error {
 	var parents []string
 	for d := filepath.Clean(dir); d != filepath.Dir(d); d = filepath.Dir(d) {

@@ -15,10 +15,13 @@ import (
 	"chainmail/internal/syncx"
 )
 
-// InspectBolt reads a bbolt file without mapping it, and checks everything that bbolt relies on. The
-// package comment explains why. It returns the names of the buckets, and calls visit, which may be
-// nil, with each entry of a bucket, in order. If only names buckets, the others are not visited,
-// and all processors check them meanwhile. The format is:
+// InspectBolt reads a bbolt file without mmap, and verifies the structure that bbolt relies on.
+// The package comment explains why. It returns the names of all buckets. It calls visit, which may
+// be nil, for each entry of each bucket, in order. If the argument only is not empty, just the
+// buckets that it names are visited, and the others are verified in parallel. Errors wrap
+// ErrDamaged or ErrForeign.
+//
+// The file format is:
 //
 //	page    id (8)  flags (2)  count (2)  overflow (4)  elements  keys and values
 //	branch  position (4)  key size (4)  page (8)
@@ -56,7 +59,8 @@ func InspectBolt(r io.ReaderAt, size int64, visit Visit, only ...string) (bucket
 	return buckets, nil
 }
 
-// buckets walks the buckets that are visited one after the other. Meanwhile it walks the others.
+// buckets walks the buckets to be visited sequentially, and verifies the others concurrently.
+// heads holds the bucket headers.
 func (w *walk) buckets(names []string, heads [][]byte, visit Visit, only []string) error {
 	errs := make([]error, len(names))
 	check := func(i int, visit Visit) (ok bool) {
@@ -106,9 +110,9 @@ type boltMeta struct {
 	pageSize, root, freelist, pages, txid uint64
 }
 
-// readMetas returns the newer of the two meta pages, which commits write in turn. If one is bad,
-// bbolt would use the other and forget the last commit. Here it counts as damage, because a power
-// cut does not damage 64 bytes within one sector.
+// readMetas returns the newer of the two meta pages, which commits write alternately. If one is
+// invalid, bbolt would fall back to the other and silently lose the last commit. readMetas reports
+// ErrDamaged instead, because a power failure does not tear a 64-byte write within one sector.
 func readMetas(r io.ReaderAt, size int64) (boltMeta, error) {
 	first, err := readMeta(r, 0)
 	if err != nil {
@@ -153,16 +157,16 @@ func readMeta(r io.ReaderAt, at int64) (boltMeta, error) {
 	return m, nil
 }
 
-// walk follows trees of pages. Each page may be reached only once.
+// walk is a traversal of bbolt's B+trees. Each page may be reached only once.
 type walk struct {
 	r      io.ReaderAt
 	m      boltMeta
 	seen   []atomic.Bool
-	spread bool     // the children of the next branch are walked at the same time
-	free   []*frame // for reuse, because a file has as many pages as a store has memory
+	spread bool     // walk the children of the next branch page in parallel
+	free   []*frame // reusable buffers; a file can be as large as the store's memory
 }
 
-// frame is a page while it is walked.
+// frame holds the bytes and parsed elements of a page that is being walked.
 type frame struct {
 	page []byte
 	es   []element
@@ -171,10 +175,11 @@ type frame struct {
 type element struct {
 	flags      uint32
 	key, value []byte
-	page       uint64 // child of a branch's element
+	page       uint64 // child page, for an element of a branch page
 }
 
-// bucket walks the tree of a bucket. A small bucket has no tree: its only page follows its header.
+// bucket walks the tree of a bucket. A small bucket is stored inline: its only page follows its
+// header.
 func (w *walk) bucket(name string, value []byte, visit Visit) error {
 	entry := func(e *element) error {
 		if e.flags != 0 {
@@ -236,7 +241,8 @@ func (w *walk) tree(id uint64, lo, hi []byte, leaf func(*element) error) error {
 	return w.children(es, hi, leaf)
 }
 
-// manyChildren is how many subtrees are enough to keep all processors busy. A root may have only two.
+// manyChildren is the number of subtrees that keeps all CPUs busy. A branch with fewer children,
+// such as a root with only two, also parallelizes the level below.
 const manyChildren = 16
 
 // children walks the trees below the elements of a branch.
@@ -294,9 +300,9 @@ func (w *walk) page(id uint64, f *frame) error {
 	return nil
 }
 
-// elements parses the elements of a page. Their keys must ascend, and their data must lie one after
-// the other, as bbolt writes them. bbolt has no checksums for pages, so a wrong count or size would
-// silently hide elements. They are appended to es, which is empty.
+// elements parses the elements of a page into es, which must be empty, and returns it. The keys
+// must be ascending and the data contiguous, as bbolt writes them. This is checked because bbolt
+// has no page checksums, so a corrupt count or size would silently hide elements.
 func elements(page []byte, es []element) ([]element, error) {
 	branch, count := order.Uint16(page[8:]) == branchFlag, int(order.Uint16(page[10:]))
 	if count > (len(page)-pageHeader)/elemSize {

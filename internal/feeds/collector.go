@@ -67,7 +67,8 @@ func (c *collector) run() {
 	}
 }
 
-// end does not wait long for a log without a leader, because a watcher may come back.
+// end removes the feed. It does not wait long if Raft has no leader, because a watcher may come
+// back.
 func (c *collector) end() error {
 	ctx, done := context.WithTimeout(c.ctx, time.Second)
 	defer done()

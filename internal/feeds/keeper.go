@@ -19,13 +19,13 @@ const (
 // Ask sends a message to a key and returns the answer.
 type Ask func(ctx context.Context, k core.Key, method string, body []byte) ([]byte, error)
 
-// Cluster is what a Keeper needs of the log and of the other members.
+// Cluster is what a Keeper needs from the Raft log and from the other members.
 type Cluster interface {
 	// Open returns a feed that has all keys with a prefix, and perhaps more.
 	Open(ctx context.Context, typ, prefix string) (core.Watched, error)
-	// End removes a feed from the log.
+	// End removes a feed from the placement, through Raft.
 	End(ctx context.Context, feed uint64) error
-	// Ended reports whether a feed was removed from the log.
+	// Ended reports whether a feed was removed from the placement.
 	Ended(feed uint64) bool
 	// Keys returns the next keys after a name. Only members that know the feed may be asked for them.
 	Keys(ctx context.Context, w core.Watched, after string) ([]string, error)
@@ -101,7 +101,7 @@ func (k *Keeper) Ended(activation uint64) {
 	}
 }
 
-// Tell tells feeds that they may lack changes of a key. It does not wait.
+// Tell notifies feeds that a key may have pending changes in its outbox. It does not wait.
 func (k *Keeper) Tell(key string, feeds []core.Watched) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

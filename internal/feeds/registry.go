@@ -26,7 +26,7 @@ func registryOf(w core.Watched, method string) core.Key {
 	return core.Key{Type: core.FeedType, Name: w.Type + "/" + method + "/" + w.Prefix}
 }
 
-// behind returns the type and the prefix of the registry that a message is for.
+// behind returns the type and the prefix of the watch registry that a message is addressed to.
 func behind(r *core.Request) (typ, prefix string, ok bool) {
 	if r.Key.Type != core.FeedType || r.Method != openMethod && r.Method != keysMethod {
 		return "", "", false

@@ -1,7 +1,7 @@
-// Package load sends requests to a cluster and checks the answers. No acknowledged write may be
-// lost. A counter must be between the acknowledged and the attempted adds. A read must not be older
-// than a write that was acknowledged before the read began. Each row has one writer at a time.
-// After an unknown outcome, a row is only read.
+// Package load is a load generator that checks the cluster's replies. No acknowledged write may be
+// lost. A counter's value must lie between the numbers of acknowledged and attempted increments. A
+// read must not be older than a write that was acknowledged before the read began. Each row has
+// one writer at a time. After a write with an unknown outcome, the row is not written again.
 package load
 
 import (
@@ -21,7 +21,7 @@ import (
 	"chainmail/internal/rows"
 )
 
-// Config configures a load.
+// Config configures a load generator.
 type Config struct {
 	Endpoints []string
 	TLS       *tls.Config // nil: HTTP without TLS
@@ -40,7 +40,7 @@ const (
 	maxExamples     = 20
 )
 
-// Load is a running load.
+// Load is a running load generator.
 type Load struct {
 	cfg      Config
 	clients  []*api.Client
@@ -57,7 +57,8 @@ type Load struct {
 	report Report
 }
 
-// counter counts adds. The counter's value must be between acked and tried.
+// counter tracks the acknowledged and the attempted increments of one counter. Its value must lie
+// between the two.
 type counter struct{ acked, tried atomic.Int64 }
 
 // row holds the acknowledged revision of a row, and a revision whose outcome is unknown (0: none).
@@ -68,7 +69,7 @@ type row struct {
 	tried          atomic.Int64
 }
 
-// Report is the result of a load.
+// Report is the result of a load run.
 type Report struct {
 	Acknowledged int64            `json:"acknowledged"`
 	Lost         int64            `json:"lost"`
@@ -84,7 +85,7 @@ func (c Config) client() *api.Client {
 	return api.NewClient(c.Endpoints, "", &http.Transport{TLSClientConfig: c.TLS})
 }
 
-// Start starts a load.
+// Start starts the workers of a load generator. They run until Stop is called.
 func Start(cfg Config) *Load {
 	if cfg.Deadline == 0 {
 		cfg.Deadline = defaultDeadline
@@ -171,7 +172,7 @@ func (l *Load) work(c *api.Client, rng *rand.Rand, worker int) {
 	}
 }
 
-// Ops returns the number of answered requests.
+// Ops returns the number of completed requests, including failed ones.
 func (l *Load) Ops() int64 { return l.ops.Load() }
 
 // Errors returns the number of failed requests.

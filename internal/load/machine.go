@@ -12,9 +12,8 @@ const (
 	writeSize   = 4 << 10
 )
 
-// watchThread measures how long this machine delays a thread that has almost nothing to do. Every
-// step of a member can take as long. A machine that is busy with other work makes all pauses
-// longer.
+// watchThread measures this machine's scheduling delay, as the overshoot of short sleeps. Any step
+// of a member can be delayed as much, so a busy machine increases all measured latencies.
 func (l *Load) watchThread() {
 	for l.ctx.Err() == nil {
 		began := time.Now()
@@ -23,7 +22,7 @@ func (l *Load) watchThread() {
 	}
 }
 
-// watchDisk measures the same for small writes to the disk.
+// watchDisk measures the latency of small synced writes on this machine.
 func (l *Load) watchDisk() {
 	f, err := os.CreateTemp("", "cluster-load-")
 	if err != nil {

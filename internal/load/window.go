@@ -6,25 +6,25 @@ import (
 	"time"
 )
 
-// Window records the longest request of every key during a period.
+// Window is a measurement period. It records the maximum request latency of each key.
 type Window struct {
 	longest []atomic.Int64 // nanoseconds, by key
 	machine atomic.Int64   // nanoseconds: see Pauses
 }
 
-// Pauses are statistics over the longest request of each key.
+// Pauses holds percentiles, over all keys, of each key's maximum request latency.
 type Pauses struct {
 	P50 float64 `json:"p50"` // milliseconds
 	P99 float64 `json:"p99"`
 	Max float64 `json:"max"`
-	// Machine is the longest time for which this machine itself delayed a thread, or a small write
-	// to its disk. Other work on the machine causes such delays. One request can be delayed several
-	// times.
+	// Machine is the longest stall of the local machine itself, in milliseconds: the scheduling
+	// delay of a thread, or the latency of a small synced write. Other work on the machine causes
+	// such stalls. One request can be hit by several of them.
 	Machine float64 `json:"machine"`
 }
 
-// Open starts a window. It counts all requests that run between Open and Shut, even if they end
-// later.
+// Open starts a measurement window. It covers the requests that begin or end between Open and
+// Shut.
 func (l *Load) Open() *Window {
 	w := &Window{longest: make([]atomic.Int64, len(l.counters)+len(l.rows))}
 	l.window.Store(w)
@@ -34,8 +34,8 @@ func (l *Load) Open() *Window {
 // Shut ends the open window.
 func (l *Load) Shut() { l.window.Store(nil) }
 
-// note records the duration of a request of a key, in the window in which it began and in the
-// window in which it ended.
+// note records the latency d of a request for key k, both in the window in which it began and in
+// the window in which it ended.
 func (l *Load) note(began *Window, k int, d time.Duration) {
 	for _, w := range [2]*Window{began, l.window.Load()} {
 		if w != nil {
@@ -44,7 +44,7 @@ func (l *Load) note(began *Window, k int, d time.Duration) {
 	}
 }
 
-// PausesOf returns the pauses over several windows.
+// PausesOf computes the latency statistics of the given windows combined.
 func PausesOf(ws ...*Window) (p Pauses) {
 	var all []int64
 	for _, w := range ws {

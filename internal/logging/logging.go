@@ -1,5 +1,5 @@
-// Package logging connects the loggers of applications, which are of package log/slog, with those that
-// the members use inside, which are of package hclog.
+// Package logging adapts between log/slog, which applications use, and hclog, which members use
+// internally.
 package logging
 
 import (
@@ -18,7 +18,7 @@ import (
 // levelTrace is the level of messages that are more detailed than those of slog.LevelDebug.
 const levelTrace = slog.LevelDebug - 4
 
-// nameKey is the key under which an slog.Logger gets the name of the part that has logged.
+// nameKey is the slog attribute that carries the hclog logger's name.
 const nameKey = "logger"
 
 // New returns a logger that writes to l, or nowhere if l is nil. l decides which levels are logged.
@@ -36,7 +36,7 @@ func New(l *slog.Logger) hclog.Logger {
 type logger struct {
 	to   slog.Handler
 	name string
-	args []any // of With; the handler has them too
+	args []any // added by With; already applied to the handler
 }
 
 func slogLevel(l hclog.Level) slog.Level {
@@ -66,7 +66,8 @@ func (l logger) logs(level hclog.Level) bool {
 	return l.to.Enabled(context.Background(), slogLevel(level))
 }
 
-// write is called by the methods that the caller of the logger has called.
+// write emits a record. It must be called directly by the logging methods, because caller skips a
+// fixed number of stack frames.
 func (l logger) write(level hclog.Level, msg string, args []any) {
 	if !l.logs(level) {
 		return
@@ -76,10 +77,10 @@ func (l logger) write(level hclog.Level, msg string, args []any) {
 		r.AddAttrs(slog.String(nameKey, l.name))
 	}
 	r.Add(plain(args)...)
-	l.to.Handle(context.Background(), r) // an error of the log cannot be logged
+	l.to.Handle(context.Background(), r) // a logging error cannot be logged
 }
 
-// caller returns the place that has called a logger of this package.
+// caller returns the program counter of the call to the logging method.
 func caller() uintptr {
 	var at [6]uintptr
 	for _, pc := range at[:runtime.Callers(4, at[:])] {
@@ -90,7 +91,8 @@ func caller() uintptr {
 	return 0
 }
 
-// plain replaces values that only hclog can format.
+// plain returns args with each hclog.Format value, which slog cannot render, formatted as a
+// string.
 func plain(args []any) []any {
 	out := make([]any, len(args))
 	for i, a := range args {

@@ -14,10 +14,10 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// Sampled returns a logger that limits how often warnings and errors repeat. A member that is down,
-// or a peer that is wrong, can cause the same line several times a second for days. Lines count as
-// the same if only their numbers differ, and if they are about the same member, peer or key. Those
-// left out are logged at the level debug, and the next one at its own level has their number.
+// Sampled returns a logger that rate-limits repeated warnings and errors. A member that is down or
+// a misbehaving peer can cause the same line several times a second for days. Two lines count as
+// the same if they are about the same member, peer or key and differ only in numbers. Suppressed
+// lines are logged at debug level. The next line that passes reports their count as "repeated".
 func Sampled(l hclog.Logger) hclog.Logger { return sampledLogger{l, newSampler()} }
 
 type sampledLogger struct {
@@ -38,11 +38,12 @@ func (l sampledLogger) Log(level hclog.Level, msg string, args ...any) {
 	l.Logger.Log(level, msg, args...)
 }
 
-// subjects are the keys of the pairs that name what a line is about. The last two are those of
+// subjects are the log keys that identify what a line is about. The last two are used by
 // hashicorp/raft.
 var subjects = []string{"member", "peer", "key", "server-id", "candidate"}
 
-// parts returns the text of a line's pairs without numbers, and separately what the line is about.
+// parts builds the rate-limiting key from a line's key/value pairs. subject holds the values of
+// the keys in subjects. text holds the other values, without digits and durations.
 func parts(pairs []any) (text, subject string) {
 	for i := 0; i+1 < len(pairs); i += 2 {
 		value := fmt.Sprint(pairs[i+1])
@@ -51,7 +52,7 @@ func parts(pairs []any) (text, subject string) {
 				value = host // each connection of a peer may have another port
 			}
 			subject += " " + value
-		} else if _, ok := pairs[i+1].(time.Duration); !ok { // the unit may be another one in each line
+		} else if _, ok := pairs[i+1].(time.Duration); !ok { // a duration's unit can vary between lines
 			text += " " + strings.Map(withoutDigits, value)
 		}
 	}
@@ -80,18 +81,19 @@ func (l sampledLogger) ResetNamed(name string) hclog.Logger {
 	return sampledLogger{l.Logger.ResetNamed(name), l.sampler}
 }
 
-// A line is logged burst times, and after that once in each interval.
+// Each distinct line may be logged burst times, and then once per interval.
 const (
 	burst    = 5
 	interval = 10 * time.Minute
 )
 
-// maxLines is how many different lines are told apart. Others can cause lines with any text, so
-// beyond that number new lines with the same text share a limit, whatever they are about. Beyond
-// twice that number all new lines share one.
+// maxLines is the maximum number of distinct lines that get their own rate limiter. It bounds
+// memory, because peers can cause lines with arbitrary text. Beyond maxLines, new lines with the
+// same text share a limiter regardless of their subject. Beyond 2*maxLines, all new lines share
+// one.
 const maxLines = 200
 
-// sampler counts the lines that were logged lately.
+// sampler holds a rate limiter for each recently logged line.
 type sampler struct {
 	mu       sync.Mutex
 	lines    map[string]*line
@@ -102,12 +104,12 @@ func newSampler() *sampler { return &sampler{lines: map[string]*line{}, overflow
 
 type line struct {
 	limiter *rate.Limiter
-	left    int // how many were left out since the last one
+	left    int // lines suppressed since the last one that passed
 }
 
 func newLine() *line { return &line{limiter: rate.NewLimiter(rate.Every(interval), burst)} }
 
-// pass reports whether a line may be logged now, and how many were left out before it.
+// pass reports whether a line may be logged now, and how many repeats were suppressed before it.
 func (r *sampler) pass(text, subject string, now time.Time) (left int, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -126,7 +128,8 @@ func (r *sampler) pass(text, subject string, now time.Time) (left int, ok bool) 
 	return left, true
 }
 
-// line returns the line with a name, or nil if it is new and there are already as many as allowed.
+// line returns the entry for name, creating it if necessary. It returns nil if the table still has
+// limit entries after idle ones were evicted.
 func (r *sampler) line(name string, limit int, now time.Time) *line {
 	if l := r.lines[name]; l != nil {
 		return l

@@ -7,14 +7,14 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// Slog returns a logger that writes to l. New returns l again for it, so a program that has an
-// hclog.Logger can pass it through a configuration that takes an *slog.Logger.
+// Slog returns an slog.Logger that writes to l. New unwraps it back to l, so an hclog.Logger can
+// be passed through a configuration that takes an *slog.Logger.
 func Slog(l hclog.Logger) *slog.Logger { return slog.New(handler{log: l}) }
 
 // handler is an slog.Handler that writes to an hclog.Logger.
 type handler struct {
 	log    hclog.Logger
-	prefix string // of the keys: the names of the open groups, each with a dot
+	prefix string // key prefix: the names of the open groups, each followed by a dot
 }
 
 func (h handler) Enabled(_ context.Context, level slog.Level) bool {

@@ -12,17 +12,17 @@ import (
 	"chainmail/transport"
 )
 
-// carrier carries messages between the engines of this member and of the others.
+// carrier sends the messages of this member's engine to other members over the transport.
 type carrier struct {
 	*known
 	late    lateness
 	early   earlyAnswers
-	lastAsk atomic.Int64 // engine time at which another member or a client last sent a caller's message here
+	lastAsk atomic.Int64 // engine time when the last call arrived from another member or a client
 }
 
-// dropped logs that a message of another member was dropped, and closes the connection. If the
-// message is of a kind that only later versions know, the connection is closed at the third one,
-// once for each member.
+// dropped logs that a message from another member was dropped, and closes its connection. A
+// message of an unknown kind may come from a newer version, so it is treated more leniently: see
+// transport.Transport.Skipped.
 func (c *carrier) dropped(from transport.Peer, err error) {
 	c.Logger.Warn("dropped a message", "peer", from.Member, "error", err)
 	if errors.Is(err, wire.ErrUnknownKind) {
@@ -32,8 +32,8 @@ func (c *carrier) dropped(from transport.Peer, err error) {
 	}
 }
 
-// answered answers a message without the engine if it is a local read for which that is possible.
-// It returns nil if it is not.
+// answered tries to answer m as a local read, bypassing the engine. It returns nil if m cannot be
+// answered that way.
 func (c *carrier) answered(m *core.Message, now core.Time, version uint64) *core.Answer {
 	a, ok := m.Body.(*core.Ask)
 	if !ok || a.ID == 0 || now > a.Deadline {
@@ -48,7 +48,8 @@ func (c *carrier) answered(m *core.Message, now core.Time, version uint64) *core
 
 var laneOf = [...]transport.Lane{wire.Messages: transport.Messages, wire.Replication: transport.Replication, wire.Bulk: transport.Bulk}
 
-// Send passes messages that share a frame to the transport.
+// Send sends ms in one frame. They must have the same recipient and lane. If the frame is too big,
+// they are sent one by one. alone is as for transport.Transport.SendFunc.
 func (c *carrier) Send(ms []core.Message, now core.Time, alone bool) {
 	o := outgoing.Get().(*envelope)
 	o.ms, o.now = ms, now
@@ -68,15 +69,16 @@ func (c *carrier) Send(ms []core.Message, now core.Time, alone bool) {
 	}
 }
 
-// unsent takes care of a message that cannot be sent. If it is a caller's message, the engine gets
-// a redirect as the answer and routes the message again, because it was not run. An answer to a new
-// member that this member's log does not list yet waits until the log lists it.
+// unsent handles a message that the transport refused with err. A call has not run, so the local
+// engine gets a redirect as its answer and routes it again. An answer to a new member whose
+// address is not known yet is queued until it is. A call that is too big is rejected, and an
+// answer that is too big is replaced by an error. Other messages are dropped.
 func (c *carrier) unsent(m core.Message, now core.Time, err error) {
 	switch b := m.Body.(type) {
 	case *core.Ask:
 		if b.ID != 0 && c.isOpen() {
 			r := core.Result{Code: core.CodeRedirect, Text: err.Error()}
-			if errors.Is(err, transport.ErrTooBig) { // too long for every other member too
+			if errors.Is(err, transport.ErrTooBig) { // no other member would accept it either
 				r.Code = core.CodeRejected
 			}
 			c.Engine.Deliver([]core.Message{{From: m.To, To: c.ID, Shard: m.Shard, Body: &core.Answer{ID: b.ID, Result: r}}}, true)
@@ -88,7 +90,7 @@ func (c *carrier) unsent(m core.Message, now core.Time, err error) {
 			c.Send([]core.Message{m}, now, false)
 		case errors.Is(err, transport.ErrUnknownMember):
 			c.early.put(m)
-			c.sendEarly() // the member may have been listed in the meantime
+			c.sendEarly() // the address may have become known in the meantime
 		}
 	}
 }
@@ -96,8 +98,8 @@ func (c *carrier) unsent(m core.Message, now core.Time, err error) {
 // frameKind is the kind of the frames that carry the engine's messages.
 const frameKind = 1
 
-// envelope has messages that are being encoded. Envelopes are reused, because creating the function
-// add for each frame would cost more than the rest of sending it.
+// envelope holds the arguments for add, the encoding callback of one frame. Envelopes are pooled,
+// because allocating a closure for each frame would cost more than the rest of sending it.
 type envelope struct {
 	ms  []core.Message
 	now core.Time
@@ -117,13 +119,13 @@ func (c *carrier) sendEarly() {
 	}
 }
 
-// earlyAnswers holds answers to members that this member's log does not list yet.
+// earlyAnswers queues answers to new members whose addresses this member does not know yet.
 type earlyAnswers struct {
 	mu   sync.Mutex
 	list []core.Message
 }
 
-// maxEarlyAnswers is the largest number of early answers. Beyond it, the oldest ones are dropped.
+// maxEarlyAnswers is the capacity of earlyAnswers. Beyond it, the oldest answers are dropped.
 const maxEarlyAnswers = 1024
 
 func (e *earlyAnswers) put(m core.Message) {
@@ -135,7 +137,7 @@ func (e *earlyAnswers) put(m core.Message) {
 	}
 }
 
-// take removes and returns the answers to members that are listed now.
+// take removes and returns the answers whose recipient satisfies listed.
 func (e *earlyAnswers) take(listed func(id string) bool) (out []core.Message) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -20,22 +20,25 @@ import (
 	"chainmail/transport"
 )
 
-// clients answers programs that are not members. They may send messages to keys and ask for the
-// placement, and nothing else. What a client says about itself concerns only its own messages.
+// clients serves clients, that is, programs that are not members. They may only send messages to
+// keys and fetch the placement. What a client claims about itself, such as its clock, affects only
+// its own messages.
 type clients struct {
 	*known
 	carrier *carrier
 	mu      sync.Mutex
-	view    *remote.View // of the last placement that clients were shown
+	view    *remote.View // cached view of the placement that was last sent to a client
 }
 
-// welcome returns what answers the requests of a client that has just connected.
+// welcome returns the request handlers for a new client connection. It implements
+// transport.Config.Clients.
 func (c *clients) welcome(client transport.Identity, certificate string) transport.Service {
 	began, clock := time.Now(), newDistance(client.Start, core.Time(client.Clock), 0)
 	delay := func(sent core.Time) time.Duration { return clock.late(sent, core.Time(time.Since(began))) }
-	// may is nil if clients need no permission.
+	// enter authenticates a request and strips its token. may reports whether the client may call
+	// a method. It is nil if clients need no permission.
 	enter := func(payload []byte) (rest []byte, may func(typ, method string) bool, err error) {
-		if !c.isOpen() { // other members can serve the client now
+		if !c.isOpen() { // the client can use another member meanwhile
 			return nil, nil, fmt.Errorf("member %s: %w", c.ID, transport.ErrStarting)
 		}
 		token, rest, err := remote.CutToken(payload)
@@ -80,17 +83,20 @@ func (c *clients) welcome(client transport.Identity, certificate string) transpo
 	}
 }
 
-// clientConn is what a member keeps for the connection of a client.
+// clientConn is the state of one client connection.
 type clientConn struct {
-	delay            func(sent core.Time) time.Duration // returns how late a message is
-	tells, tellBytes atomic.Int64                       // messages that nobody waits for and that have not run yet
+	delay            func(sent core.Time) time.Duration // returns a message's extra delay; see lateness
+	tells, tellBytes atomic.Int64                       // number and size of one-way messages (Tells) that have not run yet
 }
 
-// tellFraction limits the Tells of one connection to one part in tellFraction of the room for waiting
-// messages. The transport limits only the calls for which the client waits.
+// tellFraction limits the Tells of one connection to 1/tellFraction of the engine's capacity for
+// queued messages. The transport's limits do not cover Tells, because the client does not wait for
+// them to run.
 const tellFraction = 4
 
-// reserveTell makes room for a Tell. It returns nil if there is none. One may always wait.
+// reserveTell reserves capacity for a Tell of the given size, and returns the function that
+// releases it. It returns nil if the connection is over its limit. A connection with no pending
+// Tell may always send one.
 func (c *clientConn) reserveTell(size int, l core.Limits) (release func()) {
 	release = func() { c.tells.Add(-1); c.tellBytes.Add(-int64(size)) }
 	n, bytes := c.tells.Add(1), c.tellBytes.Add(int64(size))
@@ -103,11 +109,13 @@ func (c *clientConn) reserveTell(size int, l core.Limits) (release func()) {
 
 var errNotAllowed = errors.New("the client's token and certificate allow no calls; a token file needs a line `ask TYPE.METHOD` or `operate` for one of them")
 
-// answerOverhead is the memory for what is sent with the body of an answer. More is allocated if needed.
+// answerOverhead is the number of bytes preallocated for an encoded answer in addition to its
+// body. The buffer grows if that is not enough.
 const answerOverhead = 96
 
-// call begins to carry a client's message to its actor. After an error, answer is not called.
-// watch tells that the client has sent it as the request of a watcher.
+// call validates and authorizes a client's message, and starts to deliver it to its actor. If call
+// returns an error, answer is not called. watch reports whether the message arrived as a watch
+// request.
 func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(typ, method string) bool, answer func([]byte, error)) (cancel func(), err error) {
 	head, a, err := wire.ParseOne[*core.Ask](payload)
 	if err != nil {
@@ -151,15 +159,15 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 	return nil, nil
 }
 
-// validateClientRequest returns why a client may not send a message, or nil. Clients are not handlers, for which
-// others wait. Of the methods and types of the engine, they need only the parts of streams and
-// what watchers send.
+// validateClientRequest rejects messages that clients may not send. A client is not an actor's
+// handler, so its message must have an empty call path. Internal types and methods, whose names
+// begin with "@", are allowed only for streams and watches.
 func validateClientRequest(a *core.Ask) error {
 	of, watches := feeds.Watching(&a.Request)
 	switch {
 	case len(a.Path) > 0:
 		return fmt.Errorf("a client's message to %s names %d handlers that wait for it", a.Key, len(a.Path))
-	case a.Key.Type == "" || a.Method == "": // the check of permissions takes these for any type or method
+	case a.Key.Type == "" || a.Method == "": // the permission check would treat these as wildcards
 		return fmt.Errorf("a client's message to %s names no type or no method", a.Key)
 	case watches && of.Type != "" && !strings.HasPrefix(of.Type, "@"):
 		return nil
@@ -171,8 +179,9 @@ func validateClientRequest(a *core.Ask) error {
 	return nil
 }
 
-// placement returns what a client needs of the placement, as soon as that is newer than what the
-// client has. If there is none for a while, the answer is empty.
+// placement serves a client's long poll for the placement. It returns the client's view of the
+// placement as soon as there is a newer one that differs from what the client has. After
+// remote.Wait without one, it returns an empty answer.
 func (c *clients) placement(ctx context.Context, payload []byte) ([]byte, error) {
 	seen, err := remote.ParseSeen(payload)
 	if err != nil {
@@ -183,7 +192,7 @@ func (c *clients) placement(ctx context.Context, payload []byte) ([]byte, error)
 	w := c.Coordinator.Watch()
 	defer w.Close()
 	for {
-		// Until the log lists this start of the member, its placement may be an old one.
+		// Until the local Raft log lists this start of the member, its placement may be stale.
 		if p := c.latest(); p.Revision > seen.Revision && c.registered() {
 			v, err := c.show(p)
 			if err != nil || v.Sum != seen.Sum {
@@ -198,7 +207,8 @@ func (c *clients) placement(ctx context.Context, payload []byte) ([]byte, error)
 	}
 }
 
-// show returns the view of a placement. Many clients ask for the same one.
+// show returns the clients' view of p. It caches the last view, because many clients ask for the
+// same one.
 func (c *clients) show(p *membership.Placement) (*remote.View, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -13,8 +13,8 @@ import (
 	"chainmail/ring"
 )
 
-// RingDigests computes the digests of placements' rings. It keeps the last digest, because building
-// a ring takes some milliseconds.
+// RingDigests computes the digest of a placement's rings. It caches the last result, because
+// building a ring takes several milliseconds.
 type RingDigests struct {
 	mu   sync.Mutex
 	last *membership.Placement
@@ -48,14 +48,14 @@ func ringDigest(p *membership.Placement) (sum uint64) {
 	return sum
 }
 
-// sentDigest returns the digest of a placement in the form in which members send it to each other.
+// sentDigest returns the SHA-256 of a placement in the wire encoding that members send each other.
 func sentDigest(v *core.Placement) []byte {
 	sum := sha256.Sum256(wire.Append(nil, []core.Message{{Body: &core.NewPlacement{Placement: v}}}, 0))
 	return sum[:]
 }
 
-// PlacementDigest returns the sentDigest of a placement from the log. Before the cluster is formed,
-// it returns nil.
+// PlacementDigest returns the SHA-256 of the wire encoding of p, with which members verify a
+// placement that they did not get from the Raft log. Before the cluster is formed, it returns nil.
 func PlacementDigest(p *membership.Placement) []byte {
 	if v := bridge.Placement(p); v != nil {
 		return sentDigest(v)

@@ -16,43 +16,43 @@ import (
 	"chainmail/transport"
 )
 
-// Config describes one start of a member.
+// Config is the configuration of one start of a member, that is, of one process.
 type Config struct {
 	ID, Address string
-	ClusterID   string // the cluster that the member's data belongs to; "": it has none
+	ClusterID   string // cluster that the member's data belongs to, or "" if none yet
 	Incarnation uint64
-	Starts      []uint64                           // random numbers of the incarnation's starts; the present start is last
+	Starts      []uint64                           // random IDs of this incarnation's starts; the current one is last
 	DataDir     string                             // "": nothing is kept on disk
-	DownAfter   time.Duration                      // after this silence a member counts as lost
-	Digest      func(*membership.Placement) uint64 // of a placement's rings
+	DownAfter   time.Duration                      // heartbeat timeout of the failure detector
+	Digest      func(*membership.Placement) uint64 // returns the digest of a placement's rings
 	Logger      hclog.Logger
 }
 
-// StartNumber returns the random number of the present start.
+// StartNumber returns the random ID of the current start of the member.
 func (c *Config) StartNumber() uint64 { return c.Starts[len(c.Starts)-1] }
 
-// Parts are the other parts of the member.
+// Parts holds the components and callbacks that the rest of the node provides to this package.
 type Parts struct {
 	Coordinator *coordinator.Coordinator
 	Engine      *engine.Engine
 	Host        *actor.Host
-	Watch       *stall.Watch                                    // operations that may hang
-	Bind        func(ctx context.Context, cluster string) error // ties the store of copies to a cluster; nil: copies are in memory only
+	Watch       *stall.Watch                                    // tracks operations that may hang
+	Bind        func(ctx context.Context, cluster string) error // binds the store to a cluster; nil if copies are kept only in memory
 
-	Changed     func()                                                                // is told that the log has a new placement
-	Answer      func(ctx context.Context, kind uint8, payload []byte) ([]byte, error) // answers requests that are not the log's
+	Changed     func()                                                                // called when the Raft log has a new placement
+	Answer      func(ctx context.Context, kind uint8, payload []byte) ([]byte, error) // handles the requests that are not for the coordinator
 	Begin       func(engine.Call, time.Duration, func(core.Result)) (cancel func())   // see calls.Caller
 	Pass        func(engine.Call, time.Duration, func()) core.Result                  // see calls.Caller
-	AllowClient func(certificate, token string) func(typ, method string) bool         // returns what a client may call, nil for nothing; nil: clients may call everything
-	Limits      func() core.Limits                                                    // of the engine, with defaults
+	AllowClient func(certificate, token string) func(typ, method string) bool         // returns a client's permission check, or nil to deny it; if unset, all is allowed
+	Limits      func() core.Limits                                                    // returns the engine's limits, with defaults applied
 	Closing     func() bool                                                           // reports whether new calls are refused
-	Overloaded  func(to core.Key, method string) string                               // returns why this member cannot take a caller's message now, or ""
-	OnRemoved   func(context.Context)                                                 // called before this member leaves the cluster; nil: nothing
+	Overloaded  func(to core.Key, method string) string                               // returns the reason to refuse a call now, or ""
+	OnRemoved   func(context.Context)                                                 // called before this member leaves the cluster; may be nil
 	Abort       func() error                                                          // stops the member as a crash would
 }
 
-// env is shared by all roles: the description of this start, the other parts of the member, and
-// its life.
+// env is the state that all components of Self share: the configuration, the other parts of the
+// node, and the context and wait group of their goroutines.
 type env struct {
 	Config
 	Parts     // set before opened is closed
@@ -62,7 +62,7 @@ type env struct {
 	wg        sync.WaitGroup
 }
 
-// isOpen reports whether the other parts of the member are open.
+// isOpen reports whether Start has been called, so that Parts and ctx may be used.
 func (e *env) isOpen() bool {
 	select {
 	case <-e.opened:
@@ -72,7 +72,7 @@ func (e *env) isOpen() bool {
 	}
 }
 
-// is reports whether m, an entry of a placement, shows this start of this member.
+// is reports whether the placement entry m has this member's current incarnation and start.
 func (e *env) is(m membership.Member) bool {
 	return m.Incarnation == e.Incarnation && m.Start == e.StartNumber()
 }

@@ -17,22 +17,22 @@ type follower struct {
 	reach     *reach
 	entrance  *entrance
 	leaver    *leaver
-	bound     string // the cluster that the store belongs to
+	bound     string // ID of the cluster that the store is bound to
 }
 
-// run passes every new placement to the parts that need it. It starts depart when this member
-// may leave the cluster.
+// run applies each new placement, from the Raft log or directly from the leader, until the member
+// stops. It starts leaver.depart when this member may leave the cluster.
 func (f *follower) run() {
 	w := f.Coordinator.Watch()
 	defer w.Close()
 	var last *membership.Placement
-	// placed: this member was on the ring at some time. leaves: it was told to leave.
+	// placed records that this member has been on the ring, and leaves that Leave was called.
 	placed, leaves := false, false
 	note := func(p *membership.Placement) {
-		m, _ := p.Member(f.ID) // a placement from before this run lists another incarnation, or none
+		m, _ := p.Member(f.ID) // an old placement may list another incarnation, or none
 		if !placed && p.Places(f.ID) && m.Incarnation == f.Incarnation {
 			placed = true
-			f.entrance.stop() // the member has its place back; if a change removes it now, it must stay out
+			f.entrance.stop() // stop rejoining: if a change removes the member from now on, it must stay out
 			f.notePlaced()
 		}
 	}
@@ -50,7 +50,7 @@ func (f *follower) run() {
 			if last == nil || p.Revision > last.Revision {
 				f.place(last, p)
 				last = p
-				note(p) // by the time the log arrives here, a change may have removed the member again
+				note(p) // by the time the Raft log catches up, a change may have removed the member again
 			}
 		case <-f.leaver.leaves:
 			leaves = true
@@ -60,7 +60,8 @@ func (f *follower) run() {
 		if last == nil {
 			continue
 		}
-		// A placement from before this member came on the ring does not show that it was removed.
+		// Absence from a placement means removal only if this member was on the ring at or before
+		// that revision.
 		seated := f.seated.Load()
 		wasPlaced := placed || seated != 0 && seated <= last.Revision
 		if f.leaver.goes(last, wasPlaced, leaves) && f.leaver.departing.CompareAndSwap(false, true) {
@@ -91,11 +92,11 @@ func (f *follower) place(last, p *membership.Placement) {
 	f.identity.Store(&id)
 	f.Engine.SetPlacement(bridge.Placement(p), f.Coordinator.IsLeader())
 	f.reach.watch(p)
-	f.learned(p.Revision) // last, because others rely on a member that tells this revision to watch all members in it
+	f.learned(p.Revision) // must be last: peers assume that a member reporting this revision monitors all its members
 }
 
-// bind ties the member and its store to the cluster of a placement. If that fails, it stops the
-// member before it answers any call.
+// bind binds the coordinator and the store to the given cluster ID, and reports whether it
+// succeeded. On failure it stops the member, before the member has answered any call.
 func (f *follower) bind(cluster string) bool {
 	if cluster == "" || f.bound == cluster {
 		return true
@@ -114,7 +115,7 @@ func (f *follower) bind(cluster string) bool {
 	return true
 }
 
-// WantPlacement passes the newest placement of the local log to the engine again.
+// WantPlacement passes the newest placement in the local Raft log to the engine again.
 func (f *follower) WantPlacement() {
 	f.Engine.SetPlacement(bridge.Placement(f.Coordinator.Placement()), f.Coordinator.IsLeader())
 }

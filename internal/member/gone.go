@@ -8,12 +8,12 @@ const (
 	// goneFor is how long this member keeps the address of a member that the placement no longer
 	// lists. The other member may still wait for answers.
 	goneFor = time.Minute
-	// goneEvery is how often pruneRemovedMembers looks for such members.
+	// goneEvery is how often pruneRemovedMembers checks for members that are no longer listed.
 	goneEvery = 15 * time.Second
 )
 
-// pruneRemovedMembers drops what this member keeps for members that have left the cluster: their addresses,
-// their connections, and the goroutines of these connections.
+// pruneRemovedMembers periodically releases the state for members that left the cluster at least
+// goneFor ago: their addresses, their connections, and the goroutines of those connections.
 func (f *follower) pruneRemovedMembers() {
 	tick := time.NewTicker(goneEvery)
 	defer tick.Stop()
@@ -25,7 +25,7 @@ func (f *follower) pruneRemovedMembers() {
 			return
 		}
 		for id := range *f.places.Load() {
-			if f.lists(id) { // not only the own log, which stands still without a link to the leader
+			if f.lists(id) { // also checks placements from peers: the local Raft log stalls without the leader
 				delete(since, id)
 				continue
 			}
@@ -45,8 +45,9 @@ func (f *follower) pruneRemovedMembers() {
 	}
 }
 
-// dropUnlisted closes the connections of members that have left, on which they could still send
-// copies of keys. It spares the members in since, which may still wait for answers.
+// dropUnlisted closes the connections of members that have left, so that they cannot send copies
+// of keys any more. It skips the members in since, which left recently and may still wait for
+// answers.
 func (f *follower) dropUnlisted(since map[string]time.Time) {
 	f.Transport.DropUnlisted(func(id string) bool { return since[id].IsZero() && !f.lists(id) })
 }

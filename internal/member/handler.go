@@ -14,14 +14,14 @@ import (
 	"chainmail/transport"
 )
 
-// handler receives messages and requests of other members from the transport.
+// handler implements transport.Handler. It receives the messages and requests of other members.
 type handler struct {
 	*carrier
 	unproven *unproven
 }
 
-// arrivals are the messages of a frame that is being handled, and the answers that need no engine.
-// Their memory is used again.
+// arrivals is the pooled scratch space for handling one frame: its decoded messages, and the
+// answers that were produced without the engine.
 type arrivals struct {
 	all, answers []core.Message
 	version      uint64 // of this member's placement
@@ -29,7 +29,7 @@ type arrivals struct {
 
 var incoming = sync.Pool{New: func() any { return &arrivals{} }}
 
-// free forgets the messages and returns their memory.
+// free clears x and returns it to the pool.
 func (x *arrivals) free() {
 	clear(x.all)
 	clear(x.answers)
@@ -52,7 +52,7 @@ func (h *handler) OnFrame(from transport.Peer, _ transport.Lane, _ uint8, payloa
 		h.dropped(from, err)
 		return
 	}
-	head := &x.all[0] // the same for all
+	head := &x.all[0] // all messages of a frame have the same From, To and Sent
 	if head.From != from.Member || head.To != h.ID {
 		h.dropped(from, fmt.Errorf("it is from %q to %q", head.From, head.To))
 		return
@@ -72,8 +72,9 @@ func (h *handler) OnFrame(from transport.Peer, _ transport.Lane, _ uint8, payloa
 	}
 }
 
-// forEngine handles the messages of x that need no engine, and returns the others. If a query ends
-// this goroutine, they are all lost. The connection is then closed, so that their callers ask again.
+// forEngine handles the messages in x that bypass the engine, and returns the others. A local read
+// runs actor code on this goroutine. If that code exits the goroutine (runtime.Goexit), all
+// messages of the frame are lost, so forEngine closes the connection to make their callers retry.
 func (h *handler) forEngine(from transport.Peer, now core.Time, late time.Duration, x *arrivals) []core.Message {
 	rest, i := 0, 0
 	defer func() {
@@ -93,8 +94,9 @@ func (h *handler) forEngine(from transport.Peer, now core.Time, late time.Durati
 	return x.all[:rest]
 }
 
-// handled takes a message that is not for the engine. It reports whether the message was of this
-// kind. Answers go to x.
+// handled handles m if it should not go straight to the engine, and reports whether it did. That
+// applies to a placement that needs verification, a local read, and a call refused because of
+// overload. Answers are appended to x.answers.
 func (h *handler) handled(m *core.Message, now core.Time, late time.Duration, x *arrivals) bool {
 	a, ok := m.Body.(*core.Ask)
 	if !ok {
@@ -109,8 +111,8 @@ func (h *handler) handled(m *core.Message, now core.Time, late time.Duration, x 
 	return h.overloaded(m, x)
 }
 
-// overloaded refuses a caller's message if this member cannot take it now. It reports whether it
-// has done so. A message of a handler is not refused, because others wait for that handler.
+// overloaded refuses the call m if this member is overloaded, and reports whether it did. Calls
+// made by an actor's handler are never refused, because other calls are waiting for that handler.
 func (h *handler) overloaded(m *core.Message, x *arrivals) bool {
 	a, ok := m.Body.(*core.Ask)
 	if !ok || a.ID == 0 || len(a.Path) > 0 {
@@ -123,7 +125,7 @@ func (h *handler) overloaded(m *core.Message, x *arrivals) bool {
 	return why != ""
 }
 
-// refuse tells a caller that its message was not run.
+// refuse answers the call m with CodeOverloaded, which tells the caller that it has not run.
 func (h *handler) refuse(m *core.Message, why string, x *arrivals) {
 	if a, ok := m.Body.(*core.Ask); ok {
 		h.reply(m, &core.Answer{ID: a.ID, Result: core.Result{Code: core.CodeOverloaded, Text: why, Version: x.version}}, x)
@@ -135,15 +137,15 @@ func (h *handler) reply(m *core.Message, a *core.Answer, x *arrivals) {
 	x.answers = append(x.answers, core.Message{From: h.ID, To: m.From, FromInc: h.Incarnation, Version: x.version, Shard: m.Shard, Body: a})
 }
 
-// OnRequest answers a request of another member. A member that the log does not list may only send
-// requests that are needed to join.
+// OnRequest answers a request from another member. A member that is not listed in the placement
+// may only send the requests that are needed to join.
 func (h *handler) OnRequest(ctx context.Context, from transport.Peer, kind uint8, payload []byte) ([]byte, error) {
 	select {
 	case <-h.opened:
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	if kind == coordinator.KindPass && !h.registered() { // this member cannot know yet which members to trust
+	if kind == coordinator.KindPass && !h.registered() { // this member's view of the membership may still be stale
 		return nil, fmt.Errorf("request to pass on of member %s: %w", from.Member, coordinator.ErrNoLeader)
 	}
 	if kind >= coordinator.KindPropose && kind < coordinator.KindLast {
@@ -177,10 +179,10 @@ func (h *handler) diverged() {
 
 // Admit returns an error if a connection of another member must be refused:
 //   - Incarnations that were removed are refused.
-//   - A member that the log does not list can only open the connections that it needs to join.
+//   - A member that the placement does not list may only open the connections needed to join.
 //     Otherwise a removed member could continue with a new incarnation.
-//   - While this member itself joins, it accepts no messages for its engine, because it cannot know
-//     yet which members were removed.
+//   - While this member itself joins, it accepts no messages for its engine, because it cannot
+//     know yet which members were removed.
 func (h *handler) Admit(peer transport.Identity, class transport.Class) error {
 	early := class == transport.ClassControl || class == transport.ClassRaft
 	if !early && (!h.isOpen() || h.latest().ClusterID == "") {
@@ -195,7 +197,7 @@ func (h *handler) Admit(peer transport.Identity, class transport.Class) error {
 			return fmt.Errorf("member %s, incarnation %x, version %d: %w", peer.Member, peer.Incarnation, p.Version, transport.ErrRemoved)
 		}
 	}
-	latest := h.latest() // read once, because the list counts only if this member is in it
+	latest := h.latest() // read once: its member list is valid only if it also lists this member
 	// The coordinator checks Raft connections itself.
 	if !early && !h.listsAt(latest, peer.Member) {
 		return fmt.Errorf("member %s, version %d: %w", peer.Member, p.Version, transport.ErrUnlisted)
@@ -203,7 +205,7 @@ func (h *handler) Admit(peer transport.Identity, class transport.Class) error {
 	if class >= transport.ClassMessages && class <= transport.ClassBulk && !h.joined(latest) {
 		return fmt.Errorf("member %s takes no messages yet, version %d: %w", h.ID, p.Version, transport.ErrUnlisted)
 	}
-	if class == transport.ClassMessages { // so that even the first message has something to be compared with
+	if class == transport.ClassMessages { // take a clock baseline, so that the delay of the first message can be measured
 		h.late.of(peer.Member, peer.Start, core.Time(peer.Clock), h.Engine.Now())
 	}
 	return nil

@@ -13,7 +13,8 @@ import (
 // ChangeOption is an option for the change that JoinRing or Leave submits.
 type ChangeOption func(*coordinator.ChangeRequest)
 
-// AllowMissingTypes lets a member enter although it lacks actor types that other members have.
+// AllowMissingTypes lets a member join the ring although it lacks actor types that other members
+// have.
 func AllowMissingTypes(q *coordinator.ChangeRequest) { q.AllowMissingTypes = true }
 
 // entrance puts this member on the ring.
@@ -33,7 +34,7 @@ func (e *entrance) JoinRing(ctx context.Context, opts ...ChangeOption) error {
 	for {
 		p := e.Coordinator.Placement()
 		listed, err := false, sent.failed(p, e.ID)
-		if m, ok := p.Member(e.ID); ok && m.Incarnation == e.Incarnation { // otherwise the placement is from an earlier run of this member
+		if m, ok := p.Member(e.ID); ok && m.Incarnation == e.Incarnation { // otherwise the placement predates this incarnation
 			listed = true
 			if membership.In(p.Base, e.ID) {
 				return e.checks.WaitReady(ctx)
@@ -46,7 +47,7 @@ func (e *entrance) JoinRing(ctx context.Context, opts ...ChangeOption) error {
 			return fmt.Errorf("enter as member %s: %w", e.ID, err)
 		}
 		select {
-		case <-w.C(): // everything that JoinRing waits for shows in a placement
+		case <-w.C(): // every event that JoinRing waits for produces a new placement
 		case <-e.registrar.removed:
 			return e.registrar.banned
 		case <-e.ctx.Done():
@@ -90,7 +91,7 @@ func (e *entrance) submitEntry(ctx context.Context, opts []ChangeOption) (entry,
 	var r *coordinator.Refusal
 	switch {
 	case errors.As(err, &r) && (r.Code == membership.CodeRunning || r.Code == membership.CodeNotReady):
-		return entry{}, nil // Enter tries again at the next placement
+		return entry{}, nil // JoinRing retries at the next placement
 	case errors.As(err, &r) && r.Code == membership.CodeInvalid:
 		return entry{refused: r}, nil
 	}

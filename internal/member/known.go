@@ -12,17 +12,17 @@ import (
 	"chainmail/transport"
 )
 
-// known is what this member knows about its cluster. The log is not the only source: a leader and
-// other members may send a newer placement first.
+// known is this member's view of its cluster. The local Raft log is not the only source: the
+// leader or another member may send a newer placement before Raft delivers it.
 type known struct {
 	*env
 	cluster  atomic.Pointer[string]               // the ID of the cluster that this member is bound to
 	identity atomic.Pointer[transport.Identity]   // the fields that depend on the placement
 	places   atomic.Pointer[map[string]string]    // member -> address
-	newest   atomic.Pointer[membership.Placement] // the last placement that follow has applied
-	shown    atomic.Pointer[core.Placement]       // the newest placement that another member sent and that was proven
-	seated   atomic.Uint64                        // first revision shown to place this member
-	revision atomic.Uint64                        // of the newest placement received, from the log or from another member
+	newest   atomic.Pointer[membership.Placement] // the last placement that the follower has applied
+	shown    atomic.Pointer[core.Placement]       // the newest verified placement sent by another member
+	seated   atomic.Uint64                        // revision of the first such placement with this member on the ring, or 0
+	revision atomic.Uint64                        // highest placement revision received, from Raft or from another member
 }
 
 func newKnown(e *env) *known {
@@ -33,7 +33,7 @@ func newKnown(e *env) *known {
 	return k
 }
 
-// Identity returns what this member shows to others when they connect.
+// Identity returns the identity that this member sends in transport handshakes.
 func (k *known) Identity() transport.Identity {
 	id := *k.identity.Load()
 	id.ClusterID, id.Member, id.Incarnation, id.Start = *k.cluster.Load(), k.ID, k.Incarnation, k.StartNumber()
@@ -55,8 +55,8 @@ func (k *known) resolve(member string) (addr string, ok bool) {
 	return addr, ok
 }
 
-// latest returns the newest placement that this member uses. For some seconds after a start, this
-// may be a placement from the leader that is newer than the member's own log.
+// latest returns the newest placement that this member uses. For a few seconds after a start, this
+// may be a placement fetched from the leader that is ahead of the local Raft log.
 func (k *known) latest() *membership.Placement {
 	p := k.Coordinator.Placement()
 	if q := k.newest.Load(); q != nil && q.Revision > p.Revision {
@@ -65,8 +65,9 @@ func (k *known) latest() *membership.Placement {
 	return p
 }
 
-// Seen returns the newest placement that this member has received, if it is newer than p, and nil
-// otherwise. The leader sends each stage of a change directly, so the engine may know more than the log.
+// Seen returns the newest placement that this member has received if it is newer than p, and nil
+// otherwise. The leader sends each stage of a change directly to the engines, so the engine may be
+// ahead of the local Raft log.
 func (k *known) Seen(ctx context.Context, p *membership.Placement) *membership.Placement {
 	if !k.isOpen() {
 		return nil
@@ -75,7 +76,7 @@ func (k *known) Seen(ctx context.Context, p *membership.Placement) *membership.P
 	if q := k.latest(); q.Revision > p.Revision {
 		newest = q
 	}
-	for shard := range core.Shards { // they may use a new placement at different times
+	for shard := range core.Shards { // shards may switch to a new placement at different times
 		var v *core.Placement
 		if err := k.Engine.Do(ctx, shard, func(c *core.Core) { v = c.Placement() }); err == nil && v != nil && v.Revision > newest.Revision {
 			q := bridge.Seen(*newest, v)
@@ -88,15 +89,16 @@ func (k *known) Seen(ctx context.Context, p *membership.Placement) *membership.P
 	return newest
 }
 
-// learned records the revision of a placement that this member has received.
+// learned raises k.revision to the revision of a placement that this member has received.
 func (k *known) learned(revision uint64) {
 	for old := k.revision.Load(); old < revision && !k.revision.CompareAndSwap(old, revision); {
 		old = k.revision.Load()
 	}
 }
 
-// locate changes the addresses at which other members are found. Members that have left stay in the
-// list for a while (see pruneRemovedMembers), because they may still wait for answers.
+// locate applies change to a copy of the address table and swaps the copy in. change may be called
+// more than once. Members that have left stay in the table for a while (see pruneRemovedMembers),
+// because they may still wait for answers.
 func (k *known) locate(change func(places map[string]string)) {
 	for {
 		old := k.places.Load()
@@ -108,9 +110,9 @@ func (k *known) locate(change func(places map[string]string)) {
 	}
 }
 
-// meet records the addresses of the members in a placement that another member has sent. The engine
-// uses that placement immediately. Without the addresses, its messages to new members would be lost
-// until this member's own log lists them.
+// meet adds the unknown addresses from a placement that another member has sent. The engine uses
+// that placement immediately. Without the addresses, its messages to new members would be lost
+// until the local Raft log lists them.
 func (k *known) meet(v *core.Placement) {
 	places := *k.places.Load()
 	unknown := func(m core.MemberInfo) bool { return m.Address != "" && places[m.ID] == "" }
@@ -126,18 +128,18 @@ func (k *known) meet(v *core.Placement) {
 	})
 }
 
-// serves reports whether this member may own keys. Until the log lists this start of the member, it
-// answers no calls.
+// serves reports whether this member may own keys. It answers no calls until the latest placement
+// lists its current start.
 func (k *known) serves() bool { return k.listedBy(k.latest()) }
 
-// listedBy reports whether a placement lists this start of the member.
+// listedBy reports whether p lists this member with its current incarnation and start.
 func (k *known) listedBy(p *membership.Placement) bool {
 	m, ok := p.Member(k.ID)
 	return ok && k.is(m)
 }
 
-// lists reports whether the newest placement that this member knows lists another member. Without
-// any placement this member cannot tell, and lists returns true.
+// lists reports whether member id is in the latest placement, or in a newer one that another
+// member has sent. Before this member has any placement it cannot tell, and lists returns true.
 func (k *known) lists(id string) bool { return k.listsAt(k.latest(), id) }
 
 // listsAt is like lists, for a placement that latest has returned.
@@ -153,15 +155,16 @@ func (k *known) listsAt(p *membership.Placement, id string) bool {
 	return ok
 }
 
-// joined reports whether a placement lists this member's incarnation. An earlier placement may list
-// members that were removed long ago, because a joining member reads the log from the beginning.
+// joined reports whether p lists this member's current incarnation. A joining member replays the
+// Raft log from the beginning, so a placement from before that point may list members that were
+// removed long ago.
 func (k *known) joined(p *membership.Placement) bool {
 	m, _ := p.Member(k.ID)
 	return m.Incarnation == k.Incarnation
 }
 
-// registered reports whether this member's own log lists this start of the member. Before that,
-// this member must not trust the members in its log, for the reason that joined gives.
+// registered reports whether the local Raft log lists this member's current start. Until then the
+// Raft log may still be catching up, and its member list must not be trusted; see joined.
 func (k *known) registered() bool { return k.listedBy(k.Coordinator.Placement()) }
 
 // Trusts reports whether this member is certain that another member is part of the cluster now.

@@ -8,50 +8,52 @@ import (
 	"chainmail/engine/core"
 )
 
-// lateness measures how much longer a message was on its way than the quickest messages from the
-// same sender. The clocks of members need not agree. Each message carries the time at its sender,
-// and the receiver subtracts that from its own time. The smallest difference of the last seconds
-// belongs to a message that did not wait. If a message has a larger difference, it has waited for
-// the rest of the time, in queues or in a broken network.
+// lateness measures the extra delay of a message: how much longer it was in transit than the
+// fastest recent message from the same sender. It needs no synchronized clocks. Each message
+// carries the sender's time, and the receiver subtracts that from its own time to get an offset.
+// The smallest recent offset belongs to a message that was not delayed. Anything above that
+// minimum is time spent in queues or in a network outage.
 //
-// Without this, an old request that is delivered when the network works again would look new. It
-// may have been repeated, taken effect and been forgotten meanwhile, and would then run twice.
+// Without this, an old request that is delivered after an outage would look new. Meanwhile a retry
+// of it may have run, and its entry in the dedup table may have expired. The request would then
+// run twice.
 type lateness struct {
 	mu    sync.Mutex
 	peers map[string]*distance
 }
 
-// distance is what this member knows about the difference between a sender's clock and its own.
+// distance tracks the minimum offset (receive time minus send time) of one sender's messages.
 type distance struct {
-	start   uint64       // of the sender's process; each start has a clock of its own
-	minimum [2]core.Time // smallest difference after since, and in the period before
-	since   core.Time    // when the present period began
+	start   uint64       // identifies the sender's process; each process has its own clock
+	minimum [2]core.Time // smallest offset in the current and in the previous period
+	since   core.Time    // when the current period began
 	at      core.Time    // when the last message arrived
 }
 
 const (
-	// clockDrift is the largest drift between two clocks: one part in clockDrift of the time that
-	// passes. The smallest distance grows by that much.
+	// clockDrift bounds the assumed drift between two clocks to 1/clockDrift of the elapsed time.
+	// The minimum offset is raised at that rate.
 	clockDrift = 10000
-	// distanceEvery is how often a new search for the smallest distance begins. An old value may be
-	// wrong, because clocks stand still while a machine sleeps.
+	// distanceEvery is the length of a period over which the minimum offset is taken. Old minimums
+	// must expire, because a monotonic clock stops while its machine is suspended.
 	distanceEvery = core.Time(10 * time.Second)
-	// lateNoticed is the smallest delay that shortens a deadline. Smaller delays are normal on busy
-	// machines. The age of a request follows a rule of its own: see core.Ask.Delayed.
+	// lateNoticed is the delay above which a message's deadline is shortened. Smaller delays are
+	// normal on busy machines. The age of a request is adjusted separately; see core.Ask.Delayed.
 	lateNoticed = 100 * time.Millisecond
 
 	unknownDistance = core.Time(math.MaxInt64 / 2)
 )
 
-// remove drops what is known of a member.
+// remove deletes the clock state for member.
 func (l *lateness) remove(member string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.peers, member)
 }
 
-// of returns how late a message is. sent is the time at the sender when the message was sent, and
-// now is the time at this member.
+// of records a message from member and returns its extra delay. start identifies the sender's
+// process, sent is the send time on the sender's clock, and now is the time on this member's
+// clock.
 func (l *lateness) of(member string, start uint64, sent, now core.Time) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -66,12 +68,12 @@ func (l *lateness) of(member string, start uint64, sent, now core.Time) time.Dur
 	return p.late(sent, now)
 }
 
-// newDistance begins with the first message of a sender.
+// newDistance returns a distance whose baseline is the first message from a sender.
 func newDistance(start uint64, sent, now core.Time) *distance {
 	return &distance{start, [2]core.Time{now - sent, unknownDistance}, now, now}
 }
 
-// late returns how late a further message is.
+// late records another message and returns its extra delay.
 func (p *distance) late(sent, now core.Time) time.Duration {
 	d, drift := now-sent, (now-p.at)/clockDrift
 	p.minimum[0], p.minimum[1], p.at = p.minimum[0]+drift, p.minimum[1]+drift, now
@@ -83,8 +85,8 @@ func (p *distance) late(sent, now core.Time) time.Duration {
 	return time.Duration(max(late, 0))
 }
 
-// aged corrects the times in a message that arrives late. The caller's deadline is earlier than the
-// message says, and the request may be older.
+// aged adjusts a call that was delayed in transit by late. It moves the deadline earlier and
+// increases the age of the request.
 func aged(a *core.Ask, late time.Duration) {
 	if late > lateNoticed {
 		a.Deadline -= core.Time(late)

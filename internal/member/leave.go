@@ -21,13 +21,14 @@ type leaver struct {
 	registrar *registrar
 	carrier   *carrier
 	entrance  *entrance
-	leaves    chan struct{} // Leave tells the follower; capacity 1, because one message is enough
+	leaves    chan struct{} // signals the follower that Leave was called; capacity 1
 	departing atomic.Bool
 }
 
-// goes reports whether this member may leave the cluster now. A member that a change removed leaves
-// by itself. A standby member leaves only when it is told to. So does a member that was to be added
-// to the ring by a change that was aborted.
+// goes reports whether this member should depart from the cluster now. placed is whether it has
+// been on the ring, and leaves whether Leave was called. A member that a change has removed from
+// the ring departs automatically. A standby departs only after Leave. So does a member whose join
+// was aborted.
 func (l *leaver) goes(p *membership.Placement, placed, leaves bool) bool {
 	if p.Places(l.ID) || p.Running != nil {
 		return false
@@ -37,8 +38,8 @@ func (l *leaver) goes(p *membership.Placement, placed, leaves bool) bool {
 	return placed && (mine && m.Removed || !listed) || leaves && mine
 }
 
-// depart hands all copies over after this member was removed from the ring. Then it asks the leader
-// to take the member out of the log.
+// depart hands over all copies after this member was removed from the ring. Then it asks the
+// leader to remove the member from the cluster.
 func (l *leaver) depart() {
 	l.Logger.Info("removed from the ring, handing copies over", "member", l.ID)
 	l.Coordinator.StayOut(true)
@@ -58,14 +59,14 @@ func (l *leaver) depart() {
 }
 
 const (
-	// A removed member leaves when no message has arrived for lingerQuiet. Members with an old
-	// placement still send messages here, and these have to be redirected.
+	// lingerQuiet is how long no call must have arrived before a removed member departs. Members
+	// with an old placement still send calls here, and these have to be redirected.
 	lingerQuiet = 250 * time.Millisecond
-	// maxLinger is the longest time that a removed member waits for lingerQuiet without a message.
+	// maxLinger bounds the total wait for such a quiet period.
 	maxLinger = 3 * time.Second
 )
 
-// linger waits until the other members no longer send messages for keys that were here.
+// linger waits until no call has arrived for lingerQuiet, but no longer than maxLinger.
 func (l *leaver) linger() {
 	began := l.Engine.Now()
 	for now := began; now < began.Add(maxLinger); now = l.Engine.Now() {
@@ -107,7 +108,7 @@ func (l *leaver) handOver(ctx context.Context) error {
 	}
 }
 
-// leftNamed is how many of the remaining keys an error names.
+// leftNamed is the maximum number of remaining keys that an error message lists.
 const leftNamed = 5
 
 // left describes the copies and activations that this member has not handed over yet.
@@ -135,7 +136,7 @@ func (l *leaver) leftOrClosed() error {
 
 // Leave takes this member out of the cluster. See Node.Leave.
 func (l *leaver) Leave(ctx context.Context, opts ...ChangeOption) error {
-	l.entrance.stop() // or reenter would put the member back on the ring
+	l.entrance.stop() // otherwise reenter would put the member back on the ring
 	q := coordinator.ChangeRequest{Remove: []string{l.ID}, By: l.ID, Why: "leave"}
 	for _, o := range opts {
 		o(&q)
@@ -185,7 +186,7 @@ func (l *leaver) Leave(ctx context.Context, opts ...ChangeOption) error {
 	}
 	select {
 	case l.leaves <- struct{}{}:
-	default: // follow has the message of an earlier call
+	default: // the signal from an earlier call is still pending
 	}
 	w := l.Coordinator.Watch()
 	defer w.Close()
@@ -194,8 +195,9 @@ func (l *leaver) Leave(ctx context.Context, opts ...ChangeOption) error {
 		case <-l.registrar.removed:
 			return nil
 		case p := <-w.C():
-			// This happens when all members leave at the same time. The last one could only stop,
-			// and no leader is left that could take the others out of the log.
+			// This happens when all members leave at the same time. The last member on the ring
+			// cannot leave, so it has stopped, and no leader remains to remove the others from the
+			// cluster.
 			if !p.Places(l.ID) && allStopped(p) {
 				return fmt.Errorf("leave as member %s: all others have stopped: %w; stop it instead", l.ID, ErrLastMember)
 			}

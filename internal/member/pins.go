@@ -13,13 +13,13 @@ import (
 const (
 	// pinsEvery is how often a member counts its pinned keys.
 	pinsEvery = time.Second
-	// pinsChangeDivisor is how much the number must have changed before it is reported again: by more than
-	// one part in pinsChangeDivisor.
+	// pinsChangeDivisor sets the threshold for reporting a count again: it must have changed by
+	// more than 1/pinsChangeDivisor of the reported value.
 	pinsChangeDivisor = 10
 )
 
-// countPins reports to the log how many pinned keys this member holds. Without that, an operator
-// could remove the member and not know that these keys are lost.
+// countPins periodically records in the Raft log how many pinned keys this member holds. Without
+// that, an operator could remove the member without knowing that these keys will be lost.
 func (r *registrar) countPins() {
 	tick := time.NewTicker(pinsEvery)
 	defer tick.Stop()
@@ -47,7 +47,7 @@ func (r *registrar) countPins() {
 	}
 }
 
-// newPins returns the counts to report: those that differ enough from the counts in the log.
+// newPins returns the counts to report: those that differ enough from the counts in the placement.
 func (r *registrar) newPins(have map[string]int) (out []membership.Pin) {
 	p := r.Coordinator.Placement()
 	if _, listed := p.Member(r.ID); !listed {

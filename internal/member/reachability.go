@@ -12,28 +12,29 @@ import (
 )
 
 const (
-	// heartbeatsPerTimeout is how many heartbeats a member may leave unanswered before it counts as lost. So
-	// the time between two heartbeats is DownAfter / heartbeatsPerTimeout, within the limits below.
+	// heartbeatsPerTimeout is the number of heartbeat intervals in one timeout: the interval is
+	// DownAfter / heartbeatsPerTimeout, clamped to the limits below.
 	heartbeatsPerTimeout = 5
 	maxHeartbeatInterval = 200 * time.Millisecond
 	beatMin              = 10 * time.Millisecond
 )
 
-// reach finds out which members can reach each other. It tells the engine, the coordinator and the
-// other members. It implements transport.HeartbeatHandler and coordinator.Peers.
+// reach runs the failure detector, and passes changes in reachability to the engine, the
+// coordinator and the other members. It implements transport.HeartbeatHandler and
+// coordinator.Peers.
 type reach struct {
 	*known
 	every time.Duration
 
 	mu      sync.Mutex
-	lost    uint64 // how often a member was found gone
+	lost    uint64 // number of times that a member was found gone
 	d       *detector.Detector
-	links   detector.Links       // the links that the engine was told last
+	links   detector.Links       // the links last passed to the engine
 	members []string             // members that get heartbeats
 	gone    map[string]bool      // members that no member reaches
 	apart   map[string]bool      // members that this member does not reach
 	ahead   map[string]time.Time // members with a newer placement than this one, and since when
-	cluster int                  // version of the cluster
+	cluster int                  // cluster version, which selects the format of reports
 
 	unconfirmed []string // see detector.Detector.Unconfirmed
 }
@@ -63,7 +64,7 @@ func (r *reach) run() {
 	}
 }
 
-// hangs tells the other members whether this one hangs and cannot serve.
+// hangs tells the other members whether this member is stalled and cannot serve.
 func (r *reach) hangs(on bool) {
 	r.do(func(time.Time) { r.d.SetHangs(on) })
 	r.Transport.Tell()
@@ -79,7 +80,8 @@ func (r *reach) watch(p *membership.Placement) {
 	}
 	yielding := !r.serves()
 	self, _ := p.Member(r.ID)
-	// Joining the ring does not change this, because a standby must stay ready during the change.
+	// A member that is only joining the ring does not count as unfilled, because a standby must
+	// stay ready during the change.
 	unfilled := len(p.Base) == 0 || self.Refilling && membership.In(p.Base, r.ID)
 	eligible := r.is(self) && self.Phase == membership.Serving && !self.Down && !unfilled
 	r.do(func(now time.Time) {
@@ -95,8 +97,8 @@ func (r *reach) watch(p *membership.Placement) {
 	r.Transport.Watch(ids)
 }
 
-// do runs f, which changes the detector. If that changes which members are reached, do tells the
-// transport, the engine and the coordinator.
+// do calls f with mu held, to update the detector. If reachability changes as a result, do
+// notifies the transport, the engine and the coordinator.
 func (r *reach) do(f func(now time.Time)) {
 	r.mu.Lock()
 	now := time.Now()
@@ -113,8 +115,8 @@ func (r *reach) do(f func(now time.Time)) {
 	}
 }
 
-// review compares the state of the detector with the state that was reported last, and tells the
-// engine of changes. dropped has the members that are no longer reached. The caller holds mu.
+// review compares the detector's state with the state that was last reported, and passes changes
+// to the engine. dropped lists the members that have just become unreachable. The caller holds mu.
 func (r *reach) review() (dropped []string, changed bool) {
 	if !r.isOpen() {
 		return nil, false // the first review after the node is open reports everything
@@ -149,7 +151,7 @@ func (r *reach) Tell() []byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	report := r.d.Report(r.revision.Load())
-	if r.cluster < 2 { // programs that support only version 1 cannot parse the newer fields
+	if r.cluster < 2 { // binaries that support only cluster version 1 cannot parse the newer fields
 		report.Seq = 0
 	}
 	return report.Append(nil)
@@ -178,11 +180,12 @@ func (r *reach) heard(member string, told []byte, note func(*detector.Detector, 
 }
 
 // behindFor is how long another member may have a newer placement before this member asks for it.
-// Usually the log brings the placement sooner.
+// Usually Raft delivers the placement sooner.
 const behindFor = 500 * time.Millisecond
 
-// compare asks another member for its placement if the log does not bring it here. That happens
-// when the leader does not reach this member. The caller holds mu.
+// compare checks the placement revision in a member's heartbeat. If that member has been ahead of
+// this one for behindFor, compare makes the engine fetch its placement. That is needed when the
+// Raft leader cannot reach this member. The caller holds mu.
 func (r *reach) compare(now time.Time, member string, revision uint64) {
 	if revision <= r.revision.Load() || !r.isOpen() {
 		delete(r.ahead, member)
@@ -217,9 +220,9 @@ func (r *reach) Reached(member string) (since time.Time, reached bool) {
 	return r.d.Reached(member)
 }
 
-// Unsure reports whether it is not known yet if this member reaches the start of another member that
-// the placement lists. So a member that has restarted stays down until it has registered. Otherwise
-// its keys would be given back to the process that has ended.
+// Unsure reports whether it is still unknown if this member reaches the process that the placement
+// lists for member. This keeps a restarted member marked as down until its new process has
+// registered. Otherwise its keys would be given back to the process that has exited.
 func (r *reach) Unsure(member string) bool {
 	m, _ := r.latest().Member(member)
 	r.mu.Lock()
@@ -227,15 +230,16 @@ func (r *reach) Unsure(member string) bool {
 	return r.d.Unsure(member, m.Start)
 }
 
-// Apart reports whether this member has found out that it does not reach another member. Before it
-// has checked, Apart returns false.
+// Apart reports whether the failure detector has found member unreachable from this member. It
+// returns false while that is still unknown.
 func (r *reach) Apart(member string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.apart[member]
 }
 
-// Counts returns how many members are gone now, and how often a member was found gone.
+// Counts returns the number of members that are gone now, and the number of times that a member
+// was found gone.
 func (r *reach) Counts() (gone int, lost uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -247,11 +251,11 @@ func (r *reach) Counts() (gone int, lost uint64) {
 	return gone, r.lost
 }
 
-// Links returns the broken links that the engine was told last.
+// Links returns the view of the cluster's connectivity that was last passed to the engine.
 func (r *reach) Links() detector.Links {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.links // without a copy, because the lists in it are never changed
+	return r.links // no copy needed: its slices are never modified
 }
 
 // UnconfirmedBy returns the reachable members that may still send this member's keys to another
@@ -259,5 +263,5 @@ func (r *reach) Links() detector.Links {
 func (r *reach) UnconfirmedBy() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.unconfirmed // without a copy, because the list is never changed
+	return r.unconfirmed // no copy needed: the slice is never modified
 }

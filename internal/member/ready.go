@@ -23,7 +23,7 @@ type Check struct {
 	Why  string `json:"why,omitempty"` // why the condition is not met; empty if OK
 }
 
-// checks finds out whether this member is ready to serve.
+// checks implements the readiness checks of this member.
 type checks struct {
 	*known
 	registrar *registrar
@@ -59,8 +59,8 @@ func (c *checks) Ready(ctx context.Context) []Check {
 		check("leader", st.LeaderID != "" && minority == "", cmp.Or(refused, c.Coordinator.Alone(), minority, "no leader is known")),
 		check("registered", listed && c.is(m) && s.Registered && !c.registrar.isRemoved(), c.unlistedText()),
 		check("engine", err == nil && s.Version >= p.Version, fmt.Sprintf("the engine is at version %d of %d", s.Version, p.Version)),
-		// The member is ready only when the log also shows that it has filled. Until the other
-		// members know that, no other member may be stopped.
+		// The placement, too, must show that this member has finished refilling. Until the other
+		// members know that, it is not safe to stop another member.
 		check("filled", err == nil && (s.Complete && !m.Refilling || !placed) && (placed || len(p.Base) > 0), unfilledText(p)),
 		check("vote", !c.Coordinator.AwaitsVote(), "this member is on the ring and does not vote in the log yet"),
 		check("serving", !m.Down && m.Phase == membership.Serving, fmt.Sprintf("the log lists this member as %s, down %t", m.Phase, m.Down)),
@@ -69,7 +69,7 @@ func (c *checks) Ready(ctx context.Context) []Check {
 	}
 }
 
-// unfilledText returns why this member does not have its ranges.
+// unfilledText returns the reason to report when the "filled" check fails.
 func unfilledText(p *membership.Placement) string {
 	for _, id := range p.Founders {
 		if _, registered := p.Member(id); !registered {
@@ -80,7 +80,7 @@ func unfilledText(p *membership.Placement) string {
 	return "this member is filling its ranges, or the ring is empty"
 }
 
-// unknownText returns why this member knows no cluster.
+// unknownText returns the reason to report when this member does not know its cluster.
 func (c *checks) unknownText(hasState bool, refused string) string {
 	if hasState {
 		return "this member has not read the log yet; " + cmp.Or(refused, "wait a moment")
@@ -88,8 +88,9 @@ func (c *checks) unknownText(hasState bool, refused string) string {
 	return cmp.Or(textOf(c.Coordinator.NotJoined()), "no cluster is known; "+cmp.Or(refused, "join one, or bootstrap a new one"))
 }
 
-// minority returns which voters cannot be reached if the log has no majority without them, and ""
-// otherwise. Raft notices only after a few seconds that there is no leader.
+// minority returns a message that names the unreachable voters if Raft has no quorum without them,
+// and "" otherwise. It uses the failure detector, because Raft takes a few seconds to notice that
+// there is no leader.
 func (c *checks) minority(servers []coordinator.Server) string {
 	voters, lost := 0, []string(nil)
 	for _, s := range servers {
@@ -147,13 +148,13 @@ func (c *checks) unlistedText() string {
 	return "the log does not list this incarnation and start yet"
 }
 
-// lagAllowed is how long the engine may be behind the log before the member reports that it is not
-// ready. The engine gets each step of a change a moment after the log. A load balancer that asks in
-// this moment must not see a member that is not ready.
+// lagAllowed is how long the engine may lag behind the Raft log before the member reports that it
+// is not ready. The engine gets each step of a change slightly after Raft has applied it, and a
+// load balancer's probe must not fail during that gap.
 const lagAllowed = time.Second
 
-// statsAt waits until the engine has reached a version of the placement, for lagAllowed at most,
-// and returns its counts.
+// statsAt waits up to lagAllowed for the engine to reach the given placement version, and returns
+// the engine's statistics.
 func (c *checks) statsAt(ctx context.Context, version uint64) (core.Stats, error) {
 	for began := time.Now(); ; {
 		s, err := c.Engine.Stats(ctx)
@@ -168,11 +169,11 @@ func (c *checks) statsAt(ctx context.Context, version uint64) (core.Stats, error
 	}
 }
 
-// readyEvery is how often a member looks whether it is ready, to log that.
+// readyEvery is how often logReady runs the readiness checks.
 const readyEvery = 2 * time.Second
 
-// logReady logs when this member has become ready, and which check fails when it is not. If that
-// changes all the time, the log gets the last state after some minutes.
+// logReady logs each change of readiness, with the first failing check if the member is not ready.
+// The output is rate-limited: if readiness flaps, the latest state is logged after some minutes.
 func (c *checks) logReady() {
 	limiter := rate.NewLimiter(rate.Every(10*time.Minute), 5)
 	began, logged, last := time.Now(), "starting", ""
@@ -191,7 +192,7 @@ func (c *checks) logReady() {
 				break
 			}
 		}
-		// Something that has failed only once may be over already.
+		// Log a failure only if it is seen twice in a row, because a single one may be transient.
 		if steady := name == last || name == ""; c.ctx.Err() == nil && steady && name != logged && limiter.Allow() {
 			logged = name
 			if name == "" {

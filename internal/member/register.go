@@ -14,16 +14,16 @@ import (
 	"chainmail/internal/bridge"
 )
 
-// registrar tells the log about this member: that it has started, that it serves, that it stops,
-// and what its engine reports.
+// registrar records this member's lifecycle in the Raft log: that it has started, serves or stops.
+// It also submits the engine's reports.
 type registrar struct {
 	*known
-	refusal atomic.Pointer[error]      // why the log refuses to list this start; nil: it does not refuse
+	refusal atomic.Pointer[error]      // why the registration of this start is refused, or nil
 	told    chan *membership.Placement // placements that learn got from the leader, for the follower
 
-	removed     chan struct{} // closed when the cluster has let this member go
+	removed     chan struct{} // closed when this member is no longer part of the cluster
 	removedOnce sync.Once
-	banned      error // set before removed is closed: this incarnation was refused
+	banned      error // set before removed is closed; non-nil if this incarnation is banned
 }
 
 func newRegistrar(k *known) *registrar {
@@ -32,18 +32,19 @@ func newRegistrar(k *known) *registrar {
 
 const (
 	registerTimeout = 2 * time.Second
-	// registerAgain is the first pause after a failed attempt to register. The pauses double up to
+	// registerAgain is the initial backoff after a failed registration. It doubles up to
 	// maxRegisterDelay.
 	registerAgain    = 50 * time.Millisecond
 	maxRegisterDelay = time.Second
-	// servingLook is how long a starting member waits before it checks again whether the log lists
-	// it. The later pauses are longer.
+	// servingLook is the initial interval at which serve checks whether this start is registered.
+	// It doubles up to maxRegisterDelay.
 	servingLook = 20 * time.Millisecond
 )
 
-// register records this start of the member in the log. It does so again whenever the newest
-// placement does not list the start. It also does so when the member has had no leader for long:
-// the member may have been removed while it was away, and then nobody sends it the log any more.
+// register records this start of the member in the Raft log, and does so again whenever the latest
+// placement does not list it. It also registers again after a long time without a leader. That is
+// how a member that was removed while it was offline finds out, because nobody replicates the Raft
+// log to it any more.
 func (r *registrar) register() {
 	w := r.Coordinator.Watch()
 	defer w.Close()
@@ -56,10 +57,11 @@ func (r *registrar) register() {
 		if r.Coordinator.Led() {
 			led = time.Now()
 		}
-		// By then the leader has marked this member as down, so registering does not delay that.
+		// After twice DownAfter, the leader has already marked this member as down, so registering
+		// cannot delay that.
 		alone := time.Since(led) > 2*r.DownAfter
 		if alone {
-			led = time.Now() // wait as long before the next attempt
+			led = time.Now() // wait equally long before the next attempt
 		}
 		m, ok := r.latest().Member(r.ID)
 		if !ok || !r.is(m) || m.Address != r.Address || alone {
@@ -117,9 +119,9 @@ func (r *registrar) register() {
 	}
 }
 
-// serve takes this member's keys back as soon as the member knows that the log lists this start.
-// Until then the other replicas keep the keys, because a member that does not know that it is
-// listed answers no calls.
+// serve moves this member from phase Starting to Serving, which gives it its keys back. It waits
+// until the member has seen a placement that lists this start. Until then the member answers no
+// calls, so the other replicas must keep owning the keys.
 func (r *registrar) serve() {
 	for pause := servingLook; r.ctx.Err() == nil; pause = min(2*pause, maxRegisterDelay) {
 		m, _ := r.latest().Member(r.ID)
@@ -143,8 +145,9 @@ func (r *registrar) serve() {
 	}
 }
 
-// learn asks the leader for the newest placement. Raft would bring it later: it contacts a member
-// that was away for long only every few seconds, and until then this member could not serve.
+// learn fetches the newest placement from the leader. If it lists this start and can be verified,
+// learn passes it to the follower. Raft would deliver it later: the leader retries a member that
+// was offline for long only every few seconds, and until then this member could not serve.
 func (r *registrar) learn() {
 	ctx, done := context.WithTimeout(r.ctx, registerTimeout)
 	defer done()
@@ -161,15 +164,16 @@ func (r *registrar) learn() {
 	}
 }
 
-// stopped records in the log that this start ends, so that the other members need not find it out
-// from missing heartbeats.
+// stopped records in the Raft log that this process is stopping, so that the other members need
+// not wait for a heartbeat timeout.
 func (r *registrar) stopped(ctx context.Context) {
 	if err := r.Coordinator.SetPhase(ctx, r.Incarnation, r.StartNumber(), membership.Stopped); err != nil {
 		r.Logger.Debug("the end of this member is not in the log", "member", r.ID, "error", err)
 	}
 }
 
-// letGo records that the cluster has let this member go. err is the reason if it was refused.
+// letGo marks this member as no longer part of the cluster, and closes the channel of Removed. err
+// is nil if the member has left normally, and otherwise the reason why the cluster refused it.
 func (r *registrar) letGo(err error) {
 	r.removedOnce.Do(func() {
 		r.banned = err
@@ -194,7 +198,7 @@ func (r *registrar) isRemoved() bool {
 // only after the channel of Removed is closed.
 func (r *registrar) RemovedError() error { return r.banned }
 
-// Report passes a report of the engine to the log.
+// Report submits a report of the engine to the Raft log.
 func (r *registrar) Report(ctx context.Context, x core.Report) error {
 	select {
 	case <-r.opened:

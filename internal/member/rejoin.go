@@ -19,8 +19,9 @@ import (
 )
 
 const (
-	// placedFile is a file in the data directory of a member that was on the ring. It holds the
-	// incarnation. When the member starts again, it takes its place on the ring back.
+	// placedFile is the name of a marker file in the data directory. It holds the incarnation with
+	// which the member was last on the ring. A member that finds it at startup rejoins the ring if
+	// necessary.
 	placedFile = "on-ring"
 	// removedWait is the longest time that a starting member waits for others to report whether it
 	// was removed. If all members start at the same time, none of them answers yet.
@@ -29,9 +30,9 @@ const (
 	reenterAgain = time.Second
 )
 
-// WasRemoved reports whether the cluster has removed this member since its last start, or the
-// member has left. saved is the content of its store, and join has addresses at which other members
-// may be found. Call it before Start.
+// WasRemoved asks other members whether this member has left the cluster or was removed since its
+// last start. It returns false if none answers in time. saved is the content of the member's
+// store, and join lists further addresses to ask. Call it before Start.
 func (e *env) WasRemoved(ctx context.Context, join []string, saved *core.Saved) bool {
 	if e.ClusterID == "" || saved == nil || saved.Placement == nil { // without the ID, any cluster could answer
 		return false
@@ -44,10 +45,10 @@ func (e *env) WasRemoved(ctx context.Context, join []string, saved *core.Saved) 
 	return e.unlisted(ctx, slices.Compact(addrs), saved.Placement)
 }
 
-// unlisted asks the members at some addresses, and reports whether they no longer list this
-// incarnation. A member that lists it may not have heard of the removal yet. Therefore unlisted
-// waits for all answers, unless the leader answers or a member knows of the removal. Answers from a
-// placement older than the one that the member has seen do not count.
+// unlisted asks the members at addrs, and reports whether the cluster no longer lists this
+// incarnation. A member that still lists it may not have heard of the removal yet. So unlisted
+// waits up to removedWait for all answers, unless the leader answers or some member knows of the
+// removal. Answers based on a placement older than seen are ignored.
 func (e *env) unlisted(ctx context.Context, addrs []string, seen *core.Placement) bool {
 	ctx, done := context.WithTimeout(ctx, removedWait)
 	defer done()
@@ -106,11 +107,11 @@ func (e *env) notePlaced() {
 	}
 }
 
-// reenter puts this member back on the ring if it was removed while it was away.
+// reenter puts this member back on the ring if it was removed from it while it was offline.
 func (e *entrance) reenter() {
 	for {
 		if e.serves() {
-			err := e.JoinRing(e.entering, AllowMissingTypes) // a restart may be an upgrade to a program without some type
+			err := e.JoinRing(e.entering, AllowMissingTypes) // the restart may be an upgrade to a binary that lacks some type
 			if err == nil || e.entering.Err() != nil {
 				return
 			}

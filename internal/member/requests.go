@@ -10,8 +10,8 @@ import (
 	"chainmail/transport"
 )
 
-// Requests sends requests of the log and of Reporters over a transport. An error that arrives as a
-// code is turned back into the original error.
+// Requests sends the requests of the coordinator and of Reporters over a transport. It converts
+// remote error codes back into the coordinator's errors, so that errors.Is matches them.
 type Requests struct{ Transport *transport.Transport }
 
 func (r Requests) Request(ctx context.Context, addr string, kind uint8, payload []byte) ([]byte, error) {

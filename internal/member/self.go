@@ -1,10 +1,11 @@
-// Package member makes this process a member of its cluster. It registers the member in the log,
-// follows the log, finds out which other members can be reached, and carries messages between their
-// engines. It also brings the member back after a restart, takes it out of the cluster, and stops
-// it if it must not continue.
+// Package member makes this process a member of its cluster. It registers the member in the Raft
+// log, applies new placements, runs the failure detector, and carries messages between the engines
+// of the members. It also rejoins the ring after a restart, leaves the cluster on request, and
+// stops the member after a fatal error.
 //
-// New opens the transport. The log and the engine need the transport, so they are opened next.
-// Start then connects all three. Until Start, the member answers no requests and drops messages.
+// New opens the transport. The caller then opens the coordinator and the engine, which need the
+// transport, and calls Start to connect all three. Until Start, the member answers no requests and
+// drops messages.
 package member
 
 import (
@@ -24,38 +25,39 @@ var (
 	ErrTypes      = errors.New("the actor types differ from the cluster's")
 )
 
-// Self is this process as a member of its cluster. Each role below calls only the roles before it.
+// Self is this process as a member of its cluster. It consists of the embedded components below,
+// each of which calls only those listed before it. It runs these goroutines:
 //
-//	goroutine             started by  ended by
-//	reach.run             Start       the end of ctx
-//	unproven.prove        take        no newer placement, or the end of ctx
-//	registrar.register    Start       the end of ctx
-//	registrar.serve       Start       serving, or the end of ctx
-//	registrar.countPins   Start       the end of ctx
-//	guard.run             Start       a failure, or the end of ctx
-//	entrance.reenter      Start       being on the ring, or the end of ctx
-//	leaver.depart         follower    having left, or the end of ctx
-//	follower.run          Start       the end of ctx
-//	follower.pruneRemovedMembers   Start       the end of ctx
-//	checks.logReady       Start       the end of ctx
+//	goroutine                     started by  ended by
+//	reach.run                     Start       the end of ctx
+//	unproven.prove                take        no newer placement, or the end of ctx
+//	registrar.register            Start       the end of ctx
+//	registrar.serve               Start       serving, or the end of ctx
+//	registrar.countPins           Start       the end of ctx
+//	guard.run                     Start       a failure, or the end of ctx
+//	entrance.reenter              Start       being on the ring, or the end of ctx
+//	leaver.depart                 follower    having left, or the end of ctx
+//	follower.run                  Start       the end of ctx
+//	follower.pruneRemovedMembers  Start       the end of ctx
+//	checks.logReady               Start       the end of ctx
 //
 // Wait waits for all of them.
 type Self struct {
-	*known     // what this member knows about its cluster
-	*reach     // finds out which members can reach each other
+	*known     // this member's view of its cluster
+	*reach     // runs the failure detector
 	*carrier   // sends messages of the engine
 	*handler   // receives messages and requests
-	*clients   // answers programs that are not members
-	*registrar // tells the log about this member
-	*guard     // stops this member if it must not continue
-	*checks    // whether this member is ready to serve
+	*clients   // serves clients
+	*registrar // records this member's lifecycle in the Raft log
+	*guard     // watchdog: reports stalls, and stops this member after a fatal error
+	*checks    // readiness checks
 	*entrance  // puts this member on the ring
 	*leaver    // takes this member out of the cluster
 	*follower  // passes new placements to all of these
 }
 
-// New opens the transport of a member. tc has only the settings of the transport that the member
-// does not provide itself.
+// New creates a member and opens its transport. New fills in the address, logger, identity,
+// resolver, handlers and heartbeat settings of tc; the caller provides the rest.
 func New(c Config, tc transport.Config) (*Self, error) {
 	k := newKnown(&env{Config: c, opened: make(chan struct{})})
 	s := &Self{known: k, reach: newReach(k), carrier: &carrier{known: k}, registrar: newRegistrar(k)}
@@ -77,7 +79,8 @@ func New(c Config, tc transport.Config) (*Self, error) {
 	return s, nil
 }
 
-// Start begins to take part in the cluster. The member stops when ctx ends.
+// Start connects the member to the other parts of the node and starts its goroutines. They stop
+// when ctx ends.
 func (s *Self) Start(ctx context.Context, p Parts) {
 	s.Parts, s.ctx = p, ctx
 	s.entering, s.entrance.stop = context.WithCancel(ctx)
@@ -95,6 +98,6 @@ func (s *Self) Start(ctx context.Context, p Parts) {
 	s.wg.Go(s.logReady)
 }
 
-// Wait waits until everything that Start began has ended. The engine, the log and the transport
-// must be closed first, or be closing.
+// Wait waits for all goroutines of the member to exit. The engine, the coordinator and the
+// transport must be closed first, or be closing.
 func (s *Self) Wait() { s.wg.Wait() }

@@ -7,19 +7,20 @@ import (
 	"chainmail/engine/core"
 )
 
-// unproven holds placements that other members have sent, until it is known whether they are in the
-// log. The engine gets only proven placements, because it stores them and passes them on.
+// unproven holds placements that other members have sent, until the coordinator has verified that
+// they are in the Raft log. The engine gets only verified placements, because it persists them and
+// forwards them to other members.
 type unproven struct {
 	*carrier
 	mu       sync.Mutex
-	bySender map[string]core.Message // the newest of each
+	bySender map[string]core.Message // newest unverified placement message from each sender
 }
 
-// maxUnproven is the largest number of members whose placements are checked at the same time.
+// maxUnproven is the maximum number of senders whose placements are verified concurrently.
 const maxUnproven = 64
 
-// take takes a message that carries a placement, and starts to check it. It reports whether the
-// message was of this kind.
+// take reports whether m carries a placement. If so, it consumes m and starts to verify the
+// placement in the background, unless it is outdated or maxUnproven is reached.
 func (u *unproven) take(m *core.Message) bool {
 	b, ok := m.Body.(*core.NewPlacement)
 	if !ok {
@@ -42,13 +43,13 @@ func (u *unproven) take(m *core.Message) bool {
 	return true
 }
 
-// prove checks the placement that a member has sent. If the member sends a newer one meanwhile,
-// prove checks that too.
+// prove verifies the placement in m and, if it is genuine, delivers it to the engine. If the same
+// member sends a newer one meanwhile, prove verifies that one too.
 func (u *unproven) prove(m core.Message) {
 	for {
 		v := m.Body.(*core.NewPlacement).Placement
 		if v.Revision <= u.revision.Load() {
-			// The log has brought this placement, or a newer one, already.
+			// This member already has this placement or a newer one.
 		} else if u.Coordinator.Proven(u.ctx, v.Revision, sentDigest(v)) {
 			u.meet(v)
 			u.sendEarly()

@@ -10,36 +10,36 @@ import (
 	"chainmail/internal/detector"
 )
 
-// A member whose disk hangs looks alive to the other members, because it answers heartbeats, but it
-// cannot serve. Therefore the guard reports in the heartbeats that the member hangs. The other
-// members then treat it as lost: they elect another leader and take over its keys. When the disk
-// works again, the member serves again. If the disk hangs for too long, the member ends.
+// A member whose disk hangs cannot serve, but it still answers heartbeats and so looks alive. The
+// watchdog (guard) therefore reports the stall in the heartbeats. The other members then treat the
+// member as unreachable: they elect another leader if necessary, and take over its keys. When the
+// disk recovers, the member serves again. If the stall lasts too long, the member shuts down.
 const (
-	// lookEach is how often the guard looks at the operations that may hang.
+	// lookEach is how often the watchdog checks the operations that may hang.
 	lookEach = 100 * time.Millisecond
-	// hangsAfter is how long a write may take before the member reports that it hangs. Calls wait
-	// meanwhile.
+	// hangsAfter is how long a write may take before the member reports a stall. Calls are blocked
+	// until then.
 	hangsAfter = 1500 * time.Millisecond
-	// slowWaited allows more time on a disk that is often slow: a write hangs only after slowWaited
-	// times the second-longest recent write.
+	// slowWaited extends that timeout on a disk that is often slow, to slowWaited times the
+	// second-longest recent write.
 	slowWaited = 3
-	// maxStallTimeout bounds that time. Calls without a deadline have failed by then.
+	// maxStallTimeout caps the extended timeout. Calls without a deadline have failed by then.
 	maxStallTimeout = 10 * time.Second
-	// endAfter is how long a write may take before the member ends.
+	// endAfter is how long an operation may hang before the member shuts down.
 	endAfter = 30 * time.Second
-	// handOverLimit is how long a member that has failed has to give up the leadership and its keys
-	// before it closes its connections.
+	// handOverLimit is how long a failed member may spend on giving up the Raft leadership and its
+	// keys before it closes its connections.
 	handOverLimit = time.Second
 )
 
-// guard stops this member if it must not continue. If the member only cannot serve at the moment,
-// guard tells the other members.
+// guard is the watchdog. It stops this member after a fatal error, and tells the other members
+// while this one is temporarily stalled.
 type guard struct {
 	*known
 	registrar *registrar
 	reach     *reach
-	stalled   atomic.Pointer[string] // the operation that hangs, so that the member cannot serve; nil: none
-	failed    chan struct{}          // closed when this member cannot go on
+	stalled   atomic.Pointer[string] // description of the stalled operation, or nil
+	failed    chan struct{}          // closed after a fatal error
 	failure   error                  // set before failed is closed
 }
 
@@ -66,16 +66,16 @@ func (g *guard) run() {
 	}
 }
 
-// stalls is what the guard remembers about slow operations.
+// stalls is the state that the watchdog keeps between two checks for stalls.
 type stalls struct {
-	took time.Duration  // how long the oldest operation had taken at the last look
-	loop bool           // that operation was a turn of the engine's loop, not a write
-	slow detector.Worst // the slowest writes that have ended
+	took time.Duration  // age of the oldest operation at the last check
+	loop bool           // that operation was an iteration of the engine's loop, not a write
+	slow detector.Worst // durations of the slowest recently completed writes
 }
 
-// stallTimeout returns how long an operation may take before it counts as hanging. The engine's loop
-// gets more time: on a slow machine one handler may take long, and would take as long on another
-// member.
+// stallTimeout returns how long an operation may take before it counts as stalled. The engine's
+// loop gets more time than a write: on a slow machine a single handler may run for long, and
+// failing over would not help, because it would take as long on another member.
 func (s *stalls) stallTimeout(loop bool) time.Duration {
 	if loop {
 		return maxStallTimeout
@@ -83,8 +83,8 @@ func (s *stalls) stallTimeout(loop bool) time.Duration {
 	return min(max(hangsAfter, slowWaited*s.slow.Second()), maxStallTimeout)
 }
 
-// lookForStall tells the other members when an operation hangs, and when it no longer does. It
-// returns an error if an operation hangs for too long.
+// lookForStall tells the other members when a stall begins or ends. It returns an error if an
+// operation has been hanging for endAfter.
 func (g *guard) lookForStall(s *stalls) error {
 	what, looks, loop := g.Watch.Look()
 	took := time.Duration(looks) * lookEach
@@ -112,7 +112,8 @@ func (g *guard) lookForStall(s *stalls) error {
 	return nil
 }
 
-// Hangs returns the operation that hangs, so that this member cannot serve, or "".
+// Hangs describes the stalled operation that keeps this member from serving. It returns "" if
+// there is none.
 func (g *guard) Hangs() string {
 	if what := g.stalled.Load(); what != nil {
 		return *what
@@ -126,8 +127,8 @@ func stacks() string {
 	return string(b[:runtime.Stack(b, true)])
 }
 
-// fail ends the member because of an error. It closes the connections before it closes the node, so
-// that the other members notice even if closing the node hangs.
+// fail shuts the member down after the fatal error err. It closes the connections before it closes
+// the node, so that the other members notice even if closing the node hangs.
 func (g *guard) fail(err error) {
 	g.failure = err
 	g.Logger.Error("this member ends", "member", g.ID, "error", err)
@@ -139,7 +140,7 @@ func (g *guard) fail(err error) {
 	}
 	g.Transport.Silence(true)
 	close(g.failed)
-	go g.Abort() // in a goroutine of its own, because Abort waits for the present one
+	go g.Abort() // in a new goroutine, because Abort waits for this one
 }
 
 // Failed returns a channel that is closed when this member cannot continue. See Node.Failed.

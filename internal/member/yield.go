@@ -14,14 +14,14 @@ const (
 	// yieldLimit is how long Close may take to hand keys over. The rest of Close takes 3.5 seconds
 	// at most, and Close promises to return within 5 seconds.
 	yieldLimit = 1200 * time.Millisecond
-	// This member stops when no caller's message has come from another member or a client for
-	// yieldQuiet. Those with an old placement still send messages here, which have to be
-	// redirected.
+	// yieldQuiet is how long no call must have arrived from a member or client before this member
+	// stops. Senders with an old placement still send calls here, and these have to be redirected.
 	yieldQuiet = 50 * time.Millisecond
 	yieldLook  = 5 * time.Millisecond
 )
 
-// Yield hands over the leadership of the log, and then the keys if another member can own them.
+// Yield prepares a graceful stop. It transfers the Raft leadership, and then the ownership of this
+// member's keys if another member can take them. It spends at most yieldLimit on that.
 func (l *leaver) Yield() {
 	if !l.isOpen() || !l.Coordinator.Led() || l.Coordinator.Err() != nil {
 		return
@@ -67,7 +67,8 @@ func allStopped(p *membership.Placement) bool {
 	})
 }
 
-// finish waits until all calls that run here are answered and no more messages arrive.
+// finish drains this member: it waits until no call is in progress and none has arrived for
+// yieldQuiet, or until ctx ends.
 func (l *leaver) finish(ctx context.Context) {
 	began := l.Engine.Now()
 	for {

@@ -11,26 +11,27 @@ import (
 	"time"
 )
 
-// Level is what a member has to do without to save memory. Each level includes those before it.
+// Level is the degree of memory pressure, which determines what work a member refuses. Each level
+// includes the restrictions of the lower ones.
 type Level int32
 
-// The levels. There is none at which replication stops, because other members rely on it.
+// The levels of memory pressure. No level stops replication, because other members depend on it.
 const (
 	Enough Level = iota
-	Low          // new calls of callers are refused
+	Low          // new calls are refused
 	Scarce       // the member also stops fetching copies of the ranges that it gains
 )
 
-// Each level begins at a fraction of the limit, and ends when the share is lower by slack. The slack
-// keeps the level from changing with every few calls.
+// begins holds the fraction of the limit at which each level is entered. A level is left when
+// usage falls more than slack below that. This hysteresis keeps the level from flapping.
 var begins = [...]float64{Low: 0.90, Scarce: 0.95}
 
 const slack = 0.05
 
-// Usage is the memory that a process needs.
+// Usage is a measurement of the memory that a process uses.
 type Usage struct {
 	Used, Limit uint64 // bytes; a Limit of 0 means that there is none
-	Collections uint64 // how often garbage was collected so far
+	Collections uint64 // number of completed garbage collections
 }
 
 // Fraction returns the used fraction of the limit, or 0 without a limit.
@@ -47,35 +48,36 @@ func (u Usage) String() string {
 
 const (
 	lookEvery = 100 * time.Millisecond
-	// confirm is how many collections have to agree that much is in use. While a program makes
-	// 10 GB/s of garbage, a quarter of the collections count too much.
+	// confirm is how many consecutive collections must show high usage before the level rises. In
+	// a process that allocates 10 GB/s of garbage, a quarter of the collections overestimate the
+	// live heap.
 	confirm = 8
-	// collectAfter is how many looks a Gauge waits for a collection that it needs before it starts
-	// one.
+	// collectAfter is how many samples a Gauge waits for a collection that it needs before it
+	// forces one.
 	collectAfter = 10
-	// gcTimeDivisor limits the time for these collections to one part in gcTimeDivisor.
+	// gcTimeDivisor limits forced collections to about 1/gcTimeDivisor of the elapsed time.
 	gcTimeDivisor = 20
 )
 
-// Gauge follows the memory of this process. Only Watch changes it. The other methods may be called
-// from any goroutine.
+// Gauge monitors the memory usage of this process. Only Watch modifies it. The other methods may
+// be called from any goroutine.
 type Gauge struct {
-	Read func() Usage // nil: the runtime's numbers; tests replace it
+	Read func() Usage // takes a sample; if nil, runtime/metrics is read; tests set it
 
 	level atomic.Int32
 	usage atomic.Pointer[Usage]
 
-	last  [confirm]uint64 // what the last collections have left, the oldest at seen%confirm
-	seen  int             // collections that were looked at
-	idle  int             // looks since the last one
+	last  [confirm]uint64 // ring buffer of usage after recent collections; oldest at seen%confirm
+	seen  int             // number of collections recorded in last so far
+	idle  int             // samples since the last collection
 	doubt bool            // another collection could change the level
-	pause int             // looks to wait before a collection is started
+	pause int             // minimum value of idle before the next forced collection
 }
 
-// Level returns the present level. It costs one atomic load.
+// Level returns the current level. It costs one atomic load.
 func (g *Gauge) Level() Level { return Level(g.level.Load()) }
 
-// Usage returns the numbers of the last look.
+// Usage returns the latest sample. Its Used field is the minimum over the recent collections.
 func (g *Gauge) Usage() Usage {
 	if u := g.usage.Load(); u != nil {
 		return *u
@@ -83,7 +85,7 @@ func (g *Gauge) Usage() Usage {
 	return Usage{}
 }
 
-// Watch follows the memory until ctx ends. It calls changed after each change of the level.
+// Watch samples the memory usage until ctx ends. It calls changed after each change of the level.
 func (g *Gauge) Watch(ctx context.Context, changed func(Level)) {
 	if g.Read == nil {
 		g.Read = newReader()
@@ -107,7 +109,7 @@ func (g *Gauge) Watch(ctx context.Context, changed func(Level)) {
 	}
 }
 
-// look takes new numbers and reports whether the level has changed.
+// look records the sample u and reports whether the level has changed.
 func (g *Gauge) look(u Usage) bool {
 	g.idle++
 	if old := g.Usage(); g.seen == 0 || u.Collections != old.Collections {
@@ -125,7 +127,7 @@ func (g *Gauge) look(u Usage) bool {
 	return next != now
 }
 
-// levelOf returns the level for a fraction of the limit, if the level is l now.
+// levelOf returns the new level, given the current level l and the used fraction of the limit.
 func levelOf(l Level, fraction float64) Level {
 	for l < Scarce && fraction >= begins[l+1] {
 		l++
@@ -136,8 +138,8 @@ func levelOf(l Level, fraction float64) Level {
 	return l
 }
 
-// newReader returns a function that reads the runtime's numbers. Used is what the last collection
-// has left of the heap, plus all other memory of the runtime that counts for the limit.
+// newReader returns a function that samples runtime/metrics. Used is the live heap after the last
+// collection, plus the runtime's non-heap memory that counts against the limit.
 func newReader() func() Usage {
 	limit := []metrics.Sample{{Name: "/gc/gomemlimit:bytes"}}
 	all := []metrics.Sample{{Name: "/gc/cycles/total:gc-cycles"}, {Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/total:bytes"},

@@ -9,15 +9,15 @@ import (
 	"chainmail/engine/kinds"
 )
 
-// Saver makes a member save memory while its process needs nearly all that it may use.
+// Saver makes a member shed load while its process is close to the memory limit.
 type Saver struct {
 	Gauge
 	Member string
 	Logger hclog.Logger
 }
 
-// Run follows the memory until ctx ends. It calls save when the member has to stop fetching copies,
-// and when it may continue. It calls happened with a text for each change.
+// Run monitors the memory usage until ctx ends. At each change of the level, it calls save with
+// whether the member must stop fetching copies, and happened with a description of the change.
 func (s *Saver) Run(ctx context.Context, save func(on bool), happened func(text string)) {
 	s.Watch(ctx, func(l Level) {
 		save(l == Scarce)
@@ -32,7 +32,7 @@ func (s *Saver) Run(ctx context.Context, save func(on bool), happened func(text 
 	})
 }
 
-// why describes what the member does without, and what to do about it.
+// why describes which work the member refuses, and how an operator can fix that.
 func (s *Saver) why() string {
 	what := "refuses new calls"
 	if s.Level() == Scarce {
@@ -42,8 +42,9 @@ func (s *Saver) why() string {
 		"; raise limits.memory or GOMEMLIMIT, add members to the ring, or delete values"
 }
 
-// Overloaded returns why the member cannot take a caller's message now, or "". Deletes of values
-// are taken, because they free memory. So does the work of feeds: keys keep their changes until then.
+// Overloaded returns the reason to refuse a call because memory is short, or "" to accept it.
+// Calls that free memory are always accepted: deletes of KV values, and the calls with which feeds
+// drain the outboxes of keys.
 func (s *Saver) Overloaded(to core.Key, method string) string {
 	if s.Level() == Enough || to.Type == kinds.KV && method == kinds.Delete || to.Type == core.FeedType || method == core.OutboxMethod {
 		return ""

@@ -1,9 +1,10 @@
-// Package metadata keeps what travels with a message besides its body: names with values, in one
-// string. The context of a caller has what its calls carry, and the context of a handler has what
-// came with its message. They are kept apart, so a handler's own calls carry only what it adds.
+// Package metadata encodes the name/value pairs that travel with a message besides its body, and
+// carries them in contexts. A context holds outgoing metadata, which is sent with calls,
+// separately from incoming metadata, which arrived with the message being handled. So a handler's
+// own calls carry only the metadata that it adds.
 //
-// The string is a list of names and values, each as its length (a varint) and its bytes. The names
-// are sorted. Only handlers that ask for it decode it.
+// The encoding is a string of alternating names and values, sorted by name, each prefixed with its
+// length as a varint. It is decoded only if a handler asks for it.
 package metadata
 
 import (
@@ -18,19 +19,19 @@ type (
 	receivedKey struct{}
 )
 
-// Sent and Received are the keys of both strings in a context.
+// Sent and Received are the context keys of the encoded outgoing and incoming metadata.
 var (
 	Sent     any = sentKey{}
 	Received any = receivedKey{}
 )
 
-// Of returns the string that a context has under Sent or Received, or "".
+// Of returns the encoded metadata that ctx holds under key, which is Sent or Received, or "".
 func Of(ctx context.Context, key any) string {
 	s, _ := ctx.Value(key).(string)
 	return s
 }
 
-// Append encodes names and values.
+// Append appends the encoding of pairs to dst.
 func Append(dst []byte, pairs map[string]string) []byte {
 	for _, name := range slices.Sorted(maps.Keys(pairs)) {
 		for _, s := range [...]string{name, pairs[name]} {
@@ -40,8 +41,8 @@ func Append(dst []byte, pairs map[string]string) []byte {
 	return dst
 }
 
-// Parse returns the names and values in a string, or nil if there are none. Others may have sent
-// the string, so Parse ignores what follows an error.
+// Parse decodes metadata, and returns nil if there is none. The input is untrusted: if it is
+// malformed, Parse returns the pairs before the error.
 func Parse(s string) map[string]string {
 	var out map[string]string
 	next := func() (word string, ok bool) {

@@ -1,5 +1,5 @@
-// Package outcome has the one class of errors that both actor and calls report. Package actor
-// cannot take it from calls, because calls imports actor.
+// Package outcome defines the unknown-outcome error, which packages actor and calls both return.
+// It cannot be defined in calls, because calls imports actor.
 package outcome
 
 import "errors"

@@ -82,9 +82,9 @@ func binaries() string {
 	return filepath.Dir(found[len(found)-1])
 }
 
-// prepare creates the directory. It is not below the test's own directory, because the path of a
-// socket may have only 107 bytes. PostgreSQL refuses to run as root, so root runs it as the user
-// that its package created.
+// prepare creates the server's directory. It does not use t.TempDir, because a Unix socket path is
+// limited to 107 bytes. PostgreSQL refuses to run as root, so under root the server runs as the
+// user postgres, or else nobody.
 func (s *Server) prepare() error {
 	var err error
 	if s.dir, err = os.MkdirTemp("", "pg"); err != nil || os.Geteuid() != 0 {
@@ -158,15 +158,16 @@ func (s *Server) Run() error {
 	}
 }
 
-// answers reports whether the server accepts connections. It writes its state into the last line of
-// a file.
+// answers reports whether the server accepts connections, according to the status in the last line
+// of postmaster.pid.
 func (s *Server) answers() bool {
 	state, err := os.ReadFile(filepath.Join(s.data(), "postmaster.pid"))
 	return err == nil && strings.HasSuffix(strings.TrimSpace(string(state)), "ready")
 }
 
-// Stop stops the server. SIGINT stops it in order. SIGQUIT stops it immediately, so that it has to
-// recover at the next Run. Stop may be called twice.
+// Stop stops the server with a signal. SIGINT causes a clean shutdown. SIGQUIT stops it
+// immediately, so that the next Run goes through crash recovery. Stop does nothing if the server
+// is already stopped.
 func (s *Server) Stop(sig syscall.Signal) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -7,26 +7,26 @@ import (
 	"sync"
 )
 
-// Ports for members are between lowPort and highPort. Systems use higher ports for outgoing
-// connections, which could take the port of a member while it restarts.
+// Members get ports between lowPort and highPort. The OS takes ephemeral ports from above this
+// range, so an outgoing connection cannot take a member's port while the member restarts.
 //
-// Several processes run members at the same time. So each port belongs to a block, and a process
-// uses only blocks of its own. It owns a block while it listens on the first port of it.
+// Several test processes may run members at the same time, so the range is divided into blocks. A
+// process reserves a block by listening on its first port, and uses only its own blocks.
 const (
 	lowPort, highPort = 10240, 32767
 	blockSize         = 64
 )
 
-// own has the ports of this process that are still free. Ports are never given back, because a
-// member may be stopped for the moment and use its port again later.
+// own holds the reserved ports that this process has not handed out yet. Ports are never reused,
+// because a stopped member may restart on its old port.
 var own struct {
 	sync.Mutex
 	free   []int
 	guards []net.Listener
 }
 
-// Addresses returns addresses on loopback for members to listen on. Neither this nor another
-// process gets one of them again while this process runs.
+// Addresses returns n loopback addresses for members to listen on. While this process runs, they
+// are not handed out again, by it or by another process.
 func Addresses(n int) ([]string, error) {
 	own.Lock()
 	defer own.Unlock()
@@ -45,8 +45,8 @@ func Addresses(n int) ([]string, error) {
 
 func address(port int) string { return fmt.Sprintf("%s:%d", host, port) }
 
-// takeBlock takes a block that no process owns, and its ports on which nobody listens. Members of a
-// process that has ended may still listen for a moment.
+// takeBlock reserves a free block and adds its ports to own.free. It skips ports that are in use,
+// because the members of a process that has exited may still listen for a moment.
 func takeBlock() error {
 	const blocks = (highPort - lowPort + 1) / blockSize
 	var last error

@@ -32,14 +32,14 @@ type Settings struct {
 	Certs      string   // directory with ca.pem and the members' certificates, for mutual TLS; "": without TLS
 }
 
-// Place is a member's own network, where it uses the default ports.
+// Place describes a separate network for one member, in which the member uses the default ports.
 type Place struct {
 	Host string
 	Wrap []string // command that starts a program in this network
 	HTTP string   // host:port at which the caller reaches the API
 }
 
-// Member is the process of a member. The process may be stopped.
+// Member controls the OS process of one member, which may be running or stopped.
 type Member struct {
 	ID      string
 	HTTP    string // host:port
@@ -55,13 +55,13 @@ type Member struct {
 	err    error
 }
 
-// ErrRunning is the error of a start if the member is already running.
+// ErrRunning is returned by Start if the member is already running.
 var ErrRunning = errors.New("member is already running")
 
 const host = "127.0.0.1"
 
-// New returns a member with a configuration below dir, on free ports. Configure changes the
-// configuration.
+// New allocates ports for a member and writes its configuration below dir. It does not start the
+// process. Use Configure to change the configuration.
 func New(binary, dir, id string, s Settings) (*Member, error) {
 	m := &Member{place: s.Place, ID: id, binary: binary, dir: filepath.Join(dir, id)}
 	if s.Place != nil {
@@ -87,7 +87,7 @@ func (m *Member) Move() error {
 // Config returns the path of the configuration file.
 func (m *Member) Config() string { return filepath.Join(m.dir, "config.hcl") }
 
-// Replace changes the program of the member, from its next start on.
+// Replace sets the binary that the member runs from its next start on.
 func (m *Member) Replace(binary string) { m.binary = binary }
 
 // Log returns the path of the file with the output of the process.
@@ -255,7 +255,8 @@ func (m *Member) Tail(lines int) string {
 	return strings.Join(all[max(0, len(all)-lines):], "\n")
 }
 
-// Stop stops the process. If that takes longer than patience, it kills the process.
+// Stop asks the process to stop by closing its standard input, and kills it if it has not exited
+// after timeout.
 func (m *Member) Stop(timeout time.Duration) error {
 	if !m.Running() {
 		return nil

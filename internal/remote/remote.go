@@ -1,32 +1,33 @@
-// Package remote has the requests that clients send to members. Package client sends them, and
-// internal/member answers them.
+// Package remote defines the protocol between clients and members. Package client sends the
+// requests, and internal/member answers them.
 //
-// A client is a program that is no member. It opens connections of the class client, see package
-// transport. Each request begins with the client's token: its length (1 byte) and its bytes. A
-// client that is known by its certificate needs none. There are two kinds of requests:
+// A client is a process that is not a member. It opens connections of the class "client", see
+// package transport. Each request begins with the client's authentication token: its length (1
+// byte) and its bytes. The token may be empty if the client has a certificate. There are two main
+// kinds of requests:
 //
-//   - [Call] has one message to a key, as a core.Ask in the encoding of engine/wire. The response is
-//     a core.Answer. With the ID 0, the response only tells that the message was accepted. Deadline
-//     is the time left, and the head has the time on the client's clock.
-//   - [Placement] has a revision and a sum (8 bytes each, big-endian). The response is the placement,
-//     in JSON, as soon as its revision is higher and its sum differs. If there is none within
-//     [Wait], the response is empty.
+//   - [Call] carries one message to a key, as a core.Ask encoded by engine/wire. The response is a
+//     core.Answer. If the ID is 0, the response only confirms that the message was accepted.
+//     Deadline is the time left, and the message header has the time on the client's clock.
+//   - [Placement] is a long poll. It carries the revision and the digest of the client's placement
+//     (8 bytes each, big-endian). The response is the member's placement in JSON, as soon as its
+//     revision is higher and its digest differs. Otherwise the response is empty, after [Wait].
 //
-// A client computes from the placement which member owns a key, and sends the message there. If
-// that member does not own the key, it passes the message on, as it does for callers of its own.
-// Each answer names the version of the member's placement. So a client that has an older one gets
-// its answer and asks for the newer placement.
+// A client computes the owner of a key from the placement, and sends the message there. If that
+// member does not own the key, it forwards the message, as it does for local callers. Each answer
+// carries the version of the member's placement. So a client with a stale placement still gets its
+// answer, and then fetches the newer placement.
 //
-// A client takes no part in the protocol of a key, and cannot lose or double a write:
+// A client takes no part in the replication protocol, and cannot lose or duplicate a write:
 //
-//   - The member that gets its message acts as the caller, and finds the owner by its own placement. A
-//     client with an old or a wrong placement costs a detour.
-//   - The client sends a message again only if it was certainly not run, or has a request id.
-//   - Members measure how long each message was on its way. So a key does not take an old request for
-//     a new one after it has forgotten the first attempt.
+//   - The member that receives its message acts as the caller, and finds the owner from its own
+//     placement. A stale or wrong placement in the client only costs an extra hop.
+//   - The client retries a message only if it was certainly not run, or has an idempotency key.
+//   - Members measure how long each message was in transit. So a delayed retry is not mistaken for
+//     a new request after the first attempt was evicted from the dedup table.
 //   - A member that is still starting answers no requests, and the client asks another one.
-//   - The client leaves a member that has not answered a ping for 1.5 seconds, and repeats its calls at
-//     another one.
+//   - The client gives up on a member that has not answered a ping for 1.5 seconds, and retries
+//     its calls on another one.
 package remote
 
 import (
@@ -42,13 +43,13 @@ import (
 const (
 	Call uint8 = 1 + iota
 	Placement
-	Watch // like Call, for core.WatchMethod; these requests wait for long, so they have a limit of their own
+	Watch // like Call, for core.WatchMethod; these long polls have a separate limit
 )
 
-// MaxToken is the largest length of a token, in bytes.
+// MaxToken is the maximum length of an authentication token, in bytes.
 const MaxToken = 255
 
-// AppendToken begins a request.
+// AppendToken appends the length-prefixed token with which every request begins.
 func AppendToken(dst []byte, token string) []byte {
 	return append(append(dst, uint8(len(token))), token...)
 }
@@ -68,7 +69,7 @@ const Wait = 2 * time.Second
 // Seen identifies the placement that a client has.
 type Seen struct {
 	Revision uint64
-	Sum      uint64 // of what clients are shown, without the revision
+	Sum      uint64 // digest of the client-visible fields, excluding the revision
 }
 
 // Append appends the encoding.
@@ -84,15 +85,15 @@ func ParseSeen(b []byte) (Seen, error) {
 	return Seen{binary.BigEndian.Uint64(b), binary.BigEndian.Uint64(b[8:])}, nil
 }
 
-// View is what clients are shown of a placement.
+// View is the part of a placement that clients may see.
 type View struct {
 	Seen
-	Of   *membership.Placement // the placement, as the member has it
-	Body []byte                // the encoding
+	Of   *membership.Placement // the member's full placement
+	Body []byte                // the client-visible fields, as JSON
 }
 
-// Show returns what clients are shown of a placement: where keys are now, and which types the
-// members have. They are not shown what members report, who has changed the cluster, and why.
+// Show returns the View of a placement: where keys are now, and which actor types the members
+// have. It omits the members' reports, and who changed the cluster and why.
 func Show(p *membership.Placement) (*View, error) {
 	q := &membership.Placement{ClusterID: p.ClusterID, Version: p.Version, Base: p.Base, Ring: p.Ring, Replicas: p.Replicas, Kept: p.Kept, TypeSets: p.TypeSets,
 		Schemas: p.Schemas}

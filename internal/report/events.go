@@ -14,7 +14,7 @@ import (
 // Event is something that happened in the cluster, as this member saw it.
 type Event struct {
 	Seq     uint64    `json:"seq"`
-	At      time.Time `json:"at"` // when it happened, even if this member has read the log later
+	At      time.Time `json:"at"` // when it happened, even if this member applied the Raft entry later
 	Version uint64    `json:"version"`
 	Text    string    `json:"text"`
 }
@@ -29,7 +29,7 @@ type events struct {
 	more chan struct{} // closed and replaced at each event
 	shut bool
 
-	last *membership.Placement // whose events are known; used only by Changed
+	last *membership.Placement // the last placement turned into events; used only by Changed
 }
 
 func (e *events) add(at time.Time, version uint64, text string) {
@@ -60,9 +60,9 @@ func (r *Reporter) Close() {
 	}
 }
 
-// Changed records and logs what has happened in the log since the last call. The first placement
-// causes no events. Those from before the start of this member are recorded only, because the log of
-// an earlier start has them.
+// Changed records and logs an event for each placement change since the last call. The first
+// placement causes no events. Events from before this process started are recorded but not logged,
+// because an earlier process has already logged them.
 func (r *Reporter) Changed() {
 	e := &r.events
 	revision := uint64(0)
@@ -131,7 +131,8 @@ func differences(old, p *membership.Placement) (out []string) {
 	return out
 }
 
-// changes describes what has happened to changes between two lists of them, newest first.
+// changes describes the membership changes that began, ended, paused or resumed between two lists.
+// Both lists are sorted newest first.
 func changes(old, list []membership.Change) (out []string) {
 	for _, ch := range slices.Backward(list) {
 		i := slices.IndexFunc(old, func(o membership.Change) bool { return o.ID == ch.ID })

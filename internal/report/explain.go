@@ -9,10 +9,11 @@ import (
 	"chainmail/engine/core"
 )
 
-// Explanation is what one member knows about a key, with the reason if the key waits there.
+// Explanation is one member's view of a key, including the reason if calls to the key are blocked
+// there.
 type Explanation struct {
 	Member string `json:"member"`
-	Error  string `json:"error,omitempty"` // why the member has not answered; nothing is known of its copy then
+	Error  string `json:"error,omitempty"` // why the member did not answer; its copy is unknown then
 	core.Explanation
 }
 

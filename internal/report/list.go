@@ -25,7 +25,7 @@ import (
 type Item struct {
 	Key    string            `json:"key"`
 	Member string            `json:"member"` // the owner of the key; "" if it has none now
-	Stamp  string            `json:"stamp"`  // of the state, as in an Answer
+	Stamp  string            `json:"stamp"`  // stamp of the state, formatted as in calls.Answer
 	Pages  map[string][]byte `json:"pages"`  // the key's state
 }
 
@@ -40,34 +40,35 @@ type Query struct {
 	Type   string
 	Prefix string // only keys that begin with it
 	After  string // only keys after this one
-	Limit  int    // the most keys on a page
+	Limit  int    // maximum number of keys on a page
 
 	Member   string // only keys that this member owns; "": all
-	Requests bool   // with the pages in which a key remembers requests
+	Requests bool   // include the pages of each key's dedup table
 }
 
 const (
-	// pageBytes is the size of the states on a page from which on other keys are left to the next
-	// page.
+	// pageBytes is a soft limit on the total size of the states in a ListPage. Once it is reached,
+	// the remaining keys are left for the next page.
 	pageBytes = 8 << 20
-	// listBytes is the largest size of one answer of a member, because package transport carries
-	// answers of up to 1 MiB. A larger state is fetched in parts.
+	// listBytes is the maximum size of one member's answer, because package transport limits
+	// answers to 1 MiB. A larger state is fetched in chunks.
 	listBytes      = 768 << 10
 	minBudgetBytes = 64 << 10
-	// listPause is the pause before the members are asked again, because their placements differed
-	// or too few of them have answered.
+	// listPause is the delay before a retry, after the members' placements differed or too few
+	// members answered.
 	listPause = 20 * time.Millisecond
-	// deafFor is how long a member that did not answer is left out, if the others are enough.
+	// deafFor is how long a member that did not answer is skipped, provided that the others form
+	// majorities.
 	deafFor = 5 * time.Second
 )
 
-// List returns one page of the list of all keys of a type. The list is complete: it has every key
-// that exists from the beginning of the call to its end. Each key has the state of one stamp, which
-// a read during the call could have returned.
+// List returns one page of the keys of a type. The listing is complete: it has every key that
+// exists throughout the call. Each item is a consistent state of its key, which a read during the
+// call could have returned.
 //
-// It asks all members for the copies that they hold. A majority of the replicas of every key must
-// answer. While it does not, List asks again until ctx ends, or for 5 s if ctx has no deadline.
-// Then it fails, so it never returns a list that is too short.
+// List asks all members for the copies that they hold, and needs answers from a majority of every
+// key's replicas. It retries until ctx ends, or for 5 s if ctx has no deadline. Then it fails with
+// calls.ErrUnavailable rather than return an incomplete list.
 func (r *Reporter) List(ctx context.Context, q Query) (ListPage, error) {
 	if _, bounded := ctx.Deadline(); !bounded {
 		var done context.CancelFunc
@@ -78,7 +79,7 @@ func (r *Reporter) List(ctx context.Context, q Query) (ListPage, error) {
 	for try := 0; ; {
 		page, after, err := r.page(ctx, q, try)
 		switch {
-		case err == nil && len(page.Items) == 0 && page.More: // nobody could continue from the last item
+		case err == nil && len(page.Items) == 0 && page.More: // an empty page gives the caller no cursor
 			q.After = after
 			continue
 		case err == nil:
@@ -101,17 +102,17 @@ func (r *Reporter) List(ctx context.Context, q Query) (ListPage, error) {
 	}
 }
 
-// errAgain tells that the members have to be asked again.
+// errAgain is a retryable error: the members have to be asked again.
 type errAgain struct {
 	why  string
-	soon bool // without a pause
+	soon bool // retry immediately
 }
 
 func (e *errAgain) Error() string { return e.why }
 
 func again(format string, args ...any) error { return &errAgain{why: fmt.Sprintf(format, args...)} }
 
-// page asks the members once. after is the last name that it has looked at.
+// page makes one attempt to build a ListPage. after is the last key name that it examined.
 func (r *Reporter) page(ctx context.Context, q Query, try int) (out ListPage, after string, err error) {
 	c, err := r.census(q.Type)
 	if err != nil {
@@ -147,15 +148,15 @@ func (r *Reporter) page(ctx context.Context, q Query, try int) (out ListPage, af
 	return out, after, nil
 }
 
-// fetchTogether is how many states may be fetched at the same time, because they are large or the
-// replicas do not agree on them. Each may take more than 8 MiB.
+// fetchTogether is the maximum number of states that are fetched concurrently. A state needs a
+// separate fetch if it is large or its replicas disagree. Each may take more than 8 MiB.
 const fetchTogether = 4
 
-// items returns the keys with some names. Pages is nil if a key does not exist.
+// items returns an Item for each name. Its Pages is nil if the key does not exist.
 func (r *Reporter) items(ctx context.Context, c *census, q Query, names []string) ([]Item, error) {
 	out, errs := make([]Item, len(names)), make([]error, len(names))
 	var wg sync.WaitGroup
-	ctx, done := context.WithTimeout(ctx, c.wait) // a key may be busy for long, but its replicas soon agree
+	ctx, done := context.WithTimeout(ctx, c.wait) // time out and retry: a key may be busy for long, but its replicas soon agree
 	defer done()
 	for i, name := range names {
 		k := core.Key{Type: q.Type, Name: name}
@@ -174,16 +175,16 @@ func (r *Reporter) items(ctx context.Context, c *census, q Query, names []string
 	return out, errors.Join(errs...)
 }
 
-// census is what the members say about the keys of a type.
+// census collects the members' answers for one attempt to list the keys of a type.
 type census struct {
 	*rings
 	typ  string
-	wait time.Duration // how long each answer may take
+	wait time.Duration // timeout of each request
 	said map[string]*said
-	why  map[string]string // why members do not take part
+	why  map[string]string // by member ID: why it has no answer in said
 }
 
-// said is the answer of one member.
+// said is one member's answer to kindCopies.
 type said struct {
 	core.Standing
 	more   bool
@@ -191,14 +192,15 @@ type said struct {
 	copies map[string]copied
 }
 
+// copied is one member's copy of a key.
 type copied struct {
 	stamp string
-	pages map[string][]byte // nil: another member was to send them, or they are too large
+	pages map[string][]byte // nil if another member is to send them, or they are too large
 }
 
 func (r *Reporter) census(typ string) (*census, error) {
 	p := r.Log.Placement()
-	if len(p.Base) == 0 { // it may still be reading its log, and others have all keys
+	if len(p.Base) == 0 { // this member may still be replaying its Raft log while others serve the keys
 		return nil, again("member %s does not know yet which members hold keys", r.ID)
 	}
 	rs, err := r.ringsOf(p)
@@ -238,7 +240,8 @@ func (r *Reporter) askAll(ctx context.Context, c *census, q Query) error {
 			if err != nil {
 				r.deaf.Store(id, time.Now().Add(deafFor))
 				c.why[id], silent = err.Error(), true
-				// Both errors are this member's own. It does not ask its engine if it has left the ring.
+				// Both errors mean that this member is closing. The transport is checked too,
+				// because a member that has left the ring does not ask its own engine.
 				closed = closed || errors.Is(err, engine.ErrClosed) || errors.Is(err, transport.ErrClosed)
 				return
 			}
@@ -256,17 +259,18 @@ func (r *Reporter) askAll(ctx context.Context, c *census, q Query) error {
 		}
 	}
 	if err := c.checkMajorities(c.counts); err != nil {
-		r.deaf.Clear() // members that were left out are needed after all
+		r.deaf.Clear() // the skipped members are needed after all
 		return err
 	}
-	if silent { // the others are asked for the pages that the silent members did not send
+	if silent { // retry, so that others send the pages expected from the silent members
 		return &errAgain{why: "some members did not answer", soon: true}
 	}
 	return nil
 }
 
-// asked returns the members to ask, and the others that hold keys. It leaves out members that are
-// down, and those that did not answer a moment ago if the others are enough.
+// asked splits the members that hold keys into those to ask and those to skip. It skips members
+// that are down. It also skips those that recently failed to answer, if the rest still form
+// majorities.
 func (r *Reporter) asked(c *census) (ids, without []string) {
 	var deaf []string
 	for _, m := range c.of.Members {
@@ -288,15 +292,16 @@ func (r *Reporter) asked(c *census) (ids, without []string) {
 	return ids, append(without, deaf...)
 }
 
-// counts reports whether a member has told everything about the keys of which it is a replica. gains
-// tells that it is one only after the active step.
+// counts reports whether a member counts toward a majority: it has answered, and has filled its
+// ranges. gains means that it becomes a replica only through the active step, so it must also have
+// filled the ranges that it gains.
 func (c *census) counts(id string, gains bool) bool {
 	x := c.said[id]
 	return x != nil && x.Holds && (!gains || x.Gained)
 }
 
-// sets returns the replica sets of a key of which majorities count: the one before the active step
-// and, in the stage switch, also the one after it.
+// sets returns the replica sets of a key that each need a majority: the set on the base ring and,
+// in the switch stage, also the set on the next ring.
 func (c *census) sets(k core.Key) [][]string {
 	if c.of.Count(k.Type) == membership.Pinned {
 		return [][]string{{core.PinnedTo(k)}}
@@ -312,7 +317,7 @@ func (c *census) setsAt(t ring.Token) [][]string {
 	return sets
 }
 
-// majority reports whether most members of each set agree.
+// majority reports whether agrees is true for a majority of each set.
 func majority(sets [][]string, agrees func(id string, gains bool) bool) bool {
 	for _, set := range sets {
 		n := 0
@@ -328,8 +333,8 @@ func majority(sets [][]string, agrees func(id string, gains bool) bool) bool {
 	return true
 }
 
-// checkMajorities returns an error if some key of the type may exist although no majority of its replicas
-// counts.
+// checkMajorities returns an error unless counts is true for a majority of the replicas of every
+// possible key of the type. Otherwise the listing could miss keys.
 func (c *census) checkMajorities(counts func(id string, gains bool) bool) error {
 	var silent []string
 	pinned := c.of.Count(c.typ) == membership.Pinned
@@ -351,7 +356,7 @@ func (c *census) checkMajorities(counts func(id string, gains bool) bool) error 
 	return again("keys may be missing in the list, because too few of their replicas have answered: not %s", strings.Join(silent, ", "))
 }
 
-// covered reports whether a majority of the replicas counts for every range.
+// covered reports whether counts is true for a majority of the replicas of every range.
 func (c *census) covered(counts func(id string, gains bool) bool) bool {
 	for _, l := range []ring.Layout{c.base, c.next} {
 		for _, a := range l.Arcs() {
@@ -363,7 +368,8 @@ func (c *census) covered(counts func(id string, gains bool) bool) bool {
 	return true
 }
 
-// names returns the names that somebody has listed, in order, as far as all lists go.
+// names returns the sorted union of the key names in all answers. If some answers were truncated,
+// more is true and the result stops at last, the lowest name at which one was cut off.
 func (c *census) names() (names []string, last string, more bool) {
 	all := map[string]struct{}{}
 	for _, x := range c.said {
@@ -380,9 +386,9 @@ func (c *census) names() (names []string, last string, more bool) {
 	return slices.Sorted(maps.Keys(all)), last, more
 }
 
-// agreed returns the copy of a key that a majority of its replicas has, and a member that has it. It
-// is committed then, and nothing newer was committed before the members were asked. The copy is
-// empty if they do not agree.
+// agreed returns the copy of a key that a majority of its replicas has, and a member that has it.
+// Such a copy is committed, and nothing newer was committed before the members were asked. The
+// result is zero if there is no such majority.
 func (c *census) agreed(name string, sets [][]string) (have copied, member string) {
 	for id, x := range c.said {
 		mine, listed := x.copies[name]
@@ -396,7 +402,7 @@ func (c *census) agreed(name string, sets [][]string) (have copied, member strin
 	return have, member
 }
 
-// copiesHere answers a request for the copies of this member. The answer has these parts:
+// copiesHere handles kindCopies. It lists this member's copies. The answer has these parts:
 //
 //	standing   version, then 1 or 0 for Holds and for Gained
 //	more       1 or 0; with 1, the name after which the list continues

@@ -48,8 +48,8 @@ func (r *Reporter) Locate(typ, key string) (Location, error) {
 	return loc, nil
 }
 
-// rings holds the rings of one placement. They are kept, because building them takes a millisecond,
-// and many keys are located with the same placement.
+// rings holds the rings of one placement. They are cached, because building them takes a
+// millisecond, and many keys are located with the same placement.
 type rings struct {
 	of                 *membership.Placement
 	base, next, target ring.Layout

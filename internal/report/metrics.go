@@ -16,15 +16,15 @@ type Metric struct {
 	Name, Help string
 	Labels     map[string]string
 	Value      float64
-	Counter    bool       // it only grows, until the member is started again
+	Counter    bool       // a counter: it only grows, and resets when the member restarts
 	Histogram  *Histogram // nil for a single value
 }
 
-// Histogram has durations in seconds.
+// Histogram is a distribution of durations, in seconds.
 type Histogram struct {
 	Count   uint64
 	Sum     float64
-	Buckets map[float64]uint64 // how many were not longer than the key
+	Buckets map[float64]uint64 // cumulative counts, by inclusive upper bound
 }
 
 // metric describes one metric of a member. Its value is read at each scrape.

@@ -22,18 +22,18 @@ type Overview struct {
 	Change    *ChangeProgress `json:"change,omitempty"` // the running change
 	Minutes   []Minute        `json:"minutes"`          // calls of the last hour, the last minute first
 	Hot       []HotKey        `json:"hot"`              // keys that get the most messages, the busiest first
-	Late      []SlowKey       `json:"late"`             // keys whose callers wait for long, the oldest call first
-	Events    []Event         `json:"events"`           // that the asked member has seen, the newest first
+	Late      []SlowKey       `json:"late"`             // keys with slow pending calls, the oldest call first
+	Events    []Event         `json:"events"`           // events seen by the reporting member, the newest first
 }
 
-// Ownership shows who owns the keys. It divides the circle of tokens into equal parts.
+// Ownership shows which members own the token space, sampled in equal parts.
 type Ownership struct {
 	Members []string `json:"members"`
-	Owners  []int    `json:"owners"`         // of each part, as an index of Members; -1: nobody
+	Owners  []int    `json:"owners"`         // the owner of each part, as an index into Members; -1: none
 	Then    []int    `json:"then,omitempty"` // the owners after the running change
 }
 
-// Fraction returns the fraction of the circle that a member owns, from 0 to 1.
+// Fraction returns the fraction of the token space that a member owns, from 0 to 1.
 func (c Ownership) Fraction(member string) float64 {
 	i, n := slices.Index(c.Members, member), 0
 	for _, owner := range c.Owners {
@@ -44,14 +44,14 @@ func (c Ownership) Fraction(member string) float64 {
 	return float64(n) / max(float64(len(c.Owners)), 1)
 }
 
-// Minute has the calls that callers and clients made in a minute, at all members together.
-// P50 and P99 are at most 5 s. That value means 5 s or more.
+// Minute summarizes one minute of calls from local callers and clients, over all members. P50 and
+// P99 are capped at 5 s, so that value means 5 s or more.
 type Minute struct {
 	Began  time.Time     `json:"began"`
 	Calls  uint64        `json:"calls"`
-	Failed uint64        `json:"failed"` // calls that the cluster did not serve, also if the client has repeated them with success; errors of the application do not count
+	Failed uint64        `json:"failed"` // calls that the cluster did not serve, even if a client's retry succeeded; excludes application errors
 	Rate   float64       `json:"per_second"`
-	P50    time.Duration `json:"p50_ns"` // half of the calls took at most as long
+	P50    time.Duration `json:"p50_ns"` // median latency
 	P99    time.Duration `json:"p99_ns"`
 }
 
@@ -60,14 +60,14 @@ type HotKey struct {
 	Type   string  `json:"type"`
 	Key    string  `json:"key"`
 	Member string  `json:"member"`     // its owner
-	Rate   float64 `json:"per_second"` // messages, estimated from the last 10 to 20 seconds
+	Rate   float64 `json:"per_second"` // messages per second, estimated from the last 10 to 20 seconds
 }
 
-// SlowKey is a key whose callers wait for long.
+// SlowKey is a key with calls that have been pending for a long time.
 type SlowKey struct {
 	Type  string        `json:"type"`
 	Key   string        `json:"key"`
-	Calls int           `json:"calls"`  // that wait
+	Calls int           `json:"calls"`  // number of pending calls
 	Age   time.Duration `json:"age_ns"` // of the oldest call
 	Why   string        `json:"why"`
 }
@@ -77,8 +77,8 @@ const (
 	shownHot    = 10
 	shownLate   = 10
 	shownEvents = 50
-	// lateAfter is how long a call may take before its key counts as late. Keys of a member that is
-	// killed wait for less.
+	// lateAfter is how long a call may be pending before its key is reported as slow. The failover
+	// after a member is killed takes less than that.
 	lateAfter = 500 * time.Millisecond
 )
 
@@ -100,8 +100,8 @@ func (r *Reporter) activityHere(ctx context.Context) (activity, error) {
 	return a, err
 }
 
-// Overview asks every member what it is doing. Members that do not answer within a second are
-// missing in the sums.
+// Overview asks every member what it is doing. Members that do not answer within a second are left
+// out of the totals.
 func (r *Reporter) Overview(ctx context.Context) (Overview, error) {
 	p := r.Log.Placement()
 	out := Overview{At: time.Now(), Hot: []HotKey{}, Events: []Event{}}
@@ -133,7 +133,8 @@ func (r *Reporter) Overview(ctx context.Context) (Overview, error) {
 	return out, nil
 }
 
-// activities asks the members of a placement. The result of a member that does not answer is empty.
+// activities fetches the activity of each member, in the order of p.Members. It is empty for a
+// member that does not answer.
 func (r *Reporter) activities(ctx context.Context, p *membership.Placement) []activity {
 	ctx, done := context.WithTimeout(ctx, fanTimeout)
 	defer done()
@@ -168,8 +169,8 @@ func minutes(now time.Time, all []activity) []Minute {
 	return out
 }
 
-// late joins the keys for which callers at several members wait. If an owner has the calls of a key,
-// it is asked what the key waits for.
+// late merges the slow keys that the members report. If no member gave a reason for a key, because
+// its calls have reached the owner, late asks the owner.
 func (r *Reporter) late(ctx context.Context, all []activity) []SlowKey {
 	out, at := []SlowKey{}, map[core.Key]int{}
 	for _, a := range all {
@@ -195,7 +196,7 @@ func (r *Reporter) late(ctx context.Context, all []activity) []SlowKey {
 	return out
 }
 
-// why returns what the owner of a key says that the key waits for.
+// why asks the owner of a key why calls to it are blocked.
 func (r *Reporter) why(ctx context.Context, typ, key string) string {
 	all, err := r.Explain(ctx, typ, key)
 	if err != nil {
@@ -210,7 +211,7 @@ func (r *Reporter) why(ctx context.Context, typ, key string) string {
 	return why
 }
 
-// circle returns the owners of keys whose types have no replica count of their own.
+// circle returns the Ownership for actor types that use the default replica count.
 func (r *Reporter) circle(p *membership.Placement) (c Ownership, err error) {
 	c = Ownership{Members: []string{}, Owners: []int{}}
 	if len(p.Base) == 0 {

@@ -8,9 +8,9 @@ import (
 	"chainmail/coordinator/membership"
 )
 
-// CheckOwnership returns nil if ownership has settled. Then all members that are up have the same
-// placement, and each of them gets its own keys from all others. Otherwise the error names a member
-// to wait for. members is a result of [Reporter.Members].
+// CheckOwnership returns nil if ownership has converged: all members that are up have the same
+// placement, and all of them route each key to its regular owner. Otherwise the error names a
+// member to wait for. members is a result of [Reporter.Members].
 //
 // It does not wait for members that are down or cut off, for a running change, or for a refill.
 func CheckOwnership(members []MemberStatus) error {

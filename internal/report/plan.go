@@ -36,8 +36,8 @@ func (r *Reporter) Plan(ctx context.Context, q coordinator.ChangeRequest) (coord
 	return plan, nil
 }
 
-// PlanLoss returns what would be given up if members were declared lost. It estimates the number of
-// keys from the counts that the other members report.
+// PlanLoss returns what data would be lost if members were declared lost. It estimates the number
+// of keys from the counts that the other members report.
 func (r *Reporter) PlanLoss(ctx context.Context, q coordinator.LossRequest) (coordinator.LossPlan, error) {
 	plan, err := r.Log.PlanLoss(ctx, q)
 	if err != nil {
@@ -46,8 +46,8 @@ func (r *Reporter) PlanLoss(ctx context.Context, q coordinator.LossRequest) (coo
 	return plan, r.setTotals(ctx, &plan)
 }
 
-// PlanRecovery returns what it would mean to form the log again. It estimates the number of keys like
-// PlanLoss.
+// PlanRecovery returns the consequences of re-forming the Raft cluster after a loss of quorum. It
+// estimates the number of keys like PlanLoss.
 func (r *Reporter) PlanRecovery(ctx context.Context) (coordinator.RecoveryPlan, error) {
 	plan, err := r.Log.PlanRecovery(ctx)
 	if err != nil {
@@ -56,8 +56,8 @@ func (r *Reporter) PlanRecovery(ctx context.Context) (coordinator.RecoveryPlan, 
 	return plan, r.setTotals(ctx, &plan.Loss)
 }
 
-// setTotals estimates the numbers of keys in a plan from what the members report that are up and
-// complete.
+// setTotals estimates the key counts of a plan from the counts of plan.Others, the members that
+// are up and have all their copies.
 func (r *Reporter) setTotals(ctx context.Context, plan *coordinator.LossPlan) error {
 	p := r.Log.Placement()
 	if len(plan.Others) == 0 || len(p.Base) == 0 {
@@ -80,8 +80,8 @@ const (
 	// countTimeout is how long members have to count their keys. Counting a million keys takes less
 	// than a second.
 	countTimeout = 3 * time.Second
-	// countStep is how many keys the engine counts in one step. Messages wait meanwhile, for about
-	// a millisecond on a busy machine.
+	// countStep is how many keys the engine counts in one batch. The shard's messages wait
+	// meanwhile, for about a millisecond on a busy machine.
 	countStep = 1024
 )
 
@@ -127,9 +127,9 @@ func (r *Reporter) countAll(ctx context.Context, p *membership.Placement) (count
 	return counts, silent
 }
 
-// totals estimates the number of keys and bytes of each type in the cluster. The ring tells which
-// share of a type's keys each member holds. So the total is the sum of the reported counts, divided
-// by the sum of the shares of the members that reported.
+// totals estimates the number of keys and bytes of each type in the cluster. The ring determines
+// which fraction of a type's keys each member holds. So the total is the sum of the reported
+// counts, divided by the sum of the fractions of the members that reported.
 func totals(p *membership.Placement, counts map[string]map[string]core.TypeCount) ([]coordinator.TypeTotal, error) {
 	r, err := ring.New(p.Ring, p.Base)
 	if err != nil {

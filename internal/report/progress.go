@@ -11,20 +11,21 @@ import (
 	"chainmail/coordinator/membership"
 )
 
-// ChangeProgress is the progress of a change. Only a running change has the fields after Stage, except
-// that the last change also waits until the members that it has removed have ended.
+// ChangeProgress is the progress of a change. The fields after Stage are set only for a running
+// change. As an exception, Waiting is also set for the most recent change until the members that
+// it removed have shut down.
 type ChangeProgress struct {
 	membership.Change
 	Version uint64          `json:"version"`
 	Stage   string          `json:"stage"`
 	Step    string          `json:"step"`              // the active step: +id, -id, TYPE=N (replica count) or "release ID"
 	Chain   []string        `json:"chain,omitempty"`   // the remaining steps, beginning with the active one
-	Waiting []Wait          `json:"waiting,omitempty"` // what the change waits for, since when, and what helps
+	Waiting []Wait          `json:"waiting,omitempty"` // what the change is waiting for, for how long, and the remedy
 	Filling []MemberStatus  `json:"filling,omitempty"` // members that are fetching copies
-	Errors  []ProgressError `json:"errors,omitempty"`  // the last error of each member that is needed, newest first
+	Errors  []ProgressError `json:"errors,omitempty"`  // the last error of each member that the change needs, newest first
 }
 
-// ProgressError is the last error that a change met at one member, and how long ago that was.
+// ProgressError is the most recent error that a change encountered on one member, with its age.
 type ProgressError struct {
 	Member string        `json:"member"`  // the member that failed
 	Seen   string        `json:"seen_by"` // the member that noticed
@@ -42,7 +43,7 @@ func (r *Reporter) Progress(ctx context.Context, id string) (ChangeProgress, err
 	return r.progress(ctx, id, nil)
 }
 
-// progress is Progress with the status of the members, if that is known.
+// progress implements Progress. members is the result of Members, or nil to fetch it when needed.
 func (r *Reporter) progress(ctx context.Context, id string, members []MemberStatus) (ChangeProgress, error) {
 	ch, err := r.Log.Change(ctx, id)
 	if err != nil {
@@ -73,7 +74,8 @@ func (r *Reporter) progress(ctx context.Context, id string, members []MemberStat
 	if len(out.Chain) > 0 {
 		out.Step = out.Chain[0]
 	}
-	// The chain may begin with the step of a member that has come back since this one began.
+	// The first step of the chain is not always the active one: it may belong to a member that
+	// came back after the active step began.
 	if p.Shift != nil {
 		out.Step = p.Shift.String()
 	}

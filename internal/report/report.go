@@ -1,9 +1,10 @@
-// Package report shows what a member and its cluster are doing. It returns the status of members,
-// events and metrics. It shows where a key is, and why the key waits. It also shows the progress of
-// a change, and estimates how much a planned change would move.
+// Package report provides introspection of a member and its cluster: member status, events and
+// metrics, where a key is and why its calls are blocked, the progress of a change, and estimates
+// of how much data a planned change would move.
 //
-// A Reporter reads the log, the engine and the transport of its member, and changes nothing. For
-// facts that only other members know, it asks their Reporters, which reply with the method Answer.
+// A Reporter reads the coordinator, the engine and the transport of its member, and changes
+// nothing. For data that only other members have, it sends requests to their Reporters, which
+// handle them in Answer.
 package report
 
 import (
@@ -32,8 +33,8 @@ type Reporter struct {
 	Config
 	events events
 	ages   ages
-	rings  atomic.Pointer[rings] // of the placement that Locate or List used last
-	deaf   sync.Map              // from a member that did not answer List to the time until which List can do without it
+	rings  atomic.Pointer[rings] // cache for the most recently used placement
+	deaf   sync.Map              // ID of a member that did not answer List -> time until which List may skip it
 	large  largeCopies
 }
 
@@ -50,11 +51,11 @@ type Config struct {
 	Request     func(ctx context.Context, member string, kind uint8, payload []byte) ([]byte, error) // asks another member's Reporter
 	Links       func() detector.Links                                                                // broken links between members
 	Unconfirmed func() []string                                                                      // see MemberStatus.UnconfirmedBy
-	Hangs       func() string                                                                        // the operation that hangs, so that this member cannot serve; "": none
-	Gone        func() (now int, ever uint64)                                                        // number of members that are gone, and how often a member was found to be gone
-	Memory      *memory.Gauge                                                                        // level and use of this process's memory
-	Requests    func() []calls.Measured                                                              // what was measured of calls
-	Minutes     func() []calls.Load                                                                  // the same by minute, the last minute first
+	Hangs       func() string                                                                        // the hung operation that keeps this member from serving, or ""
+	Gone        func() (now int, ever uint64)                                                        // members that no member can reach now, and how often that was detected
+	Memory      *memory.Gauge                                                                        // memory pressure and usage of this process
+	Requests    func() []calls.Measured                                                              // call counts and latencies, by method
+	Minutes     func() []calls.Load                                                                  // call counts and latencies by minute, newest first
 	Old         func() map[string]int64                                                              // number of keys whose states have an earlier schema version, by type
 	Panics      func() uint64                                                                        // number of handlers that have panicked
 	Limits      func() map[string]int                                                                // limits of this member, by name

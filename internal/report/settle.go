@@ -14,9 +14,10 @@ import (
 	"chainmail/internal/binenc"
 )
 
-// fetch returns the state of a key whose pages no member has listed. Either they are too large, and
-// a member has the copy with the given stamp, on which the replicas agree. Or they do not agree, and
-// stamp is "".
+// fetch returns the stamp and the pages of a key for which no member included the pages in its
+// answer. There are two cases. If the pages were too large, stamp is the one that a majority
+// agrees on, and member has that copy. If the replicas disagree, stamp is "". requests includes
+// the pages of the dedup table.
 func (r *Reporter) fetch(ctx context.Context, c *census, k core.Key, requests bool, stamp, member string) (string, map[string][]byte, error) {
 	if stamp != "" {
 		if now, pages, err := r.copy(ctx, member, k, requests); err == nil && now == stamp {
@@ -26,12 +27,12 @@ func (r *Reporter) fetch(ctx context.Context, c *census, k core.Key, requests bo
 	return r.settle(ctx, c, k, requests)
 }
 
-// settle returns the state of a key on which its replicas do not agree, mostly because it is being
-// written. pages is nil if the key has no state.
+// settle returns the stamp and the pages of a key whose replicas disagree, usually because it is
+// being written. The pages are nil if the key has no state.
 //
-// The owner knows the stamp of the present state. settle fetches a copy with that state or a newer
-// one, see source. A newer one may not be committed yet, so the owner is asked again. Within an
-// epoch, each commit includes those before.
+// settle asks the owner for the committed stamp, and fetches a copy with that stamp or a newer
+// one, see source. A newer one may not be committed yet, so the owner is then asked again. Within
+// an epoch, a commit implies all earlier ones.
 func (r *Reporter) settle(ctx context.Context, c *census, k core.Key, requests bool) (string, map[string][]byte, error) {
 	sure, err := r.confirmed(ctx, k)
 	for try := 0; err == nil && !sure.IsZero(); try++ {
@@ -53,7 +54,7 @@ func (r *Reporter) settle(ctx context.Context, c *census, k core.Key, requests b
 			}
 			continue
 		}
-		select { // the owner waits for its disk, or the key has moved
+		select { // the copy is behind: the owner is waiting for its disk, or the key has moved
 		case <-time.After(time.Millisecond):
 			sure, err = r.confirmed(ctx, k)
 		case <-ctx.Done():
@@ -66,10 +67,10 @@ func (r *Reporter) settle(ctx context.Context, c *census, k core.Key, requests b
 	return "", nil, nil
 }
 
-// source returns the member from which settle fetches a copy. That is the owner, unless it has not
-// answered the census. Other members pass calls on to such an owner, but not requests for copies.
-// Then the replicas that have answered take turns. They are a majority, so one of them has each
-// committed state.
+// source returns the member from which settle fetches a copy. That is the owner, unless it did not
+// answer the census. Calls may still reach such an owner through other members, but requests for
+// copies are not forwarded. In that case, source rotates through the replicas that answered. They
+// are a majority, so one of them has each committed state.
 func (c *census) source(k core.Key, owner string, try int) string {
 	answered := slices.DeleteFunc(slices.Concat(c.sets(k)...), func(id string) bool { return c.said[id] == nil })
 	if c.said[owner] != nil || len(answered) == 0 {
@@ -78,7 +79,7 @@ func (c *census) source(k core.Key, owner string, try int) string {
 	return answered[try%len(answered)]
 }
 
-// confirmed returns the stamp of a key's present state.
+// confirmed asks the owner of a key for the stamp of its committed state.
 func (r *Reporter) confirmed(ctx context.Context, k core.Key) (core.Stamp, error) {
 	x, err := r.Engine.Ask(ctx, engine.Call{Request: core.Request{Key: k, Method: core.StampMethod}})
 	if err == nil && x.Code != core.CodeOK {
@@ -114,7 +115,7 @@ func (r *Reporter) copy(ctx context.Context, member string, k core.Key, requests
 	}
 }
 
-// copyHere answers a request for a part of this member's copy of a key.
+// copyHere handles kindCopy. It returns one chunk of this member's copy of a key.
 func (r *Reporter) copyHere(ctx context.Context, payload []byte) ([]byte, error) {
 	q := binenc.NewReader(payload)
 	id := largeCopy{key: core.Key{Type: q.Text(), Name: q.Text()}, requests: q.Number() == 1, stamp: q.Text()}
@@ -141,8 +142,8 @@ func (r *Reporter) copyHere(ctx context.Context, payload []byte) ([]byte, error)
 	return binenc.Append(binary.AppendUvarint(out, from), string(all[from:end])), nil
 }
 
-// largeCopies has the copies that other members are fetching in parts. Without it, nobody could
-// fetch a large state that changes all the time.
+// largeCopies caches encoded copies while other members fetch them in chunks. Without it, the
+// fetch of a large state that changes constantly would never finish.
 type largeCopies struct {
 	mu sync.Mutex
 	of map[largeCopy][]byte
@@ -155,10 +156,10 @@ type largeCopy struct {
 }
 
 const (
-	// maxLargeCopies is how many copies are kept for those who fetch them. With more, some have to begin
-	// again.
+	// maxLargeCopies is the maximum number of cached copies. If one is evicted, its fetch has to
+	// start over.
 	maxLargeCopies = 4
-	// largeFor is how long a copy is kept for somebody who may have given up.
+	// largeFor is the TTL of a cached copy, in case its fetch is abandoned.
 	largeFor = 10 * time.Second
 )
 
@@ -168,7 +169,7 @@ func (l *largeCopies) get(id largeCopy) []byte {
 	return l.of[id]
 }
 
-// keep stores a copy until its last part is sent.
+// keep caches a copy if more chunks remain to be sent, and removes it otherwise.
 func (l *largeCopies) keep(id largeCopy, all []byte, more bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

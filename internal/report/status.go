@@ -17,19 +17,19 @@ type MemberStatus struct {
 	membership.Member
 	Reachable   bool          `json:"reachable"`
 	Error       string        `json:"error,omitempty"`   // why the member is not reachable
-	Problem     string        `json:"problem,omitempty"` // why the member cannot serve, or takes no more copies, although it is reachable
+	Problem     string        `json:"problem,omitempty"` // why a reachable member cannot serve, or accepts no more copies
 	Role        string        `json:"role"`              // in Raft: voter, non-voter or none
 	Leader      bool          `json:"leader"`
 	Version     uint64        `json:"version"`
 	Revision    uint64        `json:"revision"`
-	LogLag      uint64        `json:"log_lag"` // log entries by which it is behind the member that was asked
+	LogLag      uint64        `json:"log_lag"` // Raft log entries by which it lags behind the reporting member
 	Applied     uint64        `json:"applied_index"`
 	LastContact time.Duration `json:"last_contact_ns"`
 	Copies      int           `json:"copies"`
 	Activations int           `json:"activations"`
-	Held        int           `json:"held"`                   // messages that wait for their key
+	Held        int           `json:"held"`                   // messages queued until their key is ready
 	Calls       int           `json:"calls"`                  // calls made at this member and not answered yet
-	Orphans     int           `json:"orphans"`                // copies that it need not hold and has not handed over yet
+	Orphans     int           `json:"orphans"`                // copies of keys that it no longer replicates, awaiting handover
 	Complete    bool          `json:"complete"`               // it holds all keys of its ranges
 	BrokenLinks [][2]string   `json:"broken_links,omitempty"` // pairs of members that cannot reach each other
 	Yielding    []string      `json:"yielding,omitempty"`     // starting, returning or stopping members, whose keys others should own
@@ -38,9 +38,11 @@ type MemberStatus struct {
 	BytesIn     uint64        `json:"bulk_bytes_in"`
 	BytesOut    uint64        `json:"bulk_bytes_out"`
 	Uptime      time.Duration `json:"uptime_ns"`
-	// Seen has facts about the cluster, with the time since this member has seen them. See facts.
+	// Seen maps conditions in the cluster, such as a member being down, to how long this member
+	// has observed them. See the function facts.
 	Seen map[string]time.Duration `json:"seen_ns,omitempty"`
-	// UnconfirmedBy has the members that may still send this member's keys to other replicas.
+	// UnconfirmedBy lists the members that may still route calls for this member's keys to other
+	// replicas.
 	UnconfirmedBy []string `json:"unconfirmed_by,omitempty"`
 	// Wiped reports that the member runs without its Raft log, so that it cannot vote.
 	Wiped bool `json:"wiped,omitempty"`
@@ -53,8 +55,8 @@ type Filling struct {
 	Wanted int    `json:"wanted"` // keys whose state is known to be missing
 	Keys   int    `json:"keys"`   // keys whose state has been received
 	Bytes  int    `json:"bytes"`  // size of these states
-	// KeysLeft and BytesLeft estimate the rest, from the fraction of the circle for which the sources
-	// have answered. They are -1 while nothing is known.
+	// KeysLeft and BytesLeft estimate what remains, from the fraction of the token space for which
+	// the sources have answered. They are -1 until an estimate is possible.
 	KeysLeft  int          `json:"keys_left"`
 	BytesLeft int          `json:"bytes_left"`
 	Sources   []FillSource `json:"sources"`
@@ -63,10 +65,10 @@ type Filling struct {
 // FillSource is a member from which another member fetches copies.
 type FillSource struct {
 	Member    string        `json:"member"`
-	Fraction  float64       `json:"fraction"` // the fraction of the circle for which it has answered, 0 to 1
+	Fraction  float64       `json:"fraction"` // fraction of the token space for which it has answered, 0 to 1
 	Done      bool          `json:"done"`
 	Why       string        `json:"why,omitempty"`        // why it sends nothing now
-	LastError string        `json:"last_error,omitempty"` // stays here after later answers
+	LastError string        `json:"last_error,omitempty"` // not cleared by later successes
 	ErrorAge  time.Duration `json:"last_error_age_ns,omitempty"`
 }
 
@@ -122,11 +124,11 @@ func filling(what string, p core.FillProgress) Filling {
 	return f
 }
 
-// fanTimeout is how long members have to answer when several are asked at the same time.
+// fanTimeout is the timeout of a request that is fanned out to several members.
 const fanTimeout = time.Second
 
-// Members asks every member of the placement for its status. A member that does not answer within a
-// second is returned with the data from the log, and with Reachable false.
+// Members asks every member of the placement for its status. A member that does not answer within
+// a second is returned with only its data from the placement, and with Reachable false.
 func (r *Reporter) Members(ctx context.Context) []MemberStatus {
 	ctx, done := context.WithTimeout(ctx, fanTimeout)
 	defer done()

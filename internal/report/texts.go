@@ -8,7 +8,7 @@ import (
 	"chainmail/internal/binenc"
 )
 
-// appendPages appends the pages of a copy that a listing has, see listed.
+// appendPages encodes those pages of a copy that belong in a listing, see listed.
 func appendPages(dst []byte, ps []core.Page, requests bool) []byte {
 	n := 0
 	for _, p := range ps {
@@ -25,8 +25,8 @@ func appendPages(dst []byte, ps []core.Page, requests bool) []byte {
 	return dst
 }
 
-// listed reports whether a listing has a page. It has the state, and with requests also the pages in
-// which the key remembers requests.
+// listed reports whether a page belongs in a listing. The pages of the state always do, and those
+// of the dedup table do if requests is set.
 func listed(page string, requests bool) bool {
 	return !core.Beside(page) || requests && core.RemembersRequests(page)
 }

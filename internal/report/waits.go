@@ -11,11 +11,11 @@ import (
 	"chainmail/internal/plural"
 )
 
-// Wait is one reason why a change stands still or takes long.
+// Wait is one reason why a change is blocked or slow.
 type Wait struct {
-	membership.Waiter               // Member is "" if the change waits for a person
-	For               time.Duration `json:"for_ns"` // how long it has waited for that
-	Help              string        `json:"help"`   // what helps, with the command
+	membership.Waiter               // Member is "" if the change waits for an operator
+	For               time.Duration `json:"for_ns"` // how long this reason has applied
+	Help              string        `json:"help"`   // the remedy, including the command to run
 }
 
 // String returns the reason in one line.
@@ -31,14 +31,14 @@ func (w Wait) Cause() string {
 	return "waiting for " + w.Member + ": " + w.Why
 }
 
-// ages records since when facts about the cluster hold. Each member measures that with its own
-// clock, and never compares it with the clock of another one.
+// ages records when this member first observed each current condition in the cluster (see facts).
+// Each member uses its own clock, and clocks of different members are never compared.
 type ages struct {
 	mu    sync.Mutex
 	since map[string]time.Time
 }
 
-// see takes the facts of a new placement. It keeps the times of facts that still hold.
+// see updates the conditions from a new placement. Those that still hold keep their start times.
 func (a *ages) see(p *membership.Placement) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -61,7 +61,7 @@ func (a *ages) get() map[string]time.Duration {
 	return out
 }
 
-// Facts that do not name a member. The others are followed by its id.
+// Names of the conditions. Those that end in a space are followed by a member ID.
 const (
 	leaderless  = "no leader"
 	paused      = "paused"
@@ -71,7 +71,7 @@ const (
 	isRemoved   = "removed "
 )
 
-// facts returns what a change may wait for because of a placement.
+// facts returns the names of the conditions in a placement that a change may be waiting on.
 func facts(p *membership.Placement) (out []string) {
 	if p.Running != nil {
 		out = append(out, fmt.Sprint(inStage, p.StageBegan))
@@ -93,15 +93,15 @@ func facts(p *membership.Placement) (out []string) {
 	return out
 }
 
-// left reports whether a change has removed a member that is still listed.
+// left reports whether m was removed by a change but is still listed in the placement.
 func left(m membership.Member) bool { return m.Removed && m.State == membership.Standby }
 
-// view is what is known about a change that may stand still.
+// view is a snapshot of the data needed to explain why a change is blocked.
 type view struct {
 	p       *membership.Placement
 	log     coordinator.Status
 	members map[string]MemberStatus
-	ages    map[string]time.Duration // the longest that any member has seen
+	ages    map[string]time.Duration // for each condition, the longest time that any member has observed it
 	plan    func(coordinator.ChangeRequest) (coordinator.ChangePlan, error)
 }
 
@@ -116,7 +116,7 @@ func (r *Reporter) view(p *membership.Placement, members []MemberStatus) *view {
 	return v
 }
 
-// seen returns how long the facts hold that this member has seen.
+// seen returns how long this member has observed each current condition.
 func (r *Reporter) seen() map[string]time.Duration {
 	out := r.ages.get()
 	if st := r.Log.Status(); st.LeaderID == "" {
@@ -125,8 +125,8 @@ func (r *Reporter) seen() map[string]time.Duration {
 	return out
 }
 
-// waits returns everything that the running change waits for. If none runs, it returns what the
-// members wait for that a change has removed.
+// waits returns everything that the running change is waiting for. If no change is running, it
+// returns why removed members are still listed.
 func (v *view) waits() (out []Wait) {
 	if v.log.LeaderID == "" {
 		out = v.voters()
@@ -156,7 +156,8 @@ func (v *view) waits() (out []Wait) {
 	return out
 }
 
-// voters returns the voters that are missing while the log has no leader.
+// voters explains a missing Raft leader. It returns a Wait for each unreachable voter, or a
+// general one if all are reachable.
 func (v *view) voters() (out []Wait) {
 	for _, s := range v.log.Servers {
 		if s.Voter && !v.members[s.ID].Reachable {
@@ -172,7 +173,7 @@ func (v *view) voters() (out []Wait) {
 
 const restart = "start it again: cluster agent --config FILE"
 
-// causes returns why a member does not do what the active step needs.
+// causes returns the reasons why a member has not finished its part of the active step.
 func (v *view) causes(w membership.Waiter) (out []Wait) {
 	m, stage := v.members[w.Member], v.ages[fmt.Sprint(inStage, v.p.StageBegan)]
 	one := func(age time.Duration, help, format string, args ...any) []Wait {
@@ -193,7 +194,7 @@ func (v *view) causes(w membership.Waiter) (out []Wait) {
 	for _, f := range m.Filling {
 		for _, s := range pendingSources(f) {
 			from, _ := v.p.Member(s.Member)
-			if rate > 0 && !from.Down && !from.Refilling { // its answer may only be slow
+			if rate > 0 && !from.Down && !from.Refilling { // the source may just be rate-limited
 				continue
 			}
 			x := membership.Waiter{Member: s.Member, Down: from.Down, Why: fmt.Sprintf("member %s needs its copies, and gets none: %s", w.Member, s.Why)}
@@ -219,8 +220,8 @@ func (v *view) causes(w membership.Waiter) (out []Wait) {
 
 const follow = "to see how far it is: cluster change status"
 
-// giveUp returns the command that gives up the copies of all members that are down or refilling. It
-// has to name them all, because each may have the only copies of some keys.
+// giveUp returns the declare-lost command for all members that are down or refilling. It has to
+// name them all, because each may have the only copies of some keys.
 func (v *view) giveUp() string {
 	out := "cluster operator declare-lost"
 	for _, m := range v.p.Members {
@@ -231,8 +232,8 @@ func (v *view) giveUp() string {
 	return out
 }
 
-// pendingSources returns the sources that a fill waits for because they send nothing, if the others have
-// sent all that they have.
+// pendingSources returns the stalled sources that block a fill. It returns nil while any
+// unfinished source is still sending.
 func pendingSources(f Filling) (out []FillSource) {
 	for _, s := range f.Sources {
 		if !s.Done && s.Why == "" {
@@ -245,7 +246,8 @@ func pendingSources(f Filling) (out []FillSource) {
 	return out
 }
 
-// without adds to the help for a member the command that continues without it, if that is possible.
+// without appends to help the command that removes member id from the running change, if the
+// change could then continue without it.
 func (v *view) without(id, help string) string {
 	q := coordinator.ChangeRequest{Remove: []string{id}, Retarget: true}
 	plan, err := v.plan(q)
@@ -259,7 +261,8 @@ func (v *view) without(id, help string) string {
 	return help + "; or go on without it: cluster change apply --retarget --remove " + id
 }
 
-// seats returns the members that need a vote before the change ends.
+// seats returns a Wait for each member that has to be promoted to Raft voter before the change
+// ends.
 func (v *view) seats() (out []Wait) {
 	for _, s := range v.log.Servers {
 		if m, ok := v.p.Member(s.ID); ok && !s.Voter && !m.NonVoter && membership.In(v.p.Next, s.ID) {
@@ -270,7 +273,7 @@ func (v *view) seats() (out []Wait) {
 	return out
 }
 
-// leaves returns why a member is still listed that a change has removed.
+// leaves returns the reasons why a removed member is still listed in the placement.
 func (v *view) leaves(m membership.Member) (out []Wait) {
 	s, age := v.members[m.ID], v.ages[isRemoved+m.ID]
 	one := func(help, format string, args ...any) []Wait {
@@ -287,7 +290,7 @@ func (v *view) leaves(m membership.Member) (out []Wait) {
 				min(age, v.ages[isDown+id]), restart + "; or remove it, too: cluster change apply --remove " + id})
 		}
 		return out
-	case votes && up <= (others+1)/2: // its vote counts until the log has taken it away
+	case votes && up <= (others+1)/2: // Raft still needs its vote until it has been demoted
 		return one("do not end its process: the leader takes the vote away within minutes", "it was removed, and the log has no majority without its vote yet")
 	case s.Reachable && s.Copies+s.Activations > 0:
 		return one("the others have its copies, so its process may be ended", "it was removed, and still has %s and %s", plural.Of(s.Copies, "copy", "copies"), plural.Of(s.Activations, "activation", "activations"))
@@ -295,8 +298,8 @@ func (v *view) leaves(m membership.Member) (out []Wait) {
 	return one("its process may be ended", "it was removed, and has not ended yet")
 }
 
-// votes reports whether a member votes in the log. It also returns the number of the other voters,
-// and those of them that are down.
+// votes reports whether a member is a Raft voter. It also returns the number of other voters, and
+// the IDs of those that are down.
 func (v *view) votes(id string) (votes bool, others int, down []string) {
 	for _, s := range v.log.Servers {
 		switch {

@@ -1,4 +1,4 @@
-// Package rings builds each ring once for a whole process. With a hundred members, a ring takes ten
-// milliseconds, and the log needs the same ones as the engine. It also remembers which replica sets
-// the last step has changed.
+// Package rings is a process-wide cache of rings. Building a ring of a hundred members takes 10
+// ms, and the membership state machine and the engine need the same rings. The package also caches
+// which replica sets the latest step changes.
 package rings

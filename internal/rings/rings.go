@@ -11,14 +11,15 @@ import (
 )
 
 var (
-	made     sync.Map   // from the result of describe to a weak pointer to the ring
+	made     sync.Map   // cache: describe(...) -> weak pointer to the ring
 	building sync.Mutex // many members may send the same new placement at once
 )
 
-// Get is [ring.New], but returns the same ring as long as somebody uses it.
+// Get is like [ring.New], but caches the result: equal arguments yield the same ring as long as
+// that ring is still referenced.
 func Get(p ring.Params, members []ring.Member) (*ring.Ring, error) {
 	key := describe(p, members)
-	if r := find(key); r != nil { // without waiting for another ring that is being built
+	if r := find(key); r != nil { // fast path: do not wait while another ring is being built
 		return r, nil
 	}
 	building.Lock()

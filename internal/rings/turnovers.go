@@ -8,13 +8,14 @@ import (
 	"chainmail/ring"
 )
 
-// Turnover is a replica set after a step, and the member that it gains, or "".
+// Turnover describes how a step changes a replica set. To is the set after the step. Gains is the
+// member that joins the set, or "".
 type Turnover struct {
 	To    []string
 	Gains string
 }
 
-// step is the rings before and after a step.
+// step identifies a step by its base ring and its next ring.
 type step struct{ base, next weak.Pointer[ring.Ring] }
 
 type turnovers struct {
@@ -22,14 +23,14 @@ type turnovers struct {
 	list []Turnover
 }
 
-// lastTurnovers has the last result for each pair of replica counts. The log asks for the same
-// one at each report of a step.
+// lastTurnovers caches the last result of Turnovers for each pair of replica counts. The
+// membership state machine needs the same result for every progress report of a step.
 var lastTurnovers [ring.MaxReplicas + 1][ring.MaxReplicas + 1]atomic.Pointer[turnovers]
 
 // Turnovers returns what [ring.Moves] returns, without the ranges and without duplicates. The slice
 // is shared and must not be changed.
 func Turnovers(base ring.Layout, n int, next ring.Layout, m int) []Turnover {
-	if (n == 1 || m == 1) && len(base.Kept)+len(next.Kept) > 0 { // the rings alone do not decide
+	if (n == 1 || m == 1) && len(base.Kept)+len(next.Kept) > 0 { // depends on Kept, so it is not cached
 		return distinct(ring.Moves(base, n, next, m))
 	}
 	s := step{weak.Make(base.Ring), weak.Make(next.Ring)}
@@ -53,7 +54,7 @@ func distinct(moves []ring.Move) (out []Turnover) {
 		copy(k.to[:], m.To)
 		if !seen[k] {
 			seen[k] = true
-			to := slices.Clone(m.To) // a part of the ring's table would keep all of it
+			to := slices.Clone(m.To) // a subslice would keep the ring's whole table alive
 			out = append(out, Turnover{to, m.Gains})
 		}
 	}

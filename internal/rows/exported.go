@@ -10,16 +10,17 @@ import (
 	"chainmail/internal/api"
 )
 
-// Exported is one line of what `kv export` writes.
+// Exported is one line of the output of `kv export`.
 type Exported struct {
 	api.Name
 	api.Content
 }
 
-// BadLine is the error for a line that is not one of an export.
+// BadLine is the error for an invalid line in an export file.
 type BadLine struct{ error }
 
-// ReadExported reads the lines of an export one by one. It ends with the first error, a BadLine.
+// ReadExported returns an iterator over the rows of an export file. It stops after the first
+// error, which is a BadLine.
 func ReadExported(r io.Reader, name string) iter.Seq2[Row, error] {
 	return func(yield func(Row, error) bool) {
 		d := json.NewDecoder(r)

@@ -60,7 +60,7 @@ func put(ctx context.Context, c *api.Client, r Row) error {
 	return c.Do(ctx, http.MethodPost, api.ActorPath("kv", r.Key, "put"), api.MakeMessage(r.Value), nil, true)
 }
 
-// Each returns the rows of a list one by one.
+// Each returns an iterator over list, for use with Import.
 func Each(list []Row) iter.Seq2[Row, error] {
 	return func(yield func(Row, error) bool) {
 		for _, r := range list {

@@ -1,5 +1,6 @@
-// Package rows reads files as kv values. In a CSV file, one column is the key, and the value is a JSON
-// object of all columns. In an export, each line is a JSON object with a key and its value.
+// Package rows reads files as key/value rows, and imports them into kv actors. In a CSV file, one
+// column is the key, and the value is a JSON object of all columns. In the output of `kv export`,
+// each line is a JSON object with a key and its value.
 package rows
 
 import (
@@ -27,9 +28,10 @@ const (
 	byteOrderMark = "\ufeff"
 )
 
-// Read reads a whole file. If one row is invalid, it returns no rows. A file is invalid if the key
-// column is missing, a column occurs twice, or a record is not UTF-8 or has the wrong number of
-// fields. Keys must not be empty, too long or occur twice. Errors name the line.
+// Read reads a whole CSV file. name is the file name for error messages, and key names the key
+// column. If any row is invalid, Read returns no rows, and an error that names the line. A file is
+// invalid if the key column is missing, a column occurs twice, or a record is not UTF-8 or has the
+// wrong number of fields. Keys must be unique, not empty and not too long.
 func Read(r io.Reader, name, key string) ([]Row, error) {
 	text := bufio.NewReader(r)
 	if b, _ := text.Peek(len(byteOrderMark)); string(b) == byteOrderMark {
@@ -88,7 +90,7 @@ func makeRow(head, rec []string, at int) (Row, error) {
 	return row, row.check()
 }
 
-// check returns an error if no member would store the row.
+// check returns an error if the cluster would reject the row.
 func (r *Row) check() error {
 	switch {
 	case r.Key == "":

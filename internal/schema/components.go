@@ -6,21 +6,22 @@ import (
 	"regexp"
 )
 
-// Components are the schemas of named types that several schemas of one document refer to.
+// Components collects the schemas of named types, so that the schemas of one OpenAPI document can
+// share them by reference.
 type Components struct {
 	Schemas map[string]*Schema // by name
 	path    string
 	names   map[reflect.Type]string
 }
 
-// NewComponents returns no components yet. The path is their place in the document, for example
+// NewComponents returns an empty Components. path is the prefix of references to them, for example
 // #/components/schemas/.
 func NewComponents(path string) *Components {
 	return &Components{map[string]*Schema{}, path, map[reflect.Type]string{}}
 }
 
-// Of returns the schema of a type. A type with a name and parts becomes a component, and Of returns
-// a reference to it.
+// Of returns the schema of a type. A named struct, slice, array or map type without a custom JSON
+// encoding becomes a component, and Of returns a reference to it.
 func (c *Components) Of(t reflect.Type) *Schema {
 	if t.Kind() == reflect.Pointer {
 		s := c.Of(t.Elem())
@@ -41,18 +42,19 @@ func (c *Components) Of(t reflect.Type) *Schema {
 	if !found {
 		name = c.free(t)
 		c.names[t] = name
-		c.Schemas[name] = &Schema{} // taken
+		c.Schemas[name] = &Schema{} // reserve the name before recursing
 		c.Schemas[name] = plain(t, c.Of)
 		c.Schemas[name].null = t.Kind() == reflect.Slice || t.Kind() == reflect.Map
 	}
 	return &Schema{Ref: c.path + name}
 }
 
-// unnamed are the characters that the name of an OpenAPI component cannot have. Types with
-// parameters have them.
+// unnamed matches the characters that are not allowed in the name of an OpenAPI component. They
+// occur in the names of generic types.
 var unnamed = regexp.MustCompile(`[^A-Za-z0-9._-]+`)
 
-// free returns a name for a type. Types of other packages may have the same name.
+// free returns an unused component name for t. It appends a number if necessary, because types
+// from different packages may have the same name.
 func (c *Components) free(t reflect.Type) string {
 	base := unnamed.ReplaceAllString(t.Name(), "_")
 	name := base

@@ -27,7 +27,7 @@ type Schema struct {
 	Properties  Properties         `json:"properties,omitempty"`
 	Others      *Schema            `json:"additionalProperties,omitempty"` // the values of a map
 	Items       *Schema            `json:"items,omitempty"`
-	Defs        map[string]*Schema `json:"$defs,omitempty"` // the types that contain themselves, by name
+	Defs        map[string]*Schema `json:"$defs,omitempty"` // recursive types, by name
 
 	null bool // null is allowed, too; only Components sets it
 }
@@ -85,13 +85,13 @@ func Of(t reflect.Type) *Schema {
 	return s
 }
 
-// walk is one call of Of.
+// walk holds the state of one call of Of.
 type walk struct {
-	inside map[reflect.Type]bool // the named types around the current one; true: it contains itself
+	inside map[reflect.Type]bool // enclosing named types; true if the type is recursive
 	defs   map[string]*Schema
 }
 
-// of returns the schema of a type, or a reference to it if the type contains itself.
+// of returns the schema of a type, or a reference to it if the type is recursive.
 func (w walk) of(t reflect.Type) *Schema {
 	if t.Name() == "" {
 		return plain(t, w.of)
@@ -112,7 +112,8 @@ func (w walk) of(t reflect.Type) *Schema {
 	return ref
 }
 
-// plain returns the schema of a type. It gets the schemas of the types inside from of.
+// plain returns the schema of t itself, never a reference to t. It calls of for the types of
+// elements and fields.
 func plain(t reflect.Type, of func(reflect.Type) *Schema) *Schema {
 	if s := special(t); s != nil {
 		return s
@@ -150,7 +151,7 @@ func plain(t reflect.Type, of func(reflect.Type) *Schema) *Schema {
 	return &Schema{Type: "integer"}
 }
 
-// special returns the schema of a type that writes its JSON itself, or nil.
+// special returns the schema of a type that has a custom JSON encoding, or nil for other types.
 func special(t reflect.Type) *Schema {
 	is := func(i reflect.Type) bool {
 		return t.Kind() != reflect.Pointer && (t.Implements(i) || reflect.PointerTo(t).Implements(i))
@@ -177,7 +178,7 @@ type field struct {
 	reflect.StructField
 	name    string
 	quoted  bool // a number or bool, written as a string
-	omitted bool // if it is empty
+	omitted bool // tagged omitempty
 }
 
 // fieldsOf returns the fields that encoding/json writes, including those of embedded structs.
@@ -200,15 +201,15 @@ func fieldsOf(t reflect.Type) (out []field) {
 		switch {
 		case same < 0:
 			out = append(out, x)
-		case len(f.Index) < len(out[same].Index): // the outer one counts
+		case len(f.Index) < len(out[same].Index): // the shallower field wins
 			out[same] = x
 		}
 	}
 	return out
 }
 
-// underName reports whether a field belongs to an embedded struct that is a field of its own in
-// JSON, or is left out.
+// underName reports whether the field at index belongs to an embedded struct whose JSON tag has a
+// name or is "-". encoding/json does not promote such fields.
 func underName(t reflect.Type, index []int) bool {
 	for i := 1; i < len(index); i++ {
 		if name, _, _ := strings.Cut(t.FieldByIndex(index[:i]).Tag.Get("json"), ","); name != "" {
@@ -218,8 +219,9 @@ func underName(t reflect.Type, index []int) bool {
 	return false
 }
 
-// Explain returns an error of package json in the words of JSON: what does not fit, and what a value
-// of type t looks like. It returns errors of other kinds as they are.
+// Explain rewrites a type mismatch or unknown-field error of encoding/json without Go terms. The
+// result says what is wrong, and what the JSON for type t should look like. Other errors are
+// returned unchanged.
 func Explain(err error, t reflect.Type) error {
 	var misfit *json.UnmarshalTypeError
 	what, unknown := strings.CutPrefix(err.Error(), "json: ")

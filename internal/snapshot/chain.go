@@ -8,22 +8,22 @@ import (
 	"path/filepath"
 )
 
-// Chain reads a file together with the earlier ones that it needs. It returns the keys in order, each
-// with its pages.
+// Chain reads a snapshot file together with its base files, if it is incremental. It returns the
+// keys in order, each with its pages.
 type Chain struct {
 	*Reader
 	path string
 	file *os.File
-	part *Part // of which the keys from at on were not returned yet
+	part *Part // the current part; part.Keys[at:] have not been returned yet
 	at   int
-	base *Chain // nil: the file is complete by itself
+	base *Chain // nil for a full snapshot
 }
 
-// Open opens a file and those on which it is based.
+// Open opens a snapshot file and, recursively, its base files.
 func Open(path string) (*Chain, error) { return open(path, "") }
 
-// open is Open for a file that must have an id, unless that is "". It checks the id before it opens
-// further files, because a file that was renamed may name itself as its base.
+// open is like Open, but requires the snapshot to have the given ID, unless id is "". It checks
+// the ID before it opens the base, because a renamed file may name itself as its base.
 func open(path, id string) (*Chain, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -47,7 +47,7 @@ func open(path, id string) (*Chain, error) {
 	return c, nil
 }
 
-// Reads reports whether one of the files has a name.
+// Reads reports whether the chain includes a file with the given name, without directory.
 func (c *Chain) Reads(file string) bool {
 	return filepath.Base(c.path) == file || c.base != nil && c.base.Reads(file)
 }
@@ -60,13 +60,13 @@ func (c *Chain) Close() {
 	}
 }
 
-// Next returns the next key and its type. It returns io.EOF after the last one, if all files are
-// sound.
+// Next returns the next key and its actor type. After the last key it returns io.EOF, if all files
+// are intact.
 func (c *Chain) Next() (typ string, k Key, err error) {
 	if typ, k, err = c.next(); err == nil && k.Pages == nil {
 		k.Pages, err = c.earlier(typ, &k)
 	}
-	if err == io.EOF && c.base != nil { // the rest of the earlier files must be sound, too
+	if err == io.EOF && c.base != nil { // verify the rest of the base files too
 		for err = nil; err == nil; {
 			_, _, err = c.base.Next()
 		}
@@ -74,7 +74,7 @@ func (c *Chain) Next() (typ string, k Key, err error) {
 	return typ, k, err
 }
 
-// next returns the next key as this file has it.
+// next returns the next key of this file alone. Its Pages are nil if they are in a base file.
 func (c *Chain) next() (string, Key, error) {
 	for c.part == nil || c.at == len(c.part.Keys) {
 		p, err := c.Reader.Next()
@@ -90,7 +90,7 @@ func (c *Chain) next() (string, Key, error) {
 	return c.part.Type, c.part.Keys[c.at-1], nil
 }
 
-// earlier returns the pages of a key from the file on which this one is based.
+// earlier looks up the pages of k in the base files.
 func (c *Chain) earlier(typ string, k *Key) (map[string][]byte, error) {
 	for c.base != nil {
 		t, old, err := c.base.next()

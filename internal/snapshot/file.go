@@ -14,14 +14,15 @@ import (
 	"time"
 )
 
-// Head describes a snapshot. Except for Base, it is only for information.
+// Head is the header of a snapshot file. It is informational, except that Base links an
+// incremental snapshot to the ID of an earlier one.
 type Head struct {
-	ID      string    `json:"id"` // drawn for each snapshot
+	ID      string    `json:"id"` // generated for each snapshot
 	Began   time.Time `json:"began"`
 	Cluster string    `json:"cluster"`
 	Version uint64    `json:"version"` // of the placement
 	Members []string  `json:"members"`
-	Base    *Base     `json:"base,omitempty"` // nil: the file is complete by itself
+	Base    *Base     `json:"base,omitempty"` // nil for a full snapshot
 }
 
 // Base names the earlier snapshot that an incremental one needs.
@@ -30,10 +31,10 @@ type Base struct {
 	File string `json:"file"` // in the same folder
 }
 
-// End is the end of a snapshot.
+// End is the trailer of a snapshot file.
 type End struct {
 	Keys   int    `json:"keys"`
-	SHA256 []byte `json:"sha256"` // of all bytes before the block
+	SHA256 []byte `json:"sha256"` // of all bytes before the trailer block
 }
 
 const (
@@ -57,14 +58,14 @@ var (
 	castagnoli = crc32.MakeTable(crc32.Castagnoli)
 )
 
-// Writer writes a snapshot. Its End is written by Close.
+// Writer writes a snapshot file. Close must be called to write the trailer.
 type Writer struct {
 	w    io.Writer // also writes to sum
 	sum  hash.Hash
 	keys int
 }
 
-// NewWriter begins a snapshot.
+// NewWriter writes the magic string and the header h to w, and returns a Writer for the keys.
 func NewWriter(w io.Writer, h Head) (*Writer, error) {
 	sum := sha256.New()
 	out := &Writer{w: io.MultiWriter(w, sum), sum: sum}
@@ -97,7 +98,7 @@ func sumOf(head, body []byte) uint32 {
 	return crc32.Update(crc32.Checksum(head, castagnoli), castagnoli, body)
 }
 
-// Write adds keys. They must come after those that were added before.
+// Write appends a part. Its keys must sort after all keys that were written before.
 func (w *Writer) Write(p *Part) error {
 	b, err := p.Append(nil)
 	if err != nil {
@@ -107,7 +108,8 @@ func (w *Writer) Write(p *Part) error {
 	return w.block(keysKind, b)
 }
 
-// Close writes the End. Without it, the file counts as damaged.
+// Close writes the trailer, without which readers reject the file. It does not close the
+// underlying writer.
 func (w *Writer) Close() error {
 	return w.json(endKind, End{w.keys, w.sum.Sum(nil)})
 }
@@ -118,7 +120,7 @@ type Reader struct {
 	r    *bufio.Reader
 	sum  hash.Hash
 	keys int
-	last *Part // nil: there was none
+	last *Part // the previous part, or nil
 }
 
 // NewReader reads the Head of a snapshot.
@@ -142,7 +144,8 @@ func NewReader(r io.Reader) (*Reader, error) {
 	return in, err
 }
 
-// read returns the next n bytes. Memory grows only with the bytes that arrive.
+// read returns the next n bytes. It allocates only as data arrives, so a corrupt length cannot
+// cause a large allocation.
 func (r *Reader) read(n int) ([]byte, error) {
 	b, err := io.ReadAll(io.LimitReader(r.r, int64(n)))
 	r.sum.Write(b)
@@ -159,7 +162,7 @@ func (r *Reader) block() (kind byte, body []byte, err error) {
 	}
 	kind, maximum := head[0], uint32(maxJSONBytes)
 	if kind == keysKind {
-		maximum = MaxPartBytes + MaxPartBytes/8 // data that cannot be compressed take a little more
+		maximum = MaxPartBytes + MaxPartBytes/8 // incompressible data grows slightly
 	}
 	n := binary.BigEndian.Uint32(head[1:])
 	if n > maximum {
@@ -174,7 +177,8 @@ func (r *Reader) block() (kind byte, body []byte, err error) {
 	return kind, body, nil
 }
 
-// Next returns the next keys. It returns io.EOF after the last ones, if the whole file is sound.
+// Next returns the next part. After the last one it verifies the trailer, and returns io.EOF if
+// the whole file is intact.
 func (r *Reader) Next() (*Part, error) {
 	sum := r.sum.Sum(nil)
 	kind, b, err := r.block()

@@ -14,7 +14,7 @@ import (
 	"chainmail/internal/binenc"
 )
 
-// Part has some keys of one type, sorted by key.
+// Part is a batch of keys of one actor type, sorted by key.
 type Part struct {
 	Type string
 	More bool // another part of the same type follows
@@ -26,7 +26,7 @@ type Key struct {
 	Name  string
 	Stamp string            // of the state, for information
 	Sum   Sum               // of the pages
-	Pages map[string][]byte // nil: they are those of the file on which this one is based
+	Pages map[string][]byte // nil: unchanged since the base snapshot
 }
 
 // Sum is a fingerprint of the pages of a key.
@@ -40,10 +40,10 @@ func SumOf(pages map[string][]byte) (sum Sum) {
 	return sum
 }
 
-// MaxPartBytes is the largest size of a Part before it is compressed.
+// MaxPartBytes is the maximum size of an encoded Part before compression.
 const MaxPartBytes = 64 << 20
 
-// ErrDamaged is the error for data that were changed or cannot be read.
+// ErrDamaged is the error for snapshot data that is corrupt or cannot be decoded.
 var ErrDamaged = errors.New("the snapshot is damaged")
 
 // Append encodes and compresses a part:

@@ -1,19 +1,19 @@
-// Package stall finds operations that hang and cannot report it themselves: a write to a disk, or a
-// loop that does not continue.
+// Package stall detects operations that hang and so cannot report it themselves: a disk write that
+// does not return, or an event loop that makes no progress.
 //
-// The age of an operation is the number of calls of Look that have seen it. The owner of a Watch
-// calls Look at regular intervals. So a process that was stopped for an hour does not count that
-// hour, and a machine that is too busy to look in time gets more time.
+// The age of an operation is measured in calls of Look, not in wall time. The owner of a Watch
+// calls Look at regular intervals. So the time during which the process was suspended does not
+// count, and operations get more time on a machine that is too busy to call Look on schedule.
 //
-// A nil *Watch watches nothing. All methods are safe for concurrent use.
+// Begin and Loop do nothing on a nil *Watch. All methods are safe for concurrent use.
 package stall
 
 import "sync"
 
-// Watch watches the operations of one process.
+// Watch tracks the running operations and the loops of one process.
 type Watch struct {
-	// Before is called at the beginning of each operation. A test can block the operation in it. It
-	// is set before the first operation, or is nil.
+	// Before, if not nil, is called at the start of each operation. Tests block in it to simulate
+	// a hang. It must be set before the first operation.
 	Before func(what string)
 
 	mu    sync.Mutex
@@ -55,8 +55,8 @@ func (w *Watch) Begin(what string) (end func()) {
 	}
 }
 
-// Loop watches a loop. round returns a number that changes with each round of the loop. It must not
-// block.
+// Loop registers a loop to watch for progress. round returns a counter that changes with each
+// iteration of the loop. It must not block.
 func (w *Watch) Loop(what string, round func() uint64) {
 	if w == nil {
 		return
@@ -66,9 +66,9 @@ func (w *Watch) Loop(what string, round func() uint64) {
 	w.loops = append(w.loops, &loop{what: what, round: round, last: round()})
 }
 
-// Look counts one look. It returns the operation that was seen by most looks, and their number, or
-// "" and 0 if nothing is running. loop reports whether it is a loop, which may only lack processor
-// time.
+// Look adds one to the age of every running operation, and of every loop that has made no progress
+// since the last call. It returns the description and the age of the oldest of them, or "" and 0
+// if there is none. loop reports whether that is a loop, which may merely be short of CPU time.
 func (w *Watch) Look() (what string, looks int, loop bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -83,7 +83,7 @@ func (w *Watch) Look() (what string, looks int, loop bool) {
 		if now := l.round(); now != l.last {
 			l.last, l.looks = now, 0
 		}
-		if l.looks > looks { // a loop that waits for an operation is not the cause
+		if l.looks > looks { // on a tie, blame the operation: the loop may be waiting for it
 			what, looks, loop = l.what, l.looks, true
 		}
 	}

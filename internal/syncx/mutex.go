@@ -2,18 +2,18 @@ package syncx
 
 import "sync/atomic"
 
-// Mutex is a lock that may be held while a handler waits for something. The zero value is unlocked.
+// Mutex is a lock that may be held while an actor's handler blocks. The zero value is unlocked.
 //
-// Waiting goroutines block on a channel. With a sync.Mutex, time would stand still in a synctest
-// bubble, and a handler that sleeps would never wake up.
+// Waiters block on a channel. A goroutine that waits for a sync.Mutex stops virtual time in a
+// synctest bubble, so a handler that sleeps while holding the lock would never wake up.
 type Mutex struct {
 	held    atomic.Bool
 	waiting atomic.Int32
-	wake    atomic.Pointer[chan struct{}] // capacity 1: the lock was released while somebody waited
+	wake    atomic.Pointer[chan struct{}] // capacity 1; Unlock signals a waiter on it
 }
 
-// TryLock takes the lock if it is free and nobody waits for it. It reports whether it has done so.
-// A caller that tries all the time cannot keep the lock from those that wait.
+// TryLock takes the lock if it is free and has no waiters, and reports whether it did. So repeated
+// calls of TryLock cannot starve the goroutines that wait in Lock.
 func (l *Mutex) TryLock() bool {
 	return l.waiting.Load() == 0 && l.held.CompareAndSwap(false, true)
 }
@@ -23,7 +23,7 @@ func (l *Mutex) Lock() {
 	if l.TryLock() {
 		return
 	}
-	l.waiting.Add(1) // before the next attempt, because Unlock checks it after the release
+	l.waiting.Add(1) // must precede the next attempt: Unlock reads it after releasing
 	defer l.waiting.Add(-1)
 	for !l.held.CompareAndSwap(false, true) {
 		<-l.woken()
@@ -40,12 +40,12 @@ func (l *Mutex) Unlock() {
 	}
 	select {
 	case l.woken() <- struct{}{}:
-	default: // somebody has been woken already
+	default: // a wake-up is already pending
 	}
 }
 
-// woken returns the channel on which goroutines wait. It is made when the first one waits, because
-// most locks never have one.
+// woken returns the channel on which waiters block. It is allocated lazily, because most locks are
+// never contended.
 func (l *Mutex) woken() chan struct{} {
 	if l.wake.Load() == nil {
 		c := make(chan struct{}, 1)

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 )
 
-// ParallelFor calls f for the numbers below n, in one goroutine for each processor. It returns when all
+// ParallelFor calls f(i) for each i in [0, n), on up to GOMAXPROCS goroutines. It returns when all
 // calls have returned.
 func ParallelFor(n int, f func(i int)) {
 	var taken atomic.Int64

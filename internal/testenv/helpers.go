@@ -26,7 +26,8 @@ func (b *Buffer) String() string {
 	return b.text.String()
 }
 
-// First returns the first element of a sequence, such as the events of a watcher, and ends the sequence.
+// First returns the first element of an iterator, such as a watcher's events, and stops the
+// iteration.
 func First[T any](seq iter.Seq2[T, error]) (v T, err error) {
 	for v, err = range seq {
 		break

@@ -12,7 +12,8 @@ import (
 // virtual time do not need it. Neither do generous timeouts that only end a hanging test.
 const CheckRealTime = Nightly && !Race
 
-// SkipIfShort skips a test that is too slow for make test. The gate runs it.
+// SkipIfShort skips a test under -short, because it is too slow for make test. The merge gate
+// still runs it.
 func SkipIfShort(t testing.TB) {
 	t.Helper()
 	if testing.Short() {
@@ -36,8 +37,8 @@ func SkipIfRace(t testing.TB) {
 	}
 }
 
-// ByTier returns the value for the present tier, such as a number of rounds. The soak tier gets
-// that of the nightly tier. Flags must have been parsed.
+// ByTier selects a value, such as an iteration count, by the current test tier. The soak tier gets
+// the nightly value. Flags must have been parsed.
 func ByTier[T any](short, gate, nightly T) T {
 	switch {
 	case testing.Short():

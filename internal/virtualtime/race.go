@@ -9,10 +9,10 @@ import (
 	"testing/synctest"
 )
 
-// running is held during a test, because the number of processors is the same for a whole process.
+// running serializes tests, because GOMAXPROCS is process-wide.
 var running sync.Mutex
 
-// Test is [synctest.Test] on one processor.
+// Test runs [synctest.Test] with GOMAXPROCS set to 1.
 func Test(t *testing.T, f func(*testing.T)) {
 	running.Lock()
 	defer running.Unlock()

@@ -1,10 +1,10 @@
-// Package postgres lets the members of a program keep their copies in PostgreSQL. Import it for that
-// effect only:
+// Package postgres registers the PostgreSQL store, so that members can keep their copies in
+// PostgreSQL. Import it only for this side effect:
 //
 //	import _ "chainmail/store/postgres"
 //
-// Then Config.Store can be chainmail.StorePostgres. Programs without this import do not contain the
-// driver of the database. Programs that call command.Main have it.
+// Config.Store can then be chainmail.StorePostgres. Binaries without this import do not link the
+// database driver. Binaries that call command.Main already include it.
 package postgres
 
 import (

@@ -1,4 +1,5 @@
-// Package subcommand lets a package add a command to the programs that import it.
+// Package subcommand is a registry of optional subcommands. A package registers its subcommand
+// here, which adds it to every binary that imports that package.
 package subcommand
 
 import (
@@ -7,15 +8,17 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// CLI is what a command needs from package command.
+// CLI is what a subcommand needs from package command.
 type CLI interface {
 	// Stderr returns the stream for messages, and whether it is a terminal.
 	Stderr() (w io.Writer, isTerminal bool)
-	// Print writes a result in the format that the user has chosen. table writes it as a table.
+	// Print writes result in the format chosen with --format. For the table format, it calls
+	// table.
 	Print(result any, table func(io.Writer)) error
 	// UsageError returns an error that ends the program with the exit code for wrong usage.
 	UsageError(format string, args ...any) error
 }
 
-// Optional has the constructors of the added commands. Only init functions may append to it.
+// Optional holds the constructors of the registered subcommands. Only init functions may append to
+// it.
 var Optional []func(CLI) *cobra.Command

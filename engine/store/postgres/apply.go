@@ -13,8 +13,8 @@ import (
 	"chainmail/engine/store"
 )
 
-// maxChunk is the most bytes of pages in one statement. The server accepts messages of less than 1
-// GiB.
+// maxChunk is the maximum number of bytes of pages in one statement. The server accepts messages
+// of less than 1 GiB.
 const maxChunk = 32 << 20
 
 // Apply makes changes durable in one transaction, see [store.Store]. While the database cannot be

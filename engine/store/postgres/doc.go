@@ -19,7 +19,7 @@
 // Nothing that depends on it is answered meanwhile. Then Apply fails, and the member stops.
 //
 // The member must connect to the server directly, or through a pooler that keeps sessions. Never
-// restore a backup that is older than the member's last run. Drop the schema instead, and the
+// restore a backup that is older than the member's last start. Drop the schema instead, and the
 // member fills from the others.
 //
 // This package may change with every version.

@@ -49,7 +49,7 @@ func must(t *testing.T, open Open) (store.Store, store.Start) {
 	return s, start
 }
 
-// Again closes a store and opens its place again.
+// again closes a store and reopens it.
 func again(t *testing.T, open Open, s store.Store) (store.Store, store.Start) {
 	t.Helper()
 	if err := s.Close(); err != nil {
@@ -151,7 +151,7 @@ func identity(t *testing.T, open Open) {
 			t.Errorf("opened again: starts %x after %x", start.Starts, known)
 		}
 		known = start.Starts
-		if boot == 3 { // those before the one that the log has shown are of no interest any more
+		if boot == 3 { // starts before the one that the Raft log lists are no longer needed
 			if err := s.Apply(context.Background(), nil, &core.Placement{Members: []core.MemberInfo{{ID: Owner.Member, Incarnation: start.Incarnation, Start: known[1]}}}); err != nil {
 				t.Fatal(err)
 			}
@@ -249,7 +249,7 @@ func randomPut(r *rand.Rand, i, n uint64) core.Put {
 		p.Meta = core.CopyMeta{}
 		return p
 	case p.Full && r.IntN(4) == 0:
-		p.Meta.Stamp = core.Stamp{} // forgets the state, keeps the promise
+		p.Meta.Stamp = core.Stamp{} // discards the state, keeps the promise
 		return p
 	}
 	for _, name := range []string{"", "p", "pq", "@active", "\x00"} {
@@ -297,7 +297,8 @@ func older(t *testing.T, open Open) {
 			}
 		}
 	}
-	// The same again, a promise alone, all forgotten, and anything after a drop are no such thing.
+	// These are all allowed: the same put again, a promise alone, a put that discards the state,
+	// and any put after a drop.
 	for i, puts := range [][]core.Put{
 		{held}, {held, held},
 		{{Key: k, Meta: core.CopyMeta{Promised: Epoch(6, 1), Stamp: at(5, 5, 5).Stamp}}},
