@@ -55,7 +55,7 @@ func newCore(e *env) *Core {
 	c.callers = newCallers(store.cluster)
 	c.owner = newOwner(store, c.callers, c.handover)
 	c.replica = &replica{copies: store, receiver: c.receiver, owner: c.owner}
-	c.router = &router{copies: store, callers: c.callers, owner: c.owner, relays: relays{open: map[uint64]*relay{}, hasCapacity: &e.total.relays}}
+	c.router = &router{copies: store, callers: c.callers, owner: c.owner, relays: relays{open: map[uint64]*relay{}, permits: &e.total.relays}}
 	c.sweep = &sweep{copies: store, owner: c.owner, replica: c.replica, handover: c.handover}
 	c.tombstoneGC = &tombstoneGC{copies: store, replica: c.replica, handover: c.handover}
 	c.scrub = newScrub(store)

@@ -119,7 +119,7 @@ func (r *receiver) noteWant(f *session, s *slot, from string, stamp Stamp) {
 	}
 	if !slices.Contains(s.want.lists, f.serial) {
 		s.want.lists = append(s.want.lists, f.serial)
-		f.hasPendingFetch.push(s)
+		f.pendingFetches.push(s)
 	}
 	s.want.name(from, stamp)
 }
@@ -130,8 +130,8 @@ func (r *receiver) noteWant(f *session, s *slot, from string, stamp Stamp) {
 func (r *receiver) fetchPending(f *session) {
 	ask, lost, losses := map[string][]Key{}, map[string][]Key{}, r.lostSource()
 	paused := r.waits(f) || f.mode == PullCopy && !r.mayPull()
-	for n := min(f.hasPendingFetch.len(), r.cfg.Sizes.Walk); n > 0; n-- {
-		s := f.hasPendingFetch.pop()
+	for n := min(f.pendingFetches.len(), r.cfg.Sizes.Walk); n > 0; n-- {
+		s := f.pendingFetches.pop()
 		if !s.hasPendingFetch() {
 			if s.want != nil { // the slot may be packed, and then must not be written to
 				s.want = nil
@@ -139,7 +139,7 @@ func (r *receiver) fetchPending(f *session) {
 			r.slots.release(s)
 			continue
 		}
-		f.hasPendingFetch.push(s)
+		f.pendingFetches.push(s)
 		if losses {
 			r.addLost(lost, s)
 		}

@@ -81,7 +81,7 @@ func (r *receiver) enough(f *session, set []string) int {
 func (r *receiver) checkSession(f *session) {
 	switch {
 	// States that are advertised after the session is done do not delay its report.
-	case !f.on || f.survey.on || f.clearing || !f.done && f.hasPendingFetch.len() > 0:
+	case !f.on || f.survey.on || f.clearing || !f.done && f.pendingFetches.len() > 0:
 		return
 	case f.mode == PullCopy:
 		r.checkCopied(f)

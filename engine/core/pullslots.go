@@ -22,11 +22,11 @@ const maxPullSlotTime = 100 * ms
 // turn is one shard's handle on the turns semaphore.
 type turn struct {
 	*turns
-	shard           int
-	places          int  // permits that this shard holds
-	since           Time // when it last acquired a permit
-	queued          bool // it is in turns.queue
-	hasPendingFetch bool // it was denied a permit since its last tick
+	shard  int
+	places int  // permits that this shard holds
+	since  Time // when it last acquired a permit
+	queued bool // it is in turns.queue
+	denied bool // it was denied a permit since its last tick
 }
 
 // take tries to acquire one of maximum permits, and reports whether it succeeded. If not, the
@@ -41,7 +41,7 @@ func (t *turn) take(now Time, maximum int) bool {
 		t.queue = append(t.queue, t.shard)
 	}
 	if !t.hasPlace(i, maximum) {
-		t.queued, t.hasPendingFetch = true, true
+		t.queued, t.denied = true, true
 		return false
 	}
 	t.queue = slices.Delete(t.queue, i, i+1)
@@ -77,11 +77,11 @@ func (t *turn) keep(open int) {
 // the shard from the queue unless it was denied a permit since the last tick.
 func (t *turn) tick(open int) {
 	t.keep(open)
-	if t.queued && !t.hasPendingFetch {
+	if t.queued && !t.denied {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		t.queue = slices.DeleteFunc(t.queue, func(shard int) bool { return shard == t.shard })
 		t.queued = false
 	}
-	t.hasPendingFetch = false
+	t.denied = false
 }

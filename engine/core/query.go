@@ -43,7 +43,7 @@ func (c *Core) Fragile() bool {
 func (c *Core) Stats() Stats {
 	s := Stats{
 		Copies: c.slots.copies, Activations: len(c.owner.acts), Calls: len(c.callers.calls), Held: c.owner.held - c.owner.waiting, HeldBytes: c.owner.heldBytes,
-		Orphans: c.sweep.left, HandingOver: c.slots.offers + c.sweep.toOffer.len(), Wanted: c.receiver.step.hasPendingFetch.len() + c.receiver.refill.hasPendingFetch.len(),
+		Orphans: c.sweep.left, HandingOver: c.slots.offers + c.sweep.toOffer.len(), Wanted: c.receiver.step.pendingFetches.len() + c.receiver.refill.pendingFetches.len(),
 	}
 	s.Taken, s.Scrubbed, s.Postponed = c.receiver.taken, c.scrub.done, c.owner.remoteStartLimiter.refused
 	if c.placement != nil {
@@ -359,7 +359,7 @@ func (p FillProgress) Fraction() float64 {
 // Progress returns the progress of the fill for the active step and of the refill.
 func (c *Core) Progress() (step, refill FillProgress) {
 	one := func(f *session) FillProgress {
-		p := FillProgress{Active: f.on, Mode: f.mode, Started: f.started, Done: f.done, Wanted: f.hasPendingFetch.len(), Keys: f.keys, Bytes: f.bytes}
+		p := FillProgress{Active: f.on, Mode: f.mode, Started: f.started, Done: f.done, Wanted: f.pendingFetches.len(), Keys: f.keys, Bytes: f.bytes}
 		for _, id := range sortedKeys(f.sources) {
 			src := f.sources[id]
 			fraction := float64(src.from) / float64(lastToken)

@@ -163,7 +163,7 @@ func (r *receiver) hasTurn(f *session) bool {
 func (r *receiver) takeTurns() {
 	for _, f := range []*session{&r.step, &r.refill} {
 		if r.hasTurn(f) {
-			r.turnOf(f).hasPendingFetch = false // it leaves the queue unless it is refused again
+			r.turnOf(f).denied = false // it leaves the queue unless it is refused again
 			r.tickSession(f)
 		}
 	}

@@ -18,10 +18,10 @@ type relay struct {
 // relays tracks the forwarded messages that await an answer. After a member is lost they are
 // scanned incrementally, because there may be as many as Limits.Held.
 type relays struct {
-	open        map[uint64]*relay // by op
-	hasCapacity *places           // member-wide semaphore; each open relay holds one permit
-	order       linkedList[relay]
-	lost        map[string]uint64 // by lost member, the last op issued before its connection was lost
+	open    map[uint64]*relay // by op
+	permits *places           // member-wide semaphore; each open relay holds one permit
+	order   linkedList[relay]
+	lost    map[string]uint64 // by lost member, the last op issued before its connection was lost
 }
 
 func (r *relays) add(x *relay) {
@@ -35,7 +35,7 @@ func (r *relays) remove(op uint64) *relay {
 	if x != nil {
 		delete(r.open, op)
 		r.order.remove(&x.listNode)
-		r.hasCapacity.leave(1)
+		r.permits.leave(1)
 	}
 	return x
 }
@@ -45,7 +45,7 @@ func (r *router) passOn(m *Message, b *Ask, owner string) {
 	x := *b
 	x.Pass = false
 	if b.ID != 0 { // otherwise nobody waits for an answer
-		if !r.relays.hasCapacity.take(r.cfg.Limits.Held) {
+		if !r.relays.permits.take(r.cfg.Limits.Held) {
 			r.send(m.From, &Answer{ID: b.ID, Result: r.result(CodeOverloaded, fmt.Sprintf("member %s passes %d messages on already", r.cfg.Self, r.cfg.Limits.Held))})
 			return
 		}

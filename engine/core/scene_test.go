@@ -284,8 +284,8 @@ func TestFullOfParkedRefuses(t *testing.T) {
 	r := map[string]int{"": 1}
 	next := s.placement(2, 6, 0, Stable, "a", "a", "", r)
 	s.drop = func(m Message) bool {
-		_, hasPendingFetch := m.Body.(*WantNewPlacement)
-		return hasPendingFetch && m.To == "b"
+		_, asks := m.Body.(*WantNewPlacement)
+		return asks && m.To == "b"
 	}
 	s.step("a", 0, &PlacementChanged{Placement: s.placement(1, 5, 0, Stable, "a", "a", "", r)})
 	s.step("b", 0, &PlacementChanged{Placement: next})

@@ -11,22 +11,22 @@ import (
 // answered. A key is filled when a read quorum (see R) of its replica set on Base has answered for
 // it completely.
 type session struct {
-	on              bool
-	id              uint64 // StepBegan, or the incarnation that refills
-	serial          uint64 // unique among all sessions, also across restarts
-	mode            PullMode
-	started         uint64 // placement version at which it began
-	survey          survey
-	needs           []need // replica sets to fill from; each needs a read quorum
-	sources         map[string]*reading
-	hasPendingFetch queue[*slot]     // slots for which a source has a newer state; checked round-robin
-	singles         map[single]retry // unanswered single-key pulls
-	done            bool
-	any             bool // this member has filled something
-	anew            bool // a whole replica set lost its data, so its keys start out empty
-	keys            int  // states copied from sources
-	bytes           int  // bytes of those states
-	copied          bool
+	on             bool
+	id             uint64 // StepBegan, or the incarnation that refills
+	serial         uint64 // unique among all sessions, also across restarts
+	mode           PullMode
+	started        uint64 // placement version at which it began
+	survey         survey
+	needs          []need // replica sets to fill from; each needs a read quorum
+	sources        map[string]*reading
+	pendingFetches queue[*slot]     // slots for which a source has a newer state; checked round-robin
+	singles        map[single]retry // unanswered single-key pulls
+	done           bool
+	any            bool // this member has filled something
+	anew           bool // a whole replica set lost its data, so its keys start out empty
+	keys           int  // states copied from sources
+	bytes          int  // bytes of those states
+	copied         bool
 
 	// While clearing is true, leftover copies of gained keys are still being dropped (see
 	// discardGained), and nothing is pulled. cleared is the token at which that scan resumes.

@@ -388,7 +388,7 @@ func (s *Sim) heal() {
 	}
 	s.enlighten()
 	for _, h := range s.hosts {
-		h.lostCopies = "" // from now on, every binary has all actor types
+		h.missingType = "" // from now on, every binary has all actor types
 		if s.o.Faults.Upgrades && h.up() && h != s.dead && h.member.Supports != upgrade.Supported() {
 			h.crash(false)
 			h.start()

@@ -32,19 +32,19 @@ type host struct {
 	hindered
 	witness
 
-	disk       disk
-	files      files
-	batches    []*envelope                       // batches of messages that are not sent yet
-	out        []core.Effect                     // effects that are not carried out yet
-	by         map[*core.Persist]*core.Placement // placement under which each Persist in out was made
-	syncing    bool
-	unsynced   []core.Effect
-	synced     core.Time // when the last sync ends
-	drained    bool
-	again      bool       // a core.Again step is scheduled
-	lostCopies string     // name of the actor type that its binary lacks, "" for none
-	beliefs    int        // counts reachability reports; only the latest one may expire
-	belief     core.Reach // its view of reachability in the second phase
+	disk        disk
+	files       files
+	batches     []*envelope                       // batches of messages that are not sent yet
+	out         []core.Effect                     // effects that are not carried out yet
+	by          map[*core.Persist]*core.Placement // placement under which each Persist in out was made
+	syncing     bool
+	unsynced    []core.Effect
+	synced      core.Time // when the last sync ends
+	drained     bool
+	again       bool       // a core.Again step is scheduled
+	missingType string     // name of the actor type that its binary lacks, "" for none
+	beliefs     int        // counts reachability reports; only the latest one may expire
+	belief      core.Reach // its view of reachability in the second phase
 }
 
 // hindered holds the temporary faults of a member. Each field is the time at which the fault ends.
@@ -157,7 +157,7 @@ func (h *host) registration(seen uint64) *membership.Register {
 // types returns the actor types of the member's binary.
 func (h *host) types() (out []membership.Type) {
 	for _, typ := range slices.Sorted(maps.Keys(types)) {
-		if typ == h.lostCopies {
+		if typ == h.missingType {
 			continue
 		}
 		n := map[string]int{"cnt": h.s.o.Cluster.Counters, "act": h.s.o.Cluster.Acts}[typ]
@@ -176,11 +176,11 @@ func (h *host) upgrade() {
 			h.s.older++
 		}
 	}
-	h.lostCopies = ""
+	h.missingType = ""
 	if !h.s.calm && h.s.chance(h.s.o.Faults.MissingTypes) {
 		h.s.fault("lacking-type")
 		all := slices.Sorted(maps.Keys(types))
-		h.lostCopies = all[h.s.rand.IntN(len(all))]
+		h.missingType = all[h.s.rand.IntN(len(all))]
 	}
 }
 
@@ -372,7 +372,7 @@ func (h *host) do(e core.Effect) {
 	case *core.Execute:
 		// If all members lack the type, the placement does not know it and cannot route around
 		// them.
-		if e.Key.Type == h.lostCopies && slices.ContainsFunc(s.hosts, func(o *host) bool { return o.lostCopies != h.lostCopies }) {
+		if e.Key.Type == h.missingType && slices.ContainsFunc(s.hosts, func(o *host) bool { return o.missingType != h.missingType }) {
 			s.fail("%s runs %s, and its program does not have the type", h.id, e.Key)
 		}
 		s.checks.runs(h, e)

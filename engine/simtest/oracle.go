@@ -211,7 +211,7 @@ func (l *oracle) bootstrap() {
 // types of its binary.
 func (l *oracle) lists(h *host) bool {
 	m, _ := l.p.Member(h.id)
-	return l.knows(h) && !m.Down && (h.lostCopies == "" || !slices.Contains(l.p.Knowing(h.lostCopies, ""), h.id)) && l.hasAll(m, h)
+	return l.knows(h) && !m.Down && (h.missingType == "" || !slices.Contains(l.p.Knowing(h.missingType, ""), h.id)) && l.hasAll(m, h)
 }
 
 // hasAll reports whether the placement lists as many actor types for m as h's binary has.

@@ -401,7 +401,11 @@ func (c *coder) set(ms *[]ring.Member) {
 // shortList encodes or decodes a list of at most maxSet items. minBytes is the minimum encoded
 // size of an item.
 func shortList[T any](c *coder, items *[]T, minBytes int, item func(*T)) {
-	n := min(c.size(len(*items), minBytes), maxSet)
+	n := c.size(len(*items), minBytes)
+	if n > maxSet {
+		c.fail(ErrCorrupt)
+		return
+	}
 	if c.dec && n > 0 {
 		*items = make([]T, n)
 	}

@@ -84,7 +84,7 @@ func (l logger) write(level hclog.Level, msg string, args []any) {
 func caller() uintptr {
 	var at [6]uintptr
 	for _, pc := range at[:runtime.Callers(4, at[:])] {
-		if f := runtime.FuncForPC(pc - 1); f != nil && !strings.Contains(f.Name(), "logging.seldomLogger.") {
+		if f := runtime.FuncForPC(pc - 1); f != nil && !strings.Contains(f.Name(), "logging.sampledLogger.") {
 			return pc
 		}
 	}
