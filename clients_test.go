@@ -94,14 +94,14 @@ func TestClientsOnlySendMessagesToKeys(t *testing.T) {
 		"an empty key":   func(a *core.Ask) { a.Key.Name = "" },
 		"a long key":     func(a *core.Ask) { a.Key.Name = strings.Repeat("k", core.DefaultName+1) },
 		"a long message": func(a *core.Ask) { a.Body = make([]byte, n.Limits().State) },
-		"a long id":      func(a *core.Ask) { a.RequestID = strings.Repeat("i", kinds.MaxRequestID+1) },
+		"a long id":      func(a *core.Ask) { a.IdempotencyKey = strings.Repeat("i", kinds.MaxIdempotencyKeyBytes+1) },
 	} {
 		if r, err := send(remote.Call, frame(add(change))); err != nil || r.Code != core.CodeRejected {
 			t.Errorf("%s: %+v, %v", what, r, err)
 		}
 	}
 	// A request that was on its way for long may have been repeated and forgotten meanwhile.
-	late := core.Message{Sent: -core.Time(10 * time.Minute), Body: add(func(a *core.Ask) { a.RequestID, a.Generated, a.Deadline = "late", true, core.Time(time.Hour) })}
+	late := core.Message{Sent: -core.Time(10 * time.Minute), Body: add(func(a *core.Ask) { a.IdempotencyKey, a.Generated, a.Deadline = "late", true, core.Time(time.Hour) })}
 	if r, err := send(remote.Call, wire.Append(nil, []core.Message{late}, 0)); err != nil || r.AppCode != actor.CodeUnknown {
 		t.Errorf("a request that is ten minutes late: %+v, %v", r, err)
 	}

@@ -63,7 +63,7 @@ func TestRefusedRepeatHasUnknownOutcome(t *testing.T) {
 	w := newWallets(actor.Options[wallet]{})
 	withSignedCalls(t, w, func(t *testing.T, c *chainmailtest.Cluster, signed context.Context) {
 		call := must(w.set.Call("k", 5))
-		call.RequestID, call.Generated, call.Once = "drawn", true, false
+		call.IdempotencyKey, call.Generated, call.Once = "drawn", true, false
 		must(c.AskActor(signed, call))
 		call.First = time.Now().Add(-time.Millisecond)
 		if _, err := c.AskActor(t.Context(), call); !errors.Is(err, chainmail.ErrUnknownOutcome) {

@@ -360,8 +360,8 @@ func (h *Host) restore(d *def, e *core.Execute) *core.Executed {
 			mem = &kinds.Memory{Answers: d.set.DedupSize, DedupTTL: d.set.DedupTTL}
 		}
 	}
-	if mem != nil && e.RequestID != "" {
-		w := kinds.NewWindow(e, *mem)
+	if mem != nil && e.IdempotencyKey != "" {
+		w := kinds.LoadDedupTable(e, *mem)
 		defer w.Free()
 		if x := before(w, e); x != nil {
 			return x
@@ -393,14 +393,14 @@ func (h *Host) dropWindow(activation uint64) {
 // idempotency key. kept reports whether the table is cached for later messages; if not, the caller
 // must free it.
 func (h *Host) window(e *core.Execute) (w *kinds.DedupTable, kept bool) {
-	if e.RequestID == "" {
+	if e.IdempotencyKey == "" {
 		return nil, false
 	}
 	h.mu.RLock()
 	w, kept = h.plain[e.Activation]
 	h.mu.RUnlock()
 	if !kept {
-		w = kinds.NewWindow(e, plainMemory) // built outside the lock, which all workers share
+		w = kinds.LoadDedupTable(e, plainMemory) // built outside the lock, which all workers share
 		if kept = w.Big(); kept {
 			h.mu.Lock()
 			h.plain[e.Activation] = w
@@ -414,7 +414,7 @@ func (h *Host) window(e *core.Execute) (w *kinds.DedupTable, kept bool) {
 // Otherwise it returns the outcome to use instead: the stored answer, or an error.
 func before(w *kinds.DedupTable, e *core.Execute) *core.Executed {
 	refused := func(code uint16, format string, args ...any) *core.Executed {
-		x := failed(e, &Error{code, fmt.Sprintf("request %q of %s ", e.RequestID, e.Key) + fmt.Sprintf(format, args...)})
+		x := failed(e, &Error{code, fmt.Sprintf("request %q of %s ", e.IdempotencyKey, e.Key) + fmt.Sprintf(format, args...)})
 		x.Left = code == CodeUnknown
 		return x
 	}

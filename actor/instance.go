@@ -159,15 +159,15 @@ func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 	t := &ctx.turn
 	reads := i.reads(e.Method)
 	var w *kinds.DedupTable
-	if e.RequestID != "" && !reads && i.d.set.DedupSize >= 0 {
+	if e.IdempotencyKey != "" && !reads && i.d.set.DedupSize >= 0 {
 		w = i.requests(e)
 	}
 	switch {
 	case w != nil || reads:
-	case e.RequestID != "" && !e.Generated:
-		return failed(e, &Error{CodeNoIDs, fmt.Sprintf("request %q of %s was not run: type %s keeps no request ids, so the message could take effect twice; set Options.DedupSize, or send the message without an id", e.RequestID, e.Key, i.d.name)})
+	case e.IdempotencyKey != "" && !e.Generated:
+		return failed(e, &Error{CodeNoIDs, fmt.Sprintf("request %q of %s was not run: type %s keeps no idempotency keys, so the message could take effect twice; set Options.DedupSize, or send the message without an id", e.IdempotencyKey, e.Key, i.d.name)})
 	case e.Tried > 0:
-		return failed(e, &Error{CodeUnknown, fmt.Sprintf("a request of %s was repeated %s after its first attempt, and its type keeps no request ids; it may have taken effect", e.Key, e.Tried)})
+		return failed(e, &Error{CodeUnknown, fmt.Sprintf("a request of %s was repeated %s after its first attempt, and its type keeps no idempotency keys; it may have taken effect", e.Key, e.Tried)})
 	}
 	if w != nil {
 		if w != i.window {
@@ -225,7 +225,7 @@ func (i *instance) requests(e *core.Execute) *kinds.DedupTable {
 	if i.window != nil {
 		return i.window
 	}
-	w := kinds.NewWindow(e, kinds.Memory{Answers: i.d.set.DedupSize, DedupTTL: i.d.set.DedupTTL})
+	w := kinds.LoadDedupTable(e, kinds.Memory{Answers: i.d.set.DedupSize, DedupTTL: i.d.set.DedupTTL})
 	if w.Big() {
 		i.window = w
 	}

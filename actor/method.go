@@ -29,9 +29,9 @@ type Call struct {
 	Type, Key, Method string
 	Body              []byte
 	Shown             string    // name of the method in errors; "": Method
-	RequestID         string    // idempotency key; "": none
-	First             time.Time // time of the first attempt with RequestID; required if RequestID is set
-	Generated         bool      // RequestID was generated automatically and is retained only for seconds; First is zero until a retry
+	IdempotencyKey    string    // idempotency key; "": none
+	First             time.Time // time of the first attempt with IdempotencyKey; required if IdempotencyKey is set
+	Generated         bool      // IdempotencyKey was generated automatically and is retained only for seconds; First is zero until a retry
 	Once              bool      // generate an idempotency key, and retry with it while the outcome is unknown
 	Reads             bool      // the handler changes nothing, so it may run again
 	ReadLocal         bool      // for a read: the owner may answer without asking the replicas
@@ -48,7 +48,7 @@ func (c *Call) Request() core.Request {
 	if !c.made {
 		body = bytes.Clone(body)
 	}
-	return core.Request{Key: core.Key{Type: c.Type, Name: c.Key}, Method: c.Method, Body: body, RequestID: c.RequestID, Generated: c.Generated, ReadLocal: c.ReadLocal}
+	return core.Request{Key: core.Key{Type: c.Type, Name: c.Key}, Method: c.Method, Body: body, IdempotencyKey: c.IdempotencyKey, Generated: c.Generated, ReadLocal: c.ReadLocal}
 }
 
 // Reserved reports whether the call names a type or method of the engine, and was not made by this
@@ -216,7 +216,7 @@ func (m *Method[Req, Resp]) ask(ctx context.Context, a Asker, key string, req Re
 	if err != nil {
 		return x.resp, err
 	}
-	c.RequestID, c.First = id, first
+	c.IdempotencyKey, c.First = id, first
 	body, err := a.AskActor(ctx, c)
 	if err != nil {
 		return x.resp, m.d.known(err)

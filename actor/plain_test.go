@@ -20,7 +20,7 @@ func TestPlainKeysShareTheLock(t *testing.T) {
 	defer h.mu.RUnlock()
 	done := make(chan *core.Executed, 1)
 	go func() {
-		done <- h.Run(&core.Execute{Activation: 1, First: true, Request: core.Request{Key: core.Key{Type: "counter", Name: "k"}, Method: "add", Body: make([]byte, 8), RequestID: "id"}}, nil)
+		done <- h.Run(&core.Execute{Activation: 1, First: true, Request: core.Request{Key: core.Key{Type: "counter", Name: "k"}, Method: "add", Body: make([]byte, 8), IdempotencyKey: "id"}}, nil)
 	}()
 	select {
 	case x := <-done:

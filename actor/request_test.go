@@ -123,7 +123,7 @@ func TestWindowIsBounded(t *testing.T) {
 			t.Errorf("a request whose answer was not kept gives %v", err)
 		}
 		call := must(add.Call("a", 1))
-		call.RequestID = fmt.Sprintf("%0128d", 5)
+		call.IdempotencyKey = fmt.Sprintf("%0128d", 5)
 		for _, tried := range []time.Duration{time.Second, 10 * time.Second, time.Minute} {
 			call.First = time.Now().Add(-tried)
 			if _, err := c.AskActor(ctx, call); !errors.Is(err, chainmail.ErrUnknownOutcome) {
@@ -131,14 +131,14 @@ func TestWindowIsBounded(t *testing.T) {
 			}
 		}
 		time.Sleep(time.Minute)
-		call.RequestID, call.First = "later", time.Now().Add(-time.Second)
+		call.IdempotencyKey, call.First = "later", time.Now().Add(-time.Second)
 		if _, err := c.AskActor(ctx, call); err != nil {
 			t.Errorf("one that was made after all that were forgotten: %v", err)
 		}
 	})
 }
 
-// A request id belongs to the message that used it first. Another message with that id is not run,
+// An idempotency key belongs to the message that used it first. Another message with that id is not run,
 // and does not get the first one's answer.
 func TestRequestIDOfAnotherMessage(t *testing.T) {
 	typ := actor.NewType("adder", actor.Options[steps]{})
@@ -334,7 +334,7 @@ func TestAskOnceOfMessenger(t *testing.T) {
 	})
 }
 
-// A type that keeps no request ids refuses messages with an id, because it could run them twice.
+// A type that keeps no idempotency keys refuses messages with an id, because it could run them twice.
 func TestAskOnceOfTypeWithoutWindow(t *testing.T) {
 	typ := actor.NewType("adder", actor.Options[steps]{DedupSize: -1})
 	add := actor.Handle(typ, "add", func(_ context.Context, s *steps, n int) (int, error) { s.N += n; return s.N, nil })
@@ -364,7 +364,7 @@ func TestRequestTakesEffectOnce(t *testing.T) {
 		}
 	}
 	for _, id := range []string{"a", "b", "a", "b", "a"} {
-		c.RequestID = id
+		c.IdempotencyKey = id
 		if _, err := n.AskActor(ctx, c); err != nil {
 			t.Fatal(err)
 		}
@@ -373,10 +373,10 @@ func TestRequestTakesEffectOnce(t *testing.T) {
 		t.Errorf("two requests, repeated, give %d, %v", sum, err)
 	}
 	for i := range 1100 { // for some seconds, the key keeps 256 times DedupSize answers, but no more
-		c.RequestID = fmt.Sprint("later", i)
+		c.IdempotencyKey = fmt.Sprint("later", i)
 		n.AskActor(ctx, c)
 	}
-	c.RequestID = "a" // the key has forgotten the answer, but not the id
+	c.IdempotencyKey = "a" // the key has forgotten the answer, but not the id
 	if _, err := n.AskActor(ctx, c); !errors.Is(err, chainmail.ErrUnknownOutcome) || !strings.Contains(err.Error(), "took effect") {
 		t.Errorf("a repeat after 1100 other requests gives %v", err)
 	}
@@ -406,7 +406,7 @@ func TestLateRepeatIsNotRunTwice(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.RequestID, c.First = "late", time.Now().Add(-time.Minute)
+	c.IdempotencyKey, c.First = "late", time.Now().Add(-time.Minute)
 	if _, err := n.AskActor(ctx, c); !errors.Is(err, chainmail.ErrUnknownOutcome) {
 		t.Errorf("a late repeat gives %v", err)
 	}
@@ -416,7 +416,7 @@ func TestLateRepeatIsNotRunTwice(t *testing.T) {
 }
 
 // The first attempt of a request may arrive a minute late. It is run, because the key would
-// remember an earlier one. Writes without request ids do not shorten what the key remembers.
+// remember an earlier one. Writes without idempotency keys do not shorten what the key remembers.
 func TestLateFirstAttempt(t *testing.T) {
 	typ := actor.NewType("adder", actor.Options[steps]{})
 	actor.Handle(typ, "add", func(_ context.Context, s *steps, n int) (int, error) { s.N += n; return s.N, nil })
@@ -430,7 +430,7 @@ func TestLateFirstAttempt(t *testing.T) {
 			{Type: "counter", Key: "an id before", Method: "add", Body: make([]byte, 8)},
 		}
 		once := func(call actor.Call, id string, ago time.Duration) error {
-			call.RequestID, call.First = id, time.Now().Add(-ago)
+			call.IdempotencyKey, call.First = id, time.Now().Add(-ago)
 			_, err := c.AskActor(ctx, call)
 			return err
 		}
@@ -514,7 +514,7 @@ func TestRepeatAfterDelete(t *testing.T) {
 	}
 }
 
-// A request id needs the time of its first use. Without it, the key cannot know whether the request
+// An idempotency key needs the time of its first use. Without it, the key cannot know whether the request
 // was run before. A time in the future counts as now.
 func TestRequestIDNeedsItsTime(t *testing.T) {
 	b := newBank(actor.Options[account]{})
@@ -523,7 +523,7 @@ func TestRequestIDNeedsItsTime(t *testing.T) {
 	_, plain := n.Counter().Add(ctx, "k", 1, chainmail.Once("id", time.Time{}))
 	for _, err := range []error{typed, plain} {
 		if !errors.Is(err, chainmail.ErrRejected) || !strings.Contains(err.Error(), "time.Now()") {
-			t.Errorf("a request id without a time gives %v", err)
+			t.Errorf("an idempotency key without a time gives %v", err)
 		}
 	}
 	for range 2 {

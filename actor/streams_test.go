@@ -536,7 +536,7 @@ type repeater struct{ actor.Asker }
 
 func (r repeater) AskActor(ctx context.Context, c actor.Call) ([]byte, error) {
 	if c.Once {
-		c.RequestID, c.First = rand.Text(), time.Now()
+		c.IdempotencyKey, c.First = rand.Text(), time.Now()
 	}
 	if _, err := r.Asker.AskActor(ctx, c); err != nil {
 		return nil, err

@@ -193,7 +193,7 @@ func NewType[S any](name string, o Options[S]) *Type[S] {
 	case err != nil:
 		d.fail("%w", err)
 	case o.DedupTTL < 0 || o.DedupTTL > maxDedupTTL:
-		d.fail("DedupTTL is %s; at most %s is allowed; to keep no request ids, set DedupSize to -1", o.DedupTTL, maxDedupTTL)
+		d.fail("DedupTTL is %s; at most %s is allowed; to keep no idempotency keys, set DedupSize to -1", o.DedupTTL, maxDedupTTL)
 	case min(o.Replicas, o.Mailbox, o.Pipeline) < 0:
 		d.fail("Replicas is %d, Mailbox %d, Pipeline %d; none of them may be negative", o.Replicas, o.Mailbox, o.Pipeline)
 	case o.Inline && o.Run != nil:

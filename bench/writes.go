@@ -38,7 +38,7 @@ func measureWrites(inFlight int, children []*child, write func(worker int, r *ra
 	return values{"calls": float64(res.Calls), "rate": res.Rate, "p50": us(res.P50), "p99": us(res.P99), "processor": us(processors(children)-before) / float64(res.Calls)}, nil
 }
 
-// partCluster writes to a cluster of three processes, with request ids. The caller's process is one
+// partCluster writes to a cluster of three processes, with idempotency keys. The caller's process is one
 // of the members. owner restricts the keys to those of one member.
 func partCluster(inFlight int, owner, dir string) (values, error) {
 	c, err := startCluster(dir)

@@ -152,7 +152,7 @@ func TestExplainBesideAHungMember(t *testing.T) {
 }
 
 // A paused member is taken for down. It answers its own callers when it resumes. By then the time
-// for which request ids are remembered is over. So if it had begun a request, it can only report an
+// for which idempotency keys are remembered is over. So if it had begun a request, it can only report an
 // unknown outcome.
 func TestPause(t *testing.T) {
 	inBubble(t, chainmailtest.Options{}, func(t *testing.T, c *chainmailtest.Cluster) {

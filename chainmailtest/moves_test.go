@@ -49,14 +49,14 @@ func newLedgers() *ledgers {
 // sender posts its numbers in order, and records the outcome of each.
 type sender struct {
 	name  string
-	once  bool // posts have a request id, and are sent again while the outcome is unknown
+	once  bool // posts have an idempotency key, and are sent again while the outcome is unknown
 	acked map[int]bool
 	maybe map[int]bool // the outcome is unknown
 	err   error        // the first error
 	slow  time.Duration
 }
 
-// post posts one mail, with a request id or without.
+// post posts one mail, with an idempotency key or without.
 func (s *sender) post(l *ledgers, a actor.Asker, key string, seq int) {
 	ctx, done := context.WithTimeout(context.Background(), 5*time.Second)
 	defer done()
@@ -245,7 +245,7 @@ func TestHeldUpRequest(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		call.RequestID, call.First, call.Once = "the one", time.Now(), false
+		call.IdempotencyKey, call.First, call.Once = "the one", time.Now(), false
 		c.Cut(asker, owner)
 		held := make(chan error, 1)
 		go func() {

@@ -97,7 +97,7 @@ func TestMembersComeAndGo(t *testing.T) {
 }
 
 // TestPlannedRestarts stops and starts members while a client makes calls that it may not repeat,
-// because the type keeps no request ids. Nobody may notice. Close has little time to hand keys
+// because the type keeps no idempotency keys. Nobody may notice. Close has little time to hand keys
 // over, so the test runs in virtual time, which does not pass while the machine is busy.
 func TestPlannedRestarts(t *testing.T) {
 	testenv.SkipIfShort(t)

@@ -92,7 +92,7 @@ func TestMemberIsStarting(t *testing.T) {
 }
 
 // TestMemberPanics calls a member that panics while it serves the call. The call may have taken
-// effect, so it is repeated under its request id. Without one, its outcome is unknown.
+// effect, so it is repeated under its idempotency key. Without one, its outcome is unknown.
 func TestMemberPanics(t *testing.T) {
 	var panics atomic.Int32
 	addr := onlyMember(t, func() (int64, error) {
@@ -114,7 +114,7 @@ func TestMemberPanics(t *testing.T) {
 	}
 	panics.Store(1)
 	if _, err := x.AskActor(ctx, actor.Call{Type: kinds.Counter, Key: "c", Method: kinds.Add}); !errors.Is(err, client.ErrUnknownOutcome) || !strings.Contains(err.Error(), "a mistake") {
-		t.Errorf("without a request id: %v", err)
+		t.Errorf("without an idempotency key: %v", err)
 	}
 }
 

@@ -90,7 +90,7 @@ func patiently(send sender) sender {
 	}
 }
 
-// repeat posts a mail under a request id of its own until the outcome is known.
+// repeat posts a mail under an idempotency key of its own until the outcome is known.
 func repeat(ctx context.Context, x *client.Client, key string, m types.Mail) error {
 	for id, first := fmt.Sprint(m.From, "-", m.Seq), time.Now(); ; {
 		_, err := types.Post.AskOnce(ctx, x, key, id, first, m)

@@ -163,7 +163,7 @@ func (c *cluster) takes(but *process.Member, key string) (out []taken) {
 	return out
 }
 
-// rawPost posts mail under a given request id and age, like a client that repeats a request.
+// rawPost posts mail under a given idempotency key and age, like a client that repeats a request.
 func (c *cluster) rawPost(key, id string, age time.Duration, m types.Mail) int {
 	c.t.Helper()
 	q, err := http.NewRequest("POST", "http://"+c.endpoints()[0]+api.ActorPath("ledger", key, "post"), bytes.NewBufferString(fmt.Sprintf(`{"from":%q,"seq":%d}`, m.From, m.Seq)))

@@ -429,7 +429,7 @@ func (c *control) request(ctx context.Context, until time.Time, kind uint8, add 
 	return nil, context.DeadlineExceeded
 }
 
-// giveUp removes the waiter for request id and sends a cancel frame to the peer.
+// giveUp removes the waiter for idempotency key and sends a cancel frame to the peer.
 func (c *control) giveUp(id uint64) {
 	c.mu.Lock()
 	delete(c.wait, id)

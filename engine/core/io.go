@@ -28,7 +28,7 @@ type Group struct{ Msgs []Message }
 type Call struct {
 	ID uint64 // unique among the calls of this Core
 	Request
-	// First is when the request was first made with this idempotency key (RequestID). 0 means now.
+	// First is when the request was first made with this idempotency key (IdempotencyKey). 0 means now.
 	// It may be 0 only if Generated is true and this is not a retry.
 	First    Time
 	Deadline Time

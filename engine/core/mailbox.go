@@ -50,7 +50,7 @@ type held struct {
 // activation.
 func (h *held) age(opened, now Time) time.Duration {
 	waited := time.Duration(now - h.came)
-	if h.tried <= 0 && (h.RequestID == "" || min(waited, time.Duration(opened-h.came)) <= freshWaiting) {
+	if h.tried <= 0 && (h.IdempotencyKey == "" || min(waited, time.Duration(opened-h.came)) <= freshWaiting) {
 		return 0
 	}
 	return longer(h.tried, waited)
@@ -144,7 +144,7 @@ func (a *activation) crowded(h *held, maximum int) bool {
 		return false
 	}
 	for _, x := range a.mailbox {
-		if x.Method == TouchMethod || x.Method == expireMethod || x.Method == IdleMethod || x.Method == WatchMethod || x.Method == OutboxMethod || h.RequestID != "" && x.RequestID == h.RequestID {
+		if x.Method == TouchMethod || x.Method == expireMethod || x.Method == IdleMethod || x.Method == WatchMethod || x.Method == OutboxMethod || h.IdempotencyKey != "" && x.IdempotencyKey == h.IdempotencyKey {
 			n--
 		}
 	}

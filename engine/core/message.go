@@ -71,7 +71,7 @@ const (
 // During a long delay, a retry may have been executed elsewhere and already dropped from the dedup
 // table.
 func (a *Ask) Delayed(d time.Duration) {
-	if a.RequestID != "" && (a.Tried > 0 || d > freshOnWay) {
+	if a.IdempotencyKey != "" && (a.Tried > 0 || d > freshOnWay) {
 		a.Tried = longer(a.Tried, d)
 	}
 }

@@ -180,7 +180,7 @@ func (r *router) reviewCall(p *Call) {
 		r.callers.done(p, r.result(CodeUnknownOutcome, "the connection to "+p.sentTo+" was lost"))
 	case r.unreachable(p.sentTo, p.sentInc):
 		r.callers.done(p, r.result(CodeUnknownOutcome, p.sentTo+" went down before it answered"))
-	case p.RequestID != "" && max(p.ask, p.again) <= r.callers.doubted[p.sentTo]:
+	case p.IdempotencyKey != "" && max(p.ask, p.again) <= r.callers.doubted[p.sentTo]:
 		delete(r.callers.asks, p.again)
 		p.again, p.left = r.nextOp(), true // a refusal of one attempt says nothing about the other
 		r.callers.asks[p.again] = p

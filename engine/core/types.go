@@ -265,16 +265,16 @@ type StoredCopy struct {
 // types that embed it (Call, Ask, Execute) add the fields that are specific to one hop, such as
 // the deadline.
 type Request struct {
-	Key       Key
-	Method    string
-	Body      []byte // must not be modified
-	RequestID string // idempotency key; "" for none
-	// Over is the acknowledged sequence number: the caller has finished all requests of the same
-	// client session with lower numbers. See kinds.ClientSession. It is 0 if RequestID has no
+	Key            Key
+	Method         string
+	Body           []byte // must not be modified
+	IdempotencyKey string // idempotency key; "" for none
+	// AckedSeq is the acknowledged sequence number: the caller has finished all requests of the same
+	// client session with lower numbers. See kinds.ClientSession. It is 0 if IdempotencyKey has no
 	// sequence number.
-	Over      uint64
+	AckedSeq  uint64
 	Path      []Key  // call chain: the keys whose handlers wait for the answer, outermost first
-	Generated bool   // RequestID was generated, not chosen by the caller; it is retained only for seconds
+	Generated bool   // IdempotencyKey was generated, not chosen by the caller; it is retained only for seconds
 	ReadLocal bool   // a read may be answered from the owner's state without asking its replicas
 	Metadata  string // see internal/metadata; at most MaxMetadataBytes bytes
 }

@@ -29,7 +29,7 @@ const DefaultDedupTTL = time.Hour
 // so that a retry is answered without running again. The table is stored in pages of the key and
 // moves with it. When the key is deleted, these pages stay for at least core.MaxRetryAge.
 //
-// A DedupTable value is one activation's view of these pages. Create one with NewWindow for each
+// A DedupTable value is one activation's view of these pages. Create one with LoadDedupTable for each
 // message, unless the previous one reports Big. Always create a new one after the state was
 // reloaded.
 //
@@ -85,8 +85,8 @@ type idPage struct {
 const (
 	requestPrefix = core.RequestPrefix + "/"
 	idsPrefix     = core.RequestPrefix + "s/"
-	// MaxRequestID is the maximum length of an idempotency key, in bytes.
-	MaxRequestID = 128
+	// MaxIdempotencyKeyBytes is the maximum length of an idempotency key, in bytes.
+	MaxIdempotencyKeyBytes = 128
 	// MaxKept is the maximum size of a stored answer, in bytes. For a larger answer, the dedup
 	// table only records that the request ran.
 	MaxKept = 64 << 10
@@ -145,8 +145,8 @@ const (
 	Full                   // it was never run, but the table is too full to record it now
 )
 
-// NewWindow loads the DedupTable from e.State.
-func NewWindow(e *core.Execute, mem Memory) *DedupTable {
+// LoadDedupTable loads the DedupTable from e.State.
+func LoadDedupTable(e *core.Execute, mem Memory) *DedupTable {
 	w := windows.Get().(*DedupTable)
 	*w = DedupTable{mem: mem, recent: hashes{list: w.recent.list[:0]}, series: w.series[:0], pages: w.pages[:0], old: w.old[:0], newest: w.newest[:0]}
 	newest := unused
@@ -287,16 +287,16 @@ func (w *DedupTable) now(e *core.Execute) core.Time { return e.Now + w.ahead }
 // Find looks up the idempotency key of message e. If the result is Ran, it also returns the stored
 // outcome.
 func (w *DedupTable) Find(e *core.Execute) (*core.Executed, Found) {
-	if r, ok := w.find(e.State, e.RequestID); ok {
+	if r, ok := w.find(e.State, e.IdempotencyKey); ok {
 		return answerOf(e, r)
 	}
 	now, ago := w.now(e), core.Time(e.Tried)
 	switch {
-	case e.Over > 0 && w.isOver(numberOf(e.RequestID)):
+	case e.AckedSeq > 0 && w.isOver(numberOf(e.IdempotencyKey)):
 		return nil, Unknown // a delayed message: it may have run and been evicted; nobody waits for it
 	case e.Generated && ago <= 0:
 		return nil, New
-	case w.has(e.State, e.RequestID):
+	case w.has(e.State, e.IdempotencyKey):
 		return nil, RanBefore
 	case ago > 0 && !w.covers(now, ago, e.Generated):
 		return nil, Unknown
@@ -409,7 +409,7 @@ func (w *DedupTable) has(state core.Pages, id string) bool {
 // that store the request, and those that evict expired requests.
 func (w *DedupTable) Note(e *core.Execute, x *core.Executed) {
 	now := w.now(e)
-	var parts [2 * MaxRequestID]byte
+	var parts [2 * MaxIdempotencyKeyBytes]byte
 	r := newRecord(parts[:0], e, x, now)
 	w.mark(&r)
 	p, old, epoch := w.nextPage(e.State)
@@ -457,7 +457,7 @@ func (w *DedupTable) nextPage(state core.Pages) (p *requestPage, data, epoch []b
 }
 
 // open returns the records of a page that their sessions have not acknowledged. If earlier pages
-// were evicted, the first record always stays, because NewWindow derives DedupTable.dropped from
+// were evicted, the first record always stays, because LoadDedupTable derives DedupTable.dropped from
 // its time.
 func (w *DedupTable) open(p *requestPage, rs []record) []record {
 	stay := 0

@@ -55,16 +55,16 @@ func (k *keeper) evict() {
 
 // ask sends a message that was first sent the given time ago, and returns what Find knew of it.
 func (k *keeper) ask(id string, tried time.Duration, generated bool) (*core.Executed, Found) {
-	return k.send(core.Request{RequestID: id, Generated: generated}, tried)
+	return k.send(core.Request{IdempotencyKey: id, Generated: generated}, tried)
 }
 
 func (k *keeper) send(r core.Request, tried time.Duration) (*core.Executed, Found) {
-	id := r.RequestID
+	id := r.IdempotencyKey
 	r.Method = "add"
 	next := core.Stamp{Epoch: core.Epoch{Version: 1, Number: k.owners, Member: "m"}, Seq: k.stamp.Seq + 1}
 	e := &core.Execute{Request: r, Tried: tried, State: pagesOf(k.state), Stamp: k.stamp, Next: next, Since: k.changed + k.ahead, Now: k.real + k.ahead}
 	if k.w == nil {
-		k.w = NewWindow(e, k.mem)
+		k.w = LoadDedupTable(e, k.mem)
 	}
 	if x, found := k.w.Find(e); found != New {
 		return x, found
@@ -288,7 +288,7 @@ func TestStampsOfSeveralOwners(t *testing.T) {
 	}
 }
 
-// A key that was written without request ids runs new requests, however soon they follow.
+// A key that was written without idempotency keys runs new requests, however soon they follow.
 func TestNewRequestAfterOtherWrites(t *testing.T) {
 	k := newKeeper(t, Memory{Answers: 3, DedupTTL: time.Hour})
 	k.state["v"], k.stamp.Seq = core.Page{Name: "v"}, 1
@@ -353,9 +353,9 @@ func TestLargeAnswers(t *testing.T) {
 	long := strings.Repeat("x", 60<<10)
 	for i := range 100 {
 		id := fmt.Sprint("id", i)
-		e := &core.Execute{Request: core.Request{Method: "add", RequestID: id}, State: pagesOf(k.state), Stamp: k.stamp, Now: k.real}
+		e := &core.Execute{Request: core.Request{Method: "add", IdempotencyKey: id}, State: pagesOf(k.state), Stamp: k.stamp, Now: k.real}
 		if k.w == nil {
-			k.w = NewWindow(e, k.mem)
+			k.w = LoadDedupTable(e, k.mem)
 		}
 		k.stamp.Seq++
 		x := &core.Executed{Body: []byte(long)}
@@ -384,9 +384,9 @@ func TestLargeAnswers(t *testing.T) {
 func TestAnswersOfRequests(t *testing.T) {
 	k := newKeeper(t, Memory{Answers: 3, DedupTTL: time.Hour})
 	e := func(method, id string) *core.Execute {
-		return &core.Execute{Request: core.Request{Method: method, RequestID: id}, State: pagesOf(k.state), Stamp: k.stamp, Now: k.real}
+		return &core.Execute{Request: core.Request{Method: method, IdempotencyKey: id}, State: pagesOf(k.state), Stamp: k.stamp, Now: k.real}
 	}
-	w := NewWindow(e("add", "a"), k.mem)
+	w := LoadDedupTable(e("add", "a"), k.mem)
 	note := func(id string, x *core.Executed) {
 		w.Note(e("add", id), x)
 		for _, ch := range x.Changes {
@@ -425,7 +425,7 @@ func TestAnswersOfRequests(t *testing.T) {
 
 // FuzzWindow builds a DedupTable from any pages. It must stay within its size and find what it notes.
 func FuzzWindow(f *testing.F) {
-	e := core.Execute{Request: core.Request{Method: "add", RequestID: "id"}, Next: core.Stamp{Epoch: core.Epoch{Member: "m"}, Seq: 1}}
+	e := core.Execute{Request: core.Request{Method: "add", IdempotencyKey: "id"}, Next: core.Stamp{Epoch: core.Epoch{Member: "m"}, Seq: 1}}
 	r := newRecord(nil, &e, &core.Executed{Body: []byte("answer")}, 0)
 	one := appendRecord(nil, &r, nil)
 	f.Add("@req/000000000000", one, "@reqs/b", []byte("short"), uint8(3))

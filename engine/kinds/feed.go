@@ -157,7 +157,7 @@ func RunFeed(e *core.Execute) *core.Executed {
 func unwatched(e *core.Execute, x *core.Executed) {
 	x.AppCode, x.Text, x.Body = Internal, fmt.Sprintf("%s is not known here", e.Key), []byte("unavailable") // see calls.ErrorClass
 	if e.Method == core.WatchMethod {
-		x.AppCode, x.Text, x.Body = PastGone, "the changes of these keys were not kept, because nobody has watched them for an hour or the log was formed again; watch without a token", nil
+		x.AppCode, x.Text, x.Body = Compacted, "the changes of these keys were not kept, because nobody has watched them for an hour or the log was formed again; watch without a token", nil
 	}
 	if _, ok := e.State.Get(feedPage); ok {
 		x.Changes, x.Stop = []core.Change{{Delete: true}}, true
@@ -229,7 +229,7 @@ func (f *feed) entries(e *core.Execute, x *core.Executed) {
 	prefix, from := r.Bytes(), r.stamp()
 	n := from.Seq >> entryShift
 	if r.Bad() || from.Epoch != f.born || n < f.first || n > f.next {
-		x.AppCode, x.Text = PastGone, "the changes after the token are not kept any more, or it belongs to another prefix; watch without a token, the first events then have the present states"
+		x.AppCode, x.Text = Compacted, "the changes after the token are not kept any more, or it belongs to another prefix; watch without a token, the first events then have the present states"
 		return
 	}
 	if x.Waits = n == f.next; x.Waits {

@@ -414,7 +414,7 @@ func (h *history) noteWatcher(x *core.Executed) {
 
 // gone sets x to the error for a watch whose changes after from were compacted.
 func gone(e *core.Execute, x *core.Executed, from core.Stamp) *core.Executed {
-	x.AppCode = PastGone
+	x.AppCode = Compacted
 	x.Text = fmt.Sprintf("%s does not know all of its changes after %s: it keeps only the last ones, none from before its first watcher, and none that were lost; watch it without a stamp, the first event then has the present state", e.Key, StampString(from))
 	return x
 }

@@ -82,7 +82,7 @@ func (k *watchedKey) history() (bytes int) {
 }
 
 // TestHistory lets watchers come back after any number of writes. They must see each write with the
-// state that it left, or be told that the past is gone.
+// state that it left, or be told that the history is compacted.
 func TestHistory(t *testing.T) {
 	testenv.SkipIfRace(t)
 	testenv.SkipIfShort(t)
@@ -115,7 +115,7 @@ func TestHistory(t *testing.T) {
 				state = nil
 			}
 			events, x := k.watch(at, state != nil)
-			if x.AppCode == PastGone {
+			if x.AppCode == Compacted {
 				gone++
 				events, _ = k.watch(core.Stamp{}, false)
 				at, state = events[0].Stamp, events[0].Pages
@@ -143,7 +143,7 @@ func TestHistory(t *testing.T) {
 		}
 	}
 	if gone == 0 || resumed == 0 {
-		t.Errorf("%d watchers were told that the past is gone, and %d events were seen", gone, resumed)
+		t.Errorf("%d watchers were told that the history is compacted, and %d events were seen", gone, resumed)
 	}
 }
 
@@ -199,7 +199,7 @@ func TestWatchFromStamp(t *testing.T) {
 	k.write(core.Change{Name: "a", Data: []byte("1")})
 	old := k.stamp
 	k.write(core.Change{Name: "a", Data: []byte("2")})
-	if _, x := k.watch(old, false); x.AppCode != PastGone {
+	if _, x := k.watch(old, false); x.AppCode != Compacted {
 		t.Errorf("an older stamp has code %d", x.AppCode)
 	}
 	now := k.stamp
@@ -212,7 +212,7 @@ func TestWatchFromStamp(t *testing.T) {
 	}
 	later := k.stamp
 	later.Seq++
-	if _, x := k.watch(later, false); x.AppCode != PastGone {
+	if _, x := k.watch(later, false); x.AppCode != Compacted {
 		t.Errorf("a stamp of the future has code %d", x.AppCode)
 	}
 }

@@ -37,7 +37,7 @@ const (
 	Overflow                        // the sum does not fit into 64 bits
 	TooLarge                        // the value is longer than MaxValue
 	Internal                        // the handler panicked, or the state is invalid
-	PastGone                        // the changes after the stamp or resume token were compacted
+	Compacted                       // the changes after the stamp or resume token were compacted
 )
 
 // MaxValue is the maximum size of a kv value, in bytes.

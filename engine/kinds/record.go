@@ -16,7 +16,7 @@ import (
 //	at       when it ran, in milliseconds on the key's clock (varint)
 //	sum      checksum of its message (4 bytes)
 //	over     only with flagNumbered: the request's session sequence number minus
-//	         Request.Over (varint)
+//	         Request.AckedSeq (varint)
 //	epoch    only with flagEpoch: version, number (varints), member (1 byte for its length, bytes)
 //	seq      sequence number of its write within the epoch (varint)
 //	answer   length (varint), bytes; with flagFailed, the code of the error (2 bytes), the
@@ -26,7 +26,7 @@ type record struct {
 	id     []byte
 	at     core.Time
 	sum    uint32
-	over   uint64 // the session's acknowledged sequence number, see core.Request.Over
+	over   uint64 // the session's acknowledged sequence number, see core.Request.AckedSeq
 	epoch  []byte // encoded; may be inherited from an earlier record of the page
 	seq    uint64
 	answer []byte
@@ -46,14 +46,14 @@ const recordOverhead = 64
 // newRecord returns the record for message e and its outcome x. It uses buf as scratch space for
 // the id and the encoded epoch.
 func newRecord(buf []byte, e *core.Execute, x *core.Executed, at core.Time) record {
-	r := record{at: at, sum: sumOf(e, e.Generated), over: e.Over, seq: e.Next.Seq, answer: x.Body}
-	buf = append(buf, e.RequestID...)
+	r := record{at: at, sum: sumOf(e, e.Generated), over: e.AckedSeq, seq: e.Next.Seq, answer: x.Body}
+	buf = append(buf, e.IdempotencyKey...)
 	r.id, buf = buf, buf[len(buf):]
 	r.epoch = appendEpoch(buf, e.Next.Epoch)
 	if e.Generated {
 		r.flags |= flagGenerated
 	}
-	if e.Over > 0 {
+	if e.AckedSeq > 0 {
 		r.flags |= flagNumbered
 	}
 	switch {

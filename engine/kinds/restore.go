@@ -90,12 +90,12 @@ func RunRestore(e *core.Execute, mem *Memory, maxVersion int) *core.Executed {
 		x.Changes = append(x.Changes, TokenChange(last))
 	}
 	x = done(Written)
-	if mem != nil && e.RequestID != "" {
+	if mem != nil && e.IdempotencyKey != "" {
 		// Record this request in the restored dedup table, so that a retry does not overwrite
 		// later writes. The key's clock continues from the newest request in the snapshot.
 		then := *e
 		then.State, then.Since = core.NewPages(pages), e.Now
-		w := NewWindow(&then, *mem)
+		w := LoadDedupTable(&then, *mem)
 		w.Note(&then, x)
 		w.Free()
 	}

@@ -7,7 +7,7 @@ import (
 )
 
 // ClientSession generates idempotency keys that number the requests of one caller. Each request
-// also carries the acknowledged sequence number (core.Request.Over): all requests with lower
+// also carries the acknowledged sequence number (core.Request.AckedSeq): all requests with lower
 // numbers have ended. An actor drops those from its dedup table, so it rarely stores more than the
 // last request. An idempotency key has these parts:
 //

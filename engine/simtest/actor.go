@@ -79,10 +79,10 @@ func execute(e *core.Execute, window int) (done *core.Executed, due bool) {
 }
 
 func executeOnce(e *core.Execute, window int) *core.Executed {
-	if e.RequestID == "" {
+	if e.IdempotencyKey == "" {
 		return handle(e)
 	}
-	w := kinds.NewWindow(e, kinds.Memory{Answers: window, DedupTTL: 2 * time.Duration(window) * time.Second})
+	w := kinds.LoadDedupTable(e, kinds.Memory{Answers: window, DedupTTL: 2 * time.Duration(window) * time.Second})
 	switch x, found := w.Find(e); {
 	case found == kinds.Ran:
 		return x

@@ -41,7 +41,7 @@ type op struct {
 	floor   core.Stamp // newest acknowledged stamp when the call began
 	request string     // idempotency key, "" for none
 	chosen  bool       // the caller supplied the idempotency key; it was not generated
-	over    uint64     // acknowledged sequence number, see core.Request.Over
+	over    uint64     // acknowledged sequence number, see core.Request.AckedSeq
 	call    *core.Call // of the last attempt
 	first   core.Time  // time of the first attempt
 }
@@ -192,7 +192,7 @@ func (s *Sim) invoke(h *host, o *op, limit time.Duration) {
 		first = 0
 	}
 	s.trace.add(s.now, "call#%d at %s: %s %s, the process's %d", o.id, h.id, o.method, o.key, id.id)
-	o.call = &core.Call{ID: id.id, Request: core.Request{Key: o.key, Method: o.method, Body: body, RequestID: o.request, Generated: !o.chosen, Over: o.over, ReadLocal: o.local}, First: first, Deadline: o.limit}
+	o.call = &core.Call{ID: id.id, Request: core.Request{Key: o.key, Method: o.method, Body: body, IdempotencyKey: o.request, Generated: !o.chosen, AckedSeq: o.over, ReadLocal: o.local}, First: first, Deadline: o.limit}
 	h.step(o.call)
 	s.after(limit+2*tickEvery+time.Millisecond, func() { s.overdue(h, id, 0) })
 }

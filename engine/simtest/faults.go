@@ -21,7 +21,7 @@ func (s *Sim) fault(kind string) { s.Faults[kind]++ }
 
 // reachKinds lists the coverage points: rare situations that the runs must reach, by the names
 // under which they are counted.
-var reachKinds = []string{"drain", "farewell", "feed-gone", "fetch-cut", "floor-restored", "followed", "wal-read", "left", "local-read", "overload", "passed-on", "past-gone", "pull-cut", "together", "too-large", "watched", "write-to-all"}
+var reachKinds = []string{"drain", "farewell", "feed-gone", "fetch-cut", "floor-restored", "followed", "wal-read", "left", "local-read", "overload", "passed-on", "compacted", "pull-cut", "together", "too-large", "watched", "write-to-all"}
 
 // reach counts a hit of a coverage point.
 func (s *Sim) reach(kind string) { s.Reach[kind]++ }

@@ -373,7 +373,7 @@ func (f *follower) next() {
 	s.ask(f.of.Feed(), core.WatchMethod, f.f.Next(), func(answer []byte, gone bool) {
 		if gone {
 			if !s.o.Faults.Loss && slices.ContainsFunc(s.log.p.Watched, func(w membership.Watched) bool { return w.ID == f.of.ID }) && s.feeds.bytes[f.of.ID] < core.MaxHistoryBytes/2 {
-				s.fail("a watcher of %s/%s* was told that the past is gone", f.typ, f.prefix)
+				s.fail("a watcher of %s/%s* was told that the history is compacted", f.typ, f.prefix)
 			}
 			f.again()
 			return

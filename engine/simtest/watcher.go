@@ -82,10 +82,10 @@ func (w *watcher) message() []byte {
 func (w *watcher) answered(r core.Result) {
 	s := w.s
 	switch {
-	case r.Code == core.CodeApp && r.AppCode == kinds.PastGone:
-		s.reach("past-gone")
+	case r.Code == core.CodeApp && r.AppCode == kinds.Compacted:
+		s.reach("compacted")
 		if !w.mayHaveCompacted() {
-			s.fail("a watcher of %s was told that the past is gone: %s", w.at.key, r.Text)
+			s.fail("a watcher of %s was told that the history is compacted: %s", w.at.key, r.Text)
 		}
 		w.begin()
 		w.next(0)

@@ -227,11 +227,11 @@ func (c *coder) ask(b *core.Ask) {
 	c.key(&b.Key)
 	c.word(&b.Method)
 	c.bytes(&b.Body)
-	c.str(&b.RequestID, maxName)
+	c.str(&b.IdempotencyKey, maxName)
 	c.span(&b.Tried)
 	c.flag(&b.Generated)
 	if b.Generated {
-		c.uv(&b.Over)
+		c.uv(&b.AckedSeq)
 	}
 	c.path(&b.Path)
 	c.flag(&b.ReadLocal)

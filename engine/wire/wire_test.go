@@ -47,7 +47,7 @@ func samples() []core.Message {
 		Kept: []core.Kept{{Member: "m3", Ring: []ring.Member{{ID: "m3", Weight: 1}}}}, NextKept: []core.Kept{{Member: "m3", Ring: []ring.Member{{ID: "m3", Weight: 1}}}}, Lost: 3, Rate: 1 << 20, Streams: 4,
 		Watched: []core.Watched{{ID: 9, Type: "kv", Prefix: "user/"}}}
 	bodies := []core.Body{
-		&core.Ask{ID: 3, Again: 2, Request: core.Request{Key: k, Method: "put", Body: []byte("v"), RequestID: "r", Path: []core.Key{{Type: "t", Name: "first"}, k}, ReadLocal: true, Metadata: "m"}, Pass: true, Deadline: 2_000_000},
+		&core.Ask{ID: 3, Again: 2, Request: core.Request{Key: k, Method: "put", Body: []byte("v"), IdempotencyKey: "r", Path: []core.Key{{Type: "t", Name: "first"}, k}, ReadLocal: true, Metadata: "m"}, Pass: true, Deadline: 2_000_000},
 		&core.Answer{ID: 3, Result: core.Result{Code: core.CodeApp, AppCode: 4, Text: "no", Body: []byte("b"), Stamp: st, Owner: "m2", Version: 7, Left: true}},
 		&core.Prepare{Op: 1, Key: k, Epoch: e, Have: old},
 		&core.Promise{Op: 1, Key: k, Code: core.CodeOK, Promised: e, Stamp: st, Pages: pages},
@@ -396,7 +396,7 @@ func BenchmarkFrame(b *testing.B) {
 		e := usualCopy(i)
 		st := e.Meta.Stamp
 		for name, body := range map[string]core.Body{
-			"ask":      &core.Ask{Request: core.Request{Key: e.Key, Method: "put", Body: e.Pages[1].Data, RequestID: "0123456789abcdef"}},
+			"ask":      &core.Ask{Request: core.Request{Key: e.Key, Method: "put", Body: e.Pages[1].Data, IdempotencyKey: "0123456789abcdef"}},
 			"accept":   &core.Accept{Key: e.Key, Stamp: st, Prev: st, Pages: e.Pages},
 			"accepted": &core.Accepted{},
 		} {

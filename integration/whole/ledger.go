@@ -102,7 +102,7 @@ func (l *ledgers) ended(ctx context.Context, _ *entries, reason string) {
 	}
 }
 
-// request is what the model knows about one request id.
+// request is what the model knows about one idempotency key.
 type request struct {
 	key, id  string
 	first    time.Time

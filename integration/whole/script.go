@@ -44,7 +44,7 @@ type TypeOptions struct {
 	Answer              int // bytes of each answer
 	Idle                time.Duration
 	OnFailure           actor.Failure
-	DedupTTL            time.Duration // how long request ids are remembered; callers also repeat older requests
+	DedupTTL            time.Duration // how long idempotency keys are remembered; callers also repeat older requests
 }
 
 // Clock is the error of a member's clock.

@@ -217,7 +217,7 @@ func (s *Server) ask(w http.ResponseWriter, r *http.Request) error {
 	if err := body(r, &raw); err != nil {
 		return err
 	}
-	out, err := actor.AskJSON(ctx, s.node, s.types[typ], actor.Call{Key: r.PathValue("key"), Method: name, Body: raw, RequestID: id.text, First: id.first, Generated: id.generatedKey})
+	out, err := actor.AskJSON(ctx, s.node, s.types[typ], actor.Call{Key: r.PathValue("key"), Method: name, Body: raw, IdempotencyKey: id.text, First: id.first, Generated: id.generatedKey})
 	var bad *actor.Error
 	switch {
 	case errors.As(err, &bad) && bad.Code == actor.CodeUnknown: // a retry would get the same answer
@@ -346,7 +346,7 @@ func (s *Server) askPlain(ctx context.Context, w http.ResponseWriter, r *http.Re
 	if m.reads {
 		ask = s.node.Read
 	}
-	a, err := ask(ctx, r.PathValue("type"), r.PathValue("key"), r.PathValue("method"), in, func(c *engine.Call) { c.RequestID, c.First, c.Generated = id.text, id.first, id.generatedKey })
+	a, err := ask(ctx, r.PathValue("type"), r.PathValue("key"), r.PathValue("method"), in, func(c *engine.Call) { c.IdempotencyKey, c.First, c.Generated = id.text, id.first, id.generatedKey })
 	if err != nil {
 		return err
 	}

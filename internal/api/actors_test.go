@@ -55,7 +55,7 @@ func TestOwnTypes(t *testing.T) {
 		{"POST", "/v1/actors/kv/v/put", "once", `{"value":"b"}`, 409, `use a new id`},
 		{"POST", "/v1/actors/kv/v/delete", "once", ``, 409, `"code":"key-reused"`},
 		{"GET", "/v1/actors/kv/v/get", "", ``, 200, `"value":"a"`},
-		{"POST", "/v1/actors/counter/c/add", strings.Repeat("x", 200), `{"delta":5}`, 422, `request id of 200 bytes`},
+		{"POST", "/v1/actors/counter/c/add", strings.Repeat("x", 200), `{"delta":5}`, 422, `idempotency key of 200 bytes`},
 		{"GET", "/v1/actors/counter/c/get", "", ``, 200, `"sum":5`},
 		{"POST", "/v1/actors/none/c/get", "", ``, 422, `counter, kv, lock, map, queue`},
 		{"GET", "/v1/actors?type=counter", "", ``, 200, `"sum":5`},

@@ -77,7 +77,7 @@ func TestErrorsSurvive(t *testing.T) {
 	}
 }
 
-// A request is repeated if it was certainly not run. With a request id it is also repeated if its
+// A request is repeated if it was certainly not run. With an idempotency key it is also repeated if its
 // outcome is unknown.
 func TestRetries(t *testing.T) {
 	for _, x := range []struct {

@@ -261,7 +261,7 @@ func unknownIf(maybe bool, err error) error {
 }
 
 // handlerCodes are the problem codes that only an actor's handler produces.
-var handlerCodes = []string{"handler-failed", "not-found", "stamp-mismatch", "past-gone"}
+var handlerCodes = []string{"handler-failed", "not-found", "stamp-mismatch", "compacted"}
 
 // errNotSent wraps a transport error after which the request certainly had no effect: the endpoint
 // was not reached, or the request is read-only. It matches ErrNoEndpoint.

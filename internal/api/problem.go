@@ -56,7 +56,7 @@ var codes = map[string]codeInfo{
 	"stamp-mismatch":  {http.StatusConflict, "Value has another stamp", "read the value again"},
 	"stale":           {http.StatusConflict, "Placement has another version", "cluster change plan"},
 	"change-running":  {http.StatusConflict, "Another change is running", "cluster change watch"},
-	"past-gone":       {http.StatusGone, "Past is gone", "watch without a token"},
+	"compacted":       {http.StatusGone, "History is compacted", "watch without a token"},
 	"types":           {http.StatusConflict, "The member lacks actor types", "start the member with the same program as the others; --allow-missing-types adds it anyway"},
 	"cluster-version": {http.StatusConflict, "A member's program does not support the cluster version", "cluster upgrade status"},
 	"pinned":          {http.StatusConflict, "Pinned keys would be lost", "cluster change plan --remove MEMBER; --drop-pinned gives them up"},

@@ -137,7 +137,7 @@ func (g *gate) state() string {
 }
 
 // ending makes the answer end if it is a stream that would not: with the events so far, or because
-// the past is gone.
+// the history is compacted.
 func ending(path string) string {
 	switch {
 	case path == "/v1/events":

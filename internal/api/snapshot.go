@@ -81,7 +81,7 @@ func (s *Server) restore(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	once := func(c *engine.Call) { c.RequestID, c.First, c.Generated = id.text, id.first, id.generatedKey }
+	once := func(c *engine.Call) { c.IdempotencyKey, c.First, c.Generated = id.text, id.first, id.generatedKey }
 	var q RestoreRequest
 	if err := body(r, &q); err != nil {
 		return err

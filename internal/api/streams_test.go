@@ -162,7 +162,7 @@ func TestWatch(t *testing.T) {
 		}
 		break
 	}
-	for _, x := range []struct{ typ, from, code string }{{"kv", "1.1.1@m", "past-gone"}, {"kv", "now", "bad-request"}, {"vk", "", "rejected"}} {
+	for _, x := range []struct{ typ, from, code string }{{"kv", "1.1.1@m", "compacted"}, {"kv", "now", "bad-request"}, {"vk", "", "rejected"}} {
 		for e, err := range c.Watch(ctx, x.typ, "a/b", x.from) {
 			var p *Problem
 			if !errors.As(err, &p) || p.Code != x.code {

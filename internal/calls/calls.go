@@ -35,7 +35,7 @@ func ReadLocal() Option { return func(c *engine.Call) { c.ReadLocal = true } }
 // Once implements chainmail.Once: it sets the call's idempotency key, and the time of its first
 // use.
 func Once(id string, first time.Time) Option {
-	return func(c *engine.Call) { c.RequestID, c.First, c.Generated = id, first, false }
+	return func(c *engine.Call) { c.IdempotencyKey, c.First, c.Generated = id, first, false }
 }
 
 // Caller makes calls. It may be used from any goroutine.
@@ -125,11 +125,11 @@ func (x *Caller) send(ctx context.Context, e *exchange) (err error) {
 	if e.Path, err = actor.Path(ctx, e.Key); err != nil {
 		return e.rejected(err.Error())
 	}
-	if e.once && e.RequestID == "" {
+	if e.once && e.IdempotencyKey == "" {
 		series := x.seriesOf(e.Key)
-		e.RequestID, e.Over = series.Begin()
+		e.IdempotencyKey, e.AckedSeq = series.Begin()
 		e.First, e.Generated = time.Time{}, true
-		defer series.End(e.RequestID)
+		defer series.End(e.IdempotencyKey)
 	}
 	if len(x.Outgoing) > 0 {
 		return x.intercepted(ctx, e)
@@ -339,10 +339,10 @@ func (x *Caller) validate(c *engine.Call) error {
 		return bad("a message of %d bytes; at most %d are allowed", size, maximum)
 	case len(c.Metadata) > core.MaxMetadataBytes:
 		return bad("metadata of %d bytes; at most %d are allowed", len(c.Metadata), core.MaxMetadataBytes)
-	case len(c.RequestID) > kinds.MaxRequestID:
-		return bad("a request id of %d bytes; at most %d are allowed", len(c.RequestID), kinds.MaxRequestID)
-	case c.RequestID != "" && !c.Generated && c.First.IsZero():
-		return bad("request id %q comes without the time of its first use, so nobody could tell whether the message was run before; add it, time.Now() for a new request", c.RequestID)
+	case len(c.IdempotencyKey) > kinds.MaxIdempotencyKeyBytes:
+		return bad("an idempotency key of %d bytes; at most %d are allowed", len(c.IdempotencyKey), kinds.MaxIdempotencyKeyBytes)
+	case c.IdempotencyKey != "" && !c.Generated && c.First.IsZero():
+		return bad("idempotency key %q comes without the time of its first use, so nobody could tell whether the message was run before; add it, time.Now() for a new request", c.IdempotencyKey)
 	case x.pinnedType(c.Key.Type) && (to == "" || to == c.Key.Name):
 		return bad("keys of a pinned type are written key@member")
 	}

@@ -25,7 +25,7 @@ var (
 	ErrClosed         = errors.New("node is closed")
 	ErrNotFound       = errors.New("not found")
 	ErrStampMismatch  = errors.New("stamp differs")
-	ErrCompacted      = errors.New("past is gone")
+	ErrCompacted      = errors.New("history is compacted")
 	// ErrKeyReused is not a separate class. An error that matches it also matches ErrRejected.
 	ErrKeyReused = errors.New("idempotency key was used for another request")
 )
@@ -79,7 +79,7 @@ func codeOf(class error) string {
 // classes maps the codes of the HTTP API to the error classes.
 var classes = map[string]error{
 	"unavailable": ErrUnavailable, "unknown-outcome": ErrUnknownOutcome, "overloaded": ErrOverloaded, "rejected": ErrRejected,
-	"not-found": ErrNotFound, "handler-failed": ErrFailed, "stamp-mismatch": ErrStampMismatch, "past-gone": ErrCompacted, "closed": ErrClosed,
+	"not-found": ErrNotFound, "handler-failed": ErrFailed, "stamp-mismatch": ErrStampMismatch, "compacted": ErrCompacted, "closed": ErrClosed,
 }
 
 // ErrorClass returns the error class for a code of the HTTP API, or nil for an unknown code.
@@ -166,7 +166,7 @@ func resultError(k core.Key, method string, r core.Result) error {
 		e.Class = ErrNotFound
 	case kinds.StampMismatch:
 		e.Class = ErrStampMismatch
-	case kinds.PastGone:
+	case kinds.Compacted:
 		e.Class = ErrCompacted
 	case actor.CodeUnknown:
 		e.Class = ErrUnknownOutcome

@@ -139,7 +139,7 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 	c.carrier.lastAsk.Store(int64(c.Engine.Now()))
 	aged(a, conn.delay(head.Sent))
 	call := engine.Call{Request: a.Request}
-	if a.RequestID != "" && (a.Tried > 0 || !a.Generated) {
+	if a.IdempotencyKey != "" && (a.Tried > 0 || !a.Generated) {
 		call.First = time.Now().Add(-max(a.Tried, 1))
 	}
 	left, id := min(time.Duration(a.Deadline), core.MaxWait), a.ID
