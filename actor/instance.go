@@ -102,7 +102,7 @@ func (i *instance) reads(method string) bool {
 // changesState reports whether changes touch any page other than the key's dedup table and watch
 // history.
 func changesState(changes []core.Change) bool {
-	return slices.ContainsFunc(changes, func(ch core.Change) bool { return !core.Beside(ch.Name) })
+	return slices.ContainsFunc(changes, func(ch core.Change) bool { return !core.IsAuxiliaryPage(ch.Name) })
 }
 
 // wakeUp loads the state if it is not loaded, which includes running Migrate and OnActivate. It

@@ -85,7 +85,7 @@ func IsOld(t Registered, pages iter.Seq2[string, []byte]) bool {
 		if name == schemaPage {
 			schemaVersion, _ = strconv.Atoi(string(data))
 		}
-		if exists = exists || !core.Beside(name); schemaVersion >= t.definition().schemaVersion {
+		if exists = exists || !core.IsAuxiliaryPage(name); schemaVersion >= t.definition().schemaVersion {
 			return false
 		}
 	}

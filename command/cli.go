@@ -132,7 +132,7 @@ func (c *cli) client() (*api.Client, error) {
 		addrs[i] = a
 	}
 	cl := api.NewClient(addrs, c.token, t)
-	cl.Hasty = true
+	cl.FailFast = true
 	return cl, nil
 }
 

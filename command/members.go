@@ -43,7 +43,7 @@ func (c *cli) bootstrapCmd() *cobra.Command {
 		}
 		c.addrs = c.addrs[:min(len(c.addrs), 1)] // use one address only: a retry at another member could form a second cluster
 		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			cl.Hasty = false // the agent may still be starting
+			cl.FailFast = false // the agent may still be starting
 			if err := cl.Do(ctx, http.MethodPost, "/v1/bootstrap", q, nil, ifNeeded); err != nil {
 				return err
 			}
@@ -59,7 +59,7 @@ func (c *cli) joinCmd() *cobra.Command {
 	var wait bool
 	cmd := &cobra.Command{Use: "join ADDR...", Short: "Let the agent at --http-addr join a cluster as a standby", Args: cobra.MinimumNArgs(1), RunE: func(cmd *cobra.Command, args []string) error {
 		return c.askOne(cmd, func(ctx context.Context, cl *api.Client) error {
-			cl.Hasty = false // the agent may still be starting
+			cl.FailFast = false // the agent may still be starting
 			if err := cl.Do(ctx, http.MethodPost, "/v1/join", api.JoinRequest{Addresses: args}, nil, true); err != nil {
 				return err
 			}

@@ -198,7 +198,7 @@ func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only 
 	if len(only) > 0 {
 		types = slices.Compact(slices.Sorted(slices.Values(only)))
 	}
-	s.client.Hasty = false // from now on, wait for members that restart
+	s.client.FailFast = false // from now on, wait for members that restart
 	head.Cluster, head.Version = p.ClusterID, p.Version
 	for _, m := range p.Base {
 		head.Members = append(head.Members, m.ID)
@@ -336,7 +336,7 @@ func (c *cli) snapshotRestoreCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		cl.Hasty = false // from now on, wait for members that restart
+		cl.FailFast = false // from now on, wait for members that restart
 		var out restored
 		missing := map[string]bool{} // members that keys are pinned to, but that the cluster does not have
 		want := func(typ string, k *snapshot.Key) bool {

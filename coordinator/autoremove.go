@@ -42,9 +42,9 @@ func (c *leader) downForLong(m membership.Member, joins bool) bool {
 	return c.cfg.RemoveDownAfter > 0 && down(m.ID, c.cfg.RemoveDownAfter)
 }
 
-// goOn automatically removes members that are gone. Each call does at most one thing: it retargets
+// removeDeadMembers automatically removes members that are gone. Each call does at most one thing: it retargets
 // the running change, removes a member from the ring, or unregisters a standby.
-func (c *leader) goOn(p *membership.Placement) {
+func (c *leader) removeDeadMembers(p *membership.Placement) {
 	q, ok := membership.WithoutGone(p, c.gone)
 	for _, m := range p.Members {
 		// A member may be off the ring and still have the only copies of some keys.

@@ -97,7 +97,7 @@ func (c *leader) moveOn(since time.Time) {
 		c.initCluster(p)
 		return
 	}
-	if c.due(p) && c.seated(p) {
+	if c.due(p) && c.promoteVotersBeforeLastStep(p) {
 		ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat)
 		_, err := c.propose(ctx, membership.Command{Advance: &membership.Advance{Version: p.Version, Stage: p.Stage}})
 		done()
@@ -106,7 +106,7 @@ func (c *leader) moveOn(since time.Time) {
 	// Without a failure detector, wait until every member has answered or failed a heartbeat.
 	if c.cfg.Peers != nil || time.Since(since) > max(c.cfg.DownAfter, 2*c.cfg.Heartbeat) {
 		c.markMembers(p)
-		c.goOn(p)
+		c.removeDeadMembers(p)
 		c.releaseKept(c.Placement())
 	}
 	c.balanceVotes(p)

@@ -94,7 +94,7 @@ func (c *proposer) applyHere(ctx context.Context, b []byte) (membership.Result, 
 			return membership.Result{}, err
 		}
 	}
-	if r, ok := c.foreseen(ctx, b); ok {
+	if r, ok := c.resultWithoutEntry(ctx, b); ok {
 		return r, nil
 	}
 	return c.enterLog(ctx, b)
@@ -123,10 +123,10 @@ func (c *proposer) enterLog(ctx context.Context, b []byte) (membership.Result, e
 	}
 }
 
-// foreseen returns a command's result and true if the command would be rejected or have no effect.
+// resultWithoutEntry returns a command's result and true if the command would be rejected or have no effect.
 // Such a command needs no Raft log entry, so retries do not grow the log. It returns false unless
 // this member is the leader and its placement is up to date.
-func (c *proposer) foreseen(ctx context.Context, b []byte) (membership.Result, bool) {
+func (c *proposer) resultWithoutEntry(ctx context.Context, b []byte) (membership.Result, bool) {
 	term, ok := c.appliedAll()
 	if !ok {
 		return membership.Result{}, false

@@ -74,7 +74,7 @@ func TestNothingIsRefusedFromThePast(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if r, ok := lead.foreseen(c.ctx, b); ok {
+		if r, ok := lead.resultWithoutEntry(c.ctx, b); ok {
 			t.Errorf("the leader is at revision %d, a follower at %d, and a command is answered without the log: %+v", lead.Placement().Revision, seen, r)
 		}
 	}

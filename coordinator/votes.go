@@ -34,11 +34,11 @@ type votes struct {
 	since    time.Time            // when that wait began
 }
 
-// seated reports whether the active step may advance, as far as Raft's voters are concerned.
+// promoteVotersBeforeLastStep reports whether the active step may advance, as far as Raft's voters are concerned.
 // Before the last step of a change ends, it promotes the members that should then be voters, and
 // returns false until that is done or seatLimit has passed. An operator may stop any one member
 // right after a change, so Raft's majority must not depend on a single voter.
-func (c *leader) seated(p *membership.Placement) bool {
+func (c *leader) promoteVotersBeforeLastStep(p *membership.Placement) bool {
 	if p.Stage != membership.StageSwitch || !slices.Equal(p.Next, p.Target) {
 		return true
 	}

@@ -287,15 +287,15 @@ func (h hearing) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// vigil is the ping state with which a client's writer goroutine detects a hung member.
-type vigil struct {
+// pingState is the ping state with which a client's writer goroutine detects a hung member.
+type pingState struct {
 	pinged time.Duration // when the last ping was sent, relative to control.began
 	wrote  int           // bytes written since that ping
 }
 
 // look reports whether the peer is hung, and whether another ping is due. If one is due, look
 // records it as sent.
-func (v *vigil) look(c *control) (hangs, due bool) {
+func (v *pingState) look(c *control) (hangs, due bool) {
 	now := time.Since(c.began)
 	if time.Duration(c.heard.Load()) < v.pinged {
 		silent := (now - v.pinged).Round(clientPing) // rounded, so that a slightly early tick does not delay detection
@@ -305,7 +305,7 @@ func (v *vigil) look(c *control) (hangs, due bool) {
 	waits := len(c.wait) > 0
 	c.mu.Unlock()
 	if waits || now-v.pinged >= pingEvery {
-		*v = vigil{pinged: now}
+		*v = pingState{pinged: now}
 		return false, true
 	}
 	return false, false
@@ -322,7 +322,7 @@ func (c *control) send() {
 	tick := time.NewTicker(every)
 	defer tick.Stop()
 	var spare []byte
-	var v vigil
+	var v pingState
 	for {
 		select {
 		case <-c.wake:

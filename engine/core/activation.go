@@ -152,7 +152,7 @@ func (e *Execute) sizeAfter(changes []Change) int {
 			clear(new)
 			continue
 		}
-		if Beside(ch.Name) { // dedup and history pages do not count against the limit
+		if IsAuxiliaryPage(ch.Name) { // dedup and history pages do not count against the limit
 			continue
 		}
 		old, again := new[ch.Name]
@@ -164,7 +164,7 @@ func (e *Execute) sizeAfter(changes []Change) int {
 			n = stateSize(ch.Name, ch.Data)
 		}
 		size += n - old
-		if new == nil && slices.ContainsFunc(changes[i+1:], func(later Change) bool { return !Beside(later.Name) }) {
+		if new == nil && slices.ContainsFunc(changes[i+1:], func(later Change) bool { return !IsAuxiliaryPage(later.Name) }) {
 			new = make(map[string]int, len(changes))
 		}
 		if new != nil {

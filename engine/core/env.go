@@ -29,7 +29,7 @@ type env struct {
 }
 
 func newEnv(cfg Config, now Time, p portion) *env {
-	e := &env{cfg: cfg, portion: p, now: now, timers: newWheel(now), run: runOf(cfg)}
+	e := &env{cfg: cfg, portion: p, now: now, timers: newWheel(now), run: processID(cfg)}
 	e.ops = firstOp(e.run) + uint64(p.shard)
 	return e
 }
@@ -219,8 +219,8 @@ func (e *env) nextOp() uint64 {
 	return e.ops
 }
 
-// runOf returns a non-zero process ID that differs for each start of a member.
-func runOf(c Config) uint64 { return mix(mix(c.Incarnation)^mix(c.Start)) | 1 }
+// processID returns a non-zero process ID that differs for each start of a member.
+func processID(c Config) uint64 { return mix(mix(c.Incarnation)^mix(c.Start)) | 1 }
 
 // firstOp returns the first operation number for the process with the ID run. Each process starts
 // at a different number, so that it does not mistake answers to an earlier process for its own.

@@ -60,7 +60,7 @@ type Executed struct {
 }
 
 // Change is a handler's write or deletion of one page. A Change with an empty Name and Delete set
-// deletes the key's whole state, but not its dedup table or history (see Beside).
+// deletes the key's whole state, but not its dedup table or history (see IsAuxiliaryPage).
 type Change struct {
 	Name   string
 	Data   []byte

@@ -46,13 +46,13 @@ const (
 )
 
 // PageSize returns the size of a page in a message, in bytes. A page counts against Limits.State
-// with the same size, unless it is a dedup or history page (see Beside).
+// with the same size, unless it is a dedup or history page (see IsAuxiliaryPage).
 func PageSize(name string, data []byte) int { return len(name) + len(data) + pageOverhead }
 
 // stateSize returns the bytes that a page counts against Limits.State: 0 for a dedup or history
 // page.
 func stateSize(name string, data []byte) int {
-	if Beside(name) {
+	if IsAuxiliaryPage(name) {
 		return 0
 	}
 	return PageSize(name, data)

@@ -63,17 +63,17 @@ func (l Pages) Len() int {
 }
 
 // HasState reports whether the key exists, that is, whether it has any page other than dedup and
-// history pages (see Beside).
+// history pages (see IsAuxiliaryPage).
 func (l Pages) HasState() bool {
 	last := l.one
 	if l.many != nil {
 		last = l.many.blocks[len(l.many.blocks)-1]
 	}
-	if len(last) > 0 && !Beside(last[len(last)-1].Name) { // fast path: avoids scanning a long history
+	if len(last) > 0 && !IsAuxiliaryPage(last[len(last)-1].Name) { // fast path: avoids scanning a long history
 		return true
 	}
 	for p := range l.Each() {
-		if !Beside(p.Name) {
+		if !IsAuxiliaryPage(p.Name) {
 			return true
 		}
 	}

@@ -56,7 +56,7 @@ func (o *owner) change(a *activation, changes []Change, marked bool) {
 		}
 		var names []string
 		for p := range a.pages.Each() {
-			if !Beside(p.Name) {
+			if !IsAuxiliaryPage(p.Name) {
 				names = append(names, p.Name)
 			}
 		}

@@ -75,10 +75,10 @@ func TestOtherIncarnations(t *testing.T) {
 func TestRunsAreApart(t *testing.T) {
 	runs, epochs := map[uint64]Config{}, map[uint64]Config{}
 	for _, c := range []Config{{Incarnation: 1, Start: 1, Boot: 1}, {Incarnation: 1, Start: 2, Boot: 2}, {Incarnation: 2, Start: 3, Boot: 1}} {
-		if o, used := runs[runOf(c)]; used {
+		if o, used := runs[processID(c)]; used {
 			t.Errorf("runs %+v and %+v have the same number", o, c)
 		}
-		runs[runOf(c)] = c
+		runs[processID(c)] = c
 		if c.Incarnation != 1 {
 			continue // it has forgotten what the earlier one has promised, and begins with other versions
 		}

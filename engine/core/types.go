@@ -36,15 +36,15 @@ type Epoch struct {
 const bootBits = 20
 
 // EpochNumber builds an Epoch.Number from a counter and run, the member's boot number
-// (Config.Boot). CountOf and RunOf extract the two parts.
+// (Config.Boot). CountOf and BootOf extract the two parts.
 func EpochNumber(count, run uint64) uint64 { return count<<bootBits | run&(1<<bootBits-1) }
 
 // CountOf returns the counter in a number made by EpochNumber.
 func CountOf(number uint64) uint64 { return number >> bootBits }
 
-// RunOf returns the boot number in a number made by EpochNumber. Only its low 20 bits are
+// BootOf returns the boot number in a number made by EpochNumber. Only its low 20 bits are
 // preserved.
-func RunOf(number uint64) uint64 { return number & (1<<bootBits - 1) }
+func BootOf(number uint64) uint64 { return number & (1<<bootBits - 1) }
 
 // Less reports whether e is lower than o.
 func (e Epoch) Less(o Epoch) bool {
@@ -103,7 +103,7 @@ type Page struct {
 // key.
 const ActivePage = "@active"
 
-// Prefixes of pages that are not part of a key's state, see Beside.
+// Prefixes of pages that are not part of a key's state, see IsAuxiliaryPage.
 const (
 	RequestPrefix = "@req"  // pages of the key's dedup table
 	HistoryPrefix = "@past" // pages with the recent changes of a watched key
@@ -131,9 +131,9 @@ func isDue(pages Pages) bool {
 	return due
 }
 
-// Beside reports whether the named page is a dedup or history page, and so not part of the actor's
+// IsAuxiliaryPage reports whether the named page is a dedup or history page, and so not part of the actor's
 // state. Such pages have their own size limits, and they remain when the state is deleted.
-func Beside(page string) bool {
+func IsAuxiliaryPage(page string) bool {
 	return strings.HasPrefix(page, RequestPrefix) || strings.HasPrefix(page, HistoryPrefix)
 }
 

@@ -29,7 +29,7 @@ func (k *watchedKey) run(f func(e *core.Execute) *core.Executed) *core.Executed 
 	for _, ch := range x.Changes {
 		switch {
 		case ch.Name == "":
-			maps.DeleteFunc(k.pages, func(name string, _ core.Page) bool { return !core.Beside(name) })
+			maps.DeleteFunc(k.pages, func(name string, _ core.Page) bool { return !core.IsAuxiliaryPage(name) })
 		case ch.Delete:
 			delete(k.pages, ch.Name)
 		default:
@@ -74,7 +74,7 @@ func (k *watchedKey) watch(from core.Stamp, have bool) ([]Event, *core.Executed)
 // history returns the size of the pages of the key's history.
 func (k *watchedKey) history() (bytes int) {
 	for name, p := range k.pages {
-		if core.Beside(name) {
+		if core.IsAuxiliaryPage(name) {
 			bytes += core.PageSize(name, p.Data)
 		}
 	}

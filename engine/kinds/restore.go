@@ -103,9 +103,9 @@ func RunRestore(e *core.Execute, mem *Memory, maxVersion int) *core.Executed {
 }
 
 // compare reports whether the key has a state, and whether that state equals pages. It ignores
-// tokenPage and the pages kept beside the state (see core.Beside).
+// tokenPage and the pages kept beside the state (see core.IsAuxiliaryPage).
 func compare(state core.Pages, pages []core.Page) (has, same bool) {
-	compared := func(name string) bool { return !core.Beside(name) && name != tokenPage }
+	compared := func(name string) bool { return !core.IsAuxiliaryPage(name) && name != tokenPage }
 	now, then := 0, 0
 	for p := range state.Each() {
 		if compared(p.Name) {

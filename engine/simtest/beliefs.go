@@ -59,10 +59,10 @@ func (h *host) learns(r core.Reach) {
 	})
 }
 
-// enlighten resets all reachability reports for the second phase. With Faults.Apart, some members
+// resetReachability resets all reachability reports for the second phase. With Faults.Apart, some members
 // keep the false belief that two members cannot reach each other. Their messages are then routed
 // differently, and the cluster must recover anyway.
-func (s *Sim) enlighten() {
+func (s *Sim) resetReachability() {
 	var r core.Reach
 	if a, b := s.anyHost(), s.anyHost(); s.o.Faults.Apart && a != b && slices.ContainsFunc(s.hosts, func(h *host) bool { return h != a && h != b && h != s.dead }) {
 		s.fault("apart")

@@ -384,9 +384,9 @@ func (s *Sim) heal() {
 	s.trace.add(s.now, "all faults end")
 	s.net.heal()
 	if s.o.Faults.Dead {
-		s.bury()
+		s.killPermanently()
 	}
-	s.enlighten()
+	s.resetReachability()
 	for _, h := range s.hosts {
 		h.missingType = "" // from now on, every binary has all actor types
 		if s.o.Faults.Upgrades && h.up() && h != s.dead && h.member.Supports != upgrade.Supported() {
@@ -400,9 +400,9 @@ func (s *Sim) heal() {
 	s.settle()
 }
 
-// bury kills one member permanently and destroys its disk, if there is one that all keys can
+// killPermanently kills one member permanently and destroys its disk, if there is one that all keys can
 // spare.
-func (s *Sim) bury() {
+func (s *Sim) killPermanently() {
 	first := s.rand.IntN(len(s.hosts))
 	for i := range s.hosts {
 		if h := s.hosts[(first+i)%len(s.hosts)]; s.dead == nil && h.inc != 0 && s.log.dispensable(h) {

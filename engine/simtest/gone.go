@@ -97,10 +97,10 @@ func (p *probe) look() {
 	}
 }
 
-// bereave runs the third phase. A member joins the healthy cluster. In a random stage of that
+// runPermanentFailure runs the third phase. A member joins the healthy cluster. In a random stage of that
 // change, the new member or another one dies permanently. Keys that still have a majority must
 // stay available, and the change must finish without an operator.
-func (s *Sim) bereave() {
+func (s *Sim) runPermanentFailure() {
 	joiner := s.outside()
 	if !s.o.Faults.Gone || s.dead != nil || joiner == nil || s.bad != nil ||
 		s.o.Cluster.Limits.HeldBytes != 0 { // the probes' writes might not fit into the queue

@@ -155,7 +155,7 @@ func (s *Sim) Run() (err error) {
 	s.until(core.Time(0).Add(s.o.Length), func() bool { return false })
 	s.heal()
 	s.awaitQuiet("everything healed")
-	s.bereave()
+	s.runPermanentFailure()
 	s.lastReads()
 	if s.bad == nil && !s.until(s.now.Add(time.Duration(s.toRead)*lastGap+2*lastLimit), func() bool { return s.toRead+len(s.calls) == 0 }) {
 		s.fail("%d last reads were not answered", len(s.calls))

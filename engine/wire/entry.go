@@ -246,7 +246,7 @@ func entryFlags(e *core.SentCopy, prev *core.Epoch) uint8 {
 	if e.Has {
 		f |= entryPages
 	}
-	if first.Version == prev.Version && first.Member == prev.Member && core.RunOf(first.Number) == core.RunOf(prev.Number) {
+	if first.Version == prev.Version && first.Member == prev.Member && core.BootOf(first.Number) == core.BootOf(prev.Number) {
 		f |= entrySame
 	}
 	return f
@@ -271,7 +271,7 @@ func (c *coder) entry(e *core.SentCopy, last *before) {
 		count := core.CountOf(first.Number)
 		c.uv(&count)
 		if c.dec {
-			*first = core.Epoch{Version: prev.Version, Number: core.EpochNumber(count, core.RunOf(prev.Number)), Member: prev.Member}
+			*first = core.Epoch{Version: prev.Version, Number: core.EpochNumber(count, core.BootOf(prev.Number)), Member: prev.Member}
 		}
 	} else {
 		c.epoch(first)

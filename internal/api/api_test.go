@@ -116,7 +116,7 @@ func TestRetries(t *testing.T) {
 		h.Close()
 	}
 	c := NewClient([]string{"127.0.0.1:1"}, "", nil)
-	c.Hasty = true
+	c.FailFast = true
 	if _, err := c.Put(t.Context(), "k", nil); !errors.Is(err, ErrNoEndpoint) {
 		t.Errorf("nobody there: %v", err)
 	}
@@ -135,7 +135,7 @@ func TestDeadEndpointHidesNoAnswer(t *testing.T) {
 			writeProblem(w, problem("unavailable", "missing b"))
 		}))
 		c := NewClient([]string{h.URL, "127.0.0.1:1"}, "", nil) // nothing listens at the second endpoint
-		c.Hasty = true
+		c.FailFast = true
 		ctx, done := context.WithCancel(t.Context())
 		if recovers { // without a deadline, the client asks each endpoint once
 			ctx, done = context.WithTimeout(t.Context(), time.Minute)

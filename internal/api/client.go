@@ -30,10 +30,10 @@ var ErrNoEndpoint = errors.New("no endpoint can be reached")
 type Client struct {
 	http  *http.Client
 	token string
-	// Hasty makes a request fail fast: it gives up after trying each endpoint once without
-	// reaching any. If Hasty is false, or once a member has responded, the request is retried
+	// FailFast makes a request fail fast: it gives up after trying each endpoint once without
+	// reaching any. If FailFast is false, or once a member has responded, the request is retried
 	// until its context's deadline.
-	Hasty bool
+	FailFast bool
 
 	mu    sync.Mutex
 	bases []string // http://host:port; the first one is asked first
@@ -232,7 +232,7 @@ func (c *Client) try(ctx context.Context, method, path, id string, in, out any, 
 			continue
 		}
 		tried = 0
-		if c.Hasty && errors.Is(err, ErrNoEndpoint) {
+		if c.FailFast && errors.Is(err, ErrNoEndpoint) {
 			return unknownIf(maybe, err)
 		}
 		if _, bounded := ctx.Deadline(); !bounded {

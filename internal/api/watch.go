@@ -119,7 +119,7 @@ func (c *Client) follow(ctx context.Context, from string, path func(from string)
 			case !fresh && from == "": // no resume token yet; starting over would repeat the initial states
 				yield(Watched{}, fmt.Errorf("the present states are incomplete, so watch again: %w", err))
 				return
-			case ctx.Err() != nil, !mayRetry(err, true), time.Since(lost) > watchResumeTimeout, c.Hasty && fresh && tries >= len(all)-1:
+			case ctx.Err() != nil, !mayRetry(err, true), time.Since(lost) > watchResumeTimeout, c.FailFast && fresh && tries >= len(all)-1:
 				yield(Watched{}, err)
 				return
 			}

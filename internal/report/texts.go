@@ -28,7 +28,7 @@ func appendPages(dst []byte, ps []core.Page, requests bool) []byte {
 // listed reports whether a page belongs in a listing. The pages of the state always do, and those
 // of the dedup table do if requests is set.
 func listed(page string, requests bool) bool {
-	return !core.Beside(page) || requests && core.RemembersRequests(page)
+	return !core.IsAuxiliaryPage(page) || requests && core.RemembersRequests(page)
 }
 
 var errTexts = errors.New("the message between members cannot be read; do they run the same version?")
