@@ -21,9 +21,10 @@ type Codec interface {
 // The codecs for Options. CBOR and JSON refuse values that are nested more than 1,000 levels deep,
 // and values that they could not decode again.
 var (
-	// CBOR is the default (RFC 8949). Fields are named by the tag cbor, or else by the tag json.
-	// Times are stored in UTC and must lie in the years 0 to 9999. Inside an interface, integers are
-	// decoded as int64, and maps need strings as keys.
+	// CBOR is the default (RFC 8949). Fields are named by the tag cbor, or else by the tag json. With
+	// the tag options keyasint and toarray, fields of newer schemas may not be preserved. Times are
+	// stored in UTC and must lie in the years 0 to 9999. Inside an interface, maps need string keys,
+	// and integers are decoded as int64, or as *big.Int if they do not fit.
 	CBOR Codec = cborCodec{}
 	// JSON uses encoding/json.
 	JSON Codec = jsonCodec{}
@@ -49,6 +50,7 @@ var (
 		MaxArrayElements:  math.MaxInt32,
 		MaxMapPairs:       math.MaxInt32,
 		IntDec:            cbor.IntDecConvertSignedOrBigInt,
+		BigIntDec:         cbor.BigIntDecodePointer,
 		DefaultMapType:    reflect.TypeFor[map[string]any](),
 		UTF8:              cbor.UTF8DecodeInvalid,
 		FieldNameMatching: cbor.FieldNameMatchingCaseSensitive,

@@ -39,3 +39,15 @@ func TestCBORRoundTrip(t *testing.T) {
 		}
 	}
 }
+
+// Values that could not be decoded again are refused, also if the problem is in the key of a map.
+func TestCBORRefusesBadKeys(t *testing.T) {
+	type node struct{ Next map[*node]bool }
+	cycle := &node{}
+	cycle.Next = map[*node]bool{cycle: true}
+	for name, v := range map[string]any{"array behind an interface": &map[any]int{[2]int{1, 2}: 3}, "cycle": cycle} {
+		if b, err := CBOR.Marshal(v); err == nil {
+			t.Errorf("%s: got %x, want an error", name, b)
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package actor
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
@@ -56,7 +57,7 @@ func checkDepth(c Codec, v reflect.Value, left int) error {
 		}
 	case reflect.Map:
 		for it := v.MapRange(); it.Next(); {
-			if err := checkDepth(c, it.Value(), left-1); err != nil {
+			if err := cmp.Or(checkDepth(c, it.Key(), left-1), checkDepth(c, it.Value(), left-1)); err != nil {
 				return err
 			}
 		}
@@ -99,7 +100,9 @@ func isDeep(c Codec, t reflect.Type, above []reflect.Type) bool {
 	}
 	above = append(above, t)
 	switch t.Kind() {
-	case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map: // map keys are not checked: they cannot nest without bound
+	case reflect.Map:
+		return isDeep(c, t.Key(), above) || isDeep(c, t.Elem(), above)
+	case reflect.Pointer, reflect.Slice, reflect.Array:
 		return isDeep(c, t.Elem(), above)
 	case reflect.Struct:
 		for i := range t.NumField() {

@@ -40,7 +40,10 @@ func own(c Codec, t reflect.Type) bool {
 	if c == JSON {
 		return encodesItself(c, t) && has(t, reflect.TypeFor[json.Unmarshaler](), reflect.TypeFor[encoding.TextUnmarshaler]())
 	}
-	return encodesItself(c, t) && (readsBinary(t) || has(t, reflect.TypeFor[cbor.Unmarshaler]())) || t == reflect.TypeFor[big.Int]()
+	if writes, reads := has(t, reflect.TypeFor[cbor.Marshaler]()), has(t, reflect.TypeFor[cbor.Unmarshaler]()); writes || reads {
+		return writes && reads // the library prefers these methods, in each direction separately
+	}
+	return writesBinary(t) && readsBinary(t) || t == reflect.TypeFor[big.Int]()
 }
 
 // parts returns the codec that c uses for ordinary Go values: JSON for JSON, and CBOR for CBOR and
@@ -89,7 +92,7 @@ func misfit(c Codec, t reflect.Type, above []reflect.Type) string {
 	case c == JSON && encodesItself(c, t):
 		return fmt.Sprintf("%s encodes itself as JSON but cannot decode it; add UnmarshalJSON or UnmarshalText", t)
 	case encodesItself(c, t):
-		return fmt.Sprintf("%s encodes itself but cannot decode itself; add UnmarshalBinary or UnmarshalCBOR", t)
+		return fmt.Sprintf("%s encodes itself but cannot decode itself; add the matching Unmarshal method", t)
 	}
 	above = append(above, t)
 	switch t.Kind() {
@@ -121,6 +124,9 @@ func misfitStruct(c Codec, t reflect.Type, above []reflect.Type) string {
 		}
 		if f.Anonymous && !f.IsExported() && f.Type.Kind() == reflect.Pointer {
 			return fmt.Sprintf("%s is embedded in %s as a pointer and not exported, so it cannot be decoded", f.Type, t)
+		}
+		if f.Anonymous && (f.Type == reflect.TypeFor[big.Int]() || f.Type == reflect.TypeFor[*big.Int]()) {
+			return fmt.Sprintf("big.Int is embedded in %s, so it would not be encoded; give the field a name", t)
 		}
 		n++
 		if why := misfit(c, f.Type, above); why != "" {
