@@ -52,7 +52,7 @@ func parts(pairs []any) (text, subject string) {
 				value = host // each connection of a peer may have another port
 			}
 			subject += " " + value
-		} else if _, ok := pairs[i+1].(time.Duration); !ok { // a duration's unit can vary between lines
+		} else if _, ok := pairs[i+1].(time.Duration); !ok && pairs[i] != "stack" { // units and addresses vary
 			text += " " + strings.Map(withoutDigits, value)
 		}
 	}

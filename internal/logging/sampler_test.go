@@ -99,3 +99,11 @@ func TestSamplerOfAnyText(t *testing.T) {
 		t.Errorf("a day later, a new line passes: %t, and %d are known", ok, len(r.lines))
 	}
 }
+
+// The stacks of one panic differ in their addresses, and still count as the same line.
+func TestSamplerIgnoresStacks(t *testing.T) {
+	first, _ := parts([]any{"error", "boom", "stack", "f(0xc0a)"})
+	if second, _ := parts([]any{"error", "boom", "stack", "f(0xc0b)"}); first != second {
+		t.Errorf("got the lines %q and %q, want them equal", first, second)
+	}
+}
