@@ -35,8 +35,8 @@ type Listed struct {
 	Leads       bool   `json:"leads"`       // the responder is the leader and is up to date
 }
 
-// listing handles a KindListed request. Two kinds of members are reported as not listed, although
-// the placement has them:
+// listing tells a starting process under which incarnation the placement lists its member ID. Two
+// kinds of members are reported as not listed, although the placement has them:
 //   - a removed member that is about to be unregistered, unless it has the only copies of some
 //     keys
 //   - a member that has seen a placement version that was lost in a recovery

@@ -133,7 +133,8 @@ func (c *local) remains(ctx context.Context) (remains, error) {
 	return out, nil
 }
 
-// gather collects the remains of this member and of all known members that respond, sorted by ID.
+// gather asks this member and all known members what is left of their Raft state, for a recovery.
+// It returns the answers sorted by member ID.
 func (c *answerer) gather(ctx context.Context) ([]remains, error) {
 	mine, err := c.remains(ctx)
 	if err != nil {

@@ -143,7 +143,7 @@ func refuseTLS(c net.Conn, err error) error {
 // listener calls it with the id that a peer claims. With AnyRole, it accepts every certificate.
 func (t *TLS) Check(c *x509.Certificate, member string) error { return t.check(c, RoleMember, member) }
 
-// check is like Check, for any role.
+// check returns an error unless the certificate names this cluster and the given role and ID.
 func (t *TLS) check(c *x509.Certificate, role, id string) error {
 	if t.AnyRole {
 		return nil

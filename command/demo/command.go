@@ -50,7 +50,7 @@ func newCommand(c subcommand.CLI) *cobra.Command {
 			return c.UsageError("%v", err)
 		}
 		if err != nil {
-			return err
+			return errors.New(err.Error()) // errors of the demo's own API client must not select the exit code
 		}
 		if err := c.Print(v, v.Table); err != nil {
 			return err

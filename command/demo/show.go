@@ -17,7 +17,7 @@ type phase struct {
 	seconds float64
 }
 
-// running is the current phase.
+// running is the phase of the demo that is in progress, for the progress display.
 type running struct {
 	phase
 	index int

@@ -163,9 +163,8 @@ func (z Sizes) divide(shards int) Sizes {
 	return z
 }
 
-// walkAlone returns the undivided Sizes.Walk. It is the per-step budget of scans whose work is not
-// spread evenly over the shards and may all fall on one. A step then takes no longer than on a
-// member with a single shard.
+// walkAlone returns the scan budget of the whole member for one call of Step. Scans use it instead
+// of Sizes.Walk, the budget of one shard, if all their work may fall on one shard.
 func (e *env) walkAlone() int { return e.cfg.Sizes.Walk * e.shards }
 
 // configOf returns the configuration of an actor type. It caches the last result, because

@@ -18,7 +18,7 @@ type hot struct {
 	now, last window
 }
 
-// window holds the counters for one interval of length hotWindow.
+// window counts the messages per key during one interval of length hotWindow, to find hot keys.
 type window struct {
 	began  Time
 	places []place

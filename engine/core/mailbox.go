@@ -160,7 +160,7 @@ func (o *owner) watchDeadline(a *activation, at Time) {
 	}
 }
 
-// watchDeadlines calls watchDeadline with the earliest deadline of the activation's messages.
+// watchDeadlines sets a timer for the earliest deadline of the activation's messages.
 func (o *owner) watchDeadlines(a *activation) {
 	first := Time(math.MaxInt64)
 	for _, h := range a.mailbox {

@@ -316,7 +316,8 @@ func (p *past) whole() map[string][]byte {
 	return out
 }
 
-// RunWatch handles a core.WatchMethod message.
+// RunWatch answers a watcher of one key: with the current state, or with the changes after the
+// watcher's stamp.
 func RunWatch(e *core.Execute) *core.Executed {
 	x := &core.Executed{Activation: e.Activation, Seq: e.Seq}
 	r := newReader(e.Body)

@@ -40,7 +40,7 @@ const (
 	flagNumbered  = 16 // the id comes from a ClientSession and has a sequence number
 )
 
-// recordOverhead is the number of bytes that is enough for most records, excluding the answer.
+// recordOverhead is a size hint for a dedup record without the handler's answer, in bytes.
 const recordOverhead = 64
 
 // newRecord returns the record for message e and its outcome x. It uses buf as scratch space for

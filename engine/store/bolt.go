@@ -29,7 +29,7 @@ import (
 // An older binary must be able to open the file until an upgrade is finalized. So write a new
 // format only when the saved placement has a new cluster version.
 const (
-	format      = 3
+	format      = 4
 	formatAlone = 2
 )
 

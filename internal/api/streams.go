@@ -134,7 +134,7 @@ func readEvent(in *bufio.Reader) (e sentEvent, err error) {
 // of JSON, or one line per element if the answer is a stream.
 type Lines struct{ To io.Writer }
 
-// UnmarshalJSON writes one line.
+// UnmarshalJSON copies a JSON value to l.To as one line, instead of decoding it.
 func (l *Lines) UnmarshalJSON(b []byte) error {
 	_, err := fmt.Fprintf(l.To, "%s\n", b)
 	return err

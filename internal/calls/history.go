@@ -82,8 +82,8 @@ type step struct {
 	Load
 }
 
-// follow closes the current step and starts a new one, if the current step has ended by now. total
-// returns the cumulative counts of all calls.
+// follow closes the current time bucket and starts a new one, if the bucket has ended by now.
+// total returns the cumulative counts of all calls.
 func (h *history) follow(now time.Time, total func() Load) {
 	if now.UnixNano() < h.ends.Load() {
 		return

@@ -285,9 +285,9 @@ func (d *Detector) Reached(id string) (since time.Time, reached bool) {
 	return p.since, true
 }
 
-// Unsure reports whether it is still unknown if this member reaches the process of member id that
-// start identifies. That is the case if the member is not monitored, if it has neither answered
-// nor timed out yet, or if its last report came from a different process.
+// Unsure reports whether the detector has no verdict yet on a process, given by its member ID and
+// start number. That is the case if the member is not monitored, if it has neither answered nor
+// timed out yet, or if its last report came from a different process.
 func (d *Detector) Unsure(id string, start uint64) bool {
 	p := find(d.peers, id)
 	return p == nil || p.unsure() || p.told.Seq != 0 && p.told.Start != start

@@ -25,7 +25,8 @@ var (
 	Received any = receivedKey{}
 )
 
-// Of returns the encoded metadata that ctx holds under key, which is Sent or Received, or "".
+// Of returns the encoded metadata of a call, such as its trace context, from ctx. key is Sent or
+// Received. The result is empty if ctx has none.
 func Of(ctx context.Context, key any) string {
 	s, _ := ctx.Value(key).(string)
 	return s

@@ -14,10 +14,9 @@ import (
 	"chainmail/internal/binenc"
 )
 
-// fetch returns the stamp and the pages of a key for which no member included the pages in its
-// answer. There are two cases. If the pages were too large, stamp is the one that a majority
-// agrees on, and member has that copy. If the replicas disagree, stamp is "". requests includes
-// the pages of the dedup table.
+// fetch returns the stamp and the pages of a key whose pages were missing from a listing. If the
+// replicas agreed on a stamp, fetch reads that copy from member. If stamp is "" or the copy has
+// changed since, it calls settle. With requests, the pages include the dedup table.
 func (r *Reporter) fetch(ctx context.Context, c *census, k core.Key, requests bool, stamp, member string) (string, map[string][]byte, error) {
 	if stamp != "" {
 		if now, pages, err := r.copy(ctx, member, k, requests); err == nil && now == stamp {
