@@ -113,7 +113,7 @@ func (c *rpcFilter) hear(from *caller) {
 // logRefusal counts and logs a rejected RPC or connection.
 func (c *rpcFilter) logRefusal(member string, err error) {
 	c.refused.Add(1)
-		c.log.Warn("refused what a member sent to Raft", "peer", member, "error", err)
+	c.log.Warn("refused what a member sent to Raft", "peer", member, "error", err)
 }
 
 // single is a raft.StreamLayer with exactly one connection.

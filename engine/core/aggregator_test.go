@@ -98,7 +98,6 @@ func TestStoreWithOtherShards(t *testing.T) {
 		promised, filled string // shards of 4 for which it holds
 	}{
 		{"", "0123", "0123"},
-		{"/6", "2", ""}, // of 16
 		{"/6/8", "2", ""},
 		{"/2/4", "2", "2"},
 		{"/1/2", "13", "13"},

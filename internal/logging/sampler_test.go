@@ -16,7 +16,7 @@ import (
 
 // However often a warning or an error is repeated, the log gets a few lines an hour. It gets every
 // other line, and the number of those left out.
-func TestSamplerAreFew(t *testing.T) {
+func TestRepeatedLinesAreSampled(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		var text bytes.Buffer
 		l := Sampled(New(slog.New(slog.NewTextHandler(&text, &slog.HandlerOptions{AddSource: true})))).Named("raft")
@@ -29,7 +29,7 @@ func TestSamplerAreFew(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		l.Error("no heartbeat", "peer", "c", "error", errors.New("refused"))
-		for words, want := range map[string]int{"peer=b": 5 + 24*6 - 1, "repeated=599": 24*6 - 2, "expires": 24, "read again": 24, "peer=c": 1, "repeats_test.go": strings.Count(text.String(), "\n")} {
+		for words, want := range map[string]int{"peer=b": 5 + 24*6 - 1, "repeated=599": 24*6 - 2, "expires": 24, "read again": 24, "peer=c": 1, "sampler_test.go": strings.Count(text.String(), "\n")} {
 			if got := strings.Count(text.String(), words); got < want-1 || got > want+1 {
 				t.Errorf("%d lines with %q, not about %d", got, words, want)
 			}
