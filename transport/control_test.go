@@ -217,14 +217,14 @@ func TestPanicInOnRequest(t *testing.T) {
 		return p, nil
 	}}, log.take)
 	a := n.start("a", &recorder{})
-	for range 3 {
+	for range 3 * loggedRepeats {
 		var re *RemoteError
 		if _, err := a.RequestMember(ctx5(t), "b", 1, nil); !errors.As(err, &re) || !strings.Contains(re.Text, "boom") {
 			t.Errorf("%v", err)
 		}
 	}
-	if k := strings.Count(log.String(), "panic in a request"); k != 1 {
-		t.Errorf("three panics are logged %d times", k)
+	if k := strings.Count(log.String(), "panic in a request"); k != loggedRepeats {
+		t.Errorf("got %d log lines about the panic, want %d", k, loggedRepeats)
 	}
 	if b, err := a.RequestMember(ctx5(t), "b", 0, []byte("x")); err != nil || string(b) != "x" {
 		t.Errorf("after it: %q, %v", b, err)

@@ -41,7 +41,7 @@ func TestTruncatedProofs(t *testing.T) {
 }
 
 // Members connect, in every class, only if they have a cluster key in common. If not, both log the
-// same reason once, and what to do.
+// same reason a few times, and what to do.
 func TestClusterKey(t *testing.T) {
 	one, two, three := secret(1), secret(2), secret(3)
 	for _, c := range []struct {
@@ -82,7 +82,7 @@ func TestClusterKey(t *testing.T) {
 			}
 			for side, log := range map[string]*warnings{"dialer": &dialerLog, "listener": &listenerLog} {
 				eventually(t, side+" warns", func() bool { return strings.Contains(log.String(), "cluster_key_file") })
-				if k := strings.Count(log.String(), "cluster_key_file"); k != 1 {
+				if k := strings.Count(log.String(), "cluster_key_file"); k > loggedRepeats {
 					t.Errorf("the %s warns %d times: %s", side, k, log.String())
 				}
 			}

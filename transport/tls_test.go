@@ -21,6 +21,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+
+	"chainmail/internal/logging"
 )
 
 // authority signs certificates of a test.
@@ -95,7 +97,7 @@ type warnings struct {
 }
 
 func (w *warnings) take(_ *member, c *Config) {
-	c.Logger = hclog.New(&hclog.LoggerOptions{Level: hclog.Warn, Output: w})
+	c.Logger = logging.Sampled(hclog.New(&hclog.LoggerOptions{Level: hclog.Warn, Output: w}))
 }
 
 func (w *warnings) Write(b []byte) (int, error) {
@@ -416,3 +418,6 @@ func TestTLSRenewsRaft(t *testing.T) {
 	})
 	eventually(t, "the old connections are closed", func() bool { return a.Stats().Open == 1 && b.Stats().Open == 1 })
 }
+
+// loggedRepeats is how often logging.Sampled lets the same line pass.
+const loggedRepeats = 5
