@@ -69,10 +69,10 @@ func TestShardsDivideAMember(t *testing.T) {
 				t.Errorf("shard %d has %s of shard %d", i, r.Key, ShardOf(r.Key, 4))
 			}
 		}
-		if c.floor == floor != (i == 2) {
-			t.Errorf("shard %d has floor %s", i, c.floor)
+		if c.copies.floor == floor != (i == 2) {
+			t.Errorf("shard %d has floor %s", i, c.copies.floor)
 		}
-		if to := Takers(&Executed{Activation: c.nextOp()}, 4); to != 1<<i {
+		if to := Takers(&Executed{Activation: c.env.nextOp()}, 4); to != 1<<i {
 			t.Errorf("the outcome of a handler of shard %d goes to %b", i, to)
 		}
 	}
@@ -80,8 +80,8 @@ func TestShardsDivideAMember(t *testing.T) {
 		t.Errorf("%d of 8 copies", n)
 	}
 	take := func(shard, bytes int) bool {
-		l := cores[shard].cfg.Limits
-		return cores[shard].total.take(bytes, l.Held, l.HeldBytes)
+		l := cores[shard].env.cfg.Limits
+		return cores[shard].env.total.take(bytes, l.Held, l.HeldBytes)
 	}
 	if !take(0, 8) || take(1, 3) || !take(2, 2) || take(3, 0) {
 		t.Error("the limits of a member do not hold for its shards together")
@@ -109,10 +109,10 @@ func TestStoreWithOtherShards(t *testing.T) {
 		}
 		floor, collected, filled := "", "", ""
 		for i, c := range NewShards(Config{}, 4, 0, saved) {
-			if c.floor == e {
+			if c.copies.floor == e {
 				floor += strconv.Itoa(i)
 			}
-			if c.collected == e {
+			if c.copies.collected == e {
 				collected += strconv.Itoa(i)
 			}
 			if c.receiver.mark == e.Version {

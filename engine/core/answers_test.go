@@ -57,7 +57,7 @@ func TestAnswerNotLost(t *testing.T) {
 	}
 	first := s.placement(1, 5, 0, Stable, "b", "b", "", map[string]int{"": 1})
 	for _, id := range s.ids {
-		s.cores[id].cfg.Types = map[string]TypeConfig{"t": {Mailbox: 2}}
+		s.cores[id].env.cfg.Types = map[string]TypeConfig{"t": {Mailbox: 2}}
 		s.step(id, 0, &PlacementChanged{Placement: first})
 	}
 	for id := range uint64(3) {
@@ -82,7 +82,7 @@ func TestAnswerNotLost(t *testing.T) {
 // Other writes do not change it, because the clock of the key's requests would begin again.
 func TestSinceOfRequests(t *testing.T) {
 	s := newScene(1, func(string) *Saved { return nil })
-	s.cores["a"].cfg.Durable = false
+	s.cores["a"].env.cfg.Durable = false
 	var since Time
 	s.on = func(id string, x Effect) {
 		if x, ok := x.(*Execute); ok {

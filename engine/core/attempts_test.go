@@ -98,7 +98,7 @@ func TestAnsweredCallsLeaveNoTimers(t *testing.T) {
 		s.step("b", &Tick{})
 	}
 	for id, c := range s.cores {
-		if n := len(c.timers.slots); n > 0 {
+		if n := len(c.env.timers.slots); n > 0 {
 			t.Errorf("member %s: got timers at %d instants, want none", id, n)
 		}
 	}

@@ -8,20 +8,19 @@ import (
 
 // callers tracks the calls made at this member until they are answered.
 type callers struct {
-	*cluster
+	env     *env
+	cluster *cluster
+
 	calls map[uint64]*Call // by id
 	asks  map[uint64]*Call // calls sent to another member, by attempt ID
 
 	// order lists the calls in order of arrival, so that they can be reviewed incrementally. Tens
 	// of thousands may be pending when a member is lost.
 	order linkedList[Call]
-	// lost maps each member whose connection broke to the highest attempt ID that may have been
-	// lost with it. doubted does the same for members whose answers may have been lost.
-	lost, doubted map[string]uint64
 }
 
-func newCallers(c *cluster) *callers {
-	return &callers{cluster: c, calls: map[uint64]*Call{}, asks: map[uint64]*Call{}}
+func newCallers(e *env, view *cluster) *callers {
+	return &callers{env: e, cluster: view, calls: map[uint64]*Call{}, asks: map[uint64]*Call{}}
 }
 
 const (
@@ -63,14 +62,31 @@ const watchEvery = 10000 * ms
 // memory if many of them share a firing time.
 const watchStep = 250 * ms
 
+// add registers a new call, and starts to watch its deadline.
+func (c *callers) add(p *Call) {
+	c.calls[p.ID] = p
+	c.order.add(&p.listNode, p)
+	p.Deadline, p.came = min(p.Deadline, c.env.now.Add(MaxWait)), c.env.now
+	c.watchCall(p)
+}
+
+// newAttempt returns the ID for a new attempt of a call at another member. Answers to the attempt
+// replaced, which may be 0, are ignored from now on.
+func (c *callers) newAttempt(p *Call, replaced uint64) uint64 {
+	delete(c.asks, replaced)
+	id := c.env.nextOp()
+	c.asks[id] = p
+	return id
+}
+
 // watchCall sets a timer for the call's deadline. If the deadline is distant, the timer fires
 // earlier and is set again, which is rare: most calls finish long before their deadline.
 func (c *callers) watchCall(p *Call) {
-	at := min(p.Deadline, c.now+watchEvery)
-	if at > c.now+2*watchStep {
+	at := min(p.Deadline, c.env.now+watchEvery)
+	if at > c.env.now+2*watchStep {
 		at -= at % watchStep
 	}
-	c.timers.set(at, timer{kind: timerCall, id: p.ID})
+	c.env.timers.set(at, timer{kind: timerCall, id: p.ID})
 }
 
 // recall abandons the call's current attempt, so that further answers to it are ignored. Otherwise
@@ -89,10 +105,10 @@ func (c *callers) recall(p *Call) {
 func (c *callers) wait(p *Call, why string) {
 	c.recall(p)
 	p.waiting, p.sentTo, p.why = true, "", why
-	p.held.came = cmp.Or(p.held.came, c.now)
+	p.held.came = cmp.Or(p.held.came, c.env.now)
 	d := min(retryFirst<<min(p.attempts, 10), maxRetryDelay)
 	p.attempts++
-	c.timers.set(c.now+d, timer{kind: timerRetry, id: p.ID})
+	c.env.timers.set(c.env.now+d, timer{kind: timerRetry, id: p.ID})
 }
 
 // finish handles the owner's answer to a call. It retries the call after a redirect, and completes
@@ -103,7 +119,7 @@ func (c *callers) finish(p *Call, r Result) {
 		// The member names another owner, so it has a newer placement. Ask for that placement, not
 		// for the key again.
 		if r.Owner != "" && r.Owner != p.sentTo {
-			c.wantNewer(p.sentTo, r.Version)
+			c.cluster.wantNewer(p.sentTo, r.Version)
 		}
 		c.wait(p, fmt.Sprintf("%s redirected to %q: %s", p.sentTo, r.Owner, r.Text))
 		return
@@ -125,22 +141,22 @@ func (c *callers) done(p *Call, r Result) {
 	delete(c.calls, p.ID)
 	c.order.remove(&p.listNode)
 	p.reply = Reply{ID: p.ID, Result: r}
-	c.emit(&p.reply)
+	c.env.emit(&p.reply)
 }
 
 // answer sends a message's result back to where the message came from.
 func (c *callers) answer(h *held, r Result) {
-	r.Version = cmp.Or(r.Version, c.placement.Version)
+	r.Version = cmp.Or(r.Version, c.cluster.placement.Version)
 	if h.id == 0 {
 		return // a message of the engine itself: nobody waits for the answer
 	}
-	if h.origin == c.cfg.Self {
-		if p := c.calls[h.id]; p != nil && p.sentTo == c.cfg.Self {
+	if h.origin == c.env.cfg.Self {
+		if p := c.calls[h.id]; p != nil && p.sentTo == c.env.cfg.Self {
 			c.finish(p, r)
 		}
 		return
 	}
-	c.send(h.origin, &Answer{ID: h.id, Result: r})
+	c.cluster.send(h.origin, &Answer{ID: h.id, Result: r})
 }
 
 // expired handles a call's timer. It fails the call if the deadline has passed, and otherwise sets
@@ -150,13 +166,13 @@ func (c *callers) expired(id uint64) {
 	if p == nil {
 		return
 	}
-	if p.Deadline > c.now {
+	if p.Deadline > c.env.now {
 		c.watchCall(p)
 		return
 	}
-	r := c.result(CodeUnavailable, p.why)
+	r := c.cluster.result(CodeUnavailable, p.why)
 	if p.sentTo != "" {
-		r = c.result(CodeUnknownOutcome, fmt.Sprintf("%s, the owner of %s, did not answer in time: %s", p.sentTo, p.Key, c.placement.where()))
+		r = c.cluster.result(CodeUnknownOutcome, fmt.Sprintf("%s, the owner of %s, did not answer in time: %s", p.sentTo, p.Key, c.cluster.placement.where()))
 	}
 	c.done(p, r)
 }

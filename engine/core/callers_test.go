@@ -17,7 +17,7 @@ func TestManyCallsOfALostMember(t *testing.T) {
 		}
 	}
 	c := s.cores["a"]
-	c.cfg.Sizes.Walk = 10
+	c.env.cfg.Sizes.Walk = 10
 	s.step("a", 0, &PlacementChanged{Placement: s.placement(1, 5, 0, Stable, "b", "b", "", map[string]int{"": 1})})
 	const many = 500
 	for i := range uint64(many) {

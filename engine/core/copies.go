@@ -1,10 +1,6 @@
 package core
 
-import (
-	"cmp"
-
-	"chainmail/ring"
-)
+import "chainmail/ring"
 
 // markType is the reserved actor type under which this package stores its own metadata records
 // (marks). Each shard has its own records, see MarkOf.
@@ -19,11 +15,11 @@ var (
 
 // copies holds the copies that this member stores, and its promises for keys without a copy.
 type copies struct {
-	*cluster
+	env *env
+
 	slots     table
 	floor     Epoch         // lower bound of every key's promise
 	collected Epoch         // implicit promise of every key without a copy here; see tombstones.go
-	empty     queue[slotAt] // tombstones that await garbage collection
 	used      queue[slotAt] // recently used slots, to be packed later; see use
 	words     words
 	looked    pageBuffer // scratch buffer for look and pack
@@ -31,10 +27,10 @@ type copies struct {
 	counted, skipped [][]keyed // scratch buffers for sum
 }
 
-func newCopies(c *cluster) *copies {
-	x := &copies{cluster: c}
-	x.slots.init(c.shards, c.run)
-	return x
+func newCopies(e *env) *copies {
+	c := &copies{env: e}
+	c.slots.init(e.shards, e.run)
+	return c
 }
 
 // slotAt is a queued slot, with the time at which it was queued or its copy last changed.
@@ -61,7 +57,7 @@ func (c *copies) touch(s *slot) {
 	b := &c.slots.buckets[c.slots.bucketOf(s.token)]
 	b.newest = s.seq
 	*c.slots.latestAt(s.token) = s.seq
-	s.changed = c.now
+	s.changed = c.env.now
 	b.sum -= s.sum
 	if s.hasCopy() {
 		s.sum = sumCopy(s, s.promised())
@@ -84,14 +80,14 @@ func (c *copies) promise(s *slot, e Epoch) {
 	}
 	c.use(s).above = e
 	c.touch(s)
-	c.put(Put{Key: s.id, Meta: s.meta()})
+	c.env.put(Put{Key: s.id, Meta: s.meta()})
 }
 
 // install replaces the whole copy with a newer one.
 func (c *copies) install(s *slot, promised Epoch, stamp Stamp, pages []Page) {
 	c.set(s, promised, stamp, pages)
 	c.touch(s)
-	c.put(Put{Key: s.id, Meta: s.meta(), Full: true, Pages: pages})
+	c.env.put(Put{Key: s.id, Meta: s.meta(), Full: true, Pages: pages})
 }
 
 func (c *copies) set(s *slot, promised Epoch, stamp Stamp, pages []Page) {
@@ -108,8 +104,15 @@ func (c *copies) drop(s *slot) {
 		s.above, s.loose = Epoch{}, Pages{}
 	}
 	c.touch(s)
-	c.put(Put{Key: s.id, Drop: true})
+	c.env.put(Put{Key: s.id, Drop: true})
 	c.slots.release(s)
+}
+
+// openOffer makes o the offer of its slot, in place of any other.
+func (c *copies) openOffer(o *offer) {
+	c.closeOffer(o.slot)
+	c.use(o.slot).offer = o
+	c.slots.offers++
 }
 
 func (c *copies) closeOffer(s *slot) {
@@ -150,15 +153,23 @@ func (c *copies) raiseFloor(e Epoch) {
 		return
 	}
 	c.floor = e
-	c.put(Put{Key: c.ownMark(floorMark), Meta: CopyMeta{Promised: e}})
+	c.env.put(Put{Key: c.env.ownMark(floorMark), Meta: CopyMeta{Promised: e}})
+}
+
+// assumeFloor is like raiseFloor for an epoch that is already durable, so it writes no record.
+func (c *copies) assumeFloor(e Epoch) { c.floor = higher(c.floor, e) }
+
+// assumeCollected is like raiseCollected for an epoch that is already durable.
+func (c *copies) assumeCollected(e Epoch) {
+	c.collected = higher(c.collected, e)
+	c.env.observe(c.collected) // or the next epoch would be refused
 }
 
 // raiseCollected makes the promise of all keys without a copy here at least e.
 func (c *copies) raiseCollected(e Epoch) {
 	if c.collected.Less(e) {
-		c.collected = e
-		c.number = max(c.number, e.Number) // or the next epoch would be refused
-		c.put(Put{Key: c.ownMark(collectedMark), Meta: CopyMeta{Promised: e}})
+		c.assumeCollected(e)
+		c.env.put(Put{Key: c.env.ownMark(collectedMark), Meta: CopyMeta{Promised: e}})
 	}
 }
 
@@ -190,11 +201,7 @@ func (c *copies) give(s *slot) []Page { return c.checked(s, c.lend(s)) }
 func (c *copies) checked(s *slot, ps []Page) []Page {
 	readLarge(ps)
 	if !SoundPages(ps) {
-		c.spoiled(s, "copy")
+		c.env.spoiled(s, "copy")
 	}
 	return ps
-}
-
-func (c *copies) spoiled(s *slot, what string) {
-	c.corrupt = cmp.Or(c.corrupt, &Corrupt{Key: s.id, Stamp: s.stamp, What: what})
 }

@@ -9,7 +9,9 @@ import (
 // may step it at a time. It dispatches each input to the role (a field of Core) that is
 // responsible for it. A role calls only the roles listed before it.
 type Core struct {
-	*copies
+	env         *env
+	cluster     *cluster
+	copies      *copies
 	parked      *parked
 	receiver    *receiver
 	source      *source
@@ -45,42 +47,46 @@ func NewShards(cfg Config, shards int, now Time, saved *Saved) []*Core {
 	return cores
 }
 
+// newCore creates the roles, and gives each the collaborators that it uses.
 func newCore(e *env) *Core {
-	store := newCopies(newCluster(e))
-	c := &Core{copies: store}
-	c.parked = &parked{cluster: store.cluster}
-	c.receiver = newReceiver(store)
-	c.source = &source{copies: store, receiver: c.receiver}
-	c.handover = newHandover(store)
-	c.callers = newCallers(store.cluster)
-	c.owner = newOwner(store, c.callers, c.handover)
-	c.replica = &replica{copies: store, receiver: c.receiver, owner: c.owner}
-	c.router = &router{copies: store, callers: c.callers, owner: c.owner, relays: relays{open: map[uint64]*relay{}, permits: &e.total.relays}}
-	c.sweep = &sweep{copies: store, owner: c.owner, replica: c.replica, handover: c.handover}
-	c.tombstoneGC = &tombstoneGC{copies: store, replica: c.replica, handover: c.handover}
-	c.scrub = newScrub(store)
-	c.rest = &rest{copies: store, receiver: c.receiver}
+	view, store := newCluster(e), newCopies(e)
+	c := &Core{env: e, cluster: view, copies: store}
+	c.parked = &parked{env: e, cluster: view}
+	c.receiver = newReceiver(e, view, store)
+	c.source = &source{env: e, cluster: view, copies: store, receiver: c.receiver}
+	c.handover = newHandover(e, view, store)
+	c.callers = newCallers(e, view)
+	c.owner = newOwner(e, view, store, c.callers, c.handover)
+	c.replica = &replica{env: e, cluster: view, copies: store, receiver: c.receiver, owner: c.owner}
+	c.router = &router{env: e, cluster: view, copies: store, callers: c.callers, owner: c.owner, relays: newRelays(e)}
+	c.sweep = &sweep{
+		env: e, cluster: view, copies: store,
+		receiver: c.receiver, handover: c.handover, owner: c.owner, replica: c.replica,
+	}
+	c.tombstoneGC = &tombstoneGC{env: e, cluster: view, copies: store, replica: c.replica, handover: c.handover}
+	c.scrub = newScrub(e, store)
+	c.rest = &rest{env: e, copies: store, receiver: c.receiver, tombstoneGC: c.tombstoneGC}
 	return c
 }
 
 // Step processes one input at time now. It appends the resulting effects to out and returns the
 // extended slice.
 func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
-	if c.corrupt != nil {
+	if c.env.corrupt != nil {
 		return out
 	}
-	c.now = max(c.now, now)
-	c.given, c.saves = len(out), nil
-	if len(c.out) > 0 { // see keepPersists
-		out = append(out, c.out...)
+	c.env.now = max(c.env.now, now)
+	c.env.given, c.env.saves = len(out), nil
+	if len(c.env.out) > 0 { // see keepPersists
+		out = append(out, c.env.out...)
 	}
-	c.out = out
+	c.env.out = out
 	switch in := in.(type) {
 	case *Recv:
 		c.take(&in.Msg)
 	case *Group:
 		for i := range in.Msgs {
-			if int(in.Msgs[i].Shard) == c.shard {
+			if int(in.Msgs[i].Shard) == c.env.shard {
 				c.take(&in.Msgs[i])
 			}
 		}
@@ -95,58 +101,56 @@ func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 	case *AnswersLost:
 		c.router.answersLost(in.Member)
 	case *Behind:
-		c.send(in.Member, &WantNewPlacement{Revision: c.revision()})
+		c.cluster.send(in.Member, &WantNewPlacement{Revision: c.cluster.revision()})
 	case *ReachChanged:
 		c.learnReach(in.Reach)
 	case *Again:
 		c.receiver.takeTurns()
 	case *Drain:
-		c.drained = true
+		c.sweep.drained = true
 	case *SaveMemory:
 		c.receiver.saving = in.On
 	case *SetLimits:
-		c.cfg.Limits = in.Limits.WithDefaults()
+		c.env.cfg.Limits = in.Limits.WithDefaults()
 	}
 	c.takeOwn()
-	if c.timers.due(c.now) {
+	if c.env.timers.due(c.env.now) {
 		c.fireTimers()
 	}
 	if c.parked.ready.len() > 0 {
 		c.receiveParked()
 	}
 	if tick, ok := in.(*Tick); ok {
-		c.owner.readLeases.tell(revokeInterval)
-		c.owner.hot.turn(c.now)
-		c.owner.reviewSome()
+		c.owner.tick()
 		c.router.reviewSome()
 		c.receiver.tick()
 		c.sweep.tick(tick.Busy)
-		if c.placement != nil {
+		if c.cluster.placement != nil {
 			c.tombstoneGC.tick()
 		}
 		c.scrub.tick()
 		c.rest.tick()
-		c.slots.list(c.cfg.Sizes.Walk)
+		c.copies.slots.list(c.env.cfg.Sizes.Walk)
 	}
 	c.takeOwn()
-	if c.corrupt != nil {
-		c.out = append(c.out[:c.given], c.corrupt)
+	if c.env.corrupt != nil {
+		c.env.out = append(c.env.out[:c.env.given], c.env.corrupt)
 	}
-	out, c.out = c.out, nil
+	out, c.env.out = c.env.out, nil
 	return out
 }
 
 // takeOwn processes the messages that this member has sent to itself, including any that are
 // queued while it does so. Then it sends the pending rounds to the other replicas.
 func (c *Core) takeOwn() {
-	if len(c.own)+len(c.owner.unsent) == 0 {
+	if len(c.cluster.own)+len(c.owner.unsent) == 0 {
 		return
 	}
-	for i := 0; i < len(c.own); i++ {
-		c.receive(&c.own[i])
+	for i := 0; i < len(c.cluster.own); i++ {
+		c.receive(&c.cluster.own[i])
 	}
-	clear(c.own)
-	c.own = c.own[:0]
+	clear(c.cluster.own)
+	c.cluster.own = c.cluster.own[:0]
 	c.owner.sendRounds()
 }
 
@@ -159,16 +163,16 @@ func (c *Core) takeOwn() {
 // from Raft.
 func (c *Core) learn(in *PlacementChanged) {
 	var old *Placement
-	if c.placement != nil {
-		old = c.placement.Placement
+	if c.cluster.placement != nil {
+		old = c.cluster.placement.Placement
 	}
 	c.adopt(in.Placement)
-	if !in.Lead || c.shard != 0 || old == nil || len(old.Base) == 0 || c.placement.Placement != in.Placement || !urgent(old, in.Placement) {
+	if !in.Lead || c.env.shard != 0 || old == nil || len(old.Base) == 0 || c.cluster.placement.Placement != in.Placement || !urgent(old, in.Placement) {
 		return
 	}
-	for _, m := range c.placement.Members {
+	for _, m := range c.cluster.placement.Members {
 		if m.Incarnation != 0 && !m.Down {
-			c.pushPlacement(m.ID)
+			c.cluster.pushPlacement(m.ID)
 		}
 	}
 }
@@ -189,11 +193,10 @@ func urgent(old, p *Placement) bool {
 // learnReach applies new information about which members can reach each other. Keys may get other
 // owners as a result.
 func (c *Core) learnReach(r Reach) {
-	if !c.connect(r) || c.placement == nil {
+	if !c.cluster.connect(r) || c.cluster.placement == nil {
 		return
 	}
-	c.owner.readLeases.doubt()
-	clear(c.owner.lastWatched)
+	c.owner.doubtOwnership()
 	c.owner.review()
 	c.router.review()
 	c.sweep.restart()
@@ -201,26 +204,23 @@ func (c *Core) learnReach(r Reach) {
 
 // adopt makes p the current placement if it is newer, and updates all roles to match it.
 func (c *Core) adopt(p *Placement) {
-	old := c.placement
-	if !c.enter(p) {
+	old := c.cluster.placement
+	if !c.cluster.enter(p) {
 		return
 	}
 	if old != nil {
 		c.handover.returned(old.Placement, p)
 	}
-	if f := (Epoch{Version: p.Lost}); c.floor.Less(f) {
-		c.floor = f
-	}
+	c.copies.assumeFloor(Epoch{Version: p.Lost})
 	c.receiver.review(old)
-	if old == nil || !c.placement.sameOwners(old) {
-		c.owner.readLeases.doubt()
-		clear(c.owner.lastWatched)
+	if old == nil || !c.cluster.placement.sameOwners(old) {
+		c.owner.doubtOwnership()
 	}
-	if old == nil || !c.placement.sameQuorums(old) {
+	if old == nil || !c.cluster.placement.sameQuorums(old) {
 		c.owner.review()
 	}
 	c.router.review()
-	if old == nil || !c.placement.sameSweep(old) {
+	if old == nil || !c.cluster.placement.sameSweep(old) {
 		c.sweep.restart()
 	}
 	c.parked.release()

@@ -18,8 +18,10 @@ func TestDamagedMemory(t *testing.T) {
 	saved := func(string) *Saved {
 		return &Saved{Copies: []StoredCopy{{Key: key, Meta: CopyMeta{e, old}, Pages: []Page{page("p", sound), page("q", sound)}}}}
 	}
-	spoil := func(c *Core) { c.hold(c.slot(key), NewPages([]Page{page("p", sound), page("q", bent)}), false) }
-	spoilAtRest := func(c *Core) { spoil(c); c.pack(c.slot(key)) }
+	spoil := func(c *Core) {
+		c.copies.hold(c.copies.slot(key), NewPages([]Page{page("p", sound), page("q", bent)}), false)
+	}
+	spoilAtRest := func(c *Core) { spoil(c); c.copies.pack(c.copies.slot(key)) }
 	placement := newScene(3, saved).placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})
 	var owner, other string
 	{
@@ -49,14 +51,14 @@ func TestDamagedMemory(t *testing.T) {
 		}},
 		"fetched": {bad: other, what: "copy", before: func(s *scene) {
 			spoilAtRest(s.cores[other])
-			s.step(other, s.now, &Recv{Message{From: owner, To: other, FromInc: s.cores[owner].cfg.Incarnation, Version: 5, Body: &Fetch{Keys: []Key{key}}}})
+			s.step(other, s.now, &Recv{Message{From: owner, To: other, FromInc: s.cores[owner].env.cfg.Incarnation, Version: 5, Body: &Fetch{Keys: []Key{key}}}})
 		}},
 		"sent whole": {bad: owner, what: "copy", after: func(s *scene) {
 			spoil(s.cores[owner])
-			s.step(owner, s.now, &Recv{Message{From: other, To: owner, FromInc: s.cores[other].cfg.Incarnation, Version: 5, Body: &Accepted{Key: key, Code: CodeNeedFull}}})
+			s.step(owner, s.now, &Recv{Message{From: other, To: owner, FromInc: s.cores[other].env.cfg.Incarnation, Version: 5, Body: &Accepted{Key: key, Code: CodeNeedFull}}})
 		}},
 		"written back": {bad: owner, what: "commit", during: func(c *Core) {
-			a := c.slots.find(key).act
+			a := c.copies.slots.find(key).act
 			a.pages = a.pages.merge([]Page{page("q", bent)}, nil)
 		}},
 	} {
@@ -159,7 +161,7 @@ func TestScrub(t *testing.T) {
 	for _, at := range []struct{ key, page int }{{0, 0}, {0, pages - 1}, {keys - 10, pages / 2}, {keys - 1, 0}} {
 		c := newScene(1, saved).cores["a"]
 		k := Key{"t", fmt.Sprint(at.key)}
-		p, ok := c.look(c.slots.find(k)).Get(fmt.Sprintf("%03d", at.page))
+		p, ok := c.copies.look(c.copies.slots.find(k)).Get(fmt.Sprintf("%03d", at.page))
 		if !ok {
 			t.Fatal("no page", at)
 		}

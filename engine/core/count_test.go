@@ -13,18 +13,18 @@ func TestCount(t *testing.T) {
 	c := New(Config{}, 0, nil)
 	want := map[string]TypeCount{}
 	for i := range 500 {
-		s := c.slot(Key{[]string{"kv", "counter"}[i%2], fmt.Sprint("k", i)})
-		c.use(s).above = Epoch{Version: 1, Number: 1}
+		s := c.copies.slot(Key{[]string{"kv", "counter"}[i%2], fmt.Sprint("k", i)})
+		c.copies.use(s).above = Epoch{Version: 1, Number: 1}
 		switch {
 		case i%10 == 0: // only a promise, or a deleted key
 		case i%10 == 1:
 			s.stamp.Seq = 1
 		default:
-			c.hold(s, NewPages([]Page{{Name: "a", Data: make([]byte, i)}, {Name: "b", Data: make([]byte, 3)}}), false)
+			c.copies.hold(s, NewPages([]Page{{Name: "a", Data: make([]byte, i)}, {Name: "b", Data: make([]byte, 3)}}), false)
 			x := want[s.id.Type]
 			want[s.id.Type] = TypeCount{x.Keys + 1, x.Bytes + int64(i) + 3}
 		}
-		c.touch(s)
+		c.copies.touch(s)
 	}
 	for _, maximum := range []int{1, 7, 100, 499, 500, 10000} {
 		got := map[string]TypeCount{}

@@ -99,7 +99,7 @@ func TestWriteAllSaysHowMany(t *testing.T) {
 	}
 	first := s.placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})
 	for _, id := range s.ids {
-		s.cores[id].cfg.Types = map[string]TypeConfig{"t": {All: true}}
+		s.cores[id].env.cfg.Types = map[string]TypeConfig{"t": {All: true}}
 		s.step(id, 0, &PlacementChanged{Placement: first})
 	}
 	call := func(id uint64, method string) {
@@ -134,7 +134,7 @@ func TestWriteAllSaysHowMany(t *testing.T) {
 // first attempt does not count against the second, but against other messages.
 func TestRepeatFindsItsFirstAttempt(t *testing.T) {
 	s := newScene(1, func(string) *Saved { return nil })
-	s.cores["a"].cfg.Types = map[string]TypeConfig{"t": {Mailbox: 1}}
+	s.cores["a"].env.cfg.Types = map[string]TypeConfig{"t": {Mailbox: 1}}
 	answers := map[uint64]Result{}
 	s.on = func(id string, x Effect) {
 		if x, ok := x.(*Reply); ok {

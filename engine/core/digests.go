@@ -51,11 +51,11 @@ func needs(p *placed, source, to string, mode PullMode) bool {
 // sum returns the range digest of a bucket, starting at token from. It covers the keys that the
 // member to must pull from source. If that is nearly all of the bucket, sum subtracts the rest
 // from the bucket's running total, so that it reads few slots.
-func (c *copies) sum(bucket int, from ring.Token, source, to string, mode PullMode) (sum uint64) {
+func (c *copies) sum(view *cluster, bucket int, from ring.Token, source, to string, mode PullMode) (sum uint64) {
 	b, start := &c.slots.buckets[bucket], c.slots.leafStart(bucket, 0, 1)
 	in, out, slotsIn := c.counted[:0], c.skipped[:0], 0
 	b.walk(max(from, start), func(xs []keyed) bool {
-		for p, run := range c.runs(xs) {
+		for p, run := range view.runs(xs) {
 			if needs(p, source, to, mode) {
 				in, slotsIn = append(in, run), slotsIn+len(run)
 			} else {
@@ -94,7 +94,7 @@ func sumRuns(runs [][]keyed) (sum uint64) {
 // sums returns the range digests to send in the next Pull to src, starting with the bucket of
 // src.from. It returns nil for a refill, and for a pull that asks only for changes.
 func (r *receiver) sums(f *session, src *reading) []uint64 {
-	if f.mode == PullRefill || src.since > 0 && len(r.placement.Next) >= len(r.placement.Base) {
+	if f.mode == PullRefill || src.since > 0 && len(r.cluster.placement.Next) >= len(r.cluster.placement.Base) {
 		return nil
 	}
 	maximum := maxSums
@@ -102,9 +102,9 @@ func (r *receiver) sums(f *session, src *reading) []uint64 {
 		maximum = min(maximum, src.stride+1)
 	}
 	var out []uint64
-	for b, seen := r.slots.bucketOf(src.from), 0; b < len(r.slots.buckets) && len(out) < maximum && seen < r.cfg.Sizes.PullScan; b++ {
-		out = append(out, r.sum(b, src.from, src.id, r.cfg.Self, f.mode))
-		seen += r.slots.buckets[b].n
+	for b, seen := r.copies.slots.bucketOf(src.from), 0; b < len(r.copies.slots.buckets) && len(out) < maximum && seen < r.env.cfg.Sizes.PullScan; b++ {
+		out = append(out, r.copies.sum(r.cluster, b, src.from, src.id, r.env.cfg.Self, f.mode))
+		seen += r.copies.slots.buckets[b].n
 	}
 	return out
 }

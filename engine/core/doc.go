@@ -7,8 +7,8 @@
 // concurrently. The little state that they share (some counters, and the limit on concurrent
 // pulls) is synchronized internally.
 //
-// A Core consists of roles. Each role is a type with its own state. It calls only roles that come
-// before it in this list:
+// A Core consists of roles. Each role is a type with its own state, and with a named field for
+// each other role that it uses. It calls only roles that come before it in this list:
 //
 //	env          env.go                  configuration, time, effects and timers
 //	cluster      placing.go              placements, connections, and each key's replica sets

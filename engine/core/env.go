@@ -15,13 +15,11 @@ type env struct {
 	run     uint64 // identifies this process; differs for each start of the member
 	now     Time
 	out     []Effect
-	given   int       // number of effects at the start of out that belong to earlier steps
-	saves   *Persist  // collects this step's records; nil: the next record starts a new Persist
-	ops     uint64    // last operation number; also the source of activation and request IDs
-	number  uint64    // last epoch number
-	own     []Message // messages to this member itself, processed within this step
+	given   int      // number of effects at the start of out that belong to earlier steps
+	saves   *Persist // collects this step's records; nil: the next record starts a new Persist
+	ops     uint64   // last operation number; also the source of activation and request IDs
+	number  uint64   // last epoch number
 	timers  wheel
-	drained bool     // the sweep starts no more activations here
 	corrupt *Corrupt // set once corruption is found; the Core then ignores all input
 
 	lastType   string
@@ -185,6 +183,11 @@ func (e *env) note(what string, k Key, peer, text string) {
 	e.emit(&Note{What: what, Key: k, Peer: peer, Text: text})
 }
 
+// spoiled records that a copy or a commit is corrupt, which stops the Core.
+func (e *env) spoiled(s *slot, what string) {
+	e.corrupt = cmp.Or(e.corrupt, &Corrupt{Key: s.id, Stamp: s.stamp, What: what})
+}
+
 // put adds a record to the current step's Persist effect, and emits a new Persist if none is open.
 // It does nothing without a store.
 func (e *env) put(x Put) {
@@ -196,6 +199,15 @@ func (e *env) put(x Put) {
 		e.emit(e.saves)
 	}
 	e.saves.Puts = append(e.saves.Puts, x)
+}
+
+// putPlacement emits a Persist for a placement. Later records go into a new Persist, so that they
+// are written after it. It does nothing without a store.
+func (e *env) putPlacement(p *Placement) {
+	if e.cfg.Durable {
+		e.emit(&Persist{Placement: p})
+		e.saves = nil
+	}
 }
 
 // keepPersists discards all pending effects except Persists, which the first Step then returns. It
@@ -212,6 +224,10 @@ func (e *env) nextNumber() uint64 {
 	e.number = EpochNumber(CountOf(e.number)+1, e.cfg.Boot)
 	return e.number
 }
+
+// observe records an epoch that another member uses or has promised, so that nextNumber exceeds its
+// number.
+func (e *env) observe(other Epoch) { e.number = max(e.number, other.Number) }
 
 func (e *env) nextOp() uint64 {
 	e.ops += uint64(e.shards)

@@ -19,28 +19,28 @@ const (
 // noteWatcher keeps the history of a key for another historyTTL.
 func (o *owner) noteWatcher(k Key) {
 	if _, tracked := o.lastWatched[k]; tracked {
-		o.lastWatched[k] = o.now
+		o.lastWatched[k] = o.env.now
 	}
 }
 
 // historyExpired reports whether a key has a history that nobody has watched for historyTTL.
 func (o *owner) historyExpired(k Key) bool {
 	last, tracked := o.lastWatched[k]
-	return tracked && o.now >= last.Add(historyTTL)
+	return tracked && o.env.now >= last.Add(historyTTL)
 }
 
 // checkHistory starts the removal of a key's history if it has expired. The sweep calls it for
 // each copy that this member owns. A deleted key needs no check, because its history is
 // garbage-collected with its tombstone.
 func (o *owner) checkHistory(s *slot) {
-	if _, has := o.look(s).Get(HistoryPrefix); !has || !s.hasState() || s.id.Type == FeedType {
+	if _, has := o.copies.look(s).Get(HistoryPrefix); !has || !s.hasState() || s.id.Type == FeedType {
 		delete(o.lastWatched, s.id)
 		return
 	}
 	if _, tracked := o.lastWatched[s.id]; !tracked {
-		o.lastWatched[s.id] = o.now
+		o.lastWatched[s.id] = o.env.now
 	}
-	if !o.historyExpired(s.id) || o.total.messages.Load() >= int64(o.cfg.Limits.Held/2) {
+	if !o.historyExpired(s.id) || o.env.total.messages.Load() >= int64(o.env.cfg.Limits.Held/2) {
 		return
 	}
 	if o.renew(s.act); s.act == nil {

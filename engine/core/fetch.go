@@ -66,7 +66,7 @@ func (s *slot) hasPendingFetch() bool {
 func (r *receiver) absorbAll(f *session, from string, entries []SentCopy) bool {
 	for i := range entries {
 		if e := &entries[i]; !SoundPages(e.Pages) {
-			r.note("corrupt page in a pull", e.Key, from, e.Meta.Stamp.String())
+			r.env.note("corrupt page in a pull", e.Key, from, e.Meta.Stamp.String())
 			return false
 		}
 	}
@@ -86,18 +86,18 @@ func (r *receiver) absorbAll(f *session, from string, entries []SentCopy) bool {
 // newer.
 func (r *receiver) absorb(f *session, from string, e *SentCopy) (newer bool) {
 	if e.Key == (Key{}) {
-		r.raiseFloor(e.Meta.Promised)
+		r.copies.raiseFloor(e.Meta.Promised)
 		return false
 	}
 	if e.Key == collectedMark {
-		r.raiseCollected(e.Meta.Promised)
+		r.copies.raiseCollected(e.Meta.Promised)
 		return false
 	}
 	f.any = f.any || !e.Meta.Stamp.IsZero() // a promise alone is not state that could be lost
-	s := r.slot(e.Key)
+	s := r.copies.slot(e.Key)
 	newer = s.stamp.Less(e.Meta.Stamp)
 	if !newer || !e.Has {
-		r.promise(s, e.Meta.Promised)
+		r.copies.promise(s, e.Meta.Promised)
 	}
 	switch {
 	case !newer:
@@ -105,7 +105,7 @@ func (r *receiver) absorb(f *session, from string, e *SentCopy) (newer bool) {
 		r.taken++
 		f.keys++
 		f.bytes += e.Size()
-		r.installPulled(s, e)
+		r.copies.installPulled(s, e)
 	default:
 		r.noteWant(f, s, from, e.Meta.Stamp)
 	}
@@ -115,7 +115,7 @@ func (r *receiver) absorb(f *session, from string, e *SentCopy) (newer bool) {
 // noteWant records that the source from has a newer state of the key, which session f must fetch.
 func (r *receiver) noteWant(f *session, s *slot, from string, stamp Stamp) {
 	if s.want == nil {
-		r.use(s).want = &want{}
+		r.copies.use(s).want = &want{}
 	}
 	if !slices.Contains(s.want.lists, f.serial) {
 		s.want.lists = append(s.want.lists, f.serial)
@@ -130,24 +130,24 @@ func (r *receiver) noteWant(f *session, s *slot, from string, stamp Stamp) {
 func (r *receiver) fetchPending(f *session) {
 	ask, lost, losses := map[string][]Key{}, map[string][]Key{}, r.lostSource()
 	paused := r.waits(f) || f.mode == PullCopy && !r.mayPull()
-	for n := min(f.pendingFetches.len(), r.cfg.Sizes.Walk); n > 0; n-- {
+	for n := min(f.pendingFetches.len(), r.env.cfg.Sizes.Walk); n > 0; n-- {
 		s := f.pendingFetches.pop()
 		if !s.hasPendingFetch() {
 			if s.want != nil { // the slot may be packed, and then must not be written to
 				s.want = nil
 			}
-			r.slots.release(s)
+			r.copies.slots.release(s)
 			continue
 		}
 		f.pendingFetches.push(s)
 		if losses {
 			r.addLost(lost, s)
 		}
-		if paused || r.answers(f, s) < r.enough(f, r.place(s).s) || r.comes(f, s) || r.fetching(f, s) {
+		if paused || r.answers(f, s) < r.enough(f, r.cluster.place(s).s) || r.comes(f, s) || r.fetching(f, s) {
 			continue
 		}
 		from := first(s.want.newest())
-		if src := f.sources[from]; src != nil && (src.fetch == 0 || r.now-src.fetchT > src.answerTimeout()) && r.now >= src.next && len(ask[from]) < r.cfg.Sizes.FetchKeys {
+		if src := f.sources[from]; src != nil && (src.fetch == 0 || r.env.now-src.fetchT > src.answerTimeout()) && r.env.now >= src.next && len(ask[from]) < r.env.cfg.Sizes.FetchKeys {
 			s.want.tries++
 			ask[from] = append(ask[from], s.id)
 		}
@@ -160,11 +160,11 @@ func (r *receiver) fetchPending(f *session) {
 		if src.fetch != 0 {
 			src.late++
 		}
-		src.fetch, src.fetchT, src.keys = r.nextOp(), r.now, ask[id]
+		src.fetch, src.fetchT, src.keys = r.env.nextOp(), r.env.now, ask[id]
 		for _, k := range ask[id] {
-			r.slots.find(k).want.fetch = src.fetch
+			r.copies.slots.find(k).want.fetch = src.fetch
 		}
-		r.send(id, &Fetch{Session: f.id, Seq: src.fetch, Keys: ask[id]})
+		r.cluster.send(id, &Fetch{Session: f.id, Seq: src.fetch, Keys: ask[id]})
 	}
 	for _, id := range sortedKeys(lost) {
 		r.vanished(id, lost[id], nil)
@@ -178,8 +178,8 @@ const bringWait = 300 * ms
 // comes reports whether a key's pages are still expected to arrive with a pull: the source that is
 // designated to send them (see bringer) is responsive and has not reached the key yet.
 func (r *receiver) comes(f *session, s *slot) bool {
-	src := f.sources[bringer(r.place(s), r.slots.bucketOf(s.token), r.cfg.Self, f.mode)]
-	return src != nil && !src.done && src.passes == 0 && src.from <= s.token && src.why == "" && (src.seq == 0 || r.now-src.sent < bringWait)
+	src := f.sources[bringer(r.cluster.place(s), r.copies.slots.bucketOf(s.token), r.env.cfg.Self, f.mode)]
+	return src != nil && !src.done && src.passes == 0 && src.from <= s.token && src.why == "" && (src.seq == 0 || r.env.now-src.sent < bringWait)
 }
 
 // fetching reports whether a recent Fetch for the key is outstanding in the copy stage. In the
@@ -188,7 +188,7 @@ func (r *receiver) comes(f *session, s *slot) bool {
 func (r *receiver) fetching(f *session, s *slot) bool {
 	return f.mode == PullCopy && slices.ContainsFunc(s.want.named, func(n naming) bool {
 		src := f.sources[n.from]
-		return src != nil && src.fetch != 0 && src.fetch == s.want.fetch && r.now-src.fetchT < bringWait
+		return src != nil && src.fetch != 0 && src.fetch == s.want.fetch && r.env.now-src.fetchT < bringWait
 	})
 }
 
@@ -202,7 +202,7 @@ func (r *receiver) fetched(m *Message, b *Fetched) {
 		src.fetch, src.keys, src.late = 0, nil, 0
 		r.charge(b.Entries)
 		if !r.absorbAll(f, m.From, b.Entries) {
-			src.next = r.now + pullAgain
+			src.next = r.env.now + pullAgain
 		} else {
 			r.vanished(m.From, keys, b.Rest)
 		}
@@ -219,7 +219,7 @@ func (r *receiver) fetched(m *Message, b *Fetched) {
 func (r *receiver) vanished(from string, keys, rest []Key) {
 	gone := false
 	for _, k := range keys {
-		s := r.slots.find(k)
+		s := r.copies.slots.find(k)
 		if s == nil || !s.hasPendingFetch() || slices.Contains(rest, k) {
 			continue
 		}
@@ -234,7 +234,7 @@ func (r *receiver) vanished(from string, keys, rest []Key) {
 	}
 	for _, f := range []*session{&r.step, &r.refill} {
 		if src := f.sources[from]; gone && src != nil {
-			*src = reading{id: from, next: r.now + pullAgain}
+			*src = reading{id: from, next: r.env.now + pullAgain}
 		}
 	}
 }
@@ -242,14 +242,14 @@ func (r *receiver) vanished(from string, keys, rest []Key) {
 // lostSource reports whether any member that may have advertised copies is down or removed. It is
 // a cheap test that usually saves calling addLost for each of the many pending fetches.
 func (r *receiver) lostSource() bool {
-	for _, m := range r.placement.Members {
+	for _, m := range r.cluster.placement.Members {
 		if m.Down {
 			return true
 		}
 	}
 	for _, f := range []*session{&r.step, &r.refill} {
 		for id := range f.sources {
-			if _, ok := r.placement.Member(id); !ok {
+			if _, ok := r.cluster.placement.Member(id); !ok {
 				return true
 			}
 		}
@@ -262,7 +262,7 @@ func (r *receiver) lostSource() bool {
 // other members have it.
 func (r *receiver) addLost(lost map[string][]Key, s *slot) {
 	for id := range s.want.newest() {
-		if m, ok := r.placement.Member(id); !ok || m.Down {
+		if m, ok := r.cluster.placement.Member(id); !ok || m.Down {
 			lost[id] = append(lost[id], s.id)
 		}
 	}

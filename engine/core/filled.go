@@ -4,17 +4,17 @@ import "slices"
 
 // complete reports whether this member holds every key of its ranges in Base.
 func (r *receiver) complete() bool {
-	return !r.placement.self.Refilling || r.refill.on && r.refill.done
+	return !r.cluster.placement.self.Refilling || r.refill.on && r.refill.done
 }
 
 // filledKey reports whether this member has filled a key, and so counts in its quorums. That is
 // true if it is in the key's replica set on Base and is not refilling. Otherwise the refill or the
 // switch stage must have covered the key.
 func (r *receiver) filledKey(s *slot) bool {
-	p := r.place(s)
+	p := r.cluster.place(s)
 	switch {
 	case p.inBase:
-		return !r.placement.self.Refilling || r.covered(&r.refill, s)
+		return !r.cluster.placement.self.Refilling || r.covered(&r.refill, s)
 	case p.counts:
 		return r.step.mode == PullSwitch && r.covered(&r.step, s)
 	}
@@ -28,13 +28,13 @@ func (r *receiver) covered(f *session, s *slot) bool {
 	if s.hasPendingFetch() {
 		return false
 	}
-	return r.answers(f, s) >= r.enough(f, r.place(s).s)
+	return r.answers(f, s) >= r.enough(f, r.cluster.place(s).s)
 }
 
 // answers returns how many members of S have answered completely for a key.
 func (r *receiver) answers(f *session, s *slot) int {
-	n := r.own(f, r.place(s).s)
-	for _, id := range r.place(s).s {
+	n := r.own(f, r.cluster.place(s).s)
+	for _, id := range r.cluster.place(s).s {
 		src := f.sources[id]
 		if src != nil && (src.done || s.token < src.from) || s.answered(f.serial, id) {
 			n++
@@ -48,7 +48,7 @@ func (r *receiver) answers(f *session, s *slot) int {
 // first. Without this, a set could not shrink after a member is permanently lost: a set of three
 // needs R(S) = 2 answers, but only one other member is left.
 func (r *receiver) own(f *session, set []string) int {
-	if f.mode == PullSwitch && slices.Contains(set, r.cfg.Self) && r.complete() {
+	if f.mode == PullSwitch && slices.Contains(set, r.env.cfg.Self) && r.complete() {
 		return 1
 	}
 	return 0
@@ -59,14 +59,14 @@ func (r *receiver) own(f *session, set []string) int {
 // lost, it is at most the number of remaining members.
 func (r *receiver) enough(f *session, set []string) int {
 	minimum := R(len(set))
-	if r.placement.Lost == 0 {
+	if r.cluster.placement.Lost == 0 {
 		return minimum
 	}
 	gone, left := false, r.own(f, set)
 	for _, id := range set {
-		m, _ := r.placement.Member(id)
+		m, _ := r.cluster.placement.Member(id)
 		gone = gone || m.GivenUp
-		if id != r.cfg.Self && !m.GivenUp {
+		if id != r.env.cfg.Self && !m.GivenUp {
 			left++
 		}
 	}
@@ -95,7 +95,7 @@ func (r *receiver) checkSession(f *session) {
 		f.done, f.any = true, true
 		if f.mode == PullSwitch {
 			r.mark = f.id
-			r.put(Put{Key: r.ownMark(filledMark), Meta: CopyMeta{Promised: Epoch{Version: f.id}}})
+			r.env.put(Put{Key: r.env.ownMark(filledMark), Meta: CopyMeta{Promised: Epoch{Version: f.id}}})
 		}
 		r.reported[ReportFilled], r.reported[ReportRefilled] = 0, 0
 	}
@@ -123,7 +123,7 @@ func (r *receiver) satisfied(f *session, set []string) bool {
 	if f.mode != PullRefill || !r.allLost(f, set) {
 		return false
 	}
-	r.raiseFloor(Epoch{Version: r.placement.Version})
+	r.copies.raiseFloor(Epoch{Version: r.cluster.placement.Version})
 	f.anew = true
 	return true
 }
@@ -140,8 +140,8 @@ func (r *receiver) vouched(f *session) bool {
 	for _, n := range f.needs {
 		k := 0
 		for _, id := range n.from {
-			m, ok := r.placement.Member(id)
-			if src := f.sources[id]; id == r.cfg.Self || ok && !m.Refilling || src != nil && src.done {
+			m, ok := r.cluster.placement.Member(id)
+			if src := f.sources[id]; id == r.env.cfg.Self || ok && !m.Refilling || src != nil && src.done {
 				k++
 			}
 		}
@@ -157,10 +157,10 @@ func (r *receiver) vouched(f *session) bool {
 // survives anywhere, and the keys start empty.
 func (r *receiver) allLost(f *session, set []string) bool {
 	for _, id := range set {
-		if m, ok := r.placement.Member(id); !ok || !m.Refilling {
+		if m, ok := r.cluster.placement.Member(id); !ok || !m.Refilling {
 			return false
 		}
-		if src := f.sources[id]; id != r.cfg.Self && (src == nil || !src.done && !src.empty) {
+		if src := f.sources[id]; id != r.env.cfg.Self && (src == nil || !src.done && !src.empty) {
 			return false
 		}
 	}
@@ -185,11 +185,11 @@ func (r *receiver) checkCopied(f *session) {
 	for _, id := range sortedKeys(f.sources) {
 		src := f.sources[id]
 		if src.done {
-			little := src.newer <= r.cfg.Sizes.SmallDelta || src.passes >= maxPasses
+			little := src.newer <= r.env.cfg.Sizes.SmallDelta || src.passes >= maxPasses
 			ready = ready && little
 			src.restart()
 			if little {
-				src.next = r.now + passAgain
+				src.next = r.env.now + passAgain
 			}
 		}
 	}
@@ -200,9 +200,9 @@ func (r *receiver) checkCopied(f *session) {
 
 func (r *receiver) report(what Reported) {
 	last := &r.reported[what]
-	if *last != 0 && r.now-*last < reportAgain {
+	if *last != 0 && r.env.now-*last < reportAgain {
 		return
 	}
-	*last = max(r.now, 1)
-	r.emit(&Report{What: what, StageBegan: r.placement.StageBegan, Shard: r.shard})
+	*last = max(r.env.now, 1)
+	r.env.emit(&Report{What: what, StageBegan: r.cluster.placement.StageBegan, Shard: r.env.shard})
 }

@@ -10,7 +10,10 @@ import (
 // before this member drops a copy that it no longer has to hold, and to repair replicas that may
 // have missed commits.
 type handover struct {
-	*copies
+	env     *env
+	cluster *cluster
+	copies  *copies
+
 	offered queue[*offer]          // open offers; closed ones are removed lazily
 	batches map[string]*offerBatch // offers to be sent, by member
 	back    map[string]bool        // members that were down or refilling and may have missed commits
@@ -23,8 +26,11 @@ type handover struct {
 	mute map[string]bool
 }
 
-func newHandover(c *copies) *handover {
-	return &handover{copies: c, batches: map[string]*offerBatch{}, back: map[string]bool{}, gone: map[string]bool{}, mute: map[string]bool{}}
+func newHandover(e *env, view *cluster, store *copies) *handover {
+	return &handover{
+		env: e, cluster: view, copies: store,
+		batches: map[string]*offerBatch{}, back: map[string]bool{}, gone: map[string]bool{}, mute: map[string]bool{},
+	}
 }
 
 // remind is called when a sweep begins. It makes the sweep offer copies again to the members in
@@ -72,7 +78,7 @@ func (h *handover) returned(old, p *Placement) {
 		}
 		lost := m.Down || m.Refilling
 		switch {
-		case m.ID == h.cfg.Self:
+		case m.ID == h.env.cfg.Self:
 			h.resumed = !lost
 		case lost:
 			h.gone[m.ID] = true
@@ -118,7 +124,7 @@ func (h *handover) missed(s *slot, p *placed) (ids []string) {
 // nil. If an open offer already covers all members, it is left alone. Otherwise the new offer
 // replaces it and inherits its recipients.
 func (h *handover) startRepair(s *slot, to []string) {
-	o, fence := s.offer, h.place(s).fence
+	o, fence := s.offer, h.cluster.place(s).fence
 	// A lost member may also have lost copies that it had acknowledged.
 	lost := func(id string) bool { return h.back[id] || h.gone[id] }
 	if s.stamp.IsZero() || o != nil && (o.to == nil && o.stamp == s.stamp && o.fence == fence && !slices.ContainsFunc(o.acked, lost)) {
@@ -129,30 +135,28 @@ func (h *handover) startRepair(s *slot, to []string) {
 	} else if o != nil {
 		to = union(o.to, to)
 	}
-	h.open(&offer{slot: s, stamp: s.stamp, since: h.now, repair: true, to: to, fence: fence})
+	h.open(&offer{slot: s, stamp: s.stamp, since: h.env.now, repair: true, to: to, fence: fence})
 }
 
 func (h *handover) startOffer(s *slot) {
 	if s.offer != nil {
 		return
 	}
-	h.open(&offer{slot: s, stamp: s.stamp, since: h.now, fence: h.place(s).fence})
+	h.open(&offer{slot: s, stamp: s.stamp, since: h.env.now, fence: h.cluster.place(s).fence})
 }
 
 // open registers and sends an offer. It replaces any open offer of the same slot.
 func (h *handover) open(o *offer) {
-	h.closeOffer(o.slot)
-	h.use(o.slot).offer = o
-	h.slots.offers++
+	h.copies.openOffer(o)
 	h.offered.push(o)
 	h.sendOffer(o.slot)
 }
 
 // sendOffer offers a copy to the members that have not confirmed that they hold it.
 func (h *handover) sendOffer(s *slot) {
-	s.offer.sent = h.now
+	s.offer.sent = h.env.now
 	for id := range h.takers(s) {
-		if !h.isDown(id) && !slices.Contains(s.offer.acked, id) {
+		if !h.cluster.isDown(id) && !slices.Contains(s.offer.acked, id) {
 			h.queueOffer(id, s, false)
 		}
 	}
@@ -160,14 +164,14 @@ func (h *handover) sendOffer(s *slot) {
 
 // takers returns the other members that should hold the offered copy.
 func (h *handover) takers(s *slot) iter.Seq[string] {
-	p, o := h.place(s), s.offer
+	p, o := h.cluster.place(s), s.offer
 	ids := p.s
 	if o.repair {
 		ids = union(p.s, p.sn)
 	}
 	return func(yield func(string) bool) {
 		for _, id := range ids {
-			if id != h.cfg.Self && (o.to == nil || slices.Contains(o.to, id)) && !yield(id) {
+			if id != h.env.cfg.Self && (o.to == nil || slices.Contains(o.to, id)) && !yield(id) {
 				return
 			}
 		}
@@ -180,12 +184,12 @@ func (h *handover) queueOffer(to string, s *slot, pages bool) {
 		b = &offerBatch{}
 		h.batches[to] = b
 	}
-	e := h.entry(&b.buf, s, pages)
+	e := h.copies.entry(&b.buf, s, pages)
 	b.entries = append(b.entries, e)
 	b.bytes += e.Size()
-	if len(b.entries) >= h.cfg.Sizes.OfferEntries || b.bytes >= h.cfg.Sizes.OfferBytes {
+	if len(b.entries) >= h.env.cfg.Sizes.OfferEntries || b.bytes >= h.env.cfg.Sizes.OfferBytes {
 		delete(h.batches, to)
-		h.send(to, &Offer{Seq: h.nextOp(), Entries: b.entries})
+		h.cluster.send(to, &Offer{Seq: h.env.nextOp(), Entries: b.entries})
 	}
 }
 
@@ -194,24 +198,24 @@ func (h *handover) flush() {
 		return // most ticks have none
 	}
 	for _, id := range sortedKeys(h.batches) {
-		h.send(id, &Offer{Seq: h.nextOp(), Entries: h.batches[id].entries})
+		h.cluster.send(id, &Offer{Seq: h.env.nextOp(), Entries: h.batches[id].entries})
 	}
 	clear(h.batches)
 }
 
 // reoffer resends unanswered offers, and closes those that are obsolete.
 func (h *handover) reoffer() {
-	for n := min(h.offered.len(), h.cfg.Sizes.Walk); n > 0; n-- {
+	for n := min(h.offered.len(), h.env.cfg.Sizes.Walk); n > 0; n-- {
 		o := h.offered.pop()
 		s := o.slot
 		if s.offer != o {
 			continue
 		}
-		if o.stamp != s.stamp || o.fence != h.place(s).fence || h.stale(o) {
+		if o.stamp != s.stamp || o.fence != h.cluster.place(s).fence || h.stale(o) {
 			h.abandon(s)
 			continue
 		}
-		if h.now-o.sent >= offerAgain {
+		if h.env.now-o.sent >= offerAgain {
 			h.sendOffer(s)
 		}
 		if h.check(s); s.offer == o {
@@ -228,44 +232,44 @@ const repairLimit = 10000 * ms
 // was to be dropped but now belongs on this member again.
 func (h *handover) stale(o *offer) bool {
 	if o.repair {
-		return h.now-o.since > repairLimit
+		return h.env.now-o.since > repairLimit
 	}
-	return h.place(o.slot).stays
+	return h.cluster.place(o.slot).stays
 }
 
 // abandon closes an obsolete offer. A repair that is still needed restarts with the current
 // replica sets. If the repair timed out, the next sweep offers the copy again instead.
 func (h *handover) abandon(s *slot) {
 	o := s.offer
-	if o == nil || !o.repair || o.stamp != s.stamp || !h.place(s).stays {
-		h.closeOffer(s)
+	if o == nil || !o.repair || o.stamp != s.stamp || !h.cluster.place(s).stays {
+		h.copies.closeOffer(s)
 		return
 	}
 	if !h.stale(o) {
-		h.closeOffer(s)
+		h.copies.closeOffer(s)
 		h.startRepair(s, nil)
 		return
 	}
 	for id := range h.takers(s) {
-		if !h.isDown(id) && !slices.Contains(o.acked, id) {
+		if !h.cluster.isDown(id) && !slices.Contains(o.acked, id) {
 			h.mute[id] = true
 		}
 	}
-	h.closeOffer(s)
+	h.copies.closeOffer(s)
 }
 
 // answered processes a member's answers to an Offer. It ignores answers about a stamp other than
 // the one currently offered.
 func (h *handover) answered(m *Message, b *Offered) {
 	for _, a := range b.Answers {
-		s := h.slots.find(a.Key)
+		s := h.copies.slots.find(a.Key)
 		if s == nil || s.offer == nil || s.stamp != a.Offer || s.offer.stamp != a.Offer {
 			continue
 		}
 		s.offer.reason = m.From + " (" + a.Code.String() + ")"
 		switch a.Code {
 		case CodeOK:
-			if s.offer.repair && s.stamp.Less(a.Stamp) && h.place(s).counts { // this copy is behind
+			if s.offer.repair && s.stamp.Less(a.Stamp) && h.cluster.place(s).counts { // this copy is behind
 				h.touchOwner(s)
 				continue
 			}
@@ -286,8 +290,8 @@ func (h *handover) answered(m *Message, b *Offered) {
 // or the owner may not know yet that it owns the key. So the offer stays open, and each further
 // answer repeats the request until the local copy changes.
 func (h *handover) touchOwner(s *slot) {
-	if o := h.place(s).owner; o != "" {
-		h.send(o, &Ask{Request: Request{Key: s.id, Method: TouchMethod}, Deadline: h.now + 10*offerAgain})
+	if o := h.cluster.place(s).owner; o != "" {
+		h.cluster.send(o, &Ask{Request: Request{Key: s.id, Method: TouchMethod}, Deadline: h.env.now + 10*offerAgain})
 	}
 }
 
@@ -295,24 +299,24 @@ func (h *handover) touchOwner(s *slot) {
 // the current placement no longer puts it on this member. In that case at least one recipient must
 // have acknowledged.
 func (h *handover) check(s *slot) {
-	p := h.place(s)
+	p := h.cluster.place(s)
 	o := s.offer
 	if o == nil || o.stamp != s.stamp || o.fence != p.fence {
 		return
 	}
 	some := false
 	for id := range h.takers(s) {
-		if !h.isDown(id) && !slices.Contains(o.acked, id) {
+		if !h.cluster.isDown(id) && !slices.Contains(o.acked, id) {
 			return
 		}
 		some = some || slices.Contains(o.acked, id)
 	}
 	if o.repair {
-		h.closeOffer(s)
+		h.copies.closeOffer(s)
 		return
 	}
 	if some && !p.stays {
-		h.closeOffer(s)
-		h.drop(s)
+		h.copies.closeOffer(s)
+		h.copies.drop(s)
 	}
 }

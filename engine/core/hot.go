@@ -101,7 +101,7 @@ type HotKey struct {
 // Hot returns the keys that this member owns and that get the most messages, the busiest first.
 func (c *Core) Hot() []HotKey {
 	h := &c.owner.hot
-	h.turn(c.now)
+	h.turn(c.env.now)
 	sum := map[Key]place{}
 	for _, w := range []window{h.last, h.now} {
 		for _, p := range w.places {
@@ -109,7 +109,7 @@ func (c *Core) Hot() []HotKey {
 			sum[p.key] = place{count: s.count + p.count - p.others, seen: s.seen + p.seen}
 		}
 	}
-	seconds := max(float64(c.now-h.last.began)/float64(1000*ms), 1)
+	seconds := max(float64(c.env.now-h.last.began)/float64(1000*ms), 1)
 	var out []HotKey
 	for k, p := range sum {
 		if p.seen >= hotSeen && k.Type != FeedType {

@@ -10,11 +10,11 @@ import (
 // messages of the keys come in turn.
 func hotAfter(seconds int, rates map[string]int) map[string]float64 {
 	c := New(Config{}, 0, nil)
-	for ; c.now < Time(seconds)*1000*ms; c.now += 100 * ms {
-		c.owner.hot.turn(c.now)
+	for ; c.env.now < Time(seconds)*1000*ms; c.env.now += 100 * ms {
+		c.owner.hot.turn(c.env.now)
 		for name, n := range rates {
 			for range n / 10 {
-				c.owner.hot.add(&Key{"kv", name}, c.now)
+				c.owner.hot.add(&Key{"kv", name}, c.env.now)
 			}
 		}
 	}
@@ -67,11 +67,11 @@ func TestNothingIsHot(t *testing.T) {
 	for range 1000 {
 		c.owner.hot.add(&Key{"kv", "old"}, 0)
 	}
-	if c.now = hotWindow; len(c.Hot()) != 1 {
+	if c.env.now = hotWindow; len(c.Hot()) != 1 {
 		t.Errorf("after %d s: %v", hotWindow/1000/ms, c.Hot())
 	}
-	if c.now = 2 * hotWindow; len(c.Hot()) != 0 {
-		t.Errorf("after %d s: %v", c.now/1000/ms, c.Hot())
+	if c.env.now = 2 * hotWindow; len(c.Hot()) != 0 {
+		t.Errorf("after %d s: %v", c.env.now/1000/ms, c.Hot())
 	}
 }
 

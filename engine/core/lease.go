@@ -5,7 +5,7 @@ import "time"
 // readLeases tracks which read leases are still valid, that is, which activations may answer reads
 // without consulting their replicas.
 type readLeases struct {
-	*env
+	env    *env
 	locals bool // some type has local reads
 	// doubted is the last time at which, as far as this member knows, another member may have
 	// owned its keys.
@@ -33,18 +33,18 @@ const revokeInterval = 50 * ms
 // doubt revokes all read leases, because other members may have owned this member's keys until
 // now.
 func (t *readLeases) doubt() {
-	t.doubted = t.now
+	t.doubted = t.env.now
 	t.tell(0)
 }
 
 // since returns the cutoff for read leases: a lease is valid only if its epoch was confirmed after
 // this time.
-func (t *readLeases) since() Time { return max(t.doubted, t.now.Add(-LocalFor)) }
+func (t *readLeases) since() Time { return max(t.doubted, t.env.now.Add(-LocalFor)) }
 
 // tell emits a RevokeLeases if the cutoff has advanced by more than step since the last one.
 func (t *readLeases) tell(step Time) {
 	if since := t.since(); t.locals && since > t.told+step {
 		t.told = since
-		t.emit(&RevokeLeases{Until: since})
+		t.env.emit(&RevokeLeases{Until: since})
 	}
 }

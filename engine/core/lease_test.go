@@ -19,7 +19,7 @@ type localScene struct {
 func newLocalScene() *localScene {
 	s := &localScene{scene: newScene(3, func(string) *Saved { return nil })}
 	for _, c := range s.cores {
-		c.cfg.Types, c.owner.readLeases.locals = map[string]TypeConfig{"loc": {Local: true}}, true
+		c.env.cfg.Types, c.owner.readLeases.locals = map[string]TypeConfig{"loc": {Local: true}}, true
 	}
 	s.on = func(id string, x Effect) {
 		switch x := x.(type) {

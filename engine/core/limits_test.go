@@ -42,11 +42,11 @@ func TestTimersOfLongCalls(t *testing.T) {
 		c.Step(Time(i), &Call{ID: uint64(i), Request: Request{Key: Key{"kv", "k"}}, Deadline: math.MaxInt64}, nil)
 		c.callers.done(c.callers.calls[uint64(i)], Result{})
 	}
-	c.out = nil
+	c.env.out = nil
 	for c.Step(2*watchEvery, &Tick{}, nil); c.Overdue(); c.Step(2*watchEvery, &Again{}, nil) {
 	}
 	left := 0
-	for _, q := range c.timers.slots {
+	for _, q := range c.env.timers.slots {
 		left += q.len()
 	}
 	if left > 10 {

@@ -62,23 +62,23 @@ func (o *owner) enqueue(s *slot, h *held) {
 	o.renew(s.act)
 	maxMessages, maxBytes := o.limitsFor(s.act)
 	switch {
-	case o.now >= h.until:
+	case o.env.now >= h.until:
 		o.callers.answer(h, Result{Code: CodeUnavailable, Text: "the deadline passed before the message was run"})
 		return
 	case s.act != nil && s.act.ending != "":
-		o.callers.answer(h, Result{Code: CodeRedirect, Owner: o.place(s).owner, Text: "the activation is ending"})
+		o.callers.answer(h, Result{Code: CodeRedirect, Owner: o.cluster.place(s).owner, Text: "the activation is ending"})
 		return
-	case s.act != nil && s.act.crowded(h, cmp.Or(o.configOf(s.id.Type).Mailbox, o.cfg.Limits.Mailbox)):
+	case s.act != nil && s.act.crowded(h, cmp.Or(o.env.configOf(s.id.Type).Mailbox, o.env.cfg.Limits.Mailbox)):
 		o.callers.answer(h, Result{Code: CodeOverloaded, Text: fmt.Sprintf("%s has %d messages waiting", s.id, len(s.act.mailbox))})
 		return
-	case s.act == nil && h.origin != o.cfg.Self && !o.remoteStartLimiter.mayStart(h.origin, o.now, o.each(o.cfg.Limits.Starts)): // the sender retries
-		o.callers.answer(h, Result{Code: CodeRedirect, Text: fmt.Sprintf("messages of member %s started %d activations in this shard of the keys in this second", h.origin, o.each(o.cfg.Limits.Starts))})
+	case s.act == nil && h.origin != o.env.cfg.Self && !o.remoteStartLimiter.mayStart(h.origin, o.env.now, o.env.each(o.env.cfg.Limits.Starts)): // the sender retries
+		o.callers.answer(h, Result{Code: CodeRedirect, Text: fmt.Sprintf("messages of member %s started %d activations in this shard of the keys in this second", h.origin, o.env.each(o.env.cfg.Limits.Starts))})
 		return
 	case s.act != nil && o.exceedsKeyBytes(s.act, h):
-		o.callers.answer(h, Result{Code: CodeOverloaded, Text: fmt.Sprintf("the messages that wait for %s have more than %d bytes", s.id, o.cfg.Limits.HeldBytes/reserveFraction)})
+		o.callers.answer(h, Result{Code: CodeOverloaded, Text: fmt.Sprintf("the messages that wait for %s have more than %d bytes", s.id, o.env.cfg.Limits.HeldBytes/reserveFraction)})
 		return
-	case !o.total.take(h.size(), maxMessages, maxBytes):
-		o.callers.answer(h, Result{Code: CodeOverloaded, Text: fmt.Sprintf("member %s holds %d messages", o.cfg.Self, o.total.messages.Load())})
+	case !o.env.total.take(h.size(), maxMessages, maxBytes):
+		o.callers.answer(h, Result{Code: CodeOverloaded, Text: fmt.Sprintf("member %s holds %d messages", o.env.cfg.Self, o.env.total.messages.Load())})
 		return
 	}
 	if s.act == nil {
@@ -87,8 +87,8 @@ func (o *owner) enqueue(s *slot, h *held) {
 	a := s.act
 	o.begin(a)
 	a.mailbox = append(a.mailbox, h)
-	a.used = o.now
-	o.hot.add(&s.id, o.now)
+	a.used = o.env.now
+	o.hot.add(&s.id, o.env.now)
 	o.held++
 	o.heldBytes += h.size()
 	if h.Method == WatchMethod {
@@ -111,7 +111,7 @@ const reserveFraction = 4
 // limitsFor returns the member-wide limits on queued messages that apply to a new message for a,
 // which may be nil. A busy activation may not use the reserved capacity.
 func (o *owner) limitsFor(a *activation) (messages, bytes int) {
-	messages, bytes = o.cfg.Limits.Held, o.cfg.Limits.HeldBytes
+	messages, bytes = o.env.cfg.Limits.Held, o.env.cfg.Limits.HeldBytes
 	if a == nil || a.executing == nil && len(a.mailbox) == 0 {
 		return messages, bytes
 	}
@@ -121,8 +121,8 @@ func (o *owner) limitsFor(a *activation) (messages, bytes int) {
 // exceedsKeyBytes reports whether adding h would take the mailbox above one key's fraction of
 // Limits.HeldBytes. An empty mailbox always accepts a message.
 func (o *owner) exceedsKeyBytes(a *activation, h *held) bool {
-	freeBytes := o.cfg.Limits.HeldBytes/reserveFraction - h.size()
-	if len(a.mailbox) == 0 || h.size() == 0 || o.total.bytes.Load() <= int64(freeBytes) {
+	freeBytes := o.env.cfg.Limits.HeldBytes/reserveFraction - h.size()
+	if len(a.mailbox) == 0 || h.size() == 0 || o.env.total.bytes.Load() <= int64(freeBytes) {
 		return false
 	}
 	for _, x := range a.mailbox {
@@ -154,9 +154,9 @@ func (a *activation) crowded(h *held, maximum int) bool {
 // watchDeadline ensures that expireHeld runs for the activation no later than at. One timer serves
 // all of its messages. Timers cannot be cancelled, so none is set more than watchEvery ahead.
 func (o *owner) watchDeadline(a *activation, at Time) {
-	if at = min(at, o.now+watchEvery); a.work != &o.nothing && (a.watched == 0 || at < a.watched) {
+	if at = min(at, o.env.now+watchEvery); a.work != &o.nothing && (a.watched == 0 || at < a.watched) {
 		a.watched = max(at, 1)
-		o.timers.set(at, timer{kind: timerHeld, id: a.id})
+		o.env.timers.set(at, timer{kind: timerHeld, id: a.id})
 	}
 }
 
@@ -185,7 +185,7 @@ func (o *owner) watchDeadlines(a *activation) {
 func (o *owner) unhold(h *held) {
 	o.held--
 	o.heldBytes -= h.size()
-	o.total.add(-1, -h.size())
+	o.env.total.add(-1, -h.size())
 }
 
 // pump runs the next message if none is running, and sends the executed batch if no round is in
@@ -199,7 +199,7 @@ func (o *owner) pump(a *activation) {
 		a.mailbox[0] = nil
 		a.mailbox = a.mailbox[1:]
 		o.unhold(h)
-		if o.now >= h.until {
+		if o.env.now >= h.until {
 			o.callers.answer(h, Result{Code: CodeUnavailable, Text: "the deadline passed before the message was run"})
 			continue
 		}
@@ -233,9 +233,9 @@ func (o *owner) pump(a *activation) {
 // retried. It does nothing if the runner has loaded the pages, because the runner caches a view of
 // them.
 func (o *owner) expireDedupPages(a *activation) {
-	if a.size == 0 && a.pages.Len() > 0 && !isDue(a.pages) && !a.loaded && o.now >= a.since.Add(o.cfg.PurgeAfter) {
+	if a.size == 0 && a.pages.Len() > 0 && !isDue(a.pages) && !a.loaded && o.env.now >= a.since.Add(o.env.cfg.PurgeAfter) {
 		a.pages = Pages{}
-		a.since = o.now
+		a.since = o.env.now
 	}
 }
 
@@ -247,12 +247,12 @@ func (o *owner) execute(a *activation, h *held) {
 	e := &Execute{
 		Activation: a.id, Seq: a.execSeq, First: !a.loaded, Request: *h.Request,
 		State: a.pages, Stamp: a.stamp, Next: a.next(),
-		Tried: h.age(a.opened, o.now), Since: a.since, Now: o.now, Deadline: h.until,
-		Feeds: o.feeds(a.slot.id),
-		size:  a.size, maxStateBytes: o.cfg.Limits.State, maxNameBytes: o.cfg.Limits.Name,
+		Tried: h.age(a.opened, o.env.now), Since: a.since, Now: o.env.now, Deadline: h.until,
+		Feeds: o.cluster.feeds(a.slot.id),
+		size:  a.size, maxStateBytes: o.env.cfg.Limits.State, maxNameBytes: o.env.cfg.Limits.Name,
 	}
 	a.execute = e
-	o.emit(e)
+	o.env.emit(e)
 	a.loaded = a.loaded || h.Method != OutboxMethod
 }
 
@@ -281,7 +281,7 @@ func (o *owner) executed(in *Executed) {
 			a.since = e.Now
 		}
 		a.advance()
-		o.change(a, in.Changes, o.configOf(a.slot.id.Type).Active && !in.Stop)
+		o.change(a, in.Changes, o.env.configOf(a.slot.id.Type).Active && !in.Stop)
 		o.resume(a)
 	}
 	if r.Stamp = in.Stamp; r.Stamp.IsZero() {
@@ -306,7 +306,7 @@ func (o *owner) executed(in *Executed) {
 // expireHeld answers the activation's messages whose deadline has passed. They may be unexecuted,
 // reads that await confirmation, or writes that may still be committed.
 func (o *owner) expireHeld(a *activation) {
-	if a.watched == 0 || a.watched > o.now {
+	if a.watched == 0 || a.watched > o.env.now {
 		return // the timer is stale
 	}
 	a.watched = 0
@@ -327,7 +327,7 @@ func (o *owner) expireHeld(a *activation) {
 func (o *owner) expireMailbox(a *activation) {
 	keep, why := a.mailbox[:0], ""
 	for _, h := range a.mailbox {
-		if h.until > o.now {
+		if h.until > o.env.now {
 			keep = append(keep, h)
 			continue
 		}
@@ -346,7 +346,7 @@ func (o *owner) expireMailbox(a *activation) {
 // gets CodeUnavailable, as if it had not run. The others get CodeUnknownOutcome.
 func (o *owner) expireSent(a *activation, b *batch) {
 	for i := range b.answers {
-		if x := &b.answers[i]; x.held.id != 0 && x.held.until <= o.now {
+		if x := &b.answers[i]; x.held.id != 0 && x.held.until <= o.env.now {
 			code := CodeUnavailable
 			if x.writes || x.result.Left {
 				code = CodeUnknownOutcome
@@ -364,7 +364,7 @@ func (o *owner) why(a *activation) string {
 	if a.executing != nil {
 		return fmt.Sprintf("%s is running %s", a.slot.id, a.executing.Method)
 	}
-	p := o.place(a.slot)
+	p := o.cluster.place(a.slot)
 	var miss []string
 	for _, id := range union(p.s, p.sn) {
 		if x := a.answer(id); x == nil {
@@ -375,9 +375,9 @@ func (o *owner) why(a *activation) string {
 	}
 	need := o.quorumOf(a)
 	joint := ""
-	if o.placement.Stage == Switch {
+	if o.cluster.placement.Stage == Switch {
 		joint = fmt.Sprintf(" and %d of %v", need(len(p.sn)), p.sn)
 	}
-	return fmt.Sprintf("key %s is %s: %s, needs %d of %v%s, missing %s", a.slot.id, a.state, o.placement.where(),
+	return fmt.Sprintf("key %s is %s: %s, needs %d of %v%s, missing %s", a.slot.id, a.state, o.cluster.placement.where(),
 		need(len(p.s)), p.s, joint, strings.Join(miss, ", "))
 }

@@ -56,22 +56,22 @@ func (r *receiver) surveySome(f *session) bool {
 	if !s.on {
 		return true
 	}
-	shared := &r.total.surveyed[f.mode]
-	if x := shared.Load(); x != nil && x.revision == r.placement.Revision {
+	shared := &r.env.total.surveyed[f.mode]
+	if x := shared.Load(); x != nil && x.revision == r.cluster.placement.Revision {
 		r.endSurvey(f, x.needs)
 		return true
 	}
-	widths := r.placement.widths()
-	maximum := r.walkAlone() * skipsPerVisit // each shard has keys in all ranges
+	widths := r.cluster.placement.widths()
+	maximum := r.env.walkAlone() * skipsPerVisit // each shard has keys in all ranges
 	for seen := 0; seen < maximum; seen += len(widths) {
-		last := r.placement.alikeTo(s.next)
+		last := r.cluster.placement.alikeTo(s.next)
 		for _, w := range widths {
 			if set := r.needOf(f.mode, last, w); set != nil {
 				s.add(set)
 			}
 		}
 		if last == lastToken {
-			shared.Store(&surveyed{r.placement.Revision, s.found})
+			shared.Store(&surveyed{r.cluster.placement.Revision, s.found})
 			r.endSurvey(f, s.found)
 			return true
 		}
@@ -85,7 +85,7 @@ func (r *receiver) endSurvey(f *session, needs []need) {
 	f.survey = survey{}
 	for _, n := range f.needs {
 		for _, id := range n.from {
-			if id != r.cfg.Self && f.sources[id] == nil {
+			if id != r.env.cfg.Self && f.sources[id] == nil {
 				f.sources[id] = &reading{id: id}
 			}
 		}
@@ -97,19 +97,19 @@ func (r *receiver) endSurvey(f *session, needs []need) {
 // member gains. In the switch stage it also covers the ranges that this member keeps while their
 // replica set shrinks.
 func (r *receiver) needOf(mode PullMode, t ring.Token, w width) []string {
-	from := r.placement.now.Replicas(t, w.base)
-	held := slices.Contains(from, r.cfg.Self)
+	from := r.cluster.placement.now.Replicas(t, w.base)
+	held := slices.Contains(from, r.env.cfg.Self)
 	if mode == PullRefill {
 		if held {
 			return from
 		}
 		return nil
 	}
-	if w.base == 1 && r.placement.NoSingles {
+	if w.base == 1 && r.cluster.placement.NoSingles {
 		return nil
 	}
-	to := r.placement.then.Replicas(t, w.next)
-	if slices.Contains(to, r.cfg.Self) && (!held || mode == PullSwitch && len(to) < len(from)) {
+	to := r.cluster.placement.then.Replicas(t, w.next)
+	if slices.Contains(to, r.env.cfg.Self) && (!held || mode == PullSwitch && len(to) < len(from)) {
 		return from
 	}
 	return nil

@@ -112,7 +112,7 @@ func TestListsWhatHasJustCome(t *testing.T) {
 	for i := range 3000 {
 		k := Key{"t", fmt.Sprintf("k%04d", i*7919%3000)} // a prime, so that the names are mixed
 		want = append(want, k.Name)
-		c.install(c.slot(k), e, Stamp{e, 1}, []Page{{Name: "p", Stamp: Stamp{e, 1}, Sum: PageSum("p", nil)}})
+		c.copies.install(c.copies.slot(k), e, Stamp{e, 1}, []Page{{Name: "p", Stamp: Stamp{e, 1}, Sum: PageSum("p", nil)}})
 	}
 	slices.Sort(want)
 	var got []string

@@ -9,7 +9,9 @@ import (
 // the life cycle of an activation. Related methods are grouped in mailbox.go, round.go, review.go,
 // starts.go and work.go.
 type owner struct {
-	*copies
+	env        *env
+	cluster    *cluster
+	copies     *copies
 	callers    *callers
 	handover   *handover
 	readLeases *readLeases
@@ -32,13 +34,11 @@ type owner struct {
 	rounds          int // activations with a round in flight
 }
 
-func newOwner(c *copies, callers *callers, h *handover) *owner {
+func newOwner(e *env, view *cluster, store *copies, callers *callers, h *handover) *owner {
 	return &owner{
-		acts:    map[uint64]*activation{},
-		byOp:    map[uint64]*activation{},
-		running: map[uint64]*activation{},
-		copies:  c, callers: callers, handover: h, readLeases: newReadLeases(c.env),
-		starts:             startLimiter{wave: 1, fewest: c.each(fewestStarts), maximum: c.each(sweepStarts), allowed: c.each(sweepStarts)},
+		env: e, cluster: view, copies: store, callers: callers, handover: h, readLeases: newReadLeases(e),
+		acts: map[uint64]*activation{}, byOp: map[uint64]*activation{}, running: map[uint64]*activation{},
+		starts:             startLimiter{wave: 1, fewest: e.each(fewestStarts), maximum: e.each(sweepStarts), allowed: e.each(sweepStarts)},
 		remoteStartLimiter: remoteStartLimiter{started: map[string]int{}}, lastWatched: map[Key]Time{},
 	}
 }
@@ -65,26 +65,40 @@ const (
 	receivingWait  = 12 * ms
 )
 
+// tick expires old read leases and counts of hot keys, and continues the scan that review started.
+func (o *owner) tick() {
+	o.readLeases.tell(revokeInterval)
+	o.hot.turn(o.env.now)
+	o.reviewSome()
+}
+
+// doubtOwnership is called when other members may have owned this member's keys until now. It
+// revokes the read leases, and restarts the expiry of histories.
+func (o *owner) doubtOwnership() {
+	o.readLeases.doubt()
+	clear(o.lastWatched)
+}
+
 // activate starts an activation of a key that this member owns.
 func (o *owner) activate(s *slot) {
-	a := &activation{id: o.nextOp(), slot: s, used: o.now, gen: o.gen, work: &o.nothing}
+	a := &activation{id: o.env.nextOp(), slot: s, used: o.env.now, gen: o.cluster.gen, work: &o.nothing}
 	o.begin(a)
 	s.own().act = a
 	o.acts[a.id] = a
 	o.order.add(&a.listNode, a)
-	former := o.formerOwner(s)
-	if !o.canRelease(former) {
+	former := o.cluster.formerOwner(s)
+	if !o.cluster.canRelease(former) {
 		o.startPrepare(a)
 		return
 	}
 	a.state = releasing
-	a.former, a.giveUp = former, o.now+releaseWait
+	a.former, a.giveUp = former, o.env.now+releaseWait
 	o.newOp(a)
 	o.askRelease(a)
 }
 
 func (o *owner) askRelease(a *activation) {
-	o.send(a.former, &Release{Op: a.op, Key: a.slot.id, Revision: o.placement.Revision})
+	o.cluster.send(a.former, &Release{Op: a.op, Key: a.slot.id, Revision: o.cluster.placement.Revision})
 	o.wake(a, releaseAgain)
 }
 
@@ -104,7 +118,7 @@ func (o *owner) closeOp(a *activation) {
 // ignored.
 func (o *owner) renumber(a *activation) {
 	o.closeOp(a)
-	a.op = o.nextOp()
+	a.op = o.env.nextOp()
 	o.byOp[a.op] = a
 	a.due = 0
 }
@@ -112,20 +126,20 @@ func (o *owner) renumber(a *activation) {
 // wake schedules a call of again for the activation's operation after d, unless an earlier one is
 // already scheduled. So several answers that ask for a retry cause only one resend.
 func (o *owner) wake(a *activation, d Time) {
-	if a.due != 0 && a.due <= o.now+d {
+	if a.due != 0 && a.due <= o.env.now+d {
 		return
 	}
-	a.due = o.now + d
-	o.timers.set(a.due, timer{kind: timerAct, id: a.op})
+	a.due = o.env.now + d
+	o.env.timers.set(a.due, timer{kind: timerAct, id: a.op})
 }
 
 // release handles a new owner's request to end a key's activation. If this member agrees that the
 // key has moved, the activation ends once its work in progress is committed.
 func (o *owner) release(m *Message, b *Release) {
-	s := o.slots.find(b.Key)
+	s := o.copies.slots.find(b.Key)
 	o.renewAt(s)
 	if s != nil && s.act != nil {
-		moved, revision := o.place(s).owner != o.cfg.Self, o.placement.Revision
+		moved, revision := o.cluster.place(s).owner != o.env.cfg.Self, o.cluster.placement.Revision
 		if moved || b.Revision >= revision {
 			o.begin(s.act)
 			if r := (releaser{m.From, b.Op}); !slices.Contains(s.act.releasers, r) {
@@ -138,13 +152,13 @@ func (o *owner) release(m *Message, b *Release) {
 			// The sender has a newer placement or newer reachability information. Once this member
 			// catches up, the activation ends and the sender is answered.
 			if b.Revision > revision {
-				o.send(m.From, &WantNewPlacement{Revision: revision})
+				o.cluster.send(m.From, &WantNewPlacement{Revision: revision})
 			}
 			return
 		}
-		o.pushPlacement(m.From)
+		o.cluster.pushPlacement(m.From)
 	}
-	o.send(m.From, &Released{Op: b.Op, Key: b.Key})
+	o.cluster.send(m.From, &Released{Op: b.Op, Key: b.Key})
 }
 
 func (o *owner) released(_ *Message, b *Released) {
@@ -155,11 +169,11 @@ func (o *owner) released(_ *Message, b *Released) {
 
 // startPrepare asks the replicas for a promise under a new epoch.
 func (o *owner) startPrepare(a *activation) {
-	p := o.place(a.slot)
+	p := o.cluster.place(a.slot)
 	a.state = preparing
 	a.version = p.fence
-	a.epoch = Epoch{Version: o.placement.Version, Number: o.nextNumber(), Member: o.cfg.Self}
-	a.sure = o.now
+	a.epoch = Epoch{Version: o.cluster.placement.Version, Number: o.env.nextNumber(), Member: o.env.cfg.Self}
+	a.sure = o.env.now
 	if a.since == 0 || a.have != a.slot.stamp { // a promise alone also updates slot.changed
 		a.since = a.slot.changed
 	}
@@ -176,10 +190,10 @@ func (o *owner) resendAfter(a *activation) Time {
 }
 
 func (o *owner) sendPrepare(a *activation, only func(*replicaAnswer) bool) {
-	p := o.place(a.slot)
+	p := o.cluster.place(a.slot)
 	for _, id := range union(p.s, p.sn) {
 		if x := a.answer(id); x == nil || only != nil && only(x) {
-			o.send(id, &Prepare{Op: a.op, Key: a.slot.id, Epoch: a.epoch, Have: a.have})
+			o.cluster.send(id, &Prepare{Op: a.op, Key: a.slot.id, Epoch: a.epoch, Have: a.have})
 		}
 	}
 }
@@ -194,22 +208,22 @@ func (o *owner) promised(m *Message, b *Promise) {
 		return
 	}
 	if !SoundPages(b.Pages) {
-		o.note("corrupt page in a promise", b.Key, m.From, b.Stamp.String())
+		o.env.note("corrupt page in a promise", b.Key, m.From, b.Stamp.String())
 		return // the replica is asked again later
 	}
 	a.answered(replicaAnswer{from: m.From, code: b.Code, promise: b})
 	switch b.Code {
 	case CodeRefused:
-		o.number = max(o.number, b.Promised.Number)
-		if b.Promised.Version > o.placement.Version {
-			o.wantNewer(m.From, b.Promised.Version)
+		o.env.observe(b.Promised)
+		if b.Promised.Version > o.cluster.placement.Version {
+			o.cluster.wantNewer(m.From, b.Promised.Version)
 		}
 		o.pause(a, refusedPause<<min(a.tries, 5))
 		a.tries++
 	case CodeReceiving:
 		o.wake(a, receivingWait)
 	case CodeOK:
-		if p := o.place(a.slot); o.quorum(p, W, a.agrees) {
+		if p := o.cluster.place(a.slot); o.cluster.quorum(p, W, a.agrees) {
 			o.opened(a)
 		}
 	}
@@ -234,12 +248,12 @@ func (o *owner) opened(a *activation) {
 		}
 	}
 	if best == a.slot.stamp {
-		pages = o.give(a.slot)
+		pages = o.copies.give(a.slot)
 	}
 	if best != a.have || best.IsZero() { // this member did not have the state when it prepared
-		a.since = o.now
+		a.since = o.env.now
 	}
-	a.state, a.tries, a.opened = active, 0, o.now
+	a.state, a.tries, a.opened = active, 0, o.env.now
 	a.stamp, a.committed, a.full = best, best, !best.IsZero()
 	a.pages, a.size = NewPages(pages), 0
 	for _, p := range pages {
@@ -276,7 +290,7 @@ func (o *owner) resumeWork(a *activation) {
 func (o *owner) again(a *activation) {
 	switch a.state {
 	case releasing:
-		if o.now < a.giveUp && o.canRelease(a.former) {
+		if o.env.now < a.giveUp && o.cluster.canRelease(a.former) {
 			o.askRelease(a)
 			return
 		}
@@ -292,7 +306,7 @@ func (o *owner) again(a *activation) {
 			o.repair(a)
 			return
 		}
-		if a.ending != "" && o.now-a.round.began > lastRoundWait && !a.awaited(o.now) {
+		if a.ending != "" && o.env.now-a.round.began > lastRoundWait && !a.awaited(o.env.now) {
 			o.end(a, a.ending)
 			return
 		}
@@ -312,7 +326,7 @@ func (o *owner) windDown(a *activation, reason string) {
 	if a.ending == "" {
 		a.ending = reason
 	}
-	owner := o.place(a.slot).owner
+	owner := o.cluster.place(a.slot).owner
 	o.resume(a)
 	for _, h := range a.mailbox {
 		o.unhold(h)
@@ -350,8 +364,8 @@ func (o *owner) end(a *activation, reason string) {
 	o.closeOp(a)
 	o.starts.begun(a)
 	a.slot.act = nil
-	o.use(a.slot)
-	retry := Result{Code: CodeRedirect, Owner: o.place(a.slot).owner, Text: "the activation ended: " + reason}
+	o.copies.use(a.slot)
+	retry := Result{Code: CodeRedirect, Owner: o.cluster.place(a.slot).owner, Text: "the activation ended: " + reason}
 	ran := func(left bool) Result { r := retry; r.Left = left; return r }
 	if a.round != nil {
 		o.rounds--
@@ -376,15 +390,15 @@ func (o *owner) end(a *activation, reason string) {
 		o.callers.answer(h, retry)
 	}
 	for _, r := range a.releasers {
-		o.send(r.member, &Released{Op: r.op, Key: a.slot.id})
+		o.cluster.send(r.member, &Released{Op: r.op, Key: a.slot.id})
 	}
-	o.emit(&Ended{Activation: a.id, Key: a.slot.id, Reason: reason})
+	o.env.emit(&Ended{Activation: a.id, Key: a.slot.id, Reason: reason})
 	// Repair the replicas: the write in flight may have reached only some of them. A copy that
 	// this member does not keep needs no repair, because it is handed over anyway.
-	if (a.missed || a.round != nil && a.round.commit) && o.place(a.slot).stays {
+	if (a.missed || a.round != nil && a.round.commit) && o.cluster.place(a.slot).stays {
 		o.handover.startRepair(a.slot, nil)
 	}
-	o.slots.release(a.slot)
+	o.copies.slots.release(a.slot)
 }
 
 // missingKeyIdleTimeout is the idle timeout for the activation of a key without a state, if its
@@ -393,7 +407,7 @@ const missingKeyIdleTimeout = 5 * time.Minute
 
 // idleTimeout returns the time without messages after which an activation ends, or 0 for never.
 func (o *owner) idleTimeout(a *activation) time.Duration {
-	d := o.configOf(a.slot.id.Type).Idle
+	d := o.env.configOf(a.slot.id.Type).Idle
 	if d == 0 && a.size == 0 {
 		return missingKeyIdleTimeout
 	}
@@ -407,7 +421,7 @@ func (o *owner) idle(a *activation) {
 	if d == 0 {
 		return
 	}
-	if left := a.used.Add(d) - o.now; left > 0 {
+	if left := a.used.Add(d) - o.env.now; left > 0 {
 		o.watchIdle(a, time.Duration(left))
 		return
 	}
@@ -429,15 +443,15 @@ const idleSteps = 128
 func (o *owner) watchIdle(a *activation, d time.Duration) {
 	d = min(d, MaxWait)
 	step := max(Time(d)/idleSteps, 1)
-	at := o.now + Time(d)
-	o.timers.set(at+step-at%step, timer{kind: timerIdle, id: a.id})
+	at := o.env.now + Time(d)
+	o.env.timers.set(at+step-at%step, timer{kind: timerIdle, id: a.id})
 }
 
 // tell puts one of the engine's own messages into an activation's mailbox.
 func (o *owner) tell(a *activation, method string) {
 	o.begin(a)
-	a.mailbox = append(a.mailbox, &held{Request: &Request{Key: a.slot.id, Method: method, ReadLocal: method == IdleMethod}, origin: o.cfg.Self, until: o.now + ownDeadline})
+	a.mailbox = append(a.mailbox, &held{Request: &Request{Key: a.slot.id, Method: method, ReadLocal: method == IdleMethod}, origin: o.env.cfg.Self, until: o.env.now + ownDeadline})
 	o.held++
-	o.total.add(1, 0)
+	o.env.total.add(1, 0)
 	o.pump(a)
 }

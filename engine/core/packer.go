@@ -36,7 +36,7 @@ const (
 func (c *copies) use(s *slot) *live {
 	if !s.used && s.act == nil {
 		s.used = true
-		c.used.push(slotAt{s, c.now})
+		c.used.push(slotAt{s, c.env.now})
 	}
 	return s.own()
 }
@@ -139,8 +139,8 @@ func (c *copies) installPulled(s *slot, e *SentCopy) {
 	s.stamp, s.packed = e.Meta.Stamp, string(c.looked.Data)
 	c.slots.setNamed(s, true)
 	c.touch(s)
-	if c.cfg.Durable {
-		c.put(Put{Key: s.id, Meta: s.meta(), Full: true, Pages: c.lend(s)})
+	if c.env.cfg.Durable {
+		c.env.put(Put{Key: s.id, Meta: s.meta(), Full: true, Pages: c.lend(s)})
 	}
 }
 
@@ -154,31 +154,30 @@ func (c *copies) pack(s *slot) {
 
 // rest is the packer: it packs slots that were not used for a while.
 type rest struct {
-	*copies
-	receiver *receiver
+	env         *env
+	copies      *copies
+	receiver    *receiver
+	tombstoneGC *tombstoneGC
 }
 
 func (r *rest) tick() {
-	for n := min(r.used.len(), r.cfg.Sizes.Walk); n > 0 && r.used.peek().at.Add(r.cfg.RestAfter) <= r.now; n-- {
-		s := r.used.pop().slot
+	for n := min(r.copies.used.len(), r.env.cfg.Sizes.Walk); n > 0 && r.copies.used.peek().at.Add(r.env.cfg.RestAfter) <= r.env.now; n-- {
+		s := r.copies.used.pop().slot
 		switch {
 		case s.act != nil:
 			s.used = false
-		case r.now < s.changed.Add(r.cfg.RestAfter):
-			r.used.push(slotAt{s, s.changed})
+		case r.env.now < s.changed.Add(r.env.cfg.RestAfter):
+			r.copies.used.push(slotAt{s, s.changed})
 		case s.offer != nil || s.want != nil || s.one != nil && r.receiver.asks(s.one.session):
-			r.used.push(slotAt{s, r.now})
+			r.copies.used.push(slotAt{s, r.env.now})
 		default:
 			s.used, s.one = false, nil
-			if s.hasCopy() && !s.hasState() && !s.empty { // tombstoneGC waits longer
-				s.empty = true
-				r.empty.push(slotAt{s, s.changed})
-			}
-			r.pack(s)
+			r.tombstoneGC.consider(s) // it waits longer
+			r.copies.pack(s)
 			if s.loose.Len() == 0 && !s.stamp.Epoch.Less(s.above) {
 				s.live = &packedLive
 			}
-			r.slots.release(s)
+			r.copies.slots.release(s)
 		}
 	}
 }

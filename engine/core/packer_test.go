@@ -62,14 +62,14 @@ func TestRest(t *testing.T) {
 			data := fmt.Appendf(nil, "%s%d", name, seq)
 			b.Pages = append(b.Pages, Page{name, b.Stamp, PageSum(name, data), data})
 		}
-		if code := c.replica.acceptCommit(c.slot(k), b); code != CodeOK {
+		if code := c.replica.acceptCommit(c.copies.slot(k), b); code != CodeOK {
 			t.Fatal(code)
 		}
 		want, last = mergePages(want, b.Pages, nil), b.Stamp
 	}
 	check := func(rests bool) {
 		t.Helper()
-		s := c.slots.find(k)
+		s := c.copies.slots.find(k)
 		if got := s.live == &packedLive && s.packed != ""; got != rests {
 			t.Errorf("at %d, the copy rests: %t, want %t", now, got, rests)
 		}
@@ -94,8 +94,8 @@ func TestRest(t *testing.T) {
 	check(false)
 	pass(2 * Time(restAfter))
 	check(true)
-	c.drop(c.slots.find(k))
-	if n := c.slots.count(); n > 0 || !reflect.ValueOf(packedLive).IsZero() {
+	c.copies.drop(c.copies.slots.find(k))
+	if n := c.copies.slots.count(); n > 0 || !reflect.ValueOf(packedLive).IsZero() {
 		t.Errorf("after the drop, %d slots are left, and slots at rest share %v", n, packedLive)
 	}
 }
@@ -108,16 +108,16 @@ func TestSentTogether(t *testing.T) {
 	var slots []*slot
 	for i := range copies {
 		data := []byte(fmt.Sprint("data of ", i))
-		s, at := c.slot(Key{"t", fmt.Sprint(i)}), Stamp{Epoch{1, 1, "a"}, 1}
-		c.install(s, at.Epoch, at, []Page{{"a", at, PageSum("a", data), data}, {"b", at, PageSum("b", nil), nil}})
-		c.pack(s)
+		s, at := c.copies.slot(Key{"t", fmt.Sprint(i)}), Stamp{Epoch{1, 1, "a"}, 1}
+		c.copies.install(s, at.Epoch, at, []Page{{"a", at, PageSum("a", data), data}, {"b", at, PageSum("b", nil), nil}})
+		c.copies.pack(s)
 		slots = append(slots, s)
 	}
 	sent := make([]SentCopy, copies)
 	allocations := testing.AllocsPerRun(10, func() {
 		var buf pageBuffer
 		for i, s := range slots {
-			sent[i] = c.entry(&buf, s, true)
+			sent[i] = c.copies.entry(&buf, s, true)
 		}
 	})
 	if maximum := copies / 10.0; allocations > maximum {

@@ -8,7 +8,9 @@ import (
 // parked buffers incoming requests whose sender has a newer placement than this member, until this
 // member has caught up.
 type parked struct {
-	*cluster
+	env     *env
+	cluster *cluster
+
 	messages []Message
 	expires  Time           // earliest deadline of an Ask in messages, 0 for none
 	ready    queue[Message] // messages whose placement has arrived
@@ -25,7 +27,7 @@ func (p *parked) release() {
 	for rest.len() > 0 {
 		p.ready.push(rest.pop())
 	}
-	p.total.parked.leave(len(p.messages))
+	p.env.total.parked.leave(len(p.messages))
 	p.messages = nil
 }
 
@@ -38,19 +40,19 @@ const maxParked = 8192
 func (p *parked) add(m Message) {
 	b, ask := m.Body.(*Ask)
 	switch {
-	case p.total.parked.take(maxParked):
+	case p.env.total.parked.take(maxParked):
 		p.messages = append(p.messages, p.kept(m))
 		if ask {
 			p.watch(b.Deadline)
 		}
 	case ask:
-		p.send(m.From, &Answer{ID: b.ID, Result: p.result(CodeOverloaded, fmt.Sprintf("member %s has %d messages waiting for placement %d", p.cfg.Self, maxParked, m.Version))})
+		p.cluster.send(m.From, &Answer{ID: b.ID, Result: p.cluster.result(CodeOverloaded, fmt.Sprintf("member %s has %d messages waiting for placement %d", p.env.cfg.Self, maxParked, m.Version))})
 	}
 }
 
 // kept returns m with the current time recorded as the start of its wait.
 func (p *parked) kept(m Message) Message {
-	m.came = max(p.now, 1)
+	m.came = max(p.env.now, 1)
 	return m
 }
 
@@ -59,30 +61,30 @@ func (p *parked) kept(m Message) Message {
 func (p *parked) watch(deadline Time) {
 	if p.expires == 0 || deadline < p.expires {
 		p.expires = max(deadline, 1)
-		p.timers.set(deadline, timer{kind: timerParked})
+		p.env.timers.set(deadline, timer{kind: timerParked})
 	}
 }
 
 // expire answers parked Asks whose deadline has passed with CodeUnavailable. Many may have the
 // same deadline, so one call handles a bounded number and sets the timer again for the others.
 func (p *parked) expire() {
-	if p.expires == 0 || p.expires > p.now {
+	if p.expires == 0 || p.expires > p.env.now {
 		return // stale timer: its deadline is no longer the earliest one
 	}
 	p.expires = 0
-	left := p.walkAlone()
+	left := p.env.walkAlone()
 	p.messages = slices.DeleteFunc(p.messages, func(m Message) bool {
 		b, ask := m.Body.(*Ask)
 		if !ask {
 			return false
 		}
-		if b.Deadline > p.now || left == 0 {
+		if b.Deadline > p.env.now || left == 0 {
 			p.watch(b.Deadline)
 			return false
 		}
 		left--
-		p.total.parked.leave(1)
-		p.send(m.From, &Answer{ID: b.ID, Result: p.result(CodeUnavailable, fmt.Sprintf("member %s does not have placement %d yet", p.cfg.Self, m.Version))})
+		p.env.total.parked.leave(1)
+		p.cluster.send(m.From, &Answer{ID: b.ID, Result: p.cluster.result(CodeUnavailable, fmt.Sprintf("member %s does not have placement %d yet", p.env.cfg.Self, m.Version))})
 		return true
 	})
 }

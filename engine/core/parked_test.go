@@ -12,7 +12,7 @@ func TestParkedInOrder(t *testing.T) {
 	s.drop = func(m Message) bool { return m.To == "b" }
 	c := s.cores["a"]
 	// Each step looks at one waiting message.
-	c.cfg.Types, c.cfg.Sizes.Walk = map[string]TypeConfig{"t": {}}, 1
+	c.env.cfg.Types, c.env.cfg.Sizes.Walk = map[string]TypeConfig{"t": {}}, 1
 	var ran []string
 	s.on = func(id string, x Effect) {
 		if e, ok := x.(*Execute); ok {

@@ -12,7 +12,8 @@ import (
 // cluster is this member's view of the cluster: the placements it has adopted, and which members
 // can reach each other. From these it computes the location of each key (see placed).
 type cluster struct {
-	*env
+	env *env
+
 	placement *placement
 	gen       uint64                 // generation; incremented whenever keys may have moved
 	hist      []*placement           // adopted placements, oldest first; the last is the current one
@@ -28,6 +29,7 @@ type cluster struct {
 	wantAt Time   // when a newer placement was last requested
 	wantV  uint64 // the version requested then
 	pushed map[string]pushMark
+	own    []Message // messages to this member itself, processed within this step
 }
 
 func newCluster(e *env) *cluster {
@@ -42,12 +44,12 @@ func (c *cluster) enter(v *Placement) bool {
 		return false
 	}
 	if old != nil && v.Version < old.Version {
-		c.note("placement version went back", Key{}, "", v.String()+" after "+old.String())
+		c.env.note("placement version went back", Key{}, "", v.String()+" after "+old.String())
 		return false
 	}
-	p, err := withRings(v, old, c.cfg.Self)
+	p, err := withRings(v, old, c.env.cfg.Self)
 	if err != nil {
-		c.note("placement has no ring", Key{}, "", err.Error())
+		c.env.note("placement has no ring", Key{}, "", err.Error())
 		return false
 	}
 	if old != nil && quiet(old.Placement, v) {
@@ -67,10 +69,7 @@ func (c *cluster) enter(v *Placement) bool {
 	c.listRings()
 	c.arcs.divideBy(slices.MaxFunc(c.rings, func(a, b *ring.Ring) int { return a.Len() - b.Len() }))
 	maps.DeleteFunc(c.pushed, func(id string, _ pushMark) bool { _, listed := v.Member(id); return !listed })
-	if c.cfg.Durable {
-		c.emit(&Persist{Placement: v})
-		c.saves = nil
-	}
+	c.env.putPlacement(v)
 	return true
 }
 
@@ -131,8 +130,8 @@ func (c *cluster) shared(p placed) *placed {
 // derive sets the fields of p that are computed from its replica sets: inBase, counts, up and
 // owner.
 func (c *cluster) derive(p *placed, typ string) {
-	p.inBase = slices.Contains(p.s, c.cfg.Self)
-	p.counts = p.inBase || slices.Contains(p.sn, c.cfg.Self)
+	p.inBase = slices.Contains(p.s, c.env.cfg.Self)
+	p.counts = p.inBase || slices.Contains(p.sn, c.env.cfg.Self)
 	p.up = c.placement.up(p.s)
 	p.owner, _ = c.ownerBy(&c.links, p, typ)
 }
@@ -176,7 +175,7 @@ func (c *cluster) registered() bool {
 		return false
 	}
 	m := &c.placement.self
-	return m.ID != "" && m.Incarnation == c.cfg.Incarnation && m.Start == c.cfg.Start
+	return m.ID != "" && m.Incarnation == c.env.cfg.Incarnation && m.Start == c.env.cfg.Start
 }
 
 func (c *cluster) result(code Code, text string) Result {
@@ -205,35 +204,35 @@ const askPlacementEvery = 10 * ms
 // requested immediately. The message that revealed it may be the only one to arrive before its
 // sender gives up, so there may be no later trigger.
 func (c *cluster) wantNewer(peer string, version uint64) {
-	if c.wantAt != 0 && c.now-c.wantAt < askPlacementEvery && version <= c.wantV {
+	if c.wantAt != 0 && c.env.now-c.wantAt < askPlacementEvery && version <= c.wantV {
 		return
 	}
-	c.wantAt, c.wantV = c.now, version
-	c.emit(&WantPlacement{Version: version})
+	c.wantAt, c.wantV = c.env.now, version
+	c.env.emit(&WantPlacement{Version: version})
 	c.send(peer, &WantNewPlacement{Revision: c.revision()})
 }
 
 // pushPlacement sends the current placement to a peer that is behind.
 func (c *cluster) pushPlacement(peer string) {
 	p := c.pushed[peer]
-	if peer == c.cfg.Self || p.revision == c.placement.Revision && c.now-p.at < askPlacementEvery {
+	if peer == c.env.cfg.Self || p.revision == c.placement.Revision && c.env.now-p.at < askPlacementEvery {
 		return
 	}
-	c.pushed[peer] = pushMark{c.placement.Revision, c.now}
+	c.pushed[peer] = pushMark{c.placement.Revision, c.env.now}
 	c.send(peer, &NewPlacement{Placement: c.placement.Placement})
 }
 
 // send sends a message to a member. A message to this member itself is handled within the current
 // Step, unless it has to wait until earlier writes are durable.
 func (c *cluster) send(to string, b Body) {
-	m := Message{From: c.cfg.Self, To: to, FromInc: c.cfg.Incarnation, Shard: uint8(c.shard), Body: b}
+	m := Message{From: c.env.cfg.Self, To: to, FromInc: c.env.cfg.Incarnation, Shard: uint8(c.env.shard), Body: b}
 	if c.placement != nil {
 		m.Version, m.Cluster = c.placement.Version, uint8(c.placement.Cluster)
 	}
-	if to == c.cfg.Self && (!c.cfg.waits() || early(b)) {
+	if to == c.env.cfg.Self && (!c.env.cfg.waits() || early(b)) {
 		c.own = append(c.own, m)
 	} else {
-		c.emit(&Send{Msg: m})
+		c.env.emit(&Send{Msg: m})
 	}
 }
 
@@ -341,7 +340,7 @@ func (c *cluster) pinnedTo(id, typ string) *placed {
 		p.s = []string{id}
 	}
 	p.sn, p.coming = p.s, p.s
-	p.stays = len(p.s) > 0 && id == c.cfg.Self
+	p.stays = len(p.s) > 0 && id == c.env.cfg.Self
 	c.derive(p, typ)
 	for i := len(c.hist) - 1; i > 0; i-- {
 		x, _ := c.hist[i].Member(id)
@@ -372,8 +371,8 @@ func (c *cluster) placeToken(t ring.Token, w width) *placed {
 }
 
 func (c *cluster) inRings(p *placed, t ring.Token, w width) bool {
-	return slices.Contains(p.s, c.cfg.Self) || slices.Contains(p.coming, c.cfg.Self) ||
-		c.placement.target != c.placement.next && slices.Contains(c.placement.end.Replicas(t, w.next), c.cfg.Self)
+	return slices.Contains(p.s, c.env.cfg.Self) || slices.Contains(p.coming, c.env.cfg.Self) ||
+		c.placement.target != c.placement.next && slices.Contains(c.placement.end.Replicas(t, w.next), c.env.cfg.Self)
 }
 
 // fence computes placed.fence for token t from the history of placements.
@@ -398,13 +397,13 @@ func (c *cluster) formerOwner(s *slot) string {
 	}
 	past, known := len(c.past), &c.links
 	for i := len(c.hist) - 1; ; {
-		if past > 0 && c.past[past-1].gen > c.hist[i].gen && c.now-c.past[past-1].until < formerFor {
+		if past > 0 && c.past[past-1].gen > c.hist[i].gen && c.env.now-c.past[past-1].until < formerFor {
 			past--
 			known = &c.past[past].links
 		} else if i--; i < 0 {
 			return ""
 		}
-		if o := c.ownerThen(c.hist[i], known, s); o != c.cfg.Self {
+		if o := c.ownerThen(c.hist[i], known, s); o != c.env.cfg.Self {
 			return o
 		}
 	}
@@ -420,9 +419,9 @@ func (c *cluster) ownerThen(h *placement, l *links, s *slot) string {
 	p.s, p.sn = h.sets(s.token, w)
 	p.up = h.up(p.s)
 	o, how := c.ownerBy(l, p, s.id.Type)
-	if o == c.cfg.Self && how >= fitAlone { // this member was cut off, so another one owned the key
+	if o == c.env.cfg.Self && how >= fitAlone { // this member was cut off, so another one owned the key
 		for _, id := range p.up {
-			if id != c.cfg.Self {
+			if id != c.env.cfg.Self {
 				return id
 			}
 		}

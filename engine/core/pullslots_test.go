@@ -10,8 +10,8 @@ func TestCompleteShardKeepsNoPlace(t *testing.T) {
 	v.Members[0].Refilling = true
 	s.drop = func(m Message) bool { return m.To == "e" }
 	s.run(5000*ms, map[Time]*Placement{0: v})
-	if a := s.cores["a"]; !a.Stats().Complete || a.total.refills.taken > 0 {
-		t.Errorf("complete is %v, and %d places are taken", a.Stats().Complete, a.total.refills.taken)
+	if a := s.cores["a"]; !a.Stats().Complete || a.env.total.refills.taken > 0 {
+		t.Errorf("complete is %v, and %d places are taken", a.Stats().Complete, a.env.total.refills.taken)
 	}
 }
 
@@ -30,7 +30,7 @@ func TestNextShardPullsWithoutTick(t *testing.T) {
 			case *Send:
 				queue = append(queue, x.Msg)
 			case *Report:
-				if c.cfg.Self == "b" && x.What == ReportFilled {
+				if c.env.cfg.Self == "b" && x.What == ReportFilled {
 					filled++
 				}
 			}

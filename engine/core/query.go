@@ -33,7 +33,7 @@ type Stats struct {
 // the case if a member on Base or Next is down or refilling, if some type has fewer than three
 // replicas, or if no placement is known.
 func (c *Core) Fragile() bool {
-	p := c.placement
+	p := c.cluster.placement
 	few := func(w width) bool { return min(w.base, w.next, len(p.Base), len(p.Next)) < 3 }
 	lost := func(m MemberInfo) bool { return (m.Down || m.Refilling) && (p.base.Has(m.ID) || p.next.Has(m.ID)) }
 	return p == nil || slices.ContainsFunc(p.widths(), few) || slices.ContainsFunc(p.Members, lost)
@@ -42,13 +42,13 @@ func (c *Core) Fragile() bool {
 // Stats returns the current counts.
 func (c *Core) Stats() Stats {
 	s := Stats{
-		Copies: c.slots.copies, Activations: len(c.owner.acts), Calls: len(c.callers.calls), Held: c.owner.held - c.owner.waiting, HeldBytes: c.owner.heldBytes,
-		Orphans: c.sweep.left, HandingOver: c.slots.offers + c.sweep.toOffer.len(), Wanted: c.receiver.step.pendingFetches.len() + c.receiver.refill.pendingFetches.len(),
+		Copies: c.copies.slots.copies, Activations: len(c.owner.acts), Calls: len(c.callers.calls), Held: c.owner.held - c.owner.waiting, HeldBytes: c.owner.heldBytes,
+		Orphans: c.sweep.left, HandingOver: c.copies.slots.offers + c.sweep.toOffer.len(), Wanted: c.receiver.step.pendingFetches.len() + c.receiver.refill.pendingFetches.len(),
 	}
 	s.Taken, s.Scrubbed, s.Postponed = c.receiver.taken, c.scrub.done, c.owner.remoteStartLimiter.refused
-	if c.placement != nil {
-		s.Version, s.Revision = c.placement.Version, c.placement.Revision
-		s.Registered = c.registered()
+	if c.cluster.placement != nil {
+		s.Version, s.Revision = c.cluster.placement.Version, c.cluster.placement.Revision
+		s.Registered = c.cluster.registered()
 		s.Complete = s.Registered && c.receiver.complete()
 		s.Swept = c.sweep.again != 0
 	}
@@ -110,19 +110,19 @@ type Explanation struct {
 // Explain returns this member's view of a key, for diagnostics.
 func (c *Core) Explain(k Key) Explanation {
 	e := Explanation{Key: k}
-	if c.placement == nil {
+	if c.cluster.placement == nil {
 		e.Why = "no placement is known yet"
 		return e
 	}
-	s := c.slot(k)
-	defer c.slots.release(s)
-	p := c.place(s)
-	e.Version, e.Stage, e.Owner, e.Base, e.Next, e.Fence = c.placement.Version, c.placement.Stage, p.owner, p.s, p.coming, p.fence
-	e.Destination = c.placement.owner(p.coming, k.Type)
-	e.Copy, e.Pages, e.Filled = CopyMeta{c.effective(s), s.stamp}, c.look(s).Len(), c.registered() && c.receiver.filledKey(s)
+	s := c.copies.slot(k)
+	defer c.copies.slots.release(s)
+	p := c.cluster.place(s)
+	e.Version, e.Stage, e.Owner, e.Base, e.Next, e.Fence = c.cluster.placement.Version, c.cluster.placement.Stage, p.owner, p.s, p.coming, p.fence
+	e.Destination = c.cluster.placement.owner(p.coming, k.Type)
+	e.Copy, e.Pages, e.Filled = CopyMeta{c.copies.effective(s), s.stamp}, c.copies.look(s).Len(), c.cluster.registered() && c.receiver.filledKey(s)
 	switch {
 	case p.owner == "":
-		e.Why = c.nobody(k, p)
+		e.Why = c.cluster.nobody(k, p)
 	case s.act != nil:
 		e.Activation, e.Epoch, e.Waiting = s.act.state.String(), s.act.epoch, len(s.act.mailbox)
 		if s.act.state != active || s.act.round != nil || s.act.executing != nil {
@@ -174,11 +174,11 @@ func (s Standing) And(o Standing) Standing {
 
 // Standing returns this shard's Standing, or the zero value if the member is not registered.
 func (c *Core) Standing() Standing {
-	if c.placement == nil || !c.registered() {
+	if c.cluster.placement == nil || !c.cluster.registered() {
 		return Standing{}
 	}
 	f := &c.receiver.step
-	return Standing{c.placement.Version, c.receiver.complete(), f.mode == PullSwitch && f.on && f.done}
+	return Standing{c.cluster.placement.Version, c.receiver.complete(), f.mode == PullSwitch && f.on && f.done}
 }
 
 // pagesPerCopy converts pages into work budget: reading this many pages takes about as long as
@@ -193,27 +193,27 @@ const pagesPerCopy = 8
 // that is not in without. without names the members that do not take part in the listing.
 func (c *Core) Copies(typ, prefix, after string, limit int, without []string) (out Listing) {
 	out.Standing = c.Standing()
-	if c.placement == nil {
+	if c.cluster.placement == nil {
 		return out
 	}
 	out.Next, out.More = after, true
-	if !c.slots.list(c.cfg.Sizes.Walk) {
+	if !c.copies.slots.list(c.env.cfg.Sizes.Walk) {
 		return out
 	}
 	looked := 0
-	for s := range c.slots.types[typ].from(max(prefix, after)) {
+	for s := range c.copies.slots.types[typ].from(max(prefix, after)) {
 		switch {
 		case s.id.Name == after:
 			continue
 		case !strings.HasPrefix(s.id.Name, prefix):
 			out.More = false
 			return out
-		case len(out.Copies) >= limit || looked >= 2*c.cfg.Sizes.Walk:
+		case len(out.Copies) >= limit || looked >= 2*c.env.cfg.Sizes.Walk:
 			return out
 		}
 		x := ListedCopy{Key: s.id, Stamp: s.stamp}
-		if looked++; firstWithout(c.place(s).s, without) == c.cfg.Self {
-			x.Pages = c.lend(s)
+		if looked++; firstWithout(c.cluster.place(s).s, without) == c.env.cfg.Self {
+			x.Pages = c.copies.lend(s)
 			looked += len(x.Pages) / pagesPerCopy
 		}
 		out.Next = s.id.Name
@@ -236,11 +236,11 @@ func firstWithout(set, without []string) string {
 // State returns the stamp and the pages of this member's copy of a key. Both are zero if there is
 // none.
 func (c *Core) State(k Key) (Stamp, []Page) {
-	s := c.slots.find(k)
+	s := c.copies.slots.find(k)
 	if s == nil {
 		return Stamp{}, nil
 	}
-	return s.stamp, c.lend(s)
+	return s.stamp, c.copies.lend(s)
 }
 
 // TypeCount holds the number of keys of one type that have a state on a member, and the bytes of
@@ -256,12 +256,12 @@ type TypeCount struct {
 // only a promise are omitted.
 func (c *Core) Count(from ring.Token, maximum int, into map[string]TypeCount) (next ring.Token, more bool) {
 	seen, last := 0, from
-	c.slots.ascend(from, 0, func(s *slot) bool {
+	c.copies.slots.ascend(from, 0, func(s *slot) bool {
 		if seen >= maximum && s.token != last {
 			next, more = s.token, true
 			return false
 		}
-		pages := c.look(s)
+		pages := c.copies.look(s)
 		seen, last = seen+1+pages.Len()/pagesPerCopy, s.token
 		if !pages.HasState() {
 			return true
@@ -281,13 +281,13 @@ func (c *Core) Count(from ring.Token, maximum int, into map[string]TypeCount) (n
 // to be dropped.
 func (c *Core) PinnedKeys() map[string]int {
 	out := map[string]int{}
-	if c.placement == nil {
+	if c.cluster.placement == nil {
 		return out
 	}
-	for typ, n := range c.placement.Replicas {
+	for typ, n := range c.cluster.placement.Replicas {
 		if n == Pinned {
 			out[typ] = 0
-			if l := c.slots.types[typ]; l != nil {
+			if l := c.copies.slots.types[typ]; l != nil {
 				out[typ] = l.n
 			}
 		}
@@ -312,8 +312,8 @@ func (c *Core) Left(maximum int) []string {
 		out = append(out, fmt.Sprintf("%s (%s)", a.slot.id.Hashed(), what))
 	}
 	for _, s := range c.sweep.some {
-		if len(out) < maximum && s.indexed && s.act == nil && !c.place(s).stays {
-			out = append(out, fmt.Sprintf("%s (not taken by all of %v)", s.id.Hashed(), c.place(s).s))
+		if len(out) < maximum && s.indexed && s.act == nil && !c.cluster.place(s).stays {
+			out = append(out, fmt.Sprintf("%s (not taken by all of %v)", s.id.Hashed(), c.cluster.place(s).s))
 		}
 	}
 	return out
@@ -369,10 +369,10 @@ func (c *Core) Progress() (step, refill FillProgress) {
 			}
 			s := SourceProgress{Member: id, Fraction: fraction, Done: done, Why: src.why, LastError: src.lastError}
 			if !done && c.receiver.waits(f) {
-				s.Why = "member " + c.cfg.Self + " has too little memory left for more copies"
+				s.Why = "member " + c.env.cfg.Self + " has too little memory left for more copies"
 			}
 			if s.LastError != "" {
-				s.ErrorAge = time.Duration(c.now - src.failedAt)
+				s.ErrorAge = time.Duration(c.env.now - src.failedAt)
 			}
 			p.Sources = append(p.Sources, s)
 		}

@@ -27,17 +27,17 @@ const surplusSeconds = 0.1
 // earn adds the credit that has accrued since the last call. Overflow goes to the surplus, and
 // negative credit is paid off from the surplus.
 func (r *receiver) earn() {
-	c, rate := &r.credit, float64(r.placement.Rate)
+	c, rate := &r.credit, float64(r.cluster.placement.Rate)
 	if rate <= 0 {
 		c.forgive()
 		return
 	}
-	has := c.bytes + float64(r.now-c.earned)/1e9*rate/float64(r.shards)
-	s := &r.total.surplus
+	has := c.bytes + float64(r.env.now-c.earned)/1e9*rate/float64(r.env.shards)
+	s := &r.env.total.surplus
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.bytes = min(s.bytes, rate*surplusSeconds)
-	c.bytes, c.earned = min(has, float64(r.each(rateBurst))), r.now
+	c.bytes, c.earned = min(has, float64(r.env.each(rateBurst))), r.env.now
 	if has < 0 {
 		c.bytes = min(has+s.bytes, 0)
 	}
@@ -57,7 +57,7 @@ func (r *receiver) mayPull() bool {
 // which callers wait for. Those bypass the rate limit, so they could otherwise use up all credit
 // and stall the session.
 func (r *receiver) charge(entries []SentCopy) {
-	if r.placement.Rate <= 0 {
+	if r.cluster.placement.Rate <= 0 {
 		return
 	}
 	for i := range entries {

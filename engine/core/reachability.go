@@ -89,7 +89,7 @@ func (c *cluster) connect(r Reach) bool {
 	if now.equal(&c.links) {
 		return false
 	}
-	c.past = append(c.past, pastLinks{c.links, c.now, c.gen + 1})
+	c.past = append(c.past, pastLinks{c.links, c.env.now, c.gen + 1})
 	c.links = now
 	if n := len(c.past) - maxPastChanges; n > 0 {
 		c.past = slices.Delete(c.past, 0, n)
@@ -133,7 +133,7 @@ func (c *cluster) ownerBy(l *links, p *placed, typ string) (owner string, how fi
 // reachable, and otherwise a member that can forward the message. Members in first are preferred,
 // because they know the key. It returns "" if there is no route.
 func (c *cluster) way(l *links, to string, first []string) string {
-	self := c.cfg.Self
+	self := c.env.cfg.Self
 	if l.join(self, to) {
 		return to
 	}
@@ -156,11 +156,11 @@ func (c *cluster) way(l *links, to string, first []string) string {
 // stopping member may be gone before the new owner has asked it.
 func (c *cluster) canRelease(id string) bool {
 	m, ok := c.placement.Member(id)
-	return ok && !m.Down && c.links.join(c.cfg.Self, id)
+	return ok && !m.Down && c.links.join(c.env.cfg.Self, id)
 }
 
 // unreachable reports whether an incarnation of a member can no longer answer this member.
 func (c *cluster) unreachable(id string, inc uint64) bool {
 	m, ok := c.placement.Member(id)
-	return !ok || m.Down || m.Incarnation != inc || !c.links.join(c.cfg.Self, id)
+	return !ok || m.Down || m.Incarnation != inc || !c.links.join(c.env.cfg.Self, id)
 }

@@ -10,18 +10,18 @@ func (c *Core) receive(m *Message) {
 		c.adopt(b.Placement)
 		return
 	case *WantNewPlacement:
-		if c.placement != nil && c.placement.Revision > b.Revision {
-			c.pushPlacement(m.From)
+		if c.cluster.placement != nil && c.cluster.placement.Revision > b.Revision {
+			c.cluster.pushPlacement(m.From)
 		}
 		return
 	}
-	if c.placement == nil || m.Version > c.placement.Version {
-		c.wantNewer(m.From, m.Version)
+	if c.cluster.placement == nil || m.Version > c.cluster.placement.Version {
+		c.cluster.wantNewer(m.From, m.Version)
 		if !isAnswer(m.Body) {
 			c.parked.add(*m)
 			return
 		}
-		if c.placement == nil {
+		if c.cluster.placement == nil {
 			return
 		}
 	}
@@ -33,7 +33,7 @@ func (c *Core) receive(m *Message) {
 		c.router.answered(m, b)
 		return
 	}
-	if !c.registered() || !c.placement.lists(m.From, m.FromInc) {
+	if !c.cluster.registered() || !c.cluster.placement.lists(m.From, m.FromInc) {
 		return
 	}
 	switch b := m.Body.(type) {
@@ -94,7 +94,7 @@ func (c *Core) take(m *Message) {
 
 // receiveParked handles a bounded number of the parked messages whose placement has arrived.
 func (c *Core) receiveParked() {
-	for n := min(c.parked.ready.len(), c.walkAlone()/4+1); n > 0; n-- {
+	for n := min(c.parked.ready.len(), c.env.walkAlone()/4+1); n > 0; n-- {
 		m := c.parked.ready.pop()
 		c.receive(&m)
 	}

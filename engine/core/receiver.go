@@ -19,7 +19,10 @@ const (
 // receiver pulls copies from the members that hold them. In a step it pulls the keys that this
 // member gains. After this member has lost its data, it refills all its keys.
 type receiver struct {
-	*copies
+	env     *env
+	cluster *cluster
+	copies  *copies
+
 	step, refill session
 	mark         uint64                 // StepBegan of the last step filled here; survives restarts
 	reported     [ReportSingle + 1]Time // when each kind of report was last sent
@@ -30,8 +33,12 @@ type receiver struct {
 	stepTurn, refillTurn turn // pull permits of the step and refill sessions
 }
 
-func newReceiver(c *copies) *receiver {
-	return &receiver{copies: c, stepTurn: turn{turns: &c.total.steps, shard: c.shard}, refillTurn: turn{turns: &c.total.refills, shard: c.shard}}
+func newReceiver(e *env, view *cluster, store *copies) *receiver {
+	return &receiver{
+		env: e, cluster: view, copies: store,
+		stepTurn:   turn{turns: &e.total.steps, shard: e.shard},
+		refillTurn: turn{turns: &e.total.refills, shard: e.shard},
+	}
 }
 
 func (r *receiver) turnOf(f *session) *turn {
@@ -44,37 +51,36 @@ func (r *receiver) turnOf(f *session) *turn {
 // loadMark restores state from one of this package's internal records in the store (see markType).
 // The record may have been written by a binary with a different number of shards.
 func (r *receiver) loadMark(x StoredCopy) {
-	mark, some, all := r.markIn(x.Key)
+	mark, some, all := r.env.markIn(x.Key)
 	switch {
 	case all && mark == filledMark:
 		r.mark = max(r.mark, x.Meta.Promised.Version)
 	case some && mark == floorMark:
-		r.floor = higher(r.floor, x.Meta.Promised)
+		r.copies.assumeFloor(x.Meta.Promised)
 	case some && mark == collectedMark:
-		r.collected = higher(r.collected, x.Meta.Promised)
-		r.number = max(r.number, r.collected.Number)
+		r.copies.assumeCollected(x.Meta.Promised)
 	}
 }
 
 // review starts, restarts or ends the step and refill sessions to match a new placement.
 func (r *receiver) review(old *placement) {
-	v := r.placement.Placement
-	if v.Stage == Stable || !r.placement.holdsNext(r.cfg.Self) || !r.registered() {
+	v := r.cluster.placement.Placement
+	if v.Stage == Stable || !r.cluster.placement.holdsNext(r.env.cfg.Self) || !r.cluster.registered() {
 		r.step = session{}
 	} else {
 		r.reviewStep()
 	}
 	switch {
-	case !r.placement.self.Refilling || !r.registered() || !r.placement.base.Has(r.cfg.Self):
+	case !r.cluster.placement.self.Refilling || !r.cluster.registered() || !r.cluster.placement.base.Has(r.env.cfg.Self):
 		r.refill = session{}
-	case !r.refill.on || r.refill.id != r.cfg.Incarnation:
-		r.refill = session{on: true, serial: r.nextOp(), id: r.cfg.Incarnation, mode: PullRefill, started: v.Version, sources: map[string]*reading{}}
+	case !r.refill.on || r.refill.id != r.env.cfg.Incarnation:
+		r.refill = session{on: true, serial: r.env.nextOp(), id: r.env.cfg.Incarnation, mode: PullRefill, started: v.Version, sources: map[string]*reading{}}
 		fallthrough
 	default:
-		if !r.refill.done && old != nil && (old.base != r.placement.base || r.placement.relaid) {
+		if !r.refill.done && old != nil && (old.base != r.cluster.placement.base || r.cluster.placement.relaid) {
 			// The replica sets have changed, so start over. The sources' earlier answers cover
 			// only the keys that they held at the time, not keys that they have gained since.
-			r.refill = session{on: true, serial: r.nextOp(), id: r.refill.id, mode: PullRefill, started: r.refill.started, any: r.refill.any, sources: map[string]*reading{}}
+			r.refill = session{on: true, serial: r.env.nextOp(), id: r.refill.id, mode: PullRefill, started: r.refill.started, any: r.refill.any, sources: map[string]*reading{}}
 		}
 		r.refill.beginSurvey()
 	}
@@ -85,14 +91,14 @@ func (r *receiver) review(old *placement) {
 }
 
 func (r *receiver) reviewStep() {
-	v := r.placement.Placement
+	v := r.cluster.placement.Placement
 	f := &r.step
 	mode := PullCopy
 	if v.Stage == Switch {
 		mode = PullSwitch
 	}
 	if !f.on || f.id != v.StepBegan {
-		*f = session{on: true, serial: r.nextOp(), id: v.StepBegan, mode: mode, started: v.Version, sources: map[string]*reading{}}
+		*f = session{on: true, serial: r.env.nextOp(), id: v.StepBegan, mode: mode, started: v.Version, sources: map[string]*reading{}}
 		if mode == PullSwitch && r.mark == v.StepBegan {
 			f.done, f.any = true, true
 		} else {
@@ -117,17 +123,17 @@ func (r *receiver) reviewStep() {
 func (r *receiver) discardGained(f *session) bool {
 	var gone []*slot
 	var last *placed
-	gains, seen, maximum := false, 0, r.cfg.Sizes.Walk*skipsPerVisit
+	gains, seen, maximum := false, 0, r.env.cfg.Sizes.Walk*skipsPerVisit
 	f.clearing = false
-	r.slots.walk(f.cleared, 0, each(r.placesSlots(), func(x keyed) bool {
+	r.copies.slots.walk(f.cleared, 0, each(r.cluster.placesSlots(), func(x keyed) bool {
 		if seen >= maximum && x.token != f.cleared {
 			f.clearing, f.cleared = true, x.token
 			return false
 		}
-		seen += r.placeCost()
+		seen += r.cluster.placeCost()
 		f.cleared = x.token
-		if p := r.placeOf(x); p != last {
-			last, gains = p, !p.inBase && slices.Contains(p.coming, r.cfg.Self)
+		if p := r.cluster.placeOf(x); p != last {
+			last, gains = p, !p.inBase && slices.Contains(p.coming, r.env.cfg.Self)
 		}
 		if gains {
 			if seen += skipsPerVisit; x.hasCopy() {
@@ -137,14 +143,14 @@ func (r *receiver) discardGained(f *session) bool {
 		return true
 	}))
 	for _, s := range gone {
-		r.drop(s)
+		r.copies.drop(s)
 	}
 	return !f.clearing
 }
 
 // tick sends the pulls that are due, repeats reports, and checks whether a session is complete.
 func (r *receiver) tick() {
-	if r.placement == nil {
+	if r.cluster.placement == nil {
 		return
 	}
 	r.earn()
@@ -171,7 +177,7 @@ func (r *receiver) takeTurns() {
 
 // maxPulls returns the maximum number of concurrent pulls across all shards. The limit applies
 // separately to the step and to the refill.
-func (r *receiver) maxPulls() int { return cmp.Or(max(r.placement.Streams, 0), defaultPulls) }
+func (r *receiver) maxPulls() int { return cmp.Or(max(r.cluster.placement.Streams, 0), defaultPulls) }
 
 func (r *receiver) tickSession(f *session) {
 	r.advance(f)
@@ -201,14 +207,14 @@ func (r *receiver) askSources(f *session) {
 	ids := sortedKeys(f.sources)
 	for _, id := range ids {
 		src := f.sources[id]
-		if src.seq != 0 && r.now-src.sent > src.answerTimeout() {
+		if src.seq != 0 && r.env.now-src.sent > src.answerTimeout() {
 			src.seq = 0
 			src.late++
-			src.fail("no answer", r.now)
+			src.fail("no answer", r.env.now)
 		}
 	}
 	t, open := r.turnOf(f), f.pulls()
-	if r.now-t.since > maxPullSlotTime {
+	if r.env.now-t.since > maxPullSlotTime {
 		t.keep(open)
 	}
 	// Ask the sources with fewer completed passes first; otherwise a source with much to send
@@ -223,8 +229,8 @@ func (r *receiver) askSources(f *session) {
 		if r.waits(f) || !r.mayPull() {
 			return
 		}
-		if src.seq == 0 && !src.done && r.now >= src.next && !(f.mode == PullCopy && src.gave && src.passes == 0 && f.bringing()) {
-			if open == t.places && !t.take(r.now, r.maxPulls()) {
+		if src.seq == 0 && !src.done && r.env.now >= src.next && !(f.mode == PullCopy && src.gave && src.passes == 0 && f.bringing()) {
+			if open == t.places && !t.take(r.env.now, r.maxPulls()) {
 				return
 			}
 			r.askSource(f, src)
@@ -236,17 +242,17 @@ func (r *receiver) askSources(f *session) {
 }
 
 func (r *receiver) askSource(f *session, src *reading) {
-	if m, ok := r.placement.Member(src.id); !ok || m.Down {
-		src.next = r.now + pullAgain
-		src.fail("down", r.now)
+	if m, ok := r.cluster.placement.Member(src.id); !ok || m.Down {
+		src.next = r.env.now + pullAgain
+		src.fail("down", r.env.now)
 		return
 	}
-	src.seq, src.sent = r.nextOp(), r.now
+	src.seq, src.sent = r.env.nextOp(), r.env.now
 	pull := &Pull{Session: f.id, Mode: f.mode, Seq: src.seq, From: src.from, Since: src.since, Run: src.run}
 	if pull.Bring = f.mode == PullCopy && !src.gave; !pull.Bring {
 		pull.Sums = r.sums(f, src)
 	}
-	r.send(src.id, pull)
+	r.cluster.send(src.id, pull)
 }
 
 func (r *receiver) sessionOf(mode PullMode, id uint64) *session {
@@ -280,8 +286,8 @@ func (r *receiver) pulled(m *Message, b *Pulled) {
 	defer func() { r.turnOf(f).keep(f.pulls()) }()
 	src.empty = src.empty || b.Code == CodeReceiving && b.Empty
 	if b.Code != CodeOK || !r.absorbAll(f, m.From, b.Entries) {
-		src.next = r.now + pullAgain
-		src.fail(b.Code.String(), r.now)
+		src.next = r.env.now + pullAgain
+		src.fail(b.Code.String(), r.env.now)
 		r.checkSession(f)
 		return
 	}
@@ -298,7 +304,7 @@ func (r *receiver) pulled(m *Message, b *Pulled) {
 	}
 	switch {
 	case !b.Done:
-		src.stride = 1 + r.slots.bucketOf(b.To) - r.slots.bucketOf(b.From)
+		src.stride = 1 + r.copies.slots.bucketOf(b.To) - r.copies.slots.bucketOf(b.From)
 		src.from = b.To + 1
 	case f.mode == PullCopy && !src.gave:
 		src.gave = true
@@ -322,9 +328,9 @@ func (r *receiver) pulledOne(f *session, from string, b *Pulled) {
 	if b.Code != CodeOK || !r.absorbAll(f, from, b.Entries) {
 		return
 	}
-	s := r.slot(b.Key)
+	s := r.copies.slot(b.Key)
 	if s.one == nil || s.one.session != f.serial {
-		r.use(s).one = &answered{session: f.serial}
+		r.copies.use(s).one = &answered{session: f.serial}
 	}
 	if !slices.Contains(s.one.by, from) {
 		s.one.by = append(s.one.by, from)
@@ -341,7 +347,7 @@ func (r *receiver) asks(serial uint64) bool {
 // waiting for it.
 func (r *receiver) fillOne(s *slot) {
 	f := &r.refill
-	p := r.place(s)
+	p := r.cluster.place(s)
 	if !p.inBase {
 		f = &r.step
 	}
@@ -349,9 +355,9 @@ func (r *receiver) fillOne(s *slot) {
 		return
 	}
 	for _, id := range p.s {
-		if id == r.cfg.Self || s.answered(f.serial, id) || !f.mayAsk(single{s.id, id}, r.now) {
+		if id == r.env.cfg.Self || s.answered(f.serial, id) || !f.mayAsk(single{s.id, id}, r.env.now) {
 			continue
 		}
-		r.send(id, &Pull{Session: f.id, Mode: f.mode, Seq: f.serial, One: true, Key: s.id})
+		r.cluster.send(id, &Pull{Session: f.id, Mode: f.mode, Seq: f.serial, One: true, Key: s.id})
 	}
 }

@@ -24,6 +24,8 @@ type relays struct {
 	lost    map[string]uint64 // by lost member, the last op issued before its connection was lost
 }
 
+func newRelays(e *env) relays { return relays{open: map[uint64]*relay{}, permits: &e.total.relays} }
+
 func (r *relays) add(x *relay) {
 	r.open[x.op] = x
 	r.order.add(&x.listNode, x)
@@ -45,22 +47,22 @@ func (r *router) passOn(m *Message, b *Ask, owner string) {
 	x := *b
 	x.Pass = false
 	if b.ID != 0 { // otherwise nobody waits for an answer
-		if !r.relays.permits.take(r.cfg.Limits.Held) {
-			r.send(m.From, &Answer{ID: b.ID, Result: r.result(CodeOverloaded, fmt.Sprintf("member %s passes %d messages on already", r.cfg.Self, r.cfg.Limits.Held))})
+		if !r.relays.permits.take(r.env.cfg.Limits.Held) {
+			r.cluster.send(m.From, &Answer{ID: b.ID, Result: r.cluster.result(CodeOverloaded, fmt.Sprintf("member %s passes %d messages on already", r.env.cfg.Self, r.env.cfg.Limits.Held))})
 			return
 		}
-		x.ID = r.nextOp()
-		to, _ := r.placement.Member(owner)
+		x.ID = r.env.nextOp()
+		to, _ := r.cluster.placement.Member(owner)
 		r.relays.add(&relay{origin: m.From, id: b.ID, to: owner, inc: to.Incarnation, op: x.ID, until: b.Deadline})
-		r.timers.set(min(b.Deadline, r.now+watchEvery), timer{kind: timerRelay, id: x.ID})
+		r.env.timers.set(min(b.Deadline, r.env.now+watchEvery), timer{kind: timerRelay, id: x.ID})
 	}
-	r.send(owner, &x)
+	r.cluster.send(owner, &x)
 }
 
 // expireRelay removes a relay whose deadline has passed. Otherwise it sets the timer again.
 func (r *router) expireRelay(op uint64) {
-	if x := r.relays.open[op]; x != nil && x.until > r.now {
-		r.timers.set(min(x.until, r.now+watchEvery), timer{kind: timerRelay, id: op})
+	if x := r.relays.open[op]; x != nil && x.until > r.env.now {
+		r.env.timers.set(min(x.until, r.env.now+watchEvery), timer{kind: timerRelay, id: op})
 		return
 	}
 	r.relays.remove(op)
@@ -69,7 +71,7 @@ func (r *router) expireRelay(op uint64) {
 // relayed removes the relay for op and sends result back to the original sender.
 func (r *router) relayed(op uint64, result Result) {
 	x := r.relays.remove(op)
-	r.send(x.origin, &Answer{ID: x.id, Result: result})
+	r.cluster.send(x.origin, &Answer{ID: x.id, Result: result})
 }
 
 // relaysLost fails the messages that were forwarded to a member whose connection was lost. They
@@ -78,7 +80,7 @@ func (r *router) relaysLost(member string) {
 	if r.relays.lost == nil {
 		r.relays.lost = map[string]uint64{}
 	}
-	r.relays.lost[member] = r.ops
+	r.relays.lost[member] = r.env.ops
 	r.reviewRelays()
 }
 
@@ -91,14 +93,14 @@ func (r *router) reviewRelays() {
 
 // reviewSomeRelays continues that scan for a bounded number of relays.
 func (r *router) reviewSomeRelays() {
-	for n := 0; n < r.walkAlone(); n++ {
+	for n := 0; n < r.env.walkAlone(); n++ {
 		x := r.relays.order.take()
 		if x == nil {
 			r.relays.lost = nil
 			return
 		}
-		if last, lost := r.relays.lost[x.to]; lost && x.op <= last || r.unreachable(x.to, x.inc) {
-			r.relayed(x.op, r.result(CodeUnknownOutcome, "the connection of "+r.cfg.Self+" to "+x.to+" was lost"))
+		if last, lost := r.relays.lost[x.to]; lost && x.op <= last || r.cluster.unreachable(x.to, x.inc) {
+			r.relayed(x.op, r.cluster.result(CodeUnknownOutcome, "the connection of "+r.env.cfg.Self+" to "+x.to+" was lost"))
 		}
 	}
 }

@@ -4,7 +4,9 @@ import "slices"
 
 // replica is the Paxos acceptor role. It handles Prepare, Accept and Confirm requests from owners.
 type replica struct {
-	*copies
+	env      *env
+	cluster  *cluster
+	copies   *copies
 	receiver *receiver
 	owner    *owner
 }
@@ -13,9 +15,9 @@ type replica struct {
 // Otherwise it returns CodeStale (the sender's placement is too old), CodeMoved (this member is
 // not a replica) or CodeReceiving (it is not ready to serve the key yet).
 func (r *replica) admit(m *Message, s *slot) Code {
-	p := r.place(s)
+	p := r.cluster.place(s)
 	if m.Version < p.fence {
-		r.pushPlacement(m.From)
+		r.cluster.pushPlacement(m.From)
 		return CodeStale
 	}
 	if !p.counts {
@@ -25,7 +27,7 @@ func (r *replica) admit(m *Message, s *slot) Code {
 		r.receiver.fillOne(s)
 		return CodeReceiving
 	}
-	if r.placement.NoSingles && r.placement.width(s.id.Type).base == 1 {
+	if r.cluster.placement.NoSingles && r.cluster.placement.width(s.id.Type).base == 1 {
 		r.receiver.report(ReportSingle)
 		return CodeReceiving
 	}
@@ -33,64 +35,64 @@ func (r *replica) admit(m *Message, s *slot) Code {
 }
 
 func (r *replica) prepare(m *Message, b *Prepare) {
-	r.number = max(r.number, b.Epoch.Number) // keep up: after tombstone GC, members refuse low epoch numbers
-	s := r.slot(b.Key)
+	r.env.observe(b.Epoch) // keep up: after tombstone GC, members refuse low epoch numbers
+	s := r.copies.slot(b.Key)
 	ans := &Promise{Op: b.Op, Key: b.Key, Code: r.admit(m, s)}
 	if ans.Code == CodeOK {
-		if b.Epoch.Less(r.effective(s)) || b.Epoch == s.promised() && b.Epoch.Member != m.From {
+		if b.Epoch.Less(r.copies.effective(s)) || b.Epoch == s.promised() && b.Epoch.Member != m.From {
 			ans.Code = CodeRefused
 		} else {
-			r.promise(s, b.Epoch)
+			r.copies.promise(s, b.Epoch)
 			r.owner.overtaken(s)
 			ans.Stamp = s.stamp
 			if b.Have.Less(s.stamp) {
-				ans.Pages = r.give(s)
+				ans.Pages = r.copies.give(s)
 			}
 		}
 	}
-	ans.Promised = r.effective(s)
-	r.send(m.From, ans)
-	r.slots.release(s)
+	ans.Promised = r.copies.effective(s)
+	r.cluster.send(m.From, ans)
+	r.copies.slots.release(s)
 }
 
 // accept handles an Accept: it verifies the page checksums, applies the commit and answers.
 func (r *replica) accept(m *Message, b *Accept) {
-	s := r.slotOf(b.token.of(&b.Key), b.Key)
+	s := r.copies.slotOf(b.token.of(&b.Key), b.Key)
 	ans := Accepted{Op: b.Op, Code: r.admit(m, s)}
 	switch {
 	case ans.Code == CodeOK && !SoundPages(b.Pages):
-		r.note("corrupt page in an accept", b.Key, m.From, b.Stamp.String())
+		r.env.note("corrupt page in an accept", b.Key, m.From, b.Stamp.String())
 		ans.Code = CodeNeedFull // the owner's own copy may be intact
-		if m.From == r.cfg.Self {
-			r.spoiled(s, "commit")
+		if m.From == r.env.cfg.Self {
+			r.env.spoiled(s, "commit")
 		}
 	case ans.Code == CodeOK:
 		ans.Code = r.acceptCommit(s, b)
 		r.owner.overtaken(s)
 	}
 	if ans.Code != CodeOK {
-		ans.Key, ans.Promised = b.Key, r.effective(s)
+		ans.Key, ans.Promised = b.Key, r.copies.effective(s)
 	}
-	if m.From == r.cfg.Self && !r.cfg.waits() {
+	if m.From == r.env.cfg.Self && !r.env.cfg.waits() {
 		r.owner.roundAnswer(m.From, &ans)
 	} else {
-		r.send(m.From, new(ans))
+		r.cluster.send(m.From, new(ans))
 	}
-	r.slots.release(s)
+	r.copies.slots.release(s)
 }
 
 // acceptCommit applies a commit to the copy. It refuses an epoch below the promise, and skips a
 // commit that is not newer than the copy. A delta applies only if the copy's stamp is exactly
 // b.Prev.
 func (r *replica) acceptCommit(s *slot, b *Accept) Code {
-	if b.Stamp.Epoch.Less(r.effective(s)) {
-		return r.refusal(s, b.Stamp.Epoch)
+	if b.Stamp.Epoch.Less(r.copies.effective(s)) {
+		return r.copies.refusal(s, b.Stamp.Epoch)
 	}
 	if !s.stamp.Less(b.Stamp) {
 		return CodeOK // the copy has this commit or a newer one
 	}
 	if b.Full {
-		r.install(s, b.Stamp.Epoch, b.Stamp, slices.Clone(b.Pages))
+		r.copies.install(s, b.Stamp.Epoch, b.Stamp, slices.Clone(b.Pages))
 		return CodeOK
 	}
 	if s.stamp != b.Prev {
@@ -100,14 +102,14 @@ func (r *replica) acceptCommit(s *slot, b *Accept) Code {
 		// The commit is the latest write of the local activation, so the activation already has
 		// the resulting pages. A small list can be shared with it. A large list cannot, because it
 		// is modified in place.
-		r.hold(s, a.pages, false)
+		r.copies.hold(s, a.pages, false)
 	} else {
-		r.change(s, b.Pages, b.Removed)
+		r.copies.change(s, b.Pages, b.Removed)
 	}
 	s.stamp = b.Stamp
-	r.touch(s)
-	if r.cfg.Durable {
-		r.put(Put{Key: s.id, Meta: s.meta(), Pages: slices.Clone(b.Pages), Removed: b.Removed})
+	r.copies.touch(s)
+	if r.env.cfg.Durable {
+		r.env.put(Put{Key: s.id, Meta: s.meta(), Pages: slices.Clone(b.Pages), Removed: b.Removed})
 	}
 	return CodeOK
 }
@@ -115,17 +117,17 @@ func (r *replica) acceptCommit(s *slot, b *Accept) Code {
 // confirm handles a Confirm. It answers CodeOK, and promises the epoch, unless a higher epoch has
 // been promised.
 func (r *replica) confirm(m *Message, b *Confirm) {
-	s := r.slot(b.Key)
+	s := r.copies.slot(b.Key)
 	ans := &Confirmed{Op: b.Op, Key: b.Key, Code: r.admit(m, s)}
 	if ans.Code == CodeOK {
-		if b.Epoch.Less(r.effective(s)) {
-			ans.Code = r.refusal(s, b.Epoch)
+		if b.Epoch.Less(r.copies.effective(s)) {
+			ans.Code = r.copies.refusal(s, b.Epoch)
 		} else {
-			r.promise(s, b.Epoch)
+			r.copies.promise(s, b.Epoch)
 			r.owner.overtaken(s)
 		}
 	}
-	ans.Promised = r.effective(s)
-	r.send(m.From, ans)
-	r.slots.release(s)
+	ans.Promised = r.copies.effective(s)
+	r.cluster.send(m.From, ans)
+	r.copies.slots.release(s)
 }

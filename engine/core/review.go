@@ -7,11 +7,11 @@ package core
 // renew updates an activation for the current placement and reachability. a may be nil. Afterwards
 // the activation may have ended, or may have a different operation in flight.
 func (o *owner) renew(a *activation) {
-	if a == nil || a.gen == o.gen {
+	if a == nil || a.gen == o.cluster.gen {
 		return
 	}
 	since := a.gen
-	a.gen = o.gen
+	a.gen = o.cluster.gen
 	switch {
 	case o.overtakenSince(a, since):
 		o.end(a, "overtaken")
@@ -20,7 +20,7 @@ func (o *owner) renew(a *activation) {
 		o.end(a, "watched")
 		return
 	}
-	if p := o.place(a.slot); p.owner != o.cfg.Self || a.ending != "" || a.version != p.fence {
+	if p := o.cluster.place(a.slot); p.owner != o.env.cfg.Self || a.ending != "" || a.version != p.fence {
 		o.reviewActivation(a)
 	}
 }
@@ -42,7 +42,7 @@ func (o *owner) waitsFor(op uint64) *activation { return o.renewedIn(o.byOp, op)
 
 func (o *owner) renewedIn(acts map[uint64]*activation, number uint64) *activation {
 	a := acts[number]
-	if a == nil || a.gen == o.gen {
+	if a == nil || a.gen == o.cluster.gen {
 		return a
 	}
 	o.renew(a)
@@ -58,8 +58,8 @@ func (o *owner) review() {
 // reviewSome continues that scan for a bounded number of activations. It stops early once it has
 // produced many messages.
 func (o *owner) reviewSome() {
-	had := len(o.out)
-	for n := 0; n < o.cfg.Sizes.Walk && len(o.out)-had+2*len(o.unsent) < 2*o.cfg.Sizes.Walk; n++ {
+	had := len(o.env.out)
+	for n := 0; n < o.env.cfg.Sizes.Walk && len(o.env.out)-had+2*len(o.unsent) < 2*o.env.cfg.Sizes.Walk; n++ {
 		a := o.order.take()
 		if a == nil {
 			return
@@ -71,9 +71,9 @@ func (o *owner) reviewSome() {
 // reviewActivation adapts an activation to a new placement. If this member still owns the key, the
 // activation continues with its epoch and the new quorums. Otherwise it ends.
 func (o *owner) reviewActivation(a *activation) {
-	p := o.place(a.slot)
+	p := o.cluster.place(a.slot)
 	switch {
-	case p.owner != o.cfg.Self:
+	case p.owner != o.env.cfg.Self:
 		o.reviewRound(a, p)
 		o.windDown(a, "moved")
 	case a.ending != "":
@@ -107,15 +107,15 @@ func (o *owner) reviewRound(a *activation, p *placed) {
 // the key's replicas. An activation with work in progress needs no such check, because the
 // replicas will refuse that work if its epoch is outdated.
 func (o *owner) overtakenSince(a *activation, gen uint64) bool {
-	if len(o.past) == 0 || a.state != active || a.round != nil || a.executing != nil || !a.batch.empty() {
+	if len(o.cluster.past) == 0 || a.state != active || a.round != nil || a.executing != nil || !a.batch.empty() {
 		return false
 	}
-	for i := range o.past {
-		was := &o.past[i]
+	for i := range o.cluster.past {
+		was := &o.cluster.past[i]
 		if was.gen <= gen || was.whole() {
 			continue
 		}
-		if p := o.place(a.slot); o.fitness(&was.links, &o.placement.self, p) == fitAlone && o.fitness(&o.links, &o.placement.self, p) < fitAlone {
+		if p := o.cluster.place(a.slot); o.cluster.fitness(&was.links, &o.cluster.placement.self, p) == fitAlone && o.cluster.fitness(&o.cluster.links, &o.cluster.placement.self, p) < fitAlone {
 			return true
 		}
 	}

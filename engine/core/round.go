@@ -123,7 +123,7 @@ func (o *owner) flush(a *activation) {
 		return
 	}
 	r := &a.sent
-	*r, a.batch = round{batch: a.batch, stamp: a.stamp, began: o.now}, batch{}
+	*r, a.batch = round{batch: a.batch, stamp: a.stamp, began: o.env.now}, batch{}
 	if r.commit = r.batch.writes || a.full; r.commit {
 		r.full, a.full = a.full || r.batch.removed > maxRemovedBytes, false
 		r.listChanges(a.pages)
@@ -132,7 +132,7 @@ func (o *owner) flush(a *activation) {
 	a.round = r
 	o.rounds++
 	a.tries = 0
-	a.version = o.place(a.slot).fence
+	a.version = o.cluster.place(a.slot).fence
 	o.newOp(a)
 	o.sendRound(a)
 	o.wake(a, o.resendAfter(a))
@@ -160,8 +160,8 @@ func (r *round) listChanges(state Pages) {
 // sendRound sends the round to the members of both replica sets that have not acknowledged it. It
 // sends to this member at once, and to the others at the end of the Step (see sendRounds).
 func (o *owner) sendRound(a *activation) {
-	if o.place(a.slot).counts && !a.agrees(o.cfg.Self) {
-		o.sendRoundTo(a, o.cfg.Self)
+	if o.cluster.place(a.slot).counts && !a.agrees(o.env.cfg.Self) {
+		o.sendRoundTo(a, o.env.cfg.Self)
 	}
 	o.unsent = append(o.unsent, a.op)
 }
@@ -175,9 +175,9 @@ func (o *owner) sendRounds() {
 		if a == nil || a.round == nil {
 			continue
 		}
-		p := o.place(a.slot)
+		p := o.cluster.place(a.slot)
 		for _, id := range union(p.s, p.sn) {
-			if id != o.cfg.Self && !a.agrees(id) {
+			if id != o.env.cfg.Self && !a.agrees(id) {
 				o.sendRoundTo(a, id)
 			}
 		}
@@ -187,11 +187,11 @@ func (o *owner) sendRounds() {
 
 func (o *owner) sendRoundTo(a *activation, id string) {
 	if !a.round.commit {
-		o.send(id, &Confirm{Op: a.op, Key: a.slot.id, Epoch: a.epoch})
+		o.cluster.send(id, &Confirm{Op: a.op, Key: a.slot.id, Epoch: a.epoch})
 		return
 	}
 	r := a.round
-	o.send(id, &Accept{
+	o.cluster.send(id, &Accept{
 		Op: a.op, Key: a.slot.id, Stamp: r.stamp, Prev: a.committed,
 		Full: r.full, Pages: r.pages, Removed: r.removed, token: hashed(a.slot.token),
 	})
@@ -204,14 +204,14 @@ func (o *owner) sendRoundTo(a *activation, id string) {
 // A replica that was paused rejects thousands of deltas at once. Only the first rejection triggers
 // a send, because that full state supersedes all deltas sent before it.
 func (o *owner) sendWhole(to string, k Key, op uint64) {
-	s := o.slots.find(k)
+	s := o.copies.slots.find(k)
 	if s == nil || s.act == nil || s.act.state != active || op < s.act.wholes[to] {
 		return
 	}
 	a := s.act
 	o.begin(a)
 	if a.round != nil && a.round.commit && s.stamp == a.round.stamp || a.round == nil && s.stamp == a.committed {
-		o.send(to, &Accept{Op: a.op, Key: s.id, Stamp: s.stamp, Full: true, Pages: o.give(s)})
+		o.cluster.send(to, &Accept{Op: a.op, Key: s.id, Stamp: s.stamp, Full: true, Pages: o.copies.give(s)})
 		if a.wholes == nil {
 			a.wholes = map[string]uint64{}
 		}
@@ -231,7 +231,7 @@ func (o *owner) roundAnswer(from string, b *Accepted) {
 		return
 	}
 	if b.Code == CodeRefused { // even after the commit: the replica rejects this epoch from now on
-		o.number = max(o.number, b.Promised.Number)
+		o.env.observe(b.Promised)
 		o.end(a, "fenced")
 		return
 	}
@@ -255,7 +255,7 @@ func (o *owner) roundAnswer(from string, b *Accepted) {
 	case CodeReceiving:
 		o.wake(a, receivingWait)
 	case CodeOK:
-		if p := o.place(a.slot); o.quorum(p, o.quorumOf(a), a.agrees) {
+		if p := o.cluster.place(a.slot); o.cluster.quorum(p, o.quorumOf(a), a.agrees) {
 			o.committed(a)
 		}
 	}
@@ -279,7 +279,7 @@ func (o *owner) outlived(a *activation, from string) {
 // for a replica set of n members: n for a commit of a type with TypeConfig.All, and otherwise a
 // majority.
 func (o *owner) quorumOf(a *activation) func(n int) int {
-	if a.round != nil && a.round.commit && o.configOf(a.slot.id.Type).All {
+	if a.round != nil && a.round.commit && o.env.configOf(a.slot.id.Type).All {
 		return func(n int) int { return n }
 	}
 	return W
@@ -289,8 +289,8 @@ func (o *owner) quorumOf(a *activation) func(n int) int {
 // TypeConfig.Local. It does so only if everything executed is committed, the replicas have
 // confirmed the epoch recently enough, and the runner's state contains no rejected changes.
 func (o *owner) grantLease(a *activation) {
-	if o.configOf(a.slot.id.Type).Local && a.loaded && a.round == nil && a.executing == nil && a.batch.empty() && !a.full && a.sure > o.readLeases.since() {
-		o.emit(&GrantLease{a.id, a.committed, a.sure})
+	if o.env.configOf(a.slot.id.Type).Local && a.loaded && a.round == nil && a.executing == nil && a.batch.empty() && !a.full && a.sure > o.readLeases.since() {
+		o.env.emit(&GrantLease{a.id, a.committed, a.sure})
 	}
 }
 
@@ -331,7 +331,7 @@ func (o *owner) caughtUp(a *activation, from string, code Code) bool {
 	if from != "" {
 		a.answered(replicaAnswer{from: from, code: code})
 	}
-	p := o.place(a.slot)
+	p := o.cluster.place(a.slot)
 	if len(a.answers) < len(p.s) {
 		return false
 	}
@@ -358,12 +358,12 @@ func (o *owner) repair(a *activation) {
 	if o.caughtUp(a, "", CodeOK) || a.committed.IsZero() {
 		return
 	}
-	p := o.place(a.slot)
+	p := o.cluster.place(a.slot)
 	for _, id := range union(p.s, p.sn) {
 		if a.agrees(id) {
 			continue
 		}
-		if m, ok := o.placement.Member(id); ok && !m.Down {
+		if m, ok := o.cluster.placement.Member(id); ok && !m.Down {
 			o.sendWhole(id, a.slot.id, a.op)
 		}
 	}

@@ -7,10 +7,16 @@ import (
 
 // router sends callers' messages to the owners of their keys, and returns the answers.
 type router struct {
-	*copies
+	env     *env
+	cluster *cluster
+	copies  *copies
 	callers *callers
 	owner   *owner
-	relays  relays
+
+	relays relays
+	// lost maps each member whose connection broke to the highest attempt ID that may have been
+	// lost with it. doubted does the same for members whose answers may have been lost.
+	lost, doubted map[string]uint64
 }
 
 // callsPerWalkStep multiplies the usual scan budget, Sizes.Walk, for the scan of pending calls.
@@ -19,77 +25,73 @@ const callsPerWalkStep = 4
 
 // call validates, registers and routes a call from a local caller.
 func (r *router) call(p *Call) {
-	if n := len(p.Key.Name); n == 0 || n > r.cfg.Limits.Name {
-		r.emit(&Reply{ID: p.ID, Result: r.result(CodeRejected, fmt.Sprintf("key of type %q has %d bytes; 1 to %d are allowed", p.Key.Type, n, r.cfg.Limits.Name))})
+	if n := len(p.Key.Name); n == 0 || n > r.env.cfg.Limits.Name {
+		r.env.emit(&Reply{ID: p.ID, Result: r.cluster.result(CodeRejected, fmt.Sprintf("key of type %q has %d bytes; 1 to %d are allowed", p.Key.Type, n, r.env.cfg.Limits.Name))})
 		return
 	}
-	r.callers.calls[p.ID] = p
-	r.callers.order.add(&p.listNode, p)
-	p.Deadline, p.came = min(p.Deadline, r.now.Add(MaxWait)), r.now
-	r.callers.watchCall(p)
+	r.callers.add(p)
 	r.route(p)
 }
 
 // route sends a call to the owner of its key, directly or through a forwarding member. If that is
 // not possible now, the call waits and is routed again later.
 func (r *router) route(p *Call) {
-	p.waiting, p.sentTo, p.gen = false, "", r.gen
+	p.waiting, p.sentTo, p.gen = false, "", r.cluster.gen
 	r.callers.recall(p)
-	if r.placement == nil {
+	if r.cluster.placement == nil {
 		r.callers.wait(p, "no placement is known yet")
 		return
 	}
-	if !r.registered() { // the owner would not know where to send the answer
+	if !r.cluster.registered() { // the owner would not know where to send the answer
 		r.callers.wait(p, "this member is not registered in the placement")
 		return
 	}
 	tok := p.token.of(&p.Key)
-	s := r.slots.at(tok, p.Key)
+	s := r.copies.slots.at(tok, p.Key)
 	if s == nil {
-		s = r.slots.add(tok, p.Key)
-		defer r.slots.release(s)
+		s = r.copies.slots.add(tok, p.Key)
+		defer r.copies.slots.release(s)
 	}
-	pl := r.place(s)
+	pl := r.cluster.place(s)
 	if pl.owner == "" {
-		r.callers.wait(p, r.nobody(p.Key, pl))
+		r.callers.wait(p, r.cluster.nobody(p.Key, pl))
 		return
 	}
-	to := r.way(&r.links, pl.owner, pl.up)
+	to := r.cluster.way(&r.cluster.links, pl.owner, pl.up)
 	if to == "" {
-		r.callers.wait(p, fmt.Sprintf("%s, the owner of %s, cannot be reached from here: %s", pl.owner, p.Key, r.placement.where()))
+		r.callers.wait(p, fmt.Sprintf("%s, the owner of %s, cannot be reached from here: %s", pl.owner, p.Key, r.cluster.placement.where()))
 		return
 	}
 	r.callers.beforeSending(p)
 	p.sentTo = to
-	if to == r.cfg.Self {
-		p.held = held{Request: &p.Request, origin: r.cfg.Self, id: p.ID, tried: p.tried(r.now), came: r.now, until: margin(r.now, p.Deadline)}
+	if to == r.env.cfg.Self {
+		p.held = held{Request: &p.Request, origin: r.env.cfg.Self, id: p.ID, tried: p.tried(r.env.now), came: r.env.now, until: margin(r.env.now, p.Deadline)}
 		r.owner.enqueue(s, &p.held)
 		return
 	}
-	m, _ := r.placement.Member(to)
+	m, _ := r.cluster.placement.Member(to)
 	p.sentInc = m.Incarnation
-	p.ask = r.nextOp()
-	p.asked = cmp.Or(p.asked, r.now)
-	r.callers.asks[p.ask] = p
-	r.send(to, &Ask{ID: p.ask, Request: p.Request, Tried: p.tried(r.now), Pass: to != pl.owner, Deadline: margin(r.now, p.Deadline)})
+	p.ask = r.callers.newAttempt(p, 0)
+	p.asked = cmp.Or(p.asked, r.env.now)
+	r.cluster.send(to, &Ask{ID: p.ask, Request: p.Request, Tried: p.tried(r.env.now), Pass: to != pl.owner, Deadline: margin(r.env.now, p.Deadline)})
 }
 
 // ask handles a call that another member has sent here. It queues the call if this member owns the
 // key, and otherwise forwards or redirects it.
 func (r *router) ask(m *Message, b *Ask) {
-	s := r.slot(b.Key)
-	defer r.slots.release(s)
-	pl := r.place(s)
-	h := &held{Request: &b.Request, origin: m.From, id: b.ID, tried: b.Tried, came: cmp.Or(m.came, r.now), until: b.Deadline}
-	if !r.registered() { // an unregistered member must not ask replicas for promises either
-		r.callers.answer(h, Result{Code: CodeRedirect, Text: "member " + r.cfg.Self + " is not registered in the placement"})
+	s := r.copies.slot(b.Key)
+	defer r.copies.slots.release(s)
+	pl := r.cluster.place(s)
+	h := &held{Request: &b.Request, origin: m.From, id: b.ID, tried: b.Tried, came: cmp.Or(m.came, r.env.now), until: b.Deadline}
+	if !r.cluster.registered() { // an unregistered member must not ask replicas for promises either
+		r.callers.answer(h, Result{Code: CodeRedirect, Text: "member " + r.env.cfg.Self + " is not registered in the placement"})
 		return
 	}
-	if pl.owner != r.cfg.Self {
-		if m.Version < r.placement.Version {
-			r.pushPlacement(m.From)
+	if pl.owner != r.env.cfg.Self {
+		if m.Version < r.cluster.placement.Version {
+			r.cluster.pushPlacement(m.From)
 		}
-		if b.Pass && pl.owner != "" && pl.owner != m.From && r.links.join(r.cfg.Self, pl.owner) {
+		if b.Pass && pl.owner != "" && pl.owner != m.From && r.cluster.links.join(r.env.cfg.Self, pl.owner) {
 			r.passOn(m, b, pl.owner)
 			return
 		}
@@ -120,7 +122,7 @@ func (r *router) answered(m *Message, b *Answer) {
 // peerLost fails the calls that were sent to a member whose connection was lost. They get
 // CodeUnknownOutcome, because the member may have run them.
 func (r *router) peerLost(member string) {
-	r.reviewCallsAt(member, &r.callers.lost)
+	r.reviewCallsAt(member, &r.lost)
 	r.relaysLost(member)
 }
 
@@ -128,16 +130,16 @@ func (r *router) peerLost(member string) {
 // lost. The first attempt may still be answered too. Calls without an idempotency key are not
 // resent and keep waiting, because the member would run them twice. Calls also keep waiting if the
 // answer was lost between the owner and a forwarding member.
-func (r *router) answersLost(member string) { r.reviewCallsAt(member, &r.callers.doubted) }
+func (r *router) answersLost(member string) { r.reviewCallsAt(member, &r.doubted) }
 
 func (r *router) reviewCallsAt(member string, last *map[string]uint64) {
-	if member == r.cfg.Self {
+	if member == r.env.cfg.Self {
 		return
 	}
 	if *last == nil {
 		*last = map[string]uint64{}
 	}
-	(*last)[member] = r.ops
+	(*last)[member] = r.env.ops
 	r.callers.order.begin()
 	r.reviewSomeCalls()
 }
@@ -158,10 +160,10 @@ func (r *router) reviewSome() {
 
 // reviewSomeCalls continues the scan of pending calls for a bounded number of calls.
 func (r *router) reviewSomeCalls() {
-	for n := 0; n < r.cfg.Sizes.Walk*callsPerWalkStep; n++ {
+	for n := 0; n < r.env.cfg.Sizes.Walk*callsPerWalkStep; n++ {
 		p := r.callers.order.take()
 		if p == nil {
-			r.callers.lost, r.callers.doubted = nil, nil
+			r.lost, r.doubted = nil, nil
 			return
 		}
 		r.reviewCall(p)
@@ -169,22 +171,21 @@ func (r *router) reviewSomeCalls() {
 }
 
 func (r *router) reviewCall(p *Call) {
-	last, lost := r.callers.lost[p.sentTo]
+	last, lost := r.lost[p.sentTo]
 	switch {
 	case p.waiting:
-		if p.gen != r.gen { // otherwise nothing has changed since it was last routed
+		if p.gen != r.cluster.gen { // otherwise nothing has changed since it was last routed
 			r.route(p)
 		}
-	case p.sentTo == r.cfg.Self:
+	case p.sentTo == r.env.cfg.Self:
 	case lost && max(p.ask, p.again) <= last:
-		r.callers.done(p, r.result(CodeUnknownOutcome, "the connection to "+p.sentTo+" was lost"))
-	case r.unreachable(p.sentTo, p.sentInc):
-		r.callers.done(p, r.result(CodeUnknownOutcome, p.sentTo+" went down before it answered"))
-	case p.IdempotencyKey != "" && max(p.ask, p.again) <= r.callers.doubted[p.sentTo]:
-		delete(r.callers.asks, p.again)
-		p.again, p.left = r.nextOp(), true // a refusal of one attempt says nothing about the other
-		r.callers.asks[p.again] = p
+		r.callers.done(p, r.cluster.result(CodeUnknownOutcome, "the connection to "+p.sentTo+" was lost"))
+	case r.cluster.unreachable(p.sentTo, p.sentInc):
+		r.callers.done(p, r.cluster.result(CodeUnknownOutcome, p.sentTo+" went down before it answered"))
+	case p.IdempotencyKey != "" && max(p.ask, p.again) <= r.doubted[p.sentTo]:
+		p.again = r.callers.newAttempt(p, p.again)
+		p.left = true // a refusal of one attempt says nothing about the other
 		p.First = cmp.Or(p.First, p.asked)
-		r.send(p.sentTo, &Ask{ID: p.again, Again: p.ask, Request: p.Request, Tried: p.tried(r.now), Pass: true, Deadline: margin(r.now, p.Deadline)})
+		r.cluster.send(p.sentTo, &Ask{ID: p.again, Again: p.ask, Request: p.Request, Tried: p.tried(r.env.now), Pass: true, Deadline: margin(r.env.now, p.Deadline)})
 	}
 }

@@ -157,7 +157,7 @@ func TestLateAnswerToAnOffer(t *testing.T) {
 			return
 		}
 		a := s.cores["a"]
-		a.install(a.slot(key), e, Stamp{e, 2}, stored(key, CopyMeta{e, Stamp{e, 2}}).Pages)
+		a.copies.install(a.copies.slot(key), e, Stamp{e, 2}, stored(key, CopyMeta{e, Stamp{e, 2}}).Pages)
 		for _, m := range late {
 			s.step("a", s.now, &Recv{m})
 		}
@@ -209,7 +209,7 @@ func TestStayersCompareEverything(t *testing.T) {
 	s.step("a", 0, &PlacementChanged{Placement: v})
 	s.queue = nil
 	src := s.cores["a"].source
-	s.step("a", 0, &Recv{Message{From: "b", To: "a", FromInc: 2, Version: 5, Body: &Pull{Session: v.StepBegan, Mode: PullSwitch, Seq: 1, Run: src.run, Since: src.slots.seq}}})
+	s.step("a", 0, &Recv{Message{From: "b", To: "a", FromInc: 2, Version: 5, Body: &Pull{Session: v.StepBegan, Mode: PullSwitch, Seq: 1, Run: src.env.run, Since: src.copies.slots.seq}}})
 	told := false
 	for _, m := range s.queue {
 		if b, ok := m.Body.(*Pulled); ok {

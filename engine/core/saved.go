@@ -71,7 +71,7 @@ func (s *Saved) load(cores []*Core) {
 		if s.Stocks != nil {
 			k = &s.Stocks[i]
 		}
-		c.slots.expect(k.packed + len(loose)/len(cores))
+		c.copies.slots.expect(k.packed + len(loose)/len(cores))
 		c.loadPacked(k)
 	})
 	for _, r := range loose {
@@ -84,10 +84,10 @@ func (s *Saved) load(cores []*Core) {
 		}
 	}
 	for _, c := range cores {
-		c.handover.resumed = c.slots.copies > 0
+		c.handover.resumed = c.copies.slots.copies > 0
 		if s.Placement != nil {
 			c.adopt(s.Placement)
-			c.keepPersists()
+			c.env.keepPersists()
 		}
 	}
 }
@@ -103,23 +103,23 @@ func (s *Saved) each(n int, f func(i int)) {
 }
 
 func (c *Core) loadPacked(k *Stock) {
-	c.words = k.words
+	c.copies.words = k.words
 	for _, part := range k.parts {
 		for _, s := range part { // a separate loop, so that the CPU cache misses overlap
-			c.slots.enter(s)
+			c.copies.slots.enter(s)
 		}
 		for _, s := range part {
-			c.slots.setNamed(s, true)
-			c.touch(s)
-			c.slots.list(1) // cheap, because the slots arrive in name order
+			c.copies.slots.setNamed(s, true)
+			c.copies.touch(s)
+			c.copies.slots.list(1) // cheap, because the slots arrive in name order
 		}
 	}
 	*k = Stock{}
 }
 
 func (c *Core) loadLoose(r StoredCopy) {
-	s := c.slots.add(tokenOf(r.Key), r.Key)
-	c.set(s, r.Meta.Promised, r.Meta.Stamp, r.Pages)
-	c.touch(s)
-	c.slots.list(1)
+	s := c.copies.slots.add(tokenOf(r.Key), r.Key)
+	c.copies.set(s, r.Meta.Promised, r.Meta.Stamp, r.Pages)
+	c.copies.touch(s)
+	c.copies.slots.list(1)
 }

@@ -322,7 +322,7 @@ func TestAnswerToTheRunBefore(t *testing.T) {
 	late := &Pulled{Session: 6, Mode: PullSwitch, Code: CodeOK, One: true, Done: true, Key: key,
 		Entries: []SentCopy{{Key: key, Meta: at(1).Meta, Has: true, Pages: at(1).Pages}}}
 	for _, from := range []string{"a", "b"} {
-		s.step("c", s.now, &Recv{Message{From: from, To: "c", FromInc: s.cores[from].cfg.Incarnation, Version: 7, Body: late}})
+		s.step("c", s.now, &Recv{Message{From: from, To: "c", FromInc: s.cores[from].env.cfg.Incarnation, Version: 7, Body: late}})
 	}
 	if x := s.cores["c"].Explain(key); x.Filled {
 		t.Errorf("c counts for %s with %s by what its run before was told; a and b hold %s", key, x.Copy.Stamp, at(2).Meta.Stamp)
@@ -359,7 +359,7 @@ func TestNewestNamedIsLost(t *testing.T) {
 	first, last := s.placement(1, 7, 6, Switch, "ab", "abc", "", r), s.placement(2, 7, 6, Switch, "ab", "abc", "a", r)
 	counted := Time(0)
 	s.on = func(id string, x Effect) {
-		if c := s.cores["c"]; id == "c" && c.placement != nil && counted == 0 {
+		if c := s.cores["c"]; id == "c" && c.cluster.placement != nil && counted == 0 {
 			if x := c.Explain(key); x.Filled {
 				counted = s.now
 				if x.Copy.Stamp.Seq != 1 {

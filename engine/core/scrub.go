@@ -18,7 +18,9 @@ const (
 // are used, but an unused copy could otherwise become corrupt on one replica after another until
 // no intact one is left. If a page is corrupt, the Core emits Corrupt and stops.
 type scrub struct {
-	*copies
+	env    *env
+	copies *copies
+
 	cursor
 	again Time  // when the next pass begins
 	of    *slot // the copy that is being checked, or nil
@@ -28,31 +30,31 @@ type scrub struct {
 	done  uint64
 }
 
-func newScrub(c *copies) *scrub {
-	return &scrub{copies: c, cursor: cursor{ended: true}, again: c.now.Add(scrubEvery)}
+func newScrub(e *env, store *copies) *scrub {
+	return &scrub{env: e, copies: store, cursor: cursor{ended: true}, again: e.now.Add(scrubEvery)}
 }
 
 // tick checks the next pages.
 func (b *scrub) tick() {
 	if b.of == nil && b.over() {
-		if b.now < b.again {
+		if b.env.now < b.again {
 			return
 		}
-		b.cursor, b.again = cursor{part: b.part[:0]}, b.now.Add(scrubEvery)
+		b.cursor, b.again = cursor{part: b.part[:0]}, b.env.now.Add(scrubEvery)
 	}
-	b.ahead = max(0, b.ahead-int64(min(b.now-b.last, 1000*ms))*scrubRate/int64(b.shards)/int64(time.Second))
-	b.last = b.now
-	for n := 0; n < b.each(scrubBlocks) && b.ahead < scrubAhead; n++ {
+	b.ahead = max(0, b.ahead-int64(min(b.env.now-b.last, 1000*ms))*scrubRate/int64(b.env.shards)/int64(time.Second))
+	b.last = b.env.now
+	for n := 0; n < b.env.each(scrubBlocks) && b.ahead < scrubAhead; n++ {
 		if b.of == nil {
-			x, ok := b.take(&b.slots, func(xs []keyed) { readCopies(xs) })
+			x, ok := b.take(&b.copies.slots, func(xs []keyed) { readCopies(xs) })
 			if !ok {
 				return
 			}
 			b.of, b.block = x.slot, 0
 		}
-		ps, more := b.look(b.of).blockAt(b.block)
+		ps, more := b.copies.look(b.of).blockAt(b.block)
 		if !SoundPages(ps) {
-			b.spoiled(b.of, "copy")
+			b.env.spoiled(b.of, "copy")
 			return
 		}
 		for i := range ps {

@@ -70,7 +70,7 @@ func TestSentPagesStay(t *testing.T) {
 		write("1") // in flight while the others run
 		write("2")
 		// As if a's own copy had not taken the commit yet. It takes it when it is sent again.
-		own := s.cores["a"].slots.find(key)
+		own := s.cores["a"].copies.slots.find(key)
 		own.stamp, own.loose = before, NewPages(old)
 		second := s.placement(2, 2, 0, Stable, "abc", "abc", "", map[string]int{"": 3})
 		second.Members[2].Incarnation = 9 // so the quorum counts again, and the commit gets another number
@@ -100,7 +100,7 @@ func TestSentPagesStay(t *testing.T) {
 // them.
 func TestCommitsInPlace(t *testing.T) {
 	c := New(Config{Self: "b"}, 0, nil)
-	s, last, seq := c.slot(Key{"t", "k"}), Stamp{}, uint64(0)
+	s, last, seq := c.copies.slot(Key{"t", "k"}), Stamp{}, uint64(0)
 	commit := func(names ...string) {
 		t.Helper()
 		seq++
@@ -138,7 +138,7 @@ func TestCommitsInPlace(t *testing.T) {
 			t.Errorf("%s has changed %v to %v", x.what, was, before)
 		}
 		for _, name := range x.changed {
-			if p, _ := c.look(s).Get(name); p.Stamp != last {
+			if p, _ := c.copies.look(s).Get(name); p.Stamp != last {
 				t.Errorf("after %s, page %s is of %s, want %s", x.what, name, p.Stamp, last)
 			}
 		}

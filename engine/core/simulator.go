@@ -7,10 +7,10 @@ import "reflect"
 
 // Placement returns the placement that the Core uses, nil before the first one.
 func (c *Core) Placement() *Placement {
-	if c.placement == nil {
+	if c.cluster.placement == nil {
 		return nil
 	}
-	return c.placement.Placement
+	return c.cluster.placement.Placement
 }
 
 // SharedPartsAreEmpty reports whether two shared placeholders still have their zero value, as they
@@ -23,9 +23,9 @@ func (c *Core) SharedPartsAreEmpty() bool {
 // Snapshot returns all copies in token order, including tombstones and copies that hold only a
 // promise.
 func (c *Core) Snapshot() []StoredCopy {
-	out := make([]StoredCopy, 0, c.slots.copies)
-	c.slots.ascend(0, 0, func(s *slot) bool {
-		out = append(out, StoredCopy{s.id, s.meta(), c.lend(s)})
+	out := make([]StoredCopy, 0, c.copies.slots.copies)
+	c.copies.slots.ascend(0, 0, func(s *slot) bool {
+		out = append(out, StoredCopy{s.id, s.meta(), c.copies.lend(s)})
 		return true
 	})
 	return out

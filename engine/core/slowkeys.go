@@ -22,7 +22,7 @@ func (c *Core) Late(longer time.Duration, maximum int) (out []SlowKey) {
 	for s := c.callers.order.first; s != nil && looked < lateWalk; s = s.then {
 		looked++
 		p := s.of
-		age := time.Duration(c.now - p.came)
+		age := time.Duration(c.env.now - p.came)
 		if age <= longer {
 			return out // later calls are younger
 		}

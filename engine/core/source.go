@@ -8,7 +8,9 @@ import (
 
 // source serves Pull and Fetch requests from other members. It keeps no state between requests.
 type source struct {
-	*copies
+	env      *env
+	cluster  *cluster
+	copies   *copies
 	receiver *receiver
 }
 
@@ -73,7 +75,7 @@ func walked(p *placed, to string) bool { return !slices.Contains(p.s, to) }
 
 // pull handles a Pull. It responds with the copies that the receiver must hold, in token order.
 func (src *source) pull(m *Message, b *Pull) {
-	ans := &Pulled{Session: b.Session, Mode: b.Mode, Seq: b.Seq, From: b.From, To: b.From, One: b.One, Key: b.Key, Run: src.run, Now: src.slots.seq}
+	ans := &Pulled{Session: b.Session, Mode: b.Mode, Seq: b.Seq, From: b.From, To: b.From, One: b.One, Key: b.Key, Run: src.env.run, Now: src.copies.slots.seq}
 	switch ans.Code = src.pullable(m, b); {
 	case ans.Code != CodeOK:
 		ans.Empty = !src.receiver.refill.any
@@ -82,28 +84,28 @@ func (src *source) pull(m *Message, b *Pull) {
 	default:
 		src.pullRange(m.From, b, ans)
 	}
-	src.send(m.From, ans)
+	src.cluster.send(m.From, ans)
 }
 
 // pullable returns CodeOK if this member can serve a Pull. It returns CodeStale if the request's
 // session does not match the current placement, and CodeReceiving if a range is requested while
 // this member is itself still refilling.
 func (src *source) pullable(m *Message, b *Pull) Code {
-	v := src.placement.Placement
+	v := src.cluster.placement.Placement
 	switch b.Mode {
 	case PullRefill:
 		if to, _ := v.Member(m.From); !to.Refilling || b.Session != m.FromInc {
-			src.pushPlacement(m.From)
+			src.cluster.pushPlacement(m.From)
 			return CodeStale
 		}
 	case PullCopy:
 		if v.Stage == Stable || b.Session != v.StepBegan {
-			src.pushPlacement(m.From)
+			src.cluster.pushPlacement(m.From)
 			return CodeStale
 		}
 	case PullSwitch:
 		if v.Stage != Switch || b.Session != v.StepBegan {
-			src.pushPlacement(m.From)
+			src.cluster.pushPlacement(m.From)
 			return CodeStale
 		}
 	}
@@ -114,20 +116,20 @@ func (src *source) pullable(m *Message, b *Pull) Code {
 }
 
 func (src *source) pullOne(to string, b *Pull, ans *Pulled) {
-	s := src.slots.find(b.Key)
+	s := src.copies.slots.find(b.Key)
 	if s == nil {
-		s = src.slot(b.Key)
-		defer src.slots.release(s)
+		s = src.copies.slot(b.Key)
+		defer src.copies.slots.release(s)
 	}
 	switch {
-	case !src.place(s).inBase:
+	case !src.cluster.place(s).inBase:
 		ans.Code = CodeMoved
 	case !src.receiver.filledKey(s):
 		ans.Code = CodeReceiving
 	default:
-		ans.Entries = src.floors()
+		ans.Entries = src.copies.floors()
 		if s.hasCopy() {
-			ans.Entries = append(ans.Entries, src.entry(new(pageBuffer), s, true))
+			ans.Entries = append(ans.Entries, src.copies.entry(new(pageBuffer), s, true))
 		}
 	}
 	ans.Done = true
@@ -135,7 +137,10 @@ func (src *source) pullOne(to string, b *Pull, ans *Pulled) {
 
 // giving is the state of the scan that builds the response to one range Pull.
 type giving struct {
-	*source
+	env     *env
+	cluster *cluster
+	copies  *copies
+
 	pull *Pull
 	to   string
 	ans  *Pulled
@@ -154,24 +159,24 @@ type giving struct {
 }
 
 func (src *source) pullRange(to string, b *Pull, ans *Pulled) {
-	g := giving{source: src, pull: b, to: to, ans: ans, bucket: -1}
-	if b.Run == src.run {
+	g := giving{env: src.env, cluster: src.cluster, copies: src.copies, pull: b, to: to, ans: ans, bucket: -1}
+	if b.Run == src.env.run {
 		g.since = b.Since
 	}
-	if b.Mode == PullCopy || b.Mode == PullSwitch && len(src.placement.Next) >= len(src.placement.Base) {
+	if b.Mode == PullCopy || b.Mode == PullSwitch && len(src.cluster.placement.Next) >= len(src.cluster.placement.Base) {
 		g.unchanged = g.since
 	}
 	if b.From == 0 {
-		ans.Entries = src.floors()
+		ans.Entries = src.copies.floors()
 	}
 	ans.To, ans.Done = lastToken, true
-	src.slots.walk(b.From, g.unchanged, g.some)
+	src.copies.slots.walk(b.From, g.unchanged, g.some)
 }
 
 // some adds xs, which are slots of one bucket, to the response. It reports whether the scan should
 // continue.
 func (g *giving) some(xs []keyed) bool {
-	if b := g.slots.bucketOf(xs[0].token); b != g.bucket && !g.enterBucket(b) {
+	if b := g.copies.slots.bucketOf(xs[0].token); b != g.bucket && !g.enterBucket(b) {
 		g.endBefore(xs[0].token)
 		return false
 	}
@@ -183,13 +188,13 @@ func (g *giving) some(xs []keyed) bool {
 	}
 	g.seen += len(xs)
 	if g.unchanged > 0 {
-		xs = g.slots.changedAfter(g.unchanged, make([]keyed, 0, together), xs)
+		xs = g.copies.slots.changedAfter(g.unchanged, make([]keyed, 0, together), xs)
 	}
-	g.seen += len(xs) * (g.placeCost() - 1)
+	g.seen += len(xs) * (g.cluster.placeCost() - 1)
 	if g.since == 0 {
 		g.warm(xs)
 	}
-	for p, run := range g.runs(xs) {
+	for p, run := range g.cluster.runs(xs) {
 		if !g.asked(p) {
 			continue
 		}
@@ -208,15 +213,15 @@ func (g *giving) some(xs []keyed) bool {
 // used up.
 func (g *giving) enterBucket(bucket int) bool {
 	g.bucket = bucket
-	sums, i := g.pull.Sums, bucket-g.slots.bucketOf(g.pull.From)
+	sums, i := g.pull.Sums, bucket-g.copies.slots.bucketOf(g.pull.From)
 	if len(sums) == 0 {
 		return true
 	}
-	if i >= len(sums) || g.summed >= g.cfg.Sizes.PullScan {
+	if i >= len(sums) || g.summed >= g.env.cfg.Sizes.PullScan {
 		return false
 	}
-	g.equal = g.sum(bucket, g.pull.From, g.cfg.Self, g.to, g.pull.Mode) == sums[i]
-	g.summed += g.slots.buckets[bucket].n
+	g.equal = g.copies.sum(g.cluster, bucket, g.pull.From, g.env.cfg.Self, g.to, g.pull.Mode) == sums[i]
+	g.summed += g.copies.slots.buckets[bucket].n
 	g.begun = g.pull.Mode == PullCopy && g.since == 0 && sums[i] != 0
 	return true
 }
@@ -224,7 +229,7 @@ func (g *giving) enterBucket(bucket int) bool {
 // endsBefore ends the response before tok if the response is full, and reports whether it did.
 // Slots with the same token are never split across responses.
 func (g *giving) endsBefore(tok ring.Token) bool {
-	z := &g.cfg.Sizes
+	z := &g.env.cfg.Sizes
 	full := g.bytes >= z.PullBytes || len(g.ans.Entries) >= z.PullEntries || g.seen >= z.PullScan*skipsPerVisit
 	if !full || tok == g.last || tok == g.pull.From {
 		return false
@@ -239,13 +244,15 @@ func (g *giving) endBefore(tok ring.Token) { g.ans.To, g.ans.Done = tok-1, false
 // updates g.at.
 func (g *giving) asked(p *placed) bool {
 	if p != g.at.placed || g.bucket != g.at.bucket {
-		g.at = gain{p, g.bucket, needs(p, g.cfg.Self, g.to, g.pull.Mode), bringer(p, g.bucket, g.to, g.pull.Mode) == g.cfg.Self}
+		g.at = gain{p, g.bucket, needs(p, g.env.cfg.Self, g.to, g.pull.Mode), bringer(p, g.bucket, g.to, g.pull.Mode) == g.env.cfg.Self}
 	}
 	return g.at.needed && (g.at.mine || !g.pull.Bring)
 }
 
 // warm prefetches into the CPU cache the data that add will read for xs.
-func (g *giving) warm(xs []keyed) { readCopies(g.choose(make([]keyed, 0, together), xs, g.asked)) }
+func (g *giving) warm(xs []keyed) {
+	readCopies(g.cluster.choose(make([]keyed, 0, together), xs, g.asked))
+}
 
 // brought reports whether the bulk copy has probably already delivered the keys described by g.at.
 // Their pages are then not sent again, although the digests differ: a single write changes the
@@ -268,7 +275,7 @@ func (g *giving) add(x keyed) {
 	if s.seq <= g.since && walked(g.at.placed, g.to) {
 		return
 	}
-	e := g.entry(&g.buf, s, g.sendsPages(s))
+	e := g.copies.entry(&g.buf, s, g.sendsPages(s))
 	g.bytes += e.Size()
 	g.ans.Entries = append(g.ans.Entries, e)
 }
@@ -279,15 +286,15 @@ func (src *source) fetch(m *Message, b *Fetch) {
 	var buf pageBuffer
 	bytes := 0
 	for i, k := range b.Keys {
-		if bytes >= src.cfg.Sizes.PullBytes {
+		if bytes >= src.env.cfg.Sizes.PullBytes {
 			ans.Rest = b.Keys[i:]
 			break
 		}
-		if s := src.slots.find(k); s != nil && src.receiver.filledKey(s) {
-			e := src.entry(&buf, s, true)
+		if s := src.copies.slots.find(k); s != nil && src.receiver.filledKey(s) {
+			e := src.copies.entry(&buf, s, true)
 			bytes += e.Size()
 			ans.Entries = append(ans.Entries, e)
 		}
 	}
-	src.send(m.From, ans)
+	src.cluster.send(m.From, ans)
 }

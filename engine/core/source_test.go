@@ -25,9 +25,9 @@ func TestPagesTravelOnce(t *testing.T) {
 	a, b := New(Config{Self: "a", Incarnation: 1}, 0, nil), New(Config{Self: "b", Incarnation: 1}, 0, nil)
 	write := func(every, size int, seq uint64) {
 		for i := 0; i < keys; i += every {
-			s, at, data := a.slot(Key{"t", strconv.Itoa(i)}), Stamp{Epoch{1, 1, "a"}, seq}, fmt.Appendf(nil, "%*d", size, i)
-			a.install(s, Epoch{1, 1 + uint64(i%2), "a"}, at, []Page{{"v", at, PageSum("v", data), data}}) // half of them cannot rest
-			a.pack(s)
+			s, at, data := a.copies.slot(Key{"t", strconv.Itoa(i)}), Stamp{Epoch{1, 1, "a"}, seq}, fmt.Appendf(nil, "%*d", size, i)
+			a.copies.install(s, Epoch{1, 1 + uint64(i%2), "a"}, at, []Page{{"v", at, PageSum("v", data), data}}) // half of them cannot rest
+			a.copies.pack(s)
 		}
 	}
 	write(1, 100, 1)
@@ -70,12 +70,12 @@ func TestPromiseBringsNoLargePages(t *testing.T) {
 	for _, size := range []int{100, 1 << 20} {
 		a := New(Config{Self: "a", Incarnation: 1}, 0, nil)
 		a.Step(0, &PlacementChanged{Placement: joinOfB(0)}, nil)
-		s, at, data := a.slot(Key{"t", "k"}), Stamp{Epoch{1, 1, "a"}, 1}, make([]byte, size)
-		a.install(s, at.Epoch, at, []Page{{"v", at, PageSum("v", data), data}})
+		s, at, data := a.copies.slot(Key{"t", "k"}), Stamp{Epoch{1, 1, "a"}, 1}, make([]byte, size)
+		a.copies.install(s, at.Epoch, at, []Page{{"v", at, PageSum("v", data), data}})
 		var first, second Pulled
 		a.source.pullRange("b", &Pull{Mode: PullCopy}, &first)
-		a.promise(s, Epoch{2, 2, "a"})
-		a.source.pullRange("b", &Pull{Mode: PullCopy, Run: a.run, Since: s.seq - 1}, &second)
+		a.copies.promise(s, Epoch{2, 2, "a"})
+		a.source.pullRange("b", &Pull{Mode: PullCopy, Run: a.env.run, Since: s.seq - 1}, &second)
 		if len(first.Entries) != 1 || !first.Entries[0].Has {
 			t.Errorf("%d bytes: the first pass lacks the pages", size)
 		}

@@ -23,25 +23,25 @@ const (
 // beforeSending emits SpanWaiting for a call that had to wait and is about to be sent to its
 // owner.
 func (c *callers) beforeSending(p *Call) {
-	if c.cfg.Spans && p.Metadata != "" && p.held.came != 0 {
-		c.emit(&Span{SpanWaiting, c.cfg.Self, p.Key, p.Metadata, p.held.came, c.now})
+	if c.env.cfg.Spans && p.Metadata != "" && p.held.came != 0 {
+		c.env.emit(&Span{SpanWaiting, c.env.cfg.Self, p.Key, p.Metadata, p.held.came, c.env.now})
 	}
 }
 
 // beforeRun emits SpanHeld, and SpanActivation if it applies, for a message that is about to run.
 func (o *owner) beforeRun(a *activation, h *held) {
-	if !o.cfg.Spans || h.Metadata == "" {
+	if !o.env.cfg.Spans || h.Metadata == "" {
 		return
 	}
-	o.emit(&Span{SpanHeld, o.cfg.Self, h.Key, h.Metadata, h.came, o.now})
+	o.env.emit(&Span{SpanHeld, o.env.cfg.Self, h.Key, h.Metadata, h.came, o.env.now})
 	if a.opened > h.came {
-		o.emit(&Span{SpanActivation, o.cfg.Self, h.Key, h.Metadata, h.came, a.opened})
+		o.env.emit(&Span{SpanActivation, o.env.cfg.Self, h.Key, h.Metadata, h.came, a.opened})
 	}
 }
 
 // follow records the metadata of the messages in a round that is about to be sent, for agreedSpan.
 func (o *owner) follow(r *round) {
-	if !o.cfg.Spans {
+	if !o.env.cfg.Spans {
 		return
 	}
 	for _, x := range r.batch.answers {
@@ -59,6 +59,6 @@ func (o *owner) agreedSpan(a *activation, from string) {
 		name = SpanCommit
 	}
 	for _, m := range a.sent.followed {
-		o.emit(&Span{name, from, a.slot.id, m, a.sent.began, o.now})
+		o.env.emit(&Span{name, from, a.slot.id, m, a.sent.began, o.env.now})
 	}
 }

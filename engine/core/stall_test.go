@@ -161,7 +161,7 @@ func (s *stalls) play(what string) {
 		queue := s.queue
 		s.queue = nil
 		for _, m := range queue {
-			if m.To == s.c.cfg.Self {
+			if m.To == s.c.env.cfg.Self {
 				s.step(what, &Recv{m})
 			} else if b := agree(m.Body); b != nil {
 				s.reply(what, m, b)
@@ -171,7 +171,7 @@ func (s *stalls) play(what string) {
 }
 
 func (s *stalls) reply(what string, m Message, b Body) {
-	to, _ := s.c.placement.Member(m.To)
+	to, _ := s.c.cluster.placement.Member(m.To)
 	s.step(what, &Recv{Message{From: m.To, To: m.From, FromInc: to.Incarnation, Version: m.Version, Body: b}})
 }
 
@@ -304,10 +304,10 @@ func scenario(t *testing.T, x *timings, copies int, z Sizes) {
 	s.now += Time(purgeAfter)
 	s.tick("forget", 1000*ms)
 	s.step("jump", &PlacementChanged{Placement: stallPlacement(20, Stable, "bcdef", "bcdef", "")})
-	for s.c.slots.copies > 0 && s.now < 3600*1000*ms {
+	for s.c.copies.slots.copies > 0 && s.now < 3600*1000*ms {
 		s.tick("hand over", 100*ms)
 	}
-	if n := s.c.slots.copies; n > 0 {
+	if n := s.c.copies.slots.copies; n > 0 {
 		t.Errorf("%d copies were not handed over", n)
 	}
 	lost := stallPlacement(21, Stable, "abcde", "abcde", "")
@@ -347,10 +347,10 @@ func refilling(v *Placement, id string) *Placement {
 func (s *stalls) relay() {
 	for i := range 10_000 {
 		k := Key{"t", fmt.Sprintf("relayed-%d", i)}
-		if s.c.place(s.c.slot(k)).owner == "b" {
-			s.step("pass on", &Recv{Message{From: "c", To: "a", FromInc: 3, Version: s.c.placement.Version, Body: &Ask{ID: uint64(i + 1), Request: Request{Key: k}, Pass: true, Deadline: s.now + 5000*ms}}})
+		if s.c.cluster.place(s.c.copies.slot(k)).owner == "b" {
+			s.step("pass on", &Recv{Message{From: "c", To: "a", FromInc: 3, Version: s.c.cluster.placement.Version, Body: &Ask{ID: uint64(i + 1), Request: Request{Key: k}, Pass: true, Deadline: s.now + 5000*ms}}})
 		}
-		s.c.slots.release(s.c.slot(k))
+		s.c.copies.slots.release(s.c.copies.slot(k))
 	}
 	s.queue = nil
 	s.step("peer lost", &PeerLost{Member: "b"})
@@ -381,7 +381,7 @@ func (s *stalls) expire() {
 }
 
 func (s *stalls) call(k Key, method string) {
-	if s.c.place(s.c.slot(k)).owner != s.c.cfg.Self {
+	if s.c.cluster.place(s.c.copies.slot(k)).owner != s.c.env.cfg.Self {
 		return
 	}
 	s.calls++
@@ -390,24 +390,24 @@ func (s *stalls) call(k Key, method string) {
 }
 
 func (s *stalls) queries() {
-	s.time("listing", func() { s.c.Copies("t", "", "", 2*s.c.cfg.Sizes.Walk, nil) })
-	s.time("listing", func() { s.c.Copies("t", "key-09", "key-095", 2*s.c.cfg.Sizes.Walk, nil) })
+	s.time("listing", func() { s.c.Copies("t", "", "", 2*s.c.env.cfg.Sizes.Walk, nil) })
+	s.time("listing", func() { s.c.Copies("t", "key-09", "key-095", 2*s.c.env.cfg.Sizes.Walk, nil) })
 	s.time("pins", func() { s.c.PinnedKeys() })
 	s.time("stats", func() { s.c.Stats(); s.c.Progress() })
 	s.time("left", func() { s.c.Left(5) })
 	for from, more := ring.Token(0), true; more; {
-		s.time("count", func() { from, more = s.c.Count(from, 2*s.c.cfg.Sizes.Walk, map[string]TypeCount{}) })
+		s.time("count", func() { from, more = s.c.Count(from, 2*s.c.env.cfg.Sizes.Walk, map[string]TypeCount{}) })
 	}
 }
 
 // pulls plays a receiver that pulls everything, first without sums and then with the
 // sums of a member that has no copies.
 func (s *stalls) pulls(who string, mode PullMode, session uint64) {
-	v := s.c.placement.Placement
+	v := s.c.cluster.placement.Placement
 	m, _ := v.Member(who)
 	for _, sums := range [][]uint64{nil, make([]uint64, maxSums)} {
 		for from, done := ring.Token(0), false; !done; {
-			s.step("pull", &Recv{Message{From: who, To: s.c.cfg.Self, FromInc: m.Incarnation, Version: v.Version,
+			s.step("pull", &Recv{Message{From: who, To: s.c.env.cfg.Self, FromInc: m.Incarnation, Version: v.Version,
 				Body: &Pull{Session: v.StepBegan, Mode: mode, Seq: 1, From: from, Sums: sums}}})
 			for _, x := range s.queue {
 				if a, ok := x.Body.(*Pulled); ok {
@@ -468,11 +468,11 @@ func (s *stalls) pulled(slots []slot, b *Pull) *Pulled {
 	i, _ := slices.BinarySearchFunc(slots, b.From, func(x slot, from ring.Token) int { return cmp.Compare(x.token, from) })
 	for ; i < len(slots); i++ {
 		x := &slots[i]
-		if len(a.Entries) >= s.c.cfg.Sizes.PullEntries {
+		if len(a.Entries) >= s.c.env.cfg.Sizes.PullEntries {
 			a.To, a.Done = x.token-1, false
 			break
 		}
-		if slices.Contains(s.c.placement.next.Replicas(x.token, 3), "d") {
+		if slices.Contains(s.c.cluster.placement.next.Replicas(x.token, 3), "d") {
 			a.Entries = append(a.Entries, SentCopy{Key: decoded(x.id), Meta: x.meta()})
 		}
 	}

@@ -15,7 +15,7 @@ func TestOnlyTheListedStartAnswers(t *testing.T) {
 		s := newScene(2, func(string) *Saved { return nil })
 		v := s.placement(1, 5, 0, Stable, "ab", "ab", "", map[string]int{"": 2})
 		v.Members[1].Start = listed
-		s.cores["b"].cfg.Start = 7
+		s.cores["b"].env.cfg.Start = 7
 		s.step("b", 0, &PlacementChanged{Placement: v})
 		s.queue = nil
 		s.step("b", 0, &Recv{Message{From: "a", To: "b", FromInc: 1, Version: 5, Body: &Prepare{Op: 1, Key: Key{"x", "k"}, Epoch: Epoch{Version: 5, Number: 1, Member: "a"}}}})
@@ -40,12 +40,12 @@ func TestOnlyTheListedStartAnswers(t *testing.T) {
 func TestFloorOutlivesRestart(t *testing.T) {
 	floor := Epoch{Version: 7}
 	c := New(Config{Durable: true}, 0, nil)
-	c.raiseFloor(floor)
+	c.copies.raiseFloor(floor)
 	saved := &Saved{Placement: &Placement{
 		Revision: 1, Version: 9, Base: []ring.Member{{ID: "a", Weight: 1}}, Next: []ring.Member{{ID: "a", Weight: 1}}, Target: []ring.Member{{ID: "a", Weight: 1}},
 		Members: []MemberInfo{{ID: "a", Incarnation: 1}}, Ring: ring.Params{Hash: ring.HashV1, VNodes: 1}, Replicas: map[string]int{"": 1},
 	}}
-	for _, e := range c.out {
+	for _, e := range c.env.out {
 		for _, p := range e.(*Persist).Puts {
 			saved.Copies = append(saved.Copies, StoredCopy{Key: p.Key, Meta: p.Meta})
 		}

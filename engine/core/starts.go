@@ -57,7 +57,7 @@ func (o *owner) start(s *slot) {
 	o.activate(s)
 	s.act.wave = o.starts.wave
 	o.starts.started++
-	o.starts.last = o.now
+	o.starts.last = o.env.now
 	o.tell(s.act, TouchMethod)
 }
 

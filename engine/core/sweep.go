@@ -20,10 +20,13 @@ const (
 // have missed. The scan mostly just queues the work, and each queued item is checked again when it
 // is dequeued.
 type sweep struct {
-	*copies
+	env      *env
+	cluster  *cluster
+	copies   *copies
+	receiver *receiver
+	handover *handover
 	owner    *owner
 	replica  *replica
-	handover *handover
 
 	cursor
 	again   Time
@@ -32,6 +35,7 @@ type sweep struct {
 	toStart queue[*slot] // copies whose activations have to run here
 	toOffer queue[*slot] // copies to offer to other members
 	some    []*slot      // a sample of the orphans, for Core.Left
+	drained bool         // it starts no more activations, see Drain
 }
 
 // restart discards the queued work and starts the scan from the beginning.
@@ -44,29 +48,29 @@ func (w *sweep) restart() {
 
 // tick does a bounded part of the scan and of the queued work. busy is Tick.Busy.
 func (w *sweep) tick(busy bool) {
-	if w.placement == nil || !w.registered() {
+	if w.cluster.placement == nil || !w.cluster.registered() {
 		return
 	}
 	delay := busy && !w.urgent()
 	if w.over() {
 		if w.again == 0 {
-			w.left, w.again = w.orphans, w.now.Add(w.cfg.SweepEvery)
+			w.left, w.again = w.orphans, w.env.now.Add(w.env.cfg.SweepEvery)
 		}
 		if w.toOffer.len() == 0 {
 			w.handover.done()
-			if w.toStart.len() == 0 && (w.now >= w.again || w.left > 0 && w.slots.offers == 0) {
+			if w.toStart.len() == 0 && (w.env.now >= w.again || w.left > 0 && w.copies.slots.offers == 0) {
 				w.restart()
 			}
-		} else if delay && w.toStart.len() == 0 && w.now >= w.again {
+		} else if delay && w.toStart.len() == 0 && w.env.now >= w.again {
 			w.restart() // active keys must not wait for postponed offers; the next scan finds those again
 		}
 	}
-	for seen := 0; seen < w.cfg.Sizes.Walk*skipsPerVisit; {
-		x, ok := w.take(&w.slots, w.warm)
+	for seen := 0; seen < w.env.cfg.Sizes.Walk*skipsPerVisit; {
+		x, ok := w.take(&w.copies.slots, w.warm)
 		if !ok {
 			break
 		}
-		if seen += w.placeCost(); !w.passed(w.placeOf(x)) && x.indexed {
+		if seen += w.cluster.placeCost(); !w.passed(w.cluster.placeOf(x)) && x.indexed {
 			seen += skipsPerVisit
 			w.sweepSlot(x.slot)
 		}
@@ -82,12 +86,12 @@ func (w *sweep) tick(busy bool) {
 // urgent reports whether offers must be sent even when this member is busy: other members may lack
 // copies, this member is low on memory, or it is not on Base and may be leaving.
 func (w *sweep) urgent() bool {
-	return w.handover.repairing() || w.replica.receiver.saving || !w.placement.base.Has(w.cfg.Self)
+	return w.handover.repairing() || w.receiver.saving || !w.cluster.placement.base.Has(w.env.cfg.Self)
 }
 
 // warm prefetches into the CPU cache the slots of xs that the scan will not skip.
 func (w *sweep) warm(xs []keyed) {
-	readLive(w.choose(make([]keyed, 0, together), xs, func(p *placed) bool { return !w.passed(p) }))
+	readLive(w.cluster.choose(make([]keyed, 0, together), xs, func(p *placed) bool { return !w.passed(p) }))
 }
 
 // someOrphans is the maximum size of sweep.some, the sample of orphans kept for diagnostics.
@@ -95,25 +99,25 @@ const someOrphans = 16
 
 // sweepSlot examines one copy, and does or queues the work that it needs.
 func (w *sweep) sweepSlot(s *slot) {
-	if !w.place(s).stays {
+	if !w.cluster.place(s).stays {
 		if w.orphans++; len(w.some) < someOrphans {
 			w.some = append(w.some, s)
 		}
 	}
 	w.owner.remind(s)
-	if w.place(s).owner == w.cfg.Self {
+	if w.cluster.place(s).owner == w.env.cfg.Self {
 		w.owner.checkHistory(s)
 	}
 	switch w.due(s) {
 	case dueDrop:
-		w.drop(s)
+		w.copies.drop(s)
 	case dueStart:
 		w.toStart.push(s)
 	case dueHandOver:
 		w.toOffer.push(s)
 		return
 	}
-	if w.handover.repairs(s, w.place(s)) {
+	if w.handover.repairs(s, w.cluster.place(s)) {
 		w.toOffer.push(s)
 	}
 }
@@ -121,8 +125,8 @@ func (w *sweep) sweepSlot(s *slot) {
 // startNext starts the activations queued in toStart, as far as the startLimiter and Limits.Held
 // allow.
 func (w *sweep) startNext() {
-	w.owner.starts.adapt(w.now)
-	for n := 0; n < w.cfg.Sizes.Walk && w.toStart.len() > 0 && w.owner.starts.hasCapacity() && w.total.messages.Load() < int64(w.cfg.Limits.Held); n++ {
+	w.owner.starts.adapt(w.env.now)
+	for n := 0; n < w.env.cfg.Sizes.Walk && w.toStart.len() > 0 && w.owner.starts.hasCapacity() && w.env.total.messages.Load() < int64(w.env.cfg.Limits.Held); n++ {
 		if s := w.toStart.pop(); s.indexed && w.due(s) == dueStart {
 			w.owner.start(s)
 		}
@@ -131,7 +135,7 @@ func (w *sweep) startNext() {
 
 // offerNext offers the copies queued in toOffer, until the limit of open offers is reached.
 func (w *sweep) offerNext() {
-	for n := 0; n < w.cfg.Sizes.Walk && w.toOffer.len() > 0 && w.slots.offers < w.each(offersOpen); n++ {
+	for n := 0; n < w.env.cfg.Sizes.Walk && w.toOffer.len() > 0 && w.copies.slots.offers < w.env.each(offersOpen); n++ {
 		s := w.toOffer.pop()
 		if !s.indexed {
 			continue
@@ -140,7 +144,7 @@ func (w *sweep) offerNext() {
 		case dueHandOver:
 			w.handover.startOffer(s)
 		default:
-			if p := w.place(s); w.handover.repairs(s, p) {
+			if p := w.cluster.place(s); w.handover.repairs(s, p) {
 				w.handover.startRepair(s, w.handover.missed(s, p))
 			}
 		}
@@ -159,23 +163,23 @@ const (
 
 // passed reports whether the sweep can skip all copies with location p without reading them.
 func (w *sweep) passed(p *placed) bool {
-	return p.stays && p.owner != w.cfg.Self && !w.handover.repairing()
+	return p.stays && p.owner != w.env.cfg.Self && !w.handover.repairing()
 }
 
 func (w *sweep) due(s *slot) due {
-	p := w.place(s)
+	p := w.cluster.place(s)
 	switch {
 	case !p.stays:
-		if s.stamp.IsZero() || w.placement.pinned(s.id.Type) { // no other member takes over a pinned copy
+		if s.stamp.IsZero() || w.cluster.placement.pinned(s.id.Type) { // no other member takes over a pinned copy
 			return dueDrop
 		}
 		return dueHandOver
-	case p.owner != w.cfg.Self || s.act != nil:
+	case p.owner != w.env.cfg.Self || s.act != nil:
 		return dueNothing
 	}
 	// Without a quorum of live replicas the activation could not start. The scan after the next
 	// placement change checks the copy again.
-	if ps := w.look(s); (isDue(ps) || isActive(ps) && !w.drained) && w.quorum(p, W, w.mayAnswer) {
+	if ps := w.copies.look(s); (isDue(ps) || isActive(ps) && !w.drained) && w.cluster.quorum(p, W, w.cluster.mayAnswer) {
 		return dueStart
 	}
 	return dueNothing
@@ -186,18 +190,18 @@ func (w *sweep) due(s *slot) due {
 func (w *sweep) offered(m *Message, b *Offer) {
 	ans := &Offered{Seq: b.Seq}
 	for _, e := range b.Entries {
-		s := w.slot(e.Key)
+		s := w.copies.slot(e.Key)
 		a := OfferAnswer{Key: e.Key, Offer: e.Meta.Stamp, Code: w.replica.admit(m, s)}
 		if a.Code == CodeOK && s.stamp.Less(e.Meta.Stamp) {
 			switch {
-			case e.Meta.Stamp.Epoch.Less(w.effective(s)):
+			case e.Meta.Stamp.Epoch.Less(w.copies.effective(s)):
 				a.Code = CodeRefused
 			case !e.Has:
 				a.Code = CodeNeedFull
 			case !SoundPages(e.Pages):
 				a.Code = CodeNeedFull
 			default:
-				w.install(s, e.Meta.Stamp.Epoch, e.Meta.Stamp, e.Pages)
+				w.copies.install(s, e.Meta.Stamp.Epoch, e.Meta.Stamp, e.Pages)
 				if w.due(s) == dueStart {
 					w.toStart.push(s)
 				}
@@ -205,7 +209,7 @@ func (w *sweep) offered(m *Message, b *Offer) {
 		}
 		a.Stamp = s.stamp
 		ans.Answers = append(ans.Answers, a)
-		w.slots.release(s)
+		w.copies.slots.release(s)
 	}
-	w.send(m.From, ans)
+	w.cluster.send(m.From, ans)
 }

@@ -134,9 +134,9 @@ func TestNewerRepair(t *testing.T) {
 	c := s.cores["a"]
 	c.Step(0, &PlacementChanged{Placement: s.placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})}, nil)
 	e := Epoch{Version: 5, Number: 1, Member: "a"}
-	k := c.slot(Key{"x", "k"})
+	k := c.copies.slot(Key{"x", "k"})
 	for seq := range uint64(2) {
-		c.install(k, e, Stamp{e, seq + 1}, []Page{{Name: "p"}})
+		c.copies.install(k, e, Stamp{e, seq + 1}, []Page{{Name: "p"}})
 		c.handover.startRepair(k, nil)
 		c.handover.reoffer()
 		if k.offer == nil || k.offer.stamp.Seq != seq+1 {
@@ -403,19 +403,19 @@ func TestBusyTicks(t *testing.T) {
 		s.busy = true
 		s.run(12000*ms, map[Time]*Placement{0: s.placement(1, 7, 0, Stable, x.ring, x.ring, "", r)})
 		a := s.cores["a"]
-		if waits := a.slots.copies == 200; waits != x.waits {
-			t.Errorf("a %s: it has %d of 200 copies left", name, a.slots.copies)
+		if waits := a.copies.slots.copies == 200; waits != x.waits {
+			t.Errorf("a %s: it has %d of 200 copies left", name, a.copies.slots.copies)
 		}
 		if a.sweep.again != 0 && a.sweep.again < s.now-100*ms {
 			t.Errorf("a %s: its next sweep is due since %v", name, a.sweep.again)
 		}
-		if s.cores["d"].slots.copies == 0 {
+		if s.cores["d"].copies.slots.copies == 0 {
 			t.Errorf("a %s: b and c have not repaired the copies of d", name)
 		}
 		s.busy = false
 		s.run(20000*ms, nil)
-		a.slots.ascend(0, 0, func(x *slot) bool {
-			if !a.place(x).stays {
+		a.copies.slots.ascend(0, 0, func(x *slot) bool {
+			if !a.cluster.place(x).stays {
 				t.Errorf("a %s: it still has %v", name, x.id)
 			}
 			return true

@@ -71,14 +71,14 @@ const maxTimersPerStep = 1024
 // once. Each effect that a timer emits is charged like a visit to one copy. Timers that exceed the
 // budget are left for the next Step, and Overdue then reports true.
 func (c *Core) fireTimers() {
-	maximum, fired := c.cfg.Sizes.Walk*skipsPerVisit, 0
-	c.timers.run(c.now, maximum, func(t timer) int {
-		had := len(c.out)
+	maximum, fired := c.env.cfg.Sizes.Walk*skipsPerVisit, 0
+	c.env.timers.run(c.env.now, maximum, func(t timer) int {
+		had := len(c.env.out)
 		c.fire(t)
 		if fired++; fired == maxTimersPerStep {
 			return maximum
 		}
-		return 1 + skipsPerVisit*(len(c.out)-had)
+		return 1 + skipsPerVisit*(len(c.env.out)-had)
 	})
 }
 
@@ -87,7 +87,7 @@ func (c *Core) fireTimers() {
 // The caller should handle other pending inputs first, and then step the Core with Again.
 func (c *Core) Overdue() bool {
 	r := c.receiver
-	return c.corrupt == nil && (c.timers.due(c.now) || r.hasTurn(&r.step) || r.hasTurn(&r.refill))
+	return c.env.corrupt == nil && (c.env.timers.due(c.env.now) || r.hasTurn(&r.step) || r.hasTurn(&r.refill))
 }
 
 func (c *Core) fire(t timer) {
@@ -107,7 +107,7 @@ func (c *Core) fire(t timer) {
 	case timerRelay:
 		c.router.expireRelay(t.id)
 	case timerAct:
-		if a := c.owner.waitsFor(t.id); a != nil && a.due != 0 && a.due <= c.now {
+		if a := c.owner.waitsFor(t.id); a != nil && a.due != 0 && a.due <= c.env.now {
 			a.due = 0
 			c.owner.again(a)
 		}

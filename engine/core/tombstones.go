@@ -29,11 +29,15 @@ const (
 
 // tombstoneGC garbage-collects tombstones, in agreement with the other replicas.
 type tombstoneGC struct {
-	*copies
+	env      *env
+	cluster  *cluster
+	copies   *copies
 	replica  *replica
 	handover *handover
-	late     queue[slotAt] // tombstones of keys that other members own
-	asked    *forgetting   // the poll in progress, or nil
+
+	empty queue[slotAt] // tombstones that await garbage collection
+	late  queue[slotAt] // tombstones of keys that other members own
+	asked *forgetting   // the poll in progress, or nil
 }
 
 // forgetting is one GC poll. It asks the other replicas whether they hold the same tombstones and
@@ -52,10 +56,18 @@ type tombstone struct {
 	kept bool // some member does not agree
 }
 
+// consider queues a slot for garbage collection if it is a tombstone and is not queued yet.
+func (f *tombstoneGC) consider(s *slot) {
+	if s.hasCopy() && !s.hasState() && !s.empty {
+		s.empty = true
+		f.empty.push(slotAt{s, s.changed})
+	}
+}
+
 // tick abandons a poll that has timed out or whose placement version is outdated. It then starts a
 // new poll for the tombstones that are old enough.
 func (f *tombstoneGC) tick() {
-	if f.asked != nil && (f.now-f.asked.began > gcTimeout || f.asked.version != f.placement.Version) {
+	if f.asked != nil && (f.env.now-f.asked.began > gcTimeout || f.asked.version != f.cluster.placement.Version) {
 		for _, x := range f.asked.sorted() {
 			f.slim(x.slot)
 		}
@@ -63,7 +75,7 @@ func (f *tombstoneGC) tick() {
 	}
 	// Do not collect during a repair: a copy being repaired may have an epoch below
 	// copies.collected.
-	if f.asked != nil || !f.registered() || f.handover.repairing() {
+	if f.asked != nil || !f.cluster.registered() || f.handover.repairing() {
 		return
 	}
 	if due := f.takeEmpty(&f.late, gcNonOwnerFactor, f.takeEmpty(&f.empty, 1, nil)); len(due) > 0 {
@@ -75,16 +87,16 @@ func (f *tombstoneGC) tick() {
 // PurgeAfter. Each tombstone is queued again. It leaves the queues only once it has been collected
 // or the key has state again.
 func (f *tombstoneGC) takeEmpty(q *queue[slotAt], times int, due []*slot) []*slot {
-	wait := time.Duration(times) * f.cfg.PurgeAfter
+	wait := time.Duration(times) * f.env.cfg.PurgeAfter
 	touched := 0
-	for n := min(q.len(), maxGCKeys); n > 0 && len(due) < maxGCKeys && touched < f.each(maxTouchesPerTick) && q.peek().at.Add(wait) <= f.now; n-- {
+	for n := min(q.len(), maxGCKeys); n > 0 && len(due) < maxGCKeys && touched < f.env.each(maxTouchesPerTick) && q.peek().at.Add(wait) <= f.env.now; n-- {
 		s := q.pop().slot
 		switch {
 		case !s.indexed || s.hasState():
 			s.empty = false
-		case f.now < s.changed.Add(wait):
+		case f.env.now < s.changed.Add(wait):
 			q.push(slotAt{s, s.changed})
-		case times == 1 && f.place(s).owner != f.cfg.Self:
+		case times == 1 && f.cluster.place(s).owner != f.env.cfg.Self:
 			f.late.push(slotAt{s, s.changed})
 		default:
 			if f.mayCollect(s) {
@@ -92,7 +104,7 @@ func (f *tombstoneGC) takeEmpty(q *queue[slotAt], times int, due []*slot) []*slo
 			} else if f.slim(s) {
 				touched++
 			}
-			f.empty.push(slotAt{s, f.now})
+			f.empty.push(slotAt{s, f.env.now})
 		}
 	}
 	return due
@@ -102,7 +114,7 @@ func (f *tombstoneGC) takeEmpty(q *queue[slotAt], times int, due []*slot) []*slo
 // replica is down. It asks the owner to rewrite the key without its dedup pages, which take much
 // more memory than the rest of the tombstone. It reports whether it did so.
 func (f *tombstoneGC) slim(s *slot) bool {
-	if !s.indexed || s.act != nil || s.hasState() || f.look(s).Len() == 0 {
+	if !s.indexed || s.act != nil || s.hasState() || f.copies.look(s).Len() == 0 {
 		return false
 	}
 	f.handover.touchOwner(s)
@@ -112,24 +124,24 @@ func (f *tombstoneGC) slim(s *slot) bool {
 // mayCollect reports whether, by this member's local knowledge, s is a tombstone that may be
 // garbage-collected now.
 func (f *tombstoneGC) mayCollect(s *slot) bool {
-	if !s.indexed || s.hasState() || s.act != nil || s.want != nil || f.placement.Stage != Stable || isDue(f.look(s)) {
+	if !s.indexed || s.hasState() || s.act != nil || s.want != nil || f.cluster.placement.Stage != Stable || isDue(f.copies.look(s)) {
 		return false
 	}
-	p := f.place(s)
-	return p.inBase && !slices.ContainsFunc(p.s, func(id string) bool { return !f.mayAnswer(id) })
+	p := f.cluster.place(s)
+	return p.inBase && !slices.ContainsFunc(p.s, func(id string) bool { return !f.cluster.mayAnswer(id) })
 }
 
 func (f *tombstoneGC) ask(due []*slot) {
-	a := &forgetting{seq: f.nextOp(), version: f.placement.Version, began: f.now, copies: map[Key]*tombstone{}, wait: map[string]bool{}}
+	a := &forgetting{seq: f.env.nextOp(), version: f.cluster.placement.Version, began: f.env.now, copies: map[Key]*tombstone{}, wait: map[string]bool{}}
 	for _, s := range due {
 		a.copies[s.id] = &tombstone{slot: s, meta: s.meta()}
 	}
 	f.asked = a
 	ask := f.byMember(a, func(*tombstone) bool { return true })
 	for _, id := range sortedKeys(ask) {
-		if id != f.cfg.Self {
+		if id != f.env.cfg.Self {
 			a.wait[id] = true
-			f.send(id, &Empty{Seq: a.seq, Copies: ask[id]})
+			f.cluster.send(id, &Empty{Seq: a.seq, Copies: ask[id]})
 		}
 	}
 	f.end()
@@ -140,7 +152,7 @@ func (f *tombstoneGC) byMember(a *forgetting, which func(*tombstone) bool) map[s
 	out := map[string][]SentCopy{}
 	for _, x := range a.sorted() {
 		if which(x) {
-			for _, id := range f.place(x.slot).s {
+			for _, id := range f.cluster.place(x.slot).s {
 				out[id] = append(out[id], SentCopy{Key: x.slot.id, Meta: x.meta})
 			}
 		}
@@ -163,27 +175,27 @@ func (a *forgetting) sorted() []*tombstone {
 func (f *tombstoneGC) isEmpty(m *Message, b *Empty) {
 	ans := &Emptied{Seq: b.Seq}
 	for _, e := range b.Copies {
-		s := f.slot(e.Key)
+		s := f.copies.slot(e.Key)
 		if !f.agrees(m, s, e.Meta) {
 			ans.Kept = append(ans.Kept, SentCopy{Key: e.Key, Meta: s.meta()})
 		}
-		f.slots.release(s)
+		f.copies.slots.release(s)
 	}
-	f.send(m.From, ans)
+	f.cluster.send(m.From, ans)
 }
 
 func (f *tombstoneGC) agrees(m *Message, s *slot, with CopyMeta) bool {
 	if f.replica.admit(m, s) != CodeOK || s.act != nil || f.handover.repairing() {
 		return false
 	}
-	if !s.hasCopy() && !f.effective(s).Less(with.beyond()) {
+	if !s.hasCopy() && !f.copies.effective(s).Less(with.beyond()) {
 		return true // already collected here
 	}
 	if s.stamp != with.Stamp {
 		f.repair(s, with.Stamp, m.From)
 		return false
 	}
-	f.promise(s, with.Promised)
+	f.copies.promise(s, with.Promised)
 	return !s.hasState() && s.promised() == with.Promised
 }
 
@@ -205,7 +217,7 @@ func (f *tombstoneGC) answered(m *Message, b *Emptied) {
 		if x := a.copies[e.Key]; x != nil {
 			x.kept = true
 			if x.slot.indexed && x.slot.act == nil {
-				f.promise(x.slot, e.Meta.Promised)
+				f.copies.promise(x.slot, e.Meta.Promised)
 				f.repair(x.slot, e.Meta.Stamp, m.From)
 			}
 		}
@@ -222,28 +234,28 @@ func (f *tombstoneGC) end() {
 		return
 	}
 	f.asked = nil
-	if a.version != f.placement.Version {
+	if a.version != f.cluster.placement.Version {
 		return
 	}
 	collectable := f.byMember(a, func(x *tombstone) bool {
 		return !x.kept && f.mayCollect(x.slot) && x.meta == x.slot.meta()
 	})
 	for _, id := range sortedKeys(collectable) {
-		f.send(id, &Purge{Copies: collectable[id]})
+		f.cluster.send(id, &Purge{Copies: collectable[id]})
 	}
 }
 
 // purge handles a Purge. It drops the listed tombstones, provided that they and the placement
 // version have not changed since the poll.
 func (f *tombstoneGC) purge(m *Message, b *Purge) {
-	if m.Version != f.placement.Version {
+	if m.Version != f.cluster.placement.Version {
 		return
 	}
 	for _, e := range b.Copies {
-		s := f.slots.find(e.Key)
+		s := f.copies.slots.find(e.Key)
 		if s != nil && f.mayCollect(s) && e.Meta == s.meta() {
-			f.raiseCollected(e.Meta.beyond())
-			f.drop(s)
+			f.copies.raiseCollected(e.Meta.beyond())
+			f.copies.drop(s)
 		}
 	}
 }

@@ -29,7 +29,7 @@ func forgetScene() (*scene, func(k Key, method string) Code) {
 		}
 	}
 	for _, c := range s.cores {
-		c.cfg.Types = map[string]TypeConfig{"t": {Idle: time.Second}}
+		c.env.cfg.Types = map[string]TypeConfig{"t": {Idle: time.Second}}
 	}
 	s.run(100*ms, map[Time]*Placement{0: s.placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})})
 	calls := uint64(0)
@@ -111,8 +111,8 @@ func TestKeysAreForgotten(t *testing.T) {
 		s.pass(Time(6 * purgeAfter))
 		for _, id := range s.ids {
 			c := s.cores[id]
-			if n := c.slots.count(); n > 0 || c.slots.copies > 0 || len(c.owner.acts) > 0 || len(c.slots.types) > 0 || c.empty.len() > 0 || c.tombstoneGC.late.len() > 0 {
-				t.Errorf("round %d: %s still has %d slots, %d copies, %d activations, %d and %d copies without pages", round, id, n, c.slots.copies, len(c.owner.acts), c.empty.len(), c.tombstoneGC.late.len())
+			if n := c.copies.slots.count(); n > 0 || c.copies.slots.copies > 0 || len(c.owner.acts) > 0 || len(c.copies.slots.types) > 0 || c.tombstoneGC.empty.len() > 0 || c.tombstoneGC.late.len() > 0 {
+				t.Errorf("round %d: %s still has %d slots, %d copies, %d activations, %d and %d copies without pages", round, id, n, c.copies.slots.copies, len(c.owner.acts), c.tombstoneGC.empty.len(), c.tombstoneGC.late.len())
 			}
 			if n := len(records[id]); n > 3 {
 				t.Errorf("round %d: the store of %s has %d records", round, id, n)
@@ -125,7 +125,7 @@ func TestKeysAreForgotten(t *testing.T) {
 	for _, m := range late { // commits from before a delete must not come back
 		s.step("b", s.now, &Recv{m})
 	}
-	if n := s.cores["b"].slots.copies; n > 0 {
+	if n := s.cores["b"].copies.slots.copies; n > 0 {
 		t.Errorf("%d copies came back by commits that were late", n)
 	}
 	if c := call(Key{"t", "k0-0"}, "set"); c != CodeOK {
@@ -167,7 +167,7 @@ func TestDeletedKeysForgetRequests(t *testing.T) {
 		if n := pages(); n > 0 {
 			t.Errorf("down %q: %d copies of deleted keys still have pages", down, n)
 		}
-		if n := s.cores["a"].slots.copies; n < len(keys) {
+		if n := s.cores["a"].copies.slots.copies; n < len(keys) {
 			t.Errorf("down %q: a has forgotten keys that c holds: %d copies of %d are left", down, n, len(keys))
 		}
 	}
@@ -188,7 +188,7 @@ func TestForgetfulReplica(t *testing.T) {
 		t.Fatal(c)
 	}
 	deaf = false
-	s.cores["c"].raiseCollected(Epoch{Version: 5, Number: 1 << 40})
+	s.cores["c"].copies.raiseCollected(Epoch{Version: 5, Number: 1 << 40})
 	for range 3 {
 		if c := call(k, "set"); c != CodeOK {
 			t.Errorf("write while a replica has forgotten the key: %v", c)
@@ -211,8 +211,8 @@ func TestLoneWriteIsRepaired(t *testing.T) {
 		t.Fatal(c)
 	}
 	b := s.cores["b"]
-	x := b.slot(k)
-	b.install(x, x.promised(), Stamp{Epoch: x.promised(), Seq: 1}, []Page{{Name: "v", Stamp: Stamp{Epoch: x.promised(), Seq: 1}, Sum: PageSum("v", []byte("x")), Data: []byte("x")}})
+	x := b.copies.slot(k)
+	b.copies.install(x, x.promised(), Stamp{Epoch: x.promised(), Seq: 1}, []Page{{Name: "v", Stamp: Stamp{Epoch: x.promised(), Seq: 1}, Sum: PageSum("v", []byte("x")), Data: []byte("x")}})
 	s.pass(Time(6 * purgeAfter))
 	for _, id := range s.ids {
 		if x := s.cores[id].Explain(k); x.Pages != 1 || x.Copy.Stamp != s.cores["a"].Explain(k).Copy.Stamp {
@@ -247,10 +247,10 @@ func TestReturningMemberPromisesWhatWasForgotten(t *testing.T) {
 	call(read, "get")
 	s.pass(Time(6 * purgeAfter))
 	for _, k := range []Key{written, read} {
-		if x := s.cores["a"].slots.find(k); x != nil {
+		if x := s.cores["a"].copies.slots.find(k); x != nil {
 			t.Fatalf("a has not forgotten %s", k)
 		}
-		if s.cores["c"].slots.find(k) == nil {
+		if s.cores["c"].copies.slots.find(k) == nil {
 			t.Fatalf("c holds nothing of %s: this test shows nothing", k)
 		}
 	}
@@ -259,8 +259,8 @@ func TestReturningMemberPromisesWhatWasForgotten(t *testing.T) {
 	change(12, Switch, "ab", "abc")
 	for _, k := range []Key{written, read} {
 		for _, id := range s.ids {
-			if x := s.cores[id].Explain(k); x.Copy.Promised.Less(s.cores["a"].collected) || !x.Copy.Stamp.IsZero() {
-				t.Errorf("%s holds %v of %s, which was forgotten up to %v", id, x.Copy, k, s.cores["a"].collected)
+			if x := s.cores[id].Explain(k); x.Copy.Promised.Less(s.cores["a"].copies.collected) || !x.Copy.Stamp.IsZero() {
+				t.Errorf("%s holds %v of %s, which was forgotten up to %v", id, x.Copy, k, s.cores["a"].copies.collected)
 			}
 		}
 	}

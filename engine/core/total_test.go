@@ -55,7 +55,7 @@ func TestBusyKeyHasTheRoomOfItsMember(t *testing.T) {
 				c.Step(now, &Tick{}, nil)
 			}
 		}
-		if a, b := cores[0].total.parked.taken.Load(), cores[0].total.relays.taken.Load(); a != 0 || b != 0 {
+		if a, b := cores[0].env.total.parked.taken.Load(), cores[0].env.total.relays.taken.Load(); a != 0 || b != 0 {
 			t.Errorf("%d and %d places are still taken", a, b)
 		}
 	}
@@ -99,16 +99,16 @@ func TestSharesShardTheSurvey(t *testing.T) {
 func TestSlowTransfersGoOn(t *testing.T) {
 	const shards, rate = 16, 160
 	c := crowd(Config{}, shards, Stable, "a", "a")[0]
-	c.placement.Rate = rate
+	c.cluster.placement.Rate = rate
 	c.receiver.mayPull()
 	c.receiver.credit.bytes = -100
-	began := c.now
+	began := c.env.now
 	for !c.receiver.mayPull() {
-		if c.now += 10 * ms; c.now-began > 60_000*ms {
+		if c.env.now += 10 * ms; c.env.now-began > 60_000*ms {
 			t.Fatalf("100 bytes at %d bytes a second are not over after a minute; %v are left", rate/shards, -c.receiver.credit.bytes)
 		}
 	}
-	if took := time.Duration(c.now - began); took < 9*time.Second || took > 11*time.Second {
+	if took := time.Duration(c.env.now - began); took < 9*time.Second || took > 11*time.Second {
 		t.Errorf("100 bytes at %d bytes a second took %s", rate/shards, took)
 	}
 }
@@ -123,7 +123,7 @@ func TestShardsUseTheWholeRate(t *testing.T) {
 		all, each := 0, make([]int, busy)
 		for now := Time(0); now < seconds*1000*ms; now += 10 * ms {
 			for i, c := range cores {
-				c.placement.Rate = rate
+				c.cluster.placement.Rate = rate
 				c.Step(now, &Tick{}, nil)
 				for i < busy && c.receiver.mayPull() {
 					c.receiver.charge(answer)

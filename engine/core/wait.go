@@ -22,12 +22,12 @@ func (o *owner) wait(a *activation, x *pendingAnswer) {
 	// Long polls may use only half of the queue capacity; the other half is reserved for other
 	// messages. But a single message may always wait, whatever its size, if nothing else is
 	// queued. Otherwise its caller would retry forever.
-	maxMessages, maxBytes := (o.cfg.Limits.Held+1)/2, max(o.cfg.Limits.HeldBytes/2, h.size())
+	maxMessages, maxBytes := (o.env.cfg.Limits.Held+1)/2, max(o.env.cfg.Limits.HeldBytes/2, h.size())
 	switch {
 	case h.id == 0: // already answered, because its deadline passed
 		return
-	case !o.total.take(h.size(), maxMessages, maxBytes):
-		o.callers.answer(h, Result{Code: CodeOverloaded, Text: fmt.Sprintf("member %s holds %d messages", o.cfg.Self, o.total.messages.Load())})
+	case !o.env.total.take(h.size(), maxMessages, maxBytes):
+		o.callers.answer(h, Result{Code: CodeOverloaded, Text: fmt.Sprintf("member %s holds %d messages", o.env.cfg.Self, o.env.total.messages.Load())})
 		return
 	}
 	o.held++
@@ -59,7 +59,7 @@ func (o *owner) resume(a *activation) {
 func (o *owner) expireWaiting(a *activation) {
 	keep := a.waiting[:0]
 	for _, h := range a.waiting {
-		if h.waitEnd() > o.now {
+		if h.waitEnd() > o.env.now {
 			keep = append(keep, h)
 			continue
 		}

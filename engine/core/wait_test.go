@@ -23,8 +23,8 @@ func TestWaitingIsBounded(t *testing.T) {
 		t.Errorf("answered at %v, want about %v", answered, maxChangeWait)
 	}
 	c := s.cores["a"]
-	if st := c.Stats(); st.Held != 0 || st.HeldBytes != 0 || c.owner.total.bytes.Load() != 0 || c.owner.total.messages.Load() != 0 {
-		t.Errorf("after the answer, %d messages with %d bytes are held; all shards together hold %d with %d", st.Held, st.HeldBytes, c.owner.total.messages.Load(), c.owner.total.bytes.Load())
+	if st := c.Stats(); st.Held != 0 || st.HeldBytes != 0 || c.owner.env.total.bytes.Load() != 0 || c.owner.env.total.messages.Load() != 0 {
+		t.Errorf("after the answer, %d messages with %d bytes are held; all shards together hold %d with %d", st.Held, st.HeldBytes, c.owner.env.total.messages.Load(), c.owner.env.total.bytes.Load())
 	}
 }
 

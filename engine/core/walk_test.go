@@ -20,7 +20,7 @@ func TestSumsAreKept(t *testing.T) {
 	})
 	for _, id := range s.ids {
 		c, n := s.cores[id], 0
-		c.slots.ascend(0, 0, func(x *slot) bool {
+		c.copies.slots.ascend(0, 0, func(x *slot) bool {
 			if n++; x.sum != sumCopy(x, x.promised()) {
 				t.Errorf("%s keeps another sum of %v", id, x.id)
 			}
@@ -39,28 +39,28 @@ func TestBucketSums(t *testing.T) {
 	c := s.cores["a"]
 	s.step("a", 0, &PlacementChanged{Placement: s.placement(1, 7, 7, Copy, "abc", "abcd", "", map[string]int{"": 2})})
 	for i := range uint64(30_000) {
-		x, e := c.slot(Key{"t", fmt.Sprint(r.IntN(10_000))}), Epoch{Version: 5, Number: i + 1, Member: "b"}
+		x, e := c.copies.slot(Key{"t", fmt.Sprint(r.IntN(10_000))}), Epoch{Version: 5, Number: i + 1, Member: "b"}
 		switch r.IntN(4) {
 		case 0:
-			c.drop(x)
+			c.copies.drop(x)
 		case 1:
-			c.promise(x, e)
+			c.copies.promise(x, e)
 		default:
-			c.install(x, e, Stamp{e, 1}, nil)
+			c.copies.install(x, e, Stamp{e, 1}, nil)
 		}
 	}
-	for _, c.floor = range []Epoch{{}, {Version: 5, Number: 20_000}} {
-		for b := range c.slots.buckets {
-			from := c.slots.leafStart(b, r.IntN(4), 8)
+	for _, c.copies.floor = range []Epoch{{}, {Version: 5, Number: 20_000}} {
+		for b := range c.copies.slots.buckets {
+			from := c.copies.slots.leafStart(b, r.IntN(4), 8)
 			var want uint64
-			c.slots.ascend(from, 0, func(x *slot) bool {
-				if c.slots.bucketOf(x.token) == b && needs(c.place(x), "a", "d", PullCopy) {
-					want += sumCopy(x, c.effective(x))
+			c.copies.slots.ascend(from, 0, func(x *slot) bool {
+				if c.copies.slots.bucketOf(x.token) == b && needs(c.cluster.place(x), "a", "d", PullCopy) {
+					want += sumCopy(x, c.copies.effective(x))
 				}
-				return c.slots.bucketOf(x.token) == b
+				return c.copies.slots.bucketOf(x.token) == b
 			})
-			if got := c.sum(b, from, "a", "d", PullCopy); got != want {
-				t.Fatalf("bucket %d from %x with floor %v has the sum %x, want %x", b, from, c.floor, got, want)
+			if got := c.copies.sum(c.cluster, b, from, "a", "d", PullCopy); got != want {
+				t.Fatalf("bucket %d from %x with floor %v has the sum %x, want %x", b, from, c.copies.floor, got, want)
 			}
 		}
 	}
@@ -80,13 +80,13 @@ func TestArcsAreCached(t *testing.T) {
 			s.step("a", 0, &PlacementChanged{Placement: v})
 			tokens := []ring.Token{0, lastToken}
 			for range 3000 {
-				a := c.rings[r.IntN(len(c.rings))].Arc(ring.Token(r.Uint64()))
+				a := c.cluster.rings[r.IntN(len(c.cluster.rings))].Arc(ring.Token(r.Uint64()))
 				tokens = append(tokens, a.Lo+1, a.Lo, a.Lo+1, a.Hi, a.Hi+1, a.Hi)
 			}
 			for i, tok := range tokens {
 				w := 1 + i/100%3
-				p := c.placeToken(tok, width{w, w})
-				if !slices.Equal(p.s, c.placement.base.Replicas(tok, w)) || !slices.Equal(p.coming, c.placement.next.Replicas(tok, w)) {
+				p := c.cluster.placeToken(tok, width{w, w})
+				if !slices.Equal(p.s, c.cluster.placement.base.Replicas(tok, w)) || !slices.Equal(p.coming, c.cluster.placement.next.Replicas(tok, w)) {
 					t.Fatalf("%d virtual nodes, rings %v: token %x is placed at %v, then at %v", vnodes, rings, tok, p.s, p.coming)
 				}
 			}

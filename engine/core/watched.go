@@ -67,18 +67,18 @@ func (o *owner) unannounced(a *activation, gen uint64) bool {
 	if a.executing == nil && a.batch.empty() && a.round == nil {
 		return false
 	}
-	return slices.ContainsFunc(o.watches, func(w watch) bool { return w.gen > gen && (w.has(a.slot.id) || w.feed == a.slot.id) })
+	return slices.ContainsFunc(o.cluster.watches, func(w watch) bool { return w.gen > gen && (w.has(a.slot.id) || w.feed == a.slot.id) })
 }
 
 // remind sends OutboxMethod to an activation that has undelivered changes, so that the runner
 // checks its outbox again. Otherwise the changes could stay there forever: the feed may have been
 // removed, or all copies of the feed may have been lost.
 func (o *owner) remind(s *slot) {
-	if !o.hadFeeds || s.act == nil || !isDue(s.act.pages) {
+	if !o.cluster.hadFeeds || s.act == nil || !isDue(s.act.pages) {
 		return
 	}
 	a := o.renewed(s.act.id)
-	if a != nil && a.ending == "" && len(a.mailbox) == 0 && o.total.messages.Load() < int64(o.cfg.Limits.Held) {
+	if a != nil && a.ending == "" && len(a.mailbox) == 0 && o.env.total.messages.Load() < int64(o.env.cfg.Limits.Held) {
 		o.tell(a, OutboxMethod)
 	}
 }
