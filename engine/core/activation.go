@@ -3,6 +3,7 @@ package core
 import (
 	"fmt"
 	"slices"
+	"strings"
 )
 
 // activation is the live instance of a key on its owner.
@@ -27,7 +28,7 @@ type activation struct {
 	size     int   // bytes that pages count against Limits.State
 	stamp    Stamp // stamp of pages; each write has its own stamp
 	since    Time  // no request in the dedup table was executed after this time
-	*work          // points to owner.nothing while idle, see owner.begin
+	*work          // points to env.noWork while idle, see begin
 }
 
 // operation tracks an activation's outstanding request to other members, and their answers. The
@@ -84,6 +85,14 @@ func (o *operation) answered(x replicaAnswer) {
 	o.answers = append(o.answers, x)
 }
 
+// resendAfter counts an attempt, and returns the pause before the next: exponential backoff with
+// jitter.
+func (o *operation) resendAfter() Time {
+	d := min(resendFirst<<min(o.tries, 6), maxResendDelay)
+	o.tries++
+	return d + Time(mix(o.op)%uint64(d/4))
+}
+
 // has reports whether the activation holds the unanswered message id from member origin, in any
 // stage of processing.
 func (a *activation) has(origin string, id uint64) bool {
@@ -126,6 +135,31 @@ func (a *activation) next() Stamp {
 		return Stamp{a.epoch, 1}
 	}
 	return Stamp{a.epoch, a.stamp.Seq + 1}
+}
+
+// why describes, for error messages, what an activation is waiting for: its handler or its
+// replicas. In the second case it names the step, the quorum needed, and the members that have not
+// agreed.
+func (a *activation) why(view *cluster) string {
+	if a.executing != nil {
+		return fmt.Sprintf("%s is running %s", a.slot.id, a.executing.Method)
+	}
+	p := view.place(a.slot)
+	var miss []string
+	for _, id := range union(p.s, p.sn) {
+		if x := a.answer(id); x == nil {
+			miss = append(miss, id+" (no answer)")
+		} else if x.code != CodeOK {
+			miss = append(miss, id+" ("+x.code.String()+")")
+		}
+	}
+	need := a.quorumOf(view.env)
+	joint := ""
+	if view.placement.Stage == Switch {
+		joint = fmt.Sprintf(" and %d of %v", need(len(p.sn)), p.sn)
+	}
+	return fmt.Sprintf("key %s is %s: %s, needs %d of %v%s, missing %s", a.slot.id, a.state, view.placement.where(),
+		need(len(p.s)), p.s, joint, strings.Join(miss, ", "))
 }
 
 // checkChanges returns the size that the state would have after changes. If the changes exceed a

@@ -143,7 +143,7 @@ func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 // takeOwn processes the messages that this member has sent to itself, including any that are
 // queued while it does so. Then it sends the pending rounds to the other replicas.
 func (c *Core) takeOwn() {
-	if len(c.cluster.own)+len(c.owner.unsent) == 0 {
+	if len(c.cluster.own)+len(c.owner.proposer.unsent) == 0 {
 		return
 	}
 	for i := 0; i < len(c.cluster.own); i++ {
@@ -151,7 +151,7 @@ func (c *Core) takeOwn() {
 	}
 	clear(c.cluster.own)
 	c.cluster.own = c.cluster.own[:0]
-	c.owner.sendRounds()
+	c.owner.proposer.sendRounds()
 }
 
 // learn adopts a placement from the local Raft log. If this member is the Raft leader and the

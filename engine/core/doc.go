@@ -18,6 +18,9 @@
 //	source       source.go               answers members that pull
 //	handover     handover.go             offers copies to the members that should hold them
 //	callers      callers.go              tracks local calls until they are answered
+//	mailboxes    mailbox.go, wait.go     limits and deadlines of the messages that activations hold
+//	proposer     proposer.go             sends the requests of activations to their replicas
+//	readLeases   lease.go                decides which activations may answer reads alone
 //	owner        owner.go, round.go      activations of the keys that this member owns
 //	replica      replica.go              answers owners that ask it to promise, accept or confirm
 //	router       route.go, relay.go      routes messages to the owners of their keys

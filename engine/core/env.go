@@ -21,6 +21,7 @@ type env struct {
 	number  uint64   // last epoch number
 	timers  wheel
 	corrupt *Corrupt // set once corruption is found; the Core then ignores all input
+	noWork  work     // shared by all idle activations; it must stay empty
 
 	lastType   string
 	lastConfig TypeConfig // cached configuration of lastType, see configOf

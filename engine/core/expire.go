@@ -64,7 +64,7 @@ func (o *owner) expireHistory(a *activation, h *held) {
 		}
 	}
 	a.advance()
-	o.removePages(a, names...)
+	a.removePages(names...)
 	a.batch.writes = true
 	a.batch.add(pendingAnswer{held: h})
 }

@@ -41,6 +41,21 @@ func (t *readLeases) doubt() {
 // this time.
 func (t *readLeases) since() Time { return max(t.doubted, t.env.now.Add(-LocalFor)) }
 
+// covers reports whether an activation may answer reads without its replicas: everything that it
+// has executed is committed, and the replicas have confirmed its epoch recently enough.
+func (t *readLeases) covers(a *activation) bool {
+	return a.round == nil && a.batch.empty() && !a.full && a.sure > t.since()
+}
+
+// grant emits a GrantLease, which lets the runner serve local reads, for a type with
+// TypeConfig.Local. It does so only if a lease covers the activation, no handler is running, and
+// the runner's state contains no rejected changes.
+func (t *readLeases) grant(a *activation) {
+	if t.env.configOf(a.slot.id.Type).Local && a.loaded && a.executing == nil && t.covers(a) {
+		t.env.emit(&GrantLease{a.id, a.committed, a.sure})
+	}
+}
+
 // tell emits a RevokeLeases if the cutoff has advanced by more than step since the last one.
 func (t *readLeases) tell(step Time) {
 	if since := t.since(); t.locals && since > t.told+step {

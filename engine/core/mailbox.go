@@ -1,11 +1,9 @@
 package core
 
 import (
-	"cmp"
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -56,51 +54,55 @@ func (h *held) age(opened, now Time) time.Duration {
 	return longer(h.tried, waited)
 }
 
-// enqueue puts a message into the mailbox of its key, which this member owns. It starts an
-// activation if none runs.
-func (o *owner) enqueue(s *slot, h *held) {
-	o.renew(s.act)
-	maxMessages, maxBytes := o.limitsFor(s.act)
-	switch {
-	case o.env.now >= h.until:
-		o.callers.answer(h, Result{Code: CodeUnavailable, Text: "the deadline passed before the message was run"})
-		return
-	case s.act != nil && s.act.ending != "":
-		o.callers.answer(h, Result{Code: CodeRedirect, Owner: o.cluster.place(s).owner, Text: "the activation is ending"})
-		return
-	case s.act != nil && s.act.crowded(h, cmp.Or(o.env.configOf(s.id.Type).Mailbox, o.env.cfg.Limits.Mailbox)):
-		o.callers.answer(h, Result{Code: CodeOverloaded, Text: fmt.Sprintf("%s has %d messages waiting", s.id, len(s.act.mailbox))})
-		return
-	case s.act == nil && h.origin != o.env.cfg.Self && !o.remoteStartLimiter.mayStart(h.origin, o.env.now, o.env.each(o.env.cfg.Limits.Starts)): // the sender retries
-		o.callers.answer(h, Result{Code: CodeRedirect, Text: fmt.Sprintf("messages of member %s started %d activations in this shard of the keys in this second", h.origin, o.env.each(o.env.cfg.Limits.Starts))})
-		return
-	case s.act != nil && o.exceedsKeyBytes(s.act, h):
-		o.callers.answer(h, Result{Code: CodeOverloaded, Text: fmt.Sprintf("the messages that wait for %s have more than %d bytes", s.id, o.env.cfg.Limits.HeldBytes/reserveFraction)})
-		return
-	case !o.env.total.take(h.size(), maxMessages, maxBytes):
-		o.callers.answer(h, Result{Code: CodeOverloaded, Text: fmt.Sprintf("member %s holds %d messages", o.env.cfg.Self, o.env.total.messages.Load())})
-		return
+// mailboxes enforces the capacity limits and the deadlines of the messages that activations hold.
+// The messages themselves are in each activation's work.
+type mailboxes struct {
+	env     *env
+	cluster *cluster
+	callers *callers
+
+	held, heldBytes int // number and total size of queued messages
+	waiting         int // how many of them wait for a state change
+}
+
+// ownDeadline is the timeout for the engine's own messages. It is long because no caller waits for
+// them.
+const ownDeadline = 1000 * 1000 * ms
+
+// addOwn queues one of the engine's own messages. No limit applies to them.
+func (m *mailboxes) addOwn(a *activation, method string) {
+	r := &Request{Key: a.slot.id, Method: method, ReadLocal: method == IdleMethod}
+	a.begin(m.env)
+	a.mailbox = append(a.mailbox, &held{Request: r, origin: m.env.cfg.Self, until: m.env.now + ownDeadline})
+	m.held++
+	m.env.total.add(1, 0)
+}
+
+// hold adds h to the counts of queued messages and bytes. It reports false, and counts nothing, if
+// the member would exceed maxMessages or maxBytes.
+func (m *mailboxes) hold(h *held, maxMessages, maxBytes int) bool {
+	if !m.env.total.take(h.size(), maxMessages, maxBytes) {
+		return false
 	}
-	if s.act == nil {
-		o.activate(s)
-	}
-	a := s.act
-	o.begin(a)
-	a.mailbox = append(a.mailbox, h)
-	a.used = o.env.now
-	o.hot.add(&s.id, o.env.now)
-	o.held++
-	o.heldBytes += h.size()
-	if h.Method == WatchMethod {
-		o.noteWatcher(s.id)
-	}
-	until := h.until // read now: pump may answer the message, after which h may be reused
-	if a.state == active {
-		o.pump(a)
-	}
-	if len(a.mailbox) > 0 || a.round != nil && a.round.slow {
-		o.watchDeadline(a, until)
-	}
+	m.held++
+	m.heldBytes += h.size()
+	return true
+}
+
+// unhold removes h from the counts of queued messages and bytes.
+func (m *mailboxes) unhold(h *held) {
+	m.held--
+	m.heldBytes -= h.size()
+	m.env.total.add(-1, -h.size())
+}
+
+// full returns the answer to a message that hold has refused.
+func (m *mailboxes) full() Result {
+	return overloaded("member %s holds %d messages", m.env.cfg.Self, m.env.total.messages.Load())
+}
+
+func overloaded(format string, args ...any) Result {
+	return Result{Code: CodeOverloaded, Text: fmt.Sprintf(format, args...)}
 }
 
 // reserveFraction is the divisor for two limits on queued messages. One key may use at most
@@ -110,8 +112,8 @@ const reserveFraction = 4
 
 // limitsFor returns the member-wide limits on queued messages that apply to a new message for a,
 // which may be nil. A busy activation may not use the reserved capacity.
-func (o *owner) limitsFor(a *activation) (messages, bytes int) {
-	messages, bytes = o.env.cfg.Limits.Held, o.env.cfg.Limits.HeldBytes
+func (m *mailboxes) limitsFor(a *activation) (messages, bytes int) {
+	messages, bytes = m.env.cfg.Limits.Held, m.env.cfg.Limits.HeldBytes
 	if a == nil || a.executing == nil && len(a.mailbox) == 0 {
 		return messages, bytes
 	}
@@ -120,9 +122,9 @@ func (o *owner) limitsFor(a *activation) (messages, bytes int) {
 
 // exceedsKeyBytes reports whether adding h would take the mailbox above one key's fraction of
 // Limits.HeldBytes. An empty mailbox always accepts a message.
-func (o *owner) exceedsKeyBytes(a *activation, h *held) bool {
-	freeBytes := o.env.cfg.Limits.HeldBytes/reserveFraction - h.size()
-	if len(a.mailbox) == 0 || h.size() == 0 || o.env.total.bytes.Load() <= int64(freeBytes) {
+func (m *mailboxes) exceedsKeyBytes(a *activation, h *held) bool {
+	freeBytes := m.env.cfg.Limits.HeldBytes/reserveFraction - h.size()
+	if len(a.mailbox) == 0 || h.size() == 0 || m.env.total.bytes.Load() <= int64(freeBytes) {
 		return false
 	}
 	for _, x := range a.mailbox {
@@ -153,15 +155,15 @@ func (a *activation) crowded(h *held, maximum int) bool {
 
 // watchDeadline ensures that expireHeld runs for the activation no later than at. One timer serves
 // all of its messages. Timers cannot be cancelled, so none is set more than watchEvery ahead.
-func (o *owner) watchDeadline(a *activation, at Time) {
-	if at = min(at, o.env.now+watchEvery); a.work != &o.nothing && (a.watched == 0 || at < a.watched) {
+func (m *mailboxes) watchDeadline(a *activation, at Time) {
+	if at = min(at, m.env.now+watchEvery); a.work != &m.env.noWork && (a.watched == 0 || at < a.watched) {
 		a.watched = max(at, 1)
-		o.env.timers.set(at, timer{kind: timerHeld, id: a.id})
+		m.env.timers.set(at, timer{kind: timerHeld, id: a.id})
 	}
 }
 
 // watchDeadlines sets a timer for the earliest deadline of the activation's messages.
-func (o *owner) watchDeadlines(a *activation) {
+func (m *mailboxes) watchDeadlines(a *activation) {
 	first := Time(math.MaxInt64)
 	for _, h := range a.mailbox {
 		first = min(first, h.until)
@@ -177,165 +179,23 @@ func (o *owner) watchDeadlines(a *activation) {
 		}
 	}
 	if first != math.MaxInt64 {
-		o.watchDeadline(a, first)
+		m.watchDeadline(a, first)
 	}
-}
-
-// unhold removes h from the counts of queued messages and bytes.
-func (o *owner) unhold(h *held) {
-	o.held--
-	o.heldBytes -= h.size()
-	o.env.total.add(-1, -h.size())
-}
-
-// pump runs the next message if none is running, and sends the executed batch if no round is in
-// flight.
-func (o *owner) pump(a *activation) {
-	if a.state != active {
-		return
-	}
-	for a.executing == nil && a.ending == "" && len(a.mailbox) > 0 && a.mayRun(o.env) {
-		h := a.mailbox[0]
-		a.mailbox[0] = nil
-		a.mailbox = a.mailbox[1:]
-		o.unhold(h)
-		if o.env.now >= h.until {
-			o.callers.answer(h, Result{Code: CodeUnavailable, Text: "the deadline passed before the message was run"})
-			continue
-		}
-		if h.Method == StampMethod {
-			a.batch.add(pendingAnswer{held: h, result: Result{Stamp: a.stamp}})
-			continue
-		}
-		if h.Method == expireMethod {
-			o.expireHistory(a, h)
-			continue
-		}
-		if h.Method == TouchMethod {
-			o.expireDedupPages(a)
-			a.full = true
-			a.advance()
-			if !isActive(a.pages) {
-				a.batch.add(pendingAnswer{held: h})
-				continue
-			}
-		}
-		o.execute(a, h)
-	}
-	if len(a.mailbox) == 0 {
-		a.mailbox = a.first[:0]
-	}
-	o.flush(a)
-	o.settle(a)
-}
-
-// expireDedupPages removes the dedup table of a deleted key once its entries are too old to be
-// retried. It does nothing if the runner has loaded the pages, because the runner caches a view of
-// them.
-func (o *owner) expireDedupPages(a *activation) {
-	if a.size == 0 && a.pages.Len() > 0 && !isDue(a.pages) && !a.loaded && o.env.now >= a.since.Add(o.env.cfg.PurgeAfter) {
-		a.pages = Pages{}
-		a.since = o.env.now
-	}
-}
-
-func (o *owner) execute(a *activation, h *held) {
-	o.beforeRun(a, h)
-	a.executing = h
-	o.running[a.id] = a
-	a.execSeq++
-	e := &Execute{
-		Activation: a.id, Seq: a.execSeq, First: !a.loaded, Request: *h.Request,
-		State: a.pages, Stamp: a.stamp, Next: a.next(),
-		Tried: h.age(a.opened, o.env.now), Since: a.since, Now: o.env.now, Deadline: h.until,
-		Feeds: o.cluster.feeds(a.slot.id),
-		size:  a.size, maxStateBytes: o.env.cfg.Limits.State, maxNameBytes: o.env.cfg.Limits.Name,
-	}
-	a.execute = e
-	o.env.emit(e)
-	a.loaded = a.loaded || h.Method != OutboxMethod
-}
-
-// executed processes a handler's outcome. The answer is added to the next batch, or sent
-// immediately if it is a local read under a valid read lease.
-func (o *owner) executed(in *Executed) {
-	a := o.renewedIn(o.running, in.Activation)
-	if a == nil || a.execSeq != in.Seq {
-		return
-	}
-	h, e := a.executing, a.execute
-	a.executing, a.execute = nil, nil
-	delete(o.running, a.id)
-	r, writes := Result{Body: in.Body, Left: in.Left}, false
-	if in.AppCode != 0 {
-		r.Code, r.AppCode, r.Text = CodeApp, in.AppCode, in.Text
-	}
-	if size, why := e.checkChanges(in.Changes); why != "" {
-		r = Result{Code: CodeRejected, Text: why, Left: in.Left}
-		a.loaded = false // the runner's state includes the refused changes
-	} else if len(in.Changes) > 0 {
-		a.size = size
-		// A message that changed only history pages is safe to execute again.
-		writes = slices.ContainsFunc(in.Changes, func(ch Change) bool { return !strings.HasPrefix(ch.Name, HistoryPrefix) })
-		if slices.ContainsFunc(in.Changes, func(ch Change) bool { return RemembersRequests(ch.Name) }) {
-			a.since = e.Now
-		}
-		a.advance()
-		o.change(a, in.Changes, o.env.configOf(a.slot.id.Type).Active && !in.Stop)
-		o.resume(a)
-	}
-	if r.Stamp = in.Stamp; r.Stamp.IsZero() {
-		r.Stamp = a.stamp
-	}
-	if h.ReadLocal && len(in.Changes) == 0 && a.round == nil && a.batch.empty() && !a.full && a.sure > o.readLeases.since() {
-		o.grantLease(a)
-		o.callers.answer(h, r)
-	} else {
-		a.batch.add(pendingAnswer{held: h, result: r, writes: writes, waits: in.Waits})
-		if a.round != nil && a.round.slow { // deadlines are not watched while a handler runs
-			o.watchDeadline(a, h.until)
-		}
-	}
-	if in.Stop {
-		o.windDown(a, cmp.Or(in.Reason, "idle"))
-		return
-	}
-	o.pump(a)
-}
-
-// expireHeld answers the activation's messages whose deadline has passed. They may be unexecuted,
-// reads that await confirmation, or writes that may still be committed.
-func (o *owner) expireHeld(a *activation) {
-	if a.watched == 0 || a.watched > o.env.now {
-		return // the timer is stale
-	}
-	a.watched = 0
-	o.expireMailbox(a)
-	o.expireWaiting(a)
-	if a.round != nil {
-		o.expireSent(a, &a.round.batch)
-		o.expireSent(a, &a.batch)
-	}
-	if len(a.mailbox) == 0 && a.state != active && a.ending == "" {
-		o.end(a, "idle")
-		return
-	}
-	o.watchDeadlines(a)
 }
 
 // expireMailbox fails the unexecuted messages whose deadline has passed.
-func (o *owner) expireMailbox(a *activation) {
+func (m *mailboxes) expireMailbox(a *activation) {
 	keep, why := a.mailbox[:0], ""
 	for _, h := range a.mailbox {
-		if h.until > o.env.now {
+		if h.until > m.env.now {
 			keep = append(keep, h)
 			continue
 		}
 		if why == "" {
-			why = o.why(a)
+			why = a.why(m.cluster)
 		}
-		o.unhold(h)
-		o.callers.answer(h, Result{Code: CodeUnavailable, Text: why})
+		m.unhold(h)
+		m.callers.answer(h, Result{Code: CodeUnavailable, Text: why})
 	}
 	clear(a.mailbox[len(keep):])
 	a.mailbox = keep
@@ -344,40 +204,15 @@ func (o *owner) expireMailbox(a *activation) {
 // expireSent fails the messages in b whose deadline has passed while they waited for the replicas.
 // They stay in the batch, but are not answered again. A message without writes or side effects
 // gets CodeUnavailable, as if it had not run. The others get CodeUnknownOutcome.
-func (o *owner) expireSent(a *activation, b *batch) {
+func (m *mailboxes) expireSent(a *activation, b *batch) {
 	for i := range b.answers {
-		if x := &b.answers[i]; x.held.id != 0 && x.held.until <= o.env.now {
+		if x := &b.answers[i]; x.held.id != 0 && x.held.until <= m.env.now {
 			code := CodeUnavailable
 			if x.writes || x.result.Left {
 				code = CodeUnknownOutcome
 			}
-			o.callers.answer(x.held, Result{Code: code, Text: o.why(a), Left: x.result.Left})
+			m.callers.answer(x.held, Result{Code: code, Text: a.why(m.cluster), Left: x.result.Left})
 			x.held.id = 0
 		}
 	}
-}
-
-// why describes, for error messages, what an activation is waiting for: its handler or its
-// replicas. In the second case it names the step, the quorum needed, and the members that have not
-// agreed.
-func (o *owner) why(a *activation) string {
-	if a.executing != nil {
-		return fmt.Sprintf("%s is running %s", a.slot.id, a.executing.Method)
-	}
-	p := o.cluster.place(a.slot)
-	var miss []string
-	for _, id := range union(p.s, p.sn) {
-		if x := a.answer(id); x == nil {
-			miss = append(miss, id+" (no answer)")
-		} else if x.code != CodeOK {
-			miss = append(miss, id+" ("+x.code.String()+")")
-		}
-	}
-	need := o.quorumOf(a)
-	joint := ""
-	if o.cluster.placement.Stage == Switch {
-		joint = fmt.Sprintf(" and %d of %v", need(len(p.sn)), p.sn)
-	}
-	return fmt.Sprintf("key %s is %s: %s, needs %d of %v%s, missing %s", a.slot.id, a.state, o.cluster.placement.where(),
-		need(len(p.s)), p.s, joint, strings.Join(miss, ", "))
 }

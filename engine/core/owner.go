@@ -6,40 +6,40 @@ import (
 )
 
 // owner runs the activations of the keys that this member owns. It has a method for each step in
-// the life cycle of an activation. Related methods are grouped in mailbox.go, round.go, review.go,
-// starts.go and work.go.
+// the life cycle of an activation. Related methods are grouped in execute.go, round.go, review.go
+// and expire.go.
 type owner struct {
 	env        *env
 	cluster    *cluster
 	copies     *copies
-	callers    *callers
 	handover   *handover
+	callers    *callers
+	mailboxes  *mailboxes
+	proposer   *proposer
 	readLeases *readLeases
 
-	acts               map[uint64]*activation // by id
-	order              linkedList[activation] // the same activations, in the order in which they started
-	byOp               map[uint64]*activation // by the number of the operation that they wait for
-	running            map[uint64]*activation // by id, those whose handler is running
+	acts    map[uint64]*activation // by id
+	order   linkedList[activation] // the same activations, in the order in which they started
+	running map[uint64]*activation // by id, those whose handler is running
+	rounds  int                    // activations with a round in flight
+
 	starts             startLimiter
-	unsent             []uint64 // operations whose rounds this step has to send, see sendRounds
 	remoteStartLimiter remoteStartLimiter
 	hot                hot
-
-	lastWatched map[Key]Time // when each key with a history was last watched, see checkHistory
-
-	nothing work // shared by all idle activations; it must stay empty
-
-	held, heldBytes int // number and total size of queued messages
-	waiting         int // how many of them wait for a state change
-	rounds          int // activations with a round in flight
+	lastWatched        map[Key]Time // when each key with a history was last watched, see checkHistory
 }
 
 func newOwner(e *env, view *cluster, store *copies, callers *callers, h *handover) *owner {
+	maxStarts := e.each(sweepStarts)
 	return &owner{
-		env: e, cluster: view, copies: store, callers: callers, handover: h, readLeases: newReadLeases(e),
-		acts: map[uint64]*activation{}, byOp: map[uint64]*activation{}, running: map[uint64]*activation{},
-		starts:             startLimiter{wave: 1, fewest: e.each(fewestStarts), maximum: e.each(sweepStarts), allowed: e.each(sweepStarts)},
-		remoteStartLimiter: remoteStartLimiter{started: map[string]int{}}, lastWatched: map[Key]Time{},
+		env: e, cluster: view, copies: store, handover: h, callers: callers,
+		mailboxes:  &mailboxes{env: e, cluster: view, callers: callers},
+		proposer:   newProposer(e, view, store),
+		readLeases: newReadLeases(e),
+
+		acts: map[uint64]*activation{}, running: map[uint64]*activation{}, lastWatched: map[Key]Time{},
+		starts:             startLimiter{wave: 1, fewest: e.each(fewestStarts), maximum: maxStarts, allowed: maxStarts},
+		remoteStartLimiter: remoteStartLimiter{started: map[string]int{}},
 	}
 }
 
@@ -47,22 +47,14 @@ const (
 	// releaseWait is how long a new owner waits for the former owner to finish. After that it takes
 	// over the key without an answer.
 	releaseWait = 500 * ms
-	// releaseAgain is the interval for resending Release. A message may be lost while connections
-	// are being established.
-	releaseAgain = 50 * ms
 	// lastRoundWait is the timeout for the final round of an ending activation, whose replicas may
 	// be gone permanently. It is measured from the start of the round, and does not apply while a
 	// caller still waits for the round.
 	lastRoundWait = 5000 * ms
-	// ownDeadline is the timeout for the engine's own messages. It is long because no caller waits
-	// for them.
-	ownDeadline = 1000 * 1000 * ms
-	// resendFirst and maxResendDelay bound the pause before an operation is sent again to the members
-	// that have not answered.
-	resendFirst    = 100 * ms
-	maxResendDelay = 800 * ms
-	refusedPause   = 8 * ms
-	receivingWait  = 12 * ms
+	// refusedPause is the initial backoff after a replica has refused a Prepare. receivingWait is the
+	// pause before a request is resent to a replica that has not filled the key yet.
+	refusedPause  = 8 * ms
+	receivingWait = 12 * ms
 )
 
 // tick expires old read leases and counts of hot keys, and continues the scan that review started.
@@ -81,56 +73,20 @@ func (o *owner) doubtOwnership() {
 
 // activate starts an activation of a key that this member owns.
 func (o *owner) activate(s *slot) {
-	a := &activation{id: o.env.nextOp(), slot: s, used: o.env.now, gen: o.cluster.gen, work: &o.nothing}
-	o.begin(a)
+	a := &activation{id: o.env.nextOp(), slot: s, used: o.env.now, gen: o.cluster.gen, work: &o.env.noWork}
+	a.begin(o.env)
 	s.own().act = a
 	o.acts[a.id] = a
 	o.order.add(&a.listNode, a)
 	former := o.cluster.formerOwner(s)
 	if !o.cluster.canRelease(former) {
-		o.startPrepare(a)
+		o.proposer.startPrepare(a)
 		return
 	}
 	a.state = releasing
 	a.former, a.giveUp = former, o.env.now+releaseWait
-	o.newOp(a)
-	o.askRelease(a)
-}
-
-func (o *owner) askRelease(a *activation) {
-	o.cluster.send(a.former, &Release{Op: a.op, Key: a.slot.id, Revision: o.cluster.placement.Revision})
-	o.wake(a, releaseAgain)
-}
-
-func (o *owner) newOp(a *activation) {
-	clear(a.answers)
-	a.answers = a.answers[:0]
-	o.renumber(a)
-}
-
-// closeOp stops waiting for answers to the activation's operation.
-func (o *owner) closeOp(a *activation) {
-	delete(o.byOp, a.op)
-	a.op = 0
-}
-
-// renumber gives the activation's operation a new number. Late answers name the old number and are
-// ignored.
-func (o *owner) renumber(a *activation) {
-	o.closeOp(a)
-	a.op = o.env.nextOp()
-	o.byOp[a.op] = a
-	a.due = 0
-}
-
-// wake schedules a call of again for the activation's operation after d, unless an earlier one is
-// already scheduled. So several answers that ask for a retry cause only one resend.
-func (o *owner) wake(a *activation, d Time) {
-	if a.due != 0 && a.due <= o.env.now+d {
-		return
-	}
-	a.due = o.env.now + d
-	o.env.timers.set(a.due, timer{kind: timerAct, id: a.op})
+	o.proposer.newOp(a)
+	o.proposer.askRelease(a)
 }
 
 // release handles a new owner's request to end a key's activation. If this member agrees that the
@@ -141,7 +97,7 @@ func (o *owner) release(m *Message, b *Release) {
 	if s != nil && s.act != nil {
 		moved, revision := o.cluster.place(s).owner != o.env.cfg.Self, o.cluster.placement.Revision
 		if moved || b.Revision >= revision {
-			o.begin(s.act)
+			s.act.begin(o.env)
 			if r := (releaser{m.From, b.Op}); !slices.Contains(s.act.releasers, r) {
 				s.act.releasers = append(s.act.releasers, r)
 			}
@@ -163,38 +119,7 @@ func (o *owner) release(m *Message, b *Release) {
 
 func (o *owner) released(_ *Message, b *Released) {
 	if a := o.waitsFor(b.Op); a != nil && a.state == releasing {
-		o.startPrepare(a)
-	}
-}
-
-// startPrepare asks the replicas for a promise under a new epoch.
-func (o *owner) startPrepare(a *activation) {
-	p := o.cluster.place(a.slot)
-	a.state = preparing
-	a.version = p.fence
-	a.epoch = Epoch{Version: o.cluster.placement.Version, Number: o.env.nextNumber(), Member: o.env.cfg.Self}
-	a.sure = o.env.now
-	if a.since == 0 || a.have != a.slot.stamp { // a promise alone also updates slot.changed
-		a.since = a.slot.changed
-	}
-	a.have = a.slot.stamp
-	o.newOp(a)
-	o.sendPrepare(a, nil)
-	o.wake(a, o.resendAfter(a))
-}
-
-func (o *owner) resendAfter(a *activation) Time {
-	d := min(resendFirst<<min(a.tries, 6), maxResendDelay)
-	a.tries++
-	return d + Time(mix(a.op)%uint64(d/4))
-}
-
-func (o *owner) sendPrepare(a *activation, only func(*replicaAnswer) bool) {
-	p := o.cluster.place(a.slot)
-	for _, id := range union(p.s, p.sn) {
-		if x := a.answer(id); x == nil || only != nil && only(x) {
-			o.cluster.send(id, &Prepare{Op: a.op, Key: a.slot.id, Epoch: a.epoch, Have: a.have})
-		}
+		o.proposer.startPrepare(a)
 	}
 }
 
@@ -218,23 +143,15 @@ func (o *owner) promised(m *Message, b *Promise) {
 		if b.Promised.Version > o.cluster.placement.Version {
 			o.cluster.wantNewer(m.From, b.Promised.Version)
 		}
-		o.pause(a, refusedPause<<min(a.tries, 5))
+		o.proposer.pause(a, refusedPause<<min(a.tries, 5))
 		a.tries++
 	case CodeReceiving:
-		o.wake(a, receivingWait)
+		o.proposer.wake(a, receivingWait)
 	case CodeOK:
 		if p := o.cluster.place(a.slot); o.cluster.quorum(p, W, a.agrees) {
 			o.opened(a)
 		}
 	}
-}
-
-// pause abandons the current Prepare, and schedules one with a new epoch after d, with jitter.
-func (o *owner) pause(a *activation, d Time) {
-	o.renumber(a)
-	a.state = preparing
-	a.epoch = Epoch{}
-	o.wake(a, d/2+Time(mix(a.op)%uint64(d)))
 }
 
 // opened is called once a quorum has promised. It makes the activation active, with the newest
@@ -262,7 +179,7 @@ func (o *owner) opened(a *activation) {
 	if a.full {
 		a.advance()
 	}
-	o.closeOp(a)
+	o.proposer.closeOp(a)
 	if d := o.idleTimeout(a); d > 0 {
 		o.watchIdle(a, d)
 	}
@@ -287,49 +204,54 @@ func (o *owner) resumeWork(a *activation) {
 
 // again handles the retry timer of an activation's operation. Depending on the state, it resends
 // the request, moves on without an answer, or repairs lagging replicas.
-func (o *owner) again(a *activation) {
+func (o *owner) again(op uint64) {
+	a := o.waitsFor(op)
+	if a == nil || a.due == 0 || a.due > o.env.now {
+		return // the timer is stale
+	}
+	a.due = 0
 	switch a.state {
 	case releasing:
 		if o.env.now < a.giveUp && o.cluster.canRelease(a.former) {
-			o.askRelease(a)
+			o.proposer.askRelease(a)
 			return
 		}
-		o.startPrepare(a)
+		o.proposer.startPrepare(a)
 	case preparing:
 		if a.epoch.IsZero() {
-			o.startPrepare(a)
+			o.proposer.startPrepare(a)
 			return
 		}
-		o.sendPrepare(a, func(x *replicaAnswer) bool { return x.code != CodeOK })
+		o.proposer.sendPrepare(a, func(x *replicaAnswer) bool { return x.code != CodeOK })
 	case active:
 		if a.round == nil {
-			o.repair(a)
+			o.proposer.repair(a)
 			return
 		}
 		if a.ending != "" && o.env.now-a.round.began > lastRoundWait && !a.awaited(o.env.now) {
 			o.end(a, a.ending)
 			return
 		}
-		o.sendRound(a)
+		o.proposer.sendRound(a)
 		if !a.round.slow {
 			a.round.slow = true
-			o.watchDeadlines(a)
+			o.mailboxes.watchDeadlines(a)
 		}
 	}
-	o.wake(a, o.resendAfter(a))
+	o.proposer.wake(a, a.resendAfter())
 }
 
 // windDown ends an activation gracefully. It redirects the messages that have not been executed,
 // and lets the executed ones commit first.
 func (o *owner) windDown(a *activation, reason string) {
-	o.begin(a)
+	a.begin(o.env)
 	if a.ending == "" {
 		a.ending = reason
 	}
 	owner := o.cluster.place(a.slot).owner
-	o.resume(a)
+	o.mailboxes.resume(a)
 	for _, h := range a.mailbox {
-		o.unhold(h)
+		o.mailboxes.unhold(h)
 		o.callers.answer(h, Result{Code: CodeRedirect, Owner: owner, Text: "the key moved"})
 	}
 	a.mailbox = nil
@@ -347,7 +269,7 @@ func (o *owner) settle(a *activation) {
 	if a.ending != "" && a.executing == nil && a.round == nil && a.batch.empty() && o.acts[a.id] == a {
 		o.end(a, a.ending)
 	}
-	o.rest(a)
+	a.rest(o.env)
 }
 
 // end removes an activation and answers all its messages. A write in flight may or may not be
@@ -361,7 +283,7 @@ func (o *owner) end(a *activation, reason string) {
 	}
 	delete(o.acts, a.id)
 	o.order.remove(&a.listNode)
-	o.closeOp(a)
+	o.proposer.closeOp(a)
 	o.starts.begun(a)
 	a.slot.act = nil
 	o.copies.use(a.slot)
@@ -384,9 +306,9 @@ func (o *owner) end(a *activation, reason string) {
 		delete(o.running, a.id)
 		o.callers.answer(a.executing, ran(true))
 	}
-	o.resume(a)
+	o.mailboxes.resume(a)
 	for _, h := range a.mailbox {
-		o.unhold(h)
+		o.mailboxes.unhold(h)
 		o.callers.answer(h, retry)
 	}
 	for _, r := range a.releasers {
@@ -445,13 +367,4 @@ func (o *owner) watchIdle(a *activation, d time.Duration) {
 	step := max(Time(d)/idleSteps, 1)
 	at := o.env.now + Time(d)
 	o.env.timers.set(at+step-at%step, timer{kind: timerIdle, id: a.id})
-}
-
-// tell puts one of the engine's own messages into an activation's mailbox.
-func (o *owner) tell(a *activation, method string) {
-	o.begin(a)
-	a.mailbox = append(a.mailbox, &held{Request: &Request{Key: a.slot.id, Method: method, ReadLocal: method == IdleMethod}, origin: o.env.cfg.Self, until: o.env.now + ownDeadline})
-	o.held++
-	o.env.total.add(1, 0)
-	o.pump(a)
 }

@@ -42,7 +42,7 @@ func (c *Core) Fragile() bool {
 // Stats returns the current counts.
 func (c *Core) Stats() Stats {
 	s := Stats{
-		Copies: c.copies.slots.copies, Activations: len(c.owner.acts), Calls: len(c.callers.calls), Held: c.owner.held - c.owner.waiting, HeldBytes: c.owner.heldBytes,
+		Copies: c.copies.slots.copies, Activations: len(c.owner.acts), Calls: len(c.callers.calls), Held: c.owner.mailboxes.held - c.owner.mailboxes.waiting, HeldBytes: c.owner.mailboxes.heldBytes,
 		Orphans: c.sweep.left, HandingOver: c.copies.slots.offers + c.sweep.toOffer.len(), Wanted: c.receiver.step.pendingFetches.len() + c.receiver.refill.pendingFetches.len(),
 	}
 	s.Taken, s.Scrubbed, s.Postponed = c.receiver.taken, c.scrub.done, c.owner.remoteStartLimiter.refused
@@ -71,7 +71,7 @@ func (s *Stats) Add(o Stats) {
 // rounds in flight. It adds 1 while the activations are still being checked against a new
 // placement, because some may have to end. Watchers that wait for a change are not counted.
 func (c *Core) Busy() int {
-	n := c.owner.held - c.owner.waiting + len(c.owner.running) + c.owner.rounds
+	n := c.owner.mailboxes.held - c.owner.mailboxes.waiting + len(c.owner.running) + c.owner.rounds
 	if c.owner.order.next != nil {
 		n++
 	}
@@ -126,7 +126,7 @@ func (c *Core) Explain(k Key) Explanation {
 	case s.act != nil:
 		e.Activation, e.Epoch, e.Waiting = s.act.state.String(), s.act.epoch, len(s.act.mailbox)
 		if s.act.state != active || s.act.round != nil || s.act.executing != nil {
-			e.Why = c.owner.why(s.act)
+			e.Why = s.act.why(c.cluster)
 		}
 	case !e.Filled && p.counts:
 		f := &c.receiver.step

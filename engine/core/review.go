@@ -38,7 +38,7 @@ func (o *owner) renewed(id uint64) *activation { return o.renewedIn(o.acts, id) 
 
 // waitsFor calls renew on the activation that is waiting for operation op, and returns it. It
 // returns nil if no activation is waiting for op afterwards.
-func (o *owner) waitsFor(op uint64) *activation { return o.renewedIn(o.byOp, op) }
+func (o *owner) waitsFor(op uint64) *activation { return o.renewedIn(o.proposer.byOp, op) }
 
 func (o *owner) renewedIn(acts map[uint64]*activation, number uint64) *activation {
 	a := acts[number]
@@ -59,7 +59,7 @@ func (o *owner) review() {
 // produced many messages.
 func (o *owner) reviewSome() {
 	had := len(o.env.out)
-	for n := 0; n < o.env.cfg.Sizes.Walk && len(o.env.out)-had+2*len(o.unsent) < 2*o.env.cfg.Sizes.Walk; n++ {
+	for n := 0; n < o.env.cfg.Sizes.Walk && len(o.env.out)-had+2*len(o.proposer.unsent) < 2*o.env.cfg.Sizes.Walk; n++ {
 		a := o.order.take()
 		if a == nil {
 			return
@@ -74,32 +74,15 @@ func (o *owner) reviewActivation(a *activation) {
 	p := o.cluster.place(a.slot)
 	switch {
 	case p.owner != o.env.cfg.Self:
-		o.reviewRound(a, p)
+		o.proposer.reviewRound(a, p)
 		o.windDown(a, "moved")
 	case a.ending != "":
-		o.reviewRound(a, p)
+		o.proposer.reviewRound(a, p)
 	case a.state == preparing && a.version < p.fence:
-		o.startPrepare(a)
+		o.proposer.startPrepare(a)
 	case a.state == active:
-		o.reviewRound(a, p)
+		o.proposer.reviewRound(a, p)
 	}
-}
-
-// reviewRound resends the operation in flight under a new number if the key's quorums have
-// changed. Answers given under different quorum configurations must not be counted together.
-func (o *owner) reviewRound(a *activation, p *placed) {
-	if a.version == p.fence || a.round == nil && a.op == 0 {
-		return
-	}
-	a.version = p.fence
-	if a.round == nil {
-		o.newOp(a)
-		o.wake(a, repairFirst)
-		return
-	}
-	o.newOp(a)
-	o.sendRound(a)
-	o.wake(a, o.resendAfter(a))
 }
 
 // overtakenSince reports whether another member may have taken over the key of an idle activation

@@ -40,7 +40,7 @@ func (b *batch) add(x pendingAnswer) { b.answers = append(b.answers, x) }
 
 // change applies a handler's changes to the speculative state. The caller has already advanced
 // a.stamp to the stamp of this write.
-func (o *owner) change(a *activation, changes []Change, marked bool) {
+func (a *activation) change(changes []Change, marked bool) {
 	a.batch.writes = true
 	var puts []Change // consecutive puts are applied together, because each merge copies the page list
 	for i, ch := range changes {
@@ -48,10 +48,10 @@ func (o *owner) change(a *activation, changes []Change, marked bool) {
 			puts = changes[i-len(puts) : i+1]
 			continue
 		}
-		o.putPages(a, puts...)
+		a.putPages(puts...)
 		puts = nil
 		if ch.Name != "" {
-			o.removePages(a, ch.Name)
+			a.removePages(ch.Name)
 			continue
 		}
 		var names []string
@@ -60,17 +60,17 @@ func (o *owner) change(a *activation, changes []Change, marked bool) {
 				names = append(names, p.Name)
 			}
 		}
-		o.removePages(a, names...)
+		a.removePages(names...)
 	}
-	o.putPages(a, puts...)
+	a.putPages(puts...)
 	if marked && a.size > 0 && !isActive(a.pages) {
-		o.putPages(a, Change{Name: ActivePage})
+		a.putPages(Change{Name: ActivePage})
 	}
 }
 
 // putPages writes pages to the speculative state. If a name occurs several times, the last put
 // wins.
-func (o *owner) putPages(a *activation, puts ...Change) {
+func (a *activation) putPages(puts ...Change) {
 	if len(puts) == 0 {
 		return
 	}
@@ -85,7 +85,7 @@ func (o *owner) putPages(a *activation, puts ...Change) {
 	a.pages = a.pages.merge(pages, nil)
 }
 
-func (o *owner) removePages(a *activation, names ...string) {
+func (a *activation) removePages(names ...string) {
 	b := &a.batch
 	a.pages = a.pages.merge(nil, names)
 	b.changed = append(b.changed, names...)
@@ -110,13 +110,6 @@ type round struct {
 	followed []string // see Span: metadata of the messages in the batch
 }
 
-const (
-	// repairFirst and maxRepairDelay are the initial and the maximum delay before the state is
-	// resent to a replica that missed a commit.
-	repairFirst    = 500 * ms
-	maxRepairDelay = 8000 * ms
-)
-
 // flush starts a round for the current batch, unless the batch is empty or a round is in flight.
 func (o *owner) flush(a *activation) {
 	if a.state != active || a.round != nil || a.batch.empty() {
@@ -133,9 +126,9 @@ func (o *owner) flush(a *activation) {
 	o.rounds++
 	a.tries = 0
 	a.version = o.cluster.place(a.slot).fence
-	o.newOp(a)
-	o.sendRound(a)
-	o.wake(a, o.resendAfter(a))
+	o.proposer.newOp(a)
+	o.proposer.sendRound(a)
+	o.proposer.wake(a, a.resendAfter())
 }
 
 // listChanges sets r.pages and r.removed for a commit. state is the state after the commit.
@@ -157,74 +150,11 @@ func (r *round) listChanges(state Pages) {
 	}
 }
 
-// sendRound sends the round to the members of both replica sets that have not acknowledged it. It
-// sends to this member at once, and to the others at the end of the Step (see sendRounds).
-func (o *owner) sendRound(a *activation) {
-	if o.cluster.place(a.slot).counts && !a.agrees(o.env.cfg.Self) {
-		o.sendRoundTo(a, o.env.cfg.Self)
-	}
-	o.unsent = append(o.unsent, a.op)
-}
-
-// sendRounds sends the rounds queued during this Step to the other members. By then this member
-// has handled its messages to itself, so its own acknowledgement is already counted, unless it has
-// to wait for the store.
-func (o *owner) sendRounds() {
-	for _, op := range o.unsent {
-		a := o.byOp[op]
-		if a == nil || a.round == nil {
-			continue
-		}
-		p := o.cluster.place(a.slot)
-		for _, id := range union(p.s, p.sn) {
-			if id != o.env.cfg.Self && !a.agrees(id) {
-				o.sendRoundTo(a, id)
-			}
-		}
-	}
-	o.unsent = o.unsent[:0]
-}
-
-func (o *owner) sendRoundTo(a *activation, id string) {
-	if !a.round.commit {
-		o.cluster.send(id, &Confirm{Op: a.op, Key: a.slot.id, Epoch: a.epoch})
-		return
-	}
-	r := a.round
-	o.cluster.send(id, &Accept{
-		Op: a.op, Key: a.slot.id, Stamp: r.stamp, Prev: a.committed,
-		Full: r.full, Pages: r.pages, Removed: r.removed, token: hashed(a.slot.token),
-	})
-}
-
-// sendWhole sends the full state to a replica that cannot apply a delta because it lacks the
-// previous state. The state comes from this member's own copy. op is the operation that the
-// replica failed to apply.
-//
-// A replica that was paused rejects thousands of deltas at once. Only the first rejection triggers
-// a send, because that full state supersedes all deltas sent before it.
-func (o *owner) sendWhole(to string, k Key, op uint64) {
-	s := o.copies.slots.find(k)
-	if s == nil || s.act == nil || s.act.state != active || op < s.act.wholes[to] {
-		return
-	}
-	a := s.act
-	o.begin(a)
-	if a.round != nil && a.round.commit && s.stamp == a.round.stamp || a.round == nil && s.stamp == a.committed {
-		o.cluster.send(to, &Accept{Op: a.op, Key: s.id, Stamp: s.stamp, Full: true, Pages: o.copies.give(s)})
-		if a.wholes == nil {
-			a.wholes = map[string]uint64{}
-		}
-		a.wholes[to] = a.op
-	}
-	o.rest(a)
-}
-
 // roundAnswer handles a replica's answer to the round in flight, or a late answer to the last
 // round.
 func (o *owner) roundAnswer(from string, b *Accepted) {
 	if b.Code == CodeNeedFull {
-		o.sendWhole(from, b.Key, b.Op)
+		o.proposer.sendWhole(from, b.Key, b.Op)
 	}
 	a := o.waitsFor(b.Op)
 	if a == nil || a.state != active {
@@ -244,7 +174,7 @@ func (o *owner) roundAnswer(from string, b *Accepted) {
 		o.agreedSpan(a, from)
 	}
 	if a.round == nil {
-		o.agreed(a, from, b.Code)
+		o.proposer.agreed(a, from, b.Code)
 		return
 	}
 	if known {
@@ -253,9 +183,9 @@ func (o *owner) roundAnswer(from string, b *Accepted) {
 	a.answered(replicaAnswer{from: from, code: b.Code})
 	switch b.Code {
 	case CodeReceiving:
-		o.wake(a, receivingWait)
+		o.proposer.wake(a, receivingWait)
 	case CodeOK:
-		if p := o.cluster.place(a.slot); o.cluster.quorum(p, o.quorumOf(a), a.agrees) {
+		if p := o.cluster.place(a.slot); o.cluster.quorum(p, a.quorumOf(o.env), a.agrees) {
 			o.committed(a)
 		}
 	}
@@ -278,20 +208,11 @@ func (o *owner) outlived(a *activation, from string) {
 // quorumOf returns the function that gives the quorum size of the activation's current operation
 // for a replica set of n members: n for a commit of a type with TypeConfig.All, and otherwise a
 // majority.
-func (o *owner) quorumOf(a *activation) func(n int) int {
-	if a.round != nil && a.round.commit && o.env.configOf(a.slot.id.Type).All {
+func (a *activation) quorumOf(e *env) func(n int) int {
+	if a.round != nil && a.round.commit && e.configOf(a.slot.id.Type).All {
 		return func(n int) int { return n }
 	}
 	return W
-}
-
-// grantLease emits a GrantLease, which lets the runner serve local reads, for a type with
-// TypeConfig.Local. It does so only if everything executed is committed, the replicas have
-// confirmed the epoch recently enough, and the runner's state contains no rejected changes.
-func (o *owner) grantLease(a *activation) {
-	if o.env.configOf(a.slot.id.Type).Local && a.loaded && a.round == nil && a.executing == nil && a.batch.empty() && !a.full && a.sure > o.readLeases.since() {
-		o.env.emit(&GrantLease{a.id, a.committed, a.sure})
-	}
 }
 
 // committed completes a round that has reached a quorum. It answers the round's messages and
@@ -303,17 +224,17 @@ func (o *owner) committed(a *activation) {
 	o.rounds--
 	a.committed, a.sure = r.stamp, r.began
 	o.starts.begun(a)
-	o.grantLease(a)
+	o.readLeases.grant(a)
 	for i := range r.batch.answers {
 		x := &r.batch.answers[i]
 		if x.waits {
-			o.wait(a, x)
+			o.mailboxes.wait(a, x)
 		} else {
 			o.callers.answer(x.held, x.result)
 		}
 	}
 	r.batch = batch{}
-	all := o.caughtUp(a, "", CodeOK)
+	all := o.proposer.caughtUp(a, "", CodeOK)
 	if commit {
 		a.missed = !all
 	} else if a.missed { // this confirmation replaced the last commit, so late answers to it are ignored
@@ -321,52 +242,6 @@ func (o *owner) committed(a *activation) {
 	}
 	o.pump(a)
 	if a.slot.act == a && a.round == nil && a.missed && commit {
-		o.wake(a, repairFirst)
+		o.proposer.wake(a, repairFirst)
 	}
-}
-
-// caughtUp records a replica's answer to the last round, unless from is "". It reports whether all
-// replicas have acknowledged that round, and if so closes the operation.
-func (o *owner) caughtUp(a *activation, from string, code Code) bool {
-	if from != "" {
-		a.answered(replicaAnswer{from: from, code: code})
-	}
-	p := o.cluster.place(a.slot)
-	if len(a.answers) < len(p.s) {
-		return false
-	}
-	for _, id := range union(p.s, p.sn) {
-		if !a.agrees(id) {
-			return false
-		}
-	}
-	o.closeOp(a)
-	return true
-}
-
-// agreed records a late answer to the last round. Once all replicas have acknowledged the round,
-// it clears a.missed, because no repair is needed.
-func (o *owner) agreed(a *activation, from string, code Code) {
-	if o.caughtUp(a, from, code) {
-		a.missed = false
-		o.rest(a)
-	}
-}
-
-// repair sends the last committed state to the replicas that have not confirmed that they hold it.
-func (o *owner) repair(a *activation) {
-	if o.caughtUp(a, "", CodeOK) || a.committed.IsZero() {
-		return
-	}
-	p := o.cluster.place(a.slot)
-	for _, id := range union(p.s, p.sn) {
-		if a.agrees(id) {
-			continue
-		}
-		if m, ok := o.cluster.placement.Member(id); ok && !m.Down {
-			o.sendWhole(id, a.slot.id, a.op)
-		}
-	}
-	o.wake(a, min(repairFirst<<min(a.tries, 6), maxRepairDelay))
-	a.tries++
 }

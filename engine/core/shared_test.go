@@ -159,7 +159,7 @@ func TestChangesInOrder(t *testing.T) {
 		{[]Change{put("b", "1"), {Delete: true}, put("a", "1")}, "a=1 "},
 	} {
 		a, got := &activation{pages: NewPages([]Page{{Name: "old", Data: []byte("0")}}), work: &work{}}, ""
-		New(Config{}, 0, nil).owner.change(a, x.changes, false)
+		a.change(x.changes, false)
 		for p := range a.pages.Each() {
 			got += p.Name + "=" + string(p.Data) + " "
 		}

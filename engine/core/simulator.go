@@ -14,10 +14,10 @@ func (c *Core) Placement() *Placement {
 }
 
 // SharedPartsAreEmpty reports whether two shared placeholders still have their zero value, as they
-// always must: the work of idle activations (owner.nothing) and the live part of packed slots
+// always must: the work of idle activations (env.noWork) and the live part of packed slots
 // (packedLive).
 func (c *Core) SharedPartsAreEmpty() bool {
-	return reflect.ValueOf(c.owner.nothing).IsZero() && reflect.ValueOf(packedLive).IsZero()
+	return reflect.ValueOf(c.env.noWork).IsZero() && reflect.ValueOf(packedLive).IsZero()
 }
 
 // Snapshot returns all copies in token order, including tombstones and copies that hold only a

@@ -107,10 +107,7 @@ func (c *Core) fire(t timer) {
 	case timerRelay:
 		c.router.expireRelay(t.id)
 	case timerAct:
-		if a := c.owner.waitsFor(t.id); a != nil && a.due != 0 && a.due <= c.env.now {
-			a.due = 0
-			c.owner.again(a)
-		}
+		c.owner.again(t.id)
 	case timerIdle:
 		if a := c.owner.renewed(t.id); a != nil {
 			c.owner.idle(a)

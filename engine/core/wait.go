@@ -1,9 +1,6 @@
 package core
 
-import (
-	"fmt"
-	"time"
-)
+import "time"
 
 // maxChangeWait is the maximum time for which a message waits for a state change. The deadline
 // alone is not enough, because the caller may be gone long before it.
@@ -17,28 +14,26 @@ func (r *Request) awaitsChange() bool { return r.Method == WatchMethod || r.Meth
 // Executed.Waits). The replicas have just confirmed that the handler saw the latest state. If
 // another member takes over the key later, the message is not stuck here for long: its wait times
 // out, and its caller sends it again.
-func (o *owner) wait(a *activation, x *pendingAnswer) {
+func (m *mailboxes) wait(a *activation, x *pendingAnswer) {
 	h := x.held
 	// Long polls may use only half of the queue capacity; the other half is reserved for other
 	// messages. But a single message may always wait, whatever its size, if nothing else is
 	// queued. Otherwise its caller would retry forever.
-	maxMessages, maxBytes := (o.env.cfg.Limits.Held+1)/2, max(o.env.cfg.Limits.HeldBytes/2, h.size())
+	maxMessages, maxBytes := (m.env.cfg.Limits.Held+1)/2, max(m.env.cfg.Limits.HeldBytes/2, h.size())
 	switch {
 	case h.id == 0: // already answered, because its deadline passed
 		return
-	case !o.env.total.take(h.size(), maxMessages, maxBytes):
-		o.callers.answer(h, Result{Code: CodeOverloaded, Text: fmt.Sprintf("member %s holds %d messages", o.env.cfg.Self, o.env.total.messages.Load())})
+	case !m.hold(h, maxMessages, maxBytes):
+		m.callers.answer(h, m.full())
 		return
 	}
-	o.held++
-	o.waiting++
-	o.heldBytes += h.size()
+	m.waiting++
 	h.until = min(h.until, h.came.Add(2*maxChangeWait)) // leaves time to run it once more
 	a.waiting = append(a.waiting, h)
 	if x.writes || a.stamp != x.result.Stamp {
-		o.resume(a)
+		m.resume(a)
 	}
-	o.watchDeadline(a, h.waitEnd())
+	m.watchDeadline(a, h.waitEnd())
 }
 
 // waitEnd returns when a long poll times out: after 7/8 of the time until its deadline, and after
@@ -47,27 +42,27 @@ func (o *owner) wait(a *activation, x *pendingAnswer) {
 func (h *held) waitEnd() Time { return min(h.until-(h.until-h.came)/8, h.came.Add(maxChangeWait)) }
 
 // resume moves the messages that wait for a change back to the mailbox, so that they run again.
-func (o *owner) resume(a *activation) {
+func (m *mailboxes) resume(a *activation) {
 	if len(a.waiting) > 0 {
-		o.waiting -= len(a.waiting)
+		m.waiting -= len(a.waiting)
 		a.mailbox = append(a.mailbox, a.waiting...)
 		a.waiting = nil
 	}
 }
 
 // expireWaiting gives an empty answer to the messages whose wait for a change has timed out.
-func (o *owner) expireWaiting(a *activation) {
+func (m *mailboxes) expireWaiting(a *activation) {
 	keep := a.waiting[:0]
 	for _, h := range a.waiting {
-		if h.waitEnd() > o.env.now {
+		if h.waitEnd() > m.env.now {
 			keep = append(keep, h)
 			continue
 		}
-		o.unhold(h)
-		o.waiting--
-		o.callers.answer(h, Result{Stamp: a.stamp})
+		m.unhold(h)
+		m.waiting--
+		m.callers.answer(h, Result{Stamp: a.stamp})
 	}
 	clear(a.waiting[len(keep):])
 	a.waiting = keep
-	o.rest(a)
+	a.rest(m.env)
 }

@@ -9,7 +9,7 @@ type work struct {
 	mailbox   []*held
 	first     [1]*held // initial backing array of mailbox, which saves an allocation
 	watched   Time     // when expireHeld next checks the deadlines; 0: not scheduled
-	waiting   []*held  // messages that wait for a state change, see owner.wait
+	waiting   []*held  // messages that wait for a state change, see mailboxes.wait
 	executing *held
 	execute   *Execute // the Execute emitted for that message
 	batch     batch    // executed, not sent
@@ -26,8 +26,8 @@ type work struct {
 
 // begin allocates a.work if the activation is idle. It must be called before any field of work is
 // modified.
-func (o *owner) begin(a *activation) {
-	if a.work != &o.nothing {
+func (a *activation) begin(e *env) {
+	if a.work != &e.noWork {
 		return
 	}
 	a.work = new(work)
@@ -37,11 +37,11 @@ func (o *owner) begin(a *activation) {
 
 // rest releases a.work if the activation is idle. Only the actor's state remains, which all
 // replicas have by then.
-func (o *owner) rest(a *activation) {
+func (a *activation) rest(e *env) {
 	w := a.work
-	if w == &o.nothing || a.state != active || a.full || len(w.mailbox)+len(w.waiting) > 0 || w.executing != nil || !w.batch.empty() ||
+	if w == &e.noWork || a.state != active || a.full || len(w.mailbox)+len(w.waiting) > 0 || w.executing != nil || !w.batch.empty() ||
 		w.round != nil || w.op != 0 || w.ending != "" || len(w.releasers) > 0 {
 		return
 	}
-	a.work = &o.nothing
+	a.work = &e.noWork
 }

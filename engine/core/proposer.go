@@ -1,0 +1,227 @@
+package core
+
+// proposer is the Paxos proposer role. It sends the requests of activations to other members
+// (Release, Prepare, Accept and Confirm), numbers them, and schedules their resends. The owner
+// decides what follows from the answers.
+type proposer struct {
+	env     *env
+	cluster *cluster
+	copies  *copies
+
+	byOp   map[uint64]*activation // by the number of the operation that they wait for
+	unsent []uint64               // operations whose rounds this step has to send, see sendRounds
+}
+
+func newProposer(e *env, view *cluster, store *copies) *proposer {
+	return &proposer{env: e, cluster: view, copies: store, byOp: map[uint64]*activation{}}
+}
+
+const (
+	// releaseAgain is the interval for resending Release. A message may be lost while connections
+	// are being established.
+	releaseAgain = 50 * ms
+	// resendFirst and maxResendDelay bound the pause before an operation is sent again to the members
+	// that have not answered.
+	resendFirst    = 100 * ms
+	maxResendDelay = 800 * ms
+	// repairFirst and maxRepairDelay are the initial and the maximum delay before the state is
+	// resent to a replica that missed a commit.
+	repairFirst    = 500 * ms
+	maxRepairDelay = 8000 * ms
+)
+
+// newOp begins a new operation of an activation, in place of the one that it may have.
+func (pr *proposer) newOp(a *activation) {
+	clear(a.answers)
+	a.answers = a.answers[:0]
+	pr.renumber(a)
+}
+
+// closeOp stops waiting for answers to the activation's operation.
+func (pr *proposer) closeOp(a *activation) {
+	delete(pr.byOp, a.op)
+	a.op = 0
+}
+
+// renumber gives the activation's operation a new number. Late answers name the old number and are
+// ignored.
+func (pr *proposer) renumber(a *activation) {
+	pr.closeOp(a)
+	a.op = pr.env.nextOp()
+	pr.byOp[a.op] = a
+	a.due = 0
+}
+
+// wake schedules a call of owner.again for the activation's operation after d, unless an earlier one is
+// already scheduled. So several answers that ask for a retry cause only one resend.
+func (pr *proposer) wake(a *activation, d Time) {
+	if a.due != 0 && a.due <= pr.env.now+d {
+		return
+	}
+	a.due = pr.env.now + d
+	pr.env.timers.set(a.due, timer{kind: timerAct, id: a.op})
+}
+
+func (pr *proposer) askRelease(a *activation) {
+	pr.cluster.send(a.former, &Release{Op: a.op, Key: a.slot.id, Revision: pr.cluster.placement.Revision})
+	pr.wake(a, releaseAgain)
+}
+
+// startPrepare asks the replicas for a promise under a new epoch.
+func (pr *proposer) startPrepare(a *activation) {
+	p := pr.cluster.place(a.slot)
+	a.state = preparing
+	a.version = p.fence
+	a.epoch = Epoch{Version: pr.cluster.placement.Version, Number: pr.env.nextNumber(), Member: pr.env.cfg.Self}
+	a.sure = pr.env.now
+	if a.since == 0 || a.have != a.slot.stamp { // a promise alone also updates slot.changed
+		a.since = a.slot.changed
+	}
+	a.have = a.slot.stamp
+	pr.newOp(a)
+	pr.sendPrepare(a, nil)
+	pr.wake(a, a.resendAfter())
+}
+
+func (pr *proposer) sendPrepare(a *activation, only func(*replicaAnswer) bool) {
+	p := pr.cluster.place(a.slot)
+	for _, id := range union(p.s, p.sn) {
+		if x := a.answer(id); x == nil || only != nil && only(x) {
+			pr.cluster.send(id, &Prepare{Op: a.op, Key: a.slot.id, Epoch: a.epoch, Have: a.have})
+		}
+	}
+}
+
+// pause abandons the current Prepare, and schedules one with a new epoch after d, with jitter.
+func (pr *proposer) pause(a *activation, d Time) {
+	pr.renumber(a)
+	a.state = preparing
+	a.epoch = Epoch{}
+	pr.wake(a, d/2+Time(mix(a.op)%uint64(d)))
+}
+
+// sendRound sends the round to the members of both replica sets that have not acknowledged it. It
+// sends to this member at once, and to the others at the end of the Step (see sendRounds).
+func (pr *proposer) sendRound(a *activation) {
+	if pr.cluster.place(a.slot).counts && !a.agrees(pr.env.cfg.Self) {
+		pr.sendRoundTo(a, pr.env.cfg.Self)
+	}
+	pr.unsent = append(pr.unsent, a.op)
+}
+
+// sendRounds sends the rounds queued during this Step to the other members. By then this member
+// has handled its messages to itself, so its own acknowledgement is already counted, unless it has
+// to wait for the store.
+func (pr *proposer) sendRounds() {
+	for _, op := range pr.unsent {
+		a := pr.byOp[op]
+		if a == nil || a.round == nil {
+			continue
+		}
+		p := pr.cluster.place(a.slot)
+		for _, id := range union(p.s, p.sn) {
+			if id != pr.env.cfg.Self && !a.agrees(id) {
+				pr.sendRoundTo(a, id)
+			}
+		}
+	}
+	pr.unsent = pr.unsent[:0]
+}
+
+func (pr *proposer) sendRoundTo(a *activation, id string) {
+	if !a.round.commit {
+		pr.cluster.send(id, &Confirm{Op: a.op, Key: a.slot.id, Epoch: a.epoch})
+		return
+	}
+	r := a.round
+	pr.cluster.send(id, &Accept{
+		Op: a.op, Key: a.slot.id, Stamp: r.stamp, Prev: a.committed,
+		Full: r.full, Pages: r.pages, Removed: r.removed, token: hashed(a.slot.token),
+	})
+}
+
+// sendWhole sends the full state to a replica that cannot apply a delta because it lacks the
+// previous state. The state comes from this member's own copy. op is the operation that the
+// replica failed to apply.
+//
+// A replica that was paused rejects thousands of deltas at once. Only the first rejection triggers
+// a send, because that full state supersedes all deltas sent before it.
+func (pr *proposer) sendWhole(to string, k Key, op uint64) {
+	s := pr.copies.slots.find(k)
+	if s == nil || s.act == nil || s.act.state != active || op < s.act.wholes[to] {
+		return
+	}
+	a := s.act
+	a.begin(pr.env)
+	if a.round != nil && a.round.commit && s.stamp == a.round.stamp || a.round == nil && s.stamp == a.committed {
+		pr.cluster.send(to, &Accept{Op: a.op, Key: s.id, Stamp: s.stamp, Full: true, Pages: pr.copies.give(s)})
+		if a.wholes == nil {
+			a.wholes = map[string]uint64{}
+		}
+		a.wholes[to] = a.op
+	}
+	a.rest(pr.env)
+}
+
+// caughtUp records a replica's answer to the last round, unless from is "". It reports whether all
+// replicas have acknowledged that round, and if so closes the operation.
+func (pr *proposer) caughtUp(a *activation, from string, code Code) bool {
+	if from != "" {
+		a.answered(replicaAnswer{from: from, code: code})
+	}
+	p := pr.cluster.place(a.slot)
+	if len(a.answers) < len(p.s) {
+		return false
+	}
+	for _, id := range union(p.s, p.sn) {
+		if !a.agrees(id) {
+			return false
+		}
+	}
+	pr.closeOp(a)
+	return true
+}
+
+// agreed records a late answer to the last round. Once all replicas have acknowledged the round,
+// it clears a.missed, because no repair is needed.
+func (pr *proposer) agreed(a *activation, from string, code Code) {
+	if pr.caughtUp(a, from, code) {
+		a.missed = false
+		a.rest(pr.env)
+	}
+}
+
+// repair sends the last committed state to the replicas that have not confirmed that they hold it.
+func (pr *proposer) repair(a *activation) {
+	if pr.caughtUp(a, "", CodeOK) || a.committed.IsZero() {
+		return
+	}
+	p := pr.cluster.place(a.slot)
+	for _, id := range union(p.s, p.sn) {
+		if a.agrees(id) {
+			continue
+		}
+		if m, ok := pr.cluster.placement.Member(id); ok && !m.Down {
+			pr.sendWhole(id, a.slot.id, a.op)
+		}
+	}
+	pr.wake(a, min(repairFirst<<min(a.tries, 6), maxRepairDelay))
+	a.tries++
+}
+
+// reviewRound resends the operation in flight under a new number if the key's quorums have
+// changed. Answers given under different quorum configurations must not be counted together.
+func (pr *proposer) reviewRound(a *activation, p *placed) {
+	if a.version == p.fence || a.round == nil && a.op == 0 {
+		return
+	}
+	a.version = p.fence
+	if a.round == nil {
+		pr.newOp(a)
+		pr.wake(a, repairFirst)
+		return
+	}
+	pr.newOp(a)
+	pr.sendRound(a)
+	pr.wake(a, a.resendAfter())
+}
