@@ -9,17 +9,18 @@ import (
 
 // believe gives one member, or all of them, a temporary reachability report (a "belief"), as the
 // failure detector would. The report may be true or random.
-func (s *Sim) believe() {
+func (in injector) believe() {
+	s := in.s
 	s.fault("belief")
 	truth, all := s.chance(0.5), s.chance(0.4)
 	one := s.anyHost()
-	said := s.belief(truth)
+	said := in.belief(truth)
 	for _, h := range s.hosts {
 		if h != one && !all {
 			continue
 		}
 		if all && s.chance(0.3) { // the members do not always agree
-			said = s.belief(truth)
+			said = in.belief(truth)
 		}
 		r := said
 		s.after(s.between(0, 100*time.Millisecond), func() { h.learns(r) })
@@ -28,7 +29,8 @@ func (s *Sim) believe() {
 
 // belief generates a reachability report. With truth, it lists the links that are really broken.
 // Otherwise it lists random ones.
-func (s *Sim) belief(truth bool) (r core.Reach) {
+func (in injector) belief(truth bool) (r core.Reach) {
+	s := in.s
 	for i, a := range s.hosts {
 		for _, b := range s.hosts[:i] {
 			apart := s.net.isCut(link{a.id, b.id}) || s.net.isCut(link{b.id, a.id}) || !a.up() || !b.up()

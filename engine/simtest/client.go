@@ -293,7 +293,7 @@ func (s *Sim) over(o *op, r core.Result) {
 		s.reach("too-large")
 	}
 	s.checks.answered(o, r)
-	if o.final && r.Code != core.CodeOK && !s.lonely(o.key) {
+	if o.final && r.Code != core.CodeOK && !s.checks.lonely(o.key) {
 		s.fail("last read of %s: %s %s", o.key, r.Code, r.Text)
 	}
 	if o.client != nil {

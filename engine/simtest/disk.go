@@ -274,7 +274,7 @@ func (h *host) torn(d time.Duration) {
 	if s := h.s; !s.calm && s.chance(s.o.Disk.Torn*float64(min(n, 8))) {
 		h.later(s.between(0, d), func() {
 			if !s.calm {
-				s.crashFor(h, false, s.backAfter)
+				s.inject.crashFor(h, false, s.inject.backAfter)
 			}
 		})
 	}

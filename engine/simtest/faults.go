@@ -45,8 +45,12 @@ func (s *Sim) every(mean time.Duration, do func()) {
 
 func (s *Sim) anyHost() *host { return s.hosts[s.rand.IntN(len(s.hosts))] }
 
-// faults schedules the faults of the first phase.
-func (s *Sim) faults() {
+// injector injects the faults of a run into its members, its network and its Raft log.
+type injector struct{ s *Sim }
+
+// schedule schedules the faults of the first phase.
+func (in injector) schedule() {
+	s := in.s
 	o := &s.o
 	stalls := o.Disk.Stalls
 	if !o.Cluster.Durable { // there is no disk
@@ -54,30 +58,30 @@ func (s *Sim) faults() {
 	}
 	s.every(o.Faults.Changes, s.log.submit)
 	s.every(o.Faults.Crashes, func() {
-		s.crash(s.anyHost())
+		in.crash(s.anyHost())
 		if s.chance(o.Faults.Twins) {
 			s.fault("twin")
-			s.crash(s.anyHost())
+			in.crash(s.anyHost())
 		}
 	})
-	s.every(o.Faults.Pauses, func() { s.pause(s.anyHost()) })
+	s.every(o.Faults.Pauses, func() { in.pause(s.anyHost()) })
 	s.every(o.Faults.WrongMarks, func() {
 		h := s.anyHost()
 		s.fault("mark")
 		s.log.mark(h, true)
 		s.after(s.between(10*time.Millisecond, 2*time.Second), func() { s.log.mark(h, false) })
 	})
-	s.every(o.Faults.Beliefs, s.believe)
-	s.every(o.Net.Cuts, func() { s.breakLink(s.net.cut, "cut", 3*time.Second) })
-	s.every(o.Net.Clogs, func() { s.breakLink(s.net.clog, "clog", 4*time.Second) })
-	s.every(o.Net.Isolations, func() { s.isolate(s.anyHost()) })
-	s.every(o.Net.Exiles, s.exile)
+	s.every(o.Faults.Beliefs, in.believe)
+	s.every(o.Net.Cuts, func() { in.breakLink(s.net.cut, "cut", 3*time.Second) })
+	s.every(o.Net.Clogs, func() { in.breakLink(s.net.clog, "clog", 4*time.Second) })
+	s.every(o.Net.Isolations, func() { in.isolate(s.anyHost()) })
+	s.every(o.Net.Exiles, in.exile)
 	s.every(o.Log.Outages, func() {
 		s.fault("outage")
 		s.log.dead = s.now.Add(s.between(50*time.Millisecond, 3*time.Second))
 		s.trace.add(s.now, "the log has no leader until %s", at(s.log.dead))
 	})
-	s.every(o.Log.Behind, func() { s.leaveBehind(s.anyHost()) })
+	s.every(o.Log.Behind, func() { in.leaveBehind(s.anyHost()) })
 	s.every(stalls, func() {
 		h := s.anyHost()
 		s.fault("stall")
@@ -88,7 +92,8 @@ func (s *Sim) faults() {
 
 // leaveBehind makes a member fall behind on placements. For a while, it receives nothing from Raft
 // and nothing from about half of its peers. Its own messages are still delivered.
-func (s *Sim) leaveBehind(h *host) {
+func (in injector) leaveBehind(h *host) {
+	s := in.s
 	s.fault("behind")
 	h.deaf = s.now.Add(s.between(50*time.Millisecond, 3*time.Second))
 	s.trace.add(s.now, "%s is left behind until %s", h.id, at(h.deaf))
@@ -102,7 +107,8 @@ func (s *Sim) leaveBehind(h *host) {
 // blind cuts a member off from all placement updates for d, both from Raft and from peers. It
 // still receives other messages, but its links to some peers are cut. The member keeps working
 // under its old placement, while the others may have moved on without it.
-func (s *Sim) blind(h *host, d time.Duration) {
+func (in injector) blind(h *host, d time.Duration) {
+	s := in.s
 	s.fault("blind")
 	h.blind = s.now.Add(d)
 	h.deaf = max(h.deaf, h.blind)
@@ -117,7 +123,8 @@ func (s *Sim) blind(h *host, d time.Duration) {
 // bloc partitions the given members from the others and from all placement updates. They keep
 // working among themselves under their old placement. They are soon marked down, and the others
 // continue without them.
-func (s *Sim) bloc(ids []string) {
+func (in injector) bloc(ids []string) {
+	s := in.s
 	if len(ids) == 0 {
 		return
 	}
@@ -140,7 +147,8 @@ func (s *Sim) bloc(ids []string) {
 }
 
 // breakLink cuts or clogs one direction between two members.
-func (s *Sim) breakLink(links map[link]core.Time, what string, maximum time.Duration) {
+func (in injector) breakLink(links map[link]core.Time, what string, maximum time.Duration) {
+	s := in.s
 	l := link{s.anyHost().id, s.anyHost().id}
 	if l.from == l.to {
 		return
@@ -152,16 +160,18 @@ func (s *Sim) breakLink(links map[link]core.Time, what string, maximum time.Dura
 
 // isolate cuts all links of a member: those to it, those from it, or both. Some of its peers get a
 // PeerLost.
-func (s *Sim) isolate(h *host) {
+func (in injector) isolate(h *host) {
+	s := in.s
 	s.fault("isolation")
 	until := s.now.Add(s.between(50*time.Millisecond, 4*time.Second))
-	s.cutOff(h, until, s.rand.IntN(3))
+	in.cutOff(h, until, s.rand.IntN(3))
 	if s.chance(0.5) {
-		s.missed(h, until)
+		in.missed(h, until)
 	}
 }
 
-func (s *Sim) cutOff(h *host, until core.Time, way int) {
+func (in injector) cutOff(h *host, until core.Time, way int) {
+	s := in.s
 	s.trace.add(s.now, "%s is isolated until %s, way %d", h.id, at(until), way)
 	for _, o := range s.hosts {
 		if o == h {
@@ -184,14 +194,16 @@ func (s *Sim) cutOff(h *host, until core.Time, way int) {
 
 // missed marks an unresponsive member down after a short delay, and marks it up again shortly
 // after until.
-func (s *Sim) missed(h *host, until core.Time) {
+func (in injector) missed(h *host, until core.Time) {
+	s := in.s
 	s.after(s.between(0, time.Second), func() { s.log.mark(h, true) })
 	s.after(timeLeft(s.now, until)+s.between(0, time.Second), func() { s.log.mark(h, false) })
 }
 
 // exile partitions a member that serves local reads from its peers and from Raft, for longer than
 // its read leases last. The member is marked down meanwhile.
-func (s *Sim) exile() {
+func (in injector) exile() {
+	s := in.s
 	h := s.anyHost()
 	v := s.log.newest()
 	if !h.up() || len(h.shown) == 0 || v.Stage != core.Stable || slices.ContainsFunc(v.Members, func(m core.MemberInfo) bool { return m.Down }) {
@@ -200,13 +212,14 @@ func (s *Sim) exile() {
 	s.fault("exile")
 	until := s.now.Add(s.between(core.LocalFor+time.Second, 3*core.LocalFor))
 	h.blind, h.deaf, h.exile = until, until, until
-	s.cutOff(h, until, 2)
-	s.missed(h, until)
+	in.cutOff(h, until, 2)
+	in.missed(h, until)
 }
 
 // pause suspends a process for a while, like SIGSTOP. When it resumes, it gets all ticks and
 // messages of that period at once.
-func (s *Sim) pause(h *host) {
+func (in injector) pause(h *host) {
+	s := in.s
 	if !h.up() || s.now < h.awake {
 		return
 	}
@@ -214,13 +227,14 @@ func (s *Sim) pause(h *host) {
 	h.awake = s.now.Add(s.between(50*time.Millisecond, 4*time.Second))
 	s.trace.add(s.now, "%s pauses until %s", h.id, at(h.awake))
 	if s.chance(0.5) {
-		s.missed(h, h.awake)
+		in.missed(h, h.awake)
 	}
 }
 
 // crash crashes a member and restarts it later. The member may lose its data only if the protocol
 // tolerates that for all keys. Loss runs ignore this limit.
-func (s *Sim) crash(h *host) {
+func (in injector) crash(h *host) {
+	s := in.s
 	if !h.up() {
 		return
 	}
@@ -229,15 +243,16 @@ func (s *Sim) crash(h *host) {
 		return
 	}
 	if s.chance(s.o.Faults.Farewells) {
-		s.farewell(h, wipe)
+		in.farewell(h, wipe)
 		return
 	}
-	s.crashFor(h, wipe, s.backAfter)
+	in.crashFor(h, wipe, in.backAfter)
 }
 
 // farewell stops a member gracefully, so that it can hand its keys over first. The Stopped phase
 // may reach the Raft log late or never.
-func (s *Sim) farewell(h *host, wipe bool) {
+func (in injector) farewell(h *host, wipe bool) {
+	s := in.s
 	s.reach("farewell")
 	s.log.phase(h, membership.Stopping)
 	h.later(s.between(0, 500*time.Millisecond), func() {
@@ -245,13 +260,14 @@ func (s *Sim) farewell(h *host, wipe bool) {
 			s.log.phase(h, membership.Stopped)
 		}
 		h.later(s.between(0, 30*time.Millisecond), func() {
-			s.crashFor(h, wipe && !s.calm && (s.o.Faults.Loss || s.log.tolerates(h)), s.backAfter)
+			in.crashFor(h, wipe && !s.calm && (s.o.Faults.Loss || s.log.tolerates(h)), in.backAfter)
 		})
 	})
 }
 
 // backAfter returns a random downtime for a crashed member.
-func (s *Sim) backAfter() time.Duration {
+func (in injector) backAfter() time.Duration {
+	s := in.s
 	if s.chance(0.3) {
 		return s.between(time.Millisecond, 150*time.Millisecond)
 	}
@@ -260,7 +276,8 @@ func (s *Sim) backAfter() time.Duration {
 
 // crashFor crashes a member and restarts it after the time that back returns. With wipe, its disk
 // is lost. Meanwhile, peers may notice the crash, and the member may be marked down.
-func (s *Sim) crashFor(h *host, wipe bool, back func() time.Duration) {
+func (in injector) crashFor(h *host, wipe bool, back func() time.Duration) {
+	s := in.s
 	s.fault("crash")
 	if wipe {
 		s.fault("wipe")
@@ -268,7 +285,7 @@ func (s *Sim) crashFor(h *host, wipe bool, back func() time.Duration) {
 	known := s.log.knows(h)
 	h.crash(wipe)
 	if !wipe {
-		s.spoil(h, known)
+		in.spoil(h, known)
 	}
 	s.after(s.between(0, 500*time.Millisecond), func() {
 		if !h.up() {
@@ -291,7 +308,8 @@ func (s *Sim) crashFor(h *host, wipe bool, back func() time.Duration) {
 // protocol tolerates the loss. known reports whether the Raft log had recorded the crashed
 // process. A backup is restored only in that case, because the rollback could not be detected
 // otherwise.
-func (s *Sim) spoil(h *host, known bool) {
+func (in injector) spoil(h *host, known bool) {
+	s := in.s
 	flip, older := s.chance(s.o.Disk.Flips), known && len(h.older) > 0 && s.chance(s.o.Disk.Older)
 	switch {
 	case !flip && !older || !s.o.Faults.Loss && !s.log.tolerates(h):
@@ -306,7 +324,8 @@ func (s *Sim) spoil(h *host, known bool) {
 // owner, when these two may be the only members that know of the operation. The owner is cut off
 // from all other members for a while. Meanwhile the replica loses its data, the owner crashes, or
 // the owner is marked down.
-func (s *Sim) ambush(h *host, m core.Message) {
+func (in injector) ambush(h *host, m core.Message) {
+	s := in.s
 	code := core.CodeRefused
 	switch b := m.Body.(type) {
 	case *core.Promise:
@@ -330,7 +349,7 @@ func (s *Sim) ambush(h *host, m core.Message) {
 	soon := func() time.Duration { return s.between(time.Millisecond, 50*time.Millisecond) }
 	wipe := func() {
 		if !s.calm && h.up() && s.log.tolerates(h) {
-			s.crashFor(h, true, soon)
+			in.crashFor(h, true, soon)
 		}
 	}
 	switch kind {
@@ -345,7 +364,7 @@ func (s *Sim) ambush(h *host, m core.Message) {
 		losesData := !s.o.Cluster.Durable || s.chance(s.o.Faults.Wipes)
 		owner.later(soon(), func() {
 			if !s.calm && (!losesData || s.log.tolerates(owner)) {
-				s.crashFor(owner, losesData, soon)
+				in.crashFor(owner, losesData, soon)
 			}
 		})
 	// Another member takes over the key. Either the owner learns of that, or it does not and a
@@ -367,12 +386,13 @@ func (s *Sim) ambush(h *host, m core.Message) {
 }
 
 // sharp may crash a member within 2 ms after it has sent a reply on which the receiver relies.
-func (s *Sim) sharp(h *host, b core.Body) {
+func (in injector) sharp(h *host, b core.Body) {
+	s := in.s
 	switch b.(type) {
 	case *core.Promise, *core.Accepted, *core.Confirmed, *core.Pulled, *core.Offered:
 		if !s.calm && s.chance(s.o.Faults.Sharp) {
 			s.fault("sharp")
-			h.later(s.between(0, 2*time.Millisecond), func() { s.crash(h) })
+			h.later(s.between(0, 2*time.Millisecond), func() { in.crash(h) })
 		}
 	}
 }
@@ -384,7 +404,7 @@ func (s *Sim) heal() {
 	s.trace.add(s.now, "all faults end")
 	s.net.heal()
 	if s.o.Faults.Dead {
-		s.killPermanently()
+		s.inject.killPermanently()
 	}
 	s.resetReachability()
 	for _, h := range s.hosts {
@@ -402,7 +422,8 @@ func (s *Sim) heal() {
 
 // killPermanently kills one member permanently and destroys its disk, if there is one that all keys can
 // spare.
-func (s *Sim) killPermanently() {
+func (in injector) killPermanently() {
+	s := in.s
 	first := s.rand.IntN(len(s.hosts))
 	for i := range s.hosts {
 		if h := s.hosts[(first+i)%len(s.hosts)]; s.dead == nil && h.inc != 0 && s.log.dispensable(h) {

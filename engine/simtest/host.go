@@ -360,8 +360,8 @@ func (h *host) do(e core.Effect) {
 	}
 	switch e := e.(type) {
 	case *core.Send:
-		s.sharp(h, e.Msg.Body)
-		s.ambush(h, e.Msg)
+		s.inject.sharp(h, e.Msg.Body)
+		s.inject.ambush(h, e.Msg)
 		if e.Msg.To == h.id {
 			h.later(0, func() { h.step(&core.Recv{Msg: e.Msg}) })
 			return

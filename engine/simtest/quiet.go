@@ -47,14 +47,15 @@ func (s *Sim) unquiet() string {
 		return fmt.Sprintf("keys with one replica have not moved: %s", p)
 	}
 	for _, h := range s.hosts {
-		if why := s.restless(h); why != "" {
+		if why := h.restless(); why != "" {
 			return why
 		}
 	}
-	return s.unequal()
+	return s.checks.unequal()
 }
 
-func (s *Sim) restless(h *host) string {
+func (h *host) restless() string {
+	s := h.s
 	if h == s.dead {
 		return ""
 	}
@@ -84,14 +85,15 @@ func (s *Sim) restless(h *host) string {
 // unequal describes a key whose copies differ within its replica set, are missing there, or exist
 // outside it. It returns "" if there is none. Tombstones are not compared: a member that missed a
 // purge may keep one until the key is used again.
-func (s *Sim) unequal() string {
+func (c *checks) unequal() string {
+	s := c.s
 	want := map[core.Key]core.StoredCopy{}
 	for _, h := range s.hosts {
 		if h == s.dead {
 			continue
 		}
 		for _, r := range h.snapshot() {
-			if s.lonely(r.Key) {
+			if c.lonely(r.Key) {
 				continue
 			}
 			if !slices.Contains(s.log.set(r.Key), h.id) {
@@ -106,12 +108,12 @@ func (s *Sim) unequal() string {
 			want[r.Key] = r
 		}
 	}
-	for _, k := range s.checks.all() {
+	for _, k := range c.all() {
 		r, ok := want[k.key]
-		if why := s.missing(k.key, r, ok); why != "" {
+		if why := c.missing(k.key, r, ok); why != "" {
 			return why
 		}
-		if !ok && !s.o.Faults.Loss && !s.lonely(k.key) && !k.newest.IsZero() && !s.checks.deleted(k.key, k.newest) {
+		if !ok && !s.o.Faults.Loss && !c.lonely(k.key) && !k.newest.IsZero() && !c.deleted(k.key, k.newest) {
 			return fmt.Sprintf("nobody holds %s, of which %s was answered", k.key, k.newest)
 		}
 	}
@@ -119,12 +121,13 @@ func (s *Sim) unequal() string {
 }
 
 // lonely reports whether the dead member is the only replica of a key.
-func (s *Sim) lonely(k core.Key) bool {
-	set := s.log.set(k)
-	return len(set) == 1 && s.host(set[0]) == s.dead
+func (c *checks) lonely(k core.Key) bool {
+	set := c.s.log.set(k)
+	return len(set) == 1 && c.s.host(set[0]) == c.s.dead
 }
 
-func (s *Sim) missing(k core.Key, r core.StoredCopy, ok bool) string {
+func (c *checks) missing(k core.Key, r core.StoredCopy, ok bool) string {
+	s := c.s
 	if !ok {
 		return ""
 	}

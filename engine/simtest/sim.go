@@ -12,8 +12,8 @@ import (
 	"chainmail/engine/kinds"
 )
 
-// Sim is one simulation run. Most of its methods inject faults or check invariants. They are on
-// Sim because they need access to the whole cluster.
+// Sim is one simulation run. It has the virtual clock, the source of randomness, and the parts of
+// the simulated cluster. Each part points back to the Sim, because it needs the whole cluster.
 type Sim struct {
 	o      Options
 	rand   *rand.Rand
@@ -30,6 +30,7 @@ type Sim struct {
 	watchers []*watcher
 	feeds    feeds
 	checks   checks
+	inject   injector
 	calls    map[callID]*op
 	series   kinds.ClientSession // generates idempotency keys for calls that bring none
 	made     uint32              // number of calls so far; the last op.id
@@ -104,7 +105,11 @@ func (s *Sim) fail(format string, args ...any) {
 
 // New prepares a run.
 func New(o Options) *Sim {
-	s := &Sim{o: o, rand: rand.New(rand.NewPCG(o.Seed, 1+o.Roll)), trace: newTrace(), calls: map[callID]*op{}, left: map[uint32]bool{}, Faults: map[string]int{}, Reach: map[string]int{}}
+	s := &Sim{
+		o: o, rand: rand.New(rand.NewPCG(o.Seed, 1+o.Roll)), trace: newTrace(),
+		calls: map[callID]*op{}, left: map[uint32]bool{}, Faults: map[string]int{}, Reach: map[string]int{},
+	}
+	s.inject = injector{s}
 	sessions := uint64(0)
 	s.series.Draw = func() (b [16]byte) { sessions++; binary.BigEndian.PutUint64(b[:], sessions<<16); return b }
 	s.net.init(s)
@@ -151,7 +156,7 @@ func (s *Sim) Run() (err error) {
 	}
 	s.watch()
 	s.follow()
-	s.faults()
+	s.inject.schedule()
 	s.until(core.Time(0).Add(s.o.Length), func() bool { return false })
 	s.heal()
 	s.awaitQuiet("everything healed")

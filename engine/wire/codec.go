@@ -233,7 +233,7 @@ func (c *coder) ask(b *core.Ask) {
 	if b.Generated {
 		c.uv(&b.AckedSeq)
 	}
-	c.path(&b.Path)
+	c.keys(&b.Path)
 	c.flag(&b.ReadLocal)
 	c.str(&b.Metadata, core.MaxMetadataBytes)
 	c.flag(&b.Pass)
@@ -270,7 +270,7 @@ func (c *coder) bulk(b core.Body) {
 		c.u64(&b.Since)
 		c.u64(&b.Run)
 		c.flag(&b.Bring)
-		c.sums(&b.Sums)
+		list(c, &b.Sums, 1, unlimited, c.uv) // varints, because the digest of an empty range is 0
 		c.flag(&b.One)
 		if b.One {
 			c.key(&b.Key)
@@ -305,28 +305,18 @@ func (c *coder) bulk(b core.Body) {
 		c.entries(&b.Entries)
 	case *core.Offered:
 		c.u64(&b.Seq)
-		n := c.size(len(b.Answers), 10)
-		if c.dec && n > 0 {
-			b.Answers = make([]core.OfferAnswer, n)
-		}
-		for i := 0; i < n && c.err == nil; i++ {
-			a := &b.Answers[i]
+		list(c, &b.Answers, 10, unlimited, func(a *core.OfferAnswer) {
 			c.key(&a.Key)
 			c.stamp(&a.Offer)
 			c.code(&a.Code)
 			c.stamp(&a.Stamp)
-		}
+		})
 	}
 }
 
 func (c *coder) mode(m *core.PullMode) {
-	x := uint8(*m)
-	c.u8(&x)
-	if x < uint8(core.PullCopy) || x > uint8(core.PullRefill) {
+	if c.u8((*uint8)(m)); *m < core.PullCopy || *m > core.PullRefill {
 		c.fail(ErrCorrupt)
-	}
-	if c.dec {
-		*m = core.PullMode(x)
 	}
 }
 
@@ -350,7 +340,7 @@ func (c *coder) placement(v *core.Placement) {
 	c.set(&v.Base)
 	c.set(&v.Next)
 	c.set(&v.Target)
-	shortList(c, &v.Members, 30, func(m *core.MemberInfo) {
+	list(c, &v.Members, 30, maxSet, func(m *core.MemberInfo) {
 		c.word(&m.ID)
 		c.u64(&m.Incarnation)
 		c.u64(&m.Start)
@@ -383,7 +373,7 @@ func (c *coder) placement(v *core.Placement) {
 }
 
 func (c *coder) watched(ws *[]core.Watched) {
-	shortList(c, ws, 10, func(w *core.Watched) {
+	list(c, ws, 10, maxSet, func(w *core.Watched) {
 		c.u64(&w.ID)
 		c.str(&w.Type, maxName)
 		c.str(&w.Prefix, maxName)
@@ -391,38 +381,22 @@ func (c *coder) watched(ws *[]core.Watched) {
 }
 
 func (c *coder) set(ms *[]ring.Member) {
-	shortList(c, ms, 3, func(m *ring.Member) {
+	list(c, ms, 3, maxSet, func(m *ring.Member) {
 		c.word(&m.ID)
 		c.word(&m.Zone)
 		c.num(&m.Weight, maxCount)
 	})
 }
 
-// shortList encodes or decodes a list of at most maxSet items. minBytes is the minimum encoded
-// size of an item.
-func shortList[T any](c *coder, items *[]T, minBytes int, item func(*T)) {
-	n := c.size(len(*items), minBytes)
-	if n > maxSet {
-		c.fail(ErrCorrupt)
-		return
-	}
-	if c.dec && n > 0 {
-		*items = make([]T, n)
-	}
-	for i := 0; i < n && c.err == nil; i++ {
-		item(&(*items)[i])
-	}
-}
-
 func (c *coder) types(sets *[]core.TypeSet) {
-	shortList(c, sets, 9, func(s *core.TypeSet) {
+	list(c, sets, 9, maxSet, func(s *core.TypeSet) {
 		c.u64(&s.ID)
 		c.names(&s.Names)
 	})
 }
 
 func (c *coder) kept(ks *[]core.Kept) {
-	shortList(c, ks, 2, func(k *core.Kept) {
+	list(c, ks, 2, maxSet, func(k *core.Kept) {
 		c.word(&k.Member)
 		c.set(&k.Ring)
 	})

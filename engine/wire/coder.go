@@ -45,13 +45,8 @@ type coder struct {
 	// cluster is the sender's cluster version. A field added in a later version is present only if
 	// cluster is high enough, as in: if c.cluster >= 2 { c.str(&b.New, maxName) }
 	cluster int
-	// The caller reuses b after decoding, so decoded strings and data are copied out of it. If cut
-	// is set (for the Bulk lane), they are allocated from shared blocks, see pieces. Otherwise
-	// each byte slice gets its own allocation, because it may long outlive the rest of the frame
-	// and must not keep that memory alive.
-	cut     bool
 	several bool // decoding: the frame has several messages
-	pieces
+	pieces       // the caller reuses b after decoding, so decoded strings and data are copied into these
 }
 
 var coders = sync.Pool{New: func() any { return new(coder) }}
@@ -222,25 +217,30 @@ func (c *coder) size(have, minimum int) int {
 	return int(x)
 }
 
-func (c *coder) bytes(v *[]byte) {
-	if c.dec {
-		*v = c.keepData(nil, c.readBytes(math.MaxInt))
-	} else {
-		c.b = binenc.Append(c.b, *v)
+// unlimited is the maxItems of a list that only the size of the frame bounds.
+const unlimited = math.MaxInt
+
+// list codes a list of at most maxItems items. minBytes is the minimum encoded size of an item.
+func list[T any](c *coder, items *[]T, minBytes, maxItems int, item func(*T)) {
+	n := c.size(len(*items), minBytes)
+	if n > maxItems {
+		c.fail(ErrCorrupt)
+		return
+	}
+	if c.dec && n > 0 {
+		*items = make([]T, n)
+	}
+	for i := 0; i < n && c.err == nil; i++ {
+		item(&(*items)[i])
 	}
 }
 
-// keepData returns a copy of a followed by b, or nil if both are empty.
-func (c *coder) keepData(a, b []byte) []byte {
-	switch {
-	case len(a)+len(b) == 0:
-		return nil
-	case c.cut || len(a) > 0:
-		return c.cutData(a, b)
+func (c *coder) bytes(v *[]byte) {
+	if c.dec {
+		*v = c.keepData(nil, c.readBytes(math.MaxInt), c.left())
+	} else {
+		c.b = binenc.Append(c.b, *v)
 	}
-	own := make([]byte, len(b)) // faster than bytes.Clone
-	copy(own, b)
-	return own
 }
 
 // span codes a duration, clamped to the range from 0 to maxSpan.
@@ -252,27 +252,11 @@ func (c *coder) span(v *time.Duration) {
 	}
 }
 
-// path codes Request.Path, the chain of calling keys.
-func (c *coder) path(v *[]core.Key) {
-	n := c.size(len(*v), 2)
-	if !c.dec {
-		for i := range *v {
-			c.key(&(*v)[i])
-		}
-		return
-	}
-	for range n {
-		var k core.Key
-		c.key(&k)
-		*v = append(*v, k)
-	}
-}
-
 func (c *coder) str(v *string, maximum int) {
 	if !c.dec {
 		c.b = binenc.Append(c.b, *v)
 	} else if b := c.readBytes(maximum); len(b) > 0 && (c.cut || c.several) {
-		*v = c.cutText("", b)
+		*v = c.cutText("", b, c.left())
 	} else {
 		*v = string(b)
 	}
@@ -338,6 +322,8 @@ func (c *coder) key(k *core.Key) {
 	c.str(&k.Name, maxName)
 }
 
+func (c *coder) keys(ks *[]core.Key) { list(c, ks, 2, unlimited, c.key) }
+
 func (c *coder) epoch(e *core.Epoch) {
 	c.uv(&e.Version)
 	c.uv(&e.Number)
@@ -355,35 +341,8 @@ func (c *coder) code(v *core.Code) {
 	}
 }
 
-// sums codes range digests. They are varints, because the digest of an empty range is 0.
-func (c *coder) sums(xs *[]uint64) {
-	n := c.size(len(*xs), 1)
-	if c.dec && n > 0 {
-		*xs = make([]uint64, n)
-	}
-	for i := 0; i < n && c.err == nil; i++ {
-		c.uv(&(*xs)[i])
-	}
-}
-
-func (c *coder) keys(ks *[]core.Key) {
-	n := c.size(len(*ks), 2)
-	if c.dec && n > 0 {
-		*ks = make([]core.Key, n)
-	}
-	for i := 0; i < n && c.err == nil; i++ {
-		c.key(&(*ks)[i])
-	}
-}
-
 func (c *coder) names(ss *[]string) {
-	n := c.size(len(*ss), 1)
-	if c.dec && n > 0 {
-		*ss = make([]string, n)
-	}
-	for i := 0; i < n && c.err == nil; i++ {
-		c.str(&(*ss)[i], maxName)
-	}
+	list(c, ss, 1, unlimited, func(s *string) { c.str(s, maxName) })
 }
 
 // deadline codes a deadline as the time remaining, in microseconds.

@@ -34,7 +34,7 @@ const (
 func (c *coder) pages(ps *[]core.Page, around *core.Stamp, last []core.Page) {
 	n := c.size(len(*ps), minPageBytes)
 	if c.dec && n > 0 {
-		*ps = c.newPages(n)
+		*ps = c.newPages(n, c.left())
 	}
 	for i := 0; i < n && c.err == nil; i++ {
 		var like *core.Page
@@ -96,7 +96,7 @@ func (c *coder) readPage(p *core.Page, around *core.Stamp, like *core.Page) {
 	if alike {
 		data = like.Data[:c.readCommon(len(like.Data))]
 	}
-	p.Data = c.keepData(data, c.readBytes(math.MaxInt))
+	p.Data = c.keepData(data, c.readBytes(math.MaxInt), c.left())
 	if s := shared(p, like); s != (commonPrefix{len(name), len(data)}) || alike && s == (commonPrefix{}) {
 		c.fail(ErrCorrupt) // a page has only one valid encoding
 	}
@@ -120,7 +120,7 @@ func (c *coder) readPageName(begin string) string {
 	case len(b) == 0:
 		return begin
 	case c.cut || begin != "":
-		return c.cutText(begin, b)
+		return c.cutText(begin, b, c.left())
 	case len(b) > shortName:
 		return string(b)
 	default:
@@ -163,8 +163,12 @@ func common[T string | []byte](a, b T) int {
 
 // pieces is an arena from which decoded strings, data and pages are allocated in blocks. It saves
 // several allocations per copy. Any value that is retained keeps its whole block alive, so blocks
-// are small, and sized by the remaining input.
+// are small, and sized by the remaining input, which the methods get as left.
 type pieces struct {
+	// If cut is set (for the Bulk lane), all values are allocated from shared blocks. Otherwise
+	// each byte slice gets its own allocation, because it may long outlive the rest of the frame
+	// and must not keep that memory alive.
+	cut     bool
 	letters strings.Builder
 	data    []byte
 	cells   []core.Page
@@ -180,48 +184,61 @@ const (
 )
 
 // cutText returns the concatenation of a and b, allocated from the arena.
-func (c *coder) cutText(a string, b []byte) string {
+func (p *pieces) cutText(a string, b []byte, left int) string {
 	n := len(a) + len(b)
-	if c.letters.Cap()-c.letters.Len() < n {
+	if p.letters.Cap()-p.letters.Len() < n {
 		piece := namePiece
-		if c.cut {
+		if p.cut {
 			piece = textPiece
 		}
-		c.letters.Reset()
-		c.letters.Grow(max(n, min(piece, n+c.left())))
+		p.letters.Reset()
+		p.letters.Grow(max(n, min(piece, n+left)))
 	}
-	at := c.letters.Len()
-	c.letters.WriteString(a)
-	c.letters.Write(b)
-	return c.letters.String()[at:]
+	at := p.letters.Len()
+	p.letters.WriteString(a)
+	p.letters.Write(b)
+	return p.letters.String()[at:]
+}
+
+// keepData returns a copy of a followed by b, or nil if both are empty.
+func (p *pieces) keepData(a, b []byte, left int) []byte {
+	switch {
+	case len(a)+len(b) == 0:
+		return nil
+	case p.cut || len(a) > 0:
+		return p.cutData(a, b, left)
+	}
+	own := make([]byte, len(b)) // faster than bytes.Clone
+	copy(own, b)
+	return own
 }
 
 // cutData returns the concatenation of a and b. It is allocated from the arena if it is smaller
 // than core.LargeData.
-func (c *coder) cutData(a, b []byte) []byte {
+func (p *pieces) cutData(a, b []byte, left int) []byte {
 	n := len(a) + len(b)
 	if n >= core.LargeData {
 		return append(append([]byte(nil), a...), b...)
 	}
-	if cap(c.data)-len(c.data) < n {
-		c.data = make([]byte, 0, min(dataPiece, n+c.left()))
+	if cap(p.data)-len(p.data) < n {
+		p.data = make([]byte, 0, min(dataPiece, n+left))
 	}
-	at := len(c.data)
-	c.data = append(append(c.data, a...), b...)
-	return c.data[at:len(c.data):len(c.data)]
+	at := len(p.data)
+	p.data = append(append(p.data, a...), b...)
+	return p.data[at:len(p.data):len(p.data)]
 }
 
 // newPages returns a slice of n zero pages. Short slices in Bulk messages are allocated from the
 // arena, because those messages carry many copies.
-func (c *coder) newPages(n int) []core.Page {
-	if !c.cut || n > pagePiece/4 {
+func (p *pieces) newPages(n, left int) []core.Page {
+	if !p.cut || n > pagePiece/4 {
 		return make([]core.Page, n)
 	}
-	if len(c.cells) < n {
-		c.cells = make([]core.Page, min(pagePiece, n+c.left()/minPageBytes))
+	if len(p.cells) < n {
+		p.cells = make([]core.Page, min(pagePiece, n+left/minPageBytes))
 	}
-	out := c.cells[:n:n]
-	c.cells = c.cells[n:]
+	out := p.cells[:n:n]
+	p.cells = p.cells[n:]
 	return out
 }
 
@@ -318,15 +335,9 @@ func about(es []core.SentCopy) (n int) {
 const minEntryBytes = 4
 
 func (c *coder) entries(es *[]core.SentCopy) {
-	n := c.size(len(*es), minEntryBytes)
-	if c.dec && n > 0 {
-		*es = make([]core.SentCopy, n)
-	}
 	if !c.dec {
 		c.b = slices.Grow(c.b, about(*es))
 	}
 	var last before
-	for i := 0; i < n && c.err == nil; i++ {
-		c.entry(&(*es)[i], &last)
-	}
+	list(c, es, minEntryBytes, unlimited, func(e *core.SentCopy) { c.entry(e, &last) })
 }
