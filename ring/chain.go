@@ -70,7 +70,8 @@ func Chain(previous, target []Member, down func(id string) bool) ([]Step, error)
 		case !ok:
 			joins = append(joins, m)
 		case prev[i] != m:
-			return nil, fmt.Errorf("ring: member %s is %+v in the target but was %+v; to change its zone or weight, remove it and add it again",
+			return nil, fmt.Errorf("ring: member %s is %+v in the target but was %+v; "+
+				"to change its zone or weight, remove it and add it again",
 				m.ID, m, prev[i])
 		}
 	}

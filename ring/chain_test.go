@@ -72,7 +72,8 @@ func leads(t *testing.T, c change, steps []Step) {
 			t.Fatalf("%v leads from %+v to %+v", s, s.Base, s.Next)
 		}
 		if len(s.Next) == 0 || count(s.Next) < min(count(c.from), len(c.to)) {
-			t.Fatalf("%v leaves %d members, of which %d count; the ends have %d and %d", s, len(s.Next), count(s.Next), count(c.from), len(c.to))
+			t.Fatalf("%v leaves %d members, of which %d count; the ends have %d and %d",
+				s, len(s.Next), count(s.Next), count(c.from), len(c.to))
 		}
 		now = s.Next
 	}

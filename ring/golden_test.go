@@ -44,7 +44,8 @@ func golden(t *testing.T, name, got string) {
 func TestGoldenTokens(t *testing.T) {
 	var b strings.Builder
 	long := strings.Repeat("x", 200)
-	for _, k := range [][2]string{{"", ""}, {"", "a"}, {"a", ""}, {"counter", "a"}, {"counter", "b"}, {"counter", "c"}, {"ab", "c"}, {"a", "bc"},
+	for _, k := range [][2]string{{"", ""}, {"", "a"}, {"a", ""}, {"counter", "a"},
+		{"counter", "b"}, {"counter", "c"}, {"ab", "c"}, {"a", "bc"},
 		{"counter", "käse"}, {"counter", "\x00\xff"}, {"counter", long[:127]}, {"counter", long[:128]}, {long, long}} {
 		fmt.Fprintf(&b, "key %016x %q %q\n", uint64(KeyToken(HashV1, k[0], k[1])), k[0], k[1])
 	}

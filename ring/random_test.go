@@ -39,7 +39,8 @@ func random(t *testing.T, f func(t *testing.T, rnd *rand.Rand)) {
 }
 
 // oddIDs are ids that a careless encoding or sort would confuse.
-var oddIDs = []string{"a", "aa", "a0", "A", "a\x00", "\x00", "käse", "\xff", " ", "m-1", "m-10", "m-2", strings.Repeat("m", maxID), strings.Repeat("m", maxID-1)}
+var oddIDs = []string{"a", "aa", "a0", "A", "a\x00", "\x00", "käse", "\xff", " ", "m-1",
+	"m-10", "m-2", strings.Repeat("m", maxID), strings.Repeat("m", maxID-1)}
 
 // someMembers returns up to most members with different ids, in random order, with very uneven
 // zones and weights.

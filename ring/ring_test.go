@@ -159,7 +159,8 @@ func TestRingIsSeparateFromItsInput(t *testing.T) {
 // The digest depends on everything that decides where keys are.
 func TestDigestTellsRingsApart(t *testing.T) {
 	seen := map[uint64]string{}
-	for _, spec := range []string{"", "a", "b", "a b", "ab", "a@b", "a@x b", "a b@x", "a@x b@x", "a*2 b", "a b*2", "a@x*2 b", "a@xb", "a@x*2 b@x"} {
+	for _, spec := range []string{"", "a", "b", "a b", "ab", "a@b", "a@x b", "a b@x",
+		"a@x b@x", "a*2 b", "a b*2", "a@x*2 b", "a@xb", "a@x*2 b@x"} {
 		for _, v := range []int{1, 2, 256} {
 			d := must(t, Params{HashV1, v}, members(spec)).Digest()
 			if was, ok := seen[d]; ok && spec != "" {

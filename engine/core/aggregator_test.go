@@ -120,7 +120,8 @@ func TestStoreWithOtherShards(t *testing.T) {
 			}
 		}
 		if floor != x.promised || collected != x.promised || filled != x.filled {
-			t.Errorf("records with %q hold for shards %q, %q and %q, want %q and %q", x.name, floor, collected, filled, x.promised, x.filled)
+			t.Errorf("records with %q hold for shards %q, %q and %q, want %q and %q",
+				x.name, floor, collected, filled, x.promised, x.filled)
 		}
 	}
 }

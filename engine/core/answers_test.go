@@ -61,7 +61,8 @@ func TestAnswerNotLost(t *testing.T) {
 		s.step(id, 0, &PlacementChanged{Placement: first})
 	}
 	for id := range uint64(3) {
-		s.step("a", s.now, &Call{ID: id, Request: Request{Key: Key{"t", "k"}, Method: "get", IdempotencyKey: fmt.Sprint(id)}, Deadline: 5000 * ms})
+		s.step("a", s.now, &Call{ID: id,
+			Request: Request{Key: Key{"t", "k"}, Method: "get", IdempotencyKey: fmt.Sprint(id)}, Deadline: 5000 * ms})
 		s.run(s.now+10*ms, nil)
 	}
 	s.step("a", s.now, &AnswersLost{Member: "b"})

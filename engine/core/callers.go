@@ -172,7 +172,8 @@ func (c *callers) expired(id uint64) {
 	}
 	r := c.cluster.result(CodeUnavailable, p.why)
 	if p.sentTo != "" {
-		r = c.cluster.result(CodeUnknownOutcome, fmt.Sprintf("%s, the owner of %s, did not answer in time: %s", p.sentTo, p.Key, c.cluster.placement.where()))
+		why := fmt.Sprintf("%s, the owner of %s, did not answer in time: %s", p.sentTo, p.Key, c.cluster.placement.where())
+		r = c.cluster.result(CodeUnknownOutcome, why)
 	}
 	c.done(p, r)
 }

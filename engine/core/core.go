@@ -69,6 +69,14 @@ func newCore(e *env) *Core {
 	return c
 }
 
+// Placement returns the placement that the Core uses, nil before the first one.
+func (c *Core) Placement() *Placement {
+	if c.cluster.placement == nil {
+		return nil
+	}
+	return c.cluster.placement.Placement
+}
+
 // Step processes one input at time now. It appends the resulting effects to out and returns the
 // extended slice.
 func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
@@ -162,12 +170,10 @@ func (c *Core) takeOwn() {
 // Nothing is pushed until the cluster is formed, because until then members accept placements only
 // from Raft.
 func (c *Core) learn(in *PlacementChanged) {
-	var old *Placement
-	if c.cluster.placement != nil {
-		old = c.cluster.placement.Placement
-	}
+	old := c.Placement()
 	c.adopt(in.Placement)
-	if !in.Lead || c.env.shard != 0 || old == nil || len(old.Base) == 0 || c.cluster.placement.Placement != in.Placement || !urgent(old, in.Placement) {
+	formed := old != nil && len(old.Base) > 0
+	if !in.Lead || c.env.shard != 0 || !formed || c.Placement() != in.Placement || !urgent(old, in.Placement) {
 		return
 	}
 	for _, m := range c.cluster.placement.Members {

@@ -51,11 +51,13 @@ func TestDamagedMemory(t *testing.T) {
 		}},
 		"fetched": {bad: other, what: "copy", before: func(s *scene) {
 			spoilAtRest(s.cores[other])
-			s.step(other, s.now, &Recv{Message{From: owner, To: other, FromInc: s.cores[owner].env.cfg.Incarnation, Version: 5, Body: &Fetch{Keys: []Key{key}}}})
+			s.step(other, s.now, &Recv{Message{From: owner, To: other, FromInc: s.cores[owner].env.cfg.Incarnation, Version: 5,
+				Body: &Fetch{Keys: []Key{key}}}})
 		}},
 		"sent whole": {bad: owner, what: "copy", after: func(s *scene) {
 			spoil(s.cores[owner])
-			s.step(owner, s.now, &Recv{Message{From: other, To: owner, FromInc: s.cores[other].env.cfg.Incarnation, Version: 5, Body: &Accepted{Key: key, Code: CodeNeedFull}}})
+			s.step(owner, s.now, &Recv{Message{From: other, To: owner, FromInc: s.cores[other].env.cfg.Incarnation, Version: 5,
+				Body: &Accepted{Key: key, Code: CodeNeedFull}}})
 		}},
 		"written back": {bad: owner, what: "commit", during: func(c *Core) {
 			a := c.copies.slots.find(key).act
@@ -155,7 +157,8 @@ func TestScrub(t *testing.T) {
 	}
 	const bytes = (keys/10*pages + keys - keys/10) * size
 	c := newScene(1, saved).cores["a"]
-	if found, took := find(c); found != nil || c.scrub.done != keys || took < bytes/scrubRate*time.Second || took > 2*bytes/scrubRate*time.Second {
+	found, took := find(c)
+	if found != nil || c.scrub.done != keys || took < bytes/scrubRate*time.Second || took > 2*bytes/scrubRate*time.Second {
 		t.Errorf("a walk over %d bytes took %v, checked %d keys and found %v", bytes, took, c.scrub.done, found)
 	}
 	for _, at := range []struct{ key, page int }{{0, 0}, {0, pages - 1}, {keys - 10, pages / 2}, {keys - 1, 0}} {

@@ -122,7 +122,8 @@ func TestWriteAllSaysHowMany(t *testing.T) {
 	if r := answers[1]; r.Code != CodeOK {
 		t.Errorf("with all replicas: %v", r)
 	}
-	if r := answers[2]; r.Code != CodeUnknownOutcome || !strings.Contains(r.Text, "needs 3 of [") || !strings.Contains(r.Text, "missing "+yielding+" (no answer)") {
+	if r := answers[2]; r.Code != CodeUnknownOutcome || !strings.Contains(r.Text, "needs 3 of [") ||
+		!strings.Contains(r.Text, "missing "+yielding+" (no answer)") {
 		t.Errorf("with one away: %v", r)
 	}
 	if r := answers[3]; r.Code != CodeUnavailable {
@@ -143,7 +144,8 @@ func TestRepeatFindsItsFirstAttempt(t *testing.T) {
 	}
 	s.step("a", 0, &PlacementChanged{Placement: s.placement(1, 5, 0, Stable, "a", "a", "", map[string]int{"": 1})})
 	for i, request := range []string{"running", "waits", "waits", "another"} {
-		s.step("a", s.now, &Call{ID: uint64(i), Request: Request{Key: Key{"t", "k"}, Method: "m", IdempotencyKey: request}, Deadline: 5000 * ms})
+		s.step("a", s.now, &Call{ID: uint64(i),
+			Request: Request{Key: Key{"t", "k"}, Method: "m", IdempotencyKey: request}, Deadline: 5000 * ms})
 		s.run(s.now+100*ms, nil)
 	}
 	if len(answers) != 1 || answers[3].Code != CodeOverloaded {

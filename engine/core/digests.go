@@ -102,9 +102,10 @@ func (r *receiver) sums(f *session, src *reading) []uint64 {
 		maximum = min(maximum, src.stride+1)
 	}
 	var out []uint64
-	for b, seen := r.copies.slots.bucketOf(src.from), 0; b < len(r.copies.slots.buckets) && len(out) < maximum && seen < r.env.cfg.Sizes.PullScan; b++ {
+	slots, scan := &r.copies.slots, r.env.cfg.Sizes.PullScan
+	for b, seen := slots.bucketOf(src.from), 0; b < len(slots.buckets) && len(out) < maximum && seen < scan; b++ {
 		out = append(out, r.copies.sum(r.cluster, b, src.from, src.id, r.env.cfg.Self, f.mode))
-		seen += r.copies.slots.buckets[b].n
+		seen += slots.buckets[b].n
 	}
 	return out
 }

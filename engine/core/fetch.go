@@ -147,7 +147,7 @@ func (r *receiver) fetchPending(f *session) {
 			continue
 		}
 		from := first(s.want.newest())
-		if src := f.sources[from]; src != nil && (src.fetch == 0 || r.env.now-src.fetchT > src.answerTimeout()) && r.env.now >= src.next && len(ask[from]) < r.env.cfg.Sizes.FetchKeys {
+		if src := f.sources[from]; src != nil && src.mayFetch(r.env.now) && len(ask[from]) < r.env.cfg.Sizes.FetchKeys {
 			s.want.tries++
 			ask[from] = append(ask[from], s.id)
 		}
@@ -179,7 +179,8 @@ const bringWait = 300 * ms
 // designated to send them (see bringer) is responsive and has not reached the key yet.
 func (r *receiver) comes(f *session, s *slot) bool {
 	src := f.sources[bringer(r.cluster.place(s), r.copies.slots.bucketOf(s.token), r.env.cfg.Self, f.mode)]
-	return src != nil && !src.done && src.passes == 0 && src.from <= s.token && src.why == "" && (src.seq == 0 || r.env.now-src.sent < bringWait)
+	return src != nil && !src.done && src.passes == 0 && src.from <= s.token &&
+		src.why == "" && (src.seq == 0 || r.env.now-src.sent < bringWait)
 }
 
 // fetching reports whether a recent Fetch for the key is outstanding in the copy stage. In the
@@ -262,7 +263,7 @@ func (r *receiver) lostSource() bool {
 // other members have it.
 func (r *receiver) addLost(lost map[string][]Key, s *slot) {
 	for id := range s.want.newest() {
-		if m, ok := r.cluster.placement.Member(id); !ok || m.Down {
+		if r.cluster.isDown(id) {
 			lost[id] = append(lost[id], s.id)
 		}
 	}

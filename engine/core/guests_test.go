@@ -62,7 +62,8 @@ func TestRefusedStartNamesItsLimit(t *testing.T) {
 		if ShardOf(k, shards) != 0 {
 			continue
 		}
-		for _, x := range c.Step(0, &Recv{Message{From: "b", FromInc: 2, To: "a", Version: 1, Body: &Ask{ID: uint64(i + 1), Request: Request{Key: k}, Deadline: 5000 * ms}}}, nil) {
+		for _, x := range c.Step(0, &Recv{Message{From: "b", FromInc: 2, To: "a", Version: 1,
+			Body: &Ask{ID: uint64(i + 1), Request: Request{Key: k}, Deadline: 5000 * ms}}}, nil) {
 			if x, ok := x.(*Send); ok && x.Msg.Body.Kind() == KindAnswer {
 				refused = x.Msg.Body.(*Answer).Result.Text
 			}

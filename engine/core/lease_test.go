@@ -61,7 +61,8 @@ func (s *localScene) at(revision uint64, marked string) *Placement {
 // ask calls the key at member a. It returns how many replicas were asked to confirm a's epoch.
 func (s *localScene) ask(method string) (confirms int) {
 	s.calls++
-	s.step("a", s.now, &Call{ID: s.calls, Request: Request{Key: s.key, Method: method, ReadLocal: method == "get"}, Deadline: s.now + 5000*ms})
+	s.step("a", s.now, &Call{ID: s.calls, Request: Request{Key: s.key, Method: method, ReadLocal: method == "get"},
+		Deadline: s.now + 5000*ms})
 	for len(s.queue) > 0 {
 		m := s.queue[0]
 		s.queue = s.queue[1:]

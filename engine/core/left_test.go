@@ -16,9 +16,12 @@ func TestWhatStaysIsTold(t *testing.T) {
 		drop  func(b Body) bool // messages that are lost once the handler has begun
 		want  map[bool]Code     // by whether the handler has changed another actor
 	}{
-		{"no replica confirms", false, false, func(b Body) bool { _, ok := b.(*Confirmed); return ok }, map[bool]Code{true: CodeUnknownOutcome, false: CodeUnavailable}},
-		{"another member has the key when it ends", false, true, func(b Body) bool { _, ok := b.(*Promise); return ok }, map[bool]Code{true: CodeUnknownOutcome, false: CodeUnavailable}},
-		{"another member takes the key while it runs", true, true, func(b Body) bool { _, ok := b.(*Promise); return ok }, map[bool]Code{true: CodeUnknownOutcome, false: CodeUnknownOutcome}},
+		{"no replica confirms", false, false, func(b Body) bool { _, ok := b.(*Confirmed); return ok },
+			map[bool]Code{true: CodeUnknownOutcome, false: CodeUnavailable}},
+		{"another member has the key when it ends", false, true, func(b Body) bool { _, ok := b.(*Promise); return ok },
+			map[bool]Code{true: CodeUnknownOutcome, false: CodeUnavailable}},
+		{"another member takes the key while it runs", true, true, func(b Body) bool { _, ok := b.(*Promise); return ok },
+			map[bool]Code{true: CodeUnknownOutcome, false: CodeUnknownOutcome}},
 	} {
 		for left, want := range x.want {
 			for _, from := range []string{"a", "c"} {
@@ -37,7 +40,8 @@ func TestWhatStaysIsTold(t *testing.T) {
 						s.drop = func(m Message) bool { return x.drop(m.Body) && m.From != m.To }
 						if x.fence {
 							for _, id := range s.ids {
-								s.queue = append(s.queue, Message{From: "b", To: id, FromInc: 2, Version: 1, Body: &Prepare{Op: 1, Key: key, Epoch: next}})
+								s.queue = append(s.queue, Message{From: "b", To: id, FromInc: 2, Version: 1,
+									Body: &Prepare{Op: 1, Key: key, Epoch: next}})
 							}
 						}
 						if !x.runs {

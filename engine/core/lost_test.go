@@ -12,7 +12,7 @@ func TestOnlyTheNamedAreGivenUp(t *testing.T) {
 		if id != "a" {
 			return nil
 		}
-		return &Saved{Copies: []StoredCopy{{Key: key, Meta: CopyMeta{e, Stamp{e, 1}}, Pages: []Page{{Name: "p", Stamp: Stamp{e, 1}, Sum: PageSum("p", nil)}}}}}
+		return &Saved{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, 1}})}}
 	})
 	s.dead["b"] = true
 	r := map[string]int{"": 3}

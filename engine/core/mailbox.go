@@ -96,6 +96,9 @@ func (m *mailboxes) unhold(h *held) {
 	m.env.total.add(-1, -h.size())
 }
 
+// queued returns the number of queued messages, excluding those that wait for a state change.
+func (m *mailboxes) queued() int { return m.held - m.waiting }
+
 // full returns the answer to a message that hold has refused.
 func (m *mailboxes) full() Result {
 	return overloaded("member %s holds %d messages", m.env.cfg.Self, m.env.total.messages.Load())
@@ -146,7 +149,8 @@ func (a *activation) crowded(h *held, maximum int) bool {
 		return false
 	}
 	for _, x := range a.mailbox {
-		if x.Method == TouchMethod || x.Method == expireMethod || x.Method == IdleMethod || x.Method == WatchMethod || x.Method == OutboxMethod || h.IdempotencyKey != "" && x.IdempotencyKey == h.IdempotencyKey {
+		own := x.Method == TouchMethod || x.Method == expireMethod || x.Method == IdleMethod || x.Method == OutboxMethod
+		if own || x.Method == WatchMethod || h.IdempotencyKey != "" && x.IdempotencyKey == h.IdempotencyKey {
 			n--
 		}
 	}

@@ -93,7 +93,8 @@ func compareOrders(t *testing.T, x *table, in []*slot) {
 	}
 	if l := x.types["t"]; l != nil {
 		for _, g := range l.groups {
-			if len(g.in) > groupBlocks || slices.ContainsFunc(g.in, func(b nameBlock) bool { return len(b.in) == 0 || len(b.in) > blockNames }) {
+			if len(g.in) > groupBlocks ||
+				slices.ContainsFunc(g.in, func(b nameBlock) bool { return len(b.in) == 0 || len(b.in) > blockNames }) {
 				t.Fatal("a group or a block of names is too long, or empty")
 			}
 		}

@@ -124,7 +124,8 @@ func TestSentTogether(t *testing.T) {
 		t.Errorf("%d copies take %v allocations, want at most %v", copies, allocations, maximum)
 	}
 	for i, s := range slots {
-		if data := fmt.Sprint("data of ", i); len(sent[i].Pages) != 2 || string(sent[i].Pages[0].Data) != data || !SoundPages(sent[i].Pages) {
+		data := fmt.Sprint("data of ", i)
+		if len(sent[i].Pages) != 2 || string(sent[i].Pages[0].Data) != data || !SoundPages(sent[i].Pages) {
 			t.Errorf("%s is sent with %v, want %q", s.id, sent[i].Pages, data)
 		}
 	}

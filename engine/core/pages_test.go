@@ -46,7 +46,8 @@ func TestPageListIsAMap(t *testing.T) {
 				}
 				i++
 			}
-			if l.many != nil && (len(want) <= maxBlockPages || slices.ContainsFunc(l.many.blocks, func(b []Page) bool { return len(b) == 0 || len(b) > maxBlockPages })) {
+			if l.many != nil && (len(want) <= maxBlockPages ||
+				slices.ContainsFunc(l.many.blocks, func(b []Page) bool { return len(b) == 0 || len(b) > maxBlockPages })) {
 				t.Fatalf("%d pages in blocks %v", len(want), l.many.blocks)
 			}
 		}

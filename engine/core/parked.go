@@ -46,7 +46,8 @@ func (p *parked) add(m Message) {
 			p.watch(b.Deadline)
 		}
 	case ask:
-		p.cluster.send(m.From, &Answer{ID: b.ID, Result: p.cluster.result(CodeOverloaded, fmt.Sprintf("member %s has %d messages waiting for placement %d", p.env.cfg.Self, maxParked, m.Version))})
+		why := fmt.Sprintf("member %s has %d messages waiting for placement %d", p.env.cfg.Self, maxParked, m.Version)
+		p.cluster.refuse(m.From, b.ID, CodeOverloaded, why)
 	}
 }
 
@@ -84,7 +85,8 @@ func (p *parked) expire() {
 		}
 		left--
 		p.env.total.parked.leave(1)
-		p.cluster.send(m.From, &Answer{ID: b.ID, Result: p.cluster.result(CodeUnavailable, fmt.Sprintf("member %s does not have placement %d yet", p.env.cfg.Self, m.Version))})
+		why := fmt.Sprintf("member %s does not have placement %d yet", p.env.cfg.Self, m.Version)
+		p.cluster.refuse(m.From, b.ID, CodeUnavailable, why)
 		return true
 	})
 }

@@ -23,7 +23,8 @@ func TestParkedInOrder(t *testing.T) {
 	var sent []string
 	for i := range 5 {
 		sent = append(sent, string(rune('1'+i)))
-		s.step("a", s.now, &Recv{Message{From: "b", FromInc: 2, To: "a", Version: 3, Body: &Ask{ID: uint64(i + 1), Request: Request{Key: Key{"t", "k"}, Method: "add", Body: []byte(sent[i])}, Deadline: 5000 * ms}}})
+		s.step("a", s.now, &Recv{Message{From: "b", FromInc: 2, To: "a", Version: 3, Body: &Ask{ID: uint64(i + 1),
+			Request: Request{Key: Key{"t", "k"}, Method: "add", Body: []byte(sent[i])}, Deadline: 5000 * ms}}})
 	}
 	for version := range uint64(3) {
 		v := s.placement(version+1, version+1, 0, Stable, "a", "a", "", map[string]int{"": 1})

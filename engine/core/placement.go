@@ -141,7 +141,8 @@ func (p *placement) layOut(old *placement, made func([]ring.Member) (*ring.Ring,
 		return err
 	}
 	next, err := kept(p.NextKept)
-	p.now, p.then, p.end = ring.Layout{Ring: p.base, Kept: here}, ring.Layout{Ring: p.next, Kept: next}, ring.Layout{Ring: p.target, Kept: next}
+	p.now = ring.Layout{Ring: p.base, Kept: here}
+	p.then, p.end = ring.Layout{Ring: p.next, Kept: next}, ring.Layout{Ring: p.target, Kept: next}
 	p.relaid = old != nil && !sameLayout(old.Placement, p.Placement)
 	return err
 }
@@ -288,7 +289,8 @@ func equalSets(a, b []string) bool {
 // change that has not begun.
 func quiet(old, p *Placement) bool {
 	return old.Version == p.Version && old.Rate == p.Rate && old.Streams == p.Streams && slices.Equal(old.Members, p.Members) &&
-		maps.Equal(old.Replicas, p.Replicas) && slices.Equal(old.Target, p.Target) && slices.Equal(old.Watched, p.Watched) && sameTypes(old, p)
+		maps.Equal(old.Replicas, p.Replicas) && slices.Equal(old.Target, p.Target) &&
+		slices.Equal(old.Watched, p.Watched) && sameTypes(old, p)
 }
 
 // sameRuns reports whether two placements have the same members with the same incarnations.
@@ -302,7 +304,8 @@ func (p *placement) sameOwners(old *placement) bool {
 	if p.pins() && (p.next != old.next || p.target != old.target) {
 		return false
 	}
-	return !p.jump && !p.relaid && p.sameRuns && p.base == old.base && maps.Equal(p.Replicas, old.Replicas) && slices.Equal(p.Members, old.Members) &&
+	return !p.jump && !p.relaid && p.sameRuns && p.base == old.base &&
+		maps.Equal(p.Replicas, old.Replicas) && slices.Equal(p.Members, old.Members) &&
 		sameTypes(p.Placement, old.Placement)
 }
 

@@ -186,6 +186,11 @@ func (c *cluster) result(code Code, text string) Result {
 	return r
 }
 
+// refuse answers the Ask that member to has sent as id with an error.
+func (c *cluster) refuse(to string, id uint64, code Code, text string) {
+	c.send(to, &Answer{ID: id, Result: c.result(code, text)})
+}
+
 // revision returns the revision of the current placement, 0 if there is none.
 func (c *cluster) revision() uint64 {
 	if c.placement == nil {

@@ -198,10 +198,7 @@ func (pr *proposer) repair(a *activation) {
 	}
 	p := pr.cluster.place(a.slot)
 	for _, id := range union(p.s, p.sn) {
-		if a.agrees(id) {
-			continue
-		}
-		if m, ok := pr.cluster.placement.Member(id); ok && !m.Down {
+		if !a.agrees(id) && !pr.cluster.isDown(id) {
 			pr.sendWhole(id, a.slot.id, a.op)
 		}
 	}

@@ -42,10 +42,12 @@ func (c *Core) Fragile() bool {
 // Stats returns the current counts.
 func (c *Core) Stats() Stats {
 	s := Stats{
-		Copies: c.copies.slots.copies, Activations: len(c.owner.acts), Calls: len(c.callers.calls), Held: c.owner.mailboxes.held - c.owner.mailboxes.waiting, HeldBytes: c.owner.mailboxes.heldBytes,
-		Orphans: c.sweep.left, HandingOver: c.copies.slots.offers + c.sweep.toOffer.len(), Wanted: c.receiver.step.pendingFetches.len() + c.receiver.refill.pendingFetches.len(),
+		Copies: c.copies.slots.copies, Activations: len(c.owner.acts), Calls: len(c.callers.calls),
+		Held: c.owner.mailboxes.queued(), HeldBytes: c.owner.mailboxes.heldBytes,
+		Orphans: c.sweep.left, HandingOver: c.copies.slots.offers + c.sweep.toOffer.len(),
+		Wanted: c.receiver.step.pendingFetches.len() + c.receiver.refill.pendingFetches.len(),
+		Taken:  c.receiver.taken, Scrubbed: c.scrub.done, Postponed: c.owner.remoteStartLimiter.refused,
 	}
-	s.Taken, s.Scrubbed, s.Postponed = c.receiver.taken, c.scrub.done, c.owner.remoteStartLimiter.refused
 	if c.cluster.placement != nil {
 		s.Version, s.Revision = c.cluster.placement.Version, c.cluster.placement.Revision
 		s.Registered = c.cluster.registered()
@@ -71,7 +73,7 @@ func (s *Stats) Add(o Stats) {
 // rounds in flight. It adds 1 while the activations are still being checked against a new
 // placement, because some may have to end. Watchers that wait for a change are not counted.
 func (c *Core) Busy() int {
-	n := c.owner.mailboxes.held - c.owner.mailboxes.waiting + len(c.owner.running) + c.owner.rounds
+	n := c.owner.mailboxes.queued() + len(c.owner.running) + c.owner.rounds
 	if c.owner.order.next != nil {
 		n++
 	}
@@ -117,9 +119,11 @@ func (c *Core) Explain(k Key) Explanation {
 	s := c.copies.slot(k)
 	defer c.copies.slots.release(s)
 	p := c.cluster.place(s)
-	e.Version, e.Stage, e.Owner, e.Base, e.Next, e.Fence = c.cluster.placement.Version, c.cluster.placement.Stage, p.owner, p.s, p.coming, p.fence
+	e.Version, e.Stage = c.cluster.placement.Version, c.cluster.placement.Stage
+	e.Owner, e.Base, e.Next, e.Fence = p.owner, p.s, p.coming, p.fence
 	e.Destination = c.cluster.placement.owner(p.coming, k.Type)
-	e.Copy, e.Pages, e.Filled = CopyMeta{c.copies.effective(s), s.stamp}, c.copies.look(s).Len(), c.cluster.registered() && c.receiver.filledKey(s)
+	e.Copy, e.Pages = CopyMeta{c.copies.effective(s), s.stamp}, c.copies.look(s).Len()
+	e.Filled = c.cluster.registered() && c.receiver.filledKey(s)
 	switch {
 	case p.owner == "":
 		e.Why = c.cluster.nobody(k, p)
@@ -174,7 +178,7 @@ func (s Standing) And(o Standing) Standing {
 
 // Standing returns this shard's Standing, or the zero value if the member is not registered.
 func (c *Core) Standing() Standing {
-	if c.cluster.placement == nil || !c.cluster.registered() {
+	if !c.cluster.registered() {
 		return Standing{}
 	}
 	f := &c.receiver.step
@@ -359,7 +363,8 @@ func (p FillProgress) Fraction() float64 {
 // Progress returns the progress of the fill for the active step and of the refill.
 func (c *Core) Progress() (step, refill FillProgress) {
 	one := func(f *session) FillProgress {
-		p := FillProgress{Active: f.on, Mode: f.mode, Started: f.started, Done: f.done, Wanted: f.pendingFetches.len(), Keys: f.keys, Bytes: f.bytes}
+		p := FillProgress{Active: f.on, Mode: f.mode, Started: f.started, Done: f.done}
+		p.Wanted, p.Keys, p.Bytes = f.pendingFetches.len(), f.keys, f.bytes
 		for _, id := range sortedKeys(f.sources) {
 			src := f.sources[id]
 			fraction := float64(src.from) / float64(lastToken)

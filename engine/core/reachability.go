@@ -155,8 +155,7 @@ func (c *cluster) way(l *links, to string, first []string) string {
 // canRelease reports whether a member is likely to answer a Release. This is only a guess: a
 // stopping member may be gone before the new owner has asked it.
 func (c *cluster) canRelease(id string) bool {
-	m, ok := c.placement.Member(id)
-	return ok && !m.Down && c.links.join(c.env.cfg.Self, id)
+	return !c.isDown(id) && c.links.join(c.env.cfg.Self, id)
 }
 
 // unreachable reports whether an incarnation of a member can no longer answer this member.

@@ -74,13 +74,15 @@ func (r *receiver) review(old *placement) {
 	case !r.cluster.placement.self.Refilling || !r.cluster.registered() || !r.cluster.placement.base.Has(r.env.cfg.Self):
 		r.refill = session{}
 	case !r.refill.on || r.refill.id != r.env.cfg.Incarnation:
-		r.refill = session{on: true, serial: r.env.nextOp(), id: r.env.cfg.Incarnation, mode: PullRefill, started: v.Version, sources: map[string]*reading{}}
+		r.refill = newSession(r.env, r.env.cfg.Incarnation, PullRefill, v.Version)
 		fallthrough
 	default:
 		if !r.refill.done && old != nil && (old.base != r.cluster.placement.base || r.cluster.placement.relaid) {
 			// The replica sets have changed, so start over. The sources' earlier answers cover
 			// only the keys that they held at the time, not keys that they have gained since.
-			r.refill = session{on: true, serial: r.env.nextOp(), id: r.refill.id, mode: PullRefill, started: r.refill.started, any: r.refill.any, sources: map[string]*reading{}}
+			f := newSession(r.env, r.refill.id, PullRefill, r.refill.started)
+			f.any = r.refill.any
+			r.refill = f
 		}
 		r.refill.beginSurvey()
 	}
@@ -98,7 +100,7 @@ func (r *receiver) reviewStep() {
 		mode = PullSwitch
 	}
 	if !f.on || f.id != v.StepBegan {
-		*f = session{on: true, serial: r.env.nextOp(), id: v.StepBegan, mode: mode, started: v.Version, sources: map[string]*reading{}}
+		*f = newSession(r.env, v.StepBegan, mode, v.Version)
 		if mode == PullSwitch && r.mark == v.StepBegan {
 			f.done, f.any = true, true
 		} else {
@@ -242,7 +244,7 @@ func (r *receiver) askSources(f *session) {
 }
 
 func (r *receiver) askSource(f *session, src *reading) {
-	if m, ok := r.cluster.placement.Member(src.id); !ok || m.Down {
+	if r.cluster.isDown(src.id) {
 		src.next = r.env.now + pullAgain
 		src.fail("down", r.env.now)
 		return

@@ -48,7 +48,8 @@ func (r *router) passOn(m *Message, b *Ask, owner string) {
 	x.Pass = false
 	if b.ID != 0 { // otherwise nobody waits for an answer
 		if !r.relays.permits.take(r.env.cfg.Limits.Held) {
-			r.cluster.send(m.From, &Answer{ID: b.ID, Result: r.cluster.result(CodeOverloaded, fmt.Sprintf("member %s passes %d messages on already", r.env.cfg.Self, r.env.cfg.Limits.Held))})
+			why := fmt.Sprintf("member %s passes %d messages on already", r.env.cfg.Self, r.env.cfg.Limits.Held)
+			r.cluster.refuse(m.From, b.ID, CodeOverloaded, why)
 			return
 		}
 		x.ID = r.env.nextOp()

@@ -98,7 +98,8 @@ func (o *owner) overtakenSince(a *activation, gen uint64) bool {
 		if was.gen <= gen || was.whole() {
 			continue
 		}
-		if p := o.cluster.place(a.slot); o.cluster.fitness(&was.links, &o.cluster.placement.self, p) == fitAlone && o.cluster.fitness(&o.cluster.links, &o.cluster.placement.self, p) < fitAlone {
+		p, self := o.cluster.place(a.slot), &o.cluster.placement.self
+		if o.cluster.fitness(&was.links, self, p) == fitAlone && o.cluster.fitness(&o.cluster.links, self, p) < fitAlone {
 			return true
 		}
 	}
@@ -111,7 +112,11 @@ func (o *owner) overtakenSince(a *activation, gen uint64) bool {
 // answered. The check runs on every request from the new owner, not only on its Prepare, which may
 // have been lost with a connection.
 func (o *owner) overtaken(s *slot) {
-	if a := s.act; a != nil && a.state == active && (a.executing != nil || len(a.waiting) > 0) && a.round == nil && a.epoch.Less(s.promised()) {
+	a := s.act
+	if a == nil || a.state != active || a.round != nil {
+		return
+	}
+	if (a.executing != nil || len(a.waiting) > 0) && a.epoch.Less(s.promised()) {
 		o.end(a, "fenced")
 	}
 }

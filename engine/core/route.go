@@ -26,7 +26,8 @@ const callsPerWalkStep = 4
 // call validates, registers and routes a call from a local caller.
 func (r *router) call(p *Call) {
 	if n := len(p.Key.Name); n == 0 || n > r.env.cfg.Limits.Name {
-		r.env.emit(&Reply{ID: p.ID, Result: r.cluster.result(CodeRejected, fmt.Sprintf("key of type %q has %d bytes; 1 to %d are allowed", p.Key.Type, n, r.env.cfg.Limits.Name))})
+		why := fmt.Sprintf("key of type %q has %d bytes; 1 to %d are allowed", p.Key.Type, n, r.env.cfg.Limits.Name)
+		r.env.emit(&Reply{ID: p.ID, Result: r.cluster.result(CodeRejected, why)})
 		return
 	}
 	r.callers.add(p)
@@ -65,7 +66,8 @@ func (r *router) route(p *Call) {
 	r.callers.beforeSending(p)
 	p.sentTo = to
 	if to == r.env.cfg.Self {
-		p.held = held{Request: &p.Request, origin: r.env.cfg.Self, id: p.ID, tried: p.tried(r.env.now), came: r.env.now, until: margin(r.env.now, p.Deadline)}
+		now := r.env.now
+		p.held = held{Request: &p.Request, origin: to, id: p.ID, tried: p.tried(now), came: now, until: margin(now, p.Deadline)}
 		r.owner.enqueue(s, &p.held)
 		return
 	}
@@ -73,7 +75,13 @@ func (r *router) route(p *Call) {
 	p.sentInc = m.Incarnation
 	p.ask = r.callers.newAttempt(p, 0)
 	p.asked = cmp.Or(p.asked, r.env.now)
-	r.cluster.send(to, &Ask{ID: p.ask, Request: p.Request, Tried: p.tried(r.env.now), Pass: to != pl.owner, Deadline: margin(r.env.now, p.Deadline)})
+	r.sendAsk(p, p.ask, 0, to != pl.owner)
+}
+
+// sendAsk sends an attempt of a call to p.sentTo. The other arguments are fields of the Ask.
+func (r *router) sendAsk(p *Call, id, again uint64, pass bool) {
+	tried, deadline := p.tried(r.env.now), margin(r.env.now, p.Deadline)
+	r.cluster.send(p.sentTo, &Ask{ID: id, Again: again, Request: p.Request, Tried: tried, Pass: pass, Deadline: deadline})
 }
 
 // ask handles a call that another member has sent here. It queues the call if this member owns the
@@ -186,6 +194,6 @@ func (r *router) reviewCall(p *Call) {
 		p.again = r.callers.newAttempt(p, p.again)
 		p.left = true // a refusal of one attempt says nothing about the other
 		p.First = cmp.Or(p.First, p.asked)
-		r.cluster.send(p.sentTo, &Ask{ID: p.again, Again: p.ask, Request: p.Request, Tried: p.tried(r.env.now), Pass: true, Deadline: margin(r.env.now, p.Deadline)})
+		r.sendAsk(p, p.again, p.ask, true)
 	}
 }

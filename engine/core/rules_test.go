@@ -186,7 +186,8 @@ func TestRefillingMemberIsNoSource(t *testing.T) {
 			v.Members[1].Refilling = refilling
 			s.step("b", 0, &PlacementChanged{Placement: v})
 			s.queue = nil
-			s.step("b", 0, &Recv{Message{From: "c", To: "b", FromInc: 3, Version: 5, Body: &Pull{Session: v.StepBegan, Mode: PullSwitch, Seq: 1, One: one, Key: Key{"x", "k"}}}})
+			s.step("b", 0, &Recv{Message{From: "c", To: "b", FromInc: 3, Version: 5,
+				Body: &Pull{Session: v.StepBegan, Mode: PullSwitch, Seq: 1, One: one, Key: Key{"x", "k"}}}})
 			for _, m := range s.queue {
 				if b, ok := m.Body.(*Pulled); ok && (b.Code == CodeOK) == refilling {
 					t.Errorf("one key %t: a member that is refilling %t answers %s", one, refilling, b.Code)
@@ -209,7 +210,8 @@ func TestStayersCompareEverything(t *testing.T) {
 	s.step("a", 0, &PlacementChanged{Placement: v})
 	s.queue = nil
 	src := s.cores["a"].source
-	s.step("a", 0, &Recv{Message{From: "b", To: "a", FromInc: 2, Version: 5, Body: &Pull{Session: v.StepBegan, Mode: PullSwitch, Seq: 1, Run: src.env.run, Since: src.copies.slots.seq}}})
+	s.step("a", 0, &Recv{Message{From: "b", To: "a", FromInc: 2, Version: 5,
+		Body: &Pull{Session: v.StepBegan, Mode: PullSwitch, Seq: 1, Run: src.env.run, Since: src.copies.slots.seq}}})
 	told := false
 	for _, m := range s.queue {
 		if b, ok := m.Body.(*Pulled); ok {
@@ -229,7 +231,8 @@ func TestStayersCompareEverything(t *testing.T) {
 func TestOldCopiesLeaveTheDisk(t *testing.T) {
 	v := (&scene{ids: []string{"a", "b", "c"}}).placement(1, 5, 5, Copy, "ab", "abc", "", map[string]int{"": 3})
 	key, e := Key{"x", "k"}, Epoch{Version: 3, Number: 1, Member: "a"}
-	c := New(Config{Self: "c", Incarnation: 3, Boot: 2, Durable: true}, 0, &Saved{Placement: v, Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, 1}})}})
+	c := New(Config{Self: "c", Incarnation: 3, Boot: 2, Durable: true}, 0,
+		&Saved{Placement: v, Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, 1}})}})
 	if got := c.Explain(key).Copy.Stamp; !got.IsZero() {
 		t.Fatalf("c still holds %s", got)
 	}

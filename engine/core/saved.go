@@ -33,7 +33,8 @@ func (k *Stock) Add(part int, r StoredCopy) {
 			k.parts = append(k.parts, nil)
 		}
 		k.packed++
-		k.parts[part] = append(k.parts[part], &slot{id: r.Key, token: tokenOf(r.Key), live: &packedLive, stamp: r.Meta.Stamp, packed: string(k.data)})
+		s := &slot{id: r.Key, token: tokenOf(r.Key), live: &packedLive, stamp: r.Meta.Stamp, packed: string(k.data)}
+		k.parts[part] = append(k.parts[part], s)
 		return
 	}
 	r.Pages = append([]Page(nil), r.Pages...)

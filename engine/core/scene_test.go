@@ -34,8 +34,10 @@ func newScene(many int, saved func(id string) *Saved) *scene {
 }
 
 // placement returns a placement of the scene's members.
-func (s *scene) placement(revision, version, began uint64, stage Stage, base, next string, down string, replicas map[string]int) *Placement {
-	v := &Placement{Revision: revision, Version: version, StageBegan: version, StepBegan: began, Stage: stage, Ring: ring.Params{Hash: ring.HashV1, VNodes: 8}, Replicas: replicas}
+func (s *scene) placement(revision, version, began uint64, stage Stage, base, next, down string,
+	replicas map[string]int) *Placement {
+	v := &Placement{Revision: revision, Version: version, StageBegan: version, StepBegan: began,
+		Stage: stage, Ring: ring.Params{Hash: ring.HashV1, VNodes: 8}, Replicas: replicas}
 	of := func(ids string) (out []ring.Member) {
 		for _, id := range ids {
 			out = append(out, ring.Member{ID: string(id), Weight: 1})
@@ -100,7 +102,7 @@ func aheadAtC(id string) *Saved {
 			st.Seq = 2
 		}
 		if id != "d" {
-			saved.Copies = append(saved.Copies, StoredCopy{Key: Key{"t", fmt.Sprint("k", k)}, Meta: CopyMeta{e, st}, Pages: []Page{{Name: "p", Stamp: st, Sum: PageSum("p", nil)}}})
+			saved.Copies = append(saved.Copies, stored(Key{"t", fmt.Sprint("k", k)}, CopyMeta{e, st}))
 		}
 	}
 	return saved
@@ -125,7 +127,8 @@ func TestSourceDies(t *testing.T) {
 			return sweeps
 		}
 		r := map[string]int{"": 3}
-		s.run(20000*ms, map[Time]*Placement{0: s.placement(1, 7, 6, stage, "abc", "abcd", "", r), 3000 * ms: s.placement(2, 7, 6, stage, "abc", "abcd", "c", r)})
+		s.run(20000*ms, map[Time]*Placement{0: s.placement(1, 7, 6, stage, "abc", "abcd", "", r),
+			3000 * ms: s.placement(2, 7, 6, stage, "abc", "abcd", "c", r)})
 		if !s.dead["c"] || reports == 0 || s.cores["d"].Stats().Wanted > 0 {
 			t.Errorf("%s: c died: %t; %d reports; %d keys are wanted", stage, s.dead["c"], reports, s.cores["d"].Stats().Wanted)
 		}
@@ -175,7 +178,7 @@ func TestRefillBesideAChange(t *testing.T) {
 		if seq == 0 {
 			return nil
 		}
-		return &Saved{Copies: []StoredCopy{{Key: key, Meta: CopyMeta{e, Stamp{e, seq}}, Pages: []Page{{Name: "p", Stamp: Stamp{e, seq}, Sum: PageSum("p", nil)}}}}}
+		return &Saved{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, seq}})}}
 	})
 	s.drop = func(m Message) bool {
 		switch m.Body.(type) {
@@ -259,7 +262,8 @@ func TestWaitForPlacementAges(t *testing.T) {
 	r := map[string]int{"": 1}
 	first := s.placement(1, 5, 0, Stable, "a", "a", "", r)
 	s.step("a", 0, &PlacementChanged{Placement: first})
-	s.step("a", 0, &Recv{Message{From: "b", To: "a", FromInc: 2, Version: 6, Body: &Ask{ID: 7, Request: Request{Key: Key{"x", "k"}, Method: "add", IdempotencyKey: "r"}, Deadline: 60000 * ms}}})
+	s.step("a", 0, &Recv{Message{From: "b", To: "a", FromInc: 2, Version: 6,
+		Body: &Ask{ID: 7, Request: Request{Key: Key{"x", "k"}, Method: "add", IdempotencyKey: "r"}, Deadline: 60000 * ms}}})
 	s.dead["b"] = true
 	s.run(22000*ms, map[Time]*Placement{0: first, 20000 * ms: s.placement(2, 6, 0, Stable, "a", "a", "", r)})
 	if len(tried) != 1 || !slices.ContainsFunc(tried, func(d time.Duration) bool { return d > 19*time.Second }) {
@@ -290,7 +294,8 @@ func TestFullOfParkedRefuses(t *testing.T) {
 	s.step("a", 0, &PlacementChanged{Placement: s.placement(1, 5, 0, Stable, "a", "a", "", r)})
 	s.step("b", 0, &PlacementChanged{Placement: next})
 	for i := range maxParked + 10 {
-		s.step("b", 0, &Call{ID: uint64(i + 1), Request: Request{Key: Key{"t", fmt.Sprint("k", i%100)}, Method: "add"}, Deadline: 60000 * ms})
+		s.step("b", 0, &Call{ID: uint64(i + 1), Request: Request{Key: Key{"t", fmt.Sprint("k", i%100)}, Method: "add"},
+			Deadline: 60000 * ms})
 	}
 	s.run(1000*ms, nil)
 	if ran > 0 || len(answers) != 1 || answers[CodeOverloaded] != 10 {
@@ -309,7 +314,7 @@ func TestAnswerToTheRunBefore(t *testing.T) {
 	key := Key{"t", "k"}
 	e := Epoch{Version: 5, Number: 1, Member: "a"}
 	at := func(seq uint64) StoredCopy {
-		return StoredCopy{Key: key, Meta: CopyMeta{e, Stamp{e, seq}}, Pages: []Page{{Name: "p", Stamp: Stamp{e, seq}, Sum: PageSum("p", nil)}}}
+		return stored(key, CopyMeta{e, Stamp{e, seq}})
 	}
 	s := newScene(3, func(id string) *Saved {
 		if id == "c" {
@@ -340,7 +345,7 @@ func TestNewestNamedIsLost(t *testing.T) {
 		if seq == 0 {
 			return nil
 		}
-		return &Saved{Copies: []StoredCopy{{Key: key, Meta: CopyMeta{e, Stamp{e, seq}}, Pages: []Page{{Name: "p", Stamp: Stamp{e, seq}, Sum: PageSum("p", nil)}}}}}
+		return &Saved{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, seq}})}}
 	})
 	s.drop = func(m Message) bool {
 		switch b := m.Body.(type) {

@@ -34,6 +34,10 @@ type session struct {
 	cleared  ring.Token
 }
 
+func newSession(e *env, id uint64, mode PullMode, started uint64) session {
+	return session{on: true, serial: e.nextOp(), id: id, mode: mode, started: started, sources: map[string]*reading{}}
+}
+
 // single identifies the pull of one key from one source.
 type single struct {
 	key  Key
@@ -96,6 +100,12 @@ type reading struct {
 // consecutive timeout. A response carries at least one whole copy, so on a slow connection a fixed
 // timeout could keep expiring before the response arrives.
 func (s *reading) answerTimeout() Time { return pullTimeout << min(s.late, 5) }
+
+// mayFetch reports whether the source may be sent a Fetch: its pause is over, and no Fetch is in
+// flight that may still be answered.
+func (s *reading) mayFetch(now Time) bool {
+	return now >= s.next && (s.fetch == 0 || now-s.fetchT > s.answerTimeout())
+}
 
 // fail records why the pull from this source is stalled.
 func (s *reading) fail(why string, now Time) {

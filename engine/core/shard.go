@@ -123,6 +123,9 @@ func (t *total) take(bytes, maxMessages, maxBytes int) bool {
 	return false
 }
 
+// below reports whether fewer than maxMessages are queued.
+func (t *total) below(maxMessages int) bool { return t.messages.Load() < int64(maxMessages) }
+
 func (t *total) add(messages, bytes int) {
 	t.messages.Add(int64(messages))
 	t.bytes.Add(int64(bytes))

@@ -52,7 +52,8 @@ func TestSentPagesStay(t *testing.T) {
 				stamp, ps := s.cores[id].State(key)
 				for _, p := range ps {
 					if stamp.Less(p.Stamp) {
-						t.Fatalf("after %q, the copy of %s with %d pages is of %s, but has page %s of %s", method, id, len(ps), stamp, p.Name, p.Stamp)
+						t.Fatalf("after %q, the copy of %s with %d pages is of %s, but has page %s of %s",
+							method, id, len(ps), stamp, p.Name, p.Stamp)
 					}
 				}
 			}

@@ -5,14 +5,6 @@ import "reflect"
 // This file has the accessors that package engine/simtest uses to compare a Core's state with the
 // expected state.
 
-// Placement returns the placement that the Core uses, nil before the first one.
-func (c *Core) Placement() *Placement {
-	if c.cluster.placement == nil {
-		return nil
-	}
-	return c.cluster.placement.Placement
-}
-
 // SharedPartsAreEmpty reports whether two shared placeholders still have their zero value, as they
 // always must: the work of idle activations (env.noWork) and the live part of packed slots
 // (packedLive).

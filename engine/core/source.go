@@ -75,7 +75,8 @@ func walked(p *placed, to string) bool { return !slices.Contains(p.s, to) }
 
 // pull handles a Pull. It responds with the copies that the receiver must hold, in token order.
 func (src *source) pull(m *Message, b *Pull) {
-	ans := &Pulled{Session: b.Session, Mode: b.Mode, Seq: b.Seq, From: b.From, To: b.From, One: b.One, Key: b.Key, Run: src.env.run, Now: src.copies.slots.seq}
+	ans := &Pulled{Session: b.Session, Mode: b.Mode, Seq: b.Seq, From: b.From, To: b.From, One: b.One, Key: b.Key}
+	ans.Run, ans.Now = src.env.run, src.copies.slots.seq
 	switch ans.Code = src.pullable(m, b); {
 	case ans.Code != CodeOK:
 		ans.Empty = !src.receiver.refill.any
@@ -92,22 +93,19 @@ func (src *source) pull(m *Message, b *Pull) {
 // this member is itself still refilling.
 func (src *source) pullable(m *Message, b *Pull) Code {
 	v := src.cluster.placement.Placement
+	var stale bool
 	switch b.Mode {
 	case PullRefill:
-		if to, _ := v.Member(m.From); !to.Refilling || b.Session != m.FromInc {
-			src.cluster.pushPlacement(m.From)
-			return CodeStale
-		}
+		to, _ := v.Member(m.From)
+		stale = !to.Refilling || b.Session != m.FromInc
 	case PullCopy:
-		if v.Stage == Stable || b.Session != v.StepBegan {
-			src.cluster.pushPlacement(m.From)
-			return CodeStale
-		}
+		stale = v.Stage == Stable || b.Session != v.StepBegan
 	case PullSwitch:
-		if v.Stage != Switch || b.Session != v.StepBegan {
-			src.cluster.pushPlacement(m.From)
-			return CodeStale
-		}
+		stale = v.Stage != Switch || b.Session != v.StepBegan
+	}
+	if stale {
+		src.cluster.pushPlacement(m.From)
+		return CodeStale
 	}
 	if !b.One && !src.receiver.complete() {
 		return CodeReceiving

@@ -12,8 +12,10 @@ import (
 // joinOfB returns a placement in which member b copies all keys of member a.
 func joinOfB(rate int64) *Placement {
 	members := []ring.Member{{ID: "a", Weight: 1}, {ID: "b", Weight: 1}}
-	return &Placement{Revision: 2, Version: 2, StepBegan: 2, StageBegan: 2, Stage: Copy, Rate: rate, Base: members[:1], Next: members, Target: members,
-		Members: []MemberInfo{{ID: "a", Incarnation: 1}, {ID: "b", Incarnation: 1}}, Ring: ring.Params{Hash: ring.HashV1, VNodes: 4}, Replicas: map[string]int{"": 2}}
+	return &Placement{Revision: 2, Version: 2, StepBegan: 2, StageBegan: 2, Stage: Copy,
+		Rate: rate, Base: members[:1], Next: members, Target: members,
+		Members: []MemberInfo{{ID: "a", Incarnation: 1}, {ID: "b", Incarnation: 1}},
+		Ring:    ring.Params{Hash: ring.HashV1, VNodes: 4}, Replicas: map[string]int{"": 2}}
 }
 
 // TestPagesTravelOnce lets a member join while some keys are written. The pages of all other keys must

@@ -92,7 +92,8 @@ func (x *timings) tell(t *testing.T, maximum time.Duration) {
 		took := steps[what]
 		slices.Sort(took)
 		longest := took[len(took)-1]
-		t.Logf("%-22s %8v, the tenth longest of %7d: %v", what, longest.Round(10*time.Microsecond), len(took), took[max(0, len(took)-10)].Round(10*time.Microsecond))
+		t.Logf("%-22s %8v, the tenth longest of %7d: %v",
+			what, longest.Round(10*time.Microsecond), len(took), took[max(0, len(took)-10)].Round(10*time.Microsecond))
 		if longest > maximum {
 			t.Errorf("a step of %q took %v of processor time; nothing may take more than %v", what, longest, maximum)
 		}
@@ -348,7 +349,8 @@ func (s *stalls) relay() {
 	for i := range 10_000 {
 		k := Key{"t", fmt.Sprintf("relayed-%d", i)}
 		if s.c.cluster.place(s.c.copies.slot(k)).owner == "b" {
-			s.step("pass on", &Recv{Message{From: "c", To: "a", FromInc: 3, Version: s.c.cluster.placement.Version, Body: &Ask{ID: uint64(i + 1), Request: Request{Key: k}, Pass: true, Deadline: s.now + 5000*ms}}})
+			s.step("pass on", &Recv{Message{From: "c", To: "a", FromInc: 3, Version: s.c.cluster.placement.Version,
+				Body: &Ask{ID: uint64(i + 1), Request: Request{Key: k}, Pass: true, Deadline: s.now + 5000*ms}}})
 		}
 		s.c.copies.slots.release(s.c.copies.slot(k))
 	}
@@ -365,7 +367,8 @@ func (s *stalls) expire() {
 	until := s.now + 1000*ms
 	for i := range 20_000 {
 		s.calls++
-		s.step("call of a mute member", &Call{ID: s.calls, Request: Request{Key: Key{"t", fmt.Sprintf("mute-%d", i)}, Method: "get"}, Deadline: until})
+		get := Request{Key: Key{"t", fmt.Sprintf("mute-%d", i)}, Method: "get"}
+		s.step("call of a mute member", &Call{ID: s.calls, Request: get, Deadline: until})
 	}
 	s.queue = nil
 	for s.now = until + 10*ms; len(s.c.callers.calls) > 0 && s.now < until+10_000*ms; s.now += 10 * ms {
@@ -444,7 +447,8 @@ func (s *stalls) fill(n int) {
 				a := &Fetched{Session: b.Session, Seq: b.Seq}
 				for _, k := range b.Keys {
 					st := Stamp{Epoch{Version: 1, Number: EpochNumber(1, 1), Member: "b"}, 1}
-					a.Entries = append(a.Entries, SentCopy{Key: decoded(k), Meta: CopyMeta{st.Epoch, st}, Has: true, Pages: []Page{{Name: "v", Stamp: st, Sum: PageSum("v", nil)}}})
+					a.Entries = append(a.Entries, SentCopy{Key: decoded(k), Meta: CopyMeta{st.Epoch, st}, Has: true,
+						Pages: []Page{{Name: "v", Stamp: st, Sum: PageSum("v", nil)}}})
 				}
 				s.reply("fetched", m, a)
 			}

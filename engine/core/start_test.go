@@ -18,7 +18,8 @@ func TestOnlyTheListedStartAnswers(t *testing.T) {
 		s.cores["b"].env.cfg.Start = 7
 		s.step("b", 0, &PlacementChanged{Placement: v})
 		s.queue = nil
-		s.step("b", 0, &Recv{Message{From: "a", To: "b", FromInc: 1, Version: 5, Body: &Prepare{Op: 1, Key: Key{"x", "k"}, Epoch: Epoch{Version: 5, Number: 1, Member: "a"}}}})
+		s.step("b", 0, &Recv{Message{From: "a", To: "b", FromInc: 1, Version: 5,
+			Body: &Prepare{Op: 1, Key: Key{"x", "k"}, Epoch: Epoch{Version: 5, Number: 1, Member: "a"}}}})
 		if got := len(s.queue) > 0; got != want {
 			t.Errorf("start 7 answers a Prepare: %t, with %d listed", got, listed)
 		}
@@ -27,7 +28,8 @@ func TestOnlyTheListedStartAnswers(t *testing.T) {
 			owner.Name = fmt.Sprint(i)
 		}
 		s.queue = nil
-		s.step("b", 0, &Recv{Message{From: "a", To: "b", FromInc: 1, Version: 5, Body: &Ask{ID: 1, Request: Request{Key: owner, Method: "m"}, Deadline: 1000 * ms}}})
+		s.step("b", 0, &Recv{Message{From: "a", To: "b", FromInc: 1, Version: 5,
+			Body: &Ask{ID: 1, Request: Request{Key: owner, Method: "m"}, Deadline: 1000 * ms}}})
 		_, redirects := s.queue[0].Body.(*Answer)
 		if redirects == want || len(s.cores["b"].owner.acts) > 0 != want {
 			t.Errorf("start 7 runs what it is asked: %t, with %d listed", !redirects, listed)
@@ -42,7 +44,8 @@ func TestFloorOutlivesRestart(t *testing.T) {
 	c := New(Config{Durable: true}, 0, nil)
 	c.copies.raiseFloor(floor)
 	saved := &Saved{Placement: &Placement{
-		Revision: 1, Version: 9, Base: []ring.Member{{ID: "a", Weight: 1}}, Next: []ring.Member{{ID: "a", Weight: 1}}, Target: []ring.Member{{ID: "a", Weight: 1}},
+		Revision: 1, Version: 9, Base: []ring.Member{{ID: "a", Weight: 1}}, Next: []ring.Member{{ID: "a", Weight: 1}},
+		Target:  []ring.Member{{ID: "a", Weight: 1}},
 		Members: []MemberInfo{{ID: "a", Incarnation: 1}}, Ring: ring.Params{Hash: ring.HashV1, VNodes: 1}, Replicas: map[string]int{"": 1},
 	}}
 	for _, e := range c.env.out {
@@ -63,7 +66,8 @@ func TestOtherIncarnations(t *testing.T) {
 		s := newScene(2, func(string) *Saved { return nil })
 		s.step("b", 0, &PlacementChanged{Placement: s.placement(1, 5, 0, Stable, "ab", "ab", "", map[string]int{"": 2})})
 		s.queue = nil
-		s.step("b", 0, &Recv{Message{From: "a", To: "b", FromInc: inc, Version: 5, Body: &Prepare{Op: 1, Key: Key{"x", "k"}, Epoch: Epoch{Version: 5, Number: 1, Member: "a"}}}})
+		s.step("b", 0, &Recv{Message{From: "a", To: "b", FromInc: inc, Version: 5,
+			Body: &Prepare{Op: 1, Key: Key{"x", "k"}, Epoch: Epoch{Version: 5, Number: 1, Member: "a"}}}})
 		if got := len(s.queue) > 0; got != want {
 			t.Errorf("incarnation %d of a gets an answer: %t; 1 is listed", inc, got)
 		}
@@ -74,7 +78,9 @@ func TestOtherIncarnations(t *testing.T) {
 // even if both have seen the same epoch of another member.
 func TestRunsAreApart(t *testing.T) {
 	runs, epochs := map[uint64]Config{}, map[uint64]Config{}
-	for _, c := range []Config{{Incarnation: 1, Start: 1, Boot: 1}, {Incarnation: 1, Start: 2, Boot: 2}, {Incarnation: 2, Start: 3, Boot: 1}} {
+	for _, c := range []Config{
+		{Incarnation: 1, Start: 1, Boot: 1}, {Incarnation: 1, Start: 2, Boot: 2}, {Incarnation: 2, Start: 3, Boot: 1},
+	} {
 		if o, used := runs[processID(c)]; used {
 			t.Errorf("runs %+v and %+v have the same number", o, c)
 		}

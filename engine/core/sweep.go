@@ -48,7 +48,7 @@ func (w *sweep) restart() {
 
 // tick does a bounded part of the scan and of the queued work. busy is Tick.Busy.
 func (w *sweep) tick(busy bool) {
-	if w.cluster.placement == nil || !w.cluster.registered() {
+	if !w.cluster.registered() {
 		return
 	}
 	delay := busy && !w.urgent()
@@ -126,7 +126,8 @@ func (w *sweep) sweepSlot(s *slot) {
 // allow.
 func (w *sweep) startNext() {
 	w.owner.starts.adapt(w.env.now)
-	for n := 0; n < w.env.cfg.Sizes.Walk && w.toStart.len() > 0 && w.owner.starts.hasCapacity() && w.env.total.messages.Load() < int64(w.env.cfg.Limits.Held); n++ {
+	maxHeld := w.env.cfg.Limits.Held
+	for n := 0; n < w.env.cfg.Sizes.Walk && w.toStart.len() > 0 && w.owner.starts.hasCapacity() && w.env.total.below(maxHeld); n++ {
 		if s := w.toStart.pop(); s.indexed && w.due(s) == dueStart {
 			w.owner.start(s)
 		}
@@ -140,13 +141,10 @@ func (w *sweep) offerNext() {
 		if !s.indexed {
 			continue
 		}
-		switch w.due(s) {
-		case dueHandOver:
+		if w.due(s) == dueHandOver {
 			w.handover.startOffer(s)
-		default:
-			if p := w.cluster.place(s); w.handover.repairs(s, p) {
-				w.handover.startRepair(s, w.handover.missed(s, p))
-			}
+		} else if p := w.cluster.place(s); w.handover.repairs(s, p) {
+			w.handover.startRepair(s, w.handover.missed(s, p))
 		}
 	}
 }
@@ -196,9 +194,7 @@ func (w *sweep) offered(m *Message, b *Offer) {
 			switch {
 			case e.Meta.Stamp.Epoch.Less(w.copies.effective(s)):
 				a.Code = CodeRefused
-			case !e.Has:
-				a.Code = CodeNeedFull
-			case !SoundPages(e.Pages):
+			case !e.Has || !SoundPages(e.Pages):
 				a.Code = CodeNeedFull
 			default:
 				w.copies.install(s, e.Meta.Stamp.Epoch, e.Meta.Stamp, e.Pages)

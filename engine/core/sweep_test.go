@@ -56,7 +56,8 @@ func missedAtC(key Key, until Time) *scene {
 	s := newScene(3, func(string) *Saved { return nil })
 	s.on = func(id string, x Effect) {
 		if x, ok := x.(*Execute); ok {
-			s.step(id, s.now, &Executed{Activation: x.Activation, Seq: x.Seq, Changes: []Change{{Name: "v", Data: []byte("x")}}, Stop: true})
+			s.step(id, s.now, &Executed{Activation: x.Activation, Seq: x.Seq,
+				Changes: []Change{{Name: "v", Data: []byte("x")}}, Stop: true})
 		}
 	}
 	s.drop = func(m Message) bool { return m.To == "c" && s.now < until }
@@ -90,7 +91,8 @@ func TestHandOverBesideStarts(t *testing.T) {
 		out := &Saved{}
 		for k := range 2000 {
 			e := Epoch{Version: 5, Number: 1, Member: "a"}
-			out.Copies = append(out.Copies, StoredCopy{Key: Key{"act", fmt.Sprint("k", k)}, Meta: CopyMeta{e, Stamp{e, 1}}, Pages: []Page{{Name: ActivePage, Stamp: Stamp{e, 1}, Sum: PageSum(ActivePage, nil)}}})
+			out.Copies = append(out.Copies, StoredCopy{Key: Key{"act", fmt.Sprint("k", k)}, Meta: CopyMeta{e, Stamp{e, 1}},
+				Pages: []Page{{Name: ActivePage, Stamp: Stamp{e, 1}, Sum: PageSum(ActivePage, nil)}}})
 		}
 		return out
 	}
@@ -169,7 +171,8 @@ func keyOn(t *testing.T, v *Placement, replicas ...string) Key {
 		t.Fatal(err)
 	}
 	for i := 0; ; i++ {
-		if k := (Key{"x", fmt.Sprint("k", i)}); slices.Equal(base.Replicas(ring.KeyToken(ring.HashV1, k.Type, k.Name), len(replicas)), replicas) {
+		k := Key{"x", fmt.Sprint("k", i)}
+		if slices.Equal(base.Replicas(ring.KeyToken(ring.HashV1, k.Type, k.Name), len(replicas)), replicas) {
 			return k
 		}
 	}
@@ -186,7 +189,7 @@ func TestOwnerThatForgotRepairs(t *testing.T) {
 		if id != "b" {
 			return nil
 		}
-		return &Saved{Copies: []StoredCopy{{Key: key, Meta: CopyMeta{e, Stamp{e, 1}}, Pages: []Page{{Name: "p", Stamp: Stamp{e, 1}, Sum: PageSum("p", nil)}}}}}
+		return &Saved{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, 1}})}}
 	})
 	last := s.placement(2, 5, 0, Stable, "abc", "abc", "", r)
 	first.Members[0].Refilling, first.Members[0].Marked, last.Members[0].Marked = true, 1, 2
@@ -206,7 +209,7 @@ func TestOwnerIsTouchedAgain(t *testing.T) {
 	key := Key{"x", "k"}
 	e, higher := Epoch{Version: 5, Number: 1, Member: "a"}, Epoch{Version: 5, Number: 2, Member: "b"}
 	s := newScene(3, func(id string) *Saved {
-		rec := StoredCopy{Key: key, Meta: CopyMeta{e, Stamp{e, 1}}, Pages: []Page{{Name: "p", Stamp: Stamp{e, 1}, Sum: PageSum("p", nil)}}}
+		rec := stored(key, CopyMeta{e, Stamp{e, 1}})
 		if id == "c" {
 			rec.Meta, rec.Pages = CopyMeta{Promised: higher}, nil
 		}
@@ -252,7 +255,8 @@ func TestRefusedAfterTheCommit(t *testing.T) {
 	})
 	s.each = func() {
 		if s.now == 1000*ms || s.now == 2000*ms {
-			s.queue = append(s.queue, Message{From: "b", To: "a", FromInc: 2, Version: 5, Body: &Ask{Request: Request{Key: key, Method: TouchMethod}, Deadline: s.now + 1000*ms}})
+			s.queue = append(s.queue, Message{From: "b", To: "a", FromInc: 2, Version: 5,
+				Body: &Ask{Request: Request{Key: key, Method: TouchMethod}, Deadline: s.now + 1000*ms}})
 		}
 	}
 	s.run(4000*ms, map[Time]*Placement{0: v})
@@ -299,7 +303,7 @@ func TestLaterMemberOffersOnce(t *testing.T) {
 		if id == "c" {
 			seq = 1
 		}
-		return &Saved{Copies: []StoredCopy{{Key: key, Meta: CopyMeta{e, Stamp{e, seq}}, Pages: []Page{{Name: "p", Stamp: Stamp{e, seq}, Sum: PageSum("p", nil)}}}}}
+		return &Saved{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, seq}})}}
 	})
 	touched, open := 0, 0
 	s.drop = func(m Message) bool {
@@ -329,7 +333,7 @@ func TestFencedReadIsRunAgain(t *testing.T) {
 	e := Epoch{Version: 5, Number: 1, Member: "a"}
 	for method, want := range map[string]Code{"get": CodeOK, "set": CodeUnknownOutcome} {
 		s := newScene(3, func(id string) *Saved {
-			rec := StoredCopy{Key: key, Meta: CopyMeta{e, Stamp{e, 1}}, Pages: []Page{{Name: "p", Stamp: Stamp{e, 1}, Sum: PageSum("p", nil)}}}
+			rec := stored(key, CopyMeta{e, Stamp{e, 1}})
 			if id == "c" {
 				rec.Meta.Promised = Epoch{Version: 5, Number: 1 << 40, Member: "b"}
 			}
@@ -372,7 +376,8 @@ func TestMarkAfterAnyMessage(t *testing.T) {
 	for mark, want := range map[string]string{ActivePage: TouchMethod, DuePage: OutboxMethod} {
 		for _, first := range []string{StampMethod, OutboxMethod} {
 			s := newScene(1, func(string) *Saved {
-				return &Saved{Placement: v, Copies: []StoredCopy{{key, CopyMeta{e, Stamp{e, 1}}, []Page{{Name: mark, Sum: PageSum(mark, nil)}}}}}
+				return &Saved{Placement: v,
+					Copies: []StoredCopy{{key, CopyMeta{e, Stamp{e, 1}}, []Page{{Name: mark, Sum: PageSum(mark, nil)}}}}}
 			})
 			began := false
 			s.on = func(id string, x Effect) {

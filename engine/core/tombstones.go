@@ -1,6 +1,7 @@
 package core
 
 import (
+	"maps"
 	"slices"
 	"time"
 )
@@ -88,8 +89,11 @@ func (f *tombstoneGC) tick() {
 // or the key has state again.
 func (f *tombstoneGC) takeEmpty(q *queue[slotAt], times int, due []*slot) []*slot {
 	wait := time.Duration(times) * f.env.cfg.PurgeAfter
-	touched := 0
-	for n := min(q.len(), maxGCKeys); n > 0 && len(due) < maxGCKeys && touched < f.env.each(maxTouchesPerTick) && q.peek().at.Add(wait) <= f.env.now; n-- {
+	touched, maxTouches := 0, f.env.each(maxTouchesPerTick)
+	for n := min(q.len(), maxGCKeys); n > 0 && len(due) < maxGCKeys && touched < maxTouches; n-- {
+		if q.peek().at.Add(wait) > f.env.now {
+			break
+		}
 		s := q.pop().slot
 		switch {
 		case !s.indexed || s.hasState():
@@ -132,7 +136,8 @@ func (f *tombstoneGC) mayCollect(s *slot) bool {
 }
 
 func (f *tombstoneGC) ask(due []*slot) {
-	a := &forgetting{seq: f.env.nextOp(), version: f.cluster.placement.Version, began: f.env.now, copies: map[Key]*tombstone{}, wait: map[string]bool{}}
+	a := &forgetting{seq: f.env.nextOp(), version: f.cluster.placement.Version, began: f.env.now}
+	a.copies, a.wait = map[Key]*tombstone{}, map[string]bool{}
 	for _, s := range due {
 		a.copies[s.id] = &tombstone{slot: s, meta: s.meta()}
 	}
@@ -161,12 +166,7 @@ func (f *tombstoneGC) byMember(a *forgetting, which func(*tombstone) bool) map[s
 }
 
 func (a *forgetting) sorted() []*tombstone {
-	out := make([]*tombstone, 0, len(a.copies))
-	for _, x := range a.copies {
-		out = append(out, x)
-	}
-	slices.SortFunc(out, func(x, y *tombstone) int { return compareSlots(x.slot, y.slot) })
-	return out
+	return slices.SortedFunc(maps.Values(a.copies), func(x, y *tombstone) int { return compareSlots(x.slot, y.slot) })
 }
 
 // isEmpty handles a GC poll from another member, and answers with the tombstones that must be
@@ -262,9 +262,6 @@ func (f *tombstoneGC) purge(m *Message, b *Purge) {
 
 // beyond returns an epoch just above both the promise and the stamp's epoch of a tombstone.
 func (m CopyMeta) beyond() Epoch {
-	e := m.Promised
-	if e.Less(m.Stamp.Epoch) {
-		e = m.Stamp.Epoch
-	}
+	e := higher(m.Promised, m.Stamp.Epoch)
 	return Epoch{Version: e.Version, Number: e.Number + 1}
 }

@@ -111,8 +111,10 @@ func TestKeysAreForgotten(t *testing.T) {
 		s.pass(Time(6 * purgeAfter))
 		for _, id := range s.ids {
 			c := s.cores[id]
-			if n := c.copies.slots.count(); n > 0 || c.copies.slots.copies > 0 || len(c.owner.acts) > 0 || len(c.copies.slots.types) > 0 || c.tombstoneGC.empty.len() > 0 || c.tombstoneGC.late.len() > 0 {
-				t.Errorf("round %d: %s still has %d slots, %d copies, %d activations, %d and %d copies without pages", round, id, n, c.copies.slots.copies, len(c.owner.acts), c.tombstoneGC.empty.len(), c.tombstoneGC.late.len())
+			if n := c.copies.slots.count(); n > 0 || c.copies.slots.copies > 0 || len(c.owner.acts) > 0 ||
+				len(c.copies.slots.types) > 0 || c.tombstoneGC.empty.len() > 0 || c.tombstoneGC.late.len() > 0 {
+				t.Errorf("round %d: %s still has %d slots, %d copies, %d activations, %d and %d copies without pages",
+					round, id, n, c.copies.slots.copies, len(c.owner.acts), c.tombstoneGC.empty.len(), c.tombstoneGC.late.len())
 			}
 			if n := len(records[id]); n > 3 {
 				t.Errorf("round %d: the store of %s has %d records", round, id, n)
@@ -212,7 +214,8 @@ func TestLoneWriteIsRepaired(t *testing.T) {
 	}
 	b := s.cores["b"]
 	x := b.copies.slot(k)
-	b.copies.install(x, x.promised(), Stamp{Epoch: x.promised(), Seq: 1}, []Page{{Name: "v", Stamp: Stamp{Epoch: x.promised(), Seq: 1}, Sum: PageSum("v", []byte("x")), Data: []byte("x")}})
+	b.copies.install(x, x.promised(), Stamp{Epoch: x.promised(), Seq: 1},
+		[]Page{{Name: "v", Stamp: Stamp{Epoch: x.promised(), Seq: 1}, Sum: PageSum("v", []byte("x")), Data: []byte("x")}})
 	s.pass(Time(6 * purgeAfter))
 	for _, id := range s.ids {
 		if x := s.cores[id].Explain(k); x.Pages != 1 || x.Copy.Stamp != s.cores["a"].Explain(k).Copy.Stamp {

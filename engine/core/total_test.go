@@ -19,7 +19,8 @@ func crowd(cfg Config, shards int, stage Stage, base, next string) []*Core {
 // asked has member b send a message for a key, and returns the code of the answer, if there is one
 // already.
 func asked(c *Core, id uint64, version uint64, pass bool) (code Code, answered bool) {
-	m := Message{From: "b", FromInc: 2, To: "a", Version: version, Body: &Ask{ID: id, Request: Request{Key: Key{"t", "busy"}}, Pass: pass, Deadline: 1000 * ms}}
+	m := Message{From: "b", FromInc: 2, To: "a", Version: version,
+		Body: &Ask{ID: id, Request: Request{Key: Key{"t", "busy"}}, Pass: pass, Deadline: 1000 * ms}}
 	for _, x := range c.Step(0, &Recv{m}, nil) {
 		if x, ok := x.(*Send); ok && x.Msg.Body.Kind() == KindAnswer {
 			return x.Msg.Body.(*Answer).Result.Code, true

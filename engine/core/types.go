@@ -329,14 +329,11 @@ type Result struct {
 // String returns the placement's version, revision, stage and member sets in short notation.
 func (p *Placement) String() string {
 	ids := func(ms []ring.Member) string {
-		out := "{"
-		for i, m := range ms {
-			if i > 0 {
-				out += ","
-			}
-			out += m.ID
+		var out []string
+		for _, m := range ms {
+			out = append(out, m.ID)
 		}
-		return out + "}"
+		return "{" + strings.Join(out, ",") + "}"
 	}
 	s := fmt.Sprintf("v%d.%d %s %s", p.Version, p.Revision, p.Stage, ids(p.Base))
 	if p.Stage != Stable {

@@ -37,7 +37,8 @@ func knowingOf(p *placement) knowing {
 		}
 	}
 	for _, m := range v.Members {
-		if kept := func(k Kept) bool { return k.Member == m.ID }; m.Types != 0 && (p.base.Has(m.ID) || p.next.Has(m.ID) || slices.ContainsFunc(v.Kept, kept)) {
+		kept := func(k Kept) bool { return k.Member == m.ID }
+		if m.Types != 0 && (p.base.Has(m.ID) || p.next.Has(m.ID) || slices.ContainsFunc(v.Kept, kept)) {
 			sets[m.Types] = true
 		}
 	}
@@ -101,7 +102,8 @@ func (c *cluster) unknown(k Key, p *placed) string {
 		}
 	}
 	return fmt.Sprintf("%s cannot run type %s, which only %s can run: start them with a program that has the type; "+
-		"if `cluster upgrade status` shows a rollout of the type, finish it or undo it", strings.Join(p.up, ", "), k.Type, strings.Join(others, ", "))
+		"if `cluster upgrade status` shows a rollout of the type, finish it or undo it",
+		strings.Join(p.up, ", "), k.Type, strings.Join(others, ", "))
 }
 
 // nobody returns an error text that explains why a key has no owner.
@@ -110,7 +112,8 @@ func (c *cluster) nobody(k Key, p *placed) string {
 		return "the cluster has not formed yet, so no member holds keys; to see what it waits for, run: cluster status"
 	}
 	if c.placement.pinned(k.Type) && len(p.s) == 0 {
-		return fmt.Sprintf("%s is pinned to %q, which is not a member on the ring; a key of this type is written key@member", k, PinnedTo(k))
+		return fmt.Sprintf("%s is pinned to %q, which is not a member on the ring; a key of this type is written key@member",
+			k, PinnedTo(k))
 	}
 	if why := c.unknown(k, p); why != "" {
 		return why

@@ -17,14 +17,16 @@ func TestWaitingIsBounded(t *testing.T) {
 			}
 		}
 	}
-	s.step("a", 1, &Call{ID: 1, Request: Request{Key: Key{"t", "k"}, Method: WatchMethod, Body: []byte("body"), Metadata: "metadata"}, Deadline: Time(MaxWait)})
+	s.step("a", 1, &Call{ID: 1, Request: Request{Key: Key{"t", "k"}, Method: WatchMethod, Body: []byte("body"), Metadata: "metadata"},
+		Deadline: Time(MaxWait)})
 	s.run(Time(maxChangeWait)+1000*ms, map[Time]*Placement{20 * ms: s.placement(1, 1, 1, Stable, "a", "a", "", map[string]int{"": 1})})
 	if answered < Time(maxChangeWait) {
 		t.Errorf("answered at %v, want about %v", answered, maxChangeWait)
 	}
 	c := s.cores["a"]
 	if st := c.Stats(); st.Held != 0 || st.HeldBytes != 0 || c.owner.env.total.bytes.Load() != 0 || c.owner.env.total.messages.Load() != 0 {
-		t.Errorf("after the answer, %d messages with %d bytes are held; all shards together hold %d with %d", st.Held, st.HeldBytes, c.owner.env.total.messages.Load(), c.owner.env.total.bytes.Load())
+		t.Errorf("after the answer, %d messages with %d bytes are held; all shards together hold %d with %d",
+			st.Held, st.HeldBytes, c.owner.env.total.messages.Load(), c.owner.env.total.bytes.Load())
 	}
 }
 

@@ -86,7 +86,8 @@ func TestArcsAreCached(t *testing.T) {
 			for i, tok := range tokens {
 				w := 1 + i/100%3
 				p := c.cluster.placeToken(tok, width{w, w})
-				if !slices.Equal(p.s, c.cluster.placement.base.Replicas(tok, w)) || !slices.Equal(p.coming, c.cluster.placement.next.Replicas(tok, w)) {
+				if !slices.Equal(p.s, c.cluster.placement.base.Replicas(tok, w)) ||
+					!slices.Equal(p.coming, c.cluster.placement.next.Replicas(tok, w)) {
 					t.Fatalf("%d virtual nodes, rings %v: token %x is placed at %v, then at %v", vnodes, rings, tok, p.s, p.coming)
 				}
 			}

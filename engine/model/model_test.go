@@ -69,7 +69,8 @@ func parse(out string) (o outcome) {
 	if m := violated.FindStringSubmatch(out); m != nil {
 		o.what = m[1]
 	}
-	cut := strings.Contains(out, "max search depth too small") || strings.Contains(out, "out of memory") || strings.Contains(out, "reached -DMEMLIM")
+	cut := strings.Contains(out, "max search depth too small") || strings.Contains(out, "out of memory") ||
+		strings.Contains(out, "reached -DMEMLIM")
 	o.complete = !cut && (o.errors > 0 || !strings.Contains(out, "Search not completed"))
 	return o
 }

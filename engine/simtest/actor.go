@@ -158,7 +158,11 @@ func handle(e *core.Execute) *core.Executed {
 	id := binary.BigEndian.Uint32(e.Body) // the rest of the body is padding
 	next := []byte(apply(e.Method, id, state))
 	done.Body = next
-	done.Changes = []core.Change{{Name: statePage, Data: next}, {Name: "a" + string(rune('0'+id%3)), Data: e.Body}, {Name: "z" + string(rune('0'+id%2)), Delete: true}}
+	done.Changes = []core.Change{
+		{Name: statePage, Data: next},
+		{Name: "a" + string(rune('0'+id%3)), Data: e.Body},
+		{Name: "z" + string(rune('0'+id%2)), Delete: true},
+	}
 	if id%5 == 0 {
 		done.Changes = append(done.Changes, core.Change{Name: "z1", Data: e.Body})
 	}

@@ -66,7 +66,9 @@ func (h *host) learns(r core.Reach) {
 // differently, and the cluster must recover anyway.
 func (s *Sim) resetReachability() {
 	var r core.Reach
-	if a, b := s.anyHost(), s.anyHost(); s.o.Faults.Apart && a != b && slices.ContainsFunc(s.hosts, func(h *host) bool { return h != a && h != b && h != s.dead }) {
+	a, b := s.anyHost(), s.anyHost()
+	third := slices.ContainsFunc(s.hosts, func(h *host) bool { return h != a && h != b && h != s.dead })
+	if s.o.Faults.Apart && a != b && third {
 		s.fault("apart")
 		r.Apart = [][2]string{{a.id, b.id}}
 	}

@@ -49,7 +49,10 @@ type stored struct {
 }
 
 func (c *checks) init(s *Sim) {
-	*c = checks{s: s, keys: map[core.Key]*history{}, gens: make([]int, s.o.Load.Keys), stamps: map[stampOf]stored{}, shown: map[stampOf]shownAs{}, last: map[epochOf]uint64{}}
+	*c = checks{
+		s: s, keys: map[core.Key]*history{}, gens: make([]int, s.o.Load.Keys),
+		stamps: map[stampOf]stored{}, shown: map[stampOf]shownAs{}, last: map[epochOf]uint64{},
+	}
 }
 
 // kindOf returns the actor type of the n-th key.
@@ -155,15 +158,18 @@ func (c *checks) witnessed(h *history, o *op, r core.Result) {
 	newest := c.shown[stampOf{o.key, h.newest}].state
 	switch {
 	case again && was.state != is.state:
-		c.s.fail("#%d of %s was answered with %s and stamp %s, which another answer has with %s", o.id, o.key, ids(is.state), r.Stamp, ids(was.state))
+		c.s.fail("#%d of %s was answered with %s and stamp %s, which another answer has with %s",
+			o.id, o.key, ids(is.state), r.Stamp, ids(was.state))
 	case was.write != 0 && is.write != 0:
 		c.s.fail("writes #%d and #%d of %s were both answered with stamp %s", was.write, is.write, o.key, r.Stamp)
 	case c.last[epochOf{o.key, r.Stamp.Epoch}] < r.Stamp.Seq:
 		c.s.fail("#%d of %s was answered with stamp %s, and nobody has stored it or a later one of its epoch", o.id, o.key, r.Stamp)
 	case kept && string(has.state) != is.state:
 		c.s.fail("#%d of %s was answered with %s and stamp %s, which means %s", o.id, o.key, ids(is.state), r.Stamp, ids(string(has.state)))
-	case h.grows && h.newest.Less(r.Stamp) && !strings.HasPrefix(is.state, newest), h.grows && r.Stamp.Less(h.newest) && !strings.HasPrefix(newest, is.state):
-		c.s.fail("#%d of %s was answered with %s and stamp %s, but with %s comes %s", o.id, o.key, ids(is.state), r.Stamp, h.newest, ids(newest))
+	case h.grows && h.newest.Less(r.Stamp) && !strings.HasPrefix(is.state, newest),
+		h.grows && r.Stamp.Less(h.newest) && !strings.HasPrefix(newest, is.state):
+		c.s.fail("#%d of %s was answered with %s and stamp %s, but with %s comes %s",
+			o.id, o.key, ids(is.state), r.Stamp, h.newest, ids(newest))
 	}
 	is.write = max(is.write, was.write)
 	c.shown[at] = is
@@ -180,7 +186,8 @@ func (c *checks) everywhere(h *history, r core.Result) {
 	c.s.reach("write-to-all")
 	for _, id := range l.set(h.key) {
 		if !l.lostCopies(id) && c.s.host(id).disk.records[h.key].Meta.Stamp.Less(r.Stamp) {
-			c.s.fail("a write to all replicas of %s was answered with %s, and %s holds %s", h.key, r.Stamp, id, c.s.host(id).disk.records[h.key].Meta.Stamp)
+			c.s.fail("a write to all replicas of %s was answered with %s, and %s holds %s",
+				h.key, r.Stamp, id, c.s.host(id).disk.records[h.key].Meta.Stamp)
 		}
 	}
 }
@@ -493,7 +500,8 @@ func (c *checks) bounded(h *host, m core.Message) {
 		}
 	}
 	if maximum > entries || weight >= bytes && weight > 0 {
-		c.s.fail("%s sends %d entries, of %d bytes without the last one: %T of at most %d and %d", h.id, maximum, weight, m.Body, entries, bytes)
+		c.s.fail("%s sends %d entries, of %d bytes without the last one: %T of at most %d and %d",
+			h.id, maximum, weight, m.Body, entries, bytes)
 	}
 }
 
@@ -518,7 +526,8 @@ func (c *checks) placed(old, p *membership.Placement) {
 			diff++
 		}
 	}
-	if diff > 1 || (diff == 0 && p.Shift == nil) != (p.Stage == membership.StageStable) || diff > 0 && p.Shift != nil || p.Version < old.Version || p.Revision != old.Revision+1 || int(p.Revision) != len(c.s.log.placements) {
+	badStep := diff > 1 || (diff == 0 && p.Shift == nil) != (p.Stage == membership.StageStable) || diff > 0 && p.Shift != nil
+	if badStep || p.Version < old.Version || p.Revision != old.Revision+1 || int(p.Revision) != len(c.s.log.placements) {
 		c.s.fail("placement %s after %s", p, old)
 	}
 	if p.Stage == membership.StageSwitch && p.StageBegan != old.StageBegan {

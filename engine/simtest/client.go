@@ -192,7 +192,10 @@ func (s *Sim) invoke(h *host, o *op, limit time.Duration) {
 		first = 0
 	}
 	s.trace.add(s.now, "call#%d at %s: %s %s, the process's %d", o.id, h.id, o.method, o.key, id.id)
-	o.call = &core.Call{ID: id.id, Request: core.Request{Key: o.key, Method: o.method, Body: body, IdempotencyKey: o.request, Generated: !o.chosen, AckedSeq: o.over, ReadLocal: o.local}, First: first, Deadline: o.limit}
+	o.call = &core.Call{ID: id.id, First: first, Deadline: o.limit, Request: core.Request{
+		Key: o.key, Method: o.method, Body: body, ReadLocal: o.local,
+		IdempotencyKey: o.request, Generated: !o.chosen, AckedSeq: o.over,
+	}}
 	h.step(o.call)
 	s.after(limit+2*tickEvery+time.Millisecond, func() { s.overdue(h, id, 0) })
 }
@@ -243,7 +246,8 @@ func (s *Sim) replied(h *host, r *core.Reply) {
 	if c := r.Result.Code; s.left[o.id] && c != core.CodeOK && c != core.CodeApp {
 		s.reach("left")
 		if c != core.CodeUnknownOutcome {
-			s.fail("call #%d of %s has changed something elsewhere, and its caller is told that it was not run: %s: %s", o.id, o.key, c, r.Result.Text)
+			s.fail("call #%d of %s has changed something elsewhere, and its caller is told that it was not run: %s: %s",
+				o.id, o.key, c, r.Result.Text)
 		}
 	}
 	switch {

@@ -11,9 +11,10 @@ import (
 
 // faultKinds lists all kinds of faults, by the names under which they are counted.
 var faultKinds = []string{
-	"abort", "ambush", "apart", "behind", "belief", "blind", "bloc", "clog", "crash", "cut", "dead", "delay", "double", "echo", "exile", "flip-disk", "flip-page", "gone", "hold", "isolation", "lacking-type", "late-shard", "log-double", "log-late",
-	"log-lost", "log-skip", "loss", "lost", "mark", "outage", "pause", "put-back", "recount", "release", "sharp", "stall", "torn", "torn-record", "twin",
-	"unsynced", "wipe",
+	"abort", "ambush", "apart", "behind", "belief", "blind", "bloc", "clog", "crash", "cut", "dead", "delay",
+	"double", "echo", "exile", "flip-disk", "flip-page", "gone", "hold", "isolation", "lacking-type", "late-shard",
+	"log-double", "log-late", "log-lost", "log-skip", "loss", "lost", "mark", "outage", "pause", "put-back",
+	"recount", "release", "sharp", "stall", "torn", "torn-record", "twin", "unsynced", "wipe",
 }
 
 // fault counts a fault.
@@ -21,7 +22,10 @@ func (s *Sim) fault(kind string) { s.Faults[kind]++ }
 
 // reachKinds lists the coverage points: rare situations that the runs must reach, by the names
 // under which they are counted.
-var reachKinds = []string{"drain", "farewell", "feed-gone", "fetch-cut", "floor-restored", "followed", "wal-read", "left", "local-read", "overload", "passed-on", "compacted", "pull-cut", "together", "too-large", "watched", "write-to-all"}
+var reachKinds = []string{
+	"drain", "farewell", "feed-gone", "fetch-cut", "floor-restored", "followed", "wal-read", "left", "local-read",
+	"overload", "passed-on", "compacted", "pull-cut", "together", "too-large", "watched", "write-to-all",
+}
 
 // reach counts a hit of a coverage point.
 func (s *Sim) reach(kind string) { s.Reach[kind]++ }
@@ -206,7 +210,8 @@ func (in injector) exile() {
 	s := in.s
 	h := s.anyHost()
 	v := s.log.newest()
-	if !h.up() || len(h.shown) == 0 || v.Stage != core.Stable || slices.ContainsFunc(v.Members, func(m core.MemberInfo) bool { return m.Down }) {
+	someDown := slices.ContainsFunc(v.Members, func(m core.MemberInfo) bool { return m.Down })
+	if !h.up() || len(h.shown) == 0 || v.Stage != core.Stable || someDown {
 		return
 	}
 	s.fault("exile")

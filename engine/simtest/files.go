@@ -61,7 +61,8 @@ func (h *host) compareFiles(saved *core.Saved) {
 	slices.SortFunc(all, func(a, b core.StoredCopy) int { return compareKeys(a.Key, b.Key) })
 	for _, has := range all {
 		if want := h.disk.records[has.Key]; has.Meta != want.Meta || digest(has.Pages) != digest(want.Pages) {
-			h.s.fail("the files of %s hold %s of %s with %d pages, want %s with %d", h.id, has.Meta, has.Key, len(has.Pages), want.Meta, len(want.Pages))
+			h.s.fail("the files of %s hold %s of %s with %d pages, want %s with %d",
+				h.id, has.Meta, has.Key, len(has.Pages), want.Meta, len(want.Pages))
 		}
 	}
 	if len(all) != len(h.disk.records) {

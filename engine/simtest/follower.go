@@ -107,9 +107,14 @@ func (h *host) announce(k core.Key, all []core.Watched) {
 	}
 }
 
+// hasFeed reports whether the newest placement has the watch with the given ID.
+func (l *oracle) hasFeed(id uint64) bool {
+	return slices.ContainsFunc(l.p.Watched, func(w membership.Watched) bool { return w.ID == id })
+}
+
 func (h *host) tell(at dueAt, w core.Watched) {
 	s := h.s
-	if h.run != at.run || !h.up() || !slices.ContainsFunc(s.log.p.Watched, func(o membership.Watched) bool { return o.ID == w.ID }) {
+	if h.run != at.run || !h.up() || !s.log.hasFeed(w.ID) {
 		delete(s.feeds.due, at)
 		return
 	}
@@ -172,7 +177,8 @@ func (s *Sim) bring(w *core.Watched, tasks []kinds.Task, body []byte, then func(
 		return
 	case len(tasks) > 0 && len(body) < 1<<20:
 		t := tasks[0]
-		s.invoke(h, &op{key: core.Key{Type: w.Type, Name: t.Key}, method: core.OutboxMethod, body: t.Message(w.ID), then: func(r core.Result) {
+		k := core.Key{Type: w.Type, Name: t.Key}
+		s.invoke(h, &op{key: k, method: core.OutboxMethod, body: t.Message(w.ID), then: func(r core.Result) {
 			if r.Code == core.CodeOK {
 				body = kinds.AppendDone(body, &t, r.Body)
 				if s.feeds.bytes[w.ID] += len(r.Body); len(r.Body) > 0 && r.Body[0] == 1 {
@@ -270,7 +276,7 @@ func (f *follower) again() {
 // set has a read quorum of members whose placement includes the feed.
 func (f *follower) list() {
 	s := f.s
-	if !slices.ContainsFunc(s.log.p.Watched, func(w membership.Watched) bool { return w.ID == f.of.ID }) {
+	if !s.log.hasFeed(f.of.ID) {
 		f.again()
 		return
 	}
@@ -372,7 +378,7 @@ func (f *follower) next() {
 	}
 	s.ask(f.of.Feed(), core.WatchMethod, f.f.Next(), func(answer []byte, gone bool) {
 		if gone {
-			if !s.o.Faults.Loss && slices.ContainsFunc(s.log.p.Watched, func(w membership.Watched) bool { return w.ID == f.of.ID }) && s.feeds.bytes[f.of.ID] < core.MaxHistoryBytes/2 {
+			if !s.o.Faults.Loss && s.log.hasFeed(f.of.ID) && s.feeds.bytes[f.of.ID] < core.MaxHistoryBytes/2 {
 				s.fail("a watcher of %s/%s* was told that the history is compacted", f.typ, f.prefix)
 			}
 			f.again()
@@ -413,10 +419,8 @@ func (s *Sim) due() string {
 	if n := len(s.feeds.due); n > 0 {
 		return fmt.Sprintf("%d keys are due", n)
 	}
-	for _, id := range sortedCalls(s.calls) {
-		if o := s.calls[id]; o.then == nil && o.watcher == nil {
-			return "callers go on"
-		}
+	if s.clientCallsOpen() {
+		return "callers go on"
 	}
 	for _, h := range s.hosts {
 		for _, r := range h.disk.records {
@@ -447,13 +451,15 @@ func (f *follower) sees(all []kinds.Change) {
 				s.fail("a watcher of %s/%s* saw %s of %s after %s", f.typ, f.prefix, is.stamp, w.key, was.stamp)
 			}
 			if !c.Lost && was.state != lostState && !follows(f.typ, was.state, is.state) {
-				s.fail("a watcher of %s/%s* saw %s of %s with stamp %s, and then %s with %s", f.typ, f.prefix, ids(was.state), w.key, was.stamp, ids(is.state), is.stamp)
+				s.fail("a watcher of %s/%s* saw %s of %s with stamp %s, and then %s with %s",
+					f.typ, f.prefix, ids(was.state), w.key, was.stamp, ids(is.state), is.stamp)
 			}
 		}
 		if c.Lost {
 			is.state = lostState
 		} else if has, kept := s.checks.stamps[stampOf{w.key, is.stamp}]; kept && has.own != ownSum(c.State) && !s.o.Faults.Loss {
-			s.fail("a watcher of %s/%s* saw %s of %s with stamp %s, which means %s", f.typ, f.prefix, ids(is.state), w.key, is.stamp, ids(string(has.state)))
+			s.fail("a watcher of %s/%s* saw %s of %s with stamp %s, which means %s",
+				f.typ, f.prefix, ids(is.state), w.key, is.stamp, ids(string(has.state)))
 		}
 		w.events = append(w.events, is)
 		w.until = is.stamp

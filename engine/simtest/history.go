@@ -52,7 +52,8 @@ func (h *history) aged(o *op, list string) error {
 		}
 	}
 	if len(list) < must {
-		return fmt.Errorf("TOO OLD: local read #%d of %s saw %s, but %d entries had been answered %v before it was made", o.id, o.key, ids(list), must/4, core.LocalFor)
+		return fmt.Errorf("TOO OLD: local read #%d of %s saw %s, but %d entries had been answered %v before it was made",
+			o.id, o.key, ids(list), must/4, core.LocalFor)
 	}
 	return nil
 }

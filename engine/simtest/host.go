@@ -85,7 +85,8 @@ func (h *host) up() bool { return h.cores != nil }
 // types configures the simulator's actor types. Most have short idle timeouts, so that a run has
 // many activations.
 var types = map[string]core.TypeConfig{
-	"list": {Idle: 700 * time.Millisecond}, "act": {Active: true, Idle: 4 * time.Second}, "cnt": {Idle: 100 * time.Millisecond}, "reg": {Idle: 2 * time.Second}, "box": {Idle: 150 * time.Millisecond},
+	"list": {Idle: 700 * time.Millisecond}, "act": {Active: true, Idle: 4 * time.Second},
+	"cnt": {Idle: 100 * time.Millisecond}, "reg": {Idle: 2 * time.Second}, "box": {Idle: 150 * time.Millisecond},
 	"all": {All: true, Idle: 500 * time.Millisecond}, "loc": {Local: true, Idle: 3 * time.Second},
 }
 
@@ -121,7 +122,11 @@ func (h *host) start() {
 	h.disk.starts = store.NextStarts(h.disk.starts, h.process(), h.id, h.inc, h.disk.placement)
 	o := h.s.o.Cluster
 	h.joint = core.NewAggregator(o.Shards)
-	h.cores = h.build()(core.Config{Self: h.id, Incarnation: h.inc, Boot: h.boot, Start: h.process(), Durable: true, Instant: !o.Durable, Types: withFeeds, Limits: o.Limits, Sizes: o.Sizes, PurgeAfter: o.PurgeAfter, SweepEvery: o.SweepEvery, RestAfter: restAfter}, o.Shards, h.s.now, saved)
+	h.cores = h.build()(core.Config{
+		Self: h.id, Incarnation: h.inc, Boot: h.boot, Start: h.process(), Durable: true, Instant: !o.Durable,
+		Types: withFeeds, Limits: o.Limits, Sizes: o.Sizes,
+		PurgeAfter: o.PurgeAfter, SweepEvery: o.SweepEvery, RestAfter: restAfter,
+	}, o.Shards, h.s.now, saved)
 	h.seen, h.awake, h.stalled = 0, 0, 0
 	h.calls = 0
 	h.queue, h.late, h.out, h.syncing, h.unsynced = nil, late{}, nil, false, nil

@@ -82,9 +82,10 @@ func (h *hunt) deepen(maximum int) {
 }
 
 var (
-	searchDepth = flag.Int("differences", 0, "the search: in how many places a run may differ from the default; 0: as many as the plot says")
-	searchFor   = flag.Duration("search", 0, "all plots together are searched for so long; 0: until all is searched")
-	searchPlot  = flag.String("plot", "", "search this plot alone")
+	searchDepth = flag.Int("differences", 0,
+		"the search: in how many places a run may differ from the default; 0: as many as the plot says")
+	searchFor  = flag.Duration("search", 0, "all plots together are searched for so long; 0: until all is searched")
+	searchPlot = flag.String("plot", "", "search this plot alone")
 )
 
 // TestSearch searches all plots, several at a time.
@@ -134,7 +135,8 @@ func TestSearch(t *testing.T) {
 		if h.cut {
 			cut = ", cut off by time"
 		}
-		fmt.Printf("search: %-8s differences=%d runs=%d states=%d seconds=%.1f  %s%s\n", plots[i].name, maximum, h.runs, len(h.seen), took[i].Seconds(), plots[i].about, cut)
+		fmt.Printf("search: %-8s differences=%d runs=%d states=%d seconds=%.1f  %s%s\n",
+			plots[i].name, maximum, h.runs, len(h.seen), took[i].Seconds(), plots[i].about, cut)
 		runs, states = runs+h.runs, states+len(h.seen)
 		if h.bad != nil {
 			t.Errorf("plot %s: %v\n%s", plots[i].name, h.bad, h.story())

@@ -339,7 +339,8 @@ func describeBulk(b core.Body) string {
 	}
 	switch b := b.(type) {
 	case *core.Pulled:
-		return fmt.Sprintf("pulled %d mode %d %s empty %v done %v one %v", b.Session, b.Mode, b.Code, b.Empty, b.Done, b.One) + entries(b.Entries)
+		return fmt.Sprintf("pulled %d mode %d %s empty %v done %v one %v",
+			b.Session, b.Mode, b.Code, b.Empty, b.Done, b.One) + entries(b.Entries)
 	case *core.Fetch:
 		return fmt.Sprintf("fetch %d %v", b.Session, b.Keys)
 	case *core.Fetched:

@@ -255,7 +255,9 @@ func Draw(seed uint64) Options {
 	o.Faults.Recounts = r.rate(0.5, 0.5)
 	if r.IntN(10) == 0 { // keys with one replica, whose members are down while the ring changes
 		o.Cluster.Counters, o.Load.Others, o.Faults.Dead = 1, true, false
-		o.Faults.Crashes, o.Faults.Changes, o.Faults.WrongMarks = r.dur(300*time.Millisecond, 2*time.Second), r.dur(300*time.Millisecond, 2*time.Second), r.dur(500*time.Millisecond, 3*time.Second)
+		o.Faults.Crashes = r.dur(300*time.Millisecond, 2*time.Second)
+		o.Faults.Changes = r.dur(300*time.Millisecond, 2*time.Second)
+		o.Faults.WrongMarks = r.dur(500*time.Millisecond, 3*time.Second)
 	}
 	o.Net.Together = r.some(0.4, 20*time.Microsecond, 3*time.Millisecond)
 	o.Cluster.Shards = 1 << r.IntN(3)
@@ -292,8 +294,10 @@ func (o *Options) bounds(r dice) {
 	}
 	if r.IntN(3) == 0 {
 		o.Cluster.Sizes = core.Sizes{
-			PullBytes: 1 + r.IntN(1+r.IntN(4000)), PullEntries: 1 + r.IntN(20), PullScan: 1 + r.IntN(40), FetchKeys: 1 + r.IntN(64), SmallDelta: 1 + r.IntN(8),
-			OfferEntries: 1 + r.IntN(6), OfferBytes: 1 + r.IntN(4000), BatchMessages: 1 + r.IntN(6), BatchBytes: 1 + r.IntN(2000), Walk: 1 + r.IntN(1+r.IntN(200)),
+			PullBytes: 1 + r.IntN(1+r.IntN(4000)), PullEntries: 1 + r.IntN(20), PullScan: 1 + r.IntN(40),
+			FetchKeys: 1 + r.IntN(64), SmallDelta: 1 + r.IntN(8),
+			OfferEntries: 1 + r.IntN(6), OfferBytes: 1 + r.IntN(4000),
+			BatchMessages: 1 + r.IntN(6), BatchBytes: 1 + r.IntN(2000), Walk: 1 + r.IntN(1+r.IntN(200)),
 		}
 	}
 }
@@ -308,7 +312,8 @@ func (o *Options) theme(r dice) {
 	case 0: // tombstones are collected while a member that missed the deletes is away
 		o.Load.Repeats, o.Load.Deletes, o.Load.Others, o.Load.Keys = 0, 0.25, true, 2+r.IntN(8)
 		o.Cluster.Durable, o.Cluster.Members, o.Cluster.Start, o.Cluster.Replicas = true, 4, 4, 3
-		o.Cluster.PurgeAfter, o.Cluster.SweepEvery = r.dur(minPurgeAfter, 1200*time.Millisecond), r.dur(20*time.Millisecond, 200*time.Millisecond)
+		o.Cluster.PurgeAfter = r.dur(minPurgeAfter, 1200*time.Millisecond)
+		o.Cluster.SweepEvery = r.dur(20*time.Millisecond, 200*time.Millisecond)
 		o.Faults.Crashes, o.Faults.Wipes, o.Faults.Loss = r.some(0.5, 300*time.Millisecond, time.Second), 0, false
 		o.Faults.Changes, o.Net.Cuts = r.some(0.3, 2*time.Second, 5*time.Second), r.dur(30*time.Millisecond, 300*time.Millisecond)
 	case 1:
@@ -321,7 +326,8 @@ func (o *Options) theme(r dice) {
 		o.Faults.Changes, o.Faults.Crashes = r.dur(500*time.Millisecond, 2*time.Second), 0
 	case 2: // some replica sets shrink while others change
 		o.Cluster.Members = 3 + r.IntN(3)
-		o.Cluster.Start, o.Cluster.Acts, o.Cluster.Replicas, o.Cluster.VNodes = o.Cluster.Members, o.Cluster.Members, 2+r.IntN(2), 1+r.IntN(4)
+		o.Cluster.Start, o.Cluster.Acts = o.Cluster.Members, o.Cluster.Members
+		o.Cluster.Replicas, o.Cluster.VNodes = 2+r.IntN(2), 1+r.IntN(4)
 		o.Load.Others, o.Load.Keys, o.Net.Cuts = true, 4+r.IntN(12), r.dur(50*time.Millisecond, 300*time.Millisecond)
 		o.Faults.Changes = r.dur(300*time.Millisecond, time.Second)
 	case 3: // many replicas: some lose their data while others are unreachable
@@ -340,7 +346,8 @@ func (o *Options) theme(r dice) {
 		o.Cluster.Counters, o.Cluster.Acts, o.Cluster.VNodes, o.Cluster.Rate = 0, 0, 1+r.IntN(4), 0
 		o.Cluster.Limits, o.Cluster.Sizes = core.Limits{}, core.Sizes{}
 		o.Load.Looks, o.Load.Clients, o.Load.Keys, o.Load.Fresh, o.Load.Others = 0.7, 8, 2+r.IntN(5), 0, r.IntN(2) == 0
-		o.Load.Gap, o.Load.Limit, o.Load.Body = r.dur(4*time.Millisecond, 15*time.Millisecond), r.dur(200*time.Millisecond, 400*time.Millisecond), 0
+		o.Load.Gap = r.dur(4*time.Millisecond, 15*time.Millisecond)
+		o.Load.Limit, o.Load.Body = r.dur(200*time.Millisecond, 400*time.Millisecond), 0
 		o.Load.Handler, o.Log.Blind, o.Log.Left, o.Log.Leave, o.Log.Behind = 0, 0, 1, 0, 0
 		o.Log.Lag, o.Log.Outages, o.Net.Isolations = r.dur(time.Millisecond, 20*time.Millisecond), 0, 0
 		o.Net.Delay, o.Net.Jitter = 200*time.Microsecond, time.Millisecond
@@ -351,7 +358,8 @@ func (o *Options) theme(r dice) {
 		o.Cluster.Members, o.Cluster.Replicas, o.Cluster.VNodes, o.Cluster.Rate = 4+r.IntN(2), 3, 1+r.IntN(4), 0
 		o.Cluster.Start, o.Cluster.Counters, o.Cluster.Acts = 3+r.IntN(2), 0, 0
 		o.Load.Looks, o.Load.Clients, o.Load.Keys, o.Load.Fresh, o.Load.Others = 0.7, 8, 2+r.IntN(6), 0, r.IntN(2) == 0
-		o.Load.Gap, o.Load.Limit, o.Load.Body, o.Load.Handler = r.dur(4*time.Millisecond, 15*time.Millisecond), r.dur(200*time.Millisecond, 600*time.Millisecond), 0, 0
+		o.Load.Gap = r.dur(4*time.Millisecond, 15*time.Millisecond)
+		o.Load.Limit, o.Load.Body, o.Load.Handler = r.dur(200*time.Millisecond, 600*time.Millisecond), 0, 0
 		o.Cluster.Limits, o.Cluster.Sizes = core.Limits{}, core.Sizes{}
 		o.Log = Log{Lag: r.dur(time.Millisecond, 20*time.Millisecond), Bloc: 0.9}
 		o.Net.Isolations, o.Net.Delay, o.Net.Jitter = 0, 200*time.Microsecond, time.Millisecond
@@ -368,18 +376,22 @@ func (o *Options) theme(r dice) {
 	case 10:
 		// One replica misses writes during a short partition. Soon afterwards, another replica
 		// loses its data during handoff.
-		o.Cluster.Members, o.Cluster.Start, o.Cluster.Replicas, o.Cluster.VNodes, o.Cluster.Rate = 4+r.IntN(2), 3+r.IntN(2), 3, 1+r.IntN(4), 0
+		o.Cluster.Members, o.Cluster.Start = 4+r.IntN(2), 3+r.IntN(2)
+		o.Cluster.Replicas, o.Cluster.VNodes, o.Cluster.Rate = 3, 1+r.IntN(4), 0
 		o.Cluster.Counters, o.Cluster.Acts, o.Cluster.Durable, o.Cluster.Limits = 0, 0, r.IntN(3) == 0, core.Limits{}
 		o.Load.Others, o.Load.Extra, o.Load.Keys, o.Load.Fresh = r.IntN(2) == 0, false, 4+r.IntN(12), r.rate(0.5, 0.2)
-		o.Net = Net{Delay: 200 * time.Microsecond, Jitter: r.dur(0, 5*time.Millisecond), Cuts: r.dur(30*time.Millisecond, 200*time.Millisecond)}
+		o.Net = Net{Delay: 200 * time.Microsecond, Jitter: r.dur(0, 5*time.Millisecond),
+			Cuts: r.dur(30*time.Millisecond, 200*time.Millisecond)}
 		o.Log = Log{Lag: r.dur(time.Millisecond, 20*time.Millisecond)}
-		o.Faults = Faults{Crashes: r.dur(300*time.Millisecond, 1500*time.Millisecond), Wipes: 1, Changes: r.dur(300*time.Millisecond, 1500*time.Millisecond), Aborts: r.rate(0.5, 0.5)}
+		o.Faults = Faults{Crashes: r.dur(300*time.Millisecond, 1500*time.Millisecond), Wipes: 1,
+			Changes: r.dur(300*time.Millisecond, 1500*time.Millisecond), Aborts: r.rate(0.5, 0.5)}
 	case 12:
 		// A member is removed from a key's replica set without learning of it, and is soon added
 		// again. Meanwhile the others garbage-collect unused keys.
 		o.Cluster = Cluster{Members: 3 + r.IntN(2), Start: 3, Replicas: 2, VNodes: 1 + r.IntN(4), Durable: true}
 		o.Cluster.PurgeAfter, o.Cluster.SweepEvery = minPurgeAfter, r.dur(50*time.Millisecond, 500*time.Millisecond)
-		o.Load = Load{Keys: 10 + r.IntN(20), Clients: 4, Gap: r.dur(50*time.Millisecond, 200*time.Millisecond), Limit: 500 * time.Millisecond}
+		o.Load = Load{Keys: 10 + r.IntN(20), Clients: 4, Gap: r.dur(50*time.Millisecond, 200*time.Millisecond),
+			Limit: 500 * time.Millisecond}
 		o.Load.Deletes, o.Load.Others, o.Load.Fresh, o.Load.Window = 0.3, true, 0.15, 1
 		o.Net = Net{Delay: 200 * time.Microsecond, Jitter: time.Millisecond}
 		o.Log = Log{Lag: r.dur(time.Millisecond, 20*time.Millisecond), Left: 1}
@@ -387,7 +399,8 @@ func (o *Options) theme(r dice) {
 	case 13: // tombstones are collected while single links are cut for seconds
 		o.Cluster = Cluster{Members: 3, Start: 3, Replicas: 3, VNodes: 1 + r.IntN(4), Durable: r.IntN(2) == 0}
 		o.Cluster.PurgeAfter, o.Cluster.SweepEvery = minPurgeAfter, r.dur(50*time.Millisecond, 500*time.Millisecond)
-		o.Load = Load{Keys: 10 + r.IntN(20), Clients: 6, Gap: r.dur(30*time.Millisecond, 100*time.Millisecond), Limit: 500 * time.Millisecond}
+		o.Load = Load{Keys: 10 + r.IntN(20), Clients: 6, Gap: r.dur(30*time.Millisecond, 100*time.Millisecond),
+			Limit: 500 * time.Millisecond}
 		o.Load.Deletes, o.Load.Others, o.Load.Fresh, o.Load.Window = 0.3, true, 0.15, 1
 		o.Net = Net{Delay: 200 * time.Microsecond, Jitter: time.Millisecond, Cuts: r.dur(500*time.Millisecond, 2*time.Second)}
 		o.Log, o.Faults = Log{Lag: r.dur(time.Millisecond, 20*time.Millisecond)}, Faults{}

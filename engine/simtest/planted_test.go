@@ -335,8 +335,11 @@ func TestPlanted(t *testing.T) {
 	if *known {
 		seeds = knownSeeds(t)
 	}
-	table := "# Planted bugs\n\nEach is built into the code in turn (`engine/simtest/testdata/planted.txt`), and the simulator runs seeds from 1 on until one fails.\n" +
-		"`make planted` does that and writes this table; `make nightly` tries the seed of the table first. Other tests\nfind those that no seed is known to find; `engine/simtest/testdata/found-by-tests.txt` names a test for each.\n\n| bug | what it does | found by seed | how it showed |\n|---|---|---|---|\n"
+	table := "# Planted bugs\n\nEach is built into the code in turn (`engine/simtest/testdata/planted.txt`), " +
+		"and the simulator runs seeds from 1 on until one fails.\n" +
+		"`make planted` does that and writes this table; `make nightly` tries the seed of the table first. Other tests\n" +
+		"find those that no seed is known to find; `engine/simtest/testdata/found-by-tests.txt` names a test for each.\n\n" +
+		"| bug | what it does | found by seed | how it showed |\n|---|---|---|---|\n"
 	fmt.Printf("%-26s %11s %8s\n", "bug", "seeds until", "seconds")
 	found := 0
 	for i, f := range findAll(ps, seeds, t.TempDir()) {
@@ -431,12 +434,15 @@ var found = []struct{ plant, what string }{
 	{"since-of-another-run", "a source that had lost its memory was asked for what changed since a number of the run before"},
 	{"older-store", "a disk of an earlier start was taken for the newest one when its member had been started twice without a leader"},
 	{"reads-unknown", "a read whose write-back was fenced was of unknown outcome"},
-	{"discard-promises", "a member that came back to a key's replicas counted with its old promise, which was below what the others had forgotten"},
+	{"discard-promises", "a member that came back to a key's replicas counted with its old promise, " +
+		"which was below what the others had forgotten"},
 	{"fenced-unrepaired", "an owner that was fenced kept a write that nobody else had, and no one was told of it until the key's next use"},
-	{"start-unmarked", "a copy was behind until its key's next use: its owner had crashed before its own write was durable, and was back before anybody had noticed"},
+	{"start-unmarked", "a copy was behind until its key's next use: " +
+		"its owner had crashed before its own write was durable, and was back before anybody had noticed"},
 	{"later-ring-counts", "an owner wrote without end what a member of a later ring alone lacked, while a change was stuck"},
 	{"refill-not-restarted", "what a source had answered a member without memory counted for keys that the source had gained since"},
-	{"stayers-by-copy-pass", "a member that gained some ranges and kept others, whose set shrank, compared the latter only as far as they were new"},
+	{"stayers-by-copy-pass", "a member that gained some ranges and kept others, whose set shrank, " +
+		"compared the latter only as far as they were new"},
 	{"runs-meet", "a run of a member that went beyond another's epochs met those of its own next run"},
 }
 

@@ -97,7 +97,8 @@ func (c *checks) unequal() string {
 				continue
 			}
 			if !slices.Contains(s.log.set(r.Key), h.id) {
-				return fmt.Sprintf("%s still holds %s, promise %s, stamp %s, of %v", h.id, r.Key, r.Meta.Promised, r.Meta.Stamp, s.log.set(r.Key))
+				return fmt.Sprintf("%s still holds %s, promise %s, stamp %s, of %v",
+					h.id, r.Key, r.Meta.Promised, r.Meta.Stamp, s.log.set(r.Key))
 			}
 			if !hasState(r.Pages) {
 				continue

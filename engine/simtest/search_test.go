@@ -57,12 +57,18 @@ type plot struct {
 }
 
 var plots = []plot{
-	{name: "replace", start: []string{"a", "b", "c", "d"}, replicas: 3, remove: []string{"a"}, owners: [2]string{"a", "b"}, differences: 1, writers: "a", other: "c", about: "abc -> bcd, the owner leaves"},
-	{name: "join", start: []string{"a", "b", "c"}, replicas: 3, add: []string{"d"}, owners: [2]string{"a", "d"}, differences: 1, writers: "b", other: "d", about: "abc -> dab, the new member owns the key"},
-	{name: "lose", start: []string{"a", "b", "c"}, replicas: 3, remove: []string{"c"}, owners: [2]string{"c", "a"}, differences: 1, writers: "c", other: "b", about: "cab -> ab, the owner leaves"},
-	{name: "two", start: []string{"a", "b", "c"}, replicas: 2, remove: []string{"a"}, owners: [2]string{"a", "b"}, differences: 1, writers: "a", other: "c", about: "ab -> bc, the owner leaves"},
-	{name: "crash", start: []string{"a", "b", "c"}, replicas: 3, owners: [2]string{"a", "a"}, crashes: 1, differences: 1, writers: "a", other: "b", about: "abc, one member loses its memory"},
-	{name: "abort", start: []string{"a", "b", "c", "d"}, replicas: 3, remove: []string{"a"}, owners: [2]string{"a", "b"}, abort: true, differences: 1, writers: "a", other: "c", about: "abc -> bcd, aborted, and begun again"},
+	{name: "replace", start: []string{"a", "b", "c", "d"}, replicas: 3, remove: []string{"a"}, owners: [2]string{"a", "b"},
+		differences: 1, writers: "a", other: "c", about: "abc -> bcd, the owner leaves"},
+	{name: "join", start: []string{"a", "b", "c"}, replicas: 3, add: []string{"d"}, owners: [2]string{"a", "d"},
+		differences: 1, writers: "b", other: "d", about: "abc -> dab, the new member owns the key"},
+	{name: "lose", start: []string{"a", "b", "c"}, replicas: 3, remove: []string{"c"}, owners: [2]string{"c", "a"},
+		differences: 1, writers: "c", other: "b", about: "cab -> ab, the owner leaves"},
+	{name: "two", start: []string{"a", "b", "c"}, replicas: 2, remove: []string{"a"}, owners: [2]string{"a", "b"},
+		differences: 1, writers: "a", other: "c", about: "ab -> bc, the owner leaves"},
+	{name: "crash", start: []string{"a", "b", "c"}, replicas: 3, owners: [2]string{"a", "a"}, crashes: 1,
+		differences: 1, writers: "a", other: "b", about: "abc, one member loses its memory"},
+	{name: "abort", start: []string{"a", "b", "c", "d"}, replicas: 3, remove: []string{"a"}, owners: [2]string{"a", "b"}, abort: true,
+		differences: 1, writers: "a", other: "c", about: "abc -> bcd, aborted, and begun again"},
 }
 
 // batch is an input on its way to a member.
@@ -168,7 +174,8 @@ func newWorld(p *plot, key core.Key) *world {
 	w.apply(membership.Command{Init: &membership.Init{ClusterID: "search", Ring: searchRing, Replicas: p.replicas}})
 	for i, id := range slices.Concat(p.start, p.add) {
 		w.players = append(w.players, &player{id: id, inc: uint64(i + 1), given: uint64(i + 1)})
-		w.apply(membership.Command{Register: &membership.Register{Member: membership.Member{ID: id, Address: id, Weight: 1, Incarnation: uint64(i + 1)}}})
+		m := membership.Member{ID: id, Address: id, Weight: 1, Incarnation: uint64(i + 1)}
+		w.apply(membership.Command{Register: &membership.Register{Member: m}})
 	}
 	w.apply(membership.Command{Change: &membership.ChangeCommand{Add: p.start}})
 	w.queue = nil
@@ -258,7 +265,8 @@ func (w *world) step(x *player, in core.Input, id uint64) {
 			w.replied(x, e)
 		case *core.Report:
 			w.note("%s reports %s for %d", x.id, bridge.What(e.What), e.StageBegan)
-			w.apply(membership.Command{Report: []membership.Report{{Member: x.id, Incarnation: x.inc, StageBegan: e.StageBegan, What: bridge.What(e.What)}}})
+			w.apply(membership.Command{Report: []membership.Report{{Member: x.id, Incarnation: x.inc,
+				StageBegan: e.StageBegan, What: bridge.What(e.What)}}})
 		case *core.Persist:
 			changed = changed || len(e.Puts) > 0
 		}
@@ -308,7 +316,8 @@ func (w *world) call(id, method string) {
 	}
 	w.calls[uint64(o.id)], w.where[uint64(o.id)] = o, id
 	w.note("call #%d at %s: %s", o.id, id, method)
-	w.give(x, &core.Call{ID: uint64(o.id), Request: core.Request{Key: w.key, Method: method, Body: body}, Deadline: w.now + searchCall}, uint64(o.id))
+	request := core.Request{Key: w.key, Method: method, Body: body}
+	w.give(x, &core.Call{ID: uint64(o.id), Request: request, Deadline: w.now + searchCall}, uint64(o.id))
 }
 
 func (w *world) replied(x *player, r *core.Reply) {
@@ -345,7 +354,8 @@ func (w *world) wipe(x *player) {
 		}
 	}
 	w.note("%s loses its memory", x.id)
-	w.apply(membership.Command{Register: &membership.Register{Member: membership.Member{ID: x.id, Address: x.id, Weight: 1, Incarnation: x.inc}, Seen: seen}})
+	m := membership.Member{ID: x.id, Address: x.id, Weight: 1, Incarnation: x.inc}
+	w.apply(membership.Command{Register: &membership.Register{Member: m, Seen: seen}})
 }
 
 // state returns a hash of the state of the world. It leaves out what callers have seen, which

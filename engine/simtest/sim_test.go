@@ -172,7 +172,8 @@ func TestOverloadedWatchersFinish(t *testing.T) {
 
 // failure returns everything that is needed to look into a failing run.
 func failure(s *Sim, o Options) string {
-	out := fmt.Sprintf("options %v\n%s\nagain: go test ./engine/simtest -run 'TestSim$' -seed %d -show", o, strings.Join(s.Trace(), "\n"), o.Seed)
+	out := fmt.Sprintf("options %v\n%s\nagain: go test ./engine/simtest -run 'TestSim$' -seed %d -show",
+		o, strings.Join(s.Trace(), "\n"), o.Seed)
 	if *without != "" {
 		out += " -without " + *without
 	}

@@ -25,7 +25,8 @@ var upgrades = flag.Uint64("upgrades", 8, "how many seeds TestUpgrades runs")
 func TestUpgrades(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	if older.build == nil {
-		out, err := exec.Command("go", "test", "-tags=nightly", "-overlay", withOlder(t), "-vet=off", "-count=1", "-timeout=0", "-v", "-run", "^TestUpgrades$", ".", "-upgrades", fmt.Sprint(*upgrades)).CombinedOutput()
+		out, err := exec.Command("go", "test", "-tags=nightly", "-overlay", withOlder(t), "-vet=off", "-count=1",
+			"-timeout=0", "-v", "-run", "^TestUpgrades$", ".", "-upgrades", fmt.Sprint(*upgrades)).CombinedOutput()
 		if t.Logf("%s", out); err != nil {
 			t.Fatal(err)
 		}
@@ -45,7 +46,8 @@ func TestUpgrades(t *testing.T) {
 			raised++
 		}
 	}
-	if t.Logf("the older build started %d times, and %d of %d clusters were upgraded", starts, raised, *upgrades); starts == 0 || raised == 0 {
+	t.Logf("the older build started %d times, and %d of %d clusters were upgraded", starts, raised, *upgrades)
+	if starts == 0 || raised == 0 {
 		t.Fail()
 	}
 }

@@ -48,6 +48,16 @@ func (s *Sim) watch() {
 	}
 }
 
+// clientCallsOpen reports whether a call is open that neither a watcher nor a feed has made.
+func (s *Sim) clientCallsOpen() bool {
+	for _, o := range s.calls {
+		if o.watcher == nil && o.then == nil {
+			return true
+		}
+	}
+	return false
+}
+
 // begin starts a new watch on a random key, which may be the same as before.
 func (w *watcher) begin() {
 	c := &w.s.checks
@@ -63,7 +73,7 @@ func (w *watcher) next(pause time.Duration) {
 			w.next(tickEvery)
 			return
 		}
-		w.last = s.calm && s.now > s.healed.Add(loadAfterHeal) && !slices.ContainsFunc(sortedCalls(s.calls), func(id callID) bool { return s.calls[id].watcher == nil && s.calls[id].then == nil })
+		w.last = s.calm && s.now > s.healed.Add(loadAfterHeal) && !s.clientCallsOpen()
 		w.floor = s.checks.keys[w.at.key].newest
 		s.invoke(h, &op{key: w.at.key, method: core.WatchMethod, watcher: w}, s.o.Load.Limit)
 	})
@@ -212,7 +222,8 @@ func (c *checks) watchedAll() {
 			if len(w.events) > 0 && !w.many {
 				from = w.events[0].stamp
 			}
-			if is.write != 0 && (w.many || len(w.events) > 0) && from.Less(at.stamp) && !w.merged(at.stamp) && !w.until.Less(at.stamp) && !w.has(at.stamp, is.state) {
+			if is.write != 0 && (w.many || len(w.events) > 0) && from.Less(at.stamp) && !w.merged(at.stamp) &&
+				!w.until.Less(at.stamp) && !w.has(at.stamp, is.state) {
 				c.s.fail("a watcher of %s has not seen #%d, which was answered with %s", at.key, is.write, at.stamp)
 				return
 			}

@@ -100,7 +100,8 @@ func OpenBolt(path string, o Owner) (*Bolt, Start, error) {
 
 func newBolt(path string, o Owner) *Bolt {
 	return &Bolt{path: path, owner: o, part: checkpointPart, scrubEvery: scrubEvery, heads: [2]heads{{}, {}},
-		free: make(chan struct{}, 1), full: make(chan position, 1), throttle: throttle{moved: make(chan struct{}, 1)}, failed: make(chan struct{})}
+		free: make(chan struct{}, 1), full: make(chan position, 1),
+		throttle: throttle{moved: make(chan struct{}, 1)}, failed: make(chan struct{})}
 }
 
 // start opens the files and starts the goroutines.
@@ -265,7 +266,8 @@ func (b *Bolt) begin() error {
 		return err
 	}
 	return b.update(func(w *writer) error {
-		return w.putMeta([]entry{{kFormat, []byte{formatAlone}}, {kMember, []byte(b.owner.Member)}, {kClusterName, []byte(b.owner.ClusterName)},
+		return w.putMeta([]entry{{kFormat, []byte{formatAlone}}, {kMember, []byte(b.owner.Member)},
+			{kClusterName, []byte(b.owner.ClusterName)},
 			{kIncarnation, binary.BigEndian.AppendUint64(nil, NewIncarnation())}, {kBoot, make([]byte, 8)}})
 	})
 }

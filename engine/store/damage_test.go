@@ -46,7 +46,8 @@ func fill(t *testing.T, b *Bolt, keys int) {
 		for i := range keys {
 			s := core.Stamp{Epoch: core.Epoch{Version: round + 1, Number: 1, Member: "a"}, Seq: 1}
 			data := []byte(strings.Repeat(fmt.Sprint("value ", i, "."), 1+i%5*100))
-			puts = append(puts, core.Put{Key: core.Key{Type: "kv", Name: fmt.Sprintf("%0*d", 1+i%40, i)}, Meta: core.CopyMeta{Promised: s.Epoch, Stamp: s},
+			puts = append(puts, core.Put{Key: core.Key{Type: "kv", Name: fmt.Sprintf("%0*d", 1+i%40, i)},
+				Meta:  core.CopyMeta{Promised: s.Epoch, Stamp: s},
 				Pages: []core.Page{{Name: "v", Stamp: s, Sum: core.PageSum("v", data), Data: data}}})
 		}
 		if err := b.Apply(context.Background(), puts, &core.Placement{Revision: round}); err != nil {
@@ -181,7 +182,9 @@ func TestWrongPages(t *testing.T) {
 		if !testenv.Nightly && at > 1 && at%3 > 0 {
 			continue
 		}
-		for name, with := range map[string][]byte{"zeros": make([]byte, size), "page": raw[r.IntN(pages)*size:][:size], "garbage": garbage(r, size)} {
+		for name, with := range map[string][]byte{
+			"zeros": make([]byte, size), "page": raw[r.IntN(pages)*size:][:size], "garbage": garbage(r, size),
+		} {
 			b := slices.Clone(raw)
 			copy(b[at*size:], with)
 			tryDamaged(t, path, fmt.Sprintf("page %d is %s", at, name), b, want)
@@ -309,7 +312,9 @@ func TestOtherFiles(t *testing.T) {
 	if _, _, err := OpenBolt(dir, owner); err == nil || !strings.Contains(err.Error(), "is a directory") {
 		t.Errorf("a directory gives %v", err)
 	}
-	for name, raw := range map[string][]byte{"empty": {}, "garbage": []byte(strings.Repeat("no bbolt file ", 2000)), "zeros": make([]byte, 1<<16)} {
+	for name, raw := range map[string][]byte{
+		"empty": {}, "garbage": []byte(strings.Repeat("no bbolt file ", 2000)), "zeros": make([]byte, 1<<16),
+	} {
 		path := filepath.Join(dir, name)
 		write(t, path, raw)
 		if _, _, err := OpenBolt(path, owner); !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "move the file away") {
@@ -367,7 +372,8 @@ func fillUp(path string) {
 	for ; err == nil; n++ {
 		s := core.Stamp{Epoch: core.Epoch{Version: 1, Number: 1, Member: "a"}, Seq: 1}
 		data := bytes.Repeat([]byte("x"), 10_000)
-		err = b.Apply(context.Background(), []core.Put{{Key: core.Key{Type: "kv", Name: fmt.Sprint(n)}, Meta: core.CopyMeta{Promised: s.Epoch, Stamp: s},
+		err = b.Apply(context.Background(), []core.Put{{Key: core.Key{Type: "kv", Name: fmt.Sprint(n)},
+			Meta:  core.CopyMeta{Promised: s.Epoch, Stamp: s},
 			Pages: []core.Page{{Name: "v", Stamp: s, Sum: core.PageSum("v", data), Data: data}}}}, nil)
 	}
 	fmt.Printf("acknowledged %d then %v\n", n-1, err)
@@ -522,7 +528,8 @@ func TestScrubRuns(t *testing.T) {
 	case <-time.After(time.Minute):
 		t.Fatal("the damage is not found")
 	}
-	if err := b.Apply(t.Context(), nil, &core.Placement{}); !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "move the file away") {
+	if err := b.Apply(t.Context(), nil, &core.Placement{}); !errors.Is(err, ErrDamaged) ||
+		!strings.Contains(err.Error(), "move the file away") {
 		t.Errorf("a write after that: %v", err)
 	}
 }

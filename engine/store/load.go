@@ -24,7 +24,8 @@ func (b *Bolt) load(tx *bbolt.Tx) (start Start, torn []int64, err error) {
 	case f == nil:
 		return start, nil, fmt.Errorf("the file has no format number: %w", ErrForeign)
 	case len(f) != 1 || f[0] != format && f[0] != formatAlone:
-		return start, nil, fmt.Errorf("the file has format %x, but this version can read only %d and %d: %w", f, formatAlone, format, ErrFormat)
+		return start, nil, fmt.Errorf("the file has format %x, but this version can read only %d and %d: %w",
+			f, formatAlone, format, ErrFormat)
 	case tx.Bucket(bCopies) == nil || tx.Bucket(bPages) == nil:
 		return start, nil, fmt.Errorf("a bucket is missing: %w", ErrDamaged)
 	}

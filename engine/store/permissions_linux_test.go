@@ -22,7 +22,8 @@ func TestPermissions(t *testing.T) {
 	t.Cleanup(func() { os.Chmod(dir, 0o700) })
 	asNobody(t, func() {
 		for _, p := range []string{path, filepath.Join(dir, "new.db"), filepath.Join(dir, "sub", "new.db")} {
-			if _, _, err := OpenBolt(p, owner); !errors.Is(err, os.ErrPermission) || !strings.Contains(err.Error(), "let the member's user read and write") {
+			if _, _, err := OpenBolt(p, owner); !errors.Is(err, os.ErrPermission) ||
+				!strings.Contains(err.Error(), "let the member's user read and write") {
 				t.Errorf("%s: %v", p, err)
 			}
 		}

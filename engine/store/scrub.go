@@ -121,7 +121,8 @@ type blocks struct {
 const blockSize = 4096
 
 func (b *blocks) read(at int64, n int) ([]byte, error) {
-	if first, end := at/blockSize*blockSize, (at+int64(n)+blockSize-1)/blockSize*blockSize; at < b.at || at+int64(n) > b.at+int64(len(b.data)) {
+	if at < b.at || at+int64(n) > b.at+int64(len(b.data)) {
+		first, end := at/blockSize*blockSize, (at+int64(n)+blockSize-1)/blockSize*blockSize
 		buf := make([]byte, end-first+blockSize)
 		skip := -uintptr(unsafe.Pointer(&buf[0])) % blockSize
 		b.at, b.data = first, buf[skip:][:end-first]

@@ -406,7 +406,8 @@ func (j *wal) find(p position) (parts []contents, err error) {
 		case c.turned && len(parts) == len(j.files):
 			return nil, fmt.Errorf("WAL %s: both files are full: %w", j.files[j.at].path, ErrDamaged)
 		case !c.turned && c.next < p.reached:
-			return nil, fmt.Errorf("WAL %s ends with record %d, but %d were written: %w", j.files[j.at].path, c.next-1, p.reached-1, ErrDamaged)
+			return nil, fmt.Errorf("WAL %s ends with record %d, but %d were written: %w",
+				j.files[j.at].path, c.next-1, p.reached-1, ErrDamaged)
 		case !c.turned && len(parts) == 1:
 			return parts, j.files[1-j.at].older(p.next)
 		case !c.turned:

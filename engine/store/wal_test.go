@@ -164,7 +164,9 @@ func TestDamagedWAL(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, _, err := OpenBolt(path, owner)
-		if !errors.Is(err, ErrDamaged) && !errors.Is(err, ErrForeign) || !strings.Contains(err.Error(), "move the file away") && !errors.Is(err, ErrForeign) || !strings.Contains(err.Error(), path) {
+		if !errors.Is(err, ErrDamaged) && !errors.Is(err, ErrForeign) ||
+			!strings.Contains(err.Error(), "move the file away") && !errors.Is(err, ErrForeign) ||
+			!strings.Contains(err.Error(), path) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
@@ -181,7 +183,10 @@ func TestDamagedWAL(t *testing.T) {
 	last := used/sectorSize - 3 // where the last record begins
 	for at := 1; at < last; at++ {
 		refused(fmt.Sprint("sector is lost: ", at), edited(func(b []byte) []byte { clear(b[at*sectorSize:][:sectorSize]); return b }))
-		refused(fmt.Sprint("sector is the next one: ", at), edited(func(b []byte) []byte { copy(b[at*sectorSize:][:sectorSize], b[(at+1)*sectorSize:]); return b }))
+		refused(fmt.Sprint("sector is the next one: ", at), edited(func(b []byte) []byte {
+			copy(b[at*sectorSize:][:sectorSize], b[(at+1)*sectorSize:])
+			return b
+		}))
 	}
 	for _, n := range []int{0, 10, sectorSize, last * sectorSize, len(files[first]) - 1} {
 		refused(fmt.Sprint("cut to ", n), edited(func(b []byte) []byte { return b[:n] }))
@@ -212,7 +217,8 @@ func TestWALAndFileDiffer(t *testing.T) {
 	b.Close()
 	newJournal := read(t, file)
 	write(t, file, oldJournal)
-	if _, _, err := OpenBolt(path, owner); !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "ends with record 3, but 6 were written") {
+	if _, _, err := OpenBolt(path, owner); !errors.Is(err, ErrDamaged) ||
+		!strings.Contains(err.Error(), "ends with record 3, but 6 were written") {
 		t.Errorf("with an older file: %v", err)
 	}
 	write(t, file, newJournal)
@@ -268,7 +274,8 @@ func TestCheckpointKeepsReached(t *testing.T) {
 	raw := read(t, second)
 	unwrite(raw, 1, len(raw)/sectorSize-1)
 	write(t, second, raw)
-	if _, _, err := OpenBolt(path, owner); !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "ends with record 4, but 7 were written") {
+	if _, _, err := OpenBolt(path, owner); !errors.Is(err, ErrDamaged) ||
+		!strings.Contains(err.Error(), "ends with record 4, but 7 were written") {
 		t.Errorf("without the records after the checkpoint: %v", err)
 	}
 }
@@ -546,7 +553,8 @@ func TestRecord(t *testing.T) {
 	older := core.Stamp{Epoch: s.Epoch, Seq: 2}
 	puts := []core.Put{
 		{Key: core.Key{Type: "kv", Name: "a"}, Meta: core.CopyMeta{Promised: s.Epoch, Stamp: s}, Pages: []core.Page{page("v", "x", s)}},
-		{Key: core.Key{Type: "kv", Name: "b"}, Meta: core.CopyMeta{Promised: core.Epoch{Version: 4}, Stamp: s}, Full: true, Pages: []core.Page{page("v", "y", older), page("w", "", s)}},
+		{Key: core.Key{Type: "kv", Name: "b"}, Meta: core.CopyMeta{Promised: core.Epoch{Version: 4}, Stamp: s},
+			Full: true, Pages: []core.Page{page("v", "y", older), page("w", "", s)}},
 		{Key: core.Key{Type: "kv", Name: "c"}, Meta: core.CopyMeta{Promised: s.Epoch, Stamp: s}, Removed: []string{"v", ""}},
 		{Key: core.Key{Type: "kv"}, Drop: true},
 	}

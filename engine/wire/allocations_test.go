@@ -18,7 +18,8 @@ func TestAllocations(t *testing.T) {
 	var ms []core.Message
 	for i := range n {
 		k := core.Key{Type: "kv", Name: fmt.Sprintf("key-%08d", i)}
-		ms = append(ms, core.Message{From: "m1", To: "m2", Body: &core.Accept{Key: k, Pages: []core.Page{{Name: "value", Data: make([]byte, 256)}}}})
+		ms = append(ms, core.Message{From: "m1", To: "m2",
+			Body: &core.Accept{Key: k, Pages: []core.Page{{Name: "value", Data: make([]byte, 256)}}}})
 	}
 	var b []byte
 	if got := testing.AllocsPerRun(100, func() { b = Append(b[:0], ms, 0) }); got > 1 {

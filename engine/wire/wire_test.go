@@ -31,32 +31,55 @@ func samples() []core.Message {
 	st := core.Stamp{Epoch: e, Seq: 5}
 	old := core.Stamp{Epoch: core.Epoch{Version: 6, Number: 2, Member: "m2"}, Seq: 9}
 	pages := []core.Page{{Name: "a", Stamp: st, Sum: core.PageSum("a", []byte("xy")), Data: []byte("xy")}, {Name: "b", Stamp: old, Sum: 1}}
-	entries := []core.SentCopy{{Key: k, Meta: core.CopyMeta{Promised: e, Stamp: st}, Has: true, Pages: pages}, {Key: core.Key{Type: "kv", Name: "z"}, Meta: core.CopyMeta{Promised: e}}}
+	entries := []core.SentCopy{
+		{Key: k, Meta: core.CopyMeta{Promised: e, Stamp: st}, Has: true, Pages: pages},
+		{Key: core.Key{Type: "kv", Name: "z"}, Meta: core.CopyMeta{Promised: e}},
+	}
 	// What pages of two copies in a row have in common is named once.
 	page := func(name, data string) core.Page {
 		return core.Page{Name: name, Stamp: st, Sum: core.PageSum(name, []byte(data)), Data: []byte(data)}
 	}
-	for _, ps := range [][]core.Page{{page("a", "xyz"), page("@req/1", "\x00\x00\x00\x07p")}, {page("ab", "xyz12"), page("@req/2", "\x00\x00\x00\x07q"), page("c", "more")}, {page("ab", "xyz12"), {Name: "@req/2", Stamp: old}},
-		{page("ab", strings.Repeat("x", maxCompareBytes+1)), page("@req/3", "r")}, {page("ab", strings.Repeat("x", maxCompareBytes+1))}, {page(strings.Repeat("n", maxCompareBytes+1), "x")}, {page(strings.Repeat("n", maxCompareBytes+1), "x")}} {
+	for _, ps := range [][]core.Page{
+		{page("a", "xyz"), page("@req/1", "\x00\x00\x00\x07p")},
+		{page("ab", "xyz12"), page("@req/2", "\x00\x00\x00\x07q"), page("c", "more")},
+		{page("ab", "xyz12"), {Name: "@req/2", Stamp: old}},
+		{page("ab", strings.Repeat("x", maxCompareBytes+1)), page("@req/3", "r")},
+		{page("ab", strings.Repeat("x", maxCompareBytes+1))},
+		{page(strings.Repeat("n", maxCompareBytes+1), "x")},
+		{page(strings.Repeat("n", maxCompareBytes+1), "x")},
+	} {
 		entries = append(entries, core.SentCopy{Key: k, Meta: core.CopyMeta{Promised: e, Stamp: st}, Has: true, Pages: ps})
 	}
-	placement := &core.Placement{Revision: 9, Version: 7, StageBegan: 7, StepBegan: 6, Stage: core.Switch, Base: []ring.Member{{ID: "m1", Zone: "z", Weight: 2}}, Next: []ring.Member{{ID: "m1", Zone: "z", Weight: 2}, {ID: "m2", Weight: 1}},
-		Target: []ring.Member{{ID: "m2", Weight: 1}}, Members: []core.MemberInfo{{ID: "m1", Incarnation: 77, Address: "h:1", Down: true, Marked: 31, Types: 5}, {ID: "m2", Incarnation: 78, Address: "h:2", Refilling: true}},
+	placement := &core.Placement{Revision: 9, Version: 7, StageBegan: 7, StepBegan: 6, Stage: core.Switch,
+		Base:   []ring.Member{{ID: "m1", Zone: "z", Weight: 2}},
+		Next:   []ring.Member{{ID: "m1", Zone: "z", Weight: 2}, {ID: "m2", Weight: 1}},
+		Target: []ring.Member{{ID: "m2", Weight: 1}},
+		Members: []core.MemberInfo{
+			{ID: "m1", Incarnation: 77, Address: "h:1", Down: true, Marked: 31, Types: 5},
+			{ID: "m2", Incarnation: 78, Address: "h:2", Refilling: true},
+		},
 		Types: []core.TypeSet{{ID: 5, Names: []string{"cart", "tally"}}},
-		Ring:  ring.Params{Hash: 1, VNodes: 256}, Replicas: map[string]int{"": 3, "kv": 2, "pin": core.Pinned}, NextReplicas: map[string]int{"": 3, "kv": 3, "pin": core.Pinned}, NoSingles: true,
-		Kept: []core.Kept{{Member: "m3", Ring: []ring.Member{{ID: "m3", Weight: 1}}}}, NextKept: []core.Kept{{Member: "m3", Ring: []ring.Member{{ID: "m3", Weight: 1}}}}, Lost: 3, Rate: 1 << 20, Streams: 4,
+		Ring:  ring.Params{Hash: 1, VNodes: 256}, Replicas: map[string]int{"": 3, "kv": 2, "pin": core.Pinned},
+		NextReplicas: map[string]int{"": 3, "kv": 3, "pin": core.Pinned}, NoSingles: true,
+		Kept:     []core.Kept{{Member: "m3", Ring: []ring.Member{{ID: "m3", Weight: 1}}}},
+		NextKept: []core.Kept{{Member: "m3", Ring: []ring.Member{{ID: "m3", Weight: 1}}}},
+		Lost:     3, Rate: 1 << 20, Streams: 4,
 		Watched: []core.Watched{{ID: 9, Type: "kv", Prefix: "user/"}}}
 	bodies := []core.Body{
-		&core.Ask{ID: 3, Again: 2, Request: core.Request{Key: k, Method: "put", Body: []byte("v"), IdempotencyKey: "r", Path: []core.Key{{Type: "t", Name: "first"}, k}, ReadLocal: true, Metadata: "m"}, Pass: true, Deadline: 2_000_000},
-		&core.Answer{ID: 3, Result: core.Result{Code: core.CodeApp, AppCode: 4, Text: "no", Body: []byte("b"), Stamp: st, Owner: "m2", Version: 7, Left: true}},
+		&core.Ask{ID: 3, Again: 2, Request: core.Request{Key: k, Method: "put", Body: []byte("v"), IdempotencyKey: "r",
+			Path: []core.Key{{Type: "t", Name: "first"}, k}, ReadLocal: true, Metadata: "m"}, Pass: true, Deadline: 2_000_000},
+		&core.Answer{ID: 3, Result: core.Result{Code: core.CodeApp, AppCode: 4, Text: "no",
+			Body: []byte("b"), Stamp: st, Owner: "m2", Version: 7, Left: true}},
 		&core.Prepare{Op: 1, Key: k, Epoch: e, Have: old},
 		&core.Promise{Op: 1, Key: k, Code: core.CodeOK, Promised: e, Stamp: st, Pages: pages},
 		&core.Accept{Op: 1, Key: k, Stamp: st, Prev: old, Full: true, Pages: pages, Removed: []string{"c"}},
 		&core.Accepted{Op: 1, Key: k, Code: core.CodeNeedFull, Promised: e},
 		&core.Confirm{Op: 1, Key: k, Epoch: e},
 		&core.Confirmed{Op: 1, Key: k, Code: core.CodeRefused, Promised: e},
-		&core.Pull{Session: 6, Mode: core.PullCopy, Seq: 2, From: 5, Since: 4, Run: 3, Bring: true, Sums: []uint64{0, 1 << 63}, One: true, Key: k},
-		&core.Pulled{Session: 6, Mode: core.PullSwitch, Seq: 2, Code: core.CodeOK, Empty: true, From: 5, To: 6, Done: true, One: true, Key: k, Now: 8, Run: 3, Entries: entries},
+		&core.Pull{Session: 6, Mode: core.PullCopy, Seq: 2, From: 5, Since: 4, Run: 3,
+			Bring: true, Sums: []uint64{0, 1 << 63}, One: true, Key: k},
+		&core.Pulled{Session: 6, Mode: core.PullSwitch, Seq: 2, Code: core.CodeOK, Empty: true, From: 5,
+			To: 6, Done: true, One: true, Key: k, Now: 8, Run: 3, Entries: entries},
 		&core.Fetch{Session: 6, Seq: 2, Keys: []core.Key{k}},
 		&core.Fetched{Session: 6, Seq: 2, Entries: entries, Rest: []core.Key{k}},
 		&core.Offer{Seq: 4, Entries: entries},
@@ -144,7 +167,8 @@ func TestGolden(t *testing.T) {
 		for line := range strings.Lines(string(b)) {
 			name, want, _ := strings.Cut(strings.TrimSpace(line), " ")
 			if have[name] != want {
-				t.Errorf("%s has changed in cluster version %d, but members with older programs know only the old form. Add a field only if c.cluster is a new version, see CONTRIBUTING.md. Got:\n%s", name, v, have[name])
+				t.Errorf("%s has changed in cluster version %d, but members with older programs know only the old form. "+
+					"Add a field only if c.cluster is a new version, see CONTRIBUTING.md. Got:\n%s", name, v, have[name])
 			}
 			delete(have, name)
 		}
@@ -203,7 +227,8 @@ func TestMessagesShareAFrame(t *testing.T) {
 	}
 	for n := range b {
 		before := []core.Message{{From: "before"}}
-		if got, err := Parse(before, b[:n], 0); !errors.Is(err, ErrShort) && !errors.Is(err, ErrCorrupt) || len(got) != 1 || got[0].From != "before" {
+		if got, err := Parse(before, b[:n], 0); !errors.Is(err, ErrShort) && !errors.Is(err, ErrCorrupt) ||
+			len(got) != 1 || got[0].From != "before" {
 			t.Fatalf("cut to %d of %d bytes: %d messages, %v", n, len(b), len(got), err)
 		}
 	}
@@ -287,7 +312,8 @@ func TestManyWords(t *testing.T) {
 }
 
 func TestDeadlineIsRelative(t *testing.T) {
-	m := core.Message{From: "a", To: "b", Body: &core.Ask{Request: core.Request{Key: core.Key{Type: "t", Name: "n"}}, Deadline: 5_000_000_000}}
+	m := core.Message{From: "a", To: "b",
+		Body: &core.Ask{Request: core.Request{Key: core.Key{Type: "t", Name: "n"}}, Deadline: 5_000_000_000}}
 	got, err := decode(encode(&m, 4_000_000_000), 70_000_000_000)
 	if err != nil || got.Body.(*core.Ask).Deadline != 71_000_000_000 {
 		t.Fatalf("%+v, %v", got.Body, err)
@@ -299,7 +325,8 @@ func TestIndexEntriesAreSmall(t *testing.T) {
 	b := &core.Pulled{}
 	for i := range 1000 {
 		e := core.Epoch{Version: 12, Number: 1<<40 + uint64(i), Member: "member-1"}
-		b.Entries = append(b.Entries, core.SentCopy{Key: core.Key{Type: "counter", Name: fmt.Sprintf("k%09d", i)}, Meta: core.CopyMeta{Promised: e, Stamp: core.Stamp{Epoch: e, Seq: uint64(i)}}})
+		b.Entries = append(b.Entries, core.SentCopy{Key: core.Key{Type: "counter", Name: fmt.Sprintf("k%09d", i)},
+			Meta: core.CopyMeta{Promised: e, Stamp: core.Stamp{Epoch: e, Seq: uint64(i)}}})
 	}
 	m := core.Message{From: "member-1", To: "member-2", Body: b}
 	if n := len(encode(&m, 0)); n > 1000*26 {
@@ -313,8 +340,10 @@ func TestWhatIsAlikeIsNamedOnce(t *testing.T) {
 	size := func(times int) int {
 		b := &core.Fetched{}
 		for i := range times {
-			p := core.Page{Name: fmt.Sprintf("@req/%016d", i), Data: append([]byte("\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x01\x98\x12\x34"), byte(i>>16), byte(i>>8), byte(i))}
-			b.Entries = append(b.Entries, core.SentCopy{Key: core.Key{Type: "t", Name: "k"}, Meta: core.CopyMeta{Stamp: core.Stamp{Seq: 1}}, Has: true, Pages: []core.Page{p}})
+			data := append([]byte("\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x01\x98\x12\x34"), byte(i>>16), byte(i>>8), byte(i))
+			p := core.Page{Name: fmt.Sprintf("@req/%016d", i), Data: data}
+			b.Entries = append(b.Entries, core.SentCopy{Key: core.Key{Type: "t", Name: "k"},
+				Meta: core.CopyMeta{Stamp: core.Stamp{Seq: 1}}, Has: true, Pages: []core.Page{p}})
 		}
 		m := core.Message{From: "a", To: "b", Body: b}
 		return len(encode(&m, 0))
@@ -331,7 +360,8 @@ func TestPiecesAreApart(t *testing.T) {
 	for i := range 300 {
 		data := bytes.Repeat([]byte{byte(i)}, i*37%(core.LargeData+100))
 		ps := []core.Page{{Name: fmt.Sprint("p", i), Data: data}, {Name: "q", Data: []byte{byte(i), 1}}}
-		b.Entries = append(b.Entries, core.SentCopy{Key: core.Key{Type: "t", Name: fmt.Sprint("key", i)}, Meta: core.CopyMeta{Stamp: core.Stamp{Seq: 1}}, Has: true, Pages: ps})
+		b.Entries = append(b.Entries, core.SentCopy{Key: core.Key{Type: "t", Name: fmt.Sprint("key", i)},
+			Meta: core.CopyMeta{Stamp: core.Stamp{Seq: 1}}, Has: true, Pages: ps})
 	}
 	src := encode(&core.Message{From: "a", To: "b", Body: b}, 0)
 	m, err := decode(src, 0)
@@ -345,7 +375,9 @@ func TestPiecesAreApart(t *testing.T) {
 			_ = append(p.Data, 0xff)
 		}
 		want := b.Entries[i]
-		if e.Key != want.Key || len(e.Pages) != 2 || e.Pages[0].Name != want.Pages[0].Name || !bytes.Equal(e.Pages[0].Data, want.Pages[0].Data) || e.Pages[1].Name != "q" || !bytes.Equal(e.Pages[1].Data, want.Pages[1].Data) {
+		if e.Key != want.Key || len(e.Pages) != 2 ||
+			e.Pages[0].Name != want.Pages[0].Name || !bytes.Equal(e.Pages[0].Data, want.Pages[0].Data) ||
+			e.Pages[1].Name != "q" || !bytes.Equal(e.Pages[1].Data, want.Pages[1].Data) {
 			t.Fatalf("copy %d: got %+v", i, e)
 		}
 	}
@@ -385,8 +417,10 @@ func FuzzParseOne(f *testing.F) {
 // usualCopy returns a copy of a key that was written once, with a value of 256 bytes.
 func usualCopy(i int) core.SentCopy {
 	st := core.Stamp{Epoch: core.Epoch{Version: 3, Number: core.EpochNumber(uint64(i), 1), Member: "m1"}, Seq: 1}
-	pages := []core.Page{{Name: "@req/0", Stamp: st, Data: fmt.Appendf(nil, "%016d%024x", 0, uint64(i)*0x9e3779b97f4a7c15)}, {Name: "v", Stamp: st, Data: make([]byte, 256)}}
-	return core.SentCopy{Key: core.Key{Type: "kv", Name: fmt.Sprintf("key%09d", i)}, Meta: core.CopyMeta{Promised: st.Epoch, Stamp: st}, Has: true, Pages: pages}
+	pages := []core.Page{{Name: "@req/0", Stamp: st, Data: fmt.Appendf(nil, "%016d%024x", 0, uint64(i)*0x9e3779b97f4a7c15)},
+		{Name: "v", Stamp: st, Data: make([]byte, 256)}}
+	return core.SentCopy{Key: core.Key{Type: "kv", Name: fmt.Sprintf("key%09d", i)},
+		Meta: core.CopyMeta{Promised: st.Epoch, Stamp: st}, Has: true, Pages: pages}
 }
 
 // BenchmarkFrame encodes and decodes the frames of 128 writes, and of 128 copies in a handoff.
@@ -396,7 +430,8 @@ func BenchmarkFrame(b *testing.B) {
 		e := usualCopy(i)
 		st := e.Meta.Stamp
 		for name, body := range map[string]core.Body{
-			"ask":      &core.Ask{Request: core.Request{Key: e.Key, Method: "put", Body: e.Pages[1].Data, IdempotencyKey: "0123456789abcdef"}},
+			"ask": &core.Ask{Request: core.Request{Key: e.Key, Method: "put", Body: e.Pages[1].Data,
+				IdempotencyKey: "0123456789abcdef"}},
 			"accept":   &core.Accept{Key: e.Key, Stamp: st, Prev: st, Pages: e.Pages},
 			"accepted": &core.Accepted{},
 		} {

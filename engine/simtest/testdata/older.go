@@ -27,7 +27,8 @@ func init() {
 		return all
 	}
 	for _, x := range []any{oldcore.PlacementChanged{}, oldcore.Recv{}, oldcore.Group{}, oldcore.Call{}, oldcore.Executed{}, oldcore.Tick{},
-		oldcore.Again{}, oldcore.PeerLost{}, oldcore.AnswersLost{}, oldcore.ReachChanged{}, oldcore.Behind{}, oldcore.Drain{}, oldcore.SaveMemory{}, oldcore.SetLimits{},
+		oldcore.Again{}, oldcore.PeerLost{}, oldcore.AnswersLost{}, oldcore.ReachChanged{},
+		oldcore.Behind{}, oldcore.Drain{}, oldcore.SaveMemory{}, oldcore.SetLimits{},
 		core.Corrupt{}, core.Persist{}, core.Send{}, core.Reply{}, core.Execute{}, core.GrantLease{}, core.RevokeLeases{}, core.Ended{},
 		core.Report{}, core.WantPlacement{}, core.Note{}} {
 		counterparts[reflect.TypeOf(x).Name()] = reflect.TypeOf(x)

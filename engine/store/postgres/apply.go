@@ -82,7 +82,8 @@ func (s *Store) fenced(ctx context.Context, c *pgx.Conn) error {
 	case err != nil:
 		return err
 	case uint64(incarnation) != s.start.Incarnation:
-		return fmt.Errorf("it belongs to incarnation %x, but this member is %x: %w", uint64(incarnation), s.start.Incarnation, store.ErrDamaged)
+		return fmt.Errorf("it belongs to incarnation %x, but this member is %x: %w",
+			uint64(incarnation), s.start.Incarnation, store.ErrDamaged)
 	case uint64(boot) > s.start.Boot:
 		return errFenced
 	case uint64(boot) == s.start.Boot && applied == s.applied+1:
@@ -94,7 +95,8 @@ func (s *Store) fenced(ctx context.Context, c *pgx.Conn) error {
 		s.applied++
 		return nil
 	}
-	return fmt.Errorf("it is at start %d and write %d, this member at %d and %d: an older state was put back: %w", boot, applied, s.start.Boot, s.applied, store.ErrDamaged)
+	return fmt.Errorf("it is at start %d and write %d, this member at %d and %d: an older state was put back: %w",
+		boot, applied, s.start.Boot, s.applied, store.ErrDamaged)
 }
 
 // keys has the types and the names of keys, one column each.

@@ -171,7 +171,8 @@ func (s *Store) identify(ctx context.Context, tx pgx.Tx, saved *core.Saved) (ent
 		starts, placement []byte
 	)
 	if err = tx.QueryRow(ctx, s.sql.format).Scan(&f); err == nil && f == format {
-		err = tx.QueryRow(ctx, s.sql.identity).Scan(&o.ClusterName, &o.Member, &clusterID, &incarnation, &boot, &starts, &s.applied, &entries, &placement)
+		err = tx.QueryRow(ctx, s.sql.identity).Scan(&o.ClusterName, &o.Member, &clusterID,
+			&incarnation, &boot, &starts, &s.applied, &entries, &placement)
 	}
 	switch {
 	case errors.Is(err, pgx.ErrNoRows):

@@ -73,7 +73,8 @@ func (w *writer) put() error {
 	var puts []core.Put
 	for i := range uint64(2) { // the second one would refuse the first one if the batch were written twice
 		s := core.Stamp{Epoch: storetest.Epoch(1, 1), Seq: 2*w.n + i}
-		puts = append(puts, core.Put{Key: core.Key{Type: "kv", Name: fmt.Sprint(w.n % 7)}, Meta: core.CopyMeta{Promised: s.Epoch, Stamp: s}, Full: w.n%2 == 0,
+		puts = append(puts, core.Put{Key: core.Key{Type: "kv", Name: fmt.Sprint(w.n % 7)},
+			Meta: core.CopyMeta{Promised: s.Epoch, Stamp: s}, Full: w.n%2 == 0,
 			Pages: []core.Page{storetest.Page(fmt.Sprint((w.n+i)%3), fmt.Sprint("value ", w.n), s)}})
 	}
 	other := core.Key{Type: "kv", Name: "other"}
@@ -129,7 +130,8 @@ func TestPostgres(t *testing.T) {
 		name string
 		f    func(*testing.T, *pgtest.Server)
 	}{
-		{"connection lost", connectionLost}, {"slow", slow}, {"full", full}, {"away", yielding}, {"taken over", takenOver}, {"damaged", damaged}, {"not allowed", notAllowed}, {"close", closes},
+		{"connection lost", connectionLost}, {"slow", slow}, {"full", full}, {"away", yielding},
+		{"taken over", takenOver}, {"damaged", damaged}, {"not allowed", notAllowed}, {"close", closes},
 		{"long load", longLoad}, {"put away once", putAwayOnce}, {"pooler", pooler}, {"plans", plans},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -354,7 +356,8 @@ func full(t *testing.T, srv *pgtest.Server) {
 	w := &writer{s: s, want: storetest.Model{}}
 	w.puts(t, 3)
 	a := admin(t, srv)
-	exec(t, a, `CREATE FUNCTION @full() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE EXCEPTION 'could not extend file: No space left on device' USING ERRCODE = '53100'; END $$;
+	exec(t, a, `CREATE FUNCTION @full() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN RAISE EXCEPTION 'could not extend file: No space left on device' USING ERRCODE = '53100'; END $$;
 CREATE TRIGGER full_disk BEFORE INSERT ON @pages FOR EACH ROW EXECUTE FUNCTION @full()`)
 	done := make(chan error, 1)
 	go func() { done <- w.put() }()
@@ -372,7 +375,8 @@ CREATE TRIGGER full_disk BEFORE INSERT ON @pages FOR EACH ROW EXECUTE FUNCTION @
 	cfg.RetryTimeout = time.Second
 	w.check(t, cfg)
 	exec(t, a, "CREATE TRIGGER full_disk BEFORE INSERT ON @pages FOR EACH ROW EXECUTE FUNCTION @full()")
-	if err := w.put(); !errors.Is(err, store.ErrNoSpace) || !strings.Contains(err.Error(), "make room") || !strings.Contains(err.Error(), "member a") {
+	if err := w.put(); !errors.Is(err, store.ErrNoSpace) || !strings.Contains(err.Error(), "make room") ||
+		!strings.Contains(err.Error(), "member a") {
 		t.Errorf("a full database gives %v", err)
 	}
 	exec(t, a, "DROP TRIGGER full_disk ON @pages")
@@ -449,8 +453,9 @@ func damaged(t *testing.T, srv *pgtest.Server) {
 	cfg := settings(srv.DSN())
 	a := admin(t, srv)
 	for what, harm := range map[string]string{
-		"a copy is missing":        "DELETE FROM @copies WHERE name = '3'; DELETE FROM @pages WHERE name = '3'",
-		"a page is missing":        "DELETE FROM @pages WHERE name = '3' AND page = (SELECT page FROM @pages WHERE name = '3' ORDER BY page LIMIT 1)",
+		"a copy is missing": "DELETE FROM @copies WHERE name = '3'; DELETE FROM @pages WHERE name = '3'",
+		"a page is missing": "DELETE FROM @pages WHERE name = '3' AND page = " +
+			"(SELECT page FROM @pages WHERE name = '3' ORDER BY page LIMIT 1)",
 		"a page of no copy":        "UPDATE @copies SET name = '33' WHERE name = '3'",
 		"other data":               "UPDATE @pages SET data = 'x' WHERE name = '3'",
 		"another checksum":         "UPDATE @pages SET sum = sum # 1 WHERE name = '3'",
@@ -466,7 +471,8 @@ func damaged(t *testing.T, srv *pgtest.Server) {
 		w.check(t, cfg).Close()
 		exec(t, a, harm)
 		_, _, err := Open(context.Background(), cfg)
-		if !errors.Is(err, store.ErrDamaged) || !strings.Contains(err.Error(), "rename the schema") || !strings.Contains(err.Error(), schemaOf(owner)) {
+		if !errors.Is(err, store.ErrDamaged) || !strings.Contains(err.Error(), "rename the schema") ||
+			!strings.Contains(err.Error(), schemaOf(owner)) {
 			t.Errorf("%s: %v", what, err)
 		}
 		exec(t, a, "DROP SCHEMA "+pgx.Identifier{schemaOf(owner)}.Sanitize()+" CASCADE")
@@ -499,7 +505,10 @@ func notAllowed(t *testing.T, srv *pgtest.Server) {
 	w := &writer{s: s, want: storetest.Model{}}
 	w.puts(t, 3)
 	w.check(t, cfg)
-	for dsn, want := range map[string]string{srv.DSN() + " dbname=none": "does not exist", "postgres://u:secret@h/db?sslmode=perhaps": "the dsn is invalid"} {
+	for dsn, want := range map[string]string{
+		srv.DSN() + " dbname=none":                 "does not exist",
+		"postgres://u:secret@h/db?sslmode=perhaps": "the dsn is invalid",
+	} {
 		_, _, err := Open(context.Background(), settings(dsn))
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s: %v", dsn, err)
@@ -557,7 +566,10 @@ func waiting(t *testing.T, srv *pgtest.Server) {
 func TestSchemaNames(t *testing.T) {
 	long := strings.Repeat("x", 60)
 	seen := map[string]bool{}
-	for _, o := range []store.Owner{{ClusterName: "a", Member: "b"}, {ClusterName: "a/b", Member: "c"}, {ClusterName: "a", Member: long}, {ClusterName: "a", Member: long + "y"}, {ClusterName: strings.Repeat("é", 50), Member: "b"}} {
+	for _, o := range []store.Owner{
+		{ClusterName: "a", Member: "b"}, {ClusterName: "a/b", Member: "c"}, {ClusterName: "a", Member: long},
+		{ClusterName: "a", Member: long + "y"}, {ClusterName: strings.Repeat("é", 50), Member: "b"},
+	} {
 		name := schemaOf(o)
 		if len(name) > 63 || seen[name] || strings.ToValidUTF8(name, "") != name {
 			t.Errorf("%v has the schema %q", o, name)

@@ -32,7 +32,8 @@ func parse(dsn string, log hclog.Logger) (*pgx.ConnConfig, error) {
 	host, undecided := unverified(c)
 	switch {
 	case undecided:
-		return nil, fmt.Errorf("the database %s is on another machine, and the dsn does not insist on TLS: add sslmode=verify-full to it, and sslrootcert=FILE for a CA of your own; "+
+		return nil, fmt.Errorf("the database %s is on another machine, and the dsn does not insist on TLS: "+
+			"add sslmode=verify-full to it, and sslrootcert=FILE for a CA of your own; "+
 			"sslmode=verify-ca, require and disable are allowed too, but then others on the network may read and change all copies", host)
 	case host != "":
 		log.Warn("others on the network may read and change what is sent to the database; use sslmode=verify-full", "peer", host)

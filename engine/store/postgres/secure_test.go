@@ -41,7 +41,8 @@ func TestSSLMode(t *testing.T) {
 			ctx, stop := context.WithCancel(t.Context())
 			stop() // so that no connection is tried
 			_, _, err := Open(ctx, cfg)
-			if err == nil || errors.Is(err, context.Canceled) == (want == refused) || want == refused && !strings.Contains(err.Error(), want) {
+			if err == nil || errors.Is(err, context.Canceled) == (want == refused) ||
+				want == refused && !strings.Contains(err.Error(), want) {
 				t.Errorf("%s: %v, want %q", dsn, err, want)
 			}
 			if strings.Contains(log.String(), warned) != (want == warned) {

@@ -59,7 +59,8 @@ func (s *Store) do(ctx context.Context, what string, f func(context.Context, *pg
 			return s.explain(what, fmt.Errorf("%w after %d tries in %s: %w", classOf(err), tries, took.Round(time.Millisecond), err))
 		}
 		s.retries.Add(1)
-		s.log.Warn("the database does not serve, trying again", "member", s.cfg.Owner.Member, "attempt", tries, "elapsed", time.Since(began), "error", err)
+		s.log.Warn("the database does not serve, trying again",
+			"member", s.cfg.Owner.Member, "attempt", tries, "elapsed", time.Since(began), "error", err)
 		select {
 		case <-time.After(wait):
 		case <-ctx.Done():
@@ -183,13 +184,15 @@ func (s *Store) explain(what string, err error) error {
 		err = fmt.Errorf("%w: %w", store.ErrDamaged, err)
 		fallthrough
 	case errors.Is(err, store.ErrDamaged):
-		next = "rename the schema and start the member again: it then begins a new incarnation and fills from the others; do so on one member at a time. " +
+		next = "rename the schema and start the member again: it then begins a new incarnation and fills from the others; " +
+			"do so on one member at a time. " +
 			"Keep the old schema until `cluster status` is healthy: it may have the only copy of some keys. " +
 			"A backup may be put back if the member has not run since it was made"
 	case errors.As(err, &pg) && pg.Code == "42501":
 		next = "let the role create a schema in the database, or own the schema"
 	}
-	err = fmt.Errorf("%s PostgreSQL schema %q in database %q at %s of member %s: %w", what, s.cfg.Schema, s.dsn.Database, s.dsn.Host, s.cfg.Owner.Member, err)
+	err = fmt.Errorf("%s PostgreSQL schema %q in database %q at %s of member %s: %w",
+		what, s.cfg.Schema, s.dsn.Database, s.dsn.Host, s.cfg.Owner.Member, err)
 	if next != "" {
 		err = fmt.Errorf("%w; %s", err, next)
 	}

@@ -55,25 +55,30 @@ SET plan_cache_mode = force_custom_plan`
 func newStatements(schema string) *statements {
 	in := func(sql string) string { return strings.ReplaceAll(sql, "@", pgx.Identifier{schema}.Sanitize()+".") }
 	return &statements{
-		session: `SELECT pg_try_advisory_lock($1), pg_is_in_recovery(), current_setting('synchronous_commit') = 'off', current_setting('fsync') = 'off'`,
-		tables:  relations,
-		create:  "CREATE SCHEMA " + pgx.Identifier{schema}.Sanitize(),
-		fill: in(`CREATE TABLE @identity (one bool PRIMARY KEY DEFAULT true CHECK (one), format int NOT NULL, cluster_name text NOT NULL, member text NOT NULL,
-	cluster text, incarnation bigint NOT NULL, boot bigint NOT NULL, starts bytea NOT NULL, applied bigint NOT NULL, entries bigint NOT NULL, view bytea);
+		session: `SELECT pg_try_advisory_lock($1), pg_is_in_recovery(),
+	current_setting('synchronous_commit') = 'off', current_setting('fsync') = 'off'`,
+		tables: relations,
+		create: "CREATE SCHEMA " + pgx.Identifier{schema}.Sanitize(),
+		fill: in(`CREATE TABLE @identity (one bool PRIMARY KEY DEFAULT true CHECK (one), format int NOT NULL,
+	cluster_name text NOT NULL, member text NOT NULL, cluster text, incarnation bigint NOT NULL,
+	boot bigint NOT NULL, starts bytea NOT NULL, applied bigint NOT NULL, entries bigint NOT NULL, view bytea);
 CREATE TABLE @copies (type bytea, name bytea, promised bytea NOT NULL, stamp bytea NOT NULL, PRIMARY KEY (type, name));
-CREATE TABLE @pages (type bytea, name bytea, page bytea, stamp bytea NOT NULL, sum bigint NOT NULL, data bytea NOT NULL, PRIMARY KEY (type, name, page))`),
+CREATE TABLE @pages (type bytea, name bytea, page bytea, stamp bytea NOT NULL, sum bigint NOT NULL, data bytea NOT NULL,
+	PRIMARY KEY (type, name, page))`),
 		archive: in(`DROP TABLE IF EXISTS @old_pages, @old_copies;
 ALTER TABLE @copies RENAME TO old_copies;
 ALTER TABLE @pages RENAME TO old_pages;
 DROP TABLE @identity`),
-		identify: in(`INSERT INTO @identity (format, cluster_name, member, incarnation, boot, starts, applied, entries) VALUES ($1, $2, $3, $4, 0, '', 0, 0)`),
-		format:   in(`SELECT format FROM @identity`),
-		identity: in(`SELECT cluster_name, member, COALESCE(cluster, ''), incarnation, boot, starts, applied, entries, view FROM @identity`),
-		boot:     in(`UPDATE @identity SET boot = $1, starts = $2`),
-		copies:   in(`SELECT type, name, promised, stamp FROM @copies ORDER BY type, name`),
-		pages:    in(`SELECT type, name, page, stamp, sum, data FROM @pages ORDER BY type, name, page`),
-		bind:     in(`UPDATE @identity SET cluster = $1 WHERE cluster IS NULL`),
-		bound:    in(`SELECT cluster FROM @identity`),
+		identify: in(`INSERT INTO @identity (format, cluster_name, member, incarnation, boot, starts, applied, entries)
+VALUES ($1, $2, $3, $4, 0, '', 0, 0)`),
+		format: in(`SELECT format FROM @identity`),
+		identity: in(`SELECT cluster_name, member, COALESCE(cluster, ''), incarnation, boot, starts, applied, entries, view
+FROM @identity`),
+		boot:   in(`UPDATE @identity SET boot = $1, starts = $2`),
+		copies: in(`SELECT type, name, promised, stamp FROM @copies ORDER BY type, name`),
+		pages:  in(`SELECT type, name, page, stamp, sum, data FROM @pages ORDER BY type, name, page`),
+		bind:   in(`UPDATE @identity SET cluster = $1 WHERE cluster IS NULL`),
+		bound:  in(`SELECT cluster FROM @identity`),
 
 		// unhurried lets the statements of a transaction take any time, unless they wait for a lock.
 		unhurried: `SELECT set_config('lock_timeout', current_setting('statement_timeout'), true);
@@ -81,7 +86,8 @@ SET LOCAL statement_timeout = 0`,
 
 		fence: in(`SELECT 1 FROM @identity WHERE incarnation = $1 AND boot = $2 AND applied = $3 FOR UPDATE`),
 		state: in(`SELECT incarnation, boot, applied FROM @identity`),
-		older: in(`SELECT u.n FROM unnest($1::bytea[], $2::bytea[], $3::bytea[], $4::bytea[]) WITH ORDINALITY AS u(type, name, promised, stamp, n)
+		older: in(`SELECT u.n FROM unnest($1::bytea[], $2::bytea[], $3::bytea[], $4::bytea[])
+WITH ORDINALITY AS u(type, name, promised, stamp, n)
 JOIN @copies c USING (type, name) WHERE c.promised > u.promised OR c.stamp > u.stamp LIMIT 1`),
 		wipe: in(`DELETE FROM @pages p USING unnest($1::bytea[], $2::bytea[]) AS u(type, name) WHERE p.type = u.type AND p.name = u.name`),
 		drop: in(`DELETE FROM @copies c USING unnest($1::bytea[], $2::bytea[]) AS u(type, name) WHERE c.type = u.type AND c.name = u.name`),
@@ -91,8 +97,10 @@ WHERE p.type = u.type AND p.name = u.name AND p.page = u.page`),
 		putCopies: in(`WITH w AS (INSERT INTO @copies AS c SELECT * FROM unnest($1::bytea[], $2::bytea[], $3::bytea[], $4::bytea[])
 ON CONFLICT (type, name) DO UPDATE SET promised = EXCLUDED.promised, stamp = EXCLUDED.stamp RETURNING (c.xmax = 0) AS fresh)
 SELECT count(*) FILTER (WHERE fresh) FROM w`),
-		putPages: in(`WITH w AS (INSERT INTO @pages AS p SELECT * FROM unnest($1::bytea[], $2::bytea[], $3::bytea[], $4::bytea[], $5::bigint[], $6::bytea[])
-ON CONFLICT (type, name, page) DO UPDATE SET stamp = EXCLUDED.stamp, sum = EXCLUDED.sum, data = EXCLUDED.data RETURNING (p.xmax = 0) AS fresh)
+		putPages: in(`WITH w AS (INSERT INTO @pages AS p
+SELECT * FROM unnest($1::bytea[], $2::bytea[], $3::bytea[], $4::bytea[], $5::bigint[], $6::bytea[])
+ON CONFLICT (type, name, page) DO UPDATE SET stamp = EXCLUDED.stamp, sum = EXCLUDED.sum, data = EXCLUDED.data
+RETURNING (p.xmax = 0) AS fresh)
 SELECT count(*) FILTER (WHERE fresh) FROM w`),
 		finish: in(`UPDATE @identity SET applied = $1, entries = entries + $2, view = COALESCE($3, view)`),
 	}

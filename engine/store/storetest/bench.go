@@ -22,7 +22,8 @@ func Bench(b *testing.B, open Open) {
 		st := core.Stamp{Epoch: Epoch(1, 1), Seq: seq}
 		var puts []core.Put
 		for i := range 64 {
-			puts = append(puts, core.Put{Key: core.Key{Type: "kv", Name: fmt.Sprint((int(seq)*17 + i) % 5000)}, Meta: core.CopyMeta{Promised: st.Epoch, Stamp: st},
+			puts = append(puts, core.Put{Key: core.Key{Type: "kv", Name: fmt.Sprint((int(seq)*17 + i) % 5000)},
+				Meta:  core.CopyMeta{Promised: st.Epoch, Stamp: st},
 				Pages: []core.Page{Page("v", data, st)}})
 		}
 		if err := s.Apply(context.Background(), puts, nil); err != nil {

@@ -32,7 +32,8 @@ func Run(t *testing.T, fresh func(t *testing.T) Open) {
 		name string
 		f    func(*testing.T, Open)
 	}{
-		{"identity", identity}, {"cluster", cluster}, {"placement", placementIsKept}, {"changes", changes}, {"older", older}, {"sizes", sizes}, {"put away", archive}, {"closed", closed},
+		{"identity", identity}, {"cluster", cluster}, {"placement", placementIsKept}, {"changes", changes},
+		{"older", older}, {"sizes", sizes}, {"put away", archive}, {"closed", closed},
 	} {
 		t.Run(c.name, func(t *testing.T) { c.f(t, fresh(t)) })
 	}
@@ -84,7 +85,8 @@ func (m Model) Apply(p core.Put) {
 	}
 	var keep []core.Page
 	for _, old := range m[p.Key].Pages {
-		replaced := p.Full || slices.Contains(p.Removed, old.Name) || slices.ContainsFunc(p.Pages, func(x core.Page) bool { return x.Name == old.Name })
+		replaced := p.Full || slices.Contains(p.Removed, old.Name) ||
+			slices.ContainsFunc(p.Pages, func(x core.Page) bool { return x.Name == old.Name })
 		if !replaced {
 			keep = append(keep, old)
 		}
@@ -152,7 +154,8 @@ func identity(t *testing.T, open Open) {
 		}
 		known = start.Starts
 		if boot == 3 { // starts before the one that the Raft log lists are no longer needed
-			if err := s.Apply(context.Background(), nil, &core.Placement{Members: []core.MemberInfo{{ID: Owner.Member, Incarnation: start.Incarnation, Start: known[1]}}}); err != nil {
+			self := core.MemberInfo{ID: Owner.Member, Incarnation: start.Incarnation, Start: known[1]}
+			if err := s.Apply(context.Background(), nil, &core.Placement{Members: []core.MemberInfo{self}}); err != nil {
 				t.Fatal(err)
 			}
 			known = known[1:]
@@ -190,7 +193,8 @@ func cluster(t *testing.T, open Open) {
 
 func placementIsKept(t *testing.T, open Open) {
 	s, _ := must(t, open)
-	v := &core.Placement{Revision: 7, Version: 5, Stage: core.Switch, Base: []ring.Member{{ID: "a", Weight: 1}}, Members: []core.MemberInfo{{ID: "a", Incarnation: 1 << 63}}, Replicas: map[string]int{"": 3}}
+	v := &core.Placement{Revision: 7, Version: 5, Stage: core.Switch, Base: []ring.Member{{ID: "a", Weight: 1}},
+		Members: []core.MemberInfo{{ID: "a", Incarnation: 1 << 63}}, Replicas: map[string]int{"": 3}}
 	if err := s.Apply(context.Background(), nil, v); err != nil {
 		t.Fatal(err)
 	}
@@ -278,16 +282,18 @@ func older(t *testing.T, open Open) {
 	want.Apply(held)
 	promiseOnly := core.CopyMeta{Promised: Epoch(5, 6)}
 	for name, p := range map[string]core.Put{
-		"lower version":               {Key: k, Meta: at(4, 9, 9)},
-		"lower sequence":              {Key: k, Meta: at(5, 5, 4), Full: true},
-		"lower promise":               {Key: k, Meta: core.CopyMeta{Promised: Epoch(5, 5), Stamp: at(5, 5, 5).Stamp}},
-		"lower member":                {Key: k, Meta: core.CopyMeta{Promised: core.Epoch{Version: 5, Number: 6, Member: "A"}, Stamp: at(5, 5, 5).Stamp}},
+		"lower version":  {Key: k, Meta: at(4, 9, 9)},
+		"lower sequence": {Key: k, Meta: at(5, 5, 4), Full: true},
+		"lower promise":  {Key: k, Meta: core.CopyMeta{Promised: Epoch(5, 5), Stamp: at(5, 5, 5).Stamp}},
+		"lower member": {Key: k, Meta: core.CopyMeta{Promised: core.Epoch{Version: 5, Number: 6, Member: "A"},
+			Stamp: at(5, 5, 5).Stamp}},
 		"no stamp, not full":          {Key: k, Meta: promiseOnly},
 		"no stamp, full, with a page": {Key: k, Meta: promiseOnly, Full: true, Pages: []core.Page{Page("p", "y", core.Stamp{})}},
 	} {
 		other := core.Put{Key: core.Key{Type: "kv", Name: "other"}, Meta: at(1, 1, 1)}
 		for _, puts := range [][]core.Put{{p}, {other, p}, {held, p, other}} {
-			if err := s.Apply(context.Background(), puts, nil); !errors.Is(err, store.ErrOlder) || !strings.Contains(err.Error(), k.Hashed()) {
+			if err := s.Apply(context.Background(), puts, nil); !errors.Is(err, store.ErrOlder) ||
+				!strings.Contains(err.Error(), k.Hashed()) {
 				t.Errorf("%s: %v", name, err)
 			}
 			var start store.Start
@@ -327,11 +333,13 @@ func sizes(t *testing.T, open Open) {
 		st := core.Stamp{Epoch: Epoch(round+1, 1), Seq: 1}
 		var puts []core.Put
 		for i := range 1500 {
-			puts = append(puts, core.Put{Key: core.Key{Type: "kv", Name: fmt.Sprint("key", i)}, Meta: core.CopyMeta{Promised: st.Epoch, Stamp: st}, Full: i%2 == 0,
+			puts = append(puts, core.Put{Key: core.Key{Type: "kv", Name: fmt.Sprint("key", i)},
+				Meta: core.CopyMeta{Promised: st.Epoch, Stamp: st}, Full: i%2 == 0,
 				Pages: []core.Page{Page("v", fmt.Sprint(round, i), st), Page(fmt.Sprint(round), "", st)}})
 		}
 		large := strings.Repeat("\x00\xff'\\", 1<<18)
-		puts = append(puts, core.Put{Key: core.Key{Type: strings.Repeat("t", 512), Name: strings.Repeat("\x01", 512)}, Meta: core.CopyMeta{Promised: st.Epoch, Stamp: st},
+		puts = append(puts, core.Put{Key: core.Key{Type: strings.Repeat("t", 512), Name: strings.Repeat("\x01", 512)},
+			Meta:  core.CopyMeta{Promised: st.Epoch, Stamp: st},
 			Pages: []core.Page{Page("large", large, st), Page(strings.Repeat("n", 200), large[:70000], st)}})
 		apply(t, s, puts...)
 		for _, p := range puts {
@@ -350,7 +358,8 @@ func archive(t *testing.T, open Open) {
 	s, start := must(t, open)
 	for i := range uint64(2) {
 		stamp := core.Stamp{Epoch: Epoch(5-i, 1), Seq: 1}
-		apply(t, s, core.Put{Key: core.Key{Type: "kv", Name: "a"}, Meta: core.CopyMeta{Promised: stamp.Epoch, Stamp: stamp}, Full: true, Pages: []core.Page{Page("p", "x", stamp)}})
+		apply(t, s, core.Put{Key: core.Key{Type: "kv", Name: "a"}, Meta: core.CopyMeta{Promised: stamp.Epoch, Stamp: stamp},
+			Full: true, Pages: []core.Page{Page("p", "x", stamp)}})
 		if err := s.Bind(context.Background(), fmt.Sprint("cluster ", i)); err != nil {
 			t.Fatal(err)
 		}
@@ -359,7 +368,8 @@ func archive(t *testing.T, open Open) {
 		}
 		before := start
 		s, start = must(t, open)
-		if start.Incarnation == before.Incarnation || start.Boot != 1 || len(start.Starts) != 1 || len(start.Saved.All()) > 0 || start.Saved.Placement != nil {
+		if start.Incarnation == before.Incarnation || start.Boot != 1 || len(start.Starts) != 1 ||
+			len(start.Saved.All()) > 0 || start.Saved.Placement != nil {
 			t.Errorf("after %+v was put away there is %+v", before, start)
 		}
 	}
