@@ -28,3 +28,11 @@ func TestStamp(t *testing.T) {
 		t.Errorf("%d runs, answers %v", runs, answers)
 	}
 }
+
+func TestStampString(t *testing.T) {
+	for s, want := range map[Stamp]string{{}: "0.0.0@", {Epoch{2, 1048577, "m3"}, 115}: "2.1048577.115@m3"} {
+		if got := s.String(); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

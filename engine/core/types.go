@@ -3,6 +3,7 @@ package core
 import (
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -87,7 +88,16 @@ func (s Stamp) Less(o Stamp) bool {
 // IsZero reports whether the key was never written.
 func (s Stamp) IsZero() bool { return s.Seq == 0 && s.Epoch.IsZero() }
 
-func (s Stamp) String() string { return fmt.Sprintf("%s#%d", s.Epoch, s.Seq) }
+// String formats the stamp as version.number.sequence@member. Callers get stamps in this notation
+// and send them back, see kinds.ParseStamp, so it must not change.
+func (s Stamp) String() string {
+	b := make([]byte, 0, 64) // not Sprintf, because each answer to a write has a stamp
+	for _, n := range [...]uint64{s.Epoch.Version, s.Epoch.Number, s.Seq} {
+		b = append(strconv.AppendUint(b, n, 10), '.')
+	}
+	b[len(b)-1] = '@'
+	return string(append(b, s.Epoch.Member...))
+}
 
 // Page is a named part of a key's state and the unit of replication deltas. Data never changes once
 // it is in a Page.
