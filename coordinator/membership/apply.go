@@ -1,37 +1,47 @@
 package membership
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 
 	"chainmail/ring"
 )
 
+// draft is the next placement while Apply builds it. All methods that modify a placement belong to
+// draft. It starts as a shallow copy of old, so they must clone a slice or a map before they
+// change it.
+type draft struct {
+	Placement
+	old *Placement
+}
+
 // Apply applies a command to p and returns the new placement and the command's result. It never
 // modifies the slices and maps of p. Unless the result has CodeOK, it returns p itself.
 func Apply(p Placement, c Command) (Placement, Result) {
-	n := p
-	r := dispatch(&n, c)
+	n := &draft{p, &p}
+	n.At = c.At
+	r := n.dispatch(c)
 	if r.Code != CodeOK {
 		r.Version = p.Version
 		return p, r
 	}
-	if n.Stage == p.Stage && n.Stage != StageStable && (n.weaker(&p) || n.reordered(&p) || len(n.Replicas) != len(p.Replicas) || n.Single != p.Single) {
-		n.replan(&p, c.At)
+	if n.mayNeedReplan() {
+		n.replan()
 	}
 	n.finishRollouts()
-	n.Revision, n.At = p.Revision+1, c.At
+	n.Revision++
 	r.Version = n.Version
 	for i, m := range n.Members {
-		if o, ok := p.Member(m.ID); !ok || o.Incarnation != m.Incarnation || o.Start != m.Start || o.Down != m.Down || o.Refilling != m.Refilling {
-			n.edit(i).Marked = n.Revision
+		o, ok := p.Member(m.ID)
+		restarted := o.Incarnation != m.Incarnation || o.Start != m.Start
+		if !ok || restarted || o.Down != m.Down || o.Refilling != m.Refilling {
+			n.editMember(i).Marked = n.Revision
 		}
 	}
-	return n, r
+	return n.Placement, r
 }
 
-func dispatch(p *Placement, c Command) Result {
+func (p *draft) dispatch(c Command) Result {
 	if p.ClusterID == "" && c.Init == nil {
 		return invalid("the cluster has not been formed yet; run \"cluster bootstrap\" first")
 	}
@@ -44,13 +54,13 @@ func dispatch(p *Placement, c Command) Result {
 	case c.Register != nil:
 		return p.register(*c.Register)
 	case c.Change != nil:
-		return p.change(*c.Change, c.At)
+		return p.change(*c.Change)
 	case len(c.Report) > 0:
 		return p.report(c.Report)
 	case c.Advance != nil:
-		return p.advance(*c.Advance, c.At)
+		return p.advance(*c.Advance)
 	case c.Abort != nil:
-		return p.abort(*c.Abort, c.At)
+		return p.abort(*c.Abort)
 	case c.Pause != nil:
 		return p.pause(*c.Pause, true)
 	case c.Resume != nil:
@@ -58,15 +68,15 @@ func dispatch(p *Placement, c Command) Result {
 	case c.Mark != nil:
 		return p.mark(*c.Mark)
 	case c.Phase != nil:
-		return p.phase(*c.Phase)
+		return p.setPhase(*c.Phase)
 	case c.Limits != nil:
-		return p.limits(c.Limits.Limits)
+		return p.setLimits(c.Limits.Limits)
 	case c.DeclareLost != nil:
 		return p.declareLost(*c.DeclareLost)
 	case c.Unregister != nil:
 		return p.unregister(*c.Unregister)
 	case len(c.Pins) > 0:
-		return p.pins(c.Pins)
+		return p.setPins(c.Pins)
 	case c.Upgrade != nil && c.Upgrade.Type != "":
 		return p.finalizeSchema(c.Upgrade.Type)
 	case c.Upgrade != nil:
@@ -77,14 +87,14 @@ func dispatch(p *Placement, c Command) Result {
 	return invalid("the command is empty")
 }
 
-func invalid(format string, args ...any) Result {
-	return Result{Code: CodeInvalid, Text: fmt.Sprintf(format, args...)}
+// reject returns the result of a command that is rejected.
+func reject(code Code, format string, args ...any) Result {
+	return Result{Code: code, Text: fmt.Sprintf(format, args...)}
 }
 
-// bump increments the placement version.
-func (p *Placement) bump() { p.Version++ }
+func invalid(format string, args ...any) Result { return reject(CodeInvalid, format, args...) }
 
-func (p *Placement) init(c Init) Result {
+func (p *draft) init(c Init) Result {
 	if p.ClusterID != "" {
 		return Result{Code: CodeUnchanged, Text: "the cluster exists: " + p.ClusterID}
 	}
@@ -97,99 +107,47 @@ func (p *Placement) init(c Init) Result {
 	p.ClusterID, p.Ring, p.Limits = c.ClusterID, c.Ring, c.Limits
 	p.Replicas = map[string]int{"": c.Replicas}
 	p.Founders, p.ClusterVersion = slices.Clone(c.Founders), c.ClusterVersion
-	p.bump()
+	p.Version++
 	return Result{}
 }
 
-// find returns the index of a member in Members and true. If the member is not listed, it returns
-// the index at which to insert it and false.
-func (p *Placement) find(id string) (int, bool) {
-	return slices.BinarySearchFunc(p.Members, id, func(m Member, id string) int { return cmp.Compare(m.ID, id) })
-}
-
-// Member returns the member with the given ID, or false if the placement does not list it.
-func (p *Placement) Member(id string) (Member, bool) {
-	if i, ok := p.find(id); ok {
-		return p.Members[i], true
-	}
-	return Member{}, false
-}
-
-// Owner returns the member of a replica set that owns the set's keys of the given type. Candidates
-// are the members that may run the type and are neither down nor refilling. The owner is the first
-// candidate in phase Serving or, failing that, the first candidate. Owner returns "" if there is
-// no candidate.
-func (p *Placement) Owner(typ string, set []string) string {
-	owner := ""
-	for _, id := range set {
-		m, ok := p.Member(id)
-		if !ok || m.Down || m.Refilling || !p.Runs(m, typ) {
-			continue
-		}
-		if m.Phase == Serving {
-			return id
-		}
-		owner = cmp.Or(owner, id)
-	}
-	return owner
-}
-
-// edit clones p.Members and returns a pointer to element i of the clone, so that the caller can
+// editMember clones p.Members and returns a pointer to element i of the clone, so that the caller can
 // modify the member without affecting older placements.
-func (p *Placement) edit(i int) *Member {
+func (p *draft) editMember(i int) *Member {
 	p.Members = slices.Clone(p.Members)
 	return &p.Members[i]
 }
 
-// In reports whether set contains the member with the given ID.
-func In(set []ring.Member, id string) bool {
-	return slices.ContainsFunc(set, func(m ring.Member) bool { return m.ID == id })
-}
-
-// Places reports whether a member is on the ring before or after the active step, or will be at the
-// end of the change.
-func (p *Placement) Places(id string) bool {
-	return In(p.Base, id) || In(p.Next, id) || In(p.Target, id)
-}
-
-func (p *Placement) isBanned(id string, inc uint64) bool {
-	return slices.Contains(p.Banned, Ban{id, inc})
-}
-
-func (p *Placement) ban(id string, inc uint64) {
-	if inc != 0 && !p.isBanned(id, inc) {
-		p.Banned = append(slices.Clip(p.Banned), Ban{id, inc})
-		if len(p.Banned) > MaxBanned {
-			oldest := slices.IndexFunc(p.Banned, func(b Ban) bool { return !p.gaveUp(b) })
-			p.Banned = slices.Delete(slices.Clone(p.Banned), max(oldest, 0), max(oldest, 0)+1)
+// ban adds an incarnation to Banned, and evicts a ban if there are more than MaxBanned.
+func (p *draft) ban(id string, inc uint64) {
+	if inc == 0 || slices.Contains(p.Banned, Ban{id, inc}) {
+		return
+	}
+	p.Banned = append(slices.Clone(p.Banned), Ban{id, inc})
+	if len(p.Banned) > MaxBanned {
+		notLost := func(b Ban) bool {
+			return !slices.ContainsFunc(p.Lost, func(l Loss) bool { return slices.Contains(l.Bans, b) })
 		}
+		oldest := max(slices.IndexFunc(p.Banned, notLost), 0) // 0 if all were declared lost
+		p.Banned = slices.Delete(p.Banned, oldest, oldest+1)
 	}
 }
 
-// gaveUp reports whether an operator has declared the copies of the incarnation b lost.
-func (p *Placement) gaveUp(b Ban) bool {
-	return slices.ContainsFunc(p.Lost, func(l Loss) bool { return slices.Contains(l.Bans, b) })
-}
-
-func (p *Placement) incarnation(id string) uint64 {
-	m, _ := p.Member(id)
-	return m.Incarnation
-}
-
-func (p *Placement) register(c Register) Result {
+func (p *draft) register(c Register) Result {
 	m := c.Member
-	switch {
+	switch listed, _ := p.Member(m.ID); {
 	case m.ID == "" || m.Incarnation == 0 || m.Address == "":
 		return invalid("member %q must register with an id, an incarnation and an address", m.ID)
-	case p.isBanned(m.ID, m.Incarnation), c.Placed && p.incarnation(m.ID) != m.Incarnation:
-		return Result{Code: CodeBanned, Text: fmt.Sprintf("incarnation %x of member %s was removed; start the member again to join with a new one", m.Incarnation, m.ID)}
+	case slices.Contains(p.Banned, Ban{m.ID, m.Incarnation}), c.Placed && listed.Incarnation != m.Incarnation:
+		return reject(CodeBanned, "incarnation %x of member %s was removed; start the member again to join with a new one", m.Incarnation, m.ID)
 	}
 	if r := p.Unsupported(m); r.Code != CodeOK {
 		return r
 	}
 	// Validate the ID, zone and weight now. If package ring rejected them only when the member is
 	// added to the ring, every member would fail.
-	if _, err := ring.New(ring.Params{Hash: p.Ring.Hash, VNodes: 1}, []ring.Member{{ID: m.ID, Zone: m.Zone, Weight: m.Weight}}); err != nil {
+	alone := []ring.Member{{ID: m.ID, Zone: m.Zone, Weight: m.Weight}}
+	if _, err := ring.New(ring.Params{Hash: p.Ring.Hash, VNodes: 1}, alone); err != nil {
 		return invalid("%v", err)
 	}
 	for _, o := range p.Members {
@@ -201,7 +159,7 @@ func (p *Placement) register(c Register) Result {
 		return r
 	}
 	m.Types = p.typeSet(c.Types)
-	version, moves, r := p.Version, p.declare(c.Types), Result{}
+	moves, r := p.declareTypes(c.Types), Result{}
 	if i, known := p.find(m.ID); known {
 		r = p.reregister(i, m, c.Seen, c.Starts)
 		p.pruneTypes()
@@ -209,26 +167,27 @@ func (p *Placement) register(c Register) Result {
 		m.State, m.Phase, m.Down, m.Refilling, m.Removed = Standby, Serving, false, false, false
 		p.Members = slices.Insert(slices.Clone(p.Members), i, m)
 	}
-	if moves && p.Version == version {
-		p.bump()
+	if moves && p.Version == p.old.Version {
+		p.Version++
 	}
 	return r
 }
 
-func (p *Placement) reregister(i int, m Member, seen uint64, starts []uint64) Result {
+func (p *draft) reregister(i int, m Member, seen uint64, starts []uint64) Result {
 	old := p.Members[i]
 	if old.Incarnation != m.Incarnation && old.Incarnation != seen {
-		return Result{Code: CodeStale, Text: fmt.Sprintf("member %s registers incarnation %x to replace %x, but %x is listed; read the placement and try again", m.ID, m.Incarnation, seen, old.Incarnation)}
+		return reject(CodeStale, "member %s registers incarnation %x to replace %x, but %x is listed; read the placement and try again", m.ID, m.Incarnation, seen, old.Incarnation)
 	}
 	if old.Incarnation == m.Incarnation && old.Start != 0 && old.Start != m.Start && !slices.Contains(starts, old.Start) {
-		return Result{Code: CodeSuperseded, Text: fmt.Sprintf("member %s registers start %x of incarnation %x, but its store does not know the listed start %x", m.ID, m.Start, m.Incarnation, old.Start)}
+		return reject(CodeSuperseded, "member %s registers start %x of incarnation %x, but its store does not know the listed start %x", m.ID, m.Start, m.Incarnation, old.Start)
 	}
 	if p.Places(m.ID) && (old.Zone != m.Zone || old.Weight != m.Weight) {
 		return invalid("member %s is on the ring with zone %q and weight %d; to change them to %q and %d, remove it first",
 			m.ID, old.Zone, old.Weight, m.Zone, m.Weight)
 	}
 	next := m
-	next.State, next.Refilling, next.Down, next.Removed, next.Marked, next.GivenUp = old.State, old.Refilling, false, old.Removed, old.Marked, old.GivenUp
+	next.State, next.Removed, next.Marked = old.State, old.Removed, old.Marked
+	next.Refilling, next.GivenUp = old.Refilling, old.GivenUp
 	if next.Phase = old.Phase; old.Incarnation != m.Incarnation || old.Start != m.Start {
 		next.Phase = Serving
 		if In(p.Base, m.ID) {
@@ -250,21 +209,19 @@ func (p *Placement) reregister(i int, m Member, seen uint64, starts []uint64) Re
 		}
 		next.GivenUp = next.GivenUp && next.Refilling
 		if p.Keeps(m.ID) || In(p.Base, m.ID) || In(p.Next, m.ID) {
-			p.bump()
+			p.Version++
 		}
+		p.dropKept(m.ID)
 	}
-	*p.edit(i) = next
-	if old.Incarnation != m.Incarnation {
-		p.unkeep(m.ID)
-	}
+	*p.editMember(i) = next
 	return Result{}
 }
 
-func (p *Placement) dropReports(id string) {
+func (p *draft) dropReports(id string) {
 	p.Reports = slices.DeleteFunc(slices.Clone(p.Reports), func(r Report) bool { return r.Member == id })
 }
 
-func (p *Placement) report(rs []Report) Result {
+func (p *draft) report(rs []Report) Result {
 	changed := false
 	for _, r := range rs {
 		i, ok := p.find(r.Member)
@@ -273,9 +230,9 @@ func (p *Placement) report(rs []Report) Result {
 		}
 		if r.What == Refilled {
 			if p.Members[i].Refilling {
-				m := p.edit(i)
+				m := p.editMember(i)
 				m.Refilling, m.GivenUp = false, false
-				p.bump()
+				p.Version++
 				changed = true
 			}
 			continue
@@ -283,7 +240,7 @@ func (p *Placement) report(rs []Report) Result {
 		if r.What == Single {
 			if !p.Single {
 				p.Single, changed = true, true
-				p.bump()
+				p.Version++
 			}
 			continue
 		}
@@ -300,7 +257,7 @@ func (p *Placement) report(rs []Report) Result {
 	return Result{}
 }
 
-func (p *Placement) mark(c Mark) Result {
+func (p *draft) mark(c Mark) Result {
 	i, ok := p.find(c.Member)
 	if !ok {
 		return Result{Code: CodeUnknownMember, Text: "no member " + c.Member}
@@ -308,13 +265,13 @@ func (p *Placement) mark(c Mark) Result {
 	if m := p.Members[i]; m.Incarnation != c.Incarnation || m.Down == c.Down || m.Phase == Stopped {
 		return Result{Code: CodeUnchanged}
 	}
-	p.edit(i).Down = c.Down
+	p.editMember(i).Down = c.Down
 	return Result{}
 }
 
-// phase moves a member's current process to a later phase. A delayed or duplicate command has no
+// setPhase moves a member's current process to a later phase. A delayed or duplicate command has no
 // effect.
-func (p *Placement) phase(c PhaseCommand) Result {
+func (p *draft) setPhase(c PhaseCommand) Result {
 	i, ok := p.find(c.Member)
 	if !ok {
 		return Result{Code: CodeUnknownMember, Text: "no member " + c.Member}
@@ -324,12 +281,12 @@ func (p *Placement) phase(c PhaseCommand) Result {
 	if m.Incarnation != c.Incarnation || m.Start != c.Start || !forward {
 		return Result{Code: CodeUnchanged}
 	}
-	next := p.edit(i)
+	next := p.editMember(i)
 	next.Phase, next.Down = c.Phase, m.Down || c.Phase == Stopped
 	return Result{}
 }
 
-func (p *Placement) limits(l Limits) Result {
+func (p *draft) setLimits(l Limits) Result {
 	if l.Rate < 0 || l.MaxConcurrent < 0 || l.MaxConcurrent > 64 {
 		return invalid("limits are %d bytes per second and %d transfers; at least 0 bytes and 0 to 64 transfers are allowed",
 			l.Rate, l.MaxConcurrent)
@@ -341,14 +298,14 @@ func (p *Placement) limits(l Limits) Result {
 	return Result{}
 }
 
-func (p *Placement) unregister(c Unregister) Result {
+func (p *draft) unregister(c Unregister) Result {
 	id := c.Member
 	i, ok := p.find(id)
 	if !ok {
 		return Result{Code: CodeUnchanged}
 	}
 	if inc := p.Members[i].Incarnation; c.Incarnation != 0 && c.Incarnation != inc {
-		return Result{Code: CodeStale, Text: fmt.Sprintf("incarnation %x of member %s should be forgotten, but %x is listed; read the placement and try again", c.Incarnation, id, inc)}
+		return reject(CodeStale, "incarnation %x of member %s should be forgotten, but %x is listed; read the placement and try again", c.Incarnation, id, inc)
 	}
 	if p.Places(id) || p.Members[i].State != Standby {
 		return invalid("member %s is %v; remove it with a change first", id, p.Members[i].State)
@@ -365,7 +322,7 @@ func (p *Placement) unregister(c Unregister) Result {
 	return Result{}
 }
 
-func (p *Placement) pins(ps []Pin) Result {
+func (p *draft) setPins(ps []Pin) Result {
 	out := slices.Clone(p.Pins)
 	for _, x := range ps {
 		if _, ok := p.Member(x.Member); !ok || p.Count(x.Type) != Pinned {

@@ -10,8 +10,8 @@ import (
 )
 
 // change starts a change, or replaces the running one.
-func (p *Placement) change(c ChangeCommand, at int64) Result {
-	if r, seen := p.sameKey(c); seen {
+func (p *draft) change(c ChangeCommand) Result {
+	if r, seen := p.checkIdempotencyKey(c); seen {
 		return r
 	}
 	if p.Running != nil && !c.Retarget {
@@ -20,36 +20,37 @@ func (p *Placement) change(c ChangeCommand, at int64) Result {
 	if p.Running == nil && c.Retarget {
 		return Result{Code: CodeUnknownChange, Text: "no change is running, so there is nothing to retarget; submit an ordinary change"}
 	}
-	target, steps, r := Preview(p, c)
+	target, steps, r := Preview(&p.Placement, c)
 	if r.Code != CodeOK {
 		return r
 	}
 	counts := p.CountsAfter(c)
-	p.conclude(Retargeted, c.Why, at)
-	ch := Change{ID: fmt.Sprintf("c-%d", p.Revision+1), Key: c.Key, Add: slices.Clone(c.Add), Remove: slices.Clone(c.Remove), Replicas: slices.Clone(c.Replicas), By: c.By, Why: c.Why,
-		Started: p.Version + 1, Steps: len(steps), StartedAt: at}
+	p.endChange(Retargeted, c.Why)
+	ch := Change{ID: fmt.Sprintf("c-%d", p.Revision+1), Key: c.Key, By: c.By, Why: c.Why,
+		Add: slices.Clone(c.Add), Remove: slices.Clone(c.Remove), Replicas: slices.Clone(c.Replicas),
+		Started: p.Version + 1, Steps: len(steps), StartedAt: p.At}
 	was := p.Target
 	p.Running = &ch
 	p.Counts = counts
-	p.replaces(c.Replicas)
+	p.recordFormerCounts(c.Replicas)
 	p.Single = p.Single || slices.ContainsFunc(c.Replicas, func(x Count) bool { return x.Replicas == 1 })
 	p.Previous, p.Target = p.Base, target
 	for _, id := range c.Remove {
 		// A member that went down while it was joining is not marked as removed. It becomes a
 		// standby again, as after an abort, so that it can join when it comes back.
 		if i, ok := p.find(id); ok && !(p.Members[i].Down && In(was, id) && !In(p.Base, id)) {
-			p.edit(i).Removed = true
+			p.editMember(i).Removed = true
 		}
 	}
 	if len(p.Base) == 0 { // the first ring: there is nothing to copy
 		p.Base, p.Previous, p.Founders = target, target, nil
-		p.ClusterVersion = p.common()
+		p.ClusterVersion = p.commonVersion()
 		ch.StepDone = ch.Steps
 		steps = nil
 	}
 	ch.Steps += len(p.Shifts())
-	p.bump()
-	p.start(steps, at)
+	p.Version++
+	p.start(steps)
 	return Result{ID: ch.ID}
 }
 
@@ -58,19 +59,13 @@ func (p *Placement) change(c ChangeCommand, at int64) Result {
 // whether another change is running.
 func Preview(p *Placement, c ChangeCommand) ([]ring.Member, []ring.Step, Result) {
 	if c.ExpectVersion != 0 && c.ExpectVersion != p.Version {
-		return nil, nil, Result{Code: CodeStale, Text: fmt.Sprintf("planned for version %d, but the version is %d now; plan again", c.ExpectVersion, p.Version)}
+		return nil, nil, reject(CodeStale, "planned for version %d, but the version is %d now; plan again", c.ExpectVersion, p.Version)
 	}
-	target, r := p.goal(c)
+	target, r := targetOf(p, c)
 	if r.Code != CodeOK {
 		return nil, nil, r
 	}
-	if r := p.pinned(c); r.Code != CodeOK {
-		return nil, nil, r
-	}
-	if r := p.counted(c); r.Code != CodeOK {
-		return nil, nil, r
-	}
-	if r := p.typed(c); r.Code != CodeOK {
+	if r := cmp.Or(checkPins(p, c), checkCounts(p, c), checkMissingTypes(p, c)); r.Code != CodeOK {
 		return nil, nil, r
 	}
 	steps, err := ring.Chain(p.Base, target, p.isDown)
@@ -80,23 +75,23 @@ func Preview(p *Placement, c ChangeCommand) ([]ring.Member, []ring.Step, Result)
 	return target, steps, Result{}
 }
 
-// pinned rejects a change that removes a member with pinned keys, unless DropPinned is set.
-func (p *Placement) pinned(c ChangeCommand) Result {
+// checkPins rejects a change that removes a member with pinned keys, unless DropPinned is set.
+func checkPins(p *Placement, c ChangeCommand) Result {
 	if c.DropPinned {
 		return Result{}
 	}
 	for _, x := range p.Pins {
 		if slices.Contains(c.Remove, x.Member) {
-			return Result{Code: CodePinned, Text: fmt.Sprintf("member %s holds %s of type %s, which would be lost because no other member has them; "+
-				"move their content, or set drop_pinned", x.Member, plural.Of(x.Keys, "pinned key", "pinned keys"), x.Type)}
+			return reject(CodePinned, "member %s holds %s of type %s, which would be lost because no other member has them; "+
+				"move their content, or set drop_pinned", x.Member, plural.Of(x.Keys, "pinned key", "pinned keys"), x.Type)
 		}
 	}
 	return Result{}
 }
 
-// sameKey reports whether the idempotency key of c was used before. If so, it also returns the
+// checkIdempotencyKey reports whether the idempotency key of c was used before. If so, it also returns the
 // result: CodeUnchanged for a retry of the same change, CodeKeyReused for a different change.
-func (p *Placement) sameKey(c ChangeCommand) (Result, bool) {
+func (p *draft) checkIdempotencyKey(c ChangeCommand) (Result, bool) {
 	if c.Key == "" {
 		return Result{}, false
 	}
@@ -116,12 +111,12 @@ func (p *Placement) sameKey(c ChangeCommand) (Result, bool) {
 	return Result{}, false
 }
 
-// goal validates the members that a change adds and removes, and returns the target member set.
-func (p *Placement) goal(c ChangeCommand) ([]ring.Member, Result) {
+// targetOf validates the members that a change adds and removes, and returns the target member set.
+func targetOf(p *Placement, c ChangeCommand) ([]ring.Member, Result) {
 	if len(c.Add)+len(c.Remove)+len(c.Replicas) == 0 && !(c.Release && p.Releasable()) {
 		return nil, invalid("the change is empty; name members to add or remove, or a replica count")
 	}
-	c, r := p.founded(c)
+	c, r := withFounders(p, c)
 	if r.Code != CodeOK {
 		return nil, r
 	}
@@ -132,7 +127,7 @@ func (p *Placement) goal(c ChangeCommand) ([]ring.Member, Result) {
 		}
 		i := slices.IndexFunc(out, func(m ring.Member) bool { return m.ID == id })
 		if i < 0 {
-			if r := p.removable(id); r.Code != CodeOK {
+			if r := checkRemovable(p, id); r.Code != CodeOK {
 				return nil, r
 			}
 			continue
@@ -160,10 +155,10 @@ func (p *Placement) goal(c ChangeCommand) ([]ring.Member, Result) {
 	return out, Result{}
 }
 
-// founded adds the founders (the initial voters) to the cluster's first change, whoever submits
+// withFounders adds the founders (the initial voters) to the cluster's first change, whoever submits
 // it. Without them, the first ring would store too few copies of each key. To leave out a founder
 // that never starts, the change must list it in Remove.
-func (p *Placement) founded(c ChangeCommand) (ChangeCommand, Result) {
+func withFounders(p *Placement, c ChangeCommand) (ChangeCommand, Result) {
 	if len(p.Founders) == 0 {
 		return c, Result{}
 	}
@@ -173,7 +168,7 @@ func (p *Placement) founded(c ChangeCommand) (ChangeCommand, Result) {
 			continue
 		}
 		if _, registered := p.Member(id); !registered {
-			return c, Result{Code: CodeNotReady, Text: fmt.Sprintf("the first ring waits for member %s to register; start it, or leave it out with a change that removes it", id)}
+			return c, reject(CodeNotReady, "the first ring waits for member %s to register; start it, or leave it out with a change that removes it", id)
 		}
 		add = append(add, id)
 	}
@@ -182,10 +177,10 @@ func (p *Placement) founded(c ChangeCommand) (ChangeCommand, Result) {
 	return c, Result{}
 }
 
-// removable checks whether a change may remove a member that is not in the target set. It may if
+// checkRemovable checks whether a change may remove a member that is not in the target set. It may if
 // the member is already leaving or removed, or if it is a standby that is down, which the leader
 // then unregisters. A standby that is up must be told to leave instead.
-func (p *Placement) removable(id string) Result {
+func checkRemovable(p *Placement, id string) Result {
 	switch m, ok := p.Member(id); {
 	case !ok && slices.ContainsFunc(p.Banned, func(b Ban) bool { return b.Member == id }):
 	case !ok:
@@ -197,22 +192,17 @@ func (p *Placement) removable(id string) Result {
 	return Result{}
 }
 
-func (p *Placement) isDown(id string) bool {
-	m, _ := p.Member(id)
-	return m.Down
-}
-
 // start begins the first of the given steps. If there is none, it begins the next shift (see
 // Shift), or else ends the change. It does not increment the version.
-func (p *Placement) start(steps []ring.Step, at int64) {
+func (p *draft) start(steps []ring.Step) {
 	p.Reports = nil
 	p.StageBegan, p.StepBegan = p.Version, p.Version
 	p.Shift = nil
-	p.keep()
+	p.keepDownMembers()
 	shifts := p.Shifts()
 	if len(steps) == 0 && len(shifts) > 0 && shifts[0].Count != nil {
-		if why := p.outOfReach(shifts[0].Count.Type); why != "" {
-			p.conclude(Aborted, why, at)
+		if why := p.whyCannotRaise(shifts[0].Count.Type); why != "" {
+			p.endChange(Aborted, why)
 			shifts = nil
 		}
 	}
@@ -224,22 +214,22 @@ func (p *Placement) start(steps []ring.Step, at int64) {
 	default:
 		p.Next, p.Target = p.Base, p.Base
 		p.Stage = StageStable
-		p.conclude(Done, "", at)
+		p.endChange(Done, "")
 		p.Previous = p.Base
-		p.settle()
+		p.trimKept()
 	}
-	p.states()
+	p.updateStates()
 }
 
-// conclude ends the running change with the given outcome and moves it to the history. because
+// endChange ends the running change with the given outcome and moves it to the history. because
 // gives the reason if no operator asked for this outcome. The text becomes part of the replicated
 // state, so every version of the binary must produce exactly the same text.
-func (p *Placement) conclude(o Outcome, because string, at int64) {
+func (p *draft) endChange(o Outcome, because string) {
 	if p.Running == nil {
 		return
 	}
 	ch := *p.Running
-	ch.Outcome, ch.Because, ch.Ended, ch.EndedAt, ch.Paused = o, because, p.Version, at, false
+	ch.Outcome, ch.Because, ch.Ended, ch.EndedAt, ch.Paused = o, because, p.Version, p.At, false
 	p.History = append(slices.Clip(p.History), ch)
 	if d := len(p.History) - MaxHistory; d > 0 {
 		p.History = slices.Clone(p.History[d:])
@@ -273,12 +263,13 @@ func withRest(list, older, named []string) []string {
 	return slices.Concat(list, rest)
 }
 
-// states recomputes the State of every member from Base, Next and Target.
-func (p *Placement) states() {
+// updateStates recomputes the State of every member from Base, Next and Target.
+func (p *draft) updateStates() {
 	p.Members = slices.Clone(p.Members)
 	for i := range p.Members {
 		m := &p.Members[i]
-		switch in := In(p.Base, m.ID) || In(p.Next, m.ID); {
+		in := In(p.Base, m.ID) || In(p.Next, m.ID)
+		switch {
 		case In(p.Target, m.ID):
 			m.State, m.Removed = Active, false
 		case in:
@@ -286,7 +277,7 @@ func (p *Placement) states() {
 		default:
 			m.State = Standby
 		}
-		if !In(p.Base, m.ID) && !In(p.Next, m.ID) {
+		if !in {
 			m.Refilling, m.GivenUp = false, false
 		}
 	}
@@ -330,18 +321,18 @@ func stepTo(base, next []ring.Member) ring.Step {
 
 // advance ends the current stage of the active step. The command must name the current version and
 // stage, and all required reports must have arrived.
-func (p *Placement) advance(c Advance, at int64) Result {
+func (p *draft) advance(c Advance) Result {
 	if p.Stage == StageStable || c.Version != p.Version || c.Stage != p.Stage {
-		return Result{Code: CodeStale, Text: fmt.Sprintf("made for version %d, stage %s, but now it is version %d, stage %s", c.Version, c.Stage, p.Version, p.Stage)}
+		return reject(CodeStale, "made for version %d, stage %s, but now it is version %d, stage %s", c.Version, c.Stage, p.Version, p.Stage)
 	}
 	if p.Running.Paused {
 		return Result{Code: CodeNotReady, ID: p.Running.ID, Text: "change " + p.Running.ID + " is paused; resume it first"}
 	}
-	if w := Waiting(p); len(w) > 0 {
+	if w := Waiting(&p.Placement); len(w) > 0 {
 		return Result{Code: CodeNotReady, ID: p.Running.ID, Text: w[0].String()}
 	}
 	id := p.Running.ID
-	p.bump()
+	p.Version++
 	if p.Stage == StageCopy {
 		p.Stage, p.StageBegan, p.Reports = StageSwitch, p.Version, nil
 		return Result{ID: id}
@@ -351,15 +342,21 @@ func (p *Placement) advance(c Advance, at int64) Result {
 	p.Running = &ch
 	p.Base = p.Next
 	p.Replicas, p.Kept, p.Shift = p.NextReplicas(), p.NextKept(), nil
+	p.start(p.chain())
+	return Result{ID: id}
+}
+
+// chain returns the steps from Base to Target.
+func (p *draft) chain() []ring.Step {
 	steps, err := ring.Chain(p.Base, p.Target, p.isDown)
 	if err != nil { // cannot happen: both ends were checked when the change began
 		panic("membership: no chain from a ring of the change to its target: " + err.Error())
 	}
-	p.start(steps, at)
-	return Result{ID: id}
+	return steps
 }
 
-func (p *Placement) running(ref ChangeRef) Result {
+// checkRunning returns CodeOK if ref names the running change.
+func (p *draft) checkRunning(ref ChangeRef) Result {
 	switch {
 	case p.Running != nil && (ref.ID == "" || ref.ID == p.Running.ID):
 		return Result{}
@@ -371,20 +368,20 @@ func (p *Placement) running(ref ChangeRef) Result {
 
 // abort ends the running change at its last finished step. The active step is abandoned, and Base
 // remains the ring. Finished steps are not undone; that takes a new change.
-func (p *Placement) abort(ref ChangeRef, at int64) Result {
-	if r := p.running(ref); r.Code != CodeOK {
+func (p *draft) abort(ref ChangeRef) Result {
+	if r := p.checkRunning(ref); r.Code != CodeOK {
 		return r
 	}
 	id := p.Running.ID
-	p.bump()
-	p.conclude(Aborted, "", at)
+	p.Version++
+	p.endChange(Aborted, "")
 	p.Target = p.Base
-	p.start(nil, at)
+	p.start(nil)
 	return Result{ID: id}
 }
 
-func (p *Placement) pause(ref ChangeRef, on bool) Result {
-	if r := p.running(ref); r.Code != CodeOK {
+func (p *draft) pause(ref ChangeRef, on bool) Result {
+	if r := p.checkRunning(ref); r.Code != CodeOK {
 		return r
 	}
 	if p.Running.Paused == on {

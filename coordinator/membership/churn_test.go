@@ -25,11 +25,11 @@ func TestChurnLeavesNothing(t *testing.T) {
 	apply(membership.Command{Init: &membership.Init{ClusterID: "c", Ring: ring.Params{Hash: ring.HashV1, VNodes: 8}, Replicas: 3}})
 	size, inc, seen := 0, uint64(1), uint64(0)
 	for i := range 3000 {
-		apply(membership.Command{Register: &membership.Register{Member: membership.Member{ID: "stays", Incarnation: inc, Address: "a:1", Weight: 1}, Seen: seen}})
+		apply(register("stays", "a:1", inc, seen))
 		seen, inc = inc, inc+1
-		guest := fmt.Sprintf("guest-%06d", i)
-		apply(membership.Command{Register: &membership.Register{Member: membership.Member{ID: guest, Incarnation: inc, Address: "b:1", Weight: 1}}})
-		apply(membership.Command{Unregister: &membership.Unregister{Member: guest, Incarnation: inc}})
+		id := fmt.Sprintf("leaves-%06d", i)
+		apply(register(id, "b:1", inc, 0))
+		apply(membership.Command{Unregister: &membership.Unregister{Member: id, Incarnation: inc}})
 		b, err := membership.Snapshot(&p)
 		if err != nil {
 			t.Fatal(err)
@@ -40,13 +40,28 @@ func TestChurnLeavesNothing(t *testing.T) {
 		if i > 500 && len(b) > size+size/20 { // numbers get longer
 			t.Fatalf("the placement has %d bytes after %d members and restarts, %d after 500", len(b), i, size)
 		}
-		if r := last(p, membership.Command{Register: &membership.Register{Member: membership.Member{ID: guest, Incarnation: inc, Address: "b:1", Weight: 1}}}); r.Code != membership.CodeBanned {
+		if _, r := membership.Apply(p, register(id, "b:1", inc, 0)); r.Code != membership.CodeBanned {
 			t.Fatalf("a member that was just removed registers again: %+v", r)
 		}
 	}
 }
 
-func last(p membership.Placement, c membership.Command) membership.Result {
-	_, r := membership.Apply(p, c)
-	return r
+// TestBanOfLostCopiesIsEvictedLast fills the list of bans twice over. The oldest ban must stay,
+// because its copies were declared lost.
+func TestBanOfLostCopiesIsEvictedLast(t *testing.T) {
+	lost := membership.Ban{Member: "a", Incarnation: 1}
+	p := membership.Placement{ClusterID: "c", Ring: ring.Params{Hash: ring.HashV1, VNodes: 8}}
+	p.Members = []membership.Member{{ID: "a", Incarnation: 1, Down: true}}
+	p, _ = membership.Apply(p, membership.Command{DeclareLost: &membership.DeclareLost{Bans: []membership.Ban{lost}}})
+	for seen := range uint64(2 * membership.MaxBanned) {
+		p, _ = membership.Apply(p, register("b", "b:1", seen+1, seen))
+	}
+	if len(p.Banned) != membership.MaxBanned || p.Banned[0] != lost {
+		t.Errorf("got the bans %v, want %d that begin with %v", p.Banned, membership.MaxBanned, lost)
+	}
+}
+
+func register(id, addr string, incarnation, seen uint64) membership.Command {
+	m := membership.Member{ID: id, Incarnation: incarnation, Address: addr, Weight: 1}
+	return membership.Command{Register: &membership.Register{Member: m, Seen: seen}}
 }

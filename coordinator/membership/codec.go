@@ -64,7 +64,7 @@ func Decode(b []byte) (Command, error) {
 	if len(b) > MaxCommand {
 		return c, fmt.Errorf("decode command of %d bytes: %w", len(b), ErrCorrupt)
 	}
-	if err := strict(b[1:], &c); err != nil {
+	if err := decodeStrict(b[1:], &c); err != nil {
 		return c, fmt.Errorf("decode command: %w: %w", ErrCorrupt, err)
 	}
 	if f := format(c); f != b[0] {
@@ -84,7 +84,7 @@ func Meaningless(b []byte) bool {
 	return len(b) == 0 || b[0] == 0 || json.Unmarshal(b[1:], &head) != nil || head.Format != b[0]
 }
 
-func strict(b []byte, v any) error {
+func decodeStrict(b []byte, v any) error {
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
 	if err := d.Decode(v); err != nil {
@@ -137,7 +137,7 @@ func Restore(b []byte) (*Placement, error) {
 		return nil, fmt.Errorf("restore snapshot: checksum differs: %w", ErrCorrupt)
 	}
 	p := new(Placement)
-	if err := strict(b[snapshotHead:end], p); err != nil {
+	if err := decodeStrict(b[snapshotHead:end], p); err != nil {
 		return nil, fmt.Errorf("restore snapshot: %w: %w", ErrCorrupt, err)
 	}
 	return p, nil

@@ -16,20 +16,28 @@ import (
 //
 // Restarting a step is always safe, because every write also reached a quorum in Base.
 
-// weaker reports whether any member has gone down or lost its data since the old placement.
-func (p *Placement) weaker(old *Placement) bool {
+// mayNeedReplan reports whether the command has changed something that the active step depends on.
+func (p *draft) mayNeedReplan() bool {
+	if p.Stage != p.old.Stage || p.Stage == StageStable {
+		return false
+	}
+	return p.lostMember() || p.memberCameBack() || len(p.Replicas) != len(p.old.Replicas) || p.Single != p.old.Single
+}
+
+// lostMember reports whether any member has gone down or lost its data since the old placement.
+func (p *draft) lostMember() bool {
 	return slices.ContainsFunc(p.Members, func(m Member) bool {
-		o, ok := old.Member(m.ID)
+		o, ok := p.old.Member(m.ID)
 		return ok && (m.Down && !o.Down || m.Refilling && !o.Refilling || m.Incarnation != o.Incarnation)
 	})
 }
 
-// reordered reports whether a member of Base has come back up during the copy stage. That can
+// memberCameBack reports whether a member of Base has come back up during the copy stage. That can
 // change the order of the steps: the step for another member that is still down may now come
 // first. It returns false at cluster version 1, because binaries of that version lack this check.
-func (p *Placement) reordered(old *Placement) bool {
+func (p *draft) memberCameBack() bool {
 	return p.Cluster() >= 2 && p.Stage == StageCopy &&
-		slices.ContainsFunc(p.Base, func(m ring.Member) bool { return old.isDown(m.ID) && !p.isDown(m.ID) })
+		slices.ContainsFunc(p.Base, func(m ring.Member) bool { return p.old.isDown(m.ID) && !p.isDown(m.ID) })
 }
 
 // replan recomputes the chain from Base and restarts it in these cases:
@@ -38,31 +46,28 @@ func (p *Placement) reordered(old *Placement) bool {
 //   - In the switch stage, the step needs an unavailable member, or the joining member has lost
 //     its data.
 //   - In the copy stage, the step needs an unavailable member, and another step now comes first.
-func (p *Placement) replan(old *Placement, at int64) {
-	steps, err := ring.Chain(p.Base, p.Target, p.isDown)
-	if err != nil { // cannot happen: both ends were checked when the change began
-		panic("membership: no chain from a ring of the change to its target: " + err.Error())
-	}
-	switch stuck := len(p.absent()) > 0; {
-	case p.Single != old.Single || len(p.Kept) != len(old.Kept) || p.takesFromDead():
-	case p.Stage == StageSwitch && (stuck || p.forgot(old)):
+func (p *draft) replan() {
+	steps, old := p.chain(), p.old
+	switch stuck := len(p.awaited(0, p.isAvailable, p.isAvailable)) > 0; {
+	case p.Single != old.Single || len(p.Kept) != len(old.Kept) || p.copiesFromDownMember():
+	case p.Stage == StageSwitch && (stuck || p.joinerLostData()):
 	case p.Stage == StageCopy && stuck && len(steps) > 0 && !slices.Equal(steps[0].Next, p.Next):
 	default:
 		return
 	}
 	if p.Version == old.Version {
-		p.bump()
+		p.Version++
 	}
-	p.start(steps, at)
+	p.start(steps)
 }
 
-// forgot reports whether the member that joins in this step has lost its data, that is, has a new
+// joinerLostData reports whether the member that joins in this step has lost its data, that is, has a new
 // incarnation. It must then copy everything again. (A member of Base that loses its data is marked
 // as refilling instead.)
-func (p *Placement) forgot(old *Placement) bool {
+func (p *draft) joinerLostData() bool {
 	return slices.ContainsFunc(p.Next, func(x ring.Member) bool {
 		m, _ := p.Member(x.ID)
-		o, _ := old.Member(x.ID)
+		o, _ := p.old.Member(x.ID)
 		return !In(p.Base, x.ID) && m.Incarnation != o.Incarnation
 	})
 }
@@ -96,7 +101,7 @@ func WithoutGone(p *Placement, gone func(m Member, joins bool) bool) (ChangeComm
 	if len(c.Remove) == 0 {
 		return ChangeCommand{}, false
 	}
-	c.Add = p.staying(max(len(joined), 1+len(c.Remove)-len(p.Target))) // at least one member must remain
+	c.Add = lastToLeave(p, max(len(joined), 1+len(c.Remove)-len(p.Target))) // at least one member must remain
 	var why []string
 	if len(joined) > 0 {
 		why = append(why, strings.Join(joined, ", ")+" died while joining")
@@ -111,11 +116,11 @@ func WithoutGone(p *Placement, gone func(m Member, joins bool) bool) (ChangeComm
 	return c, true
 }
 
-// staying returns up to n members that are up and were about to leave. It chooses those that would
+// lastToLeave returns up to n members that are up and were about to leave. It chooses those that would
 // leave last.
-func (p *Placement) staying(n int) (out []string) {
+func lastToLeave(p *Placement, n int) (out []string) {
 	for _, x := range slices.Backward(p.Base) {
-		if len(out) < n && !In(p.Target, x.ID) && p.fit(x.ID) {
+		if len(out) < n && !In(p.Target, x.ID) && p.isAvailable(x.ID) {
 			out = append(out, x.ID)
 		}
 	}

@@ -1,17 +1,16 @@
 package membership
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 )
 
-func (p *Placement) declareLost(c DeclareLost) Result {
+func (p *draft) declareLost(c DeclareLost) Result {
 	if slices.ContainsFunc(p.Lost, c.is) {
 		return Result{Code: CodeUnchanged}
 	}
 	if c.ExpectVersion != 0 && c.ExpectVersion != p.Version {
-		return Result{Code: CodeStale, Text: fmt.Sprintf("made for version %d, but the version is %d now; check again what is lost", c.ExpectVersion, p.Version)}
+		return reject(CodeStale, "made for version %d, but the version is %d now; check again what is lost", c.ExpectVersion, p.Version)
 	}
 	if len(c.Bans) == 0 {
 		return invalid("name the members and incarnations whose copies are lost")
@@ -21,32 +20,39 @@ func (p *Placement) declareLost(c DeclareLost) Result {
 		case !ok:
 			return Result{Code: CodeUnknownMember, Text: "no member " + b.Member}
 		case m.Incarnation != b.Incarnation:
-			return Result{Code: CodeStale, Text: fmt.Sprintf("the copies of incarnation %x of member %s should be given up, but %x is listed; check again what is lost", b.Incarnation, b.Member, m.Incarnation)}
+			return reject(CodeStale, "the copies of incarnation %x of member %s should be given up, but %x is listed; check again what is lost", b.Incarnation, b.Member, m.Incarnation)
 		case !m.Down && !m.Refilling:
 			return invalid("member %s is up and complete with incarnation %x: nothing of it is lost", b.Member, b.Incarnation)
 		}
 	}
-	if rest := p.missing(func(m Member) bool { return !slices.Contains(c.Bans, Ban{m.ID, m.Incarnation}) && !m.GivenUp }); len(rest) > 0 {
+	var rest []string // members of the active step that are down or refilling, and not named
+	for _, m := range p.Members {
+		named := m.GivenUp || slices.Contains(c.Bans, Ban{m.ID, m.Incarnation})
+		if (In(p.Base, m.ID) || In(p.Next, m.ID)) && !p.isAvailable(m.ID) && !named {
+			rest = append(rest, m.ID)
+		}
+	}
+	if len(rest) > 0 {
 		return invalid("%s may hold the only copies that are left, and cannot be asked now; wait until they are up and filled, or name them too",
 			strings.Join(rest, ", "))
 	}
-	p.bump()
+	p.Version++
 	p.Lost = append(slices.Clip(p.Lost), Loss{Version: p.Version, Bans: slices.Clone(c.Bans), By: c.By, Why: c.Why})
 	p.Watched = nil // end all feeds: keys may roll back, which a feed cannot report
 	for _, b := range c.Bans {
-		p.giveUp(b)
+		p.markLost(b)
 	}
 	return Result{}
 }
 
-// giveUp marks a member's copies as lost, so that nobody waits for them any more. A member that is
+// markLost marks a member's copies as lost, so that nobody waits for them any more. A member that is
 // down is also banned and counts as empty from now on. If it could return with its copies, stale
 // state would reappear beside newer writes. A member that is up and refilling has no stale copies
 // and needs no ban. In both cases, GivenUp stays set until the member has refilled, even across
 // incarnations.
-func (p *Placement) giveUp(b Ban) {
+func (p *draft) markLost(b Ban) {
 	i, _ := p.find(b.Member)
-	m := p.edit(i)
+	m := p.editMember(i)
 	m.GivenUp = true
 	if !m.Down || b.Incarnation == 0 {
 		return
@@ -54,23 +60,13 @@ func (p *Placement) giveUp(b Ban) {
 	p.ban(b.Member, b.Incarnation)
 	p.dropReports(b.Member)
 	m.Incarnation, m.Refilling = 0, In(p.Base, b.Member)
-	p.unkeep(b.Member)
+	p.dropKept(b.Member)
 }
 
 // is reports whether l is the loss that this command recorded. It detects the retry of a command
 // whose outcome was unknown.
 func (c DeclareLost) is(l Loss) bool {
 	return (c.ExpectVersion == 0 || l.Version == c.ExpectVersion+1) && slices.Equal(l.Bans, c.Bans) && l.By == c.By && l.Why == c.Why
-}
-
-// missing returns the members of Base or Next that are down or refilling and satisfy f.
-func (p *Placement) missing(f func(m Member) bool) (out []string) {
-	for _, m := range p.Members {
-		if (In(p.Base, m.ID) || In(p.Next, m.ID)) && (m.Down || m.Refilling) && f(m) {
-			out = append(out, m.ID)
-		}
-	}
-	return out
 }
 
 // LostAt returns the placement version at which copies were last declared lost, or 0 if they never

@@ -1,6 +1,9 @@
 package membership
 
 import (
+	"cmp"
+	"slices"
+
 	"chainmail/internal/upgrade"
 	"chainmail/ring"
 )
@@ -95,8 +98,7 @@ type Ban struct {
 // it. It is immutable: Apply returns a new Placement and never modifies the slices or maps of the
 // old one.
 //
-// It has many fields because it is the entire replicated state, and many methods because all
-// queries on that state are pure functions of it.
+// It has many fields because it is the entire replicated state. All its methods are queries.
 type Placement struct {
 	ClusterID string `json:"cluster_id"` // 128 random bits in hex, set by the first entry
 	// Revision grows by one with every command that changes the placement. It orders placements
@@ -127,7 +129,7 @@ type Placement struct {
 
 	Members []Member `json:"members"` // sorted by id
 	// Founders are the IDs of the initial voters, which the first change puts on the ring. It is
-	// empty once the first ring exists. See founded.
+	// empty once the first ring exists. See withFounders.
 	Founders []string `json:"founders,omitempty"`
 	// Banned lists the incarnations that were most recently replaced or removed, at most MaxBanned
 	// of them. Delayed commands and old processes of a banned incarnation are rejected. An
@@ -162,6 +164,55 @@ type Placement struct {
 	// Schemas maps an actor type to the schema version that members may write. Types at version 0
 	// are omitted.
 	Schemas map[string]int `json:"schemas,omitempty" since:"2"`
+}
+
+// find returns the index of a member in Members and true. If the member is not listed, it returns
+// the index at which to insert it and false.
+func (p *Placement) find(id string) (int, bool) {
+	return slices.BinarySearchFunc(p.Members, id, func(m Member, id string) int { return cmp.Compare(m.ID, id) })
+}
+
+// Member returns the member with the given ID, or false if the placement does not list it.
+func (p *Placement) Member(id string) (Member, bool) {
+	if i, ok := p.find(id); ok {
+		return p.Members[i], true
+	}
+	return Member{}, false
+}
+
+// Owner returns the member of a replica set that owns the set's keys of the given type. Candidates
+// are the members that may run the type and are neither down nor refilling. The owner is the first
+// candidate in phase Serving or, failing that, the first candidate. Owner returns "" if there is
+// no candidate.
+func (p *Placement) Owner(typ string, set []string) string {
+	owner := ""
+	for _, id := range set {
+		m, ok := p.Member(id)
+		if !ok || m.Down || m.Refilling || !p.Runs(m, typ) {
+			continue
+		}
+		if m.Phase == Serving {
+			return id
+		}
+		owner = cmp.Or(owner, id)
+	}
+	return owner
+}
+
+// In reports whether set contains the member with the given ID.
+func In(set []ring.Member, id string) bool {
+	return slices.ContainsFunc(set, func(m ring.Member) bool { return m.ID == id })
+}
+
+// Places reports whether a member is on the ring before or after the active step, or will be at the
+// end of the change.
+func (p *Placement) Places(id string) bool {
+	return In(p.Base, id) || In(p.Next, id) || In(p.Target, id)
+}
+
+func (p *Placement) isDown(id string) bool {
+	m, _ := p.Member(id)
+	return m.Down
 }
 
 // Pin is the number of pinned keys of one type that a member holds, according to its last report.

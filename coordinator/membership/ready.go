@@ -41,7 +41,7 @@ func (w Waiter) String() string {
 func Waiting(p *Placement) []Waiter {
 	switch p.Stage {
 	case StageCopy:
-		return p.awaited(Copied, func(id string) bool { return p.fit(id) && p.reported(id, Copied) }, p.fit)
+		return p.awaited(Copied, func(id string) bool { return p.isAvailable(id) && p.reported(id, Copied) }, p.isAvailable)
 	case StageSwitch:
 		filled := func(id string) bool { return p.reported(id, Filled) }
 		return p.awaited(Filled, filled, filled)
@@ -55,9 +55,6 @@ func Ready(p *Placement) bool {
 	return p.Stage != StageStable && !p.Running.Paused && len(Waiting(p)) == 0
 }
 
-// absent returns the members that the active step needs but that are down or refilling.
-func (p *Placement) absent() []Waiter { return p.awaited(0, p.fit, p.fit) }
-
 // awaited returns the members that the active step is still waiting for:
 //   - members that gain ranges and for which done is false
 //   - members for which holds is false, in each changed replica set where holds is true for less
@@ -68,10 +65,10 @@ func (p *Placement) awaited(what What, done, holds func(id string) bool) []Waite
 		return []Waiter{{Why: err.Error()}}
 	}
 	var out []Waiter
-	done, holds, vacant := once(done), once(holds), once(p.vacant)
+	done, holds, vacant := memoize(done), memoize(holds), memoize(p.isVacant)
 	listed := func(id string) bool { return slices.ContainsFunc(out, func(w Waiter) bool { return w.Member == id }) }
 	add := func(id string, what What, why string) { out = append(out, Waiter{id, what, p.isDown(id), why}) }
-	for _, w := range p.widths() {
+	for _, w := range p.countPairs() {
 		for _, m := range rings.Turnovers(base, w.base, next, w.next) {
 			if m.Gains != "" && !listed(m.Gains) && !vacant(m.Gains) && !done(m.Gains) {
 				add(m.Gains, what, "it gains ranges")
@@ -99,8 +96,8 @@ func (p *Placement) awaited(what What, done, holds func(id string) bool) []Waite
 	return out
 }
 
-// once memoizes f. It saves work because each member appears in many replica sets.
-func once(f func(id string) bool) func(id string) bool {
+// memoize memoizes f. It saves work because each member appears in many replica sets.
+func memoize(f func(id string) bool) func(id string) bool {
 	known := map[string]bool{}
 	return func(id string) bool {
 		is, ok := known[id]
@@ -125,16 +122,16 @@ func majority(set []string, vacant func(id string) bool) int {
 	return min(n, len(set)/2+1)
 }
 
-// fit reports whether a member can take part in a step now: it is neither down nor refilling.
-func (p *Placement) fit(id string) bool {
+// isAvailable reports whether a member can take part in a step now: it is neither down nor refilling.
+func (p *Placement) isAvailable(id string) bool {
 	m, _ := p.Member(id)
 	return !m.Down && !m.Refilling
 }
 
-// vacant reports whether a member's copies were declared lost while it was down, and it has not
+// isVacant reports whether a member's copies were declared lost while it was down, and it has not
 // registered since. Such a member counts in no quorum until it has come back and filled all the
 // ranges that it has by then.
-func (p *Placement) vacant(id string) bool {
+func (p *Placement) isVacant(id string) bool {
 	m, _ := p.Member(id)
 	return m.Incarnation == 0 && m.Refilling
 }
@@ -157,7 +154,7 @@ func (p *Placement) MissingMembers() int {
 		return 0
 	}
 	maximum := len(p.Base)
-	for _, w := range p.widths() {
+	for _, w := range p.countPairs() {
 		maximum = max(maximum, w.base)
 	}
 	return maximum - len(p.Base)

@@ -88,7 +88,7 @@ func (p *Placement) Rollouts() (out []Rollout) {
 // finishRollouts raises the cluster's schema version of each type whose rollout is finished. A
 // stopping member does not count as running. Otherwise the last member with the old version could
 // not pass its keys to anybody.
-func (p *Placement) finishRollouts() {
+func (p *draft) finishRollouts() {
 	for _, r := range p.Rollouts() {
 		versions, lowest := p.schemasOnRing(r.Type), r.Newest
 		for id, v := range versions {
@@ -109,7 +109,7 @@ func (p *Placement) finishRollouts() {
 }
 
 // finalizeSchema finishes the rollout of a type at an operator's request.
-func (p *Placement) finalizeSchema(typ string) Result {
+func (p *draft) finalizeSchema(typ string) Result {
 	if len(p.Knowing(typ, "")) == 0 {
 		return invalid("no member has the actor type %q", typ)
 	}
@@ -122,7 +122,7 @@ func (p *Placement) finalizeSchema(typ string) Result {
 	return Result{Code: CodeUnchanged}
 }
 
-func (p *Placement) setSchema(typ string, version int) {
+func (p *draft) setSchema(typ string, version int) {
 	schemas := map[string]int{}
 	maps.Copy(schemas, p.Schemas)
 	schemas[typ] = version

@@ -105,28 +105,29 @@ func layout(params ring.Params, set []ring.Member, kept []Kept) (l ring.Layout, 
 	return l, nil
 }
 
-// width is a replica count before and after the active step.
-type width struct{ base, next int }
+// countPair is a replica count before and after the active step.
+type countPair struct{ base, next int }
 
-// widths returns the distinct replica counts in use, in ascending order. It omits pinned types,
+// countPairs returns the distinct replica counts in use, in ascending order. It omits pinned types,
 // and omits a count of 1 unless single-replica keys may exist.
-func (p *Placement) widths() []width {
+func (p *Placement) countPairs() []countPair {
 	next := p.NextReplicas()
-	var out []width
+	var out []countPair
 	for typ := range next {
-		if w := (width{p.Count(typ), CountOf(next, typ)}); w.base != Pinned && (w.base > 1 || p.Single) && !slices.Contains(out, w) {
+		w := countPair{p.Count(typ), CountOf(next, typ)}
+		if w.base != Pinned && (w.base > 1 || p.Single) && !slices.Contains(out, w) {
 			out = append(out, w)
 		}
 	}
-	slices.SortFunc(out, func(a, b width) int { return (a.base-b.base)*2*ring.MaxReplicas + a.next - b.next })
+	slices.SortFunc(out, func(a, b countPair) int { return (a.base-b.base)*2*ring.MaxReplicas + a.next - b.next })
 	return out
 }
 
-// keep runs when a step begins. If single-replica keys may exist, it adds the members of Base that
+// keepDownMembers runs when a step begins. If single-replica keys may exist, it adds the members of Base that
 // are down to Kept. It skips members whose copies were declared lost, because there is nothing to
 // wait for.
-func (p *Placement) keep() {
-	if p.Running == nil || !slices.ContainsFunc(p.widths(), func(w width) bool { return w.base == 1 }) {
+func (p *draft) keepDownMembers() {
+	if p.Running == nil || !slices.ContainsFunc(p.countPairs(), func(w countPair) bool { return w.base == 1 }) {
 		return
 	}
 	for _, m := range p.Base {
@@ -136,13 +137,13 @@ func (p *Placement) keep() {
 	}
 }
 
-// unkeep removes a member from Kept because its copies are lost. Its single-replica keys start
+// dropKept removes a member from Kept because its copies are lost. Its single-replica keys start
 // empty on the members that the ring assigns them to.
-func (p *Placement) unkeep(id string) { p.Kept = without(p.Kept, id) }
+func (p *draft) dropKept(id string) { p.Kept = without(p.Kept, id) }
 
-// settle drops trailing entries of Kept whose ring equals Base. Their keys are already where the
+// trimKept drops trailing entries of Kept whose ring equals Base. Their keys are already where the
 // ring places them.
-func (p *Placement) settle() {
+func (p *draft) trimKept() {
 	for n := len(p.Kept); n > 0 && slices.Equal(p.Kept[n-1].Ring, p.Base); n-- {
 		p.Kept = slices.Clip(p.Kept[:n-1])
 	}
@@ -198,11 +199,11 @@ func countsWith(counts, older []Count) []Count {
 	return out
 }
 
-// outOfReach returns why the replica count of a type cannot be raised above 1 now, or "" if it
+// whyCannotRaise returns why the replica count of a type cannot be raised above 1 now, or "" if it
 // can. The obstacle is an unavailable member, which may have the only copies of its keys.
 //
-// The text becomes part of the placement (see conclude), so it must never change.
-func (p *Placement) outOfReach(typ string) string {
+// The text becomes part of the placement (see endChange), so it must never change.
+func (p *Placement) whyCannotRaise(typ string) string {
 	if p.Count(typ) != 1 || !p.Single {
 		return ""
 	}
@@ -225,15 +226,15 @@ func (p *Placement) Releasable() bool {
 	return p.Running == nil && len(p.Kept) > 0 && p.isBack(p.Kept[len(p.Kept)-1].Member)
 }
 
-// takesFromDead reports whether the active step would copy single-replica keys from a member that
+// copiesFromDownMember reports whether the active step would copy single-replica keys from a member that
 // is down.
-func (p *Placement) takesFromDead() bool {
+func (p *draft) copiesFromDownMember() bool {
 	dead := func(id string) bool { m, _ := p.Member(id); return m.Down && m.Incarnation != 0 }
 	base, next, err := p.Layouts()
 	if err != nil {
 		return false
 	}
-	for _, w := range p.widths() {
+	for _, w := range p.countPairs() {
 		if w.base == 1 && slices.ContainsFunc(ring.Moves(base, 1, next, w.next), func(m ring.Move) bool { return dead(m.From[0]) }) {
 			return true
 		}
@@ -241,14 +242,9 @@ func (p *Placement) takesFromDead() bool {
 	return false
 }
 
-func (p *Placement) has(typ string) bool {
-	_, ok := p.Replicas[typ]
-	return ok
-}
-
-// replaces records in Former the replica counts that a change is about to replace. The binaries of
+// recordFormerCounts records in Former the replica counts that a change is about to replace. The binaries of
 // members may still ask for those counts until they are redeployed.
-func (p *Placement) replaces(counts []Count) {
+func (p *draft) recordFormerCounts(counts []Count) {
 	for _, c := range counts {
 		if old := (Count{c.Type, p.Count(c.Type)}); !slices.Contains(p.Former, old) {
 			p.Former = append(slices.Clip(p.Former), old)
@@ -256,22 +252,23 @@ func (p *Placement) replaces(counts []Count) {
 	}
 }
 
-// planned reports whether n is a former replica count of a type, or the count that the running
+// isFormerOrPlanned reports whether n is a former replica count of a type, or the count that the running
 // change leads to.
-func (p *Placement) planned(typ string, n int) bool {
-	if p.Replicas[typ] == 0 && typ != "" && p.planned("", n) {
+func (p *Placement) isFormerOrPlanned(typ string, n int) bool {
+	if p.Replicas[typ] == 0 && typ != "" && p.isFormerOrPlanned("", n) {
 		return true
 	}
 	return slices.Contains(p.Former, Count{typ, n}) || slices.Contains(p.Counts, Count{typ, n})
 }
 
-// counted validates the replica counts that a change asks for.
-func (p *Placement) counted(c ChangeCommand) Result {
+// checkCounts validates the replica counts that a change asks for.
+func checkCounts(p *Placement, c ChangeCommand) Result {
 	for i, x := range c.Replicas {
+		_, registered := p.Replicas[x.Type]
 		switch have := p.Count(x.Type); {
 		case i > 0 && c.Replicas[i-1].Type >= x.Type:
 			return invalid("type %q is out of order; the change must name each type once, sorted", x.Type)
-		case !p.has(x.Type):
+		case !registered:
 			return invalid("no member has registered type %q; start a member that has it first", x.Type)
 		case x.Replicas < 1 || x.Replicas > ring.MaxReplicas:
 			return invalid("%s cannot be %d; 1 to %d are allowed", countName(x.Type), x.Replicas, ring.MaxReplicas)
@@ -279,8 +276,8 @@ func (p *Placement) counted(c ChangeCommand) Result {
 			return invalid("%s cannot be set: its keys are pinned", countName(x.Type))
 		case have == x.Replicas && !c.Retarget:
 			return invalid("%s is already %d", countName(x.Type), have)
-		case have < x.Replicas && p.outOfReach(x.Type) != "":
-			return invalid("%s", p.outOfReach(x.Type))
+		case have < x.Replicas && p.whyCannotRaise(x.Type) != "":
+			return invalid("%s", p.whyCannotRaise(x.Type))
 		}
 	}
 	return Result{}

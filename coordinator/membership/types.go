@@ -111,9 +111,9 @@ func (p *Placement) checkTypes(id string, types []Type) Result {
 			return invalid("member %s asks for %d replicas of type %s; 1 to %d are allowed", id, t.Replicas, t.Name, ring.MaxReplicas)
 		}
 		_, used := p.Replicas[t.Name]
-		if have := p.Count(t.Name); used && t.Replicas != 0 && t.Replicas != have && !p.planned(t.Name, t.Replicas) {
-			return Result{Code: CodeTypes, Text: fmt.Sprintf("type %s %s in this cluster, but member %s wants it with %s: set the type's Options to the cluster's value and start the member again%s",
-				t.Name, hasText(have), id, countText(t.Replicas), orChange(t, have))}
+		if have := p.Count(t.Name); used && t.Replicas != 0 && t.Replicas != have && !p.isFormerOrPlanned(t.Name, t.Replicas) {
+			return reject(CodeTypes, "type %s %s in this cluster, but member %s wants it with %s: set the type's Options to the cluster's value and start the member again%s",
+				t.Name, hasText(have), id, countText(t.Replicas), orChange(t, have))
 		}
 	}
 	return Result{}
@@ -140,11 +140,11 @@ func countText(n int) string {
 	return plural.Of(n, "replica", "replicas")
 }
 
-// declare records the replica counts of types that are new to the cluster. Such a type has no keys
-// yet, because no member could run it. declare reports whether the placement version must be
+// declareTypes records the replica counts of types that are new to the cluster. Such a type has no keys
+// yet, because no member could run it. declareTypes reports whether the placement version must be
 // incremented. That is the case if a count differs from the default, which members have assumed
 // for the type so far.
-func (p *Placement) declare(types []Type) (moves bool) {
+func (p *draft) declareTypes(types []Type) (moves bool) {
 	next := maps.Clone(p.Replicas)
 	for _, t := range types {
 		if _, used := next[t.Name]; !used {
@@ -160,7 +160,7 @@ func (p *Placement) declare(types []Type) (moves bool) {
 
 // typeSet returns the ID of the TypeSet with exactly these types, and adds one if necessary. It
 // returns 0 if types is nil.
-func (p *Placement) typeSet(types []Type) uint64 {
+func (p *draft) typeSet(types []Type) uint64 {
 	if types == nil {
 		return 0
 	}
@@ -175,7 +175,7 @@ func (p *Placement) typeSet(types []Type) uint64 {
 }
 
 // pruneTypes removes the sets that no member has any more.
-func (p *Placement) pruneTypes() {
+func (p *draft) pruneTypes() {
 	unused := func(s TypeSet) bool {
 		return !slices.ContainsFunc(p.Members, func(m Member) bool { return m.Types == s.ID })
 	}
@@ -242,10 +242,10 @@ func (p *Placement) MissingTypes(c ChangeCommand) (out []Missing) {
 	return out
 }
 
-// typed rejects a change that adds a member that lacks an entire actor type, unless
+// checkMissingTypes rejects a change that adds a member that lacks an entire actor type, unless
 // AllowMissingTypes is set, because fewer members could then run keys of that type. A missing
 // method is allowed; otherwise no upgrade could remove a method.
-func (p *Placement) typed(c ChangeCommand) Result {
+func checkMissingTypes(p *Placement, c ChangeCommand) Result {
 	if c.AllowMissingTypes {
 		return Result{}
 	}

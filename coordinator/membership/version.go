@@ -53,8 +53,8 @@ func needs(v reflect.Value) int {
 // Cluster returns the cluster version, which is at least 1.
 func (p *Placement) Cluster() int { return max(p.ClusterVersion, 1) }
 
-// newest returns the highest cluster version that a listed member supports.
-func (p *Placement) newest() int {
+// newestVersion returns the highest cluster version that a listed member supports.
+func (p *Placement) newestVersion() int {
 	n := p.Cluster()
 	for _, m := range p.Members {
 		n = max(n, m.Supports.Newest)
@@ -62,17 +62,17 @@ func (p *Placement) newest() int {
 	return n
 }
 
-// common returns the highest cluster version that every listed member supports.
-func (p *Placement) common() int {
-	n := p.newest()
+// commonVersion returns the highest cluster version that every listed member supports.
+func (p *Placement) commonVersion() int {
+	n := p.newestVersion()
 	for _, m := range p.Members {
 		n = min(n, max(m.Supports.Newest, 1))
 	}
 	return n
 }
 
-// prevents returns an explanation for each listed member that does not support a cluster version.
-func (p *Placement) prevents(version int) []string {
+// whyUnsupported returns an explanation for each listed member that does not support a cluster version.
+func (p *Placement) whyUnsupported(version int) []string {
 	out := []string{}
 	for _, m := range p.Members {
 		if !m.Supports.Has(version) {
@@ -106,8 +106,8 @@ type Program struct {
 // Upgrade returns the progress of a rolling upgrade. The upgrade is finalized if Newest equals
 // Version.
 func (p *Placement) Upgrade() UpgradeStatus {
-	n := p.newest()
-	u := UpgradeStatus{Version: p.Cluster(), Newest: n, Prevents: p.prevents(n), Members: []Program{}, Rollouts: p.Rollouts()}
+	n := p.newestVersion()
+	u := UpgradeStatus{Version: p.Cluster(), Newest: n, Prevents: p.whyUnsupported(n), Members: []Program{}, Rollouts: p.Rollouts()}
 	for _, m := range p.Members {
 		u.Members = append(u.Members, Program{m.ID, m.Program, m.Supports, m.Down})
 	}
@@ -153,14 +153,14 @@ func (p *Placement) TooEarly(command []byte) Result {
 }
 
 // upgrade raises the cluster version.
-func (p *Placement) upgrade(c Upgrade) Result {
+func (p *draft) upgrade(c Upgrade) Result {
 	if c.To <= p.Cluster() {
 		return Result{Code: CodeUnchanged}
 	}
-	if c.To > p.newest() {
+	if c.To > p.newestVersion() {
 		return invalid("no member supports version %d of the cluster", c.To)
 	}
-	if reasons := p.prevents(c.To); len(reasons) > 0 {
+	if reasons := p.whyUnsupported(c.To); len(reasons) > 0 {
 		return Result{Code: CodeVersion, Text: strings.Join(reasons, "; ")}
 	}
 	p.ClusterVersion = c.To

@@ -37,14 +37,14 @@ func (p *Placement) FeedEnded(id uint64) bool {
 	return p.Revision >= id && !slices.ContainsFunc(p.Watched, func(w Watched) bool { return w.ID == id })
 }
 
-func (p *Placement) watch(c Watch) Result {
+func (p *draft) watch(c Watch) Result {
 	if c.End != 0 {
 		rest := slices.DeleteFunc(slices.Clone(p.Watched), func(w Watched) bool { return w.ID == c.End })
 		if len(rest) == len(p.Watched) {
 			return Result{Code: CodeUnchanged}
 		}
 		p.Watched = rest
-		p.bump() // otherwise some owners would still send changes to the feed, and others not
+		p.Version++ // otherwise some owners would still send changes to the feed, and others not
 		return Result{}
 	}
 	if _, ok := p.FeedOf(c.Type, c.Prefix); ok {
@@ -60,6 +60,6 @@ func (p *Placement) watch(c Watch) Result {
 	}
 	// Increment the version, so that owners that do not know of the feed yet can no longer write.
 	p.Watched = append(slices.Clip(p.Watched), Watched{p.Revision + 1, c.Type, c.Prefix})
-	p.bump()
+	p.Version++
 	return Result{}
 }
