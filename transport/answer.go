@@ -2,7 +2,6 @@ package transport
 
 import (
 	"context"
-	"crypto/tls"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -56,11 +55,11 @@ type controlServer struct {
 	begun func(frame) error  // see frameReader
 	admit func([]byte) error // takes a client slot once a request authenticates; nil if not needed
 	code  func(error) uint16 // maps an error to its wire code
-	// turn is the write lock, a channel of capacity 1. It is not a sync.Mutex because a write may
+	// writeLock is a channel of capacity 1. It is not a sync.Mutex because a write may
 	// block, and time does not advance in a synctest bubble while a goroutine waits for a mutex.
-	turn  chan struct{}
-	spare []byte    // buffer for the next write; guarded by turn
-	sent  []*served // slice to reuse as the next ready; guarded by turn
+	writeLock chan struct{}
+	spare     []byte    // buffer for the next write; guarded by writeLock
+	sent      []*served // slice to reuse as the next ready; guarded by writeLock
 
 	mu      sync.Mutex
 	running map[uint64]*served // requests in progress, by correlation ID
@@ -115,18 +114,17 @@ func clientCode(err error) uint16 {
 // serveClient answers the requests of a client.
 func (t *Transport) serveClient(conn, raw net.Conn, client Identity) {
 	certificate := ""
-	if tc, ok := conn.(*tls.Conn); ok && !t.cfg.TLS.AnyRole && len(tc.ConnectionState().PeerCertificates) > 0 {
-		certificate = RoleClient + "/" + client.Member // checkCertificate has verified this name
+	if len(peerCertificates(conn)) > 0 && !t.cfg.TLS.AnyRole {
+		certificate = RoleClient + "/" + client.Member // the handshake has verified this name
 	}
 	s := &controlServer{t: t, conn: conn, raw: raw, peer: client.peer(raw.RemoteAddr().String()), maximum: maxFrame, code: clientCode, Service: t.cfg.Clients(client, certificate)}
 	s.capacity = func() (int, int) {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		return t.limits.ClientCalls, t.limits.ClientBytes
+		l := t.conns.limits.Load()
+		return l.ClientCalls, l.ClientBytes
 	}
 	if t.cfg.AnyClient != nil {
 		s.begun = func(f frame) error {
-			payload, err := t.introduced(certificate, f)
+			payload, err := t.checkLargeRequest(certificate, f)
 			if err == nil && s.admit != nil { // admit now: reading the rest may take longer than helloTimeout
 				err = s.admit(payload)
 			}
@@ -138,7 +136,7 @@ func (t *Transport) serveClient(conn, raw net.Conn, client Identity) {
 			if !t.cfg.AnyClient(certificate, payload) {
 				return nil // the service will reject the request and give the reason
 			}
-			if err := t.seat(raw); err != nil {
+			if err := t.conns.admit(raw); err != nil {
 				t.stats.refuse(err)
 				return err
 			}
@@ -150,10 +148,10 @@ func (t *Transport) serveClient(conn, raw net.Conn, client Identity) {
 	s.serve()
 }
 
-// introduced checks the first part of a large frame, and returns the request payload read so far.
+// checkLargeRequest checks the first part of a large frame, and returns the request payload read so far.
 // It returns ErrFrame unless the client is authenticated. Otherwise anybody could exhaust the
 // member's memory with large requests.
-func (t *Transport) introduced(certificate string, f frame) ([]byte, error) {
+func (t *Transport) checkLargeRequest(certificate string, f frame) ([]byte, error) {
 	_, payload, err := parseRequest(f.payload)
 	if err == nil && (f.typ != request || !t.cfg.AnyClient(certificate, payload)) {
 		err = fmt.Errorf("long request of an unknown client: %w", ErrFrame)
@@ -164,11 +162,10 @@ func (t *Transport) introduced(certificate string, f frame) ([]byte, error) {
 func (s *controlServer) serve() {
 	ctx, done := context.WithCancel(s.t.ctx)
 	defer done()
-	s.turn, s.running = make(chan struct{}, 1), map[uint64]*served{}
+	s.writeLock, s.running = make(chan struct{}, 1), map[uint64]*served{}
 	if s.Call != nil {
 		s.wake = make(chan struct{}, 1)
-		s.t.wg.Add(1)
-		go s.sendCalls(ctx)
+		s.t.wg.Go(func() { s.sendCalls(ctx) })
 		defer s.cancelAll()
 	}
 	fr := newFrameReader(s.conn, s.maximum)
@@ -181,7 +178,7 @@ func (s *controlServer) read(ctx context.Context, fr *frameReader) error {
 	for {
 		f, err := fr.next()
 		if err == nil {
-			err = s.take(ctx, f)
+			err = s.handleFrame(ctx, f)
 		}
 		if err != nil {
 			return err
@@ -192,7 +189,7 @@ func (s *controlServer) read(ctx context.Context, fr *frameReader) error {
 	}
 }
 
-func (s *controlServer) take(ctx context.Context, f frame) error {
+func (s *controlServer) handleFrame(ctx context.Context, f frame) error {
 	switch f.typ {
 	case request:
 		return s.begin(ctx, f)
@@ -218,7 +215,7 @@ func (s *controlServer) begin(ctx context.Context, f frame) error {
 		}
 	}
 	r := &served{answer: frame{kind: f.kind, typ: response, correlation: f.correlation}, size: len(payload), watch: s.Watch != nil && f.kind == s.Watches}
-	switch err := s.enter(r); {
+	switch err := s.addRunning(r); {
 	case errors.Is(err, ErrBusy):
 		s.t.stats.busy.Add(1)
 		return s.write(s.failed(f, err))
@@ -229,17 +226,15 @@ func (s *controlServer) begin(ctx context.Context, f frame) error {
 	case s.Call != nil && f.kind == s.Calls:
 		return s.start(s.Call, r, payload)
 	}
-	ctx, done := within(ctx, left)
+	ctx, done := withTimeout(ctx, left)
 	r.cancel = done
 	payload = append([]byte(nil), payload...)
-	s.t.wg.Add(1)
-	go func() {
-		defer s.t.wg.Done()
+	s.t.wg.Go(func() {
 		b, err := s.handle(ctx, f.kind, payload)
 		done()
 		s.done(r, b, err)
 		s.sendReady()
-	}()
+	})
 	return nil
 }
 
@@ -248,16 +243,13 @@ func (s *controlServer) begin(ctx context.Context, f frame) error {
 func (s *controlServer) start(call func([]byte, func([]byte, error)) func(), r *served, payload []byte) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			s.t.panicked("panic in a request", s.peer.Member, p)
+			s.t.logPanic("panic in a request", s.peer.Member, p)
 			err = fmt.Errorf("panic: %v", p)
 		}
 	}()
 	r.cancel = call(payload, func(b []byte, err error) {
 		s.done(r, b, err)
-		select {
-		case s.wake <- struct{}{}:
-		default: // sendCalls will see this answer too
-		}
+		wake(s.wake)
 	})
 	return nil
 }
@@ -265,7 +257,6 @@ func (s *controlServer) start(call func([]byte, func([]byte, error)) func(), r *
 // sendCalls sends the answers of Service.Call and Service.Watch as they become ready, until ctx
 // ends.
 func (s *controlServer) sendCalls(ctx context.Context) {
-	defer s.t.wg.Done()
 	for {
 		select {
 		case <-s.wake:
@@ -281,7 +272,7 @@ func (s *controlServer) done(r *served, b []byte, err error) {
 	if err == nil && len(b) > s.maximum {
 		err = fmt.Errorf("response of %d bytes, at most %d: %w", len(b), s.maximum, errNoAnswer)
 	}
-	if err == nil && len(b) > answersAtOnce {
+	if err == nil && len(b) > maxBatchBytes {
 		err = s.reserve(r, len(b))
 	}
 	if r.answer.payload = b; err != nil {
@@ -306,14 +297,14 @@ func (s *controlServer) reserve(r *served, size int) error {
 	return nil
 }
 
-// answersAtOnce is the maximum number of bytes of answers that are batched into one write. A
+// maxBatchBytes is the maximum number of bytes of answers that are batched into one write. A
 // larger answer is written alone. Each connection keeps a write buffer of about this size.
-const answersAtOnce = 16 << 10
+const maxBatchBytes = 16 << 10
 
 // sendReady sends the queued answers. There may be none, if another goroutine has sent them.
 func (s *controlServer) sendReady() {
-	s.turn <- struct{}{}
-	defer func() { <-s.turn }()
+	s.writeLock <- struct{}{}
+	defer func() { <-s.writeLock }()
 	runtime.Gosched() // lets answers that are almost ready join this write
 	s.mu.Lock()
 	ready := s.ready
@@ -322,20 +313,20 @@ func (s *controlServer) sendReady() {
 	defer clear(ready)
 	for len(ready) > 0 {
 		b, n := s.spare[:0], 0
-		for ; n < len(ready) && (n == 0 || len(b)+len(ready[n].answer.payload) <= answersAtOnce); n++ {
+		for ; n < len(ready) && (n == 0 || len(b)+len(ready[n].answer.payload) <= maxBatchBytes); n++ {
 			b = appendFrame(b, ready[n].answer)
 		}
-		s.leave(ready[:n]) // free the slots first: the next request may follow the answer immediately
+		s.removeRunning(ready[:n]) // free the slots first: the next request may follow the answer immediately
 		ready = ready[n:]
 		s.send(b)
 		s.spare = nil
-		if cap(b) <= 2*answersAtOnce {
+		if cap(b) <= 2*maxBatchBytes {
 			s.spare = b
 		}
 	}
 }
 
-func within(ctx context.Context, left time.Duration) (context.Context, context.CancelFunc) {
+func withTimeout(ctx context.Context, left time.Duration) (context.Context, context.CancelFunc) {
 	if left == 0 {
 		return context.WithCancel(ctx)
 	}
@@ -345,9 +336,9 @@ func within(ctx context.Context, left time.Duration) (context.Context, context.C
 // watchesPerCall times Limits.ClientCalls is the maximum number of watch requests per connection.
 const watchesPerCall = 4
 
-// enter adds r to running. It returns ErrBusy if that would exceed a limit, and ErrFrame if the
+// addRunning adds r to running. It returns ErrBusy if that would exceed a limit, and ErrFrame if the
 // correlation ID is in use.
-func (s *controlServer) enter(r *served) error {
+func (s *controlServer) addRunning(r *served) error {
 	id, size := r.answer.correlation, r.size
 	requests, bytes := s.capacity()
 	s.mu.Lock()
@@ -374,12 +365,12 @@ func (s *controlServer) failed(f frame, err error) frame {
 }
 
 func (s *controlServer) write(f frame) error {
-	s.turn <- struct{}{}
-	defer func() { <-s.turn }()
+	s.writeLock <- struct{}{}
+	defer func() { <-s.writeLock }()
 	return s.send(appendFrame(nil, f))
 }
 
-// send writes frames. The caller holds turn.
+// send writes frames. The caller holds writeLock.
 func (s *controlServer) send(frames []byte) error {
 	err := writeAll(s.conn, frames)
 	if err != nil {
@@ -391,7 +382,7 @@ func (s *controlServer) send(frames []byte) error {
 func (s *controlServer) handle(ctx context.Context, kind uint8, payload []byte) (b []byte, err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			s.t.panicked("panic in a request", s.peer.Member, p)
+			s.t.logPanic("panic in a request", s.peer.Member, p)
 			err = fmt.Errorf("panic: %v: %w", p, errNoAnswer)
 		}
 	}()
@@ -419,8 +410,8 @@ func (s *controlServer) cancelAll() {
 	}
 }
 
-// leave removes answered requests from running, and releases their part of the limits.
-func (s *controlServer) leave(answered []*served) {
+// removeRunning removes answered requests from running, and releases their part of the limits.
+func (s *controlServer) removeRunning(answered []*served) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, r := range answered {

@@ -119,13 +119,13 @@ func garbage(t *testing.T, addr string, r *rand.Rand, conns int) {
 func silence(t *testing.T, m *member, from string, k int) (end func()) {
 	t.Helper()
 	var conns []net.Conn
-	before := m.strangers()
+	before := m.pendingConns()
 	for range k {
 		c := dialFrom(t, from, m.addr)
 		c.Write([]byte(helloMagic[:1]))
 		conns = append(conns, c)
 	}
-	eventually(t, "all are accepted", func() bool { return m.strangers() == before+k })
+	eventually(t, "all are accepted", func() bool { return m.pendingConns() == before+k })
 	return func() {
 		for _, c := range conns {
 			c.Close()
@@ -133,17 +133,17 @@ func silence(t *testing.T, m *member, from string, k int) (end func()) {
 	}
 }
 
-// silentFor sets after which silence a new connection may replace an old one from the same address.
-func (m *member) silentFor(d time.Duration) {
-	m.Transport.mu.Lock()
-	defer m.Transport.mu.Unlock()
-	m.unknown.silent = d
+// evictAfter sets after which silence a new connection may replace an old one from the same address.
+func (m *member) evictAfter(d time.Duration) {
+	m.conns.mu.Lock()
+	defer m.conns.mu.Unlock()
+	m.conns.pending.evictAfter = d
 }
 
-func (m *member) strangers() int {
-	m.Transport.mu.Lock()
-	defer m.Transport.mu.Unlock()
-	return len(m.unknown.conns)
+func (m *member) pendingConns() int {
+	m.conns.mu.Lock()
+	defer m.conns.mu.Unlock()
+	return len(m.conns.pending.conns)
 }
 
 // dialFrom opens a connection from another address of this host, which owns all of 127.0.0.0/8.
@@ -178,8 +178,8 @@ func TestLimitOfUnknownConnections(t *testing.T) {
 		t.Fatal(err)
 	}
 	eventually(t, "traffic begins", func() bool { return len(b.heard()) == 1 })
-	eventually(t, "all are known", func() bool { return b.strangers() == 0 })
-	b.silentFor(time.Hour)
+	eventually(t, "all are known", func() bool { return b.pendingConns() == 0 })
+	b.evictAfter(time.Hour)
 	const maximum, maxPerAddress = 64, 8
 	ends := []func(){silence(t, b, "127.0.0.2", maxPerAddress)}
 	tooMany(t, "127.0.0.2", b.addr)
@@ -202,7 +202,7 @@ func TestLimitOfUnknownConnections(t *testing.T) {
 	if _, err := d.RequestMember(ctx5(t), "b", 1, nil); err != nil {
 		t.Errorf("a member while all places are taken by hosts that say nothing: %v", err)
 	}
-	if k := b.strangers(); k > maximum {
+	if k := b.pendingConns(); k > maximum {
 		t.Errorf("%d connections say nothing", k)
 	}
 	close(stop)
@@ -213,21 +213,21 @@ func TestLimitOfUnknownConnections(t *testing.T) {
 	for _, c := range more {
 		c.Close()
 	}
-	eventually(t, "there is room again", func() bool { return b.strangers() == 0 })
+	eventually(t, "there is room again", func() bool { return b.pendingConns() == 0 })
 }
 
 // Somebody on a member's own host opens silent connections. The member still reaches the others.
 func TestSilentNeighbour(t *testing.T) {
 	n := loopback(t)
 	b := n.start("b", &recorder{})
-	b.silentFor(0)
+	b.evictAfter(0)
 	end := silence(t, b, "127.0.0.1", DefaultLimits.Silent)
 	defer end()
 	a := n.start("a", &recorder{})
 	if _, err := a.RequestMember(ctx5(t), "b", 1, nil); err != nil {
 		t.Error(err)
 	}
-	if k := b.strangers(); k != DefaultLimits.Silent-1 {
+	if k := b.pendingConns(); k != DefaultLimits.Silent-1 {
 		t.Errorf("%d silent connections are left, want %d", k, DefaultLimits.Silent-1)
 	}
 }

@@ -61,7 +61,7 @@ func TestRolesAndClasses(t *testing.T) {
 					t.Errorf("role %q dials %s, class %s: %v", role, to.id, class, err)
 				}
 				if conn != nil {
-					from.untrack(raw)
+					from.conns.remove(raw)
 				}
 			}
 		}
@@ -188,12 +188,12 @@ func TestClientsLeaveMembersThatHang(t *testing.T) {
 		})
 		x := n.visitor("x", nil)
 		x.cfg.Dial = n.dial
-		for addr, want := range map[string]time.Duration{"hangs": clientPing + hangsAfter, "busy": time.Minute} {
+		for addr, want := range map[string]time.Duration{"hangs": clientPingInterval + hungTimeout, "busy": time.Minute} {
 			ctx, done := context.WithTimeout(t.Context(), time.Minute)
 			begin := time.Now()
 			_, _, err := x.Request(ctx, addr, 1, nil)
 			done()
-			if took := time.Since(begin); err == nil || errors.Is(err, ErrUnreachable) || took < want-clientPing || took > want {
+			if took := time.Since(begin); err == nil || errors.Is(err, ErrUnreachable) || took < want-clientPingInterval || took > want {
 				t.Errorf("a member that %s: %v after %s", addr, err, took)
 			}
 		}
@@ -216,12 +216,12 @@ func TestStrangersSendNothingLong(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer x.untrack(raw)
+	defer x.conns.remove(raw)
 	f := appendFrame(nil, frame{typ: request, payload: appendRequest(nil, 0, make([]byte, 2*readStep))})
 	if _, err := conn.Write(f[:headerSize+readStep]); err != nil {
 		t.Fatal(err)
 	}
-	conn.SetReadDeadline(time.Now().Add(deadAfter / 2))
+	conn.SetReadDeadline(time.Now().Add(idleTimeout / 2))
 	if _, err := conn.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("a stranger's connection stays open: %v", err)
 	}
@@ -306,7 +306,7 @@ func TestRequestUntil(t *testing.T) {
 		for _, d := range []time.Duration{5 * time.Second, time.Second, 9 * time.Second, 3 * time.Second} {
 			wg.Go(func() {
 				began := time.Now()
-				_, err := x.RequestUntil(t.Context(), began.Add(d), b.addr, "b", 2, whole(nil))
+				_, err := x.RequestUntil(t.Context(), began.Add(d), b.addr, "b", 2, appendPayload(nil))
 				if !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != d {
 					t.Errorf("a request with %v ends after %v: %v", d, time.Since(began), err)
 				}
@@ -396,7 +396,7 @@ func TestPauseFollowsCalls(t *testing.T) {
 		var wg sync.WaitGroup
 		for i := range 20 {
 			wg.Go(func() {
-				if _, err := x.RequestUntil(t.Context(), time.Now().Add(time.Millisecond), b.addr, "b", 2, whole(make([]byte, i*readStep/8))); err != nil {
+				if _, err := x.RequestUntil(t.Context(), time.Now().Add(time.Millisecond), b.addr, "b", 2, appendPayload(make([]byte, i*readStep/8))); err != nil {
 					t.Errorf("call %d: %v", i, err)
 				}
 			})
@@ -418,7 +418,7 @@ func TestAnswersAreLimited(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer x.untrack(raw)
+		defer x.conns.remove(raw)
 		in := newFrameReader(conn, maxFrame)
 		for range 2 { // answers that were read make room again
 			for i := range uint64(requests) {

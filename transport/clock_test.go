@@ -111,8 +111,8 @@ func TestSilentConnectionsAreClosedInTime(t *testing.T) {
 					if len(send) > 0 {
 						c.Write(send)
 					}
-					if d := lasts(c); d != deadAfter {
-						t.Errorf("%s, %s: closed after %s, want %s", class, name, d, deadAfter)
+					if d := lasts(c); d != idleTimeout {
+						t.Errorf("%s, %s: closed after %s, want %s", class, name, d, idleTimeout)
 					}
 				})
 			}
@@ -124,8 +124,8 @@ func TestSilentConnectionsAreClosedInTime(t *testing.T) {
 		})
 		wg.Wait()
 		synctest.Wait()
-		if s := b.Stats(); s.Open != 0 || len(b.unknown.conns) != 0 {
-			t.Errorf("open: %d, unknown: %d", s.Open, len(b.unknown.conns))
+		if s := b.Stats(); s.Open != 0 || len(b.conns.pending.conns) != 0 {
+			t.Errorf("open: %d, unknown: %d", s.Open, len(b.conns.pending.conns))
 		}
 	})
 }
@@ -153,7 +153,7 @@ func TestIdleConnectionsLive(t *testing.T) {
 			t.Errorf("after 10 minutes: %d open, %d lost", s.Open, s.Reconnects)
 		}
 		// The connection for requests is closed when nobody uses it. Those of the lanes stay open.
-		time.Sleep(deadAfter + 2*pingEvery)
+		time.Sleep(idleTimeout + 2*maxPingInterval)
 		if s := a.Stats(); s.Open != 3 {
 			t.Errorf("%d open", s.Open)
 		}
@@ -245,7 +245,7 @@ func TestDeadPeersAreSeenInTime(t *testing.T) {
 	for name, c := range map[string]struct {
 		reads bool
 		want  time.Duration
-	}{"takes nothing": {false, writeTimeout}, "answers no ping": {true, deadAfter}} {
+	}{"takes nothing": {false, writeTimeout}, "answers no ping": {true, idleTimeout}} {
 		t.Run(name, func(t *testing.T) {
 			virtualtime.Test(t, func(t *testing.T) {
 				n := inMemory(t)
@@ -275,7 +275,7 @@ func TestDeadPeersAreSeenInTime(t *testing.T) {
 				if err := a.Send("b", Messages, 1, make([]byte, 100)); err != nil {
 					t.Fatal(err)
 				}
-				for a.down() == 0 && time.Since(begin) < 2*deadAfter {
+				for a.down() == 0 && time.Since(begin) < 2*idleTimeout {
 					time.Sleep(time.Second)
 				}
 				if d := time.Since(begin); d != c.want && d != c.want+time.Second {
@@ -343,9 +343,9 @@ func TestSendBeforeTheMemberListens(t *testing.T) {
 		if err := a.Send("b", Messages, 1, []byte("early")); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(dialSoon / 2)
+		time.Sleep(firstDialTimeout / 2)
 		b := n.start("b", &recorder{})
-		time.Sleep(dialSoon)
+		time.Sleep(firstDialTimeout)
 		if h := b.heard(); len(h) != 1 || h[0].text != "early" || a.down() != 0 {
 			t.Errorf("arrived: %v, losses: %d", h, a.down())
 		}
@@ -361,11 +361,11 @@ func TestReconnectAtOnce(t *testing.T) {
 		count := dials(a)
 		a.Send("b", Messages, 1, []byte("1"))
 		time.Sleep(time.Minute)
-		b.Transport.mu.Lock()
-		for c := range b.conns {
+		b.conns.mu.Lock()
+		for c := range b.conns.all {
 			c.Close()
 		}
-		b.Transport.mu.Unlock()
+		b.conns.mu.Unlock()
 		begin := time.Now()
 		synctest.Wait()
 		if len(count()) != 1 || a.down() != 1 {
@@ -434,9 +434,9 @@ func TestOldRaftConnectionsAreClosed(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer a.untrack(raw)
-		if d := lasts(conn); d != defaultRenew+renewLate {
-			t.Errorf("closed after %s, want %s", d, defaultRenew+renewLate)
+		defer a.conns.remove(raw)
+		if d := lasts(conn); d != defaultRenew+renewGrace {
+			t.Errorf("closed after %s, want %s", d, defaultRenew+renewGrace)
 		}
 	})
 }

@@ -90,38 +90,14 @@ func (t *Transport) Conflicts() []Conflict {
 	return recent
 }
 
-// checkCluster returns a Conflict if the peer of a connection belongs to another cluster. addr is
-// the address that was dialed, or "" for a connection that the peer has opened.
-func (t *Transport) checkCluster(raw net.Conn, addr string, h hello) error {
-	// Record the peer's cluster ID before reading our own. If ours is set concurrently, then
-	// either the check below sees it, or DropOtherClusters sees this connection.
-	t.mu.Lock()
-	if g, ok := t.conns[raw]; ok {
-		g.clusterID, g.member, g.class = h.id.ClusterID, h.id.Member, h.class
-		t.conns[raw] = g
-	}
-	t.mu.Unlock()
-	self := t.cfg.Identity()
-	if !self.conflictsWith(h.id) {
-		t.conflicts.resolve(addr)
-		return nil
-	}
-	c := Conflict{Member: h.id.Member, Address: addr, ClusterID: h.id.ClusterID, Own: self.ClusterID}
-	if addr == "" {
-		c.Address = hostOf(raw.RemoteAddr().String())
-	}
-	if addr != "" || h.class != ClassClient {
-		t.conflicts.add(c)
-	}
-	return c
-}
-
 // DropOtherClusters closes the connections whose peer did not send this process's cluster ID in
 // the handshake. Call it once Config.Identity returns a cluster ID. Clients that sent an empty ID
 // stay connected.
 func (t *Transport) DropOtherClusters() {
 	own := t.cfg.Identity().ClusterID
-	t.drop(func(_ net.Conn, g guest) bool { return g.clusterID != own && (g.clusterID != "" || !g.client()) })
+	t.conns.drop(func(_ net.Conn, info connInfo) bool {
+		return info.clusterID != own && (info.clusterID != "" || !info.isClient())
+	})
 }
 
 // hostOf returns an address without its port.

@@ -58,24 +58,23 @@ var errNotSent = errors.New("connection has ended")
 // from the remote handler is returned as a *RemoteError. ErrUnreachable and ErrBusy mean that
 // nothing was sent. After any other error, the request may have been executed.
 func (t *Transport) Request(ctx context.Context, addr string, kind uint8, payload []byte) ([]byte, Peer, error) {
-	return t.request(ctx, time.Time{}, addr, "", kind, whole(payload))
+	return t.request(ctx, time.Time{}, addr, "", kind, appendPayload(payload))
 }
 
 // RequestMember is like Request, but resolves the address from the member's id. It returns
 // ErrUnknownMember if there is no address. If a different member listens there, it sends nothing
 // and returns ErrWrongMember.
 func (t *Transport) RequestMember(ctx context.Context, member string, kind uint8, payload []byte) ([]byte, error) {
-	addr, ok := t.cfg.Resolve(member)
-	if !ok {
-		return nil, fmt.Errorf("member %q: %w", member, ErrUnknownMember)
+	addr, err := t.resolve(member)
+	if err != nil {
+		return nil, err
 	}
-	b, _, err := t.request(ctx, time.Time{}, addr, member, kind, whole(payload))
-	return b, err
+	return t.RequestAt(ctx, addr, member, kind, payload)
 }
 
 // RequestAt is like RequestMember, with an address that the caller knows.
 func (t *Transport) RequestAt(ctx context.Context, addr, member string, kind uint8, payload []byte) ([]byte, error) {
-	return t.RequestUntil(ctx, time.Time{}, addr, member, kind, whole(payload))
+	return t.RequestUntil(ctx, time.Time{}, addr, member, kind, appendPayload(payload))
 }
 
 // RequestUntil is like RequestAt, but also gives up at the deadline until, which is much cheaper
@@ -87,7 +86,7 @@ func (t *Transport) RequestUntil(ctx context.Context, until time.Time, addr, mem
 	return b, err
 }
 
-func whole(payload []byte) func([]byte) []byte {
+func appendPayload(payload []byte) func([]byte) []byte {
 	return func(dst []byte) []byte { return append(dst, payload...) }
 }
 
@@ -108,14 +107,6 @@ func (t *Transport) request(ctx context.Context, until time.Time, addr, member s
 	}
 }
 
-// requests returns the connection class that this Transport uses to send requests.
-func (t *Transport) requests() Class {
-	if t.cfg.Listener == nil {
-		return ClassClient
-	}
-	return ClassControl
-}
-
 // control returns the request connection to addr, and dials it if necessary. Concurrent callers
 // share one dial.
 func (t *Transport) control(ctx context.Context, until time.Time, addr string) (*control, error) {
@@ -126,18 +117,17 @@ func (t *Transport) control(ctx context.Context, until time.Time, addr string) (
 			t.mu.Unlock()
 			return nil, ErrClosed
 		}
-		class, maximum := t.requests(), maxRequests
-		if class == ClassClient {
-			maximum = t.limits.ClientCalls
+		class, maximum := ClassControl, maxRequests
+		if t.cfg.Listener == nil {
+			class, maximum = ClassClient, t.conns.limits.Load().ClientCalls
 		}
 		c = &control{t: t, class: class, addr: addr, up: make(chan struct{}), over: make(chan struct{}), free: make(chan struct{}, maximum),
 			wake: make(chan struct{}, 1), wait: map[uint64]waiter{}, used: time.Now(), began: time.Now()}
 		t.controls[addr] = c
-		t.wg.Add(1)
-		go c.run()
+		t.wg.Go(c.run)
 	}
 	t.mu.Unlock()
-	if err := c.opened(ctx, until); err != nil {
+	if err := c.awaitDial(ctx, until); err != nil {
 		return nil, fmt.Errorf("%s at %s: %w: %w", c.class, addr, ErrUnreachable, err)
 	}
 	if c.conn == nil { // the dial failed: err is set before up is closed
@@ -146,18 +136,18 @@ func (t *Transport) control(ctx context.Context, until time.Time, addr string) (
 	return c, nil
 }
 
-// opened waits until the dial has succeeded or failed. A client waits for at most hangsAfter,
+// awaitDial waits until the dial has succeeded or failed. A client waits for at most hungTimeout,
 // because it can try another member.
-func (c *control) opened(ctx context.Context, until time.Time) error {
+func (c *control) awaitDial(ctx context.Context, until time.Time) error {
 	select {
 	case <-c.up:
 		return nil
 	default:
 	}
-	ctx, done := bounded(ctx, until)
+	ctx, done := withDeadline(ctx, until)
 	defer done()
 	if c.class == ClassClient {
-		ctx, done = context.WithTimeoutCause(ctx, hangsAfter, errors.New("it does not answer"))
+		ctx, done = context.WithTimeoutCause(ctx, hungTimeout, errors.New("it does not answer"))
 		defer done()
 	}
 	select {
@@ -170,7 +160,6 @@ func (c *control) opened(ctx context.Context, until time.Time) error {
 
 // run dials, reads responses until the connection ends, and then fails the pending requests.
 func (c *control) run() {
-	defer c.t.wg.Done()
 	defer close(c.over)
 	conn, raw, h, err := c.t.dial(c.t.ctx, c.addr, c.class, "")
 	if err != nil {
@@ -186,16 +175,15 @@ func (c *control) run() {
 	}
 	c.conn, c.raw, c.peer = conn, raw, h.id.peer(c.addr)
 	close(c.up)
-	c.t.wg.Add(1)
-	go c.send()
+	c.t.wg.Go(c.send)
 	err = c.read()
 	c.t.stats.lost(err)
-	c.t.untrack(raw)
+	c.t.conns.remove(raw)
 	c.end(fmt.Errorf("%s connection to %s: %w", c.class, c.addr, err))
 }
 
 func (c *control) read() error {
-	fr := newFrameReader(hearing{c.conn, c}, limit(c.class))
+	fr := newFrameReader(readTracker{c.conn, c}, limit(c.class))
 	for {
 		f, err := fr.next()
 		if err != nil {
@@ -243,7 +231,7 @@ func (c *control) end(err error) {
 	}
 }
 
-// retire stops new requests from using the connection if it has been idle for deadAfter or is due
+// retire stops new requests from using the connection if it has been idle for idleTimeout or is due
 // for TLS renewal. It reports whether the connection can be closed now: it is retired, and no
 // request is pending.
 func (c *control) retire() bool {
@@ -251,7 +239,7 @@ func (c *control) retire() bool {
 	defer c.t.mu.Unlock()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.old = c.old || c.t.aged(c.began); !c.old && (len(c.wait) > 0 || time.Since(c.used) < deadAfter) {
+	if c.old = c.old || c.t.isDueForRenewal(c.began); !c.old && (len(c.wait) > 0 || time.Since(c.used) < idleTimeout) {
 		return false
 	}
 	if c.t.controls[c.addr] == c {
@@ -265,21 +253,21 @@ func (c *control) retire() bool {
 }
 
 // A hung member keeps its connections open while other members take over its keys. A client must
-// notice that before its calls time out, so it pings every clientPing while requests are pending.
+// notice that before its calls time out, so it pings every clientPingInterval while requests are pending.
 const (
-	clientPing = 500 * time.Millisecond
-	// hangsAfter is how long a client waits for any data after a ping before it considers the
+	clientPingInterval = 500 * time.Millisecond
+	// hungTimeout is how long a client waits for any data after a ping before it considers the
 	// member hung. The timeout grows by a second for every writeStep bytes written since the ping.
-	hangsAfter = 1500 * time.Millisecond
+	hungTimeout = 1500 * time.Millisecond
 )
 
-// hearing wraps a connection to record in control.heard when bytes last arrived.
-type hearing struct {
+// readTracker wraps a connection to record in control.heard when bytes last arrived.
+type readTracker struct {
 	net.Conn
 	c *control
 }
 
-func (h hearing) Read(b []byte) (int, error) {
+func (h readTracker) Read(b []byte) (int, error) {
 	n, err := h.Conn.Read(b)
 	if n > 0 {
 		h.c.heard.Store(int64(time.Since(h.c.began)))
@@ -293,18 +281,18 @@ type pingState struct {
 	wrote  int           // bytes written since that ping
 }
 
-// look reports whether the peer is hung, and whether another ping is due. If one is due, look
+// check reports whether the peer is hung, and whether another ping is due. If one is due, check
 // records it as sent.
-func (v *pingState) look(c *control) (hangs, due bool) {
+func (v *pingState) check(c *control) (hangs, due bool) {
 	now := time.Since(c.began)
 	if time.Duration(c.heard.Load()) < v.pinged {
-		silent := (now - v.pinged).Round(clientPing) // rounded, so that a slightly early tick does not delay detection
-		return silent >= hangsAfter+time.Duration(v.wrote/writeStep)*time.Second, false
+		silent := (now - v.pinged).Round(clientPingInterval) // rounded, so that a slightly early tick does not delay detection
+		return silent >= hungTimeout+time.Duration(v.wrote/writeStep)*time.Second, false
 	}
 	c.mu.Lock()
 	waits := len(c.wait) > 0
 	c.mu.Unlock()
-	if waits || now-v.pinged >= pingEvery {
+	if waits || now-v.pinged >= maxPingInterval {
 		*v = pingState{pinged: now}
 		return false, true
 	}
@@ -313,11 +301,10 @@ func (v *pingState) look(c *control) (hangs, due bool) {
 
 // send writes the queued frames, and sends pings.
 func (c *control) send() {
-	defer c.t.wg.Done()
 	defer c.raw.Close() // this also ends the reader, which cleans up
-	every := c.t.pingTick()
+	every := c.t.pingInterval()
 	if c.class == ClassClient {
-		every = min(every, clientPing)
+		every = min(every, clientPingInterval)
 	}
 	tick := time.NewTicker(every)
 	defer tick.Stop()
@@ -332,7 +319,7 @@ func (c *control) send() {
 				return
 			}
 			if c.class == ClassClient {
-				hangs, due := v.look(c)
+				hangs, due := v.check(c)
 				if hangs {
 					return
 				}
@@ -363,15 +350,7 @@ func (c *control) push(f frame) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.queue = appendFrame(c.queue, f)
-	c.awake()
-}
-
-// awake wakes the writer. The caller holds mu.
-func (c *control) awake() {
-	select {
-	case c.wake <- struct{}{}:
-	default: // a wakeup is already pending
-	}
+	wake(c.wake)
 }
 
 func (c *control) failure() error {
@@ -392,7 +371,7 @@ func ended(ctx context.Context) error {
 
 func (c *control) request(ctx context.Context, until time.Time, kind uint8, add func([]byte) []byte) ([]byte, error) {
 	if kind == 0 || kind != c.t.cfg.Watches {
-		if err := c.enter(ctx, until); err != nil {
+		if err := c.acquireSlot(ctx, until); err != nil {
 			return nil, err
 		}
 		defer func() { <-c.free }()
@@ -400,7 +379,7 @@ func (c *control) request(ctx context.Context, until time.Time, kind uint8, add 
 	if ctx.Err() != nil {
 		return nil, fmt.Errorf("request to %s is too late: %w: %w", c.addr, ErrUnreachable, context.Cause(ctx))
 	}
-	id, ch, err := c.ask(ctx, until, kind, add)
+	id, ch, err := c.enqueue(ctx, until, kind, add)
 	if err != nil {
 		return nil, err
 	}
@@ -412,7 +391,7 @@ func (c *control) request(ctx context.Context, until time.Time, kind uint8, add 
 		select {
 		case f, open = <-ch:
 		case <-done:
-			c.giveUp(id)
+			c.abandon(id)
 			return nil, ended(ctx)
 		}
 	}
@@ -425,12 +404,12 @@ func (c *control) request(ctx context.Context, until time.Time, kind uint8, add 
 	case failure:
 		return nil, parseFailure(f.payload)
 	}
-	c.giveUp(id)
+	c.abandon(id)
 	return nil, context.DeadlineExceeded
 }
 
-// giveUp removes the waiter for idempotency key and sends a cancel frame to the peer.
-func (c *control) giveUp(id uint64) {
+// abandon removes the waiter of a request, and sends a cancel frame to the peer.
+func (c *control) abandon(id uint64) {
 	c.mu.Lock()
 	delete(c.wait, id)
 	c.used = time.Now()
@@ -438,16 +417,16 @@ func (c *control) giveUp(id uint64) {
 	c.push(frame{typ: cancel, correlation: id})
 }
 
-// enter acquires a slot for a request in flight. It returns ErrBusy if ctx ends or until passes
+// acquireSlot acquires a slot for a request in flight. It returns ErrBusy if ctx ends or until passes
 // first. It need not watch for the end of the connection, because all pending requests then fail
 // and release their slots.
-func (c *control) enter(ctx context.Context, until time.Time) error {
+func (c *control) acquireSlot(ctx context.Context, until time.Time) error {
 	select {
 	case c.free <- struct{}{}:
 		return nil
 	default:
 	}
-	ctx, done := bounded(ctx, until)
+	ctx, done := withDeadline(ctx, until)
 	defer done()
 	select {
 	case c.free <- struct{}{}:
@@ -457,15 +436,15 @@ func (c *control) enter(ctx context.Context, until time.Time) error {
 	}
 }
 
-func bounded(ctx context.Context, until time.Time) (context.Context, context.CancelFunc) {
+func withDeadline(ctx context.Context, until time.Time) (context.Context, context.CancelFunc) {
 	if until.IsZero() {
 		return ctx, func() {}
 	}
 	return context.WithDeadline(ctx, until)
 }
 
-// watch arms the alarm to fire no later than until. A zero until is ignored. The caller holds mu.
-func (c *control) watch(until time.Time) {
+// armAlarm arms the alarm to fire no later than until. A zero until is ignored. The caller holds mu.
+func (c *control) armAlarm(until time.Time) {
 	a := &c.alarm
 	switch {
 	case until.IsZero() || !a.at.IsZero() && !until.Before(a.at):
@@ -485,7 +464,7 @@ func (c *control) expire() {
 	c.alarm.at = time.Time{}
 	for id, w := range c.wait {
 		if w.until.IsZero() || time.Until(w.until) > 0 {
-			c.watch(w.until)
+			c.armAlarm(w.until)
 			continue
 		}
 		delete(c.wait, id)
@@ -493,9 +472,9 @@ func (c *control) expire() {
 	}
 }
 
-// ask queues a request, and returns its correlation ID and the channel for the response. add
+// enqueue queues a request, and returns its correlation ID and the channel for the response. add
 // writes directly into the queue, so it is called with mu held.
-func (c *control) ask(ctx context.Context, until time.Time, kind uint8, add func([]byte) []byte) (uint64, chan frame, error) {
+func (c *control) enqueue(ctx context.Context, until time.Time, kind uint8, add func([]byte) []byte) (uint64, chan frame, error) {
 	var left time.Duration
 	if d, ok := ctx.Deadline(); ok {
 		left = max(time.Until(d), time.Millisecond)
@@ -523,9 +502,9 @@ func (c *control) ask(ctx context.Context, until time.Time, kind uint8, add func
 	}
 	endFrame(q, start)
 	c.queue, c.wait[c.next] = q, waiter{ch, until}
-	c.watch(until)
+	c.armAlarm(until)
 	if start == 0 { // otherwise an earlier frame has already woken the writer
-		c.awake()
+		wake(c.wake)
 	}
 	return c.next, ch, nil
 }

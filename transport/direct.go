@@ -10,11 +10,11 @@ const directBytes = 16 << 10
 // has set sleep to false. mu is released during the write.
 func (p *pipe) writeNow() {
 	write, data := p.direct, p.queue
-	p.queue, p.spare, p.lent = p.spare[:0], nil, true
+	p.queue, p.spare, p.senderWrites = p.spare[:0], nil, true
 	p.mu.Unlock()
 	n := write(data)
 	p.mu.Lock()
-	p.lent = false
+	p.senderWrites = false
 	if n < len(data) {
 		p.rest = data[n:]
 	} else {

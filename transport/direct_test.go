@@ -148,7 +148,7 @@ func TestPingAfterASendersFrame(t *testing.T) {
 		p.mu.Lock()
 		p.direct = func(data []byte) int {
 			k, _ := conn.Write(data[:7])
-			time.Sleep(2 * pingEvery)
+			time.Sleep(2 * maxPingInterval)
 			return k
 		}
 		p.mu.Unlock()
@@ -158,7 +158,7 @@ func TestPingAfterASendersFrame(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 		}
-		time.Sleep(2 * deadAfter) // pings go on
+		time.Sleep(2 * idleTimeout) // pings go on
 		if got := b.texts(); !slices.Equal(got, []string{"first", "whole", "whole", "whole"}) {
 			t.Errorf("%q", got)
 		}
@@ -177,11 +177,11 @@ func TestConnectionEndsWhileASenderWrites(t *testing.T) {
 	var wg sync.WaitGroup
 	wg.Go(func() { a.alone("lost") })
 	<-begun
-	b.Transport.mu.Lock()
-	for c := range b.conns {
+	b.conns.mu.Lock()
+	for c := range b.conns.all {
 		c.Close()
 	}
-	b.Transport.mu.Unlock()
+	b.conns.mu.Unlock()
 	close(goOn)
 	wg.Wait()
 	eventually(t, "the end is reported", func() bool { return a.down() == 1 })
@@ -293,7 +293,7 @@ func TestQueueKeepsMemoryUntilAPing(t *testing.T) {
 		if asleep(t, p); kept() <= keepBytes {
 			t.Errorf("after the frame, the pipe has %d bytes", kept())
 		}
-		if time.Sleep(pingEvery); kept() > keepBytes {
+		if time.Sleep(maxPingInterval); kept() > keepBytes {
 			t.Errorf("after a ping, the pipe has %d bytes", kept())
 		}
 	})

@@ -3,6 +3,7 @@ package transport
 import (
 	"errors"
 	"fmt"
+	"slices"
 )
 
 // Errors of a Transport. When a handshake is refused, the reason is sent to the peer as a code
@@ -33,31 +34,33 @@ var (
 )
 
 // refusals maps the codes of a REFUSED message to their errors.
-var refusals = map[uint16]error{1: ErrProtocol, 2: ErrWrongCluster, 3: ErrNoCluster, 4: ErrRingDiverged, 5: ErrRemoved, 6: ErrWrongMember, 7: ErrLimit, 8: ErrFrame, 9: ErrRevoked, 10: ErrUnlisted, 11: ErrClusterKey}
+var refusals = map[uint16]error{
+	1: ErrProtocol, 2: ErrWrongCluster, 3: ErrNoCluster, 4: ErrRingDiverged, 5: ErrRemoved, 6: ErrWrongMember,
+	7: ErrLimit, 8: ErrFrame, 9: ErrRevoked, 10: ErrUnlisted, 11: ErrClusterKey,
+}
 
+// codeOf returns the code of err in refusals, or 0 if it has none.
 func codeOf(err error) uint16 {
 	for c, e := range refusals {
 		if errors.Is(err, e) {
 			return c
 		}
 	}
-	return 8
+	return 0
 }
 
-// refusal reports whether err means that one side of a handshake refused the other, as opposed to
+// isRefusal reports whether err means that one side of a handshake refused the other, as opposed to
 // a network error.
-func refusal(err error) bool {
-	for _, e := range refusals {
-		if errors.Is(err, e) {
-			return true
-		}
-	}
-	return false
+func isRefusal(err error) bool { return codeOf(err) != 0 }
+
+// isPermanent reports whether err is a refusal that redialing soon is unlikely to fix.
+func isPermanent(err error) bool {
+	return isAny(err, ErrProtocol, ErrWrongCluster, ErrRingDiverged, ErrRemoved, ErrRevoked, ErrClusterKey)
 }
 
-// permanent reports whether err is a refusal that redialing soon is unlikely to fix.
-func permanent(err error) bool {
-	return errors.Is(err, ErrProtocol) || errors.Is(err, ErrWrongCluster) || errors.Is(err, ErrRingDiverged) || errors.Is(err, ErrRemoved) || errors.Is(err, ErrRevoked) || errors.Is(err, ErrClusterKey)
+// isAny reports whether err matches one of the targets.
+func isAny(err error, targets ...error) bool {
+	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
 }
 
 // RemoteError is an error that the handler of another member has returned for a request.

@@ -97,7 +97,7 @@ func newFrameReader(conn net.Conn, limit int) *frameReader {
 // connection is not mistaken for a dead one. A deadline set within the last deadStep is reused.
 func (fr *frameReader) fill(b []byte) error {
 	if fr.conn != nil && fr.r.Buffered() < len(b) {
-		if until := time.Now().Add(deadAfter); until.Sub(fr.until) > deadStep {
+		if until := time.Now().Add(idleTimeout); until.Sub(fr.until) > deadStep {
 			fr.until = until
 			fr.conn.SetReadDeadline(until)
 		}
@@ -138,7 +138,8 @@ func (fr *frameReader) next() (frame, error) {
 	buf := fr.buf[:0]
 	for len(buf) < n {
 		old := len(buf)
-		step := min(n-old, max(readStep, min(cap(buf)-old, writeStep))) // larger steps if the buffer already has the capacity
+		// Take larger steps if the buffer already has the capacity.
+		step := min(n-old, max(readStep, min(cap(buf)-old, writeStep)))
 		buf = slices.Grow(buf, step)[:old+step]
 		if err := fr.fill(buf[old:]); err != nil {
 			return frame{}, short(err)
@@ -150,7 +151,8 @@ func (fr *frameReader) next() (frame, error) {
 		}
 	}
 	fr.buf = buf
-	if cap(fr.buf) > readStep && n < readStep/4 && (f.typ != oneWay || cap(fr.buf) > keepBytes) { // a bulk transfer keeps its buffer until the next ping
+	// A bulk transfer keeps its buffer until the next ping.
+	if cap(fr.buf) > readStep && n < readStep/4 && (f.typ != oneWay || cap(fr.buf) > keepBytes) {
 		fr.buf = nil
 	}
 	sum := crc32.Update(crc32.Checksum(h[:16], castagnoli), castagnoli, buf)
@@ -172,7 +174,7 @@ func writeAll(conn net.Conn, data []byte) error {
 			return err
 		}
 		if len(step) == writeStep {
-			conn.SetReadDeadline(time.Now().Add(deadAfter))
+			conn.SetReadDeadline(time.Now().Add(idleTimeout))
 		}
 		data = data[len(step):]
 	}

@@ -41,7 +41,7 @@ func tryHello(t *testing.T, b []byte) {
 	if err == nil && (rerr != nil || r != h) {
 		t.Fatalf("parsed %+v, but read %+v, %v", h, r, rerr)
 	}
-	if rerr != nil && !refusal(rerr) && rerr != io.EOF && rerr != io.ErrUnexpectedEOF {
+	if rerr != nil && !isRefusal(rerr) && rerr != io.EOF && rerr != io.ErrUnexpectedEOF {
 		t.Fatalf("read: %v", rerr)
 	}
 }
@@ -56,7 +56,7 @@ func FuzzAnswer(f *testing.F) {
 			b = bytes.Clone(b[:min(len(b), 8+maxReason)])
 			binary.BigEndian.PutUint16(b[6:], uint16(len(b)-8))
 			copy(b, refusedMagic)
-			if !refusal(tryAnswer(t, sealed(b))) {
+			if !isRefusal(tryAnswer(t, sealed(b))) {
 				t.Fatalf("%x is no refusal", b)
 			}
 		}
@@ -68,7 +68,7 @@ func tryAnswer(t *testing.T, b []byte) error {
 	if err == nil && !bytes.HasPrefix(b, h.append(nil)) {
 		t.Fatalf("%x was read as %+v", b, h)
 	}
-	if err != nil && !refusal(err) && err != io.EOF && err != io.ErrUnexpectedEOF {
+	if err != nil && !isRefusal(err) && err != io.EOF && err != io.ErrUnexpectedEOF {
 		t.Fatal(err)
 	}
 	return err

@@ -112,7 +112,7 @@ func TestRefusals(t *testing.T) {
 			b := n.start("b", &recorder{admit: c.admit}, identity(pick(c.listener)), tell(1))
 			conn, raw, _, err := a.dial(ctx5(t), b.addr, c.class, "b")
 			if err == nil {
-				a.untrack(raw)
+				a.conns.remove(raw)
 			}
 			if other := strings.HasPrefix(c.name, "another ring") && c.name != "another ring at another version"; told[0].Load() != other || told[1].Load() != other {
 				t.Errorf("told of another ring: dialer %t, listener %t; want %t", told[0].Load(), told[1].Load(), other)
@@ -131,9 +131,9 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// TestRingOfAStranger lets a process that may only join show another ring. This must not cause an
+// TestRingOfUnlistedPeer lets a process that may only join show another ring. This must not cause an
 // alarm.
-func TestRingOfAStranger(t *testing.T) {
+func TestRingOfUnlistedPeer(t *testing.T) {
 	n := loopback(t)
 	var told atomic.Bool
 	admit := func(_ Identity, class Class) error {
@@ -148,7 +148,7 @@ func TestRingOfAStranger(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	a.untrack(raw)
+	a.conns.remove(raw)
 	if told.Load() {
 		t.Error("the ring of a stranger counts")
 	}
@@ -264,5 +264,23 @@ func TestAnotherMemberAtTheAddress(t *testing.T) {
 	}
 	if _, err := a.RequestMember(ctx5(t), "nobody", 1, nil); !errors.Is(err, ErrUnknownMember) {
 		t.Errorf("request to nobody: %v", err)
+	}
+}
+
+// A handshake that fails without a bad frame must not be counted as one.
+func TestRefusalsAreCountedByReason(t *testing.T) {
+	n, ca := loopback(t), newAuthority(t)
+	plain := n.start("plain", &recorder{})
+	n.raw(plain.addr).Close()
+	eventually(t, "the closed connection is counted", func() bool { return plain.Stats().Refused["other"] == 1 })
+
+	b := n.start("b", &recorder{}, secured(ca.config(ca.issue("chainmail://prod/member/b"))))
+	x := n.start("x", &recorder{}, secured(ca.config(newAuthority(t).issue("chainmail://prod/member/x"))))
+	if _, err := x.RequestMember(ctx5(t), "b", 1, nil); !errors.Is(err, ErrCertificate) {
+		t.Fatalf("got %v, want %v", err, ErrCertificate)
+	}
+	eventually(t, "the certificate is counted", func() bool { return b.Stats().Refused[ErrCertificate.Error()] == 1 })
+	if got := plain.Stats().Refused[ErrFrame.Error()] + b.Stats().Refused[ErrFrame.Error()]; got != 0 {
+		t.Errorf("got %d refusals for bad frames, want 0", got)
 	}
 }

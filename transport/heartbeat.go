@@ -3,7 +3,6 @@ package transport
 import (
 	"context"
 	"errors"
-	"maps"
 	"net"
 	"slices"
 	"sync"
@@ -48,7 +47,7 @@ type watcher struct {
 	ctx    context.Context
 	stop   context.CancelFunc
 	tell   chan struct{} // capacity 1; signals to send the payload now
-	seek   chan struct{} // capacity 1; signals to skip the backoff and redial now
+	redial chan struct{} // capacity 1; signals to skip the backoff and redial now
 
 	mu  sync.Mutex
 	raw net.Conn // nil: not connected
@@ -73,28 +72,24 @@ func (t *Transport) Watch(members []string) {
 		if t.watchers[id] != nil {
 			continue
 		}
-		w := &watcher{t: t, member: id, tell: make(chan struct{}, 1), seek: make(chan struct{}, 1)}
+		w := &watcher{t: t, member: id, tell: make(chan struct{}, 1), redial: make(chan struct{}, 1)}
 		w.ctx, w.stop = context.WithCancel(t.ctx)
 		t.watchers[id] = w
-		t.wg.Add(1)
-		go w.run()
+		t.wg.Go(w.run)
 	}
 }
 
 // Tell sends the current result of HeartbeatHandler.Tell to all watched members, without waiting
 // for the next heartbeat.
 func (t *Transport) Tell() {
-	for _, w := range t.allWatchers() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, w := range t.watchers {
 		wake(w.tell)
 	}
 }
 
-func (t *Transport) allWatchers() []*watcher {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return slices.Collect(maps.Values(t.watchers))
-}
-
+// wake signals on ch, whose capacity is 1.
 func wake(ch chan struct{}) {
 	select {
 	case ch <- struct{}{}:
@@ -108,17 +103,11 @@ func wake(ch chan struct{}) {
 func (t *Transport) Drop(member string) {
 	t.mu.Lock()
 	w := t.watchers[member]
-	var pipes []*pipe
-	for lane := range lanes {
-		if p := t.pipes[pipeKey{member, lane}]; p != nil {
-			pipes = append(pipes, p)
-		}
-	}
 	t.mu.Unlock()
 	if w != nil {
 		w.drop()
 	}
-	for _, p := range pipes {
+	for _, p := range t.pipesTo(member) {
 		p.mu.Lock()
 		if p.raw != nil {
 			p.raw.Close()
@@ -135,25 +124,24 @@ func (w *watcher) drop() {
 	}
 }
 
-func (w *watcher) hold(raw net.Conn) {
+func (w *watcher) setConn(raw net.Conn) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.raw = raw
 }
 
 func (w *watcher) run() {
-	defer w.t.wg.Done()
 	defer w.stop()
 	pause := time.Duration(0)
 	for {
 		conn, raw, err := w.connect()
 		if err == nil {
 			begin := time.Now()
-			w.hold(raw)
-			w.t.hears(w.member)
-			w.beat(conn, raw)
-			w.hold(nil)
-			w.t.untrack(raw)
+			w.setConn(raw)
+			w.t.clearBackoff(w.member)
+			w.sendHeartbeats(conn, raw)
+			w.setConn(nil)
+			w.t.conns.remove(raw)
 			if time.Since(begin) > maxRedialDelay {
 				pause = 0 // redial at once to learn whether the process has exited
 			}
@@ -165,7 +153,7 @@ func (w *watcher) run() {
 		if pause > 0 {
 			select {
 			case <-time.After(pause):
-			case <-w.seek:
+			case <-w.redial:
 			case <-w.ctx.Done():
 				return
 			}
@@ -175,9 +163,9 @@ func (w *watcher) run() {
 }
 
 func (w *watcher) connect() (conn, raw net.Conn, err error) {
-	addr, ok := w.t.cfg.Resolve(w.member)
-	if !ok {
-		return nil, nil, ErrUnknownMember
+	addr, err := w.t.resolve(w.member)
+	if err != nil {
+		return nil, nil, err
 	}
 	ctx, done := context.WithTimeout(w.ctx, heartbeatDialTimeout)
 	defer done()
@@ -189,19 +177,17 @@ func (w *watcher) connect() (conn, raw net.Conn, err error) {
 // address, or the process there takes no part in the cluster as that member. Temporary refusals do
 // not count, such as that of a process that has just started and does not know its cluster yet.
 func isDead(err error) bool {
-	soon := errors.Is(err, ErrLimit) || errors.Is(err, ErrFrame) || errors.Is(err, ErrNoCluster) || errors.Is(err, ErrUnlisted)
-	return errors.Is(err, syscall.ECONNREFUSED) || refusal(err) && !soon
+	soon := isAny(err, ErrLimit, ErrFrame, ErrNoCluster, ErrUnlisted)
+	return errors.Is(err, syscall.ECONNREFUSED) || isRefusal(err) && !soon
 }
 
-// beat sends heartbeats on a connection until it ends. At most one heartbeat is unanswered at a
+// sendHeartbeats sends heartbeats on a connection until it ends. At most one heartbeat is unanswered at a
 // time. Updates requested by Transport.Tell are sent as one-way frames, which need no answer.
-func (w *watcher) beat(conn, raw net.Conn) {
+func (w *watcher) sendHeartbeats(conn, raw net.Conn) {
 	p := w.t.cfg.HeartbeatHandler
 	ended := make(chan struct{})
-	var owed atomic.Bool
-	w.t.wg.Add(1)
-	go func() {
-		defer w.t.wg.Done()
+	var unanswered atomic.Bool
+	w.t.wg.Go(func() {
 		defer close(ended)
 		fr := newFrameReader(conn, maxHeartbeatBytes)
 		for {
@@ -211,10 +197,10 @@ func (w *watcher) beat(conn, raw net.Conn) {
 				raw.Close()
 				return
 			}
-			owed.Store(false)
+			unanswered.Store(false)
 			p.Answered(w.member, f.payload)
 		}
-	}()
+	})
 	defer func() {
 		raw.Close()
 		<-ended
@@ -224,7 +210,7 @@ func (w *watcher) beat(conn, raw net.Conn) {
 	defer tick.Stop()
 	for typ := ping; ; {
 		if typ == ping {
-			owed.Store(true)
+			unanswered.Store(true)
 			p.Asked(w.member)
 		}
 		if writeAll(conn, appendFrame(nil, frame{typ: typ, payload: p.Tell()})) != nil {
@@ -234,10 +220,10 @@ func (w *watcher) beat(conn, raw net.Conn) {
 			select {
 			case <-tick.C:
 				typ = ping
-				if owed.Load() {
+				if unanswered.Load() {
 					continue
 				}
-				if w.t.aged(began) {
+				if w.t.isDueForRenewal(began) {
 					w.t.stats.renewed.Add(1)
 					return
 				}
@@ -260,12 +246,12 @@ func (t *Transport) serveHeartbeats(conn net.Conn, peer Peer) {
 	if p == nil {
 		return
 	}
-	t.hears(peer.Member)
+	t.clearBackoff(peer.Member)
 	t.mu.Lock()
 	w := t.watchers[peer.Member]
 	t.mu.Unlock()
 	if w != nil {
-		wake(w.seek)
+		wake(w.redial)
 	}
 	fr := newFrameReader(conn, maxHeartbeatBytes)
 	for {

@@ -41,9 +41,9 @@ func beats(p *heartbeats) func(*member, *Config) {
 	return func(_ *member, c *Config) { c.HeartbeatHandler, c.Beat = p, 10*time.Millisecond }
 }
 
-// TestPulse checks that heartbeats are answered, and that the end of a process is noticed before
+// TestHeartbeat checks that heartbeats are answered, and that the end of a process is noticed before
 // the next heartbeat is due.
-func TestPulse(t *testing.T) {
+func TestHeartbeat(t *testing.T) {
 	n := loopback(t)
 	pa, pb := &heartbeats{self: "a"}, &heartbeats{self: "b"}
 	a := n.start("a", &recorder{}, beats(pa))
@@ -57,9 +57,9 @@ func TestPulse(t *testing.T) {
 	eventually(t, "nothing is left of b", func() bool { return a.Stats().Open == 0 })
 }
 
-// TestPulseRefused checks that a member counts as dead if another one answers at its address, or if
+// TestHeartbeatRefused checks that a member counts as dead if another one answers at its address, or if
 // its process takes no part.
-func TestPulseRefused(t *testing.T) {
+func TestHeartbeatRefused(t *testing.T) {
 	n := loopback(t)
 	p := &heartbeats{self: "a"}
 	a := n.start("a", &recorder{}, beats(p))

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
@@ -123,30 +124,36 @@ func parseHello(b []byte) (hello, error) {
 	return h, nil
 }
 
-// meets returns ErrProtocol unless the peer supports the protocol of this member.
-func (h hello) meets(self Identity) error {
-	if h.lowest > protocol || h.highest < protocol {
-		return fmt.Errorf("peer %s supports protocols %d to %d, but member %s only %d: %w", h.id.Member, h.lowest, h.highest, self.Member, protocol, ErrProtocol)
-	}
-	return nil
-}
-
 func appendRefused(dst []byte, err error) []byte {
 	start := len(dst)
 	text := err.Error()
 	text = text[:min(len(text), maxReason)]
 	dst = append(dst, refusedMagic...)
-	dst = binary.BigEndian.AppendUint16(dst, codeOf(err))
+	dst = binary.BigEndian.AppendUint16(dst, cmp.Or(codeOf(err), codeOf(ErrFrame)))
 	dst = binary.BigEndian.AppendUint16(dst, uint16(len(text)))
 	dst = append(dst, text...)
 	return binary.BigEndian.AppendUint32(dst, crc32.Checksum(dst[start:], castagnoli))
 }
 
+// readHead reads the first bytes of a handshake message.
+func readHead(r io.Reader) ([]byte, error) {
+	head := make([]byte, headLen)
+	_, err := io.ReadFull(r, head)
+	return head, err
+}
+
+// readMore reads the next n bytes of a handshake message, and appends them to its first bytes b.
+func readMore(r io.Reader, b []byte, n int) ([]byte, error) {
+	all := append(b, make([]byte, n)...)
+	_, err := io.ReadFull(r, all[len(b):])
+	return all, short(err)
+}
+
 // readAnswer reads the listener's HELLO. If the listener refuses, readAnswer returns its reason
 // as an error.
 func readAnswer(r io.Reader) (hello, error) {
-	head := make([]byte, headLen)
-	if _, err := io.ReadFull(r, head); err != nil {
+	head, err := readHead(r)
+	if err != nil {
 		return hello{}, err
 	}
 	return readAnswerAfter(r, head)
@@ -160,23 +167,20 @@ func readAnswerAfter(r io.Reader, head []byte) (hello, error) {
 	if n > maxReason {
 		return hello{}, fmt.Errorf("refusal of %d bytes: %w", n, ErrFrame)
 	}
-	b := append(head, make([]byte, n+4)...)
-	if _, err := io.ReadFull(r, b[8:]); err != nil {
-		return hello{}, short(err)
+	b, err := readMore(r, head, n+4)
+	if err != nil {
+		return hello{}, err
 	}
 	if crc32.Checksum(b[:len(b)-4], castagnoli) != binary.BigEndian.Uint32(b[len(b)-4:]) {
 		return hello{}, fmt.Errorf("refusal: checksum: %w", ErrFrame)
 	}
-	reason := refusals[binary.BigEndian.Uint16(b[4:])]
-	if reason == nil {
-		reason = ErrFrame
-	}
+	reason := cmp.Or(refusals[binary.BigEndian.Uint16(b[4:])], ErrFrame)
 	return hello{}, fmt.Errorf("refused: %s: %w", b[8:len(b)-4], reason)
 }
 
 func readHello(r io.Reader) (hello, error) {
-	head := make([]byte, headLen)
-	if _, err := io.ReadFull(r, head); err != nil {
+	head, err := readHead(r)
+	if err != nil {
 		return hello{}, err
 	}
 	return readHelloAfter(r, head)
@@ -187,23 +191,22 @@ func readHelloAfter(r io.Reader, head []byte) (hello, error) {
 		return hello{}, fmt.Errorf("the dialer uses TLS and the listener does not: %w", ErrProtocol)
 	}
 	if string(head[:4]) == keyMagic {
-		io.CopyN(io.Discard, r, int64(len(keyMagic)+nonceLen-headLen)) // drain: closing with unread data could discard the refusal
+		readMore(r, head, len(keyMagic)+nonceLen-headLen) // closing with unread data could discard the refusal
 		return hello{}, fmt.Errorf("the dialer has a cluster key and the listener has none; give all members the same cluster_key_file: %w", ErrClusterKey)
 	}
 	if string(head[:4]) != helloMagic {
 		return hello{}, fmt.Errorf("hello: first bytes %x: %w", head[:4], ErrFrame)
 	}
-	b := append(head, 0, 0)
-	if _, err := io.ReadFull(r, b[8:]); err != nil {
-		return hello{}, short(err)
+	b, err := readMore(r, head, helloFixed-headLen)
+	if err != nil {
+		return hello{}, err
 	}
 	n := int(binary.BigEndian.Uint16(b[8:]))
 	if n > maxHello-helloFixed {
 		return hello{}, fmt.Errorf("hello of %d bytes: %w", n, ErrFrame)
 	}
-	b = append(b, make([]byte, n)...)
-	if _, err := io.ReadFull(r, b[helloFixed:]); err != nil {
-		return hello{}, short(err)
+	if b, err = readMore(r, b, n); err != nil {
+		return hello{}, err
 	}
 	return parseHello(b)
 }

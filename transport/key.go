@@ -25,8 +25,8 @@ const (
 // prove runs the dialer's side of the cluster key exchange, which precedes the HELLO. First the
 // listener proves that it knows one of this member's keys, then this member proves that it knows
 // the same key. Without keys, prove does nothing.
-func (t *Transport) prove(conn net.Conn) error {
-	if len(t.cfg.ClusterKeys) == 0 {
+func prove(conn net.Conn, keys [][]byte) error {
+	if len(keys) == 0 {
 		return nil
 	}
 	mine := nonce()
@@ -35,8 +35,8 @@ func (t *Transport) prove(conn net.Conn) error {
 	if err != nil {
 		return errors.Join(err, lost)
 	}
-	i := slices.IndexFunc(t.cfg.ClusterKeys, func(k []byte) bool { return hmac.Equal(proof, proofOf(k, listenerProves, mine, theirs)) })
-	key := t.cfg.ClusterKeys[max(i, 0)]
+	i := slices.IndexFunc(keys, func(k []byte) bool { return hmac.Equal(proof, proofOf(k, listenerProves, mine, theirs)) })
+	key := keys[max(i, 0)]
 	// Send a proof even if there is no common key, so that the listener logs the mismatch too.
 	_, lost = conn.Write(proofOf(key, dialerProves, mine, theirs))
 	if i < 0 {
@@ -48,8 +48,8 @@ func (t *Transport) prove(conn net.Conn) error {
 // demandProof runs the listener's side of the cluster key exchange, which precedes the HELLO. It
 // returns an error unless the dialer proves that it knows one of this member's keys. Without keys,
 // demandProof does nothing.
-func (t *Transport) demandProof(conn net.Conn) error {
-	if len(t.cfg.ClusterKeys) == 0 {
+func demandProof(conn net.Conn, keys [][]byte) error {
+	if len(keys) == 0 {
 		return nil
 	}
 	theirs, err := readChallenge(conn)
@@ -57,14 +57,14 @@ func (t *Transport) demandProof(conn net.Conn) error {
 		return err
 	}
 	mine := nonce()
-	if _, err := conn.Write(append(challenge(mine), proofOf(t.cfg.ClusterKeys[0], listenerProves, theirs, mine)...)); err != nil {
+	if _, err := conn.Write(append(challenge(mine), proofOf(keys[0], listenerProves, theirs, mine)...)); err != nil {
 		return err
 	}
 	proof := make([]byte, proofLen)
 	if _, err := io.ReadFull(conn, proof); err != nil {
 		return err
 	}
-	if !slices.ContainsFunc(t.cfg.ClusterKeys, func(k []byte) bool { return hmac.Equal(proof, proofOf(k, dialerProves, theirs, mine)) }) {
+	if !slices.ContainsFunc(keys, func(k []byte) bool { return hmac.Equal(proof, proofOf(k, dialerProves, theirs, mine)) }) {
 		return errOtherKey
 	}
 	return nil
@@ -98,8 +98,8 @@ func proofOf(key []byte, role string, dialer, listener []byte) []byte {
 // consumes all of it and returns ErrClusterKey. Closing with unread data would reset the
 // connection, and the dialer might not receive the refusal.
 func readChallenge(r io.Reader) ([]byte, error) {
-	head := make([]byte, headLen)
-	if _, err := io.ReadFull(r, head); err != nil {
+	head, err := readHead(r)
+	if err != nil {
 		return nil, err
 	}
 	if string(head[:len(keyMagic)]) != keyMagic {
@@ -109,9 +109,9 @@ func readChallenge(r io.Reader) ([]byte, error) {
 		}
 		return nil, err
 	}
-	b := append(head, make([]byte, len(keyMagic)+nonceLen-headLen)...)
-	if _, err := io.ReadFull(r, b[headLen:]); err != nil {
-		return nil, short(err)
+	b, err := readMore(r, head, len(keyMagic)+nonceLen-headLen)
+	if err != nil {
+		return nil, err
 	}
 	return b[len(keyMagic):], nil
 }
@@ -120,20 +120,20 @@ func readChallenge(r io.Reader) ([]byte, error) {
 // not authenticated at that point, so any reason other than ErrClusterKey or ErrProtocol is not
 // trusted, and is reported as ErrClusterKey.
 func readProof(r io.Reader) (nonce, proof []byte, err error) {
-	head := make([]byte, headLen)
-	if _, err := io.ReadFull(r, head); err != nil {
+	head, err := readHead(r)
+	if err != nil {
 		return nil, nil, err
 	}
 	if !bytes.HasPrefix(head, []byte(keyMagic)) {
 		_, err := readAnswerAfter(r, head)
-		if err == nil || refusal(err) && !errors.Is(err, ErrProtocol) && !errors.Is(err, ErrClusterKey) {
+		if err == nil || isRefusal(err) && !errors.Is(err, ErrProtocol) && !errors.Is(err, ErrClusterKey) {
 			err = fmt.Errorf("the listener has not proved that it has the cluster key (%v): %w", err, ErrClusterKey)
 		}
 		return nil, nil, err
 	}
-	b := append(head, make([]byte, len(keyMagic)+nonceLen+proofLen-headLen)...)
-	if _, err := io.ReadFull(r, b[headLen:]); err != nil {
-		return nil, nil, short(err)
+	b, err := readMore(r, head, len(keyMagic)+nonceLen+proofLen-headLen)
+	if err != nil {
+		return nil, nil, err
 	}
 	b = b[len(keyMagic):]
 	return b[:nonceLen], b[nonceLen:], nil

@@ -70,7 +70,7 @@ func TestClusterKey(t *testing.T) {
 				for class := ClassRaft; class <= ClassHeartbeat; class++ {
 					_, raw, _, err := a.dial(ctx5(t), b.addr, class, "b")
 					if err == nil {
-						a.untrack(raw)
+						a.conns.remove(raw)
 					}
 					if c.ok != (err == nil) || err != nil && (!errors.Is(err, ErrClusterKey) || errors.Is(err, ErrUnreachable)) {
 						t.Errorf("%s: %v", class, err)

@@ -162,11 +162,11 @@ func TestMissed(t *testing.T) {
 	if missed() > 0 {
 		t.Error("a loss is reported on a connection that works")
 	}
-	b.Transport.mu.Lock()
-	for c := range b.conns {
+	b.conns.mu.Lock()
+	for c := range b.conns.all {
 		c.Close()
 	}
-	b.Transport.mu.Unlock()
+	b.conns.mu.Unlock()
 	eventually(t, "the end is reported", func() bool { return missed() > 0 })
 	ends := missed()
 	send()

@@ -34,10 +34,10 @@ type pipe struct {
 	wake         chan struct{}
 	over         chan struct{} // closed when the member has left: see RemovePeer
 
-	direct  func(data []byte) int // non-blocking write to the current connection (see directTo), or nil
-	lent    bool                  // a sender is writing in writeNow
-	awaited bool                  // the writer is waiting for that sender to finish
-	rest    []byte                // bytes that writeNow could not write
+	direct       func(data []byte) int // non-blocking write to the current connection (see directTo), or nil
+	senderWrites bool                  // a sender is writing in writeNow
+	awaited      bool                  // the writer is waiting for that sender to finish
+	rest         []byte                // bytes that writeNow could not write
 }
 
 // SendFunc queues a one-way frame for a member and returns immediately. After an error (ErrBusy,
@@ -64,13 +64,12 @@ func (t *Transport) pipe(to string, lane Lane) (*pipe, error) {
 	}
 	p := t.pipes[k]
 	if p == nil {
-		if _, ok := t.cfg.Resolve(to); !ok {
-			return nil, fmt.Errorf("member %q: %w", to, ErrUnknownMember)
+		if _, err := t.resolve(to); err != nil {
+			return nil, err
 		}
 		p = &pipe{t: t, key: k, wake: make(chan struct{}, 1), over: make(chan struct{})}
 		t.pipes[k] = p
-		t.wg.Add(1)
-		go p.run()
+		t.wg.Go(p.run)
 	}
 	return p, nil
 }
@@ -138,22 +137,22 @@ func (p *pipe) take(tick <-chan time.Time, dead <-chan struct{}) (data []byte, c
 		case <-tick:
 		case <-dead:
 		case <-p.over:
-			p.awake()
+			p.clearSleep()
 			return nil, true
 		case <-p.t.ctx.Done():
 			return nil, true
 		}
-		return nil, !p.awake()
+		return nil, !p.clearSleep()
 	}
 }
 
-// awake clears sleep when the writer has woken for a reason other than a signal on wake. If a
-// sender cleared sleep first, awake consumes that sender's signal, which may mean waiting for
+// clearSleep clears sleep when the writer has woken for a reason other than a signal on wake. If a
+// sender cleared sleep first, clearSleep consumes that sender's signal, which may mean waiting for
 // writeNow to finish. It returns false if the transport is closed first.
-func (p *pipe) awake() bool {
+func (p *pipe) clearSleep() bool {
 	p.mu.Lock()
 	pending := !p.sleep
-	p.awaited, p.sleep = p.lent, false
+	p.awaited, p.sleep = p.senderWrites, false
 	p.mu.Unlock()
 	if !pending {
 		return true
@@ -166,8 +165,8 @@ func (p *pipe) awake() bool {
 	}
 }
 
-// give returns a written buffer for reuse as the next queue.
-func (p *pipe) give(b []byte) {
+// recycle returns a written buffer for reuse as the next queue.
+func (p *pipe) recycle(b []byte) {
 	p.mu.Lock()
 	p.spare = b[:0]
 	p.mu.Unlock()
@@ -188,7 +187,6 @@ func (p *pipe) shrink() {
 }
 
 func (p *pipe) run() {
-	defer p.t.wg.Done()
 	fails := 0
 	for {
 		p.shrink()
@@ -199,9 +197,9 @@ func (p *pipe) run() {
 		conn, raw, addr, err := p.connectSoon()
 		if err == nil {
 			begin := time.Now()
-			err = p.pump(conn, raw, addr, data)
-			p.t.untrack(raw)
-			if errors.Is(err, errAged) {
+			err = p.writeLoop(conn, raw, addr, data)
+			p.t.conns.remove(raw)
+			if errors.Is(err, errRenewed) {
 				p.t.stats.renewed.Add(1)
 				fails = 0
 				continue
@@ -243,55 +241,55 @@ func (p *pipe) removed() bool {
 	}
 }
 
-// hears clears the backoff of all lanes to a member that has just been found reachable, because a
+// clearBackoff clears the backoff of all lanes to a member that has just been found reachable, because a
 // connection to or from it was opened. Otherwise replies to a member that has come back would be
 // refused until the backoff expires.
-func (t *Transport) hears(member string) {
-	for lane := range lanes {
-		t.mu.Lock()
-		p := t.pipes[pipeKey{member, lane}]
-		t.mu.Unlock()
-		if p != nil {
-			p.mu.Lock()
-			p.heard, p.backoffUntil, p.reason = time.Now(), time.Time{}, nil
-			p.mu.Unlock()
-		}
+func (t *Transport) clearBackoff(member string) {
+	for _, p := range t.pipesTo(member) {
+		p.mu.Lock()
+		p.heard, p.backoffUntil, p.reason = time.Now(), time.Time{}, nil
+		p.mu.Unlock()
 	}
 }
 
-// isBack reports whether hears was called for the member within the last dialSoon. If so, a failed
-// dial or a closed connection is attributed to the member's previous process. The caller holds mu.
-func (p *pipe) isBack() bool { return time.Since(p.heard) < dialSoon }
+// pipesTo returns the pipes to a member that exist.
+func (t *Transport) pipesTo(member string) (pipes []*pipe) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for lane := range lanes {
+		if p := t.pipes[pipeKey{member, lane}]; p != nil {
+			pipes = append(pipes, p)
+		}
+	}
+	return pipes
+}
 
-// connectSoon dials, and retries for about dialSoon so that frames sent while the member starts
+// isBack reports whether clearBackoff was called for the member within the last firstDialTimeout. If so, a failed
+// dial or a closed connection is attributed to the member's previous process. The caller holds mu.
+func (p *pipe) isBack() bool { return time.Since(p.heard) < firstDialTimeout }
+
+// connectSoon dials, and retries for about firstDialTimeout so that frames sent while the member starts
 // are not lost. It does not retry after a permanent error or if the pipe was already failing,
 // unless the member has just come back (see isBack).
 func (p *pipe) connectSoon() (conn, raw net.Conn, addr string, err error) {
-	begin, wait := time.Now(), dialFirst/4
+	begin, wait := time.Now(), minDialBackoff/4
 	for {
-		conn, raw, addr, err = p.connect()
+		if addr, err = p.t.resolve(p.key.member); err == nil {
+			conn, raw, _, err = p.t.dial(p.t.ctx, addr, p.key.lane.class(), p.key.member)
+		}
 		p.mu.Lock()
 		failedBefore := p.reason != nil // earlier attempts have failed too
 		back := p.isBack()
 		p.mu.Unlock()
-		if err == nil || p.t.ctx.Err() != nil || !back && (failedBefore || permanent(err) || time.Since(begin) > dialSoon) {
+		if err == nil || p.t.ctx.Err() != nil || !back && (failedBefore || isPermanent(err) || time.Since(begin) > firstDialTimeout) {
 			return conn, raw, addr, err
 		}
 		select {
 		case <-time.After(wait):
-			wait = min(2*wait, dialFirst*4)
+			wait = min(2*wait, minDialBackoff*4)
 		case <-p.t.ctx.Done():
 		}
 	}
-}
-
-func (p *pipe) connect() (conn, raw net.Conn, addr string, err error) {
-	addr, ok := p.t.cfg.Resolve(p.key.member)
-	if !ok {
-		return nil, nil, "", fmt.Errorf("member %q: %w", p.key.member, ErrUnknownMember)
-	}
-	conn, raw, _, err = p.t.dial(p.t.ctx, addr, p.key.lane.class(), p.key.member)
-	return conn, raw, addr, err
 }
 
 // Readdress closes the lane connections whose member has a new address according to
@@ -316,30 +314,30 @@ func (t *Transport) Readdress() {
 func (p *pipe) failed(err error, fails int) {
 	var wait time.Duration
 	if fails > 0 {
-		wait = min(dialFirst<<min(fails-1, 10), maxDialBackoff)
+		wait = min(minDialBackoff<<min(fails-1, 10), maxDialBackoff)
 	}
-	if permanent(err) {
-		wait = dialRefused
+	if isPermanent(err) {
+		wait = refusedBackoff
 	}
 	p.mu.Lock()
 	if !p.isBack() {
 		p.queue = p.queue[:0]
 		p.backoffUntil = time.Now().Add(wait/2 + rand.N(wait/2+1))
 		p.reason = fmt.Errorf("member %s, %s: %w", p.key.member, p.key.lane.class(), err)
-		if !errors.Is(err, ErrUnreachable) && !permanent(err) {
+		if !errors.Is(err, ErrUnreachable) && !isPermanent(err) {
 			p.reason = fmt.Errorf("member %s, %s: %w: %w", p.key.member, p.key.lane.class(), ErrUnreachable, err)
 		}
 	}
 	p.mu.Unlock()
-	p.t.stats.reconnect()
+	p.t.stats.reconnects.Add(1)
 	p.t.log.Debug("connection failed", "peer", p.key.member, "lane", p.key.lane.class().String(), "attempt", fails, "error", err)
 	if p.key.lane == Messages {
 		p.t.cfg.Handler.OnPeerDown(p.key.member)
 	}
 }
 
-// pump writes the queue to a connection until it fails.
-func (p *pipe) pump(conn, raw net.Conn, addr string, data []byte) error {
+// writeLoop writes the queue to a connection until it fails.
+func (p *pipe) writeLoop(conn, raw net.Conn, addr string, data []byte) error {
 	p.mu.Lock()
 	p.reason = nil
 	p.direct, p.addr, p.raw = directTo(conn), addr, raw
@@ -351,13 +349,11 @@ func (p *pipe) pump(conn, raw net.Conn, addr string, data []byte) error {
 	}
 	var lost error // set before dead is closed
 	dead := make(chan struct{})
-	p.t.wg.Add(1)
-	go func() {
-		defer p.t.wg.Done()
+	p.t.wg.Go(func() {
 		defer close(dead)
 		lost = readPongs(conn)
 		raw.Close()
-	}()
+	})
 	defer func() {
 		p.mu.Lock()
 		p.direct, p.rest, p.raw = nil, nil, nil
@@ -366,13 +362,13 @@ func (p *pipe) pump(conn, raw net.Conn, addr string, data []byte) error {
 		<-dead
 	}()
 	began := time.Now()
-	tick := time.NewTicker(p.t.pingTick())
+	tick := time.NewTicker(p.t.pingInterval())
 	defer tick.Stop()
 	for {
 		if err := writeAll(conn, data); err != nil {
 			return err
 		}
-		p.give(data)
+		p.recycle(data)
 		var closed bool
 		if data, closed = p.take(tick.C, dead); closed {
 			return ErrClosed
@@ -385,7 +381,7 @@ func (p *pipe) pump(conn, raw net.Conn, addr string, data []byte) error {
 		if data == nil {
 			p.shrink()
 			data = p.takeRest()
-			if p.t.aged(began) {
+			if p.t.isDueForRenewal(began) {
 				return finish(conn, data, dead)
 			}
 			data = appendFrame(data, frame{typ: ping})
@@ -393,11 +389,11 @@ func (p *pipe) pump(conn, raw net.Conn, addr string, data []byte) error {
 	}
 }
 
-// errAged means that a connection was closed gracefully for TLS renewal. No frames were lost.
-var errAged = errors.New("connection needs a new handshake")
+// errRenewed means that a connection was closed gracefully for TLS renewal. No frames were lost.
+var errRenewed = errors.New("connection needs a new handshake")
 
 // finish closes a TLS connection gracefully. It writes rest, closes the write side, and waits
-// until the peer has handled all frames and closed its side. It returns errAged on success.
+// until the peer has handled all frames and closed its side. It returns errRenewed on success.
 func finish(conn net.Conn, rest []byte, dead <-chan struct{}) error {
 	if err := writeAll(conn, rest); err != nil {
 		return err
@@ -407,7 +403,7 @@ func finish(conn net.Conn, rest []byte, dead <-chan struct{}) error {
 	}
 	select {
 	case <-dead:
-		return errAged
+		return errRenewed
 	case <-time.After(writeTimeout):
 		return fmt.Errorf("the other side does not finish: %w", ErrUnreachable)
 	}

@@ -1,14 +1,11 @@
 package transport
 
-import (
-	"errors"
-	"runtime/debug"
-)
+import "runtime/debug"
 
 // Lasting reports whether err is a connection failure that an operator must fix, such as a bad
 // certificate, a wrong cluster key or a connection limit.
 func Lasting(err error) bool {
-	return errors.Is(err, ErrCertificate) || errors.Is(err, ErrWrongMember) || errors.Is(err, ErrWrongCluster) || errors.Is(err, ErrProtocol) || errors.Is(err, ErrClusterKey) || errors.Is(err, ErrLimit)
+	return isAny(err, ErrCertificate, ErrWrongMember, ErrWrongCluster, ErrProtocol, ErrClusterKey, ErrLimit)
 }
 
 // logRefusal logs a failed handshake: as a warning if an operator must fix it, otherwise at debug
@@ -21,8 +18,8 @@ func (t *Transport) logRefusal(message, peer string, err error) {
 	t.log.Debug(message, "peer", peer, "error", err)
 }
 
-// panicked logs a panic with its stack. The connection or request that caused it has ended.
-func (t *Transport) panicked(message, peer string, value any) {
+// logPanic logs a panic with its stack. The connection or request that caused it has ended.
+func (t *Transport) logPanic(message, peer string, value any) {
 	t.log.Error(message, "peer", peer, "error", value, "stack", string(debug.Stack()))
 }
 

@@ -7,5 +7,5 @@ import "net"
 // directTo returns nil: on this platform, all writes go through the writer goroutine.
 func directTo(net.Conn) func(data []byte) int { return nil }
 
-// quick returns c unchanged: this platform has no fast path for sockets.
-func quick(c net.Conn, _ *wakeup) net.Conn { return c }
+// newSocket returns c unchanged: this platform has no fast path for sockets.
+func newSocket(c net.Conn, _ *wakeup) net.Conn { return c }

@@ -69,7 +69,7 @@ func TestSocketIsAConnection(t *testing.T) {
 		for _, state := range []int32{noTimer, wasRead} {
 			var tr wakeup
 			tr.state.Store(state)
-			if got := try(func(c net.Conn) net.Conn { return quick(c, &tr) }); got != want {
+			if got := try(func(c net.Conn) net.Conn { return newSocket(c, &tr) }); got != want {
 				t.Errorf("%s in state %d: %s, want %s", name, state, got, want)
 			}
 		}
@@ -82,11 +82,11 @@ func TestSocketMovesMuch(t *testing.T) {
 	rand.Read(sent)
 	go func() {
 		defer near.Close()
-		if n, err := quick(near, &wakeup{}).Write(sent); n != len(sent) || err != nil {
+		if n, err := newSocket(near, &wakeup{}).Write(sent); n != len(sent) || err != nil {
 			t.Errorf("%d of %d bytes were written: %v", n, len(sent), err)
 		}
 	}()
-	if got, err := io.ReadAll(quick(far, &wakeup{})); err != nil || !bytes.Equal(got, sent) {
+	if got, err := io.ReadAll(newSocket(far, &wakeup{})); err != nil || !bytes.Equal(got, sent) {
 		t.Errorf("%d bytes have arrived, and they are not the %d that were sent: %v", len(got), len(sent), err)
 	}
 }

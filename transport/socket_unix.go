@@ -50,8 +50,8 @@ func (x *transfer) end() {
 	x.mu.Unlock()
 }
 
-// quick wraps a TCP connection in a socket. It returns other connections unchanged.
-func quick(c net.Conn, t *wakeup) net.Conn {
+// newSocket wraps a TCP connection in a socket. It returns other connections unchanged.
+func newSocket(c net.Conn, t *wakeup) net.Conn {
 	tcp, ok := c.(*net.TCPConn)
 	if !ok {
 		return c

@@ -12,10 +12,12 @@ type LaneStats struct{ FramesIn, FramesOut, BytesIn, BytesOut uint64 }
 
 // Stats holds the counters of a Transport since it was created.
 type Stats struct {
-	Lanes      map[string]LaneStats
-	Refused    map[string]uint64 // refused handshakes, by reason
-	BadFrames  uint64            // connections closed because of an invalid frame
-	Busy       uint64            // requests refused because their connection had too many in progress
+	Lanes map[string]LaneStats
+	// Refused counts the inbound handshakes that failed, by the text of their error. The key "other"
+	// counts those without a specific reason, such as a peer that disconnects or sends nothing.
+	Refused    map[string]uint64
+	BadFrames  uint64 // connections closed because of an invalid frame
+	Busy       uint64 // requests refused because their connection had too many in progress
 	Reconnects uint64
 	Renewed    uint64 // TLS connections replaced because of their age; see Config.Renew
 	Open       int    // open connections
@@ -24,12 +26,13 @@ type Stats struct {
 type laneCounters struct{ framesIn, framesOut, bytesIn, bytesOut atomic.Uint64 }
 
 type counters struct {
-	lanes      [lanes]laneCounters
-	refused    [16]atomic.Uint64
-	bad        atomic.Uint64
-	busy       atomic.Uint64
-	reconnects atomic.Uint64
-	renewed    atomic.Uint64
+	lanes           [lanes]laneCounters
+	refused         [16]atomic.Uint64 // by codeOf
+	badCertificates atomic.Uint64
+	bad             atomic.Uint64
+	busy            atomic.Uint64
+	reconnects      atomic.Uint64
+	renewed         atomic.Uint64
 }
 
 func (c *counters) in(l Lane, n int) {
@@ -42,28 +45,36 @@ func (c *counters) out(l Lane, n int) {
 	c.lanes[l].bytesOut.Add(uint64(n + headerSize))
 }
 
-func (c *counters) refuse(err error) { c.refused[codeOf(err)].Add(1) }
-func (c *counters) reconnect()       { c.reconnects.Add(1) }
+// refuse counts an inbound connection that was refused, or whose handshake failed.
+func (c *counters) refuse(err error) {
+	if code := codeOf(err); code == 0 && errors.Is(err, ErrCertificate) {
+		c.badCertificates.Add(1)
+	} else {
+		c.refused[code].Add(1)
+	}
+}
 
 // lost counts a closed connection in BadFrames if err shows that an invalid frame ended it.
 func (c *counters) lost(err error) {
-	if err != nil && errors.Is(err, ErrFrame) && !errors.Is(err, io.EOF) && !errors.Is(err, net.ErrClosed) {
+	if errors.Is(err, ErrFrame) && !isAny(err, io.EOF, net.ErrClosed) {
 		c.bad.Add(1)
 	}
 }
 
 // Stats returns a snapshot of the counters.
 func (t *Transport) Stats() Stats {
-	s := Stats{Lanes: map[string]LaneStats{}, Refused: map[string]uint64{}, BadFrames: t.stats.bad.Load(), Busy: t.stats.busy.Load(), Reconnects: t.stats.reconnects.Load(), Renewed: t.stats.renewed.Load()}
+	s := Stats{Lanes: map[string]LaneStats{}, BadFrames: t.stats.bad.Load(), Busy: t.stats.busy.Load(),
+		Reconnects: t.stats.reconnects.Load(), Renewed: t.stats.renewed.Load()}
 	for l := Messages; l < lanes; l++ {
 		c := &t.stats.lanes[l]
 		s.Lanes[l.class().String()] = LaneStats{c.framesIn.Load(), c.framesOut.Load(), c.bytesIn.Load(), c.bytesOut.Load()}
 	}
+	s.Refused = map[string]uint64{"other": t.stats.refused[0].Load(), ErrCertificate.Error(): t.stats.badCertificates.Load()}
 	for code, err := range refusals {
 		s.Refused[err.Error()] = t.stats.refused[code].Load()
 	}
-	t.mu.Lock()
-	s.Open = len(t.conns)
-	t.mu.Unlock()
+	t.conns.mu.Lock()
+	s.Open = len(t.conns.all)
+	t.conns.mu.Unlock()
 	return s
 }

@@ -3,7 +3,6 @@ package transport
 import (
 	"context"
 	"net"
-	"sync"
 	"time"
 )
 
@@ -11,20 +10,14 @@ import (
 // the handshake. The Transport tracks them and closes them all when it closes, because
 // hashicorp/raft's own transport neither closes accepted connections nor waits for them.
 type StreamLayer struct {
-	t      *Transport
-	in     chan net.Conn
-	once   sync.Once
-	closed chan struct{}
-	init   sync.Once
+	t    *Transport
+	in   chan net.Conn
+	ctx  context.Context // ends when the layer or the Transport is closed
+	stop context.CancelFunc
 }
 
 // RaftLayer returns the Transport's only StreamLayer.
 func (t *Transport) RaftLayer() *StreamLayer { return t.raft }
-
-func (l *StreamLayer) done() chan struct{} {
-	l.init.Do(func() { l.closed = make(chan struct{}) })
-	return l.closed
-}
 
 // deliver passes an inbound connection to Accept, and reports whether Accept took it. It gives up
 // after helloTimeout, for example if Raft has not started yet.
@@ -32,8 +25,7 @@ func (l *StreamLayer) deliver(c net.Conn) bool {
 	select {
 	case l.in <- c:
 		return true
-	case <-l.done():
-	case <-l.t.ctx.Done():
+	case <-l.ctx.Done():
 	case <-time.After(helloTimeout): // the dialer may have given up
 	}
 	return false
@@ -44,8 +36,7 @@ func (l *StreamLayer) Accept() (net.Conn, error) {
 	select {
 	case c := <-l.in:
 		return c, nil
-	case <-l.done():
-	case <-l.t.ctx.Done():
+	case <-l.ctx.Done():
 	}
 	return nil, net.ErrClosed
 }
@@ -74,7 +65,7 @@ func (l *StreamLayer) dial(ctx context.Context, addr, member string) (*streamCon
 // Close makes Accept return net.ErrClosed. It leaves the connections open; Transport.Close closes
 // them.
 func (l *StreamLayer) Close() error {
-	l.once.Do(func() { close(l.done()) })
+	l.stop()
 	return nil
 }
 
@@ -106,7 +97,7 @@ func (c *streamConn) Close() error {
 	if c.late != nil {
 		c.late.Stop()
 	}
-	c.t.untrack(c.raw)
+	c.t.conns.remove(c.raw)
 	return nil
 }
 
@@ -131,7 +122,7 @@ func (c *renewedConn) Read(b []byte) (int, error) {
 }
 
 func (c *renewedConn) Write(b []byte) (int, error) {
-	if c.answered && c.t.aged(c.began) {
+	if c.answered && c.t.isDueForRenewal(c.began) {
 		if err := c.renew(); err != nil {
 			return 0, err
 		}
@@ -141,10 +132,7 @@ func (c *renewedConn) Write(b []byte) (int, error) {
 }
 
 func (c *renewedConn) renew() error {
-	ctx, done := c.t.ctx, func() {}
-	if !c.deadline.IsZero() {
-		ctx, done = context.WithDeadline(ctx, c.deadline)
-	}
+	ctx, done := withDeadline(c.t.ctx, c.deadline)
 	defer done()
 	next, err := c.t.raft.dial(ctx, c.addr, c.peer.Member)
 	if err != nil {

@@ -68,14 +68,14 @@ func (t *TLS) server(anyClient bool) *tls.Config {
 	}
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, ClientAuth: auth, ClientCAs: t.Roots(),
-		SessionTicketsDisabled: true, NextProtos: []string{alpn}, VerifyConnection: spoken,
+		SessionTicketsDisabled: true, NextProtos: []string{alpn}, VerifyConnection: checkALPN,
 		Certificates: []tls.Certificate{*t.Certificate()},
 	}
 }
 
-// spoken rejects a peer that did not negotiate this package's ALPN protocol. By itself, crypto/tls
+// checkALPN rejects a peer that did not negotiate this package's ALPN protocol. By itself, crypto/tls
 // accepts a peer that offers no protocol.
-func spoken(cs tls.ConnectionState) error {
+func checkALPN(cs tls.ConnectionState) error {
 	if cs.NegotiatedProtocol != alpn {
 		return fmt.Errorf("tls: protocol %q, not %q: %w", cs.NegotiatedProtocol, alpn, ErrProtocol)
 	}
@@ -91,7 +91,7 @@ func (t *TLS) client() *tls.Config {
 		// Members are identified by URI, not by host name, so VerifyConnection checks the chain.
 		InsecureSkipVerify: true,
 		VerifyConnection: func(cs tls.ConnectionState) error {
-			if err := spoken(cs); err != nil {
+			if err := checkALPN(cs); err != nil {
 				return err
 			}
 			if len(cs.PeerCertificates) == 0 {
@@ -107,8 +107,16 @@ func (t *TLS) client() *tls.Config {
 	}
 }
 
-// certificate wraps the error of a TLS connection in ErrCertificate, unless it is a network error.
-func certificate(err error) error {
+// peerCertificates returns the certificate chain of a connection's peer, or nil without TLS.
+func peerCertificates(conn net.Conn) []*x509.Certificate {
+	if tc, ok := conn.(*tls.Conn); ok {
+		return tc.ConnectionState().PeerCertificates
+	}
+	return nil
+}
+
+// certificateError wraps the error of a TLS connection in ErrCertificate, unless it is a network error.
+func certificateError(err error) error {
 	var op *net.OpError
 	var network net.Error
 	var plain tls.RecordHeaderError
@@ -118,10 +126,11 @@ func certificate(err error) error {
 		return fmt.Errorf("the dialer uses TLS and the listener does not: %w", ErrCertificate)
 	case errors.As(err, &op) && op.Op == "remote error":
 		return fmt.Errorf("%w by the other side: %w", ErrCertificate, err)
-	case errors.As(err, &invalid) && invalid.Reason == x509.Expired: // x509's text contains the current time, which would defeat log deduplication
+	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
+		// x509's text contains the current time, which would defeat log deduplication.
 		c := invalid.Cert
 		return fmt.Errorf("%w: it has expired or is not valid yet: it is valid from %s to %s", ErrCertificate, c.NotBefore.Format(time.RFC3339), c.NotAfter.Format(time.RFC3339))
-	case errors.As(err, &network), errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, io.ErrClosedPipe), errors.Is(err, context.Canceled):
+	case errors.As(err, &network), isAny(err, io.EOF, io.ErrUnexpectedEOF, io.ErrClosedPipe, context.Canceled):
 		return err
 	}
 	return fmt.Errorf("%w: %w", ErrCertificate, err)
@@ -136,7 +145,7 @@ func refuseTLS(c net.Conn, err error) error {
 		c.Write(appendRefused(nil, err))
 		return err
 	}
-	return certificate(err)
+	return certificateError(err)
 }
 
 // Check returns an error that matches ErrWrongMember unless c identifies the given member. A

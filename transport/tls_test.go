@@ -174,7 +174,7 @@ func TestTLSRefuses(t *testing.T) {
 				for _, d := range []struct{ from, to *member }{{odd, b}, {b, odd}} {
 					_, raw, _, err := d.from.dial(ctx5(t), d.to.addr, class, d.to.id)
 					if err == nil {
-						d.from.untrack(raw)
+						d.from.conns.remove(raw)
 					}
 					if !errors.Is(err, c.want) {
 						t.Errorf("%s dials %s, %s: %v", d.from.id, d.to.id, class, err)

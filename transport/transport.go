@@ -3,7 +3,6 @@ package transport
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -133,21 +132,21 @@ type Config struct {
 }
 
 const (
-	helloTimeout   = 5 * time.Second
-	pingEvery      = 15 * time.Second
-	deadAfter      = 45 * time.Second
-	writeTimeout   = 10 * time.Second
-	dialFirst      = 50 * time.Millisecond
-	maxDialBackoff = 2 * time.Second
-	dialSoon       = time.Second      // how long queued frames wait for the first connection
-	dialRefused    = 60 * time.Second // backoff after a refusal that is unlikely to change soon
-	queueBytes     = 8 << 20          // send queue limit per member and lane
-	keepBytes      = 1 << 20          // largest idle buffer that is kept after a ping
-	defaultBeat    = 200 * time.Millisecond
-	defaultRenew   = 24 * time.Hour
-	renewLate      = 5 * time.Minute // grace period after Config.Renew before the listener closes a connection
-	maxRequests    = 64              // concurrent requests per control connection; further callers wait
-	maxServed      = 4 * maxRequests // larger, because a cancelled request counts until its handler returns
+	helloTimeout     = 5 * time.Second
+	maxPingInterval  = 15 * time.Second
+	idleTimeout      = 45 * time.Second
+	writeTimeout     = 10 * time.Second
+	minDialBackoff   = 50 * time.Millisecond
+	maxDialBackoff   = 2 * time.Second
+	firstDialTimeout = time.Second      // how long queued frames wait for the first connection
+	refusedBackoff   = 60 * time.Second // backoff after a refusal that is unlikely to change soon
+	queueBytes       = 8 << 20          // send queue limit per member and lane
+	keepBytes        = 1 << 20          // largest idle buffer that is kept after a ping
+	defaultBeat      = 200 * time.Millisecond
+	defaultRenew     = 24 * time.Hour
+	renewGrace       = 5 * time.Minute // grace period after Config.Renew before the listener closes a connection
+	maxRequests      = 64              // concurrent requests per control connection; further callers wait
+	maxServed        = 4 * maxRequests // larger, because a cancelled request counts until its handler returns
 )
 
 // Transport owns all connections of one member, and these goroutines:
@@ -177,14 +176,11 @@ type Transport struct {
 	conflicts conflicts
 	refused   atomic.Pointer[error] // see Refused
 
+	conns     connTable
+	closeOnce sync.Once
+
 	mu       sync.Mutex
 	closed   bool
-	silent   bool // see Silence
-	conns    map[net.Conn]guest
-	arrived  uint64    // number of inbound connections so far
-	unknown  strangers // inbound connections that are still unidentified
-	limits   Limits
-	later    map[string]bool // members assumed to run a newer version; see maxSkipped
 	pipes    map[pipeKey]*pipe
 	controls map[string]*control
 	inbound  map[pipeKey]*inbound
@@ -227,72 +223,69 @@ func New(cfg Config) (*Transport, error) {
 			return (&net.Dialer{}).DialContext(ctx, "tcp", addr)
 		}
 	}
-	t := &Transport{cfg: cfg, log: cfg.Logger.Named("transport"), conns: map[net.Conn]guest{}, pipes: map[pipeKey]*pipe{}, controls: map[string]*control{}, inbound: map[pipeKey]*inbound{}, watchers: map[string]*watcher{}, broken: map[string]bool{}, later: map[string]bool{}}
-	t.limits, t.unknown = cfg.Limits.withDefaults(), strangers{from: map[netip.Prefix]int{}, silent: silentFor}
+	t := &Transport{cfg: cfg, log: cfg.Logger.Named("transport"),
+		pipes: map[pipeKey]*pipe{}, controls: map[string]*control{}, watchers: map[string]*watcher{},
+		inbound: map[pipeKey]*inbound{}, broken: map[string]bool{}}
+	t.conns = connTable{stats: &t.stats, all: map[net.Conn]*connInfo{}, newer: map[string]bool{},
+		pending: pendingConns{from: map[netip.Prefix]int{}, evictAfter: evictAfter}}
+	t.SetLimits(cfg.Limits)
 	t.ctx, t.stop = context.WithCancel(context.Background())
 	t.raft = &StreamLayer{t: t, in: make(chan net.Conn)}
+	t.raft.ctx, t.raft.stop = context.WithCancel(t.ctx)
 	if !client {
-		t.wg.Add(1)
-		go t.accept()
+		t.wg.Go(t.accept)
 	}
 	return t, nil
 }
 
 // Close closes the listener and every connection, including those of Raft, and waits for all
 // goroutines.
-func (t *Transport) Close() error {
-	t.mu.Lock()
-	if t.closed {
+func (t *Transport) Close() (err error) {
+	t.closeOnce.Do(func() {
+		t.mu.Lock()
+		t.closed = true
 		t.mu.Unlock()
-		t.wg.Wait()
-		return nil
-	}
-	t.closed = true
-	conns := t.conns
-	t.conns = map[net.Conn]guest{}
-	t.mu.Unlock()
-	t.stop()
-	var err error
-	if t.cfg.Listener != nil {
-		err = t.cfg.Listener.Close()
-	}
-	for c := range conns {
-		c.Close()
-	}
+		t.stop()
+		if t.cfg.Listener != nil {
+			err = t.cfg.Listener.Close()
+		}
+		t.conns.refuseAll(ErrClosed)
+	})
 	t.wg.Wait()
 	return err
 }
 
-// aged reports whether a TLS connection opened at began is due for renewal; see Config.Renew.
-func (t *Transport) aged(began time.Time) bool {
+var errSilent = fmt.Errorf("this member cannot serve and has closed its connections: %w", ErrUnreachable)
+
+// Silence(true) closes all connections, including those of Raft, and prevents new ones until
+// Silence(false) is called. To other members it looks as if this process had exited. Frames sent
+// meanwhile are delayed or lost, as in a network outage.
+func (t *Transport) Silence(on bool) {
+	if on {
+		t.conns.refuseAll(errSilent)
+	} else {
+		t.conns.refuseAll(nil)
+	}
+}
+
+// resolve returns the address of a member, or ErrUnknownMember.
+func (t *Transport) resolve(member string) (string, error) {
+	addr, ok := t.cfg.Resolve(member)
+	if !ok {
+		return "", fmt.Errorf("member %q: %w", member, ErrUnknownMember)
+	}
+	return addr, nil
+}
+
+// isDueForRenewal reports whether a TLS connection opened at began is due for renewal; see Config.Renew.
+func (t *Transport) isDueForRenewal(began time.Time) bool {
 	return t.cfg.TLS != nil && time.Since(began) >= t.cfg.Renew
 }
 
-// pingTick returns the interval at which a connection is checked for a due ping or renewal.
-func (t *Transport) pingTick() time.Duration { return min(pingEvery, t.cfg.Renew) }
-
-// track registers an outbound connection, so that Close closes it. If the Transport is closed or
-// silenced, track closes c and returns false.
-func (t *Transport) track(c net.Conn) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.closed || t.silent {
-		c.Close()
-		return false
-	}
-	t.conns[c] = guest{}
-	return true
-}
-
-func (t *Transport) untrack(c net.Conn) {
-	c.Close()
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	delete(t.conns, c)
-}
+// pingInterval returns the interval at which a connection is checked for a due ping or renewal.
+func (t *Transport) pingInterval() time.Duration { return min(maxPingInterval, t.cfg.Renew) }
 
 func (t *Transport) accept() {
-	defer t.wg.Done()
 	for {
 		c, err := t.cfg.Listener.Accept()
 		if err != nil {
@@ -303,55 +296,50 @@ func (t *Transport) accept() {
 			select {
 			case <-t.ctx.Done():
 				return
-			case <-time.After(dialFirst):
+			case <-time.After(minDialBackoff):
 			}
 			continue
 		}
-		c = quick(c, &t.wakeup)
-		if err := t.letIn(c); err != nil {
+		c = newSocket(c, &t.wakeup)
+		if err := t.conns.addInbound(c); err != nil {
 			t.stats.refuse(err)
 			t.log.Debug("connection refused", "peer", c.RemoteAddr().String(), "error", err)
 			c.Close()
 			continue
 		}
-		go t.serve(c)
+		t.wg.Go(func() { t.serve(c) })
 	}
 }
 
 // serve handles one accepted connection until it ends.
 func (t *Transport) serve(c net.Conn) {
-	defer t.wg.Done()
 	defer func() {
 		if p := recover(); p != nil {
-			t.panicked("panic in a connection", c.RemoteAddr().String(), p)
+			t.logPanic("panic in a connection", c.RemoteAddr().String(), p)
 		}
-	}()
-	defer func() {
-		t.mu.Lock()
-		t.unknown.leave(c)
-		t.mu.Unlock()
 	}()
 	keep := false
 	defer func() {
 		if !keep {
-			t.untrack(c)
+			t.conns.remove(c)
 		}
 	}()
-	conn, h, err := t.welcome(c)
-	if err != nil {
+	hs := &handshake{t: t, raw: c, conn: c}
+	if err := hs.accept(); err != nil {
 		t.stats.refuse(err)
 		t.logRefusal("connection refused", c.RemoteAddr().String(), err)
 		return
 	}
 	var late *time.Timer
 	if t.cfg.TLS != nil {
-		late = time.AfterFunc(t.cfg.Renew+renewLate, func() { c.Close() })
+		late = time.AfterFunc(t.cfg.Renew+renewGrace, func() { c.Close() })
 		defer func() {
 			if !keep {
 				late.Stop()
 			}
 		}()
 	}
+	conn, h := hs.conn, hs.peer
 	peer := h.id.peer(c.RemoteAddr().String())
 	switch h.class {
 	case ClassRaft:
@@ -366,29 +354,31 @@ func (t *Transport) serve(c net.Conn) {
 		lane := Lane(h.class - ClassMessages)
 		done := t.takeOver(c, pipeKey{peer.Member, lane})
 		defer done()
-		t.hears(peer.Member)
+		t.clearBackoff(peer.Member)
 		if lane == Messages {
-			t.unbroken(peer.Member)
+			t.noteReconnected(peer.Member)
 		}
-		renewed := t.serveFrames(conn, peer, lane) == io.EOF && t.cfg.TLS != nil
+		fr := newFrameReader(conn, maxFrame)
+		err := t.untilReturn(peer, func() error { return t.readFrames(fr, conn, peer, lane) })
+		renewed := err == io.EOF && t.cfg.TLS != nil
 		if lane == Messages && !renewed {
-			t.broke(peer.Member)
+			t.noteBroken(peer.Member)
 		}
 	}
 }
 
-// broke records that the inbound Messages connection from member has broken, and calls
+// noteBroken records that the inbound Messages connection from member has broken, and calls
 // Handler.OnMissed.
-func (t *Transport) broke(member string) {
+func (t *Transport) noteBroken(member string) {
 	t.mu.Lock()
 	t.broken[member] = true
 	t.mu.Unlock()
 	t.cfg.Handler.OnMissed(member)
 }
 
-// unbroken records that member has opened a new Messages connection. If the previous one had
+// noteReconnected records that member has opened a new Messages connection. If the previous one had
 // broken, it calls Handler.OnMissed again.
-func (t *Transport) unbroken(member string) {
+func (t *Transport) noteReconnected(member string) {
 	t.mu.Lock()
 	was := t.broken[member]
 	delete(t.broken, member)
@@ -421,103 +411,6 @@ func (t *Transport) takeOver(c net.Conn, k pipeKey) (done func()) {
 	}
 }
 
-// welcome performs the listener's side of the handshake.
-func (t *Transport) welcome(c net.Conn) (net.Conn, hello, error) {
-	c.SetDeadline(time.Now().Add(helloTimeout))
-	conn := c
-	if t.cfg.TLS != nil {
-		tc := tls.Server(c, t.cfg.TLS.server(t.cfg.AnyClient != nil))
-		if err := tc.HandshakeContext(t.ctx); err != nil {
-			return nil, hello{}, refuseTLS(c, err)
-		}
-		conn = tc
-	}
-	var h hello
-	err := t.demandProof(conn)
-	if err == nil {
-		h, err = readHello(conn)
-	}
-	if err != nil && !refusal(err) {
-		return nil, h, err
-	}
-	self := t.cfg.Identity()
-	if err == nil {
-		err = h.meets(self)
-	}
-	if err == nil {
-		err = t.checkCertificate(conn, h)
-	}
-	if err == nil {
-		if err := t.checkCluster(c, "", h); err != nil {
-			conn.Write(hello{protocol, protocol, h.class, t.cfg.Identity()}.append(nil)) // lets the dialer detect the conflict too
-			return nil, h, err
-		}
-		err = t.validatePeer(conn, self, h)
-	}
-	if err == nil && (h.class != ClassClient || t.cfg.AnyClient == nil) { // with AnyClient, a client gets its slot only after it has authenticated
-		err = t.seat(c)
-	}
-	if err != nil {
-		conn.Write(appendRefused(nil, err))
-		return nil, h, err
-	}
-	_, err = conn.Write(hello{protocol, protocol, h.class, self}.append(nil))
-	c.SetDeadline(time.Time{})
-	return conn, h, err
-}
-
-// checkCertificate checks that the peer's certificate has the name in its HELLO, if TLS is used.
-func (t *Transport) checkCertificate(conn net.Conn, h hello) error {
-	tc, ok := conn.(*tls.Conn)
-	if !ok {
-		return nil
-	}
-	role := RoleMember
-	if h.class == ClassClient && t.cfg.Listener != nil {
-		role = RoleClient
-	}
-	if shown := tc.ConnectionState().PeerCertificates; len(shown) > 0 {
-		return t.cfg.TLS.check(shown[0], role, h.id.Member)
-	}
-	if role != RoleClient {
-		return fmt.Errorf("%s has no certificate, and a %s needs one: %w", h.id.Member, role, ErrWrongMember)
-	}
-	return nil
-}
-
-// validatePeer checks whether a peer of this member's cluster may open or accept a connection.
-func (t *Transport) validatePeer(conn net.Conn, self Identity, h hello) error {
-	peer, class := h.id, h.class
-	if err := t.know(conn, class, peer.Member); err != nil {
-		return err
-	}
-	early := class == ClassRaft || class == ClassControl
-	switch {
-	case class == ClassClient: // a client has no ring and is not in the placement
-		if t.cfg.Listener != nil && t.cfg.Clients == nil {
-			return fmt.Errorf("member %s serves no clients here: %w", self.Member, ErrUnlisted)
-		}
-		return nil
-	case !early && (self.ClusterID == "" || peer.ClusterID == ""):
-		return fmt.Errorf("peer %s, member %s: %w", peer.Member, self.Member, ErrNoCluster)
-	case self.Version == peer.Version && self.Version != 0 && self.RingDigest != peer.RingDigest &&
-		t.cfg.Handler.Admit(peer, ClassMessages) == nil: // ignore the rings of a process that is not admitted
-		err := fmt.Errorf("peer %s has ring %x at placement version %d, member %s has %x: %w", peer.Member, peer.RingDigest, peer.Version, self.Member, self.RingDigest, ErrRingDiverged)
-		t.diverged(peer.Member, err)
-		if !early {
-			return err
-		}
-	}
-	return t.cfg.Handler.Admit(peer, class)
-}
-
-func (t *Transport) diverged(peer string, err error) {
-	t.log.Error("peer has a different ring", "peer", peer, "error", err)
-	if t.cfg.Diverged != nil {
-		t.cfg.Diverged()
-	}
-}
-
 // dial opens a connection and performs the handshake. member is the expected peer, or "" for any.
 // It returns the connection to use and the raw one beneath TLS. The handshake needs only a
 // deadline and no cancellation, because Close closes every tracked connection.
@@ -528,88 +421,24 @@ func (t *Transport) dial(ctx context.Context, addr string, class Class, member s
 	if err != nil {
 		return nil, nil, hello{}, fmt.Errorf("%w: %w", ErrUnreachable, err)
 	}
-	if raw = quick(raw, &t.wakeup); !t.track(raw) {
-		return nil, nil, hello{}, t.notTracked()
+	raw = newSocket(raw, &t.wakeup)
+	if err := t.conns.addOutbound(raw); err != nil {
+		return nil, nil, hello{}, err
 	}
-	conn, h, err := t.greet(ctx, raw, addr, class, member)
-	if err != nil {
-		t.untrack(raw)
+	hs := &handshake{t: t, raw: raw, conn: raw, addr: addr}
+	if err := hs.open(ctx, class, member); err != nil {
+		t.conns.remove(raw)
 		if Lasting(err) {
 			t.refused.Store(&err)
 		}
 		t.logRefusal("connection to a member failed", addr, err)
-		if !refusal(err) {
+		if !isRefusal(err) {
 			err = fmt.Errorf("%w: %w", ErrUnreachable, err)
 		}
-		return nil, nil, h, fmt.Errorf("%s at %s: %w", class, addr, err)
+		return nil, nil, hs.peer, fmt.Errorf("%s at %s: %w", class, addr, err)
 	}
 	t.refused.Store(nil)
-	return conn, raw, h, nil
-}
-
-func (t *Transport) greet(ctx context.Context, raw net.Conn, addr string, class Class, member string) (net.Conn, hello, error) {
-	end, _ := ctx.Deadline()
-	raw.SetDeadline(end)
-	conn := raw
-	if t.cfg.TLS != nil {
-		tc := tls.Client(raw, t.cfg.TLS.client())
-		if err := tc.HandshakeContext(ctx); err != nil {
-			return nil, hello{}, certificate(err)
-		}
-		conn = tc
-	}
-	self := t.cfg.Identity()
-	h, err := t.introduce(conn, class, self)
-	if err != nil && t.cfg.TLS != nil && !refusal(err) {
-		err = certificate(err)
-	}
-	if errors.Is(err, ErrRingDiverged) {
-		t.diverged(member, err)
-	}
-	if err != nil {
-		return nil, h, err
-	}
-	if h.class != class {
-		return nil, h, fmt.Errorf("asked for %s, the answer is %s: %w", class, h.class, ErrFrame)
-	}
-	if err := h.meets(self); err != nil {
-		return nil, h, err
-	}
-	if err := t.checkCertificate(conn, h); err != nil {
-		return nil, h, err
-	}
-	if err := t.checkCluster(raw, addr, h); err != nil {
-		return nil, h, err
-	}
-	if member != "" && h.id.Member != member {
-		return nil, h, fmt.Errorf("wanted member %s, %s answered: %w", member, h.id.Member, ErrWrongMember)
-	}
-	if err := t.validatePeer(conn, self, h); err != nil {
-		return nil, h, err
-	}
-	raw.SetDeadline(time.Time{})
-	return conn, h, nil
-}
-
-// introduce runs the cluster key exchange, sends the HELLO and reads the listener's answer.
-func (t *Transport) introduce(conn net.Conn, class Class, self Identity) (hello, error) {
-	if err := t.prove(conn); err != nil {
-		return hello{}, err
-	}
-	_, lost := conn.Write(hello{protocol, protocol, class, self}.append(nil))
-	// Read even after a failed write: a listener that rejects the certificate sends the reason
-	// before it closes the connection.
-	h, err := readAnswer(conn)
-	if err == nil {
-		err = lost
-	}
-	return h, err
-}
-
-// serveFrames handles the frames of a lane's connection, and returns the error that ended it.
-func (t *Transport) serveFrames(conn net.Conn, peer Peer, lane Lane) error {
-	fr := newFrameReader(conn, limit(lane.class()))
-	return t.untilReturn(peer, func() error { return t.readFrames(fr, conn, peer, lane) })
+	return hs.conn, raw, hs.peer, nil
 }
 
 // untilReturn runs read in a new goroutine and returns its result. If the goroutine exits before
@@ -622,7 +451,7 @@ func (t *Transport) untilReturn(peer Peer, read func() error) (err error) {
 			defer close(ended)
 			defer func() {
 				if p := recover(); p != nil {
-					t.panicked("panic in a connection", peer.Addr, p)
+					t.logPanic("panic in a connection", peer.Addr, p)
 					err, returned = fmt.Errorf("panic: %v", p), true
 				}
 			}()
@@ -633,6 +462,7 @@ func (t *Transport) untilReturn(peer Peer, read func() error) (err error) {
 	return err
 }
 
+// readFrames handles the frames of a lane's connection, and returns the error that ended it.
 func (t *Transport) readFrames(fr *frameReader, conn net.Conn, peer Peer, lane Lane) error {
 	for t.ctx.Err() == nil { // without this check, buffered frames could delay Close for long
 		f, err := fr.next()

@@ -1,0 +1,238 @@
+package transport
+
+import (
+	"cmp"
+	"crypto/x509"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+)
+
+// connTable tracks all open connections of a Transport, and enforces the Limits on inbound ones.
+type connTable struct {
+	limits atomic.Pointer[Limits]
+	stats  *counters
+
+	mu      sync.Mutex
+	refusal error // why new connections are refused: ErrClosed, errSilent, or nil
+	all     map[net.Conn]*connInfo
+	pending pendingConns
+	arrived uint64          // number of inbound connections so far
+	newer   map[string]bool // members assumed to run a newer version; see maxSkipped
+}
+
+// connInfo describes a connection, inbound or outbound, and its peer.
+type connInfo struct {
+	inbound  bool   // the peer opened the connection
+	admitted bool   // counts against the member or client limit; see admit
+	number   uint64 // arrival order of an inbound connection
+	skipped  int    // number of frames for which Skipped was called
+
+	// The remaining fields are set once the peer's HELLO has arrived.
+	class     Class
+	member    string // or the name of a client
+	clusterID string
+	chain     []*x509.Certificate // nil without TLS
+}
+
+// isClient reports whether a client opened the connection.
+func (i connInfo) isClient() bool { return i.inbound && i.class == ClassClient }
+
+// isFrom reports whether c, which i describes, is the inbound connection of p.
+func (i connInfo) isFrom(c net.Conn, p Peer) bool {
+	return i.inbound && i.member == p.Member && c.RemoteAddr().String() == p.Addr
+}
+
+// addOutbound tracks a connection that was dialed. If the Transport is closed or silenced,
+// addOutbound closes c and returns an error.
+func (t *connTable) addOutbound(c net.Conn) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.refusal != nil {
+		c.Close()
+		return t.refusal
+	}
+	t.all[c] = &connInfo{}
+	return nil
+}
+
+// addInbound tracks an accepted connection as unidentified. It returns an error if a limit is
+// reached, or if the Transport is closed or silenced.
+func (t *connTable) addInbound(c net.Conn) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.refusal != nil {
+		return t.refusal
+	}
+	if err := t.pending.add(c, Origin(c.RemoteAddr()), *t.limits.Load()); err != nil {
+		return err
+	}
+	t.arrived++
+	t.all[c] = &connInfo{inbound: true, number: t.arrived}
+	return nil
+}
+
+// remove closes c and stops tracking it.
+func (t *connTable) remove(c net.Conn) {
+	c.Close()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delete(t.all, c)
+	t.pending.remove(c)
+}
+
+// identify records the HELLO and the certificate chain of c's peer, and returns all that is known
+// about c.
+func (t *connTable) identify(c net.Conn, h hello, chain []*x509.Certificate) connInfo {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	info := cmp.Or(t.all[c], &connInfo{})
+	info.class, info.member, info.clusterID, info.chain = h.class, h.id.Member, h.id.ClusterID, chain
+	return *info
+}
+
+// admit marks c as identified, and counts it against the limit for members or for clients. It
+// returns ErrLimit if that limit is reached.
+//
+// If c's member is at Limits.OneMember, admit instead evicts that member's oldest connection in the
+// class in which it has the most. A member that lost power leaves many dead connections behind,
+// and should not have to wait until they time out.
+func (t *connTable) admit(c net.Conn) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	me, limits := t.all[c], t.limits.Load()
+	if me == nil {
+		return ErrClosed
+	}
+	total, mine, byClass := 0, 0, map[Class][]net.Conn{}
+	for x, info := range t.all {
+		if !info.admitted || info.isClient() != me.isClient() {
+			continue
+		}
+		total++
+		if info.member == me.member {
+			mine++
+			byClass[info.class] = append(byClass[info.class], x)
+		}
+	}
+	switch {
+	case me.isClient() && total >= limits.Clients:
+		return fmt.Errorf("clients have %d connections here, and at most %d are allowed; raise limits.client_connections: %w",
+			total, limits.Clients, ErrLimit)
+	case me.isClient():
+	case mine >= limits.OneMember:
+		conns := slices.MaxFunc(slices.Collect(maps.Values(byClass)), func(a, b []net.Conn) int { return len(a) - len(b) })
+		oldest := slices.MinFunc(conns, func(a, b net.Conn) int { return cmp.Compare(t.all[a].number, t.all[b].number) })
+		t.all[oldest].admitted = false
+		t.stats.refuse(ErrLimit)
+		oldest.Close()
+	case total >= limits.Members:
+		return fmt.Errorf("members have %d connections here, and at most %d are allowed; raise limits.connections: %w",
+			total, limits.Members, ErrLimit)
+	}
+	me.admitted = true
+	t.pending.remove(c)
+	return nil
+}
+
+// refuseAll closes all connections, and refuses new ones with the given reason. A nil reason closes
+// nothing, and accepts connections again. ErrClosed is final.
+func (t *connTable) refuseAll(reason error) {
+	t.mu.Lock()
+	var conns []net.Conn
+	if reason != nil {
+		conns = slices.Collect(maps.Keys(t.all))
+	}
+	if reason == ErrClosed {
+		clear(t.all)
+	}
+	if t.refusal != ErrClosed {
+		t.refusal = reason
+	}
+	t.mu.Unlock()
+	for _, c := range conns {
+		c.Close()
+	}
+}
+
+// drop closes every connection whose peer has sent a HELLO and that matches the predicate which.
+// The predicate runs with mu held, so it must not call the Transport.
+func (t *connTable) drop(which func(net.Conn, connInfo) bool) {
+	t.mu.Lock()
+	var drop []net.Conn
+	for c, info := range t.all {
+		if info.member != "" && which(c, *info) {
+			drop = append(drop, c)
+		}
+	}
+	t.mu.Unlock()
+	for _, c := range drop {
+		c.Close()
+	}
+}
+
+// maxSkipped is the number of frames of unknown kinds at which a connection is closed. A newer
+// version may send a few such frames during an upgrade. If a member keeps sending them after it
+// has reconnected, it is assumed to run a newer version, and its connections stay open.
+const maxSkipped = 3
+
+// countSkipped counts a frame of an unknown kind on the inbound connection of from. It reports
+// whether the connection has reached maxSkipped, but does so only once per member.
+func (t *connTable) countSkipped(from Peer) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for c, info := range t.all {
+		if !info.isFrom(c, from) {
+			continue
+		}
+		if info.skipped++; info.skipped >= maxSkipped && !t.newer[from.Member] {
+			t.newer[from.Member] = true
+			return true
+		}
+	}
+	return false
+}
+
+// checkRevoked returns an error if the peer of a connection is revoked. For a client it checks only
+// the certificates, because a client's name is not a member id.
+func (t *Transport) checkRevoked(info connInfo) error {
+	switch {
+	case t.cfg.Revoked == nil:
+		return nil
+	case info.isClient():
+		return t.cfg.Revoked("", info.chain)
+	}
+	return t.cfg.Revoked(info.member, info.chain)
+}
+
+// DropRevoked closes the connections to all members that Config.Revoked now refuses.
+func (t *Transport) DropRevoked() {
+	t.conns.drop(func(_ net.Conn, info connInfo) bool { return t.checkRevoked(info) != nil })
+}
+
+// DropUnlisted closes the connections of members for which unlisted returns true. It keeps raft
+// and control connections, which a member needs to join, and connections from clients.
+func (t *Transport) DropUnlisted(unlisted func(member string) bool) {
+	t.conns.drop(func(_ net.Conn, info connInfo) bool {
+		return info.class != ClassRaft && info.class != ClassControl && !info.isClient() && unlisted(info.member)
+	})
+}
+
+// Reject closes the inbound connection of from, and counts it in Stats.BadFrames. The handler
+// calls it when it has received an invalid frame.
+func (t *Transport) Reject(from Peer) {
+	t.stats.bad.Add(1)
+	t.conns.drop(func(c net.Conn, info connInfo) bool { return info.isFrom(c, from) })
+}
+
+// Skipped records that the handler has ignored a frame of an unknown kind. The third such frame on
+// a connection closes it, as Reject does, but only once per member.
+func (t *Transport) Skipped(from Peer) {
+	if t.conns.countSkipped(from) {
+		t.log.Warn("a member sends messages that this version does not know: upgrade this one, too", "peer", from.Member)
+		t.Reject(from)
+	}
+}

@@ -1,0 +1,201 @@
+package transport
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"time"
+)
+
+// handshake is one side of the handshake on a new connection; see the package comment.
+type handshake struct {
+	t    *Transport
+	raw  net.Conn
+	conn net.Conn // raw, or the TLS connection above it
+	addr string   // the address that was dialed; "" on the listener's side
+	peer hello    // set once the peer's HELLO has arrived
+	info connInfo // set by checkCluster
+}
+
+// accept performs the listener's side of the handshake.
+func (h *handshake) accept() error {
+	cfg := &h.t.cfg
+	h.raw.SetDeadline(time.Now().Add(helloTimeout))
+	if cfg.TLS != nil {
+		tc := tls.Server(h.raw, cfg.TLS.server(cfg.AnyClient != nil))
+		if err := tc.HandshakeContext(h.t.ctx); err != nil {
+			return refuseTLS(h.raw, err)
+		}
+		h.conn = tc
+	}
+	err := demandProof(h.conn, cfg.ClusterKeys)
+	if err == nil {
+		h.peer, err = readHello(h.conn)
+	}
+	if err != nil && !isRefusal(err) {
+		return err
+	}
+	self := cfg.Identity()
+	if err == nil {
+		err = h.checkProtocolAndCertificate(self)
+	}
+	if err == nil {
+		if err := h.checkCluster(); err != nil {
+			h.sendHello(h.peer.class, cfg.Identity()) // lets the dialer detect the conflict too
+			return err
+		}
+		err = h.authorize(self)
+	}
+	// With AnyClient, a client gets its slot only after it has authenticated.
+	if err == nil && (h.peer.class != ClassClient || cfg.AnyClient == nil) {
+		err = h.t.conns.admit(h.raw)
+	}
+	if err != nil {
+		h.conn.Write(appendRefused(nil, err))
+		return err
+	}
+	err = h.sendHello(h.peer.class, self)
+	h.raw.SetDeadline(time.Time{})
+	return err
+}
+
+// open performs the dialer's side of the handshake. member is the expected peer, or "" for any.
+func (h *handshake) open(ctx context.Context, class Class, member string) error {
+	cfg := &h.t.cfg
+	end, _ := ctx.Deadline()
+	h.raw.SetDeadline(end)
+	if cfg.TLS != nil {
+		tc := tls.Client(h.raw, cfg.TLS.client())
+		if err := tc.HandshakeContext(ctx); err != nil {
+			return certificateError(err)
+		}
+		h.conn = tc
+	}
+	self := cfg.Identity()
+	err := h.exchangeHellos(class, self)
+	if err != nil && cfg.TLS != nil && !isRefusal(err) {
+		err = certificateError(err)
+	}
+	if errors.Is(err, ErrRingDiverged) {
+		h.reportDiverged(member, err)
+	}
+	if err != nil {
+		return err
+	}
+	if h.peer.class != class {
+		return fmt.Errorf("asked for %s, the answer is %s: %w", class, h.peer.class, ErrFrame)
+	}
+	if err := h.checkProtocolAndCertificate(self); err != nil {
+		return err
+	}
+	if err := h.checkCluster(); err != nil {
+		return err
+	}
+	if member != "" && h.peer.id.Member != member {
+		return fmt.Errorf("wanted member %s, %s answered: %w", member, h.peer.id.Member, ErrWrongMember)
+	}
+	if err := h.authorize(self); err != nil {
+		return err
+	}
+	h.raw.SetDeadline(time.Time{})
+	return nil
+}
+
+// exchangeHellos runs the cluster key exchange, sends the HELLO and reads the listener's answer.
+func (h *handshake) exchangeHellos(class Class, self Identity) (err error) {
+	if err := prove(h.conn, h.t.cfg.ClusterKeys); err != nil {
+		return err
+	}
+	lost := h.sendHello(class, self)
+	// Read even after a failed write: a listener that rejects the certificate sends the reason
+	// before it closes the connection.
+	h.peer, err = readAnswer(h.conn)
+	return cmp.Or(err, lost)
+}
+
+func (h *handshake) sendHello(class Class, self Identity) error {
+	_, err := h.conn.Write(hello{protocol, protocol, class, self}.append(nil))
+	return err
+}
+
+// checkProtocolAndCertificate checks that the peer supports the protocol of this member and, if
+// TLS is used, that its certificate has the name in its HELLO.
+func (h *handshake) checkProtocolAndCertificate(self Identity) error {
+	name := h.peer.id.Member
+	if h.peer.lowest > protocol || h.peer.highest < protocol {
+		return fmt.Errorf("peer %s supports protocols %d to %d, but member %s only %d: %w",
+			name, h.peer.lowest, h.peer.highest, self.Member, protocol, ErrProtocol)
+	}
+	if h.t.cfg.TLS == nil {
+		return nil
+	}
+	role := RoleMember
+	if h.peer.class == ClassClient && h.t.cfg.Listener != nil {
+		role = RoleClient
+	}
+	if chain := peerCertificates(h.conn); len(chain) > 0 {
+		return h.t.cfg.TLS.check(chain[0], role, name)
+	}
+	if role != RoleClient {
+		return fmt.Errorf("%s has no certificate, and a %s needs one: %w", name, role, ErrWrongMember)
+	}
+	return nil
+}
+
+// checkCluster records who the peer is, and returns a Conflict if it belongs to another cluster.
+func (h *handshake) checkCluster() error {
+	// Record the peer's cluster ID before reading our own. If ours is set concurrently, then
+	// either the check below sees it, or DropOtherClusters sees this connection. The same holds
+	// for authorize and DropRevoked.
+	h.info = h.t.conns.identify(h.raw, h.peer, peerCertificates(h.conn))
+	self, peer := h.t.cfg.Identity(), h.peer.id
+	if !self.conflictsWith(peer) {
+		h.t.conflicts.resolve(h.addr)
+		return nil
+	}
+	c := Conflict{Member: peer.Member, Address: h.addr, ClusterID: peer.ClusterID, Own: self.ClusterID}
+	if h.addr == "" {
+		c.Address = hostOf(h.raw.RemoteAddr().String())
+	}
+	if h.addr != "" || h.peer.class != ClassClient {
+		h.t.conflicts.add(c)
+	}
+	return c
+}
+
+// authorize checks whether a peer of this member's cluster may open or accept a connection.
+func (h *handshake) authorize(self Identity) error {
+	cfg, peer, class := &h.t.cfg, h.peer.id, h.peer.class
+	if err := h.t.checkRevoked(h.info); err != nil {
+		return err
+	}
+	forJoining := class == ClassRaft || class == ClassControl
+	switch {
+	case class == ClassClient: // a client has no ring and is not in the placement
+		if cfg.Listener != nil && cfg.Clients == nil {
+			return fmt.Errorf("member %s serves no clients here: %w", self.Member, ErrUnlisted)
+		}
+		return nil
+	case !forJoining && (self.ClusterID == "" || peer.ClusterID == ""):
+		return fmt.Errorf("peer %s, member %s: %w", peer.Member, self.Member, ErrNoCluster)
+	case self.Version == peer.Version && self.Version != 0 && self.RingDigest != peer.RingDigest &&
+		cfg.Handler.Admit(peer, ClassMessages) == nil: // ignore the rings of a process that is not admitted
+		err := fmt.Errorf("peer %s has ring %x at placement version %d, member %s has %x: %w",
+			peer.Member, peer.RingDigest, peer.Version, self.Member, self.RingDigest, ErrRingDiverged)
+		h.reportDiverged(peer.Member, err)
+		if !forJoining {
+			return err
+		}
+	}
+	return cfg.Handler.Admit(peer, class)
+}
+
+func (h *handshake) reportDiverged(peer string, err error) {
+	h.t.log.Error("peer has a different ring", "peer", peer, "error", err)
+	if h.t.cfg.Diverged != nil {
+		h.t.cfg.Diverged()
+	}
+}

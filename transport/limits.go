@@ -1,0 +1,133 @@
+package transport
+
+import (
+	"cmp"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"time"
+)
+
+// Limits bounds inbound connections and their requests. Zero fields take the values of
+// DefaultLimits.
+type Limits struct {
+	Members   int // connections from all members together
+	OneMember int // connections from a single member
+	// Silent limits unidentified connections: those that have not sent their HELLO yet, and those
+	// of clients that have not authenticated yet.
+	Silent     int
+	SilentFrom int // unidentified connections per remote address; the local host is exempt
+
+	Clients     int // connections from all clients together
+	ClientCalls int // concurrent requests per client connection
+	ClientBytes int // total size of those requests, in bytes
+}
+
+// DefaultLimits holds the defaults for Limits. A member opens up to seven connections to each
+// peer: two for Raft, one for control, one for each lane and one for heartbeats. So the Members
+// limit is enough for several hundred members. It must not be tight: if heartbeat connections were
+// refused, healthy members would be considered unreachable. ClientBytes fits several messages of
+// the maximum size.
+var DefaultLimits = Limits{Members: 4096, OneMember: 16, Silent: 64, SilentFrom: 8, Clients: 1024, ClientCalls: 1024, ClientBytes: 64 << 20}
+
+func (l Limits) withDefaults() Limits {
+	d := DefaultLimits
+	return Limits{
+		cmp.Or(l.Members, d.Members), cmp.Or(l.OneMember, d.OneMember),
+		cmp.Or(l.Silent, d.Silent), cmp.Or(l.SilentFrom, d.SilentFrom),
+		cmp.Or(l.Clients, d.Clients), cmp.Or(l.ClientCalls, d.ClientCalls), cmp.Or(l.ClientBytes, d.ClientBytes),
+	}
+}
+
+// SetLimits replaces the limits. It does not close existing connections.
+func (t *Transport) SetLimits(l Limits) { t.conns.limits.Store(new(l.withDefaults())) }
+
+// evictAfter is how long a connection may stay unidentified before a new one from the same address
+// can evict it. Members send their HELLO much sooner.
+const evictAfter = time.Second
+
+// Origin returns the prefix that identifies a remote host for per-host limits: its IPv4 address,
+// or its IPv6 /64 network, because a host can choose any address in that network. If a is not a
+// TCP address, Origin returns an invalid prefix, and only the total limit applies to the
+// connection.
+func Origin(a net.Addr) netip.Prefix {
+	t, ok := a.(*net.TCPAddr)
+	if !ok {
+		return netip.Prefix{}
+	}
+	ip := t.AddrPort().Addr().Unmap().WithZone("")
+	bits := 64
+	if ip.Is4() {
+		bits = 32
+	}
+	p, _ := ip.Prefix(bits) // the invalid prefix after an error
+	return p
+}
+
+// isLocalHost reports whether the other end of a connection is on this machine. Connections to any
+// address of 127.0.0.0/8 come from 127.0.0.1.
+func isLocalHost(c net.Conn) bool {
+	from, ok := c.RemoteAddr().(*net.TCPAddr)
+	to, _ := c.LocalAddr().(*net.TCPAddr)
+	return ok && (from.IP.Equal(to.IP) || from.IP.Equal(net.IPv4(127, 0, 0, 1)))
+}
+
+// pendingConns tracks the unidentified inbound connections (see Limits.Silent), oldest first. It is
+// guarded by connTable.mu.
+type pendingConns struct {
+	conns      []pendingConn
+	from       map[netip.Prefix]int // number of connections by origin
+	evictAfter time.Duration        // tests replace the default
+}
+
+type pendingConn struct {
+	c     net.Conn
+	from  netip.Prefix
+	since time.Time
+}
+
+// add adds c. If the total limit or the limit of c's origin is reached, add evicts the oldest
+// connection that meets one of these conditions, or returns ErrLimit if there is none:
+//   - It has the same origin as c and has been unidentified for evictAfter.
+//   - Its origin has the most connections, and c's origin has fewer and is below its limit.
+//
+// Without eviction, an attacker could lock out members by holding idle connections. Members send
+// their HELLO immediately, so they are rarely evicted.
+func (s *pendingConns) add(c net.Conn, from netip.Prefix, l Limits) error {
+	mine, maximum := s.from[from], l.SilentFrom
+	if !from.IsValid() || isLocalHost(c) {
+		maximum = l.Silent
+	}
+	if mine >= maximum || len(s.conns) >= l.Silent {
+		top := 0
+		for _, n := range s.from {
+			top = max(top, n)
+		}
+		i := slices.IndexFunc(s.conns, func(x pendingConn) bool {
+			return x.from == from && time.Since(x.since) >= s.evictAfter || mine < maximum && mine < top && s.from[x.from] == top
+		})
+		if i < 0 {
+			return fmt.Errorf("%d connections have not said who they are, %d of them from %s; at most %d and %d are allowed: %w", len(s.conns), mine, from, l.Silent, maximum, ErrLimit)
+		}
+		out := s.conns[i].c
+		s.remove(out)
+		out.Close()
+	}
+	s.conns = append(s.conns, pendingConn{c, from, time.Now()})
+	s.from[from]++
+	return nil
+}
+
+// remove removes c if it is present.
+func (s *pendingConns) remove(c net.Conn) {
+	i := slices.IndexFunc(s.conns, func(x pendingConn) bool { return x.c == c })
+	if i < 0 {
+		return
+	}
+	from := s.conns[i].from
+	if s.from[from]--; s.from[from] == 0 {
+		delete(s.from, from)
+	}
+	s.conns = slices.Delete(s.conns, i, i+1)
+}
