@@ -20,38 +20,38 @@ import (
 // An address that somebody reports is only a hint. It is used only after a connection to it has
 // authenticated the expected member ID. Raft's connections check the ID again; see layer.Dial.
 
-// places overrides the addresses in Raft's configuration for servers that have moved.
-type places struct {
+// addressBook overrides the addresses in Raft's configuration for servers that have moved.
+type addressBook struct {
 	self  membership.Member
 	mu    sync.Mutex
-	found map[string]place  // verified addresses, by member ID
-	told  map[string]string // unverified addresses that servers have reported; search tries them
+	found map[string]addressOverride // verified addresses, by member ID
+	told  map[string]string          // unverified addresses that servers have reported; search tries them
 }
 
-// place is an address override. addr is where the server was found, and listed is the address that
-// Raft's configuration had at that time. The override is dropped when the configured address
-// changes.
-type place struct{ addr, listed string }
+// addressOverride is the new address of a server. addr is where the server was found, and listed is
+// the address that Raft's configuration had at that time. The override is dropped when the
+// configured address changes.
+type addressOverride struct{ addr, listed string }
 
-func (p *places) set(s raft.Server, addr string) {
+func (p *addressBook) set(s raft.Server, addr string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.found == nil {
-		p.found = map[string]place{}
+		p.found = map[string]addressOverride{}
 	}
-	p.found[string(s.ID)] = place{addr, string(s.Address)}
+	p.found[string(s.ID)] = addressOverride{addr, string(s.Address)}
 }
 
 // remove drops the override for a server, so that its address in Raft's configuration applies
 // again.
-func (p *places) remove(id string) {
+func (p *addressBook) remove(id string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.found, id)
 }
 
-// hear records the address that a server reports for itself.
-func (p *places) hear(id, addr string) {
+// addHint records the address that a server reports for itself.
+func (p *addressBook) addHint(id, addr string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.told == nil {
@@ -60,33 +60,34 @@ func (p *places) hear(id, addr string) {
 	p.told[id] = addr
 }
 
-// heard returns the addresses that servers have reported for themselves.
-func (p *places) heard() []string {
+// hints returns the addresses that servers have reported for themselves.
+func (p *addressBook) hints() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Collect(maps.Values(p.told))
 }
 
 // apply replaces the addresses in servers with their overrides, in place, and returns servers.
-func (p *places) apply(servers []raft.Server) []raft.Server {
+func (p *addressBook) apply(servers []raft.Server) []raft.Server {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for i, s := range servers {
-		if string(s.ID) == p.self.ID {
+		id, listed := string(s.ID), string(s.Address)
+		if id == p.self.ID {
 			servers[i].Address = raft.ServerAddress(p.self.Address)
-		} else if at, ok := p.found[string(s.ID)]; ok && (at.listed == string(s.Address) || nowhere(string(s.ID)) == string(s.Address)) {
+		} else if at, ok := p.found[id]; ok && (at.listed == listed || placeholderAddress(id) == listed) {
 			servers[i].Address = raft.ServerAddress(at.addr)
 		} else { // drop a stale override, or it would apply again if the old address returns
-			delete(p.found, string(s.ID))
+			delete(p.found, id)
 		}
 	}
 	return servers
 }
 
-// nowhere returns an unresolvable placeholder address for a member whose address another member
+// placeholderAddress returns an unresolvable address for a member whose address another member
 // has taken over. It is needed because addresses must be unique, both in the placement and in
 // Raft's configuration.
-func nowhere(id string) string { return id + ".invalid:1" }
+func placeholderAddress(id string) string { return id + ".invalid:1" }
 
 // releaseAddress frees the address of the registering member m if the placement lists it for
 // another member, but m answers there now. The other member gets a placeholder address. Without
@@ -97,11 +98,12 @@ func (c *proposer) releaseAddress(ctx context.Context, m membership.Member) erro
 		if o.Address != m.Address || o.ID == m.ID || !c.answersAt(m.ID, m.Address) {
 			continue
 		}
-		o.Address = nowhere(o.ID)
+		o.Address = placeholderAddress(o.ID)
 		types, _ := p.TypesOf(o)
-		b, err := membership.Encode(membership.Command{At: time.Now().UnixMilli(), Register: &membership.Register{Member: o, Seen: o.Incarnation, Starts: []uint64{o.Start}, Types: types}})
+		r := membership.Register{Member: o, Seen: o.Incarnation, Starts: []uint64{o.Start}, Types: types}
+		b, err := membership.Encode(membership.Command{At: time.Now().UnixMilli(), Register: &r})
 		if err == nil {
-			_, err = c.enterLog(ctx, b)
+			_, err = c.appendToLog(ctx, b)
 		}
 		return err
 	}
@@ -121,25 +123,17 @@ func (c byID) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 
 // answersAt reports whether the member with the given ID answers at an address. The connection
 // authenticates the ID.
-func (c *local) answersAt(id, addr string) bool {
+func (c *discovery) answersAt(id, addr string) bool {
 	if id == c.cfg.Self.ID {
 		return addr == c.cfg.Self.Address
 	}
-	_, err := c.statusOfMember(id, addr)
+	_, err := c.statusOfServer(c.ctx, raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(addr)})
 	return err == nil
 }
 
-// statusOfMember requests the status of the given member at an address. It times out after half a
-// heartbeat timeout.
-func (c *local) statusOfMember(id, addr string) (Status, error) {
-	ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat/2)
-	defer done()
-	return readStatus(c.cfg.Requests.RequestAt(ctx, addr, id, KindStatus, nil))
-}
-
-// meet records a new address for a server of the Raft group, if the server answers there and no
-// longer answers at its old address.
-func (c *local) meet(id, addr string) {
+// recordNewAddress records a new address for a server of the Raft group, if the server answers
+// there and no longer answers at its old address.
+func (c *discovery) recordNewAddress(id, addr string) {
 	s, ok := c.server(id)
 	if !ok || id == c.cfg.Self.ID || string(s.Address) == addr || c.answersAt(id, string(s.Address)) || !c.answersAt(id, addr) {
 		return
@@ -147,14 +141,14 @@ func (c *local) meet(id, addr string) {
 	c.log.Info("found a member at another address", "member", id, "address", addr, "before", string(s.Address))
 	for _, s := range c.configured() {
 		if string(s.ID) == id {
-			c.places.set(s, addr)
+			c.addresses.set(s, addr)
 		}
 	}
 }
 
 // search requests the status at all known addresses and, recursively, at the addresses in the
 // responses. It records servers that have moved, and returns the addresses that responded.
-func (c *local) search(ctx context.Context) (answer []string) {
+func (c *discovery) search(ctx context.Context) (answer []string) {
 	ctx, done := context.WithTimeout(ctx, c.cfg.Heartbeat)
 	defer done()
 	var mu sync.Mutex
@@ -182,11 +176,11 @@ func (c *local) search(ctx context.Context) (answer []string) {
 					others = append(others, x.Address)
 				}
 				ask(others)
-				c.meet(s.Member, addr)
+				c.recordNewAddress(s.Member, addr)
 			})
 		}
 	}
-	ask(c.known())
+	ask(c.knownAddresses())
 	wg.Wait()
 	slices.Sort(answer)
 	return answer

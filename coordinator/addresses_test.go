@@ -49,7 +49,9 @@ func (c *cluster) atHome(ids ...string) {
 		lists := configurations(c.t, l)
 		return !slices.ContainsFunc(ids, func(id string) bool {
 			m, _ := l.Placement().Member(id)
-			return m.Address != c.moved[id] || !slices.ContainsFunc(lists[len(lists)-1].Servers, func(s raft.Server) bool { return string(s.ID) == id && string(s.Address) == c.moved[id] })
+			return m.Address != c.moved[id] || !slices.ContainsFunc(lists[len(lists)-1].Servers, func(s raft.Server) bool {
+				return string(s.ID) == id && string(s.Address) == c.moved[id]
+			})
 		})
 	})
 }
@@ -79,9 +81,11 @@ func TestOneVoteInATerm(t *testing.T) {
 		voter, term := c.members["a"], c.leader().raft.CurrentTerm()+10
 		for i, id := range []string{"b", "c"} {
 			h := c.hostile(id)
-			q := &raft.RequestVoteRequest{RPCHeader: h.header(), Term: term, LastLogIndex: 1 << 20, LastLogTerm: term - 1, LeadershipTransfer: true}
+			q := &raft.RequestVoteRequest{RPCHeader: h.header(), Term: term,
+				LastLogIndex: 1 << 20, LastLogTerm: term - 1, LeadershipTransfer: true}
 			var resp raft.RequestVoteResponse
-			if err := h.RequestVote(raft.ServerID(voter.id), raft.ServerAddress(addrOf(voter.id)), q, &resp); err != nil || resp.Granted != (i == 0) {
+			if err := h.RequestVote(raft.ServerID(voter.id), raft.ServerAddress(addrOf(voter.id)), q, &resp); err != nil ||
+				resp.Granted != (i == 0) {
 				t.Errorf("the vote for %s in term %d: %+v, %v", id, term, resp, err)
 			}
 		}
@@ -90,7 +94,7 @@ func TestOneVoteInATerm(t *testing.T) {
 
 // A server is found at another address, the configuration follows, and then the server returns.
 func TestServerReturnsToItsAddress(t *testing.T) {
-	var p places
+	var p addressBook
 	p.set(raft.Server{ID: "b", Address: "first:1"}, "second:1")
 	for _, x := range []struct{ configured, want raft.ServerAddress }{
 		{"first:1", "second:1"},

@@ -32,14 +32,14 @@ var errNoVote = errors.New("it has no vote, as far as this member and those that
 	"name members that run now in retry_join and start this one again")
 
 // authorize reports whether the peer of a connection may send Raft RPCs.
-func (c *rpcFilter) authorize(from *caller) bool {
+func (c *rpcFilter) authorize(from *inboundConn) bool {
 	if from.Member() == "" {
 		return false
 	}
 	if hasVote(c.servers(), from.Member()) || !from.heard.IsZero() && time.Since(from.heard) < authorizationTTL {
 		return true
 	}
-	if !c.vouched(from.Member()) {
+	if !c.isConfirmedVoter(from.Member()) {
 		if c.ctx.Err() == nil {
 			c.logRefusal(from.Member(), errNoVote)
 		}
@@ -53,61 +53,42 @@ func hasVote(servers []raft.Server, id string) bool {
 	return slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == id && s.Suffrage == raft.Voter })
 }
 
-// vouched asks other members whether the member id is a voter, and reports whether to accept its
-// RPCs under the rules at the top of this file.
-func (c *rpcFilter) vouched(id string) bool {
+// isConfirmedVoter asks other members whether the member id is a voter, and reports whether to
+// accept its RPCs under the rules at the top of this file.
+func (c *rpcFilter) isConfirmedVoter(id string) bool {
 	ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat/2)
 	defer done()
 	var (
-		wg     sync.WaitGroup
-		mu     sync.Mutex
 		yes    bool // a server in Raft's configuration confirms that id is a voter
 		led    bool // a server in Raft's configuration knows a leader
 		named  bool // a member in RetryJoin confirms that id is a voter
 		formed bool // a member in RetryJoin is part of a cluster
 		silent bool // a member in RetryJoin does not respond, so it might be part of a cluster
 	)
-	ask := func(request func() ([]byte, error), note func(s Status, votes bool)) {
-		wg.Go(func() {
-			s, err := readStatus(request())
-			if err != nil || s.ClusterName != c.cfg.ClusterName || s.Recovered.Began() < c.Placement().Recovered.Began() {
-				return
+	counts := func(s Status, err error) bool {
+		return err == nil && s.ClusterName == c.cfg.ClusterName && s.Recovered.Began() >= c.Placement().Recovered.Began()
+	}
+	servers := slices.DeleteFunc(c.servers(), func(s raft.Server) bool { return string(s.ID) == id || string(s.ID) == c.cfg.Self.ID })
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		fanOut(ctx, servers, c.statusOfServer, func(_ raft.Server, s Status, err error) {
+			if counts(s, err) {
+				yes, led = yes || s.hasVoter(id), led || s.LeaderAddr != ""
 			}
-			mu.Lock()
-			defer mu.Unlock()
-			note(s, slices.ContainsFunc(s.Servers, func(v Server) bool { return v.ID == id && v.Voter }))
+			if yes {
+				done()
+			}
 		})
-	}
-	for _, s := range c.servers() {
-		if member := string(s.ID); member != id && member != c.cfg.Self.ID {
-			ask(func() ([]byte, error) {
-				return c.cfg.Requests.RequestAt(ctx, string(s.Address), member, KindStatus, nil)
-			}, func(s Status, votes bool) {
-				yes, led = yes || votes, led || s.LeaderAddr != ""
-				if yes {
-					done()
-				}
-			})
-		}
-	}
-	s, err := c.seeds(ctx)
+	})
+	seeds, err := c.seeds(ctx)
 	// DNS may not list all expected members yet.
-	silent = err != nil || len(s.names) > 0 && len(s.addrs) < c.cfg.BootstrapExpect
-	for _, addr := range s.addrs {
-		if addr != c.cfg.Self.Address {
-			ask(func() ([]byte, error) {
-				b, err := c.cfg.Requests.Request(ctx, addr, KindStatus, nil)
-				if err != nil && !nobodyListens(err) {
-					mu.Lock()
-					defer mu.Unlock()
-					silent = true
-				}
-				return b, err
-			}, func(s Status, votes bool) {
-				named, formed = named || votes, formed || s.HasState
-			})
+	silent = err != nil || len(seeds.names) > 0 && len(seeds.addrs) < c.cfg.BootstrapExpect
+	fanOut(ctx, c.otherAddresses(seeds.addrs), c.statusAt, func(_ string, s Status, err error) {
+		silent = silent || err != nil && !nobodyListens(err)
+		if counts(s, err) {
+			named, formed = named || s.hasVoter(id), formed || s.HasState
 		}
-	}
+	})
 	wg.Wait()
 	return yes || !led && named || c.raft.LastIndex() == 0 && !formed && !silent
 }

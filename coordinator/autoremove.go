@@ -1,7 +1,6 @@
 package coordinator
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -24,9 +23,10 @@ func (c *leader) gone(m membership.Member, joins bool) bool {
 	}
 	p := c.Placement()
 	pinned := slices.ContainsFunc(p.Pins, func(x membership.Pin) bool { return x.Member == m.ID })
-	if pinned && c.spared[m.ID] != p.Revision {
-		c.spared[m.ID] = p.Revision
-		c.log.Warn("a member that is down is not removed, because it holds pinned keys: start it, or remove it with --drop-pinned", "member", m.ID)
+	if pinned && c.warnedPinned[m.ID] != p.Revision {
+		c.warnedPinned[m.ID] = p.Revision
+		c.log.Warn("a member that is down is not removed, because it holds pinned keys: "+
+			"start it, or remove it with --drop-pinned", "member", m.ID)
 	}
 	return !pinned
 }
@@ -42,8 +42,8 @@ func (c *leader) downForLong(m membership.Member, joins bool) bool {
 	return c.cfg.RemoveDownAfter > 0 && down(m.ID, c.cfg.RemoveDownAfter)
 }
 
-// removeDeadMembers automatically removes members that are gone. Each call does at most one thing: it retargets
-// the running change, removes a member from the ring, or unregisters a standby.
+// removeDeadMembers automatically removes members that are gone. Each call does at most one thing:
+// it retargets the running change, removes a member from the ring, or unregisters a standby.
 func (c *leader) removeDeadMembers(p *membership.Placement) {
 	q, ok := membership.WithoutGone(p, c.gone)
 	for _, m := range p.Members {
@@ -57,36 +57,30 @@ func (c *leader) removeDeadMembers(p *membership.Placement) {
 			return
 		}
 		if ok = len(p.Base) > 1; ok {
-			q = membership.ChangeCommand{Remove: []string{m.ID}, ExpectVersion: p.Version, Why: fmt.Sprintf("%s was down for more than %s", m.ID, c.cfg.RemoveDownAfter)}
+			q = membership.ChangeCommand{Remove: []string{m.ID}, ExpectVersion: p.Version}
+			q.Why = fmt.Sprintf("%s was down for more than %s", m.ID, c.cfg.RemoveDownAfter)
 		}
 	}
 	if !ok || p.Revision == c.refusedAt {
 		return
 	}
-	ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat)
-	defer done()
-	id, err := c.submit(ctx, ChangeRequest{Add: q.Add, Remove: q.Remove, ExpectVersion: q.ExpectVersion, Retarget: q.Retarget, AllowMissingTypes: q.AllowMissingTypes, By: c.cfg.Self.ID, Why: q.Why})
-	var r *Refusal
-	if errors.As(err, &r) {
+	q.Key, q.By = randomID(), c.cfg.Self.ID
+	r, err := c.tryPropose(fmt.Sprintf("go on without %v", q.Remove), membership.Command{Change: &q})
+	if errors.Is(err, ErrRefused) {
 		c.refusedAt = p.Revision // do not retry until the placement has changed
 	}
-	c.warn(fmt.Sprintf("go on without %v", q.Remove), err)
 	if err == nil {
-		c.log.Warn("the cluster goes on without members that are down", "member", q.Remove, "change", id, "reason", q.Why)
+		c.log.Warn("the cluster goes on without members that are down", "member", q.Remove, "change", r.ID, "reason", q.Why)
 	}
 }
 
 // unregisterStandby removes a member that is not on the ring from Raft and from the list of members.
 func (c *leader) unregisterStandby(m membership.Member) {
-	if time.Since(c.forgot) < votesEvery {
+	if time.Since(c.lastUnregister) < votersInterval {
 		return
 	}
-	c.forgot = time.Now()
-	ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat)
-	defer done()
-	err := c.letGo(ctx, m.ID, m.Incarnation)
-	c.warn("forget standby "+m.ID, err)
-	if err == nil {
+	c.lastUnregister = time.Now()
+	if c.tryRemove("forget standby "+m.ID, m) {
 		c.log.Warn("a standby that was down for long is forgotten", "member", m.ID, "elapsed", c.cfg.RemoveDownAfter)
 	}
 }

@@ -39,10 +39,11 @@ func TestVirtualJoinerDies(t *testing.T) {
 		if p := c.leaderPlacement(); p.Stage == membership.StageSwitch && p.Running.ID == ch.ID {
 			c.t.Errorf("the step stays in switch without d: %s", p)
 		}
-		c.within(joinTimeoutFactor*defaultDownAfter-2*defaultHeartbeat, joinTimeoutFactor*defaultDownAfter+3*defaultHeartbeat, "the change goes on without d", func() bool {
-			h, _ := findChange(c.leaderPlacement(), ch.ID)
-			return h.Outcome == membership.Retargeted && strings.Contains(h.Because, "d died while joining")
-		})
+		c.within(joinTimeoutFactor*defaultDownAfter-2*defaultHeartbeat, joinTimeoutFactor*defaultDownAfter+3*defaultHeartbeat,
+			"the change goes on without d", func() bool {
+				h, _ := findChange(c.leaderPlacement(), ch.ID)
+				return h.Outcome == membership.Retargeted && strings.Contains(h.Because, "d died while joining")
+			})
 		c.placed("a", "b", "c", "e")
 		c.within(0, after+time.Minute, "d is forgotten", func() bool {
 			_, listed := c.leaderPlacement().Member("d")
@@ -57,7 +58,8 @@ func TestStandbyRemoved(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		c := founded(t, "a", "b", "c")
 		c.join("d")
-		if _, err := c.leader().Submit(c.ctx, ChangeRequest{Remove: []string{"d"}}); err == nil || !strings.Contains(err.Error(), "cluster leave") {
+		if _, err := c.leader().Submit(c.ctx, ChangeRequest{Remove: []string{"d"}}); err == nil ||
+			!strings.Contains(err.Error(), "cluster leave") {
 			t.Errorf("a standby that is up is removed: %v", err)
 		}
 		c.members["d"].kill()

@@ -92,7 +92,7 @@ func TestVirtualDepartAtLeaderThatIsBehind(t *testing.T) {
 		c.submit(l, ChangeRequest{Add: []string{m.id}})
 		c.placed(names(3)...)
 		var err error
-		l.behind(old, func() { err = l.letGo(c.ctx, m.id, 1) })
+		l.behind(old, func() { err = l.removeMember(c.ctx, m.id, 1) })
 		if !errors.Is(err, ErrRemoved) || !hasVote(l.servers(), m.id) {
 			c.t.Errorf("the old incarnation departs: %v; servers %v", err, l.servers())
 		}
@@ -106,10 +106,10 @@ func TestVirtualListingAtLeaderThatIsBehind(t *testing.T) {
 		c.grown(names(3)...)
 		l, q := c.leader(), claimRequest{ID: c.follower().id}
 		var got Listed
-		if l.behind(l.Placement(), func() { got = l.listing(q) }); got.Leads {
+		if l.behind(l.Placement(), func() { got = l.listedIncarnation(q) }); got.Leads {
 			c.t.Errorf("before the log is applied: %+v", got)
 		}
-		if got = l.listing(q); !got.Leads {
+		if got = l.listedIncarnation(q); !got.Leads {
 			c.t.Errorf("after the log is applied: %+v", got)
 		}
 	})

@@ -9,7 +9,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -38,7 +37,8 @@ func (c *local) sleep(ctx context.Context, d time.Duration) error {
 // existing cluster locally, at the voters' addresses, and at those in Config.RetryJoin.
 func (c *Coordinator) Bootstrap(voters map[string]string, ifNeeded bool) error {
 	if addr := c.formedAt(voters); addr != "" && !ifNeeded {
-		return fmt.Errorf("bootstrap on member %s: %w: the member at %s belongs to it. Join it there. For another cluster, name other voters, and take the address out of retry_join", c.cfg.Self.ID, ErrFormed, addr)
+		return fmt.Errorf("bootstrap on member %s: %w: the member at %s belongs to it. Join it there. "+
+			"For another cluster, name other voters, and take the address out of retry_join", c.cfg.Self.ID, ErrFormed, addr)
 	} else if addr != "" {
 		return nil
 	}
@@ -51,28 +51,15 @@ func (c *Coordinator) Bootstrap(voters map[string]string, ifNeeded bool) error {
 // A cluster with exactly these voters does not count while it is still bootstrapping. It does
 // count once it has a ring, because this member must then have been part of it and lost its Raft
 // log. Such a member must not vote until the leader has readmitted it.
-func (c *local) formedAt(voters map[string]string) string {
-	addrs := map[string]bool{}
-	s, _ := c.seeds(c.ctx) // ignore lookup errors: the voters are asked in any case
-	for _, addr := range slices.AppendSeq(slices.Clone(s.addrs), maps.Values(voters)) {
-		addrs[addr] = addr != c.cfg.Self.Address
-	}
-	formed := make(chan string, len(addrs))
-	var wg sync.WaitGroup
-	for addr, other := range addrs {
-		if !other {
-			continue
+func (c *discovery) formedAt(voters map[string]string) (formed string) {
+	seeds, _ := c.seeds(c.ctx) // ignore lookup errors: the voters are asked in any case
+	addrs := slices.AppendSeq(slices.Clone(seeds.addrs), maps.Values(voters))
+	fanOut(c.ctx, c.otherAddresses(addrs), c.statusWithTimeout, func(addr string, s Status, err error) {
+		if err == nil && s.HasState && s.ClusterName == c.cfg.ClusterName && (s.HasRing || !maps.Equal(s.voters(), voters)) {
+			formed = cmp.Or(formed, addr)
 		}
-		wg.Go(func() {
-			s, err := c.statusSoon(c.ctx, addr)
-			if err == nil && s.HasState && s.ClusterName == c.cfg.ClusterName && (s.HasRing || !maps.Equal(s.voters(), voters)) {
-				formed <- addr
-			}
-		})
-	}
-	wg.Wait()
-	close(formed)
-	return <-formed
+	})
+	return formed
 }
 
 func (c *Coordinator) bootstrap(voters map[string]string, ifNeeded bool) error {
@@ -92,10 +79,10 @@ func (c *Coordinator) bootstrap(voters map[string]string, ifNeeded bool) error {
 		return fmt.Errorf("bootstrap on member %s: %w; use join to add members to it", c.cfg.Self.ID, ErrFormed)
 	}
 	var cfg raft.Configuration
-	for _, id := range sorted(voters) {
+	for _, id := range sortedKeys(voters) {
 		cfg.Servers = append(cfg.Servers, raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(voters[id]), Suffrage: raft.Voter})
 	}
-	err := c.ask(c.ctx, func() error { return c.raft.BootstrapCluster(cfg).Error() })
+	err := c.callRaft(c.ctx, func() error { return c.raft.BootstrapCluster(cfg).Error() })
 	if errors.Is(err, raft.ErrCantBootstrap) {
 		if ifNeeded {
 			return nil
@@ -126,7 +113,7 @@ func (c *Coordinator) Join(ctx context.Context, addrs []string) error {
 		return fmt.Errorf("join as member %s: %w", c.cfg.Self.ID, err)
 	}
 	silent := slices.DeleteFunc(addrs, func(addr string) bool { _, ok := members[addr]; return ok })
-	return c.joinInOrder(ctx, id, append(sorted(members), silent...))
+	return c.joinInOrder(ctx, id, append(sortedKeys(members), silent...))
 }
 
 // joinInOrder asks to join the cluster with the given ID, or any cluster if it is "". It tries the
@@ -139,11 +126,8 @@ func (c *Coordinator) joinInOrder(ctx context.Context, clusterID string, addrs [
 		}
 		last = fmt.Errorf("%s: %w", addr, ErrNoLeader)
 		for range 2 { // follow one redirect to the leader
-			q, err := json.Marshal(joinRequest{c.claimed(), c.cfg.ClusterName, clusterID})
-			if err != nil {
-				return err
-			}
-			s, err := readStatus(c.cfg.Requests.Request(ctx, addr, KindJoin, q))
+			q := encodeJSON(joinRequest{c.claimed(), c.cfg.ClusterName, clusterID})
+			s, err := decodeJSON[Status](c.cfg.Requests.Request(ctx, addr, KindJoin, q))
 			if err != nil {
 				last = err
 				break
@@ -185,16 +169,17 @@ func (c *local) NotJoined() error {
 
 // admit handles a join request. The leader adds the member as a non-voter. Any other member
 // responds with its status, which names the leader.
-func (c *answerer) admit(ctx context.Context, q joinRequest) ([]byte, error) {
+func (c *requestHandler) admit(ctx context.Context, q joinRequest) ([]byte, error) {
 	if q.ClusterName != c.cfg.ClusterName {
-		return nil, fmt.Errorf("member %s belongs to cluster %q, but this is cluster %q: %w", q.ID, q.ClusterName, c.cfg.ClusterName, ErrWrongCluster)
+		return nil, fmt.Errorf("member %s belongs to cluster %q, but this is cluster %q: %w",
+			q.ID, q.ClusterName, c.cfg.ClusterName, ErrWrongCluster)
 	}
 	if own := c.ClusterID(); q.ClusterID != "" && q.ClusterID != own {
 		return nil, fmt.Errorf("member %s wants to join cluster %s, but member %s belongs to %q: %w",
 			q.ID, q.ClusterID, c.cfg.Self.ID, own, ErrWrongCluster)
 	}
 	if _, known := c.server(q.ID); known {
-		c.places.hear(q.ID, q.Address)
+		c.addresses.addHint(q.ID, q.Address)
 	}
 	// A status in state "leader" opens the gate of the joining member. So send the very status
 	// that was checked. With a second call of Status, this member could be elected in between, and
@@ -213,31 +198,31 @@ func (c *answerer) admit(ctx context.Context, q joinRequest) ([]byte, error) {
 			return nil, fmt.Errorf("member %s uses address %s, which belongs to member %s: %w", q.ID, q.Address, s.ID, ErrAddress)
 		}
 	}
-	if _, err := c.newest(ctx); err != nil { // a new leader may not list the member yet
+	if _, err := c.readLinearizable(ctx); err != nil { // a new leader may not list the member yet
 		return nil, fmt.Errorf("%w: %w", ErrNotLeader, err)
 	}
-	if err := c.refuseTwin(ctx, q.claimRequest); err != nil {
+	if err := c.checkDuplicateProcess(ctx, q.claimRequest); err != nil {
 		return nil, err
 	}
-	if err := c.findAt(ctx, q.ID, q.Address); err != nil {
+	if err := c.checkAdvertisedAddress(ctx, q.ID, q.Address); err != nil {
 		return nil, err
 	}
-	if err := c.refuseProgram(q.claimRequest); err != nil {
+	if err := c.checkClusterVersion(q.claimRequest); err != nil {
 		return nil, err
 	}
-	if err := c.letIn(q); err != nil {
+	if err := c.addServer(q); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotLeader, err)
 	}
 	return json.Marshal(c.Status())
 }
 
-// letIn adds a member to the Raft group. A voter that joins with an empty Raft log has lost its
+// addServer adds a member to the Raft group. A voter that joins with an empty Raft log has lost its
 // disk. It is demoted, and promoted again after it has caught up.
 //
-// For a member with an empty log, letIn commits a configuration change or confirms its leadership.
-// Either needs a majority without that member, which proves that this member is the leader and has
-// all committed entries.
-func (c *answerer) letIn(q joinRequest) error {
+// For a member with an empty log, addServer commits a configuration change or confirms its
+// leadership. Either needs a majority without that member, which proves that this member is the
+// leader and has all committed entries.
+func (c *requestHandler) addServer(q joinRequest) error {
 	s, ok := c.server(q.ID)
 	known, votes := ok && string(s.Address) == q.Address, ok && s.Suffrage == raft.Voter
 	// A voter that has not registered yet is a founder that is still bootstrapping, and keeps its
@@ -250,20 +235,20 @@ func (c *answerer) letIn(q joinRequest) error {
 		}
 	}
 	if !known { // for an existing server, AddNonvoter changes only the address
-		c.places.remove(q.ID)
+		c.addresses.remove(q.ID)
 		return c.changeServers(nil, func() raft.IndexFuture {
 			return c.raft.AddNonvoter(raft.ServerID(q.ID), raft.ServerAddress(q.Address), 0, queueTimeout)
 		})
 	}
 	if q.Empty {
-		return c.confirm(c.ctx)
+		return c.verifyLeader(c.ctx)
 	}
 	return nil
 }
 
-// joinLimit is the minimum timeout of a join attempt, even if RetryInterval is shorter. Responses
+// joinTimeout is the minimum timeout of a join attempt, even if RetryInterval is shorter. Responses
 // can be slow on a busy machine.
-const joinLimit = defaultRetry
+const joinTimeout = defaultRetry
 
 // findCluster joins a cluster if there is one. Otherwise it forms one as soon as the expected
 // number of members see each other.
@@ -291,6 +276,26 @@ func (c *Coordinator) findCluster() {
 	}
 }
 
+// rejoin runs until Close. Whenever there is no leader, it searches for the other members, which
+// may have new addresses, and sends them a join request. This readmits a member that was removed
+// from the Raft group while it was offline: such a member still has its Raft log, but receives no
+// new entries. For a member that is still in the group, the request has no effect.
+func (c *Coordinator) rejoin() {
+	for c.sleep(c.ctx, min(c.cfg.Heartbeat, time.Second)) == nil {
+		if c.Led() || c.departed.Load() {
+			continue
+		}
+		ctx, done := context.WithTimeout(c.ctx, max(c.cfg.RetryInterval, joinTimeout))
+		c.seeds(ctx) // if the DNS lookup fails, the previous addresses are used
+		if err := c.joinInOrder(ctx, c.ClusterID(), c.search(ctx)); errors.Is(err, ErrClusterVersion) {
+			c.fail(err)
+		} else if err != nil {
+			c.log.Debug("join failed, trying again", "member", c.cfg.Self.ID, "error", err)
+		}
+		done()
+	}
+}
+
 // joinOrBootstrap makes one attempt to join or to form a cluster. Joining has priority, so that no
 // second cluster is formed beside a running one. leader is the address of a leader that has
 // contacted this member, or "". The error says why this member is still waiting.
@@ -303,7 +308,7 @@ func (c *Coordinator) joinOrBootstrap(leader string) error {
 		return err
 	}
 	var formed []string
-	for _, addr := range sorted(members) {
+	for _, addr := range sortedKeys(members) {
 		if s := members[addr]; s.HasState && s.ClusterID == id {
 			formed = append(formed, addr)
 		}
@@ -316,11 +321,11 @@ func (c *Coordinator) joinOrBootstrap(leader string) error {
 		formed = append(formed, leader)
 	}
 	if len(formed) > 0 {
-		ctx, done := context.WithTimeout(c.ctx, max(c.cfg.RetryInterval, joinLimit))
+		ctx, done := context.WithTimeout(c.ctx, max(c.cfg.RetryInterval, joinTimeout))
 		defer done()
 		return c.joinInOrder(ctx, id, formed)
 	}
-	for _, addr := range sorted(errs) {
+	for _, addr := range sortedKeys(errs) {
 		if errors.Is(errs[addr], ErrWrongCluster) {
 			seeds.names = append(slices.Clip(seeds.names), errs[addr].Error())
 			delete(errs, addr) // so the address does not count as unresponsive below
@@ -336,7 +341,7 @@ func (c *Coordinator) joinOrBootstrap(leader string) error {
 	if c.cfg.BootstrapExpect == 0 {
 		return nil
 	}
-	return c.autoBootstrap(members, seeds, sorted(errs), unresolved)
+	return c.autoBootstrap(members, seeds, sortedKeys(errs), unresolved)
 }
 
 // autoBootstrap forms a cluster if exactly Config.BootstrapExpect members all see each other, and
@@ -355,7 +360,7 @@ func (c *Coordinator) autoBootstrap(members map[string]Status, seeds seeds, sile
 			founders[s.Member] = addr
 		}
 	}
-	ids := sorted(founders)
+	ids := sortedKeys(founders)
 	sees := fmt.Sprintf("%d members are to form a cluster, and this one sees %s", expect, strings.Join(ids, ", "))
 	if len(silent) > 0 || unresolved != nil {
 		c.sees.Store(nil) // keeps the other members from forming a cluster, too
@@ -364,7 +369,8 @@ func (c *Coordinator) autoBootstrap(members map[string]Status, seeds seeds, sile
 	}
 	switch {
 	case len(ids) > expect:
-		return fmt.Errorf("members %s all want to form a cluster with %d members: let %d of them set bootstrap_expect, and the others only retry_join",
+		return fmt.Errorf("members %s all want to form a cluster with %d members: "+
+			"let %d of them set bootstrap_expect, and the others only retry_join",
 			strings.Join(ids, ", "), expect, expect)
 	case len(ids) < expect && len(seeds.names) == 0:
 		return nil // the usual wait for members that start a little later
@@ -375,7 +381,8 @@ func (c *Coordinator) autoBootstrap(members map[string]Status, seeds seeds, sile
 		for _, id := range ids {
 			voters = append(voters, "--voter "+id+"="+founders[id])
 		}
-		return fmt.Errorf("%s, but nobody answers at %s, where members with data may be; start those, or form a new cluster with: cluster bootstrap %s",
+		return fmt.Errorf("%s, but nobody answers at %s, where members with data may be; "+
+			"start those, or form a new cluster with: cluster bootstrap %s",
 			sees, strings.Join(silent, ", "), strings.Join(voters, " "))
 	}
 	for _, addr := range founders {
@@ -413,62 +420,22 @@ func (c *Coordinator) noteNotJoined(err error) {
 	c.log.Log(level, "still looking for a cluster", "member", c.cfg.Self.ID, "reason", err)
 }
 
-// sorted returns the keys of a map in order.
-func sorted[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
+// sortedKeys returns the keys of a map in order.
+func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
 
 // initCluster proposes the first commands of a new cluster, one per call: Init and then, once all
 // initial voters have registered, the change that puts them on the ring.
 func (c *leader) initCluster(p *membership.Placement) {
-	ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat)
-	defer done()
 	if p.ClusterID == "" {
-		var founders []string
-		for _, s := range c.servers() {
-			if s.Suffrage == raft.Voter {
-				founders = append(founders, string(s.ID))
-			}
-		}
-		slices.Sort(founders)
+		founders := sortedKeys(c.Status().voters())
 		init := c.cfg.Init
 		init.ClusterID, init.Founders, init.ClusterVersion = c.newClusterID(), founders, c.cfg.Self.Supports.Oldest
-		_, err := c.propose(ctx, membership.Command{Init: &init})
-		c.warn("form the cluster", err)
+		c.tryPropose("form the cluster", membership.Command{Init: &init})
 		return
 	}
 	if len(p.Founders) == 0 || slices.ContainsFunc(p.Founders, func(id string) bool { _, ok := p.Member(id); return !ok }) {
 		return
 	}
-	_, err := c.propose(ctx, membership.Command{Change: &membership.ChangeCommand{Add: p.Founders, ExpectVersion: p.Version, Key: "bootstrap", By: c.cfg.Self.ID, Why: "first members"}})
-	c.warn("place the first members", err)
-}
-
-// dropAbsent removes at most one server from Raft that the placement does not list, and reports
-// whether it did. An unlisted voter is a founder that the first change left out, and is removed at
-// once. An unlisted non-voter has joined and gets departGrace to register. If it stayed, Raft
-// would try to reach it forever.
-func (c *leader) dropAbsent(p *membership.Placement) bool {
-	servers, absent := c.configured(), map[string]time.Time{}
-	if c.raft.CurrentTerm() != c.readIn { // another leader may have added members since p was read
-		return false
-	}
-	for _, s := range servers {
-		id := string(s.ID)
-		if _, listed := p.Member(id); listed {
-			continue
-		}
-		absent[id] = cmp.Or(c.votes.absent[id], time.Now())
-		if s.Suffrage == raft.Voter || time.Since(absent[id]) > departGrace {
-			err := c.removeServer(id, servers)
-			c.warn("take "+id+" out of Raft, which never registered", err)
-			return err == nil
-		}
-	}
-	c.votes.absent = absent
-	return false
-}
-
-func (c *local) warn(what string, err error) {
-	if err != nil && c.ctx.Err() == nil {
-		c.log.Warn(what+" failed, trying again", "error", err)
-	}
+	q := membership.ChangeCommand{Add: p.Founders, ExpectVersion: p.Version, Key: "bootstrap", By: c.cfg.Self.ID, Why: "first members"}
+	c.tryPropose("place the first members", membership.Command{Change: &q})
 }

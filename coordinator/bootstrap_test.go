@@ -104,7 +104,8 @@ func TestBootstrapExpect(t *testing.T) {
 func TestNoClusterOfDisagreement(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		c := newCluster(t)
-		list := map[string][]string{"a": addrs("a", "b", "c"), "b": addrs("b", "c", "d"), "c": addrs("a", "b", "c"), "d": addrs("b", "c", "d")}
+		list := map[string][]string{"a": addrs("a", "b", "c"),
+			"b": addrs("b", "c", "d"), "c": addrs("a", "b", "c"), "d": addrs("b", "c", "d")}
 		for id, l := range list {
 			c.start(id, func(cfg *Config) { cfg.BootstrapExpect, cfg.RetryJoin = 3, l })
 		}
@@ -157,7 +158,9 @@ func TestJoinOfAnotherCluster(t *testing.T) {
 		if err := x.Join(c.ctx, addrs("nobody")); !errors.Is(err, syscall.ECONNREFUSED) {
 			t.Errorf("join of nobody: %v", err)
 		}
-		if _, err := c.members["a"].admit(c.ctx, joinRequest{claimRequest{ID: "y", Address: addrOf("a"), Process: "p", Empty: true}, "test", ""}); !errors.Is(err, ErrAddress) || ErrorOf(ErrorCode(err)) != ErrAddress || !strings.Contains(err.Error(), "belongs to member a") {
+		q := joinRequest{claimRequest{ID: "y", Address: addrOf("a"), Process: "p", Empty: true}, "test", ""}
+		_, err := c.members["a"].admit(c.ctx, q)
+		if !errors.Is(err, ErrAddress) || ErrorOf(ErrorCode(err)) != ErrAddress || !strings.Contains(err.Error(), "belongs to member a") {
 			t.Errorf("join with an address that is taken: %v", err)
 		}
 		if err := x.Join(c.ctx, nil); err == nil {

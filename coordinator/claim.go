@@ -2,7 +2,6 @@ package coordinator
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -35,12 +34,12 @@ type Listed struct {
 	Leads       bool   `json:"leads"`       // the responder is the leader and is up to date
 }
 
-// listing tells a starting process under which incarnation the placement lists its member ID. Two
-// kinds of members are reported as not listed, although the placement has them:
+// listedIncarnation tells a starting process under which incarnation the placement lists its member
+// ID. Two kinds of members are reported as not listed, although the placement has them:
 //   - a removed member that is about to be unregistered, unless it has the only copies of some
 //     keys
 //   - a member that has seen a placement version that was lost in a recovery
-func (c *answerer) listing(q claimRequest) Listed {
+func (c *requestHandler) listedIncarnation(q claimRequest) Listed {
 	// A new leader has the newest placement only after it has applied an entry of its own term.
 	leads := c.IsLeader() && c.fsm.term.Load() == c.raft.CurrentTerm()
 	p := c.Placement()
@@ -55,73 +54,68 @@ func (c *answerer) listing(q claimRequest) Listed {
 // for the member id. version is the newest placement version that the stored copies of id have
 // seen. The response is a Listed in JSON.
 func ListedRequest(id string, version uint64) (kind uint8, payload []byte) {
-	b, err := json.Marshal(claimRequest{ID: id, Version: version})
-	if err != nil {
-		panic("coordinator: " + err.Error()) // cannot happen: the struct has only plain fields
-	}
-	return KindListed, b
+	return KindListed, encodeJSON(claimRequest{ID: id, Version: version})
 }
 
 func (c *Coordinator) claimed() claimRequest {
-	return claimRequest{ID: c.cfg.Self.ID, Address: c.cfg.Self.Address, Process: c.process, Empty: !c.gate.isOpen(), Recovered: c.Placement().Recovered.Began(),
+	return claimRequest{ID: c.cfg.Self.ID, Address: c.cfg.Self.Address, Process: c.process,
+		Empty: !c.gate.isOpen(), Recovered: c.Placement().Recovered.Began(),
 		Program: c.cfg.Self.Program, Supports: c.cfg.Self.Supports}
 }
 
 // claim asks the leader whether this process may run under its member ID. It returns ErrTaken if
 // another process already does.
 func (c *Coordinator) claim(ctx context.Context) error {
-	b, err := json.Marshal(c.claimed())
-	if err != nil {
-		return err
-	}
-	_, err = c.leaderRequest(ctx, KindClaim, b)
+	_, err := c.leaderRequest(ctx, KindClaim, encodeJSON(c.claimed()))
 	return err
 }
 
-// findAt returns ErrNotFound unless a new member answers at the address that it advertises.
-// Without this check, a process could claim the address of another one that is about to join, and
-// lock it out. Servers of the Raft group are exempt, because they may change their address while
-// the leader cannot connect to them.
-func (c *answerer) findAt(ctx context.Context, id, addr string) error {
+// checkAdvertisedAddress returns ErrNotFound unless a new member answers at the address that it
+// advertises. Without this check, a process could claim the address of another one that is about to
+// join, and lock it out. Servers of the Raft group are exempt, because they may change their
+// address while the leader cannot connect to them.
+func (c *requestHandler) checkAdvertisedAddress(ctx context.Context, id, addr string) error {
 	if _, known := c.server(id); known {
 		return nil
 	}
 	// Use at most half of the caller's remaining time, so that the error still reaches it.
-	timeout := joinLimit
+	timeout := joinTimeout
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = min(timeout, time.Until(deadline)/2)
 	}
 	ctx, done := context.WithTimeout(ctx, timeout)
 	defer done()
 	if _, err := c.cfg.Requests.RequestAt(ctx, addr, id, KindStatus, nil); err != nil {
-		return fmt.Errorf("member %s, address %s: %v; check the member's setting advertise, and that the leader can connect to it: %w", id, addr, err, ErrNotFound)
+		return fmt.Errorf("member %s, address %s: %v; "+
+			"check the member's setting advertise, and that the leader can connect to it: %w", id, addr, err, ErrNotFound)
 	}
 	return nil
 }
 
-// keepDefault is how long the ID of an unreachable member stays reserved if Config.RemoveDownAfter
-// is 0.
-const keepDefault = 150 * time.Second
+// defaultIDReservation is how long the ID of an unreachable member stays reserved if
+// Config.RemoveDownAfter is 0.
+const defaultIDReservation = 150 * time.Second
 
-// refuseProgram returns ErrClusterVersion if the requester's binary does not support the cluster
-// version, and so could not read the Raft log.
-func (c *answerer) refuseProgram(q claimRequest) error {
-	if r := c.Placement().Unsupported(membership.Member{ID: q.ID, Program: q.Program, Supports: q.Supports}); r.Code != membership.CodeOK {
+// checkClusterVersion returns ErrClusterVersion if the requester's binary does not support the
+// cluster version, and so could not read the Raft log.
+func (c *requestHandler) checkClusterVersion(q claimRequest) error {
+	m := membership.Member{ID: q.ID, Program: q.Program, Supports: q.Supports}
+	if r := c.Placement().Unsupported(m); r.Code != membership.CodeOK {
 		return fmt.Errorf("%w: %s", ErrClusterVersion, r.Text)
 	}
 	return nil
 }
 
-// refuseTwin returns ErrTaken if another process is running, or may be running, under the
-// requester's member ID. Without this check, a process started with a copied configuration would
-// take over the vote, the address and the ring position of a running member.
+// checkDuplicateProcess returns ErrTaken if another process is running, or may be running, under
+// the requester's member ID. Without this check, a process started with a copied configuration
+// would take over the vote, the address and the ring position of a running member.
 //
 // The leader probes every address that the cluster knows for the member. The ID is free if nothing
 // listens there, or if the process there is a different member or belongs to another cluster. If
 // there is no response at all, the member's machine may be dead or only partitioned. A requester
 // that has the member's Raft state then gets the ID as soon as no member can reach the old
-// process. Any other requester has to wait longer; see keepID.
-func (c *answerer) refuseTwin(ctx context.Context, q claimRequest) error {
+// process. Any other requester has to wait longer; see idReservation.
+func (c *requestHandler) checkDuplicateProcess(ctx context.Context, q claimRequest) error {
 	if q.Process == c.process {
 		return nil
 	}
@@ -137,31 +131,32 @@ func (c *answerer) refuseTwin(ctx context.Context, q claimRequest) error {
 		known[string(s.Address)] = true
 	}
 	delete(known, c.cfg.Self.Address) // this member has taken over that address
-	mayRun := listed && m.Phase != membership.Stopped && !c.health.down(q.ID, c.keepID(q.Empty))
+	mayRun := listed && m.Phase != membership.Stopped && !c.health.down(q.ID, c.idReservation(q.Empty))
 	for addr := range known {
-		s, err := c.statusSoon(ctx, addr)
+		s, err := c.statusWithTimeout(ctx, addr)
 		switch {
 		case err == nil && s.Member == q.ID && s.Process != q.Process && c.isOwn(s):
 			return taken(q.ID, addr)
 		case err != nil && mayRun && addr != q.Address && !nobodyListens(err) && !errors.Is(err, ErrWrongCluster):
-			return fmt.Errorf("member %s was last seen at %s and may only be cut off, so its id is reserved for %s; if its machine is gone, remove the member with a change: %w",
-				q.ID, addr, c.keepID(q.Empty), ErrTaken)
+			return fmt.Errorf("member %s was last seen at %s and may only be cut off, so its id is reserved for %s; "+
+				"if its machine is gone, remove the member with a change: %w",
+				q.ID, addr, c.idReservation(q.Empty), ErrTaken)
 		}
 	}
 	return nil
 }
 
-// keepID returns how long the ID of an unreachable member stays reserved. empty is true if the
-// process that wants the ID has no Raft state. The reservation ends before the member is removed
-// automatically, so that a new machine can take over a dead one's position on the ring.
-func (c *local) keepID(empty bool) time.Duration {
+// idReservation returns how long the ID of an unreachable member stays reserved. empty is true if
+// the process that wants the ID has no Raft state. The reservation ends before the member is
+// removed automatically, so that a new machine can take over a dead one's position on the ring.
+func (c *requestHandler) idReservation(empty bool) time.Duration {
 	switch {
 	case !empty:
 		return 0
 	case c.cfg.RemoveDownAfter > 0:
 		return c.cfg.RemoveDownAfter / 2
 	}
-	return keepDefault
+	return defaultIDReservation
 }
 
 // nobodyListens reports whether err proves that no process listens at an address: the connection
@@ -172,5 +167,6 @@ func nobodyListens(err error) bool {
 }
 
 func taken(id, addr string) error {
-	return fmt.Errorf("member %s already runs at %s; give this process a node_id and a data_dir of its own, or stop the other one: %w", id, addr, ErrTaken)
+	return fmt.Errorf("member %s already runs at %s; "+
+		"give this process a node_id and a data_dir of its own, or stop the other one: %w", id, addr, ErrTaken)
 }

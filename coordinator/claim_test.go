@@ -74,7 +74,8 @@ func TestNoSecondCluster(t *testing.T) {
 			t.Error("it has formed a cluster")
 		}
 		x.cfg.RetryJoin = nil // the voters are asked, too
-		for _, v := range []map[string]string{{"b": x.cfg.Self.Address, "c": addrOf("c")}, {"a": addrOf("a"), "b": x.cfg.Self.Address, "c": addrOf("c")}} {
+		for _, v := range []map[string]string{{"b": x.cfg.Self.Address, "c": addrOf("c")},
+			{"a": addrOf("a"), "b": x.cfg.Self.Address, "c": addrOf("c")}} {
 			if err := x.Bootstrap(v, false); !errors.Is(err, ErrFormed) || x.Status().HasState {
 				t.Errorf("its bootstrap with the voters %v ends with %v", v, err)
 			}

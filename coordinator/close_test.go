@@ -35,7 +35,7 @@ func TestCloseAtAnyTime(t *testing.T) {
 				for _, call := range []func() error{
 					func() error { _, err := m.LeaderPlacement(ctx); return err },
 					func() error { return m.SetLimits(ctx, membership.Limits{Rate: time.Now().UnixNano()}) },
-					func() error { return m.confirm(ctx) },
+					func() error { return m.verifyLeader(ctx) },
 					func() error { return m.Join(ctx, all) },
 					func() error { m.Status(); m.Placement(); return m.TransferLeadership() },
 				} {

@@ -86,7 +86,8 @@ func newCluster(t *testing.T) *cluster {
 }
 
 func makeCluster(t *testing.T, beat, look, patient, life time.Duration) *cluster {
-	c := &cluster{t: t, net: newNetwork(), beat: beat, look: look, patient: patient, members: map[string]*member{}, digests: map[string]uint64{}}
+	c := &cluster{t: t, net: newNetwork(), beat: beat, look: look,
+		patient: patient, members: map[string]*member{}, digests: map[string]uint64{}}
 	ctx, done := context.WithTimeout(context.Background(), life)
 	c.ctx = ctx
 	t.Cleanup(func() {
@@ -129,7 +130,8 @@ func voters(ids ...string) map[string]string {
 func (c *cluster) open(id string, set func(*Config)) (*Coordinator, *host, Config, error) {
 	addr := cmp.Or(c.moved[id], addrOf(id))
 	h := c.net.hostOf(addr, id)
-	cfg := Config{Self: membership.Member{ID: id, Address: addr, Weight: 1}, Streams: h, Requests: h, ClusterName: "test", Raft: Raft{Heartbeat: c.beat},
+	cfg := Config{Self: membership.Member{ID: id, Address: addr, Weight: 1},
+		Streams: h, Requests: h, ClusterName: "test", Raft: Raft{Heartbeat: c.beat},
 		DownAfter: 2 * c.beat, RetryInterval: c.beat, Init: membership.Init{Ring: ring.Params{Hash: ring.HashV1, VNodes: 8}}}
 	if testing.Verbose() {
 		cfg.Logger = hclog.New(&hclog.LoggerOptions{Name: id, Level: hclog.Info})
@@ -217,7 +219,8 @@ func (m *member) live(ctx context.Context) {
 		}
 		p := m.Placement()
 		try, done := context.WithTimeout(ctx, 5*m.c.beat)
-		if self, ok := p.Member(m.id); p.ClusterID != "" && (!ok || self.Incarnation != m.incarnation() || self.Address != m.cfg.Self.Address) {
+		if self, ok := p.Member(m.id); p.ClusterID != "" &&
+			(!ok || self.Incarnation != m.incarnation() || self.Address != m.cfg.Self.Address) {
 			m.Register(try, m.incarnation(), []uint64{1}, false)
 		}
 		if what := m.waitedFor(p); what != 0 {
@@ -323,7 +326,7 @@ func (c *cluster) leader() *member {
 	var out *member
 	c.eventually("a leader", func() bool {
 		for _, m := range c.members {
-			if m.IsLeader() && m.confirm(c.ctx) == nil {
+			if m.IsLeader() && m.verifyLeader(c.ctx) == nil {
 				out = m
 				return true
 			}

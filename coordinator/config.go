@@ -110,38 +110,19 @@ func (c *Config) complete() error {
 	if c.Self.ID == "" || c.Self.Address == "" || c.Streams == nil || c.Requests == nil {
 		return errors.New("coordinator: a member id, an address, streams and requests are needed")
 	}
-	set := func(d *time.Duration, v time.Duration) {
-		if *d == 0 {
-			*d = v
-		}
-	}
-	set(&c.Heartbeat, defaultHeartbeat)
-	set(&c.CommitTimeout, min(defaultCommit, c.Heartbeat/10))
-	set(&c.DownAfter, defaultDownAfter)
-	set(&c.RetryInterval, defaultRetry)
-	if c.MaxVoters == 0 {
-		c.MaxVoters = defaultMaxVoters
-	}
-	if c.SnapshotThreshold == 0 {
-		c.SnapshotThreshold = defaultSnapshot
-	}
-	if c.TrailingLogs == 0 {
-		c.TrailingLogs = defaultTrailing
-	}
-	if c.Self.Weight == 0 {
-		c.Self.Weight = 1
-	}
-	if c.Init.Replicas == 0 {
-		c.Init.Replicas = 3
-	}
-	if c.Init.Ring == (ring.Params{}) {
-		c.Init.Ring = ring.Params{Hash: ring.HashV1, VNodes: 256}
-	}
+	c.Heartbeat = cmp.Or(c.Heartbeat, defaultHeartbeat)
+	c.CommitTimeout = cmp.Or(c.CommitTimeout, min(defaultCommit, c.Heartbeat/10))
+	c.DownAfter = cmp.Or(c.DownAfter, defaultDownAfter)
+	c.RetryInterval = cmp.Or(c.RetryInterval, defaultRetry)
+	c.MaxVoters = cmp.Or(c.MaxVoters, defaultMaxVoters)
+	c.SnapshotThreshold = cmp.Or(c.SnapshotThreshold, defaultSnapshot)
+	c.TrailingLogs = cmp.Or(c.TrailingLogs, defaultTrailing)
+	c.Self.Weight = cmp.Or(c.Self.Weight, 1)
+	c.Self.Supports = cmp.Or(c.Self.Supports, upgrade.Supported())
+	c.Init.Replicas = cmp.Or(c.Init.Replicas, 3)
+	c.Init.Ring = cmp.Or(c.Init.Ring, ring.Params{Hash: ring.HashV1, VNodes: 256})
 	if c.Logger == nil {
 		c.Logger = hclog.NewNullLogger()
-	}
-	if c.Self.Supports == (upgrade.Versions{}) {
-		c.Self.Supports = upgrade.Supported()
 	}
 	return c.Raft.Check()
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -23,18 +24,19 @@ import (
 //	findCluster, rejoin Open        Close                 Close
 //	probeSeeds          Open        Close                 Close
 //	accept              Open        Close                 Close
-//	hear                accept      its connection, Close Close
+//	serveConn           accept      its connection, Close Close
 //	stopWhenBroken      Open        Close, or a failure   Close
 //	observations        Open        Close                 Close
 //	comparison          Open        Close, or a failure   Close
 type Coordinator struct {
 	*local
+	*discovery
 	*proposer
 	*rpcFilter
 	*comparison
 	*prover
 	*leader
-	*answerer
+	*requestHandler
 
 	bootstrapMu sync.Mutex  // serializes bootstrap
 	departed    atomic.Bool // this member is leaving and must not rejoin
@@ -65,15 +67,14 @@ type local struct {
 	transferred  atomic.Uint64            // last term with a leadership transfer attempt
 	refused      atomic.Uint64            // number of connections and RPCs that rpcFilter rejected
 	sees         atomic.Pointer[[]string] // IDs of the founders that autoBootstrap last saw
-	found        atomic.Pointer[seeds]    // last resolved addresses of Config.RetryJoin
 	notJoined    atomic.Pointer[error]    // why the last attempt to join a cluster failed
-	places       places                   // address overrides for servers that have moved
+	addresses    addressBook              // address overrides for servers that have moved
 	identity     identity
 	bindMu       sync.Mutex // serializes Bind
 
-	askMu      sync.Mutex     // held while ctx is canceled, so that ask starts no call afterwards
-	asking     sync.WaitGroup // Raft calls started by ask that are still pending
-	unanswered atomic.Int32   // the number of those calls; incremented only under askMu
+	callsMu    sync.Mutex     // held while ctx is canceled, so that callRaft starts no call afterwards
+	calls      sync.WaitGroup // Raft calls started by callRaft that are still pending
+	unanswered atomic.Int32   // the number of those calls; incremented only under callsMu
 
 	changing chan struct{} // capacity 1: lock that serializes changeServers
 }
@@ -84,10 +85,12 @@ func Open(cfg Config) (*Coordinator, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, err
 	}
-	l := &local{cfg: cfg, process: randomID(), log: cfg.Logger.Named("coordinator"), places: places{self: cfg.Self}, fsm: newFSM(cfg.Self.Supports), rpcs: make(chan raft.RPC), opened: make(chan struct{}), ended: make(chan struct{})}
+	l := &local{
+		cfg: cfg, log: cfg.Logger.Named("coordinator"), process: randomID(),
+		fsm: newFSM(cfg.Self.Supports), addresses: addressBook{self: cfg.Self}, rpcs: make(chan raft.RPC),
+		opened: make(chan struct{}), ended: make(chan struct{}), changing: make(chan struct{}, 1),
+	}
 	l.ctx, l.stop = context.WithCancel(context.Background())
-	l.changing = make(chan struct{}, 1)
-	l.found.Store(literal(cfg.RetryJoin))
 	var err error
 	if l.stores, err = openStores(cfg.DataDir, cfg.Self.ID, l.log, cfg.Watch, cfg.SkipEntries); err != nil {
 		return nil, err
@@ -103,10 +106,13 @@ func Open(cfg Config) (*Coordinator, error) {
 		l.stores.close.Close()
 		return nil, err
 	}
-	c := &Coordinator{local: l, proposer: &proposer{local: l}, rpcFilter: &rpcFilter{local: l}, prover: &prover{local: l}}
-	c.comparison = &comparison{local: l, suspect: make(chan uint64, 1), failed: make(chan struct{}), end: c.Close}
-	c.leader = &leader{local: l, proposer: c.proposer, nudge: make(chan struct{}, 1)}
-	c.answerer = &answerer{local: l, proposer: c.proposer, comparison: c.comparison, prover: c.prover, leader: c.leader}
+	d := &discovery{local: l}
+	d.resolved.Store(&seeds{addrs: slices.DeleteFunc(slices.Clone(cfg.RetryJoin), isName)})
+	c := &Coordinator{local: l, discovery: d, proposer: &proposer{l, d}, rpcFilter: &rpcFilter{l, d}, prover: &prover{l, d}}
+	c.comparison = &comparison{local: l, discovery: d, suspect: make(chan uint64, 1), failed: make(chan struct{}), end: c.Close}
+	c.leader = &leader{local: l, discovery: d, proposer: c.proposer, nudge: make(chan struct{}, 1)}
+	c.requestHandler = &requestHandler{local: l, discovery: d, proposer: c.proposer,
+		comparison: c.comparison, prover: c.prover, leader: c.leader}
 	c.SetCommands(cfg.Commands)
 	c.health.init(l)
 	if cfg.carry == nil {
@@ -128,15 +134,15 @@ func Open(cfg Config) (*Coordinator, error) {
 // Timeouts in Close, for pending Raft calls and for Raft's shutdown. Together with half a
 // heartbeat timeout for the leadership transfer, they add up to less than 5 seconds by default.
 const (
-	answerLimit   = 1800 * time.Millisecond
-	shutdownLimit = 1500 * time.Millisecond
+	drainTimeout    = 1800 * time.Millisecond
+	shutdownTimeout = 1500 * time.Millisecond
 )
 
 // Close stops all goroutines. It returns within 5 seconds, whatever the state of the other members.
 func (c *Coordinator) Close() error {
 	c.closeOnce.Do(func() {
 		c.StepAside(c.ctx)
-		c.lastAnswers()
+		c.drainRaftCalls()
 		f := c.raft.Shutdown()
 		c.netTransport.Close()
 		c.cfg.Streams.Close()
@@ -144,7 +150,7 @@ func (c *Coordinator) Close() error {
 		go func() { done <- f.Error() }()
 		select {
 		case c.closeErr = <-done:
-		case <-time.After(shutdownLimit):
+		case <-time.After(shutdownTimeout):
 			c.log.Warn("raft did not stop in time", "member", c.cfg.Self.ID)
 		}
 		close(c.ended)
@@ -162,13 +168,13 @@ func (c *Coordinator) Close() error {
 // timeout. Only the first call has an effect.
 func (c *Coordinator) StepAside(ctx context.Context) {
 	if !c.aside.Swap(true) {
-		c.handLeadershipOver(ctx)
+		c.handOverLeadership(ctx)
 	}
 }
 
-// handLeadershipOver hands the leadership to another voter, if this member leads.
-func (c *local) handLeadershipOver(ctx context.Context) {
-	if !c.IsLeader() || c.otherVoters() == 0 {
+// handOverLeadership hands the leadership to another voter, if this member leads.
+func (c *local) handOverLeadership(ctx context.Context) {
+	if !c.IsLeader() || len(c.otherVoters()) == 0 {
 		return
 	}
 	ctx, end := context.WithTimeout(ctx, c.cfg.Heartbeat/2)
@@ -178,8 +184,8 @@ func (c *local) handLeadershipOver(ctx context.Context) {
 	}
 }
 
-// servers returns the servers of the Raft group, with the address overrides of c.places applied.
-func (c *local) servers() []raft.Server { return c.places.apply(c.configured()) }
+// servers returns the servers of the Raft group, with the address overrides of c.addresses applied.
+func (c *local) servers() []raft.Server { return c.addresses.apply(c.configured()) }
 
 // configured returns the servers in Raft's configuration, without address overrides. It returns a
 // copy, because Raft hands the same slice to all callers.
@@ -201,14 +207,9 @@ func (c *local) server(id string) (raft.Server, bool) {
 	return servers[i], true
 }
 
-func (c *local) otherVoters() int {
-	n := 0
-	for _, s := range c.servers() {
-		if s.Suffrage == raft.Voter && string(s.ID) != c.cfg.Self.ID {
-			n++
-		}
-	}
-	return n
+// otherVoters returns the voters in servers, except this member.
+func (c *local) otherVoters() []raft.Server {
+	return slices.DeleteFunc(c.servers(), func(s raft.Server) bool { return s.Suffrage != raft.Voter || string(s.ID) == c.cfg.Self.ID })
 }
 
 // Placement returns the newest placement that this member has applied. It is empty until the
@@ -231,6 +232,18 @@ type Server struct {
 	Address string `json:"address"`
 	Voter   bool   `json:"voter"`
 	Leader  bool   `json:"leader"`
+}
+
+// raftServers converts servers to Raft's type.
+func raftServers(servers []Server) (out []raft.Server) {
+	for _, s := range servers {
+		x := raft.Server{ID: raft.ServerID(s.ID), Address: raft.ServerAddress(s.Address), Suffrage: raft.Nonvoter}
+		if s.Voter {
+			x.Suffrage = raft.Voter
+		}
+		out = append(out, x)
+	}
+	return out
 }
 
 // Status is the state of this member's Raft node.
@@ -266,8 +279,14 @@ type Status struct {
 func (c *local) Status() Status {
 	addr, id := c.raft.LeaderWithID()
 	p := c.Placement()
-	s := Status{Member: c.cfg.Self.ID, Process: c.process, ClusterName: c.cfg.ClusterName, ClusterID: cmp.Or(c.ClusterID(), p.ClusterID), State: stateName(c.raft.State()), LeaderID: string(id), LeaderAddr: string(addr),
-		LastIndex: c.raft.LastIndex(), Applied: c.raft.AppliedIndex(), Term: c.raft.CurrentTerm(), HasState: c.raft.LastIndex() > 0, HasRing: len(p.Base) > 0, Version: p.Version, Revision: p.Revision, Recovered: p.Recovered, Skipped: c.stores.log.skipped.Load(), Refused: c.refused.Load(), Expects: c.cfg.BootstrapExpect}
+	s := Status{
+		Member: c.cfg.Self.ID, Process: c.process, Expects: c.cfg.BootstrapExpect,
+		ClusterName: c.cfg.ClusterName, ClusterID: cmp.Or(c.ClusterID(), p.ClusterID),
+		State: strings.ToLower(c.raft.State().String()), LeaderID: string(id), LeaderAddr: string(addr),
+		LastIndex: c.raft.LastIndex(), Applied: c.raft.AppliedIndex(), Term: c.raft.CurrentTerm(), HasState: c.raft.LastIndex() > 0,
+		HasRing: len(p.Base) > 0, Version: p.Version, Revision: p.Revision, Recovered: p.Recovered,
+		Skipped: c.stores.log.skipped.Load(), Refused: c.refused.Load(),
+	}
 	if sees := c.sees.Load(); sees != nil && !s.HasState {
 		s.Sees = *sees
 	}
@@ -291,8 +310,9 @@ func (s Status) voters() map[string]string {
 	return out
 }
 
-func stateName(s raft.RaftState) string {
-	return map[raft.RaftState]string{raft.Follower: "follower", raft.Candidate: "candidate", raft.Leader: "leader", raft.Shutdown: "shutdown"}[s]
+// hasVoter reports whether the member id is a voter.
+func (s Status) hasVoter(id string) bool {
+	return slices.ContainsFunc(s.Servers, func(x Server) bool { return x.ID == id && x.Voter })
 }
 
 // IsLeader reports whether this member is the Raft leader.
@@ -313,5 +333,5 @@ func (c *local) transferLeadership(ctx context.Context) error {
 		return ErrNotLeader
 	}
 	c.transferred.Store(c.raft.CurrentTerm())
-	return c.ask(ctx, func() error { return c.raft.LeadershipTransfer().Error() })
+	return c.callRaft(ctx, func() error { return c.raft.LeadershipTransfer().Error() })
 }

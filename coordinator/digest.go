@@ -2,7 +2,6 @@ package coordinator
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -22,6 +21,7 @@ import (
 // the member after any fatal error; see fail.
 type comparison struct {
 	*local
+	*discovery
 	suspect  chan uint64 // capacity 1: a revision at which another member's digest differs
 	failOnce sync.Once
 	failed   chan struct{}
@@ -29,8 +29,9 @@ type comparison struct {
 	end      func() error // closes the Coordinator
 }
 
-// compareEvery returns the interval between two comparisons: 5 seconds with the default heartbeat.
-func (c *comparison) compareEvery() time.Duration { return c.cfg.Heartbeat * 5 / 2 }
+// compareInterval returns the interval between two comparisons: 5 seconds with the default
+// heartbeat.
+func (c *comparison) compareInterval() time.Duration { return c.cfg.Heartbeat * 5 / 2 }
 
 // digestRequest asks for a member's digest at a revision.
 type digestRequest struct {
@@ -73,12 +74,12 @@ func (c *comparison) answerDigest(q digestRequest) digestAnswer {
 	a := c.digestHere(q.Revision)
 	// A member that is counting digests already knows of the mismatch.
 	if a.Known && a.Revision == q.Revision && a.Digest != q.Digest && !q.Counting {
-		c.lookInto(q.Revision)
+		c.requestDigestCount(q.Revision)
 	}
 	return a
 }
 
-func (c *comparison) lookInto(revision uint64) {
+func (c *comparison) requestDigestCount(revision uint64) {
 	select {
 	case c.suspect <- revision:
 	default: // another revision is being checked
@@ -87,12 +88,12 @@ func (c *comparison) lookInto(revision uint64) {
 
 // Suspect tells the coordinator that another member appears to have a different ring. The
 // coordinator compares digests in the background, and stops this member if it is in the minority.
-func (c *comparison) Suspect() { c.lookInto(c.Placement().Revision) }
+func (c *comparison) Suspect() { c.requestDigestCount(c.Placement().Revision) }
 
 // compare is the loop that compares this member's digest with the leader's. After a mismatch, it
 // collects the digests of all members. It also stops a member whose Raft log is outdated.
 func (c *comparison) compare() {
-	tick := time.NewTicker(c.compareEvery())
+	tick := time.NewTicker(c.compareInterval())
 	defer tick.Stop()
 	for {
 		if err := c.outdated(); err != nil {
@@ -138,18 +139,11 @@ func (c *comparison) compareWithLeader() uint64 {
 	return mine.Revision
 }
 
-func (c *comparison) askDigest(addr string, mine digestAnswer, counting bool) (a digestAnswer, err error) {
-	q, err := json.Marshal(digestRequest{mine.Member, c.Placement().ClusterID, mine.Revision, mine.Digest, counting})
-	if err != nil {
-		return a, err
-	}
+func (c *comparison) askDigest(addr string, mine digestAnswer, counting bool) (digestAnswer, error) {
+	q := encodeJSON(digestRequest{mine.Member, c.Placement().ClusterID, mine.Revision, mine.Digest, counting})
 	ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat)
 	defer done()
-	b, err := c.cfg.Requests.Request(ctx, addr, KindDigest, q)
-	if err == nil {
-		err = json.Unmarshal(b, &a)
-	}
-	return a, err
+	return decodeJSON[digestAnswer](c.cfg.Requests.Request(ctx, addr, KindDigest, q))
 }
 
 // countDigests asks all members for their digest at a revision. It returns ErrDiverged if this
@@ -165,35 +159,38 @@ func (c *comparison) countDigests(revision uint64) error {
 		if string(s.ID) == mine.Member {
 			continue
 		}
-		if a, err := c.askDigest(string(s.Address), mine, true); err == nil && a.Known && a.Revision == revision && a.Member == string(s.ID) {
+		if a, err := c.askDigest(string(s.Address), mine, true); err == nil &&
+			a.Known && a.Revision == revision && a.Member == string(s.ID) {
 			have[a.Member] = a.Digest
 		}
 	}
 	_, leader := c.raft.LeaderWithID()
 	v := judge(mine.Member, string(leader), len(servers), have)
-	text := fmt.Sprintf("member %s has digest %016x of placement version %d and its rings, revision %d; %s", mine.Member, mine.Digest, mine.Version, revision, v.text)
+	text := fmt.Sprintf("member %s has digest %016x of placement version %d and its rings, revision %d; %s",
+		mine.Member, mine.Digest, mine.Version, revision, v.text)
 	if !v.differ {
 		return nil // the mismatch came from outside the Raft group, or a response was lost
 	}
-	if !v.odd {
+	if !v.diverged {
 		c.log.Error("members have different placements or rings", "member", mine.Member, "version", mine.Version, "error", text)
 		return nil
 	}
 	return fmt.Errorf("%s: %w; this member stops. Keep its data directory: if the directory of another member was rolled back, "+
-		"this one may have the only copy of the newest writes. Restart it once. If it stops again, see \"When members disagree\" in docs/reference.md", text, ErrDiverged)
+		"this one may have the only copy of the newest writes. Restart it once. "+
+		"If it stops again, see \"When members disagree\" in docs/reference.md", text, ErrDiverged)
 }
 
 // verdict is the result of comparing digests: whether this member must stop, and who has which
 // digest.
 type verdict struct {
-	differ bool // some member has a different digest
-	odd    bool
-	text   string
+	differ   bool // some member has a different digest
+	diverged bool
+	text     string
 }
 
-// judge decides whether the member self has diverged, and sets odd if so. have holds the digests
-// that were collected, and n is the total number of members. self has diverged if more than half
-// of all members agree on a different digest, or exactly half including the leader.
+// judge decides whether the member self has diverged, and sets diverged if so. have holds the
+// digests that were collected, and n is the total number of members. self has diverged if more than
+// half of all members agree on a different digest, or exactly half including the leader.
 func judge(self, leader string, n int, have map[string]uint64) verdict {
 	who := map[uint64][]string{}
 	for m, d := range have {
@@ -206,9 +203,10 @@ func judge(self, leader string, n int, have map[string]uint64) verdict {
 		if d == have[self] {
 			continue
 		}
-		parts = append(parts, fmt.Sprintf("%016x is what %s %s", d, strings.Join(members, ", "), map[bool]string{true: "has", false: "have"}[len(members) == 1]))
+		verb := map[bool]string{true: "has", false: "have"}[len(members) == 1]
+		parts = append(parts, fmt.Sprintf("%016x is what %s %s", d, strings.Join(members, ", "), verb))
 		if 2*len(members) > n || 2*len(members) == n && slices.Contains(members, leader) {
-			out.odd = true
+			out.diverged = true
 		}
 	}
 	slices.Sort(parts)
@@ -247,7 +245,8 @@ func (c *local) unsupported(err error) error {
 }
 
 func (c *local) unwritable(err error) error {
-	return fmt.Errorf("member %s cannot write its Raft log in %s: %w; make room on that disk, or repair it, and start the member again", c.cfg.Self.ID, c.cfg.DataDir, err)
+	return fmt.Errorf("member %s cannot write its Raft log in %s: %w; "+
+		"make room on that disk, or repair it, and start the member again", c.cfg.Self.ID, c.cfg.DataDir, err)
 }
 
 // Failed returns a channel that is closed when this member has detected that it cannot continue.

@@ -39,8 +39,8 @@ func TestJudge(t *testing.T) {
 		"each of two other ones":     {"a", "a", 5, map[string]uint64{"a": 2, "b": 3, "c": 1, "d": 1, "e": 1}, true},
 		"three of five, two and one": {"c", "a", 5, map[string]uint64{"a": 2, "b": 2, "c": 1, "d": 3, "e": 3}, false},
 	} {
-		if v := judge(x.self, x.leader, x.n, x.have); v.odd != x.odd {
-			t.Errorf("%s: odd %v, %s", name, v.odd, v.text)
+		if v := judge(x.self, x.leader, x.n, x.have); v.diverged != x.odd {
+			t.Errorf("%s: odd %v, %s", name, v.diverged, v.text)
 		} else if alike := name == "all the same" || len(x.have) == 1; v.differ == alike {
 			t.Errorf("%s: differ %v, %s", name, v.differ, v.text)
 		}
@@ -122,7 +122,8 @@ func TestVirtualOddOne(t *testing.T) {
 		if !errors.Is(err, ErrDiverged) {
 			c.t.Errorf("%s stopped with %v", odd.id, err)
 		}
-		for _, part := range []string{"member " + odd.id + " has digest ", "version ", "revision ", " is what ", "Keep its data directory"} {
+		for _, part := range []string{"member " + odd.id + " has digest ",
+			"version ", "revision ", " is what ", "Keep its data directory"} {
 			if !strings.Contains(err.Error(), part) {
 				c.t.Errorf("the error does not say %q: %v", part, err)
 			}

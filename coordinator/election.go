@@ -20,19 +20,19 @@ type Peers interface {
 }
 
 const (
-	// successorsPause staggers the elections that voters start when the leader is gone. If two
+	// candidateDelay staggers the elections that voters start when the leader is gone. If two
 	// started at the same time, a split vote could cost more time than this delay.
-	successorsPause = 300 * time.Millisecond
-	// succeedAgain is the minimum time between two elections that this member starts early.
-	succeedAgain = time.Second
+	candidateDelay = 300 * time.Millisecond
+	// minElectionInterval is the minimum time between two elections that this member starts early.
+	minElectionInterval = time.Second
 	// electionTime is how long this member starts no election after it sees a new term. Another
 	// candidate is probably campaigning, and a second one would only split the vote.
 	electionTime = 300 * time.Millisecond
 )
 
-// succession is a follower's state for starting an election early; see succeed. Only the leader
-// loop uses it.
-type succession struct {
+// earlyElection is a follower's state for starting an election early; see campaignIfLeaderGone.
+// Only the leader loop uses it.
+type earlyElection struct {
 	leader string
 	lost   time.Time // when the leader was first seen to be gone; zero: it is not gone
 	tried  time.Time // when this member last started an election
@@ -48,10 +48,10 @@ func (c *leader) Nudge() {
 	}
 }
 
-// succeed starts an election as soon as the failure detector reports the leader gone. Raft on its
-// own would wait for up to two heartbeat timeouts.
-func (c *leader) succeed(now time.Time) {
-	s := &c.succession
+// campaignIfLeaderGone starts an election as soon as the failure detector reports the leader gone.
+// Raft on its own would wait for up to two heartbeat timeouts.
+func (c *leader) campaignIfLeaderGone(now time.Time) {
+	s := &c.earlyElection
 	if c.cfg.Peers == nil || c.raft.State() != raft.Follower {
 		return
 	}
@@ -67,32 +67,33 @@ func (c *leader) succeed(now time.Time) {
 	} else if s.lost.IsZero() {
 		s.lost = now
 	}
-	if !gone || now.Sub(s.tried) < succeedAgain || now.Sub(s.other) < electionTime {
+	if !gone || now.Sub(s.tried) < minElectionInterval || now.Sub(s.other) < electionTime {
 		return
 	}
-	turn := c.turn(s.leader)
-	if turn < 0 {
+	rank := c.candidateRank(s.leader)
+	if rank < 0 {
 		return
 	}
-	if wait := s.lost.Add(time.Duration(turn) * successorsPause).Sub(now); wait > 0 {
+	if wait := s.lost.Add(time.Duration(rank) * candidateDelay).Sub(now); wait > 0 {
 		time.AfterFunc(wait, c.Nudge)
 		return
 	}
 	s.tried = now
 	c.log.Info("the leader is gone: this member asks for votes", "member", c.cfg.Self.ID, "peer", s.leader)
-	rpc := raft.RPC{Command: &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}, RespChan: make(chan raft.RPCResponse, 1)}
+	rpc := raft.RPC{Command: &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}},
+		RespChan: make(chan raft.RPCResponse, 1)}
 	select {
 	case c.rpcs <- rpc:
-	case <-time.After(successorsPause): // Raft is busy; leave it to the next attempt
+	case <-time.After(candidateDelay): // Raft is busy; leave it to the next attempt
 	case <-c.ctx.Done():
 	}
 }
 
-// turn returns this member's rank among the voters that could replace the given leader, which
-// decides how long it waits before it starts an election. It returns -1 if this member is not a
-// voter, or cannot reach a majority. In the latter case it is the one that is partitioned, and the
-// others need no election.
-func (c *leader) turn(leader string) int {
+// candidateRank returns this member's rank among the voters that could replace the given leader,
+// which decides how long it waits before it starts an election. It returns -1 if this member is not
+// a voter, or cannot reach a majority. In the latter case it is the one that is partitioned, and
+// the others need no election.
+func (c *leader) candidateRank(leader string) int {
 	voters := 0
 	var ids []string
 	for _, s := range c.servers() {

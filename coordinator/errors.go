@@ -24,7 +24,8 @@ var (
 	ErrDiverged       = errors.New("placement differs from the other members'")
 	ErrRemoved        = errors.New("this incarnation was removed from the cluster")
 	ErrFormedAgain    = errors.New("the log was formed again without this member, so its old log cannot be used")
-	ErrUnlisted       = errors.New("the log does not list the member; it has to join first: cluster join ADDR, or retry_join in its configuration")
+	ErrUnlisted       = errors.New("the log does not list the member; " +
+		"it has to join first: cluster join ADDR, or retry_join in its configuration")
 	ErrBusy           = errors.New("too many commands; try again later")
 	ErrClusterVersion = errors.New("this program does not support the cluster's version")
 	ErrDamaged        = disk.ErrDamaged // the Raft log file is corrupt
@@ -53,7 +54,9 @@ var codes = []struct {
 	code uint16
 	err  error
 }{
-	{0x4003, ErrUnknownOutcome}, {0x4005, ErrWrongCluster}, {0x4004, ErrFormed}, {0x4001, ErrNotLeader}, {0x4002, ErrNoLeader}, {0x4006, ErrClosed}, {0x4007, ErrRemoved}, {0x4008, ErrAddress}, {0x4009, ErrTaken}, {0x400a, ErrUnlisted}, {0x400b, ErrBusy}, {0x400c, ErrNotFound}, {0x400d, ErrFormedAgain}, {0x400e, ErrClusterVersion},
+	{0x4003, ErrUnknownOutcome}, {0x4005, ErrWrongCluster}, {0x4004, ErrFormed}, {0x4001, ErrNotLeader},
+	{0x4002, ErrNoLeader}, {0x4006, ErrClosed}, {0x4007, ErrRemoved}, {0x4008, ErrAddress}, {0x4009, ErrTaken},
+	{0x400a, ErrUnlisted}, {0x400b, ErrBusy}, {0x400c, ErrNotFound}, {0x400d, ErrFormedAgain}, {0x400e, ErrClusterVersion},
 }
 
 // ErrorCode returns the wire code with which err is sent to other members, or 0 if it has none.

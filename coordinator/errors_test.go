@@ -14,7 +14,8 @@ import (
 func TestErrorCodes(t *testing.T) {
 	t.Parallel()
 	seen := map[uint16]error{}
-	for _, err := range []error{ErrNotLeader, ErrNoLeader, ErrUnknownOutcome, ErrFormed, ErrWrongCluster, ErrClosed, ErrRemoved, ErrAddress, ErrTaken, ErrUnlisted, ErrBusy, ErrNotFound, ErrFormedAgain, ErrClusterVersion} {
+	for _, err := range []error{ErrNotLeader, ErrNoLeader, ErrUnknownOutcome, ErrFormed, ErrWrongCluster, ErrClosed,
+		ErrRemoved, ErrAddress, ErrTaken, ErrUnlisted, ErrBusy, ErrNotFound, ErrFormedAgain, ErrClusterVersion} {
 		code := ErrorCode(fmt.Errorf("do this: %w", err))
 		if code>>8 != 0x40 || seen[code] != nil {
 			t.Errorf("%v has code %#x, as %v", err, code, seen[code])
@@ -64,12 +65,12 @@ func TestRefusal(t *testing.T) {
 func TestNotTaken(t *testing.T) {
 	t.Parallel()
 	for _, err := range []error{ErrNoLeader, fmt.Errorf("%w: %w", ErrNotLeader, raft.ErrNotLeader), ErrClosed, ErrUnlisted, ErrBusy} {
-		if !notTaken(err) {
+		if !notAppended(err) {
 			t.Errorf("%v may have reached the log", err)
 		}
 	}
 	for _, err := range []error{errCut, context.DeadlineExceeded, fmt.Errorf("%w: %w", ErrUnknownOutcome, ErrNotLeader)} {
-		if notTaken(err) {
+		if notAppended(err) {
 			t.Errorf("%v cannot have reached the log", err)
 		}
 	}

@@ -48,7 +48,8 @@ func (t *tap) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.App
 	return nil, raft.ErrPipelineReplicationNotSupported
 }
 
-func (t *tap) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t *tap) AppendEntries(id raft.ServerID, to raft.ServerAddress,
+	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	if err := t.way(to, req); err != nil {
 		return err
 	}
@@ -62,7 +63,8 @@ func (t *tap) RequestVote(id raft.ServerID, to raft.ServerAddress, req *raft.Req
 	return t.NetworkTransport.RequestVote(id, to, req, resp)
 }
 
-func (t *tap) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+func (t *tap) RequestPreVote(id raft.ServerID, to raft.ServerAddress,
+	req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
 	if err := t.way(to, req); err != nil {
 		return err
 	}
@@ -201,7 +203,8 @@ func (d *deposed) depose(rate int64) (old, next *member, written bool) {
 		}
 	}()
 	var resp raft.TimeoutNowResponse
-	late := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(old.id), Addr: []byte(addrOf(old.id))}}
+	late := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax,
+		ID: []byte(old.id), Addr: []byte(addrOf(old.id))}}
 	if err := d.taps[old.id].TimeoutNow(raft.ServerID(next.id), raft.ServerAddress(addrOf(next.id)), late, &resp); err != nil {
 		d.t.Log(err) // the answer may be late on a busy machine; what follows shows that the message was heard
 	}

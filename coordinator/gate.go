@@ -32,7 +32,7 @@ func newGate(open bool) *gate {
 func (g *gate) open()        { g.opened.Store(true) }
 func (g *gate) isOpen() bool { return g.opened.Load() }
 
-var errNotLetIn = errors.New("this member's Raft state is empty and no leader has let it in yet")
+var errNotAdmitted = errors.New("this member's Raft state is empty and no leader has let it in yet")
 
 // formedLog is the index of a cluster's initial configuration entry. A candidate whose Raft log
 // ends there is bootstrapping the cluster.

@@ -18,23 +18,23 @@ type health struct {
 	c   *local
 	obs *raft.Observer
 	ch  chan raft.Observation
-	end chan struct{}
 
-	mu     sync.Mutex
-	silent map[string]time.Time // members that do not answer heartbeats, and since when
-	came   map[string]time.Time // when each member last registered
-	ended  map[string]time.Time // when Raft stopped replicating to each removed member
-	lost   time.Time            // when this member last lost the leadership
-	strays map[string]int       // failed heartbeats that were ignored, by member; see stray
+	mu         sync.Mutex
+	silent     map[string]time.Time // members that do not answer heartbeats, and since when
+	registered map[string]time.Time // when each member last registered
+	ended      map[string]time.Time // when Raft stopped replicating to each removed member
+	lost       time.Time            // when this member last lost the leadership
+	stale      map[string]int       // failed heartbeats that were ignored, by member; see isStale
 }
 
-// maxStrays is the maximum number of heartbeats that can still fail after Raft has stopped
+// maxStaleHeartbeats is the maximum number of heartbeats that can still fail after Raft has stopped
 // replicating to a member: the one in flight, and one more.
-const maxStrays = 2
+const maxStaleHeartbeats = 2
 
 func (h *health) init(c *local) {
-	h.c, h.silent, h.came, h.ended, h.strays = c, map[string]time.Time{}, map[string]time.Time{}, map[string]time.Time{}, map[string]int{}
-	h.ch, h.end = make(chan raft.Observation, observeBuffer), make(chan struct{})
+	h.silent, h.registered = map[string]time.Time{}, map[string]time.Time{}
+	h.ended, h.stale = map[string]time.Time{}, map[string]int{}
+	h.c, h.ch = c, make(chan raft.Observation, observeBuffer)
 	h.obs = raft.NewObserver(h.ch, false, func(o *raft.Observation) bool {
 		switch o.Data.(type) {
 		case raft.FailedHeartbeatObservation, raft.ResumedHeartbeatObservation, raft.PeerObservation:
@@ -52,19 +52,19 @@ func (h *health) run() {
 	for {
 		select {
 		case o := <-h.ch:
-			h.take(o)
+			h.observe(o)
 		case <-h.c.ctx.Done():
 			return
 		}
 	}
 }
 
-func (h *health) take(o raft.Observation) {
+func (h *health) observe(o raft.Observation) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	switch d := o.Data.(type) {
 	case raft.FailedHeartbeatObservation:
-		if id := string(d.PeerID); !h.stray(id, d.LastContact) {
+		if id := string(d.PeerID); !h.isStale(id, d.LastContact) {
 			if _, known := h.silent[id]; !known {
 				h.silent[id] = time.Now()
 			}
@@ -77,63 +77,64 @@ func (h *health) take(o raft.Observation) {
 		if d.Removed {
 			h.pruneRemoved()
 			h.ended[id] = time.Now()
-			delete(h.strays, id)
+			delete(h.stale, id)
 		}
 	}
 }
 
-// endedFor is how long after a member's removal a heartbeat to it may still fail.
-const endedFor = time.Minute
+// removedTTL is how long after a member's removal a heartbeat to it may still fail.
+const removedTTL = time.Minute
 
-// pruneRemoved deletes the records of members that were removed more than endedFor ago.
+// pruneRemoved deletes the records of members that were removed more than removedTTL ago.
 func (h *health) pruneRemoved() {
 	for id, at := range h.ended {
-		if time.Since(at) > endedFor {
+		if time.Since(at) > removedTTL {
 			delete(h.ended, id)
-			delete(h.strays, id)
+			delete(h.stale, id)
 		}
 	}
 }
 
-// stray reports whether a failed heartbeat is stale and must be ignored: it was sent before Raft
+// isStale reports whether a failed heartbeat is stale and must be ignored: it was sent before Raft
 // stopped replicating to the member, or before this member last lost the leadership. Such a
 // heartbeat may have been blocked on a member that hung. If it counted, the member would stay
 // marked as silent, because Raft reports resumed heartbeats only after a failure, and the newer
 // ones never failed.
-func (h *health) stray(id string, contact time.Time) bool {
+func (h *health) isStale(id string, contact time.Time) bool {
 	end := h.lost
 	if t := h.ended[id]; t.After(end) {
 		end = t
 	}
-	if contact.After(end) || h.strays[id] >= maxStrays {
+	if contact.After(end) || h.stale[id] >= maxStaleHeartbeats {
 		return false
 	}
-	h.strays[id]++
+	h.stale[id]++
 	return true
 }
 
-// over records that this member has lost the leadership.
-func (h *health) over() {
+// noteLeadershipLost records that this member has lost the leadership.
+func (h *health) noteLeadershipLost() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.lost = time.Now()
-	clear(h.strays)
+	clear(h.stale)
 }
 
-// fresh forgets all failed heartbeats, so that a new leader gives every member time to respond.
-func (h *health) fresh() {
+// reset forgets all failed heartbeats, so that a new leader gives every member time to respond.
+func (h *health) reset() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	clear(h.silent)
 }
 
-// heard records that a member is registering, and so is alive. Raft backs off its heartbeats to a
-// member that was down, so without this record the member could be marked down again before the
-// next one. The placement lists the member as down until the registration is applied.
-func (h *health) heard(id string) {
+// noteRegistration records that a member is registering, and so is alive. Raft backs off its
+// heartbeats to a member that was down, so without this record the member could be marked down
+// again before the next one. The placement lists the member as down until the registration is
+// applied.
+func (h *health) noteRegistration(id string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.came[id] = time.Now()
+	h.registered[id] = time.Now()
 	if _, silent := h.silent[id]; silent {
 		h.silent[id] = time.Now()
 	}
@@ -148,7 +149,7 @@ func (h *health) down(id string, d time.Duration) bool {
 		if since, gone := h.c.cfg.Peers.Gone(id); gone {
 			// Also allow d after a registration, because the member gets its first heartbeat only
 			// after it has registered.
-			return time.Since(since) >= d && time.Since(h.came[id]) >= d
+			return time.Since(since) >= d && time.Since(h.registered[id]) >= d
 		}
 		reached, ok := h.c.cfg.Peers.Reached(id)
 		if !ok {

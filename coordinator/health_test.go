@@ -14,15 +14,15 @@ import (
 // a member that has taken its place.
 func TestStrayFailures(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
-		h := health{silent: map[string]time.Time{}, ended: map[string]time.Time{}, strays: map[string]int{}}
+		h := health{silent: map[string]time.Time{}, ended: map[string]time.Time{}, stale: map[string]int{}}
 		before := time.Now()
 		failed := func(contact time.Time) {
-			h.take(raft.Observation{Data: raft.FailedHeartbeatObservation{PeerID: "d", LastContact: contact}})
+			h.observe(raft.Observation{Data: raft.FailedHeartbeatObservation{PeerID: "d", LastContact: contact}})
 			time.Sleep(time.Second)
 		}
 		peer := func(removed bool) {
 			time.Sleep(time.Second)
-			h.take(raft.Observation{Data: raft.PeerObservation{Peer: raft.Server{ID: "d"}, Removed: removed}})
+			h.observe(raft.Observation{Data: raft.PeerObservation{Peer: raft.Server{ID: "d"}, Removed: removed}})
 			time.Sleep(time.Second)
 		}
 		down := func(want bool, when string) {
@@ -42,8 +42,8 @@ func TestStrayFailures(t *testing.T) {
 		down(false, "after such a one has failed when it is a peer again")
 		failed(time.Now().Add(-time.Second))
 		down(true, "after one of those that are sent now has failed")
-		h.over()
-		h.fresh()
+		h.noteLeadershipLost()
+		h.reset()
 		time.Sleep(time.Second)
 		failed(before)
 		down(false, "after one of the last lead has failed")

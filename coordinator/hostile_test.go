@@ -42,7 +42,8 @@ func (h hostile) after(m *member, e *raft.Log) *raft.AppendEntriesRequest {
 	if e != nil {
 		e.Index, e.Term = last+1, term
 	}
-	return &raft.AppendEntriesRequest{RPCHeader: h.header(), Term: term, PrevLogEntry: last, PrevLogTerm: l.Term, Entries: []*raft.Log{e}, LeaderCommitIndex: last + 1}
+	return &raft.AppendEntriesRequest{RPCHeader: h.header(), Term: term, PrevLogEntry: last,
+		PrevLogTerm: l.Term, Entries: []*raft.Log{e}, LeaderCommitIndex: last + 1}
 }
 
 func (h hostile) append(m *member, q *raft.AppendEntriesRequest) error {
@@ -99,7 +100,8 @@ func TestNeverRegistered(t *testing.T) {
 		c.grown("a", "b", "c")
 		lead := c.leader()
 		c.net.host("stranger.test:1").serve(lead.Coordinator) // somebody answers there
-		q, err := json.Marshal(joinRequest{claimRequest{ID: "stranger", Address: "stranger.test:1", Process: "p", Empty: true, Supports: upgrade.Supported()}, lead.cfg.ClusterName, ""})
+		q, err := json.Marshal(joinRequest{claimRequest{ID: "stranger", Address: "stranger.test:1",
+			Process: "p", Empty: true, Supports: upgrade.Supported()}, lead.cfg.ClusterName, ""})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -121,7 +123,8 @@ func (h hostile) tryAll(m *member) {
 		"a heartbeat": func() error { return h.append(m, heartbeat(h.member, newer)) },
 		"an entry":    func() error { return h.append(m, h.after(m, &raft.Log{Type: raft.LogCommand, Data: []byte("x")})) },
 		"a vote": func() error {
-			return h.RequestVote(id, addr, &raft.RequestVoteRequest{RPCHeader: h.header(), Term: newer, LastLogIndex: 1 << 20, LastLogTerm: newer, LeadershipTransfer: true}, &raft.RequestVoteResponse{})
+			return h.RequestVote(id, addr, &raft.RequestVoteRequest{RPCHeader: h.header(), Term: newer,
+				LastLogIndex: 1 << 20, LastLogTerm: newer, LeadershipTransfer: true}, &raft.RequestVoteResponse{})
 		},
 		"an election": func() error {
 			return h.TimeoutNow(id, addr, &raft.TimeoutNowRequest{RPCHeader: h.header()}, &raft.TimeoutNowResponse{})
@@ -161,7 +164,8 @@ func TestRaftSeesNoBadMessage(t *testing.T) {
 		snapshot := func(q raft.InstallSnapshotRequest, body string) func() error {
 			return func() error {
 				q.RPCHeader, q.Size, q.Term = h.header(), int64(len(body)), m.raft.CurrentTerm()
-				return h.InstallSnapshot(raft.ServerID(m.id), raft.ServerAddress(addrOf(m.id)), &q, &raft.InstallSnapshotResponse{}, strings.NewReader(body))
+				return h.InstallSnapshot(raft.ServerID(m.id), raft.ServerAddress(addrOf(m.id)), &q,
+					&raft.InstallSnapshotResponse{}, strings.NewReader(body))
 			}
 		}
 		entry := func(e *raft.Log, change func(*raft.AppendEntriesRequest)) func() error {
@@ -179,17 +183,24 @@ func TestRaftSeesNoBadMessage(t *testing.T) {
 			"a command of a later version": entry(&raft.Log{Type: raft.LogCommand, Data: []byte("\x63{\"Format\":99}")}, nil),
 			"an unknown type":              entry(&raft.Log{Type: 77}, nil),
 			"a broken configuration":       entry(&raft.Log{Type: raft.LogConfiguration, Data: []byte("\xff")}, nil),
-			"an empty configuration":       entry(&raft.Log{Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(raft.Configuration{})}, nil),
-			"no entry":                     entry(nil, nil),
-			"a gap":                        entry(&raft.Log{Type: raft.LogNoop}, func(q *raft.AppendEntriesRequest) { q.Entries[0].Index += 7 }),
-			"the last term":                entry(&raft.Log{Type: raft.LogNoop}, func(q *raft.AppendEntriesRequest) { q.Term = math.MaxUint64 }),
-			"another sender":               entry(&raft.Log{Type: raft.LogNoop}, func(q *raft.AppendEntriesRequest) { q.ID = []byte(m.id) }),
-			"another member's address":     entry(&raft.Log{Type: raft.LogNoop}, func(q *raft.AppendEntriesRequest) { q.Addr = []byte(addrOf(m.id)) }),
+			"an empty configuration": entry(&raft.Log{Type: raft.LogConfiguration,
+				Data: raft.EncodeConfiguration(raft.Configuration{})}, nil),
+			"no entry": entry(nil, nil),
+			"a gap": entry(&raft.Log{Type: raft.LogNoop},
+				func(q *raft.AppendEntriesRequest) { q.Entries[0].Index += 7 }),
+			"the last term": entry(&raft.Log{Type: raft.LogNoop},
+				func(q *raft.AppendEntriesRequest) { q.Term = math.MaxUint64 }),
+			"another sender": entry(&raft.Log{Type: raft.LogNoop},
+				func(q *raft.AppendEntriesRequest) { q.ID = []byte(m.id) }),
+			"another member's address": entry(&raft.Log{Type: raft.LogNoop},
+				func(q *raft.AppendEntriesRequest) { q.Addr = []byte(addrOf(m.id)) }),
 			"another history": entry(&raft.Log{Type: raft.LogNoop}, func(q *raft.AppendEntriesRequest) {
 				q.PrevLogEntry, q.PrevLogTerm, q.Entries[0].Index, q.Entries[0].Term, q.Term = 0, 0, 1, q.Term+1, q.Term+1
 			}),
-			"a broken snapshot":                      snapshot(raft.InstallSnapshotRequest{SnapshotVersion: 1, Configuration: servers, LastLogIndex: 1 << 20}, "garbage"),
-			"a snapshot without servers":             snapshot(raft.InstallSnapshotRequest{SnapshotVersion: 1, LastLogIndex: 1 << 20}, "garbage"),
+			"a broken snapshot": snapshot(raft.InstallSnapshotRequest{SnapshotVersion: 1,
+				Configuration: servers, LastLogIndex: 1 << 20}, "garbage"),
+			"a snapshot without servers": snapshot(raft.InstallSnapshotRequest{SnapshotVersion: 1,
+				LastLogIndex: 1 << 20}, "garbage"),
 			"a snapshot in the first format of Raft": snapshot(raft.InstallSnapshotRequest{Peers: []byte("\xff")}, "garbage"),
 		} {
 			if err := send(); err == nil {
@@ -292,7 +303,8 @@ func TestEntriesThatMeanNothing(t *testing.T) {
 		for _, m := range c.members {
 			m.kill()
 		}
-		bad := []raft.Log{{Type: raft.LogCommand, Data: []byte("garbage")}, {Type: raft.LogCommand}, {Type: 77}, {Type: raft.LogConfiguration, Data: []byte("\xff")}, {Type: raft.LogCommand, Data: []byte(listed)}}
+		bad := []raft.Log{{Type: raft.LogCommand, Data: []byte("garbage")}, {Type: raft.LogCommand}, {Type: 77},
+			{Type: raft.LogConfiguration, Data: []byte("\xff")}, {Type: raft.LogCommand, Data: []byte(listed)}}
 		for _, id := range ids {
 			dir := filepath.Join(root, id)
 			s, err := openStores(dir, id, hclog.NewNullLogger(), nil, nil)
@@ -341,7 +353,7 @@ func TestLongMessage(t *testing.T) {
 	near, far := net.Pipe()
 	defer near.Close()
 	go far.Write(make([]byte, 10)) // ends when near is closed
-	c := &caller{Conn: near, left: maxReceived, ended: make(chan struct{})}
+	c := &inboundConn{Conn: near, left: maxReceived, ended: make(chan struct{})}
 	c.left = 3
 	for range 3 {
 		if _, err := c.Read(make([]byte, 1)); err != nil {

@@ -168,7 +168,7 @@ func (c *local) checkCluster(peer Peer) error {
 // if no member is bound. If there are several IDs, it returns an ErrWrongCluster that lists them.
 func onlyCluster(members map[string]Status) (string, error) {
 	var ids, where []string
-	for _, addr := range sorted(members) {
+	for _, addr := range sortedKeys(members) {
 		if s := members[addr]; s.ClusterID != "" {
 			ids = append(ids, s.ClusterID)
 			where = append(where, fmt.Sprintf("member %s at %s belongs to cluster %s", s.Member, addr, s.ClusterID))
@@ -198,9 +198,9 @@ const probeInterval = 20 * time.Second
 
 // probeSeeds periodically connects to the addresses in Config.RetryJoin that belong to no listed
 // member. If another cluster answers at one of them, the transport reports the conflict.
-func (c *local) probeSeeds() {
+func (c *discovery) probeSeeds() {
 	for c.sleep(c.ctx, probeInterval) == nil {
-		ctx, done := context.WithTimeout(c.ctx, joinLimit)
+		ctx, done := context.WithTimeout(c.ctx, joinTimeout)
 		// Ignore lookup errors: a name that does not resolve cannot mislead a new member either.
 		seeds, _ := c.seeds(ctx)
 		members := c.Placement().Members

@@ -2,7 +2,6 @@ package coordinator
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -13,26 +12,27 @@ import (
 	"chainmail/coordinator/membership"
 )
 
-const leadEvery = 100 * time.Millisecond
+const leaderInterval = 100 * time.Millisecond
 
 // leader runs the leader loop, which performs the duties of the Raft leader. The loop runs on
 // every member. On the others, it mainly watches for a missing leader.
 type leader struct {
 	*local
+	*discovery
 	*proposer
-	nudge      chan struct{}
-	health     health
-	votes      votes
-	alone      alone
-	succession succession
-	readIn     uint64    // last term in which hasReadLog succeeded
-	notReady   uint64    // last revision at which the active step was not ready
-	refusedAt  uint64    // last revision at which an automatic removal was rejected
-	forgot     time.Time // last attempt to unregister a standby
+	nudge          chan struct{}
+	health         health
+	votes          votes
+	noLeader       noLeader
+	earlyElection  earlyElection
+	appliedTerm    uint64    // last term in which hasAppliedEarlierTerms succeeded
+	notReady       uint64    // last revision at which the active step was not ready
+	refusedAt      uint64    // last revision at which an automatic removal was rejected
+	lastUnregister time.Time // last attempt to unregister a standby
 
-	// spared has, for each down member that is not removed because it has pinned keys, the
+	// warnedPinned has, for each down member that is not removed because it has pinned keys, the
 	// revision at which the last warning was logged.
-	spared map[string]uint64
+	warnedPinned map[string]uint64
 }
 
 // lead is the leader loop. Its actions depend only on the placement and on current observations,
@@ -40,7 +40,7 @@ type leader struct {
 func (c *leader) lead() {
 	w := c.Watch()
 	defer w.Close()
-	tick := time.NewTicker(leadEvery)
+	tick := time.NewTicker(leaderInterval)
 	defer tick.Stop()
 	leading := c.raft.LeaderCh() // not Config.NotifyCh, which blocks Raft until it is read
 	var since time.Time          // when this member became leader; zero if it is not the leader
@@ -56,52 +56,50 @@ func (c *leader) lead() {
 		case <-tick.C:
 		case <-c.nudge:
 		}
-		c.lookForLeader(time.Now())
-		c.succeed(time.Now())
+		c.warnIfNoLeader(time.Now())
+		c.campaignIfLeaderGone(time.Now())
 		if !c.IsLeader() {
 			if !since.IsZero() {
 				since = time.Time{}
-				c.health.over()
+				c.health.noteLeadershipLost()
 			}
 			continue
 		}
 		if since.IsZero() {
 			since = time.Now()
 			c.votes = votes{}
-			c.health.fresh()
-			c.spared = map[string]uint64{}
+			c.health.reset()
+			c.warnedPinned = map[string]uint64{}
 			c.log.Info("leading", "member", c.cfg.Self.ID)
 		}
-		if c.hasReadLog() {
-			c.moveOn(since)
+		if c.hasAppliedEarlierTerms() {
+			c.reconcile(since)
 		}
 	}
 }
 
-// hasReadLog waits until this leader has applied the entries of earlier terms, and reports whether
-// it has. Until then, its placement may come from an old snapshot, while Raft's configuration is
-// already current. Acting on that mismatch, it would remove voters that have joined since.
-func (c *leader) hasReadLog() bool {
-	if term := c.raft.CurrentTerm(); term != c.readIn {
-		if _, err := c.newest(c.ctx); err != nil {
+// hasAppliedEarlierTerms waits until this leader has applied the entries of earlier terms, and
+// reports whether it has. Until then, its placement may come from an old snapshot, while Raft's
+// configuration is already current. Acting on that mismatch, it would remove voters that have
+// joined since.
+func (c *leader) hasAppliedEarlierTerms() bool {
+	if term := c.raft.CurrentTerm(); term != c.appliedTerm {
+		if _, err := c.readLinearizable(c.ctx); err != nil {
 			return false
 		}
-		c.readIn = term
+		c.appliedTerm = term
 	}
 	return true
 }
 
-func (c *leader) moveOn(since time.Time) {
+func (c *leader) reconcile(since time.Time) {
 	p := c.Placement()
 	if p.ClusterID == "" || len(p.Base) == 0 {
 		c.initCluster(p)
 		return
 	}
-	if c.due(p) && c.promoteVotersBeforeLastStep(p) {
-		ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat)
-		_, err := c.propose(ctx, membership.Command{Advance: &membership.Advance{Version: p.Version, Stage: p.Stage}})
-		done()
-		c.warn("advance the change", err)
+	if c.isStepReady(p) && c.promoteVotersBeforeLastStep(p) {
+		c.tryPropose("advance the change", membership.Command{Advance: &membership.Advance{Version: p.Version, Stage: p.Stage}})
 	}
 	// Without a failure detector, wait until every member has answered or failed a heartbeat.
 	if c.cfg.Peers != nil || time.Since(since) > max(c.cfg.DownAfter, 2*c.cfg.Heartbeat) {
@@ -112,9 +110,45 @@ func (c *leader) moveOn(since time.Time) {
 	c.balanceVotes(p)
 }
 
-// due reports whether the active step is ready to advance. It caches a negative result until the
-// revision changes.
-func (c *leader) due(p *membership.Placement) bool {
+// tryPropose proposes a command, and gives up after a heartbeat timeout. It logs a failure, with
+// what as the description. The leader loop tries again in a later round.
+func (c *leader) tryPropose(what string, cmd membership.Command) (membership.Result, error) {
+	ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat)
+	defer done()
+	r, err := c.propose(ctx, cmd)
+	c.warn(what, err)
+	return r, err
+}
+
+// tryRemove is like tryPropose, for removeMember. It reports whether the member was removed.
+func (c *leader) tryRemove(what string, m membership.Member) bool {
+	ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat)
+	defer done()
+	err := c.removeMember(ctx, m.ID, m.Incarnation)
+	c.warn(what, err)
+	return err == nil
+}
+
+func (c *leader) warn(what string, err error) {
+	if err != nil && c.ctx.Err() == nil {
+		c.log.Warn(what+" failed, trying again", "error", err)
+	}
+}
+
+// releaseKept submits a change that moves the single-replica keys of a kept member to where the
+// ring places them, once that member is back. See membership.Kept.
+func (c *leader) releaseKept(p *membership.Placement) {
+	if !p.Releasable() {
+		return
+	}
+	q := membership.ChangeCommand{Release: true, ExpectVersion: p.Version, Key: randomID(), By: c.cfg.Self.ID}
+	q.Why = "member " + p.Kept[len(p.Kept)-1].Member + " is back with the only copies of keys"
+	c.tryPropose("move keys with one replica", membership.Command{Change: &q})
+}
+
+// isStepReady reports whether the active step is ready to advance. It caches a negative result
+// until the revision changes.
+func (c *leader) isStepReady(p *membership.Placement) bool {
 	if p.Stage == membership.StageStable || p.Revision == c.notReady {
 		return false
 	}
@@ -139,10 +173,7 @@ func (c *leader) markMembers(p *membership.Placement) {
 		down := m.ID != c.cfg.Self.ID && (staysDown || c.health.down(m.ID, c.cfg.DownAfter))
 		down = down || m.Phase == membership.Stopped // ignore heartbeats from before its shutdown
 		if down != m.Down {
-			ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat)
-			_, err := c.propose(ctx, membership.Command{Mark: &membership.Mark{Member: m.ID, Incarnation: m.Incarnation, Down: down}})
-			done()
-			c.warn("mark "+m.ID, err)
+			c.tryPropose("mark "+m.ID, membership.Command{Mark: &membership.Mark{Member: m.ID, Incarnation: m.Incarnation, Down: down}})
 			c.log.Info("member marked", "member", m.ID, "down", down)
 		}
 	}
@@ -156,24 +187,20 @@ func (c *Coordinator) StayOut(on bool) { c.departed.Store(on) }
 // its copies. It returns once the member is no longer in the Raft group. If a newer incarnation
 // has registered meanwhile, Depart returns ErrRemoved and does not affect that one.
 func (c *Coordinator) Depart(ctx context.Context, incarnation uint64) error {
-	b, err := json.Marshal(departRequest{c.cfg.Self.ID, incarnation})
-	if err != nil {
-		return err
-	}
-	_, err = c.leaderRequest(ctx, KindDepart, b)
+	_, err := c.leaderRequest(ctx, KindDepart, encodeJSON(departRequest{c.cfg.Self.ID, incarnation}))
 	return err
 }
 
-// letGo removes a departed incarnation from Raft's configuration and from the placement. It does
-// not affect a newer incarnation of the same member.
-func (c *leader) letGo(ctx context.Context, id string, incarnation uint64) error {
+// removeMember removes a departed incarnation from Raft's configuration and from the placement. It
+// does not affect a newer incarnation of the same member.
+func (c *leader) removeMember(ctx context.Context, id string, incarnation uint64) error {
 	if !c.IsLeader() {
 		return ErrNotLeader
 	}
 	// Read Raft's configuration before the placement. If a newer incarnation changes the
 	// configuration after this point, removeServer fails.
 	servers := c.configured()
-	p, err := c.newest(ctx) // a new leader may not know yet that the member is back
+	p, err := c.readLinearizable(ctx) // a new leader may not know yet that the member is back
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrNotLeader, err)
 	}
@@ -190,10 +217,11 @@ func (c *leader) letGo(ctx context.Context, id string, incarnation uint64) error
 		return fmt.Errorf("member %s is still on the ring at version %d; remove it with a change first", id, p.Version)
 	}
 	if p.Keeps(id) {
-		return fmt.Errorf("member %s has the only copies of keys with one replica at version %d; wait until they have moved, or declare them lost", id, p.Version)
+		return fmt.Errorf("member %s has the only copies of keys with one replica at version %d; "+
+			"wait until they have moved, or declare them lost", id, p.Version)
 	}
 	if id == c.cfg.Self.ID {
-		c.handLeadershipOver(ctx)
+		c.handOverLeadership(ctx)
 		return ErrNotLeader
 	}
 	if err := c.removeServer(id, servers); err != nil {
@@ -216,7 +244,7 @@ func (c *leader) removeServer(id string, servers []raft.Server) error {
 		if s.Suffrage == raft.Voter {
 			// If a non-voter can replace the leaving voter, promote it first. Otherwise the next
 			// failure could cost the majority.
-			if given, err := c.passVote(c.Placement(), id); err != nil {
+			if given, err := c.promoteVoter(c.Placement(), id); err != nil {
 				return fmt.Errorf("member %s has a vote that nobody could take over: %w", id, err)
 			} else if given {
 				return fmt.Errorf("member %s has a vote that another takes over now; try again", id)

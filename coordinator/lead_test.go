@@ -141,7 +141,7 @@ func TestHeirStays(t *testing.T) {
 			p.Target = append(p.Target, ring.Member{ID: string(id), Weight: 1})
 		}
 		got := ""
-		if s := heir(p, servers, "a", 5, all); s != nil {
+		if s := nextVoter(p, servers, "a", 5, all); s != nil {
 			got = string(s.ID)
 		}
 		if got != c.want {
@@ -153,7 +153,8 @@ func TestHeirStays(t *testing.T) {
 func TestWantedVotes(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ voters, could, maximum, want int }{
-		{1, 0, 5, 1}, {1, 1, 5, 1}, {1, 2, 5, 3}, {2, 1, 5, 3}, {3, 1, 5, 3}, {3, 2, 5, 5}, {4, 0, 5, 4}, {4, 1, 5, 5}, {5, 9, 5, 5}, {3, 9, 3, 3},
+		{1, 0, 5, 1}, {1, 1, 5, 1}, {1, 2, 5, 3}, {2, 1, 5, 3}, {3, 1, 5, 3},
+		{3, 2, 5, 5}, {4, 0, 5, 4}, {4, 1, 5, 5}, {5, 9, 5, 5}, {3, 9, 3, 3},
 		{3, 4, 4, 3}, {7, 0, 5, 7}, {6, 2, 5, 6}, {2, 0, 5, 2},
 	} {
 		if got := wantedVotes(c.voters, c.could, c.maximum); got != c.want {
@@ -260,10 +261,12 @@ func TestForwarded(t *testing.T) {
 			t.Errorf("the same key gave %s and %s", ch.ID, again.ID)
 		}
 		var r *Refusal
-		if _, err := f.Submit(c.ctx, ChangeRequest{Remove: []string{"a"}}); !errors.As(err, &r) || r.Code != membership.CodeRunning || r.ID != ch.ID {
+		if _, err := f.Submit(c.ctx, ChangeRequest{Remove: []string{"a"}}); !errors.As(err, &r) ||
+			r.Code != membership.CodeRunning || r.ID != ch.ID {
 			t.Errorf("a second change: %v", err)
 		}
-		if _, err := f.Submit(c.ctx, ChangeRequest{Add: []string{"d"}, Key: "k1", Remove: []string{"a"}}); !errors.As(err, &r) || r.Code != membership.CodeKeyReused {
+		reused := ChangeRequest{Add: []string{"d"}, Key: "k1", Remove: []string{"a"}}
+		if _, err := f.Submit(c.ctx, reused); !errors.As(err, &r) || r.Code != membership.CodeKeyReused {
 			t.Errorf("a key with another body: %v", err)
 		}
 		if err := f.SetLimits(c.ctx, membership.Limits{Rate: 7}); err != nil {

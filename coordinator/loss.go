@@ -84,7 +84,7 @@ func planLoss(p *membership.Placement, ids []string) (LossPlan, error) {
 	if err != nil {
 		return out, err
 	}
-	for _, typ := range sortedTypes(p.Replicas) {
+	for _, typ := range sortedKeys(p.Replicas) {
 		if n := p.Count(typ); n != membership.Pinned {
 			x := LossOfType{Type: typ, Replicas: n, Keys: -1, KeysAnew: -1, KeysBehind: -1}
 			for _, a := range l.Arcs() {
@@ -131,20 +131,8 @@ func (x *LossOfType) add(fraction float64, set, named []string) {
 	}
 }
 
-func sortedTypes(replicas map[string]int) []string {
-	var out []string
-	for typ := range replicas {
-		out = append(out, typ)
-	}
-	slices.Sort(out)
-	return out
-}
-
-func unique(ids []string) []string {
-	out := slices.Clone(ids)
-	slices.Sort(out)
-	return slices.Compact(out)
-}
+// unique returns a sorted copy of ids without duplicates.
+func unique(ids []string) []string { return slices.Compact(slices.Sorted(slices.Values(ids))) }
 
 // lossOf builds the DeclareLost command for a request, with the members' incarnations from p.
 func lossOf(p *membership.Placement, q LossRequest) *membership.DeclareLost {
@@ -171,7 +159,7 @@ func (c *Coordinator) DeclareLost(ctx context.Context, q LossRequest) (membershi
 	if d.ExpectVersion == 0 {
 		d.ExpectVersion = p.Version // the incarnations in d were read at this version
 	}
-	if err := c.order(ctx, "declare lost", membership.Command{DeclareLost: d}); err != nil {
+	if err := c.commit(ctx, "declare lost", membership.Command{DeclareLost: d}); err != nil {
 		return membership.Loss{}, err
 	}
 	return membership.Loss{Version: d.ExpectVersion + 1, Bans: d.Bans, By: d.By, Why: d.Why}, nil
@@ -185,7 +173,8 @@ func lossAfter(p *membership.Placement, q LossRequest) (membership.Loss, bool) {
 		for _, b := range l.Bans {
 			ids = append(ids, b.Member)
 		}
-		if q.ExpectVersion != 0 && l.Version == q.ExpectVersion+1 && l.By == q.By && l.Why == q.Why && slices.Equal(ids, unique(q.Members)) {
+		if q.ExpectVersion != 0 && l.Version == q.ExpectVersion+1 &&
+			l.By == q.By && l.Why == q.Why && slices.Equal(ids, unique(q.Members)) {
 			return l, true
 		}
 	}

@@ -5,26 +5,24 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
-
-	"github.com/hashicorp/raft"
 )
 
 const (
-	aloneAfter = 10 // heartbeat timeouts until the first warning; an election takes one or two
-	aloneAgain = time.Minute
+	noLeaderWarnFactor   = 10 // heartbeat timeouts until the first warning; an election takes one or two
+	noLeaderWarnInterval = time.Minute
 )
 
-// alone tracks how long this member has been without a leader. Only the leader loop uses it,
+// noLeader tracks how long this member has been without a leader. Only the leader loop uses it,
 // except that Alone reads the field why.
-type alone struct {
+type noLeader struct {
 	since, told time.Time
 	why         atomic.Pointer[string]
 }
 
-// lookForLeader logs a warning once there has been no leader for aloneAfter heartbeat timeouts,
-// and repeats it every aloneAgain.
-func (c *leader) lookForLeader(now time.Time) {
-	a := &c.alone
+// warnIfNoLeader logs a warning once there has been no leader for noLeaderWarnFactor heartbeat
+// timeouts, and repeats it every noLeaderWarnInterval.
+func (c *leader) warnIfNoLeader(now time.Time) {
+	a := &c.noLeader
 	if c.Led() || c.raft.LastIndex() == 0 {
 		a.since, a.told = time.Time{}, time.Time{}
 		a.why.Store(nil)
@@ -33,35 +31,36 @@ func (c *leader) lookForLeader(now time.Time) {
 	if a.since.IsZero() {
 		a.since = now
 	}
-	if now.Sub(a.since) < aloneAfter*c.cfg.Heartbeat || now.Sub(a.told) < aloneAgain {
+	if now.Sub(a.since) < noLeaderWarnFactor*c.cfg.Heartbeat || now.Sub(a.told) < noLeaderWarnInterval {
 		return
 	}
 	a.told = now
-	why := c.whyAlone(now.Sub(a.since))
+	why := c.explainNoLeader(now.Sub(a.since))
 	a.why.Store(&why)
 	c.log.Warn("no leader for long", "member", c.cfg.Self.ID, "elapsed", now.Sub(a.since).Round(time.Second).String(), "why", why)
 }
 
-func (c *leader) whyAlone(d time.Duration) string {
+func (c *leader) explainNoLeader(d time.Duration) string {
 	why := fmt.Sprintf("no leader is known to member %s for %s or more", c.cfg.Self.ID, d.Round(time.Second))
 	var silent []string
 	here := c.askVoters()
-	for _, s := range c.servers() {
-		if _, ok := here[string(s.ID)]; !ok && s.Suffrage == raft.Voter && string(s.ID) != c.cfg.Self.ID {
+	for _, s := range c.otherVoters() {
+		if _, ok := here[string(s.ID)]; !ok {
 			silent = append(silent, string(s.ID))
 		}
 	}
 	if len(silent) == 0 {
 		return why + ", although all voters answer; the log of each one says why none is elected"
 	}
-	return fmt.Sprintf("%s, and it does not find the voters %s; start them. If they have new addresses, name a member that runs in retry_join. "+
+	return fmt.Sprintf("%s, and it does not find the voters %s; start them. "+
+		"If they have new addresses, name a member that runs in retry_join. "+
 		"If a majority of the voters is lost permanently, run: cluster operator recover", why, strings.Join(silent, ", "))
 }
 
 // Alone returns an explanation for operators if this member has been without a leader for a long
 // time. It returns "" if there is a leader, or if it has been missing only briefly.
 func (c *leader) Alone() string {
-	if why := c.alone.why.Load(); why != nil {
+	if why := c.noLeader.why.Load(); why != nil {
 		return *why
 	}
 	return ""

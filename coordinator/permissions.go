@@ -12,7 +12,7 @@ import (
 // request, except that they may join only under their own ID, and only voters may send KindRecover
 // to a voter. An unlisted process may also hold a valid member certificate. It may only join,
 // register or depart under its own ID, and read what a joining member needs to know.
-func (c *answerer) allow(from string, kind uint8, payload []byte) error {
+func (c *requestHandler) allow(from string, kind uint8, payload []byte) error {
 	// Check a relayed request here, because the leader sees only the relaying member as the
 	// sender.
 	if kind == KindPass && len(payload) > 0 {
@@ -58,7 +58,8 @@ func (c *answerer) allow(from string, kind uint8, payload []byte) error {
 // than a plain Register command.
 func registers(b []byte) string {
 	cmd, err := membership.Decode(b)
-	if err != nil || cmd.Register == nil || !reflect.DeepEqual(cmd, membership.Command{Format: cmd.Format, At: cmd.At, Register: cmd.Register}) {
+	plain := membership.Command{Format: cmd.Format, At: cmd.At, Register: cmd.Register}
+	if err != nil || cmd.Register == nil || !reflect.DeepEqual(cmd, plain) {
 		return ""
 	}
 	return cmd.Register.Member.ID

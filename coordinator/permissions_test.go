@@ -38,7 +38,8 @@ func TestStrangersOnlyJoin(t *testing.T) {
 				}
 			}
 		}
-		own := &membership.Register{Member: membership.Member{ID: "stranger", Incarnation: 7, Address: "stranger.test:1", Weight: 1, Supports: upgrade.Supported()}}
+		own := &membership.Register{Member: membership.Member{ID: "stranger",
+			Incarnation: 7, Address: "stranger.test:1", Weight: 1, Supports: upgrade.Supported()}}
 		for i := range reflect.TypeFor[membership.Command]().NumField() {
 			cmd := membership.Command{Register: own}
 			f := reflect.ValueOf(&cmd).Elem().Field(i)
@@ -46,7 +47,8 @@ func TestStrangersOnlyJoin(t *testing.T) {
 			case name == "Format" || name == "At":
 				continue
 			case name == "Register":
-				cmd.Register = &membership.Register{Member: membership.Member{ID: "a", Incarnation: 7, Address: "stranger.test:1", Weight: 1}}
+				cmd.Register = &membership.Register{Member: membership.Member{ID: "a",
+					Incarnation: 7, Address: "stranger.test:1", Weight: 1}}
 			case f.Kind() == reflect.Slice:
 				f.Set(reflect.MakeSlice(f.Type(), 1, 1))
 			default:
@@ -54,7 +56,8 @@ func TestStrangersOnlyJoin(t *testing.T) {
 			}
 			refused("a command with "+reflect.TypeFor[membership.Command]().Field(i).Name, KindPropose, encode(cmd))
 		}
-		for kind, q := range map[uint8]any{KindJoin: joinRequest{claimRequest{ID: "a", Address: "stranger.test:1"}, "default", ""}, KindClaim: claimRequest{ID: "a"}, KindDepart: departRequest{ID: "a"}} {
+		for kind, q := range map[uint8]any{KindJoin: joinRequest{claimRequest{ID: "a", Address: "stranger.test:1"}, "default", ""},
+			KindClaim: claimRequest{ID: "a"}, KindDepart: departRequest{ID: "a"}} {
 			b, err := json.Marshal(q)
 			if err != nil {
 				t.Fatal(err)
@@ -65,7 +68,8 @@ func TestStrangersOnlyJoin(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := c.leader().HandleRequest(c.ctx, "a", KindJoin, join); err == nil || !strings.Contains(err.Error(), "under its own id") {
+		if _, err := c.leader().HandleRequest(c.ctx, "a", KindJoin, join); err == nil ||
+			!strings.Contains(err.Error(), "under its own id") {
 			t.Errorf("a member joins as another one: %v", err)
 		}
 		if p := c.leaderPlacement(); p.Revision != before {
@@ -89,16 +93,19 @@ func TestAddressesAreNotTaken(t *testing.T) {
 		t.Cleanup(func() { h.Close() })
 		c.start("x", nil)
 		for _, addr := range []string{addrOf("x"), "nowhere.test:1"} {
-			join, err := json.Marshal(joinRequest{claimRequest{ID: "stranger", Address: addr, Process: "p", Empty: true}, c.leader().cfg.ClusterName, ""})
+			join, err := json.Marshal(joinRequest{claimRequest{ID: "stranger",
+				Address: addr, Process: "p", Empty: true}, c.leader().cfg.ClusterName, ""})
 			if err != nil {
 				t.Fatal(err)
 			}
-			register, err := membership.Encode(membership.Command{Register: &membership.Register{Member: membership.Member{ID: "stranger", Incarnation: 7, Address: addr, Weight: 1, Supports: upgrade.Supported()}}})
+			m := membership.Member{ID: "stranger", Incarnation: 7, Address: addr, Weight: 1, Supports: upgrade.Supported()}
+			register, err := membership.Encode(membership.Command{Register: &membership.Register{Member: m}})
 			if err != nil {
 				t.Fatal(err)
 			}
 			for kind, q := range map[uint8][]byte{KindJoin: join, KindPropose: register} {
-				if _, err := h.Request(c.ctx, addrOf(c.leader().id), kind, q); !errors.Is(err, ErrNotFound) || !strings.Contains(err.Error(), "member stranger") {
+				if _, err := h.Request(c.ctx, addrOf(c.leader().id), kind, q); !errors.Is(err, ErrNotFound) ||
+					!strings.Contains(err.Error(), "member stranger") {
 					t.Errorf("request of kind %#x with address %s: %v", kind, addr, err)
 				}
 			}

@@ -255,9 +255,10 @@ func planChecks(p *membership.Placement, s Status, q ChangeRequest, target []rin
 		}
 	}
 	quorum := p.Replicas[""]/2 + 1
-	unavailable := fmt.Sprintf("%s down and %s refilling", plural.Of(down, "member of the ring is", "members of the ring are"), plural.Of(refilling, "is", "are"))
+	unavailable := fmt.Sprintf("%s down and %s refilling",
+		plural.Of(down, "member of the ring is", "members of the ring are"), plural.Of(refilling, "is", "are"))
 	check("quorums", down+refilling < quorum, "%s; keys with %s on them would wait", unavailable, plural.Of(quorum, "replica", "replicas"))
-	for _, typ := range slices.Sorted(maps.Keys(p.Replicas)) {
+	for _, typ := range sortedKeys(p.Replicas) {
 		if n := p.Replicas[typ]; n > 1 && down+refilling > n/2 && down+refilling < quorum {
 			warn("quorums of "+typ, false, "%s; keys of type %s have %d replicas, so some would wait", unavailable, typ, n)
 		}
@@ -267,7 +268,8 @@ func planChecks(p *membership.Placement, s Status, q ChangeRequest, target []rin
 	}
 	for _, x := range p.Pins {
 		if slices.Contains(q.Remove, x.Member) {
-			out = append(out, PlanCheck{Name: "pinned", Warning: q.DropPinned, Why: fmt.Sprintf("%s of type %s would be lost with %s", plural.Of(x.Keys, "pinned key", "pinned keys"), x.Type, x.Member)})
+			why := fmt.Sprintf("%s of type %s would be lost with %s", plural.Of(x.Keys, "pinned key", "pinned keys"), x.Type, x.Member)
+			out = append(out, PlanCheck{Name: "pinned", Warning: q.DropPinned, Why: why})
 		}
 	}
 	counts := map[string]int{"": 0} // before the cluster is formed there are no counts
@@ -276,7 +278,8 @@ func planChecks(p *membership.Placement, s Status, q ChangeRequest, target []rin
 		counts[c.Type] = c.Replicas
 	}
 	maximum := slices.Max(slices.Collect(maps.Values(counts)))
-	warn("replicas", len(target) >= maximum, "%s cannot hold %s of each key", plural.Of(len(target), "member", "members"), plural.Of(maximum, "replica", "replicas"))
+	warn("replicas", len(target) >= maximum, "%s cannot hold %s of each key",
+		plural.Of(len(target), "member", "members"), plural.Of(maximum, "replica", "replicas"))
 	return out
 }
 

@@ -36,7 +36,8 @@ func five(t *testing.T) (*membership.Placement, Status) {
 	s := Status{LeaderID: "a"}
 	apply(membership.Command{Init: &membership.Init{ClusterID: "c1", Ring: ring.Params{Hash: ring.HashV1, VNodes: 8}, Replicas: 3}})
 	for _, id := range []string{"a", "b", "c", "d", "e"} {
-		apply(membership.Command{Register: &membership.Register{Member: membership.Member{ID: id, Incarnation: 1, Address: addrOf(id), Weight: 1}}})
+		apply(membership.Command{Register: &membership.Register{Member: membership.Member{ID: id,
+			Incarnation: 1, Address: addrOf(id), Weight: 1}}})
 		s.Servers = append(s.Servers, Server{ID: id, Address: addrOf(id), Voter: id < "d", Leader: id == "a"})
 	}
 	apply(membership.Command{Change: &membership.ChangeCommand{Add: []string{"a", "b", "c", "d"}}})
@@ -62,7 +63,8 @@ func TestPlanChecks(t *testing.T) {
 		}
 	}
 	running := with(p, membership.Command{Change: &membership.ChangeCommand{Add: []string{"e"}}})
-	refilling := with(with(p, down("d")), membership.Command{Register: &membership.Register{Member: membership.Member{ID: "b", Incarnation: 2, Address: addrOf("b"), Weight: 1}, Seen: 1}})
+	refilling := with(with(p, down("d")), membership.Command{Register: &membership.Register{Member: membership.Member{ID: "b",
+		Incarnation: 2, Address: addrOf("b"), Weight: 1}, Seen: 1}})
 	fewer := *refilling
 	fewer.Replicas = map[string]int{"": 5, "t": 3}
 	for _, x := range []struct {
@@ -107,7 +109,8 @@ func TestPlanVotes(t *testing.T) {
 		{[]string{"e"}, nil, 3, nil},
 		{nil, []string{"d"}, 5, []string{"remove d"}},
 		{nil, []string{"b"}, 5, []string{"demote voter b", "remove b", "promote d once it has caught up"}},
-		{[]string{"e"}, []string{"a"}, 3, []string{"transfer leadership from a", "demote voter a", "remove a", "promote d once it has caught up"}},
+		{[]string{"e"}, []string{"a"}, 3,
+			[]string{"transfer leadership from a", "demote voter a", "remove a", "promote d once it has caught up"}},
 	} {
 		target, _, r := membership.Preview(p, membership.ChangeCommand{Add: x.add, Remove: x.remove})
 		if r.Code != membership.CodeOK {
@@ -189,7 +192,8 @@ func TestPlan(t *testing.T) {
 // TestPlanNames checks the names that the command line and the HTTP API depend on.
 func TestPlanNames(t *testing.T) {
 	t.Parallel()
-	b, err := json.Marshal(ChangePlan{Add: []string{"d"}, Remove: []string{"a"}, Steps: []PlannedStep{{Moves: []PlannedMoves{{}}}}, Raft: []string{"x"},
+	b, err := json.Marshal(ChangePlan{Add: []string{"d"}, Remove: []string{"a"},
+		Steps: []PlannedStep{{Moves: []PlannedMoves{{}}}}, Raft: []string{"x"},
 		Checks: []PlanCheck{{Warning: true, Why: "w"}}, Estimate: &PlanEstimate{Types: []TypeTotal{{}}, Silent: []string{"d"}}})
 	if err != nil {
 		t.Fatal(err)
@@ -244,7 +248,8 @@ func TestPlanTotals(t *testing.T) {
 	plan.SetTotals([]TypeTotal{{"kv", 3, 1000, 10000}, {"one", 1, 1000, 500000}, {"all", 4, 10, 70}}, []string{"c"})
 	keys := 1000*next.Held(3)["d"] + 1000*next.Held(1)["d"] + 10
 	bytes := 10000*next.Held(3)["d"] + 500000*next.Held(1)["d"] + 70
-	if e := plan.Estimate; math.Abs(float64(e.Keys)-keys) > 5 || math.Abs(float64(e.Bytes)-bytes) > 5 || !slices.Equal(e.Silent, []string{"c"}) {
+	if e := plan.Estimate; math.Abs(float64(e.Keys)-keys) > 5 ||
+		math.Abs(float64(e.Bytes)-bytes) > 5 || !slices.Equal(e.Silent, []string{"c"}) {
 		t.Errorf("estimated are %+v, not %v keys and %v bytes", *e, keys, bytes)
 	}
 	// A member leaves although there are no more members than replicas: nobody takes over its

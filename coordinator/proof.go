@@ -5,7 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"sync"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -31,7 +31,10 @@ type proofAnswer struct {
 }
 
 // prover verifies that a placement received outside Raft was committed.
-type prover struct{ *local }
+type prover struct {
+	*local
+	*discovery
+}
 
 // proofWait returns how long answerProof waits for the requested revision to be applied locally.
 // An idle leader tells its followers of a commit after one to two times CommitTimeout. With a
@@ -90,7 +93,7 @@ func (c *prover) Proven(ctx context.Context, revision uint64, digest []byte) boo
 	}
 	var leader, others []raft.Server
 	_, leads := c.raft.LeaderWithID()
-	for _, s := range c.electorate(ctx) {
+	for _, s := range c.serversToAsk(ctx) {
 		switch {
 		case s.Suffrage != raft.Voter || string(s.ID) == c.cfg.Self.ID:
 		case s.ID == leads:
@@ -106,38 +109,22 @@ func (c *prover) Proven(ctx context.Context, revision uint64, digest []byte) boo
 	return yes > no
 }
 
-// electorate returns the servers in this member's Raft configuration. If that is empty, because
+// serversToAsk returns the servers in this member's Raft configuration. If that is empty, because
 // the Raft state was only in memory, it asks the members in Config.RetryJoin and uses the response
 // with the highest applied index.
-func (c *prover) electorate(ctx context.Context) (servers []raft.Server) {
+func (c *prover) serversToAsk(ctx context.Context) (servers []raft.Server) {
 	if own := c.servers(); len(own) > 0 {
 		return own
 	}
 	ctx, done := context.WithTimeout(ctx, c.proofTimeout())
 	defer done()
-	var mu sync.Mutex
-	var wg sync.WaitGroup
 	last := uint64(0)
 	seeds, _ := c.seeds(ctx) // ignore lookup errors, and ask the seeds that resolved
-	for _, addr := range seeds.addrs {
-		wg.Go(func() {
-			s, err := c.statusAt(ctx, addr)
-			mu.Lock()
-			defer mu.Unlock()
-			if err != nil || !c.isOwn(s) || s.Applied <= last {
-				return
-			}
-			last, servers = s.Applied, nil
-			for _, v := range s.Servers {
-				suffrage := raft.Nonvoter
-				if v.Voter {
-					suffrage = raft.Voter
-				}
-				servers = append(servers, raft.Server{ID: raft.ServerID(v.ID), Address: raft.ServerAddress(v.Address), Suffrage: suffrage})
-			}
-		})
-	}
-	wg.Wait()
+	fanOut(ctx, seeds.addrs, c.statusAt, func(_ string, s Status, err error) {
+		if err == nil && c.isOwn(s) && s.Applied > last {
+			last, servers = s.Applied, raftServers(s.Servers)
+		}
+	})
 	return servers
 }
 
@@ -145,37 +132,24 @@ func (c *prover) electorate(ctx context.Context) (servers []raft.Server) {
 // It skips servers that are known to be unreachable, which would only delay it. It returns early
 // when the leader confirms.
 func (c *prover) poll(ctx context.Context, servers []raft.Server, revision uint64, digest []byte) (yes, no int) {
-	q, err := json.Marshal(proofRequest{revision})
-	if err != nil {
-		return 0, 0
-	}
 	ctx, done := context.WithTimeout(ctx, c.proofTimeout())
 	defer done()
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	for _, s := range servers {
-		if c.cfg.Peers != nil && c.cfg.Peers.Apart(string(s.ID)) {
-			continue
-		}
-		wg.Go(func() {
-			b, err := c.cfg.Requests.RequestAt(ctx, string(s.Address), string(s.ID), KindProof, q)
-			var a proofAnswer
-			if err != nil || json.Unmarshal(b, &a) != nil {
-				return
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			switch confirmed := len(a.Digest) > 0 && bytes.Equal(a.Digest, digest); {
-			case confirmed && a.Leads:
-				yes += len(servers) // the leader outweighs all denials
-				done()
-			case confirmed:
-				yes++
-			default:
-				no++
-			}
-		})
+	q := encodeJSON(proofRequest{revision})
+	ask := func(ctx context.Context, s raft.Server) (proofAnswer, error) {
+		return decodeJSON[proofAnswer](c.cfg.Requests.RequestAt(ctx, string(s.Address), string(s.ID), KindProof, q))
 	}
-	wg.Wait()
+	unreachable := func(s raft.Server) bool { return c.cfg.Peers != nil && c.cfg.Peers.Apart(string(s.ID)) }
+	fanOut(ctx, slices.DeleteFunc(slices.Clone(servers), unreachable), ask, func(_ raft.Server, a proofAnswer, err error) {
+		switch confirmed := len(a.Digest) > 0 && bytes.Equal(a.Digest, digest); {
+		case err != nil:
+		case confirmed && a.Leads:
+			yes += len(servers) // the leader outweighs all denials
+			done()
+		case confirmed:
+			yes++
+		default:
+			no++
+		}
+	})
 	return yes, no
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -22,7 +21,10 @@ const (
 )
 
 // proposer proposes commands to Raft.
-type proposer struct{ *local }
+type proposer struct {
+	*local
+	*discovery
+}
 
 // propose commits a command through Raft and returns its result. It works on any member. All
 // commands are safe to retry, so propose retries until the result is known or ctx ends.
@@ -41,7 +43,7 @@ func (c *proposer) propose(ctx context.Context, cmd membership.Command) (members
 		if errors.Is(err, ErrRemoved) {
 			return membership.Result{}, err
 		}
-		unknown = unknown || !notTaken(err)
+		unknown = unknown || !notAppended(err)
 		if end := c.sleep(ctx, retryPause); end != nil {
 			if unknown && !errors.Is(err, ErrUnknownOutcome) {
 				err = fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
@@ -51,9 +53,9 @@ func (c *proposer) propose(ctx context.Context, cmd membership.Command) (members
 	}
 }
 
-// notTaken reports whether err proves that the command was not appended to the Raft log. A network
-// error on the way to the leader does not.
-func notTaken(err error) bool {
+// notAppended reports whether err proves that the command was not appended to the Raft log. A
+// network error on the way to the leader does not.
+func notAppended(err error) bool {
 	before := []error{ErrNotLeader, ErrNoLeader, ErrClosed, ErrUnlisted, ErrBusy, ErrNotFound}
 	return !errors.Is(err, ErrUnknownOutcome) && slices.ContainsFunc(before, func(e error) bool { return errors.Is(err, e) })
 }
@@ -66,22 +68,17 @@ func refusal(r membership.Result) error {
 }
 
 func (c *proposer) proposeOnce(ctx context.Context, b []byte) (membership.Result, error) {
-	if c.raft.State() == raft.Leader {
-		return c.applyHere(ctx, b)
+	if c.IsLeader() {
+		return c.proposeAsLeader(ctx, b)
 	}
 	ctx, done := context.WithTimeout(ctx, c.cfg.Heartbeat)
 	defer done()
-	reply, err := c.toLeader(ctx, KindPropose, b)
-	if err != nil {
-		return membership.Result{}, err
-	}
-	var r membership.Result
-	return r, json.Unmarshal(reply, &r)
+	return decodeJSON[membership.Result](c.toLeader(ctx, KindPropose, b))
 }
 
-func (c *proposer) applyHere(ctx context.Context, b []byte) (membership.Result, error) {
+func (c *proposer) proposeAsLeader(ctx context.Context, b []byte) (membership.Result, error) {
 	if r := c.Placement().TooEarly(b); r.Code != membership.CodeOK {
-		p, err := c.newest(ctx) // unapplied entries may have raised the cluster version
+		p, err := c.readLinearizable(ctx) // unapplied entries may have raised the cluster version
 		if err != nil {
 			return membership.Result{}, err
 		}
@@ -97,15 +94,15 @@ func (c *proposer) applyHere(ctx context.Context, b []byte) (membership.Result, 
 	if r, ok := c.resultWithoutEntry(ctx, b); ok {
 		return r, nil
 	}
-	return c.enterLog(ctx, b)
+	return c.appendToLog(ctx, b)
 }
 
-func (c *proposer) enterLog(ctx context.Context, b []byte) (membership.Result, error) {
+func (c *proposer) appendToLog(ctx context.Context, b []byte) (membership.Result, error) {
 	if ctx.Err() != nil { // the command never reaches Raft, so its outcome is known
 		return membership.Result{}, ErrNoLeader
 	}
 	var f raft.ApplyFuture
-	err := c.ask(ctx, func() error {
+	err := c.callRaft(ctx, func() error {
 		f = c.raft.Apply(b, queueTimeout)
 		return f.Error()
 	})
@@ -123,9 +120,9 @@ func (c *proposer) enterLog(ctx context.Context, b []byte) (membership.Result, e
 	}
 }
 
-// resultWithoutEntry returns a command's result and true if the command would be rejected or have no effect.
-// Such a command needs no Raft log entry, so retries do not grow the log. It returns false unless
-// this member is the leader and its placement is up to date.
+// resultWithoutEntry returns a command's result and true if the command would be rejected or have
+// no effect. Such a command needs no Raft log entry, so retries do not grow the log. It returns
+// false unless this member is the leader and its placement is up to date.
 func (c *proposer) resultWithoutEntry(ctx context.Context, b []byte) (membership.Result, bool) {
 	term, ok := c.appliedAll()
 	if !ok {
@@ -142,9 +139,9 @@ func (c *proposer) resultWithoutEntry(ctx context.Context, b []byte) (membership
 	return r, true
 }
 
-// newest performs a linearizable read of the placement: the result is at least as new as any
-// placement that a member has seen. It succeeds only on the leader.
-func (c *proposer) newest(ctx context.Context) (*membership.Placement, error) {
+// readLinearizable performs a linearizable read of the placement: the result is at least as new as
+// any placement that a member has seen. It succeeds only on the leader.
+func (c *proposer) readLinearizable(ctx context.Context) (*membership.Placement, error) {
 	if term, ok := c.appliedAll(); ok {
 		if p := c.Placement(); c.leads(ctx, term) {
 			return p, nil
@@ -154,7 +151,7 @@ func (c *proposer) newest(ctx context.Context) (*membership.Placement, error) {
 	// entries.
 	nothing, err := membership.Encode(membership.Command{})
 	if err == nil {
-		_, err = c.enterLog(ctx, nothing)
+		_, err = c.appendToLog(ctx, nothing)
 	}
 	if err != nil && ctx.Err() != nil { // never report an unknown outcome for a read
 		return nil, ErrNoLeader
@@ -173,7 +170,7 @@ func (c *proposer) appliedAll() (term uint64, ok bool) {
 
 // leads reports whether this member is the leader in the given term, as confirmed by a majority.
 func (c *proposer) leads(ctx context.Context, term uint64) bool {
-	return c.confirm(ctx) == nil && c.raft.CurrentTerm() == term
+	return c.verifyLeader(ctx) == nil && c.raft.CurrentTerm() == term
 }
 
 // ChangeRequest is a change as an operator requests it.
@@ -196,30 +193,22 @@ type ChangeRequest struct {
 // command converts the request to a ChangeCommand, with its replica counts sorted by type.
 func (q ChangeRequest) command() *membership.ChangeCommand {
 	counts := slices.SortedStableFunc(slices.Values(q.Replicas), func(a, b membership.Count) int { return cmp.Compare(a.Type, b.Type) })
-	return &membership.ChangeCommand{Add: q.Add, Remove: q.Remove, Replicas: counts, Release: q.Release, ExpectVersion: q.ExpectVersion, Key: q.Key,
-		Retarget: q.Retarget, DropPinned: q.DropPinned, AllowMissingTypes: q.AllowMissingTypes, By: q.By, Why: q.Why}
+	return &membership.ChangeCommand{Add: q.Add, Remove: q.Remove, Replicas: counts, Release: q.Release,
+		Retarget: q.Retarget, DropPinned: q.DropPinned, AllowMissingTypes: q.AllowMissingTypes,
+		ExpectVersion: q.ExpectVersion, Key: q.Key, By: q.By, Why: q.Why}
 }
 
 // Submit starts a change and returns it as the placement records it. A retry with the same
 // idempotency key returns the same change. If the change is rejected, the error is a *Refusal.
 func (c *Coordinator) Submit(ctx context.Context, q ChangeRequest) (membership.Change, error) {
-	id, err := c.submit(ctx, q)
-	if err != nil {
-		return membership.Change{ID: id}, err
-	}
-	return c.Change(ctx, id)
-}
-
-// submit starts a change and returns its id.
-func (c *proposer) submit(ctx context.Context, q ChangeRequest) (id string, err error) {
 	if q.Key == "" {
 		q.Key = randomID()
 	}
 	r, err := c.propose(ctx, membership.Command{Change: q.command()})
 	if err != nil {
-		err = fmt.Errorf("submit change: %w", err)
+		return membership.Change{ID: r.ID}, fmt.Errorf("submit change: %w", err)
 	}
-	return r.ID, err
+	return c.Change(ctx, r.ID)
 }
 
 // Change returns a change by id, or the running one if id is "". If this member does not know the
@@ -292,49 +281,50 @@ func randomID() string {
 	return hex.EncodeToString(b[:])
 }
 
-func (c *Coordinator) order(ctx context.Context, what string, cmd membership.Command) error {
+func (c *Coordinator) commit(ctx context.Context, what string, cmd membership.Command) error {
 	if _, err := c.propose(ctx, cmd); err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	return nil
 }
 
-// steer proposes an Abort, Pause or Resume command, and returns the change from the leader's
-// placement, because this member's may lag. If id is "", steer first looks up the ID of the
-// running change, so that a retry cannot affect the next change.
-func (c *Coordinator) steer(ctx context.Context, what, id string, command func(*membership.ChangeRef) membership.Command) (membership.Change, error) {
-	if id == "" {
-		ch, err := c.changeAtLeader(ctx, id)
+// controlChange proposes cmd, an Abort, Pause or Resume command, and returns the change from the
+// leader's placement, because this member's may lag. If the command's ID is "", controlChange first
+// sets it to that of the running change, so that a retry cannot affect the next change.
+func (c *Coordinator) controlChange(ctx context.Context, what string, cmd membership.Command) (membership.Change, error) {
+	ref := cmp.Or(cmd.Abort, cmd.Pause, cmd.Resume)
+	if ref.ID == "" {
+		ch, err := c.changeAtLeader(ctx, "")
 		if err != nil {
 			return ch, fmt.Errorf("%s: %w", what, err)
 		}
-		id = ch.ID
+		ref.ID = ch.ID
 	}
-	if err := c.order(ctx, what, command(&membership.ChangeRef{ID: id})); err != nil {
-		return membership.Change{ID: id}, err
+	if err := c.commit(ctx, what, cmd); err != nil {
+		return membership.Change{ID: ref.ID}, err
 	}
-	return c.changeAtLeader(ctx, id)
+	return c.changeAtLeader(ctx, ref.ID)
 }
 
 // Abort ends a change after its last finished step. Finished steps are not undone. An id of ""
 // means the running change.
 func (c *Coordinator) Abort(ctx context.Context, id string) (membership.Change, error) {
-	return c.steer(ctx, "abort change", id, func(r *membership.ChangeRef) membership.Command { return membership.Command{Abort: r} })
+	return c.controlChange(ctx, "abort change", membership.Command{Abort: &membership.ChangeRef{ID: id}})
 }
 
 // Pause stops a change from advancing until Resume. An id of "" means the running change.
 func (c *Coordinator) Pause(ctx context.Context, id string) (membership.Change, error) {
-	return c.steer(ctx, "pause change", id, func(r *membership.ChangeRef) membership.Command { return membership.Command{Pause: r} })
+	return c.controlChange(ctx, "pause change", membership.Command{Pause: &membership.ChangeRef{ID: id}})
 }
 
 // Resume lets a paused change advance again. An id of "" means the running change.
 func (c *Coordinator) Resume(ctx context.Context, id string) (membership.Change, error) {
-	return c.steer(ctx, "resume change", id, func(r *membership.ChangeRef) membership.Command { return membership.Command{Resume: r} })
+	return c.controlChange(ctx, "resume change", membership.Command{Resume: &membership.ChangeRef{ID: id}})
 }
 
 // SetLimits sets the transfer limits of all members.
 func (c *Coordinator) SetLimits(ctx context.Context, l membership.Limits) error {
-	return c.order(ctx, "set limits", membership.Command{Limits: &membership.LimitsCommand{Limits: l}})
+	return c.commit(ctx, "set limits", membership.Command{Limits: &membership.LimitsCommand{Limits: l}})
 }
 
 // Upgrade returns the progress of a rolling upgrade, according to the leader's placement.
@@ -352,7 +342,7 @@ func (c *Coordinator) Upgrade(ctx context.Context) (membership.UpgradeStatus, er
 func (c *Coordinator) FinalizeUpgrade(ctx context.Context) (membership.UpgradeStatus, error) {
 	u, err := c.Upgrade(ctx)
 	if err == nil {
-		err = c.order(ctx, "finalize the upgrade", membership.Command{Upgrade: &membership.Upgrade{To: u.Newest}})
+		err = c.commit(ctx, "finalize the upgrade", membership.Command{Upgrade: &membership.Upgrade{To: u.Newest}})
 	}
 	if err != nil {
 		return u, err
@@ -365,7 +355,7 @@ func (c *Coordinator) FinalizeUpgrade(ctx context.Context) (membership.UpgradeSt
 // then on. A rollout also finishes by itself once a majority of the ring has the version and no
 // running member lacks it.
 func (c *Coordinator) FinalizeSchema(ctx context.Context, typ string) (membership.UpgradeStatus, error) {
-	if err := c.order(ctx, "finalize the schema of type "+typ, membership.Command{Upgrade: &membership.Upgrade{Type: typ}}); err != nil {
+	if err := c.commit(ctx, "finalize the schema of type "+typ, membership.Command{Upgrade: &membership.Upgrade{Type: typ}}); err != nil {
 		return membership.UpgradeStatus{}, err
 	}
 	return c.Upgrade(ctx)
@@ -373,29 +363,29 @@ func (c *Coordinator) FinalizeSchema(ctx context.Context, typ string) (membershi
 
 // ReportPins records in the placement how many pinned keys members hold.
 func (c *Coordinator) ReportPins(ctx context.Context, ps []membership.Pin) error {
-	return c.order(ctx, "report pinned keys", membership.Command{Pins: ps})
+	return c.commit(ctx, "report pinned keys", membership.Command{Pins: ps})
 }
 
 // BeginFeed starts a feed for the keys of a type whose names have the given prefix. From the next
 // placement on, their owners send every change to the feed, until EndFeed is called.
 func (c *Coordinator) BeginFeed(ctx context.Context, typ, prefix string) error {
-	return c.order(ctx, "begin a feed", membership.Command{Watch: &membership.Watch{Type: typ, Prefix: prefix}})
+	return c.commit(ctx, "begin a feed", membership.Command{Watch: &membership.Watch{Type: typ, Prefix: prefix}})
 }
 
 // EndFeed ends the feed with the given ID; see membership.Watched.
 func (c *Coordinator) EndFeed(ctx context.Context, id uint64) error {
-	return c.order(ctx, "end a feed", membership.Command{Watch: &membership.Watch{End: id}})
+	return c.commit(ctx, "end a feed", membership.Command{Watch: &membership.Watch{End: id}})
 }
 
 // Report commits the engine's progress reports through Raft.
 func (c *Coordinator) Report(ctx context.Context, rs []membership.Report) error {
-	return c.order(ctx, "report", membership.Command{Report: rs})
+	return c.commit(ctx, "report", membership.Command{Report: rs})
 }
 
 // SetPhase moves this member's process, identified by incarnation and start, to a later phase. It
 // returns once the command is committed.
 func (c *Coordinator) SetPhase(ctx context.Context, incarnation, start uint64, p membership.Phase) error {
-	return c.order(ctx, fmt.Sprintf("tell the log that member %s is %s", c.cfg.Self.ID, p),
+	return c.commit(ctx, fmt.Sprintf("tell the log that member %s is %s", c.cfg.Self.ID, p),
 		membership.Command{Phase: &membership.PhaseCommand{Member: c.cfg.Self.ID, Incarnation: incarnation, Start: start, Phase: p}})
 }
 
@@ -408,7 +398,8 @@ func (c *Coordinator) Register(ctx context.Context, incarnation uint64, starts [
 	m.Incarnation, m.Start = incarnation, starts[n]
 	register := func(p *membership.Placement) error {
 		listed, _ := p.Member(m.ID)
-		return c.order(ctx, "register member "+m.ID, membership.Command{Register: &membership.Register{Member: m, Seen: listed.Incarnation, Starts: starts[:n], Types: c.cfg.Types, Placed: placed}})
+		r := membership.Register{Member: m, Seen: listed.Incarnation, Starts: starts[:n], Types: c.cfg.Types, Placed: placed}
+		return c.commit(ctx, "register member "+m.ID, membership.Command{Register: &r})
 	}
 	if err := c.claim(ctx); err != nil {
 		return fmt.Errorf("register member %s: %w", m.ID, err)

@@ -49,7 +49,8 @@ func TestVirtualDeadlinesWhileTheLogHangs(t *testing.T) {
 			at := time.Now()
 			err := x.call(ctx)
 			done()
-			if d := time.Since(at); d != time.Second || !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrUnknownOutcome) != x.unknown {
+			if d := time.Since(at); d != time.Second || !errors.Is(err, context.DeadlineExceeded) ||
+				errors.Is(err, ErrUnknownOutcome) != x.unknown {
 				c.t.Errorf("%s: %v after %s", x.name, err, d)
 			}
 			for _, cause := range []error{ErrUnknownOutcome, context.DeadlineExceeded} {
@@ -91,7 +92,7 @@ func TestVirtualAbandonedCallsAreBounded(t *testing.T) {
 		}
 		for _, call := range []func(context.Context) error{read, write} {
 			err := briefly(call)
-			if !errors.Is(err, ErrBusy) || !notTaken(err) || !strings.Contains(err.Error(), "check its disk") {
+			if !errors.Is(err, ErrBusy) || !notAppended(err) || !strings.Contains(err.Error(), "check its disk") {
 				c.t.Errorf("a call above the limit: %v", err)
 			}
 		}

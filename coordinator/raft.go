@@ -85,7 +85,9 @@ func (c *local) startRaft() error {
 	cfg.NoLegacyTelemetry = true
 	cfg.Logger = newRaftLog(c.log)
 	c.netTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: layer{c.cfg.Streams, c}, ServerAddressProvider: byID{c}, MaxPool: maxPool, MaxRPCsInFlight: inFlight, Timeout: min(c.cfg.Heartbeat, maxRPCTimeout), Logger: cfg.Logger, MsgpackUseNewTimeFormat: true,
+		Stream: layer{c.cfg.Streams, c}, ServerAddressProvider: byID{c}, Logger: cfg.Logger,
+		MaxPool: maxPool, MaxRPCsInFlight: inFlight, Timeout: min(c.cfg.Heartbeat, maxRPCTimeout),
+		MsgpackUseNewTimeFormat: true,
 	})
 	has, err := raft.HasExistingState(c.stores.log, c.stores.stable, c.stores.snaps)
 	if err != nil {
@@ -94,7 +96,9 @@ func (c *local) startRaft() error {
 	// A member that was part of a cluster also needs its stable store. A snapshot alone does not
 	// record whom it voted for.
 	if _, err := c.stores.stable.GetUint64([]byte(currentTerm)); c.formedBefore() && (!has || err != nil) {
-		return fmt.Errorf("member %s, data directory %s: %w; rename this directory, keep everything else, and start the member again under the same id: it joins without a vote, and gets its vote back", c.cfg.Self.ID, c.cfg.DataDir, ErrWiped)
+		return fmt.Errorf("member %s, data directory %s: %w; rename this directory, keep everything else, "+
+			"and start the member again under the same id: it joins without a vote, and gets its vote back",
+			c.cfg.Self.ID, c.cfg.DataDir, ErrWiped)
 	}
 	c.gate = newGate(has)
 	var carrier raft.Transport = redialing{serialTransport{c.netTransport, c.rpcs}, c}

@@ -44,7 +44,8 @@ func (c *cluster) rogue(member string) *raft.NetworkTransport {
 }
 
 func heartbeat(member string, term uint64) *raft.AppendEntriesRequest {
-	return &raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(member), Addr: []byte("rogue")}, Term: term}
+	return &raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax,
+		ID: []byte(member), Addr: []byte("rogue")}, Term: term}
 }
 
 // TestHeartbeatsWait checks that heartbeats arrive in the same channel as all other messages,
@@ -101,7 +102,8 @@ func TestNewTermBesideWrites(t *testing.T) {
 					return
 				default:
 				}
-				b, err := membership.Encode(membership.Command{Limits: &membership.LimitsCommand{Limits: membership.Limits{Rate: int64(i<<20 + n)}}})
+				b, err := membership.Encode(
+					membership.Command{Limits: &membership.LimitsCommand{Limits: membership.Limits{Rate: int64(i<<20 + n)}}})
 				if err != nil {
 					t.Error(err)
 					return
@@ -363,7 +365,8 @@ func TestLaterVersionStops(t *testing.T) {
 	} {
 		f := newFSM(older())
 		apply(f, membership.Command{Init: &membership.Init{ClusterID: "c", Ring: ring.Params{Hash: ring.HashV1, VNodes: 1}, Replicas: 1}})
-		apply(f, membership.Command{Register: &membership.Register{Member: membership.Member{ID: "a", Incarnation: 1, Address: "a:1", Weight: 1, Supports: newer}}})
+		apply(f, membership.Command{Register: &membership.Register{Member: membership.Member{ID: "a",
+			Incarnation: 1, Address: "a:1", Weight: 1, Supports: newer}}})
 		before := f.p.Load()
 		if r := next(f).(membership.Result); r.Code != membership.CodeVersion || before.Revision != 2 {
 			t.Errorf("%s at revision %d: %+v", name, before.Revision, r)
@@ -414,7 +417,8 @@ func TestSnapshotAndRestore(t *testing.T) {
 	if p := <-w.C(); p.Limits.Rate != 5 {
 		t.Errorf("restored rate %d", p.Limits.Rate)
 	}
-	if err := g.Restore(io.NopCloser(bytes.NewReader(s.Bytes()[:40]))); !errors.Is(err, membership.ErrShort) || g.p.Load().Limits.Rate != 5 {
+	if err := g.Restore(io.NopCloser(bytes.NewReader(s.Bytes()[:40]))); !errors.Is(err, membership.ErrShort) ||
+		g.p.Load().Limits.Rate != 5 {
 		t.Errorf("half a snapshot: %v", err)
 	}
 	full := sink{fail: true}
@@ -432,7 +436,8 @@ func TestLogCannotBeWritten(t *testing.T) {
 	if err := errors.Join(db.StoreLog(&raft.Log{Index: 1, Term: 1}), db.Close()); err != nil || len(db.broken) > 0 {
 		t.Fatal(err, len(db.broken))
 	}
-	for what, err := range map[string]error{"an entry": db.StoreLog(&raft.Log{Index: 2, Term: 1}), "a delete": db.DeleteRange(1, 1), "a vote": db.Set([]byte("k"), nil)} {
+	for what, err := range map[string]error{"an entry": db.StoreLog(&raft.Log{Index: 2, Term: 1}),
+		"a delete": db.DeleteRange(1, 1), "a vote": db.Set([]byte("k"), nil)} {
 		if err == nil {
 			t.Errorf("%s was written to a closed file", what)
 		}
@@ -452,7 +457,8 @@ func TestMemberStopsWhenLogCannotBeWritten(t *testing.T) {
 			c.leader().SetLimits(ctx, membership.Limits{Rate: 7})
 		},
 		"term": func(c *cluster, a *member) {
-			c.rogue("b").AppendEntries("a", raft.ServerAddress(addrOf("a")), heartbeat("b", a.raft.CurrentTerm()+5), &raft.AppendEntriesResponse{})
+			c.rogue("b").AppendEntries("a", raft.ServerAddress(addrOf("a")),
+				heartbeat("b", a.raft.CurrentTerm()+5), &raft.AppendEntriesResponse{})
 		},
 	} {
 		runVirtual(t, what, func(t *testing.T) {
@@ -502,13 +508,15 @@ func TestTermCannotBeWrittenAtStart(t *testing.T) {
 	log := checkedStore{BoltStore: db, broken: broken, halted: halted}
 	h := newNetwork().host(addrOf("a"))
 	defer h.Close()
-	l := &local{cfg: Config{Self: membership.Member{ID: "a", Address: addrOf("a"), Weight: 1}, Streams: h, Requests: h, DataDir: dir, ClusterName: "test", Init: membership.Init{Ring: ring.Params{Hash: ring.HashV1, VNodes: 8}}},
+	l := &local{cfg: Config{Self: membership.Member{ID: "a", Address: addrOf("a"), Weight: 1}, Streams: h, Requests: h,
+		DataDir: dir, ClusterName: "test", Init: membership.Init{Ring: ring.Params{Hash: ring.HashV1, VNodes: 8}}},
 		fsm: newFSM(upgrade.Supported()), opened: make(chan struct{}), ended: make(chan struct{})}
 	if err := l.cfg.complete(); err != nil {
 		t.Fatal(err)
 	}
 	l.log = l.cfg.Logger
-	l.stores = &stores{log: newSanitizingStore(log, l.log, nil), stable: log, snaps: raft.NewInmemSnapshotStore(), broken: broken, halted: halted}
+	l.stores = &stores{log: newSanitizingStore(log, l.log, nil), stable: log,
+		snaps: raft.NewInmemSnapshotStore(), broken: broken, halted: halted}
 	if err := l.startRaft(); err == nil || !strings.Contains(err.Error(), "member a cannot write its Raft log in "+dir) {
 		t.Errorf("Raft was started: %v", err)
 	}

@@ -35,6 +35,7 @@ func hasEnded(x any) bool {
 	if c, ok := x.(interface{ Cause() error }); ok { // msgpack errors have Cause instead of Unwrap
 		err = c.Cause()
 	}
-	ends := []error{io.EOF, io.ErrUnexpectedEOF, net.ErrClosed, raft.ErrTransportShutdown, syscall.ECONNRESET, syscall.EPIPE, syscall.ECONNREFUSED}
+	ends := []error{io.EOF, io.ErrUnexpectedEOF, net.ErrClosed,
+		raft.ErrTransportShutdown, syscall.ECONNRESET, syscall.EPIPE, syscall.ECONNREFUSED}
 	return slices.ContainsFunc(ends, func(end error) bool { return errors.Is(err, end) })
 }

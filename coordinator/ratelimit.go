@@ -30,10 +30,12 @@ type commandLimiter struct {
 }
 
 // SetCommands replaces Config.Commands. 0 means the default.
-func (c *answerer) SetCommands(perSecond int) { c.limiter.set(cmp.Or(perSecond, DefaultCommands)) }
+func (c *requestHandler) SetCommands(perSecond int) {
+	c.limiter.set(cmp.Or(perSecond, DefaultCommands))
+}
 
 // RefusedCommands returns how many requests were refused because of Config.Commands.
-func (c *answerer) RefusedCommands() uint64 { return c.limiter.refused.Load() }
+func (c *requestHandler) RefusedCommands() uint64 { return c.limiter.refused.Load() }
 
 // set changes the rate, and must be called before allow. A new rate resets every member to a full
 // burst.

@@ -12,7 +12,6 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -33,12 +32,12 @@ import (
 // The terms, indexes and versions of the new log are far above those of the old one. A lost voter
 // that comes back detects that it is not part of the new log, and stops. See outdated.
 
-// quietBeats is how many heartbeat timeouts a member must have been without a leader before it
-// accepts a recovered Raft log. An election takes one or two.
-const quietBeats = 5
+// leaderlessFactor is how many heartbeat timeouts a member must have been without a leader before
+// it accepts a recovered Raft log. An election takes one or two.
+const leaderlessFactor = 5
 
-// remains is the Raft state that a surviving member reports for a recovery.
-type remains struct {
+// survivor is the Raft state that a surviving member reports for a recovery.
+type survivor struct {
 	Member    string                `json:"member"`
 	Address   string                `json:"address"`
 	Leader    string                `json:"leader,omitempty"`
@@ -80,9 +79,9 @@ type newLog struct {
 	Snapshot []byte   `json:"snapshot"`
 }
 
-// readLog replays this member's snapshot and all its Raft log entries, committed or not. It
+// replayLog replays this member's snapshot and all its Raft log entries, committed or not. It
 // returns the resulting placement and the last entry.
-func (c *local) readLog() (p membership.Placement, last raft.Log, err error) {
+func (c *requestHandler) replayLog() (p membership.Placement, last raft.Log, err error) {
 	list, err := c.stores.snaps.List()
 	if err != nil {
 		return p, last, err
@@ -120,23 +119,23 @@ func (c *local) readLog() (p membership.Placement, last raft.Log, err error) {
 	return p, last, nil
 }
 
-func (c *local) remains(ctx context.Context) (remains, error) {
-	p, last, err := c.readLog()
+func (c *requestHandler) readSurvivorState(ctx context.Context) (survivor, error) {
+	p, last, err := c.replayLog()
 	if err != nil {
-		return remains{}, fmt.Errorf("read the log of member %s: %w", c.cfg.Self.ID, err)
+		return survivor{}, fmt.Errorf("read the log of member %s: %w", c.cfg.Self.ID, err)
 	}
 	s := c.Status()
-	out := remains{s.Member, c.cfg.Self.Address, s.LeaderID, s.Term, last.Term, last.Index, last.AppendedAt, s.Servers, &p, nil}
+	out := survivor{s.Member, c.cfg.Self.Address, s.LeaderID, s.Term, last.Term, last.Index, last.AppendedAt, s.Servers, &p, nil}
 	if c.cfg.Seen != nil {
 		out.Seen = c.cfg.Seen(ctx, &p)
 	}
 	return out, nil
 }
 
-// gather asks this member and all known members what is left of their Raft state, for a recovery.
-// It returns the answers sorted by member ID.
-func (c *answerer) gather(ctx context.Context) ([]remains, error) {
-	mine, err := c.remains(ctx)
+// collectSurvivors asks this member and all known members what is left of their Raft state, for a
+// recovery. It returns the answers sorted by member ID.
+func (c *requestHandler) collectSurvivors(ctx context.Context) ([]survivor, error) {
+	mine, err := c.readSurvivorState(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -149,64 +148,64 @@ func (c *answerer) gather(ctx context.Context) ([]remains, error) {
 		at[string(s.ID)] = string(s.Address)
 	}
 	delete(at, c.cfg.Self.ID)
-	out, errs := []remains{mine}, []error(nil)
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	for id, addr := range at {
-		wg.Go(func() {
-			// A member without Raft state counts as lost, too.
-			if s, err := c.statusOfMember(id, addr); err != nil || !s.HasState {
-				return
-			}
-			var r remains
-			b, err := c.cfg.Requests.RequestAt(ctx, addr, id, KindRemains, nil)
-			if err == nil {
-				err = json.Unmarshal(b, &r)
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			if err != nil { // do not skip this member: it may have the newest log
-				errs = append(errs, fmt.Errorf("member %s answers, but does not show its log: %w; stop it if it is to be left out", id, err))
-				return
-			}
-			out = append(out, r)
-		})
+	out, errs := []survivor{mine}, []error(nil)
+	ask := func(ctx context.Context, id string) (*survivor, error) {
+		s, err := c.statusOfServer(c.ctx, raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(at[id])})
+		if err != nil || !s.HasState { // a member without Raft state counts as lost, too
+			return nil, nil
+		}
+		r, err := decodeJSON[survivor](c.cfg.Requests.RequestAt(ctx, at[id], id, KindRemains, nil))
+		return &r, err
 	}
-	wg.Wait()
-	slices.SortFunc(out, func(a, b remains) int { return cmp.Compare(a.Member, b.Member) })
+	fanOut(ctx, sortedKeys(at), ask, func(id string, r *survivor, err error) {
+		if err != nil { // do not skip this member: it may have the newest log
+			errs = append(errs, fmt.Errorf("member %s answers, but does not show its log: %w; stop it if it is to be left out", id, err))
+		} else if r != nil {
+			out = append(out, *r)
+		}
+	})
+	slices.SortFunc(out, func(a, b survivor) int { return cmp.Compare(a.Member, b.Member) })
 	if len(errs) > 0 {
-		return nil, fmt.Errorf("recover: %w", &Refusal{membership.Result{Code: membership.CodeNotReady, Version: mine.Placement.Version, Text: errors.Join(errs...).Error()}})
+		return nil, refuseRecovery(membership.CodeNotReady, mine.Placement.Version, "%v", errors.Join(errs...))
 	}
 	return out, nil
 }
 
-// newestLog returns the remains with the most up-to-date Raft log, by last term and then last
+// refuseRecovery returns the error for a recovery that cannot be carried out at a placement
+// version.
+func refuseRecovery(code membership.Code, version uint64, format string, args ...any) error {
+	return fmt.Errorf("recover: %w", &Refusal{membership.Result{Code: code, Version: version, Text: fmt.Sprintf(format, args...)}})
+}
+
+// newestLog returns the survivor with the most up-to-date Raft log, by last term and then last
 // index, as in an election. That log contains every committed entry that any of the others has.
-func newestLog(have []remains) remains {
-	return slices.MaxFunc(have, func(a, b remains) int {
+func newestLog(have []survivor) survivor {
+	return slices.MaxFunc(have, func(a, b survivor) int {
 		return cmp.Or(cmp.Compare(a.LastTerm, b.LastTerm), cmp.Compare(a.LastIndex, b.LastIndex), cmp.Compare(b.Member, a.Member))
 	})
 }
 
-// planRecovery plans a recovery from the survivors' remains. It returns the plan, the newest
+// planRecovery plans a recovery from the survivors' Raft states. It returns the plan, the newest
 // placement, and the servers of the new Raft log.
-func planRecovery(have []remains) (plan RecoveryPlan, p membership.Placement, servers []Server, err error) {
+func planRecovery(have []survivor) (plan RecoveryPlan, p membership.Placement, servers []Server, err error) {
 	best := newestLog(have)
 	p = *best.Placement
 	refuse := func(format string, args ...any) error {
-		return fmt.Errorf("recover: %w", &Refusal{membership.Result{Code: membership.CodeInvalid, Version: p.Version, Text: fmt.Sprintf(format, args...)}})
+		return refuseRecovery(membership.CodeInvalid, p.Version, format, args...)
 	}
 	here := func(id string) bool {
-		return slices.ContainsFunc(have, func(r remains) bool { return r.Member == id })
+		return slices.ContainsFunc(have, func(r survivor) bool { return r.Member == id })
 	}
 	same := true // false if an interrupted recovery has reached only some survivors
 	for _, r := range have {
 		switch {
 		case r.Leader == r.Member:
-			return plan, p, nil, refuse("member %s leads, so the log works; to remove dead members, use: cluster change apply --remove ID", r.Member)
+			return plan, p, nil, refuse("member %s leads, so the log works; "+
+				"to remove dead members, use: cluster change apply --remove ID", r.Member)
 		case r.Leader != "" && !here(r.Leader):
 			// A leader among the survivors is handled by the case above.
-			return plan, p, nil, refuse("member %s has heard from the leader %s some seconds ago; wait a moment and try again", r.Member, r.Leader)
+			return plan, p, nil, refuse("member %s has heard from the leader %s some seconds ago; "+
+				"wait a moment and try again", r.Member, r.Leader)
 		}
 		if r.Seen != nil && r.Seen.Revision > p.Revision {
 			p = *r.Seen
@@ -229,13 +228,14 @@ func planRecovery(have []remains) (plan RecoveryPlan, p membership.Placement, se
 		if s.Voter = s.Voter || s.ID == best.Member; s.Voter {
 			plan.Voters = append(plan.Voters, s.ID)
 		}
-		if i := slices.IndexFunc(have, func(r remains) bool { return r.Member == s.ID }); i >= 0 {
+		if i := slices.IndexFunc(have, func(r survivor) bool { return r.Member == s.ID }); i >= 0 {
 			s.Address = have[i].Address
 		}
 		servers = append(servers, s)
 	}
 	if same && 2*len(plan.Lost) < voters {
-		return plan, p, nil, refuse("%d of %d voters answer, which is a majority: they elect a leader within seconds. If they do not, look at their logs", voters-len(plan.Lost), voters)
+		return plan, p, nil, refuse("%d of %d voters answer, which is a majority: "+
+			"they elect a leader within seconds. If they do not, look at their logs", voters-len(plan.Lost), voters)
 	}
 	gone := slices.Clone(plan.Lost)
 	for _, m := range p.Members {
@@ -256,7 +256,7 @@ func planRecovery(have []remains) (plan RecoveryPlan, p membership.Placement, se
 
 // planID returns a short hash of the survivors' log positions and of the missing members. Recover
 // uses it to detect that a plan is out of date.
-func planID(have []remains, gone []string) string {
+func planID(have []survivor, gone []string) string {
 	h := sha256.New()
 	for _, r := range have {
 		fmt.Fprintln(h, r.Member, r.LastTerm, r.LastIndex)
@@ -268,7 +268,7 @@ func planID(have []remains, gone []string) string {
 // PlanRecovery returns what Recover would do with the members that respond now. The error is a
 // *Refusal if recovery is unnecessary or not possible yet.
 func (c *Coordinator) PlanRecovery(ctx context.Context) (RecoveryPlan, error) {
-	have, err := c.gather(ctx)
+	have, err := c.collectSurvivors(ctx)
 	if err != nil {
 		return RecoveryPlan{}, err
 	}
@@ -280,7 +280,7 @@ func (c *Coordinator) PlanRecovery(ctx context.Context) (RecoveryPlan, error) {
 // lost permanently. It returns once there is a leader. If it fails partway, it can be repeated
 // with a new plan. If the plan is out of date, the error is a *Refusal.
 func (c *Coordinator) Recover(ctx context.Context, q RecoveryRequest) (membership.Recovery, error) {
-	have, err := c.gather(ctx)
+	have, err := c.collectSurvivors(ctx)
 	if err != nil {
 		return membership.Recovery{}, err
 	}
@@ -289,7 +289,8 @@ func (c *Coordinator) Recover(ctx context.Context, q RecoveryRequest) (membershi
 		return membership.Recovery{}, err
 	}
 	if plan.ID != q.Plan {
-		return membership.Recovery{}, fmt.Errorf("recover: %w", &Refusal{membership.Result{Code: membership.CodeStale, Version: p.Version, Text: "other members answer than in the plan, or their logs have changed; look at a new plan"}})
+		return membership.Recovery{}, refuseRecovery(membership.CodeStale, p.Version,
+			"other members answer than in the plan, or their logs have changed; look at a new plan")
 	}
 	p = membership.Recover(p, membership.Recovery{Lost: plan.Lost, At: time.Now().UnixMilli(), By: q.By, Why: q.Why})
 	n := newLog{Servers: servers}
@@ -299,28 +300,28 @@ func (c *Coordinator) Recover(ctx context.Context, q RecoveryRequest) (membershi
 	if n.Snapshot, err = membership.Snapshot(&p); err != nil {
 		return membership.Recovery{}, err
 	}
-	b, err := json.Marshal(n)
-	if err != nil {
-		return membership.Recovery{}, err
-	}
+	b := encodeJSON(n)
 	old := c.servers()
 	i := slices.IndexFunc(old, func(s raft.Server) bool {
 		return s.Suffrage == raft.Voter && slices.Contains(plan.Voters, string(s.ID))
 	})
 	if i >= 0 && !hasVote(old, c.cfg.Self.ID) {
 		m, _ := p.Member(string(old[i].ID))
-		return membership.Recovery{}, fmt.Errorf("recover: %w", &Refusal{membership.Result{Code: membership.CodeInvalid, Version: p.Version,
-			Text: fmt.Sprintf("member %s has no vote, so the others do not take a new log from it; run this at member %s, with --http-addr %s", c.cfg.Self.ID, m.ID, m.HTTP)}})
+		return membership.Recovery{}, refuseRecovery(membership.CodeInvalid, p.Version,
+			"member %s has no vote, so the others do not take a new log from it; run this at member %s, with --http-addr %s",
+			c.cfg.Self.ID, m.ID, m.HTTP)
 	}
-	c.log.Warn("forming the log again", "member", c.cfg.Self.ID, "version", p.Version, "lost", strings.Join(plan.Lost, " "), "by", q.By, "reason", q.Why)
+	c.log.Warn("forming the log again",
+		"member", c.cfg.Self.ID, "version", p.Version, "lost", strings.Join(plan.Lost, " "), "by", q.By, "reason", q.Why)
 	for _, r := range have {
 		if r.Member == c.cfg.Self.ID {
-			err = c.beginAgain(ctx, b)
+			err = c.installNewLog(ctx, b)
 		} else {
 			_, err = c.cfg.Requests.RequestAt(ctx, r.Address, r.Member, KindRecover, b)
 		}
 		if err != nil {
-			return membership.Recovery{}, fmt.Errorf("recover: member %s does not take the new log: %w; look at a new plan, and run this again", r.Member, err)
+			return membership.Recovery{}, fmt.Errorf("recover: member %s does not take the new log: %w; "+
+				"look at a new plan, and run this again", r.Member, err)
 		}
 	}
 	for !c.Led() {
@@ -334,12 +335,12 @@ func (c *Coordinator) Recover(ctx context.Context, q RecoveryRequest) (membershi
 // leaderless reports whether this member has been without a leader for long enough to accept a
 // recovered Raft log.
 func (c *local) leaderless() bool {
-	return !c.Led() && time.Since(c.raft.LastContact()) >= quietBeats*c.cfg.Heartbeat
+	return !c.Led() && time.Since(c.raft.LastContact()) >= leaderlessFactor*c.cfg.Heartbeat
 }
 
-// beginAgain installs the initial state of a recovered Raft log, an encoded newLog. It passes it
+// installNewLog installs the initial state of a recovered Raft log, an encoded newLog. It passes it
 // to this member's Raft node as an InstallSnapshot RPC.
-func (c *answerer) beginAgain(ctx context.Context, payload []byte) error {
+func (c *requestHandler) installNewLog(ctx context.Context, payload []byte) error {
 	var n newLog
 	if err := json.Unmarshal(payload, &n); err != nil {
 		return fmt.Errorf("new log: %w", err)
@@ -350,7 +351,8 @@ func (c *answerer) beginAgain(ctx context.Context, payload []byte) error {
 		}
 	}
 	if n.Term <= c.raft.CurrentTerm() || n.Index <= c.raft.LastIndex() {
-		return fmt.Errorf("member %s is at entry %d in term %d, and the new log begins at entry %d in term %d", c.cfg.Self.ID, c.raft.LastIndex(), c.raft.CurrentTerm(), n.Index, n.Term)
+		return fmt.Errorf("member %s is at entry %d in term %d, and the new log begins at entry %d in term %d",
+			c.cfg.Self.ID, c.raft.LastIndex(), c.raft.CurrentTerm(), n.Index, n.Term)
 	}
 	p, err := membership.Restore(n.Snapshot)
 	if err != nil {
@@ -359,15 +361,7 @@ func (c *answerer) beginAgain(ctx context.Context, payload []byte) error {
 	if mine := c.Placement().ClusterID; mine != "" && p.ClusterID != mine {
 		return fmt.Errorf("the new log belongs to cluster %s, but this member to %s: %w", p.ClusterID, mine, ErrWrongCluster)
 	}
-	var cfg raft.Configuration
-	for _, s := range n.Servers {
-		x := raft.Server{ID: raft.ServerID(s.ID), Address: raft.ServerAddress(s.Address), Suffrage: raft.Nonvoter}
-		if s.Voter {
-			x.Suffrage = raft.Voter
-		}
-		cfg.Servers = append(cfg.Servers, x)
-	}
-	servers := raft.EncodeConfiguration(cfg)
+	servers := raft.EncodeConfiguration(raft.Configuration{Servers: raftServers(n.Servers)})
 	if err := readableConfiguration(servers); err != nil {
 		return err
 	}
@@ -395,18 +389,19 @@ func (c *answerer) beginAgain(ctx context.Context, payload []byte) error {
 	}
 }
 
-// refuseOld returns ErrFormedAgain if the requester is a voter that the last recovery left out,
-// and still has the Raft log from before that recovery.
-func (c *local) refuseOld(q claimRequest) error {
+// checkNotLeftOut returns ErrFormedAgain if the requester is a voter that the last recovery left
+// out, and still has the Raft log from before that recovery.
+func (c *requestHandler) checkNotLeftOut(q claimRequest) error {
 	r := c.Placement().Recovered
 	if r == nil || q.Empty || q.Recovered >= r.Version || !slices.Contains(r.Lost, q.ID) {
 		return nil
 	}
-	return formedAgain(q.ID)
+	return leftOutError(q.ID)
 }
 
-func formedAgain(id string) error {
-	return fmt.Errorf("member %s: %w; rename the directory raft in its data_dir, keep everything else, and start the member again under the same id: it joins without a vote, and its copies count", id, ErrFormedAgain)
+func leftOutError(id string) error {
+	return fmt.Errorf("member %s: %w; rename the directory raft in its data_dir, keep everything else, "+
+		"and start the member again under the same id: it joins without a vote, and its copies count", id, ErrFormedAgain)
 }
 
 // outdated returns ErrFormedAgain if this member has restarted as a voter of an old Raft log, and
@@ -418,19 +413,19 @@ func formedAgain(id string) error {
 //     and receives the new log.
 //   - The old log has a leader. The recovery was then a mistake, which an operator has to resolve.
 //     The transport reports that there are two logs.
-func (c *local) outdated() error {
+func (c *comparison) outdated() error {
 	if !hasVote(c.servers(), c.cfg.Self.ID) {
 		return nil
 	}
 	later, led := laterLog(c.cfg.Self.ID, c.Placement().Recovered, c.askVoters())
 	if later != nil && !led && !c.Led() && !c.hadLeader() {
-		return formedAgain(c.cfg.Self.ID)
+		return leftOutError(c.cfg.Self.ID)
 	}
 	return nil
 }
 
 // hadLeader reports whether this process has led, or has heard from a leader.
-func (c *local) hadLeader() bool { return c.raft.CommitIndex() > 0 }
+func (c *comparison) hadLeader() bool { return c.raft.CommitIndex() > 0 }
 
 // laterLog inspects the statuses of the other voters. later is a recovery that is newer than mine
 // and left out the member self, or nil. led reports whether a voter that has not seen a newer
@@ -444,26 +439,4 @@ func laterLog(self string, mine *membership.Recovery, voters map[string]Status) 
 		}
 	}
 	return later, led
-}
-
-// askVoters returns the status of each other voter that answers, by its id.
-func (c *local) askVoters() map[string]Status {
-	out := map[string]Status{}
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	for _, v := range c.servers() {
-		if v.Suffrage != raft.Voter || string(v.ID) == c.cfg.Self.ID {
-			continue
-		}
-		wg.Go(func() {
-			s, err := c.statusOfMember(string(v.ID), string(v.Address))
-			if err == nil {
-				mu.Lock()
-				defer mu.Unlock()
-				out[string(v.ID)] = s
-			}
-		})
-	}
-	wg.Wait()
-	return out
 }

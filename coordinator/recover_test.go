@@ -18,7 +18,8 @@ import (
 // TestPlanRecovery checks what is chosen from what members have left.
 func TestPlanRecovery(t *testing.T) {
 	at := func(revision uint64, recovered ...uint64) *membership.Placement {
-		p := &membership.Placement{ClusterID: "x", Version: revision, Revision: revision, Ring: ring.Params{Hash: ring.HashV1, VNodes: 1}, Replicas: map[string]int{"": 3}}
+		p := &membership.Placement{ClusterID: "x", Version: revision, Revision: revision,
+			Ring: ring.Params{Hash: ring.HashV1, VNodes: 1}, Replicas: map[string]int{"": 3}}
 		for _, id := range []string{"a", "b", "c", "d", "e", "f"} {
 			p.Members = append(p.Members, membership.Member{ID: id, Incarnation: 1, Address: addrOf(id)})
 			p.Base = append(p.Base, ring.Member{ID: id, Weight: 1})
@@ -28,30 +29,41 @@ func TestPlanRecovery(t *testing.T) {
 		}
 		return p
 	}
-	left := func(id string, term, index, revision uint64) remains {
-		r := remains{Member: id, Address: addrOf(id), LastTerm: term, LastIndex: index, Placement: at(revision)}
+	left := func(id string, term, index, revision uint64) survivor {
+		r := survivor{Member: id, Address: addrOf(id), LastTerm: term, LastIndex: index, Placement: at(revision)}
 		for _, s := range []string{"a", "b", "c", "d", "e", "f"} {
 			r.Servers = append(r.Servers, Server{ID: s, Address: addrOf(s), Voter: s != "f"})
 		}
 		return r
 	}
-	with := func(r remains, set func(*remains)) remains { set(&r); return r }
+	with := func(r survivor, set func(*survivor)) survivor { set(&r); return r }
 	for _, c := range []struct {
 		what                 string
-		have                 []remains
+		have                 []survivor
 		newest, voters, lost string
 		version              uint64
 		err                  string
 	}{
-		{what: "the longer log", have: []remains{left("a", 3, 9, 5), left("b", 3, 10, 6)}, newest: "b", voters: "[a b]", lost: "[c d e]", version: 6},
-		{what: "the later term, though it is shorter", have: []remains{left("a", 3, 99, 50), left("b", 4, 10, 6)}, newest: "b", voters: "[a b]", lost: "[c d e]", version: 6},
-		{what: "a member without a vote has the newest log", have: []remains{left("a", 3, 9, 5), left("f", 3, 10, 6)}, newest: "f", voters: "[a f]", lost: "[b c d e]", version: 6},
-		{what: "a leader has sent a newer placement directly", have: []remains{with(left("a", 3, 9, 5), func(r *remains) { r.Seen = at(8) }), left("b", 3, 10, 6)}, newest: "b", voters: "[a b]", lost: "[c d e]", version: 8},
-		{what: "a majority is there", have: []remains{left("a", 3, 9, 5), left("b", 3, 9, 5), left("c", 3, 9, 5)}, err: "3 of 5 voters answer"},
-		{what: "a leader is there", have: []remains{left("a", 3, 9, 5), with(left("b", 3, 9, 5), func(r *remains) { r.Leader = "b" })}, err: "b leads"},
-		{what: "another member hears a leader", have: []remains{left("a", 3, 9, 5), with(left("b", 3, 9, 5), func(r *remains) { r.Leader = "c" })}, err: "from the leader c"},
-		{what: "the leader has lost its majority", have: []remains{left("a", 3, 9, 5), with(left("b", 3, 10, 6), func(r *remains) { r.Leader = "a" })}, newest: "b", voters: "[a b]", lost: "[c d e]", version: 6},
-		{what: "an earlier attempt reached only one of them", have: []remains{left("a", 3, 9, 5), left("b", 3, 9, 5), with(left("c", 7, 70, 50), func(r *remains) { r.Placement = at(50, 50) })},
+		{what: "the longer log", have: []survivor{left("a", 3, 9, 5), left("b", 3, 10, 6)},
+			newest: "b", voters: "[a b]", lost: "[c d e]", version: 6},
+		{what: "the later term, though it is shorter", have: []survivor{left("a", 3, 99, 50), left("b", 4, 10, 6)},
+			newest: "b", voters: "[a b]", lost: "[c d e]", version: 6},
+		{what: "a member without a vote has the newest log", have: []survivor{left("a", 3, 9, 5), left("f", 3, 10, 6)},
+			newest: "f", voters: "[a f]", lost: "[b c d e]", version: 6},
+		{what: "a leader has sent a newer placement directly",
+			have:   []survivor{with(left("a", 3, 9, 5), func(r *survivor) { r.Seen = at(8) }), left("b", 3, 10, 6)},
+			newest: "b", voters: "[a b]", lost: "[c d e]", version: 8},
+		{what: "a majority is there", have: []survivor{left("a", 3, 9, 5), left("b", 3, 9, 5), left("c", 3, 9, 5)},
+			err: "3 of 5 voters answer"},
+		{what: "a leader is there", have: []survivor{left("a", 3, 9, 5),
+			with(left("b", 3, 9, 5), func(r *survivor) { r.Leader = "b" })}, err: "b leads"},
+		{what: "another member hears a leader", have: []survivor{left("a", 3, 9, 5),
+			with(left("b", 3, 9, 5), func(r *survivor) { r.Leader = "c" })}, err: "from the leader c"},
+		{what: "the leader has lost its majority",
+			have:   []survivor{left("a", 3, 9, 5), with(left("b", 3, 10, 6), func(r *survivor) { r.Leader = "a" })},
+			newest: "b", voters: "[a b]", lost: "[c d e]", version: 6},
+		{what: "an earlier attempt reached only one of them", have: []survivor{left("a", 3, 9, 5),
+			left("b", 3, 9, 5), with(left("c", 7, 70, 50), func(r *survivor) { r.Placement = at(50, 50) })},
 			newest: "c", voters: "[a b c]", lost: "[d e]", version: 50},
 	} {
 		plan, p, servers, err := planRecovery(c.have)
@@ -61,10 +73,12 @@ func TestPlanRecovery(t *testing.T) {
 			}
 			continue
 		}
-		if err != nil || plan.Newest != c.newest || fmt.Sprint(plan.Voters) != c.voters || fmt.Sprint(plan.Lost) != c.lost || plan.Version != c.version || p.Version != c.version {
+		if err != nil || plan.Newest != c.newest || fmt.Sprint(plan.Voters) != c.voters ||
+			fmt.Sprint(plan.Lost) != c.lost || plan.Version != c.version || p.Version != c.version {
 			t.Errorf("%s: %+v, %v", c.what, plan, err)
 		}
-		if slices.ContainsFunc(servers, func(s Server) bool { return slices.Contains(plan.Lost, s.ID) }) || len(servers)+len(plan.Lost) != 6 {
+		if slices.ContainsFunc(servers, func(s Server) bool { return slices.Contains(plan.Lost, s.ID) }) ||
+			len(servers)+len(plan.Lost) != 6 {
 			t.Errorf("%s: the servers are %v", c.what, servers)
 		}
 	}
@@ -109,7 +123,8 @@ func TestRecover(t *testing.T) {
 			plan = p
 			return err == nil
 		})
-		if fmt.Sprint(plan.Lost, plan.Voters) != "[a b c] [d e]" || plan.Change == "" || plan.Written.IsZero() || len(plan.Loss.Types) != 1 || plan.Loss.Types[0].Anew+plan.Loss.Types[0].Behind == 0 {
+		if fmt.Sprint(plan.Lost, plan.Voters) != "[a b c] [d e]" || plan.Change == "" || plan.Written.IsZero() ||
+			len(plan.Loss.Types) != 1 || plan.Loss.Types[0].Anew+plan.Loss.Types[0].Behind == 0 {
 			t.Errorf("the plan is %+v", plan)
 		}
 		if _, err := d.Recover(c.ctx, RecoveryRequest{Plan: "other"}); !errors.Is(err, ErrRefused) {
@@ -122,7 +137,8 @@ func TestRecover(t *testing.T) {
 			return err == nil
 		})
 		p := c.leaderPlacement()
-		if p.ClusterID != before.ClusterID || p.Version < membership.Beyond(before.Version) || r.Version < membership.Beyond(before.Version) || p.Running != nil || len(p.Base) != 5 || p.Recovered.Why != "fire" {
+		if p.ClusterID != before.ClusterID || p.Version < membership.Beyond(before.Version) ||
+			r.Version < membership.Beyond(before.Version) || p.Running != nil || len(p.Base) != 5 || p.Recovered.Why != "fire" {
 			t.Errorf("after %s, the placement is %s, recovered %+v", before, p, p.Recovered)
 		}
 		if err := c.leader().SetLimits(c.ctx, membership.Limits{Rate: 5}); err != nil {
@@ -169,7 +185,8 @@ func TestMistakenRecovery(t *testing.T) {
 	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
 		c.grown("a", "b", "c")
 		c.joined("d")
-		if _, err := c.members["a"].HandleRequest(c.ctx, "d", KindRecover, nil); err == nil || !strings.Contains(err.Error(), "only from members with a vote") {
+		if _, err := c.members["a"].HandleRequest(c.ctx, "d", KindRecover, nil); err == nil ||
+			!strings.Contains(err.Error(), "only from members with a vote") {
 			c.t.Errorf("a member without a vote sends a new log: %v", err)
 		}
 		cut := c.members["c"]

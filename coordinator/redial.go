@@ -22,7 +22,8 @@ type noConnection struct{ error }
 func (e noConnection) Unwrap() error { return e.error }
 
 // AppendEntries sends the RPC, and retries after a failed dial unless it is a heartbeat.
-func (t redialing) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t redialing) AppendEntries(id raft.ServerID, to raft.ServerAddress,
+	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	heartbeat := req.PrevLogEntry == 0 && len(req.Entries) == 0
 	for {
 		err := t.serialTransport.AppendEntries(id, to, req, resp)

@@ -67,7 +67,8 @@ func TestNothingIsRefusedFromThePast(t *testing.T) {
 
 	member := membership.Member{ID: "d", Incarnation: 1, Address: addrOf("d"), Weight: 1}
 	for _, cmd := range []membership.Command{
-		{Limits: &membership.LimitsCommand{Limits: lead.Placement().Limits}}, // Unchanged where the leader is, but not where the follower is
+		// Unchanged where the leader is, but not where the follower is.
+		{Limits: &membership.LimitsCommand{Limits: lead.Placement().Limits}},
 		{Change: &membership.ChangeCommand{Add: []string{member.ID}, Key: "d"}},
 	} {
 		b, err := membership.Encode(cmd)
@@ -75,7 +76,8 @@ func TestNothingIsRefusedFromThePast(t *testing.T) {
 			t.Fatal(err)
 		}
 		if r, ok := lead.resultWithoutEntry(c.ctx, b); ok {
-			t.Errorf("the leader is at revision %d, a follower at %d, and a command is answered without the log: %+v", lead.Placement().Revision, seen, r)
+			t.Errorf("the leader is at revision %d, a follower at %d, and a command is answered without the log: %+v",
+				lead.Placement().Revision, seen, r)
 		}
 	}
 	asked.Go(func() {

@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"chainmail/coordinator/membership"
 )
 
@@ -24,7 +22,7 @@ const (
 	KindListed                        // a claimRequest for any member; the answer is a Listed
 	KindPass                          // a request's kind and payload, to be relayed to the leader
 	KindProof                         // a proofRequest; the answer is a proofAnswer
-	KindRemains                       // the answer is a remains
+	KindRemains                       // the answer is a survivor, the Raft state for a recovery
 	KindRecover                       // a newLog
 	KindLast
 )
@@ -42,10 +40,28 @@ type departRequest struct {
 	Incarnation uint64 `json:"incarnation"`
 }
 
-// answerer handles requests from other members, and this member's own requests to the leader while
-// it is the leader.
-type answerer struct {
+// encodeJSON encodes a request that has only plain fields, so that it cannot fail.
+func encodeJSON(request any) []byte {
+	b, err := json.Marshal(request)
+	if err != nil {
+		panic("coordinator: " + err.Error())
+	}
+	return b
+}
+
+// decodeJSON parses the answer to a request, unless the request has failed with err.
+func decodeJSON[T any](b []byte, err error) (answer T, _ error) {
+	if err == nil {
+		err = json.Unmarshal(b, &answer)
+	}
+	return answer, err
+}
+
+// requestHandler handles requests from other members, and this member's own requests to the leader
+// while it is the leader.
+type requestHandler struct {
 	*local
+	*discovery
 	*proposer
 	*comparison
 	*prover
@@ -56,7 +72,7 @@ type answerer struct {
 // HandleRequest authorizes, rate-limits and handles a request from the coordinator of the member
 // from. It returns ErrUnlisted if the sender has to join first, and ErrBusy if the sender exceeds
 // Config.Commands.
-func (c *answerer) HandleRequest(ctx context.Context, from string, kind uint8, payload []byte) ([]byte, error) {
+func (c *requestHandler) HandleRequest(ctx context.Context, from string, kind uint8, payload []byte) ([]byte, error) {
 	if err := c.allow(from, kind, payload); err != nil {
 		return nil, err
 	}
@@ -70,25 +86,25 @@ func (c *answerer) HandleRequest(ctx context.Context, from string, kind uint8, p
 }
 
 // answer dispatches a request by its kind. It does not authorize or rate-limit it.
-func (c *answerer) answer(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
+func (c *requestHandler) answer(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
 	switch kind {
 	case KindPropose:
-		if c.raft.State() != raft.Leader {
+		if !c.IsLeader() {
 			return nil, ErrNotLeader
 		}
 		cmd, err := membership.Decode(payload)
-		// Commands of a newer version pass here, because applyHere rejects them.
+		// Commands of a newer version pass here, because proposeAsLeader rejects them.
 		if err != nil && !errors.Is(err, membership.ErrVersion) {
 			return nil, err
 		}
 		if cmd.Register != nil {
 			m := cmd.Register.Member
-			if err := c.findAt(ctx, m.ID, m.Address); err != nil {
+			if err := c.checkAdvertisedAddress(ctx, m.ID, m.Address); err != nil {
 				return nil, err
 			}
-			c.health.heard(m.ID)
+			c.health.noteRegistration(m.ID)
 		}
-		r, err := c.applyHere(ctx, payload)
+		r, err := c.proposeAsLeader(ctx, payload)
 		if err != nil {
 			return nil, err
 		}
@@ -106,7 +122,7 @@ func (c *answerer) answer(ctx context.Context, kind uint8, payload []byte) ([]by
 		if err := json.Unmarshal(payload, &q); err != nil {
 			return nil, fmt.Errorf("listed request: %w", err)
 		}
-		return json.Marshal(c.listing(q))
+		return json.Marshal(c.listedIncarnation(q))
 	case KindClaim:
 		var q claimRequest
 		if err := json.Unmarshal(payload, &q); err != nil {
@@ -115,15 +131,15 @@ func (c *answerer) answer(ctx context.Context, kind uint8, payload []byte) ([]by
 		if !c.IsLeader() {
 			return nil, ErrNotLeader
 		}
-		if _, err := c.newest(ctx); err != nil { // a new leader's placement may not list it yet
+		if _, err := c.readLinearizable(ctx); err != nil { // a new leader's placement may not list it yet
 			return nil, fmt.Errorf("%w: %w", ErrNotLeader, err)
 		}
-		if err := c.refuseOld(q); err != nil {
+		if err := c.checkNotLeftOut(q); err != nil {
 			return nil, err
 		}
-		return nil, c.refuseTwin(ctx, q)
+		return nil, c.checkDuplicateProcess(ctx, q)
 	case KindPlacement:
-		p, err := c.newest(ctx)
+		p, err := c.readLinearizable(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -137,28 +153,29 @@ func (c *answerer) answer(ctx context.Context, kind uint8, payload []byte) ([]by
 	case KindProof:
 		return c.answerProof(ctx, payload)
 	case KindRemains:
-		r, err := c.remains(ctx)
+		r, err := c.readSurvivorState(ctx)
 		if err != nil {
 			return nil, err
 		}
 		return json.Marshal(r)
 	case KindRecover:
-		return nil, c.beginAgain(ctx, payload)
+		return nil, c.installNewLog(ctx, payload)
 	case KindPass:
-		return c.passOn(ctx, payload)
+		return c.relayToLeader(ctx, payload)
 	case KindDepart:
 		var q departRequest
 		if err := json.Unmarshal(payload, &q); err != nil {
 			return nil, fmt.Errorf("depart request: %w", err)
 		}
-		return nil, c.letGo(ctx, q.ID, q.Incarnation)
+		return nil, c.removeMember(ctx, q.ID, q.Incarnation)
 	}
 	return nil, fmt.Errorf("coordinator request of kind %d is not known", kind)
 }
 
-// confirm verifies with a majority that this member is still the leader, and returns nil if so.
-func (c *local) confirm(ctx context.Context) error {
-	err := c.ask(ctx, func() error { return c.raft.VerifyLeader().Error() })
+// verifyLeader verifies with a majority that this member is still the leader, and returns nil if
+// so.
+func (c *local) verifyLeader(ctx context.Context) error {
+	err := c.callRaft(ctx, func() error { return c.raft.VerifyLeader().Error() })
 	if err != nil && !errors.Is(err, ErrClosed) {
 		return fmt.Errorf("%w: %w", ErrNotLeader, err)
 	}
@@ -169,29 +186,29 @@ func (c *local) confirm(ctx context.Context) error {
 // abandoned calls would pile up while Raft is stuck. A healthy member has far fewer.
 const maxUnanswered = 1024
 
-// ask runs f, which blocks on a Raft future, and tracks it so that Close can wait for it. Raft
+// callRaft runs f, which blocks on a Raft future, and tracks it so that Close can wait for it. Raft
 // never completes futures that are still queued when it shuts down, so Close waits for all calls
 // first. That is quick, because Raft fails them soon after it loses its majority. After a failed
 // write to the Raft log, Raft may complete no more futures; see unlessHalted.
 //
-// If ctx ends first, ask returns ErrUnknownOutcome. f keeps running, and Close still waits for it.
-// If maxUnanswered calls are pending, ask returns ErrBusy without running f.
-func (c *local) ask(ctx context.Context, f func() error) error {
-	c.askMu.Lock()
+// If ctx ends first, callRaft returns ErrUnknownOutcome. f keeps running, and Close still waits for
+// it. If maxUnanswered calls are pending, callRaft returns ErrBusy without running f.
+func (c *local) callRaft(ctx context.Context, f func() error) error {
+	c.callsMu.Lock()
 	if c.ctx.Err() != nil {
-		c.askMu.Unlock()
+		c.callsMu.Unlock()
 		return ErrClosed
 	}
 	if c.unanswered.Load() >= maxUnanswered {
-		c.askMu.Unlock()
+		c.callsMu.Unlock()
 		return fmt.Errorf("%d calls wait for the log of member %s; check its disk if this lasts: %w", maxUnanswered, c.cfg.Self.ID, ErrBusy)
 	}
 	c.unanswered.Add(1)
-	c.asking.Add(1)
-	c.askMu.Unlock()
+	c.calls.Add(1)
+	c.callsMu.Unlock()
 	answer := make(chan error, 1)
 	go func() {
-		defer c.asking.Done()
+		defer c.calls.Done()
 		defer c.unanswered.Add(-1)
 		answer <- c.unlessHalted(f)
 	}()
@@ -215,17 +232,17 @@ func (c *local) unlessHalted(f func() error) error {
 	}
 }
 
-// lastAnswers cancels c.ctx, which stops all loops and makes ask reject new calls. It then waits
-// up to answerLimit for the pending calls.
-func (c *local) lastAnswers() {
-	c.askMu.Lock()
+// drainRaftCalls cancels c.ctx, which stops all loops and makes callRaft reject new calls. It then
+// waits up to drainTimeout for the pending calls.
+func (c *local) drainRaftCalls() {
+	c.callsMu.Lock()
 	c.stop()
-	c.askMu.Unlock()
+	c.callsMu.Unlock()
 	done := make(chan struct{})
-	go func() { c.asking.Wait(); close(done) }()
+	go func() { c.calls.Wait(); close(done) }()
 	select {
 	case <-done:
-	case <-time.After(answerLimit): // a disk that hangs
+	case <-time.After(drainTimeout): // a disk that hangs
 		c.log.Warn("raft did not answer in time", "member", c.cfg.Self.ID)
 	}
 }
@@ -233,7 +250,7 @@ func (c *local) lastAnswers() {
 // leaderRequest sends a request to the leader, and retries until it succeeds, fails with
 // ErrRemoved or ErrTaken, or ctx ends. An unresponsive leader may be about to be replaced. Because
 // of the retries, the leader may receive a request twice.
-func (c *answerer) leaderRequest(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
+func (c *requestHandler) leaderRequest(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
 	for {
 		var b []byte
 		var err error
@@ -255,10 +272,26 @@ func (c *answerer) leaderRequest(ctx context.Context, kind uint8, payload []byte
 
 // LeaderPlacement asks the leader for a placement that is at least as new as any that a member has
 // seen.
-func (c *answerer) LeaderPlacement(ctx context.Context) (*membership.Placement, error) {
+func (c *requestHandler) LeaderPlacement(ctx context.Context) (*membership.Placement, error) {
 	b, err := c.leaderRequest(ctx, KindPlacement, nil)
 	if err != nil {
 		return nil, err
 	}
 	return membership.Restore(b)
+}
+
+// relayToLeader relays a KindPass request to the leader, for a member that could not send it
+// directly. A request is relayed at most once.
+func (c *requestHandler) relayToLeader(ctx context.Context, b []byte) ([]byte, error) {
+	if len(b) == 0 || b[0] == KindPass {
+		return nil, errors.New("request to pass on: it has no kind, or was passed on before")
+	}
+	if c.IsLeader() {
+		return c.answer(ctx, b[0], b[1:])
+	}
+	addr, _ := c.raft.LeaderWithID()
+	if addr == "" {
+		return nil, ErrNoLeader
+	}
+	return c.cfg.Requests.Request(ctx, string(addr), b[0], b[1:])
 }

@@ -16,8 +16,8 @@ const maxReceived = maxSnapshot + 1<<20
 
 var errTooLong = fmt.Errorf("a message of Raft has more than %d bytes", maxReceived)
 
-// caller is an incoming Raft connection. It limits each RPC to maxReceived bytes.
-type caller struct {
+// inboundConn is an incoming Raft connection. It limits each RPC to maxReceived bytes.
+type inboundConn struct {
 	net.Conn
 	Peer
 	left  int // bytes that may still arrive before the next answer
@@ -26,7 +26,7 @@ type caller struct {
 	heard time.Time // when other members last confirmed that the peer is a voter
 }
 
-func (c *caller) Read(b []byte) (int, error) {
+func (c *inboundConn) Read(b []byte) (int, error) {
 	if c.left <= 0 {
 		return 0, errTooLong
 	}
@@ -35,12 +35,12 @@ func (c *caller) Read(b []byte) (int, error) {
 	return n, err
 }
 
-func (c *caller) Write(b []byte) (int, error) {
+func (c *inboundConn) Write(b []byte) (int, error) {
 	c.left = maxReceived
 	return c.Conn.Write(b)
 }
 
-func (c *caller) Close() error {
+func (c *inboundConn) Close() error {
 	c.once.Do(func() { close(c.ended) })
 	return c.Conn.Close()
 }
@@ -48,6 +48,7 @@ func (c *caller) Close() error {
 // rpcFilter authorizes and validates incoming RPCs before they reach Raft.
 type rpcFilter struct {
 	*local
+	*discovery
 }
 
 // accept accepts the connections that other members open for Raft messages.
@@ -56,7 +57,9 @@ func (c *rpcFilter) accept() {
 		conn, err := c.cfg.Streams.Accept()
 		switch peer, ok := conn.(Peer); {
 		case ok:
-			c.wg.Go(func() { c.hear(&caller{Conn: conn, Peer: peer, left: maxReceived, ended: make(chan struct{})}) })
+			c.wg.Go(func() {
+				c.serveConn(&inboundConn{Conn: conn, Peer: peer, left: maxReceived, ended: make(chan struct{})})
+			})
 		case err == nil:
 			conn.Close()
 		case errors.Is(err, net.ErrClosed) || c.sleep(c.ctx, retryPause) != nil:
@@ -65,16 +68,16 @@ func (c *rpcFilter) accept() {
 	}
 }
 
-// hear serves one connection: it checks each RPC and passes it to Raft. Each connection gets its
-// own raft.NetworkTransport, because a transport does not report which connection an RPC came
+// serveConn serves one connection: it checks each RPC and passes it to Raft. Each connection gets
+// its own raft.NetworkTransport, because a transport does not report which connection an RPC came
 // from.
-func (c *rpcFilter) hear(from *caller) {
+func (c *rpcFilter) serveConn(from *inboundConn) {
 	defer from.Close()
 	if !c.authorize(from) {
 		return
 	}
 	t := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: &single{caller: from, closed: make(chan struct{})}, Logger: newRaftLog(c.log), MsgpackUseNewTimeFormat: true,
+		Stream: &singleConnLayer{inboundConn: from, closed: make(chan struct{})}, Logger: newRaftLog(c.log), MsgpackUseNewTimeFormat: true,
 	})
 	defer t.Close()
 	for {
@@ -89,7 +92,7 @@ func (c *rpcFilter) hear(from *caller) {
 				continue
 			}
 			if !c.gate.passes(rpc.Command, from.ClusterID() != "" || c.knownCluster() != "") {
-				refuse(rpc, errNotLetIn)
+				refuse(rpc, errNotAdmitted)
 				continue
 			}
 			if err := c.checkCluster(from); err != nil {
@@ -116,15 +119,15 @@ func (c *rpcFilter) logRefusal(member string, err error) {
 	c.log.Warn("refused what a member sent to Raft", "peer", member, "error", err)
 }
 
-// single is a raft.StreamLayer with exactly one connection.
-type single struct {
-	*caller
+// singleConnLayer is a raft.StreamLayer with exactly one connection.
+type singleConnLayer struct {
+	*inboundConn
 	first, last sync.Once
 	closed      chan struct{}
 }
 
-func (s *single) Accept() (conn net.Conn, err error) {
-	s.first.Do(func() { conn = s.caller })
+func (s *singleConnLayer) Accept() (conn net.Conn, err error) {
+	s.first.Do(func() { conn = s.inboundConn })
 	if conn != nil {
 		return conn, nil
 	}
@@ -132,11 +135,13 @@ func (s *single) Accept() (conn net.Conn, err error) {
 	return nil, net.ErrClosed
 }
 
-func (s *single) Close() error {
+func (s *singleConnLayer) Close() error {
 	s.last.Do(func() { close(s.closed) })
 	return nil
 }
 
-func (s *single) Addr() net.Addr { return s.LocalAddr() }
+func (s *singleConnLayer) Addr() net.Addr { return s.LocalAddr() }
 
-func (*single) Dial(raft.ServerAddress, time.Duration) (net.Conn, error) { return nil, net.ErrClosed }
+func (*singleConnLayer) Dial(raft.ServerAddress, time.Duration) (net.Conn, error) {
+	return nil, net.ErrClosed
+}

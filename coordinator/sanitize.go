@@ -37,7 +37,7 @@ func (s sanitizingStore) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raf
 
 // StoreLogs first deletes all existing entries if there is a gap between them and the new ones.
 // That happens after Raft has installed a snapshot, which covers the gap. At the next start,
-// readLog would mistake the gap for corruption.
+// verifyEntries would mistake the gap for corruption.
 //
 // Raft could delete the old entries itself when it installs a snapshot (raft.MonotonicLogStore).
 // But it would also delete those after the snapshot, which this member may have acknowledged.

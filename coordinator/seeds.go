@@ -43,8 +43,8 @@ func isName(seed string) bool {
 }
 
 const (
-	lookupLimit = time.Second // timeout for looking up all names
-	lookupKept  = time.Second // how long the result is cached
+	lookupTimeout = time.Second // timeout for looking up all names
+	lookupTTL     = time.Second // how long the result is cached
 )
 
 // lookup resolves one dns: or srv: seed to addresses.
@@ -82,7 +82,7 @@ type seeds struct {
 }
 
 func resolve(ctx context.Context, list []string) (seeds, error) {
-	ctx, done := context.WithTimeout(ctx, lookupLimit)
+	ctx, done := context.WithTimeout(ctx, lookupTimeout)
 	defer done()
 	found, errs := make([][]string, len(list)), make([]error, len(list))
 	var wg sync.WaitGroup
@@ -110,9 +110,9 @@ func resolve(ctx context.Context, list []string) (seeds, error) {
 
 // seeds resolves Config.RetryJoin, or returns the cached result. If a lookup fails, the result
 // also includes the previously resolved addresses.
-func (c *local) seeds(ctx context.Context) (seeds, error) {
-	last := c.found.Load()
-	if time.Since(last.at) < lookupKept || !slices.ContainsFunc(c.cfg.RetryJoin, isName) {
+func (c *discovery) seeds(ctx context.Context) (seeds, error) {
+	last := c.resolved.Load()
+	if time.Since(last.at) < lookupTTL || !slices.ContainsFunc(c.cfg.RetryJoin, isName) {
 		return *last, nil
 	}
 	s, err := resolve(ctx, c.cfg.RetryJoin)
@@ -120,11 +120,6 @@ func (c *local) seeds(ctx context.Context) (seeds, error) {
 		s.addrs = unique(append(s.addrs, last.addrs...))
 		return s, err
 	}
-	c.found.Store(&s)
+	c.resolved.Store(&s)
 	return s, nil
-}
-
-// literal returns the seeds in list that are plain addresses.
-func literal(list []string) *seeds {
-	return &seeds{addrs: slices.DeleteFunc(slices.Clone(list), isName)}
 }

@@ -17,7 +17,7 @@ var errServersChanged = errors.New("the servers of the Raft group have changed m
 // Raft's own prevIndex check cannot be used, because GetConfiguration always returns index 0. A
 // change that is still in Raft's queue fails when this member loses the leadership.
 func (c *local) changeServers(seen []raft.Server, change func() raft.IndexFuture) error {
-	return c.ask(c.ctx, func() error {
+	return c.callRaft(c.ctx, func() error {
 		select {
 		case c.changing <- struct{}{}:
 			defer func() { <-c.changing }()

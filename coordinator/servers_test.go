@@ -31,10 +31,10 @@ func TestVirtualVotersDepartTogether(t *testing.T) {
 
 		ctx, done := context.WithTimeout(c.ctx, time.Minute)
 		defer done()
-		l.hang(leadEvery) // both requests arrive during one write
+		l.hang(leaderInterval) // both requests arrive during one write
 		var wg sync.WaitGroup
 		for _, id := range leaving {
-			wg.Go(func() { _ = l.letGo(ctx, id, 1) })
+			wg.Go(func() { _ = l.removeMember(ctx, id, 1) })
 		}
 		wg.Wait()
 		if err := l.SetLimits(ctx, membership.Limits{Rate: 5}); err != nil {

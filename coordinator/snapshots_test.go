@@ -161,8 +161,10 @@ func lateSnapshot(c *cluster, dir string) {
 	has(104)
 	h := c.hostile("a")
 	late := func() *raft.InstallSnapshotRequest {
-		return &raft.InstallSnapshotRequest{RPCHeader: h.header(), SnapshotVersion: raft.SnapshotVersionMax, Term: d.raft.CurrentTerm(), LastLogIndex: meta.Index, LastLogTerm: meta.Term,
-			Configuration: raft.EncodeConfiguration(meta.Configuration), ConfigurationIndex: meta.ConfigurationIndex, Size: int64(len(body))}
+		return &raft.InstallSnapshotRequest{RPCHeader: h.header(), SnapshotVersion: raft.SnapshotVersionMax,
+			Term: d.raft.CurrentTerm(), LastLogIndex: meta.Index, LastLogTerm: meta.Term,
+			Configuration:      raft.EncodeConfiguration(meta.Configuration),
+			ConfigurationIndex: meta.ConfigurationIndex, Size: int64(len(body))}
 	}
 
 	before := d.raft.LastIndex()
@@ -180,7 +182,8 @@ func lateSnapshot(c *cluster, dir string) {
 	if err := d.raft.Snapshot().Error(); err != nil { // now the log no longer begins after the old one
 		t.Fatal(err)
 	}
-	if err := h.InstallSnapshot("d", raft.ServerAddress(addrOf("d")), late(), &raft.InstallSnapshotResponse{}, bytes.NewReader(body)); err == nil {
+	if err := h.InstallSnapshot("d", raft.ServerAddress(addrOf("d")), late(),
+		&raft.InstallSnapshotResponse{}, bytes.NewReader(body)); err == nil {
 		t.Error("d goes back to an old snapshot")
 	}
 	set(201)
@@ -232,7 +235,8 @@ func TestDamagedSnapshot(t *testing.T) {
 		}
 		refused := func(what string) {
 			t.Helper()
-			if _, err := openStores(dir, "a", hclog.NewNullLogger(), nil, nil); !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "newest sound snapshot") {
+			if _, err := openStores(dir, "a", hclog.NewNullLogger(), nil, nil); !errors.Is(err, ErrDamaged) ||
+				!strings.Contains(err.Error(), "newest sound snapshot") {
 				t.Errorf("%s: %v", what, err)
 			}
 		}
@@ -286,7 +290,8 @@ func TestEntryAfterSnapshotTwice(t *testing.T) {
 		})
 		h := c.hostile("a")
 		for term, want := range map[uint64]bool{entry.Term: true, entry.Term - 1: false} {
-			q := &raft.AppendEntriesRequest{RPCHeader: h.header(), Term: entry.Term, PrevLogEntry: entry.Index - 1, PrevLogTerm: term, Entries: []*raft.Log{&entry}}
+			q := &raft.AppendEntriesRequest{RPCHeader: h.header(), Term: entry.Term,
+				PrevLogEntry: entry.Index - 1, PrevLogTerm: term, Entries: []*raft.Log{&entry}}
 			var resp raft.AppendEntriesResponse
 			if err := h.AppendEntries("d", raft.ServerAddress(addrOf("d")), q, &resp); err != nil || resp.Success != want {
 				t.Errorf("entry %d after one of term %d: accepted is %t, want %t; %v", entry.Index, term, resp.Success, want, err)

@@ -39,7 +39,8 @@ const (
 func openStores(dir, member string, log hclog.Logger, watch *stall.Watch, skip []uint64) (*stores, error) {
 	if dir == "" {
 		mem := raft.NewInmemStore()
-		return &stores{log: newSanitizingStore(mem, log, skip), stable: mem, snaps: raft.NewInmemSnapshotStore(), close: io.NopCloser(nil)}, nil
+		return &stores{log: newSanitizingStore(mem, log, skip), stable: mem,
+			snaps: raft.NewInmemSnapshotStore(), close: io.NopCloser(nil)}, nil
 	}
 	path := filepath.Join(dir, raftFile)
 	db, err := openLog(path, skip)
@@ -62,7 +63,8 @@ func openStores(dir, member string, log hclog.Logger, watch *stall.Watch, skip [
 		db.Close()
 		return nil, explainLog(path, member, err)
 	}
-	return &stores{log: newSanitizingStore(cache, log, skip), stable: db, snaps: snaps, close: db, broken: db.broken, halted: db.halted}, nil
+	return &stores{log: newSanitizingStore(cache, log, skip),
+		stable: db, snaps: snaps, close: db, broken: db.broken, halted: db.halted}, nil
 }
 
 // explainLog wraps an error from opening the Raft log, and appends the remedy if one is known.
@@ -72,7 +74,8 @@ func explainLog(path, member string, err error) error {
 	case errors.Is(err, bolterrors.ErrTimeout):
 		return fmt.Errorf("%w; another process has it open: stop that first", err)
 	case errors.Is(err, ErrDamaged):
-		return fmt.Errorf("%w; the member may have forgotten what it voted for or acknowledged: rename the directory raft, leave the other files as they are, "+
+		return fmt.Errorf("%w; the member may have forgotten what it voted for or acknowledged: "+
+			"rename the directory raft, leave the other files as they are, "+
 			"and start it again, so that it joins without a vote. One member at a time", err)
 	case errors.Is(err, disk.ErrForeign):
 		return fmt.Errorf("%w; name another data directory, or move the file away", err)
@@ -108,7 +111,7 @@ func openLog(path string, skip []uint64) (db checkedStore, err error) {
 	if db, err = openBolt(path); err != nil {
 		return db, err
 	}
-	if err = readLog(db, indexes, skip); err != nil {
+	if err = verifyEntries(db, indexes, skip); err != nil {
 		db.Close()
 	}
 	return db, err
@@ -149,9 +152,9 @@ func checkLog(path string) (indexes []uint64, err error) {
 	return nil, fmt.Errorf("the file has only the buckets %q: %w", buckets, ErrDamaged)
 }
 
-// readLog verifies all entries at startup, because Raft would panic on an entry that it cannot
-// read. It tolerates the entries that sanitizingStore skips later.
-func readLog(db checkedStore, indexes, skip []uint64) error {
+// verifyEntries verifies all entries at startup, because Raft would panic on an entry that it
+// cannot read. It tolerates the entries that sanitizingStore skips later.
+func verifyEntries(db checkedStore, indexes, skip []uint64) error {
 	term, err := db.GetUint64([]byte(currentTerm))
 	if err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {
 		return err
@@ -171,15 +174,16 @@ func readLog(db checkedStore, indexes, skip []uint64) error {
 			continue
 		}
 		if _, err := membership.Decode(l.Data); err != nil {
-			return fmt.Errorf("entry %d: %w; start the version of this program that wrote it. If there is none, list the entry in skip_entries on all members", i, err)
+			return fmt.Errorf("entry %d: %w; start the version of this program that wrote it. "+
+				"If there is none, list the entry in skip_entries on all members", i, err)
 		}
 	}
 	return nil
 }
 
-// soundSnapshot returns the index and term of the newest snapshot that matches its checksum. Raft
-// will load that one. Without snapshots the index is 0.
-func soundSnapshot(snaps raft.SnapshotStore) (index, term uint64, err error) {
+// newestIntactSnapshot returns the index and term of the newest snapshot that matches its checksum.
+// Raft will load that one. Without snapshots the index is 0.
+func newestIntactSnapshot(snaps raft.SnapshotStore) (index, term uint64, err error) {
 	list, err := snaps.List()
 	if err != nil {
 		return 0, 0, err
@@ -202,7 +206,7 @@ func soundSnapshot(snaps raft.SnapshotStore) (index, term uint64, err error) {
 // If the log starts too late to continue the snapshot, a newer snapshot must be corrupt, and
 // repairLog returns ErrDamaged.
 func repairLog(log raft.LogStore, snaps raft.SnapshotStore) error {
-	index, term, err := soundSnapshot(snaps)
+	index, term, err := newestIntactSnapshot(snaps)
 	if err != nil {
 		return err
 	}

@@ -71,7 +71,8 @@ func wholeLog(t *testing.T) ([]byte, kept) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		err = errors.Join(s.stable.SetUint64([]byte("CurrentTerm"), 1+i/10), s.stable.SetUint64([]byte("LastVoteTerm"), 1+i/10), s.stable.Set([]byte("LastVoteCand"), []byte("b:1")),
+		err = errors.Join(s.stable.SetUint64([]byte("CurrentTerm"), 1+i/10),
+			s.stable.SetUint64([]byte("LastVoteTerm"), 1+i/10), s.stable.Set([]byte("LastVoteCand"), []byte("b:1")),
 			s.log.StoreLog(&raft.Log{Index: i, Term: 1 + i/10, Type: raft.LogCommand, Data: b}))
 		if err != nil {
 			t.Fatal(err)
@@ -104,7 +105,8 @@ func tryLog(t *testing.T, what string, raw []byte, want kept) (refused bool) {
 	if err == nil {
 		defer s.close.Close()
 		if have := readKept(t, s); !reflect.DeepEqual(have, want) {
-			t.Errorf("%s: opened with term %d, vote %d and %d entries, or others; it held %d, %d and %d", what, have.term, have.vote, len(have.logs), want.term, want.vote, len(want.logs))
+			t.Errorf("%s: opened with term %d, vote %d and %d entries, or others; it held %d, %d and %d",
+				what, have.term, have.vote, len(have.logs), want.term, want.vote, len(want.logs))
 		}
 		return false
 	}
@@ -135,7 +137,8 @@ func TestDamagedLog(t *testing.T) {
 	second := slices.Clone(raw)
 	clear(second[page : 2*page])
 	for what, b := range map[string][]byte{
-		"half": raw[:len(raw)/2], "first page": raw[:page], "empty": {}, "head is zeros": append(make([]byte, page), raw[page:]...), "head is garbage": garbage,
+		"half": raw[:len(raw)/2], "first page": raw[:page], "empty": {},
+		"head is zeros": append(make([]byte, page), raw[page:]...), "head is garbage": garbage,
 		"second meta page is zeros": second, "zeros": make([]byte, len(raw)),
 	} {
 		if !tryLog(t, what, b, want) {
@@ -252,11 +255,13 @@ func TestWrongEntries(t *testing.T) {
 		edit func(db *bbolt.DB) error
 		want string
 	}{
-		"one is missing": {func(db *bbolt.DB) error { return edited(db, "logs", 100, func([]byte) []byte { return nil }) }, "entry 101 follows entry 99"},
+		"one is missing": {func(db *bbolt.DB) error { return edited(db, "logs", 100, func([]byte) []byte { return nil }) },
+			"entry 101 follows entry 99"},
 		"one is another's": {func(db *bbolt.DB) error {
 			return edited(db, "logs", 100, func(b []byte) []byte { return bytes.Replace(b, []byte("rate"), []byte("Rate"), 1) })
 		}, "entry 100"},
-		"one is no entry": {func(db *bbolt.DB) error { return edited(db, "logs", 100, func([]byte) []byte { return []byte("x") }) }, "entry 100"},
+		"one is no entry": {func(db *bbolt.DB) error { return edited(db, "logs", 100, func([]byte) []byte { return []byte("x") }) },
+			"entry 100"},
 		"the term is lower": {func(db *bbolt.DB) error {
 			return edited(db, "conf", 0, func([]byte) []byte { return withSum([]byte(currentTerm), make([]byte, 8)) })
 		}, "in term 0"},
@@ -282,7 +287,8 @@ func TestWrongEntries(t *testing.T) {
 		if !tryLog(t, name, raw, want) {
 			t.Errorf("%s: it is not refused", name)
 		}
-		if _, err := openStores(filepath.Dir(path), "a", hclog.NewNullLogger(), nil, nil); err == nil || !strings.Contains(err.Error(), x.want) {
+		if _, err := openStores(filepath.Dir(path), "a", hclog.NewNullLogger(), nil, nil); err == nil ||
+			!strings.Contains(err.Error(), x.want) {
 			t.Errorf("%s: the error does not say %q: %v", name, x.want, err)
 		}
 	}
@@ -311,7 +317,8 @@ func TestOtherLogs(t *testing.T) {
 		t.Fatal(err)
 	}
 	const stop = "another process has it open"
-	if _, err := openStores(dir, "a", hclog.NewNullLogger(), nil, nil); err == nil || !strings.Contains(err.Error(), stop) || errors.Is(err, ErrDamaged) {
+	if _, err := openStores(dir, "a", hclog.NewNullLogger(), nil, nil); err == nil ||
+		!strings.Contains(err.Error(), stop) || errors.Is(err, ErrDamaged) {
 		t.Errorf("opened twice: %v", err)
 	}
 	if err := s.close.Close(); err != nil {
@@ -326,7 +333,8 @@ func TestOtherLogs(t *testing.T) {
 	if err := errors.Join(err, db.Close()); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := openStores(foreign, "a", hclog.NewNullLogger(), nil, nil); err == nil || strings.Contains(err.Error(), stop) || !strings.Contains(err.Error(), "not a store of this program") {
+	if _, err := openStores(foreign, "a", hclog.NewNullLogger(), nil, nil); err == nil ||
+		strings.Contains(err.Error(), stop) || !strings.Contains(err.Error(), "not a store of this program") {
 		t.Errorf("a foreign file: %v", err)
 	}
 	half := t.TempDir() // what a start that was killed left of a new file does no harm
@@ -338,7 +346,8 @@ func TestOtherLogs(t *testing.T) {
 	} else if err := s.close.Close(); err != nil {
 		t.Error(err)
 	}
-	if _, err := openStores(filepath.Join(dir, raftFile), "a", hclog.NewNullLogger(), nil, nil); err == nil || strings.Contains(err.Error(), stop) {
+	if _, err := openStores(filepath.Join(dir, raftFile), "a", hclog.NewNullLogger(), nil, nil); err == nil ||
+		strings.Contains(err.Error(), stop) {
 		t.Errorf("a directory that is a file: %v", err)
 	}
 }

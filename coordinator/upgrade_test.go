@@ -28,7 +28,8 @@ func TestUpgrade(t *testing.T) {
 		b := c.start("b", func(cfg *Config) { cfg.Self.Program, cfg.RetryJoin = "1.5", addrs("a") })
 		c.eventually("b is listed", func() bool { _, ok := a.Placement().Member("b"); return ok })
 		var r *Refusal
-		if u, err := b.FinalizeUpgrade(c.ctx); !errors.As(err, &r) || r.Code != membership.CodeVersion || !strings.Contains(err.Error(), "member a has a program (1.4)") || u.Version != older().Newest || len(u.Prevents) != 1 {
+		if u, err := b.FinalizeUpgrade(c.ctx); !errors.As(err, &r) || r.Code != membership.CodeVersion ||
+			!strings.Contains(err.Error(), "member a has a program (1.4)") || u.Version != older().Newest || len(u.Prevents) != 1 {
 			t.Fatalf("the version rises although a does not support it: %+v, %v", u, err)
 		}
 		c.submit(b, ChangeRequest{Add: []string{"b"}, Remove: []string{"a"}})
@@ -49,7 +50,8 @@ func TestUpgrade(t *testing.T) {
 		case <-c.ctx.Done():
 			t.Fatal("a member with an older program goes on")
 		}
-		if err := d.Err(); !errors.Is(err, ErrClusterVersion) || !strings.Contains(err.Error(), "start it with the program that member b has (1.5)") {
+		if err := d.Err(); !errors.Is(err, ErrClusterVersion) ||
+			!strings.Contains(err.Error(), "start it with the program that member b has (1.5)") {
 			t.Error(err)
 		}
 	})

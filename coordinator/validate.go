@@ -37,7 +37,8 @@ func (c *rpcFilter) validateRPC(member string, rpc *raft.RPC) error {
 	}
 	servers := c.servers()
 	at := func(s raft.Server) bool { return string(s.Address) == string(h.Addr) }
-	if i := slices.IndexFunc(servers, at); i >= 0 && !slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == member && at(s) }) {
+	ownsAddress := slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == member && at(s) })
+	if i := slices.IndexFunc(servers, at); i >= 0 && !ownsAddress {
 		return fmt.Errorf("message %T of member %s comes with the address of member %s", q, member, servers[i].ID)
 	}
 	switch q := q.(type) {
@@ -67,7 +68,8 @@ func (c *rpcFilter) validateTerm(term uint64) error {
 		return fmt.Errorf("term %d cannot follow term %d", term, now)
 	}
 	if term >= membership.Beyond(now) && !c.leaderless() {
-		return fmt.Errorf("term %d belongs to a log that was formed again, but the log of this member, in term %d, has a leader, or had one some seconds ago", term, now)
+		return fmt.Errorf("term %d belongs to a log that was formed again, "+
+			"but the log of this member, in term %d, has a leader, or had one some seconds ago", term, now)
 	}
 	return nil
 }
@@ -140,8 +142,10 @@ func readableConfiguration(b []byte) (err error) {
 // buffered bytes. Raft would store a snapshot that it cannot restore, and try it again at each
 // start.
 func (c *rpcFilter) validateSnapshot(q *raft.InstallSnapshotRequest, rpc *raft.RPC) error {
-	if q.SnapshotVersion != raft.SnapshotVersionMax || q.Size < 0 || q.Size > maxSnapshot || q.LastLogTerm > q.Term || q.ConfigurationIndex > q.LastLogIndex {
-		return fmt.Errorf("snapshot of version %d with %d bytes, up to entry %d of term %d, in term %d", q.SnapshotVersion, q.Size, q.LastLogIndex, q.LastLogTerm, q.Term)
+	if q.SnapshotVersion != raft.SnapshotVersionMax || q.Size < 0 || q.Size > maxSnapshot ||
+		q.LastLogTerm > q.Term || q.ConfigurationIndex > q.LastLogIndex {
+		return fmt.Errorf("snapshot of version %d with %d bytes, up to entry %d of term %d, in term %d",
+			q.SnapshotVersion, q.Size, q.LastLogIndex, q.LastLogTerm, q.Term)
 	}
 	if last := c.raft.LastIndex(); q.LastLogIndex > last+maxAhead {
 		return fmt.Errorf("snapshot up to entry %d cannot follow entry %d", q.LastLogIndex, last)
@@ -161,7 +165,9 @@ func (c *rpcFilter) validateSnapshot(q *raft.InstallSnapshotRequest, rpc *raft.R
 		return fmt.Errorf("snapshot belongs to cluster %s, but this member to %s: %w", p.ClusterID, mine, ErrWrongCluster)
 	}
 	if mine := c.Placement(); mine.Recovered.Began() < p.Recovered.Began() && p.Recovered.IsInLostLog(mine.Version) {
-		return fmt.Errorf("the log was formed again at version %d and lacks version %d, which member %s knows; stop it, rename the directory raft in its data_dir, and start it again: it archives its copies and fills from the others", p.Version, mine.Version, c.cfg.Self.ID)
+		return fmt.Errorf("the log was formed again at version %d and lacks version %d, which member %s knows; "+
+			"stop it, rename the directory raft in its data_dir, and start it again: "+
+			"it archives its copies and fills from the others", p.Version, mine.Version, c.cfg.Self.ID)
 	}
 	// The leader may have resent a snapshot because the first transfer was slow. If that transfer
 	// arrives late, Raft would roll back to it, and lose the entries that a newer snapshot

@@ -34,7 +34,8 @@ import (
 // The seed determines the faults, their times and Raft's timeouts. It does not determine the order
 // in which goroutines run. So a seed repeats almost the same run, but not always exactly.
 var (
-	virtualSeed   = flag.Uint64("virtual.seed", 0, "run the tests under virtual time with this seed alone; 0: several, from CHAINMAIL_SEED on")
+	virtualSeed = flag.Uint64("virtual.seed", 0,
+		"run the tests under virtual time with this seed alone; 0: several, from CHAINMAIL_SEED on")
 	virtualRuns   = flag.Int("virtual.runs", 5, "seeds for each test under virtual time")
 	virtualCloses = flag.Int("virtual.closes", 200, "random instants at which members are closed")
 )
@@ -136,7 +137,7 @@ func TestVirtualDetector(t *testing.T) {
 	virtual(t, *virtualRuns, func(c *cluster, r *rand.Rand) {
 		c.grown(names(3 + r.IntN(3))...)
 		// A leader first waits until each member has answered a heartbeat or failed to.
-		settle := max(defaultDownAfter, 2*defaultHeartbeat) + leadEvery
+		settle := max(defaultDownAfter, 2*defaultHeartbeat) + leaderInterval
 		c.pass(settle)
 		for range 4 {
 			m := c.any(r)
@@ -148,7 +149,7 @@ func TestVirtualDetector(t *testing.T) {
 			if brief := r.IntN(3) == 0; brief && !led {
 				c.pass(defaultDownAfter / 3)
 				c.net.heal(addrOf(m.id))
-				for end := time.Now().Add(2 * defaultDownAfter); time.Now().Before(end); c.pass(leadEvery) {
+				for end := time.Now().Add(2 * defaultDownAfter); time.Now().Before(end); c.pass(leaderInterval) {
 					if c.isDown(m.id) {
 						c.t.Fatalf("%s was silent for %s and is marked down", m.id, defaultDownAfter/3)
 					}
@@ -159,7 +160,8 @@ func TestVirtualDetector(t *testing.T) {
 			if led {
 				maximum += 4*defaultHeartbeat + settle // and until another leads, and knows enough
 			}
-			c.within(defaultDownAfter-defaultHeartbeat, maximum, m.id+" is marked down", func() bool { return c.leaderOfRest(m.id).down(m.id) })
+			c.within(defaultDownAfter-defaultHeartbeat, maximum, m.id+" is marked down",
+				func() bool { return c.leaderOfRest(m.id).down(m.id) })
 			c.pass(time.Duration(r.Int64N(int64(time.Minute))))
 			c.net.heal(addrOf(m.id))
 			c.within(0, 2*defaultHeartbeat+settle, m.id+" is up again", func() bool { return !c.isDown(m.id) })
@@ -177,8 +179,8 @@ func TestVirtualDetector(t *testing.T) {
 	})
 }
 
-// TestVirtualRedialEnds sends the log to a member that is cut off. The attempt must go on until the leader
-// has a reason to give up, and must end then.
+// TestVirtualRedialEnds sends the log to a member that is cut off. The attempt must go on until the
+// leader has a reason to give up, and must end then.
 func TestVirtualRedialEnds(t *testing.T) {
 	for name, reason := range map[string]func(c *cluster, leader *member, id string){
 		"removed":  func(_ *cluster, l *member, id string) { l.raft.RemoveServer(raft.ServerID(id), 0, 0) },
@@ -193,7 +195,8 @@ func TestVirtualRedialEnds(t *testing.T) {
 			ended := make(chan error, 1)
 			go func() {
 				req := &raft.AppendEntriesRequest{Term: l.raft.CurrentTerm(), PrevLogEntry: 1}
-				ended <- redialing{serialTransport{l.netTransport, nil}, l.local}.AppendEntries(raft.ServerID(id), "", req, new(raft.AppendEntriesResponse))
+				sender := redialing{serialTransport{l.netTransport, nil}, l.local}
+				ended <- sender.AppendEntries(raft.ServerID(id), "", req, new(raft.AppendEntriesResponse))
 			}()
 			if c.pass(10 * defaultHeartbeat); len(ended) > 0 {
 				c.t.Fatalf("the attempt has ended without a reason: %v", <-ended)
@@ -221,7 +224,7 @@ func TestVirtualComesBack(t *testing.T) {
 		}
 		c.placed(names(3)...)
 		for range 3 {
-			c.pass(max(defaultDownAfter, 2*defaultHeartbeat) + leadEvery)
+			c.pass(max(defaultDownAfter, 2*defaultHeartbeat) + leaderInterval)
 			l, m := c.leader(), c.follower()
 			at := l.Placement().Revision
 			m.kill()
@@ -259,7 +262,7 @@ func (c *cluster) leaderOfRest(cut string) *member {
 	var out *member
 	c.eventually("a leader beside "+cut, func() bool {
 		for _, m := range c.members {
-			if m.id != cut && m.IsLeader() && m.confirm(c.ctx) == nil {
+			if m.id != cut && m.IsLeader() && m.verifyLeader(c.ctx) == nil {
 				out = m
 			}
 		}
@@ -476,7 +479,9 @@ func TestVirtualRemoveDown(t *testing.T) {
 		if led {
 			maximum += 6 * defaultHeartbeat // another has to lead first
 		}
-		c.within(after-defaultHeartbeat, maximum, m.id+" is being removed", func() bool { return !membership.In(c.leaderPlacement().Target, m.id) })
+		c.within(after-defaultHeartbeat, maximum, m.id+" is being removed", func() bool {
+			return !membership.In(c.leaderPlacement().Target, m.id)
+		})
 		c.within(0, time.Minute, m.id+" is forgotten", func() bool {
 			_, listed := c.leaderPlacement().Member(m.id)
 			return !listed && !slices.ContainsFunc(c.leader().Status().Servers, func(s Server) bool { return s.ID == m.id })
@@ -549,7 +554,7 @@ func (m *member) calls(ctx context.Context, all []string) []func() error {
 	return []func() error{
 		func() error { _, err := m.LeaderPlacement(ctx); return err },
 		func() error { return m.SetLimits(ctx, membership.Limits{Rate: time.Now().UnixNano()}) },
-		func() error { return m.confirm(ctx) },
+		func() error { return m.verifyLeader(ctx) },
 		func() error { return m.Join(ctx, all) },
 		func() error { _, err := m.Submit(ctx, ChangeRequest{Remove: []string{m.id}}); return err },
 		func() error { m.Status(); m.Placement(); return m.TransferLeadership() },

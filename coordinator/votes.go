@@ -1,7 +1,7 @@
 package coordinator
 
 import (
-	"context"
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -12,50 +12,50 @@ import (
 )
 
 const (
-	votesEvery = time.Second
-	// nearLog is the maximum number of entries by which a member may lag behind the leader and
-	// still be promoted to voter.
-	nearLog = 256
+	votersInterval = time.Second
+	// maxPromotionLag is the maximum number of entries by which a member may lag behind the leader
+	// and still be promoted to voter.
+	maxPromotionLag = 256
 	// departGrace is how long the leader waits for a removed member to report that it has handed
 	// everything over.
 	departGrace = 2 * time.Minute
-	// seatLimit is how long the last step of a change waits for new voters to be promoted. A
+	// promotionTimeout is how long the last step of a change waits for new voters to be promoted. A
 	// member that still lags by then is promoted later.
-	seatLimit = 5 * time.Second
+	promotionTimeout = 5 * time.Second
 )
 
 // votes is the leader's state for promoting and removing Raft servers. Only the leader loop uses
 // it.
 type votes struct {
-	looked   time.Time
-	departed map[string]time.Time // removed members, and when each was first seen
-	absent   map[string]time.Time // servers that have not registered, and when each was first seen
-	seating  uint64               // version at which the last step began to wait in seated
-	since    time.Time            // when that wait began
+	looked    time.Time
+	departed  map[string]time.Time // removed members, and when each was first seen
+	absent    map[string]time.Time // servers that have not registered, and when each was first seen
+	waitingAt uint64               // version at which the last step began to wait for new voters
+	since     time.Time            // when that wait began
 }
 
-// promoteVotersBeforeLastStep reports whether the active step may advance, as far as Raft's voters are concerned.
-// Before the last step of a change ends, it promotes the members that should then be voters, and
-// returns false until that is done or seatLimit has passed. An operator may stop any one member
-// right after a change, so Raft's majority must not depend on a single voter.
+// promoteVotersBeforeLastStep reports whether the active step may advance, as far as Raft's voters
+// are concerned. Before the last step of a change ends, it promotes the members that should then be
+// voters, and returns false until that is done or promotionTimeout has passed. An operator may stop
+// any one member right after a change, so Raft's majority must not depend on a single voter.
 func (c *leader) promoteVotersBeforeLastStep(p *membership.Placement) bool {
 	if p.Stage != membership.StageSwitch || !slices.Equal(p.Next, p.Target) {
 		return true
 	}
-	if c.votes.seating != p.Version {
-		c.votes.seating, c.votes.since = p.Version, time.Now()
+	if c.votes.waitingAt != p.Version {
+		c.votes.waitingAt, c.votes.since = p.Version, time.Now()
 	}
 	after := *p
 	after.Base = p.Next
 	for given := true; given; {
 		var err error
-		if given, err = c.passVote(&after, ""); err != nil {
+		if given, err = c.promoteVoter(&after, ""); err != nil {
 			c.warn("give a vote before the change ends", err)
 			break
 		}
 	}
-	return time.Since(c.votes.since) > seatLimit ||
-		heir(&after, c.servers(), "", c.cfg.MaxVoters, func(string) bool { return true }) == nil && c.votesKnown(p)
+	return time.Since(c.votes.since) > promotionTimeout ||
+		nextVoter(&after, c.servers(), "", c.cfg.MaxVoters, func(string) bool { return true }) == nil && c.votesKnown(p)
 }
 
 // votesKnown reports whether every voter that is up has all current voters in its configuration. A
@@ -68,10 +68,9 @@ func (c *leader) votesKnown(p *membership.Placement) bool {
 		if s.Suffrage != raft.Voter || m.ID == c.cfg.Self.ID || !ok || m.Down {
 			continue
 		}
-		st, err := c.statusSoon(c.ctx, string(s.Address))
-		if err != nil || slices.ContainsFunc(servers, func(v raft.Server) bool {
-			return v.Suffrage == raft.Voter && !slices.ContainsFunc(st.Servers, func(x Server) bool { return x.ID == string(v.ID) && x.Voter })
-		}) {
+		st, err := c.statusWithTimeout(c.ctx, string(s.Address))
+		unknown := func(v raft.Server) bool { return v.Suffrage == raft.Voter && !st.hasVoter(string(v.ID)) }
+		if err != nil || slices.ContainsFunc(servers, unknown) {
 			return false
 		}
 	}
@@ -86,7 +85,7 @@ func (c *leader) AwaitsVote() bool {
 	if i < 0 || servers[i].Suffrage == raft.Voter || !mayVote(p, c.cfg.Self.ID) {
 		return false
 	}
-	return heir(p, servers, "", c.cfg.MaxVoters, func(string) bool { return true }) != nil
+	return nextVoter(p, servers, "", c.cfg.MaxVoters, func(string) bool { return true }) != nil
 }
 
 // mayVote reports whether a member is eligible to become a voter. It must be up, and be on the
@@ -102,7 +101,7 @@ func mayVote(p *membership.Placement, id string) bool {
 // or has departed, or promotes a member of the ring that has caught up. The number of voters is
 // limited by Config.MaxVoters, and stays even only if no further member can be promoted.
 func (c *leader) balanceVotes(p *membership.Placement) {
-	if time.Since(c.votes.looked) < min(votesEvery, c.cfg.Heartbeat) {
+	if time.Since(c.votes.looked) < min(votersInterval, c.cfg.Heartbeat) {
 		return
 	}
 	c.votes.looked = time.Now()
@@ -112,7 +111,7 @@ func (c *leader) balanceVotes(p *membership.Placement) {
 	if c.dropAbsent(p) || c.dropDeparted(p) || p.Stage != membership.StageStable {
 		return
 	}
-	given, err := c.passVote(p, "")
+	given, err := c.promoteVoter(p, "")
 	c.warn("give another member a vote", err)
 	if given {
 		c.votes.looked = time.Time{} // run again at once, to keep an even number of voters brief
@@ -121,7 +120,7 @@ func (c *leader) balanceVotes(p *membership.Placement) {
 
 // moveServer updates at most one address in Raft's configuration, and reports whether it did. The
 // member must have registered the new address and answer there. For a member that joined with an
-// empty Raft log, letIn has already updated the address.
+// empty Raft log, addServer has already updated the address.
 func (c *leader) moveServer(p *membership.Placement) bool {
 	servers := c.configured()
 	for _, s := range servers {
@@ -133,7 +132,7 @@ func (c *leader) moveServer(p *membership.Placement) bool {
 		if i := slices.IndexFunc(servers, func(o raft.Server) bool { return string(o.Address) == to }); i >= 0 {
 			// Another server still has this address in the configuration. Give it a placeholder
 			// first.
-			s, to = servers[i], nowhere(string(servers[i].ID))
+			s, to = servers[i], placeholderAddress(string(servers[i].ID))
 		}
 		c.log.Info("a member has another address", "member", string(s.ID), "address", to, "before", string(s.Address))
 		err := c.changeServers(servers, func() raft.IndexFuture {
@@ -146,12 +145,12 @@ func (c *leader) moveServer(p *membership.Placement) bool {
 	return false
 }
 
-// passVote promotes at most one member to voter, and reports whether it did. The member leaving
+// promoteVoter promotes at most one member to voter, and reports whether it did. The member leaving
 // and members marked as removed do not count as voters, so that their replacements are promoted
 // before they go.
-func (c *leader) passVote(p *membership.Placement, leaving string) (given bool, err error) {
+func (c *leader) promoteVoter(p *membership.Placement, leaving string) (given bool, err error) {
 	servers := c.configured()
-	next := heir(p, servers, leaving, c.cfg.MaxVoters, c.caughtUp)
+	next := nextVoter(p, servers, leaving, c.cfg.MaxVoters, c.caughtUp)
 	if next == nil {
 		return false, nil
 	}
@@ -162,8 +161,8 @@ func (c *leader) passVote(p *membership.Placement, leaving string) (given bool, 
 	return true, nil
 }
 
-// heir returns the server to promote to voter next, or nil if there is none. See mayVote.
-func heir(p *membership.Placement, servers []raft.Server, leaving string, maximum int, caughtUp func(addr string) bool) *raft.Server {
+// nextVoter returns the server to promote to voter next, or nil if there is none. See mayVote.
+func nextVoter(p *membership.Placement, servers []raft.Server, leaving string, maximum int, caughtUp func(addr string) bool) *raft.Server {
 	voters, could := 0, 0
 	var next *raft.Server
 	for _, s := range servers {
@@ -196,6 +195,31 @@ func wantedVotes(have, more, limit int) int {
 	return max(want, have)
 }
 
+// dropAbsent removes at most one server from Raft that the placement does not list, and reports
+// whether it did. An unlisted voter is a founder that the first change left out, and is removed at
+// once. An unlisted non-voter has joined and gets departGrace to register. If it stayed, Raft
+// would try to reach it forever.
+func (c *leader) dropAbsent(p *membership.Placement) bool {
+	servers, absent := c.configured(), map[string]time.Time{}
+	if c.raft.CurrentTerm() != c.appliedTerm { // another leader may have added members since p was read
+		return false
+	}
+	for _, s := range servers {
+		id := string(s.ID)
+		if _, listed := p.Member(id); listed {
+			continue
+		}
+		absent[id] = cmp.Or(c.votes.absent[id], time.Now())
+		if s.Suffrage == raft.Voter || time.Since(absent[id]) > departGrace {
+			err := c.removeServer(id, servers)
+			c.warn("take "+id+" out of Raft, which never registered", err)
+			return err == nil
+		}
+	}
+	c.votes.absent = absent
+	return false
+}
+
 // dropDeparted unregisters at most one member that a change has removed, and reports whether it
 // did. The member must be down, or have failed to call Depart within departGrace.
 func (c *leader) dropDeparted(p *membership.Placement) bool {
@@ -215,11 +239,7 @@ func (c *leader) dropDeparted(p *membership.Placement) bool {
 		if m.ID == c.cfg.Self.ID || p.Keeps(m.ID) || !m.Down && time.Since(since) < departGrace {
 			continue
 		}
-		ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat)
-		err := c.letGo(ctx, m.ID, m.Incarnation)
-		done()
-		c.warn("let "+m.ID+" go", err)
-		return err == nil
+		return c.tryRemove("let "+m.ID+" go", m)
 	}
 	return false
 }
@@ -227,21 +247,12 @@ func (c *leader) dropDeparted(p *membership.Placement) bool {
 // canSpare reports whether a majority of the remaining voters would be up if the voter id were
 // removed.
 func (c *leader) canSpare(id string) bool {
-	voters, healthy := 0, 0
-	p := c.Placement()
-	for _, s := range c.servers() {
-		if s.Suffrage != raft.Voter || string(s.ID) == id {
-			continue
-		}
-		voters++
-		if m, ok := p.Member(string(s.ID)); ok && !m.Down {
-			healthy++
-		}
-	}
-	return voters > 0 && healthy >= voters/2+1
+	rest := slices.DeleteFunc(c.Status().Servers, func(s Server) bool { return s.ID == id })
+	voters, healthy := voterCounts(c.Placement(), rest)
+	return healthy > voters/2
 }
 
 func (c *leader) caughtUp(addr string) bool {
-	s, err := c.statusSoon(c.ctx, addr)
-	return err == nil && s.Applied+nearLog >= c.raft.AppliedIndex()
+	s, err := c.statusWithTimeout(c.ctx, addr)
+	return err == nil && s.Applied+maxPromotionLag >= c.raft.AppliedIndex()
 }

@@ -44,7 +44,8 @@ func TestVirtualWipedVoter(t *testing.T) {
 		oneByOne(c.t, lists)
 		taken := false
 		for _, l := range lists {
-			taken = taken || slices.Contains(l.Servers, raft.Server{ID: raft.ServerID(m.id), Address: raft.ServerAddress(addrOf(m.id)), Suffrage: raft.Nonvoter})
+			taken = taken || slices.Contains(l.Servers, raft.Server{ID: raft.ServerID(m.id),
+				Address: raft.ServerAddress(addrOf(m.id)), Suffrage: raft.Nonvoter})
 		}
 		if !taken {
 			c.t.Errorf("%s has the log and kept its vote: %v", m.id, lists)
@@ -78,7 +79,8 @@ func TestVirtualWipedVoterDecides(t *testing.T) {
 		c.net.heal(addrOf(behind.id))
 		c.pass(5 * time.Minute)
 		if behind.IsLeader() || back.IsLeader() || back.raft.LastIndex() > 0 {
-			c.t.Errorf("%s leads: %v, %s leads: %v and has a log up to %d", behind.id, behind.IsLeader(), back.id, back.IsLeader(), back.raft.LastIndex())
+			c.t.Errorf("%s leads: %v, %s leads: %v and has a log up to %d",
+				behind.id, behind.IsLeader(), back.id, back.IsLeader(), back.raft.LastIndex())
 		}
 		c.net.heal(addrOf(knows.id))
 		c.eventually("all know what was committed", func() bool {
@@ -127,8 +129,8 @@ func TestGate(t *testing.T) {
 		t.Error("an open gate holds something back")
 	}
 	resp := make(chan raft.RPCResponse, 1)
-	refuse(raft.RPC{RespChan: resp}, errNotLetIn)
-	if r := <-resp; !errors.Is(r.Error, errNotLetIn) {
+	refuse(raft.RPC{RespChan: resp}, errNotAdmitted)
+	if r := <-resp; !errors.Is(r.Error, errNotAdmitted) {
 		t.Errorf("refused with %v", r.Error)
 	}
 }

@@ -111,8 +111,8 @@ func (p *draft) init(c Init) Result {
 	return Result{}
 }
 
-// editMember clones p.Members and returns a pointer to element i of the clone, so that the caller can
-// modify the member without affecting older placements.
+// editMember clones p.Members and returns a pointer to element i of the clone, so that the caller
+// can modify the member without affecting older placements.
 func (p *draft) editMember(i int) *Member {
 	p.Members = slices.Clone(p.Members)
 	return &p.Members[i]
@@ -139,7 +139,8 @@ func (p *draft) register(c Register) Result {
 	case m.ID == "" || m.Incarnation == 0 || m.Address == "":
 		return invalid("member %q must register with an id, an incarnation and an address", m.ID)
 	case slices.Contains(p.Banned, Ban{m.ID, m.Incarnation}), c.Placed && listed.Incarnation != m.Incarnation:
-		return reject(CodeBanned, "incarnation %x of member %s was removed; start the member again to join with a new one", m.Incarnation, m.ID)
+		return reject(CodeBanned, "incarnation %x of member %s was removed; start the member again to join with a new one",
+			m.Incarnation, m.ID)
 	}
 	if r := p.Unsupported(m); r.Code != CodeOK {
 		return r
@@ -176,10 +177,12 @@ func (p *draft) register(c Register) Result {
 func (p *draft) reregister(i int, m Member, seen uint64, starts []uint64) Result {
 	old := p.Members[i]
 	if old.Incarnation != m.Incarnation && old.Incarnation != seen {
-		return reject(CodeStale, "member %s registers incarnation %x to replace %x, but %x is listed; read the placement and try again", m.ID, m.Incarnation, seen, old.Incarnation)
+		return reject(CodeStale, "member %s registers incarnation %x to replace %x, but %x is listed; "+
+			"read the placement and try again", m.ID, m.Incarnation, seen, old.Incarnation)
 	}
 	if old.Incarnation == m.Incarnation && old.Start != 0 && old.Start != m.Start && !slices.Contains(starts, old.Start) {
-		return reject(CodeSuperseded, "member %s registers start %x of incarnation %x, but its store does not know the listed start %x", m.ID, m.Start, m.Incarnation, old.Start)
+		return reject(CodeSuperseded, "member %s registers start %x of incarnation %x, "+
+			"but its store does not know the listed start %x", m.ID, m.Start, m.Incarnation, old.Start)
 	}
 	if p.Places(m.ID) && (old.Zone != m.Zone || old.Weight != m.Weight) {
 		return invalid("member %s is on the ring with zone %q and weight %d; to change them to %q and %d, remove it first",
@@ -305,13 +308,15 @@ func (p *draft) unregister(c Unregister) Result {
 		return Result{Code: CodeUnchanged}
 	}
 	if inc := p.Members[i].Incarnation; c.Incarnation != 0 && c.Incarnation != inc {
-		return reject(CodeStale, "incarnation %x of member %s should be forgotten, but %x is listed; read the placement and try again", c.Incarnation, id, inc)
+		return reject(CodeStale, "incarnation %x of member %s should be forgotten, but %x is listed; "+
+			"read the placement and try again", c.Incarnation, id, inc)
 	}
 	if p.Places(id) || p.Members[i].State != Standby {
 		return invalid("member %s is %v; remove it with a change first", id, p.Members[i].State)
 	}
 	if p.Keeps(id) {
-		return invalid("member %s has the only copies of keys with one replica; start it again, or give the copies up with: cluster operator declare-lost %s", id, id)
+		return invalid("member %s has the only copies of keys with one replica; "+
+			"start it again, or give the copies up with: cluster operator declare-lost %s", id, id)
 	}
 	p.ban(id, p.Members[i].Incarnation)
 	p.dropReports(id)

@@ -15,7 +15,8 @@ func (p *draft) change(c ChangeCommand) Result {
 		return r
 	}
 	if p.Running != nil && !c.Retarget {
-		return Result{Code: CodeRunning, ID: p.Running.ID, Text: "change " + p.Running.ID + " is running; wait for it, abort it, or retarget it"}
+		return Result{Code: CodeRunning, ID: p.Running.ID,
+			Text: "change " + p.Running.ID + " is running; wait for it, abort it, or retarget it"}
 	}
 	if p.Running == nil && c.Retarget {
 		return Result{Code: CodeUnknownChange, Text: "no change is running, so there is nothing to retarget; submit an ordinary change"}
@@ -89,8 +90,9 @@ func checkPins(p *Placement, c ChangeCommand) Result {
 	return Result{}
 }
 
-// checkIdempotencyKey reports whether the idempotency key of c was used before. If so, it also returns the
-// result: CodeUnchanged for a retry of the same change, CodeKeyReused for a different change.
+// checkIdempotencyKey reports whether the idempotency key of c was used before. If so, it also
+// returns the result: CodeUnchanged for a retry of the same change, CodeKeyReused for a different
+// change.
 func (p *draft) checkIdempotencyKey(c ChangeCommand) (Result, bool) {
 	if c.Key == "" {
 		return Result{}, false
@@ -106,7 +108,8 @@ func (p *draft) checkIdempotencyKey(c ChangeCommand) (Result, bool) {
 		if slices.Equal(h.Add, c.Add) && slices.Equal(h.Remove, c.Remove) && slices.Equal(h.Replicas, c.Replicas) {
 			return Result{Code: CodeUnchanged, ID: h.ID}, true
 		}
-		return Result{Code: CodeKeyReused, ID: h.ID, Text: fmt.Sprintf("idempotency key %q was used for change %s, which is different; use a new key", c.Key, h.ID)}, true
+		return Result{Code: CodeKeyReused, ID: h.ID,
+			Text: fmt.Sprintf("idempotency key %q was used for change %s, which is different; use a new key", c.Key, h.ID)}, true
 	}
 	return Result{}, false
 }
@@ -155,9 +158,9 @@ func targetOf(p *Placement, c ChangeCommand) ([]ring.Member, Result) {
 	return out, Result{}
 }
 
-// withFounders adds the founders (the initial voters) to the cluster's first change, whoever submits
-// it. Without them, the first ring would store too few copies of each key. To leave out a founder
-// that never starts, the change must list it in Remove.
+// withFounders adds the founders (the initial voters) to the cluster's first change, whoever
+// submits it. Without them, the first ring would store too few copies of each key. To leave out a
+// founder that never starts, the change must list it in Remove.
 func withFounders(p *Placement, c ChangeCommand) (ChangeCommand, Result) {
 	if len(p.Founders) == 0 {
 		return c, Result{}
@@ -168,7 +171,8 @@ func withFounders(p *Placement, c ChangeCommand) (ChangeCommand, Result) {
 			continue
 		}
 		if _, registered := p.Member(id); !registered {
-			return c, reject(CodeNotReady, "the first ring waits for member %s to register; start it, or leave it out with a change that removes it", id)
+			return c, reject(CodeNotReady, "the first ring waits for member %s to register; "+
+				"start it, or leave it out with a change that removes it", id)
 		}
 		add = append(add, id)
 	}
@@ -177,8 +181,8 @@ func withFounders(p *Placement, c ChangeCommand) (ChangeCommand, Result) {
 	return c, Result{}
 }
 
-// checkRemovable checks whether a change may remove a member that is not in the target set. It may if
-// the member is already leaving or removed, or if it is a standby that is down, which the leader
+// checkRemovable checks whether a change may remove a member that is not in the target set. It may
+// if the member is already leaving or removed, or if it is a standby that is down, which the leader
 // then unregisters. A standby that is up must be told to leave instead.
 func checkRemovable(p *Placement, id string) Result {
 	switch m, ok := p.Member(id); {
@@ -323,7 +327,8 @@ func stepTo(base, next []ring.Member) ring.Step {
 // stage, and all required reports must have arrived.
 func (p *draft) advance(c Advance) Result {
 	if p.Stage == StageStable || c.Version != p.Version || c.Stage != p.Stage {
-		return reject(CodeStale, "made for version %d, stage %s, but now it is version %d, stage %s", c.Version, c.Stage, p.Version, p.Stage)
+		return reject(CodeStale, "made for version %d, stage %s, but now it is version %d, stage %s",
+			c.Version, c.Stage, p.Version, p.Stage)
 	}
 	if p.Running.Paused {
 		return Result{Code: CodeNotReady, ID: p.Running.ID, Text: "change " + p.Running.ID + " is paused; resume it first"}

@@ -77,7 +77,8 @@ func fork(t failer, p, next membership.Placement) {
 		if p.Stage == membership.StageSwitch {
 			what = membership.Filled
 		}
-		others = append(others, membership.Command{Report: []membership.Report{{Member: m.ID, Incarnation: m.Incarnation, StageBegan: p.StageBegan, What: what}}})
+		others = append(others, membership.Command{Report: []membership.Report{{Member: m.ID,
+			Incarnation: m.Incarnation, StageBegan: p.StageBegan, What: what}}})
 		others = append(others, membership.Command{Pins: []membership.Pin{{Member: m.ID, Type: "fork", Keys: 1}}})
 		seen := m.Incarnation
 		m.Incarnation += 1000
@@ -135,7 +136,8 @@ func consistent(t failer, p membership.Placement) {
 	}
 	stable := p.Stage == membership.StageStable
 	switch {
-	case stable && (differ != 0 || p.Running != nil || !slices.Equal(p.Base, p.Target) || !slices.Equal(p.Base, p.Previous) || len(p.Reports) > 0):
+	case stable && (differ != 0 || p.Running != nil || !slices.Equal(p.Base, p.Target) ||
+		!slices.Equal(p.Base, p.Previous) || len(p.Reports) > 0):
 		t.Fatalf("stable, but not at rest: %s, running %v, %d reports", &p, p.Running, len(p.Reports))
 	case !stable && (differ != 1 && p.Shift == nil || differ != 0 && p.Shift != nil || p.Running == nil):
 		t.Fatalf("base and next differ by %d members, running %v: %s", differ, p.Running, &p)
@@ -146,7 +148,8 @@ func consistent(t failer, p membership.Placement) {
 	}
 	for _, r := range p.Reports {
 		if m, ok := p.Member(r.Member); r.StageBegan != p.StageBegan || ok && m.Incarnation != r.Incarnation {
-			t.Fatalf("report %+v is kept in the stage that began at version %d, %s has incarnation %x", r, p.StageBegan, m.ID, m.Incarnation)
+			t.Fatalf("report %+v is kept in the stage that began at version %d, %s has incarnation %x",
+				r, p.StageBegan, m.ID, m.Incarnation)
 		}
 	}
 	for _, m := range p.Members {

@@ -32,46 +32,62 @@ func samples() map[string]membership.Command {
 	versioned.Program, versioned.Supports = "1.4", upgrade.Versions{Oldest: 1, Newest: 2}
 	started.Start = 1<<63 + 9
 	return map[string]membership.Command{
-		"init":         {At: 1, Init: &membership.Init{ClusterID: "c1", Ring: ring.Params{Hash: 1, VNodes: 8}, Replicas: 3, Limits: membership.Limits{Rate: 9, MaxConcurrent: 4}, Founders: []string{"a", "b"}}},
-		"register":     {At: 2, Register: &membership.Register{Member: m}},
-		"start":        {At: 2, Register: &membership.Register{Member: started, Starts: []uint64{1 << 62, 8}}},
-		"change":       {At: 3, Change: &membership.ChangeCommand{Add: []string{"d"}, Remove: []string{"a"}, ExpectVersion: 4, Key: "k", Retarget: true, By: "ops", Why: "ünïcode \" and \\"}},
-		"report":       {At: 4, Report: []membership.Report{{Member: "a", Incarnation: 5, StageBegan: 6, What: membership.Copied}, {Member: "b", Incarnation: 7, StageBegan: 6, What: membership.Refilled}}},
-		"advance":      {At: 5, Advance: &membership.Advance{Version: 9, Stage: membership.StageSwitch}},
-		"abort":        {At: 6, Abort: ref},
-		"pause":        {At: 7, Pause: ref},
-		"resume":       {At: 8, Resume: ref},
-		"mark":         {At: 9, Mark: &membership.Mark{Member: "a", Incarnation: 5, Down: true}},
-		"phase":        {At: 9, Phase: &membership.PhaseCommand{Member: "a", Incarnation: 5, Start: 6, Phase: membership.Stopping}},
-		"limits":       {At: 10, Limits: &membership.LimitsCommand{Limits: membership.Limits{Rate: 1, MaxConcurrent: 2}}},
-		"declare-lost": {At: 11, DeclareLost: &membership.DeclareLost{Bans: []membership.Ban{{Member: "a", Incarnation: 5}}, ExpectVersion: 3, By: "ops", Why: "fire"}},
-		"types":        {At: 12, Register: &membership.Register{Member: m, Types: []membership.Type{{Name: "cart", Replicas: 5, Methods: []string{"add", "get"}}, {Name: "tally", Replicas: membership.Pinned}}}},
+		"init": {At: 1, Init: &membership.Init{ClusterID: "c1", Ring: ring.Params{Hash: 1, VNodes: 8},
+			Replicas: 3, Limits: membership.Limits{Rate: 9, MaxConcurrent: 4}, Founders: []string{"a", "b"}}},
+		"register": {At: 2, Register: &membership.Register{Member: m}},
+		"start":    {At: 2, Register: &membership.Register{Member: started, Starts: []uint64{1 << 62, 8}}},
+		"change": {At: 3, Change: &membership.ChangeCommand{Add: []string{"d"}, Remove: []string{"a"},
+			ExpectVersion: 4, Key: "k", Retarget: true, By: "ops", Why: "ünïcode \" and \\"}},
+		"report": {At: 4, Report: []membership.Report{{Member: "a", Incarnation: 5, StageBegan: 6, What: membership.Copied},
+			{Member: "b", Incarnation: 7, StageBegan: 6, What: membership.Refilled}}},
+		"advance": {At: 5, Advance: &membership.Advance{Version: 9, Stage: membership.StageSwitch}},
+		"abort":   {At: 6, Abort: ref},
+		"pause":   {At: 7, Pause: ref},
+		"resume":  {At: 8, Resume: ref},
+		"mark":    {At: 9, Mark: &membership.Mark{Member: "a", Incarnation: 5, Down: true}},
+		"phase":   {At: 9, Phase: &membership.PhaseCommand{Member: "a", Incarnation: 5, Start: 6, Phase: membership.Stopping}},
+		"limits":  {At: 10, Limits: &membership.LimitsCommand{Limits: membership.Limits{Rate: 1, MaxConcurrent: 2}}},
+		"declare-lost": {At: 11, DeclareLost: &membership.DeclareLost{Bans: []membership.Ban{{Member: "a", Incarnation: 5}},
+			ExpectVersion: 3, By: "ops", Why: "fire"}},
+		"types": {At: 12, Register: &membership.Register{Member: m, Types: []membership.Type{
+			{Name: "cart", Replicas: 5, Methods: []string{"add", "get"}}, {Name: "tally", Replicas: membership.Pinned}}}},
 		"forget-named": {At: 13, Unregister: &membership.Unregister{Member: "a", Incarnation: 1<<63 + 5}},
 		"forget":       {At: 13, Unregister: &membership.Unregister{Member: "a"}},
 		"watch":        {At: 15, Watch: &membership.Watch{Type: "kv", Prefix: "user/", End: 9}},
 		"pins":         {At: 14, Pins: []membership.Pin{{Member: "a", Type: "kv", Keys: 3}}},
-		"init-version": {At: 1, Init: &membership.Init{ClusterID: "c1", Ring: ring.Params{Hash: 1, VNodes: 8}, Replicas: 3, ClusterVersion: 1}},
-		"program":      {At: 2, Register: &membership.Register{Member: versioned}},
-		"upgrade":      {At: 15, Upgrade: &membership.Upgrade{To: 2}},
+		"init-version": {At: 1, Init: &membership.Init{ClusterID: "c1",
+			Ring: ring.Params{Hash: 1, VNodes: 8}, Replicas: 3, ClusterVersion: 1}},
+		"program": {At: 2, Register: &membership.Register{Member: versioned}},
+		"upgrade": {At: 15, Upgrade: &membership.Upgrade{To: 2}},
 	}
 }
 
 // samplePlacement has every field set.
 func samplePlacement() *membership.Placement {
 	set := []ring.Member{{ID: "a", Zone: "z", Weight: 2}, {ID: "b", Weight: 1}}
-	ch := membership.Change{ID: "c-7", Key: "k", Add: []string{"b"}, Remove: []string{"c"}, Replicas: []membership.Count{{Type: "b", Replicas: 2}}, By: "ops", Why: "more room", Outcome: membership.Aborted, Because: "d died", Paused: true, Started: 3, Ended: 4,
+	ch := membership.Change{ID: "c-7", Key: "k", Add: []string{"b"}, Remove: []string{"c"},
+		Replicas: []membership.Count{{Type: "b", Replicas: 2}}, By: "ops", Why: "more room",
+		Outcome: membership.Aborted, Because: "d died", Paused: true, Started: 3, Ended: 4,
 		Steps: 2, StepDone: 1, StartedAt: 1700000000000, EndedAt: 1700000001000}
-	return &membership.Placement{ClusterID: "c1", Revision: 12, Version: 5, Previous: set[:1], Target: set, Base: set[:1], Next: set, Stage: membership.StageSwitch, StageBegan: 5, StepBegan: 4,
-		Members: []membership.Member{{ID: "a", Incarnation: 1<<63 + 5, Start: 1<<63 + 9, Address: "a:8621", HTTP: "a:8620", Zone: "z", Weight: 2, State: membership.Active, Phase: membership.Stopped, Down: true, Refilling: true, GivenUp: true, Marked: 6, Removed: true, NonVoter: true, Types: 7, Program: "1.4", Supports: upgrade.Versions{Oldest: 1, Newest: 1}}},
-		Former:  []membership.Count{{Type: "b", Replicas: 4}}, Counts: []membership.Count{{Type: "b", Replicas: 2}}, Kept: []membership.Kept{{Member: "a", Ring: []ring.Member{{ID: "a", Zone: "z", Weight: 2}}}},
+	return &membership.Placement{ClusterID: "c1", Revision: 12, Version: 5, Previous: set[:1],
+		Target: set, Base: set[:1], Next: set, Stage: membership.StageSwitch, StageBegan: 5, StepBegan: 4,
+		Members: []membership.Member{{ID: "a", Incarnation: 1<<63 + 5, Start: 1<<63 + 9, Address: "a:8621", HTTP: "a:8620",
+			Zone: "z", Weight: 2, State: membership.Active, Phase: membership.Stopped, Down: true, Refilling: true, GivenUp: true,
+			Marked: 6, Removed: true, NonVoter: true, Types: 7, Program: "1.4", Supports: upgrade.Versions{Oldest: 1, Newest: 1}}},
+		Former: []membership.Count{{Type: "b", Replicas: 4}}, Counts: []membership.Count{{Type: "b", Replicas: 2}},
+		Kept:     []membership.Kept{{Member: "a", Ring: []ring.Member{{ID: "a", Zone: "z", Weight: 2}}}},
 		Shift:    &membership.Shift{Release: "a", Count: &membership.Count{Type: "b", Replicas: 2}},
 		Single:   true,
 		TypeSets: []membership.TypeSet{{ID: 7, Types: []membership.Type{{Name: "b", Replicas: 1, Methods: []string{"add"}}}}},
-		Founders: []string{"a"}, Banned: []membership.Ban{{Member: "a", Incarnation: 4}}, Ring: ring.Params{Hash: 1, VNodes: 8}, Replicas: map[string]int{"": 3, "kv": 2, "b": 1, "a": 1},
-		Running: &ch, History: []membership.Change{ch}, Reports: []membership.Report{{Member: "b", Incarnation: 6, StageBegan: 5, What: membership.Filled}},
-		Limits: membership.Limits{Rate: 1 << 40, MaxConcurrent: 4}, Lost: []membership.Loss{{Version: 2, Bans: []membership.Ban{{Member: "c", Incarnation: 9}}, By: "ops", Why: "fire"}},
-		Pins:      []membership.Pin{{Member: "a", Type: "kv", Keys: 3}},
-		Recovered: &membership.Recovery{Version: 5, Lost: []string{"c"}, At: 1700000000000, By: "ops", Why: "fire", Forgot: []membership.Gap{{After: 3, Before: 5}}}, ClusterVersion: 2,
+		Founders: []string{"a"}, Banned: []membership.Ban{{Member: "a", Incarnation: 4}},
+		Ring: ring.Params{Hash: 1, VNodes: 8}, Replicas: map[string]int{"": 3, "kv": 2, "b": 1, "a": 1},
+		Running: &ch, History: []membership.Change{ch},
+		Reports: []membership.Report{{Member: "b", Incarnation: 6, StageBegan: 5, What: membership.Filled}},
+		Limits:  membership.Limits{Rate: 1 << 40, MaxConcurrent: 4},
+		Lost:    []membership.Loss{{Version: 2, Bans: []membership.Ban{{Member: "c", Incarnation: 9}}, By: "ops", Why: "fire"}},
+		Pins:    []membership.Pin{{Member: "a", Type: "kv", Keys: 3}},
+		Recovered: &membership.Recovery{Version: 5, Lost: []string{"c"}, At: 1700000000000,
+			By: "ops", Why: "fire", Forgot: []membership.Gap{{After: 3, Before: 5}}}, ClusterVersion: 2,
 		Watched: []membership.Watched{{ID: 9, Type: "kv", Prefix: "user/"}}, Schemas: map[string]int{"account": 1}}
 }
 
@@ -89,7 +105,8 @@ func golden(t *testing.T, name string, got []byte) {
 		t.Fatal(err)
 	}
 	if !bytes.Equal(want, dump) {
-		t.Errorf("%s differs: members with older programs cannot read these bytes. Use the tag since for new fields, and give their sample a new name. Got:\n%s", path, dump)
+		t.Errorf("%s differs: members with older programs cannot read these bytes. "+
+			"Use the tag since for new fields, and give their sample a new name. Got:\n%s", path, dump)
 	}
 }
 
@@ -186,7 +203,8 @@ func TestDecodeErrors(t *testing.T) {
 			t.Errorf("%s: %v, not %v", name, err, c.want)
 		}
 	}
-	if _, err := membership.Encode(membership.Command{Change: &membership.ChangeCommand{Why: strings.Repeat("x", membership.MaxCommand)}}); err == nil {
+	oversized := &membership.ChangeCommand{Why: strings.Repeat("x", membership.MaxCommand)}
+	if _, err := membership.Encode(membership.Command{Change: oversized}); err == nil {
 		t.Error("a command that no member would read can be encoded")
 	}
 }

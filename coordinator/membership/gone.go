@@ -61,9 +61,9 @@ func (p *draft) replan() {
 	p.start(steps)
 }
 
-// joinerLostData reports whether the member that joins in this step has lost its data, that is, has a new
-// incarnation. It must then copy everything again. (A member of Base that loses its data is marked
-// as refilling instead.)
+// joinerLostData reports whether the member that joins in this step has lost its data, that is, has
+// a new incarnation. It must then copy everything again. (A member of Base that loses its data is
+// marked as refilling instead.)
 func (p *draft) joinerLostData() bool {
 	return slices.ContainsFunc(p.Next, func(x ring.Member) bool {
 		m, _ := p.Member(x.ID)
@@ -116,8 +116,8 @@ func WithoutGone(p *Placement, gone func(m Member, joins bool) bool) (ChangeComm
 	return c, true
 }
 
-// lastToLeave returns up to n members that are up and were about to leave. It chooses those that would
-// leave last.
+// lastToLeave returns up to n members that are up and were about to leave. It chooses those that
+// would leave last.
 func lastToLeave(p *Placement, n int) (out []string) {
 	for _, x := range slices.Backward(p.Base) {
 		if len(out) < n && !In(p.Target, x.ID) && p.isAvailable(x.ID) {

@@ -20,7 +20,8 @@ func (p *draft) declareLost(c DeclareLost) Result {
 		case !ok:
 			return Result{Code: CodeUnknownMember, Text: "no member " + b.Member}
 		case m.Incarnation != b.Incarnation:
-			return reject(CodeStale, "the copies of incarnation %x of member %s should be given up, but %x is listed; check again what is lost", b.Incarnation, b.Member, m.Incarnation)
+			return reject(CodeStale, "the copies of incarnation %x of member %s should be given up, but %x is listed; "+
+				"check again what is lost", b.Incarnation, b.Member, m.Incarnation)
 		case !m.Down && !m.Refilling:
 			return invalid("member %s is up and complete with incarnation %x: nothing of it is lost", b.Member, b.Incarnation)
 		}
@@ -33,7 +34,8 @@ func (p *draft) declareLost(c DeclareLost) Result {
 		}
 	}
 	if len(rest) > 0 {
-		return invalid("%s may hold the only copies that are left, and cannot be asked now; wait until they are up and filled, or name them too",
+		return invalid("%s may hold the only copies that are left, and cannot be asked now; "+
+			"wait until they are up and filled, or name them too",
 			strings.Join(rest, ", "))
 	}
 	p.Version++
@@ -45,8 +47,8 @@ func (p *draft) declareLost(c DeclareLost) Result {
 	return Result{}
 }
 
-// markLost marks a member's copies as lost, so that nobody waits for them any more. A member that is
-// down is also banned and counts as empty from now on. If it could return with its copies, stale
+// markLost marks a member's copies as lost, so that nobody waits for them any more. A member that
+// is down is also banned and counts as empty from now on. If it could return with its copies, stale
 // state would reappear beside newer writes. A member that is up and refilling has no stale copies
 // and needs no ban. In both cases, GivenUp stays set until the member has refilled, even across
 // incarnations.

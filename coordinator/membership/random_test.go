@@ -18,7 +18,8 @@ import (
 func TestRandomCommands(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		l := &log{t: t}
-		l.add(membership.Command{Init: &membership.Init{ClusterID: "c1", Ring: ring.Params{Hash: ring.HashV1, VNodes: 2}, Replicas: rapid.IntRange(1, 4).Draw(t, "replicas"),
+		l.add(membership.Command{Init: &membership.Init{ClusterID: "c1",
+			Ring: ring.Params{Hash: ring.HashV1, VNodes: 2}, Replicas: rapid.IntRange(1, 4).Draw(t, "replicas"),
 			Founders: rapid.SampledFrom([][]string{nil, {"a"}, {"a", "b", "c"}, {"b", "e"}}).Draw(t, "founders")}})
 		for range rapid.IntRange(1, 60).Draw(t, "entries") {
 			l.add(l.draw())
@@ -100,14 +101,16 @@ func (l *log) draw() membership.Command {
 		return membership.Command{Mark: &membership.Mark{Member: id, Incarnation: l.incarnation(id), Down: rapid.Bool().Draw(l.t, "down")}}
 	case 17:
 		id := l.member()
-		return membership.Command{DeclareLost: &membership.DeclareLost{Bans: []membership.Ban{{Member: id, Incarnation: l.incarnation(id)}}}}
+		bans := []membership.Ban{{Member: id, Incarnation: l.incarnation(id)}}
+		return membership.Command{DeclareLost: &membership.DeclareLost{Bans: bans}}
 	case 18:
 		id := l.member()
 		return membership.Command{Unregister: &membership.Unregister{Member: id, Incarnation: l.incarnation(id)}}
 	case 19:
 		id := l.member()
 		m, _ := l.p.Member(id)
-		return membership.Command{Phase: &membership.PhaseCommand{Member: id, Incarnation: l.incarnation(id), Start: m.Start, Phase: rapid.SampledFrom([]membership.Phase{0, 1, 2, 3}).Draw(l.t, "phase")}}
+		return membership.Command{Phase: &membership.PhaseCommand{Member: id, Incarnation: l.incarnation(id),
+			Start: m.Start, Phase: rapid.SampledFrom([]membership.Phase{0, 1, 2, 3}).Draw(l.t, "phase")}}
 	default:
 		return l.setting()
 	}
@@ -116,7 +119,8 @@ func (l *log) draw() membership.Command {
 func (l *log) setting() membership.Command {
 	switch rapid.IntRange(0, 2).Draw(l.t, "setting") {
 	case 0:
-		return membership.Command{Limits: &membership.LimitsCommand{Limits: membership.Limits{Rate: rapid.Int64Range(-1, 2).Draw(l.t, "rate"), MaxConcurrent: 2}}}
+		limits := membership.Limits{Rate: rapid.Int64Range(-1, 2).Draw(l.t, "rate"), MaxConcurrent: 2}
+		return membership.Command{Limits: &membership.LimitsCommand{Limits: limits}}
 	case 1:
 		return membership.Command{Pins: []membership.Pin{{Member: l.member(), Type: "t", Keys: rapid.IntRange(0, 2).Draw(l.t, "keys")}}}
 	}
@@ -125,8 +129,10 @@ func (l *log) setting() membership.Command {
 
 func (l *log) register() membership.Command {
 	id := l.member()
-	m := membership.Member{ID: id, Incarnation: rapid.Uint64Range(1, 4).Draw(l.t, "incarnation"), Start: rapid.Uint64Range(0, 3).Draw(l.t, "start"), Address: id + ":1", Weight: rapid.SampledFrom([]int{1, 1, 1, 2}).Draw(l.t, "weight"),
-		Zone: rapid.SampledFrom([]string{"", "", "z"}).Draw(l.t, "zone")}
+	m := membership.Member{ID: id, Incarnation: rapid.Uint64Range(1, 4).Draw(l.t, "incarnation"),
+		Start: rapid.Uint64Range(0, 3).Draw(l.t, "start"), Address: id + ":1",
+		Weight: rapid.SampledFrom([]int{1, 1, 1, 2}).Draw(l.t, "weight"),
+		Zone:   rapid.SampledFrom([]string{"", "", "z"}).Draw(l.t, "zone")}
 	old, ok := l.p.Member(id)
 	if ok && rapid.Bool().Draw(l.t, "same place") {
 		m.Zone, m.Weight = old.Zone, old.Weight
@@ -135,7 +141,8 @@ func (l *log) register() membership.Command {
 	if rapid.IntRange(0, 7).Draw(l.t, "late") == 0 {
 		seen = rapid.Uint64Range(0, 4).Draw(l.t, "seen")
 	}
-	return membership.Command{Register: &membership.Register{Member: m, Seen: seen, Starts: rapid.SliceOfN(rapid.Uint64Range(0, 3), 0, 3).Draw(l.t, "starts"), Types: l.types()}}
+	return membership.Command{Register: &membership.Register{Member: m, Seen: seen,
+		Starts: rapid.SliceOfN(rapid.Uint64Range(0, 3), 0, 3).Draw(l.t, "starts"), Types: l.types()}}
 }
 
 func (l *log) counts() (out []membership.Count) {
@@ -158,7 +165,8 @@ func (l *log) types() (out []membership.Type) {
 }
 
 func (l *log) change() *membership.ChangeCommand {
-	c := &membership.ChangeCommand{Retarget: l.p.Running != nil && rapid.Bool().Draw(l.t, "retarget"), Key: rapid.SampledFrom([]string{"", "", "k1", "k2"}).Draw(l.t, "key")}
+	c := &membership.ChangeCommand{Retarget: l.p.Running != nil && rapid.Bool().Draw(l.t, "retarget"),
+		Key: rapid.SampledFrom([]string{"", "", "k1", "k2"}).Draw(l.t, "key")}
 	for _, id := range l.members("touched") { // mostly what can be done
 		_, known := l.p.Member(id)
 		switch {
@@ -206,7 +214,8 @@ func (l *log) finish() {
 	for _, m := range l.p.Members {
 		seen, starts := m.Incarnation, []uint64{m.Start}
 		m.Incarnation, m.Start = cmp.Or(m.Incarnation, 1<<8), m.Start+1<<8
-		if r := l.add(membership.Command{Register: &membership.Register{Member: m, Seen: seen, Starts: starts}}); r.Code != membership.CodeOK {
+		again := &membership.Register{Member: m, Seen: seen, Starts: starts}
+		if r := l.add(membership.Command{Register: again}); r.Code != membership.CodeOK {
 			l.t.Fatalf("%s cannot come back: %s", m.ID, r.Text)
 		}
 	}
@@ -229,13 +238,15 @@ func (l *log) finish() {
 		if w := membership.Waiting(&l.p); len(w) > 0 || n > 60 {
 			l.t.Fatalf("stage %d of %s does not end: %v", n, &l.p, w)
 		}
-		if r := l.add(membership.Command{Advance: &membership.Advance{Version: l.p.Version, Stage: l.p.Stage}}); r.Code != membership.CodeOK {
+		advance := &membership.Advance{Version: l.p.Version, Stage: l.p.Stage}
+		if r := l.add(membership.Command{Advance: advance}); r.Code != membership.CodeOK {
 			l.t.Fatalf("advance: %s %s", r.Code, r.Text)
 		}
 	}
 	for _, id := range l.ids[max(0, len(l.ids)-membership.MaxHistory):] {
 		if !slices.ContainsFunc(l.p.History, func(h membership.Change) bool {
-			return h.ID == id && slices.Contains([]membership.Outcome{membership.Done, membership.Aborted, membership.Retargeted}, h.Outcome)
+			return h.ID == id &&
+				slices.Contains([]membership.Outcome{membership.Done, membership.Aborted, membership.Retargeted}, h.Outcome)
 		}) {
 			l.t.Fatalf("change %s has no outcome in %+v", id, l.p.History)
 		}

@@ -122,7 +122,8 @@ func majority(set []string, vacant func(id string) bool) int {
 	return min(n, len(set)/2+1)
 }
 
-// isAvailable reports whether a member can take part in a step now: it is neither down nor refilling.
+// isAvailable reports whether a member can take part in a step now: it is neither down nor
+// refilling.
 func (p *Placement) isAvailable(id string) bool {
 	m, _ := p.Member(id)
 	return !m.Down && !m.Refilling

@@ -28,10 +28,12 @@ func TestRecoverRandom(t *testing.T) {
 		for what, p := range map[string]membership.Placement{"the log": l.p, "an engine": bridge.Seen(old, bridge.Placement(&l.p))} {
 			next := membership.Recover(p, lost)
 			consistent(t, next)
-			if next.Stage != membership.StageStable || !slices.Equal(next.Base, l.p.Base) || next.Version <= l.p.Version+1000 || next.Revision <= l.p.Revision+1000 || next.Recovered.Began() != next.Version {
+			if next.Stage != membership.StageStable || !slices.Equal(next.Base, l.p.Base) || next.Version <= l.p.Version+1000 ||
+				next.Revision <= l.p.Revision+1000 || next.Recovered.Began() != next.Version {
 				t.Fatalf("from %s, %s becomes %s", what, &l.p, &next)
 			}
-			if v := l.p.Version; next.Recovered.IsInLostLog(v) || !next.Recovered.IsInLostLog(v+1) || next.Recovered.IsInLostLog(next.Version) {
+			if v := l.p.Version; next.Recovered.IsInLostLog(v) ||
+				!next.Recovered.IsInLostLog(v+1) || next.Recovered.IsInLostLog(next.Version) {
 				t.Fatalf("from %s, it is wrong which versions are known: %+v", what, next.Recovered)
 			}
 			for _, m := range l.p.Members {

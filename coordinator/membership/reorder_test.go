@@ -25,7 +25,8 @@ func TestStepsAfterReturn(t *testing.T) {
 	ids := []string{"a", "b", "c", "d", "e"}
 	do(membership.Command{Init: &membership.Init{ClusterID: "c", Ring: ring.Params{Hash: ring.HashV1, VNodes: 16}, Replicas: 3}})
 	for _, id := range ids {
-		do(membership.Command{Register: &membership.Register{Member: membership.Member{ID: id, Address: id, Weight: 1, Incarnation: 1, Supports: upgrade.Supported()}}})
+		do(membership.Command{Register: &membership.Register{Member: membership.Member{ID: id,
+			Address: id, Weight: 1, Incarnation: 1, Supports: upgrade.Supported()}}})
 	}
 	do(membership.Command{Change: &membership.ChangeCommand{Add: ids}})
 	do(membership.Command{Change: &membership.ChangeCommand{Remove: ids[:2]}})

@@ -123,9 +123,9 @@ func (p *Placement) countPairs() []countPair {
 	return out
 }
 
-// keepDownMembers runs when a step begins. If single-replica keys may exist, it adds the members of Base that
-// are down to Kept. It skips members whose copies were declared lost, because there is nothing to
-// wait for.
+// keepDownMembers runs when a step begins. If single-replica keys may exist, it adds the members of
+// Base that are down to Kept. It skips members whose copies were declared lost, because there is
+// nothing to wait for.
 func (p *draft) keepDownMembers() {
 	if p.Running == nil || !slices.ContainsFunc(p.countPairs(), func(w countPair) bool { return w.base == 1 }) {
 		return
@@ -209,7 +209,8 @@ func (p *Placement) whyCannotRaise(typ string) string {
 	}
 	for _, m := range p.Members {
 		if m.Down && m.Incarnation != 0 && In(p.Base, m.ID) || p.Keeps(m.ID) && !p.isBack(m.ID) {
-			return fmt.Sprintf("%s cannot be raised now: member %s may have the only copies of keys, and is not back; start it again, or declare its copies lost", countName(typ), m.ID)
+			return fmt.Sprintf("%s cannot be raised now: member %s may have the only copies of keys, and is not back; "+
+				"start it again, or declare its copies lost", countName(typ), m.ID)
 		}
 	}
 	return ""
@@ -226,8 +227,8 @@ func (p *Placement) Releasable() bool {
 	return p.Running == nil && len(p.Kept) > 0 && p.isBack(p.Kept[len(p.Kept)-1].Member)
 }
 
-// copiesFromDownMember reports whether the active step would copy single-replica keys from a member that
-// is down.
+// copiesFromDownMember reports whether the active step would copy single-replica keys from a member
+// that is down.
 func (p *draft) copiesFromDownMember() bool {
 	dead := func(id string) bool { m, _ := p.Member(id); return m.Down && m.Incarnation != 0 }
 	base, next, err := p.Layouts()
@@ -242,8 +243,8 @@ func (p *draft) copiesFromDownMember() bool {
 	return false
 }
 
-// recordFormerCounts records in Former the replica counts that a change is about to replace. The binaries of
-// members may still ask for those counts until they are redeployed.
+// recordFormerCounts records in Former the replica counts that a change is about to replace. The
+// binaries of members may still ask for those counts until they are redeployed.
 func (p *draft) recordFormerCounts(counts []Count) {
 	for _, c := range counts {
 		if old := (Count{c.Type, p.Count(c.Type)}); !slices.Contains(p.Former, old) {
@@ -252,8 +253,8 @@ func (p *draft) recordFormerCounts(counts []Count) {
 	}
 }
 
-// isFormerOrPlanned reports whether n is a former replica count of a type, or the count that the running
-// change leads to.
+// isFormerOrPlanned reports whether n is a former replica count of a type, or the count that the
+// running change leads to.
 func (p *Placement) isFormerOrPlanned(typ string, n int) bool {
 	if p.Replicas[typ] == 0 && typ != "" && p.isFormerOrPlanned("", n) {
 		return true

@@ -125,22 +125,29 @@ func (s *story) command() (c membership.Command, known bool) {
 	ref := &membership.ChangeRef{ID: s.text("id")}
 	switch s.d.Cmd {
 	case "init":
-		c.Init = &membership.Init{ClusterID: s.text("id"), Ring: ring.Params{Hash: uint8(s.number("hash", 1)), VNodes: int(s.number("vnodes", 8))},
+		c.Init = &membership.Init{ClusterID: s.text("id"),
+			Ring:     ring.Params{Hash: uint8(s.number("hash", 1)), VNodes: int(s.number("vnodes", 8))},
 			Replicas: int(s.number("replicas", 3)), Founders: s.list("founders")}
 	case "register":
 		id := s.text("m")
-		m := membership.Member{ID: id, Incarnation: s.number("inc", 1), Address: id + ":8621", Zone: s.text("zone"), Weight: int(s.number("weight", 1))}
+		m := membership.Member{ID: id, Incarnation: s.number("inc", 1),
+			Address: id + ":8621", Zone: s.text("zone"), Weight: int(s.number("weight", 1))}
 		s.d.MaybeScanArgs(s.t, "addr", &m.Address)
 		m.Start, m.Program = s.number("start", 0), s.text("program")
 		m.Supports.Oldest, m.Supports.Newest = int(s.number("oldest", 0)), int(s.number("newest", 0))
 		listed, _ := s.p.Member(id)
-		c.Register = &membership.Register{Member: m, Seen: s.number("seen", listed.Incarnation), Placed: s.d.HasArg("placed"), Starts: s.numbers("starts"), Types: s.types()}
+		c.Register = &membership.Register{Member: m, Seen: s.number("seen", listed.Incarnation),
+			Placed: s.d.HasArg("placed"), Starts: s.numbers("starts"), Types: s.types()}
 	case "change":
-		c.Change = &membership.ChangeCommand{Add: s.list("add"), Remove: s.list("remove"), ExpectVersion: s.number("expect", 0), Key: s.text("key"),
-			Retarget: s.d.HasArg("retarget"), AllowMissingTypes: s.d.HasArg("allow-missing-types"), Release: s.d.HasArg("release"), Replicas: s.counts(), DropPinned: s.d.HasArg("drop-pinned"), By: s.text("by")}
+		c.Change = &membership.ChangeCommand{Add: s.list("add"), Remove: s.list("remove"),
+			ExpectVersion: s.number("expect", 0), Key: s.text("key"),
+			Retarget: s.d.HasArg("retarget"), AllowMissingTypes: s.d.HasArg("allow-missing-types"),
+			Release: s.d.HasArg("release"), Replicas: s.counts(), DropPinned: s.d.HasArg("drop-pinned"), By: s.text("by")}
 	case "report":
-		what := map[string]membership.What{"copied": membership.Copied, "filled": membership.Filled, "refilled": membership.Refilled, "single": membership.Single}[s.text("what")]
-		c.Report = []membership.Report{{Member: s.text("m"), Incarnation: s.incarnation(), StageBegan: s.number("step", s.p.StageBegan), What: what}}
+		what := map[string]membership.What{"copied": membership.Copied, "filled": membership.Filled,
+			"refilled": membership.Refilled, "single": membership.Single}[s.text("what")]
+		c.Report = []membership.Report{{Member: s.text("m"), Incarnation: s.incarnation(),
+			StageBegan: s.number("step", s.p.StageBegan), What: what}}
 	case "advance":
 		stage := s.p.Stage
 		if v := s.text("stage"); v != "" {
@@ -290,7 +297,8 @@ func (s *story) steps() string {
 func (s *story) history() string {
 	var b strings.Builder
 	for _, h := range slices.Backward(s.p.Changes()) {
-		fmt.Fprintf(&b, "%s add %v remove %v: %s, %d of %d steps, versions %d to %d", h.ID, h.Add, h.Remove, h.Outcome, h.StepDone, h.Steps, h.Started, h.Ended)
+		fmt.Fprintf(&b, "%s add %v remove %v: %s, %d of %d steps, versions %d to %d",
+			h.ID, h.Add, h.Remove, h.Outcome, h.StepDone, h.Steps, h.Started, h.Ended)
 		if h.Paused {
 			b.WriteString(", paused")
 		}
@@ -314,9 +322,11 @@ func (s *story) withoutGone() string {
 
 // found forms a cluster with its first members on the ring.
 func (s *story) found() string {
-	s.apply(membership.Command{Init: &membership.Init{ClusterID: "c1", Ring: ring.Params{Hash: ring.HashV1, VNodes: 8}, Replicas: int(s.number("replicas", 3))}})
+	s.apply(membership.Command{Init: &membership.Init{ClusterID: "c1",
+		Ring: ring.Params{Hash: ring.HashV1, VNodes: 8}, Replicas: int(s.number("replicas", 3))}})
 	for _, id := range s.list("members") {
-		s.apply(membership.Command{Register: &membership.Register{Member: membership.Member{ID: id, Incarnation: 1, Address: id + ":8621", Weight: 1}}})
+		s.apply(membership.Command{Register: &membership.Register{Member: membership.Member{ID: id,
+			Incarnation: 1, Address: id + ":8621", Weight: 1}}})
 	}
 	return s.apply(membership.Command{Change: &membership.ChangeCommand{Add: s.list("members"), Key: "bootstrap"}})
 }
@@ -339,7 +349,8 @@ func (s *story) drive() string {
 func (s *story) reportAll() {
 	for _, w := range membership.Waiting(&s.p) {
 		if m, _ := s.p.Member(w.Member); !m.Down {
-			s.apply(membership.Command{Report: []membership.Report{{Member: m.ID, Incarnation: m.Incarnation, StageBegan: s.p.StageBegan, What: w.What}}})
+			s.apply(membership.Command{Report: []membership.Report{{Member: m.ID,
+				Incarnation: m.Incarnation, StageBegan: s.p.StageBegan, What: w.What}}})
 		}
 	}
 }

@@ -26,7 +26,8 @@ func (o Outcome) String() string {
 	return name([]string{"running", "done", "aborted", "retargeted"}, uint8(o))
 }
 func (c Code) String() string {
-	return name([]string{"ok", "unchanged", "stale", "change-running", "unknown-member", "unknown-change", "invalid", "banned", "not-ready", "key-reused", "pinned", "superseded", "types", "cluster-version"}, uint8(c))
+	return name([]string{"ok", "unchanged", "stale", "change-running", "unknown-member", "unknown-change",
+		"invalid", "banned", "not-ready", "key-reused", "pinned", "superseded", "types", "cluster-version"}, uint8(c))
 }
 
 // parse returns the index of b in names. It implements the UnmarshalText methods.

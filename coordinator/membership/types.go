@@ -112,7 +112,8 @@ func (p *Placement) checkTypes(id string, types []Type) Result {
 		}
 		_, used := p.Replicas[t.Name]
 		if have := p.Count(t.Name); used && t.Replicas != 0 && t.Replicas != have && !p.isFormerOrPlanned(t.Name, t.Replicas) {
-			return reject(CodeTypes, "type %s %s in this cluster, but member %s wants it with %s: set the type's Options to the cluster's value and start the member again%s",
+			return reject(CodeTypes, "type %s %s in this cluster, but member %s wants it with %s: "+
+				"set the type's Options to the cluster's value and start the member again%s",
 				t.Name, hasText(have), id, countText(t.Replicas), orChange(t, have))
 		}
 	}
@@ -140,9 +141,9 @@ func countText(n int) string {
 	return plural.Of(n, "replica", "replicas")
 }
 
-// declareTypes records the replica counts of types that are new to the cluster. Such a type has no keys
-// yet, because no member could run it. declareTypes reports whether the placement version must be
-// incremented. That is the case if a count differs from the default, which members have assumed
+// declareTypes records the replica counts of types that are new to the cluster. Such a type has no
+// keys yet, because no member could run it. declareTypes reports whether the placement version must
+// be incremented. That is the case if a count differs from the default, which members have assumed
 // for the type so far.
 func (p *draft) declareTypes(types []Type) (moves bool) {
 	next := maps.Clone(p.Replicas)

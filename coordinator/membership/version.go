@@ -71,7 +71,8 @@ func (p *Placement) commonVersion() int {
 	return n
 }
 
-// whyUnsupported returns an explanation for each listed member that does not support a cluster version.
+// whyUnsupported returns an explanation for each listed member that does not support a cluster
+// version.
 func (p *Placement) whyUnsupported(version int) []string {
 	out := []string{}
 	for _, m := range p.Members {
@@ -117,7 +118,8 @@ func (p *Placement) Upgrade() UpgradeStatus {
 // unsupportedText returns the error text for a member whose binary does not support a cluster
 // version.
 func (p *Placement) unsupportedText(m Member, version int) string {
-	s := fmt.Sprintf("member %s has a program%s that supports %s of the cluster, not %d: start it with ", m.ID, program(m), m.Supports, version)
+	s := fmt.Sprintf("member %s has a program%s that supports %s of the cluster, not %d: start it with ",
+		m.ID, program(m), m.Supports, version)
 	if i := slices.IndexFunc(p.Members, func(o Member) bool { return o.ID != m.ID && o.Supports.Has(version) }); i >= 0 {
 		return s + "the program that member " + p.Members[i].ID + " has" + program(p.Members[i])
 	}

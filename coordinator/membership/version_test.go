@@ -42,7 +42,8 @@ func TestVersions(t *testing.T) {
 		want := strings.Split(strings.TrimSuffix(string(b), "\n"), "\n")
 		for _, field := range have {
 			if !slices.Contains(want, field) {
-				t.Errorf("members with older programs do not know %q: give the field the tag since with a new version, see CONTRIBUTING.md", field)
+				t.Errorf("members with older programs do not know %q: "+
+					"give the field the tag since with a new version, see CONTRIBUTING.md", field)
 			}
 		}
 		for _, field := range want {

@@ -56,7 +56,8 @@ func (p *draft) watch(c Watch) Result {
 	case len(c.Prefix) > MaxPrefix:
 		return invalid("the prefix to watch has %d bytes; at most %d are allowed", len(c.Prefix), MaxPrefix)
 	case len(p.Watched) >= MaxWatched:
-		return invalid("%d prefixes are watched, which is the limit; a prefix is free an hour after its last watcher; then watch a shorter one first, which covers several", MaxWatched)
+		return invalid("%d prefixes are watched, which is the limit; a prefix is free an hour after its last watcher; "+
+			"then watch a shorter one first, which covers several", MaxWatched)
 	}
 	// Increment the version, so that owners that do not know of the feed yet can no longer write.
 	p.Watched = append(slices.Clip(p.Watched), Watched{p.Revision + 1, c.Type, c.Prefix})

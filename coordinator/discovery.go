@@ -1,0 +1,160 @@
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// discovery finds the other members and asks them for their status. It works without a leader, and
+// before this member has any Raft state.
+type discovery struct {
+	*local
+	resolved atomic.Pointer[seeds] // last resolved addresses of Config.RetryJoin
+}
+
+// knownAddresses returns all addresses at which other members may be found: those from
+// Config.RetryJoin, Raft's configuration and the placement, and those that members have reported.
+func (c *discovery) knownAddresses() []string {
+	addrs := append(c.addresses.hints(), c.resolved.Load().addrs...)
+	for _, s := range c.servers() {
+		addrs = append(addrs, string(s.Address))
+	}
+	for _, m := range c.Placement().Members {
+		addrs = append(addrs, m.Address)
+	}
+	return c.otherAddresses(addrs)
+}
+
+// otherAddresses returns addrs in order, without duplicates and without this member's own.
+func (c *discovery) otherAddresses(addrs []string) []string {
+	return slices.DeleteFunc(unique(addrs), func(a string) bool { return a == c.cfg.Self.Address })
+}
+
+// toLeader sends a request to the leader. If this member knows no leader, it asks the other
+// members. It then relays the request through the member that knew the leader, because it may be
+// unable to reach the leader directly.
+func (c *discovery) toLeader(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
+	if addr, _ := c.raft.LeaderWithID(); addr != "" && string(addr) != c.cfg.Self.Address {
+		return c.cfg.Requests.Request(ctx, string(addr), kind, payload)
+	}
+	leader, via, err := c.askForLeader(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if via == leader {
+		return c.cfg.Requests.Request(ctx, leader, kind, payload)
+	}
+	return c.cfg.Requests.Request(ctx, via, KindPass, append([]byte{kind}, payload...))
+}
+
+// askForLeader asks all known members for the leader's address. It asks them concurrently, because
+// some may not respond. via is the address of the member that knew the leader.
+//
+// A member that was removed while it was offline no longer receives the Raft log. It learns of its
+// removal here, from ErrRemoved.
+func (c *discovery) askForLeader(ctx context.Context) (leader, via string, err error) {
+	ctx, done := context.WithTimeout(ctx, c.cfg.Heartbeat/2)
+	defer done()
+	var removed error
+	fanOut(ctx, c.knownAddresses(), c.statusAt, func(addr string, s Status, err error) {
+		switch {
+		case errors.Is(err, ErrRemoved):
+			removed = err
+		case leader == "" && err == nil && c.isOwn(s) && s.LeaderAddr != "" && s.LeaderAddr != c.cfg.Self.Address:
+			leader, via = s.LeaderAddr, addr
+			done()
+		}
+	})
+	switch {
+	case leader != "":
+		return leader, via, nil
+	case removed != nil:
+		return "", "", removed
+	}
+	return "", "", ErrNoLeader
+}
+
+// statusAt returns the status of the member at an address.
+func (c *discovery) statusAt(ctx context.Context, addr string) (Status, error) {
+	return decodeJSON[Status](c.cfg.Requests.Request(ctx, addr, KindStatus, nil))
+}
+
+// statusOf requests the status at several addresses, skipping this member's own, and returns the
+// statuses and the errors by address. The requests run concurrently, so that an unresponsive
+// address does not delay the others. Once a response names a leader, statusOf waits at most
+// straggleTimeout for the rest.
+func (c *discovery) statusOf(ctx context.Context, addrs []string) (map[string]Status, map[string]error) {
+	ctx, done := context.WithTimeout(ctx, max(c.cfg.RetryInterval, joinTimeout))
+	defer done()
+	statuses, errs := map[string]Status{}, map[string]error{}
+	var rest *time.Timer
+	fanOut(ctx, c.otherAddresses(addrs), c.statusAt, func(addr string, s Status, err error) {
+		if err == nil && s.ClusterName != c.cfg.ClusterName {
+			err = fmt.Errorf("member %s at %s belongs to cluster %q: %w", s.Member, addr, s.ClusterName, ErrWrongCluster)
+		}
+		if err != nil {
+			errs[addr] = err
+			return
+		}
+		if statuses[addr] = s; s.HasState && s.LeaderAddr != "" && rest == nil {
+			rest = time.AfterFunc(straggleTimeout, done)
+		}
+	})
+	if rest != nil {
+		rest.Stop()
+	}
+	return statuses, errs
+}
+
+// straggleTimeout is how long statusOf waits for more responses after one has named a leader. They
+// may reveal that the first response came from another cluster.
+const straggleTimeout = 250 * time.Millisecond
+
+// statusWithTimeout is like statusAt, but times out after half a heartbeat timeout.
+func (c *discovery) statusWithTimeout(ctx context.Context, addr string) (Status, error) {
+	ctx, done := context.WithTimeout(ctx, c.cfg.Heartbeat/2)
+	defer done()
+	return c.statusAt(ctx, addr)
+}
+
+// statusOfServer requests the status of a member, and fails if another one answers at its address.
+// It times out after half a heartbeat timeout.
+func (c *discovery) statusOfServer(ctx context.Context, s raft.Server) (Status, error) {
+	ctx, done := context.WithTimeout(ctx, c.cfg.Heartbeat/2)
+	defer done()
+	return decodeJSON[Status](c.cfg.Requests.RequestAt(ctx, string(s.Address), string(s.ID), KindStatus, nil))
+}
+
+// askVoters returns the status of each other voter that answers, by its id.
+func (c *discovery) askVoters() map[string]Status {
+	out := map[string]Status{}
+	fanOut(c.ctx, c.otherVoters(), c.statusOfServer, func(v raft.Server, s Status, err error) {
+		if err == nil {
+			out[string(v.ID)] = s
+		}
+	})
+	return out
+}
+
+// fanOut calls ask for all targets concurrently, and waits for them. It passes each result to
+// collect as soon as it arrives, one at a time.
+func fanOut[T, R any](ctx context.Context, targets []T, ask func(context.Context, T) (R, error), collect func(T, R, error)) {
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	for _, target := range targets {
+		wg.Go(func() {
+			r, err := ask(ctx, target)
+			mu.Lock()
+			defer mu.Unlock()
+			collect(target, r, err)
+		})
+	}
+	wg.Wait()
+}
