@@ -24,7 +24,8 @@ func TestMain(m *testing.M) {
 }
 
 // small are parts with little to do. Each stands for the part of the same name.
-var small = []string{"cluster 4 m2", "client 4", "durable 4 DIR", "floor 4", "floor 4 outside", "raft 4", "ask m2", "ping", "handler", "memory 1000", "handoff 1000 256", "copy 1000 256", "copy 1000 256 checked", "join 1000", "millions 1000 DIR"}
+var small = []string{"cluster 4 m2", "client 4", "durable 4 DIR", "floor 4", "floor 4 outside", "raft 4", "ask m2", "ping",
+	"handler", "memory 1000", "handoff 1000 256", "copy 1000 256", "copy 1000 256 checked", "join 1000", "millions 1000 DIR"}
 
 func TestParts(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
@@ -88,11 +89,13 @@ func TestResult(t *testing.T) {
 
 func TestTable(t *testing.T) {
 	text := "# Before\n\n" + tableHead + "| `gone` | x |\n| `write/64` | old |\n| `write/256` | old |\n\nAfter | this.\n"
-	got, err := updateTable(text, []result{{Name: "write/64", Ours: 12345.6, Unit: "writes/s", Beside: "x", Theirs: 2, Ratio: 0.123, Target: 1, Rounds: 5}}, "today")
+	got, err := updateTable(text, []result{{Name: "write/64", Ours: 12345.6,
+		Unit: "writes/s", Beside: "x", Theirs: 2, Ratio: 0.123, Target: 1, Rounds: 5}}, "today")
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := "# Before\n\n" + tableHead + "| `write/64` | replicated writes in memory, 64 in flight | 12346 writes/s | x 2.00 | 0.12 | 1.00 | today, 5 rounds |\n| `write/256` | old |\n\nAfter | this.\n"
+	want := "# Before\n\n" + tableHead + "| `write/64` | replicated writes in memory, 64 in flight | " +
+		"12346 writes/s | x 2.00 | 0.12 | 1.00 | today, 5 rounds |\n| `write/256` | old |\n\nAfter | this.\n"
 	if got != want {
 		t.Errorf("%s", got)
 	}

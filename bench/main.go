@@ -54,11 +54,13 @@ func run() error {
 	var o options
 	flag.IntVar(&o.rounds, "rounds", 0, "how often everything is measured; the medians are printed (default 5, or 3 for the main rows)")
 	full := flag.Bool("full", false, "measure all rows, not only the main ones")
-	flag.BoolVar(&o.busy, "busy", false, "run even if other processes use the processors; the numbers are then wrong, and the ratios less so")
+	flag.BoolVar(&o.busy, "busy", false,
+		"run even if other processes use the processors; the numbers are then wrong, and the ratios less so")
 	flag.BoolVar(&o.write, "write", false, "also write the rows to "+page)
 	flag.StringVar(&o.format, "format", "table", "table, or json for one object per line")
 	flag.StringVar(&o.dir, "dir", "/var/tmp", "directory on the disk that durable rows use")
-	flag.StringVar(&o.profile, "profile", "", "write CPU and heap profiles of the members to this existing directory; a later round replaces those of the one before")
+	flag.StringVar(&o.profile, "profile", "", "write CPU and heap profiles of the members to this existing directory; "+
+		"a later round replaces those of the one before")
 	list := flag.Bool("list", false, "print the names of the rows and end")
 	names := parseMixed()
 	chosen, err := choose(rows, names, *full)

@@ -42,7 +42,8 @@ func waitQuiet(limit time.Duration) error {
 			return nil
 		}
 		if time.Now().After(end) {
-			return fmt.Errorf("other processes use %.1f of %d processors (%s): wait until they are done, or use --busy to get rough numbers anyway",
+			return fmt.Errorf("other processes use %.1f of %d processors (%s): "+
+				"wait until they are done, or use --busy to get rough numbers anyway",
 				used, runtime.NumCPU(), w.busiest())
 		}
 	}
@@ -65,7 +66,8 @@ func quietly[T any](f func() (T, error)) (out T, err error) {
 		}
 		fmt.Fprintf(os.Stderr, "bench: others used %.1f processors during this round (%s), so it is repeated\n", used, w.busiest())
 	}
-	return out, fmt.Errorf("other processes disturbed a round %d times in a row: wait until they are done, or use --busy to get rough numbers anyway", attempts)
+	return out, fmt.Errorf("other processes disturbed a round %d times in a row: "+
+		"wait until they are done, or use --busy to get rough numbers anyway", attempts)
 }
 
 // allProcessors returns the time for which the processors of the machine have run programs.

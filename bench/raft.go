@@ -47,7 +47,8 @@ func raftServer(id string, timeout time.Duration) (*raft.Raft, raft.Server, erro
 	c.MaxAppendEntries = 64
 	c.BatchApplyCh = true
 	s := raft.NewInmemStore()
-	r, err := raft.NewRaft(c, states{}, s, s, raft.NewInmemSnapshotStore(), raft.NewNetworkTransport(streams{l}, 4, time.Second, io.Discard))
+	r, err := raft.NewRaft(c, states{}, s, s, raft.NewInmemSnapshotStore(),
+		raft.NewNetworkTransport(streams{l}, 4, time.Second, io.Discard))
 	return r, raft.Server{ID: c.LocalID, Address: raft.ServerAddress(l.Addr().String())}, err
 }
 

@@ -35,7 +35,8 @@ func measureWrites(inFlight int, children []*child, write func(worker int, r *ra
 	if err != nil {
 		return nil, err
 	}
-	return values{"calls": float64(res.Calls), "rate": res.Rate, "p50": us(res.P50), "p99": us(res.P99), "processor": us(processors(children)-before) / float64(res.Calls)}, nil
+	return values{"calls": float64(res.Calls), "rate": res.Rate, "p50": us(res.P50),
+		"p99": us(res.P99), "processor": us(processors(children)-before) / float64(res.Calls)}, nil
 }
 
 // partCluster writes to a cluster of three processes, with idempotency keys. The caller's process is one

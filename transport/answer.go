@@ -117,7 +117,8 @@ func (t *Transport) serveClient(conn, raw net.Conn, client Identity) {
 	if len(peerCertificates(conn)) > 0 && !t.cfg.TLS.AnyRole {
 		certificate = RoleClient + "/" + client.Member // the handshake has verified this name
 	}
-	s := &controlServer{t: t, conn: conn, raw: raw, peer: client.peer(raw.RemoteAddr().String()), maximum: maxFrame, code: clientCode, Service: t.cfg.Clients(client, certificate)}
+	s := &controlServer{t: t, conn: conn, raw: raw, peer: client.peer(raw.RemoteAddr().String()),
+		maximum: maxFrame, code: clientCode, Service: t.cfg.Clients(client, certificate)}
 	s.capacity = func() (int, int) {
 		l := t.conns.limits.Load()
 		return l.ClientCalls, l.ClientBytes
@@ -148,8 +149,8 @@ func (t *Transport) serveClient(conn, raw net.Conn, client Identity) {
 	s.serve()
 }
 
-// checkLargeRequest checks the first part of a large frame, and returns the request payload read so far.
-// It returns ErrFrame unless the client is authenticated. Otherwise anybody could exhaust the
+// checkLargeRequest checks the first part of a large frame, and returns the request payload read so
+// far. It returns ErrFrame unless the client is authenticated. Otherwise anybody could exhaust the
 // member's memory with large requests.
 func (t *Transport) checkLargeRequest(certificate string, f frame) ([]byte, error) {
 	_, payload, err := parseRequest(f.payload)
@@ -214,7 +215,8 @@ func (s *controlServer) begin(ctx context.Context, f frame) error {
 			return s.write(s.failed(f, err))
 		}
 	}
-	r := &served{answer: frame{kind: f.kind, typ: response, correlation: f.correlation}, size: len(payload), watch: s.Watch != nil && f.kind == s.Watches}
+	r := &served{answer: frame{kind: f.kind, typ: response, correlation: f.correlation},
+		size: len(payload), watch: s.Watch != nil && f.kind == s.Watches}
 	switch err := s.addRunning(r); {
 	case errors.Is(err, ErrBusy):
 		s.t.stats.busy.Add(1)
@@ -291,7 +293,8 @@ func (s *controlServer) reserve(r *served, size int) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.unsent > 0 && s.unsent+size > maximum {
-		return fmt.Errorf("%d bytes of answers wait for %s, and at most %d are allowed; ask for less at a time, or raise limits.client_bytes: %w", s.unsent, s.peer.Member, maximum, errNoAnswer)
+		return fmt.Errorf("%d bytes of answers wait for %s, and at most %d are allowed; "+
+			"ask for less at a time, or raise limits.client_bytes: %w", s.unsent, s.peer.Member, maximum, errNoAnswer)
 	}
 	r.reserved, s.unsent = size, s.unsent+size
 	return nil
@@ -336,8 +339,8 @@ func withTimeout(ctx context.Context, left time.Duration) (context.Context, cont
 // watchesPerCall times Limits.ClientCalls is the maximum number of watch requests per connection.
 const watchesPerCall = 4
 
-// addRunning adds r to running. It returns ErrBusy if that would exceed a limit, and ErrFrame if the
-// correlation ID is in use.
+// addRunning adds r to running. It returns ErrBusy if that would exceed a limit, and ErrFrame if
+// the correlation ID is in use.
 func (s *controlServer) addRunning(r *served) error {
 	id, size := r.answer.correlation, r.size
 	requests, bytes := s.capacity()
@@ -351,7 +354,8 @@ func (s *controlServer) addRunning(r *served) error {
 		alike, requests = s.watches, requests*watchesPerCall
 	}
 	if alike >= requests || len(s.running) > 0 && s.bytes+size > bytes {
-		return fmt.Errorf("%d requests of %s with %d bytes are being answered already; at most %d with %d bytes are allowed: %w", alike, s.peer.Member, s.bytes, requests, bytes, ErrBusy)
+		return fmt.Errorf("%d requests of %s with %d bytes are being answered already; at most %d with %d bytes are allowed: %w",
+			alike, s.peer.Member, s.bytes, requests, bytes, ErrBusy)
 	}
 	if r.watch {
 		s.watches++

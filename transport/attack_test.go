@@ -71,7 +71,9 @@ func TestGarbageOnThePort(t *testing.T) {
 			close(stop)
 			sent := wait()
 			eventually(t, "all messages arrive", func() bool { return len(b.heard()) == sent+1 })
-			eventually(t, "nothing is left of the garbage", func() bool { return b.Stats().Open == 2 && runtime.NumGoroutine() <= goroutines })
+			eventually(t, "nothing is left of the garbage", func() bool {
+				return b.Stats().Open == 2 && runtime.NumGoroutine() <= goroutines
+			})
 			eventually(t, fmt.Sprintf("all garbage is refused, seed %d", seed), func() bool {
 				refused := uint64(0)
 				for _, k := range b.Stats().Refused {
@@ -133,7 +135,8 @@ func silence(t *testing.T, m *member, from string, k int) (end func()) {
 	}
 }
 
-// evictAfter sets after which silence a new connection may replace an old one from the same address.
+// evictAfter sets after which silence a new connection may replace an old one from the same
+// address.
 func (m *member) evictAfter(d time.Duration) {
 	m.conns.mu.Lock()
 	defer m.conns.mu.Unlock()
@@ -315,7 +318,8 @@ func TestHalfOpenConnectionsLeaveNothing(t *testing.T) {
 			c.Close()
 		}
 		if cut%50 == 0 {
-			tc := tls.Client(n.raw(s.addr), &tls.Config{InsecureSkipVerify: true, NextProtos: []string{alpn}, Certificates: []tls.Certificate{*ca.issue("chainmail://prod/member/x")}})
+			tc := tls.Client(n.raw(s.addr), &tls.Config{InsecureSkipVerify: true, NextProtos: []string{alpn},
+				Certificates: []tls.Certificate{*ca.issue("chainmail://prod/member/x")}})
 			tc.Write(whole[:cut])
 			tc.NetConn().Close()
 		}

@@ -42,7 +42,8 @@ func welcomes(_ *member, c *Config) {
 func TestRolesAndClasses(t *testing.T) {
 	n, ca := loopback(t), newAuthority(t)
 	b := n.start("b", &recorder{}, secured(ca.config(ca.issue("chainmail://prod/member/b"))), welcomes)
-	tokens := n.start("tokens", &recorder{}, secured(ca.config(ca.issue("chainmail://prod/member/tokens"))), welcomes, func(_ *member, c *Config) { c.AnyClient = func(string, []byte) bool { return true } })
+	tokens := n.start("tokens", &recorder{}, secured(ca.config(ca.issue("chainmail://prod/member/tokens"))),
+		welcomes, func(_ *member, c *Config) { c.AnyClient = func(string, []byte) bool { return true } })
 	for _, role := range []string{RoleMember, RoleAdmin, RoleClient, ""} {
 		cert := new(tls.Certificate)
 		if role != "" {
@@ -55,7 +56,8 @@ func TestRolesAndClasses(t *testing.T) {
 				from = n.visitor("x", secure)
 			}
 			for _, to := range []*member{b, tokens} {
-				may := role == RoleMember && class != ClassClient || role == RoleClient && class == ClassClient || role == "" && class == ClassClient && to == tokens
+				may := role == RoleMember && class != ClassClient ||
+					role == RoleClient && class == ClassClient || role == "" && class == ClassClient && to == tokens
 				conn, raw, _, err := from.dial(ctx5(t), to.addr, class, to.id)
 				if may != (err == nil) {
 					t.Errorf("role %q dials %s, class %s: %v", role, to.id, class, err)
@@ -277,7 +279,8 @@ func TestStrangersTakeNoPlaces(t *testing.T) {
 // member that takes one at a time.
 func TestAnsweredRequestsLeaveTheirPlaces(t *testing.T) {
 	n := loopback(t)
-	b := n.start("b", &recorder{}, calls(func(_ []byte, answer func([]byte, error)) func() { answer(nil, nil); return nil }), func(_ *member, c *Config) { c.Limits = Limits{ClientCalls: 1} })
+	b := n.start("b", &recorder{}, calls(func(_ []byte, answer func([]byte, error)) func() { answer(nil, nil); return nil }),
+		func(_ *member, c *Config) { c.Limits = Limits{ClientCalls: 1} })
 	x := n.visitor("x", nil)
 	for i := range 4000 {
 		if _, _, err := x.Request(t.Context(), b.addr, uint8(1+i%2), nil); err != nil {
@@ -396,7 +399,8 @@ func TestPauseFollowsCalls(t *testing.T) {
 		var wg sync.WaitGroup
 		for i := range 20 {
 			wg.Go(func() {
-				if _, err := x.RequestUntil(t.Context(), time.Now().Add(time.Millisecond), b.addr, "b", 2, appendPayload(make([]byte, i*readStep/8))); err != nil {
+				if _, err := x.RequestUntil(t.Context(), time.Now().Add(time.Millisecond),
+					b.addr, "b", 2, appendPayload(make([]byte, i*readStep/8))); err != nil {
 					t.Errorf("call %d: %v", i, err)
 				}
 			})

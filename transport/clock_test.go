@@ -61,7 +61,8 @@ func TestSlowHandshakesAreClosedInTime(t *testing.T) {
 		for _, c := range []struct {
 			addr string
 			send []byte
-		}{{b.addr, nil}, {b.addr, hi[:1]}, {b.addr, hi[:9]}, {b.addr, hi[:len(hi)-1]}, {s.addr, nil}, {s.addr, tlsStart[:1]}, {s.addr, tlsStart}, {k.addr, nil}, {k.addr, challenge(secret(2))}} {
+		}{{b.addr, nil}, {b.addr, hi[:1]}, {b.addr, hi[:9]}, {b.addr, hi[:len(hi)-1]}, {s.addr, nil},
+			{s.addr, tlsStart[:1]}, {s.addr, tlsStart}, {k.addr, nil}, {k.addr, challenge(secret(2))}} {
 			wg.Go(func() {
 				conn := n.dialMemory(c.addr)
 				if len(c.send) > 0 {
@@ -146,7 +147,8 @@ func TestIdleConnectionsLive(t *testing.T) {
 			a.Send("b", l, 1, nil)
 		}
 		begin := time.Now()
-		if got, err := a.RequestMember(context.Background(), "b", 1, []byte("x")); err != nil || string(got) != "x" || time.Since(begin) != 10*time.Minute {
+		if got, err := a.RequestMember(context.Background(), "b", 1, []byte("x")); err != nil ||
+			string(got) != "x" || time.Since(begin) != 10*time.Minute {
 			t.Errorf("a long request: %q, %v after %s", got, err, time.Since(begin))
 		}
 		if s := a.Stats(); s.Open != 4 || s.Reconnects != 0 || a.down() != 0 {

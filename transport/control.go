@@ -81,7 +81,8 @@ func (t *Transport) RequestAt(ctx context.Context, addr, member string, kind uin
 // than deriving a context with a deadline. A zero until means no deadline. Unlike the deadline of
 // ctx, until is not sent to the peer: when it passes, the request is cancelled. add appends the
 // payload, as for SendFunc.
-func (t *Transport) RequestUntil(ctx context.Context, until time.Time, addr, member string, kind uint8, add func(dst []byte) []byte) ([]byte, error) {
+func (t *Transport) RequestUntil(ctx context.Context, until time.Time,
+	addr, member string, kind uint8, add func(dst []byte) []byte) ([]byte, error) {
 	b, _, err := t.request(ctx, until, addr, member, kind, add)
 	return b, err
 }
@@ -90,7 +91,8 @@ func appendPayload(payload []byte) func([]byte) []byte {
 	return func(dst []byte) []byte { return append(dst, payload...) }
 }
 
-func (t *Transport) request(ctx context.Context, until time.Time, addr, member string, kind uint8, add func([]byte) []byte) ([]byte, Peer, error) {
+func (t *Transport) request(ctx context.Context, until time.Time,
+	addr, member string, kind uint8, add func([]byte) []byte) ([]byte, Peer, error) {
 	for again := true; ; again = false {
 		c, err := t.control(ctx, until, addr)
 		if err != nil {
@@ -253,7 +255,8 @@ func (c *control) retire() bool {
 }
 
 // A hung member keeps its connections open while other members take over its keys. A client must
-// notice that before its calls time out, so it pings every clientPingInterval while requests are pending.
+// notice that before its calls time out, so it pings every clientPingInterval while requests are
+// pending.
 const (
 	clientPingInterval = 500 * time.Millisecond
 	// hungTimeout is how long a client waits for any data after a ping before it considers the
@@ -417,9 +420,9 @@ func (c *control) abandon(id uint64) {
 	c.push(frame{typ: cancel, correlation: id})
 }
 
-// acquireSlot acquires a slot for a request in flight. It returns ErrBusy if ctx ends or until passes
-// first. It need not watch for the end of the connection, because all pending requests then fail
-// and release their slots.
+// acquireSlot acquires a slot for a request in flight. It returns ErrBusy if ctx ends or until
+// passes first. It need not watch for the end of the connection, because all pending requests then
+// fail and release their slots.
 func (c *control) acquireSlot(ctx context.Context, until time.Time) error {
 	select {
 	case c.free <- struct{}{}:
@@ -443,7 +446,8 @@ func withDeadline(ctx context.Context, until time.Time) (context.Context, contex
 	return context.WithDeadline(ctx, until)
 }
 
-// armAlarm arms the alarm to fire no later than until. A zero until is ignored. The caller holds mu.
+// armAlarm arms the alarm to fire no later than until. A zero until is ignored. The caller holds
+// mu.
 func (c *control) armAlarm(until time.Time) {
 	a := &c.alarm
 	switch {

@@ -168,7 +168,8 @@ func TestErrorsCrossTheWire(t *testing.T) {
 	stale, gone := errors.New("stale view"), errors.New("gone")
 	codes := map[error]uint16{stale: 77, gone: 0xfffe}
 	var give error
-	n.start("b", &recorder{codes: codes, onRequest: func(context.Context, Peer, uint8, []byte) ([]byte, error) { return []byte("not this"), give }})
+	n.start("b", &recorder{codes: codes,
+		onRequest: func(context.Context, Peer, uint8, []byte) ([]byte, error) { return []byte("not this"), give }})
 	a := n.start("a", &recorder{})
 	for want, code := range codes {
 		give = fmt.Errorf("member b, version 9: %w", want)

@@ -142,8 +142,10 @@ func FuzzControl(f *testing.F) {
 }
 
 func FuzzTLSName(f *testing.F) {
-	for _, s := range []string{"chainmail://prod/member/n-1", "chainmail://prod/admin/x", "chainmail://prod/client/x", "chainmail://u@prod/member/n-1",
-		"chainmail://prod/member/n-1?x", "chainmail://prod/member/n-1#x", "chainmail:prod/member/n-1", "chainmail://prod//member/n-1", "https://prod/member/n-1",
+	for _, s := range []string{"chainmail://prod/member/n-1", "chainmail://prod/admin/x",
+		"chainmail://prod/client/x", "chainmail://u@prod/member/n-1",
+		"chainmail://prod/member/n-1?x", "chainmail://prod/member/n-1#x",
+		"chainmail:prod/member/n-1", "chainmail://prod//member/n-1", "https://prod/member/n-1",
 		"chainmail://prod:1/member/n-1", "chainmail://PROD/member/n-1", "chainmail://prod/member/a%2Fb", "chainmail://prod/member/"} {
 		f.Add(s)
 	}

@@ -24,8 +24,9 @@ import (
 
 var update = flag.Bool("update", false, "write the golden files")
 
-var helloSample = hello{2, 2, ClassMessages, Identity{ClusterID: "c1", Member: "n-1", Incarnation: 7, Version: 3, RingDigest: 0x0102030405060708,
-	Generation: 1, Start: 9, Clock: 1000}}
+var helloSample = hello{2, 2, ClassMessages,
+	Identity{ClusterID: "c1", Member: "n-1", Incarnation: 7, Version: 3, RingDigest: 0x0102030405060708,
+		Generation: 1, Start: 9, Clock: 1000}}
 
 // samples has one example of everything that is sent over the wire.
 func samples() map[string][]byte {
@@ -35,12 +36,13 @@ func samples() map[string][]byte {
 		"refused":     appendRefused(nil, fmt.Errorf("peer n-1 is of cluster c2: %w", ErrWrongCluster)),
 		"one-way":     appendFrame(nil, frame{kind: 9, payload: []byte("hello")}),
 		"one-way-0":   appendFrame(nil, frame{kind: 9}),
-		"request":     appendFrame(nil, frame{kind: 2, typ: request, correlation: 5, payload: appendRequest(nil, 1500*time.Millisecond, []byte("ask"))}),
-		"response":    appendFrame(nil, frame{kind: 2, typ: response, correlation: 5, payload: []byte("answer")}),
-		"failure":     appendFrame(nil, frame{kind: 2, typ: failure, correlation: 5, payload: appendFailure(nil, 42, "no")}),
-		"cancel":      appendFrame(nil, frame{typ: cancel, correlation: 5}),
-		"ping":        appendFrame(nil, frame{typ: ping}),
-		"pong":        appendFrame(nil, frame{typ: pong}),
+		"request": appendFrame(nil, frame{kind: 2, typ: request, correlation: 5,
+			payload: appendRequest(nil, 1500*time.Millisecond, []byte("ask"))}),
+		"response": appendFrame(nil, frame{kind: 2, typ: response, correlation: 5, payload: []byte("answer")}),
+		"failure":  appendFrame(nil, frame{kind: 2, typ: failure, correlation: 5, payload: appendFailure(nil, 42, "no")}),
+		"cancel":   appendFrame(nil, frame{typ: cancel, correlation: 5}),
+		"ping":     appendFrame(nil, frame{typ: ping}),
+		"pong":     appendFrame(nil, frame{typ: pong}),
 	}
 }
 
@@ -77,7 +79,8 @@ func TestGoldenBytes(t *testing.T) {
 
 // The codes of errors are also part of the wire format.
 func TestRefusalCodes(t *testing.T) {
-	want := map[uint16]error{1: ErrProtocol, 2: ErrWrongCluster, 3: ErrNoCluster, 4: ErrRingDiverged, 5: ErrRemoved, 6: ErrWrongMember, 7: ErrLimit, 8: ErrFrame, 9: ErrRevoked, 10: ErrUnlisted, 11: ErrClusterKey}
+	want := map[uint16]error{1: ErrProtocol, 2: ErrWrongCluster, 3: ErrNoCluster, 4: ErrRingDiverged,
+		5: ErrRemoved, 6: ErrWrongMember, 7: ErrLimit, 8: ErrFrame, 9: ErrRevoked, 10: ErrUnlisted, 11: ErrClusterKey}
 	if !reflect.DeepEqual(refusals, want) {
 		t.Errorf("refusals are %v", refusals)
 	}
@@ -118,7 +121,8 @@ func drawIdentity(t *rapid.T) Identity {
 
 func TestHelloRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		h := hello{rapid.Uint8().Draw(t, "lowest"), rapid.Uint8().Draw(t, "highest"), Class(rapid.IntRange(1, 5).Draw(t, "class")), drawIdentity(t)}
+		h := hello{rapid.Uint8().Draw(t, "lowest"), rapid.Uint8().Draw(t, "highest"),
+			Class(rapid.IntRange(1, 5).Draw(t, "class")), drawIdentity(t)}
 		b := h.append(nil)
 		for name, read := range map[string]func() (hello, error){
 			"parse": func() (hello, error) { return parseHello(b) },
@@ -136,7 +140,8 @@ func TestFrameRoundTrip(t *testing.T) {
 		var frames []frame
 		var wire []byte
 		for range rapid.IntRange(1, 5).Draw(t, "frames") {
-			f := frame{rapid.Uint8().Draw(t, "kind"), frameType(rapid.IntRange(0, int(pong)).Draw(t, "type")), rapid.Uint64().Draw(t, "correlation"), nil}
+			f := frame{rapid.Uint8().Draw(t, "kind"), frameType(rapid.IntRange(0, int(pong)).Draw(t, "type")),
+				rapid.Uint64().Draw(t, "correlation"), nil}
 			n := rapid.OneOf(rapid.IntRange(0, 100), rapid.IntRange(readStep-1, readStep+1), rapid.IntRange(0, 4*readStep)).Draw(t, "size")
 			f.payload = bytes.Repeat([]byte{rapid.Byte().Draw(t, "fill")}, n)
 			frames, wire = append(frames, f), appendFrame(wire, f)
@@ -144,7 +149,8 @@ func TestFrameRoundTrip(t *testing.T) {
 		fr := reader(wire, maxFrame)
 		for i, want := range frames {
 			got, err := fr.next()
-			if err != nil || got.kind != want.kind || got.typ != want.typ || got.correlation != want.correlation || !bytes.Equal(got.payload, want.payload) {
+			if err != nil || got.kind != want.kind || got.typ != want.typ ||
+				got.correlation != want.correlation || !bytes.Equal(got.payload, want.payload) {
 				t.Fatalf("frame %d: %v", i, err)
 			}
 		}

@@ -114,7 +114,8 @@ func TestRefusals(t *testing.T) {
 			if err == nil {
 				a.conns.remove(raw)
 			}
-			if other := strings.HasPrefix(c.name, "another ring") && c.name != "another ring at another version"; told[0].Load() != other || told[1].Load() != other {
+			other := strings.HasPrefix(c.name, "another ring") && c.name != "another ring at another version"
+			if told[0].Load() != other || told[1].Load() != other {
 				t.Errorf("told of another ring: dialer %t, listener %t; want %t", told[0].Load(), told[1].Load(), other)
 			}
 			if c.want == nil {
@@ -131,8 +132,8 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// TestRingOfUnlistedPeer lets a process that may only join show another ring. This must not cause an
-// alarm.
+// TestRingOfUnlistedPeer lets a process that may only join show another ring. This must not cause
+// an alarm.
 func TestRingOfUnlistedPeer(t *testing.T) {
 	n := loopback(t)
 	var told atomic.Bool
@@ -143,7 +144,8 @@ func TestRingOfUnlistedPeer(t *testing.T) {
 		return ErrUnlisted
 	}
 	a := n.start("a", &recorder{}, identity(func(i *Identity) { i.RingDigest++ }))
-	b := n.start("b", &recorder{admit: admit}, identity(func(*Identity) {}), func(_ *member, c *Config) { c.Diverged = func() { told.Store(true) } })
+	b := n.start("b", &recorder{admit: admit}, identity(func(*Identity) {}),
+		func(_ *member, c *Config) { c.Diverged = func() { told.Store(true) } })
 	_, raw, _, err := a.dial(ctx5(t), b.addr, ClassControl, "b")
 	if err != nil {
 		t.Fatal(err)

@@ -181,8 +181,9 @@ func isDead(err error) bool {
 	return errors.Is(err, syscall.ECONNREFUSED) || isRefusal(err) && !soon
 }
 
-// sendHeartbeats sends heartbeats on a connection until it ends. At most one heartbeat is unanswered at a
-// time. Updates requested by Transport.Tell are sent as one-way frames, which need no answer.
+// sendHeartbeats sends heartbeats on a connection until it ends. At most one heartbeat is
+// unanswered at a time. Updates requested by Transport.Tell are sent as one-way frames, which need
+// no answer.
 func (w *watcher) sendHeartbeats(conn, raw net.Conn) {
 	p := w.t.cfg.HeartbeatHandler
 	ended := make(chan struct{})

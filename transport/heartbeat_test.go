@@ -41,8 +41,8 @@ func beats(p *heartbeats) func(*member, *Config) {
 	return func(_ *member, c *Config) { c.HeartbeatHandler, c.Beat = p, 10*time.Millisecond }
 }
 
-// TestHeartbeat checks that heartbeats are answered, and that the end of a process is noticed before
-// the next heartbeat is due.
+// TestHeartbeat checks that heartbeats are answered, and that the end of a process is noticed
+// before the next heartbeat is due.
 func TestHeartbeat(t *testing.T) {
 	n := loopback(t)
 	pa, pb := &heartbeats{self: "a"}, &heartbeats{self: "b"}
@@ -57,8 +57,8 @@ func TestHeartbeat(t *testing.T) {
 	eventually(t, "nothing is left of b", func() bool { return a.Stats().Open == 0 })
 }
 
-// TestHeartbeatRefused checks that a member counts as dead if another one answers at its address, or if
-// its process takes no part.
+// TestHeartbeatRefused checks that a member counts as dead if another one answers at its address,
+// or if its process takes no part.
 func TestHeartbeatRefused(t *testing.T) {
 	n := loopback(t)
 	p := &heartbeats{self: "a"}

@@ -192,7 +192,8 @@ func readHelloAfter(r io.Reader, head []byte) (hello, error) {
 	}
 	if string(head[:4]) == keyMagic {
 		readMore(r, head, len(keyMagic)+nonceLen-headLen) // closing with unread data could discard the refusal
-		return hello{}, fmt.Errorf("the dialer has a cluster key and the listener has none; give all members the same cluster_key_file: %w", ErrClusterKey)
+		return hello{}, fmt.Errorf("the dialer has a cluster key and the listener has none; "+
+			"give all members the same cluster_key_file: %w", ErrClusterKey)
 	}
 	if string(head[:4]) != helloMagic {
 		return hello{}, fmt.Errorf("hello: first bytes %x: %w", head[:4], ErrFrame)

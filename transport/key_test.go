@@ -130,7 +130,8 @@ func TestProofsAreNotRepeated(t *testing.T) {
 func TestRefusalsWithoutTheKeyAreNotBelieved(t *testing.T) {
 	n := loopback(t)
 	a := n.start("a", &recorder{}, sharing(secret(1)))
-	for name, answer := range map[string][]byte{"refusal": appendRefused(nil, ErrRemoved), "hello": hello{protocol, protocol, ClassControl, ident("b")}.append(nil)} {
+	for name, answer := range map[string][]byte{"refusal": appendRefused(nil, ErrRemoved),
+		"hello": hello{protocol, protocol, ClassControl, ident("b")}.append(nil)} {
 		_, _, _, err := a.dial(ctx5(t), n.fake(answer, false), ClassControl, "b")
 		if !errors.Is(err, ErrClusterKey) || errors.Is(err, ErrRemoved) {
 			t.Errorf("%s: %v", name, err)

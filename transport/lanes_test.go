@@ -242,7 +242,8 @@ func TestLanesRefuseOtherFrames(t *testing.T) {
 	flipped[headerSize] ^= 1
 	huge := appendFrame(nil, frame{})
 	binary.BigEndian.PutUint32(huge[4:], 1<<32-1)
-	bad := [][]byte{appendFrame(nil, frame{typ: request, payload: make([]byte, 4)}), appendFrame(nil, frame{typ: pong}), flipped, huge, bytes.Repeat([]byte{0xff}, 100)}
+	bad := [][]byte{appendFrame(nil, frame{typ: request, payload: make([]byte, 4)}),
+		appendFrame(nil, frame{typ: pong}), flipped, huge, bytes.Repeat([]byte{0xff}, 100)}
 	for i, w := range bad {
 		c := n.shake(b.addr, ClassMessages, fmt.Sprint("bad", i))
 		c.Write(w)

@@ -108,7 +108,8 @@ func (s *pendingConns) add(c net.Conn, from netip.Prefix, l Limits) error {
 			return x.from == from && time.Since(x.since) >= s.evictAfter || mine < maximum && mine < top && s.from[x.from] == top
 		})
 		if i < 0 {
-			return fmt.Errorf("%d connections have not said who they are, %d of them from %s; at most %d and %d are allowed: %w", len(s.conns), mine, from, l.Silent, maximum, ErrLimit)
+			return fmt.Errorf("%d connections have not said who they are, %d of them from %s; at most %d and %d are allowed: %w",
+				len(s.conns), mine, from, l.Silent, maximum, ErrLimit)
 		}
 		out := s.conns[i].c
 		s.remove(out)

@@ -241,9 +241,9 @@ func (p *pipe) removed() bool {
 	}
 }
 
-// clearBackoff clears the backoff of all lanes to a member that has just been found reachable, because a
-// connection to or from it was opened. Otherwise replies to a member that has come back would be
-// refused until the backoff expires.
+// clearBackoff clears the backoff of all lanes to a member that has just been found reachable,
+// because a connection to or from it was opened. Otherwise replies to a member that has come back
+// would be refused until the backoff expires.
 func (t *Transport) clearBackoff(member string) {
 	for _, p := range t.pipesTo(member) {
 		p.mu.Lock()
@@ -264,13 +264,14 @@ func (t *Transport) pipesTo(member string) (pipes []*pipe) {
 	return pipes
 }
 
-// isBack reports whether clearBackoff was called for the member within the last firstDialTimeout. If so, a failed
-// dial or a closed connection is attributed to the member's previous process. The caller holds mu.
+// isBack reports whether clearBackoff was called for the member within the last firstDialTimeout.
+// If so, a failed dial or a closed connection is attributed to the member's previous process. The
+// caller holds mu.
 func (p *pipe) isBack() bool { return time.Since(p.heard) < firstDialTimeout }
 
-// connectSoon dials, and retries for about firstDialTimeout so that frames sent while the member starts
-// are not lost. It does not retry after a permanent error or if the pipe was already failing,
-// unless the member has just come back (see isBack).
+// connectSoon dials, and retries for about firstDialTimeout so that frames sent while the member
+// starts are not lost. It does not retry after a permanent error or if the pipe was already
+// failing, unless the member has just come back (see isBack).
 func (p *pipe) connectSoon() (conn, raw net.Conn, addr string, err error) {
 	begin, wait := time.Now(), minDialBackoff/4
 	for {

@@ -13,8 +13,9 @@ type LaneStats struct{ FramesIn, FramesOut, BytesIn, BytesOut uint64 }
 // Stats holds the counters of a Transport since it was created.
 type Stats struct {
 	Lanes map[string]LaneStats
-	// Refused counts the inbound handshakes that failed, by the text of their error. The key "other"
-	// counts those without a specific reason, such as a peer that disconnects or sends nothing.
+	// Refused counts the inbound handshakes that failed, by the text of their error. The key
+	// "other" counts those without a specific reason, such as a peer that disconnects or sends
+	// nothing.
 	Refused    map[string]uint64
 	BadFrames  uint64 // connections closed because of an invalid frame
 	Busy       uint64 // requests refused because their connection had too many in progress

@@ -55,7 +55,8 @@ func Name(cluster, role, id string) (*url.URL, error) {
 			return u, nil
 		}
 	}
-	return nil, fmt.Errorf("no certificate can name %s %q of cluster %q: the role is one of %s, an id has no slash, and the name of the cluster is written like a host name",
+	return nil, fmt.Errorf("no certificate can name %s %q of cluster %q: "+
+		"the role is one of %s, an id has no slash, and the name of the cluster is written like a host name",
 		role, id, cluster, strings.Join(Roles(), ", "))
 }
 
@@ -73,8 +74,8 @@ func (t *TLS) server(anyClient bool) *tls.Config {
 	}
 }
 
-// checkALPN rejects a peer that did not negotiate this package's ALPN protocol. By itself, crypto/tls
-// accepts a peer that offers no protocol.
+// checkALPN rejects a peer that did not negotiate this package's ALPN protocol. By itself,
+// crypto/tls accepts a peer that offers no protocol.
 func checkALPN(cs tls.ConnectionState) error {
 	if cs.NegotiatedProtocol != alpn {
 		return fmt.Errorf("tls: protocol %q, not %q: %w", cs.NegotiatedProtocol, alpn, ErrProtocol)
@@ -97,7 +98,8 @@ func (t *TLS) client() *tls.Config {
 			if len(cs.PeerCertificates) == 0 {
 				return fmt.Errorf("the listener has no certificate: %w", ErrWrongMember)
 			}
-			o := x509.VerifyOptions{Roots: t.Roots(), Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}}
+			o := x509.VerifyOptions{Roots: t.Roots(), Intermediates: x509.NewCertPool(),
+				KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}}
 			for _, c := range cs.PeerCertificates[1:] {
 				o.Intermediates.AddCert(c)
 			}
@@ -115,7 +117,8 @@ func peerCertificates(conn net.Conn) []*x509.Certificate {
 	return nil
 }
 
-// certificateError wraps the error of a TLS connection in ErrCertificate, unless it is a network error.
+// certificateError wraps the error of a TLS connection in ErrCertificate, unless it is a network
+// error.
 func certificateError(err error) error {
 	var op *net.OpError
 	var network net.Error
@@ -129,7 +132,8 @@ func certificateError(err error) error {
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		// x509's text contains the current time, which would defeat log deduplication.
 		c := invalid.Cert
-		return fmt.Errorf("%w: it has expired or is not valid yet: it is valid from %s to %s", ErrCertificate, c.NotBefore.Format(time.RFC3339), c.NotAfter.Format(time.RFC3339))
+		return fmt.Errorf("%w: it has expired or is not valid yet: it is valid from %s to %s",
+			ErrCertificate, c.NotBefore.Format(time.RFC3339), c.NotAfter.Format(time.RFC3339))
 	case errors.As(err, &network), isAny(err, io.EOF, io.ErrUnexpectedEOF, io.ErrClosedPipe, context.Canceled):
 		return err
 	}
@@ -197,5 +201,6 @@ func ClientID(c *x509.Certificate, cluster string) (string, error) {
 			return id, nil
 		}
 	}
-	return "", fmt.Errorf("certificate for %v has no URI chainmail://%s/%s/ID; create one with: cluster tls cert --role %s: %w", c.URIs, cluster, RoleClient, RoleClient, ErrWrongMember)
+	return "", fmt.Errorf("certificate for %v has no URI chainmail://%s/%s/ID; create one with: cluster tls cert --role %s: %w",
+		c.URIs, cluster, RoleClient, RoleClient, ErrWrongMember)
 }

@@ -39,7 +39,8 @@ func newAuthority(tb testing.TB) *authority {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	c := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "test CA"}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
+	c := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "test CA"},
+		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign}
 	der, err := x509.CreateCertificate(rand.Reader, c, c, key.Public(), key)
 	if err != nil {
@@ -57,7 +58,8 @@ func (a *authority) roots() *x509.CertPool {
 
 func (a *authority) issue(uri string, set ...func(*x509.Certificate)) *tls.Certificate {
 	a.tb.Helper()
-	c := &x509.Certificate{SerialNumber: big.NewInt(time.Now().UnixNano()), NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
+	c := &x509.Certificate{SerialNumber: big.NewInt(time.Now().UnixNano()),
+		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: both}
 	if uri != "" {
 		u, err := url.Parse(uri)
@@ -154,12 +156,17 @@ func TestTLSRefuses(t *testing.T) {
 		{"expired", "it has expired", func(id string) *tls.Certificate { return ca.issue(good+id, expired) }, ErrCertificate},
 		{"not valid yet", "is not valid yet", func(id string) *tls.Certificate { return ca.issue(good+id, early) }, ErrCertificate},
 		{"for another use", "incompatible key usage", func(id string) *tls.Certificate { return ca.issue(good+id, noUse) }, ErrCertificate},
-		{"client", `its role is "client"`, func(id string) *tls.Certificate { return ca.issue("chainmail://prod/client/" + id) }, ErrWrongMember},
-		{"admin", `its role is "admin"`, func(id string) *tls.Certificate { return ca.issue("chainmail://prod/admin/" + id) }, ErrWrongMember},
-		{"unknown role", `its role is "root"`, func(id string) *tls.Certificate { return ca.issue("chainmail://prod/root/" + id) }, ErrWrongMember},
+		{"client", `its role is "client"`,
+			func(id string) *tls.Certificate { return ca.issue("chainmail://prod/client/" + id) }, ErrWrongMember},
+		{"admin", `its role is "admin"`,
+			func(id string) *tls.Certificate { return ca.issue("chainmail://prod/admin/" + id) }, ErrWrongMember},
+		{"unknown role", `its role is "root"`,
+			func(id string) *tls.Certificate { return ca.issue("chainmail://prod/root/" + id) }, ErrWrongMember},
 		{"another member", `the one of member "z"`, func(string) *tls.Certificate { return ca.issue(good + "z") }, ErrWrongMember},
-		{"another cluster", `and this is cluster "prod"`, func(id string) *tls.Certificate { return ca.issue("chainmail://test/member/" + id) }, ErrWrongMember},
-		{"another scheme", "https://prod", func(id string) *tls.Certificate { return ca.issue("https://prod/member/" + id) }, ErrWrongMember},
+		{"another cluster", `and this is cluster "prod"`,
+			func(id string) *tls.Certificate { return ca.issue("chainmail://test/member/" + id) }, ErrWrongMember},
+		{"another scheme", "https://prod",
+			func(id string) *tls.Certificate { return ca.issue("https://prod/member/" + id) }, ErrWrongMember},
 		{"a user", "x@prod", func(id string) *tls.Certificate { return ca.issue("chainmail://x@prod/member/" + id) }, ErrWrongMember},
 		{"a query", "?x", func(id string) *tls.Certificate { return ca.issue(good + id + "?x") }, ErrWrongMember},
 		{"no name", "cluster tls cert", func(string) *tls.Certificate { return ca.issue("") }, ErrWrongMember},
@@ -185,7 +192,8 @@ func TestTLSRefuses(t *testing.T) {
 				}
 			}
 			eventually(t, "the one that refuses says why, and the other one that it was refused", func() bool {
-				return strings.Contains(strings.ReplaceAll(log.String(), `\"`, `"`), c.says) && strings.Contains(oddLog.String(), "connection to a member failed")
+				return strings.Contains(strings.ReplaceAll(log.String(), `\"`, `"`), c.says) &&
+					strings.Contains(oddLog.String(), "connection to a member failed")
 			})
 			eventually(t, "nothing stays open", func() bool { return odd.Stats().Open+b.Stats().Open == 0 })
 		})
@@ -295,7 +303,8 @@ func TestTLSRefusesOtherClients(t *testing.T) {
 	b := n.start("b", &recorder{}, secured(ca.config(ca.issue("chainmail://prod/member/b"))))
 	mine := ca.issue("chainmail://prod/member/a")
 	base := func() *tls.Config {
-		return &tls.Config{InsecureSkipVerify: true, Certificates: []tls.Certificate{*mine}, NextProtos: []string{alpn}, ClientSessionCache: noTickets{t}}
+		return &tls.Config{InsecureSkipVerify: true, Certificates: []tls.Certificate{*mine},
+			NextProtos: []string{alpn}, ClientSessionCache: noTickets{t}}
 	}
 	for name, change := range map[string]func(*tls.Config){
 		"TLS 1.2":            func(c *tls.Config) { c.MaxVersion = tls.VersionTLS12 },

@@ -204,7 +204,8 @@ type inbound struct {
 func New(cfg Config) (*Transport, error) {
 	client := cfg.Listener == nil && cfg.Handler == nil
 	if cfg.Identity == nil || !client && (cfg.Listener == nil || cfg.Resolve == nil || cfg.Handler == nil) {
-		return nil, errors.New("transport: a member needs a listener, an identity, a resolver and a handler, and a client needs an identity")
+		return nil, errors.New("transport: a member needs a listener, an identity, a resolver and a handler, " +
+			"and a client needs an identity")
 	}
 	if cfg.TLS != nil && (cfg.TLS.Roots == nil || cfg.TLS.Certificate == nil || cfg.TLS.Cluster == "" && !cfg.TLS.AnyRole) {
 		return nil, errors.New("transport: TLS needs the roots, a certificate and the name of the cluster")
@@ -277,7 +278,8 @@ func (t *Transport) resolve(member string) (string, error) {
 	return addr, nil
 }
 
-// isDueForRenewal reports whether a TLS connection opened at began is due for renewal; see Config.Renew.
+// isDueForRenewal reports whether a TLS connection opened at began is due for renewal; see
+// Config.Renew.
 func (t *Transport) isDueForRenewal(began time.Time) bool {
 	return t.cfg.TLS != nil && time.Since(began) >= t.cfg.Renew
 }

@@ -70,7 +70,8 @@ func run() error {
 	}
 	clients := make([]*clientv3.Client, min(s.InFlight, maxConn))
 	for i := range clients {
-		if clients[i], err = clientv3.New(clientv3.Config{Endpoints: []string{leader}, DialTimeout: waitTimeout, Logger: zap.NewNop()}); err != nil {
+		cfg := clientv3.Config{Endpoints: []string{leader}, DialTimeout: waitTimeout, Logger: zap.NewNop()}
+		if clients[i], err = clientv3.New(cfg); err != nil {
 			return err
 		}
 		defer clients[i].Close()

@@ -31,7 +31,8 @@ func TestClosed(t *testing.T) {
 		if want := 1/0.016 + 1/0.032 + 1/0.048 + 1/0.064; got.Rate < want*0.98 || got.Rate > want*1.02 {
 			t.Errorf("%v calls per second, not %v", got.Rate, want)
 		}
-		if got.Max != 64*time.Millisecond || got.P50 > 32*time.Millisecond || got.P50 < 31*time.Millisecond || got.P99 < 63*time.Millisecond {
+		if got.Max != 64*time.Millisecond || got.P50 > 32*time.Millisecond ||
+			got.P50 < 31*time.Millisecond || got.P99 < 63*time.Millisecond {
 			t.Errorf("%+v", got)
 		}
 	})

@@ -63,7 +63,7 @@ func (d *Detector) confirms(p *peer) bool {
 		return false
 	}
 	// If this member really has a broken link, p is right to list it as degraded.
-	hasBrokenLink := slices.ContainsFunc(d.peers, func(q *peer) bool { return q.lost && !d.nowhere(q) })
+	hasBrokenLink := slices.ContainsFunc(d.peers, func(q *peer) bool { return q.lost && !d.isLostByAll(q) })
 	return hasBrokenLink || !slices.Contains(p.told.Degraded, d.cfg.Self)
 }
 

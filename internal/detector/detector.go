@@ -19,9 +19,9 @@ const (
 	// tripsWaited is the multiple of a peer's slow round-trip time that the timeout allows for;
 	// see answerTimeout.
 	tripsWaited = 3
-	// steady is how long a member that was gone must be reachable again before it owns keys. It
-	// uses this time to catch up on what it has missed.
-	steady = time.Second
+	// recoveryDelay is how long a member that was gone must be reachable again before it owns keys.
+	// It uses this time to catch up on what it has missed.
+	recoveryDelay = time.Second
 )
 
 // Report is the payload of a heartbeat: the sender's own state and its view of the other members.
@@ -57,13 +57,13 @@ func (l Links) Equal(o Links) bool {
 
 // Detector is the failure detector of one member. It is not safe for concurrent use.
 type Detector struct {
-	cfg      Config
-	peers    []*peer // sorted by id
-	yielding bool    // this member asks the others to own its keys
-	hangs    bool    // this member is stalled, and asks the others to treat it as unreachable
-	ran      time.Time
-	late     Worst     // recent delays of this member's own timers
-	stood    time.Time // when this member's last long pause ended
+	cfg        Config
+	peers      []*peer // sorted by id
+	yielding   bool    // this member asks the others to own its keys
+	hangs      bool    // this member is stalled, and asks the others to treat it as unreachable
+	ran        time.Time
+	late       Worst     // recent delays of this member's own timers
+	pauseEnded time.Time // when this member's last long pause ended
 
 	revision uint64 // placement revision passed to the last call of Watch
 	seq      uint64 // sequence number of the last report
@@ -76,7 +76,7 @@ type peer struct {
 	due    time.Time // when the oldest unanswered heartbeat was sent; zero: all are answered
 	lost   bool      // it is unreachable from this member
 	since  time.Time // when lost changed last
-	back   time.Time // when it came back after being gone; reset to zero after steady
+	back   time.Time // when it came back after being gone; reset to zero after recoveryDelay
 	told   Report
 	heard  bool // it has sent a report
 	sure   bool // it has answered a heartbeat
@@ -90,7 +90,7 @@ func New(cfg Config, now time.Time) *Detector { return &Detector{cfg: cfg, ran: 
 // Watch sets the members to monitor: ids, from the placement with the given revision. Members that
 // were already monitored keep their state. New members count as reachable until they time out.
 func (d *Detector) Watch(now time.Time, revision uint64, ids []string) {
-	d.wake(now)
+	d.discountPause(now)
 	old := d.peers
 	d.peers, d.revision = nil, revision
 	for _, id := range slices.Compact(slices.Sorted(slices.Values(ids))) {
@@ -121,7 +121,7 @@ func (d *Detector) SetHangs(hangs bool) { d.hangs = hangs }
 
 // Asked records that a heartbeat was sent.
 func (d *Detector) Asked(now time.Time, id string) {
-	d.wake(now)
+	d.discountPause(now)
 	if p := find(d.peers, id); p != nil && p.due.IsZero() {
 		p.due = now
 	}
@@ -129,7 +129,7 @@ func (d *Detector) Asked(now time.Time, id string) {
 
 // Answered records the answer to a heartbeat.
 func (d *Detector) Answered(now time.Time, id string, r Report) {
-	d.wake(now)
+	d.discountPause(now)
 	p := find(d.peers, id)
 	if p == nil {
 		return
@@ -144,11 +144,11 @@ func (d *Detector) Answered(now time.Time, id string, r Report) {
 	p.late = p.lost
 	p.due = time.Time{}
 	if p.told.Hangs {
-		d.lose(now, p)
+		d.markLost(now, p)
 		return
 	}
 	if p.lost {
-		if d.nowhere(p) && d.reachesMajority() {
+		if d.isLostByAll(p) && d.reachesMajority() {
 			p.back = now
 		}
 		p.lost, p.since = false, now
@@ -158,11 +158,11 @@ func (d *Detector) Answered(now time.Time, id string, r Report) {
 // Told records an unsolicited report, such as the one in the peer's own heartbeat. Unlike an
 // answer, it does not prove that the peer receives this member's messages.
 func (d *Detector) Told(now time.Time, id string, r Report) {
-	d.wake(now)
+	d.discountPause(now)
 	if p := find(d.peers, id); p != nil {
 		p.record(r)
 		if p.told.Hangs {
-			d.lose(now, p)
+			d.markLost(now, p)
 		}
 	}
 }
@@ -177,7 +177,7 @@ func (p *peer) record(r Report) {
 // Ended records that the connection to a member has ended or could not be made. dead means that no
 // process listens at its address.
 func (d *Detector) Ended(now time.Time, id string, dead bool) {
-	d.wake(now)
+	d.discountPause(now)
 	p := find(d.peers, id)
 	if p == nil {
 		return
@@ -186,37 +186,37 @@ func (d *Detector) Ended(now time.Time, id string, dead bool) {
 		p.due = now
 	}
 	if dead {
-		d.lose(now, p)
+		d.markLost(now, p)
 	}
 }
 
 // Tick marks members that have not answered in time as unreachable. Call it at least once every
 // Config.Every.
 func (d *Detector) Tick(now time.Time) {
-	d.wake(now)
+	d.discountPause(now)
 	for _, p := range d.peers {
 		if !p.due.IsZero() && now.Sub(p.due) >= d.answerTimeout(p) {
-			d.lose(now, p)
+			d.markLost(now, p)
 		}
-		if !p.back.IsZero() && now.Sub(p.back) >= steady {
+		if !p.back.IsZero() && now.Sub(p.back) >= recoveryDelay {
 			p.back = time.Time{}
 		}
 	}
 }
 
-func (d *Detector) lose(now time.Time, p *peer) {
+func (d *Detector) markLost(now time.Time, p *peer) {
 	if !p.lost {
 		p.lost, p.since, p.back = true, now, time.Time{}
 	}
 }
 
-// wake detects whether this process was paused since the last call, and excludes the pause from
-// all running timeouts, because no answers could be read during it.
+// discountPause detects whether this process was paused since the last call, and excludes the pause
+// from all running timeouts, because no answers could be read during it.
 //
 // Pauses also lengthen future timeouts, because the other members may run on the same slow
 // machine. An isolated long pause does not: it only shows that this process was suspended. Two
 // long pauses in quick succession indicate a slow machine, so the second one counts.
-func (d *Detector) wake(now time.Time) {
+func (d *Detector) discountPause(now time.Time) {
 	late := now.Sub(d.ran) - d.cfg.Every
 	d.ran = now
 	d.late.Age(now)
@@ -224,11 +224,11 @@ func (d *Detector) wake(now time.Time) {
 		return
 	}
 	long := late > d.cfg.Timeout/2
-	if !long || now.Add(-late).Sub(d.stood) < d.cfg.Timeout {
+	if !long || now.Add(-late).Sub(d.pauseEnded) < d.cfg.Timeout {
 		d.late.Add(now, late)
 	}
 	if long {
-		d.stood = now
+		d.pauseEnded = now
 	}
 	d.claim.since = d.claim.since.Add(late)
 	for _, p := range d.peers {
@@ -245,12 +245,13 @@ func (d *Detector) answerTimeout(p *peer) time.Duration {
 	return min(max(d.cfg.Timeout, slow), maxTimeoutFactor*d.cfg.Timeout)
 }
 
-// nowhere reports whether no reachable peer is known to reach p, which this member has lost. A
+// isLostByAll reports whether no reachable peer is known to reach p, which this member has lost. A
 // peer's report counts only if it covers p: a peer that has just started may not have heard from p
 // yet, or may have an old placement that does not list p.
-func (d *Detector) nowhere(p *peer) bool {
+func (d *Detector) isLostByAll(p *peer) bool {
 	return !slices.ContainsFunc(d.peers, func(q *peer) bool {
-		return !q.lost && q.heard && q.told.Revision >= p.listed && !slices.Contains(q.told.Apart, p.id) && !slices.Contains(q.told.Unsure, p.id)
+		covers := q.heard && q.told.Revision >= p.listed && !slices.Contains(q.told.Unsure, p.id)
+		return !q.lost && covers && !slices.Contains(q.told.Apart, p.id)
 	})
 }
 
@@ -270,7 +271,7 @@ func (d *Detector) reachesMajority() bool {
 // when.
 func (d *Detector) Gone(id string) (since time.Time, gone bool) {
 	p := find(d.peers, id)
-	if p == nil || !p.lost || !d.nowhere(p) {
+	if p == nil || !p.lost || !d.isLostByAll(p) {
 		return time.Time{}, false
 	}
 	return p.since, true

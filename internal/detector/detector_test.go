@@ -32,7 +32,8 @@ type delivery struct {
 }
 
 func newGroup(n int) *group {
-	g := &group{now: time.Unix(1000, 0), of: map[string]*Detector{}, knows: map[string]uint64{}, cut: map[[2]string]bool{}, dead: map[string]bool{}, slow: map[string]time.Duration{}}
+	g := &group{now: time.Unix(1000, 0), of: map[string]*Detector{}, knows: map[string]uint64{},
+		cut: map[[2]string]bool{}, dead: map[string]bool{}, slow: map[string]time.Duration{}}
 	for i := range n {
 		g.ids = append(g.ids, string(rune('a'+i)))
 	}
@@ -134,7 +135,8 @@ func TestNewcomer(t *testing.T) {
 		}
 		g.run(time.Second, nil)
 		if g.dead["a"] = !silent; silent {
-			g.cut = map[[2]string]bool{{"b", "a"}: true, {"c", "a"}: true, {"d", "a"}: true, {"a", "b"}: true, {"a", "c"}: true, {"a", "d"}: true}
+			g.cut = map[[2]string]bool{{"b", "a"}: true, {"c", "a"}: true,
+				{"d", "a"}: true, {"a", "b"}: true, {"a", "c"}: true, {"a", "d"}: true}
 		}
 		g.run(3*time.Second, nil)
 		gone := func() {
@@ -332,12 +334,14 @@ func TestReport(t *testing.T) {
 			t.Error("a byte behind a report is not noticed")
 		}
 	}
-	if got := fmt.Sprintf("%x", Report{7, true, []string{"a"}, []string{"bc"}, []string{"d"}, 0, 0, nil}.Append(nil)); got != "00000000000000070100010161000102626300010164" {
+	withoutSeq := Report{7, true, []string{"a"}, []string{"bc"}, []string{"d"}, 0, 0, nil}
+	if got := fmt.Sprintf("%x", withoutSeq.Append(nil)); got != "00000000000000070100010161000102626300010164" {
 		t.Errorf("the bytes of a report changed: %s", got)
 	}
 	degraded := Report{Revision: 7, Start: 1, Seq: 2, Degraded: []string{"e"}}
 	b := degraded.Append(nil)
-	if got, want := fmt.Sprintf("%x", b), "0000000000000007"+"00000000000000"+"0000000000000001"+"0000000000000002"+"00010165"; got != want {
+	want := "0000000000000007" + "00000000000000" + "0000000000000001" + "0000000000000002" + "00010165"
+	if got := fmt.Sprintf("%x", b); got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 	if got, err := Parse(b); err != nil || !reflect.DeepEqual(got, degraded) {

@@ -3,19 +3,19 @@ package detector
 import "time"
 
 // Worst tracks the two longest durations in a sliding window of the current and the previous
-// period (see worstFor). One long duration may only mean that a process was paused briefly. Two
+// period (see worstPeriod). One long duration may only mean that a process was paused briefly. Two
 // indicate a slow machine, so callers use Second.
 type Worst struct {
 	now, before [2]time.Duration // of the current and the previous period, longest first
 	began       time.Time
 }
 
-// worstFor is the length of a period, and so the minimum time for which a duration is kept.
-const worstFor = 15 * time.Second
+// worstPeriod is the length of a period, and so the minimum time for which a duration is kept.
+const worstPeriod = 15 * time.Second
 
 // Age expires old durations. A caller that calls Add only rarely must call Age regularly.
 func (w *Worst) Age(now time.Time) {
-	if now.Sub(w.began) > worstFor {
+	if now.Sub(w.began) > worstPeriod {
 		w.before, w.now, w.began = w.now, [2]time.Duration{}, now
 	}
 }

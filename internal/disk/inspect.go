@@ -130,7 +130,8 @@ func readMetas(r io.ReaderAt, size int64) (boltMeta, error) {
 	case m.txid != old.txid+1 || first.txid%2 != 0 || first.pageSize != second.pageSize:
 		return m, fmt.Errorf("meta pages are of commits %d and %d: %w", first.txid, second.txid, ErrDamaged)
 	case m.pages > uint64(size)/m.pageSize:
-		return m, fmt.Errorf("the file has %d bytes but needs %d pages of %d, so its end is missing: %w", size, m.pages, m.pageSize, ErrDamaged)
+		return m, fmt.Errorf("the file has %d bytes but needs %d pages of %d, so its end is missing: %w",
+			size, m.pages, m.pageSize, ErrDamaged)
 	}
 	return m, nil
 }
@@ -143,7 +144,8 @@ func readMeta(r io.ReaderAt, at int64) (boltMeta, error) {
 	flags, b := order.Uint16(b[8:]), b[pageHeader:]
 	sum := fnv.New64a()
 	sum.Write(b[:metaSize-8])
-	m := boltMeta{pageSize: uint64(order.Uint32(b[8:])), root: order.Uint64(b[16:]), freelist: order.Uint64(b[32:]), pages: order.Uint64(b[40:]), txid: order.Uint64(b[48:])}
+	m := boltMeta{pageSize: uint64(order.Uint32(b[8:])), root: order.Uint64(b[16:]),
+		freelist: order.Uint64(b[32:]), pages: order.Uint64(b[40:]), txid: order.Uint64(b[48:])}
 	switch {
 	case order.Uint32(b) != boltMagic || flags != metaFlag:
 		return m, fmt.Errorf("not a bbolt file")
