@@ -30,24 +30,11 @@ type control struct {
 
 	mu    sync.Mutex
 	next  uint64
-	wait  map[uint64]waiter
-	alarm alarm
+	wait  map[uint64]chan frame // requests that wait for their response; each channel has capacity 1
 	queue []byte
 	old   bool      // the connection is due for TLS renewal and accepts no more requests
 	used  time.Time // when the last request ended
 	err   error     // why no more requests can be sent
-}
-
-// waiter is a request that waits for its response.
-type waiter struct {
-	response chan frame // capacity 1; a frame of type cancel means that until has passed
-	until    time.Time  // deadline; zero if only the context limits the wait
-}
-
-// alarm is a timer shared by all waiters of a connection. It fires at their earliest deadline.
-type alarm struct {
-	timer *time.Timer
-	at    time.Time // when timer fires; zero if it is not armed
 }
 
 // errNotSent means that the connection ended before the request was queued, so another connection
@@ -77,10 +64,9 @@ func (t *Transport) RequestAt(ctx context.Context, addr, member string, kind uin
 	return t.RequestUntil(ctx, time.Time{}, addr, member, kind, appendPayload(payload))
 }
 
-// RequestUntil is like RequestAt, but also gives up at the deadline until, which is much cheaper
-// than deriving a context with a deadline. A zero until means no deadline. Unlike the deadline of
-// ctx, until is not sent to the peer: when it passes, the request is cancelled. add appends the
-// payload, as for SendFunc.
+// RequestUntil is like RequestAt, but also gives up at the deadline until. A zero until means no
+// deadline. Unlike the deadline of ctx, until is not sent to the peer: when it passes, the request
+// is cancelled. add appends the payload, as for SendFunc.
 func (t *Transport) RequestUntil(ctx context.Context, until time.Time,
 	addr, member string, kind uint8, add func(dst []byte) []byte) ([]byte, error) {
 	b, _, err := t.request(ctx, until, addr, member, kind, add)
@@ -124,7 +110,7 @@ func (t *Transport) control(ctx context.Context, until time.Time, addr string) (
 			class, maximum = ClassClient, t.conns.limits.Load().ClientCalls
 		}
 		c = &control{t: t, class: class, addr: addr, up: make(chan struct{}), over: make(chan struct{}), free: make(chan struct{}, maximum),
-			wake: make(chan struct{}, 1), wait: map[uint64]waiter{}, used: time.Now(), began: time.Now()}
+			wake: make(chan struct{}, 1), wait: map[uint64]chan frame{}, used: time.Now(), began: time.Now()}
 		t.controls[addr] = c
 		t.wg.Go(c.run)
 	}
@@ -200,7 +186,7 @@ func (c *control) read() error {
 		}
 		f.payload = append([]byte(nil), f.payload...)
 		c.mu.Lock()
-		ch := c.wait[f.correlation].response
+		ch := c.wait[f.correlation]
 		delete(c.wait, f.correlation)
 		if len(c.wait) == 0 {
 			c.used = time.Now()
@@ -224,11 +210,8 @@ func (c *control) end(err error) {
 	if c.err == nil {
 		c.err = err
 	}
-	if c.alarm.timer != nil {
-		c.alarm.timer.Stop()
-	}
-	for id, w := range c.wait {
-		close(w.response)
+	for id, ch := range c.wait {
+		close(ch)
 		delete(c.wait, id)
 	}
 }
@@ -382,36 +365,28 @@ func (c *control) request(ctx context.Context, until time.Time, kind uint8, add 
 	if ctx.Err() != nil {
 		return nil, fmt.Errorf("request to %s is too late: %w: %w", c.addr, ErrUnreachable, context.Cause(ctx))
 	}
-	id, ch, err := c.enqueue(ctx, until, kind, add)
+	id, ch, err := c.enqueue(ctx, kind, add)
 	if err != nil {
 		return nil, err
 	}
-	var f frame
-	var open bool
-	if done := ctx.Done(); done == nil { // avoids the cost of a select
-		f, open = <-ch
-	} else {
-		select {
-		case f, open = <-ch:
-		case <-done:
-			c.abandon(id)
-			return nil, ended(ctx)
+	ctx, done := withDeadline(ctx, until)
+	defer done()
+	select {
+	case f, open := <-ch:
+		if !open {
+			return nil, c.failure()
 		}
-	}
-	if !open {
-		return nil, c.failure()
-	}
-	switch c.t.responses.Put(ch); f.typ {
-	case response:
+		if f.typ == failure {
+			return nil, parseFailure(f.payload)
+		}
 		return f.payload, nil
-	case failure:
-		return nil, parseFailure(f.payload)
+	case <-ctx.Done():
+		c.abandon(id)
+		return nil, ended(ctx)
 	}
-	c.abandon(id)
-	return nil, context.DeadlineExceeded
 }
 
-// abandon removes the waiter of a request, and sends a cancel frame to the peer.
+// abandon stops waiting for a request, and sends a cancel frame to the peer.
 func (c *control) abandon(id uint64) {
 	c.mu.Lock()
 	delete(c.wait, id)
@@ -446,47 +421,14 @@ func withDeadline(ctx context.Context, until time.Time) (context.Context, contex
 	return context.WithDeadline(ctx, until)
 }
 
-// armAlarm arms the alarm to fire no later than until. A zero until is ignored. The caller holds
-// mu.
-func (c *control) armAlarm(until time.Time) {
-	a := &c.alarm
-	switch {
-	case until.IsZero() || !a.at.IsZero() && !until.Before(a.at):
-		return
-	case a.timer == nil:
-		a.timer = time.AfterFunc(time.Until(until), c.expire)
-	default:
-		a.timer.Reset(time.Until(until))
-	}
-	a.at = until
-}
-
-// expire fails the requests whose deadline has passed, and rearms the alarm for the others.
-func (c *control) expire() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.alarm.at = time.Time{}
-	for id, w := range c.wait {
-		if w.until.IsZero() || time.Until(w.until) > 0 {
-			c.armAlarm(w.until)
-			continue
-		}
-		delete(c.wait, id)
-		w.response <- frame{typ: cancel} // never blocks: only the goroutine that removes a waiter sends to it
-	}
-}
-
 // enqueue queues a request, and returns its correlation ID and the channel for the response. add
 // writes directly into the queue, so it is called with mu held.
-func (c *control) enqueue(ctx context.Context, until time.Time, kind uint8, add func([]byte) []byte) (uint64, chan frame, error) {
+func (c *control) enqueue(ctx context.Context, kind uint8, add func([]byte) []byte) (uint64, chan frame, error) {
 	var left time.Duration
 	if d, ok := ctx.Deadline(); ok {
 		left = max(time.Until(d), time.Millisecond)
 	}
-	ch, _ := c.t.responses.Get().(chan frame)
-	if ch == nil {
-		ch = make(chan frame, 1)
-	}
+	ch := make(chan frame, 1)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.err != nil {
@@ -505,8 +447,7 @@ func (c *control) enqueue(ctx context.Context, until time.Time, kind uint8, add 
 		return 0, nil, fmt.Errorf("request of %d bytes, at most %d: %w", size, limit(c.class), ErrTooBig)
 	}
 	endFrame(q, start)
-	c.queue, c.wait[c.next] = q, waiter{ch, until}
-	c.armAlarm(until)
+	c.queue, c.wait[c.next] = q, ch
 	if start == 0 { // otherwise an earlier frame has already woken the writer
 		wake(c.wake)
 	}

@@ -170,8 +170,7 @@ type Transport struct {
 	raft  *StreamLayer
 	stats counters
 
-	wakeup    wakeup
-	responses sync.Pool // reusable response channels
+	wakeup wakeup
 
 	conflicts conflicts
 	refused   atomic.Pointer[error] // see Refused
