@@ -24,12 +24,12 @@ export CHAINMAIL_SEED ?= 1
 export RAPID_SEED = $(CHAINMAIL_SEED)
 
 # These packages start first, so that none of them runs alone at the end.
-SLOWEST := . ./chainmailtest ./integration/... ./engine/simtest
+SLOWEST := ./integration/... ./chainmailtest ./engine/simtest
 # These packages have no goroutines, no clock and no I/O.
 PURE := ./ring ./coordinator/membership ./engine/core ./engine/kinds ./engine/wire ./internal/detector
 # The tests of these packages run the goroutines of members and clients.
-CONCURRENT := . ./actor ./client ./coordinator ./engine ./engine/store ./transport ./internal/api \
-	./internal/calls ./internal/member ./internal/stall ./internal/syncx
+CONCURRENT := ./integration/inprocess ./actor ./client ./coordinator ./engine ./engine/store ./transport ./internal/api \
+	./internal/calls ./internal/host ./internal/member ./internal/syncx ./internal/watchdog
 
 .DEFAULT_GOAL := help
 
@@ -72,7 +72,7 @@ vet: ## format and vet
 	cd tracing && $(GO) vet ./...
 
 lint: vet ## vet and staticcheck, and golangci-lint where it is installed
-	! grep -rn --include=\*.go --exclude-dir=virtualtime --exclude-dir=bench "synctest.Test(" . # use virtualtime.Test
+	! grep -rn --include=\*.go --exclude-dir=testenv --exclude-dir=bench "synctest.Test(" . # use testenv.VirtualTime
 	$(GO) run $(STATICCHECK) ./...
 	if command -v golangci-lint >/dev/null; then golangci-lint run; fi
 
@@ -85,13 +85,13 @@ race: ## the short tests of the concurrent packages, with the race detector
 
 race-all: TIER =
 race-all: ## the gate's tests with the race detector, without real processes and the pure packages
-	$(GOTEST) -race $(TIER) $(filter-out $(shell $(GO) list $(PURE)),$(shell $(GO) list ./... | grep -v -e /integration -e /simtest -e /engine/model))
+	$(GOTEST) -race $(TIER) $(filter-out $(shell $(GO) list $(PURE)),$(shell $(GO) list ./... | grep -v -e /integration -e /simtest -e /engine/model)) ./integration/inprocess
 	$(GOTEST) -race -run 'TestSim$$' ./engine/simtest -seeds 30
 
 packages integration: TIER = -tags nightly
 packages: PACKAGES_AT_ONCE = 2
-packages: ## all tests outside integration/ at full size, with PostgreSQL, Python and a browser
-	$(GOTEST) $(TIER) $$($(GO) list ./... | grep -v -e /integration -e /engine/model -e /engine/core)
+packages: ## all tests without real processes at full size, with PostgreSQL, Python and a browser
+	$(GOTEST) $(TIER) $$($(GO) list ./... | grep -v -e /integration -e /engine/model -e /engine/core) ./integration/inprocess
 	$(GOTEST) $(TIER) ./engine/core # alone, because it measures processor time
 	cd bench && $(GOTEST) $(TIER) ./...
 

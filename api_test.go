@@ -15,6 +15,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -46,12 +47,20 @@ func TestAPI(t *testing.T) {
 	}
 }
 
-// TestLoggersAreSlog checks that applications need no logger but that of package log/slog.
-func TestLoggersAreSlog(t *testing.T) {
+// TestAPINamesOnlyStableTypes checks that applications can name and read every type that they meet, and
+// that they need no logger but that of package log/slog.
+func TestAPINamesOnlyStableTypes(t *testing.T) {
 	t.Parallel()
+	known := []string{"chainmail", "context", "http", "iter", "net", "prometheus", "slog", "time"}
+	for _, pkg := range stablePackages(t) {
+		known = append(known, path.Base(pkg))
+	}
+	qualified := regexp.MustCompile(`\b([a-z]\w*)\.[A-Z]`)
 	for _, line := range stableAPI(t) {
-		if strings.Contains(line, "hclog.") {
-			t.Errorf("hclog is in the exported API: %s", line)
+		for _, m := range qualified.FindAllStringSubmatch(line, -1) {
+			if !slices.Contains(known, m[1]) {
+				t.Errorf("package %s is not stable: %s", m[1], line)
+			}
 		}
 	}
 }
@@ -155,6 +164,10 @@ func api(pkg *types.Package) []string {
 			continue
 		}
 		typ := object.Type()
+		if _, alias := typ.(*types.Alias); alias { // go doc shows no fields for an alias
+			add("type %s = %s", name, types.TypeString(types.Unalias(typ), short))
+			continue
+		}
 		receiver := types.TypeString(typ, short)
 		if s, ok := typ.Underlying().(*types.Struct); ok {
 			add("type %s struct", receiver)
@@ -163,6 +176,8 @@ func api(pkg *types.Package) []string {
 					add("field (%s) %s %s", receiver, f.Name(), types.TypeString(f.Type(), short))
 				}
 			}
+		} else if i, ok := typ.Underlying().(*types.Interface); ok && i.IsMethodSet() {
+			add("type %s interface", receiver)
 		} else {
 			add("type %s %s", receiver, types.TypeString(typ.Underlying(), short))
 		}

@@ -5,14 +5,17 @@
 package chainmail
 
 import (
+	"io/fs"
 	"os"
 	"os/exec"
 	"path"
+	"path/filepath"
 	"reflect"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
+	"unicode/utf8"
 
 	"chainmail/internal/testenv"
 )
@@ -39,14 +42,13 @@ var direction = []struct{ pkg, not, why string }{
 	{"./coordinator", "./transport", "internal/member connects them"},
 	{"./internal/disk", "./", "it knows files, not what is in them"},
 	{"./internal/syncx", "./", "it only starts goroutines"},
-	{"./internal/calls", "github.com/hashicorp/raft", "clients outside the cluster make calls too"},
-	{"./internal/calls", "go.etcd.io/bbolt", "clients outside the cluster make calls too"},
-	{"./internal/calls", "github.com/jackc/pgx/v5", "clients outside the cluster make calls too"},
 	{"./client", "github.com/hashicorp/raft", "clients need neither a log nor a store"},
 	{"./client", "go.etcd.io/bbolt", "clients need neither a log nor a store"},
 	{"./client", "github.com/jackc/pgx/v5", "clients need neither a log nor a store"},
 	{"./client", "github.com/prometheus", "clients have no metrics of members"},
 	{"./client", "database/sql", "clients need neither a log nor a store"},
+	{".", "./internal/testenv", "programs that embed the package get no test code"},
+	{"./command", "./internal/testenv", "programs that embed the package get no test code"},
 	{".", "./command", "embedders do not get the command"},
 	{".", "github.com/jackc/pgx/v5", "only programs that import store/postgres get the driver"},
 	{".", "github.com/prometheus", "only programs that import metrics get the library"},
@@ -55,10 +57,107 @@ var direction = []struct{ pkg, not, why string }{
 	{"./httpapi", "github.com/jackc/pgx/v5", "only programs that import store/postgres get the driver"},
 	{"./httpapi", "github.com/prometheus", "only programs that import metrics get the library"},
 	{"./command", "github.com/jackc/pgx/v5", "only programs that import store/postgres get the driver"},
-	{"./command", "./internal/navaids", "only programs that import command/demo get its sample data"},
+	{"./command", "./command/demo", "only programs that import command/demo get the demo and its data"},
 	{"./cmd/cluster", "./integration", "tests are no part of the command"},
 	{"./cmd/cluster", "./examples", "examples are there to be changed"},
 	{".", "github.com/hashicorp/hcl/v2", "files are the command's"},
+}
+
+// layers orders the packages of the product from the bottom up. A package imports only packages of lower
+// layers, so each of them can be read and tested without those above it.
+var layers = []string{
+	"ring rpc transport internal/binenc internal/detector internal/logging internal/plural internal/schema internal/syncx internal/watchdog",
+	"admin engine/core internal/disk internal/rings internal/snapshot",
+	"command/certs engine/kinds engine/store internal/pki internal/upgrade",
+	"coordinator/membership engine/store/postgres engine/wire internal/feeds",
+	"coordinator engine internal/bridge internal/calls store/postgres",
+	"internal/host",
+	"actor internal/report",
+	"actor/counter actor/dict actor/kv actor/lock actor/queue internal/member",
+	". client",
+	"chainmailtest command/internal/config internal/api metrics",
+	"command/internal/subcommand httpapi internal/process internal/rows",
+	"command command/demo/load command/demo/navaids",
+	"command/demo",
+	"cmd/cluster",
+}
+
+// hidden lists packages of lower layers that a package must not import directly.
+var hidden = map[string]string{
+	"internal/calls": "engine coordinator",
+	"internal/host":  "engine coordinator",
+	"actor":          "engine engine/core engine/kinds coordinator",
+}
+
+func TestLayers(t *testing.T) {
+	t.Parallel()
+	layer := map[string]int{}
+	for i, names := range layers {
+		for _, name := range strings.Fields(names) {
+			layer[name] = i + 1
+		}
+	}
+	module := reflect.TypeFor[Node]().PkgPath()
+	forTests := regexp.MustCompile(`^(examples|integration|internal/testenv|engine/(model|simtest))|/(storetest|pgtest)$`)
+	for _, line := range list(t, "-f", `{{.ImportPath}} {{join .Imports " "}}`, "./...") {
+		var own []string // the package, and those of this module that it imports
+		for _, p := range strings.Fields(line) {
+			if rest, ok := strings.CutPrefix(p+"/", module+"/"); ok {
+				own = append(own, path.Clean(rest))
+			}
+		}
+		pkg := own[0]
+		if forTests.MatchString(pkg) {
+			continue
+		}
+		if layer[pkg] == 0 {
+			t.Errorf("%s is in no layer", pkg)
+		}
+		for _, dep := range own[1:] {
+			if layer[dep] == 0 || layer[dep] >= layer[pkg] || slices.Contains(strings.Fields(hidden[pkg]), dep) {
+				t.Errorf("%s in layer %d imports %s in layer %d", pkg, layer[pkg], dep, layer[dep])
+			}
+		}
+	}
+}
+
+// TestSizes keeps lines, types and directories small enough to read.
+func TestSizes(t *testing.T) {
+	t.Parallel()
+	const maxColumns, maxMethods, maxRootFiles, maxInternal = 140, 50, 12, 22
+	methods, receiver := map[string]int{}, regexp.MustCompile(`^func \((?:\w+ )?\*?(\w+)`)
+	err := filepath.WalkDir(".", func(file string, _ fs.DirEntry, err error) error {
+		if err != nil || !strings.HasSuffix(file, ".go") {
+			return err
+		}
+		text, err := os.ReadFile(file)
+		for i, line := range strings.Split(string(text), "\n") {
+			if n := utf8.RuneCountInString(line) + 3*strings.Count(line, "\t"); n > maxColumns {
+				t.Errorf("%s:%d has %d columns, want at most %d", file, i+1, n, maxColumns)
+			}
+			if m := receiver.FindStringSubmatch(line); m != nil {
+				methods[filepath.Dir(file)+"."+m[1]]++
+			}
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for typ, n := range methods {
+		if n > maxMethods {
+			t.Errorf("%s has %d methods, want at most %d", typ, n, maxMethods)
+		}
+	}
+	if n := reflect.TypeFor[*Node]().NumMethod(); n > 15 {
+		t.Errorf("Node has %d methods, want at most 15; those for operators belong to Admin", n)
+	}
+	if files, _ := filepath.Glob("*.go"); len(files) > maxRootFiles {
+		t.Errorf("the root has %d Go files, want at most %d", len(files), maxRootFiles)
+	}
+	if pkgs := list(t, "./internal/..."); len(pkgs) > maxInternal {
+		t.Errorf("internal/ has %d packages, want at most %d", len(pkgs), maxInternal)
+	}
 }
 
 // allowed has the exceptions from direction, by package.
@@ -187,5 +286,77 @@ func TestLinks(t *testing.T) {
 				t.Errorf("%s: nothing is at %s", file, m[0])
 			}
 		}
+	}
+}
+
+// testReference matches the package and the name of a test in a document.
+var testReference = regexp.MustCompile("`([a-z/]+)\\.(Test\\w+)`")
+
+// TestRulesHaveTests checks that each rule in docs/security.md names tests, and that these tests
+// exist.
+func TestRulesHaveTests(t *testing.T) {
+	const rules = 30
+	text, err := os.ReadFile("docs/security.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	row := regexp.MustCompile(`(?m)^\| \d+ \|.*$`)
+	rows := row.FindAllString(string(text), -1)
+	if len(rows) != rules {
+		t.Errorf("%d rules, want %d", len(rows), rules)
+	}
+	sources := map[string]string{} // of the tests, by package
+	for _, r := range rows {
+		tests := testReference.FindAllStringSubmatch(r, -1)
+		if len(tests) == 0 {
+			t.Errorf("no test: %s", r)
+		}
+		for _, x := range tests {
+			if sources[x[1]] == "" {
+				sources[x[1]] = testsIn(t, x[1])
+			}
+			if !strings.Contains(sources[x[1]], "\nfunc "+x[2]+"(t *testing.T)") {
+				t.Errorf("there is no test %s.%s: %s", x[1], x[2], r)
+			}
+		}
+	}
+}
+
+// testsIn returns the source of all test files in a directory. "chainmail" is the root.
+func testsIn(t *testing.T, dir string) string {
+	t.Helper()
+	files, err := filepath.Glob(filepath.Join(dir, "*_test.go"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var all strings.Builder
+	for _, f := range files {
+		b, err := os.ReadFile(f)
+		if err != nil {
+			t.Fatal(err)
+		}
+		all.Write(b)
+	}
+	return all.String()
+}
+
+// TestLogsHashKeys finds log calls that show a key by its name, also those that no test makes.
+func TestLogsHashKeys(t *testing.T) {
+	call := regexp.MustCompile(`\.(?:Trace|Debug|Info|Warn|Error)\("[^\n]*"key", ([^\n,]+)`)
+	found := 0
+	err := filepath.WalkDir(".", func(path string, _ os.DirEntry, err error) error {
+		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
+			return err
+		}
+		source, err := os.ReadFile(path)
+		for _, m := range call.FindAllStringSubmatch(string(source), -1) {
+			if found++; !strings.HasSuffix(m[1], ".Hashed()") {
+				t.Errorf("%s logs the name of a key: %s", path, m[0])
+			}
+		}
+		return err
+	})
+	if err != nil || found == 0 {
+		t.Errorf("%d log calls with a key, %v", found, err)
 	}
 }

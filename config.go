@@ -17,16 +17,16 @@ import (
 	"time"
 
 	"chainmail/actor"
+	"chainmail/admin"
 	"chainmail/coordinator"
-	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/engine/store"
-	"chainmail/internal/credentials"
 	"chainmail/internal/disk"
+	"chainmail/internal/host"
 	"chainmail/internal/logging"
-	"chainmail/internal/member"
-	"chainmail/internal/testhook"
+	"chainmail/internal/pki"
 	"chainmail/ring"
+	"chainmail/rpc"
 	"chainmail/transport"
 )
 
@@ -57,17 +57,19 @@ type Config struct {
 	RetryInterval time.Duration
 	NonVoter      bool // this member never becomes a Raft voter
 
-	Ring     ring.Params // used only when the cluster is formed; default 256 virtual nodes
-	Replicas int         // used only when the cluster is formed; default 3, or 1 with Dev
+	VirtualNodes int // points on the ring for each unit of Weight; used only when the cluster is formed; default 256
+	Replicas     int // used only when the cluster is formed; default 3, or 1 with Dev
 
 	Types []actor.Registered // the application's actor types; only members that register a type can own its keys
+	// Dependencies are the values that handlers get from actor.Dependency, such as database handles.
+	Dependencies []any
 
 	Membership Membership
 	Raft       Raft
 	Limits     Limits
-	Transfer   membership.Limits // used only when the cluster is formed
-	Store      string            // "memory", "bbolt" or "postgres"; default "bbolt" with a DataDir, else "memory"
-	StoreDSN   string            // the PostgreSQL database: a URL or key=value pairs, as for libpq
+	Transfer   admin.TransferLimits // used only when the cluster is formed
+	Store      string               // "memory", "bbolt" or "postgres"; default "bbolt" with a DataDir, else "memory"
+	StoreDSN   string               // the PostgreSQL database: a URL or key=value pairs, as for libpq
 	TLS        TLS
 	// ClusterKeys are shared secrets, of at least 32 bytes each, that authenticate members. A
 	// member that has none of them is refused. A listener authenticates itself with the first key
@@ -83,7 +85,13 @@ type Config struct {
 	// has no certificate. Clients do not need one if AllowClient is set. token is "" if the client
 	// sent none. method is "" for the chunks of a stream after the first.
 	AllowClient func(certificate, token string) (may func(typ, method string) bool)
-	Network     Network // default: TCP
+
+	// What the member uses of its machine. Package chainmailtest and tests replace these.
+	Network Network // default: TCP
+	Clock   Clock   // default: time.Now
+	Disk    Disk    // default: writes are made directly
+	Memory  Memory  // default: the Go runtime's live heap and soft memory limit (GOMEMLIMIT)
+
 	// Logger receives the member's log output. Its handler decides which levels are logged. The
 	// attribute "logger" names the component. By default, nothing is logged.
 	Logger *slog.Logger
@@ -94,7 +102,7 @@ type Config struct {
 	//
 	// For kv, counter and Inline types, Incoming interceptors run on the engine's goroutine. They
 	// must not block there, because that would stall many other keys.
-	Outgoing, Incoming []actor.Interceptor
+	Outgoing, Incoming []rpc.Interceptor
 	// Spans receives tracing spans for the time that a message spends on this member outside its
 	// handler. Only messages with metadata are traced; see actor.WithMetadata. It is called
 	// synchronously and must not block.
@@ -105,11 +113,9 @@ type Config struct {
 	// answered.
 	OnRemoved func(context.Context)
 
-	hooks testhook.Hooks // set by tests
-}
-
-func init() {
-	testhook.Set = func(c any, s testhook.Hooks) { c.(*Config).hooks = s }
+	// Workers is the number of goroutines that run the replication protocol. The default is half of
+	// GOMAXPROCS, but at least 2 if GOMAXPROCS is at least 2.
+	Workers int
 }
 
 // Span is a tracing span for one phase in the processing of a message. Name is one of:
@@ -134,6 +140,21 @@ type Network interface {
 	Listen(ctx context.Context, addr string) (net.Listener, error)
 	Dial(ctx context.Context, addr string) (net.Conn, error)
 }
+
+// Clock is the clock on which a member measures its deadlines and leases. It may be skewed and may
+// drift, but it must not go backwards.
+type Clock interface{ Now() time.Time }
+
+// Disk wraps the durable writes of a member, for example to measure, throttle or fail them. file is
+// "copies" for the store of copies and "raft" for the Raft log. Write calls write at most once. If it
+// returns an error, the member stops. It must be safe for concurrent use.
+type Disk interface {
+	Write(file string, write func() error) error
+}
+
+// Memory measures the memory of the process, in bytes, ten times a second. A limit of 0 means that there
+// is none. From 90% of the limit, the member refuses new calls.
+type Memory interface{ Usage() (used, limit uint64) }
 
 // tcp is the default Network.
 type tcp struct{}
@@ -180,6 +201,10 @@ type TLS struct {
 	CAFile, CertFile, KeyFile string
 	RevokedFile               string // revocation list with lines `member ID` and `serial HEX`; reloaded every 2 s
 	AnyRole                   bool   // also accept certificates signed by the CA that carry no role (member or client)
+
+	// MaxConnectionAge is how long a connection between members is used before it is replaced, which
+	// checks the certificates again. The default is 24 hours.
+	MaxConnectionAge time.Duration
 }
 
 // TLSInsecure allows plain TCP on all addresses. Everybody who can connect can then read and change
@@ -200,43 +225,23 @@ const (
 
 // complete fills in the defaults, then calls Check.
 func (c *Config) complete() error {
-	if c.hooks.Digest == nil {
-		c.hooks.Digest = new(member.RingDigests).Of
-	}
 	if c.Dev {
 		if c.DataDir != "" || len(c.RetryJoin) > 0 || c.BootstrapExpect > 0 {
 			return errors.New("config: dev runs one member in memory; leave data_dir, retry_join and bootstrap_expect out")
 		}
-		if c.BindAddr == "" {
-			c.BindAddr = "127.0.0.1:0"
-		}
-		if c.Raft.Heartbeat == 0 {
-			c.Raft.Heartbeat = 100 * time.Millisecond
-		}
+		c.BindAddr, c.Raft.Heartbeat = cmp.Or(c.BindAddr, "127.0.0.1:0"), cmp.Or(c.Raft.Heartbeat, 100*time.Millisecond)
 		c.Replicas = cmp.Or(c.Replicas, 1)
 	}
-	def := func(p *string, v string) {
-		if *p == "" {
-			*p = v
-		}
-	}
-	def(&c.ClusterName, transport.DefaultCluster)
-	def(&c.BindAddr, defaultBind)
+	c.ClusterName, c.BindAddr = cmp.Or(c.ClusterName, transport.DefaultCluster), cmp.Or(c.BindAddr, defaultBind)
 	if c.Store == "" {
 		c.Store = StoreMemory
 		if c.DataDir != "" {
 			c.Store = StoreBolt
 		}
 	}
-	if c.Weight == 0 {
-		c.Weight = 1
-	}
-	if c.Membership.DownAfter == 0 {
-		c.Membership.DownAfter = time.Second
-	}
-	if c.Membership.RemoveDownAfter == 0 {
-		c.Membership.RemoveDownAfter = 5 * time.Minute
-	}
+	c.Weight = cmp.Or(c.Weight, 1)
+	c.Membership.DownAfter = cmp.Or(c.Membership.DownAfter, time.Second)
+	c.Membership.RemoveDownAfter = cmp.Or(c.Membership.RemoveDownAfter, 5*time.Minute)
 	if c.Network == nil {
 		c.Network = tcp{}
 	}
@@ -284,12 +289,13 @@ func (c *Config) Check() error {
 			return bad("a cluster key has %d bytes; at least %d are needed", len(k), transport.MinClusterKey)
 		}
 	}
-	for _, t := range c.Types {
-		if err := actor.Check(t); err != nil {
-			return err
-		}
-		if actor.SettingsOf(t).Durable && (c.Store == StoreMemory || c.Store == "" && c.DataDir == "") {
-			return bad("actor type %q is durable, but the store is %q; choose %q or %q", actor.NameOf(t), StoreMemory, StoreBolt, StorePostgres)
+	types, err := host.TypesOf(c.Types)
+	if err != nil {
+		return err
+	}
+	for _, t := range types {
+		if t.Durable && (c.Store == StoreMemory || c.Store == "" && c.DataDir == "") {
+			return bad("actor type %q is durable, but the store is %q; choose %q or %q", t.Name, StoreMemory, StoreBolt, StorePostgres)
 		}
 	}
 	return c.checkTLS()
@@ -311,7 +317,7 @@ func (c *Config) CheckFiles() error {
 	if c.TLS.CertFile == "" {
 		return c.checkTLS()
 	}
-	if err := credentials.Verify(secure.Certificate(), secure.Roots(), time.Now()); err != nil {
+	if err := pki.Verify(secure.Certificate(), secure.Roots(), time.Now()); err != nil {
 		return fmt.Errorf("config: tls: %s: %w", c.TLS.CertFile, err)
 	}
 	return nil
@@ -320,9 +326,9 @@ func (c *Config) CheckFiles() error {
 // readFiles loads the TLS files and the revocation list, and checks that the certificate was
 // issued for member id. An empty id skips that check. secure is nil if no certificate is
 // configured.
-func (c *Config) readFiles(id string) (secure *transport.TLS, revoked *credentials.Revoked, err error) {
+func (c *Config) readFiles(id string) (secure *transport.TLS, revoked *pki.Revoked, err error) {
 	log := logging.New(c.Logger)
-	revoked, err = credentials.ReadRevoked(c.TLS.RevokedFile, log)
+	revoked, err = pki.ReadRevoked(c.TLS.RevokedFile, log)
 	if err != nil || c.TLS.CAFile == "" {
 		return nil, revoked, err
 	}
@@ -336,7 +342,7 @@ func (c *Config) readFiles(id string) (secure *transport.TLS, revoked *credentia
 		}
 		return nil
 	}
-	set, err := credentials.Load(credentials.Files{CA: c.TLS.CAFile, Cert: c.TLS.CertFile, Key: c.TLS.KeyFile}, mine, log)
+	set, err := pki.Load(pki.Files{CA: c.TLS.CAFile, Cert: c.TLS.CertFile, Key: c.TLS.KeyFile}, mine, log)
 	if err != nil {
 		return nil, revoked, err
 	}

@@ -14,14 +14,12 @@
 //	_, err = node.KV().Put(ctx, "greeting", []byte("hello"))
 //
 // Calls can be made at any member. Each message goes to the owner of its key. A write is answered
-// once a majority of the key's replicas has the new state.
+// once a majority of the key's replicas has the new state. Package actor defines an application's own
+// actor types, and package rpc has the options and the error classes of calls.
 //
-// Node.JoinRing and Node.Leave add and remove this member, and Coordinator.Submit submits any
-// other membership change. Copies and ownership then move range by range while calls continue to
-// be served.
-//
-// Each error of a call belongs to a class, which tells the caller whether and how to retry. Test
-// for it with errors.Is; see ErrUnavailable, ErrUnknownOutcome, ErrOverloaded and ErrRejected.
+// [Node.JoinRing] and [Node.Leave] add and remove this member, and [Coordinator] makes any other
+// membership change. Copies and ownership then move range by range while calls continue to be served.
+// [Admin] shows what the cluster is doing, and repairs it after a loss.
 //
 // A Node may be used from any goroutine. Close may be called at any time and returns within 5
 // seconds, or after 10 seconds with an error if a disk hangs.

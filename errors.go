@@ -3,41 +3,17 @@ package chainmail
 import (
 	"chainmail/coordinator"
 	"chainmail/engine"
-	"chainmail/internal/calls"
 	"chainmail/internal/member"
 )
 
-// Errors returned by calls and by the methods of Node. errors.Is matches them even if the error
-// occurred on another member.
+// Errors of the life cycle of a member and of membership changes. Test for them with errors.Is. The
+// errors of calls are in package rpc.
 var (
-	// ErrUnavailable means that the message was not run. Either no quorum of the key's replicas
-	// could be reached in time, or the key's range was not filled in time. Trying again later is
-	// safe.
-	ErrUnavailable = calls.ErrUnavailable
-	// ErrUnknownOutcome means that the message may or may not have taken effect. The caller must
-	// assume neither, and may retry only with the same idempotency key (see Once).
-	ErrUnknownOutcome = calls.ErrUnknownOutcome
-	// ErrOverloaded means that the message was not run, because too many messages are queued. Back
-	// off before retrying.
-	ErrOverloaded = calls.ErrOverloaded
-	// ErrRejected means that the call itself is wrong. The caller must correct it.
-	ErrRejected = calls.ErrRejected
-	// ErrKeyReused means that the message was not run, because its idempotency key (see Once) was used
-	// for another method or body. The error also matches ErrRejected.
-	ErrKeyReused = calls.ErrKeyReused
-	// ErrFailed means that the handler returned an error or panicked. Its changes to its own actor
-	// were undone.
-	ErrFailed = calls.ErrFailed
-	// ErrClosed means that the node is closed.
-	ErrClosed = calls.ErrClosed
-	// ErrNotFound means that the key has no value.
-	ErrNotFound = calls.ErrNotFound
-	// ErrStampMismatch means that a compare-and-swap found a stamp other than the expected one.
-	ErrStampMismatch = calls.ErrStampMismatch
-	// ErrCompacted means that a watch cannot resume, because the changes after its resume token
-	// are no longer retained. Watch again without a token; the first event then has the current
-	// state.
-	ErrCompacted = calls.ErrCompacted
+	// ErrRefused means that a change, or another request of an operator, is not possible in the present
+	// state of the cluster. The error text has the reason.
+	ErrRefused = coordinator.ErrRefused
+	// ErrAborted means that a change was aborted, or replaced by another one, before its last step.
+	ErrAborted = coordinator.ErrAborted
 	// ErrLastMember means that this is the last member of its cluster, which cannot leave.
 	ErrLastMember = member.ErrLastMember
 	// ErrNoCluster means that this member is not part of any cluster.
@@ -59,11 +35,3 @@ var (
 	// ErrMemory means that a page in this member's memory did not match its checksum.
 	ErrMemory = engine.ErrMemory
 )
-
-// CallError is the error of a failed call. errors.Is matches both its class, such as
-// ErrUnavailable, and its underlying cause. Only the class tells whether the message was run.
-type CallError = calls.Error
-
-// ErrorClass returns the error that an error code of the HTTP API stands for, such as ErrRejected
-// for "rejected". For an unknown code it returns nil.
-func ErrorClass(code string) error { return calls.ErrorClass(code) }

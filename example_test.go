@@ -9,6 +9,7 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
+	"chainmail/rpc"
 )
 
 // A single member in memory is enough for tests and experiments.
@@ -43,7 +44,7 @@ func ExampleKV_CompareAndSwap() {
 	stamp, err := kv.CompareAndSwap(ctx, "leader", "", []byte("a"))
 	fmt.Println("first:", err)
 	_, err = kv.CompareAndSwap(ctx, "leader", "", []byte("b"))
-	fmt.Println("second:", errors.Is(err, chainmail.ErrStampMismatch))
+	fmt.Println("second:", errors.Is(err, rpc.ErrStampMismatch))
 	_, err = kv.CompareAndSwap(ctx, "leader", stamp, []byte("c"))
 	fmt.Println("third:", err)
 	value, _, err := kv.Get(ctx, "leader")

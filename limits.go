@@ -10,12 +10,12 @@ import (
 )
 
 // Limits bounds the resources that callers, clients and other members can use on one member.
-// Fields with the zero value take the values of DefaultLimits. Node.SetLimits replaces the limits
+// Fields with the zero value take the values of DefaultLimits. Admin.SetLimits replaces the limits
 // of a running member.
 type Limits struct {
-	Held      int // queued messages, over all keys
-	HeldBytes int // total size of queued messages; also limits HTTP request bodies, which are counted separately
-	Mailbox   int // queued messages per key
+	Queued      int // queued messages, over all keys
+	QueuedBytes int // total size of queued messages; also limits HTTP request bodies, which are counted separately
+	Mailbox     int // queued messages per key
 	// State is the maximum size in bytes of a key's state, and of a message. Each page of a state
 	// (a field, entry or block) counts as its name and data plus 24 bytes of overhead. State must
 	// not exceed MaxMessage.
@@ -24,8 +24,8 @@ type Limits struct {
 	// Limits on inbound connections to BindAddr.
 	Connections       int // connections from all members
 	MemberConnections int // connections from one member
-	SilentConnections int // connections that have not identified themselves yet
-	SilentPerAddress  int // the same, per remote address; local connections are exempt
+	PendingHandshakes int // connections that have not identified themselves yet
+	PendingPerAddress int // the same, per remote address; local connections are exempt
 
 	// Limits of clients, which are not members. See package client.
 	ClientConnections int // connections of all clients
@@ -33,10 +33,10 @@ type Limits struct {
 	ClientBytes       int // total size of these calls
 
 	// Limits on the load that each other member can cause on this one.
-	Starts   int // activations started by its messages, per second
-	Prepares int // its attempts to take ownership of the same key, per second
-	Pulls    int // its queued requests for copies
-	Commands int // its Raft commands per second, with bursts of up to 500
+	ActivationRate int // activations started by its messages, per second
+	PrepareRate    int // its attempts to take ownership of the same key, per second
+	Pulls          int // its queued requests for copies
+	ProposalRate   int // its Raft commands per second, with bursts of up to 500
 }
 
 // DefaultLimits returns the defaults of Limits.
@@ -52,11 +52,11 @@ type namedLimit struct {
 func (l *Limits) all() []namedLimit {
 	c, t := core.DefaultLimits, transport.DefaultLimits
 	return []namedLimit{
-		{"max_message", &l.State, c.State}, {"held_messages", &l.Held, c.Held}, {"held_bytes", &l.HeldBytes, c.HeldBytes}, {"mailbox", &l.Mailbox, c.Mailbox},
+		{"max_message", &l.State, c.State}, {"queued_messages", &l.Queued, c.Queued}, {"queued_bytes", &l.QueuedBytes, c.QueuedBytes}, {"mailbox", &l.Mailbox, c.Mailbox},
 		{"connections", &l.Connections, t.Members}, {"member_connections", &l.MemberConnections, t.OneMember},
-		{"silent_connections", &l.SilentConnections, t.Silent}, {"silent_per_address", &l.SilentPerAddress, t.SilentFrom},
+		{"pending_handshakes", &l.PendingHandshakes, t.Silent}, {"pending_per_address", &l.PendingPerAddress, t.SilentFrom},
 		{"client_connections", &l.ClientConnections, t.Clients}, {"client_calls", &l.ClientCalls, t.ClientCalls}, {"client_bytes", &l.ClientBytes, t.ClientBytes},
-		{"starts", &l.Starts, c.Starts}, {"prepares", &l.Prepares, c.Prepares}, {"pulls", &l.Pulls, c.Pulls}, {"commands", &l.Commands, coordinator.DefaultCommands},
+		{"activation_rate", &l.ActivationRate, c.Starts}, {"prepare_rate", &l.PrepareRate, c.Prepares}, {"pulls", &l.Pulls, c.Pulls}, {"proposal_rate", &l.ProposalRate, coordinator.DefaultCommands},
 	}
 }
 
@@ -90,46 +90,17 @@ func (l Limits) check() error {
 }
 
 func (l Limits) core() core.Limits {
-	return core.Limits{Held: l.Held, HeldBytes: l.HeldBytes, Mailbox: l.Mailbox, State: l.State, Starts: l.Starts, Prepares: l.Prepares, Pulls: l.Pulls}
+	return core.Limits{Queued: l.Queued, QueuedBytes: l.QueuedBytes, Mailbox: l.Mailbox, State: l.State, Starts: l.ActivationRate, Prepares: l.PrepareRate, Pulls: l.Pulls}
 }
 
 func (l Limits) transport() transport.Limits {
-	return transport.Limits{Members: l.Connections, OneMember: l.MemberConnections, Silent: l.SilentConnections, SilentFrom: l.SilentPerAddress,
+	return transport.Limits{Members: l.Connections, OneMember: l.MemberConnections, Silent: l.PendingHandshakes, SilentFrom: l.PendingPerAddress,
 		Clients: l.ClientConnections, ClientCalls: l.ClientCalls, ClientBytes: l.ClientBytes}
 }
 
-// SetLimits replaces the limits of this member. Nothing is evicted when a limit is lowered: only
-// new messages, connections and writes are refused.
-func (n *Node) SetLimits(l Limits) error {
-	if err := l.check(); err != nil {
-		return err
-	}
-	l = l.complete()
-	was := *n.limits.Swap(&l)
-	var changed []any
-	for i, x := range l.all() {
-		if *x.value != *was.all()[i].value {
-			changed = append(changed, x.name, *x.value)
-		}
-	}
-	if len(changed) > 0 {
-		n.log.Info("limits have changed", changed...)
-	}
-	n.transport.SetLimits(l.transport())
-	n.coord.SetCommands(l.Commands)
-	n.engine.SetLimits(l.core())
-	return nil
-}
-
-// Limits returns the limits of this member.
-func (n *Node) Limits() Limits { return *n.limits.Load() }
-
-// stateLimit returns the maximum size of a key's state, in bytes.
-func (n *Node) stateLimit() int { return n.limits.Load().State }
-
-// limitsByName returns the limits under their names in config.hcl.
-func (n *Node) limitsByName() map[string]int {
-	l, out := n.Limits(), map[string]int{}
+// byName returns the limits under their names in config.hcl.
+func (l Limits) byName() map[string]int {
+	out := map[string]int{}
 	for _, x := range l.all() {
 		out[x.name] = *x.value
 	}

@@ -9,26 +9,11 @@ import (
 // closeLimit is how long Close waits for an operation that hangs.
 const closeLimit = 10 * time.Second
 
-// Close stops this member, after other replicas have taken over the keys that it owns. The member
-// stays on the ring and takes its keys back when it is started again. With Store "memory", it must
-// first fill its copies from the other members. To take a member off the ring, use Leave.
-//
-// Calls that begin after Close fail with ErrClosed. Calls that are already running here can finish
-// if they take less than a second.
-//
-// Close returns within 5 seconds, and may be called again. If a disk hangs, Close returns after 10
-// seconds with an error, and the goroutines that hang remain. The process should then end.
-func (n *Node) Close() error { return n.close(true) }
-
-// Abort stops the member as a crash would. Running calls are not finished, and no keys are handed
-// over. The other members take over its keys as soon as they notice.
-func (n *Node) Abort() error { return n.close(false) }
-
-// close stops the member; orderly selects Close rather than Abort. Only the first call does the
+// close stops the member; orderly selects Node.Close rather than Admin.Crash. Only the first call does the
 // work, and later calls wait for it on a channel. It does not use sync.Once, because a goroutine
 // blocked on one keeps the virtual clock of a synctest bubble from advancing.
-func (n *Node) close(orderly bool) error {
-	if n.closing.Swap(true) {
+func (n *parts) close(orderly bool) error {
+	if n.caller.Drain() {
 		<-n.closed
 		return n.closeErr
 	}
@@ -55,7 +40,7 @@ func (n *Node) close(orderly bool) error {
 	return n.closeErr
 }
 
-func (n *Node) closeParts() error {
+func (n *parts) closeParts() error {
 	var others error
 	done := make(chan struct{})
 	go func() { others = n.closeNetwork(); close(done) }()
@@ -74,7 +59,7 @@ func (n *Node) closeParts() error {
 	return errors.Join(others, here)
 }
 
-func (n *Node) closeNetwork() (err error) {
+func (n *parts) closeNetwork() (err error) {
 	if n.coord != nil {
 		err = n.coord.Close()
 	}
@@ -84,7 +69,7 @@ func (n *Node) closeNetwork() (err error) {
 	return err
 }
 
-func (n *Node) closeActors() (err error) {
+func (n *parts) closeActors() (err error) {
 	if n.engine != nil {
 		err = n.engine.Close()
 	}

@@ -9,20 +9,22 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
-	"chainmail/internal/virtualtime"
+	"chainmail/internal/calls"
+	"chainmail/internal/testenv"
+	"chainmail/rpc"
 )
 
 // withSignedCalls runs a test on a member that refuses all calls without the context signed.
 func withSignedCalls(t *testing.T, typ actor.Registered, f func(t *testing.T, c *chainmailtest.Cluster, signed context.Context)) {
-	authorize := func(ctx context.Context, _ actor.Message, next func(context.Context) error) error {
+	authorize := func(ctx context.Context, _ rpc.Message, next func(context.Context) error) error {
 		if actor.Metadata(ctx)["token"] != "signed" {
-			return chainmail.ErrRejected
+			return rpc.ErrRejected
 		}
 		return next(ctx)
 	}
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Members: 1, Types: []actor.Registered{typ},
-			Config: func(_ int, c *chainmail.Config) { c.Incoming = []actor.Interceptor{authorize} }})
+			Config: func(_ int, c *chainmail.Config) { c.Incoming = []rpc.Interceptor{authorize} }})
 		f(t, c, actor.WithMetadata(t.Context(), map[string]string{"token": "signed"}))
 	})
 }
@@ -34,11 +36,11 @@ func TestInterceptorsSeeRepeats(t *testing.T) {
 		first := time.Now()
 		for name, call := range map[string]func(ctx context.Context, n int) error{
 			"wallet": func(ctx context.Context, n int) error {
-				_, err := w.set.AskOnce(ctx, c, "k", "id", first, n)
+				_, err := w.set.Ask(ctx, c, "k", n, rpc.WithIdempotencyKey("id", first))
 				return err
 			},
 			"counter": func(ctx context.Context, n int) error {
-				_, err := c.Any().Counter().Add(ctx, "k", int64(n), chainmail.Once("id", first))
+				_, err := c.Any().Counter().Add(ctx, "k", int64(n), rpc.WithIdempotencyKey("id", first))
 				return err
 			},
 		} {
@@ -46,11 +48,11 @@ func TestInterceptorsSeeRepeats(t *testing.T) {
 				t.Errorf("%s: a call and its repeat: %v", name, err)
 			}
 			for n := range 2 {
-				if err := call(t.Context(), n); !errors.Is(err, chainmail.ErrRejected) || errors.Is(err, chainmail.ErrKeyReused) {
+				if err := call(t.Context(), n); !errors.Is(err, rpc.ErrRejected) || errors.Is(err, rpc.ErrKeyReused) {
 					t.Errorf("%s: got %v for a stranger, want the interceptor's refusal", name, err)
 				}
 			}
-			if err := call(signed, 2); !errors.Is(err, chainmail.ErrKeyReused) || !errors.Is(err, chainmail.ErrRejected) {
+			if err := call(signed, 2); !errors.Is(err, rpc.ErrKeyReused) || !errors.Is(err, rpc.ErrRejected) {
 				t.Errorf("%s: got %v for another body, want ErrKeyReused and ErrRejected", name, err)
 			}
 		}
@@ -62,11 +64,11 @@ func TestInterceptorsSeeRepeats(t *testing.T) {
 func TestRefusedRepeatHasUnknownOutcome(t *testing.T) {
 	w := newWallets(actor.Options[wallet]{})
 	withSignedCalls(t, w, func(t *testing.T, c *chainmailtest.Cluster, signed context.Context) {
-		call := must(w.set.Call("k", 5))
-		call.IdempotencyKey, call.Generated, call.Once = "drawn", true, false
-		must(c.AskActor(signed, call))
+		call := must(calls.FromRequest(new(must(w.set.Request("k", 5)))))
+		call.IdempotencyKey, call.Generated, call.Idempotent = "generated", true, false
+		must(calls.Of(c).Do(signed, call))
 		call.First = time.Now().Add(-time.Millisecond)
-		if _, err := c.AskActor(t.Context(), call); !errors.Is(err, chainmail.ErrUnknownOutcome) {
+		if _, err := calls.Of(c).Do(t.Context(), call); !errors.Is(err, rpc.ErrUnknownOutcome) {
 			t.Errorf("got %v, want ErrUnknownOutcome", err)
 		}
 	})

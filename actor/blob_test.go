@@ -14,6 +14,7 @@ import (
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/internal/testenv"
+	"chainmail/rpc"
 )
 
 // The size of a Blob is limited by the size of a state. A write beyond the limit is refused
@@ -52,7 +53,7 @@ func TestBlobIsBounded(t *testing.T) {
 		"write beyond the numbers":  func() (int64, error) { return write.Ask(ctx, c, "a", math.MaxInt64-3) },
 		"another blob that is long": func() (int64, error) { return swap.Ask(ctx, c, "a", 1<<29) },
 	} {
-		if n, err := ask(); !errors.Is(err, chainmail.ErrFailed) || !strings.Contains(err.Error(), "65536") {
+		if n, err := ask(); !errors.Is(err, rpc.ErrFailed) || !strings.Contains(err.Error(), "65536") {
 			t.Errorf("%s: %d, %v", what, n, err)
 		}
 		if s, err := read.Ask(ctx, c, "a", actor.None{}); s != `10 "0123456789"` || err != nil {

@@ -11,8 +11,9 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
+	"chainmail/admin"
 	"chainmail/chainmailtest"
-	"chainmail/internal/virtualtime"
+	"chainmail/internal/testenv"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -20,7 +21,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // bubble runs a test with a cluster in virtual time.
 func bubble(t *testing.T, members int, types []actor.Registered, f func(t *testing.T, c *chainmailtest.Cluster)) {
 	t.Helper()
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		f(t, chainmailtest.New(t, chainmailtest.Options{Members: members, Types: types}))
 	})
 }
@@ -91,8 +92,8 @@ func keyOwnedBy(c *chainmailtest.Cluster, typ string, member int) string {
 func marked(t *testing.T, c *chainmailtest.Cluster, typ, key string) (bool, map[string][]byte) {
 	t.Helper()
 	n := c.Any()
-	for _, m := range n.Members(t.Context()) {
-		p, err := n.List(t.Context(), m.ID, typ, key, "", 1)
+	for _, m := range n.Admin().Members(t.Context()) {
+		p, err := n.List(t.Context(), admin.ListQuery{Type: typ, Member: m.ID, Prefix: key, Limit: 1})
 		if err == nil && len(p.Items) == 1 && p.Items[0].Key == key {
 			_, ok := p.Items[0].Pages["@active"]
 			return ok, p.Items[0].Pages

@@ -1,15 +1,6 @@
 package actor
 
-import (
-	"bytes"
-	"encoding"
-	"encoding/json"
-	"math"
-	"reflect"
-
-	"github.com/fxamacker/cbor/v2"
-	"google.golang.org/protobuf/proto"
-)
+import "chainmail/internal/host"
 
 // Codec encodes messages and pages. v is always a pointer. The encoding should be deterministic,
 // because a page is replicated whenever its bytes change.
@@ -25,123 +16,12 @@ var (
 	// the tag options keyasint and toarray, fields of newer schemas may not be preserved. Times are
 	// stored in UTC and must lie in the years 0 to 9999. Inside an interface, maps need string keys,
 	// and integers are decoded as int64, or as *big.Int if they do not fit.
-	CBOR Codec = cborCodec{}
+	CBOR Codec = host.CBOR
 	// JSON uses encoding/json.
-	JSON Codec = jsonCodec{}
+	JSON Codec = host.JSON
 	// Protobuf is for values that are proto.Messages. It encodes all others with CBOR.
-	Protobuf Codec = protobuf{}
+	Protobuf Codec = host.Protobuf
 	// Binary is for values that implement encoding.BinaryMarshaler and BinaryUnmarshaler. It encodes
 	// all others with CBOR.
-	Binary Codec = binaryCodec{}
+	Binary Codec = host.Binary
 )
-
-// These options make the encoding deterministic, and let every Go string, float and slice survive a
-// round trip. EncMode and DecMode fail only for invalid options, so their errors are ignored.
-var (
-	cborEncoder, _ = cbor.EncOptions{
-		Sort:       cbor.SortBytewiseLexical,
-		NaNConvert: cbor.NaNConvertNone,
-		InfConvert: cbor.InfConvertNone,
-		Time:       cbor.TimeRFC3339NanoUTC,
-		TimeTag:    cbor.EncTagRequired,
-	}.EncMode()
-	cborOptions = cbor.DecOptions{
-		MaxNestedLevels:   2 * maxDepth,
-		MaxArrayElements:  math.MaxInt32,
-		MaxMapPairs:       math.MaxInt32,
-		IntDec:            cbor.IntDecConvertSignedOrBigInt,
-		BigIntDec:         cbor.BigIntDecodePointer,
-		DefaultMapType:    reflect.TypeFor[map[string]any](),
-		UTF8:              cbor.UTF8DecodeInvalid,
-		FieldNameMatching: cbor.FieldNameMatchingCaseSensitive,
-	}
-	cborDecoder, _ = cborOptions.DecMode()
-)
-
-type cborCodec struct{}
-
-func (c cborCodec) Marshal(v any) ([]byte, error) { return marshalChecked(c, cborEncoder.Marshal, v) }
-
-// Unmarshal copies data, because an UnmarshalBinary or UnmarshalCBOR may keep it.
-func (cborCodec) Unmarshal(data []byte, v any) error {
-	return cborDecoder.Unmarshal(bytes.Clone(data), v)
-}
-
-type jsonCodec struct{}
-
-func (c jsonCodec) Marshal(v any) ([]byte, error) { return marshalChecked(c, json.Marshal, v) }
-
-// Unmarshal copies data, because an UnmarshalJSON may keep it.
-func (jsonCodec) Unmarshal(data []byte, v any) error { return json.Unmarshal(bytes.Clone(data), v) }
-
-type protobuf struct{}
-
-func (protobuf) Marshal(v any) ([]byte, error) {
-	if m, ok := pointee(v, false).(proto.Message); ok {
-		return proto.MarshalOptions{Deterministic: true}.Marshal(m)
-	}
-	return CBOR.Marshal(v)
-}
-
-func (protobuf) Unmarshal(data []byte, v any) error {
-	if m, ok := pointee(v, true).(proto.Message); ok {
-		return proto.Unmarshal(data, m)
-	}
-	return CBOR.Unmarshal(data, v)
-}
-
-type binaryCodec struct{}
-
-func (binaryCodec) Marshal(v any) ([]byte, error) {
-	if m, ok := pointee(v, false).(encoding.BinaryMarshaler); ok {
-		return m.MarshalBinary()
-	}
-	return CBOR.Marshal(v)
-}
-
-func (binaryCodec) Unmarshal(data []byte, v any) error {
-	if m, ok := pointee(v, true).(encoding.BinaryUnmarshaler); ok {
-		return m.UnmarshalBinary(data)
-	}
-	return CBOR.Unmarshal(data, v)
-}
-
-// pointee removes one level of indirection if v is a **T, as for a field of type *T, and returns
-// the *T. Otherwise it returns v. If the *T is nil, pointee allocates a T, and stores the new
-// pointer through v if fill is true.
-func pointee(v any, fill bool) any {
-	p := reflect.ValueOf(v)
-	if p.Kind() != reflect.Pointer || p.Elem().Kind() != reflect.Pointer {
-		return v
-	}
-	if !p.Elem().IsNil() {
-		return p.Elem().Interface()
-	}
-	made := reflect.New(p.Elem().Type().Elem())
-	if fill {
-		p.Elem().Set(made)
-	}
-	return made.Interface()
-}
-
-// owned wraps c, if necessary, so that encoded bytes and Go values never alias. Otherwise
-// modifying a value could modify its page. CBOR, JSON and Protobuf already copy. Binary is
-// wrapped, because aliasing depends on the methods of the value's type. A nil c means CBOR.
-func owned(c Codec) Codec {
-	switch c.(type) {
-	case nil:
-		return CBOR
-	case cborCodec, jsonCodec, protobuf:
-		return c
-	}
-	return copying{c}
-}
-
-type copying struct{ Codec }
-
-func (c copying) Marshal(v any) ([]byte, error) {
-	b, err := c.Codec.Marshal(v)
-	return bytes.Clone(b), err
-}
-
-func (c copying) Unmarshal(data []byte, v any) error { return c.Codec.Unmarshal(bytes.Clone(data), v) }

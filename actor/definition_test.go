@@ -12,7 +12,6 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
-	"chainmail/engine/kinds"
 )
 
 type plain struct{ N int }
@@ -120,8 +119,8 @@ func TestDefinitionMistakes(t *testing.T) {
 		"nothing exported":     {state[struct{ A hidden }](), "has no exported fields"},
 		"embedded":             {state[struct{ base }](), "base is embedded"},
 		"hidden container":     {state[struct{ m actor.Map[string, int] }](), "is a container but not exported"},
-		"container deeper":     {state[struct{ A []actor.List[int] }](), "containers must be fields of the state itself"},
-		"container in a map":   {state[struct{ A actor.Map[string, actor.Blob] }](), "containers must be fields of the state itself"},
+		"container deeper":     {state[struct{ A []actor.List[int] }](), "containers must be fields of the state or"},
+		"container in a map":   {state[struct{ A actor.Map[string, actor.Blob] }](), "containers must be fields of the state or"},
 		"function in a map":    {state[struct{ A actor.Map[string, func()] }](), "func() is a func"},
 		"channel in a list":    {state[struct{ A actor.List[chan int] }](), "chan int is a chan"},
 		"text alone":           {state[struct{ A *big.Float }](), "big.Float has no exported fields, so nothing of it would be encoded; use the codec JSON, or add MarshalBinary"},
@@ -154,12 +153,6 @@ func TestDefinitionMistakes(t *testing.T) {
 				C int `cbor:"B"`
 			}
 		}](), `are encoded as "B"`},
-		"container with more fields": {state[struct {
-			A struct {
-				actor.List[int]
-				Total int
-			}
-		}](), "its field Total would not be kept"},
 		"container with fields that are not kept": {state[struct {
 			A struct {
 				actor.List[int]
@@ -224,7 +217,7 @@ func TestTypeNamesCollide(t *testing.T) {
 	for want, types := range map[string][]actor.Registered{
 		`"same" is registered twice`: {a, b}, `actor type "x": the state int`: {a, wrong}, `"kv" is registered twice`: {kv},
 	} {
-		if h, err := actor.NewHost(actor.HostConfig{Types: types, Plain: kinds.Builtin()}); err == nil || !strings.Contains(err.Error(), want) {
+		if h, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, Types: types}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v gives %v, %v", want, h, err)
 		}
 	}

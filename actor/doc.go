@@ -33,8 +33,9 @@
 //
 // Each exported field is one page. A page is the unit of replication: a change sends the whole
 // page. The container types Map, List and Blob have a page for each entry or block, so that a
-// small change of a big state stays small on the wire. Containers must be direct fields of the
-// state, not of nested structs. Unexported fields and fields with the tag `page:"-"` are not
+// small change of a big state stays small on the wire. A container is a field of the
+// state, or of a struct nested in it by value. Such a struct has a page for each of its fields, so
+// giving it its first container, or removing its last one, needs a migration. Unexported fields and fields with the tag `page:"-"` are not
 // persisted: they last only as long as the activation.
 //
 // A container that is assigned to another field shares its content with the original until the

@@ -14,7 +14,9 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
-	"chainmail/internal/virtualtime"
+	"chainmail/engine/core"
+	"chainmail/internal/testenv"
+	"chainmail/rpc"
 )
 
 // edge is the state of the actors in this file.
@@ -39,8 +41,8 @@ func edgeType(name string, o actor.Options[edge]) (typ *actor.Type[edge], get, i
 const edgeState = 64 << 10
 
 // alone runs a test with one member, whose keys may have edgeState bytes.
-func alone(t *testing.T, types []actor.Registered, incoming []actor.Interceptor, f func(*testing.T, *chainmail.Node)) {
-	virtualtime.Test(t, func(t *testing.T) {
+func alone(t *testing.T, types []actor.Registered, incoming []rpc.Interceptor, f func(*testing.T, *chainmail.Node)) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		edit := func(_ int, c *chainmail.Config) { c.Limits.State, c.Incoming = edgeState, incoming }
 		f(t, chainmailtest.New(t, chainmailtest.Options{Members: 1, Types: types, Config: edit}).Node(0))
 	})
@@ -75,12 +77,12 @@ func TestRefusedWriteForgetsNoRequest(t *testing.T) {
 	for _, read := range []bool{false, true} {
 		alone(t, nil, nil, func(t *testing.T, n *chainmail.Node) {
 			kv, ctx, first := n.KV(), t.Context(), time.Now()
-			put := func(i int) { kv.Put(ctx, "k", fmt.Append(nil, i), chainmail.Once(fmt.Sprint("id", i), first)) }
+			put := func(i int) { kv.Put(ctx, "k", fmt.Append(nil, i), rpc.WithIdempotencyKey(fmt.Sprint("id", i), first)) }
 			for i := range 200 {
 				put(i)
 			}
 			time.Sleep(8 * time.Second) // the next write folds the ids of these
-			if _, err := kv.Put(ctx, "k", make([]byte, edgeState-5)); !errors.Is(err, chainmail.ErrRejected) {
+			if _, err := kv.Put(ctx, "k", make([]byte, edgeState-5)); !errors.Is(err, rpc.ErrRejected) {
 				t.Fatalf("a value that is too large: %v", err)
 			}
 			if read {
@@ -118,7 +120,7 @@ func TestRefusedWriteKeepsTimers(t *testing.T) {
 	alone(t, []actor.Registered{typ}, nil, func(t *testing.T, n *chainmail.Node) {
 		for name := range asks {
 			must(begin.Ask(t.Context(), n, name, actor.None{}))
-			if _, err := refused.Ask(t.Context(), n, name, name); !errors.Is(err, chainmail.ErrRejected) {
+			if _, err := refused.Ask(t.Context(), n, name, name); !errors.Is(err, rpc.ErrRejected) {
 				t.Fatalf("%s: %v", name, err)
 			}
 			for _, old := range []string{"reminder", "timer"} {
@@ -169,20 +171,20 @@ func TestKeptFailureIsAChange(t *testing.T) {
 	inner, get, _ := edgeType("inner", actor.Options[edge]{OnFailure: actor.Keep})
 	fail := actor.Handle(inner, "fail", func(_ context.Context, s *edge, code uint16) (int, error) {
 		s.N++
-		return 0, &actor.Error{Code: code, Text: "no"}
+		return 0, &core.AppError{Code: code, Text: "no"}
 	})
 	outer := actor.NewType("outer", actor.Options[edge]{})
 	call := actor.Handle(outer, "call", func(ctx context.Context, _ *edge, code uint16) (int, error) {
-		if _, err := fail.Ask(ctx, actor.Node(ctx), fmt.Sprint(code), code); !errors.Is(err, chainmail.ErrFailed) {
+		if _, err := fail.Ask(ctx, actor.Node(ctx), fmt.Sprint(code), code); !errors.Is(err, rpc.ErrFailed) {
 			return 0, fmt.Errorf("the call returns %v", err)
 		}
 		return 0, nil
 	})
 	alone(t, []actor.Registered{inner, outer}, nil, func(t *testing.T, n *chainmail.Node) {
-		for _, code := range []uint16{1, actor.CodeFailed, actor.CodeNoMethod, actor.CodeBadBody, actor.CodeFull, actor.CodeNewer} {
+		for _, code := range []uint16{1, core.AppFailed, core.AppNoMethod, core.AppBadBody, core.AppDedupFull, core.AppNewerSchema} {
 			key, first := fmt.Sprint(code), time.Now()
 			for range 2 {
-				if _, err := call.AskOnce(t.Context(), n, key, "id", first, code); err != nil {
+				if _, err := call.Ask(t.Context(), n, key, code, rpc.WithIdempotencyKey("id", first)); err != nil {
 					t.Errorf("code %d: %v", code, err)
 				}
 			}
@@ -195,13 +197,13 @@ func TestKeptFailureIsAChange(t *testing.T) {
 
 func TestInterceptorOfKVEndsItsGoroutine(t *testing.T) {
 	var exit atomic.Bool
-	intercept := func(ctx context.Context, _ actor.Message, next func(context.Context) error) error {
+	intercept := func(ctx context.Context, _ rpc.Message, next func(context.Context) error) error {
 		if exit.Swap(false) {
 			runtime.Goexit()
 		}
 		return next(ctx)
 	}
-	alone(t, nil, []actor.Interceptor{intercept}, func(t *testing.T, n *chainmail.Node) {
+	alone(t, nil, []rpc.Interceptor{intercept}, func(t *testing.T, n *chainmail.Node) {
 		exit.Store(true)
 		go n.KV().Put(t.Context(), "k", nil)
 		synctest.Wait()
@@ -234,14 +236,14 @@ func TestInlineHandlerEndsAReader(t *testing.T) {
 			answered := make(chan error)
 			go func() { _, err := slow.Ask(t.Context(), from, beside, actor.None{}); answered <- err }()
 			time.Sleep(time.Second / 2)
-			if _, err := write.Ask(t.Context(), from, "k", actor.None{}); !errors.Is(err, chainmail.ErrFailed) || runs.Swap(0) != 1 {
+			if _, err := write.Ask(t.Context(), from, "k", actor.None{}); !errors.Is(err, rpc.ErrFailed) || runs.Swap(0) != 1 {
 				t.Errorf("%s: the write did not run once and fail: %v", name, err)
 			}
 			if err := <-answered; err != nil {
 				t.Errorf("%s: another call: %v", name, err)
 			}
 			must(inc.Ask(t.Context(), from, "k", actor.None{}))
-			if _, err := query.Ask(t.Context(), from, "k", actor.None{}); !errors.Is(err, chainmail.ErrFailed) {
+			if _, err := query.Ask(t.Context(), from, "k", actor.None{}); !errors.Is(err, rpc.ErrFailed) {
 				t.Errorf("%s: the query: %v", name, err)
 			}
 			runs.Store(0)

@@ -10,9 +10,12 @@ import (
 	"testing"
 	"time"
 
-	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/engine/core"
+	"chainmail/internal/calls"
+	"chainmail/internal/host"
+	"chainmail/rpc"
 )
 
 // ways has one method for each way to ask an actor.
@@ -64,7 +67,7 @@ func (w *ways) ask(ctx context.Context, a actor.Asker, way, key, how string) (er
 	case "handle":
 		_, err = w.handle.Ask(ctx, a, key, how)
 	case "once":
-		_, err = w.handle.AskOnce(ctx, a, key, rand.Text(), time.Now(), how)
+		_, err = w.handle.Ask(ctx, a, key, how, rpc.WithIdempotencyKey(rand.Text(), time.Now()))
 	case "query":
 		_, err = w.query.Ask(ctx, a, key, how)
 	case "stream":
@@ -80,8 +83,8 @@ var allWays = []string{"handle", "once", "query", "stream", "sink"}
 
 // An error has the same class wherever the actor is, and in whatever way it was asked.
 func TestErrorClasses(t *testing.T) {
-	classes := []error{chainmail.ErrUnavailable, chainmail.ErrUnknownOutcome, chainmail.ErrOverloaded, chainmail.ErrRejected, chainmail.ErrFailed, chainmail.ErrClosed,
-		chainmail.ErrNotFound, chainmail.ErrStampMismatch}
+	classes := []error{rpc.ErrUnavailable, rpc.ErrUnknownOutcome, rpc.ErrOverloaded, rpc.ErrRejected, rpc.ErrFailed, rpc.ErrClosed,
+		rpc.ErrNotFound, rpc.ErrStampMismatch}
 	w := newWays()
 	bubble(t, 3, []actor.Registered{w.typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 		w.block = make(chan struct{}) // a channel must belong to the bubble in which it is used
@@ -92,7 +95,7 @@ func TestErrorClasses(t *testing.T) {
 				if !errors.Is(err, errOwn) {
 					t.Errorf("%s from %s, %s: %v is not the type's own", what, where, way, err)
 				}
-				want = chainmail.ErrFailed
+				want = rpc.ErrFailed
 			} else if errors.Is(err, errOwn) {
 				t.Errorf("%s from %s, %s: %v is the type's own", what, where, way, err)
 			}
@@ -116,42 +119,42 @@ func TestErrorClasses(t *testing.T) {
 		always := func(err error) func(string) error { return func(string) error { return err } }
 		all("nothing", time.Minute, always(nil), key, "", 0, 1)
 		all("an own error", time.Minute, always(errOwn), key, "own", 0, 1)
-		all("an error", time.Minute, always(chainmail.ErrFailed), key, "error", 0, 1)
-		all("a panic", time.Minute, always(chainmail.ErrFailed), key, "panic", 0, 1)
-		all("a cycle", time.Minute, always(chainmail.ErrRejected), key, "cycle", 0, 1)
-		all("a long key", time.Minute, always(chainmail.ErrRejected), strings.Repeat("k", 1025), "", 0, 1)
+		all("an error", time.Minute, always(rpc.ErrFailed), key, "error", 0, 1)
+		all("a panic", time.Minute, always(rpc.ErrFailed), key, "panic", 0, 1)
+		all("a cycle", time.Minute, always(rpc.ErrRejected), key, "cycle", 0, 1)
+		all("a long key", time.Minute, always(rpc.ErrRejected), strings.Repeat("k", 1025), "", 0, 1)
 		for where, i := range map[string]int{"its owner": 0, "another member": 1} {
 			ctx, n := within(t, time.Minute), c.Node(i)
-			_, err := n.AskActor(ctx, actor.Call{Type: "ways", Key: key, Method: "nope"})
-			is(where, "raw", "an unknown method", err, chainmail.ErrRejected)
-			_, err = n.AskActor(ctx, actor.Call{Type: "ways", Key: key, Method: "sink"})
-			is(where, "raw", "a method of another kind", err, chainmail.ErrRejected)
-			_, err = n.AskActor(ctx, actor.Call{Type: "ways", Key: key, Method: "handle", Body: []byte{0xc1}})
-			is(where, "raw", "a bad body", err, chainmail.ErrRejected)
-			_, err = n.AskActor(ctx, actor.Call{Type: "nope", Key: key, Method: "handle"})
-			is(where, "raw", "an unknown type", err, chainmail.ErrRejected)
-			_, err = n.AskActor(ctx, actor.Call{Type: "ways", Key: key, Method: "handle", IdempotencyKey: strings.Repeat("i", 129), First: time.Now()})
-			is(where, "raw", "a long idempotency key", err, chainmail.ErrRejected)
+			_, err := n.Invoke(ctx, rpc.Request{Type: "ways", Key: key, Method: "nope"})
+			is(where, "raw", "an unknown method", err, rpc.ErrRejected)
+			_, err = n.Invoke(ctx, rpc.Request{Type: "ways", Key: key, Method: "sink"})
+			is(where, "raw", "a method of another kind", err, rpc.ErrRejected)
+			_, err = n.Invoke(ctx, rpc.Request{Type: "ways", Key: key, Method: "handle", Body: []byte{0xc1}})
+			is(where, "raw", "a bad body", err, rpc.ErrRejected)
+			_, err = n.Invoke(ctx, rpc.Request{Type: "nope", Key: key, Method: "handle"})
+			is(where, "raw", "an unknown type", err, rpc.ErrRejected)
+			_, err = n.Invoke(ctx, rpc.Request{Type: "ways", Key: key, Method: "handle", IdempotencyKey: strings.Repeat("i", 129), FirstAttempt: time.Now()})
+			is(where, "raw", "a long idempotency key", err, rpc.ErrRejected)
 			kv := keyOwnedBy(c, "kv", 0)
 			_, _, err = n.KV().Get(ctx, kv)
-			is(where, "kv", "no value", err, chainmail.ErrNotFound)
+			is(where, "kv", "no value", err, rpc.ErrNotFound)
 			_, err = n.KV().CompareAndSwap(ctx, kv, "1.2.3@m", nil)
-			is(where, "kv", "another stamp", err, chainmail.ErrStampMismatch)
+			is(where, "kv", "another stamp", err, rpc.ErrStampMismatch)
 		}
 		blocked := make(chan error, 2)
 		for range 2 { // the first runs, the second waits
 			go func() { blocked <- w.ask(within(t, time.Hour), c.Node(1), "handle", key, "block") }()
 			time.Sleep(time.Second)
 		}
-		all("a full mailbox", time.Minute, always(chainmail.ErrOverloaded), key, "", 0, 1)
+		all("a full mailbox", time.Minute, always(rpc.ErrOverloaded), key, "", 0, 1)
 		close(w.block)
 		for range 2 {
 			is("another member", "handle", "what waited", <-blocked, nil)
 		}
 		for _, way := range allWays {
-			want := chainmail.ErrUnknownOutcome
+			want := rpc.ErrUnknownOutcome
 			if way == "query" || way == "stream" {
-				want = chainmail.ErrUnavailable
+				want = rpc.ErrUnavailable
 			}
 			c.Cut(0, 1) // the answer must not arrive through the third member either
 			c.Cut(2, 1)
@@ -164,11 +167,11 @@ func TestErrorClasses(t *testing.T) {
 		c.Kill(0, 2)
 		for _, way := range []string{"query", "stream"} { // the outcome of a write would be unknown
 			ctx, done := context.WithTimeout(t.Context(), 3*time.Second)
-			is("another member", way, "no quorum", w.ask(ctx, c.Node(1), way, key, ""), chainmail.ErrUnavailable)
+			is("another member", way, "no quorum", w.ask(ctx, c.Node(1), way, key, ""), rpc.ErrUnavailable)
 			done()
 		}
-		all("a closed node", time.Minute, always(chainmail.ErrClosed), key, "", 0)
-		if err := w.handle.Tell(t.Context(), c.Node(0), key, ""); !errors.Is(err, chainmail.ErrClosed) {
+		all("a closed node", time.Minute, always(rpc.ErrClosed), key, "", 0)
+		if err := w.handle.Tell(t.Context(), c.Node(0), key, ""); !errors.Is(err, rpc.ErrClosed) {
 			t.Errorf("a tell from a closed node gives %v", err)
 		}
 		if err := w.handle.Tell(t.Context(), c.Node(1), key, ""); err != nil {
@@ -227,7 +230,7 @@ func TestTooBigIsRefused(t *testing.T) {
 			"a field": {"text", strings.Repeat("x", 3<<20)}, "an entry": {"e", strings.Repeat("x", 3<<20)}, "a name": {strings.Repeat("k", 1100), "v"},
 		} {
 			_, err := set.Ask(ctx, c, "a", x)
-			if !errors.Is(err, chainmail.ErrRejected) || !strings.Contains(err.Error(), "big/a") || !strings.Contains(err.Error(), "at most") {
+			if !errors.Is(err, rpc.ErrRejected) || !strings.Contains(err.Error(), "big/a") || !strings.Contains(err.Error(), "at most") {
 				t.Errorf("%s that is too big: %.200v", what, err)
 			}
 			if got := must(look.Ask(ctx, c, "a", actor.None{})); got != want {
@@ -261,10 +264,10 @@ func TestRepeatDoesNotHideUnknownOutcome(t *testing.T) {
 		n.Close()
 	}()
 	_, err := wait.Ask(ctx, n, "k", actor.None{})
-	if !errors.Is(err, chainmail.ErrUnknownOutcome) || !errors.Is(err, chainmail.ErrClosed) || !strings.Contains(err.Error(), "repeated: ") {
+	if !errors.Is(err, rpc.ErrUnknownOutcome) || !errors.Is(err, rpc.ErrClosed) || !strings.Contains(err.Error(), "repeated: ") {
 		t.Errorf("a message under way at a close gives %v", err)
 	}
-	if _, err := wait.Ask(ctx, n, "k", actor.None{}); !errors.Is(err, chainmail.ErrClosed) {
+	if _, err := wait.Ask(ctx, n, "k", actor.None{}); !errors.Is(err, rpc.ErrClosed) {
 		t.Errorf("a message after a close gives %v", err)
 	}
 }
@@ -282,17 +285,17 @@ func TestTellSaysWhatIsWrong(t *testing.T) {
 		got, class error
 		words      string
 	}{
-		"no key":                 {add.Tell(ctx, n, "", 1), chainmail.ErrRejected, "0 bytes"},
-		"a long key":             {add.Tell(ctx, n, strings.Repeat("k", 1025), 1), chainmail.ErrRejected, "1025 bytes; 1 to 1024"},
-		"an unknown type":        {alien.Tell(ctx, n, "k", 1), chainmail.ErrRejected, `"other" is not known`},
-		"a context that is over": {add.Tell(over, n, "k", 1), chainmail.ErrUnavailable, "context canceled"},
+		"no key":                 {add.Tell(ctx, n, "", 1), rpc.ErrRejected, "0 bytes"},
+		"a long key":             {add.Tell(ctx, n, strings.Repeat("k", 1025), 1), rpc.ErrRejected, "1025 bytes; 1 to 1024"},
+		"an unknown type":        {alien.Tell(ctx, n, "k", 1), rpc.ErrRejected, `"other" is not known`},
+		"a context that is over": {add.Tell(over, n, "k", 1), rpc.ErrUnavailable, "context canceled"},
 		"nothing":                {add.Tell(ctx, n, "k", 1), nil, ""},
 	} {
 		if !errors.Is(x.got, x.class) || x.class != nil && !strings.Contains(x.got.Error(), x.words) {
 			t.Errorf("%s: %v", what, x.got)
 		}
 	}
-	if _, err := add.Ask(ctx, n, strings.Repeat("k", 1025), 1); !errors.Is(err, chainmail.ErrRejected) || !strings.Contains(err.Error(), "1025 bytes; 1 to 1024") {
+	if _, err := add.Ask(ctx, n, strings.Repeat("k", 1025), 1); !errors.Is(err, rpc.ErrRejected) || !strings.Contains(err.Error(), "1025 bytes; 1 to 1024") {
 		t.Errorf("a question to a long key gives %v", err)
 	}
 	if sum, err := add.Ask(ctx, n, "k", 1); sum != 2 || err != nil {
@@ -321,16 +324,17 @@ func TestAnswerCannotBeDecoded(t *testing.T) {
 	bubble(t, 1, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx, errs := t.Context(), map[string]error{}
 		_, errs["Ask"] = write.Ask(ctx, c, "k", actor.None{})
-		_, errs["AskOnce"] = write.AskOnce(ctx, c, "k", "id", time.Now(), actor.None{})
-		_, errs["AskJSON"] = actor.AskJSON(ctx, c, typ, actor.Call{Key: "k", Method: "write"})
+		_, errs["Ask with a key"] = write.Ask(ctx, c, "k", actor.None{}, rpc.WithIdempotencyKey("id", time.Now()))
+		m := host.TypeOf(typ).Method("write")
+		_, errs["AskJSON"] = m.AskJSON(ctx, calls.Of(c), m.Call("k", nil))
 		_, errs["Send"] = sink.Send(ctx, c, "k", upTo(1))
-		var own *actor.Error
+		var own *core.AppError
 		for way, err := range errs {
-			if !errors.Is(err, chainmail.ErrUnknownOutcome) || !errors.As(err, &own) || own.Code != actor.CodeUnknown {
+			if !errors.Is(err, rpc.ErrUnknownOutcome) || calls.AppCode(err) != core.AppUnknown {
 				t.Errorf("%s: %v", way, err)
 			}
 		}
-		if _, err := read.Ask(ctx, c, "k", actor.None{}); !errors.As(err, &own) || own.Code != actor.CodeBadBody {
+		if _, err := read.Ask(ctx, c, "k", actor.None{}); !errors.As(err, &own) || own.Code != core.AppBadBody {
 			t.Errorf("a query: %v", err)
 		}
 	})

@@ -6,10 +6,11 @@ import (
 	"testing"
 	"time"
 
-	"chainmail"
 	"chainmail/actor"
+	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/internal/testenv"
+	"chainmail/rpc"
 )
 
 type wallet struct {
@@ -46,7 +47,7 @@ func newWallets(o actor.Options[wallet]) *wallets {
 func (w *wallets) wantExists(t *testing.T, c *chainmailtest.Cluster, key string, want bool, when string) {
 	t.Helper()
 	watched := !must(testenv.First(w.Watch(t.Context(), c, key, ""))).Deleted
-	listed := len(must(c.Any().List(t.Context(), "", "wallet", key, "", 1)).Items) > 0
+	listed := len(must(c.Any().List(t.Context(), admin.ListQuery{Type: "wallet", Prefix: key, Limit: 1})).Items) > 0
 	if watched != want || listed != want {
 		t.Errorf("%s: got exists %t for a watcher and %t for a list, want %t", when, watched, listed, want)
 	}
@@ -60,15 +61,15 @@ func TestZeroStateExists(t *testing.T) {
 		w.wantExists(t, c, "new", true, "after a first write of zero")
 
 		must(w.set.Ask(ctx, c, "emptied", 100))
-		saved := must(c.Any().Copies(ctx, "wallet", "", 10)).Items[0]
+		saved := must(c.Any().List(ctx, admin.ListQuery{Type: "wallet", Limit: 10, Backup: true})).Items[0]
 		must(w.set.Ask(ctx, c, "emptied", 0))
 		time.Sleep(time.Minute) // a key without a state would be forgotten by now
 		w.wantExists(t, c, "emptied", true, "after a write of zero")
-		if got := must(c.Any().Restore(ctx, "wallet", "emptied", saved.Pages, false)); got != chainmail.RestoreKept {
+		if got := must(c.Any().Admin().Restore(ctx, "wallet", "emptied", saved.Pages, false)); got != admin.RestoreKept {
 			t.Errorf("restore without overwrite: got result %d, want the newer state to be kept", got)
 		}
 		must(w.set.Ask(ctx, c, "emptied", 100))
-		if got := must(c.Any().Restore(ctx, "wallet", "emptied", saved.Pages, false)); got != chainmail.RestoreSame {
+		if got := must(c.Any().Admin().Restore(ctx, "wallet", "emptied", saved.Pages, false)); got != admin.RestoreSame {
 			t.Errorf("restore of an equal state: got result %d, want the same state", got)
 		}
 
@@ -104,18 +105,18 @@ func TestObservingCreatesNoKey(t *testing.T) {
 						}
 					}
 					w.wantExists(t, c, "k", false, when+" and a query")
-					if _, err := w.fail.Ask(ctx, c, "k", actor.None{}); !errors.Is(err, chainmail.ErrFailed) {
+					if _, err := w.fail.Ask(ctx, c, "k", actor.None{}); !errors.Is(err, rpc.ErrFailed) {
 						t.Errorf("got %v, want ErrFailed", err)
 					}
 					w.wantExists(t, c, "k", false, when+" and a failed handler")
 				}
 				observe("at first")
-				must(w.set.AskOnce(ctx, c, "k", "create", first, 5))
+				must(w.set.Ask(ctx, c, "k", 5, rpc.WithIdempotencyKey("create", first)))
 				if got := must(testenv.First(w.Watch(ctx, c, "k", ""))).State; (got.Owner != "") != (o.OnActivate != nil) {
 					t.Errorf("got %+v, want the first write to commit what OnActivate sets", got)
 				}
 				must(w.remove.Ask(ctx, c, "k", actor.None{}))
-				must(w.set.AskOnce(ctx, c, "k", "create", first, 5))
+				must(w.set.Ask(ctx, c, "k", 5, rpc.WithIdempotencyKey("create", first)))
 				observe("after a delete and a repeat of an earlier write")
 			})
 		})
@@ -144,7 +145,7 @@ func TestHistoryEndsAfterItsWatcher(t *testing.T) {
 	testenv.SkipIfShort(t)
 	bubble(t, 1, nil, func(t *testing.T, c *chainmailtest.Cluster) {
 		kv, ctx := c.Node(0).KV(), t.Context()
-		pages := func(key string) int { return must(c.Node(0).Explain(ctx, "kv", key))[0].Pages }
+		pages := func(key string) int { return must(c.Node(0).Admin().Explain(ctx, "kv", key))[0].Pages }
 		keys := []string{"idle", "busy", "watched"}
 		for _, key := range keys {
 			must(testenv.First(kv.Watch(ctx, key, "")))
@@ -169,8 +170,8 @@ func TestProgressShowsThatAWatcherIsConnected(t *testing.T) {
 	bubble(t, 3, nil, func(t *testing.T, c *chainmailtest.Cluster) {
 		kv := c.Node(0).KV()
 		must(kv.Put(t.Context(), "k", nil))
-		var events []actor.Event[[]byte]
-		for e, err := range kv.Watch(within(t, time.Minute), "k", "", actor.WithProgress()) {
+		var events []rpc.Event[[]byte]
+		for e, err := range kv.Watch(within(t, time.Minute), "k", "", rpc.WithProgress()) {
 			if err != nil {
 				break
 			}

@@ -9,14 +9,15 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
-	"chainmail/internal/virtualtime"
+	"chainmail/internal/testenv"
+	"chainmail/rpc"
 )
 
 // The handler of a stream sees the values that an interceptor has added to its context, in all
 // its turns. Its context does not end with the first message.
 func TestStreamsSeeValuesOfInterceptors(t *testing.T) {
 	type user struct{}
-	login := func(ctx context.Context, _ actor.Message, next func(context.Context) error) error {
+	login := func(ctx context.Context, _ rpc.Message, next func(context.Context) error) error {
 		return next(context.WithValue(ctx, user{}, "alice"))
 	}
 	known := func(ctx context.Context) bool {
@@ -37,9 +38,9 @@ func TestStreamsSeeValuesOfInterceptors(t *testing.T) {
 		}
 		return n, nil
 	})
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Members: 1, Types: []actor.Registered{typ},
-			Config: func(_ int, c *chainmail.Config) { c.Incoming = []actor.Interceptor{login} }})
+			Config: func(_ int, c *chainmail.Config) { c.Incoming = []rpc.Interceptor{login} }})
 		ctx, n := within(t, time.Minute), 0
 		for ok, err := range source.Ask(ctx, c, "k", 200) {
 			if ok && err == nil {

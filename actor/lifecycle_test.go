@@ -11,10 +11,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/internal/testenv"
+	"chainmail/rpc"
 )
 
 type visits struct {
@@ -167,7 +167,7 @@ func TestInlineHandlerEndsItsGoroutine(t *testing.T) {
 		for n := range 30 {
 			var wg sync.WaitGroup
 			wg.Go(func() {
-				if _, err := ends.Ask(ctx, c.Node(n%3), "a", actor.None{}); !errors.Is(err, chainmail.ErrFailed) {
+				if _, err := ends.Ask(ctx, c.Node(n%3), "a", actor.None{}); !errors.Is(err, rpc.ErrFailed) {
 					t.Errorf("a handler that ends its goroutine gives %v", err)
 				}
 			})
@@ -206,7 +206,7 @@ func TestSupervision(t *testing.T) {
 						}
 					}
 				}
-				for how, want := range map[string]error{"error": errOwn, "panic": chainmail.ErrFailed, "": chainmail.ErrFailed} {
+				for how, want := range map[string]error{"error": errOwn, "panic": rpc.ErrFailed, "": rpc.ErrFailed} {
 					before := must(look.Ask(ctx, c, "a", actor.None{}))
 					if _, err := bad.Ask(ctx, c, "a", how); !errors.Is(err, want) {
 						t.Errorf("a query that changes things and ends with %q gives %v", how, err)
@@ -225,7 +225,7 @@ func TestSupervision(t *testing.T) {
 					how  string
 					want [4]int
 				}{{"error", want.error}, {"panic", want.panic}} {
-					if _, err := fail.Ask(ctx, c, "a", x.how); !errors.Is(err, chainmail.ErrFailed) || errors.Is(err, errOwn) != (x.how == "error") {
+					if _, err := fail.Ask(ctx, c, "a", x.how); !errors.Is(err, rpc.ErrFailed) || errors.Is(err, errOwn) != (x.how == "error") {
 						t.Errorf("%s gives %v", x.how, err)
 					}
 					check(x.how, x.want)
@@ -242,7 +242,7 @@ func TestSupervision(t *testing.T) {
 				if acts != want.activations-1 || ends != want.ends {
 					t.Errorf("%d activations and %d ends", acts, ends)
 				}
-				if _, err := fail.Ask(ctx, c, "a", "goexit"); !errors.Is(err, chainmail.ErrFailed) || !strings.Contains(err.Error(), "ended its goroutine") {
+				if _, err := fail.Ask(ctx, c, "a", "goexit"); !errors.Is(err, rpc.ErrFailed) || !strings.Contains(err.Error(), "ended its goroutine") {
 					t.Errorf("a handler that ends its goroutine gives %v", err)
 				}
 				check("goexit", want.goexit)

@@ -2,9 +2,9 @@ package actor
 
 import (
 	"encoding/binary"
-	"fmt"
 	"iter"
-	"reflect"
+
+	"chainmail/internal/host"
 )
 
 // List is a list with a page for each element. Only added or replaced elements are replicated.
@@ -12,94 +12,71 @@ import (
 // PopFront and Trim remove elements from the front, so a List can serve as a log or a queue. It is
 // persisted if it is a field of an actor's state, and is in memory only otherwise. At and All
 // return copies of the values. To change a value, call Set.
-type List[T any] struct{ p *pages }
-
-func (l *List[T]) at() *pages { return l.p }
-
-func (l *List[T]) on(p *pages) {
-	if l.p == nil {
-		l.p, p.head, p.owner = p, head{}, l
-		return
-	}
-	old := l.pages()
-	for i := old.lo; i < old.hi; i++ {
-		if b, ok := old.get(number(i)); ok {
-			p.put(number(i), recoded[T](p, old, b))
-		}
-	}
-	l.p, p.owner = p, l
-	l.bounds(old.lo, old.hi)
-}
-
-func (l *List[T]) elem() reflect.Type { return reflect.TypeFor[T]() }
-
-func (l *List[T]) layout() string { return "list" }
+type List[T any] struct{ container[host.ListKey, T] }
 
 // to returns the pages for writing. It panics if l is a copy of a state's container.
-func (l *List[T]) to() *pages {
-	l.pages().mine(l)
-	return l.p
+func (l *List[T]) to() *host.Pages {
+	host.Write(&l.container)
+	return l.pages()
 }
 
 func number(i uint64) string { return string(binary.BigEndian.AppendUint64(nil, i)) }
 
 // pages returns the list's pages. On first use it decodes the bounds lo and hi from the header
 // page, whose name is empty.
-func (l *List[T]) pages() *pages {
-	if l.p == nil {
-		l.p = empty(l.elem())
-	}
-	if !l.p.decoded {
-		l.p.head = head{decoded: true}
-		if b, ok := l.p.get(""); ok {
+func (l *List[T]) pages() *host.Pages {
+	p := host.Read(&l.container)
+	if !p.Decoded {
+		p.Header = host.Header{Decoded: true}
+		if b, ok := p.Get(""); ok {
 			var n, m int
-			l.p.lo, n = binary.Uvarint(b)
+			p.Lo, n = binary.Uvarint(b)
 			if n > 0 {
-				l.p.hi, m = binary.Uvarint(b[n:])
+				p.Hi, m = binary.Uvarint(b[n:])
 			}
-			if n <= 0 || m <= 0 || l.p.hi < l.p.lo {
-				panic(&Error{CodeFailed, fmt.Sprintf("page %s does not contain the bounds of a list", l.p.prefix)})
+			if n <= 0 || m <= 0 || p.Hi < p.Lo {
+				host.Fail("page %s/ does not contain the bounds of a list", p.Field())
 			}
 		}
 	}
-	return l.p
+	return p
 }
 
-func (l *List[T]) bounds(lo, hi uint64) {
-	l.p.head = head{decoded: true, lo: lo, hi: hi}
-	l.p.put("", binary.AppendUvarint(binary.AppendUvarint(nil, lo), hi))
+func setBounds(p *host.Pages, lo, hi uint64) {
+	p.Header = host.Header{Decoded: true, Lo: lo, Hi: hi}
+	p.Put("", binary.AppendUvarint(binary.AppendUvarint(nil, lo), hi))
 }
 
 // Len returns the number of elements.
-func (l *List[T]) Len() int { l.pages(); return int(l.p.hi - l.p.lo) }
+func (l *List[T]) Len() int { return int(l.Next() - l.First()) }
 
 // First returns the number of the first element, which equals how many elements have been removed
 // from the front.
-func (l *List[T]) First() uint64 { l.pages(); return l.p.lo }
+func (l *List[T]) First() uint64 { return l.pages().Lo }
 
 // Next returns the number of the next element to be appended.
-func (l *List[T]) Next() uint64 { l.pages(); return l.p.hi }
+func (l *List[T]) Next() uint64 { return l.pages().Hi }
 
 // Append adds elements at the end.
 func (l *List[T]) Append(vs ...T) {
 	p := l.to()
 	for i := range vs {
-		p.put(number(l.p.hi+uint64(i)), p.encode(&vs[i]))
+		p.Put(number(p.Hi+uint64(i)), p.Encode(&vs[i]))
 	}
 	if len(vs) > 0 {
-		l.bounds(l.p.lo, l.p.hi+uint64(len(vs)))
+		setBounds(p, p.Lo, p.Hi+uint64(len(vs)))
 	}
 }
 
 // At returns the element with number i. ok is false if there is none.
 func (l *List[T]) At(i uint64) (v T, ok bool) {
 	p := l.pages()
-	if i < l.p.lo || i >= l.p.hi {
+	if i < p.Lo || i >= p.Hi {
 		return v, false
 	}
-	b, ok := p.get(number(i))
+	b, ok := p.Get(number(i))
 	if ok {
-		p.decode(number(i), b, &v)
+		p.Decode(b, &v)
 	}
 	return v, ok
 }
@@ -107,17 +84,17 @@ func (l *List[T]) At(i uint64) (v T, ok bool) {
 // Set replaces the element with number i, and reports whether it exists.
 func (l *List[T]) Set(i uint64, v T) bool {
 	p := l.to()
-	if i < l.p.lo || i >= l.p.hi {
+	if i < p.Lo || i >= p.Hi {
 		return false
 	}
-	p.replace(number(i), p.encode(&v))
+	p.Replace(number(i), p.Encode(&v))
 	return true
 }
 
 // PopFront removes and returns the first element. ok is false if the list is empty.
 func (l *List[T]) PopFront() (v T, ok bool) {
 	if v, ok = l.At(l.First()); ok {
-		l.Trim(l.p.lo + 1)
+		l.Trim(l.First() + 1)
 	}
 	return v, ok
 }
@@ -125,8 +102,9 @@ func (l *List[T]) PopFront() (v T, ok bool) {
 // PopBack removes and returns the last element. ok is false if the list is empty.
 func (l *List[T]) PopBack() (v T, ok bool) {
 	if v, ok = l.At(l.Next() - 1); ok {
-		l.to().put(number(l.p.hi-1), nil)
-		l.bounds(l.p.lo, l.p.hi-1)
+		p := l.to()
+		p.Put(number(p.Hi-1), nil)
+		setBounds(p, p.Lo, p.Hi-1)
 	}
 	return v, ok
 }
@@ -134,14 +112,14 @@ func (l *List[T]) PopBack() (v T, ok bool) {
 // Trim removes all elements whose number is less than before.
 func (l *List[T]) Trim(before uint64) {
 	p := l.to()
-	before = min(before, l.p.hi)
-	if before <= l.p.lo {
+	before = min(before, p.Hi)
+	if before <= p.Lo {
 		return
 	}
-	for i := l.p.lo; i < before; i++ {
-		p.put(number(i), nil)
+	for i := p.Lo; i < before; i++ {
+		p.Put(number(i), nil)
 	}
-	l.bounds(before, l.p.hi)
+	setBounds(p, before, p.Hi)
 }
 
 // All iterates over the elements and their numbers, including elements that are appended during
@@ -153,6 +131,17 @@ func (l *List[T]) From(first uint64) iter.Seq2[uint64, T] {
 	return func(yield func(uint64, T) bool) {
 		for i := max(first, l.First()); i < l.Next(); i++ {
 			if v, ok := l.At(i); ok && !yield(i, v) {
+				return
+			}
+		}
+	}
+}
+
+// Backward iterates over the elements and their numbers, from the last to the first.
+func (l *List[T]) Backward() iter.Seq2[uint64, T] {
+	return func(yield func(uint64, T) bool) {
+		for i := l.Next(); i > l.First(); i-- {
+			if v, ok := l.At(i - 1); ok && !yield(i-1, v) {
 				return
 			}
 		}

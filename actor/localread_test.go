@@ -8,10 +8,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/engine/core"
+	"chainmail/internal/calls"
+	"chainmail/internal/host"
+	"chainmail/rpc"
 )
 
 // A query is answered without the engine while the engine begins to run the next message of the
@@ -19,7 +21,7 @@ import (
 func TestAnswerWhileAMessageBegins(t *testing.T) {
 	typ := actor.NewType("read", actor.Options[steps]{Inline: true, LocalReads: true})
 	actor.Query(typ, "get", func(_ context.Context, s *steps, _ actor.None) (int, error) { return s.N, nil })
-	h := must(actor.NewHost(actor.HostConfig{Member: "a", Types: []actor.Registered{typ}}))
+	h := host.New(host.Config{Caller: &calls.Caller{Self: "a"}, Types: []*host.Type{host.TypeOf(typ)}})
 	defer h.Close()
 	key, stamp := core.Key{Type: "read", Name: "k"}, core.Stamp{Seq: 7}
 	ended := make(chan struct{})
@@ -116,7 +118,7 @@ func TestQueriesAndClose(t *testing.T) {
 			synctest.Wait()
 			go func() { closed <- n.Close() }()
 			synctest.Wait()
-			if _, err := get.Ask(t.Context(), n, keys[2], actor.None{}); !errors.Is(err, chainmail.ErrClosed) {
+			if _, err := get.Ask(t.Context(), n, keys[2], actor.None{}); !errors.Is(err, rpc.ErrClosed) {
 				t.Errorf("LocalReads %t: a query that begins after Close returns %v", local, err)
 			}
 			if err := <-closed; err != nil {

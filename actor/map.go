@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"iter"
 	"reflect"
+
+	"chainmail/internal/host"
 )
 
 // MapKey lists the types that the keys of a Map may have.
@@ -15,83 +17,76 @@ type MapKey interface {
 // persisted if it is a field of an actor's state, and is in memory only otherwise. Get and All
 // return copies of the values. To change a value, call Set. Entries are sorted by key. A string
 // key has at most about 1,000 bytes, because it is part of a page's name.
-type Map[K MapKey, V any] struct{ p *pages }
+type Map[K MapKey, V any] struct{ container[K, V] }
 
-func (m *Map[K, V]) pages() *pages {
-	if m.p == nil {
-		m.p = empty(m.elem())
-	}
-	return m.p
-}
-
-func (m *Map[K, V]) at() *pages { return m.p }
-
-func (m *Map[K, V]) on(p *pages) {
-	if old := m.p; old != nil {
-		for _, n := range old.list().all() {
-			b, _ := old.get(n)
-			p.put(n, recoded[V](p, old, b))
-		}
-	}
-	m.p, p.owner = p, m
-}
-
-func (m *Map[K, V]) elem() reflect.Type { return reflect.TypeFor[V]() }
-
-func (m *Map[K, V]) layout() string { return "map " + nameOf(*new(K)) } // differs for string, int and uint keys
-
-// to returns the pages for writing. It panics if m is a copy of a state's container.
-func (m *Map[K, V]) to() *pages {
-	m.pages().mine(m)
-	return m.p
-}
+type container[K, V any] = host.Container[K, V]
 
 // Get returns the value of a key, and reports whether there is one.
 func (m *Map[K, V]) Get(k K) (V, bool) {
 	var v V
 	name := nameOf(k)
-	b, ok := m.pages().get(name)
+	b, ok := host.Read(&m.container).Get(name)
 	if ok {
-		m.p.decode(name, b, &v)
+		host.Read(&m.container).Decode(b, &v)
 	}
 	return v, ok
 }
 
 // Has reports whether the map contains a key.
 func (m *Map[K, V]) Has(k K) bool {
-	_, ok := m.pages().get(nameOf(k))
+	_, ok := host.Read(&m.container).Get(nameOf(k))
 	return ok
 }
 
 // Set stores a value under a key. If it replaces a value, fields of the old value that this binary
 // does not know are preserved.
-func (m *Map[K, V]) Set(k K, v V) { m.to().replace(nameOf(k), m.p.encode(&v)) }
+func (m *Map[K, V]) Set(k K, v V) {
+	p := host.Write(&m.container)
+	p.Replace(nameOf(k), p.Encode(&v))
+}
 
 // Delete removes a key and reports whether it existed.
 func (m *Map[K, V]) Delete(k K) bool {
 	if !m.Has(k) {
 		return false
 	}
-	m.to().put(nameOf(k), nil)
+	host.Write(&m.container).Put(nameOf(k), nil)
 	return true
 }
 
 // Len returns the number of keys. Like All, its first call in an activation scans all page names.
-func (m *Map[K, V]) Len() int { return m.pages().list().n }
+func (m *Map[K, V]) Len() int { return host.Read(&m.container).Names().Len() }
 
 // All iterates over the entries in key order. Each value is decoded when the iteration reaches it.
-func (m *Map[K, V]) All() iter.Seq2[K, V] { return m.after("") }
+func (m *Map[K, V]) All() iter.Seq2[K, V] { return m.from("") }
 
 // From is like All, but starts at the first key that is not less than k.
-func (m *Map[K, V]) From(k K) iter.Seq2[K, V] { return m.after(nameOf(k)) }
+func (m *Map[K, V]) From(k K) iter.Seq2[K, V] { return m.from(nameOf(k)) }
 
-func (m *Map[K, V]) after(first string) iter.Seq2[K, V] {
+// Backward is like All, in descending key order.
+func (m *Map[K, V]) Backward() iter.Seq2[K, V] {
+	return m.entries((*host.Names).Last, (*host.Names).Before)
+}
+
+// Before is like Backward, but starts at the last key that is less than k.
+func (m *Map[K, V]) Before(k K) iter.Seq2[K, V] {
+	return m.entries(func(all *host.Names) (string, bool) { return all.Before(nameOf(k)) }, (*host.Names).Before)
+}
+
+func (m *Map[K, V]) from(first string) iter.Seq2[K, V] {
+	return m.entries(func(all *host.Names) (string, bool) { return all.From(first, false) },
+		func(all *host.Names, name string) (string, bool) { return all.From(name, true) })
+}
+
+// entries iterates over the entries that first and next select. It looks each name up in the index,
+// because entries may be added or removed during the iteration.
+func (m *Map[K, V]) entries(first func(*host.Names) (string, bool), next func(*host.Names, string) (string, bool)) iter.Seq2[K, V] {
 	return func(yield func(K, V) bool) {
-		p := m.pages()
-		for name, ok := p.list().from(first, false); ok; name, ok = p.list().from(name, true) { // entries may be added or removed meanwhile
-			if b, there := p.get(name); there {
+		p := host.Read(&m.container)
+		for name, ok := first(p.Names()); ok; name, ok = next(p.Names(), name) {
+			if b, there := p.Get(name); there {
 				var v V
-				p.decode(name, b, &v)
+				p.Decode(b, &v)
 				if !yield(keyOf[K](name), v) {
 					return
 				}
@@ -102,8 +97,9 @@ func (m *Map[K, V]) after(first string) iter.Seq2[K, V] {
 
 // Clear removes all keys.
 func (m *Map[K, V]) Clear() {
-	for _, name := range m.to().list().all() {
-		m.p.put(name, nil)
+	p := host.Write(&m.container)
+	for _, name := range p.Names().All() {
+		p.Put(name, nil)
 	}
 }
 
@@ -126,7 +122,7 @@ func keyOf[K MapKey](name string) K {
 	case v.Kind() == reflect.String:
 		v.SetString(name)
 	case len(name) != 8:
-		panic(&Error{CodeFailed, "page named " + name + " does not belong to a map with numbers as keys"})
+		host.Fail("page named %s does not belong to a map with numbers as keys", name)
 	case v.CanInt():
 		v.SetInt(int64(binary.BigEndian.Uint64([]byte(name)) ^ 1<<63))
 	default:

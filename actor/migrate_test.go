@@ -16,10 +16,14 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
+	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/coordinator"
 	"chainmail/internal/api"
+	"chainmail/internal/calls"
+	"chainmail/internal/host"
 	"chainmail/internal/testenv"
-	"chainmail/internal/virtualtime"
+	"chainmail/rpc"
 )
 
 // The earlier program keeps a balance as a number. The later one keeps it as text, which cannot read
@@ -103,7 +107,7 @@ func (a *accounts) ask(ctx context.Context, i int, key string, cents int) (sum i
 	if err != nil {
 		return 0, err
 	}
-	answer, err := a.Node(i).Once(ctx, "account", key, "add", body)
+	answer, err := a.Node(i).Invoke(ctx, rpc.Request{Type: "account", Key: key, Method: "add", Body: body})
 	if err != nil {
 		return 0, err
 	}
@@ -134,7 +138,7 @@ func (a *accounts) upgrade(typ actor.Registered, members ...int) {
 // old returns the number of keys whose states have the earlier schema version, as the metric shows it.
 func (a *accounts) old() (n int) {
 	for i := range a.Len() {
-		for _, m := range a.Node(i).Metrics() {
+		for _, m := range a.Node(i).Admin().Metrics() {
 			if m.Name == "chainmail_old_states" && m.Labels["type"] == "account" {
 				n += int(m.Value)
 			}
@@ -146,7 +150,7 @@ func (a *accounts) old() (n int) {
 // state returns the pages of a key.
 func (a *accounts) state(key string) map[string][]byte {
 	a.t.Helper()
-	p, err := a.Node(0).List(a.t.Context(), fmt.Sprint("m", a.Owner("account", key)), "account", key, "", 1)
+	p, err := a.Node(0).List(a.t.Context(), admin.ListQuery{Type: "account", Member: fmt.Sprint("m", a.Owner("account", key)), Prefix: key, Limit: 1})
 	if err != nil || len(p.Items) != 1 {
 		a.t.Fatal(key, p, err)
 	}
@@ -157,8 +161,8 @@ func (a *accounts) state(key string) map[string][]byte {
 func (a *accounts) converted(typ actor.Registered, key string, cents int) {
 	a.t.Helper()
 	pages := a.state(key)
-	show, err := actor.ShowState(typ, pages)
-	if want := fmt.Sprintf(`{"Balance":"%d","Name":"ada","Notes":{"pages":2}}`, cents); err != nil || string(show) != want || pages["Owner"] != nil || actor.IsOld(typ, maps.All(pages)) {
+	show, err := host.TypeOf(typ).ShowState(pages)
+	if want := fmt.Sprintf(`{"Balance":"%d","Name":"ada","Notes":{"pages":2}}`, cents); err != nil || string(show) != want || pages["Owner"] != nil || host.TypeOf(typ).IsOld(maps.All(pages)) {
 		a.t.Errorf("%s is %s with the pages %q, %v; %s is right", key, show, pages, err, want)
 	}
 	if b := pages["Notes/converted"]; !strings.HasSuffix(string(b), "x") || strings.HasSuffix(string(b), "xx") {
@@ -170,7 +174,7 @@ func (a *accounts) converted(typ actor.Registered, key string, cents int) {
 // after that, without many activations.
 func TestMigrateWhileUpgrading(t *testing.T) {
 	testenv.SkipIfShort(t)
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		const keys = 300
 		a, typ := startAccounts(t, keys), later(nil)
 		sums := map[string]int{}
@@ -187,7 +191,7 @@ func TestMigrateWhileUpgrading(t *testing.T) {
 			t.Errorf("after a minute, %d keys still have the earlier schema version", n)
 		}
 		active := 0
-		for _, m := range a.Node(0).Members(t.Context()) {
+		for _, m := range a.Node(0).Admin().Members(t.Context()) {
 			active += m.Activations
 		}
 		if active > keys/2 {
@@ -202,7 +206,7 @@ func TestMigrateWhileUpgrading(t *testing.T) {
 
 // The owner dies while it converts a key. The next owner converts the state, which is still whole.
 func TestMigrateWhileOwnerDies(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		var first atomic.Bool
 		begun, end := make(chan bool), make(chan bool)
 		typ := later(func(cents int) error {
@@ -221,7 +225,7 @@ func TestMigrateWhileOwnerDies(t *testing.T) {
 		<-begun
 		go func() { time.Sleep(time.Second); close(end) }()
 		a.Kill(2)
-		if err := <-done; err != nil && !errors.Is(err, chainmail.ErrUnknownOutcome) {
+		if err := <-done; err != nil && !errors.Is(err, rpc.ErrUnknownOutcome) {
 			t.Error(err)
 		}
 		a.Restart(2)
@@ -238,7 +242,7 @@ func TestMigrateWhileOwnerDies(t *testing.T) {
 // program converts it.
 func TestMigrateFails(t *testing.T) {
 	testenv.SkipIfShort(t)
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		a := startAccounts(t, 20)
 		a.upgrade(later(func(cents int) error {
 			if cents == 350 {
@@ -248,7 +252,7 @@ func TestMigrateFails(t *testing.T) {
 		}), 0, 1, 2)
 		before := a.state("k3")
 		_, err := a.ask(t.Context(), 0, "k3", 1)
-		if !errors.Is(err, chainmail.ErrFailed) || !strings.Contains(err.Error(), "convert account/k3 from schema version 0 to 1: no account has 3.50") {
+		if !errors.Is(err, rpc.ErrFailed) || !strings.Contains(err.Error(), "convert account/k3 from schema version 0 to 1: no account has 3.50") {
 			t.Errorf("the error is %v", err)
 		}
 		time.Sleep(2 * time.Minute)
@@ -273,16 +277,16 @@ func TestMigrateFails(t *testing.T) {
 // Until the last member has the later program, nothing is converted. So each step of a rollout can be
 // undone, and no call fails.
 func TestRolloutCanBeUndone(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		const keys = 6
 		a, typ := startAccounts(t, 0), later(nil)
 		client, stop, sums := a.Client(), make(chan struct{}), [keys]int{}
 		var wg sync.WaitGroup
 		for k := range keys {
 			wg.Go(func() {
-				call := actor.Call{Type: "account", Key: fmt.Sprint("k", k), Method: "add", Body: must(actor.CBOR.Marshal(100)), Once: true}
+				call := rpc.Request{Type: "account", Key: fmt.Sprint("k", k), Method: "add", Body: must(actor.CBOR.Marshal(100))}
 				for {
-					if _, err := client.AskActor(t.Context(), call); err != nil {
+					if _, err := client.Invoke(t.Context(), call); err != nil {
 						t.Errorf("a call has failed: %v", err)
 						return
 					}
@@ -299,7 +303,7 @@ func TestRolloutCanBeUndone(t *testing.T) {
 		a.Stop(0)
 		time.Sleep(2 * time.Second)
 		a.upgrade(typ, 0, 1)
-		if r := must(a.Node(0).Coordinator().Upgrade(t.Context())).Rollouts; fmt.Sprint(r) != "[{account 0 1 [m0 m1] []}]" {
+		if r := must(coordinator.Of(a.Node(0)).Upgrade(t.Context())).Rollouts; fmt.Sprint(r) != "[{account 0 1 [m0 m1] []}]" {
 			t.Errorf("got rollouts %v, want m0 and m1 ahead", r)
 		}
 		a.upgrade(earlier(), 0, 1)
@@ -316,11 +320,11 @@ func TestRolloutCanBeUndone(t *testing.T) {
 // A person finishes a rollout early, and then a member with the earlier program has to take over a
 // converted key. It does not touch the state, and says what to do.
 func TestEarlierProgramKeepsConvertedState(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		a, typ := startAccounts(t, 0), later(nil)
 		a.add("k", 100, 100)
 		a.upgrade(typ, 0)
-		must(a.Node(0).Coordinator().FinalizeSchema(t.Context(), "account"))
+		must(coordinator.Of(a.Node(0)).FinalizeSchema(t.Context(), "account"))
 		a.Settle()
 		a.add("k", 1, 101)
 		list := httptest.NewRecorder()
@@ -331,7 +335,7 @@ func TestEarlierProgramKeepsConvertedState(t *testing.T) {
 		a.upgrade(earlier(), 0)
 		a.ask(t.Context(), 1, "k", 1) // the first call on a new connection may be sent twice, which makes its outcome unknown
 		const want = "is stored in schema version 1, and this member's program knows only schema version 0: start the member with the later program"
-		if sum, err := a.ask(t.Context(), 1, "k", 1); !errors.Is(err, chainmail.ErrUnavailable) || !strings.Contains(err.Error(), want) {
+		if sum, err := a.ask(t.Context(), 1, "k", 1); !errors.Is(err, rpc.ErrUnavailable) || !strings.Contains(err.Error(), want) {
 			t.Errorf("the earlier program answers %d, %v", sum, err)
 		}
 		a.upgrade(typ, 1)
@@ -361,13 +365,13 @@ func summing(schemaVersion int, o actor.Options[sum]) actor.Registered {
 // converted once more.
 func TestEmptyStateGetsTheNewForm(t *testing.T) {
 	testenv.SkipIfShort(t)
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		a := startAccounts(t, 0)
 		a.upgrade(summing(1, actor.Options[sum]{}), 0, 1, 2)
 		a.add("k", 1, 1)
 		dropping := actor.NewType("account", actor.Options[sum]{SchemaVersion: 2, Migrate: func(_ *actor.PreviousState, s *sum) error { s.N = 0; return nil }})
 		a.upgrade(dropping, 0, 1, 2)
-		if err := actor.Convert(t.Context(), a.Node(0), dropping, "k"); err != nil {
+		if err := host.TypeOf(dropping).Convert(t.Context(), calls.Of(a.Node(0)), "k"); err != nil {
 			t.Fatal(err)
 		}
 		typ := summing(3, actor.Options[sum]{})
@@ -381,13 +385,13 @@ func TestEmptyStateGetsTheNewForm(t *testing.T) {
 // The changes of OnActivate are committed also if the first message fails. They have the present
 // schema version.
 func TestFormIsNotedAfterReset(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		a := startAccounts(t, 0)
 		a.upgrade(summing(1, actor.Options[sum]{OnFailure: actor.Reset, OnActivate: func(_ context.Context, s *sum) error {
 			s.N = max(s.N, 5)
 			return nil
 		}}), 0, 1, 2)
-		if _, err := a.ask(t.Context(), 0, "k", 0); !errors.Is(err, chainmail.ErrFailed) {
+		if _, err := a.ask(t.Context(), 0, "k", 0); !errors.Is(err, rpc.ErrFailed) {
 			t.Fatal(err)
 		}
 		a.add("k", 1, 6)

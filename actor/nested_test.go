@@ -18,12 +18,12 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/internal/api"
 	"chainmail/internal/testenv"
-	"chainmail/internal/virtualtime"
+	"chainmail/rpc"
 )
 
 // classes are all classes of a call's error, by their codes.
-var classes = map[string]error{"unavailable": chainmail.ErrUnavailable, "unknown-outcome": chainmail.ErrUnknownOutcome, "overloaded": chainmail.ErrOverloaded,
-	"rejected": chainmail.ErrRejected, "not-found": chainmail.ErrNotFound, "handler-failed": chainmail.ErrFailed, "stamp-mismatch": chainmail.ErrStampMismatch, "closed": chainmail.ErrClosed}
+var classes = map[string]error{"unavailable": rpc.ErrUnavailable, "unknown-outcome": rpc.ErrUnknownOutcome, "overloaded": rpc.ErrOverloaded,
+	"rejected": rpc.ErrRejected, "not-found": rpc.ErrNotFound, "handler-failed": rpc.ErrFailed, "stamp-mismatch": rpc.ErrStampMismatch, "closed": rpc.ErrClosed}
 
 // oneClass fails the test unless the error has exactly the wanted class.
 func oneClass(t *testing.T, what string, err, want error) {
@@ -74,7 +74,7 @@ func newErrands(name string, f actor.Failure) (*actor.Type[errands], *actor.Meth
 // If a handler returns the error of a call, the error keeps its class, through any number of
 // members and actors, and over HTTP.
 func TestNestedErrorsKeepTheirClass(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		undo, run := newErrands("errands", actor.Undo)
 		keep, runKeep := newErrands("errands-keep", actor.Keep)
 		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{undo, keep}})
@@ -100,23 +100,23 @@ func TestNestedErrorsKeepTheirClass(t *testing.T) {
 					want := leaf
 					stays := how == "add" || how == "tell" // these changes stay when the handler's own changes are undone
 					switch {
-					case leaf == chainmail.ErrClosed:
-						want = chainmail.ErrUnavailable // the closed node is not the caller's
+					case leaf == rpc.ErrClosed:
+						want = rpc.ErrUnavailable // the closed node is not the caller's
 					}
-					if stays && (want == chainmail.ErrUnavailable || want == chainmail.ErrOverloaded || want == chainmail.ErrRejected) {
-						want = chainmail.ErrFailed // because these classes promise that nothing happened
+					if stays && (want == rpc.ErrUnavailable || want == rpc.ErrOverloaded || want == rpc.ErrRejected) {
+						want = rpc.ErrFailed // because these classes promise that nothing happened
 					}
 					e := errand{way[1:], class, how}
 					_, err := run.Ask(ctx, c.Node(0), way[0], e)
 					oneClass(t, what, err, want)
 					oneClass(t, "HTTP "+what, askHTTP(ctx, t, s, api.ActorPath("errands", way[0], "run"), e), want)
 					if how == "write" {
-						if want != chainmail.ErrUnknownOutcome && want != chainmail.ErrNotFound && want != chainmail.ErrStampMismatch {
-							want = chainmail.ErrFailed
+						if want != rpc.ErrUnknownOutcome && want != rpc.ErrNotFound && want != rpc.ErrStampMismatch {
+							want = rpc.ErrFailed
 						}
 						began := time.Now()
 						for range 2 { // the second time, the key returns the remembered error
-							_, err = runKeep.AskOnce(ctx, c.Node(0), way[0], what, began, e)
+							_, err = runKeep.Ask(ctx, c.Node(0), way[0], e, rpc.WithIdempotencyKey(what, began))
 							oneClass(t, "kept "+what, err, want)
 						}
 					}
@@ -154,7 +154,7 @@ func TestNestedUnknownOutcomeIsNotRepeated(t *testing.T) {
 		defer done()
 		return actor.Node(ctx).(*chainmail.Node).Counter().Add(short, to, 1)
 	})
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ}})
 		from, to := keyOwnedBy(c, "payer", 0), keyOwnedBy(c, "counter", 1)
 		if _, err := pay.Ask(t.Context(), c.Node(0), from, to); err != nil {
@@ -164,7 +164,7 @@ func TestNestedUnknownOutcomeIsNotRepeated(t *testing.T) {
 		ctx, done := context.WithTimeout(t.Context(), 5*time.Second)
 		defer done()
 		_, err := pay.Ask(ctx, c.Node(0), from, to)
-		oneClass(t, "a call whose answer is lost", err, chainmail.ErrUnknownOutcome)
+		oneClass(t, "a call whose answer is lost", err, rpc.ErrUnknownOutcome)
 		if errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("the caller had time left, but is told %v", err)
 		}
@@ -183,9 +183,9 @@ func TestCallsTellWhyTheyEnded(t *testing.T) {
 		return s.N, nil
 	})
 	look := actor.Query(typ, "look", func(_ context.Context, s *errands, d time.Duration) (int, error) { time.Sleep(d); return s.N, nil })
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ}})
-		causes := []error{context.Canceled, context.DeadlineExceeded, chainmail.ErrClosed}
+		causes := []error{context.Canceled, context.DeadlineExceeded, rpc.ErrClosed}
 		check := func(what string, err, class, cause error) {
 			t.Helper()
 			if !errors.Is(err, class) {
@@ -212,13 +212,13 @@ func TestCallsTellWhyTheyEnded(t *testing.T) {
 			for _, x := range []struct{ ctx, cause any }{{canceled, context.Canceled}, {late, context.DeadlineExceeded}} {
 				ctx, cause := x.ctx.(context.Context), x.cause.(error)
 				_, err := sleep.Ask(ctx, n, key, 0)
-				check("not sent from "+where, err, chainmail.ErrUnavailable, cause)
-				check("not told from "+where, sleep.Tell(ctx, n, key, 0), chainmail.ErrUnavailable, cause)
+				check("not sent from "+where, err, rpc.ErrUnavailable, cause)
+				check("not told from "+where, sleep.Tell(ctx, n, key, 0), rpc.ErrUnavailable, cause)
 				_, err = n.KV().Put(ctx, key, nil)
-				check("not put from "+where, err, chainmail.ErrUnavailable, cause)
+				check("not put from "+where, err, rpc.ErrUnavailable, cause)
 			}
 			for _, ask := range []*actor.Method[time.Duration, int]{sleep, look} {
-				class := map[bool]error{true: chainmail.ErrUnknownOutcome, false: chainmail.ErrUnavailable}[ask == sleep]
+				class := map[bool]error{true: rpc.ErrUnknownOutcome, false: rpc.ErrUnavailable}[ask == sleep]
 				short, done := context.WithTimeout(t.Context(), time.Second)
 				_, err := ask.Ask(short, n, key, 2*time.Second)
 				done()
@@ -234,12 +234,12 @@ func TestCallsTellWhyTheyEnded(t *testing.T) {
 		key := keyOwnedBy(c, "sleeper", 1)
 		time.AfterFunc(time.Second, func() { c.Kill(0) })
 		_, err := sleep.Ask(t.Context(), c.Node(0), key, 2*time.Second)
-		check("under way when its node is closed", err, chainmail.ErrUnknownOutcome, chainmail.ErrClosed)
+		check("under way when its node is closed", err, rpc.ErrUnknownOutcome, rpc.ErrClosed)
 		if !strings.Contains(err.Error(), "repeated: ") {
 			t.Error(err)
 		}
 		_, err = sleep.Ask(t.Context(), c.Node(0), key, 0)
-		check("from a closed node", err, chainmail.ErrClosed, chainmail.ErrClosed)
+		check("from a closed node", err, rpc.ErrClosed, rpc.ErrClosed)
 	})
 }
 
@@ -259,11 +259,11 @@ func TestWhatStaysIsTold(t *testing.T) {
 		},
 	} {
 		for asker := range 3 {
-			virtualtime.Test(t, func(t *testing.T) {
+			testenv.VirtualTime(t, func(t *testing.T) {
 				var added atomic.Int64
 				typ := actor.NewType("payer", actor.Options[errands]{})
 				pay := actor.Handle(typ, "pay", func(ctx context.Context, _ *errands, to string) (int64, error) {
-					sum, err := actor.Node(ctx).(*chainmail.Node).Counter().Add(ctx, to, 1, chainmail.Once("id", time.Now()))
+					sum, err := actor.Node(ctx).(*chainmail.Node).Counter().Add(ctx, to, 1, rpc.WithIdempotencyKey("id", time.Now()))
 					if err == nil {
 						added.Add(1)
 					}
@@ -284,7 +284,7 @@ func TestWhatStaysIsTold(t *testing.T) {
 					t.Fatalf("%s: the other actor has changed %d times", what, n)
 				}
 				fault(c, 0, max(asker, 1), 3-max(asker, 1))
-				if err := <-answer; err != nil && !errors.Is(err, chainmail.ErrUnknownOutcome) {
+				if err := <-answer; err != nil && !errors.Is(err, rpc.ErrUnknownOutcome) {
 					t.Errorf("%s, asked from member %d: the caller is told %v", what, asker, err)
 				}
 			})
@@ -305,12 +305,12 @@ func TestFailedCallCountsAsReached(t *testing.T) {
 	})
 	first := actor.Handle(typ, "first", func(ctx context.Context, _ *errands, class string) (int, error) {
 		_, err := middle.Ask(ctx, actor.Node(ctx), "b", actor.None{})
-		oneClass(t, "the middle", err, chainmail.ErrFailed)
+		oneClass(t, "the middle", err, rpc.ErrFailed)
 		return 0, classes[class]
 	})
 	ctx, n := devNode(t, typ)
-	for class, want := range map[string]error{"unavailable": chainmail.ErrFailed, "overloaded": chainmail.ErrFailed, "rejected": chainmail.ErrFailed,
-		"unknown-outcome": chainmail.ErrUnknownOutcome, "not-found": chainmail.ErrNotFound} {
+	for class, want := range map[string]error{"unavailable": rpc.ErrFailed, "overloaded": rpc.ErrFailed, "rejected": rpc.ErrFailed,
+		"unknown-outcome": rpc.ErrUnknownOutcome, "not-found": rpc.ErrNotFound} {
 		_, err := first.Ask(ctx, n, "a", class)
 		oneClass(t, class, err, want)
 	}
@@ -320,9 +320,9 @@ func TestFailedCallCountsAsReached(t *testing.T) {
 // an error that promises that nothing happened. That is true only for the second run, so the
 // caller's error must not promise it.
 func TestSecondRunDoesNotSpeakForTheFirst(t *testing.T) {
-	for class, want := range map[string]error{"unavailable": chainmail.ErrUnknownOutcome, "overloaded": chainmail.ErrUnknownOutcome, "rejected": chainmail.ErrUnknownOutcome,
-		"not-found": chainmail.ErrNotFound} {
-		virtualtime.Test(t, func(t *testing.T) {
+	for class, want := range map[string]error{"unavailable": rpc.ErrUnknownOutcome, "overloaded": rpc.ErrUnknownOutcome, "rejected": rpc.ErrUnknownOutcome,
+		"not-found": rpc.ErrNotFound} {
+		testenv.VirtualTime(t, func(t *testing.T) {
 			runs := 0
 			typ := actor.NewType("payer", actor.Options[errands]{})
 			pay := actor.Handle(typ, "pay", func(ctx context.Context, _ *errands, to string) (int64, error) {
@@ -362,7 +362,7 @@ func TestTooLargeAfterAnotherActor(t *testing.T) {
 		return 0, nil
 	})
 	ctx, n := devNode(t, typ)
-	for also, want := range map[bool]error{false: chainmail.ErrRejected, true: chainmail.ErrFailed} {
+	for also, want := range map[bool]error{false: rpc.ErrRejected, true: rpc.ErrFailed} {
 		_, err := set.Ask(ctx, n, "k", also)
 		oneClass(t, fmt.Sprintf("with another actor: %t", also), err, want)
 	}

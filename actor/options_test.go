@@ -12,14 +12,14 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
-	"chainmail/internal/virtualtime"
+	"chainmail/internal/testenv"
 )
 
 // While nothing can be committed, only as many messages of a key run as Options.Pipeline allows.
 // The others run later.
 func TestPipeline(t *testing.T) {
 	for _, depth := range []int{1, 3, 0} {
-		virtualtime.Test(t, func(t *testing.T) {
+		testenv.VirtualTime(t, func(t *testing.T) {
 			type sum struct{ N int }
 			const sent = 10
 			var ran atomic.Int64

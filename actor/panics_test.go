@@ -10,6 +10,8 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
+	"chainmail/internal/member"
+	"chainmail/rpc"
 )
 
 // A caller that makes a handler panic again and again gets each error, but does not fill the log
@@ -25,12 +27,12 @@ func TestPanicsAreLoggedSeldom(t *testing.T) {
 	}
 	for _, m := range methods {
 		for range 5 {
-			if _, err := m.Ask(t.Context(), n, "k", actor.None{}); !errors.Is(err, chainmail.ErrFailed) || !strings.Contains(err.Error(), "boom") {
+			if _, err := m.Ask(t.Context(), n, "k", actor.None{}); !errors.Is(err, rpc.ErrFailed) || !strings.Contains(err.Error(), "boom") {
 				t.Errorf("a panic gives %v", err)
 			}
 		}
 	}
-	if k := n.Actors().Panics(); k != 5*uint64(len(methods)) {
+	if k := member.Of(n).Host.Panics(); k != 5*uint64(len(methods)) {
 		t.Errorf("%d panics are counted, want %d", k, 5*len(methods))
 	}
 	n.Close()

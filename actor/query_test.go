@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/rpc"
 )
 
 // A query fails if it asks for a timer, a reminder, Delete or Stop, in whatever way it is answered.
@@ -56,13 +56,13 @@ func queriesAskForNothing(t *testing.T, o actor.Options[steps]) {
 		must(tick.Ask(ctx, c, key, actor.None{}))
 		for how := 1; how <= 7; how++ {
 			for m := range 2 {
-				if _, err := query.Ask(ctx, c.Node(m), key, how); !errors.Is(err, chainmail.ErrFailed) || !strings.Contains(err.Error(), "in a query") {
+				if _, err := query.Ask(ctx, c.Node(m), key, how); !errors.Is(err, rpc.ErrFailed) || !strings.Contains(err.Error(), "in a query") {
 					t.Errorf("query %d from member %d gives %v", how, m, err)
 				}
 				var last error
 				for _, last = range flow.Ask(ctx, c.Node(m), key, how) {
 				}
-				if !errors.Is(last, chainmail.ErrFailed) || !strings.Contains(last.Error(), "in a query") {
+				if !errors.Is(last, rpc.ErrFailed) || !strings.Contains(last.Error(), "in a query") {
 					t.Errorf("stream %d from member %d gives %v", how, m, last)
 				}
 			}

@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/internal/testenv"
+	"chainmail/rpc"
 )
 
 // A message that is repeated with its id takes effect once and returns the first answer. That holds
@@ -31,7 +31,7 @@ func TestRepeatedRequests(t *testing.T) {
 				first[id] = time.Now()
 			}
 			for range 2 {
-				if n, err := add.AskOnce(ctx, c, key, id, first[id], 10); err != nil || n != want {
+				if n, err := add.Ask(ctx, c, key, 10, rpc.WithIdempotencyKey(id, first[id])); err != nil || n != want {
 					t.Errorf("%s: %s gives %d, %v; want %d", what, id, n, err, want)
 				}
 			}
@@ -59,7 +59,7 @@ func TestRepeatedRequests(t *testing.T) {
 			defer close(done)
 			for i := range many {
 				for first := time.Now(); ; {
-					_, err := add.AskOnce(within(t, 3*time.Second), c, key, fmt.Sprint("id", i), first, 1)
+					_, err := add.Ask(within(t, 3*time.Second), c, key, 1, rpc.WithIdempotencyKey(fmt.Sprint("id", i), first))
 					if err == nil {
 						break
 					}
@@ -74,7 +74,7 @@ func TestRepeatedRequests(t *testing.T) {
 			time.Sleep(2 * time.Second)
 			c.Settle()
 			for j := range 3 {
-				if _, err := c.Node(j).Ask(within(t, time.Second), "kv", "x", "get", nil); errors.Is(err, chainmail.ErrClosed) {
+				if _, err := c.Node(j).Invoke(within(t, time.Second), rpc.Request{Type: "kv", Key: "x", Method: "get"}); errors.Is(err, rpc.ErrClosed) {
 					c.Restart(j)
 				}
 			}
@@ -101,14 +101,14 @@ func TestWindowIsBounded(t *testing.T) {
 	bubble(t, 1, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx, began := within(t, time.Hour), time.Now()
 		for i := range 100 {
-			must(add.AskOnce(ctx, c, "a", fmt.Sprintf("%0128d", i), began, 60<<10))
+			must(add.Ask(ctx, c, "a", 60<<10, rpc.WithIdempotencyKey(fmt.Sprintf("%0128d", i), began)))
 		}
 		kept := 0
 		for i := range 100 {
-			switch _, err := add.AskOnce(ctx, c, "a", fmt.Sprintf("%0128d", i), began, 60<<10); {
+			switch _, err := add.Ask(ctx, c, "a", 60<<10, rpc.WithIdempotencyKey(fmt.Sprintf("%0128d", i), began)); {
 			case err == nil:
 				kept++
-			case !errors.Is(err, chainmail.ErrUnknownOutcome):
+			case !errors.Is(err, rpc.ErrUnknownOutcome):
 				t.Errorf("request %d, whose answer was not kept, gives %v", i, err)
 			}
 		}
@@ -118,21 +118,21 @@ func TestWindowIsBounded(t *testing.T) {
 		if n := must(look.Ask(ctx, c, "a", actor.None{})); n != 100 {
 			t.Errorf("100 requests that were repeated were run %d times", n)
 		}
-		must(add.AskOnce(ctx, c, "a", "long", began, 65<<10))
-		if _, err := add.AskOnce(ctx, c, "a", "long", began, 65<<10); !errors.Is(err, chainmail.ErrUnknownOutcome) || errors.Is(err, chainmail.ErrFailed) || !strings.Contains(err.Error(), "took effect the first time") || !strings.Contains(err.Error(), "65536 bytes") {
+		must(add.Ask(ctx, c, "a", 65<<10, rpc.WithIdempotencyKey("long", began)))
+		if _, err := add.Ask(ctx, c, "a", 65<<10, rpc.WithIdempotencyKey("long", began)); !errors.Is(err, rpc.ErrUnknownOutcome) || errors.Is(err, rpc.ErrFailed) || !strings.Contains(err.Error(), "took effect the first time") || !strings.Contains(err.Error(), "65536 bytes") {
 			t.Errorf("a request whose answer was not kept gives %v", err)
 		}
-		call := must(add.Call("a", 1))
+		call := must(add.Request("a", 1))
 		call.IdempotencyKey = fmt.Sprintf("%0128d", 5)
 		for _, tried := range []time.Duration{time.Second, 10 * time.Second, time.Minute} {
-			call.First = time.Now().Add(-tried)
-			if _, err := c.AskActor(ctx, call); !errors.Is(err, chainmail.ErrUnknownOutcome) {
+			call.FirstAttempt = time.Now().Add(-tried)
+			if _, err := c.Invoke(ctx, call); !errors.Is(err, rpc.ErrUnknownOutcome) {
 				t.Errorf("a request whose answer was forgotten, first made %s ago, gives %v", tried, err)
 			}
 		}
 		time.Sleep(time.Minute)
-		call.IdempotencyKey, call.First = "later", time.Now().Add(-time.Second)
-		if _, err := c.AskActor(ctx, call); err != nil {
+		call.IdempotencyKey, call.FirstAttempt = "later", time.Now().Add(-time.Second)
+		if _, err := c.Invoke(ctx, call); err != nil {
 			t.Errorf("one that was made after all that were forgotten: %v", err)
 		}
 	})
@@ -146,22 +146,22 @@ func TestRequestIDOfAnotherMessage(t *testing.T) {
 	sub := actor.Handle(typ, "sub", func(_ context.Context, s *steps, n int) (int, error) { s.N -= n; return s.N, nil })
 	bubble(t, 2, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx, began := within(t, time.Minute), time.Now()
-		must(add.AskOnce(ctx, c, "a", "id", began, 5))
+		must(add.Ask(ctx, c, "a", 5, rpc.WithIdempotencyKey("id", began)))
 		for range 2 {
-			if n, err := sub.AskOnce(ctx, c, "a", "id", began, 3); !errors.Is(err, chainmail.ErrRejected) || !strings.Contains(err.Error(), "already used for another") {
+			if n, err := sub.Ask(ctx, c, "a", 3, rpc.WithIdempotencyKey("id", began)); !errors.Is(err, rpc.ErrRejected) || !strings.Contains(err.Error(), "already used for another") {
 				t.Errorf("the id of another method gives %d, %v", n, err)
 			}
-			if n, err := add.AskOnce(ctx, c, "a", "id", began, 6); !errors.Is(err, chainmail.ErrRejected) || !strings.Contains(err.Error(), "already used for another") {
+			if n, err := add.Ask(ctx, c, "a", 6, rpc.WithIdempotencyKey("id", began)); !errors.Is(err, rpc.ErrRejected) || !strings.Contains(err.Error(), "already used for another") {
 				t.Errorf("the id of another body gives %d, %v", n, err)
 			}
-			if n := must(add.AskOnce(ctx, c, "a", "id", began, 5)); n != 5 {
+			if n := must(add.Ask(ctx, c, "a", 5, rpc.WithIdempotencyKey("id", began))); n != 5 {
 				t.Errorf("the first answer was 5, not %d", n)
 			}
 		}
-		if _, err := c.Any().KV().Put(ctx, "a", []byte("x"), chainmail.Once("id", began)); err != nil {
+		if _, err := c.Any().KV().Put(ctx, "a", []byte("x"), rpc.WithIdempotencyKey("id", began)); err != nil {
 			t.Error(err)
 		}
-		if gone, err := c.Any().KV().Delete(ctx, "a", chainmail.Once("id", began)); gone || !errors.Is(err, chainmail.ErrRejected) {
+		if gone, err := c.Any().KV().Delete(ctx, "a", rpc.WithIdempotencyKey("id", began)); gone || !errors.Is(err, rpc.ErrRejected) {
 			t.Errorf("kv: the id of another method gives %t, %v", gone, err)
 		}
 	})
@@ -179,7 +179,7 @@ func TestAskOnceMeansOnce(t *testing.T) {
 		key, want, first := "a", 0, map[string]time.Time{}
 		repeat := func(when string, id string) {
 			t.Helper()
-			if n, err := add.AskOnce(ctx, c, key, id, first[id], 1); err != nil && !errors.Is(err, chainmail.ErrUnknownOutcome) {
+			if n, err := add.Ask(ctx, c, key, 1, rpc.WithIdempotencyKey(id, first[id])); err != nil && !errors.Is(err, rpc.ErrUnknownOutcome) {
 				t.Errorf("%s, a repeat gives %d, %v", when, n, err)
 			}
 			if n := must(look.Ask(ctx, c, key, actor.None{})); n != want {
@@ -189,14 +189,14 @@ func TestAskOnceMeansOnce(t *testing.T) {
 		for round := range 4 {
 			id := fmt.Sprint("once", round)
 			first[id] = time.Now()
-			must(add.AskOnce(ctx, c, key, id, first[id], 1))
+			must(add.Ask(ctx, c, key, 1, rpc.WithIdempotencyKey(id, first[id])))
 			want++
 			for i := range 120 {
 				time.Sleep(time.Second)
 				if i%2 == 0 {
 					must(add.Ask(ctx, c, key, 1))
 				} else {
-					must(add.AskOnce(ctx, c, key, fmt.Sprint(round, ".", i), time.Now(), 1))
+					must(add.Ask(ctx, c, key, 1, rpc.WithIdempotencyKey(fmt.Sprint(round, ".", i), time.Now())))
 				}
 				want++
 			}
@@ -206,7 +206,7 @@ func TestAskOnceMeansOnce(t *testing.T) {
 			c.Settle()
 			repeat("with another owner", id)
 			for j := range 3 {
-				if _, err := c.Node(j).Ask(within(t, time.Second), "kv", "x", "get", nil); errors.Is(err, chainmail.ErrClosed) {
+				if _, err := c.Node(j).Invoke(within(t, time.Second), rpc.Request{Type: "kv", Key: "x", Method: "get"}); errors.Is(err, rpc.ErrClosed) {
 					c.Restart(j)
 				}
 			}
@@ -237,11 +237,11 @@ func TestForgottenRequestsAreNotRun(t *testing.T) {
 		for _, happens := range []string{"delete", "delete use", "delete wait", "delete kill", "delete use kill", "use wait use", "use wait use kill", "use wait delete wait use kill"} {
 			ask := func(id string, first time.Time, want error) {
 				t.Helper()
-				if _, err := add.AskOnce(ctx, c, happens, id, first, id); !errors.Is(err, want) || runs[id] != 1 {
+				if _, err := add.Ask(ctx, c, happens, id, rpc.WithIdempotencyKey(id, first)); !errors.Is(err, want) || runs[id] != 1 {
 					t.Errorf("after %q, request %q has run %d times and gives %v; want %v", happens, id, runs[id], err, want)
 				}
 			}
-			first, victim, again := time.Now(), -1, error(chainmail.ErrUnknownOutcome)
+			first, victim, again := time.Now(), -1, error(rpc.ErrUnknownOutcome)
 			if strings.HasPrefix(happens, "delete") {
 				again = nil // the key still has the first answer
 			}
@@ -287,8 +287,8 @@ func TestKeptFailureIsRunOnce(t *testing.T) {
 	bubble(t, 2, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx, began := within(t, time.Minute), time.Now()
 		for i := range 3 {
-			_, err := add.AskOnce(ctx, c, "a", "id", began, 1)
-			if !errors.Is(err, broke) || !errors.Is(err, chainmail.ErrFailed) || !strings.Contains(err.Error(), "attempt 1") {
+			_, err := add.Ask(ctx, c, "a", 1, rpc.WithIdempotencyKey("id", began))
+			if !errors.Is(err, broke) || !errors.Is(err, rpc.ErrFailed) || !strings.Contains(err.Error(), "attempt 1") {
 				t.Errorf("attempt %d gives %v", i+1, err)
 			}
 			if n := must(look.Ask(ctx, c, "a", actor.None{})); n != 1 {
@@ -315,10 +315,10 @@ func TestAskOnceOfMessenger(t *testing.T) {
 	bubble(t, 3, []actor.Registered{box, lucky, unlucky}, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx, began := within(t, time.Hour), time.Now()
 		for round := range 3 {
-			if n, err := carry.AskOnce(ctx, c, "a", "id", began, "carried"); err != nil || n != 1 {
+			if n, err := carry.Ask(ctx, c, "a", "carried", rpc.WithIdempotencyKey("id", began)); err != nil || n != 1 {
 				t.Errorf("round %d: a repeat gives %d, %v", round, n, err)
 			}
-			if _, err := fail.AskOnce(ctx, c, "a", "id", began, "failed"); !errors.Is(err, broke) {
+			if _, err := fail.Ask(ctx, c, "a", "failed", rpc.WithIdempotencyKey("id", began)); !errors.Is(err, broke) {
 				t.Errorf("round %d: a repeat of a kept failure gives %v", round, err)
 			}
 			for _, to := range []string{"carried", "failed"} {
@@ -340,7 +340,7 @@ func TestAskOnceOfTypeWithoutWindow(t *testing.T) {
 	add := actor.Handle(typ, "add", func(_ context.Context, s *steps, n int) (int, error) { s.N += n; return s.N, nil })
 	bubble(t, 1, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx, began := within(t, time.Minute), time.Now()
-		if n, err := add.AskOnce(ctx, c, "a", "id", began, 1); !errors.Is(err, chainmail.ErrRejected) || !strings.Contains(err.Error(), "DedupSize") {
+		if n, err := add.Ask(ctx, c, "a", 1, rpc.WithIdempotencyKey("id", began)); !errors.Is(err, rpc.ErrRejected) || !strings.Contains(err.Error(), "DedupSize") {
 			t.Errorf("AskOnce gives %d, %v", n, err)
 		}
 		if n := must(add.Ask(ctx, c, "a", 1)); n != 1 {
@@ -352,20 +352,20 @@ func TestAskOnceOfTypeWithoutWindow(t *testing.T) {
 func TestRequestTakesEffectOnce(t *testing.T) {
 	b := newBank(actor.Options[account]{DedupSize: 4})
 	ctx, n := devNode(t, b.t)
-	c, err := b.deposit.Call("alice", 10)
+	c, err := b.deposit.Request("alice", 10)
 	if err != nil {
 		t.Fatal(err)
 	}
 	began := time.Now()
-	c.First = began
+	c.FirstAttempt = began
 	for range 2 {
-		if sum, err := b.deposit.AskOnce(ctx, n, "bob", "a", began, 10); err != nil || sum != 10 {
+		if sum, err := b.deposit.Ask(ctx, n, "bob", 10, rpc.WithIdempotencyKey("a", began)); err != nil || sum != 10 {
 			t.Errorf("a deposit under an id of the caller's gives %d, %v", sum, err)
 		}
 	}
 	for _, id := range []string{"a", "b", "a", "b", "a"} {
 		c.IdempotencyKey = id
-		if _, err := n.AskActor(ctx, c); err != nil {
+		if _, err := n.Invoke(ctx, c); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -374,17 +374,17 @@ func TestRequestTakesEffectOnce(t *testing.T) {
 	}
 	for i := range 1100 { // for some seconds, the key keeps 256 times DedupSize answers, but no more
 		c.IdempotencyKey = fmt.Sprint("later", i)
-		n.AskActor(ctx, c)
+		n.Invoke(ctx, c)
 	}
 	c.IdempotencyKey = "a" // the key has forgotten the answer, but not the id
-	if _, err := n.AskActor(ctx, c); !errors.Is(err, chainmail.ErrUnknownOutcome) || !strings.Contains(err.Error(), "took effect") {
+	if _, err := n.Invoke(ctx, c); !errors.Is(err, rpc.ErrUnknownOutcome) || !strings.Contains(err.Error(), "took effect") {
 		t.Errorf("a repeat after 1100 other requests gives %v", err)
 	}
 	if sum, err := b.balance.Ask(ctx, n, "alice", actor.None{}); err != nil || sum != 11020 {
 		t.Errorf("1102 requests, some repeated, give %d, %v", sum, err)
 	}
 	for range 3 {
-		if _, err := n.Once(ctx, "counter", "c", "add", []byte{0, 0, 0, 0, 0, 0, 0, 5}, chainmail.Once("x", began)); err != nil {
+		if _, err := n.Invoke(ctx, rpc.Request{Type: "counter", Key: "c", Method: "add", Body: []byte{0, 0, 0, 0, 0, 0, 0, 5}, IdempotencyKey: "x", FirstAttempt: began}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -402,12 +402,12 @@ func TestLateRepeatIsNotRunTwice(t *testing.T) {
 			t.Fatal(i, err)
 		}
 	}
-	c, err := b.deposit.Call("alice", 100)
+	c, err := b.deposit.Request("alice", 100)
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.IdempotencyKey, c.First = "late", time.Now().Add(-time.Minute)
-	if _, err := n.AskActor(ctx, c); !errors.Is(err, chainmail.ErrUnknownOutcome) {
+	c.IdempotencyKey, c.FirstAttempt = "late", time.Now().Add(-time.Minute)
+	if _, err := n.Invoke(ctx, c); !errors.Is(err, rpc.ErrUnknownOutcome) {
 		t.Errorf("a late repeat gives %v", err)
 	}
 	if sum, err := b.balance.Ask(ctx, n, "alice", actor.None{}); err != nil || sum != 5 {
@@ -423,15 +423,15 @@ func TestLateFirstAttempt(t *testing.T) {
 	bubble(t, 1, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx := within(t, time.Hour)
 		one := must(actor.CBOR.Marshal(1))
-		calls := []actor.Call{
+		calls := []rpc.Request{
 			{Type: "adder", Key: "no ids before", Method: "add", Body: one},
 			{Type: "adder", Key: "an id before", Method: "add", Body: one},
 			{Type: "counter", Key: "no ids before", Method: "add", Body: make([]byte, 8)},
 			{Type: "counter", Key: "an id before", Method: "add", Body: make([]byte, 8)},
 		}
-		once := func(call actor.Call, id string, ago time.Duration) error {
-			call.IdempotencyKey, call.First = id, time.Now().Add(-ago)
-			_, err := c.AskActor(ctx, call)
+		once := func(call rpc.Request, id string, ago time.Duration) error {
+			call.IdempotencyKey, call.FirstAttempt = id, time.Now().Add(-ago)
+			_, err := c.Invoke(ctx, call)
 			return err
 		}
 		for _, call := range calls {
@@ -441,7 +441,7 @@ func TestLateFirstAttempt(t *testing.T) {
 		}
 		for range 120 {
 			for _, call := range calls {
-				must(0, c.TellActor(ctx, call))
+				must(0, c.Tell(ctx, call))
 			}
 			time.Sleep(time.Second)
 		}
@@ -449,7 +449,7 @@ func TestLateFirstAttempt(t *testing.T) {
 			if err := once(call, "late", time.Minute); err != nil {
 				t.Errorf("%s with %s: a request that was first sent a minute ago gives %v", call.Type, call.Key, err)
 			}
-			if err := once(call, "too late", time.Hour); !errors.Is(err, chainmail.ErrUnknownOutcome) {
+			if err := once(call, "too late", time.Hour); !errors.Is(err, rpc.ErrUnknownOutcome) {
 				t.Errorf("%s with %s: a request that was first sent an hour ago gives %v", call.Type, call.Key, err)
 			}
 		}
@@ -477,14 +477,14 @@ func TestRepeatAfterDelete(t *testing.T) {
 	}{
 		"a typed method": {
 			func(key, id string, first time.Time) error {
-				_, err := add.AskOnce(ctx, n, key, id, first, 1)
+				_, err := add.Ask(ctx, n, key, 1, rpc.WithIdempotencyKey(id, first))
 				return err
 			},
 			func(key string) error { _, err := add.Ask(ctx, n, key, -1); return err },
 		},
 		"kv": {
 			func(key, id string, first time.Time) error {
-				_, err := n.KV().Put(ctx, key, []byte("x"), chainmail.Once(id, first))
+				_, err := n.KV().Put(ctx, key, []byte("x"), rpc.WithIdempotencyKey(id, first))
 				return err
 			},
 			func(key string) error { _, err := n.KV().Delete(ctx, key); return err },
@@ -498,7 +498,7 @@ func TestRepeatAfterDelete(t *testing.T) {
 			if err := f.ask(key, "a", first); err != nil {
 				t.Fatalf("%s: a repeat after a delete gives %v", what, err)
 			}
-			if _, _, err := n.KV().Get(ctx, key); what == "kv" && !errors.Is(err, chainmail.ErrNotFound) {
+			if _, _, err := n.KV().Get(ctx, key); what == "kv" && !errors.Is(err, rpc.ErrNotFound) {
 				t.Fatalf("a repeat has written the deleted value again; get returns %v", err)
 			}
 			if err := f.ask(key, "b", time.Now()); err != nil {
@@ -519,15 +519,15 @@ func TestRepeatAfterDelete(t *testing.T) {
 func TestRequestIDNeedsItsTime(t *testing.T) {
 	b := newBank(actor.Options[account]{})
 	ctx, n := devNode(t, b.t)
-	_, typed := b.deposit.AskOnce(ctx, n, "k", "id", time.Time{}, 1)
-	_, plain := n.Counter().Add(ctx, "k", 1, chainmail.Once("id", time.Time{}))
+	_, typed := b.deposit.Ask(ctx, n, "k", 1, rpc.WithIdempotencyKey("id", time.Time{}))
+	_, plain := n.Counter().Add(ctx, "k", 1, rpc.WithIdempotencyKey("id", time.Time{}))
 	for _, err := range []error{typed, plain} {
-		if !errors.Is(err, chainmail.ErrRejected) || !strings.Contains(err.Error(), "time.Now()") {
+		if !errors.Is(err, rpc.ErrRejected) || !strings.Contains(err.Error(), "time.Now()") {
 			t.Errorf("an idempotency key without a time gives %v", err)
 		}
 	}
 	for range 2 {
-		if sum, err := n.Counter().Add(ctx, "k", 1, chainmail.Once("id", time.Now().Add(time.Hour))); sum != 1 || err != nil {
+		if sum, err := n.Counter().Add(ctx, "k", 1, rpc.WithIdempotencyKey("id", time.Now().Add(time.Hour))); sum != 1 || err != nil {
 			t.Errorf("a request that is first made in an hour gives %d, %v", sum, err)
 		}
 	}

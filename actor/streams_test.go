@@ -14,9 +14,11 @@ import (
 	"testing"
 	"time"
 
-	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/engine/core"
+	"chainmail/internal/calls"
+	"chainmail/rpc"
 )
 
 // flow is a type with a stream in each direction. It counts the elements, and the handlers that
@@ -118,11 +120,11 @@ func TestStreams(t *testing.T) {
 				}
 				got++
 			}
-			want := map[int]error{3: errOwn, 4: chainmail.ErrFailed, 5: chainmail.ErrFailed}[n%10]
+			want := map[int]error{3: errOwn, 4: rpc.ErrFailed, 5: rpc.ErrFailed}[n%10]
 			if n < 10 || n == 63 || n == 64 || n == 65 {
 				want = nil
 				if n == 63 || n == 64 || n == 65 { // these have an error at the end, according to their last digit
-					want = map[int]error{63: errOwn, 64: chainmail.ErrFailed, 65: chainmail.ErrFailed}[n]
+					want = map[int]error{63: errOwn, 64: rpc.ErrFailed, 65: rpc.ErrFailed}[n]
 				}
 			}
 			if !errors.Is(last, want) || want == nil && last != nil {
@@ -174,11 +176,11 @@ func TestStreams(t *testing.T) {
 		if err != nil || sum != 199*100-7 || made > 200+2*64 {
 			t.Errorf("a taker that wants no more: %d, %v, %d were made", sum, err, made)
 		}
-		if _, err := f.sum.Send(ctx, c.Node(1), key, func(yield func(int, error) bool) { _ = yield(1, nil) && yield(0, errOwn) }); !errors.Is(err, chainmail.ErrFailed) {
+		if _, err := f.sum.Send(ctx, c.Node(1), key, func(yield func(int, error) bool) { _ = yield(1, nil) && yield(0, errOwn) }); !errors.Is(err, rpc.ErrFailed) {
 			t.Errorf("an error in the stream gives %v", err)
 		}
 		n := must(f.add.Ask(ctx, c, key, 0))
-		if _, err := f.sum.Send(ctx, c.Node(1), key, upTo(10, -8)); !errors.Is(err, chainmail.ErrFailed) {
+		if _, err := f.sum.Send(ctx, c.Node(1), key, upTo(10, -8)); !errors.Is(err, rpc.ErrFailed) {
 			t.Errorf("a panic gives %v", err)
 		}
 		if m := must(f.add.Ask(ctx, c, key, 0)); m != n {
@@ -269,7 +271,7 @@ func TestStreamsOverABadNetwork(t *testing.T) {
 				time.AfterFunc(1500*time.Millisecond, c.Heal)
 			}
 		}
-		if last != nil && !errors.Is(last, actor.ErrStreamGone) && !errors.Is(last, chainmail.ErrUnavailable) || last == nil && len(got) != 500 {
+		if last != nil && !errors.Is(last, actor.ErrStreamGone) && !errors.Is(last, rpc.ErrUnavailable) || last == nil && len(got) != 500 {
 			t.Errorf("%d elements, %v", len(got), last)
 		}
 		if !slices.IsSorted(got) || len(got) > 0 && got[len(got)-1] != len(got)-1 {
@@ -287,7 +289,7 @@ func TestStreamsOverABadNetwork(t *testing.T) {
 				}
 			}
 		})
-		if err == nil && sum != 124750 || err != nil && !errors.Is(err, actor.ErrStreamGone) && !errors.Is(err, chainmail.ErrUnknownOutcome) {
+		if err == nil && sum != 124750 || err != nil && !errors.Is(err, actor.ErrStreamGone) && !errors.Is(err, rpc.ErrUnknownOutcome) {
 			t.Errorf("the sum is %d, %v", sum, err)
 		}
 		t.Logf("%d elements, %v; sum %d, %v", len(got), last, sum, err)
@@ -307,7 +309,7 @@ func TestStreamsOfCallersThatLeave(t *testing.T) {
 				done()
 			}
 		}
-		if !errors.Is(last, chainmail.ErrUnavailable) {
+		if !errors.Is(last, rpc.ErrUnavailable) {
 			t.Errorf("a reader whose context has ended gets %v", last)
 		}
 		f.over(t)
@@ -322,10 +324,10 @@ func TestStreamsOfCallersThatLeave(t *testing.T) {
 				}
 			}
 		})
-		if !errors.Is(err, chainmail.ErrUnknownOutcome) || errors.Is(err, chainmail.ErrUnavailable) { // the actor has received 64 elements
+		if !errors.Is(err, rpc.ErrUnknownOutcome) || errors.Is(err, rpc.ErrUnavailable) { // the actor has received 64 elements
 			t.Errorf("a sender whose context has ended gets %v", err)
 		}
-		if _, err = f.sum.Send(ctx, c.Node(0), "k", upTo(1000)); !errors.Is(err, chainmail.ErrUnavailable) { // the actor has received none
+		if _, err = f.sum.Send(ctx, c.Node(0), "k", upTo(1000)); !errors.Is(err, rpc.ErrUnavailable) { // the actor has received none
 			t.Errorf("a sender whose context had ended gets %v", err)
 		}
 		f.over(t)
@@ -503,7 +505,7 @@ func TestStreamBreaksWithoutText(t *testing.T) {
 	f := newFlow()
 	ctx, n := devNode(t, f.typ)
 	_, err := f.sum.Send(ctx, n, "k", func(yield func(int, error) bool) { _ = yield(1, nil) && yield(0, errors.New("")) })
-	if !errors.Is(err, chainmail.ErrFailed) {
+	if !errors.Is(err, rpc.ErrFailed) {
 		t.Errorf("the sender gets %v", err)
 	}
 }
@@ -532,16 +534,16 @@ func TestCollectInSeveralLoops(t *testing.T) {
 }
 
 // repeater sends each message twice, as a caller does that has lost the first answer.
-type repeater struct{ actor.Asker }
+type repeater struct{ calls.Sender }
 
-func (r repeater) AskActor(ctx context.Context, c actor.Call) ([]byte, error) {
-	if c.Once {
+func (r repeater) Do(ctx context.Context, c calls.Call) (core.Result, error) {
+	if c.Idempotent {
 		c.IdempotencyKey, c.First = rand.Text(), time.Now()
 	}
-	if _, err := r.Asker.AskActor(ctx, c); err != nil {
-		return nil, err
+	if result, err := r.Sender.Do(ctx, c); err != nil || c.OneWay {
+		return result, err
 	}
-	return r.Asker.AskActor(ctx, c)
+	return r.Sender.Do(ctx, c)
 }
 
 // The actor forgets a stream with its last answer. If that answer is lost, no handler has failed,
@@ -550,16 +552,16 @@ func TestLastAnswerOfStreamIsLost(t *testing.T) {
 	f := newFlow()
 	bubble(t, 1, []actor.Registered{f.typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 		var err error
-		for _, err = range f.count.Ask(t.Context(), repeater{c}, "k", 100) {
+		for _, err = range f.count.Ask(t.Context(), calls.Via(repeater{calls.Of(c)}), "k", 100) {
 		}
-		if !errors.Is(err, actor.ErrStreamGone) || !errors.Is(err, chainmail.ErrUnavailable) {
+		if !errors.Is(err, actor.ErrStreamGone) || !errors.Is(err, rpc.ErrUnavailable) {
 			t.Fatalf("a reader gets %v", err)
 		}
 		if !strings.HasSuffix(err.Error(), "; start the stream again") {
 			t.Errorf("a reader is not told what to do: %v", err)
 		}
-		_, err = f.sum.Send(t.Context(), repeater{c}, "k", upTo(64)) // the last part changes nothing
-		if !errors.Is(err, actor.ErrStreamGone) || !errors.Is(err, chainmail.ErrUnknownOutcome) {
+		_, err = f.sum.Send(t.Context(), calls.Via(repeater{calls.Of(c)}), "k", upTo(64)) // the last part changes nothing
+		if !errors.Is(err, actor.ErrStreamGone) || !errors.Is(err, rpc.ErrUnknownOutcome) {
 			t.Fatalf("a sender gets %v", err)
 		}
 		if !strings.HasSuffix(err.Error(), "; ask the actor what it has received, and send the rest") {
@@ -575,7 +577,7 @@ func TestLastAnswerOfStreamIsLost(t *testing.T) {
 func TestSendToUnknownMethod(t *testing.T) {
 	bare := actor.NewType("flow", actor.Options[steps]{})
 	bubble(t, 1, []actor.Registered{bare}, func(t *testing.T, c *chainmailtest.Cluster) {
-		if _, err := newFlow().sum.Send(t.Context(), c, "k", upTo(1)); !errors.Is(err, chainmail.ErrRejected) {
+		if _, err := newFlow().sum.Send(t.Context(), c, "k", upTo(1)); !errors.Is(err, rpc.ErrRejected) {
 			t.Error(err)
 		}
 	})

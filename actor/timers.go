@@ -3,24 +3,16 @@ package actor
 import (
 	"context"
 	"fmt"
-	"math"
-	"strings"
 	"time"
 
-	"chainmail/engine/core"
-	"chainmail/internal/binenc"
+	"chainmail/internal/host"
 )
-
-// timer sends its actor a message after some time.
-type timer struct{ t *time.Timer }
-
-func (t *timer) stop() { t.t.Stop() }
 
 // After sets a timer that sends req to the actor's own method m once, after d. The timer is set
 // only if the handler succeeds, and ends with the activation. It replaces a timer with the same
 // name. After returns an error in a Query, or if the handler of ctx has already returned.
 func After[Req, Resp any](ctx context.Context, name string, d time.Duration, m *Method[Req, Resp], req Req) error {
-	return setTimer(ctx, name, d, 0, m, req)
+	return m.m.SetTimer(ctx, name, d, 0, &req)
 }
 
 // Every is like After, but the timer repeats: each message is sent d after the previous one was
@@ -28,149 +20,14 @@ func After[Req, Resp any](ctx context.Context, name string, d time.Duration, m *
 // place to call Every.
 func Every[Req, Resp any](ctx context.Context, name string, d time.Duration, m *Method[Req, Resp], req Req) error {
 	if d <= 0 {
-		return fmt.Errorf("timer %q for %s: the interval %s is not above 0", name, m.name, d)
+		return fmt.Errorf("timer %q for %s: the interval %s is not above 0", name, m.Name(), d)
 	}
-	return setTimer(ctx, name, d, d, m, req)
-}
-
-func setTimer[Req, Resp any](ctx context.Context, name string, first, every time.Duration, m *Method[Req, Resp], req Req) error {
-	t, c, err := toSelf(ctx, m, req)
-	if err != nil {
-		return err
-	}
-	i := t.i
-	c.Method, c.Shown, c.Body = timerMethod, c.Method, append(binenc.Append(nil, c.Method), c.Body...)
-	if c.Reads {
-		c.Method = pollMethod
-	}
-	return t.ask(fmt.Sprintf("timer %q", name), t.thenTimer(func() {
-		i.arm(&i.timers, name, first, func() time.Duration { i.send(c); return every })
-	}))
-}
-
-// thenTimer is like thenLater, but defers f further, to settleTimers. Timers are not persisted, so
-// a change to one could not be rolled back if the write were then rejected.
-func (t *Turn) thenTimer(f func()) func() {
-	return t.thenLater(func() []core.Change { t.timers = append(t.timers, f); return nil })
-}
-
-// settleTimers applies the timer changes that a handler requested. If the engine is going to
-// reject the message's changes, it leaves the timers alone and rearms the reminders from the
-// previous state.
-func (i *instance) settleTimers(t *Turn, e *core.Execute, changes []core.Change) {
-	switch {
-	case !t.timed:
-	case e.Refuses(changes):
-		i.armReminders(e.State)
-	default:
-		for _, change := range t.timers {
-			change()
-		}
-	}
-}
-
-// toSelf returns the current turn and a Call of m addressed to that turn's own actor.
-func toSelf[Req, Resp any](ctx context.Context, m *Method[Req, Resp], req Req) (*Turn, Call, error) {
-	t := Current(ctx)
-	if t == nil {
-		return nil, Call{}, fmt.Errorf("timer for %s: the context does not belong to a handler", m.name)
-	}
-	if t.i.d != m.d {
-		return nil, Call{}, fmt.Errorf("timer of %s: %s is a method of type %s", t.i.key, m.name, m.d.name)
-	}
-	c, err := m.message(t.Key(), &req)
-	return t, c, err
+	return m.m.SetTimer(ctx, name, d, d, &req)
 }
 
 // StopTimer stops one of the actor's timers if the handler succeeds. In a query it makes the query
 // fail.
-func StopTimer(ctx context.Context, name string) {
-	if t := Current(ctx); t != nil {
-		t.must(fmt.Sprintf("StopTimer %q", name), t.thenTimer(func() { disarm(t.i.timers, name) }))
-	}
-}
-
-// send sends the message of a timer and waits for the answer.
-func (i *instance) send(c Call) {
-	if err := i.ask(c); err != nil && i.ctx.Err() == nil {
-		i.h.log.Warn("timer message failed", "key", i.key.Hashed(), "method", c.Shown, "error", i.hidden(err))
-	}
-}
-
-// timerFired runs the message of a timer.
-func (i *instance) timerFired(ctx context.Context, body []byte) ([]byte, error) {
-	r := binenc.NewReader(body)
-	name := r.Text()
-	m := i.d.methods[name]
-	if m == nil || m.call == nil {
-		return nil, &Error{CodeNoMethod, fmt.Sprintf("a timer of %s needs method %q, which type %s does not have", i.key, name, i.d.name)}
-	}
-	_, err := m.call(ctx, i.st.ptr.Interface(), r.Rest())
-	return nil, err
-}
-
-// arm sets a timer. fire returns the time until the next run, or 0 to stop. The caller holds mu.
-func (i *instance) arm(in *map[string]*timer, name string, d time.Duration, fire func() time.Duration) {
-	if *in == nil {
-		*in = map[string]*timer{}
-	}
-	disarm(*in, name)
-	t := &timer{}
-	(*in)[name] = t
-	t.t = time.AfterFunc(max(d, 0), func() { i.fire(*in, name, t, fire) })
-}
-
-func disarm(in map[string]*timer, name string) {
-	if t := in[name]; t != nil {
-		t.stop()
-		delete(in, name)
-	}
-}
-
-func disarmAll(in map[string]*timer) {
-	for name := range in {
-		disarm(in, name)
-	}
-}
-
-func (i *instance) fire(in map[string]*timer, name string, t *timer, fire func() time.Duration) {
-	if !i.h.begin() {
-		return
-	}
-	defer i.h.wg.Done()
-	again := fire()
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	switch {
-	case in[name] != t || i.over:
-	case again > 0:
-		t.t.Reset(again)
-	default:
-		delete(in, name)
-	}
-}
-
-// begin adds a goroutine that the engine did not start to h.wg. It returns false, and adds
-// nothing, if the Host is closed.
-func (h *Host) begin() bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.closed {
-		return false
-	}
-	h.wg.Add(1)
-	return true
-}
-
-const remindPrefix = "@remind/"
-
-// reminder is the content of a reminder's page: a message, and when to send it.
-type reminder struct {
-	At     int64 // Unix time in nanoseconds
-	Every  time.Duration
-	Method string
-	Body   []byte
-}
+func StopTimer(ctx context.Context, name string) { host.StopTimer(ctx, name) }
 
 // Remind sets a durable timer that sends req to the actor's own method m at time at, and then at
 // intervals of every. If every is 0, the message is sent once. The reminder is stored with the
@@ -178,108 +35,8 @@ type reminder struct {
 // be late if the actor could not run. Times refer to the owner's clock. It replaces a reminder
 // with the same name. Errors are the same as for After.
 func Remind[Req, Resp any](ctx context.Context, name string, at time.Time, every time.Duration, m *Method[Req, Resp], req Req) error {
-	switch {
-	case every < 0:
-		return fmt.Errorf("reminder %q for %s: the interval %s is negative", name, m.name, every)
-	case !time.Unix(0, at.UnixNano()).Equal(at):
-		return fmt.Errorf("reminder %q for %s: %s is not between 1678 and 2262", name, m.name, at)
-	}
-	t, c, err := toSelf(ctx, m, req)
-	if err != nil {
-		return err
-	}
-	return t.ask(fmt.Sprintf("reminder %q", name), t.thenLater(func() []core.Change {
-		return t.i.setReminder(name, reminder{at.UnixNano(), every, c.Method, c.Body})
-	}))
+	return m.m.SetReminder(ctx, name, at, every, &req)
 }
 
 // StopReminder removes a reminder if the handler succeeds. In a query it makes the query fail.
-func StopReminder(ctx context.Context, name string) {
-	if t := Current(ctx); t != nil {
-		t.must(fmt.Sprintf("StopReminder %q", name), t.thenLater(func() []core.Change { return t.i.dropReminder(name) }))
-	}
-}
-
-func (i *instance) setReminder(name string, r reminder) []core.Change {
-	b := marshalInternal(&r)
-	i.armReminder(name, r)
-	return []core.Change{{Name: remindPrefix + name, Data: b}}
-}
-
-func (i *instance) dropReminder(name string) []core.Change {
-	if i.remind[name] == nil {
-		return nil
-	}
-	disarm(i.remind, name)
-	return []core.Change{{Name: remindPrefix + name, Delete: true}}
-}
-
-// remindAgain is the retry interval for a reminder or other internal message that failed.
-const remindAgain = time.Second
-
-func (i *instance) armReminder(name string, r reminder) {
-	i.arm(&i.remind, name, time.Until(time.Unix(0, r.At)), func() time.Duration {
-		i.ask(Call{Method: remindMethod, Body: []byte(name)})
-		return remindAgain // used only on failure: a successful message replaces or removes this timer
-	})
-}
-
-// armReminders rebuilds the timers of all reminders from the pages in kept. None fires before
-// retryAt, because a failing reminder can itself cause this call and would otherwise spin.
-func (i *instance) armReminders(kept core.Pages) {
-	disarmAll(i.remind)
-	for p := range kept.Each() {
-		if name, ok := strings.CutPrefix(p.Name, remindPrefix); ok {
-			var r reminder
-			if err := unmarshalInternal(p.Data, &r); err != nil {
-				i.h.log.Error("cannot decode reminder", "key", i.key.Hashed(), "error", err)
-				continue
-			}
-			if time.Unix(0, r.At).Before(i.retryAt) {
-				r.At = nanos(i.retryAt)
-			}
-			i.armReminder(name, r)
-		}
-	}
-}
-
-// nanos returns t as Unix time in nanoseconds. A time that would overflow is clamped to the
-// maximum, so that it is never due.
-func nanos(t time.Time) int64 {
-	if last := time.Unix(0, math.MaxInt64); t.After(last) {
-		return math.MaxInt64
-	}
-	return t.UnixNano()
-}
-
-// reminded runs a reminder's message if it is due. The reminder is rescheduled or removed in the
-// same commit.
-func (i *instance) reminded(ctx context.Context, t *Turn, e *core.Execute) ([]byte, error) {
-	name := string(e.Body)
-	b, ok := i.st.page(remindPrefix + name)
-	if !ok {
-		disarm(i.remind, name)
-		return nil, nil
-	}
-	var r reminder
-	if err := unmarshalInternal(b, &r); err != nil {
-		return nil, err
-	}
-	if left := time.Until(time.Unix(0, r.At)); left > 0 {
-		i.armReminder(name, r)
-		return nil, nil
-	}
-	i.retryAt = time.Now().Add(remindAgain)
-	m := i.d.methods[r.Method]
-	if m == nil || m.call == nil {
-		return nil, &Error{CodeNoMethod, fmt.Sprintf("reminder %q of %s needs method %q, which type %s does not have", name, i.key, r.Method, i.d.name)}
-	}
-	if r.Every <= 0 {
-		t.later = append(t.later, func() []core.Change { return i.dropReminder(name) })
-	} else {
-		next := r
-		next.At = nanos(time.Now().Add(r.Every))
-		t.later = append(t.later, func() []core.Change { return i.setReminder(name, next) })
-	}
-	return m.call(ctx, i.st.ptr.Interface(), r.Body)
-}
+func StopReminder(ctx context.Context, name string) { host.StopReminder(ctx, name) }

@@ -2,16 +2,10 @@ package actor
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"maps"
-	"math"
 	"reflect"
-	"slices"
-	"strings"
 	"time"
 
-	"chainmail/engine/kinds"
+	"chainmail/internal/host"
 )
 
 // Options configure how the keys of a type are stored and run. A zero field means its default.
@@ -26,7 +20,7 @@ type Options[S any] struct {
 	Pinned   bool
 	WriteAll bool // a write needs every replica instead of a majority, so a dead replica blocks it until it is removed
 	// LocalReads lets the owner answer queries without contacting the other replicas. Answers may
-	// be up to 2 seconds stale; see chainmail.ReadLocal. If the caller is on the owner, and
+	// be up to 2 seconds stale; see rpc.ReadLocal. If the caller is on the owner, and
 	// message and answer contain no pointers, they are usually not encoded, and their size is then
 	// not checked.
 	LocalReads bool
@@ -41,10 +35,10 @@ type Options[S any] struct {
 	// together take at most 2 MiB. The default is 32. A negative value disables deduplication.
 	// Requests made while it was disabled are not recognized after it is enabled.
 	DedupSize int
-	// DedupTTL is the retention of the idempotency keys passed to AskOnce. Within that time, an
+	// DedupTTL is the retention of the keys passed to rpc.WithIdempotencyKey. Within that time, an
 	// actor can tell a delayed first attempt from a retry. After it, both fail with
-	// chainmail.ErrUnknownOutcome. An actor stores up to 131,072 idempotency keys, at 8 bytes
-	// each. When it is at capacity, new requests fail with chainmail.ErrOverloaded until old
+	// rpc.ErrUnknownOutcome. An actor stores up to 131,072 idempotency keys, at 8 bytes
+	// each. When it is at capacity, new requests fail with rpc.ErrOverloaded until old
 	// entries expire. The default is 1 hour.
 	DedupTTL time.Duration
 	Codec    Codec // encodes messages and pages; default CBOR
@@ -79,9 +73,9 @@ type Options[S any] struct {
 	// the state is reloaded: after a failure with Reset, after Turn.Delete, and after a write that
 	// was rejected as too large.
 	OnActivate func(ctx context.Context, state *S) error
-	// OnDeactivate is called when an activation has ended. reason is "moved", "fenced" (another
-	// member took over), "idle", "stopped" (by Turn.Stop or OnFailure) or "closing". Its changes
-	// to the state are discarded.
+	// OnDeactivate is called when an activation has ended. reason is a word for logs, such as
+	// "moved", "fenced" (another member took over), "idle", "stopped" (by Turn.Stop or OnFailure)
+	// or "closing". Its changes to the state are discarded.
 	OnDeactivate func(ctx context.Context, state *S, reason string)
 	// Run is the actor's background work, which runs concurrently with its messages. It starts
 	// when an existing key is activated. ctx is cancelled when the activation ends, or when
@@ -105,148 +99,67 @@ const (
 	Stop
 )
 
-// Type is an actor type whose state is an S.
-type Type[S any] struct{ d *def }
+// Type is an actor type whose state is an S. NewType creates it.
+type Type[S any] struct {
+	typeRef
+	d *host.Type
+}
+
+type (
+	typeRef = host.Ref
+	definer = host.Definer
+)
 
 // Registered is implemented by every *Type[S], whatever S is. chainmail.Config.Types lists the
 // types of a member.
-type Registered interface{ definition() *def }
+type Registered interface {
+	Name() string
+	definer
+}
 
-func (t *Type[S]) definition() *def {
-	if t == nil {
-		return nil
+// NewType defines an actor type. The name has 1 to 64 bytes, without blanks, / and @. It must not
+// change while the cluster stores keys of the type. Errors in the definition are reported later, by
+// Check or when a member starts with the type.
+func NewType[S any](name string, o Options[S]) *Type[S] {
+	d := &host.Type{
+		Name: name, State: reflect.TypeFor[S](), Codec: o.Codec, Errors: o.Errors, OnFailure: host.Failure(o.OnFailure),
+		Replicas: o.Replicas, Pinned: o.Pinned, WriteAll: o.WriteAll, LocalReads: o.LocalReads, Durable: o.Durable,
+		Idle: o.Idle, Mailbox: o.Mailbox, Pipeline: o.Pipeline, Inline: o.Inline,
+		DedupSize: o.DedupSize, DedupTTL: o.DedupTTL, SchemaVersion: o.SchemaVersion,
 	}
-	return t.d
+	if f := o.Migrate; f != nil {
+		d.Migrate = func(old *host.Migration, s any) error { return f(&PreviousState{old.From, old}, s.(*S)) }
+	}
+	if f := o.OnActivate; f != nil {
+		d.OnActivate = func(ctx context.Context, s any) error { return f(ctx, s.(*S)) }
+	}
+	if f := o.OnDeactivate; f != nil {
+		d.OnDeactivate = func(ctx context.Context, s any, reason string) { f(ctx, s.(*S), reason) }
+	}
+	if f := o.Run; f != nil {
+		d.Run = func(ctx context.Context) error { return f(ctx, &Self[S]{host.Current(ctx)}) }
+	}
+	return &Type[S]{d.Init(), d}
 }
 
 // Name returns the type's name.
-func (t *Type[S]) Name() string { return t.d.name }
+func (t *Type[S]) Name() string { return t.d.Name }
 
-// def is the non-generic definition behind a Type.
-type def struct {
-	name    string
-	set     Settings
-	codec   Codec
-	errors  map[uint16]error
-	codes   []uint16 // keys of errors, sorted
-	failure Failure
-	inline  bool
-	plan    []field
-	methods map[string]*methodDef
-	err     error // the first error in its definition
-
-	schemaVersion int
-	migrate       func(old *PreviousState, state any) error
-	newState      func() reflect.Value // returns a new *S
-	onActivate    func(ctx context.Context, state any) error
-	onDeactivate  func(ctx context.Context, state any, reason string)
-	run           func(ctx context.Context, i *instance) error
-}
-
-// Settings are the options of a type that the engine needs.
-type Settings struct {
-	Replicas, Mailbox, Pipeline, DedupSize int
-	Pinned, WriteAll, LocalReads, Durable  bool
-	Idle, DedupTTL                         time.Duration
-}
-
-const (
-	defaultIdle   = 5 * time.Minute
-	defaultWindow = 32
-	maxDedupTTL   = 365 * 24 * time.Hour
-	maxTypeName   = 64
-)
-
-// NewType defines an actor type. The name must not change while the cluster stores keys of the
-// type. Errors in the definition are reported later, by Check or when a member starts with the
-// type.
-func NewType[S any](name string, o Options[S]) *Type[S] {
-	d := &def{
-		name: name, codec: owned(o.Codec), errors: o.Errors, failure: o.OnFailure, inline: o.Inline, methods: map[string]*methodDef{},
-		set:      Settings{o.Replicas, o.Mailbox, o.Pipeline, o.DedupSize, o.Pinned, o.WriteAll, o.LocalReads, o.Durable, o.Idle, o.DedupTTL},
-		newState: func() reflect.Value { return reflect.New(reflect.TypeFor[S]()) },
-	}
-	if d.set.DedupSize == 0 {
-		d.set.DedupSize = defaultWindow
-	}
-	if d.set.DedupTTL == 0 {
-		d.set.DedupTTL = kinds.DefaultDedupTTL
-	}
-	if d.set.Idle == 0 && o.Run == nil {
-		d.set.Idle = defaultIdle
-	}
-	if f := o.Migrate; f != nil {
-		d.schemaVersion, d.migrate = o.SchemaVersion, func(old *PreviousState, s any) error { return f(old, s.(*S)) }
-	}
-	if f := o.OnActivate; f != nil {
-		d.onActivate = func(ctx context.Context, s any) error { return f(ctx, s.(*S)) }
-	}
-	if f := o.OnDeactivate; f != nil {
-		d.onDeactivate = func(ctx context.Context, s any, reason string) { f(ctx, s.(*S), reason) }
-	}
-	if f := o.Run; f != nil {
-		d.run = func(ctx context.Context, i *instance) error { return f(ctx, &Self[S]{i}) }
-	}
-	switch plan, err := d.planOf(reflect.TypeFor[S]()); {
-	case name == "" || len(name) > maxTypeName || strings.ContainsAny(name, "/@ \t\n"):
-		d.fail("a name has 1 to %d bytes, without blanks, / and @", maxTypeName)
-	case err != nil:
-		d.fail("%w", err)
-	case o.DedupTTL < 0 || o.DedupTTL > maxDedupTTL:
-		d.fail("DedupTTL is %s; at most %s is allowed; to keep no idempotency keys, set DedupSize to -1", o.DedupTTL, maxDedupTTL)
-	case min(o.Replicas, o.Mailbox, o.Pipeline) < 0:
-		d.fail("Replicas is %d, Mailbox %d, Pipeline %d; none of them may be negative", o.Replicas, o.Mailbox, o.Pipeline)
-	case o.Inline && o.Run != nil:
-		d.fail("an Inline type cannot have a Run, because Run waits; remove one of them")
-	case o.Pinned && o.Replicas > 1:
-		d.fail("pinned keys have one copy, but Replicas is %d", o.Replicas)
-	case o.SchemaVersion < 0 || (o.SchemaVersion > 0) != (o.Migrate != nil):
-		d.fail("SchemaVersion is %d, and Migrate is set: %t; a type has both, with a SchemaVersion above 0, or none", o.SchemaVersion, o.Migrate != nil)
-	case o.OnFailure > Stop:
-		d.fail("OnFailure is %d; use Undo, Reset, Keep or Stop", o.OnFailure)
-	default:
-		d.plan = plan
-	}
-	d.checkErrors()
-	return &Type[S]{d}
-}
-
-// checkErrors checks that each error of Options.Errors has its own code, and that the code is not
-// too large.
-func (d *def) checkErrors() {
-	d.codes = slices.Sorted(maps.Keys(d.errors))
-	for i, code := range d.codes {
-		e := d.errors[code]
-		switch {
-		case e == nil:
-			d.fail("error %d is nil", code)
-		case code > math.MaxUint16-firstCode:
-			d.fail("error %d (%v): codes are at most %d", code, e, math.MaxUint16-firstCode)
-		}
-		for _, o := range d.codes[:i] {
-			if e != nil && reflect.TypeOf(e).Comparable() && d.errors[o] == e {
-				d.fail("errors %d and %d are both %q", o, code, e)
-			}
-		}
-	}
-}
-
-func (d *def) fail(format string, args ...any) {
-	if d.err == nil {
-		d.err = fmt.Errorf("actor type %q: "+format, append([]any{d.name}, args...)...)
-	}
-}
-
-// Check returns the first error in a type's definition, or nil.
+// Check returns the first error in the definition of a type and of its methods, or nil.
 func Check(t Registered) error {
-	if t == nil || t.definition() == nil {
-		return errors.New("an actor type is nil; create it with NewType before you use it")
-	}
-	return t.definition().err
+	_, err := host.TypesOf([]Registered{t})
+	return err
 }
 
-// NameOf returns a type's name.
-func NameOf(t Registered) string { return t.definition().name }
+// PreviousState is a state that was stored in an earlier schema version.
+type PreviousState struct {
+	SchemaVersion int // the Options.SchemaVersion of the binary that stored it
 
-// SettingsOf returns the options of a type that the engine needs.
-func SettingsOf(t Registered) Settings { return t.definition().set }
+	m *host.Migration
+}
+
+// Read decodes the old state into state, a pointer to a struct with fields of the old schema
+// version. The migration then deletes the pages of those fields that the new state no longer has.
+// It also deletes the old pages of a field that has become another kind of container, or a Map
+// with another kind of key.
+func (o *PreviousState) Read(state any) error { return o.m.Read(state) }

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/rpc"
 )
 
 // A value that cannot be encoded is an error, in the state, in an entry, in an answer and in a
@@ -48,7 +48,7 @@ func TestWhatCannotBeWritten(t *testing.T) {
 		ctx := within(t, time.Minute)
 		for what, v := range values {
 			for _, where := range []string{"field", "entry", "answer"} {
-				if got, err := put.Ask(ctx, c, "k", [2]string{where, what}); !errors.Is(err, chainmail.ErrFailed) || !strings.Contains(err.Error(), "doc") {
+				if got, err := put.Ask(ctx, c, "k", [2]string{where, what}); !errors.Is(err, rpc.ErrFailed) || !strings.Contains(err.Error(), "doc") {
 					t.Errorf("%s: %s as %s: %v, %v", name, what, where, got, err)
 				}
 			}

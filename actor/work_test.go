@@ -13,11 +13,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/engine/core"
 	"chainmail/internal/testenv"
+	"chainmail/rpc"
 )
 
 type steps struct{ N int }
@@ -325,7 +325,7 @@ func TestAskCycleIsRefused(t *testing.T) {
 		for _, to := range [][]string{{a}, {b, a}, {b, b}, {b, x, a}} {
 			began := time.Now()
 			_, err := pass.Ask(within(t, time.Minute), c, a, to)
-			if !errors.Is(err, chainmail.ErrRejected) || !strings.Contains(err.Error(), "ask cycle") || time.Since(began) > time.Second {
+			if !errors.Is(err, rpc.ErrRejected) || !strings.Contains(err.Error(), "ask cycle") || time.Since(began) > time.Second {
 				t.Errorf("%s and %v: after %s %v", a, to, time.Since(began), err)
 			}
 		}
@@ -333,7 +333,7 @@ func TestAskCycleIsRefused(t *testing.T) {
 		for i := range long {
 			long[i] = fmt.Sprint("long", i)
 		}
-		if _, err := pass.Ask(within(t, time.Minute), c, a, long); !errors.Is(err, chainmail.ErrRejected) || !strings.Contains(err.Error(), "wait for each other") {
+		if _, err := pass.Ask(within(t, time.Minute), c, a, long); !errors.Is(err, rpc.ErrRejected) || !strings.Contains(err.Error(), "wait for each other") {
 			t.Errorf("40 in a row: %v", err)
 		}
 	})
@@ -382,7 +382,7 @@ func TestHandlersContextEnds(t *testing.T) {
 		time.Sleep(time.Second)
 		c.Pause(0)
 		c.Settle()
-		if err := <-answer; err != nil && !errors.Is(err, chainmail.ErrUnknownOutcome) {
+		if err := <-answer; err != nil && !errors.Is(err, rpc.ErrUnknownOutcome) {
 			t.Errorf("a message whose owner went silent: %v", err)
 		}
 		c.Resume(0)
@@ -400,7 +400,7 @@ func TestHandlersContextEnds(t *testing.T) {
 		t.Logf("leave: %v", err)
 		c.Kill(0)
 		eventually(t, "the handler of a member that stops is told", func() bool { return len(j.take()) > 0 })
-		if err := <-answer; err != nil && !errors.Is(err, chainmail.ErrUnknownOutcome) {
+		if err := <-answer; err != nil && !errors.Is(err, rpc.ErrUnknownOutcome) {
 			t.Errorf("a message whose owner stopped: %v", err)
 		}
 	})
@@ -470,7 +470,7 @@ func TestLeaveInterrupts(t *testing.T) {
 			t.Errorf("after the leave: %q, want %q", got, want)
 		}
 		for range 2 {
-			if err := <-answers; err != nil && !errors.Is(err, chainmail.ErrFailed) {
+			if err := <-answers; err != nil && !errors.Is(err, rpc.ErrFailed) {
 				t.Errorf("a message that was interrupted gives %v", err)
 			}
 		}
@@ -485,7 +485,7 @@ func TestLeaveInterrupts(t *testing.T) {
 		c.Resume(3)
 		eventually(t, "the change goes on", func() bool {
 			select {
-			case <-c.Node(0).Removed():
+			case <-c.Node(0).Done():
 				return c.Owner("waits", key) != 0
 			default:
 				return false

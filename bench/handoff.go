@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"chainmail"
+	"chainmail/admin"
 	"chainmail/bench/load"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
@@ -44,12 +45,12 @@ func partHandoff(keyCount, size int) (values, error) {
 		return nil, err
 	}
 	// The other members learn of the end only with the next message of Raft, up to 100 ms later.
-	leader := slices.IndexFunc(nodes, func(n *chainmail.Node) bool { return n.Coordinator().IsLeader() })
+	leader := slices.IndexFunc(nodes, func(n *chainmail.Node) bool { return coordinator.Of(n).IsLeader() })
 	took, err := enter(nodes[max(leader, 0)], "m4")
 	if err := firstOf(err, stop()); err != nil {
 		return nil, err
 	}
-	for _, m := range nodes[0].Members(context.Background()) {
+	for _, m := range nodes[0].Admin().Members(context.Background()) {
 		if m.ID == "m4" {
 			gained := float64(m.TakenKeys) * float64(size)
 			return values{"rate": gained / 1e6 / took.Seconds(), "wire": float64(m.BytesIn) / gained, "took": ms(took)}, nil
@@ -86,7 +87,7 @@ func three() ([]*chainmail.Node, error) {
 		nodes, voters[id] = append(nodes, n), n.Addr()
 	}
 	for _, n := range nodes {
-		if err := n.Coordinator().Bootstrap(voters, true); err != nil {
+		if err := coordinator.Of(n).Bootstrap(voters, true); err != nil {
 			return nil, err
 		}
 	}
@@ -103,7 +104,7 @@ func three() ([]*chainmail.Node, error) {
 func enter(n *chainmail.Node, id string) (time.Duration, error) {
 	ctx, done := context.WithTimeout(context.Background(), waitTimeout)
 	defer done()
-	log := n.Coordinator()
+	log := coordinator.Of(n)
 	if err := log.Await(ctx, func(p *membership.Placement) bool {
 		m, _ := p.Member(id)
 		return m.Incarnation != 0
@@ -111,7 +112,7 @@ func enter(n *chainmail.Node, id string) (time.Duration, error) {
 		return 0, fmt.Errorf("member %s has not joined: %w", id, err)
 	}
 	began := time.Now()
-	ch, err := log.Submit(ctx, coordinator.ChangeRequest{Add: []string{id}})
+	ch, err := log.Submit(ctx, admin.ChangeRequest{Add: []string{id}})
 	if err == nil {
 		err = log.Await(ctx, func(p *membership.Placement) bool {
 			return slices.ContainsFunc(p.History, func(ended membership.Change) bool { return ended.ID == ch.ID })

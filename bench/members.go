@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"chainmail"
+	"chainmail/coordinator"
 )
 
 // waitTimeout is how long the bench waits for members to start, and for changes.
@@ -47,7 +48,7 @@ func partMember(id, dir, join string) error {
 		if err := in.Decode(&voters); err != nil {
 			return err
 		}
-		if err := n.Coordinator().Bootstrap(voters, true); err != nil {
+		if err := coordinator.Of(n).Bootstrap(voters, true); err != nil {
 			return err
 		}
 	}
@@ -124,7 +125,7 @@ func (c *cluster) bootstrap(dir string) error {
 			return err
 		}
 	}
-	if err := c.Coordinator().Bootstrap(voters, true); err != nil {
+	if err := coordinator.Of(c).Bootstrap(voters, true); err != nil {
 		return err
 	}
 	ctx, done := context.WithTimeout(context.Background(), waitTimeout)
@@ -134,7 +135,7 @@ func (c *cluster) bootstrap(dir string) error {
 
 // stop ends all members. Nothing is handed over, because nobody needs the keys any more.
 func (c *cluster) stop() error {
-	err := c.Abort()
+	err := c.Admin().Crash()
 	for _, m := range c.others {
 		err = errors.Join(err, m.stop())
 	}
@@ -159,7 +160,7 @@ func (c *cluster) keysOf(typ, owner string, count int) ([]string, error) {
 	var out []string
 	for i := 0; len(out) < count; i++ {
 		k := key(i)
-		l, err := c.Locate(typ, k)
+		l, err := c.Admin().Locate(typ, k)
 		if err != nil {
 			return nil, err
 		}

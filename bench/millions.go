@@ -6,8 +6,10 @@ import (
 	"time"
 
 	"chainmail"
-	"chainmail/actor"
+	"chainmail/admin"
 	"chainmail/bench/load"
+	"chainmail/coordinator"
+	"chainmail/rpc"
 )
 
 const (
@@ -21,7 +23,7 @@ func alone(dir string) (*chainmail.Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := n.Coordinator().Bootstrap(map[string]string{n.ID(): n.Addr()}, true); err != nil {
+	if err := coordinator.Of(n).Bootstrap(map[string]string{n.ID(): n.Addr()}, true); err != nil {
 		return nil, err
 	}
 	ctx, done := context.WithTimeout(context.Background(), waitTimeout)
@@ -60,7 +62,7 @@ func partMillions(count int, dir string) (values, error) {
 	}
 	ready := time.Since(began)
 	seen, err := pauses(n, count)
-	return values{"ready": ready.Seconds(), "pause": ms(seen)}, firstOf(err, n.Abort())
+	return values{"ready": ready.Seconds(), "pause": ms(seen)}, firstOf(err, n.Admin().Crash())
 }
 
 // pauses reads one key all the time, and returns the longest time that a read takes. Meanwhile
@@ -76,12 +78,12 @@ func pauses(n *chainmail.Node, count int) (time.Duration, error) {
 		return err
 	})
 	reads := load.StartSteady(time.Millisecond, func(int) error {
-		_, _, err := n.KV().Get(ctx, "pulse", chainmail.ReadLocal())
+		_, _, err := n.KV().Get(ctx, "pulse", rpc.ReadLocal())
 		return err
 	})
 	for end := time.Now().Add(askFor); time.Now().Before(end); time.Sleep(askFor / 10) {
-		n.Members(ctx)
-		if _, err := n.List(ctx, n.ID(), actor.NameOf(letters), "", "", 100); err != nil {
+		n.Admin().Members(ctx)
+		if _, err := n.List(ctx, admin.ListQuery{Type: letters.Name(), Member: n.ID(), Limit: 100}); err != nil {
 			return 0, err
 		}
 	}

@@ -24,7 +24,7 @@ func partHandler() (values, error) {
 		return nil, err
 	}
 	runtime.ReadMemStats(&after)
-	return values{"p50": us(res.P50), "allocations": float64(after.Mallocs-before.Mallocs) / float64(res.Calls)}, n.Abort()
+	return values{"p50": us(res.P50), "allocations": float64(after.Mallocs-before.Mallocs) / float64(res.Calls)}, n.Admin().Crash()
 }
 
 // restWait is longer than members wait before they make the memory of an unused copy smaller.

@@ -8,8 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"chainmail"
-
+	"chainmail/actor/kv"
 	"chainmail/bench/load"
 	"chainmail/client"
 )
@@ -70,7 +69,7 @@ func partCluster(inFlight int, owner, dir string) (values, error) {
 const clientTurns = 12
 
 // putsOf returns the writes of a turn. They go to manyKeys keys from the first one on.
-func putsOf(kv chainmail.KV, first, inFlight int) func() (load.Result, error) {
+func putsOf(kv kv.Client, first, inFlight int) func() (load.Result, error) {
 	value, keys := make([]byte, valueSize), make([]string, manyKeys)
 	for i := range keys {
 		keys[i] = key(first + i)

@@ -9,7 +9,6 @@ import (
 
 	"chainmail/chainmailtest"
 	"chainmail/internal/testenv"
-	"chainmail/internal/virtualtime"
 )
 
 // TestChurnLeavesNothing lets members come and go, and writes, reads and deletes keys. Some minutes
@@ -17,7 +16,7 @@ import (
 func TestChurnLeavesNothing(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	testenv.SkipIfRace(t)
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Members: 3})
 		goroutines := map[int]int{}
 		for round := range 9 {
@@ -40,7 +39,7 @@ func TestChurnLeavesNothing(t *testing.T) {
 			time.Sleep(20 * time.Minute)
 			synctest.Wait()
 			goroutines[round] = runtime.NumGoroutine()
-			for _, m := range c.Node(0).Members(t.Context()) {
+			for _, m := range c.Node(0).Admin().Members(t.Context()) {
 				if m.Copies > 0 || m.Activations > 0 {
 					t.Errorf("round %d: %s still has %d copies and %d activations", round, m.ID, m.Copies, m.Activations)
 				}

@@ -6,15 +6,15 @@ import (
 
 	"chainmail"
 	"chainmail/chainmailtest"
-	"chainmail/internal/testhook"
+	"chainmail/internal/testenv"
 )
 
 // A member's wall clock is corrected while it restarts. The others must not take its messages for late.
 func TestRestartWithCorrectedClock(t *testing.T) {
 	offset := time.Hour
 	o := chainmailtest.Options{Durable: true, Config: func(i int, c *chainmail.Config) {
-		if ahead := offset; i == 0 {
-			testhook.Set(c, testhook.Hooks{Workers: 1, Now: func() time.Time { return time.Now().Add(ahead) }})
+		if i == 0 {
+			c.Clock = testenv.OffsetClock(offset)
 		}
 	}}
 	inBubble(t, o, func(t *testing.T, c *chainmailtest.Cluster) {

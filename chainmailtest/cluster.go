@@ -10,10 +10,13 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
+	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/engine/core"
+	"chainmail/internal/calls"
 	"chainmail/internal/report"
-	"chainmail/internal/testhook"
+	"chainmail/rpc"
 )
 
 // Options configure the cluster that New starts. A zero field means its default.
@@ -22,6 +25,8 @@ type Options struct {
 	Types    []actor.Registered // in addition to the built-in types
 	Replicas int                // replicas of each key; default 3
 	Durable  bool               // keep state on disk; otherwise a killed member loses it
+	// Dependencies are the values that handlers get from actor.Dependency.
+	Dependencies []any
 	// Heartbeat is the Raft heartbeat timeout, after which a silent leader is replaced. The
 	// default is 200 ms, or 2 s in a synctest bubble, so that hours of virtual time pass quickly.
 	// Independently of it, a silent member is marked down after 1 s.
@@ -65,6 +70,7 @@ func currentTiming() timing {
 // Cluster is a cluster that runs inside the test process. Members are identified by index,
 // starting at 0. A removed member keeps its index.
 type Cluster struct {
+	handle
 	t      TB
 	opts   Options
 	timing timing
@@ -101,6 +107,7 @@ func New(t TB, o Options) *Cluster {
 		t.Fatalf("chainmailtest: Members is %d, Replicas %d, Heartbeat %s, RemoveDownAfter %s; none of them may be negative", o.Members, o.Replicas, o.Heartbeat, o.RemoveDownAfter)
 	}
 	c := &Cluster{t: t, opts: o, timing: currentTiming(), net: newNetwork(), dir: t.TempDir()}
+	c.handle = calls.Via(anyMember{c})
 	if o.Heartbeat != 0 {
 		c.timing.heartbeat = o.Heartbeat
 	}
@@ -112,7 +119,7 @@ func New(t TB, o Options) *Cluster {
 		voters[m.id] = m.node.Addr()
 	}
 	for _, m := range c.all() {
-		if err := m.node.Coordinator().Bootstrap(voters, true); err != nil {
+		if err := coordinator.Of(m.node).Bootstrap(voters, true); err != nil {
 			t.Fatalf("chainmailtest: %v", err)
 		}
 	}
@@ -135,7 +142,7 @@ func (c *Cluster) config(i int, h *host) chainmail.Config {
 	if c.opts.Durable {
 		cfg.Store = chainmail.StoreBolt
 	}
-	testhook.Set(&cfg, testhook.Hooks{Workers: c.timing.workers})
+	cfg.Workers, cfg.Dependencies = c.timing.workers, c.opts.Dependencies
 	cfg.OnRemoved = func(ctx context.Context) { c.letGo(ctx, i) }
 	if c.opts.Config != nil {
 		c.opts.Config(i, &cfg)
@@ -173,7 +180,7 @@ func (c *Cluster) close() {
 	}
 	for _, m := range c.all() {
 		wg.Go(func() {
-			if err := m.node.Abort(); err != nil {
+			if err := m.node.Admin().Crash(); err != nil {
 				c.t.Errorf("chainmailtest: close %s: %v", m.id, err)
 			}
 		})
@@ -195,7 +202,7 @@ func (c *Cluster) all() []member {
 // Len returns the number of members that were ever started.
 func (c *Cluster) Len() int { return len(c.all()) }
 
-// Node returns the node of member i. After Kill, calls on it fail with chainmail.ErrClosed. After
+// Node returns the node of member i. After Kill, calls on it fail with rpc.ErrClosed. After
 // Restart, Node returns a new node.
 func (c *Cluster) Node(i int) *chainmail.Node {
 	c.t.Helper()
@@ -228,15 +235,22 @@ func (c *Cluster) Any() *chainmail.Node {
 	panic("chainmailtest: no member runs")
 }
 
-// AskActor sends a message through Any and waits for the answer. With it, a Cluster can be used
-// like a Node.
-func (c *Cluster) AskActor(ctx context.Context, call actor.Call) ([]byte, error) {
-	return c.Any().AskActor(ctx, call)
+// Invoke sends a message through Any and waits for the answer. A Cluster is an actor.Asker, so typed
+// methods take it in place of a member.
+func (c *Cluster) Invoke(ctx context.Context, r rpc.Request) (rpc.Result, error) {
+	return c.handle.Invoke(ctx, r)
 }
 
-// TellActor sends a message through Any and does not wait for the answer.
-func (c *Cluster) TellActor(ctx context.Context, call actor.Call) error {
-	return c.Any().TellActor(ctx, call)
+// Tell sends a message through Any and does not wait for the answer.
+func (c *Cluster) Tell(ctx context.Context, r rpc.Request) error { return c.handle.Tell(ctx, r) }
+
+type handle = calls.Handle
+
+// anyMember makes each call through Cluster.Any.
+type anyMember struct{ c *Cluster }
+
+func (a anyMember) Do(ctx context.Context, c calls.Call) (core.Result, error) {
+	return calls.Of(a.c.Any()).Do(ctx, c)
 }
 
 // Owner returns the index of the member that owns a key in the newest placement, or -1.
@@ -247,7 +261,7 @@ func (c *Cluster) Owner(typ, key string) int {
 	if n == nil {
 		return -1
 	}
-	loc, err := n.Locate(typ, key)
+	loc, err := n.Admin().Locate(typ, key)
 	if err != nil {
 		c.t.Errorf("chainmailtest: %v", err)
 	}
@@ -262,7 +276,7 @@ func (c *Cluster) Owner(typ, key string) int {
 // newest returns the running member with the newest placement, or nil.
 func newest(all []member) (best *chainmail.Node) {
 	for _, m := range all {
-		if m.works() && (best == nil || m.node.Coordinator().Placement().Revision > best.Coordinator().Placement().Revision) {
+		if m.works() && (best == nil || coordinator.Of(m.node).Placement().Revision > coordinator.Of(best).Placement().Revision) {
 			best = m.node
 		}
 	}
@@ -286,7 +300,7 @@ func (c *Cluster) Change(add int, remove ...int) []int {
 	if add < 0 {
 		c.t.Fatalf("chainmailtest: Change adds %d members", add)
 	}
-	q := coordinator.ChangeRequest{Key: coordinator.NewKey(), By: "chainmailtest"}
+	q := admin.ChangeRequest{Key: coordinator.NewKey(), By: "chainmailtest"}
 	var added []int
 	for range add {
 		i := c.Len()
@@ -307,7 +321,7 @@ func (c *Cluster) Change(add int, remove ...int) []int {
 	}
 	c.ready(added...)
 	c.until("ownership has settled", func(ctx context.Context) error {
-		return report.CheckOwnership(c.Any().Members(ctx))
+		return report.CheckOwnership(c.Any().Admin().Members(ctx))
 	})
 	return added
 }
@@ -322,11 +336,11 @@ func (c *Cluster) join(m *member) {
 		}
 	}
 	c.until("member "+m.id+" is listed", func(ctx context.Context) error {
-		if x, ok := m.node.Coordinator().Placement().Member(m.id); ok && x.Incarnation == m.node.Incarnation() {
+		if x, ok := coordinator.Of(m.node).Placement().Member(m.id); ok && x.Incarnation == m.node.Admin().Incarnation() {
 			return nil
 		}
-		if !m.node.Coordinator().Status().HasState {
-			if err := m.node.Coordinator().Join(ctx, addrs); err != nil {
+		if !coordinator.Of(m.node).Status().HasState {
+			if err := coordinator.Of(m.node).Join(ctx, addrs); err != nil {
 				return err
 			}
 		}
@@ -335,7 +349,7 @@ func (c *Cluster) join(m *member) {
 }
 
 // submit starts a change through a member that reaches the leader.
-func (c *Cluster) submit(q coordinator.ChangeRequest) (id string) {
+func (c *Cluster) submit(q admin.ChangeRequest) (id string) {
 	c.t.Helper()
 	c.until(fmt.Sprintf("change +%v -%v is taken", q.Add, q.Remove), func(ctx context.Context) (err error) {
 		for _, m := range c.all() {
@@ -368,7 +382,7 @@ func (c *Cluster) finish(id string) {
 		if n == nil {
 			return errors.New("no member runs")
 		}
-		p := n.Coordinator().Placement()
+		p := coordinator.Of(n).Placement()
 		for _, h := range p.History {
 			if h.ID == id && h.Outcome != membership.Done {
 				c.t.Fatalf("chainmailtest: change %s: %s", id, h.Outcome)
@@ -394,7 +408,7 @@ func (c *Cluster) letGo(ctx context.Context, i int) {
 			return
 		}
 		open = 0
-		for _, s := range m.node.Members(ctx) {
+		for _, s := range m.node.Admin().Members(ctx) {
 			if s.ID == m.id {
 				open = s.Calls
 			}
@@ -408,7 +422,7 @@ func (c *Cluster) retire(i int) {
 	if m := c.all()[i]; !m.dead && !m.paused {
 		c.until("member "+m.id+" is let go", func(context.Context) error {
 			select {
-			case <-m.node.Removed():
+			case <-m.node.Done():
 				return nil
 			default:
 				return errors.New("it still hands over")

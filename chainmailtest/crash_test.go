@@ -140,7 +140,7 @@ func TestManyKeysAreReactivated(t *testing.T) {
 	var fore []string // keys of the other members
 	for k := 0; len(fore) < 50; k++ {
 		key := fmt.Sprint("f", k)
-		if loc, err := c.Node(0).Locate("counter", key); err == nil && loc.Owner != c.Node(victim).ID() {
+		if loc, err := c.Node(0).Admin().Locate("counter", key); err == nil && loc.Owner != c.Node(victim).ID() {
 			fore = append(fore, key)
 		}
 	}
@@ -187,7 +187,7 @@ func p99(d []time.Duration) time.Duration {
 }
 
 func ownerOf(t *testing.T, n *chainmail.Node, key string) string {
-	loc, err := n.Locate("worker", key)
+	loc, err := n.Admin().Locate("worker", key)
 	if err != nil {
 		t.Fatal(err)
 	}

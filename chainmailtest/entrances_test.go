@@ -16,14 +16,16 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/engine/core"
 	"chainmail/httpapi"
+	"chainmail/internal/calls"
 	"chainmail/internal/testenv"
+	"chainmail/rpc"
 )
 
 // An invalid call is rejected at every entrance, and leaves neither an activation nor a copy.
 func TestInvalidCallsAreNotRouted(t *testing.T) {
 	inBubble(t, chainmailtest.Options{Members: 1, Durable: true}, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx, long := t.Context(), strings.Repeat("x", 33<<10)
-		for _, call := range []actor.Call{
+		for _, call := range []rpc.Request{
 			{Type: "unknown", Key: "k", Method: "get"},
 			{Type: "", Key: "k", Method: "get"},
 			{Type: "@core", Key: "k", Method: "get"},
@@ -37,24 +39,24 @@ func TestInvalidCallsAreNotRouted(t *testing.T) {
 			{Type: "kv", Key: "k", Method: long},
 		} {
 			errs := map[string]error{}
-			_, errs["Node.Ask"] = c.Node(0).Ask(ctx, call.Type, call.Key, call.Method, nil)
+			_, errs["Node.Ask"] = c.Node(0).Invoke(ctx, rpc.Request{Type: call.Type, Key: call.Key, Method: call.Method})
 			for name, a := range map[string]actor.Asker{"Node": c.Node(0), "client": c.Client()} {
-				_, errs[name+".AskActor"] = a.AskActor(ctx, call)
-				errs[name+".TellActor"] = a.TellActor(ctx, call)
+				_, errs[name+".Invoke"] = a.Invoke(ctx, call)
+				errs[name+".Tell"] = a.Tell(ctx, call)
 				if call.Method == "get" {
-					_, errs[name+" watches"] = testenv.First(actor.WatchPages(ctx, a, call.Type, call.Key, ""))
+					_, errs[name+" watches"] = testenv.First(calls.Watch(ctx, calls.Of(a), call.Type, call.Key, ""))
 				}
 				if call.Type != "kv" && call.Type != core.FeedType {
-					_, errs[name+" watches a prefix"] = testenv.First(actor.WatchAllPages(ctx, a, call.Type, "", ""))
+					_, errs[name+" watches a prefix"] = testenv.First(calls.WatchAll(ctx, calls.Of(a), call.Type, "", ""))
 				}
 			}
 			for entrance, err := range errs {
-				if !errors.Is(err, chainmail.ErrRejected) {
+				if !errors.Is(err, rpc.ErrRejected) {
 					t.Errorf("%s, %.10s/%.10s.%.10s: got %.200v, want ErrRejected", entrance, call.Type, call.Key, call.Method, err)
 				}
 			}
 		}
-		if m := c.Node(0).Members(ctx)[0]; m.Activations+m.Copies > 0 {
+		if m := c.Node(0).Admin().Members(ctx)[0]; m.Activations+m.Copies > 0 {
 			t.Errorf("got %d activations and %d copies, want none", m.Activations, m.Copies)
 		}
 	})
@@ -69,7 +71,7 @@ func TestOneCallerCannotFillAMember(t *testing.T) {
 	})
 	const heldBytes = 1 << 20
 	o := chainmailtest.Options{Members: 1, Types: []actor.Registered{mailers},
-		Config: func(_ int, c *chainmail.Config) { c.Limits.HeldBytes = heldBytes }}
+		Config: func(_ int, c *chainmail.Config) { c.Limits.QueuedBytes = heldBytes }}
 	for _, x := range []struct {
 		name       string
 		keys       int
@@ -89,7 +91,7 @@ func TestOneCallerCannotFillAMember(t *testing.T) {
 					}
 				}
 				fill(heldBytes/16 - 100)
-				if got := c.Node(0).Members(ctx)[0].Held; got > x.maxHeld {
+				if got := c.Node(0).Admin().Members(ctx)[0].Queued; got > x.maxHeld {
 					t.Errorf("got %d large messages waiting, want at most %d", got, x.maxHeld)
 				}
 				for size := heldBytes / 64; size > 0; size /= 16 {

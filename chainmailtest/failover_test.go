@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"chainmail/chainmailtest"
+	"chainmail/coordinator"
 	"chainmail/internal/testenv"
 )
 
@@ -47,7 +48,7 @@ func answersAfter(t *testing.T, c *chainmailtest.Cluster, from ...int) time.Dura
 }
 
 func leader(c *chainmailtest.Cluster) int {
-	id := c.Any().Coordinator().Status().LeaderID
+	id := coordinator.Of(c.Any()).Status().LeaderID
 	for i := range c.Len() {
 		if c.Node(i).ID() == id {
 			return i
@@ -151,7 +152,7 @@ func TestBrokenLink(t *testing.T) {
 							}
 						}
 						for _, i := range all {
-							if m, _ := c.Node(a).Coordinator().Placement().Member(c.Node(i).ID()); m.Down {
+							if m, _ := coordinator.Of(c.Node(a)).Placement().Member(c.Node(i).ID()); m.Down {
 								t.Errorf("between %d and %d: member %d is marked down", a, b, i)
 							}
 						}

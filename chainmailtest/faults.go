@@ -7,7 +7,7 @@ import (
 // stop ends a member without a handover.
 func (c *Cluster) stop(i int) {
 	c.t.Helper()
-	c.end(i, func(m *member) error { m.host.kill(); return m.node.Abort() })
+	c.end(i, func(m *member) error { m.host.kill(); return m.node.Admin().Crash() })
 }
 
 func (c *Cluster) end(i int, end func(*member) error) {

@@ -15,8 +15,9 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/coordinator"
 	"chainmail/internal/testenv"
-	"chainmail/internal/virtualtime"
+	"chainmail/rpc"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -24,7 +25,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // inBubble runs a test with a cluster in virtual time.
 func inBubble(t *testing.T, o chainmailtest.Options, f func(t *testing.T, c *chainmailtest.Cluster)) {
 	t.Helper()
-	virtualtime.Test(t, func(t *testing.T) { f(t, chainmailtest.New(t, o)) })
+	testenv.VirtualTime(t, func(t *testing.T) { f(t, chainmailtest.New(t, o)) })
 }
 
 // clients read and change counters through running members until stop, and record what they see.
@@ -92,15 +93,15 @@ func TestKillAndRestart(t *testing.T) {
 				l := startClients(t, c, 3, 50*time.Millisecond)
 				for i := range 3 {
 					time.Sleep(time.Second)
-					inc := c.Node(i).Incarnation()
+					inc := c.Node(i).Admin().Incarnation()
 					c.Kill(i)
-					if _, err := c.Node(i).Counter().Get(t.Context(), "c0"); !errors.Is(err, chainmail.ErrClosed) {
+					if _, err := c.Node(i).Counter().Get(t.Context(), "c0"); !errors.Is(err, rpc.ErrClosed) {
 						t.Errorf("a killed member answers %v", err)
 					}
 					c.Settle()
 					c.Restart(i)
 					c.Settle()
-					if same := c.Node(i).Incarnation() == inc; same != durable {
+					if same := c.Node(i).Admin().Incarnation() == inc; same != durable {
 						t.Errorf("the same incarnation: %t, durable %t", same, durable)
 					}
 				}
@@ -138,7 +139,7 @@ func TestExplainBesideAHungMember(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.Pause(0)
-		es, err := c.Node(2).Explain(t.Context(), "counter", "a")
+		es, err := c.Node(2).Admin().Explain(t.Context(), "counter", "a")
 		if err != nil || len(es) != 3 {
 			t.Fatalf("%d of 3 members: %v", len(es), err)
 		}
@@ -170,7 +171,7 @@ func TestPause(t *testing.T) {
 				if err == nil {
 					sure++
 				}
-				if err != nil && !errors.Is(err, chainmail.ErrUnknownOutcome) || time.Since(began) < 10*time.Second {
+				if err != nil && !errors.Is(err, rpc.ErrUnknownOutcome) || time.Since(began) < 10*time.Second {
 					t.Errorf("the paused member answered after %s: %v", time.Since(began), err)
 				}
 			})
@@ -210,7 +211,7 @@ func TestPartition(t *testing.T) {
 			c.Partition([]int{i}, others)
 			if err := add(i, 20*time.Second); err == nil {
 				t.Errorf("member %d alone has committed", i)
-			} else if errors.Is(err, chainmail.ErrUnknownOutcome) {
+			} else if errors.Is(err, rpc.ErrUnknownOutcome) {
 				unsure++
 			}
 			for _, j := range others {
@@ -260,7 +261,7 @@ func TestCutAndDelay(t *testing.T) {
 		c.Cut(owner, asker)
 		short, done := context.WithTimeout(ctx, 500*time.Millisecond) // later the call takes another route
 		defer done()
-		if _, err := c.Node(asker).Counter().Add(short, "a", 1); !errors.Is(err, chainmail.ErrUnknownOutcome) {
+		if _, err := c.Node(asker).Counter().Add(short, "a", 1); !errors.Is(err, rpc.ErrUnknownOutcome) {
 			t.Errorf("an answer that is cut off: %v", err)
 		}
 		third := 3 - owner - asker
@@ -281,7 +282,7 @@ func TestBrokenLinkIsShown(t *testing.T) {
 		ctx, done := context.WithTimeout(t.Context(), time.Minute)
 		defer done()
 		shown := func() (members int) {
-			for _, m := range c.Node(0).Members(ctx) {
+			for _, m := range c.Node(0).Admin().Members(ctx) {
 				if slices.Equal(m.BrokenLinks, [][2]string{{"m1", "m2"}}) {
 					members++
 				} else if len(m.BrokenLinks) > 0 {
@@ -323,7 +324,7 @@ func TestChangeUnderLoad(t *testing.T) {
 			t.Errorf("%d asks failed, the first: %v", l.failed.Load(), *e)
 		}
 		select {
-		case <-c.Node(0).Removed():
+		case <-c.Node(0).Done():
 		default:
 			t.Error("member 0 was not let go")
 		}
@@ -337,7 +338,7 @@ func TestRemovedWhenDown(t *testing.T) {
 	config := func(_ int, cfg *chainmail.Config) { cfg.Membership.RemoveDownAfter = 10 * time.Minute }
 	inBubble(t, chainmailtest.Options{Members: 4, Config: config}, func(t *testing.T, c *chainmailtest.Cluster) {
 		c.Kill(3)
-		on := func() bool { return c.Node(0).Coordinator().Placement().Places("m3") }
+		on := func() bool { return coordinator.Of(c.Node(0)).Placement().Places("m3") }
 		time.Sleep(10 * time.Minute)
 		if !on() {
 			t.Error("the member was removed too early")

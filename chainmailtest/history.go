@@ -13,7 +13,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
-	"chainmail"
+	"chainmail/rpc"
 )
 
 // Model is the sequential specification of an actor. A history is linearizable if some sequential
@@ -105,7 +105,7 @@ func partition[I any](ops []porcupine.Operation, key func(I) string) (out [][]po
 // returns it. client is the index of the calling client, starting at 0. It is shown in the
 // visualization that Check writes.
 //
-// A message that fails with chainmail.ErrUnavailable, ErrOverloaded, ErrRejected or ErrClosed is
+// A message that fails with rpc.ErrUnavailable, ErrOverloaded, ErrRejected or ErrClosed is
 // treated as not executed. After any other error, the message may have taken effect, or may still
 // do so. If an error is a regular reply of the actor, f must return it as part of the output O.
 func (h *History[I, O]) Do(client int, in I, f func() (O, error)) (O, error) {
@@ -125,10 +125,10 @@ func (h *History[I, O]) Do(client int, in I, f func() (O, error)) (O, error) {
 }
 
 func notRun(err error) bool {
-	if errors.Is(err, chainmail.ErrUnknownOutcome) { // checked first, because the error may also match its cause, for example ErrClosed
+	if errors.Is(err, rpc.ErrUnknownOutcome) { // checked first, because the error may also match its cause, for example ErrClosed
 		return false
 	}
-	for _, e := range []error{chainmail.ErrUnavailable, chainmail.ErrOverloaded, chainmail.ErrRejected, chainmail.ErrClosed} {
+	for _, e := range []error{rpc.ErrUnavailable, rpc.ErrOverloaded, rpc.ErrRejected, rpc.ErrClosed} {
 		if errors.Is(err, e) {
 			return true
 		}

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"chainmail"
 	"chainmail/chainmailtest"
 	"chainmail/internal/testenv"
+	"chainmail/rpc"
 )
 
 // witness stands in for a test that is expected to fail, and records its errors.
@@ -61,7 +61,7 @@ func TestModels(t *testing.T) {
 		}},
 		{"an add that was refused and took effect", false, func(t chainmailtest.TB) bool {
 			h := chainmailtest.NewHistory(t, chainmailtest.Counter())
-			h.Do(0, 5, func() (int64, error) { return 0, fmt.Errorf("far away: %w", chainmail.ErrUnavailable) })
+			h.Do(0, 5, func() (int64, error) { return 0, fmt.Errorf("far away: %w", rpc.ErrUnavailable) })
 			h.Do(0, 0, answer[int64](5))
 			return h.Check()
 		}},

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"chainmail"
+	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/internal/testenv"
 )
@@ -55,8 +56,8 @@ func TestLogAndEventsTellTheStory(t *testing.T) {
 		if err := c.Node(0).WaitReady(ctx); err != nil {
 			t.Fatal(err)
 		}
-		events, _ := c.Node(0).Events(0)
-		i := slices.IndexFunc(events, func(e chainmail.Event) bool {
+		events, _ := c.Node(0).Admin().Events(0)
+		i := slices.IndexFunc(events, func(e admin.Event) bool {
 			return strings.HasPrefix(e.Text, "change c-") && strings.HasSuffix(e.Text, "done")
 		})
 		if i < 0 || events[i].At.After(formed) {

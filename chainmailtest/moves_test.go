@@ -9,10 +9,12 @@ import (
 	"testing"
 	"time"
 
-	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/coordinator"
+	"chainmail/internal/calls"
 	"chainmail/internal/testenv"
+	"chainmail/rpc"
 )
 
 // mail is a message from a sender to a ledger. Each sender numbers its mails in order.
@@ -60,17 +62,16 @@ type sender struct {
 func (s *sender) post(l *ledgers, a actor.Asker, key string, seq int) {
 	ctx, done := context.WithTimeout(context.Background(), 5*time.Second)
 	defer done()
-	c, err := l.post.Call(key, mail{s.name, seq})
+	c, err := l.post.Request(key, mail{s.name, seq})
 	if err == nil {
-		c.Once = s.once
 		began := time.Now()
-		_, err = a.AskActor(ctx, c)
+		err = send(ctx, a, c, s.once)
 		s.slow = max(s.slow, time.Since(began))
 	}
 	switch {
 	case err == nil:
 		s.acked[seq] = true
-	case errors.Is(err, chainmail.ErrUnknownOutcome):
+	case errors.Is(err, rpc.ErrUnknownOutcome):
 		s.maybe[seq] = true
 	}
 	if err != nil && s.err == nil {
@@ -208,7 +209,7 @@ func comeBack(t *testing.T, c *chainmailtest.Cluster, i int) {
 	ctx, done := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer done()
 	for err := errors.New(""); err != nil; {
-		if err = c.Node(i).Coordinator().Join(ctx, addrs); err != nil {
+		if err = coordinator.Of(c.Node(i)).Join(ctx, addrs); err != nil {
 			if time.Sleep(10 * time.Millisecond); ctx.Err() != nil {
 				t.Fatal(err)
 			}
@@ -229,7 +230,7 @@ func TestHeldUpRequest(t *testing.T) {
 	inBubble(t, chainmailtest.Options{Types: []actor.Registered{typ}}, func(t *testing.T, c *chainmailtest.Cluster) {
 		leader := -1
 		for i := range 3 {
-			if c.Node(i).ID() == c.Node(0).Coordinator().Status().LeaderID {
+			if c.Node(i).ID() == coordinator.Of(c.Node(0)).Status().LeaderID {
 				leader = i
 			}
 		}
@@ -241,34 +242,43 @@ func TestHeldUpRequest(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		call, err := add.Call(key, 100)
+		call, err := add.Request(key, 100)
 		if err != nil {
 			t.Fatal(err)
 		}
-		call.IdempotencyKey, call.First, call.Once = "the one", time.Now(), false
+		call.IdempotencyKey, call.FirstAttempt = "the one", time.Now()
 		c.Cut(asker, owner)
 		held := make(chan error, 1)
 		go func() {
 			ctx, done := context.WithTimeout(ctx, time.Minute)
 			defer done()
-			_, err := c.Node(asker).AskActor(ctx, call)
+			err := send(ctx, c.Node(asker), call, false)
 			held <- err
 		}()
 		time.Sleep(500 * time.Millisecond)
-		if _, err := c.Node(leader).AskActor(ctx, call); err != nil {
+		if err := send(ctx, c.Node(leader), call, false); err != nil {
 			t.Fatal(err)
 		}
 		for i := range 300 { // with ids of their own, because others are forgotten before "the one"
-			if _, err := add.AskOnce(ctx, c.Node(leader), key, fmt.Sprint(i), time.Now(), 1); err != nil {
+			if _, err := add.Ask(ctx, c.Node(leader), key, 1, rpc.WithIdempotencyKey(fmt.Sprint(i), time.Now())); err != nil {
 				t.Fatal(err)
 			}
 		}
 		c.Heal()
-		if err := <-held; !errors.Is(err, chainmail.ErrUnknownOutcome) {
+		if err := <-held; !errors.Is(err, rpc.ErrUnknownOutcome) {
 			t.Errorf("the request that was held up gives %v", err)
 		}
 		if n, err := add.Ask(ctx, c.Node(leader), key, 0); err != nil || n != 403 {
 			t.Errorf("the sum is %d, not 403: %v", n, err)
 		}
 	})
+}
+
+// send makes a call. Unless retry is set, it gets no generated idempotency key and is sent only once.
+func send(ctx context.Context, a actor.Asker, r rpc.Request, retry bool) error {
+	c, err := calls.FromRequest(&r)
+	if c.Idempotent = retry; err == nil {
+		_, err = calls.Of(a).Do(ctx, c)
+	}
+	return err
 }

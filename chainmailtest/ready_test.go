@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"chainmail"
+	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/internal/testenv"
 )
@@ -17,11 +18,11 @@ func ownerAt(t *testing.T, node *chainmail.Node, key string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond) // only node has to answer
 	defer cancel()
-	explanations, err := node.Explain(ctx, "kv", key)
+	explanations, err := node.Admin().Explain(ctx, "kv", key)
 	if err != nil {
 		t.Fatal(err)
 	}
-	i := slices.IndexFunc(explanations, func(e chainmail.Explanation) bool { return e.Member == node.ID() })
+	i := slices.IndexFunc(explanations, func(e admin.Explanation) bool { return e.Member == node.ID() })
 	return explanations[max(i, 0)].Owner
 }
 
@@ -31,7 +32,7 @@ func requireOwner(t *testing.T, c *chainmailtest.Cluster, i int, askers ...int) 
 	want, owned := c.Node(i).ID(), 0
 	for k := range 30 {
 		key := fmt.Sprint("key-", k)
-		if loc, err := c.Node(i).Locate("kv", key); err != nil || loc.Owner != want {
+		if loc, err := c.Node(i).Admin().Locate("kv", key); err != nil || loc.Owner != want {
 			continue
 		}
 		owned++
@@ -118,7 +119,7 @@ func TestReadinessIgnoresOtherMembers(t *testing.T) {
 		go func() {
 			defer close(done)
 			for ; ctx.Err() == nil; time.Sleep(5 * time.Millisecond) {
-				for _, check := range node.Ready(t.Context()) {
+				for _, check := range node.Admin().Ready(t.Context()) {
 					if !check.OK {
 						t.Errorf("member %d is not ready: %s: %s", watched, check.Name, check.Why)
 						return

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"chainmail/chainmailtest"
+	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/testenv"
 )
@@ -29,7 +30,7 @@ func TestDeadMembersAreRemoved(t *testing.T) {
 			if d := time.Since(began); d < after || d > after+2*time.Minute {
 				t.Errorf("member %d was removed after %s", dead, d)
 			}
-			if p := c.Any().Coordinator().Placement(); membership.In(p.Base, fmt.Sprint("m", dead)) || len(p.Base) != 4-dead {
+			if p := coordinator.Of(c.Any()).Placement(); membership.In(p.Base, fmt.Sprint("m", dead)) || len(p.Base) != 4-dead {
 				t.Errorf("after the death of member %d the placement is %s", dead, p)
 			}
 		}

@@ -11,13 +11,11 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
+	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
-	"chainmail/engine/core"
-	"chainmail/engine/store"
 	"chainmail/internal/testenv"
-	"chainmail/internal/testhook"
-	"chainmail/internal/virtualtime"
+	"chainmail/rpc"
 )
 
 // pauses measures how long keys did not answer.
@@ -51,7 +49,7 @@ func (p *pauses) one(key string) {
 		}
 		began := time.Now()
 		_, err := p.c.Any().KV().Put(context.Background(), key, fmt.Append(nil, n))
-		if err == chainmail.ErrClosed { // the member stopped just after Any returned it
+		if err == rpc.ErrClosed { // the member stopped just after Any returned it
 			continue
 		}
 		d := time.Since(began)
@@ -88,7 +86,7 @@ func TestRestartsPauseNothing(t *testing.T) {
 	}
 	for _, x := range some(pause{true, 0}, pause{false, time.Minute}, pause{true, time.Minute}, pause{false, 0}) {
 		t.Run(fmt.Sprintf("durable %t away %s", x.durable, x.away), func(t *testing.T) {
-			virtualtime.Test(t, func(t *testing.T) {
+			testenv.VirtualTime(t, func(t *testing.T) {
 				c := chainmailtest.New(t, chainmailtest.Options{Durable: x.durable})
 				for i := range c.Len() {
 					p := write(c, 8)
@@ -112,15 +110,14 @@ func TestRestartsPauseNothing(t *testing.T) {
 	}
 }
 
-// slowStore is a store whose writes take time.
-type slowStore struct {
-	store.Store
-	takes time.Duration
-}
+// slowDisk is a disk on which each write of copies takes some time.
+type slowDisk time.Duration
 
-func (s slowStore) Apply(ctx context.Context, puts []core.Put, placement *core.Placement) error {
-	time.Sleep(s.takes)
-	return s.Store.Apply(ctx, puts, placement)
+func (d slowDisk) Write(file string, write func() error) error {
+	if file == "copies" {
+		time.Sleep(time.Duration(d))
+	}
+	return write()
 }
 
 // TestRestartsOnSlowDisks restarts members whose disks need 20 ms for each write. A key that moves
@@ -129,9 +126,9 @@ func (s slowStore) Apply(ctx context.Context, puts []core.Put, placement *core.P
 // would pause some key for 280 ms or more. A message that is lost with a connection is sent again
 // after 125 ms, so a single restart may take that much longer.
 func TestRestartsOnSlowDisks(t *testing.T) {
-	slow := func(s store.Store) store.Store { return slowStore{s, 20 * time.Millisecond} }
-	virtualtime.Test(t, func(t *testing.T) {
-		c := chainmailtest.New(t, chainmailtest.Options{Durable: true, Config: func(_ int, c *chainmail.Config) { testhook.Set(c, testhook.Hooks{Disk: slow}) }})
+	slow := func(_ int, c *chainmail.Config) { c.Disk = slowDisk(20 * time.Millisecond) }
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{Durable: true, Config: slow})
 		for i := range c.Len() {
 			p := write(c, 32)
 			time.Sleep(200 * time.Millisecond)
@@ -166,7 +163,7 @@ func TestComesBackAfterRemoval(t *testing.T) {
 			"killed":  func(c *chainmailtest.Cluster) { c.Kill(1); c.Remove(1) },
 		} {
 			t.Run(fmt.Sprintf("%s durable %t", name, durable), func(t *testing.T) {
-				virtualtime.Test(t, func(t *testing.T) {
+				testenv.VirtualTime(t, func(t *testing.T) {
 					c := chainmailtest.New(t, chainmailtest.Options{Durable: durable, Members: 4})
 					kv := c.Node(0).KV()
 					put := func(key, value string) {
@@ -189,17 +186,17 @@ func TestComesBackAfterRemoval(t *testing.T) {
 					c.Restart(1)
 					ctx, done := context.WithTimeout(t.Context(), time.Minute)
 					defer done()
-					for len(c.Node(1).Coordinator().Placement().Base) != 4 {
+					for len(coordinator.Of(c.Node(1)).Placement().Base) != 4 {
 						select {
 						case <-time.After(100 * time.Millisecond):
 						case <-ctx.Done():
-							t.Fatalf("member 1 is not on the ring again: %s", c.Node(0).Coordinator().Placement())
+							t.Fatalf("member 1 is not on the ring again: %s", coordinator.Of(c.Node(0)).Placement())
 						}
 					}
 					c.Settle()
 					for k := range 30 {
 						v, _, err := c.Node(1).KV().Get(t.Context(), fmt.Sprint("key-", k))
-						if k%3 == 0 && !errors.Is(err, chainmail.ErrNotFound) || k%3 > 0 && string(v) != "new" {
+						if k%3 == 0 && !errors.Is(err, rpc.ErrNotFound) || k%3 > 0 && string(v) != "new" {
 							t.Errorf("key-%d is %q, %v", k, v, err)
 						}
 					}
@@ -215,13 +212,13 @@ func TestComesBackAfterRemoval(t *testing.T) {
 func TestComesBackWhileItIsForgotten(t *testing.T) {
 	testenv.SkipIfShort(t)
 	for _, durable := range []bool{true, false} {
-		virtualtime.Test(t, func(t *testing.T) {
+		testenv.VirtualTime(t, func(t *testing.T) {
 			c := chainmailtest.New(t, chainmailtest.Options{Durable: durable, Members: 4})
 			placed := func(n int) {
 				t.Helper()
 				ctx, done := context.WithTimeout(t.Context(), time.Minute)
 				defer done()
-				for p := c.Node(0).Coordinator().Placement(); len(p.Base) != n || p.Running != nil; p = c.Node(0).Coordinator().Placement() {
+				for p := coordinator.Of(c.Node(0)).Placement(); len(p.Base) != n || p.Running != nil; p = coordinator.Of(c.Node(0)).Placement() {
 					select {
 					case <-time.After(time.Millisecond):
 					case <-ctx.Done():
@@ -231,7 +228,7 @@ func TestComesBackWhileItIsForgotten(t *testing.T) {
 			}
 			for _, away := range []time.Duration{0, 10 * time.Millisecond, 100 * time.Millisecond, time.Second} {
 				c.Stop(1)
-				if _, err := c.Node(0).Coordinator().Submit(t.Context(), coordinator.ChangeRequest{Remove: []string{"m1"}}); err != nil {
+				if _, err := c.Node(0).Coordinator().Submit(t.Context(), admin.ChangeRequest{Remove: []string{"m1"}}); err != nil {
 					t.Fatal(err)
 				}
 				placed(3)
@@ -272,7 +269,7 @@ func TestCloseFinishesWhatRuns(t *testing.T) {
 		if err := <-answer; err != nil {
 			t.Error(err)
 		}
-		if _, err := slow.Ask(t.Context(), c.Node(owner), "key", true); !errors.Is(err, chainmail.ErrClosed) {
+		if _, err := slow.Ask(t.Context(), c.Node(owner), "key", true); !errors.Is(err, rpc.ErrClosed) {
 			t.Errorf("a closed member answers %v", err)
 		}
 	})
@@ -282,15 +279,15 @@ func TestCloseFinishesWhatRuns(t *testing.T) {
 // becomes the leader. Such a leader does not know yet who answers.
 func TestSilentMemberStaysDown(t *testing.T) {
 	testenv.SkipIfShort(t)
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Members: 5, Durable: true, Heartbeat: 200 * time.Millisecond})
 		const silent = 4
 		id, others := c.Node(silent).ID(), []int{0, 1, 2, 3}
 		c.Pause(silent)
-		leads := func(i int) bool { return c.Node(i).Coordinator().IsLeader() }
+		leads := func(i int) bool { return coordinator.Of(c.Node(i)).IsLeader() }
 		marked := uint64(0) // revision at which the silent member was marked; members that start may still see older ones
 		down := func(i int) bool {
-			p := c.Node(i).Coordinator().Placement()
+			p := coordinator.Of(c.Node(i)).Placement()
 			m, _ := p.Member(id)
 			return m.Down || p.Revision < marked
 		}
@@ -311,7 +308,7 @@ func TestSilentMemberStaysDown(t *testing.T) {
 				t.Fatal("the silent member is not marked as down")
 			}
 		}
-		marked = c.Node(0).Coordinator().Placement().Revision
+		marked = coordinator.Of(c.Node(0)).Placement().Revision
 		fresh := 0 // leaders that had just started
 		for round := range 12 {
 			started := round % len(others)

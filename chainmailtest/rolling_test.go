@@ -13,10 +13,12 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/rings"
 	"chainmail/internal/testenv"
 	"chainmail/ring"
+	"chainmail/rpc"
 )
 
 // travels records where the keys of a type are activated, and which owners the placements give
@@ -59,11 +61,11 @@ func newTravels(t *testing.T, keys int) *travels {
 func (v *travels) ask(n *chainmail.Node, key string) error {
 	ctx, done := context.WithTimeout(v.t.Context(), 5*time.Second)
 	defer done()
-	call, err := v.move.Call(key, actor.None{})
+	call, err := v.move.Request(key, actor.None{})
 	if err != nil {
 		v.t.Fatal(err)
 	}
-	a, err := n.Once(ctx, call.Type, call.Key, call.Method, call.Body)
+	a, err := n.Invoke(ctx, rpc.Request{Type: call.Type, Key: call.Key, Method: call.Method, Body: call.Body})
 	if err != nil {
 		return err
 	}
@@ -102,7 +104,7 @@ func (v *travels) load(wg *sync.WaitGroup, stop chan struct{}) {
 
 // watch records the placements that a member sees.
 func (v *travels) watch(wg *sync.WaitGroup, stop chan struct{}, i int) {
-	w := v.c.Node(i).Coordinator().Watch()
+	w := coordinator.Of(v.c.Node(i)).Watch()
 	wg.Go(func() {
 		defer w.Close()
 		for {

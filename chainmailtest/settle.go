@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"chainmail"
+	"chainmail/admin"
+	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/report"
 )
@@ -23,7 +25,7 @@ func (c *Cluster) Settle() {
 		if n == nil {
 			return errors.New("no member runs")
 		}
-		p := n.Coordinator().Placement()
+		p := coordinator.Of(n).Placement()
 		if p.Running != nil || p.Stage != membership.StageStable || len(p.Base) == 0 {
 			return fmt.Errorf("placement %s waits for %v", p, membership.Waiting(p))
 		}
@@ -58,10 +60,10 @@ func (m *member) settled(ctx context.Context, p *membership.Placement) error {
 	case listed.Down || listed.Refilling || listed.Phase != membership.Serving:
 		return fmt.Errorf("%s is %s, down %t, refilling %t", m.id, listed.Phase, listed.Down, listed.Refilling)
 	}
-	if mine := m.node.Coordinator().Placement(); mine.Revision != p.Revision {
+	if mine := coordinator.Of(m.node).Placement(); mine.Revision != p.Revision {
 		return fmt.Errorf("%s is at revision %d of %d", m.id, mine.Revision, p.Revision)
 	}
-	for _, x := range m.node.Ready(ctx) {
+	for _, x := range m.node.Admin().Ready(ctx) {
 		if !x.OK {
 			return fmt.Errorf("%s is not ready: %s: %s", m.id, x.Name, x.Why)
 		}
@@ -74,7 +76,7 @@ func (m *member) settled(ctx context.Context, p *membership.Placement) error {
 // non-voter.
 func votesSettled(n *chainmail.Node, p *membership.Placement) error {
 	voters, could := 0, 0
-	for _, s := range n.Coordinator().Status().Servers {
+	for _, s := range coordinator.Of(n).Status().Servers {
 		m, ok := p.Member(s.ID)
 		fit := ok && !m.Down && !m.NonVoter && membership.In(p.Base, m.ID)
 		switch {
@@ -98,13 +100,13 @@ func swept(ctx context.Context, n *chainmail.Node, all []member) error {
 	works := func(id string) bool {
 		return slices.ContainsFunc(all, func(m member) bool { return m.id == id && m.works() })
 	}
-	members := n.Members(ctx)
+	members := n.Admin().Members(ctx)
 	for _, s := range members {
 		if !works(s.ID) {
 			continue
 		}
-		if !s.Reachable || !s.Complete && membership.In(n.Coordinator().Placement().Base, s.ID) || s.Orphans > 0 || s.Held > 0 {
-			return fmt.Errorf("%s has %d copies of others, holds %d messages, reachable %t, complete %t", s.ID, s.Orphans, s.Held, s.Reachable, s.Complete)
+		if !s.Reachable || !s.Complete && membership.In(coordinator.Of(n).Placement().Base, s.ID) || s.Orphans > 0 || s.Queued > 0 {
+			return fmt.Errorf("%s has %d copies of others, holds %d messages, reachable %t, complete %t", s.ID, s.Orphans, s.Queued, s.Reachable, s.Complete)
 		}
 		if err := agrees(s, works); err != nil {
 			return err
@@ -115,7 +117,7 @@ func swept(ctx context.Context, n *chainmail.Node, all []member) error {
 
 // agrees returns an error while the member with status s still considers a working member
 // unreachable or unable to own keys.
-func agrees(s chainmail.MemberStatus, works func(id string) bool) error {
+func agrees(s admin.MemberStatus, works func(id string) bool) error {
 	for _, l := range s.BrokenLinks {
 		if works(l[0]) && works(l[1]) {
 			return fmt.Errorf("%s still takes the link between %s and %s for broken", s.ID, l[0], l[1])

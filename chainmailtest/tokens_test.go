@@ -10,12 +10,14 @@ import (
 	"testing"
 	"time"
 
-	"chainmail"
 	"chainmail/actor"
-	"chainmail/actor/builtin"
+	"chainmail/actor/dict"
+	"chainmail/actor/lock"
+	"chainmail/actor/queue"
+	"chainmail/admin"
 	"chainmail/chainmailtest"
-	"chainmail/coordinator"
 	"chainmail/internal/testenv"
+	"chainmail/rpc"
 )
 
 // must returns v, and panics if there is an error.
@@ -34,26 +36,26 @@ func within(t *testing.T, d time.Duration) context.Context {
 
 // save returns a function that restores the keys which a type has now.
 func save(t *testing.T, from *chainmailtest.Cluster, typ string) (restore func(to *chainmailtest.Cluster)) {
-	items := must(from.Any().Copies(t.Context(), typ, "", 1000)).Items
+	items := must(from.Any().List(t.Context(), admin.ListQuery{Type: typ, Limit: 1000, Backup: true})).Items
 	return func(to *chainmailtest.Cluster) {
 		for _, x := range items {
-			must(to.Any().Restore(t.Context(), typ, x.Key, x.Pages, true))
+			must(to.Any().Admin().Restore(t.Context(), typ, x.Key, x.Pages, true))
 		}
 	}
 }
 
 func TestFencingTokensAndReceiptsNeverGoBack(t *testing.T) {
-	o := chainmailtest.Options{Members: 1, Types: builtin.Types()}
+	o := chainmailtest.Options{Members: 1, Types: []actor.Registered{lock.Type, queue.Type, dict.Type}}
 	inBubble(t, o, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx := t.Context()
 		var leases, items, receipts []uint64
 		use := func(c *chainmailtest.Cluster) { // takes no time, so the clock cannot help
 			for range 3 {
-				lease := must(builtin.Acquire.Ask(ctx, c, "job", builtin.Want{Holder: "a", TTL: 1000}))
-				must(builtin.Release.Ask(ctx, c, "job", lease))
-				item := must(builtin.Push.Ask(ctx, c, "q", builtin.Item{}))
-				taken := must(builtin.Pull.Ask(ctx, c, "q", builtin.Take{Within: 1000}))[0]
-				must(builtin.NackDelivery.Ask(ctx, c, "q", taken.Receipt()))
+				lease := must(lock.Acquire.Ask(ctx, c, "job", lock.Request{Holder: "a", TTL: 1000}))
+				must(lock.Release.Ask(ctx, c, "job", lease))
+				item := must(queue.Push.Ask(ctx, c, "q", queue.Item{}))
+				taken := must(queue.Pull.Ask(ctx, c, "q", queue.PullRequest{Within: 1000}))[0]
+				must(queue.NackDelivery.Ask(ctx, c, "q", taken.Receipt()))
 				leases, items, receipts = append(leases, lease.Token), append(items, item), append(receipts, taken.Token)
 			}
 		}
@@ -79,16 +81,16 @@ func TestFencingTokensAndReceiptsNeverGoBack(t *testing.T) {
 
 // A restore brings back a lease that has not expired. Its holder must not get its old token again.
 func TestRestoredLeaseGetsANewToken(t *testing.T) {
-	inBubble(t, chainmailtest.Options{Members: 1, Types: builtin.Types()}, func(t *testing.T, c *chainmailtest.Cluster) {
-		acquire := func(holder string) builtin.Lease {
-			return must(builtin.Acquire.Ask(t.Context(), c, "job", builtin.Want{Holder: holder, TTL: 60_000}))
+	inBubble(t, chainmailtest.Options{Members: 1, Types: []actor.Registered{lock.Type, queue.Type, dict.Type}}, func(t *testing.T, c *chainmailtest.Cluster) {
+		acquire := func(holder string) lock.Lease {
+			return must(lock.Acquire.Ask(t.Context(), c, "job", lock.Request{Holder: holder, TTL: 60_000}))
 		}
 		first := acquire("a")
 		if again := acquire("a"); again.Token != first.Token {
 			t.Errorf("got token %d for the holder, want its token %d", again.Token, first.Token)
 		}
 		restore := save(t, c, "lock")
-		must(builtin.Release.Ask(t.Context(), c, "job", first))
+		must(lock.Release.Ask(t.Context(), c, "job", first))
 		second := acquire("b")
 		restore(c)
 		if got := acquire("a"); got.Token <= second.Token {
@@ -110,10 +112,10 @@ func TestNewClusterRefusesOldStamps(t *testing.T) {
 			}
 		}
 		for _, stamp := range stamps[:3] {
-			if _, err := fresh.Any().KV().CompareAndSwap(ctx, "k", stamp, nil); !errors.Is(err, chainmail.ErrStampMismatch) {
+			if _, err := fresh.Any().KV().CompareAndSwap(ctx, "k", stamp, nil); !errors.Is(err, rpc.ErrStampMismatch) {
 				t.Errorf("swap with stamp %s: got %v, want ErrStampMismatch", stamp, err)
 			}
-			if _, err := testenv.First(fresh.Any().KV().Watch(ctx, "k", stamp)); !errors.Is(err, chainmail.ErrCompacted) {
+			if _, err := testenv.First(fresh.Any().KV().Watch(ctx, "k", stamp)); !errors.Is(err, rpc.ErrCompacted) {
 				t.Errorf("watch from stamp %s: got %v, want ErrCompacted", stamp, err)
 			}
 		}
@@ -126,7 +128,7 @@ func TestWatcherOfALostWriteEnds(t *testing.T) {
 	testenv.SkipIfShort(t)
 	inBubble(t, chainmailtest.Options{Members: 5, Durable: true}, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx := within(t, 10*time.Minute)
-		ids := must(c.Any().Locate("counter", "k")).Replicas
+		ids := must(c.Any().Admin().Locate("counter", "k")).Replicas
 		var replicas []int
 		for _, id := range ids {
 			replicas = append(replicas, must(strconv.Atoi(id[1:])))
@@ -137,13 +139,13 @@ func TestWatcherOfALostWriteEnds(t *testing.T) {
 		early := must(testenv.First(counters.Watch(ctx, "k", ""))).Token
 
 		var wg sync.WaitGroup
-		for _, events := range []iter.Seq2[actor.Event[int64], error]{counters.Watch(ctx, "k", ""), counters.WatchAll(ctx, "", "")} {
+		for _, events := range []iter.Seq2[rpc.Event[int64], error]{counters.Watch(ctx, "k", ""), counters.WatchAll(ctx, "", "")} {
 			wg.Go(func() {
 				var seen []int64
 				for e, err := range events {
 					if err == nil {
 						seen = append(seen, e.State)
-					} else if !errors.Is(err, chainmail.ErrCompacted) || !slices.Equal(seen, []int64{1, 101}) {
+					} else if !errors.Is(err, rpc.ErrCompacted) || !slices.Equal(seen, []int64{1, 101}) {
 						t.Errorf("got the sums %v and then %v, want 1, 101 and ErrCompacted", seen, err)
 					}
 				}
@@ -156,7 +158,7 @@ func TestWatcherOfALostWriteEnds(t *testing.T) {
 		c.Kill(replicas[0], replicas[1])
 		c.Restart(replicas[2])
 		time.Sleep(30 * time.Second)
-		must(n.DeclareLost(ctx, coordinator.LossRequest{Members: ids[:2], Why: "fire"}))
+		must(n.Admin().DeclareLost(ctx, admin.LossRequest{Members: ids[:2], Why: "fire"}))
 		c.Remove(replicas[0], replicas[1])
 		must(counters.Add(ctx, "k", 1))
 		wg.Wait()

@@ -12,9 +12,11 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
+	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/rpc"
 )
 
 type sum struct{ N int }
@@ -51,7 +53,7 @@ func addTo(ctx context.Context, n *chainmail.Node, key, method string) error {
 	if err != nil {
 		return err
 	}
-	_, err = n.Once(ctx, "sum", key, method, body)
+	_, err = n.Invoke(ctx, rpc.Request{Type: "sum", Key: key, Method: method, Body: body})
 	return err
 }
 
@@ -75,7 +77,7 @@ func TestReplicaCountOfATypeInUse(t *testing.T) {
 			if err := addTo(ctx, c.Node(0), "k", "add"); err != nil {
 				t.Fatal(err)
 			}
-			before, err := c.Node(0).Locate("sum", "k")
+			before, err := c.Node(0).Admin().Locate("sum", "k")
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -83,7 +85,7 @@ func TestReplicaCountOfATypeInUse(t *testing.T) {
 			c.Kill(3)
 			c.Restart(3)
 			select {
-			case <-c.Node(3).Failed():
+			case <-c.Node(3).Done():
 			case <-ctx.Done():
 				t.Fatal("the restarted member was not refused")
 			}
@@ -91,7 +93,7 @@ func TestReplicaCountOfATypeInUse(t *testing.T) {
 				t.Errorf("the restarted member says %v", err)
 			}
 			c.Kill(3)
-			after, err := c.Node(0).Locate("sum", "k")
+			after, err := c.Node(0).Admin().Locate("sum", "k")
 			if err != nil || strings.Join(after.Replicas, " ") != strings.Join(before.Replicas, " ") {
 				t.Errorf("replicas %v before, %v after, %v", before.Replicas, after.Replicas, err)
 			}
@@ -120,7 +122,7 @@ func TestRollingUpgradeOfTypes(t *testing.T) {
 						ctx, done := context.WithTimeout(t.Context(), time.Second)
 						defer done()
 						err := addTo(ctx, c.Node(i), fmt.Sprint("k", k), method)
-						if errors.Is(err, chainmail.ErrUnavailable) || restarted && errors.Is(err, chainmail.ErrUnknownOutcome) {
+						if errors.Is(err, rpc.ErrUnavailable) || restarted && errors.Is(err, rpc.ErrUnknownOutcome) {
 							n.Add(1)
 						} else if err != nil {
 							t.Errorf("%s at member %d: %v", method, i, err)
@@ -132,7 +134,7 @@ func TestRollingUpgradeOfTypes(t *testing.T) {
 			return int(n.Load())
 		}
 		all := []int{0, 1, 2, 3}
-		if err := addTo(t.Context(), c.Node(0), "k", "add"); !errors.Is(err, chainmail.ErrRejected) {
+		if err := addTo(t.Context(), c.Node(0), "k", "add"); !errors.Is(err, rpc.ErrRejected) {
 			t.Errorf("a type that nobody has: %v", err)
 		}
 		for i := range 4 {
@@ -165,11 +167,11 @@ func TestRollingUpgradeOfTypes(t *testing.T) {
 func TestNewTypeDuringAChange(t *testing.T) {
 	p := &programs{now: map[int][]actor.Registered{}}
 	inBubble(t, chainmailtest.Options{Members: 3, Durable: true, Config: p.config}, func(t *testing.T, c *chainmailtest.Cluster) {
-		co := c.Node(0).Coordinator()
+		co := coordinator.Of(c.Node(0))
 		if err := co.SetLimits(t.Context(), membership.Limits{Rate: 1}); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := co.Submit(t.Context(), coordinator.ChangeRequest{Remove: []string{"m2"}}); err != nil {
+		if _, err := co.Submit(t.Context(), admin.ChangeRequest{Remove: []string{"m2"}}); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := co.Pause(t.Context(), ""); err != nil {
@@ -236,8 +238,8 @@ func TestOneReplicaKeepsNobody(t *testing.T) {
 		}
 		c.Kill(3)
 		c.Settle()
-		co := c.Node(0).Coordinator()
-		if _, err := co.Submit(t.Context(), coordinator.ChangeRequest{Remove: []string{"m3"}}); err != nil {
+		co := coordinator.Of(c.Node(0))
+		if _, err := co.Submit(t.Context(), admin.ChangeRequest{Remove: []string{"m3"}}); err != nil {
 			t.Fatal(err)
 		}
 		wait := func(what string, ok func(p *membership.Placement) bool) {
@@ -258,13 +260,13 @@ func TestOneReplicaKeepsNobody(t *testing.T) {
 		}
 		ctx, done := context.WithTimeout(t.Context(), time.Second)
 		err := addTo(ctx, c.Node(0), keys[0], "add")
-		if done(); !errors.Is(err, chainmail.ErrUnavailable) || !strings.Contains(err.Error(), "[m3]") {
+		if done(); !errors.Is(err, rpc.ErrUnavailable) || !strings.Contains(err.Error(), "[m3]") {
 			t.Errorf("a key whose only replica is away: %v", err)
 		}
 		c.Restart(3)
 		wait("moved", func(p *membership.Placement) bool { return p.Running == nil && len(p.Kept) == 0 })
 		for _, key := range keys {
-			a, err := c.Node(0).Once(t.Context(), "sum", key, "add", []byte{1})
+			a, err := c.Node(0).Invoke(t.Context(), rpc.Request{Type: "sum", Key: key, Method: "add", Body: []byte{1}})
 			if err != nil || len(a.Body) != 1 || a.Body[0] != 2 {
 				t.Errorf("%s has %v, %v", key, a.Body, err)
 			}
@@ -277,10 +279,10 @@ func TestOneReplicaKeepsNobody(t *testing.T) {
 func TestReplicaCountChanges(t *testing.T) {
 	old := program(actor.Options[sum]{Replicas: 2}, "add")
 	inBubble(t, chainmailtest.Options{Members: 5, Durable: true, Types: []actor.Registered{old}}, func(t *testing.T, c *chainmailtest.Cluster) {
-		co := c.Node(0).Coordinator()
+		co := coordinator.Of(c.Node(0))
 		want := 0
 		for _, n := range []int{4, 1, 3} {
-			ch, err := co.Submit(t.Context(), coordinator.ChangeRequest{Replicas: []membership.Count{{Type: "sum", Replicas: n}}})
+			ch, err := co.Submit(t.Context(), admin.ChangeRequest{Replicas: []membership.Count{{Type: "sum", Replicas: n}}})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -297,7 +299,7 @@ func TestReplicaCountChanges(t *testing.T) {
 					t.Fatalf("the change does not end: %s, waiting for %v", p, membership.Waiting(p))
 				}
 			}
-			l, err := c.Node(0).Locate("sum", "k1")
+			l, err := c.Node(0).Admin().Locate("sum", "k1")
 			if err != nil || ch.Outcome != membership.Done || len(l.Replicas) != n {
 				t.Errorf("%d replicas wanted, there are %v, %s, %v", n, l.Replicas, ch.Outcome, err)
 			}
@@ -305,7 +307,7 @@ func TestReplicaCountChanges(t *testing.T) {
 			c.Settle()
 		}
 		for k := range 10 {
-			a, err := c.Node(0).Once(t.Context(), "sum", fmt.Sprint("k", k), "add", []byte{1})
+			a, err := c.Node(0).Invoke(t.Context(), rpc.Request{Type: "sum", Key: fmt.Sprint("k", k), Method: "add", Body: []byte{1}})
 			if err != nil || len(a.Body) != 1 || int(a.Body[0]) != want+1 {
 				t.Errorf("k%d is %v, want %d, %v", k, a.Body, want+1, err)
 			}

@@ -8,7 +8,6 @@ import (
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/internal/testenv"
-	"chainmail/internal/virtualtime"
 )
 
 type alarm struct{ Rang time.Time }
@@ -31,7 +30,7 @@ func TestReminderInVirtualTime(t *testing.T) {
 	testenv.SkipIfShort(t)
 	real := time.Now()
 	defer func() { t.Log("real", time.Since(real)) }()
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		typ, set, rang := newAlarm()
 		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ}})
 		ctx, due := t.Context(), time.Now().Add(time.Hour)

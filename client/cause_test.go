@@ -7,7 +7,7 @@ import (
 
 	"chainmail/actor"
 	"chainmail/chainmailtest"
-	"chainmail/client"
+	"chainmail/rpc"
 	"chainmail/transport"
 )
 
@@ -30,7 +30,7 @@ func TestCauseOfACancellationIsNoClass(t *testing.T) {
 		go func() { _, err := book.Ask(ctx, c, "k", 1); failed <- err }()
 		goOn := <-running
 		cancel(cause)
-		if err := <-failed; !errors.Is(err, client.ErrUnknownOutcome) {
+		if err := <-failed; !errors.Is(err, rpc.ErrUnknownOutcome) {
 			t.Errorf("with the cause %q: %v", cause, err)
 		}
 		close(goOn)

@@ -10,12 +10,13 @@ import (
 	"net"
 
 	"chainmail/actor"
+	"chainmail/actor/counter"
+	"chainmail/actor/kv"
 	"chainmail/engine/core"
-	"chainmail/engine/kinds"
 	"chainmail/internal/calls"
-	"chainmail/internal/credentials"
 	"chainmail/internal/logging"
-	"chainmail/internal/remote"
+	"chainmail/internal/pki"
+	"chainmail/rpc"
 	"chainmail/transport"
 )
 
@@ -38,7 +39,7 @@ type Config struct {
 	Dial        func(ctx context.Context, addr string) (net.Conn, error) // default: TCP
 	Logger      *slog.Logger                                             // default: nothing is logged
 	// Outgoing are interceptors that wrap each call of this client. The first is the outermost.
-	Outgoing []actor.Interceptor
+	Outgoing []rpc.Interceptor
 }
 
 // TLS names the PEM files of a certificate with the role "client". They are reloaded when they
@@ -51,9 +52,11 @@ type TLS struct {
 
 // Client makes calls to the actors of a cluster. It may be used from any goroutine.
 type Client struct {
-	calls   *calls.Caller
+	handle
 	members *members
 }
+
+type handle = calls.Handle
 
 // A Client can be used as an actor.Asker, like a member.
 var _ actor.Asker = (*Client)(nil)
@@ -67,10 +70,10 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 	if cfg.ClusterName == "" {
 		cfg.ClusterName = transport.DefaultCluster
 	}
-	tc := transport.Config{Dial: cfg.Dial, ClusterKeys: cfg.ClusterKeys, Watches: remote.Watch}
+	tc := transport.Config{Dial: cfg.Dial, ClusterKeys: cfg.ClusterKeys, Watches: calls.KindWatch}
 	tc.Logger = logging.Sampled(logging.New(cfg.Logger))
-	if len(cfg.Token) > remote.MaxToken {
-		return nil, fmt.Errorf("client: the token has %d bytes; at most %d are allowed", len(cfg.Token), remote.MaxToken)
+	if len(cfg.Token) > calls.MaxToken {
+		return nil, fmt.Errorf("client: the token has %d bytes; at most %d are allowed", len(cfg.Token), calls.MaxToken)
 	}
 	name, err := cfg.readTLS(&tc)
 	if err != nil {
@@ -89,14 +92,8 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 		m.close()
 		return nil, fmt.Errorf("client: find the cluster %s through %v: %w", cfg.ClusterName, cfg.Members, err)
 	}
-	builtin := kinds.Builtin()
-	return &Client{members: m, calls: &calls.Caller{Config: calls.Config{
-		Self: name, Engine: m, CopiesBody: true, Placement: m.placement, Closed: m.ctx, Outgoing: cfg.Outgoing,
-		Knows:      func(typ string) bool { return builtin[typ] != nil },
-		State:      func() int { return core.MaxStateBytes }, // the members have limits of their own
-		Closing:    func() bool { return m.ctx.Err() != nil },
-		Overloaded: func(core.Key, string) string { return "" },
-	}}}, nil
+	caller := &calls.Caller{Self: name, Router: m, Placements: m, Closed: m.ctx, Outgoing: cfg.Outgoing}
+	return &Client{calls.Via(caller), m}, nil
 }
 
 // readTLS loads the TLS files into tc, and returns the client's name from its certificate. Without
@@ -113,7 +110,7 @@ func (c *Config) readTLS(tc *transport.Config) (name string, err error) {
 		return transport.ClientID(cert, c.ClusterName)
 	}
 	check := func(cert *x509.Certificate) error { _, err := nameOf(cert); return err }
-	set, err := credentials.Load(credentials.Files{CA: c.TLS.CAFile, Cert: c.TLS.CertFile, Key: c.TLS.KeyFile}, check, logging.New(c.Logger))
+	set, err := pki.Load(pki.Files{CA: c.TLS.CAFile, Cert: c.TLS.CertFile, Key: c.TLS.KeyFile}, check, logging.New(c.Logger))
 	if err != nil {
 		return "", err
 	}
@@ -126,48 +123,23 @@ func (c *Config) readTLS(tc *transport.Config) (name string, err error) {
 }
 
 // Close closes the connections. Calls that are not answered yet fail, and their outcome is unknown.
-func (c *Client) Close() error { return c.members.close() }
-
-// AskActor sends a message to an actor and waits for the answer. The typed methods of package actor
-// use it; applications call those instead. The error is an *Error, or ErrClosed.
-func (c *Client) AskActor(ctx context.Context, call actor.Call) ([]byte, error) {
-	return c.calls.AskActor(ctx, call)
+func (c *Client) Close() error {
+	calls.Of(c).(*calls.Caller).Drain()
+	return c.members.close()
 }
 
-// TellActor sends a message to an actor and does not wait for it to run. It waits until a member
+// Invoke sends an encoded message to its actor and waits for the answer, like chainmail.Node.Invoke.
+func (c *Client) Invoke(ctx context.Context, r rpc.Request) (rpc.Result, error) {
+	return c.handle.Invoke(ctx, r)
+}
+
+// Tell sends an encoded message to its actor and does not wait for it to run. It waits until a member
 // has accepted the message. The message is delivered at most once. After an error, which is an
-// *Error or ErrClosed, the message was not sent.
-func (c *Client) TellActor(ctx context.Context, call actor.Call) error {
-	return c.calls.TellActor(ctx, call)
-}
+// *rpc.Error or rpc.ErrClosed, the message was not sent.
+func (c *Client) Tell(ctx context.Context, r rpc.Request) error { return c.handle.Tell(ctx, r) }
 
 // KV returns the client of the built-in actor type kv.
-func (c *Client) KV() calls.KV { return c.calls.KV() }
+func (c *Client) KV() kv.Client { return kv.New(c) }
 
 // Counter returns the client of the built-in actor type counter.
-func (c *Client) Counter() calls.Counter { return c.calls.Counter() }
-
-// Error describes a failed call. Use errors.Is to test for its class, such as ErrUnavailable. The
-// class tells whether the message was run.
-type Error = calls.Error
-
-// Error classes. They are identical to the errors of the same names in package chainmail, which
-// documents them.
-var (
-	ErrUnavailable    = calls.ErrUnavailable
-	ErrUnknownOutcome = calls.ErrUnknownOutcome
-	ErrOverloaded     = calls.ErrOverloaded
-	ErrRejected       = calls.ErrRejected
-	ErrKeyReused      = calls.ErrKeyReused
-	ErrFailed         = calls.ErrFailed
-	ErrClosed         = calls.ErrClosed
-	ErrNotFound       = calls.ErrNotFound
-	ErrStampMismatch  = calls.ErrStampMismatch
-	ErrCompacted      = calls.ErrCompacted
-)
-
-// ReadLocal and Once are options for calls, as in package chainmail.
-var (
-	ReadLocal = calls.ReadLocal
-	Once      = calls.Once
-)
+func (c *Client) Counter() counter.Client { return counter.New(c) }

@@ -11,10 +11,9 @@ import (
 
 	"go.uber.org/goleak"
 
-	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
-	"chainmail/client"
+	"chainmail/rpc"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -88,7 +87,7 @@ func TestCalls(t *testing.T) {
 		if n, err := a.book.Ask(ctx, x, key, 10); n != 10 || err != nil {
 			t.Fatalf("book %s: %d, %v", key, n, err)
 		}
-		if _, err := a.book.Ask(ctx, x, key, -11); !errors.Is(err, errPoor) || !errors.Is(err, client.ErrFailed) {
+		if _, err := a.book.Ask(ctx, x, key, -11); !errors.Is(err, errPoor) || !errors.Is(err, rpc.ErrFailed) {
 			t.Errorf("book too much: %v", err)
 		}
 		if n, err := a.balance.Ask(ctx, x, key, actor.None{}); n != 10 || err != nil {
@@ -96,7 +95,7 @@ func TestCalls(t *testing.T) {
 		}
 		first := time.Now()
 		for range 2 {
-			if n, err := a.book.AskOnce(ctx, x, key, "once", first, 5); n != 15 || err != nil {
+			if n, err := a.book.Ask(ctx, x, key, 5, rpc.WithIdempotencyKey("once", first)); n != 15 || err != nil {
 				t.Errorf("book once: %d, %v", n, err)
 			}
 		}
@@ -132,20 +131,20 @@ func TestCalls(t *testing.T) {
 	if v, s, err := x.KV().Get(ctx, "k"); string(v) != "v" || s != stamp || err != nil {
 		t.Errorf("%q %s %v, want the stamp %s", v, s, err, stamp)
 	}
-	if _, _, err := x.KV().Get(ctx, "other"); !errors.Is(err, chainmail.ErrNotFound) {
+	if _, _, err := x.KV().Get(ctx, "other"); !errors.Is(err, rpc.ErrNotFound) {
 		t.Error(err)
 	}
 	if n, err := x.Counter().Add(ctx, "c", 3); n != 3 || err != nil {
 		t.Error(n, err)
 	}
-	if _, err := x.KV().Put(ctx, "", nil); !errors.Is(err, client.ErrRejected) {
+	if _, err := x.KV().Put(ctx, "", nil); !errors.Is(err, rpc.ErrRejected) {
 		t.Errorf("an empty key: %v", err)
 	}
-	if err := (actor.Asker)(x).TellActor(ctx, actor.Call{Type: "unknown", Key: "k", Method: "m"}); !errors.Is(err, client.ErrRejected) {
+	if err := x.Tell(ctx, rpc.Request{Type: "unknown", Key: "k", Method: "m"}); !errors.Is(err, rpc.ErrRejected) {
 		t.Errorf("an unknown type: %v", err)
 	}
 	x.Close()
-	if _, err := x.Counter().Add(ctx, "c", 3); !errors.Is(err, client.ErrClosed) {
+	if _, err := x.Counter().Add(ctx, "c", 3); !errors.Is(err, rpc.ErrClosed) {
 		t.Errorf("after Close: %v", err)
 	}
 }

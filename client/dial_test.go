@@ -9,13 +9,13 @@ import (
 
 	"chainmail/chainmailtest"
 	"chainmail/client"
-	"chainmail/internal/virtualtime"
+	"chainmail/internal/testenv"
 )
 
 // TestDialPastSilentMembers connects a client whose first addresses do not answer, as if their
 // machines had no power. They must not use up the time for the address that answers.
 func TestDialPastSilentMembers(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Members: 1})
 		var cfg client.Config
 		c.Client(func(made *client.Config) { cfg = *made })

@@ -7,8 +7,8 @@
 // placement. If the owner is unreachable, the client sends through another member.
 //
 // A write carries an idempotency key. If its answer is lost because a connection or a member
-// failed, the client retries it, and it still takes effect only once. Errors mean the same as on a
-// member, and [errors.Is] also matches them against the errors of package chainmail.
+// failed, the client retries it, and it still takes effect only once. Errors have the classes of
+// package rpc, as on a member.
 //
 // The package imports neither Raft nor a database driver.
 package client

@@ -11,8 +11,10 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
+	"chainmail/actor/counter"
 	"chainmail/chainmailtest"
 	"chainmail/client"
+	"chainmail/rpc"
 )
 
 // guest is an actor that returns the metadata of its callers.
@@ -65,7 +67,7 @@ func TestMetadata(t *testing.T) {
 			}
 		}
 		long := actor.WithMetadata(ctx, map[string]string{"x": strings.Repeat("x", 4<<10)})
-		if _, err := g.met.Ask(long, from, "k", ""); !errors.Is(err, client.ErrRejected) || !strings.Contains(err.Error(), "metadata") {
+		if _, err := g.met.Ask(long, from, "k", ""); !errors.Is(err, rpc.ErrRejected) || !strings.Contains(err.Error(), "metadata") {
 			t.Errorf("too much metadata from %s: %v", name, err)
 		}
 	}
@@ -78,8 +80,8 @@ func TestInterceptors(t *testing.T) {
 	g := newGuests(actor.Options[guest]{LocalReads: true, Inline: true})
 	var mu sync.Mutex
 	var seen []string
-	note := func(where string) actor.Interceptor {
-		return func(ctx context.Context, m actor.Message, next func(context.Context) error) error {
+	note := func(where string) rpc.Interceptor {
+		return func(ctx context.Context, m rpc.Message, next func(context.Context) error) error {
 			mu.Lock()
 			seen = append(seen, where+" "+m.Type+"."+m.Method+" "+m.Key)
 			mu.Unlock()
@@ -89,19 +91,19 @@ func TestInterceptors(t *testing.T) {
 			return next(ctx)
 		}
 	}
-	refuse := func(ctx context.Context, m actor.Message, next func(context.Context) error) error {
+	refuse := func(ctx context.Context, m rpc.Message, next func(context.Context) error) error {
 		err := next(ctx)
 		if m.Key == "barred" && actor.Metadata(ctx)["user"] == "alice" {
 			return errors.New("no entry")
 		}
 		return err
 	}
-	out, in := []actor.Interceptor{note("out 1"), note("out 2")}, []actor.Interceptor{note("in 1"), refuse, note("in 2")}
+	out, in := []rpc.Interceptor{note("out 1"), note("out 2")}, []rpc.Interceptor{note("in 1"), refuse, note("in 2")}
 	c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{g.t}, Config: func(_ int, c *chainmail.Config) { c.Outgoing, c.Incoming = out, in }})
 	x := c.Client(func(c *client.Config) { c.Outgoing = out })
 	for name, from := range map[string]interface {
 		actor.Asker
-		Counter() chainmail.Counter
+		Counter() counter.Client
 	}{"member": c.Node(0), "client": x} {
 		calls := map[string]func() error{
 			"guest.met": func() error {
@@ -130,7 +132,7 @@ func TestInterceptors(t *testing.T) {
 				what = strings.TrimSuffix(what, " k")
 			}
 		}
-		if _, err := g.met.Ask(t.Context(), from, "barred", ""); !errors.Is(err, client.ErrFailed) || !strings.Contains(err.Error(), "no entry") {
+		if _, err := g.met.Ask(t.Context(), from, "barred", ""); !errors.Is(err, rpc.ErrFailed) || !strings.Contains(err.Error(), "no entry") {
 			t.Errorf("a refused message from %s: %v", name, err)
 		}
 		if _, err := from.Counter().Add(t.Context(), "barred", 1); err == nil || !strings.Contains(err.Error(), "no entry") {

@@ -13,23 +13,20 @@ import (
 	"time"
 
 	"chainmail/coordinator/membership"
-	"chainmail/engine"
 	"chainmail/engine/core"
 	"chainmail/engine/wire"
 	"chainmail/internal/calls"
-	"chainmail/internal/remote"
 	"chainmail/transport"
 )
 
 const (
 	// followWait is the timeout of one long poll for a newer placement. After it, another member
 	// is asked.
-	followWait = remote.Wait + time.Second
+	followWait = calls.PlacementWait + time.Second
 	// seedWait is how long Dial waits for one seed before it also asks the next one. A healthy
 	// member usually answers sooner.
 	seedWait = 250 * time.Millisecond
-	// Bounds of the exponential backoff after a member was unreachable, or no member accepted a
-	// message.
+	// Bounds of the exponential backoff after a member was unreachable.
 	firstPause    = 10 * time.Millisecond
 	maxRetryPause = 500 * time.Millisecond
 )
@@ -74,7 +71,7 @@ type hint struct {
 
 // connect creates the members value and its transport. Connections are opened on demand.
 func connect(name string, cfg Config, tc transport.Config) (*members, error) {
-	m := &members{name: name, token: remote.AppendToken(nil, cfg.Token), run: rand.Uint64(), began: time.Now(),
+	m := &members{name: name, token: calls.AppendToken(nil, cfg.Token), run: rand.Uint64(), began: time.Now(),
 		seeds: cfg.Members, want: cfg.ClusterID, newer: make(chan hint, 1), avoided: map[string]bool{}}
 	m.lookupHost = net.DefaultResolver.LookupHost
 	if cfg.Dial != nil { // a custom dialer's addresses need not be DNS names
@@ -108,7 +105,8 @@ func (m *members) close() error {
 	return err
 }
 
-func (m *members) placement() *membership.Placement { return m.view.Load().Placement }
+// Placement implements calls.Placements.
+func (m *members) Placement() *membership.Placement { return m.view.Load().Placement }
 
 // find asks the seeds for the placement, and then starts the goroutines that keep it up to date.
 // It retries until a seed answers, all seeds refuse this client, or ctx ends.
@@ -150,7 +148,7 @@ func (m *members) checkOneCluster(ctx context.Context) error {
 	}
 	var wg sync.WaitGroup
 	for _, addr := range addrs {
-		wg.Go(func() { m.fetchAfter(ctx, remote.Seen{}, "", addr) }) // the transport records the conflicts
+		wg.Go(func() { m.fetchAfter(ctx, calls.Seen{}, "", addr) }) // the transport records the conflicts
 	}
 	wg.Wait()
 	if others := m.t.Conflicts(); len(others) > 0 {
@@ -188,7 +186,7 @@ func (m *members) askSeeds(ctx context.Context) (refusals int, last error) {
 		ended := make(chan struct{})
 		wg.Go(func() {
 			defer close(ended)
-			err := m.fetchAfter(ctx, remote.Seen{}, "", addr)
+			err := m.fetchAfter(ctx, calls.Seen{}, "", addr)
 			if err == nil {
 				stop()
 				return
@@ -217,23 +215,23 @@ func (m *members) askSeeds(ctx context.Context) (refusals int, last error) {
 // fetch long-polls a member for a placement newer than the current one, and adopts it. member may
 // be "" if only the address is known.
 func (m *members) fetch(ctx context.Context, member, addr string) error {
-	var seen remote.Seen
+	var seen calls.Seen
 	if v := m.view.Load(); v != nil {
 		seen = v.seen
 	}
 	return m.fetchAfter(ctx, seen, member, addr)
 }
 
-func (m *members) fetchAfter(ctx context.Context, seen remote.Seen, member, addr string) error {
+func (m *members) fetchAfter(ctx context.Context, seen calls.Seen, member, addr string) error {
 	ctx, done := context.WithTimeout(ctx, followWait)
 	defer done()
 	var b []byte
 	var err error
 	payload := seen.Append(slices.Clone(m.token))
 	if member == "" {
-		b, _, err = m.t.Request(ctx, addr, remote.Placement, payload)
+		b, _, err = m.t.Request(ctx, addr, calls.KindPlacement, payload)
 	} else {
-		b, err = m.t.RequestAt(ctx, addr, member, remote.Placement, payload)
+		b, err = m.t.RequestAt(ctx, addr, member, calls.KindPlacement, payload)
 	}
 	if err != nil {
 		return err
@@ -241,7 +239,7 @@ func (m *members) fetchAfter(ctx context.Context, seen remote.Seen, member, addr
 	switch {
 	case len(b) > 0:
 		return m.adopt(b)
-	case seen == remote.Seen{}:
+	case seen == calls.Seen{}:
 		return fmt.Errorf("the member at %s knows no placement yet", addr)
 	}
 	return nil
@@ -251,7 +249,7 @@ func (m *members) fetchAfter(ctx context.Context, seen remote.Seen, member, addr
 // connections to members that are down or removed, so that calls waiting on them can be retried
 // elsewhere.
 func (m *members) adopt(b []byte) error {
-	p, seen, err := remote.Parse(b)
+	p, seen, err := calls.ParseView(b)
 	if err != nil {
 		return err
 	}
@@ -272,8 +270,6 @@ func (m *members) adopt(b []byte) error {
 	})
 	if old == nil {
 		m.t.DropOtherClusters()
-	} else {
-		close(old.over)
 	}
 	return nil
 }
@@ -324,26 +320,25 @@ func (m *members) catchUp() {
 	}
 }
 
-// Exchange sends a message to the owner of its key and waits for the answer. If the owner is
-// unreachable, it sends the message to another member, which forwards it. It resends a message
-// only if it was certainly not run.
-func (m *members) Exchange(ctx context.Context, c *engine.Call, r *core.Result) error {
-	return m.carry(ctx, &call{Call: c, result: r, id: m.id.Add(1)})
+// Exchange implements calls.Router. It sends a message to the owner of its key and waits for the answer.
+// If the owner is unreachable, it sends the message to another member, which forwards it.
+func (m *members) Exchange(ctx context.Context, q *core.Request, first time.Time, r *core.Result) error {
+	return m.route(ctx, &call{Request: q, first: first, result: r, id: m.id.Add(1)})
 }
 
-// Tell sends a message to the owner of its key and waits until it is accepted there.
-func (m *members) Tell(ctx context.Context, c engine.Call) error {
-	var r core.Result
-	err := m.carry(ctx, &call{Call: &c, result: &r})
-	if err != nil || r.Code == core.CodeUnknownOutcome { // Tell is at-most-once, so a loss is no error
-		return err
+// Tell is like Exchange, but waits only until a member has accepted the message.
+func (m *members) Tell(ctx context.Context, q *core.Request, first time.Time, r *core.Result) error {
+	err := m.route(ctx, &call{Request: q, first: first, result: r})
+	if r.Code == core.CodeUnknownOutcome { // Tell is at-most-once, so a loss is no error
+		*r = core.Result{}
 	}
-	return calls.ResultError(&c, r)
+	return err
 }
 
 // call is a message in flight.
 type call struct {
-	*engine.Call
+	*core.Request
+	first    time.Time    // see calls.Call.First
 	result   *core.Result // of the last attempt
 	id       uint64       // 0: nobody waits for its result
 	deadline time.Time
@@ -353,29 +348,16 @@ type call struct {
 // over reports whether the call was canceled or its deadline has passed.
 func (c *call) over(ctx context.Context) bool { return ctx.Err() != nil || time.Until(c.deadline) <= 0 }
 
-// carry retries a message with backoff until a member has answered it or may have run it, or until
-// the call times out. The outcome is in c.result.
-func (m *members) carry(ctx context.Context, c *call) error {
+// route offers a message to each member at most once. If none accepts it, c.result has CodeRedirect.
+func (m *members) route(ctx context.Context, c *call) error {
 	if c.deadline, c.bound = ctx.Deadline(); !c.bound {
-		c.deadline = m.began.Add(time.Duration(m.now()) + core.DefaultTimeout) // time.Now would read two clocks
+		c.deadline = time.Now().Add(core.DefaultTimeout)
 	}
-	for pause := firstPause; ; pause = min(2*pause, maxRetryPause) {
-		v := m.view.Load()
-		if m.try(ctx, v, c) {
-			return nil
-		}
-		if m.ctx.Err() != nil {
-			return engine.ErrClosed
-		}
-		select {
-		case <-ctx.Done():
-		case <-v.over:
-		case <-time.After(min(pause, time.Until(c.deadline))):
-		}
-		if c.over(ctx) {
-			return nil
-		}
+	if m.ctx.Err() == nil && m.try(ctx, m.view.Load(), c) {
+		return nil
 	}
+	c.result.Code = core.CodeRedirect
+	return m.ctx.Err()
 }
 
 // try sends a message to the owner of its key and then to the other members, until one accepts it.
@@ -445,7 +427,7 @@ func (m *members) avoid(id string) {
 func (m *members) await(id string) {
 	for pause := firstPause; m.ctx.Err() == nil; pause = min(2*pause, maxRetryPause) {
 		x, listed := m.view.Load().Member(id)
-		if !listed || m.fetchAfter(m.ctx, remote.Seen{}, id, x.Address) == nil {
+		if !listed || m.fetchAfter(m.ctx, calls.Seen{}, id, x.Address) == nil {
 			break
 		}
 		select {
@@ -466,9 +448,9 @@ func (m *members) send(ctx context.Context, to *membership.Member, c *call) (tak
 	if !c.bound {
 		until = c.deadline
 	}
-	kind := remote.Call
+	kind := calls.KindCall
 	if c.Method == core.WatchMethod {
-		kind = remote.Watch
+		kind = calls.KindWatch
 	}
 	b, err := m.t.RequestUntil(ctx, until, to.Address, to.ID, kind, func(dst []byte) []byte { return m.encode(dst, c) })
 	if err == nil {
@@ -485,10 +467,10 @@ func (m *members) send(ctx context.Context, to *membership.Member, c *call) (tak
 // because both are known from the handshake.
 func (m *members) encode(dst []byte, c *call) []byte {
 	now := m.now()
-	a := &core.Ask{ID: c.id, Request: c.Request, Deadline: core.Time(margin(c.deadline.Sub(m.began) - time.Duration(now)))}
+	a := &core.Ask{ID: c.id, Request: *c.Request, Deadline: core.Time(margin(c.deadline.Sub(m.began) - time.Duration(now)))}
 	a.Path = nil // the call chain, if any, belongs to another cluster
-	if !c.First.IsZero() {
-		a.Tried = max(time.Since(c.First), 1)
+	if !c.first.IsZero() {
+		a.Tried = max(time.Since(c.first), 1)
 	}
 	return wire.Append(append(dst, m.token...), []core.Message{{Sent: now, Body: a}}, 0)
 }

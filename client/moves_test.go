@@ -11,7 +11,6 @@ import (
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/internal/testenv"
-	"chainmail/internal/virtualtime"
 )
 
 // writers add 1 to counters until they are stopped.
@@ -101,7 +100,7 @@ func TestMembersComeAndGo(t *testing.T) {
 // over, so the test runs in virtual time, which does not pass while the machine is busy.
 func TestPlannedRestarts(t *testing.T) {
 	testenv.SkipIfShort(t)
-	virtualtime.Test(t, testPlannedRestarts)
+	testenv.VirtualTime(t, testPlannedRestarts)
 }
 
 func testPlannedRestarts(t *testing.T) {

@@ -13,9 +13,10 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/client"
+	"chainmail/command/certs"
 	"chainmail/engine/kinds"
 	"chainmail/internal/api"
-	"chainmail/internal/certs"
+	"chainmail/rpc"
 	"chainmail/transport"
 )
 
@@ -119,7 +120,7 @@ func TestTokens(t *testing.T) {
 	}
 	other := "another token"
 	valid.Store(&other)
-	if _, err := x.Counter().Add(t.Context(), "c", 1); !errors.Is(err, client.ErrRejected) {
+	if _, err := x.Counter().Add(t.Context(), "c", 1); !errors.Is(err, rpc.ErrRejected) {
 		t.Errorf("with a token that was withdrawn: %v", err)
 	}
 }
@@ -153,7 +154,7 @@ func TestPermissionsOfCertificates(t *testing.T) {
 		_, add := x.Counter().Add(t.Context(), "c", 1)
 		_, put := x.KV().Put(t.Context(), "k", nil)
 		for err, may := range map[error]bool{add: counter, put: kv} {
-			if may != (err == nil) || !may && !errors.Is(err, client.ErrRejected) {
+			if may != (err == nil) || !may && !errors.Is(err, rpc.ErrRejected) {
 				t.Errorf("a call is allowed: %t; %v", may, err)
 			}
 		}
@@ -195,7 +196,7 @@ func TestPermissions(t *testing.T) {
 		"counter.add": func(ctx context.Context, x *client.Client) error { _, err := x.Counter().Add(ctx, "k", 1); return err },
 		"kv.get": func(ctx context.Context, x *client.Client) error {
 			_, _, err := x.KV().Get(ctx, "k")
-			if errors.Is(err, client.ErrNotFound) {
+			if errors.Is(err, rpc.ErrNotFound) {
 				return nil
 			}
 			return err
@@ -226,7 +227,7 @@ func TestPermissions(t *testing.T) {
 				if err != nil {
 					t.Errorf("%s with ask %s: %v", call, text, err)
 				}
-			} else if !errors.Is(err, client.ErrRejected) || !strings.Contains(err.Error(), `needs the permission "ask `+call+`"`) {
+			} else if !errors.Is(err, rpc.ErrRejected) || !strings.Contains(err.Error(), `needs the permission "ask `+call+`"`) {
 				t.Errorf("%s with ask %s: %v", call, text, err)
 			}
 		}

@@ -9,14 +9,14 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"chainmail/actor"
 	"chainmail/client"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
 	"chainmail/engine/wire"
-	"chainmail/internal/remote"
+	"chainmail/internal/calls"
 	"chainmail/ring"
+	"chainmail/rpc"
 	"chainmail/transport"
 )
 
@@ -33,22 +33,22 @@ func onlyMember(t *testing.T, call func() (int64, error)) (addr string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	shown, err := remote.Show(&membership.Placement{Revision: 1, Version: 1, Base: []ring.Member{{ID: "a", Weight: 1}}, Ring: ring.Params{Hash: ring.HashV1, VNodes: 1},
+	shown, err := calls.NewView(&membership.Placement{Revision: 1, Version: 1, Base: []ring.Member{{ID: "a", Weight: 1}}, Ring: ring.Params{Hash: ring.HashV1, VNodes: 1},
 		Replicas: map[string]int{"": 1}, Members: []membership.Member{{ID: "a", Address: l.Addr().String()}}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	answer := func(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
-		_, payload, err := remote.CutToken(payload)
+		_, payload, err := calls.CutToken(payload)
 		if err != nil {
 			return nil, err
 		}
-		if seen, _ := remote.ParseSeen(payload); kind == remote.Placement && seen == shown.Seen {
+		if seen, _ := calls.ParseSeen(payload); kind == calls.KindPlacement && seen == shown.Seen {
 			<-ctx.Done() // there is no newer one
 			return nil, nil
 		}
 		sum, err := call()
-		if err != nil || kind == remote.Placement {
+		if err != nil || kind == calls.KindPlacement {
 			return shown.Body, err
 		}
 		ms, err := wire.Parse(nil, payload, 0)
@@ -113,7 +113,8 @@ func TestMemberPanics(t *testing.T) {
 		t.Errorf("%d, %v", n, err)
 	}
 	panics.Store(1)
-	if _, err := x.AskActor(ctx, actor.Call{Type: kinds.Counter, Key: "c", Method: kinds.Add}); !errors.Is(err, client.ErrUnknownOutcome) || !strings.Contains(err.Error(), "a mistake") {
+	add := calls.Call{Request: core.Request{Key: core.Key{Type: kinds.Counter, Name: "c"}, Method: kinds.Add}}
+	if _, err := calls.Of(x).Do(ctx, add); !errors.Is(err, rpc.ErrUnknownOutcome) || !strings.Contains(err.Error(), "a mistake") {
 		t.Errorf("without an idempotency key: %v", err)
 	}
 }

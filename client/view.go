@@ -5,24 +5,23 @@ import (
 
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
-	"chainmail/internal/remote"
+	"chainmail/internal/calls"
 	"chainmail/ring"
 )
 
 // view is an immutable placement, together with the rings computed from it.
 type view struct {
 	*membership.Placement
-	seen    remote.Seen
+	seen    calls.Seen
 	keys    ring.Layout // the current mapping from keys to replicas
 	members map[string]*membership.Member
-	uniform bool          // the first replica of each key is its owner
-	over    chan struct{} // closed when there is a newer view
+	uniform bool // the first replica of each key is its owner
 }
 
 // newView builds the view for p. It reuses the rings of the previous view, old, if they are
 // unchanged. old may be nil.
-func newView(p *membership.Placement, seen remote.Seen, old *view) (*view, error) {
-	v := &view{Placement: p, seen: seen, members: map[string]*membership.Member{}, over: make(chan struct{})}
+func newView(p *membership.Placement, seen calls.Seen, old *view) (*view, error) {
+	v := &view{Placement: p, seen: seen, members: map[string]*membership.Member{}}
 	for i := range p.Members {
 		v.members[p.Members[i].ID] = &p.Members[i]
 	}

@@ -6,7 +6,7 @@ import (
 
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
-	"chainmail/internal/remote"
+	"chainmail/internal/calls"
 	"chainmail/ring"
 )
 
@@ -27,7 +27,7 @@ func TestViewKnowsOwners(t *testing.T) {
 			p.Members = append(p.Members, membership.Member{ID: id, Phase: membership.Serving, Types: 1})
 		}
 		change(&p.Members[2])
-		v, err := newView(p, remote.Seen{}, nil)
+		v, err := newView(p, calls.Seen{}, nil)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -7,11 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
-	"chainmail/client"
-	"chainmail/internal/virtualtime"
+	"chainmail/internal/testenv"
+	"chainmail/rpc"
 )
 
 type diary struct {
@@ -22,7 +21,7 @@ type diary struct {
 // TestWatch watches keys while their owner dies and all members are replaced. Every change must be
 // seen once and in order, also after a pause.
 func TestWatch(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		diaries := actor.NewType("diary", actor.Options[diary]{})
 		write := actor.Handle(diaries, "write", func(_ context.Context, d *diary, line string) (int, error) {
 			d.Last = line
@@ -95,7 +94,7 @@ func within(t *testing.T, d time.Duration) context.Context {
 // TestWatchValue watches a value that is deleted, and continues with a stamp that the key does not
 // know any more.
 func TestWatchValue(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{})
 		kv, ctx := c.Client().KV(), t.Context()
 		first, err := kv.Put(ctx, "k", []byte("1"))
@@ -126,7 +125,7 @@ func TestWatchValue(t *testing.T) {
 		if got := fmt.Sprint(seen); got != "[1 false 2 false  true 3 false]" {
 			t.Errorf("seen %s", got)
 		}
-		if err := firstError(kv.Watch(ctx, "k", first)); !errors.Is(err, client.ErrCompacted) || !errors.Is(err, chainmail.ErrCompacted) {
+		if err := firstError(kv.Watch(ctx, "k", first)); !errors.Is(err, rpc.ErrCompacted) || !errors.Is(err, rpc.ErrCompacted) {
 			t.Errorf("a stamp from before the history has the error %v", err)
 		}
 		if firstError(kv.Watch(ctx, "k", "yesterday")) == nil {
@@ -144,7 +143,7 @@ func TestWatchValue(t *testing.T) {
 
 // TestCloseWithWatchers checks that a member that closes does not wait for its watchers.
 func TestCloseWithWatchers(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{})
 		n, ended := c.Node(0), make(chan error)
 		for k := range 10 {
@@ -168,7 +167,7 @@ func TestCloseWithWatchers(t *testing.T) {
 			t.Errorf("Close took %s", d)
 		}
 		for range 10 {
-			if err := <-ended; !errors.Is(err, chainmail.ErrClosed) {
+			if err := <-ended; !errors.Is(err, rpc.ErrClosed) {
 				t.Errorf("a watcher ended with %v", err)
 			}
 		}
@@ -178,7 +177,7 @@ func TestCloseWithWatchers(t *testing.T) {
 // A watcher continues from the stamp that Get has returned. The key itself has a later stamp,
 // because it got a new owner, or because another watcher has begun its history.
 func TestWatchAfterGet(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{})
 		x := c.Client()
 		put(t, x, "moved", []byte("old"))

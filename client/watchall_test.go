@@ -16,16 +16,17 @@ import (
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/client"
+	"chainmail/coordinator"
 	"chainmail/internal/binenc"
 	"chainmail/internal/testenv"
-	"chainmail/internal/virtualtime"
+	"chainmail/rpc"
 )
 
 // pulled returns a function that waits for the next event.
-func pulled[T any](t *testing.T, events iter.Seq2[actor.Event[T], error]) func() actor.Event[T] {
+func pulled[T any](t *testing.T, events iter.Seq2[rpc.Event[T], error]) func() rpc.Event[T] {
 	next, stop := iter.Pull2(events)
 	t.Cleanup(stop)
-	return func() actor.Event[T] {
+	return func() rpc.Event[T] {
 		t.Helper()
 		e, err, _ := next()
 		if err != nil {
@@ -53,7 +54,7 @@ func put(t *testing.T, x *client.Client, key string, value []byte) {
 // also if it continues with a token.
 func TestWatchAll(t *testing.T) {
 	testenv.SkipIfShort(t)
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{})
 		x := c.Client()
 		sums := map[string]int64{}
@@ -102,7 +103,7 @@ func TestWatchAll(t *testing.T) {
 // While a watcher gets the present states, more changes happen than a feed keeps.
 func TestWatchAllLargestValues(t *testing.T) {
 	testenv.SkipIfRace(t)
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		x := chainmailtest.New(t, chainmailtest.Options{}).Client()
 		put(t, x, "a", nil)
 		token := pulled(t, x.KV().WatchAll(within(t, time.Second), "", ""))().Token
@@ -122,7 +123,7 @@ func TestWatchAllLargestValues(t *testing.T) {
 				t.Fatalf("change %d has another value", i)
 			}
 		}
-		if err := firstError(x.KV().WatchAll(t.Context(), "", token)); !errors.Is(err, client.ErrCompacted) {
+		if err := firstError(x.KV().WatchAll(t.Context(), "", token)); !errors.Is(err, rpc.ErrCompacted) {
 			t.Errorf("6 MiB after its token, a watcher gets %v", err)
 		}
 	})
@@ -130,7 +131,7 @@ func TestWatchAllLargestValues(t *testing.T) {
 
 // Watching wakes no actor, and an actor that is busy does not hold up the changes of others.
 func TestWatchAllLeavesActorsAlone(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		type room struct{ Visits int }
 		rooms := actor.NewType("room", actor.Options[room]{Idle: time.Second, OnActivate: func(_ context.Context, r *room) error { r.Visits++; return nil }})
 		stay := actor.Handle(rooms, "stay", func(ctx context.Context, r *room, d time.Duration) (actor.None, error) {
@@ -171,7 +172,7 @@ func TestWatchAllLeavesActorsAlone(t *testing.T) {
 func TestWatchAllEnds(t *testing.T) {
 	testenv.SkipIfRace(t)
 	testenv.SkipIfShort(t)
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Members: 1})
 		x := c.Client()
 		put(t, x, "a", nil)
@@ -180,11 +181,11 @@ func TestWatchAllEnds(t *testing.T) {
 			t.Error("a single key accepts the token of a prefix")
 		}
 		time.Sleep(61 * time.Minute)
-		if left := c.Node(0).Coordinator().Placement().Watched; len(left) > 0 {
+		if left := coordinator.Of(c.Node(0)).Placement().Watched; len(left) > 0 {
 			t.Errorf("still watched: %v", left)
 		}
 		put(t, x, "a", []byte("later"))
-		if err := firstError(x.KV().WatchAll(t.Context(), "", token)); !errors.Is(err, client.ErrCompacted) {
+		if err := firstError(x.KV().WatchAll(t.Context(), "", token)); !errors.Is(err, rpc.ErrCompacted) {
 			t.Errorf("with the old token, a watcher gets %v", err)
 		}
 		if e := pulled(t, x.KV().WatchAll(t.Context(), "", ""))(); string(e.State) != "later" {
@@ -195,21 +196,21 @@ func TestWatchAllEnds(t *testing.T) {
 
 // A client cannot get around permissions and interceptors by sending the messages of a feed itself.
 func TestWatchAllRefuses(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		x := chainmailtest.New(t, chainmailtest.Options{Members: 1, Config: func(_ int, c *chainmail.Config) {
 			c.AllowClient = func(_, _ string) func(typ, method string) bool {
 				return func(typ, _ string) bool { return typ != "counter" }
 			}
-			c.Incoming = []actor.Interceptor{func(ctx context.Context, m actor.Message, next func(context.Context) error) error {
+			c.Incoming = []rpc.Interceptor{func(ctx context.Context, m rpc.Message, next func(context.Context) error) error {
 				if !strings.HasPrefix(m.Key, "mine/") {
-					return chainmail.ErrRejected
+					return rpc.ErrRejected
 				}
 				return next(ctx)
 			}}
 		}}).Client()
 		put(t, x, "mine/a", nil)
 		pulled(t, x.KV().WatchAll(t.Context(), "mine/", ""))()
-		for _, call := range []actor.Call{
+		for _, call := range []rpc.Request{
 			{Type: "@feed", Key: "counter/@open/mine/", Method: "@open"},
 			{Type: "@feed", Key: "unknown/@open/mine/", Method: "@open"},
 			{Type: "@feed", Key: "kv/@open/", Method: "@open"},
@@ -220,7 +221,7 @@ func TestWatchAllRefuses(t *testing.T) {
 			{Type: "kv", Key: "yours/a", Method: "@news", Body: []byte{0, 1}},
 			{Type: "kv", Key: "mine/a", Method: "@news", Body: []byte{1, 1}},
 		} {
-			if _, err := x.AskActor(t.Context(), call); !errors.Is(err, client.ErrRejected) {
+			if _, err := x.Invoke(t.Context(), call); !errors.Is(err, rpc.ErrRejected) {
 				t.Errorf("%s of %s/%s: %v", call.Method, call.Type, call.Key, err)
 			}
 		}
@@ -230,7 +231,7 @@ func TestWatchAllRefuses(t *testing.T) {
 // States that are too large for the feed alternate with small ones. The watcher is late, so it reads
 // later states in their place. The key must not go back in time after that.
 func TestWatchAllLargeStates(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		type file struct {
 			Writes int
 			Data   []byte
@@ -260,7 +261,7 @@ func TestWatchAllLargeStates(t *testing.T) {
 
 // Keys are any bytes, and a prefix may end in the middle of a letter.
 func TestWatchAllAnyBytes(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		x := chainmailtest.New(t, chainmailtest.Options{Members: 1}).Client()
 		put(t, x, "ka", nil)
 		put(t, x, "k\xc3\xa4", nil)
@@ -272,12 +273,12 @@ func TestWatchAllAnyBytes(t *testing.T) {
 
 // The error for a prefix that is too long is about the prefix, whatever its length is.
 func TestWatchAllLongPrefix(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		x := chainmailtest.New(t, chainmailtest.Options{Members: 1}).Client()
 		for _, size := range []int{513, 1015, 1016, 1024, 2000} {
 			err := firstError(x.KV().WatchAll(within(t, time.Minute), strings.Repeat("p", size), ""))
 			text, want := fmt.Sprint(err), fmt.Sprintf("the prefix to watch has %d bytes; at most 512", size)
-			if !errors.Is(err, client.ErrRejected) || !strings.Contains(text, want) || strings.Contains(text, "@") {
+			if !errors.Is(err, rpc.ErrRejected) || !strings.Contains(text, want) || strings.Contains(text, "@") {
 				t.Errorf("%d bytes: %s", size, strings.ReplaceAll(text, "pp", ""))
 			}
 		}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"chainmail"
+	"chainmail/admin"
 	"chainmail/internal/api"
 	"chainmail/internal/plural"
 	"chainmail/internal/rows"
@@ -75,13 +75,13 @@ var errEnough = errors.New("enough")
 func (c *cli) actorsShowCmd() *cobra.Command {
 	return &cobra.Command{Use: "show TYPE KEY", Short: "Show what every replica knows of a key, and why it waits", Args: cobra.ExactArgs(2), ValidArgsFunction: c.complete(typeArg), RunE: func(cmd *cobra.Command, args []string) error {
 		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			var es []chainmail.Explanation
+			var es []admin.Explanation
 			if err := cl.Do(ctx, http.MethodGet, api.CopiesPath(args[0], args[1]), nil, &es, true); err != nil {
 				return err
 			}
 			return c.Print(es, func(w io.Writer) {
 				if len(es) > 0 {
-					fmt.Fprintf(w, "owner %s, replicas %s, next %s, version %d %s\n\n", dash(es[0].Owner), strings.Join(es[0].Base, " "), strings.Join(es[0].Next, " "), es[0].Version, es[0].Stage)
+					fmt.Fprintf(w, "owner %s, replicas %s, next %s, version %d %s\n\n", dash(es[0].Owner), strings.Join(es[0].Replicas, " "), strings.Join(es[0].Next, " "), es[0].Version, es[0].Stage)
 				}
 				fmt.Fprintln(w, "MEMBER\tPROMISED\tSTAMP\tPAGES\tFILLED\tACTIVATION\tWAITING\tWHY")
 				for _, e := range es {
@@ -89,7 +89,7 @@ func (c *cli) actorsShowCmd() *cobra.Command {
 						fmt.Fprintf(w, "%s\t?\t?\t?\t?\t?\t?\tno answer: %s\n", e.Member, oneLine(e.Error))
 						continue
 					}
-					fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%t\t%s\t%d\t%s\n", e.Member, e.Copy.Promised, e.Copy.Stamp, e.Pages, e.Filled, dash(e.Activation), e.Waiting, dash(oneLine(e.Why)))
+					fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%t\t%s\t%d\t%s\n", e.Member, dash(e.Promised), dash(e.Stamp), e.Pages, e.Filled, dash(e.Activation), e.Waiting, dash(oneLine(e.Why)))
 				}
 			})
 		})
@@ -109,7 +109,7 @@ func (c *cli) actorsAskCmd() *cobra.Command {
 		if err := c.checkMessage(args[0], args[2], message); err != nil {
 			return err
 		}
-		if s, _ := c.signature(args[0], args[2]); s.StreamsAnswer {
+		if s, ok := c.signature(args[0], args[2]); ok && s.Open != nil {
 			c.defaultTimeout(cmd, bulkTimeout)
 		}
 		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {

@@ -26,8 +26,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"chainmail"
+	"chainmail/command/internal/config"
+	"chainmail/coordinator"
 	"chainmail/internal/api"
-	"chainmail/internal/config"
 	"chainmail/internal/logging"
 	"chainmail/metrics"
 )
@@ -51,8 +52,8 @@ type agent struct {
 	lifeline io.Reader      // if not nil, the agent stops when this reader reaches EOF
 	raftSink *prometheus.Registry
 
-	adapt func(*chainmail.Config) // the configure argument of Run
-	// keep reapplies the limits that adapt changed at startup to a reloaded configuration.
+	program Program
+	// keep reapplies the limits that Program.Configure changed at startup to a reloaded configuration.
 	keep func(*chainmail.Config)
 }
 
@@ -76,8 +77,7 @@ func (c *cli) agentCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		a.cfg.Node.Types = c.types
-		a.adapt = c.adapt
+		a.program, a.cfg.Node.Types = c.program, c.program.Types
 		a.log = hclog.NewInterceptLogger(&hclog.LoggerOptions{Name: c.name, Level: a.cfg.LogLevel, JSONFormat: a.cfg.LogJSON, Output: c.talk})
 		return a.run(cmd.Context())
 	}}
@@ -127,13 +127,14 @@ func (a *agent) run(ctx context.Context) error {
 	defer signal.Stop(a.hangUps)
 	limitMemory(a.cfg.Memory)
 	defer limitMemory(0)
-	if err := a.start(ctx); err != nil {
+	running, stopping := context.WithCancel(ctx)
+	if err := a.start(running); err != nil {
+		stopping()
 		return fail(exitFailed, restartHint, "start: %w", err)
 	}
 	defer a.stop()
-	telling, told := context.WithCancel(ctx)
-	defer told()
-	go a.notifyReady(telling)
+	defer stopping()
+	go a.notifyReady(running)
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	defer signal.Stop(signals)
@@ -159,10 +160,8 @@ func (a *agent) run(ctx context.Context) error {
 			a.readTokens(false)
 		case dropPinned := <-a.leave:
 			return a.leaveCluster(ctx, signals, dropPinned)
-		case <-a.node.Removed():
-			return a.wasRemoved()
-		case <-a.node.Failed():
-			return fail(exitFailed, restartHint, "member %s has failed: %w", a.node.ID(), a.node.Err())
+		case <-a.node.Done():
+			return a.ended()
 		case <-ended:
 			return nil
 		case <-ctx.Done():
@@ -171,9 +170,13 @@ func (a *agent) run(ctx context.Context) error {
 	}
 }
 
-func (a *agent) wasRemoved() error {
-	if err := a.node.RemovedError(); err != nil {
+// ended returns the result of the agent after its member has stopped being part of the cluster.
+func (a *agent) ended() error {
+	switch err := a.node.Err(); {
+	case errors.Is(err, chainmail.ErrRemoved):
 		return fail(exitFailed, "start it again: it joins as a new incarnation", "member %s: %w", a.node.ID(), err)
+	case err != nil:
+		return fail(exitFailed, restartHint, "member %s has failed: %w", a.node.ID(), err)
 	}
 	a.log.Info("removed from the cluster", "member", a.node.ID())
 	return nil
@@ -256,8 +259,8 @@ func (a *agent) start(ctx context.Context) error {
 	a.cfg.Node.Version = version
 	a.cfg.Node.OnRemoved = func(context.Context) { a.stopHTTP() }
 	read := a.cfg.Node
-	if a.adapt != nil {
-		a.adapt(&a.cfg.Node)
+	if a.program.Configure != nil {
+		a.program.Configure(&a.cfg.Node)
 	}
 	chosen := a.cfg.Node
 	a.keep = func(c *chainmail.Config) {
@@ -270,6 +273,10 @@ func (a *agent) start(ctx context.Context) error {
 		return err
 	}
 	set, err := a.credentials()
+	routes := http.NewServeMux()
+	if err == nil && a.program.Setup != nil {
+		err = a.program.Setup(ctx, a.node, routes)
+	}
 	if err != nil {
 		l.Close()
 		a.node.Close()
@@ -282,7 +289,7 @@ func (a *agent) start(ctx context.Context) error {
 	}
 	a.api = api.NewServer(a.node, api.Options{Grants: grants, Metrics: a.metricsHandler(), Leave: a.askedToLeave, Version: version,
 		Hosts: a.hosts(), Certificate: certificate, Origins: a.cfg.Origins, Cluster: certifies(a.cfg.Node)})
-	a.http = a.httpServer(a.api)
+	a.http = a.httpServer(withRoutes(a.api, routes))
 	a.serving.Go(func() {
 		if err := a.http.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 			a.log.Error("http server ended", "error", err)
@@ -332,14 +339,14 @@ func (a *agent) reload(ctx context.Context) {
 	a.log.SetLevel(next.LogLevel)
 	limitMemory(next.Memory)
 	a.callers.setLimit(next.HTTPConnections, descriptors())
-	if err := a.node.SetLimits(next.Node.Limits); err != nil {
+	if err := a.node.Admin().SetLimits(next.Node.Limits); err != nil {
 		a.log.Error("limits are not set", "error", err)
 		return
 	}
 	if next.Node.Transfer != a.cfg.Node.Transfer {
 		ctx, done := context.WithTimeout(ctx, headerTimeout)
 		defer done()
-		if err := a.node.Coordinator().SetLimits(ctx, next.Node.Transfer); err != nil {
+		if err := coordinator.Of(a.node).SetLimits(ctx, next.Node.Transfer); err != nil {
 			a.log.Error("transfer limits are not set", "error", err)
 			return
 		}

@@ -25,10 +25,10 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail/client"
+	"chainmail/command/certs"
+	"chainmail/command/internal/config"
 	"chainmail/internal/api"
-	"chainmail/internal/certs"
-	"chainmail/internal/config"
-	"chainmail/internal/credentials"
+	"chainmail/internal/pki"
 )
 
 // lines collects the log of a running agent.
@@ -354,9 +354,11 @@ func TestLimitsAreReadAgain(t *testing.T) {
 		defer log.mu.Unlock()
 		return strings.Contains(log.text.String(), words)
 	}
-	reload(lines, func() bool { return maps.Equal(limits(), want) && says(fmt.Sprintf(" starts=%d", want["starts"])) })
+	reload(lines, func() bool {
+		return maps.Equal(limits(), want) && says(fmt.Sprintf(" activation_rate=%d", want["activation_rate"]))
+	})
 	reload(lines+"}\nzone = \"z\"\ntransfer {\n", func() bool { return says("settings=zone") })
-	reload("starts = 0\n", func() bool { return says("limits.starts is 0") })
+	reload("activation_rate = 0\n", func() bool { return says("limits.activation_rate is 0") })
 	if have := limits(); !maps.Equal(have, want) {
 		t.Errorf("an invalid limit changes them to %v", have)
 	}
@@ -419,8 +421,8 @@ func TestAPIKeepsItsCertificate(t *testing.T) {
 	if err := errors.Join(os.Rename(other.Cert, a.member.Cert), os.Rename(other.Key, a.member.Key)); err != nil {
 		t.Fatal(err)
 	}
-	files := credentials.Files{CA: certs.CA(a.dir).Cert, Cert: admin.Cert, Key: admin.Key}
-	mine, err := credentials.Load(files, nil, hclog.NewNullLogger())
+	files := pki.Files{CA: certs.CA(a.dir).Cert, Cert: admin.Cert, Key: admin.Key}
+	mine, err := pki.Load(files, nil, hclog.NewNullLogger())
 	if err != nil {
 		t.Fatal(err)
 	}

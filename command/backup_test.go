@@ -14,6 +14,7 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/internal/api"
 	"chainmail/internal/testenv"
+	"chainmail/rpc"
 )
 
 type ledger struct{ Sum int }
@@ -59,7 +60,7 @@ func TestBackupUnderLoad(t *testing.T) {
 	patient, done := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer done()
 	for i := range idle {
-		if n, err := book.AskOnce(patient, from, fmt.Sprint("idle", i), "id", first, 7); n != 7 || err != nil {
+		if n, err := book.Ask(patient, from, fmt.Sprint("idle", i), 7, rpc.WithIdempotencyKey("id", first)); n != 7 || err != nil {
 			t.Fatal(n, err)
 		}
 	}
@@ -118,7 +119,7 @@ func TestBackupUnderLoad(t *testing.T) {
 	history.Check()
 	for n, c := range to {
 		for i := range idle {
-			if sum, err := book.AskOnce(patient, c, fmt.Sprint("idle", i), "id", first, 7); sum != 7 || err != nil {
+			if sum, err := book.Ask(patient, c, fmt.Sprint("idle", i), 7, rpc.WithIdempotencyKey("id", first)); sum != 7 || err != nil {
 				t.Errorf("with %d members, a repeated booking returns %d, %v; want 7", n, sum, err)
 			}
 		}

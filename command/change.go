@@ -15,11 +15,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"chainmail"
-	"chainmail/coordinator"
+	"chainmail/admin"
+	"chainmail/command/internal/config"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/api"
-	"chainmail/internal/config"
 	"chainmail/internal/plural"
 )
 
@@ -49,8 +48,8 @@ func (f *changeFlags) bind(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&f.allowMissingTypes, "allow-missing-types", false, "add members even if they lack actor types that the others have")
 }
 
-func (f *changeFlags) request() (coordinator.ChangeRequest, error) {
-	q := coordinator.ChangeRequest{Add: f.add, Remove: f.remove, Retarget: f.retarget, DropPinned: f.dropPinned, AllowMissingTypes: f.allowMissingTypes}
+func (f *changeFlags) request() (admin.ChangeRequest, error) {
+	q := admin.ChangeRequest{Add: f.add, Remove: f.remove, Retarget: f.retarget, DropPinned: f.dropPinned, AllowMissingTypes: f.allowMissingTypes}
 	for _, r := range f.replace {
 		old, next, ok := strings.Cut(r, "=")
 		if !ok || old == "" || next == "" {
@@ -106,7 +105,7 @@ func (c *cli) planCmd() *cobra.Command {
 	return cmd
 }
 
-func preflight(p coordinator.ChangePlan) error {
+func preflight(p admin.ChangePlan) error {
 	for _, x := range p.Checks {
 		if !x.OK && !x.Warning {
 			return fail(exitPreflight, "cluster members --detailed", "preflight %s: %s", x.Name, x.Why)
@@ -115,7 +114,7 @@ func preflight(p coordinator.ChangePlan) error {
 	return nil
 }
 
-func planTable(w io.Writer, p coordinator.ChangePlan) {
+func planTable(w io.Writer, p admin.ChangePlan) {
 	fmt.Fprintf(w, "for placement version %d, target %s\n\n", p.Version, strings.Join(p.Target, " "))
 	fmt.Fprintln(w, "STEP\tRANGES\tFROM\tTO\tSHARE\tKEYS\tBYTES")
 	for _, s := range p.Steps {
@@ -164,7 +163,7 @@ func planTable(w io.Writer, p coordinator.ChangePlan) {
 }
 
 // about formats an estimated number of keys and bytes as two table cells.
-func about(p coordinator.ChangePlan, keys int, bytes int64) string {
+func about(p admin.ChangePlan, keys int, bytes int64) string {
 	if p.Estimate == nil {
 		return "?\t?"
 	}
@@ -205,25 +204,25 @@ func (c *cli) applyCmd() *cobra.Command {
 
 // applied returns the change request to apply: from the saved plan in args[0], or from the flags
 // if args is empty. A saved plan applies only to the placement version for which it was made.
-func (f *changeFlags) applied(args []string) (coordinator.ChangeRequest, error) {
+func (f *changeFlags) applied(args []string) (admin.ChangeRequest, error) {
 	if len(args) == 0 {
 		return f.request()
 	}
 	b, err := os.ReadFile(args[0])
 	if err != nil {
-		return coordinator.ChangeRequest{}, usage("%v", err)
+		return admin.ChangeRequest{}, usage("%v", err)
 	}
-	var p coordinator.ChangePlan
+	var p admin.ChangePlan
 	if err := json.Unmarshal(b, &p); err != nil {
-		return coordinator.ChangeRequest{}, usage("%s is not a plan: %v", args[0], err)
+		return admin.ChangeRequest{}, usage("%s is not a plan: %v", args[0], err)
 	}
 	if p.Version == 0 || len(p.Add)+len(p.Remove)+len(p.Replicas) == 0 {
-		return coordinator.ChangeRequest{}, usage("the plan in %s changes nothing; create a plan with cluster change plan --format json", args[0])
+		return admin.ChangeRequest{}, usage("the plan in %s changes nothing; create a plan with cluster change plan --format json", args[0])
 	}
-	return coordinator.ChangeRequest{Add: p.Add, Remove: p.Remove, Replicas: p.Replicas, ExpectVersion: p.Version, Retarget: f.retarget, DropPinned: f.dropPinned, AllowMissingTypes: f.allowMissingTypes}, nil
+	return admin.ChangeRequest{Add: p.Add, Remove: p.Remove, Replicas: p.Replicas, ExpectVersion: p.Version, Retarget: f.retarget, DropPinned: f.dropPinned, AllowMissingTypes: f.allowMissingTypes}, nil
 }
 
-func (c *cli) apply(ctx context.Context, q coordinator.ChangeRequest, wait bool) error {
+func (c *cli) apply(ctx context.Context, q admin.ChangeRequest, wait bool) error {
 	var ch membership.Change
 	err := c.ask(ctx, func(ctx context.Context, cl *api.Client) error {
 		p, err := cl.Plan(ctx, q)
@@ -272,7 +271,7 @@ func submitted(ctx context.Context, cl *api.Client, key string) bool {
 
 // removed returns the IDs of the members that a change removes. With --retarget, these can include
 // members that q does not name, because the running change already removes them.
-func removed(q coordinator.ChangeRequest, p coordinator.ChangePlan) []string {
+func removed(q admin.ChangeRequest, p admin.ChangePlan) []string {
 	ids := slices.Clone(q.Remove)
 	for _, s := range p.Steps {
 		if id, leaves := strings.CutPrefix(s.Step, "-"); leaves && !slices.Contains(ids, id) {
@@ -311,7 +310,7 @@ func changeTable(w io.Writer, ch membership.Change) {
 	fmt.Fprintf(w, "%s\t%s\n", map[bool]string{true: "took", false: "running for"}[ch.EndedAt != 0], took(ch))
 }
 
-func progressTable(w io.Writer, p chainmail.ChangeProgress) {
+func progressTable(w io.Writer, p admin.ChangeProgress) {
 	changeTable(w, p.Change)
 	if p.EndedAt == 0 {
 		fmt.Fprintf(w, "stage\t%s of the step %s\n", p.Stage, p.Step)
@@ -350,7 +349,7 @@ func took(ch membership.Change) time.Duration {
 
 // fillText describes the progress of a fill: the fraction of the token space received from each
 // source, the keys and bytes received, and an estimate of the rest.
-func fillText(f chainmail.Filling) string {
+func fillText(f admin.Filling) string {
 	var parts []string
 	for _, s := range f.Sources {
 		t := fmt.Sprintf("%.0f %% of %s", 100*s.Fraction, s.Member)
@@ -416,7 +415,7 @@ func (c *cli) watch(ctx context.Context, id string) error {
 
 // watchLine returns the progress line of a change in two parts. line is the state; watch prints a
 // new line when it changes. rest has the waiting time, which changes constantly, and a hint.
-func watchLine(p chainmail.ChangeProgress) (line, rest string) {
+func watchLine(p admin.ChangeProgress) (line, rest string) {
 	line = p.String()
 	if len(p.Waiting) > 0 {
 		w := p.Waiting[0]
@@ -426,7 +425,7 @@ func watchLine(p chainmail.ChangeProgress) (line, rest string) {
 	return line, rest
 }
 
-func (c *cli) watched(p chainmail.ChangeProgress) error {
+func (c *cli) watched(p admin.ChangeProgress) error {
 	if err := c.Print(p.Change, func(w io.Writer) { changeTable(w, p.Change) }); err != nil {
 		return err
 	}

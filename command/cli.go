@@ -16,14 +16,13 @@ import (
 	"syscall"
 	"time"
 
-	"chainmail"
-
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
-	"chainmail/actor"
+	"chainmail/admin"
 	"chainmail/command/internal/subcommand"
 	"chainmail/internal/api"
+	"chainmail/internal/host"
 	"chainmail/internal/upgrade"
 )
 
@@ -33,9 +32,9 @@ var version = "dev"
 // cli holds what all commands share: streams, global flags and the API client's settings. Each
 // command is a method.
 type cli struct {
-	name      string                  // name of the binary
-	types     []actor.Registered      // actor types of its members, in addition to kv and counter
-	adapt     func(*chainmail.Config) // the configure argument of Run
+	name      string // name of the binary
+	program   Program
+	types     []*host.Type // of program
 	in        io.Reader
 	out, talk io.Writer         // stdout for data, stderr for messages
 	inside    http.RoundTripper // answers requests to inside://HOST; only tests set it
@@ -252,8 +251,8 @@ func (c *cli) afterConfirm(ctx context.Context) (context.Context, context.Cancel
 func (c *cli) versionCmd() *cobra.Command {
 	return &cobra.Command{Use: "version", Short: "Print the program's version", Args: cobra.NoArgs, RunE: func(*cobra.Command, []string) error {
 		v := struct {
-			Version  string           `json:"version"`
-			Supports upgrade.Versions `json:"supports"`
+			Version  string         `json:"version"`
+			Supports admin.Versions `json:"supports"`
 		}{version, upgrade.Supported()}
 		return c.Print(v, func(w io.Writer) { fmt.Fprintf(w, "%s %s, supports cluster %s\n", c.name, version, v.Supports) })
 	}}

@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"chainmail/command/internal/config"
 	"chainmail/internal/api"
-	"chainmail/internal/config"
 )
 
 func (c *cli) configCmd() *cobra.Command {
@@ -18,7 +18,7 @@ func (c *cli) configCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			a.Node.Types = c.types
+			a.Node.Types = c.program.Types
 			grants, err := check(a)
 			if err != nil {
 				return fail(exitUsage, "", "%s: %w", args[0], err)

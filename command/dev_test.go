@@ -8,13 +8,16 @@ import (
 	"testing"
 
 	"chainmail"
-	"chainmail/actor/builtin"
+	"chainmail/actor"
+	"chainmail/actor/dict"
+	"chainmail/actor/lock"
+	"chainmail/actor/queue"
 	"chainmail/internal/api"
 )
 
 // run runs a command of the program cluster, and returns the exit code.
 func run(ctx context.Context, args []string, in io.Reader, out, talk io.Writer) int {
-	return (&cli{name: "cluster", types: builtin.Types(), in: in, out: out, talk: talk}).run(ctx, args)
+	return (&cli{name: "cluster", program: Program{Types: []actor.Registered{lock.Type, queue.Type, dict.Type}}, in: in, out: out, talk: talk}).run(ctx, args)
 }
 
 // dev starts a cluster of one member. It returns a function that runs a command against it and

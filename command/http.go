@@ -8,13 +8,15 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail"
 	"chainmail/internal/api"
-	"chainmail/internal/credentials"
+	"chainmail/internal/pki"
 	"chainmail/transport"
 )
 
@@ -33,6 +35,21 @@ func (a *agent) httpServer(h http.Handler) *http.Server {
 	a.callers.setLimit(a.cfg.HTTPConnections, descriptors())
 	return &http.Server{Handler: h, ReadHeaderTimeout: headerTimeout, ReadTimeout: bodyTimeout, WriteTimeout: answerTimeout, MaxHeaderBytes: headerBytes, ConnState: a.callers.count,
 		ErrorLog: a.log.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug})}
+}
+
+// withRoutes returns a handler that passes requests to the application's routes, unless none matches or
+// the path belongs to the API.
+func withRoutes(api http.Handler, routes *http.ServeMux) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		first, _, _ := strings.Cut(strings.TrimLeft(r.URL.Path, "/"), "/")
+		if !slices.Contains([]string{"v1", "ui", "livez", "readyz", "metrics"}, first) {
+			if _, pattern := routes.Handler(r); pattern != "" {
+				routes.ServeHTTP(w, r)
+				return
+			}
+		}
+		api.ServeHTTP(w, r)
+	})
 }
 
 // stopHTTP shuts the HTTP server down gracefully. First, every response starts to close its
@@ -85,14 +102,14 @@ func (a *agent) hosts() []string {
 
 // credentials loads the member's certificate and CAs for the API, or returns nil without TLS. As
 // on the cluster port, a certificate file that was issued for another member is not accepted.
-func (a *agent) credentials() (*credentials.Set, error) {
+func (a *agent) credentials() (*pki.Set, error) {
 	t := a.cfg.Node.TLS
 	if t.CAFile == "" {
 		return nil, nil
 	}
 	rule := transport.TLS{Cluster: cmp.Or(a.cfg.Node.ClusterName, transport.DefaultCluster), AnyRole: t.AnyRole}
 	mine := func(c *x509.Certificate) error { return rule.Check(c, a.node.ID()) }
-	return credentials.Load(credentials.Files{CA: t.CAFile, Cert: t.CertFile, Key: t.KeyFile}, mine, a.log)
+	return pki.Load(pki.Files{CA: t.CAFile, Cert: t.CertFile, Key: t.KeyFile}, mine, a.log)
 }
 
 // certifies returns the cluster name that client certificates must contain, or "" if certificates
@@ -106,7 +123,7 @@ func certifies(c chainmail.Config) string {
 
 // secure wraps a listener in TLS. Clients must present a certificate signed by the CA. If tokens
 // is set, the certificate is optional, because clients can authenticate with a token.
-func secure(l net.Listener, c *credentials.Set, tokens bool) net.Listener {
+func secure(l net.Listener, c *pki.Set, tokens bool) net.Listener {
 	auth := tls.RequireAndVerifyClientCert
 	if tokens {
 		auth = tls.VerifyClientCertIfGiven

@@ -14,7 +14,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"chainmail/internal/config"
+	"chainmail/command/internal/config"
 )
 
 // quietAgent returns an agent that only serves HTTP.

@@ -13,17 +13,20 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail"
-	"chainmail/actor/builtin"
+	"chainmail/actor"
+	"chainmail/actor/dict"
+	"chainmail/actor/lock"
+	"chainmail/actor/queue"
+	"chainmail/command/certs"
 	"chainmail/internal/api"
-	"chainmail/internal/certs"
-	"chainmail/internal/credentials"
+	"chainmail/internal/pki"
 )
 
 // withTLS wraps a listener as an agent without a token file does.
 func withTLS(t *testing.T, l net.Listener, x chainmail.TLS) net.Listener {
 	t.Helper()
-	files := credentials.Files{CA: x.CAFile, Cert: x.CertFile, Key: x.KeyFile}
-	set, err := credentials.Load(files, nil, hclog.NewNullLogger())
+	files := pki.Files{CA: x.CAFile, Cert: x.CertFile, Key: x.KeyFile}
+	set, err := pki.Load(files, nil, hclog.NewNullLogger())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,7 +54,7 @@ func TestLeaveWithTLS(t *testing.T) {
 	cluster := log.wait(t, `member is running.* cluster=(\S+)`)[1]
 	enter := func(id string) *chainmail.Node {
 		n, err := chainmail.Start(ctx, chainmail.Config{NodeID: id, ClusterName: "prod", BindAddr: "127.0.0.1:0", RetryJoin: []string{cluster}, TLS: files("member", id),
-			Replicas: 1, Types: builtin.Types(), Raft: chainmail.Raft{Heartbeat: 300 * time.Millisecond}})
+			Replicas: 1, Types: []actor.Registered{lock.Type, queue.Type, dict.Type}, Raft: chainmail.Raft{Heartbeat: 300 * time.Millisecond}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -80,7 +83,7 @@ func TestLeaveWithTLS(t *testing.T) {
 		t.Errorf("b leaves: code %d, %s", code, out)
 	}
 	select {
-	case <-b.Removed():
+	case <-b.Done():
 	case <-ctx.Done():
 		t.Error("b has not left")
 	}

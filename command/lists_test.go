@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"chainmail"
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/api"
 	"chainmail/ring"
@@ -31,7 +31,7 @@ func TestListsSayWhatIsMissing(t *testing.T) {
 		case "/v1/changes":
 			json.NewEncoder(w).Encode(api.ChangeList{Changes: make([]membership.Change, changes)})
 		case "/v1/events":
-			b, _ := json.Marshal(chainmail.Event{Seq: uint64(before) + 1, Text: "x"})
+			b, _ := json.Marshal(admin.Event{Seq: uint64(before) + 1, Text: "x"})
 			fmt.Fprintf(w, "data: %s\n\n", b)
 		}
 	}))

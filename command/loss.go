@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"chainmail/coordinator"
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/api"
 	"chainmail/internal/plural"
@@ -22,7 +22,7 @@ func (c *cli) operatorCmd() *cobra.Command {
 }
 
 func (c *cli) declareLostCmd() *cobra.Command {
-	q := coordinator.LossRequest{By: userName()}
+	q := admin.LossRequest{By: userName()}
 	plan := false
 	cmd := &cobra.Command{Use: "declare-lost ID...", Short: "Give up the copies of members whose memory or disk is permanently lost", Args: cobra.MinimumNArgs(1),
 		Long: "Give up the copies of members that are down, or back without their memory. Waiting keys continue with the copies of the\n" +
@@ -60,7 +60,7 @@ func userName() string {
 
 // declareLost shows the plan, asks for confirmation, and declares the members lost. It does
 // nothing if all of them have already been declared lost.
-func (c *cli) declareLost(ctx context.Context, cl *api.Client, q coordinator.LossRequest, p coordinator.LossPlan) error {
+func (c *cli) declareLost(ctx context.Context, cl *api.Client, q admin.LossRequest, p admin.LossPlan) error {
 	if err := writeTable(c.talk, func(w io.Writer) { lossTable(w, p) }); err != nil {
 		return err
 	}
@@ -88,7 +88,7 @@ func (c *cli) declareLost(ctx context.Context, cl *api.Client, q coordinator.Los
 	})
 }
 
-func countGivenUp(p coordinator.LossPlan) (n int) {
+func countGivenUp(p admin.LossPlan) (n int) {
 	for _, m := range p.Members {
 		if m.GivenUp {
 			n++
@@ -97,7 +97,7 @@ func countGivenUp(p coordinator.LossPlan) (n int) {
 	return n
 }
 
-func lossTable(w io.Writer, p coordinator.LossPlan) {
+func lossTable(w io.Writer, p admin.LossPlan) {
 	fmt.Fprintf(w, "for placement version %d\n\nMEMBER\tNOW\tTHEN\n", p.Version)
 	for _, m := range p.Members {
 		now, then := "up without its memory", "fills from the others"

@@ -3,6 +3,8 @@
 //
 //	func main() { command.Main(Accounts, Orders) }
 //
+// With [Run], the application can also configure the member, use its Node, and add HTTP routes.
+//
 // The subcommand agent runs a member. Most other subcommands (status, change, actors and so on)
 // are clients of the members' HTTP API. docs/operations.md describes the commands. Help texts and
 // hints use the name of the binary. Environment variables always have the prefix CLUSTER_, as in
@@ -27,19 +29,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 
-	"chainmail"
-
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"chainmail"
 	"chainmail/actor"
 	"chainmail/internal/api"
+	"chainmail/internal/host"
 )
 
 // The exit codes. The package comment explains them.
@@ -85,25 +88,38 @@ func usage(format string, args ...any) error { return fail(exitUsage, "", format
 
 // Main runs the command given by os.Args and exits the process. Members that it starts host the
 // given actor types in addition to the built-in types kv and counter.
-func Main(types ...actor.Registered) { os.Exit(Run(nil, types...)) }
+func Main(types ...actor.Registered) { os.Exit(Run(Program{Types: types})) }
 
-// Run is like Main, but returns the exit code. If configure is not nil and the command starts a
-// member, Run first calls it to modify the member's configuration, for example to add interceptors
-// or tracing. Limits that configure changes keep their values when SIGHUP reloads the
-// configuration.
-func Run(configure func(*chainmail.Config), types ...actor.Registered) int {
+// Program is what an application adds to the command. The functions may be nil. They are called only by
+// the subcommand agent.
+type Program struct {
+	// Types are the actor types of the members, in addition to kv and counter.
+	Types []actor.Registered
+	// Configure may modify the member's configuration before it starts, for example to add dependencies
+	// or interceptors. Limits that it changes keep their values when SIGHUP reloads the configuration.
+	Configure func(*chainmail.Config)
+	// Setup is called when the member has started, and before it serves HTTP. It may keep node, start
+	// goroutines, and add the application's routes to mux. It must not wait until the member is ready,
+	// which may need the HTTP API. ctx ends when the member begins to stop. An error ends the program.
+	//
+	// The routes are served at the address of the HTTP API, with its TLS settings, but without its
+	// permission checks. The paths /v1, /ui, /livez, /readyz and /metrics stay with the API.
+	Setup func(ctx context.Context, node *chainmail.Node, mux *http.ServeMux) error
+}
+
+// Run is like Main, but takes a Program and returns the exit code.
+func Run(p Program) int {
 	name := strings.TrimSuffix(filepath.Base(os.Args[0]), ".exe")
-	c := &cli{name: name, types: types, adapt: configure, in: os.Stdin, out: os.Stdout, talk: os.Stderr}
+	c := &cli{name: name, program: p, in: os.Stdin, out: os.Stdout, talk: os.Stderr}
 	return c.run(context.Background(), os.Args[1:])
 }
 
 // run executes the command line args and returns the exit code. It does not exit the process.
 func (c *cli) run(ctx context.Context, args []string) int {
 	root := c.root()
-	for _, t := range c.types {
-		if err := actor.Check(t); err != nil {
-			return c.explain(root, fail(exitFailed, "correct the program", "%w", err))
-		}
+	var err error
+	if c.types, err = host.TypesOf(c.program.Types); err != nil {
+		return c.explain(root, fail(exitFailed, "correct the program", "%w", err))
 	}
 	plain(root)
 	root.SetArgs(negativeLast(longFlags(root, args)))

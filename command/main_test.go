@@ -41,7 +41,7 @@ func TestNameOfTheProgram(t *testing.T) {
 // A wrong definition of an actor type is reported by every command.
 func TestWrongType(t *testing.T) {
 	var talk bytes.Buffer
-	c := &cli{name: "shop", types: []actor.Registered{actor.NewType("a b", actor.Options[struct{}]{})}, out: &talk, talk: &talk}
+	c := &cli{name: "shop", program: Program{Types: []actor.Registered{actor.NewType("a b", actor.Options[struct{}]{})}}, out: &talk, talk: &talk}
 	if code := c.run(t.Context(), []string{"version"}); code != exitFailed || !strings.Contains(talk.String(), `actor type "a b"`) {
 		t.Errorf("code %d, %s", code, &talk)
 	}

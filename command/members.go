@@ -15,10 +15,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"chainmail"
+	"chainmail/admin"
+	"chainmail/command/internal/config"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/api"
-	"chainmail/internal/config"
 	"chainmail/internal/plural"
 	"chainmail/internal/report"
 )
@@ -109,7 +109,7 @@ func (c *cli) waitRegistered(ctx context.Context, cl *api.Client) (api.Status, e
 			return false, err
 		}
 		last = s
-		return slices.ContainsFunc(s.Checks, func(x chainmail.Check) bool { return x.Name == "registered" && x.OK }), nil
+		return slices.ContainsFunc(s.Checks, func(x admin.Check) bool { return x.Name == "registered" && x.OK }), nil
 	})
 	if errors.Is(err, context.DeadlineExceeded) {
 		return last, fail(exitGaveUp, "cluster status", "member %s is still joining after %s: %s", last.Member, c.timeout, firstFailed(last.Checks))
@@ -177,7 +177,7 @@ func mayCome(err error) bool {
 	return errors.Is(err, api.ErrNoEndpoint)
 }
 
-func firstFailed(checks []chainmail.Check) string {
+func firstFailed(checks []admin.Check) string {
 	for _, x := range checks {
 		if !x.OK {
 			return x.Name + ": " + x.Why
@@ -263,7 +263,7 @@ func (c *cli) membersCmd() *cobra.Command {
 	return cmd
 }
 
-func membersTable(w io.Writer, ms []chainmail.MemberStatus, detailed bool) {
+func membersTable(w io.Writer, ms []admin.MemberStatus, detailed bool) {
 	fmt.Fprint(w, "ID\tADDRESS\tHTTP\tSTATE\tHEALTH\tRAFT")
 	if detailed {
 		fmt.Fprint(w, "\tZONE\tWEIGHT\tCOPIES\tACTIVE\tHELD\tORPHANS\tIN\tOUT\tLAG\tCONTACT\tVERSION\tUPTIME")
@@ -276,7 +276,7 @@ func membersTable(w io.Writer, ms []chainmail.MemberStatus, detailed bool) {
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s", m.ID, m.Address, m.HTTP, m.State, stateOf(m, ms), role)
 		if detailed {
-			fmt.Fprintf(w, "\t%s\t%d\t%d\t%d\t%d\t%d\t%s\t%s\t%d\t%s\t%d\t%s", m.Zone, m.Weight, m.Copies, m.Activations, m.Held, m.Orphans,
+			fmt.Fprintf(w, "\t%s\t%d\t%d\t%d\t%d\t%d\t%s\t%s\t%d\t%s\t%d\t%s", m.Zone, m.Weight, m.Copies, m.Activations, m.Queued, m.Orphans,
 				config.FormatSize(int64(m.BytesIn)), config.FormatSize(int64(m.BytesOut)), m.LogLag, m.LastContact.Round(time.Millisecond), m.Version, m.Uptime.Round(time.Second))
 		}
 		fmt.Fprintln(w)
@@ -284,7 +284,7 @@ func membersTable(w io.Writer, ms []chainmail.MemberStatus, detailed bool) {
 }
 
 // stateOf returns the health of m for display: "up", or a short description of its problem.
-func stateOf(m chainmail.MemberStatus, ms []chainmail.MemberStatus) string {
+func stateOf(m admin.MemberStatus, ms []admin.MemberStatus) string {
 	switch {
 	case m.Down:
 		return "down"
@@ -304,7 +304,7 @@ func stateOf(m chainmail.MemberStatus, ms []chainmail.MemberStatus) string {
 }
 
 // unreached returns the IDs of the members that are up, but whose link to m is broken.
-func unreached(m chainmail.MemberStatus, ms []chainmail.MemberStatus) (ids []string) {
+func unreached(m admin.MemberStatus, ms []admin.MemberStatus) (ids []string) {
 	for _, o := range ms {
 		pair := [2]string{min(m.ID, o.ID), max(m.ID, o.ID)}
 		if !o.Down && slices.Contains(m.BrokenLinks, pair) {
@@ -482,7 +482,7 @@ func (c *cli) eventsCmd() *cobra.Command {
 			if !ok {
 				continue
 			}
-			var e chainmail.Event
+			var e admin.Event
 			if err := json.Unmarshal([]byte(data), &e); err != nil {
 				return err
 			}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"chainmail/coordinator"
+	"chainmail/admin"
 	"chainmail/internal/api"
 )
 
@@ -18,7 +18,7 @@ import (
 const recoverTime = time.Minute
 
 func (c *cli) recoverCmd() *cobra.Command {
-	q := coordinator.RecoveryRequest{By: userName()}
+	q := admin.RecoveryRequest{By: userName()}
 	plan := false
 	cmd := &cobra.Command{Use: "recover", Short: "Form the log again after a majority of its voters was lost permanently", Args: cobra.NoArgs,
 		Long: "Form the log again from the members that answer, when a majority of its voters is lost permanently. The members keep running.\n" +
@@ -47,7 +47,7 @@ func (c *cli) recoverCmd() *cobra.Command {
 
 // recover shows the plan, asks for confirmation, and re-forms the Raft cluster from the surviving
 // members.
-func (c *cli) recover(ctx context.Context, cl *api.Client, q coordinator.RecoveryRequest, p coordinator.RecoveryPlan) error {
+func (c *cli) recover(ctx context.Context, cl *api.Client, q admin.RecoveryRequest, p admin.RecoveryPlan) error {
 	if err := writeTable(c.talk, func(w io.Writer) { recoveryTable(w, p, time.Now()) }); err != nil {
 		return err
 	}
@@ -72,7 +72,7 @@ func (c *cli) recover(ctx context.Context, cl *api.Client, q coordinator.Recover
 
 // waiting reports whether some keys are unavailable because a majority of their replicas is on the
 // lost members.
-func waiting(p coordinator.LossPlan) bool {
+func waiting(p admin.LossPlan) bool {
 	for _, x := range p.Types {
 		if x.Anew+x.Behind > 0 {
 			return true
@@ -81,7 +81,7 @@ func waiting(p coordinator.LossPlan) bool {
 	return false
 }
 
-func recoveryTable(w io.Writer, p coordinator.RecoveryPlan, now time.Time) {
+func recoveryTable(w io.Writer, p admin.RecoveryPlan, now time.Time) {
 	written := "at an unknown time"
 	if !p.Written.IsZero() {
 		written = fmt.Sprintf("%s, %s ago", p.Written.Local().Format(time.DateTime), now.Sub(p.Written).Round(time.Second))

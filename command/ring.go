@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"chainmail"
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/api"
 	"chainmail/internal/plural"
@@ -66,9 +66,9 @@ func (c *cli) ringShowCmd() *cobra.Command {
 func (c *cli) locateCmd() *cobra.Command {
 	return &cobra.Command{Use: "locate TYPE KEY...", Short: "Show the owner and the replicas of keys", Args: cobra.MinimumNArgs(2), ValidArgsFunction: c.complete(typeArg), RunE: func(cmd *cobra.Command, args []string) error {
 		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			out := []chainmail.Location{}
+			out := []admin.Location{}
 			for _, key := range args[1:] {
-				var l chainmail.Location
+				var l admin.Location
 				q := url.Values{"type": {args[0]}, "key": {key}}
 				if err := cl.Do(ctx, http.MethodGet, "/v1/ring/locate?"+q.Encode(), nil, &l, true); err != nil {
 					return err

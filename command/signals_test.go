@@ -12,7 +12,11 @@ import (
 	"time"
 
 	"chainmail"
-	"chainmail/actor/builtin"
+	"chainmail/actor"
+	"chainmail/actor/dict"
+	"chainmail/actor/lock"
+	"chainmail/actor/queue"
+	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 )
 
@@ -39,7 +43,7 @@ func adapted(t *testing.T, config string, adapt func(*chainmail.Config)) *lines 
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		c := &cli{name: "cluster", out: io.Discard, talk: log, adapt: adapt}
+		c := &cli{name: "cluster", out: io.Discard, talk: log, program: Program{Configure: adapt}}
 		c.run(t.Context(), []string{"agent", "--config", file})
 	}()
 	t.Cleanup(func() { <-ended })
@@ -55,7 +59,7 @@ func TestHangUpWhileStarting(t *testing.T) {
 func TestHangUpWhileLeaving(t *testing.T) {
 	addr, log := agentOf(t, "")
 	b, err := chainmail.Start(t.Context(), chainmail.Config{
-		NodeID: "b", BindAddr: "127.0.0.1:0", Types: builtin.Types(),
+		NodeID: "b", BindAddr: "127.0.0.1:0", Types: []actor.Registered{lock.Type, queue.Type, dict.Type},
 		RetryJoin: log.wait(t, `member is running.* cluster=(\S+)`)[1:],
 		Raft:      chainmail.Raft{Heartbeat: 300 * time.Millisecond},
 	})
@@ -83,7 +87,7 @@ func TestHangUpWhileLeaving(t *testing.T) {
 	if said := log.wait(t, "second signal|read again")[0]; strings.Contains(said, "signal") {
 		t.Fatal("SIGHUP has stopped the member")
 	}
-	if err := b.Coordinator().SetLimits(t.Context(), membership.Limits{}); err != nil {
+	if err := coordinator.Of(b).SetLimits(t.Context(), membership.Limits{}); err != nil {
 		t.Fatal(err)
 	}
 	log.wait(t, "left the cluster")

@@ -16,16 +16,13 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
+	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
-	"chainmail/engine/core"
 	"chainmail/engine/store"
 	"chainmail/internal/api"
-	"chainmail/internal/memory"
-	"chainmail/internal/report"
 	"chainmail/internal/testenv"
-	"chainmail/internal/testhook"
-	"chainmail/internal/virtualtime"
 )
 
 // scene is a cluster in virtual time. The command line reaches its members without a network.
@@ -39,36 +36,32 @@ type scene struct {
 	end    chan struct{} // a hanging disk waits for it
 }
 
-type fullStore struct {
-	store.Store
-	full func() bool
+func (s *scene) config(i int, c *chainmail.Config) {
+	m := machine{s, c.NodeID}
+	c.Disk, c.Memory, c.Clock = m, m, testenv.OffsetClock(time.Duration(i)*time.Hour) // only one clock is right
 }
 
-func (s fullStore) Apply(ctx context.Context, puts []core.Put, p *core.Placement) error {
-	if s.full() {
+// machine is the disk and the memory of a member.
+type machine struct {
+	s      *scene
+	member string
+}
+
+func (m machine) Write(file string, write func() error) error {
+	if f, ok := m.s.write.Load(m.member); ok {
+		f.(func(string))(file)
+	}
+	if _, full := m.s.full.Load(m.member); full && file == "copies" {
 		return store.ErrNoSpace
 	}
-	return s.Store.Apply(ctx, puts, p)
+	return write()
 }
 
-func (s *scene) config(i int, c *chainmail.Config) {
-	id := c.NodeID
-	has := func(m *sync.Map) bool { _, ok := m.Load(id); return ok }
-	testhook.Set(c, testhook.Hooks{
-		Now: func() time.Time { return time.Now().Add(time.Duration(i) * time.Hour) }, // only one clock is right
-		Write: func(what string) {
-			if f, ok := s.write.Load(id); ok {
-				f.(func(string))(what)
-			}
-		},
-		Memory: func() memory.Usage {
-			if has(&s.short) {
-				return memory.Usage{Used: 99, Limit: 100, Collections: uint64(time.Now().UnixNano())}
-			}
-			return memory.Usage{Used: 1, Limit: 100, Collections: uint64(time.Now().UnixNano())}
-		},
-		Disk: func(d store.Store) store.Store { return fullStore{d, func() bool { return has(&s.full) }} },
-	})
+func (m machine) Usage() (used, limit uint64) {
+	if _, short := m.s.short.Load(m.member); short {
+		return 99, 100
+	}
+	return 1, 100
 }
 
 // RoundTrip lets any member that works answer a request.
@@ -115,7 +108,7 @@ func (s *scene) remove(i int) {
 
 func (s *scene) ended() {
 	s.until("the change ends", func() bool {
-		return slices.ContainsFunc(s.Any().Coordinator().Placement().History, func(ch membership.Change) bool { return ch.ID == s.change })
+		return slices.ContainsFunc(coordinator.Of(s.Any()).Placement().History, func(ch membership.Change) bool { return ch.ID == s.change })
 	})
 }
 
@@ -132,14 +125,14 @@ func (s *scene) fill(size int) {
 func (s *scene) kill(i int) {
 	s.Kill(i)
 	s.until("the others have a leader", func() bool {
-		leader := s.Any().Coordinator().Status().LeaderID
+		leader := coordinator.Of(s.Any()).Status().LeaderID
 		return leader != "" && leader != fmt.Sprint("m", i)
 	})
 }
 
 func (s *scene) down(i int) {
 	s.until(fmt.Sprintf("m%d is down", i), func() bool {
-		m, _ := s.Any().Coordinator().Placement().Member(fmt.Sprint("m", i))
+		m, _ := coordinator.Of(s.Any()).Placement().Member(fmt.Sprint("m", i))
 		return m.Down
 	})
 }
@@ -222,7 +215,7 @@ func TestStuckChange(t *testing.T) {
 				s.kill(2)
 				s.remove(3)
 				s.until("m0 and m3 know the change", func() bool {
-					return s.Node(0).Coordinator().Placement().Running != nil && s.Node(3).Coordinator().Placement().Running != nil
+					return coordinator.Of(s.Node(0)).Placement().Running != nil && coordinator.Of(s.Node(3)).Placement().Running != nil
 				})
 				s.Kill(1)
 			},
@@ -270,7 +263,7 @@ func TestStuckChange(t *testing.T) {
 	} {
 		t.Run(x.name, func(t *testing.T) {
 			now := time.Now()
-			virtualtime.Test(t, func(t *testing.T) {
+			testenv.VirtualTime(t, func(t *testing.T) {
 				// Raft's metrics are global. They would count through all the years until the next test with real time.
 				time.Sleep(time.Until(now))
 				x.test(t)
@@ -304,7 +297,7 @@ func (x *stuck) test(t *testing.T) {
 	began := time.Now()
 	time.Sleep(10 * time.Second)
 	for i := range s.Len() {
-		go s.Node(i).Coordinator().TransferLeadership() // the leader does it, unless its disk hangs, and the others refuse
+		go coordinator.Of(s.Node(i)).TransferLeadership() // the leader does it, unless its disk hangs, and the others refuse
 	}
 	time.Sleep(10 * time.Second)
 	after := time.Since(began)
@@ -313,7 +306,7 @@ func (x *stuck) test(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Log("\n" + s.do("cluster change status "+s.change))
-	i := slices.IndexFunc(p.Waiting, func(w report.Wait) bool { return w.Member == x.who && strings.Contains(w.Why, x.why) })
+	i := slices.IndexFunc(p.Waiting, func(w admin.Wait) bool { return w.Member == x.who && strings.Contains(w.Why, x.why) })
 	if i < 0 {
 		t.Fatalf("%v do not name %s: %s", p.Waiting, x.who, x.why)
 	}
@@ -331,7 +324,7 @@ func (x *stuck) test(t *testing.T) {
 	}
 	s.ended()
 	s.until(x.leaves+" is gone", func() bool {
-		_, listed := s.Any().Coordinator().Placement().Member(x.leaves)
+		_, listed := coordinator.Of(s.Any()).Placement().Member(x.leaves)
 		return !listed
 	})
 }
@@ -340,7 +333,7 @@ func (x *stuck) test(t *testing.T) {
 // TestStuckChange.
 func inScene(t *testing.T, members int, f func(*testing.T, *scene)) {
 	now := time.Now()
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		time.Sleep(time.Until(now))
 		f(t, &scene{t: t, Cluster: chainmailtest.New(t, chainmailtest.Options{Members: members})})
 	})

@@ -39,7 +39,7 @@ func (a *agent) notifyReady(ctx context.Context) {
 	look := time.NewTicker(notifyEvery)
 	defer look.Stop()
 	for ctx.Err() == nil {
-		waits := firstFailed(a.node.Ready(ctx))
+		waits := firstFailed(a.node.Admin().Ready(ctx))
 		state := "WATCHDOG=1\nSTATUS=" + cmp.Or(oneLine(waits), "ready")
 		if waits == "" {
 			state += "\nREADY=1"

@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"chainmail/coordinator"
+	"chainmail/admin"
 )
 
 // Whatever a key contains, commands print it escaped and on one line.
@@ -78,8 +78,8 @@ func TestManualSaysWhatAsks(t *testing.T) {
 
 // The totals of a plan contain all keys that its steps show.
 func TestPlanShowsDroppedCopies(t *testing.T) {
-	p := coordinator.ChangePlan{Steps: []coordinator.PlannedStep{{Step: "-c", Moves: []coordinator.PlannedMoves{{From: "c", To: "a", Keys: 3}, {From: "c", Keys: 7}}}},
-		Estimate: &coordinator.PlanEstimate{Keys: 3, Dropped: 7}}
+	p := admin.ChangePlan{Steps: []admin.PlannedStep{{Step: "-c", Moves: []admin.PlannedMoves{{From: "c", To: "a", Keys: 3}, {From: "c", Keys: 7}}}},
+		Estimate: &admin.PlanEstimate{Keys: 3, Dropped: 7}}
 	var b strings.Builder
 	planTable(&b, p)
 	for _, want := range []string{"~3\t", "~7\t", "total: 3 copies", "\n7 copies are dropped"} {

@@ -15,8 +15,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"chainmail/internal/certs"
-	"chainmail/internal/config"
+	"chainmail/command/certs"
+	"chainmail/command/internal/config"
 	"chainmail/internal/plural"
 	"chainmail/transport"
 )

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"chainmail"
+	"chainmail/coordinator"
 )
 
 // command runs the program and returns its output.
@@ -57,7 +58,7 @@ func TestCertificatesServe(t *testing.T) {
 		t.Cleanup(func() { n.Close() })
 		if first == nil {
 			first = n
-			if err := n.Coordinator().Bootstrap(map[string]string{id: n.Addr()}, true); err != nil {
+			if err := coordinator.Of(n).Bootstrap(map[string]string{id: n.Addr()}, true); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -14,8 +14,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"chainmail/actor"
 	"chainmail/internal/api"
+	"chainmail/internal/host"
+	"chainmail/internal/member"
 	"chainmail/transport"
 )
 
@@ -145,10 +146,10 @@ func certificateName(name string) (string, error) {
 // idle returns a warning for each grant that has no effect on this member. Such a grant may be a
 // mistake, but it may also be meant for an actor type that is deployed later. certificates is true
 // if client certificates identify callers.
-func idle(all api.Grants, types []actor.Registered, certificates bool) (why []string) {
+func idle(all api.Grants, types []*host.Type, certificates bool) (why []string) {
 	known := api.Signatures(types)
 	for typ := range known { // every type also has the pseudo-method watch
-		known[typ] = append(known[typ], actor.Signature{Name: "watch"})
+		known[typ] = append(known[typ], &host.Method{Name: "watch"})
 	}
 	for _, g := range all {
 		if g.Certificate != "" && !certificates {
@@ -223,7 +224,7 @@ func (a *agent) readTokens(must bool) {
 
 // reportIdle logs a warning for each grant that has no effect; see idle.
 func (a *agent) reportIdle(g api.Grants) {
-	for _, why := range idle(g, a.cfg.Node.Types, certifies(a.cfg.Node) != "") {
+	for _, why := range idle(g, member.Of(a.node).Host.Types(), certifies(a.cfg.Node) != "") {
 		a.log.Warn("a line of the token file has no effect", "error", why)
 	}
 }

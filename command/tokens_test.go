@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"chainmail"
+	"chainmail/coordinator"
 	"chainmail/internal/api"
 )
 
@@ -41,9 +42,9 @@ func TestClusterKeyFile(t *testing.T) {
 			wait = time.Second
 		}
 		ctx, done := context.WithTimeout(t.Context(), wait)
-		err = n.Coordinator().Join(ctx, []string{cluster})
+		err = coordinator.Of(n).Join(ctx, []string{cluster})
 		for c.joins && err != nil && ctx.Err() == nil { // a busy member may answer too late
-			err = n.Coordinator().Join(ctx, []string{cluster})
+			err = coordinator.Of(n).Join(ctx, []string{cluster})
 		}
 		if (err == nil) != c.joins {
 			t.Errorf("%s joins: %v", c.id, err)

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
-	"chainmail"
+	"chainmail/admin"
 	"chainmail/internal/api"
 	"chainmail/internal/calls"
 	"chainmail/internal/plural"
@@ -124,7 +124,7 @@ func topLines(o api.Overview, width, height int) []string {
 		}
 	}
 	members := []string{row(width, "MEMBER", "STATE", "OWNS", "COPIES")}
-	all := make([]chainmail.MemberStatus, len(o.Members))
+	all := make([]admin.MemberStatus, len(o.Members))
 	for i, m := range o.Members {
 		all[i] = m.MemberStatus
 	}
@@ -149,7 +149,7 @@ func topLines(o api.Overview, width, height int) []string {
 }
 
 // troubledFirst returns the members reordered so that those whose state is not "up" come first.
-func troubledFirst(all []chainmail.MemberStatus) (out []chainmail.MemberStatus) {
+func troubledFirst(all []admin.MemberStatus) (out []admin.MemberStatus) {
 	for _, up := range []bool{false, true} {
 		for _, m := range all {
 			if up == (stateOf(m, all) == "up") {
@@ -221,7 +221,7 @@ func quantile(d time.Duration, faster, slower string) string {
 }
 
 // spark draws a sparkline of the call rate with one character per minute, oldest first.
-func spark(minutes []chainmail.Minute) string {
+func spark(minutes []admin.Minute) string {
 	maximum := 0.0
 	for _, m := range minutes {
 		maximum = max(maximum, m.Rate)

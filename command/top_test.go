@@ -10,17 +10,16 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"chainmail"
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/api"
 	"chainmail/internal/calls"
-	"chainmail/internal/report"
 )
 
 // large is an overview of many members, with keys and texts that are longer than a line.
 func large() api.Overview {
 	o := api.Overview{Health: api.Health{Level: "bad", Text: "m1 is down", Next: strings.Repeat("wait ", 50)}}
-	o.Change = &api.ChangeProgress{ChangeProgress: chainmail.ChangeProgress{Change: membership.Change{ID: "c-9", Steps: 2}, Waiting: []report.Wait{{Waiter: membership.Waiter{Member: "m2", What: membership.Copied, Why: "it is down"}}}}}
+	o.Change = &api.ChangeProgress{ChangeProgress: admin.ChangeProgress{Change: membership.Change{ID: "c-9", Steps: 2}, Waiting: []admin.Wait{{Member: "m2", Why: "it is down"}}}}
 	for i := range 100 {
 		m := api.MemberStatus{}
 		m.ID, m.Reachable, m.Down = fmt.Sprint("m", i), true, i == 77
@@ -28,11 +27,11 @@ func large() api.Overview {
 		o.Ownership.Members, o.Ownership.Owners = append(o.Ownership.Members, m.ID), append(o.Ownership.Owners, i)
 	}
 	for i := range 10 {
-		o.Hot = append(o.Hot, chainmail.HotKey{Type: "kv", Key: strings.Repeat("é", 200), Member: "m1", Rate: 10 / float64(i+1)})
-		o.Events = append(o.Events, chainmail.Event{At: time.Now(), Text: strings.Repeat("x", 200)})
-		o.Minutes = append(o.Minutes, chainmail.Minute{Calls: 60, Rate: float64(i), P50: 1234567, P99: 98765432})
+		o.Hot = append(o.Hot, admin.HotKey{Type: "kv", Key: strings.Repeat("é", 200), Member: "m1", Rate: 10 / float64(i+1)})
+		o.Events = append(o.Events, admin.Event{At: time.Now(), Text: strings.Repeat("x", 200)})
+		o.Minutes = append(o.Minutes, admin.Minute{Calls: 60, Rate: float64(i), P50: 1234567, P99: 98765432})
 	}
-	o.Late = []chainmail.SlowKey{{Type: "kv", Key: "\x1b[2J", Calls: 2, Age: 3 * time.Second, Why: "m1 is down"}}
+	o.Late = []admin.SlowKey{{Type: "kv", Key: "\x1b[2J", Calls: 2, Age: 3 * time.Second, Why: "m1 is down"}}
 	return o
 }
 
@@ -65,7 +64,7 @@ func TestTopShowsSlowCalls(t *testing.T) {
 		"half over 5s, 1 % over 5s":          {Within: [...]uint64{len(calls.Bounds): 100}},
 	} {
 		var o api.Overview
-		o.Minutes = []chainmail.Minute{{P50: l.Quantile(.5), P99: l.Quantile(.99)}}
+		o.Minutes = []admin.Minute{{P50: l.Quantile(.5), P99: l.Quantile(.99)}}
 		if text := strings.Join(topLines(o, 80, 0), "\n"); !strings.Contains(text, want) {
 			t.Errorf("%q is missing in\n%s", want, text)
 		}

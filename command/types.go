@@ -14,13 +14,14 @@ import (
 
 	"chainmail/actor"
 	"chainmail/internal/api"
+	"chainmail/internal/host"
 	"chainmail/internal/schema"
 )
 
 // signature returns the signature of a method, and whether this binary knows the method.
-func (c *cli) signature(typ, method string) (s actor.Signature, ok bool) {
+func (c *cli) signature(typ, method string) (s *host.Method, ok bool) {
 	all := api.Signatures(c.types)[typ]
-	i := slices.IndexFunc(all, func(s actor.Signature) bool { return s.Name == method })
+	i := slices.IndexFunc(all, func(s *host.Method) bool { return s.Name == method })
 	if i < 0 {
 		return s, false
 	}
@@ -36,14 +37,14 @@ func (c *cli) checkMessage(typ, method string, message []byte) error {
 		return nil
 	}
 	var err error
-	switch i := slices.IndexFunc(c.types, func(t actor.Registered) bool { return actor.NameOf(t) == typ }); {
-	case s.StreamsMessage:
+	switch {
+	case s.Collect != nil:
 		err = fmt.Errorf("method %s of type %s takes a stream, which only Go programs can send", method, typ)
 	case message == nil && s.Message != reflect.TypeFor[actor.None]():
 		err = fmt.Errorf("method %s of type %s needs a message", method, typ)
-	case message == nil || s.StreamsAnswer:
-	case i >= 0:
-		err = actor.CheckJSON(c.types[i], method, message)
+	case message == nil || s.Open != nil:
+	case s.Type() != nil:
+		_, err = s.FromJSON(message)
 	default:
 		err = api.CheckBuiltIn(typ, method, message)
 	}
@@ -118,7 +119,7 @@ func (c *cli) complete(takes ...argument) cobra.CompletionFunc {
 			out = slices.Sorted(maps.Keys(api.Signatures(c.types)))
 		case methodArg:
 			for _, s := range api.Signatures(c.types)[args[0]] {
-				if !s.StreamsMessage {
+				if s.Collect == nil {
 					out = append(out, cobra.CompletionWithDesc(s.Name, schema.Of(s.Message).String()))
 				}
 			}

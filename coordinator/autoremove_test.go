@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 )
 
@@ -28,7 +29,7 @@ func TestVirtualJoinerDies(t *testing.T) {
 		for _, m := range c.members {
 			m.setSilent(stage == membership.StageSwitch && m != d || stage == membership.StageCopy && m == d)
 		}
-		ch := c.submit(c.any(r), ChangeRequest{Add: []string{"d", "e"}})
+		ch := c.submit(c.any(r), admin.ChangeRequest{Add: []string{"d", "e"}})
 		c.eventually("stage "+stage.String(), func() bool { return c.leaderPlacement().Stage == stage })
 		d.kill()
 		c.forget("d")
@@ -58,14 +59,14 @@ func TestStandbyRemoved(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		c := founded(t, "a", "b", "c")
 		c.join("d")
-		if _, err := c.leader().Submit(c.ctx, ChangeRequest{Remove: []string{"d"}}); err == nil ||
+		if _, err := c.leader().Submit(c.ctx, admin.ChangeRequest{Remove: []string{"d"}}); err == nil ||
 			!strings.Contains(err.Error(), "cluster leave") {
 			t.Errorf("a standby that is up is removed: %v", err)
 		}
 		c.members["d"].kill()
 		c.forget("d")
 		c.eventually("d is marked down", func() bool { return c.isDown("d") })
-		c.submit(c.follower(), ChangeRequest{Remove: []string{"d"}})
+		c.submit(c.follower(), admin.ChangeRequest{Remove: []string{"d"}})
 		c.eventually("d is forgotten", func() bool {
 			_, listed := c.leaderPlacement().Member("d")
 			return !listed && !c.hasServer("d")

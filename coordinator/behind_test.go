@@ -9,6 +9,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 )
 
@@ -82,14 +83,14 @@ func TestVirtualDepartAtLeaderThatIsBehind(t *testing.T) {
 		c.grown(names(3)...)
 		l, m := c.leader(), c.follower()
 		rest := slices.DeleteFunc(names(3), func(id string) bool { return id == m.id })
-		c.submit(l, ChangeRequest{Remove: []string{m.id}})
+		c.submit(l, admin.ChangeRequest{Remove: []string{m.id}})
 		c.placed(rest...)
 		old := l.Placement()
 		m.setIncarnation(2)
 		if err := m.Register(c.ctx, 2, []uint64{1}, false); err != nil {
 			c.t.Fatal(err)
 		}
-		c.submit(l, ChangeRequest{Add: []string{m.id}})
+		c.submit(l, admin.ChangeRequest{Add: []string{m.id}})
 		c.placed(names(3)...)
 		var err error
 		l.behind(old, func() { err = l.removeMember(c.ctx, m.id, 1) })

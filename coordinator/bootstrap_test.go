@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 )
 
@@ -283,14 +284,14 @@ func TestFirstChangeTakesFounders(t *testing.T) {
 		c.eventually("a and b register", func() bool { return len(c.leaderPlacement().Members) == 2 })
 		c.join("d")
 		d := c.members["d"]
-		_, err := d.Submit(c.ctx, ChangeRequest{Add: []string{"d"}})
+		_, err := d.Submit(c.ctx, admin.ChangeRequest{Add: []string{"d"}})
 		var r *Refusal
 		if !errors.As(err, &r) || r.Code != membership.CodeNotReady || !strings.Contains(r.Text, "member c") {
 			t.Errorf("a change before the founders are placed: %v", err)
 		}
 		c.start("c", func(cfg *Config) { cfg.RetryJoin = addrs("a", "b") })
 		c.placed("a", "b", "c")
-		c.submit(d, ChangeRequest{Add: []string{"d"}})
+		c.submit(d, admin.ChangeRequest{Add: []string{"d"}})
 		c.placed("a", "b", "c", "d")
 	})
 }
@@ -306,11 +307,11 @@ func TestFounderLeftOut(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.eventually("a and b register", func() bool { return len(c.leaderPlacement().Members) == 2 })
-		c.submit(c.members["a"], ChangeRequest{Remove: []string{"c"}})
+		c.submit(c.members["a"], admin.ChangeRequest{Remove: []string{"c"}})
 		c.placed("a", "b")
 		c.eventually("c has no vote", func() bool { return slices.Equal(c.votes(), []string{"a", "b"}) })
 		c.join("c")
-		c.submit(c.members["a"], ChangeRequest{Add: []string{"c"}})
+		c.submit(c.members["a"], admin.ChangeRequest{Add: []string{"c"}})
 		c.placed("a", "b", "c")
 		c.eventually("c has a vote", func() bool { return len(c.votes()) == 3 })
 	})

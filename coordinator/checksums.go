@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 
-	"chainmail/internal/stall"
+	"chainmail/internal/watchdog"
 )
 
 // checkedStore is a BoltStore that adds checksums to entries, terms and votes, because bbolt's
@@ -21,9 +21,9 @@ import (
 // does not interpret. For all other values, the checksum is appended to the value.
 type checkedStore struct {
 	*raftboltdb.BoltStore
-	watch  *stall.Watch  // detects writes that hang
-	broken chan error    // receives the error of a failed write
-	halted chan struct{} // closed when a failed write has ended Raft's main loop; see SetUint64
+	watch  *watchdog.Watch // detects writes that hang
+	broken chan error      // receives the error of a failed write
+	halted chan struct{}   // closed when a failed write has ended Raft's main loop; see SetUint64
 }
 
 const logWrite = "a write to Raft's log"
@@ -48,8 +48,7 @@ func logSum(l *raft.Log) []byte {
 // write runs the write f and reports a failure on s.broken, which stops the member. Raft would
 // retry after some errors, but the state of the disk is unknown after a failed write.
 func (s checkedStore) write(f func() error) error {
-	defer s.watch.Begin(logWrite)()
-	err := f()
+	err := s.watch.Write("raft", logWrite, f)
 	if err != nil {
 		select {
 		case s.broken <- err:

@@ -8,8 +8,8 @@ import (
 	"syscall"
 	"time"
 
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
-	"chainmail/internal/upgrade"
 )
 
 // claimRequest asks whether a process may run under a member ID.
@@ -22,8 +22,8 @@ type claimRequest struct {
 	// Recovered is the placement version of the last recovery that the process knows of, or 0.
 	Recovered uint64 `json:"recovered,omitempty"`
 	// Program and Supports are those of membership.Member.
-	Program  string           `json:"program"`
-	Supports upgrade.Versions `json:"supports"`
+	Program  string         `json:"program"`
+	Supports admin.Versions `json:"supports"`
 }
 
 // Listed is the response to a ListedRequest. It says which incarnation of a member the responder's

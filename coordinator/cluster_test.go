@@ -13,14 +13,15 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"go.uber.org/goleak"
 
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/testenv"
 	"chainmail/internal/upgrade"
-	"chainmail/internal/virtualtime"
 	"chainmail/ring"
 )
 
 func TestMain(m *testing.M) {
-	upgrade.Later()
+	upgrade.Features = append(upgrade.Features, "nothing; it is there for tests")
 	flag.Parse()
 	flag.Set("test.parallel", "4") // they mostly wait for heartbeats
 	goleak.VerifyTestMain(m)
@@ -73,7 +74,7 @@ type member struct {
 // elections that the test does not expect.
 func inVirtualTime(t *testing.T, f func(*testing.T)) {
 	t.Parallel()
-	virtualtime.Test(t, f)
+	testenv.VirtualTime(t, f)
 }
 
 // runVirtual is t.Run with inVirtualTime.
@@ -369,7 +370,7 @@ func (c *cluster) placed(ids ...string) {
 	})
 }
 
-func (c *cluster) submit(m *member, q ChangeRequest) membership.Change {
+func (c *cluster) submit(m *member, q admin.ChangeRequest) membership.Change {
 	c.t.Helper()
 	ch, err := m.Submit(c.ctx, q)
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"chainmail/coordinator/membership"
-	"chainmail/internal/stall"
 	"chainmail/internal/upgrade"
+	"chainmail/internal/watchdog"
 	"chainmail/ring"
 )
 
@@ -43,6 +43,21 @@ type Requester interface {
 	RequestAt(ctx context.Context, addr, member string, kind uint8, payload []byte) ([]byte, error)
 }
 
+// Node is the rest of the member, as its Coordinator sees it.
+type Node interface {
+	// SetClusterID is called when the member is bound to a cluster. See Coordinator.Bind.
+	SetClusterID(id string)
+	// RingDigest returns a digest of the rings that this member builds for a placement. Members compare
+	// it to detect divergence.
+	RingDigest(p *membership.Placement) uint64
+	// PlacementDigest returns a digest of the part of a placement that members send each other outside
+	// Raft. See Coordinator.Proven.
+	PlacementDigest(p *membership.Placement) []byte
+	// Seen returns the newest placement that a leader has sent to this member outside Raft, or nil
+	// unless that is newer than p. Recovery uses it.
+	Seen(ctx context.Context, p *membership.Placement) *membership.Placement
+}
+
 // Config has the settings of a Coordinator. Durations and counts that are zero get their defaults.
 type Config struct {
 	Self        membership.Member // its incarnation is set later, by Register
@@ -52,20 +67,10 @@ type Config struct {
 	Requests    Requester
 	ClusterName string // the member refuses to join a cluster with another name
 	// ClusterID is the ID of the cluster that the member's data outside DataDir belongs to, or ""
-	// if there is none. Bound, if not nil, is called when the member is bound to a cluster. See
-	// Bind.
+	// if there is none. See Bind.
 	ClusterID string
-	Bound     func(clusterID string)
-	// Rings returns a digest of the rings that this member builds for a placement. Members compare
-	// it to detect divergence. It may be nil.
-	Rings func(*membership.Placement) uint64
-	// Digest returns a digest of the part of a placement that members send each other outside
-	// Raft. See Proven.
-	Digest func(*membership.Placement) []byte
-	// Seen returns the newest placement that a leader has sent to this member outside Raft, or nil
-	// unless that is newer than the given one. Recovery uses it. It may be nil.
-	Seen  func(context.Context, *membership.Placement) *membership.Placement
-	Peers Peers // failure detector; if nil, only Raft's heartbeats show who is down
+	Node      Node  // nil: the Coordinator runs without an engine
+	Peers     Peers // failure detector; if nil, only Raft's heartbeats show who is down
 
 	BootstrapExpect int      // form the cluster when this many members see each other; odd; 0: never
 	RetryJoin       []string // where to look for a cluster: host:port, dns:NAME:PORT or srv:NAME
@@ -82,7 +87,7 @@ type Config struct {
 	Init membership.Init
 	Raft
 	Logger hclog.Logger
-	Watch  *stall.Watch // detects writes to the Raft log that hang; may be nil
+	Watch  *watchdog.Watch // detects writes to the Raft log that hang; may be nil
 
 	carry func(*raft.NetworkTransport) raft.Transport // for tests: replaces Raft's transport
 }

@@ -335,3 +335,16 @@ func (c *local) transferLeadership(ctx context.Context) error {
 	c.transferred.Store(c.raft.CurrentTerm())
 	return c.callRaft(ctx, func() error { return c.raft.LeadershipTransfer().Error() })
 }
+
+// Handle lets chainmail.Node carry its Coordinator without showing it in its API. It embeds the Handle
+// under an unexported alias.
+type Handle struct{ c *Coordinator }
+
+// Handle returns a Handle for c.
+func (c *Coordinator) Handle() Handle { return Handle{c} }
+
+func (h Handle) coordinator() *Coordinator { return h.c }
+
+// Of returns the Coordinator of a *chainmail.Node. It can do more than Node.Coordinator, such as pause a
+// change, finalize an upgrade or read the placement, but it is not a stable API.
+func Of(node interface{ coordinator() *Coordinator }) *Coordinator { return node.coordinator() }

@@ -58,8 +58,8 @@ func (c *comparison) digestHere(revision uint64) digestAnswer {
 	out := digestAnswer{Member: c.cfg.Self.ID}
 	if p := c.fsm.at(revision); p != nil {
 		out.Known, out.Version, out.Revision, out.Digest = true, p.Version, p.Revision, membership.Digest(p)
-		if c.cfg.Rings != nil {
-			out.Digest = out.Digest*31 + c.cfg.Rings(p)
+		if c.cfg.Node != nil {
+			out.Digest = out.Digest*31 + c.cfg.Node.RingDigest(p)
 		}
 	}
 	return out

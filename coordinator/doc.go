@@ -12,5 +12,7 @@
 //
 // Reads and writes of actors never pass through this package.
 //
+// Applications submit changes through chainmail.Coordinator, which is the stable part of this API.
+//
 // This package may change with every version.
 package coordinator

@@ -6,6 +6,7 @@ import (
 
 	"chainmail/coordinator/membership"
 	"chainmail/internal/disk"
+	"chainmail/rpc"
 )
 
 // Errors of a Coordinator.
@@ -19,8 +20,9 @@ var (
 	ErrAddress        = errors.New("each member needs an address of its own")
 	ErrNotFound       = errors.New("the leader does not find the member at its address")
 	ErrTaken          = errors.New("another process runs as this member")
-	ErrClosed         = errors.New("coordinator is closed")
+	ErrClosed         = fmt.Errorf("coordinator: %w", rpc.ErrClosed)
 	ErrRefused        = errors.New("refused")
+	ErrAborted        = errors.New("the change did not complete")
 	ErrDiverged       = errors.New("placement differs from the other members'")
 	ErrRemoved        = errors.New("this incarnation was removed from the cluster")
 	ErrFormedAgain    = errors.New("the log was formed again without this member, so its old log cannot be used")

@@ -10,19 +10,19 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
-	"chainmail/internal/upgrade"
 )
 
 // fsm is the raft.FSM. It applies committed entries and publishes each new placement to the
 // watchers. A slow watcher never blocks Raft.
 type fsm struct {
 	p        atomic.Pointer[membership.Placement]
-	term     atomic.Uint64    // term of the last applied command
-	index    atomic.Uint64    // index of the last applied entry
-	supports upgrade.Versions // cluster versions that this binary supports
-	ahead    chan error       // capacity 1: why this binary is too old; see tooNew
-	stuck    atomic.Bool      // tooNew was called
+	term     atomic.Uint64  // term of the last applied command
+	index    atomic.Uint64  // index of the last applied entry
+	supports admin.Versions // cluster versions that this binary supports
+	ahead    chan error     // capacity 1: why this binary is too old; see tooNew
+	stuck    atomic.Bool    // tooNew was called
 
 	mu       sync.Mutex
 	watchers map[*Watcher]struct{}
@@ -33,7 +33,7 @@ type fsm struct {
 // applied fewer or more entries, and for PlacementsAfter.
 const keepRecent = 64
 
-func newFSM(supports upgrade.Versions) *fsm {
+func newFSM(supports admin.Versions) *fsm {
 	f := &fsm{supports: supports, watchers: map[*Watcher]struct{}{}, ahead: make(chan error, 1)}
 	f.p.Store(&membership.Placement{})
 	return f

@@ -6,14 +6,14 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"chainmail/internal/virtualtime"
+	"chainmail/internal/testenv"
 )
 
 // TestStrayFailures checks that late failures of old heartbeats are ignored. Heartbeats to a member
 // that hung may fail after it was removed, or after the leader has changed. They say nothing about
 // a member that has taken its place.
 func TestStrayFailures(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		h := health{silent: map[string]time.Time{}, ended: map[string]time.Time{}, stale: map[string]int{}}
 		before := time.Now()
 		failed := func(contact time.Time) {

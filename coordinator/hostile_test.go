@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/upgrade"
 )
@@ -235,7 +236,7 @@ func TestVirtualLeaderNeverHeardOf(t *testing.T) {
 				gone = append(gone, "c")
 			}
 			c.joined("d", "e", "f")
-			c.submit(c.leader(), ChangeRequest{Add: []string{"d", "e", "f"}, Remove: gone})
+			c.submit(c.leader(), admin.ChangeRequest{Add: []string{"d", "e", "f"}, Remove: gone})
 			for _, id := range gone {
 				c.eventually(id+" is let go", func() bool {
 					p := c.leaderPlacement()

@@ -76,8 +76,8 @@ func (c *local) Bind(id string) error {
 	c.identity.mu.Lock()
 	c.identity.bound = id
 	c.identity.mu.Unlock()
-	if c.cfg.Bound != nil {
-		c.cfg.Bound(id)
+	if c.cfg.Node != nil {
+		c.cfg.Node.SetClusterID(id)
 	}
 	return nil
 }

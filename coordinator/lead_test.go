@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/ring"
 )
@@ -69,9 +70,9 @@ func TestPromotion(t *testing.T) {
 			t.Errorf("members outside the ring got votes: %v", got)
 		}
 		// One more vote would make the number even, so no further member gets one.
-		c.submit(c.leader(), ChangeRequest{Add: []string{"d"}})
+		c.submit(c.leader(), admin.ChangeRequest{Add: []string{"d"}})
 		c.placed("a", "b", "c", "d")
-		c.submit(c.leader(), ChangeRequest{Add: []string{"e", "f"}})
+		c.submit(c.leader(), admin.ChangeRequest{Add: []string{"e", "f"}})
 		c.placed("a", "b", "c", "d", "e", "f")
 		c.eventually("five votes", func() bool { return len(c.votes()) == 5 })
 		list := configurations(t, c.leader())
@@ -99,7 +100,7 @@ func TestVotePasses(t *testing.T) {
 		c := founded(t, "a", "b", "c")
 		m := c.follower()
 		c.join("d", "e")
-		c.submit(c.leader(), ChangeRequest{Add: []string{"d", "e"}, Remove: []string{m.id}})
+		c.submit(c.leader(), admin.ChangeRequest{Add: []string{"d", "e"}, Remove: []string{m.id}})
 		c.eventually(m.id+" is removed", func() bool { p := m.Placement(); return p.Running == nil && !p.Places(m.id) })
 		if err := m.Depart(c.ctx, m.inc); err != nil {
 			t.Fatal(err)
@@ -177,7 +178,7 @@ func TestLeaderKilled(t *testing.T) {
 			for _, id := range []string{"a", "b", "c"} {
 				c.members[id].setSilent(true)
 			}
-			ch := c.submit(c.follower(), ChangeRequest{Add: []string{"d"}})
+			ch := c.submit(c.follower(), admin.ChangeRequest{Add: []string{"d"}})
 			c.eventually("stage "+stage.String(), func() bool { return d.Placement().Stage == stage })
 			old := c.leader()
 			old.kill()
@@ -253,19 +254,19 @@ func TestForwarded(t *testing.T) {
 		f := c.follower()
 		f.setSilent(true)
 		c.members["d"].setSilent(true)
-		ch := c.submit(f, ChangeRequest{Add: []string{"d"}, Key: "k1", By: "ops", Why: "room"})
+		ch := c.submit(f, admin.ChangeRequest{Add: []string{"d"}, Key: "k1", By: "ops", Why: "room"})
 		if ch.Key != "k1" || ch.By != "ops" || ch.Outcome != membership.Running || !slices.Equal(ch.Add, []string{"d"}) {
 			t.Errorf("change is %+v", ch)
 		}
-		if again := c.submit(c.leader(), ChangeRequest{Add: []string{"d"}, Key: "k1"}); again.ID != ch.ID {
+		if again := c.submit(c.leader(), admin.ChangeRequest{Add: []string{"d"}, Key: "k1"}); again.ID != ch.ID {
 			t.Errorf("the same key gave %s and %s", ch.ID, again.ID)
 		}
 		var r *Refusal
-		if _, err := f.Submit(c.ctx, ChangeRequest{Remove: []string{"a"}}); !errors.As(err, &r) ||
+		if _, err := f.Submit(c.ctx, admin.ChangeRequest{Remove: []string{"a"}}); !errors.As(err, &r) ||
 			r.Code != membership.CodeRunning || r.ID != ch.ID {
 			t.Errorf("a second change: %v", err)
 		}
-		reused := ChangeRequest{Add: []string{"d"}, Key: "k1", Remove: []string{"a"}}
+		reused := admin.ChangeRequest{Add: []string{"d"}, Key: "k1", Remove: []string{"a"}}
 		if _, err := f.Submit(c.ctx, reused); !errors.As(err, &r) || r.Code != membership.CodeKeyReused {
 			t.Errorf("a key with another body: %v", err)
 		}
@@ -286,7 +287,7 @@ func TestForwarded(t *testing.T) {
 		if _, err := f.Abort(c.ctx, ""); !errors.As(err, &r) || r.Code != membership.CodeUnknownChange {
 			t.Errorf("abort of nothing: %v", err)
 		}
-		if _, err := f.DeclareLost(c.ctx, LossRequest{}); !errors.As(err, &r) || r.Code != membership.CodeInvalid {
+		if _, err := f.DeclareLost(c.ctx, admin.LossRequest{}); !errors.As(err, &r) || r.Code != membership.CodeInvalid {
 			t.Errorf("loss of nothing: %v", err)
 		}
 		p, err := f.LeaderPlacement(c.ctx)
@@ -319,7 +320,7 @@ func TestLostAnswer(t *testing.T) {
 			return false
 		})
 		before := len(c.leaderPlacement().History)
-		ch := c.submit(f, ChangeRequest{Add: []string{"d"}})
+		ch := c.submit(f, admin.ChangeRequest{Add: []string{"d"}})
 		c.net.loseAnswers(nil)
 		if p := c.leaderPlacement(); p.Running == nil || p.Running.ID != ch.ID || len(p.History) != before {
 			t.Errorf("after lost answers: running %+v, %d changes have ended", p.Running, len(p.History)-before)
@@ -397,7 +398,7 @@ func TestIsolatedLeader(t *testing.T) {
 // depart removes a member in the same way as the engine: a change removes it, and then it departs.
 func (c *cluster) depart(m *member) {
 	c.t.Helper()
-	c.submit(m, ChangeRequest{Remove: []string{m.id}})
+	c.submit(m, admin.ChangeRequest{Remove: []string{m.id}})
 	c.eventually(m.id+" is removed", func() bool {
 		p := m.Placement()
 		return p.Running == nil && !membership.In(p.Base, m.id)
@@ -476,7 +477,7 @@ func TestDepartOfOldIncarnation(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		c := founded(t, "a", "b", "c", "d")
 		d := c.members["d"]
-		c.submit(d, ChangeRequest{Remove: []string{"d"}})
+		c.submit(d, admin.ChangeRequest{Remove: []string{"d"}})
 		c.placed("a", "b", "c")
 		if err := d.Register(c.ctx, 2, []uint64{1}, false); err != nil {
 			t.Fatal(err)

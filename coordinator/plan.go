@@ -7,111 +7,38 @@ import (
 	"math"
 	"slices"
 
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/plural"
 	"chainmail/ring"
 )
 
-// ChangePlan shows what a change would do. It is a dry run, valid for one version of the placement.
-type ChangePlan struct {
-	Version       uint64             `json:"version"`
-	Add           []string           `json:"add,omitempty"`
-	Remove        []string           `json:"remove,omitempty"`
-	Replicas      []membership.Count `json:"replicas,omitempty"`
-	Target        []string           `json:"target"`
-	Steps         []PlannedStep      `json:"steps"`
-	BalanceBefore map[string]float64 `json:"balance_before"` // fraction of all tokens, by owner
-	BalanceAfter  map[string]float64 `json:"balance_after"`
-	Raft          []string           `json:"raft,omitempty"` // changes to Raft's servers, in words
-	Checks        []PlanCheck        `json:"checks"`
-	Estimate      *PlanEstimate      `json:"estimate,omitempty"` // nil until SetTotals is called
-}
-
-// PlanEstimate estimates how much data a change moves. The placement has no key counts or sizes,
-// so the members report what they hold now. Keys are assumed to be spread evenly over the token
-// space.
-type PlanEstimate struct {
-	Types []TypeTotal `json:"types"`
-	Keys  int         `json:"keys"`  // number of copies that move in all steps
-	Bytes int64       `json:"bytes"` // size of their states
-	// Dropped is the number of copies that a member deletes without a transfer, because no other
-	// member needs them.
-	Dropped int `json:"dropped"`
-	// Silent lists the members that did not report what they hold. Their part is extrapolated from
-	// the others.
-	Silent []string `json:"silent,omitempty"`
-}
-
-// TypeTotal is roughly how many keys and bytes one actor type has. Each key is counted once.
-type TypeTotal struct {
-	Type     string `json:"type"`
-	Replicas int    `json:"replicas"`
-	Keys     int    `json:"keys"`
-	Bytes    int64  `json:"bytes"`
-}
-
-// PlannedStep is one step of the chain.
-type PlannedStep struct {
-	Step   string         `json:"step"` // +id: a member joins; -id: it leaves; TYPE=N: a new replica count
-	Ranges int            `json:"ranges"`
-	Moves  []PlannedMoves `json:"moves"`
-
-	// fractions has the fraction of the token space that each pair of members moves, by type. The
-	// entry "" applies to all types that have none.
-	fractions map[string]map[pair]float64
-}
-
 type pair struct{ from, to string }
-
-// PlannedMoves is what one member gains from another in a step.
-type PlannedMoves struct {
-	From string `json:"from"` // "" if no member leaves the replica sets, because there were fewer members than replicas
-	To   string `json:"to"`   // "" if no member takes the keys
-	// Fraction is the fraction of the token space that moves. It applies to types with the default
-	// replica count, or to the type whose count changes in this step.
-	Fraction float64 `json:"fraction"`
-	Keys     int     `json:"keys"` // estimates, see PlanEstimate
-	Bytes    int64   `json:"bytes"`
-}
-
-// PlanCheck is the result of checking one condition before a change. A warning does not stop the
-// change.
-type PlanCheck struct {
-	Name    string `json:"name"`
-	OK      bool   `json:"ok"`
-	Warning bool   `json:"warning,omitempty"`
-	Why     string `json:"why,omitempty"`
-}
-
-// OK reports whether no check forbids the change.
-func (p ChangePlan) OK() bool {
-	return !slices.ContainsFunc(p.Checks, func(c PlanCheck) bool { return !c.OK && !c.Warning })
-}
 
 // Plan computes from this member's placement what a change would do, without submitting it. If the
 // change would be rejected, the error is a *Refusal.
-func (c *Coordinator) Plan(q ChangeRequest) (ChangePlan, error) {
+func (c *Coordinator) Plan(q admin.ChangeRequest) (admin.ChangePlan, error) {
 	p := c.Placement()
-	cmd := q.command()
+	cmd := changeCommand(q)
 	cmd.DropPinned = true // planChecks reports pinned keys instead
 	target, steps, r := membership.Preview(p, *cmd)
 	r.Version = p.Version
 	if err := refusal(r); err != nil {
-		return ChangePlan{}, fmt.Errorf("plan change: %w", err)
+		return admin.ChangePlan{}, fmt.Errorf("plan change: %w", err)
 	}
-	out := ChangePlan{Version: p.Version, Add: q.Add, Remove: q.Remove, Replicas: q.Replicas, Steps: []PlannedStep{}}
+	out := admin.ChangePlan{Version: p.Version, Add: q.Add, Remove: q.Remove, Replicas: q.Replicas, Steps: []admin.PlannedStep{}}
 	for _, m := range target {
 		out.Target = append(out.Target, m.ID)
 	}
 	now, err := ring.New(p.Ring, p.Base)
 	if err != nil {
-		return ChangePlan{}, err
+		return admin.ChangePlan{}, err
 	}
 	out.BalanceBefore = now.Owned()
 	for _, s := range steps {
 		next, err := ring.New(p.Ring, s.Next)
 		if err != nil {
-			return ChangePlan{}, err
+			return admin.ChangePlan{}, err
 		}
 		out.Steps = append(out.Steps, planStep(s.String(), "", now, next, p.Replicas, p.Replicas))
 		now = next
@@ -132,8 +59,9 @@ func (c *Coordinator) Plan(q ChangeRequest) (ChangePlan, error) {
 
 // planStep computes what moves from the ring base with the counts replicas to the ring next with
 // the counts then. Ranges and Fraction in the result refer to the type typ.
-func planStep(name, typ string, base, next *ring.Ring, replicas, then map[string]int) PlannedStep {
-	out := PlannedStep{Step: name, Moves: []PlannedMoves{}, fractions: map[string]map[pair]float64{}}
+func planStep(name, typ string, base, next *ring.Ring, replicas, then map[string]int) admin.PlannedStep {
+	out := admin.PlannedStep{Step: name, Moves: []admin.PlannedMoves{}}
+	fractions := map[string]map[pair]float64{} // of the token space, by type
 	pairs := map[pair]bool{}
 	same := map[[2]int]map[pair]float64{} // types with the same counts have the same moves
 	for t := range then {
@@ -152,27 +80,31 @@ func planStep(name, typ string, base, next *ring.Ring, replicas, then map[string
 				}
 			}
 		}
-		out.fractions[t] = same[n]
+		fractions[t] = same[n]
 	}
 	for _, k := range slices.SortedFunc(maps.Keys(pairs), func(a, b pair) int {
 		return cmp.Or(cmp.Compare(a.from, b.from), cmp.Compare(a.to, b.to))
 	}) {
-		out.Moves = append(out.Moves, PlannedMoves{From: k.from, To: k.to, Fraction: out.fractions[typ][k]})
+		m := admin.PlannedMoves{From: k.from, To: k.to, Fraction: fractions[typ][k], ByType: map[string]float64{}}
+		for t, of := range fractions {
+			m.ByType[t] = of[k]
+		}
+		out.Moves = append(out.Moves, m)
 	}
 	return out
 }
 
-// SetTotals fills in the estimated numbers of keys and bytes that the steps move.
-func (p *ChangePlan) SetTotals(types []TypeTotal, silent []string) {
-	p.Estimate = &PlanEstimate{Types: types, Silent: silent}
+// Estimate fills in the estimated numbers of keys and bytes that the steps move.
+func Estimate(p *admin.ChangePlan, types []admin.TypeTotal, silent []string) {
+	p.Estimate = &admin.PlanEstimate{Types: types, Silent: silent}
 	for _, s := range p.Steps {
 		for i := range s.Moves {
 			m := &s.Moves[i]
 			keys, bytes := 0.0, 0.0
 			for _, t := range types {
-				fraction := s.fractions[""][pair{m.From, m.To}]
-				if own, listed := s.fractions[t.Type]; listed {
-					fraction = own[pair{m.From, m.To}]
+				fraction, listed := m.ByType[t.Type]
+				if !listed {
+					fraction = m.ByType[""]
 				}
 				keys += fraction * float64(t.Keys)
 				bytes += fraction * float64(t.Bytes)
@@ -214,10 +146,10 @@ func planVotes(p *membership.Placement, servers []Server, target []ring.Member, 
 	return out
 }
 
-func planChecks(p *membership.Placement, s Status, q ChangeRequest, target []ring.Member) []PlanCheck {
-	var out []PlanCheck
+func planChecks(p *membership.Placement, s Status, q admin.ChangeRequest, target []ring.Member) []admin.PlanCheck {
+	var out []admin.PlanCheck
 	check := func(name string, ok bool, format string, args ...any) {
-		x := PlanCheck{Name: name, OK: ok}
+		x := admin.PlanCheck{Name: name, OK: ok}
 		if !ok {
 			x.Why = fmt.Sprintf(format, args...)
 		}
@@ -269,7 +201,7 @@ func planChecks(p *membership.Placement, s Status, q ChangeRequest, target []rin
 	for _, x := range p.Pins {
 		if slices.Contains(q.Remove, x.Member) {
 			why := fmt.Sprintf("%s of type %s would be lost with %s", plural.Of(x.Keys, "pinned key", "pinned keys"), x.Type, x.Member)
-			out = append(out, PlanCheck{Name: "pinned", Warning: q.DropPinned, Why: why})
+			out = append(out, admin.PlanCheck{Name: "pinned", Warning: q.DropPinned, Why: why})
 		}
 	}
 	counts := map[string]int{"": 0} // before the cluster is formed there are no counts

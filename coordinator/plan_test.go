@@ -8,14 +8,15 @@ import (
 	"slices"
 	"testing"
 
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/ring"
 )
 
 // checksOf returns the checks of a plan by name.
-func checksOf(p *membership.Placement, s Status, q ChangeRequest) map[string]PlanCheck {
+func checksOf(p *membership.Placement, s Status, q admin.ChangeRequest) map[string]admin.PlanCheck {
 	target, _, _ := membership.Preview(p, membership.ChangeCommand{Add: q.Add, Remove: q.Remove})
-	out := map[string]PlanCheck{}
+	out := map[string]admin.PlanCheck{}
 	for _, x := range planChecks(p, s, q, target) {
 		out[x.Name] = x
 	}
@@ -56,7 +57,7 @@ func down(id string) membership.Command {
 func TestPlanChecks(t *testing.T) {
 	t.Parallel()
 	p, s := five(t)
-	add := ChangeRequest{Add: []string{"e"}}
+	add := admin.ChangeRequest{Add: []string{"e"}}
 	for name, x := range checksOf(p, s, add) {
 		if !x.OK || x.Warning || x.Why != "" {
 			t.Errorf("%s of a healthy cluster: %+v", name, x)
@@ -71,28 +72,28 @@ func TestPlanChecks(t *testing.T) {
 		fails string
 		p     *membership.Placement
 		s     Status
-		q     ChangeRequest
+		q     admin.ChangeRequest
 		warns bool
 	}{
-		{"no-other-change", running, s, ChangeRequest{Remove: []string{"a"}}, false},
+		{"no-other-change", running, s, admin.ChangeRequest{Remove: []string{"a"}}, false},
 		{"leader", p, Status{Servers: s.Servers}, add, false},
 		{"voters", with(with(p, down("a")), down("b")), s, add, false},
 		{"up e", with(p, down("e")), s, add, false},
 		{"quorums", refilling, s, add, false},
 		{"quorums of t", &fewer, s, add, true},
-		{"replicas", p, s, ChangeRequest{Remove: []string{"a", "b"}}, true},
-		{"replicas", p, s, ChangeRequest{Replicas: []membership.Count{{Type: "t", Replicas: 5}}}, true},
-		{"replicas", &membership.Placement{}, s, ChangeRequest{Replicas: []membership.Count{{Type: "t", Replicas: 5}}}, true},
+		{"replicas", p, s, admin.ChangeRequest{Remove: []string{"a", "b"}}, true},
+		{"replicas", p, s, admin.ChangeRequest{Replicas: []membership.Count{{Type: "t", Replicas: 5}}}, true},
+		{"replicas", &membership.Placement{}, s, admin.ChangeRequest{Replicas: []membership.Count{{Type: "t", Replicas: 5}}}, true},
 	} {
 		got, ok := checksOf(x.p, x.s, x.q)[x.fails]
 		if !ok || got.OK || got.Why == "" || got.Warning != x.warns {
 			t.Errorf("%s: %+v", x.fails, got)
 		}
 	}
-	if x := checksOf(running, s, ChangeRequest{Remove: []string{"e"}, Retarget: true})["no-other-change"]; !x.OK {
+	if x := checksOf(running, s, admin.ChangeRequest{Remove: []string{"e"}, Retarget: true})["no-other-change"]; !x.OK {
 		t.Errorf("a retarget is refused: %+v", x)
 	}
-	if (ChangePlan{Checks: []PlanCheck{{OK: true}, {Warning: true}}}).OK() != true || (ChangePlan{Checks: []PlanCheck{{}}}).OK() {
+	if (admin.ChangePlan{Checks: []admin.PlanCheck{{OK: true}, {Warning: true}}}).OK() != true || (admin.ChangePlan{Checks: []admin.PlanCheck{{}}}).OK() {
 		t.Error("a warning stops a change, or a failed check does not")
 	}
 }
@@ -128,7 +129,7 @@ func TestPlan(t *testing.T) {
 		c := founded(t, "a", "b", "c")
 		c.join("d", "e")
 		l := c.leader()
-		q := ChangeRequest{Add: []string{"d", "e"}, Remove: []string{"a"}}
+		q := admin.ChangeRequest{Add: []string{"d", "e"}, Remove: []string{"a"}}
 		plan, err := l.Plan(q)
 		if err != nil {
 			t.Fatal(err)
@@ -151,7 +152,7 @@ func TestPlan(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		plan1, err := l.Plan(ChangeRequest{Add: []string{"d"}})
+		plan1, err := l.Plan(admin.ChangeRequest{Add: []string{"d"}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -183,7 +184,7 @@ func TestPlan(t *testing.T) {
 		if _, err := l.Plan(q); !errors.As(err, &r) || r.Code != membership.CodeStale || r.Version == 0 {
 			t.Errorf("a plan for an old version: %v", err)
 		}
-		if _, err := l.Plan(ChangeRequest{Add: []string{"nobody"}}); !errors.As(err, &r) || r.Code != membership.CodeUnknownMember {
+		if _, err := l.Plan(admin.ChangeRequest{Add: []string{"nobody"}}); !errors.As(err, &r) || r.Code != membership.CodeUnknownMember {
 			t.Errorf("a plan with an unknown member: %v", err)
 		}
 	})
@@ -192,9 +193,9 @@ func TestPlan(t *testing.T) {
 // TestPlanNames checks the names that the command line and the HTTP API depend on.
 func TestPlanNames(t *testing.T) {
 	t.Parallel()
-	b, err := json.Marshal(ChangePlan{Add: []string{"d"}, Remove: []string{"a"},
-		Steps: []PlannedStep{{Moves: []PlannedMoves{{}}}}, Raft: []string{"x"},
-		Checks: []PlanCheck{{Warning: true, Why: "w"}}, Estimate: &PlanEstimate{Types: []TypeTotal{{}}, Silent: []string{"d"}}})
+	b, err := json.Marshal(admin.ChangePlan{Add: []string{"d"}, Remove: []string{"a"},
+		Steps: []admin.PlannedStep{{Moves: []admin.PlannedMoves{{}}}}, Raft: []string{"x"},
+		Checks: []admin.PlanCheck{{Warning: true, Why: "w"}}, Estimate: &admin.PlanEstimate{Types: []admin.TypeTotal{{}}, Silent: []string{"d"}}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -239,13 +240,13 @@ func TestPlanTotals(t *testing.T) {
 	}
 	base, next := set("a", "b", "c"), set("a", "b", "c", "d")
 	replicas := map[string]int{"": 3, "one": 1, "all": 4, "pin": membership.Pinned}
-	plan := ChangePlan{Steps: []PlannedStep{planStep("+d", "", base, next, replicas, replicas)}}
+	plan := admin.ChangePlan{Steps: []admin.PlannedStep{planStep("+d", "", base, next, replicas, replicas)}}
 	for _, m := range plan.Steps[0].Moves {
 		if m.From == "" && m.Fraction != 0 {
 			t.Errorf("with three replicas somebody gives its place up for d: %+v", m)
 		}
 	}
-	plan.SetTotals([]TypeTotal{{"kv", 3, 1000, 10000}, {"one", 1, 1000, 500000}, {"all", 4, 10, 70}}, []string{"c"})
+	Estimate(&plan, []admin.TypeTotal{{"kv", 3, 1000, 10000}, {"one", 1, 1000, 500000}, {"all", 4, 10, 70}}, []string{"c"})
 	keys := 1000*next.Held(3)["d"] + 1000*next.Held(1)["d"] + 10
 	bytes := 10000*next.Held(3)["d"] + 500000*next.Held(1)["d"] + 70
 	if e := plan.Estimate; math.Abs(float64(e.Keys)-keys) > 5 ||
@@ -254,8 +255,8 @@ func TestPlanTotals(t *testing.T) {
 	}
 	// A member leaves although there are no more members than replicas: nobody takes over its
 	// copies.
-	plan = ChangePlan{Steps: []PlannedStep{planStep("-c", "", base, set("a", "b"), replicas, replicas)}}
-	plan.SetTotals([]TypeTotal{{"kv", 3, 1000, 10000}}, nil)
+	plan = admin.ChangePlan{Steps: []admin.PlannedStep{planStep("-c", "", base, set("a", "b"), replicas, replicas)}}
+	Estimate(&plan, []admin.TypeTotal{{"kv", 3, 1000, 10000}}, nil)
 	if e := plan.Estimate; e.Keys != 0 || e.Bytes != 0 || e.Dropped != 1000 {
 		t.Errorf("what nobody takes moves, or is not counted: %+v", *e)
 	}

@@ -74,7 +74,7 @@ func (c *prover) answerProof(ctx context.Context, payload []byte) ([]byte, error
 // it does not have that revision.
 func (c *prover) digestAt(revision uint64) []byte {
 	if p := c.fsm.at(revision); p != nil && p.Revision == revision {
-		return c.cfg.Digest(p)
+		return c.cfg.Node.PlacementDigest(p)
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"testing"
@@ -20,7 +21,7 @@ func TestFollowerConfirmsNewPlacement(t *testing.T) {
 			c.start(id, func(cfg *Config) {
 				production(cfg)
 				cfg.CommitTimeout = 200 * time.Millisecond
-				cfg.Digest = func(p *membership.Placement) []byte { return fmt.Append(nil, p.Revision) }
+				cfg.Node = revisionDigests{}
 			})
 		}
 		if err := c.members[ids[0]].Bootstrap(voters(ids...), false); err != nil {
@@ -34,9 +35,19 @@ func TestFollowerConfirmsNewPlacement(t *testing.T) {
 				c.t.Fatal(err)
 			}
 			p := leader.Placement()
-			if yes, no := leader.poll(c.ctx, []raft.Server{server}, p.Revision, leader.cfg.Digest(p)); yes != 1 {
+			if yes, no := leader.poll(c.ctx, []raft.Server{server}, p.Revision, leader.cfg.Node.PlacementDigest(p)); yes != 1 {
 				c.t.Errorf("revision %d: got %d confirmations and %d denials, want 1 confirmation", p.Revision, yes, no)
 			}
 		}
 	})
 }
+
+// revisionDigests is a Node without an engine, whose digest of a placement is its revision.
+type revisionDigests struct{}
+
+func (revisionDigests) SetClusterID(string)                     {}
+func (revisionDigests) RingDigest(*membership.Placement) uint64 { return 0 }
+func (revisionDigests) PlacementDigest(p *membership.Placement) []byte {
+	return fmt.Append(nil, p.Revision)
+}
+func (revisionDigests) Seen(context.Context, *membership.Placement) *membership.Placement { return nil }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 )
 
@@ -173,25 +174,8 @@ func (c *proposer) leads(ctx context.Context, term uint64) bool {
 	return c.verifyLeader(ctx) == nil && c.raft.CurrentTerm() == term
 }
 
-// ChangeRequest is a change as an operator requests it.
-type ChangeRequest struct {
-	Add    []string `json:"add,omitempty"`
-	Remove []string `json:"remove,omitempty"`
-	// Replicas are new replica counts. Type "" is the default, for types without a count of their
-	// own.
-	Replicas          []membership.Count `json:"replicas,omitempty"`
-	Release           bool               `json:"release,omitempty"`        // move the keys of kept members that are back
-	ExpectVersion     uint64             `json:"expect_version,omitempty"` // 0: any
-	Key               string             `json:"idempotency_key,omitempty"`
-	Retarget          bool               `json:"retarget,omitempty"`            // replace the running change
-	DropPinned        bool               `json:"drop_pinned,omitempty"`         // accept that the pinned keys of removed members are lost
-	AllowMissingTypes bool               `json:"allow_missing_types,omitempty"` // allow adding members that lack actor types of others
-	By                string             `json:"by,omitempty"`
-	Why               string             `json:"why,omitempty"`
-}
-
 // command converts the request to a ChangeCommand, with its replica counts sorted by type.
-func (q ChangeRequest) command() *membership.ChangeCommand {
+func changeCommand(q admin.ChangeRequest) *membership.ChangeCommand {
 	counts := slices.SortedStableFunc(slices.Values(q.Replicas), func(a, b membership.Count) int { return cmp.Compare(a.Type, b.Type) })
 	return &membership.ChangeCommand{Add: q.Add, Remove: q.Remove, Replicas: counts, Release: q.Release,
 		Retarget: q.Retarget, DropPinned: q.DropPinned, AllowMissingTypes: q.AllowMissingTypes,
@@ -200,11 +184,11 @@ func (q ChangeRequest) command() *membership.ChangeCommand {
 
 // Submit starts a change and returns it as the placement records it. A retry with the same
 // idempotency key returns the same change. If the change is rejected, the error is a *Refusal.
-func (c *Coordinator) Submit(ctx context.Context, q ChangeRequest) (membership.Change, error) {
+func (c *Coordinator) Submit(ctx context.Context, q admin.ChangeRequest) (membership.Change, error) {
 	if q.Key == "" {
 		q.Key = randomID()
 	}
-	r, err := c.propose(ctx, membership.Command{Change: q.command()})
+	r, err := c.propose(ctx, membership.Command{Change: changeCommand(q)})
 	if err != nil {
 		return membership.Change{ID: r.ID}, fmt.Errorf("submit change: %w", err)
 	}
@@ -220,13 +204,42 @@ func (c *Coordinator) Change(ctx context.Context, id string) (membership.Change,
 	return c.changeAtLeader(ctx, id)
 }
 
-// Await waits until this member's placement meets a condition.
+// Wait waits until a change has ended, and returns it. An id of "" means the running change. The error
+// matches ErrAborted unless the outcome is Done.
+func (c *Coordinator) Wait(ctx context.Context, id string) (membership.Change, error) {
+	ch, err := c.Change(ctx, id)
+	if err != nil {
+		return ch, err
+	}
+	err = c.Await(ctx, func(p *membership.Placement) bool {
+		now, listed := findChange(p, ch.ID)
+		if listed {
+			ch = now
+		}
+		return ch.Outcome != membership.Running || !listed && p.Version > ch.Started
+	})
+	switch {
+	case err != nil:
+		return ch, fmt.Errorf("wait for change %s, which has made %d of %d steps: %w", ch.ID, ch.StepDone, ch.Steps, err)
+	case ch.Outcome == membership.Running:
+		return ch, fmt.Errorf("change %s has ended, but is no longer in the history; look at the members: %w", ch.ID, ErrUnknownOutcome)
+	case ch.Outcome != membership.Done:
+		return ch, fmt.Errorf("change %s was %s after %d of %d steps (%s): %w",
+			ch.ID, ch.Outcome, ch.StepDone, ch.Steps, cmp.Or(ch.Because, "by an operator"), ErrAborted)
+	}
+	return ch, nil
+}
+
+// Await waits until this member's placement meets a condition. It returns ErrClosed if the
+// Coordinator is closed first.
 func (c *Coordinator) Await(ctx context.Context, met func(*membership.Placement) bool) error {
 	w := c.Watch()
 	defer w.Close()
 	for !met(c.Placement()) {
 		select {
 		case <-w.C():
+		case <-c.ctx.Done():
+			return ErrClosed
 		case <-ctx.Done():
 			return ctx.Err()
 		}

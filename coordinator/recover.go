@@ -16,6 +16,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 )
 
@@ -49,26 +50,6 @@ type survivor struct {
 	Placement *membership.Placement `json:"placement"` // after all entries, committed or not
 	// Seen is a newer placement that a leader has sent to this member outside Raft, or nil.
 	Seen *membership.Placement `json:"seen,omitempty"`
-}
-
-// RecoveryPlan is the result of a dry run of Recover: what it would do, and what may be lost.
-type RecoveryPlan struct {
-	ID          string    `json:"id"`                    // the value for RecoveryRequest.Plan
-	Version     uint64    `json:"version"`               // of the newest surviving placement
-	Newest      string    `json:"newest"`                // the member with the newest log
-	Written     time.Time `json:"written"`               // when the last entry of that log was written; zero: unknown
-	Voters      []string  `json:"voters"`                // voters of the new log
-	Lost        []string  `json:"lost"`                  // voters that do not answer, and that the new log leaves out
-	Unreachable []string  `json:"unreachable,omitempty"` // other members that do not answer
-	Change      string    `json:"change,omitempty"`      // the running change, which is aborted
-	Loss        LossPlan  `json:"loss"`                  // keys that depend on the missing members
-}
-
-// RecoveryRequest asks to carry out the RecoveryPlan whose ID is Plan.
-type RecoveryRequest struct {
-	Plan string `json:"plan"`
-	By   string `json:"by,omitempty"`
-	Why  string `json:"why,omitempty"`
 }
 
 // newLog is the initial state of a recovered Raft log.
@@ -126,8 +107,8 @@ func (c *requestHandler) readSurvivorState(ctx context.Context) (survivor, error
 	}
 	s := c.Status()
 	out := survivor{s.Member, c.cfg.Self.Address, s.LeaderID, s.Term, last.Term, last.Index, last.AppendedAt, s.Servers, &p, nil}
-	if c.cfg.Seen != nil {
-		out.Seen = c.cfg.Seen(ctx, &p)
+	if c.cfg.Node != nil {
+		out.Seen = c.cfg.Node.Seen(ctx, &p)
 	}
 	return out, nil
 }
@@ -187,7 +168,7 @@ func newestLog(have []survivor) survivor {
 
 // planRecovery plans a recovery from the survivors' Raft states. It returns the plan, the newest
 // placement, and the servers of the new Raft log.
-func planRecovery(have []survivor) (plan RecoveryPlan, p membership.Placement, servers []Server, err error) {
+func planRecovery(have []survivor) (plan admin.RecoveryPlan, p membership.Placement, servers []Server, err error) {
 	best := newestLog(have)
 	p = *best.Placement
 	refuse := func(format string, args ...any) error {
@@ -215,7 +196,7 @@ func planRecovery(have []survivor) (plan RecoveryPlan, p membership.Placement, s
 	if p.ClusterID == "" {
 		return plan, p, nil, refuse("member %s belongs to no cluster yet", best.Member)
 	}
-	plan = RecoveryPlan{Version: p.Version, Newest: best.Member, Written: best.Written, Voters: []string{}, Lost: []string{}}
+	plan = admin.RecoveryPlan{Version: p.Version, Newest: best.Member, Written: best.Written, Voters: []string{}, Lost: []string{}}
 	voters := 0
 	for _, s := range best.Servers {
 		if s.Voter {
@@ -267,10 +248,10 @@ func planID(have []survivor, gone []string) string {
 
 // PlanRecovery returns what Recover would do with the members that respond now. The error is a
 // *Refusal if recovery is unnecessary or not possible yet.
-func (c *Coordinator) PlanRecovery(ctx context.Context) (RecoveryPlan, error) {
+func (c *Coordinator) PlanRecovery(ctx context.Context) (admin.RecoveryPlan, error) {
 	have, err := c.collectSurvivors(ctx)
 	if err != nil {
-		return RecoveryPlan{}, err
+		return admin.RecoveryPlan{}, err
 	}
 	plan, _, _, err := planRecovery(have)
 	return plan, err
@@ -279,7 +260,7 @@ func (c *Coordinator) PlanRecovery(ctx context.Context) (RecoveryPlan, error) {
 // Recover starts a new Raft log from the members that respond, after a majority of the voters was
 // lost permanently. It returns once there is a leader. If it fails partway, it can be repeated
 // with a new plan. If the plan is out of date, the error is a *Refusal.
-func (c *Coordinator) Recover(ctx context.Context, q RecoveryRequest) (membership.Recovery, error) {
+func (c *Coordinator) Recover(ctx context.Context, q admin.RecoveryRequest) (membership.Recovery, error) {
 	have, err := c.collectSurvivors(ctx)
 	if err != nil {
 		return membership.Recovery{}, err

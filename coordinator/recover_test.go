@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/testenv"
 	"chainmail/ring"
@@ -103,7 +104,7 @@ func TestRecover(t *testing.T) {
 			t.Errorf("a plan while the log works: %v", err)
 		}
 		c.members["a"].setSilent(true) // so that the change does not end
-		c.submit(c.members["a"], ChangeRequest{Remove: []string{"e"}})
+		c.submit(c.members["a"], admin.ChangeRequest{Remove: []string{"e"}})
 		c.eventually("the change is known", func() bool {
 			return c.members["d"].Placement().Running != nil && c.members["e"].Placement().Running != nil
 		})
@@ -117,7 +118,7 @@ func TestRecover(t *testing.T) {
 		}
 		c.start("e", func(cfg *Config) { cfg.DataDir = dirs["e"] })
 		d, e := c.members["d"], c.members["e"]
-		var plan RecoveryPlan
+		var plan admin.RecoveryPlan
 		c.eventually("there is no leader, and a plan", func() (ok bool) {
 			p, err := d.PlanRecovery(c.ctx)
 			plan = p
@@ -127,12 +128,12 @@ func TestRecover(t *testing.T) {
 			len(plan.Loss.Types) != 1 || plan.Loss.Types[0].Anew+plan.Loss.Types[0].Behind == 0 {
 			t.Errorf("the plan is %+v", plan)
 		}
-		if _, err := d.Recover(c.ctx, RecoveryRequest{Plan: "other"}); !errors.Is(err, ErrRefused) {
+		if _, err := d.Recover(c.ctx, admin.RecoveryRequest{Plan: "other"}); !errors.Is(err, ErrRefused) {
 			t.Errorf("recovered by another plan: %v", err)
 		}
 		var r membership.Recovery
 		c.eventually("the log is formed again", func() (ok bool) {
-			got, err := e.Recover(c.ctx, RecoveryRequest{Plan: plan.ID, Why: "fire"})
+			got, err := e.Recover(c.ctx, admin.RecoveryRequest{Plan: plan.ID, Why: "fire"})
 			r = got
 			return err == nil
 		})
@@ -195,7 +196,7 @@ func TestMistakenRecovery(t *testing.T) {
 		c.eventually("c forms a log of its own", func() bool {
 			plan, err := cut.PlanRecovery(c.ctx)
 			if err == nil {
-				_, err = cut.Recover(c.ctx, RecoveryRequest{Plan: plan.ID})
+				_, err = cut.Recover(c.ctx, admin.RecoveryRequest{Plan: plan.ID})
 			}
 			return err == nil
 		})

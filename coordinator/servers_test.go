@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 )
 
@@ -23,7 +24,7 @@ func TestVirtualVotersDepartTogether(t *testing.T) {
 		l := c.leader()
 		others := slices.DeleteFunc(names(4), func(id string) bool { return id == l.id })
 		dead, leaving := others[0], others[1:]
-		c.submit(l, ChangeRequest{Remove: leaving})
+		c.submit(l, admin.ChangeRequest{Remove: leaving})
 		c.placed(l.id, dead)
 		c.members[dead].kill()
 		c.forget(dead)
@@ -93,7 +94,7 @@ func TestVirtualElectedAgainWithOldPlacement(t *testing.T) {
 
 		c.elect(b)
 		c.join("d", "e")
-		c.submit(b, ChangeRequest{Add: []string{"d", "e"}})
+		c.submit(b, admin.ChangeRequest{Add: []string{"d", "e"}})
 		c.placed(names(5)...)
 		c.eventually("all have a vote", func() bool { return len(c.votes()) == 5 })
 		c.elect(a)

@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 )
 
@@ -63,7 +64,7 @@ func TestSnapshotReachesNewMember(t *testing.T) {
 			t.Fatalf("the log begins at %d, %v", first, err)
 		}
 		c.join("d")
-		c.submit(c.members["d"], ChangeRequest{Add: []string{"d"}})
+		c.submit(c.members["d"], admin.ChangeRequest{Add: []string{"d"}})
 		c.placed("a", "d")
 		if p := c.members["d"].Placement(); p.Limits.Rate != 20 {
 			t.Errorf("limits of the new member: %+v", p.Limits)
@@ -323,7 +324,7 @@ func TestLeaderWithOldSnapshot(t *testing.T) {
 		}
 		start("d", "e")
 		c.eventually("d and e register", func() bool { return len(c.leaderPlacement().Members) == 5 })
-		c.submit(c.leader(), ChangeRequest{Add: []string{"d", "e"}})
+		c.submit(c.leader(), admin.ChangeRequest{Add: []string{"d", "e"}})
 		c.placed(names(5)...)
 		c.eventually("five votes", func() bool { return len(c.votes()) == 5 })
 		for _, m := range c.members {

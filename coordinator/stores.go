@@ -17,7 +17,7 @@ import (
 
 	"chainmail/coordinator/membership"
 	"chainmail/internal/disk"
-	"chainmail/internal/stall"
+	"chainmail/internal/watchdog"
 )
 
 // stores are where a Raft node keeps its state.
@@ -36,7 +36,7 @@ const (
 	raftFile      = "raft.db"
 )
 
-func openStores(dir, member string, log hclog.Logger, watch *stall.Watch, skip []uint64) (*stores, error) {
+func openStores(dir, member string, log hclog.Logger, watch *watchdog.Watch, skip []uint64) (*stores, error) {
 	if dir == "" {
 		mem := raft.NewInmemStore()
 		return &stores{log: newSanitizingStore(mem, log, skip), stable: mem,

@@ -5,13 +5,14 @@ import (
 	"strings"
 	"testing"
 
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/upgrade"
 )
 
 // older are the cluster versions that an older program supports. TestMain adds a version.
-func older() upgrade.Versions {
-	return upgrade.Versions{Oldest: 1, Newest: upgrade.Supported().Newest - 1}
+func older() admin.Versions {
+	return admin.Versions{Oldest: 1, Newest: upgrade.Supported().Newest - 1}
 }
 
 // TestUpgrade raises the version of the cluster when all members support it. A member with the older
@@ -32,7 +33,7 @@ func TestUpgrade(t *testing.T) {
 			!strings.Contains(err.Error(), "member a has a program (1.4)") || u.Version != older().Newest || len(u.Prevents) != 1 {
 			t.Fatalf("the version rises although a does not support it: %+v, %v", u, err)
 		}
-		c.submit(b, ChangeRequest{Add: []string{"b"}, Remove: []string{"a"}})
+		c.submit(b, admin.ChangeRequest{Add: []string{"b"}, Remove: []string{"a"}})
 		c.eventually("a is not listed any more", func() bool {
 			a.Depart(c.ctx, a.incarnation())
 			_, listed := b.Placement().Member("a")

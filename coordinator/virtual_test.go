@@ -21,9 +21,9 @@ import (
 	"github.com/hashicorp/raft"
 	"go.uber.org/goleak"
 
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/testenv"
-	"chainmail/internal/virtualtime"
 )
 
 // The tests of this file run real Raft nodes with production's timeouts on a virtual clock. In a
@@ -61,7 +61,7 @@ func virtual(t *testing.T, runs int, f func(c *cluster, r *rand.Rand)) {
 			//lint:ignore SA1019 the only way to set the seed of Raft's timeouts
 			oldrand.Seed(int64(seed))
 			before := goleak.IgnoreCurrent()
-			virtualtime.Test(t, func(t *testing.T) {
+			testenv.VirtualTime(t, func(t *testing.T) {
 				f(makeCluster(t, defaultHeartbeat, 50*time.Millisecond, virtualPatience, virtualLife), rand.New(rand.NewPCG(seed, 0)))
 			})
 			if err := goleak.Find(before); err != nil { // the bubble has found those that wait for ever
@@ -286,7 +286,7 @@ func TestVirtualChange(t *testing.T) {
 		var seen stages
 		watched := make(chan struct{})
 		go func() { defer close(watched); seen.watch(ctx, c.members["d"].Coordinator) }()
-		ch := c.submit(c.any(r), ChangeRequest{Add: []string{"d", "e"}, Remove: []string{"a"}, Key: "k"})
+		ch := c.submit(c.any(r), admin.ChangeRequest{Add: []string{"d", "e"}, Remove: []string{"a"}, Key: "k"})
 		if ch.Steps != 3 {
 			c.t.Fatalf("%d steps are planned: %+v", ch.Steps, ch)
 		}
@@ -301,7 +301,7 @@ func TestVirtualChange(t *testing.T) {
 				continue
 			}
 			c.net.isolate(addrOf(l.id))
-			again := c.submit(c.leaderOfRest(l.id), ChangeRequest{Add: []string{"d", "e"}, Remove: []string{"a"}, Key: "k"})
+			again := c.submit(c.leaderOfRest(l.id), admin.ChangeRequest{Add: []string{"d", "e"}, Remove: []string{"a"}, Key: "k"})
 			if again.ID != ch.ID {
 				c.t.Fatalf("the same key gave %s and %s", ch.ID, again.ID)
 			}
@@ -378,7 +378,7 @@ func TestVirtualDeadlines(t *testing.T) {
 		calls := map[string]func(context.Context) error{
 			"set limits": func(ctx context.Context) error { return left.SetLimits(ctx, membership.Limits{Rate: 5}) },
 			"submit": func(ctx context.Context) error {
-				_, err := left.Submit(ctx, ChangeRequest{Remove: []string{"a"}})
+				_, err := left.Submit(ctx, admin.ChangeRequest{Remove: []string{"a"}})
 				return err
 			},
 			"placement": func(ctx context.Context) error { _, err := left.LeaderPlacement(ctx); return err },
@@ -424,7 +424,7 @@ func TestVirtualPause(t *testing.T) {
 		for _, m := range c.members {
 			m.setSilent(true)
 		}
-		ch := c.submit(c.any(r), ChangeRequest{Add: []string{"d"}})
+		ch := c.submit(c.any(r), admin.ChangeRequest{Add: []string{"d"}})
 		if _, err := c.any(r).Pause(c.ctx, ""); err != nil {
 			c.t.Fatal(err)
 		}
@@ -556,7 +556,7 @@ func (m *member) calls(ctx context.Context, all []string) []func() error {
 		func() error { return m.SetLimits(ctx, membership.Limits{Rate: time.Now().UnixNano()}) },
 		func() error { return m.verifyLeader(ctx) },
 		func() error { return m.Join(ctx, all) },
-		func() error { _, err := m.Submit(ctx, ChangeRequest{Remove: []string{m.id}}); return err },
+		func() error { _, err := m.Submit(ctx, admin.ChangeRequest{Remove: []string{m.id}}); return err },
 		func() error { m.Status(); m.Placement(); return m.TransferLeadership() },
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 )
 
@@ -16,7 +17,7 @@ func TestVotesComeFirst(t *testing.T) {
 		a := c.members["a"]
 		w := a.Watch()
 		defer w.Close()
-		ch := c.submit(a, ChangeRequest{Add: []string{"b", "c"}})
+		ch := c.submit(a, admin.ChangeRequest{Add: []string{"b", "c"}})
 		done := func(h membership.Change) bool { return h.ID == ch.ID && h.Outcome == membership.Done }
 		for p := range w.C() {
 			if slices.ContainsFunc(p.History, done) {

@@ -3,7 +3,6 @@ package engine
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"math/bits"
 	"sync"
 	"time"
@@ -11,35 +10,29 @@ import (
 	"chainmail/engine/core"
 )
 
-// Call is a message for an actor, the argument of Ask and Tell. Its Body must not be modified
-// afterwards, because the message may still be queued after Ask has returned.
-type Call struct {
-	core.Request
-	Shown string    // the method's name in errors; "": Method
-	First time.Time // as in core.Call
-}
-
 // fewCalls is the maximum number of pending calls at which a new caller steps the core inline.
 // With more, the loop does it, so that their messages are batched.
 const fewCalls = 2
 
-// Ask sends a message to its actor, on whichever member owns it, and waits for the answer.
+// Ask sends a message to its actor, on whichever member owns it, and waits for the answer. Its Body
+// must not be modified afterwards, because the message may still be queued after Ask has returned.
+//
 // Failures are reported in the result's Code: CodeUnknownOutcome if ctx is done first, and
 // CodeOverloaded, immediately, if too many messages are queued on this member. The only error is
 // ErrClosed. If ctx has no deadline, the timeout is core.DefaultTimeout.
-func (e *Engine) Ask(ctx context.Context, c Call) (r core.Result, err error) {
-	err = e.Exchange(ctx, &c, &r)
+func (e *Engine) Ask(ctx context.Context, q core.Request) (r core.Result, err error) {
+	err = e.Exchange(ctx, &q, time.Time{}, &r)
 	return r, err
 }
 
-// Exchange is like Ask, but takes the call by pointer and stores the result in *r. It retains
-// neither pointer.
-func (e *Engine) Exchange(ctx context.Context, c *Call, r *core.Result) error {
+// Exchange is like Ask, but stores the result in *r. It retains neither pointer. first is the time
+// of the first attempt with q's idempotency key; see core.Call.First.
+func (e *Engine) Exchange(ctx context.Context, q *core.Request, first time.Time, r *core.Result) error {
 	if e.ctx.Err() != nil {
 		return ErrClosed
 	}
 	deadline := e.deadline(ctx)
-	in := e.input(c, deadline)
+	in := e.input(q, first, deadline)
 	w, shards := e.workerOf(in)
 	answer := w.calls.channel()
 	id, n := w.calls.begin(openCall{answer: answer, until: deadline})
@@ -53,54 +46,30 @@ func (e *Engine) Exchange(ctx context.Context, c *Call, r *core.Result) error {
 		return nil
 	}
 	w.schedule(n <= fewCalls, false)
-	if !await(ctx, answer, r) {
-		w.giveUp(ctx, id, answer, r)
-		return nil
+	select {
+	case *r = <-answer:
+	case <-ctx.Done():
+		w.calls.abandon(id, e.Now())
+		*r = <-answer
 	}
 	w.calls.free(answer)
 	reuse(in, r.Code)
 	return nil
 }
 
-// await waits for an answer. It reports false if ctx ends first.
-func await(ctx context.Context, answer <-chan core.Result, r *core.Result) bool {
-	done := ctx.Done()
-	if done == nil { // saves the select
-		*r = <-answer
-		return true
-	}
-	select {
-	case *r = <-answer:
-		return true
-	case <-done:
-		return false
-	}
-}
-
-// giveUp completes a call whose context is done. It first waits two ticks for the core, which
-// answers at the deadline with a more specific error than ctx.Err.
-func (w *worker) giveUp(ctx context.Context, id uint64, answer <-chan core.Result, r *core.Result) {
-	select {
-	case *r = <-answer:
-	case <-time.After(2 * tickEvery):
-		w.calls.answer(id, core.Result{Code: core.CodeUnknownOutcome, Text: "the caller gave up: " + ctx.Err().Error()})
-		*r = <-answer // this result, or an answer that came just before it
-	}
-}
-
 func (e *Engine) full() core.Result {
 	return core.Result{Code: core.CodeOverloaded, Text: "member " + e.cfg.Core.Self + " has too many messages waiting"}
 }
 
-// Start is the asynchronous form of Ask, for calls from remote clients. answer is called once with
+// Start is the asynchronous form of Exchange, for calls from remote clients. answer is called once with
 // the result, possibly before Start returns, and must not block. left is the timeout. cancel
 // abandons the call, whose outcome is then unknown; it is nil if the call was refused immediately.
 // If Start returns an error (ErrClosed), answer is not called.
 //
 // The call is only queued. Call Flush when no more calls are about to follow.
-func (e *Engine) Start(c Call, left time.Duration, answer func(core.Result)) (cancel func(), err error) {
+func (e *Engine) Start(q *core.Request, first time.Time, left time.Duration, answer func(core.Result)) (cancel func(), err error) {
 	deadline := e.Now().Add(min(left, core.MaxWait))
-	in := e.input(&c, deadline)
+	in := e.input(q, first, deadline)
 	in.Afar = true
 	w, shards := e.workerOf(in)
 	id, n := w.calls.begin(openCall{reply: answer, in: in, until: deadline})
@@ -113,10 +82,7 @@ func (e *Engine) Start(c Call, left time.Duration, answer func(core.Result)) (ca
 		return nil, nil
 	}
 	w.started.Store(int64(n))
-	return func() {
-		// Delay the answer, or a client that cancels all its calls could flood the core with them.
-		time.AfterFunc(giveUpAfter, func() { w.calls.answer(id, core.Result{Code: core.CodeUnknownOutcome, Text: "the caller gave up"}) })
-	}, nil
+	return func() { w.calls.abandon(id, e.Now()) }, nil
 }
 
 // Flush makes the workers process the calls that Start has queued, which otherwise wait for the
@@ -137,21 +103,19 @@ func (e *Engine) Flush() {
 	}
 }
 
-// giveUpAfter is the delay between the cancellation of a call from Start and its answer.
-const giveUpAfter = 100 * time.Millisecond
-
-// Tell sends a message to its actor, on whichever member owns it, without waiting. The outcome is
-// not reported. The actor does not run the message after the deadline of ctx. Tell returns
-// ErrClosed after Close, and an error that wraps ErrFull if too many messages are queued.
-func (e *Engine) Tell(ctx context.Context, c Call) error {
+// Tell sends a message to its actor, on whichever member owns it, without waiting. The actor does not
+// run the message after the deadline of ctx. Tell sets *r only if too many messages are queued. The
+// only error is ErrClosed.
+func (e *Engine) Tell(ctx context.Context, q *core.Request, first time.Time, r *core.Result) error {
 	if e.ctx.Err() != nil {
 		return ErrClosed
 	}
-	in := e.input(&c, e.deadline(ctx))
+	in := e.input(q, first, e.deadline(ctx))
 	w, shards := e.workerOf(in)
 	in.ID = w.calls.number()
 	if !w.in.offer(item{in: in, shards: shards}) {
-		return fmt.Errorf("member %s has too many messages waiting: %w", e.cfg.Core.Self, ErrFull)
+		*r = e.full()
+		return nil
 	}
 	w.schedule(false, false) // the caller of Tell may hold a lock that a handler takes
 	return nil
@@ -176,9 +140,9 @@ func reuse(in *core.Call, code core.Code) {
 	}
 }
 
-func (e *Engine) input(c *Call, deadline core.Time) *core.Call {
+func (e *Engine) input(q *core.Request, first time.Time, deadline core.Time) *core.Call {
 	in := inputs.Get().(*core.Call)
-	in.Request, in.First, in.Deadline = c.Request, e.first(c), deadline
+	in.Request, in.First, in.Deadline = *q, e.toEngineTime(first), deadline
 	return in
 }
 
@@ -188,29 +152,33 @@ func (e *Engine) workerOf(in *core.Call) (w *worker, shards uint64) {
 	return e.workers[bits.TrailingZeros64(shards)%len(e.workers)], shards
 }
 
-// first returns Call.First on the engine's clock. A time in the future counts as now.
-func (e *Engine) first(c *Call) core.Time {
-	if c.First.IsZero() {
+// toEngineTime converts the time of a first attempt to the engine's clock. A time in the future
+// counts as now.
+func (e *Engine) toEngineTime(first time.Time) core.Time {
+	if first.IsZero() {
 		return 0
 	}
-	ago := min(max(time.Since(c.First), 1), core.MaxWait)
+	ago := min(max(time.Since(first), 1), core.MaxWait)
 	return cmp.Or(e.Now()-core.Time(ago), -1)
 }
 
 // watchEvery is the interval between scans for calls that the core has not answered in time.
 const watchEvery = 50 * time.Millisecond
 
-// watch fails overdue calls, and all pending calls when the engine stops. The core cannot be
-// relied on for this: it may be blocked on the disk beyond a caller's deadline, or have stopped.
-// watch scans periodically, because a timer per call would cost more than the rest of the call.
+// watch fails the calls that are overdue or abandoned, and all pending calls when the engine stops.
+// It is the only place in this package that enforces deadlines. It waits two ticks beyond a deadline,
+// because the core answers at the deadline with a more specific error. But the core may be blocked on
+// the disk, or have stopped. watch scans periodically, because a timer per call would cost more than
+// the rest of the call.
 func (e *Engine) watch() {
+	gaveUp := core.Result{Code: core.CodeUnknownOutcome, Text: "the caller gave up: its context ended before the answer came"}
 	tick := time.NewTicker(watchEvery)
 	defer tick.Stop()
 	for {
 		select {
 		case <-tick.C:
 			for _, w := range e.workers {
-				w.calls.expire(e.Now().Add(-2*tickEvery), core.Result{Code: core.CodeUnknownOutcome, Text: "the caller gave up: " + context.DeadlineExceeded.Error()})
+				w.calls.expire(e.Now().Add(-2*tickEvery), gaveUp)
 			}
 		case <-e.ctx.Done():
 			for _, w := range e.workers {
@@ -288,6 +256,17 @@ func (c *calls) take(id uint64) (x openCall, open bool) {
 func (c *calls) answer(id uint64, r core.Result) {
 	if x, open := c.take(id); open {
 		x.end(r)
+	}
+}
+
+// abandon moves the deadline of a call to now, so that watch soon fails it. The delay keeps a client
+// that cancels all its calls from flooding the core with them.
+func (c *calls) abandon(id uint64, now core.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if x, open := c.open[id]; open {
+		x.until = min(x.until, now)
+		c.open[id] = x
 	}
 }
 

@@ -15,8 +15,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail/engine/core"
-	"chainmail/internal/stall"
 	"chainmail/internal/syncx"
+	"chainmail/internal/watchdog"
 )
 
 // Store makes copies durable. Apply may be slow, but must return when ctx is done. It must not
@@ -37,28 +37,38 @@ type Runner interface {
 	Ended(e *core.Ended)
 }
 
-// Config has the settings of an Engine and the functions that connect it to the rest of the member.
-type Config struct {
-	Core   core.Config
-	Saved  *core.Saved // the content of the store when it was opened
-	Store  Store       // nil: state is in memory only
-	Runner Runner
+// Cluster connects an Engine to the other members and to the Raft log. Several goroutines may call
+// its methods concurrently.
+type Cluster interface {
 	// Send sends messages to another member. They have the same header fields and lane, so they
 	// may share a frame (see wire.Append). Send must not block or retain the slice. now is the
 	// engine's time, against which deadlines are encoded. alone reports that no other message is
-	// about to follow. Several workers may call Send and WantPlacement concurrently.
-	Send func(ms []core.Message, now core.Time, alone bool)
+	// about to follow.
+	Send(ms []core.Message, now core.Time, alone bool)
 	// Report submits a report to Raft. It is called on a dedicated goroutine and may block until
 	// ctx is done.
-	Report func(ctx context.Context, r core.Report) error
+	Report(ctx context.Context, r core.Report) error
 	// WantPlacement asks for the newest placement in the local Raft log. It must not block.
-	WantPlacement func()
+	WantPlacement()
+}
+
+// Clock is a member's clock. It may be skewed and may drift, but it must not go backwards.
+type Clock interface{ Now() time.Time }
+
+// Config has the settings of an Engine and the parts that connect it to the rest of the member.
+type Config struct {
+	Core    core.Config
+	Saved   *core.Saved // the content of the store when it was opened
+	Store   Store       // nil: state is in memory only
+	Runner  Runner
+	Cluster Cluster
+
 	// Workers is the number of goroutines that step cores, from 1 to core.Shards. 0 means half of
 	// GOMAXPROCS, but at least 2 if GOMAXPROCS is at least 2.
 	Workers int
-	Watch   *stall.Watch // watchdog that detects a hung core; nil: none
+	Watch   *watchdog.Watch // watchdog that detects a hung core; nil: none
 	Logger  hclog.Logger
-	Now     func() time.Time // the member's clock; nil: time.Now
+	Clock   Clock // nil: time.Now
 	// Span is called for each core.Span, if Core.Spans is set. It must not block.
 	Span func(s *core.Span, began, ended time.Time)
 }
@@ -79,8 +89,6 @@ var (
 	ErrClosed = errors.New("engine is closed")
 	// ErrStore is wrapped by the result of Engine.Err if the store has failed.
 	ErrStore = errors.New("store failed")
-	// ErrFull is returned by Tell if too many inputs are queued.
-	ErrFull = errors.New("queue is full")
 	// ErrMemory is wrapped by the result of Engine.Err if a page in memory does not match its
 	// checksum.
 	ErrMemory = errors.New("memory is damaged")
@@ -132,11 +140,11 @@ func (e *Engine) passes(x core.Effect) bool {
 }
 
 // Start creates the cores and starts the engine's goroutines. The engine serves other members as
-// soon as a placement lists this incarnation and start. Start returns an error if cfg.Runner,
-// cfg.Send or cfg.Report is nil.
+// soon as a placement lists this incarnation and start. Start returns an error if cfg.Runner or
+// cfg.Cluster is nil.
 func Start(cfg Config) (*Engine, error) {
-	if cfg.Runner == nil || cfg.Send == nil || cfg.Report == nil {
-		return nil, errors.New("engine: a runner, a sender and a reporter are needed")
+	if cfg.Runner == nil || cfg.Cluster == nil {
+		return nil, errors.New("engine: a Runner and a Cluster are needed")
 	}
 	if cfg.Logger == nil {
 		cfg.Logger = hclog.NewNullLogger()
@@ -171,17 +179,17 @@ func Start(cfg Config) (*Engine, error) {
 
 // Now returns the time on the clock that the core and the deadlines of messages use.
 func (e *Engine) Now() core.Time {
-	if e.cfg.Now == nil {
+	if e.cfg.Clock == nil {
 		return core.Time(time.Since(e.start)) // saves a call to Now for every message
 	}
-	return core.Time(e.cfg.Now().Sub(e.start))
+	return core.Time(e.cfg.Clock.Now().Sub(e.start))
 }
 
 func (e *Engine) clock() time.Time {
-	if e.cfg.Now == nil {
+	if e.cfg.Clock == nil {
 		return time.Now()
 	}
-	return e.cfg.Now()
+	return e.cfg.Clock.Now()
 }
 
 // Writes returns the number of writes to the store, and their total duration.
@@ -432,9 +440,7 @@ func (w *worker) carryOut(x core.Effect) {
 	case *core.Ended:
 		w.cfg.Runner.Ended(x)
 	case *core.WantPlacement:
-		if w.cfg.WantPlacement != nil {
-			w.cfg.WantPlacement()
-		}
+		w.cfg.Cluster.WantPlacement()
 	case *core.Corrupt:
 		w.Fail(fmt.Errorf("%w: a page of the %s of %s, stamp %s, does not match its checksum on member %s: test its memory before you start it again",
 			ErrMemory, x.What, x.Key.Hashed(), x.Stamp, w.cfg.Core.Self))

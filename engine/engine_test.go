@@ -16,7 +16,6 @@ import (
 	"chainmail/engine/kinds"
 	"chainmail/engine/wire"
 	"chainmail/internal/testenv"
-	"chainmail/internal/virtualtime"
 	"chainmail/ring"
 )
 
@@ -99,8 +98,7 @@ func (g *group) send(ms []core.Message, now core.Time, _ bool) {
 
 func (g *group) start(t *testing.T, id string, edit func(*Config)) *Engine {
 	t.Helper()
-	c := Config{Core: core.Config{Self: id, Incarnation: 7, Boot: 1}, Runner: Kinds(kinds.Builtin()), Send: g.send,
-		Report: func(context.Context, core.Report) error { return nil }, WantPlacement: func() {}}
+	c := Config{Core: core.Config{Self: id, Incarnation: 7, Boot: 1}, Runner: Kinds(kinds.Builtin()), Cluster: &cluster{send: g.send}}
 	if edit != nil {
 		edit(&c)
 	}
@@ -120,7 +118,7 @@ func newGroup() *group { return &group{members: map[string]*Engine{}} }
 func add(t testing.TB, e *Engine, key string, d time.Duration) core.Result {
 	ctx, done := context.WithTimeout(context.Background(), d)
 	defer done()
-	r, err := e.Ask(ctx, Call{Request: core.Request{Key: core.Key{Type: kinds.Counter, Name: key}, Method: kinds.Add, Body: kinds.AppendInt(nil, 1)}})
+	r, err := e.Ask(ctx, core.Request{Key: core.Key{Type: kinds.Counter, Name: key}, Method: kinds.Add, Body: kinds.AppendInt(nil, 1)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -143,7 +141,7 @@ func TestThreeMembers(t *testing.T) {
 	}
 	sum := int64(0)
 	for i := range 5 {
-		r, err := es[i%3].Ask(context.Background(), Call{Request: core.Request{Key: core.Key{Type: kinds.Counter, Name: fmt.Sprint("k", i)}, Method: kinds.Get}})
+		r, err := es[i%3].Ask(context.Background(), core.Request{Key: core.Key{Type: kinds.Counter, Name: fmt.Sprint("k", i)}, Method: kinds.Get})
 		if err != nil || r.Code != core.CodeOK {
 			t.Fatalf("%+v %v", r, err)
 		}
@@ -159,7 +157,7 @@ func TestThreeMembers(t *testing.T) {
 // virtual: if a busy machine stopped the core for 20 ms, it would not know the reason, and the
 // caller would get "unknown outcome".
 func TestDeadlines(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		e := newGroup().start(t, "a", nil)
 		const patience = 200 * time.Millisecond
 		ask := func(key string) core.Result {
@@ -245,7 +243,7 @@ func TestStoreFailure(t *testing.T) {
 	s.mu.Unlock()
 	ctx, done := context.WithTimeout(context.Background(), 5*time.Second)
 	defer done()
-	r, err := e.Ask(ctx, Call{Request: core.Request{Key: core.Key{Type: kinds.Counter, Name: "k"}, Method: kinds.Add, Body: kinds.AppendInt(nil, 1)}})
+	r, err := e.Ask(ctx, core.Request{Key: core.Key{Type: kinds.Counter, Name: "k"}, Method: kinds.Add, Body: kinds.AppendInt(nil, 1)})
 	if err == nil && r.Code != core.CodeUnknownOutcome {
 		t.Errorf("after the failure: %+v", r)
 	}
@@ -257,7 +255,7 @@ func TestStoreFailure(t *testing.T) {
 	if err := e.Err(); !errors.Is(err, full) || !errors.Is(err, ErrStore) {
 		t.Error(err)
 	}
-	if _, err := e.Ask(ctx, Call{Request: core.Request{Key: core.Key{Type: kinds.Counter, Name: "k"}, Method: kinds.Get}}); !errors.Is(err, ErrClosed) {
+	if _, err := e.Ask(ctx, core.Request{Key: core.Key{Type: kinds.Counter, Name: "k"}, Method: kinds.Get}); !errors.Is(err, ErrClosed) {
 		t.Errorf("a call after the failure: %v", err)
 	}
 }
@@ -280,7 +278,7 @@ func TestTooMuchWaits(t *testing.T) {
 	if r := add(t, e, "k", 5*time.Second); r.Code != core.CodeOverloaded {
 		t.Errorf("%+v", r)
 	}
-	if err := e.Tell(context.Background(), Call{Request: core.Request{Key: core.Key{Type: kinds.Counter, Name: "k"}, Method: kinds.Get}}); !errors.Is(err, ErrFull) {
+	if err := tell(context.Background(), e, core.Request{Key: core.Key{Type: kinds.Counter, Name: "k"}, Method: kinds.Get}); err == nil || !strings.Contains(err.Error(), "overloaded") {
 		t.Errorf("a message without an answer gives %v", err)
 	}
 	close(goOn)
@@ -306,7 +304,7 @@ func TestCloseWithCalls(t *testing.T) {
 		wg.Go(func() {
 			ctx, done := context.WithTimeout(context.Background(), 30*time.Second)
 			defer done()
-			r, err := e.Ask(ctx, Call{Request: core.Request{Key: core.Key{Type: kinds.Counter, Name: fmt.Sprint(i)}, Method: kinds.Add, Body: kinds.AppendInt(nil, 1)}})
+			r, err := e.Ask(ctx, core.Request{Key: core.Key{Type: kinds.Counter, Name: fmt.Sprint(i)}, Method: kinds.Add, Body: kinds.AppendInt(nil, 1)})
 			if err == nil && r.Code != core.CodeUnknownOutcome && r.Code != core.CodeClosing && r.Code != core.CodeUnavailable {
 				t.Errorf("%+v", r)
 			}
@@ -335,8 +333,8 @@ func TestPanic(t *testing.T) {
 	})
 	e.SetPlacement(placement("a"), false)
 	for range 3 {
-		r, err := e.Ask(context.Background(), Call{Request: core.Request{Key: core.Key{Type: "bad", Name: "k"}, Method: "m"}})
-		if err != nil || r.AppCode != kinds.Internal || !strings.Contains(r.Text, "oops") {
+		r, err := e.Ask(context.Background(), core.Request{Key: core.Key{Type: "bad", Name: "k"}, Method: "m"})
+		if err != nil || r.AppCode != core.AppInvalid || !strings.Contains(r.Text, "oops") {
 			t.Fatalf("%+v %v", r, err)
 		}
 	}
@@ -352,7 +350,7 @@ func TestReports(t *testing.T) {
 	var got []core.Report
 	done := make(chan struct{})
 	e := g.start(t, "b", func(c *Config) {
-		c.Report = func(_ context.Context, r core.Report) error {
+		c.Cluster.(*cluster).report = func(_ context.Context, r core.Report) error {
 			mu.Lock()
 			defer mu.Unlock()
 			if got = append(got, r); len(got) == 2 {
@@ -380,8 +378,7 @@ func TestReports(t *testing.T) {
 
 func BenchmarkLocalAsk(b *testing.B) {
 	g := newGroup()
-	e, err := Start(Config{Core: core.Config{Self: "a", Incarnation: 7, Boot: 1}, Runner: Kinds(kinds.Builtin()), Send: g.send,
-		Report: func(context.Context, core.Report) error { return nil }, WantPlacement: func() {}})
+	e, err := Start(Config{Core: core.Config{Self: "a", Incarnation: 7, Boot: 1}, Runner: Kinds(kinds.Builtin()), Cluster: &cluster{send: g.send}})
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -393,4 +390,29 @@ func BenchmarkLocalAsk(b *testing.B) {
 			b.Fatalf("%+v", r)
 		}
 	}
+}
+
+// cluster is a Cluster of functions. report may be nil.
+type cluster struct {
+	send   func(ms []core.Message, now core.Time, alone bool)
+	report func(context.Context, core.Report) error
+}
+
+func (c *cluster) Send(ms []core.Message, now core.Time, alone bool) { c.send(ms, now, alone) }
+func (c *cluster) WantPlacement()                                    {}
+
+func (c *cluster) Report(ctx context.Context, r core.Report) error {
+	if c.report == nil {
+		return nil
+	}
+	return c.report(ctx, r)
+}
+
+// tell sends a one-way message, and returns an error unless it was accepted.
+func tell(ctx context.Context, e *Engine, q core.Request) error {
+	var r core.Result
+	if err := e.Tell(ctx, &q, time.Time{}, &r); err != nil || r.Code == core.CodeOK {
+		return err
+	}
+	return fmt.Errorf("%s: %s", r.Code, r.Text)
 }

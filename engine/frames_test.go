@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"chainmail/engine/core"
-	"chainmail/internal/virtualtime"
+	"chainmail/internal/testenv"
 )
 
 // keyOf returns a key that a worker is responsible for.
@@ -41,7 +41,7 @@ func startAnswering(t *testing.T) (e *Engine, frames func() [][]uint64) {
 		return nil
 	}, func(c *Config) {
 		c.Workers = 2
-		c.Send = func(ms []core.Message, _ core.Time, _ bool) {
+		c.Cluster.(*cluster).send = func(ms []core.Message, _ core.Time, _ bool) {
 			var ids []uint64
 			for _, m := range ms {
 				ids = append(ids, m.Body.(*core.Answer).ID)
@@ -62,7 +62,7 @@ func startAnswering(t *testing.T) (e *Engine, frames func() [][]uint64) {
 
 // The answers that a worker has batched must be sent even if the next handler ends its goroutine.
 func TestBatchIsSentAfterGoexit(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		e, frames := startAnswering(t)
 		w := e.workers[0]
 		queueAsk(w, 1, core.Request{Key: keyOf(w, "probe", 0)})
@@ -77,12 +77,12 @@ func TestBatchIsSentAfterGoexit(t *testing.T) {
 
 // Whichever goroutine runs a handler, the loops wait for it without stopping virtual time.
 func TestHandlerSleepsInVirtualTime(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		e := startProbe(t, func(string) error { time.Sleep(5 * tickEvery); return nil }, func(c *Config) { c.Workers = 2 })
 		for _, w := range e.workers {
-			c := Call{Request: core.Request{Key: keyOf(w, "probe", 0)}}
+			c := core.Request{Key: keyOf(w, "probe", 0)}
 			synctest.Wait()
-			if err := e.Tell(t.Context(), c); err != nil { // run by the loop
+			if err := tell(t.Context(), e, c); err != nil { // run by the loop
 				t.Fatal(err)
 			}
 			mustAsk(t, e, c)

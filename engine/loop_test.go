@@ -15,7 +15,7 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
-	"chainmail/internal/virtualtime"
+	"chainmail/internal/testenv"
 )
 
 // startProbe starts a member that owns all keys, with a kind "probe" whose handler is f.
@@ -38,11 +38,11 @@ func startProbe(t *testing.T, f func(method string) error, edit func(*Config)) *
 // oneWorker is for tests in which all shards must wait for each other, however many processors there are.
 func oneWorker(c *Config) { c.Workers = 1 }
 
-func probe(method string) Call {
-	return Call{Request: core.Request{Key: core.Key{Type: "probe", Name: "k"}, Method: method, ReadLocal: true}}
+func probe(method string) core.Request {
+	return core.Request{Key: core.Key{Type: "probe", Name: "k"}, Method: method, ReadLocal: true}
 }
 
-func mustAsk(t *testing.T, e *Engine, c Call) {
+func mustAsk(t *testing.T, e *Engine, c core.Request) {
 	t.Helper()
 	ctx, done := context.WithTimeout(context.Background(), 5*time.Second)
 	defer done()
@@ -101,7 +101,7 @@ func TestOrderOfOneCaller(t *testing.T) {
 		want = append(want, m)
 		if i%4 == 3 {
 			mustAsk(t, e, probe(m))
-		} else if err := e.Tell(context.Background(), probe(m)); err != nil {
+		} else if err := tell(context.Background(), e, probe(m)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -127,7 +127,7 @@ func TestTellUnderALock(t *testing.T) {
 	}, nil)
 	mustAsk(t, e, probe("first"))
 	mu.Lock()
-	if err := e.Tell(context.Background(), probe("told")); err != nil {
+	if err := tell(context.Background(), e, probe("told")); err != nil {
 		t.Error(err)
 	}
 	mu.Unlock()
@@ -141,7 +141,7 @@ func TestTellInAHandler(t *testing.T) {
 	e = startProbe(t, func(method string) error {
 		switch method {
 		case "tells":
-			return e.Tell(context.Background(), probe("told"))
+			return tell(context.Background(), e, probe("told"))
 		case "told":
 			told <- struct{}{}
 		}
@@ -213,7 +213,7 @@ func (stuck) Apply(ctx context.Context, _ []core.Put, _ *core.Placement) error {
 // A slow store stops the loop. It does not hold up a caller beyond its deadline, nor a caller
 // without one, and Close still returns in time.
 func TestCallersOfAStuckStore(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		e := startProbe(t, func(string) error { return nil }, func(c *Config) { c.Store = stuck{} })
 		synctest.Wait()
 		e.commits.mu.Lock()
@@ -254,7 +254,7 @@ func TestCallersOfAStuckStore(t *testing.T) {
 
 // Few effects with large pages also make the core wait for a slow store.
 func TestStoreIsBehindByBytes(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		e := startProbe(t, func(string) error { return nil }, func(c *Config) { c.Store = stuck{} })
 		queue := func(size int) {
 			e.workers[0].lock.Lock()
@@ -294,7 +294,7 @@ func TestPanicOfTheCore(t *testing.T) {
 
 // After Flush, no call of a client waits for a tick, however many there are at each worker.
 func TestAttendNeedsNoTick(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		e := startProbe(t, func(string) error { return nil }, func(c *Config) { c.Workers = 4 })
 		synctest.Wait()
 		for calls := range 20 {
@@ -302,7 +302,7 @@ func TestAttendNeedsNoTick(t *testing.T) {
 			for i := range calls {
 				c := probe("x")
 				c.Key.Name = fmt.Sprint(i)
-				if _, err := e.Start(c, time.Second, func(r core.Result) { answers <- r }); err != nil {
+				if _, err := e.Start(&c, time.Time{}, time.Second, func(r core.Result) { answers <- r }); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -317,7 +317,7 @@ func TestAttendNeedsNoTick(t *testing.T) {
 // Calls that were queued together still run one after the other. None fills the mailbox of its key,
 // and none starts after its deadline.
 func TestQueuedCallsRunInTurn(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		const calls, inTime = 20, 10
 		ran := 0
 		e := startProbe(t, func(string) error { ran++; time.Sleep(time.Millisecond); return nil }, func(c *Config) { c.Core.Limits.Mailbox = 2 })
@@ -326,7 +326,7 @@ func TestQueuedCallsRunInTurn(t *testing.T) {
 		ran = 0
 		codes := make(chan core.Code, calls)
 		for range calls {
-			e.Start(probe("x"), inTime*time.Millisecond, func(r core.Result) { codes <- r.Code })
+			e.Start(new(probe("x")), time.Time{}, inTime*time.Millisecond, func(r core.Result) { codes <- r.Code })
 		}
 		e.Flush()
 		for range calls {

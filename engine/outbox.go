@@ -94,7 +94,7 @@ func (o *outbox) send(p *messageBatch, alone bool) {
 	if p.to == o.e.cfg.Core.Self {
 		o.e.giveAll(p.messages)
 	} else {
-		o.e.cfg.Send(p.messages, now, alone)
+		o.e.cfg.Cluster.Send(p.messages, now, alone)
 	}
 	clear(p.messages)
 	p.messages, p.size = p.messages[:0], 0

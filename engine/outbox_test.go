@@ -11,7 +11,7 @@ import (
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
 	"chainmail/engine/wire"
-	"chainmail/internal/virtualtime"
+	"chainmail/internal/testenv"
 )
 
 // Messages of a lane arrive complete and in order, whatever else is sent. Each frame keeps the
@@ -21,7 +21,9 @@ func TestOutboxKeepsTheOrder(t *testing.T) {
 	next := map[string]uint64{}
 	var sent, frames int
 	e := &Engine{start: time.Now()}
-	e.cfg.Send = func(ms []core.Message, _ core.Time, _ bool) {
+	others := &cluster{}
+	e.cfg.Cluster = others
+	others.send = func(ms []core.Message, _ core.Time, _ bool) {
 		frames++
 		size := 0
 		for _, m := range ms {
@@ -82,7 +84,7 @@ func TestOutboxKeepsTheOrder(t *testing.T) {
 // What several callers of one member ask for together is committed and answered together: one frame
 // goes to each replica, one comes back from it, and one has all answers.
 func TestOneFrameForATurn(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) { // time stands still, so no frame leaves early
+	testenv.VirtualTime(t, func(t *testing.T) { // time stands still, so no frame leaves early
 		g := newGroup()
 		var mu sync.Mutex
 		owners := map[string][]core.Key{}

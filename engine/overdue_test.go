@@ -10,13 +10,13 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
-	"chainmail/internal/virtualtime"
+	"chainmail/internal/testenv"
 )
 
 // TestManyDeadlines lets many calls expire at the same instant. The core answers only some of them
 // in one step. All must soon learn why they failed, which only the core knows.
 func TestManyDeadlines(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		e := newGroup().start(t, "a", nil)
 		ctx, done := context.WithTimeout(t.Context(), time.Second)
 		defer done()
@@ -24,7 +24,7 @@ func TestManyDeadlines(t *testing.T) {
 		var untold atomic.Int64
 		for range 10_000 {
 			wg.Go(func() {
-				r, err := e.Ask(ctx, Call{Request: core.Request{Key: core.Key{Type: kinds.Counter, Name: "k"}, Method: kinds.Get}})
+				r, err := e.Ask(ctx, core.Request{Key: core.Key{Type: kinds.Counter, Name: "k"}, Method: kinds.Get})
 				if err != nil || !strings.Contains(r.Text, "no placement") {
 					untold.Add(1)
 				}

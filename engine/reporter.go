@@ -50,7 +50,7 @@ func (r *reporter) run() {
 				continue
 			}
 			ctx, done := context.WithTimeout(r.e.ctx, reportTimeout)
-			if err := r.e.cfg.Report(ctx, *x); err != nil {
+			if err := r.e.cfg.Cluster.Report(ctx, *x); err != nil {
 				r.e.log.Debug("report failed", "version", x.StageBegan, "error", err)
 			}
 			done()

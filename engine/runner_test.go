@@ -14,7 +14,7 @@ import (
 // the core.
 type Kinds map[string]kinds.Handler
 
-// Run runs one message. If the handler panics, the answer is kinds.Internal, and nothing changes.
+// Run runs one message. If the handler panics, the answer is core.AppInvalid, and nothing changes.
 func (k Kinds) Run(e *core.Execute, _ func(*core.Executed)) *core.Executed {
 	x := &core.Executed{Activation: e.Activation, Seq: e.Seq}
 	body, changes, err := k.call(e)
@@ -22,11 +22,11 @@ func (k Kinds) Run(e *core.Execute, _ func(*core.Executed)) *core.Executed {
 		x.Body, x.Changes = body, changes
 		return x
 	}
-	var app *kinds.AppError
+	var app *core.AppError
 	if errors.As(err, &app) {
 		x.AppCode, x.Text, x.Body = app.Code, app.Text, body
 	} else {
-		x.AppCode, x.Text = kinds.Internal, err.Error()
+		x.AppCode, x.Text = core.AppInvalid, err.Error()
 	}
 	return x
 }
@@ -39,7 +39,7 @@ func (k Kinds) call(e *core.Execute) (body []byte, changes []core.Change, err er
 	}()
 	h := k[e.Key.Type]
 	if h == nil {
-		return nil, nil, &kinds.AppError{Code: kinds.BadRequest, Text: fmt.Sprintf("actor type %q is not known here; register it or use one of %v", e.Key.Type, sorted(k))}
+		return nil, nil, &core.AppError{Code: core.AppInvalid, Text: fmt.Sprintf("actor type %q is not known here; register it or use one of %v", e.Key.Type, sorted(k))}
 	}
 	return h(e.State, e.Method, e.Body)
 }

@@ -45,7 +45,7 @@ func callersGoBefore(t *testing.T, body func() core.Body) {
 			t.Fatal("a message is refused")
 		}
 	}
-	if err := e.Tell(context.Background(), probe("late")); err != nil {
+	if err := tell(context.Background(), e, probe("late")); err != nil {
 		t.Fatal(err)
 	}
 	close(goOn)

@@ -45,7 +45,7 @@ func TestWorkers(t *testing.T) {
 	defer done()
 	for _, e := range es {
 		for _, k := range names {
-			r, err := e.Ask(ctx, Call{Request: core.Request{Key: core.Key{Type: kinds.Counter, Name: k}, Method: kinds.Get}})
+			r, err := e.Ask(ctx, core.Request{Key: core.Key{Type: kinds.Counter, Name: k}, Method: kinds.Get})
 			if n, _ := kinds.ParseInt(r.Body); err != nil || n != writes {
 				t.Errorf("%s is %d, want %d: %+v, %v", k, n, writes, r, err)
 			}
@@ -64,7 +64,7 @@ func TestWorkers(t *testing.T) {
 		if !slices.Equal(all, names) {
 			t.Errorf("%s lists %v, want %v", e.cfg.Core.Self, all, names)
 		}
-		if s, err := e.Stats(ctx); err != nil || s.Copies != keys || s.Calls != 0 || s.Held != 0 {
+		if s, err := e.Stats(ctx); err != nil || s.Copies != keys || s.Calls != 0 || s.Queued != 0 {
 			t.Errorf("%+v, %v", s, err)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
+	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/examples/internal/local"
 	"chainmail/httpapi"
@@ -53,7 +54,7 @@ func TestConsole(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := a.Coordinator().SetLimits(ctx, membership.Limits{Rate: 1}); err != nil { // so that a change takes hours
+	if err := coordinator.Of(a).SetLimits(ctx, membership.Limits{Rate: 1}); err != nil { // so that a change takes hours
 		t.Fatal(err)
 	}
 	rights := map[string]httpapi.Right{"Bearer look": httpapi.Read, "Bearer change": httpapi.Operate}
@@ -111,7 +112,7 @@ func TestConsole(t *testing.T) {
 	b.choose("#events button")
 	b.shows("events", "aborted")
 
-	nodes[2].Abort()
+	nodes[2].Admin().Crash()
 	b.shows("health", "c is down")
 	var page struct {
 		Title  string

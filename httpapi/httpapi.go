@@ -26,15 +26,18 @@ import (
 )
 
 // Right is the access level of a request's sender. Each right includes the lower ones.
-type Right = api.Right
+type Right uint8
 
 // The rights, from lowest to highest.
 const (
-	Open    = api.Open    // only health checks: /livez and /readyz
-	Read    = api.Read    // read keys and the cluster's state
-	Write   = api.Write   // call methods that change keys
-	Operate = api.Operate // change the cluster
+	Open    Right = iota // only health checks: /livez and /readyz
+	Read                 // read keys and the cluster's state
+	Write                // call methods that change keys
+	Operate              // change the cluster
 )
+
+// rights maps each Right to that of package api.
+var rights = map[Right]api.Right{Open: api.Open, Read: api.Read, Write: api.Write, Operate: api.Operate}
 
 // Options configure a Handler. Only Allow is required.
 type Options struct {
@@ -72,7 +75,8 @@ func New(node *chainmail.Node, o Options) *Handler {
 	if o.Allow == nil {
 		panic("httpapi: Options.Allow is nil; return httpapi.Operate from it if everybody who reaches the handler may do everything")
 	}
-	in := api.Options{Allow: o.Allow, Leave: o.Leave, Version: o.Version, Metrics: metricsOf(node)}
+	allow := func(r *http.Request) api.Right { return rights[o.Allow(r)] }
+	in := api.Options{Allow: allow, Leave: o.Leave, Version: o.Version, Metrics: metricsOf(node)}
 	for _, h := range o.Hosts {
 		in.Hosts = append(in.Hosts, api.HostName(h))
 	}

@@ -12,7 +12,7 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
-	"chainmail/coordinator"
+	"chainmail/admin"
 	"chainmail/httpapi"
 	"chainmail/internal/api"
 )
@@ -82,17 +82,17 @@ func TestOwnTypeUnderPrefix(t *testing.T) {
 	if err := c.Each(ctx, "guest", "", func(it api.Item) error { keys = append(keys, it.Key+string(it.Value)); return nil }); err != nil || len(keys) != 1 || keys[0] != `a/../b{"Visits":3}` {
 		t.Errorf("keys: %q, %v", keys, err)
 	}
-	var why []chainmail.Explanation
+	var why []admin.Explanation
 	if err := c.Do(ctx, http.MethodGet, api.CopiesPath("guest", "a/../b"), nil, &why, true); err != nil || len(why) != 1 || !why[0].Filled {
 		t.Errorf("why it waits: %+v, %v", why, err)
 	}
 	if st, err := c.Status(ctx); err != nil || !st.Ready || st.Program != "shop 7" {
 		t.Errorf("status: %+v, %v", st, err)
 	}
-	if _, err := c.Plan(ctx, coordinator.ChangeRequest{Add: []string{"nobody"}}); err == nil || !strings.Contains(err.Error(), "nobody") {
+	if _, err := c.Plan(ctx, admin.ChangeRequest{Add: []string{"nobody"}}); err == nil || !strings.Contains(err.Error(), "nobody") {
 		t.Errorf("plan: %v", err)
 	}
-	if list, _ := n.Events(0); len(list) == 0 {
+	if list, _ := n.Admin().Events(0); len(list) == 0 {
 		t.Error("no events")
 	} else if feed, err := c.Stream(ctx, "/v1/events"); err != nil {
 		t.Error(err)

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"chainmail"
+	"chainmail/admin"
 )
 
 // metricsOf returns a handler that serves a member's metrics in the Prometheus text format. It
@@ -19,7 +20,7 @@ import (
 func metricsOf(node *chainmail.Node) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
-		writeMetrics(w, node.Metrics())
+		writeMetrics(w, node.Admin().Metrics())
 	})
 }
 
@@ -30,7 +31,7 @@ var escape = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`)
 func number(v float64) string { return strconv.FormatFloat(v, 'g', -1, 64) }
 
 // writeMetrics writes metrics in the Prometheus text format. They must be sorted by name.
-func writeMetrics(w io.Writer, metrics []chainmail.Metric) error {
+func writeMetrics(w io.Writer, metrics []admin.Metric) error {
 	b := bufio.NewWriter(w)
 	for i, m := range metrics {
 		if i == 0 || m.Name != metrics[i-1].Name {

@@ -7,18 +7,18 @@ import (
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
 
-	"chainmail"
+	"chainmail/admin"
 )
 
 // The library of Prometheus reads what writeMetrics writes.
 func TestMetricsText(t *testing.T) {
 	odd := "a \"b\"\\\nc"
 	var text bytes.Buffer
-	if err := writeMetrics(&text, []chainmail.Metric{
+	if err := writeMetrics(&text, []admin.Metric{
 		{Name: "copies", Help: "Keys.", Value: 12345678},
 		{Name: "frames_total", Help: "Frames.", Counter: true, Labels: map[string]string{"lane": "bulk", "direction": "in"}, Value: 1},
 		{Name: "frames_total", Help: "Frames.", Counter: true, Labels: map[string]string{"lane": odd, "direction": "out"}, Value: 0.25},
-		{Name: "took", Help: "Time.", Histogram: &chainmail.Histogram{Count: 3, Sum: 1.5, Buckets: map[float64]uint64{0.1: 1, 1: 2}}},
+		{Name: "took", Help: "Time.", Histogram: &admin.Histogram{Count: 3, Sum: 1.5, Buckets: map[float64]uint64{0.1: 1, 1: 2}}},
 	}); err != nil {
 		t.Fatal(err)
 	}

@@ -9,10 +9,10 @@ import (
 	"syscall"
 	"testing"
 
-	"chainmail/coordinator"
+	"chainmail/admin"
+	"chainmail/command/demo/load"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/api"
-	"chainmail/internal/load"
 	"chainmail/internal/process"
 	"chainmail/internal/testenv"
 )
@@ -53,10 +53,10 @@ func TestGrowAndShrink(t *testing.T) {
 	joined := c.join(2)
 	first := c.members[0]
 	c.planned(func() {
-		c.must(c.apply(coordinator.ChangeRequest{Add: ids(joined)}))
+		c.must(c.apply(admin.ChangeRequest{Add: ids(joined)}))
 		c.ready(joined...)
 		c.more(300)
-		c.must(c.apply(coordinator.ChangeRequest{Remove: []string{first.ID, joined[1].ID}}))
+		c.must(c.apply(admin.ChangeRequest{Remove: []string{first.ID, joined[1].ID}}))
 		c.gone(first, joined[1])
 	})
 }
@@ -67,7 +67,7 @@ func TestReplaceOne(t *testing.T) {
 	c.importRows(1000)
 	c.start()
 	d := c.join(1)[0]
-	plan, err := c.client.Plan(patient(t), coordinator.ChangeRequest{Add: []string{d.ID}, Remove: []string{"m1"}})
+	plan, err := c.client.Plan(patient(t), admin.ChangeRequest{Add: []string{d.ID}, Remove: []string{"m1"}})
 	c.must(err)
 	if len(plan.Steps) != 2 || plan.Steps[0].Step != "+m4" || plan.Steps[1].Step != "-m1" || !plan.OK() {
 		t.Errorf("plan: %+v", plan)
@@ -80,7 +80,7 @@ func TestReplaceOne(t *testing.T) {
 		t.Errorf("about %d keys are planned to move: %+v", keys, plan.Steps[0])
 	}
 	c.planned(func() {
-		c.must(c.apply(coordinator.ChangeRequest{Add: []string{d.ID}, Remove: []string{"m1"}}))
+		c.must(c.apply(admin.ChangeRequest{Add: []string{d.ID}, Remove: []string{"m1"}}))
 		c.gone(c.members[0])
 	})
 }
@@ -93,7 +93,7 @@ func TestFiveJoinAtOnce(t *testing.T) {
 	c.start()
 	five := c.join(5)
 	c.planned(func() {
-		c.must(c.apply(coordinator.ChangeRequest{Add: ids(five)}))
+		c.must(c.apply(admin.ChangeRequest{Add: ids(five)}))
 		c.ready(five...)
 	})
 }
@@ -139,7 +139,7 @@ func TestAbortInCopy(t *testing.T) {
 	c.slow()
 	c.start()
 	d := c.join(1)
-	ch := c.submit(coordinator.ChangeRequest{Add: ids(d)})
+	ch := c.submit(admin.ChangeRequest{Add: ids(d)})
 	c.stage(membership.StageCopy)
 	c.more(300)
 	c.refusedBeside(ch.ID)
@@ -154,12 +154,12 @@ func TestAbortInCopy(t *testing.T) {
 	c.abort(ch.ID)
 	c.more(300)
 	c.limit(membership.Limits{})
-	c.planned(func() { c.must(c.apply(coordinator.ChangeRequest{Add: ids(d)})) }) // the same change again, now to its end
+	c.planned(func() { c.must(c.apply(admin.ChangeRequest{Add: ids(d)})) }) // the same change again, now to its end
 }
 
 func (c *cluster) refusedBeside(running string) {
 	c.t.Helper()
-	_, err := c.client.Submit(patient(c.t), coordinator.ChangeRequest{Remove: []string{"m2"}})
+	_, err := c.client.Submit(patient(c.t), admin.ChangeRequest{Remove: []string{"m2"}})
 	var p *api.Problem
 	if !errors.As(err, &p) || p.Code != "change-running" || p.Change != running {
 		c.t.Errorf("a second change gives %v", err)
@@ -186,7 +186,7 @@ func (c *cluster) stalled() (id string, joiner *process.Member) {
 	joiner = c.join(1)[0]
 	c.must(joiner.Signal(syscall.SIGSTOP))
 	c.client.SetEndpoints(c.httpOf(c.members[:3]))
-	ch := c.submit(coordinator.ChangeRequest{Add: []string{joiner.ID}})
+	ch := c.submit(admin.ChangeRequest{Add: []string{joiner.ID}})
 	c.see("the joiner is down", func(p *membership.Placement) bool { m, _ := p.Member(joiner.ID); return m.Down })
 	return ch.ID, joiner
 }
@@ -216,7 +216,7 @@ func TestAbortWhileJoinerHangs(t *testing.T) {
 	c.must(joiner.Signal(syscall.SIGCONT))
 	c.more(300)
 	c.see("the joiner is up", func(p *membership.Placement) bool { m, _ := p.Member(joiner.ID); return !m.Down })
-	c.must(c.apply(coordinator.ChangeRequest{Add: []string{joiner.ID}}))
+	c.must(c.apply(admin.ChangeRequest{Add: []string{joiner.ID}}))
 	c.check(true)
 }
 
@@ -229,7 +229,7 @@ func TestRetargetWhenJoinerDies(t *testing.T) {
 	id, dead := c.stalled()
 	other := c.join(1)[0]
 	c.must(dead.Kill())
-	ch := c.submit(coordinator.ChangeRequest{Remove: []string{dead.ID}, Add: []string{other.ID}, Retarget: true})
+	ch := c.submit(admin.ChangeRequest{Remove: []string{dead.ID}, Add: []string{other.ID}, Retarget: true})
 	if p := c.ended(id); p.Outcome != membership.Retargeted {
 		t.Errorf("the first change is %s", p.Outcome)
 	}
@@ -250,7 +250,7 @@ func TestPauseAndResume(t *testing.T) {
 	c.slow()
 	c.start()
 	d := c.join(1)
-	ch := c.submit(coordinator.ChangeRequest{Add: ids(d)})
+	ch := c.submit(admin.ChangeRequest{Add: ids(d)})
 	if ch, err := c.client.Steer(patient(t), ch.ID, "pause"); err != nil || !ch.Paused {
 		t.Fatalf("pause: %+v, %v", ch, err)
 	}
@@ -277,26 +277,26 @@ func TestIdempotencyKeyAndExpectedVersion(t *testing.T) {
 	d := c.join(1)
 	ctx := patient(t)
 	var p *api.Problem
-	q := coordinator.ChangeRequest{Add: ids(d), ExpectVersion: 1}
+	q := admin.ChangeRequest{Add: ids(d), ExpectVersion: 1}
 	if _, err := c.client.Submit(ctx, q); !errors.As(err, &p) || p.Code != "stale" {
 		t.Errorf("an old expected version gives %v", err)
 	}
-	q = coordinator.ChangeRequest{Add: ids(d), Key: "k1", ExpectVersion: c.placement().Version}
+	q = admin.ChangeRequest{Add: ids(d), Key: "k1", ExpectVersion: c.placement().Version}
 	first := c.submit(q)
 	again := c.submit(q)
 	if first.ID == "" || again.ID != first.ID {
 		t.Errorf("the same key gave %s and %s", first.ID, again.ID)
 	}
-	if _, err := c.client.Submit(ctx, coordinator.ChangeRequest{Remove: []string{"m1"}, Key: "k1"}); !errors.As(err, &p) || p.Code != "key-reused" || p.Change != first.ID {
+	if _, err := c.client.Submit(ctx, admin.ChangeRequest{Remove: []string{"m1"}, Key: "k1"}); !errors.As(err, &p) || p.Code != "key-reused" || p.Change != first.ID {
 		t.Errorf("the key with another body gives %v", err)
 	}
 	c.ended(first.ID)
-	for _, bad := range []coordinator.ChangeRequest{{Add: []string{"nobody"}}, {Remove: []string{"nobody"}}} {
+	for _, bad := range []admin.ChangeRequest{{Add: []string{"nobody"}}, {Remove: []string{"nobody"}}} {
 		if _, err := c.client.Submit(ctx, bad); !errors.As(err, &p) || p.Code != "unknown-member" || !strings.Contains(p.Detail, "nobody") {
 			t.Errorf("an unknown member gives %v", err)
 		}
 	}
-	if _, err := c.client.Submit(ctx, coordinator.ChangeRequest{Remove: []string{"m1", "m2", "m3", "m4"}}); !errors.As(err, &p) || p.Code != "invalid" {
+	if _, err := c.client.Submit(ctx, admin.ChangeRequest{Remove: []string{"m1", "m2", "m3", "m4"}}); !errors.As(err, &p) || p.Code != "invalid" {
 		t.Errorf("removing everybody gives %v", err)
 	}
 	list := api.ChangeList{}
@@ -315,7 +315,7 @@ func TestRemovedMemberComesBack(t *testing.T) {
 	c.importRows(300)
 	c.start()
 	m := c.members[3]
-	c.must(c.apply(coordinator.ChangeRequest{Remove: []string{m.ID}}))
+	c.must(c.apply(admin.ChangeRequest{Remove: []string{m.ID}}))
 	c.gone(m)
 	c.see("m4 is forgotten", func(p *membership.Placement) bool { _, ok := p.Member("m4"); return !ok })
 	c.must(m.Start())
@@ -429,7 +429,7 @@ func TestRemovedWhileStopped(t *testing.T) {
 	_, m := c.leader()
 	c.client.SetEndpoints(c.httpOf(slices.DeleteFunc(slices.Clone(c.members), func(x *process.Member) bool { return x == m })))
 	c.must(m.Signal(syscall.SIGSTOP))
-	c.must(c.apply(coordinator.ChangeRequest{Remove: []string{m.ID}}))
+	c.must(c.apply(admin.ChangeRequest{Remove: []string{m.ID}}))
 	c.more(300)
 	c.must(m.Signal(syscall.SIGCONT))
 	ended(m)

@@ -12,11 +12,12 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
+	"chainmail/admin"
 	"chainmail/client"
-	"chainmail/coordinator"
 	"chainmail/integration/member/types"
 	"chainmail/internal/process"
 	"chainmail/internal/testenv"
+	"chainmail/rpc"
 )
 
 // A program that is not a member uses one client while the owner of its key is killed, all members
@@ -49,7 +50,7 @@ func TestClientOutlivesMembers(t *testing.T) {
 	going()
 	failed := len(l.failed())
 	for _, err := range l.failed() {
-		if !errors.Is(err, client.ErrUnknownOutcome) {
+		if !errors.Is(err, rpc.ErrUnknownOutcome) {
 			t.Errorf("when %s was killed: %v", m.ID, err)
 		}
 	}
@@ -62,7 +63,7 @@ func TestClientOutlivesMembers(t *testing.T) {
 		c.ready(c.members...)
 	}
 	old := slices.Clone(c.members)
-	c.must(c.apply(coordinator.ChangeRequest{Add: ids(c.join(3)), Remove: ids(old)}))
+	c.must(c.apply(admin.ChangeRequest{Add: ids(c.join(3)), Remove: ids(old)}))
 	c.gone(old...)
 	going()
 
@@ -93,8 +94,8 @@ func patiently(send sender) sender {
 // repeat posts a mail under an idempotency key of its own until the outcome is known.
 func repeat(ctx context.Context, x *client.Client, key string, m types.Mail) error {
 	for id, first := fmt.Sprint(m.From, "-", m.Seq), time.Now(); ; {
-		_, err := types.Post.AskOnce(ctx, x, key, id, first, m)
-		if !errors.Is(err, client.ErrUnknownOutcome) || ctx.Err() != nil {
+		_, err := types.Post.Ask(ctx, x, key, m, rpc.WithIdempotencyKey(id, first))
+		if !errors.Is(err, rpc.ErrUnknownOutcome) || ctx.Err() != nil {
 			return err
 		}
 	}

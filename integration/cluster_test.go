@@ -18,14 +18,12 @@ import (
 	"testing"
 	"time"
 
-	"chainmail"
-	"chainmail/coordinator"
+	"chainmail/admin"
+	"chainmail/command/certs"
+	"chainmail/command/demo/load"
+	"chainmail/command/demo/navaids"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/api"
-	"chainmail/internal/certs"
-	"chainmail/internal/config"
-	"chainmail/internal/load"
-	"chainmail/internal/navaids"
 	"chainmail/internal/process"
 	"chainmail/internal/report"
 	"chainmail/internal/rows"
@@ -140,7 +138,7 @@ func beginWith(t *testing.T, binary string, n int, set process.Settings, place f
 	c.client = c.clientOf(c.endpoints()...)
 	c.registered(ids(c.members)...)
 	if n > first.Expect {
-		c.must(c.apply(coordinator.ChangeRequest{Add: ids(c.members[first.Expect:])}))
+		c.must(c.apply(admin.ChangeRequest{Add: ids(c.members[first.Expect:])}))
 	}
 	c.ready(c.members...)
 	return c
@@ -233,9 +231,9 @@ func (c *cluster) url(m *process.Member) string {
 // certificate creates a certificate that is signed by the CA of the test.
 func (c *cluster) certificate(r certs.Request) *tls.Certificate {
 	c.t.Helper()
-	r.Cluster, r.Lifetime = cmp.Or(r.Cluster, config.Default().ClusterName), certs.CertLifetime
+	r.Cluster, r.Lifetime = cmp.Or(r.Cluster, transport.DefaultCluster), certs.CertLifetime
 	dir := c.set.Certs
-	if r.Role != transport.RoleMember || r.Cluster != config.Default().ClusterName {
+	if r.Role != transport.RoleMember || r.Cluster != transport.DefaultCluster {
 		dir = c.t.TempDir() // not beside the members' certificates: a member may have the same id
 	}
 	files, err := certs.Create(dir, c.set.Certs, r)
@@ -397,7 +395,7 @@ func (c *cluster) check(errors bool) load.Report {
 }
 
 // submit starts a change.
-func (c *cluster) submit(q coordinator.ChangeRequest) membership.Change {
+func (c *cluster) submit(q admin.ChangeRequest) membership.Change {
 	c.t.Helper()
 	ch, err := c.client.Submit(patient(c.t), q)
 	c.must(err)
@@ -405,9 +403,9 @@ func (c *cluster) submit(q coordinator.ChangeRequest) membership.Change {
 }
 
 // ended waits for the end of a change and returns its progress.
-func (c *cluster) ended(id string) chainmail.ChangeProgress {
+func (c *cluster) ended(id string) admin.ChangeProgress {
 	c.t.Helper()
-	var p chainmail.ChangeProgress
+	var p admin.ChangeProgress
 	c.until("change "+id+" ends", func(ctx context.Context) (bool, string) {
 		var err error
 		p, err = c.client.Progress(ctx, id)
@@ -417,7 +415,7 @@ func (c *cluster) ended(id string) chainmail.ChangeProgress {
 }
 
 // apply submits a change and waits until it is done.
-func (c *cluster) apply(q coordinator.ChangeRequest) error {
+func (c *cluster) apply(q admin.ChangeRequest) error {
 	c.t.Helper()
 	p := c.ended(c.submit(q).ID)
 	if p.Outcome != membership.Done {

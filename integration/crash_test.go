@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"chainmail"
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/integration/member/types"
@@ -47,7 +48,7 @@ func whole(r types.Read) string {
 	return ""
 }
 
-func (c *cluster) explanations(typ, key string) (es []chainmail.Explanation) {
+func (c *cluster) explanations(typ, key string) (es []admin.Explanation) {
 	c.t.Helper()
 	c.must(c.client.Do(patient(c.t), "GET", "/v1/copies/"+typ+"/"+key, nil, &es, true))
 	return es

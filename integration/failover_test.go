@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"chainmail"
+	"chainmail/command/demo/load"
 	"chainmail/internal/api"
-	"chainmail/internal/load"
 	"chainmail/internal/process"
 	"chainmail/internal/testenv"
 )

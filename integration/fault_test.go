@@ -12,10 +12,11 @@ import (
 	"time"
 
 	"chainmail"
+	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/engine/store/postgres/pgtest"
 	"chainmail/internal/api"
-	"chainmail/internal/pgtest"
 	"chainmail/internal/process"
 	"chainmail/internal/testenv"
 )
@@ -162,7 +163,7 @@ func TestLeaderKilledDuringAChange(t *testing.T) {
 			if !hangs {
 				c.slow()
 				d = c.join(1)[0]
-				id = c.submit(coordinator.ChangeRequest{Add: []string{d.ID}}).ID
+				id = c.submit(admin.ChangeRequest{Add: []string{d.ID}}).ID
 				c.stage(membership.StageCopy)
 			} else {
 				id, d = c.stalled()
@@ -196,7 +197,7 @@ func TestWithoutVoters(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
 	c := begin(t, 1, process.Settings{Extra: "membership {\n  down_after = \"1500ms\"\n  max_voters = 1\n}\n"})
-	c.must(c.apply(coordinator.ChangeRequest{Add: ids(c.join(3))}))
+	c.must(c.apply(admin.ChangeRequest{Add: ids(c.join(3))}))
 	c.ready(c.members...)
 	c.importRows(200)
 	s, err := c.client.Status(patient(t))
@@ -235,7 +236,7 @@ func TestWithoutVoters(t *testing.T) {
 	t.Logf("%d keys written and read without a voter", len(reachable))
 }
 
-func (c *cluster) locate(typ, key string) (l chainmail.Location) {
+func (c *cluster) locate(typ, key string) (l admin.Location) {
 	c.t.Helper()
 	c.must(c.client.Do(patient(c.t), "GET", "/v1/ring/locate?type="+typ+"&key="+key, nil, &l, true))
 	return l
@@ -259,7 +260,7 @@ func TestGainedRangeIsNeverServedEmpty(t *testing.T) {
 	leader, _ := c.leader()
 	c.slow() // so that the joiner has not filled yet
 	c.client.SetEndpoints([]string{leader.HTTP})
-	c.submit(coordinator.ChangeRequest{Add: []string{joiner.ID}})
+	c.submit(admin.ChangeRequest{Add: []string{joiner.ID}})
 	c.stage(membership.StageCopy)
 	var stopped []*process.Member // at most two, so that the log keeps its quorum
 	for _, m := range c.members[:5] {

@@ -18,13 +18,13 @@ import (
 	"time"
 
 	"chainmail"
-	"chainmail/coordinator"
+	"chainmail/admin"
+	"chainmail/command/certs"
+	"chainmail/command/demo/load"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/engine/wire"
 	"chainmail/integration/hostile"
-	"chainmail/internal/certs"
-	"chainmail/internal/load"
 	"chainmail/internal/process"
 	"chainmail/internal/testenv"
 	"chainmail/transport"
@@ -105,8 +105,8 @@ func TestHostileClient(t *testing.T) {
 // comeAndGo adds a member to the ring and removes it again.
 func (s *siege) comeAndGo(m *process.Member) {
 	s.t.Helper()
-	s.must(s.apply(coordinator.ChangeRequest{Add: []string{m.ID}}))
-	s.must(s.apply(coordinator.ChangeRequest{Remove: []string{m.ID}}))
+	s.must(s.apply(admin.ChangeRequest{Add: []string{m.ID}}))
+	s.must(s.apply(admin.ChangeRequest{Remove: []string{m.ID}}))
 	s.gone(m)
 	s.see(m.ID+" is forgotten", func(p *membership.Placement) bool { _, ok := p.Member(m.ID); return !ok })
 }

@@ -11,11 +11,12 @@ import (
 	"time"
 
 	"chainmail"
-	"chainmail/coordinator"
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/api"
 	"chainmail/internal/process"
 	"chainmail/internal/testenv"
+	"chainmail/rpc"
 )
 
 const exitNoLeader, exitConflict, exitUsage, exitPreflight = 3, 5, 2, 7
@@ -35,11 +36,11 @@ func (c *cluster) written(n int) map[string]string {
 	}
 	for key := range out {
 		c.until(key+" is everywhere", func(ctx context.Context) (bool, string) {
-			var es []chainmail.Explanation
+			var es []admin.Explanation
 			err := c.client.Do(ctx, "GET", "/v1/copies/kv/"+key, nil, &es, true)
 			ok := err == nil && len(es) > 0
 			for _, e := range es {
-				ok = ok && e.Copy.Stamp == es[0].Copy.Stamp && !e.Copy.Stamp.IsZero()
+				ok = ok && e.Stamp == es[0].Stamp && e.Stamp != ""
 			}
 			return ok, fmt.Sprintf("%+v %v", es, err)
 		})
@@ -70,10 +71,10 @@ func (c *cluster) waits(key string, members ...string) {
 	c.t.Helper()
 	ctx, done := context.WithTimeout(context.Background(), time.Second)
 	defer done()
-	if b, _, err := c.client.Get(ctx, key); err == nil || errors.Is(err, chainmail.ErrNotFound) {
+	if b, _, err := c.client.Get(ctx, key); err == nil || errors.Is(err, rpc.ErrNotFound) {
 		c.t.Errorf("%s is served as %q, %v", key, b, err)
 	}
-	var es []chainmail.Explanation
+	var es []admin.Explanation
 	c.must(c.client.Do(patient(c.t), "GET", "/v1/copies/kv/"+key, nil, &es, true))
 	for _, m := range members {
 		found := false
@@ -130,7 +131,7 @@ func TestDeclareLost(t *testing.T) {
 	expect(t, c, 1, survivor.ID, "operator", "declare-lost", a.ID, b.ID, survivor.ID, "--why", "test", "--yes")
 	expect(t, c, exitConflict, "stale", "operator", "declare-lost", a.ID, b.ID, "--why", "test", "--yes", "--expect-version", "1")
 	expect(t, c, exitUsage, "100.00 % of the circle, ~20 keys", "operator", "declare-lost", a.ID, b.ID, "--why", "test")
-	var plan coordinator.LossPlan
+	var plan admin.LossPlan
 	c.must(json.Unmarshal([]byte(expect(t, c, 0, "", "operator", "declare-lost", a.ID, b.ID, "--plan", "--format", "json")), &plan))
 	if plan.Version != p.Version || len(plan.Members) != 2 || fmt.Sprint(plan.Others) != fmt.Sprint([]string{survivor.ID}) {
 		t.Errorf("the plan at version %d is %+v", p.Version, plan)
@@ -147,7 +148,7 @@ func TestDeclareLost(t *testing.T) {
 	c.ready(c.members...)
 	c.holds(want)
 	expect(t, c, 0, "", "status")
-	again, err := c.client.DeclareLost(patient(t), coordinator.LossRequest{Members: []string{b.ID, a.ID}, ExpectVersion: p.Version, By: "me", Why: "the power went"})
+	again, err := c.client.DeclareLost(patient(t), admin.LossRequest{Members: []string{b.ID, a.ID}, ExpectVersion: p.Version, By: "me", Why: "the power went"})
 	if err != nil || again.Version != l.Version || len(c.placement().Lost) != 1 {
 		t.Errorf("sent again it is %+v, %v", again, err)
 	}

@@ -13,12 +13,13 @@ import (
 	"time"
 
 	"chainmail"
-	"chainmail/coordinator"
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/integration/member/types"
 	"chainmail/internal/api"
 	"chainmail/internal/process"
 	"chainmail/internal/testenv"
+	"chainmail/rpc"
 )
 
 // mailers post numbered mails to ledgers. Each mailer posts each number to its own ledger and to a
@@ -91,7 +92,7 @@ func (m *mailer) post(key string, seq int) {
 	case err == nil:
 		m.acked[key] = append(m.acked[key], seq)
 		return
-	case errors.Is(err, chainmail.ErrUnknownOutcome):
+	case errors.Is(err, rpc.ErrUnknownOutcome):
 		if m.maybe[key] == nil {
 			m.maybe[key] = map[int]bool{}
 		}
@@ -219,7 +220,7 @@ func TestRollingRestart(t *testing.T) {
 			c.must(m.Start())
 			c.client.SetEndpoints(c.endpoints())
 			c.registered(m.ID)
-			c.must(c.apply(coordinator.ChangeRequest{Add: []string{m.ID}}))
+			c.must(c.apply(admin.ChangeRequest{Add: []string{m.ID}}))
 		})
 		after := c.placement()
 		if fmt.Sprint(after.Base) != fmt.Sprint(before.Base) || len(after.History)-len(before.History) != 10 {

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"chainmail"
-	"chainmail/coordinator"
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/process"
 	"chainmail/internal/testenv"
@@ -20,7 +20,7 @@ import (
 // replicasAmong returns how many replicas of a key are on some members.
 func (c *cluster) replicasAmong(key string, ms []*process.Member) (n int) {
 	c.t.Helper()
-	var l chainmail.Location
+	var l admin.Location
 	c.must(c.client.Do(patient(c.t), "GET", "/v1/ring/locate?type=kv&key="+key, nil, &l, true))
 	for _, id := range l.Replicas {
 		if slices.Contains(ids(ms), id) {
@@ -80,7 +80,7 @@ func TestRecover(t *testing.T) {
 		}
 	}()
 
-	var plan coordinator.RecoveryPlan
+	var plan admin.RecoveryPlan
 	c.until("there is a plan", func(context.Context) (bool, string) {
 		out, talk, code := run(t, c, "operator", "recover", "--plan", "--format", "json")
 		return code == 0 && json.Unmarshal([]byte(out), &plan) == nil, talk

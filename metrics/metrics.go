@@ -22,7 +22,7 @@ type collector struct{ node *chainmail.Node }
 func (collector) Describe(chan<- *prometheus.Desc) {}
 
 func (c collector) Collect(ch chan<- prometheus.Metric) {
-	for _, m := range c.node.Metrics() {
+	for _, m := range c.node.Admin().Metrics() {
 		desc := prometheus.NewDesc(m.Name, m.Help, nil, m.Labels)
 		if h := m.Histogram; h != nil {
 			ch <- prometheus.MustNewConstHistogram(desc, h.Count, h.Sum, h.Buckets)

@@ -37,6 +37,7 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/client"
+	"chainmail/rpc"
 )
 
 // Tracer creates spans for members and clients. Several of them may share one Tracer.
@@ -60,7 +61,7 @@ var w3c propagation.TraceContext
 
 // call is the outgoing interceptor. It creates the span of a call, and injects the trace context
 // into the call's metadata.
-func (t *Tracer) call(ctx context.Context, m actor.Message, next func(context.Context) error) error {
+func (t *Tracer) call(ctx context.Context, m rpc.Message, next func(context.Context) error) error {
 	ctx, span := t.start(ctx, m.Method+" "+m.Type, trace.SpanKindClient, m)
 	defer span.End()
 	sent := propagation.MapCarrier{}
@@ -70,7 +71,7 @@ func (t *Tracer) call(ctx context.Context, m actor.Message, next func(context.Co
 
 // run is the incoming interceptor. It creates the span of a handler if the caller sent a trace
 // context.
-func (t *Tracer) run(ctx context.Context, m actor.Message, next func(context.Context) error) error {
+func (t *Tracer) run(ctx context.Context, m rpc.Message, next func(context.Context) error) error {
 	ctx, traced := caller(ctx, actor.Metadata(ctx))
 	if !traced {
 		return next(ctx)
@@ -102,7 +103,7 @@ func caller(ctx context.Context, sent map[string]string) (context.Context, bool)
 	return trace.ContextWithRemoteSpanContext(ctx, from), from.IsValid()
 }
 
-func (t *Tracer) start(ctx context.Context, name string, kind trace.SpanKind, m actor.Message) (context.Context, trace.Span) {
+func (t *Tracer) start(ctx context.Context, name string, kind trace.SpanKind, m rpc.Message) (context.Context, trace.Span) {
 	return t.tracer.Start(ctx, name, trace.WithSpanKind(kind), trace.WithAttributes(attribute.String("chainmail.type", m.Type), attribute.String("chainmail.method", m.Method)))
 }
 
@@ -116,11 +117,11 @@ func failed(span trace.Span, err error) error {
 }
 
 func classOf(err error) string {
-	var call *client.Error
+	var call *rpc.Error
 	if errors.As(err, &call) {
-		return call.Code()
+		return string(call.Class)
 	}
-	if errors.Is(err, client.ErrClosed) {
+	if errors.Is(err, rpc.ErrClosed) {
 		return "closed"
 	}
 	return "handler-failed"

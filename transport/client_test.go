@@ -16,7 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"chainmail/internal/virtualtime"
+	"chainmail/internal/testenv"
 )
 
 // visitor starts the transport of a client.
@@ -167,7 +167,7 @@ func TestLimitsOfClients(t *testing.T) {
 // client must not wait until its deadline. While requests wait at a member that answers pings, the
 // connection stays.
 func TestClientsLeaveMembersThatHang(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		n := inMemory(t)
 		l := n.listen("hangs")
 		var wg sync.WaitGroup
@@ -232,7 +232,7 @@ func TestStrangersSendNothingLong(t *testing.T) {
 // TestStrangersTakeNoPlaces connects more clients that may not call than there are places. Clients
 // that may call still get all places, and strangers are disconnected soon.
 func TestStrangersTakeNoPlaces(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		n := inMemory(t)
 		b := n.start("b", &recorder{}, welcomes, func(_ *member, c *Config) {
 			c.Limits = Limits{Clients: 2}
@@ -300,7 +300,7 @@ func calls(f func([]byte, func([]byte, error)) func()) func(*member, *Config) {
 
 // Each request ends at its own deadline, although all of them share one timer.
 func TestRequestUntil(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		n := inMemory(t)
 		b := n.start("b", &recorder{}, calls(func([]byte, func([]byte, error)) func() { return nil }))
 		x := n.visitor("x", nil)
@@ -383,7 +383,7 @@ func TestCallsNeedNoGoroutine(t *testing.T) {
 
 // A Service may leave calls undone until Pause. It comes also if they are longer than one read.
 func TestPauseFollowsCalls(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		var open []func([]byte, error)
 		service := Service{Calls: 2,
 			Call: func(_ []byte, answer func([]byte, error)) func() { open = append(open, answer); return nil },
@@ -412,7 +412,7 @@ func TestPauseFollowsCalls(t *testing.T) {
 // Small requests of a client that does not read must not pile up large answers.
 func TestAnswersAreLimited(t *testing.T) {
 	const requests, size, fit = 20, 1 << 20, 3
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		n := inMemory(t)
 		b := n.start("b", &recorder{}, func(_ *member, c *Config) { c.Limits.ClientBytes = fit * size },
 			calls(func(_ []byte, answer func([]byte, error)) func() { answer(make([]byte, size), nil); return nil }))

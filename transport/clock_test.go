@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"chainmail/internal/virtualtime"
+	"chainmail/internal/testenv"
 )
 
 // These tests run in virtual time over connections in memory: minutes take milliseconds, and times
@@ -50,7 +50,7 @@ func lasts(c net.Conn) time.Duration {
 }
 
 func TestSlowHandshakesAreClosedInTime(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		n, ca := inMemory(t), newAuthority(t)
 		b := n.start("b", &recorder{})
 		s := n.start("s", &recorder{}, secured(ca.config(ca.issue("chainmail://prod/member/s", virtual))))
@@ -100,7 +100,7 @@ func TestSlowHandshakesAreClosedInTime(t *testing.T) {
 
 // A connection that sends nothing, or half a frame, after its HELLO is dead after 45 s.
 func TestSilentConnectionsAreClosedInTime(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		n := inMemory(t)
 		b := n.start("b", &recorder{})
 		one := appendFrame(nil, frame{kind: 1, payload: make([]byte, 100)})
@@ -133,7 +133,7 @@ func TestSilentConnectionsAreClosedInTime(t *testing.T) {
 
 // Pings keep idle connections open. Requests may take longer than any of the time limits.
 func TestIdleConnectionsLive(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		n := inMemory(t)
 		n.start("b", &recorder{onRequest: func(ctx context.Context, _ Peer, _ uint8, p []byte) ([]byte, error) {
 			select {
@@ -175,7 +175,7 @@ func TestBusyConnectionsLive(t *testing.T) {
 		"full":        {1, 3, 8000},
 	} {
 		t.Run(name, func(t *testing.T) {
-			virtualtime.Test(t, func(t *testing.T) {
+			testenv.VirtualTime(t, func(t *testing.T) {
 				n := inMemory(t)
 				var a *member
 				var got atomic.Int64
@@ -208,7 +208,7 @@ func TestBusyConnectionsLive(t *testing.T) {
 
 // A slow connection is not a dead one.
 func TestSlowLine(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		n := inMemory(t)
 		b := n.start("b", &recorder{})
 		a := n.start("a", &recorder{})
@@ -249,7 +249,7 @@ func TestDeadPeersAreSeenInTime(t *testing.T) {
 		want  time.Duration
 	}{"takes nothing": {false, writeTimeout}, "answers no ping": {true, idleTimeout}} {
 		t.Run(name, func(t *testing.T) {
-			virtualtime.Test(t, func(t *testing.T) {
+			testenv.VirtualTime(t, func(t *testing.T) {
 				n := inMemory(t)
 				l := n.listen("b")
 				n.place("b", "b")
@@ -316,7 +316,7 @@ func TestNoRetryStorm(t *testing.T) {
 		"no cluster yet":  {spoil: func(i *Identity) { i.ClusterID = "" }, minimum: 150, maximum: 320},
 	} {
 		t.Run(name, func(t *testing.T) {
-			virtualtime.Test(t, func(t *testing.T) {
+			testenv.VirtualTime(t, func(t *testing.T) {
 				n := inMemory(t)
 				a := n.start("a", &recorder{})
 				if c.gone {
@@ -338,7 +338,7 @@ func TestNoRetryStorm(t *testing.T) {
 
 // Frames sent while a member starts are not lost.
 func TestSendBeforeTheMemberListens(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		n := inMemory(t)
 		a := n.start("a", &recorder{})
 		n.place("b", "b")
@@ -357,7 +357,7 @@ func TestSendBeforeTheMemberListens(t *testing.T) {
 // When a working connection fails, it is replaced at the next send and not earlier, without a
 // pause.
 func TestReconnectAtOnce(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		n := inMemory(t)
 		a, b := n.start("a", &recorder{}), n.start("b", &recorder{})
 		count := dials(a)
@@ -391,7 +391,7 @@ func TestReconnectAtOnce(t *testing.T) {
 // Frames that were queued when a connection failed are lost, and the sender was told so. They must
 // not arrive later.
 func TestNothingComesAfterItsLossWasReported(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		n := inMemory(t)
 		a := n.start("a", &recorder{})
 		n.place("b", "b")
@@ -422,7 +422,7 @@ func TestNothingComesAfterItsLossWasReported(t *testing.T) {
 // If the dialer does not renew a Raft connection, the listener ends it a few minutes later, so that
 // no certificate stays in use for longer.
 func TestOldRaftConnectionsAreClosed(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		n, ca := inMemory(t), newAuthority(t)
 		a := n.start("a", &recorder{}, secured(ca.config(ca.issue("chainmail://prod/member/a", virtual))))
 		b := n.start("b", &recorder{}, secured(ca.config(ca.issue("chainmail://prod/member/b", virtual))))

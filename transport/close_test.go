@@ -11,7 +11,6 @@ import (
 	"go.uber.org/goleak"
 
 	"chainmail/internal/testenv"
-	"chainmail/internal/virtualtime"
 )
 
 // Close returns in time at any moment, with all kinds of traffic in both directions, and leaves no
@@ -151,7 +150,7 @@ func TestCloseEndsCallers(t *testing.T) {
 // Close does not wait until all frames that were read ahead are handled, because that could take
 // long.
 func TestCloseWithFramesReadAhead(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		n := inMemory(t)
 		b := n.start("b", &recorder{onFrame: func(heard) { time.Sleep(50 * time.Millisecond) }})
 		c := n.shakeMemory(b.addr, ClassMessages, "x")

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/internal/virtualtime"
+	"chainmail/internal/testenv"
 )
 
 // texts returns the frames that a member has received.
@@ -135,7 +135,7 @@ func TestSocketTakesAPart(t *testing.T) {
 // A ping that becomes due while a sender writes must not end up in the middle of the sender's
 // frame.
 func TestPingAfterASendersFrame(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		n := inMemory(t)
 		var conn net.Conn
 		a, b, p := joined(t, n, &recorder{}, func(_ *member, c *Config) {
@@ -283,7 +283,7 @@ func TestMoreHasArrived(t *testing.T) {
 
 // A pipe keeps a large buffer after it has sent a frame. It frees the buffer at the next ping.
 func TestQueueKeepsMemoryUntilAPing(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		a, b, p := joined(t, inMemory(t), &recorder{})
 		kept := func() int { p.mu.Lock(); defer p.mu.Unlock(); return max(cap(p.queue), cap(p.spare)) }
 		if err := a.Send("b", Messages, 1, make([]byte, 2*keepBytes)); err != nil {

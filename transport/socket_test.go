@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/internal/virtualtime"
+	"chainmail/internal/testenv"
 )
 
 func tcpPair(t testing.TB) (near, far *net.TCPConn) {
@@ -92,7 +92,7 @@ func TestSocketMovesMuch(t *testing.T) {
 }
 
 func TestTimerRunsOnlyWithTraffic(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		var tr wakeup
 		for range 2 {
 			for i := range 10 {

@@ -1,11 +1,13 @@
-// Command cluster is package command with the actor types of package builtin.
+// Command cluster is package command with the actor types lock, queue and map.
 package main
 
 import (
-	"chainmail/actor/builtin"
+	"chainmail/actor/dict"
+	"chainmail/actor/lock"
+	"chainmail/actor/queue"
 	"chainmail/command"
 	_ "chainmail/command/demo"   // adds the command demo
 	_ "chainmail/store/postgres" // store.backend can be postgres
 )
 
-func main() { command.Main(builtin.Types()...) }
+func main() { command.Main(lock.Type, queue.Type, dict.Type) }

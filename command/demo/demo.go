@@ -24,12 +24,11 @@ import (
 	"syscall"
 	"time"
 
-	"chainmail"
-	"chainmail/coordinator"
+	"chainmail/admin"
+	"chainmail/command/demo/load"
+	"chainmail/command/demo/navaids"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/api"
-	"chainmail/internal/load"
-	"chainmail/internal/navaids"
 	"chainmail/internal/process"
 	"chainmail/internal/rows"
 )
@@ -278,7 +277,7 @@ func (d *demo) replace(ctx context.Context, gone string) error {
 		return err
 	}
 	return d.event(ctx, "replace", true, func(ctx context.Context) (string, error) {
-		id, err := d.change(ctx, coordinator.ChangeRequest{Add: add, Remove: []string{gone}, By: "demo"})
+		id, err := d.change(ctx, admin.ChangeRequest{Add: add, Remove: []string{gone}, By: "demo"})
 		if err != nil {
 			return id, err
 		}
@@ -336,7 +335,7 @@ func (d *demo) event(ctx context.Context, kind string, planned bool, do func(ctx
 }
 
 // change submits a change and waits until it is done.
-func (d *demo) change(ctx context.Context, q coordinator.ChangeRequest) (id string, err error) {
+func (d *demo) change(ctx context.Context, q admin.ChangeRequest) (id string, err error) {
 	ch, err := d.client.Submit(ctx, q)
 	if err != nil {
 		return "", err
@@ -362,7 +361,7 @@ func (d *demo) follow(ctx context.Context, id string) error {
 	return err
 }
 
-func progressNote(p chainmail.ChangeProgress) string {
+func progressNote(p admin.ChangeProgress) string {
 	if p.Outcome != membership.Running {
 		return ""
 	}
@@ -471,7 +470,7 @@ func (d *demo) removeDead(ctx context.Context, id string) error {
 		if err != nil {
 			return "", err
 		}
-		return d.change(ctx, coordinator.ChangeRequest{Remove: []string{id}, By: "demo"})
+		return d.change(ctx, admin.ChangeRequest{Remove: []string{id}, By: "demo"})
 	})
 }
 

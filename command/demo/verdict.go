@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"chainmail/internal/config"
-	"chainmail/internal/load"
+	"chainmail/command/demo/load"
+	"chainmail/command/internal/config"
 	"chainmail/internal/plural"
 )
 

@@ -3,7 +3,7 @@ package demo
 import (
 	"testing"
 
-	"chainmail/internal/load"
+	"chainmail/command/demo/load"
 )
 
 func TestVerdict(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 	"strings"
 	"testing"
 
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/upgrade"
 	"chainmail/ring"
@@ -29,7 +30,7 @@ func samples() map[string]membership.Command {
 	m := membership.Member{ID: "a", Incarnation: 1<<63 + 5, Address: "a:8621", HTTP: "a:8620", Zone: "z", Weight: 2, NonVoter: true}
 	started := m
 	versioned := started
-	versioned.Program, versioned.Supports = "1.4", upgrade.Versions{Oldest: 1, Newest: 2}
+	versioned.Program, versioned.Supports = "1.4", admin.Versions{Oldest: 1, Newest: 2}
 	started.Start = 1<<63 + 9
 	return map[string]membership.Command{
 		"init": {At: 1, Init: &membership.Init{ClusterID: "c1", Ring: ring.Params{Hash: 1, VNodes: 8},
@@ -73,7 +74,7 @@ func samplePlacement() *membership.Placement {
 		Target: set, Base: set[:1], Next: set, Stage: membership.StageSwitch, StageBegan: 5, StepBegan: 4,
 		Members: []membership.Member{{ID: "a", Incarnation: 1<<63 + 5, Start: 1<<63 + 9, Address: "a:8621", HTTP: "a:8620",
 			Zone: "z", Weight: 2, State: membership.Active, Phase: membership.Stopped, Down: true, Refilling: true, GivenUp: true,
-			Marked: 6, Removed: true, NonVoter: true, Types: 7, Program: "1.4", Supports: upgrade.Versions{Oldest: 1, Newest: 1}}},
+			Marked: 6, Removed: true, NonVoter: true, Types: 7, Program: "1.4", Supports: admin.Versions{Oldest: 1, Newest: 1}}},
 		Former: []membership.Count{{Type: "b", Replicas: 4}}, Counts: []membership.Count{{Type: "b", Replicas: 2}},
 		Kept:     []membership.Kept{{Member: "a", Ring: []ring.Member{{ID: "a", Zone: "z", Weight: 2}}}},
 		Shift:    &membership.Shift{Release: "a", Count: &membership.Count{Type: "b", Replicas: 2}},

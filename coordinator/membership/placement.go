@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"slices"
 
-	"chainmail/internal/upgrade"
 	"chainmail/ring"
 )
 
@@ -20,79 +19,6 @@ const (
 	// only what has changed since the bulk copy.
 	StageSwitch
 )
-
-// State says whether a member is a standby, is on the ring, or is leaving it.
-type State uint8
-
-const (
-	// Standby members are listed in the placement, but are not on the ring and own no keys.
-	Standby State = iota
-	// Active members are in the target set.
-	Active
-	// Leaving members are still on the ring, but not in the target set.
-	Leaving
-)
-
-// Phase is the lifecycle phase of a member's process, from its registration to its shutdown. The
-// phase decides who owns keys but never affects quorums: a member counts as a replica in every
-// phase. Until the next restart, it only moves forward: Starting, Serving, Stopping, Stopped.
-type Phase uint8
-
-const (
-	// Serving members own their keys.
-	Serving Phase = iota
-	// Starting members were already on the ring and have just restarted. Other replicas own their
-	// keys until the member sees its new start ID in the placement.
-	Starting
-	// Stopping members pass the ownership of their keys to the other replicas and then exit.
-	Stopping
-	// Stopped members have shut down cleanly. They are down until they restart and register.
-	Stopped
-)
-
-// Member is the placement's record of one member.
-type Member struct {
-	ID string `json:"id"`
-	// Incarnation is 0 if the member has not registered yet, or if its copies were declared lost
-	// while it was down.
-	Incarnation uint64 `json:"incarnation"`
-	// Start is the start ID, a random number that changes with every restart of the member. It is
-	// 0 if the member has not reported one.
-	Start uint64 `json:"start,omitempty"`
-	// GivenUp is set from when an operator declares the member's copies lost until it has
-	// refilled.
-	GivenUp bool   `json:"given_up,omitempty"`
-	Address string `json:"address"` // host:port of the cluster transport
-	HTTP    string `json:"http"`    // host:port of the HTTP API, "" if none
-	Zone    string `json:"zone,omitempty"`
-	Weight  int    `json:"weight"`
-	State   State  `json:"state"`
-	Phase   Phase  `json:"phase,omitempty"`
-	Down    bool   `json:"down,omitempty"`
-	// Refilling is set for a member that has lost its copies. It does not count in the quorum of a
-	// key until it has filled that key again.
-	Refilling bool `json:"refilling,omitempty"`
-	// Marked is the revision at which Incarnation, Start, Down or Refilling last changed. It lets
-	// a reader that has skipped revisions detect such a change, even one that was reverted.
-	Marked uint64 `json:"marked,omitempty"`
-	// Removed is set for a member that a change has removed. The member hands over its copies and
-	// is then unregistered. A new incarnation or another change can bring it back.
-	Removed bool `json:"removed,omitempty"`
-	// NonVoter members never get a Raft vote.
-	NonVoter bool `json:"non_voter,omitempty"`
-	// Types is the ID of the member's TypeSet. 0 means that the member has not reported its types
-	// and is assumed to have all.
-	Types uint64 `json:"types,omitempty"`
-	// Program is the version of the member's binary. It is informational only.
-	Program  string           `json:"program,omitempty"`
-	Supports upgrade.Versions `json:"supports,omitzero"` // cluster versions
-}
-
-// Ban names an incarnation whose messages are refused forever.
-type Ban struct {
-	Member      string `json:"member"`
-	Incarnation uint64 `json:"incarnation"`
-}
 
 // Placement is the membership state that Raft replicates. Every member derives its behaviour from
 // it. It is immutable: Apply returns a new Placement and never modifies the slices or maps of the
@@ -222,20 +148,6 @@ type Pin struct {
 	Keys   int    `json:"keys"`
 }
 
-// Limits are the transfer limits of each member. A Rate of 0 means unlimited.
-type Limits struct {
-	Rate          int64 `json:"rate"` // bytes per second, in and out
-	MaxConcurrent int   `json:"max_concurrent"`
-}
-
-// Loss records that an operator declared the copies of some incarnations lost.
-type Loss struct {
-	Version uint64 `json:"version"`
-	Bans    []Ban  `json:"bans"`
-	By      string `json:"by,omitempty"`
-	Why     string `json:"why,omitempty"`
-}
-
 // What is the kind of a Report.
 type What uint8
 
@@ -261,38 +173,6 @@ type Report struct {
 	Incarnation uint64 `json:"incarnation"`
 	StageBegan  uint64 `json:"step"` // as in Placement
 	What        What   `json:"what"`
-}
-
-// Outcome is the state of a change.
-type Outcome uint8
-
-const (
-	Running Outcome = iota
-	Done
-	Aborted
-	Retargeted // replaced by another change
-)
-
-// Change is one submitted change and its outcome.
-type Change struct {
-	ID       string   `json:"id"` // "c-" + decimal revision of its entry
-	Key      string   `json:"idempotency_key,omitempty"`
-	Add      []string `json:"add,omitempty"`
-	Remove   []string `json:"remove,omitempty"`
-	Replicas []Count  `json:"replicas,omitempty"` // sorted by type
-	By       string   `json:"by,omitempty"`
-	Why      string   `json:"why,omitempty"`
-	Outcome  Outcome  `json:"outcome"`
-	Because  string   `json:"because,omitempty"` // why it ended, unless an operator ended it
-	Paused   bool     `json:"paused,omitempty"`
-	Started  uint64   `json:"started_version"`
-	Ended    uint64   `json:"ended_version,omitempty"`
-	Steps    int      `json:"steps"`      // steps in the chain
-	StepDone int      `json:"steps_done"` // steps that have ended
-	// StartedAt and EndedAt are Unix milliseconds on the clock of the member that proposed the
-	// command. They are informational only: no decision depends on them.
-	StartedAt int64 `json:"started_at"`
-	EndedAt   int64 `json:"ended_at,omitempty"`
 }
 
 // MaxHistory is the maximum number of ended changes that a placement keeps. The idempotency key of

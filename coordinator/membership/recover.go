@@ -2,24 +2,6 @@ package membership
 
 import "slices"
 
-// Recovery records that an operator has recovered from the loss of a majority of the voters, by
-// starting a new Raft log from the surviving members.
-type Recovery struct {
-	Version uint64   `json:"version"` // the first placement version of the new log
-	Lost    []string `json:"lost"`    // voters of the old log that the new one leaves out
-	At      int64    `json:"at"`      // Unix milliseconds; informational only
-	By      string   `json:"by,omitempty"`
-	Why     string   `json:"why,omitempty"`
-	Forgot  []Gap    `json:"forgot,omitempty"` // versions skipped by all recoveries, oldest first
-}
-
-// Gap is the range of placement versions strictly between After and Before, which a recovery
-// skipped. Such versions can have existed only in a lost Raft log.
-type Gap struct {
-	After  uint64 `json:"after"`
-	Before uint64 `json:"before"`
-}
-
 // recoveryGap separates the versions, revisions, terms and indexes of a recovered Raft log from
 // those of the old one, of which lost members may have seen more. The new log starts at the next
 // multiple of recoveryGap, which operators can recognise easily.
@@ -55,19 +37,4 @@ func Recover(p Placement, r Recovery) Placement {
 	// End all feeds. The lost log may have ended one, which would then have missed changes.
 	p.Watched = nil
 	return p
-}
-
-// IsInLostLog reports whether a placement version can have existed only in a lost Raft log. A
-// member that has seen such a version may have dropped keys that moved to other members at that
-// version, so its copies cannot be relied on. It returns false if r is nil.
-func (r *Recovery) IsInLostLog(version uint64) bool {
-	return r != nil && slices.ContainsFunc(r.Forgot, func(g Gap) bool { return g.After < version && version < g.Before })
-}
-
-// Began returns the first placement version of the recovered Raft log, or 0 if r is nil.
-func (r *Recovery) Began() uint64 {
-	if r == nil {
-		return 0
-	}
-	return r.Version
 }

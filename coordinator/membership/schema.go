@@ -15,7 +15,7 @@ import (
 
 // SchemaPrefix is the prefix of the pseudo-methods in Type.Methods that encode the schema version.
 // There is one such entry for each version above 0.
-const SchemaPrefix = "@form"
+const SchemaPrefix = "@schema"
 
 // Schema returns the schema version in which the member's binary writes the state of the type.
 func (t Type) Schema() (version int) {

@@ -26,12 +26,6 @@ type Shift struct {
 	Release string `json:"release,omitempty"` // ID of the member to release, the last in Kept
 }
 
-// Count is the replica count of an actor type. Type "" is the default.
-type Count struct {
-	Type     string `json:"type"`
-	Replicas int    `json:"replicas"`
-}
-
 // String returns "release" and the member, or the new replica count.
 func (s Shift) String() string {
 	if s.Count == nil {
@@ -39,9 +33,6 @@ func (s Shift) String() string {
 	}
 	return s.Count.String()
 }
-
-// String returns a count in the form cart=3.
-func (c Count) String() string { return fmt.Sprintf("%s=%d", cmp.Or(c.Type, "default"), c.Replicas) }
 
 // CountTexts returns the String of each count.
 func CountTexts(counts []Count) (out []string) {

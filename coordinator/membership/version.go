@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"chainmail/internal/upgrade"
+	"chainmail/admin"
 )
 
 // The cluster version decides which commands and fields may appear in the Raft log; see package
@@ -19,7 +19,7 @@ import (
 
 // Readable returns an error that matches ErrVersion if the given cluster version is too new for a
 // binary that supports the versions s.
-func Readable(s upgrade.Versions, version int) error {
+func Readable(s admin.Versions, version int) error {
 	if version > s.Newest {
 		return fmt.Errorf("version %d of the cluster is needed, but this program supports %s: %w", version, s, ErrVersion)
 	}
@@ -98,10 +98,10 @@ type UpgradeStatus struct {
 
 // Program describes the binary that a member runs.
 type Program struct {
-	Member   string           `json:"member"`
-	Version  string           `json:"program"`
-	Supports upgrade.Versions `json:"supports"` // cluster versions
-	Down     bool             `json:"down"`
+	Member   string         `json:"member"`
+	Version  string         `json:"program"`
+	Supports admin.Versions `json:"supports"` // cluster versions
+	Down     bool           `json:"down"`
 }
 
 // Upgrade returns the progress of a rolling upgrade. The upgrade is finalized if Newest equals

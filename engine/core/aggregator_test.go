@@ -60,7 +60,7 @@ func TestShardsDivideAMember(t *testing.T) {
 	}
 	floor := Epoch{Version: 3}
 	saved.Copies = append(saved.Copies, StoredCopy{Key: MarkOf(floorMark, 2, 4), Meta: CopyMeta{Promised: floor}})
-	cores := NewShards(Config{Limits: Limits{Held: 2, HeldBytes: 10}}, 4, 0, saved)
+	cores := NewShards(Config{Limits: Limits{Queued: 2, QueuedBytes: 10}}, 4, 0, saved)
 	n := 0
 	for i, c := range cores {
 		for _, r := range c.Snapshot() {
@@ -81,7 +81,7 @@ func TestShardsDivideAMember(t *testing.T) {
 	}
 	take := func(shard, bytes int) bool {
 		l := cores[shard].env.cfg.Limits
-		return cores[shard].env.total.take(bytes, l.Held, l.HeldBytes)
+		return cores[shard].env.total.take(bytes, l.Queued, l.QueuedBytes)
 	}
 	if !take(0, 8) || take(1, 3) || !take(2, 2) || take(3, 0) {
 		t.Error("the limits of a member do not hold for its shards together")

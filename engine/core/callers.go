@@ -43,7 +43,7 @@ type progress struct {
 	again   uint64 // ID of a second attempt at the same member, see answersLost; 0: none
 	waiting bool
 	// left reports that an earlier execution, which ended without an answer, may have had side
-	// effects. See Executed.Left.
+	// effects. See Executed.HasSideEffects.
 	left     bool
 	attempts int32
 	why      string // why the last attempt failed
@@ -115,7 +115,7 @@ func (c *callers) wait(p *Call, why string) {
 // it otherwise.
 func (c *callers) finish(p *Call, r Result) {
 	if r.Code == CodeRedirect {
-		p.left = p.left || r.Left
+		p.left = p.left || r.HasSideEffects
 		// The member names another owner, so it has a newer placement. Ask for that placement, not
 		// for the key again.
 		if r.Owner != "" && r.Owner != p.sentTo {
@@ -131,7 +131,7 @@ func (c *callers) finish(p *Call, r Result) {
 // result that means "not executed" becomes CodeUnknownOutcome.
 func (c *callers) done(p *Call, r Result) {
 	if p.left {
-		r.Left = true
+		r.HasSideEffects = true
 		switch r.Code {
 		case CodeUnavailable, CodeOverloaded, CodeRejected, CodeClosing:
 			r.Code, r.Text = CodeUnknownOutcome, "the handler was run before, and its answer was lost: "+r.Text

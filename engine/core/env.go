@@ -85,9 +85,9 @@ type TypeConfig struct {
 // Limits bound the memory that a Core uses, and the load that any one peer can put on it. Zero
 // fields take the values of DefaultLimits.
 type Limits struct {
-	Held      int // messages queued for all keys together
-	HeldBytes int // bytes of those messages
-	Mailbox   int // messages queued for one key
+	Queued      int // messages queued for all keys together
+	QueuedBytes int // bytes of those messages
+	Mailbox     int // messages queued for one key
 	// State bounds the bytes of one key's pages, including their names and pageOverhead for each page.
 	// It is at most MaxStateBytes.
 	State int
@@ -101,14 +101,14 @@ type Limits struct {
 }
 
 // DefaultLimits holds the default value of each field of Limits.
-var DefaultLimits = Limits{Held: 65536, HeldBytes: 64 << 20, Mailbox: 1024, State: DefaultState, Name: DefaultName,
+var DefaultLimits = Limits{Queued: 65536, QueuedBytes: 64 << 20, Mailbox: 1024, State: DefaultState, Name: DefaultName,
 	Starts: othersStarts, Prepares: othersPrepares, Pulls: othersPulls}
 
 // WithDefaults returns the limits with DefaultLimits in place of zeros.
 func (l Limits) WithDefaults() Limits {
 	d := DefaultLimits
-	setDefault(&l.Held, d.Held)
-	setDefault(&l.HeldBytes, d.HeldBytes)
+	setDefault(&l.Queued, d.Queued)
+	setDefault(&l.QueuedBytes, d.QueuedBytes)
 	setDefault(&l.Mailbox, d.Mailbox)
 	setDefault(&l.State, d.State)
 	l.State = min(l.State, MaxStateBytes)

@@ -56,7 +56,7 @@ func (o *owner) admit(s *slot, h *held) Result {
 	case a.crowded(h, cmp.Or(o.env.configOf(s.id.Type).Mailbox, limits.Mailbox)):
 		return overloaded("%s has %d messages waiting", s.id, len(a.mailbox))
 	case o.mailboxes.exceedsKeyBytes(a, h):
-		return overloaded("the messages that wait for %s have more than %d bytes", s.id, limits.HeldBytes/reserveFraction)
+		return overloaded("the messages that wait for %s have more than %d bytes", s.id, limits.QueuedBytes/reserveFraction)
 	}
 	if maxMessages, maxBytes := o.mailboxes.limitsFor(a); !o.mailboxes.hold(h, maxMessages, maxBytes) {
 		return o.mailboxes.full()
@@ -148,12 +148,12 @@ func (o *owner) executed(in *Executed) {
 	h, e := a.executing, a.execute
 	a.executing, a.execute = nil, nil
 	delete(o.running, a.id)
-	r, writes := Result{Body: in.Body, Left: in.Left}, false
+	r, writes := Result{Body: in.Body, HasSideEffects: in.HasSideEffects}, false
 	if in.AppCode != 0 {
 		r.Code, r.AppCode, r.Text = CodeApp, in.AppCode, in.Text
 	}
 	if size, why := e.checkChanges(in.Changes); why != "" {
-		r = Result{Code: CodeRejected, Text: why, Left: in.Left}
+		r = Result{Code: CodeRejected, Text: why, HasSideEffects: in.HasSideEffects}
 		a.loaded = false // the runner's state includes the refused changes
 	} else if len(in.Changes) > 0 {
 		a.size = size

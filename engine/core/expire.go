@@ -40,7 +40,7 @@ func (o *owner) checkHistory(s *slot) {
 	if _, tracked := o.lastWatched[s.id]; !tracked {
 		o.lastWatched[s.id] = o.env.now
 	}
-	if !o.historyExpired(s.id) || !o.env.total.below(o.env.cfg.Limits.Held/2) {
+	if !o.historyExpired(s.id) || !o.env.total.below(o.env.cfg.Limits.Queued/2) {
 		return
 	}
 	if o.renew(s.act); s.act == nil {

@@ -53,10 +53,10 @@ type Executed struct {
 	// again when the state changes, including through Changes. If the time runs out first, the
 	// caller gets an empty answer.
 	Waits bool
-	// Left reports that the message has side effects that remain even if the activation ends and
+	// HasSideEffects reports that the message has side effects that remain even if the activation ends and
 	// Changes are never committed. Either its handler may have changed other actors, or an earlier
 	// attempt of the request took effect.
-	Left bool
+	HasSideEffects bool
 }
 
 // Change is a handler's write or deletion of one page. A Change with an empty Name and Delete set

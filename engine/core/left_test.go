@@ -45,7 +45,7 @@ func TestWhatStaysIsTold(t *testing.T) {
 							}
 						}
 						if !x.runs {
-							s.step(id, e.Now, &Executed{Activation: e.Activation, Seq: e.Seq, Left: left})
+							s.step(id, e.Now, &Executed{Activation: e.Activation, Seq: e.Seq, HasSideEffects: left})
 						}
 					case *Reply:
 						answers = append(answers, e.Result)

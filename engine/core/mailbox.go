@@ -116,7 +116,7 @@ const reserveFraction = 4
 // limitsFor returns the member-wide limits on queued messages that apply to a new message for a,
 // which may be nil. A busy activation may not use the reserved capacity.
 func (m *mailboxes) limitsFor(a *activation) (messages, bytes int) {
-	messages, bytes = m.env.cfg.Limits.Held, m.env.cfg.Limits.HeldBytes
+	messages, bytes = m.env.cfg.Limits.Queued, m.env.cfg.Limits.QueuedBytes
 	if a == nil || a.executing == nil && len(a.mailbox) == 0 {
 		return messages, bytes
 	}
@@ -124,9 +124,9 @@ func (m *mailboxes) limitsFor(a *activation) (messages, bytes int) {
 }
 
 // exceedsKeyBytes reports whether adding h would take the mailbox above one key's fraction of
-// Limits.HeldBytes. An empty mailbox always accepts a message.
+// Limits.QueuedBytes. An empty mailbox always accepts a message.
 func (m *mailboxes) exceedsKeyBytes(a *activation, h *held) bool {
-	freeBytes := m.env.cfg.Limits.HeldBytes/reserveFraction - h.size()
+	freeBytes := m.env.cfg.Limits.QueuedBytes/reserveFraction - h.size()
 	if len(a.mailbox) == 0 || h.size() == 0 || m.env.total.bytes.Load() <= int64(freeBytes) {
 		return false
 	}
@@ -212,10 +212,10 @@ func (m *mailboxes) expireSent(a *activation, b *batch) {
 	for i := range b.answers {
 		if x := &b.answers[i]; x.held.id != 0 && x.held.until <= m.env.now {
 			code := CodeUnavailable
-			if x.writes || x.result.Left {
+			if x.writes || x.result.HasSideEffects {
 				code = CodeUnknownOutcome
 			}
-			m.callers.answer(x.held, Result{Code: code, Text: a.why(m.cluster), Left: x.result.Left})
+			m.callers.answer(x.held, Result{Code: code, Text: a.why(m.cluster), HasSideEffects: x.result.HasSideEffects})
 			x.held.id = 0
 		}
 	}

@@ -274,9 +274,9 @@ func (o *owner) settle(a *activation) {
 
 // end removes an activation and answers all its messages. A write in flight may or may not be
 // committed, so its caller gets CodeUnknownOutcome. All other messages are redirected, to be
-// executed again. If such a message was already executed here, the redirect carries its Left flag,
+// executed again. If such a message was already executed here, the redirect carries HasSideEffects,
 // because the handler may have changed other actors. The caller needs to know that if the retry
-// does not succeed in time. Left is assumed true for a handler that is still running.
+// does not succeed in time. It is assumed true for a handler that is still running.
 func (o *owner) end(a *activation, reason string) {
 	if o.acts[a.id] != a {
 		return
@@ -288,11 +288,11 @@ func (o *owner) end(a *activation, reason string) {
 	a.slot.act = nil
 	o.copies.use(a.slot)
 	retry := Result{Code: CodeRedirect, Owner: o.cluster.place(a.slot).owner, Text: "the activation ended: " + reason}
-	ran := func(left bool) Result { r := retry; r.Left = left; return r }
+	ran := func(left bool) Result { r := retry; r.HasSideEffects = left; return r }
 	if a.round != nil {
 		o.rounds--
 		for _, x := range a.round.batch.answers {
-			r := ran(x.result.Left)
+			r := ran(x.result.HasSideEffects)
 			if x.writes {
 				r = Result{Code: CodeUnknownOutcome, Text: "the activation ended while the write was being committed: " + reason}
 			}
@@ -300,7 +300,7 @@ func (o *owner) end(a *activation, reason string) {
 		}
 	}
 	for _, x := range a.batch.answers {
-		o.callers.answer(x.held, ran(x.result.Left))
+		o.callers.answer(x.held, ran(x.result.HasSideEffects))
 	}
 	if a.executing != nil {
 		delete(o.running, a.id)

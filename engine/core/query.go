@@ -18,8 +18,8 @@ type Stats struct {
 	Copies            int  // keys with a stored state or promise
 	Activations       int
 	Calls             int  // unanswered calls from local callers
-	Held              int  // messages queued for activations, excluding watchers that wait for a change
-	HeldBytes         int  // bytes of the queued messages, including those of watchers
+	Queued            int  // messages queued for activations, excluding watchers that wait for a change
+	QueuedBytes       int  // bytes of the queued messages, including those of watchers
 	Orphans           int  // copies that no longer belong on this member, as of the last full sweep
 	Swept             bool // the sweep has finished its scan; reset when the next scan begins
 	HandingOver       int
@@ -43,7 +43,7 @@ func (c *Core) Fragile() bool {
 func (c *Core) Stats() Stats {
 	s := Stats{
 		Copies: c.copies.slots.copies, Activations: len(c.owner.acts), Calls: len(c.callers.calls),
-		Held: c.owner.mailboxes.queued(), HeldBytes: c.owner.mailboxes.heldBytes,
+		Queued: c.owner.mailboxes.queued(), QueuedBytes: c.owner.mailboxes.heldBytes,
 		Orphans: c.sweep.left, HandingOver: c.copies.slots.offers + c.sweep.toOffer.len(),
 		Wanted: c.receiver.step.pendingFetches.len() + c.receiver.refill.pendingFetches.len(),
 		Taken:  c.receiver.taken, Scrubbed: c.scrub.done, Postponed: c.owner.remoteStartLimiter.refused,
@@ -62,8 +62,8 @@ func (c *Core) Stats() Stats {
 func (s *Stats) Add(o Stats) {
 	s.Version, s.Revision = min(s.Version, o.Version), min(s.Revision, o.Revision)
 	s.Registered, s.Complete, s.Swept = s.Registered && o.Registered, s.Complete && o.Complete, s.Swept && o.Swept
-	for _, n := range [...][2]*int{{&s.Copies, &o.Copies}, {&s.Activations, &o.Activations}, {&s.Calls, &o.Calls}, {&s.Held, &o.Held},
-		{&s.HeldBytes, &o.HeldBytes}, {&s.Orphans, &o.Orphans}, {&s.HandingOver, &o.HandingOver}, {&s.Wanted, &o.Wanted}} {
+	for _, n := range [...][2]*int{{&s.Copies, &o.Copies}, {&s.Activations, &o.Activations}, {&s.Calls, &o.Calls}, {&s.Queued, &o.Queued},
+		{&s.QueuedBytes, &o.QueuedBytes}, {&s.Orphans, &o.Orphans}, {&s.HandingOver, &o.HandingOver}, {&s.Wanted, &o.Wanted}} {
 		*n[0] += *n[1]
 	}
 	s.Taken, s.Scrubbed, s.Postponed = s.Taken+o.Taken, s.Scrubbed+o.Scrubbed, s.Postponed+o.Postponed

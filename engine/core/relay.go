@@ -16,7 +16,7 @@ type relay struct {
 }
 
 // relays tracks the forwarded messages that await an answer. After a member is lost they are
-// scanned incrementally, because there may be as many as Limits.Held.
+// scanned incrementally, because there may be as many as Limits.Queued.
 type relays struct {
 	open    map[uint64]*relay // by op
 	permits *places           // member-wide semaphore; each open relay holds one permit
@@ -47,8 +47,8 @@ func (r *router) passOn(m *Message, b *Ask, owner string) {
 	x := *b
 	x.Pass = false
 	if b.ID != 0 { // otherwise nobody waits for an answer
-		if !r.relays.permits.take(r.env.cfg.Limits.Held) {
-			why := fmt.Sprintf("member %s passes %d messages on already", r.env.cfg.Self, r.env.cfg.Limits.Held)
+		if !r.relays.permits.take(r.env.cfg.Limits.Queued) {
+			why := fmt.Sprintf("member %s passes %d messages on already", r.env.cfg.Self, r.env.cfg.Limits.Queued)
 			r.cluster.refuse(m.From, b.ID, CodeOverloaded, why)
 			return
 		}

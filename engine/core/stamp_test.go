@@ -1,6 +1,9 @@
 package core
 
-import "testing"
+import (
+	"math"
+	"testing"
+)
 
 // TestStamp asks for the stamp of a key before and after a write. The owner answers without the
 // runner, and not before its replicas have confirmed the stamp.
@@ -30,7 +33,8 @@ func TestStamp(t *testing.T) {
 }
 
 func TestStampString(t *testing.T) {
-	for s, want := range map[Stamp]string{{}: "0.0.0@", {Epoch{2, 1048577, "m3"}, 115}: "2.1048577.115@m3"} {
+	for s, want := range map[Stamp]string{{}: "0.0.0@", {Epoch{2, 1048577, "m3"}, 115}: "2.1048577.115@m3",
+		{Epoch{7, math.MaxUint64, "a@b.c"}, 9}: "7.18446744073709551615.9@a@b.c"} {
 		if got := s.String(); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}

@@ -122,11 +122,11 @@ func (w *sweep) sweepSlot(s *slot) {
 	}
 }
 
-// startNext starts the activations queued in toStart, as far as the startLimiter and Limits.Held
+// startNext starts the activations queued in toStart, as far as the startLimiter and Limits.Queued
 // allow.
 func (w *sweep) startNext() {
 	w.owner.starts.adapt(w.env.now)
-	maxHeld := w.env.cfg.Limits.Held
+	maxHeld := w.env.cfg.Limits.Queued
 	for n := 0; n < w.env.cfg.Sizes.Walk && w.toStart.len() > 0 && w.owner.starts.hasCapacity() && w.env.total.below(maxHeld); n++ {
 		if s := w.toStart.pop(); s.indexed && w.due(s) == dueStart {
 			w.owner.start(s)

@@ -40,7 +40,7 @@ func TestBusyKeyHasTheRoomOfItsMember(t *testing.T) {
 		version uint64
 		pass    bool
 	}{{"wait for a placement", maxParked, 3, false}, {"are passed on", held, 2, true}} {
-		cores := crowd(Config{Limits: Limits{Held: held}}, 16, Stable, "cde", "cde")
+		cores := crowd(Config{Limits: Limits{Queued: held}}, 16, Stable, "cde", "cde")
 		for i := range x.maximum {
 			if code, answered := asked(cores[5], uint64(i+1), x.version, x.pass); answered {
 				t.Fatalf("%d messages %s, and the next one is answered with %s", i, x.what, code)

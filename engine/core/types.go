@@ -286,10 +286,10 @@ type Request struct {
 	Path      []Key  // call chain: the keys whose handlers wait for the answer, outermost first
 	Generated bool   // IdempotencyKey was generated, not chosen by the caller; it is retained only for seconds
 	ReadLocal bool   // a read may be answered from the owner's state without asking its replicas
-	Metadata  string // see internal/metadata; at most MaxMetadataBytes bytes
+	Metadata  string // see package calls; at most MaxMetadataBytes bytes
 }
 
-// size returns the number of bytes that a message counts against Limits.HeldBytes. Changes being
+// size returns the number of bytes that a message counts against Limits.QueuedBytes. Changes being
 // delivered to a feed count as 0, because a low limit would otherwise block the feed permanently.
 // Each feed gets only one such message at a time.
 func (r *Request) size() int {
@@ -326,14 +326,14 @@ func (c Code) String() string {
 
 // Result is the answer to a call.
 type Result struct {
-	Code    Code
-	AppCode uint16
-	Text    string
-	Body    []byte
-	Stamp   Stamp  // stamp of the state that the answer reflects; for a write, the write's own stamp
-	Owner   string // with CodeRedirect
-	Version uint64 // version of the placement that the answer is based on
-	Left    bool   // this or an earlier attempt may have left side effects; see Executed.Left
+	Code           Code
+	AppCode        uint16
+	Text           string
+	Body           []byte
+	Stamp          Stamp  // stamp of the state that the answer reflects; for a write, the write's own stamp
+	Owner          string // with CodeRedirect
+	Version        uint64 // version of the placement that the answer is based on
+	HasSideEffects bool   // this or an earlier attempt may have left side effects; see Executed.HasSideEffects
 }
 
 // String returns the placement's version, revision, stage and member sets in short notation.

@@ -19,7 +19,7 @@ func (m *mailboxes) wait(a *activation, x *pendingAnswer) {
 	// Long polls may use only half of the queue capacity; the other half is reserved for other
 	// messages. But a single message may always wait, whatever its size, if nothing else is
 	// queued. Otherwise its caller would retry forever.
-	maxMessages, maxBytes := (m.env.cfg.Limits.Held+1)/2, max(m.env.cfg.Limits.HeldBytes/2, h.size())
+	maxMessages, maxBytes := (m.env.cfg.Limits.Queued+1)/2, max(m.env.cfg.Limits.QueuedBytes/2, h.size())
 	switch {
 	case h.id == 0: // already answered, because its deadline passed
 		return

@@ -24,16 +24,16 @@ func TestWaitingIsBounded(t *testing.T) {
 		t.Errorf("answered at %v, want about %v", answered, maxChangeWait)
 	}
 	c := s.cores["a"]
-	if st := c.Stats(); st.Held != 0 || st.HeldBytes != 0 || c.owner.env.total.bytes.Load() != 0 || c.owner.env.total.messages.Load() != 0 {
+	if st := c.Stats(); st.Queued != 0 || st.QueuedBytes != 0 || c.owner.env.total.bytes.Load() != 0 || c.owner.env.total.messages.Load() != 0 {
 		t.Errorf("after the answer, %d messages with %d bytes are held; all shards together hold %d with %d",
-			st.Held, st.HeldBytes, c.owner.env.total.messages.Load(), c.owner.env.total.bytes.Load())
+			st.Queued, st.QueuedBytes, c.owner.env.total.messages.Load(), c.owner.env.total.bytes.Load())
 	}
 }
 
 // TestWatchersLeaveRoom lets as many watchers wait as may. There is room for another message then.
 func TestWatchersLeaveRoom(t *testing.T) {
 	s := newScene(1, func(string) *Saved { return nil })
-	s.cores["a"] = New(Config{Self: "a", Incarnation: 1, Boot: 1, Limits: Limits{Held: 8}}, 0, nil)
+	s.cores["a"] = New(Config{Self: "a", Incarnation: 1, Boot: 1, Limits: Limits{Queued: 8}}, 0, nil)
 	codes := map[uint64]Code{}
 	s.on = func(id string, x Effect) {
 		switch x := x.(type) {

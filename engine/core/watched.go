@@ -78,7 +78,7 @@ func (o *owner) remind(s *slot) {
 		return
 	}
 	a := o.renewed(s.act.id)
-	if a != nil && a.ending == "" && len(a.mailbox) == 0 && o.env.total.below(o.env.cfg.Limits.Held) {
+	if a != nil && a.ending == "" && len(a.mailbox) == 0 && o.env.total.below(o.env.cfg.Limits.Queued) {
 		o.tell(a, OutboxMethod)
 	}
 }

@@ -349,7 +349,7 @@ func answerOf(e *core.Execute, r record) (*core.Executed, Found) {
 	case r.flags&flagTooLong != 0:
 		return nil, RanBefore
 	}
-	x := &core.Executed{Activation: e.Activation, Seq: e.Seq, Stamp: r.stamp(), Left: true}
+	x := &core.Executed{Activation: e.Activation, Seq: e.Seq, Stamp: r.stamp(), HasSideEffects: true}
 	body := r.answer
 	if r.flags&flagFailed != 0 && len(body) >= 3 {
 		end := min(3+int(body[2]), len(body))

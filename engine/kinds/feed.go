@@ -143,7 +143,7 @@ func RunFeed(e *core.Execute) *core.Executed {
 	case FeedDone:
 		f.done(e, x)
 	default:
-		x.AppCode, x.Text = BadRequest, fmt.Sprintf("a feed has no method %q", e.Method)
+		x.AppCode, x.Text = core.AppInvalid, fmt.Sprintf("a feed has no method %q", e.Method)
 	}
 	if len(x.Changes) > 0 {
 		x.Changes = append(x.Changes, f.page())
@@ -155,9 +155,9 @@ func RunFeed(e *core.Execute) *core.Executed {
 // its state is deleted. Or it is new and this member has not learned of it yet, and there is
 // nothing to delete.
 func unwatched(e *core.Execute, x *core.Executed) {
-	x.AppCode, x.Text, x.Body = Internal, fmt.Sprintf("%s is not known here", e.Key), []byte("unavailable") // see calls.ErrorClass
+	x.AppCode, x.Text, x.Body = core.AppInvalid, fmt.Sprintf("%s is not known here", e.Key), []byte("unavailable") // see calls.ErrorClass
 	if e.Method == core.WatchMethod {
-		x.AppCode, x.Text, x.Body = Compacted, "the changes of these keys were not kept, because nobody has watched them for an hour or the log was formed again; watch without a token", nil
+		x.AppCode, x.Text, x.Body = core.AppCompacted, "the changes of these keys were not kept, because nobody has watched them for an hour or the log was formed again; watch without a token", nil
 	}
 	if _, ok := e.State.Get(feedPage); ok {
 		x.Changes, x.Stop = []core.Change{{Delete: true}}, true
@@ -179,7 +179,7 @@ func (f *feed) due(e *core.Execute, x *core.Executed) {
 		f.put(e, x, t)
 	}
 	if f.work > workBytes {
-		x.AppCode, x.Text, x.Body, x.Changes = Internal, fmt.Sprintf("%s is behind with too many keys", e.Key), []byte("overloaded"), nil
+		x.AppCode, x.Text, x.Body, x.Changes = core.AppInvalid, fmt.Sprintf("%s is behind with too many keys", e.Key), []byte("overloaded"), nil
 	}
 }
 
@@ -219,7 +219,7 @@ func ParsePosition(b []byte) (core.Stamp, error) {
 	if at := r.stamp(); !r.Bad() {
 		return at, nil
 	}
-	return core.Stamp{}, appErr(Internal, "cannot decode %d bytes as a position in a feed", len(b))
+	return core.Stamp{}, core.Errorf(core.AppInvalid, "cannot decode %d bytes as a position in a feed", len(b))
 }
 
 // entries handles a watcher's request, see Follower.Next. The answer is the position to continue
@@ -229,7 +229,7 @@ func (f *feed) entries(e *core.Execute, x *core.Executed) {
 	prefix, from := r.Bytes(), r.stamp()
 	n := from.Seq >> entryShift
 	if r.Bad() || from.Epoch != f.born || n < f.first || n > f.next {
-		x.AppCode, x.Text = Compacted, "the changes after the token are not kept any more, or it belongs to another prefix; watch without a token, the first events then have the present states"
+		x.AppCode, x.Text = core.AppCompacted, "the changes after the token are not kept any more, or it belongs to another prefix; watch without a token, the first events then have the present states"
 		return
 	}
 	if x.Waits = n == f.next; x.Waits {
@@ -324,7 +324,7 @@ func ParseTasks(b []byte) (out []Task, err error) {
 		out = append(out, Task{stamp: r.stamp(), Name: r.Text(), Key: r.Text(), told: r.stamp()})
 	}
 	if r.Bad() {
-		return nil, appErr(Internal, "cannot decode %d bytes as tasks of a feed", len(b))
+		return nil, core.Errorf(core.AppInvalid, "cannot decode %d bytes as tasks of a feed", len(b))
 	}
 	return out, nil
 }

@@ -58,7 +58,7 @@ func ParseToken(token string) (core.Stamp, error) {
 	if at, err := ParseStamp(rest); marked && err == nil && !at.IsZero() {
 		return at, nil
 	}
-	return core.Stamp{}, appErr(BadRequest, "%q is not a token from watching a prefix; those begin with %q", token, tokenMark)
+	return core.Stamp{}, core.Errorf(core.AppInvalid, "%q is not a token from watching a prefix; those begin with %q", token, tokenMark)
 }
 
 // Read records the current state of a key (step 2). It returns the events that are ready for
@@ -109,7 +109,7 @@ func (f *Follower) Follow(answer []byte) (out []Change, err error) {
 		key := entry.Text()
 		events, err := ParseEvents(entry.Rest())
 		if err != nil || r.Bad() || entry.Bad() {
-			return out, appErr(Internal, "cannot decode entry %d of a feed", n)
+			return out, core.Errorf(core.AppInvalid, "cannot decode entry %d of a feed", n)
 		}
 		var state map[string][]byte
 		for i, event := range events {
@@ -149,7 +149,7 @@ func (f *Follower) release() []Change {
 	if f.held != nil {
 		c = *f.held
 	}
-	c.Token, f.held, f.read = tokenMark+StampString(f.at), nil, nil
+	c.Token, f.held, f.read = tokenMark+f.at.String(), nil, nil
 	return []Change{c}
 }
 

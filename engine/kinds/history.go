@@ -90,7 +90,7 @@ func (h *history) changes(state core.Pages, from core.Stamp) (out []core.Page) {
 // SchemaPage is the page that holds the schema version of a state. Watchers need it to decode the
 // other pages. With schema version 0, it is stored only if the state has no other page, so that
 // the key exists whatever its value is.
-const SchemaPage = "@form"
+const SchemaPage = "@schema"
 
 // SchemaVersion returns the schema version in which a state is stored.
 func SchemaVersion(state core.Pages) int {
@@ -258,7 +258,7 @@ func ParseEvents(b []byte) (out []Event, err error) {
 		out = append(out, x)
 	}
 	if r.Bad() {
-		return nil, appErr(Internal, "cannot decode %d bytes as events", len(b))
+		return nil, core.Errorf(core.AppInvalid, "cannot decode %d bytes as events", len(b))
 	}
 	return out, nil
 }
@@ -325,7 +325,7 @@ func RunWatch(e *core.Execute) *core.Executed {
 	h, kept := historyOf(e.State)
 	switch {
 	case r.Bad() || r.More():
-		x.AppCode, x.Text = BadRequest, fmt.Sprintf("the message of %d bytes has no stamp", len(e.Body))
+		x.AppCode, x.Text = core.AppInvalid, fmt.Sprintf("the message of %d bytes has no stamp", len(e.Body))
 		return x
 	case from.IsZero():
 		if !kept { // earlier stamps are invalid: the key may have been garbage-collected since
@@ -415,8 +415,8 @@ func (h *history) noteWatcher(x *core.Executed) {
 
 // gone sets x to the error for a watch whose changes after from were compacted.
 func gone(e *core.Execute, x *core.Executed, from core.Stamp) *core.Executed {
-	x.AppCode = Compacted
-	x.Text = fmt.Sprintf("%s does not know all of its changes after %s: it keeps only the last ones, none from before its first watcher, and none that were lost; watch it without a stamp, the first event then has the present state", e.Key, StampString(from))
+	x.AppCode = core.AppCompacted
+	x.Text = fmt.Sprintf("%s does not know all of its changes after %s: it keeps only the last ones, none from before its first watcher, and none that were lost; watch it without a stamp, the first event then has the present state", e.Key, from.String())
 	return x
 }
 

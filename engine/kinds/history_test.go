@@ -115,7 +115,7 @@ func TestHistory(t *testing.T) {
 				state = nil
 			}
 			events, x := k.watch(at, state != nil)
-			if x.AppCode == Compacted {
+			if x.AppCode == core.AppCompacted {
 				gone++
 				events, _ = k.watch(core.Stamp{}, false)
 				at, state = events[0].Stamp, events[0].Pages
@@ -199,7 +199,7 @@ func TestWatchFromStamp(t *testing.T) {
 	k.write(core.Change{Name: "a", Data: []byte("1")})
 	old := k.stamp
 	k.write(core.Change{Name: "a", Data: []byte("2")})
-	if _, x := k.watch(old, false); x.AppCode != Compacted {
+	if _, x := k.watch(old, false); x.AppCode != core.AppCompacted {
 		t.Errorf("an older stamp has code %d", x.AppCode)
 	}
 	now := k.stamp
@@ -212,19 +212,19 @@ func TestWatchFromStamp(t *testing.T) {
 	}
 	later := k.stamp
 	later.Seq++
-	if _, x := k.watch(later, false); x.AppCode != Compacted {
+	if _, x := k.watch(later, false); x.AppCode != core.AppCompacted {
 		t.Errorf("a stamp of the future has code %d", x.AppCode)
 	}
 }
 
 func TestParseStamp(t *testing.T) {
 	for _, s := range []core.Stamp{{}, {Epoch: core.Epoch{Version: 3, Number: 1 << 60, Member: "m@1.2"}, Seq: 7}} {
-		if got, err := ParseStamp(StampString(s)); got != s || err != nil {
+		if got, err := ParseStamp(s.String()); got != s || err != nil {
 			t.Errorf("%s became %s, %v", s, got, err)
 		}
 	}
 	for _, text := range []string{"", "1.2.3", "1.2@m", "1.2.3.4@m", "01.2.3@m", "-1.2.3@m", "x.2.3@m"} {
-		if _, err := ParseStamp(text); !errors.As(err, new(*AppError)) {
+		if _, err := ParseStamp(text); !errors.As(err, new(*core.AppError)) {
 			t.Errorf("%q: %v", text, err)
 		}
 	}

@@ -8,7 +8,6 @@ package kinds
 
 import (
 	"encoding/binary"
-	"fmt"
 	"math"
 	"strconv"
 	"strings"
@@ -19,26 +18,6 @@ import (
 // Handler runs one message of an actor type on the state of its key. It returns the answer and the
 // changes to the pages. A read changes nothing.
 type Handler func(state core.Pages, method string, body []byte) ([]byte, []core.Change, error)
-
-// AppError is an application-level error that a handler returns. Its code is sent to the caller.
-type AppError struct {
-	Code uint16
-	Text string
-}
-
-// Error returns the text.
-func (e *AppError) Error() string { return e.Text }
-
-// Codes of the AppErrors of the built-in types.
-const (
-	NotFound      uint16 = iota + 1 // the key has no value
-	StampMismatch                   // the value changed since the expected stamp
-	BadRequest                      // unknown method or malformed body
-	Overflow                        // the sum does not fit into 64 bits
-	TooLarge                        // the value is longer than MaxValue
-	Internal                        // the handler panicked, or the state is invalid
-	Compacted                       // the changes after the stamp or resume token were compacted
-)
 
 // MaxValue is the maximum size of a kv value, in bytes.
 const MaxValue = 1 << 20
@@ -63,10 +42,6 @@ func Builtin() map[string]Handler {
 	return map[string]Handler{KV: kv, Counter: counter}
 }
 
-func appErr(code uint16, format string, args ...any) error {
-	return &AppError{code, fmt.Sprintf(format, args...)}
-}
-
 // kv is the Handler of type kv. get and delete have no body. The body of put is the value, and
 // that of cas is encoded by AppendCAS. The answer to get is encoded by AppendValue. The answer to
 // delete is one byte, 1 if there was a value.
@@ -78,7 +53,7 @@ func kv(state core.Pages, method string, body []byte) ([]byte, []core.Change, er
 	switch method {
 	case Get:
 		if !ok {
-			return nil, nil, appErr(NotFound, "the key has no value")
+			return nil, nil, core.Errorf(core.AppNotFound, "the key has no value")
 		}
 		return AppendValue(nil, p.Stamp, p.Data), nil, nil
 	case CAS:
@@ -88,10 +63,10 @@ func kv(state core.Pages, method string, body []byte) ([]byte, []core.Change, er
 		}
 		have := ""
 		if ok {
-			have = StampString(p.Stamp)
+			have = p.Stamp.String()
 		}
 		if have != expect {
-			return nil, nil, appErr(StampMismatch, "expected stamp %q, but the value has %q; read it again and retry", expect, have)
+			return nil, nil, core.Errorf(core.AppStampMismatch, "expected stamp %q, but the value has %q; read it again and retry", expect, have)
 		}
 		return kvPut(value)
 	case Delete:
@@ -100,12 +75,12 @@ func kv(state core.Pages, method string, body []byte) ([]byte, []core.Change, er
 		}
 		return []byte{1}, []core.Change{{Delete: true}}, nil
 	}
-	return nil, nil, appErr(BadRequest, "kv has no method %q; it has get, put, cas and delete", method)
+	return nil, nil, core.Errorf(core.AppInvalid, "kv has no method %q; it has get, put, cas and delete", method)
 }
 
 func kvPut(value []byte) ([]byte, []core.Change, error) {
 	if len(value) > MaxValue {
-		return nil, nil, appErr(TooLarge, "value has %d bytes; at most %d are allowed", len(value), MaxValue)
+		return nil, nil, core.Errorf(core.AppInvalid, "value has %d bytes; at most %d are allowed", len(value), MaxValue)
 	}
 	return nil, changed(valuePage, value), nil // not copied, because bodies never change
 }
@@ -116,7 +91,7 @@ func counter(state core.Pages, method string, body []byte) ([]byte, []core.Chang
 	var n int64
 	if p, ok := state.Get(countPage); ok {
 		if len(p.Data) != 8 {
-			return nil, nil, appErr(Internal, "the counter's page has %d bytes, not 8", len(p.Data))
+			return nil, nil, core.Errorf(core.AppInvalid, "the counter's page has %d bytes, not 8", len(p.Data))
 		}
 		n = int64(binary.BigEndian.Uint64(p.Data))
 	}
@@ -129,12 +104,12 @@ func counter(state core.Pages, method string, body []byte) ([]byte, []core.Chang
 			return nil, nil, err
 		}
 		if d > 0 && n > math.MaxInt64-d || d < 0 && n < math.MinInt64-d {
-			return nil, nil, appErr(Overflow, "%d and %d do not fit into 64 bits", n, d)
+			return nil, nil, core.Errorf(core.AppInvalid, "%d and %d do not fit into 64 bits", n, d)
 		}
 		// Encode twice: the caller may modify the answer, but the page must stay immutable.
 		return AppendInt(nil, n+d), changed(countPage, AppendInt(nil, n+d)), nil
 	}
-	return nil, nil, appErr(BadRequest, "counter has no method %q; it has add and get", method)
+	return nil, nil, core.Errorf(core.AppInvalid, "counter has no method %q; it has add and get", method)
 }
 
 // changed returns a change list that writes one page. It has spare capacity for the page that the
@@ -149,7 +124,7 @@ func AppendInt(dst []byte, n int64) []byte { return binary.BigEndian.AppendUint6
 // ParseInt decodes a number that AppendInt has encoded.
 func ParseInt(b []byte) (int64, error) {
 	if len(b) != 8 {
-		return 0, appErr(BadRequest, "the number has %d bytes; 8 are needed", len(b))
+		return 0, core.Errorf(core.AppInvalid, "the number has %d bytes; 8 are needed", len(b))
 	}
 	return int64(binary.BigEndian.Uint64(b)), nil
 }
@@ -165,14 +140,14 @@ func AppendCAS(dst []byte, expect string, value []byte) []byte {
 func ParseCAS(b []byte) (expect string, value []byte, err error) {
 	n, k := binary.Uvarint(b)
 	if k <= 0 || n > uint64(len(b)-k) {
-		return "", nil, appErr(BadRequest, "the compare-and-swap has no expected stamp")
+		return "", nil, core.Errorf(core.AppInvalid, "the compare-and-swap has no expected stamp")
 	}
 	return string(b[k : k+int(n)]), b[k+int(n):], nil
 }
 
 // AppendValue encodes a value and the stamp of the write that made it.
 func AppendValue(dst []byte, s core.Stamp, value []byte) []byte {
-	return AppendCAS(dst, StampString(s), value)
+	return AppendCAS(dst, s.String(), value)
 }
 
 // ParseValue decodes a value and its stamp that AppendValue has encoded.
@@ -184,18 +159,7 @@ func ValueIn(pages map[string][]byte) []byte { return pages[valuePage] }
 // SumIn returns the sum in the pages of a counter.
 func SumIn(pages map[string][]byte) (int64, error) { return ParseInt(pages[countPage]) }
 
-// StampString formats a stamp as it is shown to users and in the HTTP API:
-// version.number.sequence@member.
-func StampString(s core.Stamp) string {
-	b := make([]byte, 0, 64) // not Sprintf, because each answer to a write has a stamp
-	for _, n := range [...]uint64{s.Epoch.Version, s.Epoch.Number, s.Seq} {
-		b = append(strconv.AppendUint(b, n, 10), '.')
-	}
-	b[len(b)-1] = '@'
-	return string(append(b, s.Epoch.Member...))
-}
-
-// ParseStamp parses the output of StampString.
+// ParseStamp parses the output of Stamp.String.
 func ParseStamp(text string) (s core.Stamp, err error) {
 	numbers, member, _ := strings.Cut(text, "@")
 	parts := strings.Split(numbers, ".")
@@ -207,8 +171,8 @@ func ParseStamp(text string) (s core.Stamp, err error) {
 			}
 		}
 	}
-	if err != nil || StampString(s) != text {
-		return core.Stamp{}, appErr(BadRequest, "%q is not a stamp; a stamp is written version.number.sequence@member", text)
+	if err != nil || s.String() != text {
+		return core.Stamp{}, core.Errorf(core.AppInvalid, "%q is not a stamp; a stamp is written version.number.sequence@member", text)
 	}
 	return s, nil
 }

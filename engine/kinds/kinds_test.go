@@ -13,7 +13,7 @@ import (
 func run(t *testing.T, typ string, state map[string]core.Page, method string, body []byte) ([]byte, uint16) {
 	t.Helper()
 	out, changes, err := Builtin()[typ](pagesOf(state), method, body)
-	var app *AppError
+	var app *core.AppError
 	if err != nil && !errors.As(err, &app) {
 		t.Fatalf("%s %s gives an error without a code: %v", typ, method, err)
 	}
@@ -43,23 +43,23 @@ func TestKV(t *testing.T) {
 		}
 		return out
 	}
-	step(Get, nil, NotFound)
+	step(Get, nil, core.AppNotFound)
 	if out := step(Delete, nil, 0); !bytes.Equal(out, []byte{0}) {
 		t.Errorf("delete of nothing: %v", out)
 	}
-	step(CAS, AppendCAS(nil, "1.2.3@m", []byte("x")), StampMismatch)
+	step(CAS, AppendCAS(nil, "1.2.3@m", []byte("x")), core.AppStampMismatch)
 	step(CAS, AppendCAS(nil, "", []byte("first")), 0)
-	step(CAS, AppendCAS(nil, "", []byte("second")), StampMismatch)
+	step(CAS, AppendCAS(nil, "", []byte("second")), core.AppStampMismatch)
 	step(CAS, AppendCAS(nil, "1.2.3@m", []byte{}), 0)
 	stamp, value, err := ParseValue(step(Get, nil, 0))
 	if err != nil || stamp != "1.2.3@m" || len(value) != 0 {
 		t.Errorf("%q %q %v", stamp, value, err)
 	}
 	step(Put, make([]byte, MaxValue), 0)
-	step(Put, make([]byte, MaxValue+1), TooLarge)
-	step(CAS, AppendCAS(nil, "1.2.3@m", make([]byte, MaxValue+1)), TooLarge)
-	step(CAS, []byte{200}, BadRequest)
-	step("explode", nil, BadRequest)
+	step(Put, make([]byte, MaxValue+1), core.AppInvalid)
+	step(CAS, AppendCAS(nil, "1.2.3@m", make([]byte, MaxValue+1)), core.AppInvalid)
+	step(CAS, []byte{200}, core.AppInvalid)
+	step("explode", nil, core.AppInvalid)
 	if out := step(Delete, nil, 0); !bytes.Equal(out, []byte{1}) || len(state) != 0 {
 		t.Errorf("delete: %v, left %v", out, state)
 	}
@@ -71,7 +71,7 @@ func TestCounter(t *testing.T) {
 		add  int64
 		code uint16
 		sum  int64
-	}{{5, 0, 5}, {-7, 0, -2}, {math.MinInt64, Overflow, -2}, {math.MaxInt64, 0, math.MaxInt64 - 2}, {3, Overflow, math.MaxInt64 - 2}, {2, 0, math.MaxInt64}, {0, 0, math.MaxInt64}} {
+	}{{5, 0, 5}, {-7, 0, -2}, {math.MinInt64, core.AppInvalid, -2}, {math.MaxInt64, 0, math.MaxInt64 - 2}, {3, core.AppInvalid, math.MaxInt64 - 2}, {2, 0, math.MaxInt64}, {0, 0, math.MaxInt64}} {
 		if _, code := run(t, Counter, state, Add, AppendInt(nil, x.add)); code != x.code {
 			t.Fatalf("add %d gives code %d", x.add, code)
 		}
@@ -81,23 +81,16 @@ func TestCounter(t *testing.T) {
 		}
 	}
 	for _, body := range [][]byte{nil, {1}, make([]byte, 9)} {
-		if _, code := run(t, Counter, state, Add, body); code != BadRequest {
+		if _, code := run(t, Counter, state, Add, body); code != core.AppInvalid {
 			t.Errorf("add of %d bytes gives code %d", len(body), code)
 		}
 	}
-	if _, code := run(t, Counter, state, "explode", nil); code != BadRequest {
+	if _, code := run(t, Counter, state, "explode", nil); code != core.AppInvalid {
 		t.Error(code)
 	}
 	state[countPage] = core.Page{Name: countPage, Data: []byte{1, 2}}
-	if _, code := run(t, Counter, state, Get, nil); code != Internal {
+	if _, code := run(t, Counter, state, Get, nil); code != core.AppInvalid {
 		t.Errorf("a page of two bytes gives code %d", code)
-	}
-}
-
-func TestStampString(t *testing.T) {
-	s := core.Stamp{Epoch: core.Epoch{Version: 7, Number: math.MaxUint64, Member: "a@b.c"}, Seq: 9}
-	if got, want := StampString(s), "7.18446744073709551615.9@a@b.c"; got != want {
-		t.Errorf("%v is shown as %s, want %s", s, got, want)
 	}
 }
 

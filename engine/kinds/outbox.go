@@ -173,9 +173,9 @@ func RunOutbox(e *core.Execute) (x *core.Executed, due bool) {
 	n, known := outboxOf(e.State, feed)
 	switch {
 	case r.Bad() || how > awaitFeed:
-		x.AppCode, x.Text = BadRequest, fmt.Sprintf("the message of %d bytes names no feed", len(e.Body))
+		x.AppCode, x.Text = core.AppInvalid, fmt.Sprintf("the message of %d bytes names no feed", len(e.Body))
 	case !feeds(e, feed):
-		x.AppCode, x.Text = Compacted, fmt.Sprintf("changes of %s are not announced to feed %x any more; watch without a token", e.Key, feed)
+		x.AppCode, x.Text = core.AppCompacted, fmt.Sprintf("changes of %s are not announced to feed %x any more; watch without a token", e.Key, feed)
 	case how == readState:
 		x.Body, due = appendState(nil, e, known, n.due()), n.due() // notify again, in case the feed was lost
 	case how == awaitFeed:
@@ -221,7 +221,7 @@ func ParseState(b []byte) (State, error) {
 	flags := r.Byte()
 	events, err := ParseEvents(r.Rest())
 	if err != nil || r.Bad() || len(events) != 1 {
-		return State{}, appErr(Internal, "cannot decode %d bytes as the state of a key", len(b))
+		return State{}, core.Errorf(core.AppInvalid, "cannot decode %d bytes as the state of a key", len(b))
 	}
 	return State{events[0], flags&stateChanged != 0, flags&stateDue != 0}, nil
 }

@@ -59,12 +59,12 @@ func RunRestore(e *core.Execute, mem *Memory, maxVersion int) *core.Executed {
 		pages = append(pages, p)
 	}
 	if r.Bad() || len(pages) == 0 {
-		x.AppCode, x.Text = BadRequest, "the message does not have the pages of a snapshot"
+		x.AppCode, x.Text = core.AppInvalid, "the message does not have the pages of a snapshot"
 		return x
 	}
 	saved := core.NewPages(pages)
 	if have := SchemaVersion(saved); have > maxVersion {
-		x.AppCode, x.Text = BadRequest, fmt.Sprintf("the snapshot has %s in schema version %d, and the members have version %d; upgrade them first", e.Key, have, maxVersion)
+		x.AppCode, x.Text = core.AppInvalid, fmt.Sprintf("the snapshot has %s in schema version %d, and the members have version %d; upgrade them first", e.Key, have, maxVersion)
 		return x
 	}
 	// Stop the activation, so that nothing loaded or started from the old state keeps running.

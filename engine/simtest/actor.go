@@ -108,7 +108,7 @@ type shown struct {
 // ran records the result of a handler: whether it had a side effect, and the new state for local
 // reads. Nothing is cached if there is a state size limit, because the core may reject the state.
 func (h *host) ran(e *core.Execute, done *core.Executed) {
-	if e.Method == refuse && done.Left {
+	if e.Method == refuse && done.HasSideEffects {
 		h.s.left[binary.BigEndian.Uint32(e.Body)] = true
 	}
 	if e.Key.Type != "loc" || h.s.o.Cluster.Limits.State > 0 {
@@ -149,7 +149,7 @@ func handle(e *core.Execute) *core.Executed {
 		return done
 	case refuse:
 		done.AppCode, done.Text = refusedCode, "as asked"
-		done.Left = true // as if it had already changed another actor
+		done.HasSideEffects = true // as if it had already changed another actor
 		return done
 	case del:
 		done.Changes = []core.Change{{Delete: true}}

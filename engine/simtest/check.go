@@ -450,18 +450,18 @@ func (c *checks) kept(h *host) {
 // stepped checks the limits on queued messages after a step.
 func (c *checks) stepped(h *host) {
 	st := h.stats()
-	if st.Held < 0 || st.HeldBytes < 0 {
-		c.s.fail("%s counts %d messages of %d bytes that wait", h.id, st.Held, st.HeldBytes)
+	if st.Queued < 0 || st.QueuedBytes < 0 {
+		c.s.fail("%s counts %d messages of %d bytes that wait", h.id, st.Queued, st.QueuedBytes)
 	}
 	if c.thorough() && slices.ContainsFunc(h.cores, func(x program) bool { return !x.SharedPartsAreEmpty() }) {
 		c.s.fail("an activation of %s that has nothing to do was given work", h.id)
 	}
 	maximum := c.s.o.Cluster.Limits
-	if n := cmp.Or(maximum.Held, 65536); st.Held > n {
-		c.s.fail("%s holds %d messages; at most %d are allowed", h.id, st.Held, n)
+	if n := cmp.Or(maximum.Queued, 65536); st.Queued > n {
+		c.s.fail("%s holds %d messages; at most %d are allowed", h.id, st.Queued, n)
 	}
-	if n := cmp.Or(maximum.HeldBytes, 64<<20); st.HeldBytes > n {
-		c.s.fail("%s holds messages of %d bytes; at most %d are allowed", h.id, st.HeldBytes, n)
+	if n := cmp.Or(maximum.QueuedBytes, 64<<20); st.QueuedBytes > n {
+		c.s.fail("%s holds messages of %d bytes; at most %d are allowed", h.id, st.QueuedBytes, n)
 	}
 }
 

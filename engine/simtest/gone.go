@@ -103,7 +103,7 @@ func (p *probe) look() {
 func (s *Sim) runPermanentFailure() {
 	joiner := s.outside()
 	if !s.o.Faults.Gone || s.dead != nil || joiner == nil || s.bad != nil ||
-		s.o.Cluster.Limits.HeldBytes != 0 { // the probes' writes might not fit into the queue
+		s.o.Cluster.Limits.QueuedBytes != 0 { // the probes' writes might not fit into the queue
 		return
 	}
 	victim, c := joiner, &membership.ChangeCommand{Add: []string{joiner.id}}

@@ -263,15 +263,15 @@ func Draw(seed uint64) Options {
 	o.Cluster.Shards = 1 << r.IntN(3)
 	if r.IntN(3) == 0 {
 		o.Load.Watchers = 1 + r.IntN(6)
-		if o.Cluster.Limits.HeldBytes > 0 { // otherwise a watcher's message would never fit into the queue
-			o.Cluster.Limits.HeldBytes = max(o.Cluster.Limits.HeldBytes, 64)
+		if o.Cluster.Limits.QueuedBytes > 0 { // otherwise a watcher's message would never fit into the queue
+			o.Cluster.Limits.QueuedBytes = max(o.Cluster.Limits.QueuedBytes, 64)
 		}
 	}
 	if r.IntN(3) == 0 && !o.Faults.Loss { // a lost feed would take too long to restart
 		o.Load.Follow = 1 + r.IntN(4)
-		o.Cluster.Limits.HeldBytes = 0 // messages to feeds are larger
-		if o.Cluster.Limits.Held > 0 {
-			o.Cluster.Limits.Held += 16 // watchers and workers wait at their feeds
+		o.Cluster.Limits.QueuedBytes = 0 // messages to feeds are larger
+		if o.Cluster.Limits.Queued > 0 {
+			o.Cluster.Limits.Queued += 16 // watchers and workers wait at their feeds
 		}
 	}
 	if r.IntN(6) == 0 {
@@ -287,7 +287,7 @@ func (o *Options) bounds(r dice) {
 		o.Load.Body = r.IntN(2000)
 	}
 	if r.IntN(4) == 0 {
-		o.Cluster.Limits.HeldBytes = 1 + r.IntN(4*(o.Load.Body+8))
+		o.Cluster.Limits.QueuedBytes = 1 + r.IntN(4*(o.Load.Body+8))
 	}
 	if r.IntN(8) == 0 {
 		o.Cluster.Limits.State = 200 + r.IntN(8*(o.Load.Body+50))
@@ -449,7 +449,7 @@ func (r dice) cluster() Cluster {
 		c.Rate, c.Streams = 32<<10+r.Int64N(1<<20), r.IntN(4)
 	}
 	if r.IntN(8) == 0 {
-		c.Limits = core.Limits{Held: 1 + r.IntN(16), Mailbox: 1 + r.IntN(4)}
+		c.Limits = core.Limits{Queued: 1 + r.IntN(16), Mailbox: 1 + r.IntN(4)}
 	}
 	c.Start = 1 + r.IntN(c.Members)
 	return c

@@ -1,8 +1,8 @@
 package simtest
 
 import (
+	"chainmail/admin"
 	"chainmail/engine/core"
-	"chainmail/internal/upgrade"
 )
 
 // program is the interface of core.Core, so that a host can run either the current build or an
@@ -27,7 +27,7 @@ type newShards func(cfg core.Config, shards int, now core.Time, saved *core.Save
 // from git, and recompiles the simulator with testdata/older.go, which sets this variable.
 var older struct {
 	build    newShards
-	supports upgrade.Versions
+	supports admin.Versions
 }
 
 func (h *host) build() newShards {

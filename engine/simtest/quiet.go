@@ -73,7 +73,7 @@ func (h *host) restless() string {
 	if s.dead != nil && len(v.Kept) > 0 {
 		st.HandingOver, st.Orphans = 0, 0
 	}
-	if st.Calls > 0 || st.Held > 0 || st.HeldBytes > 0 || st.HandingOver > 0 || st.Wanted > 0 || st.Orphans > 0 {
+	if st.Calls > 0 || st.Queued > 0 || st.QueuedBytes > 0 || st.HandingOver > 0 || st.Wanted > 0 || st.Orphans > 0 {
 		return fmt.Sprintf("%s has something left to do: %+v", h.id, st)
 	}
 	if n := h.busy(); n > 0 {

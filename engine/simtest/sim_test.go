@@ -38,7 +38,7 @@ var summary string
 
 // TestMain prints the summary after all other output.
 func TestMain(m *testing.M) {
-	upgrade.Later()
+	upgrade.Features = append(upgrade.Features, "nothing; it is there for tests")
 	debug.SetGCPercent(400) // a run keeps little and allocates much
 	code := m.Run()
 	if summary != "" {
@@ -163,7 +163,7 @@ func TestSim(t *testing.T) {
 // Six watchers share room for two messages. They must all get their turn in the end.
 func TestOverloadedWatchersFinish(t *testing.T) {
 	o := Draw(1798434550285)
-	o.Load.Watchers, o.Load.Follow, o.Cluster.Limits.Held = 6, 0, 2
+	o.Load.Watchers, o.Load.Follow, o.Cluster.Limits.Queued = 6, 0, 2
 	s := New(o)
 	if err := s.Run(); err != nil {
 		t.Fatalf("%v\n%s", err, failure(s, o))

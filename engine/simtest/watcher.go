@@ -92,7 +92,7 @@ func (w *watcher) message() []byte {
 func (w *watcher) answered(r core.Result) {
 	s := w.s
 	switch {
-	case r.Code == core.CodeApp && r.AppCode == kinds.Compacted:
+	case r.Code == core.CodeApp && r.AppCode == core.AppCompacted:
 		s.reach("compacted")
 		if !w.mayHaveCompacted() {
 			s.fail("a watcher of %s was told that the history is compacted: %s", w.at.key, r.Text)

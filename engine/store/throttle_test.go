@@ -4,12 +4,12 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/internal/virtualtime"
+	"chainmail/internal/testenv"
 )
 
 // Writes that could fill the WAL immediately last until a slow checkpoint ends. None waits for long.
 func TestPace(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		const steps, size = 100, 1000
 		p := throttle{moved: make(chan struct{}, 1)}
 		p.set(1, 1)

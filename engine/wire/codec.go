@@ -250,7 +250,7 @@ func (c *coder) answer(b *core.Answer) {
 	c.stamp(&r.Stamp)
 	c.word(&r.Owner)
 	c.uv(&r.Version)
-	c.flag(&r.Left)
+	c.flag(&r.HasSideEffects)
 }
 
 func (c *coder) accepted(b *core.Accepted) {

@@ -69,7 +69,7 @@ func samples() []core.Message {
 		&core.Ask{ID: 3, Again: 2, Request: core.Request{Key: k, Method: "put", Body: []byte("v"), IdempotencyKey: "r",
 			Path: []core.Key{{Type: "t", Name: "first"}, k}, ReadLocal: true, Metadata: "m"}, Pass: true, Deadline: 2_000_000},
 		&core.Answer{ID: 3, Result: core.Result{Code: core.CodeApp, AppCode: 4, Text: "no",
-			Body: []byte("b"), Stamp: st, Owner: "m2", Version: 7, Left: true}},
+			Body: []byte("b"), Stamp: st, Owner: "m2", Version: 7, HasSideEffects: true}},
 		&core.Prepare{Op: 1, Key: k, Epoch: e, Have: old},
 		&core.Promise{Op: 1, Key: k, Code: core.CodeOK, Promised: e, Stamp: st, Pages: pages},
 		&core.Accept{Op: 1, Key: k, Stamp: st, Prev: old, Full: true, Pages: pages, Removed: []string{"c"}},

@@ -13,8 +13,8 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
+	"chainmail/command/demo/navaids"
 	"chainmail/examples/internal/local"
-	"chainmail/internal/navaids"
 )
 
 const (

@@ -8,9 +8,9 @@ import (
 	"os"
 	"time"
 
-	"chainmail"
 	"chainmail/actor"
 	"chainmail/httpapi"
+	"chainmail/rpc"
 )
 
 // operations is where the command cluster finds the API of the cluster:
@@ -47,7 +47,7 @@ func (h *host) health(w http.ResponseWriter, r *http.Request) {
 		return
 	default:
 	}
-	for _, c := range h.node.Ready(r.Context()) {
+	for _, c := range h.node.Admin().Ready(r.Context()) {
 		if !c.OK {
 			http.Error(w, c.Name+": "+c.Why, http.StatusServiceUnavailable)
 			return
@@ -79,7 +79,7 @@ func (h *host) put(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "send Idempotency-Age: 0s with a new request, and its age with a repeat: "+err.Error(), http.StatusBadRequest)
 		return
 	}
-	items, err := put.AskOnce(r.Context(), h.node, r.PathValue("name"), id, time.Now().Add(-age), l)
+	items, err := put.Ask(r.Context(), h.node, r.PathValue("name"), l, rpc.WithIdempotencyKey(id, time.Now().Add(-age)))
 	reply(w, items, err)
 }
 
@@ -99,13 +99,13 @@ func answer(w http.ResponseWriter, v any) {
 // statusOf returns the HTTP status that tells the client whether to try again.
 func statusOf(err error) int {
 	switch {
-	case errors.Is(err, chainmail.ErrUnknownOutcome): // first, because its cause may be ErrClosed
+	case errors.Is(err, rpc.ErrUnknownOutcome): // first, because its cause may be ErrClosed
 		return http.StatusGatewayTimeout // ask again with the same Idempotency-Key
-	case errors.Is(err, errBadLine), errors.Is(err, chainmail.ErrRejected):
+	case errors.Is(err, errBadLine), errors.Is(err, rpc.ErrRejected):
 		return http.StatusBadRequest
-	case errors.Is(err, chainmail.ErrOverloaded):
+	case errors.Is(err, rpc.ErrOverloaded):
 		return http.StatusTooManyRequests
-	case errors.Is(err, chainmail.ErrUnavailable), errors.Is(err, chainmail.ErrClosed):
+	case errors.Is(err, rpc.ErrUnavailable), errors.Is(err, rpc.ErrClosed):
 		return http.StatusServiceUnavailable // it was not done
 	}
 	return http.StatusInternalServerError

@@ -59,7 +59,7 @@ class Cluster:
         """Calls a method. It takes effect once, because all attempts have the same id."""
         id = str(uuid.uuid4())
         return self._repeat("POST", type, key, method, message, lambda age: {
-            "Idempotency-Key": id, "Idempotency-Age": f"{age:.3f}s", "Idempotency-Brief": "true"})
+            "Idempotency-Key": id, "Idempotency-Age": f"{age:.3f}s", "Idempotency-Generated": "true"})
 
     def _repeat(self, verb, type, key, method, message, headers):
         path = "/v1/actors/" + "/".join(quote(x, safe="") for x in (type, key, method))

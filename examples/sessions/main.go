@@ -112,7 +112,7 @@ func run(ctx context.Context) error {
 	if _, err := endLater.Ask(ctx, nodes[2], "ada", expires); err != nil {
 		return err
 	}
-	at, err := nodes[0].Locate("session", "ada")
+	at, err := nodes[0].Admin().Locate("session", "ada")
 	if err != nil {
 		return err
 	}

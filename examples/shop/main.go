@@ -25,15 +25,15 @@ var (
 
 var stocks = actor.NewType("stock", actor.Options[stock]{Errors: map[uint16]error{1: errTooFew, 2: errBadAmount}})
 
-func init() {
-	actor.Handle(stocks, "deliver", func(_ context.Context, s *stock, a amount) (amount, error) {
+var (
+	deliver = actor.Handle(stocks, "deliver", func(_ context.Context, s *stock, a amount) (amount, error) {
 		if a.Pieces < 0 || s.Pieces > math.MaxInt-a.Pieces {
 			return amount{}, errBadAmount
 		}
 		s.Pieces += a.Pieces
 		return amount{s.Pieces}, nil
 	})
-	actor.Handle(stocks, "sell", func(_ context.Context, s *stock, a amount) (amount, error) {
+	sell = actor.Handle(stocks, "sell", func(_ context.Context, s *stock, a amount) (amount, error) {
 		if a.Pieces < 0 {
 			return amount{}, errBadAmount
 		}
@@ -43,7 +43,7 @@ func init() {
 		s.Pieces -= a.Pieces
 		return amount{s.Pieces}, nil
 	})
-	actor.Query(stocks, "count", func(_ context.Context, s *stock, _ actor.None) (amount, error) { return amount{s.Pieces}, nil })
-}
+	_ = actor.Query(stocks, "count", func(_ context.Context, s *stock, _ actor.None) (amount, error) { return amount{s.Pieces}, nil })
+)
 
 func main() { command.Main(stocks) }

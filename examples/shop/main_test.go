@@ -2,7 +2,6 @@ package main
 
 import (
 	"errors"
-	"fmt"
 	"math"
 	"testing"
 
@@ -18,13 +17,12 @@ func TestBadAmounts(t *testing.T) {
 	}
 	defer n.Close()
 	for _, x := range []struct {
-		method string
+		method *actor.Method[amount, amount]
 		pieces int
 		want   error
-	}{{"deliver", 10, nil}, {"deliver", -20, errBadAmount}, {"sell", -1, errBadAmount}, {"deliver", math.MaxInt, errBadAmount}, {"sell", 10, nil}} {
-		c := actor.Call{Key: "apples", Method: x.method, Body: fmt.Appendf(nil, `{"pieces": %d}`, x.pieces)}
-		if left, err := actor.AskJSON(t.Context(), n, stocks, c); !errors.Is(err, x.want) {
-			t.Errorf("%s %d: %s, %v", x.method, x.pieces, left, err)
+	}{{deliver, 10, nil}, {deliver, -20, errBadAmount}, {sell, -1, errBadAmount}, {deliver, math.MaxInt, errBadAmount}, {sell, 10, nil}} {
+		if left, err := x.method.Ask(t.Context(), n, "apples", amount{x.pieces}); !errors.Is(err, x.want) {
+			t.Errorf("%s %d: %v, %v", x.method.Name(), x.pieces, left, err)
 		}
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/engine/wire"
-	"chainmail/internal/remote"
+	"chainmail/internal/calls"
 	"chainmail/transport"
 )
 
@@ -106,13 +106,13 @@ func (a *Attacker) visit(ctx context.Context, to Target) {
 		if _, ok := m.Body.(*core.Ask); ok {
 			continue
 		}
-		b := wire.Append(remote.AppendToken(nil, ""), []core.Message{m}, 0)
+		b := wire.Append(calls.AppendToken(nil, ""), []core.Message{m}, 0)
 		whole := a.rng.IntN(3) > 0
 		if !whole {
 			b = a.mutated(b)
 		}
 		left := binary.BigEndian.AppendUint32(nil, uint32(attackLimit.Milliseconds()))
-		if _, err := conn.Write(frame(remote.Call, request, uint64(i), append(left, b...))); err != nil {
+		if _, err := conn.Write(frame(calls.KindCall, request, uint64(i), append(left, b...))); err != nil {
 			return
 		}
 		typ, _, err := answer(conn)

@@ -8,10 +8,9 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"chainmail"
-	"chainmail/actor"
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/rpc"
 )
 
 // caller sends messages, one after the other. The seed and the caller's number decide what it does.
@@ -144,7 +143,7 @@ func (c *caller) put(ctx context.Context, m *member, given limit) {
 	x, id := c.newWrite(), fmt.Sprintf("p%d.%d", c.id, c.n)
 	given.big = c.w.script.tooBig(len(x.value()))
 	began, floor := c.begin(m, kinds.KV, r.key, &given, x.size+valueOverhead, ""), r.begin(x)
-	stamp, err := m.node.KV().Put(ctx, r.key, c.fill(x), chainmail.Once(id, began))
+	stamp, err := m.node.KV().Put(ctx, r.key, c.fill(x), rpc.WithIdempotencyKey(id, began))
 	clear(c.buf)
 	c.told("put", m, kinds.KV, r.key, began, given, err, r.wrote(x, floor, stamp, err))
 	if err != nil {
@@ -153,7 +152,7 @@ func (c *caller) put(ctx context.Context, m *member, given limit) {
 	c.last[i] = stamp
 	if c.rnd.IntN(4) == 0 { // repeat it, as after a lost answer
 		sent := c.w.load.begin(x.size+valueOverhead, kinds.KV+"/"+r.key)
-		again, err := m.node.KV().Put(ctx, r.key, c.fill(x), chainmail.Once(id, began))
+		again, err := m.node.KV().Put(ctx, r.key, c.fill(x), rpc.WithIdempotencyKey(id, began))
 		c.w.load.end(sent, began.Add(given.given), err)
 		clear(c.buf)
 		if err == nil && again != stamp {
@@ -212,16 +211,16 @@ func (c *caller) ask(ctx context.Context, m *member, given limit, r *request) {
 	if r.via == "" {
 		j.Wait = 0 // the same in every attempt, because an id belongs to one message
 	}
-	answer, err := method.AskOnce(ctx, m.node, key, id, first, j)
+	answer, err := method.Ask(ctx, m.node, key, j, rpc.WithIdempotencyKey(id, first))
 	given.inner = r.via != ""
-	if call := (*chainmail.CallError)(nil); r.sent && errors.As(err, &call) && call.AppCode == actor.CodeUnknown {
+	if call := (*rpc.Error)(nil); r.sent && errors.As(err, &call) && call.AppCode == core.AppUnknown {
 		given.free = "the key knows the request, but not its answer any more, or has forgotten it"
 	}
-	if r.sent && errors.Is(err, chainmail.ErrUnknownOutcome) && (given.grown || c.w.load.full(ledgerType, given.sent)) {
+	if r.sent && errors.Is(err, rpc.ErrUnknownOutcome) && (given.grown || c.w.load.full(ledgerType, given.sent)) {
 		given.free = "a limit refused the repeat, which says nothing of the first attempt"
 	}
 	r.sent = true
-	if errors.Is(err, chainmail.ErrFailed) && !errors.Is(err, errNo) && !given.inner {
+	if errors.Is(err, rpc.ErrFailed) && !errors.Is(err, errNo) && !given.inner {
 		c.w.wrong("limit", "do of %s/%s from %s fits all limits and failed: %v", ledgerType, key, m.id, err)
 	}
 	c.told(method.Name(), m, ledgerType, key, began, given, err, nil)
@@ -252,13 +251,13 @@ func (c *caller) told(what string, m *member, typ, key string, began time.Time, 
 // limited checks an answer against the limits. They must refuse messages above them, and nothing
 // else.
 func (c *caller) limited(what string, m *member, typ, key string, given limit, err error) {
-	rejected, overloaded := errors.Is(err, chainmail.ErrRejected), errors.Is(err, chainmail.ErrOverloaded)
+	rejected, overloaded := errors.Is(err, rpc.ErrRejected), errors.Is(err, rpc.ErrOverloaded)
 	switch {
 	case given.big != nil && (err == nil || answered(err)):
 		c.w.wrong("limit", "%s %s/%s from %s is too big, and was run: it should be refused as %q", what, typ, key, m.id, given.big)
-	case rejected && given.big != chainmail.ErrRejected && !given.grown:
+	case rejected && given.big != rpc.ErrRejected && !given.grown:
 		c.w.wrong("rejected", "%s %s/%s from %s is a right call, fits all limits and was rejected: %v", what, typ, key, m.id, err)
-	case overloaded && given.big != chainmail.ErrOverloaded && !c.w.load.full(typ, given.sent):
+	case overloaded && given.big != rpc.ErrOverloaded && !c.w.load.full(typ, given.sent):
 		c.w.wrong("overloaded", "%s %s/%s from %s fits all limits and was refused, although at most %d other messages waited with %d bytes: %v",
 			what, typ, key, m.id, given.sent.others, given.sent.bytes, err)
 	}

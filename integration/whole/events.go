@@ -7,9 +7,11 @@ import (
 	"time"
 
 	"chainmail"
+	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/rpc"
 )
 
 // carryOut carries out an event, and undoes it after e.Lasts.
@@ -110,7 +112,7 @@ func (w *world) again(e Event) {
 // joined reports whether a member is on the ring.
 func (w *world) joined(i int) bool {
 	n := w.newest()
-	return n != nil && membership.In(n.Coordinator().Placement().Base, fmt.Sprint("m", i))
+	return n != nil && membership.In(coordinator.Of(n).Placement().Base, fmt.Sprint("m", i))
 }
 
 // leaveAlone notes that a member need not be on the ring any more.
@@ -126,7 +128,7 @@ func (w *world) mayGo(i int) bool {
 			ok := w.members[i].up && w.members[i].ringed
 			w.mu.Unlock()
 			n := w.newest()
-			return ok && n != nil && len(n.Coordinator().Placement().Base) > 2
+			return ok && n != nil && len(coordinator.Of(n).Placement().Base) > 2
 		}
 	}
 	return false
@@ -138,7 +140,7 @@ func (w *world) calm() error {
 	if n == nil {
 		return errors.New("no member runs")
 	}
-	p := n.Coordinator().Placement()
+	p := coordinator.Of(n).Placement()
 	if p.Running != nil || p.Stage != membership.StageStable || len(p.Base) == 0 {
 		return fmt.Errorf("placement %s waits for %v", p, membership.Waiting(p))
 	}
@@ -164,7 +166,7 @@ func (w *world) calm() error {
 		if !membership.In(p.Base, m.id) {
 			return fmt.Errorf("%s is not on the ring %v", m.id, p.Base)
 		}
-		for _, c := range m.node.Ready(context.Background()) {
+		for _, c := range m.node.Admin().Ready(context.Background()) {
 			if !c.OK {
 				return fmt.Errorf("%s is not ready: %s: %s", m.id, c.Name, c.Why)
 			}
@@ -216,7 +218,7 @@ func (w *world) enter(i int) {
 		ctx, done := context.WithTimeout(context.Background(), 30*time.Second)
 		err := node.JoinRing(ctx)
 		done()
-		if err == nil || errors.Is(err, chainmail.ErrClosed) {
+		if err == nil || errors.Is(err, rpc.ErrClosed) {
 			return
 		}
 		w.mu.Lock()
@@ -243,7 +245,7 @@ func (w *world) visit(e Event) {
 		if n == nil {
 			return true
 		}
-		_, ok := n.Coordinator().Placement().Member(m.id)
+		_, ok := coordinator.Of(n).Placement().Member(m.id)
 		return ok
 	}
 	known := listed()
@@ -258,7 +260,7 @@ func (w *world) visit(e Event) {
 		}
 		if n := w.newest(); n != nil {
 			ctx, done := context.WithTimeout(context.Background(), 5*time.Second)
-			_, err = n.Coordinator().Submit(ctx, coordinator.ChangeRequest{Remove: []string{m.id}, By: "whole"})
+			_, err = n.Coordinator().Submit(ctx, admin.ChangeRequest{Remove: []string{m.id}, By: "whole"})
 			done()
 		}
 	}
@@ -272,11 +274,11 @@ func (w *world) visit(e Event) {
 func (w *world) recount(replicas int) {
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(time.Second) {
 		n := w.newest()
-		if n == nil || n.Coordinator().Placement().Count(ledgerType) == replicas {
+		if n == nil || coordinator.Of(n).Placement().Count(ledgerType) == replicas {
 			continue
 		}
 		ctx, done := context.WithTimeout(context.Background(), 5*time.Second)
-		_, err := n.Coordinator().Submit(ctx, coordinator.ChangeRequest{Replicas: []membership.Count{{Type: ledgerType, Replicas: replicas}}, By: "whole"})
+		_, err := n.Coordinator().Submit(ctx, admin.ChangeRequest{Replicas: []membership.Count{{Type: ledgerType, Replicas: replicas}}, By: "whole"})
 		done()
 		if err == nil {
 			return
@@ -311,17 +313,17 @@ func (w *world) stray(e Event) {
 		if n == nil || alone {
 			break
 		}
-		for _, x := range n.Coordinator().Status().Servers {
+		for _, x := range coordinator.Of(n).Status().Servers {
 			if x.ID == s.id && x.Address == c.BindAddr {
 				w.wrong("stray", "a stray process took the place of %s, which runs: Raft has its address %s", s.id, x.Address)
 			}
 		}
-		if x, ok := n.Coordinator().Placement().Member(s.id); ok && x.Address == c.BindAddr {
+		if x, ok := coordinator.Of(n).Placement().Member(s.id); ok && x.Address == c.BindAddr {
 			w.wrong("stray", "a stray process took the place of %s, which runs: the placement has its address %s", s.id, x.Address)
 		}
 	}
 	s.host.Kill()
-	node.Abort()
+	node.Admin().Crash()
 }
 
 var errDisk = errors.New("input/output error")
@@ -357,7 +359,7 @@ func (w *world) spoil(e Event) {
 		time.Sleep(30 * time.Second)
 	}
 	select {
-	case <-m.node.Failed(): // a supervisor starts it again
+	case <-m.node.Done(): // a supervisor starts it again
 		w.kill(e.Who)
 		w.start(e.Who)
 	default:

@@ -12,11 +12,14 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail"
-	"chainmail/actor/builtin"
+	"chainmail/actor"
+	"chainmail/actor/dict"
+	"chainmail/actor/lock"
+	"chainmail/actor/queue"
 	"chainmail/chainmailtest"
 	"chainmail/client"
+	"chainmail/coordinator"
 	"chainmail/internal/logging"
-	"chainmail/internal/testhook"
 )
 
 // fleet has the processes of a FeatureScript: the cluster under test, and the only member of another
@@ -76,7 +79,7 @@ func (f *fleet) bootstrap() bool {
 	if !f.start(f.other) || !f.start(f.members...) || !f.awaitReady(append([]*process{f.other}, f.members...)...) {
 		return false
 	}
-	f.clusterID = f.members[0].node.Coordinator().ClusterID()
+	f.clusterID = coordinator.Of(f.members[0].node).ClusterID()
 	for range 5 {
 		stamp, err := f.other.node.KV().Put(context.Background(), stampKey, nil)
 		if err != nil {
@@ -99,23 +102,22 @@ func (f *fleet) tryStart(p *process) error {
 	p.host = f.net.Host(p.at)
 	c := chainmail.Config{
 		NodeID: p.id, ClusterName: "whole", BindAddr: chainmailtest.Address(p.at), Network: p.host, DataDir: p.disk,
-		BootstrapExpect: len(f.members), RetryJoin: f.addresses(), Types: append(builtin.Types(), accounts[p.schema].typ),
+		BootstrapExpect: len(f.members), RetryJoin: f.addresses(), Types: append([]actor.Registered{lock.Type, queue.Type, dict.Type}, accounts[p.schema].typ),
 		Raft: chainmail.Raft{CommitTimeout: 200 * time.Millisecond}, TLS: chainmail.TLS{Mode: chainmail.TLSInsecure},
 		Logger: logging.Slog(f.log.Named(filepath.Base(p.disk))),
 	}
 	if p == f.other {
 		c.BootstrapExpect, c.RetryJoin = 1, nil
 	}
-	offset := p.clockOffset
-	testhook.Set(&c, testhook.Hooks{Workers: 1, Now: func() time.Time { return time.Now().Add(offset) }})
+	c.Workers, c.Clock = 1, clock{Clock{Offset: p.clockOffset}, time.Now()}
 	node, err := chainmail.Start(context.Background(), c)
 	if err != nil {
 		return err
 	}
-	if p.incarnation != 0 && node.Incarnation() != p.incarnation {
+	if p.incarnation != 0 && node.Admin().Incarnation() != p.incarnation {
 		f.found.add("archived", "%s was never removed, but has archived its copies", p.id)
 	}
-	p.incarnation = node.Incarnation()
+	p.incarnation = node.Admin().Incarnation()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	p.node = node
@@ -146,7 +148,7 @@ func (f *fleet) end(p *process, orderly bool) {
 		node.Close()
 	}
 	p.host.Kill()
-	node.Abort()
+	node.Admin().Crash()
 }
 
 func (f *fleet) kill(ps ...*process) {

@@ -6,9 +6,9 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"chainmail"
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/rpc"
 )
 
 // deleter writes and deletes a few keys, and repeats old writes. A write has one stamp. A second
@@ -48,7 +48,7 @@ func (d *deleter) step(m *member) {
 	}
 	value, stamp := p.write.value(), ""
 	put := func(ctx context.Context) (err error) {
-		stamp, err = kv.Put(ctx, to.key, value, chainmail.Once(p.write.name, p.first))
+		stamp, err = kv.Put(ctx, to.key, value, rpc.WithIdempotencyKey(p.write.name, p.first))
 		return err
 	}
 	get := func(ctx context.Context) (err error) { value, stamp, err = kv.Get(ctx, to.key); return err }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"chainmail/actor"
+	"chainmail/rpc"
 )
 
 // entries is the state of an actor that counts how often each request has taken effect.
@@ -64,7 +65,7 @@ func newLedgers(w *world) *ledgers {
 		short, end := context.WithTimeout(ctx, j.Wait)
 		defer end()
 		j.Wait = 0 // it differs between attempts, and an id belongs to one message
-		return l.do.AskOnce(short, actor.Node(ctx), j.Next, j.ID, time.Unix(0, j.First), j)
+		return l.do.Ask(short, actor.Node(ctx), j.Next, j, rpc.WithIdempotencyKey(j.ID, time.Unix(0, j.First)))
 	})
 	l.runs = actor.Query(l.typ, "runs", func(_ context.Context, s *entries, _ actor.None) (map[string]int, error) {
 		out := map[string]int{}

@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"chainmail"
 	"chainmail/engine/core"
+	"chainmail/rpc"
 )
 
 const (
@@ -114,7 +114,7 @@ func (l *load) full(typ string, m *message) bool {
 	if l.script.Timers {
 		timers = 1 // the message of a timer waits like any other
 	}
-	return reached(m.here+timers, mailbox) || reached(m.others+timers, limits.Held) || reached(m.bytes+m.size, limits.HeldBytes)
+	return reached(m.here+timers, mailbox) || reached(m.others+timers, limits.Queued) || reached(m.bytes+m.size, limits.QueuedBytes)
 }
 
 // reached reports whether a limit is set and n has reached it.
@@ -125,9 +125,9 @@ func reached(n, limit int) bool { return limit > 0 && n >= limit }
 func (s *Script) tooBig(value int) error {
 	switch {
 	case value > cmp.Or(s.Limits.State, core.DefaultState):
-		return chainmail.ErrRejected
-	case s.Limits.HeldBytes > 0 && value > s.Limits.HeldBytes:
-		return chainmail.ErrOverloaded
+		return rpc.ErrRejected
+	case s.Limits.QueuedBytes > 0 && value > s.Limits.QueuedBytes:
+		return rpc.ErrOverloaded
 	}
 	return nil
 }

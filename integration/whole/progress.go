@@ -9,7 +9,9 @@ import (
 	"time"
 
 	"chainmail"
+	"chainmail/coordinator"
 	"chainmail/engine/kinds"
+	"chainmail/rpc"
 )
 
 const (
@@ -119,13 +121,13 @@ func (w *world) probe() {
 }
 
 func answered(err error) bool {
-	return errors.Is(err, errNo) || errors.Is(err, chainmail.ErrNotFound) || errors.Is(err, chainmail.ErrStampMismatch)
+	return errors.Is(err, errNo) || errors.Is(err, rpc.ErrNotFound) || errors.Is(err, rpc.ErrStampMismatch)
 }
 
 // refused reports whether an error comes from a limit or from an invalid call. Other checks judge
 // such errors.
 func refused(err error) bool {
-	return errors.Is(err, chainmail.ErrRejected) || errors.Is(err, chainmail.ErrOverloaded)
+	return errors.Is(err, rpc.ErrRejected) || errors.Is(err, rpc.ErrOverloaded)
 }
 
 // excuse returns why a call may fail now, or "" if it must succeed.
@@ -134,7 +136,7 @@ func (w *world) excuse(m *member, typ, key string) string {
 	if n == nil {
 		return "no member runs"
 	}
-	loc, err := n.Locate(typ, key)
+	loc, err := n.Admin().Locate(typ, key)
 	if err != nil {
 		return "there is no placement"
 	}
@@ -236,7 +238,7 @@ func (w *world) number(id string) int {
 // versions returns the oldest and the newest placement version that running members use.
 func (w *world) versions() (oldest, newest uint64) {
 	for i, m := range w.running() {
-		v := m.node.Coordinator().Placement().Version
+		v := coordinator.Of(m.node).Placement().Version
 		if i == 0 || v < oldest {
 			oldest = v
 		}
@@ -248,7 +250,7 @@ func (w *world) versions() (oldest, newest uint64) {
 // newest returns the running member with the newest placement, or nil if none runs.
 func (w *world) newest() (best *chainmail.Node) {
 	for _, m := range w.running() {
-		if best == nil || m.node.Coordinator().Placement().Revision > best.Coordinator().Placement().Revision {
+		if best == nil || coordinator.Of(m.node).Placement().Revision > coordinator.Of(best).Placement().Revision {
 			best = m.node
 		}
 	}

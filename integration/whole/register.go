@@ -7,9 +7,8 @@ import (
 	"slices"
 	"sync"
 
-	"chainmail"
 	"chainmail/engine/core"
-	"chainmail/engine/kinds"
+	"chainmail/rpc"
 )
 
 // register is the model of one kv key. Each write has a unique value, and its stamp is its place in
@@ -62,7 +61,7 @@ func (r *register) wrote(w *write, floor core.Stamp, text string, err error) err
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err != nil {
-		if notRun(err) || errors.Is(err, chainmail.ErrStampMismatch) {
+		if notRun(err) || errors.Is(err, rpc.ErrStampMismatch) {
 			w.refused = err
 		}
 		return r.checkRefused(w)
@@ -72,7 +71,7 @@ func (r *register) wrote(w *write, floor core.Stamp, text string, err error) err
 		return fmt.Errorf("put %s of kv/%s returned the stamp %q: %w", w.name, r.key, text, err)
 	}
 	if !floor.Less(s) {
-		return fmt.Errorf("put %s of kv/%s returned stamp %s, which is not above %s that was seen before it began", w.name, r.key, text, kinds.StampString(floor))
+		return fmt.Errorf("put %s of kv/%s returned stamp %s, which is not above %s that was seen before it began", w.name, r.key, text, floor.String())
 	}
 	return r.note(w, s)
 }
@@ -82,8 +81,8 @@ func (r *register) read(floor core.Stamp, value []byte, text string, err error) 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
-	case errors.Is(err, chainmail.ErrNotFound) && !floor.IsZero():
-		return fmt.Errorf("get of kv/%s found nothing, although the write with stamp %s was seen before", r.key, kinds.StampString(floor))
+	case errors.Is(err, rpc.ErrNotFound) && !floor.IsZero():
+		return fmt.Errorf("get of kv/%s found nothing, although the write with stamp %s was seen before", r.key, floor.String())
 	case err != nil:
 		return nil
 	}
@@ -97,7 +96,7 @@ func (r *register) read(floor core.Stamp, value []byte, text string, err error) 
 		return fmt.Errorf("get of kv/%s returned the stamp %q: %w", r.key, text, err)
 	}
 	if s.Less(floor) {
-		return fmt.Errorf("get of kv/%s returned stamp %s, although %s was seen before it began", r.key, text, kinds.StampString(floor))
+		return fmt.Errorf("get of kv/%s returned stamp %s, although %s was seen before it began", r.key, text, floor.String())
 	}
 	return r.note(w, s)
 }
@@ -105,12 +104,12 @@ func (r *register) read(floor core.Stamp, value []byte, text string, err error) 
 // note records the stamp of a write. It checks that the write has no other stamp and the stamp no
 // other write.
 func (r *register) note(w *write, s core.Stamp) error {
-	text := kinds.StampString(s)
+	text := s.String()
 	if o := r.stamps[s]; o != nil && o != w {
 		return fmt.Errorf("%w: stamp %s of kv/%s stands for two writes: %s and %s", errStamps, text, r.key, o.name, w.name)
 	}
 	if !w.stamp.IsZero() && w.stamp != s {
-		return fmt.Errorf("%w: write %s of kv/%s has two stamps: %s and %s", errStamps, w.name, r.key, kinds.StampString(w.stamp), text)
+		return fmt.Errorf("%w: write %s of kv/%s has two stamps: %s and %s", errStamps, w.name, r.key, w.stamp.String(), text)
 	}
 	w.stamp, r.stamps[s] = s, w
 	if r.floor.Less(s) {
@@ -123,7 +122,7 @@ var errStamps = errors.New("stamps are not unique")
 
 func (r *register) checkRefused(w *write) error {
 	if w.refused != nil && !w.stamp.IsZero() {
-		return fmt.Errorf("write %s of kv/%s took effect with stamp %s, although its caller was told that it was not run: %w", w.name, r.key, kinds.StampString(w.stamp), w.refused)
+		return fmt.Errorf("write %s of kv/%s took effect with stamp %s, although its caller was told that it was not run: %w", w.name, r.key, w.stamp.String(), w.refused)
 	}
 	return nil
 }
@@ -146,7 +145,7 @@ func (r *register) check() error {
 	var last *write
 	for _, w := range all {
 		if w.swaps && last != nil && last.stamp != w.expect && w.expect.Less(last.stamp) {
-			return fmt.Errorf("compare-and-swap %s of kv/%s expected stamp %s and replaced %s of %s", w.name, r.key, kinds.StampString(w.expect), kinds.StampString(last.stamp), last.name)
+			return fmt.Errorf("compare-and-swap %s of kv/%s expected stamp %s and replaced %s of %s", w.name, r.key, w.expect.String(), last.stamp.String(), last.name)
 		}
 		last = w
 	}
@@ -155,10 +154,10 @@ func (r *register) check() error {
 
 // notRun reports whether an error promises that the message changed nothing.
 func notRun(err error) bool {
-	if errors.Is(err, chainmail.ErrUnknownOutcome) { // such an error may match its reason too, for example ErrClosed
+	if errors.Is(err, rpc.ErrUnknownOutcome) { // such an error may match its reason too, for example ErrClosed
 		return false
 	}
-	for _, e := range []error{chainmail.ErrUnavailable, chainmail.ErrOverloaded, chainmail.ErrRejected, chainmail.ErrClosed, chainmail.ErrFailed} {
+	for _, e := range []error{rpc.ErrUnavailable, rpc.ErrOverloaded, rpc.ErrRejected, rpc.ErrClosed, rpc.ErrFailed} {
 		if errors.Is(err, e) {
 			return true
 		}

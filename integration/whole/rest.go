@@ -9,7 +9,9 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
+	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/rpc"
 )
 
 // healIn is how long a cluster may take to heal by itself after the last fault. It includes the
@@ -42,10 +44,10 @@ func (w *world) healed() error {
 			may[m.id] = true
 		}
 	}
-	p := w.members[0].node.Coordinator().Placement()
+	p := coordinator.Of(w.members[0].node).Placement()
 	for _, m := range w.members {
-		if m.up && m.node.Coordinator().Placement().Revision > p.Revision {
-			p = m.node.Coordinator().Placement()
+		if m.up && coordinator.Of(m.node).Placement().Revision > p.Revision {
+			p = coordinator.Of(m.node).Placement()
 		}
 	}
 	for _, m := range p.Base {
@@ -66,7 +68,7 @@ func (w *world) readAll() {
 		for _, m := range all {
 			ctx, done := context.WithTimeout(context.Background(), time.Minute)
 			floor := r.begin(nil)
-			_, local, e := m.node.KV().Get(ctx, r.key, chainmail.ReadLocal())
+			_, local, e := m.node.KV().Get(ctx, r.key, rpc.ReadLocal())
 			value, stamp, err := m.node.KV().Get(ctx, r.key)
 			done()
 			if bad := r.read(floor, value, stamp, err); bad != nil {
@@ -170,19 +172,19 @@ func (w *world) size() (s size) {
 	if n == nil {
 		return s
 	}
-	p := n.Coordinator().Placement()
+	p := coordinator.Of(n).Placement()
 	placed, err := membership.Snapshot(p)
 	if err != nil {
 		w.wrong("placement", "the placement cannot be written: %v", err)
 	}
-	for _, m := range n.Members(context.Background()) {
+	for _, m := range n.Admin().Members(context.Background()) {
 		s.copies += m.Copies
 	}
 	var m runtime.MemStats
 	runtime.GC()
 	runtime.GC() // again, because pools keep their contents for one collection
 	runtime.ReadMemStats(&m)
-	s.logged, s.placed, s.goroutines, s.heap = n.Coordinator().Status().LastIndex, len(placed), runtime.NumGoroutine(), int(m.HeapAlloc)
+	s.logged, s.placed, s.goroutines, s.heap = coordinator.Of(n).Status().LastIndex, len(placed), runtime.NumGoroutine(), int(m.HeapAlloc)
 	return s
 }
 

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+
+	"chainmail/coordinator"
 )
 
 // Run carries out a script in a synctest bubble. It returns what was wrong, or "".
@@ -51,7 +53,7 @@ func (w *world) bootstrap() {
 		for i, addr := range w.founders() {
 			voters[w.members[i].id] = addr
 		}
-		if err := w.members[0].node.Coordinator().Bootstrap(voters, false); err != nil {
+		if err := coordinator.Of(w.members[0].node).Bootstrap(voters, false); err != nil {
 			w.wrong("form", "the cluster cannot be formed by hand: %v", err)
 		}
 	}

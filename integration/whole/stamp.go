@@ -11,7 +11,7 @@ import (
 
 var errStamp = errors.New("not a stamp; the form is version.number.sequence@member")
 
-// parseStamp parses the form that kinds.StampString returns.
+// parseStamp parses the form that kinds.Stamp.String returns.
 func parseStamp(text string) (core.Stamp, error) {
 	var s core.Stamp
 	nums, member, ok := strings.Cut(text, "@")

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"chainmail"
+	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
 	"chainmail/engine/store"
@@ -60,9 +60,9 @@ func (f *fleet) restart(p *process, schema int) bool {
 func (f *fleet) stayOnSchema(version int) bool {
 	time.Sleep(stepPause)
 	return f.until("list the accounts", func(ctx context.Context) error {
-		page, err := f.node(0).List(ctx, "", accountType, "", "", 100)
+		page, err := f.node(0).List(ctx, admin.ListQuery{Type: accountType, Limit: 100})
 		for _, x := range page.Items {
-			if schemaVersion := string(x.Pages["@form"]); schemaVersion != "" && schemaVersion != fmt.Sprint(version) {
+			if schemaVersion := string(x.Pages["@schema"]); schemaVersion != "" && schemaVersion != fmt.Sprint(version) {
 				f.found.add("schema", "%s was written in schema version %s, which a running member cannot read", x.Key, schemaVersion)
 			}
 		}
@@ -80,7 +80,7 @@ func (f *fleet) rollOut(canary *process) bool {
 	}
 	if len(f.members) > 3 { // otherwise keys whose replicas all have the new version would wait
 		finalize := func(ctx context.Context) error {
-			_, err := canary.node.Coordinator().FinalizeSchema(ctx, accountType)
+			_, err := coordinator.Of(canary.node).FinalizeSchema(ctx, accountType)
 			return err
 		}
 		if !f.until("finalize the schema", finalize) {
@@ -122,7 +122,7 @@ func (f *fleet) partition(p *process) bool {
 // the first one that starts.
 func (f *fleet) swapAddresses(p *process, wiped bool) bool {
 	// The other cluster has the longer history, so its answers do not look outdated.
-	other, revision := f.other.node.Coordinator(), p.node.Coordinator().Placement().Revision
+	other, revision := coordinator.Of(f.other.node), coordinator.Of(p.node).Placement().Revision
 	revision = min(revision, 100) // a recovery skips a million
 	for limits := other.Placement().Limits; other.Placement().Revision < revision+5; {
 		limits.Rate += 1 << 20
@@ -144,7 +144,7 @@ func (f *fleet) swapAddresses(p *process, wiped bool) bool {
 		return false
 	}
 	time.Sleep(stepPause) // for the entries that its own start causes
-	other = f.other.node.Coordinator()
+	other = coordinator.Of(f.other.node)
 	before := other.Status().LastIndex
 	if !f.start(dead...) || !f.awaitReady(f.members...) {
 		return false
@@ -152,10 +152,10 @@ func (f *fleet) swapAddresses(p *process, wiped bool) bool {
 	if now := other.Status().LastIndex; now != before {
 		f.found.add("foreign", "the Raft log of the other cluster has grown from %d to %d entries", before, now)
 	}
-	want := func(c chainmail.Conflict) bool {
+	want := func(c admin.Conflict) bool {
 		return c.ClusterID == other.ClusterID() && c.Address == chainmailtest.Address(f.other.at)
 	}
-	if !slices.ContainsFunc(f.members, func(m *process) bool { return slices.ContainsFunc(m.node.Conflicts(), want) }) {
+	if !slices.ContainsFunc(f.members, func(m *process) bool { return slices.ContainsFunc(m.node.Admin().Conflicts(), want) }) {
 		f.found.add("foreign", "no member reports the other cluster at the former address of %s", p.id)
 	}
 	return true
@@ -164,9 +164,9 @@ func (f *fleet) swapAddresses(p *process, wiped bool) bool {
 // checkIdentities checks that each cluster lists exactly its own processes.
 func (f *fleet) checkIdentities() bool {
 	for _, cluster := range [][]*process{f.members, {f.other}} {
-		placement := cluster[0].node.Coordinator().Placement()
+		placement := coordinator.Of(cluster[0].node).Placement()
 		for _, p := range cluster {
-			if id := p.node.Coordinator().ClusterID(); (id == f.clusterID) == (p == f.other) {
+			if id := coordinator.Of(p.node).ClusterID(); (id == f.clusterID) == (p == f.other) {
 				f.found.add("foreign", "%s at %s has joined the wrong cluster %s", p.id, p.at, id)
 			}
 			if m, _ := placement.Member(p.id); m.Incarnation != p.incarnation {
@@ -228,19 +228,19 @@ func (f *fleet) declareLost(stale *process, lost ...*process) bool {
 	if !f.start(stale) {
 		return false
 	}
-	c := stale.node.Coordinator()
+	c := coordinator.Of(stale.node)
 	recovered := f.until("recover", func(ctx context.Context) error {
 		if c.Led() {
 			return nil
 		}
 		plan, err := c.PlanRecovery(ctx)
 		if err == nil {
-			_, err = c.Recover(ctx, coordinator.RecoveryRequest{Plan: plan.ID})
+			_, err = c.Recover(ctx, admin.RecoveryRequest{Plan: plan.ID})
 		}
 		return err
 	})
 	return recovered && f.until("declare a loss", func(ctx context.Context) error {
-		_, err := stale.node.DeclareLost(ctx, coordinator.LossRequest{Members: ids, Why: fmt.Sprint(time.Now().Unix())})
+		_, err := stale.node.Admin().DeclareLost(ctx, admin.LossRequest{Members: ids, Why: fmt.Sprint(time.Now().Unix())})
 		return err
 	}) && f.start(lost...) && f.awaitReady(f.members...)
 }

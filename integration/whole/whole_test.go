@@ -11,7 +11,6 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail/internal/testenv"
-	"chainmail/internal/virtualtime"
 )
 
 var (
@@ -57,7 +56,7 @@ func runSeed(t *testing.T, seed uint64, s fmt.Stringer, run func(*testing.T, hcl
 	if *logs {
 		log = hclog.New(&hclog.LoggerOptions{Level: hclog.Debug, Output: os.Stderr})
 	}
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		virtual := time.Now()
 		if wrong := run(t, log); wrong != "" {
 			t.Errorf("%s\n%sagain: go test ./integration/whole -run %s -start %d -seeds 1 -logs", wrong, s, name, seed)

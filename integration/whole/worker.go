@@ -14,8 +14,12 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
-	"chainmail/actor/builtin"
+	"chainmail/actor/lock"
+	"chainmail/actor/queue"
+	"chainmail/admin"
+	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/rpc"
 )
 
 const (
@@ -90,11 +94,11 @@ func (w *worker) call(n *chainmail.Node, what string, f func(ctx context.Context
 	ctx, done := context.WithTimeout(context.Background(), usual)
 	defer done()
 	err := f(ctx, through)
-	var call *chainmail.CallError
-	if errors.As(err, &call) && call.AppCode == actor.CodeNewer {
+	var call *rpc.Error
+	if errors.As(err, &call) && call.AppCode == core.AppNewerSchema {
 		w.f.found.add("schema", "%s %s: %v", what, w.key, err)
 	}
-	failed := errors.Is(err, chainmail.ErrUnavailable) || errors.Is(err, chainmail.ErrUnknownOutcome)
+	failed := errors.Is(err, rpc.ErrUnavailable) || errors.Is(err, rpc.ErrUnknownOutcome)
 	if failed && through == actor.Asker(w.f.client) && w.f.calmSince(began) {
 		w.f.found.add("progress", "%s %s has failed without a fault: %v", what, w.key, err)
 	}
@@ -111,7 +115,7 @@ func post(ctx context.Context, n *chainmail.Node, typ, key, method string, messa
 	case http.StatusOK:
 		return nil
 	case http.StatusBadRequest, http.StatusUnprocessableEntity:
-		return fmt.Errorf("%w: %.200s", chainmail.ErrRejected, answer.Body)
+		return fmt.Errorf("%w: %.200s", rpc.ErrRejected, answer.Body)
 	}
 	return fmt.Errorf("status %d: %.200s", answer.Code, answer.Body)
 }
@@ -204,12 +208,12 @@ func (w *worker) observe(n *chainmail.Node) {
 		}
 		break
 	}
-	if page, err := n.List(ctx, "", accountType, w.key, "", 1); err == nil {
+	if page, err := n.List(ctx, admin.ListQuery{Type: accountType, Prefix: w.key, Limit: 1}); err == nil {
 		w.check("a list", len(page.Items), func(s accountState) bool { return s.exists == (len(page.Items) > 0) })
 	}
 }
 
-func stateOf(e actor.Event[*accountV1]) accountState {
+func stateOf(e rpc.Event[*accountV1]) accountState {
 	if e.Deleted {
 		return accountState{}
 	}
@@ -224,7 +228,7 @@ func (w *worker) watch(ctx context.Context) {
 		for e, err := range accountsV1.Watch(ctx, w.f.client, w.key, "") {
 			if err != nil {
 				// A key that does not exist may be forgotten while it is unavailable.
-				expected := errors.Is(err, chainmail.ErrCompacted) && (w.f.lostSince(began) || !last.exists && !w.f.calmSince(began))
+				expected := errors.Is(err, rpc.ErrCompacted) && (w.f.lostSince(began) || !last.exists && !w.f.calmSince(began))
 				if !expected && ctx.Err() == nil {
 					w.f.found.add("watch", "the watcher of %s has ended: %v", w.key, err)
 					return
@@ -244,8 +248,8 @@ func (w *worker) watch(ctx context.Context) {
 // save takes a snapshot of one of the worker's keys.
 func (w *worker) save(n *chainmail.Node) {
 	typ := pick(w.rnd, accountType, "lock", "queue")
-	page, err := n.Copies(context.Background(), typ, "", 100)
-	i := slices.IndexFunc(page.Items, func(x chainmail.Item) bool { return x.Key == w.key })
+	page, err := n.List(context.Background(), admin.ListQuery{Type: typ, Limit: 100, Backup: true})
+	i := slices.IndexFunc(page.Items, func(x admin.Item) bool { return x.Key == w.key })
 	if w.allowLosses(); err != nil || i < 0 || typ == accountType && len(w.possible) > 1 {
 		return
 	}
@@ -261,8 +265,8 @@ func (w *worker) restore(n *chainmail.Node) {
 	}
 	restore := func() error {
 		return w.call(n, "restore", func(ctx context.Context, _ actor.Asker) error {
-			_, err := n.Restore(ctx, typ, w.key, saved.pages, overwrite)
-			if errors.Is(err, chainmail.ErrUnavailable) || errors.Is(err, chainmail.ErrUnknownOutcome) {
+			_, err := n.Admin().Restore(ctx, typ, w.key, saved.pages, overwrite)
+			if errors.Is(err, rpc.ErrUnavailable) || errors.Is(err, rpc.ErrUnknownOutcome) {
 				return errors.New(err.Error()) // the member may be stopping
 			}
 			return err
@@ -314,7 +318,7 @@ func (w *worker) issued(kind string, token uint64) {
 func (w *worker) lock(n *chainmail.Node) {
 	w.n++
 	w.call(n, "lock", func(ctx context.Context, a actor.Asker) error {
-		lease, err := builtin.Acquire.Ask(ctx, a, w.key, builtin.Want{Holder: fmt.Sprint(w.n), TTL: 10})
+		lease, err := lock.Acquire.Ask(ctx, a, w.key, lock.Request{Holder: fmt.Sprint(w.n), TTL: 10})
 		if err == nil {
 			w.issued("fencing token", lease.Token)
 		}
@@ -324,12 +328,12 @@ func (w *worker) lock(n *chainmail.Node) {
 
 func (w *worker) queue(n *chainmail.Node) {
 	w.call(n, "use queue", func(ctx context.Context, a actor.Asker) error {
-		id, err := builtin.Push.Ask(ctx, a, w.key, builtin.Item{})
+		id, err := queue.Push.Ask(ctx, a, w.key, queue.Item{})
 		if err != nil {
 			return err
 		}
 		w.issued("item ID", id)
-		taken, err := builtin.Pull.Ask(ctx, a, w.key, builtin.Take{Within: 10})
+		taken, err := queue.Pull.Ask(ctx, a, w.key, queue.PullRequest{Within: 10})
 		if len(taken) > 0 {
 			w.issued("receipt", taken[0].Token)
 		}
@@ -362,7 +366,7 @@ func (w *worker) callInvalid(n *chainmail.Node) {
 		if overHTTP {
 			return post(ctx, n, typ, w.key, "get", nil)
 		}
-		_, err := a.AskActor(ctx, actor.Call{Type: typ, Key: w.key, Method: "get"})
+		_, err := a.Invoke(ctx, rpc.Request{Type: typ, Key: w.key, Method: "get"})
 		return err
 	})
 	if err == nil {
@@ -379,9 +383,9 @@ func (w *worker) finish() {
 	watched := w.watched
 	w.mu.Unlock()
 	w.check("the last event of a watcher", watched, func(s accountState) bool { return s == watched })
-	all, _ := n.Explain(ctx, unknownType, w.key)
+	all, _ := n.Admin().Explain(ctx, unknownType, w.key)
 	for _, x := range all {
-		if x.Copy.Promised.Member != "" || x.Activation != "" {
+		if x.Promised != "" || x.Activation != "" {
 			w.f.found.add("entrance", "a call for an unknown type has left something behind: %+v", x)
 		}
 	}

@@ -15,10 +15,7 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
-	"chainmail/engine/core"
-	"chainmail/engine/store"
 	"chainmail/internal/logging"
-	"chainmail/internal/testhook"
 )
 
 // world is the state of a running script. Its many methods are the steps that a script can have,
@@ -133,19 +130,22 @@ func (w *world) config(i int, m *member) chainmail.Config {
 		c.Types = []actor.Registered{w.types.typ}
 	}
 	if w.script.Durable {
-		c.Store = chainmail.StoreBolt
+		m.disk = newDisk()
+		c.Store, c.Disk = chainmail.StoreBolt, m.disk
 	}
-	testhook.Set(&c, testhook.Hooks{Now: w.clock(i), Disk: func(s store.Store) store.Store { m.disk = newDisk(s); return m.disk }})
+	c.Clock = clock{w.script.Clocks[i%len(w.script.Clocks)], w.began}
 	return c
 }
 
-// clock returns the clock of a member.
-func (w *world) clock(i int) func() time.Time {
-	c := w.script.Clocks[i%len(w.script.Clocks)]
-	return func() time.Time {
-		now := time.Now()
-		return now.Add(c.Offset + now.Sub(w.began)/time.Duration(time.Millisecond)*time.Duration(c.Drift))
-	}
+// clock is a member's clock, which has drifted since began.
+type clock struct {
+	Clock
+	began time.Time
+}
+
+func (c clock) Now() time.Time {
+	now := time.Now()
+	return now.Add(c.Offset + now.Sub(c.began)/time.Duration(time.Millisecond)*time.Duration(c.Drift))
 }
 
 // start starts a member, the first time or again.
@@ -219,7 +219,7 @@ func (w *world) kill(i int) {
 	if m.disk != nil {
 		m.disk.hang(false) // the kernel ends what a dead process waits for
 	}
-	node.Abort()
+	node.Admin().Crash()
 }
 
 // bereave notes the ledgers whose only replica is a member that is about to die. Ledgers that were
@@ -232,7 +232,7 @@ func (w *world) bereave(m *member) {
 	}
 	for i := range w.script.Keys {
 		key := fmt.Sprint("l", i)
-		loc, err := n.Locate(ledgerType, key)
+		loc, err := n.Admin().Locate(ledgerType, key)
 		if only := []string{m.id}; err == nil && (slices.Equal(loc.Replicas, only) || slices.Equal(loc.Next, only)) {
 			w.mu.Lock()
 			w.lone[key] = m
@@ -316,16 +316,15 @@ func (w *world) close() {
 	w.watches.Wait()
 }
 
-// disk is a store that can hang or fail.
+// disk is a chainmail.Disk on which the writes of copies can hang or fail.
 type disk struct {
-	store.Store
 	mu     sync.Mutex
 	free   chan struct{} // closed while it does not hang
 	broken error
 }
 
-func newDisk(s store.Store) *disk {
-	d := &disk{Store: s, free: make(chan struct{})}
+func newDisk() *disk {
+	d := &disk{free: make(chan struct{})}
 	close(d.free)
 	return d
 }
@@ -345,8 +344,11 @@ func (d *disk) hang(on bool) {
 	}
 }
 
-// Apply waits while the disk hangs, even if ctx has ended. A system call would do the same.
-func (d *disk) Apply(ctx context.Context, puts []core.Put, placement *core.Placement) error {
+// Write waits while the disk hangs, even if the member stops. A system call would do the same.
+func (d *disk) Write(file string, write func() error) error {
+	if file != "copies" {
+		return write()
+	}
 	d.mu.Lock()
 	free, broken := d.free, d.broken
 	d.mu.Unlock()
@@ -354,7 +356,7 @@ func (d *disk) Apply(ctx context.Context, puts []core.Put, placement *core.Place
 	if broken != nil {
 		return broken
 	}
-	return d.Store.Apply(ctx, puts, placement)
+	return write()
 }
 
 func (d *disk) fail(err error) { d.mu.Lock(); defer d.mu.Unlock(); d.broken = err }

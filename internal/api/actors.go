@@ -15,11 +15,14 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"chainmail"
 	"chainmail/actor"
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
-	"chainmail/engine"
+	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/internal/calls"
+	"chainmail/internal/host"
+	"chainmail/rpc"
 )
 
 // Content is the content of a kv value in JSON. It is text if it is valid UTF-8, and base64
@@ -89,7 +92,7 @@ type method struct {
 	reads           bool
 	message, answer reflect.Type // JSON shapes for schemas, with only the fields that the method uses
 	in              func(r *http.Request) ([]byte, error)
-	out             func(a chainmail.Answer) (any, error)
+	out             func(a rpc.Result) (any, error)
 }
 
 // These types describe the kv messages and answers that use only some fields of Value.
@@ -109,9 +112,9 @@ type (
 
 func none(r *http.Request) ([]byte, error) { return nil, body(r, &struct{}{}) }
 
-func stamped(a chainmail.Answer) (any, error) { return Value{Stamp: a.Stamp}, nil }
+func stamped(a rpc.Result) (any, error) { return Value{Stamp: a.Stamp}, nil }
 
-func sum(a chainmail.Answer) (any, error) {
+func sum(a rpc.Result) (any, error) {
 	n, err := kinds.ParseInt(a.Body)
 	return Sum{n}, err
 }
@@ -146,7 +149,7 @@ func cas(r *http.Request) ([]byte, error) {
 // methods are the methods of the built-in types.
 var methods = map[string]map[string]method{
 	kinds.KV: {
-		kinds.Get: {true, reflect.TypeFor[actor.None](), reflect.TypeFor[stampedValue](), none, func(a chainmail.Answer) (any, error) {
+		kinds.Get: {true, reflect.TypeFor[actor.None](), reflect.TypeFor[stampedValue](), none, func(a rpc.Result) (any, error) {
 			stamp, b, err := kinds.ParseValue(a.Body)
 			v := MakeValue(b)
 			v.Stamp = stamp
@@ -154,7 +157,7 @@ var methods = map[string]map[string]method{
 		}},
 		kinds.Put: {false, reflect.TypeFor[Content](), reflect.TypeFor[justStamp](), put, stamped},
 		kinds.CAS: {false, reflect.TypeFor[expectedValue](), reflect.TypeFor[justStamp](), cas, stamped},
-		kinds.Delete: {false, reflect.TypeFor[actor.None](), reflect.TypeFor[Deleted](), none, func(a chainmail.Answer) (any, error) {
+		kinds.Delete: {false, reflect.TypeFor[actor.None](), reflect.TypeFor[Deleted](), none, func(a rpc.Result) (any, error) {
 			return Deleted{len(a.Body) == 1 && a.Body[0] == 1}, nil
 		}},
 	},
@@ -168,17 +171,18 @@ var methods = map[string]map[string]method{
 	},
 }
 
-// Signatures returns the methods of kv, counter and the given types, by type and sorted by name.
-func Signatures(types []actor.Registered) map[string][]actor.Signature {
-	out := map[string][]actor.Signature{}
+// Signatures returns the methods of kv, counter and the given types, by type and sorted by name. Those of
+// kv and counter have no handlers.
+func Signatures(types []*host.Type) map[string][]*host.Method {
+	out := map[string][]*host.Method{}
 	for typ, all := range methods {
 		for _, name := range slices.Sorted(maps.Keys(all)) {
 			m := all[name]
-			out[typ] = append(out[typ], actor.Signature{Name: name, Reads: m.reads, Message: m.message, Answer: m.answer})
+			out[typ] = append(out[typ], &host.Method{Name: name, ReadOnly: m.reads, Message: m.message, Answer: m.answer})
 		}
 	}
 	for _, t := range types {
-		out[actor.NameOf(t)] = actor.Signatures(t)
+		out[t.Name] = t.Methods()
 	}
 	return out
 }
@@ -191,14 +195,14 @@ func CheckBuiltIn(typ, name string, message []byte) error {
 }
 
 func (s *Server) ask(w http.ResponseWriter, r *http.Request) error {
-	typ, name := r.PathValue("type"), r.PathValue("method")
-	if t := s.types[typ]; t != nil && actor.Streams(t, name) {
-		return s.stream(w, r)
-	}
-	if err := s.known(typ, name); err != nil {
+	typ, key, name := r.PathValue("type"), r.PathValue("key"), r.PathValue("method")
+	m, err := s.method(typ, name)
+	switch {
+	case err != nil:
 		return err
-	}
-	if r.Method != http.MethodPost && !s.reads(typ, name) { // HEAD uses the route of GET, which needs only the right to read
+	case m != nil && m.Open != nil:
+		return s.stream(w, r, m)
+	case r.Method != http.MethodPost && !s.reads(typ, name): // HEAD uses the route of GET, which needs only the right to read
 		return problem("bad-request", "%s of %s changes the key: use POST", name, typ)
 	}
 	ctx, done, err := due(r)
@@ -206,66 +210,56 @@ func (s *Server) ask(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer done()
-	if m, ok := methods[typ][name]; ok {
-		return s.askPlain(ctx, w, r, m)
+	if m == nil {
+		return s.askBuiltin(ctx, w, r, methods[typ][name])
 	}
-	id, err := requestIDOf(r)
+	c := m.Call(key, nil)
+	if err := readIdempotencyKey(r, &c); err != nil {
+		return err
+	}
+	if err := body(r, (*json.RawMessage)(&c.Body)); err != nil {
+		return err
+	}
+	out, err := m.AskJSON(ctx, calls.Of(s.node), c)
 	if err != nil {
-		return err
-	}
-	var raw json.RawMessage
-	if err := body(r, &raw); err != nil {
-		return err
-	}
-	out, err := actor.AskJSON(ctx, s.node, s.types[typ], actor.Call{Key: r.PathValue("key"), Method: name, Body: raw, IdempotencyKey: id.text, First: id.first, Generated: id.generatedKey})
-	var bad *actor.Error
-	switch {
-	case errors.As(err, &bad) && bad.Code == actor.CodeUnknown: // a retry would get the same answer
-		p := problem("unknown-outcome", "%v", err)
-		p.Expired = true
-		return p
-	case bad != nil: // the call is invalid
-		return problem("bad-request", "%v", err)
-	case err != nil:
 		return err
 	}
 	return reply(w, http.StatusOK, json.RawMessage(out))
 }
 
-// reads reports whether this binary has the method and the method is read-only. Streaming methods
-// count as read-only.
+// reads reports whether this binary has the method and the method is read-only. Methods that answer with
+// a stream count as read-only.
 func (s *Server) reads(typ, name string) bool {
-	t := s.types[typ]
-	if t == nil {
-		return methods[typ][name].reads
+	if t := s.types[typ]; t != nil {
+		return t.Method(name) != nil && t.Method(name).ReadOnly
 	}
-	reads, _ := actor.Reads(t, name)
-	return reads || actor.Streams(t, name)
+	return methods[typ][name].reads
 }
 
-// known returns an error if the type or the method is unknown.
-func (s *Server) known(typ, name string) error {
+// method returns a method that can be called over HTTP. For a method of kv or counter, it returns nil
+// without an error.
+func (s *Server) method(typ, name string) (*host.Method, error) {
 	if t := s.types[typ]; t != nil {
-		if _, ok := actor.Reads(t, name); !ok {
-			return s.missing(typ, name, problem("rejected", "type %s has no method %q; its methods are %s", typ, name, strings.Join(actor.Methods(t), ", ")))
+		if m := t.Method(name); m != nil && m.Collect == nil {
+			return m, nil
 		}
-		return nil
+		return nil, s.missing(typ, name, problem("rejected", "%v", t.NoMethod(name)))
 	}
 	if methods[typ] == nil {
-		return s.missing(typ, name, s.unknownType(typ))
+		return nil, s.missing(typ, name, s.unknownType(typ))
 	}
 	if _, ok := methods[typ][name]; !ok {
-		return problem("rejected", "type %s has no method %q", typ, name)
+		return nil, problem("rejected", "type %s has no method %q", typ, name)
 	}
-	return nil
+	return nil, nil
 }
 
 // missing returns the error for a method that this member's binary does not have. Normally that is
 // the argument unknown. But if other members have the method, the call is valid and this member
 // has not been upgraded yet, so missing returns a retryable "unavailable" problem.
 func (s *Server) missing(typ, name string, unknown error) error {
-	t, ids := s.types[typ], s.node.Coordinator().Placement().Knowing(typ, name)
-	if len(ids) == 0 || t != nil && slices.Contains(actor.AllMethods(t), name) { // the method exists, but takes a stream
+	t, ids := s.types[typ], s.coord.Placement().Knowing(typ, name)
+	if len(ids) == 0 || t != nil && t.Method(name) != nil { // the method exists, but takes a stream
 		return unknown
 	}
 	missing := membership.Missing{Member: s.node.ID(), Type: typ, Method: name, Others: ids}
@@ -277,18 +271,7 @@ func (s *Server) unknownType(typ string) error {
 }
 
 func (s *Server) typeNames() []string {
-	return slices.Sorted(func(yield func(string) bool) {
-		for n := range methods {
-			if !yield(n) {
-				return
-			}
-		}
-		for n := range s.types {
-			if !yield(n) {
-				return
-			}
-		}
-	})
+	return slices.Sorted(slices.Values(slices.AppendSeq(slices.Collect(maps.Keys(methods)), maps.Keys(s.types))))
 }
 
 // The headers for idempotent requests. idHeader is the idempotency key: a request with a key takes
@@ -299,54 +282,45 @@ func (s *Server) typeNames() []string {
 const (
 	idHeader           = "Idempotency-Key"
 	ageHeader          = "Idempotency-Age"
-	generatedKeyHeader = "Idempotency-Brief"
+	generatedKeyHeader = "Idempotency-Generated"
 )
 
-type requestID struct {
-	text         string // "" for none
-	first        time.Time
-	generatedKey bool
-}
-
-// requestIDOf parses and validates the idempotency headers of r.
-func requestIDOf(r *http.Request) (id requestID, err error) {
-	age, generatedKey := r.Header.Get(ageHeader), r.Header.Get(generatedKeyHeader)
-	id.text, id.generatedKey = r.Header.Get(idHeader), generatedKey == "true"
+// readIdempotencyKey validates the idempotency headers of r, and copies them to c.
+func readIdempotencyKey(r *http.Request, c *calls.Call) error {
+	age, generated := r.Header.Get(ageHeader), r.Header.Get(generatedKeyHeader)
+	c.IdempotencyKey, c.Generated = r.Header.Get(idHeader), generated == "true"
 	switch {
-	case id.text == "" && age+generatedKey == "":
-		return id, nil
-	case id.text == "":
-		return id, problem("bad-request", "%s and %s need %s; add it, or leave them out", ageHeader, generatedKeyHeader, idHeader)
+	case c.IdempotencyKey == "" && age+generated == "":
+		return nil
+	case c.IdempotencyKey == "":
+		return problem("bad-request", "%s and %s need %s; add it, or leave them out", ageHeader, generatedKeyHeader, idHeader)
 	case age == "":
-		return id, problem("bad-request", "%s needs %s, the time since the request was first sent; send 0s with a new request, and for example 1.5s with a repeat", idHeader, ageHeader)
-	case generatedKey != "" && !id.generatedKey:
-		return id, problem("bad-request", "%s is %q; send true, or leave it out", generatedKeyHeader, generatedKey)
+		return problem("bad-request", "%s needs %s, the time since the request was first sent; "+
+			"send 0s with a new request, and for example 1.5s with a repeat", idHeader, ageHeader)
+	case generated != "" && !c.Generated:
+		return problem("bad-request", "%s is %q; send true, or leave it out", generatedKeyHeader, generated)
 	}
 	d, err := time.ParseDuration(age)
 	if err != nil || d < 0 {
-		return id, problem("bad-request", "%s is %q; send a duration, for example 1.5s, or 0s with a new request", ageHeader, age)
+		return problem("bad-request", "%s is %q; send a duration, for example 1.5s, or 0s with a new request", ageHeader, age)
 	}
-	if d > 0 || !id.generatedKey {
-		id.first = time.Now().Add(-d)
+	if d > 0 || !c.Generated {
+		c.First = time.Now().Add(-d)
 	}
-	return id, nil
+	return nil
 }
 
-// askPlain calls a method of a built-in type.
-func (s *Server) askPlain(ctx context.Context, w http.ResponseWriter, r *http.Request, m method) error {
-	id, err := requestIDOf(r)
-	if err != nil {
+// askBuiltin calls a method of kv or counter.
+func (s *Server) askBuiltin(ctx context.Context, w http.ResponseWriter, r *http.Request, m method) (err error) {
+	q := core.Request{Key: core.Key{Type: r.PathValue("type"), Name: r.PathValue("key")}, Method: r.PathValue("method")}
+	c := calls.Call{Request: q, ReadOnly: m.reads, Idempotent: !m.reads}
+	if err = readIdempotencyKey(r, &c); err != nil {
 		return err
 	}
-	in, err := m.in(r)
-	if err != nil {
+	if c.Body, err = m.in(r); err != nil {
 		return err
 	}
-	ask := s.node.Once
-	if m.reads {
-		ask = s.node.Read
-	}
-	a, err := ask(ctx, r.PathValue("type"), r.PathValue("key"), r.PathValue("method"), in, func(c *engine.Call) { c.IdempotencyKey, c.First, c.Generated = id.text, id.first, id.generatedKey })
+	a, err := calls.Public(calls.Of(s.node).Do(ctx, c))
 	if err != nil {
 		return err
 	}
@@ -361,7 +335,7 @@ func (s *Server) explain(w http.ResponseWriter, r *http.Request) error {
 	if typ := r.PathValue("type"); methods[typ] == nil && s.types[typ] == nil {
 		return s.unknownType(typ)
 	}
-	e, err := s.node.Explain(r.Context(), r.PathValue("type"), r.PathValue("key"))
+	e, err := s.node.Admin().Explain(r.Context(), r.PathValue("type"), r.PathValue("key"))
 	if err != nil {
 		return err
 	}
@@ -417,7 +391,7 @@ func (s *Server) list(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	member := q.Get("member")
-	if _, ok := s.node.Coordinator().Placement().Member(member); member != "" && !ok {
+	if _, ok := s.coord.Placement().Member(member); member != "" && !ok {
 		return problem("unknown-member", "no member %s", member)
 	}
 	typ := q.Get("type")
@@ -429,16 +403,17 @@ func (s *Server) list(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer done()
-	p, err := s.node.List(ctx, member, typ, q.Get("prefix"), q.Get("after"), int(min(max(limit, 1), maxLimit)))
+	p, err := s.node.List(ctx, admin.ListQuery{Type: typ, Member: member, Prefix: q.Get("prefix"), After: q.Get("after"),
+		Limit: int(min(max(limit, 1), maxLimit))})
 	if err != nil {
 		return notListed(err)
 	}
 	out := Page{Items: []Item{}, More: p.More}
 	for _, it := range p.Items {
 		x := Item{Name: MakeName(it.Key), Member: it.Member, Stamp: it.Stamp, Value: json.RawMessage("null")}
-		if t := s.types[typ]; t != nil && actor.IsOld(t, maps.All(it.Pages)) {
+		if t := s.types[typ]; t != nil && t.IsOld(maps.All(it.Pages)) {
 			x.Old = true
-		} else if t != nil && actor.IsNewer(t, it.Pages) {
+		} else if t != nil && t.IsNewer(it.Pages) {
 			x.Newer = true
 		} else if x.Value, err = s.itemValue(typ, it); err != nil {
 			return err
@@ -458,9 +433,9 @@ func notListed(err error) error {
 	return p
 }
 
-func (s *Server) itemValue(typ string, it chainmail.Item) (json.RawMessage, error) {
+func (s *Server) itemValue(typ string, it admin.Item) (json.RawMessage, error) {
 	if t := s.types[typ]; t != nil {
-		return actor.ShowState(t, it.Pages)
+		return t.ShowState(it.Pages)
 	}
 	for name, data := range it.Pages {
 		if strings.HasPrefix(name, "@") { // internal to the engine

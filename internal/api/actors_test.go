@@ -15,15 +15,18 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
-	"chainmail/actor/builtin"
+	"chainmail/actor/dict"
+	"chainmail/actor/lock"
+	"chainmail/actor/queue"
 	"chainmail/chainmailtest"
 	"chainmail/internal/testenv"
+	"chainmail/rpc"
 )
 
 // Application-defined types are called in JSON like the built-in ones, and their errors have the
 // same form.
 func TestOwnTypes(t *testing.T) {
-	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, NodeID: "dev", Types: builtin.Types()})
+	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, NodeID: "dev", Types: []actor.Registered{lock.Type, queue.Type, dict.Type}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -120,7 +123,7 @@ func TestUpgradeRejectsNothing(t *testing.T) {
 // the client does not repeat it again.
 func TestRequestIsForgotten(t *testing.T) {
 	testenv.SkipIfShort(t)
-	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, NodeID: "dev", Types: builtin.Types()})
+	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, NodeID: "dev", Types: []actor.Registered{lock.Type, queue.Type, dict.Type}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -189,7 +192,7 @@ func TestClientSendsAgain(t *testing.T) {
 	only := NewClient([]string{bad.URL, "127.0.0.1:1"}, "", nil)
 	defer only.Close()
 	// Without a deadline, a client asks each endpoint once.
-	if _, err := only.Add(t.Context(), "c", 1); !errors.Is(err, chainmail.ErrUnknownOutcome) {
+	if _, err := only.Add(t.Context(), "c", 1); !errors.Is(err, rpc.ErrUnknownOutcome) {
 		t.Errorf("no answer arrives: %v", err)
 	}
 	if sum, err := c.Count(ctx, "c"); err != nil || sum != 2 {
@@ -216,7 +219,7 @@ func TestLostConnectionIsUnknown(t *testing.T) {
 	if _, err := c.Put(t.Context(), "k", nil); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.Delete(t.Context(), "k"); !errors.Is(err, chainmail.ErrUnknownOutcome) {
+	if _, err := c.Delete(t.Context(), "k"); !errors.Is(err, rpc.ErrUnknownOutcome) {
 		t.Errorf("the connection was lost under way: %v", err)
 	}
 }
@@ -227,10 +230,10 @@ func TestForeignErrorIsUnknown(t *testing.T) {
 	t.Cleanup(h.Close)
 	c := NewClient([]string{h.URL}, "", nil)
 	defer c.Close()
-	if _, err := c.Put(t.Context(), "k", nil); !errors.Is(err, chainmail.ErrUnknownOutcome) || !strings.Contains(err.Error(), "oops") {
+	if _, err := c.Put(t.Context(), "k", nil); !errors.Is(err, rpc.ErrUnknownOutcome) || !strings.Contains(err.Error(), "oops") {
 		t.Errorf("a write: %v", err)
 	}
-	if _, err := c.Placement(t.Context()); err == nil || errors.Is(err, chainmail.ErrUnknownOutcome) {
+	if _, err := c.Placement(t.Context()); err == nil || errors.Is(err, rpc.ErrUnknownOutcome) {
 		t.Errorf("a read: %v", err)
 	}
 }

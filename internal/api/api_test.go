@@ -16,8 +16,10 @@ import (
 	"go.uber.org/goleak"
 
 	"chainmail"
+	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/rpc"
 )
 
 func TestMain(m *testing.M) {
@@ -44,14 +46,14 @@ func serve(t *testing.T, s *Server) *httptest.Server {
 // Every class of error can be recognised with errors.Is after its way over HTTP. It also still
 // shows whether the call may have been run.
 func TestErrorsSurvive(t *testing.T) {
-	for _, class := range []error{chainmail.ErrUnavailable, chainmail.ErrUnknownOutcome, chainmail.ErrOverloaded, chainmail.ErrRejected, chainmail.ErrNotFound, chainmail.ErrStampMismatch, chainmail.ErrClosed} {
+	for _, class := range []rpc.Class{rpc.ErrUnavailable, rpc.ErrUnknownOutcome, rpc.ErrOverloaded, rpc.ErrRejected, rpc.ErrNotFound, rpc.ErrStampMismatch, rpc.ErrClosed} {
 		h := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			writeProblem(w, &chainmail.CallError{Class: class, Type: "kv", Key: "k", Method: "put", Version: 7, Text: "because"})
+			writeProblem(w, &rpc.Error{Class: class, Type: "kv", Key: "k", Method: "put", Version: 7, Text: "because"})
 		}))
 		c := NewClient([]string{h.URL}, "", nil)
 		var p *Problem
 		_, err := c.Put(t.Context(), "k", nil)
-		if !errors.Is(err, class) || !errors.As(err, &p) || p.Version != 7 || !strings.Contains(p.Detail, "because") || p.UnknownOutcome != (class == chainmail.ErrUnknownOutcome) {
+		if !errors.Is(err, class) || !errors.As(err, &p) || p.Version != 7 || !strings.Contains(p.Detail, "because") || p.UnknownOutcome != (class == rpc.ErrUnknownOutcome) {
 			t.Errorf("%v arrives as %#v", class, err)
 		}
 		c.Close()
@@ -170,7 +172,7 @@ func TestPlanThatIsNotAnswered(t *testing.T) {
 	c := NewClient([]string{h.URL}, "", nil)
 	defer c.Close()
 	var p *Problem
-	if _, err := c.PlanLoss(ctx, coordinator.LossRequest{}); !errors.As(err, &p) || p.Code != "no-leader" {
+	if _, err := c.PlanLoss(ctx, admin.LossRequest{}); !errors.As(err, &p) || p.Code != "no-leader" {
 		t.Errorf("%v", err)
 	}
 }
@@ -196,7 +198,7 @@ func TestNastyKeys(t *testing.T) {
 		if b, _, err := c.Get(ctx, key); err != nil || string(b) != key {
 			t.Errorf("get %q: %q, %v", key, b, err)
 		}
-		var es []chainmail.Explanation
+		var es []admin.Explanation
 		if err := c.Do(ctx, http.MethodGet, CopiesPath("kv", key), nil, &es, false); err != nil || len(es) != 1 || es[0].Pages == 0 {
 			t.Errorf("copies of %q: %+v, %v", key, es, err)
 		}
@@ -278,7 +280,7 @@ func TestCalls(t *testing.T) {
 		if err != nil || string(b) != string(binary) || again != stamp {
 			t.Errorf("get %q: %v %q %v", key, b, again, err)
 		}
-		if _, err := c.CompareAndSwap(ctx, key, "1.1.1@x", nil); !errors.Is(err, chainmail.ErrStampMismatch) {
+		if _, err := c.CompareAndSwap(ctx, key, "1.1.1@x", nil); !errors.Is(err, rpc.ErrStampMismatch) {
 			t.Error(err)
 		}
 		if _, err := c.CompareAndSwap(ctx, key, stamp, []byte("text")); err != nil {
@@ -297,7 +299,7 @@ func TestCalls(t *testing.T) {
 		t.Errorf("%+v %v", p, err)
 	}
 	var blocked Placement
-	go n.Coordinator().SetLimits(ctx, membership.Limits{Rate: 1 << 30})
+	go coordinator.Of(n).SetLimits(ctx, membership.Limits{Rate: 1 << 30})
 	if err := c.Do(ctx, "GET", fmt.Sprintf("/v1/placement?index=%d&wait=5s", p.Revision), nil, &blocked, true); err != nil || blocked.Revision <= p.Revision {
 		t.Errorf("a blocking query gave revision %d after %d, %v", blocked.Revision, p.Revision, err)
 	}

@@ -20,7 +20,7 @@ type part struct {
 	taken  int64
 }
 
-var errBodyBudget = errors.New("the bodies of HTTP requests have reached limits.held_bytes of this member; try again later")
+var errBodyBudget = errors.New("the bodies of HTTP requests have reached limits.queued_bytes of this member; try again later")
 
 // take reserves n more bytes. It returns false if that would exceed the budget.
 func (p *part) take(n int64) bool {
@@ -63,5 +63,5 @@ func (p *part) admit(w http.ResponseWriter, r *http.Request, maximum int64) bool
 }
 
 func (s *Server) overloaded() *Problem {
-	return problem("overloaded", "member %s holds %d bytes of HTTP requests, and limits.held_bytes is %d; try again later", s.node.ID(), s.budget.used.Load(), s.budget.maximum())
+	return problem("overloaded", "member %s holds %d bytes of HTTP requests, and limits.queued_bytes is %d; try again later", s.node.ID(), s.budget.used.Load(), s.budget.maximum())
 }

@@ -16,7 +16,7 @@ import (
 // The request bodies in memory are limited by the node's held bytes, even if their length is not
 // announced. A request without room is refused, and its body is not read.
 func TestBodiesAreBounded(t *testing.T) {
-	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, NodeID: "dev", Limits: chainmail.Limits{HeldBytes: 4 << 20}})
+	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, NodeID: "dev", Limits: chainmail.Limits{QueuedBytes: 4 << 20}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -77,7 +77,7 @@ func TestBodiesAreBounded(t *testing.T) {
 		}
 		b, _ := io.ReadAll(resp.Body)
 		resp.Body.Close()
-		if resp.StatusCode != http.StatusTooManyRequests || !strings.Contains(string(b), "held_bytes") {
+		if resp.StatusCode != http.StatusTooManyRequests || !strings.Contains(string(b), "queued_bytes") {
 			t.Errorf("a body whose length is %s: %s %s", what, resp.Status, b)
 		}
 	}

@@ -17,9 +17,10 @@ import (
 	"sync"
 	"time"
 
-	"chainmail"
+	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/rpc"
 )
 
 // ErrNoEndpoint is returned if no endpoint could be reached.
@@ -404,7 +405,7 @@ func (c *Client) Placement(ctx context.Context) (membership.Placement, error) {
 }
 
 // Members returns the status of each member.
-func (c *Client) Members(ctx context.Context) ([]chainmail.MemberStatus, error) {
+func (c *Client) Members(ctx context.Context) ([]admin.MemberStatus, error) {
 	var m []MemberStatus
 	err := c.Do(ctx, http.MethodGet, "/v1/members", nil, &m, true)
 	return each(m, MemberStatus.plain), err
@@ -427,7 +428,7 @@ func (c *Client) CurrentStatus(ctx context.Context) (s Status, err error) {
 
 // Submit starts a change. If q has no idempotency key, Submit generates one, so that retries are
 // safe.
-func (c *Client) Submit(ctx context.Context, q coordinator.ChangeRequest) (ch membership.Change, err error) {
+func (c *Client) Submit(ctx context.Context, q admin.ChangeRequest) (ch membership.Change, err error) {
 	if q.Key == "" {
 		q.Key = coordinator.NewKey()
 	}
@@ -435,7 +436,7 @@ func (c *Client) Submit(ctx context.Context, q coordinator.ChangeRequest) (ch me
 }
 
 // Plan returns what a change would do.
-func (c *Client) Plan(ctx context.Context, q coordinator.ChangeRequest) (p coordinator.ChangePlan, err error) {
+func (c *Client) Plan(ctx context.Context, q admin.ChangeRequest) (p admin.ChangePlan, err error) {
 	return p, c.Do(ctx, http.MethodPost, "/v1/changes:plan", q, &p, true)
 }
 
@@ -455,32 +456,32 @@ func (c *Client) FinalizeUpgrade(ctx context.Context) (u membership.UpgradeStatu
 }
 
 // PlanLoss estimates the data that DeclareLost would give up. It changes nothing.
-func (c *Client) PlanLoss(ctx context.Context, q coordinator.LossRequest) (p coordinator.LossPlan, err error) {
+func (c *Client) PlanLoss(ctx context.Context, q admin.LossRequest) (p admin.LossPlan, err error) {
 	return p, c.Do(ctx, http.MethodPost, "/v1/operator/losses:plan", q, &p, true)
 }
 
 // PlanRecovery returns the plan for re-forming the Raft cluster after the loss of a majority of
 // its voters. It changes nothing.
-func (c *Client) PlanRecovery(ctx context.Context) (p coordinator.RecoveryPlan, err error) {
+func (c *Client) PlanRecovery(ctx context.Context) (p admin.RecoveryPlan, err error) {
 	return p, c.Do(ctx, http.MethodPost, "/v1/operator/recovery:plan", nil, &p, true)
 }
 
 // Recover re-forms the Raft cluster from the surviving members. q.Plan must be the ID of a plan
 // from PlanRecovery.
-func (c *Client) Recover(ctx context.Context, q coordinator.RecoveryRequest) (r membership.Recovery, err error) {
+func (c *Client) Recover(ctx context.Context, q admin.RecoveryRequest) (r membership.Recovery, err error) {
 	return r, c.Do(ctx, http.MethodPost, "/v1/operator/recovery", q, &r, false)
 }
 
 // DeclareLost permanently gives up the copies stored on the members in q. q.ExpectVersion must be
 // the version from PlanLoss, which makes retries safe.
-func (c *Client) DeclareLost(ctx context.Context, q coordinator.LossRequest) (membership.Loss, error) {
+func (c *Client) DeclareLost(ctx context.Context, q admin.LossRequest) (membership.Loss, error) {
 	var l Loss
 	err := c.Do(ctx, http.MethodPost, "/v1/operator/losses", q, &l, true)
 	return l.plain(), err
 }
 
 // Progress returns the progress of a change. An empty id means the running one.
-func (c *Client) Progress(ctx context.Context, id string) (chainmail.ChangeProgress, error) {
+func (c *Client) Progress(ctx context.Context, id string) (admin.ChangeProgress, error) {
 	if id == "" {
 		id = "running"
 	}
@@ -511,7 +512,7 @@ func (c *Client) Ask(ctx context.Context, typ, key, method string, read bool, in
 	return c.do(ctx, http.MethodPost, ActorPath(typ, key, method), coordinator.NewKey(), in, out, true)
 }
 
-// Get returns a kv value and its stamp, or chainmail.ErrNotFound.
+// Get returns a kv value and its stamp, or rpc.ErrNotFound.
 func (c *Client) Get(ctx context.Context, key string) ([]byte, string, error) {
 	var v Value
 	if err := c.Ask(ctx, "kv", key, "get", true, nil, &v); err != nil {
@@ -621,7 +622,7 @@ const (
 )
 
 // patiently calls f, and retries at the next endpoint while f times out or fails with
-// chainmail.ErrUnavailable. The first attempt has the timeout wait. The timeout doubles with each
+// rpc.ErrUnavailable. The first attempt has the timeout wait. The timeout doubles with each
 // retry, so that slow members eventually succeed. All attempts together are limited to maximum.
 func (c *Client) patiently(ctx context.Context, wait, maximum time.Duration, f func(ctx context.Context) error) error {
 	ctx, done := context.WithTimeout(ctx, maximum)
@@ -634,7 +635,7 @@ func (c *Client) patiently(ctx context.Context, wait, maximum time.Duration, f f
 		if errors.As(err, new(*Problem)) {
 			said = err
 		}
-		if waits := errors.Is(err, chainmail.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded); !waits {
+		if waits := errors.Is(err, rpc.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded); !waits {
 			return err
 		}
 		if end, _ := ctx.Deadline(); time.Until(end) < answerTime {

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"chainmail"
-	"chainmail/coordinator"
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/plural"
 )
@@ -22,7 +22,7 @@ type Status struct {
 	NotJoined      string            `json:"not_joined,omitempty"` // why the cluster refuses to admit this member
 	Leader         string            `json:"leader"`               // "" if none can be reached
 	Ready          bool              `json:"ready"`
-	Checks         []chainmail.Check `json:"checks"`
+	Checks         []admin.Check     `json:"checks"`
 	Members        int               `json:"members"`
 	Up             int               `json:"up"`
 	Refilling      []string          `json:"refilling,omitempty"`
@@ -41,13 +41,13 @@ type Status struct {
 	Waiting []string           `json:"waiting,omitempty"`
 	// Conflicts lists the members of other clusters that the queried member has encountered in the
 	// last minute.
-	Conflicts []chainmail.Conflict `json:"conflicts,omitempty"`
+	Conflicts []admin.Conflict `json:"conflicts,omitempty"`
 }
 
 // Split reports a split brain. It returns the first conflict with a peer that has the same cluster
 // ID but follows a different Raft log, or nil.
 func (s Status) Split() error {
-	if i := slices.IndexFunc(s.Conflicts, chainmail.Conflict.IsSplit); i >= 0 {
+	if i := slices.IndexFunc(s.Conflicts, admin.Conflict.IsSplit); i >= 0 {
 		return s.Conflicts[i]
 	}
 	return nil
@@ -63,11 +63,11 @@ func (s *Server) status(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (s *Server) statusNow(ctx context.Context) Status {
-	p := s.node.Coordinator().Placement()
-	raft := s.node.Coordinator().Status()
+	p := s.coord.Placement()
+	raft := s.coord.Status()
 	out := Status{Member: s.node.ID(), Program: s.opt.Version, ClusterID: raft.ClusterID, Version: p.Version, Stage: p.Stage.String(),
-		Leader: raft.LeaderID, Checks: s.node.Ready(ctx), Ready: true, Members: len(p.Members),
-		Replicas: p.Replicas[""], MissingMembers: p.MissingMembers(), Limits: p.Limits, Ring: []string{}, Conflicts: s.node.Conflicts()}
+		Leader: raft.LeaderID, Checks: s.node.Admin().Ready(ctx), Ready: true, Members: len(p.Members),
+		Replicas: p.Replicas[""], MissingMembers: p.MissingMembers(), Limits: p.Limits, Ring: []string{}, Conflicts: s.node.Admin().Conflicts()}
 	u := p.Upgrade()
 	out.Cluster, out.Newest = u.Version, u.Newest
 	if p.Running != nil {
@@ -79,7 +79,7 @@ func (s *Server) statusNow(ctx context.Context) Status {
 			out.Leader = ""
 		}
 	}
-	if err := s.node.Coordinator().NotJoined(); err != nil {
+	if err := s.coord.NotJoined(); err != nil {
 		out.NotJoined = err.Error()
 	}
 	for _, m := range p.Members {
@@ -101,7 +101,7 @@ func (s *Server) statusNow(ctx context.Context) Status {
 		out.Ring = append(out.Ring, m.ID)
 	}
 	if all := p.Changes(); len(all) > 0 {
-		last, _ := s.node.Progress(ctx, all[0].ID) // cannot fail, because this member knows the change
+		last, _ := s.node.Coordinator().Progress(ctx, all[0].ID) // cannot fail, because this member knows the change
 		for _, x := range last.Waiting {
 			out.Waiting = append(out.Waiting, x.String())
 		}
@@ -117,33 +117,31 @@ func (s *Server) catchUp(r *http.Request) error {
 		return err
 	}
 	defer done()
-	p, err := s.node.Coordinator().LeaderPlacement(ctx)
+	p, err := s.coord.LeaderPlacement(ctx)
 	if err != nil {
 		return err
 	}
-	if p.Revision > 0 && s.node.Coordinator().Placement().Revision < p.Revision {
+	if p.Revision > 0 && s.coord.Placement().Revision < p.Revision {
 		if err := s.await(r.WithContext(ctx), p.Revision-1, MaxWait); err != nil {
 			return err
 		}
 	}
-	if have := s.node.Coordinator().Placement().Revision; have < p.Revision {
+	if have := s.coord.Placement().Revision; have < p.Revision {
 		return problem("not-ready", "member %s has received only revision %d of %d of the log", s.node.ID(), have, p.Revision)
 	}
 	return nil
 }
 
 func (s *Server) livez(w http.ResponseWriter, r *http.Request) error {
-	select {
-	case <-s.node.Failed():
-		return problem("internal", "member %s has failed: %v", s.node.ID(), s.node.Err())
-	default:
+	if err := s.node.Err(); err != nil {
+		return problem("internal", "member %s has failed: %v", s.node.ID(), err)
 	}
 	_, err := fmt.Fprintln(w, "ok")
 	return err
 }
 
 func (s *Server) readyz(w http.ResponseWriter, r *http.Request) error {
-	checks := s.node.Ready(r.Context())
+	checks := s.node.Admin().Ready(r.Context())
 	status := http.StatusOK
 	text := ""
 	for _, c := range checks {
@@ -172,18 +170,18 @@ func (s *Server) metrics(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (s *Server) members(w http.ResponseWriter, r *http.Request) error {
-	return reply(w, http.StatusOK, s.node.Members(r.Context()))
+	return reply(w, http.StatusOK, s.node.Admin().Members(r.Context()))
 }
 
 func (s *Server) placement(w http.ResponseWriter, r *http.Request) error {
 	if err := s.block(w, r); err != nil {
 		return err
 	}
-	return reply(w, http.StatusOK, s.node.Coordinator().Placement())
+	return reply(w, http.StatusOK, s.coord.Placement())
 }
 
 func (s *Server) raft(w http.ResponseWriter, r *http.Request) error {
-	return reply(w, http.StatusOK, s.node.Coordinator().Status())
+	return reply(w, http.StatusOK, s.coord.Status())
 }
 
 // BootstrapRequest asks the member to form the cluster.
@@ -203,7 +201,7 @@ func (s *Server) bootstrap(w http.ResponseWriter, r *http.Request) error {
 	if _, ok := q.Voters[s.node.ID()]; !ok {
 		return problem("bad-request", "member %s is not one of the voters; send the request to a voter", s.node.ID())
 	}
-	if err := s.node.Coordinator().Bootstrap(q.Voters, q.IfNeeded); err != nil {
+	if err := s.coord.Bootstrap(q.Voters, q.IfNeeded); err != nil {
 		return err
 	}
 	return reply(w, http.StatusOK, struct{}{})
@@ -222,7 +220,7 @@ func (s *Server) join(w http.ResponseWriter, r *http.Request) error {
 	if len(q.Addresses) == 0 {
 		return problem("bad-request", "a join needs addresses of the cluster's members")
 	}
-	if id := s.node.Coordinator().Placement().ClusterID; id != "" {
+	if id := s.coord.Placement().ClusterID; id != "" {
 		return problem("formed", "member %s already belongs to cluster %s; to let another member join, ask that one, with --http-addr", s.node.ID(), id)
 	}
 	ctx, done, err := due(r)
@@ -230,7 +228,7 @@ func (s *Server) join(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer done()
-	if err := s.node.Coordinator().Join(ctx, q.Addresses); err != nil {
+	if err := s.coord.Join(ctx, q.Addresses); err != nil {
 		return err
 	}
 	return reply(w, http.StatusOK, struct{}{})
@@ -245,8 +243,8 @@ func (s *Server) leave(w http.ResponseWriter, r *http.Request) error {
 	if s.opt.Leave == nil {
 		return problem("rejected", "member %s cannot leave through the API; its program has to call Node.Leave", s.node.ID())
 	}
-	p := s.node.Coordinator().Placement()
-	if !s.node.Coordinator().Joined() {
+	p := s.coord.Placement()
+	if !s.coord.Joined() {
 		return fmt.Errorf("leave as member %s: %w; stop it instead", s.node.ID(), chainmail.ErrNoCluster)
 	}
 	if len(p.Target) == 1 && membership.In(p.Target, s.node.ID()) {
@@ -263,7 +261,7 @@ func (s *Server) leave(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (s *Server) limits(w http.ResponseWriter, r *http.Request) error {
-	l := s.node.Coordinator().Placement().Limits
+	l := s.coord.Placement().Limits
 	if err := body(r, &l); err != nil {
 		return err
 	}
@@ -272,23 +270,23 @@ func (s *Server) limits(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer done()
-	if err := s.node.Coordinator().SetLimits(ctx, l); err != nil {
+	if err := s.coord.SetLimits(ctx, l); err != nil {
 		return err
 	}
 	return reply(w, http.StatusOK, l)
 }
 
 func (s *Server) upgrade(w http.ResponseWriter, r *http.Request) error {
-	return s.upgraded(w, r, s.node.Coordinator().Upgrade)
+	return s.upgraded(w, r, s.coord.Upgrade)
 }
 
 func (s *Server) finalizeUpgrade(w http.ResponseWriter, r *http.Request) error {
 	if typ := r.URL.Query().Get("type"); typ != "" {
 		return s.upgraded(w, r, func(ctx context.Context) (membership.UpgradeStatus, error) {
-			return s.node.Coordinator().FinalizeSchema(ctx, typ)
+			return s.coord.FinalizeSchema(ctx, typ)
 		})
 	}
-	return s.upgraded(w, r, s.node.Coordinator().FinalizeUpgrade)
+	return s.upgraded(w, r, s.coord.FinalizeUpgrade)
 }
 
 func (s *Server) upgraded(w http.ResponseWriter, r *http.Request, f func(context.Context) (membership.UpgradeStatus, error)) error {
@@ -309,7 +307,7 @@ func (s *Server) locate(w http.ResponseWriter, r *http.Request) error {
 	if q.Get("type") == "" || q.Get("key") == "" {
 		return problem("bad-request", "locate needs type and key")
 	}
-	l, err := s.node.Locate(q.Get("type"), q.Get("key"))
+	l, err := s.node.Admin().Locate(q.Get("type"), q.Get("key"))
 	if err != nil {
 		return err
 	}
@@ -325,17 +323,17 @@ func (s *Server) changes(w http.ResponseWriter, r *http.Request) error {
 	if err := s.block(w, r); err != nil {
 		return err
 	}
-	return reply(w, http.StatusOK, ChangeList{append([]membership.Change{}, s.node.Coordinator().Placement().Changes()...)})
+	return reply(w, http.StatusOK, ChangeList{append([]membership.Change{}, s.coord.Placement().Changes()...)})
 }
 
 func (s *Server) plan(w http.ResponseWriter, r *http.Request) error {
-	var q coordinator.ChangeRequest
+	var q admin.ChangeRequest
 	if err := body(r, &q); err != nil {
 		return err
 	}
-	p, err := s.node.Plan(r.Context(), q)
+	p, err := s.node.Coordinator().Plan(r.Context(), q)
 	if err != nil && problemOf(err).Code == "unknown-member" && s.catchUp(r) == nil {
-		p, err = s.node.Plan(r.Context(), q) // the member may have joined a moment ago
+		p, err = s.node.Coordinator().Plan(r.Context(), q) // the member may have joined a moment ago
 	}
 	if err != nil {
 		return err
@@ -344,7 +342,7 @@ func (s *Server) plan(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (s *Server) submit(w http.ResponseWriter, r *http.Request) error {
-	var q coordinator.ChangeRequest
+	var q admin.ChangeRequest
 	if err := body(r, &q); err != nil {
 		return err
 	}
@@ -377,7 +375,7 @@ func (s *Server) progress(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer done()
-	p, err := s.node.Progress(ctx, id)
+	p, err := s.node.Coordinator().Progress(ctx, id)
 	if err != nil {
 		return err
 	}

@@ -1,7 +1,7 @@
 package api
 
 import (
-	"chainmail"
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 )
 
@@ -46,16 +46,16 @@ type Loss struct {
 	Bans []Ban `json:"bans"`
 }
 
-// MemberStatus is a chainmail.MemberStatus in the JSON of the API.
+// MemberStatus is a admin.MemberStatus in the JSON of the API.
 type MemberStatus struct {
-	chainmail.MemberStatus
+	admin.MemberStatus
 	Incarnation uint64 `json:"incarnation,string"`
 	Start       uint64 `json:"start,omitempty,string"`
 }
 
-// ChangeProgress is a chainmail.ChangeProgress in the JSON of the API.
+// ChangeProgress is a admin.ChangeProgress in the JSON of the API.
 type ChangeProgress struct {
-	chainmail.ChangeProgress
+	admin.ChangeProgress
 	Filling []MemberStatus `json:"filling,omitempty"`
 }
 
@@ -67,9 +67,9 @@ func Exact(v any) any {
 		return Placement{*v, each(v.Members, exactMember), each(v.Banned, exactBan), each(v.Reports, exactReport), each(v.Lost, exactLoss)}
 	case membership.Loss:
 		return exactLoss(v)
-	case []chainmail.MemberStatus:
+	case []admin.MemberStatus:
 		return each(v, exactStatus)
-	case chainmail.ChangeProgress:
+	case admin.ChangeProgress:
 		return exactProgress(v)
 	}
 	return v
@@ -79,10 +79,10 @@ func exactMember(m membership.Member) Member { return Member{m, m.Incarnation, m
 func exactBan(b membership.Ban) Ban          { return Ban(b) }
 func exactReport(r membership.Report) Report { return Report(r) }
 func exactLoss(l membership.Loss) Loss       { return Loss{l, each(l.Bans, exactBan)} }
-func exactStatus(s chainmail.MemberStatus) MemberStatus {
+func exactStatus(s admin.MemberStatus) MemberStatus {
 	return MemberStatus{s, s.Incarnation, s.Start}
 }
-func exactProgress(p chainmail.ChangeProgress) ChangeProgress {
+func exactProgress(p admin.ChangeProgress) ChangeProgress {
 	return ChangeProgress{p, each(p.Filling, exactStatus)}
 }
 
@@ -107,12 +107,12 @@ func (l Loss) plain() membership.Loss {
 	return l.Loss
 }
 
-func (s MemberStatus) plain() chainmail.MemberStatus {
+func (s MemberStatus) plain() admin.MemberStatus {
 	s.MemberStatus.Incarnation, s.MemberStatus.Start = s.Incarnation, s.Start
 	return s.MemberStatus
 }
 
-func (p ChangeProgress) plain() chainmail.ChangeProgress {
+func (p ChangeProgress) plain() admin.ChangeProgress {
 	p.ChangeProgress.Filling = each(p.Filling, MemberStatus.plain)
 	return p.ChangeProgress
 }

@@ -10,14 +10,17 @@ import (
 	"testing"
 	"time"
 
-	"chainmail"
-	"chainmail/actor/builtin"
+	"chainmail/actor/dict"
+	"chainmail/actor/lock"
+	"chainmail/actor/queue"
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/host"
 )
 
 // counts are the numbers of 64 bits in answers that measure or count something, by their names in
 // JSON. Only callers of a counter can bring one of them, its sum, above 2^53.
-var counts = strings.Fields(`Fence Number Seq Version after age_ns applied_index at before began bulk_bytes_in bulk_bytes_out
+var counts = strings.Fields(`after age_ns applied_index at before began bulk_bytes_in bulk_bytes_out
 	bytes calls ended_at ended_version failed for_ns id last_contact_ns last_error_age_ns
 	last_index left_ms log_lag marked p50_ns p99_ns rate refused_messages revision seq
 	skipped_entries started_at started_version step sum taken_keys term token types uptime_ns
@@ -30,13 +33,13 @@ var largeNumber = regexp.MustCompile(`"(\w+)":\[?9007199254740993`)
 // Programs that keep only 53 bits of a number lose nothing of an answer, because each number that is
 // not a count is a string.
 func TestLargeNumbersAreStrings(t *testing.T) {
-	answers := []reflect.Type{reflect.TypeFor[chainmail.Event](), reflect.TypeFor[Problem]()}
+	answers := []reflect.Type{reflect.TypeFor[admin.Event](), reflect.TypeFor[Problem]()}
 	for _, o := range operations {
 		if o.answer != nil {
 			answers = append(answers, o.answer)
 		}
 	}
-	for _, all := range Signatures(builtin.Types()) {
+	for _, all := range Signatures([]*host.Type{host.TypeOf(lock.Type), host.TypeOf(queue.Type), host.TypeOf(dict.Type)}) {
 		for _, m := range all {
 			answers = append(answers, m.Answer)
 		}
@@ -56,8 +59,8 @@ func TestLargeNumbersAreStrings(t *testing.T) {
 func TestExactIsUndone(t *testing.T) {
 	undone[Placement](t, filled(reflect.TypeFor[*membership.Placement]()), Placement.plain)
 	undone[Loss](t, filled(reflect.TypeFor[membership.Loss]()), Loss.plain)
-	undone[ChangeProgress](t, filled(reflect.TypeFor[chainmail.ChangeProgress]()), ChangeProgress.plain)
-	undone[[]MemberStatus](t, filled(reflect.TypeFor[[]chainmail.MemberStatus]()), func(s []MemberStatus) []chainmail.MemberStatus { return each(s, MemberStatus.plain) })
+	undone[ChangeProgress](t, filled(reflect.TypeFor[admin.ChangeProgress]()), ChangeProgress.plain)
+	undone[[]MemberStatus](t, filled(reflect.TypeFor[[]admin.MemberStatus]()), func(s []MemberStatus) []admin.MemberStatus { return each(s, MemberStatus.plain) })
 }
 
 func undone[E, P any](t *testing.T, value any, plain func(E) P) {

@@ -10,8 +10,9 @@ import (
 	"slices"
 	"strings"
 
-	"chainmail"
 	"chainmail/actor"
+	"chainmail/admin"
+	"chainmail/internal/host"
 	"chainmail/internal/schema"
 )
 
@@ -29,7 +30,7 @@ type document struct {
 // actor type, including the application's own types.
 func (s *Server) openapi(w http.ResponseWriter, r *http.Request) error {
 	d := document{s, map[string]object{}, schema.NewComponents("#/components/schemas/")}
-	d.parts.Of(reflect.TypeFor[chainmail.Event]())
+	d.parts.Of(reflect.TypeFor[admin.Event]())
 	types := Signatures(slices.Collect(maps.Values(s.types)))
 	for _, to := range s.routes {
 		verb, path, _ := strings.Cut(strings.ReplaceAll(to.pattern, "...", ""), " ")
@@ -68,22 +69,22 @@ func (s *Server) openapi(w http.ResponseWriter, r *http.Request) error {
 
 // addCalls adds an operation for each actor method that is called with verb. Only read-only
 // methods without a message use GET, because browsers cannot send a body with GET.
-func (d *document) addCalls(to route, verb string, types map[string][]actor.Signature) {
+func (d *document) addCalls(to route, verb string, types map[string][]*host.Method) {
 	for _, typ := range slices.Sorted(maps.Keys(types)) { // sorted, because schema names depend on the order
 		for _, m := range types[typ] {
 			empty := m.Message == reflect.TypeFor[actor.None]()
-			if m.StreamsMessage || (m.Reads && empty) != (verb == http.MethodGet) {
+			if m.Collect != nil || (m.ReadOnly && empty) != (verb == http.MethodGet) {
 				continue
 			}
 			o := operation{name: typ + "/" + m.Name, summary: fmt.Sprintf("Call the method %s of a %s", m.Name, typ), query: []parameter{timeoutParameter}, answer: m.Answer}
-			if m.StreamsAnswer {
+			if m.Open != nil {
 				o.summary += ". The answer is a stream of server-sent events, and the data of each is JSON. The last one has the type end or problem."
 				o.query, o.media = []parameter{streamTimeout}, "text/event-stream"
 			}
 			if !empty {
 				o.message = m.Message
 			}
-			if to.right = Read; !m.Reads {
+			if to.right = Read; !m.ReadOnly {
 				to.right, o.headers = Write, idHeaders
 			}
 			d.add(to, verb, actorsPath+esc(typ)+"/{key}/"+esc(m.Name), o)

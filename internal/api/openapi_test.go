@@ -12,7 +12,11 @@ import (
 	"testing"
 
 	"chainmail"
-	"chainmail/actor/builtin"
+	"chainmail/actor"
+	"chainmail/actor/dict"
+	"chainmail/actor/lock"
+	"chainmail/actor/queue"
+	"chainmail/internal/member"
 )
 
 // described is the part of an OpenAPI document that the tests read.
@@ -60,7 +64,7 @@ func documentOf(t *testing.T, s *Server) (d described) {
 
 func ownTypes(t *testing.T) *chainmail.Node {
 	t.Helper()
-	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, NodeID: "dev", Types: append(builtin.Types(), countType)})
+	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, NodeID: "dev", Types: append([]actor.Registered{lock.Type, queue.Type, dict.Type}, countType)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -109,9 +113,9 @@ func TestDocumentHasTheRoutes(t *testing.T) {
 		}
 	}
 	want := map[[2]string]bool{}
-	for typ, all := range Signatures(n.Types()) {
+	for typ, all := range Signatures(member.Of(n).Host.Types()) {
 		for _, m := range all {
-			if !m.StreamsMessage { // HTTP has no such calls
+			if m.Collect == nil { // HTTP has no such calls
 				want[[2]string{typ, m.Name}] = true
 			}
 		}

@@ -3,7 +3,7 @@ package api
 import (
 	"reflect"
 
-	"chainmail"
+	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 )
@@ -69,26 +69,26 @@ var operations = map[string]operation{
 	"POST /v1/upgrade:finalize": {name: "finalizeUpgrade", summary: "Raise the version of the cluster; no older program can be started afterwards",
 		query:  []parameter{{"type", "string", "Finish the rollout of this actor type's newest schema version instead.", false}, timeoutParameter},
 		answer: reflect.TypeFor[membership.UpgradeStatus]()},
-	"GET /v1/ring/locate": {name: "locate", summary: "Where a key is", answer: reflect.TypeFor[chainmail.Location](),
+	"GET /v1/ring/locate": {name: "locate", summary: "Where a key is", answer: reflect.TypeFor[admin.Location](),
 		query: []parameter{{"type", "string", "The actor type.", true}, {"key", "string", "The key.", true}}},
 	"GET /v1/changes": {name: "changes", summary: "The running change, then ended ones", query: blocking, answer: reflect.TypeFor[ChangeList]()},
 	"POST /v1/changes:plan": {name: "plan", summary: "What a change would do", query: []parameter{timeoutParameter},
-		message: reflect.TypeFor[coordinator.ChangeRequest](), answer: reflect.TypeFor[coordinator.ChangePlan]()},
+		message: reflect.TypeFor[admin.ChangeRequest](), answer: reflect.TypeFor[admin.ChangePlan]()},
 	"POST /v1/changes": {name: "change", summary: "Start a change", query: []parameter{timeoutParameter}, headers: idHeaders[:1],
-		message: reflect.TypeFor[coordinator.ChangeRequest](), answer: reflect.TypeFor[membership.Change](), status: 202},
+		message: reflect.TypeFor[admin.ChangeRequest](), answer: reflect.TypeFor[membership.Change](), status: 202},
 	"GET /v1/changes/{id}": {name: "progress", summary: "Progress of a change; the id running is the running one", query: append([]parameter{timeoutParameter}, blocking...),
 		answer: reflect.TypeFor[ChangeProgress]()},
 	"POST /v1/changes/{id}": {summary: "Tell a change to %s; the id running is the running one", query: []parameter{timeoutParameter}, answer: reflect.TypeFor[membership.Change](),
 		actions: []string{"pause", "resume", "abort"}},
 	"POST /v1/operator/losses:plan": {name: "planLoss", summary: "What would be lost if members never came back", query: []parameter{timeoutParameter},
-		message: reflect.TypeFor[coordinator.LossRequest](), answer: reflect.TypeFor[coordinator.LossPlan]()},
+		message: reflect.TypeFor[admin.LossRequest](), answer: reflect.TypeFor[admin.LossPlan]()},
 	"POST /v1/operator/losses": {name: "declareLost", summary: "Give up the copies of members that never come back", query: []parameter{timeoutParameter},
-		message: reflect.TypeFor[coordinator.LossRequest](), answer: reflect.TypeFor[Loss]()},
+		message: reflect.TypeFor[admin.LossRequest](), answer: reflect.TypeFor[Loss]()},
 	"POST /v1/operator/recovery:plan": {name: "planRecovery", summary: "What it would mean to form the log again without the voters that do not answer", query: []parameter{timeoutParameter},
-		answer: reflect.TypeFor[coordinator.RecoveryPlan]()},
+		answer: reflect.TypeFor[admin.RecoveryPlan]()},
 	"POST /v1/operator/recovery": {name: "recover", summary: "Form the log again from the members that are left", query: []parameter{timeoutParameter},
-		message: reflect.TypeFor[coordinator.RecoveryRequest](), answer: reflect.TypeFor[membership.Recovery]()},
-	"GET /v1/copies/{type}/{key...}": {name: "explain", summary: "The copies of a key, and what it waits for", answer: reflect.TypeFor[[]chainmail.Explanation]()},
+		message: reflect.TypeFor[admin.RecoveryRequest](), answer: reflect.TypeFor[membership.Recovery]()},
+	"GET /v1/copies/{type}/{key...}": {name: "explain", summary: "The copies of a key, and what it waits for", answer: reflect.TypeFor[[]admin.Explanation]()},
 	"GET /v1/watch/{type}/{key...}": {name: "watch", media: "text/event-stream", answer: reflect.TypeFor[Watched](),
 		summary: "The state of a key now and after each change, as server-sent events. The data of each is JSON. The last one has the type problem.",
 		query:   []parameter{{"from", "string", "Continue after the change with this token. Browsers send it as Last-Event-ID.", false}}},

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"chainmail"
+	"chainmail/admin"
 )
 
 // Overview describes the current activity of a cluster's members. It includes the caller's right,
@@ -15,7 +15,7 @@ type Overview struct {
 	Health Health `json:"health"`
 	Status Status `json:"status"`
 	Right  string `json:"right"` // of the caller: read, write or operate
-	chainmail.Overview
+	admin.Overview
 	Members []MemberStatus  `json:"members"`
 	Change  *ChangeProgress `json:"change,omitempty"`
 }
@@ -84,7 +84,7 @@ func (s *Server) overview(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (s *Server) overviewNow(ctx context.Context) (Overview, error) {
-	all, err := s.node.Overview(ctx)
+	all, err := s.node.Admin().Overview(ctx)
 	out := Overview{Status: s.statusNow(ctx), Overview: all, Members: each(all.Members, exactStatus)}
 	if all.Change != nil {
 		change := exactProgress(*all.Change)

@@ -12,6 +12,7 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 )
 
@@ -124,7 +125,7 @@ func TestHealth(t *testing.T) {
 		"bad: b and c are down":                                      func(o *Overview) { o.Status.Down = []string{"b", "c"} },
 		"bad: a knows no cluster":                                    func(o *Overview) { o.Status.ClusterID = "" },
 		"bad: No leader: keys are served, but members cannot change": func(o *Overview) { o.Status.Leader = "" },
-		"warning: 2 calls failed in the last minute":                 func(o *Overview) { o.Minutes = []chainmail.Minute{{Failed: 2}} },
+		"warning: 2 calls failed in the last minute":                 func(o *Overview) { o.Minutes = []admin.Minute{{Failed: 2}} },
 		"busy: Adding d, removing b, c": func(o *Overview) {
 			o.Status.Running = &membership.Change{Add: []string{"d"}, Remove: []string{"b", "c"}}
 		},
@@ -134,7 +135,7 @@ func TestHealth(t *testing.T) {
 		"warning: The ring has 0 members, 3 too few for all copies of its keys": func(o *Overview) { o.Status.MissingMembers = 3 },
 		"bad: d is down, with the only copies of some keys":                     func(o *Overview) { o.Status.Keepers = []string{"d"} },
 		"warning: d is down, and not on the ring":                               func(o *Overview) { o.Status.Standbys = []string{"d"} },
-		"warning: a is not ready: the disk is full":                             func(o *Overview) { o.Status.Checks = []chainmail.Check{{Name: "disk", Why: "the disk is full"}} },
+		"warning: a is not ready: the disk is full":                             func(o *Overview) { o.Status.Checks = []admin.Check{{Name: "disk", Why: "the disk is full"}} },
 	} {
 		o := Overview{Status: fine}
 		change(&o)

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"chainmail/actor"
+	"chainmail/internal/host"
 )
 
 // Permission allows calls to a method of an actor type.
@@ -69,9 +69,9 @@ func (p Permission) allows(typ, method string) bool {
 
 // Matches reports whether p permits at least one of the given methods. The map is keyed by actor
 // type.
-func (p Permission) Matches(methods map[string][]actor.Signature) bool {
+func (p Permission) Matches(methods map[string][]*host.Method) bool {
 	for typ, all := range methods {
-		if slices.ContainsFunc(all, func(m actor.Signature) bool { return p.allows(typ, m.Name) }) {
+		if slices.ContainsFunc(all, func(m *host.Method) bool { return p.allows(typ, m.Name) }) {
 			return true
 		}
 	}

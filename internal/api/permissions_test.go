@@ -3,13 +3,14 @@ package api
 import (
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
 
-	"chainmail/actor"
+	"chainmail/internal/host"
 )
 
 // grants are all kinds of permissions, each with its right for routes that call no actor, and the
@@ -77,7 +78,7 @@ func TestPermissions(t *testing.T) {
 			}
 			for _, verb := range verbs {
 				g.routes(verb, caller, x.right)
-				for _, c := range calls {
+				for _, c := range actorCalls {
 					g.try(verb, c.path, c.body, caller, c.changes, slices.Contains(strings.Fields(x.calls), strings.Replace(c.path, "/k/", ".", 1)), x.right)
 				}
 			}
@@ -142,10 +143,10 @@ func TestTypesWithDots(t *testing.T) {
 // The right to read depends on what a method does, not on the verb of the request.
 func TestReadersCallWhatOnlyReads(t *testing.T) {
 	g := &gate{t: t, s: NewServer(ownTypes(t), Options{Grants: Grants{{Token: HashToken(readToken), Right: Read}}})}
-	for typ, all := range Signatures(g.s.node.Types()) {
-		for _, m := range append(all, actor.Signature{Name: "unknown"}) {
-			if status := g.send(http.MethodPost, ActorPath(typ, "k", m.Name)+"?timeout=100ms", readToken, ""); (status != http.StatusForbidden) != m.Reads {
-				t.Errorf("%s.%s only reads: %t; a reader's POST is answered %d", typ, m.Name, m.Reads, status)
+	for typ, all := range Signatures(slices.Collect(maps.Values(g.s.types))) {
+		for _, m := range append(all, &host.Method{Name: "unknown"}) {
+			if status := g.send(http.MethodPost, ActorPath(typ, "k", m.Name)+"?timeout=100ms", readToken, ""); (status != http.StatusForbidden) != m.ReadOnly {
+				t.Errorf("%s.%s only reads: %t; a reader's POST is answered %d", typ, m.Name, m.ReadOnly, status)
 			}
 		}
 	}

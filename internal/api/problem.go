@@ -9,8 +9,9 @@ import (
 	"strings"
 
 	"chainmail"
-	"chainmail/actor"
 	"chainmail/coordinator"
+	"chainmail/engine/core"
+	"chainmail/rpc"
 )
 
 // Problem is the error type of the API: an RFC 9457 problem details object with additional fields.
@@ -31,13 +32,12 @@ type Problem struct {
 func (p *Problem) Error() string { return p.Detail }
 
 // Is reports whether target is the sentinel error for p.Code, so that clients can write
-// errors.Is(err, chainmail.ErrNotFound) and the like.
+// errors.Is(err, rpc.ErrNotFound) and the like.
 func (p *Problem) Is(target error) bool {
 	if p.Code == "key-reused" {
-		return target == chainmail.ErrRejected || target == chainmail.ErrKeyReused
+		return target == rpc.ErrRejected || target == rpc.ErrKeyReused
 	}
-	c := chainmail.ErrorClass(p.Code)
-	return c != nil && c == target
+	return target == rpc.Class(p.Code)
 }
 
 // codeInfo describes an error code.
@@ -92,20 +92,22 @@ func problem(code, format string, args ...any) *Problem {
 // problemOf turns an error into a problem.
 func problemOf(err error) *Problem {
 	var p *Problem
-	var call *chainmail.CallError
+	var call *rpc.Error
 	var refused *coordinator.Refusal
 	switch {
 	case errors.As(err, &p):
 		return p
 	case errors.As(err, &call):
-		code := call.Code()
-		if call.AppCode == actor.CodeReused {
+		code := string(call.Class)
+		if call.Cause == rpc.ErrKeyReused {
 			code = "key-reused"
 		}
 		p = problem(code, "%v", err)
 		p.Version, p.Expired = call.Version, call.AppCode != 0 && p.UnknownOutcome
 		p.Hint = strings.NewReplacer("TYPE", call.Type, "KEY", call.Key).Replace(p.Hint)
 		return p
+	case errors.As(err, new(*core.AppError)): // a message or a resume token that could not be converted
+		return problem("bad-request", "%v", err)
 	case errors.As(err, &refused):
 		p = problem(refused.Code.String(), "%v", err)
 		p.Version, p.Change = refused.Version, refused.ID
@@ -115,7 +117,7 @@ func problemOf(err error) *Problem {
 		err  error
 		code string
 	}{
-		{chainmail.ErrLastMember, "last-member"}, {chainmail.ErrNoCluster, "no-cluster"}, {chainmail.ErrClosed, "closed"}, {chainmail.ErrRemoved, "banned"},
+		{chainmail.ErrLastMember, "last-member"}, {chainmail.ErrNoCluster, "no-cluster"}, {rpc.ErrClosed, "closed"}, {chainmail.ErrRemoved, "banned"},
 		{coordinator.ErrFormed, "formed"}, {coordinator.ErrWrongCluster, "wrong-cluster"}, {coordinator.ErrAddress, "invalid"}, {coordinator.ErrUnknownOutcome, "unknown-outcome"},
 		{coordinator.ErrNoLeader, "no-leader"}, {coordinator.ErrNotLeader, "no-leader"}, {coordinator.ErrClosed, "closed"}, {coordinator.ErrBusy, "overloaded"},
 		{context.DeadlineExceeded, "no-leader"}, {context.Canceled, "closed"},

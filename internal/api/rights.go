@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"chainmail/internal/member"
 	"chainmail/transport"
 )
 
@@ -84,7 +85,7 @@ func (s *Server) rights(r *http.Request) (has Right, may permissions, err error)
 			return Open, nil, problem("unauthorized", "%s needs a certificate for chainmail://%s/ROLE/ID, with the role client or admin, or of a member that has joined", asked(r), s.opt.Cluster)
 		}
 		return rolesMay[role], nil, nil
-	case r.TLS != nil && s.node.Revoked("", r.TLS.PeerCertificates) != nil:
+	case r.TLS != nil && member.Of(s.node).Revoked.Check("", r.TLS.PeerCertificates) != nil:
 		return Open, nil, problem("unauthorized", "%s: the certificate is revoked", asked(r))
 	}
 	return Operate, nil, nil
@@ -147,14 +148,14 @@ func every(ctx context.Context, period time.Duration, f func()) {
 // certificate is missing, revoked, or of another cluster, or if it has expired since the connection
 // was made.
 func (s *Server) certified(r *http.Request) (role, id string) {
-	if r.TLS == nil || len(r.TLS.PeerCertificates) == 0 || s.node.Revoked("", r.TLS.PeerCertificates) != nil {
+	if r.TLS == nil || len(r.TLS.PeerCertificates) == 0 || member.Of(s.node).Revoked.Check("", r.TLS.PeerCertificates) != nil {
 		return "", ""
 	}
 	if time.Now().After(r.TLS.PeerCertificates[0].NotAfter) {
 		return "", ""
 	}
 	role, id = name(r.TLS.PeerCertificates[0], s.opt.Cluster)
-	if role == transport.RoleMember && id != s.node.ID() && !s.node.Trusts(id) {
+	if role == transport.RoleMember && id != s.node.ID() && !member.Of(s.node).Trusts(id) {
 		return "", "" // else an unadmitted member could use this one as a proxy for what it may not do itself
 	}
 	return role, id

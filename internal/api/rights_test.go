@@ -17,7 +17,12 @@ import (
 	"time"
 
 	"chainmail"
-	"chainmail/actor/builtin"
+	"chainmail/actor"
+	"chainmail/actor/dict"
+	"chainmail/actor/lock"
+	"chainmail/actor/queue"
+	"chainmail/admin"
+	"chainmail/coordinator"
 )
 
 const readToken, operateToken = "read-token-read-token", "operate-token-operate"
@@ -53,7 +58,7 @@ func (r Right) includes(needs Right) bool { return r != nothing && r >= needs }
 var verbs = []string{"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "CONNECT", "OPTIONS", "TRACE", "post", "PROPFIND", "QUERY"}
 
 // calls are actor methods with valid bodies.
-var calls = []struct {
+var actorCalls = []struct {
 	path, body string
 	changes    bool
 }{
@@ -81,7 +86,7 @@ func newGate(t *testing.T, opt Options) *gate {
 	if err := os.WriteFile(list, []byte("member revoked\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, NodeID: "dev", Types: builtin.Types(), TLS: chainmail.TLS{RevokedFile: list}})
+	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, NodeID: "dev", Types: []actor.Registered{lock.Type, queue.Type, dict.Type}, TLS: chainmail.TLS{RevokedFile: list}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -129,11 +134,11 @@ func (g *gate) state() string {
 	if err != nil {
 		g.t.Fatal(err)
 	}
-	queues, err := g.node.List(ctx, "dev", "queue", "", "", 10)
+	queues, err := g.node.List(ctx, admin.ListQuery{Type: "queue", Member: "dev", Limit: 10})
 	if err != nil {
 		g.t.Fatal(err)
 	}
-	return fmt.Sprintf("%s %s %d %d %d", value, stamp, sum, len(queues.Items), g.node.Coordinator().Placement().Revision)
+	return fmt.Sprintf("%s %s %d %d %d", value, stamp, sum, len(queues.Items), coordinator.Of(g.node).Placement().Revision)
 }
 
 // ending makes the answer end if it is a stream that would not: with the events so far, or because
@@ -206,7 +211,7 @@ func (g *gate) calls(verb, caller, stamp string, has Right) {
 		return
 	}
 	before := g.state()
-	for _, c := range calls {
+	for _, c := range actorCalls {
 		status := g.send(verb, "/v1/actors/"+c.path, caller, strings.Replace(c.body, "STAMP", stamp, 1))
 		if after := g.state(); after != before {
 			g.t.Fatalf("%s %s of %q changed %q to %q", verb, c.path, caller, before, after)

@@ -15,8 +15,10 @@ import (
 	"time"
 
 	"chainmail"
-	"chainmail/actor"
+	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/host"
+	"chainmail/internal/member"
 	"chainmail/internal/schema"
 )
 
@@ -40,8 +42,9 @@ type Options struct {
 // Server serves the API of one member.
 type Server struct {
 	node                   *chainmail.Node
+	coord                  *coordinator.Coordinator // of node
 	opt                    Options
-	types                  map[string]actor.Registered // besides kv and counter
+	types                  map[string]*host.Type // besides kv and counter
 	mux                    *http.ServeMux
 	routes                 []route
 	keyed                  map[string]http.Handler // handlers of routes that contain a key, by "METHOD path-prefix"; see byKey
@@ -129,11 +132,12 @@ var routes = []route{
 
 // NewServer returns the API server of a node.
 func NewServer(node *chainmail.Node, opt Options) *Server {
-	s := &Server{node: node, opt: opt, routes: routes, mux: http.NewServeMux(), keyed: map[string]http.Handler{}, closed: make(chan struct{}), types: map[string]actor.Registered{}}
+	s := &Server{node: node, coord: coordinator.Of(node), opt: opt, routes: routes, mux: http.NewServeMux(),
+		keyed: map[string]http.Handler{}, closed: make(chan struct{}), types: map[string]*host.Type{}}
 	s.grants.Store(&opt.Grants)
-	s.budget.maximum = func() int64 { return int64(node.Limits().HeldBytes) }
-	for _, t := range node.Types() {
-		s.types[actor.NameOf(t)] = t
+	s.budget.maximum = func() int64 { return int64(node.Admin().Limits().QueuedBytes) }
+	for _, t := range member.Of(node).Host.Types() {
+		s.types[t.Name] = t
 	}
 	for _, r := range routes {
 		h := http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
@@ -160,7 +164,7 @@ func NewServer(node *chainmail.Node, opt Options) *Server {
 func (s *Server) Leaving() { s.leaving.Store(true) }
 
 func (s *Server) goes() bool {
-	p := s.node.Coordinator().Placement()
+	p := s.coord.Placement()
 	return s.leaving.Load() || membership.In(p.Previous, s.node.ID()) && !membership.In(p.Target, s.node.ID())
 }
 

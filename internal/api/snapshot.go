@@ -8,9 +8,11 @@ import (
 	"sync"
 	"time"
 
-	"chainmail"
+	"chainmail/admin"
 	"chainmail/coordinator"
-	"chainmail/engine"
+	"chainmail/engine/core"
+	"chainmail/engine/kinds"
+	"chainmail/internal/calls"
 	"chainmail/internal/snapshot"
 )
 
@@ -52,7 +54,7 @@ func (s *Server) save(w http.ResponseWriter, r *http.Request) error {
 	}
 	defer done()
 	q := r.URL.Query()
-	list, err := s.node.Copies(ctx, q.Get("type"), q.Get("after"), snapshotKeys)
+	list, err := s.node.List(ctx, admin.ListQuery{Type: q.Get("type"), After: q.Get("after"), Limit: snapshotKeys, Backup: true})
 	if err != nil {
 		return notListed(err)
 	}
@@ -77,11 +79,10 @@ func (s *Server) restore(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer done()
-	id, err := requestIDOf(r)
-	if err != nil {
+	var call calls.Call
+	if err := readIdempotencyKey(r, &call); err != nil {
 		return err
 	}
-	once := func(c *engine.Call) { c.IdempotencyKey, c.First, c.Generated = id.text, id.first, id.generatedKey }
 	var q RestoreRequest
 	if err := body(r, &q); err != nil {
 		return err
@@ -102,17 +103,19 @@ func (s *Server) restore(w http.ResponseWriter, r *http.Request) error {
 	for range min(restoreTogether, len(p.Keys)) {
 		wg.Go(func() {
 			for k := range keys {
-				x, err := s.node.Restore(ctx, p.Type, k.Name, k.Pages, q.Overwrite, once)
+				c := call
+				c.Key = core.Key{Type: p.Type, Name: k.Name}
+				x, err := calls.Restore(ctx, calls.Of(s.node), c, k.Pages, q.Overwrite)
 				if err != nil {
 					cancel(err)
 				}
 				mu.Lock()
 				switch x {
-				case chainmail.RestoreWritten:
+				case kinds.Written:
 					out.Written++
-				case chainmail.RestoreSame:
+				case kinds.Same:
 					out.Same++
-				case chainmail.RestoreKept:
+				case kinds.Kept:
 					out.Kept++
 				}
 				mu.Unlock()

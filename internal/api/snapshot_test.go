@@ -10,13 +10,13 @@ import (
 
 	"chainmail/chainmailtest"
 	"chainmail/internal/snapshot"
-	"chainmail/internal/virtualtime"
+	"chainmail/internal/testenv"
 )
 
 // A restore overwrites some keys, and others are unavailable. Its problem must not say that nothing
 // has happened.
 func TestRestoreFailsPartly(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Replicas: 1})
 		c.Kill(2)
 		c.Settle()

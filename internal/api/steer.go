@@ -4,7 +4,7 @@ import (
 	"net/http"
 	"strings"
 
-	"chainmail/coordinator"
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 )
 
@@ -21,7 +21,7 @@ func (s *Server) steer(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer done()
-	c := s.node.Coordinator()
+	c := s.coord
 	var ch membership.Change
 	switch what {
 	case "pause":
@@ -40,7 +40,7 @@ func (s *Server) steer(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (s *Server) planLoss(w http.ResponseWriter, r *http.Request) error {
-	var q coordinator.LossRequest
+	var q admin.LossRequest
 	if err := body(r, &q); err != nil {
 		return err
 	}
@@ -49,7 +49,7 @@ func (s *Server) planLoss(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer done()
-	p, err := s.node.PlanLoss(ctx, q)
+	p, err := s.node.Admin().PlanLoss(ctx, q)
 	if err != nil {
 		return ofLoss(err)
 	}
@@ -59,7 +59,7 @@ func (s *Server) planLoss(w http.ResponseWriter, r *http.Request) error {
 // declareLost declares members lost. The request must carry the placement version from a plan, so
 // that the operator has seen what will be lost.
 func (s *Server) declareLost(w http.ResponseWriter, r *http.Request) error {
-	var q coordinator.LossRequest
+	var q admin.LossRequest
 	if err := body(r, &q); err != nil {
 		return err
 	}
@@ -71,7 +71,7 @@ func (s *Server) declareLost(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer done()
-	l, err := s.node.DeclareLost(ctx, q)
+	l, err := s.node.Admin().DeclareLost(ctx, q)
 	if err != nil {
 		return ofLoss(err)
 	}
@@ -84,7 +84,7 @@ func (s *Server) planRecovery(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer done()
-	p, err := s.node.PlanRecovery(ctx)
+	p, err := s.node.Admin().PlanRecovery(ctx)
 	if err != nil {
 		return ofRecovery(err)
 	}
@@ -94,7 +94,7 @@ func (s *Server) planRecovery(w http.ResponseWriter, r *http.Request) error {
 // recover re-forms the Raft cluster from the surviving members. The request must carry the ID of a
 // plan, so that the operator has seen what may be lost.
 func (s *Server) recover(w http.ResponseWriter, r *http.Request) error {
-	var q coordinator.RecoveryRequest
+	var q admin.RecoveryRequest
 	if err := body(r, &q); err != nil {
 		return err
 	}
@@ -106,7 +106,7 @@ func (s *Server) recover(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer done()
-	x, err := s.node.Recover(ctx, q)
+	x, err := s.node.Admin().Recover(ctx, q)
 	if err != nil {
 		return ofRecovery(err)
 	}

@@ -11,14 +11,16 @@ import (
 	"net/http"
 	"strings"
 
-	"chainmail/actor"
+	"chainmail/engine/core"
+	"chainmail/internal/calls"
+	"chainmail/internal/host"
 	"chainmail/internal/plural"
 )
 
 // stream serves a call to a streaming method as server-sent events, each with one element in JSON.
 // The last event has the type "end", or "problem" if the stream ended early. ?timeout= limits the
 // whole stream. Without it, each part of the stream has the default timeout of a call.
-func (s *Server) stream(w http.ResponseWriter, r *http.Request) error {
+func (s *Server) stream(w http.ResponseWriter, r *http.Request, m *host.Method) error {
 	var message json.RawMessage
 	if err := body(r, &message); err != nil {
 		return err
@@ -27,16 +29,22 @@ func (s *Server) stream(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	ctx, asker := r.Context(), actor.Asker(s.node)
+	encoded, err := m.FromJSON(message)
+	if err != nil {
+		return err
+	}
+	ctx, sender := r.Context(), calls.Of(s.node)
 	if timeout > 0 {
 		var done context.CancelFunc
 		ctx, done = context.WithTimeout(ctx, timeout)
 		defer done()
-		asker = bounded{asker}
+		sender = bounded{sender}
 	}
-	elements := actor.StreamJSON(ctx, asker, s.types[r.PathValue("type")], r.PathValue("key"), r.PathValue("method"), message)
 	return s.feed(w, r, func(yield func(string, error) bool) {
-		for b, err := range elements {
+		for b, err := range m.Receive(ctx, sender, r.PathValue("key"), encoded) {
+			if err == nil {
+				b, err = m.ToJSON(b)
+			}
 			if !yield(fmt.Sprintf("data: %s\n\n", b), err) {
 				return
 			}
@@ -44,14 +52,13 @@ func (s *Server) stream(w http.ResponseWriter, r *http.Request) error {
 	})
 }
 
-// bounded is an actor.Asker that limits the call for each part of a stream to MaxWait. The whole
-// stream may take longer.
-type bounded struct{ actor.Asker }
+// bounded limits the call for each chunk of a stream to MaxWait. The whole stream may take longer.
+type bounded struct{ calls.Sender }
 
-func (b bounded) AskActor(ctx context.Context, c actor.Call) ([]byte, error) {
+func (b bounded) Do(ctx context.Context, c calls.Call) (core.Result, error) {
 	ctx, done := context.WithTimeout(ctx, MaxWait)
 	defer done()
-	return b.Asker.AskActor(ctx, c)
+	return b.Sender.Do(ctx, c)
 }
 
 // feed writes events to w as a stream of server-sent events. An error before the first event is
@@ -78,10 +85,6 @@ func (s *Server) feed(w http.ResponseWriter, r *http.Request, events iter.Seq2[s
 		send(fmt.Sprintf("event: problem\ndata: %s\n\n", text))
 	}
 	for text, err := range events {
-		var bad *actor.Error
-		if errors.As(err, &bad) { // the call is invalid
-			err = problem("bad-request", "%v", err)
-		}
 		if err != nil && !began {
 			return err
 		}

@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"slices"
 
-	"chainmail/actor"
+	"chainmail/internal/host"
 	"chainmail/internal/schema"
 )
 
@@ -24,12 +24,13 @@ type TypeMethod struct {
 }
 
 // TypeMethods returns the methods of kv, counter and the given types, sorted by type and name.
-func TypeMethods(types []actor.Registered) (out []TypeMethod) {
+func TypeMethods(types []*host.Type) (out []TypeMethod) {
 	all := Signatures(types)
 	for _, typ := range slices.Sorted(maps.Keys(all)) {
 		for _, s := range all[typ] {
 			message, answer := schema.Of(s.Message), schema.Of(s.Answer)
-			out = append(out, TypeMethod{typ, s.Name, s.Reads, streamed(s.StreamsMessage, message), streamed(s.StreamsAnswer, answer), message, answer, s.StreamsMessage, s.StreamsAnswer})
+			takes, sends := s.Collect != nil, s.Open != nil
+			out = append(out, TypeMethod{typ, s.Name, s.ReadOnly, streamed(takes, message), streamed(sends, answer), message, answer, takes, sends})
 		}
 	}
 	return out
@@ -43,5 +44,5 @@ func streamed(stream bool, s *schema.Schema) string {
 }
 
 func (s *Server) typeMethods(w http.ResponseWriter, r *http.Request) error {
-	return reply(w, http.StatusOK, TypeMethods(s.node.Types()))
+	return reply(w, http.StatusOK, TypeMethods(slices.Collect(maps.Values(s.types))))
 }

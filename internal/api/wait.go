@@ -80,7 +80,7 @@ func (s *Server) enterClusterWait(r *http.Request) (exit func(), err error) {
 // enterKeyWait reserves a slot for a key watch or an actor's streamed answer. These have a
 // separate pool, so that they cannot use up the slots of enterClusterWait, which operators need.
 func (s *Server) enterKeyWait(r *http.Request) (exit func(), err error) {
-	limit := s.node.Limits().ClientCalls
+	limit := s.node.Admin().Limits().ClientCalls
 	exit, ok := s.keyWaits.enter(s.callerOf(r), limit)
 	if !ok {
 		return nil, problem("overloaded", "too many watchers and streams wait at member %s; each caller may have %d; "+
@@ -126,7 +126,7 @@ func (s *Server) block(w http.ResponseWriter, r *http.Request) error {
 			return err
 		}
 	}
-	w.Header().Set(indexHeader, fmt.Sprint(s.node.Coordinator().Placement().Revision))
+	w.Header().Set(indexHeader, fmt.Sprint(s.coord.Placement().Revision))
 	return nil
 }
 
@@ -138,7 +138,7 @@ func (s *Server) await(r *http.Request, index uint64, wait time.Duration) error 
 		return err
 	}
 	defer exit()
-	watch := s.node.Coordinator().Watch()
+	watch := s.coord.Watch()
 	defer watch.Close()
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
@@ -178,7 +178,7 @@ func (s *Server) events(w http.ResponseWriter, r *http.Request) error {
 	defer limitWrites(w)
 	for {
 		var text strings.Builder
-		list, more := s.node.Events(after)
+		list, more := s.node.Admin().Events(after)
 		for _, e := range list {
 			b, err := json.Marshal(e)
 			if err != nil {

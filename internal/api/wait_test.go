@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"chainmail/chainmailtest"
-	"chainmail/internal/virtualtime"
+	"chainmail/internal/testenv"
 )
 
 // No request waits longer than MaxWait, and no body is larger than maxBody.
@@ -108,7 +108,7 @@ func (l pipeListener) Accept() (net.Conn, error) {
 
 // HTTP/2 ends a stream at its write deadline. That must not happen to a feed that is only quiet.
 func TestQuietFeedOverHTTP2(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		var h2 http.Protocols
 		h2.SetUnencryptedHTTP2(true)
 		s := NewServer(chainmailtest.New(t, chainmailtest.Options{Members: 1}).Node(0), Options{})

@@ -11,8 +11,8 @@ import (
 	"net/http"
 	"time"
 
-	"chainmail"
-	"chainmail/actor"
+	"chainmail/admin"
+	"chainmail/internal/calls"
 )
 
 // lastEventHeader is the header in which a browser sends its resume token when it reconnects.
@@ -39,19 +39,19 @@ func (w Watched) event() string {
 // watch streams the state of a key after each change. It resumes after the token in the
 // Last-Event-ID header, or else after the one in ?from=.
 func (s *Server) watch(w http.ResponseWriter, r *http.Request) error {
-	return s.follow(w, r, func(ctx context.Context, typ, from string) iter.Seq2[actor.Event[map[string][]byte], error] {
-		return actor.WatchPages(ctx, s.node, typ, r.PathValue("key"), from)
+	return s.follow(w, r, func(ctx context.Context, typ, from string) iter.Seq2[calls.PageEvent, error] {
+		return calls.Watch(ctx, calls.Of(s.node), typ, r.PathValue("key"), from)
 	})
 }
 
 // watchAll is like watch, for all keys that begin with ?prefix=.
 func (s *Server) watchAll(w http.ResponseWriter, r *http.Request) error {
-	return s.follow(w, r, func(ctx context.Context, typ, from string) iter.Seq2[actor.Event[map[string][]byte], error] {
-		return actor.WatchAllPages(ctx, s.node, typ, r.URL.Query().Get("prefix"), from)
+	return s.follow(w, r, func(ctx context.Context, typ, from string) iter.Seq2[calls.PageEvent, error] {
+		return calls.WatchAll(ctx, calls.Of(s.node), typ, r.URL.Query().Get("prefix"), from)
 	})
 }
 
-func (s *Server) follow(w http.ResponseWriter, r *http.Request, events func(ctx context.Context, typ, from string) iter.Seq2[actor.Event[map[string][]byte], error]) error {
+func (s *Server) follow(w http.ResponseWriter, r *http.Request, events func(ctx context.Context, typ, from string) iter.Seq2[calls.PageEvent, error]) error {
 	typ := r.PathValue("type")
 	if methods[typ] == nil && s.types[typ] == nil {
 		return s.unknownType(typ)
@@ -70,7 +70,7 @@ func (s *Server) follow(w http.ResponseWriter, r *http.Request, events func(ctx 
 		for e, err := range events(ctx, typ, from) {
 			out := Watched{MakeName(e.Key), e.Token, json.RawMessage("null")}
 			if err == nil && !e.Deleted {
-				out.Value, err = s.itemValue(typ, chainmail.Item{Pages: e.State})
+				out.Value, err = s.itemValue(typ, admin.Item{Pages: e.State})
 			}
 			if ctx.Err() != nil {
 				err = context.Cause(ctx)

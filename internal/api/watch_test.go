@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"chainmail/internal/virtualtime"
+	"chainmail/internal/testenv"
 )
 
 // hanging members send one event, and then nothing any more. The event tells what they were asked.
@@ -24,7 +24,7 @@ func (hanging) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 func TestWatchLeavesSilentMember(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		inside := &http.Transport{}
 		inside.RegisterProtocol("inside", hanging{})
 		c := NewClient([]string{"inside://a", "inside://b"}, "", inside)

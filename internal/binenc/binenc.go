@@ -2,7 +2,12 @@
 // varint. A string or byte slice is prefixed with its length.
 package binenc
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"strings"
+)
 
 // AppendNumber appends n as an unsigned varint.
 func AppendNumber(dst []byte, n uint64) []byte { return binary.AppendUvarint(dst, n) }
@@ -97,4 +102,25 @@ func (r *Reader) Pages() map[string][]byte {
 		out[name] = r.Bytes()
 	}
 	return out
+}
+
+// Names has the names of the values of an enumeration, for its text encoding.
+type Names []string
+
+// Name returns the name of the value i.
+func (n Names) Name(i uint8) string {
+	if int(i) < len(n) {
+		return n[i]
+	}
+	return fmt.Sprintf("unknown(%d)", i)
+}
+
+// Parse sets *to to the value with the given name.
+func (n Names) Parse(name []byte, to *uint8) error {
+	i := slices.Index(n, string(name))
+	if i < 0 {
+		return fmt.Errorf("unknown value %q; the known ones are %s", name, strings.Join(n, ", "))
+	}
+	*to = uint8(i)
+	return nil
 }

@@ -9,7 +9,7 @@ import (
 // Load summarizes the calls of one minute, over all methods.
 type Load struct {
 	Seconds float64                 `json:"seconds"` // how many of the 60 seconds were measured
-	Failed  uint64                  `json:"failed"`  // calls that the cluster did not serve, see unserved
+	Failed  uint64                  `json:"failed"`  // calls that the cluster did not serve, see rpc.Class.Transient
 	Within  [len(Bounds) + 1]uint64 `json:"within"`  // calls in each latency bucket of Bounds
 }
 
@@ -55,10 +55,6 @@ func (l *Load) Quantile(fraction float64) time.Duration {
 	}
 	return low
 }
-
-// unserved lists the error codes that count as failures of the cluster. All other errors are
-// answers from the application.
-var unserved = []string{"unavailable", "unknown-outcome", "overloaded", "closed"}
 
 const (
 	loadStep = 5 * time.Second
@@ -140,8 +136,10 @@ func (m *Measures) total() (l Load) {
 		for i := range x.within {
 			l.Within[i] += x.within[i].Load()
 		}
-		for _, code := range unserved {
-			l.Failed += x.outcomes[code].Load()
+		for class, n := range x.outcomes {
+			if class.Transient() {
+				l.Failed += n.Load()
+			}
 		}
 	}
 	return l

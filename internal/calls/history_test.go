@@ -5,22 +5,21 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/engine"
-	"chainmail/engine/core"
 	"chainmail/engine/kinds"
-	"chainmail/internal/virtualtime"
+	"chainmail/internal/testenv"
+	"chainmail/rpc"
 )
 
 // Calls are found in the minute in which they ended, for an hour. Errors of the application do not
 // count as failed.
 func TestMinutes(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		m := NewMeasures(nil)
 		call := func(n int, took time.Duration, err error) {
 			for range n {
-				began := m.begin()
+				began := m.Begin()
 				time.Sleep(took)
-				m.end(&engine.Call{Request: core.Request{Key: core.Key{Type: kinds.KV, Name: "k"}, Method: kinds.Get}}, began, err)
+				m.End(kinds.KV, kinds.Get, began, err)
 			}
 		}
 		call(5, 0, nil)
@@ -28,8 +27,8 @@ func TestMinutes(t *testing.T) {
 			t.Errorf("calls were measured before anybody asked: %+v", got)
 		}
 		call(98, 3*time.Millisecond, nil)
-		call(1, 0, &Error{Class: ErrNotFound})
-		call(1, 700*time.Millisecond, &Error{Class: ErrUnavailable})
+		call(1, 0, &rpc.Error{Class: rpc.ErrNotFound})
+		call(1, 700*time.Millisecond, &rpc.Error{Class: rpc.ErrUnavailable})
 		time.Sleep(loadStep)
 		got := m.Minutes()
 		if len(got) != 1 || got[0].Calls() != 100 || got[0].Failed != 1 || got[0].Seconds != loadStep.Seconds() {

@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"chainmail/actor"
-	"chainmail/engine"
+	"chainmail/coordinator/membership"
 	"chainmail/engine/kinds"
+	"chainmail/rpc"
 )
 
 // Measures records call counts and latencies, by actor type and method. Only methods registered in
@@ -29,8 +29,8 @@ type method struct{ typ, name string }
 
 // measure holds the counters and the latency histogram of one method.
 type measure struct {
-	outcomes map[string]*atomic.Uint64 // number of calls by error code, or "ok"
-	took     atomic.Int64              // total duration of all calls, in nanoseconds
+	outcomes map[rpc.Class]*atomic.Uint64 // number of calls by error code, or "ok"
+	took     atomic.Int64                 // total duration of all calls, in nanoseconds
 	within   [len(Bounds) + 1]atomic.Uint64
 }
 
@@ -43,13 +43,13 @@ var Bounds = [...]time.Duration{10 * time.Microsecond, 100 * time.Microsecond, 5
 const outcomeOK = "ok"
 
 // NewMeasures returns Measures for the built-in types and the given ones.
-func NewMeasures(types []actor.Registered) *Measures {
+func NewMeasures(types []membership.Type) *Measures {
 	m := &Measures{methods: map[method]*measure{}}
 	add := func(typ string, names ...string) {
 		for _, name := range names {
-			x := &measure{outcomes: map[string]*atomic.Uint64{outcomeOK: {}}}
-			for code := range classes {
-				x.outcomes[code] = new(atomic.Uint64)
+			x := &measure{outcomes: map[rpc.Class]*atomic.Uint64{outcomeOK: {}}}
+			for _, class := range rpc.Classes() {
+				x.outcomes[class] = new(atomic.Uint64)
 			}
 			m.methods[method{typ, name}] = x
 		}
@@ -57,25 +57,25 @@ func NewMeasures(types []actor.Registered) *Measures {
 	add(kinds.KV, kinds.Get, kinds.Put, kinds.CAS, kinds.Delete)
 	add(kinds.Counter, kinds.Get, kinds.Add)
 	for _, t := range types {
-		add(actor.NameOf(t), actor.AllMethods(t)...)
+		add(t.Name, t.Methods...)
 	}
 	return m
 }
 
-// begin returns the start time of a call, or the zero time if measuring is off.
-func (m *Measures) begin() (t time.Time) {
+// Begin returns the start time of a call, or the zero time if measuring is off.
+func (m *Measures) Begin() (t time.Time) {
 	if m != nil && m.on.Load() {
 		t = time.Now()
 	}
 	return t
 }
 
-// end records a finished call. began is the result of begin.
-func (m *Measures) end(c *engine.Call, began time.Time, err error) {
+// End records a finished call. began is the result of Begin.
+func (m *Measures) End(typ, name string, began time.Time, err error) {
 	if began.IsZero() {
 		return
 	}
-	x := m.methods[method{c.Key.Type, c.Method}]
+	x := m.methods[method{typ, name}]
 	if x == nil {
 		return
 	}
@@ -87,15 +87,14 @@ func (m *Measures) end(c *engine.Call, began time.Time, err error) {
 	x.outcomes[outcomeOf(err)].Add(1)
 }
 
-func outcomeOf(err error) string {
-	var call *Error
-	switch {
-	case err == nil:
+func outcomeOf(err error) rpc.Class {
+	if err == nil {
 		return outcomeOK
-	case errors.As(err, &call):
-		return call.Code()
 	}
-	return codeOf(ErrClosed)
+	if call, ok := errors.AsType[*rpc.Error](err); ok {
+		return call.Class
+	}
+	return rpc.ErrClosed
 }
 
 // Measured is a snapshot of the measurements of one method.
@@ -117,7 +116,7 @@ func (m *Measures) Read() (out []Measured) {
 		}
 		for code, n := range x.outcomes {
 			if n := n.Load(); n > 0 {
-				v.Outcomes[code] = n
+				v.Outcomes[string(code)] = n
 			}
 		}
 		if len(v.Outcomes) > 0 {

@@ -77,7 +77,7 @@ func (c *collector) end() error {
 
 // tasks returns the tasks after the one with a name. It waits for some seconds if there are none.
 func (c *collector) tasks(after string) ([]kinds.Task, error) {
-	b, err := c.keeper.ask(c.ctx, c.of.Feed(), kinds.FeedWork, []byte(after))
+	b, err := c.keeper.cluster.Ask(c.ctx, c.of.Feed(), kinds.FeedWork, []byte(after))
 	if err != nil {
 		return nil, err
 	}
@@ -94,7 +94,7 @@ func (c *collector) start(tasks []kinds.Task) {
 }
 
 func (c *collector) take(t kinds.Task) {
-	changes, err := c.keeper.ask(c.ctx, core.Key{Type: c.of.Type, Name: t.Key}, core.OutboxMethod, t.Message(c.of.ID))
+	changes, err := c.keeper.cluster.Ask(c.ctx, core.Key{Type: c.of.Type, Name: t.Key}, core.OutboxMethod, t.Message(c.of.ID))
 	if err != nil {
 		pause(c.ctx)
 	}
@@ -108,7 +108,7 @@ func (c *collector) bring() error {
 		if len(body) == 0 {
 			return nil
 		}
-		if _, err := c.keeper.ask(c.ctx, c.of.Feed(), kinds.FeedDone, body); err != nil || len(body) < kinds.FeedBatch {
+		if _, err := c.keeper.cluster.Ask(c.ctx, c.of.Feed(), kinds.FeedDone, body); err != nil || len(body) < kinds.FeedBatch {
 			return err
 		}
 	}

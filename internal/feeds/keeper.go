@@ -29,6 +29,8 @@ type Cluster interface {
 	Ended(feed uint64) bool
 	// Keys returns the next keys after a name. Only members that know the feed may be asked for them.
 	Keys(ctx context.Context, w core.Watched, after string) ([]string, error)
+	// Ask sends a message to a key and returns its answer. It gives up after some seconds.
+	Ask(ctx context.Context, k core.Key, method string, body []byte) ([]byte, error)
 }
 
 // Keeper does the work of one member for all feeds. It may be used from any goroutine.
@@ -39,7 +41,6 @@ type Cluster interface {
 //	collector.take  collector.run          the key's answer               collector.run
 type Keeper struct {
 	cluster Cluster
-	ask     Ask
 	ctx     context.Context
 	stop    context.CancelFunc
 	wg      sync.WaitGroup
@@ -49,9 +50,9 @@ type Keeper struct {
 	collectors map[uint64]*collector          // by the activation of their feed
 }
 
-// NewKeeper returns a Keeper. ask must give up after some seconds.
-func NewKeeper(c Cluster, ask Ask) *Keeper {
-	k := &Keeper{cluster: c, ask: ask, due: map[uint64]map[string]struct{}{}, collectors: map[uint64]*collector{}}
+// NewKeeper returns a Keeper.
+func NewKeeper(c Cluster) *Keeper {
+	k := &Keeper{cluster: c, due: map[uint64]map[string]struct{}{}, collectors: map[uint64]*collector{}}
 	k.ctx, k.stop = context.WithCancel(context.Background())
 	return k
 }
@@ -119,7 +120,7 @@ func (k *Keeper) Tell(key string, feeds []core.Watched) {
 
 func (k *Keeper) tellFeed(w core.Watched) {
 	for body := k.nextDue(w.ID); body != nil; {
-		if _, err := k.ask(k.ctx, w.Feed(), kinds.FeedDue, body); err == nil || k.cluster.Ended(w.ID) {
+		if _, err := k.cluster.Ask(k.ctx, w.Feed(), kinds.FeedDue, body); err == nil || k.cluster.Ended(w.ID) {
 			body = k.nextDue(w.ID)
 		} else if pause(k.ctx) != nil {
 			return

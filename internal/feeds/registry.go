@@ -64,7 +64,7 @@ func (k *Keeper) serveRegistry(e *core.Execute) ([]byte, error) {
 	r := binenc.NewReader(e.Body)
 	feed, after := r.Number(), r.Text()
 	if r.Bad() {
-		return nil, &kinds.AppError{Code: kinds.BadRequest, Text: fmt.Sprintf("the message of %d bytes names no feed", len(e.Body))}
+		return nil, &core.AppError{Code: core.AppInvalid, Text: fmt.Sprintf("the message of %d bytes names no feed", len(e.Body))}
 	}
 	names, err := k.cluster.Keys(ctx, core.Watched{ID: feed, Type: typ, Prefix: prefix}, after)
 	var answer []byte
@@ -79,6 +79,6 @@ func (k *Keeper) open(ctx context.Context, typ, prefix string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	position, err := k.ask(ctx, w.Feed(), kinds.FeedTail, nil)
+	position, err := k.cluster.Ask(ctx, w.Feed(), kinds.FeedTail, nil)
 	return append(binenc.AppendNumber(nil, w.ID), position...), err
 }

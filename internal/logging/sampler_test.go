@@ -11,13 +11,13 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"chainmail/internal/virtualtime"
+	"chainmail/internal/testenv"
 )
 
 // However often a warning or an error is repeated, the log gets a few lines an hour. It gets every
 // other line, and the number of those left out.
 func TestRepeatedLinesAreSampled(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		var text bytes.Buffer
 		l := Sampled(New(slog.New(slog.NewTextHandler(&text, &slog.HandlerOptions{AddSource: true})))).Named("raft")
 		for i := range 24 * 3600 {
@@ -39,7 +39,7 @@ func TestRepeatedLinesAreSampled(t *testing.T) {
 
 // Each member, peer and key has its own limit, also if their names differ only in a number.
 func TestSamplerAboutOthers(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		for _, c := range []struct {
 			key           string
 			first, second any

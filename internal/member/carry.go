@@ -6,7 +6,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"chainmail/actor"
 	"chainmail/engine/core"
 	"chainmail/engine/wire"
 	"chainmail/transport"
@@ -86,7 +85,7 @@ func (c *carrier) unsent(m core.Message, now core.Time, err error) {
 	case *core.Answer:
 		switch {
 		case errors.Is(err, transport.ErrTooBig):
-			m.Body = &core.Answer{ID: b.ID, Result: core.Result{Code: core.CodeApp, AppCode: actor.CodeUnknown, Version: b.Result.Version, Text: "the answer is not told: " + err.Error()}}
+			m.Body = &core.Answer{ID: b.ID, Result: core.Result{Code: core.CodeApp, AppCode: core.AppUnknown, Version: b.Result.Version, Text: "the answer is not told: " + err.Error()}}
 			c.Send([]core.Message{m}, now, false)
 		case errors.Is(err, transport.ErrUnknownMember):
 			c.early.put(m)

@@ -10,13 +10,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"chainmail/actor"
 	"chainmail/coordinator/membership"
-	"chainmail/engine"
 	"chainmail/engine/core"
 	"chainmail/engine/wire"
+	"chainmail/internal/calls"
 	"chainmail/internal/feeds"
-	"chainmail/internal/remote"
 	"chainmail/transport"
 )
 
@@ -27,7 +25,7 @@ type clients struct {
 	*known
 	carrier *carrier
 	mu      sync.Mutex
-	view    *remote.View // cached view of the placement that was last sent to a client
+	view    *calls.View // cached view of the placement that was last sent to a client
 }
 
 // welcome returns the request handlers for a new client connection. It implements
@@ -41,7 +39,7 @@ func (c *clients) welcome(client transport.Identity, certificate string) transpo
 		if !c.isOpen() { // the client can use another member meanwhile
 			return nil, nil, fmt.Errorf("member %s: %w", c.ID, transport.ErrStarting)
 		}
-		token, rest, err := remote.CutToken(payload)
+		token, rest, err := calls.CutToken(payload)
 		if err == nil && c.AllowClient != nil {
 			if may = c.AllowClient(certificate, token); may == nil {
 				err = errNotAllowed
@@ -63,8 +61,8 @@ func (c *clients) welcome(client transport.Identity, certificate string) transpo
 		}
 	}
 	return transport.Service{
-		Calls: remote.Call, Call: serve(false),
-		Watches: remote.Watch, Watch: serve(true),
+		Calls: calls.KindCall, Call: serve(false),
+		Watches: calls.KindWatch, Watch: serve(true),
 		Pause: func() {
 			if c.isOpen() {
 				c.Engine.Flush()
@@ -75,7 +73,7 @@ func (c *clients) welcome(client transport.Identity, certificate string) transpo
 			switch {
 			case err != nil:
 				return nil, err
-			case kind != remote.Placement:
+			case kind != calls.KindPlacement:
 				return nil, fmt.Errorf("clients may not send requests of kind %d", kind)
 			}
 			return c.placement(ctx, rest)
@@ -100,7 +98,7 @@ const tellFraction = 4
 func (c *clientConn) reserveTell(size int, l core.Limits) (release func()) {
 	release = func() { c.tells.Add(-1); c.tellBytes.Add(-int64(size)) }
 	n, bytes := c.tells.Add(1), c.tellBytes.Add(int64(size))
-	if n > 1 && (n > int64(l.Held/tellFraction) || bytes > int64(l.HeldBytes/tellFraction)) {
+	if n > 1 && (n > int64(l.Queued/tellFraction) || bytes > int64(l.QueuedBytes/tellFraction)) {
 		release()
 		return nil
 	}
@@ -128,17 +126,14 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 		return nil, fmt.Errorf("a client has sent method %.64q as the request of a watcher", a.Method)
 	}
 	if may != nil {
-		typ, method := a.Key.Type, actor.Called(a.Method, a.Body)
-		if of, watches := feeds.Watching(&a.Request); watches {
-			typ, method = of.Type, "watch"
-		}
-		if !may(typ, method) {
-			return nil, fmt.Errorf("a message to %s needs the permission \"ask %s.%s\", and the client does not have it", a.Key, typ, cmp.Or(method, "*"))
+		if m := calls.Called(&a.Request); !may(m.Type, m.Method) {
+			return nil, fmt.Errorf("a message to %s needs the permission \"ask %s.%s\", and the client does not have it",
+				a.Key, m.Type, cmp.Or(m.Method, "*"))
 		}
 	}
 	c.carrier.lastAsk.Store(int64(c.Engine.Now()))
 	aged(a, conn.delay(head.Sent))
-	call := engine.Call{Request: a.Request}
+	call := &calls.Call{Request: a.Request}
 	if a.IdempotencyKey != "" && (a.Tried > 0 || !a.Generated) {
 		call.First = time.Now().Add(-max(a.Tried, 1))
 	}
@@ -148,15 +143,49 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 		frame := []core.Message{{Body: &core.Answer{ID: id, Result: r}}}
 		answer(wire.Append(make([]byte, 0, answerOverhead+len(r.Body)), frame, 0), nil)
 	}
-	if id != 0 {
-		return c.Begin(call, left, reply), nil
+	if err := c.Caller.Admit(context.Background(), call, false); err != nil {
+		reply(c.Caller.Refusal(err))
+		return nil, nil
 	}
-	if release := conn.reserveTell(len(a.Body)+len(a.Metadata), c.Limits()); release != nil {
-		reply(c.Pass(call, left, release))
-	} else {
-		reply(core.Result{Code: core.CodeOverloaded, Text: "too many messages of this client have not run yet at member " + c.ID})
+	if id == 0 {
+		reply(c.tell(conn, call, left))
+		return nil, nil
 	}
-	return nil, nil
+	began := c.Caller.Measures.Begin()
+	return c.start(call, left, func(r core.Result) {
+		if !began.IsZero() {
+			c.Caller.Measures.End(a.Key.Type, a.Method, began, calls.ResultError(a.Key, a.Method, &r))
+		}
+		reply(r)
+	}), nil
+}
+
+// start queues one attempt of a client's call in the engine. Retries are left to the client. answer is
+// called once, possibly before start returns. cancel abandons the call, and may be nil.
+func (c *clients) start(call *calls.Call, left time.Duration, answer func(core.Result)) (cancel func()) {
+	cancel, err := c.Engine.Start(&call.Request, call.First, left, answer)
+	if err != nil {
+		answer(c.Caller.Refusal(err))
+	}
+	return cancel
+}
+
+// tell queues a client's one-way message. The result says whether it was accepted.
+func (c *clients) tell(conn *clientConn, call *calls.Call, left time.Duration) core.Result {
+	release := conn.reserveTell(len(call.Body)+len(call.Metadata), c.Caller.Limits())
+	if release == nil {
+		return core.Result{Code: core.CodeOverloaded, Text: "too many messages of this client have not run yet at member " + c.ID}
+	}
+	result := make(chan core.Result, 1)
+	c.start(call, left, func(r core.Result) { release(); result <- r })
+	select {
+	case r := <-result:
+		if r.Code == core.CodeOverloaded || r.Code == core.CodeClosing {
+			return r
+		}
+	default:
+	}
+	return core.Result{}
 }
 
 // validateClientRequest rejects messages that clients may not send. A client is not an actor's
@@ -173,7 +202,7 @@ func validateClientRequest(a *core.Ask) error {
 		return nil
 	case strings.HasPrefix(a.Key.Type, "@"):
 		return fmt.Errorf("keys of type %q belong to the engine", a.Key.Type)
-	case strings.HasPrefix(a.Method, "@") && !actor.IsStream(a.Method) && a.Method != core.WatchMethod:
+	case strings.HasPrefix(a.Method, "@") && !calls.IsStream(a.Method) && a.Method != core.WatchMethod:
 		return fmt.Errorf("method %q of type %s belongs to the engine", a.Method, a.Key.Type)
 	}
 	return nil
@@ -181,13 +210,13 @@ func validateClientRequest(a *core.Ask) error {
 
 // placement serves a client's long poll for the placement. It returns the client's view of the
 // placement as soon as there is a newer one that differs from what the client has. After
-// remote.Wait without one, it returns an empty answer.
+// calls.PlacementWait without one, it returns an empty answer.
 func (c *clients) placement(ctx context.Context, payload []byte) ([]byte, error) {
-	seen, err := remote.ParseSeen(payload)
+	seen, err := calls.ParseSeen(payload)
 	if err != nil {
 		return nil, err
 	}
-	ctx, done := context.WithTimeout(ctx, remote.Wait)
+	ctx, done := context.WithTimeout(ctx, calls.PlacementWait)
 	defer done()
 	w := c.Coordinator.Watch()
 	defer w.Close()
@@ -209,11 +238,11 @@ func (c *clients) placement(ctx context.Context, payload []byte) ([]byte, error)
 
 // show returns the clients' view of p. It caches the last view, because many clients ask for the
 // same one.
-func (c *clients) show(p *membership.Placement) (*remote.View, error) {
+func (c *clients) show(p *membership.Placement) (*calls.View, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.view == nil || c.view.Of != p {
-		v, err := remote.Show(p)
+		v, err := calls.NewView(p)
 		if err != nil {
 			return v, err
 		}

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"testing"
 
-	"chainmail/internal/remote"
+	"chainmail/internal/calls"
 	"chainmail/transport"
 )
 
@@ -15,7 +15,7 @@ func TestStartingMemberTurnsClientsAway(t *testing.T) {
 	c := &clients{known: newKnown(&env{opened: make(chan struct{})})}
 	ctx, done := context.WithCancel(t.Context())
 	done()
-	if _, err := c.welcome(transport.Identity{Member: "x"}, "").Rest(ctx, remote.Placement, nil); !errors.Is(err, transport.ErrStarting) {
+	if _, err := c.welcome(transport.Identity{Member: "x"}, "").Rest(ctx, calls.KindPlacement, nil); !errors.Is(err, transport.ErrStarting) {
 		t.Error(err)
 	}
 }

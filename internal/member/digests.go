@@ -13,16 +13,25 @@ import (
 	"chainmail/ring"
 )
 
-// RingDigests computes the digest of a placement's rings. It caches the last result, because
-// building a ring takes several milliseconds.
+// RingDigester computes the digest that members compare to detect that one of them builds wrong rings.
+type RingDigester interface {
+	// RingDigest returns the digest of all rings of a placement, or 0 if it has none.
+	RingDigest(p *membership.Placement) uint64
+}
+
+// RingDigests is a RingDigester. It caches the last result, because building a ring takes several
+// milliseconds.
 type RingDigests struct {
 	mu   sync.Mutex
 	last *membership.Placement
 	sum  uint64
 }
 
-// Of returns the digest of all rings of a placement, or 0 if it has none.
-func (d *RingDigests) Of(p *membership.Placement) uint64 {
+// RingDigest implements coordinator.Node.
+func (e *env) RingDigest(p *membership.Placement) uint64 { return e.Rings.RingDigest(p) }
+
+// RingDigest implements RingDigester.
+func (d *RingDigests) RingDigest(p *membership.Placement) uint64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if o := d.last; o == nil || o.Ring != p.Ring || !slices.Equal(o.Base, p.Base) || !slices.Equal(o.Next, p.Next) || !slices.Equal(o.Target, p.Target) {
@@ -56,7 +65,7 @@ func sentDigest(v *core.Placement) []byte {
 
 // PlacementDigest returns the SHA-256 of the wire encoding of p, with which members verify a
 // placement that they did not get from the Raft log. Before the cluster is formed, it returns nil.
-func PlacementDigest(p *membership.Placement) []byte {
+func (*env) PlacementDigest(p *membership.Placement) []byte {
 	if v := bridge.Placement(p); v != nil {
 		return sentDigest(v)
 	}

@@ -7,12 +7,15 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"chainmail/actor"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/engine"
-	"chainmail/engine/core"
-	"chainmail/internal/stall"
+	"chainmail/engine/store"
+	"chainmail/internal/calls"
+	"chainmail/internal/host"
+	"chainmail/internal/pki"
+	"chainmail/internal/report"
+	"chainmail/internal/watchdog"
 	"chainmail/transport"
 )
 
@@ -21,34 +24,30 @@ type Config struct {
 	ID, Address string
 	ClusterID   string // cluster that the member's data belongs to, or "" if none yet
 	Incarnation uint64
-	Starts      []uint64                           // random IDs of this incarnation's starts; the current one is last
-	DataDir     string                             // "": nothing is kept on disk
-	DownAfter   time.Duration                      // heartbeat timeout of the failure detector
-	Digest      func(*membership.Placement) uint64 // returns the digest of a placement's rings
+	Starts      []uint64      // random IDs of this incarnation's starts; the current one is last
+	DataDir     string        // "": nothing is kept on disk
+	DownAfter   time.Duration // heartbeat timeout of the failure detector
+	Rings       RingDigester
+	Revoked     *pki.Revoked
 	Logger      hclog.Logger
 }
 
 // StartNumber returns the random ID of the current start of the member.
 func (c *Config) StartNumber() uint64 { return c.Starts[len(c.Starts)-1] }
 
-// Parts holds the components and callbacks that the rest of the node provides to this package.
+// Parts holds the components that the rest of the node provides to this package.
 type Parts struct {
 	Coordinator *coordinator.Coordinator
 	Engine      *engine.Engine
-	Host        *actor.Host
-	Watch       *stall.Watch                                    // tracks operations that may hang
-	Bind        func(ctx context.Context, cluster string) error // binds the store to a cluster; nil if copies are kept only in memory
+	Host        *host.Host
+	Caller      *calls.Caller
+	Reporter    *report.Reporter
+	Watch       *watchdog.Watch // tracks operations that may hang
+	Store       store.Store     // nil if copies are kept only in memory
 
-	Changed     func()                                                                // called when the Raft log has a new placement
-	Answer      func(ctx context.Context, kind uint8, payload []byte) ([]byte, error) // handles the requests that are not for the coordinator
-	Begin       func(engine.Call, time.Duration, func(core.Result)) (cancel func())   // see calls.Caller
-	Pass        func(engine.Call, time.Duration, func()) core.Result                  // see calls.Caller
-	AllowClient func(certificate, token string) func(typ, method string) bool         // returns a client's permission check, or nil to deny it; if unset, all is allowed
-	Limits      func() core.Limits                                                    // returns the engine's limits, with defaults applied
-	Closing     func() bool                                                           // reports whether new calls are refused
-	Overloaded  func(to core.Key, method string) string                               // returns the reason to refuse a call now, or ""
-	OnRemoved   func(context.Context)                                                 // called before this member leaves the cluster; may be nil
-	Abort       func() error                                                          // stops the member as a crash would
+	// The application's callbacks from chainmail.Config. Both may be nil.
+	AllowClient func(certificate, token string) func(typ, method string) bool
+	OnRemoved   func(context.Context)
 }
 
 // env is the state that all components of Self share: the configuration, the other parts of the
@@ -60,6 +59,31 @@ type env struct {
 	opened    chan struct{}   // closed by Start
 	ctx       context.Context // ends when the member stops; set before opened is closed
 	wg        sync.WaitGroup
+
+	done    chan struct{} // see Self.Done
+	endOnce sync.Once
+	err     error // set before done is closed
+}
+
+// end closes the channel of Done. err is nil if the member has left in the normal way.
+func (e *env) end(err error) {
+	e.endOnce.Do(func() {
+		e.err = err
+		close(e.done)
+	})
+}
+
+// Done implements chainmail.Node.Done.
+func (e *env) Done() <-chan struct{} { return e.done }
+
+// Err implements chainmail.Node.Err.
+func (e *env) Err() error {
+	select {
+	case <-e.done:
+		return e.err
+	default:
+		return nil
+	}
 }
 
 // isOpen reports whether Start has been called, so that Parts and ctx may be used.

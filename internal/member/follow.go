@@ -39,7 +39,7 @@ func (f *follower) run() {
 	for {
 		select {
 		case p := <-w.C():
-			f.Changed()
+			f.Reporter.Changed()
 			if last != nil && p.Revision < last.Revision { // the leader has already sent a newer placement
 				continue
 			}
@@ -88,7 +88,7 @@ func (f *follower) place(last, p *membership.Placement) {
 	if moved {
 		f.Transport.Readdress()
 	}
-	id := transport.Identity{Version: p.Version, RingDigest: f.Digest(p)}
+	id := transport.Identity{Version: p.Version, RingDigest: f.RingDigest(p)}
 	f.identity.Store(&id)
 	f.Engine.SetPlacement(bridge.Placement(p), f.Coordinator.IsLeader())
 	f.reach.watch(p)
@@ -102,8 +102,8 @@ func (f *follower) bind(cluster string) bool {
 		return true
 	}
 	err := f.Coordinator.Bind(cluster)
-	if err == nil && f.Bind != nil {
-		err = f.Bind(f.ctx, cluster)
+	if err == nil && f.Store != nil {
+		err = f.Store.Bind(f.ctx, cluster)
 	}
 	if err != nil {
 		if f.ctx.Err() == nil {

@@ -118,7 +118,7 @@ func (h *handler) overloaded(m *core.Message, x *arrivals) bool {
 	if !ok || a.ID == 0 || len(a.Path) > 0 {
 		return false
 	}
-	why := h.Overloaded(a.Key, a.Method)
+	why := h.Caller.Overloaded(a.Key, a.Method)
 	if why != "" {
 		h.refuse(m, why, x)
 	}
@@ -154,7 +154,7 @@ func (h *handler) OnRequest(ctx context.Context, from transport.Peer, kind uint8
 	if !h.lists(from.Member) {
 		return nil, fmt.Errorf("request of member %s: %w", from.Member, coordinator.ErrUnlisted)
 	}
-	return h.Answer(ctx, kind, payload)
+	return h.Reporter.Answer(ctx, kind, payload)
 }
 
 func (h *handler) OnPeerDown(member string) {

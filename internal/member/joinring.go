@@ -5,17 +5,11 @@ import (
 	"errors"
 	"fmt"
 
+	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
-	"chainmail/internal/calls"
+	"chainmail/rpc"
 )
-
-// ChangeOption is an option for the change that JoinRing or Leave submits.
-type ChangeOption func(*coordinator.ChangeRequest)
-
-// AllowMissingTypes lets a member join the ring although it lacks actor types that other members
-// have.
-func AllowMissingTypes(q *coordinator.ChangeRequest) { q.AllowMissingTypes = true }
 
 // entrance puts this member on the ring.
 type entrance struct {
@@ -26,8 +20,9 @@ type entrance struct {
 	stop      context.CancelFunc
 }
 
-// JoinRing puts this member on the ring, and returns when it serves. See Node.JoinRing.
-func (e *entrance) JoinRing(ctx context.Context, opts ...ChangeOption) error {
+// JoinRing puts this member on the ring, and returns when it serves. q has the options of the change. See
+// Node.JoinRing.
+func (e *entrance) JoinRing(ctx context.Context, q admin.ChangeRequest) error {
 	w := e.Coordinator.Watch()
 	defer w.Close()
 	var sent entry
@@ -41,7 +36,7 @@ func (e *entrance) JoinRing(ctx context.Context, opts ...ChangeOption) error {
 			}
 		}
 		if err == nil && listed && sent == (entry{}) && !p.Places(e.ID) {
-			sent, err = e.submitEntry(ctx, opts)
+			sent, err = e.submitEntry(ctx, q)
 		}
 		if err != nil {
 			return fmt.Errorf("enter as member %s: %w", e.ID, err)
@@ -51,7 +46,7 @@ func (e *entrance) JoinRing(ctx context.Context, opts ...ChangeOption) error {
 		case <-e.registrar.removed:
 			return e.registrar.banned
 		case <-e.ctx.Done():
-			return calls.ErrClosed
+			return rpc.ErrClosed
 		case <-ctx.Done():
 			return fmt.Errorf("enter as member %s: %w; placement %s", e.ID, ctx.Err(), p)
 		}
@@ -82,11 +77,8 @@ func (e entry) failed(p *membership.Placement, id string) error {
 	return nil
 }
 
-func (e *entrance) submitEntry(ctx context.Context, opts []ChangeOption) (entry, error) {
-	q := coordinator.ChangeRequest{Add: []string{e.ID}, By: e.ID, Why: "enter"}
-	for _, o := range opts {
-		o(&q)
-	}
+func (e *entrance) submitEntry(ctx context.Context, q admin.ChangeRequest) (entry, error) {
+	q.Add, q.By, q.Why = []string{e.ID}, e.ID, "enter"
 	ch, err := e.Coordinator.Submit(ctx, q)
 	var r *coordinator.Refusal
 	switch {

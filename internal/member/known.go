@@ -43,7 +43,7 @@ func (k *known) Identity() transport.Identity {
 	return id
 }
 
-// SetClusterID makes the transport refuse other clusters. See coordinator.Config.Bound.
+// SetClusterID makes the transport refuse other clusters. See coordinator.Node.
 func (k *known) SetClusterID(id string) {
 	k.cluster.Store(&id)
 	k.Transport.DropOtherClusters()

@@ -8,11 +8,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
-	"chainmail/internal/calls"
 	"chainmail/internal/plural"
+	"chainmail/rpc"
 )
 
 // leaver takes this member out of its cluster, or hands its keys over before it stops.
@@ -130,17 +131,14 @@ func (l *leaver) leftOrClosed() error {
 	case <-l.registrar.removed:
 		return nil
 	default:
-		return calls.ErrClosed
+		return rpc.ErrClosed
 	}
 }
 
-// Leave takes this member out of the cluster. See Node.Leave.
-func (l *leaver) Leave(ctx context.Context, opts ...ChangeOption) error {
+// Leave takes this member out of the cluster. q has the options of the change. See Node.Leave.
+func (l *leaver) Leave(ctx context.Context, q admin.ChangeRequest) error {
 	l.entrance.stop() // otherwise reenter would put the member back on the ring
-	q := coordinator.ChangeRequest{Remove: []string{l.ID}, By: l.ID, Why: "leave"}
-	for _, o := range opts {
-		o(&q)
-	}
+	q.Remove, q.By, q.Why = []string{l.ID}, l.ID, "leave"
 	for {
 		if l.ctx.Err() != nil { // a closed node has an old placement
 			return l.leftOrClosed()

@@ -10,18 +10,12 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
-	"chainmail/internal/calls"
+	"chainmail/rpc"
 )
-
-// Check is one of the conditions under which a member is ready.
-type Check struct {
-	Name string `json:"name"`
-	OK   bool   `json:"ok"`
-	Why  string `json:"why,omitempty"` // why the condition is not met; empty if OK
-}
 
 // checks implements the readiness checks of this member.
 type checks struct {
@@ -33,16 +27,16 @@ type checks struct {
 
 // Ready returns the conditions under which this member is ready to serve. The member is ready if
 // all of them are OK.
-func (c *checks) Ready(ctx context.Context) []Check {
+func (c *checks) Ready(ctx context.Context) []admin.Check {
 	p := c.Coordinator.Placement()
 	st := c.Coordinator.Status()
 	s, err := c.statsAt(ctx, p.Version)
 	m, listed := p.Member(c.ID)
-	check := func(name string, ok bool, why string) Check {
+	check := func(name string, ok bool, why string) admin.Check {
 		if ok {
 			why = ""
 		}
-		return Check{name, ok, why}
+		return admin.Check{name, ok, why}
 	}
 	placed := membership.In(p.Base, c.ID)
 	refused := ""
@@ -51,9 +45,9 @@ func (c *checks) Ready(ctx context.Context) []Check {
 	}
 	stalled := c.guard.Hangs()
 	minority := c.minority(st.Servers)
-	short := c.Overloaded(core.Key{}, "")
+	short := c.Caller.Overloaded(core.Key{}, "")
 	unconfirmed := c.reach.UnconfirmedBy()
-	return []Check{
+	return []admin.Check{
 		check("disk", stalled == "", stalled+" hangs: look at the disk"),
 		check("cluster", p.ClusterID != "", c.unknownText(st.HasState, refused)),
 		check("leader", st.LeaderID != "" && minority == "", cmp.Or(refused, c.Coordinator.Alone(), minority, "no leader is known")),
@@ -131,7 +125,7 @@ func (c *checks) WaitReady(ctx context.Context) error {
 		select {
 		case <-time.After(lookEvery):
 		case <-c.ctx.Done():
-			return calls.ErrClosed
+			return rpc.ErrClosed
 		case <-ctx.Done():
 			return errors.Join(ctx.Err(), errors.New(waits))
 		}

@@ -66,7 +66,7 @@ func (r *registrar) register() {
 		m, ok := r.latest().Member(r.ID)
 		if !ok || !r.is(m) || m.Address != r.Address || alone {
 			ctx, done := context.WithTimeout(r.ctx, registerTimeout)
-			err := r.Coordinator.Register(ctx, r.Incarnation, r.Starts, r.Bind != nil && r.placedAs() == r.Incarnation)
+			err := r.Coordinator.Register(ctx, r.Incarnation, r.Starts, r.Store != nil && r.placedAs() == r.Incarnation)
 			done()
 			var refusal *coordinator.Refusal
 			if errors.Is(err, coordinator.ErrRemoved) || errors.As(err, &refusal) && refusal.Code == membership.CodeBanned {
@@ -128,7 +128,7 @@ func (r *registrar) serve() {
 		switch {
 		case !r.is(m):
 			r.learn()
-		case m.Phase != membership.Starting || r.Closing():
+		case m.Phase != membership.Starting || r.Caller.Draining():
 			return
 		default:
 			ctx, done := context.WithTimeout(r.ctx, registerTimeout)
@@ -155,7 +155,7 @@ func (r *registrar) learn() {
 	if err != nil {
 		return
 	}
-	if m, _ := p.Member(r.ID); !r.is(m) || !r.Coordinator.Proven(ctx, p.Revision, PlacementDigest(p)) {
+	if m, _ := p.Member(r.ID); !r.is(m) || !r.Coordinator.Proven(ctx, p.Revision, r.PlacementDigest(p)) {
 		return
 	}
 	select {
@@ -172,19 +172,17 @@ func (r *registrar) stopped(ctx context.Context) {
 	}
 }
 
-// letGo marks this member as no longer part of the cluster, and closes the channel of Removed. err
+// letGo marks this member as no longer part of the cluster. err
 // is nil if the member has left normally, and otherwise the reason why the cluster refused it.
 func (r *registrar) letGo(err error) {
 	r.removedOnce.Do(func() {
 		r.banned = err
 		close(r.removed)
+		r.end(err)
 	})
 }
 
-// Removed returns a channel that is closed when this member is no longer part of the cluster.
-func (r *registrar) Removed() <-chan struct{} { return r.removed }
-
-// isRemoved reports whether the channel of Removed is closed.
+// isRemoved reports whether letGo was called.
 func (r *registrar) isRemoved() bool {
 	select {
 	case <-r.removed:
@@ -193,10 +191,6 @@ func (r *registrar) isRemoved() bool {
 		return false
 	}
 }
-
-// RemovedError returns ErrRemoved if the cluster refused this member, and nil if it left. Call it
-// only after the channel of Removed is closed.
-func (r *registrar) RemovedError() error { return r.banned }
 
 // Report submits a report of the engine to the Raft log.
 func (r *registrar) Report(ctx context.Context, x core.Report) error {

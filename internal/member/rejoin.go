@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/engine/core"
 	"chainmail/transport"
@@ -111,7 +112,8 @@ func (e *env) notePlaced() {
 func (e *entrance) reenter() {
 	for {
 		if e.serves() {
-			err := e.JoinRing(e.entering, AllowMissingTypes) // the restart may be an upgrade to a binary that lacks some type
+			// The restart may be an upgrade to a binary that lacks some type.
+			err := e.JoinRing(e.entering, admin.ChangeRequest{AllowMissingTypes: true})
 			if err == nil || e.entering.Err() != nil {
 				return
 			}

@@ -12,6 +12,9 @@ import (
 	"context"
 	"errors"
 
+	"chainmail/engine/core"
+	"chainmail/internal/calls"
+	"chainmail/internal/host"
 	"chainmail/transport"
 )
 
@@ -59,7 +62,7 @@ type Self struct {
 // New creates a member and opens its transport. New fills in the address, logger, identity,
 // resolver, handlers and heartbeat settings of tc; the caller provides the rest.
 func New(c Config, tc transport.Config) (*Self, error) {
-	k := newKnown(&env{Config: c, opened: make(chan struct{})})
+	k := newKnown(&env{Config: c, opened: make(chan struct{}), done: make(chan struct{})})
 	s := &Self{known: k, reach: newReach(k), carrier: &carrier{known: k}, registrar: newRegistrar(k)}
 	s.handler = &handler{carrier: s.carrier, unproven: &unproven{carrier: s.carrier}}
 	s.clients = &clients{known: k, carrier: s.carrier}
@@ -96,6 +99,23 @@ func (s *Self) Start(ctx context.Context, p Parts) {
 	s.wg.Go(s.pruneRemovedMembers)
 	s.wg.Go(s.reach.run)
 	s.wg.Go(s.logReady)
+}
+
+// Of returns the member behind a *chainmail.Node.
+func Of(node calls.Holder) *Self { return calls.Of(node).(*Self) }
+
+// Do implements calls.Sender.
+func (s *Self) Do(ctx context.Context, c calls.Call) (core.Result, error) { return s.Caller.Do(ctx, c) }
+
+// Actors implements host.Local.
+func (s *Self) Actors() *host.Host { return s.Host }
+
+// Now implements host.Clock.
+func (s *Self) Now() core.Time { return s.Engine.Now() }
+
+// RequestMember implements report.Member.
+func (s *Self) RequestMember(ctx context.Context, member string, kind uint8, payload []byte) ([]byte, error) {
+	return Requests{s.Transport}.RequestMember(ctx, member, kind, payload)
 }
 
 // Wait waits for all goroutines of the member to exit. The engine, the coordinator and the

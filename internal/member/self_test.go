@@ -6,54 +6,61 @@ import (
 	"maps"
 	"net"
 	"slices"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
-	"chainmail/actor"
+	"github.com/hashicorp/go-hclog"
+
+	"chainmail/actor/counter"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/engine"
 	"chainmail/engine/core"
-	"chainmail/engine/kinds"
-	"chainmail/internal/stall"
+	"chainmail/internal/calls"
+	"chainmail/internal/host"
+	"chainmail/internal/report"
+	"chainmail/internal/watchdog"
 	"chainmail/ring"
 	"chainmail/transport"
-
-	"github.com/hashicorp/go-hclog"
 )
 
 // patience is how long a test waits at most. On a busy machine everything takes long.
 const patience = time.Minute
 
-// start starts a member in memory, without the calls and the reports of a Node.
-func start(t *testing.T, id string) *Self {
+// start starts a member in memory.
+func start(t *testing.T, id string) *Self { return startWith(t, id, new(RingDigests)) }
+
+func startWith(t *testing.T, id string, rings RingDigester) *Self {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	digests, log, watch := new(RingDigests), hclog.NewNullLogger(), new(stall.Watch)
-	s, err := New(Config{ID: id, Address: l.Addr().String(), Incarnation: 7, Starts: []uint64{8}, DownAfter: time.Second, Digest: digests.Of, Logger: log}, transport.Config{Listener: l})
+	log := hclog.NewNullLogger()
+	c := Config{ID: id, Address: l.Addr().String(), Incarnation: 7, Starts: []uint64{8}, DownAfter: time.Second, Rings: rings, Logger: log}
+	s, err := New(c, transport.Config{Listener: l})
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	p := Parts{Watch: watch, Changed: func() {}, Closing: func() bool { return false }, Overloaded: func(core.Key, string) string { return "" }, Abort: func() error { return nil }}
-	p.Coordinator, err = coordinator.Open(coordinator.Config{Self: membership.Member{ID: id, Address: s.Address, Weight: 1}, Streams: s.Transport.RaftLayer(), Requests: Requests{s.Transport},
-		Rings: digests.Of, Digest: PlacementDigest, Peers: s, Bound: s.SetClusterID, DownAfter: s.DownAfter, Raft: coordinator.Raft{Heartbeat: 300 * time.Millisecond}, Types: []membership.Type{{Name: kinds.KV}}, Logger: log})
+	p := Parts{Watch: new(watchdog.Watch), Caller: &calls.Caller{Self: id, Closed: ctx}}
+	p.Coordinator, err = coordinator.Open(coordinator.Config{Self: membership.Member{ID: id, Address: s.Address, Weight: 1},
+		Streams: s.Transport.RaftLayer(), Requests: Requests{s.Transport}, Node: s, Peers: s, DownAfter: s.DownAfter,
+		Raft: coordinator.Raft{Heartbeat: 300 * time.Millisecond}, Types: host.Describe(nil), Logger: log})
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.Host, err = actor.NewHost(actor.HostConfig{Member: id, Plain: kinds.Builtin()})
+	p.Host = host.New(host.Config{Caller: p.Caller})
+	p.Engine, err = engine.Start(engine.Config{Runner: p.Host, Cluster: s, Watch: p.Watch, Logger: log,
+		Core: core.Config{Self: id, Incarnation: s.Incarnation, Boot: 1, Start: s.StartNumber(), Types: host.CoreTypes(nil)}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.Engine, err = engine.Start(engine.Config{Core: core.Config{Self: id, Incarnation: s.Incarnation, Boot: 1, Start: s.StartNumber(), Types: map[string]core.TypeConfig{kinds.KV: {}}},
-		Runner: p.Host, Send: s.Send, Report: s.Report, WantPlacement: s.WantPlacement, Watch: watch, Logger: log})
-	if err != nil {
-		t.Fatal(err)
-	}
+	p.Caller.Router, p.Caller.Placements = p.Engine, p.Coordinator
+	p.Reporter = report.New(report.Config{ID: id, Log: p.Coordinator, Logger: log})
 	s.Start(ctx, p)
 	t.Cleanup(func() {
 		stop()
@@ -134,7 +141,7 @@ func TestLeavesWhatTheLogHasSkipped(t *testing.T) {
 	s.told <- &on
 	s.told <- &off
 	select {
-	case <-s.Removed():
+	case <-s.Done():
 	case <-ctx.Done():
 		t.Error("the member stays, although a change has removed it")
 	}
@@ -189,6 +196,74 @@ func TestAdmitWhilePlacementChanges(t *testing.T) {
 	for range 100_000 {
 		if s.Admit(peer, transport.ClassReplication) == nil {
 			t.Fatal("a removed member may send copies")
+		}
+	}
+}
+
+// oddRings computes wrong digests while odd is set, as a program would that builds wrong rings.
+type oddRings struct {
+	RingDigests
+	odd atomic.Bool
+}
+
+func (o *oddRings) RingDigest(p *membership.Placement) uint64 {
+	if o.odd.Load() {
+		return o.RingDigests.RingDigest(p) + 1
+	}
+	return o.RingDigests.RingDigest(p)
+}
+
+// TestOddRings makes two members compute wrong rings from the placement, as a broken program would.
+// One of them has served before, and one is joining. Both stop themselves, and the other members
+// continue.
+func TestOddRings(t *testing.T) {
+	t.Parallel()
+	ctx, done := context.WithTimeout(t.Context(), 2*patience)
+	defer done()
+	rings := new(oddRings)
+	members := []*Self{start(t, "m1"), startWith(t, "m2", rings), start(t, "m3")}
+	voters := map[string]string{"m1": members[0].Address, "m2": members[1].Address, "m3": members[2].Address}
+	for _, s := range members {
+		if err := s.Coordinator.Bootstrap(voters, true); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, s := range members {
+		if err := s.WaitReady(ctx); err != nil {
+			t.Fatal(err)
+		}
+	}
+	// Members compare the digests of their rings when they connect.
+	digest := func(s *Self) [2]uint64 { id := s.Identity(); return [2]uint64{id.Version, id.RingDigest} }
+	for a, b := digest(members[0]), digest(members[1]); a != b || a[1] == 0; a, b = digest(members[0]), digest(members[1]) {
+		select {
+		case <-time.After(10 * time.Millisecond): // one of the two has an older placement
+		case <-ctx.Done():
+			t.Fatalf("two members show version and digest %v and %v", a, b)
+		}
+	}
+	rings.odd.Store(true)
+	stops := func(s *Self) {
+		t.Helper()
+		select {
+		case <-s.Failed():
+		case <-ctx.Done():
+			t.Fatalf("%s goes on with other rings", s.ID)
+		}
+		<-s.Done()
+		if err := s.Err(); !errors.Is(err, coordinator.ErrDiverged) || !strings.Contains(err.Error(), "and its rings") {
+			t.Errorf("%s stopped with %v", s.ID, err)
+		}
+	}
+	stops(members[1])
+	joiner := startWith(t, "m4", rings)
+	for joiner.Coordinator.Join(ctx, []string{members[0].Address}) != nil && ctx.Err() == nil && joiner.Err() == nil {
+		members[0].WaitReady(ctx) // m2 may have been the leader
+	}
+	stops(joiner)
+	for _, s := range []*Self{members[0], members[2]} {
+		if _, err := counter.New(calls.Via(s)).Add(ctx, "visits", 1); err != nil || s.Err() != nil {
+			t.Errorf("%s does not go on: %v, %v", s.ID, err, s.Err())
 		}
 	}
 }

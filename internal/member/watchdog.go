@@ -40,7 +40,6 @@ type guard struct {
 	reach     *reach
 	stalled   atomic.Pointer[string] // description of the stalled operation, or nil
 	failed    chan struct{}          // closed after a fatal error
-	failure   error                  // set before failed is closed
 }
 
 func (g *guard) run() {
@@ -127,10 +126,9 @@ func stacks() string {
 	return string(b[:runtime.Stack(b, true)])
 }
 
-// fail shuts the member down after the fatal error err. It closes the connections before it closes
-// the node, so that the other members notice even if closing the node hangs.
+// fail shuts the member down after the fatal error err. It closes the connections before the node
+// closes itself, so that the other members notice even if closing the node hangs.
 func (g *guard) fail(err error) {
-	g.failure = err
 	g.Logger.Error("this member ends", "member", g.ID, "error", err)
 	if g.stalled.Load() == nil && g.Coordinator.Led() && g.Coordinator.Err() == nil {
 		ctx, done := context.WithTimeout(g.ctx, handOverLimit)
@@ -140,19 +138,9 @@ func (g *guard) fail(err error) {
 	}
 	g.Transport.Silence(true)
 	close(g.failed)
-	go g.Abort() // in a new goroutine, because Abort waits for this one
+	g.end(err)
 }
 
-// Failed returns a channel that is closed when this member cannot continue. See Node.Failed.
+// Failed returns a channel that is closed when this member cannot continue. The node must then close
+// itself.
 func (g *guard) Failed() <-chan struct{} { return g.failed }
-
-// Err returns the reason why the member has failed. It returns nil until the channel of Failed is
-// closed.
-func (g *guard) Err() error {
-	select {
-	case <-g.failed:
-		return g.failure
-	default:
-		return nil
-	}
-}

@@ -7,24 +7,17 @@ import (
 	"sync"
 	"time"
 
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/plural"
 )
-
-// Event is something that happened in the cluster, as this member saw it.
-type Event struct {
-	Seq     uint64    `json:"seq"`
-	At      time.Time `json:"at"` // when it happened, even if this member applied the Raft entry later
-	Version uint64    `json:"version"`
-	Text    string    `json:"text"`
-}
 
 // keptEvents is the number of events that are kept. Older ones are dropped.
 const keptEvents = 256
 
 type events struct {
 	mu   sync.Mutex
-	list []Event
+	list []admin.Event
 	seq  uint64
 	more chan struct{} // closed and replaced at each event
 	shut bool
@@ -36,9 +29,9 @@ func (e *events) add(at time.Time, version uint64, text string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.seq++
-	e.list = append(e.list, Event{e.seq, at, version, text})
+	e.list = append(e.list, admin.Event{e.seq, at, version, text})
 	if len(e.list) > keptEvents {
-		e.list = append([]Event(nil), e.list[len(e.list)-keptEvents:]...)
+		e.list = append([]admin.Event(nil), e.list[len(e.list)-keptEvents:]...)
 	}
 	if !e.shut {
 		close(e.more)
@@ -173,10 +166,10 @@ func begun(ch membership.Change) string {
 
 // Events returns the kept events after a sequence number, and a channel that is closed at the next
 // event.
-func (r *Reporter) Events(after uint64) ([]Event, <-chan struct{}) {
+func (r *Reporter) Events(after uint64) ([]admin.Event, <-chan struct{}) {
 	r.events.mu.Lock()
 	defer r.events.mu.Unlock()
-	var out []Event
+	var out []admin.Event
 	for _, x := range r.events.list {
 		if x.Seq > after {
 			out = append(out, x)

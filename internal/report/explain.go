@@ -6,21 +6,13 @@ import (
 	"slices"
 	"sync"
 
+	"chainmail/admin"
 	"chainmail/engine/core"
 )
 
-// Explanation is one member's view of a key, including the reason if calls to the key are blocked
-// there.
-type Explanation struct {
-	Member string `json:"member"`
-	Error  string `json:"error,omitempty"` // why the member did not answer; its copy is unknown then
-	core.Explanation
-}
-
 // Explain asks every member of a key's replica sets what it knows about the key. If the key is
 // unavailable, the field Why of its owner has the reason.
-func (r *Reporter) Explain(ctx context.Context, typ, key string) ([]Explanation, error) {
-	k := core.Key{Type: typ, Name: key}
+func (r *Reporter) Explain(ctx context.Context, typ, key string) ([]admin.Explanation, error) {
 	payload, err := json.Marshal(explainRequest{typ, []byte(key)})
 	if err != nil {
 		return nil, err
@@ -29,27 +21,26 @@ func (r *Reporter) Explain(ctx context.Context, typ, key string) ([]Explanation,
 	if err != nil {
 		return nil, err
 	}
-	var e Explanation
+	var e admin.Explanation
 	if err := json.Unmarshal(here, &e); err != nil {
 		return nil, err
 	}
 	ctx, done := context.WithTimeout(ctx, fanTimeout)
 	defer done()
-	ids := slices.Concat(e.Base, e.Next, []string{e.Owner})
+	ids := slices.Concat(e.Replicas, e.Next, []string{e.Owner})
 	slices.Sort(ids)
 	ids = slices.DeleteFunc(slices.Compact(ids), func(id string) bool { return id == "" })
-	out := make([]Explanation, len(ids))
+	out := make([]admin.Explanation, len(ids))
 	var wg sync.WaitGroup
 	for i, id := range ids {
 		wg.Go(func() {
-			x := Explanation{Member: id}
+			x := admin.Explanation{Member: id}
 			b, err := r.request(ctx, id, kindExplain, payload)
 			if err == nil {
 				err = json.Unmarshal(b, &x)
 			}
 			if err != nil {
-				x = Explanation{Member: id, Error: err.Error()}
-				x.Key, x.Owner, x.Base, x.Next, x.Version = k, e.Owner, e.Base, e.Next, e.Version
+				x = admin.Explanation{Member: id, Error: err.Error(), Version: e.Version, Stage: e.Stage, Owner: e.Owner, Replicas: e.Replicas, Next: e.Next}
 			}
 			out[i] = x
 		})
@@ -62,4 +53,17 @@ func (r *Reporter) Explain(ctx context.Context, typ, key string) ([]Explanation,
 type explainRequest struct {
 	Type string
 	Key  []byte
+}
+
+func explanation(member string, e *core.Explanation) admin.Explanation {
+	x := admin.Explanation{Member: member, Version: e.Version, Stage: e.Stage.String(), Owner: e.Owner, Destination: e.Destination,
+		Replicas: e.Base, Next: e.Next, Pages: e.Pages, Filled: e.Filled,
+		Activation: e.Activation, Waiting: e.Waiting, Why: e.Why}
+	if !e.Copy.Promised.IsZero() {
+		x.Promised = e.Copy.Promised.String()
+	}
+	if !e.Copy.Stamp.IsZero() {
+		x.Stamp = e.Copy.Stamp.String()
+	}
+	return x
 }

@@ -11,40 +11,15 @@ import (
 	"sync"
 	"time"
 
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/engine"
 	"chainmail/engine/core"
-	"chainmail/engine/kinds"
 	"chainmail/internal/binenc"
-	"chainmail/internal/calls"
 	"chainmail/ring"
+	"chainmail/rpc"
 	"chainmail/transport"
 )
-
-// Item is one key in a listing, with its state.
-type Item struct {
-	Key    string            `json:"key"`
-	Member string            `json:"member"` // the owner of the key; "" if it has none now
-	Stamp  string            `json:"stamp"`  // stamp of the state, formatted as in calls.Answer
-	Pages  map[string][]byte `json:"pages"`  // the key's state
-}
-
-// ListPage is one page of a list of keys, sorted by key.
-type ListPage struct {
-	Items []Item `json:"items"`
-	More  bool   `json:"more"` // there are more keys after the last item
-}
-
-// Query selects the keys of a listing.
-type Query struct {
-	Type   string
-	Prefix string // only keys that begin with it
-	After  string // only keys after this one
-	Limit  int    // maximum number of keys on a page
-
-	Member   string // only keys that this member owns; "": all
-	Requests bool   // include the pages of each key's dedup table
-}
 
 const (
 	// pageBytes is a soft limit on the total size of the states in a ListPage. Once it is reached,
@@ -68,8 +43,8 @@ const (
 //
 // List asks all members for the copies that they hold, and needs answers from a majority of every
 // key's replicas. It retries until ctx ends, or for 5 s if ctx has no deadline. Then it fails with
-// calls.ErrUnavailable rather than return an incomplete list.
-func (r *Reporter) List(ctx context.Context, q Query) (ListPage, error) {
+// rpc.ErrUnavailable rather than return an incomplete list.
+func (r *Reporter) List(ctx context.Context, q admin.ListQuery) (admin.ListPage, error) {
 	if _, bounded := ctx.Deadline(); !bounded {
 		var done context.CancelFunc
 		ctx, done = context.WithTimeout(ctx, core.DefaultTimeout)
@@ -87,7 +62,7 @@ func (r *Reporter) List(ctx context.Context, q Query) (ListPage, error) {
 		}
 		var late *errAgain
 		if !errors.As(err, &late) {
-			return ListPage{}, err
+			return admin.ListPage{}, err
 		}
 		if !late.soon {
 			select {
@@ -97,7 +72,7 @@ func (r *Reporter) List(ctx context.Context, q Query) (ListPage, error) {
 			try++
 		}
 		if ctx.Err() != nil {
-			return ListPage{}, &calls.Error{Class: calls.ErrUnavailable, Cause: ctx.Err(), Type: q.Type, Key: q.Prefix + "*", Method: "list", Version: r.Log.Placement().Version, Text: late.why}
+			return admin.ListPage{}, &rpc.Error{Class: rpc.ErrUnavailable, Cause: ctx.Err(), Type: q.Type, Key: q.Prefix + "*", Method: "list", Version: r.Log.Placement().Version, Text: late.why}
 		}
 	}
 }
@@ -113,7 +88,7 @@ func (e *errAgain) Error() string { return e.why }
 func again(format string, args ...any) error { return &errAgain{why: fmt.Sprintf(format, args...)} }
 
 // page makes one attempt to build a ListPage. after is the last key name that it examined.
-func (r *Reporter) page(ctx context.Context, q Query, try int) (out ListPage, after string, err error) {
+func (r *Reporter) page(ctx context.Context, q admin.ListQuery, try int) (out admin.ListPage, after string, err error) {
 	c, err := r.census(q.Type)
 	if err != nil {
 		return out, "", err
@@ -153,8 +128,8 @@ func (r *Reporter) page(ctx context.Context, q Query, try int) (out ListPage, af
 const fetchTogether = 4
 
 // items returns an Item for each name. Its Pages is nil if the key does not exist.
-func (r *Reporter) items(ctx context.Context, c *census, q Query, names []string) ([]Item, error) {
-	out, errs := make([]Item, len(names)), make([]error, len(names))
+func (r *Reporter) items(ctx context.Context, c *census, q admin.ListQuery, names []string) ([]admin.Item, error) {
+	out, errs := make([]admin.Item, len(names)), make([]error, len(names))
 	var wg sync.WaitGroup
 	ctx, done := context.WithTimeout(ctx, c.wait) // time out and retry: a key may be busy for long, but its replicas soon agree
 	defer done()
@@ -168,7 +143,7 @@ func (r *Reporter) items(ctx context.Context, c *census, q Query, names []string
 		}
 		have, member := c.agreed(name, sets)
 		if x.Stamp, x.Pages = have.stamp, have.pages; x.Pages == nil {
-			wg.Go(func() { x.Stamp, x.Pages, errs[i] = r.fetch(ctx, c, k, q.Requests, have.stamp, member) })
+			wg.Go(func() { x.Stamp, x.Pages, errs[i] = r.fetch(ctx, c, k, q.Backup, have.stamp, member) })
 		}
 	}
 	wg.Wait()
@@ -211,12 +186,12 @@ func (r *Reporter) census(typ string) (*census, error) {
 }
 
 // askAll asks the members for their copies. It fails if too few of them have answered.
-func (r *Reporter) askAll(ctx context.Context, c *census, q Query) error {
+func (r *Reporter) askAll(ctx context.Context, c *census, q admin.ListQuery) error {
 	ids, without := r.asked(c)
 	ask := binenc.Append(binenc.Append(binenc.Append(nil, q.Type), q.Prefix), q.After)
 	ask = binary.AppendUvarint(ask, uint64(q.Limit))
 	ask = binary.AppendUvarint(ask, uint64(min(max(pageBytes/max(len(ids), 1), minBudgetBytes), listBytes)))
-	ask = appendBool(ask, q.Requests)
+	ask = appendBool(ask, q.Backup)
 	for _, id := range without {
 		ask = binenc.Append(ask, id)
 	}
@@ -251,7 +226,7 @@ func (r *Reporter) askAll(ctx context.Context, c *census, q Query) error {
 	}
 	wg.Wait()
 	if closed {
-		return calls.ErrClosed
+		return rpc.ErrClosed
 	}
 	for id, x := range c.said {
 		if x.Version > c.of.Version {
@@ -431,7 +406,7 @@ func (r *Reporter) copiesHere(ctx context.Context, payload []byte) ([]byte, erro
 		standing = standing.And(l.Standing)
 		for _, x := range l.Copies {
 			before := len(out)
-			out = binenc.Append(binenc.Append(out, x.Key.Name), kinds.StampString(x.Stamp))
+			out = binenc.Append(binenc.Append(out, x.Key.Name), x.Stamp.String())
 			if bare := len(out); x.Pages != nil && pagesSize(x.Pages, requests) <= budget {
 				out = appendPages(append(out, 1), x.Pages, requests)
 			} else {

@@ -4,39 +4,25 @@ import (
 	"fmt"
 	"slices"
 
+	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/ring"
 )
 
-// Location is the place of a key on the ring: its range, its owner and its replicas.
-type Location struct {
-	Type        string   `json:"type"`
-	Key         string   `json:"key"`
-	Version     uint64   `json:"version"`
-	Stage       string   `json:"stage"`
-	Token       string   `json:"token"`
-	Range       string   `json:"range"`
-	Owner       string   `json:"owner"`
-	Destination string   `json:"destination"`
-	Replicas    []string `json:"replicas"`
-	Next        []string `json:"next_replicas"`
-	Target      []string `json:"target_replicas"` // the replicas after the running change
-}
-
 // Locate computes where a key is, from this member's placement.
-func (r *Reporter) Locate(typ, key string) (Location, error) {
+func (r *Reporter) Locate(typ, key string) (admin.Location, error) {
 	p := r.Log.Placement()
 	if p.ClusterID == "" {
-		return Location{}, fmt.Errorf("locate %s/%s: %w", typ, key, coordinator.ErrNoLeader)
+		return admin.Location{}, fmt.Errorf("locate %s/%s: %w", typ, key, coordinator.ErrNoLeader)
 	}
 	tok := ring.KeyToken(p.Ring.Hash, typ, key)
 	count := p.Count(typ)
-	loc := Location{Type: typ, Key: key, Version: p.Version, Stage: p.Stage.String(), Token: fmt.Sprintf("%016x", uint64(tok))}
+	loc := admin.Location{Type: typ, Key: key, Version: p.Version, Stage: p.Stage.String(), Token: fmt.Sprintf("%016x", uint64(tok))}
 	rs, err := r.ringsOf(p)
 	if err != nil {
-		return Location{}, err
+		return admin.Location{}, err
 	}
 	next := membership.CountOf(p.NextReplicas(), typ)
 	loc.Range = rs.base.Ring.Arc(tok).String()

@@ -6,26 +6,11 @@ import (
 	"slices"
 	"time"
 
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/store"
 	"chainmail/internal/calls"
 )
-
-// Metric is a value that a member measures.
-type Metric struct {
-	Name, Help string
-	Labels     map[string]string
-	Value      float64
-	Counter    bool       // a counter: it only grows, and resets when the member restarts
-	Histogram  *Histogram // nil for a single value
-}
-
-// Histogram is a distribution of durations, in seconds.
-type Histogram struct {
-	Count   uint64
-	Sum     float64
-	Buckets map[float64]uint64 // cumulative counts, by inclusive upper bound
-}
 
 // metric describes one metric of a member. Its value is read at each scrape.
 type metric struct {
@@ -62,8 +47,8 @@ var (
 	metricCopies         = gauge("copies", "Keys of which something is stored here.")
 	metricActivations    = gauge("activations", "Keys that are active here.")
 	metricCalls          = gauge("calls", "Calls of callers here that are not answered yet.")
-	metricHeld           = gauge("held_messages", "Messages that wait for their key.")
-	metricHeldBytes      = gauge("held_bytes", "Bytes of the messages that wait for their key.")
+	metricHeld           = gauge("queued_messages", "Messages that wait for their key.")
+	metricHeldBytes      = gauge("queued_bytes", "Bytes of the messages that wait for their key.")
 	metricRefusals       = counter("refused_messages_total", "Messages of other members that were refused because their sender had reached a limit: queue, prepares, activations, commands, or requests that are being answered. Calls of clients are requests, too.", "limit")
 	metricRequests       = counter("requests_total", "Calls that callers here and clients have made, by outcome: ok, or the code of the error. Without an HTTP API, counting begins with the first scrape.", "type", "method", "outcome")
 	metricRequestTime    = gauge("request_seconds", "Time until the caller had the answer. Local reads that need no message are not measured.", "type", "method")
@@ -91,39 +76,39 @@ var (
 const scrapeTimeout = time.Second
 
 // Metrics returns the current metrics of this member, sorted by name.
-func (r *Reporter) Metrics() (out []Metric) {
+func (r *Reporter) Metrics() (out []admin.Metric) {
 	put := func(m *metric, v float64, labels ...string) {
-		x := Metric{Name: m.name, Help: m.help, Labels: map[string]string{}, Value: v, Counter: m.counter}
+		x := admin.Metric{Name: m.name, Help: m.help, Labels: map[string]string{}, Value: v, Counter: m.counter}
 		for i, name := range m.labels {
 			x.Labels[name] = labels[i]
 		}
 		out = append(out, x)
 	}
-	put(metricMemory, r.Memory.Usage().Fraction())
-	put(metricSaving, float64(r.Memory.Level()))
-	for name, v := range r.Limits() {
+	put(metricMemory, r.Caller.Memory.Usage().Fraction())
+	put(metricSaving, float64(r.Caller.Memory.Level()))
+	for name, v := range *r.limits.Load() {
 		put(metricLimit, float64(v), name)
 	}
-	for typ, n := range r.Old() {
+	for typ, n := range r.Host.OldStates() {
 		put(metricOld, float64(n), typ)
 	}
 	r.placement(put)
 	r.engine(put)
 	r.store(put)
 	r.transport(put)
-	for _, m := range r.Requests() {
+	for _, m := range r.Caller.Measures.Read() {
 		for outcome, n := range m.Outcomes {
 			put(metricRequests, float64(n), m.Type, m.Method, outcome)
 		}
 		put(metricRequestTime, 0, m.Type, m.Method)
 		out[len(out)-1].Histogram = histogram(&m)
 	}
-	slices.SortStableFunc(out, func(a, b Metric) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortStableFunc(out, func(a, b admin.Metric) int { return cmp.Compare(a.Name, b.Name) })
 	return out
 }
 
-func histogram(m *calls.Measured) *Histogram {
-	h := &Histogram{Sum: m.Took.Seconds(), Buckets: map[float64]uint64{}}
+func histogram(m *calls.Measured) *admin.Histogram {
+	h := &admin.Histogram{Sum: m.Took.Seconds(), Buckets: map[float64]uint64{}}
 	for i, n := range m.Within {
 		h.Count += n
 		if i < len(calls.Bounds) {
@@ -155,7 +140,7 @@ func (r *Reporter) placement(put func(*metric, float64, ...string)) {
 		put(metricMembers, float64(states[s]), s.String())
 	}
 	put(metricDown, float64(down))
-	gone, lost := r.Gone()
+	gone, lost := r.Member.Counts()
 	put(metricGone, float64(gone))
 	put(metricLost, float64(lost))
 	put(metricRefilling, float64(refilling))
@@ -175,15 +160,15 @@ func (r *Reporter) engine(put func(*metric, float64, ...string)) {
 	if err != nil {
 		return
 	}
-	for m, v := range map[*metric]int{metricCopies: s.Copies, metricActivations: s.Activations, metricCalls: s.Calls, metricHeld: s.Held,
-		metricHeldBytes: s.HeldBytes, metricOrphans: s.Orphans, metricWanted: s.Wanted} {
+	for m, v := range map[*metric]int{metricCopies: s.Copies, metricActivations: s.Activations, metricCalls: s.Calls, metricHeld: s.Queued,
+		metricHeldBytes: s.QueuedBytes, metricOrphans: s.Orphans, metricWanted: s.Wanted} {
 		put(m, float64(v))
 	}
 	put(metricVersion, float64(s.Version))
 	put(metricRevision, float64(s.Revision))
 	put(metricFilled, truth(s.Complete))
 	put(metricScrubbed, float64(s.Scrubbed))
-	put(metricPanics, float64(r.Panics()))
+	put(metricPanics, float64(r.Host.Panics()))
 	queue, prepares := r.Engine.Refused()
 	put(metricRefusals, float64(queue), "queue")
 	put(metricRefusals, float64(prepares), "prepares")
@@ -221,7 +206,7 @@ func (r *Reporter) transport(put func(*metric, float64, ...string)) {
 	put(metricRefusals, float64(t.Busy), "requests")
 	put(metricReconnects, float64(t.Reconnects))
 	put(metricConnections, float64(t.Open))
-	if r.Certificate != nil {
-		put(metricCertificate, time.Until(r.Certificate().Leaf.NotAfter).Seconds())
+	if r.TLS != nil {
+		put(metricCertificate, time.Until(r.TLS.Certificate().Leaf.NotAfter).Seconds())
 	}
 }

@@ -8,69 +8,12 @@ import (
 	"sync"
 	"time"
 
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/internal/calls"
 	"chainmail/ring"
 )
-
-// Overview shows what the members of a cluster are doing now.
-type Overview struct {
-	At        time.Time       `json:"at"`
-	Members   []MemberStatus  `json:"members"`
-	Ownership Ownership       `json:"circle"`
-	Change    *ChangeProgress `json:"change,omitempty"` // the running change
-	Minutes   []Minute        `json:"minutes"`          // calls of the last hour, the last minute first
-	Hot       []HotKey        `json:"hot"`              // keys that get the most messages, the busiest first
-	Late      []SlowKey       `json:"late"`             // keys with slow pending calls, the oldest call first
-	Events    []Event         `json:"events"`           // events seen by the reporting member, the newest first
-}
-
-// Ownership shows which members own the token space, sampled in equal parts.
-type Ownership struct {
-	Members []string `json:"members"`
-	Owners  []int    `json:"owners"`         // the owner of each part, as an index into Members; -1: none
-	Then    []int    `json:"then,omitempty"` // the owners after the running change
-}
-
-// Fraction returns the fraction of the token space that a member owns, from 0 to 1.
-func (c Ownership) Fraction(member string) float64 {
-	i, n := slices.Index(c.Members, member), 0
-	for _, owner := range c.Owners {
-		if owner == i && i >= 0 {
-			n++
-		}
-	}
-	return float64(n) / max(float64(len(c.Owners)), 1)
-}
-
-// Minute summarizes one minute of calls from local callers and clients, over all members. P50 and
-// P99 are capped at 5 s, so that value means 5 s or more.
-type Minute struct {
-	Began  time.Time     `json:"began"`
-	Calls  uint64        `json:"calls"`
-	Failed uint64        `json:"failed"` // calls that the cluster did not serve, even if a client's retry succeeded; excludes application errors
-	Rate   float64       `json:"per_second"`
-	P50    time.Duration `json:"p50_ns"` // median latency
-	P99    time.Duration `json:"p99_ns"`
-}
-
-// HotKey is a key that gets many messages.
-type HotKey struct {
-	Type   string  `json:"type"`
-	Key    string  `json:"key"`
-	Member string  `json:"member"`     // its owner
-	Rate   float64 `json:"per_second"` // messages per second, estimated from the last 10 to 20 seconds
-}
-
-// SlowKey is a key with calls that have been pending for a long time.
-type SlowKey struct {
-	Type  string        `json:"type"`
-	Key   string        `json:"key"`
-	Calls int           `json:"calls"`  // number of pending calls
-	Age   time.Duration `json:"age_ns"` // of the oldest call
-	Why   string        `json:"why"`
-}
 
 const (
 	circleParts = 360
@@ -90,7 +33,7 @@ type activity struct {
 }
 
 func (r *Reporter) activityHere(ctx context.Context) (activity, error) {
-	a := activity{Minutes: r.Minutes()}
+	a := activity{Minutes: r.Caller.Measures.Minutes()}
 	err := r.Engine.Each(ctx, func(c *core.Core) {
 		a.Hot = append(a.Hot, c.Hot()...)
 		a.Late = append(a.Late, c.Late(lateAfter, shownLate)...)
@@ -102,9 +45,9 @@ func (r *Reporter) activityHere(ctx context.Context) (activity, error) {
 
 // Overview asks every member what it is doing. Members that do not answer within a second are left
 // out of the totals.
-func (r *Reporter) Overview(ctx context.Context) (Overview, error) {
+func (r *Reporter) Overview(ctx context.Context) (admin.Overview, error) {
 	p := r.Log.Placement()
-	out := Overview{At: time.Now(), Hot: []HotKey{}, Events: []Event{}}
+	out := admin.Overview{At: time.Now(), Hot: []admin.HotKey{}, Events: []admin.Event{}}
 	var err error
 	if out.Ownership, err = r.circle(p); err != nil {
 		return out, err
@@ -121,10 +64,10 @@ func (r *Reporter) Overview(ctx context.Context) (Overview, error) {
 	out.Minutes = minutes(out.At, all)
 	for i, m := range p.Members {
 		for _, k := range all[i].Hot {
-			out.Hot = append(out.Hot, HotKey{k.Key.Type, k.Key.Name, m.ID, k.Rate})
+			out.Hot = append(out.Hot, admin.HotKey{k.Key.Type, k.Key.Name, m.ID, k.Rate})
 		}
 	}
-	slices.SortStableFunc(out.Hot, func(a, b HotKey) int { return cmp.Compare(b.Rate, a.Rate) })
+	slices.SortStableFunc(out.Hot, func(a, b admin.HotKey) int { return cmp.Compare(b.Rate, a.Rate) })
 	out.Hot = out.Hot[:min(len(out.Hot), shownHot)]
 	out.Late = r.late(ctx, all)
 	events, _ := r.Events(0)
@@ -151,19 +94,19 @@ func (r *Reporter) activities(ctx context.Context, p *membership.Placement) []ac
 	return out
 }
 
-func minutes(now time.Time, all []activity) []Minute {
+func minutes(now time.Time, all []activity) []admin.Minute {
 	sum := make([]calls.Load, calls.KeptMinutes)
 	for _, a := range all {
 		for i, l := range a.Minutes[:min(len(a.Minutes), len(sum))] {
 			sum[i].Add(l)
 		}
 	}
-	out := []Minute{}
+	out := []admin.Minute{}
 	for i, l := range sum {
 		if l.Seconds == 0 {
 			break
 		}
-		out = append(out, Minute{Began: now.Add(-time.Duration(i+1) * time.Minute), Calls: l.Calls(), Failed: l.Failed,
+		out = append(out, admin.Minute{Began: now.Add(-time.Duration(i+1) * time.Minute), Calls: l.Calls(), Failed: l.Failed,
 			Rate: float64(l.Calls()) / l.Seconds, P50: l.Quantile(.5), P99: l.Quantile(.99)})
 	}
 	return out
@@ -171,20 +114,20 @@ func minutes(now time.Time, all []activity) []Minute {
 
 // late merges the slow keys that the members report. If no member gave a reason for a key, because
 // its calls have reached the owner, late asks the owner.
-func (r *Reporter) late(ctx context.Context, all []activity) []SlowKey {
-	out, at := []SlowKey{}, map[core.Key]int{}
+func (r *Reporter) late(ctx context.Context, all []activity) []admin.SlowKey {
+	out, at := []admin.SlowKey{}, map[core.Key]int{}
 	for _, a := range all {
 		for _, k := range a.Late {
 			i, ok := at[k.Key]
 			if !ok {
 				i, at[k.Key] = len(out), len(out)
-				out = append(out, SlowKey{Type: k.Key.Type, Key: k.Key.Name})
+				out = append(out, admin.SlowKey{Type: k.Key.Type, Key: k.Key.Name})
 			}
 			x := &out[i]
 			x.Calls, x.Age, x.Why = x.Calls+k.Calls, max(x.Age, k.Age), cmp.Or(x.Why, k.Why)
 		}
 	}
-	slices.SortStableFunc(out, func(a, b SlowKey) int { return cmp.Compare(b.Age, a.Age) })
+	slices.SortStableFunc(out, func(a, b admin.SlowKey) int { return cmp.Compare(b.Age, a.Age) })
 	out = out[:min(len(out), shownLate)]
 	var wg sync.WaitGroup
 	for i := range out {
@@ -212,8 +155,8 @@ func (r *Reporter) why(ctx context.Context, typ, key string) string {
 }
 
 // circle returns the Ownership for actor types that use the default replica count.
-func (r *Reporter) circle(p *membership.Placement) (c Ownership, err error) {
-	c = Ownership{Members: []string{}, Owners: []int{}}
+func (r *Reporter) circle(p *membership.Placement) (c admin.Ownership, err error) {
+	c = admin.Ownership{Members: []string{}, Owners: []int{}}
 	if len(p.Base) == 0 {
 		return c, nil
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 )
 
@@ -13,7 +14,7 @@ import (
 // member to wait for. members is a result of [Reporter.Members].
 //
 // It does not wait for members that are down or cut off, for a running change, or for a refill.
-func CheckOwnership(members []MemberStatus) error {
+func CheckOwnership(members []admin.MemberStatus) error {
 	var newest uint64
 	var leader string
 	var brokenLinks [][2]string

@@ -5,27 +5,28 @@ import (
 	"strings"
 	"testing"
 
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 )
 
 func TestCheckOwnership(t *testing.T) {
 	for _, tt := range []struct {
 		name string
-		edit func(a, b *MemberStatus)
+		edit func(a, b *admin.MemberStatus)
 		want string
 	}{
-		{"settled", func(_, _ *MemberStatus) {}, "<nil>"},
-		{"behind", func(_, b *MemberStatus) { b.Revision-- }, "member b has revision 6 of the placement, want 7"},
-		{"unconfirmed", func(_, b *MemberStatus) { b.UnconfirmedBy = []string{"a"} }, "a may still send the keys of member b"},
-		{"cut off from the leader", func(_, b *MemberStatus) { b.Revision, b.BrokenLinks = 1, [][2]string{{"a", "b"}} }, "<nil>"},
-		{"refilling", func(_, b *MemberStatus) { b.Refilling, b.UnconfirmedBy = true, []string{"a"} }, "<nil>"},
-		{"down", func(_, b *MemberStatus) { b.Down, b.Revision = true, 1 }, "<nil>"},
-		{"no answer", func(_, b *MemberStatus) { b.Reachable, b.Revision = false, 0 }, "member b has not answered"},
-		{"no link", func(a, b *MemberStatus) { b.Reachable, a.BrokenLinks = false, [][2]string{{"a", "b"}} }, "<nil>"},
-		{"starting", func(_, b *MemberStatus) { b.Phase = membership.Starting }, "member b is starting"},
-		{"returned", func(a, _ *MemberStatus) { a.Yielding = []string{"b"} }, "member b has just returned"},
+		{"settled", func(_, _ *admin.MemberStatus) {}, "<nil>"},
+		{"behind", func(_, b *admin.MemberStatus) { b.Revision-- }, "member b has revision 6 of the placement, want 7"},
+		{"unconfirmed", func(_, b *admin.MemberStatus) { b.UnconfirmedBy = []string{"a"} }, "a may still send the keys of member b"},
+		{"cut off from the leader", func(_, b *admin.MemberStatus) { b.Revision, b.BrokenLinks = 1, [][2]string{{"a", "b"}} }, "<nil>"},
+		{"refilling", func(_, b *admin.MemberStatus) { b.Refilling, b.UnconfirmedBy = true, []string{"a"} }, "<nil>"},
+		{"down", func(_, b *admin.MemberStatus) { b.Down, b.Revision = true, 1 }, "<nil>"},
+		{"no answer", func(_, b *admin.MemberStatus) { b.Reachable, b.Revision = false, 0 }, "member b has not answered"},
+		{"no link", func(a, b *admin.MemberStatus) { b.Reachable, a.BrokenLinks = false, [][2]string{{"a", "b"}} }, "<nil>"},
+		{"starting", func(_, b *admin.MemberStatus) { b.Phase = membership.Starting }, "member b is starting"},
+		{"returned", func(a, _ *admin.MemberStatus) { a.Yielding = []string{"b"} }, "member b has just returned"},
 	} {
-		members := []MemberStatus{{Reachable: true, Revision: 7, Leader: true}, {Reachable: true, Revision: 7}}
+		members := []admin.MemberStatus{{Reachable: true, Revision: 7, Leader: true}, {Reachable: true, Revision: 7}}
 		for i, id := range []string{"a", "b"} {
 			members[i].Member = membership.Member{ID: id, Incarnation: 1, Phase: membership.Serving}
 		}

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
@@ -18,7 +19,7 @@ import (
 // Plan returns what a change would do, and estimates how many keys and bytes would move. The
 // estimate uses the counts that the members report. If members do not answer in time, the plan
 // names them and the estimate uses the counts of the others.
-func (r *Reporter) Plan(ctx context.Context, q coordinator.ChangeRequest) (coordinator.ChangePlan, error) {
+func (r *Reporter) Plan(ctx context.Context, q admin.ChangeRequest) (admin.ChangePlan, error) {
 	r.Log.CatchUp(ctx) // the operator's last command may have made this change possible
 	plan, err := r.Log.Plan(q)
 	if err != nil {
@@ -31,14 +32,14 @@ func (r *Reporter) Plan(ctx context.Context, q coordinator.ChangeRequest) (coord
 		return plan, err
 	}
 	if len(counts) > 0 {
-		plan.SetTotals(types, silent)
+		coordinator.Estimate(&plan, types, silent)
 	}
 	return plan, nil
 }
 
 // PlanLoss returns what data would be lost if members were declared lost. It estimates the number
 // of keys from the counts that the other members report.
-func (r *Reporter) PlanLoss(ctx context.Context, q coordinator.LossRequest) (coordinator.LossPlan, error) {
+func (r *Reporter) PlanLoss(ctx context.Context, q admin.LossRequest) (admin.LossPlan, error) {
 	plan, err := r.Log.PlanLoss(ctx, q)
 	if err != nil {
 		return plan, err
@@ -48,7 +49,7 @@ func (r *Reporter) PlanLoss(ctx context.Context, q coordinator.LossRequest) (coo
 
 // PlanRecovery returns the consequences of re-forming the Raft cluster after a loss of quorum. It
 // estimates the number of keys like PlanLoss.
-func (r *Reporter) PlanRecovery(ctx context.Context) (coordinator.RecoveryPlan, error) {
+func (r *Reporter) PlanRecovery(ctx context.Context) (admin.RecoveryPlan, error) {
 	plan, err := r.Log.PlanRecovery(ctx)
 	if err != nil {
 		return plan, err
@@ -58,7 +59,7 @@ func (r *Reporter) PlanRecovery(ctx context.Context) (coordinator.RecoveryPlan, 
 
 // setTotals estimates the key counts of a plan from the counts of plan.Others, the members that
 // are up and have all their copies.
-func (r *Reporter) setTotals(ctx context.Context, plan *coordinator.LossPlan) error {
+func (r *Reporter) setTotals(ctx context.Context, plan *admin.LossPlan) error {
 	p := r.Log.Placement()
 	if len(plan.Others) == 0 || len(p.Base) == 0 {
 		return nil
@@ -71,7 +72,7 @@ func (r *Reporter) setTotals(ctx context.Context, plan *coordinator.LossPlan) er
 		return err
 	}
 	if len(counts) > 0 {
-		plan.SetTotals(types)
+		coordinator.EstimateLoss(plan, types)
 	}
 	return nil
 }
@@ -130,7 +131,7 @@ func (r *Reporter) countAll(ctx context.Context, p *membership.Placement) (count
 // totals estimates the number of keys and bytes of each type in the cluster. The ring determines
 // which fraction of a type's keys each member holds. So the total is the sum of the reported
 // counts, divided by the sum of the fractions of the members that reported.
-func totals(p *membership.Placement, counts map[string]map[string]core.TypeCount) ([]coordinator.TypeTotal, error) {
+func totals(p *membership.Placement, counts map[string]map[string]core.TypeCount) ([]admin.TypeTotal, error) {
 	r, err := ring.New(p.Ring, p.Base)
 	if err != nil {
 		return nil, err
@@ -143,7 +144,7 @@ func totals(p *membership.Placement, counts map[string]map[string]core.TypeCount
 		}
 	}
 	held := map[int]map[string]float64{}
-	out := []coordinator.TypeTotal{}
+	out := []admin.TypeTotal{}
 	for _, typ := range slices.Sorted(maps.Keys(sum)) {
 		k := p.Count(typ)
 		if k == membership.Pinned {
@@ -157,7 +158,7 @@ func totals(p *membership.Placement, counts map[string]map[string]core.TypeCount
 			fraction += held[k][id]
 		}
 		if fraction > 0 {
-			out = append(out, coordinator.TypeTotal{Type: typ, Replicas: k, Keys: int(math.Round(float64(sum[typ].Keys) / fraction)), Bytes: int64(math.Round(float64(sum[typ].Bytes) / fraction))})
+			out = append(out, admin.TypeTotal{Type: typ, Replicas: k, Keys: int(math.Round(float64(sum[typ].Keys) / fraction)), Bytes: int64(math.Round(float64(sum[typ].Bytes) / fraction))})
 		}
 	}
 	return out, nil

@@ -5,17 +5,18 @@ import (
 	"testing"
 	"time"
 
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 )
 
 func TestSourceErrors(t *testing.T) {
-	got := sourceErrors([]MemberStatus{
-		{Member: membership.Member{ID: "d"}, Filling: []Filling{
-			{Sources: []FillSource{{Member: "a", LastError: "no answer", ErrorAge: 3 * time.Second}, {Member: "b"}}},
-			{Sources: []FillSource{{Member: "c", LastError: "down", ErrorAge: time.Second, Done: true}}}}},
+	got := sourceErrors([]admin.MemberStatus{
+		{Member: membership.Member{ID: "d"}, Filling: []admin.Filling{
+			{Sources: []admin.FillSource{{Member: "a", LastError: "no answer", ErrorAge: 3 * time.Second}, {Member: "b"}}},
+			{Sources: []admin.FillSource{{Member: "c", LastError: "down", ErrorAge: time.Second, Done: true}}}}},
 		{Member: membership.Member{ID: "e"}},
 	})
-	want := []ProgressError{{"a", "d", "no answer", 3 * time.Second}, {"c", "d", "down", time.Second}}
+	want := []admin.ProgressError{{"a", "d", "no answer", 3 * time.Second}, {"c", "d", "down", time.Second}}
 	if !slices.Equal(got, want) {
 		t.Errorf("%v, not %v", got, want)
 	}

@@ -9,7 +9,6 @@ package report
 
 import (
 	"context"
-	"crypto/tls"
 	"encoding/json"
 	"fmt"
 	"sync"
@@ -24,7 +23,7 @@ import (
 	"chainmail/engine/store"
 	"chainmail/internal/calls"
 	"chainmail/internal/detector"
-	"chainmail/internal/memory"
+	"chainmail/internal/host"
 	"chainmail/transport"
 )
 
@@ -36,6 +35,7 @@ type Reporter struct {
 	rings  atomic.Pointer[rings] // cache for the most recently used placement
 	deaf   sync.Map              // ID of a member that did not answer List -> time until which List may skip it
 	large  largeCopies
+	limits atomic.Pointer[map[string]int]
 }
 
 // Config holds the parts of a member that a Reporter reads.
@@ -48,19 +48,28 @@ type Config struct {
 	Store       store.Store // nil: copies are in memory only
 	Logger      hclog.Logger
 
-	Request     func(ctx context.Context, member string, kind uint8, payload []byte) ([]byte, error) // asks another member's Reporter
-	Links       func() detector.Links                                                                // broken links between members
-	Unconfirmed func() []string                                                                      // see MemberStatus.UnconfirmedBy
-	Hangs       func() string                                                                        // the hung operation that keeps this member from serving, or ""
-	Gone        func() (now int, ever uint64)                                                        // members that no member can reach now, and how often that was detected
-	Memory      *memory.Gauge                                                                        // memory pressure and usage of this process
-	Requests    func() []calls.Measured                                                              // call counts and latencies, by method
-	Minutes     func() []calls.Load                                                                  // call counts and latencies by minute, newest first
-	Old         func() map[string]int64                                                              // number of keys whose states have an earlier schema version, by type
-	Panics      func() uint64                                                                        // number of handlers that have panicked
-	Limits      func() map[string]int                                                                // limits of this member, by name
-	Certificate func() *tls.Certificate                                                              // nil: without TLS
+	Member Member
+	Caller *calls.Caller // has the measurements of calls and of memory
+	Host   *host.Host
+	TLS    *transport.TLS // nil: without TLS
 }
+
+// Member is what a Reporter needs from package member.
+type Member interface {
+	// RequestMember sends a request to the Reporter of another member.
+	RequestMember(ctx context.Context, member string, kind uint8, payload []byte) ([]byte, error)
+	// Links returns the broken links between members.
+	Links() detector.Links
+	// UnconfirmedBy is described at admin.MemberStatus.
+	UnconfirmedBy() []string
+	// Hangs describes the hung operation that keeps this member from serving, or returns "".
+	Hangs() string
+	// Counts returns how many members no member can reach now, and how often that was detected.
+	Counts() (now int, ever uint64)
+}
+
+// ShowLimits sets the limits that Metrics reports, by name.
+func (r *Reporter) ShowLimits(limits map[string]int) { r.limits.Store(&limits) }
 
 // New returns a member's Reporter.
 func New(c Config) *Reporter {
@@ -84,7 +93,7 @@ func (r *Reporter) request(ctx context.Context, member string, kind uint8, paylo
 	if member == r.ID {
 		return r.Answer(ctx, kind, payload)
 	}
-	return r.Request(ctx, member, kind, payload)
+	return r.Member.RequestMember(ctx, member, kind, payload)
 }
 
 // Answer answers a request from the Reporter of any member, including this one.
@@ -110,7 +119,7 @@ func (r *Reporter) Answer(ctx context.Context, kind uint8, payload []byte) ([]by
 		if err := r.Engine.With(ctx, k, func(c *core.Core) { e = c.Explain(k) }); err != nil {
 			return nil, err
 		}
-		return json.Marshal(Explanation{Member: r.ID, Explanation: e})
+		return json.Marshal(explanation(r.ID, &e))
 	case kindCount:
 		counts, err := r.countHere(ctx)
 		if err != nil {

@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"chainmail/engine"
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
 	"chainmail/internal/binenc"
@@ -80,7 +79,7 @@ func (c *census) source(k core.Key, owner string, try int) string {
 
 // confirmed asks the owner of a key for the stamp of its committed state.
 func (r *Reporter) confirmed(ctx context.Context, k core.Key) (core.Stamp, error) {
-	x, err := r.Engine.Ask(ctx, engine.Call{Request: core.Request{Key: k, Method: core.StampMethod}})
+	x, err := r.Engine.Ask(ctx, core.Request{Key: k, Method: core.StampMethod})
 	if err == nil && x.Code != core.CodeOK {
 		err = fmt.Errorf("%s: %s", x.Code, x.Text)
 	}
@@ -130,7 +129,7 @@ func (r *Reporter) copyHere(ctx context.Context, payload []byte) ([]byte, error)
 			return nil, err
 		}
 		if id.stamp, from = "", 0; !stamp.IsZero() {
-			id.stamp = kinds.StampString(stamp)
+			id.stamp = stamp.String()
 		}
 		all = appendBool(nil, pagesSize(pages, false) > 0)
 		all = appendPages(all, pages, id.requests)

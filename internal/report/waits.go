@@ -6,30 +6,11 @@ import (
 	"sync"
 	"time"
 
+	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/plural"
 )
-
-// Wait is one reason why a change is blocked or slow.
-type Wait struct {
-	membership.Waiter               // Member is "" if the change waits for an operator
-	For               time.Duration `json:"for_ns"` // how long this reason has applied
-	Help              string        `json:"help"`   // the remedy, including the command to run
-}
-
-// String returns the reason in one line.
-func (w Wait) String() string {
-	return fmt.Sprintf("%s, for %s; %s", w.Cause(), w.For.Round(time.Second), w.Help)
-}
-
-// Cause returns who the change waits for, and why, without the time.
-func (w Wait) Cause() string {
-	if w.Member == "" {
-		return w.Why
-	}
-	return "waiting for " + w.Member + ": " + w.Why
-}
 
 // ages records when this member first observed each current condition in the cluster (see facts).
 // Each member uses its own clock, and clocks of different members are never compared.
@@ -100,13 +81,13 @@ func left(m membership.Member) bool { return m.Removed && m.State == membership.
 type view struct {
 	p       *membership.Placement
 	log     coordinator.Status
-	members map[string]MemberStatus
+	members map[string]admin.MemberStatus
 	ages    map[string]time.Duration // for each condition, the longest time that any member has observed it
-	plan    func(coordinator.ChangeRequest) (coordinator.ChangePlan, error)
+	plan    func(admin.ChangeRequest) (admin.ChangePlan, error)
 }
 
-func (r *Reporter) view(p *membership.Placement, members []MemberStatus) *view {
-	v := &view{p, r.Log.Status(), map[string]MemberStatus{}, r.seen(), r.Log.Plan}
+func (r *Reporter) view(p *membership.Placement, members []admin.MemberStatus) *view {
+	v := &view{p, r.Log.Status(), map[string]admin.MemberStatus{}, r.seen(), r.Log.Plan}
 	for _, m := range members {
 		v.members[m.ID] = m
 		for fact, age := range m.Seen {
@@ -127,7 +108,7 @@ func (r *Reporter) seen() map[string]time.Duration {
 
 // waits returns everything that the running change is waiting for. If no change is running, it
 // returns why removed members are still listed.
-func (v *view) waits() (out []Wait) {
+func (v *view) waits() (out []admin.Wait) {
 	if v.log.LeaderID == "" {
 		out = v.voters()
 	}
@@ -140,12 +121,12 @@ func (v *view) waits() (out []Wait) {
 		return out
 	}
 	if v.p.Running.Paused {
-		out = append(out, Wait{membership.Waiter{Why: "the change is paused"}, v.ages[paused], "to continue: cluster change resume"})
+		out = append(out, admin.Wait{Why: "the change is paused", For: v.ages[paused], Help: "to continue: cluster change resume"})
 	}
 	waiting := membership.Waiting(v.p)
 	for _, w := range waiting {
 		for _, x := range v.causes(w) {
-			if !slices.ContainsFunc(out, func(o Wait) bool { return o.Member == x.Member }) {
+			if !slices.ContainsFunc(out, func(o admin.Wait) bool { return o.Member == x.Member }) {
 				out = append(out, x)
 			}
 		}
@@ -158,15 +139,15 @@ func (v *view) waits() (out []Wait) {
 
 // voters explains a missing Raft leader. It returns a Wait for each unreachable voter, or a
 // general one if all are reachable.
-func (v *view) voters() (out []Wait) {
+func (v *view) voters() (out []admin.Wait) {
 	for _, s := range v.log.Servers {
 		if s.Voter && !v.members[s.ID].Reachable {
-			out = append(out, Wait{membership.Waiter{Member: s.ID, Down: true, Why: "the log has no leader, and this voter cannot be reached"}, v.ages[leaderless],
-				restart + "; if most voters are gone for good: cluster operator recover"})
+			out = append(out, admin.Wait{Member: s.ID, Down: true, Why: "the log has no leader, and this voter cannot be reached", For: v.ages[leaderless],
+				Help: restart + "; if most voters are gone for good: cluster operator recover"})
 		}
 	}
 	if out == nil {
-		out = append(out, Wait{membership.Waiter{Why: "the log has no leader"}, v.ages[leaderless], "to see which members reach each other: cluster members"})
+		out = append(out, admin.Wait{Why: "the log has no leader", For: v.ages[leaderless], Help: "to see which members reach each other: cluster members"})
 	}
 	return out
 }
@@ -174,11 +155,11 @@ func (v *view) voters() (out []Wait) {
 const restart = "start it again: cluster agent --config FILE"
 
 // causes returns the reasons why a member has not finished its part of the active step.
-func (v *view) causes(w membership.Waiter) (out []Wait) {
+func (v *view) causes(w membership.Waiter) (out []admin.Wait) {
 	m, stage := v.members[w.Member], v.ages[fmt.Sprint(inStage, v.p.StageBegan)]
-	one := func(age time.Duration, help, format string, args ...any) []Wait {
+	one := func(age time.Duration, help, format string, args ...any) []admin.Wait {
 		w.Why = fmt.Sprintf(format, args...)
-		return []Wait{{w, age, help}}
+		return []admin.Wait{{Member: w.Member, Down: w.Down, Why: w.Why, For: age, Help: help}}
 	}
 	switch {
 	case w.Down && m.Problem != "":
@@ -204,7 +185,7 @@ func (v *view) causes(w membership.Waiter) (out []Wait) {
 			} else if !x.Down {
 				age, help = stage, v.without(w.Member, "look at the network between them: cluster members --detailed")
 			}
-			out = append(out, Wait{x, age, help})
+			out = append(out, admin.Wait{Member: x.Member, Down: x.Down, Why: x.Why, For: age, Help: help})
 		}
 	}
 	switch {
@@ -234,7 +215,7 @@ func (v *view) giveUp() string {
 
 // pendingSources returns the stalled sources that block a fill. It returns nil while any
 // unfinished source is still sending.
-func pendingSources(f Filling) (out []FillSource) {
+func pendingSources(f admin.Filling) (out []admin.FillSource) {
 	for _, s := range f.Sources {
 		if !s.Done && s.Why == "" {
 			return nil
@@ -249,7 +230,7 @@ func pendingSources(f Filling) (out []FillSource) {
 // without appends to help the command that removes member id from the running change, if the
 // change could then continue without it.
 func (v *view) without(id, help string) string {
-	q := coordinator.ChangeRequest{Remove: []string{id}, Retarget: true}
+	q := admin.ChangeRequest{Remove: []string{id}, Retarget: true}
 	plan, err := v.plan(q)
 	if err != nil || !plan.OK() {
 		return help
@@ -263,21 +244,21 @@ func (v *view) without(id, help string) string {
 
 // seats returns a Wait for each member that has to be promoted to Raft voter before the change
 // ends.
-func (v *view) seats() (out []Wait) {
+func (v *view) seats() (out []admin.Wait) {
 	for _, s := range v.log.Servers {
 		if m, ok := v.p.Member(s.ID); ok && !s.Voter && !m.NonVoter && membership.In(v.p.Next, s.ID) {
-			out = append(out, Wait{membership.Waiter{Member: s.ID, Why: fmt.Sprintf("it is to get a vote, and its log is %s behind", plural.Of(v.members[s.ID].LogLag, "entry", "entries"))},
-				v.ages[fmt.Sprint(inStage, v.p.StageBegan)], "the change ends in a few seconds in any case"})
+			out = append(out, admin.Wait{Member: s.ID, Why: fmt.Sprintf("it is to get a vote, and its log is %s behind", plural.Of(v.members[s.ID].LogLag, "entry", "entries")),
+				For: v.ages[fmt.Sprint(inStage, v.p.StageBegan)], Help: "the change ends in a few seconds in any case"})
 		}
 	}
 	return out
 }
 
 // leaves returns the reasons why a removed member is still listed in the placement.
-func (v *view) leaves(m membership.Member) (out []Wait) {
+func (v *view) leaves(m membership.Member) (out []admin.Wait) {
 	s, age := v.members[m.ID], v.ages[isRemoved+m.ID]
-	one := func(help, format string, args ...any) []Wait {
-		return []Wait{{membership.Waiter{Member: m.ID, Down: m.Down, Why: fmt.Sprintf(format, args...)}, age, help}}
+	one := func(help, format string, args ...any) []admin.Wait {
+		return []admin.Wait{{Member: m.ID, Down: m.Down, Why: fmt.Sprintf(format, args...), For: age, Help: help}}
 	}
 	if v.p.Keeps(m.ID) {
 		return one(restart+"; if its disk is lost, give its copies up: cluster operator declare-lost "+m.ID, "it was removed, and has the only copies of keys with one replica")
@@ -286,8 +267,8 @@ func (v *view) leaves(m membership.Member) (out []Wait) {
 	switch up := others - len(down); {
 	case votes && up <= others/2 && len(down) > 0: // the others have no majority among themselves
 		for _, id := range down {
-			out = append(out, Wait{membership.Waiter{Member: id, Down: true, Why: fmt.Sprintf("member %s was removed, and cannot give up its vote while %s is down", m.ID, id)},
-				min(age, v.ages[isDown+id]), restart + "; or remove it, too: cluster change apply --remove " + id})
+			out = append(out, admin.Wait{Member: id, Down: true, Why: fmt.Sprintf("member %s was removed, and cannot give up its vote while %s is down", m.ID, id),
+				For: min(age, v.ages[isDown+id]), Help: restart + "; or remove it, too: cluster change apply --remove " + id})
 		}
 		return out
 	case votes && up <= (others+1)/2: // Raft still needs its vote until it has been demoted

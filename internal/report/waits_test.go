@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/ring"
@@ -17,7 +18,7 @@ func TestWaitsForALogThatIsBehind(t *testing.T) {
 		Base: []ring.Member{{ID: "a", Weight: 1}}, Next: []ring.Member{{ID: "a", Weight: 1}, {ID: "b", Weight: 1}}, Replicas: map[string]int{"": 1},
 		Members: []membership.Member{{ID: "a"}, {ID: "b"}}}
 	v := view{p: p, log: coordinator.Status{LeaderID: "a", Servers: []coordinator.Server{{ID: "a", Voter: true}, {ID: "b"}}},
-		members: map[string]MemberStatus{"b": {Reachable: true, LogLag: 300}}, ages: map[string]time.Duration{"stage7": 3 * time.Second}}
+		members: map[string]admin.MemberStatus{"b": {Reachable: true, LogLag: 300}}, ages: map[string]time.Duration{"stage7": 3 * time.Second}}
 	const want = "[waiting for b: it is to get a vote, and its log is 300 entries behind, for 3s; the change ends in a few seconds in any case]"
 	if got := fmt.Sprint(v.waits()); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)

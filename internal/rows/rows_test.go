@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"chainmail/internal/navaids"
+	"chainmail/command/demo/navaids"
 )
 
 func TestRead(t *testing.T) {

@@ -6,11 +6,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"chainmail/internal/virtualtime"
+	"chainmail/internal/testenv"
 )
 
 func TestHoldersMaySleep(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		var l Mutex
 		var wg sync.WaitGroup
 		began := time.Now()
@@ -28,7 +28,7 @@ func TestHoldersMaySleep(t *testing.T) {
 }
 
 func TestTryLockLetsWaitersGoFirst(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		var l Mutex
 		l.Lock()
 		go l.Lock()

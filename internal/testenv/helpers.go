@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"iter"
 	"sync"
+	"time"
 )
 
 // Buffer collects logs. A test may read it while members write to it. The zero value is empty.
@@ -34,3 +35,9 @@ func First[T any](seq iter.Seq2[T, error]) (v T, err error) {
 	}
 	return v, err
 }
+
+// OffsetClock is a chainmail.Clock that is ahead of time.Now by its value.
+type OffsetClock time.Duration
+
+// Now returns the time.
+func (c OffsetClock) Now() time.Time { return time.Now().Add(time.Duration(c)) }

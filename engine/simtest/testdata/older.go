@@ -16,7 +16,7 @@ import (
 // copied by the names of their fields.
 
 func init() {
-	older.supports = upgrade.Versions(oldupgrade.Supported())
+	older.supports = admin.Versions(oldupgrade.Supported())
 	older.build = func(cfg core.Config, shards int, now core.Time, saved *core.Saved) (all []program) {
 		if saved != nil {
 			saved = &core.Saved{Placement: saved.Placement, Copies: saved.All()}

@@ -19,8 +19,8 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/engine/store"
+	"chainmail/engine/store/postgres/pgtest"
 	"chainmail/engine/store/storetest"
-	"chainmail/internal/pgtest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -63,7 +63,7 @@ func Add(ctx context.Context, cfg chainmail.Config, id string, known ...*chainma
 func WaitVotes(ctx context.Context, n *chainmail.Node, want int) error {
 	for {
 		votes := 0
-		for _, m := range n.Members(ctx) {
+		for _, m := range n.Admin().Members(ctx) {
 			if m.Role == "voter" && !m.Removed {
 				votes++
 			}

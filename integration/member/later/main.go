@@ -4,13 +4,16 @@ package main
 import (
 	"slices"
 
-	"chainmail/actor/builtin"
+	"chainmail/actor"
+	"chainmail/actor/dict"
+	"chainmail/actor/lock"
+	"chainmail/actor/queue"
 	"chainmail/command"
 	"chainmail/integration/member/types"
 	"chainmail/internal/upgrade"
 )
 
 func main() {
-	upgrade.Later()
-	command.Main(slices.Concat(builtin.Types(), types.All())...)
+	upgrade.Features = append(upgrade.Features, "nothing; it is there for tests")
+	command.Main(slices.Concat([]actor.Registered{lock.Type, queue.Type, dict.Type}, types.All())...)
 }

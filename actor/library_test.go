@@ -1,0 +1,222 @@
+package actor_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"chainmail"
+	"chainmail/actor"
+	"chainmail/actor/dict"
+	"chainmail/actor/lock"
+	"chainmail/actor/queue"
+)
+
+func startWithLibrary(t *testing.T) (context.Context, *chainmail.Node) {
+	t.Helper()
+	ctx, done := context.WithTimeout(context.Background(), 20*time.Second)
+	t.Cleanup(done)
+	n, err := chainmail.Start(ctx, chainmail.Config{Dev: true, Types: []actor.Registered{lock.Type, queue.Type, dict.Type}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { n.Close() })
+	return ctx, n
+}
+
+func TestLock(t *testing.T) {
+	ctx, n := startWithLibrary(t)
+	a, err := lock.Acquire.Ask(ctx, n, "l", lock.Request{Holder: "a", TTL: 60_000})
+	if err != nil || a.Token == 0 {
+		t.Fatal(a, err)
+	}
+	if _, err := lock.Acquire.Ask(ctx, n, "l", lock.Request{Holder: "b", TTL: 1000}); !errors.Is(err, lock.ErrHeld) {
+		t.Errorf("a held lock is given to another: %v", err)
+	}
+	if again, err := lock.Acquire.Ask(ctx, n, "l", lock.Request{Holder: "a", TTL: 1}); err != nil || again.Token != a.Token {
+		t.Error(again, err)
+	}
+	var b lock.Lease
+	for b.Token == 0 && ctx.Err() == nil { // until a's lease has run out
+		b, err = lock.Acquire.Ask(ctx, n, "l", lock.Request{Holder: "b", TTL: 60_000})
+	}
+	if err != nil || b.Token <= a.Token {
+		t.Fatal(b, err)
+	}
+	if _, err := lock.Release.Ask(ctx, n, "l", a); !errors.Is(err, lock.ErrNoHold) {
+		t.Errorf("a lease that ran out is released: %v", err)
+	}
+	if _, err := lock.Release.Ask(ctx, n, "l", b); err != nil {
+		t.Error(err)
+	}
+	if h, err := lock.Holder.Ask(ctx, n, "l", actor.None{}); err != nil || h.Holder != "" || h.Token != b.Token {
+		t.Error(h, err)
+	}
+	for _, w := range []lock.Request{{}, {Holder: "x"}, {Holder: "x", TTL: -1}, {Holder: "x", TTL: 1 << 40}, {TTL: 5}} {
+		if _, err := lock.Acquire.Ask(ctx, n, "l", w); !errors.Is(err, lock.ErrTTL) {
+			t.Errorf("%+v gives %v", w, err)
+		}
+	}
+}
+
+func TestQueue(t *testing.T) {
+	ctx, n := startWithLibrary(t)
+	var ids [3]uint64
+	for i := range ids {
+		var err error
+		if ids[i], err = queue.Push.Ask(ctx, n, "q", queue.Item{Data: fmt.Sprint(i)}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	take := func(within int64, maximum int) []queue.Delivery {
+		t.Helper()
+		out, err := queue.Pull.Ask(ctx, n, "q", queue.PullRequest{Within: within, Max: maximum})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return out
+	}
+	first := take(1, 2)
+	if len(first) != 2 || first[0].ID != ids[0] || first[1].ID != ids[1] || fmt.Sprint(first[0].Item, first[1].Item) != "{0 1} {1 1}" {
+		t.Error(first)
+	}
+	again := []queue.Delivery{}
+	for ctx.Err() == nil && (len(again) == 0 || again[0].ID != ids[0]) { // until their time is up
+		again = take(60_000, 1)
+		if len(again) > 0 && again[0].ID == ids[2] {
+			if _, err := queue.Nack.Ask(ctx, n, "q", ids[2]); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	if again[0].Item.Tries != 2 {
+		t.Error(again)
+	}
+	if _, err := queue.Ack.Ask(ctx, n, "q", ids[0]); err != nil {
+		t.Error(err)
+	}
+	if _, err := queue.Ack.Ask(ctx, n, "q", ids[0]); !errors.Is(err, queue.ErrNotTaken) {
+		t.Errorf("an item is acknowledged twice: %v", err)
+	}
+	if l, err := queue.Length.Ask(ctx, n, "q", actor.None{}); err != nil || l.Waiting+l.Taken != 2 {
+		t.Error(l, err)
+	}
+	if _, err := queue.Pull.Ask(ctx, n, "q", queue.PullRequest{}); !errors.Is(err, queue.ErrWithin) {
+		t.Error(err)
+	}
+}
+
+// A queue that has no room for another item can still be emptied, also if items come back.
+func TestFullQueue(t *testing.T) {
+	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, Types: []actor.Registered{lock.Type, queue.Type, dict.Type}, Limits: chainmail.Limits{State: 64 << 10}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	ctx, left := t.Context(), -1
+	for ; err == nil; left++ {
+		_, err = queue.Push.Ask(ctx, n, "q", queue.Item{})
+	}
+	if !errors.Is(err, queue.ErrFull) {
+		t.Errorf("after %d items: %v", left, err)
+	}
+	for left > 0 {
+		all, err := queue.Pull.Ask(ctx, n, "q", queue.PullRequest{Within: 3_600_000, Max: 1000})
+		if err != nil || len(all) == 0 {
+			t.Fatalf("%d items are left, and none is taken: %v", left, err)
+		}
+		for _, d := range all {
+			answer := queue.Nack
+			if d.Item.Tries > 1 {
+				answer, left = queue.Ack, left-1
+			}
+			if _, err := answer.Ask(ctx, n, "q", d.ID); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+}
+
+func TestDict(t *testing.T) {
+	ctx, n := startWithLibrary(t)
+	for _, k := range []string{"b", "a", "c"} {
+		if _, err := dict.Set.Ask(ctx, n, "m", dict.Entry{Key: k, Value: "v" + k}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if v, err := dict.Get.Ask(ctx, n, "m", "b"); err != nil || v != "vb" {
+		t.Error(v, err)
+	}
+	if _, err := dict.Get.Ask(ctx, n, "m", "x"); !errors.Is(err, dict.ErrNoEntry) {
+		t.Error(err)
+	}
+	if had, err := dict.Remove.Ask(ctx, n, "m", "b"); err != nil || !had {
+		t.Error(had, err)
+	}
+	list, err := dict.List.Ask(ctx, n, "m", dict.Range{After: "a"})
+	if err != nil || fmt.Sprint(list) != "[{c vc}]" {
+		t.Error(list, err)
+	}
+	if size, err := dict.Size.Ask(ctx, n, "m", actor.None{}); err != nil || size != 2 {
+		t.Error(size, err)
+	}
+	if _, err := dict.Set.Ask(ctx, n, "m", dict.Entry{}); !errors.Is(err, dict.ErrKey) {
+		t.Error(err)
+	}
+}
+
+// If a queue has no room for another taken item, Pull returns none. The call is not wrong.
+func TestPullWithoutRoom(t *testing.T) {
+	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, Types: []actor.Registered{lock.Type, queue.Type, dict.Type}, Limits: chainmail.Limits{State: 16 << 10}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	ctx := t.Context()
+	for err == nil {
+		_, err = queue.Push.Ask(ctx, n, "q", queue.Item{})
+	}
+	for more := true; more; {
+		all, err := queue.Pull.Ask(ctx, n, "q", queue.PullRequest{Within: 3_600_000, Max: 1000})
+		if err != nil {
+			t.Fatal(err)
+		}
+		more = len(all) > 0
+	}
+	if l, err := queue.Length.Ask(ctx, n, "q", actor.None{}); err != nil || l.Waiting == 0 || l.Taken == 0 {
+		t.Error(l, err)
+	}
+}
+
+// The receipt of an earlier delivery does not take an item away from its present receiver.
+func TestLateReceipt(t *testing.T) {
+	ctx, n := startWithLibrary(t)
+	if _, err := queue.Push.Ask(ctx, n, "q", queue.Item{}); err != nil {
+		t.Fatal(err)
+	}
+	take := func() queue.Receipt {
+		t.Helper()
+		all, err := queue.Pull.Ask(ctx, n, "q", queue.PullRequest{Within: 3_600_000})
+		if err != nil || len(all) != 1 {
+			t.Fatal(all, err)
+		}
+		return all[0].Receipt()
+	}
+	send := func(m *actor.Method[queue.Receipt, actor.None], r queue.Receipt, want error) {
+		t.Helper()
+		if _, err := m.Ask(ctx, n, "q", r); !errors.Is(err, want) {
+			t.Errorf("%s %+v: %v, want %v", m.Name(), r, err, want)
+		}
+	}
+	first := take()
+	send(queue.NackDelivery, first, nil)
+	second := take()
+	send(queue.AckDelivery, first, queue.ErrNotTaken)
+	send(queue.NackDelivery, first, queue.ErrNotTaken)
+	send(queue.AckDelivery, second, nil)
+	if l, err := queue.Length.Ask(ctx, n, "q", actor.None{}); err != nil || l != (queue.Lengths{}) {
+		t.Error(l, err)
+	}
+}

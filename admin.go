@@ -1,0 +1,172 @@
+package chainmail
+
+import (
+	"context"
+
+	"chainmail/admin"
+	"chainmail/coordinator"
+	"chainmail/engine/core"
+	"chainmail/internal/calls"
+	"chainmail/internal/report"
+	"chainmail/rpc"
+)
+
+// Coordinator changes the members of a cluster. Any member accepts requests and forwards them to the
+// Raft leader. It is safe for concurrent use. To replace a with d and e, which have been started with
+// Config.RetryJoin:
+//
+//	co := node.Coordinator()
+//	change, err := co.Submit(ctx, admin.ChangeRequest{Add: []string{"d", "e"}, Remove: []string{"a"}})
+//	if err == nil {
+//		change, err = co.Wait(ctx, change.ID)
+//	}
+//
+// An id of "" means the running change. An error matches ErrRefused if the cluster rejects the request.
+// The methods wait for a leader until ctx ends.
+type Coordinator interface {
+	// Plan returns what a change would do, without submitting it. It estimates how many keys and bytes
+	// would move, from the counts of the members that answer in time.
+	Plan(ctx context.Context, q admin.ChangeRequest) (admin.ChangePlan, error)
+	// Submit starts a change, and returns when the Raft log has it. One change runs at a time. A retry
+	// with the same ChangeRequest.Key returns the same change.
+	Submit(ctx context.Context, q admin.ChangeRequest) (admin.Change, error)
+	// Wait waits until a change has ended, and returns it. The error matches ErrAborted unless all its
+	// steps were made. If ctx ends earlier, the change continues.
+	Wait(ctx context.Context, id string) (admin.Change, error)
+	// Progress returns how far a change is, and what it waits for.
+	Progress(ctx context.Context, id string) (admin.ChangeProgress, error)
+	// Abort ends a change after its last finished step. Finished steps are not undone.
+	Abort(ctx context.Context, id string) (admin.Change, error)
+}
+
+// changes implements Coordinator.
+type changes struct {
+	*coordinator.Coordinator
+	reporter *report.Reporter
+}
+
+func (c changes) Plan(ctx context.Context, q admin.ChangeRequest) (admin.ChangePlan, error) {
+	return c.reporter.Plan(ctx, q)
+}
+
+func (c changes) Progress(ctx context.Context, id string) (admin.ChangeProgress, error) {
+	return c.reporter.Progress(ctx, id)
+}
+
+// Admin is the operator's interface to a member. The HTTP API and the command line are built on it. It
+// is safe for concurrent use.
+type Admin interface {
+	// Ready runs this member's readiness checks. The member is ready to serve if all of them are OK.
+	// After a start, one check waits until the reachable members route this member's keys to it again
+	// instead of to other replicas. That wait lasts at most 8 times Membership.DownAfter.
+	Ready(ctx context.Context) []admin.Check
+	// Members asks every member of the placement for its status. A member that does not answer within
+	// a second is returned with only its data from the Raft log, and with Reachable false.
+	Members(ctx context.Context) []admin.MemberStatus
+	// Overview asks every member what it is doing. Members that do not answer within a second are left
+	// out of the totals.
+	Overview(ctx context.Context) (admin.Overview, error)
+	// Events returns the recent events after a sequence number, and a channel that is closed when there
+	// are more.
+	Events(after uint64) ([]admin.Event, <-chan struct{})
+	// Metrics returns the current metrics of this member, sorted by name. Package metrics exports them
+	// to Prometheus.
+	Metrics() []admin.Metric
+	// Incarnation returns the number of this member's incarnation. It stays the same across restarts for
+	// as long as the member keeps its copies.
+	Incarnation() uint64
+	// Conflicts returns the members of other clusters that this member has found in the last minute at
+	// the addresses of its own peers or of Config.RetryJoin. No data is exchanged with them.
+	Conflicts() []admin.Conflict
+
+	// Locate computes where a key is, from this member's placement. Another replica may own the key for
+	// a while, if the owner has just started or cannot be reached. Explain shows who owns it now.
+	Locate(typ, key string) (admin.Location, error)
+	// Explain asks every member of a key's replica sets what it knows about the key. If the key is
+	// unavailable, the field Why in the owner's Explanation has the reason.
+	Explain(ctx context.Context, typ, key string) ([]admin.Explanation, error)
+	// Restore sets the state of a key to pages that Node.List returned with ListQuery.Backup. It works
+	// in any cluster that has the key's type. The owner commits the pages like any other write. Unless
+	// overwrite is true, a key that already has a state is left unchanged.
+	Restore(ctx context.Context, typ, key string, pages map[string][]byte, overwrite bool, opts ...rpc.Option) (admin.Restored, error)
+
+	// PlanLoss is a dry run of DeclareLost: it returns what would be given up. It estimates the number
+	// of keys from the counts that the other members report.
+	PlanLoss(ctx context.Context, q admin.LossRequest) (admin.LossPlan, error)
+	// DeclareLost declares that the copies on some members are permanently lost. The members must be down
+	// or refilling. Keys that were blocked on them become available again, without the data that only
+	// they had.
+	DeclareLost(ctx context.Context, q admin.LossRequest) (admin.Loss, error)
+	// PlanRecovery is a dry run of Recover. It returns a plan for rebuilding the Raft cluster from the
+	// members that answer, after a majority of the voters has been lost permanently.
+	PlanRecovery(ctx context.Context) (admin.RecoveryPlan, error)
+	// Recover rebuilds the Raft cluster according to a plan from PlanRecovery. The voters that did not
+	// answer must no longer be running. If they come back with their old Raft log, they stop.
+	Recover(ctx context.Context, q admin.RecoveryRequest) (admin.Recovery, error)
+
+	// Limits returns the limits of this member.
+	Limits() Limits
+	// SetLimits replaces the limits of this member. Nothing is evicted when a limit is lowered: only
+	// new messages, connections and writes are refused.
+	SetLimits(l Limits) error
+	// Crash stops the member as a crash would. Running calls are not finished, and no keys are handed
+	// over. The other members take over its keys as soon as they notice.
+	Crash() error
+}
+
+// operator implements Admin.
+type operator struct {
+	*report.Reporter
+	n *parts
+}
+
+func (o operator) Ready(ctx context.Context) []admin.Check { return o.n.self.Ready(ctx) }
+func (o operator) Limits() Limits                          { return *o.n.limits.Load() }
+func (o operator) Incarnation() uint64                     { return o.n.self.Incarnation }
+func (o operator) Crash() error                            { return o.n.close(false) }
+
+func (o operator) Conflicts() (out []admin.Conflict) {
+	for _, c := range o.n.transport.Conflicts() {
+		out = append(out, admin.Conflict{Member: c.Member, Address: c.Address, ClusterID: c.ClusterID, Own: c.Own, Text: c.Error()})
+	}
+	return out
+}
+
+func (o operator) Restore(ctx context.Context, typ, key string, pages map[string][]byte, overwrite bool,
+	opts ...rpc.Option) (admin.Restored, error) {
+	c := calls.Call{Request: core.Request{Key: core.Key{Type: typ, Name: key}}}
+	c.Apply(opts)
+	r, err := calls.Restore(ctx, o.n.caller, c, pages, overwrite)
+	return admin.Restored(r), err
+}
+
+func (o operator) DeclareLost(ctx context.Context, q admin.LossRequest) (admin.Loss, error) {
+	return o.n.coord.DeclareLost(ctx, q)
+}
+
+func (o operator) Recover(ctx context.Context, q admin.RecoveryRequest) (admin.Recovery, error) {
+	return o.n.coord.Recover(ctx, q)
+}
+
+func (o operator) SetLimits(l Limits) error {
+	if err := l.check(); err != nil {
+		return err
+	}
+	l = l.complete()
+	was := o.n.limits.Swap(&l).byName()
+	var changed []any
+	for _, x := range l.all() {
+		if *x.value != was[x.name] {
+			changed = append(changed, x.name, *x.value)
+		}
+	}
+	if len(changed) > 0 {
+		o.n.log.Info("limits have changed", changed...)
+	}
+	o.ShowLimits(l.byName())
+	o.n.transport.SetLimits(l.transport())
+	o.n.coord.SetCommands(l.ProposalRate)
+	o.n.caller.SetLimits(l.core().WithDefaults())
+	o.n.engine.SetLimits(l.core())
+	return nil
+}

@@ -1,0 +1,140 @@
+package admin
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"chainmail/internal/binenc"
+)
+
+// ChangeRequest is a change as an operator requests it.
+type ChangeRequest struct {
+	Add    []string `json:"add,omitempty"`
+	Remove []string `json:"remove,omitempty"`
+	// Replicas are new replica counts. Type "" is the default, for types without a count of their
+	// own.
+	Replicas          []Count `json:"replicas,omitempty"`
+	Release           bool    `json:"release,omitempty"`        // move the keys of kept members that are back
+	ExpectVersion     uint64  `json:"expect_version,omitempty"` // 0: any
+	Key               string  `json:"idempotency_key,omitempty"`
+	Retarget          bool    `json:"retarget,omitempty"`            // replace the running change
+	DropPinned        bool    `json:"drop_pinned,omitempty"`         // accept that the pinned keys of removed members are lost
+	AllowMissingTypes bool    `json:"allow_missing_types,omitempty"` // allow adding members that lack actor types of others
+	By                string  `json:"by,omitempty"`
+	Why               string  `json:"why,omitempty"`
+}
+
+// Count is the replica count of an actor type. Type "" is the default.
+type Count struct {
+	Type     string `json:"type"`
+	Replicas int    `json:"replicas"`
+}
+
+// String returns a count in the form cart=3.
+func (c Count) String() string { return fmt.Sprintf("%s=%d", cmp.Or(c.Type, "default"), c.Replicas) }
+
+// Change is one submitted change and its outcome.
+type Change struct {
+	ID       string   `json:"id"` // "c-" + decimal revision of its entry
+	Key      string   `json:"idempotency_key,omitempty"`
+	Add      []string `json:"add,omitempty"`
+	Remove   []string `json:"remove,omitempty"`
+	Replicas []Count  `json:"replicas,omitempty"` // sorted by type
+	By       string   `json:"by,omitempty"`
+	Why      string   `json:"why,omitempty"`
+	Outcome  Outcome  `json:"outcome"`
+	Because  string   `json:"because,omitempty"` // why it ended, unless an operator ended it
+	Paused   bool     `json:"paused,omitempty"`
+	Started  uint64   `json:"started_version"`
+	Ended    uint64   `json:"ended_version,omitempty"`
+	Steps    int      `json:"steps"`      // steps in the chain
+	StepDone int      `json:"steps_done"` // steps that have ended
+	// StartedAt and EndedAt are Unix milliseconds on the clock of the member that proposed the
+	// command. They are informational only: no decision depends on them.
+	StartedAt int64 `json:"started_at"`
+	EndedAt   int64 `json:"ended_at,omitempty"`
+}
+
+// Outcome is the state of a change.
+type Outcome uint8
+
+// The outcomes of a change.
+const (
+	Running    Outcome = iota // it has not ended
+	Done                      // all its steps were made
+	Aborted                   // it ended after an earlier step
+	Retargeted                // replaced by another change
+)
+
+var outcomeNames = binenc.Names{"running", "done", "aborted", "retargeted"}
+
+// String returns the value's name in lower case.
+func (o Outcome) String() string { return outcomeNames.Name(uint8(o)) }
+
+// MarshalText implements encoding.TextMarshaler.
+func (o Outcome) MarshalText() ([]byte, error) { return []byte(o.String()), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (o *Outcome) UnmarshalText(b []byte) error { return outcomeNames.Parse(b, (*uint8)(o)) }
+
+// TransferLimits are the transfer limits of each member. A Rate of 0 means unlimited.
+type TransferLimits struct {
+	Rate          int64 `json:"rate"` // bytes per second, in and out
+	MaxConcurrent int   `json:"max_concurrent"`
+}
+
+// ChangeProgress is the progress of a change. The fields after Stage are set only for a running
+// change. As an exception, Waiting is also set for the most recent change until the members that
+// it removed have shut down.
+type ChangeProgress struct {
+	Change
+	Version uint64          `json:"version"`
+	Stage   string          `json:"stage"`
+	Step    string          `json:"step"`              // the active step: +id, -id, TYPE=N (replica count) or "release ID"
+	Chain   []string        `json:"chain,omitempty"`   // the remaining steps, beginning with the active one
+	Waiting []Wait          `json:"waiting,omitempty"` // what the change is waiting for, for how long, and the remedy
+	Filling []MemberStatus  `json:"filling,omitempty"` // members that are fetching copies
+	Errors  []ProgressError `json:"errors,omitempty"`  // the last error of each member that the change needs, newest first
+}
+
+// String returns the progress in one line. Steps look as an operator types them, such as +a or -b.
+func (p ChangeProgress) String() string {
+	return fmt.Sprintf("change %s %s, step %d of %d %s %s, chain %s", p.ID, p.Outcome, p.StepDone+1, p.Steps, p.Step, p.Stage, strings.Join(p.Chain, ", "))
+}
+
+// ProgressError is the most recent error that a change encountered on one member, with its age.
+type ProgressError struct {
+	Member string        `json:"member"`  // the member that failed
+	Seen   string        `json:"seen_by"` // the member that noticed
+	What   string        `json:"what"`
+	Age    time.Duration `json:"age_ns"`
+}
+
+// String returns the error in one line, with the member that noticed it and its age.
+func (e ProgressError) String() string {
+	return fmt.Sprintf("%s: %s, seen by %s %s ago", e.Member, e.What, e.Seen, e.Age.Round(100*time.Millisecond))
+}
+
+// Wait is one reason why a change is blocked or slow.
+type Wait struct {
+	Member string        `json:"member"`         // "" if the change waits for an operator
+	Down   bool          `json:"down,omitempty"` // the member is down
+	Why    string        `json:"why"`
+	For    time.Duration `json:"for_ns"` // how long this reason has applied
+	Help   string        `json:"help"`   // the remedy, including the command to run
+}
+
+// String returns the reason in one line.
+func (w Wait) String() string {
+	return fmt.Sprintf("%s, for %s; %s", w.Cause(), w.For.Round(time.Second), w.Help)
+}
+
+// Cause returns who the change waits for, and why, without the time.
+func (w Wait) Cause() string {
+	if w.Member == "" {
+		return w.Why
+	}
+	return "waiting for " + w.Member + ": " + w.Why
+}

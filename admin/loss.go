@@ -1,0 +1,113 @@
+package admin
+
+import (
+	"slices"
+	"time"
+)
+
+// LossRequest names the members whose copies an operator declares lost. Data that only these
+// members had is lost permanently.
+type LossRequest struct {
+	Members       []string `json:"members"`
+	ExpectVersion uint64   `json:"expect_version"` // version of the reviewed LossPlan; 0: any
+	By            string   `json:"by,omitempty"`
+	Why           string   `json:"why,omitempty"`
+}
+
+// LossPlan is the result of a dry run of DeclareLost, valid for one version of the placement.
+type LossPlan struct {
+	Version uint64       `json:"version"`
+	Members []LossMember `json:"members"`
+	Others  []string     `json:"others"` // members of the ring that are up and not refilling
+	Types   []LossOfType `json:"types"`
+	Silent  []string     `json:"silent,omitempty"` // members of Others that did not report what they hold
+}
+
+// LossMember is a member whose copies would be declared lost.
+type LossMember struct {
+	ID          string `json:"id"`
+	Incarnation uint64 `json:"incarnation,string"`
+	Down        bool   `json:"down"`     // false: it is running, but has lost its data
+	GivenUp     bool   `json:"given_up"` // its copies were already declared lost
+	OnRing      bool   `json:"on_ring"`  // it must fill again, or be removed
+	Pinned      int    `json:"pinned"`   // pinned keys, which no other member has
+}
+
+// LossOfType estimates what one actor type would lose, as fractions of the token space and as
+// numbers of keys.
+type LossOfType struct {
+	Type       string  `json:"type"` // "" for all types with the default count
+	Replicas   int     `json:"replicas"`
+	Anew       float64 `json:"anew"`        // all replicas are lost: these keys start empty
+	Behind     float64 `json:"behind"`      // a majority is lost: recent writes may be missing
+	Keys       int     `json:"keys"`        // number of keys, according to the other members; -1: unknown
+	KeysAnew   int     `json:"keys_anew"`   // Keys times Anew; -1: unknown
+	KeysBehind int     `json:"keys_behind"` // Keys times Behind; -1: unknown
+}
+
+// Loss records that an operator declared the copies of some incarnations lost.
+type Loss struct {
+	Version uint64 `json:"version"`
+	Bans    []Ban  `json:"bans"`
+	By      string `json:"by,omitempty"`
+	Why     string `json:"why,omitempty"`
+}
+
+// Ban names an incarnation whose messages are refused forever.
+type Ban struct {
+	Member      string `json:"member"`
+	Incarnation uint64 `json:"incarnation"`
+}
+
+// RecoveryRequest asks to carry out the RecoveryPlan whose ID is Plan.
+type RecoveryRequest struct {
+	Plan string `json:"plan"`
+	By   string `json:"by,omitempty"`
+	Why  string `json:"why,omitempty"`
+}
+
+// RecoveryPlan is the result of a dry run of Recover: what it would do, and what may be lost.
+type RecoveryPlan struct {
+	ID          string    `json:"id"`                    // the value for RecoveryRequest.Plan
+	Version     uint64    `json:"version"`               // of the newest surviving placement
+	Newest      string    `json:"newest"`                // the member with the newest log
+	Written     time.Time `json:"written"`               // when the last entry of that log was written; zero: unknown
+	Voters      []string  `json:"voters"`                // voters of the new log
+	Lost        []string  `json:"lost"`                  // voters that do not answer, and that the new log leaves out
+	Unreachable []string  `json:"unreachable,omitempty"` // other members that do not answer
+	Change      string    `json:"change,omitempty"`      // the running change, which is aborted
+	Loss        LossPlan  `json:"loss"`                  // keys that depend on the missing members
+}
+
+// Recovery records that an operator has recovered from the loss of a majority of the voters, by
+// starting a new Raft log from the surviving members.
+type Recovery struct {
+	Version uint64   `json:"version"` // the first placement version of the new log
+	Lost    []string `json:"lost"`    // voters of the old log that the new one leaves out
+	At      int64    `json:"at"`      // Unix milliseconds; informational only
+	By      string   `json:"by,omitempty"`
+	Why     string   `json:"why,omitempty"`
+	Forgot  []Gap    `json:"forgot,omitempty"` // versions skipped by all recoveries, oldest first
+}
+
+// IsInLostLog reports whether a placement version can have existed only in a lost Raft log. A
+// member that has seen such a version may have dropped keys that moved to other members at that
+// version, so its copies cannot be relied on. It returns false if r is nil.
+func (r *Recovery) IsInLostLog(version uint64) bool {
+	return r != nil && slices.ContainsFunc(r.Forgot, func(g Gap) bool { return g.After < version && version < g.Before })
+}
+
+// Began returns the first placement version of the recovered Raft log, or 0 if r is nil.
+func (r *Recovery) Began() uint64 {
+	if r == nil {
+		return 0
+	}
+	return r.Version
+}
+
+// Gap is the range of placement versions strictly between After and Before, which a recovery
+// skipped. Such versions can have existed only in a lost Raft log.
+type Gap struct {
+	After  uint64 `json:"after"`
+	Before uint64 `json:"before"`
+}

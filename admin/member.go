@@ -1,0 +1,200 @@
+package admin
+
+import (
+	"fmt"
+	"time"
+
+	"chainmail/internal/binenc"
+)
+
+// Member is the placement's record of one member.
+type Member struct {
+	ID string `json:"id"`
+	// Incarnation is 0 if the member has not registered yet, or if its copies were declared lost
+	// while it was down.
+	Incarnation uint64 `json:"incarnation"`
+	// Start is the start ID, a random number that changes with every restart of the member. It is
+	// 0 if the member has not reported one.
+	Start uint64 `json:"start,omitempty"`
+	// GivenUp is set from when an operator declares the member's copies lost until it has
+	// refilled.
+	GivenUp bool   `json:"given_up,omitempty"`
+	Address string `json:"address"` // host:port of the cluster transport
+	HTTP    string `json:"http"`    // host:port of the HTTP API, "" if none
+	Zone    string `json:"zone,omitempty"`
+	Weight  int    `json:"weight"`
+	State   State  `json:"state"`
+	Phase   Phase  `json:"phase,omitempty"`
+	Down    bool   `json:"down,omitempty"`
+	// Refilling is set for a member that has lost its copies. It does not count in the quorum of a
+	// key until it has filled that key again.
+	Refilling bool `json:"refilling,omitempty"`
+	// Marked is the revision at which Incarnation, Start, Down or Refilling last changed. It lets
+	// a reader that has skipped revisions detect such a change, even one that was reverted.
+	Marked uint64 `json:"marked,omitempty"`
+	// Removed is set for a member that a change has removed. The member hands over its copies and
+	// is then unregistered. A new incarnation or another change can bring it back.
+	Removed bool `json:"removed,omitempty"`
+	// NonVoter members never get a Raft vote.
+	NonVoter bool `json:"non_voter,omitempty"`
+	// Types is the ID of the member's TypeSet. 0 means that the member has not reported its types
+	// and is assumed to have all.
+	Types uint64 `json:"types,omitempty"`
+	// Program is the version of the member's binary. It is informational only.
+	Program  string   `json:"program,omitempty"`
+	Supports Versions `json:"supports,omitzero"` // cluster versions
+}
+
+// State says whether a member is a standby, is on the ring, or is leaving it.
+type State uint8
+
+const (
+	// Standby members are listed in the placement, but are not on the ring and own no keys.
+	Standby State = iota
+	// Active members are in the target set.
+	Active
+	// Leaving members are still on the ring, but not in the target set.
+	Leaving
+)
+
+var stateNames = binenc.Names{"standby", "active", "leaving"}
+
+// String returns the value's name in lower case.
+func (s State) String() string { return stateNames.Name(uint8(s)) }
+
+// MarshalText implements encoding.TextMarshaler.
+func (s State) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (s *State) UnmarshalText(b []byte) error { return stateNames.Parse(b, (*uint8)(s)) }
+
+// Phase is the lifecycle phase of a member's process, from its registration to its shutdown. The
+// phase decides who owns keys but never affects quorums: a member counts as a replica in every
+// phase. Until the next restart, it only moves forward: Starting, Serving, Stopping, Stopped.
+type Phase uint8
+
+const (
+	// Serving members own their keys.
+	Serving Phase = iota
+	// Starting members were already on the ring and have just restarted. Other replicas own their
+	// keys until the member sees its new start ID in the placement.
+	Starting
+	// Stopping members pass the ownership of their keys to the other replicas and then exit.
+	Stopping
+	// Stopped members have shut down cleanly. They are down until they restart and register.
+	Stopped
+)
+
+var phaseNames = binenc.Names{"serving", "starting", "stopping", "stopped"}
+
+// String returns the value's name in lower case.
+func (p Phase) String() string { return phaseNames.Name(uint8(p)) }
+
+// MarshalText implements encoding.TextMarshaler.
+func (p Phase) MarshalText() ([]byte, error) { return []byte(p.String()), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (p *Phase) UnmarshalText(b []byte) error { return phaseNames.Parse(b, (*uint8)(p)) }
+
+// Versions is the inclusive range of cluster versions that a binary supports. The zero value
+// stands for a binary that does not report a range, and supports only version 1.
+type Versions struct {
+	Oldest int `json:"oldest"`
+	Newest int `json:"newest"`
+}
+
+// Has reports whether cluster version n is in the range.
+func (v Versions) Has(n int) bool { return n >= v.Oldest && n <= max(v.Newest, 1) }
+
+// String returns the versions in the form "version 1" or "versions 1 to 3".
+func (v Versions) String() string {
+	first, last := max(v.Oldest, 1), max(v.Newest, 1)
+	if first == last {
+		return fmt.Sprintf("version %d", last)
+	}
+	return fmt.Sprintf("versions %d to %d", first, last)
+}
+
+// Check is one of the conditions under which a member is ready.
+type Check struct {
+	Name string `json:"name"`
+	OK   bool   `json:"ok"`
+	Why  string `json:"why,omitempty"` // why the condition is not met; empty if OK
+}
+
+// MemberStatus is the status of a member, as the member itself reports it. Its many fields are one
+// flat object in the HTTP API.
+type MemberStatus struct {
+	Member
+	Reachable   bool          `json:"reachable"`
+	Error       string        `json:"error,omitempty"`   // why the member is not reachable
+	Problem     string        `json:"problem,omitempty"` // why a reachable member cannot serve, or accepts no more copies
+	Role        string        `json:"role"`              // in Raft: voter, non-voter or none
+	Leader      bool          `json:"leader"`
+	Version     uint64        `json:"version"`
+	Revision    uint64        `json:"revision"`
+	LogLag      uint64        `json:"log_lag"` // Raft log entries by which it lags behind the reporting member
+	Applied     uint64        `json:"applied_index"`
+	LastContact time.Duration `json:"last_contact_ns"`
+	Copies      int           `json:"copies"`
+	Activations int           `json:"activations"`
+	Queued      int           `json:"queued"`                 // messages queued until their key is ready
+	Calls       int           `json:"calls"`                  // calls made at this member and not answered yet
+	Orphans     int           `json:"orphans"`                // copies of keys that it no longer replicates, awaiting handover
+	Complete    bool          `json:"complete"`               // it holds all keys of its ranges
+	BrokenLinks [][2]string   `json:"broken_links,omitempty"` // pairs of members that cannot reach each other
+	Yielding    []string      `json:"yielding,omitempty"`     // starting, returning or stopping members, whose keys others should own
+	Filling     []Filling     `json:"filling,omitempty"`
+	TakenKeys   uint64        `json:"taken_keys"` // key states received from other members' copies
+	BytesIn     uint64        `json:"bulk_bytes_in"`
+	BytesOut    uint64        `json:"bulk_bytes_out"`
+	Uptime      time.Duration `json:"uptime_ns"`
+	// Seen maps conditions in the cluster, such as a member being down, to how long this member
+	// has observed them.
+	Seen map[string]time.Duration `json:"seen_ns,omitempty"`
+	// UnconfirmedBy lists the members that may still route calls for this member's keys to other
+	// replicas.
+	UnconfirmedBy []string `json:"unconfirmed_by,omitempty"`
+	// Wiped reports that the member runs without its Raft log, so that it cannot vote.
+	Wiped bool `json:"wiped,omitempty"`
+}
+
+// Filling is the progress of a member that fetches copies from other members.
+type Filling struct {
+	What   string `json:"what"` // "step" for a step of a change, "refill" for a member that lost its copies
+	Done   bool   `json:"done"`
+	Wanted int    `json:"wanted"` // keys whose state is known to be missing
+	Keys   int    `json:"keys"`   // keys whose state has been received
+	Bytes  int    `json:"bytes"`  // size of these states
+	// KeysLeft and BytesLeft estimate what remains, from the fraction of the token space for which
+	// the sources have answered. They are -1 until an estimate is possible.
+	KeysLeft  int          `json:"keys_left"`
+	BytesLeft int          `json:"bytes_left"`
+	Sources   []FillSource `json:"sources"`
+}
+
+// FillSource is a member from which another member fetches copies.
+type FillSource struct {
+	Member    string        `json:"member"`
+	Fraction  float64       `json:"fraction"` // fraction of the token space for which it has answered, 0 to 1
+	Done      bool          `json:"done"`
+	Why       string        `json:"why,omitempty"`        // why it sends nothing now
+	LastError string        `json:"last_error,omitempty"` // not cleared by later successes
+	ErrorAge  time.Duration `json:"last_error_age_ns,omitempty"`
+}
+
+// Conflict describes a peer that belongs to another cluster, or to a second, independent Raft log of
+// this cluster (a split brain).
+type Conflict struct {
+	Member    string `json:"member"`
+	Address   string `json:"address"`    // without the port if the peer opened the connection
+	ClusterID string `json:"cluster_id"` // of the peer
+	Own       string `json:"own_cluster_id"`
+	Text      string `json:"text"` // the conflict in words, with the remedy
+}
+
+// IsSplit reports whether the peer belongs to the same cluster, but follows another Raft log.
+func (c Conflict) IsSplit() bool { return c.ClusterID == c.Own }
+
+// Error returns the text.
+func (c Conflict) Error() string { return c.Text }

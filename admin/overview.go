@@ -1,0 +1,88 @@
+package admin
+
+import (
+	"slices"
+	"time"
+)
+
+// Overview shows what the members of a cluster are doing now.
+type Overview struct {
+	At        time.Time       `json:"at"`
+	Members   []MemberStatus  `json:"members"`
+	Ownership Ownership       `json:"circle"`
+	Change    *ChangeProgress `json:"change,omitempty"` // the running change
+	Minutes   []Minute        `json:"minutes"`          // calls of the last hour, the last minute first
+	Hot       []HotKey        `json:"hot"`              // keys that get the most messages, the busiest first
+	Late      []SlowKey       `json:"late"`             // keys with slow pending calls, the oldest call first
+	Events    []Event         `json:"events"`           // events seen by the reporting member, the newest first
+}
+
+// Ownership shows which members own the token space, sampled in equal parts.
+type Ownership struct {
+	Members []string `json:"members"`
+	Owners  []int    `json:"owners"`         // the owner of each part, as an index into Members; -1: none
+	Then    []int    `json:"then,omitempty"` // the owners after the running change
+}
+
+// Fraction returns the fraction of the token space that a member owns, from 0 to 1.
+func (c Ownership) Fraction(member string) float64 {
+	i, n := slices.Index(c.Members, member), 0
+	for _, owner := range c.Owners {
+		if owner == i && i >= 0 {
+			n++
+		}
+	}
+	return float64(n) / max(float64(len(c.Owners)), 1)
+}
+
+// Minute summarizes one minute of calls from local callers and clients, over all members. P50 and
+// P99 are capped at 5 s, so that value means 5 s or more.
+type Minute struct {
+	Began  time.Time     `json:"began"`
+	Calls  uint64        `json:"calls"`
+	Failed uint64        `json:"failed"` // calls that the cluster did not serve, even if a client's retry succeeded; excludes application errors
+	Rate   float64       `json:"per_second"`
+	P50    time.Duration `json:"p50_ns"` // median latency
+	P99    time.Duration `json:"p99_ns"`
+}
+
+// HotKey is a key that gets many messages.
+type HotKey struct {
+	Type   string  `json:"type"`
+	Key    string  `json:"key"`
+	Member string  `json:"member"`     // its owner
+	Rate   float64 `json:"per_second"` // messages per second, estimated from the last 10 to 20 seconds
+}
+
+// SlowKey is a key with calls that have been pending for a long time.
+type SlowKey struct {
+	Type  string        `json:"type"`
+	Key   string        `json:"key"`
+	Calls int           `json:"calls"`  // number of pending calls
+	Age   time.Duration `json:"age_ns"` // of the oldest call
+	Why   string        `json:"why"`
+}
+
+// Event is something that happened in the cluster, as this member saw it.
+type Event struct {
+	Seq     uint64    `json:"seq"`
+	At      time.Time `json:"at"` // when it happened, even if this member applied the Raft entry later
+	Version uint64    `json:"version"`
+	Text    string    `json:"text"`
+}
+
+// Metric is a value that a member measures.
+type Metric struct {
+	Name, Help string
+	Labels     map[string]string
+	Value      float64
+	Counter    bool       // a counter: it only grows, and resets when the member restarts
+	Histogram  *Histogram // nil for a single value
+}
+
+// Histogram is a distribution of durations, in seconds.
+type Histogram struct {
+	Count   uint64
+	Sum     float64
+	Buckets map[float64]uint64 // cumulative counts, by inclusive upper bound
+}

@@ -1,0 +1,12 @@
+// Package navaids has real input for the demo, the examples and the tests: the world's 11,008 radio
+// navigation aids, from OurAirports (public domain).
+//
+// This package may change with every version.
+package navaids
+
+import _ "embed"
+
+// CSV is the content of a CSV file with a header. The column id is unique.
+//
+//go:embed navaids.csv
+var CSV []byte

@@ -1,0 +1,256 @@
+package config
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"chainmail"
+	"chainmail/coordinator"
+	"chainmail/coordinator/membership"
+	"chainmail/ring"
+)
+
+// Agent is a validated configuration, from which an agent can be started.
+type Agent struct {
+	Node             chainmail.Config // without a logger and actor types
+	HTTPBind         string           // host:port
+	LogLevel         hclog.Level
+	LogJSON          bool
+	LeaveOnTerminate bool // SIGTERM leaves the cluster
+	LeaveTimeout     time.Duration
+	Memory           int64 // soft limit of the process's memory, in bytes; 0: that of GOMEMLIMIT
+	HTTPConnections  int
+	Prometheus       bool
+	TokenFile        string
+	ClusterKeyFile   string
+	Hosts, Origins   []string // accepted by the HTTP API, besides the member's own
+}
+
+const (
+	heartbeat = 2 * time.Second
+	// minDownAfter is the minimum of down_after. A healthy member can be silent for a good part of
+	// that time, because of GC pauses or an overloaded machine.
+	minDownAfter = 300 * time.Millisecond
+)
+
+// Agent parses and validates f. It returns an error for invalid or contradictory settings.
+func (f *File) Agent() (Agent, error) {
+	p := parser{}
+	a := Agent{
+		Node: chainmail.Config{
+			NodeID: f.NodeID, ClusterName: f.ClusterName, DataDir: f.DataDir, Zone: f.Zone, Weight: f.Weight,
+			BindAddr: net.JoinHostPort(f.bindHost(), strconv.Itoa(f.Ports.Cluster)), Advertise: f.Advertise,
+			BootstrapExpect: f.Server.BootstrapExpect, RetryJoin: f.Server.RetryJoin, NonVoter: f.Server.NonVoter,
+			RetryInterval: p.duration("server.retry_interval", f.Server.RetryInterval),
+			VirtualNodes:  f.Ring.VNodes, Replicas: f.Ring.Replicas,
+			Membership: chainmail.Membership{
+				DownAfter:       p.duration("membership.down_after", f.Membership.DownAfter),
+				RemoveDownAfter: p.duration("membership.remove_down_after", f.Membership.RemoveDownAfter),
+				MaxVoters:       f.Membership.MaxVoters,
+			},
+			Raft: chainmail.Raft{Heartbeat: time.Duration(f.Raft.PerformanceMultiplier * float64(heartbeat)),
+				SnapshotThreshold: f.Raft.SnapshotThreshold, TrailingLogs: f.Raft.TrailingLogs, SkipEntries: f.Raft.SkipEntries},
+			Limits: chainmail.Limits{Queued: f.Limits.QueuedMessages, QueuedBytes: int(p.size("limits.queued_bytes", f.Limits.QueuedBytes)),
+				Mailbox: f.Limits.Mailbox, State: int(p.size("limits.max_message", f.Limits.MaxMessage)),
+				Connections: f.Limits.Connections, MemberConnections: f.Limits.MemberConnections, PendingHandshakes: f.Limits.PendingHandshakes, PendingPerAddress: f.Limits.PendingPerAddress,
+				ClientConnections: f.Limits.ClientConnections, ClientCalls: f.Limits.ClientCalls, ClientBytes: int(p.size("limits.client_bytes", f.Limits.ClientBytes)),
+				ActivationRate: f.Limits.ActivationRate, PrepareRate: f.Limits.PrepareRate, Pulls: f.Limits.Pulls, ProposalRate: f.Limits.ProposalRate},
+			Transfer: membership.Limits{Rate: p.size("transfer.rate_limit", f.Transfer.RateLimit), MaxConcurrent: f.Transfer.MaxConcurrent},
+			Store:    f.Store.Backend, StoreDSN: f.Store.DSN,
+			TLS: chainmail.TLS{Mode: f.TLS.Mode, CAFile: f.TLS.CAFile, CertFile: f.TLS.CertFile, KeyFile: f.TLS.KeyFile, RevokedFile: f.TLS.RevokedFile, AnyRole: !f.TLS.VerifyRole},
+		},
+		HTTPBind: net.JoinHostPort(f.httpHost(), strconv.Itoa(f.Ports.HTTP)), LogLevel: hclog.LevelFromString(f.LogLevel), LogJSON: f.LogJSON,
+		LeaveOnTerminate: p.leaves(f.Membership.LeaveOnTerminate, f.Store.Backend), LeaveTimeout: p.duration("membership.leave_timeout", f.Membership.LeaveTimeout),
+		Memory: p.size("limits.memory", f.Limits.Memory), HTTPConnections: f.Limits.HTTPConnections, Prometheus: f.Telemetry.Prometheus, TokenFile: f.ACL.TokenFile, ClusterKeyFile: f.ClusterKeyFile,
+		Hosts: f.ACL.Hosts, Origins: f.ACL.Origins,
+	}
+	if a.Node.Membership.RemoveDownAfter == 0 {
+		a.Node.Membership.RemoveDownAfter = -1
+	}
+	if p.err != nil {
+		return a, p.err
+	}
+	if err := f.check(a); err != nil {
+		return a, err
+	}
+	return a, a.Node.Check()
+}
+
+// httpHost returns the host that the HTTP API binds to: loopback, unless TLS or tokens are
+// configured.
+func (f *File) httpHost() string {
+	if f.TLS.CAFile != "" || f.ACL.TokenFile != "" {
+		return f.bindHost()
+	}
+	return "127.0.0.1"
+}
+
+// bindHost returns bind_addr or its default. That is all addresses if TLS is set up or explicitly
+// switched off, and loopback otherwise.
+func (f *File) bindHost() string {
+	switch {
+	case f.BindAddr != "":
+		return f.BindAddr
+	case f.TLS.CAFile != "" || f.TLS.Mode == chainmail.TLSInsecure:
+		return "0.0.0.0"
+	}
+	return "127.0.0.1"
+}
+
+const (
+	minMultiplier, maxMultiplier = 0.05, 10
+	maxMessageLimit              = chainmail.MaxMessage
+	// minMemory is the smallest limits.memory. An idle member needs about a quarter of it.
+	minMemory = 64 << 20
+)
+
+// check rejects invalid or contradictory settings. chainmail.Config.Check validates the rest.
+func (f *File) check(a Agent) error {
+	m := f.Raft.PerformanceMultiplier
+	switch {
+	case a.LogLevel == hclog.NoLevel:
+		return fmt.Errorf("unknown log_level %q; use trace, debug, info, warn, error or off", f.LogLevel)
+	case m < minMultiplier || m > maxMultiplier:
+		return fmt.Errorf("raft.performance_multiplier is %v; %v to %v are allowed", m, minMultiplier, maxMultiplier)
+	case f.Ports.HTTP < 0 || f.Ports.HTTP > 65535 || f.Ports.Cluster < 0 || f.Ports.Cluster > 65535:
+		return fmt.Errorf("ports.http is %d and ports.cluster %d; 0 to 65535 are allowed", f.Ports.HTTP, f.Ports.Cluster)
+	case f.Ports.HTTP != 0 && f.Ports.HTTP == f.Ports.Cluster:
+		return fmt.Errorf("ports.http and ports.cluster are both %d; they need to differ", f.Ports.HTTP)
+	case f.Ring.VNodes < 1 || f.Ring.VNodes > ring.MaxVNodes:
+		return fmt.Errorf("ring.vnodes is %d; 1 to %d are allowed", f.Ring.VNodes, ring.MaxVNodes)
+	case f.Ring.Replicas < 1:
+		return fmt.Errorf("ring.replicas is %d; 1 to %d are allowed", f.Ring.Replicas, ring.MaxReplicas)
+	case f.Membership.MaxVoters < 1:
+		return fmt.Errorf("membership.max_voters is %d; at least 1 is needed", f.Membership.MaxVoters)
+	case f.Limits.HTTPConnections < 1:
+		return fmt.Errorf("limits.http_connections is %d; it needs at least 1", f.Limits.HTTPConnections)
+	case a.Node.Limits.State < 1<<10 || a.Node.Limits.State > maxMessageLimit:
+		return fmt.Errorf("limits.max_message is %s; 1KiB to %d bytes are allowed", f.Limits.MaxMessage, maxMessageLimit)
+	case a.Node.Limits.Unset() != "":
+		return fmt.Errorf("limits.%s is 0; it needs at least 1", a.Node.Limits.Unset())
+	case a.Memory > 0 && a.Memory < minMemory:
+		return fmt.Errorf("limits.memory is %s; at least %s are needed, or \"0\" for no limit", f.Limits.Memory, FormatSize(minMemory))
+	case a.Node.Membership.DownAfter < minDownAfter:
+		return fmt.Errorf("membership.down_after is %s; at least %s are needed, or healthy members would lose their keys", a.Node.Membership.DownAfter, minDownAfter)
+	case a.Node.RetryInterval <= 0:
+		return fmt.Errorf("server.retry_interval is %s; it has to be above 0", f.Server.RetryInterval)
+	case a.LeaveTimeout <= 0: // also without leave_on_terminate, because `cluster leave` uses it
+		return fmt.Errorf("membership.leave_timeout is %s; it has to be above 0", f.Membership.LeaveTimeout)
+	}
+	if a.PlainTokens() && !f.ACL.PlainTokens {
+		return fmt.Errorf("acl.token_file is set without tls, and the API would listen on %s, where others could read the tokens; "+
+			"create certificates with `cluster tls ca` and `cluster tls cert`, or set bind_addr to 127.0.0.1; to allow it anyway, set acl.plain_tokens = true", a.HTTPBind)
+	}
+	if err := f.ACL.check(); err != nil {
+		return err
+	}
+	return f.checkAddresses()
+}
+
+func (f *File) checkAddresses() error {
+	if _, err := netip.ParseAddr(f.BindAddr); err != nil && strings.Contains(f.BindAddr, ":") {
+		return fmt.Errorf("bind_addr is %q; write a host name or an IP address, and the ports in ports.cluster and ports.http", f.BindAddr)
+	}
+	wild := func(host string) bool { ip := net.ParseIP(host); return ip != nil && ip.IsUnspecified() }
+	self := f.Advertise
+	if host, _, err := net.SplitHostPort(self); err == nil {
+		self = host
+	}
+	if wild(self) {
+		return fmt.Errorf("advertise %s is a wildcard; write an address that others can dial", f.Advertise)
+	}
+	if self == "" && !wild(f.bindHost()) {
+		self = f.bindHost()
+	} else if self == "" {
+		self, _ = os.Hostname()
+	}
+	others := 0
+	for _, a := range f.Server.RetryJoin {
+		if err := coordinator.CheckSeed(a); err != nil {
+			return fmt.Errorf("server.retry_join has %w", err)
+		}
+		if a != net.JoinHostPort(self, strconv.Itoa(f.Ports.Cluster)) {
+			others++
+		}
+	}
+	if len(f.Server.RetryJoin) > 0 && others == 0 && f.Server.BootstrapExpect != 1 {
+		return fmt.Errorf("server.retry_join holds only this member (%s); add the address of another member", f.Server.RetryJoin[0])
+	}
+	return nil
+}
+
+// parser parses values and keeps the first error.
+type parser struct{ err error }
+
+func (p *parser) duration(key, text string) time.Duration {
+	if text == "0" {
+		return 0
+	}
+	d, err := time.ParseDuration(text)
+	if (err != nil || d < 0) && p.err == nil {
+		p.err = fmt.Errorf("%s is %q; write a duration, for example 5s, 100ms or 2m", key, text)
+	}
+	return d
+}
+
+// leaves parses leave_on_terminate, and reports whether the member leaves the ring on SIGTERM.
+// With "auto" it does so only if its copies are in memory, where they would be lost on exit.
+func (p *parser) leaves(text, store string) bool {
+	switch text {
+	case "true", "false":
+		return text == "true"
+	case "auto":
+		return store == chainmail.StoreMemory
+	}
+	if p.err == nil {
+		p.err = fmt.Errorf("membership.leave_on_terminate is %q; use \"auto\", true or false", text)
+	}
+	return false
+}
+
+func (p *parser) size(key, text string) int64 {
+	n, err := ParseSize(text)
+	if err != nil && p.err == nil {
+		p.err = fmt.Errorf("%s: %w", key, err)
+	}
+	return n
+}
+
+var units = []struct {
+	name string
+	size int64
+}{{"KiB", 1 << 10}, {"MiB", 1 << 20}, {"GiB", 1 << 30}, {"TiB", 1 << 40}, {"KB", 1e3}, {"MB", 1e6}, {"GB", 1e9}, {"TB", 1e12}, {"B", 1}, {"", 1}}
+
+// ParseSize parses a number of bytes, for example 64MiB, 1.5GB or 4096.
+func ParseSize(text string) (int64, error) {
+	for _, u := range units {
+		num, ok := strings.CutSuffix(strings.TrimSpace(text), u.name)
+		if !ok {
+			continue
+		}
+		x, err := strconv.ParseFloat(strings.TrimSpace(num), 64)
+		if err != nil || x < 0 || x*float64(u.size) >= 1<<62 {
+			break
+		}
+		return int64(x * float64(u.size)), nil
+	}
+	return 0, fmt.Errorf("%q is not a size; write 64MiB, 1GB or a number of bytes", text)
+}
+
+// FormatSize formats a number of bytes with a binary unit and at most one decimal. ParseSize
+// accepts the result.
+func FormatSize(n int64) string {
+	for i := 3; i >= 0; i-- {
+		if u := units[i]; n >= u.size {
+			return strings.Replace(fmt.Sprintf("%.1f%s", float64(n)/float64(u.size), u.name), ".0", "", 1)
+		}
+	}
+	return fmt.Sprintf("%dB", n)
+}

@@ -1,0 +1,39 @@
+package core
+
+import "fmt"
+
+// AppError is the error of a handler as it travels in a Result with CodeApp.
+type AppError struct {
+	Code uint16
+	Text string
+}
+
+// Errorf returns an AppError with the given code and a formatted text.
+func Errorf(code uint16, format string, args ...any) *AppError {
+	return &AppError{code, fmt.Sprintf(format, args...)}
+}
+
+// Error returns the text.
+func (e *AppError) Error() string { return e.Text }
+
+// Codes of AppErrors. They are sent to other members and stored in dedup tables, so they must not
+// change. Package calls maps them to error classes.
+const (
+	AppNotFound      uint16 = 1 // the key has no value
+	AppStampMismatch uint16 = 2 // the value changed since the expected stamp
+	AppInvalid       uint16 = 3 // a built-in type refuses the message
+	AppCompacted     uint16 = 7 // the changes after the stamp or resume token were compacted
+
+	AppFailed      uint16 = 100 // an error without a code
+	AppPanic       uint16 = 101 // the handler panicked
+	AppNoMethod    uint16 = 102 // the type has no such method
+	AppBadBody     uint16 = 103 // the message cannot be decoded
+	AppUnknown     uint16 = 104 // the request may have taken effect, but its answer is lost
+	AppGone        uint16 = 105 // the stream or the Self.Do call is no longer on this member
+	AppKeyReused   uint16 = 106 // the idempotency key was already used for another message
+	AppDedupFull   uint16 = 107 // the key's dedup table is full
+	AppNoDedup     uint16 = 108 // the type has deduplication disabled
+	AppNewerSchema uint16 = 109 // the state has a newer schema version than this binary knows
+
+	AppListed uint16 = 1000 // added to the codes of actor.Options.Errors
+)

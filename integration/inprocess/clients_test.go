@@ -1,0 +1,114 @@
+package inprocess
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"chainmail/coordinator"
+	"chainmail/engine/core"
+	"chainmail/engine/kinds"
+	"chainmail/engine/wire"
+	"chainmail/internal/calls"
+	"chainmail/transport"
+)
+
+// visitor returns the transport of a client.
+func visitor(t *testing.T) *transport.Transport {
+	t.Helper()
+	tr, err := transport.New(transport.Config{Identity: func() transport.Identity { return transport.Identity{Member: "m1", Incarnation: 77, Version: 1} }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { tr.Close() })
+	return tr
+}
+
+// TestClientsOnlySendMessagesToKeys sends everything that a client could send, under the name of a
+// member. Only messages to keys and requests for the placement are answered.
+func TestClientsOnlySendMessagesToKeys(t *testing.T) {
+	t.Parallel()
+	n := cluster(t, 1, nil)[0]
+	x := visitor(t)
+	send := func(kind uint8, body []byte) (core.Result, error) {
+		t.Helper()
+		b, _, err := x.Request(patient(t), n.Addr(), kind, append(calls.AppendToken(nil, ""), body...))
+		if err != nil || kind != calls.KindCall {
+			return core.Result{}, err
+		}
+		ms, err := wire.Parse(nil, b, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return ms[0].Body.(*core.Answer).Result, nil
+	}
+	add := func(change func(a *core.Ask)) *core.Ask {
+		a := &core.Ask{ID: 1, Request: core.Request{Key: core.Key{Type: kinds.Counter, Name: "c"}, Method: kinds.Add, Body: kinds.AppendInt(nil, 1)}, Deadline: core.Time(time.Minute)}
+		change(a)
+		return a
+	}
+	frame := func(bodies ...core.Body) (b []byte) {
+		var ms []core.Message
+		for _, body := range bodies {
+			ms = append(ms, core.Message{From: n.ID(), To: n.ID(), FromInc: n.Admin().Incarnation(), Version: 99, Body: body})
+		}
+		return wire.Append(nil, ms, 0)
+	}
+	plain := func(*core.Ask) {}
+
+	if r, err := send(calls.KindCall, frame(add(plain))); err != nil || r.Code != core.CodeOK {
+		t.Fatalf("a message to a key: %+v, %v", r, err)
+	}
+	bad := &transport.RemoteError{Code: transport.ClientBad}
+	for kind := range 256 {
+		if k := uint8(kind); k != calls.KindCall && k != calls.KindPlacement {
+			if _, err := send(k, frame(add(plain))); !errors.Is(err, bad) {
+				t.Errorf("request of kind %d: %v", k, err)
+			}
+		}
+	}
+	for what, b := range map[string][]byte{
+		"nothing":       nil,
+		"noise":         []byte(strings.Repeat("noise", 10)),
+		"two messages":  frame(add(plain), add(plain)),
+		"an answer":     frame(&core.Answer{ID: 1}),
+		"a promise":     frame(&core.Promise{Op: 1}),
+		"a preparation": frame(&core.Prepare{Op: 1, Key: core.Key{Type: kinds.Counter, Name: "c"}, Epoch: core.Epoch{Version: 99, Number: 99, Member: n.ID()}}),
+		"a write":       frame(&core.Accept{Op: 1}),
+		"a pull":        frame(&core.Pull{}),
+		"a purge":       frame(&core.Purge{}),
+		"a placement":   frame(&core.NewPlacement{Placement: &core.Placement{Revision: 99, Version: 99}}),
+		"a handler's":   frame(add(func(a *core.Ask) { a.Path = []core.Key{{Type: "x", Name: "y"}} })),
+		"a mark":        frame(add(func(a *core.Ask) { a.Key.Type = "@core" })),
+		"a job":         frame(add(func(a *core.Ask) { a.Method = "@do" })),
+		"a reminder":    frame(add(func(a *core.Ask) { a.Method = "@remind" })),
+		"an idle key":   frame(add(func(a *core.Ask) { a.Method = core.IdleMethod })),
+		"a touch":       frame(add(func(a *core.Ask) { a.Method = core.TouchMethod })),
+	} {
+		if r, err := send(calls.KindCall, b); !errors.Is(err, bad) {
+			t.Errorf("%s: %+v, %v", what, r, err)
+		}
+	}
+	for what, change := range map[string]func(a *core.Ask){
+		"an empty key":   func(a *core.Ask) { a.Key.Name = "" },
+		"a long key":     func(a *core.Ask) { a.Key.Name = strings.Repeat("k", core.DefaultName+1) },
+		"a long message": func(a *core.Ask) { a.Body = make([]byte, n.Admin().Limits().State) },
+		"a long id":      func(a *core.Ask) { a.IdempotencyKey = strings.Repeat("i", kinds.MaxIdempotencyKeyBytes+1) },
+	} {
+		if r, err := send(calls.KindCall, frame(add(change))); err != nil || r.Code != core.CodeRejected {
+			t.Errorf("%s: %+v, %v", what, r, err)
+		}
+	}
+	// A request that was on its way for long may have been repeated and forgotten meanwhile.
+	late := core.Message{Sent: -core.Time(10 * time.Minute), Body: add(func(a *core.Ask) { a.IdempotencyKey, a.Generated, a.Deadline = "late", true, core.Time(time.Hour) })}
+	if r, err := send(calls.KindCall, wire.Append(nil, []core.Message{late}, 0)); err != nil || r.AppCode != core.AppUnknown {
+		t.Errorf("a request that is ten minutes late: %+v, %v", r, err)
+	}
+	if sum, err := n.Counter().Get(patient(t), "c"); sum != 1 || err != nil {
+		t.Errorf("the counter is %d, %v", sum, err)
+	}
+	if v := coordinator.Of(n).Placement().Version; v >= 99 {
+		t.Errorf("the placement has version %d", v)
+	}
+}

@@ -1,0 +1,257 @@
+package inprocess
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"go.uber.org/goleak"
+
+	"chainmail"
+	"chainmail/admin"
+	"chainmail/coordinator"
+	"chainmail/coordinator/membership"
+	"chainmail/internal/logging"
+	"chainmail/internal/process"
+	"chainmail/rpc"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// patience is how long tests wait for something that takes a second on an idle machine.
+const patience = 2 * time.Minute
+
+func testConfig(t testing.TB, id string) chainmail.Config {
+	t.Helper()
+	addr, err := process.Addresses(1) // a member may start again, and nobody else must have its port then
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := chainmail.Config{NodeID: id, BindAddr: addr[0], Store: chainmail.StoreMemory,
+		Raft: chainmail.Raft{Heartbeat: 300 * time.Millisecond}, Membership: chainmail.Membership{DownAfter: 1500 * time.Millisecond, RemoveDownAfter: -1}}
+	if os.Getenv("CHAINMAIL_TEST_LOG") != "" {
+		c.Logger = logging.Slog(hclog.New(&hclog.LoggerOptions{Name: id, Level: hclog.LevelFromString(os.Getenv("CHAINMAIL_TEST_LOG"))}))
+	}
+	return c
+}
+
+func start(t testing.TB, c chainmail.Config) *chainmail.Node {
+	t.Helper()
+	n, err := chainmail.Start(t.Context(), c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := n.Close(); err != nil {
+			t.Errorf("close %s: %v", n.ID(), err)
+		}
+	})
+	return n
+}
+
+func limit(t testing.TB, d time.Duration) context.Context {
+	ctx, done := context.WithTimeout(t.Context(), d)
+	t.Cleanup(done)
+	return ctx
+}
+
+// patient returns a context that ends after patience.
+func patient(t testing.TB) context.Context { return limit(t, patience) }
+
+// cluster starts k members that form a cluster.
+func cluster(t testing.TB, k int, edit func(*chainmail.Config)) []*chainmail.Node {
+	t.Helper()
+	voters := map[string]string{}
+	var nodes []*chainmail.Node
+	for i := range k {
+		c := testConfig(t, fmt.Sprintf("m%d", i+1))
+		if edit != nil {
+			edit(&c)
+		}
+		n := start(t, c)
+		voters[n.ID()] = n.Addr()
+		nodes = append(nodes, n)
+	}
+	for _, n := range nodes {
+		if err := coordinator.Of(n).Bootstrap(voters, true); err != nil {
+			t.Fatal(err)
+		}
+	}
+	ready(t, nodes...)
+	return nodes
+}
+
+func ready(t testing.TB, nodes ...*chainmail.Node) {
+	t.Helper()
+	for _, n := range nodes {
+		if err := n.WaitReady(patient(t)); err != nil {
+			t.Fatalf("%s is not ready: %v\n%s", n.ID(), err, coordinator.Of(n).Placement())
+		}
+	}
+}
+
+// startFirst starts a member that forms a cluster.
+func startFirst(t testing.TB) *chainmail.Node {
+	t.Helper()
+	c := testConfig(t, "a")
+	c.BootstrapExpect = 1
+	return start(t, c)
+}
+
+// startJoining starts a member that joins the cluster of another one.
+func startJoining(t testing.TB, id string, other *chainmail.Node) *chainmail.Node {
+	t.Helper()
+	c := testConfig(t, id)
+	c.RetryJoin = []string{other.Addr()}
+	return start(t, c)
+}
+
+// bootstrap makes a member form a cluster of its own.
+func bootstrap(t *testing.T, n *chainmail.Node) {
+	t.Helper()
+	if err := coordinator.Of(n).Bootstrap(map[string]string{n.ID(): n.Addr()}, false); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func waitRegistered(t *testing.T, n *chainmail.Node) {
+	t.Helper()
+	until(t, n.ID()+" is registered", func() bool {
+		m, ok := coordinator.Of(n).Placement().Member(n.ID())
+		return ok && m.Incarnation == n.Admin().Incarnation()
+	})
+}
+
+func hasMember(n *chainmail.Node, id string) bool {
+	_, ok := coordinator.Of(n).Placement().Member(id)
+	return ok
+}
+
+// keyOf returns a key that a member owns.
+func keyOf(t testing.TB, n *chainmail.Node, typ, owner string) string {
+	t.Helper()
+	for i := range 1000 {
+		key := "k" + strings.Repeat("x", i)
+		if e, err := n.Admin().Explain(t.Context(), typ, key); err == nil && e[0].Owner == owner {
+			return key
+		}
+	}
+	t.Fatalf("no key of %s", owner)
+	return ""
+}
+
+// until waits for a condition.
+func until(t *testing.T, what string, ok func() bool) {
+	t.Helper()
+	look := time.NewTicker(10 * time.Millisecond)
+	defer look.Stop()
+	for end := time.Now().Add(patience); !ok(); <-look.C {
+		if time.Now().After(end) {
+			t.Fatalf("not within %s: %s", patience, what)
+		}
+	}
+}
+
+// change submits a change and waits until it is done.
+func change(t *testing.T, n *chainmail.Node, q admin.ChangeRequest) {
+	t.Helper()
+	ctx := patient(t)
+	ch, err := n.Coordinator().Submit(ctx, q)
+	for err != nil && ctx.Err() == nil { // a new member may not be registered yet
+		ch, err = n.Coordinator().Submit(ctx, q)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	if ch = waitChange(t, n, ch.ID); ch.Outcome != membership.Done {
+		t.Fatalf("%+v", ch)
+	}
+}
+
+func waitChange(t *testing.T, n *chainmail.Node, id string) membership.Change {
+	t.Helper()
+	ch, err := n.Coordinator().Wait(patient(t), id)
+	if err != nil && !errors.Is(err, chainmail.ErrAborted) {
+		pr, _ := n.Coordinator().Progress(t.Context(), id)
+		t.Fatalf("%v: %s, waiting %v", err, pr, pr.Waiting)
+	}
+	return ch
+}
+
+// load adds to counters until stop is called. It counts the acknowledged and the attempted adds.
+type load struct {
+	acked, tried [50]atomic.Int64
+	failed       atomic.Int64
+	unknown      atomic.Int64
+	done         chan struct{}
+	wg           sync.WaitGroup
+	first        atomic.Pointer[error]
+	slowest      atomic.Int64
+}
+
+func (l *load) run(t *testing.T, nodes func() []*chainmail.Node, workers int) {
+	l.done = make(chan struct{})
+	for w := range workers {
+		l.wg.Go(func() {
+			for i := w; ; i++ {
+				select {
+				case <-t.Context().Done(): // the test has failed, and the next ones need the processors
+					return
+				case <-l.done:
+					return
+				default:
+				}
+				k := i % len(l.tried)
+				ns := nodes()
+				n := ns[i%len(ns)]
+				l.tried[k].Add(1)
+				begin := time.Now()
+				ctx, cancel := context.WithTimeout(context.Background(), patience)
+				_, err := n.Counter().Add(ctx, fmt.Sprint("c", k), 1)
+				cancel()
+				l.slowest.Store(max(l.slowest.Load(), int64(time.Since(begin))))
+				switch {
+				case err == nil:
+					l.acked[k].Add(1)
+				case errors.Is(err, rpc.ErrUnknownOutcome):
+					l.unknown.Add(1)
+					l.first.CompareAndSwap(nil, &err)
+				default:
+					l.tried[k].Add(-1)
+					l.failed.Add(1)
+					l.first.CompareAndSwap(nil, &err)
+				}
+			}
+		})
+	}
+}
+
+// stop ends the load and checks every counter. Its value must be between the acknowledged and the
+// attempted adds.
+func (l *load) stop(t *testing.T, n *chainmail.Node, errorsAllowed bool) {
+	t.Helper()
+	close(l.done)
+	l.wg.Wait()
+	total := int64(0)
+	for k := range l.acked {
+		sum, err := n.Counter().Get(patient(t), fmt.Sprint("c", k))
+		if err != nil || sum < l.acked[k].Load() || sum > l.tried[k].Load() {
+			t.Errorf("counter c%d is %d (%v), acknowledged %d, attempted %d", k, sum, err, l.acked[k].Load(), l.tried[k].Load())
+		}
+		total += l.acked[k].Load()
+	}
+	t.Logf("%d adds acknowledged, %d failed, %d unknown, slowest %s", total, l.failed.Load(), l.unknown.Load(), time.Duration(l.slowest.Load()))
+	if total == 0 {
+		t.Error("no add was acknowledged")
+	}
+	if e := l.first.Load(); e != nil && !errorsAllowed {
+		t.Errorf("callers saw errors, the first: %v", *e)
+	}
+}

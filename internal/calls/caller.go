@@ -1,0 +1,244 @@
+package calls
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"hash/maphash"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"chainmail/coordinator/membership"
+	"chainmail/engine/core"
+	"chainmail/engine/kinds"
+	"chainmail/internal/watchdog"
+	"chainmail/rpc"
+)
+
+// Router delivers messages to the owners of their keys. *engine.Engine and a client's connections to
+// its cluster implement it. Both methods store the outcome in *r, and fail only if the Router is
+// closed. core.CodeRedirect means that no member has accepted the message. first is Call.First.
+type Router interface {
+	Exchange(ctx context.Context, q *core.Request, first time.Time, r *core.Result) error
+	Tell(ctx context.Context, q *core.Request, first time.Time, r *core.Result) error
+}
+
+// Placements provides the newest placement that a process knows.
+type Placements interface{ Placement() *membership.Placement }
+
+// Caller makes the calls of one process. Its exported fields are set before the first call. It may
+// then be used from any goroutine.
+type Caller struct {
+	Self       string // ID of this member or client
+	Router     Router
+	Placements Placements
+	Types      []membership.Type // the actor types of this binary
+	Closed     context.Context   // canceled when calls can no longer be answered
+	Outgoing   []rpc.Interceptor
+	Measures   *Measures       // nil: nothing is measured
+	Memory     *watchdog.Saver // nil: no call is refused for lack of memory
+
+	closing atomic.Bool
+	limits  atomic.Pointer[core.Limits] // nil: only the hard limits
+	// sessions generate idempotency keys. The hash of a call's key selects one, so that a slow request
+	// delays only one session's acknowledgements.
+	sessions [64]kinds.ClientSession
+}
+
+// SetLimits replaces the limits, which must have their defaults filled in.
+func (x *Caller) SetLimits(l core.Limits) { x.limits.Store(&l) }
+
+// Limits returns the limits. Only a member has any.
+func (x *Caller) Limits() core.Limits { return *x.limits.Load() }
+
+// MaxState returns the maximum size of a key's state, and of a message, in bytes.
+func (x *Caller) MaxState() int {
+	if l := x.limits.Load(); l != nil {
+		return l.State
+	}
+	return core.MaxStateBytes
+}
+
+// Drain refuses new calls from now on, except those of running handlers, so that these can finish.
+// It reports whether it was called before.
+func (x *Caller) Drain() (already bool) { return x.closing.Swap(true) }
+
+// Draining reports whether Drain was called.
+func (x *Caller) Draining() bool { return x.closing.Load() }
+
+// exchange is a call in progress. It is large and escapes to the heap, so it is pooled.
+type exchange struct {
+	Call
+	handler Handler // that makes the call; nil for other callers
+	result  core.Result
+}
+
+var (
+	exchanges = sync.Pool{New: func() any { return new(exchange) }}
+	seed      = maphash.MakeSeed()
+)
+
+// Do implements Sender.
+func (x *Caller) Do(ctx context.Context, c Call) (_ core.Result, err error) {
+	e := exchanges.Get().(*exchange)
+	defer func() { *e = exchange{}; exchanges.Put(e) }()
+	e.Call = c
+	if e.handler, _ = ctx.Value(HandlerKey{}).(Handler); e.handler != nil && !e.OneWay {
+		if e.Path, err = e.handler.CallChain(e.Key); err != nil {
+			return e.result, x.notSent(rpc.ErrRejected, &e.Call, "%v", err)
+		}
+	}
+	if e.Idempotent && !e.OneWay && e.IdempotencyKey == "" {
+		session := &x.sessions[maphash.String(seed, e.Key.Name)%uint64(len(x.sessions))]
+		e.IdempotencyKey, e.AckedSeq = session.Begin()
+		e.First, e.Generated = time.Time{}, true
+		defer session.End(e.IdempotencyKey)
+	}
+	if len(x.Outgoing) == 0 {
+		err = x.send(ctx, e)
+		return e.result, err
+	}
+	own := *e // e is pooled, and an interceptor may retain its argument
+	err = Intercept(ctx, x.Outgoing, &own.Request, func(ctx context.Context) error { return x.send(ctx, &own) })
+	return own.result, err
+}
+
+// send makes and measures a call. If a handler made it and the callee may have changed, send records
+// that side effect. That includes ErrFailed, because some types keep the changes of a failed handler.
+func (x *Caller) send(ctx context.Context, e *exchange) error {
+	began := x.Measures.Begin()
+	e.Metadata = MetadataOf(ctx, SentMetadata)
+	err := x.retry(ctx, e)
+	if e.handler != nil && !e.ReadOnly {
+		if err == nil || e.result.HasSideEffects || errors.Is(err, rpc.ErrUnknownOutcome) || errors.Is(err, rpc.ErrFailed) {
+			e.handler.NoteSideEffect()
+		}
+	}
+	if err != nil {
+		x.setCause(ctx, err)
+	}
+	if !e.OneWay {
+		x.Measures.End(e.Key.Type, e.Method, began, err)
+	}
+	return err
+}
+
+const (
+	// oneAttempt is the age up to which a request counts as a first attempt. An older request may have
+	// been sent before, and the earlier attempt may have taken effect.
+	oneAttempt = 100 * time.Millisecond
+	// minPause and maxPause bound the exponential backoff while no member accepts a message.
+	minPause = 10 * time.Millisecond
+	maxPause = 100 * time.Millisecond
+)
+
+// retry sends a call until it has a final result or its time is up. It sends the call again if no
+// member has accepted it, or if its outcome is unknown and repeating it is safe. A read that times out
+// fails with ErrUnavailable, because it changes nothing.
+func (x *Caller) retry(ctx context.Context, e *exchange) error {
+	began, repeatable := time.Now(), !e.OneWay && (e.Idempotent || e.ReadOnly)
+	ranBefore := repeatable && !e.ReadOnly && (e.Continues || !e.First.IsZero() && began.Sub(e.First) > oneAttempt)
+	for pause := minPause; ; pause = min(2*pause, maxPause) {
+		err := x.attempt(ctx, e)
+		if err == nil {
+			return nil
+		}
+		call, _ := errors.AsType[*rpc.Error](err)
+		// With an AppCode, the actor itself reported the unknown outcome, so a retry cannot help.
+		unknown := repeatable && call != nil && call.Class == rpc.ErrUnknownOutcome && call.AppCode == 0
+		if !unknown && e.result.Code != core.CodeRedirect {
+			return e.final(err, ranBefore)
+		}
+		deadline, bound := ctx.Deadline()
+		if !bound { // all attempts together get the default timeout
+			var done context.CancelFunc
+			deadline = began.Add(core.DefaultTimeout)
+			ctx, done = context.WithDeadline(ctx, deadline)
+			defer done()
+		}
+		if unknown {
+			ranBefore, e.First = !e.ReadOnly, cmp.Or(e.First, began)
+		} else {
+			select {
+			case <-ctx.Done():
+			case <-time.After(min(pause, time.Until(deadline))):
+			}
+		}
+		if ctx.Err() != nil || time.Until(deadline) <= 0 {
+			if e.ReadOnly {
+				call.Class = rpc.ErrUnavailable
+			}
+			return e.final(call, ranBefore)
+		}
+	}
+}
+
+// final returns the error of a call whose last attempt has failed with err. That error may guarantee
+// that the attempt had no effect. If an earlier attempt, or an earlier chunk of the stream, may have
+// run, the guarantee does not hold for the call, and its outcome is unknown.
+func (e *exchange) final(err error, ranBefore bool) error {
+	e.result.HasSideEffects = e.result.HasSideEffects || ranBefore
+	if !ranBefore || !hadNoEffect(err) {
+		return err
+	}
+	why := "repeated: "
+	if e.Continues {
+		why = "parts before this one were taken: "
+	}
+	unknown := &rpc.Error{Class: rpc.ErrUnknownOutcome, Type: e.Key.Type, Key: e.Key.Name, Method: cmp.Or(e.Shown, e.Method),
+		Version: e.result.Version, Text: why + err.Error()}
+	if call, ok := errors.AsType[*rpc.Error](err); ok {
+		unknown.AppCode = handlerCode(call.AppCode)
+	} else if errors.Is(err, rpc.ErrClosed) { // a closing member refuses calls before Caller.Closed is canceled
+		unknown.Cause = rpc.ErrClosed
+	}
+	return unknown
+}
+
+// attempt sends a call once.
+func (x *Caller) attempt(ctx context.Context, e *exchange) (err error) {
+	e.result = core.Result{}
+	if err := x.Admit(ctx, &e.Call, e.handler != nil); err != nil {
+		return err
+	}
+	if e.OneWay {
+		err = x.Router.Tell(ctx, &e.Request, e.First, &e.result)
+	} else {
+		err = x.Router.Exchange(ctx, &e.Request, e.First, &e.result)
+	}
+	switch r := &e.result; {
+	case err != nil:
+		*r = core.Result{}
+		return rpc.ErrClosed
+	case r.Code == core.CodeApp && r.AppCode == core.AppNoMethod && !r.HasSideEffects:
+		if ids := x.membersWith(e.Key.Type, cmp.Or(e.Shown, e.Method)); len(ids) > 0 {
+			return x.notSent(rpc.ErrUnavailable, &e.Call, "the owner of the key does not have this method yet, only %s has it: "+
+				"try again when the other members run the same program", strings.Join(ids, ", "))
+		}
+	}
+	return ResultError(shownKey(&e.Request), cmp.Or(e.Shown, e.Method), &e.result)
+}
+
+// answerMargin is how long before its deadline a call may be failed, so that the error reaches the
+// caller in time. Such an error counts as a timeout.
+const answerMargin = 50 * time.Millisecond
+
+// setCause sets the Cause of a call's error if the call ended before the actor answered.
+func (x *Caller) setCause(ctx context.Context, err error) {
+	call, ok := errors.AsType[*rpc.Error](err)
+	if !ok || call.AppCode != 0 || call.Cause != nil {
+		return
+	}
+	deadline, bound := ctx.Deadline()
+	timed := call.Class == rpc.ErrUnavailable || call.Class == rpc.ErrUnknownOutcome
+	switch {
+	case ctx.Err() != nil:
+		call.Cause = ctx.Err()
+	case timed && bound && time.Until(deadline) <= answerMargin:
+		call.Cause = context.DeadlineExceeded
+	case x.Closed.Err() != nil:
+		call.Cause = rpc.ErrClosed
+	}
+}

@@ -1,0 +1,41 @@
+package calls
+
+import (
+	"cmp"
+	"fmt"
+	"testing"
+
+	"chainmail/engine/core"
+	"chainmail/rpc"
+)
+
+// An error keeps its class when a handler passes it on to its caller, unless the class would then claim
+// too much.
+func TestClassesSurviveAHandler(t *testing.T) {
+	for _, class := range rpc.Classes() {
+		for _, sideEffects := range []bool{false, true} {
+			want := class
+			switch {
+			case class.NoEffect() && sideEffects:
+				want = rpc.ErrFailed
+			case class == rpc.ErrClosed:
+				want = rpc.ErrUnavailable
+			}
+			body := PassOn(fmt.Errorf("nested: %w", &rpc.Error{Class: class}), sideEffects)
+			r := core.Result{Code: core.CodeApp, AppCode: core.AppFailed, Body: body, HasSideEffects: sideEffects}
+			if got := rpc.ClassOf(ResultError(core.Key{}, "m", &r)); got != want {
+				t.Errorf("%s with side effects %t: got %s, want %s", class, sideEffects, got, want)
+			}
+		}
+	}
+}
+
+// A result with side effects never becomes an error that promises that nothing happened.
+func TestSideEffectsAreNeverDenied(t *testing.T) {
+	for o := range outcomes {
+		r := core.Result{Code: cmp.Or(o.code, core.CodeApp), AppCode: o.app, HasSideEffects: true}
+		if err := ResultError(core.Key{}, "m", &r); hadNoEffect(err) {
+			t.Errorf("%+v: got %v", o, err)
+		}
+	}
+}

@@ -1,0 +1,60 @@
+package calls
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"chainmail/engine/core"
+	"chainmail/internal/feeds"
+	"chainmail/rpc"
+)
+
+// Called returns a request as authorization and interceptors see it. The method of a watcher's
+// message is "watch". For the first chunk of a stream to an actor, it is the name in the chunk. For
+// later chunks of any stream, it is "". Those need no check, because the caller must know the stream's
+// random ID.
+func Called(q *core.Request) rpc.Message {
+	k, watches := feeds.Watching(q)
+	if !watches {
+		k = q.Key
+	}
+	m := rpc.Message{Type: k.Type, Key: k.Name, Method: q.Method}
+	switch {
+	case watches || q.Method == core.WatchMethod:
+		m.Method = "watch"
+	case q.Method == NextMethod:
+		m.Method = ""
+	case q.Method == PushMethod:
+		m.Method = ""
+		if c, err := ParseChunk(q.Body); err == nil { // the actor refuses a body that cannot be decoded
+			m.Method = c.Name
+		}
+	}
+	return m
+}
+
+// Intercept calls f, which sends or runs the request q, wrapped in the given interceptors. The first
+// one is the outermost. Internal messages bypass the interceptors.
+func Intercept(ctx context.Context, all []rpc.Interceptor, q *core.Request, f func(context.Context) error) error {
+	m := Called(q)
+	if m.Method == "" || strings.HasPrefix(m.Method, "@") {
+		return f(ctx)
+	}
+	return nest(ctx, all, m, f)
+}
+
+func nest(ctx context.Context, all []rpc.Interceptor, m rpc.Message, f func(context.Context) error) error {
+	if len(all) == 0 {
+		return f(ctx)
+	}
+	called := false
+	err := all[0](ctx, m, func(ctx context.Context) error {
+		called = true
+		return nest(ctx, all[1:], m, f)
+	})
+	if err == nil && !called {
+		return fmt.Errorf("an interceptor of %s of %s/%s has neither called next nor returned an error", m.Method, m.Type, m.Key)
+	}
+	return err
+}

@@ -1,0 +1,153 @@
+package calls
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"chainmail/coordinator/membership"
+	"chainmail/engine/core"
+	"chainmail/engine/kinds"
+	"chainmail/internal/feeds"
+	"chainmail/rpc"
+)
+
+// MaxMethodBytes is the maximum length of a method's name. Type names are shorter.
+const MaxMethodBytes = 128
+
+// Admit returns an error if a call must not be sent: this process is closing or overloaded, ctx has
+// ended, or the message is invalid. Every message from a Node, a client or the HTTP API passes through
+// it, so nothing is ever stored for an invalid key. The calls of local actors are exempt from overload,
+// because letting them finish frees memory.
+func (x *Caller) Admit(ctx context.Context, c *Call, fromActor bool) error {
+	finishing := len(c.Path) > 0 || fromActor && c.OneWay // made by a handler that is already running
+	if x.Draining() && !finishing {
+		return rpc.ErrClosed
+	}
+	if err := ctx.Err(); err != nil { // checked here, because a local actor would answer regardless
+		return x.notSent(rpc.ErrUnavailable, c, "not sent: %v", err)
+	}
+	if err := x.validateType(c); err != nil {
+		return err
+	}
+	if err := x.validate(c); err != nil {
+		return err
+	}
+	if why := x.Overloaded(c.Key, c.Method); why != "" && !fromActor {
+		return x.notSent(rpc.ErrOverloaded, c, "%s", why)
+	}
+	return nil
+}
+
+// Overloaded returns the reason to refuse a call because memory is short, or "" to accept it. Calls
+// that free memory are always accepted: deletes of kv values, and the calls with which feeds drain the
+// outboxes of keys.
+func (x *Caller) Overloaded(to core.Key, method string) string {
+	if x.Memory == nil || to.Type == kinds.KV && method == kinds.Delete || to.Type == core.FeedType || method == core.OutboxMethod {
+		return ""
+	}
+	return x.Memory.Shortage()
+}
+
+// validate checks the names and sizes of a message.
+func (x *Caller) validate(c *Call) error {
+	bad := func(format string, args ...any) error { return x.notSent(rpc.ErrRejected, c, format, args...) }
+	maximum := core.MaxStateBytes
+	switch {
+	case c.Method == kinds.RestoreMethod:
+		maximum = kinds.MaxRestoreBytes
+	case !strings.HasPrefix(c.Method, "@"): // the chunks of a stream have limits of their own
+		maximum = x.MaxState()
+	}
+	size := len(c.Body) + len(c.Method) + len(c.Key.Type)
+	own, to := x.ownType(c.Key.Type), core.PinnedTo(c.Key)
+	switch name := len(c.Key.Name); {
+	case name > core.DefaultName && feeds.ForRegistry(&c.Request): // the name of a watch registry contains the prefix
+		of, _ := feeds.Watching(&c.Request)
+		return bad("the prefix to watch has %d bytes; at most %d are allowed", len(of.Name)-len("*"), membership.MaxPrefix)
+	case name == 0 || name > core.DefaultName:
+		return bad("key of type %q has %d bytes; 1 to %d are allowed", c.Key.Type, name, core.DefaultName)
+	case c.Method == "" || len(c.Method) > MaxMethodBytes:
+		return bad("the name of a method has 1 to %d bytes, not %d", MaxMethodBytes, len(c.Method))
+	case size > maximum:
+		return bad("a message of %d bytes; at most %d are allowed", size, maximum)
+	case len(c.Metadata) > core.MaxMetadataBytes:
+		return bad("metadata of %d bytes; at most %d are allowed", len(c.Metadata), core.MaxMetadataBytes)
+	case len(c.IdempotencyKey) > kinds.MaxIdempotencyKeyBytes:
+		return bad("an idempotency key of %d bytes; at most %d are allowed", len(c.IdempotencyKey), kinds.MaxIdempotencyKeyBytes)
+	case c.IdempotencyKey != "" && !c.Generated && c.First.IsZero():
+		return bad("idempotency key %q comes without the time of its first use, so nobody could tell whether the message "+
+			"was run before; add it, time.Now() for a new request", c.IdempotencyKey)
+	case own != nil && own.Replicas == membership.Pinned && (to == "" || to == c.Key.Name):
+		return bad("keys of a pinned type are written key@member")
+	}
+	return nil
+}
+
+// validateType returns an error unless some member has registered the message's actor type.
+func (x *Caller) validateType(c *Call) error {
+	typ := c.Key.Type
+	if typ == core.FeedType {
+		of, watches := feeds.Watching(&c.Request)
+		if !watches {
+			return nil // only the engine sends other messages to feeds
+		}
+		typ = of.Type
+	}
+	switch {
+	case x.Known(typ):
+		return nil
+	case len(x.Placements.Placement().TypeSets) == 0 && len(typ) <= MaxMethodBytes:
+		return x.notSent(rpc.ErrUnavailable, c, "member %s does not have actor type %q, and does not know yet which members do", x.Self, typ)
+	}
+	return x.notSent(rpc.ErrRejected, c, "actor type %.64q is not known on any member; start the members with it", typ)
+}
+
+// Known reports whether any member can run an actor type.
+func (x *Caller) Known(typ string) bool {
+	return typ == kinds.KV || typ == kinds.Counter || x.ownType(typ) != nil || len(x.Placements.Placement().Knowing(typ, "")) > 0
+}
+
+// ownType returns an actor type of this binary, or nil.
+func (x *Caller) ownType(name string) *membership.Type {
+	for i := range x.Types {
+		if x.Types[i].Name == name {
+			return &x.Types[i]
+		}
+	}
+	return nil
+}
+
+// membersWith is called when a key's owner lacks a method, and returns the members that have it. The
+// result is empty if all members have the method, or if none has, which means that the call is wrong.
+func (x *Caller) membersWith(typ, method string) []string {
+	p := x.Placements.Placement()
+	ids := p.Knowing(typ, method)
+	if own := x.ownType(typ); len(ids) == 0 && own != nil && slices.Contains(own.Methods, method) {
+		return []string{x.Self} // this member has just started, and the placement lacks its types
+	}
+	if !slices.ContainsFunc(p.Members, func(m membership.Member) bool { return !slices.Contains(ids, m.ID) }) {
+		return nil
+	}
+	return ids
+}
+
+// notSent returns the error of a call that has not left this process.
+func (x *Caller) notSent(class rpc.Class, c *Call, format string, args ...any) error {
+	key := shownKey(&c.Request)
+	short := func(s string, n int) string { return s[:min(len(s), n)] } // the names may be invalid
+	return &rpc.Error{Class: class, Type: short(key.Type, MaxMethodBytes), Key: short(key.Name, core.DefaultName),
+		Method: short(cmp.Or(c.Shown, c.Method), MaxMethodBytes), Version: x.Placements.Placement().Version, Text: fmt.Sprintf(format, args...)}
+}
+
+// shownKey returns the key to name in the errors of a call. For a feed, that is the watched type and
+// prefix.
+func shownKey(q *core.Request) core.Key {
+	if q.Key.Type != core.FeedType {
+		return q.Key
+	}
+	key, _ := feeds.Watching(q)
+	return key
+}

@@ -1,0 +1,105 @@
+package host
+
+import (
+	"encoding/binary"
+	"reflect"
+
+	"chainmail/engine/core"
+)
+
+// Container is the part of actor.Map, actor.List and actor.Blob that a state can find and attach to its
+// pages. They embed it under an unexported alias. K is the type of a Map's keys, ListKey or BlobKey. V
+// is the type of the values.
+type Container[K, V any] struct{ p *Pages }
+
+// ListKey and BlobKey stand for the keys of a List and a Blob. Both have a header page, whose name is
+// empty.
+type (
+	ListKey struct{}
+	BlobKey struct{}
+)
+
+// MaxBlob is the maximum size of a Blob outside a state. It bounds what Blob.Bytes allocates.
+const MaxBlob = 1 << 30
+
+// box is the interface of all Containers: state fields that span several pages.
+type box interface {
+	// slot returns the field that points to the container's pages. It also identifies the container.
+	slot() **Pages
+	// elem returns the type of the values, or nil for bytes.
+	elem() reflect.Type
+	// layout identifies how the container names its pages. Containers with different layouts
+	// cannot read each other's pages.
+	layout() string
+}
+
+func (c *Container[K, V]) slot() **Pages { return &c.p }
+
+func (c *Container[K, V]) elem() reflect.Type {
+	if c.layout() == "blob" {
+		return nil
+	}
+	return reflect.TypeFor[V]()
+}
+
+func (c *Container[K, V]) layout() string {
+	switch k := reflect.Zero(reflect.TypeFor[K]()); {
+	case k.Type() == reflect.TypeFor[ListKey]():
+		return "list"
+	case k.Type() == reflect.TypeFor[BlobKey]():
+		return "blob"
+	case k.CanInt():
+		return "map of int"
+	case k.CanUint():
+		return "map of uint"
+	}
+	return "map of string"
+}
+
+// Read returns the pages of c. A container that belongs to no state gets pages in memory.
+func Read[K, V any](c *Container[K, V]) *Pages {
+	if c.p == nil {
+		c.p = empty(c.elem())
+	}
+	return c.p
+}
+
+// Write is like Read, for changing the pages. It panics, which fails the handler, if c is a copy of a
+// state's container. Only the original may write.
+func Write[K, V any](c *Container[K, V]) *Pages {
+	p := Read(c)
+	if p.read != nil && p.owner != c.slot() {
+		Fail("a copy of the container %s was changed; use a pointer to the original, or a new container", p.Field())
+	}
+	return p
+}
+
+// attach makes c use the pages p. If c has entries, they are written there. If that panics, c is not
+// attached.
+func attach(c box, p *Pages) {
+	p.Header = Header{}
+	if old := *c.slot(); old != nil {
+		layout, elem := c.layout(), c.elem()
+		if header, _ := old.Get(""); layout == "blob" {
+			if size, _ := binary.Uvarint(header); size > uint64(p.MaxBytes()) {
+				Fail("field %s: a blob would have %d bytes; at most %d are allowed", p.Field(), size, p.MaxBytes())
+			}
+		}
+		recode := elem != nil && reflect.TypeOf(p.codec) != reflect.TypeOf(old.codec)
+		for _, name := range old.Names().All() {
+			b, _ := old.Get(name)
+			if recode && (name != "" || layout != "list") {
+				v := reflect.New(elem).Interface()
+				old.Decode(b, v)
+				b = p.Encode(v)
+			} else if b == nil { // a stored page without bytes; nil would remove the entry
+				b = []byte{}
+			}
+			p.Put(name, b)
+		}
+	}
+	*c.slot(), p.owner = p, c.slot()
+}
+
+// Fail ends the running handler with an error, by panicking. Unlike other panics, it is not logged.
+func Fail(format string, args ...any) { panic(core.Errorf(core.AppFailed, format, args...)) }

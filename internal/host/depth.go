@@ -1,0 +1,115 @@
+package host
+
+import (
+	"cmp"
+	"fmt"
+	"reflect"
+	"slices"
+	"sync"
+)
+
+// maxDepth is how deep values may be nested. Encoding a value that contains itself would overflow
+// the stack.
+const maxDepth = 1000
+
+// marshalChecked encodes v and ensures that c can decode the result, because a state that cannot
+// be decoded could never be loaded again. For most types, Check has already verified this
+// statically. Values with interfaces or recursive types get a depth check and a trial decode.
+func marshalChecked(c Codec, marshal func(any) ([]byte, error), v any) ([]byte, error) {
+	p := reflect.ValueOf(v)
+	if !p.IsValid() || !mayBeDeep(c, p.Type()) {
+		return marshal(v)
+	}
+	if err := checkDepth(c, p, maxDepth); err != nil {
+		return nil, fmt.Errorf("%s %w", p.Type(), err)
+	}
+	b, err := marshal(v)
+	if err != nil {
+		return nil, err
+	}
+	if err := c.Unmarshal(b, reflect.New(p.Type()).Interface()); err != nil {
+		return nil, fmt.Errorf("%s could not be decoded again: %w", p.Type(), err)
+	}
+	return b, nil
+}
+
+// checkDepth returns an error if v is nested more than left levels deep.
+func checkDepth(c Codec, v reflect.Value, left int) error {
+	if !v.IsValid() || !mayBeDeep(c, v.Type()) {
+		return nil
+	}
+	if left == 0 {
+		return fmt.Errorf("is nested more than %d levels deep, or contains itself", maxDepth)
+	}
+	switch v.Kind() {
+	case reflect.Pointer:
+		if v.Type().Elem().Kind() != reflect.Pointer { // a pointer counts as a level only if it points to a pointer
+			left++
+		}
+		return checkDepth(c, v.Elem(), left-1)
+	case reflect.Interface:
+		return checkDepth(c, v.Elem(), left-1)
+	case reflect.Slice, reflect.Array:
+		for i := range v.Len() {
+			if err := checkDepth(c, v.Index(i), left-1); err != nil {
+				return err
+			}
+		}
+	case reflect.Map:
+		for it := v.MapRange(); it.Next(); {
+			if err := cmp.Or(checkDepth(c, it.Key(), left-1), checkDepth(c, it.Value(), left-1)); err != nil {
+				return err
+			}
+		}
+	case reflect.Struct:
+		for i := range v.NumField() {
+			if written(c, v.Type().Field(i)) {
+				if err := checkDepth(c, v.Field(i), left-1); err != nil {
+					return err
+				}
+			}
+		}
+	}
+	return nil
+}
+
+type codecType struct {
+	c Codec
+	t reflect.Type
+}
+
+var deepTypes sync.Map // of codecType to bool
+
+// mayBeDeep reports whether values of t can be nested without bound, because t contains a
+// recursive type or an interface. The result is cached.
+func mayBeDeep(c Codec, t reflect.Type) bool {
+	if known, ok := deepTypes.Load(codecType{c, t}); ok {
+		return known.(bool)
+	}
+	yes := isDeep(c, t, nil)
+	deepTypes.Store(codecType{c, t}, yes)
+	return yes
+}
+
+func isDeep(c Codec, t reflect.Type, above []reflect.Type) bool {
+	switch {
+	case own(c, t):
+		return false
+	case t.Kind() == reflect.Interface || slices.Contains(above, t):
+		return true
+	}
+	above = append(above, t)
+	switch t.Kind() {
+	case reflect.Map:
+		return isDeep(c, t.Key(), above) || isDeep(c, t.Elem(), above)
+	case reflect.Pointer, reflect.Slice, reflect.Array:
+		return isDeep(c, t.Elem(), above)
+	case reflect.Struct:
+		for i := range t.NumField() {
+			if f := t.Field(i); written(c, f) && isDeep(c, f.Type, above) {
+				return true
+			}
+		}
+	}
+	return false
+}

@@ -1,0 +1,49 @@
+package host
+
+import (
+	"reflect"
+
+	"chainmail/engine/core"
+)
+
+// These give the tests that need package actor access to this package.
+
+type (
+	State    = state
+	Reminder = reminder
+)
+
+const (
+	SchemaPage   = schemaPage
+	RemindPrefix = remindPrefix
+	RemindMethod = remindMethod
+	DoMethod     = doMethod
+	DoneMethod   = doneMethod
+)
+
+var Owned = owned
+
+func (d *Type) Load(kept core.Pages) (*State, error) { return d.load(kept) }
+
+func (d *Type) LoadAndMigrate(kept core.Pages) (*State, []core.Change, error) {
+	return d.loadAndMigrate(d.anyKey(), kept)
+}
+
+func (s *state) Value() any                   { return s.ptr.Interface() }
+func (s *state) Take() ([]core.Change, error) { return s.take(nil) }
+func (s *state) On(kept core.Pages)           { s.on(kept) }
+func (s *state) Undo() error                  { return s.undo() }
+func (s *state) Bound(maximum int64)          { s.bound(maximum) }
+
+// KeepUnknown returns the encoded value b of type t with the unknown fields of old.
+func KeepUnknown(c Codec, t reflect.Type, old, b []byte) []byte {
+	return mergerOf(c, t).keep(t, old, b)
+}
+
+// RunNow runs a message on the calling goroutine, and also returns the number of open streams.
+func (h *Host) RunNow(e *core.Execute) (x *core.Executed, streams int) {
+	i := h.instance(h.types[e.Key.Type], e)
+	i.mu.Lock() // as in Host.Run, because timers use the instance too
+	defer i.mu.Unlock()
+	return i.run(e), len(i.streams)
+}

@@ -1,0 +1,222 @@
+package host_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"iter"
+	"reflect"
+	"testing"
+	"time"
+
+	"chainmail/actor"
+	"chainmail/engine/core"
+	"chainmail/internal/calls"
+	"chainmail/internal/host"
+)
+
+// nobody is a Sender that reaches no actor.
+type nobody struct{}
+
+func (nobody) Do(context.Context, calls.Call) (core.Result, error) {
+	return core.Result{}, errors.New("nobody")
+}
+
+// alone runs an activation without an engine. Changes are committed immediately.
+type alone struct {
+	h       *host.Host
+	key     core.Key
+	pages   map[string]core.Page
+	seq     uint64
+	streams int // open after the last message
+}
+
+func newAlone(t testing.TB, typ actor.Registered) *alone {
+	h := host.New(host.Config{Caller: &calls.Caller{Self: "m"}, Types: []*host.Type{host.TypeOf(typ)}, Node: calls.Via(nobody{})})
+	t.Cleanup(func() {
+		if err := h.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	return &alone{h: h, key: core.Key{Type: typ.Name(), Name: "k"}, pages: map[string]core.Page{}}
+}
+
+func (a *alone) ask(method string, body []byte) (x *core.Executed) {
+	a.seq++
+	x, a.streams = a.h.RunNow(&core.Execute{Activation: 1, Seq: a.seq, Request: core.Request{Key: a.key, Method: method, Body: body},
+		State: pagesOf(a.pages), Stamp: core.Stamp{Seq: a.seq}, Deadline: core.Time(time.Minute), First: a.seq == 1})
+	for _, ch := range x.Changes {
+		switch {
+		case ch.Delete && ch.Name == "":
+			clear(a.pages)
+		case ch.Delete:
+			delete(a.pages, ch.Name)
+		default:
+			a.pages[ch.Name] = core.Page{Name: ch.Name, Data: ch.Data}
+		}
+	}
+	return x
+}
+
+// FuzzOwnMessages sends arbitrary bodies to the package's internal methods, as a broken member
+// could. Each message must be answered, the state must not change, and only the requested streams
+// may be left open.
+func FuzzOwnMessages(f *testing.F) {
+	typ := actor.NewType("fuzzed", actor.Options[sample]{})
+	var n *actor.Method[int, int]
+	n = actor.Handle(typ, "n", func(ctx context.Context, s *sample, by int) (int, error) {
+		s.N += by
+		return s.N, actor.Remind(ctx, "r", time.Now().Add(time.Hour), 0, n, 1)
+	})
+	actor.Stream(typ, "count", func(_ context.Context, s *sample, n int) iter.Seq2[int, error] {
+		return func(yield func(int, error) bool) {
+			for i := range min(max(n, 0), 1000) {
+				if !yield(i, nil) {
+					return
+				}
+			}
+		}
+	})
+	actor.Collect(typ, "sum", func(_ context.Context, s *sample, in iter.Seq2[int, error]) (sum int, err error) {
+		for v, err := range in {
+			if err != nil {
+				return 0, err
+			}
+			sum += v
+		}
+		return sum, nil
+	})
+	methods := []string{host.DoMethod, host.DoneMethod, host.RemindMethod, calls.NextMethod, calls.PushMethod, core.TouchMethod, core.IdleMethod, "count", "sum", "n", ""}
+	one, _ := actor.CBOR.Marshal(1)
+	for i := range methods {
+		f.Add(uint8(i), []byte{}, []byte{})
+		f.Add(uint8(i), calls.Pack(&calls.Chunk{ID: "x", Seq: 1, Name: "sum", Items: [][]byte{one, one}}), calls.Pack(&calls.Chunk{ID: "x", Seq: 2, End: true}))
+		f.Add(uint8(i), calls.Pack(&calls.Chunk{ID: "x", Name: "count", End: true, Err: "e", Code: core.AppGone}), []byte("r"))
+		f.Add(uint8(i), []byte("r"), []byte{0, 0, 0, 0, 0, 0, 0, 1})
+	}
+	f.Fuzz(func(t *testing.T, which uint8, first, second []byte) {
+		a := newAlone(t, typ)
+		a.ask("n", one)
+		was := string(a.pages["N"].Data)
+		method := methods[int(which)%len(methods)]
+		for _, body := range [][]byte{first, second, second} {
+			if x := a.ask(method, body); x == nil || x.Activation != 1 || x.Seq != a.seq || x.AppCode != 0 && x.Text == "" {
+				t.Fatalf("%s is answered by %+v", method, x)
+			}
+		}
+		if method != "n" && string(a.pages["N"].Data) != was {
+			t.Errorf("%s has changed the state from %x to %x", method, was, a.pages["N"].Data)
+		}
+		if a.streams > 3 {
+			t.Errorf("%d streams are left", a.streams)
+		}
+	})
+}
+
+// FuzzReminderPage stores arbitrary bytes as a reminder. The actor must still answer messages.
+func FuzzReminderPage(f *testing.F) {
+	typ := actor.NewType("fuzzed", actor.Options[sample]{})
+	actor.Handle(typ, "n", func(ctx context.Context, s *sample, n int) (int, error) { s.N += n; return s.N, nil })
+	one, _ := actor.CBOR.Marshal(1)
+	good := calls.Pack(&host.Reminder{At: 1, Every: time.Hour, Method: "n", Body: one})
+	other := calls.Pack(&host.Reminder{At: 1, Method: "nope"})
+	f.Add(good)
+	f.Add(other)
+	f.Add([]byte{})
+	f.Add([]byte{0xc1})
+	f.Fuzz(func(t *testing.T, page []byte) {
+		a := newAlone(t, typ)
+		a.pages[host.RemindPrefix+"r"] = core.Page{Data: page}
+		if x := a.ask("n", one); x.AppCode != 0 {
+			t.Errorf("a message beside it: %s", x.Text)
+		}
+		a.ask(host.RemindMethod, []byte("r"))
+		if x := a.ask("n", one); x.AppCode != 0 {
+			t.Errorf("a message after it: %s", x.Text)
+		}
+	})
+}
+
+// FuzzCodecs decodes arbitrary bytes. If that succeeds, the value must be the same after it was
+// encoded and decoded again. That must also hold after the unknown fields of the old bytes were
+// added.
+func FuzzCodecs(f *testing.F) {
+	v := oldAddress{Street: "s", ByName: map[string]struct{ N int }{"a": {1}}}
+	for _, c := range []actor.Codec{actor.CBOR, actor.JSON, actor.Binary, actor.Protobuf} {
+		for _, v := range []any{&v, &[]oldAddress{v}, &map[string]any{"x": 1}, new(*inner)} {
+			b, err := c.Marshal(v)
+			if err != nil {
+				f.Fatal(err)
+			}
+			f.Add(b)
+		}
+		b, _ := c.Marshal(&newAddress{Street: "s", Zip: "z", Opt: &struct{ A, B int }{1, 2},
+			ByYear: map[int]struct{ N, M int }{-1: {1, 2}, 300: {3, 4}}, Stops: []struct{ A, B int }{{1, 2}, {1, 2}, {3, 4}}})
+		f.Add(b)
+	}
+	f.Fuzz(func(t *testing.T, data []byte) {
+		for name, c := range map[string]actor.Codec{"cbor": actor.CBOR, "json": actor.JSON, "binary": host.Owned(actor.Binary), "protobuf": actor.Protobuf} {
+			before := bytes.Clone(data)
+			var v oldAddress
+			if err := c.Unmarshal(data, &v); err == nil {
+				b, err := c.Marshal(&v)
+				if err != nil {
+					t.Fatalf("%s: %+v was read and cannot be written: %v", name, v, err)
+				}
+				var again oldAddress
+				if err := c.Unmarshal(b, &again); err != nil {
+					t.Fatalf("%s: %x was written and cannot be read: %v", name, b, err)
+				}
+				if b2, _ := c.Marshal(&again); !bytes.Equal(b, b2) {
+					t.Errorf("%s: %x is written again as %x", name, b, b2)
+				}
+				kept := host.KeepUnknown(c, reflect.TypeFor[oldAddress](), data, b)
+				if err := c.Unmarshal(kept, &again); err != nil {
+					t.Errorf("%s: with what is unknown it is %q, which cannot be read: %v", name, kept, err)
+				}
+				if b2, _ := c.Marshal(&again); !bytes.Equal(b, b2) {
+					t.Errorf("%s: %q kept with %q is read as %q", name, b, data, b2)
+				}
+			}
+			var any1 map[string]any
+			c.Unmarshal(data, &any1)
+			var raws []raw
+			c.Unmarshal(data, &raws)
+			if !bytes.Equal(before, data) {
+				t.Fatalf("%s has changed what it read", name)
+			}
+		}
+		calls.ParseChunk(data)
+	})
+}
+
+// FuzzShow stores arbitrary bytes as a page. Showing it must not panic, and reading the state may
+// fail only with an *core.AppError.
+func FuzzShow(f *testing.F) {
+	typ := actor.NewType("fuzzed", actor.Options[sample]{})
+	f.Add("N", []byte{1})
+	f.Add("In", []byte{0x81})
+	f.Add("L/", []byte{})
+	f.Fuzz(func(t *testing.T, name string, data []byte) {
+		host.TypeOf(typ).ShowState(map[string][]byte{name: data})
+		if st, err := host.TypeOf(typ).Load(core.NewPages([]core.Page{{Name: name, Data: data}})); err == nil {
+			func() {
+				defer func() {
+					if p := recover(); p != nil {
+						if _, ok := p.(*core.AppError); !ok {
+							panic(p)
+						}
+					}
+				}()
+				s := st.Value().(*sample)
+				s.L.Len()
+				s.Blob.Size()
+				for range s.Num.All() {
+				}
+				for range s.M.All() {
+				}
+			}()
+			st.Undo()
+		}
+	})
+}

@@ -1,0 +1,411 @@
+package host
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"chainmail/engine/core"
+	"chainmail/engine/kinds"
+	"chainmail/internal/calls"
+	"chainmail/internal/syncx"
+)
+
+// instance is one activation of a key.
+type instance struct {
+	h   *Host
+	d   *Type
+	key core.Key
+	ctx lazyCtx // ends with the activation; its Turn is &beside
+
+	clean    atomic.Pointer[core.GrantLease] // the read lease; non-nil only while all executed messages are committed
+	mu       syncx.Mutex                     // held while a message is running
+	over     bool
+	st       *state               // nil: not loaded yet
+	window   *kinds.DedupTable    // dedup table, cached only if it is large; see requests
+	awake    bool                 // OnActivate has been called on st
+	unsaved  bool                 // st has changes of OnActivate that were not committed, because the key does not exist
+	turn     atomic.Pointer[Turn] // of the running message, or nil
+	beside   Turn                 // Turn of code that runs outside a message, see Turn.beside
+	body     bool                 // Run was started
+	bodyDone bool                 // Run has returned nil
+
+	timers  map[string]*timer
+	remind  map[string]*timer
+	retryAt time.Time // earliest retry of a failed reminder, see armReminders
+	streams map[string]*stream
+	flowing string // method of the last stream that ran
+
+	running  atomic.Pointer[turnCtx] // of the running message, or nil
+	workMu   sync.Mutex
+	workCtx  context.Context // see work; created when needed
+	stopWork context.CancelFunc
+}
+
+// Internal methods of this package, in addition to those of package core.
+const (
+	doMethod     = "@do"     // body: ID of a Self.Do job on this member
+	doneMethod   = "@done"   // Run has returned nil
+	remindMethod = "@remind" // body: name of a reminder
+	timerMethod  = "@timer"  // body: name of a method, and its message; interceptors do not see it
+	pollMethod   = "@poll"   // like timerMethod, for a query
+)
+
+// run runs one message, and returns its changes and its answer. The caller holds mu.
+func (i *instance) run(e *core.Execute) *core.Executed {
+	ctx := &turnCtx{turn: Turn{i: i, path: e.Path, freeBytes: e.FreeBytes()}, meta: e.Metadata}
+	t := &ctx.turn
+	ctx.lazyCtx = lazyCtx{Context: &i.ctx, of: t, deadline: time.Now().Add(time.Duration(e.Deadline - e.Now))}
+	i.turn.Store(t)
+	i.running.Store(ctx)
+	defer func() { i.turn.Store(nil); i.running.Store(nil); ctx.end(); t.end() }()
+	if e.First || i.unsaved && !i.reads(e.Method) {
+		i.st = nil
+	}
+	if e.Method == core.WatchMethod || e.Method == core.OutboxMethod { // they must not wake the actor, which could change its state
+		return i.h.watched(ctx, e)
+	}
+	first, err := i.wakeUp(ctx, t, e)
+	if err != nil {
+		return i.failed(t, e, err, false)
+	}
+	st := i.st // a failing message may set i.st to nil
+	x := i.message(ctx, e)
+	if !st.exists && !changesState(x.Changes) { // a query or a failed handler must not create the key
+		i.unsaved = i.d.OnActivate != nil
+		disarmAll(i.remind)
+		return x
+	}
+	st.exists = true
+	if len(first) > 0 {
+		x.Changes = append(first, x.Changes...)
+	}
+	x = i.mark(e, x)
+	x.Changes = st.stampSchemaVersion(e.State, x.Changes)
+	i.h.record(e, x)
+	i.settleTimers(t, e, x.Changes)
+	return x
+}
+
+// reads reports whether method is read-only.
+func (i *instance) reads(method string) bool {
+	m := i.d.methods[method]
+	return method == calls.NextMethod || method == pollMethod || m != nil && m.ReadOnly
+}
+
+// changesState reports whether changes touch any page other than the key's dedup table and watch
+// history.
+func changesState(changes []core.Change) bool {
+	return slices.ContainsFunc(changes, func(ch core.Change) bool { return !core.IsAuxiliaryPage(ch.Name) })
+}
+
+// wakeUp loads the state if it is not loaded, which includes running Migrate and OnActivate. It
+// returns the changes that those two made.
+func (i *instance) wakeUp(ctx context.Context, t *Turn, e *core.Execute) ([]core.Change, error) {
+	if i.st != nil {
+		if !i.unsaved {
+			i.st.on(e.State)
+		}
+		return nil, nil
+	}
+	i.awake, i.unsaved = false, false
+	var st *state
+	var out []core.Change
+	err := i.protected("load", func() (err error) { st, out, err = i.d.loadAndMigrate(e.Key, e.State); return err })
+	if err != nil {
+		return nil, fmt.Errorf("load %s at stamp %s: %w", e.Key, e.Stamp, err)
+	}
+	i.st, st.exists = st, e.State.HasState()
+	st.bound(int64(i.h.cfg.Caller.MaxState()))
+	for id := range i.streams { // they use the previous state
+		i.dropStream(id)
+	}
+	i.window = nil
+	i.armReminders(e.State)
+	if i.d.OnActivate == nil {
+		return out, nil
+	}
+	err = i.protected("OnActivate", func() (err error) {
+		if err = i.d.OnActivate(ctx, st.ptr.Interface()); err == nil {
+			var more []core.Change
+			more, err = st.take(nil)
+			out = append(out, more...)
+		}
+		return err
+	})
+	if err != nil {
+		i.st = nil
+		return nil, err
+	}
+	i.awake = true
+	return append(out, t.doLater()...), nil
+}
+
+func (i *instance) protected(what string, f func() error) (err error) {
+	defer i.protect(what, &err)
+	return f()
+}
+
+// message runs the handler of a message on the loaded state.
+func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
+	t := &ctx.turn
+	reads := i.reads(e.Method)
+	var w *kinds.DedupTable
+	if e.IdempotencyKey != "" && !reads && i.d.DedupSize >= 0 {
+		w = i.requests(e)
+	}
+	switch {
+	case w != nil || reads:
+	case e.IdempotencyKey != "" && !e.Generated:
+		return failed(e, core.Errorf(core.AppNoDedup, "request %q of %s was not run: type %s keeps no idempotency keys, so the message could take effect twice; set Options.DedupSize, or send the message without an id", e.IdempotencyKey, e.Key, i.d.Name))
+	case e.Tried > 0:
+		return failed(e, core.Errorf(core.AppUnknown, "a request of %s was repeated %s after its first attempt, and its type keeps no idempotency keys; it may have taken effect", e.Key, e.Tried))
+	}
+	if w != nil {
+		if w != i.window {
+			defer w.Free()
+		}
+		if x := before(w, e); x != nil {
+			return i.h.interceptRepeat(ctx, e, x)
+		}
+	}
+	var body []byte
+	var changes []core.Change
+	var err error
+	answer := func() (err error) {
+		if len(i.h.cfg.Incoming) == 0 {
+			body, err = i.call(ctx, t, e)
+		} else {
+			body, err = i.intercepted(ctx, t, e)
+		}
+		if err == nil {
+			err = checkAnswer(i.key, i.shown(e.Method), body)
+		}
+		return err
+	}
+	if reads {
+		err = i.query(t, e.Method, answer)
+	} else {
+		err = i.protected(e.Method, func() (err error) {
+			if err = answer(); err == nil {
+				changes, err = i.st.take(ctx.changes[:0])
+			}
+			return err
+		})
+	}
+	if err != nil {
+		x := i.failure(t, e, reads, err)
+		return noted(w, e, x, i.d.OnFailure != Keep)
+	}
+	x := e.Outcome()
+	x.Body, x.HasSideEffects = body, t.reaches()
+	if reads {
+		return x
+	}
+	exists := i.st.exists
+	x.Changes = append(changes, i.apply(t)...)
+	if !exists && len(x.Changes) == 0 && (i.d.methods[e.Method] != nil || e.Method == calls.PushMethod) {
+		x.Changes = append(x.Changes, i.d.schemaChange()) // the first write creates the key, even with the zero value
+	}
+	x.Stop, x.Reason = t.stop, t.reason
+	return noted(w, e, x, false)
+}
+
+// requests returns the key's dedup table. A large table is cached in i.window; a small one is
+// rebuilt for each message.
+func (i *instance) requests(e *core.Execute) *kinds.DedupTable {
+	if i.window != nil {
+		return i.window
+	}
+	w := kinds.LoadDedupTable(e, kinds.Memory{Answers: i.d.DedupSize, DedupTTL: i.d.DedupTTL})
+	if w.Big() {
+		i.window = w
+	}
+	return w
+}
+
+// query runs f as a read-only handler. It returns an error if it detects that f changed, or asked
+// to change, anything.
+func (i *instance) query(t *Turn, method string, f func() error) error {
+	t.query(true)
+	i.st.freeze(true)
+	err := i.protected(method, f)
+	i.st.freeze(false)
+	if asked := t.query(false); err == nil {
+		err = asked
+	}
+	if name := i.st.spoiled(); err == nil && name != "" {
+		err = core.Errorf(core.AppFailed, "query %s of type %s changes %s; make it a Handle", i.shown(method), i.d.Name, name)
+	}
+	return err
+}
+
+// intercepted is like call, with the interceptors around it.
+func (i *instance) intercepted(ctx context.Context, t *Turn, e *core.Execute) (body []byte, err error) {
+	err = calls.Intercept(ctx, i.h.cfg.Incoming, &e.Request, func(ctx context.Context) (err error) {
+		body, err = i.call(ctx, t, e)
+		return err
+	})
+	return body, err
+}
+
+// call dispatches a message to its handler or to an internal function.
+func (i *instance) call(ctx context.Context, t *Turn, e *core.Execute) ([]byte, error) {
+	state := i.st.ptr.Interface()
+	switch e.Method {
+	case core.TouchMethod:
+		return nil, nil
+	case core.IdleMethod:
+		t.stop = len(i.remind) == 0 // a pending reminder needs the activation
+		return nil, nil
+	case convertMethod:
+		_, active := e.State.Get(core.ActivePage)
+		t.stop = e.First && !active
+		return nil, nil
+	case doneMethod:
+		i.bodyDone = true
+		t.stop = len(i.remind) == 0
+		return nil, nil
+	case doMethod:
+		return nil, i.h.do(ctx, i, e.Body, state)
+	case remindMethod:
+		return i.reminded(ctx, t, e)
+	case timerMethod, pollMethod:
+		return i.timerFired(ctx, e.Body)
+	case calls.NextMethod:
+		return i.streamNext(e.Body)
+	case calls.PushMethod:
+		return i.streamPush(ctx, state, e.Body)
+	}
+	m := i.d.methods[e.Method]
+	switch {
+	case m == nil || m.Collect != nil:
+		return nil, i.d.NoMethod(e.Method)
+	case m.Open != nil:
+		return i.streamOpen(ctx, e.Method, m, state, e.Body)
+	}
+	return m.Handle(ctx, state, e.Body)
+}
+
+// shown returns the method name to use in error messages. The internal methods for streams and
+// Self.Do are replaced with names that the user knows.
+func (i *instance) shown(method string) string {
+	switch {
+	case (method == calls.NextMethod || method == calls.PushMethod) && i.flowing != "":
+		return i.flowing
+	case method == doMethod:
+		return doShown
+	}
+	return method
+}
+
+// failed returns the outcome of a handler that returned err. If err came from a call to another
+// actor, the body holds its error class. kept means that the handler's changes will be committed
+// despite the error. That alone does not set HasSideEffects, because the commit may still be rejected.
+func (i *instance) failed(t *Turn, e *core.Execute, err error, kept bool) *core.Executed {
+	x := failed(e, err)
+	x.AppCode = i.d.codeOf(err)
+	x.HasSideEffects = t.reaches()
+	if kept && x.AppCode < core.AppListed && x.AppCode != core.AppPanic && x.AppCode != core.AppUnknown {
+		x.AppCode = core.AppFailed // the other codes promise that nothing has changed
+	}
+	x.Body = calls.PassOn(err, kept || x.HasSideEffects)
+	return x
+}
+
+// failure applies Options.OnFailure after a handler has failed, and returns the outcome. Changes
+// made by a query are never kept.
+func (i *instance) failure(t *Turn, e *core.Execute, reads bool, err error) *core.Executed {
+	x := i.failed(t, e, err, false)
+	if i.d.OnFailure == Keep && !reads {
+		var changes []core.Change
+		if i.protected(e.Method, func() (err error) { changes, err = i.st.take(nil); return err }) == nil {
+			if changes = append(changes, i.apply(t)...); len(changes) > 0 {
+				x = i.failed(t, e, err, true)
+				x.Changes = changes
+			}
+			return x
+		}
+	}
+	if i.d.OnFailure == Stop {
+		x.Stop, x.Reason = true, stopped
+	}
+	i.undo()
+	return x
+}
+
+// undo rolls back the changes of a failed handler.
+func (i *instance) undo() {
+	if i.d.OnFailure == Reset || i.protected("undo", func() error { return i.st.undo() }) != nil {
+		i.st = nil // the next message loads the state again and reports what is wrong
+	}
+}
+
+// mark adds or removes the @active marker, so that it is present while the actor has an unfinished
+// Run function or pending reminders. It also starts Run if that has not happened yet.
+func (i *instance) mark(e *core.Execute, x *core.Executed) *core.Executed {
+	if deletes(x.Changes) {
+		return x
+	}
+	_, marked := e.State.Get(core.ActivePage)
+	want := i.d.Run != nil && !i.bodyDone && (!x.Stop || x.AppCode != 0) || len(i.remind) > 0
+	if want != marked {
+		x.Changes = append(x.Changes, core.Change{Name: core.ActivePage, Delete: !want})
+	}
+	if i.d.Run != nil && !i.body && i.st != nil && !x.Stop && !i.over {
+		i.body = true
+		i.h.wg.Go(i.runBody)
+	}
+	return x
+}
+
+// work returns the parent context for the Run function, streams and local queries. It is cancelled
+// when the activation ends or by interrupt. Work that begins after an interrupt gets a new
+// context.
+func (i *instance) work() context.Context {
+	i.workMu.Lock()
+	defer i.workMu.Unlock()
+	if i.workCtx == nil {
+		i.workCtx, i.stopWork = context.WithCancel(&i.ctx)
+	}
+	return i.workCtx
+}
+
+// interrupt cancels the contexts of the running handler and of the current work. Later work is not
+// affected.
+func (i *instance) interrupt() {
+	if ctx := i.running.Load(); ctx != nil {
+		ctx.end()
+	}
+	i.workMu.Lock()
+	defer i.workMu.Unlock()
+	if i.workCtx != nil {
+		i.stopWork()
+		i.workCtx = nil
+	}
+}
+
+// end cleans up after the activation has ended: it stops timers and streams and calls
+// OnDeactivate. Repeated calls have no effect.
+func (i *instance) end(reason string) {
+	i.ctx.end()
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if i.over {
+		return
+	}
+	i.over = true
+	disarmAll(i.timers)
+	disarmAll(i.remind)
+	for id := range i.streams {
+		i.dropStream(id)
+	}
+	if f := i.d.OnDeactivate; f != nil && i.st != nil && i.awake == (i.d.OnActivate != nil) {
+		if err := i.protected("OnDeactivate", func() error { f(&i.ctx, i.st.ptr.Interface(), reason); return nil }); err != nil {
+			i.h.log.Warn("deactivation failed", "key", i.key.Hashed(), "error", i.hidden(err))
+		}
+	}
+}

@@ -1,0 +1,121 @@
+package host
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"reflect"
+	"strings"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"chainmail/engine/core"
+	"chainmail/internal/calls"
+	"chainmail/internal/schema"
+)
+
+// FromJSON converts a message of m from JSON to the codec of its type, for callers that are not Go
+// programs. Protobuf messages use protobuf's own JSON format. Empty text is the zero value.
+func (m *Method) FromJSON(text []byte) ([]byte, error) {
+	v := reflect.New(m.Message).Interface()
+	if len(text) > 0 {
+		if err := readJSON(text, v); err != nil {
+			return nil, core.Errorf(core.AppBadBody, "type %s: %v", m.d.Name, err)
+		}
+	}
+	return m.d.Encode(v)
+}
+
+// ToJSON converts an answer of m, or an element of its stream, to JSON.
+func (m *Method) ToJSON(body []byte) ([]byte, error) {
+	v := reflect.New(m.Answer).Interface()
+	if err := m.d.Decode(body, v); err != nil {
+		return nil, err
+	}
+	return marshalJSON(v)
+}
+
+// AskJSON is like Ask, but the body of c and the answer are JSON.
+func (m *Method) AskJSON(ctx context.Context, s calls.Sender, c calls.Call) (answer []byte, err error) {
+	if c.Body, err = m.FromJSON(c.Body); err != nil {
+		return nil, err
+	}
+	r, err := s.Do(ctx, c)
+	if err != nil {
+		return nil, m.d.withListed(err)
+	}
+	answer, err = m.ToJSON(r.Body)
+	return answer, m.unreadable(c.Key.Name, &r, "cannot be written as JSON", err)
+}
+
+// readJSON decodes JSON. It refuses unknown fields, because a misspelt field would be lost
+// silently.
+func readJSON(raw []byte, v any) error {
+	if m, ok := pointee(v, true).(proto.Message); ok {
+		return protojson.Unmarshal(raw, m)
+	}
+	r := json.NewDecoder(bytes.NewReader(raw))
+	r.DisallowUnknownFields()
+	if err := r.Decode(v); err != nil {
+		return schema.Explain(err, reflect.TypeOf(v).Elem())
+	}
+	if _, err := r.Token(); !errors.Is(err, io.EOF) {
+		return errors.New("there is more text after the JSON value")
+	}
+	return nil
+}
+
+func marshalJSON(v any) ([]byte, error) {
+	if m, ok := pointee(v, false).(proto.Message); ok {
+		return protojson.Marshal(m)
+	}
+	return json.Marshal(v)
+}
+
+// ShowState renders a key's pages as human-readable JSON: fields with their values, and containers
+// with the number of their pages. Values that JSON cannot represent are shown as text.
+func (d *Type) ShowState(kept map[string][]byte) (json.RawMessage, error) {
+	if d.IsNewer(kept) {
+		return nil, core.Errorf(core.AppNewerSchema, "the state has schema version %s of type %s, and this program knows only schema version %d; ask a member with the later program", kept[schemaPage], d.Name, d.SchemaVersion)
+	}
+	if d.IsOld(maps.All(kept)) {
+		if converted, err := d.present(kept); err == nil { // if Migrate fails, show the old state to help debug it
+			kept = converted
+		}
+	}
+	out := map[string]any{}
+	state := reflect.New(d.State).Elem()
+	for _, f := range d.plan {
+		if f.box {
+			out[f.name] = map[string]int{"pages": countPages(kept, f.name+"/")}
+			continue
+		}
+		v := state.FieldByIndex(f.index)
+		if b, ok := kept[f.name]; ok {
+			if err := d.Codec.Unmarshal(b, v.Addr().Interface()); err != nil {
+				return nil, fmt.Errorf("type %s: page %s of %d bytes: %w", d.Name, f.name, len(b), err)
+			}
+		}
+		b, err := marshalJSON(v.Addr().Interface())
+		if err != nil { // not every value can be JSON
+			out[f.name] = fmt.Sprintf("%+v", v.Interface())
+			continue
+		}
+		out[f.name] = json.RawMessage(b)
+	}
+	return json.Marshal(out)
+}
+
+func countPages(kept map[string][]byte, prefix string) (n int) {
+	for name := range kept {
+		if strings.HasPrefix(name, prefix) && name != prefix { // the page named prefix holds the bounds
+			n++
+		}
+	}
+	return n
+}

@@ -1,0 +1,113 @@
+package host
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"iter"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"chainmail/engine/core"
+	"chainmail/internal/calls"
+	"chainmail/rpc"
+)
+
+// Method is the definition of a method of an actor type. Exactly one of Handle, Open and Collect is set.
+// They take and return encoded values.
+type Method struct {
+	Name            string
+	Message, Answer reflect.Type // of a stream: of one element
+	ReadOnly        bool
+	Handle          func(ctx context.Context, state any, body []byte) ([]byte, error)
+	Open            func(ctx context.Context, state any, body []byte) (Elements, error) // the answer is a stream
+	Collect         func(ctx context.Context, state any, in Elements) ([]byte, error)   // the message is a stream
+	Typed           any                                                                 // the generic handle; see actor.MethodOf
+
+	d      *Type
+	direct bool // a local read may pass the message and the answer without encoding them; see ReadHere
+}
+
+// Elements is a stream of encoded values. An error ends it.
+type Elements = iter.Seq2[[]byte, error]
+
+// Define adds a method to d. A missing handler, an invalid name, or a message or answer type that
+// cannot be encoded is an error in the definition of d.
+func (d *Type) Define(m *Method, hasHandler bool) *Method {
+	m.d, m.direct = d, m.ReadOnly && d.LocalReads && isValue(m.Message) && isValue(m.Answer)
+	if !hasHandler {
+		d.fail("method %q has no handler", m.Name)
+	}
+	d.checkSent(m.Name, "message", m.Message)
+	d.checkSent(m.Name, "answer", m.Answer)
+	switch {
+	case m.Name == "" || len(m.Name) > calls.MaxMethodBytes || strings.ContainsAny(m.Name, "/@ \t\n"):
+		d.fail("a method's name has 1 to %d bytes, without blanks, / and @: %q", calls.MaxMethodBytes, m.Name)
+	case m.Name == "watch":
+		d.fail("the method name %q is reserved: permissions and interceptors use it for watchers", m.Name)
+	case d.methods[m.Name] != nil:
+		d.fail("method %q is defined twice", m.Name)
+	default:
+		d.methods[m.Name] = m
+	}
+	return m
+}
+
+func (d *Type) checkSent(name, what string, t reflect.Type) {
+	switch why := d.misfit(t); {
+	case hasBox(t, nil):
+		d.fail("method %q: the %s %s contains a container, which cannot be sent", name, what, t)
+	case why != "":
+		d.fail("method %q: the %s cannot be sent: %s", name, what, why)
+	}
+}
+
+// Method returns the method with the given name, or nil.
+func (d *Type) Method(name string) *Method { return d.methods[name] }
+
+// Methods returns all methods, sorted by name.
+func (d *Type) Methods() []*Method {
+	return slices.SortedFunc(maps.Values(d.methods), func(a, b *Method) int { return cmp.Compare(a.Name, b.Name) })
+}
+
+// NoMethod returns the error for a call of a method that d does not have. It lists the methods that
+// are not streams.
+func (d *Type) NoMethod(name string) error {
+	var names []string
+	for _, m := range d.Methods() {
+		if m.Handle != nil {
+			names = append(names, m.Name)
+		}
+	}
+	return core.Errorf(core.AppNoMethod, "type %s has no method %q; its methods are %s", d.Name, name, strings.Join(names, ", "))
+}
+
+// Type returns the actor type that m belongs to.
+func (m *Method) Type() *Type { return m.d }
+
+// Call returns a call of m with an encoded message.
+func (m *Method) Call(key string, body []byte) calls.Call {
+	q := core.Request{Key: core.Key{Type: m.d.Name, Name: key}, Method: m.Name, Body: body, ReadLocal: m.ReadOnly && m.d.LocalReads}
+	return calls.Call{Request: q, ReadOnly: m.ReadOnly, Idempotent: !m.ReadOnly && m.d.DedupSize > 0}
+}
+
+// Ask makes a call of m, and decodes the answer into the value that answer points to.
+func (m *Method) Ask(ctx context.Context, s calls.Sender, c calls.Call, answer any) error {
+	r, err := s.Do(ctx, c)
+	if err != nil {
+		return m.d.withListed(err)
+	}
+	return m.unreadable(c.Key.Name, &r, "cannot be decoded", m.d.Decode(r.Body, answer))
+}
+
+// unreadable returns the error for an answer that cannot be decoded or converted, or nil if err is nil.
+// After a write it does not wrap err, because that would imply that nothing changed.
+func (m *Method) unreadable(key string, r *core.Result, what string, err error) error {
+	if err == nil || m.ReadOnly {
+		return err
+	}
+	return &rpc.Error{Class: rpc.ErrUnknownOutcome, Type: m.d.Name, Key: key, Method: m.Name, Version: r.Version, AppCode: core.AppUnknown,
+		Text: fmt.Sprintf("it took effect, but its answer %s: %v; read what it changed", what, err)}
+}

@@ -1,0 +1,242 @@
+package host
+
+import (
+	"fmt"
+	"iter"
+	"maps"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+
+	"chainmail/engine/core"
+	"chainmail/engine/kinds"
+)
+
+// schemaPage is the name of the page that holds a state's schema version.
+const schemaPage = kinds.SchemaPage
+
+// convertMethod is an internal method without a body. It loads the state, which migrates it. If
+// the key was activated only for this message, the activation then ends.
+const convertMethod = "@convert"
+
+// Migration implements actor.PreviousState.
+type Migration struct {
+	From int // the schema version of the stored state
+
+	d    *Type
+	into *state // the new state
+	kept core.Pages
+	read []field // fields of the structs that Read was called with
+}
+
+// Read implements actor.PreviousState.Read.
+func (o *Migration) Read(state any) error {
+	v := reflect.ValueOf(state)
+	if v.Kind() != reflect.Pointer || v.IsNil() {
+		return fmt.Errorf("%T is not a pointer to a struct", state)
+	}
+	d := &Type{Name: o.d.Name, Codec: o.d.Codec, State: v.Elem().Type()}
+	if err := d.makePlan(); err != nil {
+		return err
+	}
+	o.read = append(o.read, d.plan...)
+	was, err := d.loadInto(v, o.kept, nil)
+	if err == nil {
+		o.into.dropForeign(was)
+	}
+	return err
+}
+
+// dropForeign removes the old pages of each container whose layout differs from that of the same
+// field in was. Pages that Migrate has already written stay.
+func (s *state) dropForeign(was *state) {
+	for i, f := range s.d.plan {
+		j := slices.IndexFunc(was.d.plan, func(x field) bool { return x.box && x.name == f.name })
+		if !f.box || j < 0 || s.box(i).layout() == was.box(j).layout() {
+			continue
+		}
+		p := s.boxes[i]
+		for _, name := range s.names(p.prefix) {
+			if _, written := p.dirty[name]; !written {
+				p.Put(strings.TrimPrefix(name, p.prefix), nil)
+			}
+		}
+		p.Header = Header{}
+	}
+}
+
+// IsNewer reports whether a state, given as its pages by name, has a later schema version than d.
+func (d *Type) IsNewer(pages map[string][]byte) bool {
+	schemaVersion, _ := strconv.Atoi(string(pages[schemaPage]))
+	return schemaVersion > d.SchemaVersion
+}
+
+// IsOld reports whether a state exists and has an earlier schema version than d. pages yields the
+// name and content of each of its pages.
+func (d *Type) IsOld(pages iter.Seq2[string, []byte]) bool {
+	schemaVersion, exists := 0, false
+	for name, data := range pages {
+		if name == schemaPage {
+			schemaVersion, _ = strconv.Atoi(string(data))
+		}
+		if exists = exists || !core.IsAuxiliaryPage(name); schemaVersion >= d.SchemaVersion {
+			return false
+		}
+	}
+	return exists
+}
+
+// loadAndMigrate is like load, but first migrates a state of an earlier schema version. It returns
+// the page changes of the migration, or nil if none was needed. A later schema version is an
+// error.
+func (d *Type) loadAndMigrate(k core.Key, kept core.Pages) (*state, []core.Change, error) {
+	have := kinds.SchemaVersion(kept)
+	switch {
+	case have > d.SchemaVersion:
+		return nil, nil, core.Errorf(core.AppNewerSchema, "%s is stored in schema version %d, and this member's program knows only schema version %d: start the member with the later program, or stop it", k, have, d.SchemaVersion)
+	case have == d.SchemaVersion || !kept.HasState():
+		s, err := d.load(kept)
+		return s, nil, err
+	}
+	s, changes, err := d.convert(kept, have)
+	if err != nil {
+		return nil, nil, fmt.Errorf("convert %s from schema version %d to %d: %w", k, have, d.SchemaVersion, err)
+	}
+	return s, changes, nil
+}
+
+// anyKey returns a placeholder key for error messages, for use where the key's name is not known.
+func (d *Type) anyKey() core.Key { return core.Key{Type: d.Name, Name: "*"} }
+
+// present returns a copy of pages, migrated to the current schema version.
+func (d *Type) present(pages map[string][]byte) (map[string][]byte, error) {
+	_, changes, err := d.loadAndMigrate(d.anyKey(), pagesFrom(pages))
+	pages = maps.Clone(pages)
+	for _, ch := range changes {
+		if pages[ch.Name] = ch.Data; ch.Delete {
+			delete(pages, ch.Name)
+		}
+	}
+	return pages, err
+}
+
+// convert builds a state from pages of an earlier schema version.
+func (d *Type) convert(kept core.Pages, schemaVersion int) (*state, []core.Change, error) {
+	var gone []string // pages that the new state does not have
+	s, err := d.loadInto(reflect.New(d.State), kept, &gone)
+	if err != nil {
+		return nil, nil, err
+	}
+	old := &Migration{From: schemaVersion, d: d, into: s, kept: kept}
+	s.keepUnknown(false) // extra fields of old entries are obsolete, not from a newer version
+	if err := d.Migrate(old, s.ptr.Interface()); err != nil {
+		return nil, nil, err
+	}
+	s.keepUnknown(true)
+	s.known = map[string]bool{}
+	for _, f := range old.read {
+		s.known[f.name] = true // fields missing from the new struct were migrated, so do not preserve them
+		for p := range kept.Each() {
+			if f.has(p.Name) && !slices.ContainsFunc(d.plan, func(x field) bool { return x.has(p.Name) }) {
+				gone = append(gone, p.Name)
+			}
+		}
+	}
+	changes, err := s.take(nil)
+	if err != nil {
+		return nil, nil, err
+	}
+	slices.Sort(gone)
+	for _, name := range slices.Compact(gone) {
+		if !slices.ContainsFunc(changes, func(ch core.Change) bool { return ch.Name == name }) {
+			ch := core.Change{Name: name, Delete: true}
+			changes = append(changes, ch)
+			s.recent.add([]core.Change{ch})
+		}
+	}
+	return s, append(changes, d.schemaChange()), nil
+}
+
+// keepUnknown sets whether an entry of a container keeps its unknown fields when it is replaced.
+func (s *state) keepUnknown(keep bool) {
+	for i, p := range s.boxes {
+		switch {
+		case p == nil:
+		case keep:
+			p.merger = s.d.plan[i].merger
+		default:
+			p.merger = nil
+		}
+	}
+}
+
+// has reports whether a page belongs to a field.
+func (f *field) has(page string) bool {
+	if f.box {
+		return strings.HasPrefix(page, f.name+"/")
+	}
+	return page == f.name
+}
+
+// schemaChange returns the change that records the schema version of a state.
+func (d *Type) schemaChange() core.Change {
+	return core.Change{Name: schemaPage, Data: []byte(strconv.Itoa(d.SchemaVersion))}
+}
+
+// stampSchemaVersion adjusts a message's changes to add or remove the schema version page as
+// needed. Above version 0, every state has that page. At version 0, a state has it only while it
+// has no field pages, so that a key with a zero state still exists.
+func (s *state) stampSchemaVersion(kept core.Pages, changes []core.Change) []core.Change {
+	if len(changes) == 0 || deletes(changes) {
+		return changes
+	}
+	_, has := kept.Get(schemaPage)
+	hasField := false
+	for _, ch := range changes {
+		has = has || ch.Name == schemaPage
+		if !hasField && !strings.HasPrefix(ch.Name, "@") {
+			_, hasField = s.page(ch.Name) // a later change may have deleted it again
+		}
+	}
+	switch needs := s.d.SchemaVersion > 0 || !hasField && s.empty(); {
+	case needs && !has:
+		return append(changes, s.d.schemaChange())
+	case has && !needs:
+		changes = slices.DeleteFunc(changes, func(ch core.Change) bool { return ch.Name == schemaPage })
+		if _, stored := kept.Get(schemaPage); stored {
+			changes = append(changes, core.Change{Name: schemaPage, Delete: true})
+		}
+	}
+	return changes
+}
+
+// empty reports whether the state has no pages of fields.
+func (s *state) empty() bool {
+	for p := range s.kept.Each() {
+		if data, changed := s.recent.get(p.Name); !strings.HasPrefix(p.Name, "@") && (!changed || data != nil) {
+			return false
+		}
+	}
+	for range s.recent.names() { // s.recent holds only pages of fields
+		return false
+	}
+	return true
+}
+
+func pagesFrom(pages map[string][]byte) core.Pages {
+	var kept []core.Page
+	for _, name := range slices.Sorted(maps.Keys(pages)) {
+		kept = append(kept, core.Page{Name: name, Data: pages[name]})
+	}
+	return core.NewPages(kept)
+}
+
+// Read decodes a state from its pages, and migrates it if it has an earlier schema version.
+func (d *Type) Read(pages map[string][]byte) (any, error) {
+	s, _, err := d.loadAndMigrate(d.anyKey(), pagesFrom(pages))
+	if err != nil {
+		return nil, err
+	}
+	return s.ptr.Interface(), nil
+}

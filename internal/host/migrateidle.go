@@ -1,0 +1,121 @@
+package host
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"chainmail/engine/core"
+	"chainmail/internal/calls"
+)
+
+const (
+	migrateInterval = 30 * time.Second // interval between scans of this member's keys
+	maxMigrations   = 16               // concurrent migrations; bounds their memory use
+	migratePage     = 256              // keys per listing request
+	migrateTimeout  = time.Minute      // for migrating one key
+)
+
+// CopyLister lists the copies that a member holds. *engine.Engine implements it.
+type CopyLister interface {
+	Copies(ctx context.Context, typ, prefix, after string, limit int, without []string) (core.Listing, error)
+}
+
+// OldStates returns, by type, the number of this member's keys that had an old schema version at the
+// last scan and have not been migrated since. Types with only one schema version are omitted.
+func (h *Host) OldStates() map[string]int64 {
+	out := map[string]int64{}
+	h.old.Range(func(typ, n any) bool { out[typ.(string)] = n.(*atomic.Int64).Load(); return true })
+	return out
+}
+
+// MigrateIdle periodically migrates the idle keys that this member owns to the current schema version,
+// until ctx is done. Keys that are in use migrate themselves.
+func (h *Host) MigrateIdle(ctx context.Context, copies CopyLister) {
+	types := slices.DeleteFunc(slices.Clone(h.cfg.Types), func(d *Type) bool { return d.SchemaVersion == 0 })
+	if len(types) == 0 {
+		return
+	}
+	tick := time.NewTicker(migrateInterval)
+	defer tick.Stop()
+	for {
+		for _, d := range types {
+			h.migrateType(ctx, copies, d)
+		}
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// migrateType counts the keys of type d that have an old schema version. It migrates them if the rollout
+// of the new schema version is finished.
+func (h *Host) migrateType(ctx context.Context, copies CopyLister, d *Type) {
+	found := int64(0)
+	if h.eachOld(ctx, copies, d, func(string) { found++ }) != nil {
+		return
+	}
+	typ := d.Name
+	v, _ := h.old.LoadOrStore(typ, new(atomic.Int64))
+	left := v.(*atomic.Int64)
+	left.Store(found)
+	if found == 0 || h.cfg.Caller.Placements.Placement().Schemas[typ] < d.SchemaVersion {
+		return
+	}
+	var wg sync.WaitGroup
+	free := make(chan struct{}, maxMigrations)
+	h.eachOld(ctx, copies, d, func(key string) {
+		free <- struct{}{}
+		wg.Go(func() {
+			defer func() { <-free }()
+			ctx, done := context.WithTimeout(ctx, migrateTimeout)
+			defer done()
+			if d.Convert(ctx, calls.Of(h.cfg.Node), key) == nil {
+				left.Add(-1)
+			}
+		})
+	})
+	wg.Wait()
+	if n := left.Load(); n > 0 && ctx.Err() == nil {
+		h.log.Warn("states keep their earlier schema version: see cluster actors list --old, and ask one of the keys for the reason", "type", typ, "keys", n)
+	}
+}
+
+// eachOld calls f for each key of type d that this member owns and that has an old schema version.
+func (h *Host) eachOld(ctx context.Context, copies CopyLister, d *Type, f func(key string)) error {
+	var down []string // Copies returns a key's pages only on its first replica that is not down
+	for _, m := range h.cfg.Caller.Placements.Placement().Members {
+		if m.Down {
+			down = append(down, m.ID)
+		}
+	}
+	for page := (core.Listing{More: true}); page.More; {
+		var err error
+		if page, err = copies.Copies(ctx, d.Name, "", page.Next, migratePage, down); err != nil {
+			return err
+		}
+		for _, x := range page.Copies {
+			old := d.IsOld(func(yield func(string, []byte) bool) {
+				for _, p := range x.Pages {
+					if !yield(p.Name, p.Data) {
+						return
+					}
+				}
+			})
+			if old {
+				f(x.Key.Name)
+			}
+		}
+	}
+	return ctx.Err()
+}
+
+// Convert migrates the state of a key to the current schema version, unless it already has it.
+func (d *Type) Convert(ctx context.Context, s calls.Sender, key string) error {
+	_, err := s.Do(ctx, calls.Call{Request: core.Request{Key: core.Key{Type: d.Name, Name: key}, Method: convertMethod}, Shown: "convert"})
+	return err
+}

@@ -1,0 +1,106 @@
+package host
+
+import (
+	"slices"
+	"strings"
+)
+
+// Names is a sorted set of names, stored in blocks. Adding or removing a name moves only the names
+// of its block.
+type Names struct {
+	n      int
+	blocks [][]string // no block is empty
+}
+
+// maxBlockNames is the largest number of names in a block.
+const maxBlockNames = 256
+
+func namesOf(all []string) *Names {
+	slices.Sort(all)
+	s := &Names{n: len(all)}
+	for b := range slices.Chunk(all, maxBlockNames/2) {
+		s.blocks = append(s.blocks, slices.Clone(b))
+	}
+	return s
+}
+
+// at returns the position of a name, or the position where it would be.
+func (s *Names) at(name string) (block, i int, found bool) {
+	block, found = slices.BinarySearchFunc(s.blocks, name, func(b []string, n string) int { return strings.Compare(b[0], n) })
+	if found || len(s.blocks) == 0 {
+		return block, 0, found
+	}
+	block = max(block-1, 0)
+	i, found = slices.BinarySearch(s.blocks[block], name)
+	return block, i, found
+}
+
+func (s *Names) add(name string) {
+	b, i, found := s.at(name)
+	switch {
+	case found:
+		return
+	case len(s.blocks) == 0:
+		s.blocks = [][]string{{name}}
+	default:
+		all := slices.Insert(s.blocks[b], i, name)
+		s.blocks[b] = all
+		if len(all) > maxBlockNames {
+			half := len(all) / 2
+			s.blocks = slices.Replace(s.blocks, b, b+1, all[:half:half], slices.Clone(all[half:]))
+		}
+	}
+	s.n++
+}
+
+func (s *Names) remove(name string) {
+	b, i, found := s.at(name)
+	if !found {
+		return
+	}
+	s.n--
+	if s.blocks[b] = slices.Delete(s.blocks[b], i, i+1); len(s.blocks[b]) == 0 {
+		s.blocks = slices.Delete(s.blocks, b, b+1)
+	}
+}
+
+// From returns the smallest name that is >= name, or > name if after is true.
+func (s *Names) From(name string, after bool) (string, bool) {
+	b, i, found := s.at(name)
+	if found && after {
+		i++
+	}
+	if b < len(s.blocks) && i == len(s.blocks[b]) {
+		b, i = b+1, 0
+	}
+	if b >= len(s.blocks) {
+		return "", false
+	}
+	return s.blocks[b][i], true
+}
+
+// Before returns the largest name that is less than name.
+func (s *Names) Before(name string) (string, bool) {
+	switch b, i, _ := s.at(name); {
+	case i > 0:
+		return s.blocks[b][i-1], true
+	case b > 0:
+		return s.blocks[b-1][len(s.blocks[b-1])-1], true
+	}
+	return "", false
+}
+
+// Last returns the largest name.
+func (s *Names) Last() (string, bool) {
+	if s.n == 0 {
+		return "", false
+	}
+	last := s.blocks[len(s.blocks)-1]
+	return last[len(last)-1], true
+}
+
+// Len returns the number of names.
+func (s *Names) Len() int { return s.n }
+
+// All returns all names, sorted.
+func (s *Names) All() []string { return slices.Concat(s.blocks...) }

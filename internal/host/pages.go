@@ -1,0 +1,172 @@
+package host
+
+import (
+	"cmp"
+	"reflect"
+	"strings"
+	"sync"
+)
+
+// Pages gives a container access to its part of a key's pages: those whose names begin with the
+// name of its field. Changes are collected until they are committed or undone.
+type Pages struct {
+	read    func(name string) ([]byte, bool) // returns a page without the changes in dirty; nil: not attached to a state
+	each    func(prefix string) []string     // returns the names of the pages that read can return, unsorted
+	codec   Codec
+	prefix  string            // common to all names
+	merger  *fieldMerger      // preserves unknown fields of the values; nil if they cannot have any
+	elem    reflect.Type      // of the values
+	dirty   map[string][]byte // changed pages by name; nil: removed
+	maximum int64             // maximum size of the state in bytes; 0: unknown
+	frozen  bool              // a query is running, so nothing may change
+	broken  bool              // something was changed while frozen
+
+	owner **Pages // the container that uses these pages; copies of it must not write
+	names *Names  // sorted index of the entries' names; nil: not built yet
+	Header
+}
+
+// Header is the decoded header page of a List or a Blob, which is the page with the empty name. It
+// is stored in Pages rather than in the container, so that a copy of the container sees later
+// changes.
+type Header struct {
+	Decoded bool   // the other fields are valid
+	Lo, Hi  uint64 // numbers of the elements of a List: Lo to Hi-1
+	Size    int64  // of a Blob
+}
+
+// empty returns the pages of a container that does not belong to an actor. elem is the type of its
+// values, or nil for bytes.
+func empty(elem reflect.Type) *Pages {
+	c, ok := fittingCodecs.Load(elem)
+	if !ok {
+		c = fittingCodec(elem)
+		fittingCodecs.Store(elem, c)
+	}
+	return &Pages{codec: c.(Codec)}
+}
+
+var fittingCodecs sync.Map // of reflect.Type to Codec, because handlers make new containers often
+
+// fittingCodec returns a codec that encodes values of type elem without loss. A new container
+// needs one, because it may later be assigned to a state that uses any codec.
+func fittingCodec(elem reflect.Type) Codec {
+	switch {
+	case elem == nil:
+	case embeds(elem) && misfit(CBOR, elem, nil) == "":
+		// elem may be a proto.Message only by embedding one. Protobuf would drop its other fields.
+	case whole(Protobuf, elem):
+		return Protobuf
+	case misfit(CBOR, elem, nil) != "" && misfit(JSON, elem, nil) == "":
+		return JSON
+	}
+	return CBOR
+}
+
+// Field returns the page name of the state's field that p belongs to.
+func (p *Pages) Field() string { return strings.TrimSuffix(p.prefix, "/") }
+
+// MaxBytes returns the limit for the size of a Blob.
+func (p *Pages) MaxBytes() int64 { return cmp.Or(p.maximum, MaxBlob) }
+
+// Get returns the content of a page, and reports whether it exists.
+func (p *Pages) Get(name string) ([]byte, bool) {
+	name = p.prefix + name
+	if b, ok := p.dirty[name]; ok {
+		return b, b != nil
+	}
+	if p.read == nil {
+		return nil, false
+	}
+	return p.read(name)
+}
+
+// Put writes a page. A nil b removes it.
+func (p *Pages) Put(name string, b []byte) {
+	if p.frozen {
+		p.broken = true
+	}
+	if p.dirty == nil {
+		p.dirty = map[string][]byte{}
+	}
+	p.note(name, b != nil)
+	p.dirty[p.prefix+name] = b
+}
+
+// Replace writes a value. If the entry exists, its unknown fields are kept.
+func (p *Pages) Replace(name string, b []byte) {
+	if p.merger != nil {
+		if old, ok := p.Get(name); ok {
+			b = p.merger.keep(p.elem, old, b)
+		}
+	}
+	p.Put(name, b)
+}
+
+// note updates the index p.names, if it exists, after an entry was added or removed.
+func (p *Pages) note(name string, there bool) {
+	switch {
+	case p.names == nil:
+	case there:
+		p.names.add(name)
+	default:
+		p.names.remove(name)
+	}
+}
+
+// Names returns the sorted index of the entries' names, which it builds on first use.
+func (p *Pages) Names() *Names {
+	if p.names != nil {
+		return p.names
+	}
+	var all []string
+	if p.each != nil {
+		for _, n := range p.each(p.prefix) {
+			if b, ok := p.dirty[n]; !ok || b != nil {
+				all = append(all, strings.TrimPrefix(n, p.prefix))
+			}
+		}
+	}
+	for n, b := range p.dirty {
+		if b == nil {
+			continue
+		}
+		if p.read != nil {
+			if _, ok := p.read(n); ok {
+				continue // listed already
+			}
+		}
+		all = append(all, strings.TrimPrefix(n, p.prefix))
+	}
+	p.names = namesOf(all)
+	return p.names
+}
+
+// undo drops all changes that are not committed.
+func (p *Pages) undo() {
+	for n := range p.dirty {
+		_, had := p.read(n)
+		p.note(strings.TrimPrefix(n, p.prefix), had)
+	}
+	p.dirty = emptied(p.dirty)
+	p.broken, p.Header = false, Header{}
+}
+
+// Encode and Decode panic if a value cannot be encoded or decoded. That stops the handler and
+// undoes its changes. The types of the values were checked when the actor type was defined.
+func (p *Pages) Encode(v any) []byte {
+	b, err := p.codec.Marshal(v)
+	if err != nil {
+		Fail("page of %s: %v", p.prefix, err)
+	}
+	if b == nil {
+		b = []byte{}
+	}
+	return b
+}
+
+func (p *Pages) Decode(b []byte, v any) {
+	if err := p.codec.Unmarshal(b, v); err != nil {
+		Fail("page of %s: %v", p.prefix, err)
+	}
+}

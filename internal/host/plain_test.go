@@ -1,0 +1,30 @@
+package host
+
+import (
+	"testing"
+	"time"
+
+	"chainmail/engine/core"
+	"chainmail/internal/calls"
+)
+
+// Messages of built-in types run at the same time on several workers. A key that remembers few
+// requests only reads what the Host's lock guards, so its messages do not wait for other readers.
+func TestPlainKeysShareTheLock(t *testing.T) {
+	h := New(Config{Caller: &calls.Caller{Self: "m"}})
+	defer h.Close()
+	h.mu.RLock()
+	defer h.mu.RUnlock()
+	done := make(chan *core.Executed, 1)
+	go func() {
+		done <- h.Run(&core.Execute{Activation: 1, First: true, Request: core.Request{Key: core.Key{Type: "counter", Name: "k"}, Method: "add", Body: make([]byte, 8), IdempotencyKey: "id"}}, nil)
+	}()
+	select {
+	case x := <-done:
+		if x.AppCode != 0 || len(x.Changes) != 2 {
+			t.Errorf("the message gives %+v; want the new value and the request", x)
+		}
+	case <-time.After(30 * time.Second):
+		t.Error("the message waits for a reader of the lock")
+	}
+}

@@ -1,0 +1,474 @@
+package host
+
+import (
+	"bytes"
+	"fmt"
+	"iter"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"chainmail/engine/core"
+)
+
+// field describes a persisted field of a state. It has one page, or several if it is a container
+// (box).
+type field struct {
+	name   string // of its page; the pages of a container begin with this name and "/"
+	index  []int  // see reflect.Value.FieldByIndex
+	box    bool
+	plain  bool         // comparing with == detects every change, see isPlain
+	merger *fieldMerger // nil: neither it nor its values can have unknown fields
+	elem   reflect.Type // of a container's values; nil: bytes
+}
+
+// maxPageName is the maximum length of a field's page name. That name is also the prefix of a
+// container's page names, whose total length is limited.
+const maxPageName = 128
+
+// makePlan validates d.State and lists its persisted fields in d.plan.
+func (d *Type) makePlan() error {
+	if d.State.Kind() != reflect.Struct {
+		return fmt.Errorf("the state %s is not a struct", d.State)
+	}
+	return d.addFields(d.State, field{}, map[string]string{})
+}
+
+// addFields adds the fields of the struct t to the plan. t is the state, or its nested struct parent.
+// A nested struct that holds a container is not one page. Each of its fields has its own, whose name
+// begins with that of the struct and a dot. seen maps the page names in use to their fields.
+func (d *Type) addFields(t reflect.Type, parent field, seen map[string]string) error {
+	for f := range t.Fields() {
+		tag, named := f.Tag.Lookup("page")
+		switch {
+		case tag == "-":
+			continue
+		case f.IsExported():
+		case hasBox(f.Type, nil):
+			return fmt.Errorf("field %s of %s is a container but not exported, so it would not be kept; export it or tag it `page:\"-\"`", f.Name, t)
+		case f.Anonymous && promotes(f.Type):
+			return fmt.Errorf("%s is embedded in %s but not exported, so its fields would not be kept; export it or tag it `page:\"-\"`", f.Name, t)
+		default:
+			continue
+		}
+		if !named {
+			tag = f.Name
+		}
+		x := field{name: tag, index: slices.Concat(parent.index, f.Index)}
+		if parent.name != "" {
+			x.name = parent.name + "." + tag
+		}
+		if tag == "" || len(x.name) > maxPageName || strings.ContainsAny(tag, "/@") {
+			return fmt.Errorf("field %s of %s: a page's name has 1 to %d bytes, without / and @: %q", f.Name, t, maxPageName, x.name)
+		}
+		if o, twice := seen[x.name]; twice {
+			return fmt.Errorf("fields %s and %s of %s both have the page name %q", o, f.Name, t, x.name)
+		}
+		seen[x.name] = f.Name
+		inside := f.Type
+		if b, ok := reflect.New(f.Type).Interface().(box); ok && isOnlyBox(f.Type) {
+			x.box, x.elem, inside = true, b.elem(), b.elem()
+		} else if f.Type.Kind() == reflect.Struct && hasBox(f.Type, nil) {
+			d.groups = append(d.groups, x.name)
+			if err := d.addFields(f.Type, x, seen); err != nil {
+				return err
+			}
+			continue
+		}
+		if inside != nil {
+			if hasBox(inside, nil) {
+				return fmt.Errorf("field %s of %s contains a container; containers must be fields of the state or of its nested structs", f.Name, t)
+			}
+			if why := d.misfit(inside); why != "" {
+				return fmt.Errorf("field %s of %s cannot be kept: %s; change it or tag it `page:\"-\"`", f.Name, t, why)
+			}
+			x.merger = mergerOf(d.Codec, inside)
+		}
+		x.plain = !x.box && isPlain(f.Type)
+		d.plan = append(d.plan, x)
+	}
+	return nil
+}
+
+// promotes reports whether an embedded type has exported fields.
+func promotes(t reflect.Type) bool {
+	if t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	if t.Kind() != reflect.Struct {
+		return false
+	}
+	for i := range t.NumField() {
+		if f := t.Field(i); f.IsExported() || f.Anonymous && promotes(f.Type) {
+			return true
+		}
+	}
+	return false
+}
+
+var boxType = reflect.TypeFor[box]()
+
+// isOnlyBox reports whether t, which is a container or embeds one, has no other field to persist.
+func isOnlyBox(t reflect.Type) bool {
+	return !slices.ContainsFunc(reflect.VisibleFields(t), func(f reflect.StructField) bool {
+		excluded := f.Tag.Get("page") == "-" || t.Field(f.Index[0]).Tag.Get("page") == "-"
+		return f.IsExported() && !excluded && !(f.Anonymous && reflect.PointerTo(f.Type).Implements(boxType))
+	})
+}
+
+// hasBox reports whether a type is a container or contains one.
+func hasBox(t reflect.Type, above []reflect.Type) bool {
+	if slices.Contains(above, t) {
+		return false
+	}
+	if reflect.PointerTo(t).Implements(boxType) {
+		return true
+	}
+	above = append(above, t)
+	switch t.Kind() {
+	case reflect.Pointer, reflect.Slice, reflect.Array:
+		return hasBox(t.Elem(), above)
+	case reflect.Map:
+		return hasBox(t.Elem(), above) || hasBox(t.Key(), above)
+	case reflect.Struct:
+		for i := range t.NumField() {
+			if hasBox(t.Field(i).Type, above) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// isPlain reports whether == finds every difference between two values of a type that are encoded
+// differently. It does not for types with pointers, whose targets may change, nor for floats,
+// because 0 equals -0.
+func isPlain(t reflect.Type) bool {
+	switch t.Kind() {
+	case reflect.Bool, reflect.String, reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64,
+		reflect.Uint, reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64:
+		return true
+	case reflect.Array:
+		return isPlain(t.Elem())
+	case reflect.Struct:
+		for i := range t.NumField() {
+			if !isPlain(t.Field(i).Type) {
+				return false
+			}
+		}
+		return true
+	}
+	return false
+}
+
+// state is an actor's state in memory, with the pages that store it.
+type state struct {
+	d      *Type
+	ptr    reflect.Value // *S
+	last   reflect.Value // value of S when its changes were last taken; used for its plain fields
+	boxes  []*Pages      // indexed like d.plan; nil for fields that are not containers
+	kept   core.Pages
+	recent taken           // changes returned by take that are not in kept yet
+	exists bool            // the key has been written and not deleted
+	known  map[string]bool // pages that this binary has written and that have no unknown fields
+}
+
+// taken is a set of page changes by name. Most actors change only a few pages, so the first few
+// are stored in a slice, which uses less memory than a map.
+type taken struct {
+	few  []core.Change     // at most fewTaken, one per page
+	many map[string][]byte // the others; nil: removed
+}
+
+const fewTaken = 4
+
+// get returns the content of a page that was changed, or nil if it was removed.
+func (t *taken) get(name string) (data []byte, changed bool) {
+	for i := range t.few {
+		if t.few[i].Name == name {
+			return t.few[i].Data, true
+		}
+	}
+	data, changed = t.many[name]
+	return data, changed
+}
+
+func (t *taken) add(changes []core.Change) {
+	for _, ch := range changes {
+		i := slices.IndexFunc(t.few, func(old core.Change) bool { return old.Name == ch.Name })
+		switch {
+		case i >= 0:
+			t.few[i] = ch
+		case t.many == nil && len(t.few) < fewTaken:
+			t.few = append(t.few, ch)
+		default:
+			if t.many == nil {
+				t.many = map[string][]byte{}
+			}
+			t.many[ch.Name] = ch.Data
+		}
+	}
+}
+
+// names returns the pages that were changed and not removed.
+func (t *taken) names() iter.Seq[string] {
+	return func(yield func(string) bool) {
+		for _, ch := range t.few {
+			if ch.Data != nil && !yield(ch.Name) {
+				return
+			}
+		}
+		for n, b := range t.many {
+			if b != nil && !yield(n) {
+				return
+			}
+		}
+	}
+}
+
+func (t *taken) clear() {
+	clear(t.few)
+	*t = taken{few: t.few[:0]}
+}
+
+// load builds the state from its pages. Pages of unknown fields stay as they are.
+func (d *Type) load(kept core.Pages) (*state, error) {
+	return d.loadInto(reflect.New(d.State), kept, nil)
+}
+
+// loadInto is like load, for the struct that ptr points to. It can tolerate pages that cannot be decoded,
+// as a migration needs. If gone is not nil, such a page is removed, its name is added to gone, and its field stays zero. If
+// gone is nil, such a page is an error.
+func (d *Type) loadInto(ptr reflect.Value, kept core.Pages, gone *[]string) (*state, error) {
+	s := &state{d: d, ptr: ptr, kept: kept, boxes: make([]*Pages, len(d.plan))}
+	s.last = reflect.New(s.ptr.Elem().Type()).Elem()
+	for _, name := range d.groups {
+		if _, stored := kept.Get(name); stored && gone == nil {
+			return nil, core.Errorf(core.AppFailed, "type %s: %s was stored as one page, and now has a page for each of its fields, "+
+				"because it has gained a container; raise Options.SchemaVersion and convert it with Options.Migrate", d.Name, name)
+		} else if stored {
+			*gone = append(*gone, name)
+		}
+	}
+	for i, f := range d.plan {
+		if f.box {
+			s.boxes[i] = &Pages{read: s.page, each: s.names, codec: d.Codec, prefix: f.name + "/", merger: f.merger, elem: f.elem}
+			attach(s.box(i), s.boxes[i])
+			continue
+		}
+		if err := s.read(f); err != nil && gone == nil {
+			return nil, err
+		} else if err != nil {
+			s.ptr.Elem().FieldByIndex(f.index).SetZero()
+			s.recent.add([]core.Change{{Name: f.name, Delete: true}})
+			*gone = append(*gone, f.name)
+		}
+	}
+	s.last.Set(s.ptr.Elem())
+	return s, nil
+}
+
+// bound passes the maximum size of the state, in bytes, to the containers.
+func (s *state) bound(maximum int64) {
+	for _, p := range s.boxes {
+		if p != nil {
+			p.maximum = maximum
+		}
+	}
+}
+
+func (s *state) box(i int) box {
+	return s.ptr.Elem().FieldByIndex(s.d.plan[i].index).Addr().Interface().(box)
+}
+
+// read decodes a field's page.
+func (s *state) read(f field) error {
+	v := s.ptr.Elem().FieldByIndex(f.index)
+	v.SetZero()
+	b, ok := s.page(f.name)
+	if !ok {
+		return nil
+	}
+	if err := s.d.Codec.Unmarshal(b, v.Addr().Interface()); err != nil {
+		return core.Errorf(core.AppFailed, "type %s: cannot decode page %q of %d bytes as %s: %v", s.d.Name, f.name, len(b), v.Type(), err)
+	}
+	return nil
+}
+
+// on rebases the state on kept, which must include all changes taken so far.
+func (s *state) on(kept core.Pages) {
+	s.kept = kept
+	s.recent.clear()
+}
+
+// emptied returns an empty map, reusing m if it is small. A large map is dropped, because clearing
+// a map takes time proportional to its peak size.
+func emptied(m map[string][]byte) map[string][]byte {
+	if len(m) > 64 {
+		return map[string][]byte{}
+	}
+	clear(m)
+	return m
+}
+
+func (s *state) page(name string) ([]byte, bool) {
+	if b, ok := s.recent.get(name); ok {
+		return b, b != nil
+	}
+	return s.kept.Data(name)
+}
+
+func (s *state) names(prefix string) []string {
+	var out []string
+	for p := range s.kept.Each() {
+		if strings.HasPrefix(p.Name, prefix) {
+			if b, ok := s.recent.get(p.Name); !ok || b != nil {
+				out = append(out, p.Name)
+			}
+		}
+	}
+	for n := range s.recent.names() {
+		if _, ok := s.kept.Get(n); !ok && strings.HasPrefix(n, prefix) {
+			out = append(out, n)
+		}
+	}
+	return out
+}
+
+// take collects the page changes since its last call and appends them to out, which must be empty.
+// A field with its zero value has no page. If take fails, all changes remain pending.
+func (s *state) take(out []core.Change) ([]core.Change, error) {
+	s.replaced() // first, because it may panic
+	for _, f := range s.d.plan {
+		v := s.ptr.Elem().FieldByIndex(f.index)
+		if f.box || f.plain && v.Equal(s.last.FieldByIndex(f.index)) {
+			continue
+		}
+		ch, changed, err := s.takeField(f, v)
+		if err != nil {
+			s.known = nil // it may list pages that will now not be written
+			return nil, err
+		}
+		if changed {
+			out = append(out, ch)
+		}
+	}
+	for i := range s.d.plan {
+		if s.d.plan[i].box {
+			out = s.takeBox(out, i)
+		}
+	}
+	s.recent.add(out)
+	s.last.Set(s.ptr.Elem())
+	return out, nil
+}
+
+func (s *state) takeField(f field, v reflect.Value) (ch core.Change, changed bool, err error) {
+	old, had := s.page(f.name)
+	if v.IsZero() && (!had || f.merger == nil || s.known[f.name] || v.Kind() != reflect.Struct && v.Kind() != reflect.Array) {
+		return core.Change{Name: f.name, Delete: true}, had, nil
+	}
+	b, err := s.d.Codec.Marshal(v.Addr().Interface())
+	if err != nil {
+		return ch, false, core.Errorf(core.AppFailed, "type %s: cannot encode field %s: %v", s.d.Name, f.name, err)
+	}
+	if b == nil {
+		b = []byte{}
+	}
+	extra := false
+	if had && !bytes.Equal(old, b) && f.merger != nil && !s.known[f.name] {
+		with := f.merger.keep(v.Type(), old, b)
+		extra = !bytes.Equal(with, b)
+		if s.known == nil {
+			s.known = map[string]bool{}
+		}
+		s.known[f.name], b = !extra, with
+	}
+	if v.IsZero() && !extra {
+		return core.Change{Name: f.name, Delete: true}, had, nil
+	}
+	return core.Change{Name: f.name, Data: b}, !had || !bytes.Equal(old, b), nil
+}
+
+// replaced finds the container fields to which a handler has assigned another container, and
+// rewrites their pages with the new content. It first copies all new contents, because two
+// containers may have been swapped.
+func (s *state) replaced() {
+	var which []int
+	for i, f := range s.d.plan {
+		if f.box && *s.box(i).slot() != s.boxes[i] {
+			which = append(which, i)
+			if old := *s.box(i).slot(); old != nil {
+				attach(s.box(i), &Pages{codec: old.codec})
+			}
+		}
+	}
+	for _, i := range which {
+		for _, n := range s.boxes[i].Names().All() {
+			s.boxes[i].Put(n, nil)
+		}
+		attach(s.box(i), s.boxes[i])
+	}
+}
+
+// takeBox appends the changes of the container in field i to out, and clears its dirty pages.
+func (s *state) takeBox(out []core.Change, i int) []core.Change {
+	p := s.boxes[i]
+	for _, n := range slices.Sorted(maps.Keys(p.dirty)) {
+		data := p.dirty[n]
+		old, had := s.page(n)
+		if data == nil && !had || data != nil && had && bytes.Equal(data, old) {
+			continue
+		}
+		out = append(out, core.Change{Name: n, Data: data, Delete: data == nil})
+	}
+	p.dirty = emptied(p.dirty)
+	return out
+}
+
+// undo resets the state to its pages.
+func (s *state) undo() error {
+	for i, f := range s.d.plan {
+		v := s.ptr.Elem().FieldByIndex(f.index)
+		switch {
+		case f.box:
+			b := s.box(i)
+			s.boxes[i].undo()
+			if *b.slot() != s.boxes[i] {
+				v.SetZero()
+				attach(b, s.boxes[i])
+			}
+		case f.plain:
+			v.Set(s.last.FieldByIndex(f.index))
+		default:
+			if err := s.read(f); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// freeze marks the beginning (on) and the end of a query. Containers record any write in between.
+// Afterwards, spoiled returns the name of a field that the query changed, or "" if it detects
+// none.
+func (s *state) freeze(on bool) {
+	for _, p := range s.boxes {
+		if p != nil {
+			p.frozen = on
+		}
+	}
+}
+
+func (s *state) spoiled() string {
+	for i, f := range s.d.plan {
+		switch {
+		case f.box && (s.boxes[i].broken || *s.box(i).slot() != s.boxes[i]):
+			return f.name
+		case f.plain && !s.ptr.Elem().FieldByIndex(f.index).Equal(s.last.FieldByIndex(f.index)):
+			return f.name
+		}
+	}
+	return ""
+}

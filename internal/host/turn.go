@@ -1,0 +1,310 @@
+package host
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"chainmail/engine/core"
+	"chainmail/internal/calls"
+)
+
+// Turn is the execution of one message by an actor, or the activity of an actor outside its messages.
+// It implements actor.Turn and calls.Handler.
+type Turn struct {
+	i         *instance
+	path      []core.Key // the call chain: keys that are waiting for this turn's answer
+	beside    bool       // it belongs to Run, to OnDeactivate or to an ended stream, not to a message
+	freeBytes int        // see FreeBytes
+
+	mu     sync.Mutex // needed because a handler's goroutines may outlive it
+	reads  bool       // it belongs to a query, which must not change anything
+	over   bool       // the handler has returned, so it is too late for changes
+	misuse error      // error if a query asked for a change anyway
+	stop   bool
+	reason string // why the activation stops
+	gone   bool
+	token  uint64                 // the last result of NextToken
+	reach  bool                   // the handler may have changed another actor
+	later  []func() []core.Change // deferred actions, run only if the handler succeeds
+
+	// Only the goroutine that runs the message uses these, see instance.settleTimers.
+	timed  bool     // timers or reminders have changed
+	timers []func() // timer changes, applied unless the message's write is rejected
+}
+
+// Current implements actor.Current.
+func Current(ctx context.Context) *Turn {
+	t, _ := ctx.Value(calls.HandlerKey{}).(*Turn)
+	return t
+}
+
+// Type returns the actor's type.
+func (t *Turn) Type() *Type { return t.i.d }
+
+// Node returns Config.Node.
+func (t *Turn) Node() calls.Holder { return t.i.h.cfg.Node }
+
+// Dependencies returns Config.Dependencies.
+func (t *Turn) Dependencies() []any { return t.i.h.cfg.Dependencies }
+
+// Key implements actor.Turn.Key.
+func (t *Turn) Key() string { return t.i.key.Name }
+
+// Member implements actor.Turn.Member.
+func (t *Turn) Member() string { return t.i.h.cfg.Caller.Self }
+
+// FreeBytes implements actor.Turn.FreeBytes.
+func (t *Turn) FreeBytes() int { return t.freeBytes }
+
+// Delete implements actor.Turn.Delete.
+func (t *Turn) Delete() { t.must("Delete", func() { t.gone = true }) }
+
+// stopped is the reason that OnDeactivate gets after Turn.Stop or a failure.
+const stopped = "stopped"
+
+// Stop implements actor.Turn.Stop.
+func (t *Turn) Stop() { t.must("Stop", func() { t.stop, t.reason = true, stopped }) }
+
+// ask calls f under t.mu if the turn may still make changes. It returns an error in a query,
+// outside a message, and after the handler has returned. what names the operation in that error.
+func (t *Turn) ask(what string, f func()) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch {
+	case t.beside:
+		return fmt.Errorf("%s of %s: no message is running in this context; call it in a handler or in Self.Do", what, t.i.key)
+	case t.over:
+		return fmt.Errorf("%s of %s: the handler of this context has already returned", what, t.i.key)
+	case t.reads:
+		return fmt.Errorf("%s of %s in a query, which must not change anything; define the method with Handle", what, t.i.key)
+	}
+	f()
+	return nil
+}
+
+// must is like ask, for operations that cannot return an error. In a query, the error makes the
+// query fail later. Outside a message, or after the handler has returned, it is only logged.
+func (t *Turn) must(what string, f func()) {
+	err := t.ask(what, f)
+	if err == nil {
+		return
+	}
+	t.mu.Lock()
+	over := t.over || t.beside
+	if t.misuse == nil {
+		t.misuse = err
+	}
+	t.mu.Unlock()
+	if over {
+		t.i.h.log.Warn("call had no effect", "key", t.i.key.Hashed(), "error", t.i.hidden(err))
+	}
+}
+
+func (t *Turn) thenLater(f func() []core.Change) func() {
+	return func() { t.later = append(t.later, f) }
+}
+
+// end is called when the handler has returned.
+func (t *Turn) end() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.over = true
+}
+
+// query marks the beginning and the end of a query. At the end, it returns an error if the query
+// asked for a change.
+func (t *Turn) query(on bool) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.reads = on
+	if t.misuse != nil {
+		return &core.AppError{Code: core.AppFailed, Text: t.misuse.Error()}
+	}
+	return nil
+}
+
+// apply ends the turn and carries out the Delete or the deferred actions that the handler
+// requested. It returns the resulting page changes.
+func (i *instance) apply(t *Turn) []core.Change {
+	t.end()
+	if t.gone {
+		i.st, i.awake = nil, false
+		disarmAll(i.remind)
+		t.timed, t.timers = true, []func(){func() { disarmAll(i.timers) }}
+		return []core.Change{{Delete: true}}
+	}
+	return t.doLater()
+}
+
+func (t *Turn) doLater() (out []core.Change) {
+	t.mu.Lock()
+	later := t.later
+	t.later = nil
+	t.mu.Unlock()
+	for _, f := range later {
+		t.timed, out = true, append(out, f()...)
+	}
+	return out
+}
+
+// NoteSideEffect implements calls.Handler. The change of the other actor stays even if this handler
+// fails or its answer is lost.
+func (t *Turn) NoteSideEffect() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.reach = true
+}
+
+func (t *Turn) reaches() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.reach
+}
+
+// maxPath is the maximum depth of a chain of nested calls between actors.
+const maxPath = 32
+
+// CallChain implements calls.Handler. The chain ends with the key of this turn, and is empty outside a
+// message. CallChain fails if to is already in the chain, which would deadlock, or if the chain is too
+// long. It also fails in Inline handlers, which must not block.
+func (t *Turn) CallChain(to core.Key) ([]core.Key, error) {
+	if t.beside {
+		return nil, nil
+	}
+	path := append(slices.Clone(t.path), t.i.key)
+	switch {
+	case t.i.d.Inline:
+		return nil, fmt.Errorf("a handler of type %s asks %s, but the type is Inline, and Inline handlers must not wait; use Tell, or set Inline to false", t.i.d.Name, to)
+	case slices.Contains(path, to):
+		return nil, fmt.Errorf("ask cycle: %s asks %s, which already waits for its answer (%v); use Tell, or answer first", t.i.key, to, path)
+	case len(path) > maxPath:
+		return nil, fmt.Errorf("%d actors already wait for each other, which is the limit: %s asks %s", len(path), t.i.key, to)
+	}
+	return path, nil
+}
+
+// job is a pending Self.Do call: a function that waits to run in its actor's turn.
+type job struct {
+	i     *instance
+	f     func(ctx context.Context, state any) error
+	ended chan struct{} // closed when f has returned
+
+	begun bool  // f is running or has returned; guarded by Host.mu
+	err   error // error of f; valid after ended is closed
+}
+
+// doShown is the name of a Self.Do in errors.
+const doShown = "Do"
+
+// Do implements actor.Self.Do.
+func (t *Turn) Do(ctx context.Context, f func(context.Context, any) error) error {
+	i, h := t.i, t.i.h
+	j := &job{i: i, f: f, ended: make(chan struct{})}
+	h.mu.Lock()
+	h.lastJob++
+	id := h.lastJob
+	h.jobs[id] = j
+	h.mu.Unlock()
+	_, err := calls.Of(h.cfg.Node).Do(ctx, i.toSelf(doMethod, doShown, binary.BigEndian.AppendUint64(nil, id)))
+	h.mu.Lock()
+	delete(h.jobs, id)
+	begun := j.begun
+	h.mu.Unlock()
+	var own error
+	if begun {
+		<-j.ended
+		own = j.err
+	}
+	if calls.AppCode(err) != 0 && own != nil {
+		return own
+	}
+	return err
+}
+
+// do runs the job whose ID is in body. It rejects jobs of an earlier activation, whose Run
+// function has been cancelled.
+func (h *Host) do(ctx context.Context, i *instance, body []byte, state any) error {
+	var j *job
+	if len(body) == 8 {
+		h.mu.Lock()
+		if j = h.jobs[binary.BigEndian.Uint64(body)]; j != nil && j.i == i && !j.begun {
+			j.begun = true
+		} else {
+			j = nil
+		}
+		h.mu.Unlock()
+	}
+	if j == nil {
+		return core.Errorf(core.AppGone, "the activation of %s has ended", i.key)
+	}
+	defer close(j.ended) // even if f panics
+	j.err = j.f(ctx, state)
+	return j.err
+}
+
+const (
+	bodyPauseFirst = 100 * time.Millisecond
+	maxBodyPause   = 30 * time.Second
+)
+
+// runBody calls the actor's Run function, with exponential backoff, until it returns nil or the
+// activation ends. After an interrupt, even a nil result may only be due to the cancellation. Run
+// is then restarted after maxBodyPause, if the activation still exists.
+func (i *instance) runBody() {
+	for pause := bodyPauseFirst; ; pause = min(2*pause, maxBodyPause) {
+		began, ctx := time.Now(), i.work()
+		err := i.protected("Run", func() error { return i.d.Run(ctx) })
+		switch {
+		case i.ctx.Err() != nil:
+			return
+		case ctx.Err() != nil:
+			pause, err = maxBodyPause, ctx.Err()
+		case err == nil:
+			i.own(doneMethod, nil)
+			return
+		case time.Since(began) > maxBodyPause:
+			pause = bodyPauseFirst
+		}
+		i.h.log.Warn("body failed and will run again", "key", i.key.Hashed(), "error", i.hidden(err), "pause", pause)
+		select {
+		case <-time.After(pause):
+		case <-i.ctx.Done():
+			return
+		}
+	}
+}
+
+const ownTimeout = 30 * time.Second
+
+// own sends the actor an internal message, and retries until it is handled or the activation ends.
+// Attempts start at least remindAgain apart, because a rejection returns immediately and would
+// otherwise cause a busy loop.
+func (i *instance) own(method string, body []byte) {
+	for i.ctx.Err() == nil {
+		next := time.Now().Add(remindAgain)
+		if err := i.ask(i.toSelf(method, "", body)); err == nil || calls.AppCode(err) != 0 {
+			return
+		}
+		select {
+		case <-time.After(time.Until(next)):
+		case <-i.ctx.Done():
+		}
+	}
+}
+
+// toSelf returns a call of an internal method of the actor itself. shown is its name in errors.
+func (i *instance) toSelf(method, shown string, body []byte) calls.Call {
+	return calls.Call{Request: core.Request{Key: i.key, Method: method, Body: body}, Shown: shown}
+}
+
+// ask makes a call on behalf of the activation, and waits for the answer.
+func (i *instance) ask(c calls.Call) error {
+	ctx, done := context.WithTimeout(&i.ctx, ownTimeout)
+	defer done()
+	_, err := calls.Of(i.h.cfg.Node).Do(ctx, c)
+	return err
+}

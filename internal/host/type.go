@@ -1,0 +1,225 @@
+package host
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"chainmail/coordinator/membership"
+	"chainmail/engine/core"
+	"chainmail/engine/kinds"
+	"chainmail/internal/calls"
+)
+
+// Type is the definition of an actor type. actor.Options documents the exported fields. A state is
+// passed as a pointer to State.
+type Type struct {
+	Name      string
+	State     reflect.Type
+	Codec     Codec
+	Errors    map[uint16]error
+	OnFailure Failure
+
+	Replicas, Mailbox, Pipeline, DedupSize, SchemaVersion int
+	Pinned, WriteAll, LocalReads, Durable, Inline         bool
+	Idle, DedupTTL                                        time.Duration
+
+	Migrate      func(old *Migration, state any) error
+	OnActivate   func(ctx context.Context, state any) error
+	OnDeactivate func(ctx context.Context, state any, reason string)
+	Run          func(ctx context.Context) error
+
+	codes   []uint16 // keys of Errors, sorted
+	plan    []field
+	groups  []string // page names of the nested structs that hold containers; see addFields
+	methods map[string]*Method
+	err     error // the first error in the definition
+}
+
+// Failure is actor.Failure.
+type Failure uint8
+
+// The values of Failure, as in package actor.
+const (
+	Undo Failure = iota
+	Reset
+	Keep
+	Stop
+)
+
+const (
+	// DefaultIdle is how long an activation may go without a message before it ends.
+	DefaultIdle      = 5 * time.Minute
+	defaultDedupSize = 32
+	maxDedupTTL      = 365 * 24 * time.Hour
+	maxTypeName      = 64
+)
+
+// Init fills in the defaults and validates the definition. TypesOf reports an error in it.
+func (d *Type) Init() Ref {
+	d.Codec, d.methods = owned(d.Codec), map[string]*Method{}
+	d.DedupSize, d.DedupTTL = cmp.Or(d.DedupSize, defaultDedupSize), cmp.Or(d.DedupTTL, kinds.DefaultDedupTTL)
+	if d.Idle == 0 && d.Run == nil {
+		d.Idle = DefaultIdle
+	}
+	switch err := d.makePlan(); {
+	case d.Name == "" || len(d.Name) > maxTypeName || strings.ContainsAny(d.Name, "/@ \t\n"):
+		d.fail("a name has 1 to %d bytes, without blanks, / and @", maxTypeName)
+	case err != nil:
+		d.fail("%w", err)
+	case d.DedupTTL < 0 || d.DedupTTL > maxDedupTTL:
+		d.fail("DedupTTL is %s; at most %s is allowed; to keep no idempotency keys, set DedupSize to -1", d.DedupTTL, maxDedupTTL)
+	case min(d.Replicas, d.Mailbox, d.Pipeline) < 0:
+		d.fail("Replicas is %d, Mailbox %d, Pipeline %d; none of them may be negative", d.Replicas, d.Mailbox, d.Pipeline)
+	case d.Inline && d.Run != nil:
+		d.fail("an Inline type cannot have a Run, because Run waits; remove one of them")
+	case d.Pinned && d.Replicas > 1:
+		d.fail("pinned keys have one copy, but Replicas is %d", d.Replicas)
+	case d.SchemaVersion < 0 || (d.SchemaVersion > 0) != (d.Migrate != nil):
+		d.fail("SchemaVersion is %d, and Migrate is set: %t; a type has both, with a SchemaVersion above 0, or none",
+			d.SchemaVersion, d.Migrate != nil)
+	case d.OnFailure > Stop:
+		d.fail("OnFailure is %d; use Undo, Reset, Keep or Stop", d.OnFailure)
+	}
+	d.checkErrors()
+	return Ref{d}
+}
+
+// checkErrors checks that each error of Options.Errors has its own code, and that the code is not
+// too large.
+func (d *Type) checkErrors() {
+	d.codes = slices.Sorted(maps.Keys(d.Errors))
+	for i, code := range d.codes {
+		e := d.Errors[code]
+		switch {
+		case e == nil:
+			d.fail("error %d is nil", code)
+		case code > math.MaxUint16-core.AppListed:
+			d.fail("error %d (%v): codes are at most %d", code, e, math.MaxUint16-core.AppListed)
+		}
+		for _, o := range d.codes[:i] {
+			if e != nil && reflect.TypeOf(e).Comparable() && d.Errors[o] == e {
+				d.fail("errors %d and %d are both %q", o, code, e)
+			}
+		}
+	}
+}
+
+func (d *Type) fail(format string, args ...any) {
+	if d.err == nil {
+		d.err = fmt.Errorf("actor type %q: "+format, append([]any{d.Name}, args...)...)
+	}
+}
+
+// Ref lets actor.Type carry its definition without showing it in its API. It embeds the Ref under an
+// unexported alias, which makes it a Definer.
+type Ref struct{ d *Type }
+
+// Definer is implemented by the types that embed a Ref.
+type Definer interface{ definition() *Type }
+
+func (r Ref) definition() *Type { return r.d }
+
+// TypeOf returns the definition of t, which must be valid.
+func TypeOf(t Definer) *Type { return t.definition() }
+
+// TypesOf returns the definitions of an application's types. It fails if one is invalid, or if two have
+// the same name.
+func TypesOf[D Definer](types []D) (out []*Type, err error) {
+	for _, t := range types {
+		if v := reflect.ValueOf(t); !v.IsValid() || v.IsZero() || t.definition() == nil {
+			return nil, errors.New("an actor type is nil; create it with NewType before you use it")
+		}
+		d := t.definition()
+		switch {
+		case d.err != nil:
+			return nil, d.err
+		case builtin[d.Name] != nil || slices.ContainsFunc(out, func(o *Type) bool { return o.Name == d.Name }):
+			return nil, fmt.Errorf("actor type %q is registered twice; rename one of them", d.Name)
+		}
+		out = append(out, d)
+	}
+	return out, nil
+}
+
+// Describe returns the built-in types and the given ones as the Raft log records them, sorted by name.
+// Each schema version above 0 is listed as a pseudo method, whose name no real method can have.
+func Describe(types []*Type) []membership.Type {
+	out := []membership.Type{{Name: kinds.KV}, {Name: kinds.Counter}}
+	for _, d := range types {
+		x := membership.Type{Name: d.Name, Replicas: d.Replicas}
+		for n := range d.SchemaVersion {
+			x.Methods = append(x.Methods, fmt.Sprint(membership.SchemaPrefix, n+1))
+		}
+		x.Methods = append(x.Methods, slices.Sorted(maps.Keys(d.methods))...)
+		if d.Pinned {
+			x.Replicas = membership.Pinned
+		}
+		out = append(out, x)
+	}
+	slices.SortFunc(out, func(a, b membership.Type) int { return cmp.Compare(a.Name, b.Name) })
+	return out
+}
+
+// CoreTypes returns the engine's settings for the built-in types and the given ones.
+func CoreTypes(types []*Type) map[string]core.TypeConfig {
+	out := map[string]core.TypeConfig{
+		kinds.KV: {Idle: DefaultIdle}, kinds.Counter: {Idle: DefaultIdle}, core.FeedType: {Active: true, Idle: DefaultIdle},
+	}
+	for _, d := range types {
+		out[d.Name] = core.TypeConfig{Idle: max(d.Idle, 0), Local: d.LocalReads, All: d.WriteAll, Mailbox: d.Mailbox, Pipeline: d.Pipeline}
+	}
+	return out
+}
+
+// Encode encodes the message or answer that v points to.
+func (d *Type) Encode(v any) ([]byte, error) {
+	b, err := d.Codec.Marshal(v)
+	if err != nil {
+		return nil, fmt.Errorf("type %s: encode %s: %w", d.Name, reflect.TypeOf(v).Elem(), err)
+	}
+	return b, nil
+}
+
+// Decode decodes a message or an answer into the value that v points to.
+func (d *Type) Decode(body []byte, v any) error {
+	if err := d.Codec.Unmarshal(body, v); err != nil {
+		return core.Errorf(core.AppBadBody, "type %s: cannot decode %d bytes as %s: %v", d.Name, len(body), reflect.TypeOf(v).Elem(), err)
+	}
+	return nil
+}
+
+// codeOf returns the code under which a handler's error is sent.
+func (d *Type) codeOf(err error) uint16 {
+	if own, ok := errors.AsType[*core.AppError](err); ok {
+		return own.Code
+	}
+	for _, code := range d.codes {
+		if errors.Is(err, d.Errors[code]) {
+			return core.AppListed + code
+		}
+	}
+	return core.AppFailed
+}
+
+// withListed wraps the error of a call so that it also matches the entry of Errors with its code. If
+// there is no such entry, it returns err unchanged.
+func (d *Type) withListed(err error) error {
+	if code := calls.AppCode(err); code >= core.AppListed && d.Errors[code-core.AppListed] != nil {
+		return &withCause{err, d.Errors[code-core.AppListed]}
+	}
+	return err
+}
+
+// withCause is an error that also matches cause, which is not part of its text.
+type withCause struct{ err, cause error }
+
+func (e *withCause) Error() string   { return e.err.Error() }
+func (e *withCause) Unwrap() []error { return []error{e.err, e.cause} }

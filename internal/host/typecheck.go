@@ -1,0 +1,230 @@
+package host
+
+import (
+	"cmp"
+	"encoding"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"math/big"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/fxamacker/cbor/v2"
+	"google.golang.org/protobuf/proto"
+)
+
+// has reports whether a type, or a pointer to it, implements one of the given interfaces.
+func has(t reflect.Type, some ...reflect.Type) bool {
+	return t.Kind() != reflect.Interface && slices.ContainsFunc(some, func(i reflect.Type) bool {
+		return t.Implements(i) || reflect.PointerTo(t).Implements(i)
+	})
+}
+
+var message = reflect.TypeFor[proto.Message]()
+
+func writesBinary(t reflect.Type) bool { return has(t, reflect.TypeFor[encoding.BinaryMarshaler]()) }
+func readsBinary(t reflect.Type) bool  { return has(t, reflect.TypeFor[encoding.BinaryUnmarshaler]()) }
+
+// encodesItself reports whether CBOR or JSON leaves the encoding of a type to its methods.
+func encodesItself(c Codec, t reflect.Type) bool {
+	if c == JSON {
+		return has(t, reflect.TypeFor[json.Marshaler](), reflect.TypeFor[encoding.TextMarshaler]())
+	}
+	return writesBinary(t) || has(t, reflect.TypeFor[cbor.Marshaler]())
+}
+
+// own reports whether a type both encodes and decodes itself with CBOR or JSON.
+func own(c Codec, t reflect.Type) bool {
+	if c == JSON {
+		return encodesItself(c, t) && has(t, reflect.TypeFor[json.Unmarshaler](), reflect.TypeFor[encoding.TextUnmarshaler]())
+	}
+	if writes, reads := has(t, reflect.TypeFor[cbor.Marshaler]()), has(t, reflect.TypeFor[cbor.Unmarshaler]()); writes || reads {
+		return writes && reads // the library prefers these methods, in each direction separately
+	}
+	return writesBinary(t) && readsBinary(t) || t == reflect.TypeFor[big.Int]()
+}
+
+// parts returns the codec that c uses for ordinary Go values: JSON for JSON, and CBOR for CBOR and
+// as the fallback of Protobuf and Binary. It returns nil for a custom codec.
+func parts(c Codec) Codec {
+	switch c := c.(type) {
+	case jsonCodec:
+		return c
+	case cborCodec, protobuf:
+		return CBOR
+	case copying:
+		if c.Codec == Binary {
+			return CBOR
+		}
+	}
+	return nil
+}
+
+// whole reports whether c is Protobuf or Binary and encodes t natively, without falling back to
+// CBOR.
+func whole(c Codec, t reflect.Type) bool {
+	if t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	x, copied := c.(copying)
+	return c == Protobuf && has(t, message) || copied && x.Codec == Binary && writesBinary(t) && readsBinary(t)
+}
+
+// embeds reports whether a struct, or a pointer to one, has an embedded field.
+func embeds(t reflect.Type) bool {
+	if t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	embedded := func(f reflect.StructField) bool { return f.Anonymous }
+	return t.Kind() == reflect.Struct && slices.ContainsFunc(reflect.VisibleFields(t), embedded)
+}
+
+// misfit returns why values of a type cannot be encoded, or would silently lose data. It returns ""
+// if the type is fine. c is CBOR or JSON.
+func misfit(c Codec, t reflect.Type, above []reflect.Type) string {
+	switch {
+	case slices.Contains(above, t):
+		return ""
+	case own(c, t):
+		return swallowed(c, t)
+	case c == JSON && encodesItself(c, t):
+		return fmt.Sprintf("%s encodes itself as JSON but cannot decode it; add UnmarshalJSON or UnmarshalText", t)
+	case encodesItself(c, t):
+		return fmt.Sprintf("%s encodes itself but cannot decode itself; add the matching Unmarshal method", t)
+	}
+	above = append(above, t)
+	switch t.Kind() {
+	case reflect.Func, reflect.Chan, reflect.UnsafePointer, reflect.Complex64, reflect.Complex128:
+		return fmt.Sprintf("%s is a %s", t, t.Kind())
+	case reflect.Interface:
+		if t.NumMethod() > 0 {
+			return fmt.Sprintf("%s is an interface, so its values cannot be decoded; use a concrete type", t)
+		}
+	case reflect.Pointer, reflect.Slice, reflect.Array:
+		return misfit(c, t.Elem(), above)
+	case reflect.Map:
+		if why := misfit(c, t.Key(), above); why != "" {
+			return why
+		}
+		return misfit(c, t.Elem(), above)
+	case reflect.Struct:
+		return misfitStruct(c, t, above)
+	}
+	return ""
+}
+
+func misfitStruct(c Codec, t reflect.Type, above []reflect.Type) string {
+	n := 0
+	for i := range t.NumField() {
+		f := t.Field(i)
+		if !written(c, f) {
+			continue
+		}
+		if f.Anonymous && !f.IsExported() && f.Type.Kind() == reflect.Pointer {
+			return fmt.Sprintf("%s is embedded in %s as a pointer and not exported, so it cannot be decoded", f.Type, t)
+		}
+		if f.Anonymous && (f.Type == reflect.TypeFor[big.Int]() || f.Type == reflect.TypeFor[*big.Int]()) {
+			return fmt.Sprintf("big.Int is embedded in %s, so it would not be encoded; give the field a name", t)
+		}
+		n++
+		if why := misfit(c, f.Type, above); why != "" {
+			return fmt.Sprintf("field %s of %s: %s", f.Name, t, why)
+		}
+	}
+	if n == 0 && t.NumField() > 0 {
+		hint := ""
+		if c != JSON && encodesItself(JSON, t) {
+			hint = "; use the codec JSON, or add MarshalBinary and UnmarshalBinary"
+		}
+		return fmt.Sprintf("%s has no exported fields, so nothing of it would be encoded%s", t, hint)
+	}
+	if _, twin := encodedFields(c, t); twin != "" {
+		return fmt.Sprintf("two fields of %s are encoded as %q, so one would be lost; give one another name", t, twin)
+	}
+	return ""
+}
+
+// encodedFields returns the types of a struct's fields by their encoded names. As in Go, a field
+// shadows those that are embedded more deeply. twin is a name shared by two fields at the same
+// depth, or "". A codec would drop one or both of those fields.
+func encodedFields(c Codec, t reflect.Type) (fields map[string]reflect.Type, twin string) {
+	fields, seen := map[string]reflect.Type{}, map[reflect.Type]bool{}
+	for level := []reflect.Type{t}; len(level) > 0; {
+		var deeper []reflect.Type
+		names := map[string]reflect.Type{}
+		for _, in := range level {
+			seen[in] = true
+			for f := range in.Fields() {
+				tagged, _, _ := strings.Cut(tagOf(c, f), ",")
+				inner := f.Type
+				if inner.Kind() == reflect.Pointer {
+					inner = inner.Elem()
+				}
+				switch name := cmp.Or(tagged, f.Name); {
+				case !written(c, f):
+				case tagged == "" && f.Anonymous && inner.Kind() == reflect.Struct:
+					if !seen[inner] {
+						deeper = append(deeper, inner)
+					}
+				case names[name] != nil:
+					twin = cmp.Or(twin, name)
+				case f.IsExported() && fields[name] == nil:
+					names[name] = f.Type
+				}
+			}
+		}
+		maps.Copy(fields, names)
+		level = deeper
+	}
+	return fields, twin
+}
+
+// tagOf returns the struct tag that codec c uses for f. CBOR falls back to the `json` tag only if
+// there is no `cbor` tag; a `cbor` tag without a name still takes precedence.
+func tagOf(c Codec, f reflect.StructField) string {
+	if c == JSON {
+		return f.Tag.Get("json")
+	}
+	return cmp.Or(f.Tag.Get("cbor"), f.Tag.Get("json"))
+}
+
+// swallowed returns an error text if the struct t gets its marshaling methods from an embedded
+// field and has other exported fields, which would be lost. Otherwise it returns "".
+func swallowed(c Codec, t reflect.Type) string {
+	if t.Kind() != reflect.Struct {
+		return ""
+	}
+	fields := reflect.VisibleFields(t)
+	for _, f := range fields {
+		if !f.Anonymous || len(f.Index) > 1 || !own(c, f.Type) {
+			continue
+		}
+		if slices.ContainsFunc(fields, func(o reflect.StructField) bool { return len(o.Index) == 1 && o.Name != f.Name && o.IsExported() }) {
+			return fmt.Sprintf("%s is embedded in %s, and its encoding would replace that of the other fields; give the field a name", f.Type, t)
+		}
+	}
+	return ""
+}
+
+// written reports whether a field is encoded.
+func written(c Codec, f reflect.StructField) bool {
+	return (f.IsExported() || f.Anonymous) && tagOf(c, f) != "-"
+}
+
+// misfit returns why t cannot be encoded with this actor type's codec, or "" if it can. Types are
+// not checked for a custom codec, whose rules this package does not know.
+func (d *Type) misfit(t reflect.Type) string {
+	c, one := parts(d.Codec), t
+	if t.Kind() == reflect.Pointer {
+		one = t.Elem()
+	}
+	switch x, copied := d.Codec.(copying); {
+	case c == nil || whole(d.Codec, t):
+		return ""
+	case copied && x.Codec == Binary && writesBinary(one) != readsBinary(one):
+		return fmt.Sprintf("%s has only one of MarshalBinary and UnmarshalBinary; both are needed", one)
+	}
+	return misfit(c, t, nil)
+}

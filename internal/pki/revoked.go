@@ -1,0 +1,130 @@
+package pki
+
+import (
+	"bytes"
+	"context"
+	"crypto/x509"
+	"fmt"
+	"math/big"
+	"os"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"chainmail/transport"
+)
+
+// Revoked is the revocation list: the members and certificates that may no longer connect. It is
+// safe for concurrent use.
+type Revoked struct {
+	path string // "": nobody is revoked
+	log  hclog.Logger
+	now  atomic.Pointer[revoked]
+}
+
+// revoked is the parsed content of the revocation file.
+type revoked struct {
+	text    []byte
+	members map[string]bool
+	serials map[string]bool // hexadecimal
+}
+
+// ReadRevoked reads a file with lines of `member ID` or `serial HEX`, and comments that begin with
+// #. If path is "", nobody is revoked.
+func ReadRevoked(path string, log hclog.Logger) (*Revoked, error) {
+	r := &Revoked{path: path, log: log}
+	l, err := r.read()
+	r.now.Store(l)
+	return r, err
+}
+
+func (r *Revoked) read() (*revoked, error) {
+	if r.path == "" {
+		return &revoked{}, nil
+	}
+	b, err := os.ReadFile(r.path)
+	if err != nil {
+		return nil, fmt.Errorf("tls.revoked_file: %w; the file may be empty, but it has to be there", err)
+	}
+	l := &revoked{text: b, members: map[string]bool{}, serials: map[string]bool{}}
+	for i, line := range strings.Split(string(b), "\n") {
+		line, _, _ = strings.Cut(line, "#")
+		f := strings.Fields(line)
+		if len(f) == 0 {
+			continue
+		}
+		serial, number := new(big.Int), false
+		if len(f) == 2 {
+			serial, number = serial.SetString(strings.ReplaceAll(f[1], ":", ""), 16)
+		}
+		switch {
+		case len(f) == 2 && f[0] == "member":
+			l.members[f[1]] = true
+		case number && f[0] == "serial":
+			l.serials[serial.Text(16)] = true
+		default:
+			return nil, fmt.Errorf("tls.revoked_file %s, line %d: %q is neither `member ID` nor `serial HEX`", r.path, i+1, strings.TrimSpace(line))
+		}
+	}
+	return l, nil
+}
+
+// Check returns an error if a member or a certificate of its chain is revoked. An intermediate CA
+// may be revoked too. For a caller that is not a member, pass "" as the member.
+func (r *Revoked) Check(member string, chain []*x509.Certificate) error {
+	l := r.now.Load()
+	names := []string{member}
+	if len(chain) > 0 {
+		for _, u := range chain[0].URIs {
+			id, _ := strings.CutPrefix(u.Path, "/"+transport.RoleMember+"/")
+			names = append(names, id)
+		}
+	}
+	for _, id := range names {
+		if l.members[id] {
+			return fmt.Errorf("member %s: %w", id, transport.ErrRevoked)
+		}
+	}
+	for _, c := range chain {
+		if serial := c.SerialNumber.Text(16); l.serials[serial] {
+			return fmt.Errorf("member %s, certificate %s: %w", member, serial, transport.ErrRevoked)
+		}
+	}
+	return nil
+}
+
+// readEvery is how often Follow reads the file.
+const readEvery = 2 * time.Second
+
+// Follow polls the revocation file until ctx is done, and calls changed after each change.
+func (r *Revoked) Follow(ctx context.Context, changed func()) {
+	if r.path == "" {
+		return
+	}
+	tick := time.NewTicker(readEvery)
+	defer tick.Stop()
+	told := ""
+	for {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+		l, err := r.read()
+		switch {
+		case err != nil:
+			if told != err.Error() {
+				r.log.Error("the list of revoked members cannot be read; the one before holds", "error", err)
+			}
+			told = err.Error()
+			continue
+		case !bytes.Equal(l.text, r.now.Load().text):
+			r.now.Store(l)
+			r.log.Info("members and certificates are revoked by a new list", "members", len(l.members), "certificates", len(l.serials))
+			changed()
+		}
+		told = ""
+	}
+}

@@ -1,0 +1,168 @@
+package watchdog
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"runtime"
+	"runtime/metrics"
+	"slices"
+	"sync/atomic"
+	"time"
+)
+
+// Level is the degree of memory pressure, which determines what work a member refuses. Each level
+// includes the restrictions of the lower ones.
+type Level int32
+
+// The levels of memory pressure. No level stops replication, because other members depend on it.
+const (
+	Enough Level = iota
+	Low          // new calls are refused
+	Scarce       // the member also stops fetching copies of the ranges that it gains
+)
+
+// begins holds the fraction of the limit at which each level is entered. A level is left when
+// usage falls more than slack below that. This hysteresis keeps the level from flapping.
+var begins = [...]float64{Low: 0.90, Scarce: 0.95}
+
+const slack = 0.05
+
+// Usage is a measurement of the memory that a process uses.
+type Usage struct {
+	Used, Limit uint64 // bytes; a Limit of 0 means that there is none
+	Collections uint64 // number of completed garbage collections
+}
+
+// Fraction returns the used fraction of the limit, or 0 without a limit.
+func (u Usage) Fraction() float64 {
+	if u.Limit == 0 {
+		return 0
+	}
+	return float64(u.Used) / float64(u.Limit)
+}
+
+func (u Usage) String() string {
+	return fmt.Sprintf("%d MiB of the memory limit of %d MiB are in use", u.Used>>20, u.Limit>>20)
+}
+
+const (
+	lookEvery = 100 * time.Millisecond
+	// confirm is how many consecutive collections must show high usage before the level rises. In
+	// a process that allocates 10 GB/s of garbage, a quarter of the collections overestimate the
+	// live heap.
+	confirm = 8
+	// collectAfter is how many samples a Gauge waits for a collection that it needs before it
+	// forces one.
+	collectAfter = 10
+	// gcTimeDivisor limits forced collections to about 1/gcTimeDivisor of the elapsed time.
+	gcTimeDivisor = 20
+)
+
+// Source measures the memory of a process, in bytes. A limit of 0 means that there is none.
+type Source interface{ Usage() (used, limit uint64) }
+
+// Gauge monitors the memory usage of this process. Only Watch modifies it. The other methods may
+// be called from any goroutine.
+type Gauge struct {
+	Source Source // nil: the statistics of the Go runtime
+
+	level atomic.Int32
+	usage atomic.Pointer[Usage]
+
+	last  [confirm]uint64 // ring buffer of usage after recent collections; oldest at seen%confirm
+	seen  int             // number of collections recorded in last so far
+	idle  int             // samples since the last collection
+	doubt bool            // another collection could change the level
+	pause int             // minimum value of idle before the next forced collection
+}
+
+// Level returns the current level. It costs one atomic load.
+func (g *Gauge) Level() Level { return Level(g.level.Load()) }
+
+// Usage returns the latest sample. Its Used field is the minimum over the recent collections.
+func (g *Gauge) Usage() Usage {
+	if u := g.usage.Load(); u != nil {
+		return *u
+	}
+	return Usage{}
+}
+
+// Watch samples the memory usage until ctx ends. It calls changed after each change of the level.
+func (g *Gauge) Watch(ctx context.Context, changed func(Level)) {
+	read := newReader()
+	if g.Source != nil {
+		read = func() Usage { // every sample of a Source is a new measurement
+			used, limit := g.Source.Usage()
+			return Usage{Used: used, Limit: limit, Collections: uint64(g.seen + 1)}
+		}
+	}
+	tick := time.NewTicker(lookEvery)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+		if g.look(read()) {
+			changed(g.Level())
+		}
+		if g.doubt && g.idle >= max(g.pause, collectAfter) {
+			began := time.Now()
+			runtime.GC()
+			g.pause = int(time.Since(began) * gcTimeDivisor / lookEvery)
+		}
+	}
+}
+
+// look records the sample u and reports whether the level has changed.
+func (g *Gauge) look(u Usage) bool {
+	g.idle++
+	if old := g.Usage(); g.seen == 0 || u.Collections != old.Collections {
+		g.last[g.seen%confirm] = u.Used
+		g.seen++
+		g.idle = 0
+	}
+	latest := u.Fraction()
+	u.Used = slices.Min(g.last[:])
+	g.usage.Store(&u)
+	now := g.Level()
+	next := levelOf(now, u.Fraction())
+	g.level.Store(int32(next))
+	g.doubt = next != Enough || latest >= begins[Low]
+	return next != now
+}
+
+// levelOf returns the new level, given the current level l and the used fraction of the limit.
+func levelOf(l Level, fraction float64) Level {
+	for l < Scarce && fraction >= begins[l+1] {
+		l++
+	}
+	for l > Enough && fraction < begins[l]-slack {
+		l--
+	}
+	return l
+}
+
+// newReader returns a function that samples runtime/metrics. Used is the live heap after the last
+// collection, plus the runtime's non-heap memory that counts against the limit.
+func newReader() func() Usage {
+	limit := []metrics.Sample{{Name: "/gc/gomemlimit:bytes"}}
+	all := []metrics.Sample{{Name: "/gc/cycles/total:gc-cycles"}, {Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/total:bytes"},
+		{Name: "/memory/classes/heap/objects:bytes"}, {Name: "/memory/classes/heap/unused:bytes"},
+		{Name: "/memory/classes/heap/free:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
+	return func() Usage {
+		metrics.Read(limit)
+		maximum := limit[0].Value.Uint64()
+		if maximum == math.MaxInt64 {
+			return Usage{}
+		}
+		metrics.Read(all)
+		used := all[1].Value.Uint64() + all[2].Value.Uint64()
+		for _, heap := range all[3:] {
+			used -= min(used, heap.Value.Uint64())
+		}
+		return Usage{Used: used, Limit: maximum, Collections: all[0].Value.Uint64()}
+	}
+}

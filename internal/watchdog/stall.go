@@ -1,0 +1,92 @@
+package watchdog
+
+import "sync"
+
+// Disk is chainmail.Disk.
+type Disk interface {
+	Write(file string, write func() error) error
+}
+
+// Watch tracks the running operations and the loops of one process.
+type Watch struct {
+	Disk Disk // wraps the writes of Write; may be nil; must be set before the first write
+
+	mu    sync.Mutex
+	ops   map[*op]struct{}
+	loops []*loop
+}
+
+type op struct {
+	what  string
+	looks int
+}
+
+type loop struct {
+	what  string
+	round func() uint64
+	last  uint64
+	looks int
+}
+
+// Begin records the beginning of an operation. The caller calls end when the operation has ended.
+func (w *Watch) Begin(what string) (end func()) {
+	if w == nil {
+		return func() {}
+	}
+	o := &op{what: what}
+	w.mu.Lock()
+	if w.ops == nil {
+		w.ops = map[*op]struct{}{}
+	}
+	w.ops[o] = struct{}{}
+	w.mu.Unlock()
+	return func() {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		delete(w.ops, o)
+	}
+}
+
+// Write calls write, which writes to the given file, and watches it. what describes the write.
+func (w *Watch) Write(file, what string, write func() error) error {
+	defer w.Begin(what)()
+	if w == nil || w.Disk == nil {
+		return write()
+	}
+	return w.Disk.Write(file, write)
+}
+
+// Loop registers a loop to watch for progress. round returns a counter that changes with each
+// iteration of the loop. It must not block.
+func (w *Watch) Loop(what string, round func() uint64) {
+	if w == nil {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.loops = append(w.loops, &loop{what: what, round: round, last: round()})
+}
+
+// Look adds one to the age of every running operation, and of every loop that has made no progress
+// since the last call. It returns the description and the age of the oldest of them, or "" and 0
+// if there is none. loop reports whether that is a loop, which may merely be short of CPU time.
+func (w *Watch) Look() (what string, looks int, loop bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for o := range w.ops {
+		o.looks++
+		if o.looks > looks || o.looks == looks && o.what < what {
+			what, looks = o.what, o.looks
+		}
+	}
+	for _, l := range w.loops {
+		l.looks++
+		if now := l.round(); now != l.last {
+			l.last, l.looks = now, 0
+		}
+		if l.looks > looks { // on a tie, blame the operation: the loop may be waiting for it
+			what, looks, loop = l.what, l.looks, true
+		}
+	}
+	return what, looks, loop
+}

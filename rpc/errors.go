@@ -1,0 +1,128 @@
+package rpc
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+)
+
+// Class is the class of a call's error. It tells the caller what to do next. Test for it with
+// errors.Is, which also matches errors that occurred on another member. The string is the error code
+// in the HTTP API and in metrics, and never changes.
+type Class string
+
+// The error classes.
+const (
+	// ErrUnknownOutcome means that the message may or may not have taken effect. The caller must
+	// assume neither, and may retry only with the same idempotency key; see WithIdempotencyKey.
+	ErrUnknownOutcome Class = "unknown-outcome"
+	// ErrClosed means that the node or client is closed.
+	ErrClosed Class = "closed"
+	// ErrUnavailable means that the message was not run. Either no quorum of the key's replicas
+	// could be reached in time, or the key's range was not filled in time. Trying again later is
+	// safe.
+	ErrUnavailable Class = "unavailable"
+	// ErrOverloaded means that the message was not run, because too many messages are queued. Back
+	// off before retrying.
+	ErrOverloaded Class = "overloaded"
+	// ErrRejected means that the call itself is wrong. The caller must correct it.
+	ErrRejected Class = "rejected"
+	// ErrNotFound means that the key has no value.
+	ErrNotFound Class = "not-found"
+	// ErrStampMismatch means that a compare-and-swap found a stamp other than the expected one.
+	ErrStampMismatch Class = "stamp-mismatch"
+	// ErrCompacted means that a watch cannot resume, because the changes after its resume token
+	// are no longer retained. Watch again without a token; the first event then has the current
+	// state.
+	ErrCompacted Class = "compacted"
+	// ErrFailed means that the handler returned an error or panicked. Its changes to its own actor
+	// were undone.
+	ErrFailed Class = "handler-failed"
+)
+
+// ErrKeyReused is the Cause of an ErrRejected if the message was not run because its idempotency key
+// was used for another method or body.
+var ErrKeyReused = errors.New("idempotency key was used for another request")
+
+type classInfo struct {
+	class               Class
+	text                string
+	noEffect, transient bool
+}
+
+// classes describes each class. If an error matches several, the first one counts.
+var classes = []classInfo{
+	{ErrUnknownOutcome, "unknown outcome", false, true},
+	{ErrClosed, "node is closed", true, true},
+	{ErrUnavailable, "unavailable", true, true},
+	{ErrOverloaded, "overloaded", true, true},
+	{ErrRejected, "rejected", true, false},
+	{ErrNotFound, "not found", false, false},
+	{ErrStampMismatch, "stamp differs", false, false},
+	{ErrCompacted, "history is compacted", false, false},
+	{ErrFailed, "handler failed", false, false},
+}
+
+// Classes returns all error classes.
+func Classes() []Class {
+	var all []Class
+	for _, c := range classes {
+		all = append(all, c.class)
+	}
+	return all
+}
+
+// ClassOf returns the class that err matches, or "" if it matches none.
+func ClassOf(err error) Class {
+	for _, c := range classes {
+		if errors.Is(err, c.class) {
+			return c.class
+		}
+	}
+	return ""
+}
+
+func (c Class) info() classInfo {
+	if i := slices.IndexFunc(classes, func(x classInfo) bool { return x.class == c }); i >= 0 {
+		return classes[i]
+	}
+	return classInfo{text: string(c)}
+}
+
+// Error returns the name of the class in words.
+func (c Class) Error() string { return c.info().text }
+
+// NoEffect reports whether the class guarantees that the message changed nothing, in any actor.
+func (c Class) NoEffect() bool { return c.info().noEffect }
+
+// Transient reports whether the cluster failed to serve the call, so that the same call may succeed
+// later or at another member. The other classes are answers to the call.
+func (c Class) Transient() bool { return c.info().transient }
+
+// Error describes a failed call. errors.Is matches both its Class and its Cause. Only the class
+// tells whether the message was run.
+type Error struct {
+	Class Class
+	// Cause is context.Canceled, context.DeadlineExceeded or ErrClosed if the call ended before an
+	// answer came. It may also be ErrKeyReused. Otherwise it is nil.
+	Cause   error
+	Type    string
+	Key     string
+	Method  string
+	Version uint64 // placement version when the call failed
+	AppCode uint16 // wire code of the error in the actor's answer; 0: the actor did not answer
+	Text    string
+}
+
+// Error returns the method, the type and key, the placement version, the class and the text.
+func (e *Error) Error() string {
+	return fmt.Sprintf("%s %s/%s at version %d: %v: %s", e.Method, e.Type, e.Key, e.Version, e.Class, e.Text)
+}
+
+// Unwrap returns the class and the cause.
+func (e *Error) Unwrap() []error {
+	if e.Cause == nil {
+		return []error{e.Class}
+	}
+	return []error{e.Class, e.Cause}
+}

@@ -1,0 +1,113 @@
+// Package rpc defines the parts of a call to an actor that do not depend on who makes it: requests,
+// options, results, errors, interceptors and watch events. A chainmail.Node, a client.Client and the
+// typed methods of package actor all use them.
+//
+// Each error of a call has a [Class], which tells the caller whether and how to retry:
+//
+//	_, err := Deposit.Ask(ctx, node, "alice", 10, rpc.WithIdempotencyKey(id, began))
+//	if errors.Is(err, rpc.ErrUnknownOutcome) {
+//		// Retry only with the same id and began.
+//	}
+package rpc
+
+import (
+	"context"
+	"time"
+)
+
+// Request is an encoded message to an actor. Applications usually call the typed methods of package
+// actor, which build it.
+type Request struct {
+	Type, Key, Method string
+	Body              []byte // in the codec of the type; the caller may reuse it after the call
+
+	// IdempotencyKey and FirstAttempt are described at WithIdempotencyKey. If IdempotencyKey is
+	// empty, a key is generated that covers the automatic retries of this call.
+	IdempotencyKey string
+	FirstAttempt   time.Time
+
+	// ReadOnly declares that the method changes nothing. The call then needs no idempotency key,
+	// and a timeout is reported as ErrUnavailable.
+	ReadOnly bool
+	// ReadLocal is described at the function ReadLocal.
+	ReadLocal bool
+}
+
+// Result is an actor's answer to a Request.
+type Result struct {
+	Body []byte
+	// Stamp identifies the state that the answer reflects, as version.number.sequence@member.
+	// After a write, it is the stamp of that write.
+	Stamp   string
+	Version uint64 // placement version
+}
+
+// Option is an option for one call of a typed method. It returns a modified Request, of which only
+// IdempotencyKey, FirstAttempt and ReadLocal are used.
+type Option func(Request) Request
+
+// WithIdempotencyKey makes a message take effect at most once, however often it is sent, and through
+// whichever members. key has at most 128 bytes. first is the time of the first attempt with that key:
+// time.Now() for a new request, and never earlier than the real first attempt. Persist key and first
+// before sending the message, and pass both again with each retry.
+//
+//   - A retry returns the original answer while the actor's dedup table has it; see
+//     actor.Options.DedupSize.
+//   - After that, or if the answer was above 64 KiB, a retry fails with ErrUnknownOutcome. The error
+//     text says so if the message is still known to have taken effect. That record expires after
+//     actor.Options.DedupTTL, or some seconds after the actor is deleted.
+//   - If key was already used for this actor with another method or message, the error is
+//     ErrKeyReused. So the message must not contain anything that differs between attempts, such as
+//     the time.
+//
+// A message that changed neither this actor nor another one is not recorded, so a retry runs it
+// again. The same holds for a message that failed, unless actor.Options.OnFailure is Keep.
+func WithIdempotencyKey(key string, first time.Time) Option {
+	return func(r Request) Request {
+		r.IdempotencyKey, r.FirstAttempt = key, first
+		return r
+	}
+}
+
+// ReadLocal lets the owner answer a read from its own state, without asking the other replicas. If
+// another member has taken the key over meanwhile, the answer may be up to 2 seconds old.
+func ReadLocal() Option {
+	return func(r Request) Request {
+		r.ReadLocal = true
+		return r
+	}
+}
+
+// Message tells an Interceptor which message it is called for.
+type Message struct{ Type, Key, Method string }
+
+// Interceptor wraps outgoing calls or incoming handlers; see Outgoing and Incoming in
+// chainmail.Config. It calls next with ctx or a context derived from it, and returns the error of
+// next or one of its own. If it does not call next, the message is not sent or not run, and the
+// interceptor must return an error. The changes of a handler are undone if its interceptor returns
+// an error. It must not return while next is running.
+//
+// For a stream, interceptors see only the message that opens it. A watcher sends a message with
+// the method "watch" each time it polls for changes. For a prefix watch, Message.Key is the prefix
+// followed by "*", and allowing the message grants access to all keys with that prefix. Timers,
+// reminders and actor.Self.Do are not intercepted.
+type Interceptor func(ctx context.Context, m Message, next func(context.Context) error) error
+
+// Event is the state of a watched key after a change.
+type Event[T any] struct {
+	Key     string
+	Token   string // resume token: pass it to Watch or WatchAll to continue after this event
+	Deleted bool   // the key has no state: it was deleted, or never written
+	State   T      // the zero value if Deleted is true
+	// Progress marks a progress notification, which has no Key and no State; see WithProgress.
+	Progress bool
+}
+
+// WatchOption is an option of the methods Watch and WatchAll.
+type WatchOption struct{ progress bool }
+
+// WithProgress requests an Event with Progress set about every 5 seconds while nothing changes.
+// Like a progress notification of etcd, it confirms that the watcher has seen all changes. A
+// longer silence means that the watcher is disconnected or the key is unavailable, so the last
+// state may be stale.
+func WithProgress() WatchOption { return WatchOption{progress: true} }

@@ -1,0 +1,288 @@
+package chainmail
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"chainmail/coordinator"
+	"chainmail/coordinator/membership"
+	"chainmail/engine"
+	"chainmail/engine/core"
+	"chainmail/engine/store"
+	"chainmail/internal/calls"
+	"chainmail/internal/feeds"
+	"chainmail/internal/host"
+	"chainmail/internal/logging"
+	"chainmail/internal/member"
+	"chainmail/internal/pki"
+	"chainmail/internal/report"
+	"chainmail/internal/watchdog"
+	"chainmail/ring"
+	"chainmail/transport"
+)
+
+// parts holds the components of a Node, which it opens, connects and closes. Besides their goroutines, it
+// runs four. One reloads the revocation list, one migrates stored states to the current schema version,
+// and one monitors the memory usage of the process; close waits for these. The fourth calls close after
+// a fatal error.
+type parts struct {
+	cfg  Config
+	id   string
+	log  hclog.Logger
+	ctx  context.Context // ends when the member stops
+	stop context.CancelFunc
+	wg   sync.WaitGroup
+
+	tls       *transport.TLS // nil: without TLS
+	revoked   *pki.Revoked
+	transport *transport.Transport
+	coord     *coordinator.Coordinator
+	store     store.Store // nil: copies are in memory only
+	host      *host.Host
+	feeds     *feeds.Keeper
+	engine    *engine.Engine
+	watch     watchdog.Watch // in-flight operations that the watchdog checks for hangs
+	self      *member.Self
+	caller    *calls.Caller
+	reporter  *report.Reporter
+	limits    atomic.Pointer[Limits]
+
+	closed   chan struct{} // closed when close is done
+	closeErr error         // set before closed is closed
+}
+
+func newParts(id string, cfg Config) *parts {
+	n := &parts{cfg: cfg, id: id, log: logging.Sampled(logging.New(cfg.Logger)), closed: make(chan struct{})}
+	n.cfg.Limits, n.watch.Disk = cfg.Limits.complete(), cfg.Disk
+	n.limits.Store(&n.cfg.Limits)
+	n.ctx, n.stop = context.WithCancel(context.Background())
+	n.caller = &calls.Caller{Self: id, Closed: n.ctx, Outgoing: cfg.Outgoing, Memory: &watchdog.Saver{Member: id, Logger: n.log}}
+	n.caller.Memory.Source = cfg.Memory
+	n.caller.SetLimits(n.cfg.Limits.core().WithDefaults())
+	return n
+}
+
+// open opens the components in dependency order, connects node to them, and starts the goroutines.
+func (n *parts) open(ctx context.Context, node *Node) error {
+	began := time.Now()
+	types, err := host.TypesOf(n.cfg.Types)
+	if err != nil {
+		return err
+	}
+	if n.tls, n.revoked, err = n.cfg.readFiles(n.id); err != nil {
+		return err
+	}
+	start, err := n.openStore(ctx)
+	if err != nil {
+		return err
+	}
+	if err := n.listen(ctx, start); err != nil {
+		return err
+	}
+	join, _ := coordinator.Resolve(ctx, n.cfg.RetryJoin) // the error is ignored: the store also has addresses of other members
+	if n.self.WasRemoved(ctx, join, start.Saved) {
+		if start, err = n.renew(ctx); err != nil {
+			return err
+		}
+	}
+	n.caller.Types = host.Describe(types)
+	n.caller.Measures = calls.NewMeasures(n.caller.Types)
+	if n.cfg.HTTPAddr != "" {
+		n.caller.Measures.Read() // the first Read starts sampling, so that the HTTP API can show the last hour
+	}
+	if err := n.openCoordinator(); err != nil {
+		return err
+	}
+	node.handle, node.raft = calls.Via(n.self), n.coord.Handle()
+	n.feeds = feeds.NewKeeper(n.self.Feeds())
+	n.host = host.New(host.Config{Types: types, Caller: n.caller, Node: node, Clock: n.self, Feeds: n.feeds,
+		Incoming: n.cfg.Incoming, Dependencies: n.cfg.Dependencies, Logger: logging.New(n.cfg.Logger)})
+	if err := n.openEngine(start); err != nil {
+		return err
+	}
+	n.caller.Router, n.caller.Placements = n.engine, n.coord
+	n.reporter = report.New(report.Config{ID: n.id, Address: n.self.Address, Began: began, Log: n.coord, Engine: n.engine,
+		Transport: n.transport, Store: n.store, Logger: n.log, Member: n.self, Caller: n.caller, Host: n.host, TLS: n.tls})
+	n.reporter.ShowLimits(n.cfg.Limits.byName())
+	n.run()
+	return nil
+}
+
+// run starts the goroutines.
+func (n *parts) run() {
+	n.self.Start(n.ctx, member.Parts{Coordinator: n.coord, Engine: n.engine, Host: n.host, Caller: n.caller, Reporter: n.reporter,
+		Watch: &n.watch, Store: n.store, AllowClient: n.cfg.AllowClient, OnRemoved: n.cfg.OnRemoved})
+	n.wg.Go(func() { n.revoked.Follow(n.ctx, n.transport.DropRevoked) })
+	n.wg.Go(func() { n.host.MigrateIdle(n.ctx, n.engine) })
+	n.wg.Go(func() { n.caller.Memory.Run(n.ctx, n.engine.SaveMemory, n.reporter.Happened) })
+	go func() {
+		select {
+		case <-n.self.Failed():
+			n.close(false)
+		case <-n.ctx.Done():
+		}
+	}()
+}
+
+// renew starts a new incarnation of a member that was removed while it was down. It archives the
+// old copies, and the member then fills its ranges from the others. The old copies must not be
+// used: they may have missed deletes whose tombstones have since been garbage-collected.
+func (n *parts) renew(ctx context.Context) (start store.Start, err error) {
+	n.log.Info("this member was removed while it was away: it puts its old copies away and joins again", "member", n.id)
+	if err := n.store.Archive(ctx); err != nil {
+		return start, err
+	}
+	n.store = nil
+	if err := n.transport.Close(); err != nil {
+		return start, err
+	}
+	if start, err = n.openStore(ctx); err != nil {
+		return start, err
+	}
+	return start, n.listen(ctx, start)
+}
+
+// listen opens the listener and creates the transport and member.Self for this process.
+func (n *parts) listen(ctx context.Context, start store.Start) error {
+	clusterID, err := n.savedClusterID(start)
+	if err != nil {
+		return err
+	}
+	l, err := n.cfg.Network.Listen(ctx, n.cfg.BindAddr)
+	if err != nil {
+		return err
+	}
+	mc := member.Config{ID: n.id, ClusterID: clusterID, Incarnation: start.Incarnation, Starts: start.Starts, DataDir: n.cfg.DataDir,
+		DownAfter: n.cfg.Membership.DownAfter, Rings: new(member.RingDigests), Revoked: n.revoked, Logger: n.log}
+	if mc.Address, err = n.cfg.advertised(l); err != nil {
+		l.Close()
+		return err
+	}
+	tc := transport.Config{Listener: l, Dial: n.cfg.Network.Dial, TLS: n.tls, Renew: n.cfg.TLS.MaxConnectionAge, Revoked: n.revoked.Check,
+		ClusterKeys: n.cfg.ClusterKeys, Limits: n.cfg.Limits.transport()}
+	if may := n.cfg.AllowClient; may != nil {
+		tc.AnyClient = func(certificate string, start []byte) bool {
+			token, _, err := calls.CutToken(start)
+			return err == nil && may(certificate, token) != nil
+		}
+	}
+	switch {
+	case n.cfg.TLS.Mode != TLSInsecure:
+	case len(n.cfg.ClusterKeys) == 0:
+		n.log.Warn("no TLS: everybody who can connect to this member can read and change everything", "member", n.id, "cluster", mc.Address)
+	default:
+		n.log.Warn("no TLS: everybody on the way between members can read and change everything", "member", n.id, "cluster", mc.Address)
+	}
+	self, err := member.New(mc, tc)
+	if err != nil {
+		l.Close()
+		return err
+	}
+	n.self, n.transport = self, self.Transport
+	return nil
+}
+
+// savedClusterID returns the ID of the cluster that this member's data belongs to, or "".
+func (n *parts) savedClusterID(start store.Start) (string, error) {
+	id, err := coordinator.SavedClusterID(n.raftDir())
+	if id != "" && start.ClusterID != "" && id != start.ClusterID {
+		return "", fmt.Errorf("the Raft log in %s belongs to cluster %s, but the copies to cluster %s: %w; "+
+			"start the member with a data directory and a store that belong together", n.raftDir(), id, start.ClusterID, store.ErrIdentity)
+	}
+	return cmp.Or(id, start.ClusterID), err
+}
+
+// raftDir returns the directory of the Raft log, or "" if the log is in memory.
+func (n *parts) raftDir() string {
+	if n.cfg.DataDir == "" {
+		return ""
+	}
+	return filepath.Join(n.cfg.DataDir, "raft")
+}
+
+func (n *parts) openCoordinator() (err error) {
+	c := &n.cfg
+	founding := membership.Init{Replicas: c.Replicas, Limits: c.Transfer}
+	if c.VirtualNodes != 0 {
+		founding.Ring = ring.Params{Hash: ring.HashV1, VNodes: c.VirtualNodes}
+	}
+	n.coord, err = coordinator.Open(coordinator.Config{
+		Self: membership.Member{ID: n.id, Address: n.self.Address, HTTP: c.HTTPAddr, Zone: c.Zone, Weight: c.Weight,
+			NonVoter: c.NonVoter, Program: c.Version},
+		Types: n.caller.Types, Init: founding, DataDir: n.raftDir(), ClusterName: c.ClusterName, ClusterID: n.self.ClusterID,
+		Streams: n.transport.RaftLayer(), Requests: member.Requests{Transport: n.transport}, Peers: n.self, Node: n.self,
+		BootstrapExpect: c.BootstrapExpect, RetryJoin: c.RetryJoin, RetryInterval: c.RetryInterval,
+		MaxVoters: c.Membership.MaxVoters, DownAfter: c.Membership.DownAfter, RemoveDownAfter: max(c.Membership.RemoveDownAfter, 0),
+		Raft: coordinator.Raft(c.Raft), Commands: c.Limits.ProposalRate, Logger: n.log, Watch: &n.watch,
+	})
+	return err
+}
+
+func (n *parts) openEngine(start store.Start) (err error) {
+	// Stamps contain the boot count. Offsetting it by the random incarnation number keeps a new
+	// cluster from repeating the stamps of an earlier one with the same member IDs.
+	boot := start.Incarnation + start.Boot
+	ec := engine.Config{
+		Core: core.Config{Self: n.id, Incarnation: start.Incarnation, Boot: boot, Start: n.self.StartNumber(),
+			Types: host.CoreTypes(n.host.Types()), Limits: n.cfg.Limits.core()},
+		Saved: start.Saved, Store: n.store, Runner: n.host, Cluster: n.self, Watch: &n.watch, Logger: n.log,
+		Clock: n.cfg.Clock, Workers: n.cfg.Workers,
+	}
+	if f := n.cfg.Spans; f != nil {
+		ec.Core.Spans = true
+		ec.Span = func(s *core.Span, began, ended time.Time) {
+			f(Span{s.Name, s.Member, s.Key.Type, s.Key.Name, calls.ParseMetadata(s.Metadata), began, ended})
+		}
+	}
+	n.engine, err = engine.Start(ec)
+	return err
+}
+
+// copiesFile is the file of a bbolt store in the data directory.
+const copiesFile = "copies.db"
+
+// openStore opens the store of this member's copies. Without a store, copies are in memory only,
+// and every start is a new incarnation.
+func (n *parts) openStore(ctx context.Context) (start store.Start, err error) {
+	owner := store.Owner{ClusterName: n.cfg.ClusterName, Member: n.id}
+	var s store.Store
+	switch n.cfg.Store {
+	case StoreBolt:
+		s, start, err = store.OpenBolt(filepath.Join(n.cfg.DataDir, copiesFile), owner)
+	case StorePostgres:
+		s, start, err = store.Postgres.Open(ctx, n.cfg.StoreDSN, owner, n.log)
+	default:
+		return store.Start{Incarnation: store.NewIncarnation(), Boot: 1, Starts: []uint64{store.NewStart()}}, nil
+	}
+	if err != nil {
+		return start, err
+	}
+	n.store = watchedStore{s, &n.watch}
+	return start, nil
+}
+
+// watchedStore registers each write with the watchdog, which detects writes that hang.
+type watchedStore struct {
+	store.Store
+	watch *watchdog.Watch
+}
+
+const copiesWrite = "a write to the store of copies"
+
+func (s watchedStore) Apply(ctx context.Context, puts []core.Put, placement *core.Placement) error {
+	return s.watch.Write("copies", copiesWrite, func() error { return s.Store.Apply(ctx, puts, placement) })
+}
+
+func (s watchedStore) Bind(ctx context.Context, cluster string) error {
+	return s.watch.Write("copies", copiesWrite, func() error { return s.Store.Bind(ctx, cluster) })
+}
+
+// Unwrap returns the underlying store, which may provide metrics.
+func (s watchedStore) Unwrap() store.Store { return s.Store }
