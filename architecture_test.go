@@ -325,6 +325,9 @@ func TestRulesHaveTests(t *testing.T) {
 // testsIn returns the source of all test files in a directory. "chainmail" is the root.
 func testsIn(t *testing.T, dir string) string {
 	t.Helper()
+	if dir == "chainmail" {
+		dir = "."
+	}
 	files, err := filepath.Glob(filepath.Join(dir, "*_test.go"))
 	if err != nil {
 		t.Fatal(err)

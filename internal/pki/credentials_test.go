@@ -81,14 +81,14 @@ func TestKeepTheLastGood(t *testing.T) {
 func TestRefusedReplacement(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		ca, other := t.TempDir(), t.TempDir()
-		must := func(p certs.Pair, err error) Pair {
+		must := func(p certs.Pair, err error) certs.Pair {
 			t.Helper()
 			if err != nil {
 				t.Fatal(err)
 			}
 			return p
 		}
-		issue := func(ca string, lifetime time.Duration) Pair {
+		issue := func(ca string, lifetime time.Duration) certs.Pair {
 			r := certs.Request{Cluster: "default", Role: transport.RoleMember, ID: "a", Lifetime: lifetime}
 			return must(certs.Create(t.TempDir(), ca, r))
 		}
