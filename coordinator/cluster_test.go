@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
 	"go.uber.org/goleak"
 
 	"chainmail/admin"
@@ -43,6 +44,8 @@ type cluster struct {
 	patient time.Duration // how long they are waited for
 	members map[string]*member
 	moved   map[string]string // addresses of members that are not at addrOf
+
+	transport func(*local) raft.Transport // nil: as in production
 
 	mu      sync.Mutex
 	digests map[string]uint64 // by cluster and revision
@@ -140,7 +143,11 @@ func (c *cluster) open(id string, set func(*Config)) (*Coordinator, *host, Confi
 	if set != nil {
 		set(&cfg)
 	}
-	coord, err := Open(cfg)
+	transport := c.transport
+	if transport == nil {
+		transport = (*local).filteredTransport
+	}
+	coord, err := open(cfg, transport)
 	if err != nil {
 		h.Close()
 		return nil, nil, cfg, err

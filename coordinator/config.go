@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft"
 
 	"chainmail/coordinator/membership"
 	"chainmail/internal/upgrade"
@@ -88,8 +87,6 @@ type Config struct {
 	Raft
 	Logger hclog.Logger
 	Watch  *watchdog.Watch // detects writes to the Raft log that hang; may be nil
-
-	carry func(*raft.NetworkTransport) raft.Transport // for tests: replaces Raft's transport
 }
 
 // Raft holds the settings of Raft and of its log.

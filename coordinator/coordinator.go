@@ -81,7 +81,9 @@ type local struct {
 
 // Open starts the member's Raft node from the state in its data directory. If there is no state,
 // the member waits until it is bootstrapped or joins a cluster.
-func Open(cfg Config) (*Coordinator, error) {
+func Open(cfg Config) (*Coordinator, error) { return open(cfg, (*local).filteredTransport) }
+
+func open(cfg Config, transport func(*local) raft.Transport) (*Coordinator, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, err
 	}
@@ -96,7 +98,7 @@ func Open(cfg Config) (*Coordinator, error) {
 		return nil, err
 	}
 	if err = l.loadClusterID(); err == nil {
-		err = l.startRaft()
+		err = l.startRaft(transport)
 	}
 	if err != nil {
 		if l.netTransport != nil {
@@ -115,9 +117,7 @@ func Open(cfg Config) (*Coordinator, error) {
 		comparison: c.comparison, prover: c.prover, leader: c.leader}
 	c.SetCommands(cfg.Commands)
 	c.health.init(l)
-	if cfg.carry == nil {
-		c.wg.Go(c.accept)
-	}
+	c.wg.Go(c.accept)
 	c.wg.Go(c.lead)
 	c.wg.Go(c.compare)
 	c.wg.Go(c.probeSeeds)

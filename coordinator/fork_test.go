@@ -140,6 +140,13 @@ type deposed struct {
 	taps map[string]*tap
 }
 
+// direct is a raft.StreamLayer that dials the addresses of Raft's configuration.
+type direct struct{ *loopback }
+
+func (d direct) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+	return d.loopback.Dial(string(to), timeout)
+}
+
 func newDeposed(t *testing.T, fast bool) *deposed {
 	d := &deposed{newCluster(t), map[string]*tap{}}
 	d.mayFork = fast
@@ -150,13 +157,14 @@ func newDeposed(t *testing.T, fast bool) *deposed {
 			t.Fatal(err)
 		}
 		names.Store(addrOf(id), l.Addr().String())
+		d.transport = func(c *local) raft.Transport { // it bypasses the filter
+			d.taps[id] = &tap{fast: fast, NetworkTransport: raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+				Stream: direct{&loopback{Listener: l, name: addrOf(id), names: &names}}, Logger: c.log,
+				MaxPool: maxPool, MaxRPCsInFlight: inFlight, Timeout: c.cfg.Heartbeat, MsgpackUseNewTimeFormat: true})}
+			return d.taps[id]
+		}
 		d.start(id, func(cfg *Config) {
 			cfg.Heartbeat = 5 * testHeartbeat // the deposed leader's lease must outlast what the test does
-			cfg.Streams = &loopback{Listener: l, name: addrOf(id), names: &names}
-			cfg.carry = func(nt *raft.NetworkTransport) raft.Transport {
-				d.taps[id] = &tap{NetworkTransport: nt, fast: fast}
-				return d.taps[id]
-			}
 		})
 	}
 	if err := d.members["a"].Bootstrap(voters("a", "b", "c"), false); err != nil {

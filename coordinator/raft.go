@@ -35,9 +35,6 @@ type layer struct {
 }
 
 func (l layer) Accept() (net.Conn, error) {
-	if l.c.cfg.carry != nil {
-		return l.StreamLayer.Accept()
-	}
 	<-l.c.ended
 	return nil, net.ErrClosed
 }
@@ -74,8 +71,13 @@ const (
 	inFlight = 1
 )
 
-// startRaft starts Raft on the stores.
-func (c *local) startRaft() error {
+// filteredTransport returns the transport whose incoming RPCs have passed the rpcFilter.
+func (c *local) filteredTransport() raft.Transport {
+	return redialing{serialTransport{c.netTransport, c.rpcs}, c}
+}
+
+// startRaft starts Raft on the stores and the given transport.
+func (c *local) startRaft(transport func(*local) raft.Transport) error {
 	cfg := raft.DefaultConfig()
 	cfg.LocalID = raft.ServerID(c.cfg.Self.ID)
 	cfg.HeartbeatTimeout, cfg.ElectionTimeout, cfg.LeaderLeaseTimeout = c.cfg.Heartbeat, c.cfg.Heartbeat, c.cfg.Heartbeat*3/4
@@ -101,15 +103,11 @@ func (c *local) startRaft() error {
 			c.cfg.Self.ID, c.cfg.DataDir, ErrWiped)
 	}
 	c.gate = newGate(has)
-	var carrier raft.Transport = redialing{serialTransport{c.netTransport, c.rpcs}, c}
-	if c.cfg.carry != nil {
-		carrier = c.cfg.carry(c.netTransport)
-	}
 	var r *raft.Raft
 	done := make(chan struct{})
 	go func() { // a separate goroutine, because checkedStore.SetUint64 may call Goexit
 		defer close(done)
-		r, err = raft.NewRaft(cfg, c.fsm, c.stores.log, c.stores.stable, c.stores.snaps, carrier)
+		r, err = raft.NewRaft(cfg, c.fsm, c.stores.log, c.stores.stable, c.stores.snaps, transport(c))
 	}()
 	<-done
 	if r == nil && err == nil {
