@@ -19,27 +19,28 @@ import (
 	"chainmail/internal/rows"
 )
 
-func (c *cli) actorsCmd() *cobra.Command {
-	cmd := &cobra.Command{Use: "actors", Short: "Look at actors and ask them"}
-	cmd.AddCommand(c.actorsListCmd(), c.actorsShowCmd(), c.actorsAskCmd(), c.actorsSchemaCmd())
-	return cmd
+func actorsCmd(c *cli) *cobra.Command {
+	return newGroup("actors", "Look at actors and ask them",
+		actorsListCmd(c), actorsShowCmd(c), actorsAskCmd(c), actorsSchemaCmd(c))
 }
 
-func (c *cli) actorsListCmd() *cobra.Command {
-	var prefix string
-	var limit int
-	var old bool
-	cmd := &cobra.Command{Use: "list TYPE", Short: "List the keys of a type, in their order", Args: cobra.ExactArgs(1), ValidArgsFunction: c.complete(typeArg), RunE: func(cmd *cobra.Command, args []string) error {
-		if old || limit == 0 { // the command may have to scan a million keys
+func actorsListCmd(c *cli) *cobra.Command {
+	cmd := newCommand("list TYPE", cobra.ExactArgs(1), "List the keys of a type, in their order")
+	cmd.ValidArgsFunction = c.complete(typeArg)
+	prefix := cmd.Flags().String("prefix", "", "only keys with this prefix")
+	old := cmd.Flags().Bool("old", false, "only keys whose state has an earlier schema version of the type")
+	limit := cmd.Flags().Int("limit", 100, "largest number of keys; 0: all")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if *old || *limit == 0 { // the command may have to scan a million keys
 			c.defaultTimeout(cmd, bulkTimeout)
 		}
 		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
 			items := []api.Item{}
-			err := cl.Each(ctx, args[0], prefix, func(it api.Item) error {
-				if old && !it.Old {
+			err := cl.Each(ctx, args[0], *prefix, func(it api.Item) error {
+				if *old && !it.Old {
 					return nil
 				}
-				if limit > 0 && len(items) == limit {
+				if *limit > 0 && len(items) == *limit {
 					return errEnough
 				}
 				items = append(items, it)
@@ -55,49 +56,49 @@ func (c *cli) actorsListCmd() *cobra.Command {
 					fmt.Fprintf(w, "%s\t%s\t%s\n", oneLine(it.Key), it.Member, shortened(string(it.Value)))
 				}
 			})
-			if old && !cut {
+			if *old && !cut {
 				c.say("%s an earlier schema version", plural.Of(len(items), "key has", "keys have"))
 			}
 			if cut {
-				c.say("there are more keys than these %d; to see all, use --limit 0", limit)
+				c.say("there are more keys than these %d; to see all, use --limit 0", *limit)
 			}
 			return err
 		})
-	}}
-	cmd.Flags().StringVar(&prefix, "prefix", "", "only keys with this prefix")
-	cmd.Flags().BoolVar(&old, "old", false, "only keys whose state has an earlier schema version of the type")
-	cmd.Flags().IntVar(&limit, "limit", 100, "largest number of keys; 0: all")
+	}
 	return cmd
 }
 
 var errEnough = errors.New("enough")
 
-func (c *cli) actorsShowCmd() *cobra.Command {
-	return &cobra.Command{Use: "show TYPE KEY", Short: "Show what every replica knows of a key, and why it waits", Args: cobra.ExactArgs(2), ValidArgsFunction: c.complete(typeArg), RunE: func(cmd *cobra.Command, args []string) error {
-		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			var es []admin.Explanation
-			if err := cl.Do(ctx, http.MethodGet, api.CopiesPath(args[0], args[1]), nil, &es, true); err != nil {
-				return err
+func actorsShowCmd(c *cli) *cobra.Command {
+	cmd := newCommand("show TYPE KEY", cobra.ExactArgs(2), "Show what every replica knows of a key, and why it waits")
+	cmd.ValidArgsFunction = c.complete(typeArg)
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
+		var es []admin.Explanation
+		if err := cl.Do(ctx, http.MethodGet, api.CopiesPath(args[0], args[1]), nil, &es, true); err != nil {
+			return err
+		}
+		return c.Print(es, func(w io.Writer) {
+			if len(es) > 0 {
+				fmt.Fprintf(w, "owner %s, replicas %s, next %s, version %d %s\n\n", dash(es[0].Owner), strings.Join(es[0].Replicas, " "), strings.Join(es[0].Next, " "), es[0].Version, es[0].Stage)
 			}
-			return c.Print(es, func(w io.Writer) {
-				if len(es) > 0 {
-					fmt.Fprintf(w, "owner %s, replicas %s, next %s, version %d %s\n\n", dash(es[0].Owner), strings.Join(es[0].Replicas, " "), strings.Join(es[0].Next, " "), es[0].Version, es[0].Stage)
+			fmt.Fprintln(w, "MEMBER\tPROMISED\tSTAMP\tPAGES\tFILLED\tACTIVATION\tWAITING\tWHY")
+			for _, e := range es {
+				if e.Error != "" {
+					fmt.Fprintf(w, "%s\t?\t?\t?\t?\t?\t?\tno answer: %s\n", e.Member, oneLine(e.Error))
+					continue
 				}
-				fmt.Fprintln(w, "MEMBER\tPROMISED\tSTAMP\tPAGES\tFILLED\tACTIVATION\tWAITING\tWHY")
-				for _, e := range es {
-					if e.Error != "" {
-						fmt.Fprintf(w, "%s\t?\t?\t?\t?\t?\t?\tno answer: %s\n", e.Member, oneLine(e.Error))
-						continue
-					}
-					fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%t\t%s\t%d\t%s\n", e.Member, dash(e.Promised), dash(e.Stamp), e.Pages, e.Filled, dash(e.Activation), e.Waiting, dash(oneLine(e.Why)))
-				}
-			})
+				fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%t\t%s\t%d\t%s\n", e.Member, dash(e.Promised), dash(e.Stamp), e.Pages, e.Filled, dash(e.Activation), e.Waiting, dash(oneLine(e.Why)))
+			}
 		})
-	}}
+	})
+	return cmd
 }
 
-func (c *cli) actorsAskCmd() *cobra.Command {
-	return &cobra.Command{Use: "ask TYPE KEY METHOD [JSON]", Short: "Ask an actor", Args: cobra.RangeArgs(3, 4), ValidArgsFunction: c.complete(typeArg, otherArg, methodArg, messageArg), RunE: func(cmd *cobra.Command, args []string) error {
+func actorsAskCmd(c *cli) *cobra.Command {
+	cmd := newCommand("ask TYPE KEY METHOD [JSON]", cobra.RangeArgs(3, 4), "Ask an actor")
+	cmd.ValidArgsFunction = c.complete(typeArg, otherArg, methodArg, messageArg)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var in any
 		var message json.RawMessage
 		if len(args) == 4 {
@@ -113,115 +114,112 @@ func (c *cli) actorsAskCmd() *cobra.Command {
 			c.defaultTimeout(cmd, bulkTimeout)
 		}
 		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			return cl.Ask(ctx, args[0], args[1], args[2], false, in, &api.Lines{To: c.out})
+			return cl.Ask(ctx, args[0], args[1], args[2], false, in, &api.Lines{To: c.stdout})
 		})
-	}}
-}
-
-func (c *cli) counterCmd() *cobra.Command {
-	cmd := &cobra.Command{Use: "counter", Short: "The built-in type counter"}
-	sum := func(s int64) error {
-		return c.Print(api.Sum{Sum: s}, func(w io.Writer) { fmt.Fprintln(w, s) })
 	}
-	cmd.AddCommand(
-		&cobra.Command{Use: "get KEY", Short: "Print a counter's sum", Args: cobra.ExactArgs(1), RunE: func(cmd *cobra.Command, args []string) error {
-			return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-				s, err := cl.Count(ctx, args[0])
-				if err != nil {
-					return err
-				}
-				return sum(s)
-			})
-		}},
-		&cobra.Command{Use: "add KEY [DELTA]", Short: "Add to a counter and print the sum", Args: cobra.RangeArgs(1, 2), RunE: func(cmd *cobra.Command, args []string) error {
-			delta := int64(1)
-			if len(args) == 2 {
-				var err error
-				if delta, err = strconv.ParseInt(args[1], 10, 64); err != nil {
-					return usage("%s is not a whole number that fits into 64 bits", args[1])
-				}
-			}
-			return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-				s, err := cl.Add(ctx, args[0], delta)
-				if err != nil {
-					return err
-				}
-				return sum(s)
-			})
-		}})
 	return cmd
 }
 
-func (c *cli) kvCmd() *cobra.Command {
-	cmd := &cobra.Command{Use: "kv", Short: "The built-in type kv: values under keys"}
-	var expect string
-	put := &cobra.Command{Use: "put KEY VALUE", Short: "Set a value; write - to read it from standard input", Args: cobra.ExactArgs(2), RunE: func(cmd *cobra.Command, args []string) error {
+func counterCmd(c *cli) *cobra.Command {
+	return newGroup("counter", "The built-in type counter", counterGetCmd(c), counterAddCmd(c))
+}
+
+func counterGetCmd(c *cli) *cobra.Command {
+	cmd := newCommand("get KEY", cobra.ExactArgs(1), "Print a counter's sum")
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
+		s, err := cl.Count(ctx, args[0])
+		return c.printResult(api.Sum{Sum: s}, err, func(w io.Writer) { fmt.Fprintln(w, s) })
+	})
+	return cmd
+}
+
+func counterAddCmd(c *cli) *cobra.Command {
+	cmd := newCommand("add KEY [DELTA]", cobra.RangeArgs(1, 2), "Add to a counter and print the sum")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		delta := int64(1)
+		if len(args) == 2 {
+			var err error
+			if delta, err = strconv.ParseInt(args[1], 10, 64); err != nil {
+				return usage("%s is not a whole number that fits into 64 bits", args[1])
+			}
+		}
+		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
+			s, err := cl.Add(ctx, args[0], delta)
+			return c.printResult(api.Sum{Sum: s}, err, func(w io.Writer) { fmt.Fprintln(w, s) })
+		})
+	}
+	return cmd
+}
+
+func kvCmd(c *cli) *cobra.Command {
+	return newGroup("kv", "The built-in type kv: values under keys",
+		kvPutCmd(c), kvGetCmd(c), kvDeleteCmd(c), kvImportCmd(c), kvExportCmd(c))
+}
+
+func kvPutCmd(c *cli) *cobra.Command {
+	cmd := newCommand("put KEY VALUE", cobra.ExactArgs(2), "Set a value; write - to read it from standard input")
+	expect := cmd.Flags().String("expect", "", "set only if the value has this stamp; \"\": only if there is no value")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		value := []byte(args[1])
 		if args[1] == "-" {
 			var err error
-			if value, err = io.ReadAll(c.in); err != nil {
+			if value, err = io.ReadAll(c.stdin.Reader); err != nil {
 				return err
 			}
 		}
 		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) (err error) {
 			var stamp string
 			if cmd.Flags().Changed("expect") {
-				stamp, err = cl.CompareAndSwap(ctx, args[0], expect, value)
+				stamp, err = cl.CompareAndSwap(ctx, args[0], *expect, value)
 			} else {
 				stamp, err = cl.Put(ctx, args[0], value)
 			}
-			if err != nil {
-				return err
-			}
-			return c.Print(api.Value{Stamp: stamp}, func(w io.Writer) { fmt.Fprintln(w, stamp) })
+			return c.printResult(api.Value{Stamp: stamp}, err, func(w io.Writer) { fmt.Fprintln(w, stamp) })
 		})
-	}}
-	put.Flags().StringVar(&expect, "expect", "", "set only if the value has this stamp; \"\": only if there is no value")
-	cmd.AddCommand(put, c.kvGetCmd(), c.kvDeleteCmd(), c.kvImportCmd(), c.kvExportCmd())
+	}
 	return cmd
 }
 
-func (c *cli) kvGetCmd() *cobra.Command {
-	return &cobra.Command{Use: "get KEY", Short: "Print a value", Args: cobra.ExactArgs(1), RunE: func(cmd *cobra.Command, args []string) error {
-		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			b, stamp, err := cl.Get(ctx, args[0])
-			if err != nil {
-				return err
+func kvGetCmd(c *cli) *cobra.Command {
+	cmd := newCommand("get KEY", cobra.ExactArgs(1), "Print a value")
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
+		b, stamp, err := cl.Get(ctx, args[0])
+		if err != nil {
+			return err
+		}
+		if c.format == formatTable {
+			_, err := c.stdout.Write(b)
+			if err == nil && isTTY(c.stdout) {
+				fmt.Fprintln(c.stdout)
 			}
-			if c.format == formatTable {
-				_, err := c.out.Write(b)
-				if err == nil && isTTY(c.out) {
-					fmt.Fprintln(c.out)
-				}
-				return err
-			}
-			v := api.MakeValue(b)
-			v.Stamp = stamp
-			return c.Print(v, nil)
-		})
-	}}
+			return err
+		}
+		v := api.MakeValue(b)
+		v.Stamp = stamp
+		return c.Print(v, nil)
+	})
+	return cmd
 }
 
-func (c *cli) kvDeleteCmd() *cobra.Command {
-	return &cobra.Command{Use: "delete KEY", Short: "Remove a value", Args: cobra.ExactArgs(1), RunE: func(cmd *cobra.Command, args []string) error {
-		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			was, err := cl.Delete(ctx, args[0])
-			if err != nil {
-				return err
-			}
-			return c.Print(api.Deleted{Deleted: was}, func(w io.Writer) { fmt.Fprintln(w, was) })
-		})
-	}}
+func kvDeleteCmd(c *cli) *cobra.Command {
+	cmd := newCommand("delete KEY", cobra.ExactArgs(1), "Remove a value")
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
+		was, err := cl.Delete(ctx, args[0])
+		return c.printResult(api.Deleted{Deleted: was}, err, func(w io.Writer) { fmt.Fprintln(w, was) })
+	})
+	return cmd
 }
 
-func (c *cli) kvExportCmd() *cobra.Command {
-	var prefix, file string
-	cmd := &cobra.Command{Use: "export", Short: "Write all keys and values, one JSON object for each line", Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error {
+func kvExportCmd(c *cli) *cobra.Command {
+	cmd := newCommand("export", cobra.NoArgs, "Write all keys and values, one JSON object for each line")
+	prefix := cmd.Flags().String("prefix", "", "only keys with this prefix")
+	file := cmd.Flags().String("output", "", "output file; default: standard output")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		c.defaultTimeout(cmd, bulkTimeout)
 		export := func(ctx context.Context, out io.Writer) error {
 			e, n := json.NewEncoder(out), 0
 			err := c.ask(ctx, func(ctx context.Context, cl *api.Client) error {
-				return cl.Each(ctx, "kv", prefix, func(it api.Item) error {
+				return cl.Each(ctx, "kv", *prefix, func(it api.Item) error {
 					var v api.Value
 					if err := json.Unmarshal(it.Value, &v); err != nil {
 						return err
@@ -235,14 +233,12 @@ func (c *cli) kvExportCmd() *cobra.Command {
 			}
 			return err
 		}
-		if file == "" {
-			return export(cmd.Context(), c.out)
+		if *file == "" {
+			return export(cmd.Context(), c.stdout)
 		}
 		ctx, done := interruptible(cmd.Context()) // so that the unfinished file is removed
 		defer done()
-		return replaceFile(file, func(f *os.File) error { return export(ctx, f) })
-	}}
-	cmd.Flags().StringVar(&prefix, "prefix", "", "only keys with this prefix")
-	cmd.Flags().StringVar(&file, "output", "", "output file; default: standard output")
+		return replaceFile(*file, func(f *os.File) error { return export(ctx, f) })
+	}
 	return cmd
 }

@@ -57,34 +57,33 @@ type agent struct {
 	keep func(*chainmail.Config)
 }
 
-func (c *cli) agentCmd() *cobra.Command {
-	var path string
-	var dev, lifeline bool
-	cmd := &cobra.Command{Use: "agent", Short: "Run a member", Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error {
-		if dev == (path != "") {
+func agentCmd(c *cli) *cobra.Command {
+	cmd := newCommand("agent", cobra.NoArgs, "Run a member")
+	path := cmd.Flags().String("config", "", "configuration file, or directory of *.hcl files")
+	dev := cmd.Flags().Bool("dev", false, "run a cluster of one member, in memory, on loopback")
+	lifeline := cmd.Flags().Bool("stop-on-stdin-eof", false, "stop when standard input ends")
+	cmd.Flags().MarkHidden("stop-on-stdin-eof")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if *dev == (*path != "") {
 			return usage("use either --config FILE|DIR or --dev")
 		}
-		a := &agent{path: path, leave: make(chan bool, 1)}
-		if lifeline {
-			a.lifeline = c.in
+		a := &agent{path: *path, leave: make(chan bool, 1)}
+		if *lifeline {
+			a.lifeline = c.stdin.Reader
 		}
 		var err error
-		if dev {
+		if *dev {
 			a.cfg, err = devConfig()
 		} else {
-			a.file, a.cfg, err = readConfig(path)
+			a.file, a.cfg, err = readConfig(*path)
 		}
 		if err != nil {
 			return err
 		}
 		a.program, a.cfg.Node.Types = c.program, c.program.Types
-		a.log = hclog.NewInterceptLogger(&hclog.LoggerOptions{Name: c.name, Level: a.cfg.LogLevel, JSONFormat: a.cfg.LogJSON, Output: c.talk})
+		a.log = hclog.NewInterceptLogger(&hclog.LoggerOptions{Name: c.name, Level: a.cfg.LogLevel, JSONFormat: a.cfg.LogJSON, Output: c.stderr})
 		return a.run(cmd.Context())
-	}}
-	cmd.Flags().StringVar(&path, "config", "", "configuration file, or directory of *.hcl files")
-	cmd.Flags().BoolVar(&dev, "dev", false, "run a cluster of one member, in memory, on loopback")
-	cmd.Flags().BoolVar(&lifeline, "stop-on-stdin-eof", false, "stop when standard input ends")
-	cmd.Flags().MarkHidden("stop-on-stdin-eof")
+	}
 	return cmd
 }
 

@@ -22,12 +22,11 @@ import (
 	"chainmail/internal/plural"
 )
 
-func (c *cli) changeCmd() *cobra.Command {
-	cmd := &cobra.Command{Use: "change", Short: "Change the members of the ring"}
-	cmd.AddCommand(c.planCmd(), c.applyCmd(), c.changeStatusCmd(), c.watchCmd(), c.changeListCmd(),
-		c.steerCmd("pause", "Keep a change at its current stage"), c.steerCmd("resume", "Continue a paused change"),
-		c.steerCmd("abort", "End a change; finished steps are kept"))
-	return cmd
+func changeCmd(c *cli) *cobra.Command {
+	return newGroup("change", "Change the members of the ring",
+		planCmd(c), applyCmd(c), changeStatusCmd(c), watchCmd(c), changeListCmd(c),
+		steerCmd(c, "pause", "Keep a change at its current stage"), steerCmd(c, "resume", "Continue a paused change"),
+		steerCmd(c, "abort", "End a change; finished steps are kept"))
 }
 
 // changeFlags are the flags that describe a change.
@@ -74,10 +73,12 @@ func (f *changeFlags) request() (admin.ChangeRequest, error) {
 	return q, nil
 }
 
-func (c *cli) planCmd() *cobra.Command {
+func planCmd(c *cli) *cobra.Command {
 	var f changeFlags
-	var detailed bool
-	cmd := &cobra.Command{Use: "plan", Short: "Show what a change would do, without changing anything", Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error {
+	cmd := newCommand("plan", cobra.NoArgs, "Show what a change would do, without changing anything")
+	f.bind(cmd)
+	detailed := cmd.Flags().Bool("detailed-exitcode", false, "exit with 8 if there is something to do")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		q, err := f.request()
 		if err != nil {
 			return err
@@ -93,15 +94,13 @@ func (c *cli) planCmd() *cobra.Command {
 			if err := preflight(p); err != nil {
 				return err
 			}
-			if detailed && len(p.Steps) > 0 {
+			if *detailed && len(p.Steps) > 0 {
 				steps := plural.Of(len(p.Steps), "step", "steps")
 				return fail(exitChanges, fmt.Sprintf("cluster change apply --expect-version %d, with the same flags", p.Version), "the plan has %s", steps)
 			}
 			return nil
 		})
-	}}
-	f.bind(cmd)
-	cmd.Flags().BoolVar(&detailed, "detailed-exitcode", false, "exit with 8 if there is something to do")
+	}
 	return cmd
 }
 
@@ -177,28 +176,26 @@ func dash(s string) string {
 	return s
 }
 
-func (c *cli) applyCmd() *cobra.Command {
+func applyCmd(c *cli) *cobra.Command {
 	var f changeFlags
-	var expect uint64
-	var key string
-	var detach, wait bool
-	cmd := &cobra.Command{Use: "apply [plan.json]", Short: "Submit one change, which may add and remove several members", Args: cobra.MaximumNArgs(1), RunE: func(cmd *cobra.Command, args []string) error {
+	cmd := newCommand("apply [plan.json]", cobra.MaximumNArgs(1), "Submit one change, which may add and remove several members")
+	f.bind(cmd)
+	expect := cmd.Flags().Uint64("expect-version", 0, "refuse the change if the placement has another version")
+	key := cmd.Flags().String("idempotency-key", "", "a repeat with the same key returns the same change")
+	wait := cmd.Flags().Bool("wait", true, "show the progress until the change has ended")
+	detach := cmd.Flags().Bool("detach", false, "return as soon as the change is in the log")
+	c.asks(cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		q, err := f.applied(args)
 		if err != nil {
 			return err
 		}
-		if expect != 0 {
-			q.ExpectVersion = expect
+		if *expect != 0 {
+			q.ExpectVersion = *expect
 		}
-		q.Key = key
-		return c.apply(cmd.Context(), q, wait && !detach)
-	}}
-	f.bind(cmd)
-	cmd.Flags().Uint64Var(&expect, "expect-version", 0, "refuse the change if the placement has another version")
-	cmd.Flags().StringVar(&key, "idempotency-key", "", "a repeat with the same key returns the same change")
-	cmd.Flags().BoolVar(&wait, "wait", true, "show the progress until the change has ended")
-	cmd.Flags().BoolVar(&detach, "detach", false, "return as soon as the change is in the log")
-	c.asks(cmd)
+		q.Key = *key
+		return c.apply(cmd.Context(), q, *wait && !*detach)
+	}
 	return cmd
 }
 
@@ -253,7 +250,7 @@ func (c *cli) apply(ctx context.Context, q admin.ChangeRequest, wait bool) error
 	if !wait {
 		return c.Print(ch, func(w io.Writer) { fmt.Fprintln(w, ch.ID) })
 	}
-	return c.watch(ctx, ch.ID)
+	return c.askUntilSignal(ctx, func(ctx context.Context, cl *api.Client) error { return c.watch(ctx, cl, ch.ID) })
 }
 
 // submitted reports whether a change with the given idempotency key has already been committed.
@@ -281,16 +278,13 @@ func removed(q admin.ChangeRequest, p admin.ChangePlan) []string {
 	return ids
 }
 
-func (c *cli) changeStatusCmd() *cobra.Command {
-	return &cobra.Command{Use: "status [ID]", Short: "Show the progress of a change", Args: cobra.MaximumNArgs(1), RunE: func(cmd *cobra.Command, args []string) error {
-		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			p, err := cl.Progress(ctx, id(args))
-			if err != nil {
-				return err
-			}
-			return c.Print(p, func(w io.Writer) { progressTable(w, p) })
-		})
-	}}
+func changeStatusCmd(c *cli) *cobra.Command {
+	cmd := newCommand("status [ID]", cobra.MaximumNArgs(1), "Show the progress of a change")
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
+		p, err := cl.Progress(ctx, id(args))
+		return c.printResult(p, err, func(w io.Writer) { progressTable(w, p) })
+	})
+	return cmd
 }
 
 func id(args []string) string {
@@ -365,21 +359,18 @@ func fillText(f admin.Filling) string {
 	return fmt.Sprintf("%s; %s and %s taken, %s", strings.Join(parts, ", "), plural.Of(f.Keys, "key", "keys"), config.FormatSize(int64(f.Bytes)), left)
 }
 
-func (c *cli) watchCmd() *cobra.Command {
-	return &cobra.Command{Use: "watch [ID]", Short: "Show the progress of a change until it has ended", Args: cobra.MaximumNArgs(1), RunE: func(cmd *cobra.Command, args []string) error {
-		return c.watch(cmd.Context(), id(args))
-	}}
+func watchCmd(c *cli) *cobra.Command {
+	cmd := newCommand("watch [ID]", cobra.MaximumNArgs(1), "Show the progress of a change until it has ended")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		return c.askUntilSignal(cmd.Context(), func(ctx context.Context, cl *api.Client) error { return c.watch(ctx, cl, id(args)) })
+	}
+	return cmd
 }
 
 // watch follows a change until it ends, and prints a line whenever its state changes. On a
 // terminal it updates a single line instead.
-func (c *cli) watch(ctx context.Context, id string) error {
-	cl, ctx, done, err := c.open(ctx)
-	if err != nil {
-		return err
-	}
-	defer done()
-	last, tty := "", isTTY(c.talk)
+func (c *cli) watch(ctx context.Context, cl *api.Client, id string) error {
+	last, tty := "", isTTY(c.stderr)
 	for {
 		q, cancel := context.WithTimeout(ctx, c.timeout)
 		p, err := cl.Progress(q, id)
@@ -393,7 +384,7 @@ func (c *cli) watch(ctx context.Context, id string) error {
 		id = p.ID
 		if p.Outcome != membership.Running {
 			if tty && last != "" {
-				fmt.Fprintln(c.talk)
+				fmt.Fprintln(c.stderr)
 			}
 			return c.watched(p)
 		}
@@ -401,7 +392,7 @@ func (c *cli) watch(ctx context.Context, id string) error {
 		line, rest = c.named(line), c.named(rest)
 		switch {
 		case tty:
-			fmt.Fprintf(c.talk, "\r\x1b[K%s%s, %s", oneLine(line), oneLine(rest), took(p.Change))
+			fmt.Fprintf(c.stderr, "\r\x1b[K%s%s, %s", oneLine(line), oneLine(rest), took(p.Change))
 		case line != last:
 			c.say("%s%s", line, rest)
 		}
@@ -435,50 +426,46 @@ func (c *cli) watched(p admin.ChangeProgress) error {
 	return nil
 }
 
-func (c *cli) changeListCmd() *cobra.Command {
-	return &cobra.Command{Use: "list", Short: "List the running change and earlier ones", Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error {
-		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			var l api.ChangeList
-			if err := cl.Do(ctx, http.MethodGet, "/v1/changes", nil, &l, true); err != nil {
-				return err
+func changeListCmd(c *cli) *cobra.Command {
+	cmd := newCommand("list", cobra.NoArgs, "List the running change and earlier ones")
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
+		var l api.ChangeList
+		if err := cl.Do(ctx, http.MethodGet, "/v1/changes", nil, &l, true); err != nil {
+			return err
+		}
+		if len(l.Changes) >= membership.MaxHistory {
+			c.say("only the last %d changes are kept", membership.MaxHistory)
+		}
+		return c.Print(l.Changes, func(w io.Writer) {
+			fmt.Fprintln(w, "ID\tOUTCOME\tSTEPS\tADDS\tREMOVES\tREPLICAS\tTOOK\tBY\tWHY")
+			for _, x := range l.Changes {
+				fmt.Fprintf(w, "%s\t%s\t%d/%d\t%s\t%s\t%s\t%s\t%s\t%s\n", x.ID, outcome(x), x.StepDone, x.Steps, dash(strings.Join(x.Add, ",")), dash(strings.Join(x.Remove, ",")),
+					dash(strings.Join(membership.CountTexts(x.Replicas), ",")), took(x), dash(x.By), dash(x.Why))
 			}
-			if len(l.Changes) >= membership.MaxHistory {
-				c.say("only the last %d changes are kept", membership.MaxHistory)
-			}
-			return c.Print(l.Changes, func(w io.Writer) {
-				fmt.Fprintln(w, "ID\tOUTCOME\tSTEPS\tADDS\tREMOVES\tREPLICAS\tTOOK\tBY\tWHY")
-				for _, x := range l.Changes {
-					fmt.Fprintf(w, "%s\t%s\t%d/%d\t%s\t%s\t%s\t%s\t%s\t%s\n", x.ID, outcome(x), x.StepDone, x.Steps, dash(strings.Join(x.Add, ",")), dash(strings.Join(x.Remove, ",")),
-						dash(strings.Join(membership.CountTexts(x.Replicas), ",")), took(x), dash(x.By), dash(x.Why))
-				}
-			})
 		})
-	}}
+	})
+	return cmd
 }
 
-func (c *cli) steerCmd(what, short string) *cobra.Command {
-	cmd := &cobra.Command{Use: what + " [ID]", Short: short, Args: cobra.MaximumNArgs(1), RunE: func(cmd *cobra.Command, args []string) error {
-		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			p, err := cl.Progress(ctx, id(args))
-			if err != nil {
-				return err
-			}
-			if what == "abort" {
-				if err := c.confirm("Aborts change "+p.ID+" after "+fmt.Sprint(p.StepDone)+" of "+fmt.Sprint(p.Steps)+" steps", p.ID); err != nil {
-					return err
-				}
-			}
-			ctx, done := c.afterConfirm(ctx)
-			defer done()
-			ch, err := cl.Steer(ctx, p.ID, what)
-			if err != nil {
-				return err
-			}
-			return c.Print(ch, func(w io.Writer) { changeTable(w, ch) })
-		})
-	}}
+func steerCmd(c *cli, what, short string) *cobra.Command {
+	cmd := newCommand(what+" [ID]", cobra.MaximumNArgs(1), short)
 	if what == "abort" {
 		c.asks(cmd)
 	}
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
+		p, err := cl.Progress(ctx, id(args))
+		if err != nil {
+			return err
+		}
+		if what == "abort" {
+			if err := c.confirm("Aborts change "+p.ID+" after "+fmt.Sprint(p.StepDone)+" of "+fmt.Sprint(p.Steps)+" steps", p.ID); err != nil {
+				return err
+			}
+		}
+		ctx, done := c.afterConfirm(ctx)
+		defer done()
+		ch, err := cl.Steer(ctx, p.ID, what)
+		return c.printResult(ch, err, func(w io.Writer) { changeTable(w, ch) })
+	})
 	return cmd
 }

@@ -22,7 +22,7 @@ func TestKeyDoesNotSkipChecks(t *testing.T) {
 			s.down(i)
 		}
 		var talk bytes.Buffer
-		c := &cli{name: "cluster", out: &talk, talk: &talk, inside: s}
+		c := cliOver(s, &talk, &talk)
 		line := "change apply --remove m0 --yes --detach --idempotency-key second"
 		code := c.run(t.Context(), strings.Fields(line+" --http-addr inside://localhost"))
 		if code != exitPreflight || !strings.Contains(talk.String(), "preflight quorums") {
@@ -67,7 +67,8 @@ func TestSlowConfirmation(t *testing.T) {
 		confirm := func(line, word string) string {
 			var out, talk bytes.Buffer
 			in := &slowPerson{word: strings.NewReader(word + "\n")}
-			c := &cli{name: "cluster", in: in, terminal: true, out: &out, talk: &talk, inside: punctual{s}}
+			c := cliOver(punctual{s}, &out, &talk)
+			c.stdin = input{Reader: in, isTerminal: true}
 			if c.run(t.Context(), strings.Fields(line+" --http-addr inside://localhost")) != exitOK {
 				t.Fatalf("%s: %s", line, &talk)
 			}

@@ -30,15 +30,14 @@ import (
 var version = "dev"
 
 // cli holds what all commands share: streams, global flags and the API client's settings. Each
-// command is a method.
+// command has a constructor, such as statusCmd, that takes the cli.
 type cli struct {
-	name      string // name of the binary
-	program   Program
-	types     []*host.Type // of program
-	in        io.Reader
-	out, talk io.Writer         // stdout for data, stderr for messages
-	inside    http.RoundTripper // answers requests to inside://HOST; only tests set it
-	terminal  bool              // treat the stream in as a terminal; only tests set it
+	name           string // name of the binary
+	program        Program
+	types          []*host.Type // of program
+	stdin          input
+	stdout, stderr io.Writer // stdout for data, stderr for messages
+	network        network
 
 	advice                *regexp.Regexp // matches "cluster COMMAND" in hints; see named
 	addrs                 []string
@@ -46,6 +45,28 @@ type cli struct {
 	format                string
 	timeout               time.Duration
 	yes                   bool
+}
+
+// input is the stream from which commands read data and answers to prompts.
+type input struct {
+	io.Reader
+	isTerminal bool
+}
+
+// network creates the HTTP transport of each API client. The TLS configuration may be nil.
+type network interface {
+	newTransport(*tls.Config) *http.Transport
+}
+
+// tcpNetwork is the network of the operating system.
+type tcpNetwork struct{}
+
+func (tcpNetwork) newTransport(c *tls.Config) *http.Transport {
+	return &http.Transport{TLSClientConfig: c}
+}
+
+func newCLI(name string, p Program, stdin io.Reader, stdout, stderr io.Writer) *cli {
+	return &cli{name: name, program: p, stdin: input{stdin, isTTY(stdin)}, stdout: stdout, stderr: stderr, network: tcpNetwork{}}
 }
 
 const (
@@ -77,10 +98,12 @@ func (c *cli) root() *cobra.Command {
 	f.StringVar(&c.pkey, "key-file", "", "key of the client certificate")
 	f.StringVar(&c.format, "format", formatTable, "table, json or ndjson")
 	f.DurationVar(&c.timeout, "timeout", 10*time.Second, "how long to wait for an answer")
-	root.AddCommand(c.agentCmd(), c.bootstrapCmd(), c.joinCmd(), c.leaveCmd(), c.membersCmd(), c.statusCmd(), c.healthCmd(), c.limitsCmd(), c.eventsCmd(), c.topCmd(), c.uiCmd(),
-		c.changeCmd(), c.upgradeCmd(), c.operatorCmd(), c.ringCmd(), c.actorsCmd(), c.watchKeyCmd(), c.kvCmd(), c.counterCmd(), c.snapshotCmd(), c.configCmd(), c.tlsCmd(), c.tokenCmd(), c.versionCmd(), c.completionCmd())
-	for _, newCommand := range subcommand.Optional {
-		root.AddCommand(newCommand(c))
+	root.AddCommand(agentCmd(c), bootstrapCmd(c), joinCmd(c), leaveCmd(c), changeCmd(c), upgradeCmd(c), operatorCmd(c),
+		membersCmd(c), statusCmd(c), healthCmd(c), limitsCmd(c), eventsCmd(c), topCmd(c), uiCmd(c), ringCmd(c),
+		actorsCmd(c), watchKeyCmd(c), kvCmd(c), counterCmd(c), snapshotCmd(c),
+		configCmd(c), tlsCmd(c), tokenCmd(c), versionCmd(c), completionCmd(c))
+	for _, optionalCmd := range subcommand.Optional {
+		root.AddCommand(optionalCmd(c))
 	}
 	names := "--help"
 	for _, cmd := range root.Commands() {
@@ -88,6 +111,18 @@ func (c *cli) root() *cobra.Command {
 	}
 	c.advice = regexp.MustCompile(`\bcluster (` + names + `)\b`)
 	return root
+}
+
+// newCommand returns a command that accepts the given positional arguments. The caller sets RunE.
+func newCommand(use string, args cobra.PositionalArgs, short string) *cobra.Command {
+	return &cobra.Command{Use: use, Args: args, Short: short}
+}
+
+// newGroup returns a command that only holds subcommands.
+func newGroup(use, short string, subcommands ...*cobra.Command) *cobra.Command {
+	cmd := &cobra.Command{Use: use, Short: short}
+	cmd.AddCommand(subcommands...)
+	return cmd
 }
 
 // client returns a client of the API.
@@ -98,10 +133,7 @@ func (c *cli) client() (*api.Client, error) {
 	case c.pkey != "" && c.cert == "":
 		return nil, usage("--key-file needs --cert-file, too (or CLUSTER_CERT_FILE)")
 	}
-	t := &http.Transport{}
-	if c.inside != nil {
-		t.RegisterProtocol("inside", c.inside)
-	}
+	var tlsConfig *tls.Config
 	if c.ca != "" {
 		pem, err := os.ReadFile(c.ca)
 		if err != nil {
@@ -111,13 +143,13 @@ func (c *cli) client() (*api.Client, error) {
 		if !pool.AppendCertsFromPEM(pem) {
 			return nil, usage("--ca-file %s contains no certificate", c.ca)
 		}
-		t.TLSClientConfig = &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS13}
+		tlsConfig = &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS13}
 		if c.cert != "" {
 			pair, err := tls.LoadX509KeyPair(c.cert, c.pkey)
 			if err != nil {
 				return nil, usage("--cert-file: %v", err)
 			}
-			t.TLSClientConfig.Certificates = []tls.Certificate{pair}
+			tlsConfig.Certificates = []tls.Certificate{pair}
 		}
 	}
 	if len(c.addrs) == 0 {
@@ -130,7 +162,7 @@ func (c *cli) client() (*api.Client, error) {
 		}
 		addrs[i] = a
 	}
-	cl := api.NewClient(addrs, c.token, t)
+	cl := api.NewClient(addrs, c.token, c.network.newTransport(tlsConfig))
 	cl.FailFast = true
 	return cl, nil
 }
@@ -148,6 +180,13 @@ func (c *cli) ask(ctx context.Context, f func(ctx context.Context, cl *api.Clien
 	return f(ctx, cl)
 }
 
+// withClient returns the RunE of a command that consists of one call of ask.
+func (c *cli) withClient(f func(ctx context.Context, cl *api.Client, args []string) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error { return f(ctx, cl, args) })
+	}
+}
+
 // askOne is like ask, for commands that act on the queried agent itself. It requires exactly one
 // --http-addr, because failover to another address would act on the wrong agent.
 func (c *cli) askOne(cmd *cobra.Command, f func(ctx context.Context, cl *api.Client) error) error {
@@ -157,15 +196,18 @@ func (c *cli) askOne(cmd *cobra.Command, f func(ctx context.Context, cl *api.Cli
 	return c.ask(cmd.Context(), f)
 }
 
-// open is the alternative to ask for long-running commands. It returns an API client and a context
-// that has no timeout, but is canceled by SIGINT or SIGTERM. The caller must call done.
-func (c *cli) open(ctx context.Context) (cl *api.Client, until context.Context, done func(), err error) {
-	if cl, err = c.client(); err != nil {
-		return nil, nil, nil, err
+// askUntilSignal is like ask, for long-running commands. The context that f gets has no timeout,
+// but is canceled by SIGINT or SIGTERM.
+func (c *cli) askUntilSignal(ctx context.Context, f func(ctx context.Context, cl *api.Client) error) error {
+	cl, err := c.client()
+	if err != nil {
+		return err
 	}
-	until, stop := interruptible(ctx)
-	cl.SkipSilent(until)
-	return cl, until, func() { stop(); cl.Close() }, nil
+	defer cl.Close()
+	ctx, stop := interruptible(ctx)
+	defer stop()
+	cl.SkipSilent(ctx)
+	return f(ctx, cl)
 }
 
 // interruptible returns a context that is canceled by SIGINT or SIGTERM.
@@ -174,7 +216,7 @@ func interruptible(ctx context.Context) (context.Context, context.CancelFunc) {
 }
 
 // Stderr implements subcommand.CLI.
-func (c *cli) Stderr() (io.Writer, bool) { return c.talk, isTTY(c.talk) }
+func (c *cli) Stderr() (io.Writer, bool) { return c.stderr, isTTY(c.stderr) }
 
 // UsageError implements subcommand.CLI.
 func (c *cli) UsageError(format string, args ...any) error { return usage(format, args...) }
@@ -184,11 +226,11 @@ func (c *cli) Print(v any, table func(w io.Writer)) error {
 	v = api.Exact(v)
 	switch c.format {
 	case formatJSON:
-		e := json.NewEncoder(c.out)
+		e := json.NewEncoder(c.stdout)
 		e.SetIndent("", "  ")
 		return e.Encode(v)
 	case formatNDJSON:
-		e := json.NewEncoder(c.out)
+		e := json.NewEncoder(c.stdout)
 		if rv := reflect.ValueOf(v); rv.Kind() == reflect.Slice {
 			for i := range rv.Len() {
 				if err := e.Encode(rv.Index(i).Interface()); err != nil {
@@ -199,12 +241,20 @@ func (c *cli) Print(v any, table func(w io.Writer)) error {
 		}
 		return e.Encode(v)
 	}
-	return writeTable(c.out, table)
+	return writeTable(c.stdout, table)
+}
+
+// printResult prints the result v of a request. If the request has failed, it returns err instead.
+func (c *cli) printResult(v any, err error, table func(w io.Writer)) error {
+	if err != nil {
+		return err
+	}
+	return c.Print(v, table)
 }
 
 // say writes a human-readable message to stderr.
 func (c *cli) say(format string, args ...any) {
-	io.WriteString(c.talk, escaped(fmt.Sprintf(c.named(format)+"\n", args...), "\n"))
+	io.WriteString(c.stderr, escaped(fmt.Sprintf(c.named(format)+"\n", args...), "\n"))
 }
 
 // named replaces "cluster" with the name of this binary wherever text suggests a command to run,
@@ -230,12 +280,12 @@ func (c *cli) confirm(what, word string) error {
 	if c.yes {
 		return nil
 	}
-	if !c.terminal && !isTTY(c.in) {
+	if !c.stdin.isTerminal {
 		return usage("%s: add --yes, because there is no terminal to ask on", what)
 	}
-	fmt.Fprintf(c.talk, "%s. Type %s to continue: ", what, word)
+	fmt.Fprintf(c.stderr, "%s. Type %s to continue: ", what, word)
 	var got string
-	fmt.Fscanln(c.in, &got)
+	fmt.Fscanln(c.stdin.Reader, &got)
 	if got != word {
 		return fail(exitFailed, "", "not confirmed")
 	}
@@ -248,30 +298,33 @@ func (c *cli) afterConfirm(ctx context.Context) (context.Context, context.Cancel
 	return context.WithTimeout(context.WithoutCancel(ctx), c.timeout)
 }
 
-func (c *cli) versionCmd() *cobra.Command {
-	return &cobra.Command{Use: "version", Short: "Print the program's version", Args: cobra.NoArgs, RunE: func(*cobra.Command, []string) error {
+func versionCmd(c *cli) *cobra.Command {
+	cmd := newCommand("version", cobra.NoArgs, "Print the program's version")
+	cmd.RunE = func(*cobra.Command, []string) error {
 		v := struct {
 			Version  string         `json:"version"`
 			Supports admin.Versions `json:"supports"`
 		}{version, upgrade.Supported()}
 		return c.Print(v, func(w io.Writer) { fmt.Fprintf(w, "%s %s, supports cluster %s\n", c.name, version, v.Supports) })
-	}}
+	}
+	return cmd
 }
 
-func (c *cli) completionCmd() *cobra.Command {
-	return &cobra.Command{Use: "completion bash|zsh|fish|powershell", Short: "Print a completion script for a shell", Args: cobra.ExactArgs(1),
-		ValidArgs: []string{"bash", "zsh", "fish", "powershell"},
-		RunE: func(cmd *cobra.Command, args []string) error {
-			switch args[0] {
-			case "bash":
-				return cmd.Root().GenBashCompletionV2(c.out, true)
-			case "zsh":
-				return cmd.Root().GenZshCompletion(c.out)
-			case "fish":
-				return cmd.Root().GenFishCompletion(c.out, true)
-			case "powershell":
-				return cmd.Root().GenPowerShellCompletionWithDesc(c.out)
-			}
-			return usage("no completion for %s; use bash, zsh, fish or powershell", args[0])
-		}}
+func completionCmd(c *cli) *cobra.Command {
+	cmd := newCommand("completion bash|zsh|fish|powershell", cobra.ExactArgs(1), "Print a completion script for a shell")
+	cmd.ValidArgs = []string{"bash", "zsh", "fish", "powershell"}
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		switch args[0] {
+		case "bash":
+			return cmd.Root().GenBashCompletionV2(c.stdout, true)
+		case "zsh":
+			return cmd.Root().GenZshCompletion(c.stdout)
+		case "fish":
+			return cmd.Root().GenFishCompletion(c.stdout, true)
+		case "powershell":
+			return cmd.Root().GenPowerShellCompletionWithDesc(c.stdout)
+		}
+		return usage("no completion for %s; use bash, zsh, fish or powershell", args[0])
+	}
+	return cmd
 }

@@ -17,7 +17,7 @@ import (
 
 // run runs a command of the program cluster, and returns the exit code.
 func run(ctx context.Context, args []string, in io.Reader, out, talk io.Writer) int {
-	return (&cli{name: "cluster", program: Program{Types: []actor.Registered{lock.Type, queue.Type, dict.Type}}, in: in, out: out, talk: talk}).run(ctx, args)
+	return newCLI("cluster", Program{Types: []actor.Registered{lock.Type, queue.Type, dict.Type}}, in, out, talk).run(ctx, args)
 }
 
 // dev starts a cluster of one member. It returns a function that runs a command against it and

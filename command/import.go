@@ -1,6 +1,7 @@
 package command
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"chainmail/internal/api"
 	"chainmail/internal/plural"
 	"chainmail/internal/rows"
 )
@@ -29,10 +31,12 @@ type imported struct {
 	Seconds  float64 `json:"seconds"`
 }
 
-func (c *cli) kvImportCmd() *cobra.Command {
-	var key string
-	cmd := &cobra.Command{Use: "import FILE", Short: "Store what kv export has written; or, with --key, each row of a CSV file as a JSON object", Args: cobra.ExactArgs(1), RunE: func(cmd *cobra.Command, args []string) error {
-		in, name := c.in, "standard input"
+func kvImportCmd(c *cli) *cobra.Command {
+	cmd := newCommand("import FILE", cobra.ExactArgs(1),
+		"Store what kv export has written; or, with --key, each row of a CSV file as a JSON object")
+	key := cmd.Flags().String("key", "", "the file is CSV, and this column has the keys")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		in, name := c.stdin.Reader, "standard input"
 		if args[0] != "-" {
 			f, err := os.Open(args[0])
 			if err != nil {
@@ -42,33 +46,29 @@ func (c *cli) kvImportCmd() *cobra.Command {
 			in, name = f, args[0]
 		}
 		list := rows.ReadExported(in, name)
-		if key != "" {
-			all, err := rows.Read(in, name, key)
+		if *key != "" {
+			all, err := rows.Read(in, name, *key)
 			if err != nil {
 				return fail(exitUsage, "correct the file", "%w", err)
 			}
 			list = rows.Each(all)
 		}
-		cl, ctx, done, err := c.open(cmd.Context())
-		if err != nil {
-			return err
-		}
-		defer done()
-		began := time.Now()
-		n, err := rows.Import(ctx, cl, list, func(n int) {
-			if n%1000 == 0 {
-				c.say("%d rows", n)
+		return c.askUntilSignal(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
+			began := time.Now()
+			n, err := rows.Import(ctx, cl, list, func(n int) {
+				if n%1000 == 0 {
+					c.say("%d rows", n)
+				}
+			})
+			if errors.As(err, new(rows.BadLine)) {
+				return fail(exitFailed, "correct the file; if it is CSV, add --key COL", "imported %s: %w", plural.Of(n, "row", "rows"), err)
 			}
+			if err != nil {
+				return fail(exitFailed, "run the same import again: it writes the same values", "imported %s: %w", plural.Of(n, "row", "rows"), err)
+			}
+			out := imported{n, time.Since(began).Seconds()}
+			return c.Print(out, func(w io.Writer) { fmt.Fprintf(w, "%s in %.1f s\n", plural.Of(n, "row", "rows"), out.Seconds) })
 		})
-		if errors.As(err, new(rows.BadLine)) {
-			return fail(exitFailed, "correct the file; if it is CSV, add --key COL", "imported %s: %w", plural.Of(n, "row", "rows"), err)
-		}
-		if err != nil {
-			return fail(exitFailed, "run the same import again: it writes the same values", "imported %s: %w", plural.Of(n, "row", "rows"), err)
-		}
-		out := imported{n, time.Since(began).Seconds()}
-		return c.Print(out, func(w io.Writer) { fmt.Fprintf(w, "%s in %.1f s\n", plural.Of(n, "row", "rows"), out.Seconds) })
-	}}
-	cmd.Flags().StringVar(&key, "key", "", "the file is CSV, and this column has the keys")
+	}
 	return cmd
 }

@@ -15,39 +15,37 @@ import (
 	"chainmail/internal/plural"
 )
 
-func (c *cli) operatorCmd() *cobra.Command {
-	cmd := &cobra.Command{Use: "operator", Short: "Decisions that only a person can make"}
-	cmd.AddCommand(c.declareLostCmd(), c.recoverCmd())
-	return cmd
+func operatorCmd(c *cli) *cobra.Command {
+	return newGroup("operator", "Decisions that only a person can make", declareLostCmd(c), recoverCmd(c))
 }
 
-func (c *cli) declareLostCmd() *cobra.Command {
+func declareLostCmd(c *cli) *cobra.Command {
 	q := admin.LossRequest{By: userName()}
-	plan := false
-	cmd := &cobra.Command{Use: "declare-lost ID...", Short: "Give up the copies of members whose memory or disk is permanently lost", Args: cobra.MinimumNArgs(1),
-		Long: "Give up the copies of members that are down, or back without their memory. Waiting keys continue with the copies of the\n" +
-			"other members. Writes that only the named members had are lost. The command shows an estimate before it asks.",
-		RunE: func(cmd *cobra.Command, ids []string) error {
-			q.Members = ids
-			if q.Why == "" && !plan {
-				return usage("use --why to state the reason; the log keeps it")
-			}
-			return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-				p, err := cl.PlanLoss(ctx, q)
-				if err != nil {
-					return err
-				}
-				if plan {
-					return c.Print(p, func(w io.Writer) { lossTable(w, p) })
-				}
-				return c.declareLost(ctx, cl, q, p)
-			})
-		}}
+	cmd := newCommand("declare-lost ID...", cobra.MinimumNArgs(1),
+		"Give up the copies of members whose memory or disk is permanently lost")
+	cmd.Long = "Give up the copies of members that are down, or back without their memory. Waiting keys continue with the copies of the\n" +
+		"other members. Writes that only the named members had are lost. The command shows an estimate before it asks."
 	cmd.Flags().StringVar(&q.Why, "why", "", "the reason; the log keeps it")
 	cmd.Flags().StringVar(&q.By, "by", q.By, "who decides; the log keeps it")
 	cmd.Flags().Uint64Var(&q.ExpectVersion, "expect-version", 0, "refuse the command if the placement has another version")
-	cmd.Flags().BoolVar(&plan, "plan", false, "show what would be given up, without changing anything")
+	plan := cmd.Flags().Bool("plan", false, "show what would be given up, without changing anything")
 	c.asks(cmd)
+	cmd.RunE = func(cmd *cobra.Command, ids []string) error {
+		q.Members = ids
+		if q.Why == "" && !*plan {
+			return usage("use --why to state the reason; the log keeps it")
+		}
+		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
+			p, err := cl.PlanLoss(ctx, q)
+			if err != nil {
+				return err
+			}
+			if *plan {
+				return c.Print(p, func(w io.Writer) { lossTable(w, p) })
+			}
+			return c.declareLost(ctx, cl, q, p)
+		})
+	}
 	return cmd
 }
 
@@ -61,7 +59,7 @@ func userName() string {
 // declareLost shows the plan, asks for confirmation, and declares the members lost. It does
 // nothing if all of them have already been declared lost.
 func (c *cli) declareLost(ctx context.Context, cl *api.Client, q admin.LossRequest, p admin.LossPlan) error {
-	if err := writeTable(c.talk, func(w io.Writer) { lossTable(w, p) }); err != nil {
+	if err := writeTable(c.stderr, func(w io.Writer) { lossTable(w, p) }); err != nil {
 		return err
 	}
 	if again := len(p.Members) == countGivenUp(p); again {

@@ -110,8 +110,7 @@ type Program struct {
 // Run is like Main, but takes a Program and returns the exit code.
 func Run(p Program) int {
 	name := strings.TrimSuffix(filepath.Base(os.Args[0]), ".exe")
-	c := &cli{name: name, program: p, in: os.Stdin, out: os.Stdout, talk: os.Stderr}
-	return c.run(context.Background(), os.Args[1:])
+	return newCLI(name, p, os.Stdin, os.Stdout, os.Stderr).run(context.Background(), os.Args[1:])
 }
 
 // run executes the command line args and returns the exit code. It does not exit the process.
@@ -123,9 +122,9 @@ func (c *cli) run(ctx context.Context, args []string) int {
 	}
 	plain(root)
 	root.SetArgs(negativeLast(longFlags(root, args)))
-	root.SetIn(c.in)
-	root.SetOut(c.out)
-	root.SetErr(c.talk)
+	root.SetIn(c.stdin.Reader)
+	root.SetOut(c.stdout)
+	root.SetErr(c.stderr)
 	cmd, err := root.ExecuteContextC(ctx)
 	if err == nil {
 		return exitOK

@@ -19,12 +19,12 @@ func TestNameOfTheProgram(t *testing.T) {
 		{"--help", "\n  shop [command]\n"},
 	} {
 		var out bytes.Buffer
-		(&cli{name: "shop", out: &out, talk: &out}).run(t.Context(), strings.Fields(x.args))
+		newCLI("shop", Program{}, nil, &out, &out).run(t.Context(), strings.Fields(x.args))
 		if !strings.Contains(out.String(), x.says) {
 			t.Errorf("%s does not say %q: %s", x.args, x.says, &out)
 		}
 	}
-	c := &cli{name: "shop"}
+	c := newCLI("shop", Program{}, nil, nil, nil)
 	c.root()
 	for text, want := range map[string]string{
 		"cluster change plan --remove MEMBER; --drop-pinned gives them up": "shop change plan --remove MEMBER; --drop-pinned gives them up",
@@ -41,7 +41,7 @@ func TestNameOfTheProgram(t *testing.T) {
 // A wrong definition of an actor type is reported by every command.
 func TestWrongType(t *testing.T) {
 	var talk bytes.Buffer
-	c := &cli{name: "shop", program: Program{Types: []actor.Registered{actor.NewType("a b", actor.Options[struct{}]{})}}, out: &talk, talk: &talk}
+	c := newCLI("shop", Program{Types: []actor.Registered{actor.NewType("a b", actor.Options[struct{}]{})}}, nil, &talk, &talk)
 	if code := c.run(t.Context(), []string{"version"}); code != exitFailed || !strings.Contains(talk.String(), `actor type "a b"`) {
 		t.Errorf("code %d, %s", code, &talk)
 	}

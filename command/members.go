@@ -23,12 +23,13 @@ import (
 	"chainmail/internal/report"
 )
 
-func (c *cli) bootstrapCmd() *cobra.Command {
-	var voters []string
-	var ifNeeded bool
-	cmd := &cobra.Command{Use: "bootstrap --voter ID=HOST:PORT ...", Short: "Form a new cluster", Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error {
-		q := api.BootstrapRequest{Voters: map[string]string{}, IfNeeded: ifNeeded}
-		for _, v := range voters {
+func bootstrapCmd(c *cli) *cobra.Command {
+	cmd := newCommand("bootstrap --voter ID=HOST:PORT ...", cobra.NoArgs, "Form a new cluster")
+	voters := cmd.Flags().StringSlice("voter", nil, "a first member, as ID=HOST:PORT of its cluster port; may be repeated")
+	ifNeeded := cmd.Flags().Bool("if-needed", false, "do nothing if the cluster exists already")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		q := api.BootstrapRequest{Voters: map[string]string{}, IfNeeded: *ifNeeded}
+		for _, v := range *voters {
 			id, addr, ok := strings.Cut(v, "=")
 			if !ok || id == "" || addr == "" {
 				return usage("--voter %s: write ID=HOST:PORT of the cluster port", v)
@@ -44,26 +45,25 @@ func (c *cli) bootstrapCmd() *cobra.Command {
 		c.addrs = c.addrs[:min(len(c.addrs), 1)] // use one address only: a retry at another member could form a second cluster
 		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
 			cl.FailFast = false // the agent may still be starting
-			if err := cl.Do(ctx, http.MethodPost, "/v1/bootstrap", q, nil, ifNeeded); err != nil {
+			if err := cl.Do(ctx, http.MethodPost, "/v1/bootstrap", q, nil, *ifNeeded); err != nil {
 				return err
 			}
 			return c.waitReady(ctx, cl)
 		})
-	}}
-	cmd.Flags().StringSliceVar(&voters, "voter", nil, "a first member, as ID=HOST:PORT of its cluster port; may be repeated")
-	cmd.Flags().BoolVar(&ifNeeded, "if-needed", false, "do nothing if the cluster exists already")
+	}
 	return cmd
 }
 
-func (c *cli) joinCmd() *cobra.Command {
-	var wait bool
-	cmd := &cobra.Command{Use: "join ADDR...", Short: "Let the agent at --http-addr join a cluster as a standby", Args: cobra.MinimumNArgs(1), RunE: func(cmd *cobra.Command, args []string) error {
+func joinCmd(c *cli) *cobra.Command {
+	cmd := newCommand("join ADDR...", cobra.MinimumNArgs(1), "Let the agent at --http-addr join a cluster as a standby")
+	wait := cmd.Flags().Bool("wait", false, "wait until it has caught up with the log")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return c.askOne(cmd, func(ctx context.Context, cl *api.Client) error {
 			cl.FailFast = false // the agent may still be starting
 			if err := cl.Do(ctx, http.MethodPost, "/v1/join", api.JoinRequest{Addresses: args}, nil, true); err != nil {
 				return err
 			}
-			if wait {
+			if *wait {
 				return c.waitReady(ctx, cl)
 			}
 			s, err := c.waitRegistered(ctx, cl)
@@ -77,8 +77,7 @@ func (c *cli) joinCmd() *cobra.Command {
 			}
 			return nil
 		})
-	}}
-	cmd.Flags().BoolVar(&wait, "wait", false, "wait until it has caught up with the log")
+	}
 	return cmd
 }
 
@@ -186,9 +185,12 @@ func firstFailed(checks []admin.Check) string {
 	return ""
 }
 
-func (c *cli) leaveCmd() *cobra.Command {
-	var wait, dropPinned bool
-	cmd := &cobra.Command{Use: "leave", Short: "Let the agent at --http-addr hand over its keys, leave the cluster and stop", Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error {
+func leaveCmd(c *cli) *cobra.Command {
+	cmd := newCommand("leave", cobra.NoArgs, "Let the agent at --http-addr hand over its keys, leave the cluster and stop")
+	dropPinned := cmd.Flags().Bool("drop-pinned", false, "give up the member's pinned keys")
+	wait := cmd.Flags().Bool("wait", true, "wait until the member has left")
+	c.asks(cmd)
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		c.defaultTimeout(cmd, 30*time.Minute)
 		return c.askOne(cmd, func(ctx context.Context, cl *api.Client) error {
 			s, err := cl.Status(ctx)
@@ -204,19 +206,16 @@ func (c *cli) leaveCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := cl.Do(ctx, http.MethodPost, fmt.Sprintf("/v1/leave?drop_pinned=%t", dropPinned), nil, nil, false); err != nil {
+			if err := cl.Do(ctx, http.MethodPost, fmt.Sprintf("/v1/leave?drop_pinned=%t", *dropPinned), nil, nil, false); err != nil {
 				return err
 			}
-			if !wait {
+			if !*wait {
 				c.say("member %s is leaving; to follow it, run: cluster change watch", s.Member)
 				return nil
 			}
 			return c.waitGone(ctx, cl, s.Member, p)
 		})
-	}}
-	cmd.Flags().BoolVar(&dropPinned, "drop-pinned", false, "give up the member's pinned keys")
-	cmd.Flags().BoolVar(&wait, "wait", true, "wait until the member has left")
-	c.asks(cmd)
+	}
 	return cmd
 }
 
@@ -248,18 +247,13 @@ func (c *cli) waitGone(ctx context.Context, cl *api.Client, id string, p members
 	return err
 }
 
-func (c *cli) membersCmd() *cobra.Command {
-	var detailed bool
-	cmd := &cobra.Command{Use: "members", Short: "List the members", Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error {
-		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			ms, err := cl.Members(ctx)
-			if err != nil {
-				return err
-			}
-			return c.Print(ms, func(w io.Writer) { membersTable(w, ms, detailed) })
-		})
-	}}
-	cmd.Flags().BoolVar(&detailed, "detailed", false, "also show what each member holds and waits for")
+func membersCmd(c *cli) *cobra.Command {
+	cmd := newCommand("members", cobra.NoArgs, "List the members")
+	detailed := cmd.Flags().Bool("detailed", false, "also show what each member holds and waits for")
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
+		ms, err := cl.Members(ctx)
+		return c.printResult(ms, err, func(w io.Writer) { membersTable(w, ms, *detailed) })
+	})
 	return cmd
 }
 
@@ -314,68 +308,66 @@ func unreached(m admin.MemberStatus, ms []admin.MemberStatus) (ids []string) {
 	return ids
 }
 
-func (c *cli) statusCmd() *cobra.Command {
-	var wait bool
-	cmd := &cobra.Command{Use: "status", Short: "Show whether the cluster is healthy", Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error {
-		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			if wait {
-				if err := c.waitReady(ctx, cl); err != nil {
-					return err
-				}
-			}
-			s, err := cl.Status(ctx)
-			if err != nil {
+func statusCmd(c *cli) *cobra.Command {
+	cmd := newCommand("status", cobra.NoArgs, "Show whether the cluster is healthy")
+	wait := cmd.Flags().Bool("wait-ready", false, "wait until the asked member serves and has filled everything that it lost, and the members agree on owners")
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
+		if *wait {
+			if err := c.waitReady(ctx, cl); err != nil {
 				return err
 			}
-			if err := c.Print(s, func(w io.Writer) { statusTable(w, s) }); err != nil {
-				return err
-			}
-			switch {
-			case s.NotJoined != "":
-				return fail(exitNoLeader, "cluster members, on another member", "%s", s.NotJoined)
-			case s.ClusterID == "":
-				return fail(exitNoLeader, "cluster join ADDR, or for a new cluster: cluster bootstrap --voter ID=HOST:PORT ...", "member %s knows no cluster: %s", s.Member, firstFailed(s.Checks))
-			case s.Split() != nil:
-				return fail(exitUnhealthy, "cluster status, on the members of both logs", "%v", s.Split())
-			case s.Leader == "":
-				return fail(exitNoLeader, "cluster members", "member %s reaches no leader: %s", s.Member, firstFailed(s.Checks))
-			case !s.Ready:
-				return fail(exitUnhealthy, "cluster members --detailed", "member %s is not ready: %s", s.Member, firstFailed(s.Checks))
-			case len(s.Down)+len(s.Refilling) > 0:
-				return fail(exitUnhealthy, "cluster members --detailed", "down: %v, refilling: %v", s.Down, s.Refilling)
-			case len(s.Keepers) > 0:
-				return fail(exitUnhealthy, "start them again, or if their disks are lost: cluster operator declare-lost "+strings.Join(s.Keepers, " "),
-					"removed members are down, and have the only copies of some keys: %v", s.Keepers)
-			case s.MissingMembers > 0:
-				return fail(exitUnhealthy, "cluster change apply --add ID", "the ring has %s, %d too few for the replica count of the keys", plural.Of(len(s.Ring), "member", "members"), s.MissingMembers)
-			}
-			return nil
-		})
-	}}
-	cmd.Flags().BoolVar(&wait, "wait-ready", false, "wait until the asked member serves and has filled everything that it lost, and the members agree on owners")
+		}
+		s, err := cl.Status(ctx)
+		if err != nil {
+			return err
+		}
+		if err := c.Print(s, func(w io.Writer) { statusTable(w, s) }); err != nil {
+			return err
+		}
+		switch {
+		case s.NotJoined != "":
+			return fail(exitNoLeader, "cluster members, on another member", "%s", s.NotJoined)
+		case s.ClusterID == "":
+			return fail(exitNoLeader, "cluster join ADDR, or for a new cluster: cluster bootstrap --voter ID=HOST:PORT ...", "member %s knows no cluster: %s", s.Member, firstFailed(s.Checks))
+		case s.Split() != nil:
+			return fail(exitUnhealthy, "cluster status, on the members of both logs", "%v", s.Split())
+		case s.Leader == "":
+			return fail(exitNoLeader, "cluster members", "member %s reaches no leader: %s", s.Member, firstFailed(s.Checks))
+		case !s.Ready:
+			return fail(exitUnhealthy, "cluster members --detailed", "member %s is not ready: %s", s.Member, firstFailed(s.Checks))
+		case len(s.Down)+len(s.Refilling) > 0:
+			return fail(exitUnhealthy, "cluster members --detailed", "down: %v, refilling: %v", s.Down, s.Refilling)
+		case len(s.Keepers) > 0:
+			return fail(exitUnhealthy, "start them again, or if their disks are lost: cluster operator declare-lost "+strings.Join(s.Keepers, " "),
+				"removed members are down, and have the only copies of some keys: %v", s.Keepers)
+		case s.MissingMembers > 0:
+			return fail(exitUnhealthy, "cluster change apply --add ID", "the ring has %s, %d too few for the replica count of the keys", plural.Of(len(s.Ring), "member", "members"), s.MissingMembers)
+		}
+		return nil
+	})
 	return cmd
 }
 
-func (c *cli) healthCmd() *cobra.Command {
-	return &cobra.Command{Use: "health", Short: "Show whether the asked member is ready, with a line for each check", Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error {
-		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			s, err := cl.Status(ctx)
-			if err != nil {
-				return err
+func healthCmd(c *cli) *cobra.Command {
+	cmd := newCommand("health", cobra.NoArgs, "Show whether the asked member is ready, with a line for each check")
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
+		s, err := cl.Status(ctx)
+		if err != nil {
+			return err
+		}
+		if err := c.Print(s.Checks, func(w io.Writer) {
+			for _, x := range s.Checks {
+				fmt.Fprintf(w, "%s\t%s\n", x.Name, cmp.Or(x.Why, "ok"))
 			}
-			if err := c.Print(s.Checks, func(w io.Writer) {
-				for _, x := range s.Checks {
-					fmt.Fprintf(w, "%s\t%s\n", x.Name, cmp.Or(x.Why, "ok"))
-				}
-			}); err != nil {
-				return err
-			}
-			if !s.Ready {
-				return fail(exitUnhealthy, "cluster status", "member %s is not ready: %s", s.Member, firstFailed(s.Checks))
-			}
-			return nil
-		})
-	}}
+		}); err != nil {
+			return err
+		}
+		if !s.Ready {
+			return fail(exitUnhealthy, "cluster status", "member %s is not ready: %s", s.Member, firstFailed(s.Checks))
+		}
+		return nil
+	})
+	return cmd
 }
 
 func statusTable(w io.Writer, s api.Status) {
@@ -426,81 +418,75 @@ func statusTable(w io.Writer, s api.Status) {
 	}
 }
 
-func (c *cli) limitsCmd() *cobra.Command {
-	var rate string
-	var streams int
-	cmd := &cobra.Command{Use: "limits", Short: "Show or set the transfer limits of all members", Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error {
-		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			s, err := cl.Status(ctx)
-			if err != nil {
+func limitsCmd(c *cli) *cobra.Command {
+	cmd := newCommand("limits", cobra.NoArgs, "Show or set the transfer limits of all members")
+	rate := cmd.Flags().String("rate", "", "bytes per second into one member, for example 64MiB; 0: no limit")
+	streams := cmd.Flags().Int("max-concurrent", 0, "parallel transfers into one member; 0: the default")
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
+		s, err := cl.Status(ctx)
+		if err != nil {
+			return err
+		}
+		l := s.Limits
+		if cmd.Flags().Changed("rate") {
+			if l.Rate, err = config.ParseSize(*rate); err != nil {
+				return usage("--rate: %v", err)
+			}
+		}
+		if cmd.Flags().Changed("max-concurrent") {
+			l.MaxConcurrent = *streams
+		}
+		if l != s.Limits {
+			if err := cl.Do(ctx, http.MethodPut, "/v1/limits", l, nil, true); err != nil {
 				return err
 			}
-			l := s.Limits
-			if cmd.Flags().Changed("rate") {
-				if l.Rate, err = config.ParseSize(rate); err != nil {
-					return usage("--rate: %v", err)
-				}
+		}
+		return c.Print(l, func(w io.Writer) {
+			text := "no limit"
+			if l.Rate > 0 {
+				text = config.FormatSize(l.Rate) + "/s"
 			}
-			if cmd.Flags().Changed("max-concurrent") {
-				l.MaxConcurrent = streams
-			}
-			if l != s.Limits {
-				if err := cl.Do(ctx, http.MethodPut, "/v1/limits", l, nil, true); err != nil {
-					return err
-				}
-			}
-			return c.Print(l, func(w io.Writer) {
-				text := "no limit"
-				if l.Rate > 0 {
-					text = config.FormatSize(l.Rate) + "/s"
-				}
-				fmt.Fprintf(w, "rate\t%s\nmax-concurrent\t%d\n", text, l.MaxConcurrent)
-			})
+			fmt.Fprintf(w, "rate\t%s\nmax-concurrent\t%d\n", text, l.MaxConcurrent)
 		})
-	}}
-	cmd.Flags().StringVar(&rate, "rate", "", "bytes per second into one member, for example 64MiB; 0: no limit")
-	cmd.Flags().IntVar(&streams, "max-concurrent", 0, "parallel transfers into one member; 0: the default")
+	})
 	return cmd
 }
 
-func (c *cli) eventsCmd() *cobra.Command {
-	var follow bool
-	cmd := &cobra.Command{Use: "events", Short: "Show events that the asked member has seen", Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error {
-		cl, ctx, done, err := c.open(cmd.Context())
-		if err != nil {
-			return err
-		}
-		defer done()
-		body, err := cl.Stream(ctx, fmt.Sprintf("/v1/events?follow=%t", follow))
-		if err != nil {
-			return err
-		}
-		defer body.Close()
-		lines := bufio.NewScanner(body)
-		for first := true; lines.Scan(); {
-			data, ok := strings.CutPrefix(lines.Text(), "data: ")
-			if !ok {
-				continue
-			}
-			var e admin.Event
-			if err := json.Unmarshal([]byte(data), &e); err != nil {
+func eventsCmd(c *cli) *cobra.Command {
+	cmd := newCommand("events", cobra.NoArgs, "Show events that the asked member has seen")
+	follow := cmd.Flags().Bool("follow", false, "continue with new events")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		return c.askUntilSignal(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
+			body, err := cl.Stream(ctx, fmt.Sprintf("/v1/events?follow=%t", *follow))
+			if err != nil {
 				return err
 			}
-			if first && e.Seq > 1 {
-				c.say("%s no longer kept", plural.Of(e.Seq-1, "older event is", "older events are"))
+			defer body.Close()
+			lines := bufio.NewScanner(body)
+			for first := true; lines.Scan(); {
+				data, ok := strings.CutPrefix(lines.Text(), "data: ")
+				if !ok {
+					continue
+				}
+				var e admin.Event
+				if err := json.Unmarshal([]byte(data), &e); err != nil {
+					return err
+				}
+				if first && e.Seq > 1 {
+					c.say("%s no longer kept", plural.Of(e.Seq-1, "older event is", "older events are"))
+				}
+				first = false
+				if c.format != formatTable {
+					fmt.Fprintln(c.stdout, data)
+					continue
+				}
+				fmt.Fprintf(c.stdout, "%s  %s\n", e.At.Format(time.RFC3339), oneLine(e.Text))
 			}
-			first = false
-			if c.format != formatTable {
-				fmt.Fprintln(c.out, data)
-				continue
+			if ctx.Err() != nil {
+				return nil
 			}
-			fmt.Fprintf(c.out, "%s  %s\n", e.At.Format(time.RFC3339), oneLine(e.Text))
-		}
-		if ctx.Err() != nil {
-			return nil
-		}
-		return lines.Err()
-	}}
-	cmd.Flags().BoolVar(&follow, "follow", false, "continue with new events")
+			return lines.Err()
+		})
+	}
 	return cmd
 }

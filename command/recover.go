@@ -17,38 +17,37 @@ import (
 // the members first wait until no leader can be elected any more, and only then elect a new one.
 const recoverTime = time.Minute
 
-func (c *cli) recoverCmd() *cobra.Command {
+func recoverCmd(c *cli) *cobra.Command {
 	q := admin.RecoveryRequest{By: userName()}
-	plan := false
-	cmd := &cobra.Command{Use: "recover", Short: "Form the log again after a majority of its voters was lost permanently", Args: cobra.NoArgs,
-		Long: "Form the log again from the members that answer, when a majority of its voters is lost permanently. The members keep running.\n" +
-			"The command shows what it may cost before it asks. Start every member first that can still be started.",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			if q.Why == "" && !plan {
-				return usage("use --why to state the reason; the log keeps it")
-			}
-			return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-				p, err := cl.PlanRecovery(ctx)
-				if err != nil {
-					return err
-				}
-				if plan {
-					return c.Print(p, func(w io.Writer) { recoveryTable(w, p, time.Now()) })
-				}
-				return c.recover(ctx, cl, q, p)
-			})
-		}}
+	cmd := newCommand("recover", cobra.NoArgs, "Form the log again after a majority of its voters was lost permanently")
+	cmd.Long = "Form the log again from the members that answer, when a majority of its voters is lost permanently. The members keep running.\n" +
+		"The command shows what it may cost before it asks. Start every member first that can still be started."
 	cmd.Flags().StringVar(&q.Why, "why", "", "the reason; the log keeps it")
 	cmd.Flags().StringVar(&q.By, "by", q.By, "who decides; the log keeps it")
-	cmd.Flags().BoolVar(&plan, "plan", false, "show what it would cost, without changing anything")
+	plan := cmd.Flags().Bool("plan", false, "show what it would cost, without changing anything")
 	c.asks(cmd)
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if q.Why == "" && !*plan {
+			return usage("use --why to state the reason; the log keeps it")
+		}
+		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
+			p, err := cl.PlanRecovery(ctx)
+			if err != nil {
+				return err
+			}
+			if *plan {
+				return c.Print(p, func(w io.Writer) { recoveryTable(w, p, time.Now()) })
+			}
+			return c.recover(ctx, cl, q, p)
+		})
+	}
 	return cmd
 }
 
 // recover shows the plan, asks for confirmation, and re-forms the Raft cluster from the surviving
 // members.
 func (c *cli) recover(ctx context.Context, cl *api.Client, q admin.RecoveryRequest, p admin.RecoveryPlan) error {
-	if err := writeTable(c.talk, func(w io.Writer) { recoveryTable(w, p, time.Now()) }); err != nil {
+	if err := writeTable(c.stderr, func(w io.Writer) { recoveryTable(w, p, time.Now()) }); err != nil {
 		return err
 	}
 	if err := c.confirm("Forms the log again, permanently without "+strings.Join(p.Lost, ", "), p.Newest); err != nil {

@@ -18,10 +18,8 @@ import (
 	"chainmail/ring"
 )
 
-func (c *cli) ringCmd() *cobra.Command {
-	cmd := &cobra.Command{Use: "ring", Short: "Show which members hold which keys"}
-	cmd.AddCommand(c.ringShowCmd(), c.locateCmd(), c.ringDiffCmd())
-	return cmd
+func ringCmd(c *cli) *cobra.Command {
+	return newGroup("ring", "Show which members hold which keys", ringShowCmd(c), locateCmd(c), ringDiffCmd(c))
 }
 
 // ringRow describes one member in the output of "ring show".
@@ -34,64 +32,65 @@ type ringRow struct {
 	Holds  float64 `json:"holds"`
 }
 
-func (c *cli) ringShowCmd() *cobra.Command {
-	return &cobra.Command{Use: "show", Short: "Show the members of the ring and their shares", Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error {
-		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			p, err := cl.Placement(ctx)
-			if err != nil {
-				return err
+func ringShowCmd(c *cli) *cobra.Command {
+	cmd := newCommand("show", cobra.NoArgs, "Show the members of the ring and their shares")
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
+		p, err := cl.Placement(ctx)
+		if err != nil {
+			return err
+		}
+		r, err := ring.New(p.Ring, p.Base)
+		if err != nil {
+			return err
+		}
+		owns, holds := r.Owned(), r.Held(p.Replicas[""])
+		rows := []ringRow{}
+		maximum := 0.0
+		for _, m := range r.Members() {
+			rows = append(rows, ringRow{m.ID, m.Zone, m.Weight, m.Weight * p.Ring.VNodes, owns[m.ID], holds[m.ID]})
+			maximum = max(maximum, owns[m.ID])
+		}
+		return c.Print(rows, func(w io.Writer) {
+			fmt.Fprintln(w, "MEMBER\tZONE\tWEIGHT\tTOKENS\tOWNS\tHOLDS")
+			for _, x := range rows {
+				fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%.2f %%\t%.2f %%\n", x.Member, x.Zone, x.Weight, x.Tokens, 100*x.Owns, 100*x.Holds)
 			}
-			r, err := ring.New(p.Ring, p.Base)
-			if err != nil {
-				return err
-			}
-			owns, holds := r.Owned(), r.Held(p.Replicas[""])
-			rows := []ringRow{}
-			maximum := 0.0
-			for _, m := range r.Members() {
-				rows = append(rows, ringRow{m.ID, m.Zone, m.Weight, m.Weight * p.Ring.VNodes, owns[m.ID], holds[m.ID]})
-				maximum = max(maximum, owns[m.ID])
-			}
-			return c.Print(rows, func(w io.Writer) {
-				fmt.Fprintln(w, "MEMBER\tZONE\tWEIGHT\tTOKENS\tOWNS\tHOLDS")
-				for _, x := range rows {
-					fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%.2f %%\t%.2f %%\n", x.Member, x.Zone, x.Weight, x.Tokens, 100*x.Owns, 100*x.Holds)
-				}
-				fmt.Fprintf(w, "\nversion %d, %s, digest %016x, largest share %.3f times the mean\n", p.Version, plural.Of(p.Replicas[""], "replica", "replicas"), r.Digest(), maximum*float64(len(rows)))
-			})
+			fmt.Fprintf(w, "\nversion %d, %s, digest %016x, largest share %.3f times the mean\n", p.Version, plural.Of(p.Replicas[""], "replica", "replicas"), r.Digest(), maximum*float64(len(rows)))
 		})
-	}}
+	})
+	return cmd
 }
 
-func (c *cli) locateCmd() *cobra.Command {
-	return &cobra.Command{Use: "locate TYPE KEY...", Short: "Show the owner and the replicas of keys", Args: cobra.MinimumNArgs(2), ValidArgsFunction: c.complete(typeArg), RunE: func(cmd *cobra.Command, args []string) error {
-		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			out := []admin.Location{}
-			for _, key := range args[1:] {
-				var l admin.Location
-				q := url.Values{"type": {args[0]}, "key": {key}}
-				if err := cl.Do(ctx, http.MethodGet, "/v1/ring/locate?"+q.Encode(), nil, &l, true); err != nil {
-					return err
-				}
-				out = append(out, l)
-			}
-			// Validate the type last, so that a member that has not joined a cluster reports that
-			// instead of an unknown type.
-			p, err := cl.Placement(ctx)
-			if err != nil {
+func locateCmd(c *cli) *cobra.Command {
+	cmd := newCommand("locate TYPE KEY...", cobra.MinimumNArgs(2), "Show the owner and the replicas of keys")
+	cmd.ValidArgsFunction = c.complete(typeArg)
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
+		out := []admin.Location{}
+		for _, key := range args[1:] {
+			var l admin.Location
+			q := url.Values{"type": {args[0]}, "key": {key}}
+			if err := cl.Do(ctx, http.MethodGet, "/v1/ring/locate?"+q.Encode(), nil, &l, true); err != nil {
 				return err
 			}
-			if _, err := clusterTypes(p.Replicas, args[0]); err != nil {
-				return err
+			out = append(out, l)
+		}
+		// Validate the type last, so that a member that has not joined a cluster reports that
+		// instead of an unknown type.
+		p, err := cl.Placement(ctx)
+		if err != nil {
+			return err
+		}
+		if _, err := clusterTypes(p.Replicas, args[0]); err != nil {
+			return err
+		}
+		return c.Print(out, func(w io.Writer) {
+			fmt.Fprintln(w, "KEY\tTOKEN\tOWNER\tREPLICAS\tDESTINATION\tNEXT\tTARGET")
+			for _, l := range out {
+				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", oneLine(l.Key), l.Token, dash(l.Owner), strings.Join(l.Replicas, " "), dash(l.Destination), strings.Join(l.Next, " "), strings.Join(l.Target, " "))
 			}
-			return c.Print(out, func(w io.Writer) {
-				fmt.Fprintln(w, "KEY\tTOKEN\tOWNER\tREPLICAS\tDESTINATION\tNEXT\tTARGET")
-				for _, l := range out {
-					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", oneLine(l.Key), l.Token, dash(l.Owner), strings.Join(l.Replicas, " "), dash(l.Destination), strings.Join(l.Next, " "), strings.Join(l.Target, " "))
-				}
-			})
 		})
-	}}
+	})
+	return cmd
 }
 
 // diffRow describes a range whose replica set differs between two rings.
@@ -104,9 +103,10 @@ type diffRow struct {
 	Loses    string   `json:"loses"`
 }
 
-func (c *cli) ringDiffCmd() *cobra.Command {
-	var ranges bool
-	cmd := &cobra.Command{Use: "diff FROM..TO", Short: "Compare two rings: base, next, target, or lists of ids (a,b,c..a,b,d)", Args: cobra.ExactArgs(1), RunE: func(cmd *cobra.Command, args []string) error {
+func ringDiffCmd(c *cli) *cobra.Command {
+	cmd := newCommand("diff FROM..TO", cobra.ExactArgs(1), "Compare two rings: base, next, target, or lists of ids (a,b,c..a,b,d)")
+	ranges := cmd.Flags().Bool("ranges", false, "list every range instead of sums")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		from, to, ok := strings.Cut(args[0], "..")
 		if !ok {
 			return usage("%s: write FROM..TO", args[0])
@@ -117,13 +117,9 @@ func (c *cli) ringDiffCmd() *cobra.Command {
 				return err
 			}
 			rows, err := diffRows(&p, from, to)
-			if err != nil {
-				return err
-			}
-			return c.Print(rows, func(w io.Writer) { diffTable(w, rows, ranges) })
+			return c.printResult(rows, err, func(w io.Writer) { diffTable(w, rows, *ranges) })
 		})
-	}}
-	cmd.Flags().BoolVar(&ranges, "ranges", false, "list every range instead of sums")
+	}
 	return cmd
 }
 

@@ -30,7 +30,7 @@ func TestRunConfigures(t *testing.T) {
 		t.Fatal(err)
 	}
 	var talk bytes.Buffer
-	c := &cli{name: "cluster", in: strings.NewReader(""), out: io.Discard, talk: &talk, program: Program{Configure: func(c *chainmail.Config) { c.NodeID = "chosen" }}}
+	c := newCLI("cluster", Program{Configure: func(c *chainmail.Config) { c.NodeID = "chosen" }}, strings.NewReader(""), io.Discard, &talk)
 	if code := c.run(t.Context(), []string{"agent", "--config", file, "--stop-on-stdin-eof"}); code != exitOK || !strings.Contains(talk.String(), "member is running: member=chosen") {
 		t.Errorf("code %d\n%s", code, &talk)
 	}
@@ -59,7 +59,7 @@ func TestSetupAddsRoutes(t *testing.T) {
 	defer stop.Close()
 	args := []string{"agent", "--config", file, "--stop-on-stdin-eof"}
 	go func() {
-		code <- (&cli{name: "shop", in: stdin, out: io.Discard, talk: log, program: Program{Setup: setup}}).run(t.Context(), args)
+		code <- newCLI("shop", Program{Setup: setup}, stdin, io.Discard, log).run(t.Context(), args)
 	}()
 	log.wait(t, "member is running")
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
@@ -81,7 +81,7 @@ func TestSetupAddsRoutes(t *testing.T) {
 
 	var talk bytes.Buffer
 	failing := Program{Setup: func(context.Context, *chainmail.Node, *http.ServeMux) error { return errors.New("no database") }}
-	if got := (&cli{name: "shop", in: stdin, out: &talk, talk: &talk, program: failing}).run(t.Context(), args); got != exitFailed ||
+	if got := newCLI("shop", failing, stdin, &talk, &talk).run(t.Context(), args); got != exitFailed ||
 		!strings.Contains(talk.String(), "no database") {
 		t.Errorf("got exit code %d, want %d and the error of Setup:\n%s", got, exitFailed, &talk)
 	}

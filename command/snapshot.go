@@ -24,10 +24,9 @@ import (
 	"chainmail/internal/snapshot"
 )
 
-func (c *cli) snapshotCmd() *cobra.Command {
-	cmd := &cobra.Command{Use: "snapshot", Short: "Back up all keys, and restore them"}
-	cmd.AddCommand(c.snapshotSaveCmd(), c.snapshotVerifyCmd(), c.snapshotRestoreCmd())
-	return cmd
+func snapshotCmd(c *cli) *cobra.Command {
+	return newGroup("snapshot", "Back up all keys, and restore them",
+		snapshotSaveCmd(c), snapshotVerifyCmd(c), snapshotRestoreCmd(c))
 }
 
 // content summarizes a snapshot: its header, and the number of keys and bytes of each type.
@@ -67,50 +66,45 @@ func (c *cli) printContent(x *content) error {
 	})
 }
 
-func (c *cli) snapshotSaveCmd() *cobra.Command {
-	var since string
-	var only []string
-	var overwrite bool
-	cmd := &cobra.Command{Use: "save FILE", Short: "Write all keys of all types to a file", Args: cobra.ExactArgs(1), RunE: func(cmd *cobra.Command, args []string) error {
+func snapshotSaveCmd(c *cli) *cobra.Command {
+	cmd := newCommand("save FILE", cobra.ExactArgs(1), "Write all keys of all types to a file")
+	since := cmd.Flags().String("since", "", "write only what has changed since this earlier snapshot; a restore needs both files")
+	overwrite := cmd.Flags().Bool("overwrite", false, "replace the file if it exists")
+	only := cmd.Flags().StringSlice("type", nil, "only keys of this type; may be repeated")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		head := snapshot.Head{ID: coordinator.NewKey(), Began: time.Now().UTC()}
 		var base *snapshot.Chain
-		if since != "" {
-			since = followLink(since)
+		if *since != "" {
+			*since = followLink(*since)
 			var err error
-			if base, err = snapshot.Open(since); err != nil {
+			if base, err = snapshot.Open(*since); err != nil {
 				return fail(exitUsage, "name a snapshot that verify accepts", "%w", err)
 			}
 			defer base.Close()
 			dir, file := filepath.Split(filepath.Clean(args[0]))
-			if old, _ := filepath.Split(filepath.Clean(since)); old != dir {
-				return usage("%s and %s must be in one folder, because a restore needs both", since, args[0])
+			if old, _ := filepath.Split(filepath.Clean(*since)); old != dir {
+				return usage("%s and %s must be in one folder, because a restore needs both", *since, args[0])
 			}
 			if base.Reads(file) {
 				return usage("%s cannot be replaced, because a restore of the new snapshot needs it; name another file", args[0])
 			}
-			head.Base = &snapshot.Base{ID: base.ID, File: filepath.Base(since)}
+			head.Base = &snapshot.Base{ID: base.ID, File: filepath.Base(*since)}
 		}
-		if s, err := os.Stat(args[0]); err == nil && s.Mode().IsRegular() && s.Size() > 0 && !overwrite {
+		if s, err := os.Stat(args[0]); err == nil && s.Mode().IsRegular() && s.Size() > 0 && !*overwrite {
 			return usage("%s exists, and later snapshots may need it; name another file, or add --overwrite", args[0])
 		}
-		cl, ctx, done, err := c.open(cmd.Context())
-		if err != nil {
-			return err
-		}
-		defer done()
-		out := &content{File: args[0], Types: []typeContent{}}
-		err = replaceFile(args[0], func(f *os.File) error {
-			s := saver{cli: c, client: cl, base: base, content: out}
-			return s.save(ctx, f, head, only)
+		return c.askUntilSignal(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
+			out := &content{File: args[0], Types: []typeContent{}}
+			err := replaceFile(args[0], func(f *os.File) error {
+				s := saver{cli: c, client: cl, base: base, content: out}
+				return s.save(ctx, f, head, *only)
+			})
+			if err != nil {
+				return err
+			}
+			return c.printContent(out)
 		})
-		if err != nil {
-			return err
-		}
-		return c.printContent(out)
-	}}
-	cmd.Flags().StringVar(&since, "since", "", "write only what has changed since this earlier snapshot; a restore needs both files")
-	cmd.Flags().BoolVar(&overwrite, "overwrite", false, "replace the file if it exists")
-	cmd.Flags().StringSliceVar(&only, "type", nil, "only keys of this type; may be repeated")
+	}
 	return cmd
 }
 
@@ -264,14 +258,16 @@ func (s *saver) nextOfBase() (err error) {
 	return badSnapshot(err)
 }
 
-func (c *cli) snapshotVerifyCmd() *cobra.Command {
-	return &cobra.Command{Use: "verify FILE", Short: "Read a whole snapshot and show what it has", Args: cobra.ExactArgs(1), RunE: func(_ *cobra.Command, args []string) error {
+func snapshotVerifyCmd(c *cli) *cobra.Command {
+	cmd := newCommand("verify FILE", cobra.ExactArgs(1), "Read a whole snapshot and show what it has")
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		x, err := verify(args[0], func(string, *snapshot.Key) bool { return true })
 		if err != nil {
 			return err
 		}
 		return c.printContent(x)
-	}}
+	}
+	return cmd
 }
 
 // verify reads and checks a whole snapshot. It returns a summary of the keys for which want
@@ -323,72 +319,70 @@ type restored struct {
 	Seconds float64 `json:"seconds"`
 }
 
-func (c *cli) snapshotRestoreCmd() *cobra.Command {
-	var overwrite bool
-	cmd := &cobra.Command{Use: "restore FILE [TYPE [KEY]]", Short: "Bring back all keys of a snapshot, or those of one type, or one key", Args: cobra.RangeArgs(1, 3), RunE: func(cmd *cobra.Command, args []string) error {
-		cl, ctx, done, err := c.open(cmd.Context())
-		if err != nil {
-			return err
-		}
-		defer done()
-		began := time.Now()
-		p, err := c.placement(ctx, cl)
-		if err != nil {
-			return err
-		}
-		cl.FailFast = false // from now on, wait for members that restart
-		var out restored
-		missing := map[string]bool{} // members that keys are pinned to, but that the cluster does not have
-		want := func(typ string, k *snapshot.Key) bool {
-			if len(args) > 1 && typ != args[1] || len(args) > 2 && k.Name != args[2] {
-				return false
+func snapshotRestoreCmd(c *cli) *cobra.Command {
+	cmd := newCommand("restore FILE [TYPE [KEY]]", cobra.RangeArgs(1, 3),
+		"Bring back all keys of a snapshot, or those of one type, or one key")
+	overwrite := cmd.Flags().Bool("overwrite", false, "also replace the state of keys that have another one now")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		return c.askUntilSignal(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
+			began := time.Now()
+			p, err := c.placement(ctx, cl)
+			if err != nil {
+				return err
 			}
-			if to := core.PinnedTo(core.Key{Type: typ, Name: k.Name}); p.Count(typ) == membership.Pinned && !p.Places(to) {
-				missing[to] = true
-				return false
+			cl.FailFast = false // from now on, wait for members that restart
+			var out restored
+			missing := map[string]bool{} // members that keys are pinned to, but that the cluster does not have
+			want := func(typ string, k *snapshot.Key) bool {
+				if len(args) > 1 && typ != args[1] || len(args) > 2 && k.Name != args[2] {
+					return false
+				}
+				if to := core.PinnedTo(core.Key{Type: typ, Name: k.Name}); p.Count(typ) == membership.Pinned && !p.Places(to) {
+					missing[to] = true
+					return false
+				}
+				return true
 			}
-			return true
-		}
-		x, err := verify(args[0], want) // nothing is written if the file is damaged
-		if err != nil {
-			return err
-		}
-		var unknown []string
-		for _, t := range x.Types {
-			if len(p.Knowing(t.Type, "")) == 0 {
-				unknown = append(unknown, t.Type)
+			x, err := verify(args[0], want) // nothing is written if the file is damaged
+			if err != nil {
+				return err
 			}
-		}
-		switch {
-		case len(unknown) > 0:
-			return fail(exitFailed, "start the members with a program that has these types, or restore one type: cluster snapshot restore FILE TYPE", "nothing was restored, because no member has the types %s", strings.Join(unknown, ", "))
-		case len(x.Types) == 0 && len(args) > 1 && len(missing) == 0:
-			return usage("%s does not have %s", args[0], strings.Join(args[1:], "/"))
-		}
-		r := restorer{cli: c, client: cl, overwrite: overwrite}
-		out.Restored, err = r.restore(ctx, args[0], want)
-		if err != nil {
-			return fail(exitFailed, repeatHint(overwrite), "%s restored: %w", plural.Of(out.Written, "key was", "keys were"), err)
-		}
-		out.Seconds = time.Since(began).Seconds()
-		err = c.Print(out, func(w io.Writer) {
-			fmt.Fprintf(w, "%s restored in %.1f s\n", plural.Of(out.Written, "key", "keys"), out.Seconds)
-			fmt.Fprintln(w, plural.Of(out.Same, "key", "keys"), "had the same state already")
-			fmt.Fprintln(w, plural.Of(out.Kept, "key has another state and was kept", "keys have another state and were kept"))
+			var unknown []string
+			for _, t := range x.Types {
+				if len(p.Knowing(t.Type, "")) == 0 {
+					unknown = append(unknown, t.Type)
+				}
+			}
+			switch {
+			case len(unknown) > 0:
+				return fail(exitFailed, "start the members with a program that has these types, or restore one type: cluster snapshot restore FILE TYPE", "nothing was restored, because no member has the types %s", strings.Join(unknown, ", "))
+			case len(x.Types) == 0 && len(args) > 1 && len(missing) == 0:
+				return usage("%s does not have %s", args[0], strings.Join(args[1:], "/"))
+			}
+			r := restorer{cli: c, client: cl, overwrite: *overwrite}
+			out.Restored, err = r.restore(ctx, args[0], want)
+			if err != nil {
+				return fail(exitFailed, repeatHint(*overwrite), "%s restored: %w", plural.Of(out.Written, "key was", "keys were"), err)
+			}
+			out.Seconds = time.Since(began).Seconds()
+			err = c.Print(out, func(w io.Writer) {
+				fmt.Fprintf(w, "%s restored in %.1f s\n", plural.Of(out.Written, "key", "keys"), out.Seconds)
+				fmt.Fprintln(w, plural.Of(out.Same, "key", "keys"), "had the same state already")
+				fmt.Fprintln(w, plural.Of(out.Kept, "key has another state and was kept", "keys have another state and were kept"))
+			})
+			switch {
+			case err != nil:
+				return err
+			case len(missing) > 0:
+				return fail(exitFailed, "add the members, and "+repeatHint(*overwrite), "keys that are pinned to %s were not restored, because the cluster does not have these members", strings.Join(slices.Sorted(maps.Keys(missing)), ", "))
+			case out.Kept > 0 && len(args) == 3:
+				return fail(exitConflict, "add --overwrite to replace it", "%s/%s has another state and was kept", args[1], args[2])
+			case out.Kept > 0:
+				c.say("add --overwrite to replace them")
+			}
+			return nil
 		})
-		switch {
-		case err != nil:
-			return err
-		case len(missing) > 0:
-			return fail(exitFailed, "add the members, and "+repeatHint(overwrite), "keys that are pinned to %s were not restored, because the cluster does not have these members", strings.Join(slices.Sorted(maps.Keys(missing)), ", "))
-		case out.Kept > 0 && len(args) == 3:
-			return fail(exitConflict, "add --overwrite to replace it", "%s/%s has another state and was kept", args[1], args[2])
-		case out.Kept > 0:
-			c.say("add --overwrite to replace them")
-		}
-		return nil
-	}}
-	cmd.Flags().BoolVar(&overwrite, "overwrite", false, "also replace the state of keys that have another one now")
+	}
 	return cmd
 }
 

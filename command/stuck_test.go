@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -79,11 +81,27 @@ func (s *scene) RoundTrip(r *http.Request) (*http.Response, error) {
 	return out.Result(), nil
 }
 
+// inProcess is a network on which a RoundTripper answers the requests to inside://HOST.
+type inProcess struct{ http.RoundTripper }
+
+func (n inProcess) newTransport(*tls.Config) *http.Transport {
+	t := &http.Transport{}
+	t.RegisterProtocol("inside", n.RoundTripper)
+	return t
+}
+
+// cliOver returns a command line whose requests to inside://HOST go to members.
+func cliOver(members http.RoundTripper, stdout, stderr io.Writer) *cli {
+	c := newCLI("cluster", Program{}, nil, stdout, stderr)
+	c.network = inProcess{members}
+	return c
+}
+
 // do runs a command, as an operator types it.
 func (s *scene) do(line string) string {
 	s.t.Helper()
 	var out, talk bytes.Buffer
-	c := &cli{name: "cluster", out: &out, talk: &talk, inside: s}
+	c := cliOver(s, &out, &talk)
 	if code := c.run(s.t.Context(), append(strings.Fields(line)[1:], "--http-addr", "inside://localhost")); code != exitOK {
 		s.t.Fatalf("%s: code %d\n%s%s", line, code, &out, &talk)
 	}
@@ -347,7 +365,7 @@ func TestRetargetNamesAllThatLeave(t *testing.T) {
 		s.remove(4)
 		time.Sleep(time.Second)
 		var talk bytes.Buffer
-		c := &cli{name: "cluster", out: &talk, talk: &talk, inside: s}
+		c := cliOver(s, &talk, &talk)
 		code := c.run(t.Context(), strings.Fields("change apply --retarget --remove m3 --http-addr inside://localhost"))
 		if code != exitUsage || !strings.Contains(talk.String(), "Removes m3, m4 from") {
 			t.Errorf("code %d\n%s", code, &talk)
@@ -367,7 +385,7 @@ func TestStatusOfRemovedMemberWithOnlyCopies(t *testing.T) {
 		s.ended()
 		time.Sleep(time.Second) // every member learns of the end
 		var talk bytes.Buffer
-		c := &cli{name: "cluster", out: &talk, talk: &talk, inside: s}
+		c := cliOver(s, &talk, &talk)
 		code := c.run(t.Context(), strings.Fields("status --http-addr inside://localhost"))
 		if code != exitUnhealthy || !strings.Contains(talk.String(), "declare-lost m3") {
 			t.Errorf("code %d\n%s", code, &talk)

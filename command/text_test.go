@@ -70,7 +70,7 @@ func TestManualSaysWhatAsks(t *testing.T) {
 			walk(sub)
 		}
 	}
-	walk((&cli{name: "cluster"}).root())
+	walk(newCLI("cluster", Program{}, nil, nil, nil).root())
 	if asks == 0 {
 		t.Error("no command has the flag --yes")
 	}
@@ -126,7 +126,7 @@ func TestNamedCommandsExist(t *testing.T) {
 		files = append(files, more...)
 	}
 	quoted := regexp.MustCompile("(?:`|[\"(]|: |\n)cluster ([a-z][^`\"\n;,)]*)")
-	root := (&cli{name: "cluster"}).root()
+	root := newCLI("cluster", Program{}, nil, nil, nil).root()
 	named := 0
 	for _, file := range files {
 		text, err := os.ReadFile(file)

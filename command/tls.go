@@ -35,51 +35,47 @@ func lifetime(what string, days int) (time.Duration, error) {
 	return time.Duration(days) * day, nil
 }
 
-func (c *cli) tlsCmd() *cobra.Command {
-	cmd := &cobra.Command{Use: "tls", Short: "Create certificates for members and admins"}
-	cmd.AddCommand(c.tlsCACmd(), c.tlsCertCmd(), c.tlsRenewCmd())
-	return cmd
+func tlsCmd(c *cli) *cobra.Command {
+	return newGroup("tls", "Create certificates for members and admins", tlsCACmd(c), tlsCertCmd(c), tlsRenewCmd(c))
 }
 
-func (c *cli) tlsCACmd() *cobra.Command {
-	var dir string
-	var days int
-	cmd := &cobra.Command{Use: "ca", Short: "Create a CA: ca.pem and ca-key.pem", Args: cobra.NoArgs, RunE: func(*cobra.Command, []string) error {
-		valid, err := lifetime("a CA", days)
+func tlsCACmd(c *cli) *cobra.Command {
+	cmd := newCommand("ca", cobra.NoArgs, "Create a CA: ca.pem and ca-key.pem")
+	dir := cmd.Flags().String("dir", ".", "where the files are written")
+	days := cmd.Flags().Int("days", int(certs.CALifetime/day), "how long the CA is valid")
+	cmd.RunE = func(*cobra.Command, []string) error {
+		valid, err := lifetime("a CA", *days)
 		if err != nil {
 			return err
 		}
-		files, err := certs.CreateCA(dir, valid)
+		files, err := certs.CreateCA(*dir, valid)
 		if err != nil {
 			return fail(exitFailed, "", "%w", err)
 		}
 		c.say("created %s, which every member needs, and %s, which signs certificates: keep that key secret, and not on the members' hosts", files.Cert, files.Key)
 		c.say("next, for each member: cluster tls cert ID --host HOST")
 		return nil
-	}}
-	cmd.Flags().StringVar(&dir, "dir", ".", "where the files are written")
-	cmd.Flags().IntVar(&days, "days", int(certs.CALifetime/day), "how long the CA is valid")
+	}
 	return cmd
 }
 
-func (c *cli) tlsRenewCmd() *cobra.Command {
-	var caDir string
-	var days int
-	cmd := &cobra.Command{Use: "renew FILE.pem ...", Short: "Replace certificates and their keys by new ones for the same names", Args: cobra.MinimumNArgs(1), RunE: func(_ *cobra.Command, files []string) error {
-		valid, err := lifetime("a certificate", days)
+func tlsRenewCmd(c *cli) *cobra.Command {
+	cmd := newCommand("renew FILE.pem ...", cobra.MinimumNArgs(1), "Replace certificates and their keys by new ones for the same names")
+	caDir := cmd.Flags().String("ca-dir", ".", caDirHelp)
+	days := cmd.Flags().Int("days", int(certs.CertLifetime/day), certDaysHelp)
+	cmd.RunE = func(_ *cobra.Command, files []string) error {
+		valid, err := lifetime("a certificate", *days)
 		if err != nil {
 			return err
 		}
 		for _, file := range files {
-			if err := certs.Renew(file, caDir, valid); err != nil {
+			if err := certs.Renew(file, *caDir, valid); err != nil {
 				return fail(exitFailed, "", "%w", err)
 			}
-			c.say("%s is new, and valid for %s", file, plural.Of(days, "day", "days"))
+			c.say("%s is new, and valid for %s", file, plural.Of(*days, "day", "days"))
 		}
 		return nil
-	}}
-	cmd.Flags().StringVar(&caDir, "ca-dir", ".", caDirHelp)
-	cmd.Flags().IntVar(&days, "days", int(certs.CertLifetime/day), certDaysHelp)
+	}
 	return cmd
 }
 
@@ -98,50 +94,13 @@ type issued struct {
 	Key     string `json:"key_file"`
 }
 
-func (c *cli) tlsCertCmd() *cobra.Command {
+func tlsCertCmd(c *cli) *cobra.Command {
 	var dir, caDir, file, target string
 	var days int
 	var join []string
 	r := certs.Request{}
-	cmd := &cobra.Command{Use: "cert ID", Short: "Create a certificate, ID.pem and ID-key.pem, and print the configuration that uses it", Args: cobra.ExactArgs(1),
-		RunE: func(_ *cobra.Command, args []string) error {
-			valid, err := lifetime("a certificate", days)
-			if err != nil {
-				return err
-			}
-			for _, h := range r.Hosts {
-				if net.ParseIP(h) == nil && strings.ContainsAny(h, ":/") {
-					return usage("--host=%s: write only a host name or an IP address, without a port", h)
-				}
-			}
-			if file != "" {
-				if r.Role != transport.RoleMember {
-					return usage("--config is for members, and the role is %s", r.Role)
-				}
-				if _, err := os.Lstat(file); !errors.Is(err, os.ErrNotExist) { // fail before the certificate is created
-					return fail(exitFailed, "", "%s exists and will not be overwritten", file)
-				}
-			}
-			r.ID, r.Lifetime = args[0], valid
-			if target != "" {
-				return c.folder(r, caDir, target, join)
-			}
-			files, err := certs.Create(dir, caDir, r)
-			if err != nil {
-				return fail(exitFailed, "", "%w", err)
-			}
-			out := issued{ID: r.ID, Role: r.Role, Cluster: r.Cluster}
-			for p, path := range map[*string]string{&out.CA: certs.CA(caDir).Cert, &out.Cert: files.Cert, &out.Key: files.Key} {
-				if *p, err = filepath.Abs(path); err != nil {
-					return err
-				}
-			}
-			c.say("created %s and %s, valid for %s", files.Cert, files.Key, plural.Of(days, "day", "days"))
-			if file != "" {
-				return c.configure(file, out, r.Hosts)
-			}
-			return c.Print(out, out.show(c))
-		}}
+	cmd := newCommand("cert ID", cobra.ExactArgs(1),
+		"Create a certificate, ID.pem and ID-key.pem, and print the configuration that uses it")
 	f := cmd.Flags()
 	f.StringVar(&r.Cluster, "cluster-name", config.Default().ClusterName, "cluster_name of the members")
 	f.StringVar(&r.Role, "role", transport.RoleMember, strings.Join(transport.Roles(), ", "))
@@ -154,6 +113,44 @@ func (c *cli) tlsCertCmd() *cobra.Command {
 	f.IntVar(&days, "days", int(certs.CertLifetime/day), certDaysHelp)
 	cmd.MarkFlagsMutuallyExclusive("install", "config")
 	cmd.MarkFlagsMutuallyExclusive("install", "dir")
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		valid, err := lifetime("a certificate", days)
+		if err != nil {
+			return err
+		}
+		for _, h := range r.Hosts {
+			if net.ParseIP(h) == nil && strings.ContainsAny(h, ":/") {
+				return usage("--host=%s: write only a host name or an IP address, without a port", h)
+			}
+		}
+		if file != "" {
+			if r.Role != transport.RoleMember {
+				return usage("--config is for members, and the role is %s", r.Role)
+			}
+			if _, err := os.Lstat(file); !errors.Is(err, os.ErrNotExist) { // fail before the certificate is created
+				return fail(exitFailed, "", "%s exists and will not be overwritten", file)
+			}
+		}
+		r.ID, r.Lifetime = args[0], valid
+		if target != "" {
+			return c.folder(r, caDir, target, join)
+		}
+		files, err := certs.Create(dir, caDir, r)
+		if err != nil {
+			return fail(exitFailed, "", "%w", err)
+		}
+		out := issued{ID: r.ID, Role: r.Role, Cluster: r.Cluster}
+		for p, path := range map[*string]string{&out.CA: certs.CA(caDir).Cert, &out.Cert: files.Cert, &out.Key: files.Key} {
+			if *p, err = filepath.Abs(path); err != nil {
+				return err
+			}
+		}
+		c.say("created %s and %s, valid for %s", files.Cert, files.Key, plural.Of(days, "day", "days"))
+		if file != "" {
+			return c.configure(file, out, r.Hosts)
+		}
+		return c.Print(out, out.show(c))
+	}
 	return cmd
 }
 

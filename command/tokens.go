@@ -28,28 +28,30 @@ const (
 	tokensEvery = time.Second
 )
 
-func (c *cli) tokenCmd() *cobra.Command {
-	return &cobra.Command{Use: "token FILE read|operate|ask TYPE.METHOD", Short: "Create a token in a new file, and print the line that allows it in acl.token_file", Args: cobra.MinimumNArgs(2),
-		RunE: func(_ *cobra.Command, args []string) error {
-			random := make([]byte, 32)
-			rand.Read(random)
-			token := hex.EncodeToString(random)
-			line := fmt.Sprintf("%s sha256:%x", strings.Join(args[1:], " "), api.HashToken(token))
-			if _, err := parseGrant(line); err != nil {
-				return usage("%w", err)
-			}
-			f, err := os.OpenFile(args[0], os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-			if err != nil {
-				return fail(exitFailed, "", "%w", err)
-			}
-			_, err = f.WriteString(token + "\n")
-			if err = errors.Join(err, f.Close()); err != nil {
-				return fail(exitFailed, "", "%w", err)
-			}
-			c.say("created %s; commands use it after: export CLUSTER_TOKEN=$(cat %s)", args[0], quoted(args[0]))
-			_, err = fmt.Fprintln(c.out, line)
-			return err
-		}}
+func tokenCmd(c *cli) *cobra.Command {
+	cmd := newCommand("token FILE read|operate|ask TYPE.METHOD", cobra.MinimumNArgs(2),
+		"Create a token in a new file, and print the line that allows it in acl.token_file")
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		random := make([]byte, 32)
+		rand.Read(random)
+		token := hex.EncodeToString(random)
+		line := fmt.Sprintf("%s sha256:%x", strings.Join(args[1:], " "), api.HashToken(token))
+		if _, err := parseGrant(line); err != nil {
+			return usage("%w", err)
+		}
+		f, err := os.OpenFile(args[0], os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+		if err != nil {
+			return fail(exitFailed, "", "%w", err)
+		}
+		_, err = f.WriteString(token + "\n")
+		if err = errors.Join(err, f.Close()); err != nil {
+			return fail(exitFailed, "", "%w", err)
+		}
+		c.say("created %s; commands use it after: export CLUSTER_TOKEN=$(cat %s)", args[0], quoted(args[0]))
+		_, err = fmt.Fprintln(c.stdout, line)
+		return err
+	}
+	return cmd
 }
 
 // tokenFile is the access control file (acl.token_file), which grants rights to tokens and

@@ -26,40 +26,37 @@ const (
 	eraseAll, eraseLine, eraseBelow, toBegin = "\x1b[2J", "\x1b[K", "\x1b[J", "\x1b[H"
 )
 
-func (c *cli) uiCmd() *cobra.Command {
-	return &cobra.Command{Use: "ui", Short: "Print the address of the console, a page for browsers", Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error {
-		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			if err := cl.Do(ctx, "GET", "/livez", nil, nil, true); err != nil {
-				return err
-			}
-			address := cl.Endpoints()[0] + "/ui/" // the first endpoint is the one that answered
-			return c.Print(map[string]string{"address": address}, func(w io.Writer) { fmt.Fprintln(w, address) })
-		})
-	}}
+func uiCmd(c *cli) *cobra.Command {
+	cmd := newCommand("ui", cobra.NoArgs, "Print the address of the console, a page for browsers")
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
+		if err := cl.Do(ctx, "GET", "/livez", nil, nil, true); err != nil {
+			return err
+		}
+		address := cl.Endpoints()[0] + "/ui/" // the first endpoint is the one that answered
+		return c.Print(map[string]string{"address": address}, func(w io.Writer) { fmt.Fprintln(w, address) })
+	})
+	return cmd
 }
 
-func (c *cli) topCmd() *cobra.Command {
-	return &cobra.Command{Use: "top", Short: "Show what the cluster is doing, until q is pressed", Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error {
-		if isTTY(c.in) && isTTY(c.out) && c.format == formatTable {
-			return c.top(cmd.Context(), c.in.(*os.File), c.out.(*os.File))
+func topCmd(c *cli) *cobra.Command {
+	cmd := newCommand("top", cobra.NoArgs, "Show what the cluster is doing, until q is pressed")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if isTTY(c.stdin.Reader) && isTTY(c.stdout) && c.format == formatTable {
+			return c.askUntilSignal(cmd.Context(), c.top)
 		}
 		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
 			o, err := cl.Overview(ctx)
-			if err != nil {
-				return err
-			}
-			return c.Print(o, func(w io.Writer) { io.WriteString(w, strings.Join(topLines(o, topWidth, 0), "\n")+"\n") })
+			return c.printResult(o, err, func(w io.Writer) { io.WriteString(w, strings.Join(topLines(o, topWidth, 0), "\n")+"\n") })
 		})
-	}}
+	}
+	return cmd
 }
 
 // top redraws the cluster overview on a terminal every topEvery, until the user presses q or
-// Ctrl-C.
-func (c *cli) top(ctx context.Context, in, out *os.File) error {
-	cl, ctx, done, err := c.open(ctx)
-	if err != nil {
-		return err
-	}
+// Ctrl-C. Both stdin and stdout must be terminals.
+func (c *cli) top(ctx context.Context, cl *api.Client) error {
+	in, out := c.stdin.Reader.(*os.File), c.stdout.(*os.File)
+	ctx, done := context.WithCancel(ctx)
 	defer done()
 	before, err := term.MakeRaw(int(in.Fd())) // deliver each key press without waiting for Enter
 	if err != nil {

@@ -67,8 +67,11 @@ func clusterTypes(replicas map[string]int, needed ...string) ([]string, error) {
 	return types, nil
 }
 
-func (c *cli) actorsSchemaCmd() *cobra.Command {
-	return &cobra.Command{Use: "schema [TYPE [METHOD]]", Short: "Show the methods of actor types; members are asked for types that this program does not know", Args: cobra.MaximumNArgs(2), ValidArgsFunction: c.complete(typeArg, methodArg), RunE: func(cmd *cobra.Command, args []string) error {
+func actorsSchemaCmd(c *cli) *cobra.Command {
+	cmd := newCommand("schema [TYPE [METHOD]]", cobra.MaximumNArgs(2),
+		"Show the methods of actor types; members are asked for types that this program does not know")
+	cmd.ValidArgsFunction = c.complete(typeArg, methodArg)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		other := func(m api.TypeMethod) bool {
 			return len(args) > 0 && args[0] != m.Type || len(args) > 1 && args[1] != m.Method
 		}
@@ -94,7 +97,8 @@ func (c *cli) actorsSchemaCmd() *cobra.Command {
 				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", m.Type, m.Method, changes, m.Takes, m.Returns)
 			}
 		})
-	}}
+	}
+	return cmd
 }
 
 // argument is the kind of a positional argument, for shell completion.

@@ -69,7 +69,7 @@ house  visit   no       -                                              stream of
 		{exitNoLeader, "no endpoint", []string{"actors", "ask", "garden", "a", "enter", `{"price":1}`}},
 	} {
 		var out bytes.Buffer
-		c := &cli{name: "shop", program: Program{Types: []actor.Registered{house}}, out: &out, talk: &out}
+		c := newCLI("shop", Program{Types: []actor.Registered{house}}, nil, &out, &out)
 		if code := c.run(t.Context(), x.args); code != x.code || !strings.Contains(out.String(), x.says) {
 			t.Errorf("%q: code %d, not %d, or it does not say %q:\n%s", x.args, code, x.code, x.says, &out)
 		}

@@ -14,48 +14,44 @@ import (
 	"chainmail/internal/upgrade"
 )
 
-func (c *cli) upgradeCmd() *cobra.Command {
-	cmd := &cobra.Command{Use: "upgrade", Short: "Show or end an upgrade of the members' programs"}
-	show := func(u membership.UpgradeStatus) error {
-		return c.Print(u, func(w io.Writer) { upgradeTable(w, u) })
-	}
-	var typ string
-	finalize := &cobra.Command{Use: "finalize", Short: "Raise the version of the cluster, when all members have the new program", Args: cobra.NoArgs,
-		Long: "Raise the version of the cluster to the newest one that its members support. Then the members use what is new in it,\nand no older program can be started again.",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-				if typ != "" {
-					return c.finalizeSchema(ctx, cl, typ)
-				}
-				u, err := cl.Upgrade(ctx)
-				if err != nil {
-					return err
-				}
-				if u.Newest > u.Version && len(u.Prevents) == 0 {
-					if err := c.confirm(fmt.Sprintf("Raises the cluster from version %d to %d: no older program can be started again", u.Version, u.Newest), strconv.Itoa(u.Newest)); err != nil {
-						return err
-					}
-				}
-				ctx, done := c.afterConfirm(ctx)
-				defer done()
-				if u, err = cl.FinalizeUpgrade(ctx); err != nil {
-					return err
-				}
-				return show(u)
-			})
-		}}
-	finalize.Flags().StringVar(&typ, "type", "", "instead, let members write the newest schema version of this actor type before all have it")
-	c.asks(finalize)
-	cmd.AddCommand(finalize, &cobra.Command{Use: "status", Short: "Show the version of the cluster, the members' programs, and what prevents a newer version", Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-				u, err := cl.Upgrade(ctx)
-				if err != nil {
-					return err
-				}
-				return show(u)
-			})
-		}})
+func upgradeCmd(c *cli) *cobra.Command {
+	return newGroup("upgrade", "Show or end an upgrade of the members' programs", upgradeFinalizeCmd(c), upgradeStatusCmd(c))
+}
+
+func upgradeStatusCmd(c *cli) *cobra.Command {
+	cmd := newCommand("status", cobra.NoArgs, "Show the version of the cluster, the members' programs, and what prevents a newer version")
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
+		u, err := cl.Upgrade(ctx)
+		return c.printResult(u, err, func(w io.Writer) { upgradeTable(w, u) })
+	})
+	return cmd
+}
+
+func upgradeFinalizeCmd(c *cli) *cobra.Command {
+	cmd := newCommand("finalize", cobra.NoArgs, "Raise the version of the cluster, when all members have the new program")
+	cmd.Long = "Raise the version of the cluster to the newest one that its members support. Then the members use what is new in it,\n" +
+		"and no older program can be started again."
+	typ := cmd.Flags().String("type", "", "instead, let members write the newest schema version of this actor type before all have it")
+	c.asks(cmd)
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
+		if *typ != "" {
+			return c.finalizeSchema(ctx, cl, *typ)
+		}
+		u, err := cl.Upgrade(ctx)
+		if err != nil {
+			return err
+		}
+		if u.Newest > u.Version && len(u.Prevents) == 0 {
+			what := fmt.Sprintf("Raises the cluster from version %d to %d: no older program can be started again", u.Version, u.Newest)
+			if err := c.confirm(what, strconv.Itoa(u.Newest)); err != nil {
+				return err
+			}
+		}
+		ctx, done := c.afterConfirm(ctx)
+		defer done()
+		u, err = cl.FinalizeUpgrade(ctx)
+		return c.printResult(u, err, func(w io.Writer) { upgradeTable(w, u) })
+	})
 	return cmd
 }
 
@@ -66,10 +62,7 @@ func (c *cli) finalizeSchema(ctx context.Context, cl *api.Client, typ string) er
 	ctx, done := c.afterConfirm(ctx)
 	defer done()
 	u, err := cl.FinalizeSchema(ctx, typ)
-	if err != nil {
-		return err
-	}
-	return c.Print(u, func(w io.Writer) { upgradeTable(w, u) })
+	return c.printResult(u, err, func(w io.Writer) { upgradeTable(w, u) })
 }
 
 func upgradeTable(w io.Writer, u membership.UpgradeStatus) {

@@ -117,7 +117,7 @@ func TestValidateRefusesWhatTheAgentRefuses(t *testing.T) {
 		}
 		for _, args := range [][]string{{"config", "validate", path}, {"agent", "--stop-on-stdin-eof", "--config", path}} {
 			var talk bytes.Buffer
-			c := &cli{name: "cluster", program: Program{Types: types}, in: strings.NewReader(""), out: &talk, talk: &talk}
+			c := newCLI("cluster", Program{Types: types}, strings.NewReader(""), &talk, &talk)
 			if code := c.run(t.Context(), args); code == exitOK || !strings.Contains(talk.String(), x.want) {
 				t.Errorf("%s with %s: code %d; %q should contain %q", args[0], x.lines, code, talk.String(), x.want)
 			}
