@@ -41,19 +41,19 @@ func actorsListCmd(c *cli) *cobra.Command {
 					return nil
 				}
 				if *limit > 0 && len(items) == *limit {
-					return errEnough
+					return errLimitReached
 				}
 				items = append(items, it)
 				return nil
 			})
-			cut := errors.Is(err, errEnough)
+			cut := errors.Is(err, errLimitReached)
 			if err != nil && !cut {
 				return err
 			}
 			err = c.Print(items, func(w io.Writer) {
 				fmt.Fprintln(w, "KEY\tOWNER\tVALUE")
 				for _, it := range items {
-					fmt.Fprintf(w, "%s\t%s\t%s\n", oneLine(it.Key), it.Member, shortened(string(it.Value)))
+					fmt.Fprintf(w, "%s\t%s\t%s\n", oneLine(it.Key), it.Member, truncate(string(it.Value), maxCellWidth))
 				}
 			})
 			if *old && !cut {
@@ -68,7 +68,8 @@ func actorsListCmd(c *cli) *cobra.Command {
 	return cmd
 }
 
-var errEnough = errors.New("enough")
+// errLimitReached ends a listing that has reached --limit.
+var errLimitReached = errors.New("enough")
 
 func actorsShowCmd(c *cli) *cobra.Command {
 	cmd := newCommand("show TYPE KEY", cobra.ExactArgs(2), "Show what every replica knows of a key, and why it waits")
@@ -80,7 +81,8 @@ func actorsShowCmd(c *cli) *cobra.Command {
 		}
 		return c.Print(es, func(w io.Writer) {
 			if len(es) > 0 {
-				fmt.Fprintf(w, "owner %s, replicas %s, next %s, version %d %s\n\n", dash(es[0].Owner), strings.Join(es[0].Replicas, " "), strings.Join(es[0].Next, " "), es[0].Version, es[0].Stage)
+				fmt.Fprintf(w, "owner %s, replicas %s, next %s, version %d %s\n\n",
+					dash(es[0].Owner), strings.Join(es[0].Replicas, " "), strings.Join(es[0].Next, " "), es[0].Version, es[0].Stage)
 			}
 			fmt.Fprintln(w, "MEMBER\tPROMISED\tSTAMP\tPAGES\tFILLED\tACTIVATION\tWAITING\tWHY")
 			for _, e := range es {
@@ -88,7 +90,8 @@ func actorsShowCmd(c *cli) *cobra.Command {
 					fmt.Fprintf(w, "%s\t?\t?\t?\t?\t?\t?\tno answer: %s\n", e.Member, oneLine(e.Error))
 					continue
 				}
-				fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%t\t%s\t%d\t%s\n", e.Member, dash(e.Promised), dash(e.Stamp), e.Pages, e.Filled, dash(e.Activation), e.Waiting, dash(oneLine(e.Why)))
+				fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%t\t%s\t%d\t%s\n",
+					e.Member, dash(e.Promised), dash(e.Stamp), e.Pages, e.Filled, dash(e.Activation), e.Waiting, dash(oneLine(e.Why)))
 			}
 		})
 	})

@@ -18,27 +18,28 @@ func TestExportAndImport(t *testing.T) {
 	from, to := dev(t), dev(t)
 	values := map[string]string{"a": "text", "b/ключ": "\x00\xff", "c\xff": "the key is not UTF-8", "d": ""}
 	for key, value := range values {
-		if code, _, talk := from("kv", "put", "--", key, value); code != exitOK {
-			t.Fatal(talk)
+		if code, _, msgs := from("kv", "put", "--", key, value); code != exitOK {
+			t.Fatal(msgs)
 		}
 	}
 	file := filepath.Join(t.TempDir(), "kv.json")
-	if code, _, talk := from("kv", "export", "--output", file); code != exitOK || !strings.Contains(talk, "4 keys") {
-		t.Fatalf("code %d, %s", code, talk)
+	if code, _, msgs := from("kv", "export", "--output", file); code != exitOK || !strings.Contains(msgs, "4 keys") {
+		t.Fatalf("code %d, %s", code, msgs)
 	}
-	if code, out, talk := to("kv", "import", file); code != exitOK || !strings.Contains(out, "4 rows") {
-		t.Fatalf("code %d, %s%s", code, out, talk)
+	if code, out, msgs := to("kv", "import", file); code != exitOK || !strings.Contains(out, "4 rows") {
+		t.Fatalf("code %d, %s%s", code, out, msgs)
 	}
 	for key, want := range values {
-		if code, out, talk := to("kv", "get", "--", key); code != exitOK || out != want {
-			t.Errorf("%q: code %d, %q, want %q; %s", key, code, out, want, talk)
+		if code, out, msgs := to("kv", "get", "--", key); code != exitOK || out != want {
+			t.Errorf("%q: code %d, %q, want %q; %s", key, code, out, want, msgs)
 		}
 	}
 	if err := os.WriteFile(file, []byte(`{"key":"x","value":"1"}`+"\n"+`{"key":"y"}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if code, _, talk := to("kv", "import", file); code != exitFailed || !strings.Contains(talk, "kv.json:2: either value or value_base64 is needed") || !strings.Contains(talk, "correct the file") {
-		t.Errorf("code %d, %s", code, talk)
+	if code, _, msgs := to("kv", "import", file); code != exitFailed ||
+		!strings.Contains(msgs, "kv.json:2: either value or value_base64 is needed") || !strings.Contains(msgs, "correct the file") {
+		t.Errorf("code %d, %s", code, msgs)
 	}
 }
 
@@ -86,8 +87,8 @@ func TestNegativeNumbers(t *testing.T) {
 		{"counter add k -5 --format json", "write all flags first, then --", exitUsage},
 		{"actors list counter --prefix -1", "KEY", exitOK},
 	} {
-		if code, out, talk := cluster(strings.Fields(x.args)...); code != x.code || !strings.Contains(out+talk, x.says) {
-			t.Errorf("%s: code %d, %s%s", x.args, code, out, talk)
+		if code, out, msgs := cluster(strings.Fields(x.args)...); code != x.code || !strings.Contains(out+msgs, x.says) {
+			t.Errorf("%s: code %d, %s%s", x.args, code, out, msgs)
 		}
 	}
 }
@@ -95,12 +96,12 @@ func TestNegativeNumbers(t *testing.T) {
 // The value of a flag stays as it is, even if it looks like a flag with one dash.
 func TestValueWithDash(t *testing.T) {
 	cluster := dev(t)
-	if code, _, talk := cluster("kv", "put", "--", "-tmp1", "v"); code != exitOK {
-		t.Fatal(talk)
+	if code, _, msgs := cluster("kv", "put", "--", "-tmp1", "v"); code != exitOK {
+		t.Fatal(msgs)
 	}
 	for _, flag := range []string{"--prefix", "-prefix"} {
-		if _, out, talk := cluster("kv", "export", flag, "-tmp"); !strings.Contains(out, "-tmp1") {
-			t.Errorf("%s: %s%s", flag, out, talk)
+		if _, out, msgs := cluster("kv", "export", flag, "-tmp"); !strings.Contains(out, "-tmp1") {
+			t.Errorf("%s: %s%s", flag, out, msgs)
 		}
 	}
 }

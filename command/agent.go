@@ -43,18 +43,18 @@ type agent struct {
 	api      *api.Server
 	http     *http.Server
 	serving  sync.WaitGroup
-	callers  *callers
-	tokens   tokenFile // used only by run, once the agent has started
-	valid    atomic.Pointer[api.Grants]
+	callers  *connLimiter
+	tokens   tokenFile                  // used only by run, once the agent has started
+	grants   atomic.Pointer[api.Grants] // from the last valid token file
 	stopOnce sync.Once
-	leave    chan bool      // leave requests from the API; true: drop pinned keys. Capacity 1: one is enough
-	hangUps  chan os.Signal // SIGHUP. Capacity 1: several signals coalesce into one reload
-	lifeline io.Reader      // if not nil, the agent stops when this reader reaches EOF
-	raftSink *prometheus.Registry
+	leave    chan bool            // a leave request from the API (capacity 1); true: drop pinned keys
+	sighup   chan os.Signal       // SIGHUP. Capacity 1: several signals coalesce into one reload
+	lifeline io.Reader            // if not nil, the agent stops when this reader reaches EOF
+	raftSink *prometheus.Registry // the metrics of hashicorp/raft
 
 	program Program
-	// keep reapplies the limits that Program.Configure changed at startup to a reloaded configuration.
-	keep func(*chainmail.Config)
+	// applyOverrides reapplies the limits that Program.Configure changed at startup to a reloaded configuration.
+	applyOverrides func(*chainmail.Config)
 }
 
 func agentCmd(c *cli) *cobra.Command {
@@ -81,7 +81,9 @@ func agentCmd(c *cli) *cobra.Command {
 			return err
 		}
 		a.program, a.cfg.Node.Types = c.program, c.program.Types
-		a.log = hclog.NewInterceptLogger(&hclog.LoggerOptions{Name: c.name, Level: a.cfg.LogLevel, JSONFormat: a.cfg.LogJSON, Output: c.stderr})
+		a.log = hclog.NewInterceptLogger(&hclog.LoggerOptions{
+			Name: c.name, Level: a.cfg.LogLevel, JSONFormat: a.cfg.LogJSON, Output: c.stderr,
+		})
 		return a.run(cmd.Context())
 	}
 	return cmd
@@ -121,9 +123,9 @@ const restartHint = "start it again when that is mended"
 func (a *agent) run(ctx context.Context) error {
 	// By default, SIGHUP kills the process. The handler is therefore installed before the member
 	// starts, and removed only after it has stopped.
-	a.hangUps = make(chan os.Signal, 1)
-	signal.Notify(a.hangUps, syscall.SIGHUP)
-	defer signal.Stop(a.hangUps)
+	a.sighup = make(chan os.Signal, 1)
+	signal.Notify(a.sighup, syscall.SIGHUP)
+	defer signal.Stop(a.sighup)
 	limitMemory(a.cfg.Memory)
 	defer limitMemory(0)
 	running, stopping := context.WithCancel(ctx)
@@ -137,15 +139,15 @@ func (a *agent) run(ctx context.Context) error {
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	defer signal.Stop(signals)
-	look := time.NewTicker(tokensEvery)
-	defer look.Stop()
+	ticker := time.NewTicker(tokenPollInterval)
+	defer ticker.Stop()
 	ended := make(chan struct{})
 	if a.lifeline != nil {
 		go func() { io.Copy(io.Discard, a.lifeline); close(ended) }() // may block until the process exits
 	}
 	for {
 		select {
-		case <-a.hangUps:
+		case <-a.sighup:
 			a.reload(ctx)
 			a.readTokens(true)
 		case s := <-signals:
@@ -155,12 +157,12 @@ func (a *agent) run(ctx context.Context) error {
 				return nil
 			}
 			return a.leaveCluster(ctx, signals, false)
-		case <-look.C:
+		case <-ticker.C:
 			a.readTokens(false)
 		case dropPinned := <-a.leave:
 			return a.leaveCluster(ctx, signals, dropPinned)
 		case <-a.node.Done():
-			return a.ended()
+			return a.exitResult()
 		case <-ended:
 			return nil
 		case <-ctx.Done():
@@ -169,8 +171,9 @@ func (a *agent) run(ctx context.Context) error {
 	}
 }
 
-// ended returns the result of the agent after its member has stopped being part of the cluster.
-func (a *agent) ended() error {
+// exitResult returns the result of the agent after its member has stopped being part of the
+// cluster.
+func (a *agent) exitResult() error {
 	switch err := a.node.Err(); {
 	case errors.Is(err, chainmail.ErrRemoved):
 		return fail(exitFailed, "start it again: it joins as a new incarnation", "member %s: %w", a.node.ID(), err)
@@ -213,8 +216,8 @@ func (a *agent) handOver(ctx context.Context, signals <-chan os.Signal, opts []c
 	defer done()
 	left := make(chan error, 1)
 	go func() { left <- a.node.Leave(ctx, opts...) }()
-	look := time.NewTicker(tokensEvery)
-	defer look.Stop()
+	ticker := time.NewTicker(tokenPollInterval)
+	defer ticker.Stop()
 	for {
 		select {
 		case err := <-left:
@@ -223,37 +226,41 @@ func (a *agent) handOver(ctx context.Context, signals <-chan os.Signal, opts []c
 			a.log.Warn("second signal: stopping immediately", "member", a.node.ID())
 			done()
 			return <-left
-		case <-a.hangUps:
+		case <-a.sighup:
 			a.reload(ctx)
 			a.readTokens(true)
-		case <-look.C:
+		case <-ticker.C:
 			a.readTokens(false)
 		}
 	}
 }
 
-func (a *agent) start(ctx context.Context) error {
+// start starts the member and its HTTP API.
+func (a *agent) start(ctx context.Context) (err error) {
 	l, err := net.Listen("tcp", a.cfg.HTTPBind)
 	if err != nil {
 		return err
 	}
+	defer func() {
+		if err != nil {
+			l.Close()
+		}
+	}()
 	a.tokens.path = a.cfg.TokenFile
 	grants, _, err := a.tokens.read()
 	if err != nil {
-		l.Close()
 		return err
 	}
 	if a.cfg.Node.ClusterKeys, err = clusterKeys(a.cfg.ClusterKeyFile); err != nil {
-		l.Close()
 		return err
 	}
-	a.valid.Store(&grants)
+	a.grants.Store(&grants)
 	if a.cfg.TokenFile != "" {
 		a.cfg.Node.AllowClient = func(certificate, token string) func(typ, method string) bool {
-			return a.valid.Load().Calls(api.Caller{Certificate: certificate, Token: token})
+			return a.grants.Load().Calls(api.Caller{Certificate: certificate, Token: token})
 		}
 	}
-	a.cfg.Node.HTTPAddr = announced(l.Addr(), a.cfg.Node.Advertise)
+	a.cfg.Node.HTTPAddr = advertisedAddr(l.Addr(), a.cfg.Node.Advertise)
 	a.cfg.Node.Logger = logging.Slog(a.log)
 	a.cfg.Node.Version = version
 	a.cfg.Node.OnRemoved = func(context.Context) { a.stopHTTP() }
@@ -262,13 +269,12 @@ func (a *agent) start(ctx context.Context) error {
 		a.program.Configure(&a.cfg.Node)
 	}
 	chosen := a.cfg.Node
-	a.keep = func(c *chainmail.Config) {
+	a.applyOverrides = func(c *chainmail.Config) {
 		copyChanged(&c.Limits, read.Limits, chosen.Limits)
 		copyChanged(&c.Transfer, read.Transfer, chosen.Transfer)
 	}
 	a.bridgeRaftMetrics()
 	if a.node, err = chainmail.Start(ctx, a.cfg.Node); err != nil {
-		l.Close()
 		return err
 	}
 	set, err := a.credentials()
@@ -277,32 +283,32 @@ func (a *agent) start(ctx context.Context) error {
 		err = a.program.Setup(ctx, a.node, routes)
 	}
 	if err != nil {
-		l.Close()
 		a.node.Close()
 		return err
 	}
 	var certificate func() (*tls.Certificate, error)
 	if set != nil {
 		certificate = func() (*tls.Certificate, error) { return set.Certificate(), nil }
-		l = secure(l, set, a.cfg.TokenFile != "")
+		l = listenTLS(l, set, a.cfg.TokenFile != "")
 	}
-	a.api = api.NewServer(a.node, api.Options{Grants: grants, Metrics: a.metricsHandler(), Leave: a.askedToLeave, Version: version,
-		Hosts: a.hosts(), Certificate: certificate, Origins: a.cfg.Origins, Cluster: certifies(a.cfg.Node)})
+	a.api = api.NewServer(a.node, api.Options{Grants: grants, Metrics: a.metricsHandler(), Leave: a.requestLeave, Version: version,
+		Hosts: a.hosts(), Certificate: certificate, Origins: a.cfg.Origins, Cluster: certificateCluster(a.cfg.Node)})
 	a.http = a.httpServer(withRoutes(a.api, routes))
 	a.serving.Go(func() {
 		if err := a.http.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 			a.log.Error("http server ended", "error", err)
 		}
 	})
-	a.reportIdle(grants)
+	a.warnUnusedGrants(grants)
 	if a.cfg.PlainTokens() {
 		a.log.Warn("tokens are sent without TLS: everybody who can read the traffic can use them", "http", a.cfg.HTTPBind)
 	}
-	a.log.Info("member is running", "member", a.node.ID(), "http", a.cfg.Node.HTTPAddr, "cluster", a.node.Addr(), "store", a.cfg.Node.Store, "program", version)
+	a.log.Info("member is running", "member", a.node.ID(), "http", a.cfg.Node.HTTPAddr, "cluster", a.node.Addr(),
+		"store", a.cfg.Node.Store, "program", version)
 	return nil
 }
 
-func (a *agent) askedToLeave(dropPinned bool) {
+func (a *agent) requestLeave(dropPinned bool) {
 	select {
 	case a.leave <- dropPinned:
 	default:
@@ -332,9 +338,10 @@ func (a *agent) reload(ctx context.Context) {
 		return key == "log_level" || strings.HasPrefix(key, "limits.") || strings.HasPrefix(key, "transfer.")
 	})
 	if len(fixed) > 0 {
-		a.log.Warn("these settings have changed in the configuration, but not at this member: restart it", "settings", strings.Join(fixed, ", "))
+		a.log.Warn("these settings have changed in the configuration, but not at this member: restart it",
+			"settings", strings.Join(fixed, ", "))
 	}
-	a.keep(&next.Node)
+	a.applyOverrides(&next.Node)
 	a.log.SetLevel(next.LogLevel)
 	limitMemory(next.Memory)
 	a.callers.setLimit(next.HTTPConnections, descriptors())
@@ -390,9 +397,11 @@ func (a *agent) metricsHandler() http.Handler {
 	}
 	own := prometheus.NewRegistry()
 	own.MustRegister(metrics.Collector(a.node),
-		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "chainmail_http_refused_total", Help: "Connections to the API that were closed because too many were open."},
+		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "chainmail_http_refused_total",
+			Help: "Connections to the API that were closed because too many were open."},
 			func() float64 { return float64(a.callers.refused.Load()) }),
-		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "chainmail_http_limit", Help: "How many connections to the API may be open."}, func() float64 { return float64(a.callers.limit()) }),
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "chainmail_http_limit", Help: "How many connections to the API may be open."},
+			func() float64 { return float64(a.callers.limit()) }),
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return promhttp.HandlerFor(prometheus.Gatherers{own, a.raftSink}, promhttp.HandlerOpts{})
 }

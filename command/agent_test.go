@@ -76,8 +76,10 @@ func agentOf(t *testing.T, config string) (addr string, log *lines) {
 func agentIn(t *testing.T, dir, config string) (addr string, log *lines) {
 	t.Helper()
 	path := filepath.Join(dir, "config.hcl")
-	config += "\nnode_id = \"a\"\ndata_dir = \"\"\nbind_addr = \"127.0.0.1\"\nports {\n  http = 0\n  cluster = 0\n}\nstore {\n  backend = \"memory\"\n}\n" +
-		"server {\n  bootstrap_expect = 1\n}\nring {\n  replicas = 1\n}\nraft {\n  performance_multiplier = 0.1\n}\nmembership {\n  leave_on_terminate = \"false\"\n}\n"
+	config += "\nnode_id = \"a\"\ndata_dir = \"\"\nbind_addr = \"127.0.0.1\"\n" +
+		"ports {\n  http = 0\n  cluster = 0\n}\nstore {\n  backend = \"memory\"\n}\n" +
+		"server {\n  bootstrap_expect = 1\n}\nring {\n  replicas = 1\n}\n" +
+		"raft {\n  performance_multiplier = 0.1\n}\nmembership {\n  leave_on_terminate = \"false\"\n}\n"
 	if err := os.WriteFile(path, []byte(config), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -116,7 +118,8 @@ func agentWithTLS(t *testing.T, config string) *secured {
 		t.Fatal(err)
 	}
 	s.member = s.create("prod", "member", "a")
-	s.addr, _ = agentOf(t, config+"cluster_name = \"prod\"\ntls {\n  ca_file = \""+certs.CA(s.dir).Cert+"\"\n  cert_file = \""+s.member.Cert+"\"\n  key_file = \""+s.member.Key+"\"\n}")
+	s.addr, _ = agentOf(t, config+"cluster_name = \"prod\"\ntls {\n  ca_file = \""+certs.CA(s.dir).Cert+"\"\n"+
+		"  cert_file = \""+s.member.Cert+"\"\n  key_file = \""+s.member.Key+"\"\n}")
 	return s
 }
 
@@ -131,13 +134,15 @@ func (s *secured) create(cluster, role, id string) certs.Pair {
 
 // ask runs a command with a certificate.
 func (s *secured) ask(p certs.Pair, args ...string) (int, string) {
-	return ask(s.t, append([]string{"--http-addr", s.addr, "--ca-file", certs.CA(s.dir).Cert, "--cert-file", p.Cert, "--key-file", p.Key}, args...)...)
+	flags := []string{"--http-addr", s.addr, "--ca-file", certs.CA(s.dir).Cert, "--cert-file", p.Cert, "--key-file", p.Key}
+	return ask(s.t, append(flags, args...)...)
 }
 
 // With a token file, the rights of a certificate are those that the file gives it.
 func TestTokenFileNamesCertificates(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "tokens")
-	if err := os.WriteFile(file, []byte("operate certificate:admin/boss\nask kv.* certificate:client/app\nread certificate:client/view\n"), 0o600); err != nil {
+	const grants = "operate certificate:admin/boss\nask kv.* certificate:client/app\nread certificate:client/view\n"
+	if err := os.WriteFile(file, []byte(grants), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	a := agentWithTLS(t, "acl {\n  token_file = \""+file+"\"\n}\n")
@@ -217,7 +222,8 @@ func TestTokensAreReadAgain(t *testing.T) {
 		if code, out := ask(t, "--http-addr", addr, "--token", good, "members"); code != exitOK {
 			t.Errorf("with %s: code %d, %s", good, code, out)
 		}
-		if code, out := ask(t, "--http-addr", addr, "--token", bad, "members"); code != exitFailed || !strings.Contains(out, "the token is not valid") {
+		if code, out := ask(t, "--http-addr", addr, "--token", bad, "members"); code != exitFailed ||
+			!strings.Contains(out, "the token is not valid") {
 			t.Errorf("with %s: code %d, %s", bad, code, out)
 		}
 	}
@@ -304,7 +310,8 @@ func TestLimitsAreReadAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 		out := map[string]int{}
-		for _, m := range regexp.MustCompile(`(?m)^chainmail_(?:limit\{limit="(\w+)"\}|http_limit) (\S+)$`).FindAllStringSubmatch(string(text), -1) {
+		limit := regexp.MustCompile(`(?m)^chainmail_(?:limit\{limit="(\w+)"\}|http_limit) (\S+)$`)
+		for _, m := range limit.FindAllStringSubmatch(string(text), -1) {
 			v, err := strconv.ParseFloat(m[2], 64)
 			if err != nil {
 				t.Fatal(err)
@@ -396,11 +403,13 @@ func TestCertificatesAreReadAgain(t *testing.T) {
 		}
 	}
 	install(0, "ca.pem", "a.pem", "a-key.pem")
-	addr, log := agentOf(t, fmt.Sprintf("tls {\n  ca_file = %q\n  cert_file = %q\n  key_file = %q\n}", filepath.Join(live, "ca.pem"), filepath.Join(live, "a.pem"), filepath.Join(live, "a-key.pem")))
+	addr, log := agentOf(t, fmt.Sprintf("tls {\n  ca_file = %q\n  cert_file = %q\n  key_file = %q\n}",
+		filepath.Join(live, "ca.pem"), filepath.Join(live, "a.pem"), filepath.Join(live, "a-key.pem")))
 	valid := func(good int) {
 		t.Helper()
 		for i, p := range admins {
-			code, out := ask(t, "--http-addr", addr, "--ca-file", certs.CA(dirs[i]).Cert, "--cert-file", p.Cert, "--key-file", p.Key, "members")
+			code, out := ask(t, "--http-addr", addr, "--ca-file", certs.CA(dirs[i]).Cert, "--cert-file", p.Cert,
+				"--key-file", p.Key, "members")
 			if (code == exitOK) != (i == good) {
 				t.Errorf("with the certificate of CA %d: code %d, %s", i, code, out)
 			}

@@ -128,5 +128,6 @@ func TestBackupUnderLoad(t *testing.T) {
 		t.Fatal(err)
 	}
 	command(exitConflict, "--overwrite", "snapshot", "restore", full, "ledger", "busy0", "--http-addr", served(t, to[5]))
-	command(exitFailed, "no member has the types ledger", "snapshot", "restore", full, "--http-addr", served(t, chainmailtest.New(t, chainmailtest.Options{Members: 1})))
+	command(exitFailed, "no member has the types ledger", "snapshot", "restore", full,
+		"--http-addr", served(t, chainmailtest.New(t, chainmailtest.Options{Members: 1})))
 }

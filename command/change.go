@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -24,7 +25,7 @@ import (
 
 func changeCmd(c *cli) *cobra.Command {
 	return newGroup("change", "Change the members of the ring",
-		planCmd(c), applyCmd(c), changeStatusCmd(c), watchCmd(c), changeListCmd(c),
+		changePlanCmd(c), changeApplyCmd(c), changeStatusCmd(c), changeWatchCmd(c), changeListCmd(c),
 		steerCmd(c, "pause", "Keep a change at its current stage"), steerCmd(c, "resume", "Continue a paused change"),
 		steerCmd(c, "abort", "End a change; finished steps are kept"))
 }
@@ -41,14 +42,17 @@ func (f *changeFlags) bind(cmd *cobra.Command) {
 	cmd.Flags().StringSliceVar(&f.add, "add", nil, "member to add; may be repeated")
 	cmd.Flags().StringSliceVar(&f.remove, "remove", nil, "member to remove; may be repeated")
 	cmd.Flags().StringSliceVar(&f.replace, "replace", nil, "OLD=NEW: remove OLD and add NEW")
-	cmd.Flags().StringSliceVar(&f.replicas, "replicas", nil, "TYPE=N: keep N copies of each key of an actor type; N: the same for all types without their own count")
+	cmd.Flags().StringSliceVar(&f.replicas, "replicas", nil,
+		"TYPE=N: keep N copies of each key of an actor type; N: the same for all types without their own count")
 	cmd.Flags().BoolVar(&f.retarget, "retarget", false, "replace the running change")
 	cmd.Flags().BoolVar(&f.dropPinned, "drop-pinned", false, "give up the pinned keys of removed members")
-	cmd.Flags().BoolVar(&f.allowMissingTypes, "allow-missing-types", false, "add members even if they lack actor types that the others have")
+	cmd.Flags().BoolVar(&f.allowMissingTypes, "allow-missing-types", false,
+		"add members even if they lack actor types that the others have")
 }
 
 func (f *changeFlags) request() (admin.ChangeRequest, error) {
-	q := admin.ChangeRequest{Add: f.add, Remove: f.remove, Retarget: f.retarget, DropPinned: f.dropPinned, AllowMissingTypes: f.allowMissingTypes}
+	q := admin.ChangeRequest{Add: f.add, Remove: f.remove,
+		Retarget: f.retarget, DropPinned: f.dropPinned, AllowMissingTypes: f.allowMissingTypes}
 	for _, r := range f.replace {
 		old, next, ok := strings.Cut(r, "=")
 		if !ok || old == "" || next == "" {
@@ -73,7 +77,7 @@ func (f *changeFlags) request() (admin.ChangeRequest, error) {
 	return q, nil
 }
 
-func planCmd(c *cli) *cobra.Command {
+func changePlanCmd(c *cli) *cobra.Command {
 	var f changeFlags
 	cmd := newCommand("plan", cobra.NoArgs, "Show what a change would do, without changing anything")
 	f.bind(cmd)
@@ -95,8 +99,8 @@ func planCmd(c *cli) *cobra.Command {
 				return err
 			}
 			if *detailed && len(p.Steps) > 0 {
-				steps := plural.Of(len(p.Steps), "step", "steps")
-				return fail(exitChanges, fmt.Sprintf("cluster change apply --expect-version %d, with the same flags", p.Version), "the plan has %s", steps)
+				next := fmt.Sprintf("cluster change apply --expect-version %d, with the same flags", p.Version)
+				return fail(exitChanges, next, "the plan has %s", plural.Of(len(p.Steps), "step", "steps"))
 			}
 			return nil
 		})
@@ -104,6 +108,7 @@ func planCmd(c *cli) *cobra.Command {
 	return cmd
 }
 
+// preflight returns an error for the first check of the plan that failed and is not only a warning.
 func preflight(p admin.ChangePlan) error {
 	for _, x := range p.Checks {
 		if !x.OK && !x.Warning {
@@ -119,7 +124,8 @@ func planTable(w io.Writer, p admin.ChangePlan) {
 	for _, s := range p.Steps {
 		name, n := s.Step, fmt.Sprint(s.Ranges)
 		for _, m := range s.Moves {
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%.2f %%\t%s\n", name, n, dash(m.From), dash(m.To), 100*m.Fraction, about(p, m.Keys, m.Bytes))
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%.2f %%\t%s\n",
+				name, n, dash(m.From), dash(m.To), 100*m.Fraction, estimateCells(p, m.Keys, m.Bytes))
 			name, n = "", ""
 		}
 		if name != "" {
@@ -127,7 +133,8 @@ func planTable(w io.Writer, p admin.ChangePlan) {
 		}
 	}
 	if e := p.Estimate; e != nil {
-		fmt.Fprintf(w, "\nestimated total: %s, %s\n", plural.Of(e.Keys, "copy of a key moves", "copies of keys move"), config.FormatSize(e.Bytes))
+		fmt.Fprintf(w, "\nestimated total: %s, %s\n",
+			plural.Of(e.Keys, "copy of a key moves", "copies of keys move"), config.FormatSize(e.Bytes))
 		if e.Dropped > 0 {
 			fmt.Fprintf(w, "%s dropped, because no other member needs one\n", plural.Of(e.Dropped, "copy is", "copies are"))
 		}
@@ -138,14 +145,9 @@ func planTable(w io.Writer, p admin.ChangePlan) {
 		fmt.Fprintln(w, "\nno member has reported its copies, so keys and bytes are unknown")
 	}
 	fmt.Fprintln(w, "\nMEMBER\tOWNS\tTHEN")
-	ids := map[string]bool{}
-	for id := range p.BalanceBefore {
-		ids[id] = true
-	}
-	for id := range p.BalanceAfter {
-		ids[id] = true
-	}
-	for _, id := range slices.Sorted(maps.Keys(ids)) {
+	ids := slices.AppendSeq(slices.Collect(maps.Keys(p.BalanceBefore)), maps.Keys(p.BalanceAfter))
+	slices.Sort(ids)
+	for _, id := range slices.Compact(ids) {
 		fmt.Fprintf(w, "%s\t%.2f %%\t%.2f %%\n", id, 100*p.BalanceBefore[id], 100*p.BalanceAfter[id])
 	}
 	fmt.Fprintln(w)
@@ -161,22 +163,18 @@ func planTable(w io.Writer, p admin.ChangePlan) {
 	}
 }
 
-// about formats an estimated number of keys and bytes as two table cells.
-func about(p admin.ChangePlan, keys int, bytes int64) string {
+// estimateCells formats an estimated number of keys and bytes as two table cells.
+func estimateCells(p admin.ChangePlan, keys int, bytes int64) string {
 	if p.Estimate == nil {
 		return "?\t?"
 	}
 	return fmt.Sprintf("~%d\t~%s", keys, config.FormatSize(bytes))
 }
 
-func dash(s string) string {
-	if s == "" {
-		return "-"
-	}
-	return s
-}
+// dash returns s, or "-" for an empty table cell.
+func dash(s string) string { return cmp.Or(s, "-") }
 
-func applyCmd(c *cli) *cobra.Command {
+func changeApplyCmd(c *cli) *cobra.Command {
 	var f changeFlags
 	cmd := newCommand("apply [plan.json]", cobra.MaximumNArgs(1), "Submit one change, which may add and remove several members")
 	f.bind(cmd)
@@ -184,9 +182,9 @@ func applyCmd(c *cli) *cobra.Command {
 	key := cmd.Flags().String("idempotency-key", "", "a repeat with the same key returns the same change")
 	wait := cmd.Flags().Bool("wait", true, "show the progress until the change has ended")
 	detach := cmd.Flags().Bool("detach", false, "return as soon as the change is in the log")
-	c.asks(cmd)
+	c.addYesFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		q, err := f.applied(args)
+		q, err := f.requestToApply(args)
 		if err != nil {
 			return err
 		}
@@ -199,9 +197,9 @@ func applyCmd(c *cli) *cobra.Command {
 	return cmd
 }
 
-// applied returns the change request to apply: from the saved plan in args[0], or from the flags
-// if args is empty. A saved plan applies only to the placement version for which it was made.
-func (f *changeFlags) applied(args []string) (admin.ChangeRequest, error) {
+// requestToApply returns the change request to apply: from the saved plan in args[0], or from the
+// flags if args is empty. A saved plan applies only to the placement version for which it was made.
+func (f *changeFlags) requestToApply(args []string) (admin.ChangeRequest, error) {
 	if len(args) == 0 {
 		return f.request()
 	}
@@ -216,9 +214,12 @@ func (f *changeFlags) applied(args []string) (admin.ChangeRequest, error) {
 	if p.Version == 0 || len(p.Add)+len(p.Remove)+len(p.Replicas) == 0 {
 		return admin.ChangeRequest{}, usage("the plan in %s changes nothing; create a plan with cluster change plan --format json", args[0])
 	}
-	return admin.ChangeRequest{Add: p.Add, Remove: p.Remove, Replicas: p.Replicas, ExpectVersion: p.Version, Retarget: f.retarget, DropPinned: f.dropPinned, AllowMissingTypes: f.allowMissingTypes}, nil
+	return admin.ChangeRequest{Add: p.Add, Remove: p.Remove, Replicas: p.Replicas, ExpectVersion: p.Version,
+		Retarget: f.retarget, DropPinned: f.dropPinned, AllowMissingTypes: f.allowMissingTypes}, nil
 }
 
+// apply checks and submits a change, after confirmation if it removes members. If wait is set, it
+// then watches the change until it ends.
 func (c *cli) apply(ctx context.Context, q admin.ChangeRequest, wait bool) error {
 	var ch membership.Change
 	err := c.ask(ctx, func(ctx context.Context, cl *api.Client) error {
@@ -226,7 +227,7 @@ func (c *cli) apply(ctx context.Context, q admin.ChangeRequest, wait bool) error
 		if err == nil {
 			err = preflight(p)
 		}
-		if err != nil && !submitted(ctx, cl, q.Key) { // if already submitted, Submit returns the existing change
+		if err != nil && !isSubmitted(ctx, cl, q.Key) { // if already submitted, Submit returns the existing change
 			return err
 		}
 		for _, x := range p.Checks {
@@ -234,7 +235,7 @@ func (c *cli) apply(ctx context.Context, q admin.ChangeRequest, wait bool) error
 				c.say("Warning: %s", x.Why)
 			}
 		}
-		if gone := removed(q, p); len(gone) > 0 {
+		if gone := removedMembers(q, p); len(gone) > 0 {
 			if err := c.confirm("Removes "+strings.Join(gone, ", ")+" from the ring", gone[0]); err != nil {
 				return err
 			}
@@ -253,8 +254,8 @@ func (c *cli) apply(ctx context.Context, q admin.ChangeRequest, wait bool) error
 	return c.askUntilSignal(ctx, func(ctx context.Context, cl *api.Client) error { return c.watch(ctx, cl, ch.ID) })
 }
 
-// submitted reports whether a change with the given idempotency key has already been committed.
-func submitted(ctx context.Context, cl *api.Client, key string) bool {
+// isSubmitted reports whether a change with the given idempotency key has already been committed.
+func isSubmitted(ctx context.Context, cl *api.Client, key string) bool {
 	if key == "" {
 		return false
 	}
@@ -266,9 +267,9 @@ func submitted(ctx context.Context, cl *api.Client, key string) bool {
 	return err == nil && slices.ContainsFunc(p.Changes(), same)
 }
 
-// removed returns the IDs of the members that a change removes. With --retarget, these can include
-// members that q does not name, because the running change already removes them.
-func removed(q admin.ChangeRequest, p admin.ChangePlan) []string {
+// removedMembers returns the IDs of the members that a change removes. With --retarget, these can
+// include members that q does not name, because the running change already removes them.
+func removedMembers(q admin.ChangeRequest, p admin.ChangePlan) []string {
 	ids := slices.Clone(q.Remove)
 	for _, s := range p.Steps {
 		if id, leaves := strings.CutPrefix(s.Step, "-"); leaves && !slices.Contains(ids, id) {
@@ -281,13 +282,14 @@ func removed(q admin.ChangeRequest, p admin.ChangePlan) []string {
 func changeStatusCmd(c *cli) *cobra.Command {
 	cmd := newCommand("status [ID]", cobra.MaximumNArgs(1), "Show the progress of a change")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
-		p, err := cl.Progress(ctx, id(args))
+		p, err := cl.Progress(ctx, changeID(args))
 		return c.printResult(p, err, func(w io.Writer) { progressTable(w, p) })
 	})
 	return cmd
 }
 
-func id(args []string) string {
+// changeID returns the optional argument ID, or "".
+func changeID(args []string) string {
 	if len(args) == 0 {
 		return ""
 	}
@@ -301,7 +303,7 @@ func changeTable(w io.Writer, ch membership.Change) {
 		fmt.Fprintf(w, "replicas\t%s\n", strings.Join(membership.CountTexts(ch.Replicas), " "))
 	}
 	fmt.Fprintf(w, "steps\t%d of %d done\n", ch.StepDone, ch.Steps)
-	fmt.Fprintf(w, "%s\t%s\n", map[bool]string{true: "took", false: "running for"}[ch.EndedAt != 0], took(ch))
+	fmt.Fprintf(w, "%s\t%s\n", map[bool]string{true: "took", false: "running for"}[ch.EndedAt != 0], elapsed(ch))
 }
 
 func progressTable(w io.Writer, p admin.ChangeProgress) {
@@ -333,7 +335,7 @@ func outcome(ch membership.Change) string {
 	return ch.Outcome.String()
 }
 
-func took(ch membership.Change) time.Duration {
+func elapsed(ch membership.Change) time.Duration {
 	end := time.Now()
 	if ch.EndedAt != 0 {
 		end = time.UnixMilli(ch.EndedAt)
@@ -356,13 +358,14 @@ func fillText(f admin.Filling) string {
 	if f.KeysLeft >= 0 {
 		left = fmt.Sprintf("about %s and %s left", plural.Of(f.KeysLeft, "key", "keys"), config.FormatSize(int64(f.BytesLeft)))
 	}
-	return fmt.Sprintf("%s; %s and %s taken, %s", strings.Join(parts, ", "), plural.Of(f.Keys, "key", "keys"), config.FormatSize(int64(f.Bytes)), left)
+	return fmt.Sprintf("%s; %s and %s taken, %s",
+		strings.Join(parts, ", "), plural.Of(f.Keys, "key", "keys"), config.FormatSize(int64(f.Bytes)), left)
 }
 
-func watchCmd(c *cli) *cobra.Command {
+func changeWatchCmd(c *cli) *cobra.Command {
 	cmd := newCommand("watch [ID]", cobra.MaximumNArgs(1), "Show the progress of a change until it has ended")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return c.askUntilSignal(cmd.Context(), func(ctx context.Context, cl *api.Client) error { return c.watch(ctx, cl, id(args)) })
+		return c.askUntilSignal(cmd.Context(), func(ctx context.Context, cl *api.Client) error { return c.watch(ctx, cl, changeID(args)) })
 	}
 	return cmd
 }
@@ -386,19 +389,19 @@ func (c *cli) watch(ctx context.Context, cl *api.Client, id string) error {
 			if tty && last != "" {
 				fmt.Fprintln(c.stderr)
 			}
-			return c.watched(p)
+			return c.printOutcome(p)
 		}
 		line, rest := watchLine(p)
-		line, rest = c.named(line), c.named(rest)
+		line, rest = c.withProgramName(line), c.withProgramName(rest)
 		switch {
 		case tty:
-			fmt.Fprintf(c.stderr, "\r\x1b[K%s%s, %s", oneLine(line), oneLine(rest), took(p.Change))
+			fmt.Fprintf(c.stderr, "\r\x1b[K%s%s, %s", oneLine(line), oneLine(rest), elapsed(p.Change))
 		case line != last:
 			c.say("%s%s", line, rest)
 		}
 		last = line
 		select {
-		case <-time.After(2 * lookEvery):
+		case <-time.After(2 * pollInterval):
 		case <-ctx.Done():
 		}
 	}
@@ -416,12 +419,14 @@ func watchLine(p admin.ChangeProgress) (line, rest string) {
 	return line, rest
 }
 
-func (c *cli) watched(p admin.ChangeProgress) error {
+// printOutcome prints a change that has ended. It returns an error unless the change is done.
+func (c *cli) printOutcome(p admin.ChangeProgress) error {
 	if err := c.Print(p.Change, func(w io.Writer) { changeTable(w, p.Change) }); err != nil {
 		return err
 	}
 	if p.Outcome != membership.Done {
-		return fail(exitFailed, "cluster change list", "change %s was %s after %d of %s", p.ID, outcome(p.Change), p.StepDone, plural.Of(p.Steps, "step", "steps"))
+		return fail(exitFailed, "cluster change list", "change %s was %s after %d of %s",
+			p.ID, outcome(p.Change), p.StepDone, plural.Of(p.Steps, "step", "steps"))
 	}
 	return nil
 }
@@ -439,26 +444,28 @@ func changeListCmd(c *cli) *cobra.Command {
 		return c.Print(l.Changes, func(w io.Writer) {
 			fmt.Fprintln(w, "ID\tOUTCOME\tSTEPS\tADDS\tREMOVES\tREPLICAS\tTOOK\tBY\tWHY")
 			for _, x := range l.Changes {
-				fmt.Fprintf(w, "%s\t%s\t%d/%d\t%s\t%s\t%s\t%s\t%s\t%s\n", x.ID, outcome(x), x.StepDone, x.Steps, dash(strings.Join(x.Add, ",")), dash(strings.Join(x.Remove, ",")),
-					dash(strings.Join(membership.CountTexts(x.Replicas), ",")), took(x), dash(x.By), dash(x.Why))
+				fmt.Fprintf(w, "%s\t%s\t%d/%d\t%s\t%s\t%s\t%s\t%s\t%s\n", x.ID, outcome(x), x.StepDone, x.Steps,
+					dash(strings.Join(x.Add, ",")), dash(strings.Join(x.Remove, ",")),
+					dash(strings.Join(membership.CountTexts(x.Replicas), ",")), elapsed(x), dash(x.By), dash(x.Why))
 			}
 		})
 	})
 	return cmd
 }
 
+// steerCmd returns the command pause, resume or abort.
 func steerCmd(c *cli, what, short string) *cobra.Command {
 	cmd := newCommand(what+" [ID]", cobra.MaximumNArgs(1), short)
 	if what == "abort" {
-		c.asks(cmd)
+		c.addYesFlag(cmd)
 	}
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
-		p, err := cl.Progress(ctx, id(args))
+		p, err := cl.Progress(ctx, changeID(args))
 		if err != nil {
 			return err
 		}
 		if what == "abort" {
-			if err := c.confirm("Aborts change "+p.ID+" after "+fmt.Sprint(p.StepDone)+" of "+fmt.Sprint(p.Steps)+" steps", p.ID); err != nil {
+			if err := c.confirm(fmt.Sprintf("Aborts change %s after %d of %d steps", p.ID, p.StepDone, p.Steps), p.ID); err != nil {
 				return err
 			}
 		}

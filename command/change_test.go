@@ -21,12 +21,12 @@ func TestKeyDoesNotSkipChecks(t *testing.T) {
 			s.kill(i)
 			s.down(i)
 		}
-		var talk bytes.Buffer
-		c := cliOver(s, &talk, &talk)
+		var msgs bytes.Buffer
+		c := cliOver(s, &msgs, &msgs)
 		line := "change apply --remove m0 --yes --detach --idempotency-key second"
 		code := c.run(t.Context(), strings.Fields(line+" --http-addr inside://localhost"))
-		if code != exitPreflight || !strings.Contains(talk.String(), "preflight quorums") {
-			t.Errorf("code %d\n%s", code, &talk)
+		if code != exitPreflight || !strings.Contains(msgs.String(), "preflight quorums") {
+			t.Errorf("code %d\n%s", code, &msgs)
 		}
 		if again := s.do(first); again != id {
 			t.Errorf("the repeat of change %s returns %s", id, again)
@@ -65,12 +65,12 @@ func TestSlowConfirmation(t *testing.T) {
 		s.fill(100 << 10)
 		s.do("cluster limits --rate 1KiB") // so that the change still runs when it is aborted
 		confirm := func(line, word string) string {
-			var out, talk bytes.Buffer
+			var out, msgs bytes.Buffer
 			in := &slowPerson{word: strings.NewReader(word + "\n")}
-			c := cliOver(punctual{s}, &out, &talk)
+			c := cliOver(punctual{s}, &out, &msgs)
 			c.stdin = input{Reader: in, isTerminal: true}
 			if c.run(t.Context(), strings.Fields(line+" --http-addr inside://localhost")) != exitOK {
-				t.Fatalf("%s: %s", line, &talk)
+				t.Fatalf("%s: %s", line, &msgs)
 			}
 			return strings.TrimSpace(out.String())
 		}

@@ -39,12 +39,12 @@ type cli struct {
 	stdout, stderr io.Writer // stdout for data, stderr for messages
 	network        network
 
-	advice                *regexp.Regexp // matches "cluster COMMAND" in hints; see named
-	addrs                 []string
-	token, ca, cert, pkey string
-	format                string
-	timeout               time.Duration
-	yes                   bool
+	hintPattern              *regexp.Regexp // matches "cluster COMMAND" in hints; see withProgramName
+	addrs                    []string
+	token, ca, cert, keyFile string
+	format                   string
+	timeout                  time.Duration
+	yes                      bool
 }
 
 // input is the stream from which commands read data and answers to prompts.
@@ -95,7 +95,7 @@ func (c *cli) root() *cobra.Command {
 	f.StringVar(&c.token, "token", "", "token for the API; other users of this machine cannot see it in CLUSTER_TOKEN")
 	f.StringVar(&c.ca, "ca-file", "", "CA that signed the API's certificate")
 	f.StringVar(&c.cert, "cert-file", "", "client certificate")
-	f.StringVar(&c.pkey, "key-file", "", "key of the client certificate")
+	f.StringVar(&c.keyFile, "key-file", "", "key of the client certificate")
 	f.StringVar(&c.format, "format", formatTable, "table, json or ndjson")
 	f.DurationVar(&c.timeout, "timeout", 10*time.Second, "how long to wait for an answer")
 	root.AddCommand(agentCmd(c), bootstrapCmd(c), joinCmd(c), leaveCmd(c), changeCmd(c), upgradeCmd(c), operatorCmd(c),
@@ -109,7 +109,7 @@ func (c *cli) root() *cobra.Command {
 	for _, cmd := range root.Commands() {
 		names += "|" + cmd.Name()
 	}
-	c.advice = regexp.MustCompile(`\bcluster (` + names + `)\b`)
+	c.hintPattern = regexp.MustCompile(`\bcluster (` + names + `)\b`)
 	return root
 }
 
@@ -128,9 +128,9 @@ func newGroup(use, short string, subcommands ...*cobra.Command) *cobra.Command {
 // client returns a client of the API.
 func (c *cli) client() (*api.Client, error) {
 	switch {
-	case c.cert != "" && c.pkey == "":
+	case c.cert != "" && c.keyFile == "":
 		return nil, usage("--cert-file needs --key-file, too (or CLUSTER_KEY_FILE)")
-	case c.pkey != "" && c.cert == "":
+	case c.keyFile != "" && c.cert == "":
 		return nil, usage("--key-file needs --cert-file, too (or CLUSTER_CERT_FILE)")
 	}
 	var tlsConfig *tls.Config
@@ -145,7 +145,7 @@ func (c *cli) client() (*api.Client, error) {
 		}
 		tlsConfig = &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS13}
 		if c.cert != "" {
-			pair, err := tls.LoadX509KeyPair(c.cert, c.pkey)
+			pair, err := tls.LoadX509KeyPair(c.cert, c.keyFile)
 			if err != nil {
 				return nil, usage("--cert-file: %v", err)
 			}
@@ -191,7 +191,8 @@ func (c *cli) withClient(f func(ctx context.Context, cl *api.Client, args []stri
 // --http-addr, because failover to another address would act on the wrong agent.
 func (c *cli) askOne(cmd *cobra.Command, f func(ctx context.Context, cl *api.Client) error) error {
 	if len(c.addrs) != 1 {
-		return usage("%s acts on one agent, but --http-addr (or CLUSTER_HTTP_ADDR) has %d addresses: name only that agent", cmd.Name(), len(c.addrs))
+		return usage("%s acts on one agent, but --http-addr (or CLUSTER_HTTP_ADDR) has %d addresses: name only that agent",
+			cmd.Name(), len(c.addrs))
 	}
 	return c.ask(cmd.Context(), f)
 }
@@ -254,13 +255,13 @@ func (c *cli) printResult(v any, err error, table func(w io.Writer)) error {
 
 // say writes a human-readable message to stderr.
 func (c *cli) say(format string, args ...any) {
-	io.WriteString(c.stderr, escaped(fmt.Sprintf(c.named(format)+"\n", args...), "\n"))
+	io.WriteString(c.stderr, escaped(fmt.Sprintf(c.withProgramName(format)+"\n", args...), "\n"))
 }
 
-// named replaces "cluster" with the name of this binary wherever text suggests a command to run,
-// as in "see cluster members".
-func (c *cli) named(text string) string {
-	return c.advice.ReplaceAllString(text, strings.ReplaceAll(c.name, "$", "$$")+" $1")
+// withProgramName replaces "cluster" with the name of this binary wherever text suggests a command
+// to run, as in "see cluster members".
+func (c *cli) withProgramName(text string) string {
+	return c.hintPattern.ReplaceAllString(text, strings.ReplaceAll(c.name, "$", "$$")+" $1")
 }
 
 // isTTY reports whether a stream is a terminal.
@@ -269,8 +270,8 @@ func isTTY(w any) bool {
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-// asks adds the --yes flag to cmd. Every command that calls confirm needs it.
-func (c *cli) asks(cmd *cobra.Command) {
+// addYesFlag adds the --yes flag to cmd. Every command that calls confirm needs it.
+func (c *cli) addYesFlag(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&c.yes, "yes", false, "do not ask for confirmation; needed in scripts")
 }
 

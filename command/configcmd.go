@@ -23,11 +23,11 @@ func configValidateCmd(c *cli) *cobra.Command {
 			return err
 		}
 		a.Node.Types = c.program.Types
-		grants, err := check(a)
+		grants, err := validateConfig(a)
 		if err != nil {
 			return fail(exitUsage, "", "%s: %w", args[0], err)
 		}
-		for _, why := range idle(grants, c.types, certifies(a.Node) != "") {
+		for _, why := range unusedGrants(grants, c.types, certificateCluster(a.Node) != "") {
 			c.say("warning: %s: %s", a.TokenFile, why)
 		}
 		c.say("%s is valid", args[0])
@@ -62,9 +62,9 @@ func configExampleCmd(c *cli) *cobra.Command {
 	return cmd
 }
 
-// check validates a configuration against the binary's actor types, and checks that the files it
+// validateConfig checks a configuration against the binary's actor types, and that the files it
 // names are usable. It returns the grants of the token file.
-func check(a config.Agent) (api.Grants, error) {
+func validateConfig(a config.Agent) (api.Grants, error) {
 	grants, _, err := (&tokenFile{path: a.TokenFile}).read()
 	_, keys := clusterKeys(a.ClusterKeyFile)
 	return grants, cmp.Or(a.Node.Check(), err, keys, a.Node.CheckFiles())

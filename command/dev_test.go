@@ -16,8 +16,8 @@ import (
 )
 
 // run runs a command of the program cluster, and returns the exit code.
-func run(ctx context.Context, args []string, in io.Reader, out, talk io.Writer) int {
-	return newCLI("cluster", Program{Types: []actor.Registered{lock.Type, queue.Type, dict.Type}}, in, out, talk).run(ctx, args)
+func run(ctx context.Context, args []string, in io.Reader, out, msgs io.Writer) int {
+	return newCLI("cluster", Program{Types: []actor.Registered{lock.Type, queue.Type, dict.Type}}, in, out, msgs).run(ctx, args)
 }
 
 // dev starts a cluster of one member. It returns a function that runs a command against it and
@@ -31,8 +31,8 @@ func dev(t *testing.T) func(args ...string) (int, string, string) {
 	h := httptest.NewServer(s)
 	t.Cleanup(func() { s.Close(); h.Close(); n.Close() })
 	return func(args ...string) (int, string, string) {
-		var out, talk bytes.Buffer
-		code := run(t.Context(), append([]string{"--http-addr", h.URL}, args...), nil, &out, &talk)
-		return code, out.String(), talk.String()
+		var out, msgs bytes.Buffer
+		code := run(t.Context(), append([]string{"--http-addr", h.URL}, args...), nil, &out, &msgs)
+		return code, out.String(), msgs.String()
 	}
 }

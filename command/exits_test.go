@@ -67,10 +67,10 @@ func (fullDisk) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
 func TestFailureIsNotWrongUsage(t *testing.T) {
 	addr, _ := agentOf(t, "")
 	for _, line := range []string{"status --wait-ready", "counter add n"} {
-		var talk strings.Builder
+		var msgs strings.Builder
 		args := append(strings.Fields(line), "--timeout=1m", "--http-addr", addr)
-		if code := run(t.Context(), args, nil, fullDisk{}, &talk); code != exitFailed {
-			t.Errorf("%s: code %d, %s", line, code, &talk)
+		if code := run(t.Context(), args, nil, fullDisk{}, &msgs); code != exitFailed {
+			t.Errorf("%s: code %d, %s", line, code, &msgs)
 		}
 	}
 }

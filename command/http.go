@@ -21,19 +21,21 @@ import (
 )
 
 const (
-	headerTimeout = 5 * time.Second
-	bodyTimeout   = 30 * time.Second
-	answerTimeout = bodyTimeout + api.MaxWait + bodyTimeout // from reading the request header to the end of the response
-	headerBytes   = 16 << 10
-	httpDrain     = 3 * time.Second // how long a stopping member waits for requests in flight
-	idleGrace     = 500 * time.Millisecond
+	headerTimeout   = 5 * time.Second
+	bodyTimeout     = 30 * time.Second
+	responseTimeout = bodyTimeout + api.MaxWait + bodyTimeout // from reading the request header to the end of the response
+	maxHeaderBytes  = 16 << 10
+	httpDrain       = 3 * time.Second // how long a stopping member waits for requests in flight
+	idleGrace       = 500 * time.Millisecond
 )
 
 // httpServer returns the server of the API.
 func (a *agent) httpServer(h http.Handler) *http.Server {
-	a.callers = newCallers(a.log)
+	a.callers = newConnLimiter(a.log)
 	a.callers.setLimit(a.cfg.HTTPConnections, descriptors())
-	return &http.Server{Handler: h, ReadHeaderTimeout: headerTimeout, ReadTimeout: bodyTimeout, WriteTimeout: answerTimeout, MaxHeaderBytes: headerBytes, ConnState: a.callers.count,
+	return &http.Server{Handler: h,
+		ReadHeaderTimeout: headerTimeout, ReadTimeout: bodyTimeout, WriteTimeout: responseTimeout,
+		MaxHeaderBytes: maxHeaderBytes, ConnState: a.callers.trackState,
 		ErrorLog: a.log.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug})}
 }
 
@@ -71,9 +73,9 @@ func (a *agent) stopHTTP() {
 	})
 }
 
-// announced returns the API address to advertise to other members. That is the bound address,
+// advertisedAddr returns the API address to advertise to other members. That is the bound address,
 // unless its host is a wildcard. Then the host is taken from advertise, or else from os.Hostname.
-func announced(bound net.Addr, advertise string) string {
+func advertisedAddr(bound net.Addr, advertise string) string {
 	host, port, err := net.SplitHostPort(bound.String())
 	if err != nil {
 		return ""
@@ -112,24 +114,24 @@ func (a *agent) credentials() (*pki.Set, error) {
 	return pki.Load(pki.Files{CA: t.CAFile, Cert: t.CertFile, Key: t.KeyFile}, mine, a.log)
 }
 
-// certifies returns the cluster name that client certificates must contain, or "" if certificates
-// grant no rights.
-func certifies(c chainmail.Config) string {
+// certificateCluster returns the cluster name that client certificates must contain, or "" if
+// certificates grant no rights.
+func certificateCluster(c chainmail.Config) string {
 	if c.TLS.CAFile == "" || c.TLS.AnyRole {
 		return ""
 	}
 	return c.ClusterName
 }
 
-// secure wraps a listener in TLS. Clients must present a certificate signed by the CA. If tokens
+// listenTLS wraps a listener in TLS. Clients must present a certificate signed by the CA. If tokens
 // is set, the certificate is optional, because clients can authenticate with a token.
-func secure(l net.Listener, c *pki.Set, tokens bool) net.Listener {
+func listenTLS(l net.Listener, c *pki.Set, tokens bool) net.Listener {
 	auth := tls.RequireAndVerifyClientCert
 	if tokens {
 		auth = tls.VerifyClientCertIfGiven
 	}
 	return tls.NewListener(l, &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
-		return &tls.Config{MinVersion: tls.VersionTLS13, ClientAuth: auth, ClientCAs: c.Roots(), SessionTicketsDisabled: true, NextProtos: []string{"http/1.1"},
-			Certificates: []tls.Certificate{*c.Certificate()}}, nil
+		return &tls.Config{MinVersion: tls.VersionTLS13, ClientAuth: auth, ClientCAs: c.Roots(),
+			SessionTicketsDisabled: true, NextProtos: []string{"http/1.1"}, Certificates: []tls.Certificate{*c.Certificate()}}, nil
 	}})
 }

@@ -19,7 +19,8 @@ import (
 
 // quietAgent returns an agent that only serves HTTP.
 func quietAgent() *agent {
-	return &agent{log: hclog.NewInterceptLogger(&hclog.LoggerOptions{Output: io.Discard}), cfg: config.Agent{HTTPConnections: math.MaxInt32}}
+	return &agent{log: hclog.NewInterceptLogger(&hclog.LoggerOptions{Output: io.Discard}),
+		cfg: config.Agent{HTTPConnections: math.MaxInt32}}
 }
 
 func TestLongHeadersAreRefused(t *testing.T) {
@@ -28,7 +29,8 @@ func TestLongHeadersAreRefused(t *testing.T) {
 	h.Config = a.httpServer(http.NotFoundHandler())
 	h.Start()
 	defer h.Close()
-	for size, want := range map[int]int{headerBytes / 2: http.StatusNotFound, 2 * headerBytes: http.StatusRequestHeaderFieldsTooLarge} {
+	statuses := map[int]int{maxHeaderBytes / 2: http.StatusNotFound, 2 * maxHeaderBytes: http.StatusRequestHeaderFieldsTooLarge}
+	for size, want := range statuses {
 		q, err := http.NewRequest(http.MethodGet, h.URL, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -117,18 +119,18 @@ func TestOneAddressCannotTakeAllConnections(t *testing.T) {
 		{[]string{"127.0.0.1"}, maximum},
 		{[]string{"::1"}, maximum},
 	} {
-		callers := newCallers(hclog.NewNullLogger())
+		callers := newConnLimiter(hclog.NewNullLogger())
 		callers.setLimit(maximum, descriptors())
 		var conns []*remoteConn
 		open := 0
 		for i := range 3 * maximum {
 			conn := &remoteConn{from: &net.TCPAddr{IP: net.ParseIP(c.from[i%len(c.from)])}}
-			callers.count(conn, http.StateNew)
+			callers.trackState(conn, http.StateNew)
 			if conn.closed {
-				callers.count(conn, http.StateClosed)
+				callers.trackState(conn, http.StateClosed)
 				continue
 			}
-			callers.count(conn, http.StateActive)
+			callers.trackState(conn, http.StateActive)
 			open++
 			conns = append(conns, conn)
 		}
@@ -136,7 +138,7 @@ func TestOneAddressCannotTakeAllConnections(t *testing.T) {
 			t.Errorf("%v: %d connections, want %d", c.from, open, c.want)
 		}
 		for _, conn := range conns {
-			callers.count(conn, http.StateClosed)
+			callers.trackState(conn, http.StateClosed)
 		}
 		if callers.open() != 0 || len(callers.from) != 0 {
 			t.Errorf("%v: %d connections are counted when all are closed", c.from, callers.open())
@@ -159,7 +161,7 @@ func TestFewDescriptors(t *testing.T) {
 	const wanted = 1000
 	for descriptors, maximum := range map[int64]int{256: 64, 1 << 20: wanted} {
 		var log strings.Builder
-		c := newCallers(hclog.New(&hclog.LoggerOptions{Level: hclog.Warn, Output: &log}))
+		c := newConnLimiter(hclog.New(&hclog.LoggerOptions{Level: hclog.Warn, Output: &log}))
 		c.setLimit(wanted, descriptors)
 		if warned := strings.Contains(log.String(), "LimitNOFILE"); c.maximum != maximum || warned != (maximum < wanted) {
 			t.Errorf("%d file descriptors: %d connections, want %d; the log has %q", descriptors, c.maximum, maximum, log.String())

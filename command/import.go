@@ -61,10 +61,12 @@ func kvImportCmd(c *cli) *cobra.Command {
 				}
 			})
 			if errors.As(err, new(rows.BadLine)) {
-				return fail(exitFailed, "correct the file; if it is CSV, add --key COL", "imported %s: %w", plural.Of(n, "row", "rows"), err)
+				return fail(exitFailed, "correct the file; if it is CSV, add --key COL",
+					"imported %s: %w", plural.Of(n, "row", "rows"), err)
 			}
 			if err != nil {
-				return fail(exitFailed, "run the same import again: it writes the same values", "imported %s: %w", plural.Of(n, "row", "rows"), err)
+				return fail(exitFailed, "run the same import again: it writes the same values",
+					"imported %s: %w", plural.Of(n, "row", "rows"), err)
 			}
 			out := imported{n, time.Since(began).Seconds()}
 			return c.Print(out, func(w io.Writer) { fmt.Fprintf(w, "%s in %.1f s\n", plural.Of(n, "row", "rows"), out.Seconds) })

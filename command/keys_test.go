@@ -10,11 +10,12 @@ func TestNastyKeys(t *testing.T) {
 	command := dev(t)
 	cluster := func(want string, args ...string) {
 		t.Helper()
-		if code, out, talk := command(args...); code != exitOK || !strings.Contains(out, want) {
-			t.Errorf("%q: code %d, %q, %s", args, code, out, talk)
+		if code, out, msgs := command(args...); code != exitOK || !strings.Contains(out, want) {
+			t.Errorf("%q: code %d, %q, %s", args, code, out, msgs)
 		}
 	}
-	for _, key := range []string{"/", "//", "a//b", ".", "..", "a/../b", "%2F", "?", "a?b=c", "#", " ", "ключ", "-x", "--help", "a,b", `"`} {
+	keys := []string{"/", "//", "a//b", ".", "..", "a/../b", "%2F", "?", "a?b=c", "#", " ", "ключ", "-x", "--help", "a,b", `"`}
+	for _, key := range keys {
 		cluster("@dev", "kv", "put", "--", key, "value of "+key)
 		cluster("value of "+key, "kv", "get", "--", key)
 		cluster("value", "actors", "ask", "--", "kv", key, "get")

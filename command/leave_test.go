@@ -30,7 +30,7 @@ func withTLS(t *testing.T, l net.Listener, x chainmail.TLS) net.Listener {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return secure(l, set, false)
+	return listenTLS(l, set, false)
 }
 
 // leave asks the other members over TLS whether the member has left. If none of them has an API, it
@@ -50,11 +50,14 @@ func TestLeaveWithTLS(t *testing.T) {
 		return chainmail.TLS{CAFile: certs.CA(dir).Cert, CertFile: p.Cert, KeyFile: p.Key}
 	}
 	a, boss := files("member", "a"), files("admin", "boss")
-	first, log := agentOf(t, fmt.Sprintf("cluster_name = \"prod\"\ntls {\n  ca_file = %q\n  cert_file = %q\n  key_file = %q\n}", a.CAFile, a.CertFile, a.KeyFile))
+	first, log := agentOf(t, fmt.Sprintf("cluster_name = \"prod\"\ntls {\n  ca_file = %q\n  cert_file = %q\n  key_file = %q\n}",
+		a.CAFile, a.CertFile, a.KeyFile))
 	cluster := log.wait(t, `member is running.* cluster=(\S+)`)[1]
 	enter := func(id string) *chainmail.Node {
-		n, err := chainmail.Start(ctx, chainmail.Config{NodeID: id, ClusterName: "prod", BindAddr: "127.0.0.1:0", RetryJoin: []string{cluster}, TLS: files("member", id),
-			Replicas: 1, Types: []actor.Registered{lock.Type, queue.Type, dict.Type}, Raft: chainmail.Raft{Heartbeat: 300 * time.Millisecond}})
+		n, err := chainmail.Start(ctx, chainmail.Config{NodeID: id, ClusterName: "prod", BindAddr: "127.0.0.1:0",
+			RetryJoin: []string{cluster}, TLS: files("member", id),
+			Replicas: 1, Types: []actor.Registered{lock.Type, queue.Type, dict.Type},
+			Raft: chainmail.Raft{Heartbeat: 300 * time.Millisecond}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -77,7 +80,8 @@ func TestLeaveWithTLS(t *testing.T) {
 	t.Cleanup(func() { s.Close(); h.Close() })
 
 	leave := func(addr string) (int, string) {
-		return ask(t, "--http-addr", addr, "--ca-file", boss.CAFile, "--cert-file", boss.CertFile, "--key-file", boss.KeyFile, "leave", "--yes", "--timeout", "1m")
+		return ask(t, "--http-addr", addr, "--ca-file", boss.CAFile, "--cert-file", boss.CertFile, "--key-file", boss.KeyFile,
+			"leave", "--yes", "--timeout", "1m")
 	}
 	if code, out := leave(l.Addr().String()); code != exitOK || out != "" {
 		t.Errorf("b leaves: code %d, %s", code, out)
@@ -147,7 +151,8 @@ func TestErrorsSayWhatToAdd(t *testing.T) {
 		{exitUsage, "needs --cert-file", []string{"status", "--key-file", filepath.Join(dir, "a-key.pem")}},
 		{exitNoLeader, "Next:  set --cert-file and --key-file", append([]string{"status"}, at...)},
 		{exitNoLeader, "Next:  set --cert-file and --key-file", append([]string{"kv", "put", "k", "v"}, at...)},
-		{exitNoLeader, "Next:  set --cert-file and --key-file", append([]string{"status", "--cert-file", foreign.Cert, "--key-file", foreign.Key}, at...)},
+		{exitNoLeader, "Next:  set --cert-file and --key-file",
+			append([]string{"status", "--cert-file", foreign.Cert, "--key-file", foreign.Key}, at...)},
 		{exitUsage, "\"statsu\" for \"cluster\"\nWhy:   usage\nNext:  cluster status\n", []string{"statsu"}},
 	} {
 		if code, out := ask(t, x.args...); code != x.code || !strings.Contains(out, x.says) {

@@ -21,11 +21,13 @@ func TestListsSayWhatIsMissing(t *testing.T) {
 	h := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/v1/placement":
-			json.NewEncoder(w).Encode(api.Exact(&membership.Placement{Version: 1, Members: []membership.Member{{ID: "a"}}, Base: []ring.Member{{ID: "a"}}}))
+			json.NewEncoder(w).Encode(api.Exact(&membership.Placement{Version: 1,
+				Members: []membership.Member{{ID: "a"}}, Base: []ring.Member{{ID: "a"}}}))
 		case "/v1/actors":
 			p := api.Page{}
 			for i := range keys {
-				p.Items = append(p.Items, api.Item{Name: api.MakeName(fmt.Sprint("k", i)), Member: "a", Value: json.RawMessage(`{"value":"x"}`)})
+				p.Items = append(p.Items,
+					api.Item{Name: api.MakeName(fmt.Sprint("k", i)), Member: "a", Value: json.RawMessage(`{"value":"x"}`)})
 			}
 			json.NewEncoder(w).Encode(p)
 		case "/v1/changes":

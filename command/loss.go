@@ -1,10 +1,12 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"os/user"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -29,7 +31,7 @@ func declareLostCmd(c *cli) *cobra.Command {
 	cmd.Flags().StringVar(&q.By, "by", q.By, "who decides; the log keeps it")
 	cmd.Flags().Uint64Var(&q.ExpectVersion, "expect-version", 0, "refuse the command if the placement has another version")
 	plan := cmd.Flags().Bool("plan", false, "show what would be given up, without changing anything")
-	c.asks(cmd)
+	c.addYesFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, ids []string) error {
 		q.Members = ids
 		if q.Why == "" && !*plan {
@@ -62,7 +64,7 @@ func (c *cli) declareLost(ctx context.Context, cl *api.Client, q admin.LossReque
 	if err := writeTable(c.stderr, func(w io.Writer) { lossTable(w, p) }); err != nil {
 		return err
 	}
-	if again := len(p.Members) == countGivenUp(p); again {
+	if !slices.ContainsFunc(p.Members, func(m admin.LossMember) bool { return !m.GivenUp }) {
 		c.say("all of them were given up before, so there is nothing to do")
 		return c.Print(membership.Loss{Version: p.Version, Bans: []membership.Ban{}}, func(io.Writer) {})
 	}
@@ -86,15 +88,6 @@ func (c *cli) declareLost(ctx context.Context, cl *api.Client, q admin.LossReque
 	})
 }
 
-func countGivenUp(p admin.LossPlan) (n int) {
-	for _, m := range p.Members {
-		if m.GivenUp {
-			n++
-		}
-	}
-	return n
-}
-
 func lossTable(w io.Writer, p admin.LossPlan) {
 	fmt.Fprintf(w, "for placement version %d\n\nMEMBER\tNOW\tTHEN\n", p.Version)
 	for _, m := range p.Members {
@@ -110,22 +103,20 @@ func lossTable(w io.Writer, p admin.LossPlan) {
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\n", m.ID, now, then)
 	}
-	fmt.Fprintf(w, "\nother members, up and complete: %s\n\nTYPES\tREPLICAS\tEMPTY AFTERWARDS\tMAY LACK THEIR LAST WRITES\n", dash(strings.Join(p.Others, " ")))
+	fmt.Fprintf(w, "\nother members, up and complete: %s\n\nTYPES\tREPLICAS\tEMPTY AFTERWARDS\tMAY LACK THEIR LAST WRITES\n",
+		dash(strings.Join(p.Others, " ")))
 	for _, x := range p.Types {
-		name := x.Type
-		if name == "" {
-			name = "all others"
-		}
-		fmt.Fprintf(w, "%s\t%d\t%s\t%s\n", name, x.Replicas, atStake(x.Anew, x.KeysAnew), atStake(x.Behind, x.KeysBehind))
+		name := cmp.Or(x.Type, "all others")
+		fmt.Fprintf(w, "%s\t%d\t%s\t%s\n", name, x.Replicas, formatFraction(x.Anew, x.KeysAnew), formatFraction(x.Behind, x.KeysBehind))
 	}
 	if len(p.Silent) > 0 {
 		fmt.Fprintf(w, "\nno answer from %s: keys are estimated from the other members\n", strings.Join(p.Silent, ", "))
 	}
 }
 
-// atStake formats a fraction of the token space and the estimated number of keys in it. A negative
-// number of keys means unknown and is omitted.
-func atStake(fraction float64, keys int) string {
+// formatFraction formats a fraction of the token space and the estimated number of keys in it. A
+// negative number of keys means unknown and is omitted.
+func formatFraction(fraction float64, keys int) string {
 	s := fmt.Sprintf("%.2f %% of the circle", 100*fraction)
 	if keys >= 0 {
 		s += ", ~" + plural.Of(keys, "key", "keys")

@@ -61,8 +61,10 @@ const (
 
 // reasons maps an exit code to the text of the "Why:" line of an error. It is the fallback for
 // errors that carry no problem code from a server.
-var reasons = map[int]string{exitFailed: "failed", exitUsage: "usage", exitNoLeader: "no-leader", exitUnhealthy: "unhealthy", exitConflict: "conflict",
-	exitGaveUp: "gave-up", exitPreflight: "preflight", exitChanges: "changes", exitDetached: "detached"}
+var reasons = map[int]string{
+	exitFailed: "failed", exitUsage: "usage", exitNoLeader: "no-leader", exitUnhealthy: "unhealthy", exitConflict: "conflict",
+	exitGaveUp: "gave-up", exitPreflight: "preflight", exitChanges: "changes", exitDetached: "detached",
+}
 
 // exitError is an error that carries the process exit code and a hint on what to run next.
 type exitError struct {
@@ -120,7 +122,7 @@ func (c *cli) run(ctx context.Context, args []string) int {
 	if c.types, err = host.TypesOf(c.program.Types); err != nil {
 		return c.explain(root, fail(exitFailed, "correct the program", "%w", err))
 	}
-	plain(root)
+	improveErrors(root)
 	root.SetArgs(negativeLast(longFlags(root, args)))
 	root.SetIn(c.stdin.Reader)
 	root.SetOut(c.stdout)
@@ -132,11 +134,11 @@ func (c *cli) run(ctx context.Context, args []string) int {
 	return c.explain(cmd, err)
 }
 
-// plain improves cobra's error handling for cmd and all its subcommands. A wrong argument count
-// reports the usage line, not only the expected number. A command group rejects unknown
+// improveErrors adjusts cobra's error handling for cmd and all its subcommands. A wrong argument
+// count reports the usage line, not only the expected number. A command group rejects unknown
 // subcommands. Errors from RunE are wrapped in runError, so that they are not mistaken for usage
 // errors.
-func plain(cmd *cobra.Command) {
+func improveErrors(cmd *cobra.Command) {
 	if run := cmd.RunE; run != nil {
 		cmd.RunE = func(cmd *cobra.Command, args []string) error {
 			if err := run(cmd, args); err != nil {
@@ -165,7 +167,7 @@ func plain(cmd *cobra.Command) {
 		}
 	}
 	for _, sub := range cmd.Commands() {
-		plain(sub)
+		improveErrors(sub)
 	}
 }
 
@@ -226,11 +228,12 @@ func (c *cli) explain(cmd *cobra.Command, err error) int {
 			why, next = p.Code, cmp.Or(next, p.Hint)
 		}
 	case errors.As(err, &p):
-		code, why, next = codeOf(p), p.Code, p.Hint
+		code, why, next = exitCodeOf(p), p.Code, p.Hint
 	case errors.Is(err, context.Canceled): // checked first: an interrupted request also matches ErrNoEndpoint
 		code = exitDetached
 	case api.CertificateRefused(err):
-		code, why, next = exitNoLeader, "the API accepts only callers with a certificate of its CA", "set --cert-file and --key-file, or CLUSTER_CERT_FILE and CLUSTER_KEY_FILE"
+		code, why = exitNoLeader, "the API accepts only callers with a certificate of its CA"
+		next = "set --cert-file and --key-file, or CLUSTER_CERT_FILE and CLUSTER_KEY_FILE"
 	case errors.Is(err, api.ErrNoEndpoint):
 		code, why, next = exitNoLeader, "no endpoint of "+strings.Join(c.addrs, ", ")+" answers", "start an agent, or set --http-addr"
 	case errors.As(err, new(runError)):
@@ -248,11 +251,12 @@ func (c *cli) explain(cmd *cobra.Command, err error) int {
 	if p != nil {
 		text = oneLine(text) // the text may contain a key with line breaks
 	}
-	c.say("Error: %s: %s\nWhy:   %s\nNext:  %s", cmd.CommandPath(), c.named(text), cmp.Or(why, reasons[code]), oneLine(c.named(cmp.Or(next, cmd.CommandPath()+" --help"))))
+	next = oneLine(c.withProgramName(cmp.Or(next, cmd.CommandPath()+" --help")))
+	c.say("Error: %s: %s\nWhy:   %s\nNext:  %s", cmd.CommandPath(), c.withProgramName(text), cmp.Or(why, reasons[code]), next)
 	return code
 }
 
-func codeOf(p *api.Problem) int {
+func exitCodeOf(p *api.Problem) int {
 	switch p.Code {
 	case "stale", "change-running", "key-reused", "pinned", "formed", "stamp-mismatch", "wrong-cluster":
 		return exitConflict

@@ -32,7 +32,7 @@ func TestNameOfTheProgram(t *testing.T) {
 		"Cluster exists already":             "Cluster exists already",
 		"with a certificate of this cluster": "with a certificate of this cluster",
 	} {
-		if got := c.named(text); got != want {
+		if got := c.withProgramName(text); got != want {
 			t.Errorf("%q becomes %q", text, got)
 		}
 	}
@@ -40,9 +40,9 @@ func TestNameOfTheProgram(t *testing.T) {
 
 // A wrong definition of an actor type is reported by every command.
 func TestWrongType(t *testing.T) {
-	var talk bytes.Buffer
-	c := newCLI("shop", Program{Types: []actor.Registered{actor.NewType("a b", actor.Options[struct{}]{})}}, nil, &talk, &talk)
-	if code := c.run(t.Context(), []string{"version"}); code != exitFailed || !strings.Contains(talk.String(), `actor type "a b"`) {
-		t.Errorf("code %d, %s", code, &talk)
+	var msgs bytes.Buffer
+	c := newCLI("shop", Program{Types: []actor.Registered{actor.NewType("a b", actor.Options[struct{}]{})}}, nil, &msgs, &msgs)
+	if code := c.run(t.Context(), []string{"version"}); code != exitFailed || !strings.Contains(msgs.String(), `actor type "a b"`) {
+		t.Errorf("code %d, %s", code, &msgs)
 	}
 }

@@ -1,10 +1,7 @@
 package command
 
 import (
-	"bufio"
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -19,7 +16,6 @@ import (
 	"chainmail/command/internal/config"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/api"
-	"chainmail/internal/plural"
 	"chainmail/internal/report"
 )
 
@@ -81,17 +77,17 @@ func joinCmd(c *cli) *cobra.Command {
 	return cmd
 }
 
-const lookEvery = 50 * time.Millisecond
+const pollInterval = 50 * time.Millisecond
 
-// until polls f every lookEvery until it reports done or fails, or until ctx is done.
-func until(ctx context.Context, f func() (done bool, err error)) error {
+// poll calls f every pollInterval until it reports done or fails, or until ctx is done.
+func poll(ctx context.Context, f func() (done bool, err error)) error {
 	for {
 		done, err := f()
 		if done || err != nil {
 			return err
 		}
 		select {
-		case <-time.After(lookEvery):
+		case <-time.After(pollInterval):
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -102,7 +98,7 @@ func until(ctx context.Context, f func() (done bool, err error)) error {
 // status. A change cannot add a member to the ring before that.
 func (c *cli) waitRegistered(ctx context.Context, cl *api.Client) (api.Status, error) {
 	var last api.Status
-	err := until(ctx, func() (bool, error) {
+	err := poll(ctx, func() (bool, error) {
 		s, err := cl.Status(ctx)
 		if err != nil {
 			return false, err
@@ -111,7 +107,8 @@ func (c *cli) waitRegistered(ctx context.Context, cl *api.Client) (api.Status, e
 		return slices.ContainsFunc(s.Checks, func(x admin.Check) bool { return x.Name == "registered" && x.OK }), nil
 	})
 	if errors.Is(err, context.DeadlineExceeded) {
-		return last, fail(exitGaveUp, "cluster status", "member %s is still joining after %s: %s", last.Member, c.timeout, firstFailed(last.Checks))
+		return last, fail(exitGaveUp, "cluster status", "member %s is still joining after %s: %s",
+			last.Member, c.timeout, firstFailed(last.Checks))
 	}
 	return last, err
 }
@@ -122,14 +119,14 @@ func (c *cli) waitRegistered(ctx context.Context, cl *api.Client) (api.Status, e
 func (c *cli) waitReady(ctx context.Context, cl *api.Client) error {
 	var failed error
 	waits := ""
-	err := until(ctx, func() (bool, error) {
-		q, done := context.WithTimeout(ctx, askEvery)
+	err := poll(ctx, func() (bool, error) {
+		q, done := context.WithTimeout(ctx, pollTimeout)
 		defer done()
 		why, err := whyNotReady(q, cl)
 		if err != nil && ctx.Err() != nil {
 			return false, nil // keep the previous error, which is more useful than the timeout
 		}
-		if failed = err; mayCome(err) {
+		if failed = err; isTransient(err) {
 			return false, nil
 		}
 		waits = why
@@ -164,11 +161,11 @@ func whyNotReady(ctx context.Context, cl *api.Client) (string, error) {
 	return "", nil
 }
 
-// askEvery is the timeout of each poll in waitReady.
-const askEvery = 2 * time.Second
+// pollTimeout is the timeout of each poll in waitReady.
+const pollTimeout = 2 * time.Second
 
-// mayCome reports whether err is transient, so that a later attempt may succeed.
-func mayCome(err error) bool {
+// isTransient reports whether a later attempt may succeed after err.
+func isTransient(err error) bool {
 	var p *api.Problem
 	if errors.As(err, &p) {
 		return p.Code == "no-leader" || p.Code == "not-ready" || p.Code == "unavailable" || p.Code == "closed"
@@ -176,6 +173,7 @@ func mayCome(err error) bool {
 	return errors.Is(err, api.ErrNoEndpoint)
 }
 
+// firstFailed describes the first check that failed, or returns "".
 func firstFailed(checks []admin.Check) string {
 	for _, x := range checks {
 		if !x.OK {
@@ -189,7 +187,7 @@ func leaveCmd(c *cli) *cobra.Command {
 	cmd := newCommand("leave", cobra.NoArgs, "Let the agent at --http-addr hand over its keys, leave the cluster and stop")
 	dropPinned := cmd.Flags().Bool("drop-pinned", false, "give up the member's pinned keys")
 	wait := cmd.Flags().Bool("wait", true, "wait until the member has left")
-	c.asks(cmd)
+	c.addYesFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		c.defaultTimeout(cmd, 30*time.Minute)
 		return c.askOne(cmd, func(ctx context.Context, cl *api.Client) error {
@@ -233,7 +231,7 @@ func (c *cli) waitGone(ctx context.Context, cl *api.Client, id string, p members
 		return nil
 	}
 	cl.SetEndpoints(others)
-	err := until(ctx, func() (bool, error) {
+	err := poll(ctx, func() (bool, error) {
 		p, err := cl.Placement(ctx)
 		_, listed := p.Member(id)
 		return err == nil && !listed, err
@@ -242,7 +240,8 @@ func (c *cli) waitGone(ctx context.Context, cl *api.Client, id string, p members
 	case errors.Is(err, context.DeadlineExceeded):
 		return fail(exitGaveUp, "cluster change watch", "member %s has not left after %s; the change continues", id, c.timeout)
 	case errors.Is(err, api.ErrNoEndpoint):
-		return fail(exitGaveUp, "cluster members, at another member", "member %s is leaving, but no other member says whether it has left: %w", id, err)
+		return fail(exitGaveUp, "cluster members, at another member",
+			"member %s is leaving, but no other member says whether it has left: %w", id, err)
 	}
 	return err
 }
@@ -268,17 +267,19 @@ func membersTable(w io.Writer, ms []admin.MemberStatus, detailed bool) {
 		if m.Leader {
 			role = "leader"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s", m.ID, m.Address, m.HTTP, m.State, stateOf(m, ms), role)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s", m.ID, m.Address, m.HTTP, m.State, healthOf(m, ms), role)
 		if detailed {
-			fmt.Fprintf(w, "\t%s\t%d\t%d\t%d\t%d\t%d\t%s\t%s\t%d\t%s\t%d\t%s", m.Zone, m.Weight, m.Copies, m.Activations, m.Queued, m.Orphans,
-				config.FormatSize(int64(m.BytesIn)), config.FormatSize(int64(m.BytesOut)), m.LogLag, m.LastContact.Round(time.Millisecond), m.Version, m.Uptime.Round(time.Second))
+			fmt.Fprintf(w, "\t%s\t%d\t%d\t%d\t%d\t%d\t%s\t%s\t%d\t%s\t%d\t%s",
+				m.Zone, m.Weight, m.Copies, m.Activations, m.Queued, m.Orphans,
+				config.FormatSize(int64(m.BytesIn)), config.FormatSize(int64(m.BytesOut)),
+				m.LogLag, m.LastContact.Round(time.Millisecond), m.Version, m.Uptime.Round(time.Second))
 		}
 		fmt.Fprintln(w)
 	}
 }
 
-// stateOf returns the health of m for display: "up", or a short description of its problem.
-func stateOf(m admin.MemberStatus, ms []admin.MemberStatus) string {
+// healthOf returns the health of m for display: "up", or a short description of its problem.
+func healthOf(m admin.MemberStatus, ms []admin.MemberStatus) string {
 	switch {
 	case m.Down:
 		return "down"
@@ -291,14 +292,14 @@ func stateOf(m admin.MemberStatus, ms []admin.MemberStatus) string {
 	case m.Phase != membership.Serving:
 		return m.Phase.String()
 	}
-	if ids := unreached(m, ms); len(ids) > 0 {
+	if ids := brokenLinks(m, ms); len(ids) > 0 {
 		return "no link to " + strings.Join(ids, ", ")
 	}
 	return "up"
 }
 
-// unreached returns the IDs of the members that are up, but whose link to m is broken.
-func unreached(m admin.MemberStatus, ms []admin.MemberStatus) (ids []string) {
+// brokenLinks returns the IDs of the members that are up, but whose link to m is broken.
+func brokenLinks(m admin.MemberStatus, ms []admin.MemberStatus) (ids []string) {
 	for _, o := range ms {
 		pair := [2]string{min(m.ID, o.ID), max(m.ID, o.ID)}
 		if !o.Down && slices.Contains(m.BrokenLinks, pair) {
@@ -306,187 +307,4 @@ func unreached(m admin.MemberStatus, ms []admin.MemberStatus) (ids []string) {
 		}
 	}
 	return ids
-}
-
-func statusCmd(c *cli) *cobra.Command {
-	cmd := newCommand("status", cobra.NoArgs, "Show whether the cluster is healthy")
-	wait := cmd.Flags().Bool("wait-ready", false, "wait until the asked member serves and has filled everything that it lost, and the members agree on owners")
-	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
-		if *wait {
-			if err := c.waitReady(ctx, cl); err != nil {
-				return err
-			}
-		}
-		s, err := cl.Status(ctx)
-		if err != nil {
-			return err
-		}
-		if err := c.Print(s, func(w io.Writer) { statusTable(w, s) }); err != nil {
-			return err
-		}
-		switch {
-		case s.NotJoined != "":
-			return fail(exitNoLeader, "cluster members, on another member", "%s", s.NotJoined)
-		case s.ClusterID == "":
-			return fail(exitNoLeader, "cluster join ADDR, or for a new cluster: cluster bootstrap --voter ID=HOST:PORT ...", "member %s knows no cluster: %s", s.Member, firstFailed(s.Checks))
-		case s.Split() != nil:
-			return fail(exitUnhealthy, "cluster status, on the members of both logs", "%v", s.Split())
-		case s.Leader == "":
-			return fail(exitNoLeader, "cluster members", "member %s reaches no leader: %s", s.Member, firstFailed(s.Checks))
-		case !s.Ready:
-			return fail(exitUnhealthy, "cluster members --detailed", "member %s is not ready: %s", s.Member, firstFailed(s.Checks))
-		case len(s.Down)+len(s.Refilling) > 0:
-			return fail(exitUnhealthy, "cluster members --detailed", "down: %v, refilling: %v", s.Down, s.Refilling)
-		case len(s.Keepers) > 0:
-			return fail(exitUnhealthy, "start them again, or if their disks are lost: cluster operator declare-lost "+strings.Join(s.Keepers, " "),
-				"removed members are down, and have the only copies of some keys: %v", s.Keepers)
-		case s.MissingMembers > 0:
-			return fail(exitUnhealthy, "cluster change apply --add ID", "the ring has %s, %d too few for the replica count of the keys", plural.Of(len(s.Ring), "member", "members"), s.MissingMembers)
-		}
-		return nil
-	})
-	return cmd
-}
-
-func healthCmd(c *cli) *cobra.Command {
-	cmd := newCommand("health", cobra.NoArgs, "Show whether the asked member is ready, with a line for each check")
-	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
-		s, err := cl.Status(ctx)
-		if err != nil {
-			return err
-		}
-		if err := c.Print(s.Checks, func(w io.Writer) {
-			for _, x := range s.Checks {
-				fmt.Fprintf(w, "%s\t%s\n", x.Name, cmp.Or(x.Why, "ok"))
-			}
-		}); err != nil {
-			return err
-		}
-		if !s.Ready {
-			return fail(exitUnhealthy, "cluster status", "member %s is not ready: %s", s.Member, firstFailed(s.Checks))
-		}
-		return nil
-	})
-	return cmd
-}
-
-func statusTable(w io.Writer, s api.Status) {
-	fmt.Fprintf(w, "cluster\t%s\n", s.ClusterID)
-	fmt.Fprintf(w, "asked\t%s (program %s)\n", s.Member, dash(s.Program))
-	fmt.Fprintf(w, "placement\tversion %d, %s\n", s.Version, s.Stage)
-	fmt.Fprintf(w, "leader\t%s\n", dash(s.Leader))
-	if s.Leader == "" {
-		fmt.Fprintf(w, "members\t%d; without a leader, the log does not know who is up: see cluster members\n", s.Members)
-	} else {
-		fmt.Fprintf(w, "members\t%d, up %d\n", s.Members, s.Up)
-	}
-	fmt.Fprintf(w, "ring\t%s\n", strings.Join(s.Ring, " "))
-	fmt.Fprintf(w, "replicas\t%d\n", s.Replicas)
-	if s.MissingMembers > 0 {
-		fmt.Fprintf(w, "lacking\t%s on the ring: keys have fewer copies than they should\n", plural.Of(s.MissingMembers, "member", "members"))
-	}
-	for _, x := range s.Checks {
-		mark := "ok"
-		if !x.OK {
-			mark = x.Why
-		}
-		fmt.Fprintf(w, "%s\t%s\n", x.Name, mark)
-	}
-	for _, x := range s.Conflicts {
-		fmt.Fprintf(w, "conflict\t%v\n", x)
-	}
-	if len(s.Down) > 0 {
-		fmt.Fprintf(w, "down\t%s\n", strings.Join(s.Down, " "))
-	}
-	if len(s.Keepers) > 0 {
-		fmt.Fprintf(w, "down with only copies\t%s\n", strings.Join(s.Keepers, " "))
-	}
-	if len(s.Standbys) > 0 {
-		fmt.Fprintf(w, "standbys down\t%s\n", strings.Join(s.Standbys, " "))
-	}
-	if len(s.Refilling) > 0 {
-		fmt.Fprintf(w, "refilling\t%s\n", strings.Join(s.Refilling, " "))
-	}
-	if s.Newest > s.Cluster {
-		fmt.Fprintf(w, "upgrade\tnot finalized: cluster version %d, newest %d; see cluster upgrade status\n", s.Cluster, s.Newest)
-	}
-	if s.Running != nil {
-		fmt.Fprintf(w, "change\t%s, step %d of %d\n", s.Running.ID, s.Running.StepDone+1, s.Running.Steps)
-	}
-	for _, x := range s.Waiting {
-		fmt.Fprintf(w, "\t%s\n", x)
-	}
-}
-
-func limitsCmd(c *cli) *cobra.Command {
-	cmd := newCommand("limits", cobra.NoArgs, "Show or set the transfer limits of all members")
-	rate := cmd.Flags().String("rate", "", "bytes per second into one member, for example 64MiB; 0: no limit")
-	streams := cmd.Flags().Int("max-concurrent", 0, "parallel transfers into one member; 0: the default")
-	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
-		s, err := cl.Status(ctx)
-		if err != nil {
-			return err
-		}
-		l := s.Limits
-		if cmd.Flags().Changed("rate") {
-			if l.Rate, err = config.ParseSize(*rate); err != nil {
-				return usage("--rate: %v", err)
-			}
-		}
-		if cmd.Flags().Changed("max-concurrent") {
-			l.MaxConcurrent = *streams
-		}
-		if l != s.Limits {
-			if err := cl.Do(ctx, http.MethodPut, "/v1/limits", l, nil, true); err != nil {
-				return err
-			}
-		}
-		return c.Print(l, func(w io.Writer) {
-			text := "no limit"
-			if l.Rate > 0 {
-				text = config.FormatSize(l.Rate) + "/s"
-			}
-			fmt.Fprintf(w, "rate\t%s\nmax-concurrent\t%d\n", text, l.MaxConcurrent)
-		})
-	})
-	return cmd
-}
-
-func eventsCmd(c *cli) *cobra.Command {
-	cmd := newCommand("events", cobra.NoArgs, "Show events that the asked member has seen")
-	follow := cmd.Flags().Bool("follow", false, "continue with new events")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		return c.askUntilSignal(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			body, err := cl.Stream(ctx, fmt.Sprintf("/v1/events?follow=%t", *follow))
-			if err != nil {
-				return err
-			}
-			defer body.Close()
-			lines := bufio.NewScanner(body)
-			for first := true; lines.Scan(); {
-				data, ok := strings.CutPrefix(lines.Text(), "data: ")
-				if !ok {
-					continue
-				}
-				var e admin.Event
-				if err := json.Unmarshal([]byte(data), &e); err != nil {
-					return err
-				}
-				if first && e.Seq > 1 {
-					c.say("%s no longer kept", plural.Of(e.Seq-1, "older event is", "older events are"))
-				}
-				first = false
-				if c.format != formatTable {
-					fmt.Fprintln(c.stdout, data)
-					continue
-				}
-				fmt.Fprintf(c.stdout, "%s  %s\n", e.At.Format(time.RFC3339), oneLine(e.Text))
-			}
-			if ctx.Err() != nil {
-				return nil
-			}
-			return lines.Err()
-		})
-	}
-	return cmd
 }

@@ -50,7 +50,8 @@ func TestMembersTableShowsBrokenLinks(t *testing.T) {
 	dead := [2]string{"a", "d"}
 	broken := [2]string{"b", "c"}
 	var out strings.Builder
-	membersTable(&out, []admin.MemberStatus{member("a", false, dead, broken), member("b", false, broken), member("c", false, broken), member("d", true)}, false)
+	membersTable(&out, []admin.MemberStatus{member("a", false, dead, broken), member("b", false, broken),
+		member("c", false, broken), member("d", true)}, false)
 	var got []string
 	for _, l := range strings.Split(strings.TrimSpace(out.String()), "\n")[1:] {
 		got = append(got, strings.Split(l, "\t")[4])

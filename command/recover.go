@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -13,19 +14,21 @@ import (
 	"chainmail/internal/api"
 )
 
-// recoverTime is the minimum timeout for a recovery of the Raft cluster. Recovery is slow because
-// the members first wait until no leader can be elected any more, and only then elect a new one.
-const recoverTime = time.Minute
+// minRecoveryTimeout is the minimum timeout for a recovery of the Raft cluster. Recovery is slow
+// because the members first wait until no leader can be elected any more, and only then elect a new
+// one.
+const minRecoveryTimeout = time.Minute
 
 func recoverCmd(c *cli) *cobra.Command {
 	q := admin.RecoveryRequest{By: userName()}
 	cmd := newCommand("recover", cobra.NoArgs, "Form the log again after a majority of its voters was lost permanently")
-	cmd.Long = "Form the log again from the members that answer, when a majority of its voters is lost permanently. The members keep running.\n" +
+	cmd.Long = "Form the log again from the members that answer, when a majority of its voters is lost permanently. " +
+		"The members keep running.\n" +
 		"The command shows what it may cost before it asks. Start every member first that can still be started."
 	cmd.Flags().StringVar(&q.Why, "why", "", "the reason; the log keeps it")
 	cmd.Flags().StringVar(&q.By, "by", q.By, "who decides; the log keeps it")
 	plan := cmd.Flags().Bool("plan", false, "show what it would cost, without changing anything")
-	c.asks(cmd)
+	c.addYesFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if q.Why == "" && !*plan {
 			return usage("use --why to state the reason; the log keeps it")
@@ -54,13 +57,13 @@ func (c *cli) recover(ctx context.Context, cl *api.Client, q admin.RecoveryReque
 		return err
 	}
 	q.Plan = p.ID
-	ctx, done := context.WithTimeout(context.WithoutCancel(ctx), max(c.timeout, recoverTime))
+	ctx, done := context.WithTimeout(context.WithoutCancel(ctx), max(c.timeout, minRecoveryTimeout))
 	defer done()
 	r, err := cl.Recover(ctx, q)
 	if err != nil {
 		return err
 	}
-	if gone := strings.Join(append(p.Lost, p.Unreachable...), " "); waiting(p.Loss) {
+	if gone := strings.Join(append(p.Lost, p.Unreachable...), " "); hasUnavailableKeys(p.Loss) {
 		c.say("keys wait for the lost members; to give up what only those had, run: cluster operator declare-lost %s", gone)
 	}
 	c.say("to replace the lost members, run: cluster change apply --remove %s", strings.Join(p.Lost, " --remove "))
@@ -69,9 +72,9 @@ func (c *cli) recover(ctx context.Context, cl *api.Client, q admin.RecoveryReque
 	})
 }
 
-// waiting reports whether some keys are unavailable because a majority of their replicas is on the
-// lost members.
-func waiting(p admin.LossPlan) bool {
+// hasUnavailableKeys reports whether some keys are unavailable because a majority of their replicas
+// is on the lost members.
+func hasUnavailableKeys(p admin.LossPlan) bool {
 	for _, x := range p.Types {
 		if x.Anew+x.Behind > 0 {
 			return true
@@ -90,7 +93,8 @@ func recoveryTable(w io.Writer, p admin.RecoveryPlan, now time.Time) {
 	fmt.Fprintf(w, "voters of the new log\t%s\n", strings.Join(p.Voters, " "))
 	fmt.Fprintf(w, "newest log that is left\tof %s, placement version %d; last entry written %s\n\n", p.Newest, p.Version, written)
 	fmt.Fprintf(w, "What this may cost:\n")
-	fmt.Fprintf(w, "- Changes of members after that entry are forgotten, if only the lost voters knew them. Keys that such a change moved may lack writes since then.\n")
+	fmt.Fprintf(w, "- Changes of members after that entry are forgotten, if only the lost voters knew them. "+
+		"Keys that such a change moved may lack writes since then.\n")
 	if p.Change != "" {
 		fmt.Fprintf(w, "- The running change %s ends. Submit it again afterwards.\n", p.Change)
 	}
@@ -101,14 +105,12 @@ func recoveryTable(w io.Writer, p admin.RecoveryPlan, now time.Time) {
 		if x.Keys == 0 {
 			continue
 		}
-		name, rest, wait := x.Type, -1, -1
-		if name == "" {
-			name = "all others"
-		}
+		name, rest, wait := cmp.Or(x.Type, "all others"), -1, -1
 		if x.Keys >= 0 {
 			wait = x.KeysAnew + x.KeysBehind
 			rest = x.Keys - wait
 		}
-		fmt.Fprintf(w, "%s\t%d\t%s\t%s\t%s\n", name, x.Replicas, atStake(max(0, 1-x.Anew-x.Behind), rest), atStake(x.Anew+x.Behind, wait), atStake(x.Anew, x.KeysAnew))
+		fmt.Fprintf(w, "%s\t%d\t%s\t%s\t%s\n", name, x.Replicas, formatFraction(max(0, 1-x.Anew-x.Behind), rest),
+			formatFraction(x.Anew+x.Behind, wait), formatFraction(x.Anew, x.KeysAnew))
 	}
 }

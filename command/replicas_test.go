@@ -33,9 +33,9 @@ func TestReplicasFlag(t *testing.T) {
 		{exitOK, "counter=2,kv=3", "change list"},
 		{exitFailed, "the replica count of type kv is already 3", "change plan --replicas kv=3"},
 	} {
-		code, out, talk := cluster(strings.Fields(x.args)...)
-		if code != x.code || !strings.Contains(out+talk, x.want) {
-			t.Errorf("%s: code %d, %s%s\nwant code %d and %q", x.args, code, out, talk, x.code, x.want)
+		code, out, msgs := cluster(strings.Fields(x.args)...)
+		if code != x.code || !strings.Contains(out+msgs, x.want) {
+			t.Errorf("%s: code %d, %s%s\nwant code %d and %q", x.args, code, out, msgs, x.code, x.want)
 		}
 	}
 	_, plan, _ := cluster("change", "plan", "--replicas", "kv=2", "--format", "json")
@@ -43,8 +43,8 @@ func TestReplicasFlag(t *testing.T) {
 	if err := os.WriteFile(file, []byte(plan), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if code, out, talk := cluster("change", "apply", file); code != exitOK || !strings.Contains(out, "kv=2") {
-		t.Errorf("a plan in a file: code %d, %s%s", code, out, talk)
+	if code, out, msgs := cluster("change", "apply", file); code != exitOK || !strings.Contains(out, "kv=2") {
+		t.Errorf("a plan in a file: code %d, %s%s", code, out, msgs)
 	}
 }
 
@@ -52,10 +52,10 @@ func TestReplicasFlag(t *testing.T) {
 func TestApplyShowsWarnings(t *testing.T) {
 	cluster := dev(t)
 	const warning = "1 member cannot hold 3 replicas of each key"
-	if code, _, talk := cluster("change", "apply", "--replicas", "2"); code != exitOK {
-		t.Fatalf("code %d, %s", code, talk)
+	if code, _, msgs := cluster("change", "apply", "--replicas", "2"); code != exitOK {
+		t.Fatalf("code %d, %s", code, msgs)
 	}
-	if code, _, talk := cluster("change", "apply", "--replicas", "kv=3"); code != exitOK || !strings.Contains(talk, "Warning: "+warning) {
-		t.Errorf("code %d, %s; want %q", code, talk, warning)
+	if code, _, msgs := cluster("change", "apply", "--replicas", "kv=3"); code != exitOK || !strings.Contains(msgs, "Warning: "+warning) {
+		t.Errorf("code %d, %s; want %q", code, msgs, warning)
 	}
 }

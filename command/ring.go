@@ -19,7 +19,7 @@ import (
 )
 
 func ringCmd(c *cli) *cobra.Command {
-	return newGroup("ring", "Show which members hold which keys", ringShowCmd(c), locateCmd(c), ringDiffCmd(c))
+	return newGroup("ring", "Show which members hold which keys", ringShowCmd(c), ringLocateCmd(c), ringDiffCmd(c))
 }
 
 // ringRow describes one member in the output of "ring show".
@@ -55,13 +55,14 @@ func ringShowCmd(c *cli) *cobra.Command {
 			for _, x := range rows {
 				fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%.2f %%\t%.2f %%\n", x.Member, x.Zone, x.Weight, x.Tokens, 100*x.Owns, 100*x.Holds)
 			}
-			fmt.Fprintf(w, "\nversion %d, %s, digest %016x, largest share %.3f times the mean\n", p.Version, plural.Of(p.Replicas[""], "replica", "replicas"), r.Digest(), maximum*float64(len(rows)))
+			fmt.Fprintf(w, "\nversion %d, %s, digest %016x, largest share %.3f times the mean\n",
+				p.Version, plural.Of(p.Replicas[""], "replica", "replicas"), r.Digest(), maximum*float64(len(rows)))
 		})
 	})
 	return cmd
 }
 
-func locateCmd(c *cli) *cobra.Command {
+func ringLocateCmd(c *cli) *cobra.Command {
 	cmd := newCommand("locate TYPE KEY...", cobra.MinimumNArgs(2), "Show the owner and the replicas of keys")
 	cmd.ValidArgsFunction = c.complete(typeArg)
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
@@ -86,7 +87,8 @@ func locateCmd(c *cli) *cobra.Command {
 		return c.Print(out, func(w io.Writer) {
 			fmt.Fprintln(w, "KEY\tTOKEN\tOWNER\tREPLICAS\tDESTINATION\tNEXT\tTARGET")
 			for _, l := range out {
-				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", oneLine(l.Key), l.Token, dash(l.Owner), strings.Join(l.Replicas, " "), dash(l.Destination), strings.Join(l.Next, " "), strings.Join(l.Target, " "))
+				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", oneLine(l.Key), l.Token, dash(l.Owner),
+					strings.Join(l.Replicas, " "), dash(l.Destination), strings.Join(l.Next, " "), strings.Join(l.Target, " "))
 			}
 		})
 	})
@@ -177,7 +179,8 @@ func diffTable(w io.Writer, rows []diffRow, ranges bool) {
 	if ranges {
 		fmt.Fprintln(w, "RANGE\tSHARE\tFROM\tTO\tGAINS\tLOSES")
 		for _, r := range rows {
-			fmt.Fprintf(w, "%s\t%.4f %%\t%s\t%s\t%s\t%s\n", r.Range, 100*r.Fraction, strings.Join(r.From, " "), strings.Join(r.To, " "), dash(r.Gains), dash(r.Loses))
+			fmt.Fprintf(w, "%s\t%.4f %%\t%s\t%s\t%s\t%s\n",
+				r.Range, 100*r.Fraction, strings.Join(r.From, " "), strings.Join(r.To, " "), dash(r.Gains), dash(r.Loses))
 		}
 		return
 	}

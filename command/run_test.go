@@ -29,10 +29,11 @@ func TestRunConfigures(t *testing.T) {
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	var talk bytes.Buffer
-	c := newCLI("cluster", Program{Configure: func(c *chainmail.Config) { c.NodeID = "chosen" }}, strings.NewReader(""), io.Discard, &talk)
-	if code := c.run(t.Context(), []string{"agent", "--config", file, "--stop-on-stdin-eof"}); code != exitOK || !strings.Contains(talk.String(), "member is running: member=chosen") {
-		t.Errorf("code %d\n%s", code, &talk)
+	var msgs bytes.Buffer
+	c := newCLI("cluster", Program{Configure: func(c *chainmail.Config) { c.NodeID = "chosen" }}, strings.NewReader(""), io.Discard, &msgs)
+	if code := c.run(t.Context(), []string{"agent", "--config", file, "--stop-on-stdin-eof"}); code != exitOK ||
+		!strings.Contains(msgs.String(), "member is running: member=chosen") {
+		t.Errorf("code %d\n%s", code, &msgs)
 	}
 }
 
@@ -79,10 +80,10 @@ func TestSetupAddsRoutes(t *testing.T) {
 		t.Errorf("got exit code %d and context error %v, want 0 and an ended context", got, running.Err())
 	}
 
-	var talk bytes.Buffer
+	var msgs bytes.Buffer
 	failing := Program{Setup: func(context.Context, *chainmail.Node, *http.ServeMux) error { return errors.New("no database") }}
-	if got := newCLI("shop", failing, stdin, &talk, &talk).run(t.Context(), args); got != exitFailed ||
-		!strings.Contains(talk.String(), "no database") {
-		t.Errorf("got exit code %d, want %d and the error of Setup:\n%s", got, exitFailed, &talk)
+	if got := newCLI("shop", failing, stdin, &msgs, &msgs).run(t.Context(), args); got != exitFailed ||
+		!strings.Contains(msgs.String(), "no database") {
+		t.Errorf("got exit code %d, want %d and the error of Setup:\n%s", got, exitFailed, &msgs)
 	}
 }

@@ -48,9 +48,14 @@ func (x *content) add(typ string, pages map[string][]byte) {
 	}
 	t := &x.Types[len(x.Types)-1]
 	t.Keys++
+	t.Bytes += pagesSize(pages)
+}
+
+func pagesSize(pages map[string][]byte) (n int) {
 	for name, data := range pages {
-		t.Bytes += len(name) + len(data)
+		n += len(name) + len(data)
 	}
+	return n
 }
 
 func (c *cli) printContent(x *content) error {
@@ -175,7 +180,7 @@ func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only 
 	var why *api.Problem
 	first, done := context.WithTimeout(ctx, s.timeout)
 	defer done()
-	if _, err := s.client.CurrentStatus(first); err != nil && !(errors.As(err, &why) && codeOf(why) == exitNoLeader) {
+	if _, err := s.client.CurrentStatus(first); err != nil && !(errors.As(err, &why) && exitCodeOf(why) == exitNoLeader) {
 		return err
 	}
 	p, err := s.placement(ctx, s.client)
@@ -183,7 +188,8 @@ func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only 
 		return err
 	}
 	if p.ClusterID == "" {
-		return fail(exitNoLeader, "set --http-addr to members of the cluster", "nothing was saved, because the asked member knows no cluster")
+		return fail(exitNoLeader, "set --http-addr to members of the cluster",
+			"nothing was saved, because the asked member knows no cluster")
 	}
 	types, err := clusterTypes(p.Replicas, only...)
 	if err != nil {
@@ -203,7 +209,7 @@ func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only 
 		return err
 	}
 	if s.base != nil {
-		if err := s.nextOfBase(); err != nil {
+		if err := s.advanceBase(); err != nil {
 			return err
 		}
 	}
@@ -224,7 +230,8 @@ func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only 
 				}
 			}
 			if more = part.More; more && len(part.Keys) == 0 {
-				return fail(exitFailed, "cluster members", "a member has sent no keys of type %s after %q, although there are more", typ, after)
+				return fail(exitFailed, "cluster members",
+					"a member has sent no keys of type %s after %q, although there are more", typ, after)
 			}
 			if err := w.Write(part); err != nil {
 				return err
@@ -232,7 +239,7 @@ func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only 
 		}
 	}
 	for s.key.Name != "" { // read the rest of the base to verify its integrity
-		if err := s.nextOfBase(); err != nil {
+		if err := s.advanceBase(); err != nil {
 			return err
 		}
 	}
@@ -243,14 +250,14 @@ func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only 
 // the base, so keys must be passed in order.
 func (s *saver) unchanged(typ string, k *snapshot.Key) (bool, error) {
 	for s.key.Name != "" && (s.typ < typ || s.typ == typ && s.key.Name < k.Name) {
-		if err := s.nextOfBase(); err != nil {
+		if err := s.advanceBase(); err != nil {
 			return false, err
 		}
 	}
 	return s.typ == typ && s.key.Name == k.Name && s.key.Sum == k.Sum, nil
 }
 
-func (s *saver) nextOfBase() (err error) {
+func (s *saver) advanceBase() (err error) {
 	s.typ, s.key, err = s.base.Next()
 	if err == nil || errors.Is(err, io.EOF) {
 		return nil
@@ -325,65 +332,74 @@ func snapshotRestoreCmd(c *cli) *cobra.Command {
 	overwrite := cmd.Flags().Bool("overwrite", false, "also replace the state of keys that have another one now")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return c.askUntilSignal(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			began := time.Now()
-			p, err := c.placement(ctx, cl)
-			if err != nil {
-				return err
-			}
-			cl.FailFast = false // from now on, wait for members that restart
-			var out restored
-			missing := map[string]bool{} // members that keys are pinned to, but that the cluster does not have
-			want := func(typ string, k *snapshot.Key) bool {
-				if len(args) > 1 && typ != args[1] || len(args) > 2 && k.Name != args[2] {
-					return false
-				}
-				if to := core.PinnedTo(core.Key{Type: typ, Name: k.Name}); p.Count(typ) == membership.Pinned && !p.Places(to) {
-					missing[to] = true
-					return false
-				}
-				return true
-			}
-			x, err := verify(args[0], want) // nothing is written if the file is damaged
-			if err != nil {
-				return err
-			}
-			var unknown []string
-			for _, t := range x.Types {
-				if len(p.Knowing(t.Type, "")) == 0 {
-					unknown = append(unknown, t.Type)
-				}
-			}
-			switch {
-			case len(unknown) > 0:
-				return fail(exitFailed, "start the members with a program that has these types, or restore one type: cluster snapshot restore FILE TYPE", "nothing was restored, because no member has the types %s", strings.Join(unknown, ", "))
-			case len(x.Types) == 0 && len(args) > 1 && len(missing) == 0:
-				return usage("%s does not have %s", args[0], strings.Join(args[1:], "/"))
-			}
-			r := restorer{cli: c, client: cl, overwrite: *overwrite}
-			out.Restored, err = r.restore(ctx, args[0], want)
-			if err != nil {
-				return fail(exitFailed, repeatHint(*overwrite), "%s restored: %w", plural.Of(out.Written, "key was", "keys were"), err)
-			}
-			out.Seconds = time.Since(began).Seconds()
-			err = c.Print(out, func(w io.Writer) {
-				fmt.Fprintf(w, "%s restored in %.1f s\n", plural.Of(out.Written, "key", "keys"), out.Seconds)
-				fmt.Fprintln(w, plural.Of(out.Same, "key", "keys"), "had the same state already")
-				fmt.Fprintln(w, plural.Of(out.Kept, "key has another state and was kept", "keys have another state and were kept"))
-			})
-			switch {
-			case err != nil:
-				return err
-			case len(missing) > 0:
-				return fail(exitFailed, "add the members, and "+repeatHint(*overwrite), "keys that are pinned to %s were not restored, because the cluster does not have these members", strings.Join(slices.Sorted(maps.Keys(missing)), ", "))
-			case out.Kept > 0 && len(args) == 3:
-				return fail(exitConflict, "add --overwrite to replace it", "%s/%s has another state and was kept", args[1], args[2])
-			case out.Kept > 0:
-				c.say("add --overwrite to replace them")
-			}
-			return nil
+			return c.restoreSnapshot(ctx, cl, args, *overwrite)
 		})
 	}
 	return cmd
+}
+
+// restoreSnapshot implements "snapshot restore" with the arguments FILE [TYPE [KEY]].
+func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string, overwrite bool) error {
+	began := time.Now()
+	p, err := c.placement(ctx, cl)
+	if err != nil {
+		return err
+	}
+	cl.FailFast = false // from now on, wait for members that restart
+	var out restored
+	missing := map[string]bool{} // members that keys are pinned to, but that the cluster does not have
+	want := func(typ string, k *snapshot.Key) bool {
+		if len(args) > 1 && typ != args[1] || len(args) > 2 && k.Name != args[2] {
+			return false
+		}
+		if to := core.PinnedTo(core.Key{Type: typ, Name: k.Name}); p.Count(typ) == membership.Pinned && !p.Places(to) {
+			missing[to] = true
+			return false
+		}
+		return true
+	}
+	x, err := verify(args[0], want) // nothing is written if the file is damaged
+	if err != nil {
+		return err
+	}
+	var unknown []string
+	for _, t := range x.Types {
+		if len(p.Knowing(t.Type, "")) == 0 {
+			unknown = append(unknown, t.Type)
+		}
+	}
+	switch {
+	case len(unknown) > 0:
+		return fail(exitFailed,
+			"start the members with a program that has these types, or restore one type: cluster snapshot restore FILE TYPE",
+			"nothing was restored, because no member has the types %s", strings.Join(unknown, ", "))
+	case len(x.Types) == 0 && len(args) > 1 && len(missing) == 0:
+		return usage("%s does not have %s", args[0], strings.Join(args[1:], "/"))
+	}
+	r := restorer{cli: c, client: cl, overwrite: overwrite}
+	out.Restored, err = r.restore(ctx, args[0], want)
+	if err != nil {
+		return fail(exitFailed, repeatHint(overwrite), "%s restored: %w", plural.Of(out.Written, "key was", "keys were"), err)
+	}
+	out.Seconds = time.Since(began).Seconds()
+	err = c.Print(out, func(w io.Writer) {
+		fmt.Fprintf(w, "%s restored in %.1f s\n", plural.Of(out.Written, "key", "keys"), out.Seconds)
+		fmt.Fprintln(w, plural.Of(out.Same, "key", "keys"), "had the same state already")
+		fmt.Fprintln(w, plural.Of(out.Kept, "key has another state and was kept", "keys have another state and were kept"))
+	})
+	switch {
+	case err != nil:
+		return err
+	case len(missing) > 0:
+		return fail(exitFailed, "add the members, and "+repeatHint(overwrite),
+			"keys that are pinned to %s were not restored, because the cluster does not have these members",
+			strings.Join(slices.Sorted(maps.Keys(missing)), ", "))
+	case out.Kept > 0 && len(args) == 3:
+		return fail(exitConflict, "add --overwrite to replace it", "%s/%s has another state and was kept", args[1], args[2])
+	case out.Kept > 0:
+		c.say("add --overwrite to replace them")
+	}
+	return nil
 }
 
 // repeatHint returns the hint on how to complete a restore that ended early.
@@ -428,7 +444,7 @@ func (r *restorer) restore(ctx context.Context, path string, want func(typ strin
 		})
 	}
 	next, size := &snapshot.Part{}, 0
-	give := func() error {
+	flush := func() error {
 		if len(next.Keys) > 0 {
 			r.parts <- next
 		}
@@ -439,12 +455,9 @@ func (r *restorer) restore(ctx context.Context, path string, want func(typ strin
 		if !want(typ, &k) {
 			return nil
 		}
-		n := 0
-		for name, data := range k.Pages {
-			n += len(name) + len(data)
-		}
+		n := pagesSize(k.Pages)
 		if next.Type != typ || size+n > restoreBytes || len(next.Keys) == restoreKeys {
-			if err := give(); err != nil {
+			if err := flush(); err != nil {
 				return err
 			}
 		}
@@ -452,7 +465,7 @@ func (r *restorer) restore(ctx context.Context, path string, want func(typ strin
 		return nil
 	})
 	if err == nil {
-		err = give()
+		err = flush()
 	}
 	close(r.parts)
 	wg.Wait()

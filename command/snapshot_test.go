@@ -18,9 +18,9 @@ func TestSnapshotCommands(t *testing.T) {
 	full, more := filepath.Join(dir, "full.snap"), filepath.Join(dir, "more.snap")
 	step := func(command func(args ...string) (int, string, string), code int, want string, args ...string) {
 		t.Helper()
-		got, out, talk := command(args...)
-		if got != code || !strings.Contains(out+talk, want) {
-			t.Fatalf("%q: code %d, want %d with %q\n%s%s", args, got, code, want, out, talk)
+		got, out, msgs := command(args...)
+		if got != code || !strings.Contains(out+msgs, want) {
+			t.Fatalf("%q: code %d, want %d with %q\n%s%s", args, got, code, want, out, msgs)
 		}
 	}
 	step(from, exitOK, "", "kv", "put", "a", "1")
@@ -74,7 +74,8 @@ func TestSnapshotNeedsCluster(t *testing.T) {
 	defer s.Close()
 	h := httptest.NewServer(s)
 	defer h.Close()
-	if code, out := ask(t, "snapshot", "save", filepath.Join(t.TempDir(), "x"), "--timeout=2s", "--http-addr", h.URL); code != exitNoLeader || !strings.Contains(out, "knows no cluster") {
+	code, out := ask(t, "snapshot", "save", filepath.Join(t.TempDir(), "x"), "--timeout=2s", "--http-addr", h.URL)
+	if code != exitNoLeader || !strings.Contains(out, "knows no cluster") {
 		t.Errorf("code %d, %s", code, out)
 	}
 }
@@ -85,8 +86,8 @@ func TestSnapshotSinceLink(t *testing.T) {
 	t.Chdir(t.TempDir())
 	step := func(code int, line string) {
 		t.Helper()
-		if got, out, talk := cluster(strings.Fields(line)...); got != code {
-			t.Fatalf("%s: code %d, want %d\n%s%s", line, got, code, out, talk)
+		if got, out, msgs := cluster(strings.Fields(line)...); got != code {
+			t.Fatalf("%s: code %d, want %d\n%s%s", line, got, code, out, msgs)
 		}
 	}
 	latest := func(file string) {

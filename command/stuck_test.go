@@ -100,10 +100,10 @@ func cliOver(members http.RoundTripper, stdout, stderr io.Writer) *cli {
 // do runs a command, as an operator types it.
 func (s *scene) do(line string) string {
 	s.t.Helper()
-	var out, talk bytes.Buffer
-	c := cliOver(s, &out, &talk)
+	var out, msgs bytes.Buffer
+	c := cliOver(s, &out, &msgs)
 	if code := c.run(s.t.Context(), append(strings.Fields(line)[1:], "--http-addr", "inside://localhost")); code != exitOK {
-		s.t.Fatalf("%s: code %d\n%s%s", line, code, &out, &talk)
+		s.t.Fatalf("%s: code %d\n%s%s", line, code, &out, &msgs)
 	}
 	if strings.Contains(line, "--detach") {
 		s.change = strings.TrimSpace(out.String())
@@ -126,7 +126,8 @@ func (s *scene) remove(i int) {
 
 func (s *scene) ended() {
 	s.until("the change ends", func() bool {
-		return slices.ContainsFunc(coordinator.Of(s.Any()).Placement().History, func(ch membership.Change) bool { return ch.ID == s.change })
+		return slices.ContainsFunc(coordinator.Of(s.Any()).Placement().History,
+			func(ch membership.Change) bool { return ch.ID == s.change })
 	})
 }
 
@@ -222,10 +223,12 @@ func TestStuckChange(t *testing.T) {
 				s.remove(3)
 			},
 			mend: func(s *scene) { s.short.Delete("m2") }},
-		{name: "a source is missing", options: chainmailtest.Options{Durable: true, Config: memoryOnly("m1")}, who: "m2", why: "member m1 needs its copies", help: restart,
+		{name: "a source is missing", options: chainmailtest.Options{Durable: true, Config: memoryOnly("m1")},
+			who: "m2", why: "member m1 needs its copies", help: restart,
 			begin: func(s *scene) { s.kill(1); s.remove(2); s.Kill(2); s.Restart(1); s.down(2) },
 			mend:  func(s *scene) { s.Restart(2) }},
-		{name: "a source is lost", options: chainmailtest.Options{Durable: true, Config: memoryOnly("m1")}, who: "m2", why: "member m1 needs its copies", help: "cluster operator declare-lost m1 m2",
+		{name: "a source is lost", options: chainmailtest.Options{Durable: true, Config: memoryOnly("m1")},
+			who: "m2", why: "member m1 needs its copies", help: "cluster operator declare-lost m1 m2",
 			begin: func(s *scene) { s.kill(1); s.remove(2); s.Kill(2); s.Restart(1); s.down(2) },
 			mend:  func(s *scene) { s.do("cluster operator declare-lost m1 m2 --why fire --yes") }},
 		{name: "no leader", options: chainmailtest.Options{Durable: true}, who: "m1", why: "the log has no leader", help: restart,
@@ -242,16 +245,19 @@ func TestStuckChange(t *testing.T) {
 			begin: func(s *scene) { s.kill(2); s.remove(3); s.do("cluster change pause"); s.Restart(2) }},
 		{name: "a small transfer limit", who: "m2", why: "no more than 1 bytes", help: "cluster limits --rate 0",
 			begin: func(s *scene) { s.fill(256 << 10); s.do("cluster limits --rate 1"); s.remove(3) }},
-		{name: "a replica count that needs all", options: chainmailtest.Options{Members: 3, Replicas: 2}, who: "m2", why: "it is down", help: "cluster change apply --retarget --remove m2",
+		{name: "a replica count that needs all", options: chainmailtest.Options{Members: 3, Replicas: 2},
+			who: "m2", why: "it is down", help: "cluster change apply --retarget --remove m2",
 			begin: func(s *scene) { s.kill(2); s.do("cluster change apply --replicas 3 --detach") }},
 		func() stuck {
 			config, goOn := stay("m2")
-			return stuck{name: "a vote is needed", options: chainmailtest.Options{Members: 3, Config: config}, who: "m1", why: "member m2 was removed, and cannot give up its vote", help: "cluster change apply --remove m1",
+			return stuck{name: "a vote is needed", options: chainmailtest.Options{Members: 3, Config: config},
+				who: "m1", why: "member m2 was removed, and cannot give up its vote", help: "cluster change apply --remove m1",
 				begin:  func(s *scene) { s.remove(2); s.ended(); s.kill(1); s.down(1); goOn() },
 				leaves: "m2"}
 		}(),
-		{name: "a vote is needed while copies are handed over", options: chainmailtest.Options{Members: 3, Durable: true, Types: []actor.Registered{hang}},
-			who: "m1", why: "member m2 was removed, and cannot give up its vote", help: restart,
+		{name: "a vote is needed while copies are handed over",
+			options: chainmailtest.Options{Members: 3, Durable: true, Types: []actor.Registered{hang}},
+			who:     "m1", why: "member m2 was removed, and cannot give up its vote", help: restart,
 			begin:  func(s *scene) { occupy(s, 2); s.remove(2); s.ended(); s.kill(1); s.down(1) },
 			mend:   func(s *scene) { s.Restart(1); s.Kill(2) },
 			leaves: "m2"},
@@ -263,7 +269,8 @@ func TestStuckChange(t *testing.T) {
 				mend:   func(*scene) { goOn() },
 				leaves: "m1"}
 		}(),
-		{name: "copies are handed over", options: chainmailtest.Options{Types: []actor.Registered{hang}}, who: "m3", why: "it was removed, and still has", help: "its process may be ended",
+		{name: "copies are handed over", options: chainmailtest.Options{Types: []actor.Registered{hang}},
+			who: "m3", why: "it was removed, and still has", help: "its process may be ended",
 			begin: func(s *scene) {
 				occupy(s, 3)
 				s.remove(3)
@@ -273,7 +280,8 @@ func TestStuckChange(t *testing.T) {
 			leaves: "m3"},
 		func() stuck {
 			config, _ := stay("m3")
-			return stuck{name: "a member does not end", options: chainmailtest.Options{Config: config}, who: "m3", why: "it was removed, and has not ended yet", help: "its process may be ended",
+			return stuck{name: "a member does not end", options: chainmailtest.Options{Config: config},
+				who: "m3", why: "it was removed, and has not ended yet", help: "its process may be ended",
 				begin:  func(s *scene) { s.remove(3); s.ended() },
 				mend:   func(s *scene) { s.Kill(3) },
 				leaves: "m3"}
@@ -364,11 +372,11 @@ func TestRetargetNamesAllThatLeave(t *testing.T) {
 		s.do("cluster limits --rate 1KiB")
 		s.remove(4)
 		time.Sleep(time.Second)
-		var talk bytes.Buffer
-		c := cliOver(s, &talk, &talk)
+		var msgs bytes.Buffer
+		c := cliOver(s, &msgs, &msgs)
 		code := c.run(t.Context(), strings.Fields("change apply --retarget --remove m3 --http-addr inside://localhost"))
-		if code != exitUsage || !strings.Contains(talk.String(), "Removes m3, m4 from") {
-			t.Errorf("code %d\n%s", code, &talk)
+		if code != exitUsage || !strings.Contains(msgs.String(), "Removes m3, m4 from") {
+			t.Errorf("code %d\n%s", code, &msgs)
 		}
 	})
 }
@@ -384,11 +392,11 @@ func TestStatusOfRemovedMemberWithOnlyCopies(t *testing.T) {
 		s.remove(3)
 		s.ended()
 		time.Sleep(time.Second) // every member learns of the end
-		var talk bytes.Buffer
-		c := cliOver(s, &talk, &talk)
+		var msgs bytes.Buffer
+		c := cliOver(s, &msgs, &msgs)
 		code := c.run(t.Context(), strings.Fields("status --http-addr inside://localhost"))
-		if code != exitUnhealthy || !strings.Contains(talk.String(), "declare-lost m3") {
-			t.Errorf("code %d\n%s", code, &talk)
+		if code != exitUnhealthy || !strings.Contains(msgs.String(), "declare-lost m3") {
+			t.Errorf("code %d\n%s", code, &msgs)
 		}
 		s.do("cluster operator declare-lost m3 --why fire --yes")
 		time.Sleep(10 * time.Second)

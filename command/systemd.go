@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// notifyEvery is the interval between keep-alive pings to systemd's watchdog. It must be less than
-// half of WatchdogSec in the unit.
-const notifyEvery = time.Second
+// watchdogInterval is the interval between keep-alive pings to systemd's watchdog. It must be less
+// than half of WatchdogSec in the unit.
+const watchdogInterval = time.Second
 
 // notify sends a state to systemd, in the format of sd_notify(3). It does nothing if systemd did
 // not start this process.
@@ -29,15 +29,15 @@ func (a *agent) notify(state string) {
 	}
 }
 
-// notifyReady pings systemd's watchdog every notifyEvery until ctx is done. Each ping reports
+// notifyReady pings systemd's watchdog every watchdogInterval until ctx is done. Each ping reports
 // either that the member is ready or the first readiness check that fails. If the member hangs,
 // the pings stop and systemd kills the process.
 func (a *agent) notifyReady(ctx context.Context) {
 	if os.Getenv("NOTIFY_SOCKET") == "" {
 		return
 	}
-	look := time.NewTicker(notifyEvery)
-	defer look.Stop()
+	ticker := time.NewTicker(watchdogInterval)
+	defer ticker.Stop()
 	for ctx.Err() == nil {
 		waits := firstFailed(a.node.Admin().Ready(ctx))
 		state := "WATCHDOG=1\nSTATUS=" + cmp.Or(oneLine(waits), "ready")
@@ -46,7 +46,7 @@ func (a *agent) notifyReady(ctx context.Context) {
 		}
 		a.notify(state)
 		select {
-		case <-look.C:
+		case <-ticker.C:
 		case <-ctx.Done():
 		}
 	}

@@ -9,22 +9,21 @@ import (
 	"unicode/utf8"
 )
 
-// Keys and errors may contain anything, even control sequences for terminals. So they are printed
-// escaped.
+// Keys and errors are printed escaped, because they may contain terminal control sequences.
 
 // oneLine escapes every character that is not printable, including line breaks and tabs.
 func oneLine(s string) string { return escaped(s, "") }
 
-// shortened truncates s to at most longest characters, and marks the cut with an ellipsis.
-func shortened(s string) string {
-	if r := []rune(s); len(r) > longest {
-		return string(r[:longest-1]) + "…"
+// truncate shortens s to at most width characters, and marks the cut with an ellipsis.
+func truncate(s string, width int) string {
+	if r := []rune(s); len(r) > width {
+		return string(r[:width-1]) + "…"
 	}
 	return s
 }
 
-// longest is the maximum number of characters of a value that a table shows.
-const longest = 80
+// maxCellWidth is the maximum number of characters of a value that a table shows.
+const maxCellWidth = 80
 
 // escaped returns s with each character that is neither printable nor in keep replaced by a Go
 // escape sequence.

@@ -17,8 +17,8 @@ import (
 func TestKeysCannotControlTheTerminal(t *testing.T) {
 	run := dev(t)
 	const key = "k\x1b[2J\x07\r\n\tfake\u009b1m\u202e\x7f\xff"
-	if code, _, talk := run("kv", "put", key, "v"); code != exitOK {
-		t.Fatal(code, talk)
+	if code, _, msgs := run("kv", "put", key, "v"); code != exitOK {
+		t.Fatal(code, msgs)
 	}
 	for _, x := range []struct {
 		code, lines int
@@ -34,8 +34,8 @@ func TestKeysCannotControlTheTerminal(t *testing.T) {
 		{exitUsage, -1, []string{"actors", "ask", "kv", key, "put", key}},
 		{exitUsage, -1, []string{key}},
 	} {
-		code, out, talk := run(x.args...)
-		text := out + talk
+		code, out, msgs := run(x.args...)
+		text := out + msgs
 		if code != x.code || x.lines >= 0 && strings.Count(text, "\n") != x.lines {
 			t.Errorf("%q: code %d, not %d, or not %d lines: %q", x.args, code, x.code, x.lines, text)
 		}
@@ -78,8 +78,8 @@ func TestManualSaysWhatAsks(t *testing.T) {
 
 // The totals of a plan contain all keys that its steps show.
 func TestPlanShowsDroppedCopies(t *testing.T) {
-	p := admin.ChangePlan{Steps: []admin.PlannedStep{{Step: "-c", Moves: []admin.PlannedMoves{{From: "c", To: "a", Keys: 3}, {From: "c", Keys: 7}}}},
-		Estimate: &admin.PlanEstimate{Keys: 3, Dropped: 7}}
+	moves := []admin.PlannedMoves{{From: "c", To: "a", Keys: 3}, {From: "c", Keys: 7}}
+	p := admin.ChangePlan{Steps: []admin.PlannedStep{{Step: "-c", Moves: moves}}, Estimate: &admin.PlanEstimate{Keys: 3, Dropped: 7}}
 	var b strings.Builder
 	planTable(&b, p)
 	for _, want := range []string{"~3\t", "~7\t", "total: 3 copies", "\n7 copies are dropped"} {
@@ -108,7 +108,8 @@ func TestConfigShowHidesPasswords(t *testing.T) {
 		}
 		for _, format := range []string{"table", "json"} {
 			code, out := ask(t, "config", "show", path, "--format", format)
-			if code != exitOK || strings.Contains(out, "SEC") || strings.Contains(out, "RET") || !strings.Contains(out, "host") || !strings.Contains(out, "xxxxx") {
+			if code != exitOK || strings.Contains(out, "SEC") || strings.Contains(out, "RET") ||
+				!strings.Contains(out, "host") || !strings.Contains(out, "xxxxx") {
 				t.Errorf("%s: code %d, %s", dsn, code, out)
 			}
 		}

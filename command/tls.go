@@ -52,7 +52,8 @@ func tlsCACmd(c *cli) *cobra.Command {
 		if err != nil {
 			return fail(exitFailed, "", "%w", err)
 		}
-		c.say("created %s, which every member needs, and %s, which signs certificates: keep that key secret, and not on the members' hosts", files.Cert, files.Key)
+		c.say("created %s, which every member needs, and %s, which signs certificates: "+
+			"keep that key secret, and not on the members' hosts", files.Cert, files.Key)
 		c.say("next, for each member: cluster tls cert ID --host HOST")
 		return nil
 	}
@@ -107,7 +108,8 @@ func tlsCertCmd(c *cli) *cobra.Command {
 	f.StringSliceVar(&r.Hosts, "host", nil, "host name or IP address of the member; localhost is always included; may be repeated")
 	f.StringVar(&dir, "dir", ".", "where the files are written")
 	f.StringVar(&file, "config", "", "write a configuration for the member to this new file, instead of printing the lines")
-	f.StringVar(&target, "install", "", "write a new folder ID with all files that the member needs; copy its content to this folder of the member's host")
+	f.StringVar(&target, "install", "",
+		"write a new folder ID with all files that the member needs; copy its content to this folder of the member's host")
 	f.StringSliceVar(&join, "join", nil, "with --install: cluster ports of other members, as HOST:PORT, for server.retry_join")
 	f.StringVar(&caDir, "ca-dir", ".", caDirHelp)
 	f.IntVar(&days, "days", int(certs.CertLifetime/day), certDaysHelp)
@@ -133,7 +135,7 @@ func tlsCertCmd(c *cli) *cobra.Command {
 		}
 		r.ID, r.Lifetime = args[0], valid
 		if target != "" {
-			return c.folder(r, caDir, target, join)
+			return c.createInstallDir(r, caDir, target, join)
 		}
 		files, err := certs.Create(dir, caDir, r)
 		if err != nil {
@@ -147,17 +149,17 @@ func tlsCertCmd(c *cli) *cobra.Command {
 		}
 		c.say("created %s and %s, valid for %s", files.Cert, files.Key, plural.Of(days, "day", "days"))
 		if file != "" {
-			return c.configure(file, out, r.Hosts)
+			return c.createLocalConfig(file, out, r.Hosts)
 		}
 		return c.Print(out, out.show(c))
 	}
 	return cmd
 }
 
-// folder implements --install. It creates a directory named after the member, with the CA
+// createInstallDir implements --install. It creates a directory named after the member, with the CA
 // certificate, the member's certificate and key, and a configuration. The configuration expects
 // these files in the directory target on the member's host.
-func (c *cli) folder(r certs.Request, caDir, target string, join []string) (err error) {
+func (c *cli) createInstallDir(r certs.Request, caDir, target string, join []string) (err error) {
 	ca, err := os.ReadFile(certs.CA(caDir).Cert)
 	if err != nil {
 		return fail(exitFailed, "cluster tls ca", "%w", err)
@@ -198,8 +200,8 @@ func (c *cli) folder(r certs.Request, caDir, target string, join []string) (err 
 	return nil
 }
 
-// configure writes a configuration with which the member can start on this machine.
-func (c *cli) configure(file string, x issued, hosts []string) error {
+// createLocalConfig writes a configuration with which the member can start on this machine.
+func (c *cli) createLocalConfig(file string, x issued, hosts []string) error {
 	dir, err := filepath.Abs(filepath.Join(filepath.Dir(file), "data-"+x.ID))
 	if err != nil {
 		return err
@@ -246,12 +248,13 @@ func (x issued) show(c *cli) func(io.Writer) {
 	if x.Role != transport.RoleMember {
 		c.say("to use it with this command, set these variables:")
 		return func(w io.Writer) {
-			fmt.Fprintf(w, "export CLUSTER_CA_FILE=%s\nexport CLUSTER_CERT_FILE=%s\nexport CLUSTER_KEY_FILE=%s\n", quoted(x.CA), quoted(x.Cert), quoted(x.Key))
+			fmt.Fprintf(w, "export CLUSTER_CA_FILE=%s\nexport CLUSTER_CERT_FILE=%s\nexport CLUSTER_KEY_FILE=%s\n",
+				shellQuote(x.CA), shellQuote(x.Cert), shellQuote(x.Key))
 		}
 	}
 	c.say("copy both and the CA's certificate to the member's host, and add these lines to its configuration:")
 	return x.configuration
 }
 
-// quoted quotes a text for the shell.
-func quoted(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
+// shellQuote quotes a text for the shell.
+func shellQuote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }

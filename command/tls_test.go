@@ -22,9 +22,9 @@ import (
 // command runs the program and returns its output.
 func command(t *testing.T, args ...string) string {
 	t.Helper()
-	var out, talk bytes.Buffer
-	if code := run(t.Context(), args, nil, &out, &talk); code != exitOK {
-		t.Fatalf("%q: code %d, %s", args, code, talk.String())
+	var out, msgs bytes.Buffer
+	if code := run(t.Context(), args, nil, &out, &msgs); code != exitOK {
+		t.Fatalf("%q: code %d, %s", args, code, msgs.String())
 	}
 	return out.String()
 }
@@ -78,7 +78,8 @@ func TestAdminLines(t *testing.T) {
 	if want := `export CLUSTER_KEY_FILE='` + strings.ReplaceAll(dir, "'", `'\''`) + `/me-key.pem'`; !strings.Contains(out, want) {
 		t.Errorf("got %s\nwant %s", out, want)
 	}
-	if code := run(t.Context(), []string{"tls", "cert", "me", "--dir", dir, "--ca-dir", dir}, nil, io.Discard, io.Discard); code != exitFailed {
+	args := []string{"tls", "cert", "me", "--dir", dir, "--ca-dir", dir}
+	if code := run(t.Context(), args, nil, io.Discard, io.Discard); code != exitFailed {
 		t.Errorf("a file was overwritten: code %d", code)
 	}
 }
@@ -128,7 +129,8 @@ func TestFolderOfAMember(t *testing.T) {
 	if code, out := ask(t, "tls", "cert", "a", "--role", "wrong", "--install", "a"); code == 0 { // it must leave nothing behind
 		t.Fatal(out)
 	}
-	command(t, "tls", "cert", "a", "--host", "a.example", "--install", "a", "--join", "b.example:8621,c.example:8621") // here, the host has it at the same place
+	// In this test, the member's host has the folder at the same path.
+	command(t, "tls", "cert", "a", "--host", "a.example", "--install", "a", "--join", "b.example:8621,c.example:8621")
 	_, cfg, err := readConfig("a")
 	if err == nil {
 		err = cfg.Node.CheckFiles()
@@ -155,7 +157,8 @@ func TestRenew(t *testing.T) {
 	old := read()
 	command(t, "tls", "renew", "a/a.pem", "--ca-dir", "new", "--days", "9")
 	next := read()
-	if next.SerialNumber.Cmp(old.SerialNumber) == 0 || !reflect.DeepEqual(next.DNSNames, old.DNSNames) || !reflect.DeepEqual(next.URIs, old.URIs) || next.VerifyHostname("10.0.0.1") != nil {
+	if next.SerialNumber.Cmp(old.SerialNumber) == 0 || !reflect.DeepEqual(next.DNSNames, old.DNSNames) ||
+		!reflect.DeepEqual(next.URIs, old.URIs) || next.VerifyHostname("10.0.0.1") != nil {
 		t.Errorf("%v %v became %v %v", old.URIs, old.DNSNames, next.URIs, next.DNSNames)
 	}
 	if ca, err := tls.LoadX509KeyPair("new/ca.pem", "new/ca-key.pem"); err != nil || next.CheckSignatureFrom(ca.Leaf) != nil {
@@ -215,9 +218,9 @@ func TestTooManyDays(t *testing.T) {
 	command(t, "tls", "cert", "a")
 	for _, line := range []string{"tls ca --dir new", "tls cert b", "tls renew a.pem"} {
 		args := strings.Fields(line + " --days 200000")
-		var talk bytes.Buffer
-		if code := run(t.Context(), args, nil, io.Discard, &talk); code != exitUsage {
-			t.Errorf("%q: code %d, %s", args, code, talk.String())
+		var msgs bytes.Buffer
+		if code := run(t.Context(), args, nil, io.Discard, &msgs); code != exitUsage {
+			t.Errorf("%q: code %d, %s", args, code, msgs.String())
 		}
 	}
 }
@@ -234,9 +237,9 @@ func TestHostOfCertificate(t *testing.T) {
 		{"host1:8620", exitUsage}, {"[fd00::1]", exitUsage}, {"https://host1", exitUsage},
 	} {
 		args := []string{"tls", "cert", fmt.Sprint("m", i), "--host", x.host}
-		var talk bytes.Buffer
-		if code := run(t.Context(), args, nil, io.Discard, &talk); code != x.code {
-			t.Errorf("%s: code %d, not %d: %s", x.host, code, x.code, talk.String())
+		var msgs bytes.Buffer
+		if code := run(t.Context(), args, nil, io.Discard, &msgs); code != x.code {
+			t.Errorf("%s: code %d, not %d: %s", x.host, code, x.code, msgs.String())
 		}
 	}
 }

@@ -21,11 +21,11 @@ import (
 )
 
 const (
-	// minToken is the minimum length of an API token, in characters. A random token of this length
+	// minTokenLength is the minimum length of an API token, in characters. A random token of this length
 	// has at least 128 bits, even in hexadecimal.
-	minToken = 32
-	// tokensEvery is how often the agent checks whether the token file has changed.
-	tokensEvery = time.Second
+	minTokenLength = 32
+	// tokenPollInterval is how often the agent checks whether the token file has changed.
+	tokenPollInterval = time.Second
 )
 
 func tokenCmd(c *cli) *cobra.Command {
@@ -47,7 +47,7 @@ func tokenCmd(c *cli) *cobra.Command {
 		if err = errors.Join(err, f.Close()); err != nil {
 			return fail(exitFailed, "", "%w", err)
 		}
-		c.say("created %s; commands use it after: export CLUSTER_TOKEN=$(cat %s)", args[0], quoted(args[0]))
+		c.say("created %s; commands use it after: export CLUSTER_TOKEN=$(cat %s)", args[0], shellQuote(args[0]))
 		_, err = fmt.Fprintln(c.stdout, line)
 		return err
 	}
@@ -140,25 +140,28 @@ func certificateName(name string) (string, error) {
 	role, id, _ := strings.Cut(name, "/")
 	_, err := transport.Name(transport.DefaultCluster, role, id)
 	if err != nil || role == transport.RoleMember {
-		return "", errors.New("certificate: is not followed by client/ID or admin/ID; for the certificate of `cluster tls cert shop --role client`, write certificate:client/shop")
+		return "", errors.New("certificate: is not followed by client/ID or admin/ID; " +
+			"for the certificate of `cluster tls cert shop --role client`, write certificate:client/shop")
 	}
 	return name, nil
 }
 
-// idle returns a warning for each grant that has no effect on this member. Such a grant may be a
-// mistake, but it may also be meant for an actor type that is deployed later. certificates is true
-// if client certificates identify callers.
-func idle(all api.Grants, types []*host.Type, certificates bool) (why []string) {
+// unusedGrants returns a warning for each grant that has no effect on this member. Such a grant may
+// be a mistake, but it may also be meant for an actor type that is deployed later. certificates is
+// true if client certificates identify callers.
+func unusedGrants(all api.Grants, types []*host.Type, certificates bool) (why []string) {
 	known := api.Signatures(types)
 	for typ := range known { // every type also has the pseudo-method watch
 		known[typ] = append(known[typ], &host.Method{Name: "watch"})
 	}
 	for _, g := range all {
 		if g.Certificate != "" && !certificates {
-			why = append(why, fmt.Sprintf("certificate:%s has no effect: certificates name nobody without tls, or with tls.verify_role = false", g.Certificate))
+			why = append(why, fmt.Sprintf("certificate:%s has no effect: "+
+				"certificates name nobody without tls, or with tls.verify_role = false", g.Certificate))
 		}
 		if g.Right == api.Open && !g.Permission.Matches(known) {
-			why = append(why, fmt.Sprintf("%q allows nothing: this program has no such method; it has the actor types %s", g.Permission, strings.Join(slices.Sorted(maps.Keys(known)), ", ")))
+			why = append(why, fmt.Sprintf("%q allows nothing: this program has no such method; it has the actor types %s",
+				g.Permission, strings.Join(slices.Sorted(maps.Keys(known)), ", ")))
 		}
 	}
 	return why
@@ -176,12 +179,13 @@ func tokenHash(token string) (h api.TokenHash, err error) {
 			return h, fmt.Errorf("sha256: is not followed by the %d hexadecimal digits of a token's hash", 2*len(h))
 		}
 		if api.TokenHash(b) == api.HashToken("") {
-			return h, errors.New("sha256: is followed by the hash of an empty text, which would give the right to all callers without a token")
+			return h, errors.New("sha256: is followed by the hash of an empty text, " +
+				"which would give the right to all callers without a token")
 		}
 		return api.TokenHash(b), nil
 	}
-	if len(token) < minToken {
-		return h, fmt.Errorf("a token needs at least %d characters; create one with: cluster token FILE RIGHT", minToken)
+	if len(token) < minTokenLength {
+		return h, fmt.Errorf("a token needs at least %d characters; create one with: cluster token FILE RIGHT", minTokenLength)
 	}
 	return api.HashToken(token), nil
 }
@@ -198,7 +202,8 @@ func clusterKeys(path string) (keys [][]byte, err error) {
 	}
 	for n, line := range secretLines(string(text)) {
 		if len(line) < transport.MinClusterKey {
-			return nil, fmt.Errorf("cluster_key_file: %s:%d: a key needs at least %d characters; create one with: openssl rand -hex 32", path, n, transport.MinClusterKey)
+			return nil, fmt.Errorf("cluster_key_file: %s:%d: a key needs at least %d characters; create one with: openssl rand -hex 32",
+				path, n, transport.MinClusterKey)
 		}
 		keys = append(keys, []byte(line))
 	}
@@ -208,25 +213,25 @@ func clusterKeys(path string) (keys [][]byte, err error) {
 	return keys, nil
 }
 
-// readTokens reloads the token file if it has changed, or unconditionally if must is set. If the
+// readTokens reloads the token file if it has changed, or unconditionally if force is set. If the
 // file is invalid, the previous grants stay in effect.
-func (a *agent) readTokens(must bool) {
+func (a *agent) readTokens(force bool) {
 	g, changed, err := a.tokens.read()
 	switch {
-	case a.tokens.path == "" || !changed && !must:
+	case a.tokens.path == "" || !changed && !force:
 	case err != nil:
 		a.log.Error("the token file has errors, so the old tokens stay valid", "error", err)
 	default:
-		a.valid.Store(&g)
+		a.grants.Store(&g)
 		a.api.SetGrants(g)
 		a.log.Info("token file read again")
-		a.reportIdle(g)
+		a.warnUnusedGrants(g)
 	}
 }
 
-// reportIdle logs a warning for each grant that has no effect; see idle.
-func (a *agent) reportIdle(g api.Grants) {
-	for _, why := range idle(g, member.Of(a.node).Host.Types(), certifies(a.cfg.Node) != "") {
+// warnUnusedGrants logs a warning for each grant that has no effect; see unusedGrants.
+func (a *agent) warnUnusedGrants(g api.Grants) {
+	for _, why := range unusedGrants(g, member.Of(a.node).Host.Types(), certificateCluster(a.cfg.Node) != "") {
 		a.log.Warn("a line of the token file has no effect", "error", why)
 	}
 }

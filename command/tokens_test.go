@@ -88,7 +88,8 @@ func TestCreateToken(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "my.token")
 	got, err := parseGrants("f", command(t, "token", file, "operate"))
 	token, _ := os.ReadFile(file)
-	if want := (api.Grants{{Token: api.HashToken(strings.TrimSpace(string(token))), Right: api.Operate}}); err != nil || !reflect.DeepEqual(got, want) {
+	want := api.Grants{{Token: api.HashToken(strings.TrimSpace(string(token))), Right: api.Operate}}
+	if err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("%x, %v, want %x", got, err, want)
 	}
 	for _, args := range [][]string{{file + "2", "write"}, {file + "2", "ask", "kv"}, {file, "operate"}} {
@@ -102,13 +103,16 @@ func TestParseGrants(t *testing.T) {
 	token := strings.Repeat("t", 32)
 	hash := fmt.Sprintf("%x", api.HashToken(token))
 	want := api.Grants{{Token: api.HashToken(token), Right: api.Read}, {Token: api.HashToken(token), Right: api.Operate}}
-	for _, text := range []string{"read " + token + "\noperate " + token, "read sha256:" + hash + "\r\noperate  sha256:" + strings.ToUpper(hash) + "\n"} {
+	for _, text := range []string{"read " + token + "\noperate " + token,
+		"read sha256:" + hash + "\r\noperate  sha256:" + strings.ToUpper(hash) + "\n"} {
 		if got, err := parseGrants("f", text); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%q: %x, %v", text, got, err)
 		}
 	}
-	want = api.Grants{{Certificate: "client/shop", Permission: api.Permission{Type: "bank", Method: "*"}}, {Certificate: "admin/me", Right: api.Operate}}
-	if got, err := parseGrants("f", "ask bank.*  certificate:client/shop\noperate certificate:admin/me"); err != nil || !reflect.DeepEqual(got, want) {
+	want = api.Grants{{Certificate: "client/shop", Permission: api.Permission{Type: "bank", Method: "*"}},
+		{Certificate: "admin/me", Right: api.Operate}}
+	if got, err := parseGrants("f", "ask bank.*  certificate:client/shop\noperate certificate:admin/me"); err != nil ||
+		!reflect.DeepEqual(got, want) {
 		t.Errorf("certificates: %v, %v", got, err)
 	}
 	const name = "f:1: certificate: is not followed by client/ID or admin/ID"
@@ -124,13 +128,15 @@ func TestParseGrants(t *testing.T) {
 		"operate sha256:" + hash[2:]:       "f:1: sha256: is not followed by the 64 hexadecimal digits",
 		"operate sha256:" + hash + "00":    "f:1: sha256: is not followed by the 64 hexadecimal digits",
 		"operate sha256:" + hash[1:] + "g": "f:1: sha256: is not followed by the 64 hexadecimal digits",
-		"operate sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855": "f:1: sha256: is followed by the hash of an empty text",
+		"operate sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855": "f:1: " +
+			"sha256: is followed by the hash of an empty text",
 		"operate certificate:me":        name,
 		"operate certificate:":          name,
 		"operate certificate:member/a":  name,
 		"operate certificate:admin/a/b": name,
 	} {
-		if _, err := parseGrants("f", text); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), token[1:]) {
+		if _, err := parseGrants("f", text); err == nil || !strings.Contains(err.Error(), want) ||
+			strings.Contains(err.Error(), token[1:]) {
 			t.Errorf("%q: %v, want %s", text, err, want)
 		}
 	}

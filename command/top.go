@@ -18,12 +18,12 @@ import (
 )
 
 const (
-	topEvery  = 2 * time.Second
-	topWidth  = 80 // default if there is no terminal or its size is unknown
-	topHeight = 24
-	ctrlC     = 3 // in raw mode, Ctrl-C arrives as this byte instead of as SIGINT
+	topInterval = 2 * time.Second
+	topWidth    = 80 // default if there is no terminal or its size is unknown
+	topHeight   = 24
+	ctrlC       = 3 // in raw mode, Ctrl-C arrives as this byte instead of as SIGINT
 
-	eraseAll, eraseLine, eraseBelow, toBegin = "\x1b[2J", "\x1b[K", "\x1b[J", "\x1b[H"
+	eraseAll, eraseLine, eraseBelow, cursorHome = "\x1b[2J", "\x1b[K", "\x1b[J", "\x1b[H"
 )
 
 func uiCmd(c *cli) *cobra.Command {
@@ -52,7 +52,7 @@ func topCmd(c *cli) *cobra.Command {
 	return cmd
 }
 
-// top redraws the cluster overview on a terminal every topEvery, until the user presses q or
+// top redraws the cluster overview on a terminal every topInterval, until the user presses q or
 // Ctrl-C. Both stdin and stdout must be terminals.
 func (c *cli) top(ctx context.Context, cl *api.Client) error {
 	in, out := c.stdin.Reader.(*os.File), c.stdout.(*os.File)
@@ -89,9 +89,9 @@ func (c *cli) top(ctx context.Context, cl *api.Client) error {
 		if err != nil {
 			lines = []string{cut(err.Error(), width), "", "asking again; q ends"}
 		}
-		io.WriteString(out, toBegin+strings.Join(lines, eraseLine+"\r\n")+eraseLine+eraseBelow)
+		io.WriteString(out, cursorHome+strings.Join(lines, eraseLine+"\r\n")+eraseLine+eraseBelow)
 		select {
-		case <-time.After(topEvery):
+		case <-time.After(topInterval):
 		case <-ctx.Done():
 			return nil
 		}
@@ -111,7 +111,7 @@ func topLines(o api.Overview, width, height int) []string {
 	if len(o.Minutes) > 0 {
 		m := o.Minutes[0]
 		add("%.0f calls/s, %d failed, %s, %s", m.Rate, m.Failed, quantile(m.P50, "half", "half"), quantile(m.P99, "99 %", "1 %"))
-		add("%s last hour", spark(o.Minutes))
+		add("%s last hour", sparkline(o.Minutes))
 	}
 	if ch := o.Change; ch != nil {
 		add("")
@@ -125,8 +125,8 @@ func topLines(o api.Overview, width, height int) []string {
 	for i, m := range o.Members {
 		all[i] = m.MemberStatus
 	}
-	for _, m := range troubledFirst(all) {
-		state := stateOf(m, all)
+	for _, m := range unhealthyFirst(all) {
+		state := healthOf(m, all)
 		if state == "up" {
 			state = map[bool]string{true: "leader", false: m.State.String()}[m.Leader]
 		}
@@ -137,7 +137,8 @@ func topLines(o api.Overview, width, height int) []string {
 		hot = append(hot, row(width, k.Type+" "+k.Key, k.Member, "", fmt.Sprintf("%.1f", k.Rate)))
 	}
 	for _, k := range o.Late {
-		late = append(late, cut(fmt.Sprintf("%s %s, %s, %s: %s", k.Type, k.Key, plural.Of(k.Calls, "call", "calls"), formatDuration(k.Age), k.Why), width))
+		late = append(late, cut(fmt.Sprintf("%s %s, %s, %s: %s",
+			k.Type, k.Key, plural.Of(k.Calls, "call", "calls"), formatDuration(k.Age), k.Why), width))
 	}
 	for _, e := range o.Events {
 		events = append(events, cut(e.At.Local().Format(time.TimeOnly)+"  "+e.Text, width))
@@ -145,11 +146,11 @@ func topLines(o api.Overview, width, height int) []string {
 	return fit(head, height, members, late, hot, events)
 }
 
-// troubledFirst returns the members reordered so that those whose state is not "up" come first.
-func troubledFirst(all []admin.MemberStatus) (out []admin.MemberStatus) {
+// unhealthyFirst returns the members reordered so that those whose state is not "up" come first.
+func unhealthyFirst(all []admin.MemberStatus) (out []admin.MemberStatus) {
 	for _, up := range []bool{false, true} {
 		for _, m := range all {
-			if up == (stateOf(m, all) == "up") {
+			if up == (healthOf(m, all) == "up") {
 				out = append(out, m)
 			}
 		}
@@ -186,13 +187,7 @@ func row(width int, name, state, a, b string) string {
 }
 
 // cut escapes s to a single line and truncates it to at most width characters.
-func cut(s string, width int) string {
-	r := []rune(oneLine(s))
-	if len(r) > max(width, 1) {
-		return string(r[:max(width, 1)-1]) + "…"
-	}
-	return string(r)
-}
+func cut(s string, width int) string { return truncate(oneLine(s), max(width, 1)) }
 
 // formatDuration formats d rounded to two or three significant digits.
 func formatDuration(d time.Duration) string {
@@ -217,8 +212,8 @@ func quantile(d time.Duration, faster, slower string) string {
 	return faster + " within " + formatDuration(d)
 }
 
-// spark draws a sparkline of the call rate with one character per minute, oldest first.
-func spark(minutes []admin.Minute) string {
+// sparkline draws a sparkline of the call rate with one character per minute, oldest first.
+func sparkline(minutes []admin.Minute) string {
 	maximum := 0.0
 	for _, m := range minutes {
 		maximum = max(maximum, m.Rate)

@@ -19,7 +19,8 @@ import (
 // large is an overview of many members, with keys and texts that are longer than a line.
 func large() api.Overview {
 	o := api.Overview{Health: api.Health{Level: "bad", Text: "m1 is down", Next: strings.Repeat("wait ", 50)}}
-	o.Change = &api.ChangeProgress{ChangeProgress: admin.ChangeProgress{Change: membership.Change{ID: "c-9", Steps: 2}, Waiting: []admin.Wait{{Member: "m2", Why: "it is down"}}}}
+	o.Change = &api.ChangeProgress{ChangeProgress: admin.ChangeProgress{Change: membership.Change{ID: "c-9", Steps: 2},
+		Waiting: []admin.Wait{{Member: "m2", Why: "it is down"}}}}
 	for i := range 100 {
 		m := api.MemberStatus{}
 		m.ID, m.Reachable, m.Down = fmt.Sprint("m", i), true, i == 77
@@ -48,7 +49,8 @@ func TestTopFits(t *testing.T) {
 			}
 		}
 		text := strings.Join(lines, "\n")
-		for _, want := range []string{"m1 is down", "change c-9", "waiting for m2", "0 calls/s", "MEMBER", "m77 ", `kv \x1b[2J, 2 calls, 3s: m1 is down`, "BUSY KEY", "EVENTS"} {
+		for _, want := range []string{"m1 is down", "change c-9", "waiting for m2", "0 calls/s", "MEMBER", "m77 ",
+			`kv \x1b[2J, 2 calls, 3s: m1 is down`, "BUSY KEY", "EVENTS"} {
 			if !strings.Contains(text, want) {
 				t.Errorf("%v: %q is missing in\n%s", size, want, text)
 			}
@@ -80,7 +82,8 @@ func TestTopWithoutTerminal(t *testing.T) {
 	}))
 	defer h.Close()
 	at := "127.0.0.1:1," + h.URL + "/ops"
-	if code, out := ask(t, "top", "--http-addr", at); code != exitOK || !strings.HasPrefix(out, "m1 is down\n") || !strings.Contains(out, "m99 ") {
+	if code, out := ask(t, "top", "--http-addr", at); code != exitOK || !strings.HasPrefix(out, "m1 is down\n") ||
+		!strings.Contains(out, "m99 ") {
 		t.Errorf("top: %d\n%s", code, out)
 	}
 	if code, out := ask(t, "top", "--http-addr", at, "--format", "json"); code != exitOK || !json.Valid([]byte(out)) {

@@ -85,7 +85,8 @@ func actorsSchemaCmd(c *cli) *cobra.Command {
 			}
 		}
 		if len(out) == 0 {
-			return usage("neither this program nor the asked member knows %s; to see what this program knows, run: cluster actors schema", strings.Join(args, " "))
+			return usage("neither this program nor the asked member knows %s; to see what this program knows, run: cluster actors schema",
+				strings.Join(args, " "))
 		}
 		return c.Print(out, func(w io.Writer) {
 			fmt.Fprintln(w, "TYPE\tMETHOD\tCHANGES\tMESSAGE\tANSWER")

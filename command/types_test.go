@@ -52,16 +52,20 @@ house  visit   no       -                                              stream of
 	}{
 		{exitOK, "counter\nhouse\nkv\n:4\n", []string{"__complete", "actors", "ask", ""}},
 		{exitOK, "counter\nhouse\nkv\n:4\n", []string{"__complete", "ring", "locate", ""}},
-		{exitOK, "enter\t{\"guest\": string, \"hours\": integer}\nguests\t-\nvisit\t-\n:4\n", []string{"__complete", "actors", "ask", "house", "a", ""}},
+		{exitOK, "enter\t{\"guest\": string, \"hours\": integer}\nguests\t-\nvisit\t-\n:4\n",
+			[]string{"__complete", "actors", "ask", "house", "a", ""}},
 		{exitOK, "cas\t", []string{"__complete", "actors", "ask", "kv", "a", ""}},
 		{exitOK, "message: {\"guest\": string, \"hours\": integer}\n", []string{"__complete", "actors", "ask", "house", "a", "enter", ""}},
 		{exitOK, table, []string{"actors", "schema", "house"}},
-		{exitOK, `"message":{"type":"object","properties":{"guest":{"type":"string"},"hours":{"type":"integer"}}},"answer":{"type":"integer"}}`, []string{"actors", "schema", "house", "enter", "--format", "ndjson"}},
+		{exitOK,
+			`"message":{"type":"object","properties":{"guest":{"type":"string"},"hours":{"type":"integer"}}},"answer":{"type":"integer"}}`,
+			[]string{"actors", "schema", "house", "enter", "--format", "ndjson"}},
 		{exitUsage, "this program does not know home, and no member can be asked", []string{"actors", "schema", "home"}},
 		{exitUsage, `unknown field "guests"`, []string{"actors", "ask", "house", "a", "enter", `{"guests":"ada"}`}},
 		{exitUsage, "Next:  shop actors schema house enter\n", []string{"actors", "ask", "house", "a", "enter", `{"hours":"two"}`}},
 		{exitUsage, `a number does not fit; write {"delta": integer}`, []string{"actors", "ask", "counter", "a", "add", "1"}},
-		{exitUsage, `unknown field "val"; write {"value": string, "value_base64": string}`, []string{"actors", "ask", "kv", "a", "put", `{"val":"v"}`}},
+		{exitUsage, `unknown field "val"; write {"value": string, "value_base64": string}`,
+			[]string{"actors", "ask", "kv", "a", "put", `{"val":"v"}`}},
 		{exitUsage, "only Go programs can send", []string{"actors", "ask", "house", "a", "fill", `{}`}},
 		// Members may know more types and methods than this program.
 		{exitNoLeader, "no endpoint", []string{"actors", "ask", "house", "a", "enter", `{"guest":"ada"}`}},
@@ -90,7 +94,8 @@ func TestTypesOfTheMembers(t *testing.T) {
 		says string
 		args []string
 	}{
-		{exitOK, "house  guests  no       -        [{\"guest\": string, \"hours\": integer}]\n", []string{"actors", "schema", "house", "guests"}},
+		{exitOK, "house  guests  no       -        [{\"guest\": string, \"hours\": integer}]\n",
+			[]string{"actors", "schema", "house", "guests"}},
 		{exitUsage, "neither this program nor the asked member knows home", []string{"actors", "schema", "home"}},
 		{exitOK, "REPLICAS", []string{"ring", "locate", "house", "a"}},
 		{exitOK, "REPLICAS", []string{"ring", "locate", "counter", "a"}},
@@ -99,10 +104,12 @@ func TestTypesOfTheMembers(t *testing.T) {
 		{exitOK, "null\n", []string{"actors", "ask", "house", "a", "guests"}},
 		{exitOK, "{\"guest\":\"ada\",\"hours\":1}\n{\"guest\":\"bob\",\"hours\":2}\n", []string{"actors", "ask", "house", "a", "visit"}},
 		{exitFailed, "after 2 elements", []string{"actors", "ask", "house", "burning", "visit"}},
-		{exitFailed, `a string does not fit "hours"; write {"guest": string, "hours": integer}`, []string{"actors", "ask", "house", "a", "enter", `{"hours":"two"}`}},
+		{exitFailed, `a string does not fit "hours"; write {"guest": string, "hours": integer}`,
+			[]string{"actors", "ask", "house", "a", "enter", `{"hours":"two"}`}},
 	} {
 		var out bytes.Buffer
-		if code := run(t.Context(), append(x.args, "--http-addr", h.URL), nil, &out, &out); code != x.code || !strings.Contains(out.String(), x.says) {
+		if code := run(t.Context(), append(x.args, "--http-addr", h.URL), nil, &out, &out); code != x.code ||
+			!strings.Contains(out.String(), x.says) {
 			t.Errorf("%q: code %d, not %d, or it does not say %q:\n%s", x.args, code, x.code, x.says, &out)
 		}
 	}

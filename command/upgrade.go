@@ -32,7 +32,7 @@ func upgradeFinalizeCmd(c *cli) *cobra.Command {
 	cmd.Long = "Raise the version of the cluster to the newest one that its members support. Then the members use what is new in it,\n" +
 		"and no older program can be started again."
 	typ := cmd.Flags().String("type", "", "instead, let members write the newest schema version of this actor type before all have it")
-	c.asks(cmd)
+	c.addYesFlag(cmd)
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
 		if *typ != "" {
 			return c.finalizeSchema(ctx, cl, *typ)
@@ -85,10 +85,12 @@ func upgradeTable(w io.Writer, u membership.UpgradeStatus) {
 	}
 	for _, r := range u.Rollouts {
 		if len(r.Ahead) > 0 {
-			fmt.Fprintf(w, "type %s has schema version %d; members with a higher one own none of its keys yet: %s\n", r.Type, r.Version, strings.Join(r.Ahead, ", "))
+			fmt.Fprintf(w, "type %s has schema version %d; members with a higher one own none of its keys yet: %s\n",
+				r.Type, r.Version, strings.Join(r.Ahead, ", "))
 		}
 		if len(r.Behind) > 0 {
-			fmt.Fprintf(w, "type %s has schema version %d; upgrade the members with a lower one: %s\n", r.Type, r.Version, strings.Join(r.Behind, ", "))
+			fmt.Fprintf(w, "type %s has schema version %d; upgrade the members with a lower one: %s\n",
+				r.Type, r.Version, strings.Join(r.Behind, ", "))
 		}
 	}
 	fmt.Fprintf(w, "\nMEMBER\tPROGRAM\tSUPPORTS CLUSTER\tSTATE\n")

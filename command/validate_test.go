@@ -40,10 +40,10 @@ func TestValidateReadsFiles(t *testing.T) {
 		if err := os.WriteFile(path, []byte(c.lines), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		var talk bytes.Buffer
-		code := run(t.Context(), []string{"config", "validate", path}, nil, &talk, &talk)
-		if want := map[bool]int{true: exitOK, false: exitUsage}[c.want == ""]; code != want || !strings.Contains(talk.String(), c.want) {
-			t.Errorf("%s: code %d, want %d; %q should contain %q", name, code, want, talk.String(), c.want)
+		var msgs bytes.Buffer
+		code := run(t.Context(), []string{"config", "validate", path}, nil, &msgs, &msgs)
+		if want := map[bool]int{true: exitOK, false: exitUsage}[c.want == ""]; code != want || !strings.Contains(msgs.String(), c.want) {
+			t.Errorf("%s: code %d, want %d; %q should contain %q", name, code, want, msgs.String(), c.want)
 		}
 	}
 }
@@ -53,15 +53,19 @@ func TestValidateReportsLinesWithoutEffect(t *testing.T) {
 	dir := t.TempDir()
 	grants, path := filepath.Join(dir, "tokens"), filepath.Join(dir, "a.hcl")
 	for file, text := range map[string]string{
-		grants: "operate " + strings.Repeat("t", minToken) + "\nask kv.* certificate:client/shop\nask kv.gte certificate:client/shop\n",
-		path:   "node_id = \"a\"\nbind_addr = \"127.0.0.1\"\ndata_dir = \"\"\nstore {\n backend = \"memory\"\n}\nacl {\n token_file = \"" + grants + "\"\n}\n",
+		grants: "operate " + strings.Repeat("t", minTokenLength) +
+			"\nask kv.* certificate:client/shop\nask kv.gte certificate:client/shop\n",
+		path: "node_id = \"a\"\nbind_addr = \"127.0.0.1\"\ndata_dir = \"\"\nstore {\n backend = \"memory\"\n}\n" +
+			"acl {\n token_file = \"" + grants + "\"\n}\n",
 	} {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
 	code, out := ask(t, "config", "validate", path)
-	for text, times := range map[string]int{"certificate:client/shop has no effect": 2, `"ask kv.gte" allows nothing`: 1, "allows nothing": 1, "is valid": 1} {
+	counts := map[string]int{"certificate:client/shop has no effect": 2,
+		`"ask kv.gte" allows nothing`: 1, "allows nothing": 1, "is valid": 1}
+	for text, times := range counts {
 		if code != exitOK || strings.Count(out, text) != times {
 			t.Errorf("code %d; %q should be there %d times: %s", code, text, times, out)
 		}
@@ -116,10 +120,10 @@ func TestValidateRefusesWhatTheAgentRefuses(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, args := range [][]string{{"config", "validate", path}, {"agent", "--stop-on-stdin-eof", "--config", path}} {
-			var talk bytes.Buffer
-			c := newCLI("cluster", Program{Types: types}, strings.NewReader(""), &talk, &talk)
-			if code := c.run(t.Context(), args); code == exitOK || !strings.Contains(talk.String(), x.want) {
-				t.Errorf("%s with %s: code %d; %q should contain %q", args[0], x.lines, code, talk.String(), x.want)
+			var msgs bytes.Buffer
+			c := newCLI("cluster", Program{Types: types}, strings.NewReader(""), &msgs, &msgs)
+			if code := c.run(t.Context(), args); code == exitOK || !strings.Contains(msgs.String(), x.want) {
+				t.Errorf("%s with %s: code %d; %q should contain %q", args[0], x.lines, code, msgs.String(), x.want)
 			}
 		}
 	}

@@ -18,7 +18,8 @@ func TestWatchKey(t *testing.T) {
 		case "1.1.1@a":
 			w.Write([]byte("id: 1.1.2@a\ndata: {\"key\":\"a/b\",\"token\":\"1.1.2@a\",\"value\":{\"value\":\"x\"}}\n\n"))
 		case "1.1.2@a":
-			w.Write([]byte("id: 1.1.3@a\ndata: {\"key\":\"a/b\",\"token\":\"1.1.3@a\",\"value\":null}\n\nevent: problem\ndata: {\"code\":\"compacted\",\"detail\":\"too late\"}\n\n"))
+			w.Write([]byte("id: 1.1.3@a\ndata: {\"key\":\"a/b\",\"token\":\"1.1.3@a\",\"value\":null}\n\n" +
+				"event: problem\ndata: {\"code\":\"compacted\",\"detail\":\"too late\"}\n\n"))
 		}
 	}))
 	defer h.Close()
@@ -38,10 +39,13 @@ func TestWatchPrefix(t *testing.T) {
 		if r.URL.Path != "/v1/watch/kv" || r.URL.Query().Get("prefix") != "user/" {
 			t.Errorf("it asked for %s", r.URL)
 		}
-		w.Write([]byte("id: \ndata: {\"key\":\"user/a\",\"token\":\"\",\"value\":1}\n\nid: 1.1.3@a\ndata: {\"key\":\"user/b\",\"token\":\"1.1.3@a\",\"value\":2}\n\nevent: problem\ndata: {\"code\":\"compacted\"}\n\n"))
+		w.Write([]byte("id: \ndata: {\"key\":\"user/a\",\"token\":\"\",\"value\":1}\n\n" +
+			"id: 1.1.3@a\ndata: {\"key\":\"user/b\",\"token\":\"1.1.3@a\",\"value\":2}\n\n" +
+			"event: problem\ndata: {\"code\":\"compacted\"}\n\n"))
 	}))
 	defer h.Close()
-	if _, out := ask(t, "watch", "kv", "--prefix", "user/", "--http-addr", h.URL); !strings.HasPrefix(out, "-  user/a  1\n1.1.3@a  user/b  2\n") {
+	_, out := ask(t, "watch", "kv", "--prefix", "user/", "--http-addr", h.URL)
+	if !strings.HasPrefix(out, "-  user/a  1\n1.1.3@a  user/b  2\n") {
 		t.Error(out)
 	}
 	for _, args := range [][]string{{"watch", "kv"}, {"watch", "kv", "a", "--prefix", "a"}} {

@@ -33,8 +33,8 @@ const (
 	CertLifetime = 365 * 24 * time.Hour
 )
 
-// early is how far NotBefore is backdated, to allow for clock skew between machines.
-const early = time.Hour
+// backdate is how far NotBefore is backdated, to allow for clock skew between machines.
+const backdate = time.Hour
 
 const caName = "ca"
 
@@ -53,7 +53,7 @@ func CreateCA(dir string, lifetime time.Duration) (Pair, error) {
 	now := time.Now()
 	c := &x509.Certificate{
 		Subject:   pkix.Name{CommonName: "Chainmail CA of " + now.UTC().Format(time.DateTime)},
-		NotBefore: now.Add(-early), NotAfter: now.Add(lifetime),
+		NotBefore: now.Add(-backdate), NotAfter: now.Add(lifetime),
 		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}
 	return create(c, CA(dir), nil)
@@ -91,18 +91,19 @@ func Create(dir, caDir string, r Request) (Pair, error) {
 		c.ExtKeyUsage = append(c.ExtKeyUsage, x509.ExtKeyUsageServerAuth)
 		addHosts(c, append([]string{"localhost", "127.0.0.1", "::1"}, r.Hosts...))
 	}
-	if err := last(c, r.Lifetime, ca.Leaf); err != nil {
+	if err := setValidity(c, r.Lifetime, ca.Leaf); err != nil {
 		return Pair{}, err
 	}
 	return create(c, pairIn(dir, r.ID), &ca)
 }
 
-// last sets the validity period of c. It returns an error if c would outlive its CA.
-func last(c *x509.Certificate, lifetime time.Duration, ca *x509.Certificate) error {
+// setValidity sets the validity period of c. It returns an error if c would outlive its CA.
+func setValidity(c *x509.Certificate, lifetime time.Duration, ca *x509.Certificate) error {
 	now := time.Now()
-	c.NotBefore, c.NotAfter = now.Add(-early), now.Add(lifetime)
+	c.NotBefore, c.NotAfter = now.Add(-backdate), now.Add(lifetime)
 	if c.NotAfter.After(ca.NotAfter) {
-		return fmt.Errorf("certificate for %q would be valid until %s, but its CA expires on %s; create a new CA or choose a shorter lifetime",
+		return fmt.Errorf("certificate for %q would be valid until %s, but its CA expires on %s; "+
+			"create a new CA or choose a shorter lifetime",
 			c.Subject.CommonName, c.NotAfter.Format(time.DateOnly), ca.NotAfter.Format(time.DateOnly))
 	}
 	return nil
@@ -140,7 +141,7 @@ func Renew(file, caDir string, lifetime time.Duration) error {
 	}
 	c := &x509.Certificate{Subject: old.Leaf.Subject, URIs: old.Leaf.URIs, DNSNames: old.Leaf.DNSNames, IPAddresses: old.Leaf.IPAddresses,
 		KeyUsage: old.Leaf.KeyUsage, ExtKeyUsage: old.Leaf.ExtKeyUsage}
-	if err := last(c, lifetime, ca.Leaf); err != nil {
+	if err := setValidity(c, lifetime, ca.Leaf); err != nil {
 		return err
 	}
 	if _, err := create(c, next, &ca); err != nil {

@@ -31,7 +31,8 @@ func TestCreate(t *testing.T) {
 	roots := x509.NewCertPool()
 	roots.AddCert(ca.Leaf)
 	for _, role := range []string{"member", "admin", "client"} {
-		files, err := Create(dir, dir, Request{Cluster: "prod", Role: role, ID: role + "1", Hosts: []string{"host1", "10.0.0.1"}, Lifetime: CertLifetime})
+		files, err := Create(dir, dir,
+			Request{Cluster: "prod", Role: role, ID: role + "1", Hosts: []string{"host1", "10.0.0.1"}, Lifetime: CertLifetime})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -42,7 +43,8 @@ func TestCreate(t *testing.T) {
 		if got, want := c.Leaf.URIs[0].String(), "chainmail://prod/"+role+"/"+role+"1"; len(c.Leaf.URIs) != 1 || got != want {
 			t.Errorf("the URI is %s, not %s", got, want)
 		}
-		if _, err := c.Leaf.Verify(x509.VerifyOptions{Roots: roots, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}); err != nil {
+		asClient := x509.VerifyOptions{Roots: roots, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
+		if _, err := c.Leaf.Verify(asClient); err != nil {
 			t.Errorf("%s as a client: %v", role, err)
 		}
 		for _, host := range []string{"localhost", "127.0.0.1", "host1", "10.0.0.1"} {

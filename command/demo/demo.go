@@ -50,8 +50,8 @@ const (
 	counters        = 2000
 	workers         = 8
 	requestInterval = 2 * time.Millisecond
-	startLimit      = 2 * time.Minute // generous, because the machine may be busy
-	changeLimit     = 3 * time.Minute
+	startTimeout    = 2 * time.Minute // generous, because the machine may be busy
+	changeTimeout   = 3 * time.Minute
 	stopTimeout     = 5 * time.Second
 )
 
@@ -100,15 +100,15 @@ func Run(ctx context.Context, opt Options) (Verdict, error) {
 	}
 	d.verdict.Seconds = time.Since(d.began).Seconds()
 	if err != nil {
-		return d.verdict, d.explained(err)
+		return d.verdict, d.annotate(err)
 	}
 	d.verdict.judge(len(d.rows))
 	return d.verdict, nil
 }
 
-// explained adds the current phase and the log directory to err, and keeps that directory from
+// annotate adds the current phase and the log directory to err, and keeps that directory from
 // being deleted.
-func (d *demo) explained(err error) error {
+func (d *demo) annotate(err error) error {
 	if errors.Is(err, context.Canceled) {
 		return err
 	}
@@ -157,13 +157,13 @@ func (d *demo) run(ctx context.Context) error {
 	}{
 		{phase{"start members", 3}, func(ctx context.Context) error { return d.start(ctx, n) }},
 		{phase{"import rows", 3}, d.importRows},
-		{phase{"load", 2}, func(ctx context.Context) error { return d.startLoad(ctx) }},
+		{phase{"load", 2}, d.startLoad},
 		{phase{"add two members and remove one", 8}, func(ctx context.Context) error { return d.replace(ctx, "m1") }},
 		{phase{"restart every member", 12}, d.restartAll},
 		{phase{"kill the leader and start it again", 4}, d.killLeader},
 		{phase{"kill m3 and remove it", 6}, func(ctx context.Context) error { return d.removeDead(ctx, "m3") }},
 		{phase{last + " leaves", 4}, func(ctx context.Context) error { return d.leave(ctx, last) }},
-		{phase{"keep the load running", 1}, d.goOn},
+		{phase{"keep the load running", 1}, d.keepLoad},
 		{phase{"read everything back", 4}, d.verify},
 	}
 	d.plan = make([]phase, 0, len(steps))
@@ -182,21 +182,18 @@ func (d *demo) run(ctx context.Context) error {
 // start starts the first members and forms the cluster.
 func (d *demo) start(ctx context.Context, n int) error {
 	voters := map[string]string{}
-	for i := range n {
-		m, err := process.New(d.opt.Binary, d.dir, fmt.Sprintf("m%d", i+1), process.Settings{Defaults: true, Store: d.opt.Store})
+	for range n {
+		m, err := d.startMember(nil)
 		if err != nil {
 			return err
 		}
-		d.all, d.live = append(d.all, m), append(d.live, m)
 		voters[m.ID] = m.Cluster
-		if err := m.Start(); err != nil {
-			return err
-		}
 	}
 	d.client = api.NewClient(d.endpoints(), "", nil)
-	ctx, done := context.WithTimeout(ctx, startLimit)
+	ctx, done := context.WithTimeout(ctx, startTimeout)
 	defer done()
-	if err := d.client.Do(ctx, http.MethodPost, "/v1/bootstrap", api.BootstrapRequest{Voters: voters, IfNeeded: true}, nil, true); err != nil {
+	q := api.BootstrapRequest{Voters: voters, IfNeeded: true}
+	if err := d.client.Do(ctx, http.MethodPost, "/v1/bootstrap", q, nil, true); err != nil {
 		return err
 	}
 	for _, m := range d.all {
@@ -207,6 +204,17 @@ func (d *demo) start(ctx context.Context, n int) error {
 	return nil
 }
 
+// startMember starts a new member that joins through the given cluster addresses.
+func (d *demo) startMember(join []string) (*process.Member, error) {
+	id := fmt.Sprintf("m%d", len(d.all)+1)
+	m, err := process.New(d.opt.Binary, d.dir, id, process.Settings{Defaults: true, Store: d.opt.Store, Join: join})
+	if err != nil {
+		return nil, err
+	}
+	d.all, d.live = append(d.all, m), append(d.live, m)
+	return m, m.Start()
+}
+
 func (d *demo) endpoints() (out []string) {
 	for _, m := range d.live {
 		out = append(out, m.HTTP)
@@ -214,13 +222,13 @@ func (d *demo) endpoints() (out []string) {
 	return out
 }
 
-const lookEvery = 30 * time.Millisecond
+const pollInterval = 30 * time.Millisecond
 
 // until calls f repeatedly until it returns true, or ctx ends.
 func until(ctx context.Context, what string, f func() bool) error {
 	for !f() {
 		select {
-		case <-time.After(lookEvery):
+		case <-time.After(pollInterval):
 		case <-ctx.Done():
 			return fmt.Errorf("waiting until %s: %w", what, ctx.Err())
 		}
@@ -241,20 +249,22 @@ func (d *demo) ready(ctx context.Context, m *process.Member) error {
 }
 
 func (d *demo) importRows(ctx context.Context) error {
-	n, err := rows.Import(ctx, d.client, rows.Each(d.rows), func(n int) { d.phase.Load().note.Store(fmt.Sprintf("%d of %d", n, len(d.rows))) })
+	progress := func(n int) { d.phase.Load().note.Store(fmt.Sprintf("%d of %d", n, len(d.rows))) }
+	n, err := rows.Import(ctx, d.client, rows.Each(d.rows), progress)
 	d.verdict.Imported = n
 	return err
 }
 
 func (d *demo) startLoad(ctx context.Context) error {
-	d.load.Store(load.Start(load.Config{Endpoints: d.endpoints(), Counters: counters, Rows: d.rows, Writers: workers, Readers: workers, Interval: requestInterval, Seed: 1}))
-	return d.warm(ctx, 1000)
+	d.load.Store(load.Start(load.Config{Endpoints: d.endpoints(), Counters: counters, Rows: d.rows,
+		Writers: workers, Readers: workers, Interval: requestInterval, Seed: 1}))
+	return d.waitRequests(ctx, 1000)
 }
 
-// warm waits until the load generator has completed n more requests.
-func (d *demo) warm(ctx context.Context, n int64) error {
+// waitRequests waits until the load generator has completed n more requests.
+func (d *demo) waitRequests(ctx context.Context, n int64) error {
 	want := d.load.Load().Ops() + n
-	ctx, done := context.WithTimeout(ctx, startLimit)
+	ctx, done := context.WithTimeout(ctx, startTimeout)
 	defer done()
 	return until(ctx, "requests are answered", func() bool { return d.load.Load().Ops() >= want })
 }
@@ -263,15 +273,11 @@ func (d *demo) warm(ctx context.Context, n int64) error {
 func (d *demo) replace(ctx context.Context, gone string) error {
 	var add []string
 	for range 2 {
-		m, err := process.New(d.opt.Binary, d.dir, fmt.Sprintf("m%d", len(d.all)+1), process.Settings{Defaults: true, Store: d.opt.Store, Join: clusterAddrs(d.live)})
+		m, err := d.startMember(clusterAddrs(d.live))
 		if err != nil {
 			return err
 		}
-		d.all, d.live = append(d.all, m), append(d.live, m)
 		add = append(add, m.ID)
-		if err := m.Start(); err != nil {
-			return err
-		}
 	}
 	if err := d.registered(ctx, add); err != nil {
 		return err
@@ -293,7 +299,7 @@ func clusterAddrs(ms []*process.Member) (out []string) {
 }
 
 func (d *demo) registered(ctx context.Context, ids []string) error {
-	ctx, done := context.WithTimeout(ctx, startLimit)
+	ctx, done := context.WithTimeout(ctx, startTimeout)
 	defer done()
 	return until(ctx, fmt.Sprintf("%v are registered", ids), func() bool {
 		p, err := d.client.Placement(ctx)
@@ -310,7 +316,7 @@ func (d *demo) registered(ctx context.Context, ids []string) error {
 // meanwhile. do changes the membership or restarts a member, and returns the ID of its change, if
 // any. planned marks events that should not delay callers, in contrast to crashes.
 func (d *demo) event(ctx context.Context, kind string, planned bool, do func(ctx context.Context) (id string, err error)) error {
-	ctx, done := context.WithTimeout(ctx, changeLimit)
+	ctx, done := context.WithTimeout(ctx, changeTimeout)
 	defer done()
 	d.sampleMoved(ctx)
 	before, began := d.moved.sum(), time.Now()
@@ -321,7 +327,7 @@ func (d *demo) event(ctx context.Context, kind string, planned bool, do func(ctx
 	id, err := do(ctx)
 	took := time.Since(began)
 	if err == nil { // keep measuring: a restarted member takes its keys back only once it is ready
-		err = d.warm(ctx, 300)
+		err = d.waitRequests(ctx, 300)
 	}
 	d.load.Load().Shut()
 	if err != nil {
@@ -330,7 +336,8 @@ func (d *demo) event(ctx context.Context, kind string, planned bool, do func(ctx
 	d.sampleMoved(ctx)
 	after := d.moved.sum()
 	d.windows = append(d.windows, w)
-	d.verdict.Events = append(d.verdict.Events, Event{ID: id, Kind: kind, Seconds: took.Seconds(), Keys: after[0] - before[0], Bytes: after[1] - before[1]})
+	d.verdict.Events = append(d.verdict.Events,
+		Event{ID: id, Kind: kind, Seconds: took.Seconds(), Keys: after[0] - before[0], Bytes: after[1] - before[1]})
 	return nil
 }
 
@@ -435,7 +442,7 @@ func (d *demo) killLeader(ctx context.Context) error {
 		if err := m.Kill(); err != nil {
 			return "", err
 		}
-		if err := d.warm(ctx, 1000); err != nil {
+		if err := d.waitRequests(ctx, 1000); err != nil {
 			return "", err
 		}
 		return "", d.startAgain(ctx, m)
@@ -443,7 +450,7 @@ func (d *demo) killLeader(ctx context.Context) error {
 }
 
 func (d *demo) leader(ctx context.Context) (id string, err error) {
-	ctx, done := context.WithTimeout(ctx, startLimit)
+	ctx, done := context.WithTimeout(ctx, startTimeout)
 	defer done()
 	err = until(ctx, "the log has a leader", func() bool {
 		s, err := d.client.Status(ctx)
@@ -500,9 +507,9 @@ func (d *demo) leave(ctx context.Context, id string) error {
 	})
 }
 
-// goOn keeps the load running until the requested duration is over.
-func (d *demo) goOn(ctx context.Context) error {
-	if err := d.warm(ctx, 1000); err != nil {
+// keepLoad keeps the load running until the requested duration is over.
+func (d *demo) keepLoad(ctx context.Context) error {
+	if err := d.waitRequests(ctx, 1000); err != nil {
 		return err
 	}
 	select {
@@ -515,7 +522,7 @@ func (d *demo) goOn(ctx context.Context) error {
 
 func (d *demo) verify(ctx context.Context) error {
 	d.load.Load().Stop()
-	ctx, done := context.WithTimeout(ctx, changeLimit)
+	ctx, done := context.WithTimeout(ctx, changeTimeout)
 	defer done()
 	r, err := d.load.Load().Verify(ctx, d.endpoints())
 	if err != nil {

@@ -41,18 +41,18 @@ func (d *demo) left() time.Duration {
 }
 
 const (
-	drawEvery = 200 * time.Millisecond
-	lineEvery = 5 * time.Second
+	drawInterval = 200 * time.Millisecond
+	lineInterval = 5 * time.Second
 )
 
 // show displays progress until ctx is done. On a terminal it updates a single line. Otherwise it
 // prints a line for each new phase and every few seconds.
 func (d *demo) show(ctx context.Context) {
-	tick := time.NewTicker(drawEvery)
+	tick := time.NewTicker(drawInterval)
 	defer tick.Stop()
 	var lastOps int64
 	var rate float64
-	seen, said, at := -1, time.Now(), time.Now()
+	seen, printedAt, at := -1, time.Now(), time.Now()
 	for {
 		select {
 		case <-ctx.Done():
@@ -73,13 +73,14 @@ func (d *demo) show(ctx context.Context) {
 			lastOps, callers = ops, fmt.Sprintf("%.0f requests/s, %s, ", rate, plural.Of(l.Errors(), "error", "errors"))
 		}
 		at = time.Now()
-		line := fmt.Sprintf("[%d/%d] %s: %s%sabout %s left", r.index+1, len(d.plan), r.name, comma(r.note.Load().(string)), callers, d.left())
+		line := fmt.Sprintf("[%d/%d] %s: %s%sabout %s left",
+			r.index+1, len(d.plan), r.name, comma(r.note.Load().(string)), callers, d.left())
 		switch {
 		case d.opt.TTY:
 			fmt.Fprint(d.opt.Talk, "\r\x1b[K", line)
-		case r.index != seen || time.Since(said) > lineEvery:
+		case r.index != seen || time.Since(printedAt) > lineInterval:
 			fmt.Fprintln(d.opt.Talk, line)
-			seen, said = r.index, time.Now()
+			seen, printedAt = r.index, time.Now()
 		}
 	}
 }
@@ -130,7 +131,7 @@ func (m *moved) sum() [2]uint64 {
 }
 
 func (d *demo) watchBytes(ctx context.Context) {
-	tick := time.NewTicker(5 * drawEvery)
+	tick := time.NewTicker(5 * drawInterval)
 	defer tick.Stop()
 	for {
 		select {

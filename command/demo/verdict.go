@@ -78,12 +78,14 @@ func (v *Verdict) Table(w io.Writer) {
 	}
 	fmt.Fprintf(w, "errors\t%s\n", errs)
 	fmt.Fprintf(w, "imported rows\t%d, verified %d\n", v.Imported, v.Verified)
-	fmt.Fprintf(w, "longest wait for a key in a planned event\tp50 %.1f ms, p99 %.1f ms, max %.1f ms\n", v.Pause.P50, v.Pause.P99, v.Pause.Max)
+	fmt.Fprintf(w, "longest wait for a key in a planned event\tp50 %.1f ms, p99 %.1f ms, max %.1f ms\n",
+		v.Pause.P50, v.Pause.P99, v.Pause.Max)
 	fmt.Fprintf(w, "members at the end\t%s\n", strings.Join(v.Members, " "))
 	fmt.Fprintf(w, "seconds\t%.1f\n\n", v.Seconds)
 	fmt.Fprintln(w, "EVENT\tSECONDS\tKEYS MOVED\tBYTES MOVED\tCALLERS WAITED\tAT MOST\tTHE MACHINE ITSELF")
 	for _, e := range v.Events {
-		fmt.Fprintf(w, "%s\t%.1f\t%d\t%s\t%.0f ms (p99)\t%.0f ms\t%.0f ms\n", e.Kind, e.Seconds, e.Keys, config.FormatSize(int64(e.Bytes)), e.Waited.P99, e.Waited.Max, e.Waited.Machine)
+		fmt.Fprintf(w, "%s\t%.1f\t%d\t%s\t%.0f ms (p99)\t%.0f ms\t%.0f ms\n",
+			e.Kind, e.Seconds, e.Keys, config.FormatSize(int64(e.Bytes)), e.Waited.P99, e.Waited.Max, e.Waited.Machine)
 	}
 	for _, x := range v.Examples {
 		fmt.Fprintf(w, "seen\t%s\n", x)

@@ -62,21 +62,21 @@ func hclogLevel(l slog.Level) hclog.Level {
 	return hclog.Trace
 }
 
-func (l logger) logs(level hclog.Level) bool {
+func (l logger) enabled(level hclog.Level) bool {
 	return l.to.Enabled(context.Background(), slogLevel(level))
 }
 
 // write emits a record. It must be called directly by the logging methods, because caller skips a
 // fixed number of stack frames.
 func (l logger) write(level hclog.Level, msg string, args []any) {
-	if !l.logs(level) {
+	if !l.enabled(level) {
 		return
 	}
 	r := slog.NewRecord(time.Now(), slogLevel(level), msg, caller())
 	if l.name != "" {
 		r.AddAttrs(slog.String(nameKey, l.name))
 	}
-	r.Add(plain(args)...)
+	r.Add(formatArgs(args)...)
 	l.to.Handle(context.Background(), r) // a logging error cannot be logged
 }
 
@@ -91,9 +91,9 @@ func caller() uintptr {
 	return 0
 }
 
-// plain returns args with each hclog.Format value, which slog cannot render, formatted as a
+// formatArgs returns args with each hclog.Format value, which slog cannot render, formatted as a
 // string.
-func plain(args []any) []any {
+func formatArgs(args []any) []any {
 	out := make([]any, len(args))
 	for i, a := range args {
 		if f, ok := a.(hclog.Format); ok && len(f) > 0 {
@@ -111,17 +111,17 @@ func (l logger) Info(msg string, args ...any)                   { l.write(hclog.
 func (l logger) Warn(msg string, args ...any)                   { l.write(hclog.Warn, msg, args) }
 func (l logger) Error(msg string, args ...any)                  { l.write(hclog.Error, msg, args) }
 
-func (l logger) IsTrace() bool { return l.logs(hclog.Trace) }
-func (l logger) IsDebug() bool { return l.logs(hclog.Debug) }
-func (l logger) IsInfo() bool  { return l.logs(hclog.Info) }
-func (l logger) IsWarn() bool  { return l.logs(hclog.Warn) }
-func (l logger) IsError() bool { return l.logs(hclog.Error) }
+func (l logger) IsTrace() bool { return l.enabled(hclog.Trace) }
+func (l logger) IsDebug() bool { return l.enabled(hclog.Debug) }
+func (l logger) IsInfo() bool  { return l.enabled(hclog.Info) }
+func (l logger) IsWarn() bool  { return l.enabled(hclog.Warn) }
+func (l logger) IsError() bool { return l.enabled(hclog.Error) }
 
 func (l logger) ImpliedArgs() []any { return l.args }
 
 func (l logger) With(args ...any) hclog.Logger {
 	var r slog.Record // turns pairs into attributes
-	r.Add(plain(args)...)
+	r.Add(formatArgs(args)...)
 	var attrs []slog.Attr
 	r.Attrs(func(a slog.Attr) bool { attrs = append(attrs, a); return true })
 	return logger{l.to.WithAttrs(attrs), l.name, append(l.args[:len(l.args):len(l.args)], args...)}
@@ -143,7 +143,7 @@ func (l logger) SetLevel(hclog.Level) {}
 
 func (l logger) GetLevel() hclog.Level {
 	for level := hclog.Trace; level < hclog.Off; level++ {
-		if l.logs(level) {
+		if l.enabled(level) {
 			return level
 		}
 	}

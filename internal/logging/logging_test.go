@@ -14,16 +14,17 @@ import (
 // place in the code.
 func TestNew(t *testing.T) {
 	var text bytes.Buffer
-	h := slog.NewTextHandler(&text, &slog.HandlerOptions{Level: levelTrace, AddSource: true, ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
-		switch a.Key {
-		case slog.TimeKey:
-			return slog.Attr{}
-		case slog.SourceKey:
-			file := a.Value.Any().(*slog.Source).File
-			return slog.String(a.Key, file[strings.LastIndex(file, "/")+1:])
-		}
-		return a
-	}})
+	h := slog.NewTextHandler(&text,
+		&slog.HandlerOptions{Level: levelTrace, AddSource: true, ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
+			switch a.Key {
+			case slog.TimeKey:
+				return slog.Attr{}
+			case slog.SourceKey:
+				file := a.Value.Any().(*slog.Source).File
+				return slog.String(a.Key, file[strings.LastIndex(file, "/")+1:])
+			}
+			return a
+		}})
 	l := New(slog.New(h)).Named("member").Named("raft").With("peer", "b")
 	for _, c := range []struct {
 		log  func(string, ...any)
@@ -31,7 +32,8 @@ func TestNew(t *testing.T) {
 	}{{l.Trace, "DEBUG-4"}, {l.Debug, "DEBUG"}, {l.Info, "INFO"}, {l.Warn, "WARN"}, {l.Error, "ERROR"}} {
 		text.Reset()
 		c.log("lost it", "term", 7, "done", hclog.Fmt("%d%%", 50))
-		if want := "level=" + c.want + ` source=logging_test.go msg="lost it" peer=b logger=member.raft term=7 done=50%` + "\n"; text.String() != want {
+		want := "level=" + c.want + ` source=logging_test.go msg="lost it" peer=b logger=member.raft term=7 done=50%` + "\n"
+		if text.String() != want {
 			t.Errorf("got %swant %s", text.String(), want)
 		}
 	}

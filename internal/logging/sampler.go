@@ -27,12 +27,12 @@ type sampledLogger struct {
 
 func (l sampledLogger) Log(level hclog.Level, msg string, args ...any) {
 	if level >= hclog.Warn {
-		text, subject := parts(slices.Concat(l.ImpliedArgs(), plain(args)))
-		left, ok := l.sampler.pass(l.Name()+msg+text, subject, time.Now())
+		text, subject := limiterKey(slices.Concat(l.ImpliedArgs(), formatArgs(args)))
+		suppressed, ok := l.sampler.allow(l.Name()+msg+text, subject, time.Now())
 		if !ok {
 			level = hclog.Debug
-		} else if left > 0 {
-			args = append(args[:len(args):len(args)], "repeated", left)
+		} else if suppressed > 0 {
+			args = append(args[:len(args):len(args)], "repeated", suppressed)
 		}
 	}
 	l.Logger.Log(level, msg, args...)
@@ -42,9 +42,9 @@ func (l sampledLogger) Log(level hclog.Level, msg string, args ...any) {
 // hashicorp/raft.
 var subjects = []string{"member", "peer", "key", "server-id", "candidate"}
 
-// parts builds the rate-limiting key from a line's key/value pairs. subject holds the values of
-// the keys in subjects. text holds the other values, without digits and durations.
-func parts(pairs []any) (text, subject string) {
+// limiterKey builds the rate-limiting key from a line's key/value pairs. subject holds the values
+// of the keys in subjects. text holds the other values, without digits and durations.
+func limiterKey(pairs []any) (text, subject string) {
 	for i := 0; i+1 < len(pairs); i += 2 {
 		value := fmt.Sprint(pairs[i+1])
 		if slices.Contains(subjects, fmt.Sprint(pairs[i])) {
@@ -103,14 +103,14 @@ type sampler struct {
 func newSampler() *sampler { return &sampler{lines: map[string]*line{}, overflow: newLine()} }
 
 type line struct {
-	limiter *rate.Limiter
-	left    int // lines suppressed since the last one that passed
+	limiter    *rate.Limiter
+	suppressed int // lines suppressed since the last one that passed
 }
 
 func newLine() *line { return &line{limiter: rate.NewLimiter(rate.Every(interval), burst)} }
 
-// pass reports whether a line may be logged now, and how many repeats were suppressed before it.
-func (r *sampler) pass(text, subject string, now time.Time) (left int, ok bool) {
+// allow reports whether a line may be logged now, and how many repeats were suppressed before it.
+func (r *sampler) allow(text, subject string, now time.Time) (suppressed int, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	l := r.line(text+"\n"+subject, maxLines, now)
@@ -121,11 +121,11 @@ func (r *sampler) pass(text, subject string, now time.Time) (left int, ok bool) 
 		l = r.overflow
 	}
 	if !l.limiter.AllowN(now, 1) {
-		l.left++
+		l.suppressed++
 		return 0, false
 	}
-	left, l.left = l.left, 0
-	return left, true
+	suppressed, l.suppressed = l.suppressed, 0
+	return suppressed, true
 }
 
 // line returns the entry for name, creating it if necessary. It returns nil if the table still has

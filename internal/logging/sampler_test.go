@@ -21,7 +21,8 @@ func TestRepeatedLinesAreSampled(t *testing.T) {
 		var text bytes.Buffer
 		l := Sampled(New(slog.New(slog.NewTextHandler(&text, &slog.HandlerOptions{AddSource: true})))).Named("raft")
 		for i := range 24 * 3600 {
-			l.With("member", "a").Error("no heartbeat", "peer", "b", "pause", time.Duration(i), "error", fmt.Errorf("read 10.0.0.1:%d: i/o timeout", i))
+			l.With("member", "a").Error("no heartbeat", "peer", "b", "pause", time.Duration(i),
+				"error", fmt.Errorf("read 10.0.0.1:%d: i/o timeout", i))
 			if i%3600 == 0 {
 				l.Log(hclog.Warn, "certificate expires", "hours", hclog.Fmt("%d", 24-i/3600))
 				l.Info("read again")
@@ -29,7 +30,9 @@ func TestRepeatedLinesAreSampled(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		l.Error("no heartbeat", "peer", "c", "error", errors.New("refused"))
-		for words, want := range map[string]int{"peer=b": 5 + 24*6 - 1, "repeated=599": 24*6 - 2, "expires": 24, "read again": 24, "peer=c": 1, "sampler_test.go": strings.Count(text.String(), "\n")} {
+		counts := map[string]int{"peer=b": 5 + 24*6 - 1, "repeated=599": 24*6 - 2, "expires": 24, "read again": 24,
+			"peer=c": 1, "sampler_test.go": strings.Count(text.String(), "\n")}
+		for words, want := range counts {
 			if got := strings.Count(text.String(), words); got < want-1 || got > want+1 {
 				t.Errorf("%d lines with %q, not about %d", got, words, want)
 			}
@@ -82,28 +85,28 @@ func TestSamplerOfAnyText(t *testing.T) {
 	many := func(line func(x string) (text, subject string)) {
 		for i := range 10 * maxLines {
 			text, subject := line(fmt.Sprint(i))
-			if _, ok := r.pass(text, subject, now); ok {
+			if _, ok := r.allow(text, subject, now); ok {
 				passed++
 			}
 		}
 	}
 	many(func(x string) (string, string) { return "call failed", x })
-	if _, ok := r.pass("certificate expires", "", now); !ok || passed > maxLines+burst {
+	if _, ok := r.allow("certificate expires", "", now); !ok || passed > maxLines+burst {
 		t.Errorf("%d lines about keys have passed; one with another text passes: %t", passed, ok)
 	}
 	many(func(x string) (string, string) { return x, "" })
 	if len(r.lines) > 2*maxLines || passed > 2*maxLines+3*burst {
 		t.Errorf("%d lines have passed, and %d are known", passed, len(r.lines))
 	}
-	if _, ok := r.pass("new", "", now.Add(24*time.Hour)); !ok || len(r.lines) > 2 {
+	if _, ok := r.allow("new", "", now.Add(24*time.Hour)); !ok || len(r.lines) > 2 {
 		t.Errorf("a day later, a new line passes: %t, and %d are known", ok, len(r.lines))
 	}
 }
 
 // The stacks of one panic differ in their addresses, and still count as the same line.
 func TestSamplerIgnoresStacks(t *testing.T) {
-	first, _ := parts([]any{"error", "boom", "stack", "f(0xc0a)"})
-	if second, _ := parts([]any{"error", "boom", "stack", "f(0xc0b)"}); first != second {
+	first, _ := limiterKey([]any{"error", "boom", "stack", "f(0xc0a)"})
+	if second, _ := limiterKey([]any{"error", "boom", "stack", "f(0xc0b)"}); first != second {
 		t.Errorf("got the lines %q and %q, want them equal", first, second)
 	}
 }

@@ -26,7 +26,8 @@ func TestKeepTheLastGood(t *testing.T) {
 		t.Fatal(err)
 	}
 	issue := func(id string) Files {
-		f, err := certs.Create(t.TempDir(), ca, certs.Request{Cluster: "default", Role: transport.RoleMember, ID: id, Lifetime: time.Hour / 2})
+		f, err := certs.Create(t.TempDir(), ca,
+			certs.Request{Cluster: "default", Role: transport.RoleMember, ID: id, Lifetime: time.Hour / 2})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -147,7 +148,8 @@ func TestReadRevoked(t *testing.T) {
 			continue
 		}
 		chain := []*x509.Certificate{{SerialNumber: big.NewInt(7)}, {SerialNumber: big.NewInt(0xaff)}}
-		if !errors.Is(r.Check("m4", nil), transport.ErrRevoked) || !errors.Is(r.Check("m1", chain), transport.ErrRevoked) || r.Check("m1", chain[:1]) != nil {
+		if !errors.Is(r.Check("m4", nil), transport.ErrRevoked) ||
+			!errors.Is(r.Check("m1", chain), transport.ErrRevoked) || r.Check("m1", chain[:1]) != nil {
 			t.Errorf("%q: the wrong ones are revoked", text)
 		}
 	}

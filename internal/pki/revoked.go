@@ -65,7 +65,8 @@ func (r *Revoked) read() (*revoked, error) {
 		case number && f[0] == "serial":
 			l.serials[serial.Text(16)] = true
 		default:
-			return nil, fmt.Errorf("tls.revoked_file %s, line %d: %q is neither `member ID` nor `serial HEX`", r.path, i+1, strings.TrimSpace(line))
+			return nil, fmt.Errorf("tls.revoked_file %s, line %d: %q is neither `member ID` nor `serial HEX`",
+				r.path, i+1, strings.TrimSpace(line))
 		}
 	}
 	return l, nil
@@ -95,17 +96,17 @@ func (r *Revoked) Check(member string, chain []*x509.Certificate) error {
 	return nil
 }
 
-// readEvery is how often Follow reads the file.
-const readEvery = 2 * time.Second
+// pollInterval is how often Follow reads the file.
+const pollInterval = 2 * time.Second
 
 // Follow polls the revocation file until ctx is done, and calls changed after each change.
 func (r *Revoked) Follow(ctx context.Context, changed func()) {
 	if r.path == "" {
 		return
 	}
-	tick := time.NewTicker(readEvery)
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
-	told := ""
+	logged := ""
 	for {
 		select {
 		case <-tick.C:
@@ -115,16 +116,16 @@ func (r *Revoked) Follow(ctx context.Context, changed func()) {
 		l, err := r.read()
 		switch {
 		case err != nil:
-			if told != err.Error() {
+			if logged != err.Error() {
 				r.log.Error("the list of revoked members cannot be read; the one before holds", "error", err)
 			}
-			told = err.Error()
+			logged = err.Error()
 			continue
 		case !bytes.Equal(l.text, r.now.Load().text):
 			r.now.Store(l)
 			r.log.Info("members and certificates are revoked by a new list", "members", len(l.members), "certificates", len(l.serials))
 			changed()
 		}
-		told = ""
+		logged = ""
 	}
 }

@@ -20,8 +20,8 @@ type Files struct{ CA, Cert, Key string }
 // used in that case.
 type Set struct {
 	log   hclog.Logger
-	roots reread[x509.CertPool]
-	cert  reread[tls.Certificate]
+	roots reloader[x509.CertPool]
+	cert  reloader[tls.Certificate]
 }
 
 // expiresSoon is how long before a certificate expires the member starts to warn.
@@ -103,7 +103,7 @@ func (c *Set) mayReplace(next *tls.Certificate) error {
 	}
 	roots := c.Roots()
 	if Verify(last, roots, last.Leaf.NotBefore) != nil {
-		return nil // the CA file does not show which certificates peers accept
+		return nil // the CA file rejects the current certificate too, so it cannot judge the next
 	}
 	return Verify(next, roots, time.Now())
 }
@@ -137,16 +137,16 @@ func Verify(cert *tls.Certificate, roots *x509.CertPool, at time.Time) error {
 	return err
 }
 
-// reread reloads a value from its file at each use, and caches the last one that loaded
+// reloader reloads a value from its file at each use, and caches the last one that loaded
 // successfully.
-type reread[T any] struct {
-	read func() (*T, error)
-	last atomic.Pointer[T]
-	told atomic.Pointer[string] // the last text that was logged
+type reloader[T any] struct {
+	read   func() (*T, error)
+	last   atomic.Pointer[T]
+	logged atomic.Pointer[string] // the last text that was logged
 }
 
 // get reads the file. If that fails, it returns the last good value together with the error.
-func (r *reread[T]) get() (*T, error) {
+func (r *reloader[T]) get() (*T, error) {
 	v, err := r.read()
 	if err != nil {
 		return r.last.Load(), err
@@ -157,7 +157,7 @@ func (r *reread[T]) get() (*T, error) {
 
 // isNew records text as the last logged message, and reports whether it differs from the previous
 // one.
-func (r *reread[T]) isNew(text string) bool {
-	old := r.told.Swap(&text)
+func (r *reloader[T]) isNew(text string) bool {
+	old := r.logged.Swap(&text)
 	return old == nil || *old != text
 }

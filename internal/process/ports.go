@@ -17,29 +17,29 @@ const (
 	blockSize         = 64
 )
 
-// own holds the reserved ports that this process has not handed out yet. Ports are never reused,
+// reserved holds the ports that this process has not handed out yet. Ports are never reused,
 // because a stopped member may restart on its old port.
-var own struct {
+var reserved struct {
 	sync.Mutex
-	free   []int
-	guards []net.Listener
+	free  []int
+	locks []net.Listener // each keeps one block reserved
 }
 
 // Addresses returns n loopback addresses for members to listen on. While this process runs, they
 // are not handed out again, by it or by another process.
 func Addresses(n int) ([]string, error) {
-	own.Lock()
-	defer own.Unlock()
-	for len(own.free) < n {
+	reserved.Lock()
+	defer reserved.Unlock()
+	for len(reserved.free) < n {
 		if err := takeBlock(); err != nil {
 			return nil, err
 		}
 	}
 	out := make([]string, n)
-	for i, port := range own.free[:n] {
+	for i, port := range reserved.free[:n] {
 		out[i] = address(port)
 	}
-	own.free = own.free[n:]
+	reserved.free = reserved.free[n:]
 	return out, nil
 }
 
@@ -52,16 +52,16 @@ func takeBlock() error {
 	var last error
 	for _, b := range rand.Perm(blocks) {
 		first := lowPort + b*blockSize
-		guard, err := net.Listen("tcp", address(first))
+		lock, err := net.Listen("tcp", address(first))
 		if err != nil {
 			last = err
 			continue
 		}
-		own.guards = append(own.guards, guard)
+		reserved.locks = append(reserved.locks, lock)
 		for port := first + 1; port < first+blockSize; port++ {
 			if l, err := net.Listen("tcp", address(port)); err == nil {
 				l.Close()
-				own.free = append(own.free, port)
+				reserved.free = append(reserved.free, port)
 			}
 		}
 		return nil

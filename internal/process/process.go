@@ -126,7 +126,8 @@ func (m *Member) Configure(s Settings) error {
 		b.WriteString(s.Extra)
 		return os.WriteFile(m.Config(), b.Bytes(), 0o600)
 	}
-	fmt.Fprintf(&b, "server {\n  bootstrap_expect = %d\n  retry_join       = [%s]\n  retry_interval   = \"200ms\"\n}\n", s.Expect, strings.Join(quoted, ", "))
+	fmt.Fprintf(&b, "server {\n  bootstrap_expect = %d\n  retry_join       = [%s]\n  retry_interval   = \"200ms\"\n}\n",
+		s.Expect, strings.Join(quoted, ", "))
 	fmt.Fprintf(&b, "raft {\n  performance_multiplier = %v\n}\n", s.Multiplier)
 	fmt.Fprintf(&b, "store {\n  backend = %q\n  dsn     = %q\n}\n", s.Store, s.DSN)
 	if !strings.Contains(s.Extra, "membership {") {
@@ -155,7 +156,8 @@ func (m *Member) Start() error {
 	}
 	cmd := exec.Command(args[0], args[1:]...)
 	cmd.Stdout, cmd.Stderr = log, log
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // an interrupt from the terminal should reach only this process, not the member
+	// In its own process group, the member does not get the terminal's interrupts.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	stdin, err := cmd.StdinPipe()
 	if err == nil {
 		err = cmd.Start()

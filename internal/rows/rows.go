@@ -46,7 +46,7 @@ func Read(r io.Reader, name, key string) ([]Row, error) {
 	if at < 0 {
 		return nil, fmt.Errorf("%s:1: no column %q; it has %q", name, key, head)
 	}
-	for i, h := range head { // two columns with one name would be one field of the value
+	for i, h := range head { // columns with the same name would collide in the JSON object
 		if !utf8.ValidString(h) || slices.Contains(head[:i], h) {
 			return nil, fmt.Errorf("%s:1: column %q occurs twice or is not UTF-8", name, h)
 		}

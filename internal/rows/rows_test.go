@@ -10,10 +10,12 @@ import (
 
 func TestRead(t *testing.T) {
 	list, err := Read(strings.NewReader("id,note\n1,\"two\nlines\"\n2,\n"), "f.csv", "id")
-	if err != nil || len(list) != 2 || list[0].Key != "1" || string(list[0].Value) != `{"id":"1","note":"two\nlines"}` || list[1].Line != 4 {
+	if err != nil || len(list) != 2 || list[0].Key != "1" ||
+		string(list[0].Value) != `{"id":"1","note":"two\nlines"}` || list[1].Line != 4 {
 		t.Errorf("%+v %v", list, err)
 	}
-	if list, err := Read(strings.NewReader("\ufeffid,b\n1,2\n"), "f.csv", "id"); err != nil || len(list) != 1 || string(list[0].Value) != `{"b":"2","id":"1"}` {
+	if list, err := Read(strings.NewReader("\ufeffid,b\n1,2\n"), "f.csv", "id"); err != nil || len(list) != 1 ||
+		string(list[0].Value) != `{"b":"2","id":"1"}` {
 		t.Errorf("with a byte order mark: %+v %v", list, err)
 	}
 	for src, want := range map[string]string{

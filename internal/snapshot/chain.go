@@ -64,7 +64,7 @@ func (c *Chain) Close() {
 // are intact.
 func (c *Chain) Next() (typ string, k Key, err error) {
 	if typ, k, err = c.next(); err == nil && k.Pages == nil {
-		k.Pages, err = c.earlier(typ, &k)
+		k.Pages, err = c.pagesFromBase(typ, &k)
 	}
 	if err == io.EOF && c.base != nil { // verify the rest of the base files too
 		for err = nil; err == nil; {
@@ -90,8 +90,8 @@ func (c *Chain) next() (string, Key, error) {
 	return c.part.Type, c.part.Keys[c.at-1], nil
 }
 
-// earlier looks up the pages of k in the base files.
-func (c *Chain) earlier(typ string, k *Key) (map[string][]byte, error) {
+// pagesFromBase looks up the pages of k in the base files.
+func (c *Chain) pagesFromBase(typ string, k *Key) (map[string][]byte, error) {
 	for c.base != nil {
 		t, old, err := c.base.next()
 		switch {
@@ -106,7 +106,7 @@ func (c *Chain) earlier(typ string, k *Key) (map[string][]byte, error) {
 		case old.Pages != nil:
 			return old.Pages, nil
 		}
-		return c.base.earlier(typ, k)
+		return c.base.pagesFromBase(typ, k)
 	}
 	return nil, fmt.Errorf("%s: %w: %s/%s has no state", c.path, ErrDamaged, typ, k.Name)
 }

@@ -45,8 +45,8 @@ const (
 	keysKind = 'k'
 	endKind  = 'e'
 
-	blockHead    = 1 + 4 + 4
-	maxJSONBytes = 1 << 20
+	blockHeaderSize = 1 + 4 + 4
+	maxJSONBytes    = 1 << 20
 )
 
 var (
@@ -84,9 +84,9 @@ func (w *Writer) json(kind byte, v any) error {
 }
 
 func (w *Writer) block(kind byte, body []byte) error {
-	b := make([]byte, 0, blockHead)
+	b := make([]byte, 0, blockHeaderSize)
 	b = binary.BigEndian.AppendUint32(append(b, kind), uint32(len(body)))
-	b = binary.BigEndian.AppendUint32(b, sumOf(b, body))
+	b = binary.BigEndian.AppendUint32(b, blockChecksum(b, body))
 	if _, err := w.w.Write(b); err != nil {
 		return err
 	}
@@ -94,7 +94,7 @@ func (w *Writer) block(kind byte, body []byte) error {
 	return err
 }
 
-func sumOf(head, body []byte) uint32 {
+func blockChecksum(head, body []byte) uint32 {
 	return crc32.Update(crc32.Checksum(head, castagnoli), castagnoli, body)
 }
 
@@ -156,7 +156,7 @@ func (r *Reader) read(n int) ([]byte, error) {
 }
 
 func (r *Reader) block() (kind byte, body []byte, err error) {
-	head, err := r.read(blockHead)
+	head, err := r.read(blockHeaderSize)
 	if err != nil {
 		return 0, nil, err
 	}
@@ -171,7 +171,7 @@ func (r *Reader) block() (kind byte, body []byte, err error) {
 	if body, err = r.read(int(n)); err != nil {
 		return 0, nil, err
 	}
-	if sumOf(head[:5], body) != binary.BigEndian.Uint32(head[5:]) {
+	if blockChecksum(head[:5], body) != binary.BigEndian.Uint32(head[5:]) {
 		return 0, nil, fmt.Errorf("%w: a block of kind %q does not match its checksum", ErrDamaged, kind)
 	}
 	return kind, body, nil
@@ -195,7 +195,7 @@ func (r *Reader) Next() (*Part, error) {
 	if err != nil {
 		return nil, err
 	}
-	if l := r.last; l != nil && (l.More && l.Type != p.Type || !l.More && l.Type >= p.Type || l.More && len(l.Keys) > 0 && len(p.Keys) > 0 && l.Keys[len(l.Keys)-1].Name >= p.Keys[0].Name) {
+	if r.last != nil && !mayFollow(r.last, p) {
 		return nil, fmt.Errorf("%w: keys of type %s are missing or not in order", ErrDamaged, p.Type)
 	}
 	r.keys += len(p.Keys)
@@ -203,6 +203,18 @@ func (r *Reader) Next() (*Part, error) {
 	return p, nil
 }
 
+// mayFollow reports whether next may be the part after prev: it continues the keys of prev's type
+// if prev announces more, and begins a later type otherwise.
+func mayFollow(prev, next *Part) bool {
+	if !prev.More {
+		return prev.Type < next.Type
+	}
+	n := len(prev.Keys)
+	return prev.Type == next.Type && (n == 0 || len(next.Keys) == 0 || prev.Keys[n-1].Name < next.Keys[0].Name)
+}
+
+// end verifies the trailer b against sum, the hash of the bytes before it. It returns io.EOF if the
+// file is intact.
 func (r *Reader) end(b, sum []byte) error {
 	var e End
 	if json.Unmarshal(b, &e) != nil || string(e.SHA256) != string(sum) || e.Keys != r.keys || r.last != nil && r.last.More {

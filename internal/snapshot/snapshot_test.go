@@ -72,7 +72,8 @@ func read(b []byte) (h Head, out []*Part, err error) {
 
 // A file of this version can be read by all later ones.
 func TestGolden(t *testing.T) {
-	h := Head{ID: "id", Began: began, Cluster: "prod", Version: 7, Members: []string{"a", "b"}, Base: &Base{ID: "earlier", File: "monday.snap"}}
+	h := Head{ID: "id", Began: began, Cluster: "prod", Version: 7, Members: []string{"a", "b"},
+		Base: &Base{ID: "earlier", File: "monday.snap"}}
 	path := filepath.Join("testdata", "version1.snap")
 	if *update {
 		if err := os.WriteFile(path, write(t, h, sample...), 0o644); err != nil {

@@ -7,13 +7,16 @@
 package load
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net/http"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -38,7 +41,7 @@ type Config struct {
 
 const (
 	defaultDeadline = 5 * time.Second
-	refreshEvery    = 200 * time.Millisecond
+	refreshInterval = 200 * time.Millisecond
 	maxExamples     = 20
 )
 
@@ -89,10 +92,9 @@ func (c Config) client() *api.Client {
 
 // Start starts the workers of a load generator. They run until Stop is called.
 func Start(cfg Config) *Load {
-	if cfg.Deadline == 0 {
-		cfg.Deadline = defaultDeadline
-	}
-	l := &Load{cfg: cfg, counters: make([]counter, cfg.Counters), rows: make([]row, len(cfg.Rows)), report: Report{Errors: map[string]int64{}, Examples: []string{}}}
+	cfg.Deadline = cmp.Or(cfg.Deadline, defaultDeadline)
+	l := &Load{cfg: cfg, counters: make([]counter, cfg.Counters), rows: make([]row, len(cfg.Rows)),
+		report: Report{Errors: map[string]int64{}, Examples: []string{}}}
 	l.ctx, l.stop = context.WithCancel(context.Background())
 	for i, r := range cfg.Rows {
 		l.rows[i].key = r.Key
@@ -118,7 +120,7 @@ func Start(cfg Config) *Load {
 func (l *Load) spread(endpoints []string) {
 	for i, c := range l.clients {
 		k := i % len(endpoints)
-		c.SetEndpoints(append(append([]string(nil), endpoints[k:]...), endpoints[:k]...))
+		c.SetEndpoints(slices.Concat(endpoints[k:], endpoints[:k]))
 	}
 }
 
@@ -127,7 +129,7 @@ func (l *Load) refresh() {
 	c := l.cfg.client()
 	defer c.Close()
 	var last string
-	for {
+	for l.ctx.Err() == nil {
 		ctx, done := context.WithTimeout(l.ctx, time.Second)
 		err := c.Refresh(ctx)
 		done()
@@ -135,11 +137,7 @@ func (l *Load) refresh() {
 			last = fmt.Sprint(now)
 			l.spread(now)
 		}
-		select {
-		case <-time.After(refreshEvery):
-		case <-l.ctx.Done():
-			return
-		}
+		l.sleep(refreshInterval)
 	}
 }
 
@@ -166,11 +164,16 @@ func (l *Load) work(c *api.Client, rng *rand.Rand, worker int) {
 		l.note(window, k, time.Since(began))
 		l.ops.Add(1)
 		if l.cfg.Interval > 0 {
-			select {
-			case <-time.After(l.cfg.Interval):
-			case <-l.ctx.Done():
-			}
+			l.sleep(l.cfg.Interval)
 		}
+	}
+}
+
+// sleep waits for d, or until Stop is called.
+func (l *Load) sleep(d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-l.ctx.Done():
 	}
 }
 
@@ -255,9 +258,7 @@ func (l *Load) write(c *api.Client, k int) {
 
 func (x *row) value(rev int64) []byte {
 	fields := make(map[string]string, len(x.fields)+1)
-	for k, v := range x.fields {
-		fields[k] = v
-	}
+	maps.Copy(fields, x.fields)
 	if rev > 0 {
 		fields[revField] = fmt.Sprint(rev)
 	}

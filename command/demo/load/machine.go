@@ -7,9 +7,9 @@ import (
 )
 
 const (
-	threadEvery = 2 * time.Millisecond
-	writeEvery  = 20 * time.Millisecond
-	writeSize   = 4 << 10
+	sleepProbeInterval = 2 * time.Millisecond
+	diskProbeInterval  = 20 * time.Millisecond
+	writeSize          = 4 << 10
 )
 
 // watchThread measures this machine's scheduling delay, as the overshoot of short sleeps. Any step
@@ -17,8 +17,8 @@ const (
 func (l *Load) watchThread() {
 	for l.ctx.Err() == nil {
 		began := time.Now()
-		time.Sleep(threadEvery)
-		l.stood(time.Since(began) - threadEvery)
+		time.Sleep(sleepProbeInterval)
+		l.recordStall(time.Since(began) - sleepProbeInterval)
 	}
 }
 
@@ -35,22 +35,20 @@ func (l *Load) watchDisk() {
 		if _, err := f.WriteAt(b, 0); err != nil || f.Sync() != nil {
 			return
 		}
-		l.stood(time.Since(began))
-		select {
-		case <-time.After(writeEvery):
-		case <-l.ctx.Done():
-		}
+		l.recordStall(time.Since(began))
+		l.sleep(diskProbeInterval)
 	}
 }
 
-func (l *Load) stood(d time.Duration) {
+// recordStall records a stall of this machine in the open window, if there is one.
+func (l *Load) recordStall(d time.Duration) {
 	if w := l.window.Load(); w != nil {
-		raise(&w.machine, d)
+		storeMax(&w.machine, d)
 	}
 }
 
-// raise sets x to d if d is longer.
-func raise(x *atomic.Int64, d time.Duration) {
+// storeMax sets x to d if d is longer.
+func storeMax(x *atomic.Int64, d time.Duration) {
 	for old := x.Load(); int64(d) > old; old = x.Load() {
 		if x.CompareAndSwap(old, int64(d)) {
 			return

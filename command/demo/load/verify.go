@@ -59,7 +59,7 @@ func (l *Load) verify(ctx context.Context, c *api.Client, k int, verified *atomi
 		}
 		x := &l.counters[k]
 		if acked := x.acked.Load(); sum < acked {
-			l.lose(acked-sum, "counter %s is %d after %d acknowledged adds", counterKey(k), sum, acked)
+			l.recordLost(acked-sum, "counter %s is %d after %d acknowledged adds", counterKey(k), sum, acked)
 		} else if sum > x.tried.Load() {
 			l.wrong("counter %s is %d after %d attempted adds", counterKey(k), sum, x.tried.Load())
 		}
@@ -68,21 +68,21 @@ func (l *Load) verify(ctx context.Context, c *api.Client, k int, verified *atomi
 	x := &l.rows[k-len(l.counters)]
 	b, _, err := c.Get(ctx, x.key)
 	if errors.Is(err, rpc.ErrNotFound) {
-		l.lose(1, "row %s is not found", x.key)
+		l.recordLost(1, "row %s is not found", x.key)
 		return nil
 	}
 	if err != nil {
 		return err
 	}
 	if text := x.check(b, x.acked.Load()); text != "" {
-		l.lose(1, "row %s: %s", x.key, text)
+		l.recordLost(1, "row %s: %s", x.key, text)
 		return nil
 	}
 	verified.Add(1)
 	return nil
 }
 
-func (l *Load) lose(n int64, format string, args ...any) {
+func (l *Load) recordLost(n int64, format string, args ...any) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.report.Lost += n

@@ -39,7 +39,7 @@ func (l *Load) Shut() { l.window.Store(nil) }
 func (l *Load) note(began *Window, k int, d time.Duration) {
 	for _, w := range [2]*Window{began, l.window.Load()} {
 		if w != nil {
-			raise(&w.longest[k], d)
+			storeMax(&w.longest[k], d)
 		}
 	}
 }

@@ -1,5 +1,5 @@
-// Package navaids has real input for the demo, the examples and the tests: the world's 11,008 radio
-// navigation aids, from OurAirports (public domain).
+// Package navaids embeds sample data for the demo, the examples and the tests: the world's 11,008
+// radio navigation aids, from OurAirports (public domain).
 //
 // This package may change with every version.
 package navaids

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// check refuses host names and origins that no request could match.
+// check rejects host names and origins that no request could match.
 func (a *ACL) check() error {
 	for _, h := range a.Hosts {
 		if _, err := netip.ParseAddr(h); err != nil && (h == "" || strings.ContainsAny(h, "/:*@[] ")) {
@@ -18,7 +18,8 @@ func (a *ACL) check() error {
 	for _, o := range a.Origins {
 		u, err := url.Parse(o)
 		if err != nil || u.Host == "" || strings.Contains(o, "*") || u.Scheme+"://"+u.Host != strings.ToLower(o) {
-			return fmt.Errorf("acl.origins has %q; write scheme and host as a browser sends them, for example https://app.example.com or http://localhost:3000", o)
+			return fmt.Errorf("acl.origins has %q; write scheme and host as a browser sends them, "+
+				"for example https://app.example.com or http://localhost:3000", o)
 		}
 	}
 	return nil

@@ -59,16 +59,23 @@ func (f *File) Agent() (Agent, error) {
 				SnapshotThreshold: f.Raft.SnapshotThreshold, TrailingLogs: f.Raft.TrailingLogs, SkipEntries: f.Raft.SkipEntries},
 			Limits: chainmail.Limits{Queued: f.Limits.QueuedMessages, QueuedBytes: int(p.size("limits.queued_bytes", f.Limits.QueuedBytes)),
 				Mailbox: f.Limits.Mailbox, State: int(p.size("limits.max_message", f.Limits.MaxMessage)),
-				Connections: f.Limits.Connections, MemberConnections: f.Limits.MemberConnections, PendingHandshakes: f.Limits.PendingHandshakes, PendingPerAddress: f.Limits.PendingPerAddress,
-				ClientConnections: f.Limits.ClientConnections, ClientCalls: f.Limits.ClientCalls, ClientBytes: int(p.size("limits.client_bytes", f.Limits.ClientBytes)),
-				ActivationRate: f.Limits.ActivationRate, PrepareRate: f.Limits.PrepareRate, Pulls: f.Limits.Pulls, ProposalRate: f.Limits.ProposalRate},
+				Connections: f.Limits.Connections, MemberConnections: f.Limits.MemberConnections,
+				PendingHandshakes: f.Limits.PendingHandshakes, PendingPerAddress: f.Limits.PendingPerAddress,
+				ClientConnections: f.Limits.ClientConnections, ClientCalls: f.Limits.ClientCalls,
+				ClientBytes:    int(p.size("limits.client_bytes", f.Limits.ClientBytes)),
+				ActivationRate: f.Limits.ActivationRate, PrepareRate: f.Limits.PrepareRate,
+				Pulls: f.Limits.Pulls, ProposalRate: f.Limits.ProposalRate},
 			Transfer: membership.Limits{Rate: p.size("transfer.rate_limit", f.Transfer.RateLimit), MaxConcurrent: f.Transfer.MaxConcurrent},
 			Store:    f.Store.Backend, StoreDSN: f.Store.DSN,
-			TLS: chainmail.TLS{Mode: f.TLS.Mode, CAFile: f.TLS.CAFile, CertFile: f.TLS.CertFile, KeyFile: f.TLS.KeyFile, RevokedFile: f.TLS.RevokedFile, AnyRole: !f.TLS.VerifyRole},
+			TLS: chainmail.TLS{Mode: f.TLS.Mode, CAFile: f.TLS.CAFile, CertFile: f.TLS.CertFile, KeyFile: f.TLS.KeyFile,
+				RevokedFile: f.TLS.RevokedFile, AnyRole: !f.TLS.VerifyRole},
 		},
-		HTTPBind: net.JoinHostPort(f.httpHost(), strconv.Itoa(f.Ports.HTTP)), LogLevel: hclog.LevelFromString(f.LogLevel), LogJSON: f.LogJSON,
-		LeaveOnTerminate: p.leaves(f.Membership.LeaveOnTerminate, f.Store.Backend), LeaveTimeout: p.duration("membership.leave_timeout", f.Membership.LeaveTimeout),
-		Memory: p.size("limits.memory", f.Limits.Memory), HTTPConnections: f.Limits.HTTPConnections, Prometheus: f.Telemetry.Prometheus, TokenFile: f.ACL.TokenFile, ClusterKeyFile: f.ClusterKeyFile,
+		HTTPBind: net.JoinHostPort(f.httpHost(), strconv.Itoa(f.Ports.HTTP)),
+		LogLevel: hclog.LevelFromString(f.LogLevel), LogJSON: f.LogJSON,
+		LeaveOnTerminate: p.leaves(f.Membership.LeaveOnTerminate, f.Store.Backend),
+		LeaveTimeout:     p.duration("membership.leave_timeout", f.Membership.LeaveTimeout),
+		Memory:           p.size("limits.memory", f.Limits.Memory), HTTPConnections: f.Limits.HTTPConnections,
+		Prometheus: f.Telemetry.Prometheus, TokenFile: f.ACL.TokenFile, ClusterKeyFile: f.ClusterKeyFile,
 		Hosts: f.ACL.Hosts, Origins: f.ACL.Origins,
 	}
 	if a.Node.Membership.RemoveDownAfter == 0 {
@@ -138,7 +145,8 @@ func (f *File) check(a Agent) error {
 	case a.Memory > 0 && a.Memory < minMemory:
 		return fmt.Errorf("limits.memory is %s; at least %s are needed, or \"0\" for no limit", f.Limits.Memory, FormatSize(minMemory))
 	case a.Node.Membership.DownAfter < minDownAfter:
-		return fmt.Errorf("membership.down_after is %s; at least %s are needed, or healthy members would lose their keys", a.Node.Membership.DownAfter, minDownAfter)
+		return fmt.Errorf("membership.down_after is %s; at least %s are needed, or healthy members would lose their keys",
+			a.Node.Membership.DownAfter, minDownAfter)
 	case a.Node.RetryInterval <= 0:
 		return fmt.Errorf("server.retry_interval is %s; it has to be above 0", f.Server.RetryInterval)
 	case a.LeaveTimeout <= 0: // also without leave_on_terminate, because `cluster leave` uses it
@@ -146,7 +154,8 @@ func (f *File) check(a Agent) error {
 	}
 	if a.PlainTokens() && !f.ACL.PlainTokens {
 		return fmt.Errorf("acl.token_file is set without tls, and the API would listen on %s, where others could read the tokens; "+
-			"create certificates with `cluster tls ca` and `cluster tls cert`, or set bind_addr to 127.0.0.1; to allow it anyway, set acl.plain_tokens = true", a.HTTPBind)
+			"create certificates with `cluster tls ca` and `cluster tls cert`, or set bind_addr to 127.0.0.1; "+
+			"to allow it anyway, set acl.plain_tokens = true", a.HTTPBind)
 	}
 	if err := f.ACL.check(); err != nil {
 		return err
@@ -226,7 +235,10 @@ func (p *parser) size(key, text string) int64 {
 var units = []struct {
 	name string
 	size int64
-}{{"KiB", 1 << 10}, {"MiB", 1 << 20}, {"GiB", 1 << 30}, {"TiB", 1 << 40}, {"KB", 1e3}, {"MB", 1e6}, {"GB", 1e9}, {"TB", 1e12}, {"B", 1}, {"", 1}}
+}{
+	{"KiB", 1 << 10}, {"MiB", 1 << 20}, {"GiB", 1 << 30}, {"TiB", 1 << 40},
+	{"KB", 1e3}, {"MB", 1e6}, {"GB", 1e9}, {"TB", 1e12}, {"B", 1}, {"", 1},
+}
 
 // ParseSize parses a number of bytes, for example 64MiB, 1.5GB or 4096.
 func ParseSize(text string) (int64, error) {

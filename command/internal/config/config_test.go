@@ -41,6 +41,16 @@ func TestExampleIsComplete(t *testing.T) {
 	}
 }
 
+// A line of keys.txt whose key is misspelled or no longer exists would be ignored silently.
+func TestDocumentedKeysExist(t *testing.T) {
+	example := Example(Default())
+	for line := range strings.Lines(keyDocs) {
+		if key, doc, _ := strings.Cut(line, " "); !strings.Contains(example, "# "+doc) {
+			t.Errorf("keys.txt describes %s, which is not a key or block", key)
+		}
+	}
+}
+
 // read returns the settings in the text of a file.
 func read(src []byte) (*File, error) {
 	f, err := parse(src, "config.hcl")
@@ -61,15 +71,18 @@ func TestEmptyFileGivesDefaults(t *testing.T) {
 		t.Errorf("got %+v, want %+v", f, want)
 	}
 	a, err := f.Agent()
-	if err != nil || a.Node.BindAddr != "127.0.0.1:8621" || a.HTTPBind != "127.0.0.1:1" || a.Node.Raft.Heartbeat != 2*time.Second || a.LeaveTimeout != 30*time.Second || a.Node.Limits.QueuedBytes != 64<<20 {
+	if err != nil || a.Node.BindAddr != "127.0.0.1:8621" || a.HTTPBind != "127.0.0.1:1" || a.Node.Raft.Heartbeat != 2*time.Second ||
+		a.LeaveTimeout != 30*time.Second || a.Node.Limits.QueuedBytes != 64<<20 {
 		t.Errorf("%+v %v", a, err)
 	}
 }
 
 func TestRefused(t *testing.T) {
 	for _, c := range []struct{ name, src, want string }{
-		{"unknown key", "node_id = \"a\"\nclustername = \"x\"\n", `config.hcl:2: Unsupported argument: An argument named "clustername" is not expected here. Did you mean "cluster_name"?`},
-		{"unknown block", "membreship {\n}\n", `config.hcl:1: Unsupported block type: Blocks of type "membreship" are not expected here. Did you mean "membership"?`},
+		{"unknown key", "node_id = \"a\"\nclustername = \"x\"\n",
+			`config.hcl:2: Unsupported argument: An argument named "clustername" is not expected here. Did you mean "cluster_name"?`},
+		{"unknown block", "membreship {\n}\n",
+			`config.hcl:1: Unsupported block type: Blocks of type "membreship" are not expected here. Did you mean "membership"?`},
 		{"unknown key in a block", "ports {\n htpp = 1\n}\n", `config.hcl:2: Unsupported argument`},
 		{"block twice", "ports {\n}\nports {\n}\n", "config.hcl:3: Duplicate ports block"},
 		{"wrong kind", "weight = \"many\"\n", "config.hcl:1: Unsuitable value type"},
@@ -109,7 +122,8 @@ func TestRefused(t *testing.T) {
 		{"origin with a path", "acl {\n origins = [\"https://a/\"]\n}\n", `acl.origins has "https://a/"`},
 		{"origin without a scheme", "acl {\n origins = [\"a\"]\n}\n", `acl.origins has "a"`},
 		{"weight", "weight = 65\n", "weight is 65"},
-		{"variable that is not set", "\nzone = env(\"CHAINMAIL_NONE\")\n", `config.hcl:2: Error in function call: Call to function "env" failed: the environment variable CHAINMAIL_NONE is not set`},
+		{"variable that is not set", "\nzone = env(\"CHAINMAIL_NONE\")\n",
+			`config.hcl:2: Error in function call: Call to function "env" failed: the environment variable CHAINMAIL_NONE is not set`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			f, err := read([]byte(c.src))
@@ -173,7 +187,8 @@ func TestReadDirectory(t *testing.T) {
 	if _, err := Read(dir); err == nil || !strings.Contains(err.Error(), "no *.hcl file") {
 		t.Error(err)
 	}
-	for name, src := range map[string]string{"10-id.hcl": "node_id = \"a\"\n", "20-ports.hcl": "ports {\n http = 7\n}\n", "x.txt": "no = HCL ="} {
+	files := map[string]string{"10-id.hcl": "node_id = \"a\"\n", "20-ports.hcl": "ports {\n http = 7\n}\n", "x.txt": "no = HCL ="}
+	for name, src := range files {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(src), 0o600); err != nil {
 			t.Fatal(err)
 		}

@@ -1,10 +1,24 @@
 package config
 
 import (
+	_ "embed"
 	"fmt"
 	"reflect"
 	"strings"
 )
+
+// keyDocs documents the configuration. Each line has the name of a block or a key (block.key), a
+// space, and the comment that Example writes for it.
+//
+//go:embed keys.txt
+var keyDocs string
+
+// docOf returns the documentation of a block or key, or "" if it has none.
+func docOf(path string) string {
+	_, rest, _ := strings.Cut("\n"+keyDocs, "\n"+path+" ")
+	doc, _, _ := strings.Cut(rest, "\n")
+	return doc
+}
 
 // Example formats f as HCL, with every key, its value and its documentation. The file
 // config.hcl.example is the output for Default().
@@ -12,11 +26,11 @@ func Example(f *File) string {
 	var b strings.Builder
 	b.WriteString("# Every key with its default. All keys are optional.\n" +
 		"# Values can come from environment variables: node_id = env(\"HOSTNAME\"), or advertise = \"${env(\"HOSTNAME\")}.example.com\"\n")
-	writeBody(&b, reflect.ValueOf(f).Elem(), "")
+	writeBody(&b, reflect.ValueOf(f).Elem(), "", "")
 	return b.String()
 }
 
-func writeBody(b *strings.Builder, v reflect.Value, indent string) {
+func writeBody(b *strings.Builder, v reflect.Value, prefix, indent string) {
 	width := 0
 	for _, f := range reflect.VisibleFields(v.Type()) {
 		if name, block := key(f); !block {
@@ -25,14 +39,14 @@ func writeBody(b *strings.Builder, v reflect.Value, indent string) {
 	}
 	for _, f := range reflect.VisibleFields(v.Type()) {
 		name, block := key(f)
-		doc := f.Tag.Get("doc")
+		doc := docOf(prefix + name)
 		if block {
 			b.WriteString("\n")
 			if doc != "" {
 				fmt.Fprintf(b, "%s# %s\n", indent, doc)
 			}
 			fmt.Fprintf(b, "%s%s {\n", indent, name)
-			writeBody(b, v.FieldByIndex(f.Index).Elem(), indent+"  ")
+			writeBody(b, v.FieldByIndex(f.Index).Elem(), prefix+name+".", indent+"  ")
 			fmt.Fprintf(b, "%s}\n", indent)
 			continue
 		}

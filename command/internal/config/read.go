@@ -50,7 +50,7 @@ func Read(path string) (*File, error) {
 func parse(src []byte, name string) (*hcl.File, error) {
 	f, diags := hclsyntax.ParseConfig(src, name, hcl.InitialPos)
 	if diags.HasErrors() {
-		return nil, diagnosed(diags)
+		return nil, diagnosticsError(diags)
 	}
 	return f, nil
 }
@@ -59,7 +59,7 @@ func decode(body hcl.Body) (*File, error) {
 	out := Default()
 	functions := &hcl.EvalContext{Functions: map[string]function.Function{"env": env}}
 	if diags := gohcl.DecodeBody(body, functions, out); diags.HasErrors() {
-		return nil, diagnosed(diags)
+		return nil, diagnosticsError(diags)
 	}
 	return out, nil
 }
@@ -79,9 +79,9 @@ var env = function.New(&function.Spec{
 	},
 })
 
-// diagnosed converts HCL diagnostics to an error with one line each: file:line, the problem, and
-// the parser's hint.
-func diagnosed(diags hcl.Diagnostics) error {
+// diagnosticsError converts HCL diagnostics to an error with one line each: file:line, the problem,
+// and the parser's hint.
+func diagnosticsError(diags hcl.Diagnostics) error {
 	var errs []error
 	for _, d := range diags {
 		where := ""

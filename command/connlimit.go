@@ -11,7 +11,6 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail/internal/logging"
-
 	"chainmail/transport"
 )
 
@@ -25,10 +24,10 @@ const (
 	perAddressDivisor = 2
 )
 
-// callers limits the API's connections, in total and per remote address. At the total limit, a new
-// connection evicts the oldest one that has not sent a request yet, so connections that never send
-// anything cannot lock clients out.
-type callers struct {
+// connLimiter limits the API's connections, in total and per remote address. At the total limit, a
+// new connection evicts the oldest one that has not sent a request yet, so connections that never
+// send anything cannot lock clients out.
+type connLimiter struct {
 	log     hclog.Logger
 	refused atomic.Uint64
 
@@ -39,11 +38,11 @@ type callers struct {
 	silent  []net.Conn // connections that have not sent a request yet, the oldest first
 }
 
-func newCallers(log hclog.Logger) *callers {
-	return &callers{log: logging.Sampled(log), from: map[netip.Prefix]int{}}
+func newConnLimiter(log hclog.Logger) *connLimiter {
+	return &connLimiter{log: logging.Sampled(log), from: map[netip.Prefix]int{}}
 }
 
-func (c *callers) limit() int {
+func (c *connLimiter) limit() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.maximum
@@ -51,10 +50,10 @@ func (c *callers) limit() int {
 
 // setLimit sets the maximum number of connections. It lowers the value if descriptors, the
 // process's file descriptor limit, is too small for it.
-func (c *callers) setLimit(maximum int, descriptors int64) {
+func (c *connLimiter) setLimit(maximum int, descriptors int64) {
 	if descriptors/connDivisor < int64(maximum) {
-		c.log.Warn("few file descriptors, so the API accepts fewer connections; allow more, for example with LimitNOFILE in the systemd unit",
-			"limit", descriptors, "wanted", maximum*connDivisor)
+		c.log.Warn("few file descriptors, so the API accepts fewer connections; "+
+			"allow more, for example with LimitNOFILE in the systemd unit", "limit", descriptors, "wanted", maximum*connDivisor)
 		maximum = int(descriptors / connDivisor)
 	}
 	c.mu.Lock()
@@ -62,16 +61,16 @@ func (c *callers) setLimit(maximum int, descriptors int64) {
 	c.maximum = maximum
 }
 
-// count is the http.Server.ConnState hook. It closes connections that exceed a limit; their
+// trackState is the http.Server.ConnState hook. It closes connections that exceed a limit; their
 // clients then try another member.
-func (c *callers) count(conn net.Conn, s http.ConnState) {
+func (c *connLimiter) trackState(conn net.Conn, s http.ConnState) {
 	from := transport.Origin(conn.RemoteAddr())
 	if a, ok := conn.RemoteAddr().(*net.TCPAddr); ok && a.IP.IsLoopback() {
 		from = netip.Prefix{} // exempt from the per-address limit
 	}
 	switch s {
 	case http.StateNew:
-		if out, limit := c.enter(conn, from); out != nil {
+		if out, limit := c.add(conn, from); out != nil {
 			out.Close()
 			c.refused.Add(1)
 			c.log.Warn("http connection refused: too many are open", "peer", from.String(), "limit", limit)
@@ -79,15 +78,15 @@ func (c *callers) count(conn net.Conn, s http.ConnState) {
 	case http.StateActive:
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.heard(conn)
+		c.markActive(conn)
 	case http.StateClosed, http.StateHijacked:
-		c.leave(conn, from)
+		c.remove(conn, from)
 	}
 }
 
-// enter registers a new connection. If that exceeds a limit, it returns the connection to close
+// add registers a new connection. If that exceeds a limit, it returns the connection to close
 // and the limit. Otherwise out is nil.
-func (c *callers) enter(conn net.Conn, from netip.Prefix) (out net.Conn, limit int) {
+func (c *connLimiter) add(conn net.Conn, from netip.Prefix) (out net.Conn, limit int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.all++
@@ -102,21 +101,21 @@ func (c *callers) enter(conn net.Conn, from netip.Prefix) (out net.Conn, limit i
 	default:
 		return nil, 0
 	}
-	c.heard(out)
+	c.markActive(out)
 	return out, limit
 }
 
-// heard removes conn from c.silent. The caller must hold c.mu.
-func (c *callers) heard(conn net.Conn) {
+// markActive removes conn from c.silent. The caller must hold c.mu.
+func (c *connLimiter) markActive(conn net.Conn) {
 	if i := slices.Index(c.silent, conn); i >= 0 {
 		c.silent = slices.Delete(c.silent, i, i+1)
 	}
 }
 
-func (c *callers) leave(conn net.Conn, from netip.Prefix) {
+func (c *connLimiter) remove(conn net.Conn, from netip.Prefix) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.heard(conn)
+	c.markActive(conn)
 	c.all--
 	if c.from[from]--; c.from[from] == 0 {
 		delete(c.from, from)
@@ -124,7 +123,7 @@ func (c *callers) leave(conn net.Conn, from netip.Prefix) {
 }
 
 // open returns the number of open connections.
-func (c *callers) open() int {
+func (c *connLimiter) open() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.all

@@ -1,0 +1,205 @@
+package command
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"chainmail/admin"
+	"chainmail/command/internal/config"
+	"chainmail/internal/api"
+	"chainmail/internal/plural"
+)
+
+func statusCmd(c *cli) *cobra.Command {
+	cmd := newCommand("status", cobra.NoArgs, "Show whether the cluster is healthy")
+	wait := cmd.Flags().Bool("wait-ready", false,
+		"wait until the asked member serves and has filled everything that it lost, and the members agree on owners")
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
+		if *wait {
+			if err := c.waitReady(ctx, cl); err != nil {
+				return err
+			}
+		}
+		s, err := cl.Status(ctx)
+		if err != nil {
+			return err
+		}
+		if err := c.Print(s, func(w io.Writer) { statusTable(w, s) }); err != nil {
+			return err
+		}
+		switch {
+		case s.NotJoined != "":
+			return fail(exitNoLeader, "cluster members, on another member", "%s", s.NotJoined)
+		case s.ClusterID == "":
+			return fail(exitNoLeader, "cluster join ADDR, or for a new cluster: cluster bootstrap --voter ID=HOST:PORT ...",
+				"member %s knows no cluster: %s", s.Member, firstFailed(s.Checks))
+		case s.Split() != nil:
+			return fail(exitUnhealthy, "cluster status, on the members of both logs", "%v", s.Split())
+		case s.Leader == "":
+			return fail(exitNoLeader, "cluster members", "member %s reaches no leader: %s", s.Member, firstFailed(s.Checks))
+		case !s.Ready:
+			return fail(exitUnhealthy, "cluster members --detailed", "member %s is not ready: %s", s.Member, firstFailed(s.Checks))
+		case len(s.Down)+len(s.Refilling) > 0:
+			return fail(exitUnhealthy, "cluster members --detailed", "down: %v, refilling: %v", s.Down, s.Refilling)
+		case len(s.Keepers) > 0:
+			return fail(exitUnhealthy,
+				"start them again, or if their disks are lost: cluster operator declare-lost "+strings.Join(s.Keepers, " "),
+				"removed members are down, and have the only copies of some keys: %v", s.Keepers)
+		case s.MissingMembers > 0:
+			return fail(exitUnhealthy, "cluster change apply --add ID", "the ring has %s, %d too few for the replica count of the keys",
+				plural.Of(len(s.Ring), "member", "members"), s.MissingMembers)
+		}
+		return nil
+	})
+	return cmd
+}
+
+func healthCmd(c *cli) *cobra.Command {
+	cmd := newCommand("health", cobra.NoArgs, "Show whether the asked member is ready, with a line for each check")
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
+		s, err := cl.Status(ctx)
+		if err != nil {
+			return err
+		}
+		if err := c.Print(s.Checks, func(w io.Writer) {
+			for _, x := range s.Checks {
+				fmt.Fprintf(w, "%s\t%s\n", x.Name, cmp.Or(x.Why, "ok"))
+			}
+		}); err != nil {
+			return err
+		}
+		if !s.Ready {
+			return fail(exitUnhealthy, "cluster status", "member %s is not ready: %s", s.Member, firstFailed(s.Checks))
+		}
+		return nil
+	})
+	return cmd
+}
+
+func statusTable(w io.Writer, s api.Status) {
+	fmt.Fprintf(w, "cluster\t%s\n", s.ClusterID)
+	fmt.Fprintf(w, "asked\t%s (program %s)\n", s.Member, dash(s.Program))
+	fmt.Fprintf(w, "placement\tversion %d, %s\n", s.Version, s.Stage)
+	fmt.Fprintf(w, "leader\t%s\n", dash(s.Leader))
+	if s.Leader == "" {
+		fmt.Fprintf(w, "members\t%d; without a leader, the log does not know who is up: see cluster members\n", s.Members)
+	} else {
+		fmt.Fprintf(w, "members\t%d, up %d\n", s.Members, s.Up)
+	}
+	fmt.Fprintf(w, "ring\t%s\n", strings.Join(s.Ring, " "))
+	fmt.Fprintf(w, "replicas\t%d\n", s.Replicas)
+	if s.MissingMembers > 0 {
+		fmt.Fprintf(w, "lacking\t%s on the ring: keys have fewer copies than they should\n",
+			plural.Of(s.MissingMembers, "member", "members"))
+	}
+	for _, x := range s.Checks {
+		mark := "ok"
+		if !x.OK {
+			mark = x.Why
+		}
+		fmt.Fprintf(w, "%s\t%s\n", x.Name, mark)
+	}
+	for _, x := range s.Conflicts {
+		fmt.Fprintf(w, "conflict\t%v\n", x)
+	}
+	list := func(label string, ids []string) {
+		if len(ids) > 0 {
+			fmt.Fprintf(w, "%s\t%s\n", label, strings.Join(ids, " "))
+		}
+	}
+	list("down", s.Down)
+	list("down with only copies", s.Keepers)
+	list("standbys down", s.Standbys)
+	list("refilling", s.Refilling)
+	if s.Newest > s.Cluster {
+		fmt.Fprintf(w, "upgrade\tnot finalized: cluster version %d, newest %d; see cluster upgrade status\n", s.Cluster, s.Newest)
+	}
+	if s.Running != nil {
+		fmt.Fprintf(w, "change\t%s, step %d of %d\n", s.Running.ID, s.Running.StepDone+1, s.Running.Steps)
+	}
+	for _, x := range s.Waiting {
+		fmt.Fprintf(w, "\t%s\n", x)
+	}
+}
+
+func limitsCmd(c *cli) *cobra.Command {
+	cmd := newCommand("limits", cobra.NoArgs, "Show or set the transfer limits of all members")
+	rate := cmd.Flags().String("rate", "", "bytes per second into one member, for example 64MiB; 0: no limit")
+	streams := cmd.Flags().Int("max-concurrent", 0, "parallel transfers into one member; 0: the default")
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
+		s, err := cl.Status(ctx)
+		if err != nil {
+			return err
+		}
+		l := s.Limits
+		if cmd.Flags().Changed("rate") {
+			if l.Rate, err = config.ParseSize(*rate); err != nil {
+				return usage("--rate: %v", err)
+			}
+		}
+		if cmd.Flags().Changed("max-concurrent") {
+			l.MaxConcurrent = *streams
+		}
+		if l != s.Limits {
+			if err := cl.Do(ctx, http.MethodPut, "/v1/limits", l, nil, true); err != nil {
+				return err
+			}
+		}
+		return c.Print(l, func(w io.Writer) {
+			text := "no limit"
+			if l.Rate > 0 {
+				text = config.FormatSize(l.Rate) + "/s"
+			}
+			fmt.Fprintf(w, "rate\t%s\nmax-concurrent\t%d\n", text, l.MaxConcurrent)
+		})
+	})
+	return cmd
+}
+
+func eventsCmd(c *cli) *cobra.Command {
+	cmd := newCommand("events", cobra.NoArgs, "Show events that the asked member has seen")
+	follow := cmd.Flags().Bool("follow", false, "continue with new events")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		return c.askUntilSignal(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
+			body, err := cl.Stream(ctx, fmt.Sprintf("/v1/events?follow=%t", *follow))
+			if err != nil {
+				return err
+			}
+			defer body.Close()
+			lines := bufio.NewScanner(body)
+			for first := true; lines.Scan(); {
+				data, ok := strings.CutPrefix(lines.Text(), "data: ")
+				if !ok {
+					continue
+				}
+				var e admin.Event
+				if err := json.Unmarshal([]byte(data), &e); err != nil {
+					return err
+				}
+				if first && e.Seq > 1 {
+					c.say("%s no longer kept", plural.Of(e.Seq-1, "older event is", "older events are"))
+				}
+				first = false
+				if c.format != formatTable {
+					fmt.Fprintln(c.stdout, data)
+					continue
+				}
+				fmt.Fprintf(c.stdout, "%s  %s\n", e.At.Format(time.RFC3339), oneLine(e.Text))
+			}
+			if ctx.Err() != nil {
+				return nil
+			}
+			return lines.Err()
+		})
+	}
+	return cmd
+}
