@@ -5,12 +5,24 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 
 	"chainmail"
 	"chainmail/admin"
+	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/plural"
 )
+
+// clusterHandlers serves the routes that inspect or change the cluster.
+type clusterHandlers struct {
+	node      *chainmail.Node
+	coord     *coordinator.Coordinator // of node
+	opt       Options
+	auth      *authorizer
+	long      *longRequests
+	overviews overviews
+}
 
 // Status is an overview of the cluster, as the queried member sees it.
 type Status struct {
@@ -53,21 +65,21 @@ func (s Status) Split() error {
 	return nil
 }
 
-func (s *Server) status(w http.ResponseWriter, r *http.Request) error {
+func (h *clusterHandlers) status(w http.ResponseWriter, r *http.Request) error {
 	if r.URL.Query().Get("current") == "true" {
-		if err := s.catchUp(r); err != nil {
+		if err := h.catchUp(r); err != nil {
 			return err
 		}
 	}
-	return reply(w, http.StatusOK, s.statusNow(r.Context()))
+	return reply(w, http.StatusOK, h.statusNow(r.Context()))
 }
 
-func (s *Server) statusNow(ctx context.Context) Status {
-	p := s.coord.Placement()
-	raft := s.coord.Status()
-	out := Status{Member: s.node.ID(), Program: s.opt.Version, ClusterID: raft.ClusterID, Version: p.Version, Stage: p.Stage.String(),
-		Leader: raft.LeaderID, Checks: s.node.Admin().Ready(ctx), Ready: true, Members: len(p.Members),
-		Replicas: p.Replicas[""], MissingMembers: p.MissingMembers(), Limits: p.Limits, Ring: []string{}, Conflicts: s.node.Admin().Conflicts()}
+func (h *clusterHandlers) statusNow(ctx context.Context) Status {
+	p := h.coord.Placement()
+	raft := h.coord.Status()
+	out := Status{Member: h.node.ID(), Program: h.opt.Version, ClusterID: raft.ClusterID, Version: p.Version, Stage: p.Stage.String(),
+		Leader: raft.LeaderID, Checks: h.node.Admin().Ready(ctx), Ready: true, Members: len(p.Members),
+		Replicas: p.Replicas[""], MissingMembers: p.MissingMembers(), Limits: p.Limits, Ring: []string{}, Conflicts: h.node.Admin().Conflicts()}
 	u := p.Upgrade()
 	out.Cluster, out.Newest = u.Version, u.Newest
 	if p.Running != nil {
@@ -79,7 +91,7 @@ func (s *Server) statusNow(ctx context.Context) Status {
 			out.Leader = ""
 		}
 	}
-	if err := s.coord.NotJoined(); err != nil {
+	if err := h.coord.NotJoined(); err != nil {
 		out.NotJoined = err.Error()
 	}
 	for _, m := range p.Members {
@@ -101,7 +113,7 @@ func (s *Server) statusNow(ctx context.Context) Status {
 		out.Ring = append(out.Ring, m.ID)
 	}
 	if all := p.Changes(); len(all) > 0 {
-		last, _ := s.node.Coordinator().Progress(ctx, all[0].ID) // cannot fail, because this member knows the change
+		last, _ := h.node.Coordinator().Progress(ctx, all[0].ID) // cannot fail, because this member knows the change
 		for _, x := range last.Waiting {
 			out.Waiting = append(out.Waiting, x.String())
 		}
@@ -111,37 +123,37 @@ func (s *Server) statusNow(ctx context.Context) Status {
 
 // catchUp waits until this member has the leader's current placement. A member that has just
 // started may have a stale one that shows every member as up.
-func (s *Server) catchUp(r *http.Request) error {
+func (h *clusterHandlers) catchUp(r *http.Request) error {
 	ctx, done, err := due(r)
 	if err != nil {
 		return err
 	}
 	defer done()
-	p, err := s.coord.LeaderPlacement(ctx)
+	p, err := h.coord.LeaderPlacement(ctx)
 	if err != nil {
 		return err
 	}
-	if p.Revision > 0 && s.coord.Placement().Revision < p.Revision {
-		if err := s.await(r.WithContext(ctx), p.Revision-1, MaxWait); err != nil {
+	if p.Revision > 0 && h.coord.Placement().Revision < p.Revision {
+		if err := h.long.await(r.WithContext(ctx), p.Revision-1, MaxWait); err != nil {
 			return err
 		}
 	}
-	if have := s.coord.Placement().Revision; have < p.Revision {
-		return problem("not-ready", "member %s has received only revision %d of %d of the log", s.node.ID(), have, p.Revision)
+	if have := h.coord.Placement().Revision; have < p.Revision {
+		return problem("not-ready", "member %s has received only revision %d of %d of the log", h.node.ID(), have, p.Revision)
 	}
 	return nil
 }
 
-func (s *Server) livez(w http.ResponseWriter, r *http.Request) error {
-	if err := s.node.Err(); err != nil {
-		return problem("internal", "member %s has failed: %v", s.node.ID(), err)
+func (h *clusterHandlers) livez(w http.ResponseWriter, r *http.Request) error {
+	if err := h.node.Err(); err != nil {
+		return problem("internal", "member %s has failed: %v", h.node.ID(), err)
 	}
 	_, err := fmt.Fprintln(w, "ok")
 	return err
 }
 
-func (s *Server) readyz(w http.ResponseWriter, r *http.Request) error {
-	checks := s.node.Admin().Ready(r.Context())
+func (h *clusterHandlers) readyz(w http.ResponseWriter, r *http.Request) error {
+	checks := h.node.Admin().Ready(r.Context())
 	status := http.StatusOK
 	text := ""
 	for _, c := range checks {
@@ -161,27 +173,27 @@ func (s *Server) readyz(w http.ResponseWriter, r *http.Request) error {
 	return err
 }
 
-func (s *Server) metrics(w http.ResponseWriter, r *http.Request) error {
-	if s.opt.Metrics == nil {
-		return problem("unknown-path", "telemetry.prometheus is off on member %s", s.node.ID())
+func (h *clusterHandlers) metrics(w http.ResponseWriter, r *http.Request) error {
+	if h.opt.Metrics == nil {
+		return problem("unknown-path", "telemetry.prometheus is off on member %s", h.node.ID())
 	}
-	s.opt.Metrics.ServeHTTP(w, r)
+	h.opt.Metrics.ServeHTTP(w, r)
 	return nil
 }
 
-func (s *Server) members(w http.ResponseWriter, r *http.Request) error {
-	return reply(w, http.StatusOK, s.node.Admin().Members(r.Context()))
+func (h *clusterHandlers) members(w http.ResponseWriter, r *http.Request) error {
+	return reply(w, http.StatusOK, h.node.Admin().Members(r.Context()))
 }
 
-func (s *Server) placement(w http.ResponseWriter, r *http.Request) error {
-	if err := s.block(w, r); err != nil {
+func (h *clusterHandlers) placement(w http.ResponseWriter, r *http.Request) error {
+	if err := h.long.block(w, r); err != nil {
 		return err
 	}
-	return reply(w, http.StatusOK, s.coord.Placement())
+	return reply(w, http.StatusOK, h.coord.Placement())
 }
 
-func (s *Server) raft(w http.ResponseWriter, r *http.Request) error {
-	return reply(w, http.StatusOK, s.coord.Status())
+func (h *clusterHandlers) raft(w http.ResponseWriter, r *http.Request) error {
+	return reply(w, http.StatusOK, h.coord.Status())
 }
 
 // BootstrapRequest asks the member to form the cluster.
@@ -190,7 +202,7 @@ type BootstrapRequest struct {
 	IfNeeded bool              `json:"if_needed,omitempty"`
 }
 
-func (s *Server) bootstrap(w http.ResponseWriter, r *http.Request) error {
+func (h *clusterHandlers) bootstrap(w http.ResponseWriter, r *http.Request) error {
 	var q BootstrapRequest
 	if err := body(r, &q); err != nil {
 		return err
@@ -198,10 +210,10 @@ func (s *Server) bootstrap(w http.ResponseWriter, r *http.Request) error {
 	if len(q.Voters) == 0 {
 		return problem("bad-request", "a bootstrap needs voters: an object with the address of each id")
 	}
-	if _, ok := q.Voters[s.node.ID()]; !ok {
-		return problem("bad-request", "member %s is not one of the voters; send the request to a voter", s.node.ID())
+	if _, ok := q.Voters[h.node.ID()]; !ok {
+		return problem("bad-request", "member %s is not one of the voters; send the request to a voter", h.node.ID())
 	}
-	if err := s.coord.Bootstrap(q.Voters, q.IfNeeded); err != nil {
+	if err := h.coord.Bootstrap(q.Voters, q.IfNeeded); err != nil {
 		return err
 	}
 	return reply(w, http.StatusOK, struct{}{})
@@ -212,7 +224,7 @@ type JoinRequest struct {
 	Addresses []string `json:"addresses"` // host:port of the cluster ports of existing members
 }
 
-func (s *Server) join(w http.ResponseWriter, r *http.Request) error {
+func (h *clusterHandlers) join(w http.ResponseWriter, r *http.Request) error {
 	var q JoinRequest
 	if err := body(r, &q); err != nil {
 		return err
@@ -220,18 +232,10 @@ func (s *Server) join(w http.ResponseWriter, r *http.Request) error {
 	if len(q.Addresses) == 0 {
 		return problem("bad-request", "a join needs addresses of the cluster's members")
 	}
-	if id := s.coord.Placement().ClusterID; id != "" {
-		return problem("formed", "member %s already belongs to cluster %s; to let another member join, ask that one, with --http-addr", s.node.ID(), id)
+	if id := h.coord.Placement().ClusterID; id != "" {
+		return problem("formed", "member %s already belongs to cluster %s; to let another member join, ask that one, with --http-addr", h.node.ID(), id)
 	}
-	ctx, done, err := due(r)
-	if err != nil {
-		return err
-	}
-	defer done()
-	if err := s.coord.Join(ctx, q.Addresses); err != nil {
-		return err
-	}
-	return reply(w, http.StatusOK, struct{}{})
+	return respond(w, r, func(ctx context.Context) (any, error) { return struct{}{}, h.coord.Join(ctx, q.Addresses) })
 }
 
 // Leaving is the response to an accepted leave request.
@@ -239,75 +243,52 @@ type Leaving struct {
 	Member string `json:"member"`
 }
 
-func (s *Server) leave(w http.ResponseWriter, r *http.Request) error {
-	if s.opt.Leave == nil {
-		return problem("rejected", "member %s cannot leave through the API; its program has to call Node.Leave", s.node.ID())
+func (h *clusterHandlers) leave(w http.ResponseWriter, r *http.Request) error {
+	if h.opt.Leave == nil {
+		return problem("rejected", "member %s cannot leave through the API; its program has to call Node.Leave", h.node.ID())
 	}
-	p := s.coord.Placement()
-	if !s.coord.Joined() {
-		return fmt.Errorf("leave as member %s: %w; stop it instead", s.node.ID(), chainmail.ErrNoCluster)
+	p := h.coord.Placement()
+	if !h.coord.Joined() {
+		return fmt.Errorf("leave as member %s: %w; stop it instead", h.node.ID(), chainmail.ErrNoCluster)
 	}
-	if len(p.Target) == 1 && membership.In(p.Target, s.node.ID()) {
-		return fmt.Errorf("leave as member %s: %w; stop it instead", s.node.ID(), chainmail.ErrLastMember)
+	if len(p.Target) == 1 && membership.In(p.Target, h.node.ID()) {
+		return fmt.Errorf("leave as member %s: %w; stop it instead", h.node.ID(), chainmail.ErrLastMember)
 	}
 	drop := r.URL.Query().Get("drop_pinned") == "true"
 	for _, x := range p.Pins {
-		if x.Member == s.node.ID() && !drop {
+		if x.Member == h.node.ID() && !drop {
 			return problem("pinned", "member %s holds %s of type %s, which no other member has", x.Member, plural.Of(x.Keys, "pinned key", "pinned keys"), x.Type)
 		}
 	}
-	s.opt.Leave(drop)
-	return reply(w, http.StatusAccepted, Leaving{s.node.ID()})
+	h.opt.Leave(drop)
+	return reply(w, http.StatusAccepted, Leaving{h.node.ID()})
 }
 
-func (s *Server) limits(w http.ResponseWriter, r *http.Request) error {
-	l := s.coord.Placement().Limits
+func (h *clusterHandlers) limits(w http.ResponseWriter, r *http.Request) error {
+	l := h.coord.Placement().Limits
 	if err := body(r, &l); err != nil {
 		return err
 	}
-	ctx, done, err := due(r)
-	if err != nil {
-		return err
-	}
-	defer done()
-	if err := s.coord.SetLimits(ctx, l); err != nil {
-		return err
-	}
-	return reply(w, http.StatusOK, l)
+	return respond(w, r, func(ctx context.Context) (any, error) { return l, h.coord.SetLimits(ctx, l) })
 }
 
-func (s *Server) upgrade(w http.ResponseWriter, r *http.Request) error {
-	return s.upgraded(w, r, s.coord.Upgrade)
+func (h *clusterHandlers) upgrade(w http.ResponseWriter, r *http.Request) error {
+	return respond(w, r, h.coord.Upgrade)
 }
 
-func (s *Server) finalizeUpgrade(w http.ResponseWriter, r *http.Request) error {
+func (h *clusterHandlers) finalizeUpgrade(w http.ResponseWriter, r *http.Request) error {
 	if typ := r.URL.Query().Get("type"); typ != "" {
-		return s.upgraded(w, r, func(ctx context.Context) (membership.UpgradeStatus, error) {
-			return s.coord.FinalizeSchema(ctx, typ)
-		})
+		return respond(w, r, func(ctx context.Context) (any, error) { return h.coord.FinalizeSchema(ctx, typ) })
 	}
-	return s.upgraded(w, r, s.coord.FinalizeUpgrade)
+	return respond(w, r, h.coord.FinalizeUpgrade)
 }
 
-func (s *Server) upgraded(w http.ResponseWriter, r *http.Request, f func(context.Context) (membership.UpgradeStatus, error)) error {
-	ctx, done, err := due(r)
-	if err != nil {
-		return err
-	}
-	defer done()
-	u, err := f(ctx)
-	if err != nil {
-		return err
-	}
-	return reply(w, http.StatusOK, u)
-}
-
-func (s *Server) locate(w http.ResponseWriter, r *http.Request) error {
+func (h *clusterHandlers) locate(w http.ResponseWriter, r *http.Request) error {
 	q := r.URL.Query()
 	if q.Get("type") == "" || q.Get("key") == "" {
 		return problem("bad-request", "locate needs type and key")
 	}
-	l, err := s.node.Admin().Locate(q.Get("type"), q.Get("key"))
+	l, err := h.node.Admin().Locate(q.Get("type"), q.Get("key"))
 	if err != nil {
 		return err
 	}
@@ -319,21 +300,21 @@ type ChangeList struct {
 	Changes []membership.Change `json:"changes"`
 }
 
-func (s *Server) changes(w http.ResponseWriter, r *http.Request) error {
-	if err := s.block(w, r); err != nil {
+func (h *clusterHandlers) changes(w http.ResponseWriter, r *http.Request) error {
+	if err := h.long.block(w, r); err != nil {
 		return err
 	}
-	return reply(w, http.StatusOK, ChangeList{append([]membership.Change{}, s.coord.Placement().Changes()...)})
+	return reply(w, http.StatusOK, ChangeList{append([]membership.Change{}, h.coord.Placement().Changes()...)})
 }
 
-func (s *Server) plan(w http.ResponseWriter, r *http.Request) error {
+func (h *clusterHandlers) plan(w http.ResponseWriter, r *http.Request) error {
 	var q admin.ChangeRequest
 	if err := body(r, &q); err != nil {
 		return err
 	}
-	p, err := s.node.Coordinator().Plan(r.Context(), q)
-	if err != nil && problemOf(err).Code == "unknown-member" && s.catchUp(r) == nil {
-		p, err = s.node.Coordinator().Plan(r.Context(), q) // the member may have joined a moment ago
+	p, err := h.node.Coordinator().Plan(r.Context(), q)
+	if err != nil && problemOf(err).Code == "unknown-member" && h.catchUp(r) == nil {
+		p, err = h.node.Coordinator().Plan(r.Context(), q) // the member may have joined a moment ago
 	}
 	if err != nil {
 		return err
@@ -341,12 +322,12 @@ func (s *Server) plan(w http.ResponseWriter, r *http.Request) error {
 	return reply(w, http.StatusOK, p)
 }
 
-func (s *Server) submit(w http.ResponseWriter, r *http.Request) error {
+func (h *clusterHandlers) submit(w http.ResponseWriter, r *http.Request) error {
 	var q admin.ChangeRequest
 	if err := body(r, &q); err != nil {
 		return err
 	}
-	if k := r.Header.Get("Idempotency-Key"); k != "" {
+	if k := r.Header.Get(idHeader); k != "" {
 		q.Key = k
 	}
 	ctx, done, err := due(r)
@@ -354,7 +335,7 @@ func (s *Server) submit(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer done()
-	ch, err := s.node.Coordinator().Submit(ctx, q)
+	ch, err := h.node.Coordinator().Submit(ctx, q)
 	if err != nil {
 		return err
 	}
@@ -362,22 +343,35 @@ func (s *Server) submit(w http.ResponseWriter, r *http.Request) error {
 	return reply(w, http.StatusAccepted, ch)
 }
 
-func (s *Server) progress(w http.ResponseWriter, r *http.Request) error {
-	if err := s.block(w, r); err != nil {
+func (h *clusterHandlers) progress(w http.ResponseWriter, r *http.Request) error {
+	if err := h.long.block(w, r); err != nil {
 		return err
 	}
-	id := r.PathValue("id")
+	id := changeRef(r.PathValue("id"))
+	return respond(w, r, func(ctx context.Context) (any, error) { return h.node.Coordinator().Progress(ctx, id) })
+}
+
+// steer pauses, resumes or aborts a change: POST /v1/changes/{id}:pause and so on.
+func (h *clusterHandlers) steer(w http.ResponseWriter, r *http.Request) error {
+	id, action, _ := strings.Cut(r.PathValue("id"), ":")
+	return respond(w, r, func(ctx context.Context) (any, error) {
+		switch action {
+		case "pause":
+			return h.coord.Pause(ctx, changeRef(id))
+		case "resume":
+			return h.coord.Resume(ctx, changeRef(id))
+		case "abort":
+			return h.coord.Abort(ctx, changeRef(id))
+		}
+		return nil, problem("unknown-path", "unknown action; use POST %s:pause, :resume or :abort", full(r, "/v1/changes/"+id))
+	})
+}
+
+// changeRef converts the ID of a change in a path to the coordinator's notation. The running change
+// is "running" in a path, and "" for the coordinator.
+func changeRef(id string) string {
 	if id == "running" {
-		id = ""
+		return ""
 	}
-	ctx, done, err := due(r)
-	if err != nil {
-		return err
-	}
-	defer done()
-	p, err := s.node.Coordinator().Progress(ctx, id)
-	if err != nil {
-		return err
-	}
-	return reply(w, http.StatusOK, p)
+	return id
 }

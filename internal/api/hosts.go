@@ -15,13 +15,13 @@ import (
 
 // elsewhere returns an error if the Host header of r does not name this member, or if r comes from
 // an origin that is not allowed.
-func (s *Server) elsewhere(r *http.Request) error {
-	if !s.named(r) {
-		return problem("wrong-host", "member %s does not answer to the name %q; if it is this member's, add it to acl.hosts in its configuration, or to httpapi.Options.Hosts", s.node.ID(), r.Host)
+func (a *authorizer) elsewhere(r *http.Request) error {
+	if !a.named(r) {
+		return problem("wrong-host", "member %s does not answer to the name %q; if it is this member's, add it to acl.hosts in its configuration, or to httpapi.Options.Hosts", a.node.ID(), r.Host)
 	}
 	for _, o := range r.Header.Values("Origin") {
-		if !slices.Contains(s.opt.Origins, strings.ToLower(o)) && !own(r, o) {
-			return problem("wrong-origin", "member %s does not answer to web pages of %q; to allow them, add it to acl.origins in the member's configuration, or to httpapi.Options.Origins", s.node.ID(), o)
+		if !slices.Contains(a.opt.Origins, strings.ToLower(o)) && !own(r, o) {
+			return problem("wrong-origin", "member %s does not answer to web pages of %q; to allow them, add it to acl.origins in the member's configuration, or to httpapi.Options.Origins", a.node.ID(), o)
 		}
 	}
 	return nil
@@ -61,13 +61,13 @@ func shared(w http.ResponseWriter, r *http.Request) (asked bool) {
 // named reports whether the Host header of r names this member. It accepts loopback names, the
 // configured names, the names in the member's certificate, and the connection's local address. It
 // also accepts an empty Host, because browsers always send one.
-func (s *Server) named(r *http.Request) bool {
+func (a *authorizer) named(r *http.Request) bool {
 	host := HostName(r.Host)
-	if host == "" || host == "localhost" || slices.Contains(s.opt.Hosts, host) {
+	if host == "" || host == "localhost" || slices.Contains(a.opt.Hosts, host) {
 		return true
 	}
-	if s.opt.Certificate != nil {
-		if c, err := s.opt.Certificate(); err == nil && c.Leaf.VerifyHostname(host) == nil {
+	if a.opt.Certificate != nil {
+		if c, err := a.opt.Certificate(); err == nil && c.Leaf.VerifyHostname(host) == nil {
 			return true
 		}
 	}

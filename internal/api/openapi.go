@@ -21,17 +21,17 @@ type object = map[string]any
 
 // document is an OpenAPI document under construction.
 type document struct {
-	server *Server
-	paths  map[string]object
-	parts  *schema.Components
+	auth  *authorizer
+	paths map[string]object
+	parts *schema.Components
 }
 
 // openapi serves the OpenAPI 3.1 document of this member. It has a path for each method of each
 // actor type, including the application's own types.
 func (s *Server) openapi(w http.ResponseWriter, r *http.Request) error {
-	d := document{s, map[string]object{}, schema.NewComponents("#/components/schemas/")}
+	d := document{s.auth, map[string]object{}, schema.NewComponents("#/components/schemas/")}
 	d.parts.Of(reflect.TypeFor[admin.Event]())
-	types := Signatures(slices.Collect(maps.Values(s.types)))
+	types := Signatures(s.actors.types.customTypes())
 	for _, to := range s.routes {
 		verb, path, _ := strings.Cut(strings.ReplaceAll(to.pattern, "...", ""), " ")
 		if keyedPath(path) == actorsPath {
@@ -111,7 +111,7 @@ func (d *document) add(to route, verb, path string, o operation) {
 	if o.answer != nil {
 		content = object{cmp.Or(o.media, "application/json"): object{"schema": d.parts.Of(o.answer)}}
 	}
-	out := object{"operationId": o.name, "summary": o.summary, "parameters": given, "security": d.server.security(to.right), "responses": object{
+	out := object{"operationId": o.name, "summary": o.summary, "parameters": given, "security": d.auth.security(to.right), "responses": object{
 		fmt.Sprint(cmp.Or(o.status, http.StatusOK)): object{"description": "The answer", "content": content},
 		"default": object{"$ref": "#/components/responses/Problem"},
 	}}
@@ -131,17 +131,17 @@ func (p parameter) in(place string) object {
 // security returns the OpenAPI security requirements of a route that needs the given right. With
 // Options.Allow, the application decides how to authenticate, so the result lists an optional
 // token, which is what this package's Client sends.
-func (s *Server) security(needs Right) []object {
+func (a *authorizer) security(needs Right) []object {
 	right := []string{needs.String()}
-	own, tokens := s.opt.Allow != nil, len(*s.grants.Load()) > 0
+	own, tokens := a.opt.Allow != nil, len(*a.grants.Load()) > 0
 	switch {
-	case !own && !tokens && s.opt.Cluster != "": // mutual TLS applies even to health checks
+	case !own && !tokens && a.opt.Cluster != "": // mutual TLS applies even to health checks
 		return []object{{"certificate": right}}
 	case needs == Open || !own && !tokens:
 		return []object{}
 	case own:
 		return []object{{"token": right}, {}}
-	case s.opt.Cluster != "":
+	case a.opt.Cluster != "":
 		return []object{{"token": right}, {"certificate": right}}
 	}
 	return []object{{"token": right}}

@@ -67,8 +67,8 @@ func (o *overviews) get(create func(context.Context) (Overview, error)) *overvie
 	return x
 }
 
-func (s *Server) overview(w http.ResponseWriter, r *http.Request) error {
-	x := s.overviews.get(s.overviewNow)
+func (h *clusterHandlers) overview(w http.ResponseWriter, r *http.Request) error {
+	x := h.overviews.get(h.overviewNow)
 	select {
 	case <-x.made:
 	case <-r.Context().Done():
@@ -78,14 +78,14 @@ func (s *Server) overview(w http.ResponseWriter, r *http.Request) error {
 		return x.err
 	}
 	out := x.Overview
-	has, _, _ := s.rights(r)
+	has, _, _ := h.auth.rights(r)
 	out.Right = has.String()
 	return reply(w, http.StatusOK, out)
 }
 
-func (s *Server) overviewNow(ctx context.Context) (Overview, error) {
-	all, err := s.node.Admin().Overview(ctx)
-	out := Overview{Status: s.statusNow(ctx), Overview: all, Members: each(all.Members, exactStatus)}
+func (h *clusterHandlers) overviewNow(ctx context.Context) (Overview, error) {
+	all, err := h.node.Admin().Overview(ctx)
+	out := Overview{Status: h.statusNow(ctx), Overview: all, Members: each(all.Members, exactStatus)}
 	if all.Change != nil {
 		change := exactProgress(*all.Change)
 		out.Change = &change

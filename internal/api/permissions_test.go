@@ -3,7 +3,6 @@ package api
 import (
 	"fmt"
 	"io"
-	"maps"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -143,7 +142,7 @@ func TestTypesWithDots(t *testing.T) {
 // The right to read depends on what a method does, not on the verb of the request.
 func TestReadersCallWhatOnlyReads(t *testing.T) {
 	g := &gate{t: t, s: NewServer(ownTypes(t), Options{Grants: Grants{{Token: HashToken(readToken), Right: Read}}})}
-	for typ, all := range Signatures(slices.Collect(maps.Values(g.s.types))) {
+	for typ, all := range Signatures(g.s.actors.types.customTypes()) {
 		for _, m := range append(all, &host.Method{Name: "unknown"}) {
 			if status := g.send(http.MethodPost, ActorPath(typ, "k", m.Name)+"?timeout=100ms", readToken, ""); (status != http.StatusForbidden) != m.ReadOnly {
 				t.Errorf("%s.%s only reads: %t; a reader's POST is answered %d", typ, m.Name, m.ReadOnly, status)
@@ -170,7 +169,7 @@ func TestFeedsEndWithTheRight(t *testing.T) {
 		t.Fatalf("%v, %v", feed, err)
 	}
 	defer feed.Body.Close()
-	other, done := g.s.watched(request(operateToken), route{right: Read})
+	other, done := g.s.auth.watched(request(operateToken), route{right: Read})
 	defer done()
 	g.s.SetGrants(Grants{{Token: HashToken(operateToken), Right: Operate}})
 	if _, err := io.Copy(io.Discard, feed.Body); err != nil { // waits for the end

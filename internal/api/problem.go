@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -83,13 +84,28 @@ var codes = map[string]codeInfo{
 	"internal":        {http.StatusInternalServerError, "Error", "look at the member's log"},
 }
 
+// problem returns a Problem with the given code and a formatted detail.
 func problem(code, format string, args ...any) *Problem {
 	info := codes[code]
 	return &Problem{Type: "urn:chainmail:problem:" + code, Title: info.title, Status: info.status, Code: code, Hint: info.hint,
 		Detail: fmt.Sprintf(format, args...), UnknownOutcome: code == "unknown-outcome"}
 }
 
-// problemOf turns an error into a problem.
+// sentinelCodes gives sentinel errors their problem codes. The first match wins.
+var sentinelCodes = []struct {
+	err  error
+	code string
+}{
+	{chainmail.ErrLastMember, "last-member"}, {chainmail.ErrNoCluster, "no-cluster"},
+	{rpc.ErrClosed, "closed"}, {chainmail.ErrRemoved, "banned"},
+	{coordinator.ErrFormed, "formed"}, {coordinator.ErrWrongCluster, "wrong-cluster"},
+	{coordinator.ErrAddress, "invalid"}, {coordinator.ErrUnknownOutcome, "unknown-outcome"},
+	{coordinator.ErrNoLeader, "no-leader"}, {coordinator.ErrNotLeader, "no-leader"},
+	{coordinator.ErrClosed, "closed"}, {coordinator.ErrBusy, "overloaded"},
+	{context.DeadlineExceeded, "no-leader"}, {context.Canceled, "closed"},
+}
+
+// problemOf converts an error to a problem.
 func problemOf(err error) *Problem {
 	var p *Problem
 	var call *rpc.Error
@@ -113,20 +129,25 @@ func problemOf(err error) *Problem {
 		p.Version, p.Change = refused.Version, refused.ID
 		return p
 	}
-	for _, c := range []struct {
-		err  error
-		code string
-	}{
-		{chainmail.ErrLastMember, "last-member"}, {chainmail.ErrNoCluster, "no-cluster"}, {rpc.ErrClosed, "closed"}, {chainmail.ErrRemoved, "banned"},
-		{coordinator.ErrFormed, "formed"}, {coordinator.ErrWrongCluster, "wrong-cluster"}, {coordinator.ErrAddress, "invalid"}, {coordinator.ErrUnknownOutcome, "unknown-outcome"},
-		{coordinator.ErrNoLeader, "no-leader"}, {coordinator.ErrNotLeader, "no-leader"}, {coordinator.ErrClosed, "closed"}, {coordinator.ErrBusy, "overloaded"},
-		{context.DeadlineExceeded, "no-leader"}, {context.Canceled, "closed"},
-	} {
+	for _, c := range sentinelCodes {
 		if errors.Is(err, c.err) {
 			return problem(c.code, "%v", err)
 		}
 	}
 	return problem("internal", "%v", err)
+}
+
+// hints maps problem codes to hints that suit one route better than the defaults in codes.
+type hints map[string]string
+
+// apply converts err to a problem, and replaces its hint if h has one. It returns nil if err is nil.
+func (h hints) apply(err error) error {
+	if err == nil {
+		return nil
+	}
+	p := problemOf(err)
+	p.Hint = cmp.Or(h[p.Code], p.Hint)
+	return p
 }
 
 func writeProblem(w http.ResponseWriter, err error) {

@@ -1,14 +1,8 @@
 package api
 
 import (
-	"context"
 	"crypto/tls"
-	"encoding/json"
-	"errors"
-	"io"
 	"net/http"
-	"reflect"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -17,45 +11,42 @@ import (
 	"chainmail"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
-	"chainmail/internal/host"
-	"chainmail/internal/member"
-	"chainmail/internal/schema"
 )
 
 // Options configure a Server.
 type Options struct {
 	// Allow returns the right of a request's sender. If it is set, Grants and client certificates
 	// are ignored.
-	Allow   func(r *http.Request) Right
-	Grants  Grants
-	Cluster string                // cluster name in client certificates, which are required if there are no Grants; "": certificates grant nothing, and without Grants all callers have all rights
+	Allow  func(r *http.Request) Right
+	Grants Grants
+	// Cluster is the cluster name in client certificates, which are required if there are no Grants.
+	// If it is "", certificates grant nothing, and without Grants all callers have all rights.
+	Cluster string
 	Metrics http.Handler          // serves /metrics; may be nil
 	Leave   func(dropPinned bool) // starts leaving in the background; may be called more than once
 	Version string                // version of the binary
-	Hosts   []string              // accepted Host header values, normalized by HostName; loopback names are always accepted
+	Hosts   []string              // accepted Host headers besides loopback names, normalized by HostName
 	// Certificate returns the member's certificate, whose names are accepted in addition to Hosts.
 	// It is nil without TLS.
 	Certificate func() (*tls.Certificate, error)
 	Origins     []string // allowed CORS origins, as https://host:port in lower case
 }
 
-// Server serves the API of one member.
+// Server serves the API of one member. It routes a request, has it authorized, and passes it to a
+// method of clusterHandlers or actorHandlers.
 type Server struct {
-	node                   *chainmail.Node
-	coord                  *coordinator.Coordinator // of node
-	opt                    Options
-	types                  map[string]*host.Type // besides kv and counter
-	mux                    *http.ServeMux
-	routes                 []route
-	keyed                  map[string]http.Handler // handlers of routes that contain a key, by "METHOD path-prefix"; see byKey
-	grants                 atomic.Pointer[Grants]
-	running                sync.Map // requests in flight -> function that authorizes them again; see watched
-	budget                 budget
-	overviews              overviews
-	clusterWaits, keyWaits waiters
-	leaving                atomic.Bool
-	closed                 chan struct{} // closed to end event streams and blocking queries
-	closing                sync.Once
+	node    *chainmail.Node
+	coord   *coordinator.Coordinator // of node
+	auth    *authorizer
+	long    *longRequests
+	cluster *clusterHandlers
+	actors  *actorHandlers
+	routes  []route
+	mux     *http.ServeMux
+	keyed   map[string]http.Handler // routes that contain a key, by "METHOD path-prefix"; see byKey
+	budget  budget
+	leaving atomic.Bool
+	closing sync.Once
 }
 
 // MaxWait is the maximum timeout of a request. Callers that want to wait longer must send the
@@ -69,6 +60,15 @@ const (
 )
 
 type handle func(s *Server, w http.ResponseWriter, r *http.Request) error
+
+// onCluster and onActors bind a handler method to the part of the Server that it belongs to.
+func onCluster(f func(*clusterHandlers, http.ResponseWriter, *http.Request) error) handle {
+	return func(s *Server, w http.ResponseWriter, r *http.Request) error { return f(s.cluster, w, r) }
+}
+
+func onActors(f func(*actorHandlers, http.ResponseWriter, *http.Request) error) handle {
+	return func(s *Server, w http.ResponseWriter, r *http.Request) error { return f(s.actors, w, r) }
+}
 
 type route struct {
 	pattern string
@@ -92,53 +92,57 @@ func (r route) watches() bool { return strings.Contains(r.pattern, " /v1/watch/"
 // routes lists all routes of the API. A test checks that each one rejects callers without the
 // required right.
 var routes = []route{
-	{"GET /livez", Open, (*Server).livez},
-	{"GET /readyz", Open, (*Server).readyz},
-	{"GET /metrics", Read, (*Server).metrics},
+	{"GET /livez", Open, onCluster((*clusterHandlers).livez)},
+	{"GET /readyz", Open, onCluster((*clusterHandlers).readyz)},
+	{"GET /metrics", Read, onCluster((*clusterHandlers).metrics)},
 	{"GET /ui/", Open, (*Server).ui},
 	{"GET /v1/openapi.json", Read, (*Server).openapi},
-	{"GET /v1/status", Read, (*Server).status},
-	{"GET /v1/overview", Read, (*Server).overview},
-	{"GET /v1/members", Read, (*Server).members},
-	{"GET /v1/placement", Read, (*Server).placement},
-	{"GET /v1/events", Read, (*Server).events},
-	{"GET /v1/operator/raft", Read, (*Server).raft},
-	{"POST /v1/bootstrap", Operate, (*Server).bootstrap},
-	{"POST /v1/join", Operate, (*Server).join},
-	{"POST /v1/leave", Operate, (*Server).leave},
-	{"PUT /v1/limits", Operate, (*Server).limits},
-	{"GET /v1/upgrade", Read, (*Server).upgrade},
-	{"POST /v1/upgrade:finalize", Operate, (*Server).finalizeUpgrade},
-	{"GET /v1/ring/locate", Read, (*Server).locate},
-	{"GET /v1/changes", Read, (*Server).changes},
-	{"POST /v1/changes:plan", Read, (*Server).plan},
-	{"POST /v1/changes", Operate, (*Server).submit},
-	{"GET /v1/changes/{id}", Read, (*Server).progress},
-	{"POST /v1/changes/{id}", Operate, (*Server).steer}, // {id}:pause, :resume, :abort
-	{"POST /v1/operator/losses:plan", Read, (*Server).planLoss},
-	{"POST /v1/operator/losses", Operate, (*Server).declareLost},
-	{"POST /v1/operator/recovery:plan", Read, (*Server).planRecovery},
-	{"POST /v1/operator/recovery", Operate, (*Server).recover},
-	{"GET /v1/copies/{type}/{key...}", Read, (*Server).explain},
-	{"GET /v1/watch/{type}/{key...}", Read, (*Server).watch},
-	{"GET /v1/watch/{type}", Read, (*Server).watchAll},
-	{"GET /v1/types", Read, (*Server).typeMethods},
-	{"GET /v1/actors", Read, (*Server).list},
-	{"GET /v1/snapshot", Operate, (*Server).save},
-	{"POST /v1/snapshot", Operate, (*Server).restore},
-	{"POST /v1/actors/{type}/{key}/{method}", Write, (*Server).ask},
-	{"GET /v1/actors/{type}/{key}/{method}", Read, (*Server).ask}, // methods that only read
+	{"GET /v1/status", Read, onCluster((*clusterHandlers).status)},
+	{"GET /v1/overview", Read, onCluster((*clusterHandlers).overview)},
+	{"GET /v1/members", Read, onCluster((*clusterHandlers).members)},
+	{"GET /v1/placement", Read, onCluster((*clusterHandlers).placement)},
+	{"GET /v1/events", Read, onCluster((*clusterHandlers).events)},
+	{"GET /v1/operator/raft", Read, onCluster((*clusterHandlers).raft)},
+	{"POST /v1/bootstrap", Operate, onCluster((*clusterHandlers).bootstrap)},
+	{"POST /v1/join", Operate, onCluster((*clusterHandlers).join)},
+	{"POST /v1/leave", Operate, onCluster((*clusterHandlers).leave)},
+	{"PUT /v1/limits", Operate, onCluster((*clusterHandlers).limits)},
+	{"GET /v1/upgrade", Read, onCluster((*clusterHandlers).upgrade)},
+	{"POST /v1/upgrade:finalize", Operate, onCluster((*clusterHandlers).finalizeUpgrade)},
+	{"GET /v1/ring/locate", Read, onCluster((*clusterHandlers).locate)},
+	{"GET /v1/changes", Read, onCluster((*clusterHandlers).changes)},
+	{"POST /v1/changes:plan", Read, onCluster((*clusterHandlers).plan)},
+	{"POST /v1/changes", Operate, onCluster((*clusterHandlers).submit)},
+	{"GET /v1/changes/{id}", Read, onCluster((*clusterHandlers).progress)},
+	{"POST /v1/changes/{id}", Operate, onCluster((*clusterHandlers).steer)}, // {id}:pause, :resume, :abort
+	{"POST /v1/operator/losses:plan", Read, onCluster((*clusterHandlers).planLoss)},
+	{"POST /v1/operator/losses", Operate, onCluster((*clusterHandlers).declareLost)},
+	{"POST /v1/operator/recovery:plan", Read, onCluster((*clusterHandlers).planRecovery)},
+	{"POST /v1/operator/recovery", Operate, onCluster((*clusterHandlers).recover)},
+	{"GET /v1/copies/{type}/{key...}", Read, onActors((*actorHandlers).explain)},
+	{"GET /v1/watch/{type}/{key...}", Read, onActors((*actorHandlers).watch)},
+	{"GET /v1/watch/{type}", Read, onActors((*actorHandlers).watchAll)},
+	{"GET /v1/types", Read, onActors((*actorHandlers).typeMethods)},
+	{"GET /v1/actors", Read, onActors((*actorHandlers).list)},
+	{"GET /v1/snapshot", Operate, onActors((*actorHandlers).save)},
+	{"POST /v1/snapshot", Operate, onActors((*actorHandlers).restore)},
+	{"POST /v1/actors/{type}/{key}/{method}", Write, onActors((*actorHandlers).ask)},
+	{"GET /v1/actors/{type}/{key}/{method}", Read, onActors((*actorHandlers).ask)}, // methods that only read
 }
 
 // NewServer returns the API server of a node.
 func NewServer(node *chainmail.Node, opt Options) *Server {
-	s := &Server{node: node, coord: coordinator.Of(node), opt: opt, routes: routes, mux: http.NewServeMux(),
-		keyed: map[string]http.Handler{}, closed: make(chan struct{}), types: map[string]*host.Type{}}
-	s.grants.Store(&opt.Grants)
-	s.budget.maximum = func() int64 { return int64(node.Admin().Limits().QueuedBytes) }
-	for _, t := range member.Of(node).Host.Types() {
-		s.types[t.Name] = t
+	coord, types := coordinator.Of(node), newCatalog(node)
+	auth := &authorizer{node: node, opt: opt, types: types}
+	auth.grants.Store(&opt.Grants)
+	long := &longRequests{node: node, coord: coord, auth: auth, closed: make(chan struct{})}
+	s := &Server{
+		node: node, coord: coord, auth: auth, long: long,
+		cluster: &clusterHandlers{node: node, coord: coord, opt: opt, auth: auth, long: long},
+		actors:  &actorHandlers{node: node, types: types, long: long},
+		routes:  routes, mux: http.NewServeMux(), keyed: map[string]http.Handler{},
 	}
+	s.budget.maximum = func() int64 { return int64(node.Admin().Limits().QueuedBytes) }
 	for _, r := range routes {
 		h := http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 			if err := s.serve(r, w, q); err != nil {
@@ -168,12 +172,16 @@ func (s *Server) goes() bool {
 	return s.leaving.Load() || membership.In(p.Previous, s.node.ID()) && !membership.In(p.Target, s.node.ID())
 }
 
+// SetGrants replaces the grants, after the token file has changed. It cancels requests in flight
+// that the new grants do not allow.
+func (s *Server) SetGrants(g Grants) { s.auth.setGrants(g) }
+
 // Close ends all event streams and blocking queries. Other requests continue.
-func (s *Server) Close() { s.closing.Do(func() { close(s.closed) }) }
+func (s *Server) Close() { s.closing.Do(func() { close(s.long.closed) }) }
 
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	r = rooted(r)
-	if err := s.elsewhere(r); err != nil {
+	if err := s.auth.elsewhere(r); err != nil {
 		writeProblem(w, err)
 		return
 	}
@@ -195,9 +203,9 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // serve authorizes a request, reserves memory budget for its body and calls the route's handler.
 // Authorization comes first, so that unauthorized callers cannot use up the budget.
 func (s *Server) serve(to route, w http.ResponseWriter, r *http.Request) error {
-	r, done := s.watched(r, to)
+	r, done := s.auth.watched(r, to)
 	defer done()
-	if err := s.allowed(r, to); err != nil {
+	if err := s.auth.allowed(r, to); err != nil {
 		return err
 	}
 	mine := &part{budget: &s.budget}
@@ -207,77 +215,4 @@ func (s *Server) serve(to route, w http.ResponseWriter, r *http.Request) error {
 		return s.overloaded()
 	}
 	return to.handle(s, w, r)
-}
-
-func reply(w http.ResponseWriter, status int, v any) error {
-	w.Header().Set("Content-Type", "application/json")
-	w.WriteHeader(status)
-	return json.NewEncoder(w).Encode(Exact(v))
-}
-
-// body parses a JSON body. Unknown fields are an error.
-func body(r *http.Request, v any) error { return bodyLike(r, v, reflect.TypeOf(v).Elem()) }
-
-// bodyLike is like body, but its error messages describe the type shown instead of v's type.
-func bodyLike(r *http.Request, v any, shown reflect.Type) error {
-	d := json.NewDecoder(r.Body)
-	d.DisallowUnknownFields()
-	err := d.Decode(v)
-	if errors.Is(err, io.EOF) {
-		return nil // an empty body is an empty object
-	}
-	var big *http.MaxBytesError
-	switch {
-	case errors.Is(err, errBodyBudget):
-		return problem("overloaded", "%v", err)
-	case errors.As(err, &big):
-		return problem("bad-request", "the body has more than %d bytes", big.Limit)
-	case err != nil:
-		return problem("bad-request", "the body is not valid JSON for this request: %v", schema.Explain(err, shown))
-	}
-	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return problem("bad-request", "the body has more text after its JSON object")
-	}
-	return nil
-}
-
-// due returns the request's context with the timeout from ?timeout=, which defaults to 5 s.
-func due(r *http.Request) (context.Context, context.CancelFunc, error) {
-	d, err := duration(r, "timeout", defaultDue)
-	if err != nil {
-		return nil, nil, err
-	}
-	ctx, cancel := context.WithTimeout(r.Context(), d)
-	return ctx, cancel, nil
-}
-
-// duration parses the named query parameter as a duration, capped at MaxWait. The argument without
-// is the default if the parameter is absent.
-func duration(r *http.Request, name string, without time.Duration) (time.Duration, error) {
-	d, err := anyDuration(r, name, without)
-	return min(d, MaxWait), err
-}
-
-func anyDuration(r *http.Request, name string, without time.Duration) (time.Duration, error) {
-	text := r.URL.Query().Get(name)
-	if text == "" {
-		return without, nil
-	}
-	d, err := time.ParseDuration(text)
-	if err != nil || d <= 0 {
-		return 0, problem("bad-request", "%s=%q is not a duration above 0", name, text)
-	}
-	return d, nil
-}
-
-func number(r *http.Request, name string, without uint64) (uint64, error) {
-	text := r.URL.Query().Get(name)
-	if text == "" {
-		return without, nil
-	}
-	n, err := strconv.ParseUint(text, 10, 64)
-	if err != nil {
-		return 0, problem("bad-request", "%s=%q is not a number", name, text)
-	}
-	return n, nil
 }

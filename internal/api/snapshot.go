@@ -47,33 +47,27 @@ func (r Restored) Sum() int { return r.Written + r.Same + r.Kept }
 const restoreTogether = 16
 
 // save serves one part of a snapshot: the keys of ?type= that sort after ?after=.
-func (s *Server) save(w http.ResponseWriter, r *http.Request) error {
-	ctx, done, err := due(r)
-	if err != nil {
-		return err
-	}
-	defer done()
+func (h *actorHandlers) save(w http.ResponseWriter, r *http.Request) error {
 	q := r.URL.Query()
-	list, err := s.node.List(ctx, admin.ListQuery{Type: q.Get("type"), After: q.Get("after"), Limit: snapshotKeys, Backup: true})
-	if err != nil {
-		return notListed(err)
-	}
-	p := snapshot.Part{Type: q.Get("type"), More: list.More}
-	for _, x := range list.Items {
-		p.Keys = append(p.Keys, snapshot.Key{Name: x.Key, Stamp: x.Stamp, Pages: x.Pages})
-	}
-	b, err := p.Append(nil)
-	if err != nil {
-		return err
-	}
-	return reply(w, http.StatusOK, SnapshotPart{b})
+	return respond(w, r, func(ctx context.Context) (any, error) {
+		list, err := h.node.List(ctx, admin.ListQuery{Type: q.Get("type"), After: q.Get("after"), Limit: snapshotKeys, Backup: true})
+		if err != nil {
+			return nil, listHints.apply(err)
+		}
+		p := snapshot.Part{Type: q.Get("type"), More: list.More}
+		for _, x := range list.Items {
+			p.Keys = append(p.Keys, snapshot.Key{Name: x.Key, Stamp: x.Stamp, Pages: x.Pages})
+		}
+		b, err := p.Append(nil)
+		return SnapshotPart{b}, err
+	})
 }
 
 // snapshotKeys is the maximum number of keys in one part of a snapshot.
 const snapshotKeys = 1 << 14
 
 // restore writes the keys of a part of a snapshot. It is safe to repeat.
-func (s *Server) restore(w http.ResponseWriter, r *http.Request) error {
+func (h *actorHandlers) restore(w http.ResponseWriter, r *http.Request) error {
 	ctx, done, err := due(r)
 	if err != nil {
 		return err
@@ -91,8 +85,8 @@ func (s *Server) restore(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return problem("bad-request", "%v", err)
 	}
-	if s.types[p.Type] == nil && methods[p.Type] == nil {
-		return s.missing(p.Type, "", s.unknownType(p.Type))
+	if !h.types.has(p.Type) {
+		return h.types.missing(p.Type, "", h.types.unknownType(p.Type))
 	}
 	keys := make(chan snapshot.Key)
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -105,7 +99,7 @@ func (s *Server) restore(w http.ResponseWriter, r *http.Request) error {
 			for k := range keys {
 				c := call
 				c.Key = core.Key{Type: p.Type, Name: k.Name}
-				x, err := calls.Restore(ctx, calls.Of(s.node), c, k.Pages, q.Overwrite)
+				x, err := calls.Restore(ctx, calls.Of(h.node), c, k.Pages, q.Overwrite)
 				if err != nil {
 					cancel(err)
 				}

@@ -20,7 +20,7 @@ import (
 // stream serves a call to a streaming method as server-sent events, each with one element in JSON.
 // The last event has the type "end", or "problem" if the stream ended early. ?timeout= limits the
 // whole stream. Without it, each part of the stream has the default timeout of a call.
-func (s *Server) stream(w http.ResponseWriter, r *http.Request, m *host.Method) error {
+func (h *actorHandlers) stream(w http.ResponseWriter, r *http.Request, m *host.Method) error {
 	var message json.RawMessage
 	if err := body(r, &message); err != nil {
 		return err
@@ -33,14 +33,14 @@ func (s *Server) stream(w http.ResponseWriter, r *http.Request, m *host.Method) 
 	if err != nil {
 		return err
 	}
-	ctx, sender := r.Context(), calls.Of(s.node)
+	ctx, sender := r.Context(), calls.Of(h.node)
 	if timeout > 0 {
 		var done context.CancelFunc
 		ctx, done = context.WithTimeout(ctx, timeout)
 		defer done()
 		sender = bounded{sender}
 	}
-	return s.feed(w, r, func(yield func(string, error) bool) {
+	return h.long.feed(w, r, func(yield func(string, error) bool) {
 		for b, err := range m.Receive(ctx, sender, r.PathValue("key"), encoded) {
 			if err == nil {
 				b, err = m.ToJSON(b)
@@ -64,8 +64,8 @@ func (b bounded) Do(ctx context.Context, c calls.Call) (core.Result, error) {
 // feed writes events to w as a stream of server-sent events. An error before the first event is
 // returned, and becomes an ordinary error response. A later error is sent as a final event of type
 // "problem".
-func (s *Server) feed(w http.ResponseWriter, r *http.Request, events iter.Seq2[string, error]) error {
-	exit, err := s.enterKeyWait(r)
+func (l *longRequests) feed(w http.ResponseWriter, r *http.Request, events iter.Seq2[string, error]) error {
+	exit, err := l.enterKeyWait(r)
 	if err != nil {
 		return err
 	}
@@ -74,8 +74,7 @@ func (s *Server) feed(w http.ResponseWriter, r *http.Request, events iter.Seq2[s
 	began := false
 	send := func(text string) bool {
 		if !began {
-			w.Header().Set("Content-Type", "text/event-stream")
-			w.Header().Set("Cache-Control", "no-store")
+			setEventStreamHeaders(w)
 			began = true
 		}
 		return flush(w, text)
@@ -98,8 +97,8 @@ func (s *Server) feed(w http.ResponseWriter, r *http.Request, events iter.Seq2[s
 			return nil
 		}
 		select {
-		case <-s.closed:
-			breakOff(s.stopping())
+		case <-l.closed:
+			breakOff(l.stopping())
 			return nil
 		default:
 		}
@@ -108,8 +107,8 @@ func (s *Server) feed(w http.ResponseWriter, r *http.Request, events iter.Seq2[s
 	return nil
 }
 
-func (s *Server) stopping() error {
-	return problem("closed", "member %s is stopping; start the stream again at another one", s.node.ID())
+func (l *longRequests) stopping() error {
+	return problem("closed", "member %s is stopping; start the stream again at another one", l.node.ID())
 }
 
 // sentEvent is a server-sent event, as feed writes it.

@@ -23,6 +23,22 @@ type TypeMethod struct {
 	StreamsAnswer  bool   `json:"streams_answer,omitempty"`
 }
 
+// Signatures returns the methods of kv, counter and the given types, by type and sorted by name. Those of
+// kv and counter have no handlers.
+func Signatures(types []*host.Type) map[string][]*host.Method {
+	out := map[string][]*host.Method{}
+	for typ, all := range methods {
+		for _, name := range slices.Sorted(maps.Keys(all)) {
+			m := all[name]
+			out[typ] = append(out[typ], &host.Method{Name: name, ReadOnly: m.reads, Message: m.message, Answer: m.answer})
+		}
+	}
+	for _, t := range types {
+		out[t.Name] = t.Methods()
+	}
+	return out
+}
+
 // TypeMethods returns the methods of kv, counter and the given types, sorted by type and name.
 func TypeMethods(types []*host.Type) (out []TypeMethod) {
 	all := Signatures(types)
@@ -43,6 +59,6 @@ func streamed(stream bool, s *schema.Schema) string {
 	return s.String()
 }
 
-func (s *Server) typeMethods(w http.ResponseWriter, r *http.Request) error {
-	return reply(w, http.StatusOK, TypeMethods(slices.Collect(maps.Values(s.types))))
+func (h *actorHandlers) typeMethods(w http.ResponseWriter, r *http.Request) error {
+	return reply(w, http.StatusOK, TypeMethods(h.types.customTypes()))
 }

@@ -9,6 +9,9 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"chainmail"
+	"chainmail/coordinator"
 )
 
 const (
@@ -20,6 +23,16 @@ const (
 	// feedTimeout is the write timeout for each server-sent event.
 	feedTimeout = 30 * time.Second
 )
+
+// longRequests runs the requests that stay open for minutes: event streams and blocking queries. It
+// limits their number, and ends them when the server closes.
+type longRequests struct {
+	node                   *chainmail.Node
+	coord                  *coordinator.Coordinator // of node
+	auth                   *authorizer
+	clusterWaits, keyWaits waiters
+	closed                 chan struct{} // closed by Server.Close
+}
 
 // waiters counts long-lived requests, in total and per caller, in order to limit them.
 type waiters struct {
@@ -34,11 +47,11 @@ type caller struct{ host, certificate, authorization string }
 // callerOf identifies the caller of an authorized request. It uses the Authorization header only
 // if that header is what authenticated the request. Otherwise one caller could evade its limit by
 // varying the header.
-func (s *Server) callerOf(r *http.Request) (c caller) {
+func (a *authorizer) callerOf(r *http.Request) (c caller) {
 	c.host, _, _ = net.SplitHostPort(r.RemoteAddr)
-	if r.TLS != nil && len(r.TLS.PeerCertificates) > 0 {
-		c.certificate = string(r.TLS.PeerCertificates[0].Signature)
-	} else if s.opt.Allow != nil || len(s.opt.Grants) > 0 {
+	if leaf := peerCertificate(r); leaf != nil {
+		c.certificate = string(leaf.Signature)
+	} else if a.opt.Allow != nil || len(a.opt.Grants) > 0 {
 		c.authorization = r.Header.Get("Authorization")
 	}
 	return c
@@ -68,25 +81,30 @@ func (ws *waiters) enter(c caller, limit int) (exit func(), ok bool) {
 }
 
 // enterClusterWait reserves a slot for a stream of cluster events or a blocking query.
-func (s *Server) enterClusterWait(r *http.Request) (exit func(), err error) {
-	exit, ok := s.clusterWaits.enter(s.callerOf(r), maxClusterWaits)
+func (l *longRequests) enterClusterWait(r *http.Request) (exit func(), err error) {
+	exit, ok := l.clusterWaits.enter(l.auth.callerOf(r), maxClusterWaits)
 	if !ok {
 		return nil, problem("overloaded", "too many event feeds and blocking queries wait at member %s; each caller may have %d; "+
-			"try again later, or ask another member", s.node.ID(), maxClusterWaits)
+			"try again later, or ask another member", l.node.ID(), maxClusterWaits)
 	}
 	return exit, nil
 }
 
 // enterKeyWait reserves a slot for a key watch or an actor's streamed answer. These have a
 // separate pool, so that they cannot use up the slots of enterClusterWait, which operators need.
-func (s *Server) enterKeyWait(r *http.Request) (exit func(), err error) {
-	limit := s.node.Admin().Limits().ClientCalls
-	exit, ok := s.keyWaits.enter(s.callerOf(r), limit)
+func (l *longRequests) enterKeyWait(r *http.Request) (exit func(), err error) {
+	limit := l.node.Admin().Limits().ClientCalls
+	exit, ok := l.keyWaits.enter(l.auth.callerOf(r), limit)
 	if !ok {
 		return nil, problem("overloaded", "too many watchers and streams wait at member %s; each caller may have %d; "+
-			"ask another member, or raise limits.client_calls", s.node.ID(), limit)
+			"ask another member, or raise limits.client_calls", l.node.ID(), limit)
 	}
 	return exit, nil
+}
+
+func setEventStreamHeaders(w http.ResponseWriter) {
+	w.Header().Set("Content-Type", "text/event-stream")
+	w.Header().Set("Cache-Control", "no-store")
 }
 
 // flush writes text to an event stream and flushes it. It returns false if the caller has
@@ -112,7 +130,7 @@ const indexHeader = "X-Cluster-Index"
 
 // block implements blocking queries (long polling). If ?index= is set, it waits until the
 // placement's revision exceeds it, or until ?wait= has elapsed. Then it sets indexHeader.
-func (s *Server) block(w http.ResponseWriter, r *http.Request) error {
+func (l *longRequests) block(w http.ResponseWriter, r *http.Request) error {
 	index, err := number(r, "index", 0)
 	if err != nil {
 		return err
@@ -122,23 +140,23 @@ func (s *Server) block(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	if index > 0 {
-		if err := s.await(r, index, wait); err != nil {
+		if err := l.await(r, index, wait); err != nil {
 			return err
 		}
 	}
-	w.Header().Set(indexHeader, fmt.Sprint(s.coord.Placement().Revision))
+	w.Header().Set(indexHeader, fmt.Sprint(l.coord.Placement().Revision))
 	return nil
 }
 
 // await waits until the placement's revision exceeds index, or until wait has elapsed. It fails if
 // too many requests are already waiting.
-func (s *Server) await(r *http.Request, index uint64, wait time.Duration) error {
-	exit, err := s.enterClusterWait(r)
+func (l *longRequests) await(r *http.Request, index uint64, wait time.Duration) error {
+	exit, err := l.enterClusterWait(r)
 	if err != nil {
 		return err
 	}
 	defer exit()
-	watch := s.coord.Watch()
+	watch := l.coord.Watch()
 	defer watch.Close()
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
@@ -150,7 +168,7 @@ func (s *Server) await(r *http.Request, index uint64, wait time.Duration) error 
 			}
 		case <-timer.C:
 			return nil
-		case <-s.closed:
+		case <-l.closed:
 			return nil
 		case <-r.Context().Done():
 			return nil
@@ -160,25 +178,24 @@ func (s *Server) await(r *http.Request, index uint64, wait time.Duration) error 
 
 // events sends the stored events after ?after= as server-sent events, and then new ones. With
 // ?follow=false it ends after the stored ones.
-func (s *Server) events(w http.ResponseWriter, r *http.Request) error {
+func (h *clusterHandlers) events(w http.ResponseWriter, r *http.Request) error {
 	after, err := number(r, "after", 0)
 	if err != nil {
 		return err
 	}
 	follow := r.URL.Query().Get("follow") != "false" && r.Method != http.MethodHead
 	if follow {
-		exit, err := s.enterClusterWait(r)
+		exit, err := h.long.enterClusterWait(r)
 		if err != nil {
 			return err
 		}
 		defer exit()
 	}
-	w.Header().Set("Content-Type", "text/event-stream")
-	w.Header().Set("Cache-Control", "no-store")
+	setEventStreamHeaders(w)
 	defer limitWrites(w)
 	for {
 		var text strings.Builder
-		list, more := s.node.Admin().Events(after)
+		list, more := h.node.Admin().Events(after)
 		for _, e := range list {
 			b, err := json.Marshal(e)
 			if err != nil {
@@ -194,7 +211,7 @@ func (s *Server) events(w http.ResponseWriter, r *http.Request) error {
 		case <-more:
 		case <-r.Context().Done():
 			return nil
-		case <-s.closed:
+		case <-h.long.closed:
 			return nil
 		}
 	}

@@ -38,9 +38,9 @@ func TestWaitsAreBounded(t *testing.T) {
 	paths := []string{"/v1/events", "/v1/placement?index=1000000000&wait=5m", "/v1/changes?index=1000000000&wait=5m"}
 	answers := make(chan int, maxClusterWaits)
 	waiting := func() int {
-		s.clusterWaits.mu.Lock()
-		defer s.clusterWaits.mu.Unlock()
-		return s.clusterWaits.total
+		s.long.clusterWaits.mu.Lock()
+		defer s.long.clusterWaits.mu.Unlock()
+		return s.long.clusterWaits.total
 	}
 	get := func(path string) int {
 		w := httptest.NewRecorder()

@@ -38,39 +38,39 @@ func (w Watched) event() string {
 
 // watch streams the state of a key after each change. It resumes after the token in the
 // Last-Event-ID header, or else after the one in ?from=.
-func (s *Server) watch(w http.ResponseWriter, r *http.Request) error {
-	return s.follow(w, r, func(ctx context.Context, typ, from string) iter.Seq2[calls.PageEvent, error] {
-		return calls.Watch(ctx, calls.Of(s.node), typ, r.PathValue("key"), from)
+func (h *actorHandlers) watch(w http.ResponseWriter, r *http.Request) error {
+	return h.follow(w, r, func(ctx context.Context, typ, from string) iter.Seq2[calls.PageEvent, error] {
+		return calls.Watch(ctx, calls.Of(h.node), typ, r.PathValue("key"), from)
 	})
 }
 
 // watchAll is like watch, for all keys that begin with ?prefix=.
-func (s *Server) watchAll(w http.ResponseWriter, r *http.Request) error {
-	return s.follow(w, r, func(ctx context.Context, typ, from string) iter.Seq2[calls.PageEvent, error] {
-		return calls.WatchAll(ctx, calls.Of(s.node), typ, r.URL.Query().Get("prefix"), from)
+func (h *actorHandlers) watchAll(w http.ResponseWriter, r *http.Request) error {
+	return h.follow(w, r, func(ctx context.Context, typ, from string) iter.Seq2[calls.PageEvent, error] {
+		return calls.WatchAll(ctx, calls.Of(h.node), typ, r.URL.Query().Get("prefix"), from)
 	})
 }
 
-func (s *Server) follow(w http.ResponseWriter, r *http.Request, events func(ctx context.Context, typ, from string) iter.Seq2[calls.PageEvent, error]) error {
+func (h *actorHandlers) follow(w http.ResponseWriter, r *http.Request, events func(ctx context.Context, typ, from string) iter.Seq2[calls.PageEvent, error]) error {
 	typ := r.PathValue("type")
-	if methods[typ] == nil && s.types[typ] == nil {
-		return s.unknownType(typ)
+	if !h.types.has(typ) {
+		return h.types.unknownType(typ)
 	}
 	ctx, done := context.WithCancelCause(r.Context())
 	defer done(nil)
 	go func() {
 		select {
-		case <-s.closed:
-			done(s.stopping())
+		case <-h.long.closed:
+			done(h.long.stopping())
 		case <-ctx.Done():
 		}
 	}()
 	from := cmp.Or(r.Header.Get(lastEventHeader), r.URL.Query().Get("from"))
-	return s.feed(w, r, func(yield func(string, error) bool) {
+	return h.long.feed(w, r, func(yield func(string, error) bool) {
 		for e, err := range events(ctx, typ, from) {
 			out := Watched{MakeName(e.Key), e.Token, json.RawMessage("null")}
 			if err == nil && !e.Deleted {
-				out.Value, err = s.itemValue(typ, admin.Item{Pages: e.State})
+				out.Value, err = h.types.itemValue(typ, admin.Item{Pages: e.State})
 			}
 			if ctx.Err() != nil {
 				err = context.Cause(ctx)

@@ -1,0 +1,171 @@
+package api
+
+import (
+	"bytes"
+	"encoding/base64"
+	"errors"
+	"io"
+	"net/http"
+	"reflect"
+	"unicode/utf8"
+
+	"chainmail/actor"
+	"chainmail/engine/kinds"
+	"chainmail/rpc"
+)
+
+// Content is the content of a kv value in JSON. It is text if it is valid UTF-8, and base64
+// otherwise.
+type Content struct {
+	Text   *string `json:"value,omitempty"`
+	Base64 *string `json:"value_base64,omitempty"`
+}
+
+// Value is a kv value in JSON.
+type Value struct {
+	Content
+	Stamp  string  `json:"stamp,omitempty"`
+	Expect *string `json:"expect,omitempty"` // for a compare-and-swap: the expected stamp; "": no value
+}
+
+// MakeValue returns the JSON form of a value.
+func MakeValue(b []byte) Value {
+	if utf8.Valid(b) {
+		s := string(b)
+		return Value{Content: Content{Text: &s}}
+	}
+	return base64Value(b)
+}
+
+// MakeMessage is like MakeValue, for request bodies. It always encodes large values in base64,
+// because JSON escaping can expand a byte of text to 6 bytes and exceed the body size limit.
+func MakeMessage(b []byte) Value {
+	if len(b) <= maxBody/8 {
+		return MakeValue(b)
+	}
+	return base64Value(b)
+}
+
+func base64Value(b []byte) Value {
+	s := base64.StdEncoding.EncodeToString(b)
+	return Value{Content: Content{Base64: &s}}
+}
+
+// Bytes returns the decoded value. It fails unless exactly one of Text and Base64 is set.
+func (v Content) Bytes() ([]byte, error) {
+	switch {
+	case v.Text != nil && v.Base64 == nil:
+		return []byte(*v.Text), nil
+	case v.Base64 != nil && v.Text == nil:
+		return base64.StdEncoding.DecodeString(*v.Base64)
+	}
+	return nil, errors.New("either value or value_base64 is needed")
+}
+
+// Deleted is the answer to a kv delete.
+type Deleted struct {
+	Deleted bool `json:"deleted"` // there was a value
+}
+
+// Delta is the body of a counter's add.
+type Delta struct {
+	Delta int64 `json:"delta"`
+}
+
+// Sum is the answer to a counter's add and get.
+type Sum struct {
+	Sum int64 `json:"sum"`
+}
+
+// method describes a method of a built-in type. in converts the JSON request body to the handler's
+// binary message, and out converts the handler's answer to a value for JSON. Read-only methods can
+// be called with GET.
+type method struct {
+	reads           bool
+	message, answer reflect.Type // JSON shapes for schemas, with only the fields that the method uses
+	in              func(r *http.Request) ([]byte, error)
+	out             func(a rpc.Result) (any, error)
+}
+
+// These types describe the kv messages and answers that use only some fields of Value.
+type (
+	justStamp struct {
+		Stamp string `json:"stamp"`
+	}
+	stampedValue struct {
+		Content
+		justStamp
+	}
+	expectedValue struct {
+		Content
+		Expect string `json:"expect"`
+	}
+)
+
+func none(r *http.Request) ([]byte, error) { return nil, body(r, &struct{}{}) }
+
+func stamped(a rpc.Result) (any, error) { return Value{Stamp: a.Stamp}, nil }
+
+func sum(a rpc.Result) (any, error) {
+	n, err := kinds.ParseInt(a.Body)
+	return Sum{n}, err
+}
+
+func put(r *http.Request) ([]byte, error) {
+	var v Value
+	if err := bodyLike(r, &v, reflect.TypeFor[Content]()); err != nil {
+		return nil, err
+	}
+	b, err := v.Bytes()
+	if err != nil {
+		return nil, problem("bad-request", "%v", err)
+	}
+	if v.Expect != nil {
+		return nil, problem("bad-request", "put does not take an expected stamp; use cas")
+	}
+	return b, nil
+}
+
+func cas(r *http.Request) ([]byte, error) {
+	var v Value
+	if err := bodyLike(r, &v, reflect.TypeFor[expectedValue]()); err != nil {
+		return nil, err
+	}
+	b, err := v.Bytes()
+	if err != nil || v.Expect == nil {
+		return nil, problem("bad-request", "cas needs expect (a stamp, or \"\" for no value) and value or value_base64")
+	}
+	return kinds.AppendCAS(nil, *v.Expect, b), nil
+}
+
+// methods are the methods of the built-in types.
+var methods = map[string]map[string]method{
+	kinds.KV: {
+		kinds.Get: {true, reflect.TypeFor[actor.None](), reflect.TypeFor[stampedValue](), none, func(a rpc.Result) (any, error) {
+			stamp, b, err := kinds.ParseValue(a.Body)
+			v := MakeValue(b)
+			v.Stamp = stamp
+			return v, err
+		}},
+		kinds.Put: {false, reflect.TypeFor[Content](), reflect.TypeFor[justStamp](), put, stamped},
+		kinds.CAS: {false, reflect.TypeFor[expectedValue](), reflect.TypeFor[justStamp](), cas, stamped},
+		kinds.Delete: {false, reflect.TypeFor[actor.None](), reflect.TypeFor[Deleted](), none, func(a rpc.Result) (any, error) {
+			return Deleted{len(a.Body) == 1 && a.Body[0] == 1}, nil
+		}},
+	},
+	kinds.Counter: {
+		kinds.Get: {true, reflect.TypeFor[actor.None](), reflect.TypeFor[Sum](), none, sum},
+		kinds.Add: {false, reflect.TypeFor[Delta](), reflect.TypeFor[Sum](), func(r *http.Request) ([]byte, error) {
+			d := Delta{Delta: 1}
+			err := body(r, &d)
+			return kinds.AppendInt(nil, d.Delta), err
+		}, sum},
+	},
+}
+
+// CheckBuiltIn returns an error if message is not a valid JSON message for the named method of kv
+// or counter. The method must exist.
+func CheckBuiltIn(typ, name string, message []byte) error {
+	_, err := methods[typ][name].in(&http.Request{Body: io.NopCloser(bytes.NewReader(message))})
+	return err
+}

@@ -1,0 +1,120 @@
+package api
+
+import (
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+
+	"chainmail"
+	"chainmail/admin"
+	"chainmail/coordinator"
+	"chainmail/coordinator/membership"
+	"chainmail/engine/kinds"
+	"chainmail/internal/host"
+	"chainmail/internal/member"
+)
+
+// catalog looks up the actor types of a member, both the built-in ones and those of the application.
+// It is immutable.
+type catalog struct {
+	node   *chainmail.Node
+	custom map[string]*host.Type // all types except kv and counter, by name
+}
+
+func newCatalog(node *chainmail.Node) *catalog {
+	c := &catalog{node, map[string]*host.Type{}}
+	for _, t := range member.Of(node).Host.Types() {
+		c.custom[t.Name] = t
+	}
+	return c
+}
+
+func (c *catalog) has(typ string) bool { return methods[typ] != nil || c.custom[typ] != nil }
+
+func (c *catalog) customTypes() []*host.Type { return slices.Collect(maps.Values(c.custom)) }
+
+// reads reports whether this binary has the method and the method is read-only. Methods that answer with
+// a stream count as read-only.
+func (c *catalog) reads(typ, name string) bool {
+	if t := c.custom[typ]; t != nil {
+		return t.Method(name) != nil && t.Method(name).ReadOnly
+	}
+	return methods[typ][name].reads
+}
+
+// method returns a method that can be called over HTTP. For a method of kv or counter, it returns nil
+// without an error.
+func (c *catalog) method(typ, name string) (*host.Method, error) {
+	if t := c.custom[typ]; t != nil {
+		if m := t.Method(name); m != nil && m.Collect == nil {
+			return m, nil
+		}
+		return nil, c.missing(typ, name, problem("rejected", "%v", t.NoMethod(name)))
+	}
+	if methods[typ] == nil {
+		return nil, c.missing(typ, name, c.unknownType(typ))
+	}
+	if _, ok := methods[typ][name]; !ok {
+		return nil, problem("rejected", "type %s has no method %q", typ, name)
+	}
+	return nil, nil
+}
+
+// missing returns the error for a method that this member's binary does not have. Normally it
+// returns unknown. But if other members have the method, the call is valid and this member
+// has not been upgraded yet, so missing returns a retryable "unavailable" problem.
+func (c *catalog) missing(typ, name string, unknown error) error {
+	t, ids := c.custom[typ], coordinator.Of(c.node).Placement().Knowing(typ, name)
+	if len(ids) == 0 || t != nil && t.Method(name) != nil { // the method exists, but takes a stream
+		return unknown
+	}
+	missing := membership.Missing{Member: c.node.ID(), Type: typ, Method: name, Others: ids}
+	return problem("unavailable", "%s: ask there, or start %s with the same program", missing, c.node.ID())
+}
+
+func (c *catalog) unknownType(typ string) error {
+	return problem("rejected", "type %q is unknown on member %s; it knows %s", typ, c.node.ID(), strings.Join(c.typeNames(), ", "))
+}
+
+func (c *catalog) typeNames() []string {
+	return slices.Sorted(slices.Values(slices.AppendSeq(slices.Collect(maps.Keys(methods)), maps.Keys(c.custom))))
+}
+
+// itemValue returns the state of a key as JSON.
+func (c *catalog) itemValue(typ string, it admin.Item) (json.RawMessage, error) {
+	if t := c.custom[typ]; t != nil {
+		return t.ShowState(it.Pages)
+	}
+	for name, data := range it.Pages {
+		if strings.HasPrefix(name, "@") { // internal to the engine
+			continue
+		}
+		if typ == kinds.Counter {
+			n, err := kinds.ParseInt(data)
+			if err != nil {
+				return nil, err
+			}
+			return json.Marshal(Sum{n})
+		}
+		return json.Marshal(MakeValue(data))
+	}
+	return json.RawMessage("null"), nil
+}
+
+// page converts one page of a listing to its JSON form.
+func (c *catalog) page(typ string, p admin.ListPage) (_ Page, err error) {
+	t, out := c.custom[typ], Page{Items: []Item{}, More: p.More}
+	for _, it := range p.Items {
+		x := Item{Name: MakeName(it.Key), Member: it.Member, Stamp: it.Stamp, Value: json.RawMessage("null")}
+		if t != nil && t.IsOld(maps.All(it.Pages)) {
+			x.Old = true
+		} else if t != nil && t.IsNewer(it.Pages) {
+			x.Newer = true
+		} else if x.Value, err = c.itemValue(typ, it); err != nil {
+			return Page{}, err
+		}
+		out.Items = append(out.Items, x)
+	}
+	return out, nil
+}

@@ -1,0 +1,102 @@
+package api
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"reflect"
+	"strconv"
+	"time"
+
+	"chainmail/internal/schema"
+)
+
+// reply sends v as a JSON response.
+func reply(w http.ResponseWriter, status int, v any) error {
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(status)
+	return json.NewEncoder(w).Encode(Exact(v))
+}
+
+// respond calls f with the timeout of the request, and replies with its result.
+func respond[T any](w http.ResponseWriter, r *http.Request, f func(context.Context) (T, error)) error {
+	ctx, done, err := due(r)
+	if err != nil {
+		return err
+	}
+	defer done()
+	out, err := f(ctx)
+	if err != nil {
+		return err
+	}
+	return reply(w, http.StatusOK, out)
+}
+
+// body parses a JSON body. Unknown fields are an error.
+func body(r *http.Request, v any) error { return bodyLike(r, v, reflect.TypeOf(v).Elem()) }
+
+// bodyLike is like body, but its error messages describe the type shown instead of v's type.
+func bodyLike(r *http.Request, v any, shown reflect.Type) error {
+	d := json.NewDecoder(r.Body)
+	d.DisallowUnknownFields()
+	err := d.Decode(v)
+	if errors.Is(err, io.EOF) {
+		return nil // an empty body is an empty object
+	}
+	var big *http.MaxBytesError
+	switch {
+	case errors.Is(err, errBodyBudget):
+		return problem("overloaded", "%v", err)
+	case errors.As(err, &big):
+		return problem("bad-request", "the body has more than %d bytes", big.Limit)
+	case err != nil:
+		return problem("bad-request", "the body is not valid JSON for this request: %v", schema.Explain(err, shown))
+	}
+	if _, err := d.Token(); !errors.Is(err, io.EOF) {
+		return problem("bad-request", "the body has more text after its JSON object")
+	}
+	return nil
+}
+
+// due returns the request's context with the timeout from ?timeout=, which defaults to 5 s.
+func due(r *http.Request) (context.Context, context.CancelFunc, error) {
+	d, err := duration(r, "timeout", defaultDue)
+	if err != nil {
+		return nil, nil, err
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), d)
+	return ctx, cancel, nil
+}
+
+// duration parses the named query parameter as a duration, capped at MaxWait. It
+// returns fallback if the parameter is absent.
+func duration(r *http.Request, name string, without time.Duration) (time.Duration, error) {
+	d, err := anyDuration(r, name, without)
+	return min(d, MaxWait), err
+}
+
+func anyDuration(r *http.Request, name string, without time.Duration) (time.Duration, error) {
+	text := r.URL.Query().Get(name)
+	if text == "" {
+		return without, nil
+	}
+	d, err := time.ParseDuration(text)
+	if err != nil || d <= 0 {
+		return 0, problem("bad-request", "%s=%q is not a duration above 0", name, text)
+	}
+	return d, nil
+}
+
+func number(r *http.Request, name string, without uint64) (uint64, error) {
+	text := r.URL.Query().Get(name)
+	if text == "" {
+		return without, nil
+	}
+	n, err := strconv.ParseUint(text, 10, 64)
+	if err != nil {
+		return 0, problem("bad-request", "%s=%q is not a number", name, text)
+	}
+	return n, nil
+}
