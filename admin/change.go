@@ -10,20 +10,23 @@ import (
 )
 
 // ChangeRequest is a change as an operator requests it.
+//
+// A member that is removed while it is down may hold the only copies of some keys. When it returns,
+// every change moves these keys at its end. Release requests that move without any other change.
 type ChangeRequest struct {
-	Add    []string `json:"add,omitempty"`
-	Remove []string `json:"remove,omitempty"`
+	Add    []string `json:"add,omitempty"`    // IDs of the members to add to the ring
+	Remove []string `json:"remove,omitempty"` // IDs of the members to remove
 	// Replicas are new replica counts. Type "" is the default, for types without a count of their
 	// own.
 	Replicas          []Count `json:"replicas,omitempty"`
-	Release           bool    `json:"release,omitempty"`        // move the keys of kept members that are back
-	ExpectVersion     uint64  `json:"expect_version,omitempty"` // 0: any
-	Key               string  `json:"idempotency_key,omitempty"`
+	Release           bool    `json:"release,omitempty"`             // move keys off removed members that have returned
+	ExpectVersion     uint64  `json:"expect_version,omitempty"`      // the required placement version; 0: any
+	Key               string  `json:"idempotency_key,omitempty"`     // idempotency key; "": none
 	Retarget          bool    `json:"retarget,omitempty"`            // replace the running change
 	DropPinned        bool    `json:"drop_pinned,omitempty"`         // accept that the pinned keys of removed members are lost
 	AllowMissingTypes bool    `json:"allow_missing_types,omitempty"` // allow adding members that lack actor types of others
-	By                string  `json:"by,omitempty"`
-	Why               string  `json:"why,omitempty"`
+	By                string  `json:"by,omitempty"`                  // who asked for it; informational only
+	Why               string  `json:"why,omitempty"`                 // the reason given; informational only
 }
 
 // Count is the replica count of an actor type. Type "" is the default.
@@ -37,20 +40,20 @@ func (c Count) String() string { return fmt.Sprintf("%s=%d", cmp.Or(c.Type, "def
 
 // Change is one submitted change and its outcome.
 type Change struct {
-	ID       string   `json:"id"` // "c-" + decimal revision of its entry
-	Key      string   `json:"idempotency_key,omitempty"`
-	Add      []string `json:"add,omitempty"`
-	Remove   []string `json:"remove,omitempty"`
-	Replicas []Count  `json:"replicas,omitempty"` // sorted by type
-	By       string   `json:"by,omitempty"`
-	Why      string   `json:"why,omitempty"`
+	ID       string   `json:"id"`                        // "c-" and the placement revision at which it began
+	Key      string   `json:"idempotency_key,omitempty"` // idempotency key of the request
+	Add      []string `json:"add,omitempty"`             // IDs of the members that it adds
+	Remove   []string `json:"remove,omitempty"`          // IDs of the members that it removes
+	Replicas []Count  `json:"replicas,omitempty"`        // sorted by type
+	By       string   `json:"by,omitempty"`              // who asked for it; informational only
+	Why      string   `json:"why,omitempty"`             // the reason given; informational only
 	Outcome  Outcome  `json:"outcome"`
-	Because  string   `json:"because,omitempty"` // why it ended, unless an operator ended it
-	Paused   bool     `json:"paused,omitempty"`
-	Started  uint64   `json:"started_version"`
-	Ended    uint64   `json:"ended_version,omitempty"`
-	Steps    int      `json:"steps"`      // steps in the chain
-	StepDone int      `json:"steps_done"` // steps that have ended
+	Because  string   `json:"because,omitempty"`       // why it ended, unless an operator ended it
+	Paused   bool     `json:"paused,omitempty"`        // an operator has paused it
+	Started  uint64   `json:"started_version"`         // placement version at its start
+	Ended    uint64   `json:"ended_version,omitempty"` // placement version at its end; 0 while it runs
+	Steps    int      `json:"steps"`                   // steps in the chain
+	StepDone int      `json:"steps_done"`              // steps that have ended
 	// StartedAt and EndedAt are Unix milliseconds on the clock of the member that proposed the
 	// command. They are informational only: no decision depends on them.
 	StartedAt int64 `json:"started_at"`
@@ -64,7 +67,7 @@ type Outcome uint8
 const (
 	Running    Outcome = iota // it has not ended
 	Done                      // all its steps were made
-	Aborted                   // it ended after an earlier step
+	Aborted                   // it was ended before its last step
 	Retargeted                // replaced by another change
 )
 
@@ -79,10 +82,11 @@ func (o Outcome) MarshalText() ([]byte, error) { return []byte(o.String()), nil 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (o *Outcome) UnmarshalText(b []byte) error { return outcomeNames.Parse(b, (*uint8)(o)) }
 
-// TransferLimits are the transfer limits of each member. A Rate of 0 means unlimited.
+// TransferLimits limit the transfer of copies during handoff, for each member. A Rate of 0 means
+// unlimited.
 type TransferLimits struct {
-	Rate          int64 `json:"rate"` // bytes per second, in and out
-	MaxConcurrent int   `json:"max_concurrent"`
+	Rate          int64 `json:"rate"`           // bytes per second, in and out
+	MaxConcurrent int   `json:"max_concurrent"` // maximum number of concurrent transfers
 }
 
 // ChangeProgress is the progress of a change. The fields after Stage are set only for a running
@@ -90,8 +94,8 @@ type TransferLimits struct {
 // it removed have shut down.
 type ChangeProgress struct {
 	Change
-	Version uint64          `json:"version"`
-	Stage   string          `json:"stage"`
+	Version uint64          `json:"version"`           // the current placement version
+	Stage   string          `json:"stage"`             // of the active step: "stable", "copy" or "switch"
 	Step    string          `json:"step"`              // the active step: +id, -id, TYPE=N (replica count) or "release ID"
 	Chain   []string        `json:"chain,omitempty"`   // the remaining steps, beginning with the active one
 	Waiting []Wait          `json:"waiting,omitempty"` // what the change is waiting for, for how long, and the remedy
@@ -101,15 +105,16 @@ type ChangeProgress struct {
 
 // String returns the progress in one line. Steps look as an operator types them, such as +a or -b.
 func (p ChangeProgress) String() string {
-	return fmt.Sprintf("change %s %s, step %d of %d %s %s, chain %s", p.ID, p.Outcome, p.StepDone+1, p.Steps, p.Step, p.Stage, strings.Join(p.Chain, ", "))
+	return fmt.Sprintf("change %s %s, step %d of %d %s %s, chain %s",
+		p.ID, p.Outcome, p.StepDone+1, p.Steps, p.Step, p.Stage, strings.Join(p.Chain, ", "))
 }
 
 // ProgressError is the most recent error that a change encountered on one member, with its age.
 type ProgressError struct {
 	Member string        `json:"member"`  // the member that failed
 	Seen   string        `json:"seen_by"` // the member that noticed
-	What   string        `json:"what"`
-	Age    time.Duration `json:"age_ns"`
+	What   string        `json:"what"`    // the text of the error
+	Age    time.Duration `json:"age_ns"`  // time since the error
 }
 
 // String returns the error in one line, with the member that noticed it and its age.
@@ -121,9 +126,9 @@ func (e ProgressError) String() string {
 type Wait struct {
 	Member string        `json:"member"`         // "" if the change waits for an operator
 	Down   bool          `json:"down,omitempty"` // the member is down
-	Why    string        `json:"why"`
-	For    time.Duration `json:"for_ns"` // how long this reason has applied
-	Help   string        `json:"help"`   // the remedy, including the command to run
+	Why    string        `json:"why"`            // the reason, in words
+	For    time.Duration `json:"for_ns"`         // how long this reason has applied
+	Help   string        `json:"help"`           // the remedy, including the command to run
 }
 
 // String returns the reason in one line.

@@ -2,13 +2,13 @@ package admin
 
 // ListQuery selects the keys of a listing.
 type ListQuery struct {
-	Type   string
+	Type   string // the actor type
 	Prefix string // only keys that begin with it
 	After  string // only keys after this one
-	Limit  int    // maximum number of keys on a page
+	Limit  int    // maximum number of keys on a page; a value below 1 means 1
 
 	Member string // only keys that this member owns; "": all
-	Backup bool   // include everything that Admin.Restore needs, such as each key's dedup table
+	Backup bool   // include everything that chainmail.Admin.Restore needs, such as each key's dedup table
 }
 
 // ListPage is one page of a list of keys, sorted by key.
@@ -22,41 +22,41 @@ type Item struct {
 	Key    string            `json:"key"`
 	Member string            `json:"member"` // the owner of the key; "" if it has none now
 	Stamp  string            `json:"stamp"`  // stamp of the state, formatted as in rpc.Result
-	Pages  map[string][]byte `json:"pages"`  // the key's state
+	Pages  map[string][]byte `json:"pages"`  // the key's state, by page name
 }
 
 // Location is the place of a key on the ring: its range, its owner and its replicas.
 type Location struct {
 	Type        string   `json:"type"`
 	Key         string   `json:"key"`
-	Version     uint64   `json:"version"`
-	Stage       string   `json:"stage"`
-	Token       string   `json:"token"`
-	Range       string   `json:"range"`
-	Owner       string   `json:"owner"`
-	Destination string   `json:"destination"`
-	Replicas    []string `json:"replicas"`
-	Next        []string `json:"next_replicas"`
+	Version     uint64   `json:"version"`         // of the placement
+	Stage       string   `json:"stage"`           // of the active step: "stable", "copy" or "switch"
+	Token       string   `json:"token"`           // the key's position on the ring, as 16 hexadecimal digits
+	Range       string   `json:"range"`           // the range that contains Token, as (lo,hi]
+	Owner       string   `json:"owner"`           // ID of the member that runs the key; "" if no replica is eligible
+	Destination string   `json:"destination"`     // the owner after the active step
+	Replicas    []string `json:"replicas"`        // IDs of the members that store the key
+	Next        []string `json:"next_replicas"`   // the replicas after the active step
 	Target      []string `json:"target_replicas"` // the replicas after the running change
 }
 
 // Explanation is one member's view of a key, including the reason if calls to the key are blocked there.
 type Explanation struct {
-	Member      string   `json:"member"`
+	Member      string   `json:"member"`          // ID of the member whose view this is
 	Error       string   `json:"error,omitempty"` // why the member did not answer; its copy is unknown then
 	Version     uint64   `json:"version"`         // of the member's placement
-	Stage       string   `json:"stage"`
-	Owner       string   `json:"owner"`       // "" if no replica is eligible
-	Destination string   `json:"destination"` // the owner after the active step
-	Replicas    []string `json:"replicas"`
-	Next        []string `json:"next_replicas"` // the replicas after the active step
-	Promised    string   `json:"promised"`      // the highest epoch that the member has promised, as version.number@member; "" if none
-	Stamp       string   `json:"stamp"`         // of the member's copy; "" if it has none
-	Pages       int      `json:"pages"`
-	Filled      bool     `json:"filled"`     // the member has filled the key, so it counts in quorums
-	Activation  string   `json:"activation"` // "releasing", "preparing" or "active"; "" if the member has no activation
-	Waiting     int      `json:"waiting"`    // messages in the activation's mailbox
-	Why         string   `json:"why"`        // what the key waits for; "" for nothing
+	Stage       string   `json:"stage"`           // of the active step: "stable", "copy" or "switch"
+	Owner       string   `json:"owner"`           // "" if no replica is eligible
+	Destination string   `json:"destination"`     // the owner after the active step
+	Replicas    []string `json:"replicas"`        // IDs of the members that store the key
+	Next        []string `json:"next_replicas"`   // the replicas after the active step
+	Promised    string   `json:"promised"`        // the highest epoch promised, as version.number@member; "" if none
+	Stamp       string   `json:"stamp"`           // of the member's copy; "" if it has none
+	Pages       int      `json:"pages"`           // number of pages in the member's copy
+	Filled      bool     `json:"filled"`          // the member has filled the key, so it counts in quorums
+	Activation  string   `json:"activation"`      // "releasing", "preparing" or "active"; "" if the member has no activation
+	Waiting     int      `json:"waiting"`         // messages in the activation's mailbox
+	Why         string   `json:"why"`             // what the key waits for; "" for nothing
 }
 
 // Restored is the result of restoring one key.

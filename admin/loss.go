@@ -8,18 +8,19 @@ import (
 // LossRequest names the members whose copies an operator declares lost. Data that only these
 // members had is lost permanently.
 type LossRequest struct {
-	Members       []string `json:"members"`
+	Members       []string `json:"members"`        // their IDs
 	ExpectVersion uint64   `json:"expect_version"` // version of the reviewed LossPlan; 0: any
-	By            string   `json:"by,omitempty"`
-	Why           string   `json:"why,omitempty"`
+	By            string   `json:"by,omitempty"`   // who asked for it; informational only
+	Why           string   `json:"why,omitempty"`  // the reason given
 }
 
-// LossPlan is the result of a dry run of DeclareLost, valid for one version of the placement.
+// LossPlan is the result of a dry run of chainmail.Admin.DeclareLost. It is valid for one version of
+// the placement.
 type LossPlan struct {
-	Version uint64       `json:"version"`
+	Version uint64       `json:"version"` // the value for LossRequest.ExpectVersion
 	Members []LossMember `json:"members"`
-	Others  []string     `json:"others"` // members of the ring that are up and not refilling
-	Types   []LossOfType `json:"types"`
+	Others  []string     `json:"others"`           // members of the ring that are up and not refilling
+	Types   []LossOfType `json:"types"`            // the estimated loss, by actor type
 	Silent  []string     `json:"silent,omitempty"` // members of Others that did not report what they hold
 }
 
@@ -30,16 +31,16 @@ type LossMember struct {
 	Down        bool   `json:"down"`     // false: it is running, but has lost its data
 	GivenUp     bool   `json:"given_up"` // its copies were already declared lost
 	OnRing      bool   `json:"on_ring"`  // it must fill again, or be removed
-	Pinned      int    `json:"pinned"`   // pinned keys, which no other member has
+	Pinned      int    `json:"pinned"`   // number of its pinned keys, which no other member has
 }
 
 // LossOfType estimates what one actor type would lose, as fractions of the token space and as
 // numbers of keys.
 type LossOfType struct {
-	Type       string  `json:"type"` // "" for all types with the default count
-	Replicas   int     `json:"replicas"`
-	Anew       float64 `json:"anew"`        // all replicas are lost: these keys start empty
-	Behind     float64 `json:"behind"`      // a majority is lost: recent writes may be missing
+	Type       string  `json:"type"`        // "" for all types with the default count
+	Replicas   int     `json:"replicas"`    // the type's replica count
+	Anew       float64 `json:"anew"`        // fraction that loses all replicas: these keys start empty
+	Behind     float64 `json:"behind"`      // fraction that loses a majority: recent writes may be missing
 	Keys       int     `json:"keys"`        // number of keys, according to the other members; -1: unknown
 	KeysAnew   int     `json:"keys_anew"`   // Keys times Anew; -1: unknown
 	KeysBehind int     `json:"keys_behind"` // Keys times Behind; -1: unknown
@@ -47,10 +48,10 @@ type LossOfType struct {
 
 // Loss records that an operator declared the copies of some incarnations lost.
 type Loss struct {
-	Version uint64 `json:"version"`
-	Bans    []Ban  `json:"bans"`
-	By      string `json:"by,omitempty"`
-	Why     string `json:"why,omitempty"`
+	Version uint64 `json:"version"`       // placement version of the declaration
+	Bans    []Ban  `json:"bans"`          // the incarnations that were declared lost
+	By      string `json:"by,omitempty"`  // who asked for it; informational only
+	Why     string `json:"why,omitempty"` // the reason given
 }
 
 // Ban names an incarnation whose messages are refused forever.
@@ -62,11 +63,12 @@ type Ban struct {
 // RecoveryRequest asks to carry out the RecoveryPlan whose ID is Plan.
 type RecoveryRequest struct {
 	Plan string `json:"plan"`
-	By   string `json:"by,omitempty"`
-	Why  string `json:"why,omitempty"`
+	By   string `json:"by,omitempty"`  // who asked for it; informational only
+	Why  string `json:"why,omitempty"` // the reason given
 }
 
-// RecoveryPlan is the result of a dry run of Recover: what it would do, and what may be lost.
+// RecoveryPlan is the result of a dry run of chainmail.Admin.Recover: what it would do, and what may
+// be lost.
 type RecoveryPlan struct {
 	ID          string    `json:"id"`                    // the value for RecoveryRequest.Plan
 	Version     uint64    `json:"version"`               // of the newest surviving placement
@@ -75,18 +77,18 @@ type RecoveryPlan struct {
 	Voters      []string  `json:"voters"`                // voters of the new log
 	Lost        []string  `json:"lost"`                  // voters that do not answer, and that the new log leaves out
 	Unreachable []string  `json:"unreachable,omitempty"` // other members that do not answer
-	Change      string    `json:"change,omitempty"`      // the running change, which is aborted
+	Change      string    `json:"change,omitempty"`      // ID of the running change, which is aborted
 	Loss        LossPlan  `json:"loss"`                  // keys that depend on the missing members
 }
 
 // Recovery records that an operator has recovered from the loss of a majority of the voters, by
 // starting a new Raft log from the surviving members.
 type Recovery struct {
-	Version uint64   `json:"version"` // the first placement version of the new log
-	Lost    []string `json:"lost"`    // voters of the old log that the new one leaves out
-	At      int64    `json:"at"`      // Unix milliseconds; informational only
-	By      string   `json:"by,omitempty"`
-	Why     string   `json:"why,omitempty"`
+	Version uint64   `json:"version"`          // the first placement version of the new log
+	Lost    []string `json:"lost"`             // voters of the old log that the new one leaves out
+	At      int64    `json:"at"`               // Unix milliseconds; informational only
+	By      string   `json:"by,omitempty"`     // who asked for it; informational only
+	Why     string   `json:"why,omitempty"`    // the reason given
 	Forgot  []Gap    `json:"forgot,omitempty"` // versions skipped by all recoveries, oldest first
 }
 

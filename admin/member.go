@@ -19,41 +19,43 @@ type Member struct {
 	// GivenUp is set from when an operator declares the member's copies lost until it has
 	// refilled.
 	GivenUp bool   `json:"given_up,omitempty"`
-	Address string `json:"address"` // host:port of the cluster transport
-	HTTP    string `json:"http"`    // host:port of the HTTP API, "" if none
-	Zone    string `json:"zone,omitempty"`
-	Weight  int    `json:"weight"`
+	Address string `json:"address"`        // host:port of the cluster transport
+	HTTP    string `json:"http"`           // host:port of the HTTP API, "" if none
+	Zone    string `json:"zone,omitempty"` // failure domain, such as a rack; replicas are spread over zones
+	Weight  int    `json:"weight"`         // relative size of its part of the ring
 	State   State  `json:"state"`
 	Phase   Phase  `json:"phase,omitempty"`
-	Down    bool   `json:"down,omitempty"`
+	Down    bool   `json:"down,omitempty"` // it does not answer the Raft leader, or has stopped
 	// Refilling is set for a member that has lost its copies. It does not count in the quorum of a
 	// key until it has filled that key again.
 	Refilling bool `json:"refilling,omitempty"`
-	// Marked is the revision at which Incarnation, Start, Down or Refilling last changed. It lets
-	// a reader that has skipped revisions detect such a change, even one that was reverted.
+	// Marked is the placement revision at which Incarnation, Start, Down or Refilling last changed.
+	// It lets a reader that has skipped revisions detect such a change, even one that was reverted.
 	Marked uint64 `json:"marked,omitempty"`
 	// Removed is set for a member that a change has removed. The member hands over its copies and
 	// is then unregistered. A new incarnation or another change can bring it back.
 	Removed bool `json:"removed,omitempty"`
 	// NonVoter members never get a Raft vote.
 	NonVoter bool `json:"non_voter,omitempty"`
-	// Types is the ID of the member's TypeSet. 0 means that the member has not reported its types
-	// and is assumed to have all.
+	// Types identifies the set of actor types in the member's binary: members with the same value
+	// have the same types. 0 means that the member has not reported its types and is assumed to
+	// have all.
 	Types uint64 `json:"types,omitempty"`
 	// Program is the version of the member's binary. It is informational only.
 	Program  string   `json:"program,omitempty"`
-	Supports Versions `json:"supports,omitzero"` // cluster versions
+	Supports Versions `json:"supports,omitzero"` // cluster versions that its binary supports
 }
 
-// State says whether a member is a standby, is on the ring, or is leaving it.
+// State tells whether a member is a standby, is on the ring, or is leaving it.
 type State uint8
 
 const (
 	// Standby members are listed in the placement, but are not on the ring and own no keys.
 	Standby State = iota
-	// Active members are in the target set.
+	// Active members are on the ring that the running change leads to, or on the current ring if
+	// no change is running.
 	Active
-	// Leaving members are still on the ring, but not in the target set.
+	// Leaving members are still on the ring, but the running change removes them.
 	Leaving
 )
 
@@ -117,7 +119,7 @@ func (v Versions) String() string {
 
 // Check is one of the conditions under which a member is ready.
 type Check struct {
-	Name string `json:"name"`
+	Name string `json:"name"` // for example "leader", "disk" or "memory"
 	OK   bool   `json:"ok"`
 	Why  string `json:"why,omitempty"` // why the condition is not met; empty if OK
 }
@@ -126,29 +128,29 @@ type Check struct {
 // flat object in the HTTP API.
 type MemberStatus struct {
 	Member
-	Reachable   bool          `json:"reachable"`
-	Error       string        `json:"error,omitempty"`   // why the member is not reachable
-	Problem     string        `json:"problem,omitempty"` // why a reachable member cannot serve, or accepts no more copies
-	Role        string        `json:"role"`              // in Raft: voter, non-voter or none
-	Leader      bool          `json:"leader"`
-	Version     uint64        `json:"version"`
-	Revision    uint64        `json:"revision"`
-	LogLag      uint64        `json:"log_lag"` // Raft log entries by which it lags behind the reporting member
-	Applied     uint64        `json:"applied_index"`
-	LastContact time.Duration `json:"last_contact_ns"`
-	Copies      int           `json:"copies"`
-	Activations int           `json:"activations"`
+	Reachable   bool          `json:"reachable"`              // it has answered the request for its status
+	Error       string        `json:"error,omitempty"`        // why the member is not reachable
+	Problem     string        `json:"problem,omitempty"`      // why a reachable member cannot serve, or accepts no more copies
+	Role        string        `json:"role"`                   // in Raft: voter, non-voter or none
+	Leader      bool          `json:"leader"`                 // it is the Raft leader
+	Version     uint64        `json:"version"`                // of its placement
+	Revision    uint64        `json:"revision"`               // number of Raft entries that have changed its placement
+	LogLag      uint64        `json:"log_lag"`                // Raft log entries by which it lags behind the reporting member
+	Applied     uint64        `json:"applied_index"`          // index of the last Raft entry that it has applied
+	LastContact time.Duration `json:"last_contact_ns"`        // time since it heard from the leader; 0 on the leader
+	Copies      int           `json:"copies"`                 // number of keys of which it stores a copy
+	Activations int           `json:"activations"`            // number of keys that are active on it
 	Queued      int           `json:"queued"`                 // messages queued until their key is ready
 	Calls       int           `json:"calls"`                  // calls made at this member and not answered yet
 	Orphans     int           `json:"orphans"`                // copies of keys that it no longer replicates, awaiting handover
 	Complete    bool          `json:"complete"`               // it holds all keys of its ranges
 	BrokenLinks [][2]string   `json:"broken_links,omitempty"` // pairs of members that cannot reach each other
 	Yielding    []string      `json:"yielding,omitempty"`     // starting, returning or stopping members, whose keys others should own
-	Filling     []Filling     `json:"filling,omitempty"`
-	TakenKeys   uint64        `json:"taken_keys"` // key states received from other members' copies
-	BytesIn     uint64        `json:"bulk_bytes_in"`
-	BytesOut    uint64        `json:"bulk_bytes_out"`
-	Uptime      time.Duration `json:"uptime_ns"`
+	Filling     []Filling     `json:"filling,omitempty"`      // its fetches of copies that are in progress
+	TakenKeys   uint64        `json:"taken_keys"`             // key states received from other members' copies
+	BytesIn     uint64        `json:"bulk_bytes_in"`          // bytes of bulk transfers received since it started
+	BytesOut    uint64        `json:"bulk_bytes_out"`         // bytes of bulk transfers sent since it started
+	Uptime      time.Duration `json:"uptime_ns"`              // time since it started
 	// Seen maps conditions in the cluster, such as a member being down, to how long this member
 	// has observed them.
 	Seen map[string]time.Duration `json:"seen_ns,omitempty"`
@@ -161,36 +163,36 @@ type MemberStatus struct {
 
 // Filling is the progress of a member that fetches copies from other members.
 type Filling struct {
-	What   string `json:"what"` // "step" for a step of a change, "refill" for a member that lost its copies
-	Done   bool   `json:"done"`
+	What   string `json:"what"`   // "step" for a step of a change, "refill" for a member that lost its copies
+	Done   bool   `json:"done"`   // the fetch is complete
 	Wanted int    `json:"wanted"` // keys whose state is known to be missing
 	Keys   int    `json:"keys"`   // keys whose state has been received
-	Bytes  int    `json:"bytes"`  // size of these states
+	Bytes  int    `json:"bytes"`  // size of these states in bytes
 	// KeysLeft and BytesLeft estimate what remains, from the fraction of the token space for which
 	// the sources have answered. They are -1 until an estimate is possible.
 	KeysLeft  int          `json:"keys_left"`
 	BytesLeft int          `json:"bytes_left"`
-	Sources   []FillSource `json:"sources"`
+	Sources   []FillSource `json:"sources"` // the members that it fetches from
 }
 
 // FillSource is a member from which another member fetches copies.
 type FillSource struct {
 	Member    string        `json:"member"`
-	Fraction  float64       `json:"fraction"` // fraction of the token space for which it has answered, 0 to 1
-	Done      bool          `json:"done"`
-	Why       string        `json:"why,omitempty"`        // why it sends nothing now
-	LastError string        `json:"last_error,omitempty"` // not cleared by later successes
-	ErrorAge  time.Duration `json:"last_error_age_ns,omitempty"`
+	Fraction  float64       `json:"fraction"`                    // fraction of the token space for which it has answered, 0 to 1
+	Done      bool          `json:"done"`                        // it has sent everything that was requested
+	Why       string        `json:"why,omitempty"`               // why it sends nothing now
+	LastError string        `json:"last_error,omitempty"`        // not cleared by later successes
+	ErrorAge  time.Duration `json:"last_error_age_ns,omitempty"` // time since LastError
 }
 
 // Conflict describes a peer that belongs to another cluster, or to a second, independent Raft log of
 // this cluster (a split brain).
 type Conflict struct {
-	Member    string `json:"member"`
-	Address   string `json:"address"`    // without the port if the peer opened the connection
-	ClusterID string `json:"cluster_id"` // of the peer
-	Own       string `json:"own_cluster_id"`
-	Text      string `json:"text"` // the conflict in words, with the remedy
+	Member    string `json:"member"`         // ID of the peer
+	Address   string `json:"address"`        // without the port if the peer opened the connection
+	ClusterID string `json:"cluster_id"`     // of the peer
+	Own       string `json:"own_cluster_id"` // cluster ID of the reporting member
+	Text      string `json:"text"`           // the conflict in words, with the remedy
 }
 
 // IsSplit reports whether the peer belongs to the same cluster, but follows another Raft log.

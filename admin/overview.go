@@ -7,7 +7,7 @@ import (
 
 // Overview shows what the members of a cluster are doing now.
 type Overview struct {
-	At        time.Time       `json:"at"`
+	At        time.Time       `json:"at"` // when the overview was made
 	Members   []MemberStatus  `json:"members"`
 	Ownership Ownership       `json:"circle"`
 	Change    *ChangeProgress `json:"change,omitempty"` // the running change
@@ -19,7 +19,7 @@ type Overview struct {
 
 // Ownership shows which members own the token space, sampled in equal parts.
 type Ownership struct {
-	Members []string `json:"members"`
+	Members []string `json:"members"`        // member IDs
 	Owners  []int    `json:"owners"`         // the owner of each part, as an index into Members; -1: none
 	Then    []int    `json:"then,omitempty"` // the owners after the running change
 }
@@ -38,12 +38,14 @@ func (c Ownership) Fraction(member string) float64 {
 // Minute summarizes one minute of calls from local callers and clients, over all members. P50 and
 // P99 are capped at 5 s, so that value means 5 s or more.
 type Minute struct {
-	Began  time.Time     `json:"began"`
-	Calls  uint64        `json:"calls"`
-	Failed uint64        `json:"failed"` // calls that the cluster did not serve, even if a client's retry succeeded; excludes application errors
-	Rate   float64       `json:"per_second"`
-	P50    time.Duration `json:"p50_ns"` // median latency
-	P99    time.Duration `json:"p99_ns"`
+	Began time.Time `json:"began"`
+	Calls uint64    `json:"calls"`
+	// Failed counts the calls that the cluster did not serve, even if a client's retry succeeded. It
+	// excludes application errors.
+	Failed uint64        `json:"failed"`
+	Rate   float64       `json:"per_second"` // calls per second
+	P50    time.Duration `json:"p50_ns"`     // median latency
+	P99    time.Duration `json:"p99_ns"`     // 99th percentile of the latency
 }
 
 // HotKey is a key that gets many messages.
@@ -60,29 +62,29 @@ type SlowKey struct {
 	Key   string        `json:"key"`
 	Calls int           `json:"calls"`  // number of pending calls
 	Age   time.Duration `json:"age_ns"` // of the oldest call
-	Why   string        `json:"why"`
+	Why   string        `json:"why"`    // what the calls are waiting for
 }
 
 // Event is something that happened in the cluster, as this member saw it.
 type Event struct {
-	Seq     uint64    `json:"seq"`
-	At      time.Time `json:"at"` // when it happened, even if this member applied the Raft entry later
-	Version uint64    `json:"version"`
+	Seq     uint64    `json:"seq"`     // sequence number; it starts at 1 each time the member starts
+	At      time.Time `json:"at"`      // when it happened, even if this member applied the Raft entry later
+	Version uint64    `json:"version"` // of the placement at that time
 	Text    string    `json:"text"`
 }
 
 // Metric is a value that a member measures.
 type Metric struct {
-	Name, Help string
-	Labels     map[string]string
-	Value      float64
-	Counter    bool       // a counter: it only grows, and resets when the member restarts
-	Histogram  *Histogram // nil for a single value
+	Name, Help string            // as in Prometheus; names begin with chainmail_
+	Labels     map[string]string // label values, by label name
+	Value      float64           // unused if Histogram is set
+	Counter    bool              // a counter: it only grows, and resets when the member restarts
+	Histogram  *Histogram        // nil for a single value
 }
 
 // Histogram is a distribution of durations, in seconds.
 type Histogram struct {
-	Count   uint64
-	Sum     float64
+	Count   uint64             // number of observations
+	Sum     float64            // sum of all observations
 	Buckets map[float64]uint64 // cumulative counts, by inclusive upper bound
 }

@@ -4,14 +4,14 @@ import "slices"
 
 // ChangePlan shows what a change would do. It is a dry run, valid for one version of the placement.
 type ChangePlan struct {
-	Version       uint64             `json:"version"`
+	Version       uint64             `json:"version"` // the value for ChangeRequest.ExpectVersion
 	Add           []string           `json:"add,omitempty"`
 	Remove        []string           `json:"remove,omitempty"`
-	Replicas      []Count            `json:"replicas,omitempty"`
-	Target        []string           `json:"target"`
+	Replicas      []Count            `json:"replicas,omitempty"` // new replica counts
+	Target        []string           `json:"target"`             // IDs of the members on the ring after the change
 	Steps         []PlannedStep      `json:"steps"`
 	BalanceBefore map[string]float64 `json:"balance_before"` // fraction of all tokens, by owner
-	BalanceAfter  map[string]float64 `json:"balance_after"`
+	BalanceAfter  map[string]float64 `json:"balance_after"`  // the same after the change
 	Raft          []string           `json:"raft,omitempty"` // changes to Raft's servers, in words
 	Checks        []PlanCheck        `json:"checks"`
 	Estimate      *PlanEstimate      `json:"estimate,omitempty"` // nil if no member has reported what it holds
@@ -24,8 +24,8 @@ func (p ChangePlan) OK() bool {
 
 // PlannedStep is one step of the chain.
 type PlannedStep struct {
-	Step   string         `json:"step"` // +id: a member joins; -id: it leaves; TYPE=N: a new replica count
-	Ranges int            `json:"ranges"`
+	Step   string         `json:"step"`   // +id: a member joins; -id: it leaves; TYPE=N: a new replica count
+	Ranges int            `json:"ranges"` // number of ranges whose replica set changes
 	Moves  []PlannedMoves `json:"moves"`
 }
 
@@ -36,9 +36,9 @@ type PlannedMoves struct {
 	// Fraction is the fraction of the token space that moves. It applies to types with the default
 	// replica count, or to the type whose count changes in this step.
 	Fraction float64 `json:"fraction"`
-	Keys     int     `json:"keys"` // estimates, see PlanEstimate
-	Bytes    int64   `json:"bytes"`
-	// ByType has Fraction for each actor type. The entry "" applies to the types that have none.
+	Keys     int     `json:"keys"`  // estimated number of keys; see PlanEstimate
+	Bytes    int64   `json:"bytes"` // estimated size of their states
+	// ByType has Fraction for each actor type. The entry "" applies to types without an entry.
 	ByType map[string]float64 `json:"-"`
 }
 
@@ -47,8 +47,8 @@ type PlannedMoves struct {
 type PlanCheck struct {
 	Name    string `json:"name"`
 	OK      bool   `json:"ok"`
-	Warning bool   `json:"warning,omitempty"`
-	Why     string `json:"why,omitempty"`
+	Warning bool   `json:"warning,omitempty"` // the change may proceed even if OK is false
+	Why     string `json:"why,omitempty"`     // why the condition is not met
 }
 
 // PlanEstimate estimates how much data a change moves. The placement has no key counts or sizes,
@@ -69,7 +69,7 @@ type PlanEstimate struct {
 // TypeTotal is roughly how many keys and bytes one actor type has. Each key is counted once.
 type TypeTotal struct {
 	Type     string `json:"type"`
-	Replicas int    `json:"replicas"`
+	Replicas int    `json:"replicas"` // the type's replica count
 	Keys     int    `json:"keys"`
-	Bytes    int64  `json:"bytes"`
+	Bytes    int64  `json:"bytes"` // total size of the states
 }
