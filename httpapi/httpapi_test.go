@@ -72,14 +72,16 @@ func TestOwnTypeUnderPrefix(t *testing.T) {
 	if err := c.Ask(ctx, "guest", "a/../b", "visits", true, nil, &visits); err != nil || visits != 3 {
 		t.Errorf("visits: %d, %v", visits, err)
 	}
-	if err := c.Ask(ctx, "guest", "a", "come", false, visit{101}, &visits); err == nil || !strings.Contains(err.Error(), errTooMany.Error()) {
+	if err := c.Ask(ctx, "guest", "a", "come", false, visit{101}, &visits); err == nil ||
+		!strings.Contains(err.Error(), errTooMany.Error()) {
 		t.Errorf("too many visits: %v", err)
 	}
 	if sum, err := c.Add(ctx, "c", 2); err != nil || sum != 2 {
 		t.Errorf("a built-in type: %d, %v", sum, err)
 	}
 	var keys []string
-	if err := c.Each(ctx, "guest", "", func(it api.Item) error { keys = append(keys, it.Key+string(it.Value)); return nil }); err != nil || len(keys) != 1 || keys[0] != `a/../b{"Visits":3}` {
+	err := c.Each(ctx, "guest", "", func(it api.Item) error { keys = append(keys, it.Key+string(it.Value)); return nil })
+	if err != nil || len(keys) != 1 || keys[0] != `a/../b{"Visits":3}` {
 		t.Errorf("keys: %q, %v", keys, err)
 	}
 	var why []admin.Explanation
@@ -121,7 +123,8 @@ func TestAnswersContainThePrefix(t *testing.T) {
 			{"GET", "/chainmail/v1/openapi.json", "customer", "", 200, "", `"servers":[{"url":"/chainmail"}]`},
 			{"GET", "/chainmail/v1/openapi.json", "customer", "", 200, "", `"/v1/actors/guest/{key}/come":{"post":`},
 			{"GET", "/chainmail/v1/status", "", "", 401, "", "GET /chainmail/v1/status: the application"},
-			{"POST", "/chainmail/v1/actors/guest/a/come", "customer", "{}", 403, "", "POST /chainmail/v1/actors/guest/a/come needs the right write"},
+			{"POST", "/chainmail/v1/actors/guest/a/come", "customer", "{}", 403, "",
+				"POST /chainmail/v1/actors/guest/a/come needs the right write"},
 			{"POST", "/chainmail/v1/actors/guest/a/come", "clerk", "{}", 200, "", "0"},
 			{"POST", "/chainmail/v1/actors/guest/a/come", "clerk", `{"time":1}`, 400, "", `unknown field \"time\"`},
 			{"POST", "/chainmail/v1/leave", "clerk", "", 403, "", "needs the right operate"},
@@ -132,7 +135,8 @@ func TestAnswersContainThePrefix(t *testing.T) {
 		} {
 			got, answer := send(t, s.Config.Handler, x.verb, x.path, x.role, x.body)
 			location := got.Header().Get("Location")
-			if got.Code != x.status || !strings.Contains(answer, x.says) || !strings.HasPrefix(location, x.location) || (location == "") != (x.location == "") {
+			if got.Code != x.status || !strings.Contains(answer, x.says) ||
+				!strings.HasPrefix(location, x.location) || (location == "") != (x.location == "") {
 				t.Errorf("strip %s: %s %s of %q: %d, Location %q, %s", strip, x.verb, x.path, x.role, got.Code, location, answer)
 			}
 			if location != "" {
@@ -142,8 +146,10 @@ func TestAnswersContainThePrefix(t *testing.T) {
 			}
 		}
 		// Routers other than http.ServeMux leave it to the handler to clean a path.
-		h := http.StripPrefix("/chainmail", httpapi.New(n, httpapi.Options{Allow: func(*http.Request) httpapi.Right { return httpapi.Operate }}))
-		if got, _ := send(t, h, "GET", "/chainmail//v1/./status?current=true", "", ""); got.Header().Get("Location") != "/chainmail/v1/status?current=true" {
+		everybody := func(*http.Request) httpapi.Right { return httpapi.Operate }
+		h := http.StripPrefix("/chainmail", httpapi.New(n, httpapi.Options{Allow: everybody}))
+		got, _ := send(t, h, "GET", "/chainmail//v1/./status?current=true", "", "")
+		if got.Header().Get("Location") != "/chainmail/v1/status?current=true" {
 			t.Errorf("an unclean path: %d, Location %q", got.Code, got.Header().Get("Location"))
 		}
 	}

@@ -30,7 +30,8 @@ func TestMetricsText(t *testing.T) {
 	if v := families["copies"].GetMetric()[0].GetGauge().GetValue(); v != 12345678 {
 		t.Errorf("copies: %v", v)
 	}
-	if h := families["took"].GetMetric()[0].GetHistogram(); h.GetSampleCount() != 3 || h.GetSampleSum() != 1.5 || len(h.GetBucket()) != 3 || h.GetBucket()[1].GetCumulativeCount() != 2 {
+	h := families["took"].GetMetric()[0].GetHistogram()
+	if h.GetSampleCount() != 3 || h.GetSampleSum() != 1.5 || len(h.GetBucket()) != 3 || h.GetBucket()[1].GetCumulativeCount() != 2 {
 		t.Errorf("took: %v", h)
 	}
 	frames := families["frames_total"]

@@ -104,7 +104,8 @@ func caller(ctx context.Context, sent map[string]string) (context.Context, bool)
 }
 
 func (t *Tracer) start(ctx context.Context, name string, kind trace.SpanKind, m rpc.Message) (context.Context, trace.Span) {
-	return t.tracer.Start(ctx, name, trace.WithSpanKind(kind), trace.WithAttributes(attribute.String("chainmail.type", m.Type), attribute.String("chainmail.method", m.Method)))
+	return t.tracer.Start(ctx, name, trace.WithSpanKind(kind),
+		trace.WithAttributes(attribute.String("chainmail.type", m.Type), attribute.String("chainmail.method", m.Method)))
 }
 
 // failed marks span as failed if err is not nil, and returns err. It records only the error's

@@ -34,7 +34,8 @@ func TestTrace(t *testing.T) {
 	spans := tracetest.NewInMemoryExporter()
 	provider := sdk.NewTracerProvider(sdk.WithSyncer(spans))
 	tracer := tracing.New(provider)
-	c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ}, Config: func(_ int, c *chainmail.Config) { tracer.Member(c) }})
+	c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ},
+		Config: func(_ int, c *chainmail.Config) { tracer.Member(c) }})
 	for i, from := range []actor.Asker{c.Node(0), c.Node(1), c.Node(2), c.Client(tracer.Client)} {
 		key, to := fmt.Sprint("from ", i), fmt.Sprint("to ", i)
 		owner, next := fmt.Sprint("m", c.Owner("account", key)), fmt.Sprint("m", c.Owner("account", to))

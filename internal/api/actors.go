@@ -42,7 +42,7 @@ func (h *actorHandlers) ask(w http.ResponseWriter, r *http.Request) error {
 		if err := readIdempotencyKey(r, &c); err != nil {
 			return nil, err
 		}
-		if err := body(r, (*json.RawMessage)(&c.Body)); err != nil {
+		if err := readBody(r, (*json.RawMessage)(&c.Body)); err != nil {
 			return nil, err
 		}
 		out, err := m.AskJSON(ctx, calls.Of(h.node), c)
@@ -159,7 +159,7 @@ const defaultLimit, maxLimit = 100, 1000
 // page has no gaps: it never skips a key.
 func (h *actorHandlers) list(w http.ResponseWriter, r *http.Request) error {
 	q := r.URL.Query()
-	limit, err := number(r, "limit", defaultLimit)
+	limit, err := uintParam(r, "limit", defaultLimit)
 	if err != nil {
 		return err
 	}

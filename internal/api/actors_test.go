@@ -26,7 +26,8 @@ import (
 // Application-defined types are called in JSON like the built-in ones, and their errors have the
 // same form.
 func TestOwnTypes(t *testing.T) {
-	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, NodeID: "dev", Types: []actor.Registered{lock.Type, queue.Type, dict.Type}})
+	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, NodeID: "dev",
+		Types: []actor.Registered{lock.Type, queue.Type, dict.Type}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -123,7 +124,8 @@ func TestUpgradeRejectsNothing(t *testing.T) {
 // the client does not repeat it again.
 func TestRequestIsForgotten(t *testing.T) {
 	testenv.SkipIfShort(t)
-	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, NodeID: "dev", Types: []actor.Registered{lock.Type, queue.Type, dict.Type}})
+	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, NodeID: "dev",
+		Types: []actor.Registered{lock.Type, queue.Type, dict.Type}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -226,7 +228,9 @@ func TestLostConnectionIsUnknown(t *testing.T) {
 
 // A server or a proxy in front of the API answers itself if a handler panics or a connection is lost.
 func TestForeignErrorIsUnknown(t *testing.T) {
-	h := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "oops", http.StatusInternalServerError) }))
+	h := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, "oops", http.StatusInternalServerError)
+	}))
 	t.Cleanup(h.Close)
 	c := NewClient([]string{h.URL}, "", nil)
 	defer c.Close()
@@ -257,7 +261,8 @@ func TestMissingPrefix(t *testing.T) {
 // A request may have taken effect the first time. If its repeat is refused, the outcome is still
 // unknown. Only an answer of the handler settles it.
 func TestRefusedRepeatStaysUnknown(t *testing.T) {
-	for code, want := range map[string]string{"overloaded": "unknown-outcome", "rejected": "unknown-outcome", "unauthorized": "unknown-outcome", "unavailable": "unknown-outcome",
+	for code, want := range map[string]string{"overloaded": "unknown-outcome", "rejected": "unknown-outcome",
+		"unauthorized": "unknown-outcome", "unavailable": "unknown-outcome",
 		"not-found": "not-found", "stamp-mismatch": "stamp-mismatch", "handler-failed": "handler-failed"} {
 		asked := 0
 		h := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -23,7 +23,8 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction("net/http.(*persistConn).readLoop"), goleak.IgnoreTopFunction("net/http.(*persistConn).writeLoop"))
+	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction("net/http.(*persistConn).readLoop"),
+		goleak.IgnoreTopFunction("net/http.(*persistConn).writeLoop"))
 }
 
 func devNode(t *testing.T) *chainmail.Node {
@@ -46,14 +47,16 @@ func serve(t *testing.T, s *Server) *httptest.Server {
 // Every class of error can be recognised with errors.Is after its way over HTTP. It also still
 // shows whether the call may have been run.
 func TestErrorsSurvive(t *testing.T) {
-	for _, class := range []rpc.Class{rpc.ErrUnavailable, rpc.ErrUnknownOutcome, rpc.ErrOverloaded, rpc.ErrRejected, rpc.ErrNotFound, rpc.ErrStampMismatch, rpc.ErrClosed} {
+	for _, class := range []rpc.Class{rpc.ErrUnavailable, rpc.ErrUnknownOutcome, rpc.ErrOverloaded, rpc.ErrRejected,
+		rpc.ErrNotFound, rpc.ErrStampMismatch, rpc.ErrClosed} {
 		h := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			writeProblem(w, &rpc.Error{Class: class, Type: "kv", Key: "k", Method: "put", Version: 7, Text: "because"})
 		}))
 		c := NewClient([]string{h.URL}, "", nil)
 		var p *Problem
 		_, err := c.Put(t.Context(), "k", nil)
-		if !errors.Is(err, class) || !errors.As(err, &p) || p.Version != 7 || !strings.Contains(p.Detail, "because") || p.UnknownOutcome != (class == rpc.ErrUnknownOutcome) {
+		if !errors.Is(err, class) || !errors.As(err, &p) || p.Version != 7 || !strings.Contains(p.Detail, "because") ||
+			p.UnknownOutcome != (class == rpc.ErrUnknownOutcome) {
 			t.Errorf("%v arrives as %#v", class, err)
 		}
 		c.Close()
@@ -87,13 +90,16 @@ func TestRetries(t *testing.T) {
 		id   bool
 		more bool
 	}{
-		{"unavailable", false, true}, {"closed", false, true}, {"unknown-outcome", false, false}, {"overloaded", false, false}, {"rejected", false, false}, {"no-leader", false, false},
-		{"unavailable", true, true}, {"closed", true, true}, {"unknown-outcome", true, true}, {"overloaded", true, false}, {"rejected", true, false},
+		{"unavailable", false, true}, {"closed", false, true}, {"unknown-outcome", false, false},
+		{"overloaded", false, false}, {"rejected", false, false}, {"no-leader", false, false},
+		{"unavailable", true, true}, {"closed", true, true}, {"unknown-outcome", true, true},
+		{"overloaded", true, false}, {"rejected", true, false},
 	} {
 		asked := 0
 		h := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			repeated := asked == 1 && x.code == "unknown-outcome"
-			if age := r.Header.Get("Idempotency-Age"); (r.Header.Get("Idempotency-Key") != "") != x.id || (age != "") != x.id || x.id && (age != "0s") != repeated {
+			age := r.Header.Get("Idempotency-Age")
+			if (r.Header.Get("Idempotency-Key") != "") != x.id || (age != "") != x.id || x.id && (age != "0s") != repeated {
 				t.Errorf("request %d has headers %v", asked, r.Header)
 			}
 			if asked++; asked == 1 {
@@ -178,7 +184,8 @@ func TestPlanThatIsNotAnswered(t *testing.T) {
 }
 
 // nasty are keys that could be mistaken for other parts of a path.
-var nasty = []string{"/", "//", "a/", "/a", "a//b", "a/b", ".", "..", "../..", "a/../b", "./a", "%2F", "%2f", "%", "%zz", "?", "a?b=c", "#", "&", "+", " ", " a b ", "ключ", "\U0001F511",
+var nasty = []string{"/", "//", "a/", "/a", "a//b", "a/b", ".", "..", "../..", "a/../b", "./a", "%2F", "%2f", "%",
+	"%zz", "?", "a?b=c", "#", "&", "+", " ", " a b ", "ключ", "\U0001F511",
 	"\x00\n", "\xff\xfe", ":", "a:b", "get", "a/get", "\\", `"`, ";", "@", "-x", "--help"}
 
 // Any text works as a key over HTTP, in every route that has a key. Slashes may be escaped or
@@ -226,7 +233,8 @@ func TestNastyKeys(t *testing.T) {
 			t.Errorf("delete %q: %t, %v", key, was, err)
 		}
 	}
-	for path, code := range map[string]string{"/v1/actors/kv//get": "rejected", "/v1/actors/kv/get": "unknown-path", "/v1/actors//k/get": "unknown-path", "/v1/actors/kv/k/": "unknown-path",
+	for path, code := range map[string]string{"/v1/actors/kv//get": "rejected", "/v1/actors/kv/get": "unknown-path",
+		"/v1/actors//k/get": "unknown-path", "/v1/actors/kv/k/": "unknown-path",
 		"/v1/copies/kv": "unknown-path", "/v1/actors/": "unknown-path"} {
 		var p *Problem
 		if err := c.Do(ctx, http.MethodGet, path, nil, nil, false); !errors.As(err, &p) || p.Code != code {
@@ -242,7 +250,7 @@ func TestSlowPage(t *testing.T) {
 	h := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/v1/actors" {
 			select {
-			case <-time.After(partWait * 3 / 2):
+			case <-time.After(firstPageTimeout * 3 / 2):
 			case <-r.Context().Done():
 				return
 			}
@@ -300,7 +308,8 @@ func TestCalls(t *testing.T) {
 	}
 	var blocked Placement
 	go coordinator.Of(n).SetLimits(ctx, membership.Limits{Rate: 1 << 30})
-	if err := c.Do(ctx, "GET", fmt.Sprintf("/v1/placement?index=%d&wait=5s", p.Revision), nil, &blocked, true); err != nil || blocked.Revision <= p.Revision {
+	if err := c.Do(ctx, "GET", fmt.Sprintf("/v1/placement?index=%d&wait=5s", p.Revision), nil, &blocked, true); err != nil ||
+		blocked.Revision <= p.Revision {
 		t.Errorf("a blocking query gave revision %d after %d, %v", blocked.Revision, p.Revision, err)
 	}
 }

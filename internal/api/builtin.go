@@ -102,7 +102,7 @@ type (
 	}
 )
 
-func none(r *http.Request) ([]byte, error) { return nil, body(r, &struct{}{}) }
+func none(r *http.Request) ([]byte, error) { return nil, readBody(r, &struct{}{}) }
 
 func stamped(a rpc.Result) (any, error) { return Value{Stamp: a.Stamp}, nil }
 
@@ -113,7 +113,7 @@ func sum(a rpc.Result) (any, error) {
 
 func put(r *http.Request) ([]byte, error) {
 	var v Value
-	if err := bodyLike(r, &v, reflect.TypeFor[Content]()); err != nil {
+	if err := readBodyAs(r, &v, reflect.TypeFor[Content]()); err != nil {
 		return nil, err
 	}
 	b, err := v.Bytes()
@@ -128,7 +128,7 @@ func put(r *http.Request) ([]byte, error) {
 
 func cas(r *http.Request) ([]byte, error) {
 	var v Value
-	if err := bodyLike(r, &v, reflect.TypeFor[expectedValue]()); err != nil {
+	if err := readBodyAs(r, &v, reflect.TypeFor[expectedValue]()); err != nil {
 		return nil, err
 	}
 	b, err := v.Bytes()
@@ -157,7 +157,7 @@ var methods = map[string]map[string]method{
 		kinds.Get: {true, reflect.TypeFor[actor.None](), reflect.TypeFor[Sum](), none, sum},
 		kinds.Add: {false, reflect.TypeFor[Delta](), reflect.TypeFor[Sum](), func(r *http.Request) ([]byte, error) {
 			d := Delta{Delta: 1}
-			err := body(r, &d)
+			err := readBody(r, &d)
 			return kinds.AppendInt(nil, d.Delta), err
 		}, sum},
 	},

@@ -40,10 +40,10 @@ type Status struct {
 	Refilling      []string          `json:"refilling,omitempty"`
 	Down           []string          `json:"down,omitempty"`          // members that are down and are on the ring or joining it
 	Keepers        []string          `json:"down_keepers,omitempty"`  // removed members that are down and hold the only copies of some keys
-	Standbys       []string          `json:"down_standbys,omitempty"` // standbys that are down; they hold no keys, so nothing waits for them
+	Standbys       []string          `json:"down_standbys,omitempty"` // standbys that are down; nothing waits for them
 	Ring           []string          `json:"ring"`                    // members of the base ring
 	Replicas       int               `json:"replicas"`
-	MissingMembers int               `json:"missing_members,omitempty"` // how many more members the ring needs for the largest replica count in use
+	MissingMembers int               `json:"missing_members,omitempty"` // members too few for the largest replica count
 	Limits         membership.Limits `json:"limits"`
 	// Cluster is the current cluster version, and Newest is the newest one that its members
 	// support.
@@ -79,7 +79,8 @@ func (h *clusterHandlers) statusNow(ctx context.Context) Status {
 	raft := h.coord.Status()
 	out := Status{Member: h.node.ID(), Program: h.opt.Version, ClusterID: raft.ClusterID, Version: p.Version, Stage: p.Stage.String(),
 		Leader: raft.LeaderID, Checks: h.node.Admin().Ready(ctx), Ready: true, Members: len(p.Members),
-		Replicas: p.Replicas[""], MissingMembers: p.MissingMembers(), Limits: p.Limits, Ring: []string{}, Conflicts: h.node.Admin().Conflicts()}
+		Replicas: p.Replicas[""], MissingMembers: p.MissingMembers(), Limits: p.Limits, Ring: []string{},
+		Conflicts: h.node.Admin().Conflicts()}
 	u := p.Upgrade()
 	out.Cluster, out.Newest = u.Version, u.Newest
 	if p.Running != nil {
@@ -124,7 +125,7 @@ func (h *clusterHandlers) statusNow(ctx context.Context) Status {
 // catchUp waits until this member has the leader's current placement. A member that has just
 // started may have a stale one that shows every member as up.
 func (h *clusterHandlers) catchUp(r *http.Request) error {
-	ctx, done, err := due(r)
+	ctx, done, err := requestContext(r)
 	if err != nil {
 		return err
 	}
@@ -204,7 +205,7 @@ type BootstrapRequest struct {
 
 func (h *clusterHandlers) bootstrap(w http.ResponseWriter, r *http.Request) error {
 	var q BootstrapRequest
-	if err := body(r, &q); err != nil {
+	if err := readBody(r, &q); err != nil {
 		return err
 	}
 	if len(q.Voters) == 0 {
@@ -226,14 +227,15 @@ type JoinRequest struct {
 
 func (h *clusterHandlers) join(w http.ResponseWriter, r *http.Request) error {
 	var q JoinRequest
-	if err := body(r, &q); err != nil {
+	if err := readBody(r, &q); err != nil {
 		return err
 	}
 	if len(q.Addresses) == 0 {
 		return problem("bad-request", "a join needs addresses of the cluster's members")
 	}
 	if id := h.coord.Placement().ClusterID; id != "" {
-		return problem("formed", "member %s already belongs to cluster %s; to let another member join, ask that one, with --http-addr", h.node.ID(), id)
+		return problem("formed", "member %s already belongs to cluster %s; to let another member join, ask that one, with --http-addr",
+			h.node.ID(), id)
 	}
 	return respond(w, r, func(ctx context.Context) (any, error) { return struct{}{}, h.coord.Join(ctx, q.Addresses) })
 }
@@ -257,7 +259,8 @@ func (h *clusterHandlers) leave(w http.ResponseWriter, r *http.Request) error {
 	drop := r.URL.Query().Get("drop_pinned") == "true"
 	for _, x := range p.Pins {
 		if x.Member == h.node.ID() && !drop {
-			return problem("pinned", "member %s holds %s of type %s, which no other member has", x.Member, plural.Of(x.Keys, "pinned key", "pinned keys"), x.Type)
+			return problem("pinned", "member %s holds %s of type %s, which no other member has",
+				x.Member, plural.Of(x.Keys, "pinned key", "pinned keys"), x.Type)
 		}
 	}
 	h.opt.Leave(drop)
@@ -266,7 +269,7 @@ func (h *clusterHandlers) leave(w http.ResponseWriter, r *http.Request) error {
 
 func (h *clusterHandlers) limits(w http.ResponseWriter, r *http.Request) error {
 	l := h.coord.Placement().Limits
-	if err := body(r, &l); err != nil {
+	if err := readBody(r, &l); err != nil {
 		return err
 	}
 	return respond(w, r, func(ctx context.Context) (any, error) { return l, h.coord.SetLimits(ctx, l) })
@@ -309,7 +312,7 @@ func (h *clusterHandlers) changes(w http.ResponseWriter, r *http.Request) error 
 
 func (h *clusterHandlers) plan(w http.ResponseWriter, r *http.Request) error {
 	var q admin.ChangeRequest
-	if err := body(r, &q); err != nil {
+	if err := readBody(r, &q); err != nil {
 		return err
 	}
 	p, err := h.node.Coordinator().Plan(r.Context(), q)
@@ -324,13 +327,13 @@ func (h *clusterHandlers) plan(w http.ResponseWriter, r *http.Request) error {
 
 func (h *clusterHandlers) submit(w http.ResponseWriter, r *http.Request) error {
 	var q admin.ChangeRequest
-	if err := body(r, &q); err != nil {
+	if err := readBody(r, &q); err != nil {
 		return err
 	}
 	if k := r.Header.Get(idHeader); k != "" {
 		q.Key = k
 	}
-	ctx, done, err := due(r)
+	ctx, done, err := requestContext(r)
 	if err != nil {
 		return err
 	}
@@ -339,7 +342,7 @@ func (h *clusterHandlers) submit(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	w.Header().Set("Location", full(r, "/v1/changes/"+ch.ID))
+	w.Header().Set("Location", withMountPrefix(r, "/v1/changes/"+ch.ID))
 	return reply(w, http.StatusAccepted, ch)
 }
 
@@ -363,7 +366,7 @@ func (h *clusterHandlers) steer(w http.ResponseWriter, r *http.Request) error {
 		case "abort":
 			return h.coord.Abort(ctx, changeRef(id))
 		}
-		return nil, problem("unknown-path", "unknown action; use POST %s:pause, :resume or :abort", full(r, "/v1/changes/"+id))
+		return nil, problem("unknown-path", "unknown action; use POST %s:pause, :resume or :abort", withMountPrefix(r, "/v1/changes/"+id))
 	})
 }
 

@@ -46,14 +46,14 @@ type Loss struct {
 	Bans []Ban `json:"bans"`
 }
 
-// MemberStatus is a admin.MemberStatus in the JSON of the API.
+// MemberStatus is an admin.MemberStatus in the JSON of the API.
 type MemberStatus struct {
 	admin.MemberStatus
 	Incarnation uint64 `json:"incarnation,string"`
 	Start       uint64 `json:"start,omitempty,string"`
 }
 
-// ChangeProgress is a admin.ChangeProgress in the JSON of the API.
+// ChangeProgress is an admin.ChangeProgress in the JSON of the API.
 type ChangeProgress struct {
 	admin.ChangeProgress
 	Filling []MemberStatus `json:"filling,omitempty"`
@@ -64,11 +64,12 @@ type ChangeProgress struct {
 func Exact(v any) any {
 	switch v := v.(type) {
 	case *membership.Placement:
-		return Placement{*v, each(v.Members, exactMember), each(v.Banned, exactBan), each(v.Reports, exactReport), each(v.Lost, exactLoss)}
+		return Placement{*v, mapSlice(v.Members, exactMember), mapSlice(v.Banned, exactBan),
+			mapSlice(v.Reports, exactReport), mapSlice(v.Lost, exactLoss)}
 	case membership.Loss:
 		return exactLoss(v)
 	case []admin.MemberStatus:
-		return each(v, exactStatus)
+		return mapSlice(v, exactStatus)
 	case admin.ChangeProgress:
 		return exactProgress(v)
 	}
@@ -78,19 +79,19 @@ func Exact(v any) any {
 func exactMember(m membership.Member) Member { return Member{m, m.Incarnation, m.Start} }
 func exactBan(b membership.Ban) Ban          { return Ban(b) }
 func exactReport(r membership.Report) Report { return Report(r) }
-func exactLoss(l membership.Loss) Loss       { return Loss{l, each(l.Bans, exactBan)} }
+func exactLoss(l membership.Loss) Loss       { return Loss{l, mapSlice(l.Bans, exactBan)} }
 func exactStatus(s admin.MemberStatus) MemberStatus {
 	return MemberStatus{s, s.Incarnation, s.Start}
 }
 func exactProgress(p admin.ChangeProgress) ChangeProgress {
-	return ChangeProgress{p, each(p.Filling, exactStatus)}
+	return ChangeProgress{p, mapSlice(p.Filling, exactStatus)}
 }
 
 // The plain methods undo Exact.
 
 func (p Placement) plain() membership.Placement {
-	p.Placement.Members, p.Placement.Banned = each(p.Members, Member.plain), each(p.Banned, Ban.plain)
-	p.Placement.Reports, p.Placement.Lost = each(p.Reports, Report.plain), each(p.Lost, Loss.plain)
+	p.Placement.Members, p.Placement.Banned = mapSlice(p.Members, Member.plain), mapSlice(p.Banned, Ban.plain)
+	p.Placement.Reports, p.Placement.Lost = mapSlice(p.Reports, Report.plain), mapSlice(p.Lost, Loss.plain)
 	return p.Placement
 }
 
@@ -103,7 +104,7 @@ func (b Ban) plain() membership.Ban       { return membership.Ban(b) }
 func (r Report) plain() membership.Report { return membership.Report(r) }
 
 func (l Loss) plain() membership.Loss {
-	l.Loss.Bans = each(l.Bans, Ban.plain)
+	l.Loss.Bans = mapSlice(l.Bans, Ban.plain)
 	return l.Loss
 }
 
@@ -113,13 +114,13 @@ func (s MemberStatus) plain() admin.MemberStatus {
 }
 
 func (p ChangeProgress) plain() admin.ChangeProgress {
-	p.ChangeProgress.Filling = each(p.Filling, MemberStatus.plain)
+	p.ChangeProgress.Filling = mapSlice(p.Filling, MemberStatus.plain)
 	return p.ChangeProgress
 }
 
-// each returns the results of applying f to each element of list. A nil list stays nil, which is
+// mapSlice returns the results of applying f to each element of list. A nil list stays nil, which is
 // null in JSON.
-func each[A, B any](list []A, f func(A) B) []B {
+func mapSlice[A, B any](list []A, f func(A) B) []B {
 	if list == nil {
 		return nil
 	}

@@ -51,7 +51,8 @@ func TestLargeNumbersAreStrings(t *testing.T) {
 		}
 	}
 	if got := slices.Sorted(maps.Keys(numbers)); !slices.Equal(got, counts) {
-		t.Errorf("answers have the numbers\n%s\nbut these are known to be counts:\n%s\nWrite ids as strings, as in exact.go.", strings.Join(got, " "), strings.Join(counts, " "))
+		t.Errorf("answers have the numbers\n%s\nbut these are known to be counts:\n%s\nWrite ids as strings, as in exact.go.",
+			strings.Join(got, " "), strings.Join(counts, " "))
 	}
 }
 
@@ -60,7 +61,8 @@ func TestExactIsUndone(t *testing.T) {
 	undone[Placement](t, filled(reflect.TypeFor[*membership.Placement]()), Placement.plain)
 	undone[Loss](t, filled(reflect.TypeFor[membership.Loss]()), Loss.plain)
 	undone[ChangeProgress](t, filled(reflect.TypeFor[admin.ChangeProgress]()), ChangeProgress.plain)
-	undone[[]MemberStatus](t, filled(reflect.TypeFor[[]admin.MemberStatus]()), func(s []MemberStatus) []admin.MemberStatus { return each(s, MemberStatus.plain) })
+	undone[[]MemberStatus](t, filled(reflect.TypeFor[[]admin.MemberStatus]()),
+		func(s []MemberStatus) []admin.MemberStatus { return mapSlice(s, MemberStatus.plain) })
 }
 
 func undone[E, P any](t *testing.T, value any, plain func(E) P) {

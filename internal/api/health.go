@@ -30,30 +30,35 @@ func healthOf(o Overview) Health {
 	case s.NotJoined != "":
 		return Health{levelBad, s.Member + " is not let into its cluster: " + s.NotJoined, "cluster members, on another member"}
 	case s.ClusterID == "":
-		return Health{levelBad, s.Member + " knows no cluster", "cluster join ADDR, or for a new cluster: cluster bootstrap --voter ID=HOST:PORT ..."}
+		return Health{levelBad, s.Member + " knows no cluster",
+			"cluster join ADDR, or for a new cluster: cluster bootstrap --voter ID=HOST:PORT ..."}
 	case s.Split() != nil:
 		return Health{levelBad, s.Split().Error(), "cluster status, on the members of both logs"}
 	case s.Leader == "":
-		return Health{levelBad, "No leader: keys are served, but members cannot change", "start more of the members that vote; cluster members lists them"}
+		return Health{levelBad, "No leader: keys are served, but members cannot change",
+			"start more of the members that vote; cluster members lists them"}
 	case len(s.Down) > 0:
-		return Health{levelBad, list(s.Down) + " down", "start it again, or: cluster change apply --remove " + s.Down[0]}
+		return Health{levelBad, subjectOf(s.Down) + " down", "start it again, or: cluster change apply --remove " + s.Down[0]}
 	case len(s.Keepers) > 0:
-		return Health{levelBad, list(s.Keepers) + " down, with the only copies of some keys",
+		return Health{levelBad, subjectOf(s.Keepers) + " down, with the only copies of some keys",
 			"start it again, or if its disk is lost: cluster operator declare-lost " + strings.Join(s.Keepers, " ")}
 	case len(s.Conflicts) > 0:
 		return Health{levelWarning, "Another cluster answers: " + s.Conflicts[0].Error(), "check retry_join and DNS"}
 	case len(o.Late) > 0:
-		return Health{levelWarning, plural.Of(len(o.Late), "key keeps its callers waiting", "keys keep their callers waiting"), "cluster actors show TYPE KEY"}
+		return Health{levelWarning, plural.Of(len(o.Late), "key keeps its callers waiting", "keys keep their callers waiting"),
+			"cluster actors show TYPE KEY"}
 	case len(o.Minutes) > 0 && o.Minutes[0].Failed > 0:
-		return Health{levelWarning, plural.Of(o.Minutes[0].Failed, "call failed in the last minute", "calls failed in the last minute"), "look for chainmail_requests_total in /metrics"}
+		return Health{levelWarning, plural.Of(o.Minutes[0].Failed, "call failed in the last minute", "calls failed in the last minute"),
+			"look for chainmail_requests_total in /metrics"}
 	case s.MissingMembers > 0:
-		return Health{levelWarning, fmt.Sprintf("The ring has %s, %d too few for all copies of its keys", plural.Of(len(s.Ring), "member", "members"), s.MissingMembers), "cluster change apply --add ID"}
+		return Health{levelWarning, fmt.Sprintf("The ring has %s, %d too few for all copies of its keys",
+			plural.Of(len(s.Ring), "member", "members"), s.MissingMembers), "cluster change apply --add ID"}
 	case s.Running != nil && s.Running.Paused:
 		return Health{levelWarning, "The change of members is paused", "cluster change resume"}
 	case s.Running != nil:
-		return Health{Level: levelBusy, Text: changing(*s.Running)}
+		return Health{Level: levelBusy, Text: describeChange(*s.Running)}
 	case len(s.Refilling) > 0:
-		return Health{Level: levelBusy, Text: list(s.Refilling) + " fetching copies from the others"}
+		return Health{Level: levelBusy, Text: subjectOf(s.Refilling) + " fetching copies from the others"}
 	}
 	for _, x := range s.Checks {
 		if !x.OK {
@@ -61,7 +66,7 @@ func healthOf(o Overview) Health {
 		}
 	}
 	if len(s.Standbys) > 0 {
-		return Health{levelWarning, list(s.Standbys) + " down, and not on the ring", "cluster members"}
+		return Health{levelWarning, subjectOf(s.Standbys) + " down, and not on the ring", "cluster members"}
 	}
 	if s.Members == 1 {
 		return Health{Level: levelGood, Text: "The only member is up"}
@@ -69,8 +74,8 @@ func healthOf(o Overview) Health {
 	return Health{Level: levelGood, Text: fmt.Sprintf("All %d members are up", s.Members)}
 }
 
-// changing describes a running change in a short phrase.
-func changing(ch membership.Change) string {
+// describeChange describes a running change in a short phrase.
+func describeChange(ch membership.Change) string {
 	add, remove := strings.Join(ch.Add, ", "), strings.Join(ch.Remove, ", ")
 	switch {
 	case add != "" && remove != "":
@@ -83,8 +88,8 @@ func changing(ch membership.Change) string {
 	return "Changing the number of copies"
 }
 
-// list formats member IDs as the start of a sentence: "a is", or "a, b and c are".
-func list(ids []string) string {
+// subjectOf formats member IDs as the start of a sentence: "a is", or "a, b and c are".
+func subjectOf(ids []string) string {
 	if n := len(ids); n > 1 {
 		return strings.Join(ids[:n-1], ", ") + " and " + ids[n-1] + " are"
 	}

@@ -13,24 +13,26 @@ import (
 // browser then sends that name in the Host header, so a member accepts only its own names.
 // Ordinary cross-origin requests are recognized by their Origin header.
 
-// elsewhere returns an error if the Host header of r does not name this member, or if r comes from
-// an origin that is not allowed.
-func (a *authorizer) elsewhere(r *http.Request) error {
-	if !a.named(r) {
-		return problem("wrong-host", "member %s does not answer to the name %q; if it is this member's, add it to acl.hosts in its configuration, or to httpapi.Options.Hosts", a.node.ID(), r.Host)
+// checkHostAndOrigin returns an error if the Host header of r does not name this member, or if r
+// comes from an origin that is not allowed.
+func (a *authorizer) checkHostAndOrigin(r *http.Request) error {
+	if !a.isOwnHost(r) {
+		return problem("wrong-host", "member %s does not answer to the name %q; "+
+			"if it is this member's, add it to acl.hosts in its configuration, or to httpapi.Options.Hosts", a.node.ID(), r.Host)
 	}
 	for _, o := range r.Header.Values("Origin") {
-		if !slices.Contains(a.opt.Origins, strings.ToLower(o)) && !own(r, o) {
-			return problem("wrong-origin", "member %s does not answer to web pages of %q; to allow them, add it to acl.origins in the member's configuration, or to httpapi.Options.Origins", a.node.ID(), o)
+		if !slices.Contains(a.opt.Origins, strings.ToLower(o)) && !isSameOrigin(r, o) {
+			return problem("wrong-origin", "member %s does not answer to web pages of %q; "+
+				"to allow them, add it to acl.origins in the member's configuration, or to httpapi.Options.Origins", a.node.ID(), o)
 		}
 	}
 	return nil
 }
 
-// own reports whether r is a same-origin request, like those of the console. Host has already been
-// validated, so a matching origin cannot be a foreign page. Behind a TLS-terminating proxy the
-// origin does not match, so own also accepts the browser's Sec-Fetch-Site header.
-func own(r *http.Request, origin string) bool {
+// isSameOrigin reports whether r is a same-origin request, like those of the console. Host has
+// already been validated, so a matching origin cannot be a foreign page. Behind a TLS-terminating
+// proxy the origin does not match, so it also accepts the browser's Sec-Fetch-Site header.
+func isSameOrigin(r *http.Request, origin string) bool {
 	scheme := "http://"
 	if r.TLS != nil {
 		scheme = "https://"
@@ -38,9 +40,9 @@ func own(r *http.Request, origin string) bool {
 	return strings.EqualFold(origin, scheme+r.Host) || r.Header.Get("Sec-Fetch-Site") == "same-origin"
 }
 
-// shared sets the CORS response headers for a request whose origin has been accepted. If r is a
+// handleCORS sets the CORS response headers for a request whose origin has been accepted. If r is a
 // preflight (OPTIONS) request, it also sends the response and returns true.
-func shared(w http.ResponseWriter, r *http.Request) (asked bool) {
+func handleCORS(w http.ResponseWriter, r *http.Request) (preflight bool) {
 	origin := r.Header.Get("Origin")
 	if origin == "" {
 		return false
@@ -53,15 +55,17 @@ func shared(w http.ResponseWriter, r *http.Request) (asked bool) {
 		return false
 	}
 	h.Set("Access-Control-Allow-Methods", "GET, POST, PUT")
-	h.Set("Access-Control-Allow-Headers", strings.Join([]string{"Authorization", "Content-Type", idHeader, ageHeader, generatedKeyHeader, lastEventHeader}, ", "))
+	h.Set("Access-Control-Allow-Headers", strings.Join([]string{
+		"Authorization", "Content-Type", idHeader, ageHeader, generatedKeyHeader, lastEventHeader,
+	}, ", "))
 	w.WriteHeader(http.StatusNoContent)
 	return true
 }
 
-// named reports whether the Host header of r names this member. It accepts loopback names, the
+// isOwnHost reports whether the Host header of r names this member. It accepts loopback names, the
 // configured names, the names in the member's certificate, and the connection's local address. It
 // also accepts an empty Host, because browsers always send one.
-func (a *authorizer) named(r *http.Request) bool {
+func (a *authorizer) isOwnHost(r *http.Request) bool {
 	host := HostName(r.Host)
 	if host == "" || host == "localhost" || slices.Contains(a.opt.Hosts, host) {
 		return true

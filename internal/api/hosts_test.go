@@ -14,9 +14,12 @@ import (
 
 // A member answers only requests for its own names, and only web pages that are listed.
 func TestOnlyOwnNamesAreAnswered(t *testing.T) {
-	s := NewServer(devNode(t), Options{Hosts: []string{"api.example", "2001:db8::7"}, Origins: []string{"https://app.example"}, Certificate: func() (*tls.Certificate, error) {
-		return &tls.Certificate{Leaf: &x509.Certificate{DNSNames: []string{"m1.example", "*.pods.example"}, IPAddresses: []net.IP{net.IPv4(10, 9, 9, 9)}}}, nil
-	}})
+	certificate := func() (*tls.Certificate, error) {
+		return &tls.Certificate{Leaf: &x509.Certificate{DNSNames: []string{"m1.example", "*.pods.example"},
+			IPAddresses: []net.IP{net.IPv4(10, 9, 9, 9)}}}, nil
+	}
+	s := NewServer(devNode(t), Options{Hosts: []string{"api.example", "2001:db8::7"}, Origins: []string{"https://app.example"},
+		Certificate: certificate})
 	for _, x := range []struct{ host, origin, code string }{
 		{"localhost:8620", "", ""},
 		{"LocalHost.", "", ""},
@@ -86,7 +89,8 @@ func TestListedPagesReadAnswers(t *testing.T) {
 		if w.Code != x.status || x.may != (h.Get("Access-Control-Allow-Origin") == x.origin && x.origin != "") {
 			t.Errorf("%s of a page of %q: %d, %v", x.verb, x.origin, w.Code, h)
 		}
-		if allowed := h.Get("Access-Control-Allow-Headers"); (x.status == http.StatusNoContent) != strings.Contains(allowed, "Authorization, Content-Type, "+idHeader) ||
+		allowed := h.Get("Access-Control-Allow-Headers")
+		if (x.status == http.StatusNoContent) != strings.Contains(allowed, "Authorization, Content-Type, "+idHeader) ||
 			allowed != "" && !strings.Contains(allowed, "Last-Event-ID") {
 			t.Errorf("%s of a page of %q may send the headers %q", x.verb, x.origin, allowed)
 		}

@@ -61,24 +61,26 @@ func (s *Server) byKey(r *http.Request) http.Handler {
 
 // ActorPath returns the path that calls a method of an actor.
 func ActorPath(typ, key, method string) string {
-	return actorsPath + esc(typ) + "/" + esc(key) + "/" + esc(method)
+	return actorsPath + escapeSegment(typ) + "/" + escapeSegment(key) + "/" + escapeSegment(method)
 }
 
 // CopiesPath returns the path that reports the state of a key on each replica.
-func CopiesPath(typ, key string) string { return "/v1/copies/" + esc(typ) + "/" + esc(key) }
+func CopiesPath(typ, key string) string {
+	return "/v1/copies/" + escapeSegment(typ) + "/" + escapeSegment(key)
+}
 
 // WatchPath returns the path that watches a key.
 func WatchPath(typ, key, from string) string {
-	return "/v1/watch/" + esc(typ) + "/" + esc(key) + "?" + url.Values{"from": {from}}.Encode()
+	return "/v1/watch/" + escapeSegment(typ) + "/" + escapeSegment(key) + "?" + url.Values{"from": {from}}.Encode()
 }
 
 // WatchAllPath returns the path that watches all keys with a prefix.
 func WatchAllPath(typ, prefix, from string) string {
-	return "/v1/watch/" + esc(typ) + "?" + url.Values{"prefix": {prefix}, "from": {from}}.Encode()
+	return "/v1/watch/" + escapeSegment(typ) + "?" + url.Values{"prefix": {prefix}, "from": {from}}.Encode()
 }
 
-// esc escapes s as one path segment. Unlike url.PathEscape, it also escapes "." and "..".
-func esc(s string) string {
+// escapeSegment escapes s as one path segment. Unlike url.PathEscape, it also escapes "." and "..".
+func escapeSegment(s string) string {
 	if s == "." || s == ".." {
 		return strings.ReplaceAll(s, ".", "%2E")
 	}

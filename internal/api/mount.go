@@ -10,11 +10,11 @@ import (
 // An application can mount the API under a prefix with http.StripPrefix, which removes the prefix
 // from r.URL but not from r.RequestURI. Every path in a response must include the prefix.
 
-// asked returns the method and the full path of r, for use in error messages.
-func asked(r *http.Request) string { return r.Method + " " + full(r, r.URL.Path) }
+// requestLine returns the method and the full path of r, for use in error messages.
+func requestLine(r *http.Request) string { return r.Method + " " + withMountPrefix(r, r.URL.Path) }
 
-// full prepends to path the prefix under which the API is mounted, as derived from r.
-func full(r *http.Request, path string) string {
+// withMountPrefix prepends to path the prefix under which the API is mounted, as derived from r.
+func withMountPrefix(r *http.Request, path string) string {
 	sent, err := url.ParseRequestURI(r.RequestURI)
 	if err != nil {
 		return path
@@ -26,9 +26,9 @@ func full(r *http.Request, path string) string {
 	return prefix + path
 }
 
-// rooted returns r, or a copy of it with a leading slash added to the path. The slash is missing
-// after http.StripPrefix("/prefix/", h).
-func rooted(r *http.Request) *http.Request {
+// withLeadingSlash returns r, or a copy of it with a leading slash added to the path. The slash is
+// missing after http.StripPrefix("/prefix/", h).
+func withLeadingSlash(r *http.Request) *http.Request {
 	if strings.HasPrefix(r.URL.Path, "/") || r.URL.Path == "*" {
 		return r
 	}
@@ -41,10 +41,10 @@ func rooted(r *http.Request) *http.Request {
 	return &out
 }
 
-// redirected redirects a request for a non-canonical path, such as //v1/status or /ui, to the
-// canonical one, and reports whether it did. http.ServeMux would also redirect, but would drop the
-// mount prefix.
-func redirected(w http.ResponseWriter, r *http.Request) bool {
+// redirectToCanonical redirects a request for a non-canonical path, such as //v1/status or /ui, to
+// the canonical one, and reports whether it did. http.ServeMux would also redirect, but would drop
+// the mount prefix.
+func redirectToCanonical(w http.ResponseWriter, r *http.Request) bool {
 	given := r.URL.EscapedPath()
 	clean := path.Clean(given)
 	if strings.HasSuffix(given, "/") && clean != "/" || clean == "/ui" {
@@ -56,6 +56,6 @@ func redirected(w http.ResponseWriter, r *http.Request) bool {
 	if r.URL.RawQuery != "" {
 		clean += "?" + r.URL.RawQuery
 	}
-	http.Redirect(w, r, full(r, clean), http.StatusTemporaryRedirect)
+	http.Redirect(w, r, withMountPrefix(r, clean), http.StatusTemporaryRedirect)
 	return true
 }

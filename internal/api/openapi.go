@@ -49,19 +49,21 @@ func (s *Server) openapi(w http.ResponseWriter, r *http.Request) error {
 		}
 	}
 	problem := object{
-		"description": "An error. Its code is one of these, and later versions may add others: " + strings.Join(slices.Sorted(maps.Keys(codes)), ", "),
-		"content":     object{"application/problem+json": object{"schema": d.parts.Of(reflect.TypeFor[Problem]())}},
+		"description": "An error. Its code is one of these, and later versions may add others: " +
+			strings.Join(slices.Sorted(maps.Keys(codes)), ", "),
+		"content": object{"application/problem+json": object{"schema": d.parts.Of(reflect.TypeFor[Problem]())}},
 	}
 	out := object{
 		"openapi": "3.1.0",
-		"info":    object{"title": "Chainmail", "version": "1", "description": "The HTTP API of a member. Every member answers, so ask another one if one is gone."},
-		"paths":   d.paths,
+		"info": object{"title": "Chainmail", "version": "1",
+			"description": "The HTTP API of a member. Every member answers, so ask another one if one is gone."},
+		"paths": d.paths,
 		"components": object{"schemas": d.parts.Schemas, "responses": object{"Problem": problem}, "securitySchemes": object{
 			"token":       object{"type": "http", "scheme": "bearer"},
 			"certificate": object{"type": "mutualTLS"},
 		}},
 	}
-	if prefix := full(r, ""); prefix != "" {
+	if prefix := withMountPrefix(r, ""); prefix != "" {
 		out["servers"] = []object{{"url": prefix}}
 	}
 	return reply(w, http.StatusOK, out)
@@ -76,9 +78,11 @@ func (d *document) addCalls(to route, verb string, types map[string][]*host.Meth
 			if m.Collect != nil || (m.ReadOnly && empty) != (verb == http.MethodGet) {
 				continue
 			}
-			o := operation{name: typ + "/" + m.Name, summary: fmt.Sprintf("Call the method %s of a %s", m.Name, typ), query: []parameter{timeoutParameter}, answer: m.Answer}
+			o := operation{name: typ + "/" + m.Name, summary: fmt.Sprintf("Call the method %s of a %s", m.Name, typ),
+				query: []parameter{timeoutParameter}, answer: m.Answer}
 			if m.Open != nil {
-				o.summary += ". The answer is a stream of server-sent events, and the data of each is JSON. The last one has the type end or problem."
+				o.summary += ". The answer is a stream of server-sent events, and the data of each is JSON. " +
+					"The last one has the type end or problem."
 				o.query, o.media = []parameter{streamTimeout}, "text/event-stream"
 			}
 			if !empty {
@@ -87,7 +91,7 @@ func (d *document) addCalls(to route, verb string, types map[string][]*host.Meth
 			if to.right = Read; !m.ReadOnly {
 				to.right, o.headers = Write, idHeaders
 			}
-			d.add(to, verb, actorsPath+esc(typ)+"/{key}/"+esc(m.Name), o)
+			d.add(to, verb, actorsPath+escapeSegment(typ)+"/{key}/"+escapeSegment(m.Name), o)
 		}
 	}
 }
@@ -111,10 +115,12 @@ func (d *document) add(to route, verb, path string, o operation) {
 	if o.answer != nil {
 		content = object{cmp.Or(o.media, "application/json"): object{"schema": d.parts.Of(o.answer)}}
 	}
-	out := object{"operationId": o.name, "summary": o.summary, "parameters": given, "security": d.auth.security(to.right), "responses": object{
-		fmt.Sprint(cmp.Or(o.status, http.StatusOK)): object{"description": "The answer", "content": content},
-		"default": object{"$ref": "#/components/responses/Problem"},
-	}}
+	out := object{
+		"operationId": o.name, "summary": o.summary, "parameters": given, "security": d.auth.security(to.right),
+		"responses": object{
+			fmt.Sprint(cmp.Or(o.status, http.StatusOK)): object{"description": "The answer", "content": content},
+			"default": object{"$ref": "#/components/responses/Problem"},
+		}}
 	if o.message != nil {
 		out["requestBody"] = object{"required": true, "content": object{"application/json": object{"schema": d.parts.Of(o.message)}}}
 	}

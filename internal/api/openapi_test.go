@@ -64,7 +64,8 @@ func documentOf(t *testing.T, s *Server) (d described) {
 
 func ownTypes(t *testing.T) *chainmail.Node {
 	t.Helper()
-	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, NodeID: "dev", Types: append([]actor.Registered{lock.Type, queue.Type, dict.Type}, countType)})
+	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, NodeID: "dev",
+		Types: append([]actor.Registered{lock.Type, queue.Type, dict.Type}, countType)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -92,7 +93,8 @@ func TestDocumentHasTheRoutes(t *testing.T) {
 	for path, all := range d.Paths {
 		for verb := range all {
 			ran = ""
-			s.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(strings.ToUpper(verb), "http://localhost"+pathParameter.ReplaceAllString(path, "x"), nil))
+			target := "http://localhost" + pathParameter.ReplaceAllString(path, "x")
+			s.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(strings.ToUpper(verb), target, nil))
 			if ran == "" {
 				t.Errorf("the document has %s %s, but no route", verb, path)
 			}
@@ -144,7 +146,8 @@ func TestDocumentIsValid(t *testing.T) {
 			for path, all := range d.Paths {
 				for verb, o := range all {
 					at := verb + " " + path
-					if o.OperationID == "" || ids[o.OperationID] || o.Summary == "" || strings.Contains(o.Summary, "%") || len(o.Responses) < 2 {
+					if o.OperationID == "" || ids[o.OperationID] || o.Summary == "" ||
+						strings.Contains(o.Summary, "%") || len(o.Responses) < 2 {
 						t.Errorf("%s: id %q, summary %q, %d responses", at, o.OperationID, o.Summary, len(o.Responses))
 					}
 					ids[o.OperationID] = true

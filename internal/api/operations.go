@@ -26,82 +26,110 @@ type parameter struct {
 
 const indexAbout = "Answer when the index is above this one. Send the " + indexHeader + " of your last answer."
 
+// These parameters are shared by several routes.
 var (
-	timeoutParameter = parameter{"timeout", "string", "How long the member tries, for example 1.5s. The default is 5s, and the most is 5m.", false}
-	streamTimeout    = parameter{"timeout", "string", "How long the whole stream may take, for example 10m. The default is no limit.", false}
-	blocking         = []parameter{{"index", "integer", indexAbout, false}, {"wait", "string", "How long to wait for that, for example 30s. The default is 5s, and the most is 5m.", false}}
+	timeoutParameter = parameter{"timeout", "string",
+		"How long the member tries, for example 1.5s. The default is 5s, and the most is 5m.", false}
+	streamTimeout = parameter{"timeout", "string",
+		"How long the whole stream may take, for example 10m. The default is no limit.", false}
+	fromParameter = parameter{"from", "string",
+		"Continue after the change with this token. Browsers send it as Last-Event-ID.", false}
+	typeParameter   = parameter{"type", "string", "The actor type.", true}
+	afterParameter  = parameter{"after", "string", "Only keys after this one.", false}
+	prefixParameter = parameter{"prefix", "string", "Only keys that begin with this.", false}
+
+	timeoutOnly = []parameter{timeoutParameter}
+	blocking    = []parameter{{"index", "integer", indexAbout, false},
+		{"wait", "string", "How long to wait for that, for example 30s. The default is 5s, and the most is 5m.", false}}
 )
 
 // idHeaders describes the idempotency headers, which make a call safe to retry.
 var idHeaders = []parameter{
-	{idHeader, "string", "Your id for this request. A request with the same id takes effect once, however often it is sent, and to whichever members.", false},
-	{ageHeader, "string", "Required with " + idHeader + ": the time since the request was first sent, 0s for a new one, and for example 1.5s for a repeat.", false},
+	{idHeader, "string", "Your id for this request. " +
+		"A request with the same id takes effect once, however often it is sent, and to whichever members.", false},
+	{ageHeader, "string", "Required with " + idHeader + ": the time since the request was first sent, " +
+		"0s for a new one, and for example 1.5s for a repeat.", false},
 	{generatedKeyHeader, "string", "true: the id is used for this request only, so the key remembers it for seconds only.", false},
 }
 
 // operations describes the routes, keyed by pattern. Routes that call actors are not listed;
 // addCalls generates their descriptions from the methods of the actor types.
 var operations = map[string]operation{
-	"GET /livez":           {name: "livez", summary: "Check that the member has not failed"},
-	"GET /readyz":          {name: "readyz", summary: "Check that the member is ready; 503 with the reasons if not", query: []parameter{{"verbose", "string", "List all checks.", false}}},
+	"GET /livez": {name: "livez", summary: "Check that the member has not failed"},
+	"GET /readyz": {name: "readyz", summary: "Check that the member is ready; 503 with the reasons if not",
+		query: []parameter{{"verbose", "string", "List all checks.", false}}},
 	"GET /metrics":         {name: "metrics", summary: "Metrics in the text format of Prometheus"},
 	"GET /ui/":             {name: "ui", summary: "The console, a page for browsers", media: "text/html"},
 	"GET /v1/openapi.json": {name: "openapi", summary: "This document", answer: reflect.TypeFor[map[string]any]()},
-	"GET /v1/status": {name: "status", summary: "Overview of the cluster, as this member sees it", answer: reflect.TypeFor[Status](),
-		query: []parameter{{"current", "boolean", "First catch up with the leader.", false}, timeoutParameter}},
-	"GET /v1/overview": {name: "overview", summary: "What the members are doing: their load, busy keys, keys that wait, the running change and events. It is at most a second old.",
-		answer: reflect.TypeFor[Overview]()},
+	"GET /v1/status": {name: "status", summary: "Overview of the cluster, as this member sees it",
+		answer: reflect.TypeFor[Status](), query: []parameter{{"current", "boolean", "First catch up with the leader.", false},
+			timeoutParameter}},
+	"GET /v1/overview": {name: "overview",
+		summary: "What the members are doing: their load, busy keys, keys that wait, the running change and events. " +
+			"It is at most a second old.", answer: reflect.TypeFor[Overview]()},
 	"GET /v1/members": {name: "members", summary: "Status of each member", answer: reflect.TypeFor[[]MemberStatus]()},
 	"GET /v1/placement": {name: "placement", summary: "Who the members are, and which of them hold keys", query: blocking,
 		answer: reflect.TypeFor[Placement]()},
-	"GET /v1/operator/raft": {name: "raft", summary: "State of the replicated log at this member", answer: reflect.TypeFor[coordinator.Status]()},
-	"GET /v1/events": {name: "events", summary: "What happened in the cluster, as server-sent events; the data of each is an Event in JSON", media: "text/event-stream",
-		query: []parameter{{"after", "integer", "Only events with a larger seq.", false}, {"follow", "boolean", "false: end after the stored events.", false}}},
-	"POST /v1/bootstrap": {name: "bootstrap", summary: "Form a cluster", message: reflect.TypeFor[BootstrapRequest](), answer: reflect.TypeFor[struct{}]()},
-	"POST /v1/join": {name: "join", summary: "Join a cluster", query: []parameter{timeoutParameter},
-		message: reflect.TypeFor[JoinRequest](), answer: reflect.TypeFor[struct{}]()},
+	"GET /v1/operator/raft": {name: "raft", summary: "State of the replicated log at this member",
+		answer: reflect.TypeFor[coordinator.Status]()},
+	"GET /v1/events": {name: "events",
+		summary: "What happened in the cluster, as server-sent events; the data of each is an Event in JSON",
+		media:   "text/event-stream", query: []parameter{{"after", "integer", "Only events with a larger seq.", false},
+			{"follow", "boolean", "false: end after the stored events.", false}}},
+	"POST /v1/bootstrap": {name: "bootstrap", summary: "Form a cluster", message: reflect.TypeFor[BootstrapRequest](),
+		answer: reflect.TypeFor[struct{}]()},
+	"POST /v1/join": {name: "join", summary: "Join a cluster", query: timeoutOnly, message: reflect.TypeFor[JoinRequest](),
+		answer: reflect.TypeFor[struct{}]()},
 	"POST /v1/leave": {name: "leave", summary: "Leave the cluster and stop", answer: reflect.TypeFor[Leaving](), status: 202,
 		query: []parameter{{"drop_pinned", "boolean", "Give up the pinned keys of the member.", false}}},
-	"PUT /v1/limits": {name: "limits", summary: "Change the cluster's limits; fields that are left out stay", query: []parameter{timeoutParameter},
-		message: reflect.TypeFor[membership.Limits](), answer: reflect.TypeFor[membership.Limits]()},
-	"GET /v1/upgrade": {name: "upgrade", summary: "The version of the cluster, and what prevents a newer one", query: []parameter{timeoutParameter},
-		answer: reflect.TypeFor[membership.UpgradeStatus]()},
-	"POST /v1/upgrade:finalize": {name: "finalizeUpgrade", summary: "Raise the version of the cluster; no older program can be started afterwards",
-		query:  []parameter{{"type", "string", "Finish the rollout of this actor type's newest schema version instead.", false}, timeoutParameter},
-		answer: reflect.TypeFor[membership.UpgradeStatus]()},
+	"PUT /v1/limits": {name: "limits", summary: "Change the cluster's limits; fields that are left out stay",
+		query: timeoutOnly, message: reflect.TypeFor[membership.Limits](), answer: reflect.TypeFor[membership.Limits]()},
+	"GET /v1/upgrade": {name: "upgrade", summary: "The version of the cluster, and what prevents a newer one",
+		query: timeoutOnly, answer: reflect.TypeFor[membership.UpgradeStatus]()},
+	"POST /v1/upgrade:finalize": {name: "finalizeUpgrade",
+		summary: "Raise the version of the cluster; no older program can be started afterwards",
+		query: []parameter{{"type", "string", "Finish the rollout of this actor type's newest schema version instead.", false},
+			timeoutParameter}, answer: reflect.TypeFor[membership.UpgradeStatus]()},
 	"GET /v1/ring/locate": {name: "locate", summary: "Where a key is", answer: reflect.TypeFor[admin.Location](),
-		query: []parameter{{"type", "string", "The actor type.", true}, {"key", "string", "The key.", true}}},
-	"GET /v1/changes": {name: "changes", summary: "The running change, then ended ones", query: blocking, answer: reflect.TypeFor[ChangeList]()},
-	"POST /v1/changes:plan": {name: "plan", summary: "What a change would do", query: []parameter{timeoutParameter},
+		query: []parameter{typeParameter, {"key", "string", "The key.", true}}},
+	"GET /v1/changes": {name: "changes", summary: "The running change, then ended ones", query: blocking,
+		answer: reflect.TypeFor[ChangeList]()},
+	"POST /v1/changes:plan": {name: "plan", summary: "What a change would do", query: timeoutOnly,
 		message: reflect.TypeFor[admin.ChangeRequest](), answer: reflect.TypeFor[admin.ChangePlan]()},
-	"POST /v1/changes": {name: "change", summary: "Start a change", query: []parameter{timeoutParameter}, headers: idHeaders[:1],
+	"POST /v1/changes": {name: "change", summary: "Start a change", query: timeoutOnly, headers: idHeaders[:1],
 		message: reflect.TypeFor[admin.ChangeRequest](), answer: reflect.TypeFor[membership.Change](), status: 202},
-	"GET /v1/changes/{id}": {name: "progress", summary: "Progress of a change; the id running is the running one", query: append([]parameter{timeoutParameter}, blocking...),
-		answer: reflect.TypeFor[ChangeProgress]()},
-	"POST /v1/changes/{id}": {summary: "Tell a change to %s; the id running is the running one", query: []parameter{timeoutParameter}, answer: reflect.TypeFor[membership.Change](),
-		actions: []string{"pause", "resume", "abort"}},
-	"POST /v1/operator/losses:plan": {name: "planLoss", summary: "What would be lost if members never came back", query: []parameter{timeoutParameter},
-		message: reflect.TypeFor[admin.LossRequest](), answer: reflect.TypeFor[admin.LossPlan]()},
-	"POST /v1/operator/losses": {name: "declareLost", summary: "Give up the copies of members that never come back", query: []parameter{timeoutParameter},
-		message: reflect.TypeFor[admin.LossRequest](), answer: reflect.TypeFor[Loss]()},
-	"POST /v1/operator/recovery:plan": {name: "planRecovery", summary: "What it would mean to form the log again without the voters that do not answer", query: []parameter{timeoutParameter},
+	"GET /v1/changes/{id}": {name: "progress", summary: "Progress of a change; the id running is the running one",
+		query: append([]parameter{timeoutParameter}, blocking...), answer: reflect.TypeFor[ChangeProgress]()},
+	"POST /v1/changes/{id}": {summary: "Tell a change to %s; the id running is the running one", query: timeoutOnly,
+		answer: reflect.TypeFor[membership.Change](), actions: []string{"pause", "resume", "abort"}},
+	"POST /v1/operator/losses:plan": {name: "planLoss", summary: "What would be lost if members never came back",
+		query: timeoutOnly, message: reflect.TypeFor[admin.LossRequest](), answer: reflect.TypeFor[admin.LossPlan]()},
+	"POST /v1/operator/losses": {name: "declareLost", summary: "Give up the copies of members that never come back",
+		query: timeoutOnly, message: reflect.TypeFor[admin.LossRequest](), answer: reflect.TypeFor[Loss]()},
+	"POST /v1/operator/recovery:plan": {name: "planRecovery",
+		summary: "What it would mean to form the log again without the voters that do not answer", query: timeoutOnly,
 		answer: reflect.TypeFor[admin.RecoveryPlan]()},
-	"POST /v1/operator/recovery": {name: "recover", summary: "Form the log again from the members that are left", query: []parameter{timeoutParameter},
-		message: reflect.TypeFor[admin.RecoveryRequest](), answer: reflect.TypeFor[membership.Recovery]()},
-	"GET /v1/copies/{type}/{key...}": {name: "explain", summary: "The copies of a key, and what it waits for", answer: reflect.TypeFor[[]admin.Explanation]()},
+	"POST /v1/operator/recovery": {name: "recover", summary: "Form the log again from the members that are left",
+		query: timeoutOnly, message: reflect.TypeFor[admin.RecoveryRequest](), answer: reflect.TypeFor[membership.Recovery]()},
+	"GET /v1/copies/{type}/{key...}": {name: "explain", summary: "The copies of a key, and what it waits for",
+		answer: reflect.TypeFor[[]admin.Explanation]()},
 	"GET /v1/watch/{type}/{key...}": {name: "watch", media: "text/event-stream", answer: reflect.TypeFor[Watched](),
-		summary: "The state of a key now and after each change, as server-sent events. The data of each is JSON. The last one has the type problem.",
-		query:   []parameter{{"from", "string", "Continue after the change with this token. Browsers send it as Last-Event-ID.", false}}},
+		summary: "The state of a key now and after each change, as server-sent events. The data of each is JSON. " +
+			"The last one has the type problem.", query: []parameter{fromParameter}},
 	"GET /v1/watch/{type}": {name: "watchAll", media: "text/event-stream", answer: reflect.TypeFor[Watched](),
-		summary: "The state of all keys with a prefix now and after each change, as server-sent events. The last of the present states is the first event with a token.",
-		query: []parameter{{"prefix", "string", "Only keys that begin with this.", false},
-			{"from", "string", "Continue after the change with this token. Browsers send it as Last-Event-ID.", false}}},
-	"GET /v1/snapshot": {name: "save", summary: "Keys of a type in their order with all that they hold, as a part of a snapshot", answer: reflect.TypeFor[SnapshotPart](),
-		query: []parameter{{"type", "string", "The actor type.", true}, {"after", "string", "Only keys after this one.", false}, timeoutParameter}},
-	"POST /v1/snapshot": {name: "restore", summary: "Give keys the states that they have in a part of a snapshot", query: []parameter{timeoutParameter}, headers: idHeaders,
-		message: reflect.TypeFor[RestoreRequest](), answer: reflect.TypeFor[Restored]()},
-	"GET /v1/types": {name: "types", summary: "The methods of the actor types that this member knows", answer: reflect.TypeFor[[]TypeMethod]()},
-	"GET /v1/actors": {name: "list", summary: "Keys of a type in their order, with their states. None is missing in between", answer: reflect.TypeFor[Page](), query: []parameter{
-		{"type", "string", "The actor type.", true}, {"member", "string", "Only keys that this member owns.", false}, {"prefix", "string", "Only keys that begin with this.", false},
-		{"after", "string", "Only keys after this one.", false}, {"limit", "integer", "How many keys; the default is 100, and the most is 1000.", false}, timeoutParameter}},
+		summary: "The state of all keys with a prefix now and after each change, as server-sent events. " +
+			"The last of the present states is the first event with a token.",
+		query: []parameter{prefixParameter, fromParameter}},
+	"GET /v1/snapshot": {name: "save",
+		summary: "Keys of a type in their order with all that they hold, as a part of a snapshot",
+		answer:  reflect.TypeFor[SnapshotPart](), query: []parameter{typeParameter, afterParameter, timeoutParameter}},
+	"POST /v1/snapshot": {name: "restore", summary: "Give keys the states that they have in a part of a snapshot",
+		query: timeoutOnly, headers: idHeaders, message: reflect.TypeFor[RestoreRequest](),
+		answer: reflect.TypeFor[Restored]()},
+	"GET /v1/types": {name: "types", summary: "The methods of the actor types that this member knows",
+		answer: reflect.TypeFor[[]TypeMethod]()},
+	"GET /v1/actors": {name: "list", summary: "Keys of a type in their order, with their states. None is missing in between",
+		answer: reflect.TypeFor[Page](), query: []parameter{typeParameter,
+			{"member", "string", "Only keys that this member owns.", false}, prefixParameter, afterParameter,
+			{"limit", "integer", "How many keys; the default is 100, and the most is 1000.", false}, timeoutParameter}},
 }

@@ -21,48 +21,48 @@ type Overview struct {
 }
 
 const (
-	// overviewFresh is how long an overview is cached. The cache makes the load on the members
+	// overviewTTL is how long an overview is cached. The cache makes the load on the members
 	// independent of the number of viewers.
-	overviewFresh = time.Second
-	overviewDue   = 5 * time.Second
+	overviewTTL     = time.Second
+	overviewTimeout = 5 * time.Second
 )
 
 // overviews caches the latest overview. Concurrent requests share one computation.
 type overviews struct {
 	mu   sync.Mutex
-	last *overviewed
+	last *overviewResult
 }
 
-type overviewed struct {
-	made chan struct{} // closed when the other fields are set
-	at   time.Time
+type overviewResult struct {
+	ready chan struct{} // closed when the other fields are set
+	at    time.Time
 	Overview
 	err error
 }
 
 // get returns the cached overview if it is fresh or still being computed. Otherwise it starts
-// create in the background. The caller must wait for the result's channel made.
-func (o *overviews) get(create func(context.Context) (Overview, error)) *overviewed {
+// create in the background. The caller must wait for the result's channel ready.
+func (o *overviews) get(create func(context.Context) (Overview, error)) *overviewResult {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.last != nil {
 		select {
-		case <-o.last.made:
-			if time.Since(o.last.at) < overviewFresh {
+		case <-o.last.ready:
+			if time.Since(o.last.at) < overviewTTL {
 				return o.last
 			}
 		default:
 			return o.last
 		}
 	}
-	x := &overviewed{made: make(chan struct{})}
+	x := &overviewResult{ready: make(chan struct{})}
 	o.last = x
-	go func() { // ends after overviewDue at the latest
-		ctx, done := context.WithTimeout(context.Background(), overviewDue)
+	go func() { // ends after overviewTimeout at the latest
+		ctx, done := context.WithTimeout(context.Background(), overviewTimeout)
 		defer done()
 		x.Overview, x.err = create(ctx)
 		x.at = time.Now()
-		close(x.made)
+		close(x.ready)
 	}()
 	return x
 }
@@ -70,7 +70,7 @@ func (o *overviews) get(create func(context.Context) (Overview, error)) *overvie
 func (h *clusterHandlers) overview(w http.ResponseWriter, r *http.Request) error {
 	x := h.overviews.get(h.overviewNow)
 	select {
-	case <-x.made:
+	case <-x.ready:
 	case <-r.Context().Done():
 		return nil
 	}
@@ -85,7 +85,7 @@ func (h *clusterHandlers) overview(w http.ResponseWriter, r *http.Request) error
 
 func (h *clusterHandlers) overviewNow(ctx context.Context) (Overview, error) {
 	all, err := h.node.Admin().Overview(ctx)
-	out := Overview{Status: h.statusNow(ctx), Overview: all, Members: each(all.Members, exactStatus)}
+	out := Overview{Status: h.statusNow(ctx), Overview: all, Members: mapSlice(all.Members, exactStatus)}
 	if all.Change != nil {
 		change := exactProgress(*all.Change)
 		out.Change = &change

@@ -20,8 +20,12 @@ import (
 func TestOverview(t *testing.T) {
 	goOn := make(chan struct{})
 	slow := actor.NewType("slow", actor.Options[struct{}]{})
-	hold := actor.Handle(slow, "hold", func(context.Context, *struct{}, actor.None) (actor.None, error) { <-goOn; return actor.None{}, nil })
-	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, NodeID: "dev", Types: []actor.Registered{slow}, HTTPAddr: "127.0.0.1:1"})
+	hold := actor.Handle(slow, "hold", func(context.Context, *struct{}, actor.None) (actor.None, error) {
+		<-goOn
+		return actor.None{}, nil
+	})
+	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, NodeID: "dev",
+		Types: []actor.Registered{slow}, HTTPAddr: "127.0.0.1:1"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,7 +51,10 @@ func TestOverview(t *testing.T) {
 		t.Fatal(err)
 	}
 	var o Overview
-	for end := time.Now().Add(time.Minute); len(o.Late) == 0 || o.Late[0].Calls < 3 || len(o.Minutes) == 0 || o.Minutes[0].Calls < 20; time.Sleep(50 * time.Millisecond) {
+	complete := func() bool {
+		return len(o.Late) > 0 && o.Late[0].Calls >= 3 && len(o.Minutes) > 0 && o.Minutes[0].Calls >= 20
+	}
+	for end := time.Now().Add(time.Minute); !complete(); time.Sleep(50 * time.Millisecond) {
 		if o, err = c.Overview(patient); err != nil || time.Now().After(end) {
 			t.Fatalf("%v: %+v", err, o)
 		}
@@ -61,10 +68,12 @@ func TestOverview(t *testing.T) {
 	if m := o.Minutes[0]; m.Calls != 20 || m.Failed != 0 || m.Rate <= 0 || m.P50 <= 0 || m.P99 < m.P50 {
 		t.Errorf("the last minute: %+v", m)
 	}
-	if len(o.Members) != 1 || o.Members[0].ID != "dev" || o.Members[0].Incarnation == 0 || o.Ownership.Fraction("dev") != 1 || o.Ownership.Fraction("other") != 0 || len(o.Events) == 0 {
+	if len(o.Members) != 1 || o.Members[0].ID != "dev" || o.Members[0].Incarnation == 0 ||
+		o.Ownership.Fraction("dev") != 1 || o.Ownership.Fraction("other") != 0 || len(o.Events) == 0 {
 		t.Errorf("members %+v, events %v", o.Members, o.Events)
 	}
-	if o.Right != "operate" || o.Status.Program != "7" || o.Health != (Health{levelWarning, "1 key keeps its callers waiting", "cluster actors show TYPE KEY"}) {
+	if o.Right != "operate" || o.Status.Program != "7" ||
+		o.Health != (Health{levelWarning, "1 key keeps its callers waiting", "cluster actors show TYPE KEY"}) {
 		t.Errorf("right %s, status %+v, health %+v", o.Right, o.Status, o.Health)
 	}
 }
@@ -89,15 +98,15 @@ func TestOverviewIsShared(t *testing.T) {
 		}
 	}
 	close(goOn)
-	<-first.made
+	<-first.ready
 	if o.get(create) != first || made.Load() != 1 || first.Right != "read" {
 		t.Errorf("%d overviews were made", made.Load())
 	}
-	first.at = first.at.Add(-overviewFresh)
+	first.at = first.at.Add(-overviewTTL)
 	if next := o.get(create); next == first {
 		t.Error("an old overview is given away")
 	} else {
-		<-next.made
+		<-next.ready
 	}
 }
 
@@ -105,14 +114,17 @@ func TestOverviewIsShared(t *testing.T) {
 // under a prefix.
 func TestConsole(t *testing.T) {
 	s := http.StripPrefix("/ops", NewServer(devNode(t), Options{Grants: Grants{{Token: HashToken(readToken), Right: Read}}}))
-	for path, want := range map[string]int{"/ops/ui/": http.StatusOK, "/ops/ui": http.StatusTemporaryRedirect, "/ops/ui/other": http.StatusTemporaryRedirect} {
+	for path, want := range map[string]int{"/ops/ui/": http.StatusOK,
+		"/ops/ui": http.StatusTemporaryRedirect, "/ops/ui/other": http.StatusTemporaryRedirect} {
 		w := httptest.NewRecorder()
 		s.ServeHTTP(w, httptest.NewRequest("GET", "http://localhost"+path, nil))
 		h, page := w.Header(), w.Body.String()
 		if w.Code != want || want != http.StatusOK && h.Get("Location") != "/ops/ui/" {
 			t.Errorf("%s: %d, %v", path, w.Code, h)
 		}
-		if policy := h.Get("Content-Security-Policy"); want == http.StatusOK && (!strings.HasPrefix(policy, "default-src 'none'; style-src 'sha256-") || strings.Contains(policy, "unsafe") || strings.Contains(page, "/*s")) {
+		policy := h.Get("Content-Security-Policy")
+		if want == http.StatusOK && (!strings.HasPrefix(policy, "default-src 'none'; style-src 'sha256-") ||
+			strings.Contains(policy, "unsafe") || strings.Contains(page, "/*s")) {
 			t.Errorf("the policy is %q, and the page\n%s", policy, page)
 		}
 	}
@@ -129,13 +141,19 @@ func TestHealth(t *testing.T) {
 		"busy: Adding d, removing b, c": func(o *Overview) {
 			o.Status.Running = &membership.Change{Add: []string{"d"}, Remove: []string{"b", "c"}}
 		},
-		"busy: Removing b":                                                      func(o *Overview) { o.Status.Running = &membership.Change{Remove: []string{"b"}} },
-		"warning: The change of members is paused":                              func(o *Overview) { o.Status.Running = &membership.Change{Paused: true} },
+		"busy: Removing b": func(o *Overview) {
+			o.Status.Running = &membership.Change{Remove: []string{"b"}}
+		},
+		"warning: The change of members is paused": func(o *Overview) {
+			o.Status.Running = &membership.Change{Paused: true}
+		},
 		"busy: b is fetching copies from the others":                            func(o *Overview) { o.Status.Refilling = []string{"b"} },
 		"warning: The ring has 0 members, 3 too few for all copies of its keys": func(o *Overview) { o.Status.MissingMembers = 3 },
 		"bad: d is down, with the only copies of some keys":                     func(o *Overview) { o.Status.Keepers = []string{"d"} },
 		"warning: d is down, and not on the ring":                               func(o *Overview) { o.Status.Standbys = []string{"d"} },
-		"warning: a is not ready: the disk is full":                             func(o *Overview) { o.Status.Checks = []admin.Check{{Name: "disk", Why: "the disk is full"}} },
+		"warning: a is not ready: the disk is full": func(o *Overview) {
+			o.Status.Checks = []admin.Check{{Name: "disk", Why: "the disk is full"}}
+		},
 	} {
 		o := Overview{Status: fine}
 		change(&o)

@@ -38,19 +38,21 @@ type TokenHash [sha256.Size]byte
 // HashToken returns the hash of a token.
 func HashToken(token string) TokenHash { return sha256.Sum256([]byte(token)) }
 
-const all = "*"
+const wildcard = "*"
 
 // ParsePermission parses TYPE.METHOD. The name of a type may contain dots, so METHOD begins after
 // the last one. Errors do not quote the text, because it may be a token in the wrong place.
 func ParsePermission(text string) (Permission, error) {
 	dot := strings.LastIndexByte(text, '.')
 	if dot < 1 || dot == len(text)-1 {
-		return Permission{}, errors.New("ask is not followed by a permission; write ask TYPE.METHOD, with * for all types or all methods, for example ask bank.*")
+		return Permission{}, errors.New("ask is not followed by a permission; " +
+			"write ask TYPE.METHOD, with * for all types or all methods, for example ask bank.*")
 	}
 	p := Permission{text[:dot], text[dot+1:]}
 	for _, name := range []string{p.Type, p.Method} {
-		if name != all && strings.ContainsAny(name, "*/@") {
-			return Permission{}, errors.New("ask is followed by a name with *, / or @; * stands only for a whole name, for example ask bank.*")
+		if name != wildcard && strings.ContainsAny(name, "*/@") {
+			return Permission{}, errors.New("ask is followed by a name with *, / or @; " +
+				"* stands only for a whole name, for example ask bank.*")
 		}
 	}
 	return p, nil
@@ -61,17 +63,17 @@ func (p Permission) String() string { return "ask " + p.Type + "." + p.Method }
 // allows reports whether p permits calling a method of type typ. An empty method asks whether any
 // method of the type is permitted. The permission bank.* also covers types such as bank.account.
 func (p Permission) allows(typ, method string) bool {
-	if rest, ok := strings.CutPrefix(typ, p.Type); ok && p.Method == all && strings.HasPrefix(rest, ".") {
+	if rest, ok := strings.CutPrefix(typ, p.Type); ok && p.Method == wildcard && strings.HasPrefix(rest, ".") {
 		return true
 	}
-	return (p.Type == all || p.Type == typ) && (p.Method == all || p.Method == method || method == "")
+	return (p.Type == wildcard || p.Type == typ) && (p.Method == wildcard || p.Method == method || method == "")
 }
 
 // Matches reports whether p permits at least one of the given methods. The map is keyed by actor
 // type.
 func (p Permission) Matches(methods map[string][]*host.Method) bool {
-	for typ, all := range methods {
-		if slices.ContainsFunc(all, func(m *host.Method) bool { return p.allows(typ, m.Name) }) {
+	for typ, list := range methods {
+		if slices.ContainsFunc(list, func(m *host.Method) bool { return p.allows(typ, m.Name) }) {
 			return true
 		}
 	}

@@ -63,10 +63,10 @@ func TestPermissions(t *testing.T) {
 	for i, x := range grants {
 		for _, caller := range holders[i] {
 			for _, r := range routes {
-				if r.calls() && !r.watches() {
+				if r.isActorCall() && !r.isWatch() {
 					continue // tried below
 				}
-				may := x.right >= r.right || r.watches() && slices.Contains([]string{"ask kv.watch", "ask kv.*", "ask *.*"}, x.line)
+				may := x.right >= r.right || r.isWatch() && slices.Contains([]string{"ask kv.watch", "ask kv.*", "ask *.*"}, x.line)
 				verb, path, _ := strings.Cut(r.pattern, " ")
 				path = strings.NewReplacer("{type}", "kv", "{key...}", "k", "{id}", "c-1").Replace(path)
 				path = ending(path)
@@ -78,7 +78,8 @@ func TestPermissions(t *testing.T) {
 			for _, verb := range verbs {
 				g.routes(verb, caller, x.right)
 				for _, c := range actorCalls {
-					g.try(verb, c.path, c.body, caller, c.changes, slices.Contains(strings.Fields(x.calls), strings.Replace(c.path, "/k/", ".", 1)), x.right)
+					may := slices.Contains(strings.Fields(x.calls), strings.Replace(c.path, "/k/", ".", 1))
+					g.try(verb, c.path, c.body, caller, c.changes, may, x.right)
 				}
 			}
 		}
@@ -144,7 +145,8 @@ func TestReadersCallWhatOnlyReads(t *testing.T) {
 	g := &gate{t: t, s: NewServer(ownTypes(t), Options{Grants: Grants{{Token: HashToken(readToken), Right: Read}}})}
 	for typ, all := range Signatures(g.s.actors.types.customTypes()) {
 		for _, m := range append(all, &host.Method{Name: "unknown"}) {
-			if status := g.send(http.MethodPost, ActorPath(typ, "k", m.Name)+"?timeout=100ms", readToken, ""); (status != http.StatusForbidden) != m.ReadOnly {
+			status := g.send(http.MethodPost, ActorPath(typ, "k", m.Name)+"?timeout=100ms", readToken, "")
+			if (status != http.StatusForbidden) != m.ReadOnly {
 				t.Errorf("%s.%s only reads: %t; a reader's POST is answered %d", typ, m.Name, m.ReadOnly, status)
 			}
 		}
@@ -169,7 +171,7 @@ func TestFeedsEndWithTheRight(t *testing.T) {
 		t.Fatalf("%v, %v", feed, err)
 	}
 	defer feed.Body.Close()
-	other, done := g.s.auth.watched(request(operateToken), route{right: Read})
+	other, done := g.s.auth.withReauthorization(request(operateToken), route{right: Read})
 	defer done()
 	g.s.SetGrants(Grants{{Token: HashToken(operateToken), Right: Operate}})
 	if _, err := io.Copy(io.Discard, feed.Body); err != nil { // waits for the end

@@ -15,7 +15,7 @@ var (
 
 func (h *clusterHandlers) planLoss(w http.ResponseWriter, r *http.Request) error {
 	var q admin.LossRequest
-	if err := body(r, &q); err != nil {
+	if err := readBody(r, &q); err != nil {
 		return err
 	}
 	return lossHints.apply(respond(w, r, func(ctx context.Context) (any, error) { return h.node.Admin().PlanLoss(ctx, q) }))
@@ -25,7 +25,7 @@ func (h *clusterHandlers) planLoss(w http.ResponseWriter, r *http.Request) error
 // that the operator has seen what will be lost.
 func (h *clusterHandlers) declareLost(w http.ResponseWriter, r *http.Request) error {
 	var q admin.LossRequest
-	if err := body(r, &q); err != nil {
+	if err := readBody(r, &q); err != nil {
 		return err
 	}
 	if q.ExpectVersion == 0 || q.Why == "" {
@@ -42,7 +42,7 @@ func (h *clusterHandlers) planRecovery(w http.ResponseWriter, r *http.Request) e
 // plan, so that the operator has seen what may be lost.
 func (h *clusterHandlers) recover(w http.ResponseWriter, r *http.Request) error {
 	var q admin.RecoveryRequest
-	if err := body(r, &q); err != nil {
+	if err := readBody(r, &q); err != nil {
 		return err
 	}
 	if q.Plan == "" || q.Why == "" {

@@ -22,7 +22,7 @@ func reply(w http.ResponseWriter, status int, v any) error {
 
 // respond calls f with the timeout of the request, and replies with its result.
 func respond[T any](w http.ResponseWriter, r *http.Request, f func(context.Context) (T, error)) error {
-	ctx, done, err := due(r)
+	ctx, done, err := requestContext(r)
 	if err != nil {
 		return err
 	}
@@ -34,11 +34,11 @@ func respond[T any](w http.ResponseWriter, r *http.Request, f func(context.Conte
 	return reply(w, http.StatusOK, out)
 }
 
-// body parses a JSON body. Unknown fields are an error.
-func body(r *http.Request, v any) error { return bodyLike(r, v, reflect.TypeOf(v).Elem()) }
+// readBody parses a JSON body. Unknown fields are an error.
+func readBody(r *http.Request, v any) error { return readBodyAs(r, v, reflect.TypeOf(v).Elem()) }
 
-// bodyLike is like body, but its error messages describe the type shown instead of v's type.
-func bodyLike(r *http.Request, v any, shown reflect.Type) error {
+// readBodyAs is like readBody, but its error messages describe the type shown instead of v's type.
+func readBodyAs(r *http.Request, v any, shown reflect.Type) error {
 	d := json.NewDecoder(r.Body)
 	d.DisallowUnknownFields()
 	err := d.Decode(v)
@@ -60,9 +60,10 @@ func bodyLike(r *http.Request, v any, shown reflect.Type) error {
 	return nil
 }
 
-// due returns the request's context with the timeout from ?timeout=, which defaults to 5 s.
-func due(r *http.Request) (context.Context, context.CancelFunc, error) {
-	d, err := duration(r, "timeout", defaultDue)
+// requestContext returns the request's context with the timeout from ?timeout=, which defaults to 5
+// s.
+func requestContext(r *http.Request) (context.Context, context.CancelFunc, error) {
+	d, err := durationParam(r, "timeout", defaultTimeout)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -70,17 +71,17 @@ func due(r *http.Request) (context.Context, context.CancelFunc, error) {
 	return ctx, cancel, nil
 }
 
-// duration parses the named query parameter as a duration, capped at MaxWait. It
+// durationParam parses the named query parameter as a duration, capped at MaxWait. It
 // returns fallback if the parameter is absent.
-func duration(r *http.Request, name string, without time.Duration) (time.Duration, error) {
-	d, err := anyDuration(r, name, without)
+func durationParam(r *http.Request, name string, fallback time.Duration) (time.Duration, error) {
+	d, err := uncappedDurationParam(r, name, fallback)
 	return min(d, MaxWait), err
 }
 
-func anyDuration(r *http.Request, name string, without time.Duration) (time.Duration, error) {
+func uncappedDurationParam(r *http.Request, name string, fallback time.Duration) (time.Duration, error) {
 	text := r.URL.Query().Get(name)
 	if text == "" {
-		return without, nil
+		return fallback, nil
 	}
 	d, err := time.ParseDuration(text)
 	if err != nil || d <= 0 {
@@ -89,10 +90,10 @@ func anyDuration(r *http.Request, name string, without time.Duration) (time.Dura
 	return d, nil
 }
 
-func number(r *http.Request, name string, without uint64) (uint64, error) {
+func uintParam(r *http.Request, name string, fallback uint64) (uint64, error) {
 	text := r.URL.Query().Get(name)
 	if text == "" {
-		return without, nil
+		return fallback, nil
 	}
 	n, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {

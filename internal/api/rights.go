@@ -28,10 +28,10 @@ const (
 
 func (r Right) String() string { return [...]string{"open", "read", "write", "operate"}[r] }
 
-// rolesMay maps the role in a client certificate to its right. A member has the same right as an
+// roleRights maps the role in a client certificate to its right. A member has the same right as an
 // admin, because it can do the same things over the cluster port. That applies only while it is
-// listed in the placement; see certified.
-var rolesMay = map[string]Right{transport.RoleClient: Write, transport.RoleAdmin: Operate, transport.RoleMember: Operate}
+// listed in the placement; see certificateIdentity.
+var roleRights = map[string]Right{transport.RoleClient: Write, transport.RoleAdmin: Operate, transport.RoleMember: Operate}
 
 // authorizer decides which requests a member accepts: by their Host and Origin headers (hosts.go),
 // and by the rights of their callers. It is safe for concurrent use.
@@ -43,44 +43,45 @@ type authorizer struct {
 	running sync.Map // request in flight -> function that authorizes it again; see withReauthorization
 }
 
-// authorize returns an error if the caller lacks the right that the route
-// needs. For an actor call or a watch, a permission for the method also suffices.
-func (a *authorizer) allowed(r *http.Request, to route) error {
+// authorize returns an error if the caller lacks the right that the route needs. For an actor call
+// or a watch, a permission for the method also suffices.
+func (a *authorizer) authorize(r *http.Request, to route) error {
 	has, may, err := a.rights(r)
 	if err != nil {
 		return err
 	}
 	call := Permission{r.PathValue("type"), r.PathValue("method")}
-	if to.watches() {
+	if to.isWatch() {
 		call.Method = "watch"
 	}
-	if to.calls() && a.types.reads(call.Type, call.Method) { // even with POST: browsers cannot send a body with GET
+	if to.isActorCall() && a.types.reads(call.Type, call.Method) { // even with POST: browsers cannot send a body with GET
 		to.right = Read
 	}
-	if has >= to.right || to.calls() && may.allow(call.Type, call.Method) {
+	if has >= to.right || to.isActorCall() && may.allow(call.Type, call.Method) {
 		return nil
 	}
 	needs := "the right " + to.right.String()
-	if to.calls() && len(*a.grants.Load()) > 0 {
+	if to.isActorCall() && len(*a.grants.Load()) > 0 {
 		if to.right == Write { // a token file cannot grant the right write
 			needs = "the right " + Operate.String()
 		}
 		needs += fmt.Sprintf(" or the permission %q", call)
 	}
-	caller := a.caller(r)
+	caller := a.credentials(r)
 	switch {
 	case has > Open:
-		return problem("forbidden", "%s needs %s, and the caller has the right %s", asked(r), needs, has)
+		return problem("forbidden", "%s needs %s, and the caller has the right %s", requestLine(r), needs, has)
 	case a.opt.Allow != nil:
-		return problem("unauthorized", "%s: the application does not allow this to the caller", asked(r))
+		return problem("unauthorized", "%s: the application does not allow this to the caller", requestLine(r))
 	case may != nil:
-		return problem("forbidden", "%s needs %s, and the caller has only permissions for other calls", asked(r), needs)
+		return problem("forbidden", "%s needs %s, and the caller has only permissions for other calls", requestLine(r), needs)
 	case caller.Token != "":
-		return problem("unauthorized", "%s: the token is not valid", asked(r))
+		return problem("unauthorized", "%s: the token is not valid", requestLine(r))
 	case caller.Certificate != "":
-		return problem("unauthorized", "%s needs a token, or a line for certificate:%s in the token file", asked(r), caller.Certificate)
+		return problem("unauthorized", "%s needs a token, or a line for certificate:%s in the token file",
+			requestLine(r), caller.Certificate)
 	}
-	return problem("unauthorized", "%s needs a token", asked(r))
+	return problem("unauthorized", "%s needs a token", requestLine(r))
 }
 
 // rights returns the right of a request's sender, and its per-method permissions.
@@ -90,24 +91,25 @@ func (a *authorizer) rights(r *http.Request) (has Right, may permissions, err er
 	case a.opt.Allow != nil:
 		return a.opt.Allow(r), nil, nil
 	case len(grants) > 0:
-		has, may = grants.of(a.caller(r))
+		has, may = grants.of(a.credentials(r))
 		return has, may, nil
 	case a.opt.Cluster != "":
-		role, _ := a.certified(r)
+		role, _ := a.certificateIdentity(r)
 		if role == "" {
-			return Open, nil, problem("unauthorized", "%s needs a certificate for chainmail://%s/ROLE/ID, with the role client or admin, or of a member that has joined", asked(r), a.opt.Cluster)
+			return Open, nil, problem("unauthorized", "%s needs a certificate for chainmail://%s/ROLE/ID, "+
+				"with the role client or admin, or of a member that has joined", requestLine(r), a.opt.Cluster)
 		}
-		return rolesMay[role], nil, nil
+		return roleRights[role], nil, nil
 	case r.TLS != nil && member.Of(a.node).Revoked.Check("", r.TLS.PeerCertificates) != nil:
-		return Open, nil, problem("unauthorized", "%s: the certificate is revoked", asked(r))
+		return Open, nil, problem("unauthorized", "%s: the certificate is revoked", requestLine(r))
 	}
 	return Operate, nil, nil
 }
 
-// caller returns the credentials that r presents.
-func (a *authorizer) caller(r *http.Request) (c Caller) {
+// credentials returns the credentials that r presents.
+func (a *authorizer) credentials(r *http.Request) (c Caller) {
 	c.Token, _ = strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
-	if role, id := a.certified(r); role != "" {
+	if role, id := a.certificateIdentity(r); role != "" {
 		c.Certificate = role + "/" + id
 	}
 	return c
@@ -116,30 +118,31 @@ func (a *authorizer) caller(r *http.Request) (c Caller) {
 // setGrants replaces the grants, and authorizes all requests in flight again.
 func (a *authorizer) setGrants(g Grants) {
 	a.grants.Store(&g)
-	a.running.Range(func(_, look any) bool { look.(func())(); return true })
+	a.running.Range(func(_, reauthorize any) bool { reauthorize.(func())(); return true })
 }
 
-// certificateEvery is how often the certificate of a running request is checked again. It may have
-// been revoked, or have expired.
-const certificateEvery = 2 * time.Second
+// certificateCheckInterval is how often the certificate of a running request is checked again. It
+// may have been revoked, or have expired.
+const certificateCheckInterval = 2 * time.Second
 
-// watched returns r with a context that is canceled if the caller loses its authorization, through
-// SetGrants or because its certificate expires or is revoked. Call done when the request ends.
-func (a *authorizer) watched(r *http.Request, to route) (_ *http.Request, done func()) {
+// withReauthorization returns r with a context that is canceled if the caller loses its
+// authorization, through SetGrants or because its certificate expires or is revoked. Call done when
+// the request ends.
+func (a *authorizer) withReauthorization(r *http.Request, to route) (_ *http.Request, done func()) {
 	certificate := a.opt.Allow == nil && peerCertificate(r) != nil
 	if len(*a.grants.Load()) == 0 && !certificate {
 		return r, func() {}
 	}
 	ctx, end := context.WithCancel(r.Context())
 	r = r.WithContext(ctx)
-	look := func() {
-		if a.allowed(r, to) != nil {
+	reauthorize := func() {
+		if a.authorize(r, to) != nil {
 			end()
 		}
 	}
-	a.running.Store(r, look)
+	a.running.Store(r, reauthorize)
 	if certificate {
-		go every(ctx, certificateEvery, look)
+		go every(ctx, certificateCheckInterval, reauthorize)
 	}
 	return r, func() { a.running.Delete(r); end() }
 }
@@ -156,10 +159,10 @@ func every(ctx context.Context, period time.Duration, f func()) {
 	}
 }
 
-// certified returns the role and the id in a request's certificate. They are empty if the
+// certificateIdentity returns the role and the id in a request's certificate. They are empty if the
 // certificate is missing, revoked, or of another cluster, or if it has expired since the connection
 // was made.
-func (a *authorizer) certified(r *http.Request) (role, id string) {
+func (a *authorizer) certificateIdentity(r *http.Request) (role, id string) {
 	leaf := peerCertificate(r)
 	if leaf == nil || member.Of(a.node).Revoked.Check("", r.TLS.PeerCertificates) != nil || time.Now().After(leaf.NotAfter) {
 		return "", ""

@@ -36,17 +36,27 @@ var servers = map[string]struct {
 	opt     Options
 	callers map[string]Right
 }{
-	"tokens": {Options{Grants: Grants{{Token: HashToken(readToken), Right: Read}, {Token: HashToken(operateToken), Right: Operate}}}, map[string]Right{
+	"tokens": {Options{Grants: Grants{
+		{Token: HashToken(readToken), Right: Read}, {Token: HashToken(operateToken), Right: Operate},
+	}}, map[string]Right{
 		"": Open, "wrong": Open, readToken: Read, operateToken: Operate, "chainmail://prod/admin/a": Open,
 	}},
-	"token file": {Options{Cluster: "prod", Grants: Grants{{Token: HashToken(readToken), Right: Read}, {Certificate: "client/a", Right: Read}, {Certificate: "admin/a", Right: Operate}, {Certificate: "admin/expired", Right: Operate}}}, map[string]Right{
-		"": Open, readToken: Read, "client/a": Open, "admin/a": Open, "chainmail://prod/client/a": Read, "chainmail://prod/admin/a": Operate,
-		"chainmail://prod/admin/b": Open, "chainmail://other/admin/a": Open, "chainmail://prod/member/a": Open, "chainmail://prod/member/dev": Open, "chainmail://prod/admin/expired": Open,
+	"token file": {Options{Cluster: "prod", Grants: Grants{
+		{Token: HashToken(readToken), Right: Read}, {Certificate: "client/a", Right: Read},
+		{Certificate: "admin/a", Right: Operate}, {Certificate: "admin/expired", Right: Operate},
+	}}, map[string]Right{
+		"": Open, readToken: Read, "client/a": Open, "admin/a": Open,
+		"chainmail://prod/client/a": Read, "chainmail://prod/admin/a": Operate,
+		"chainmail://prod/admin/b": Open, "chainmail://other/admin/a": Open, "chainmail://prod/member/a": Open,
+		"chainmail://prod/member/dev": Open, "chainmail://prod/admin/expired": Open,
 	}},
 	"certificates": {Options{Cluster: "prod"}, map[string]Right{
-		"": nothing, operateToken: nothing, "chainmail://prod/client/a": Write, "chainmail://prod/admin/a": Operate, "chainmail://prod/member/dev": Operate, "chainmail://prod/member/stranger": nothing,
-		"chainmail://other/client/a": nothing, "chainmail://other/admin/a": nothing, "chainmail://other/member/a": nothing, "chainmail://prod/root/a": nothing,
-		"chainmail://prod/admin/a/b": nothing, "chainmail://prod/admin/": nothing, "https://prod/admin/a": nothing, "chainmail://prod.other/admin/a": nothing,
+		"": nothing, operateToken: nothing, "chainmail://prod/client/a": Write, "chainmail://prod/admin/a": Operate,
+		"chainmail://prod/member/dev": Operate, "chainmail://prod/member/stranger": nothing,
+		"chainmail://other/client/a": nothing, "chainmail://other/admin/a": nothing,
+		"chainmail://other/member/a": nothing, "chainmail://prod/root/a": nothing,
+		"chainmail://prod/admin/a/b": nothing, "chainmail://prod/admin/": nothing,
+		"https://prod/admin/a": nothing, "chainmail://prod.other/admin/a": nothing,
 		"chainmail://prod/member/revoked": nothing, "chainmail://prod/admin/expired": nothing,
 	}},
 	"open": {Options{}, map[string]Right{"": Operate}},
@@ -86,7 +96,8 @@ func newGate(t *testing.T, opt Options) *gate {
 	if err := os.WriteFile(list, []byte("member revoked\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, NodeID: "dev", Types: []actor.Registered{lock.Type, queue.Type, dict.Type}, TLS: chainmail.TLS{RevokedFile: list}})
+	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, NodeID: "dev",
+		Types: []actor.Registered{lock.Type, queue.Type, dict.Type}, TLS: chainmail.TLS{RevokedFile: list}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -228,7 +239,8 @@ func TestRights(t *testing.T) {
 		g := newGate(t, x.opt)
 		for _, r := range routes {
 			verb, path, _ := strings.Cut(r.pattern, " ")
-			path = strings.NewReplacer("{type}", "kv", "{key...}", "k", "{key}", "k", "{method}", map[Right]string{Read: "get", Write: "put"}[r.right], "{id}", "c-1").Replace(path)
+			method := map[Right]string{Read: "get", Write: "put"}[r.right]
+			path = strings.NewReplacer("{type}", "kv", "{key...}", "k", "{key}", "k", "{method}", method, "{id}", "c-1").Replace(path)
 			path = ending(path)
 			for caller, has := range x.callers {
 				want := http.StatusForbidden
@@ -259,7 +271,8 @@ func TestRightsBeforeJoining(t *testing.T) {
 	}
 	t.Cleanup(func() { n.Close() })
 	g := &gate{t: t, node: n, s: NewServer(n, Options{Cluster: "prod"})}
-	for caller, may := range map[string]bool{"chainmail://prod/admin/a": true, "chainmail://prod/member/new": true, "chainmail://prod/member/stranger": false} {
+	for caller, may := range map[string]bool{"chainmail://prod/admin/a": true, "chainmail://prod/member/new": true,
+		"chainmail://prod/member/stranger": false} {
 		if status := g.send("GET", "/v1/placement", caller, ""); may != (status == http.StatusOK) {
 			t.Errorf("%s is answered %d", caller, status)
 		}

@@ -54,9 +54,9 @@ type Server struct {
 const MaxWait = 5 * time.Minute
 
 const (
-	maxBody    = 2 << 20  // fits a 1 MiB kv value in base64, with some headroom
-	maxRestore = 16 << 20 // fits one key with the maximum state size and a full dedup table, in base64
-	defaultDue = 5 * time.Second
+	maxBody        = 2 << 20  // fits a 1 MiB kv value in base64, with some headroom
+	maxRestore     = 16 << 20 // fits one key with the maximum state size and a full dedup table, in base64
+	defaultTimeout = 5 * time.Second
 )
 
 type handle func(s *Server, w http.ResponseWriter, r *http.Request) error
@@ -76,18 +76,20 @@ type route struct {
 	handle  handle
 }
 
-// calls reports whether the route calls a method of an actor or watches keys.
-func (r route) calls() bool { return strings.Contains(r.pattern, " /v1/actors/{type}/") || r.watches() }
+// isActorCall reports whether the route calls a method of an actor or watches keys.
+func (r route) isActorCall() bool {
+	return strings.Contains(r.pattern, " /v1/actors/{type}/") || r.isWatch()
+}
 
-// maximum returns the maximum size of the route's request body, in bytes.
-func (r route) maximum() int64 {
+// maxBodyBytes returns the maximum size of the route's request body, in bytes.
+func (r route) maxBodyBytes() int64 {
 	if r.pattern == "POST /v1/snapshot" {
 		return maxRestore
 	}
 	return maxBody
 }
 
-func (r route) watches() bool { return strings.Contains(r.pattern, " /v1/watch/") }
+func (r route) isWatch() bool { return strings.Contains(r.pattern, " /v1/watch/") }
 
 // routes lists all routes of the API. A test checks that each one rejects callers without the
 // required right.
@@ -157,7 +159,7 @@ func NewServer(node *chainmail.Node, opt Options) *Server {
 		}
 	}
 	s.mux.HandleFunc("/", func(w http.ResponseWriter, q *http.Request) {
-		writeProblem(w, problem("unknown-path", "%s is not part of this API", asked(q)))
+		writeProblem(w, problem("unknown-path", "%s is not part of this API", requestLine(q)))
 	})
 	return s
 }
@@ -167,7 +169,8 @@ func NewServer(node *chainmail.Node, opt Options) *Server {
 // the member.
 func (s *Server) Leaving() { s.leaving.Store(true) }
 
-func (s *Server) goes() bool {
+// isLeaving reports whether Leaving was called or a change is removing this member.
+func (s *Server) isLeaving() bool {
 	p := s.coord.Placement()
 	return s.leaving.Load() || membership.In(p.Previous, s.node.ID()) && !membership.In(p.Target, s.node.ID())
 }
@@ -180,22 +183,22 @@ func (s *Server) SetGrants(g Grants) { s.auth.setGrants(g) }
 func (s *Server) Close() { s.closing.Do(func() { close(s.long.closed) }) }
 
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	r = rooted(r)
-	if err := s.auth.elsewhere(r); err != nil {
+	r = withLeadingSlash(r)
+	if err := s.auth.checkHostAndOrigin(r); err != nil {
 		writeProblem(w, err)
 		return
 	}
-	if shared(w, r) {
+	if handleCORS(w, r) {
 		return
 	}
-	if s.goes() {
+	if s.isLeaving() {
 		w.Header().Set("Connection", "close")
 	}
 	if h := s.byKey(r); h != nil {
 		h.ServeHTTP(w, r)
 		return
 	}
-	if !redirected(w, r) {
+	if !redirectToCanonical(w, r) {
 		s.mux.ServeHTTP(w, r)
 	}
 }
@@ -203,14 +206,14 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // serve authorizes a request, reserves memory budget for its body and calls the route's handler.
 // Authorization comes first, so that unauthorized callers cannot use up the budget.
 func (s *Server) serve(to route, w http.ResponseWriter, r *http.Request) error {
-	r, done := s.auth.watched(r, to)
+	r, done := s.auth.withReauthorization(r, to)
 	defer done()
-	if err := s.auth.allowed(r, to); err != nil {
+	if err := s.auth.authorize(r, to); err != nil {
 		return err
 	}
-	mine := &part{budget: &s.budget}
-	defer mine.leave()
-	if !mine.admit(w, r, to.maximum()) {
+	held := &reservation{budget: &s.budget}
+	defer held.release()
+	if !held.admit(w, r, to.maxBodyBytes()) {
 		w.Header().Set("Connection", "close") // the body is not read
 		return s.overloaded()
 	}

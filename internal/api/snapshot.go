@@ -43,14 +43,14 @@ func (r *Restored) Add(o Restored) {
 // Sum returns the total number of keys.
 func (r Restored) Sum() int { return r.Written + r.Same + r.Kept }
 
-// restoreTogether is the number of keys that one restore request writes concurrently.
-const restoreTogether = 16
+// restoreConcurrency is the number of keys that one restore request writes concurrently.
+const restoreConcurrency = 16
 
 // save serves one part of a snapshot: the keys of ?type= that sort after ?after=.
 func (h *actorHandlers) save(w http.ResponseWriter, r *http.Request) error {
 	q := r.URL.Query()
 	return respond(w, r, func(ctx context.Context) (any, error) {
-		list, err := h.node.List(ctx, admin.ListQuery{Type: q.Get("type"), After: q.Get("after"), Limit: snapshotKeys, Backup: true})
+		list, err := h.node.List(ctx, admin.ListQuery{Type: q.Get("type"), After: q.Get("after"), Limit: maxSnapshotKeys, Backup: true})
 		if err != nil {
 			return nil, listHints.apply(err)
 		}
@@ -63,12 +63,12 @@ func (h *actorHandlers) save(w http.ResponseWriter, r *http.Request) error {
 	})
 }
 
-// snapshotKeys is the maximum number of keys in one part of a snapshot.
-const snapshotKeys = 1 << 14
+// maxSnapshotKeys is the maximum number of keys in one part of a snapshot.
+const maxSnapshotKeys = 1 << 14
 
 // restore writes the keys of a part of a snapshot. It is safe to repeat.
 func (h *actorHandlers) restore(w http.ResponseWriter, r *http.Request) error {
-	ctx, done, err := due(r)
+	ctx, done, err := requestContext(r)
 	if err != nil {
 		return err
 	}
@@ -78,7 +78,7 @@ func (h *actorHandlers) restore(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	var q RestoreRequest
-	if err := body(r, &q); err != nil {
+	if err := readBody(r, &q); err != nil {
 		return err
 	}
 	p, err := snapshot.ParsePart(q.Part)
@@ -94,7 +94,7 @@ func (h *actorHandlers) restore(w http.ResponseWriter, r *http.Request) error {
 	var mu sync.Mutex
 	var out Restored
 	var wg sync.WaitGroup
-	for range min(restoreTogether, len(p.Keys)) {
+	for range min(restoreConcurrency, len(p.Keys)) {
 		wg.Go(func() {
 			for k := range keys {
 				c := call
@@ -128,15 +128,15 @@ func (h *actorHandlers) restore(w http.ResponseWriter, r *http.Request) error {
 	case ctx.Err() == nil:
 		return reply(w, http.StatusOK, out)
 	case q.Overwrite:
-		return partlyOverwritten(context.Cause(ctx))
+		return partialRestoreError(context.Cause(ctx))
 	}
 	return context.Cause(ctx)
 }
 
-// partlyOverwritten returns the error for a restore that failed after it may have overwritten some
+// partialRestoreError returns the error for a restore that failed after it may have overwritten some
 // keys. It turns retryable errors (503 and 429) into unknown-outcome. Otherwise the client would
 // send its retry as a first attempt, which could overwrite writes made in the meantime.
-func partlyOverwritten(err error) error {
+func partialRestoreError(err error) error {
 	if s := problemOf(err).Status; s == http.StatusServiceUnavailable || s == http.StatusTooManyRequests {
 		return problem("unknown-outcome", "some keys may have been overwritten: %v", err)
 	}
@@ -144,10 +144,10 @@ func partlyOverwritten(err error) error {
 }
 
 const (
-	// restoreWait is the timeout of the first attempt to restore one part. restoreTimeout is the
-	// timeout for all attempts together.
-	restoreWait    = 10 * time.Second
-	restoreTimeout = 2 * time.Minute
+	// firstRestoreTimeout is the timeout of the first attempt to restore one part. restoreTimeout
+	// is the timeout for all attempts together.
+	firstRestoreTimeout = 10 * time.Second
+	restoreTimeout      = 2 * time.Minute
 )
 
 // Snapshot returns the next part of a snapshot: keys of a type that sort after the key after, with
@@ -155,7 +155,7 @@ const (
 func (c *Client) Snapshot(ctx context.Context, typ, after string) (*snapshot.Part, error) {
 	q := url.Values{"type": {typ}, "after": {after}}
 	var p SnapshotPart
-	err := c.patiently(ctx, partWait, partTimeout, func(ctx context.Context) error {
+	err := c.withGrowingTimeout(ctx, firstPageTimeout, pageTimeout, func(ctx context.Context) error {
 		return c.Do(ctx, http.MethodGet, "/v1/snapshot?"+q.Encode(), nil, &p, true)
 	})
 	if err != nil {
@@ -175,7 +175,7 @@ func (c *Client) Restore(ctx context.Context, p *snapshot.Part, overwrite bool) 
 		return c.do(ctx, http.MethodPost, "/v1/snapshot", coordinator.NewKey(), q, &out, true)
 	}
 	if !overwrite { // without overwrite, a retry with a new idempotency key is harmless
-		return out, c.patiently(ctx, restoreWait, restoreTimeout, send)
+		return out, c.withGrowingTimeout(ctx, firstRestoreTimeout, restoreTimeout, send)
 	}
 	ctx, done := context.WithTimeout(ctx, restoreTimeout)
 	defer done()

@@ -22,10 +22,10 @@ import (
 // whole stream. Without it, each part of the stream has the default timeout of a call.
 func (h *actorHandlers) stream(w http.ResponseWriter, r *http.Request, m *host.Method) error {
 	var message json.RawMessage
-	if err := body(r, &message); err != nil {
+	if err := readBody(r, &message); err != nil {
 		return err
 	}
-	timeout, err := anyDuration(r, "timeout", 0)
+	timeout, err := uncappedDurationParam(r, "timeout", 0)
 	if err != nil {
 		return err
 	}
@@ -38,9 +38,9 @@ func (h *actorHandlers) stream(w http.ResponseWriter, r *http.Request, m *host.M
 		var done context.CancelFunc
 		ctx, done = context.WithTimeout(ctx, timeout)
 		defer done()
-		sender = bounded{sender}
+		sender = chunkTimeoutSender{sender}
 	}
-	return h.long.feed(w, r, func(yield func(string, error) bool) {
+	return h.long.sendEvents(w, r, func(yield func(string, error) bool) {
 		for b, err := range m.Receive(ctx, sender, r.PathValue("key"), encoded) {
 			if err == nil {
 				b, err = m.ToJSON(b)
@@ -52,19 +52,20 @@ func (h *actorHandlers) stream(w http.ResponseWriter, r *http.Request, m *host.M
 	})
 }
 
-// bounded limits the call for each chunk of a stream to MaxWait. The whole stream may take longer.
-type bounded struct{ calls.Sender }
+// chunkTimeoutSender limits the call for each chunk of a stream to MaxWait. The whole stream may
+// take longer.
+type chunkTimeoutSender struct{ calls.Sender }
 
-func (b bounded) Do(ctx context.Context, c calls.Call) (core.Result, error) {
+func (b chunkTimeoutSender) Do(ctx context.Context, c calls.Call) (core.Result, error) {
 	ctx, done := context.WithTimeout(ctx, MaxWait)
 	defer done()
 	return b.Sender.Do(ctx, c)
 }
 
-// feed writes events to w as a stream of server-sent events. An error before the first event is
+// sendEvents writes events to w as a stream of server-sent events. An error before the first event is
 // returned, and becomes an ordinary error response. A later error is sent as a final event of type
 // "problem".
-func (l *longRequests) feed(w http.ResponseWriter, r *http.Request, events iter.Seq2[string, error]) error {
+func (l *longRequests) sendEvents(w http.ResponseWriter, r *http.Request, events iter.Seq2[string, error]) error {
 	exit, err := l.enterKeyWait(r)
 	if err != nil {
 		return err
@@ -79,7 +80,7 @@ func (l *longRequests) feed(w http.ResponseWriter, r *http.Request, events iter.
 		}
 		return flush(w, text)
 	}
-	breakOff := func(err error) {
+	sendProblem := func(err error) {
 		text, _ := json.Marshal(problemOf(err)) // a problem can always be encoded
 		send(fmt.Sprintf("event: problem\ndata: %s\n\n", text))
 	}
@@ -88,7 +89,7 @@ func (l *longRequests) feed(w http.ResponseWriter, r *http.Request, events iter.
 			return err
 		}
 		if err != nil {
-			breakOff(err)
+			sendProblem(err)
 			return nil
 		}
 		// A HEAD request must end here, or it would block the caller's next request on this
@@ -98,7 +99,7 @@ func (l *longRequests) feed(w http.ResponseWriter, r *http.Request, events iter.
 		}
 		select {
 		case <-l.closed:
-			breakOff(l.stopping())
+			sendProblem(l.stopping())
 			return nil
 		default:
 		}
@@ -111,7 +112,7 @@ func (l *longRequests) stopping() error {
 	return problem("closed", "member %s is stopping; start the stream again at another one", l.node.ID())
 }
 
-// sentEvent is a server-sent event, as feed writes it.
+// sentEvent is a server-sent event, as sendEvents writes it.
 type sentEvent struct{ id, kind, data string }
 
 func (e sentEvent) problem() *Problem {
@@ -142,9 +143,9 @@ func (l *Lines) UnmarshalJSON(b []byte) error {
 	return err
 }
 
-// errCutOff marks a stream that failed after it had started. The request must not be retried,
+// errStreamBroken marks a stream that failed after it had started. The request must not be retried,
 // because that would write elements twice.
-var errCutOff = errors.New("the stream ended early")
+var errStreamBroken = errors.New("the stream ended early")
 
 // stream writes the elements as they come.
 func (l *Lines) stream(body io.Reader) error {
@@ -161,7 +162,7 @@ func (l *Lines) stream(body io.Reader) error {
 			err = l.UnmarshalJSON([]byte(e.data))
 		}
 		if err != nil {
-			return fmt.Errorf("%w, after %s: %w", errCutOff, plural.Of(n, "element", "elements"), err)
+			return fmt.Errorf("%w, after %s: %w", errStreamBroken, plural.Of(n, "element", "elements"), err)
 		}
 	}
 }

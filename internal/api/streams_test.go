@@ -65,7 +65,8 @@ func TestStreams(t *testing.T) {
 		{"GET", "three", "", 200, "data: {\"limit\":1}\n\ndata: {\"limit\":2}\n\ndata: {\"limit\":3}\n\nevent: end\ndata:\n\n"},
 		{"POST", "up", `{"limit":1}`, 200, "data: {\"limit\":1}\n\nevent: end\ndata:\n\n"},
 		{"POST", "up", `{"limit":0}`, 200, "event: end\ndata:\n\n"},
-		{"POST", "up", `{"limit":6}`, 200, "data: {\"limit\":5}\n\nevent: problem\ndata: {\"type\":\"urn:chainmail:problem:handler-failed\""},
+		{"POST", "up", `{"limit":6}`, 200,
+			"data: {\"limit\":5}\n\nevent: problem\ndata: {\"type\":\"urn:chainmail:problem:handler-failed\""},
 		{"POST", "up", `{"most":6}`, 400, `unknown field \"most\"`},
 		{"POST", "up", `{"limit":1`, 400, `the body is not valid JSON`},
 		{"POST", "sum", `[1]`, 422, "its methods are"},
@@ -96,7 +97,8 @@ func TestStreamOfClosingServer(t *testing.T) {
 	s.Close()
 	w := httptest.NewRecorder()
 	s.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), "GET", "http://localhost/v1/actors/count/k/three", nil))
-	if got := w.Body.String(); !strings.HasPrefix(got, "data: {\"limit\":1}\n\nevent: problem\n") || !strings.Contains(got, `"code":"closed"`) {
+	got := w.Body.String()
+	if !strings.HasPrefix(got, "data: {\"limit\":1}\n\nevent: problem\n") || !strings.Contains(got, `"code":"closed"`) {
 		t.Errorf("the stream is\n%s", got)
 	}
 }
@@ -162,7 +164,9 @@ func TestWatch(t *testing.T) {
 		}
 		break
 	}
-	for _, x := range []struct{ typ, from, code string }{{"kv", "1.1.1@m", "compacted"}, {"kv", "now", "bad-request"}, {"vk", "", "rejected"}} {
+	for _, x := range []struct{ typ, from, code string }{
+		{"kv", "1.1.1@m", "compacted"}, {"kv", "now", "bad-request"}, {"vk", "", "rejected"},
+	} {
 		for e, err := range c.Watch(ctx, x.typ, "a/b", x.from) {
 			var p *Problem
 			if !errors.As(err, &p) || p.Code != x.code {

@@ -46,7 +46,8 @@ func TypeMethods(types []*host.Type) (out []TypeMethod) {
 		for _, s := range all[typ] {
 			message, answer := schema.Of(s.Message), schema.Of(s.Answer)
 			takes, sends := s.Collect != nil, s.Open != nil
-			out = append(out, TypeMethod{typ, s.Name, s.ReadOnly, streamed(takes, message), streamed(sends, answer), message, answer, takes, sends})
+			out = append(out, TypeMethod{typ, s.Name, s.ReadOnly,
+				streamed(takes, message), streamed(sends, answer), message, answer, takes, sends})
 		}
 	}
 	return out

@@ -36,14 +36,15 @@ func buildConsole() (page, policy string) {
 	style, script := read("console.css"), read("console.js")
 	page = strings.NewReplacer("/*style*/", style, "/*script*/", script).Replace(read("index.html"))
 	return page, fmt.Sprintf("default-src 'none'; style-src %s; script-src %s; connect-src 'self'; img-src data:; "+
-		"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'", hash(style), hash(script))
+		"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'",
+		hash(style), hash(script))
 }
 
 // ui serves the web console. The page is static and contains no cluster data, so it needs no
 // authorization. It fetches its data from the other routes, with the viewer's rights.
 func (s *Server) ui(w http.ResponseWriter, r *http.Request) error {
 	if r.URL.Path != "/ui/" { // the page derives the API's URL from its own path
-		http.Redirect(w, r, full(r, "/ui/"), http.StatusTemporaryRedirect)
+		http.Redirect(w, r, withMountPrefix(r, "/ui/"), http.StatusTemporaryRedirect)
 		return nil
 	}
 	h := w.Header()

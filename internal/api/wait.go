@@ -18,10 +18,10 @@ const (
 	// maxClusterWaits is the maximum number of concurrent event streams and blocking queries (long
 	// polls) per caller at one member. Each of them occupies a connection for minutes.
 	maxClusterWaits = 100
-	// fullCallers sets the limit for all callers together: fullCallers times the per-caller limit.
-	fullCallers = 4
-	// feedTimeout is the write timeout for each server-sent event.
-	feedTimeout = 30 * time.Second
+	// totalWaitsFactor is the limit for all callers together, as a multiple of the per-caller limit.
+	totalWaitsFactor = 4
+	// eventWriteTimeout is the write timeout for each server-sent event.
+	eventWriteTimeout = 30 * time.Second
 )
 
 // longRequests runs the requests that stay open for minutes: event streams and blocking queries. It
@@ -62,7 +62,7 @@ func (a *authorizer) callerOf(r *http.Request) (c caller) {
 func (ws *waiters) enter(c caller, limit int) (exit func(), ok bool) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	if ws.byCaller[c] >= limit || ws.total >= fullCallers*limit {
+	if ws.byCaller[c] >= limit || ws.total >= totalWaitsFactor*limit {
 		return nil, false
 	}
 	if ws.byCaller == nil {
@@ -118,10 +118,10 @@ func flush(w http.ResponseWriter, text string) bool {
 	return err == nil && c.Flush() == nil
 }
 
-// limitWrites sets the write deadline to feedTimeout from now. It ignores errors, because the
+// limitWrites sets the write deadline to eventWriteTimeout from now. It ignores errors, because the
 // response recorder in tests does not support deadlines.
 func limitWrites(w http.ResponseWriter) {
-	http.NewResponseController(w).SetWriteDeadline(time.Now().Add(feedTimeout))
+	http.NewResponseController(w).SetWriteDeadline(time.Now().Add(eventWriteTimeout))
 }
 
 // indexHeader is the response header with the placement's revision. Clients pass its value as
@@ -131,11 +131,11 @@ const indexHeader = "X-Cluster-Index"
 // block implements blocking queries (long polling). If ?index= is set, it waits until the
 // placement's revision exceeds it, or until ?wait= has elapsed. Then it sets indexHeader.
 func (l *longRequests) block(w http.ResponseWriter, r *http.Request) error {
-	index, err := number(r, "index", 0)
+	index, err := uintParam(r, "index", 0)
 	if err != nil {
 		return err
 	}
-	wait, err := duration(r, "wait", defaultDue)
+	wait, err := durationParam(r, "wait", defaultTimeout)
 	if err != nil {
 		return err
 	}
@@ -179,7 +179,7 @@ func (l *longRequests) await(r *http.Request, index uint64, wait time.Duration) 
 // events sends the stored events after ?after= as server-sent events, and then new ones. With
 // ?follow=false it ends after the stored ones.
 func (h *clusterHandlers) events(w http.ResponseWriter, r *http.Request) error {
-	after, err := number(r, "after", 0)
+	after, err := uintParam(r, "after", 0)
 	if err != nil {
 		return err
 	}

@@ -17,12 +17,13 @@ import (
 // No request waits longer than MaxWait, and no body is larger than maxBody.
 func TestRequestsAreBounded(t *testing.T) {
 	r := httptest.NewRequest(http.MethodGet, "/?wait=10h", nil)
-	if d, err := duration(r, "wait", time.Second); err != nil || d != MaxWait {
+	if d, err := durationParam(r, "wait", time.Second); err != nil || d != MaxWait {
 		t.Errorf("wait=10h means %s, %v", d, err)
 	}
 	s := NewServer(devNode(t), Options{})
 	for size, want := range map[int]int{maxBody / 4: http.StatusOK, maxBody: http.StatusBadRequest} {
-		r := httptest.NewRequest(http.MethodPost, "http://localhost/v1/actors/kv/k/put", strings.NewReader(`{"value":"`+strings.Repeat("x", size)+`"}`))
+		r := httptest.NewRequest(http.MethodPost, "http://localhost/v1/actors/kv/k/put",
+			strings.NewReader(`{"value":"`+strings.Repeat("x", size)+`"}`))
 		w := httptest.NewRecorder()
 		s.ServeHTTP(w, r)
 		if w.Code != want {
@@ -125,7 +126,7 @@ func TestQuietFeedOverHTTP2(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer feed.Body.Close()
-		time.AfterFunc(2*feedTimeout, s.Close)
+		time.AfterFunc(2*eventWriteTimeout, s.Close)
 		if _, err := io.Copy(io.Discard, feed.Body); err != nil {
 			t.Error(err)
 		}

@@ -51,7 +51,9 @@ func (h *actorHandlers) watchAll(w http.ResponseWriter, r *http.Request) error {
 	})
 }
 
-func (h *actorHandlers) follow(w http.ResponseWriter, r *http.Request, events func(ctx context.Context, typ, from string) iter.Seq2[calls.PageEvent, error]) error {
+func (h *actorHandlers) follow(w http.ResponseWriter, r *http.Request,
+	events func(ctx context.Context, typ, from string) iter.Seq2[calls.PageEvent, error],
+) error {
 	typ := r.PathValue("type")
 	if !h.types.has(typ) {
 		return h.types.unknownType(typ)
@@ -66,7 +68,7 @@ func (h *actorHandlers) follow(w http.ResponseWriter, r *http.Request, events fu
 		}
 	}()
 	from := cmp.Or(r.Header.Get(lastEventHeader), r.URL.Query().Get("from"))
-	return h.long.feed(w, r, func(yield func(string, error) bool) {
+	return h.long.sendEvents(w, r, func(yield func(string, error) bool) {
 		for e, err := range events(ctx, typ, from) {
 			out := Watched{MakeName(e.Key), e.Token, json.RawMessage("null")}
 			if err == nil && !e.Deleted {
@@ -85,9 +87,9 @@ func (h *actorHandlers) follow(w http.ResponseWriter, r *http.Request, events fu
 // watchResumeTimeout is how long a client tries to resume a watch after losing its connection.
 const watchResumeTimeout = 10 * time.Second
 
-// watchLasted is how long a connection must last to count as successful even without events. A
+// minHealthyWatch is how long a connection must last to count as successful even without events. A
 // successful connection restarts watchResumeTimeout.
-const watchLasted = time.Second
+const minHealthyWatch = time.Second
 
 // Watch yields the current state of a key, and then its state after each change. If from is a
 // resume token, it starts after that change instead. If the member stops or becomes unreachable,
@@ -103,15 +105,15 @@ func (c *Client) WatchAll(ctx context.Context, typ, prefix, from string) iter.Se
 
 func (c *Client) follow(ctx context.Context, from string, path func(from string) string) iter.Seq2[Watched, error] {
 	return func(yield func(Watched, error) bool) {
-		lost, fresh := time.Now(), true
+		lastHealthy, fresh := time.Now(), true
 		for tries := 1; ; tries++ {
-			all, began := append(c.Endpoints(), ""), time.Now()
+			all, began := c.Endpoints(), time.Now()
 			err := c.watchOne(ctx, path(from), func(w Watched) bool {
-				from, lost, fresh = w.Token, time.Now(), false
+				from, lastHealthy, fresh = w.Token, time.Now(), false
 				return w.Key == "" || yield(w, nil)
 			})
-			if time.Since(began) > watchLasted { // the connection worked, even if no key changed
-				lost = time.Now()
+			if time.Since(began) > minHealthyWatch { // the connection worked, even if no key changed
+				lastHealthy = time.Now()
 			}
 			switch {
 			case err == nil:
@@ -119,33 +121,36 @@ func (c *Client) follow(ctx context.Context, from string, path func(from string)
 			case !fresh && from == "": // no resume token yet; starting over would repeat the initial states
 				yield(Watched{}, fmt.Errorf("the present states are incomplete, so watch again: %w", err))
 				return
-			case ctx.Err() != nil, !mayRetry(err, true), time.Since(lost) > watchResumeTimeout, c.FailFast && fresh && tries >= len(all)-1:
+			case ctx.Err() != nil, !mayRetry(err, true), time.Since(lastHealthy) > watchResumeTimeout,
+				c.FailFast && fresh && tries >= len(all):
 				yield(Watched{}, err)
 				return
 			}
-			c.failed(all[0])
+			if len(all) > 0 {
+				c.demote(all[0])
+			}
 			select {
-			case <-time.After(retryPause):
+			case <-time.After(retryDelay):
 			case <-ctx.Done():
 			}
 		}
 	}
 }
 
-// watchSilence is the idle timeout of a watch connection. A healthy member resends the resume
+// watchIdleTimeout is the idle timeout of a watch connection. A healthy member resends the resume
 // token every 5 s as a heartbeat.
-const watchSilence = 15 * time.Second
+const watchIdleTimeout = 15 * time.Second
 
-// timed is a reader that runs the idle timer only during Read, so that the time the consumer
-// spends on events does not count toward watchSilence.
-type timed struct {
+// idleTimeoutReader is a reader that runs the idle timer only during Read, so that the time the
+// consumer spends on events does not count toward watchIdleTimeout.
+type idleTimeoutReader struct {
 	io.Reader
-	silence *time.Timer
+	idle *time.Timer
 }
 
-func (r timed) Read(b []byte) (int, error) {
-	r.silence.Reset(watchSilence)
-	defer r.silence.Stop()
+func (r idleTimeoutReader) Read(b []byte) (int, error) {
+	r.idle.Reset(watchIdleTimeout)
+	defer r.idle.Stop()
 	return r.Reader.Read(b)
 }
 
@@ -154,8 +159,8 @@ func (r timed) Read(b []byte) (int, error) {
 func (c *Client) watchOne(ctx context.Context, path string, yield func(Watched) bool) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	silence := time.AfterFunc(watchSilence, func() { stop(fmt.Errorf("the member has sent nothing for %v", watchSilence)) })
-	defer silence.Stop()
+	idle := time.AfterFunc(watchIdleTimeout, func() { stop(fmt.Errorf("the member has sent nothing for %v", watchIdleTimeout)) })
+	defer idle.Stop()
 	body, err := c.Stream(ctx, path)
 	if err != nil && ctx.Err() != nil {
 		return &errNotSent{context.Cause(ctx)}
@@ -164,7 +169,7 @@ func (c *Client) watchOne(ctx context.Context, path string, yield func(Watched) 
 		return err
 	}
 	defer body.Close()
-	for in := bufio.NewReader(timed{body, silence}); ; {
+	for in := bufio.NewReader(idleTimeoutReader{body, idle}); ; {
 		e, err := readEvent(in)
 		w := Watched{Token: e.id}
 		switch {

@@ -1,6 +1,6 @@
 // Package bridge converts between the types of the membership state machine, which Raft
 // replicates, and those of the engine: placements in one direction and progress reports in the
-// other. So neither has to import the other. Package member and the simulator use it.
+// other, so that neither has to import the other. Package member and the simulator use it.
 package bridge
 
 import (
@@ -18,15 +18,19 @@ func Placement(p *membership.Placement) *core.Placement {
 		return nil
 	}
 	v := &core.Placement{
-		Revision: p.Revision, Version: p.Version, Cluster: p.Cluster(), StageBegan: p.StageBegan, StepBegan: p.StepBegan, Stage: core.Stage(p.Stage),
-		Base: p.Base, Next: p.Next, Target: p.Target, Ring: p.Ring, Replicas: p.Replicas, Kept: kept(p.Kept), NextKept: kept(p.NextKept()), NoSingles: !p.Single,
+		Revision: p.Revision, Version: p.Version, Cluster: p.Cluster(),
+		StageBegan: p.StageBegan, StepBegan: p.StepBegan, Stage: core.Stage(p.Stage),
+		Base: p.Base, Next: p.Next, Target: p.Target, Ring: p.Ring, Replicas: p.Replicas,
+		Kept: kept(p.Kept), NextKept: kept(p.NextKept()), NoSingles: !p.Single,
 		Rate: p.Limits.Rate, Streams: p.Limits.MaxConcurrent, Lost: p.LostAt(),
 	}
 	if p.Shift != nil {
 		v.NextReplicas = p.NextReplicas()
 	}
 	for _, m := range p.Members {
-		v.Members = append(v.Members, core.MemberInfo{ID: m.ID, Incarnation: m.Incarnation, Start: m.Start, Address: m.Address, Yields: m.Phase != membership.Serving, Down: m.Down, Refilling: m.Refilling, GivenUp: m.GivenUp, Marked: m.Marked, Types: m.Types})
+		v.Members = append(v.Members, core.MemberInfo{ID: m.ID, Incarnation: m.Incarnation, Start: m.Start, Address: m.Address,
+			Yields: m.Phase != membership.Serving, Down: m.Down, Refilling: m.Refilling,
+			GivenUp: m.GivenUp, Marked: m.Marked, Types: m.Types})
 	}
 	for _, w := range p.Watched {
 		v.Watched = append(v.Watched, core.Watched(w))
@@ -53,7 +57,8 @@ func kept(in []membership.Kept) (out []core.Kept) {
 // What converts the kind of an engine progress report to its membership equivalent.
 func What(r core.Reported) membership.What {
 	return map[core.Reported]membership.What{
-		core.ReportCopied: membership.Copied, core.ReportFilled: membership.Filled, core.ReportRefilled: membership.Refilled, core.ReportSingle: membership.Single,
+		core.ReportCopied: membership.Copied, core.ReportFilled: membership.Filled,
+		core.ReportRefilled: membership.Refilled, core.ReportSingle: membership.Single,
 	}[r]
 }
 
@@ -83,7 +88,8 @@ func Seen(p membership.Placement, v *core.Placement) membership.Placement {
 		if i := slices.IndexFunc(old, func(o membership.Member) bool { return o.ID == x.ID }); i >= 0 {
 			m = old[i]
 		}
-		m.Incarnation, m.Start, m.Address, m.Down, m.Refilling, m.GivenUp, m.Marked, m.Types = x.Incarnation, x.Start, x.Address, x.Down, x.Refilling, x.GivenUp, x.Marked, x.Types
+		m.Incarnation, m.Start, m.Address, m.Types = x.Incarnation, x.Start, x.Address, x.Types
+		m.Down, m.Refilling, m.GivenUp, m.Marked = x.Down, x.Refilling, x.GivenUp, x.Marked
 		if !slices.ContainsFunc(p.TypeSets, func(s membership.TypeSet) bool { return s.ID == m.Types }) {
 			m.Types = 0 // the member registers its types again at its next start
 		}

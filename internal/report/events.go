@@ -12,15 +12,15 @@ import (
 	"chainmail/internal/plural"
 )
 
-// keptEvents is the number of events that are kept. Older ones are dropped.
-const keptEvents = 256
+// maxEvents is the number of events that are kept. Older ones are dropped.
+const maxEvents = 256
 
 type events struct {
-	mu   sync.Mutex
-	list []admin.Event
-	seq  uint64
-	more chan struct{} // closed and replaced at each event
-	shut bool
+	mu     sync.Mutex
+	list   []admin.Event
+	seq    uint64
+	more   chan struct{} // closed and replaced at each event
+	closed bool
 
 	last *membership.Placement // the last placement turned into events; used only by Changed
 }
@@ -30,10 +30,10 @@ func (e *events) add(at time.Time, version uint64, text string) {
 	defer e.mu.Unlock()
 	e.seq++
 	e.list = append(e.list, admin.Event{e.seq, at, version, text})
-	if len(e.list) > keptEvents {
-		e.list = append([]admin.Event(nil), e.list[len(e.list)-keptEvents:]...)
+	if len(e.list) > maxEvents {
+		e.list = append([]admin.Event(nil), e.list[len(e.list)-maxEvents:]...)
 	}
-	if !e.shut {
+	if !e.closed {
 		close(e.more)
 		e.more = make(chan struct{})
 	}
@@ -47,8 +47,8 @@ func (r *Reporter) Close() {
 	e := &r.events
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if !e.shut {
-		e.shut = true
+	if !e.closed {
+		e.closed = true
 		close(e.more)
 	}
 }
@@ -63,7 +63,7 @@ func (r *Reporter) Changed() {
 		revision = e.last.Revision
 	}
 	for _, p := range r.Log.PlacementsAfter(revision) {
-		r.ages.see(p)
+		r.ages.update(p)
 		at := time.Now()
 		if p.At != 0 {
 			at = time.UnixMilli(p.At)
@@ -108,7 +108,8 @@ func differences(old, p *membership.Placement) (out []string) {
 		}
 	}
 	out = append(out, changes(old.Changes(), p.Changes())...)
-	if old.Stage == membership.StageSwitch && p.Stage == membership.StageCopy && p.Running != nil && old.Running != nil && p.Running.ID == old.Running.ID && p.Running.StepDone == old.Running.StepDone {
+	sameStep := p.Running != nil && old.Running != nil && p.Running.ID == old.Running.ID && p.Running.StepDone == old.Running.StepDone
+	if sameStep && old.Stage == membership.StageSwitch && p.Stage == membership.StageCopy {
 		add("change %s copies again: a member that it needs is down or has lost its memory", p.Running.ID)
 	}
 	if p.Version != old.Version {
@@ -133,7 +134,7 @@ func changes(old, list []membership.Change) (out []string) {
 		if i >= 0 {
 			was = old[i]
 		} else {
-			out = append(out, begun(ch))
+			out = append(out, describeStart(ch))
 		}
 		switch {
 		case was.Outcome != ch.Outcome && ch.Because != "":
@@ -147,10 +148,11 @@ func changes(old, list []membership.Change) (out []string) {
 	return out
 }
 
-// begun describes a change that has just begun.
-func begun(ch membership.Change) string {
+// describeStart describes a change that has just begun.
+func describeStart(ch membership.Change) string {
 	text := "change " + ch.ID + " begins:"
-	for _, x := range append([]string{"+" + strings.Join(ch.Add, " +"), "-" + strings.Join(ch.Remove, " -")}, membership.CountTexts(ch.Replicas)...) {
+	members := []string{"+" + strings.Join(ch.Add, " +"), "-" + strings.Join(ch.Remove, " -")}
+	for _, x := range append(members, membership.CountTexts(ch.Replicas)...) {
 		if len(x) > 1 {
 			text += " " + x
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"slices"
-	"sync"
 
 	"chainmail/admin"
 	"chainmail/engine/core"
@@ -17,36 +16,23 @@ func (r *Reporter) Explain(ctx context.Context, typ, key string) ([]admin.Explan
 	if err != nil {
 		return nil, err
 	}
-	here, err := r.request(ctx, r.ID, kindExplain, payload)
-	if err != nil {
-		return nil, err
-	}
 	var e admin.Explanation
-	if err := json.Unmarshal(here, &e); err != nil {
+	if err := r.requestJSON(ctx, r.ID, kindExplain, payload, &e); err != nil {
 		return nil, err
 	}
-	ctx, done := context.WithTimeout(ctx, fanTimeout)
+	ctx, done := context.WithTimeout(ctx, fanOutTimeout)
 	defer done()
 	ids := slices.Concat(e.Replicas, e.Next, []string{e.Owner})
 	slices.Sort(ids)
 	ids = slices.DeleteFunc(slices.Compact(ids), func(id string) bool { return id == "" })
-	out := make([]admin.Explanation, len(ids))
-	var wg sync.WaitGroup
-	for i, id := range ids {
-		wg.Go(func() {
-			x := admin.Explanation{Member: id}
-			b, err := r.request(ctx, id, kindExplain, payload)
-			if err == nil {
-				err = json.Unmarshal(b, &x)
-			}
-			if err != nil {
-				x = admin.Explanation{Member: id, Error: err.Error(), Version: e.Version, Stage: e.Stage, Owner: e.Owner, Replicas: e.Replicas, Next: e.Next}
-			}
-			out[i] = x
-		})
-	}
-	wg.Wait()
-	return out, nil
+	return fanOut(ids, func(id string) admin.Explanation {
+		x := admin.Explanation{Member: id}
+		if err := r.requestJSON(ctx, id, kindExplain, payload, &x); err != nil {
+			return admin.Explanation{Member: id, Error: err.Error(),
+				Version: e.Version, Stage: e.Stage, Owner: e.Owner, Replicas: e.Replicas, Next: e.Next}
+		}
+		return x
+	}), nil
 }
 
 // explainRequest has the key as bytes, because a JSON string cannot hold keys that are not UTF-8.

@@ -26,7 +26,8 @@ func (r *Reporter) Locate(typ, key string) (admin.Location, error) {
 	}
 	next := membership.CountOf(p.NextReplicas(), typ)
 	loc.Range = rs.base.Ring.Arc(tok).String()
-	loc.Replicas, loc.Next, loc.Target = slices.Clone(rs.base.Replicas(tok, count)), slices.Clone(rs.next.Replicas(tok, next)), slices.Clone(rs.target.Replicas(tok, next))
+	loc.Replicas = slices.Clone(rs.base.Replicas(tok, count))
+	loc.Next, loc.Target = slices.Clone(rs.next.Replicas(tok, next)), slices.Clone(rs.target.Replicas(tok, next))
 	if id := core.PinnedTo(core.Key{Type: typ, Name: key}); count == membership.Pinned && p.Places(id) {
 		loc.Replicas, loc.Next, loc.Target = []string{id}, []string{id}, []string{id}
 	}
@@ -37,15 +38,15 @@ func (r *Reporter) Locate(typ, key string) (admin.Location, error) {
 // rings holds the rings of one placement. They are cached, because building them takes a
 // millisecond, and many keys are located with the same placement.
 type rings struct {
-	of                 *membership.Placement
+	placement          *membership.Placement
 	base, next, target ring.Layout
 }
 
 func (r *Reporter) ringsOf(p *membership.Placement) (*rings, error) {
-	if have := r.rings.Load(); have != nil && have.of == p {
+	if have := r.rings.Load(); have != nil && have.placement == p {
 		return have, nil
 	}
-	out := &rings{of: p}
+	out := &rings{placement: p}
 	var err error
 	if out.base, out.next, err = p.Layouts(); err != nil {
 		return nil, err

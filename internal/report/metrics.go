@@ -43,33 +43,42 @@ var (
 	metricLag            = gauge("raft_apply_lag", "Log entries that are known here and not applied yet.")
 	metricSkipped        = counter("raft_skipped_entries_total", "Log entries that mean nothing and were skipped.")
 	metricRaftRefused    = counter("raft_refused_total", "Connections and messages of other members that were not let through to Raft.")
-	metricOld            = gauge("old_states", "Keys that this member owns and whose state has an earlier schema version of its type.", "type")
-	metricCopies         = gauge("copies", "Keys of which something is stored here.")
-	metricActivations    = gauge("activations", "Keys that are active here.")
-	metricCalls          = gauge("calls", "Calls of callers here that are not answered yet.")
-	metricHeld           = gauge("queued_messages", "Messages that wait for their key.")
-	metricHeldBytes      = gauge("queued_bytes", "Bytes of the messages that wait for their key.")
-	metricRefusals       = counter("refused_messages_total", "Messages of other members that were refused because their sender had reached a limit: queue, prepares, activations, commands, or requests that are being answered. Calls of clients are requests, too.", "limit")
-	metricRequests       = counter("requests_total", "Calls that callers here and clients have made, by outcome: ok, or the code of the error. Without an HTTP API, counting begins with the first scrape.", "type", "method", "outcome")
-	metricRequestTime    = gauge("request_seconds", "Time until the caller had the answer. Local reads that need no message are not measured.", "type", "method")
-	metricPanics         = counter("handler_panics_total", "Handlers of actors that panicked.")
-	metricOrphans        = gauge("orphans", "Copies that this member need not hold and has not handed over yet.")
-	metricWanted         = gauge("wanted_copies", "Copies that are known to be missing here.")
-	metricFilled         = gauge("filled", "1 if this member holds all its ranges.")
-	metricScrubbed       = counter("scrubbed_copies_total", "Copies whose pages were checked for damage in memory.")
-	metricWrites         = counter("store_writes_total", "Writes to the store, each with all that had gathered.")
-	metricWriteTime      = counter("store_write_seconds_total", "Time that writes to the store took.")
-	metricRetries        = counter("store_retries_total", "Tries to reach the store's database that failed and were followed by another.")
-	metricFrames         = counter("transport_frames_total", "Frames of the transport.", "lane", "direction")
-	metricBytes          = counter("transport_bytes_total", "Bytes of the transport's frames.", "lane", "direction")
-	metricRefused        = counter("transport_refused_total", "Handshakes that were refused.", "reason")
-	metricBad            = counter("transport_bad_frames_total", "Connections that were closed for a frame that breaks a rule.")
-	metricReconnects     = counter("transport_reconnects_total", "Connections that were made again.")
-	metricCertificate    = gauge("certificate_expires_seconds", "Seconds until this member's certificate expires. Without TLS there is none.")
-	metricConnections    = gauge("transport_connections", "Open connections.")
-	metricMemory         = gauge("memory_used_ratio", "Share of the memory limit that is in use after a garbage collection; 0 without a limit.")
-	metricLimit          = gauge("limit", "Limits of this member, under their names in the block limits of config.hcl.", "limit")
-	metricSaving         = gauge("memory_saving", "What waits for lack of memory: 0 nothing, 1 new calls are refused, 2 also copies of gained ranges wait.")
+	metricOld            = gauge("old_states",
+		"Keys that this member owns and whose state has an earlier schema version of its type.", "type")
+	metricCopies      = gauge("copies", "Keys of which something is stored here.")
+	metricActivations = gauge("activations", "Keys that are active here.")
+	metricCalls       = gauge("calls", "Calls of callers here that are not answered yet.")
+	metricQueued      = gauge("queued_messages", "Messages that wait for their key.")
+	metricQueuedBytes = gauge("queued_bytes", "Bytes of the messages that wait for their key.")
+	metricRefusals    = counter("refused_messages_total",
+		"Messages of other members that were refused because their sender had reached a limit: queue, prepares, "+
+			"activations, commands, or requests that are being answered. Calls of clients are requests, too.", "limit")
+	metricRequests = counter("requests_total",
+		"Calls that callers here and clients have made, by outcome: ok, or the code of the error. "+
+			"Without an HTTP API, counting begins with the first scrape.", "type", "method", "outcome")
+	metricRequestTime = gauge("request_seconds",
+		"Time until the caller had the answer. Local reads that need no message are not measured.", "type", "method")
+	metricPanics      = counter("handler_panics_total", "Handlers of actors that panicked.")
+	metricOrphans     = gauge("orphans", "Copies that this member need not hold and has not handed over yet.")
+	metricWanted      = gauge("wanted_copies", "Copies that are known to be missing here.")
+	metricFilled      = gauge("filled", "1 if this member holds all its ranges.")
+	metricScrubbed    = counter("scrubbed_copies_total", "Copies whose pages were checked for damage in memory.")
+	metricWrites      = counter("store_writes_total", "Writes to the store, each with all that had gathered.")
+	metricWriteTime   = counter("store_write_seconds_total", "Time that writes to the store took.")
+	metricRetries     = counter("store_retries_total", "Tries to reach the store's database that failed and were followed by another.")
+	metricFrames      = counter("transport_frames_total", "Frames of the transport.", "lane", "direction")
+	metricBytes       = counter("transport_bytes_total", "Bytes of the transport's frames.", "lane", "direction")
+	metricRefused     = counter("transport_refused_total", "Handshakes that were refused.", "reason")
+	metricBad         = counter("transport_bad_frames_total", "Connections that were closed for a frame that breaks a rule.")
+	metricReconnects  = counter("transport_reconnects_total", "Connections that were made again.")
+	metricCertificate = gauge("certificate_expires_seconds",
+		"Seconds until this member's certificate expires. Without TLS there is none.")
+	metricConnections = gauge("transport_connections", "Open connections.")
+	metricMemory      = gauge("memory_used_ratio",
+		"Share of the memory limit that is in use after a garbage collection; 0 without a limit.")
+	metricLimit  = gauge("limit", "Limits of this member, under their names in the block limits of config.hcl.", "limit")
+	metricSaving = gauge("memory_saving",
+		"What waits for lack of memory: 0 nothing, 1 new calls are refused, 2 also copies of gained ranges wait.")
 )
 
 // scrapeTimeout bounds how long a scrape waits for the engine.
@@ -118,7 +127,7 @@ func histogram(m *calls.Measured) *admin.Histogram {
 	return h
 }
 
-func truth(b bool) float64 {
+func boolValue(b bool) float64 {
 	if b {
 		return 1
 	}
@@ -133,8 +142,8 @@ func (r *Reporter) placement(put func(*metric, float64, ...string)) {
 	down, refilling := 0, 0
 	for _, m := range p.Members {
 		states[m.State]++
-		down += int(truth(m.Down))
-		refilling += int(truth(m.Refilling))
+		down += int(boolValue(m.Down))
+		refilling += int(boolValue(m.Refilling))
 	}
 	for s := membership.Standby; s <= membership.Leaving; s++ {
 		put(metricMembers, float64(states[s]), s.String())
@@ -146,7 +155,7 @@ func (r *Reporter) placement(put func(*metric, float64, ...string)) {
 	put(metricRefilling, float64(refilling))
 	put(metricMissingMembers, float64(p.MissingMembers()))
 	st := r.Log.Status()
-	put(metricLeader, truth(st.State == "leader"))
+	put(metricLeader, boolValue(st.State == "leader"))
 	put(metricLag, float64(st.LastIndex-min(st.LastIndex, st.Applied)))
 	put(metricSkipped, float64(st.Skipped))
 	put(metricRaftRefused, float64(st.Refused))
@@ -160,13 +169,13 @@ func (r *Reporter) engine(put func(*metric, float64, ...string)) {
 	if err != nil {
 		return
 	}
-	for m, v := range map[*metric]int{metricCopies: s.Copies, metricActivations: s.Activations, metricCalls: s.Calls, metricHeld: s.Queued,
-		metricHeldBytes: s.QueuedBytes, metricOrphans: s.Orphans, metricWanted: s.Wanted} {
+	for m, v := range map[*metric]int{metricCopies: s.Copies, metricActivations: s.Activations, metricCalls: s.Calls,
+		metricQueued: s.Queued, metricQueuedBytes: s.QueuedBytes, metricOrphans: s.Orphans, metricWanted: s.Wanted} {
 		put(m, float64(v))
 	}
 	put(metricVersion, float64(s.Version))
 	put(metricRevision, float64(s.Revision))
-	put(metricFilled, truth(s.Complete))
+	put(metricFilled, boolValue(s.Complete))
 	put(metricScrubbed, float64(s.Scrubbed))
 	put(metricPanics, float64(r.Host.Panics()))
 	queue, prepares := r.Engine.Refused()

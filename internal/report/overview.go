@@ -3,7 +3,6 @@ package report
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"slices"
 	"sync"
 	"time"
@@ -16,13 +15,13 @@ import (
 )
 
 const (
-	circleParts = 360
-	shownHot    = 10
-	shownLate   = 10
-	shownEvents = 50
-	// lateAfter is how long a call may be pending before its key is reported as slow. The failover
-	// after a member is killed takes less than that.
-	lateAfter = 500 * time.Millisecond
+	ownershipSamples  = 360
+	maxHotKeys        = 10
+	maxSlowKeys       = 10
+	maxOverviewEvents = 50
+	// slowCallThreshold is how long a call may be pending before its key is reported as slow. The
+	// failover after a member is killed takes less than that.
+	slowCallThreshold = 500 * time.Millisecond
 )
 
 // activity is what one member contributes to an Overview, besides its status.
@@ -32,14 +31,14 @@ type activity struct {
 	Late    []core.SlowKey
 }
 
-func (r *Reporter) activityHere(ctx context.Context) (activity, error) {
+func (r *Reporter) localActivity(ctx context.Context) (activity, error) {
 	a := activity{Minutes: r.Caller.Measures.Minutes()}
 	err := r.Engine.Each(ctx, func(c *core.Core) {
 		a.Hot = append(a.Hot, c.Hot()...)
-		a.Late = append(a.Late, c.Late(lateAfter, shownLate)...)
+		a.Late = append(a.Late, c.Late(slowCallThreshold, maxSlowKeys)...)
 	})
 	core.SortHot(a.Hot)
-	a.Hot = a.Hot[:min(len(a.Hot), shownHot)]
+	a.Hot = a.Hot[:min(len(a.Hot), maxHotKeys)]
 	return a, err
 }
 
@@ -49,7 +48,7 @@ func (r *Reporter) Overview(ctx context.Context) (admin.Overview, error) {
 	p := r.Log.Placement()
 	out := admin.Overview{At: time.Now(), Hot: []admin.HotKey{}, Events: []admin.Event{}}
 	var err error
-	if out.Ownership, err = r.circle(p); err != nil {
+	if out.Ownership, err = r.ownership(p); err != nil {
 		return out, err
 	}
 	var wg sync.WaitGroup
@@ -68,10 +67,10 @@ func (r *Reporter) Overview(ctx context.Context) (admin.Overview, error) {
 		}
 	}
 	slices.SortStableFunc(out.Hot, func(a, b admin.HotKey) int { return cmp.Compare(b.Rate, a.Rate) })
-	out.Hot = out.Hot[:min(len(out.Hot), shownHot)]
-	out.Late = r.late(ctx, all)
+	out.Hot = out.Hot[:min(len(out.Hot), maxHotKeys)]
+	out.Late = r.slowKeys(ctx, all)
 	events, _ := r.Events(0)
-	out.Events = append(out.Events, events[max(0, len(events)-shownEvents):]...)
+	out.Events = append(out.Events, events[max(0, len(events)-maxOverviewEvents):]...)
 	slices.Reverse(out.Events)
 	return out, nil
 }
@@ -79,19 +78,14 @@ func (r *Reporter) Overview(ctx context.Context) (admin.Overview, error) {
 // activities fetches the activity of each member, in the order of p.Members. It is empty for a
 // member that does not answer.
 func (r *Reporter) activities(ctx context.Context, p *membership.Placement) []activity {
-	ctx, done := context.WithTimeout(ctx, fanTimeout)
+	ctx, done := context.WithTimeout(ctx, fanOutTimeout)
 	defer done()
-	out := make([]activity, len(p.Members))
-	var wg sync.WaitGroup
-	for i, m := range p.Members {
-		wg.Go(func() {
-			if b, err := r.request(ctx, m.ID, kindActivity, nil); err != nil || json.Unmarshal(b, &out[i]) != nil {
-				out[i] = activity{}
-			}
-		})
-	}
-	wg.Wait()
-	return out
+	return fanOut(p.Members, func(m membership.Member) (a activity) {
+		if r.requestJSON(ctx, m.ID, kindActivity, nil, &a) != nil {
+			return activity{}
+		}
+		return a
+	})
 }
 
 func minutes(now time.Time, all []activity) []admin.Minute {
@@ -112,9 +106,9 @@ func minutes(now time.Time, all []activity) []admin.Minute {
 	return out
 }
 
-// late merges the slow keys that the members report. If no member gave a reason for a key, because
-// its calls have reached the owner, late asks the owner.
-func (r *Reporter) late(ctx context.Context, all []activity) []admin.SlowKey {
+// slowKeys merges the slow keys that the members report. If no member gave a reason for a key,
+// because its calls have reached the owner, it asks the owner.
+func (r *Reporter) slowKeys(ctx context.Context, all []activity) []admin.SlowKey {
 	out, at := []admin.SlowKey{}, map[core.Key]int{}
 	for _, a := range all {
 		for _, k := range a.Late {
@@ -128,19 +122,19 @@ func (r *Reporter) late(ctx context.Context, all []activity) []admin.SlowKey {
 		}
 	}
 	slices.SortStableFunc(out, func(a, b admin.SlowKey) int { return cmp.Compare(b.Age, a.Age) })
-	out = out[:min(len(out), shownLate)]
+	out = out[:min(len(out), maxSlowKeys)]
 	var wg sync.WaitGroup
 	for i := range out {
 		if x := &out[i]; x.Why == "" {
-			wg.Go(func() { x.Why = r.why(ctx, x.Type, x.Key) })
+			wg.Go(func() { x.Why = r.blockReason(ctx, x.Type, x.Key) })
 		}
 	}
 	wg.Wait()
 	return out
 }
 
-// why asks the owner of a key why calls to it are blocked.
-func (r *Reporter) why(ctx context.Context, typ, key string) string {
+// blockReason asks the owner of a key why calls to it are blocked.
+func (r *Reporter) blockReason(ctx context.Context, typ, key string) string {
 	all, err := r.Explain(ctx, typ, key)
 	if err != nil {
 		return err.Error()
@@ -154,8 +148,8 @@ func (r *Reporter) why(ctx context.Context, typ, key string) string {
 	return why
 }
 
-// circle returns the Ownership for actor types that use the default replica count.
-func (r *Reporter) circle(p *membership.Placement) (c admin.Ownership, err error) {
+// ownership returns the Ownership for actor types that use the default replica count.
+func (r *Reporter) ownership(p *membership.Placement) (c admin.Ownership, err error) {
 	c = admin.Ownership{Members: []string{}, Owners: []int{}}
 	if len(p.Base) == 0 {
 		return c, nil
@@ -170,8 +164,8 @@ func (r *Reporter) circle(p *membership.Placement) (c admin.Ownership, err error
 		index[m.ID] = i
 	}
 	owners := func(l ring.Layout, count int) (out []int) {
-		for i := range uint64(circleParts) {
-			out = append(out, index[p.Owner("", l.Replicas(ring.Token((2*i+1)*(1<<63/circleParts)), count))])
+		for i := range uint64(ownershipSamples) {
+			out = append(out, index[p.Owner("", l.Replicas(ring.Token((2*i+1)*(1<<63/ownershipSamples)), count))])
 		}
 		return out
 	}

@@ -2,7 +2,6 @@ package report
 
 import (
 	"context"
-	"encoding/json"
 	"maps"
 	"math"
 	"slices"
@@ -28,13 +27,10 @@ func (r *Reporter) Plan(ctx context.Context, q admin.ChangeRequest) (admin.Chang
 	p := r.Log.Placement()
 	counts, silent := r.countAll(ctx, p)
 	types, err := totals(p, counts)
-	if err != nil {
-		return plan, err
-	}
-	if len(counts) > 0 {
+	if err == nil && len(counts) > 0 {
 		coordinator.Estimate(&plan, types, silent)
 	}
-	return plan, nil
+	return plan, err
 }
 
 // PlanLoss returns what data would be lost if members were declared lost. It estimates the number
@@ -68,30 +64,27 @@ func (r *Reporter) setTotals(ctx context.Context, plan *admin.LossPlan) error {
 	maps.DeleteFunc(counts, func(id string, _ map[string]core.TypeCount) bool { return !slices.Contains(plan.Others, id) })
 	plan.Silent = slices.DeleteFunc(silent, func(id string) bool { return !slices.Contains(plan.Others, id) })
 	types, err := totals(p, counts)
-	if err != nil {
-		return err
-	}
-	if len(counts) > 0 {
+	if err == nil && len(counts) > 0 {
 		coordinator.EstimateLoss(plan, types)
 	}
-	return nil
+	return err
 }
 
 const (
 	// countTimeout is how long members have to count their keys. Counting a million keys takes less
 	// than a second.
 	countTimeout = 3 * time.Second
-	// countStep is how many keys the engine counts in one batch. The shard's messages wait
+	// countBatchKeys is how many keys the engine counts in one batch. The shard's messages wait
 	// meanwhile, for about a millisecond on a busy machine.
-	countStep = 1024
+	countBatchKeys = 1024
 )
 
-// countHere counts the keys and bytes that this member holds, by type.
-func (r *Reporter) countHere(ctx context.Context) (map[string]core.TypeCount, error) {
+// localCounts counts the keys and bytes that this member holds, by type.
+func (r *Reporter) localCounts(ctx context.Context) (map[string]core.TypeCount, error) {
 	out := map[string]core.TypeCount{}
 	for shard := range core.Shards {
 		for from, more := ring.Token(0), true; more; {
-			if err := r.Engine.Do(ctx, shard, func(c *core.Core) { from, more = c.Count(from, countStep, out) }); err != nil {
+			if err := r.Engine.Do(ctx, shard, func(c *core.Core) { from, more = c.Count(from, countBatchKeys, out) }); err != nil {
 				return nil, err
 			}
 		}
@@ -110,10 +103,7 @@ func (r *Reporter) countAll(ctx context.Context, p *membership.Placement) (count
 	for _, m := range p.Base {
 		wg.Go(func() {
 			var have map[string]core.TypeCount
-			b, err := r.request(ctx, m.ID, kindCount, nil)
-			if err == nil {
-				err = json.Unmarshal(b, &have)
-			}
+			err := r.requestJSON(ctx, m.ID, kindCount, nil, &have)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
@@ -158,7 +148,8 @@ func totals(p *membership.Placement, counts map[string]map[string]core.TypeCount
 			fraction += held[k][id]
 		}
 		if fraction > 0 {
-			out = append(out, admin.TypeTotal{Type: typ, Replicas: k, Keys: int(math.Round(float64(sum[typ].Keys) / fraction)), Bytes: int64(math.Round(float64(sum[typ].Bytes) / fraction))})
+			out = append(out, admin.TypeTotal{Type: typ, Replicas: k,
+				Keys: int(math.Round(float64(sum[typ].Keys) / fraction)), Bytes: int64(math.Round(float64(sum[typ].Bytes) / fraction))})
 		}
 	}
 	return out, nil

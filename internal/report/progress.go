@@ -31,7 +31,7 @@ func (r *Reporter) progress(ctx context.Context, id string, members []admin.Memb
 		return out, nil
 	}
 	if p.Running == nil {
-		if slices.ContainsFunc(p.Members, left) {
+		if slices.ContainsFunc(p.Members, isRemovedButListed) {
 			out.Waiting = r.view(p, r.Members(ctx)).waits()
 		}
 		return out, nil

@@ -30,12 +30,12 @@ import (
 // Reporter reports for one member. It may be used from any goroutine.
 type Reporter struct {
 	Config
-	events events
-	ages   ages
-	rings  atomic.Pointer[rings] // cache for the most recently used placement
-	deaf   sync.Map              // ID of a member that did not answer List -> time until which List may skip it
-	large  largeCopies
-	limits atomic.Pointer[map[string]int]
+	events       events
+	ages         ages
+	rings        atomic.Pointer[rings] // cache for the most recently used placement
+	unresponsive sync.Map              // ID of a member that did not answer List -> time until which List may skip it
+	large        largeCopies
+	limits       atomic.Pointer[map[string]int]
 }
 
 // Config holds the parts of a member that a Reporter reads.
@@ -49,7 +49,7 @@ type Config struct {
 	Logger      hclog.Logger
 
 	Member Member
-	Caller *calls.Caller // has the measurements of calls and of memory
+	Caller *calls.Caller // provides the statistics of calls and the memory usage
 	Host   *host.Host
 	TLS    *transport.TLS // nil: without TLS
 }
@@ -64,7 +64,8 @@ type Member interface {
 	UnconfirmedBy() []string
 	// Hangs describes the hung operation that keeps this member from serving, or returns "".
 	Hangs() string
-	// Counts returns how many members no member can reach now, and how often that was detected.
+	// Counts returns the number of members that no member can reach now, and the total number of
+	// times that a member became unreachable.
 	Counts() (now int, ever uint64)
 }
 
@@ -96,19 +97,35 @@ func (r *Reporter) request(ctx context.Context, member string, kind uint8, paylo
 	return r.Member.RequestMember(ctx, member, kind, payload)
 }
 
+// requestJSON is like request, and decodes the answer into out.
+func (r *Reporter) requestJSON(ctx context.Context, member string, kind uint8, payload []byte, out any) error {
+	b, err := r.request(ctx, member, kind, payload)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(b, out)
+}
+
+// fanOut calls f concurrently for each element of list, and returns the results in the same order.
+func fanOut[A, B any](list []A, f func(A) B) []B {
+	out := make([]B, len(list))
+	var wg sync.WaitGroup
+	for i, a := range list {
+		wg.Go(func() { out[i] = f(a) })
+	}
+	wg.Wait()
+	return out
+}
+
 // Answer answers a request from the Reporter of any member, including this one.
 func (r *Reporter) Answer(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
 	switch kind {
 	case kindStatus:
-		s, err := r.self(ctx)
-		if err != nil {
-			return nil, err
-		}
-		return json.Marshal(s)
+		return toJSON(r.localStatus(ctx))
 	case kindCopies:
-		return r.copiesHere(ctx, payload)
+		return r.localCopies(ctx, payload)
 	case kindCopy:
-		return r.copyHere(ctx, payload)
+		return r.localCopy(ctx, payload)
 	case kindExplain:
 		var q explainRequest
 		if err := json.Unmarshal(payload, &q); err != nil {
@@ -121,17 +138,16 @@ func (r *Reporter) Answer(ctx context.Context, kind uint8, payload []byte) ([]by
 		}
 		return json.Marshal(explanation(r.ID, &e))
 	case kindCount:
-		counts, err := r.countHere(ctx)
-		if err != nil {
-			return nil, err
-		}
-		return json.Marshal(counts)
+		return toJSON(r.localCounts(ctx))
 	case kindActivity:
-		a, err := r.activityHere(ctx)
-		if err != nil {
-			return nil, err
-		}
-		return json.Marshal(a)
+		return toJSON(r.localActivity(ctx))
 	}
 	return nil, fmt.Errorf("request of kind %d is not known; do the members run the same version?", kind)
+}
+
+func toJSON(v any, err error) ([]byte, error) {
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(v)
 }

@@ -15,14 +15,16 @@ import (
 
 // fetch returns the stamp and the pages of a key whose pages were missing from a listing. If the
 // replicas agreed on a stamp, fetch reads that copy from member. If stamp is "" or the copy has
-// changed since, it calls settle. With requests, the pages include the dedup table.
-func (r *Reporter) fetch(ctx context.Context, c *census, k core.Key, requests bool, stamp, member string) (string, map[string][]byte, error) {
+// changed since, it calls settle. If withDedup is set, the pages include the dedup table.
+func (r *Reporter) fetch(ctx context.Context, c *listAttempt, k core.Key,
+	withDedup bool, stamp, member string,
+) (string, map[string][]byte, error) {
 	if stamp != "" {
-		if now, pages, err := r.copy(ctx, member, k, requests); err == nil && now == stamp {
+		if now, pages, err := r.fetchCopy(ctx, member, k, withDedup); err == nil && now == stamp {
 			return stamp, pages, nil
 		}
 	}
-	return r.settle(ctx, c, k, requests)
+	return r.settle(ctx, c, k, withDedup)
 }
 
 // settle returns the stamp and the pages of a key whose replicas disagree, usually because it is
@@ -31,12 +33,12 @@ func (r *Reporter) fetch(ctx context.Context, c *census, k core.Key, requests bo
 // settle asks the owner for the committed stamp, and fetches a copy with that stamp or a newer
 // one, see source. A newer one may not be committed yet, so the owner is then asked again. Within
 // an epoch, a commit implies all earlier ones.
-func (r *Reporter) settle(ctx context.Context, c *census, k core.Key, requests bool) (string, map[string][]byte, error) {
-	sure, err := r.confirmed(ctx, k)
-	for try := 0; err == nil && !sure.IsZero(); try++ {
+func (r *Reporter) settle(ctx context.Context, c *listAttempt, k core.Key, withDedup bool) (string, map[string][]byte, error) {
+	committed, err := r.committedStamp(ctx, k)
+	for try := 0; err == nil && !committed.IsZero(); try++ {
 		var text string
 		var pages map[string][]byte
-		if text, pages, err = r.copy(ctx, c.source(k, sure.Epoch.Member, try), k, requests); err != nil {
+		if text, pages, err = r.fetchCopy(ctx, c.source(k, committed.Epoch.Member, try), k, withDedup); err != nil {
 			break
 		}
 		var have core.Stamp
@@ -45,40 +47,41 @@ func (r *Reporter) settle(ctx context.Context, c *census, k core.Key, requests b
 				break
 			}
 		}
-		if !have.Less(sure) {
-			before := sure
-			if sure, err = r.confirmed(ctx, k); err == nil && (have == before || have.Epoch == sure.Epoch && !sure.Less(have)) {
+		if !have.Less(committed) {
+			before := committed
+			committed, err = r.committedStamp(ctx, k)
+			if err == nil && (have == before || have.Epoch == committed.Epoch && !committed.Less(have)) {
 				return text, pages, nil
 			}
 			continue
 		}
 		select { // the copy is behind: the owner is waiting for its disk, or the key has moved
 		case <-time.After(time.Millisecond):
-			sure, err = r.confirmed(ctx, k)
+			committed, err = r.committedStamp(ctx, k)
 		case <-ctx.Done():
 			err = ctx.Err()
 		}
 	}
 	if err != nil {
-		return "", nil, again("the replicas of %s have different states, and its owner does not tell which one is valid: %v", k, err)
+		return "", nil, retryLater("the replicas of %s have different states, and its owner does not tell which one is valid: %v", k, err)
 	}
 	return "", nil, nil
 }
 
 // source returns the member from which settle fetches a copy. That is the owner, unless it did not
-// answer the census. Calls may still reach such an owner through other members, but requests for
-// copies are not forwarded. In that case, source rotates through the replicas that answered. They
-// are a majority, so one of them has each committed state.
-func (c *census) source(k core.Key, owner string, try int) string {
-	answered := slices.DeleteFunc(slices.Concat(c.sets(k)...), func(id string) bool { return c.said[id] == nil })
-	if c.said[owner] != nil || len(answered) == 0 {
+// answer the request for its copies. Calls may still reach such an owner through other members, but
+// requests for copies are not forwarded. In that case, source rotates through the replicas that
+// answered. They are a majority, so one of them has each committed state.
+func (c *listAttempt) source(k core.Key, owner string, try int) string {
+	answered := slices.DeleteFunc(slices.Concat(c.replicaSets(k)...), func(id string) bool { return c.answers[id] == nil })
+	if c.answers[owner] != nil || len(answered) == 0 {
 		return owner
 	}
 	return answered[try%len(answered)]
 }
 
-// confirmed asks the owner of a key for the stamp of its committed state.
-func (r *Reporter) confirmed(ctx context.Context, k core.Key) (core.Stamp, error) {
+// committedStamp asks the owner of a key for the stamp of its committed state.
+func (r *Reporter) committedStamp(ctx context.Context, k core.Key) (core.Stamp, error) {
 	x, err := r.Engine.Ask(ctx, core.Request{Key: k, Method: core.StampMethod})
 	if err == nil && x.Code != core.CodeOK {
 		err = fmt.Errorf("%s: %s", x.Code, x.Text)
@@ -86,12 +89,13 @@ func (r *Reporter) confirmed(ctx context.Context, k core.Key) (core.Stamp, error
 	return x.Stamp, err
 }
 
-// copy fetches a member's copy of a key. The stamp is "" if it has none, and pages is nil if the copy
-// has no state.
-func (r *Reporter) copy(ctx context.Context, member string, k core.Key, requests bool) (stamp string, pages map[string][]byte, err error) {
+// fetchCopy fetches a member's copy of a key. The stamp is "" if it has none, and pages is nil if
+// the copy has no state.
+func (r *Reporter) fetchCopy(ctx context.Context, member string, k core.Key, withDedup bool,
+) (stamp string, pages map[string][]byte, err error) {
 	var all []byte
 	for {
-		q := binenc.Append(appendBool(binenc.Append(binenc.Append(nil, k.Type), k.Name), requests), stamp)
+		q := binenc.Append(appendBool(binenc.Append(binenc.Append(nil, k.Type), k.Name), withDedup), stamp)
 		b, err := r.request(ctx, member, kindCopy, binary.AppendUvarint(q, uint64(len(all))))
 		if err != nil {
 			return "", nil, fmt.Errorf("read %s of member %s: %w", k, member, err)
@@ -99,7 +103,7 @@ func (r *Reporter) copy(ctx context.Context, member string, k core.Key, requests
 		in := binenc.NewReader(b)
 		now, total, from, part := in.Text(), in.Number(), in.Number(), in.Text()
 		if in.Bad() || from > uint64(len(all)) {
-			return "", nil, fmt.Errorf("read %s of member %s: %w", k, member, errTexts)
+			return "", nil, fmt.Errorf("read %s of member %s: %w", k, member, errMalformed)
 		}
 		stamp, all = now, append(all[:from], part...)
 		if uint64(len(all)) < total && part != "" {
@@ -113,13 +117,13 @@ func (r *Reporter) copy(ctx context.Context, member string, k core.Key, requests
 	}
 }
 
-// copyHere handles kindCopy. It returns one chunk of this member's copy of a key.
-func (r *Reporter) copyHere(ctx context.Context, payload []byte) ([]byte, error) {
+// localCopy handles kindCopy. It returns one chunk of this member's copy of a key.
+func (r *Reporter) localCopy(ctx context.Context, payload []byte) ([]byte, error) {
 	q := binenc.NewReader(payload)
-	id := largeCopy{key: core.Key{Type: q.Text(), Name: q.Text()}, requests: q.Number() == 1, stamp: q.Text()}
+	id := largeCopy{key: core.Key{Type: q.Text(), Name: q.Text()}, withDedup: q.Number() == 1, stamp: q.Text()}
 	from := q.Number()
 	if q.Bad() {
-		return nil, errTexts
+		return nil, errMalformed
 	}
 	all := r.large.get(id)
 	if all == nil || from > uint64(len(all)) {
@@ -132,9 +136,9 @@ func (r *Reporter) copyHere(ctx context.Context, payload []byte) ([]byte, error)
 			id.stamp = stamp.String()
 		}
 		all = appendBool(nil, pagesSize(pages, false) > 0)
-		all = appendPages(all, pages, id.requests)
+		all = appendPages(all, pages, id.withDedup)
 	}
-	end := min(from+listBytes, uint64(len(all)))
+	end := min(from+maxAnswerBytes, uint64(len(all)))
 	r.large.keep(id, all, end < uint64(len(all)))
 	out := binary.AppendUvarint(binenc.Append(nil, id.stamp), uint64(len(all)))
 	return binenc.Append(binary.AppendUvarint(out, from), string(all[from:end])), nil
@@ -148,17 +152,17 @@ type largeCopies struct {
 }
 
 type largeCopy struct {
-	key      core.Key
-	stamp    string
-	requests bool
+	key       core.Key
+	stamp     string
+	withDedup bool
 }
 
 const (
 	// maxLargeCopies is the maximum number of cached copies. If one is evicted, its fetch has to
 	// start over.
 	maxLargeCopies = 4
-	// largeFor is the TTL of a cached copy, in case its fetch is abandoned.
-	largeFor = 10 * time.Second
+	// largeCopyTTL is the TTL of a cached copy, in case its fetch is abandoned.
+	largeCopyTTL = 10 * time.Second
 )
 
 func (l *largeCopies) get(id largeCopy) []byte {
@@ -187,5 +191,5 @@ func (l *largeCopies) keep(id largeCopy, all []byte, more bool) {
 		}
 	}
 	l.of[id] = all
-	time.AfterFunc(largeFor, func() { l.keep(id, nil, false) })
+	time.AfterFunc(largeCopyTTL, func() { l.keep(id, nil, false) })
 }

@@ -2,22 +2,22 @@ package report
 
 import (
 	"context"
-	"encoding/json"
-	"sync"
 	"time"
 
 	"chainmail/admin"
+	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/internal/watchdog"
 )
 
-// self returns this member's own status.
-func (r *Reporter) self(ctx context.Context) (admin.MemberStatus, error) {
+// localStatus returns this member's own status.
+func (r *Reporter) localStatus(ctx context.Context) (admin.MemberStatus, error) {
 	st := r.Log.Status()
 	m, _ := r.Log.Placement().Member(r.ID)
 	m.ID, m.Address = r.ID, r.Address
-	out := admin.MemberStatus{Member: m, Reachable: true, Leader: st.State == "leader", Version: st.Version, Revision: st.Revision, Applied: st.Applied, LastContact: st.LastContact, Uptime: time.Since(r.Began), Seen: r.seen(),
-		Wiped: !st.HasState}
+	out := admin.MemberStatus{Member: m, Reachable: true, Leader: st.State == "leader",
+		Version: st.Version, Revision: st.Revision, Applied: st.Applied, LastContact: st.LastContact,
+		Uptime: time.Since(r.Began), Seen: r.conditionAges(), Wiped: !st.HasState}
 	if what := r.Member.Hangs(); what != "" { // the engine might not answer
 		out.Problem = what + " hangs"
 		return out, nil
@@ -52,7 +52,8 @@ func (r *Reporter) self(ctx context.Context) (admin.MemberStatus, error) {
 }
 
 func filling(what string, p core.FillProgress) admin.Filling {
-	f := admin.Filling{What: what, Done: p.Done, Wanted: p.Wanted, Keys: p.Keys, Bytes: p.Bytes, Sources: []admin.FillSource{}, KeysLeft: -1, BytesLeft: -1}
+	f := admin.Filling{What: what, Done: p.Done, Wanted: p.Wanted, Keys: p.Keys, Bytes: p.Bytes,
+		Sources: []admin.FillSource{}, KeysLeft: -1, BytesLeft: -1}
 	for _, x := range p.Sources {
 		f.Sources = append(f.Sources, admin.FillSource(x))
 	}
@@ -63,40 +64,29 @@ func filling(what string, p core.FillProgress) admin.Filling {
 	return f
 }
 
-// fanTimeout is the timeout of a request that is fanned out to several members.
-const fanTimeout = time.Second
+// fanOutTimeout is the timeout of a request that is fanned out to several members.
+const fanOutTimeout = time.Second
 
 // Members asks every member of the placement for its status. A member that does not answer within
 // a second is returned with only its data from the placement, and with Reachable false.
 func (r *Reporter) Members(ctx context.Context) []admin.MemberStatus {
-	ctx, done := context.WithTimeout(ctx, fanTimeout)
+	ctx, done := context.WithTimeout(ctx, fanOutTimeout)
 	defer done()
 	p := r.Log.Placement()
 	servers := r.Log.Status()
-	out := make([]admin.MemberStatus, len(p.Members))
-	var wg sync.WaitGroup
-	for i, m := range p.Members {
-		wg.Go(func() {
-			s := admin.MemberStatus{Member: m}
-			b, err := r.request(ctx, m.ID, kindStatus, nil)
-			if err == nil {
-				err = json.Unmarshal(b, &s)
+	return fanOut(p.Members, func(m membership.Member) admin.MemberStatus {
+		s := admin.MemberStatus{Member: m}
+		if err := r.requestJSON(ctx, m.ID, kindStatus, nil, &s); err != nil {
+			s = admin.MemberStatus{Error: err.Error()}
+		}
+		s.Member, s.Role = m, "none"
+		s.LogLag = servers.Applied - min(servers.Applied, s.Applied)
+		for _, x := range servers.Servers {
+			if x.ID == m.ID && !s.Wiped {
+				s.Role = map[bool]string{true: "voter", false: "non-voter"}[x.Voter]
+				s.Leader = x.Leader
 			}
-			if err != nil {
-				s = admin.MemberStatus{Member: m, Error: err.Error()}
-			}
-			s.Member = m
-			s.LogLag = servers.Applied - min(servers.Applied, s.Applied)
-			s.Role = "none"
-			for _, x := range servers.Servers {
-				if x.ID == m.ID && !s.Wiped {
-					s.Role = map[bool]string{true: "voter", false: "non-voter"}[x.Voter]
-					s.Leader = x.Leader
-				}
-			}
-			out[i] = s
-		})
-	}
-	wg.Wait()
-	return out
+		}
+		return s
+	})
 }

@@ -12,22 +12,22 @@ import (
 	"chainmail/internal/plural"
 )
 
-// ages records when this member first observed each current condition in the cluster (see facts).
-// Each member uses its own clock, and clocks of different members are never compared.
+// ages records when this member first observed each current condition in the cluster (see
+// conditions). Each member uses its own clock, and clocks of different members are never compared.
 type ages struct {
 	mu    sync.Mutex
 	since map[string]time.Time
 }
 
-// see updates the conditions from a new placement. Those that still hold keep their start times.
-func (a *ages) see(p *membership.Placement) {
+// update records the conditions of a new placement. Those that still hold keep their start times.
+func (a *ages) update(p *membership.Placement) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	old := a.since
 	a.since = map[string]time.Time{}
-	for _, fact := range facts(p) {
-		if a.since[fact] = old[fact]; a.since[fact].IsZero() {
-			a.since[fact] = time.Now()
+	for _, condition := range conditions(p) {
+		if a.since[condition] = old[condition]; a.since[condition].IsZero() {
+			a.since[condition] = time.Now()
 		}
 	}
 }
@@ -36,8 +36,8 @@ func (a *ages) get() map[string]time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	out := map[string]time.Duration{}
-	for fact, at := range a.since {
-		out[fact] = time.Since(at)
+	for condition, at := range a.since {
+		out[condition] = time.Since(at)
 	}
 	return out
 }
@@ -52,8 +52,8 @@ const (
 	isRemoved   = "removed "
 )
 
-// facts returns the names of the conditions in a placement that a change may be waiting on.
-func facts(p *membership.Placement) (out []string) {
+// conditions returns the names of the conditions in a placement that a change may be waiting on.
+func conditions(p *membership.Placement) (out []string) {
 	if p.Running != nil {
 		out = append(out, fmt.Sprint(inStage, p.StageBegan))
 		if p.Running.Paused {
@@ -67,15 +67,15 @@ func facts(p *membership.Placement) (out []string) {
 		if m.Refilling {
 			out = append(out, isRefilling+m.ID)
 		}
-		if left(m) {
+		if isRemovedButListed(m) {
 			out = append(out, isRemoved+m.ID)
 		}
 	}
 	return out
 }
 
-// left reports whether m was removed by a change but is still listed in the placement.
-func left(m membership.Member) bool { return m.Removed && m.State == membership.Standby }
+// isRemovedButListed reports whether m was removed by a change but is still listed in the placement.
+func isRemovedButListed(m membership.Member) bool { return m.Removed && m.State == membership.Standby }
 
 // view is a snapshot of the data needed to explain why a change is blocked.
 type view struct {
@@ -87,18 +87,18 @@ type view struct {
 }
 
 func (r *Reporter) view(p *membership.Placement, members []admin.MemberStatus) *view {
-	v := &view{p, r.Log.Status(), map[string]admin.MemberStatus{}, r.seen(), r.Log.Plan}
+	v := &view{p, r.Log.Status(), map[string]admin.MemberStatus{}, r.conditionAges(), r.Log.Plan}
 	for _, m := range members {
 		v.members[m.ID] = m
-		for fact, age := range m.Seen {
-			v.ages[fact] = max(v.ages[fact], age)
+		for condition, age := range m.Seen {
+			v.ages[condition] = max(v.ages[condition], age)
 		}
 	}
 	return v
 }
 
-// seen returns how long this member has observed each current condition.
-func (r *Reporter) seen() map[string]time.Duration {
+// conditionAges returns how long this member has observed each current condition.
+func (r *Reporter) conditionAges() map[string]time.Duration {
 	out := r.ages.get()
 	if st := r.Log.Status(); st.LeaderID == "" {
 		out[leaderless] = st.LastContact
@@ -110,12 +110,12 @@ func (r *Reporter) seen() map[string]time.Duration {
 // returns why removed members are still listed.
 func (v *view) waits() (out []admin.Wait) {
 	if v.log.LeaderID == "" {
-		out = v.voters()
+		out = v.leaderWaits()
 	}
 	if v.p.Running == nil {
 		for _, m := range v.p.Members {
-			if left(m) {
-				out = append(out, v.leaves(m)...)
+			if isRemovedButListed(m) {
+				out = append(out, v.removalWaits(m)...)
 			}
 		}
 		return out
@@ -132,44 +132,47 @@ func (v *view) waits() (out []admin.Wait) {
 		}
 	}
 	if len(waiting) == 0 && v.p.Stage == membership.StageSwitch {
-		out = append(out, v.seats()...)
+		out = append(out, v.promotionWaits()...)
 	}
 	return out
 }
 
-// voters explains a missing Raft leader. It returns a Wait for each unreachable voter, or a
+// leaderWaits explains a missing Raft leader. It returns a Wait for each unreachable voter, or a
 // general one if all are reachable.
-func (v *view) voters() (out []admin.Wait) {
+func (v *view) leaderWaits() (out []admin.Wait) {
 	for _, s := range v.log.Servers {
 		if s.Voter && !v.members[s.ID].Reachable {
-			out = append(out, admin.Wait{Member: s.ID, Down: true, Why: "the log has no leader, and this voter cannot be reached", For: v.ages[leaderless],
-				Help: restart + "; if most voters are gone for good: cluster operator recover"})
+			out = append(out, admin.Wait{Member: s.ID, Down: true,
+				Why: "the log has no leader, and this voter cannot be reached",
+				For: v.ages[leaderless], Help: restartHint + "; if most voters are gone for good: cluster operator recover"})
 		}
 	}
 	if out == nil {
-		out = append(out, admin.Wait{Why: "the log has no leader", For: v.ages[leaderless], Help: "to see which members reach each other: cluster members"})
+		out = append(out, admin.Wait{Why: "the log has no leader", For: v.ages[leaderless],
+			Help: "to see which members reach each other: cluster members"})
 	}
 	return out
 }
 
-const restart = "start it again: cluster agent --config FILE"
+const restartHint = "start it again: cluster agent --config FILE"
 
 // causes returns the reasons why a member has not finished its part of the active step.
 func (v *view) causes(w membership.Waiter) (out []admin.Wait) {
 	m, stage := v.members[w.Member], v.ages[fmt.Sprint(inStage, v.p.StageBegan)]
 	one := func(age time.Duration, help, format string, args ...any) []admin.Wait {
-		w.Why = fmt.Sprintf(format, args...)
-		return []admin.Wait{{Member: w.Member, Down: w.Down, Why: w.Why, For: age, Help: help}}
+		return []admin.Wait{{Member: w.Member, Down: w.Down, Why: fmt.Sprintf(format, args...), For: age, Help: help}}
 	}
 	switch {
 	case w.Down && m.Problem != "":
-		return one(v.ages[isDown+w.Member], v.without(w.Member, "look at its disk, and "+restart), "it cannot serve: %s", m.Problem)
+		return one(v.ages[isDown+w.Member], v.withRemovalHint(w.Member, "look at its disk, and "+restartHint),
+			"it cannot serve: %s", m.Problem)
 	case w.Down:
-		return one(v.ages[isDown+w.Member], v.without(w.Member, restart), "it is down")
+		return one(v.ages[isDown+w.Member], v.withRemovalHint(w.Member, restartHint), "it is down")
 	case !m.Reachable:
-		return one(stage, v.without(w.Member, restart), "it does not answer: %s", m.Error)
+		return one(stage, v.withRemovalHint(w.Member, restartHint), "it does not answer: %s", m.Error)
 	case m.Problem != "":
-		return one(stage, v.without(w.Member, "give its process more memory, and "+restart), "it takes no more copies: %s", m.Problem)
+		return one(stage, v.withRemovalHint(w.Member, "give its process more memory, and "+restartHint),
+			"it takes no more copies: %s", m.Problem)
 	}
 	rate := v.p.Limits.Rate
 	for _, f := range m.Filling {
@@ -178,14 +181,14 @@ func (v *view) causes(w membership.Waiter) (out []admin.Wait) {
 			if rate > 0 && !from.Down && !from.Refilling { // the source may just be rate-limited
 				continue
 			}
-			x := membership.Waiter{Member: s.Member, Down: from.Down, Why: fmt.Sprintf("member %s needs its copies, and gets none: %s", w.Member, s.Why)}
-			age, help := v.ages[isDown+s.Member], restart+"; if its disk is lost, give up what is missing: "+v.giveUp()
+			why := fmt.Sprintf("member %s needs its copies, and gets none: %s", w.Member, s.Why)
+			age, help := v.ages[isDown+s.Member], restartHint+"; if its disk is lost, give up what is missing: "+v.declareLostCommand()
 			if !from.Down && from.Refilling {
-				age, help = v.ages[isRefilling+s.Member], follow
-			} else if !x.Down {
-				age, help = stage, v.without(w.Member, "look at the network between them: cluster members --detailed")
+				age, help = v.ages[isRefilling+s.Member], progressHint
+			} else if !from.Down {
+				age, help = stage, v.withRemovalHint(w.Member, "look at the network between them: cluster members --detailed")
 			}
-			out = append(out, admin.Wait{Member: x.Member, Down: x.Down, Why: x.Why, For: age, Help: help})
+			out = append(out, admin.Wait{Member: s.Member, Down: from.Down, Why: why, For: age, Help: help})
 		}
 	}
 	switch {
@@ -194,16 +197,16 @@ func (v *view) causes(w membership.Waiter) (out []admin.Wait) {
 	case rate > 0 && len(m.Filling) > 0:
 		return one(stage, "to lift the limit: cluster limits --rate 0", "it fetches no more than %d bytes of copies per second", rate)
 	case m.Refilling:
-		return one(v.ages[isRefilling+w.Member], follow, "it has lost its copies and fetches them again")
+		return one(v.ages[isRefilling+w.Member], progressHint, "it has lost its copies and fetches them again")
 	}
-	return one(stage, follow, "it fetches copies")
+	return one(stage, progressHint, "it fetches copies")
 }
 
-const follow = "to see how far it is: cluster change status"
+const progressHint = "to see how far it is: cluster change status"
 
-// giveUp returns the declare-lost command for all members that are down or refilling. It has to
-// name them all, because each may have the only copies of some keys.
-func (v *view) giveUp() string {
+// declareLostCommand returns the declare-lost command for all members that are down or refilling.
+// It has to name them all, because each may have the only copies of some keys.
+func (v *view) declareLostCommand() string {
 	out := "cluster operator declare-lost"
 	for _, m := range v.p.Members {
 		if m.Down || m.Refilling {
@@ -227,54 +230,60 @@ func pendingSources(f admin.Filling) (out []admin.FillSource) {
 	return out
 }
 
-// without appends to help the command that removes member id from the running change, if the
+// withRemovalHint appends to help the command that removes member id from the running change, if the
 // change could then continue without it.
-func (v *view) without(id, help string) string {
+func (v *view) withRemovalHint(id, help string) string {
 	q := admin.ChangeRequest{Remove: []string{id}, Retarget: true}
 	plan, err := v.plan(q)
 	if err != nil || !plan.OK() {
 		return help
 	}
 	next, r := membership.Apply(*v.p, membership.Command{Change: &membership.ChangeCommand{Remove: q.Remove, Retarget: true}})
-	if r.Code != membership.CodeOK || slices.ContainsFunc(membership.Waiting(&next), func(w membership.Waiter) bool { return w.Member == id }) {
+	waitsForID := func(w membership.Waiter) bool { return w.Member == id }
+	if r.Code != membership.CodeOK || slices.ContainsFunc(membership.Waiting(&next), waitsForID) {
 		return help
 	}
 	return help + "; or go on without it: cluster change apply --retarget --remove " + id
 }
 
-// seats returns a Wait for each member that has to be promoted to Raft voter before the change
-// ends.
-func (v *view) seats() (out []admin.Wait) {
+// promotionWaits returns a Wait for each member that has to be promoted to Raft voter before the
+// change ends.
+func (v *view) promotionWaits() (out []admin.Wait) {
 	for _, s := range v.log.Servers {
 		if m, ok := v.p.Member(s.ID); ok && !s.Voter && !m.NonVoter && membership.In(v.p.Next, s.ID) {
-			out = append(out, admin.Wait{Member: s.ID, Why: fmt.Sprintf("it is to get a vote, and its log is %s behind", plural.Of(v.members[s.ID].LogLag, "entry", "entries")),
+			lag := plural.Of(v.members[s.ID].LogLag, "entry", "entries")
+			out = append(out, admin.Wait{Member: s.ID, Why: fmt.Sprintf("it is to get a vote, and its log is %s behind", lag),
 				For: v.ages[fmt.Sprint(inStage, v.p.StageBegan)], Help: "the change ends in a few seconds in any case"})
 		}
 	}
 	return out
 }
 
-// leaves returns the reasons why a removed member is still listed in the placement.
-func (v *view) leaves(m membership.Member) (out []admin.Wait) {
+// removalWaits returns the reasons why a removed member is still listed in the placement.
+func (v *view) removalWaits(m membership.Member) (out []admin.Wait) {
 	s, age := v.members[m.ID], v.ages[isRemoved+m.ID]
 	one := func(help, format string, args ...any) []admin.Wait {
 		return []admin.Wait{{Member: m.ID, Down: m.Down, Why: fmt.Sprintf(format, args...), For: age, Help: help}}
 	}
 	if v.p.Keeps(m.ID) {
-		return one(restart+"; if its disk is lost, give its copies up: cluster operator declare-lost "+m.ID, "it was removed, and has the only copies of keys with one replica")
+		return one(restartHint+"; if its disk is lost, give its copies up: cluster operator declare-lost "+m.ID,
+			"it was removed, and has the only copies of keys with one replica")
 	}
 	votes, others, down := v.votes(m.ID)
 	switch up := others - len(down); {
 	case votes && up <= others/2 && len(down) > 0: // the others have no majority among themselves
 		for _, id := range down {
-			out = append(out, admin.Wait{Member: id, Down: true, Why: fmt.Sprintf("member %s was removed, and cannot give up its vote while %s is down", m.ID, id),
-				For: min(age, v.ages[isDown+id]), Help: restart + "; or remove it, too: cluster change apply --remove " + id})
+			out = append(out, admin.Wait{Member: id, Down: true,
+				Why: fmt.Sprintf("member %s was removed, and cannot give up its vote while %s is down", m.ID, id),
+				For: min(age, v.ages[isDown+id]), Help: restartHint + "; or remove it, too: cluster change apply --remove " + id})
 		}
 		return out
 	case votes && up <= (others+1)/2: // Raft still needs its vote until it has been demoted
-		return one("do not end its process: the leader takes the vote away within minutes", "it was removed, and the log has no majority without its vote yet")
+		return one("do not end its process: the leader takes the vote away within minutes",
+			"it was removed, and the log has no majority without its vote yet")
 	case s.Reachable && s.Copies+s.Activations > 0:
-		return one("the others have its copies, so its process may be ended", "it was removed, and still has %s and %s", plural.Of(s.Copies, "copy", "copies"), plural.Of(s.Activations, "activation", "activations"))
+		return one("the others have its copies, so its process may be ended", "it was removed, and still has %s and %s",
+			plural.Of(s.Copies, "copy", "copies"), plural.Of(s.Activations, "activation", "activations"))
 	}
 	return one("its process may be ended", "it was removed, and has not ended yet")
 }

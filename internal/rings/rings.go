@@ -11,20 +11,20 @@ import (
 )
 
 var (
-	made     sync.Map   // cache: describe(...) -> weak pointer to the ring
+	cache    sync.Map   // cacheKey(...) -> weak pointer to the ring
 	building sync.Mutex // many members may send the same new placement at once
 )
 
 // Get is like [ring.New], but caches the result: equal arguments yield the same ring as long as
 // that ring is still referenced.
 func Get(p ring.Params, members []ring.Member) (*ring.Ring, error) {
-	key := describe(p, members)
-	if r := find(key); r != nil { // fast path: do not wait while another ring is being built
+	key := cacheKey(p, members)
+	if r := lookup(key); r != nil { // fast path: do not wait while another ring is being built
 		return r, nil
 	}
 	building.Lock()
 	defer building.Unlock()
-	if r := find(key); r != nil {
+	if r := lookup(key); r != nil {
 		return r, nil
 	}
 	r, err := ring.New(p, members)
@@ -32,19 +32,19 @@ func Get(p ring.Params, members []ring.Member) (*ring.Ring, error) {
 		return nil, err
 	}
 	w := weak.Make(r)
-	made.Store(key, w)
-	runtime.AddCleanup(r, func(key string) { made.CompareAndDelete(key, w) }, key)
+	cache.Store(key, w)
+	runtime.AddCleanup(r, func(key string) { cache.CompareAndDelete(key, w) }, key)
 	return r, nil
 }
 
-func find(key string) *ring.Ring {
-	if w, ok := made.Load(key); ok {
+func lookup(key string) *ring.Ring {
+	if w, ok := cache.Load(key); ok {
 		return w.(weak.Pointer[ring.Ring]).Value()
 	}
 	return nil
 }
 
-func describe(p ring.Params, members []ring.Member) string {
+func cacheKey(p ring.Params, members []ring.Member) string {
 	b := binary.AppendVarint([]byte{p.Hash}, int64(p.VNodes))
 	for _, m := range members {
 		b = binary.AppendVarint(binenc.Append(binenc.Append(b, m.ID), m.Zone), int64(m.Weight))

@@ -13,7 +13,9 @@ import (
 func TestOnlyEqualRingsAreShared(t *testing.T) {
 	var all []*ring.Ring
 	for _, p := range []ring.Params{{Hash: ring.HashV1, VNodes: 1}, {Hash: ring.HashV1, VNodes: 2}} {
-		for _, m := range []ring.Member{{ID: "ab", Weight: 1}, {ID: "a", Zone: "b", Weight: 1}, {ID: "a", Weight: 1}, {ID: "a", Weight: 2}} {
+		for _, m := range []ring.Member{
+			{ID: "ab", Weight: 1}, {ID: "a", Zone: "b", Weight: 1}, {ID: "a", Weight: 1}, {ID: "a", Weight: 2},
+		} {
 			r, err := Get(p, []ring.Member{m})
 			if err != nil || slices.Contains(all, r) {
 				t.Fatalf("%v with %v has no ring of its own: %v", m, p, err)
@@ -43,7 +45,7 @@ func TestUnusedRingsAreForgotten(t *testing.T) {
 		t.Fatal(err)
 	}
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); runtime.GC() {
-		if _, ok := made.Load(describe(p, nil)); !ok {
+		if _, ok := cache.Load(cacheKey(p, nil)); !ok {
 			return
 		}
 	}

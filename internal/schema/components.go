@@ -28,19 +28,19 @@ func (c *Components) Of(t reflect.Type) *Schema {
 		s.null = true
 		return s
 	}
-	parts := false
+	composite := false
 	switch t.Kind() {
 	case reflect.Struct, reflect.Slice, reflect.Array, reflect.Map:
-		parts = special(t) == nil
+		composite = customSchema(t) == nil
 	}
-	if !parts || t.Name() == "" {
+	if !composite || t.Name() == "" {
 		s := plain(t, c.Of)
-		s.null = parts && (t.Kind() == reflect.Slice || t.Kind() == reflect.Map)
+		s.null = composite && (t.Kind() == reflect.Slice || t.Kind() == reflect.Map)
 		return s
 	}
 	name, found := c.names[t]
 	if !found {
-		name = c.free(t)
+		name = c.unusedName(t)
 		c.names[t] = name
 		c.Schemas[name] = &Schema{} // reserve the name before recursing
 		c.Schemas[name] = plain(t, c.Of)
@@ -49,14 +49,14 @@ func (c *Components) Of(t reflect.Type) *Schema {
 	return &Schema{Ref: c.path + name}
 }
 
-// unnamed matches the characters that are not allowed in the name of an OpenAPI component. They
-// occur in the names of generic types.
-var unnamed = regexp.MustCompile(`[^A-Za-z0-9._-]+`)
+// invalidNameChars matches the characters that are not allowed in the name of an OpenAPI component.
+// They occur in the names of generic types.
+var invalidNameChars = regexp.MustCompile(`[^A-Za-z0-9._-]+`)
 
-// free returns an unused component name for t. It appends a number if necessary, because types
+// unusedName returns an unused component name for t. It appends a number if necessary, because types
 // from different packages may have the same name.
-func (c *Components) free(t reflect.Type) string {
-	base := unnamed.ReplaceAllString(t.Name(), "_")
+func (c *Components) unusedName(t reflect.Type) string {
+	base := invalidNameChars.ReplaceAllString(t.Name(), "_")
 	name := base
 	for n := 2; c.Schemas[name] != nil; n++ {
 		name = fmt.Sprint(base, n)

@@ -103,9 +103,9 @@ func (w walk) of(t reflect.Type) *Schema {
 	}
 	w.inside[t] = false
 	s := plain(t, w.of)
-	again := w.inside[t]
+	recursive := w.inside[t]
 	delete(w.inside, t)
-	if !again {
+	if !recursive {
 		return s
 	}
 	w.defs[t.Name()] = s
@@ -115,7 +115,7 @@ func (w walk) of(t reflect.Type) *Schema {
 // plain returns the schema of t itself, never a reference to t. It calls of for the types of
 // elements and fields.
 func plain(t reflect.Type, of func(reflect.Type) *Schema) *Schema {
-	if s := special(t); s != nil {
+	if s := customSchema(t); s != nil {
 		return s
 	}
 	switch t.Kind() {
@@ -151,8 +151,8 @@ func plain(t reflect.Type, of func(reflect.Type) *Schema) *Schema {
 	return &Schema{Type: "integer"}
 }
 
-// special returns the schema of a type that has a custom JSON encoding, or nil for other types.
-func special(t reflect.Type) *Schema {
+// customSchema returns the schema of a type that has a custom JSON encoding, or nil for other types.
+func customSchema(t reflect.Type) *Schema {
 	is := func(i reflect.Type) bool {
 		return t.Kind() != reflect.Pointer && (t.Implements(i) || reflect.PointerTo(t).Implements(i))
 	}
@@ -186,7 +186,7 @@ func fieldsOf(t reflect.Type) (out []field) {
 	for _, f := range reflect.VisibleFields(t) {
 		name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
 		switch {
-		case f.Tag.Get("json") == "-" || underName(t, f.Index):
+		case f.Tag.Get("json") == "-" || isInNamedEmbedding(t, f.Index):
 			continue
 		case f.Anonymous && name == "" && (f.Type.Kind() == reflect.Struct || f.Type.Kind() == reflect.Pointer):
 			continue // its fields follow
@@ -208,9 +208,9 @@ func fieldsOf(t reflect.Type) (out []field) {
 	return out
 }
 
-// underName reports whether the field at index belongs to an embedded struct whose JSON tag has a
-// name or is "-". encoding/json does not promote such fields.
-func underName(t reflect.Type, index []int) bool {
+// isInNamedEmbedding reports whether the field at index belongs to an embedded struct whose JSON
+// tag has a name or is "-". encoding/json does not promote such fields.
+func isInNamedEmbedding(t reflect.Type, index []int) bool {
 	for i := 1; i < len(index); i++ {
 		if name, _, _ := strings.Cut(t.FieldByIndex(index[:i]).Tag.Get("json"), ","); name != "" {
 			return true
@@ -223,16 +223,16 @@ func underName(t reflect.Type, index []int) bool {
 // result says what is wrong, and what the JSON for type t should look like. Other errors are
 // returned unchanged.
 func Explain(err error, t reflect.Type) error {
-	var misfit *json.UnmarshalTypeError
+	var mismatch *json.UnmarshalTypeError
 	what, unknown := strings.CutPrefix(err.Error(), "json: ")
 	switch {
-	case errors.As(err, &misfit):
-		what = "a " + misfit.Value + " does not fit"
+	case errors.As(err, &mismatch):
+		what = "a " + mismatch.Value + " does not fit"
 		if strings.ContainsAny(what[2:3], "ao") {
 			what = "an" + what[1:]
 		}
-		if misfit.Field != "" {
-			what += fmt.Sprintf(" %q", misfit.Field)
+		if mismatch.Field != "" {
+			what += fmt.Sprintf(" %q", mismatch.Field)
 		}
 	case !unknown || !strings.HasPrefix(what, "unknown field"):
 		return err

@@ -55,13 +55,19 @@ func TestSchemas(t *testing.T) {
 	}{
 		{0, "integer", `{"type":"integer"}`},
 		{struct{}{}, "-", `{"type":"object"}`},
-		{[]Inner{}, `[{"deep": integer, "Hidden": integer}]`, `{"type":"array","items":{"type":"object","properties":{"deep":{"type":"integer"},"Hidden":{"type":"integer"}}}}`},
+		{[]Inner{}, `[{"deep": integer, "Hidden": integer}]`,
+			`{"type":"array","items":{"type":"object","properties":{"deep":{"type":"integer"},"Hidden":{"type":"integer"}}}}`},
 		{tree{}, `tree; tree: {"name": string, "children": [tree], "by_name": {string: tree}}`,
-			`{"$ref":"#/$defs/tree","$defs":{"tree":{"type":"object","properties":{"name":{"type":"string"},"children":{"type":"array","items":{"$ref":"#/$defs/tree"}},"by_name":{"type":"object","additionalProperties":{"$ref":"#/$defs/tree"}}}}}}`},
+			`{"$ref":"#/$defs/tree","$defs":{"tree":{"type":"object","properties":{"name":{"type":"string"},` +
+				`"children":{"type":"array","items":{"$ref":"#/$defs/tree"}},` +
+				`"by_name":{"type":"object","additionalProperties":{"$ref":"#/$defs/tree"}}}}}}`},
 		{loop{}, "loop; loop: [loop]", `{"$ref":"#/$defs/loop","$defs":{"loop":{"type":"array","items":{"$ref":"#/$defs/loop"}}}}`},
-		{&durationpb.Duration{}, "protobuf message durationpb.Duration", `{"type":"object","description":"protobuf message durationpb.Duration"}`},
-		{all{}, `{"deep": integer, "named": {"Field": string}, "Hidden": string, "count": integer, "Price": number, "Quoted": string, "Data": base64, "Pair": [boolean], ` +
-			`"Notes": {string: [string]}, "At": date-time, "Any": any, "Raw": any, "Address": string, "Big": JSON of big.Int, "Wait": integer}`, ""},
+		{&durationpb.Duration{}, "protobuf message durationpb.Duration",
+			`{"type":"object","description":"protobuf message durationpb.Duration"}`},
+		{all{}, `{"deep": integer, "named": {"Field": string}, "Hidden": string, "count": integer, "Price": number, ` +
+			`"Quoted": string, "Data": base64, "Pair": [boolean], ` +
+			`"Notes": {string: [string]}, "At": date-time, "Any": any, "Raw": any, ` +
+			`"Address": string, "Big": JSON of big.Int, "Wait": integer}`, ""},
 	} {
 		s := Of(reflect.TypeOf(x.of))
 		if s.String() != x.line {

@@ -18,16 +18,17 @@ func TestLevels(t *testing.T) {
 		want        Level
 	}{
 		{800, 100, Enough},
-		{990, confirm - 1, Enough}, {700, 1, Enough}, {990, confirm - 1, Enough}, {920, 1, Low},
+		{990, confirmations - 1, Enough}, {700, 1, Enough}, {990, confirmations - 1, Enough}, {920, 1, Low},
 		{899, 100, Low}, {901, 100, Low}, {860, 100, Low},
-		{990, confirm - 1, Low}, {990, 1, Scarce},
+		{990, confirmations - 1, Low}, {990, 1, Scarce},
 		{910, 100, Scarce}, {890, 1, Low}, {840, 1, Enough}, {899, 100, Enough},
 	} {
 		for range x.times {
 			collections++
 			was := g.Level()
 			for look := range 3 { // further looks at the same collection change nothing
-				if changed := g.look(Usage{Used: uint64(x.used), Limit: 1000, Collections: collections}); changed != (look == 0 && g.Level() != was) {
+				changed := g.record(Usage{Used: uint64(x.used), Limit: 1000, Collections: collections})
+				if changed != (look == 0 && g.Level() != was) {
 					t.Errorf("step %d: level %d after %d, changed %t", i, g.Level(), was, changed)
 				}
 			}
@@ -36,11 +37,11 @@ func TestLevels(t *testing.T) {
 			t.Errorf("step %d, %d of 1000 in use: level %d, want %d", i, x.used, g.Level(), x.want)
 		}
 	}
-	for range confirm {
+	for range confirmations {
 		collections++
-		g.look(Usage{Used: 990, Limit: 1000, Collections: collections})
+		g.record(Usage{Used: 990, Limit: 1000, Collections: collections})
 	}
-	if g.Level() != Scarce || !g.look(Usage{}) || g.Level() != Enough {
+	if g.Level() != Scarce || !g.record(Usage{}) || g.Level() != Enough {
 		t.Errorf("level %d without a limit", g.Level())
 	}
 }
@@ -60,7 +61,7 @@ func TestGarbageDoesNotCount(t *testing.T) {
 	var changes atomic.Int32
 	go g.Watch(t.Context(), func(Level) { changes.Add(1) })
 	var made [][]byte
-	for seen, last := 0, uint64(0); seen < 3*confirm; { // the heap reaches the limit again and again
+	for seen, last := 0, uint64(0); seen < 3*confirmations; { // the heap reaches the limit again and again
 		made = append(made[max(0, len(made)-many/2):], make([]byte, size))
 		if n := g.Usage().Collections; n != last {
 			seen, last = seen+1, n

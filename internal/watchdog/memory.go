@@ -22,11 +22,11 @@ const (
 	Scarce       // the member also stops fetching copies of the ranges that it gains
 )
 
-// begins holds the fraction of the limit at which each level is entered. A level is left when
-// usage falls more than slack below that. This hysteresis keeps the level from flapping.
-var begins = [...]float64{Low: 0.90, Scarce: 0.95}
+// thresholds holds the fraction of the limit at which each level is entered. A level is left when
+// usage falls more than hysteresis below that, which keeps the level from flapping.
+var thresholds = [...]float64{Low: 0.90, Scarce: 0.95}
 
-const slack = 0.05
+const hysteresis = 0.05
 
 // Usage is a measurement of the memory that a process uses.
 type Usage struct {
@@ -47,14 +47,14 @@ func (u Usage) String() string {
 }
 
 const (
-	lookEvery = 100 * time.Millisecond
-	// confirm is how many consecutive collections must show high usage before the level rises. In
-	// a process that allocates 10 GB/s of garbage, a quarter of the collections overestimate the
-	// live heap.
-	confirm = 8
-	// collectAfter is how many samples a Gauge waits for a collection that it needs before it
+	sampleInterval = 100 * time.Millisecond
+	// confirmations is how many consecutive collections must show high usage before the level
+	// rises. In a process that allocates 10 GB/s of garbage, a quarter of the collections
+	// overestimate the live heap.
+	confirmations = 8
+	// forceGCAfter is how many samples a Gauge waits for a collection that it needs before it
 	// forces one.
-	collectAfter = 10
+	forceGCAfter = 10
 	// gcTimeDivisor limits forced collections to about 1/gcTimeDivisor of the elapsed time.
 	gcTimeDivisor = 20
 )
@@ -70,11 +70,11 @@ type Gauge struct {
 	level atomic.Int32
 	usage atomic.Pointer[Usage]
 
-	last  [confirm]uint64 // ring buffer of usage after recent collections; oldest at seen%confirm
-	seen  int             // number of collections recorded in last so far
-	idle  int             // samples since the last collection
-	doubt bool            // another collection could change the level
-	pause int             // minimum value of idle before the next forced collection
+	last    [confirmations]uint64 // ring buffer of usage after recent collections; oldest at seen%confirmations
+	seen    int                   // number of collections recorded in last so far
+	idle    int                   // samples since the last collection
+	needsGC bool                  // another collection could change the level
+	pause   int                   // minimum value of idle before the next forced collection
 }
 
 // Level returns the current level. It costs one atomic load.
@@ -97,7 +97,7 @@ func (g *Gauge) Watch(ctx context.Context, changed func(Level)) {
 			return Usage{Used: used, Limit: limit, Collections: uint64(g.seen + 1)}
 		}
 	}
-	tick := time.NewTicker(lookEvery)
+	tick := time.NewTicker(sampleInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -105,22 +105,22 @@ func (g *Gauge) Watch(ctx context.Context, changed func(Level)) {
 		case <-ctx.Done():
 			return
 		}
-		if g.look(read()) {
+		if g.record(read()) {
 			changed(g.Level())
 		}
-		if g.doubt && g.idle >= max(g.pause, collectAfter) {
+		if g.needsGC && g.idle >= max(g.pause, forceGCAfter) {
 			began := time.Now()
 			runtime.GC()
-			g.pause = int(time.Since(began) * gcTimeDivisor / lookEvery)
+			g.pause = int(time.Since(began) * gcTimeDivisor / sampleInterval)
 		}
 	}
 }
 
-// look records the sample u and reports whether the level has changed.
-func (g *Gauge) look(u Usage) bool {
+// record stores the sample u and reports whether the level has changed.
+func (g *Gauge) record(u Usage) bool {
 	g.idle++
 	if old := g.Usage(); g.seen == 0 || u.Collections != old.Collections {
-		g.last[g.seen%confirm] = u.Used
+		g.last[g.seen%confirmations] = u.Used
 		g.seen++
 		g.idle = 0
 	}
@@ -130,16 +130,16 @@ func (g *Gauge) look(u Usage) bool {
 	now := g.Level()
 	next := levelOf(now, u.Fraction())
 	g.level.Store(int32(next))
-	g.doubt = next != Enough || latest >= begins[Low]
+	g.needsGC = next != Enough || latest >= thresholds[Low]
 	return next != now
 }
 
 // levelOf returns the new level, given the current level l and the used fraction of the limit.
 func levelOf(l Level, fraction float64) Level {
-	for l < Scarce && fraction >= begins[l+1] {
+	for l < Scarce && fraction >= thresholds[l+1] {
 		l++
 	}
-	for l > Enough && fraction < begins[l]-slack {
+	for l > Enough && fraction < thresholds[l]-hysteresis {
 		l--
 	}
 	return l

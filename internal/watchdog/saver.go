@@ -13,19 +13,20 @@ type Saver struct {
 	Logger hclog.Logger
 }
 
-// Run monitors the memory usage until ctx ends. At each change of the level, it calls save with
-// whether the member must stop fetching copies, and happened with a description of the change.
-func (s *Saver) Run(ctx context.Context, save func(on bool), happened func(text string)) {
+// Run monitors the memory usage until ctx ends. At each change of the level, it calls both
+// functions: pauseFetches with true if the member must stop fetching copies, and recordEvent with a
+// description of the change.
+func (s *Saver) Run(ctx context.Context, pauseFetches func(on bool), recordEvent func(text string)) {
 	s.Watch(ctx, func(l Level) {
-		save(l == Scarce)
+		pauseFetches(l == Scarce)
 		if l == Enough {
 			used := s.Usage().String()
 			s.Logger.Info("there is enough memory again", "member", s.Member, "reason", used)
-			happened("member " + s.Member + " has enough memory again: " + used)
+			recordEvent("member " + s.Member + " has enough memory again: " + used)
 			return
 		}
 		s.Logger.Warn("memory is short", "member", s.Member, "reason", s.why())
-		happened(s.why())
+		recordEvent(s.why())
 	})
 }
 

@@ -2,7 +2,7 @@ package watchdog
 
 import "sync"
 
-// Disk is chainmail.Disk.
+// Disk wraps disk writes, for example to inject faults. It has the same method as chainmail.Disk.
 type Disk interface {
 	Write(file string, write func() error) error
 }
@@ -17,15 +17,15 @@ type Watch struct {
 }
 
 type op struct {
-	what  string
-	looks int
+	what string
+	age  int
 }
 
 type loop struct {
-	what  string
-	round func() uint64
-	last  uint64
-	looks int
+	what       string
+	iterations func() uint64
+	last       uint64
+	age        int
 }
 
 // Begin records the beginning of an operation. The caller calls end when the operation has ended.
@@ -56,37 +56,37 @@ func (w *Watch) Write(file, what string, write func() error) error {
 	return w.Disk.Write(file, write)
 }
 
-// Loop registers a loop to watch for progress. round returns a counter that changes with each
+// Loop registers a loop to watch for progress. iterations returns a counter that changes with each
 // iteration of the loop. It must not block.
-func (w *Watch) Loop(what string, round func() uint64) {
+func (w *Watch) Loop(what string, iterations func() uint64) {
 	if w == nil {
 		return
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.loops = append(w.loops, &loop{what: what, round: round, last: round()})
+	w.loops = append(w.loops, &loop{what: what, iterations: iterations, last: iterations()})
 }
 
 // Look adds one to the age of every running operation, and of every loop that has made no progress
 // since the last call. It returns the description and the age of the oldest of them, or "" and 0
 // if there is none. loop reports whether that is a loop, which may merely be short of CPU time.
-func (w *Watch) Look() (what string, looks int, loop bool) {
+func (w *Watch) Look() (what string, age int, loop bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for o := range w.ops {
-		o.looks++
-		if o.looks > looks || o.looks == looks && o.what < what {
-			what, looks = o.what, o.looks
+		o.age++
+		if o.age > age || o.age == age && o.what < what {
+			what, age = o.what, o.age
 		}
 	}
 	for _, l := range w.loops {
-		l.looks++
-		if now := l.round(); now != l.last {
-			l.last, l.looks = now, 0
+		l.age++
+		if now := l.iterations(); now != l.last {
+			l.last, l.age = now, 0
 		}
-		if l.looks > looks { // on a tie, blame the operation: the loop may be waiting for it
-			what, looks, loop = l.what, l.looks, true
+		if l.age > age { // on a tie, blame the operation: the loop may be waiting for it
+			what, age, loop = l.what, l.age, true
 		}
 	}
-	return what, looks, loop
+	return what, age, loop
 }

@@ -1,0 +1,233 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"time"
+
+	"chainmail/admin"
+	"chainmail/coordinator"
+	"chainmail/coordinator/membership"
+)
+
+// Placement returns the placement as the queried member knows it.
+func (c *Client) Placement(ctx context.Context) (membership.Placement, error) {
+	var p Placement
+	err := c.Do(ctx, http.MethodGet, "/v1/placement", nil, &p, true)
+	return p.plain(), err
+}
+
+// Members returns the status of each member.
+func (c *Client) Members(ctx context.Context) ([]admin.MemberStatus, error) {
+	var m []MemberStatus
+	err := c.Do(ctx, http.MethodGet, "/v1/members", nil, &m, true)
+	return mapSlice(m, MemberStatus.plain), err
+}
+
+// Status returns an overview of the cluster.
+func (c *Client) Status(ctx context.Context) (s Status, err error) {
+	return s, c.Do(ctx, http.MethodGet, "/v1/status", nil, &s, true)
+}
+
+// Overview returns what the members are doing now.
+func (c *Client) Overview(ctx context.Context) (o Overview, err error) {
+	return o, c.Do(ctx, http.MethodGet, "/v1/overview", nil, &o, true)
+}
+
+// CurrentStatus is like Status, but the queried member first catches up with the leader.
+func (c *Client) CurrentStatus(ctx context.Context) (s Status, err error) {
+	return s, c.Do(ctx, http.MethodGet, "/v1/status?current=true", nil, &s, true)
+}
+
+// Submit starts a change. If q has no idempotency key, Submit generates one, so that retries are
+// safe.
+func (c *Client) Submit(ctx context.Context, q admin.ChangeRequest) (ch membership.Change, err error) {
+	if q.Key == "" {
+		q.Key = coordinator.NewKey()
+	}
+	return ch, c.Do(ctx, http.MethodPost, "/v1/changes", q, &ch, true)
+}
+
+// Plan returns what a change would do.
+func (c *Client) Plan(ctx context.Context, q admin.ChangeRequest) (p admin.ChangePlan, err error) {
+	return p, c.Do(ctx, http.MethodPost, "/v1/changes:plan", q, &p, true)
+}
+
+// Upgrade returns the cluster version, and what prevents raising it.
+func (c *Client) Upgrade(ctx context.Context) (u membership.UpgradeStatus, err error) {
+	return u, c.Do(ctx, http.MethodGet, "/v1/upgrade", nil, &u, true)
+}
+
+// FinalizeSchema finishes the rollout of the newest schema version of an actor type.
+func (c *Client) FinalizeSchema(ctx context.Context, typ string) (u membership.UpgradeStatus, err error) {
+	return u, c.Do(ctx, http.MethodPost, "/v1/upgrade:finalize?type="+url.QueryEscape(typ), nil, &u, true)
+}
+
+// FinalizeUpgrade raises the version of the cluster.
+func (c *Client) FinalizeUpgrade(ctx context.Context) (u membership.UpgradeStatus, err error) {
+	return u, c.Do(ctx, http.MethodPost, "/v1/upgrade:finalize", nil, &u, true)
+}
+
+// PlanLoss estimates the data that DeclareLost would give up. It changes nothing.
+func (c *Client) PlanLoss(ctx context.Context, q admin.LossRequest) (p admin.LossPlan, err error) {
+	return p, c.Do(ctx, http.MethodPost, "/v1/operator/losses:plan", q, &p, true)
+}
+
+// PlanRecovery returns the plan for re-forming the Raft cluster after the loss of a majority of
+// its voters. It changes nothing.
+func (c *Client) PlanRecovery(ctx context.Context) (p admin.RecoveryPlan, err error) {
+	return p, c.Do(ctx, http.MethodPost, "/v1/operator/recovery:plan", nil, &p, true)
+}
+
+// Recover re-forms the Raft cluster from the surviving members. q.Plan must be the ID of a plan
+// from PlanRecovery.
+func (c *Client) Recover(ctx context.Context, q admin.RecoveryRequest) (r membership.Recovery, err error) {
+	return r, c.Do(ctx, http.MethodPost, "/v1/operator/recovery", q, &r, false)
+}
+
+// DeclareLost permanently gives up the copies stored on the members in q. q.ExpectVersion must be
+// the version from PlanLoss, which makes retries safe.
+func (c *Client) DeclareLost(ctx context.Context, q admin.LossRequest) (membership.Loss, error) {
+	var l Loss
+	err := c.Do(ctx, http.MethodPost, "/v1/operator/losses", q, &l, true)
+	return l.plain(), err
+}
+
+// Progress returns the progress of a change. An empty id means the running one.
+func (c *Client) Progress(ctx context.Context, id string) (admin.ChangeProgress, error) {
+	var p ChangeProgress
+	err := c.Do(ctx, http.MethodGet, "/v1/changes/"+escapeSegment(cmp.Or(id, "running")), nil, &p, true)
+	return p.plain(), err
+}
+
+// Steer applies the action what ("pause", "resume" or "abort") to a change, and returns the
+// change's new state. An empty id means the running change.
+func (c *Client) Steer(ctx context.Context, id, what string) (ch membership.Change, err error) {
+	return ch, c.Do(ctx, http.MethodPost, "/v1/changes/"+escapeSegment(cmp.Or(id, "running"))+":"+what, nil, &ch, true)
+}
+
+// Ask calls a method of an actor with the message in, and decodes the answer into out. Set read if
+// the method is read-only. Other calls get an idempotency key, so they take effect at most once
+// even if they are retried at other members.
+func (c *Client) Ask(ctx context.Context, typ, key, method string, read bool, in, out any) error {
+	if key == "" { // no route matches an empty key
+		return problem("rejected", "%s %s: the key is empty", method, typ)
+	}
+	if read {
+		return c.Do(ctx, http.MethodGet, ActorPath(typ, key, method), in, out, true)
+	}
+	return c.do(ctx, http.MethodPost, ActorPath(typ, key, method), coordinator.NewKey(), in, out, true)
+}
+
+// Get returns a kv value and its stamp, or rpc.ErrNotFound.
+func (c *Client) Get(ctx context.Context, key string) ([]byte, string, error) {
+	var v Value
+	if err := c.Ask(ctx, "kv", key, "get", true, nil, &v); err != nil {
+		return nil, "", err
+	}
+	b, err := v.Bytes()
+	return b, v.Stamp, err
+}
+
+// Put sets a kv value and returns its stamp.
+func (c *Client) Put(ctx context.Context, key string, value []byte) (string, error) {
+	var v Value
+	err := c.Ask(ctx, "kv", key, "put", false, MakeMessage(value), &v)
+	return v.Stamp, err
+}
+
+// CompareAndSwap sets a kv value if the current value has the stamp expect. An empty expect means
+// that there must be no value.
+func (c *Client) CompareAndSwap(ctx context.Context, key, expect string, value []byte) (string, error) {
+	in, out := MakeMessage(value), Value{}
+	in.Expect = &expect
+	err := c.Ask(ctx, "kv", key, "cas", false, in, &out)
+	return out.Stamp, err
+}
+
+// Delete removes a kv value and reports whether there was one.
+func (c *Client) Delete(ctx context.Context, key string) (bool, error) {
+	var d Deleted
+	err := c.Ask(ctx, "kv", key, "delete", false, nil, &d)
+	return d.Deleted, err
+}
+
+// Add adds delta to a counter and returns the sum.
+func (c *Client) Add(ctx context.Context, key string, delta int64) (int64, error) {
+	var s Sum
+	err := c.Ask(ctx, "counter", key, "add", false, Delta{delta}, &s)
+	return s.Sum, err
+}
+
+// Count returns a counter's sum.
+func (c *Client) Count(ctx context.Context, key string) (int64, error) {
+	var s Sum
+	err := c.Ask(ctx, "counter", key, "get", true, nil, &s)
+	return s.Sum, err
+}
+
+// List returns one page of at most limit keys of a type. The keys begin with prefix and sort after
+// the key after.
+func (c *Client) List(ctx context.Context, typ, prefix, after string, limit int) (p Page, err error) {
+	q := url.Values{"type": {typ}, "prefix": {prefix}, "after": {after}, "limit": {fmt.Sprint(limit)}}
+	return p, c.withGrowingTimeout(ctx, firstPageTimeout, pageTimeout, func(ctx context.Context) error {
+		return c.Do(ctx, http.MethodGet, "/v1/actors?"+q.Encode(), nil, &p, true)
+	})
+}
+
+// Stream opens a stream of server-sent events at the first endpoint, without retries. The stream
+// ends when ctx is done. The caller must close it.
+func (c *Client) Stream(ctx context.Context, path string) (io.ReadCloser, error) {
+	bases := c.Endpoints()
+	if len(bases) == 0 {
+		return nil, ErrNoEndpoint
+	}
+	resp, err := c.send(ctx, http.MethodGet, bases[0], bases[0]+path, nil, nil)
+	if err != nil {
+		return nil, err
+	}
+	if resp.StatusCode >= 300 {
+		defer resp.Body.Close()
+		b, err := io.ReadAll(resp.Body)
+		if err != nil {
+			return nil, sendError(http.MethodGet, path, bases[0], err)
+		}
+		return nil, problemIn(bases[0], resp.Status, b, false)
+	}
+	return resp.Body, nil
+}
+
+// pageSize is the number of keys that Each fetches with one request.
+const pageSize = 500
+
+// Each calls f for every key of a type that begins with prefix, in key order. It fails if some
+// keys cannot be listed.
+func (c *Client) Each(ctx context.Context, typ, prefix string, f func(Item) error) error {
+	for after, more := "", true; more; {
+		p, err := c.List(ctx, typ, prefix, after, pageSize)
+		if err != nil {
+			return err
+		}
+		for _, it := range p.Items {
+			if err := f(it); err != nil {
+				return err
+			}
+			after = it.Name.String()
+		}
+		more = p.More
+	}
+	return nil
+}
+
+const (
+	// firstPageTimeout is the timeout of the first attempt to fetch one page of a listing or
+	// snapshot. After it, the client tries another member.
+	firstPageTimeout = time.Second
+	// pageTimeout is the total timeout for fetching one page. With a longer one, the command would
+	// appear to hang.
+	pageTimeout = 30 * time.Second
+)

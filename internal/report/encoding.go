@@ -1,0 +1,41 @@
+package report
+
+import (
+	"encoding/binary"
+	"errors"
+
+	"chainmail/engine/core"
+	"chainmail/internal/binenc"
+)
+
+// appendPages encodes those pages of a copy that belong in a listing, see isListedPage.
+func appendPages(dst []byte, ps []core.Page, withDedup bool) []byte {
+	n := 0
+	for _, p := range ps {
+		if isListedPage(p.Name, withDedup) {
+			n++
+		}
+	}
+	dst = binary.AppendUvarint(dst, uint64(n))
+	for _, p := range ps {
+		if isListedPage(p.Name, withDedup) {
+			dst = binenc.Append(binenc.Append(dst, p.Name), p.Data)
+		}
+	}
+	return dst
+}
+
+// isListedPage reports whether a page belongs in a listing. The pages of the state always do, and
+// those of the dedup table do if withDedup is set.
+func isListedPage(page string, withDedup bool) bool {
+	return !core.IsAuxiliaryPage(page) || withDedup && core.RemembersRequests(page)
+}
+
+var errMalformed = errors.New("the message between members cannot be read; do they run the same version?")
+
+func appendBool(dst []byte, is bool) []byte {
+	if is {
+		return append(dst, 1)
+	}
+	return append(dst, 0)
+}
