@@ -129,11 +129,13 @@ func (m *Method[Req, Resp]) Ask(ctx context.Context, a Asker, key string, req Re
 // Tell sends the message and does not wait for it to run. An error means that it was not sent. The
 // message is delivered at most once.
 func (m *Method[Req, Resp]) Tell(ctx context.Context, a Asker, key string, req Req) error {
-	r, err := m.Request(key, req)
-	if err != nil {
-		return err
+	body, err := m.m.Type().Encode(&req)
+	if err == nil {
+		c := m.m.Call(key, body)
+		c.OneWay = true
+		_, err = calls.Of(a).Do(ctx, c)
 	}
-	return a.Tell(ctx, r)
+	return err
 }
 
 // Request encodes the message without sending it. Asker.Invoke and Asker.Tell take the result.

@@ -106,12 +106,13 @@ func (x *Caller) Do(ctx context.Context, c Call) (_ core.Result, err error) {
 }
 
 // send makes and measures a call. If a handler made it and the callee may have changed, send records
-// that side effect. That includes ErrFailed, because some types keep the changes of a failed handler.
+// that side effect. That includes ErrFailed, because some types keep the changes of a failed handler. It also
+// includes a one-way query, which may itself send messages.
 func (x *Caller) send(ctx context.Context, e *exchange) error {
 	began := x.Measures.Begin()
 	e.Metadata = MetadataOf(ctx, SentMetadata)
 	err := x.retry(ctx, e)
-	if e.handler != nil && !e.ReadOnly {
+	if e.handler != nil && (e.OneWay || !e.ReadOnly) {
 		if err == nil || e.result.HasSideEffects || errors.Is(err, rpc.ErrUnknownOutcome) || errors.Is(err, rpc.ErrFailed) {
 			e.handler.NoteSideEffect()
 		}

@@ -83,12 +83,13 @@ func (h *Host) Answer(r *core.Request) (answer []byte, stamp core.Stamp, here bo
 	if r.Metadata != "" {
 		hc.Context = context.WithValue(hc.Context, calls.SentMetadata, r.Metadata)
 	}
-	return answer, stamp, i.here(hc, r.Method, func() (err error) {
+	here = i.here(hc, r.Method, func() (err error) {
 		if answer, err = m.Handle(hc, i.st.ptr.Interface(), r.Body); err == nil {
 			err = checkAnswer(r.Key, r.Method, answer)
 		}
 		return err
 	})
+	return answer, stamp, here
 }
 
 // hereCtx is the context of a query that ReadHere or Answer runs. It is cancelled when the caller's

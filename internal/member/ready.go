@@ -36,7 +36,7 @@ func (c *checks) Ready(ctx context.Context) []admin.Check {
 		if ok {
 			why = ""
 		}
-		return admin.Check{name, ok, why}
+		return admin.Check{Name: name, OK: ok, Why: why}
 	}
 	placed := membership.In(p.Base, c.ID)
 	refused := ""

@@ -137,8 +137,8 @@ func (g *guard) fail(err error) {
 		done()
 	}
 	g.Transport.Silence(true)
+	g.end(err) // first, so that Err has the reason when calls begin to fail
 	close(g.failed)
-	g.end(err)
 }
 
 // Failed returns a channel that is closed when this member cannot continue. The node must then close
