@@ -448,9 +448,8 @@ func (c *Config) advertised(l net.Listener) (string, error) {
 		}
 		adv = host
 	}
-	if host, _, err := net.SplitHostPort(adv); err == nil {
-		adv = host
-		_, port, _ = net.SplitHostPort(c.Advertise)
+	if host, ownPort, err := net.SplitHostPort(adv); err == nil {
+		adv, port = host, ownPort
 	}
 	if ip := net.ParseIP(adv); ip != nil && ip.IsUnspecified() {
 		return "", fmt.Errorf("config: advertise %s is a wildcard: name an address that others can dial", adv)

@@ -41,22 +41,21 @@ func (n *parts) close(orderly bool) error {
 }
 
 func (n *parts) closeParts() error {
-	var others error
-	done := make(chan struct{})
-	go func() { others = n.closeNetwork(); close(done) }()
-	here := n.closeActors()
-	<-done
+	networkErr := make(chan error)
+	go func() { networkErr <- n.closeNetwork() }()
+	err := n.closeActors()
+	err = errors.Join(<-networkErr, err)
 	n.wg.Wait()
 	if n.self != nil {
 		n.self.Wait()
 	}
 	if n.store != nil {
-		here = errors.Join(here, n.store.Close())
+		err = errors.Join(err, n.store.Close())
 	}
 	if n.reporter != nil {
 		n.reporter.Close()
 	}
-	return errors.Join(others, here)
+	return err
 }
 
 func (n *parts) closeNetwork() (err error) {

@@ -126,10 +126,8 @@ func (m *members) find(ctx context.Context) error {
 		if refusals == len(m.seeds) {
 			return last
 		}
-		select {
-		case <-ctx.Done():
+		if !calls.Sleep(ctx, pause) {
 			return cmp.Or(last, context.Cause(ctx))
-		case <-time.After(pause):
 		}
 	}
 }
@@ -193,7 +191,7 @@ func (m *members) askSeeds(ctx context.Context) (refusals int, last error) {
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			if transport.Lasting(err) || errors.Is(err, &transport.RemoteError{Code: transport.ClientBad}) { // such as a token that is not valid
+			if transport.Lasting(err) || errors.Is(err, &transport.RemoteError{Code: transport.ClientBad}) { // e.g. a bad token
 				refusals++
 			}
 			if last == nil || ctx.Err() == nil { // keep a real error rather than the cancellation
@@ -222,6 +220,7 @@ func (m *members) fetch(ctx context.Context, member, addr string) error {
 	return m.fetchAfter(ctx, seen, member, addr)
 }
 
+// fetchAfter is like fetch, for a placement newer than seen.
 func (m *members) fetchAfter(ctx context.Context, seen calls.Seen, member, addr string) error {
 	ctx, done := context.WithTimeout(ctx, followWait)
 	defer done()
@@ -233,10 +232,9 @@ func (m *members) fetchAfter(ctx context.Context, seen calls.Seen, member, addr 
 	} else {
 		b, err = m.t.RequestAt(ctx, addr, member, calls.KindPlacement, payload)
 	}
-	if err != nil {
-		return err
-	}
 	switch {
+	case err != nil:
+		return err
 	case len(b) > 0:
 		return m.adopt(b)
 	case seen == calls.Seen{}:
@@ -286,10 +284,7 @@ func (m *members) follow(at int) {
 			pause = firstPause
 			continue
 		}
-		select {
-		case <-m.ctx.Done():
-		case <-time.After(pause):
-		}
+		calls.Sleep(m.ctx, pause)
 		pause = min(2*pause, maxRetryPause)
 	}
 }
@@ -430,10 +425,7 @@ func (m *members) await(id string) {
 		if !listed || m.fetchAfter(m.ctx, calls.Seen{}, id, x.Address) == nil {
 			break
 		}
-		select {
-		case <-m.ctx.Done():
-		case <-time.After(pause):
-		}
+		calls.Sleep(m.ctx, pause)
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -106,10 +106,7 @@ func (c *committer) take(d *durable, wait bool) {
 	}
 	c.wait.takeFrom(d)
 	c.mu.Unlock()
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
+	signal(c.wake)
 }
 
 func (c *committer) run() {

@@ -164,7 +164,7 @@ func Start(cfg Config) (*Engine, error) {
 	}
 	e.limit(cfg.Core.Limits)
 	e.commits.init(e)
-	e.reports.init(e)
+	e.reports.e, e.reports.wake = e, make(chan struct{}, 1)
 	for _, w := range e.workers {
 		cfg.Watch.Loop("the engine's loop, which a handler that runs inline can hold up,", w.rounds.Load)
 		e.wg.Go(w.loop)

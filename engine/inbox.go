@@ -155,9 +155,12 @@ func pageData(pages []core.Page) (n int) {
 }
 
 // wakeLoop wakes the loop.
-func (q *inbox) wakeLoop() {
+func (q *inbox) wakeLoop() { signal(q.wake) }
+
+// signal wakes the goroutine that waits on wake, which has capacity 1. It never blocks.
+func signal(wake chan<- struct{}) {
 	select {
-	case q.wake <- struct{}{}:
+	case wake <- struct{}{}:
 	default:
 	}
 }

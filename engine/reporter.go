@@ -18,20 +18,12 @@ type reporter struct {
 	next [core.ReportSingle + 1]*core.Report
 }
 
-func (r *reporter) init(e *Engine) {
-	r.e = e
-	r.wake = make(chan struct{}, 1)
-}
-
 func (r *reporter) put(x core.Report) {
 	r.mu.Lock()
 	x.Shard = 0 // the report is for the whole member
 	r.next[x.What] = &x
 	r.mu.Unlock()
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
+	signal(r.wake)
 }
 
 func (r *reporter) run() {

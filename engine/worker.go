@@ -76,10 +76,9 @@ func (e *Engine) giveAll(ms []core.Message) {
 				g.Msgs = append(g.Msgs, ms[i])
 			}
 		}
-		if len(g.Msgs) == 0 {
-			continue
+		if len(g.Msgs) > 0 {
+			w.enqueue(item{in: g, shards: core.Takers(g, core.Shards)})
 		}
-		w.enqueue(item{in: g, shards: core.Takers(g, core.Shards)})
 	}
 }
 

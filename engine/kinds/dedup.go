@@ -2,11 +2,13 @@ package kinds
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
 	"hash/maphash"
 	"slices"
+	"sort"
 	"strconv"
 	"strings"
 	"sync"
@@ -389,17 +391,9 @@ func (w *DedupTable) has(state core.Pages, id string) bool {
 	f := fingerprint([]byte(id))
 	for _, o := range slices.Backward(w.old) {
 		ids := dataOf(state, o.name)
-		lo, hi := 0, (len(ids)-idsHead)/idBytes
-		for lo < hi {
-			m := (lo + hi) / 2
-			switch x := binary.BigEndian.Uint64(ids[idsHead+m*idBytes:]); {
-			case x == f:
-				return true
-			case x < f:
-				lo = m + 1
-			default:
-				hi = m
-			}
+		compare := func(i int) int { return cmp.Compare(f, binary.BigEndian.Uint64(ids[idsHead+i*idBytes:])) }
+		if _, found := sort.Find(max(len(ids)-idsHead, 0)/idBytes, compare); found {
+			return true
 		}
 	}
 	return false

@@ -218,12 +218,9 @@ type Event struct {
 
 // Apply returns the state after the event, given the state before it. It does not modify state.
 func (x *Event) Apply(state map[string][]byte) map[string][]byte {
-	if x.Whole {
-		state = nil
-	}
-	out := maps.Clone(state)
-	if out == nil {
-		out = map[string][]byte{}
+	out := map[string][]byte{}
+	if !x.Whole {
+		maps.Copy(out, state)
 	}
 	maps.Copy(out, x.Pages)
 	maps.DeleteFunc(out, func(_ string, data []byte) bool { return data == nil })
@@ -234,10 +231,7 @@ func (x *Event) Apply(state map[string][]byte) map[string][]byte {
 // from. A zero from starts a watch and asks for the current state. have means that the caller has
 // the state at from, so the first event may be a difference.
 func AppendWatch(b []byte, from core.Stamp, have bool) []byte {
-	if have {
-		return appendStamp(append(b, 1), from)
-	}
-	return appendStamp(append(b, 0), from)
+	return appendStamp(appendBool(b, have), from)
 }
 
 // ParseEvents decodes the answer to core.WatchMethod. It returns no events if the request timed
@@ -250,8 +244,8 @@ func ParseEvents(b []byte) (out []Event, err error) {
 		x.Whole, x.Lost = how != 0, how == 2
 		for n := r.Number(); n > 0 && !r.Bad(); n-- {
 			name, data, there := r.page()
-			if there && data == nil {
-				data = []byte{}
+			if there {
+				data = some(data)
 			}
 			x.Pages[name] = data
 		}
@@ -391,17 +385,9 @@ func (h *history) includes(e *core.Execute, stamp core.Stamp) bool {
 // counter key. The key itself may have a later stamp, for example from a new activation. For other
 // types it returns false: they have several pages, and a removed page leaves no stamp.
 func lastWrite(e *core.Execute, stamp core.Stamp) bool {
-	var page string
-	switch e.Key.Type {
-	case KV:
-		page = valuePage
-	case Counter:
-		page = countPage
-	default:
-		return false
-	}
+	page, builtin := map[string]string{KV: valuePage, Counter: countPage}[e.Key.Type]
 	p, ok := e.State.Get(page)
-	return ok && p.Stamp == stamp
+	return builtin && ok && p.Stamp == stamp
 }
 
 // noteWatcher records a watch request, so that the history is not deleted while it still has all

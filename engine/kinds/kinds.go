@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"chainmail/engine/core"
+	"chainmail/internal/binenc"
 )
 
 // Handler runs one message of an actor type on the state of its key. It returns the answer and the
@@ -132,17 +133,16 @@ func ParseInt(b []byte) (int64, error) {
 // AppendCAS encodes the body of a compare-and-swap: the expected stamp and the new value. The stamp
 // is "" for a key that should have no value.
 func AppendCAS(dst []byte, expect string, value []byte) []byte {
-	dst = binary.AppendUvarint(dst, uint64(len(expect)))
-	return append(append(dst, expect...), value...)
+	return append(binenc.Append(dst, expect), value...)
 }
 
 // ParseCAS decodes a body that AppendCAS has encoded.
 func ParseCAS(b []byte) (expect string, value []byte, err error) {
-	n, k := binary.Uvarint(b)
-	if k <= 0 || n > uint64(len(b)-k) {
+	r := newReader(b)
+	if expect = r.Text(); r.Bad() {
 		return "", nil, core.Errorf(core.AppInvalid, "the compare-and-swap has no expected stamp")
 	}
-	return string(b[k : k+int(n)]), b[k+int(n):], nil
+	return expect, r.Rest(), nil
 }
 
 // AppendValue encodes a value and the stamp of the write that made it.

@@ -249,11 +249,7 @@ func (n *outbox) appendLacked(b []byte, state core.Pages) []byte {
 	if !n.due() {
 		return b
 	}
-	if n.told == n.since {
-		b = append(b, 0)
-	} else {
-		b = append(b, someLost)
-	}
+	b = appendBool(b, n.told != n.since) // true is someLost
 	events, _ := n.after(state, n.since, false)
 	big := false
 	for _, event := range events {

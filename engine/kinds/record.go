@@ -90,6 +90,13 @@ func appendRecord(dst []byte, r *record, last []byte) []byte {
 	return binenc.Append(dst, r.answer)
 }
 
+func appendBool(dst []byte, v bool) []byte {
+	if v {
+		return append(dst, 1)
+	}
+	return append(dst, 0)
+}
+
 func appendEpoch(dst []byte, e core.Epoch) []byte {
 	dst = binary.AppendUvarint(dst, e.Version)
 	dst = binary.AppendUvarint(dst, e.Number)

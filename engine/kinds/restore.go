@@ -32,14 +32,9 @@ const (
 // AppendRestore encodes the body of a RestoreMethod message. Unless overwrite is set, the key is
 // restored only if it has no state.
 func AppendRestore(b []byte, pages map[string][]byte, overwrite bool) []byte {
-	if overwrite {
-		b = append(b, 1)
-	} else {
-		b = append(b, 0)
-	}
+	b = appendBool(b, overwrite)
 	for _, name := range slices.Sorted(maps.Keys(pages)) {
-		b = binary.AppendUvarint(binenc.Append(b, name), uint64(len(pages[name])))
-		b = append(b, pages[name]...)
+		b = binenc.Append(binenc.Append(b, name), pages[name])
 	}
 	return b
 }

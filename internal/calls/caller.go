@@ -162,10 +162,7 @@ func (x *Caller) retry(ctx context.Context, e *exchange) error {
 		if unknown {
 			ranBefore, e.First = !e.ReadOnly, cmp.Or(e.First, began)
 		} else {
-			select {
-			case <-ctx.Done():
-			case <-time.After(min(pause, time.Until(deadline))):
-			}
+			Sleep(ctx, min(pause, time.Until(deadline)))
 		}
 		if ctx.Err() != nil || time.Until(deadline) <= 0 {
 			if e.ReadOnly {
@@ -173,6 +170,16 @@ func (x *Caller) retry(ctx context.Context, e *exchange) error {
 			}
 			return e.final(call, ranBefore)
 		}
+	}
+}
+
+// Sleep waits for d, or until ctx ends. It reports whether it has waited for all of d.
+func Sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
 	}
 }
 

@@ -115,10 +115,7 @@ func poll(ctx context.Context, s Sender, k core.Key, method string, body []byte)
 			return nil, ctx.Err()
 		case !ok || !call.Class.Transient():
 			return nil, err
-		}
-		select {
-		case <-time.After(maxPause):
-		case <-ctx.Done():
+		case !Sleep(ctx, maxPause):
 			return nil, ctx.Err()
 		}
 	}

@@ -104,12 +104,6 @@ func isDeep(c Codec, t reflect.Type, above []reflect.Type) bool {
 		return isDeep(c, t.Key(), above) || isDeep(c, t.Elem(), above)
 	case reflect.Pointer, reflect.Slice, reflect.Array:
 		return isDeep(c, t.Elem(), above)
-	case reflect.Struct:
-		for i := range t.NumField() {
-			if f := t.Field(i); written(c, f) && isDeep(c, f.Type, above) {
-				return true
-			}
-		}
 	}
-	return false
+	return anyField(t, func(f reflect.StructField) bool { return written(c, f) && isDeep(c, f.Type, above) })
 }

@@ -110,7 +110,7 @@ func (h *Host) Run(e *core.Execute, done func(*core.Executed)) *core.Executed {
 	}
 	i := h.instance(d, e)
 	if i == nil {
-		return failed(e, &core.AppError{Code: core.AppFailed, Text: "member " + h.cfg.Caller.Self + " is closing"})
+		return failed(e, core.Errorf(core.AppFailed, "member %s is closing", h.cfg.Caller.Self))
 	}
 	i.clean.Store(nil)
 	if d.Inline && i.mu.TryLock() { // the engine must not block on a lock held by a local read
@@ -211,10 +211,7 @@ const closeWait = 2 * time.Second
 func (h *Host) Close() error {
 	h.mu.Lock()
 	h.closed = true
-	var left []*instance
-	for _, i := range h.acts {
-		left = append(left, i)
-	}
+	left := slices.Collect(maps.Values(h.acts))
 	h.mu.Unlock()
 	h.stop()
 	gone := make(chan struct{})
@@ -433,13 +430,9 @@ func noted(w *kinds.DedupTable, e *core.Execute, x *core.Executed, undone bool) 
 	return x
 }
 
+// deletes reports whether changes delete the whole key.
 func deletes(changes []core.Change) bool {
-	for _, c := range changes {
-		if c.Delete && c.Name == "" {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(changes, func(c core.Change) bool { return c.Delete && c.Name == "" })
 }
 
 // maxErrorText is the maximum length of an error text on the wire, in bytes.

@@ -83,7 +83,7 @@ func (i *instance) run(e *core.Execute) *core.Executed {
 	if len(first) > 0 {
 		x.Changes = append(first, x.Changes...)
 	}
-	x = i.mark(e, x)
+	i.mark(e, x)
 	x.Changes = st.stampSchemaVersion(e.State, x.Changes)
 	i.h.record(e, x)
 	i.settleTimers(t, e, x.Changes)
@@ -144,6 +144,7 @@ func (i *instance) wakeUp(ctx context.Context, t *Turn, e *core.Execute) ([]core
 	return append(out, t.doLater()...), nil
 }
 
+// protected calls f, and turns a panic into an error. what names f in that error.
 func (i *instance) protected(what string, f func() error) (err error) {
 	defer i.protect(what, &err)
 	return f()
@@ -346,9 +347,9 @@ func (i *instance) undo() {
 
 // mark adds or removes the @active marker, so that it is present while the actor has an unfinished
 // Run function or pending reminders. It also starts Run if that has not happened yet.
-func (i *instance) mark(e *core.Execute, x *core.Executed) *core.Executed {
+func (i *instance) mark(e *core.Execute, x *core.Executed) {
 	if deletes(x.Changes) {
-		return x
+		return
 	}
 	_, marked := e.State.Get(core.ActivePage)
 	want := i.d.Run != nil && !i.bodyDone && (!x.Stop || x.AppCode != 0) || len(i.remind) > 0
@@ -359,7 +360,6 @@ func (i *instance) mark(e *core.Execute, x *core.Executed) *core.Executed {
 		i.body = true
 		i.h.wg.Go(i.runBody)
 	}
-	return x
 }
 
 // work returns the parent context for the Run function, streams and local queries. It is cancelled

@@ -2,7 +2,6 @@ package host
 
 import (
 	"context"
-	"reflect"
 	"time"
 
 	"chainmail/engine/core"
@@ -188,23 +187,4 @@ func (i *instance) here(ctx *hereCtx, method string, f func() error) bool {
 		i.undo()
 	}
 	return err == nil
-}
-
-// isValue reports whether assigning a value of type t yields a copy that shares no mutable memory
-// with the original.
-func isValue(t reflect.Type) bool {
-	switch t.Kind() {
-	case reflect.Float32, reflect.Float64, reflect.Complex64, reflect.Complex128:
-		return true
-	case reflect.Array:
-		return isValue(t.Elem())
-	case reflect.Struct:
-		for i := range t.NumField() {
-			if !isValue(t.Field(i).Type) {
-				return false
-			}
-		}
-		return true
-	}
-	return isPlain(t)
 }

@@ -36,7 +36,7 @@ type Elements = iter.Seq2[[]byte, error]
 // Define adds a method to d. A missing handler, an invalid name, or a message or answer type that
 // cannot be encoded is an error in the definition of d.
 func (d *Type) Define(m *Method, hasHandler bool) *Method {
-	m.d, m.direct = d, m.ReadOnly && d.LocalReads && isValue(m.Message) && isValue(m.Answer)
+	m.d, m.direct = d, m.ReadOnly && d.LocalReads && isPointerFree(m.Message, true) && isPointerFree(m.Answer, true)
 	if !hasHandler {
 		d.fail("method %q has no handler", m.Name)
 	}

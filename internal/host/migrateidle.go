@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	migrateInterval = 30 * time.Second // interval between scans of this member's keys
+	migrateInterval = 30 * time.Second // pause between scans of this member's keys
 	maxMigrations   = 16               // concurrent migrations; bounds their memory use
 	migratePage     = 256              // keys per listing request
 	migrateTimeout  = time.Minute      // for migrating one key
@@ -35,18 +35,11 @@ func (h *Host) OldStates() map[string]int64 {
 // until ctx is done. Keys that are in use migrate themselves.
 func (h *Host) MigrateIdle(ctx context.Context, copies CopyLister) {
 	types := slices.DeleteFunc(slices.Clone(h.cfg.Types), func(d *Type) bool { return d.SchemaVersion == 0 })
-	if len(types) == 0 {
-		return
-	}
-	tick := time.NewTicker(migrateInterval)
-	defer tick.Stop()
-	for {
+	for len(types) > 0 {
 		for _, d := range types {
 			h.migrateType(ctx, copies, d)
 		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
+		if !calls.Sleep(ctx, migrateInterval) {
 			return
 		}
 	}

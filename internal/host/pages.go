@@ -122,21 +122,15 @@ func (p *Pages) Names() *Names {
 	var all []string
 	if p.each != nil {
 		for _, n := range p.each(p.prefix) {
-			if b, ok := p.dirty[n]; !ok || b != nil {
+			if _, changed := p.dirty[n]; !changed {
 				all = append(all, strings.TrimPrefix(n, p.prefix))
 			}
 		}
 	}
 	for n, b := range p.dirty {
-		if b == nil {
-			continue
+		if b != nil {
+			all = append(all, strings.TrimPrefix(n, p.prefix))
 		}
-		if p.read != nil {
-			if _, ok := p.read(n); ok {
-				continue // listed already
-			}
-		}
-		all = append(all, strings.TrimPrefix(n, p.prefix))
 	}
 	p.names = namesOf(all)
 	return p.names

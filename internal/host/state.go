@@ -93,18 +93,7 @@ func (d *Type) addFields(t reflect.Type, parent field, seen map[string]string) e
 
 // promotes reports whether an embedded type has exported fields.
 func promotes(t reflect.Type) bool {
-	if t.Kind() == reflect.Pointer {
-		t = t.Elem()
-	}
-	if t.Kind() != reflect.Struct {
-		return false
-	}
-	for i := range t.NumField() {
-		if f := t.Field(i); f.IsExported() || f.Anonymous && promotes(f.Type) {
-			return true
-		}
-	}
-	return false
+	return anyField(deref(t), func(f reflect.StructField) bool { return f.IsExported() || f.Anonymous && promotes(f.Type) })
 }
 
 var boxType = reflect.TypeFor[box]()
@@ -131,35 +120,43 @@ func hasBox(t reflect.Type, above []reflect.Type) bool {
 		return hasBox(t.Elem(), above)
 	case reflect.Map:
 		return hasBox(t.Elem(), above) || hasBox(t.Key(), above)
-	case reflect.Struct:
-		for i := range t.NumField() {
-			if hasBox(t.Field(i).Type, above) {
-				return true
-			}
-		}
 	}
-	return false
+	return anyField(t, func(f reflect.StructField) bool { return hasBox(f.Type, above) })
 }
 
 // isPlain reports whether == finds every difference between two values of a type that are encoded
 // differently. It does not for types with pointers, whose targets may change, nor for floats,
 // because 0 equals -0.
-func isPlain(t reflect.Type) bool {
+func isPlain(t reflect.Type) bool { return isPointerFree(t, false) }
+
+// isPointerFree reports whether assigning a value of type t yields a copy that shares no mutable memory
+// with the original. Unless floats is set, t must not contain floating-point numbers either.
+func isPointerFree(t reflect.Type, floats bool) bool {
 	switch t.Kind() {
 	case reflect.Bool, reflect.String, reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64,
 		reflect.Uint, reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64:
 		return true
+	case reflect.Float32, reflect.Float64, reflect.Complex64, reflect.Complex128:
+		return floats
 	case reflect.Array:
-		return isPlain(t.Elem())
+		return isPointerFree(t.Elem(), floats)
 	case reflect.Struct:
-		for i := range t.NumField() {
-			if !isPlain(t.Field(i).Type) {
-				return false
-			}
-		}
-		return true
+		return !anyField(t, func(f reflect.StructField) bool { return !isPointerFree(f.Type, floats) })
 	}
 	return false
+}
+
+// anyField reports whether t is a struct with a field that satisfies match.
+func anyField(t reflect.Type, match func(reflect.StructField) bool) bool {
+	return t.Kind() == reflect.Struct && slices.ContainsFunc(slices.Collect(t.Fields()), match)
+}
+
+// deref returns the type that t points to, or t if it is not a pointer.
+func deref(t reflect.Type) reflect.Type {
+	if t.Kind() == reflect.Pointer {
+		return t.Elem()
+	}
+	return t
 }
 
 // state is an actor's state in memory, with the pages that store it.

@@ -48,6 +48,7 @@ func (i *instance) streamOpen(ctx context.Context, name string, m *Method, state
 	return i.streamRead(newID(), s)
 }
 
+// newID returns a random stream ID. Knowing it authorizes a caller to continue the stream.
 func newID() string {
 	var b [16]byte
 	rand.Read(b[:])

@@ -15,8 +15,6 @@ import (
 // timer sends its actor a message after some time.
 type timer struct{ t *time.Timer }
 
-func (t *timer) stop() { t.t.Stop() }
-
 // SetTimer implements actor.After, and actor.Every if every is not 0. message points to the message.
 func (m *Method) SetTimer(ctx context.Context, name string, first, every time.Duration, message any) error {
 	t, body, err := m.scheduled(ctx, message)
@@ -106,7 +104,7 @@ func (i *instance) arm(in *map[string]*timer, name string, d time.Duration, fire
 
 func disarm(in map[string]*timer, name string) {
 	if t := in[name]; t != nil {
-		t.stop()
+		t.t.Stop()
 		delete(in, name)
 	}
 }
@@ -181,9 +179,8 @@ func StopReminder(ctx context.Context, name string) {
 }
 
 func (i *instance) setReminder(name string, r reminder) []core.Change {
-	b := calls.Pack(&r)
 	i.armReminder(name, r)
-	return []core.Change{{Name: remindPrefix + name, Data: b}}
+	return []core.Change{{Name: remindPrefix + name, Data: calls.Pack(&r)}}
 }
 
 func (i *instance) dropReminder(name string) []core.Change {
@@ -257,9 +254,8 @@ func (i *instance) reminded(ctx context.Context, t *Turn, e *core.Execute) ([]by
 	if r.Every <= 0 {
 		t.later = append(t.later, func() []core.Change { return i.dropReminder(name) })
 	} else {
-		next := r
-		next.At = nanos(time.Now().Add(r.Every))
-		t.later = append(t.later, func() []core.Change { return i.setReminder(name, next) })
+		r.At = nanos(time.Now().Add(r.Every))
+		t.later = append(t.later, func() []core.Change { return i.setReminder(name, r) })
 	}
 	return m.Handle(ctx, i.st.ptr.Interface(), r.Body)
 }

@@ -214,13 +214,11 @@ func (t *Turn) Do(ctx context.Context, f func(context.Context, any) error) error
 	delete(h.jobs, id)
 	begun := j.begun
 	h.mu.Unlock()
-	var own error
 	if begun {
 		<-j.ended
-		own = j.err
-	}
-	if calls.AppCode(err) != 0 && own != nil {
-		return own
+		if calls.AppCode(err) != 0 && j.err != nil {
+			return j.err
+		}
 	}
 	return err
 }
@@ -270,9 +268,7 @@ func (i *instance) runBody() {
 			pause = bodyPauseFirst
 		}
 		i.h.log.Warn("body failed and will run again", "key", i.key.Hashed(), "error", i.hidden(err), "pause", pause)
-		select {
-		case <-time.After(pause):
-		case <-i.ctx.Done():
+		if !calls.Sleep(&i.ctx, pause) {
 			return
 		}
 	}
@@ -289,10 +285,7 @@ func (i *instance) own(method string, body []byte) {
 		if err := i.ask(i.toSelf(method, "", body)); err == nil || calls.AppCode(err) != 0 {
 			return
 		}
-		select {
-		case <-time.After(time.Until(next)):
-		case <-i.ctx.Done():
-		}
+		calls.Sleep(&i.ctx, time.Until(next))
 	}
 }
 

@@ -65,20 +65,14 @@ func parts(c Codec) Codec {
 // whole reports whether c is Protobuf or Binary and encodes t natively, without falling back to
 // CBOR.
 func whole(c Codec, t reflect.Type) bool {
-	if t.Kind() == reflect.Pointer {
-		t = t.Elem()
-	}
+	t = deref(t)
 	x, copied := c.(copying)
 	return c == Protobuf && has(t, message) || copied && x.Codec == Binary && writesBinary(t) && readsBinary(t)
 }
 
 // embeds reports whether a struct, or a pointer to one, has an embedded field.
 func embeds(t reflect.Type) bool {
-	if t.Kind() == reflect.Pointer {
-		t = t.Elem()
-	}
-	embedded := func(f reflect.StructField) bool { return f.Anonymous }
-	return t.Kind() == reflect.Struct && slices.ContainsFunc(reflect.VisibleFields(t), embedded)
+	return anyField(deref(t), func(f reflect.StructField) bool { return f.Anonymous })
 }
 
 // misfit returns why values of a type cannot be encoded, or would silently lose data. It returns ""
@@ -105,10 +99,7 @@ func misfit(c Codec, t reflect.Type, above []reflect.Type) string {
 	case reflect.Pointer, reflect.Slice, reflect.Array:
 		return misfit(c, t.Elem(), above)
 	case reflect.Map:
-		if why := misfit(c, t.Key(), above); why != "" {
-			return why
-		}
-		return misfit(c, t.Elem(), above)
+		return cmp.Or(misfit(c, t.Key(), above), misfit(c, t.Elem(), above))
 	case reflect.Struct:
 		return misfitStruct(c, t, above)
 	}
@@ -117,8 +108,7 @@ func misfit(c Codec, t reflect.Type, above []reflect.Type) string {
 
 func misfitStruct(c Codec, t reflect.Type, above []reflect.Type) string {
 	n := 0
-	for i := range t.NumField() {
-		f := t.Field(i)
+	for f := range t.Fields() {
 		if !written(c, f) {
 			continue
 		}
@@ -158,10 +148,7 @@ func encodedFields(c Codec, t reflect.Type) (fields map[string]reflect.Type, twi
 			seen[in] = true
 			for f := range in.Fields() {
 				tagged, _, _ := strings.Cut(tagOf(c, f), ",")
-				inner := f.Type
-				if inner.Kind() == reflect.Pointer {
-					inner = inner.Elem()
-				}
+				inner := deref(f.Type)
 				switch name := cmp.Or(tagged, f.Name); {
 				case !written(c, f):
 				case tagged == "" && f.Anonymous && inner.Kind() == reflect.Struct:
@@ -196,12 +183,9 @@ func swallowed(c Codec, t reflect.Type) string {
 	if t.Kind() != reflect.Struct {
 		return ""
 	}
-	fields := reflect.VisibleFields(t)
-	for _, f := range fields {
-		if !f.Anonymous || len(f.Index) > 1 || !own(c, f.Type) {
-			continue
-		}
-		if slices.ContainsFunc(fields, func(o reflect.StructField) bool { return len(o.Index) == 1 && o.Name != f.Name && o.IsExported() }) {
+	for f := range t.Fields() {
+		isOther := func(o reflect.StructField) bool { return o.Name != f.Name && o.IsExported() }
+		if f.Anonymous && own(c, f.Type) && anyField(t, isOther) {
 			return fmt.Sprintf("%s is embedded in %s, and its encoding would replace that of the other fields; give the field a name", f.Type, t)
 		}
 	}
@@ -216,10 +200,7 @@ func written(c Codec, f reflect.StructField) bool {
 // misfit returns why t cannot be encoded with this actor type's codec, or "" if it can. Types are
 // not checked for a custom codec, whose rules this package does not know.
 func (d *Type) misfit(t reflect.Type) string {
-	c, one := parts(d.Codec), t
-	if t.Kind() == reflect.Pointer {
-		one = t.Elem()
-	}
+	c, one := parts(d.Codec), deref(t)
 	switch x, copied := d.Codec.(copying); {
 	case c == nil || whole(d.Codec, t):
 		return ""

@@ -3,7 +3,6 @@ package host
 import (
 	"bytes"
 	"encoding/json"
-	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -20,42 +19,32 @@ import (
 // and the match is unambiguous. A changed element loses them, because it cannot be told apart from
 // a new element. To always preserve them, use a Map, a List or a map.
 
-// fieldMerger copies unknown fields from the old encoding of a value to its new encoding. Its
-// functions split and reassemble the encoded structs, maps and lists of one codec.
+// fieldMerger copies unknown fields from the old encoding of a value to its new encoding.
 type fieldMerger struct {
-	codec Codec
-	split func(b []byte) (map[string][]byte, bool) // splits a struct or a map, by key
-	join  func(map[string][]byte) []byte
-	key   func(name string) string        // the key under which split returns a field
-	list  func(b []byte) ([][]byte, bool) // splits a slice or an array
-	chain func([][]byte) []byte
-	fold  bool // field names are case-insensitive
+	codec Codec // CBOR or JSON
+	// These split an encoded struct, map or list into raw parts, and join the parts again.
+	split func(b []byte, parts any) error
+	join  func(parts any) ([]byte, error)
 }
 
-var cborMerger = &fieldMerger{
-	codec: CBOR,
-	split: splitAs[cborKey, cbor.RawMessage](uniqueKeysDecoder.Unmarshal),
-	join:  joinAs[cborKey, cbor.RawMessage](cborEncoder.Marshal),
-	key:   func(name string) string { b, _ := cborEncoder.Marshal(name); return string(b) },
-	list:  listAs[cbor.RawMessage](cborDecoder.Unmarshal),
-	chain: chainAs[cbor.RawMessage](cborEncoder.Marshal),
-}
+var (
+	cborMerger = &fieldMerger{CBOR, uniqueKeysDecoder.Unmarshal, cborEncoder.Marshal}
+	jsonMerger = &fieldMerger{JSON, json.Unmarshal, json.Marshal}
+)
 
-var jsonMerger = &fieldMerger{
-	codec: JSON,
-	split: splitAs[string, json.RawMessage](json.Unmarshal),
-	join:  joinAs[string, json.RawMessage](json.Marshal),
-	key:   func(name string) string { return name },
-	list:  listAs[json.RawMessage](json.Unmarshal),
-	chain: chainAs[json.RawMessage](json.Marshal),
-	fold:  true,
-}
+// rawKey is a field name or a map key. With CBOR, it is the encoding of a key of any type.
+type rawKey string
 
-// cborKey is a key of any type in its encoded form.
-type cborKey string
+func (k rawKey) MarshalCBOR() ([]byte, error)  { return []byte(k), nil }
+func (k *rawKey) UnmarshalCBOR(b []byte) error { *k = rawKey(b); return nil }
 
-func (k cborKey) MarshalCBOR() ([]byte, error)  { return []byte(k), nil }
-func (k *cborKey) UnmarshalCBOR(b []byte) error { *k = cborKey(b); return nil }
+// rawValue is an encoded value, like json.RawMessage and cbor.RawMessage.
+type rawValue []byte
+
+func (v rawValue) MarshalCBOR() ([]byte, error)  { return v, nil }
+func (v rawValue) MarshalJSON() ([]byte, error)  { return v, nil }
+func (v *rawValue) UnmarshalCBOR(b []byte) error { *v = bytes.Clone(b); return nil }
+func (v *rawValue) UnmarshalJSON(b []byte) error { *v = bytes.Clone(b); return nil }
 
 // uniqueKeysDecoder refuses a map in which a key occurs twice, as NaN may. Its entries could not be
 // matched with those of another map.
@@ -66,54 +55,30 @@ var uniqueKeysDecoder = func() cbor.DecMode {
 	return mode
 }()
 
-func splitAs[K ~string, R ~[]byte](unmarshal func([]byte, any) error) func([]byte) (map[string][]byte, bool) {
-	return func(b []byte) (map[string][]byte, bool) {
-		var raw map[K]R
-		if err := unmarshal(b, &raw); err != nil || raw == nil {
-			return nil, false
-		}
-		out := make(map[string][]byte, len(raw))
-		for k, v := range raw {
-			out[string(k)] = v
-		}
-		return out, true
+// fields splits an encoded struct or map. It returns nil if b is neither.
+func (f *fieldMerger) fields(b []byte) (m map[rawKey]rawValue) {
+	if f.split(b, &m) != nil {
+		return nil
 	}
+	return m
 }
 
-func joinAs[K ~string, R ~[]byte](marshal func(any) ([]byte, error)) func(map[string][]byte) []byte {
-	return func(parts map[string][]byte) []byte {
-		raw := make(map[K]R, len(parts))
-		for k, v := range parts {
-			raw[K(k)] = v
-		}
-		b, _ := marshal(raw) // cannot fail: its parts were decoded before
-		return b
+// key returns the key under which fields returns the struct field with the given name.
+func (f *fieldMerger) key(name string) rawKey {
+	if f.codec == JSON {
+		return rawKey(name)
 	}
+	b, _ := cborEncoder.Marshal(name)
+	return rawKey(b)
 }
 
-func listAs[R ~[]byte](unmarshal func([]byte, any) error) func([]byte) ([][]byte, bool) {
-	return func(b []byte) ([][]byte, bool) {
-		var raw []R
-		if err := unmarshal(b, &raw); err != nil || raw == nil {
-			return nil, false
-		}
-		out := make([][]byte, len(raw))
-		for i, v := range raw {
-			out[i] = v
-		}
-		return out, true
+// rejoin returns the encoding of parts if they have changed, and otherwise their old encoding b.
+func (f *fieldMerger) rejoin(parts any, changed bool, b []byte) ([]byte, bool) {
+	if !changed {
+		return b, false
 	}
-}
-
-func chainAs[R ~[]byte](marshal func(any) ([]byte, error)) func([][]byte) []byte {
-	return func(parts [][]byte) []byte {
-		raw := make([]R, len(parts))
-		for i, v := range parts {
-			raw[i] = v
-		}
-		b, _ := marshal(raw) // cannot fail, like in joinAs
-		return b
-	}
+	out, _ := f.join(parts) // cannot fail, because the parts were decoded before
+	return out, out != nil
 }
 
 // mergerOf returns the fieldMerger for values of type t, or nil if they cannot have unknown
@@ -182,14 +147,9 @@ func (f *fieldMerger) merge(t reflect.Type, old, b []byte) ([]byte, bool) {
 }
 
 func (f *fieldMerger) mergeStruct(t reflect.Type, old, b []byte) ([]byte, bool) {
-	was, ok1 := f.split(old)
-	is, ok2 := f.split(b)
-	if !ok1 || !ok2 {
-		return b, false
-	}
-	again, ok1 := f.again(t, old)
-	known, ok2 := f.split(again)
-	if !ok1 || !ok2 {
+	again, ok := f.again(t, old)
+	was, is, known := f.fields(old), f.fields(b), f.fields(again)
+	if !ok || was == nil || is == nil || known == nil {
 		return b, false
 	}
 	changed := false
@@ -199,8 +159,8 @@ func (f *fieldMerger) mergeStruct(t reflect.Type, old, b []byte) ([]byte, bool) 
 		}
 	}
 	inside, _ := encodedFields(f.codec, t)
-	for name, t := range inside {
-		name = f.key(name)
+	for field, t := range inside {
+		name := f.key(field)
 		if was[name] == nil || is[name] == nil {
 			continue
 		}
@@ -208,22 +168,13 @@ func (f *fieldMerger) mergeStruct(t reflect.Type, old, b []byte) ([]byte, bool) 
 			is[name], changed = part, true
 		}
 	}
-	if !changed {
-		return b, false
-	}
-	out := f.join(is)
-	return out, out != nil
+	return f.rejoin(is, changed, b)
 }
 
 // mergeMap merges the values of keys that are in both maps. Keys with a different encoding are
 // different keys.
 func (f *fieldMerger) mergeMap(elem reflect.Type, old, b []byte) ([]byte, bool) {
-	was, ok1 := f.split(old)
-	is, ok2 := f.split(b)
-	if !ok1 || !ok2 {
-		return b, false
-	}
-	changed := false
+	was, is, changed := f.fields(old), f.fields(b), false
 	for key, data := range is {
 		if was[key] == nil {
 			continue
@@ -232,11 +183,7 @@ func (f *fieldMerger) mergeMap(elem reflect.Type, old, b []byte) ([]byte, bool) 
 			is[key], changed = part, true
 		}
 	}
-	if !changed {
-		return b, false
-	}
-	out := f.join(is)
-	return out, out != nil
+	return f.rejoin(is, changed, b)
 }
 
 // mergeList restores the unknown fields of list elements. It matches old and new elements by their
@@ -244,9 +191,8 @@ func (f *fieldMerger) mergeMap(elem reflect.Type, old, b []byte) ([]byte, bool) 
 // positions as before. Otherwise all its old elements must have the same unknown fields, and the
 // group must not have grown, because some of its elements would then be new.
 func (f *fieldMerger) mergeList(elem reflect.Type, old, b []byte) ([]byte, bool) {
-	was, ok1 := f.list(old)
-	is, ok2 := f.list(b)
-	if !ok1 || !ok2 {
+	var was, is []rawValue
+	if f.split(old, &was) != nil || f.split(b, &is) != nil {
 		return b, false
 	}
 	type alike struct{ was, is []int }
@@ -279,19 +225,16 @@ func (f *fieldMerger) mergeList(elem reflect.Type, old, b []byte) ([]byte, bool)
 			is[i] = from
 		}
 	}
-	if !changed {
-		return b, false
-	}
-	out := f.chain(is)
-	return out, out != nil
+	return f.rejoin(is, changed, b)
 }
 
-func (f *fieldMerger) has(m map[string][]byte, name string) bool {
-	if _, ok := m[name]; ok || !f.fold {
+// has reports whether m has a field. JSON compares the names of fields without regard to case.
+func (f *fieldMerger) has(m map[rawKey]rawValue, name rawKey) bool {
+	if _, ok := m[name]; ok || f.codec != JSON {
 		return ok
 	}
-	for n := range maps.Keys(m) {
-		if strings.EqualFold(n, name) {
+	for n := range m {
+		if strings.EqualFold(string(n), string(name)) {
 			return true
 		}
 	}

@@ -31,20 +31,6 @@ func (c *carrier) dropped(from transport.Peer, err error) {
 	}
 }
 
-// answered tries to answer m as a local read, bypassing the engine. It returns nil if m cannot be
-// answered that way.
-func (c *carrier) answered(m *core.Message, now core.Time, version uint64) *core.Answer {
-	a, ok := m.Body.(*core.Ask)
-	if !ok || a.ID == 0 || now > a.Deadline {
-		return nil
-	}
-	body, stamp, here := c.Host.Answer(&a.Request)
-	if !here {
-		return nil
-	}
-	return &core.Answer{ID: a.ID, Result: core.Result{Body: body, Stamp: stamp, Version: version}}
-}
-
 var laneOf = [...]transport.Lane{wire.Messages: transport.Messages, wire.Replication: transport.Replication, wire.Bulk: transport.Bulk}
 
 // Send sends ms in one frame. They must have the same recipient and lane. If the frame is too big,

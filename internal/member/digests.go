@@ -34,7 +34,8 @@ func (e *env) RingDigest(p *membership.Placement) uint64 { return e.Rings.RingDi
 func (d *RingDigests) RingDigest(p *membership.Placement) uint64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if o := d.last; o == nil || o.Ring != p.Ring || !slices.Equal(o.Base, p.Base) || !slices.Equal(o.Next, p.Next) || !slices.Equal(o.Target, p.Target) {
+	o := d.last
+	if o == nil || o.Ring != p.Ring || !slices.Equal(o.Base, p.Base) || !slices.Equal(o.Next, p.Next) || !slices.Equal(o.Target, p.Target) {
 		d.last, d.sum = p, ringDigest(p)
 	}
 	return d.sum

@@ -78,18 +78,18 @@ func (e *env) Done() <-chan struct{} { return e.done }
 
 // Err implements chainmail.Node.Err.
 func (e *env) Err() error {
-	select {
-	case <-e.done:
-		return e.err
-	default:
+	if !isClosed(e.done) {
 		return nil
 	}
+	return e.err
 }
 
 // isOpen reports whether Start has been called, so that Parts and ctx may be used.
-func (e *env) isOpen() bool {
+func (e *env) isOpen() bool { return isClosed(e.opened) }
+
+func isClosed(ch <-chan struct{}) bool {
 	select {
-	case <-e.opened:
+	case <-ch:
 		return true
 	default:
 		return false

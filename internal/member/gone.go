@@ -2,6 +2,8 @@ package member
 
 import (
 	"time"
+
+	"chainmail/internal/calls"
 )
 
 const (
@@ -15,15 +17,8 @@ const (
 // pruneRemovedMembers periodically releases the state for members that left the cluster at least
 // goneFor ago: their addresses, their connections, and the goroutines of those connections.
 func (f *follower) pruneRemovedMembers() {
-	tick := time.NewTicker(goneEvery)
-	defer tick.Stop()
 	since := map[string]time.Time{}
-	for {
-		select {
-		case <-tick.C:
-		case <-f.ctx.Done():
-			return
-		}
+	for calls.Sleep(f.ctx, goneEvery) {
 		for id := range *f.places.Load() {
 			if f.lists(id) { // also checks placements from peers: the local Raft log stalls without the leader
 				delete(since, id)

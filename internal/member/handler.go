@@ -104,18 +104,16 @@ func (h *handler) handled(m *core.Message, now core.Time, late time.Duration, x 
 	}
 	h.lastAsk.Store(int64(now))
 	aged(a, late)
-	if answer := h.answered(m, now, x.version); answer != nil {
-		h.reply(m, answer, x)
-		return true
+	if a.ID == 0 { // nobody waits for an answer
+		return false
 	}
-	return h.overloaded(m, x)
-}
-
-// overloaded refuses the call m if this member is overloaded, and reports whether it did. Calls
-// made by an actor's handler are never refused, because other calls are waiting for that handler.
-func (h *handler) overloaded(m *core.Message, x *arrivals) bool {
-	a, ok := m.Body.(*core.Ask)
-	if !ok || a.ID == 0 || len(a.Path) > 0 {
+	if now <= a.Deadline {
+		if body, stamp, ok := h.Host.Answer(&a.Request); ok {
+			h.reply(m, &core.Answer{ID: a.ID, Result: core.Result{Body: body, Stamp: stamp, Version: x.version}}, x)
+			return true
+		}
+	}
+	if len(a.Path) > 0 { // a handler's call is never refused, because other calls wait for that handler
 		return false
 	}
 	why := h.Caller.Overloaded(a.Key, a.Method)

@@ -12,6 +12,7 @@ import (
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
+	"chainmail/internal/calls"
 	"chainmail/internal/plural"
 	"chainmail/rpc"
 )
@@ -75,9 +76,7 @@ func (l *leaver) linger() {
 		if now >= last.Add(lingerQuiet) {
 			return
 		}
-		select {
-		case <-time.After(time.Duration(last.Add(lingerQuiet) - now)):
-		case <-l.ctx.Done():
+		if !calls.Sleep(l.ctx, time.Duration(last.Add(lingerQuiet)-now)) {
 			return
 		}
 	}
@@ -101,9 +100,7 @@ func (l *leaver) handOver(ctx context.Context) error {
 		if s.Copies == 0 && s.Activations == 0 && s.HandingOver == 0 {
 			return nil
 		}
-		select {
-		case <-time.After(lookEvery):
-		case <-ctx.Done():
+		if !calls.Sleep(ctx, lookEvery) {
 			return fmt.Errorf("member %s still holds %s: %w", l.ID, l.left(s), ctx.Err())
 		}
 	}
@@ -127,12 +124,10 @@ func (l *leaver) left(s core.Stats) string {
 // leftOrClosed returns the result of Leave on a closed node: nil if the member has left, otherwise
 // ErrClosed.
 func (l *leaver) leftOrClosed() error {
-	select {
-	case <-l.registrar.removed:
+	if l.registrar.isRemoved() {
 		return nil
-	default:
-		return rpc.ErrClosed
 	}
+	return rpc.ErrClosed
 }
 
 // Leave takes this member out of the cluster. q has the options of the change. See Node.Leave.
@@ -175,9 +170,7 @@ func (l *leaver) Leave(ctx context.Context, q admin.ChangeRequest) error {
 		if errors.As(err, &r) && r.Code != membership.CodeRunning {
 			return fmt.Errorf("leave as member %s: %w", l.ID, err)
 		}
-		select { // another change runs: wait for it
-		case <-time.After(5 * lookEvery):
-		case <-ctx.Done():
+		if !calls.Sleep(ctx, 5*lookEvery) { // wait for the change that is running
 			l.Host.Interrupt()
 			return fmt.Errorf("leave as member %s: %w: %w", l.ID, ctx.Err(), err)
 		}

@@ -8,6 +8,7 @@ import (
 
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
+	"chainmail/internal/calls"
 )
 
 const (
@@ -21,14 +22,7 @@ const (
 // countPins periodically records in the Raft log how many pinned keys this member holds. Without
 // that, an operator could remove the member without knowing that these keys will be lost.
 func (r *registrar) countPins() {
-	tick := time.NewTicker(pinsEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-		case <-r.ctx.Done():
-			return
-		}
+	for calls.Sleep(r.ctx, pinsEvery) {
 		have := map[string]int{}
 		if r.Engine.Each(r.ctx, func(c *core.Core) {
 			for typ, n := range c.PinnedKeys() {

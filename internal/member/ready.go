@@ -14,6 +14,7 @@ import (
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
+	"chainmail/internal/calls"
 	"chainmail/rpc"
 )
 
@@ -79,7 +80,10 @@ func (c *checks) unknownText(hasState bool, refused string) string {
 	if hasState {
 		return "this member has not read the log yet; " + cmp.Or(refused, "wait a moment")
 	}
-	return cmp.Or(textOf(c.Coordinator.NotJoined()), "no cluster is known; "+cmp.Or(refused, "join one, or bootstrap a new one"))
+	if err := c.Coordinator.NotJoined(); err != nil {
+		return err.Error()
+	}
+	return "no cluster is known; " + cmp.Or(refused, "join one, or bootstrap a new one")
 }
 
 // minority returns a message that names the unreachable voters if Raft has no quorum without them,
@@ -102,24 +106,23 @@ func (c *checks) minority(servers []coordinator.Server) string {
 	return fmt.Sprintf("there is no leader, because %d of %d voters cannot be reached: start %s again. If they are lost permanently, run: cluster operator recover", len(lost), voters, strings.Join(lost, ", "))
 }
 
-func textOf(err error) string {
-	if err == nil {
-		return ""
+// firstFailure returns the name and reason of the first check that fails, or "" if the member is ready.
+// Later checks depend on earlier ones.
+func (c *checks) firstFailure(ctx context.Context) (name, why string) {
+	for _, x := range c.Ready(ctx) {
+		if !x.OK {
+			return x.Name, x.Why
+		}
 	}
-	return err.Error()
+	return "", ""
 }
 
 // WaitReady waits until all checks of Ready are OK. If ctx ends earlier, the error names a check
 // that has failed.
 func (c *checks) WaitReady(ctx context.Context) error {
 	for {
-		waits := ""
-		for _, c := range c.Ready(ctx) {
-			if !c.OK && waits == "" { // later checks depend on earlier ones
-				waits = c.Name + ": " + c.Why
-			}
-		}
-		if waits == "" {
+		name, why := c.firstFailure(ctx)
+		if name == "" {
 			return nil
 		}
 		select {
@@ -127,7 +130,7 @@ func (c *checks) WaitReady(ctx context.Context) error {
 		case <-c.ctx.Done():
 			return rpc.ErrClosed
 		case <-ctx.Done():
-			return errors.Join(ctx.Err(), errors.New(waits))
+			return errors.Join(ctx.Err(), errors.New(name+": "+why))
 		}
 	}
 }
@@ -155,9 +158,7 @@ func (c *checks) statsAt(ctx context.Context, version uint64) (core.Stats, error
 		if err != nil || s.Version >= version || time.Since(began) > lagAllowed {
 			return s, err
 		}
-		select {
-		case <-time.After(lookEvery):
-		case <-ctx.Done():
+		if !calls.Sleep(ctx, lookEvery) {
 			return s, ctx.Err()
 		}
 	}
@@ -171,21 +172,8 @@ const readyEvery = 2 * time.Second
 func (c *checks) logReady() {
 	limiter := rate.NewLimiter(rate.Every(10*time.Minute), 5)
 	began, logged, last := time.Now(), "starting", ""
-	look := time.NewTicker(readyEvery)
-	defer look.Stop()
-	for {
-		select {
-		case <-look.C:
-		case <-c.ctx.Done():
-			return
-		}
-		name, why := "", ""
-		for _, x := range c.Ready(c.ctx) {
-			if !x.OK {
-				name, why = x.Name, x.Why
-				break
-			}
-		}
+	for calls.Sleep(c.ctx, readyEvery) {
+		name, why := c.firstFailure(c.ctx)
 		// Log a failure only if it is seen twice in a row, because a single one may be transient.
 		if steady := name == last || name == ""; c.ctx.Err() == nil && steady && name != logged && limiter.Allow() {
 			logged = name

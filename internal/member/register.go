@@ -12,6 +12,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/internal/bridge"
+	"chainmail/internal/calls"
 )
 
 // registrar records this member's lifecycle in the Raft log: that it has started, serves or stops.
@@ -40,6 +41,11 @@ const (
 	// It doubles up to maxRegisterDelay.
 	servingLook = 20 * time.Millisecond
 )
+
+// fatalRefusals has the errors for the refusals of a registration that every later attempt would get too.
+var fatalRefusals = map[membership.Code]error{
+	membership.CodeSuperseded: ErrSuperseded, membership.CodeVersion: coordinator.ErrClusterVersion, membership.CodeTypes: ErrTypes,
+}
 
 // register records this start of the member in the Raft log, and does so again whenever the latest
 // placement does not list it. It also registers again after a long time without a leader. That is
@@ -74,16 +80,8 @@ func (r *registrar) register() {
 				r.letGo(fmt.Errorf("%w: %w", ErrRemoved, err))
 				return
 			}
-			if refusal != nil && refusal.Code == membership.CodeSuperseded {
-				r.Engine.Fail(fmt.Errorf("%w: %w", ErrSuperseded, err))
-				return
-			}
-			if refusal != nil && refusal.Code == membership.CodeVersion {
-				r.Engine.Fail(fmt.Errorf("%w: %w", coordinator.ErrClusterVersion, err))
-				return
-			}
-			if refusal != nil && refusal.Code == membership.CodeTypes { // every later attempt would fail in the same way
-				r.Engine.Fail(fmt.Errorf("%w: %w", ErrTypes, err))
+			if refusal != nil && fatalRefusals[refusal.Code] != nil {
+				r.Engine.Fail(fmt.Errorf("%w: %w", fatalRefusals[refusal.Code], err))
 				return
 			}
 			if err == nil {
@@ -101,9 +99,7 @@ func (r *registrar) register() {
 					r.Logger.Error("the log refuses to list this start: it takes part in nothing until that is mended", "member", r.ID, "error", err)
 				}
 				r.Logger.Debug("not registered yet", "member", r.ID, "error", err)
-				select {
-				case <-time.After(pause):
-				case <-r.ctx.Done():
+				if !calls.Sleep(r.ctx, pause) {
 					return
 				}
 				pause = min(2*pause, maxRegisterDelay)
@@ -138,10 +134,7 @@ func (r *registrar) serve() {
 			r.learn()
 			done()
 		}
-		select {
-		case <-time.After(pause):
-		case <-r.ctx.Done():
-		}
+		calls.Sleep(r.ctx, pause)
 	}
 }
 
@@ -183,14 +176,7 @@ func (r *registrar) letGo(err error) {
 }
 
 // isRemoved reports whether letGo was called.
-func (r *registrar) isRemoved() bool {
-	select {
-	case <-r.removed:
-		return true
-	default:
-		return false
-	}
-}
+func (r *registrar) isRemoved() bool { return isClosed(r.removed) }
 
 // Report submits a report of the engine to the Raft log.
 func (r *registrar) Report(ctx context.Context, x core.Report) error {

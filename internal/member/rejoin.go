@@ -16,6 +16,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/engine/core"
+	"chainmail/internal/calls"
 	"chainmail/transport"
 )
 
@@ -87,10 +88,7 @@ func (e *env) placedAs() uint64 {
 	if e.DataDir == "" {
 		return 0
 	}
-	b, err := os.ReadFile(filepath.Join(e.DataDir, placedFile))
-	if err != nil {
-		return 0
-	}
+	b, _ := os.ReadFile(filepath.Join(e.DataDir, placedFile))
 	inc, err := strconv.ParseUint(strings.TrimSpace(string(b)), 16, 64)
 	if err != nil {
 		return 0
@@ -119,9 +117,7 @@ func (e *entrance) reenter() {
 			}
 			e.Logger.Warn("not on the ring again yet", "member", e.ID, "error", err)
 		}
-		select {
-		case <-time.After(reenterAgain):
-		case <-e.entering.Done():
+		if !calls.Sleep(e.entering, reenterAgain) {
 			return
 		}
 	}

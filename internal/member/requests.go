@@ -10,8 +10,8 @@ import (
 	"chainmail/transport"
 )
 
-// Requests sends the requests of the coordinator and of Reporters over a transport. It converts
-// remote error codes back into the coordinator's errors, so that errors.Is matches them.
+// Requests sends the requests of the coordinator over a transport. It converts remote error codes
+// back into the coordinator's errors, so that errors.Is matches them.
 type Requests struct{ Transport *transport.Transport }
 
 func (r Requests) Request(ctx context.Context, addr string, kind uint8, payload []byte) ([]byte, error) {
@@ -24,8 +24,9 @@ func (r Requests) RequestAt(ctx context.Context, addr, member string, kind uint8
 	return b, decoded(err)
 }
 
-func (r Requests) RequestMember(ctx context.Context, member string, kind uint8, payload []byte) ([]byte, error) {
-	b, err := r.Transport.RequestMember(ctx, member, kind, payload)
+// RequestMember implements report.Member.
+func (s *Self) RequestMember(ctx context.Context, member string, kind uint8, payload []byte) ([]byte, error) {
+	b, err := s.Transport.RequestMember(ctx, member, kind, payload)
 	return b, decoded(err)
 }
 

@@ -113,11 +113,6 @@ func (s *Self) Actors() *host.Host { return s.Host }
 // Now implements host.Clock.
 func (s *Self) Now() core.Time { return s.Engine.Now() }
 
-// RequestMember implements report.Member.
-func (s *Self) RequestMember(ctx context.Context, member string, kind uint8, payload []byte) ([]byte, error) {
-	return Requests{s.Transport}.RequestMember(ctx, member, kind, payload)
-}
-
 // Wait waits for all goroutines of the member to exit. The engine, the coordinator and the
 // transport must be closed first, or be closing.
 func (s *Self) Wait() { s.wg.Wait() }

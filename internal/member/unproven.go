@@ -29,7 +29,8 @@ func (u *unproven) take(m *core.Message) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	last, busy := u.bySender[m.From]
-	if b.Placement.Revision <= u.revision.Load() || busy && b.Placement.Revision <= last.Body.(*core.NewPlacement).Placement.Revision || !busy && len(u.bySender) >= maxUnproven {
+	superseded := busy && b.Placement.Revision <= last.Body.(*core.NewPlacement).Placement.Revision
+	if b.Placement.Revision <= u.revision.Load() || superseded || !busy && len(u.bySender) >= maxUnproven {
 		return true
 	}
 	if u.bySender == nil {

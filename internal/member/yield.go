@@ -7,6 +7,7 @@ import (
 
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
+	"chainmail/internal/calls"
 	"chainmail/ring"
 )
 
@@ -72,18 +73,16 @@ func allStopped(p *membership.Placement) bool {
 func (l *leaver) finish(ctx context.Context) {
 	began := l.Engine.Now()
 	for {
-		busy, calls := 0, 0
-		if err := l.Engine.Each(ctx, func(c *core.Core) { busy, calls = busy+c.Busy(), calls+c.Underway() }); err != nil {
+		busy, inFlight := 0, 0
+		if err := l.Engine.Each(ctx, func(c *core.Core) { busy, inFlight = busy+c.Busy(), inFlight+c.Underway() }); err != nil {
 			return
 		}
 		last := max(began, core.Time(l.carrier.lastAsk.Load()))
-		if busy == 0 && calls == 0 && l.Engine.Now() >= last.Add(yieldQuiet) {
+		if busy == 0 && inFlight == 0 && l.Engine.Now() >= last.Add(yieldQuiet) {
 			return
 		}
-		select {
-		case <-time.After(yieldLook):
-		case <-ctx.Done():
-			l.Logger.Warn("calls are under way and end now", "member", l.ID, "calls", calls, "activations", busy)
+		if !calls.Sleep(ctx, yieldLook) {
+			l.Logger.Warn("calls are under way and end now", "member", l.ID, "calls", inFlight, "activations", busy)
 			return
 		}
 	}
