@@ -21,8 +21,8 @@ import (
 //		change, err = co.Wait(ctx, change.ID)
 //	}
 //
-// An id of "" means the running change. An error matches ErrRefused if the cluster rejects the request.
-// The methods wait for a leader until ctx ends.
+// In Wait, Progress and Abort, an id of "" means the running change. An error matches ErrRefused
+// if the cluster rejects the request. The methods wait for a leader until ctx ends.
 type Coordinator interface {
 	// Plan returns what a change would do, without submitting it. It estimates how many keys and bytes
 	// would move, from the counts of the members that answer in time.
@@ -33,7 +33,7 @@ type Coordinator interface {
 	// Wait waits until a change has ended, and returns it. The error matches ErrAborted unless all its
 	// steps were made. If ctx ends earlier, the change continues.
 	Wait(ctx context.Context, id string) (admin.Change, error)
-	// Progress returns how far a change is, and what it waits for.
+	// Progress reports how far a change has advanced, and what it is waiting for.
 	Progress(ctx context.Context, id string) (admin.ChangeProgress, error)
 	// Abort ends a change after its last finished step. Finished steps are not undone.
 	Abort(ctx context.Context, id string) (admin.Change, error)

@@ -86,7 +86,8 @@ type Config struct {
 	// sent none. method is "" for the chunks of a stream after the first.
 	AllowClient func(certificate, token string) (may func(typ, method string) bool)
 
-	// What the member uses of its machine. Package chainmailtest and tests replace these.
+	// The member's interfaces to its machine. Tests replace them to inject faults; see package
+	// chainmailtest.
 	Network Network // default: TCP
 	Clock   Clock   // default: time.Now
 	Disk    Disk    // default: writes are made directly
@@ -152,8 +153,8 @@ type Disk interface {
 	Write(file string, write func() error) error
 }
 
-// Memory measures the memory of the process, in bytes, ten times a second. A limit of 0 means that there
-// is none. From 90% of the limit, the member refuses new calls.
+// Memory reports the memory usage of the process and its limit, in bytes. A limit of 0 means none. The
+// member calls Usage ten times a second, and refuses new calls while usage is 90% of the limit or more.
 type Memory interface{ Usage() (used, limit uint64) }
 
 // tcp is the default Network.
@@ -197,7 +198,7 @@ const _ = uint(transport.MaxPayload - core.MaxMessageBytes)
 // allowed only if BindAddr, Advertise and RetryJoin are loopback addresses, so that no other
 // machine can connect, or if Mode is TLSInsecure.
 type TLS struct {
-	Mode                      string // TLSInsecure, or "" for the rule above
+	Mode                      string // TLSInsecure, or "" to allow plain TCP only on loopback addresses
 	CAFile, CertFile, KeyFile string
 	RevokedFile               string // revocation list with lines `member ID` and `serial HEX`; reloaded every 2 s
 	AnyRole                   bool   // also accept certificates signed by the CA that carry no role (member or client)

@@ -42,11 +42,11 @@ type Limits struct {
 // DefaultLimits returns the defaults of Limits.
 func DefaultLimits() Limits { return Limits{}.complete() }
 
-// namedLimit is a field of Limits with its name in config.hcl and its default (normal).
+// namedLimit is a field of Limits with its name in config.hcl and its default.
 type namedLimit struct {
-	name   string
-	value  *int
-	normal int
+	name      string
+	value     *int
+	byDefault int
 }
 
 func (l *Limits) all() []namedLimit {
@@ -62,7 +62,7 @@ func (l *Limits) all() []namedLimit {
 
 func (l Limits) complete() Limits {
 	for _, x := range l.all() {
-		*x.value = cmp.Or(*x.value, x.normal)
+		*x.value = cmp.Or(*x.value, x.byDefault)
 	}
 	return l
 }

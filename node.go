@@ -20,8 +20,8 @@ type Node struct {
 	parts *parts
 }
 
-// These give other packages of this module access to the parts of a Node; see calls.Of and
-// coordinator.Of.
+// Node embeds these aliases, so that other packages of this module can reach its parts through calls.Of
+// and coordinator.Of.
 type (
 	handle = calls.Handle
 	raft   = coordinator.Handle
@@ -118,7 +118,7 @@ func AllowMissingTypes() ChangeOption {
 // continues. A member that lacks actor types of the other members is refused, unless AllowMissingTypes
 // allows it.
 func (n *Node) JoinRing(ctx context.Context, opts ...ChangeOption) error {
-	return n.parts.self.JoinRing(ctx, applied(opts))
+	return n.parts.self.JoinRing(ctx, changeRequest(opts))
 }
 
 // Leave removes this member from the cluster. It submits the change, serves until its ranges have
@@ -133,10 +133,10 @@ func (n *Node) JoinRing(ctx context.Context, opts ...ChangeOption) error {
 // ErrPinned if the member holds pinned keys and DropPinned does not allow their loss. If the node
 // is closed before it has left, Leave returns rpc.ErrClosed.
 func (n *Node) Leave(ctx context.Context, opts ...ChangeOption) error {
-	return n.parts.self.Leave(ctx, applied(opts))
+	return n.parts.self.Leave(ctx, changeRequest(opts))
 }
 
-func applied(opts []ChangeOption) (q admin.ChangeRequest) {
+func changeRequest(opts []ChangeOption) (q admin.ChangeRequest) {
 	for _, o := range opts {
 		o(&q)
 	}

@@ -28,10 +28,13 @@ import (
 	"chainmail/transport"
 )
 
-// parts holds the components of a Node, which it opens, connects and closes. Besides their goroutines, it
-// runs four. One reloads the revocation list, one migrates stored states to the current schema version,
-// and one monitors the memory usage of the process; close waits for these. The fourth calls close after
-// a fatal error.
+// parts opens, connects and closes the components of a Node. It runs four goroutines of its own:
+//
+//	goroutine                                       ended by        waited for by
+//	reloads the revocation list                     the end of ctx  close
+//	migrates states to the current schema version   the end of ctx  close
+//	monitors the memory usage of the process        the end of ctx  close
+//	calls close after a fatal error                 the end of ctx  nobody
 type parts struct {
 	cfg  Config
 	id   string

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// closeLimit is how long Close waits for an operation that hangs.
-const closeLimit = 10 * time.Second
+// closeTimeout is how long Close waits for an operation that hangs.
+const closeTimeout = 10 * time.Second
 
 // close stops the member; orderly selects Node.Close rather than Admin.Crash. Only the first call does the
 // work, and later calls wait for it on a channel. It does not use sync.Once, because a goroutine
@@ -26,7 +26,7 @@ func (n *parts) close(orderly bool) error {
 		n.stop()
 		done <- n.closeParts()
 	}()
-	limit := time.NewTimer(closeLimit)
+	limit := time.NewTimer(closeTimeout)
 	defer limit.Stop()
 	select {
 	case n.closeErr = <-done:

@@ -24,8 +24,8 @@ const blockSize = 4 << 10
 // the Blob grew beyond that under an earlier, higher limit.
 func (b *Blob) maximum() int64 { return max(b.pages().MaxBytes(), b.Size()) }
 
-// to returns the pages for writing. It panics if b is a copy of a state's container.
-func (b *Blob) to() *host.Pages {
+// writable returns the pages for writing. It panics if b is a copy of a state's container.
+func (b *Blob) writable() *host.Pages {
 	host.Write(&b.container)
 	return b.pages()
 }
@@ -61,7 +61,7 @@ func (b *Blob) ReadAt(dst []byte, off int64) (n int, err error) {
 		return 0, fmt.Errorf("read at %d: the offset is negative", off)
 	}
 	for n < len(dst) && off < p.Size {
-		block, _ := p.Get(number(uint64(off / blockSize)))
+		block, _ := p.Get(indexName(uint64(off / blockSize)))
 		in := int(off % blockSize)
 		want := int(min(int64(len(dst)-n), int64(blockSize-in), p.Size-off))
 		clear(dst[n : n+want]) // bytes that were never written are zero
@@ -80,7 +80,7 @@ func (b *Blob) ReadAt(dst []byte, off int64) (n int, err error) {
 // WriteAt writes bytes at an offset. The offset may be beyond the end: the bytes in between are
 // zero.
 func (b *Blob) WriteAt(src []byte, off int64) (n int, err error) {
-	b.to()
+	b.writable()
 	switch {
 	case off < 0:
 		return 0, fmt.Errorf("write at %d: the offset is negative", off)
@@ -93,7 +93,7 @@ func (b *Blob) WriteAt(src []byte, off int64) (n int, err error) {
 func (b *Blob) write(src []byte, off int64) (n int) {
 	p := b.pages()
 	for n < len(src) {
-		name, in := number(uint64(off/blockSize)), int(off%blockSize)
+		name, in := indexName(uint64(off/blockSize)), int(off%blockSize)
 		want := min(len(src)-n, blockSize-in)
 		old, _ := p.Get(name)
 		block := make([]byte, max(len(old), in+want))
@@ -111,7 +111,7 @@ func (b *Blob) write(src []byte, off int64) (n int) {
 
 // Truncate sets the size. It removes bytes beyond the new end, or adds zeros.
 func (b *Blob) Truncate(size int64) error {
-	p := b.to()
+	p := b.writable()
 	switch {
 	case size < 0:
 		return fmt.Errorf("truncate to %d: the size is negative", size)
@@ -120,13 +120,13 @@ func (b *Blob) Truncate(size int64) error {
 	}
 	if size < p.Size {
 		if last := (size + blockSize - 1) / blockSize; last <= (p.Size-1)/blockSize {
-			first := number(uint64(last)) // visit only existing blocks: most of a long blob may never have been written
+			first := indexName(uint64(last)) // visit only existing blocks: most of a long blob may never have been written
 			for name, ok := p.Names().From(first, false); ok; name, ok = p.Names().From(name, true) {
 				p.Put(name, nil)
 			}
 		}
 		if in := int(size % blockSize); in > 0 {
-			name := number(uint64(size / blockSize))
+			name := indexName(uint64(size / blockSize))
 			if block, ok := p.Get(name); ok && len(block) > in {
 				p.Put(name, append([]byte{}, block[:in]...))
 			}

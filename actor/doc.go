@@ -32,11 +32,13 @@
 // # State
 //
 // Each exported field is one page. A page is the unit of replication: a change sends the whole
-// page. The container types Map, List and Blob have a page for each entry or block, so that a
-// small change of a big state stays small on the wire. A container is a field of the
-// state, or of a struct nested in it by value. Such a struct has a page for each of its fields, so
-// giving it its first container, or removing its last one, needs a migration. Unexported fields and fields with the tag `page:"-"` are not
-// persisted: they last only as long as the activation.
+// page. Unexported fields and fields with the tag `page:"-"` are not persisted: they last only as
+// long as the activation, which is the key's live instance on its owner.
+//
+// The container types [Map], [List] and [Blob] have a page for each entry or block, so that a small
+// change of a big state stays small on the wire. A container is a field of the state, or of a struct
+// nested in it by value. Such a struct has a page for each of its fields, so giving it its first
+// container, or removing its last one, needs a migration.
 //
 // A container that is assigned to another field shares its content with the original until the
 // handler returns. To move the content, assign a new container to the original field afterwards.
@@ -54,14 +56,16 @@
 // If the new struct cannot read the old pages, or has to compute something from them, raise
 // Options.SchemaVersion and convert the states with Options.Migrate:
 //
-//	var Accounts = actor.NewType("bank.account", actor.Options[Account]{SchemaVersion: 1, Migrate: func(old *actor.PreviousState, a *Account) error {
+//	var Accounts = actor.NewType("bank.account", actor.Options[Account]{SchemaVersion: 1, Migrate: migrate})
+//
+//	func migrate(old *actor.PreviousState, a *Account) error {
 //		var was struct{ Balance float64 } // the fields of schema version 0 that are needed
 //		if err := old.Read(&was); err != nil {
 //			return err
 //		}
 //		a.Balance = int64(math.Round(was.Balance * 100))
 //		return nil
-//	}})
+//	}
 //
 // Nothing is converted until the rollout of the new binary is finalized, which happens when a
 // majority of the members has it and no running member lacks it. Until then, members with the new

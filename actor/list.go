@@ -14,15 +14,16 @@ import (
 // return copies of the values. To change a value, call Set.
 type List[T any] struct{ container[host.ListKey, T] }
 
-// to returns the pages for writing. It panics if l is a copy of a state's container.
-func (l *List[T]) to() *host.Pages {
+// writable returns the pages for writing. It panics if l is a copy of a state's container.
+func (l *List[T]) writable() *host.Pages {
 	host.Write(&l.container)
 	return l.pages()
 }
 
-func number(i uint64) string { return string(binary.BigEndian.AppendUint64(nil, i)) }
+// indexName returns the page name of an element or a block. The names sort like the numbers.
+func indexName(i uint64) string { return string(binary.BigEndian.AppendUint64(nil, i)) }
 
-// pages returns the list's pages. On first use it decodes the bounds lo and hi from the header
+// pages returns the list's pages. On first use it decodes the bounds from the header
 // page, whose name is empty.
 func (l *List[T]) pages() *host.Pages {
 	p := host.Read(&l.container)
@@ -59,9 +60,9 @@ func (l *List[T]) Next() uint64 { return l.pages().Hi }
 
 // Append adds elements at the end.
 func (l *List[T]) Append(vs ...T) {
-	p := l.to()
+	p := l.writable()
 	for i := range vs {
-		p.Put(number(p.Hi+uint64(i)), p.Encode(&vs[i]))
+		p.Put(indexName(p.Hi+uint64(i)), p.Encode(&vs[i]))
 	}
 	if len(vs) > 0 {
 		setBounds(p, p.Lo, p.Hi+uint64(len(vs)))
@@ -74,7 +75,7 @@ func (l *List[T]) At(i uint64) (v T, ok bool) {
 	if i < p.Lo || i >= p.Hi {
 		return v, false
 	}
-	b, ok := p.Get(number(i))
+	b, ok := p.Get(indexName(i))
 	if ok {
 		p.Decode(b, &v)
 	}
@@ -83,11 +84,11 @@ func (l *List[T]) At(i uint64) (v T, ok bool) {
 
 // Set replaces the element with number i, and reports whether it exists.
 func (l *List[T]) Set(i uint64, v T) bool {
-	p := l.to()
+	p := l.writable()
 	if i < p.Lo || i >= p.Hi {
 		return false
 	}
-	p.Replace(number(i), p.Encode(&v))
+	p.Replace(indexName(i), p.Encode(&v))
 	return true
 }
 
@@ -102,8 +103,8 @@ func (l *List[T]) PopFront() (v T, ok bool) {
 // PopBack removes and returns the last element. ok is false if the list is empty.
 func (l *List[T]) PopBack() (v T, ok bool) {
 	if v, ok = l.At(l.Next() - 1); ok {
-		p := l.to()
-		p.Put(number(p.Hi-1), nil)
+		p := l.writable()
+		p.Put(indexName(p.Hi-1), nil)
 		setBounds(p, p.Lo, p.Hi-1)
 	}
 	return v, ok
@@ -111,13 +112,13 @@ func (l *List[T]) PopBack() (v T, ok bool) {
 
 // Trim removes all elements whose number is less than before.
 func (l *List[T]) Trim(before uint64) {
-	p := l.to()
+	p := l.writable()
 	before = min(before, p.Hi)
 	if before <= p.Lo {
 		return
 	}
 	for i := p.Lo; i < before; i++ {
-		p.Put(number(i), nil)
+		p.Put(indexName(i), nil)
 	}
 	setBounds(p, before, p.Hi)
 }
@@ -126,7 +127,7 @@ func (l *List[T]) Trim(before uint64) {
 // the iteration.
 func (l *List[T]) All() iter.Seq2[uint64, T] { return l.From(0) }
 
-// From is like All, but starts at number first.
+// From iterates over the elements and their numbers, starting at number first.
 func (l *List[T]) From(first uint64) iter.Seq2[uint64, T] {
 	return func(yield func(uint64, T) bool) {
 		for i := max(first, l.First()); i < l.Next(); i++ {

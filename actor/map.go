@@ -60,15 +60,15 @@ func (m *Map[K, V]) Len() int { return host.Read(&m.container).Names().Len() }
 // All iterates over the entries in key order. Each value is decoded when the iteration reaches it.
 func (m *Map[K, V]) All() iter.Seq2[K, V] { return m.from("") }
 
-// From is like All, but starts at the first key that is not less than k.
+// From iterates over the entries in key order, starting at the first key that is not less than k.
 func (m *Map[K, V]) From(k K) iter.Seq2[K, V] { return m.from(nameOf(k)) }
 
-// Backward is like All, in descending key order.
+// Backward iterates over the entries in descending key order.
 func (m *Map[K, V]) Backward() iter.Seq2[K, V] {
 	return m.entries((*host.Names).Last, (*host.Names).Before)
 }
 
-// Before is like Backward, but starts at the last key that is less than k.
+// Before iterates over the entries in descending key order, starting at the last key that is less than k.
 func (m *Map[K, V]) Before(k K) iter.Seq2[K, V] {
 	return m.entries(func(all *host.Names) (string, bool) { return all.Before(nameOf(k)) }, (*host.Names).Before)
 }

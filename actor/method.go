@@ -32,7 +32,9 @@ type Method[Req, Resp any] struct {
 	f func(ctx context.Context, state any, req Req) (Resp, error) // the handler
 }
 
-// Handle defines a method of t whose handler f may change the state.
+// Handle defines a method of t whose handler f may change the state. The caller is answered after the
+// changes are committed. The name has 1 to 128 bytes, without blanks, / and @, and must not be "watch".
+// Define all methods before a member starts with t; Check reports errors in their definitions.
 func Handle[S, Req, Resp any](t *Type[S], name string, f func(ctx context.Context, state *S, req Req) (Resp, error)) *Method[Req, Resp] {
 	return define(t, name, false, f)
 }
@@ -79,8 +81,8 @@ func describe[Req, Resp any](name string, readOnly bool) *host.Method {
 	return &host.Method{Name: name, ReadOnly: readOnly, Message: reflect.TypeFor[Req](), Answer: reflect.TypeFor[Resp]()}
 }
 
-// MethodOf returns a method of the running actor's own type by its name. A handler or hook uses it to
-// schedule a method whose variable it cannot name without an initialization cycle, such as itself:
+// MethodOf looks up a method of the running actor's type by name. A handler uses it to schedule itself,
+// or another method whose package variable it cannot refer to without an initialization cycle:
 //
 //	var Tick = actor.Handle(Clocks, "tick", func(ctx context.Context, c *Clock, n int) (actor.None, error) {
 //		return actor.None{}, actor.After(ctx, "next", time.Second, actor.MethodOf[int, actor.None](ctx, "tick"), n+1)
@@ -112,7 +114,7 @@ func (m *Method[Req, Resp]) Ask(ctx context.Context, a Asker, key string, req Re
 		resp, err = m.f(ctx, state, req)
 		return err
 	}
-	if m.m.ReadHere(ctx, calls.Of(a), key, read) {
+	if m.m.ReadLocal(ctx, calls.Of(a), key, read) {
 		return resp, nil
 	}
 	x := &exchange[Req, Resp]{req: req}

@@ -90,7 +90,8 @@ func (t *Turn) NextToken() uint64 { return t.t.NextToken() }
 // than the tokens in the state. In a query, LastToken makes the query fail.
 func (t *Turn) LastToken() uint64 { return t.t.LastToken() }
 
-// Self is the handle through which an Options.Run function accesses its actor.
+// Self is the handle through which an Options.Run function accesses its actor. It is safe for
+// concurrent use.
 type Self[S any] struct{ t *host.Turn }
 
 // Key returns the actor's key.

@@ -85,17 +85,18 @@ type Options[S any] struct {
 	Run func(ctx context.Context, self *Self[S]) error
 }
 
-// Failure is what happens to the state when a handler fails.
+// Failure is what happens to the state when a handler returns an error or panics. See Options.OnFailure.
 type Failure uint8
 
+// The values of Failure.
 const (
-	// Undo undoes the handler's changes to pages. Fields that are not pages keep their changes.
+	// Undo, the default, rolls back the changes to persisted fields. Other fields keep their changes.
 	Undo Failure = iota
 	// Reset reloads the state from the committed pages and calls OnActivate again.
 	Reset
 	// Keep commits the changes that the handler made before it failed.
 	Keep
-	// Stop ends the activation. The next message starts a new one.
+	// Stop rolls the changes back and ends the activation. The next message starts a new one.
 	Stop
 )
 
@@ -151,7 +152,7 @@ func Check(t Registered) error {
 	return err
 }
 
-// PreviousState is a state that was stored in an earlier schema version.
+// PreviousState is a state that was stored in an earlier schema version. Options.Migrate receives it.
 type PreviousState struct {
 	SchemaVersion int // the Options.SchemaVersion of the binary that stored it
 

@@ -38,15 +38,15 @@ func (t *Type[S]) read(pages map[string][]byte) (*S, error) {
 	return state, err
 }
 
-// Lister lists the keys of a cluster. *chainmail.Node implements it.
+// Lister lists the keys of a cluster for Type.List. *chainmail.Node implements it.
 type Lister interface {
 	List(ctx context.Context, q admin.ListQuery) (admin.ListPage, error)
 }
 
-// Entry is a key with its state.
+// Entry is a key with its state, as Type.List yields it.
 type Entry[S any] struct {
 	Key   string
-	Stamp string // of the state; see rpc.Result
+	Stamp string // version of the state, formatted as in rpc.Result
 	State *S
 }
 

@@ -20,14 +20,14 @@ import (
 )
 
 const (
-	// followWait is the timeout of one long poll for a newer placement. After it, another member
+	// followTimeout is the timeout of one long poll for a newer placement. After it, another member
 	// is asked.
-	followWait = calls.PlacementWait + time.Second
-	// seedWait is how long Dial waits for one seed before it also asks the next one. A healthy
+	followTimeout = calls.PlacementWait + time.Second
+	// seedDelay is how long Dial waits for one seed before it also asks the next one. A healthy
 	// member usually answers sooner.
-	seedWait = 250 * time.Millisecond
+	seedDelay = 250 * time.Millisecond
 	// Bounds of the exponential backoff after a member was unreachable.
-	firstPause    = 10 * time.Millisecond
+	minRetryPause = 10 * time.Millisecond
 	maxRetryPause = 500 * time.Millisecond
 )
 
@@ -38,19 +38,19 @@ const (
 //	seed request  askSeeds    its answer, or that of another member
 //	follow (two)  find        close
 //	catchUp       find        close
-//	await         avoid       an answer of the member, or close
+//	probe         avoid       an answer of the member, or close
 type members struct {
-	name  string
-	token []byte // the encoded token, a prefix of every request
-	run   uint64 // random ID of this Client, sent in place of an incarnation
-	began time.Time
-	seeds []string
-	want  string // Config.ClusterID
-	t     *transport.Transport
-	ctx   context.Context // canceled by close
-	stop  context.CancelFunc
-	wg    sync.WaitGroup
-	id    atomic.Uint64 // ID of the last message
+	name    string
+	token   []byte // the encoded token, a prefix of every request
+	startID uint64 // random ID of this Client, sent in place of an incarnation
+	began   time.Time
+	seeds   []string
+	want    string // Config.ClusterID
+	t       *transport.Transport
+	ctx     context.Context // canceled by close
+	stop    context.CancelFunc
+	wg      sync.WaitGroup
+	id      atomic.Uint64 // ID of the last message
 
 	lookupHost func(ctx context.Context, host string) ([]string, error)
 
@@ -71,7 +71,7 @@ type hint struct {
 
 // connect creates the members value and its transport. Connections are opened on demand.
 func connect(name string, cfg Config, tc transport.Config) (*members, error) {
-	m := &members{name: name, token: calls.AppendToken(nil, cfg.Token), run: rand.Uint64(), began: time.Now(),
+	m := &members{name: name, token: calls.AppendToken(nil, cfg.Token), startID: rand.Uint64(), began: time.Now(),
 		seeds: cfg.Members, want: cfg.ClusterID, newer: make(chan hint, 1), avoided: map[string]bool{}}
 	m.lookupHost = net.DefaultResolver.LookupHost
 	if cfg.Dial != nil { // a custom dialer's addresses need not be DNS names
@@ -89,7 +89,7 @@ func connect(name string, cfg Config, tc transport.Config) (*members, error) {
 func (m *members) now() core.Time { return core.Time(time.Since(m.began)) }
 
 func (m *members) identity() transport.Identity {
-	id := transport.Identity{ClusterID: m.want, Member: m.name, Incarnation: m.run, Start: m.run, Clock: uint64(m.now())}
+	id := transport.Identity{ClusterID: m.want, Member: m.name, Incarnation: m.startID, Start: m.startID, Clock: uint64(m.now())}
 	if v := m.view.Load(); v != nil {
 		id.ClusterID = v.ClusterID
 	}
@@ -111,7 +111,7 @@ func (m *members) Placement() *membership.Placement { return m.view.Load().Place
 // find asks the seeds for the placement, and then starts the goroutines that keep it up to date.
 // It retries until a seed answers, all seeds refuse this client, or ctx ends.
 func (m *members) find(ctx context.Context) error {
-	for pause := firstPause; ; pause = min(2*pause, maxRetryPause) {
+	for pause := minRetryPause; ; pause = min(2*pause, maxRetryPause) {
 		refusals, last := m.askSeeds(ctx)
 		if m.view.Load() != nil {
 			if err := m.checkOneCluster(ctx); err != nil {
@@ -138,7 +138,7 @@ func (m *members) checkOneCluster(ctx context.Context) error {
 	if m.want != "" {
 		return nil
 	}
-	ctx, done := context.WithTimeout(ctx, seedWait)
+	ctx, done := context.WithTimeout(ctx, seedDelay)
 	defer done()
 	addrs := m.resolveSeeds(ctx)
 	if len(addrs) == 1 {
@@ -172,7 +172,7 @@ func (m *members) resolveSeeds(ctx context.Context) (addrs []string) {
 	return addrs
 }
 
-// askSeeds asks the seeds in order until one sends the placement. After seedWait it also asks the
+// askSeeds asks the seeds in order until one sends the placement. After seedDelay it also asks the
 // next one, so that unresponsive seeds do not use up the deadline of ctx. It returns the number of
 // seeds that refused this client, and the last error.
 func (m *members) askSeeds(ctx context.Context) (refusals int, last error) {
@@ -200,7 +200,7 @@ func (m *members) askSeeds(ctx context.Context) (refusals int, last error) {
 		})
 		select {
 		case <-ended:
-		case <-time.After(seedWait):
+		case <-time.After(seedDelay):
 		}
 		if ctx.Err() != nil {
 			break
@@ -222,7 +222,7 @@ func (m *members) fetch(ctx context.Context, member, addr string) error {
 
 // fetchAfter is like fetch, for a placement newer than seen.
 func (m *members) fetchAfter(ctx context.Context, seen calls.Seen, member, addr string) error {
-	ctx, done := context.WithTimeout(ctx, followWait)
+	ctx, done := context.WithTimeout(ctx, followTimeout)
 	defer done()
 	var b []byte
 	var err error
@@ -275,13 +275,13 @@ func (m *members) adopt(b []byte) error {
 // follow long-polls the members round-robin for newer placements. Two goroutines run it, so that
 // updates still arrive while one of them waits for a hung member.
 func (m *members) follow(at int) {
-	for pause := firstPause; m.ctx.Err() == nil; at++ {
-		x := inTurn(at, m.view.Load().Members, m.seeds)
+	for pause := minRetryPause; m.ctx.Err() == nil; at++ {
+		x := pollTarget(at, m.view.Load().Members, m.seeds)
 		if x.Down || m.avoids(x.ID) {
 			continue
 		}
 		if m.fetch(m.ctx, x.ID, x.Address) == nil {
-			pause = firstPause
+			pause = minRetryPause
 			continue
 		}
 		calls.Sleep(m.ctx, pause)
@@ -289,11 +289,11 @@ func (m *members) follow(at int) {
 	}
 }
 
-// inTurn returns the target of the poll with the number turn. Each round visits all members and
+// pollTarget returns the target of the poll with the number n. Each round visits all members and
 // then one seed address, which has no ID. The seeds let the client find the cluster again when all
 // members that it knows are gone.
-func inTurn(turn int, members []membership.Member, seeds []string) membership.Member {
-	round, i := turn/(len(members)+1), turn%(len(members)+1)
+func pollTarget(n int, members []membership.Member, seeds []string) membership.Member {
+	round, i := n/(len(members)+1), n%(len(members)+1)
 	if i < len(members) {
 		return members[i]
 	}
@@ -340,8 +340,10 @@ type call struct {
 	bound    bool // deadline comes from the caller's context
 }
 
-// over reports whether the call was canceled or its deadline has passed.
-func (c *call) over(ctx context.Context) bool { return ctx.Err() != nil || time.Until(c.deadline) <= 0 }
+// expired reports whether the call was canceled or its deadline has passed.
+func (c *call) expired(ctx context.Context) bool {
+	return ctx.Err() != nil || time.Until(c.deadline) <= 0
+}
 
 // route offers a message to each member at most once. If none accepts it, c.result has CodeRedirect.
 func (m *members) route(ctx context.Context, c *call) error {
@@ -364,7 +366,7 @@ func (m *members) try(ctx context.Context, v *view, c *call) bool {
 		return true
 	}
 	// Start at a different member for each call, to spread the load of a failed owner.
-	for i, n := 0, len(v.Members); i < n && !c.over(ctx); i++ {
+	for i, n := 0, len(v.Members); i < n && !c.expired(ctx); i++ {
 		x := &v.Members[(int(c.id)+i)%n]
 		if x.ID != owner && !x.Down && !m.avoids(x.ID) && m.send(ctx, x, c) {
 			return true
@@ -413,14 +415,14 @@ func (m *members) avoid(id string) {
 	if !m.avoided[id] && m.ctx.Err() == nil {
 		m.avoided[id] = true
 		m.anyAvoided.Store(true)
-		m.wg.Go(func() { m.await(id) })
+		m.wg.Go(func() { m.probe(id) })
 	}
 }
 
-// await probes an avoided member until it answers or leaves the placement, and then clears the
+// probe probes an avoided member until it answers or leaves the placement, and then clears the
 // mark.
-func (m *members) await(id string) {
-	for pause := firstPause; m.ctx.Err() == nil; pause = min(2*pause, maxRetryPause) {
+func (m *members) probe(id string) {
+	for pause := minRetryPause; m.ctx.Err() == nil; pause = min(2*pause, maxRetryPause) {
 		x, listed := m.view.Load().Member(id)
 		if !listed || m.fetchAfter(m.ctx, calls.Seen{}, id, x.Address) == nil {
 			break
@@ -433,9 +435,9 @@ func (m *members) await(id string) {
 	m.anyAvoided.Store(len(m.avoided) > 0)
 }
 
-// send sends a message to a member. taken is false if the message was certainly not run there, and
+// send sends a message to a member. accepted is false if the message was certainly not run there, and
 // another member may run it.
-func (m *members) send(ctx context.Context, to *membership.Member, c *call) (taken bool) {
+func (m *members) send(ctx context.Context, to *membership.Member, c *call) (accepted bool) {
 	var until time.Time
 	if !c.bound {
 		until = c.deadline
@@ -449,8 +451,8 @@ func (m *members) send(ctx context.Context, to *membership.Member, c *call) (tak
 		err = m.answer(to.ID, b, c.result)
 	}
 	if err != nil {
-		*c.result, taken = m.failed(to, err, c.over(ctx))
-		return taken
+		*c.result, accepted = m.failed(to, err, c.expired(ctx))
+		return accepted
 	}
 	return c.result.Code != core.CodeClosing
 }
@@ -469,9 +471,9 @@ func (m *members) encode(dst []byte, c *call) []byte {
 
 // failed returns the results of send for a request that failed with err. late means that the call
 // was canceled or timed out. The member may be healthy then, so it is not marked as unresponsive.
-func (m *members) failed(to *membership.Member, err error, late bool) (r core.Result, taken bool) {
+func (m *members) failed(to *membership.Member, err error, late bool) (r core.Result, accepted bool) {
 	r.Version = m.view.Load().Version
-	var told *transport.RemoteError
+	var remote *transport.RemoteError
 	switch {
 	case errors.Is(err, transport.ErrUnreachable), errors.Is(err, transport.ErrWrongMember), errors.Is(err, transport.ErrClosed),
 		errors.Is(err, &transport.RemoteError{Code: transport.ClientEarly}):
@@ -480,11 +482,11 @@ func (m *members) failed(to *membership.Member, err error, late bool) (r core.Re
 		}
 		r.Code, r.Text = core.CodeUnavailable, err.Error()
 		return r, false
-	case errors.As(err, &told) && told.Code == transport.ClientBusy:
-		r.Code, r.Text = core.CodeOverloaded, "member "+to.ID+": "+told.Text
-	case errors.As(err, &told) && told.Code == transport.ClientLost:
-		r.Code, r.Text = core.CodeUnknownOutcome, "member "+to.ID+": "+told.Text
-	case errors.As(err, &told), errors.Is(err, transport.ErrTooBig):
+	case errors.As(err, &remote) && remote.Code == transport.ClientBusy:
+		r.Code, r.Text = core.CodeOverloaded, "member "+to.ID+": "+remote.Text
+	case errors.As(err, &remote) && remote.Code == transport.ClientLost:
+		r.Code, r.Text = core.CodeUnknownOutcome, "member "+to.ID+": "+remote.Text
+	case errors.As(err, &remote), errors.Is(err, transport.ErrTooBig):
 		r.Code, r.Text = core.CodeRejected, err.Error()
 	case errors.Is(err, transport.ErrBusy):
 		r.Code, r.Text = core.CodeOverloaded, err.Error()

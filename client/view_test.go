@@ -49,7 +49,7 @@ func TestEverybodyIsAsked(t *testing.T) {
 			seeds = append(seeds, fmt.Sprint("seed", s))
 			asked := map[string]bool{}
 			for turn := range (len(members) + 1) * len(seeds) {
-				asked[inTurn(1000+turn, members, seeds).Address] = true
+				asked[pollTarget(1000+turn, members, seeds).Address] = true
 			}
 			if len(asked) != len(members)+len(seeds) {
 				t.Errorf("of %d members and %d seeds, only %v are asked", len(members), len(seeds), asked)

@@ -10,9 +10,9 @@ import (
 	"chainmail/engine/core"
 )
 
-// fewCalls is the maximum number of pending calls at which a new caller steps the core inline.
+// maxInlineCalls is the maximum number of pending calls at which a new caller steps the core inline.
 // With more, the loop does it, so that their messages are batched.
-const fewCalls = 2
+const maxInlineCalls = 2
 
 // Ask sends a message to its actor, on whichever member owns it, and waits for the answer. Its Body
 // must not be modified afterwards, because the message may still be queued after Ask has returned.
@@ -45,7 +45,7 @@ func (e *Engine) Exchange(ctx context.Context, q *core.Request, first time.Time,
 		*r = e.full()
 		return nil
 	}
-	w.schedule(n <= fewCalls, false)
+	w.schedule(n <= maxInlineCalls, false)
 	select {
 	case *r = <-answer:
 	case <-ctx.Done():
@@ -92,7 +92,7 @@ func (e *Engine) Flush() {
 	for _, w := range e.workers {
 		switch n := w.started.Swap(0); {
 		case n == 0:
-		case n <= fewCalls && own == nil:
+		case n <= maxInlineCalls && own == nil:
 			own = w
 		default:
 			w.in.wakeLoop()
@@ -162,17 +162,17 @@ func (e *Engine) toEngineTime(first time.Time) core.Time {
 	return cmp.Or(e.Now()-core.Time(ago), -1)
 }
 
-// watchEvery is the interval between scans for calls that the core has not answered in time.
-const watchEvery = 50 * time.Millisecond
+// expiryScanInterval is the interval between scans for calls that the core has not answered in time.
+const expiryScanInterval = 50 * time.Millisecond
 
-// watch fails the calls that are overdue or abandoned, and all pending calls when the engine stops.
-// It is the only place in this package that enforces deadlines. It waits two ticks beyond a deadline,
-// because the core answers at the deadline with a more specific error. But the core may be blocked on
-// the disk, or have stopped. watch scans periodically, because a timer per call would cost more than
-// the rest of the call.
+// watch fails the calls that are overdue or abandoned, and all pending calls when the engine stops. It
+// is the only place in this package that enforces deadlines. The core normally answers at the deadline
+// with a more specific error, so watch waits two ticks longer. It is needed when the core is blocked on
+// the disk or has stopped. It scans periodically, because a timer per call would cost more than the
+// rest of the call.
 func (e *Engine) watch() {
 	gaveUp := core.Result{Code: core.CodeUnknownOutcome, Text: "the caller gave up: its context ended before the answer came"}
-	tick := time.NewTicker(watchEvery)
+	tick := time.NewTicker(expiryScanInterval)
 	defer tick.Stop()
 	for {
 		select {

@@ -68,11 +68,11 @@ func (d *durable) takeFrom(o *durable) {
 	o.reset()
 }
 
-// spareEffects is the maximum length of a batch whose buffers are kept for reuse.
-const spareEffects = 4096
+// maxReusedEffects is the maximum length of a batch whose buffers are kept for reuse.
+const maxReusedEffects = 4096
 
 func (d *durable) reset() {
-	if d.len() > spareEffects {
+	if d.len() > maxReusedEffects {
 		*d = durable{}
 		return
 	}

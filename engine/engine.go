@@ -114,7 +114,7 @@ type Engine struct {
 	aggregator aggregator
 	prepares   *prepares
 	refused    atomic.Uint64 // messages refused because the queue was full
-	served     atomic.Uint64 // number of batches that contained foreground work, see notice
+	served     atomic.Uint64 // number of batches that contained foreground work, see noteForeground
 	commits    committer
 	reports    reporter
 

@@ -59,7 +59,7 @@ func (q *inbox) limit(pulls int) {
 }
 
 func (q *inbox) put(it item) {
-	_, l := weigh(it.in)
+	_, l := loadOf(it.in)
 	q.mu.Lock()
 	q.items = append(q.items, it)
 	q.messages += l.messages
@@ -69,7 +69,7 @@ func (q *inbox) put(it item) {
 func (q *inbox) offer(it item) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	sender, l := weigh(it.in)
+	sender, l := loadOf(it.in)
 	if l.pulls > 0 || q.messages >= fewItems || q.data >= fewData {
 		q.count()
 		has := q.from[sender]
@@ -87,14 +87,14 @@ func (q *inbox) offer(it item) bool {
 // caller holds mu.
 func (q *inbox) count() {
 	for ; q.counted < len(q.items); q.counted++ {
-		sender, l := weigh(q.items[q.counted].in)
+		sender, l := loadOf(q.items[q.counted].in)
 		has := q.from[sender]
 		q.from[sender] = load{has.messages + l.messages, has.data + l.data, has.pulls + l.pulls}
 	}
 }
 
-// weigh returns the sender of an input, and the load that the input adds to the queue.
-func weigh(in core.Input) (sender string, l load) {
+// loadOf returns the sender of an input, and the load that the input adds to the queue.
+func loadOf(in core.Input) (sender string, l load) {
 	switch in := in.(type) {
 	case *core.Call:
 		return "", load{messages: 1, data: len(in.Body)}

@@ -43,7 +43,7 @@ func (w *worker) round(ticked bool) {
 	defer w.unlock()
 	w.finish()
 	batch := w.in.take()
-	w.notice(batch)
+	w.noteForeground(batch)
 	w.work(batch)
 	if ticked {
 		w.work(w.ticks.next(w.shards))
@@ -98,7 +98,7 @@ func (w *worker) stepInline(slow bool) bool {
 		return false
 	}
 	w.alone = true
-	w.notice(batch)
+	w.noteForeground(batch)
 	w.work(batch)
 	if slow {
 		w.transfer()

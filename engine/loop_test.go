@@ -229,7 +229,7 @@ func TestCallersOfAStuckStore(t *testing.T) {
 			}
 			began := time.Now()
 			r, err := e.Ask(ctx, probe("x"))
-			if took := time.Since(began); err != nil || r.Code != core.CodeUnknownOutcome || took < want || took > want+2*tickEvery+2*watchEvery {
+			if took := time.Since(began); err != nil || r.Code != core.CodeUnknownOutcome || took < want || took > want+2*tickEvery+2*expiryScanInterval {
 				t.Errorf("a call of %s: %+v %v after %s", want, r, err, took)
 			}
 		}

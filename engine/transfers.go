@@ -49,9 +49,9 @@ func isTransfer(b core.Body) bool {
 	return false
 }
 
-// restAfter returns the length of the pause after a transfer message, as a multiple of the time
+// throttleAfter returns the length of the pause after a transfer message, as a multiple of the time
 // that the message took. fragile is the result of core.Core.Fragile.
-func restAfter(b core.Body, fragile bool) time.Duration {
+func throttleAfter(b core.Body, fragile bool) time.Duration {
 	mode := core.PullRefill // offers are throttled like refills, because they also repair copies
 	switch b := b.(type) {
 	case *core.Pull:
@@ -68,21 +68,21 @@ func restAfter(b core.Body, fragile bool) time.Duration {
 	return throttleFactor
 }
 
-// notice marks the worker as busy if batch contains foreground work, or if another worker has had
+// noteForeground marks the worker as busy if batch contains foreground work, or if another worker has had
 // some since the last call. All workers compete for the same CPUs. The caller holds lock.
-func (w *worker) notice(batch []item) {
-	if serves(batch) {
+func (w *worker) noteForeground(batch []item) {
+	if hasForeground(batch) {
 		w.served.Add(1)
 	}
-	if n := w.served.Load(); n != w.noticed {
-		w.noticed = n
+	if n := w.served.Load(); n != w.seenServed {
+		w.seenServed = n
 		w.transfers.busy, w.ticks.busy = true, true
 	}
 }
 
-// serves reports whether batch contains foreground work: calls, or the replication requests that
+// hasForeground reports whether batch contains foreground work: calls, or the replication requests that
 // they cause. An unthrottled transfer would delay these.
-func serves(batch []item) bool {
+func hasForeground(batch []item) bool {
 	for _, it := range batch {
 		switch in := it.in.(type) {
 		case *core.Call, *core.Group:
@@ -118,7 +118,7 @@ func (w *worker) transfer() {
 	m := &next[0].in.(*core.Recv).Msg // inspect it before the core takes ownership of it
 	endsPull := m.Body.Kind() == core.KindPulled
 	if t.busy {
-		times = restAfter(m.Body, w.cores[m.Shard].Fragile())
+		times = throttleAfter(m.Body, w.cores[m.Shard].Fragile())
 	}
 	w.work(next)
 	if times > 0 {

@@ -63,15 +63,15 @@ func callersGoBefore(t *testing.T, body func() core.Body) {
 func TestAllWorkersNoticeCallers(t *testing.T) {
 	e := &Engine{cores: core.NewShards(core.Config{}, core.Shards, 0, nil)}
 	serving, other := newWorker(e, 0, 2), newWorker(e, 1, 2)
-	if other.notice(nil); other.transfers.busy || other.ticks.busy {
+	if other.noteForeground(nil); other.transfers.busy || other.ticks.busy {
 		t.Error("a worker is busy without callers")
 	}
-	serving.notice([]item{{in: &core.Call{}}})
-	if other.notice(nil); !other.transfers.busy || !other.ticks.busy {
+	serving.noteForeground([]item{{in: &core.Call{}}})
+	if other.noteForeground(nil); !other.transfers.busy || !other.ticks.busy {
 		t.Error("a worker does not notice the callers of another one")
 	}
 	other.transfers.busy = false
-	if other.notice(nil); other.transfers.busy {
+	if other.noteForeground(nil); other.transfers.busy {
 		t.Error("a worker notices the same callers twice")
 	}
 }
@@ -97,7 +97,7 @@ func TestRestsFollowTheRisk(t *testing.T) {
 			&core.Pull{Mode: core.PullCopy}: x.copy, &core.Pulled{Mode: core.PullSwitch}: x.change,
 			&core.Pull{Mode: core.PullRefill}: repairThrottleFactor, &core.Offer{}: repairThrottleFactor,
 		} {
-			if got := restAfter(b, c.Fragile()); got != want || !isTransfer(b) {
+			if got := throttleAfter(b, c.Fragile()); got != want || !isTransfer(b) {
 				t.Errorf("%s: the rest after %+v is %d times its duration, want %d", name, b, got, want)
 			}
 		}

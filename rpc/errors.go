@@ -40,8 +40,8 @@ const (
 	ErrFailed Class = "handler-failed"
 )
 
-// ErrKeyReused is the Cause of an ErrRejected if the message was not run because its idempotency key
-// was used for another method or body.
+// ErrKeyReused means that the message was not run, because its idempotency key was already used for
+// another method or body. The error also matches ErrRejected.
 var ErrKeyReused = errors.New("idempotency key was used for another request")
 
 type classInfo struct {
@@ -89,14 +89,15 @@ func (c Class) info() classInfo {
 	return classInfo{text: string(c)}
 }
 
-// Error returns the name of the class in words.
+// Error returns a short description of the class, such as "unknown outcome".
 func (c Class) Error() string { return c.info().text }
 
 // NoEffect reports whether the class guarantees that the message changed nothing, in any actor.
 func (c Class) NoEffect() bool { return c.info().noEffect }
 
 // Transient reports whether the cluster failed to serve the call, so that the same call may succeed
-// later or at another member. The other classes are answers to the call.
+// later or at another member. That holds for ErrUnknownOutcome, ErrClosed, ErrUnavailable and
+// ErrOverloaded.
 func (c Class) Transient() bool { return c.info().transient }
 
 // Error describes a failed call. errors.Is matches both its Class and its Cause. Only the class
@@ -105,13 +106,11 @@ type Error struct {
 	Class Class
 	// Cause is context.Canceled, context.DeadlineExceeded or ErrClosed if the call ended before an
 	// answer came. It may also be ErrKeyReused. Otherwise it is nil.
-	Cause   error
-	Type    string
-	Key     string
-	Method  string
-	Version uint64 // placement version when the call failed
-	AppCode uint16 // wire code of the error in the actor's answer; 0: the actor did not answer
-	Text    string
+	Cause             error
+	Type, Key, Method string // what was called
+	Version           uint64 // placement version when the call failed
+	AppCode           uint16 // wire code of the error in the actor's answer; 0: the actor did not answer
+	Text              string // the reason, such as the text of the handler's error
 }
 
 // Error returns the method, the type and key, the placement version, the class and the text.

@@ -21,15 +21,17 @@ type Request struct {
 	Type, Key, Method string
 	Body              []byte // in the codec of the type; the caller may reuse it after the call
 
-	// IdempotencyKey and FirstAttempt are described at WithIdempotencyKey. If IdempotencyKey is
-	// empty, a key is generated that covers the automatic retries of this call.
+	// IdempotencyKey makes the message take effect at most once, however often it is sent. If it is
+	// empty, a key is generated that covers the automatic retries of this call. Otherwise FirstAttempt
+	// must be the time when the key was first sent. See WithIdempotencyKey.
 	IdempotencyKey string
 	FirstAttempt   time.Time
 
 	// ReadOnly declares that the method changes nothing. The call then needs no idempotency key,
 	// and a timeout is reported as ErrUnavailable.
 	ReadOnly bool
-	// ReadLocal is described at the function ReadLocal.
+	// ReadLocal lets the owner answer a read without asking the other replicas. The answer may then
+	// be up to 2 seconds old.
 	ReadLocal bool
 }
 
@@ -39,10 +41,11 @@ type Result struct {
 	// Stamp identifies the state that the answer reflects, as version.number.sequence@member.
 	// After a write, it is the stamp of that write.
 	Stamp   string
-	Version uint64 // placement version
+	Version uint64 // version of the cluster's placement at the member that answered
 }
 
-// Option is an option for one call of a typed method. It returns a modified Request, of which only
+// Option is an option for one call, such as WithIdempotencyKey or ReadLocal. The typed methods of
+// packages actor, kv and counter take options. An Option returns a modified Request, of which only
 // IdempotencyKey, FirstAttempt and ReadLocal are used.
 type Option func(Request) Request
 
@@ -78,7 +81,7 @@ func ReadLocal() Option {
 	}
 }
 
-// Message tells an Interceptor which message it is called for.
+// Message identifies the message that an Interceptor is called for: actor type, key and method.
 type Message struct{ Type, Key, Method string }
 
 // Interceptor wraps outgoing calls or incoming handlers; see Outgoing and Incoming in
@@ -103,7 +106,8 @@ type Event[T any] struct {
 	Progress bool
 }
 
-// WatchOption is an option of the methods Watch and WatchAll.
+// WatchOption is an option of the methods Watch and WatchAll of actor.Type, kv.Client and
+// counter.Client. WithProgress returns one.
 type WatchOption struct{ progress bool }
 
 // WithProgress requests an Event with Progress set about every 5 seconds while nothing changes.

@@ -17,8 +17,8 @@ import (
 	"chainmail/engine/core"
 )
 
-// Memory configures the retention of a key's dedup table.
-type Memory struct {
+// DedupConfig sets the retention of a key's dedup table.
+type DedupConfig struct {
 	Answers  int           // number of most recent requests that are kept with their answers
 	DedupTTL time.Duration // retention of idempotency keys chosen by callers
 }
@@ -36,8 +36,8 @@ const DefaultDedupTTL = time.Hour
 // reloaded.
 //
 //	page     content                              retention
-//	@req/N   requests with their answers          the last Memory.Answers, and all of the last 7 s
-//	@reqs/N  fingerprints of up to 1024 older ids Memory.DedupTTL; generated ids are not stored
+//	@req/N   requests with their answers          the last DedupConfig.Answers, and all of the last 7 s
+//	@reqs/N  fingerprints of up to 1024 older ids DedupConfig.DedupTTL; generated ids are not stored
 //
 // Each request is appended to the newest page until that page is full. A page is removed when none
 // of its answers has to be kept any longer.
@@ -47,34 +47,34 @@ const DefaultDedupTTL = time.Hour
 // fast: a request may be retained too long, but never expires early. The clocks of two members are
 // never compared.
 type DedupTable struct {
-	mem     Memory
-	ahead   core.Time     // the key's time minus the owner's time
-	recent  hashes        // hashes of the ids whose answers are still stored
-	series  []ended       // acknowledged sequence numbers of the sessions of these requests
-	pages   []requestPage // the pages of these requests, the oldest first
-	bytes   int           // size of these pages
-	dropped core.Time     // no evicted request with a generated id ran later than this
-	old     []idPage      // pages of older ids, the oldest first
-	ids     int           // number of ids in old
-	strange []string      // names of pages that this version cannot parse; evict deletes them
-	newest  []record      // cached records of the newest page; empty: not cached
+	cfg        DedupConfig
+	offset     core.Time     // the key's time minus the owner's time
+	recent     hashes        // hashes of the ids whose answers are still stored
+	sessions   []sessionAck  // acknowledged sequence numbers of the sessions of these requests
+	pages      []requestPage // the pages of these requests, the oldest first
+	bytes      int           // size of these pages
+	dropped    core.Time     // no evicted request with a generated id ran later than this
+	old        []idPage      // pages of older ids, the oldest first
+	ids        int           // number of ids in old
+	unparsable []string      // names of pages that this version cannot parse; evict deletes them
+	newest     []record      // cached records of the newest page; empty: not cached
 }
 
 // requestPage describes a page of requests with their answers.
 type requestPage struct {
-	name     string
-	first    uint64 // index of its first request, counted since the key was first used
-	requests int
-	size     int
-	last     core.Time // when its newest request was run
-	chosen   bool      // at least one of its ids was chosen by a caller, not generated
+	name        string
+	first       uint64 // index of its first request, counted since the key was first used
+	requests    int
+	size        int
+	last        core.Time // when its newest request was run
+	hasCallerID bool      // at least one of its ids was chosen by a caller, not generated
 }
 
-// ended is the acknowledged sequence number of one ClientSession.
-type ended struct {
-	series uint64    // session ID
-	below  uint64    // all requests with lower numbers have ended
-	at     core.Time // when the session's newest request ran
+// sessionAck is the acknowledged sequence number of one ClientSession.
+type sessionAck struct {
+	id    uint64    // session ID
+	below uint64    // all requests with lower numbers have ended
+	at    core.Time // when the session's newest request ran
 }
 
 // idPage describes a page with the fingerprints of older ids, whose answers were dropped.
@@ -101,17 +101,17 @@ const (
 	// drift bounds the assumed clock drift between a caller and a key's owner: 1/drift of the
 	// elapsed time.
 	drift = 1000
-	// keepFor is how long an answer is kept even if more than Memory.Answers requests came after
-	// it. By default, callers retry for 5 s. This keeps at most keepTimes * Memory.Answers
-	// requests, and at most keepBytes bytes.
-	keepFor   = slack + core.Time(5*time.Second)
-	keepTimes = 256
-	keepBytes = 256 << 10
+	// minAnswerTTL is how long an answer is kept even if more than DedupConfig.Answers requests came after
+	// it. By default, callers retry for 5 s. This keeps at most maxAnswersFactor * DedupConfig.Answers
+	// requests, and at most maxRecentBytes bytes.
+	minAnswerTTL     = slack + core.Time(5*time.Second)
+	maxAnswersFactor = 256
+	maxRecentBytes   = 256 << 10
 	// maxAnswerBytes is the maximum total size of the requests that are kept with their answers.
 	maxAnswerBytes = 2 << 20
-	// foldFrom is how many requests beyond Memory.Answers accumulate before their ids move to an
+	// idBatch is how many requests beyond DedupConfig.Answers accumulate before their ids move to an
 	// id page. This amortizes one write of that page over many requests.
-	foldFrom = 64
+	idBatch = 64
 	// A request page is full at pageRequests requests or pageBytes bytes. This is a trade-off:
 	// each request rewrites its whole page, but each page has a fixed cost in memory and time.
 	pageRequests = 8
@@ -130,9 +130,9 @@ const (
 // Compile-time assertion that the dedup table fits into core.MaxDedupBytes.
 const _ = uint(core.MaxDedupBytes - maxDedupPageBytes)
 
-// idsHead is the size of an id page's header, which holds the time when the page's newest request
+// idsHeaderBytes is the size of an id page's header, which holds the time when the page's newest request
 // ran. The sorted fingerprints of the ids follow.
-const idsHead = 8
+const idsHeaderBytes = 8
 
 // Found is the result of looking up a request in a DedupTable.
 type Found uint8
@@ -148,9 +148,9 @@ const (
 )
 
 // LoadDedupTable loads the DedupTable from e.State.
-func LoadDedupTable(e *core.Execute, mem Memory) *DedupTable {
-	w := windows.Get().(*DedupTable)
-	*w = DedupTable{mem: mem, recent: hashes{list: w.recent.list[:0]}, series: w.series[:0], pages: w.pages[:0], old: w.old[:0], newest: w.newest[:0]}
+func LoadDedupTable(e *core.Execute, cfg DedupConfig) *DedupTable {
+	w := tables.Get().(*DedupTable)
+	*w = DedupTable{cfg: cfg, recent: hashes{list: w.recent.list[:0]}, sessions: w.sessions[:0], pages: w.pages[:0], old: w.old[:0], newest: w.newest[:0]}
 	newest := unused
 	for page := range e.State.Each() { // the oldest first
 		name, data := page.Name, page.Data
@@ -167,27 +167,27 @@ func LoadDedupTable(e *core.Execute, mem Memory) *DedupTable {
 			newest = max(newest, p.last)
 			for i := range rs {
 				w.recent.add(maphash.Bytes(seed, rs[i].id))
-				w.mark(&rs[i])
+				w.noteAck(&rs[i])
 			}
 		} else if o, ok := parseIDs(name, data); ok {
 			w.old = append(w.old, o)
 			w.ids += o.ids
 			newest = max(newest, o.last)
 		} else {
-			w.strange, w.newest = append(w.strange, name), w.newest[:0]
+			w.unparsable, w.newest = append(w.unparsable, name), w.newest[:0]
 		}
 	}
-	w.ahead = newest - e.Since
+	w.offset = newest - e.Since
 	return w
 }
 
-// windows is a pool of unused DedupTables.
-var windows = sync.Pool{New: func() any { return new(DedupTable) }}
+// tables is a pool of unused DedupTables.
+var tables = sync.Pool{New: func() any { return new(DedupTable) }}
 
 // Free returns the DedupTable to a pool. It must not be used afterwards.
 func (w *DedupTable) Free() {
 	w.dropNewest()
-	windows.Put(w)
+	tables.Put(w)
 }
 
 // dropNewest clears w.newest. Its records point into a page, and would keep the page's data from
@@ -197,24 +197,24 @@ func (w *DedupTable) dropNewest() {
 	w.newest = w.newest[:0]
 }
 
-// mark updates the acknowledged sequence number of the session that r belongs to, if any.
-func (w *DedupTable) mark(r *record) {
-	if r.over == 0 {
+// noteAck updates the acknowledged sequence number of the session that r belongs to, if any.
+func (w *DedupTable) noteAck(r *record) {
+	if r.acked == 0 {
 		return
 	}
-	series, _ := numberOf(r.id)
-	i := slices.IndexFunc(w.series, func(x ended) bool { return x.series == series })
+	session, _ := numberOf(r.id)
+	i := slices.IndexFunc(w.sessions, func(x sessionAck) bool { return x.id == session })
 	if i < 0 {
-		i = len(w.series)
-		w.series = append(w.series, ended{series: series})
+		i = len(w.sessions)
+		w.sessions = append(w.sessions, sessionAck{id: session})
 	}
-	x := &w.series[i]
-	x.below, x.at = max(x.below, r.over), max(x.at, r.at)
+	x := &w.sessions[i]
+	x.below, x.at = max(x.below, r.acked), max(x.at, r.at)
 }
 
-// isOver reports whether the client session has acknowledged the request with this number.
-func (w *DedupTable) isOver(series, number uint64) bool {
-	return slices.ContainsFunc(w.series, func(x ended) bool { return x.series == series && number < x.below })
+// isAcked reports whether the client session has acknowledged the request with this number.
+func (w *DedupTable) isAcked(session, number uint64) bool {
+	return slices.ContainsFunc(w.sessions, func(x sessionAck) bool { return x.id == session && number < x.below })
 }
 
 // pageName returns the name of the request page whose first request has the given index.
@@ -252,39 +252,39 @@ func parseRequests(buf []record, name string, data []byte) (p requestPage, rs []
 	}
 	for _, r := range rs {
 		p.last = max(p.last, r.at)
-		p.chosen = p.chosen || r.flags&flagGenerated == 0
+		p.hasCallerID = p.hasCallerID || r.flags&flagGenerated == 0
 	}
 	p.name, p.requests, p.size = name, len(rs), core.PageSize(name, data)
 	return p, rs, true
 }
 
 func parseIDs(name string, data []byte) (idPage, bool) {
-	if !strings.HasPrefix(name, idsPrefix) || len(data) < idsHead {
+	if !strings.HasPrefix(name, idsPrefix) || len(data) < idsHeaderBytes {
 		return idPage{}, false
 	}
-	return idPage{name, timeOf(data), (len(data) - idsHead) / idBytes}, true
+	return idPage{name, timeOf(data), (len(data) - idsHeaderBytes) / idBytes}, true
 }
 
 const ms = core.Time(time.Millisecond)
 
-// latest is the maximum stored time, in milliseconds. Decoded times are clamped to it, so that
+// maxMillis is the maximum stored time, in milliseconds. Decoded times are clamped to it, so that
 // arithmetic cannot overflow whatever a page holds. With millisecond precision, the leading bytes
 // of a time are the same in many pages, which makes transfers smaller.
-const latest = 1 << 41
+const maxMillis = 1 << 41
 
 func timeOf(b []byte) core.Time { return timeFrom(binary.BigEndian.Uint64(b)) }
 
-func timeFrom(written uint64) core.Time { return core.Time(min(written, latest)) * ms }
+func timeFrom(written uint64) core.Time { return core.Time(min(written, maxMillis)) * ms }
 
 func appendTime(dst []byte, t core.Time) []byte {
 	return binary.BigEndian.AppendUint64(dst, uint64(max(t, 0)/ms))
 }
 
 // DedupTTL returns the retention of idempotency keys chosen by callers.
-func (w *DedupTable) DedupTTL() time.Duration { return w.mem.DedupTTL }
+func (w *DedupTable) DedupTTL() time.Duration { return w.cfg.DedupTTL }
 
 // now returns the time on the key's clock.
-func (w *DedupTable) now(e *core.Execute) core.Time { return e.Now + w.ahead }
+func (w *DedupTable) now(e *core.Execute) core.Time { return e.Now + w.offset }
 
 // Find looks up the idempotency key of message e. If the result is Ran, it also returns the stored
 // outcome.
@@ -294,7 +294,7 @@ func (w *DedupTable) Find(e *core.Execute) (*core.Executed, Found) {
 	}
 	now, ago := w.now(e), core.Time(e.Tried)
 	switch {
-	case e.AckedSeq > 0 && w.isOver(numberOf(e.IdempotencyKey)):
+	case e.AckedSeq > 0 && w.isAcked(numberOf(e.IdempotencyKey)):
 		return nil, Unknown // a delayed message: it may have run and been evicted; nobody waits for it
 	case e.Generated && ago <= 0:
 		return nil, New
@@ -320,7 +320,7 @@ func (w *DedupTable) covers(now, ago core.Time, generated bool) bool {
 	if generated {
 		return ago <= now-w.dropped-slack
 	}
-	return ago+ago/drift <= min(now-slack, core.Time(w.mem.DedupTTL))
+	return ago+ago/drift <= min(now-slack, core.Time(w.cfg.DedupTTL))
 }
 
 // find returns the record for id from the request pages, if it is still there.
@@ -391,8 +391,8 @@ func (w *DedupTable) has(state core.Pages, id string) bool {
 	f := fingerprint([]byte(id))
 	for _, o := range slices.Backward(w.old) {
 		ids := dataOf(state, o.name)
-		compare := func(i int) int { return cmp.Compare(f, binary.BigEndian.Uint64(ids[idsHead+i*idBytes:])) }
-		if _, found := sort.Find(max(len(ids)-idsHead, 0)/idBytes, compare); found {
+		compare := func(i int) int { return cmp.Compare(f, binary.BigEndian.Uint64(ids[idsHeaderBytes+i*idBytes:])) }
+		if _, found := sort.Find(max(len(ids)-idsHeaderBytes, 0)/idBytes, compare); found {
 			return true
 		}
 	}
@@ -405,13 +405,13 @@ func (w *DedupTable) Note(e *core.Execute, x *core.Executed) {
 	now := w.now(e)
 	var parts [2 * MaxIdempotencyKeyBytes]byte
 	r := newRecord(parts[:0], e, x, now)
-	w.mark(&r)
+	w.noteAck(&r)
 	p, old, epoch := w.nextPage(e.State)
 	data := appendRecord(slices.Grow(old[:len(old):len(old)], recordOverhead+len(r.answer)), &r, epoch)
 	w.recent.add(maphash.Bytes(seed, r.id))
 	p.requests++
 	p.last = now
-	p.chosen = p.chosen || !e.Generated
+	p.hasCallerID = p.hasCallerID || !e.Generated
 	w.bytes -= p.size
 	p.size = core.PageSize(p.name, data)
 	w.bytes += p.size
@@ -429,7 +429,7 @@ func (w *DedupTable) nextPage(state core.Pages) (p *requestPage, data, epoch []b
 			w.newest, _ = parseRecords(w.newest, data)
 		}
 		defer w.dropNewest()
-		rs := w.open(p, w.newest)
+		rs := w.unacked(p, w.newest)
 		if len(rs) < p.requests {
 			data = nil
 			for i := range rs {
@@ -438,7 +438,7 @@ func (w *DedupTable) nextPage(state core.Pages) (p *requestPage, data, epoch []b
 			}
 		}
 		if len(rs) < pageRequests && len(data) < pageBytes {
-			w.keep(p, rs)
+			w.reindex(p, rs)
 			if len(rs) > 0 {
 				epoch = rs[len(rs)-1].epoch
 			}
@@ -450,20 +450,20 @@ func (w *DedupTable) nextPage(state core.Pages) (p *requestPage, data, epoch []b
 	return &w.pages[len(w.pages)-1], nil, nil
 }
 
-// open returns the records of a page that their sessions have not acknowledged. If earlier pages
+// unacked returns the records of a page that their sessions have not acknowledged. If earlier pages
 // were evicted, the first record always stays, because LoadDedupTable derives DedupTable.dropped from
 // its time.
-func (w *DedupTable) open(p *requestPage, rs []record) []record {
+func (w *DedupTable) unacked(p *requestPage, rs []record) []record {
 	stay := 0
 	if p.first > 0 {
 		stay = min(1, len(rs))
 	}
-	open := slices.DeleteFunc(rs[stay:], func(r record) bool { return r.over > 0 && w.isOver(numberOf(r.id)) })
+	open := slices.DeleteFunc(rs[stay:], func(r record) bool { return r.acked > 0 && w.isAcked(numberOf(r.id)) })
 	return rs[:stay+len(open)]
 }
 
-// keep updates w.recent and p, the newest page, after its records were reduced to rs.
-func (w *DedupTable) keep(p *requestPage, rs []record) {
+// reindex updates w.recent and p, the newest page, after its records were reduced to rs.
+func (w *DedupTable) reindex(p *requestPage, rs []record) {
 	if len(rs) == p.requests {
 		return
 	}
@@ -479,24 +479,24 @@ func (w *DedupTable) keep(p *requestPage, rs []record) {
 func (w *DedupTable) evict(state core.Pages, now core.Time, out []core.Change) []core.Change {
 	var older []uint64
 	last := core.Time(0)
-	for _, name := range w.strange {
+	for _, name := range w.unparsable {
 		out = append(out, core.Change{Name: name, Delete: true})
 	}
-	w.strange = nil
+	w.unparsable = nil
 	for w.expired(now) {
 		w.ids -= w.old[0].ids
 		out = append(out, core.Change{Name: w.old[0].name, Delete: true})
 		w.old = w.old[1:]
 	}
-	fold := len(w.recent.list) > w.mem.Answers+foldFrom || w.bytes > keepBytes
-	for w.tooMany(now) && (fold || !w.pages[0].chosen) {
+	moveIDs := len(w.recent.list) > w.cfg.Answers+idBatch || w.bytes > maxRecentBytes
+	for w.canEvict(now) && (moveIDs || !w.pages[0].hasCallerID) {
 		p := w.pages[0]
 		w.pages = w.pages[1:]
 		w.recent.drop(p.requests)
 		w.bytes -= p.size
 		w.dropped = max(w.dropped, p.last)
-		w.series = slices.DeleteFunc(w.series, func(x ended) bool { return x.at < p.last })
-		if p.chosen {
+		w.sessions = slices.DeleteFunc(w.sessions, func(x sessionAck) bool { return x.at < p.last })
+		if p.hasCallerID {
 			last = max(last, p.last)
 			rs, _ := parseRecords(nil, dataOf(state, p.name))
 			for _, r := range rs {
@@ -508,33 +508,33 @@ func (w *DedupTable) evict(state core.Pages, now core.Time, out []core.Change) [
 		out = append(out, core.Change{Name: p.name, Delete: true})
 	}
 	if len(older) > 0 {
-		out = append(out, w.fold(state, older, last))
+		out = append(out, w.addIDs(state, older, last))
 	}
 	return out
 }
 
 // expired reports whether the oldest id page is past its retention.
 func (w *DedupTable) expired(now core.Time) bool {
-	return len(w.old) > 0 && now-w.old[0].last > core.Time(w.mem.DedupTTL)+2*slack
+	return len(w.old) > 0 && now-w.old[0].last > core.Time(w.cfg.DedupTTL)+2*slack
 }
 
-// tooMany reports whether the oldest request page may be evicted, because of its age or the limits
+// canEvict reports whether the oldest request page may be evicted, because of its age or the limits
 // on number and size. The newest page always stays.
-func (w *DedupTable) tooMany(now core.Time) bool {
+func (w *DedupTable) canEvict(now core.Time) bool {
 	if len(w.pages) < 2 {
 		return false
 	}
-	n, maximum := len(w.recent.list), w.mem.Answers
-	if w.bytes > maxAnswerBytes || n > keepTimes*maximum {
+	n, maximum := len(w.recent.list), w.cfg.Answers
+	if w.bytes > maxAnswerBytes || n > maxAnswersFactor*maximum {
 		return true
 	}
 	p := w.pages[0]
-	return n-p.requests >= maximum && (w.bytes > keepBytes || now-p.last >= keepFor)
+	return n-p.requests >= maximum && (w.bytes > maxRecentBytes || now-p.last >= minAnswerTTL)
 }
 
-// fold adds the fingerprints in older to the newest id page, or to a new page if that one is full.
+// addIDs adds the fingerprints in older to the newest id page, or to a new page if that one is full.
 // last is when the newest of these requests ran.
-func (w *DedupTable) fold(state core.Pages, older []uint64, last core.Time) core.Change {
+func (w *DedupTable) addIDs(state core.Pages, older []uint64, last core.Time) core.Change {
 	ids := make([]uint64, 0, idsInPage)
 	if n := len(w.old); n == 0 || w.old[n-1].ids >= idsInPage {
 		number := 0
@@ -542,8 +542,8 @@ func (w *DedupTable) fold(state core.Pages, older []uint64, last core.Time) core
 			fmt.Sscanf(w.old[n-1].name[len(idsPrefix):], "%x", &number)
 		}
 		w.old = append(w.old, idPage{name: fmt.Sprintf("%s%08x", idsPrefix, number+1)})
-	} else if data := dataOf(state, w.old[n-1].name); len(data) > idsHead {
-		for b := data[idsHead:]; len(b) >= idBytes; b = b[idBytes:] {
+	} else if data := dataOf(state, w.old[n-1].name); len(data) > idsHeaderBytes {
+		for b := data[idsHeaderBytes:]; len(b) >= idBytes; b = b[idBytes:] {
 			ids = append(ids, binary.BigEndian.Uint64(b))
 		}
 	}
@@ -553,7 +553,7 @@ func (w *DedupTable) fold(state core.Pages, older []uint64, last core.Time) core
 	w.ids += len(ids) - o.ids
 	o.ids = len(ids)
 	slices.Sort(ids)
-	data := appendTime(make([]byte, 0, idsHead+len(ids)*idBytes), o.last)
+	data := appendTime(make([]byte, 0, idsHeaderBytes+len(ids)*idBytes), o.last)
 	for _, id := range ids {
 		data = binary.BigEndian.AppendUint64(data, id)
 	}

@@ -16,7 +16,7 @@ import (
 // keeper is a key with its owners. It runs each message unless the key remembers it.
 type keeper struct {
 	t       *testing.T
-	mem     Memory
+	mem     DedupConfig
 	state   map[string]core.Page
 	stamp   core.Stamp
 	real    core.Time // since the test began
@@ -28,7 +28,7 @@ type keeper struct {
 	written int // bytes of pages
 }
 
-func newKeeper(t *testing.T, mem Memory) *keeper {
+func newKeeper(t *testing.T, mem DedupConfig) *keeper {
 	return &keeper{t: t, mem: mem, state: map[string]core.Page{}, ran: map[string]int{}}
 }
 
@@ -99,7 +99,7 @@ func (k *keeper) is(what, id string, tried time.Duration, generated bool, want .
 // An id that a caller chose is never run twice while it is remembered, whatever happens in between
 // and whoever owns the key. The caller need not say that it repeats the message.
 func TestChosenIDsAreRunOnce(t *testing.T) {
-	k := newKeeper(t, Memory{Answers: 32, DedupTTL: 24 * time.Hour})
+	k := newKeeper(t, DedupConfig{Answers: 32, DedupTTL: 24 * time.Hour})
 	const every, many = 700 * time.Millisecond, 60_000
 	for i := range many { // half a day
 		k.is("at first", fmt.Sprint("id", i), 0, false, New)
@@ -119,7 +119,7 @@ func TestChosenIDsAreRunOnce(t *testing.T) {
 	for name, p := range k.state {
 		size += len(name) + len(p.Data)
 	}
-	if maximum := many*idBytes + 32<<10; size > maximum || len(k.state) > many/idsInPage+32+foldFrom+2 {
+	if maximum := many*idBytes + 32<<10; size > maximum || len(k.state) > many/idsInPage+32+idBatch+2 {
 		t.Errorf("%d ids take %d bytes in %d pages; at most %d bytes are expected", many, size, len(k.state), maximum)
 	}
 	if each := k.written / many; each > 200 {
@@ -170,7 +170,7 @@ func TestOwnersWithOtherClocks(t *testing.T) {
 	testenv.SkipIfShort(t)
 	for _, generated := range []bool{true, false} {
 		for _, ahead := range []time.Duration{-time.Hour, -5 * time.Second, 5 * time.Second, 1000 * time.Hour} {
-			k := newKeeper(t, Memory{Answers: 4, DedupTTL: time.Minute})
+			k := newKeeper(t, DedupConfig{Answers: 4, DedupTTL: time.Minute})
 			for i := range 3000 {
 				k.is("at first", fmt.Sprint("id", i), 0, generated, New)
 				k.wait(time.Millisecond)
@@ -189,7 +189,7 @@ func TestOwnersWithOtherClocks(t *testing.T) {
 // Drawn ids are soon forgotten, because callers report when they repeat them. A message that may
 // have been forgotten is not run.
 func TestDrawnIDsAreForgotten(t *testing.T) {
-	k := newKeeper(t, Memory{Answers: 3, DedupTTL: time.Hour})
+	k := newKeeper(t, DedupConfig{Answers: 3, DedupTTL: time.Hour})
 	for i := range 10 {
 		k.is("at first", fmt.Sprint(i), 0, true, New)
 		k.wait(10 * time.Second)
@@ -214,7 +214,7 @@ func TestDrawnIDsAreForgotten(t *testing.T) {
 // answer. It does not keep them without limit, nor for longer than necessary.
 func TestWindowOfBusyKey(t *testing.T) {
 	const size, every = 4, 100 * time.Millisecond
-	k := newKeeper(t, Memory{Answers: size, DedupTTL: time.Hour})
+	k := newKeeper(t, DedupConfig{Answers: size, DedupTTL: time.Hour})
 	n := 0
 	add := func(many int, pause time.Duration) {
 		for range many {
@@ -224,15 +224,15 @@ func TestWindowOfBusyKey(t *testing.T) {
 		}
 	}
 	add(300, every)
-	if n := int(keepFor / core.Time(every)); k.kept() < n || k.kept() > n+1+pageRequests {
-		t.Errorf("%d requests are kept of %s, one every %s", k.kept(), time.Duration(keepFor), every)
+	if n := int(minAnswerTTL / core.Time(every)); k.kept() < n || k.kept() > n+1+pageRequests {
+		t.Errorf("%d requests are kept of %s, one every %s", k.kept(), time.Duration(minAnswerTTL), every)
 	}
 	k.is("a repeat that is found", fmt.Sprint("id", n-5), 500*time.Millisecond, true, Ran)
 	k.is("a repeat that was lost the first time", "lost", 500*time.Millisecond, true, New)
-	k.is("an old one", "old", 2*time.Duration(keepFor), true, Unknown)
+	k.is("an old one", "old", 2*time.Duration(minAnswerTTL), true, Unknown)
 	add(1500, time.Millisecond)
-	if n := k.kept(); n > keepTimes*size || n <= keepTimes*size-pageRequests {
-		t.Errorf("%d requests are kept, at most %d should be", n, keepTimes*size)
+	if n := k.kept(); n > maxAnswersFactor*size || n <= maxAnswersFactor*size-pageRequests {
+		t.Errorf("%d requests are kept, at most %d should be", n, maxAnswersFactor*size)
 	}
 	add(1, time.Minute)
 	if n := k.kept(); n < size || n >= size+pageRequests {
@@ -245,7 +245,7 @@ func TestWindowOfBusyKey(t *testing.T) {
 func TestWindowAfterDelete(t *testing.T) {
 	for _, generated := range []bool{true, false} {
 		for _, moved := range []bool{true, false} {
-			k := newKeeper(t, Memory{Answers: 3, DedupTTL: time.Hour})
+			k := newKeeper(t, DedupConfig{Answers: 3, DedupTTL: time.Hour})
 			what := fmt.Sprintf("drawn %t, moved %t, ", generated, moved)
 			k.is(what+"on an unused key", "a", core.MaxRetryAge+time.Second, generated, Unknown)
 			k.is(what+"on an unused key", "a", core.MaxRetryAge/2, generated, New)
@@ -268,7 +268,7 @@ func TestWindowAfterDelete(t *testing.T) {
 // A repeated request gets the stamp of its own write, also if its page has requests of several
 // owners.
 func TestStampsOfSeveralOwners(t *testing.T) {
-	k := newKeeper(t, Memory{Answers: 10, DedupTTL: time.Hour})
+	k := newKeeper(t, DedupConfig{Answers: 10, DedupTTL: time.Hour})
 	want := map[string]core.Stamp{}
 	for i := range 6 {
 		if i%2 == 0 {
@@ -290,7 +290,7 @@ func TestStampsOfSeveralOwners(t *testing.T) {
 
 // A key that was written without idempotency keys runs new requests, however soon they follow.
 func TestNewRequestAfterOtherWrites(t *testing.T) {
-	k := newKeeper(t, Memory{Answers: 3, DedupTTL: time.Hour})
+	k := newKeeper(t, DedupConfig{Answers: 3, DedupTTL: time.Hour})
 	k.state["v"], k.stamp.Seq = core.Page{Name: "v"}, 1
 	k.is("sent before the write", "a", time.Second, false, New)
 }
@@ -300,9 +300,9 @@ func TestNewRequestAfterOtherWrites(t *testing.T) {
 func TestAgesNearTheEnd(t *testing.T) {
 	for _, remember := range []time.Duration{time.Second, time.Minute, 24 * time.Hour} {
 		for _, off := range []time.Duration{-2 * time.Second, -remember / 500, -remember / drift, -time.Millisecond, 0, time.Second} {
-			k := newKeeper(t, Memory{Answers: 1, DedupTTL: remember})
+			k := newKeeper(t, DedupConfig{Answers: 1, DedupTTL: remember})
 			more := func(what string) { // forgets the answers of earlier requests
-				for i := range 2 * keepTimes {
+				for i := range 2 * maxAnswersFactor {
 					k.is(what, fmt.Sprint(what, i), 0, false, New)
 				}
 			}
@@ -321,7 +321,7 @@ func TestAgesNearTheEnd(t *testing.T) {
 func TestWindowIsFull(t *testing.T) {
 	testenv.SkipIfRace(t)
 	testenv.SkipIfShort(t)
-	k := newKeeper(t, Memory{Answers: 3, DedupTTL: time.Hour})
+	k := newKeeper(t, DedupConfig{Answers: 3, DedupTTL: time.Hour})
 	full := 0
 	for i := range maxIDs + 5_000 {
 		if _, found := k.ask(fmt.Sprint("id", i), 0, false); found == Full {
@@ -349,7 +349,7 @@ func TestWindowIsFull(t *testing.T) {
 
 // Large answers are kept while there is room for them, and never more than fit beside the state.
 func TestLargeAnswers(t *testing.T) {
-	k := newKeeper(t, Memory{Answers: 1000, DedupTTL: time.Hour})
+	k := newKeeper(t, DedupConfig{Answers: 1000, DedupTTL: time.Hour})
 	long := strings.Repeat("x", 60<<10)
 	for i := range 100 {
 		id := fmt.Sprint("id", i)
@@ -382,7 +382,7 @@ func TestLargeAnswers(t *testing.T) {
 // A repeated request gets its first answer, including an error. With another method or body it gets
 // no answer.
 func TestAnswersOfRequests(t *testing.T) {
-	k := newKeeper(t, Memory{Answers: 3, DedupTTL: time.Hour})
+	k := newKeeper(t, DedupConfig{Answers: 3, DedupTTL: time.Hour})
 	e := func(method, id string) *core.Execute {
 		return &core.Execute{Request: core.Request{Method: method, IdempotencyKey: id}, State: pagesOf(k.state), Stamp: k.stamp, Now: k.real}
 	}
@@ -429,19 +429,19 @@ func FuzzWindow(f *testing.F) {
 	r := newRecord(nil, &e, &core.Executed{Body: []byte("answer")}, 0)
 	one := appendRecord(nil, &r, nil)
 	f.Add("@req/000000000000", one, "@reqs/b", []byte("short"), uint8(3))
-	f.Add("@req/0000000000ff", append(one, one...), "@reqs/00000001", make([]byte, idsHead+3*idBytes+1), uint8(3))
+	f.Add("@req/0000000000ff", append(one, one...), "@reqs/00000001", make([]byte, idsHeaderBytes+3*idBytes+1), uint8(3))
 	f.Add("@req/00ffffffffff", bytes.Repeat(one, 20), "@req/00fffffffff0", bytes.Repeat(one, 20), uint8(1))
-	f.Add("@req/0000000000ff", append(one, one[:9]...), "@reqs/00000001", make([]byte, idsHead), uint8(3))
+	f.Add("@req/0000000000ff", append(one, one[:9]...), "@reqs/00000001", make([]byte, idsHeaderBytes), uint8(3))
 	f.Add("@req/", bytes.Repeat([]byte{0xff}, 30), "@reqs/\x00", bytes.Repeat([]byte{0xff}, 17), uint8(0))
 	f.Fuzz(func(t *testing.T, name1 string, page1 []byte, name2 string, page2 []byte, size uint8) {
 		if strings.HasPrefix(max(name1, name2), "@req/7") {
 			t.Skip("no key counts so far")
 		}
 		n := int(size%8) + 1
-		k := newKeeper(t, Memory{Answers: n, DedupTTL: time.Minute})
+		k := newKeeper(t, DedupConfig{Answers: n, DedupTTL: time.Minute})
 		k.state = map[string]core.Page{name1: {Data: page1}, name2: {Data: page2}, "v": {Data: []byte("x")}}
 		k.stamp.Seq = 1
-		for i := range keepTimes*n + 2 {
+		for i := range maxAnswersFactor*n + 2 {
 			id, generated := fmt.Sprint("fresh", i), i%2 == 0
 			if _, found := k.ask(id, 0, generated); found != New && !(found == Full && !generated) {
 				t.Fatalf("a new message gives %d", found)
@@ -451,11 +451,11 @@ func FuzzWindow(f *testing.F) {
 			}
 			k.wait(time.Millisecond)
 		}
-		if len(k.state) > keepTimes*n+4+n { // those that are no requests stay
+		if len(k.state) > maxAnswersFactor*n+4+n { // those that are no requests stay
 			t.Errorf("a window of %d has %d pages", n, len(k.state)-1)
 		}
 		k.move(time.Hour)
-		if _, found := k.ask(fmt.Sprint("fresh", keepTimes*n+1), 0, false); found != Ran {
+		if _, found := k.ask(fmt.Sprint("fresh", maxAnswersFactor*n+1), 0, false); found != Ran {
 			t.Error("a window that is made again has lost the newest")
 		}
 	})

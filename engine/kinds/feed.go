@@ -53,8 +53,8 @@ const (
 	workBytes = core.MaxOutboxBytes / 2
 	// entryShift is the number of low bits of a position that count the changes within an entry.
 	entryShift = 16
-	// tasksAtOnce is the maximum number of tasks in one answer to FeedWork.
-	tasksAtOnce = 64
+	// maxTasksPerAnswer is the maximum number of tasks in one answer to FeedWork.
+	maxTasksPerAnswer = 64
 )
 
 // feed is the header of a feed. A position in the feed is encoded as a stamp with the epoch born.
@@ -93,8 +93,8 @@ func entryName(n uint64) string { return fmt.Sprintf("%s/%012x", core.HistoryPre
 // task records that a key's outbox may have pending changes for the feed.
 type task struct {
 	key   string
-	told  core.Stamp // last change of the key delivered under this task; zero: none
-	since core.Stamp // the feed's stamp when told was set; deliveries for an older task are stale
+	acked core.Stamp // last change of the key delivered under this task; zero: none
+	since core.Stamp // the feed's stamp when acked was set; deliveries for an older task are stale
 }
 
 func taskName(key string) string {
@@ -109,7 +109,7 @@ func parseTask(data []byte) task {
 
 func (t *task) page() core.Change {
 	b := binenc.Append(nil, t.key)
-	return core.Change{Name: taskName(t.key), Data: appendStamp(appendStamp(b, t.told), t.since)}
+	return core.Change{Name: taskName(t.key), Data: appendStamp(appendStamp(b, t.acked), t.since)}
 }
 
 // put adds or updates a task. Its page gets a new stamp, so a collector that read the task earlier
@@ -155,7 +155,7 @@ func RunFeed(e *core.Execute) *core.Executed {
 // its state is deleted. Or it is new and this member has not learned of it yet, and there is
 // nothing to delete.
 func unwatched(e *core.Execute, x *core.Executed) {
-	x.AppCode, x.Text, x.Body = core.AppInvalid, fmt.Sprintf("%s is not known here", e.Key), []byte("unavailable") // see calls.ErrorClass
+	x.AppCode, x.Text, x.Body = core.AppInvalid, fmt.Sprintf("%s is not known here", e.Key), []byte("unavailable") // the body is an rpc.Class
 	if e.Method == core.WatchMethod {
 		x.AppCode, x.Text, x.Body = core.AppCompacted, "the changes of these keys were not kept, because nobody has watched them for an hour or the log was formed again; watch without a token", nil
 	}
@@ -197,8 +197,8 @@ func (f *feed) tasksAfter(state core.Pages, name string) (b []byte) {
 	for p := range state.Under(workPrefix, name) {
 		t := parseTask(p.Data)
 		b = binenc.Append(binenc.Append(appendStamp(b, p.Stamp), p.Name), t.key)
-		b = appendStamp(b, t.told)
-		if n++; n == tasksAtOnce {
+		b = appendStamp(b, t.acked)
+		if n++; n == maxTasksPerAnswer {
 			break
 		}
 	}
@@ -281,7 +281,7 @@ func (f *feed) done(e *core.Execute, x *core.Executed) {
 	}
 	for _, t := range all {
 		f.add(e, x, append(binenc.Append(nil, t.key), t.changes...), had)
-		t.told, t.since = t.last, e.Next
+		t.acked, t.since = t.last, e.Next
 		f.put(e, x, t.task)
 	}
 }
@@ -313,7 +313,7 @@ type Task struct {
 	Name  string
 	Key   string
 	stamp core.Stamp
-	told  core.Stamp
+	acked core.Stamp
 }
 
 // ParseTasks decodes the answer to FeedWork. It returns no tasks if the request timed out without
@@ -321,7 +321,7 @@ type Task struct {
 func ParseTasks(b []byte) (out []Task, err error) {
 	r := newReader(b)
 	for r.More() {
-		out = append(out, Task{stamp: r.stamp(), Name: r.Text(), Key: r.Text(), told: r.stamp()})
+		out = append(out, Task{stamp: r.stamp(), Name: r.Text(), Key: r.Text(), acked: r.stamp()})
 	}
 	if r.Bad() {
 		return nil, core.Errorf(core.AppInvalid, "cannot decode %d bytes as tasks of a feed", len(b))
@@ -330,7 +330,7 @@ func ParseTasks(b []byte) (out []Task, err error) {
 }
 
 // Message returns the body of the core.OutboxMethod message to send to the task's key.
-func (t *Task) Message(feed uint64) []byte { return appendTake(nil, feed, t.told) }
+func (t *Task) Message(feed uint64) []byte { return appendTake(nil, feed, t.acked) }
 
 // AppendDone appends a key's answer to Task.Message to the body of a FeedDone message. One message
 // may have several answers.

@@ -153,7 +153,7 @@ func (f *Follower) release() []Change {
 	return []Change{c}
 }
 
-func higher(a, b core.Stamp) core.Stamp {
+func maxStamp(a, b core.Stamp) core.Stamp {
 	if a.Less(b) {
 		return b
 	}

@@ -99,8 +99,8 @@ func SchemaVersion(state core.Pages) int {
 	return n
 }
 
-// isOwn reports whether a page belongs to the state that watchers see.
-func isOwn(page string) bool { return !strings.HasPrefix(page, "@") || page == SchemaPage }
+// isWatched reports whether a page belongs to the state that watchers see.
+func isWatched(page string) bool { return !strings.HasPrefix(page, "@") || page == SchemaPage }
 
 // Record adds the changes of a message to the key's history, if it has one, and to the outboxes of
 // its feeds. It reports whether the feeds in e.Feeds must be notified of pending changes.
@@ -112,7 +112,7 @@ func Record(e *core.Execute, x *core.Executed) (due bool) {
 	if !kept && len(e.Feeds) == 0 {
 		return false
 	}
-	names := touched(e, x)
+	names := changedPages(e, x)
 	if len(names) == 0 {
 		return false
 	}
@@ -122,17 +122,17 @@ func Record(e *core.Execute, x *core.Executed) (due bool) {
 	return announce(e, x, names)
 }
 
-// touched returns the sorted names of the watcher-visible pages that a message has changed.
-func touched(e *core.Execute, x *core.Executed) (names []string) {
+// changedPages returns the sorted names of the watcher-visible pages that a message has changed.
+func changedPages(e *core.Execute, x *core.Executed) (names []string) {
 	for _, ch := range x.Changes {
 		switch {
 		case ch.Name == "":
 			for p := range e.State.Each() {
-				if isOwn(p.Name) {
+				if isWatched(p.Name) {
 					names = append(names, p.Name)
 				}
 			}
-		case isOwn(ch.Name):
+		case isWatched(ch.Name):
 			names = append(names, ch.Name)
 		}
 	}
@@ -141,7 +141,7 @@ func touched(e *core.Execute, x *core.Executed) (names []string) {
 }
 
 func (h *history) record(e *core.Execute, x *core.Executed, names []string) {
-	name, data := h.changeName(h.next), before(e.State, names)
+	name, data := h.changeName(h.next), undoRecord(e.State, names)
 	drop := func() { x.Changes = append(x.Changes, h.drop(e.State)) }
 	maximum := uint64(historyBytes)
 	if len(e.Feeds) > 0 {
@@ -176,9 +176,9 @@ func (h *history) drop(state core.Pages) core.Change {
 	return core.Change{Name: name, Delete: true}
 }
 
-// before encodes the undo record of a change: the named pages as they are in state. The result is
+// undoRecord encodes the undo record of a change: the named pages as they are in state. The result is
 // empty if it would exceed changeBytes.
-func before(state core.Pages, names []string) []byte {
+func undoRecord(state core.Pages, names []string) []byte {
 	var b []byte
 	for _, name := range names {
 		p, had := state.Get(name)
@@ -245,7 +245,7 @@ func ParseEvents(b []byte) (out []Event, err error) {
 		for n := r.Number(); n > 0 && !r.Bad(); n-- {
 			name, data, there := r.page()
 			if there {
-				data = some(data)
+				data = nonNil(data)
 			}
 			x.Pages[name] = data
 		}
@@ -273,24 +273,24 @@ func (x *Event) append(b []byte) []byte {
 	return b
 }
 
-// past is an earlier state of a key: the current state with some changes undone.
-type past struct {
+// pastState is an earlier state of a key: the current state with some changes undone.
+type pastState struct {
 	state core.Pages
 	undo  map[string][]byte // earlier content of the pages that differ; nil value: did not exist
 }
 
-func (p *past) get(name string) []byte {
+func (p *pastState) get(name string) []byte {
 	if data, ok := p.undo[name]; ok {
 		return data
 	}
 	if page, ok := p.state.Get(name); ok {
-		return some(page.Data)
+		return nonNil(page.Data)
 	}
 	return nil
 }
 
-// some turns nil into an empty slice, because nil stands for a page that does not exist.
-func some(data []byte) []byte {
+// nonNil turns nil into an empty slice, because nil stands for a page that does not exist.
+func nonNil(data []byte) []byte {
 	if data == nil {
 		return []byte{}
 	}
@@ -298,11 +298,11 @@ func some(data []byte) []byte {
 }
 
 // whole returns all pages of the earlier state that watchers see.
-func (p *past) whole() map[string][]byte {
+func (p *pastState) whole() map[string][]byte {
 	out := map[string][]byte{}
 	for page := range p.state.Each() {
-		if isOwn(page.Name) {
-			out[page.Name] = some(page.Data)
+		if isWatched(page.Name) {
+			out[page.Name] = nonNil(page.Data)
 		}
 	}
 	maps.Copy(out, p.undo)
@@ -326,8 +326,8 @@ func RunWatch(e *core.Execute) *core.Executed {
 			h = history{name: core.HistoryPrefix, since: e.Next}
 			x.Changes = append(x.Changes, h.page())
 		}
-		now := Event{Stamp: h.newest(e.State), Whole: true, Pages: (&past{state: e.State}).whole()}
-		h.noteWatcher(x)
+		now := Event{Stamp: h.newest(e.State), Whole: true, Pages: (&pastState{state: e.State}).whole()}
+		h.recordWatcher(x)
 		x.Body = now.append(nil)
 		return x
 	case !kept && from == e.Stamp, (!kept || from.Less(h.since)) && lastWrite(e, from):
@@ -335,13 +335,13 @@ func RunWatch(e *core.Execute) *core.Executed {
 		x.Changes = append(x.Changes, h.page())
 		return x
 	case !kept || !h.includes(e, from):
-		return gone(e, x, from)
+		return compacted(e, x, from)
 	}
-	h.noteWatcher(x)
+	h.recordWatcher(x)
 	events, ok := h.after(e.State, from, have)
 	if !ok {
 		x.Changes = nil
-		return gone(e, x, from)
+		return compacted(e, x, from)
 	}
 	for _, event := range events {
 		if x.Body = event.append(x.Body); len(x.Body) > eventsBytes {
@@ -390,17 +390,17 @@ func lastWrite(e *core.Execute, stamp core.Stamp) bool {
 	return builtin && ok && p.Stamp == stamp
 }
 
-// noteWatcher records a watch request, so that the history is not deleted while it still has all
+// recordWatcher records a watch request, so that the history is not deleted while it still has all
 // changes from now on.
-func (h *history) noteWatcher(x *core.Executed) {
+func (h *history) recordWatcher(x *core.Executed) {
 	if h.next > h.asked {
 		h.asked = h.next + (h.next-h.first)/2 // overestimate, so that few watch requests cause a write
 		x.Changes = append(x.Changes, h.page())
 	}
 }
 
-// gone sets x to the error for a watch whose changes after from were compacted.
-func gone(e *core.Execute, x *core.Executed, from core.Stamp) *core.Executed {
+// compacted sets x to the error for a watch whose changes after from were compacted.
+func compacted(e *core.Execute, x *core.Executed, from core.Stamp) *core.Executed {
 	x.AppCode = core.AppCompacted
 	x.Text = fmt.Sprintf("%s does not know all of its changes after %s: it keeps only the last ones, none from before its first watcher, and none that were lost; watch it without a stamp, the first event then has the present state", e.Key, from.String())
 	return x
@@ -411,7 +411,7 @@ func gone(e *core.Execute, x *core.Executed, from core.Stamp) *core.Executed {
 // states before it are lost. For have, see AppendWatch.
 func (h *history) after(state core.Pages, from core.Stamp, have bool) (out []Event, ok bool) {
 	changes := h.changes(state, from)
-	at := past{state: state, undo: map[string][]byte{}}
+	at := pastState{state: state, undo: map[string][]byte{}}
 	broken := false
 	for i, p := range changes {
 		x, oldest := Event{Stamp: p.Stamp}, i == len(changes)-1
@@ -432,13 +432,13 @@ func (h *history) after(state core.Pages, from core.Stamp, have bool) (out []Eve
 
 // back undoes one change, given its undo record. It returns the changed pages as they were after
 // the change.
-func (p *past) back(change []byte) map[string][]byte {
+func (p *pastState) back(change []byte) map[string][]byte {
 	after := map[string][]byte{}
 	for r := newReader(change); r.More(); {
 		name, data, there := r.page()
 		after[name] = p.get(name)
 		if p.undo[name] = nil; there {
-			p.undo[name] = some(data)
+			p.undo[name] = nonNil(data)
 		}
 	}
 	return after

@@ -26,18 +26,18 @@ import (
 // outbox holds the changes of a key that one feed has not acknowledged yet.
 type outbox struct {
 	history
-	feed uint64
-	told core.Stamp // last change acknowledged by the feed; if below since, changes were dropped
+	feed  uint64
+	acked core.Stamp // last change acknowledged by the feed; if below since, changes were dropped
 }
 
 const (
-	outboxPrefix = core.HistoryPrefix + ".new/"
-	lackedPrefix = core.HistoryPrefix + ".old/"
+	outboxPrefix  = core.HistoryPrefix + ".new/"
+	pendingPrefix = core.HistoryPrefix + ".old/"
 	// outboxBytes is the maximum total size of a key's outboxes. It includes the part of the
 	// history's budget that is given up while the key has feeds (see historyBytesWithOutbox).
 	outboxBytes      = core.MaxOutboxBytes + historyBytes - historyBytesWithOutbox - 4<<10
 	maxOutboxChanges = 8192 // maximum number of pending changes per feed
-	tellAgain        = 64   // an unresponsive feed is notified again after this many changes
+	renotifyEvery    = 64   // an unresponsive feed is notified again after this many changes
 	// maxFeedStateBytes is the maximum size of a state that is stored in a feed. Watchers read a
 	// larger state directly from its key. The largest value of type kv fits.
 	maxFeedStateBytes = MaxValue + 4<<10
@@ -46,22 +46,22 @@ const (
 func outboxPage(feed uint64) string { return outboxPrefix + strconv.FormatUint(feed, 16) }
 
 func outboxOf(state core.Pages, feed uint64) (n outbox, ok bool) {
-	n.feed, n.name = feed, lackedPrefix+strconv.FormatUint(feed, 16)
+	n.feed, n.name = feed, pendingPrefix+strconv.FormatUint(feed, 16)
 	p, ok := state.Get(outboxPage(feed))
 	if !ok {
 		return n, false
 	}
 	r := newReader(p.Data)
-	n.history, n.told = r.history(n.name), r.stamp()
+	n.history, n.acked = r.history(n.name), r.stamp()
 	return n, !r.Bad()
 }
 
 func (n *outbox) page() core.Change {
-	return core.Change{Name: outboxPage(n.feed), Data: appendStamp(n.history.page().Data, n.told)}
+	return core.Change{Name: outboxPage(n.feed), Data: appendStamp(n.history.page().Data, n.acked)}
 }
 
-// feeds reports whether the key's changes are delivered to the feed with this id.
-func feeds(e *core.Execute, id uint64) bool {
+// hasFeed reports whether the key's changes are delivered to the feed with this id.
+func hasFeed(e *core.Execute, id uint64) bool {
 	return slices.ContainsFunc(e.Feeds, func(w core.Watched) bool { return w.ID == id })
 }
 
@@ -75,11 +75,11 @@ func announce(e *core.Execute, x *core.Executed, names []string) (tell bool) {
 		n, _ := outboxOf(e.State, w.ID)
 		var replaced []byte
 		if n.due() { // the previous state is only needed to rebuild earlier pending changes
-			replaced = before(e.State, names)
+			replaced = undoRecord(e.State, names)
 		}
 		n.add(e, x, replaced)
 		// The first notification is enough, unless all copies of the feed were lost.
-		tell = tell || (n.next-n.first)%tellAgain == 1
+		tell = tell || (n.next-n.first)%renotifyEvery == 1
 	}
 	markDue(e, x, len(e.Feeds) > 0)
 	return tell
@@ -92,7 +92,7 @@ func markDue(e *core.Execute, x *core.Executed, due bool) {
 		x.Changes = append(x.Changes, core.Change{Name: core.DuePage, Delete: !due})
 	}
 	for p := range e.State.Under(outboxPrefix, "") {
-		if id, _ := strconv.ParseUint(p.Name[len(outboxPrefix):], 16, 64); !feeds(e, id) {
+		if id, _ := strconv.ParseUint(p.Name[len(outboxPrefix):], 16, 64); !hasFeed(e, id) {
 			for n, _ := outboxOf(e.State, id); n.due(); {
 				x.Changes = append(x.Changes, n.drop(e.State))
 			}
@@ -110,7 +110,7 @@ func anyFeedBehind(e *core.Execute, except uint64) bool {
 }
 
 // add appends a change to the outbox, and drops the oldest ones if a limit is exceeded. data is
-// the previous content of the changed pages, see before.
+// the previous content of the changed pages, see undoRecord.
 func (n *outbox) add(e *core.Execute, x *core.Executed, data []byte) {
 	name, maximum := n.changeName(n.next), uint64(outboxBytes/len(e.Feeds))
 	// Reserve space for future changes: each needs at least an empty page.
@@ -152,11 +152,11 @@ func ReadsState(body []byte) bool { return len(body) > 0 && body[0] != takeOutbo
 // someLost is a flag in the answer to takeOutbox: the outbox overflowed and dropped changes.
 const someLost = 1
 
-// appendTake encodes a core.OutboxMethod message that acknowledges the changes up to told and
+// appendTake encodes a core.OutboxMethod message that acknowledges the changes up to acked and
 // fetches the later ones. The answer is empty if there are none. Otherwise it is one byte, 0 or
 // someLost, followed by events for ParseEvents.
-func appendTake(b []byte, feed uint64, told core.Stamp) []byte {
-	return appendStamp(binary.AppendUvarint(append(b, takeOutbox), feed), told)
+func appendTake(b []byte, feed uint64, acked core.Stamp) []byte {
+	return appendStamp(binary.AppendUvarint(append(b, takeOutbox), feed), acked)
 }
 
 // RunOutbox handles a core.OutboxMethod message. It reports whether the feeds must be notified of
@@ -174,7 +174,7 @@ func RunOutbox(e *core.Execute) (x *core.Executed, due bool) {
 	switch {
 	case r.Bad() || how > awaitFeed:
 		x.AppCode, x.Text = core.AppInvalid, fmt.Sprintf("the message of %d bytes names no feed", len(e.Body))
-	case !feeds(e, feed):
+	case !hasFeed(e, feed):
 		x.AppCode, x.Text = core.AppCompacted, fmt.Sprintf("changes of %s are not announced to feed %x any more; watch without a token", e.Key, feed)
 	case how == readState:
 		x.Body, due = appendState(nil, e, known, n.due()), n.due() // notify again, in case the feed was lost
@@ -184,7 +184,7 @@ func RunOutbox(e *core.Execute) (x *core.Executed, due bool) {
 		}
 	case known:
 		n.acknowledge(e, x, r.stamp())
-		x.Body = n.appendLacked(nil, e.State)
+		x.Body = n.appendPending(nil, e.State)
 		markDue(e, x, n.due() || anyFeedBehind(e, feed))
 	}
 	return x, due
@@ -211,7 +211,7 @@ func appendState(b []byte, e *core.Execute, changed, due bool) []byte {
 	if due {
 		flags |= stateDue
 	}
-	now := Event{Stamp: e.Stamp, Whole: true, Pages: (&past{state: e.State}).whole()}
+	now := Event{Stamp: e.Stamp, Whole: true, Pages: (&pastState{state: e.State}).whole()}
 	return now.append(append(b, flags))
 }
 
@@ -232,24 +232,24 @@ func (n *outbox) isBehind(state core.Pages, upTo core.Stamp) bool {
 	return n.due() && !upTo.Less(oldest.Stamp)
 }
 
-// acknowledge removes the changes up to told, which the feed has received.
-func (n *outbox) acknowledge(e *core.Execute, x *core.Executed, told core.Stamp) {
-	if !n.told.Less(told) {
+// acknowledge removes the changes up to acked, which the feed has received.
+func (n *outbox) acknowledge(e *core.Execute, x *core.Executed, acked core.Stamp) {
+	if !n.acked.Less(acked) {
 		return
 	}
-	for n.isBehind(e.State, told) {
+	for n.isBehind(e.State, acked) {
 		x.Changes = append(x.Changes, n.drop(e.State))
 	}
-	n.since, n.told = higher(n.since, told), told
+	n.since, n.acked = maxStamp(n.since, acked), acked
 	x.Changes = append(x.Changes, n.page())
 }
 
-// appendLacked encodes the oldest pending changes as the answer to takeOutbox, see appendTake.
-func (n *outbox) appendLacked(b []byte, state core.Pages) []byte {
+// appendPending encodes the oldest pending changes as the answer to takeOutbox, see appendTake.
+func (n *outbox) appendPending(b []byte, state core.Pages) []byte {
 	if !n.due() {
 		return b
 	}
-	b = appendBool(b, n.told != n.since) // true is someLost
+	b = appendBool(b, n.acked != n.since) // true is someLost
 	events, _ := n.after(state, n.since, false)
 	big := false
 	for _, event := range events {

@@ -15,7 +15,7 @@ import (
 //	id       idempotency key: length (1 byte), bytes
 //	at       when it ran, in milliseconds on the key's clock (varint)
 //	sum      checksum of its message (4 bytes)
-//	over     only with flagNumbered: the request's session sequence number minus
+//	acked    only with flagNumbered: the request's session sequence number minus
 //	         Request.AckedSeq (varint)
 //	epoch    only with flagEpoch: version, number (varints), member (1 byte for its length, bytes)
 //	seq      sequence number of its write within the epoch (varint)
@@ -26,7 +26,7 @@ type record struct {
 	id     []byte
 	at     core.Time
 	sum    uint32
-	over   uint64 // the session's acknowledged sequence number, see core.Request.AckedSeq
+	acked  uint64 // the session's acknowledged sequence number, see core.Request.AckedSeq
 	epoch  []byte // encoded; may be inherited from an earlier record of the page
 	seq    uint64
 	answer []byte
@@ -46,7 +46,7 @@ const recordOverhead = 64
 // newRecord returns the record for message e and its outcome x. It uses buf as scratch space for
 // the id and the encoded epoch.
 func newRecord(buf []byte, e *core.Execute, x *core.Executed, at core.Time) record {
-	r := record{at: at, sum: sumOf(e, e.Generated), over: e.AckedSeq, seq: e.Next.Seq, answer: x.Body}
+	r := record{at: at, sum: sumOf(e, e.Generated), acked: e.AckedSeq, seq: e.Next.Seq, answer: x.Body}
 	buf = append(buf, e.IdempotencyKey...)
 	r.id, buf = buf, buf[len(buf):]
 	r.epoch = appendEpoch(buf, e.Next.Epoch)
@@ -81,7 +81,7 @@ func appendRecord(dst []byte, r *record, last []byte) []byte {
 	dst = binary.BigEndian.AppendUint32(dst, r.sum)
 	if r.flags&flagNumbered != 0 {
 		_, number := numberOf(r.id)
-		dst = binary.AppendUvarint(dst, number-r.over)
+		dst = binary.AppendUvarint(dst, number-r.acked)
 	}
 	if r.flags&flagEpoch != 0 {
 		dst = append(dst, r.epoch...)
@@ -116,7 +116,7 @@ func parseRecords(rs []record, data []byte) ([]record, bool) {
 		x := record{flags: r.Byte(), id: r.short(), at: timeFrom(r.Number()), sum: r.Uint32()}
 		if x.flags&flagNumbered != 0 {
 			_, number := numberOf(x.id)
-			x.over = number - r.Number()
+			x.acked = number - r.Number()
 		}
 		if x.flags&flagEpoch != 0 {
 			before := r.Rest()

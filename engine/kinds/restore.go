@@ -39,9 +39,9 @@ func AppendRestore(b []byte, pages map[string][]byte, overwrite bool) []byte {
 	return b
 }
 
-// RunRestore handles a RestoreMethod message. mem is nil if the type has no dedup table.
+// RunRestore handles a RestoreMethod message. cfg is nil if the type has no dedup table.
 // maxVersion is the highest schema version that may be written.
-func RunRestore(e *core.Execute, mem *Memory, maxVersion int) *core.Executed {
+func RunRestore(e *core.Execute, cfg *DedupConfig, maxVersion int) *core.Executed {
 	x := &core.Executed{Activation: e.Activation, Seq: e.Seq}
 	r := newReader(e.Body)
 	overwrite := r.Byte() == 1
@@ -85,12 +85,12 @@ func RunRestore(e *core.Execute, mem *Memory, maxVersion int) *core.Executed {
 		x.Changes = append(x.Changes, TokenChange(last))
 	}
 	x = done(Written)
-	if mem != nil && e.IdempotencyKey != "" {
+	if cfg != nil && e.IdempotencyKey != "" {
 		// Record this request in the restored dedup table, so that a retry does not overwrite
 		// later writes. The key's clock continues from the newest request in the snapshot.
 		then := *e
 		then.State, then.Since = core.NewPages(pages), e.Now
-		w := LoadDedupTable(&then, *mem)
+		w := LoadDedupTable(&then, *cfg)
 		w.Note(&then, x)
 		w.Free()
 	}
@@ -98,7 +98,7 @@ func RunRestore(e *core.Execute, mem *Memory, maxVersion int) *core.Executed {
 }
 
 // compare reports whether the key has a state, and whether that state equals pages. It ignores
-// tokenPage and the pages kept beside the state (see core.IsAuxiliaryPage).
+// tokenPage and the auxiliary pages (see core.IsAuxiliaryPage).
 func compare(state core.Pages, pages []core.Page) (has, same bool) {
 	compared := func(name string) bool { return !core.IsAuxiliaryPage(name) && name != tokenPage }
 	now, then := 0, 0

@@ -18,7 +18,7 @@ import (
 //
 // The zero value is ready to use. All its methods may be called from any goroutine.
 type ClientSession struct {
-	Draw func() [seriesIDBytes]byte // returns random bytes; nil: crypto/rand is used
+	Draw func() [sessionKeyBytes]byte // returns random bytes; nil: crypto/rand is used
 
 	mu    sync.Mutex
 	name  uint64 // session ID; 0: none yet
@@ -27,8 +27,8 @@ type ClientSession struct {
 }
 
 const (
-	seriesIDBytes = 16
-	numberBits    = 48
+	sessionKeyBytes = 16
+	numberBits      = 48
 	// maxSessionSpan is the maximum number of requests from a session's oldest open request to its
 	// newest one. Beyond that a new session begins, so that one slow request does not keep all
 	// later ones in the dedup tables.
@@ -36,9 +36,9 @@ const (
 )
 
 // Begin returns the idempotency key for a new request, and the acknowledged sequence number: all
-// requests of the session with numbers below over have ended.
-func (s *ClientSession) Begin() (id string, over uint64) {
-	var b [seriesIDBytes]byte
+// requests of the session with numbers below acked have ended.
+func (s *ClientSession) Begin() (id string, acked uint64) {
+	var b [sessionKeyBytes]byte
 	if s.Draw != nil {
 		b = s.Draw()
 	} else {
@@ -48,12 +48,12 @@ func (s *ClientSession) Begin() (id string, over uint64) {
 	if s.name == 0 || len(s.open) == maxSessionSpan {
 		s.name, s.first, s.open = max(binary.BigEndian.Uint64(b[:])>>(64-numberBits), 1), 1, nil
 	}
-	name, number, over := s.name, s.first+uint64(len(s.open)), s.first
+	name, number, acked := s.name, s.first+uint64(len(s.open)), s.first
 	s.open = append(s.open, true)
 	s.mu.Unlock()
 	binary.BigEndian.PutUint64(b[:], name<<(64-numberBits)|number>>32)
 	binary.BigEndian.PutUint32(b[8:], uint32(number))
-	return string(b[:]), over
+	return string(b[:]), acked
 }
 
 // End marks a request as ended: it will not be retried, and nobody waits for its answer.
@@ -73,8 +73,8 @@ func (s *ClientSession) End(id string) {
 
 // numberOf returns the session ID and the sequence number of an idempotency key from Begin. For
 // any other id, the result is meaningless.
-func numberOf[T string | []byte](id T) (series, number uint64) {
-	if len(id) != seriesIDBytes {
+func numberOf[T string | []byte](id T) (session, number uint64) {
+	if len(id) != sessionKeyBytes {
 		return 0, 0
 	}
 	b := []byte(id) // the compiler makes no copy, because b is only read

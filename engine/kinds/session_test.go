@@ -17,7 +17,7 @@ func numbered(s *ClientSession) core.Request {
 // answers those that are not over.
 func TestRequestsThatAreOver(t *testing.T) {
 	for _, moves := range []bool{false, true} {
-		k := newKeeper(t, Memory{Answers: 8, DedupTTL: time.Hour})
+		k := newKeeper(t, DedupConfig{Answers: 8, DedupTTL: time.Hour})
 		var s, other ClientSession
 		slow := numbered(&other)
 		k.send(slow, 0)
@@ -53,7 +53,7 @@ func TestRequestsThatAreOver(t *testing.T) {
 
 // A page that is full of open requests stays as it is, and they are all found.
 func TestOpenRequestsStay(t *testing.T) {
-	k := newKeeper(t, Memory{Answers: 2, DedupTTL: time.Hour})
+	k := newKeeper(t, DedupConfig{Answers: 2, DedupTTL: time.Hour})
 	var s ClientSession
 	var open []core.Request
 	for i := range 5 * pageRequests {

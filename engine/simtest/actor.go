@@ -82,7 +82,7 @@ func executeOnce(e *core.Execute, window int) *core.Executed {
 	if e.IdempotencyKey == "" {
 		return handle(e)
 	}
-	w := kinds.LoadDedupTable(e, kinds.Memory{Answers: window, DedupTTL: 2 * time.Duration(window) * time.Second})
+	w := kinds.LoadDedupTable(e, kinds.DedupConfig{Answers: window, DedupTTL: 2 * time.Duration(window) * time.Second})
 	switch x, found := w.Find(e); {
 	case found == kinds.Ran:
 		return x

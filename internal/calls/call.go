@@ -37,7 +37,7 @@ func (c *Call) Apply(opts []rpc.Option) {
 	c.IdempotencyKey, c.First, c.ReadLocal = r.IdempotencyKey, r.FirstAttempt, r.ReadLocal
 }
 
-// Sender makes calls. *Caller implements it, and other types add something to a Caller.
+// Sender makes calls. *Caller implements it, and so do the types that wrap one, such as member.Self.
 type Sender interface {
 	// Do sends a message to its actor, and waits for the answer unless the call is OneWay. It waits
 	// until ctx ends, or for 5 seconds if ctx has no deadline. The error is an *rpc.Error or
@@ -119,8 +119,8 @@ func Restore(ctx context.Context, s Sender, c Call, pages map[string][]byte, ove
 	return kinds.Restored(r.Body[0]), nil
 }
 
-// Handler is a running handler of an actor, as the calls that it makes see it. Its context has it
-// under HandlerKey.
+// Handler is the running actor handler that makes a call. The handler's context holds it under
+// HandlerKey.
 type Handler interface {
 	// CallChain returns the keys that will wait for the answer of a call to the given key. It fails
 	// if the handler must not make that call.

@@ -127,9 +127,9 @@ func (x *Caller) send(ctx context.Context, e *exchange) error {
 }
 
 const (
-	// oneAttempt is the age up to which a request counts as a first attempt. An older request may have
+	// maxFirstAttemptAge is the age up to which a request counts as a first attempt. An older request may have
 	// been sent before, and the earlier attempt may have taken effect.
-	oneAttempt = 100 * time.Millisecond
+	maxFirstAttemptAge = 100 * time.Millisecond
 	// minPause and maxPause bound the exponential backoff while no member accepts a message.
 	minPause = 10 * time.Millisecond
 	maxPause = 100 * time.Millisecond
@@ -140,7 +140,7 @@ const (
 // fails with ErrUnavailable, because it changes nothing.
 func (x *Caller) retry(ctx context.Context, e *exchange) error {
 	began, repeatable := time.Now(), !e.OneWay && (e.Idempotent || e.ReadOnly)
-	ranBefore := repeatable && !e.ReadOnly && (e.Continues || !e.First.IsZero() && began.Sub(e.First) > oneAttempt)
+	ranBefore := repeatable && !e.ReadOnly && (e.Continues || !e.First.IsZero() && began.Sub(e.First) > maxFirstAttemptAge)
 	for pause := minPause; ; pause = min(2*pause, maxPause) {
 		err := x.attempt(ctx, e)
 		if err == nil {

@@ -81,8 +81,8 @@ func hadNoEffect(err error) bool {
 	return rpc.ClassOf(err).NoEffect() && !errors.Is(err, rpc.ErrKeyReused)
 }
 
-// PassOn returns the body of the result for a handler that has returned err. If err came from a nested
-// call, the body has the class that the handler's caller gets. Otherwise it is empty, and the class is
+// PassOn returns the result body for a handler that has failed with err. If err came from a nested
+// call, the body is the error class for the handler's caller. Otherwise it is empty, and the class is
 // ErrFailed. sideEffects means that some effect of the handler remains.
 func PassOn(err error, sideEffects bool) []byte {
 	switch class := rpc.ClassOf(err); {

@@ -22,8 +22,8 @@ func (l *Load) Add(o Load) {
 	}
 }
 
-// less returns l minus an earlier reading o.
-func (l Load) less(o Load) Load {
+// minus returns l minus an earlier reading o.
+func (l Load) minus(o Load) Load {
 	l.Failed -= o.Failed
 	for i, n := range o.Within {
 		l.Within[i] -= n
@@ -78,9 +78,9 @@ type step struct {
 	Load
 }
 
-// follow closes the current time bucket and starts a new one, if the bucket has ended by now.
+// advance closes the current step and starts a new one, if the step has ended by now.
 // total returns the cumulative counts of all calls.
-func (h *history) follow(now time.Time, total func() Load) {
+func (h *history) advance(now time.Time, total func() Load) {
 	if now.UnixNano() < h.ends.Load() {
 		return
 	}
@@ -93,7 +93,7 @@ func (h *history) follow(now time.Time, total func() Load) {
 		h.since = now
 	}
 	sum := total()
-	if l := sum.less(h.sum); l.Calls() > 0 {
+	if l := sum.minus(h.sum); l.Calls() > 0 {
 		h.past = append(h.past, step{h.began, l})
 	}
 	h.sum, h.began = sum, now.Truncate(loadStep)
@@ -126,7 +126,7 @@ func (h *history) minutes() []Load {
 // seconds are not included yet. Measuring starts with the first call of Minutes or Read.
 func (m *Measures) Minutes() []Load {
 	m.on.Store(true)
-	m.history.follow(time.Now(), m.total)
+	m.history.advance(time.Now(), m.total)
 	return m.history.minutes()
 }
 

@@ -29,7 +29,7 @@ type method struct{ typ, name string }
 
 // measure holds the counters and the latency histogram of one method.
 type measure struct {
-	outcomes map[rpc.Class]*atomic.Uint64 // number of calls by error code, or "ok"
+	outcomes map[rpc.Class]*atomic.Uint64 // number of calls by error class, or "ok"
 	took     atomic.Int64                 // total duration of all calls, in nanoseconds
 	within   [len(Bounds) + 1]atomic.Uint64
 }
@@ -80,7 +80,7 @@ func (m *Measures) End(typ, name string, began time.Time, err error) {
 		return
 	}
 	took := time.Since(began)
-	m.history.follow(began.Add(took), m.total)
+	m.history.advance(began.Add(took), m.total)
 	x.took.Add(int64(took))
 	at, _ := slices.BinarySearch(Bounds[:], took)
 	x.within[at].Add(1)
@@ -100,7 +100,7 @@ func outcomeOf(err error) rpc.Class {
 // Measured is a snapshot of the measurements of one method.
 type Measured struct {
 	Type, Method string
-	Outcomes     map[string]uint64 // calls by error code, or "ok"; zero counts are omitted
+	Outcomes     map[string]uint64 // calls by error class, or "ok"; zero counts are omitted
 	Took         time.Duration
 	Within       [len(Bounds) + 1]uint64 // calls in each bucket of Bounds, not cumulative
 }

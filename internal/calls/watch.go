@@ -17,10 +17,10 @@ import (
 // changes, there is an event with only a Token every few seconds.
 type PageEvent = rpc.Event[map[string][]byte]
 
-// watchWait is the timeout of a watcher's long poll: a key that has not changed by then sends an empty
+// watchTimeout is the timeout of a watcher's long poll: a key that has not changed by then sends an empty
 // answer. It also bounds how long a watcher can be stuck at an owner that does not know that it has
 // been replaced.
-const watchWait = 5 * time.Second
+const watchTimeout = 5 * time.Second
 
 // Watch implements actor.Type.Watch for raw pages.
 func Watch(ctx context.Context, s Sender, typ, key, token string) iter.Seq2[PageEvent, error] {
@@ -105,7 +105,7 @@ func parseToken(token string, parse func(string) (core.Stamp, error)) (core.Stam
 func poll(ctx context.Context, s Sender, k core.Key, method string, body []byte) ([]byte, error) {
 	c := Call{Request: core.Request{Key: k, Method: method, Body: body}, Shown: "watch", ReadOnly: true}
 	for {
-		wait, done := context.WithTimeout(ctx, watchWait)
+		wait, done := context.WithTimeout(ctx, watchTimeout)
 		r, err := s.Do(wait, c)
 		done()
 		switch call, ok := errors.AsType[*rpc.Error](err); {

@@ -15,11 +15,11 @@ const (
 	idleFeedTTL = time.Hour
 	// maxConcurrentAsks is how many keys a collector asks at the same time.
 	maxConcurrentAsks = 1024
-	// slowAfter is how long the changes of other keys wait for a key that is busy or unavailable.
-	slowAfter = 20 * time.Millisecond
+	// gatherTimeout is how long the changes of other keys wait for a key that is busy or unavailable.
+	gatherTimeout = 20 * time.Millisecond
 )
 
-// collector brings the changes of keys to their feed. It runs at the owner of the feed.
+// collector delivers the changes of keys to their feed. It runs at the owner of the feed.
 type collector struct {
 	keeper  *Keeper
 	of      core.Watched
@@ -29,18 +29,18 @@ type collector struct {
 	watched atomic.Bool // a watcher has asked since run last looked
 
 	asked   map[string]bool // keys that have not answered yet; only run uses it
-	answers chan taken      // capacity maxConcurrentAsks, so that sending never blocks
+	answers chan taskResult // capacity maxConcurrentAsks, so that sending never blocks
 }
 
-// taken is the answer of a task's key.
-type taken struct {
+// taskResult is the answer of a task's key.
+type taskResult struct {
 	task    kinds.Task
 	changes []byte
 	err     error
 }
 
 func newCollector(k *Keeper, of core.Watched) *collector {
-	c := &collector{keeper: k, of: of, asked: map[string]bool{}, answers: make(chan taken, maxConcurrentAsks)}
+	c := &collector{keeper: k, of: of, asked: map[string]bool{}, answers: make(chan taskResult, maxConcurrentAsks)}
 	c.ctx, c.stop = context.WithCancel(k.ctx)
 	return c
 }
@@ -54,7 +54,7 @@ func (c *collector) run() {
 		if len(tasks) > 0 {
 			last = tasks[len(tasks)-1].Name
 			c.start(tasks)
-			err = c.bring()
+			err = c.deliver()
 		}
 		if c.watched.Swap(false) {
 			watched = time.Now()
@@ -98,11 +98,11 @@ func (c *collector) take(t kinds.Task) {
 	if err != nil {
 		pause(c.ctx)
 	}
-	c.answers <- taken{t, changes, err}
+	c.answers <- taskResult{t, changes, err}
 }
 
-// bring sends the answers of the keys to the feed. Slow keys are left to a later call.
-func (c *collector) bring() error {
+// deliver sends the answers of the keys to the feed. Slow keys are left to a later call.
+func (c *collector) deliver() error {
 	for {
 		body := c.gather()
 		if len(body) == 0 {
@@ -115,7 +115,7 @@ func (c *collector) bring() error {
 }
 
 func (c *collector) gather() (body []byte) {
-	slow := time.After(slowAfter)
+	slow := time.After(gatherTimeout)
 	for len(c.asked) > 0 && len(body) < kinds.FeedBatch {
 		select {
 		case x := <-c.answers:

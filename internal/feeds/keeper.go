@@ -12,8 +12,8 @@ import (
 const (
 	// retryPause is the pause before a message that has failed is repeated.
 	retryPause = 100 * time.Millisecond
-	// dueTogether is how many keys a feed is told of in one message.
-	dueTogether = 256
+	// maxDueKeys is how many keys a feed is told of in one message.
+	maxDueKeys = 256
 )
 
 // Ask sends a message to a key and returns the answer.
@@ -136,7 +136,7 @@ func (k *Keeper) nextDue(feed uint64) (body []byte) {
 	for key := range k.due[feed] {
 		body = kinds.AppendDue(body, key)
 		delete(k.due[feed], key)
-		if n++; n == dueTogether {
+		if n++; n == maxDueKeys {
 			break
 		}
 	}

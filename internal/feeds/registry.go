@@ -26,8 +26,8 @@ func registryOf(w core.Watched, method string) core.Key {
 	return core.Key{Type: core.FeedType, Name: w.Type + "/" + method + "/" + w.Prefix}
 }
 
-// behind returns the type and the prefix of the watch registry that a message is addressed to.
-func behind(r *core.Request) (typ, prefix string, ok bool) {
+// parseRegistry returns the type and the prefix of the watch registry that a message is addressed to.
+func parseRegistry(r *core.Request) (typ, prefix string, ok bool) {
 	if r.Key.Type != core.FeedType || r.Method != openMethod && r.Method != keysMethod {
 		return "", "", false
 	}
@@ -36,7 +36,7 @@ func behind(r *core.Request) (typ, prefix string, ok bool) {
 
 // ForRegistry reports whether a message is for a registry. It waits for other members while it runs.
 func ForRegistry(r *core.Request) bool {
-	_, _, ok := behind(r)
+	_, _, ok := parseRegistry(r)
 	return ok
 }
 
@@ -45,7 +45,7 @@ func ForRegistry(r *core.Request) bool {
 func Watching(r *core.Request) (core.Key, bool) {
 	switch {
 	case ForRegistry(r):
-		typ, prefix, _ := behind(r)
+		typ, prefix, _ := parseRegistry(r)
 		return core.Key{Type: typ, Name: prefix + "*"}, true
 	case r.Key.Type == core.FeedType:
 		typ, _, _ := strings.Cut(r.Key.Name, "/")
@@ -57,7 +57,7 @@ func Watching(r *core.Request) (core.Key, bool) {
 func (k *Keeper) serveRegistry(e *core.Execute) ([]byte, error) {
 	ctx, done := context.WithTimeout(k.ctx, min(time.Duration(e.Deadline-e.Now), registryTimeout))
 	defer done()
-	typ, prefix, _ := behind(&e.Request)
+	typ, prefix, _ := parseRegistry(&e.Request)
 	if e.Method == openMethod {
 		return k.open(ctx, typ, prefix)
 	}

@@ -14,13 +14,13 @@ import (
 )
 
 const (
-	// readTogether is how many keys a watcher reads at the same time.
-	readTogether = 32
+	// maxConcurrentReads is how many keys a watcher reads at the same time.
+	maxConcurrentReads = 32
 	// backlogBytes bounds the changes that a watcher keeps while it reads the present states.
 	backlogBytes = 64 << 20
 )
 
-var errEnough = errors.New("the caller wants no more events")
+var errStopped = errors.New("the caller wants no more events")
 
 // watcher sends the messages for a kinds.Follower.
 type watcher struct {
@@ -47,7 +47,7 @@ func Watch(ctx context.Context, ask Ask, typ, prefix string, from core.Stamp) it
 				err = w.follow(ctx, answer)
 			}
 		}
-		if err != errEnough {
+		if err != errStopped {
 			yield(kinds.Change{}, err)
 		}
 	}
@@ -75,8 +75,8 @@ func (w *watcher) begin(ctx context.Context, from core.Stamp) error {
 	reading, read := context.WithCancel(ctx)
 	defer read()
 	backlog, first := make(chan [][]byte, 1), w.follower.Next()
-	go func() { backlog <- w.keepUp(reading, first) }()
-	err = w.showPresent(ctx)
+	go func() { backlog <- w.bufferFeed(reading, first) }()
+	err = w.emitInitial(ctx)
 	read()
 	for _, answer := range <-backlog {
 		if err == nil {
@@ -86,9 +86,9 @@ func (w *watcher) begin(ctx context.Context, from core.Stamp) error {
 	return err
 }
 
-// keepUp returns the answers of the feed until ctx ends. Reading many keys takes longer than a busy
+// bufferFeed returns the answers of the feed until ctx ends. Reading many keys takes longer than a busy
 // feed keeps its changes.
-func (w *watcher) keepUp(ctx context.Context, message []byte) (answers [][]byte) {
+func (w *watcher) bufferFeed(ctx context.Context, message []byte) (answers [][]byte) {
 	for size := 0; size < backlogBytes; {
 		answer, err := w.ask(ctx, w.of.Feed(), core.WatchMethod, message)
 		if err != nil {
@@ -102,7 +102,7 @@ func (w *watcher) keepUp(ctx context.Context, message []byte) (answers [][]byte)
 	return answers
 }
 
-func (w *watcher) showPresent(ctx context.Context) error {
+func (w *watcher) emitInitial(ctx context.Context) error {
 	for last := ""; ; {
 		answer, err := w.ask(ctx, registryOf(w.of, keysMethod), keysMethod, binenc.Append(binenc.AppendNumber(nil, w.of.ID), last))
 		if err != nil {
@@ -116,15 +116,15 @@ func (w *watcher) showPresent(ctx context.Context) error {
 			last = r.Text()
 			keys = append(keys, last)
 		}
-		for some := range slices.Chunk(keys, readTogether) {
-			if err := w.showKeys(ctx, some); err != nil {
+		for some := range slices.Chunk(keys, maxConcurrentReads) {
+			if err := w.emitKeys(ctx, some); err != nil {
 				return err
 			}
 		}
 	}
 }
 
-func (w *watcher) showKeys(ctx context.Context, keys []string) error {
+func (w *watcher) emitKeys(ctx context.Context, keys []string) error {
 	states, errs := make([]kinds.State, len(keys)), make([]error, len(keys))
 	var wg sync.WaitGroup
 	for i, key := range keys {
@@ -136,7 +136,7 @@ func (w *watcher) showKeys(ctx context.Context, keys []string) error {
 		if states[i].Due {
 			w.due[keys[i]] = states[i].Stamp
 		}
-		err = w.show(ctx, w.follower.Read(keys[i], states[i]))
+		err = w.emit(ctx, w.follower.Read(keys[i], states[i]))
 	}
 	return err
 }
@@ -149,7 +149,7 @@ func (w *watcher) read(ctx context.Context, key string) (kinds.State, error) {
 	return kinds.ParseState(answer)
 }
 
-// askKey repeats a message while the key has waited in vain.
+// askKey repeats a long poll until the key sends a non-empty answer.
 func (w *watcher) askKey(ctx context.Context, key string, message []byte) (answer []byte, err error) {
 	for len(answer) == 0 && err == nil {
 		answer, err = w.ask(ctx, core.Key{Type: w.of.Type, Name: key}, core.OutboxMethod, message)
@@ -169,7 +169,7 @@ func (w *watcher) settle(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return w.show(ctx, w.follower.AllRead(end))
+	return w.emit(ctx, w.follower.AllRead(end))
 }
 
 func (w *watcher) follow(ctx context.Context, answer []byte) error {
@@ -177,12 +177,12 @@ func (w *watcher) follow(ctx context.Context, answer []byte) error {
 	if err != nil {
 		return err
 	}
-	return w.show(ctx, changes)
+	return w.emit(ctx, changes)
 }
 
-// show passes events on. The present state of a key stands in for one that the feed lacks. It also does
-// for the changes up to it, or the key would go back in time.
-func (w *watcher) show(ctx context.Context, changes []kinds.Change) error {
+// emit yields events. If the feed lacks a state, emit reads the current one from the key. It does the
+// same for later changes up to that state, because the key would otherwise seem to go back in time.
+func (w *watcher) emit(ctx context.Context, changes []kinds.Change) error {
 	for _, c := range changes {
 		if c.Lost || c.Stamp.Less(w.early[c.Key]) {
 			s, err := w.read(ctx, c.Key)
@@ -194,7 +194,7 @@ func (w *watcher) show(ctx context.Context, changes []kinds.Change) error {
 			delete(w.early, c.Key)
 		}
 		if !w.yield(c, nil) {
-			return errEnough
+			return errStopped
 		}
 	}
 	return nil

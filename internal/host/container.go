@@ -7,9 +7,9 @@ import (
 	"chainmail/engine/core"
 )
 
-// Container is the part of actor.Map, actor.List and actor.Blob that a state can find and attach to its
-// pages. They embed it under an unexported alias. K is the type of a Map's keys, ListKey or BlobKey. V
-// is the type of the values.
+// Container links an actor.Map, actor.List or actor.Blob to its pages. These types embed it under an
+// unexported alias, which lets this package find them in a state by reflection. K is the type of a Map's
+// keys, or ListKey or BlobKey. V is the type of the values.
 type Container[K, V any] struct{ p *Pages }
 
 // ListKey and BlobKey stand for the keys of a List and a Blob. Both have a header page, whose name is
@@ -22,8 +22,8 @@ type (
 // MaxBlob is the maximum size of a Blob outside a state. It bounds what Blob.Bytes allocates.
 const MaxBlob = 1 << 30
 
-// box is the interface of all Containers: state fields that span several pages.
-type box interface {
+// anyContainer is the interface of all Containers: state fields that span several pages.
+type anyContainer interface {
 	// slot returns the field that points to the container's pages. It also identifies the container.
 	slot() **Pages
 	// elem returns the type of the values, or nil for bytes.
@@ -59,7 +59,7 @@ func (c *Container[K, V]) layout() string {
 // Read returns the pages of c. A container that belongs to no state gets pages in memory.
 func Read[K, V any](c *Container[K, V]) *Pages {
 	if c.p == nil {
-		c.p = empty(c.elem())
+		c.p = detachedPages(c.elem())
 	}
 	return c.p
 }
@@ -76,7 +76,7 @@ func Write[K, V any](c *Container[K, V]) *Pages {
 
 // attach makes c use the pages p. If c has entries, they are written there. If that panics, c is not
 // attached.
-func attach(c box, p *Pages) {
+func attach(c anyContainer, p *Pages) {
 	p.Header = Header{}
 	if old := *c.slot(); old != nil {
 		layout, elem := c.layout(), c.elem()

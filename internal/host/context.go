@@ -19,7 +19,7 @@ type lazyCtx struct {
 	mu    sync.Mutex
 	timed context.Context // nil until Done is called
 	stop  context.CancelFunc
-	over  bool
+	ended bool
 }
 
 func (c *lazyCtx) Deadline() (time.Time, bool) {
@@ -38,7 +38,7 @@ func (c *lazyCtx) Done() <-chan struct{} {
 		} else {
 			c.timed, c.stop = context.WithDeadline(c.Context, c.deadline)
 		}
-		if c.over {
+		if c.ended {
 			c.stop()
 		}
 	}
@@ -53,7 +53,7 @@ func (c *lazyCtx) Err() error {
 		return c.timed.Err()
 	case c.Context.Err() != nil:
 		return c.Context.Err()
-	case c.over:
+	case c.ended:
 		return context.Canceled
 	case !c.deadline.IsZero() && time.Now().After(c.deadline):
 		return context.DeadlineExceeded
@@ -79,7 +79,7 @@ func (c *lazyCtx) Value(k any) any {
 func (c *lazyCtx) end() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.over = true
+	c.ended = true
 	if c.stop != nil {
 		c.stop()
 	}

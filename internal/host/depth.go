@@ -63,7 +63,7 @@ func checkDepth(c Codec, v reflect.Value, left int) error {
 		}
 	case reflect.Struct:
 		for i := range v.NumField() {
-			if written(c, v.Type().Field(i)) {
+			if isEncoded(c, v.Type().Field(i)) {
 				if err := checkDepth(c, v.Field(i), left-1); err != nil {
 					return err
 				}
@@ -93,7 +93,7 @@ func mayBeDeep(c Codec, t reflect.Type) bool {
 
 func isDeep(c Codec, t reflect.Type, above []reflect.Type) bool {
 	switch {
-	case own(c, t):
+	case hasOwnEncoding(c, t):
 		return false
 	case t.Kind() == reflect.Interface || slices.Contains(above, t):
 		return true
@@ -105,5 +105,5 @@ func isDeep(c Codec, t reflect.Type, above []reflect.Type) bool {
 	case reflect.Pointer, reflect.Slice, reflect.Array:
 		return isDeep(c, t.Elem(), above)
 	}
-	return anyField(t, func(f reflect.StructField) bool { return written(c, f) && isDeep(c, f.Type, above) })
+	return anyField(t, func(f reflect.StructField) bool { return isEncoded(c, f) && isDeep(c, f.Type, above) })
 }

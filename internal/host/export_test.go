@@ -31,7 +31,7 @@ func (d *Type) LoadAndMigrate(kept core.Pages) (*State, []core.Change, error) {
 
 func (s *state) Value() any                   { return s.ptr.Interface() }
 func (s *state) Take() ([]core.Change, error) { return s.take(nil) }
-func (s *state) On(kept core.Pages)           { s.on(kept) }
+func (s *state) On(kept core.Pages)           { s.rebase(kept) }
 func (s *state) Undo() error                  { return s.undo() }
 func (s *state) Bound(maximum int64)          { s.bound(maximum) }
 

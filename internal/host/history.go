@@ -21,14 +21,14 @@ func (h *Host) record(e *core.Execute, x *core.Executed) {
 // goroutine, because they wait for other members.
 func (h *Host) runFeed(e *core.Execute, done func(*core.Executed)) *core.Executed {
 	if !feeds.ForRegistry(&e.Request) {
-		return h.watched(h.received(e), e)
+		return h.runWatch(h.incomingContext(e), e)
 	}
-	h.wg.Go(func() { done(h.watched(h.received(e), e)) })
+	h.wg.Go(func() { done(h.runWatch(h.incomingContext(e), e)) })
 	return nil
 }
 
-// watched handles a message from a watcher or a feed, wrapped in the Incoming interceptors.
-func (h *Host) watched(ctx context.Context, e *core.Execute) (x *core.Executed) {
+// runWatch handles a message from a watcher or a feed, wrapped in the Incoming interceptors.
+func (h *Host) runWatch(ctx context.Context, e *core.Execute) (x *core.Executed) {
 	defer func() {
 		if p := recover(); p != nil {
 			x = failed(e, core.Errorf(core.AppPanic, "watch of %s panicked: %v", e.Key, p))

@@ -37,7 +37,7 @@ type Host struct {
 	cfg   Config
 	log   hclog.Logger
 	types map[string]*Type
-	keys  keysIn
+	keys  keyPatterns
 
 	panics   sync.Map      // "type.method" -> *rate.Limiter for its panic log lines
 	panicked atomic.Uint64 // handlers that have panicked
@@ -49,13 +49,13 @@ type Host struct {
 
 	revokedUntil atomic.Int64 // see RevokeLeases
 
-	mu      sync.RWMutex
-	closed  bool
-	acts    map[uint64]*instance
-	byKey   map[core.Key]*instance       // instances of types with LocalReads
-	plain   map[uint64]*kinds.DedupTable // cached large dedup tables of built-in types, by activation
-	jobs    map[uint64]*job              // pending Self.Do calls, by job ID
-	lastJob uint64
+	mu        sync.RWMutex
+	closed    bool
+	instances map[uint64]*instance
+	byKey     map[core.Key]*instance       // instances of types with LocalReads
+	dedup     map[uint64]*kinds.DedupTable // cached large dedup tables of built-in types, by activation
+	jobs      map[uint64]*job              // pending Self.Do calls, by job ID
+	lastJob   uint64
 }
 
 // Config configures a Host.
@@ -76,18 +76,18 @@ type Clock interface{ Now() core.Time }
 // builtin has the handlers of the built-in types, which are pure functions.
 var builtin = kinds.Builtin()
 
-// plainMemory holds the size and retention of the dedup tables of the built-in types.
-var plainMemory = kinds.Memory{Answers: 8, DedupTTL: kinds.DefaultDedupTTL}
+// builtinDedup holds the size and retention of the dedup tables of the built-in types.
+var builtinDedup = kinds.DedupConfig{Answers: 8, DedupTTL: kinds.DefaultDedupTTL}
 
 // New returns a Host.
 func New(cfg Config) *Host {
 	h := &Host{cfg: cfg, log: cmp.Or(cfg.Logger, hclog.NewNullLogger()).Named("actor"), types: map[string]*Type{},
-		acts: map[uint64]*instance{}, byKey: map[core.Key]*instance{}, plain: map[uint64]*kinds.DedupTable{}, jobs: map[uint64]*job{}}
+		instances: map[uint64]*instance{}, byKey: map[core.Key]*instance{}, dedup: map[uint64]*kinds.DedupTable{}, jobs: map[uint64]*job{}}
 	for _, d := range cfg.Types {
 		h.types[d.Name] = d
 	}
 	h.lastJob = rand.Uint64() // random, so that a delayed message from a former owner matches no job here
-	h.keys = newKeysIn(h.typeNames())
+	h.keys = newKeyPatterns(h.typeNames())
 	h.ctx, h.stop = context.WithCancel(context.Background())
 	return h
 }
@@ -106,13 +106,13 @@ func (h *Host) Run(e *core.Execute, done func(*core.Executed)) *core.Executed {
 		return h.runFeed(e, done)
 	}
 	if d == nil {
-		return h.runPlain(e, done)
+		return h.runBuiltin(e, done)
 	}
 	i := h.instance(d, e)
 	if i == nil {
 		return failed(e, core.Errorf(core.AppFailed, "member %s is closing", h.cfg.Caller.Self))
 	}
-	i.clean.Store(nil)
+	i.lease.Store(nil)
 	if d.Inline && i.mu.TryLock() { // the engine must not block on a lock held by a local read
 		return i.runToEnd(e, done)
 	}
@@ -134,7 +134,7 @@ func (i *instance) runToEnd(e *core.Execute, done func(*core.Executed)) (x *core
 			return
 		}
 		i.st = nil // discards the handler's changes; the next message reloads the state
-		x = exited(e, i.shown(e.Method))
+		x = exited(e, i.displayName(e.Method))
 		i.mu.Unlock()
 		done(x)
 	}()
@@ -156,12 +156,12 @@ func (h *Host) instance(d *Type, e *core.Execute) *instance {
 	if h.closed {
 		return nil
 	}
-	i := h.acts[e.Activation]
+	i := h.instances[e.Activation]
 	if i == nil {
 		i = &instance{h: h, d: d, key: e.Key}
-		i.beside = Turn{i: i, beside: true}
-		i.ctx = lazyCtx{Context: h.ctx, of: &i.beside}
-		h.acts[e.Activation] = i
+		i.background = Turn{i: i, isBackground: true}
+		i.ctx = lazyCtx{Context: h.ctx, of: &i.background}
+		h.instances[e.Activation] = i
 		if d.LocalReads && len(h.cfg.Incoming)+len(h.cfg.Caller.Outgoing) == 0 { // the fast path would bypass interceptors
 			h.byKey[e.Key] = i
 		}
@@ -177,12 +177,12 @@ func (h *Host) Ended(e *core.Ended) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	delete(h.plain, e.Activation)
-	i := h.acts[e.Activation]
+	delete(h.dedup, e.Activation)
+	i := h.instances[e.Activation]
 	if i == nil {
 		return
 	}
-	delete(h.acts, e.Activation)
+	delete(h.instances, e.Activation)
 	if h.byKey[i.key] == i {
 		delete(h.byKey, i.key)
 	}
@@ -196,22 +196,22 @@ func (h *Host) Ended(e *core.Ended) {
 // Later messages run normally. The result of an interrupted handler is processed as usual.
 func (h *Host) Interrupt() {
 	h.mu.Lock()
-	acts := slices.Collect(maps.Values(h.acts))
+	instances := slices.Collect(maps.Values(h.instances))
 	h.mu.Unlock()
-	for _, i := range acts {
+	for _, i := range instances {
 		i.interrupt()
 	}
 }
 
-// closeWait is how long Close waits for handlers that ignore their contexts.
-const closeWait = 2 * time.Second
+// closeTimeout is how long Close waits for handlers that ignore their contexts.
+const closeTimeout = 2 * time.Second
 
 // Close cancels all contexts and waits for everything that runs. A handler that does not return is
 // abandoned, and Close returns an error.
 func (h *Host) Close() error {
 	h.mu.Lock()
 	h.closed = true
-	left := slices.Collect(maps.Values(h.acts))
+	left := slices.Collect(maps.Values(h.instances))
 	h.mu.Unlock()
 	h.stop()
 	gone := make(chan struct{})
@@ -225,14 +225,14 @@ func (h *Host) Close() error {
 	select {
 	case <-gone:
 		return nil
-	case <-time.After(closeWait):
-		return fmt.Errorf("member %s: handlers did not return within %s after their contexts ended", h.cfg.Caller.Self, closeWait)
+	case <-time.After(closeTimeout):
+		return fmt.Errorf("member %s: handlers did not return within %s after their contexts ended", h.cfg.Caller.Self, closeTimeout)
 	}
 }
 
-// runPlain runs a message of a built-in type. If an interceptor calls runtime.Goexit, runPlain
+// runBuiltin runs a message of a built-in type. If an interceptor calls runtime.Goexit, runBuiltin
 // does not return and passes a failure to done instead.
-func (h *Host) runPlain(e *core.Execute, done func(*core.Executed)) (x *core.Executed) {
+func (h *Host) runBuiltin(e *core.Execute, done func(*core.Executed)) (x *core.Executed) {
 	defer func() {
 		if p := recover(); p != nil {
 			x = failed(e, core.Errorf(core.AppPanic, "handler of %s panicked on %q: %v", e.Key, e.Method, p))
@@ -241,26 +241,26 @@ func (h *Host) runPlain(e *core.Execute, done func(*core.Executed)) (x *core.Exe
 		}
 	}()
 	if e.First {
-		h.dropWindow(e.Activation)
+		h.dropDedupTable(e.Activation)
 	}
 	f := builtin[e.Key.Type]
 	if f == nil {
 		return failed(e, core.Errorf(core.AppNoMethod, "actor type %q is not known on member %s; register it there", e.Key.Type, h.cfg.Caller.Self))
 	}
 	if e.Method == core.WatchMethod || e.Method == core.OutboxMethod {
-		return h.watched(h.received(e), e)
+		return h.runWatch(h.incomingContext(e), e)
 	}
-	w, kept := h.window(e)
+	w, kept := h.builtinDedupTable(e)
 	if w != nil {
 		if !kept {
 			defer w.Free()
 		}
-		if x := before(w, e); x != nil {
-			return h.interceptRepeat(h.received(e), e, x)
+		if x := findDuplicate(w, e); x != nil {
+			return h.interceptDuplicate(h.incomingContext(e), e, x)
 		}
 	}
 	if len(h.cfg.Incoming) > 0 {
-		f = h.interceptPlain(f, e)
+		f = h.interceptBuiltin(f, e)
 	}
 	body, changes, err := f(e.State, e.Method, e.Body)
 	if err != nil {
@@ -268,21 +268,21 @@ func (h *Host) runPlain(e *core.Execute, done func(*core.Executed)) (x *core.Exe
 	}
 	x = e.Outcome()
 	x.Body, x.Changes = body, changes
-	x = noted(w, e, x, false)
+	x = recordRequest(w, e, x, false)
 	h.record(e, x)
 	return x
 }
 
-// received returns a context with e's metadata, for intercepting a message that has no instance
+// incomingContext returns a context with e's metadata, for intercepting a message that has no instance
 // and therefore no handler context.
-func (h *Host) received(e *core.Execute) context.Context {
+func (h *Host) incomingContext(e *core.Execute) context.Context {
 	return context.WithValue(h.ctx, calls.ReceivedMetadata, e.Metadata)
 }
 
-// interceptPlain returns the handler of a built-in type with the interceptors around it.
-func (h *Host) interceptPlain(f kinds.Handler, e *core.Execute) kinds.Handler {
+// interceptBuiltin returns the handler of a built-in type with the interceptors around it.
+func (h *Host) interceptBuiltin(f kinds.Handler, e *core.Execute) kinds.Handler {
 	return func(state core.Pages, method string, message []byte) (body []byte, changes []core.Change, err error) {
-		err = calls.Intercept(h.received(e), h.cfg.Incoming, &e.Request, func(context.Context) (err error) {
+		err = calls.Intercept(h.incomingContext(e), h.cfg.Incoming, &e.Request, func(context.Context) (err error) {
 			body, changes, err = f(state, method, message)
 			return err
 		})
@@ -290,10 +290,10 @@ func (h *Host) interceptPlain(f kinds.Handler, e *core.Execute) kinds.Handler {
 	}
 }
 
-// interceptRepeat runs the Incoming interceptors for a duplicate request, which is answered with x
+// interceptDuplicate runs the Incoming interceptors for a duplicate request, which is answered with x
 // from the dedup table instead of being run. Otherwise a caller that the interceptors reject could
 // obtain the answer to another caller's request.
-func (h *Host) interceptRepeat(ctx context.Context, e *core.Execute, x *core.Executed) (out *core.Executed) {
+func (h *Host) interceptDuplicate(ctx context.Context, e *core.Execute, x *core.Executed) (out *core.Executed) {
 	if len(h.cfg.Incoming) == 0 {
 		return x
 	}
@@ -338,17 +338,17 @@ func checkAnswer(k core.Key, method string, body []byte) error {
 // restore replaces a key's state with one from a backup, and ends the instance that holds the old
 // state. d is nil for a built-in type.
 func (h *Host) restore(d *Type, e *core.Execute) *core.Executed {
-	mem, version := &plainMemory, 0
+	mem, version := &builtinDedup, 0
 	if d != nil {
 		version = d.SchemaVersion
 		if mem = nil; d.DedupSize >= 0 {
-			mem = &kinds.Memory{Answers: d.DedupSize, DedupTTL: d.DedupTTL}
+			mem = &kinds.DedupConfig{Answers: d.DedupSize, DedupTTL: d.DedupTTL}
 		}
 	}
 	if mem != nil && e.IdempotencyKey != "" {
 		w := kinds.LoadDedupTable(e, *mem)
 		defer w.Free()
-		if x := before(w, e); x != nil {
+		if x := findDuplicate(w, e); x != nil {
 			return x
 		}
 	}
@@ -360,44 +360,44 @@ func (h *Host) restore(d *Type, e *core.Execute) *core.Executed {
 	return x
 }
 
-// dropWindow discards the cached dedup table of an activation, because it may include writes that
+// dropDedupTable discards the cached dedup table of an activation, because it may include writes that
 // were rejected. Most activations have none, so it checks under the read lock first to avoid
 // blocking all workers.
-func (h *Host) dropWindow(activation uint64) {
+func (h *Host) dropDedupTable(activation uint64) {
 	h.mu.RLock()
-	_, kept := h.plain[activation]
+	_, kept := h.dedup[activation]
 	h.mu.RUnlock()
 	if kept {
 		h.mu.Lock()
-		delete(h.plain, activation)
+		delete(h.dedup, activation)
 		h.mu.Unlock()
 	}
 }
 
-// window returns the dedup table for a key of a built-in type, or nil if the message has no
+// builtinDedupTable returns the dedup table for a key of a built-in type, or nil if the message has no
 // idempotency key. kept reports whether the table is cached for later messages; if not, the caller
 // must free it.
-func (h *Host) window(e *core.Execute) (w *kinds.DedupTable, kept bool) {
+func (h *Host) builtinDedupTable(e *core.Execute) (w *kinds.DedupTable, kept bool) {
 	if e.IdempotencyKey == "" {
 		return nil, false
 	}
 	h.mu.RLock()
-	w, kept = h.plain[e.Activation]
+	w, kept = h.dedup[e.Activation]
 	h.mu.RUnlock()
 	if !kept {
-		w = kinds.LoadDedupTable(e, plainMemory) // built outside the lock, which all workers share
+		w = kinds.LoadDedupTable(e, builtinDedup) // built outside the lock, which all workers share
 		if kept = w.Big(); kept {
 			h.mu.Lock()
-			h.plain[e.Activation] = w
+			h.dedup[e.Activation] = w
 			h.mu.Unlock()
 		}
 	}
 	return w, kept
 }
 
-// before looks e up in the dedup table. It returns nil if the message is new and must run.
+// findDuplicate looks e up in the dedup table. It returns nil if the message is new and must run.
 // Otherwise it returns the outcome to use instead: the stored answer, or an error.
-func before(w *kinds.DedupTable, e *core.Execute) *core.Executed {
+func findDuplicate(w *kinds.DedupTable, e *core.Execute) *core.Executed {
 	refused := func(code uint16, format string, args ...any) *core.Executed {
 		x := failed(e, core.Errorf(code, "request %q of %s %s", e.IdempotencyKey, e.Key, fmt.Sprintf(format, args...)))
 		x.HasSideEffects = code == core.AppUnknown
@@ -418,13 +418,13 @@ func before(w *kinds.DedupTable, e *core.Execute) *core.Executed {
 	return x
 }
 
-// noted records the message in the dedup table w, as part of x.Changes, so that a retry is
+// recordRequest records the message in the dedup table w, as part of x.Changes, so that a retry is
 // recognized. A message that changed nothing can safely run again and is not recorded. Recording a
 // message that changed only other actors costs an extra commit, so it is done only if the caller
 // chose the idempotency key. undone means that the handler failed and was rolled back.
-func noted(w *kinds.DedupTable, e *core.Execute, x *core.Executed, undone bool) *core.Executed {
-	reached := x.HasSideEffects && !undone && !e.Generated
-	if w != nil && (len(x.Changes) > 0 || reached) {
+func recordRequest(w *kinds.DedupTable, e *core.Execute, x *core.Executed, undone bool) *core.Executed {
+	changedOthers := x.HasSideEffects && !undone && !e.Generated
+	if w != nil && (len(x.Changes) > 0 || changedOthers) {
 		w.Note(e, x)
 	}
 	return x
@@ -438,6 +438,7 @@ func deletes(changes []core.Change) bool {
 // maxErrorText is the maximum length of an error text on the wire, in bytes.
 const maxErrorText = 2 << 10
 
+// failed returns the outcome of a message that has failed with err.
 func failed(e *core.Execute, err error) *core.Executed {
 	x := &core.Executed{Activation: e.Activation, Seq: e.Seq, AppCode: core.AppFailed, Text: err.Error()}
 	if own, ok := errors.AsType[*core.AppError](err); ok {
@@ -447,9 +448,9 @@ func failed(e *core.Execute, err error) *core.Executed {
 	return x
 }
 
-// panicEvery is the minimum interval between log lines about panics of one method, so that a
+// panicLogInterval is the minimum interval between log lines about panics of one method, so that a
 // caller cannot flood the log. The caller still gets an error for each panic.
-const panicEvery = 10 * time.Second
+const panicLogInterval = 10 * time.Second
 
 // Panics returns how many messages have ended with a panic.
 func (h *Host) Panics() uint64 { return h.panicked.Load() }
@@ -465,11 +466,11 @@ func (i *instance) protect(what string, err *error) {
 		return
 	}
 	i.h.panicked.Add(1)
-	limiter, _ := i.h.panics.LoadOrStore(i.d.Name+"."+i.shown(what), rate.NewLimiter(rate.Every(panicEvery), 1))
+	limiter, _ := i.h.panics.LoadOrStore(i.d.Name+"."+i.displayName(what), rate.NewLimiter(rate.Every(panicLogInterval), 1))
 	if limiter.(*rate.Limiter).Allow() {
-		i.h.log.Error("handler panicked", "member", i.h.cfg.Caller.Self, "key", i.key.Hashed(), "error", i.hidden(p), "stack", string(debug.Stack()))
+		i.h.log.Error("handler panicked", "member", i.h.cfg.Caller.Self, "key", i.key.Hashed(), "error", i.redact(p), "stack", string(debug.Stack()))
 	}
-	*err = core.Errorf(core.AppPanic, "%s of %s panicked: %v", i.shown(what), i.key, p)
+	*err = core.Errorf(core.AppPanic, "%s of %s panicked: %v", i.displayName(what), i.key, p)
 	if cause, ok := p.(error); ok {
 		*err = &withCause{*err, cause} // cause may be the error of a call, and carry its class
 	}

@@ -19,25 +19,25 @@ type instance struct {
 	h   *Host
 	d   *Type
 	key core.Key
-	ctx lazyCtx // ends with the activation; its Turn is &beside
+	ctx lazyCtx // ends with the activation; its Turn is &background
 
-	clean    atomic.Pointer[core.GrantLease] // the read lease; non-nil only while all executed messages are committed
-	mu       syncx.Mutex                     // held while a message is running
-	over     bool
-	st       *state               // nil: not loaded yet
-	window   *kinds.DedupTable    // dedup table, cached only if it is large; see requests
-	awake    bool                 // OnActivate has been called on st
-	unsaved  bool                 // st has changes of OnActivate that were not committed, because the key does not exist
-	turn     atomic.Pointer[Turn] // of the running message, or nil
-	beside   Turn                 // Turn of code that runs outside a message, see Turn.beside
-	body     bool                 // Run was started
-	bodyDone bool                 // Run has returned nil
+	lease      atomic.Pointer[core.GrantLease] // the read lease; non-nil only while all executed messages are committed
+	mu         syncx.Mutex                     // held while a message is running
+	ended      bool                            // the activation has ended
+	st         *state                          // nil: not loaded yet
+	dedup      *kinds.DedupTable               // dedup table, cached only if it is large; see dedupTable
+	activated  bool                            // OnActivate has been called on st
+	unsaved    bool                            // st has changes of OnActivate that were not committed, because the key does not exist
+	turn       atomic.Pointer[Turn]            // of the running message, or nil
+	background Turn                            // Turn of code that runs outside a message, see Turn.isBackground
+	runStarted bool                            // Type.Run was started
+	runDone    bool                            // Run has returned nil
 
-	timers  map[string]*timer
-	remind  map[string]*timer
-	retryAt time.Time // earliest retry of a failed reminder, see armReminders
-	streams map[string]*stream
-	flowing string // method of the last stream that ran
+	timers     map[string]*timer
+	remind     map[string]*timer
+	retryAt    time.Time // earliest retry of a failed reminder, see armReminders
+	streams    map[string]*stream
+	lastStream string // method of the last stream that ran; see displayName
 
 	running  atomic.Pointer[turnCtx] // of the running message, or nil
 	workMu   sync.Mutex
@@ -66,9 +66,9 @@ func (i *instance) run(e *core.Execute) *core.Executed {
 		i.st = nil
 	}
 	if e.Method == core.WatchMethod || e.Method == core.OutboxMethod { // they must not wake the actor, which could change its state
-		return i.h.watched(ctx, e)
+		return i.h.runWatch(ctx, e)
 	}
-	first, err := i.wakeUp(ctx, t, e)
+	first, err := i.ensureLoaded(ctx, t, e)
 	if err != nil {
 		return i.failed(t, e, err, false)
 	}
@@ -83,7 +83,7 @@ func (i *instance) run(e *core.Execute) *core.Executed {
 	if len(first) > 0 {
 		x.Changes = append(first, x.Changes...)
 	}
-	i.mark(e, x)
+	i.updateActiveMarker(e, x)
 	x.Changes = st.stampSchemaVersion(e.State, x.Changes)
 	i.h.record(e, x)
 	i.settleTimers(t, e, x.Changes)
@@ -102,16 +102,16 @@ func changesState(changes []core.Change) bool {
 	return slices.ContainsFunc(changes, func(ch core.Change) bool { return !core.IsAuxiliaryPage(ch.Name) })
 }
 
-// wakeUp loads the state if it is not loaded, which includes running Migrate and OnActivate. It
+// ensureLoaded loads the state if it is not loaded, which includes running Migrate and OnActivate. It
 // returns the changes that those two made.
-func (i *instance) wakeUp(ctx context.Context, t *Turn, e *core.Execute) ([]core.Change, error) {
+func (i *instance) ensureLoaded(ctx context.Context, t *Turn, e *core.Execute) ([]core.Change, error) {
 	if i.st != nil {
 		if !i.unsaved {
-			i.st.on(e.State)
+			i.st.rebase(e.State)
 		}
 		return nil, nil
 	}
-	i.awake, i.unsaved = false, false
+	i.activated, i.unsaved = false, false
 	var st *state
 	var out []core.Change
 	err := i.protected("load", func() (err error) { st, out, err = i.d.loadAndMigrate(e.Key, e.State); return err })
@@ -123,7 +123,7 @@ func (i *instance) wakeUp(ctx context.Context, t *Turn, e *core.Execute) ([]core
 	for id := range i.streams { // they use the previous state
 		i.dropStream(id)
 	}
-	i.window = nil
+	i.dedup = nil
 	i.armReminders(e.State)
 	if i.d.OnActivate == nil {
 		return out, nil
@@ -140,7 +140,7 @@ func (i *instance) wakeUp(ctx context.Context, t *Turn, e *core.Execute) ([]core
 		i.st = nil
 		return nil, err
 	}
-	i.awake = true
+	i.activated = true
 	return append(out, t.doLater()...), nil
 }
 
@@ -156,7 +156,7 @@ func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 	reads := i.reads(e.Method)
 	var w *kinds.DedupTable
 	if e.IdempotencyKey != "" && !reads && i.d.DedupSize >= 0 {
-		w = i.requests(e)
+		w = i.dedupTable(e)
 	}
 	switch {
 	case w != nil || reads:
@@ -166,11 +166,11 @@ func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 		return failed(e, core.Errorf(core.AppUnknown, "a request of %s was repeated %s after its first attempt, and its type keeps no idempotency keys; it may have taken effect", e.Key, e.Tried))
 	}
 	if w != nil {
-		if w != i.window {
+		if w != i.dedup {
 			defer w.Free()
 		}
-		if x := before(w, e); x != nil {
-			return i.h.interceptRepeat(ctx, e, x)
+		if x := findDuplicate(w, e); x != nil {
+			return i.h.interceptDuplicate(ctx, e, x)
 		}
 	}
 	var body []byte
@@ -183,7 +183,7 @@ func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 			body, err = i.intercepted(ctx, t, e)
 		}
 		if err == nil {
-			err = checkAnswer(i.key, i.shown(e.Method), body)
+			err = checkAnswer(i.key, i.displayName(e.Method), body)
 		}
 		return err
 	}
@@ -199,10 +199,10 @@ func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 	}
 	if err != nil {
 		x := i.failure(t, e, reads, err)
-		return noted(w, e, x, i.d.OnFailure != Keep)
+		return recordRequest(w, e, x, i.d.OnFailure != Keep)
 	}
 	x := e.Outcome()
-	x.Body, x.HasSideEffects = body, t.reaches()
+	x.Body, x.HasSideEffects = body, t.hasSideEffects()
 	if reads {
 		return x
 	}
@@ -212,18 +212,18 @@ func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 		x.Changes = append(x.Changes, i.d.schemaChange()) // the first write creates the key, even with the zero value
 	}
 	x.Stop, x.Reason = t.stop, t.reason
-	return noted(w, e, x, false)
+	return recordRequest(w, e, x, false)
 }
 
-// requests returns the key's dedup table. A large table is cached in i.window; a small one is
+// dedupTable returns the key's dedup table. A large table is cached in i.dedup; a small one is
 // rebuilt for each message.
-func (i *instance) requests(e *core.Execute) *kinds.DedupTable {
-	if i.window != nil {
-		return i.window
+func (i *instance) dedupTable(e *core.Execute) *kinds.DedupTable {
+	if i.dedup != nil {
+		return i.dedup
 	}
-	w := kinds.LoadDedupTable(e, kinds.Memory{Answers: i.d.DedupSize, DedupTTL: i.d.DedupTTL})
+	w := kinds.LoadDedupTable(e, kinds.DedupConfig{Answers: i.d.DedupSize, DedupTTL: i.d.DedupTTL})
 	if w.Big() {
-		i.window = w
+		i.dedup = w
 	}
 	return w
 }
@@ -238,8 +238,8 @@ func (i *instance) query(t *Turn, method string, f func() error) error {
 	if asked := t.query(false); err == nil {
 		err = asked
 	}
-	if name := i.st.spoiled(); err == nil && name != "" {
-		err = core.Errorf(core.AppFailed, "query %s of type %s changes %s; make it a Handle", i.shown(method), i.d.Name, name)
+	if name := i.st.changedField(); err == nil && name != "" {
+		err = core.Errorf(core.AppFailed, "query %s of type %s changes %s; make it a Handle", i.displayName(method), i.d.Name, name)
 	}
 	return err
 }
@@ -267,7 +267,7 @@ func (i *instance) call(ctx context.Context, t *Turn, e *core.Execute) ([]byte, 
 		t.stop = e.First && !active
 		return nil, nil
 	case doneMethod:
-		i.bodyDone = true
+		i.runDone = true
 		t.stop = len(i.remind) == 0
 		return nil, nil
 	case doMethod:
@@ -291,12 +291,12 @@ func (i *instance) call(ctx context.Context, t *Turn, e *core.Execute) ([]byte, 
 	return m.Handle(ctx, state, e.Body)
 }
 
-// shown returns the method name to use in error messages. The internal methods for streams and
+// displayName returns the method name to use in error messages. The internal methods for streams and
 // Self.Do are replaced with names that the user knows.
-func (i *instance) shown(method string) string {
+func (i *instance) displayName(method string) string {
 	switch {
-	case (method == calls.NextMethod || method == calls.PushMethod) && i.flowing != "":
-		return i.flowing
+	case (method == calls.NextMethod || method == calls.PushMethod) && i.lastStream != "":
+		return i.lastStream
 	case method == doMethod:
 		return doShown
 	}
@@ -309,7 +309,7 @@ func (i *instance) shown(method string) string {
 func (i *instance) failed(t *Turn, e *core.Execute, err error, kept bool) *core.Executed {
 	x := failed(e, err)
 	x.AppCode = i.d.codeOf(err)
-	x.HasSideEffects = t.reaches()
+	x.HasSideEffects = t.hasSideEffects()
 	if kept && x.AppCode < core.AppListed && x.AppCode != core.AppPanic && x.AppCode != core.AppUnknown {
 		x.AppCode = core.AppFailed // the other codes promise that nothing has changed
 	}
@@ -345,20 +345,20 @@ func (i *instance) undo() {
 	}
 }
 
-// mark adds or removes the @active marker, so that it is present while the actor has an unfinished
+// updateActiveMarker adds or removes the @active marker, so that it is present while the actor has an unfinished
 // Run function or pending reminders. It also starts Run if that has not happened yet.
-func (i *instance) mark(e *core.Execute, x *core.Executed) {
+func (i *instance) updateActiveMarker(e *core.Execute, x *core.Executed) {
 	if deletes(x.Changes) {
 		return
 	}
 	_, marked := e.State.Get(core.ActivePage)
-	want := i.d.Run != nil && !i.bodyDone && (!x.Stop || x.AppCode != 0) || len(i.remind) > 0
+	want := i.d.Run != nil && !i.runDone && (!x.Stop || x.AppCode != 0) || len(i.remind) > 0
 	if want != marked {
 		x.Changes = append(x.Changes, core.Change{Name: core.ActivePage, Delete: !want})
 	}
-	if i.d.Run != nil && !i.body && i.st != nil && !x.Stop && !i.over {
-		i.body = true
-		i.h.wg.Go(i.runBody)
+	if i.d.Run != nil && !i.runStarted && i.st != nil && !x.Stop && !i.ended {
+		i.runStarted = true
+		i.h.wg.Go(i.superviseRun)
 	}
 }
 
@@ -394,18 +394,18 @@ func (i *instance) end(reason string) {
 	i.ctx.end()
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if i.over {
+	if i.ended {
 		return
 	}
-	i.over = true
+	i.ended = true
 	disarmAll(i.timers)
 	disarmAll(i.remind)
 	for id := range i.streams {
 		i.dropStream(id)
 	}
-	if f := i.d.OnDeactivate; f != nil && i.st != nil && i.awake == (i.d.OnActivate != nil) {
+	if f := i.d.OnDeactivate; f != nil && i.st != nil && i.activated == (i.d.OnActivate != nil) {
 		if err := i.protected("OnDeactivate", func() error { f(&i.ctx, i.st.ptr.Interface(), reason); return nil }); err != nil {
-			i.h.log.Warn("deactivation failed", "key", i.key.Hashed(), "error", i.hidden(err))
+			i.h.log.Warn("deactivation failed", "key", i.key.Hashed(), "error", i.redact(err))
 		}
 	}
 }

@@ -79,24 +79,24 @@ func marshalJSON(v any) ([]byte, error) {
 
 // ShowState renders a key's pages as human-readable JSON: fields with their values, and containers
 // with the number of their pages. Values that JSON cannot represent are shown as text.
-func (d *Type) ShowState(kept map[string][]byte) (json.RawMessage, error) {
-	if d.IsNewer(kept) {
-		return nil, core.Errorf(core.AppNewerSchema, "the state has schema version %s of type %s, and this program knows only schema version %d; ask a member with the later program", kept[schemaPage], d.Name, d.SchemaVersion)
+func (d *Type) ShowState(pages map[string][]byte) (json.RawMessage, error) {
+	if d.IsNewer(pages) {
+		return nil, core.Errorf(core.AppNewerSchema, "the state has schema version %s of type %s, and this program knows only schema version %d; ask a member with the later program", pages[schemaPage], d.Name, d.SchemaVersion)
 	}
-	if d.IsOld(maps.All(kept)) {
-		if converted, err := d.present(kept); err == nil { // if Migrate fails, show the old state to help debug it
-			kept = converted
+	if d.IsOld(maps.All(pages)) {
+		if converted, err := d.migratedPages(pages); err == nil { // if Migrate fails, show the old state to help debug it
+			pages = converted
 		}
 	}
 	out := map[string]any{}
 	state := reflect.New(d.State).Elem()
 	for _, f := range d.plan {
-		if f.box {
-			out[f.name] = map[string]int{"pages": countPages(kept, f.name+"/")}
+		if f.isContainer {
+			out[f.name] = map[string]int{"pages": countPages(pages, f.name+"/")}
 			continue
 		}
 		v := state.FieldByIndex(f.index)
-		if b, ok := kept[f.name]; ok {
+		if b, ok := pages[f.name]; ok {
 			if err := d.Codec.Unmarshal(b, v.Addr().Interface()); err != nil {
 				return nil, fmt.Errorf("type %s: page %s of %d bytes: %w", d.Name, f.name, len(b), err)
 			}
@@ -111,8 +111,8 @@ func (d *Type) ShowState(kept map[string][]byte) (json.RawMessage, error) {
 	return json.Marshal(out)
 }
 
-func countPages(kept map[string][]byte, prefix string) (n int) {
-	for name := range kept {
+func countPages(pages map[string][]byte, prefix string) (n int) {
+	for name := range pages {
 		if strings.HasPrefix(name, prefix) && name != prefix { // the page named prefix holds the bounds
 			n++
 		}

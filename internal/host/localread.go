@@ -12,10 +12,10 @@ import (
 // messages are committed, and when the replicas last confirmed its epoch.
 func (h *Host) GrantLease(e *core.GrantLease) {
 	h.mu.RLock()
-	i := h.acts[e.Activation]
+	i := h.instances[e.Activation]
 	h.mu.RUnlock()
 	if i != nil {
-		i.clean.Store(e)
+		i.lease.Store(e)
 	}
 }
 
@@ -33,11 +33,11 @@ func (h *Host) RevokeLeases(e *core.RevokeLeases) {
 // Local is a calls.Sender that runs actors itself.
 type Local interface{ Actors() *Host }
 
-// ReadHere is the fast path for a query of a type with LocalReads: it runs the handler f on the
+// ReadLocal is the fast path for a query of a type with LocalReads: it runs the handler f on the
 // caller's goroutine. That requires that the actor is active on the member of s and has a valid read
-// lease. Nothing is encoded, because message and answer contain no pointers. If ReadHere returns false,
+// lease. Nothing is encoded, because message and answer contain no pointers. If ReadLocal returns false,
 // the caller must send the query through the engine.
-func (m *Method) ReadHere(ctx context.Context, s calls.Sender, key string, f func(ctx context.Context, state any) error) bool {
+func (m *Method) ReadLocal(ctx context.Context, s calls.Sender, key string, f func(ctx context.Context, state any) error) bool {
 	if !m.direct {
 		return false
 	}
@@ -46,25 +46,25 @@ func (m *Method) ReadHere(ctx context.Context, s calls.Sender, key string, f fun
 		return false
 	}
 	h, k := n.Actors(), core.Key{Type: m.d.Name, Name: key}
-	i, _ := h.readable(k)
+	i, _ := h.lockForRead(k)
 	if i == nil {
 		return false
 	}
 	defer i.mu.Unlock()
-	hc := &hereCtx{Context: ctx, turn: Turn{i: i}}
+	hc := &localCtx{Context: ctx, turn: Turn{i: i}}
 	if t := Current(ctx); t != nil {
 		var err error
 		if hc.turn.path, err = t.CallChain(k); err != nil {
 			return false // the regular path reports the error
 		}
 	}
-	return i.here(hc, m.Name, func() error { return f(hc, i.st.ptr.Interface()) })
+	return i.runLocal(hc, m.Name, func() error { return f(hc, i.st.ptr.Interface()) })
 }
 
 // Answer answers a query from another member in the goroutine that received it, without the engine.
-// The type must be Inline and have LocalReads. Answer also returns the stamp of the state. If here
+// The type must be Inline and have LocalReads. Answer also returns the stamp of the state. If ok
 // is false, the engine must answer the query instead.
-func (h *Host) Answer(r *core.Request) (answer []byte, stamp core.Stamp, here bool) {
+func (h *Host) Answer(r *core.Request) (answer []byte, stamp core.Stamp, ok bool) {
 	d := h.types[r.Key.Type]
 	if d == nil || !d.Inline || !d.LocalReads {
 		return nil, stamp, false
@@ -73,40 +73,40 @@ func (h *Host) Answer(r *core.Request) (answer []byte, stamp core.Stamp, here bo
 	if m == nil || !m.ReadOnly || m.Handle == nil {
 		return nil, stamp, false
 	}
-	i, stamp := h.readable(r.Key)
+	i, stamp := h.lockForRead(r.Key)
 	if i == nil {
 		return nil, stamp, false
 	}
 	defer i.mu.Unlock()
-	hc := &hereCtx{Context: &i.ctx, turn: Turn{i: i, path: r.Path}}
+	hc := &localCtx{Context: &i.ctx, turn: Turn{i: i, path: r.Path}}
 	if r.Metadata != "" {
 		hc.Context = context.WithValue(hc.Context, calls.SentMetadata, r.Metadata)
 	}
-	here = i.here(hc, r.Method, func() (err error) {
+	ok = i.runLocal(hc, r.Method, func() (err error) {
 		if answer, err = m.Handle(hc, i.st.ptr.Interface(), r.Body); err == nil {
 			err = checkAnswer(r.Key, r.Method, answer)
 		}
 		return err
 	})
-	return answer, stamp, here
+	return answer, stamp, ok
 }
 
-// hereCtx is the context of a query that ReadHere or Answer runs. It is cancelled when the caller's
+// localCtx is the context of a query that ReadLocal or Answer runs. It is cancelled when the caller's
 // context ends, the query returns or the activation ends. Setting that up costs more than most
 // queries do, so it is deferred to the first call of Deadline, Done or Err. If the caller has no
 // deadline, core.DefaultTimeout starts at that call.
-type hereCtx struct {
+type localCtx struct {
 	context.Context // of the caller
 	turn            Turn
 	bound           context.Context // guarded by turn.mu; nil until it is needed
 	stop            func()          // ends bound
 }
 
-func (c *hereCtx) Deadline() (time.Time, bool) { return c.bounded().Deadline() }
-func (c *hereCtx) Done() <-chan struct{}       { return c.bounded().Done() }
-func (c *hereCtx) Err() error                  { return c.bounded().Err() }
+func (c *localCtx) Deadline() (time.Time, bool) { return c.bounded().Deadline() }
+func (c *localCtx) Done() <-chan struct{}       { return c.bounded().Done() }
+func (c *localCtx) Err() error                  { return c.bounded().Err() }
 
-func (c *hereCtx) bounded() context.Context {
+func (c *localCtx) bounded() context.Context {
 	c.turn.mu.Lock()
 	defer c.turn.mu.Unlock()
 	if c.bound != nil {
@@ -119,22 +119,22 @@ func (c *hereCtx) bounded() context.Context {
 	bound, cancel := context.WithDeadline(c.Context, deadline)
 	unlink := context.AfterFunc(c.turn.i.work(), cancel)
 	c.bound, c.stop = bound, func() { unlink(); cancel() }
-	if c.turn.over {
+	if c.turn.ended {
 		c.stop()
 	}
 	return bound
 }
 
 // end is called when the query has returned.
-func (c *hereCtx) end() {
+func (c *localCtx) end() {
 	c.turn.mu.Lock()
 	defer c.turn.mu.Unlock()
-	if c.turn.over = true; c.stop != nil {
+	if c.turn.ended = true; c.stop != nil {
 		c.stop()
 	}
 }
 
-func (c *hereCtx) Value(k any) any {
+func (c *localCtx) Value(k any) any {
 	switch k {
 	case calls.HandlerKey{}:
 		return &c.turn
@@ -146,35 +146,35 @@ func (c *hereCtx) Value(k any) any {
 	return c.Context.Value(k)
 }
 
-// readable returns a key's instance, locked, and the stamp of its state. It returns nil unless the
+// lockForRead returns a key's instance, locked, and the stamp of its state. It returns nil unless the
 // instance is idle, is loaded and has a valid read lease. Callers must use the returned stamp and
-// not reload instance.clean, which the engine clears for the next message without holding the
+// not reload instance.lease, which the engine clears for the next message without holding the
 // lock.
-func (h *Host) readable(k core.Key) (*instance, core.Stamp) {
+func (h *Host) lockForRead(k core.Key) (*instance, core.Stamp) {
 	h.mu.RLock()
 	i := h.byKey[k]
 	h.mu.RUnlock()
 	if i == nil || !i.mu.TryLock() { // a message is running
 		return nil, core.Stamp{}
 	}
-	s := i.clean.Load()
-	if i.over || i.st == nil || s == nil || !h.trusts(s) || i.awake != (i.d.OnActivate != nil) {
+	s := i.lease.Load()
+	if i.ended || i.st == nil || s == nil || !h.isLeaseValid(s) || i.activated != (i.d.OnActivate != nil) {
 		i.mu.Unlock()
 		return nil, core.Stamp{}
 	}
 	return i, s.Stamp
 }
 
-// trusts reports whether a read lease is neither revoked nor expired. Revocation alone is not
+// isLeaseValid reports whether a read lease is neither revoked nor expired. Revocation alone is not
 // enough, because it arrives late after a process pause or while the engine is stalled.
-func (h *Host) trusts(s *core.GrantLease) bool {
+func (h *Host) isLeaseValid(s *core.GrantLease) bool {
 	return int64(s.Since) > h.revokedUntil.Load() && (h.cfg.Clock == nil || h.cfg.Clock.Now() < s.Since.Add(core.LocalFor))
 }
 
-// here runs a query on the fast path and reports whether it succeeded. If it fails, here rolls
+// runLocal runs a query on the fast path and reports whether it succeeded. If it fails, it rolls
 // back its changes before another message can see them. The caller then falls back to the regular
 // path, which runs the query again and reports the error.
-func (i *instance) here(ctx *hereCtx, method string, f func() error) bool {
+func (i *instance) runLocal(ctx *localCtx, method string, f func() error) bool {
 	returned := false
 	defer func() {
 		if ctx.end(); !returned { // the query called runtime.Goexit
@@ -183,7 +183,7 @@ func (i *instance) here(ctx *hereCtx, method string, f func() error) bool {
 	}()
 	err := i.query(&ctx.turn, method, f)
 	if returned = true; err != nil {
-		i.clean.Store(nil)
+		i.lease.Store(nil)
 		i.undo()
 	}
 	return err == nil

@@ -27,7 +27,7 @@ type Method struct {
 	Typed           any                                                                 // the generic handle; see actor.MethodOf
 
 	d      *Type
-	direct bool // a local read may pass the message and the answer without encoding them; see ReadHere
+	direct bool // a local read may pass the message and the answer without encoding them; see ReadLocal
 }
 
 // Elements is a stream of encoded values. An error ends it.
@@ -56,8 +56,8 @@ func (d *Type) Define(m *Method, hasHandler bool) *Method {
 }
 
 func (d *Type) checkSent(name, what string, t reflect.Type) {
-	switch why := d.misfit(t); {
-	case hasBox(t, nil):
+	switch why := d.encodingProblem(t); {
+	case hasContainer(t, nil):
 		d.fail("method %q: the %s %s contains a container, which cannot be sent", name, what, t)
 	case why != "":
 		d.fail("method %q: the %s cannot be sent: %s", name, what, why)

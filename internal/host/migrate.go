@@ -26,7 +26,7 @@ type Migration struct {
 
 	d    *Type
 	into *state // the new state
-	kept core.Pages
+	base core.Pages
 	read []field // fields of the structs that Read was called with
 }
 
@@ -41,24 +41,24 @@ func (o *Migration) Read(state any) error {
 		return err
 	}
 	o.read = append(o.read, d.plan...)
-	was, err := d.loadInto(v, o.kept, nil)
+	was, err := d.loadInto(v, o.base, nil)
 	if err == nil {
-		o.into.dropForeign(was)
+		o.into.dropIncompatible(was)
 	}
 	return err
 }
 
-// dropForeign removes the old pages of each container whose layout differs from that of the same
+// dropIncompatible removes the old pages of each container whose layout differs from that of the same
 // field in was. Pages that Migrate has already written stay.
-func (s *state) dropForeign(was *state) {
+func (s *state) dropIncompatible(was *state) {
 	for i, f := range s.d.plan {
-		j := slices.IndexFunc(was.d.plan, func(x field) bool { return x.box && x.name == f.name })
-		if !f.box || j < 0 || s.box(i).layout() == was.box(j).layout() {
+		j := slices.IndexFunc(was.d.plan, func(x field) bool { return x.isContainer && x.name == f.name })
+		if !f.isContainer || j < 0 || s.container(i).layout() == was.container(j).layout() {
 			continue
 		}
-		p := s.boxes[i]
+		p := s.containers[i]
 		for _, name := range s.names(p.prefix) {
-			if _, written := p.dirty[name]; !written {
+			if _, isDirty := p.dirty[name]; !isDirty {
 				p.Put(strings.TrimPrefix(name, p.prefix), nil)
 			}
 		}
@@ -90,16 +90,16 @@ func (d *Type) IsOld(pages iter.Seq2[string, []byte]) bool {
 // loadAndMigrate is like load, but first migrates a state of an earlier schema version. It returns
 // the page changes of the migration, or nil if none was needed. A later schema version is an
 // error.
-func (d *Type) loadAndMigrate(k core.Key, kept core.Pages) (*state, []core.Change, error) {
-	have := kinds.SchemaVersion(kept)
+func (d *Type) loadAndMigrate(k core.Key, base core.Pages) (*state, []core.Change, error) {
+	have := kinds.SchemaVersion(base)
 	switch {
 	case have > d.SchemaVersion:
 		return nil, nil, core.Errorf(core.AppNewerSchema, "%s is stored in schema version %d, and this member's program knows only schema version %d: start the member with the later program, or stop it", k, have, d.SchemaVersion)
-	case have == d.SchemaVersion || !kept.HasState():
-		s, err := d.load(kept)
+	case have == d.SchemaVersion || !base.HasState():
+		s, err := d.load(base)
 		return s, nil, err
 	}
-	s, changes, err := d.convert(kept, have)
+	s, changes, err := d.convert(base, have)
 	if err != nil {
 		return nil, nil, fmt.Errorf("convert %s from schema version %d to %d: %w", k, have, d.SchemaVersion, err)
 	}
@@ -109,8 +109,8 @@ func (d *Type) loadAndMigrate(k core.Key, kept core.Pages) (*state, []core.Chang
 // anyKey returns a placeholder key for error messages, for use where the key's name is not known.
 func (d *Type) anyKey() core.Key { return core.Key{Type: d.Name, Name: "*"} }
 
-// present returns a copy of pages, migrated to the current schema version.
-func (d *Type) present(pages map[string][]byte) (map[string][]byte, error) {
+// migratedPages returns a copy of pages, migrated to the current schema version.
+func (d *Type) migratedPages(pages map[string][]byte) (map[string][]byte, error) {
 	_, changes, err := d.loadAndMigrate(d.anyKey(), pagesFrom(pages))
 	pages = maps.Clone(pages)
 	for _, ch := range changes {
@@ -122,22 +122,22 @@ func (d *Type) present(pages map[string][]byte) (map[string][]byte, error) {
 }
 
 // convert builds a state from pages of an earlier schema version.
-func (d *Type) convert(kept core.Pages, schemaVersion int) (*state, []core.Change, error) {
+func (d *Type) convert(base core.Pages, schemaVersion int) (*state, []core.Change, error) {
 	var gone []string // pages that the new state does not have
-	s, err := d.loadInto(reflect.New(d.State), kept, &gone)
+	s, err := d.loadInto(reflect.New(d.State), base, &gone)
 	if err != nil {
 		return nil, nil, err
 	}
-	old := &Migration{From: schemaVersion, d: d, into: s, kept: kept}
+	old := &Migration{From: schemaVersion, d: d, into: s, base: base}
 	s.keepUnknown(false) // extra fields of old entries are obsolete, not from a newer version
 	if err := d.Migrate(old, s.ptr.Interface()); err != nil {
 		return nil, nil, err
 	}
 	s.keepUnknown(true)
-	s.known = map[string]bool{}
+	s.noUnknown = map[string]bool{}
 	for _, f := range old.read {
-		s.known[f.name] = true // fields missing from the new struct were migrated, so do not preserve them
-		for p := range kept.Each() {
+		s.noUnknown[f.name] = true // fields missing from the new struct were migrated, so do not preserve them
+		for p := range base.Each() {
 			if f.has(p.Name) && !slices.ContainsFunc(d.plan, func(x field) bool { return x.has(p.Name) }) {
 				gone = append(gone, p.Name)
 			}
@@ -160,7 +160,7 @@ func (d *Type) convert(kept core.Pages, schemaVersion int) (*state, []core.Chang
 
 // keepUnknown sets whether an entry of a container keeps its unknown fields when it is replaced.
 func (s *state) keepUnknown(keep bool) {
-	for i, p := range s.boxes {
+	for i, p := range s.containers {
 		switch {
 		case p == nil:
 		case keep:
@@ -173,7 +173,7 @@ func (s *state) keepUnknown(keep bool) {
 
 // has reports whether a page belongs to a field.
 func (f *field) has(page string) bool {
-	if f.box {
+	if f.isContainer {
 		return strings.HasPrefix(page, f.name+"/")
 	}
 	return page == f.name
@@ -187,11 +187,11 @@ func (d *Type) schemaChange() core.Change {
 // stampSchemaVersion adjusts a message's changes to add or remove the schema version page as
 // needed. Above version 0, every state has that page. At version 0, a state has it only while it
 // has no field pages, so that a key with a zero state still exists.
-func (s *state) stampSchemaVersion(kept core.Pages, changes []core.Change) []core.Change {
+func (s *state) stampSchemaVersion(base core.Pages, changes []core.Change) []core.Change {
 	if len(changes) == 0 || deletes(changes) {
 		return changes
 	}
-	_, has := kept.Get(schemaPage)
+	_, has := base.Get(schemaPage)
 	hasField := false
 	for _, ch := range changes {
 		has = has || ch.Name == schemaPage
@@ -204,7 +204,7 @@ func (s *state) stampSchemaVersion(kept core.Pages, changes []core.Change) []cor
 		return append(changes, s.d.schemaChange())
 	case has && !needs:
 		changes = slices.DeleteFunc(changes, func(ch core.Change) bool { return ch.Name == schemaPage })
-		if _, stored := kept.Get(schemaPage); stored {
+		if _, stored := base.Get(schemaPage); stored {
 			changes = append(changes, core.Change{Name: schemaPage, Delete: true})
 		}
 	}
@@ -213,7 +213,7 @@ func (s *state) stampSchemaVersion(kept core.Pages, changes []core.Change) []cor
 
 // empty reports whether the state has no pages of fields.
 func (s *state) empty() bool {
-	for p := range s.kept.Each() {
+	for p := range s.base.Each() {
 		if data, changed := s.recent.get(p.Name); !strings.HasPrefix(p.Name, "@") && (!changed || data != nil) {
 			return false
 		}
@@ -225,11 +225,11 @@ func (s *state) empty() bool {
 }
 
 func pagesFrom(pages map[string][]byte) core.Pages {
-	var kept []core.Page
+	var base []core.Page
 	for _, name := range slices.Sorted(maps.Keys(pages)) {
-		kept = append(kept, core.Page{Name: name, Data: pages[name]})
+		base = append(base, core.Page{Name: name, Data: pages[name]})
 	}
-	return core.NewPages(kept)
+	return core.NewPages(base)
 }
 
 // Read decodes a state from its pages, and migrates it if it has an earlier schema version.

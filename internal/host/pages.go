@@ -10,16 +10,16 @@ import (
 // Pages gives a container access to its part of a key's pages: those whose names begin with the
 // name of its field. Changes are collected until they are committed or undone.
 type Pages struct {
-	read    func(name string) ([]byte, bool) // returns a page without the changes in dirty; nil: not attached to a state
-	each    func(prefix string) []string     // returns the names of the pages that read can return, unsorted
-	codec   Codec
-	prefix  string            // common to all names
-	merger  *fieldMerger      // preserves unknown fields of the values; nil if they cannot have any
-	elem    reflect.Type      // of the values
-	dirty   map[string][]byte // changed pages by name; nil: removed
-	maximum int64             // maximum size of the state in bytes; 0: unknown
-	frozen  bool              // a query is running, so nothing may change
-	broken  bool              // something was changed while frozen
+	read          func(name string) ([]byte, bool) // returns a page without the changes in dirty; nil: not attached to a state
+	each          func(prefix string) []string     // returns the names of the pages that read can return, unsorted
+	codec         Codec
+	prefix        string            // common to all names
+	merger        *fieldMerger      // preserves unknown fields of the values; nil if they cannot have any
+	elem          reflect.Type      // of the values
+	dirty         map[string][]byte // changed pages by name; nil: removed
+	maximum       int64             // maximum size of the state in bytes; 0: unknown
+	frozen        bool              // a query is running, so nothing may change
+	writtenFrozen bool              // something was changed while frozen
 
 	owner **Pages // the container that uses these pages; copies of it must not write
 	names *Names  // sorted index of the entries' names; nil: not built yet
@@ -35,29 +35,29 @@ type Header struct {
 	Size    int64  // of a Blob
 }
 
-// empty returns the pages of a container that does not belong to an actor. elem is the type of its
+// detachedPages returns the pages of a container that does not belong to an actor. elem is the type of its
 // values, or nil for bytes.
-func empty(elem reflect.Type) *Pages {
-	c, ok := fittingCodecs.Load(elem)
+func detachedPages(elem reflect.Type) *Pages {
+	c, ok := losslessCodecs.Load(elem)
 	if !ok {
-		c = fittingCodec(elem)
-		fittingCodecs.Store(elem, c)
+		c = losslessCodec(elem)
+		losslessCodecs.Store(elem, c)
 	}
 	return &Pages{codec: c.(Codec)}
 }
 
-var fittingCodecs sync.Map // of reflect.Type to Codec, because handlers make new containers often
+var losslessCodecs sync.Map // of reflect.Type to Codec, because handlers make new containers often
 
-// fittingCodec returns a codec that encodes values of type elem without loss. A new container
+// losslessCodec returns a codec that encodes values of type elem without loss. A new container
 // needs one, because it may later be assigned to a state that uses any codec.
-func fittingCodec(elem reflect.Type) Codec {
+func losslessCodec(elem reflect.Type) Codec {
 	switch {
 	case elem == nil:
-	case embeds(elem) && misfit(CBOR, elem, nil) == "":
+	case embeds(elem) && encodingProblem(CBOR, elem, nil) == "":
 		// elem may be a proto.Message only by embedding one. Protobuf would drop its other fields.
-	case whole(Protobuf, elem):
+	case encodesNatively(Protobuf, elem):
 		return Protobuf
-	case misfit(CBOR, elem, nil) != "" && misfit(JSON, elem, nil) == "":
+	case encodingProblem(CBOR, elem, nil) != "" && encodingProblem(JSON, elem, nil) == "":
 		return JSON
 	}
 	return CBOR
@@ -84,12 +84,12 @@ func (p *Pages) Get(name string) ([]byte, bool) {
 // Put writes a page. A nil b removes it.
 func (p *Pages) Put(name string, b []byte) {
 	if p.frozen {
-		p.broken = true
+		p.writtenFrozen = true
 	}
 	if p.dirty == nil {
 		p.dirty = map[string][]byte{}
 	}
-	p.note(name, b != nil)
+	p.updateIndex(name, b != nil)
 	p.dirty[p.prefix+name] = b
 }
 
@@ -103,11 +103,11 @@ func (p *Pages) Replace(name string, b []byte) {
 	p.Put(name, b)
 }
 
-// note updates the index p.names, if it exists, after an entry was added or removed.
-func (p *Pages) note(name string, there bool) {
+// updateIndex updates the index p.names, if it exists, after an entry was added or removed.
+func (p *Pages) updateIndex(name string, exists bool) {
 	switch {
 	case p.names == nil:
-	case there:
+	case exists:
 		p.names.add(name)
 	default:
 		p.names.remove(name)
@@ -140,14 +140,14 @@ func (p *Pages) Names() *Names {
 func (p *Pages) undo() {
 	for n := range p.dirty {
 		_, had := p.read(n)
-		p.note(strings.TrimPrefix(n, p.prefix), had)
+		p.updateIndex(strings.TrimPrefix(n, p.prefix), had)
 	}
 	p.dirty = emptied(p.dirty)
-	p.broken, p.Header = false, Header{}
+	p.writtenFrozen, p.Header = false, Header{}
 }
 
-// Encode and Decode panic if a value cannot be encoded or decoded. That stops the handler and
-// undoes its changes. The types of the values were checked when the actor type was defined.
+// Encode encodes a value. It panics if that fails, which stops the handler and undoes its changes. The
+// types of the values were checked when the actor type was defined.
 func (p *Pages) Encode(v any) []byte {
 	b, err := p.codec.Marshal(v)
 	if err != nil {
@@ -159,6 +159,7 @@ func (p *Pages) Encode(v any) []byte {
 	return b
 }
 
+// Decode decodes a page into the value that v points to. Like Encode, it panics if that fails.
 func (p *Pages) Decode(b []byte, v any) {
 	if err := p.codec.Unmarshal(b, v); err != nil {
 		Fail("page of %s: %v", p.prefix, err)

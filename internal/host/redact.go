@@ -10,40 +10,40 @@ import (
 	"chainmail/engine/core"
 )
 
-// keysIn holds the patterns that find keys in the texts of errors and panics, so that log output
+// keyPatterns holds the patterns that find keys in the texts of errors and panics, so that log output
 // can show hashes instead. Key names may be personal data. The errors themselves must name keys
 // for their callers, and handlers often return the error of a call that they made.
-type keysIn struct {
+type keyPatterns struct {
 	called *regexp.Regexp // matches "TYPE/NAME at version N" in errors of calls; NAME may contain spaces
 	any    *regexp.Regexp // matches "TYPE/NAME" anywhere; NAME ends at a space or delimiter
 }
 
-// shortName is the minimum length at which a key's name is redacted wherever it occurs. A shorter
+// minRedactedBytes is the minimum length at which a key's name is redacted wherever it occurs. A shorter
 // name would match unrelated words and numbers, so it is redacted only as "TYPE/NAME".
-const shortName = 4
+const minRedactedBytes = 4
 
 func (h *Host) typeNames() []string {
 	return append(slices.Collect(maps.Keys(h.types)), slices.Collect(maps.Keys(builtin))...)
 }
 
-func newKeysIn(types []string) keysIn {
+func newKeyPatterns(types []string) keyPatterns {
 	for i, t := range types {
 		types[i] = regexp.QuoteMeta(t)
 	}
 	of := `(?s)\b(` + strings.Join(types, "|") + `)/`
-	return keysIn{regexp.MustCompile(of + `((?:[^:]|:[^ ])+?) at version `), regexp.MustCompile(of + `([^\s,;:)\]]+)`)}
+	return keyPatterns{regexp.MustCompile(of + `((?:[^:]|:[^ ])+?) at version `), regexp.MustCompile(of + `([^\s,;:)\]]+)`)}
 }
 
 var hashed = regexp.MustCompile(`^#[0-9a-f]{16}$`)
 
-// hidden formats an error or panic value for log output, with key names replaced by hashes.
-func (i *instance) hidden(v any) string {
+// redact formats an error or panic value for log output, with key names replaced by hashes.
+func (i *instance) redact(v any) string {
 	text, keys := fmt.Sprint(v), []core.Key{i.key}
 	for _, m := range i.h.keys.called.FindAllStringSubmatch(text, -1) {
 		keys = append(keys, core.Key{Type: m[1], Name: m[2]})
 	}
 	for _, k := range keys {
-		if len(k.Name) >= shortName {
+		if len(k.Name) >= minRedactedBytes {
 			text = strings.ReplaceAll(text, k.Name, strings.TrimPrefix(k.Hashed(), k.Type+"/"))
 		}
 	}

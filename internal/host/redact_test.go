@@ -8,7 +8,7 @@ import (
 )
 
 func TestHiddenTexts(t *testing.T) {
-	h := &Host{keys: newKeysIn([]string{"book", "a.b"})}
+	h := &Host{keys: newKeyPatterns([]string{"book", "a.b"})}
 	hash := func(typ, name string) string { return core.Key{Type: typ, Name: name}.Hashed() }
 	alice := core.Key{Type: "book", Name: "Alice B."}
 	for _, c := range []struct {
@@ -25,7 +25,7 @@ func TestHiddenTexts(t *testing.T) {
 		{core.Key{Type: "book", Name: "#0123456789abcdeX"}, "book/#0123456789abcdeX has ended", hash("book", "#0123456789abcdeX") + " has ended"},
 	} {
 		i := &instance{h: h, key: c.key}
-		if got := i.hidden(errors.New(c.text)); got != c.want {
+		if got := i.redact(errors.New(c.text)); got != c.want {
 			t.Errorf("%s: %q\ngives %q\nwant  %q", c.key, c.text, got, c.want)
 		}
 	}

@@ -12,15 +12,14 @@ import (
 	"chainmail/engine/core"
 )
 
-// field describes a persisted field of a state. It has one page, or several if it is a container
-// (box).
+// field describes a persisted field of a state. It has one page, or several if it is a container.
 type field struct {
-	name   string // of its page; the pages of a container begin with this name and "/"
-	index  []int  // see reflect.Value.FieldByIndex
-	box    bool
-	plain  bool         // comparing with == detects every change, see isPlain
-	merger *fieldMerger // nil: neither it nor its values can have unknown fields
-	elem   reflect.Type // of a container's values; nil: bytes
+	name         string // of its page; the pages of a container begin with this name and "/"
+	index        []int  // see reflect.Value.FieldByIndex
+	isContainer  bool
+	isComparable bool         // comparing with == detects every change, see isComparable
+	merger       *fieldMerger // nil: neither it nor its values can have unknown fields
+	elem         reflect.Type // of a container's values; nil: bytes
 }
 
 // maxPageName is the maximum length of a field's page name. That name is also the prefix of a
@@ -35,8 +34,8 @@ func (d *Type) makePlan() error {
 	return d.addFields(d.State, field{}, map[string]string{})
 }
 
-// addFields adds the fields of the struct t to the plan. t is the state, or its nested struct parent.
-// A nested struct that holds a container is not one page. Each of its fields has its own, whose name
+// addFields adds the fields of the struct t to the plan. t is the state, or the type of its field parent.
+// A nested struct that holds a container is not one page. Each of its fields has a page whose name
 // begins with that of the struct and a dot. seen maps the page names in use to their fields.
 func (d *Type) addFields(t reflect.Type, parent field, seen map[string]string) error {
 	for f := range t.Fields() {
@@ -45,7 +44,7 @@ func (d *Type) addFields(t reflect.Type, parent field, seen map[string]string) e
 		case tag == "-":
 			continue
 		case f.IsExported():
-		case hasBox(f.Type, nil):
+		case hasContainer(f.Type, nil):
 			return fmt.Errorf("field %s of %s is a container but not exported, so it would not be kept; export it or tag it `page:\"-\"`", f.Name, t)
 		case f.Anonymous && promotes(f.Type):
 			return fmt.Errorf("%s is embedded in %s but not exported, so its fields would not be kept; export it or tag it `page:\"-\"`", f.Name, t)
@@ -67,9 +66,9 @@ func (d *Type) addFields(t reflect.Type, parent field, seen map[string]string) e
 		}
 		seen[x.name] = f.Name
 		inside := f.Type
-		if b, ok := reflect.New(f.Type).Interface().(box); ok && isOnlyBox(f.Type) {
-			x.box, x.elem, inside = true, b.elem(), b.elem()
-		} else if f.Type.Kind() == reflect.Struct && hasBox(f.Type, nil) {
+		if b, ok := reflect.New(f.Type).Interface().(anyContainer); ok && isOnlyContainer(f.Type) {
+			x.isContainer, x.elem, inside = true, b.elem(), b.elem()
+		} else if f.Type.Kind() == reflect.Struct && hasContainer(f.Type, nil) {
 			d.groups = append(d.groups, x.name)
 			if err := d.addFields(f.Type, x, seen); err != nil {
 				return err
@@ -77,15 +76,15 @@ func (d *Type) addFields(t reflect.Type, parent field, seen map[string]string) e
 			continue
 		}
 		if inside != nil {
-			if hasBox(inside, nil) {
+			if hasContainer(inside, nil) {
 				return fmt.Errorf("field %s of %s contains a container; containers must be fields of the state or of its nested structs", f.Name, t)
 			}
-			if why := d.misfit(inside); why != "" {
+			if why := d.encodingProblem(inside); why != "" {
 				return fmt.Errorf("field %s of %s cannot be kept: %s; change it or tag it `page:\"-\"`", f.Name, t, why)
 			}
 			x.merger = mergerOf(d.Codec, inside)
 		}
-		x.plain = !x.box && isPlain(f.Type)
+		x.isComparable = !x.isContainer && isComparable(f.Type)
 		d.plan = append(d.plan, x)
 	}
 	return nil
@@ -96,38 +95,38 @@ func promotes(t reflect.Type) bool {
 	return anyField(deref(t), func(f reflect.StructField) bool { return f.IsExported() || f.Anonymous && promotes(f.Type) })
 }
 
-var boxType = reflect.TypeFor[box]()
+var containerType = reflect.TypeFor[anyContainer]()
 
-// isOnlyBox reports whether t, which is a container or embeds one, has no other field to persist.
-func isOnlyBox(t reflect.Type) bool {
+// isOnlyContainer reports whether t, which is a container or embeds one, has no other field to persist.
+func isOnlyContainer(t reflect.Type) bool {
 	return !slices.ContainsFunc(reflect.VisibleFields(t), func(f reflect.StructField) bool {
 		excluded := f.Tag.Get("page") == "-" || t.Field(f.Index[0]).Tag.Get("page") == "-"
-		return f.IsExported() && !excluded && !(f.Anonymous && reflect.PointerTo(f.Type).Implements(boxType))
+		return f.IsExported() && !excluded && !(f.Anonymous && reflect.PointerTo(f.Type).Implements(containerType))
 	})
 }
 
-// hasBox reports whether a type is a container or contains one.
-func hasBox(t reflect.Type, above []reflect.Type) bool {
+// hasContainer reports whether a type is a container or contains one.
+func hasContainer(t reflect.Type, above []reflect.Type) bool {
 	if slices.Contains(above, t) {
 		return false
 	}
-	if reflect.PointerTo(t).Implements(boxType) {
+	if reflect.PointerTo(t).Implements(containerType) {
 		return true
 	}
 	above = append(above, t)
 	switch t.Kind() {
 	case reflect.Pointer, reflect.Slice, reflect.Array:
-		return hasBox(t.Elem(), above)
+		return hasContainer(t.Elem(), above)
 	case reflect.Map:
-		return hasBox(t.Elem(), above) || hasBox(t.Key(), above)
+		return hasContainer(t.Elem(), above) || hasContainer(t.Key(), above)
 	}
-	return anyField(t, func(f reflect.StructField) bool { return hasBox(f.Type, above) })
+	return anyField(t, func(f reflect.StructField) bool { return hasContainer(f.Type, above) })
 }
 
-// isPlain reports whether == finds every difference between two values of a type that are encoded
+// isComparable reports whether == finds every difference between two values of a type that are encoded
 // differently. It does not for types with pointers, whose targets may change, nor for floats,
 // because 0 equals -0.
-func isPlain(t reflect.Type) bool { return isPointerFree(t, false) }
+func isComparable(t reflect.Type) bool { return isPointerFree(t, false) }
 
 // isPointerFree reports whether assigning a value of type t yields a copy that shares no mutable memory
 // with the original. Unless floats is set, t must not contain floating-point numbers either.
@@ -161,27 +160,27 @@ func deref(t reflect.Type) reflect.Type {
 
 // state is an actor's state in memory, with the pages that store it.
 type state struct {
-	d      *Type
-	ptr    reflect.Value // *S
-	last   reflect.Value // value of S when its changes were last taken; used for its plain fields
-	boxes  []*Pages      // indexed like d.plan; nil for fields that are not containers
-	kept   core.Pages
-	recent taken           // changes returned by take that are not in kept yet
-	exists bool            // the key has been written and not deleted
-	known  map[string]bool // pages that this binary has written and that have no unknown fields
+	d          *Type
+	ptr        reflect.Value // *S
+	last       reflect.Value // value of S when its changes were last taken; used for its comparable fields
+	containers []*Pages      // indexed like d.plan; nil for fields that are not containers
+	base       core.Pages
+	recent     changeSet       // changes returned by take that are not in base yet
+	exists     bool            // the key has been written and not deleted
+	noUnknown  map[string]bool // pages that this binary has written and that have no unknown fields
 }
 
-// taken is a set of page changes by name. Most actors change only a few pages, so the first few
+// changeSet is a set of page changes by name. Most actors change only a few pages, so the first few
 // are stored in a slice, which uses less memory than a map.
-type taken struct {
-	few  []core.Change     // at most fewTaken, one per page
+type changeSet struct {
+	few  []core.Change     // at most maxInlineChanges, one per page
 	many map[string][]byte // the others; nil: removed
 }
 
-const fewTaken = 4
+const maxInlineChanges = 4
 
 // get returns the content of a page that was changed, or nil if it was removed.
-func (t *taken) get(name string) (data []byte, changed bool) {
+func (t *changeSet) get(name string) (data []byte, changed bool) {
 	for i := range t.few {
 		if t.few[i].Name == name {
 			return t.few[i].Data, true
@@ -191,13 +190,13 @@ func (t *taken) get(name string) (data []byte, changed bool) {
 	return data, changed
 }
 
-func (t *taken) add(changes []core.Change) {
+func (t *changeSet) add(changes []core.Change) {
 	for _, ch := range changes {
 		i := slices.IndexFunc(t.few, func(old core.Change) bool { return old.Name == ch.Name })
 		switch {
 		case i >= 0:
 			t.few[i] = ch
-		case t.many == nil && len(t.few) < fewTaken:
+		case t.many == nil && len(t.few) < maxInlineChanges:
 			t.few = append(t.few, ch)
 		default:
 			if t.many == nil {
@@ -209,7 +208,7 @@ func (t *taken) add(changes []core.Change) {
 }
 
 // names returns the pages that were changed and not removed.
-func (t *taken) names() iter.Seq[string] {
+func (t *changeSet) names() iter.Seq[string] {
 	return func(yield func(string) bool) {
 		for _, ch := range t.few {
 			if ch.Data != nil && !yield(ch.Name) {
@@ -224,24 +223,24 @@ func (t *taken) names() iter.Seq[string] {
 	}
 }
 
-func (t *taken) clear() {
+func (t *changeSet) clear() {
 	clear(t.few)
-	*t = taken{few: t.few[:0]}
+	*t = changeSet{few: t.few[:0]}
 }
 
 // load builds the state from its pages. Pages of unknown fields stay as they are.
-func (d *Type) load(kept core.Pages) (*state, error) {
-	return d.loadInto(reflect.New(d.State), kept, nil)
+func (d *Type) load(base core.Pages) (*state, error) {
+	return d.loadInto(reflect.New(d.State), base, nil)
 }
 
-// loadInto is like load, for the struct that ptr points to. It can tolerate pages that cannot be decoded,
-// as a migration needs. If gone is not nil, such a page is removed, its name is added to gone, and its field stays zero. If
-// gone is nil, such a page is an error.
-func (d *Type) loadInto(ptr reflect.Value, kept core.Pages, gone *[]string) (*state, error) {
-	s := &state{d: d, ptr: ptr, kept: kept, boxes: make([]*Pages, len(d.plan))}
+// loadInto is like load, for the struct that ptr points to. If gone is nil, a page that cannot be
+// decoded is an error. A migration passes a non-nil gone: such a page is then removed, its name is
+// added to gone, and its field stays zero.
+func (d *Type) loadInto(ptr reflect.Value, base core.Pages, gone *[]string) (*state, error) {
+	s := &state{d: d, ptr: ptr, base: base, containers: make([]*Pages, len(d.plan))}
 	s.last = reflect.New(s.ptr.Elem().Type()).Elem()
 	for _, name := range d.groups {
-		if _, stored := kept.Get(name); stored && gone == nil {
+		if _, stored := base.Get(name); stored && gone == nil {
 			return nil, core.Errorf(core.AppFailed, "type %s: %s was stored as one page, and now has a page for each of its fields, "+
 				"because it has gained a container; raise Options.SchemaVersion and convert it with Options.Migrate", d.Name, name)
 		} else if stored {
@@ -249,9 +248,9 @@ func (d *Type) loadInto(ptr reflect.Value, kept core.Pages, gone *[]string) (*st
 		}
 	}
 	for i, f := range d.plan {
-		if f.box {
-			s.boxes[i] = &Pages{read: s.page, each: s.names, codec: d.Codec, prefix: f.name + "/", merger: f.merger, elem: f.elem}
-			attach(s.box(i), s.boxes[i])
+		if f.isContainer {
+			s.containers[i] = &Pages{read: s.page, each: s.names, codec: d.Codec, prefix: f.name + "/", merger: f.merger, elem: f.elem}
+			attach(s.container(i), s.containers[i])
 			continue
 		}
 		if err := s.read(f); err != nil && gone == nil {
@@ -268,15 +267,15 @@ func (d *Type) loadInto(ptr reflect.Value, kept core.Pages, gone *[]string) (*st
 
 // bound passes the maximum size of the state, in bytes, to the containers.
 func (s *state) bound(maximum int64) {
-	for _, p := range s.boxes {
+	for _, p := range s.containers {
 		if p != nil {
 			p.maximum = maximum
 		}
 	}
 }
 
-func (s *state) box(i int) box {
-	return s.ptr.Elem().FieldByIndex(s.d.plan[i].index).Addr().Interface().(box)
+func (s *state) container(i int) anyContainer {
+	return s.ptr.Elem().FieldByIndex(s.d.plan[i].index).Addr().Interface().(anyContainer)
 }
 
 // read decodes a field's page.
@@ -293,9 +292,9 @@ func (s *state) read(f field) error {
 	return nil
 }
 
-// on rebases the state on kept, which must include all changes taken so far.
-func (s *state) on(kept core.Pages) {
-	s.kept = kept
+// rebase makes base the stored pages of the state. They must include all changes taken so far.
+func (s *state) rebase(base core.Pages) {
+	s.base = base
 	s.recent.clear()
 }
 
@@ -313,12 +312,12 @@ func (s *state) page(name string) ([]byte, bool) {
 	if b, ok := s.recent.get(name); ok {
 		return b, b != nil
 	}
-	return s.kept.Data(name)
+	return s.base.Data(name)
 }
 
 func (s *state) names(prefix string) []string {
 	var out []string
-	for p := range s.kept.Each() {
+	for p := range s.base.Each() {
 		if strings.HasPrefix(p.Name, prefix) {
 			if b, ok := s.recent.get(p.Name); !ok || b != nil {
 				out = append(out, p.Name)
@@ -326,7 +325,7 @@ func (s *state) names(prefix string) []string {
 		}
 	}
 	for n := range s.recent.names() {
-		if _, ok := s.kept.Get(n); !ok && strings.HasPrefix(n, prefix) {
+		if _, ok := s.base.Get(n); !ok && strings.HasPrefix(n, prefix) {
 			out = append(out, n)
 		}
 	}
@@ -336,15 +335,15 @@ func (s *state) names(prefix string) []string {
 // take collects the page changes since its last call and appends them to out, which must be empty.
 // A field with its zero value has no page. If take fails, all changes remain pending.
 func (s *state) take(out []core.Change) ([]core.Change, error) {
-	s.replaced() // first, because it may panic
+	s.rewriteReplaced() // first, because it may panic
 	for _, f := range s.d.plan {
 		v := s.ptr.Elem().FieldByIndex(f.index)
-		if f.box || f.plain && v.Equal(s.last.FieldByIndex(f.index)) {
+		if f.isContainer || f.isComparable && v.Equal(s.last.FieldByIndex(f.index)) {
 			continue
 		}
 		ch, changed, err := s.takeField(f, v)
 		if err != nil {
-			s.known = nil // it may list pages that will now not be written
+			s.noUnknown = nil // it may list pages that will now not be written
 			return nil, err
 		}
 		if changed {
@@ -352,8 +351,8 @@ func (s *state) take(out []core.Change) ([]core.Change, error) {
 		}
 	}
 	for i := range s.d.plan {
-		if s.d.plan[i].box {
-			out = s.takeBox(out, i)
+		if s.d.plan[i].isContainer {
+			out = s.takeContainer(out, i)
 		}
 	}
 	s.recent.add(out)
@@ -363,7 +362,7 @@ func (s *state) take(out []core.Change) ([]core.Change, error) {
 
 func (s *state) takeField(f field, v reflect.Value) (ch core.Change, changed bool, err error) {
 	old, had := s.page(f.name)
-	if v.IsZero() && (!had || f.merger == nil || s.known[f.name] || v.Kind() != reflect.Struct && v.Kind() != reflect.Array) {
+	if v.IsZero() && (!had || f.merger == nil || s.noUnknown[f.name] || v.Kind() != reflect.Struct && v.Kind() != reflect.Array) {
 		return core.Change{Name: f.name, Delete: true}, had, nil
 	}
 	b, err := s.d.Codec.Marshal(v.Addr().Interface())
@@ -374,13 +373,13 @@ func (s *state) takeField(f field, v reflect.Value) (ch core.Change, changed boo
 		b = []byte{}
 	}
 	extra := false
-	if had && !bytes.Equal(old, b) && f.merger != nil && !s.known[f.name] {
+	if had && !bytes.Equal(old, b) && f.merger != nil && !s.noUnknown[f.name] {
 		with := f.merger.keep(v.Type(), old, b)
 		extra = !bytes.Equal(with, b)
-		if s.known == nil {
-			s.known = map[string]bool{}
+		if s.noUnknown == nil {
+			s.noUnknown = map[string]bool{}
 		}
-		s.known[f.name], b = !extra, with
+		s.noUnknown[f.name], b = !extra, with
 	}
 	if v.IsZero() && !extra {
 		return core.Change{Name: f.name, Delete: true}, had, nil
@@ -388,30 +387,30 @@ func (s *state) takeField(f field, v reflect.Value) (ch core.Change, changed boo
 	return core.Change{Name: f.name, Data: b}, !had || !bytes.Equal(old, b), nil
 }
 
-// replaced finds the container fields to which a handler has assigned another container, and
+// rewriteReplaced finds the container fields to which a handler has assigned another container, and
 // rewrites their pages with the new content. It first copies all new contents, because two
 // containers may have been swapped.
-func (s *state) replaced() {
+func (s *state) rewriteReplaced() {
 	var which []int
 	for i, f := range s.d.plan {
-		if f.box && *s.box(i).slot() != s.boxes[i] {
+		if f.isContainer && *s.container(i).slot() != s.containers[i] {
 			which = append(which, i)
-			if old := *s.box(i).slot(); old != nil {
-				attach(s.box(i), &Pages{codec: old.codec})
+			if old := *s.container(i).slot(); old != nil {
+				attach(s.container(i), &Pages{codec: old.codec})
 			}
 		}
 	}
 	for _, i := range which {
-		for _, n := range s.boxes[i].Names().All() {
-			s.boxes[i].Put(n, nil)
+		for _, n := range s.containers[i].Names().All() {
+			s.containers[i].Put(n, nil)
 		}
-		attach(s.box(i), s.boxes[i])
+		attach(s.container(i), s.containers[i])
 	}
 }
 
-// takeBox appends the changes of the container in field i to out, and clears its dirty pages.
-func (s *state) takeBox(out []core.Change, i int) []core.Change {
-	p := s.boxes[i]
+// takeContainer appends the changes of the container in field i to out, and clears its dirty pages.
+func (s *state) takeContainer(out []core.Change, i int) []core.Change {
+	p := s.containers[i]
 	for _, n := range slices.Sorted(maps.Keys(p.dirty)) {
 		data := p.dirty[n]
 		old, had := s.page(n)
@@ -429,14 +428,14 @@ func (s *state) undo() error {
 	for i, f := range s.d.plan {
 		v := s.ptr.Elem().FieldByIndex(f.index)
 		switch {
-		case f.box:
-			b := s.box(i)
-			s.boxes[i].undo()
-			if *b.slot() != s.boxes[i] {
+		case f.isContainer:
+			b := s.container(i)
+			s.containers[i].undo()
+			if *b.slot() != s.containers[i] {
 				v.SetZero()
-				attach(b, s.boxes[i])
+				attach(b, s.containers[i])
 			}
-		case f.plain:
+		case f.isComparable:
 			v.Set(s.last.FieldByIndex(f.index))
 		default:
 			if err := s.read(f); err != nil {
@@ -448,22 +447,21 @@ func (s *state) undo() error {
 }
 
 // freeze marks the beginning (on) and the end of a query. Containers record any write in between.
-// Afterwards, spoiled returns the name of a field that the query changed, or "" if it detects
-// none.
 func (s *state) freeze(on bool) {
-	for _, p := range s.boxes {
+	for _, p := range s.containers {
 		if p != nil {
 			p.frozen = on
 		}
 	}
 }
 
-func (s *state) spoiled() string {
+// changedField returns the name of a field that a query has changed, or "" if it detects none.
+func (s *state) changedField() string {
 	for i, f := range s.d.plan {
 		switch {
-		case f.box && (s.boxes[i].broken || *s.box(i).slot() != s.boxes[i]):
+		case f.isContainer && (s.containers[i].writtenFrozen || *s.container(i).slot() != s.containers[i]):
 			return f.name
-		case f.plain && !s.ptr.Elem().FieldByIndex(f.index).Equal(s.last.FieldByIndex(f.index)):
+		case f.isComparable && !s.ptr.Elem().FieldByIndex(f.index).Equal(s.last.FieldByIndex(f.index)):
 			return f.name
 		}
 	}

@@ -23,22 +23,22 @@ const (
 // stream is the actor's side of an open stream: a suspended iterator that is resumed, in a turn of
 // the actor, for each chunk that the caller requests or sends.
 type stream struct {
-	name string                                      // of the method
-	next func() ([]byte, error, bool)                // for a stream that the actor sends
-	push func(in *calls.Chunk) ([]byte, bool, error) // for a stream that the actor receives
-	stop func()
-	used time.Time
-	late bool   // idle for too long; the message that closes it has been sent
-	fail error  // error of the handler; reported after the elements before it
-	seq  uint64 // sequence number of the last chunk
-	last []byte // answer to the last chunk, kept for retries
+	name    string                                      // of the method
+	next    func() ([]byte, error, bool)                // for a stream that the actor sends
+	push    func(in *calls.Chunk) ([]byte, bool, error) // for a stream that the actor receives
+	stop    func()
+	used    time.Time
+	expired bool   // idle for too long; the message that closes it has been sent
+	fail    error  // error of the handler; reported after the elements before it
+	seq     uint64 // sequence number of the last chunk
+	last    []byte // answer to the last chunk, kept for retries
 }
 
 // streamOpen starts a stream and returns its first elements. The stream's context lives as long as
 // the activation, because a message's context ends with the message.
 func (i *instance) streamOpen(ctx context.Context, name string, m *Method, state any, body []byte) ([]byte, error) {
-	i.flowing = name
-	i.endIdle()
+	i.lastStream = name
+	i.closeIdleStreams()
 	elements, err := m.Open(streamCtx{i.work(), i, ctx}, state, body)
 	if err != nil {
 		return nil, err
@@ -55,27 +55,28 @@ func newID() string {
 	return hex.EncodeToString(b[:])
 }
 
-// endIdle closes the streams that have been unused for longer than streamIdle, by sending the
+// closeIdleStreams closes the streams that have been unused for longer than streamIdle, by sending the
 // actor a message for each. Closing a stream resumes its handler, which must not happen in the
 // current turn, because that may be a query or may fail.
-func (i *instance) endIdle() {
+func (i *instance) closeIdleStreams() {
 	for id, s := range i.streams {
-		if s.late || time.Since(s.used) <= streamIdle {
+		if s.expired || time.Since(s.used) <= streamIdle {
 			continue
 		}
-		s.late = true
+		s.expired = true
 		method, c := calls.NextMethod, calls.Chunk{ID: id, End: true}
 		if s.push != nil {
 			method, c.Code, c.Err = calls.PushMethod, core.AppGone, fmt.Sprintf("the stream was idle for more than %s", streamIdle)
 		}
-		i.h.wg.Go(func() { i.own(method, calls.Pack(&c)) })
+		i.h.wg.Go(func() { i.sendInternal(method, calls.Pack(&c)) })
 	}
 }
 
+// keepStream keeps a stream open for its next chunk, unless the actor has too many.
 func (i *instance) keepStream(id string, s *stream) error {
 	n := 0
 	for _, s := range i.streams {
-		if !s.late {
+		if !s.expired {
 			n++
 		}
 	}
@@ -103,7 +104,7 @@ func (i *instance) dropStream(id string) {
 	}
 }
 
-func (i *instance) gone(id string) error {
+func (i *instance) errStreamGone(id string) error {
 	return core.Errorf(core.AppGone, "stream %s of %s is no longer on member %s, because the key moved, the stream was idle for %s, or its last answer was lost", id, i.key, i.h.cfg.Caller.Self, streamIdle)
 }
 
@@ -114,8 +115,8 @@ func (i *instance) streamNext(body []byte) ([]byte, error) {
 		return nil, err
 	}
 	s := i.streams[c.ID]
-	if i.flowing = ""; s != nil {
-		i.flowing = s.name
+	if i.lastStream = ""; s != nil {
+		i.lastStream = s.name
 	}
 	switch {
 	case c.End:
@@ -124,7 +125,7 @@ func (i *instance) streamNext(body []byte) ([]byte, error) {
 		}
 		return nil, nil
 	case s == nil || s.next == nil || c.Seq != 0 && c.Seq != s.seq && c.Seq != s.seq+1:
-		return nil, i.gone(c.ID)
+		return nil, i.errStreamGone(c.ID)
 	case c.Seq != 0 && c.Seq == s.seq:
 		s.used = time.Now()
 		return s.last, nil
@@ -132,11 +133,12 @@ func (i *instance) streamNext(body []byte) ([]byte, error) {
 	return i.streamRead(c.ID, s)
 }
 
+// streamRead resumes a stream that the actor sends, and returns its next chunk.
 func (i *instance) streamRead(id string, s *stream) ([]byte, error) {
 	out := calls.Chunk{ID: id}
-	goesOn := false
+	staysOpen := false
 	defer func() {
-		if !goesOn { // also if the handler panicked
+		if !staysOpen { // also if the handler panicked
 			delete(i.streams, id)
 			s.stop()
 		}
@@ -168,7 +170,7 @@ func (i *instance) streamRead(id string, s *stream) ([]byte, error) {
 	if err == nil {
 		err = i.keepStream(id, s)
 	}
-	goesOn = err == nil
+	staysOpen = err == nil
 	return s.last, err
 }
 
@@ -190,7 +192,7 @@ func collect(ctx context.Context, m *Method, state any) *stream {
 				}
 				if in.End {
 					if in.Code != 0 {
-						yield(nil, broken(in))
+						yield(nil, chunkError(in))
 					}
 					return
 				}
@@ -215,28 +217,28 @@ func (i *instance) streamPush(ctx context.Context, state any, body []byte) ([]by
 		return nil, err
 	}
 	s := i.streams[c.ID]
-	i.flowing = ""
+	i.lastStream = ""
 	if s == nil {
 		m := i.d.methods[c.Name]
 		if c.Name == "" {
-			return nil, i.gone(c.ID)
+			return nil, i.errStreamGone(c.ID)
 		}
 		if m == nil || m.Collect == nil {
 			return nil, core.Errorf(core.AppNoMethod, "type %s has no method %q that takes a stream", i.d.Name, c.Name)
 		}
-		i.endIdle()
+		i.closeIdleStreams()
 		s = collect(streamCtx{i.work(), i, ctx}, m, state)
 	}
-	i.flowing = s.name
+	i.lastStream = s.name
 	switch {
 	case c.Seq != 0 && c.Seq == s.seq && s.last != nil:
 		return s.last, nil
 	case c.Seq != 0 && s.seq != 0 && c.Seq != s.seq+1:
-		return nil, i.gone(c.ID)
+		return nil, i.errStreamGone(c.ID)
 	}
-	goesOn := false
+	staysOpen := false
 	defer func() {
-		if !goesOn { // also if the handler panicked
+		if !staysOpen { // also if the handler panicked
 			delete(i.streams, c.ID)
 			s.stop()
 		}
@@ -247,12 +249,12 @@ func (i *instance) streamPush(ctx context.Context, state any, body []byte) ([]by
 	}
 	s.seq, s.last = c.Seq, calls.Pack(&calls.Chunk{ID: c.ID})
 	err = i.keepStream(c.ID, s)
-	goesOn = err == nil
+	staysOpen = err == nil
 	return s.last, err
 }
 
-// broken returns the error that ended a stream.
-func broken(in *calls.Chunk) error {
+// chunkError returns the error that ended a stream.
+func chunkError(in *calls.Chunk) error {
 	if in.Code == core.AppGone {
 		return fmt.Errorf("%w: %s", ErrStreamGone, in.Err)
 	}

@@ -25,7 +25,7 @@ func (m *Method) SetTimer(ctx context.Context, name string, first, every time.Du
 	if c.Method, c.Shown = timerMethod, m.Name; c.ReadOnly {
 		c.Method = pollMethod
 	}
-	return t.ask(fmt.Sprintf("timer %q", name), t.thenTimer(func() {
+	return t.mutate(fmt.Sprintf("timer %q", name), t.thenTimer(func() {
 		i.arm(&i.timers, name, first, func() time.Duration { i.send(c); return every })
 	}))
 }
@@ -75,7 +75,7 @@ func StopTimer(ctx context.Context, name string) {
 // send sends the message of a timer and waits for the answer.
 func (i *instance) send(c calls.Call) {
 	if err := i.ask(c); err != nil && i.ctx.Err() == nil {
-		i.h.log.Warn("timer message failed", "key", i.key.Hashed(), "method", c.Shown, "error", i.hidden(err))
+		i.h.log.Warn("timer message failed", "key", i.key.Hashed(), "method", c.Shown, "error", i.redact(err))
 	}
 }
 
@@ -124,7 +124,7 @@ func (i *instance) fire(in map[string]*timer, name string, t *timer, fire func()
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	switch {
-	case in[name] != t || i.over:
+	case in[name] != t || i.ended:
 	case again > 0:
 		t.t.Reset(again)
 	default:
@@ -166,7 +166,7 @@ func (m *Method) SetReminder(ctx context.Context, name string, at time.Time, eve
 	if err != nil {
 		return err
 	}
-	return t.ask(fmt.Sprintf("reminder %q", name), t.thenLater(func() []core.Change {
+	return t.mutate(fmt.Sprintf("reminder %q", name), t.thenLater(func() []core.Change {
 		return t.i.setReminder(name, reminder{at.UnixNano(), every, m.Name, body})
 	}))
 }
@@ -191,21 +191,21 @@ func (i *instance) dropReminder(name string) []core.Change {
 	return []core.Change{{Name: remindPrefix + name, Delete: true}}
 }
 
-// remindAgain is the retry interval for a reminder or other internal message that failed.
-const remindAgain = time.Second
+// internalRetryInterval is the retry interval for a reminder or other internal message that failed.
+const internalRetryInterval = time.Second
 
 func (i *instance) armReminder(name string, r reminder) {
 	i.arm(&i.remind, name, time.Until(time.Unix(0, r.At)), func() time.Duration {
 		i.ask(i.toSelf(remindMethod, "", []byte(name)))
-		return remindAgain // used only on failure: a successful message replaces or removes this timer
+		return internalRetryInterval // used only on failure: a successful message replaces or removes this timer
 	})
 }
 
-// armReminders rebuilds the timers of all reminders from the pages in kept. None fires before
+// armReminders rebuilds the timers of all reminders from the pages in base. None fires before
 // retryAt, because a failing reminder can itself cause this call and would otherwise spin.
-func (i *instance) armReminders(kept core.Pages) {
+func (i *instance) armReminders(base core.Pages) {
 	disarmAll(i.remind)
-	for p := range kept.Each() {
+	for p := range base.Each() {
 		if name, ok := strings.CutPrefix(p.Name, remindPrefix); ok {
 			var r reminder
 			if err := calls.Unpack(p.Data, &r); err != nil {
@@ -246,7 +246,7 @@ func (i *instance) reminded(ctx context.Context, t *Turn, e *core.Execute) ([]by
 		i.armReminder(name, r)
 		return nil, nil
 	}
-	i.retryAt = time.Now().Add(remindAgain)
+	i.retryAt = time.Now().Add(internalRetryInterval)
 	m := i.d.methods[r.Method]
 	if m == nil || m.Handle == nil {
 		return nil, core.Errorf(core.AppNoMethod, "reminder %q of %s needs method %q, which type %s does not have", name, i.key, r.Method, i.d.Name)

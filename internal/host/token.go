@@ -23,4 +23,4 @@ func (t *Turn) LastToken() (token uint64) {
 	return token
 }
 
-func (t *Turn) lastToken() uint64 { return max(t.token, kinds.LastToken(t.i.st.kept)) }
+func (t *Turn) lastToken() uint64 { return max(t.token, kinds.LastToken(t.i.st.base)) }

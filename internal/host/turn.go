@@ -15,21 +15,21 @@ import (
 // Turn is the execution of one message by an actor, or the activity of an actor outside its messages.
 // It implements actor.Turn and calls.Handler.
 type Turn struct {
-	i         *instance
-	path      []core.Key // the call chain: keys that are waiting for this turn's answer
-	beside    bool       // it belongs to Run, to OnDeactivate or to an ended stream, not to a message
-	freeBytes int        // see FreeBytes
+	i            *instance
+	path         []core.Key // the call chain: keys that are waiting for this turn's answer
+	isBackground bool       // it belongs to Run, to OnDeactivate or to an ended stream, not to a message
+	freeBytes    int        // see FreeBytes
 
-	mu     sync.Mutex // needed because a handler's goroutines may outlive it
-	reads  bool       // it belongs to a query, which must not change anything
-	over   bool       // the handler has returned, so it is too late for changes
-	misuse error      // error if a query asked for a change anyway
-	stop   bool
-	reason string // why the activation stops
-	gone   bool
-	token  uint64                 // the last result of NextToken
-	reach  bool                   // the handler may have changed another actor
-	later  []func() []core.Change // deferred actions, run only if the handler succeeds
+	mu          sync.Mutex // needed because a handler's goroutines may outlive it
+	reads       bool       // it belongs to a query, which must not change anything
+	ended       bool       // the handler has returned, so it is too late for changes
+	misuse      error      // error if a query asked for a change anyway
+	stop        bool
+	reason      string                 // why the activation stops
+	deleted     bool                   // Delete was called
+	token       uint64                 // the last result of NextToken
+	sideEffects bool                   // the handler may have changed another actor
+	later       []func() []core.Change // deferred actions, run only if the handler succeeds
 
 	// Only the goroutine that runs the message uses these, see instance.settleTimers.
 	timed  bool     // timers or reminders have changed
@@ -61,7 +61,7 @@ func (t *Turn) Member() string { return t.i.h.cfg.Caller.Self }
 func (t *Turn) FreeBytes() int { return t.freeBytes }
 
 // Delete implements actor.Turn.Delete.
-func (t *Turn) Delete() { t.must("Delete", func() { t.gone = true }) }
+func (t *Turn) Delete() { t.must("Delete", func() { t.deleted = true }) }
 
 // stopped is the reason that OnDeactivate gets after Turn.Stop or a failure.
 const stopped = "stopped"
@@ -69,15 +69,15 @@ const stopped = "stopped"
 // Stop implements actor.Turn.Stop.
 func (t *Turn) Stop() { t.must("Stop", func() { t.stop, t.reason = true, stopped }) }
 
-// ask calls f under t.mu if the turn may still make changes. It returns an error in a query,
+// mutate calls f under t.mu if the turn may still make changes. It returns an error in a query,
 // outside a message, and after the handler has returned. what names the operation in that error.
-func (t *Turn) ask(what string, f func()) error {
+func (t *Turn) mutate(what string, f func()) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch {
-	case t.beside:
+	case t.isBackground:
 		return fmt.Errorf("%s of %s: no message is running in this context; call it in a handler or in Self.Do", what, t.i.key)
-	case t.over:
+	case t.ended:
 		return fmt.Errorf("%s of %s: the handler of this context has already returned", what, t.i.key)
 	case t.reads:
 		return fmt.Errorf("%s of %s in a query, which must not change anything; define the method with Handle", what, t.i.key)
@@ -86,24 +86,25 @@ func (t *Turn) ask(what string, f func()) error {
 	return nil
 }
 
-// must is like ask, for operations that cannot return an error. In a query, the error makes the
+// must is like mutate, for operations that cannot return an error. In a query, the error makes the
 // query fail later. Outside a message, or after the handler has returned, it is only logged.
 func (t *Turn) must(what string, f func()) {
-	err := t.ask(what, f)
+	err := t.mutate(what, f)
 	if err == nil {
 		return
 	}
 	t.mu.Lock()
-	over := t.over || t.beside
+	ended := t.ended || t.isBackground
 	if t.misuse == nil {
 		t.misuse = err
 	}
 	t.mu.Unlock()
-	if over {
-		t.i.h.log.Warn("call had no effect", "key", t.i.key.Hashed(), "error", t.i.hidden(err))
+	if ended {
+		t.i.h.log.Warn("call had no effect", "key", t.i.key.Hashed(), "error", t.i.redact(err))
 	}
 }
 
+// thenLater returns a function for mutate that defers f until the handler has succeeded.
 func (t *Turn) thenLater(f func() []core.Change) func() {
 	return func() { t.later = append(t.later, f) }
 }
@@ -112,7 +113,7 @@ func (t *Turn) thenLater(f func() []core.Change) func() {
 func (t *Turn) end() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.over = true
+	t.ended = true
 }
 
 // query marks the beginning and the end of a query. At the end, it returns an error if the query
@@ -131,8 +132,8 @@ func (t *Turn) query(on bool) error {
 // requested. It returns the resulting page changes.
 func (i *instance) apply(t *Turn) []core.Change {
 	t.end()
-	if t.gone {
-		i.st, i.awake = nil, false
+	if t.deleted {
+		i.st, i.activated = nil, false
 		disarmAll(i.remind)
 		t.timed, t.timers = true, []func(){func() { disarmAll(i.timers) }}
 		return []core.Change{{Delete: true}}
@@ -140,6 +141,7 @@ func (i *instance) apply(t *Turn) []core.Change {
 	return t.doLater()
 }
 
+// doLater runs the deferred actions, and returns their page changes.
 func (t *Turn) doLater() (out []core.Change) {
 	t.mu.Lock()
 	later := t.later
@@ -156,13 +158,13 @@ func (t *Turn) doLater() (out []core.Change) {
 func (t *Turn) NoteSideEffect() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.reach = true
+	t.sideEffects = true
 }
 
-func (t *Turn) reaches() bool {
+func (t *Turn) hasSideEffects() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.reach
+	return t.sideEffects
 }
 
 // maxPath is the maximum depth of a chain of nested calls between actors.
@@ -172,7 +174,7 @@ const maxPath = 32
 // message. CallChain fails if to is already in the chain, which would deadlock, or if the chain is too
 // long. It also fails in Inline handlers, which must not block.
 func (t *Turn) CallChain(to core.Key) ([]core.Key, error) {
-	if t.beside {
+	if t.isBackground {
 		return nil, nil
 	}
 	path := append(slices.Clone(t.path), t.i.key)
@@ -245,43 +247,43 @@ func (h *Host) do(ctx context.Context, i *instance, body []byte, state any) erro
 }
 
 const (
-	bodyPauseFirst = 100 * time.Millisecond
-	maxBodyPause   = 30 * time.Second
+	minRunPause = 100 * time.Millisecond
+	maxRunPause = 30 * time.Second
 )
 
-// runBody calls the actor's Run function, with exponential backoff, until it returns nil or the
+// superviseRun calls the actor's Run function, with exponential backoff, until it returns nil or the
 // activation ends. After an interrupt, even a nil result may only be due to the cancellation. Run
-// is then restarted after maxBodyPause, if the activation still exists.
-func (i *instance) runBody() {
-	for pause := bodyPauseFirst; ; pause = min(2*pause, maxBodyPause) {
+// is then restarted after maxRunPause, if the activation still exists.
+func (i *instance) superviseRun() {
+	for pause := minRunPause; ; pause = min(2*pause, maxRunPause) {
 		began, ctx := time.Now(), i.work()
 		err := i.protected("Run", func() error { return i.d.Run(ctx) })
 		switch {
 		case i.ctx.Err() != nil:
 			return
 		case ctx.Err() != nil:
-			pause, err = maxBodyPause, ctx.Err()
+			pause, err = maxRunPause, ctx.Err()
 		case err == nil:
-			i.own(doneMethod, nil)
+			i.sendInternal(doneMethod, nil)
 			return
-		case time.Since(began) > maxBodyPause:
-			pause = bodyPauseFirst
+		case time.Since(began) > maxRunPause:
+			pause = minRunPause
 		}
-		i.h.log.Warn("body failed and will run again", "key", i.key.Hashed(), "error", i.hidden(err), "pause", pause)
+		i.h.log.Warn("body failed and will run again", "key", i.key.Hashed(), "error", i.redact(err), "pause", pause)
 		if !calls.Sleep(&i.ctx, pause) {
 			return
 		}
 	}
 }
 
-const ownTimeout = 30 * time.Second
+const internalTimeout = 30 * time.Second
 
-// own sends the actor an internal message, and retries until it is handled or the activation ends.
-// Attempts start at least remindAgain apart, because a rejection returns immediately and would
+// sendInternal sends the actor an internal message, and retries until it is handled or the activation ends.
+// Attempts start at least internalRetryInterval apart, because a rejection returns immediately and would
 // otherwise cause a busy loop.
-func (i *instance) own(method string, body []byte) {
+func (i *instance) sendInternal(method string, body []byte) {
 	for i.ctx.Err() == nil {
-		next := time.Now().Add(remindAgain)
+		next := time.Now().Add(internalRetryInterval)
 		if err := i.ask(i.toSelf(method, "", body)); err == nil || calls.AppCode(err) != 0 {
 			return
 		}
@@ -296,7 +298,7 @@ func (i *instance) toSelf(method, shown string, body []byte) calls.Call {
 
 // ask makes a call on behalf of the activation, and waits for the answer.
 func (i *instance) ask(c calls.Call) error {
-	ctx, done := context.WithTimeout(&i.ctx, ownTimeout)
+	ctx, done := context.WithTimeout(&i.ctx, internalTimeout)
 	defer done()
 	_, err := calls.Of(i.h.cfg.Node).Do(ctx, c)
 	return err

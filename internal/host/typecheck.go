@@ -15,8 +15,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// has reports whether a type, or a pointer to it, implements one of the given interfaces.
-func has(t reflect.Type, some ...reflect.Type) bool {
+// implements reports whether a type, or a pointer to it, implements one of the given interfaces.
+func implements(t reflect.Type, some ...reflect.Type) bool {
 	return t.Kind() != reflect.Interface && slices.ContainsFunc(some, func(i reflect.Type) bool {
 		return t.Implements(i) || reflect.PointerTo(t).Implements(i)
 	})
@@ -24,31 +24,35 @@ func has(t reflect.Type, some ...reflect.Type) bool {
 
 var message = reflect.TypeFor[proto.Message]()
 
-func writesBinary(t reflect.Type) bool { return has(t, reflect.TypeFor[encoding.BinaryMarshaler]()) }
-func readsBinary(t reflect.Type) bool  { return has(t, reflect.TypeFor[encoding.BinaryUnmarshaler]()) }
+func writesBinary(t reflect.Type) bool {
+	return implements(t, reflect.TypeFor[encoding.BinaryMarshaler]())
+}
+func readsBinary(t reflect.Type) bool {
+	return implements(t, reflect.TypeFor[encoding.BinaryUnmarshaler]())
+}
 
 // encodesItself reports whether CBOR or JSON leaves the encoding of a type to its methods.
 func encodesItself(c Codec, t reflect.Type) bool {
 	if c == JSON {
-		return has(t, reflect.TypeFor[json.Marshaler](), reflect.TypeFor[encoding.TextMarshaler]())
+		return implements(t, reflect.TypeFor[json.Marshaler](), reflect.TypeFor[encoding.TextMarshaler]())
 	}
-	return writesBinary(t) || has(t, reflect.TypeFor[cbor.Marshaler]())
+	return writesBinary(t) || implements(t, reflect.TypeFor[cbor.Marshaler]())
 }
 
-// own reports whether a type both encodes and decodes itself with CBOR or JSON.
-func own(c Codec, t reflect.Type) bool {
+// hasOwnEncoding reports whether a type both encodes and decodes itself with CBOR or JSON.
+func hasOwnEncoding(c Codec, t reflect.Type) bool {
 	if c == JSON {
-		return encodesItself(c, t) && has(t, reflect.TypeFor[json.Unmarshaler](), reflect.TypeFor[encoding.TextUnmarshaler]())
+		return encodesItself(c, t) && implements(t, reflect.TypeFor[json.Unmarshaler](), reflect.TypeFor[encoding.TextUnmarshaler]())
 	}
-	if writes, reads := has(t, reflect.TypeFor[cbor.Marshaler]()), has(t, reflect.TypeFor[cbor.Unmarshaler]()); writes || reads {
+	if writes, reads := implements(t, reflect.TypeFor[cbor.Marshaler]()), implements(t, reflect.TypeFor[cbor.Unmarshaler]()); writes || reads {
 		return writes && reads // the library prefers these methods, in each direction separately
 	}
 	return writesBinary(t) && readsBinary(t) || t == reflect.TypeFor[big.Int]()
 }
 
-// parts returns the codec that c uses for ordinary Go values: JSON for JSON, and CBOR for CBOR and
+// baseCodec returns the codec that c uses for ordinary Go values: JSON for JSON, and CBOR for CBOR and
 // as the fallback of Protobuf and Binary. It returns nil for a custom codec.
-func parts(c Codec) Codec {
+func baseCodec(c Codec) Codec {
 	switch c := c.(type) {
 	case jsonCodec:
 		return c
@@ -62,12 +66,12 @@ func parts(c Codec) Codec {
 	return nil
 }
 
-// whole reports whether c is Protobuf or Binary and encodes t natively, without falling back to
+// encodesNatively reports whether c is Protobuf or Binary and encodes t natively, without falling back to
 // CBOR.
-func whole(c Codec, t reflect.Type) bool {
+func encodesNatively(c Codec, t reflect.Type) bool {
 	t = deref(t)
 	x, copied := c.(copying)
-	return c == Protobuf && has(t, message) || copied && x.Codec == Binary && writesBinary(t) && readsBinary(t)
+	return c == Protobuf && implements(t, message) || copied && x.Codec == Binary && writesBinary(t) && readsBinary(t)
 }
 
 // embeds reports whether a struct, or a pointer to one, has an embedded field.
@@ -75,14 +79,14 @@ func embeds(t reflect.Type) bool {
 	return anyField(deref(t), func(f reflect.StructField) bool { return f.Anonymous })
 }
 
-// misfit returns why values of a type cannot be encoded, or would silently lose data. It returns ""
+// encodingProblem returns why values of a type cannot be encoded, or would silently lose data. It returns ""
 // if the type is fine. c is CBOR or JSON.
-func misfit(c Codec, t reflect.Type, above []reflect.Type) string {
+func encodingProblem(c Codec, t reflect.Type, above []reflect.Type) string {
 	switch {
 	case slices.Contains(above, t):
 		return ""
-	case own(c, t):
-		return swallowed(c, t)
+	case hasOwnEncoding(c, t):
+		return shadowedFields(c, t)
 	case c == JSON && encodesItself(c, t):
 		return fmt.Sprintf("%s encodes itself as JSON but cannot decode it; add UnmarshalJSON or UnmarshalText", t)
 	case encodesItself(c, t):
@@ -97,19 +101,19 @@ func misfit(c Codec, t reflect.Type, above []reflect.Type) string {
 			return fmt.Sprintf("%s is an interface, so its values cannot be decoded; use a concrete type", t)
 		}
 	case reflect.Pointer, reflect.Slice, reflect.Array:
-		return misfit(c, t.Elem(), above)
+		return encodingProblem(c, t.Elem(), above)
 	case reflect.Map:
-		return cmp.Or(misfit(c, t.Key(), above), misfit(c, t.Elem(), above))
+		return cmp.Or(encodingProblem(c, t.Key(), above), encodingProblem(c, t.Elem(), above))
 	case reflect.Struct:
-		return misfitStruct(c, t, above)
+		return structProblem(c, t, above)
 	}
 	return ""
 }
 
-func misfitStruct(c Codec, t reflect.Type, above []reflect.Type) string {
+func structProblem(c Codec, t reflect.Type, above []reflect.Type) string {
 	n := 0
 	for f := range t.Fields() {
-		if !written(c, f) {
+		if !isEncoded(c, f) {
 			continue
 		}
 		if f.Anonymous && !f.IsExported() && f.Type.Kind() == reflect.Pointer {
@@ -119,7 +123,7 @@ func misfitStruct(c Codec, t reflect.Type, above []reflect.Type) string {
 			return fmt.Sprintf("big.Int is embedded in %s, so it would not be encoded; give the field a name", t)
 		}
 		n++
-		if why := misfit(c, f.Type, above); why != "" {
+		if why := encodingProblem(c, f.Type, above); why != "" {
 			return fmt.Sprintf("field %s of %s: %s", f.Name, t, why)
 		}
 	}
@@ -130,8 +134,8 @@ func misfitStruct(c Codec, t reflect.Type, above []reflect.Type) string {
 		}
 		return fmt.Sprintf("%s has no exported fields, so nothing of it would be encoded%s", t, hint)
 	}
-	if _, twin := encodedFields(c, t); twin != "" {
-		return fmt.Sprintf("two fields of %s are encoded as %q, so one would be lost; give one another name", t, twin)
+	if _, duplicate := encodedFields(c, t); duplicate != "" {
+		return fmt.Sprintf("two fields of %s are encoded as %q, so one would be lost; give one another name", t, duplicate)
 	}
 	return ""
 }
@@ -139,7 +143,7 @@ func misfitStruct(c Codec, t reflect.Type, above []reflect.Type) string {
 // encodedFields returns the types of a struct's fields by their encoded names. As in Go, a field
 // shadows those that are embedded more deeply. twin is a name shared by two fields at the same
 // depth, or "". A codec would drop one or both of those fields.
-func encodedFields(c Codec, t reflect.Type) (fields map[string]reflect.Type, twin string) {
+func encodedFields(c Codec, t reflect.Type) (fields map[string]reflect.Type, duplicate string) {
 	fields, seen := map[string]reflect.Type{}, map[reflect.Type]bool{}
 	for level := []reflect.Type{t}; len(level) > 0; {
 		var deeper []reflect.Type
@@ -150,13 +154,13 @@ func encodedFields(c Codec, t reflect.Type) (fields map[string]reflect.Type, twi
 				tagged, _, _ := strings.Cut(tagOf(c, f), ",")
 				inner := deref(f.Type)
 				switch name := cmp.Or(tagged, f.Name); {
-				case !written(c, f):
+				case !isEncoded(c, f):
 				case tagged == "" && f.Anonymous && inner.Kind() == reflect.Struct:
 					if !seen[inner] {
 						deeper = append(deeper, inner)
 					}
 				case names[name] != nil:
-					twin = cmp.Or(twin, name)
+					duplicate = cmp.Or(duplicate, name)
 				case f.IsExported() && fields[name] == nil:
 					names[name] = f.Type
 				}
@@ -165,7 +169,7 @@ func encodedFields(c Codec, t reflect.Type) (fields map[string]reflect.Type, twi
 		maps.Copy(fields, names)
 		level = deeper
 	}
-	return fields, twin
+	return fields, duplicate
 }
 
 // tagOf returns the struct tag that codec c uses for f. CBOR falls back to the `json` tag only if
@@ -177,35 +181,35 @@ func tagOf(c Codec, f reflect.StructField) string {
 	return cmp.Or(f.Tag.Get("cbor"), f.Tag.Get("json"))
 }
 
-// swallowed returns an error text if the struct t gets its marshaling methods from an embedded
+// shadowedFields returns an error text if the struct t gets its marshaling methods from an embedded
 // field and has other exported fields, which would be lost. Otherwise it returns "".
-func swallowed(c Codec, t reflect.Type) string {
+func shadowedFields(c Codec, t reflect.Type) string {
 	if t.Kind() != reflect.Struct {
 		return ""
 	}
 	for f := range t.Fields() {
 		isOther := func(o reflect.StructField) bool { return o.Name != f.Name && o.IsExported() }
-		if f.Anonymous && own(c, f.Type) && anyField(t, isOther) {
+		if f.Anonymous && hasOwnEncoding(c, f.Type) && anyField(t, isOther) {
 			return fmt.Sprintf("%s is embedded in %s, and its encoding would replace that of the other fields; give the field a name", f.Type, t)
 		}
 	}
 	return ""
 }
 
-// written reports whether a field is encoded.
-func written(c Codec, f reflect.StructField) bool {
+// isEncoded reports whether a field is encoded.
+func isEncoded(c Codec, f reflect.StructField) bool {
 	return (f.IsExported() || f.Anonymous) && tagOf(c, f) != "-"
 }
 
-// misfit returns why t cannot be encoded with this actor type's codec, or "" if it can. Types are
+// encodingProblem returns why t cannot be encoded with this actor type's codec, or "" if it can. Types are
 // not checked for a custom codec, whose rules this package does not know.
-func (d *Type) misfit(t reflect.Type) string {
-	c, one := parts(d.Codec), deref(t)
+func (d *Type) encodingProblem(t reflect.Type) string {
+	c, one := baseCodec(d.Codec), deref(t)
 	switch x, copied := d.Codec.(copying); {
-	case c == nil || whole(d.Codec, t):
+	case c == nil || encodesNatively(d.Codec, t):
 		return ""
 	case copied && x.Codec == Binary && writesBinary(one) != readsBinary(one):
 		return fmt.Sprintf("%s has only one of MarshalBinary and UnmarshalBinary; both are needed", one)
 	}
-	return misfit(c, t, nil)
+	return encodingProblem(c, t, nil)
 }

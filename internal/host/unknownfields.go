@@ -84,8 +84,8 @@ func (f *fieldMerger) rejoin(parts any, changed bool, b []byte) ([]byte, bool) {
 // mergerOf returns the fieldMerger for values of type t, or nil if they cannot have unknown
 // fields.
 func mergerOf(c Codec, t reflect.Type) *fieldMerger {
-	switch in := parts(c); {
-	case in == nil || whole(c, t) || !hasFields(in, t, nil):
+	switch in := baseCodec(c); {
+	case in == nil || encodesNatively(c, t) || !hasFields(in, t, nil):
 		return nil
 	case in == JSON:
 		return jsonMerger
@@ -97,7 +97,7 @@ func mergerOf(c Codec, t reflect.Type) *fieldMerger {
 // kept.
 func hasFields(c Codec, t reflect.Type, above []reflect.Type) bool {
 	switch {
-	case own(c, t):
+	case hasOwnEncoding(c, t):
 		return false
 	case slices.Contains([]reflect.Kind{reflect.Pointer, reflect.Map, reflect.Slice, reflect.Array}, t.Kind()):
 		return len(above) < 8 && hasFields(c, t.Elem(), append(above, t))
@@ -111,7 +111,7 @@ func (f *fieldMerger) keep(t reflect.Type, old, b []byte) []byte {
 	if f == nil || old == nil {
 		return b
 	}
-	if again, ok := f.again(t, old); !ok || bytes.Equal(again, old) {
+	if again, ok := f.reencode(t, old); !ok || bytes.Equal(again, old) {
 		return b // old has no unknown fields
 	}
 	if merged, changed := f.merge(t, old, b); changed {
@@ -120,8 +120,8 @@ func (f *fieldMerger) keep(t reflect.Type, old, b []byte) []byte {
 	return b
 }
 
-// again decodes a value and encodes it again, which drops unknown fields.
-func (f *fieldMerger) again(t reflect.Type, old []byte) ([]byte, bool) {
+// reencode decodes a value and encodes it again, which drops unknown fields.
+func (f *fieldMerger) reencode(t reflect.Type, old []byte) ([]byte, bool) {
 	v := reflect.New(t)
 	if err := f.codec.Unmarshal(old, v.Interface()); err != nil {
 		return nil, false
@@ -135,7 +135,7 @@ func (f *fieldMerger) merge(t reflect.Type, old, b []byte) ([]byte, bool) {
 		t = t.Elem()
 	}
 	switch {
-	case own(f.codec, t):
+	case hasOwnEncoding(f.codec, t):
 	case t.Kind() == reflect.Struct:
 		return f.mergeStruct(t, old, b)
 	case t.Kind() == reflect.Map:
@@ -147,7 +147,7 @@ func (f *fieldMerger) merge(t reflect.Type, old, b []byte) ([]byte, bool) {
 }
 
 func (f *fieldMerger) mergeStruct(t reflect.Type, old, b []byte) ([]byte, bool) {
-	again, ok := f.again(t, old)
+	again, ok := f.reencode(t, old)
 	was, is, known := f.fields(old), f.fields(b), f.fields(again)
 	if !ok || was == nil || is == nil || known == nil {
 		return b, false
@@ -198,7 +198,7 @@ func (f *fieldMerger) mergeList(elem reflect.Type, old, b []byte) ([]byte, bool)
 	type alike struct{ was, is []int }
 	looks := map[string]*alike{}
 	for i, data := range was {
-		again, ok := f.again(elem, data)
+		again, ok := f.reencode(elem, data)
 		if !ok {
 			return b, false
 		}

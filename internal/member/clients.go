@@ -22,17 +22,17 @@ import (
 // keys and fetch the placement. What a client claims about itself, such as its clock, affects only
 // its own messages.
 type clients struct {
-	*known
-	carrier *carrier
-	mu      sync.Mutex
-	view    *calls.View // cached view of the placement that was last sent to a client
+	*clusterView
+	sender *sender
+	mu     sync.Mutex
+	view   *calls.View // cached view of the placement that was last sent to a client
 }
 
-// welcome returns the request handlers for a new client connection. It implements
+// newService returns the request handlers for a new client connection. It implements
 // transport.Config.Clients.
-func (c *clients) welcome(client transport.Identity, certificate string) transport.Service {
-	began, clock := time.Now(), newDistance(client.Start, core.Time(client.Clock), 0)
-	delay := func(sent core.Time) time.Duration { return clock.late(sent, core.Time(time.Since(began))) }
+func (c *clients) newService(client transport.Identity, certificate string) transport.Service {
+	began, clock := time.Now(), newClockOffset(client.Start, core.Time(client.Clock), 0)
+	delay := func(sent core.Time) time.Duration { return clock.measure(sent, core.Time(time.Since(began))) }
 	// enter authenticates a request and strips its token. may reports whether the client may call
 	// a method. It is nil if clients need no permission.
 	enter := func(payload []byte) (rest []byte, may func(typ, method string) bool, err error) {
@@ -83,7 +83,7 @@ func (c *clients) welcome(client transport.Identity, certificate string) transpo
 
 // clientConn is the state of one client connection.
 type clientConn struct {
-	delay            func(sent core.Time) time.Duration // returns a message's extra delay; see lateness
+	delay            func(sent core.Time) time.Duration // returns a message's extra delay; see delayMeter
 	tells, tellBytes atomic.Int64                       // number and size of one-way messages (Tells) that have not run yet
 }
 
@@ -131,8 +131,8 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 				a.Key, m.Type, cmp.Or(m.Method, "*"))
 		}
 	}
-	c.carrier.lastAsk.Store(int64(c.Engine.Now()))
-	aged(a, conn.delay(head.Sent))
+	c.sender.lastAsk.Store(int64(c.Engine.Now()))
+	applyDelay(a, conn.delay(head.Sent))
 	call := &calls.Call{Request: a.Request}
 	if a.IdempotencyKey != "" && (a.Tried > 0 || !a.Generated) {
 		call.First = time.Now().Add(-max(a.Tried, 1))
@@ -223,7 +223,7 @@ func (c *clients) placement(ctx context.Context, payload []byte) ([]byte, error)
 	for {
 		// Until the local Raft log lists this start of the member, its placement may be stale.
 		if p := c.latest(); p.Revision > seen.Revision && c.registered() {
-			v, err := c.show(p)
+			v, err := c.viewOf(p)
 			if err != nil || v.Sum != seen.Sum {
 				return v.Body, err
 			}
@@ -236,9 +236,9 @@ func (c *clients) placement(ctx context.Context, payload []byte) ([]byte, error)
 	}
 }
 
-// show returns the clients' view of p. It caches the last view, because many clients ask for the
+// viewOf returns the clients' view of p. It caches the last view, because many clients ask for the
 // same one.
-func (c *clients) show(p *membership.Placement) (*calls.View, error) {
+func (c *clients) viewOf(p *membership.Placement) (*calls.View, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.view == nil || c.view.Of != p {

@@ -12,10 +12,10 @@ import (
 // TestStartingMemberTurnsClientsAway checks that a client need not wait for a member that is still
 // starting.
 func TestStartingMemberTurnsClientsAway(t *testing.T) {
-	c := &clients{known: newKnown(&env{opened: make(chan struct{})})}
+	c := &clients{clusterView: newClusterView(&env{opened: make(chan struct{})})}
 	ctx, done := context.WithCancel(t.Context())
 	done()
-	if _, err := c.welcome(transport.Identity{Member: "x"}, "").Rest(ctx, calls.KindPlacement, nil); !errors.Is(err, transport.ErrStarting) {
+	if _, err := c.newService(transport.Identity{Member: "x"}, "").Rest(ctx, calls.KindPlacement, nil); !errors.Is(err, transport.ErrStarting) {
 		t.Error(err)
 	}
 }

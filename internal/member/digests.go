@@ -13,7 +13,7 @@ import (
 	"chainmail/ring"
 )
 
-// RingDigester computes the digest that members compare to detect that one of them builds wrong rings.
+// RingDigester computes a digest of rings. Members compare it to detect one that builds them wrongly.
 type RingDigester interface {
 	// RingDigest returns the digest of all rings of a placement, or 0 if it has none.
 	RingDigest(p *membership.Placement) uint64

@@ -96,7 +96,7 @@ func isClosed(ch <-chan struct{}) bool {
 	}
 }
 
-// is reports whether the placement entry m has this member's current incarnation and start.
-func (e *env) is(m membership.Member) bool {
+// isSelf reports whether the placement entry m has this member's current incarnation and start.
+func (e *env) isSelf(m membership.Member) bool {
 	return m.Incarnation == e.Incarnation && m.Start == e.StartNumber()
 }

@@ -22,8 +22,8 @@ type feedCluster struct{ *env }
 // Feeds returns what a feeds.Keeper needs from this member. It may be used after Start.
 func (s *Self) Feeds() feeds.Cluster { return feedCluster{s.env} }
 
-// keysAtOnce is the page size for listing the existing keys for a new watcher.
-const keysAtOnce = 1000
+// keysPerPage is the page size for listing the existing keys for a new watcher.
+const keysPerPage = 1000
 
 func (c feedCluster) Open(ctx context.Context, typ, prefix string) (core.Watched, error) {
 	var w membership.Watched
@@ -35,23 +35,23 @@ func (c feedCluster) Open(ctx context.Context, typ, prefix string) (core.Watched
 		return core.Watched(w), nil
 	}
 	if !c.Caller.Known(typ) {
-		return core.Watched{}, classed{fmt.Errorf("actor type %q is not known on any member; start the members with it", typ), rpc.ErrRejected}
+		return core.Watched{}, classifiedError{fmt.Errorf("actor type %q is not known on any member; start the members with it", typ), rpc.ErrRejected}
 	}
-	err := c.Coordinator.BeginFeed(ctx, typ, validStart(prefix))
+	err := c.Coordinator.BeginFeed(ctx, typ, validUTF8Prefix(prefix))
 	switch {
 	case errors.Is(err, coordinator.ErrRefused):
-		err = classed{err, rpc.ErrRejected}
+		err = classifiedError{err, rpc.ErrRejected}
 	case err != nil:
-		err = classed{err, rpc.ErrUnavailable}
+		err = classifiedError{err, rpc.ErrUnavailable}
 	default:
 		err = c.await(ctx, has)
 	}
 	return core.Watched(w), err
 }
 
-// validStart truncates prefix at its first invalid UTF-8 byte. Such a byte would not survive the
+// validUTF8Prefix truncates prefix at its first invalid UTF-8 byte. Such a byte would not survive the
 // encoding of a Raft entry.
-func validStart(prefix string) string {
+func validUTF8Prefix(prefix string) string {
 	if i := strings.IndexRune(prefix, utf8.RuneError); i >= 0 {
 		return prefix[:i]
 	}
@@ -71,7 +71,7 @@ func (c feedCluster) Keys(ctx context.Context, w core.Watched, after string) (na
 	if err := c.await(ctx, func(p *membership.Placement) bool { return p.Revision >= w.ID }); err != nil {
 		return nil, err
 	}
-	page, err := c.Reporter.List(ctx, admin.ListQuery{Type: w.Type, Prefix: w.Prefix, After: after, Limit: keysAtOnce})
+	page, err := c.Reporter.List(ctx, admin.ListQuery{Type: w.Type, Prefix: w.Prefix, After: after, Limit: keysPerPage})
 	for _, x := range page.Items {
 		names = append(names, x.Key)
 	}
@@ -80,19 +80,19 @@ func (c feedCluster) Keys(ctx context.Context, w core.Watched, after string) (na
 
 func (c feedCluster) await(ctx context.Context, has func(*membership.Placement) bool) error {
 	if c.Coordinator.Await(ctx, has) != nil {
-		return classed{fmt.Errorf("the log of member %s does not have the watched prefix yet", c.ID), rpc.ErrUnavailable}
+		return classifiedError{fmt.Errorf("the log of member %s does not have the watched prefix yet", c.ID), rpc.ErrUnavailable}
 	}
 	return nil
 }
 
-// classed attaches an error class, such as rpc.ErrRejected, to an error for errors.Is. The class is
+// classifiedError attaches an error class, such as rpc.ErrRejected, to an error for errors.Is. The class is
 // not part of the error text, because the watcher adds it.
-type classed struct {
+type classifiedError struct {
 	error
 	class error
 }
 
-func (e classed) Unwrap() error { return e.class }
+func (e classifiedError) Unwrap() error { return e.class }
 
 // Ask sends a message on behalf of a feed. It calls the engine directly, so that the message is
 // not counted in the metrics of the application's calls.

@@ -16,21 +16,21 @@ import (
 
 // handler implements transport.Handler. It receives the messages and requests of other members.
 type handler struct {
-	*carrier
-	unproven *unproven
+	*sender
+	verifier *verifier
 }
 
-// arrivals is the pooled scratch space for handling one frame: its decoded messages, and the
+// frameBuffers is the pooled scratch space for handling one frame: its decoded messages, and the
 // answers that were produced without the engine.
-type arrivals struct {
+type frameBuffers struct {
 	all, answers []core.Message
 	version      uint64 // of this member's placement
 }
 
-var incoming = sync.Pool{New: func() any { return &arrivals{} }}
+var incoming = sync.Pool{New: func() any { return &frameBuffers{} }}
 
 // free clears x and returns it to the pool.
-func (x *arrivals) free() {
+func (x *frameBuffers) free() {
 	clear(x.all)
 	clear(x.answers)
 	x.all, x.answers = x.all[:0], x.answers[:0]
@@ -44,22 +44,22 @@ func (h *handler) OnFrame(from transport.Peer, _ transport.Lane, _ uint8, payloa
 		return
 	}
 	now := h.Engine.Now()
-	x := incoming.Get().(*arrivals)
+	x := incoming.Get().(*frameBuffers)
 	defer x.free()
 	x.version = h.identity.Load().Version
 	var err error
 	if x.all, err = wire.Parse(x.all, payload, now); err != nil {
-		h.dropped(from, err)
+		h.dropMessage(from, err)
 		return
 	}
 	head := &x.all[0] // all messages of a frame have the same From, To and Sent
 	if head.From != from.Member || head.To != h.ID {
-		h.dropped(from, fmt.Errorf("it is from %q to %q", head.From, head.To))
+		h.dropMessage(from, fmt.Errorf("it is from %q to %q", head.From, head.To))
 		return
 	}
 	var late time.Duration
 	if head.Sent != 0 { // the messages come from an engine
-		late = h.late.of(from.Member, from.Start, head.Sent, now)
+		late = h.delays.measure(from.Member, from.Start, head.Sent, now)
 	}
 	rest := h.forEngine(from, now, late, x)
 	if len(rest) > 0 {
@@ -75,7 +75,7 @@ func (h *handler) OnFrame(from transport.Peer, _ transport.Lane, _ uint8, payloa
 // forEngine handles the messages in x that bypass the engine, and returns the others. A local read
 // runs actor code on this goroutine. If that code exits the goroutine (runtime.Goexit), all
 // messages of the frame are lost, so forEngine closes the connection to make their callers retry.
-func (h *handler) forEngine(from transport.Peer, now core.Time, late time.Duration, x *arrivals) []core.Message {
+func (h *handler) forEngine(from transport.Peer, now core.Time, late time.Duration, x *frameBuffers) []core.Message {
 	rest, i := 0, 0
 	defer func() {
 		if i < len(x.all) {
@@ -83,7 +83,7 @@ func (h *handler) forEngine(from transport.Peer, now core.Time, late time.Durati
 		}
 	}()
 	for ; i < len(x.all); i++ {
-		if h.handled(&x.all[i], now, late, x) {
+		if h.intercept(&x.all[i], now, late, x) {
 			continue
 		}
 		if rest < i {
@@ -94,16 +94,16 @@ func (h *handler) forEngine(from transport.Peer, now core.Time, late time.Durati
 	return x.all[:rest]
 }
 
-// handled handles m if it should not go straight to the engine, and reports whether it did. That
+// intercept handles m if it should not go straight to the engine, and reports whether it did. That
 // applies to a placement that needs verification, a local read, and a call refused because of
 // overload. Answers are appended to x.answers.
-func (h *handler) handled(m *core.Message, now core.Time, late time.Duration, x *arrivals) bool {
+func (h *handler) intercept(m *core.Message, now core.Time, late time.Duration, x *frameBuffers) bool {
 	a, ok := m.Body.(*core.Ask)
 	if !ok {
-		return h.unproven.take(m)
+		return h.verifier.take(m)
 	}
 	h.lastAsk.Store(int64(now))
-	aged(a, late)
+	applyDelay(a, late)
 	if a.ID == 0 { // nobody waits for an answer
 		return false
 	}
@@ -124,14 +124,14 @@ func (h *handler) handled(m *core.Message, now core.Time, late time.Duration, x 
 }
 
 // refuse answers the call m with CodeOverloaded, which tells the caller that it has not run.
-func (h *handler) refuse(m *core.Message, why string, x *arrivals) {
+func (h *handler) refuse(m *core.Message, why string, x *frameBuffers) {
 	if a, ok := m.Body.(*core.Ask); ok {
 		h.reply(m, &core.Answer{ID: a.ID, Result: core.Result{Code: core.CodeOverloaded, Text: why, Version: x.version}}, x)
 	}
 }
 
 // reply adds an answer to x.
-func (h *handler) reply(m *core.Message, a *core.Answer, x *arrivals) {
+func (h *handler) reply(m *core.Message, a *core.Answer, x *frameBuffers) {
 	x.answers = append(x.answers, core.Message{From: h.ID, To: m.From, FromInc: h.Incarnation, Version: x.version, Shard: m.Shard, Body: a})
 }
 
@@ -204,7 +204,7 @@ func (h *handler) Admit(peer transport.Identity, class transport.Class) error {
 		return fmt.Errorf("member %s takes no messages yet, version %d: %w", h.ID, p.Version, transport.ErrUnlisted)
 	}
 	if class == transport.ClassMessages { // take a clock baseline, so that the delay of the first message can be measured
-		h.late.of(peer.Member, peer.Start, core.Time(peer.Clock), h.Engine.Now())
+		h.delays.measure(peer.Member, peer.Start, core.Time(peer.Clock), h.Engine.Now())
 	}
 	return nil
 }

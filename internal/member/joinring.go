@@ -11,21 +11,21 @@ import (
 	"chainmail/rpc"
 )
 
-// entrance puts this member on the ring.
-type entrance struct {
-	*known
+// joiner puts this member on the ring.
+type joiner struct {
+	*clusterView
 	registrar *registrar
 	checks    *checks
-	entering  context.Context // ends when the member stops, is told to leave, or is on the ring
+	joining   context.Context // ends when the member stops, is told to leave, or is on the ring
 	stop      context.CancelFunc
 }
 
-// JoinRing puts this member on the ring, and returns when it serves. q has the options of the change. See
-// Node.JoinRing.
-func (e *entrance) JoinRing(ctx context.Context, q admin.ChangeRequest) error {
+// JoinRing puts this member on the ring, and returns when it serves. q has the options of the
+// change. See Node.JoinRing.
+func (e *joiner) JoinRing(ctx context.Context, q admin.ChangeRequest) error {
 	w := e.Coordinator.Watch()
 	defer w.Close()
-	var sent entry
+	var sent joinAttempt
 	for {
 		p := e.Coordinator.Placement()
 		listed, err := false, sent.failed(p, e.ID)
@@ -35,8 +35,8 @@ func (e *entrance) JoinRing(ctx context.Context, q admin.ChangeRequest) error {
 				return e.checks.WaitReady(ctx)
 			}
 		}
-		if err == nil && listed && sent == (entry{}) && !p.Places(e.ID) {
-			sent, err = e.submitEntry(ctx, q)
+		if err == nil && listed && sent == (joinAttempt{}) && !p.Places(e.ID) {
+			sent, err = e.submitJoin(ctx, q)
 		}
 		if err != nil {
 			return fmt.Errorf("enter as member %s: %w", e.ID, err)
@@ -44,7 +44,7 @@ func (e *entrance) JoinRing(ctx context.Context, q admin.ChangeRequest) error {
 		select {
 		case <-w.C(): // every event that JoinRing waits for produces a new placement
 		case <-e.registrar.removed:
-			return e.registrar.banned
+			return e.registrar.removedErr
 		case <-e.ctx.Done():
 			return rpc.ErrClosed
 		case <-ctx.Done():
@@ -53,16 +53,16 @@ func (e *entrance) JoinRing(ctx context.Context, q admin.ChangeRequest) error {
 	}
 }
 
-// entry is the result of submitting the change that adds a member. The zero value means that no
+// joinAttempt is the result of submitting the change that adds a member. The zero value means that no
 // change was submitted yet, for example because another one was running.
-type entry struct {
+type joinAttempt struct {
 	change  string               // id of the submitted change
 	refused *coordinator.Refusal // why the change was refused; the member may be on the ring already
 }
 
 // failed returns why the member did not get on the ring. It returns nil if the member is on the
 // ring, or if the placement is too old to tell.
-func (e entry) failed(p *membership.Placement, id string) error {
+func (e joinAttempt) failed(p *membership.Placement, id string) error {
 	if p.Places(id) {
 		return nil
 	}
@@ -77,15 +77,15 @@ func (e entry) failed(p *membership.Placement, id string) error {
 	return nil
 }
 
-func (e *entrance) submitEntry(ctx context.Context, q admin.ChangeRequest) (entry, error) {
+func (e *joiner) submitJoin(ctx context.Context, q admin.ChangeRequest) (joinAttempt, error) {
 	q.Add, q.By, q.Why = []string{e.ID}, e.ID, "enter"
 	ch, err := e.Coordinator.Submit(ctx, q)
 	var r *coordinator.Refusal
 	switch {
 	case errors.As(err, &r) && (r.Code == membership.CodeRunning || r.Code == membership.CodeNotReady):
-		return entry{}, nil // JoinRing retries at the next placement
+		return joinAttempt{}, nil // JoinRing retries at the next placement
 	case errors.As(err, &r) && r.Code == membership.CodeInvalid:
-		return entry{refused: r}, nil
+		return joinAttempt{refused: r}, nil
 	}
-	return entry{change: ch.ID}, err
+	return joinAttempt{change: ch.ID}, err
 }

@@ -19,19 +19,19 @@ import (
 
 // leaver takes this member out of its cluster, or hands its keys over before it stops.
 type leaver struct {
-	*known
+	*clusterView
 	registrar *registrar
-	carrier   *carrier
-	entrance  *entrance
+	sender    *sender
+	joiner    *joiner
 	leaves    chan struct{} // signals the follower that Leave was called; capacity 1
 	departing atomic.Bool
 }
 
-// goes reports whether this member should depart from the cluster now. placed is whether it has
+// shouldDepart reports whether this member should depart from the cluster now. placed is whether it has
 // been on the ring, and leaves whether Leave was called. A member that a change has removed from
 // the ring departs automatically. A standby departs only after Leave. So does a member whose join
 // was aborted.
-func (l *leaver) goes(p *membership.Placement, placed, leaves bool) bool {
+func (l *leaver) shouldDepart(p *membership.Placement, placed, leaves bool) bool {
 	if p.Places(l.ID) || p.Running != nil {
 		return false
 	}
@@ -57,7 +57,7 @@ func (l *leaver) depart() {
 	if err := l.Coordinator.Depart(l.ctx, l.Incarnation); err != nil && l.ctx.Err() == nil {
 		l.Logger.Warn("the leader did not let this member go", "member", l.ID, "error", err)
 	}
-	l.registrar.letGo(nil)
+	l.registrar.markRemoved(nil)
 }
 
 const (
@@ -72,7 +72,7 @@ const (
 func (l *leaver) linger() {
 	began := l.Engine.Now()
 	for now := began; now < began.Add(maxLinger); now = l.Engine.Now() {
-		last := max(began, core.Time(l.carrier.lastAsk.Load()))
+		last := max(began, core.Time(l.sender.lastAsk.Load()))
 		if now >= last.Add(lingerQuiet) {
 			return
 		}
@@ -82,16 +82,16 @@ func (l *leaver) linger() {
 	}
 }
 
-var errStays = errors.New("the member is on the ring again")
+var errBackOnRing = errors.New("the member is on the ring again")
 
-const lookEvery = 20 * time.Millisecond
+const pollInterval = 20 * time.Millisecond
 
 // handOver waits until the engine has handed over all its copies and ended all activations. It
-// returns errStays if the member is added to the ring again.
+// returns errBackOnRing if the member is added to the ring again.
 func (l *leaver) handOver(ctx context.Context) error {
 	for {
 		if l.Coordinator.Placement().Places(l.ID) {
-			return errStays
+			return errBackOnRing
 		}
 		s, err := l.Engine.Stats(ctx)
 		if err != nil {
@@ -100,22 +100,22 @@ func (l *leaver) handOver(ctx context.Context) error {
 		if s.Copies == 0 && s.Activations == 0 && s.HandingOver == 0 {
 			return nil
 		}
-		if !calls.Sleep(ctx, lookEvery) {
-			return fmt.Errorf("member %s still holds %s: %w", l.ID, l.left(s), ctx.Err())
+		if !calls.Sleep(ctx, pollInterval) {
+			return fmt.Errorf("member %s still holds %s: %w", l.ID, l.remaining(s), ctx.Err())
 		}
 	}
 }
 
-// leftNamed is the maximum number of remaining keys that an error message lists.
-const leftNamed = 5
+// maxListedKeys is the maximum number of remaining keys that an error message lists.
+const maxListedKeys = 5
 
-// left describes the copies and activations that this member has not handed over yet.
-func (l *leaver) left(s core.Stats) string {
+// remaining describes the copies and activations that this member has not handed over yet.
+func (l *leaver) remaining(s core.Stats) string {
 	all := plural.Of(s.Copies, "copy", "copies") + " and " + plural.Of(s.Activations, "activation", "activations")
 	var names []string
 	ctx, done := context.WithTimeout(l.ctx, time.Second)
 	defer done()
-	if err := l.Engine.Each(ctx, func(c *core.Core) { names = append(names, c.Left(leftNamed-len(names))...) }); err != nil || len(names) == 0 {
+	if err := l.Engine.Each(ctx, func(c *core.Core) { names = append(names, c.Left(maxListedKeys-len(names))...) }); err != nil || len(names) == 0 {
 		return all
 	}
 	return all + ", such as " + strings.Join(names, ", ")
@@ -132,7 +132,7 @@ func (l *leaver) leftOrClosed() error {
 
 // Leave takes this member out of the cluster. q has the options of the change. See Node.Leave.
 func (l *leaver) Leave(ctx context.Context, q admin.ChangeRequest) error {
-	l.entrance.stop() // otherwise reenter would put the member back on the ring
+	l.joiner.stop() // otherwise rejoin would put the member back on the ring
 	q.Remove, q.By, q.Why = []string{l.ID}, l.ID, "leave"
 	for {
 		if l.ctx.Err() != nil { // a closed node has an old placement
@@ -144,7 +144,7 @@ func (l *leaver) Leave(ctx context.Context, q admin.ChangeRequest) error {
 		}
 		if !l.listedBy(p) { // after a start, the placement is empty or old
 			select {
-			case <-time.After(lookEvery):
+			case <-time.After(pollInterval):
 				continue
 			case <-l.registrar.removed:
 				return nil
@@ -170,7 +170,7 @@ func (l *leaver) Leave(ctx context.Context, q admin.ChangeRequest) error {
 		if errors.As(err, &r) && r.Code != membership.CodeRunning {
 			return fmt.Errorf("leave as member %s: %w", l.ID, err)
 		}
-		if !calls.Sleep(ctx, 5*lookEvery) { // wait for the change that is running
+		if !calls.Sleep(ctx, 5*pollInterval) { // wait for the change that is running
 			l.Host.Interrupt()
 			return fmt.Errorf("leave as member %s: %w: %w", l.ID, ctx.Err(), err)
 		}
@@ -196,7 +196,7 @@ func (l *leaver) Leave(ctx context.Context, q admin.ChangeRequest) error {
 			return l.leftOrClosed()
 		case <-ctx.Done():
 			s, _ := l.Engine.Stats(l.ctx)
-			left := l.left(s) // before Interrupt, which changes it
+			left := l.remaining(s) // before Interrupt, which changes it
 			l.Host.Interrupt()
 			return fmt.Errorf("leave as member %s: %w; left are %s, placement %s", l.ID, ctx.Err(), left, l.Coordinator.Placement())
 		}

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// pinsEvery is how often a member counts its pinned keys.
-	pinsEvery = time.Second
+	// pinCountInterval is how often a member counts its pinned keys.
+	pinCountInterval = time.Second
 	// pinsChangeDivisor sets the threshold for reporting a count again: it must have changed by
 	// more than 1/pinsChangeDivisor of the reported value.
 	pinsChangeDivisor = 10
@@ -22,7 +22,7 @@ const (
 // countPins periodically records in the Raft log how many pinned keys this member holds. Without
 // that, an operator could remove the member without knowing that these keys will be lost.
 func (r *registrar) countPins() {
-	for calls.Sleep(r.ctx, pinsEvery) {
+	for calls.Sleep(r.ctx, pinCountInterval) {
 		have := map[string]int{}
 		if r.Engine.Each(r.ctx, func(c *core.Core) {
 			for typ, n := range c.PinnedKeys() {

@@ -16,38 +16,38 @@ const (
 	// DownAfter / heartbeatsPerTimeout, clamped to the limits below.
 	heartbeatsPerTimeout = 5
 	maxHeartbeatInterval = 200 * time.Millisecond
-	beatMin              = 10 * time.Millisecond
+	minHeartbeatInterval = 10 * time.Millisecond
 )
 
-// reach runs the failure detector, and passes changes in reachability to the engine, the
+// reachability runs the failure detector, and passes changes in reachability to the engine, the
 // coordinator and the other members. It implements transport.HeartbeatHandler and
 // coordinator.Peers.
-type reach struct {
-	*known
+type reachability struct {
+	*clusterView
 	every time.Duration
 
-	mu      sync.Mutex
-	lost    uint64 // number of times that a member was found gone
-	d       *detector.Detector
-	links   detector.Links       // the links last passed to the engine
-	members []string             // members that get heartbeats
-	gone    map[string]bool      // members that no member reaches
-	apart   map[string]bool      // members that this member does not reach
-	ahead   map[string]time.Time // members with a newer placement than this one, and since when
-	cluster int                  // cluster version, which selects the format of reports
+	mu          sync.Mutex
+	lost        uint64 // number of times that a member was found gone
+	d           *detector.Detector
+	links       detector.Links       // the links last passed to the engine
+	members     []string             // members that get heartbeats
+	gone        map[string]bool      // members that no member reaches
+	unreachable map[string]bool      // members that this member does not reach
+	ahead       map[string]time.Time // members with a newer placement than this one, and since when
+	cluster     int                  // cluster version, which selects the format of reports
 
 	unconfirmed []string // see detector.Detector.Unconfirmed
 }
 
-func newReach(k *known) *reach {
-	r := &reach{known: k, every: max(beatMin, min(k.DownAfter/heartbeatsPerTimeout, maxHeartbeatInterval)), gone: map[string]bool{}, apart: map[string]bool{}, ahead: map[string]time.Time{}}
+func newReachability(k *clusterView) *reachability {
+	r := &reachability{clusterView: k, every: max(minHeartbeatInterval, min(k.DownAfter/heartbeatsPerTimeout, maxHeartbeatInterval)), gone: map[string]bool{}, unreachable: map[string]bool{}, ahead: map[string]time.Time{}}
 	r.d = detector.New(detector.Config{Self: r.ID, Start: r.StartNumber(), Every: r.every, Timeout: r.DownAfter}, time.Now())
 	r.d.SetYielding(true)
 	return r
 }
 
 // run regularly checks for members that do not answer.
-func (r *reach) run() {
+func (r *reachability) run() {
 	tick := time.NewTicker(r.every / 2)
 	defer tick.Stop()
 	for {
@@ -64,14 +64,14 @@ func (r *reach) run() {
 	}
 }
 
-// hangs tells the other members whether this member is stalled and cannot serve.
-func (r *reach) hangs(on bool) {
+// setStalled tells the other members whether this member is stalled and cannot serve.
+func (r *reachability) setStalled(on bool) {
 	r.do(func(time.Time) { r.d.SetHangs(on) })
 	r.Transport.Tell()
 }
 
 // watch sets the members that get heartbeats: the other members of the placement.
-func (r *reach) watch(p *membership.Placement) {
+func (r *reachability) watch(p *membership.Placement) {
 	var ids []string
 	for _, m := range p.Members {
 		if m.ID != r.ID && m.Incarnation != 0 {
@@ -83,7 +83,7 @@ func (r *reach) watch(p *membership.Placement) {
 	// A member that is only joining the ring does not count as unfilled, because a standby must
 	// stay ready during the change.
 	unfilled := len(p.Base) == 0 || self.Refilling && membership.In(p.Base, r.ID)
-	eligible := r.is(self) && self.Phase == membership.Serving && !self.Down && !unfilled
+	eligible := r.isSelf(self) && self.Phase == membership.Serving && !self.Down && !unfilled
 	r.do(func(now time.Time) {
 		r.d.SetYielding(yielding)
 		r.d.Watch(now, p.Revision, ids)
@@ -92,14 +92,14 @@ func (r *reach) watch(p *membership.Placement) {
 		r.members = ids
 		left := func(id string, _ bool) bool { return !slices.Contains(ids, id) }
 		maps.DeleteFunc(r.gone, left)
-		maps.DeleteFunc(r.apart, left)
+		maps.DeleteFunc(r.unreachable, left)
 	})
 	r.Transport.Watch(ids)
 }
 
 // do calls f with mu held, to update the detector. If reachability changes as a result, do
 // notifies the transport, the engine and the coordinator.
-func (r *reach) do(f func(now time.Time)) {
+func (r *reachability) do(f func(now time.Time)) {
 	r.mu.Lock()
 	now := time.Now()
 	f(now)
@@ -117,16 +117,16 @@ func (r *reach) do(f func(now time.Time)) {
 
 // review compares the detector's state with the state that was last reported, and passes changes
 // to the engine. dropped lists the members that have just become unreachable. The caller holds mu.
-func (r *reach) review() (dropped []string, changed bool) {
+func (r *reachability) review() (dropped []string, changed bool) {
 	if !r.isOpen() {
 		return nil, false // the first review after the node is open reports everything
 	}
 	for _, id := range r.members {
 		_, reached := r.d.Reached(id)
-		if apart := !reached; apart != r.apart[id] {
-			r.apart[id], changed = apart, true
+		if unreachable := !reached; unreachable != r.unreachable[id] {
+			r.unreachable[id], changed = unreachable, true
 			r.Logger.Debug("connection to a member", "peer", id, "reached", reached)
-			if apart {
+			if unreachable {
 				dropped = append(dropped, id)
 			}
 		}
@@ -147,7 +147,7 @@ func (r *reach) review() (dropped []string, changed bool) {
 
 // Tell returns the report that heartbeats carry. Tell, Asked, Answered, Told and Ended implement
 // transport.HeartbeatHandler.
-func (r *reach) Tell() []byte {
+func (r *reachability) Tell() []byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	report := r.d.Report(r.revision.Load())
@@ -157,17 +157,17 @@ func (r *reach) Tell() []byte {
 	return report.Append(nil)
 }
 
-func (r *reach) Asked(member string) { r.do(func(now time.Time) { r.d.Asked(now, member) }) }
+func (r *reachability) Asked(member string) { r.do(func(now time.Time) { r.d.Asked(now, member) }) }
 
-func (r *reach) Answered(member string, told []byte) {
-	r.heard(member, told, (*detector.Detector).Answered)
+func (r *reachability) Answered(member string, told []byte) {
+	r.onReport(member, told, (*detector.Detector).Answered)
 }
 
-func (r *reach) Told(member string, told []byte) {
-	r.heard(member, told, (*detector.Detector).Told)
+func (r *reachability) Told(member string, told []byte) {
+	r.onReport(member, told, (*detector.Detector).Told)
 }
 
-func (r *reach) heard(member string, told []byte, note func(*detector.Detector, time.Time, string, detector.Report)) {
+func (r *reachability) onReport(member string, told []byte, note func(*detector.Detector, time.Time, string, detector.Report)) {
 	report, err := detector.Parse(told)
 	if err != nil {
 		r.Logger.Warn("heartbeat cannot be read", "peer", member, "error", err)
@@ -175,18 +175,18 @@ func (r *reach) heard(member string, told []byte, note func(*detector.Detector, 
 	}
 	r.do(func(now time.Time) {
 		note(r.d, now, member, report)
-		r.compare(now, member, report.Revision)
+		r.catchUpWith(now, member, report.Revision)
 	})
 }
 
-// behindFor is how long another member may have a newer placement before this member asks for it.
+// catchUpDelay is how long another member may have a newer placement before this member asks for it.
 // Usually Raft delivers the placement sooner.
-const behindFor = 500 * time.Millisecond
+const catchUpDelay = 500 * time.Millisecond
 
-// compare checks the placement revision in a member's heartbeat. If that member has been ahead of
-// this one for behindFor, compare makes the engine fetch its placement. That is needed when the
+// catchUpWith checks the placement revision in a member's heartbeat. If that member has been ahead of
+// this one for catchUpDelay, it makes the engine fetch its placement. That is needed when the
 // Raft leader cannot reach this member. The caller holds mu.
-func (r *reach) compare(now time.Time, member string, revision uint64) {
+func (r *reachability) catchUpWith(now time.Time, member string, revision uint64) {
 	if revision <= r.revision.Load() || !r.isOpen() {
 		delete(r.ahead, member)
 		return
@@ -195,26 +195,26 @@ func (r *reach) compare(now time.Time, member string, revision uint64) {
 	switch {
 	case !known:
 		r.ahead[member] = now
-	case now.Sub(since) >= behindFor:
+	case now.Sub(since) >= catchUpDelay:
 		r.ahead[member] = now
 		r.Engine.Behind(member)
 	}
 }
 
-func (r *reach) Ended(member string, dead bool) {
+func (r *reachability) Ended(member string, dead bool) {
 	r.do(func(now time.Time) { r.d.Ended(now, member, dead) })
 }
 
 // Gone reports whether no member reaches the given member, as far as this one knows, and since
 // when. Gone, Reached, Unsure and Apart implement coordinator.Peers.
-func (r *reach) Gone(member string) (since time.Time, gone bool) {
+func (r *reachability) Gone(member string) (since time.Time, gone bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.d.Gone(member)
 }
 
 // Reached reports whether this member reaches another member, and since when.
-func (r *reach) Reached(member string) (since time.Time, reached bool) {
+func (r *reachability) Reached(member string) (since time.Time, reached bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.d.Reached(member)
@@ -223,7 +223,7 @@ func (r *reach) Reached(member string) (since time.Time, reached bool) {
 // Unsure reports whether it is still unknown if this member reaches the process that the placement
 // lists for member. This keeps a restarted member marked as down until its new process has
 // registered. Otherwise its keys would be given back to the process that has exited.
-func (r *reach) Unsure(member string) bool {
+func (r *reachability) Unsure(member string) bool {
 	m, _ := r.latest().Member(member)
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -232,15 +232,15 @@ func (r *reach) Unsure(member string) bool {
 
 // Apart reports whether the failure detector has found member unreachable from this member. It
 // returns false while that is still unknown.
-func (r *reach) Apart(member string) bool {
+func (r *reachability) Apart(member string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.apart[member]
+	return r.unreachable[member]
 }
 
 // Counts returns the number of members that are gone now, and the number of times that a member
 // was found gone.
-func (r *reach) Counts() (gone int, lost uint64) {
+func (r *reachability) Counts() (gone int, lost uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, g := range r.gone {
@@ -252,7 +252,7 @@ func (r *reach) Counts() (gone int, lost uint64) {
 }
 
 // Links returns the view of the cluster's connectivity that was last passed to the engine.
-func (r *reach) Links() detector.Links {
+func (r *reachability) Links() detector.Links {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.links // no copy needed: its slices are never modified
@@ -260,7 +260,7 @@ func (r *reach) Links() detector.Links {
 
 // UnconfirmedBy returns the reachable members that may still send this member's keys to another
 // replica, because this member has just started or returned.
-func (r *reach) UnconfirmedBy() []string {
+func (r *reachability) UnconfirmedBy() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.unconfirmed // no copy needed: the slice is never modified

@@ -20,10 +20,10 @@ import (
 
 // checks implements the readiness checks of this member.
 type checks struct {
-	*known
-	registrar *registrar
-	guard     *guard
-	reach     *reach
+	*clusterView
+	registrar    *registrar
+	supervisor   *supervisor
+	reachability *reachability
 }
 
 // Ready returns the conditions under which this member is ready to serve. The member is ready if
@@ -44,15 +44,15 @@ func (c *checks) Ready(ctx context.Context) []admin.Check {
 	if err := c.Transport.Refused(); err != nil {
 		refused = "other members cannot be reached: " + err.Error()
 	}
-	stalled := c.guard.Hangs()
+	stalled := c.supervisor.Hangs()
 	minority := c.minority(st.Servers)
 	short := c.Caller.Overloaded(core.Key{}, "")
-	unconfirmed := c.reach.UnconfirmedBy()
+	unconfirmed := c.reachability.UnconfirmedBy()
 	return []admin.Check{
 		check("disk", stalled == "", stalled+" hangs: look at the disk"),
 		check("cluster", p.ClusterID != "", c.unknownText(st.HasState, refused)),
 		check("leader", st.LeaderID != "" && minority == "", cmp.Or(refused, c.Coordinator.Alone(), minority, "no leader is known")),
-		check("registered", listed && c.is(m) && s.Registered && !c.registrar.isRemoved(), c.unlistedText()),
+		check("registered", listed && c.isSelf(m) && s.Registered && !c.registrar.isRemoved(), c.unlistedText()),
 		check("engine", err == nil && s.Version >= p.Version, fmt.Sprintf("the engine is at version %d of %d", s.Version, p.Version)),
 		// The placement, too, must show that this member has finished refilling. Until the other
 		// members know that, it is not safe to stop another member.
@@ -96,7 +96,7 @@ func (c *checks) minority(servers []coordinator.Server) string {
 			continue
 		}
 		voters++
-		if _, gone := c.reach.Gone(s.ID); gone {
+		if _, gone := c.reachability.Gone(s.ID); gone {
 			lost = append(lost, s.ID)
 		}
 	}
@@ -126,7 +126,7 @@ func (c *checks) WaitReady(ctx context.Context) error {
 			return nil
 		}
 		select {
-		case <-time.After(lookEvery):
+		case <-time.After(pollInterval):
 		case <-c.ctx.Done():
 			return rpc.ErrClosed
 		case <-ctx.Done():
@@ -145,34 +145,34 @@ func (c *checks) unlistedText() string {
 	return "the log does not list this incarnation and start yet"
 }
 
-// lagAllowed is how long the engine may lag behind the Raft log before the member reports that it
+// maxEngineLag is how long the engine may lag behind the Raft log before the member reports that it
 // is not ready. The engine gets each step of a change slightly after Raft has applied it, and a
 // load balancer's probe must not fail during that gap.
-const lagAllowed = time.Second
+const maxEngineLag = time.Second
 
-// statsAt waits up to lagAllowed for the engine to reach the given placement version, and returns
+// statsAt waits up to maxEngineLag for the engine to reach the given placement version, and returns
 // the engine's statistics.
 func (c *checks) statsAt(ctx context.Context, version uint64) (core.Stats, error) {
 	for began := time.Now(); ; {
 		s, err := c.Engine.Stats(ctx)
-		if err != nil || s.Version >= version || time.Since(began) > lagAllowed {
+		if err != nil || s.Version >= version || time.Since(began) > maxEngineLag {
 			return s, err
 		}
-		if !calls.Sleep(ctx, lookEvery) {
+		if !calls.Sleep(ctx, pollInterval) {
 			return s, ctx.Err()
 		}
 	}
 }
 
-// readyEvery is how often logReady runs the readiness checks.
-const readyEvery = 2 * time.Second
+// readyLogInterval is how often logReady runs the readiness checks.
+const readyLogInterval = 2 * time.Second
 
 // logReady logs each change of readiness, with the first failing check if the member is not ready.
 // The output is rate-limited: if readiness flaps, the latest state is logged after some minutes.
 func (c *checks) logReady() {
 	limiter := rate.NewLimiter(rate.Every(10*time.Minute), 5)
 	began, logged, last := time.Now(), "starting", ""
-	for calls.Sleep(c.ctx, readyEvery) {
+	for calls.Sleep(c.ctx, readyLogInterval) {
 		name, why := c.firstFailure(c.ctx)
 		// Log a failure only if it is seen twice in a row, because a single one may be transient.
 		if steady := name == last || name == ""; c.ctx.Err() == nil && steady && name != logged && limiter.Allow() {

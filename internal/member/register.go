@@ -18,28 +18,28 @@ import (
 // registrar records this member's lifecycle in the Raft log: that it has started, serves or stops.
 // It also submits the engine's reports.
 type registrar struct {
-	*known
+	*clusterView
 	refusal atomic.Pointer[error]      // why the registration of this start is refused, or nil
-	told    chan *membership.Placement // placements that learn got from the leader, for the follower
+	fetched chan *membership.Placement // placements that fetchPlacement got from the leader, for the follower
 
 	removed     chan struct{} // closed when this member is no longer part of the cluster
 	removedOnce sync.Once
-	banned      error // set before removed is closed; non-nil if this incarnation is banned
+	removedErr  error // set before removed is closed; non-nil if this incarnation is banned
 }
 
-func newRegistrar(k *known) *registrar {
-	return &registrar{known: k, told: make(chan *membership.Placement), removed: make(chan struct{})}
+func newRegistrar(k *clusterView) *registrar {
+	return &registrar{clusterView: k, fetched: make(chan *membership.Placement), removed: make(chan struct{})}
 }
 
 const (
 	registerTimeout = 2 * time.Second
-	// registerAgain is the initial backoff after a failed registration. It doubles up to
+	// minRegisterDelay is the initial backoff after a failed registration. It doubles up to
 	// maxRegisterDelay.
-	registerAgain    = 50 * time.Millisecond
+	minRegisterDelay = 50 * time.Millisecond
 	maxRegisterDelay = time.Second
-	// servingLook is the initial interval at which serve checks whether this start is registered.
+	// minServePoll is the initial interval at which serve checks whether this start is registered.
 	// It doubles up to maxRegisterDelay.
-	servingLook = 20 * time.Millisecond
+	minServePoll = 20 * time.Millisecond
 )
 
 // fatalRefusals has the errors for the refusals of a registration that every later attempt would get too.
@@ -54,11 +54,11 @@ var fatalRefusals = map[membership.Code]error{
 func (r *registrar) register() {
 	w := r.Coordinator.Watch()
 	defer w.Close()
-	look := time.NewTicker(time.Second)
-	defer look.Stop()
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
 	led := time.Now()
 	var refused membership.Code // the refusal that was logged last
-	pause := registerAgain
+	pause := minRegisterDelay
 	for {
 		if r.Coordinator.Led() {
 			led = time.Now()
@@ -70,14 +70,14 @@ func (r *registrar) register() {
 			led = time.Now() // wait equally long before the next attempt
 		}
 		m, ok := r.latest().Member(r.ID)
-		if !ok || !r.is(m) || m.Address != r.Address || alone {
+		if !ok || !r.isSelf(m) || m.Address != r.Address || alone {
 			ctx, done := context.WithTimeout(r.ctx, registerTimeout)
 			err := r.Coordinator.Register(ctx, r.Incarnation, r.Starts, r.Store != nil && r.placedAs() == r.Incarnation)
 			done()
 			var refusal *coordinator.Refusal
 			if errors.Is(err, coordinator.ErrRemoved) || errors.As(err, &refusal) && refusal.Code == membership.CodeBanned {
 				r.Logger.Error("this member was removed", "member", r.ID, "error", err)
-				r.letGo(fmt.Errorf("%w: %w", ErrRemoved, err))
+				r.markRemoved(fmt.Errorf("%w: %w", ErrRemoved, err))
 				return
 			}
 			if refusal != nil && fatalRefusals[refusal.Code] != nil {
@@ -85,12 +85,12 @@ func (r *registrar) register() {
 				return
 			}
 			if err == nil {
-				pause = registerAgain
+				pause = minRegisterDelay
 				r.refusal.Store(nil)
 			} else {
-				twin := errors.Is(err, coordinator.ErrTaken)
-				if refusal != nil || twin {
-					if r.refusal.Swap(&err) == nil && twin {
+				duplicate := errors.Is(err, coordinator.ErrTaken)
+				if refusal != nil || duplicate {
+					if r.refusal.Swap(&err) == nil && duplicate {
 						r.Logger.Error("another process runs as this member: this one takes part in nothing", "member", r.ID, "error", err)
 					}
 				}
@@ -108,7 +108,7 @@ func (r *registrar) register() {
 		}
 		select {
 		case <-w.C():
-		case <-look.C:
+		case <-tick.C:
 		case <-r.ctx.Done():
 			return
 		}
@@ -119,11 +119,11 @@ func (r *registrar) register() {
 // until the member has seen a placement that lists this start. Until then the member answers no
 // calls, so the other replicas must keep owning the keys.
 func (r *registrar) serve() {
-	for pause := servingLook; r.ctx.Err() == nil; pause = min(2*pause, maxRegisterDelay) {
+	for pause := minServePoll; r.ctx.Err() == nil; pause = min(2*pause, maxRegisterDelay) {
 		m, _ := r.latest().Member(r.ID)
 		switch {
-		case !r.is(m):
-			r.learn()
+		case !r.isSelf(m):
+			r.fetchPlacement()
 		case m.Phase != membership.Starting || r.Caller.Draining():
 			return
 		default:
@@ -131,28 +131,28 @@ func (r *registrar) serve() {
 			if err := r.Coordinator.SetPhase(ctx, r.Incarnation, r.StartNumber(), membership.Serving); err != nil {
 				r.Logger.Debug("keys are not taken back yet", "member", r.ID, "error", err)
 			}
-			r.learn()
+			r.fetchPlacement()
 			done()
 		}
 		calls.Sleep(r.ctx, pause)
 	}
 }
 
-// learn fetches the newest placement from the leader. If it lists this start and can be verified,
-// learn passes it to the follower. Raft would deliver it later: the leader retries a member that
+// fetchPlacement fetches the newest placement from the leader. If it lists this start and can be verified,
+// fetchPlacement passes it to the follower. Raft would deliver it later: the leader retries a member that
 // was offline for long only every few seconds, and until then this member could not serve.
-func (r *registrar) learn() {
+func (r *registrar) fetchPlacement() {
 	ctx, done := context.WithTimeout(r.ctx, registerTimeout)
 	defer done()
 	p, err := r.Coordinator.LeaderPlacement(ctx)
 	if err != nil {
 		return
 	}
-	if m, _ := p.Member(r.ID); !r.is(m) || !r.Coordinator.Proven(ctx, p.Revision, r.PlacementDigest(p)) {
+	if m, _ := p.Member(r.ID); !r.isSelf(m) || !r.Coordinator.Proven(ctx, p.Revision, r.PlacementDigest(p)) {
 		return
 	}
 	select {
-	case r.told <- p:
+	case r.fetched <- p:
 	case <-ctx.Done():
 	}
 }
@@ -165,17 +165,17 @@ func (r *registrar) stopped(ctx context.Context) {
 	}
 }
 
-// letGo marks this member as no longer part of the cluster. err
-// is nil if the member has left normally, and otherwise the reason why the cluster refused it.
-func (r *registrar) letGo(err error) {
+// markRemoved records that this member is no longer part of the cluster. err is nil if the member has
+// left normally, and otherwise the reason why the cluster refused it.
+func (r *registrar) markRemoved(err error) {
 	r.removedOnce.Do(func() {
-		r.banned = err
+		r.removedErr = err
 		close(r.removed)
 		r.end(err)
 	})
 }
 
-// isRemoved reports whether letGo was called.
+// isRemoved reports whether markRemoved was called.
 func (r *registrar) isRemoved() bool { return isClosed(r.removed) }
 
 // Report submits a report of the engine to the Raft log.

@@ -25,11 +25,11 @@ const (
 	// which the member was last on the ring. A member that finds it at startup rejoins the ring if
 	// necessary.
 	placedFile = "on-ring"
-	// removedWait is the longest time that a starting member waits for others to report whether it
+	// removedQueryTimeout is the longest time that a starting member waits for others to report whether it
 	// was removed. If all members start at the same time, none of them answers yet.
-	removedWait = 500 * time.Millisecond
-	// reenterAgain is the pause between two attempts to get back on the ring.
-	reenterAgain = time.Second
+	removedQueryTimeout = 500 * time.Millisecond
+	// rejoinInterval is the pause between two attempts to get back on the ring.
+	rejoinInterval = time.Second
 )
 
 // WasRemoved asks other members whether this member has left the cluster or was removed since its
@@ -49,10 +49,10 @@ func (e *env) WasRemoved(ctx context.Context, join []string, saved *core.Saved) 
 
 // unlisted asks the members at addrs, and reports whether the cluster no longer lists this
 // incarnation. A member that still lists it may not have heard of the removal yet. So unlisted
-// waits up to removedWait for all answers, unless the leader answers or some member knows of the
+// waits up to removedQueryTimeout for all answers, unless the leader answers or some member knows of the
 // removal. Answers based on a placement older than seen are ignored.
 func (e *env) unlisted(ctx context.Context, addrs []string, seen *core.Placement) bool {
-	ctx, done := context.WithTimeout(ctx, removedWait)
+	ctx, done := context.WithTimeout(ctx, removedQueryTimeout)
 	defer done()
 	var wg sync.WaitGroup
 	var mu sync.Mutex
@@ -106,18 +106,18 @@ func (e *env) notePlaced() {
 	}
 }
 
-// reenter puts this member back on the ring if it was removed from it while it was offline.
-func (e *entrance) reenter() {
+// rejoin puts this member back on the ring if it was removed from it while it was offline.
+func (e *joiner) rejoin() {
 	for {
 		if e.serves() {
 			// The restart may be an upgrade to a binary that lacks some type.
-			err := e.JoinRing(e.entering, admin.ChangeRequest{AllowMissingTypes: true})
-			if err == nil || e.entering.Err() != nil {
+			err := e.JoinRing(e.joining, admin.ChangeRequest{AllowMissingTypes: true})
+			if err == nil || e.joining.Err() != nil {
 				return
 			}
 			e.Logger.Warn("not on the ring again yet", "member", e.ID, "error", err)
 		}
-		if !calls.Sleep(e.entering, reenterAgain) {
+		if !calls.Sleep(e.joining, rejoinInterval) {
 			return
 		}
 	}

@@ -16,21 +16,21 @@ type Requests struct{ Transport *transport.Transport }
 
 func (r Requests) Request(ctx context.Context, addr string, kind uint8, payload []byte) ([]byte, error) {
 	b, _, err := r.Transport.Request(ctx, addr, kind, payload)
-	return b, decoded(err)
+	return b, decodeError(err)
 }
 
 func (r Requests) RequestAt(ctx context.Context, addr, member string, kind uint8, payload []byte) ([]byte, error) {
 	b, err := r.Transport.RequestAt(ctx, addr, member, kind, payload)
-	return b, decoded(err)
+	return b, decodeError(err)
 }
 
 // RequestMember implements report.Member.
 func (s *Self) RequestMember(ctx context.Context, member string, kind uint8, payload []byte) ([]byte, error) {
 	b, err := s.Transport.RequestMember(ctx, member, kind, payload)
-	return b, decoded(err)
+	return b, decodeError(err)
 }
 
-func decoded(err error) error {
+func decodeError(err error) error {
 	var re *transport.RemoteError
 	if errors.As(err, &re) {
 		if known := coordinator.ErrorOf(re.Code); known != nil {

@@ -32,13 +32,13 @@ var (
 // each of which calls only those listed before it. It runs these goroutines:
 //
 //	goroutine                     started by  ended by
-//	reach.run                     Start       the end of ctx
-//	unproven.prove                take        no newer placement, or the end of ctx
+//	reachability.run              Start       the end of ctx
+//	verifier.verify               take        no newer placement, or the end of ctx
 //	registrar.register            Start       the end of ctx
 //	registrar.serve               Start       serving, or the end of ctx
 //	registrar.countPins           Start       the end of ctx
-//	guard.run                     Start       a failure, or the end of ctx
-//	entrance.reenter              Start       being on the ring, or the end of ctx
+//	supervisor.run                Start       a failure, or the end of ctx
+//	joiner.rejoin                 Start       being on the ring, or the end of ctx
 //	leaver.depart                 follower    having left, or the end of ctx
 //	follower.run                  Start       the end of ctx
 //	follower.pruneRemovedMembers  Start       the end of ctx
@@ -46,34 +46,34 @@ var (
 //
 // Wait waits for all of them.
 type Self struct {
-	*known     // this member's view of its cluster
-	*reach     // runs the failure detector
-	*carrier   // sends messages of the engine
-	*handler   // receives messages and requests
-	*clients   // serves clients
-	*registrar // records this member's lifecycle in the Raft log
-	*guard     // watchdog: reports stalls, and stops this member after a fatal error
-	*checks    // readiness checks
-	*entrance  // puts this member on the ring
-	*leaver    // takes this member out of the cluster
-	*follower  // passes new placements to all of these
+	*clusterView  // this member's view of its cluster
+	*reachability // runs the failure detector
+	*sender       // sends messages of the engine
+	*handler      // receives messages and requests
+	*clients      // serves clients
+	*registrar    // records this member's lifecycle in the Raft log
+	*supervisor   // watchdog: reports stalls, and stops this member after a fatal error
+	*checks       // readiness checks
+	*joiner       // puts this member on the ring
+	*leaver       // takes this member out of the cluster
+	*follower     // passes new placements to all of these
 }
 
 // New creates a member and opens its transport. New fills in the address, logger, identity,
 // resolver, handlers and heartbeat settings of tc; the caller provides the rest.
 func New(c Config, tc transport.Config) (*Self, error) {
-	k := newKnown(&env{Config: c, opened: make(chan struct{}), done: make(chan struct{})})
-	s := &Self{known: k, reach: newReach(k), carrier: &carrier{known: k}, registrar: newRegistrar(k)}
-	s.handler = &handler{carrier: s.carrier, unproven: &unproven{carrier: s.carrier}}
-	s.clients = &clients{known: k, carrier: s.carrier}
-	s.guard = &guard{known: k, registrar: s.registrar, reach: s.reach, failed: make(chan struct{})}
-	s.checks = &checks{known: k, registrar: s.registrar, guard: s.guard, reach: s.reach}
-	s.entrance = &entrance{known: k, registrar: s.registrar, checks: s.checks}
-	s.leaver = &leaver{known: k, registrar: s.registrar, carrier: s.carrier, entrance: s.entrance, leaves: make(chan struct{}, 1)}
-	s.follower = &follower{known: k, registrar: s.registrar, carrier: s.carrier, reach: s.reach, entrance: s.entrance, leaver: s.leaver}
+	k := newClusterView(&env{Config: c, opened: make(chan struct{}), done: make(chan struct{})})
+	s := &Self{clusterView: k, reachability: newReachability(k), sender: &sender{clusterView: k}, registrar: newRegistrar(k)}
+	s.handler = &handler{sender: s.sender, verifier: &verifier{sender: s.sender}}
+	s.clients = &clients{clusterView: k, sender: s.sender}
+	s.supervisor = &supervisor{clusterView: k, registrar: s.registrar, reachability: s.reachability, failed: make(chan struct{})}
+	s.checks = &checks{clusterView: k, registrar: s.registrar, supervisor: s.supervisor, reachability: s.reachability}
+	s.joiner = &joiner{clusterView: k, registrar: s.registrar, checks: s.checks}
+	s.leaver = &leaver{clusterView: k, registrar: s.registrar, sender: s.sender, joiner: s.joiner, leaves: make(chan struct{}, 1)}
+	s.follower = &follower{clusterView: k, registrar: s.registrar, sender: s.sender, reachability: s.reachability, joiner: s.joiner, leaver: s.leaver}
 
 	tc.Advertise, tc.Logger, tc.Identity, tc.Resolve = c.Address, c.Logger, k.Identity, k.resolve
-	tc.Handler, tc.Diverged, tc.HeartbeatHandler, tc.Beat, tc.Clients = s.handler, s.diverged, s.reach, s.every, s.welcome
+	tc.Handler, tc.Diverged, tc.HeartbeatHandler, tc.Beat, tc.Clients = s.handler, s.diverged, s.reachability, s.every, s.newService
 	t, err := transport.New(tc)
 	if err != nil {
 		return nil, err
@@ -86,18 +86,18 @@ func New(c Config, tc transport.Config) (*Self, error) {
 // when ctx ends.
 func (s *Self) Start(ctx context.Context, p Parts) {
 	s.Parts, s.ctx = p, ctx
-	s.entering, s.entrance.stop = context.WithCancel(ctx)
+	s.joining, s.joiner.stop = context.WithCancel(ctx)
 	close(s.opened)
 	s.wg.Go(s.follower.run)
 	s.wg.Go(s.register)
 	s.wg.Go(s.serve)
 	if s.placedAs() != 0 {
-		s.wg.Go(s.reenter)
+		s.wg.Go(s.rejoin)
 	}
 	s.wg.Go(s.countPins)
-	s.wg.Go(s.guard.run)
+	s.wg.Go(s.supervisor.run)
 	s.wg.Go(s.pruneRemovedMembers)
-	s.wg.Go(s.reach.run)
+	s.wg.Go(s.reachability.run)
 	s.wg.Go(s.logReady)
 }
 

@@ -90,10 +90,10 @@ func lead(t *testing.T) *Self {
 // TestMeet passes a member the addresses in another member's placement. It uses them for members
 // that its log does not list yet. They do not replace addresses from the log.
 func TestMeet(t *testing.T) {
-	k := newKnown(&env{})
-	k.places.Store(&map[string]string{"a": "h:1"})
-	k.meet(&core.Placement{Members: []core.MemberInfo{{ID: "a", Address: "h:9"}, {ID: "b", Address: "h:2"}, {ID: "c"}}})
-	if got, want := *k.places.Load(), map[string]string{"a": "h:1", "b": "h:2"}; !maps.Equal(got, want) {
+	k := newClusterView(&env{})
+	k.addresses.Store(&map[string]string{"a": "h:1"})
+	k.addAddresses(&core.Placement{Members: []core.MemberInfo{{ID: "a", Address: "h:9"}, {ID: "b", Address: "h:2"}, {ID: "c"}}})
+	if got, want := *k.addresses.Load(), map[string]string{"a": "h:1", "b": "h:2"}; !maps.Equal(got, want) {
 		t.Errorf("members are found at %v, want %v", got, want)
 	}
 }
@@ -102,9 +102,9 @@ func TestMeet(t *testing.T) {
 // placement does not list it yet, which must not count as a removal.
 func TestStaysWhileItsLogIsBehind(t *testing.T) {
 	s := start(t, "m2")
-	s.seated.Store(9)
+	s.placedAt.Store(9)
 	for range 2 { // the second one is taken after the first one was handled
-		s.told <- &membership.Placement{Revision: 1}
+		s.fetched <- &membership.Placement{Revision: 1}
 	}
 	if s.departing.Load() {
 		t.Error("the member departs")
@@ -138,8 +138,8 @@ func TestLeavesWhatTheLogHasSkipped(t *testing.T) {
 	for i := range off.Members {
 		off.Members[i].Removed = off.Members[i].ID == s.ID
 	}
-	s.told <- &on
-	s.told <- &off
+	s.fetched <- &on
+	s.fetched <- &off
 	select {
 	case <-s.Done():
 	case <-ctx.Done():

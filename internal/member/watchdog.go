@@ -11,41 +11,41 @@ import (
 )
 
 // A member whose disk hangs cannot serve, but it still answers heartbeats and so looks alive. The
-// watchdog (guard) therefore reports the stall in the heartbeats. The other members then treat the
+// watchdog (see supervisor) therefore reports the stall in the heartbeats. The other members then treat the
 // member as unreachable: they elect another leader if necessary, and take over its keys. When the
 // disk recovers, the member serves again. If the stall lasts too long, the member shuts down.
 const (
-	// lookEach is how often the watchdog checks the operations that may hang.
-	lookEach = 100 * time.Millisecond
-	// hangsAfter is how long a write may take before the member reports a stall. Calls are blocked
+	// stallCheckInterval is how often the watchdog checks the operations that may hang.
+	stallCheckInterval = 100 * time.Millisecond
+	// minStallTimeout is how long a write may take before the member reports a stall. Calls are blocked
 	// until then.
-	hangsAfter = 1500 * time.Millisecond
-	// slowWaited extends that timeout on a disk that is often slow, to slowWaited times the
+	minStallTimeout = 1500 * time.Millisecond
+	// slowDiskFactor extends that timeout on a disk that is often slow, to slowDiskFactor times the
 	// second-longest recent write.
-	slowWaited = 3
+	slowDiskFactor = 3
 	// maxStallTimeout caps the extended timeout. Calls without a deadline have failed by then.
 	maxStallTimeout = 10 * time.Second
-	// endAfter is how long an operation may hang before the member shuts down.
-	endAfter = 30 * time.Second
-	// handOverLimit is how long a failed member may spend on giving up the Raft leadership and its
+	// fatalStallTimeout is how long an operation may hang before the member shuts down.
+	fatalStallTimeout = 30 * time.Second
+	// handOverTimeout is how long a failed member may spend on giving up the Raft leadership and its
 	// keys before it closes its connections.
-	handOverLimit = time.Second
+	handOverTimeout = time.Second
 )
 
-// guard is the watchdog. It stops this member after a fatal error, and tells the other members
+// supervisor runs the watchdog. It stops this member after a fatal error, and tells the other members
 // while this one is temporarily stalled.
-type guard struct {
-	*known
-	registrar *registrar
-	reach     *reach
-	stalled   atomic.Pointer[string] // description of the stalled operation, or nil
-	failed    chan struct{}          // closed after a fatal error
+type supervisor struct {
+	*clusterView
+	registrar    *registrar
+	reachability *reachability
+	stalled      atomic.Pointer[string] // description of the stalled operation, or nil
+	failed       chan struct{}          // closed after a fatal error
 }
 
-func (g *guard) run() {
+func (g *supervisor) run() {
 	var s stalls
-	look := time.NewTicker(lookEach)
-	defer look.Stop()
+	tick := time.NewTicker(stallCheckInterval)
+	defer tick.Stop()
 	for {
 		select {
 		case <-g.Engine.Failed():
@@ -54,8 +54,8 @@ func (g *guard) run() {
 		case <-g.Coordinator.Failed():
 			g.fail(g.Coordinator.Err()) // a wrong placement sends calls and copies to the wrong members
 			return
-		case <-look.C:
-			if err := g.lookForStall(&s); err != nil {
+		case <-tick.C:
+			if err := g.checkStall(&s); err != nil {
 				g.fail(err)
 				return
 			}
@@ -79,14 +79,14 @@ func (s *stalls) stallTimeout(loop bool) time.Duration {
 	if loop {
 		return maxStallTimeout
 	}
-	return min(max(hangsAfter, slowWaited*s.slow.Second()), maxStallTimeout)
+	return min(max(minStallTimeout, slowDiskFactor*s.slow.Second()), maxStallTimeout)
 }
 
-// lookForStall tells the other members when a stall begins or ends. It returns an error if an
-// operation has been hanging for endAfter.
-func (g *guard) lookForStall(s *stalls) error {
+// checkStall tells the other members when a stall begins or ends. It returns an error if an
+// operation has been hanging for fatalStallTimeout.
+func (g *supervisor) checkStall(s *stalls) error {
 	what, looks, loop := g.Watch.Look()
-	took := time.Duration(looks) * lookEach
+	took := time.Duration(looks) * stallCheckInterval
 	s.slow.Age(time.Now())
 	if took < s.took && !s.loop {
 		s.slow.Add(time.Now(), s.took)
@@ -94,26 +94,26 @@ func (g *guard) lookForStall(s *stalls) error {
 	s.took, s.loop = took, loop
 	hangs := g.stalled.Load() != nil
 	switch {
-	case took >= endAfter:
-		return fmt.Errorf("member %s cannot serve: %s has taken more than %s; look at its disk and the kernel's log before you start it again", g.ID, what, endAfter)
+	case took >= fatalStallTimeout:
+		return fmt.Errorf("member %s cannot serve: %s has taken more than %s; look at its disk and the kernel's log before you start it again", g.ID, what, fatalStallTimeout)
 	case !hangs && took >= s.stallTimeout(loop):
 		g.stalled.Store(&what)
 		g.Logger.Error("this member cannot serve: others take its keys over until that has ended", "member", g.ID, "reason", what, "elapsed", took)
 		if loop {
 			g.Logger.Error("what all goroutines do while the engine's loop stands still", "member", g.ID, "stacks", stacks())
 		}
-		g.reach.hangs(true)
-	case hangs && took < hangsAfter:
+		g.reachability.setStalled(true)
+	case hangs && took < minStallTimeout:
 		g.stalled.Store(nil)
 		g.Logger.Warn("this member serves again", "member", g.ID)
-		g.reach.hangs(false)
+		g.reachability.setStalled(false)
 	}
 	return nil
 }
 
 // Hangs describes the stalled operation that keeps this member from serving. It returns "" if
 // there is none.
-func (g *guard) Hangs() string {
+func (g *supervisor) Hangs() string {
 	if what := g.stalled.Load(); what != nil {
 		return *what
 	}
@@ -128,10 +128,10 @@ func stacks() string {
 
 // fail shuts the member down after the fatal error err. It closes the connections before the node
 // closes itself, so that the other members notice even if closing the node hangs.
-func (g *guard) fail(err error) {
+func (g *supervisor) fail(err error) {
 	g.Logger.Error("this member ends", "member", g.ID, "error", err)
 	if g.stalled.Load() == nil && g.Coordinator.Led() && g.Coordinator.Err() == nil {
-		ctx, done := context.WithTimeout(g.ctx, handOverLimit)
+		ctx, done := context.WithTimeout(g.ctx, handOverTimeout)
 		g.Coordinator.StepAside(ctx)
 		g.registrar.stopped(ctx)
 		done()
@@ -143,4 +143,4 @@ func (g *guard) fail(err error) {
 
 // Failed returns a channel that is closed when this member cannot continue. The node must then close
 // itself.
-func (g *guard) Failed() <-chan struct{} { return g.failed }
+func (g *supervisor) Failed() <-chan struct{} { return g.failed }

@@ -12,26 +12,26 @@ import (
 )
 
 const (
-	// yieldLimit is how long Close may take to hand keys over. The rest of Close takes 3.5 seconds
+	// yieldTimeout is how long Close may take to hand keys over. The rest of Close takes 3.5 seconds
 	// at most, and Close promises to return within 5 seconds.
-	yieldLimit = 1200 * time.Millisecond
+	yieldTimeout = 1200 * time.Millisecond
 	// yieldQuiet is how long no call must have arrived from a member or client before this member
 	// stops. Senders with an old placement still send calls here, and these have to be redirected.
-	yieldQuiet = 50 * time.Millisecond
-	yieldLook  = 5 * time.Millisecond
+	yieldQuiet        = 50 * time.Millisecond
+	yieldPollInterval = 5 * time.Millisecond
 )
 
 // Yield prepares a graceful stop. It transfers the Raft leadership, and then the ownership of this
-// member's keys if another member can take them. It spends at most yieldLimit on that.
+// member's keys if another member can take them. It spends at most yieldTimeout on that.
 func (l *leaver) Yield() {
 	if !l.isOpen() || !l.Coordinator.Led() || l.Coordinator.Err() != nil {
 		return
 	}
 	p := l.Coordinator.Placement()
-	if m, ok := p.Member(l.ID); !ok || !l.is(m) || len(p.Members) == 1 {
+	if m, ok := p.Member(l.ID); !ok || !l.isSelf(m) || len(p.Members) == 1 {
 		return
 	}
-	ctx, done := context.WithTimeout(l.ctx, yieldLimit)
+	ctx, done := context.WithTimeout(l.ctx, yieldTimeout)
 	defer done()
 	l.Coordinator.StepAside(ctx)
 	if !l.replaceable(p) {
@@ -42,7 +42,7 @@ func (l *leaver) Yield() {
 		l.Logger.Warn("keys are not handed over", "member", l.ID, "error", err)
 		return
 	}
-	l.finish(ctx)
+	l.drain(ctx)
 	l.registrar.stopped(ctx)
 }
 
@@ -68,20 +68,20 @@ func allStopped(p *membership.Placement) bool {
 	})
 }
 
-// finish drains this member: it waits until no call is in progress and none has arrived for
+// drain waits until no call is in progress and none has arrived for
 // yieldQuiet, or until ctx ends.
-func (l *leaver) finish(ctx context.Context) {
+func (l *leaver) drain(ctx context.Context) {
 	began := l.Engine.Now()
 	for {
 		busy, inFlight := 0, 0
 		if err := l.Engine.Each(ctx, func(c *core.Core) { busy, inFlight = busy+c.Busy(), inFlight+c.Underway() }); err != nil {
 			return
 		}
-		last := max(began, core.Time(l.carrier.lastAsk.Load()))
+		last := max(began, core.Time(l.sender.lastAsk.Load()))
 		if busy == 0 && inFlight == 0 && l.Engine.Now() >= last.Add(yieldQuiet) {
 			return
 		}
-		if !calls.Sleep(ctx, yieldLook) {
+		if !calls.Sleep(ctx, yieldPollInterval) {
 			l.Logger.Warn("calls are under way and end now", "member", l.ID, "calls", inFlight, "activations", busy)
 			return
 		}

@@ -8,9 +8,9 @@ import (
 	"chainmail/internal/calls"
 )
 
-// Messages of built-in types run at the same time on several workers. A key that remembers few
-// requests only reads what the Host's lock guards, so its messages do not wait for other readers.
-func TestPlainKeysShareTheLock(t *testing.T) {
+// Messages of built-in types run at the same time on several workers. A key with a small
+// dedup table only reads what the Host's lock guards, so its messages do not wait for other readers.
+func TestBuiltinKeysShareTheLock(t *testing.T) {
 	h := New(Config{Caller: &calls.Caller{Self: "m"}})
 	defer h.Close()
 	h.mu.RLock()

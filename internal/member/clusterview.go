@@ -12,29 +12,29 @@ import (
 	"chainmail/transport"
 )
 
-// known is this member's view of its cluster. The local Raft log is not the only source: the
+// clusterView is this member's view of its cluster. The local Raft log is not the only source: the
 // leader or another member may send a newer placement before Raft delivers it.
-type known struct {
+type clusterView struct {
 	*env
-	cluster  atomic.Pointer[string]               // the ID of the cluster that this member is bound to
-	identity atomic.Pointer[transport.Identity]   // the fields that depend on the placement
-	places   atomic.Pointer[map[string]string]    // member -> address
-	newest   atomic.Pointer[membership.Placement] // the last placement that the follower has applied
-	shown    atomic.Pointer[core.Placement]       // the newest verified placement sent by another member
-	seated   atomic.Uint64                        // revision of the first such placement with this member on the ring, or 0
-	revision atomic.Uint64                        // highest placement revision received, from Raft or from another member
+	cluster   atomic.Pointer[string]               // the ID of the cluster that this member is bound to
+	identity  atomic.Pointer[transport.Identity]   // the fields that depend on the placement
+	addresses atomic.Pointer[map[string]string]    // member -> address
+	newest    atomic.Pointer[membership.Placement] // the last placement that the follower has applied
+	verified  atomic.Pointer[core.Placement]       // the newest verified placement sent by another member
+	placedAt  atomic.Uint64                        // revision of the first such placement with this member on the ring, or 0
+	revision  atomic.Uint64                        // highest placement revision received, from Raft or from another member
 }
 
-func newKnown(e *env) *known {
-	k := &known{env: e}
+func newClusterView(e *env) *clusterView {
+	k := &clusterView{env: e}
 	k.cluster.Store(&e.ClusterID)
 	k.identity.Store(&transport.Identity{})
-	k.places.Store(&map[string]string{})
+	k.addresses.Store(&map[string]string{})
 	return k
 }
 
 // Identity returns the identity that this member sends in transport handshakes.
-func (k *known) Identity() transport.Identity {
+func (k *clusterView) Identity() transport.Identity {
 	id := *k.identity.Load()
 	id.ClusterID, id.Member, id.Incarnation, id.Start = *k.cluster.Load(), k.ID, k.Incarnation, k.StartNumber()
 	if k.isOpen() {
@@ -44,20 +44,20 @@ func (k *known) Identity() transport.Identity {
 }
 
 // SetClusterID makes the transport refuse other clusters. See coordinator.Node.
-func (k *known) SetClusterID(id string) {
+func (k *clusterView) SetClusterID(id string) {
 	k.cluster.Store(&id)
 	k.Transport.DropOtherClusters()
 }
 
 // resolve returns the address of a member.
-func (k *known) resolve(member string) (addr string, ok bool) {
-	addr, ok = (*k.places.Load())[member]
+func (k *clusterView) resolve(member string) (addr string, ok bool) {
+	addr, ok = (*k.addresses.Load())[member]
 	return addr, ok
 }
 
 // latest returns the newest placement that this member uses. For a few seconds after a start, this
 // may be a placement fetched from the leader that is ahead of the local Raft log.
-func (k *known) latest() *membership.Placement {
+func (k *clusterView) latest() *membership.Placement {
 	p := k.Coordinator.Placement()
 	if q := k.newest.Load(); q != nil && q.Revision > p.Revision {
 		return q
@@ -68,7 +68,7 @@ func (k *known) latest() *membership.Placement {
 // Seen returns the newest placement that this member has received if it is newer than p, and nil
 // otherwise. The leader sends each stage of a change directly to the engines, so the engine may be
 // ahead of the local Raft log.
-func (k *known) Seen(ctx context.Context, p *membership.Placement) *membership.Placement {
+func (k *clusterView) Seen(ctx context.Context, p *membership.Placement) *membership.Placement {
 	if !k.isOpen() {
 		return nil
 	}
@@ -89,37 +89,37 @@ func (k *known) Seen(ctx context.Context, p *membership.Placement) *membership.P
 	return newest
 }
 
-// learned raises k.revision to the revision of a placement that this member has received.
-func (k *known) learned(revision uint64) {
+// raiseRevision raises k.revision to the revision of a placement that this member has received.
+func (k *clusterView) raiseRevision(revision uint64) {
 	for old := k.revision.Load(); old < revision && !k.revision.CompareAndSwap(old, revision); {
 		old = k.revision.Load()
 	}
 }
 
-// locate applies change to a copy of the address table and swaps the copy in. change may be called
+// updateAddresses applies change to a copy of the address table and swaps the copy in. change may be called
 // more than once. Members that have left stay in the table for a while (see pruneRemovedMembers),
 // because they may still wait for answers.
-func (k *known) locate(change func(places map[string]string)) {
+func (k *clusterView) updateAddresses(change func(addresses map[string]string)) {
 	for {
-		old := k.places.Load()
-		places := maps.Clone(*old)
-		change(places)
-		if k.places.CompareAndSwap(old, &places) {
+		old := k.addresses.Load()
+		addresses := maps.Clone(*old)
+		change(addresses)
+		if k.addresses.CompareAndSwap(old, &addresses) {
 			return
 		}
 	}
 }
 
-// meet adds the unknown addresses from a placement that another member has sent. The engine uses
+// addAddresses adds the unknown addresses from a placement that another member has sent. The engine uses
 // that placement immediately. Without the addresses, its messages to new members would be lost
 // until the local Raft log lists them.
-func (k *known) meet(v *core.Placement) {
-	places := *k.places.Load()
-	unknown := func(m core.MemberInfo) bool { return m.Address != "" && places[m.ID] == "" }
+func (k *clusterView) addAddresses(v *core.Placement) {
+	addresses := *k.addresses.Load()
+	unknown := func(m core.MemberInfo) bool { return m.Address != "" && addresses[m.ID] == "" }
 	if !slices.ContainsFunc(v.Members, unknown) {
 		return
 	}
-	k.locate(func(to map[string]string) {
+	k.updateAddresses(func(to map[string]string) {
 		for _, m := range v.Members {
 			if unknown(m) && to[m.ID] == "" {
 				to[m.ID] = m.Address
@@ -130,24 +130,24 @@ func (k *known) meet(v *core.Placement) {
 
 // serves reports whether this member may own keys. It answers no calls until the latest placement
 // lists its current start.
-func (k *known) serves() bool { return k.listedBy(k.latest()) }
+func (k *clusterView) serves() bool { return k.listedBy(k.latest()) }
 
 // listedBy reports whether p lists this member with its current incarnation and start.
-func (k *known) listedBy(p *membership.Placement) bool {
+func (k *clusterView) listedBy(p *membership.Placement) bool {
 	m, ok := p.Member(k.ID)
-	return ok && k.is(m)
+	return ok && k.isSelf(m)
 }
 
 // lists reports whether member id is in the latest placement, or in a newer one that another
 // member has sent. Before this member has any placement it cannot tell, and lists returns true.
-func (k *known) lists(id string) bool { return k.listsAt(k.latest(), id) }
+func (k *clusterView) lists(id string) bool { return k.listsAt(k.latest(), id) }
 
 // listsAt is like lists, for a placement that latest has returned.
-func (k *known) listsAt(p *membership.Placement, id string) bool {
+func (k *clusterView) listsAt(p *membership.Placement, id string) bool {
 	if _, ok := p.Member(id); ok || p.ClusterID == "" {
 		return true
 	}
-	v := k.shown.Load()
+	v := k.verified.Load()
 	if v == nil || v.Revision <= p.Revision {
 		return false
 	}
@@ -158,17 +158,17 @@ func (k *known) listsAt(p *membership.Placement, id string) bool {
 // joined reports whether p lists this member's current incarnation. A joining member replays the
 // Raft log from the beginning, so a placement from before that point may list members that were
 // removed long ago.
-func (k *known) joined(p *membership.Placement) bool {
+func (k *clusterView) joined(p *membership.Placement) bool {
 	m, _ := p.Member(k.ID)
 	return m.Incarnation == k.Incarnation
 }
 
 // registered reports whether the local Raft log lists this member's current start. Until then the
 // Raft log may still be catching up, and its member list must not be trusted; see joined.
-func (k *known) registered() bool { return k.listedBy(k.Coordinator.Placement()) }
+func (k *clusterView) registered() bool { return k.listedBy(k.Coordinator.Placement()) }
 
 // Trusts reports whether this member is certain that another member is part of the cluster now.
-func (k *known) Trusts(id string) bool {
+func (k *clusterView) Trusts(id string) bool {
 	p := k.Coordinator.Placement()
 	_, listed := p.Member(id)
 	return listed && k.listedBy(p)

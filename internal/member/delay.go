@@ -8,7 +8,7 @@ import (
 	"chainmail/engine/core"
 )
 
-// lateness measures the extra delay of a message: how much longer it was in transit than the
+// delayMeter measures the extra delay of a message: how much longer it was in transit than the
 // fastest recent message from the same sender. It needs no synchronized clocks. Each message
 // carries the sender's time, and the receiver subtracts that from its own time to get an offset.
 // The smallest recent offset belongs to a message that was not delayed. Anything above that
@@ -17,13 +17,13 @@ import (
 // Without this, an old request that is delivered after an outage would look new. Meanwhile a retry
 // of it may have run, and its entry in the dedup table may have expired. The request would then
 // run twice.
-type lateness struct {
+type delayMeter struct {
 	mu    sync.Mutex
-	peers map[string]*distance
+	peers map[string]*clockOffset
 }
 
-// distance tracks the minimum offset (receive time minus send time) of one sender's messages.
-type distance struct {
+// clockOffset tracks the minimum offset (receive time minus send time) of one sender's messages.
+type clockOffset struct {
 	start   uint64       // identifies the sender's process; each process has its own clock
 	minimum [2]core.Time // smallest offset in the current and in the previous period
 	since   core.Time    // when the current period began
@@ -34,61 +34,61 @@ const (
 	// clockDrift bounds the assumed drift between two clocks to 1/clockDrift of the elapsed time.
 	// The minimum offset is raised at that rate.
 	clockDrift = 10000
-	// distanceEvery is the length of a period over which the minimum offset is taken. Old minimums
+	// offsetPeriod is the length of a period over which the minimum offset is taken. Old minimums
 	// must expire, because a monotonic clock stops while its machine is suspended.
-	distanceEvery = core.Time(10 * time.Second)
-	// lateNoticed is the delay above which a message's deadline is shortened. Smaller delays are
+	offsetPeriod = core.Time(10 * time.Second)
+	// maxIgnoredDelay is the delay above which a message's deadline is shortened. Smaller delays are
 	// normal on busy machines. The age of a request is adjusted separately; see core.Ask.Delayed.
-	lateNoticed = 100 * time.Millisecond
+	maxIgnoredDelay = 100 * time.Millisecond
 
-	unknownDistance = core.Time(math.MaxInt64 / 2)
+	unknownOffset = core.Time(math.MaxInt64 / 2)
 )
 
 // remove deletes the clock state for member.
-func (l *lateness) remove(member string) {
+func (l *delayMeter) remove(member string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.peers, member)
 }
 
-// of records a message from member and returns its extra delay. start identifies the sender's
+// measure records a message from member and returns its extra delay. start identifies the sender's
 // process, sent is the send time on the sender's clock, and now is the time on this member's
 // clock.
-func (l *lateness) of(member string, start uint64, sent, now core.Time) time.Duration {
+func (l *delayMeter) measure(member string, start uint64, sent, now core.Time) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p := l.peers[member]
 	if p == nil || p.start != start {
 		if l.peers == nil {
-			l.peers = map[string]*distance{}
+			l.peers = map[string]*clockOffset{}
 		}
-		l.peers[member] = newDistance(start, sent, now)
+		l.peers[member] = newClockOffset(start, sent, now)
 		return 0
 	}
-	return p.late(sent, now)
+	return p.measure(sent, now)
 }
 
-// newDistance returns a distance whose baseline is the first message from a sender.
-func newDistance(start uint64, sent, now core.Time) *distance {
-	return &distance{start, [2]core.Time{now - sent, unknownDistance}, now, now}
+// newClockOffset returns a clockOffset whose baseline is the first message from a sender.
+func newClockOffset(start uint64, sent, now core.Time) *clockOffset {
+	return &clockOffset{start, [2]core.Time{now - sent, unknownOffset}, now, now}
 }
 
-// late records another message and returns its extra delay.
-func (p *distance) late(sent, now core.Time) time.Duration {
+// measure records another message and returns its extra delay.
+func (p *clockOffset) measure(sent, now core.Time) time.Duration {
 	d, drift := now-sent, (now-p.at)/clockDrift
 	p.minimum[0], p.minimum[1], p.at = p.minimum[0]+drift, p.minimum[1]+drift, now
-	if now-p.since > distanceEvery {
-		p.minimum, p.since = [2]core.Time{unknownDistance, p.minimum[0]}, now
+	if now-p.since > offsetPeriod {
+		p.minimum, p.since = [2]core.Time{unknownOffset, p.minimum[0]}, now
 	}
 	late := d - min(p.minimum[0], p.minimum[1])
 	p.minimum[0] = min(p.minimum[0], d)
 	return time.Duration(max(late, 0))
 }
 
-// aged adjusts a call that was delayed in transit by late. It moves the deadline earlier and
+// applyDelay adjusts a call that was delayed in transit by late. It moves the deadline earlier and
 // increases the age of the request.
-func aged(a *core.Ask, late time.Duration) {
-	if late > lateNoticed {
+func applyDelay(a *core.Ask, late time.Duration) {
+	if late > maxIgnoredDelay {
 		a.Deadline -= core.Time(late)
 	}
 	a.Delayed(late)

@@ -7,19 +7,19 @@ import (
 )
 
 const (
-	// goneFor is how long this member keeps the address of a member that the placement no longer
+	// removedMemberTTL is how long this member keeps the address of a member that the placement no longer
 	// lists. The other member may still wait for answers.
-	goneFor = time.Minute
-	// goneEvery is how often pruneRemovedMembers checks for members that are no longer listed.
-	goneEvery = 15 * time.Second
+	removedMemberTTL = time.Minute
+	// pruneInterval is how often pruneRemovedMembers checks for members that are no longer listed.
+	pruneInterval = 15 * time.Second
 )
 
 // pruneRemovedMembers periodically releases the state for members that left the cluster at least
-// goneFor ago: their addresses, their connections, and the goroutines of those connections.
+// removedMemberTTL ago: their addresses, their connections, and the goroutines of those connections.
 func (f *follower) pruneRemovedMembers() {
 	since := map[string]time.Time{}
-	for calls.Sleep(f.ctx, goneEvery) {
-		for id := range *f.places.Load() {
+	for calls.Sleep(f.ctx, pruneInterval) {
+		for id := range *f.addresses.Load() {
 			if f.lists(id) { // also checks placements from peers: the local Raft log stalls without the leader
 				delete(since, id)
 				continue
@@ -27,13 +27,13 @@ func (f *follower) pruneRemovedMembers() {
 			if since[id].IsZero() {
 				since[id] = time.Now()
 			}
-			if time.Since(since[id]) < goneFor {
+			if time.Since(since[id]) < removedMemberTTL {
 				continue
 			}
 			delete(since, id)
-			f.locate(func(places map[string]string) { delete(places, id) })
+			f.updateAddresses(func(addresses map[string]string) { delete(addresses, id) })
 			f.Transport.RemovePeer(id)
-			f.carrier.late.remove(id)
+			f.sender.delays.remove(id)
 			f.Logger.Debug("forgot a member that has left", "member", id)
 		}
 		f.dropUnlisted(since)

@@ -11,18 +11,18 @@ import (
 	"chainmail/transport"
 )
 
-// carrier sends the messages of this member's engine to other members over the transport.
-type carrier struct {
-	*known
-	late    lateness
+// sender sends the messages of this member's engine to other members over the transport.
+type sender struct {
+	*clusterView
+	delays  delayMeter
 	early   earlyAnswers
 	lastAsk atomic.Int64 // engine time when the last call arrived from another member or a client
 }
 
-// dropped logs that a message from another member was dropped, and closes its connection. A
+// dropMessage logs that a message from another member was dropped, and closes its connection. A
 // message of an unknown kind may come from a newer version, so it is treated more leniently: see
 // transport.Transport.Skipped.
-func (c *carrier) dropped(from transport.Peer, err error) {
+func (c *sender) dropMessage(from transport.Peer, err error) {
 	c.Logger.Warn("dropped a message", "peer", from.Member, "error", err)
 	if errors.Is(err, wire.ErrUnknownKind) {
 		c.Transport.Skipped(from)
@@ -35,7 +35,7 @@ var laneOf = [...]transport.Lane{wire.Messages: transport.Messages, wire.Replica
 
 // Send sends ms in one frame. They must have the same recipient and lane. If the frame is too big,
 // they are sent one by one. alone is as for transport.Transport.SendFunc.
-func (c *carrier) Send(ms []core.Message, now core.Time, alone bool) {
+func (c *sender) Send(ms []core.Message, now core.Time, alone bool) {
 	o := outgoing.Get().(*envelope)
 	o.ms, o.now = ms, now
 	err := c.Transport.SendFunc(ms[0].To, laneOf[wire.LaneOf(ms[0].Body.Kind())], frameKind, alone, o.add)
@@ -49,16 +49,16 @@ func (c *carrier) Send(ms []core.Message, now core.Time, alone bool) {
 		}
 	default:
 		for _, m := range ms {
-			c.unsent(m, now, err)
+			c.handleSendError(m, now, err)
 		}
 	}
 }
 
-// unsent handles a message that the transport refused with err. A call has not run, so the local
+// handleSendError handles a message that the transport refused with err. A call has not run, so the local
 // engine gets a redirect as its answer and routes it again. An answer to a new member whose
 // address is not known yet is queued until it is. A call that is too big is rejected, and an
 // answer that is too big is replaced by an error. Other messages are dropped.
-func (c *carrier) unsent(m core.Message, now core.Time, err error) {
+func (c *sender) handleSendError(m core.Message, now core.Time, err error) {
 	switch b := m.Body.(type) {
 	case *core.Ask:
 		if b.ID != 0 && c.isOpen() {
@@ -97,9 +97,9 @@ var outgoing = sync.Pool{New: func() any {
 	return o
 }}
 
-func (c *carrier) sendEarly() {
-	places := *c.places.Load()
-	for _, m := range c.early.take(func(id string) bool { return places[id] != "" }) {
+func (c *sender) sendEarly() {
+	addresses := *c.addresses.Load()
+	for _, m := range c.early.take(func(id string) bool { return addresses[id] != "" }) {
 		c.Send([]core.Message{m}, c.Engine.Now(), false)
 	}
 }

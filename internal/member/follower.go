@@ -11,13 +11,13 @@ import (
 
 // follower passes every new placement to the parts that need it.
 type follower struct {
-	*known
-	registrar *registrar
-	carrier   *carrier
-	reach     *reach
-	entrance  *entrance
-	leaver    *leaver
-	bound     string // ID of the cluster that the store is bound to
+	*clusterView
+	registrar    *registrar
+	sender       *sender
+	reachability *reachability
+	joiner       *joiner
+	leaver       *leaver
+	bound        string // ID of the cluster that the store is bound to
 }
 
 // run applies each new placement, from the Raft log or directly from the leader, until the member
@@ -32,7 +32,7 @@ func (f *follower) run() {
 		m, _ := p.Member(f.ID) // an old placement may list another incarnation, or none
 		if !placed && p.Places(f.ID) && m.Incarnation == f.Incarnation {
 			placed = true
-			f.entrance.stop() // stop rejoining: if a change removes the member from now on, it must stay out
+			f.joiner.stop() // stop rejoining: if a change removes the member from now on, it must stay out
 			f.notePlaced()
 		}
 	}
@@ -43,12 +43,12 @@ func (f *follower) run() {
 			if last != nil && p.Revision < last.Revision { // the leader has already sent a newer placement
 				continue
 			}
-			f.place(last, p)
+			f.apply(last, p)
 			last = p
 			note(p)
-		case p := <-f.registrar.told:
+		case p := <-f.registrar.fetched:
 			if last == nil || p.Revision > last.Revision {
-				f.place(last, p)
+				f.apply(last, p)
 				last = p
 				note(p) // by the time the Raft log catches up, a change may have removed the member again
 			}
@@ -62,37 +62,37 @@ func (f *follower) run() {
 		}
 		// Absence from a placement means removal only if this member was on the ring at or before
 		// that revision.
-		seated := f.seated.Load()
-		wasPlaced := placed || seated != 0 && seated <= last.Revision
-		if f.leaver.goes(last, wasPlaced, leaves) && f.leaver.departing.CompareAndSwap(false, true) {
+		placedAt := f.placedAt.Load()
+		wasPlaced := placed || placedAt != 0 && placedAt <= last.Revision
+		if f.leaver.shouldDepart(last, wasPlaced, leaves) && f.leaver.departing.CompareAndSwap(false, true) {
 			f.wg.Go(f.leaver.depart)
 		}
 	}
 }
 
-// place passes a new placement to the parts of the node. last is the placement before it, or nil
+// apply passes a new placement to the parts of the node. last is the placement before it, or nil
 // for the first one.
-func (f *follower) place(last, p *membership.Placement) {
+func (f *follower) apply(last, p *membership.Placement) {
 	f.newest.Store(p)
 	if !f.bind(p.ClusterID) {
 		return
 	}
 	moved := false
-	f.locate(func(places map[string]string) {
+	f.updateAddresses(func(addresses map[string]string) {
 		for _, m := range p.Members {
-			moved = moved || places[m.ID] != "" && places[m.ID] != m.Address
-			places[m.ID] = m.Address
+			moved = moved || addresses[m.ID] != "" && addresses[m.ID] != m.Address
+			addresses[m.ID] = m.Address
 		}
 	})
-	f.carrier.sendEarly()
+	f.sender.sendEarly()
 	if moved {
 		f.Transport.Readdress()
 	}
 	id := transport.Identity{Version: p.Version, RingDigest: f.RingDigest(p)}
 	f.identity.Store(&id)
 	f.Engine.SetPlacement(bridge.Placement(p), f.Coordinator.IsLeader())
-	f.reach.watch(p)
-	f.learned(p.Revision) // must be last: peers assume that a member reporting this revision monitors all its members
+	f.reachability.watch(p)
+	f.raiseRevision(p.Revision) // must be last: peers assume that a member reporting this revision monitors all its members
 }
 
 // bind binds the coordinator and the store to the given cluster ID, and reports whether it

@@ -7,21 +7,21 @@ import (
 	"chainmail/engine/core"
 )
 
-// unproven holds placements that other members have sent, until the coordinator has verified that
+// verifier holds placements that other members have sent, until the coordinator has verified that
 // they are in the Raft log. The engine gets only verified placements, because it persists them and
 // forwards them to other members.
-type unproven struct {
-	*carrier
+type verifier struct {
+	*sender
 	mu       sync.Mutex
 	bySender map[string]core.Message // newest unverified placement message from each sender
 }
 
-// maxUnproven is the maximum number of senders whose placements are verified concurrently.
-const maxUnproven = 64
+// maxVerifications is the maximum number of senders whose placements are verified concurrently.
+const maxVerifications = 64
 
 // take reports whether m carries a placement. If so, it consumes m and starts to verify the
-// placement in the background, unless it is outdated or maxUnproven is reached.
-func (u *unproven) take(m *core.Message) bool {
+// placement in the background, unless it is outdated or maxVerifications is reached.
+func (u *verifier) take(m *core.Message) bool {
 	b, ok := m.Body.(*core.NewPlacement)
 	if !ok {
 		return false
@@ -30,7 +30,7 @@ func (u *unproven) take(m *core.Message) bool {
 	defer u.mu.Unlock()
 	last, busy := u.bySender[m.From]
 	superseded := busy && b.Placement.Revision <= last.Body.(*core.NewPlacement).Placement.Revision
-	if b.Placement.Revision <= u.revision.Load() || superseded || !busy && len(u.bySender) >= maxUnproven {
+	if b.Placement.Revision <= u.revision.Load() || superseded || !busy && len(u.bySender) >= maxVerifications {
 		return true
 	}
 	if u.bySender == nil {
@@ -39,29 +39,29 @@ func (u *unproven) take(m *core.Message) bool {
 	own := *m
 	u.bySender[m.From] = own
 	if !busy {
-		u.wg.Go(func() { u.prove(own) })
+		u.wg.Go(func() { u.verify(own) })
 	}
 	return true
 }
 
-// prove verifies the placement in m and, if it is genuine, delivers it to the engine. If the same
-// member sends a newer one meanwhile, prove verifies that one too.
-func (u *unproven) prove(m core.Message) {
+// verify verifies the placement in m and, if it is genuine, delivers it to the engine. If the same
+// member sends a newer one meanwhile, that one is verified too.
+func (u *verifier) verify(m core.Message) {
 	for {
 		v := m.Body.(*core.NewPlacement).Placement
 		if v.Revision <= u.revision.Load() {
 			// This member already has this placement or a newer one.
 		} else if u.Coordinator.Proven(u.ctx, v.Revision, sentDigest(v)) {
-			u.meet(v)
+			u.addAddresses(v)
 			u.sendEarly()
 			if m, _ := v.Member(u.ID); m.Incarnation == u.Incarnation && (membership.In(v.Base, u.ID) || membership.In(v.Next, u.ID)) {
-				u.seated.CompareAndSwap(0, v.Revision)
+				u.placedAt.CompareAndSwap(0, v.Revision)
 			}
-			if old := u.shown.Load(); old == nil || old.Revision < v.Revision {
-				u.shown.Store(v)
+			if old := u.verified.Load(); old == nil || old.Revision < v.Revision {
+				u.verified.Store(v)
 			}
 			if len(u.Engine.Deliver([]core.Message{m}, false)) == 0 {
-				u.learned(v.Revision)
+				u.raiseRevision(v.Revision)
 			}
 		} else if u.ctx.Err() == nil {
 			u.Logger.Warn("a member has sent a placement that no other member confirms", "peer", m.From, "version", v.Version, "revision", v.Revision)

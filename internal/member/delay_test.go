@@ -11,7 +11,7 @@ import (
 // members differ.
 func TestLateness(t *testing.T) {
 	const s = core.Time(time.Second)
-	var l lateness
+	var l delayMeter
 	for _, x := range []struct {
 		member    string
 		inc       uint64
@@ -29,23 +29,23 @@ func TestLateness(t *testing.T) {
 		{"a", 2, 7 * s, 19 * s, 2 * time.Second},
 		{"a", 2, 10007 * s, 10017*s + s/2, 0}, // the clocks have drifted apart
 	} {
-		if got := l.of(x.member, x.inc, x.sent, x.now); got < x.late-10*time.Millisecond || got > x.late+10*time.Millisecond {
+		if got := l.measure(x.member, x.inc, x.sent, x.now); got < x.late-10*time.Millisecond || got > x.late+10*time.Millisecond {
 			t.Errorf("%+v: late by %s", x, got)
 		}
 	}
 	// After a clock was set back, all messages look late for some seconds.
-	l.of("c", 1, 0, 0)
+	l.measure("c", 1, 0, 0)
 	for at := range core.Time(60) {
-		late := l.of("c", 1, at*s, (at+9)*s)
+		late := l.measure("c", 1, at*s, (at+9)*s)
 		if at == 0 && late < 8*time.Second || at > 22 && late > 0 {
 			t.Errorf("%d s after a clock was set back: late by %s", at, late)
 		}
 	}
 	a := core.Ask{Request: core.Request{IdempotencyKey: "r"}, Deadline: 10 * s, Tried: time.Second}
-	if aged(&a, 3*time.Second); a.Deadline != 7*s || a.Tried != 4*time.Second {
+	if applyDelay(&a, 3*time.Second); a.Deadline != 7*s || a.Tried != 4*time.Second {
 		t.Errorf("%+v", a)
 	}
-	if aged(&a, time.Millisecond); a.Deadline != 7*s || a.Tried != 4*time.Second+time.Millisecond { // a small delay, as on any busy machine
+	if applyDelay(&a, time.Millisecond); a.Deadline != 7*s || a.Tried != 4*time.Second+time.Millisecond { // a small delay, as on any busy machine
 		t.Errorf("%+v", a)
 	}
 }
