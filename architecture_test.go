@@ -66,7 +66,8 @@ var direction = []struct{ pkg, not, why string }{
 // layers orders the packages of the product from the bottom up. A package imports only packages of lower
 // layers, so each of them can be read and tested without those above it.
 var layers = []string{
-	"ring rpc transport internal/binenc internal/detector internal/logging internal/plural internal/schema internal/syncx internal/watchdog",
+	"ring rpc transport internal/binenc internal/detector internal/logging internal/plural internal/schema " +
+		"internal/syncx internal/watchdog",
 	"admin engine/core internal/disk internal/rings internal/snapshot",
 	"command/certs engine/kinds engine/store internal/pki internal/upgrade",
 	"coordinator/membership engine/store/postgres engine/wire internal/feeds",
@@ -248,7 +249,8 @@ func TestGuaranteesAreTestedInTheGate(t *testing.T) {
 func TestLinks(t *testing.T) {
 	testenv.SkipIfRace(t)
 	t.Parallel()
-	files, err := exec.Command("git", "ls-files", "--cached", "--others", "--exclude-standard", "*.go", "*.md", "*.hcl.example", "*.yml", "*.yaml", "*.service").Output()
+	files, err := exec.Command("git", "ls-files", "--cached", "--others", "--exclude-standard",
+		"*.go", "*.md", "*.hcl.example", "*.yml", "*.yaml", "*.service").Output()
 	if err != nil {
 		t.Skipf("not a clone: %v", err)
 	}

@@ -369,8 +369,10 @@ func (c *Config) checkTLS() error {
 	}{{"bind_addr", []string{c.BindAddr}}, {"advertise", []string{c.Advertise}}, {"retry_join", c.RetryJoin}} {
 		for _, a := range x.addrs {
 			if a != "" && !loopback(a) {
-				return fmt.Errorf("config: %s %s is not a loopback address, so members need certificates: create them with `cluster tls ca` and `cluster tls cert`; "+
-					"tls.mode = %q allows plain TCP, and everybody who can connect can then read and change everything", x.what, a, TLSInsecure)
+				return fmt.Errorf("config: %s %s is not a loopback address, so members need certificates: "+
+					"create them with `cluster tls ca` and `cluster tls cert`; "+
+					"tls.mode = %q allows plain TCP, and everybody who can connect can then read and change everything",
+					x.what, a, TLSInsecure)
 			}
 		}
 	}

@@ -52,11 +52,14 @@ type namedLimit struct {
 func (l *Limits) all() []namedLimit {
 	c, t := core.DefaultLimits, transport.DefaultLimits
 	return []namedLimit{
-		{"max_message", &l.State, c.State}, {"queued_messages", &l.Queued, c.Queued}, {"queued_bytes", &l.QueuedBytes, c.QueuedBytes}, {"mailbox", &l.Mailbox, c.Mailbox},
+		{"max_message", &l.State, c.State}, {"queued_messages", &l.Queued, c.Queued},
+		{"queued_bytes", &l.QueuedBytes, c.QueuedBytes}, {"mailbox", &l.Mailbox, c.Mailbox},
 		{"connections", &l.Connections, t.Members}, {"member_connections", &l.MemberConnections, t.OneMember},
 		{"pending_handshakes", &l.PendingHandshakes, t.Silent}, {"pending_per_address", &l.PendingPerAddress, t.SilentFrom},
-		{"client_connections", &l.ClientConnections, t.Clients}, {"client_calls", &l.ClientCalls, t.ClientCalls}, {"client_bytes", &l.ClientBytes, t.ClientBytes},
-		{"activation_rate", &l.ActivationRate, c.Starts}, {"prepare_rate", &l.PrepareRate, c.Prepares}, {"pulls", &l.Pulls, c.Pulls}, {"proposal_rate", &l.ProposalRate, coordinator.DefaultCommands},
+		{"client_connections", &l.ClientConnections, t.Clients}, {"client_calls", &l.ClientCalls, t.ClientCalls},
+		{"client_bytes", &l.ClientBytes, t.ClientBytes},
+		{"activation_rate", &l.ActivationRate, c.Starts}, {"prepare_rate", &l.PrepareRate, c.Prepares},
+		{"pulls", &l.Pulls, c.Pulls}, {"proposal_rate", &l.ProposalRate, coordinator.DefaultCommands},
 	}
 }
 
@@ -84,17 +87,20 @@ func (l Limits) check() error {
 		}
 	}
 	if l.State > MaxMessage {
-		return fmt.Errorf("config: the limit of a state is %d bytes; at most %d are allowed: all of it has to fit one message between members", l.State, MaxMessage)
+		return fmt.Errorf("config: the limit of a state is %d bytes; at most %d are allowed: "+
+			"all of it has to fit one message between members", l.State, MaxMessage)
 	}
 	return nil
 }
 
 func (l Limits) core() core.Limits {
-	return core.Limits{Queued: l.Queued, QueuedBytes: l.QueuedBytes, Mailbox: l.Mailbox, State: l.State, Starts: l.ActivationRate, Prepares: l.PrepareRate, Pulls: l.Pulls}
+	return core.Limits{Queued: l.Queued, QueuedBytes: l.QueuedBytes, Mailbox: l.Mailbox, State: l.State,
+		Starts: l.ActivationRate, Prepares: l.PrepareRate, Pulls: l.Pulls}
 }
 
 func (l Limits) transport() transport.Limits {
-	return transport.Limits{Members: l.Connections, OneMember: l.MemberConnections, Silent: l.PendingHandshakes, SilentFrom: l.PendingPerAddress,
+	return transport.Limits{Members: l.Connections, OneMember: l.MemberConnections,
+		Silent: l.PendingHandshakes, SilentFrom: l.PendingPerAddress,
 		Clients: l.ClientConnections, ClientCalls: l.ClientCalls, ClientBytes: l.ClientBytes}
 }
 

@@ -104,7 +104,8 @@ func TestOwnType(t *testing.T) {
 			t.Fatal(sum, err)
 		}
 	}
-	if _, err := b.deposit.Ask(ctx, n, "alice", -100); !errors.Is(err, errPoor) || !errors.Is(err, rpc.ErrFailed) || strings.Count(err.Error(), errPoor.Error()) != 1 {
+	if _, err := b.deposit.Ask(ctx, n, "alice", -100); !errors.Is(err, errPoor) || !errors.Is(err, rpc.ErrFailed) ||
+		strings.Count(err.Error(), errPoor.Error()) != 1 {
 		t.Errorf("a refused deposit gives %v", err)
 	}
 	if _, err := b.panics.Ask(ctx, n, "alice", "oops"); !errors.Is(err, rpc.ErrFailed) {
@@ -119,7 +120,8 @@ func TestOwnType(t *testing.T) {
 	if sum, err := b.pay.Ask(ctx, n, "alice", payment{"bob", 25}); err != nil || sum != 25 {
 		t.Error(sum, err)
 	}
-	if _, err := b.pay.Ask(ctx, n, "bob", payment{"bob", 5}); !errors.Is(err, rpc.ErrRejected) || errors.Is(err, rpc.ErrFailed) { // the class of the handler's call to its own actor
+	// the class of the handler's call to its own actor
+	if _, err := b.pay.Ask(ctx, n, "bob", payment{"bob", 5}); !errors.Is(err, rpc.ErrRejected) || errors.Is(err, rpc.ErrFailed) {
 		t.Errorf("paying oneself gives %v", err)
 	}
 	var got []int64

@@ -42,7 +42,8 @@ func TestBlobIsBounded(t *testing.T) {
 	read := actor.Query(typ, "read", func(_ context.Context, d *doc, _ actor.None) (string, error) {
 		return fmt.Sprintf("%d %q", d.B.Size(), strings.TrimRight(string(d.B.Bytes()), "\x00")), nil
 	})
-	c := chainmailtest.New(t, chainmailtest.Options{Members: 1, Types: []actor.Registered{typ}, Config: func(_ int, cfg *chainmail.Config) { cfg.Limits.State = limit }})
+	c := chainmailtest.New(t, chainmailtest.Options{Members: 1, Types: []actor.Registered{typ},
+		Config: func(_ int, cfg *chainmail.Config) { cfg.Limits.State = limit }})
 	ctx := within(t, 10*time.Second)
 	must(write.Ask(ctx, c, "a", 0))
 	for what, ask := range map[string]func() (int64, error){

@@ -107,29 +107,35 @@ func TestDefinitionMistakes(t *testing.T) {
 			A int `page:""`
 		}](), "a page's name has 1 to 128 bytes"},
 		"long page": {state[struct {
-			A int `page:"xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx"`
+			G struct {
+				A actor.List[int] `page:"xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx"`
+			} `page:"xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx"`
 		}](), "a page's name has 1 to 128 bytes"},
 		"channel":  {state[struct{ A chan int }](), "field A of struct { A chan int } cannot be kept: chan int is a chan"},
 		"function": {state[struct{ A func() }](), "func() is a func"},
 		"channel deeper": {state[struct {
 			A map[string][]struct{ C chan int }
 		}](), "field C of struct { C chan int }: chan int is a chan"},
-		"complex":              {state[struct{ A complex128 }](), "complex128 is a complex128"},
-		"interface":            {state[struct{ A io.Reader }](), "io.Reader is an interface"},
-		"nothing exported":     {state[struct{ A hidden }](), "has no exported fields"},
-		"embedded":             {state[struct{ base }](), "base is embedded"},
-		"hidden container":     {state[struct{ m actor.Map[string, int] }](), "is a container but not exported"},
-		"container deeper":     {state[struct{ A []actor.List[int] }](), "containers must be fields of the state or"},
-		"container in a map":   {state[struct{ A actor.Map[string, actor.Blob] }](), "containers must be fields of the state or"},
-		"function in a map":    {state[struct{ A actor.Map[string, func()] }](), "func() is a func"},
-		"channel in a list":    {state[struct{ A actor.List[chan int] }](), "chan int is a chan"},
-		"text alone":           {state[struct{ A *big.Float }](), "big.Float has no exported fields, so nothing of it would be encoded; use the codec JSON, or add MarshalBinary"},
-		"text as a message":    {with(func(t *actor.Type[plain]) { actor.Handle(t, "do", nothing[big.Float, int]) }), "the message cannot be sent: big.Float has no"},
+		"complex":            {state[struct{ A complex128 }](), "complex128 is a complex128"},
+		"interface":          {state[struct{ A io.Reader }](), "io.Reader is an interface"},
+		"nothing exported":   {state[struct{ A hidden }](), "has no exported fields"},
+		"embedded":           {state[struct{ base }](), "base is embedded"},
+		"hidden container":   {state[struct{ m actor.Map[string, int] }](), "is a container but not exported"},
+		"container deeper":   {state[struct{ A []actor.List[int] }](), "containers must be fields of the state or"},
+		"container in a map": {state[struct{ A actor.Map[string, actor.Blob] }](), "containers must be fields of the state or"},
+		"function in a map":  {state[struct{ A actor.Map[string, func()] }](), "func() is a func"},
+		"channel in a list":  {state[struct{ A actor.List[chan int] }](), "chan int is a chan"},
+		"text alone": {state[struct{ A *big.Float }](),
+			"big.Float has no exported fields, so nothing of it would be encoded; use the codec JSON, or add MarshalBinary"},
+		"text as a message": {with(func(t *actor.Type[plain]) {
+			actor.Handle(t, "do", nothing[big.Float, int])
+		}), "the message cannot be sent: big.Float has no"},
 		"embedded big integer": {state[struct{ A struct{ *big.Int } }](), "big.Int is embedded in"},
 		"big integer":          {state[struct{ A *big.Int }](), ""},
 		"text with JSON":       {check("typ", actor.Options[struct{ A *big.Int }]{Codec: actor.JSON}), ""},
-		"half JSON":            {check("typ", actor.Options[struct{ A []halfJSON }]{Codec: actor.JSON}), "halfJSON encodes itself as JSON but cannot decode it"},
-		"half JSON as fields":  {state[struct{ A halfJSON }](), ""},
+		"half JSON": {check("typ", actor.Options[struct{ A []halfJSON }]{Codec: actor.JSON}),
+			"halfJSON encodes itself as JSON but cannot decode it"},
+		"half JSON as fields": {state[struct{ A halfJSON }](), ""},
 		"half binary": {check("typ", actor.Options[struct {
 			A actor.Map[string, *halfBinary]
 		}]{Codec: actor.Binary}), "halfBinary has only one of MarshalBinary and UnmarshalBinary"},
@@ -169,14 +175,17 @@ func TestDefinitionMistakes(t *testing.T) {
 				N int
 			}
 		}](), "time.Time is embedded in struct { time.Time; N int }, and its encoding would replace that of the other fields"},
-		"not swallowed":        {state[struct{ A struct{ time.Time } }](), ""},
-		"inline body":          {check("typ", actor.Options[plain]{Inline: true, Run: func(context.Context, *actor.Self[plain]) error { return nil }}), "an Inline type cannot have a Run"},
-		"negative replicas":    {check("typ", actor.Options[plain]{Replicas: -1}), "none of them may be negative"},
-		"pinned with replicas": {check("typ", actor.Options[plain]{Pinned: true, Replicas: 3}), "pinned keys have one copy, but Replicas is 3"},
-		"failure":              {check("typ", actor.Options[plain]{OnFailure: 9}), "OnFailure is 9"},
-		"nil error":            {check("typ", actor.Options[plain]{Errors: map[uint16]error{7: nil}}), "error 7 is nil"},
-		"error twice":          {check("typ", actor.Options[plain]{Errors: map[uint16]error{7: one, 8: one}}), `errors 7 and 8 are both "one"`},
-		"big error":            {check("typ", actor.Options[plain]{Errors: map[uint16]error{64536: one}}), "codes are at most 64535"},
+		"not swallowed": {state[struct{ A struct{ time.Time } }](), ""},
+		"inline body": {check("typ", actor.Options[plain]{Inline: true,
+			Run: func(context.Context, *actor.Self[plain]) error { return nil }}), "an Inline type cannot have a Run"},
+		"negative replicas": {check("typ", actor.Options[plain]{Replicas: -1}), "none of them may be negative"},
+		"pinned with replicas": {check("typ", actor.Options[plain]{Pinned: true, Replicas: 3}),
+			"pinned keys have one copy, but Replicas is 3"},
+		"failure":   {check("typ", actor.Options[plain]{OnFailure: 9}), "OnFailure is 9"},
+		"nil error": {check("typ", actor.Options[plain]{Errors: map[uint16]error{7: nil}}), "error 7 is nil"},
+		"error twice": {check("typ", actor.Options[plain]{Errors: map[uint16]error{7: one, 8: one}}),
+			`errors 7 and 8 are both "one"`},
+		"big error": {check("typ", actor.Options[plain]{Errors: map[uint16]error{64536: one}}), "codes are at most 64535"},
 		"method twice": {with(func(t *actor.Type[plain]) {
 			actor.Handle(t, "do", nothing[int, int])
 			actor.Query(t, "do", nothing[int, int])
@@ -185,15 +194,30 @@ func TestDefinitionMistakes(t *testing.T) {
 			actor.Handle(t, "do", nothing[int, int])
 			actor.Stream(t, "do", func(context.Context, *plain, int) iter.Seq2[int, error] { return nil })
 		}), `method "do" is defined twice`},
-		"no method name":         {with(func(t *actor.Type[plain]) { actor.Handle(t, "", nothing[int, int]) }), "a method's name has 1 to 128 bytes"},
-		"reserved method":        {with(func(t *actor.Type[plain]) { actor.Query(t, "@next", nothing[int, int]) }), `without blanks, / and @: "@next"`},
-		"nil handler":            {with(func(t *actor.Type[plain]) { actor.Handle[plain, int, int](t, "do", nil) }), `method "do" has no handler`},
-		"nil stream":             {with(func(t *actor.Type[plain]) { actor.Stream[plain, int, int](t, "do", nil) }), `method "do" has no handler`},
-		"nil sink":               {with(func(t *actor.Type[plain]) { actor.Collect[plain, int, int](t, "do", nil) }), `method "do" has no handler`},
-		"channel in a message":   {with(func(t *actor.Type[plain]) { actor.Handle(t, "do", nothing[chan int, int]) }), `method "do": the message cannot be sent: chan int`},
-		"function in an answer":  {with(func(t *actor.Type[plain]) { actor.Query(t, "do", nothing[int, []func()]) }), `method "do": the answer cannot be sent: func()`},
-		"hidden answer":          {with(func(t *actor.Type[plain]) { actor.Query(t, "do", nothing[int, hidden]) }), "has no exported fields"},
-		"container in an answer": {with(func(t *actor.Type[plain]) { actor.Query(t, "do", nothing[int, actor.List[int]]) }), `method "do": the answer`},
+		"no method name": {with(func(t *actor.Type[plain]) { actor.Handle(t, "", nothing[int, int]) }),
+			"a method's name has 1 to 128 bytes"},
+		"reserved method": {with(func(t *actor.Type[plain]) { actor.Query(t, "@next", nothing[int, int]) }),
+			`without blanks, / and @: "@next"`},
+		"nil handler": {with(func(t *actor.Type[plain]) {
+			actor.Handle[plain, int, int](t, "do", nil)
+		}), `method "do" has no handler`},
+		"nil stream": {with(func(t *actor.Type[plain]) {
+			actor.Stream[plain, int, int](t, "do", nil)
+		}), `method "do" has no handler`},
+		"nil sink": {with(func(t *actor.Type[plain]) {
+			actor.Collect[plain, int, int](t, "do", nil)
+		}), `method "do" has no handler`},
+		"channel in a message": {with(func(t *actor.Type[plain]) {
+			actor.Handle(t, "do", nothing[chan int, int])
+		}), `method "do": the message cannot be sent: chan int`},
+		"function in an answer": {with(func(t *actor.Type[plain]) {
+			actor.Query(t, "do", nothing[int, []func()])
+		}), `method "do": the answer cannot be sent: func()`},
+		"hidden answer": {with(func(t *actor.Type[plain]) { actor.Query(t, "do", nothing[int, hidden]) }),
+			"has no exported fields"},
+		"container in an answer": {with(func(t *actor.Type[plain]) {
+			actor.Query(t, "do", nothing[int, actor.List[int]])
+		}), `method "do": the answer`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			switch {
@@ -217,7 +241,8 @@ func TestTypeNamesCollide(t *testing.T) {
 	for want, types := range map[string][]actor.Registered{
 		`"same" is registered twice`: {a, b}, `actor type "x": the state int`: {a, wrong}, `"kv" is registered twice`: {kv},
 	} {
-		if h, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, Types: types}); err == nil || !strings.Contains(err.Error(), want) {
+		if h, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, Types: types}); err == nil ||
+			!strings.Contains(err.Error(), want) {
 			t.Errorf("%v gives %v, %v", want, h, err)
 		}
 	}

@@ -102,7 +102,8 @@ func TestRefusedWriteKeepsTimers(t *testing.T) {
 	typ := actor.NewType("edge", actor.Options[edge]{})
 	tick := actor.Handle(typ, "tick", func(context.Context, *edge, string) (int, error) { fired.Add(1); return 0, nil })
 	begin := actor.Handle(typ, "begin", func(ctx context.Context, _ *edge, _ actor.None) (int, error) {
-		return 0, errors.Join(actor.After(ctx, "old", 2*time.Second, tick, ""), actor.Remind(ctx, "old", time.Now().Add(time.Second), 0, tick, ""))
+		return 0, errors.Join(actor.After(ctx, "old", 2*time.Second, tick, ""),
+			actor.Remind(ctx, "old", time.Now().Add(time.Second), 0, tick, ""))
 	})
 	asks := map[string]func(context.Context){
 		"new timer":        func(ctx context.Context) { actor.After(ctx, "new", 0, tick, "") },

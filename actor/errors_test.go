@@ -133,7 +133,8 @@ func TestErrorClasses(t *testing.T) {
 			is(where, "raw", "a bad body", err, rpc.ErrRejected)
 			_, err = n.Invoke(ctx, rpc.Request{Type: "nope", Key: key, Method: "handle"})
 			is(where, "raw", "an unknown type", err, rpc.ErrRejected)
-			_, err = n.Invoke(ctx, rpc.Request{Type: "ways", Key: key, Method: "handle", IdempotencyKey: strings.Repeat("i", 129), FirstAttempt: time.Now()})
+			_, err = n.Invoke(ctx, rpc.Request{Type: "ways", Key: key, Method: "handle",
+				IdempotencyKey: strings.Repeat("i", 129), FirstAttempt: time.Now()})
 			is(where, "raw", "a long idempotency key", err, rpc.ErrRejected)
 			kv := keyOwnedBy(c, "kv", 0)
 			_, _, err = n.KV().Get(ctx, kv)
@@ -227,7 +228,9 @@ func TestTooBigIsRefused(t *testing.T) {
 		must(set.Ask(ctx, c, "a", [2]string{"text", "short"}))
 		want := [3]int{2, 5, 1}
 		for what, x := range map[string][2]string{
-			"a field": {"text", strings.Repeat("x", 3<<20)}, "an entry": {"e", strings.Repeat("x", 3<<20)}, "a name": {strings.Repeat("k", 1100), "v"},
+			"a field":  {"text", strings.Repeat("x", 3<<20)},
+			"an entry": {"e", strings.Repeat("x", 3<<20)},
+			"a name":   {strings.Repeat("k", 1100), "v"},
 		} {
 			_, err := set.Ask(ctx, c, "a", x)
 			if !errors.Is(err, rpc.ErrRejected) || !strings.Contains(err.Error(), "big/a") || !strings.Contains(err.Error(), "at most") {
@@ -295,7 +298,8 @@ func TestTellSaysWhatIsWrong(t *testing.T) {
 			t.Errorf("%s: %v", what, x.got)
 		}
 	}
-	if _, err := add.Ask(ctx, n, strings.Repeat("k", 1025), 1); !errors.Is(err, rpc.ErrRejected) || !strings.Contains(err.Error(), "1025 bytes; 1 to 1024") {
+	if _, err := add.Ask(ctx, n, strings.Repeat("k", 1025), 1); !errors.Is(err, rpc.ErrRejected) ||
+		!strings.Contains(err.Error(), "1025 bytes; 1 to 1024") {
 		t.Errorf("a question to a long key gives %v", err)
 	}
 	if sum, err := add.Ask(ctx, n, "k", 1); sum != 2 || err != nil {

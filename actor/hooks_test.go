@@ -82,7 +82,8 @@ func TestHooksKnowTheirActor(t *testing.T) {
 		must(sum.Send(ctx, c.Node(0), "k", func(yield func(int, error) bool) { yield(1, nil) }))
 		time.Sleep(5 * time.Second)
 	})
-	for _, what := range []string{"OnActivate", "OnDeactivate", "Run", "Do", "Handle", "After", "Every", "Remind", "Stream", "Stream that is given up", "Collect"} {
+	for _, what := range []string{"OnActivate", "OnDeactivate", "Run", "Do", "Handle", "After",
+		"Every", "Remind", "Stream", "Stream that is given up", "Collect"} {
 		if seen[what] != "hooks/k@m0" {
 			t.Errorf("%s sees %q", what, seen[what])
 		}

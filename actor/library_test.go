@@ -110,7 +110,8 @@ func TestQueue(t *testing.T) {
 
 // A queue that has no room for another item can still be emptied, also if items come back.
 func TestFullQueue(t *testing.T) {
-	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, Types: []actor.Registered{lock.Type, queue.Type, dict.Type}, Limits: chainmail.Limits{State: 64 << 10}})
+	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true,
+		Types: []actor.Registered{lock.Type, queue.Type, dict.Type}, Limits: chainmail.Limits{State: 64 << 10}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -169,7 +170,8 @@ func TestDict(t *testing.T) {
 
 // If a queue has no room for another taken item, Pull returns none. The call is not wrong.
 func TestPullWithoutRoom(t *testing.T) {
-	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, Types: []actor.Registered{lock.Type, queue.Type, dict.Type}, Limits: chainmail.Limits{State: 16 << 10}})
+	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true,
+		Types: []actor.Registered{lock.Type, queue.Type, dict.Type}, Limits: chainmail.Limits{State: 16 << 10}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -115,7 +115,8 @@ func TestActivations(t *testing.T) {
 var errOwn = errors.New("an error of the type")
 
 // failing defines a type whose messages can fail in every way.
-func failing(j *journal, f actor.Failure) (typ *actor.Type[visits], fail *actor.Method[string, int], look *actor.Method[actor.None, [4]int], badQuery *actor.Method[string, actor.None]) {
+func failing(j *journal, f actor.Failure) (typ *actor.Type[visits], fail *actor.Method[string, int],
+	look *actor.Method[actor.None, [4]int], badQuery *actor.Method[string, actor.None]) {
 	typ = actor.NewType("failing", actor.Options[visits]{OnFailure: f, Errors: map[uint16]error{1: errOwn},
 		OnActivate:   func(_ context.Context, v *visits) error { v.seen = 100; j.note("activate"); return nil },
 		OnDeactivate: func(_ context.Context, v *visits, why string) { j.note("deactivate") },
@@ -186,7 +187,8 @@ func TestSupervision(t *testing.T) {
 		error, panic, goexit [4]int // N, tags, entries, seen
 		activations, ends    int    // caused by three failures
 	}{
-		actor.Undo:  {[4]int{1, 1, 1, 102}, [4]int{1, 1, 1, 103}, [4]int{1, 1, 1, 100}, 1, 0}, // a handler that ends its goroutine loses the state in memory
+		// a handler that ends its goroutine loses the state in memory
+		actor.Undo:  {[4]int{1, 1, 1, 102}, [4]int{1, 1, 1, 103}, [4]int{1, 1, 1, 100}, 1, 0},
 		actor.Reset: {[4]int{1, 1, 1, 100}, [4]int{1, 1, 1, 100}, [4]int{1, 1, 1, 100}, 3, 0},
 		actor.Keep:  {[4]int{2, 2, 2, 102}, [4]int{3, 3, 3, 103}, [4]int{3, 3, 3, 100}, 1, 0},
 		actor.Stop:  {[4]int{1, 1, 1, 100}, [4]int{1, 1, 1, 100}, [4]int{1, 1, 1, 100}, 3, 2},
@@ -225,7 +227,8 @@ func TestSupervision(t *testing.T) {
 					how  string
 					want [4]int
 				}{{"error", want.error}, {"panic", want.panic}} {
-					if _, err := fail.Ask(ctx, c, "a", x.how); !errors.Is(err, rpc.ErrFailed) || errors.Is(err, errOwn) != (x.how == "error") {
+					if _, err := fail.Ask(ctx, c, "a", x.how); !errors.Is(err, rpc.ErrFailed) ||
+						errors.Is(err, errOwn) != (x.how == "error") {
 						t.Errorf("%s gives %v", x.how, err)
 					}
 					check(x.how, x.want)
@@ -242,7 +245,8 @@ func TestSupervision(t *testing.T) {
 				if acts != want.activations-1 || ends != want.ends {
 					t.Errorf("%d activations and %d ends", acts, ends)
 				}
-				if _, err := fail.Ask(ctx, c, "a", "goexit"); !errors.Is(err, rpc.ErrFailed) || !strings.Contains(err.Error(), "ended its goroutine") {
+				if _, err := fail.Ask(ctx, c, "a", "goexit"); !errors.Is(err, rpc.ErrFailed) ||
+					!strings.Contains(err.Error(), "ended its goroutine") {
 					t.Errorf("a handler that ends its goroutine gives %v", err)
 				}
 				check("goexit", want.goexit)

@@ -29,7 +29,8 @@ func TestAnswerWhileAMessageBegins(t *testing.T) {
 		defer close(ended)
 		done := make(chan *core.Executed, 1)
 		for i := range 100_000 {
-			e := &core.Execute{Request: core.Request{Key: key, Method: core.TouchMethod}, Activation: 1, Seq: uint64(i), First: i == 0, Deadline: 1}
+			e := &core.Execute{Request: core.Request{Key: key, Method: core.TouchMethod}, Activation: 1,
+				Seq: uint64(i), First: i == 0, Deadline: 1}
 			if h.Run(e, func(x *core.Executed) { done <- x }) == nil {
 				<-done
 			}
@@ -102,8 +103,14 @@ func TestLocalReadsEndWithoutTheEngine(t *testing.T) {
 func TestQueriesAndClose(t *testing.T) {
 	for _, local := range []bool{false, true} {
 		typ, get, inc := edgeType("edge", actor.Options[edge]{LocalReads: local})
-		wait := actor.Handle(typ, "wait", func(context.Context, *edge, actor.None) (int, error) { time.Sleep(time.Second / 2); return 0, nil })
-		hang := actor.Query(typ, "hang", func(ctx context.Context, _ *edge, _ actor.None) (int, error) { <-ctx.Done(); return 0, ctx.Err() })
+		wait := actor.Handle(typ, "wait", func(context.Context, *edge, actor.None) (int, error) {
+			time.Sleep(time.Second / 2)
+			return 0, nil
+		})
+		hang := actor.Query(typ, "hang", func(ctx context.Context, _ *edge, _ actor.None) (int, error) {
+			<-ctx.Done()
+			return 0, ctx.Err()
+		})
 		bubble(t, 3, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 			var keys []string
 			for i := 0; len(keys) < 3; i++ {

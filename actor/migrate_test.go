@@ -53,22 +53,23 @@ func earlier() actor.Registered {
 
 // later returns the later program. Its Migrate calls before first, if that is not nil.
 func later(before func(cents int) error) actor.Registered {
-	typ := actor.NewType("account", actor.Options[textAccount]{SchemaVersion: 1, Migrate: func(old *actor.PreviousState, a *textAccount) error {
-		var was numberAccount
-		if err := old.Read(&was); err != nil {
-			return err
-		}
-		cents := int(math.Round(was.Balance * 100))
-		if before != nil {
-			if err := before(cents); err != nil {
+	typ := actor.NewType("account", actor.Options[textAccount]{SchemaVersion: 1,
+		Migrate: func(old *actor.PreviousState, a *textAccount) error {
+			var was numberAccount
+			if err := old.Read(&was); err != nil {
 				return err
 			}
-		}
-		times, _ := a.Notes.Get("converted")
-		a.Notes.Set("converted", times+"x")
-		a.Balance, a.Name = strconv.Itoa(cents), was.Owner
-		return nil
-	}})
+			cents := int(math.Round(was.Balance * 100))
+			if before != nil {
+				if err := before(cents); err != nil {
+					return err
+				}
+			}
+			times, _ := a.Notes.Get("converted")
+			a.Notes.Set("converted", times+"x")
+			a.Balance, a.Name = strconv.Itoa(cents), was.Owner
+			return nil
+		}})
 	actor.Handle(typ, "add", func(_ context.Context, a *textAccount, cents int) (int, error) {
 		n, _ := strconv.Atoi(a.Balance)
 		a.Balance = strconv.Itoa(n + cents)
@@ -150,7 +151,8 @@ func (a *accounts) old() (n int) {
 // state returns the pages of a key.
 func (a *accounts) state(key string) map[string][]byte {
 	a.t.Helper()
-	p, err := a.Node(0).List(a.t.Context(), admin.ListQuery{Type: "account", Member: fmt.Sprint("m", a.Owner("account", key)), Prefix: key, Limit: 1})
+	p, err := a.Node(0).List(a.t.Context(), admin.ListQuery{Type: "account",
+		Member: fmt.Sprint("m", a.Owner("account", key)), Prefix: key, Limit: 1})
 	if err != nil || len(p.Items) != 1 {
 		a.t.Fatal(key, p, err)
 	}
@@ -162,7 +164,8 @@ func (a *accounts) converted(typ actor.Registered, key string, cents int) {
 	a.t.Helper()
 	pages := a.state(key)
 	show, err := host.TypeOf(typ).ShowState(pages)
-	if want := fmt.Sprintf(`{"Balance":"%d","Name":"ada","Notes":{"pages":2}}`, cents); err != nil || string(show) != want || pages["Owner"] != nil || host.TypeOf(typ).IsOld(maps.All(pages)) {
+	if want := fmt.Sprintf(`{"Balance":"%d","Name":"ada","Notes":{"pages":2}}`, cents); err != nil ||
+		string(show) != want || pages["Owner"] != nil || host.TypeOf(typ).IsOld(maps.All(pages)) {
 		a.t.Errorf("%s is %s with the pages %q, %v; %s is right", key, show, pages, err, want)
 	}
 	if b := pages["Notes/converted"]; !strings.HasSuffix(string(b), "x") || strings.HasSuffix(string(b), "xx") {
@@ -252,7 +255,8 @@ func TestMigrateFails(t *testing.T) {
 		}), 0, 1, 2)
 		before := a.state("k3")
 		_, err := a.ask(t.Context(), 0, "k3", 1)
-		if !errors.Is(err, rpc.ErrFailed) || !strings.Contains(err.Error(), "convert account/k3 from schema version 0 to 1: no account has 3.50") {
+		if !errors.Is(err, rpc.ErrFailed) ||
+			!strings.Contains(err.Error(), "convert account/k3 from schema version 0 to 1: no account has 3.50") {
 			t.Errorf("the error is %v", err)
 		}
 		time.Sleep(2 * time.Minute)
@@ -263,7 +267,8 @@ func TestMigrateFails(t *testing.T) {
 			t.Errorf("the state was %q, and is %q", before, after)
 		}
 		list := httptest.NewRecorder()
-		api.NewServer(a.Node(a.Owner("account", "k3")), api.Options{}).ServeHTTP(list, httptest.NewRequest("GET", "http://localhost/v1/actors?type=account&prefix=k3", nil))
+		api.NewServer(a.Node(a.Owner("account", "k3")), api.Options{}).ServeHTTP(list,
+			httptest.NewRequest("GET", "http://localhost/v1/actors?type=account&prefix=k3", nil))
 		if got := list.Body.String(); !strings.Contains(got, `"key":"k3"`) || !strings.Contains(got, `"value":null,"old":true`) {
 			t.Errorf("the list is %s", got)
 		}
@@ -334,7 +339,8 @@ func TestEarlierProgramKeepsConvertedState(t *testing.T) {
 		}
 		a.upgrade(earlier(), 0)
 		a.ask(t.Context(), 1, "k", 1) // the first call on a new connection may be sent twice, which makes its outcome unknown
-		const want = "is stored in schema version 1, and this member's program knows only schema version 0: start the member with the later program"
+		const want = "is stored in schema version 1, and this member's program knows only schema version 0: " +
+			"start the member with the later program"
 		if sum, err := a.ask(t.Context(), 1, "k", 1); !errors.Is(err, rpc.ErrUnavailable) || !strings.Contains(err.Error(), want) {
 			t.Errorf("the earlier program answers %d, %v", sum, err)
 		}
@@ -369,7 +375,8 @@ func TestEmptyStateGetsTheNewForm(t *testing.T) {
 		a := startAccounts(t, 0)
 		a.upgrade(summing(1, actor.Options[sum]{}), 0, 1, 2)
 		a.add("k", 1, 1)
-		dropping := actor.NewType("account", actor.Options[sum]{SchemaVersion: 2, Migrate: func(_ *actor.PreviousState, s *sum) error { s.N = 0; return nil }})
+		dropping := actor.NewType("account", actor.Options[sum]{SchemaVersion: 2,
+			Migrate: func(_ *actor.PreviousState, s *sum) error { s.N = 0; return nil }})
 		a.upgrade(dropping, 0, 1, 2)
 		if err := host.TypeOf(dropping).Convert(t.Context(), calls.Of(a.Node(0)), "k"); err != nil {
 			t.Fatal(err)

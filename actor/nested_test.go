@@ -23,7 +23,8 @@ import (
 
 // classes are all classes of a call's error, by their codes.
 var classes = map[string]error{"unavailable": rpc.ErrUnavailable, "unknown-outcome": rpc.ErrUnknownOutcome, "overloaded": rpc.ErrOverloaded,
-	"rejected": rpc.ErrRejected, "not-found": rpc.ErrNotFound, "handler-failed": rpc.ErrFailed, "stamp-mismatch": rpc.ErrStampMismatch, "closed": rpc.ErrClosed}
+	"rejected": rpc.ErrRejected, "not-found": rpc.ErrNotFound, "handler-failed": rpc.ErrFailed,
+	"stamp-mismatch": rpc.ErrStampMismatch, "closed": rpc.ErrClosed}
 
 // oneClass fails the test unless the error has exactly the wanted class.
 func oneClass(t *testing.T, what string, err, want error) {
@@ -320,7 +321,8 @@ func TestFailedCallCountsAsReached(t *testing.T) {
 // an error that promises that nothing happened. That is true only for the second run, so the
 // caller's error must not promise it.
 func TestSecondRunDoesNotSpeakForTheFirst(t *testing.T) {
-	for class, want := range map[string]error{"unavailable": rpc.ErrUnknownOutcome, "overloaded": rpc.ErrUnknownOutcome, "rejected": rpc.ErrUnknownOutcome,
+	for class, want := range map[string]error{"unavailable": rpc.ErrUnknownOutcome,
+		"overloaded": rpc.ErrUnknownOutcome, "rejected": rpc.ErrUnknownOutcome,
 		"not-found": rpc.ErrNotFound} {
 		testenv.VirtualTime(t, func(t *testing.T) {
 			runs := 0

@@ -70,11 +70,13 @@ func TestPipeline(t *testing.T) {
 // A member without a durable store does not start with a Durable type.
 func TestDurableType(t *testing.T) {
 	typ := actor.NewType("account", actor.Options[struct{ N int }]{Durable: true})
-	_, err := chainmail.Start(t.Context(), chainmail.Config{NodeID: "a", BindAddr: "127.0.0.1:0", Store: chainmail.StoreMemory, Types: []actor.Registered{typ}})
+	_, err := chainmail.Start(t.Context(), chainmail.Config{NodeID: "a", BindAddr: "127.0.0.1:0",
+		Store: chainmail.StoreMemory, Types: []actor.Registered{typ}})
 	if err == nil || !strings.Contains(err.Error(), `actor type "account" is durable`) {
 		t.Errorf("it starts: %v", err)
 	}
-	n, err := chainmail.Start(t.Context(), chainmail.Config{NodeID: "a", BindAddr: "127.0.0.1:0", DataDir: t.TempDir(), Store: chainmail.StoreBolt, Types: []actor.Registered{typ}})
+	n, err := chainmail.Start(t.Context(), chainmail.Config{NodeID: "a", BindAddr: "127.0.0.1:0",
+		DataDir: t.TempDir(), Store: chainmail.StoreBolt, Types: []actor.Registered{typ}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -21,13 +21,15 @@ func TestPanicsAreLoggedSeldom(t *testing.T) {
 	typ := actor.NewType("shaky", actor.Options[steps]{})
 	boom := func(context.Context, *steps, actor.None) (int, error) { panic("boom") }
 	methods := []*actor.Method[actor.None, int]{actor.Handle(typ, "one", boom), actor.Handle(typ, "two", boom)}
-	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, Types: []actor.Registered{typ}, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, Types: []actor.Registered{typ},
+		Logger: slog.New(slog.NewTextHandler(&log, nil))})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, m := range methods {
 		for range 5 {
-			if _, err := m.Ask(t.Context(), n, "k", actor.None{}); !errors.Is(err, rpc.ErrFailed) || !strings.Contains(err.Error(), "boom") {
+			if _, err := m.Ask(t.Context(), n, "k", actor.None{}); !errors.Is(err, rpc.ErrFailed) ||
+				!strings.Contains(err.Error(), "boom") {
 				t.Errorf("a panic gives %v", err)
 			}
 		}

@@ -16,7 +16,8 @@ import (
 // A query fails if it asks for a timer, a reminder, Delete or Stop, in whatever way it is answered.
 // A handler that has already returned gets an error, too. None of the requests has an effect.
 func TestQueriesAskForNothing(t *testing.T) {
-	for name, o := range map[string]actor.Options[steps]{"usual": {}, "local": {LocalReads: true}, "inline": {LocalReads: true, Inline: true}} {
+	for name, o := range map[string]actor.Options[steps]{"usual": {}, "local": {LocalReads: true},
+		"inline": {LocalReads: true, Inline: true}} {
 		t.Run(name, func(t *testing.T) { queriesAskForNothing(t, o) })
 	}
 }
@@ -49,14 +50,18 @@ func queriesAskForNothing(t *testing.T, o actor.Options[steps]) {
 		return func(yield func(int, error) bool) { yield(s.N, ask(ctx, how)) }
 	})
 	keep := actor.Handle(typ, "keep", func(ctx context.Context, s *steps, _ actor.None) (int, error) { late = ctx; return s.N, nil })
-	keepQuery := actor.Query(typ, "keepQuery", func(ctx context.Context, s *steps, _ actor.None) (int, error) { late = ctx; return s.N, nil })
+	keepQuery := actor.Query(typ, "keepQuery", func(ctx context.Context, s *steps, _ actor.None) (int, error) {
+		late = ctx
+		return s.N, nil
+	})
 	bubble(t, 2, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx := within(t, time.Hour)
 		key := keyOwnedBy(c, "quiet", 0)
 		must(tick.Ask(ctx, c, key, actor.None{}))
 		for how := 1; how <= 7; how++ {
 			for m := range 2 {
-				if _, err := query.Ask(ctx, c.Node(m), key, how); !errors.Is(err, rpc.ErrFailed) || !strings.Contains(err.Error(), "in a query") {
+				if _, err := query.Ask(ctx, c.Node(m), key, how); !errors.Is(err, rpc.ErrFailed) ||
+					!strings.Contains(err.Error(), "in a query") {
 					t.Errorf("query %d from member %d gives %v", how, m, err)
 				}
 				var last error

@@ -74,7 +74,8 @@ func TestRepeatedRequests(t *testing.T) {
 			time.Sleep(2 * time.Second)
 			c.Settle()
 			for j := range 3 {
-				if _, err := c.Node(j).Invoke(within(t, time.Second), rpc.Request{Type: "kv", Key: "x", Method: "get"}); errors.Is(err, rpc.ErrClosed) {
+				get := rpc.Request{Type: "kv", Key: "x", Method: "get"}
+				if _, err := c.Node(j).Invoke(within(t, time.Second), get); errors.Is(err, rpc.ErrClosed) {
 					c.Restart(j)
 				}
 			}
@@ -119,7 +120,9 @@ func TestWindowIsBounded(t *testing.T) {
 			t.Errorf("100 requests that were repeated were run %d times", n)
 		}
 		must(add.Ask(ctx, c, "a", 65<<10, rpc.WithIdempotencyKey("long", began)))
-		if _, err := add.Ask(ctx, c, "a", 65<<10, rpc.WithIdempotencyKey("long", began)); !errors.Is(err, rpc.ErrUnknownOutcome) || errors.Is(err, rpc.ErrFailed) || !strings.Contains(err.Error(), "took effect the first time") || !strings.Contains(err.Error(), "65536 bytes") {
+		if _, err := add.Ask(ctx, c, "a", 65<<10, rpc.WithIdempotencyKey("long", began)); !errors.Is(err, rpc.ErrUnknownOutcome) ||
+			errors.Is(err, rpc.ErrFailed) || !strings.Contains(err.Error(), "took effect the first time") ||
+			!strings.Contains(err.Error(), "65536 bytes") {
 			t.Errorf("a request whose answer was not kept gives %v", err)
 		}
 		call := must(add.Request("a", 1))
@@ -148,10 +151,12 @@ func TestRequestIDOfAnotherMessage(t *testing.T) {
 		ctx, began := within(t, time.Minute), time.Now()
 		must(add.Ask(ctx, c, "a", 5, rpc.WithIdempotencyKey("id", began)))
 		for range 2 {
-			if n, err := sub.Ask(ctx, c, "a", 3, rpc.WithIdempotencyKey("id", began)); !errors.Is(err, rpc.ErrRejected) || !strings.Contains(err.Error(), "already used for another") {
+			if n, err := sub.Ask(ctx, c, "a", 3, rpc.WithIdempotencyKey("id", began)); !errors.Is(err, rpc.ErrRejected) ||
+				!strings.Contains(err.Error(), "already used for another") {
 				t.Errorf("the id of another method gives %d, %v", n, err)
 			}
-			if n, err := add.Ask(ctx, c, "a", 6, rpc.WithIdempotencyKey("id", began)); !errors.Is(err, rpc.ErrRejected) || !strings.Contains(err.Error(), "already used for another") {
+			if n, err := add.Ask(ctx, c, "a", 6, rpc.WithIdempotencyKey("id", began)); !errors.Is(err, rpc.ErrRejected) ||
+				!strings.Contains(err.Error(), "already used for another") {
 				t.Errorf("the id of another body gives %d, %v", n, err)
 			}
 			if n := must(add.Ask(ctx, c, "a", 5, rpc.WithIdempotencyKey("id", began))); n != 5 {
@@ -179,7 +184,8 @@ func TestAskOnceMeansOnce(t *testing.T) {
 		key, want, first := "a", 0, map[string]time.Time{}
 		repeat := func(when string, id string) {
 			t.Helper()
-			if n, err := add.Ask(ctx, c, key, 1, rpc.WithIdempotencyKey(id, first[id])); err != nil && !errors.Is(err, rpc.ErrUnknownOutcome) {
+			if n, err := add.Ask(ctx, c, key, 1, rpc.WithIdempotencyKey(id, first[id])); err != nil &&
+				!errors.Is(err, rpc.ErrUnknownOutcome) {
 				t.Errorf("%s, a repeat gives %d, %v", when, n, err)
 			}
 			if n := must(look.Ask(ctx, c, key, actor.None{})); n != want {
@@ -206,7 +212,8 @@ func TestAskOnceMeansOnce(t *testing.T) {
 			c.Settle()
 			repeat("with another owner", id)
 			for j := range 3 {
-				if _, err := c.Node(j).Invoke(within(t, time.Second), rpc.Request{Type: "kv", Key: "x", Method: "get"}); errors.Is(err, rpc.ErrClosed) {
+				get := rpc.Request{Type: "kv", Key: "x", Method: "get"}
+				if _, err := c.Node(j).Invoke(within(t, time.Second), get); errors.Is(err, rpc.ErrClosed) {
 					c.Restart(j)
 				}
 			}
@@ -234,7 +241,8 @@ func TestForgottenRequestsAreNotRun(t *testing.T) {
 	})
 	bubble(t, 4, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx := within(t, 24*time.Hour)
-		for _, happens := range []string{"delete", "delete use", "delete wait", "delete kill", "delete use kill", "use wait use", "use wait use kill", "use wait delete wait use kill"} {
+		for _, happens := range []string{"delete", "delete use", "delete wait", "delete kill", "delete use kill",
+			"use wait use", "use wait use kill", "use wait delete wait use kill"} {
 			ask := func(id string, first time.Time, want error) {
 				t.Helper()
 				if _, err := add.Ask(ctx, c, happens, id, rpc.WithIdempotencyKey(id, first)); !errors.Is(err, want) || runs[id] != 1 {
@@ -340,7 +348,8 @@ func TestAskOnceOfTypeWithoutWindow(t *testing.T) {
 	add := actor.Handle(typ, "add", func(_ context.Context, s *steps, n int) (int, error) { s.N += n; return s.N, nil })
 	bubble(t, 1, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx, began := within(t, time.Minute), time.Now()
-		if n, err := add.Ask(ctx, c, "a", 1, rpc.WithIdempotencyKey("id", began)); !errors.Is(err, rpc.ErrRejected) || !strings.Contains(err.Error(), "DedupSize") {
+		if n, err := add.Ask(ctx, c, "a", 1, rpc.WithIdempotencyKey("id", began)); !errors.Is(err, rpc.ErrRejected) ||
+			!strings.Contains(err.Error(), "DedupSize") {
 			t.Errorf("AskOnce gives %d, %v", n, err)
 		}
 		if n := must(add.Ask(ctx, c, "a", 1)); n != 1 {
@@ -384,7 +393,8 @@ func TestRequestTakesEffectOnce(t *testing.T) {
 		t.Errorf("1102 requests, some repeated, give %d, %v", sum, err)
 	}
 	for range 3 {
-		if _, err := n.Invoke(ctx, rpc.Request{Type: "counter", Key: "c", Method: "add", Body: []byte{0, 0, 0, 0, 0, 0, 0, 5}, IdempotencyKey: "x", FirstAttempt: began}); err != nil {
+		if _, err := n.Invoke(ctx, rpc.Request{Type: "counter", Key: "c", Method: "add",
+			Body: []byte{0, 0, 0, 0, 0, 0, 0, 5}, IdempotencyKey: "x", FirstAttempt: began}); err != nil {
 			t.Fatal(err)
 		}
 	}

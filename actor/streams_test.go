@@ -176,7 +176,8 @@ func TestStreams(t *testing.T) {
 		if err != nil || sum != 199*100-7 || made > 200+2*64 {
 			t.Errorf("a taker that wants no more: %d, %v, %d were made", sum, err, made)
 		}
-		if _, err := f.sum.Send(ctx, c.Node(1), key, func(yield func(int, error) bool) { _ = yield(1, nil) && yield(0, errOwn) }); !errors.Is(err, rpc.ErrFailed) {
+		failsLater := func(yield func(int, error) bool) { _ = yield(1, nil) && yield(0, errOwn) }
+		if _, err := f.sum.Send(ctx, c.Node(1), key, failsLater); !errors.Is(err, rpc.ErrFailed) {
 			t.Errorf("an error in the stream gives %v", err)
 		}
 		n := must(f.add.Ask(ctx, c, key, 0))

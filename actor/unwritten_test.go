@@ -25,7 +25,8 @@ func TestWhatCannotBeWritten(t *testing.T) {
 		F func()
 	}
 	values := map[string]any{
-		"a channel": make(chan int), "a function": func() {}, "inside a list": []any{1, make(chan int)}, "inside a map": map[string]any{"a": func() {}},
+		"a channel": make(chan int), "a function": func() {},
+		"inside a list": []any{1, make(chan int)}, "inside a map": map[string]any{"a": func() {}},
 		"a field": part{}, "a list of them": []chan int{nil}, "behind a pointer": &part{},
 	}
 	for name, codec := range map[string]actor.Codec{"CBOR": actor.CBOR, "JSON": actor.JSON, "Protobuf": actor.Protobuf} {
@@ -48,7 +49,8 @@ func TestWhatCannotBeWritten(t *testing.T) {
 		ctx := within(t, time.Minute)
 		for what, v := range values {
 			for _, where := range []string{"field", "entry", "answer"} {
-				if got, err := put.Ask(ctx, c, "k", [2]string{where, what}); !errors.Is(err, rpc.ErrFailed) || !strings.Contains(err.Error(), "doc") {
+				if got, err := put.Ask(ctx, c, "k", [2]string{where, what}); !errors.Is(err, rpc.ErrFailed) ||
+					!strings.Contains(err.Error(), "doc") {
 					t.Errorf("%s: %s as %s: %v, %v", name, what, where, got, err)
 				}
 			}
@@ -68,7 +70,8 @@ func TestWhatCannotBeWritten(t *testing.T) {
 // CBOR reads a map in an interface with strings as keys. It refuses to write other keys, because
 // the state could never be loaded again.
 func TestMapInInterfaceHasStringKeys(t *testing.T) {
-	for _, v := range []any{map[int]string{1: "x"}, map[string]any{"a": map[bool]int{true: 1}}, []map[[2]int]int{{{1, 2}: 3}}, map[any]any{1: 2}, map[string]int{"a": 1}} {
+	for _, v := range []any{map[int]string{1: "x"}, map[string]any{"a": map[bool]int{true: 1}},
+		[]map[[2]int]int{{{1, 2}: 3}}, map[any]any{1: 2}, map[string]int{"a": 1}} {
 		var back any
 		if b, err := actor.CBOR.Marshal(&v); err == nil && actor.CBOR.Unmarshal(b, &back) != nil {
 			t.Errorf("%#v is written, but cannot be read", v)

@@ -42,7 +42,9 @@ func TestBodyIsRunUntilItReturns(t *testing.T) {
 		if err := self.Do(ctx, func(_ context.Context, s *steps) error { s.N++; return nil }); err != nil {
 			return err
 		}
-		if err := self.Do(ctx, func(_ context.Context, s *steps) error { s.N += 100; return errOwn }); !errors.Is(err, errOwn) && runs() <= 5 { // the message at the end may start Run again
+		// the message at the end may start Run again
+		fail := func(_ context.Context, s *steps) error { s.N += 100; return errOwn }
+		if err := self.Do(ctx, fail); !errors.Is(err, errOwn) && runs() <= 5 {
 			t.Errorf("what Do's function returned comes back as %v", err)
 		}
 		switch runs() {
@@ -81,20 +83,21 @@ func TestBodyIsRunUntilItReturns(t *testing.T) {
 func TestBodyFollowsItsKey(t *testing.T) {
 	var running, maximum atomic.Int32
 	var where atomic.Value
-	typ := actor.NewType("work", actor.Options[steps]{Idle: 10 * time.Minute, Run: func(ctx context.Context, self *actor.Self[steps]) error {
-		if n := running.Add(1); n > maximum.Load() {
-			maximum.Store(n)
-		}
-		defer running.Add(-1)
-		for ctx.Err() == nil {
-			self.Do(ctx, func(ctx context.Context, s *steps) error { s.N++; where.Store(actor.Current(ctx).Member()); return nil })
-			select {
-			case <-ctx.Done():
-			case <-time.After(time.Second):
+	typ := actor.NewType("work", actor.Options[steps]{Idle: 10 * time.Minute,
+		Run: func(ctx context.Context, self *actor.Self[steps]) error {
+			if n := running.Add(1); n > maximum.Load() {
+				maximum.Store(n)
 			}
-		}
-		return ctx.Err()
-	}})
+			defer running.Add(-1)
+			for ctx.Err() == nil {
+				self.Do(ctx, func(ctx context.Context, s *steps) error { s.N++; where.Store(actor.Current(ctx).Member()); return nil })
+				select {
+				case <-ctx.Done():
+				case <-time.After(time.Second):
+				}
+			}
+			return ctx.Err()
+		}})
 	start := actor.Handle(typ, "start", func(_ context.Context, s *steps, _ actor.None) (int, error) { return s.N, nil })
 	bubble(t, 4, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 		key := keyOwnedBy(c, "work", 0)
@@ -290,7 +293,8 @@ func TestRemindersSurvive(t *testing.T) {
 		if n := must(look.Ask(ctx, c, "often", actor.None{})); n < 9 || n > 10 { // 10 are possible, because the restarts take time, too
 			t.Errorf("within 9 minutes it was rung %d times, every minute", n)
 		}
-		if n := must(look.Ask(ctx, c, "hardly ever", actor.None{})); n != 1 { // the next time is beyond the last time that a reminder can have
+		// the next time is beyond the last time that a reminder can have
+		if n := must(look.Ask(ctx, c, "hardly ever", actor.None{})); n != 1 {
 			t.Errorf("a reminder for every 292 years rang %d times", n)
 		}
 		must(stop.Ask(ctx, c, "often", actor.None{}))
@@ -333,7 +337,8 @@ func TestAskCycleIsRefused(t *testing.T) {
 		for i := range long {
 			long[i] = fmt.Sprint("long", i)
 		}
-		if _, err := pass.Ask(within(t, time.Minute), c, a, long); !errors.Is(err, rpc.ErrRejected) || !strings.Contains(err.Error(), "wait for each other") {
+		if _, err := pass.Ask(within(t, time.Minute), c, a, long); !errors.Is(err, rpc.ErrRejected) ||
+			!strings.Contains(err.Error(), "wait for each other") {
 			t.Errorf("40 in a row: %v", err)
 		}
 	})
@@ -361,7 +366,9 @@ func TestHandlersContextEnds(t *testing.T) {
 		// A restarted member owns its keys again only after the others have noticed it.
 		home := func() string {
 			key := keyOwnedBy(c, "waits", 0)
-			eventually(t, "the first member has its keys", func() bool { return must(where.Ask(t.Context(), c.Node(1), key, actor.None{})) == "m0" })
+			eventually(t, "the first member has its keys", func() bool {
+				return must(where.Ask(t.Context(), c.Node(1), key, actor.None{})) == "m0"
+			})
 			return key
 		}
 		key := home()

@@ -50,8 +50,10 @@ func TestMetadata(t *testing.T) {
 	g := newGuests(actor.Options[guest]{LocalReads: true})
 	c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{g.t}})
 	pairs := map[string]string{"user": "alice", "tenant": "7"}
-	ctx := actor.WithMetadata(actor.WithMetadata(t.Context(), map[string]string{"user": "bob", "tenant": "7"}), map[string]string{"user": "alice"})
-	for name, from := range map[string]actor.Asker{"member 0": c.Node(0), "member 1": c.Node(1), "member 2": c.Node(2), "client": c.Client()} {
+	ctx := actor.WithMetadata(actor.WithMetadata(t.Context(), map[string]string{"user": "bob", "tenant": "7"}),
+		map[string]string{"user": "alice"})
+	for name, from := range map[string]actor.Asker{"member 0": c.Node(0), "member 1": c.Node(1),
+		"member 2": c.Node(2), "client": c.Client()} {
 		for i := range 8 {
 			key := fmt.Sprint("k", i)
 			for _, call := range []struct {
@@ -99,7 +101,8 @@ func TestInterceptors(t *testing.T) {
 		return err
 	}
 	out, in := []rpc.Interceptor{note("out 1"), note("out 2")}, []rpc.Interceptor{note("in 1"), refuse, note("in 2")}
-	c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{g.t}, Config: func(_ int, c *chainmail.Config) { c.Outgoing, c.Incoming = out, in }})
+	c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{g.t},
+		Config: func(_ int, c *chainmail.Config) { c.Outgoing, c.Incoming = out, in }})
 	x := c.Client(func(c *client.Config) { c.Outgoing = out })
 	for name, from := range map[string]interface {
 		actor.Asker
@@ -132,7 +135,8 @@ func TestInterceptors(t *testing.T) {
 				what = strings.TrimSuffix(what, " k")
 			}
 		}
-		if _, err := g.met.Ask(t.Context(), from, "barred", ""); !errors.Is(err, rpc.ErrFailed) || !strings.Contains(err.Error(), "no entry") {
+		if _, err := g.met.Ask(t.Context(), from, "barred", ""); !errors.Is(err, rpc.ErrFailed) ||
+			!strings.Contains(err.Error(), "no entry") {
 			t.Errorf("a refused message from %s: %v", name, err)
 		}
 		if _, err := from.Counter().Add(t.Context(), "barred", 1); err == nil || !strings.Contains(err.Error(), "no entry") {

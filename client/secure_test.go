@@ -22,7 +22,8 @@ import (
 
 // secured starts a cluster of one member with certificates. It returns the configuration of a
 // client that has no certificate yet, and a function that creates certificates.
-func secured(t *testing.T, allow func(certificate, token string) func(typ, method string) bool) (client.Config, func(role string) client.TLS) {
+func secured(t *testing.T,
+	allow func(certificate, token string) func(typ, method string) bool) (client.Config, func(role string) client.TLS) {
 	t.Helper()
 	dir := t.TempDir()
 	if _, err := certs.CreateCA(dir, time.Hour); err != nil {
@@ -141,7 +142,8 @@ func TestPermissionsOfCertificates(t *testing.T) {
 		t.Errorf("a certificate without permissions: %v", err)
 	}
 	grant("client/a", api.Permission{Type: "counter", Method: "*"})
-	if err := dial(t, client.Config{Members: cfg.Members, ClusterName: cfg.ClusterName, TLS: client.TLS{CAFile: cfg.TLS.CAFile}}); err == nil {
+	if err := dial(t, client.Config{Members: cfg.Members, ClusterName: cfg.ClusterName,
+		TLS: client.TLS{CAFile: cfg.TLS.CAFile}}); err == nil {
 		t.Error("a client without a certificate has the permission of another one")
 	}
 	x, err := client.Dial(t.Context(), cfg)
@@ -202,7 +204,8 @@ func TestPermissions(t *testing.T) {
 			return err
 		},
 	}
-	permissions := map[string]string{"account.*": "account.book account.balance account.count account.sum", "*.get": "kv.get", "*.*": strings.Join(slices.Collect(maps.Keys(calls)), " ")}
+	permissions := map[string]string{"account.*": "account.book account.balance account.count account.sum",
+		"*.get": "kv.get", "*.*": strings.Join(slices.Collect(maps.Keys(calls)), " ")}
 	for call := range calls {
 		permissions[call] = call
 	}

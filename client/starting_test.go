@@ -33,7 +33,8 @@ func onlyMember(t *testing.T, call func() (int64, error)) (addr string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	shown, err := calls.NewView(&membership.Placement{Revision: 1, Version: 1, Base: []ring.Member{{ID: "a", Weight: 1}}, Ring: ring.Params{Hash: ring.HashV1, VNodes: 1},
+	shown, err := calls.NewView(&membership.Placement{Revision: 1, Version: 1, Base: []ring.Member{{ID: "a", Weight: 1}},
+		Ring:     ring.Params{Hash: ring.HashV1, VNodes: 1},
 		Replicas: map[string]int{"": 1}, Members: []membership.Member{{ID: "a", Address: l.Addr().String()}}})
 	if err != nil {
 		t.Fatal(err)
@@ -55,10 +56,12 @@ func onlyMember(t *testing.T, call func() (int64, error)) (addr string) {
 		if err != nil {
 			return nil, err
 		}
-		return wire.Append(nil, []core.Message{{Body: &core.Answer{ID: ms[0].Body.(*core.Ask).ID, Result: core.Result{Body: kinds.AppendInt(nil, sum)}}}}, 0), nil
+		return wire.Append(nil, []core.Message{{Body: &core.Answer{ID: ms[0].Body.(*core.Ask).ID,
+			Result: core.Result{Body: kinds.AppendInt(nil, sum)}}}}, 0), nil
 	}
 	a, err := transport.New(transport.Config{Listener: l, Handler: listener{}, Resolve: func(string) (string, bool) { return "", false },
-		Identity: func() transport.Identity { return transport.Identity{Member: "a", Incarnation: 1} }, Clients: func(transport.Identity, string) transport.Service { return transport.Service{Rest: answer} }})
+		Identity: func() transport.Identity { return transport.Identity{Member: "a", Incarnation: 1} },
+		Clients:  func(transport.Identity, string) transport.Service { return transport.Service{Rest: answer} }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -143,7 +146,8 @@ func TestDialGoesOn(t *testing.T) {
 	}
 	ctx, done := context.WithTimeout(t.Context(), patience)
 	defer done()
-	if _, err := client.Dial(ctx, client.Config{Members: []string{refusing, refusing}}); err == nil || ctx.Err() != nil || !strings.Contains(err.Error(), "the token is not valid") {
+	if _, err := client.Dial(ctx, client.Config{Members: []string{refusing, refusing}}); err == nil ||
+		ctx.Err() != nil || !strings.Contains(err.Error(), "the token is not valid") {
 		t.Errorf("when all members refuse: %v", err)
 	}
 }

@@ -133,7 +133,8 @@ func TestWatchAllLargestValues(t *testing.T) {
 func TestWatchAllLeavesActorsAlone(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		type room struct{ Visits int }
-		rooms := actor.NewType("room", actor.Options[room]{Idle: time.Second, OnActivate: func(_ context.Context, r *room) error { r.Visits++; return nil }})
+		rooms := actor.NewType("room", actor.Options[room]{Idle: time.Second,
+			OnActivate: func(_ context.Context, r *room) error { r.Visits++; return nil }})
 		stay := actor.Handle(rooms, "stay", func(ctx context.Context, r *room, d time.Duration) (actor.None, error) {
 			if time.Sleep(d); d == 0 {
 				actor.Current(ctx).Delete()

@@ -93,7 +93,8 @@ func TestPlanChecks(t *testing.T) {
 	if x := checksOf(running, s, admin.ChangeRequest{Remove: []string{"e"}, Retarget: true})["no-other-change"]; !x.OK {
 		t.Errorf("a retarget is refused: %+v", x)
 	}
-	if (admin.ChangePlan{Checks: []admin.PlanCheck{{OK: true}, {Warning: true}}}).OK() != true || (admin.ChangePlan{Checks: []admin.PlanCheck{{}}}).OK() {
+	if (admin.ChangePlan{Checks: []admin.PlanCheck{{OK: true}, {Warning: true}}}).OK() != true ||
+		(admin.ChangePlan{Checks: []admin.PlanCheck{{}}}).OK() {
 		t.Error("a warning stops a change, or a failed check does not")
 	}
 }
@@ -195,7 +196,8 @@ func TestPlanNames(t *testing.T) {
 	t.Parallel()
 	b, err := json.Marshal(admin.ChangePlan{Add: []string{"d"}, Remove: []string{"a"},
 		Steps: []admin.PlannedStep{{Moves: []admin.PlannedMoves{{}}}}, Raft: []string{"x"},
-		Checks: []admin.PlanCheck{{Warning: true, Why: "w"}}, Estimate: &admin.PlanEstimate{Types: []admin.TypeTotal{{}}, Silent: []string{"d"}}})
+		Checks:   []admin.PlanCheck{{Warning: true, Why: "w"}},
+		Estimate: &admin.PlanEstimate{Types: []admin.TypeTotal{{}}, Silent: []string{"d"}}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -442,7 +442,8 @@ func (w *worker) carryOut(x core.Effect) {
 	case *core.WantPlacement:
 		w.cfg.Cluster.WantPlacement()
 	case *core.Corrupt:
-		w.Fail(fmt.Errorf("%w: a page of the %s of %s, stamp %s, does not match its checksum on member %s: test its memory before you start it again",
+		w.Fail(fmt.Errorf("%w: a page of the %s of %s, stamp %s, does not match its checksum on member %s: "+
+			"test its memory before you start it again",
 			ErrMemory, x.What, x.Key.Hashed(), x.Stamp, w.cfg.Core.Self))
 	case *core.Span:
 		w.cfg.Span(x, w.start.Add(time.Duration(x.Began)), w.start.Add(time.Duration(x.Ended)))

@@ -141,7 +141,8 @@ func TestThreeMembers(t *testing.T) {
 	}
 	sum := int64(0)
 	for i := range 5 {
-		r, err := es[i%3].Ask(context.Background(), core.Request{Key: core.Key{Type: kinds.Counter, Name: fmt.Sprint("k", i)}, Method: kinds.Get})
+		r, err := es[i%3].Ask(context.Background(),
+			core.Request{Key: core.Key{Type: kinds.Counter, Name: fmt.Sprint("k", i)}, Method: kinds.Get})
 		if err != nil || r.Code != core.CodeOK {
 			t.Fatalf("%+v %v", r, err)
 		}
@@ -278,7 +279,8 @@ func TestTooMuchWaits(t *testing.T) {
 	if r := add(t, e, "k", 5*time.Second); r.Code != core.CodeOverloaded {
 		t.Errorf("%+v", r)
 	}
-	if err := tell(context.Background(), e, core.Request{Key: core.Key{Type: kinds.Counter, Name: "k"}, Method: kinds.Get}); err == nil || !strings.Contains(err.Error(), "overloaded") {
+	if err := tell(context.Background(), e, core.Request{Key: core.Key{Type: kinds.Counter, Name: "k"},
+		Method: kinds.Get}); err == nil || !strings.Contains(err.Error(), "overloaded") {
 		t.Errorf("a message without an answer gives %v", err)
 	}
 	close(goOn)
@@ -304,7 +306,8 @@ func TestCloseWithCalls(t *testing.T) {
 		wg.Go(func() {
 			ctx, done := context.WithTimeout(context.Background(), 30*time.Second)
 			defer done()
-			r, err := e.Ask(ctx, core.Request{Key: core.Key{Type: kinds.Counter, Name: fmt.Sprint(i)}, Method: kinds.Add, Body: kinds.AppendInt(nil, 1)})
+			r, err := e.Ask(ctx, core.Request{Key: core.Key{Type: kinds.Counter, Name: fmt.Sprint(i)},
+				Method: kinds.Add, Body: kinds.AppendInt(nil, 1)})
 			if err == nil && r.Code != core.CodeUnknownOutcome && r.Code != core.CodeClosing && r.Code != core.CodeUnavailable {
 				t.Errorf("%+v", r)
 			}
@@ -378,7 +381,8 @@ func TestReports(t *testing.T) {
 
 func BenchmarkLocalAsk(b *testing.B) {
 	g := newGroup()
-	e, err := Start(Config{Core: core.Config{Self: "a", Incarnation: 7, Boot: 1}, Runner: Kinds(kinds.Builtin()), Cluster: &cluster{send: g.send}})
+	e, err := Start(Config{Core: core.Config{Self: "a", Incarnation: 7, Boot: 1}, Runner: Kinds(kinds.Builtin()),
+		Cluster: &cluster{send: g.send}})
 	if err != nil {
 		b.Fatal(err)
 	}

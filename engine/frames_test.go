@@ -25,7 +25,8 @@ func keyOf(w *worker, typ string, n int) core.Key {
 // queueAsk queues a message of member b without waking a loop.
 func queueAsk(w *worker, id uint64, r core.Request) {
 	shard := core.ShardOf(r.Key, core.Shards)
-	m := core.Message{From: "b", To: "a", Version: 1, Shard: uint8(shard), Body: &core.Ask{ID: id, Request: r, Deadline: w.Now().Add(time.Minute)}}
+	m := core.Message{From: "b", To: "a", Version: 1, Shard: uint8(shard),
+		Body: &core.Ask{ID: id, Request: r, Deadline: w.Now().Add(time.Minute)}}
 	w.in.put(item{in: &core.Recv{Msg: m}, shards: 1 << shard})
 }
 

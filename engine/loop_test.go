@@ -166,7 +166,8 @@ func TestHandlerEndsItsGoroutine(t *testing.T) {
 	mustAsk(t, e, probe("first"))
 	<-ran
 	call := func(key, method string) item {
-		in := &core.Call{Request: core.Request{Key: core.Key{Type: "probe", Name: key}, Method: method, ReadLocal: true}, Deadline: e.deadline(t.Context())}
+		in := &core.Call{Request: core.Request{Key: core.Key{Type: "probe", Name: key}, Method: method, ReadLocal: true},
+			Deadline: e.deadline(t.Context())}
 		w, shards := e.workerOf(in)
 		in.ID = w.calls.number()
 		return item{shards: shards, in: in}
@@ -229,7 +230,8 @@ func TestCallersOfAStuckStore(t *testing.T) {
 			}
 			began := time.Now()
 			r, err := e.Ask(ctx, probe("x"))
-			if took := time.Since(began); err != nil || r.Code != core.CodeUnknownOutcome || took < want || took > want+2*tickEvery+2*expiryScanInterval {
+			if took := time.Since(began); err != nil || r.Code != core.CodeUnknownOutcome || took < want ||
+				took > want+2*tickEvery+2*expiryScanInterval {
 				t.Errorf("a call of %s: %+v %v after %s", want, r, err, took)
 			}
 		}
@@ -239,7 +241,8 @@ func TestCallersOfAStuckStore(t *testing.T) {
 		var wg sync.WaitGroup
 		began := time.Now()
 		wg.Go(func() {
-			if r, err := e.Ask(context.Background(), probe("x")); err != nil || r.Code != core.CodeUnknownOutcome || !strings.Contains(r.Text, "closing") {
+			if r, err := e.Ask(context.Background(), probe("x")); err != nil || r.Code != core.CodeUnknownOutcome ||
+				!strings.Contains(r.Text, "closing") {
 				t.Errorf("a call at the time of Close: %+v %v", r, err)
 			}
 		})
@@ -320,7 +323,11 @@ func TestQueuedCallsRunInTurn(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		const calls, inTime = 20, 10
 		ran := 0
-		e := startProbe(t, func(string) error { ran++; time.Sleep(time.Millisecond); return nil }, func(c *Config) { c.Core.Limits.Mailbox = 2 })
+		e := startProbe(t, func(string) error {
+			ran++
+			time.Sleep(time.Millisecond)
+			return nil
+		}, func(c *Config) { c.Core.Limits.Mailbox = 2 })
 		mustAsk(t, e, probe("first"))
 		synctest.Wait()
 		ran = 0

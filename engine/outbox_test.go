@@ -119,7 +119,8 @@ func TestOneFrameForATurn(t *testing.T) {
 		var asks []core.Message
 		for i, k := range owners["b"] {
 			asks = append(asks, core.Message{From: "a", FromInc: 7, To: "b", Version: 1, Shard: uint8(core.ShardOf(k, core.Shards)),
-				Body: &core.Ask{ID: 1000 + uint64(i), Request: core.Request{Key: k, Method: kinds.Add, Body: kinds.AppendInt(nil, 1)}, Deadline: es["b"].Now().Add(time.Second)}})
+				Body: &core.Ask{ID: 1000 + uint64(i), Request: core.Request{Key: k, Method: kinds.Add,
+					Body: kinds.AppendInt(nil, 1)}, Deadline: es["b"].Now().Add(time.Second)}})
 		}
 		mu.Unlock()
 		if len(asks) < 10 {
@@ -131,7 +132,8 @@ func TestOneFrameForATurn(t *testing.T) {
 		synctest.Wait()
 		mu.Lock()
 		defer mu.Unlock()
-		for _, want := range []string{"*core.Accept from b to a", "*core.Accept from b to c", "*core.Accepted from a to b", "*core.Accepted from c to b"} {
+		for _, want := range []string{"*core.Accept from b to a", "*core.Accept from b to c",
+			"*core.Accepted from a to b", "*core.Accepted from c to b"} {
 			if frames[want] != 1 {
 				t.Errorf("%d frames with %s for %d writes", frames[want], want, len(asks))
 			}

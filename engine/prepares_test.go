@@ -28,7 +28,8 @@ func TestPreparesOfOneKey(t *testing.T) {
 	if !prepare("c", "k") || !prepare("b", "other") {
 		t.Error("another member or key is refused too")
 	}
-	again := []core.Message{{From: "b", To: "a", Body: &core.Prepare{Key: core.Key{Type: "t", Name: "k"}}}, {From: "b", To: "a", Body: &core.Confirm{}}}
+	again := []core.Message{{From: "b", To: "a", Body: &core.Prepare{Key: core.Key{Type: "t", Name: "k"}}},
+		{From: "b", To: "a", Body: &core.Confirm{}}}
 	if len(e.Deliver(again, false)) == len(again) {
 		t.Error("what came with a refused Prepare is refused too")
 	}

@@ -39,7 +39,8 @@ func (k Kinds) call(e *core.Execute) (body []byte, changes []core.Change, err er
 	}()
 	h := k[e.Key.Type]
 	if h == nil {
-		return nil, nil, &core.AppError{Code: core.AppInvalid, Text: fmt.Sprintf("actor type %q is not known here; register it or use one of %v", e.Key.Type, sorted(k))}
+		return nil, nil, &core.AppError{Code: core.AppInvalid,
+			Text: fmt.Sprintf("actor type %q is not known here; register it or use one of %v", e.Key.Type, sorted(k))}
 	}
 	return h(e.State, e.Method, e.Body)
 }

@@ -82,12 +82,14 @@ func TestRestsFollowTheRisk(t *testing.T) {
 		edit         func(v *core.Placement)
 		copy, change time.Duration
 	}{
-		"all is well":        {func(*core.Placement) {}, throttleFactor, throttleFactor},
-		"a stranger is down": {func(v *core.Placement) { v.Members = append(v.Members, core.MemberInfo{ID: "z", Down: true}) }, throttleFactor, throttleFactor},
-		"a member is down":   {func(v *core.Placement) { v.Members[1].Down = true }, repairThrottleFactor, 0},
-		"a member refills":   {func(v *core.Placement) { v.Members[1].Refilling = true }, repairThrottleFactor, 0},
-		"two replicas":       {func(v *core.Placement) { v.Replicas["t"] = 2 }, repairThrottleFactor, 0},
-		"two members":        {func(v *core.Placement) { v.Base = v.Base[:2] }, repairThrottleFactor, 0},
+		"all is well": {func(*core.Placement) {}, throttleFactor, throttleFactor},
+		"a stranger is down": {func(v *core.Placement) {
+			v.Members = append(v.Members, core.MemberInfo{ID: "z", Down: true})
+		}, throttleFactor, throttleFactor},
+		"a member is down": {func(v *core.Placement) { v.Members[1].Down = true }, repairThrottleFactor, 0},
+		"a member refills": {func(v *core.Placement) { v.Members[1].Refilling = true }, repairThrottleFactor, 0},
+		"two replicas":     {func(v *core.Placement) { v.Replicas["t"] = 2 }, repairThrottleFactor, 0},
+		"two members":      {func(v *core.Placement) { v.Base = v.Base[:2] }, repairThrottleFactor, 0},
 	} {
 		v := placement("a", "b", "c")
 		x.edit(v)

@@ -150,7 +150,8 @@ const (
 // LoadDedupTable loads the DedupTable from e.State.
 func LoadDedupTable(e *core.Execute, cfg DedupConfig) *DedupTable {
 	w := tables.Get().(*DedupTable)
-	*w = DedupTable{cfg: cfg, recent: hashes{list: w.recent.list[:0]}, sessions: w.sessions[:0], pages: w.pages[:0], old: w.old[:0], newest: w.newest[:0]}
+	*w = DedupTable{cfg: cfg, recent: hashes{list: w.recent.list[:0]}, sessions: w.sessions[:0],
+		pages: w.pages[:0], old: w.old[:0], newest: w.newest[:0]}
 	newest := unused
 	for page := range e.State.Each() { // the oldest first
 		name, data := page.Name, page.Data

@@ -62,7 +62,8 @@ func (k *keeper) send(r core.Request, tried time.Duration) (*core.Executed, Foun
 	id := r.IdempotencyKey
 	r.Method = "add"
 	next := core.Stamp{Epoch: core.Epoch{Version: 1, Number: k.owners, Member: "m"}, Seq: k.stamp.Seq + 1}
-	e := &core.Execute{Request: r, Tried: tried, State: pagesOf(k.state), Stamp: k.stamp, Next: next, Since: k.changed + k.ahead, Now: k.real + k.ahead}
+	e := &core.Execute{Request: r, Tried: tried, State: pagesOf(k.state), Stamp: k.stamp, Next: next,
+		Since: k.changed + k.ahead, Now: k.real + k.ahead}
 	if k.w == nil {
 		k.w = LoadDedupTable(e, k.mem)
 	}
@@ -112,7 +113,8 @@ func TestChosenIDsAreRunOnce(t *testing.T) {
 		k.is("much later", fmt.Sprint("id", i), 0, false, Ran, RanBefore)
 		k.is("much later", fmt.Sprint("id", i), time.Minute, false, Ran, RanBefore)
 	}
-	if x, found := k.ask(fmt.Sprint("id", many-1), 0, false); found != Ran || string(x.Body) != fmt.Sprint("id", many-1) || x.Stamp.Seq != many {
+	if x, found := k.ask(fmt.Sprint("id", many-1), 0, false); found != Ran || string(x.Body) != fmt.Sprint("id", many-1) ||
+		x.Stamp.Seq != many {
 		t.Errorf("the last one gives %v, %d", x, found)
 	}
 	size := 0
@@ -384,7 +386,8 @@ func TestLargeAnswers(t *testing.T) {
 func TestAnswersOfRequests(t *testing.T) {
 	k := newKeeper(t, DedupConfig{Answers: 3, DedupTTL: time.Hour})
 	e := func(method, id string) *core.Execute {
-		return &core.Execute{Request: core.Request{Method: method, IdempotencyKey: id}, State: pagesOf(k.state), Stamp: k.stamp, Now: k.real}
+		return &core.Execute{Request: core.Request{Method: method, IdempotencyKey: id}, State: pagesOf(k.state),
+			Stamp: k.stamp, Now: k.real}
 	}
 	w := LoadDedupTable(e("add", "a"), k.mem)
 	note := func(id string, x *core.Executed) {

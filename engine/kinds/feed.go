@@ -155,9 +155,11 @@ func RunFeed(e *core.Execute) *core.Executed {
 // its state is deleted. Or it is new and this member has not learned of it yet, and there is
 // nothing to delete.
 func unwatched(e *core.Execute, x *core.Executed) {
-	x.AppCode, x.Text, x.Body = core.AppInvalid, fmt.Sprintf("%s is not known here", e.Key), []byte("unavailable") // the body is an rpc.Class
+	x.AppCode, x.Text = core.AppInvalid, fmt.Sprintf("%s is not known here", e.Key)
+	x.Body = []byte("unavailable") // an rpc.Class, see calls.PassOn
 	if e.Method == core.WatchMethod {
-		x.AppCode, x.Text, x.Body = core.AppCompacted, "the changes of these keys were not kept, because nobody has watched them for an hour or the log was formed again; watch without a token", nil
+		x.AppCode, x.Text, x.Body = core.AppCompacted, "the changes of these keys were not kept, "+
+			"because nobody has watched them for an hour or the log was formed again; watch without a token", nil
 	}
 	if _, ok := e.State.Get(feedPage); ok {
 		x.Changes, x.Stop = []core.Change{{Delete: true}}, true
@@ -179,7 +181,8 @@ func (f *feed) due(e *core.Execute, x *core.Executed) {
 		f.put(e, x, t)
 	}
 	if f.work > workBytes {
-		x.AppCode, x.Text, x.Body, x.Changes = core.AppInvalid, fmt.Sprintf("%s is behind with too many keys", e.Key), []byte("overloaded"), nil
+		x.AppCode, x.Text = core.AppInvalid, fmt.Sprintf("%s is behind with too many keys", e.Key)
+		x.Body, x.Changes = []byte("overloaded"), nil
 	}
 }
 
@@ -229,7 +232,8 @@ func (f *feed) entries(e *core.Execute, x *core.Executed) {
 	prefix, from := r.Bytes(), r.stamp()
 	n := from.Seq >> entryShift
 	if r.Bad() || from.Epoch != f.born || n < f.first || n > f.next {
-		x.AppCode, x.Text = core.AppCompacted, "the changes after the token are not kept any more, or it belongs to another prefix; watch without a token, the first events then have the present states"
+		x.AppCode, x.Text = core.AppCompacted, "the changes after the token are not kept any more, "+
+			"or it belongs to another prefix; watch without a token, the first events then have the present states"
 		return
 	}
 	if x.Waits = n == f.next; x.Waits {

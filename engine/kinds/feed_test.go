@@ -128,7 +128,8 @@ func TestFeed(t *testing.T) {
 				}
 				k := w.keys[c.Key]
 				i := k.after(c.Stamp) - 1
-				if want := k.states[i]; len(c.State) != len(want) || !maps.EqualFunc(want, c.State, func(a string, b []byte) bool { return a == string(b) }) {
+				if want := k.states[i]; len(c.State) != len(want) ||
+					!maps.EqualFunc(want, c.State, func(a string, b []byte) bool { return a == string(b) }) {
 					t.Fatalf("%s of %s has the state %q, not %q", c.Stamp, c.Key, c.State, want)
 				}
 				if c.Stamp != read[c.Key] {
@@ -155,7 +156,8 @@ func TestFeed(t *testing.T) {
 				if _, ok := w.keys[key].pages["w"]; ok && r.IntN(8) == 0 {
 					w.write(key, core.Change{Delete: true})
 				} else {
-					w.write(key, core.Change{Name: string(rune('p' + r.IntN(3))), Data: make([]byte, r.IntN(100))}, core.Change{Name: "w", Data: fmt.Append(nil, i)})
+					w.write(key, core.Change{Name: string(rune('p' + r.IntN(3))), Data: make([]byte, r.IntN(100))},
+						core.Change{Name: "w", Data: fmt.Append(nil, i)})
 				}
 			case n < 8:
 				w.work(r)

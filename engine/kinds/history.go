@@ -402,7 +402,8 @@ func (h *history) recordWatcher(x *core.Executed) {
 // compacted sets x to the error for a watch whose changes after from were compacted.
 func compacted(e *core.Execute, x *core.Executed, from core.Stamp) *core.Executed {
 	x.AppCode = core.AppCompacted
-	x.Text = fmt.Sprintf("%s does not know all of its changes after %s: it keeps only the last ones, none from before its first watcher, and none that were lost; watch it without a stamp, the first event then has the present state", e.Key, from.String())
+	x.Text = fmt.Sprintf("%s does not know all of its changes after %s: it keeps only the last ones, none from before its first "+
+		"watcher, and none that were lost; watch it without a stamp, the first event then has the present state", e.Key, from.String())
 	return x
 }
 

@@ -134,7 +134,8 @@ func TestHistory(t *testing.T) {
 				if i == len(k.stamps) || e.Stamp != k.stamps[i] {
 					t.Fatalf("%s follows %s", e.Stamp, at)
 				}
-				if len(state) != len(k.states[i]) || !maps.EqualFunc(k.states[i], state, func(a string, b []byte) bool { return a == string(b) }) {
+				if len(state) != len(k.states[i]) ||
+					!maps.EqualFunc(k.states[i], state, func(a string, b []byte) bool { return a == string(b) }) {
 					t.Fatalf("%s has another state", e.Stamp)
 				}
 				at = e.Stamp

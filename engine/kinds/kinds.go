@@ -67,7 +67,8 @@ func kv(state core.Pages, method string, body []byte) ([]byte, []core.Change, er
 			have = p.Stamp.String()
 		}
 		if have != expect {
-			return nil, nil, core.Errorf(core.AppStampMismatch, "expected stamp %q, but the value has %q; read it again and retry", expect, have)
+			return nil, nil, core.Errorf(core.AppStampMismatch,
+				"expected stamp %q, but the value has %q; read it again and retry", expect, have)
 		}
 		return kvPut(value)
 	case Delete:

@@ -24,7 +24,8 @@ func run(t *testing.T, typ string, state map[string]core.Page, method string, bo
 		case ch.Delete:
 			delete(state, ch.Name)
 		default:
-			state[ch.Name] = core.Page{Name: ch.Name, Data: ch.Data, Stamp: core.Stamp{Epoch: core.Epoch{Version: 1, Number: 2, Member: "m"}, Seq: 3}}
+			state[ch.Name] = core.Page{Name: ch.Name, Data: ch.Data,
+				Stamp: core.Stamp{Epoch: core.Epoch{Version: 1, Number: 2, Member: "m"}, Seq: 3}}
 		}
 	}
 	if app != nil {
@@ -71,7 +72,8 @@ func TestCounter(t *testing.T) {
 		add  int64
 		code uint16
 		sum  int64
-	}{{5, 0, 5}, {-7, 0, -2}, {math.MinInt64, core.AppInvalid, -2}, {math.MaxInt64, 0, math.MaxInt64 - 2}, {3, core.AppInvalid, math.MaxInt64 - 2}, {2, 0, math.MaxInt64}, {0, 0, math.MaxInt64}} {
+	}{{5, 0, 5}, {-7, 0, -2}, {math.MinInt64, core.AppInvalid, -2}, {math.MaxInt64, 0, math.MaxInt64 - 2},
+		{3, core.AppInvalid, math.MaxInt64 - 2}, {2, 0, math.MaxInt64}, {0, 0, math.MaxInt64}} {
 		if _, code := run(t, Counter, state, Add, AppendInt(nil, x.add)); code != x.code {
 			t.Fatalf("add %d gives code %d", x.add, code)
 		}

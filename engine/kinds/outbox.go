@@ -175,7 +175,8 @@ func RunOutbox(e *core.Execute) (x *core.Executed, due bool) {
 	case r.Bad() || how > awaitFeed:
 		x.AppCode, x.Text = core.AppInvalid, fmt.Sprintf("the message of %d bytes names no feed", len(e.Body))
 	case !hasFeed(e, feed):
-		x.AppCode, x.Text = core.AppCompacted, fmt.Sprintf("changes of %s are not announced to feed %x any more; watch without a token", e.Key, feed)
+		x.AppCode, x.Text = core.AppCompacted, fmt.Sprintf("changes of %s are not announced to feed %x any more; "+
+			"watch without a token", e.Key, feed)
 	case how == readState:
 		x.Body, due = appendState(nil, e, known, n.due()), n.due() // notify again, in case the feed was lost
 	case how == awaitFeed:

@@ -59,7 +59,8 @@ func RunRestore(e *core.Execute, cfg *DedupConfig, maxVersion int) *core.Execute
 	}
 	saved := core.NewPages(pages)
 	if have := SchemaVersion(saved); have > maxVersion {
-		x.AppCode, x.Text = core.AppInvalid, fmt.Sprintf("the snapshot has %s in schema version %d, and the members have version %d; upgrade them first", e.Key, have, maxVersion)
+		x.AppCode, x.Text = core.AppInvalid, fmt.Sprintf("the snapshot has %s in schema version %d, "+
+			"and the members have version %d; upgrade them first", e.Key, have, maxVersion)
 		return x
 	}
 	// Stop the activation, so that nothing loaded or started from the old state keeps running.

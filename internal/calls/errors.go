@@ -61,7 +61,8 @@ func ResultError(k core.Key, method string, r *core.Result) error {
 	if r.AppCode != 0 {
 		m = cmp.Or(outcomes[outcome{app: r.AppCode}], meaning{class: rpc.ErrFailed})
 	}
-	e := &rpc.Error{Class: m.class, Cause: m.cause, Type: k.Type, Key: k.Name, Method: method, Version: r.Version, AppCode: r.AppCode, Text: r.Text}
+	e := &rpc.Error{Class: m.class, Cause: m.cause, Type: k.Type, Key: k.Name, Method: method, Version: r.Version,
+		AppCode: r.AppCode, Text: r.Text}
 	if class := rpc.ClassOf(rpc.Class(r.Body)); class != "" { // the handler has returned the error of a nested call; see PassOn
 		e.Class = class
 	}

@@ -34,13 +34,15 @@ func TestMinutes(t *testing.T) {
 		if len(got) != 1 || got[0].Calls() != 100 || got[0].Failed != 1 || got[0].Seconds != loadStep.Seconds() {
 			t.Fatalf("after one step: %+v", got)
 		}
-		if p50, p99, p100 := got[0].Quantile(.5), got[0].Quantile(.99), got[0].Quantile(1); p50 < 2500*time.Microsecond || p50 > 5*time.Millisecond || p99 > 5*time.Millisecond || p100 != time.Second {
+		if p50, p99, p100 := got[0].Quantile(.5), got[0].Quantile(.99), got[0].Quantile(1); p50 < 2500*time.Microsecond ||
+			p50 > 5*time.Millisecond || p99 > 5*time.Millisecond || p100 != time.Second {
 			t.Errorf("half of the calls took up to %s, 99%% up to %s, all up to %s", p50, p99, p100)
 		}
 		time.Sleep(2 * time.Minute)
 		call(7, 0, errors.New("closed"))
 		time.Sleep(loadStep)
-		if got = m.Minutes(); len(got) != 3 || got[0].Calls() != 7 || got[0].Failed != 7 || got[0].Seconds != 60 || got[1].Calls() != 0 || got[2].Calls() != 100 {
+		if got = m.Minutes(); len(got) != 3 || got[0].Calls() != 7 || got[0].Failed != 7 || got[0].Seconds != 60 ||
+			got[1].Calls() != 0 || got[2].Calls() != 100 {
 			t.Errorf("two minutes later: %+v", got)
 		}
 		time.Sleep(58 * time.Minute)

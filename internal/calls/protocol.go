@@ -96,10 +96,11 @@ type View struct {
 // NewView returns the View of a placement: where keys are now, and which actor types the members
 // have. It omits the members' reports, and who changed the cluster and why.
 func NewView(p *membership.Placement) (*View, error) {
-	q := &membership.Placement{ClusterID: p.ClusterID, Version: p.Version, Base: p.Base, Ring: p.Ring, Replicas: p.Replicas, Kept: p.Kept, TypeSets: p.TypeSets,
-		Schemas: p.Schemas}
+	q := &membership.Placement{ClusterID: p.ClusterID, Version: p.Version, Base: p.Base, Ring: p.Ring,
+		Replicas: p.Replicas, Kept: p.Kept, TypeSets: p.TypeSets, Schemas: p.Schemas}
 	for _, m := range p.Members {
-		q.Members = append(q.Members, membership.Member{ID: m.ID, Address: m.Address, Phase: m.Phase, Down: m.Down, Refilling: m.Refilling, Types: m.Types})
+		q.Members = append(q.Members, membership.Member{ID: m.ID, Address: m.Address, Phase: m.Phase,
+			Down: m.Down, Refilling: m.Refilling, Types: m.Types})
 	}
 	v := &View{Of: p, Seen: Seen{p.Revision, membership.Digest(q)}}
 	q.Revision = p.Revision

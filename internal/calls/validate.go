@@ -100,7 +100,8 @@ func (x *Caller) validateType(c *Call) error {
 	case x.Known(typ):
 		return nil
 	case len(x.Placements.Placement().TypeSets) == 0 && len(typ) <= MaxMethodBytes:
-		return x.notSent(rpc.ErrUnavailable, c, "member %s does not have actor type %q, and does not know yet which members do", x.Self, typ)
+		return x.notSent(rpc.ErrUnavailable, c,
+			"member %s does not have actor type %q, and does not know yet which members do", x.Self, typ)
 	}
 	return x.notSent(rpc.ErrRejected, c, "actor type %.64q is not known on any member; start the members with it", typ)
 }
@@ -139,7 +140,8 @@ func (x *Caller) notSent(class rpc.Class, c *Call, format string, args ...any) e
 	key := shownKey(&c.Request)
 	short := func(s string, n int) string { return s[:min(len(s), n)] } // the names may be invalid
 	return &rpc.Error{Class: class, Type: short(key.Type, MaxMethodBytes), Key: short(key.Name, core.DefaultName),
-		Method: short(cmp.Or(c.Shown, c.Method), MaxMethodBytes), Version: x.Placements.Placement().Version, Text: fmt.Sprintf(format, args...)}
+		Method: short(cmp.Or(c.Shown, c.Method), MaxMethodBytes), Version: x.Placements.Placement().Version,
+		Text: fmt.Sprintf(format, args...)}
 }
 
 // shownKey returns the key to name in the errors of a call. For a feed, that is the watched type and

@@ -29,7 +29,8 @@ func Watch(ctx context.Context, s Sender, typ, key, token string) iter.Seq2[Page
 		var state map[string][]byte
 		for err == nil {
 			var b []byte
-			if b, err = poll(ctx, s, core.Key{Type: typ, Name: key}, core.WatchMethod, kinds.AppendWatch(nil, at, state != nil)); err != nil {
+			b, err = poll(ctx, s, core.Key{Type: typ, Name: key}, core.WatchMethod, kinds.AppendWatch(nil, at, state != nil))
+			if err != nil {
 				break
 			}
 			var events []kinds.Event

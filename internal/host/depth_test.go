@@ -39,7 +39,8 @@ func TestDepth(t *testing.T) {
 		}
 		beyond := long(maxDepth + 1)
 		for name, v := range map[string]any{"long": &beyond, "ring": &ring, "list": &list, "map": &dict, "pointers": &point, "any": &self} {
-			if _, err := c.Marshal(v); err == nil || !strings.Contains(err.Error(), "is nested more than 1000 levels deep, or contains itself") {
+			if _, err := c.Marshal(v); err == nil ||
+				!strings.Contains(err.Error(), "is nested more than 1000 levels deep, or contains itself") {
 				t.Errorf("%s: %v", name, err)
 			}
 		}

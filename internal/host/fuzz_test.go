@@ -86,11 +86,13 @@ func FuzzOwnMessages(f *testing.F) {
 		}
 		return sum, nil
 	})
-	methods := []string{host.DoMethod, host.DoneMethod, host.RemindMethod, calls.NextMethod, calls.PushMethod, core.TouchMethod, core.IdleMethod, "count", "sum", "n", ""}
+	methods := []string{host.DoMethod, host.DoneMethod, host.RemindMethod, calls.NextMethod, calls.PushMethod,
+		core.TouchMethod, core.IdleMethod, "count", "sum", "n", ""}
 	one, _ := actor.CBOR.Marshal(1)
 	for i := range methods {
 		f.Add(uint8(i), []byte{}, []byte{})
-		f.Add(uint8(i), calls.Pack(&calls.Chunk{ID: "x", Seq: 1, Name: "sum", Items: [][]byte{one, one}}), calls.Pack(&calls.Chunk{ID: "x", Seq: 2, End: true}))
+		f.Add(uint8(i), calls.Pack(&calls.Chunk{ID: "x", Seq: 1, Name: "sum", Items: [][]byte{one, one}}),
+			calls.Pack(&calls.Chunk{ID: "x", Seq: 2, End: true}))
 		f.Add(uint8(i), calls.Pack(&calls.Chunk{ID: "x", Name: "count", End: true, Err: "e", Code: core.AppGone}), []byte("r"))
 		f.Add(uint8(i), []byte("r"), []byte{0, 0, 0, 0, 0, 0, 0, 1})
 	}
@@ -155,7 +157,8 @@ func FuzzCodecs(f *testing.F) {
 		f.Add(b)
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		for name, c := range map[string]actor.Codec{"cbor": actor.CBOR, "json": actor.JSON, "binary": host.Owned(actor.Binary), "protobuf": actor.Protobuf} {
+		for name, c := range map[string]actor.Codec{"cbor": actor.CBOR, "json": actor.JSON,
+			"binary": host.Owned(actor.Binary), "protobuf": actor.Protobuf} {
 			before := bytes.Clone(data)
 			var v oldAddress
 			if err := c.Unmarshal(data, &v); err == nil {

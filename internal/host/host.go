@@ -245,7 +245,8 @@ func (h *Host) runBuiltin(e *core.Execute, done func(*core.Executed)) (x *core.E
 	}
 	f := builtin[e.Key.Type]
 	if f == nil {
-		return failed(e, core.Errorf(core.AppNoMethod, "actor type %q is not known on member %s; register it there", e.Key.Type, h.cfg.Caller.Self))
+		return failed(e, core.Errorf(core.AppNoMethod, "actor type %q is not known on member %s; register it there",
+			e.Key.Type, h.cfg.Caller.Self))
 	}
 	if e.Method == core.WatchMethod || e.Method == core.OutboxMethod {
 		return h.runWatch(h.incomingContext(e), e)
@@ -314,7 +315,8 @@ func (h *Host) interceptDuplicate(ctx context.Context, e *core.Execute, x *core.
 	case allowed && (err == nil || x.AppCode != 0):
 		return x
 	case e.Generated: // an automatic retry: a plain rejection would wrongly tell the caller that nothing changed
-		return failed(e, core.Errorf(core.AppUnknown, "an interceptor has refused the repeat of a request of %s, which may have taken effect: %v", e.Key, err))
+		return failed(e, core.Errorf(core.AppUnknown,
+			"an interceptor has refused the repeat of a request of %s, which may have taken effect: %v", e.Key, err))
 	}
 	return refused(e, err)
 }
@@ -330,7 +332,8 @@ func refused(e *core.Execute, err error) *core.Executed {
 // limit also applies to callers on the same member, so that behavior does not depend on where a key is.
 func checkAnswer(k core.Key, method string, body []byte) error {
 	if maximum := core.MaxStateBytes; len(body) > maximum {
-		return core.Errorf(core.AppFailed, "the answer of %s of %s has %d bytes; at most %d are allowed; return it in parts, or as a Stream", method, k, len(body), maximum)
+		return core.Errorf(core.AppFailed, "the answer of %s of %s has %d bytes; at most %d are allowed; "+
+			"return it in parts, or as a Stream", method, k, len(body), maximum)
 	}
 	return nil
 }
@@ -407,13 +410,17 @@ func findDuplicate(w *kinds.DedupTable, e *core.Execute) *core.Executed {
 	switch found {
 	case kinds.RanBefore:
 		// Not core.AppFailed: that would mean that the changes were undone, but they are committed.
-		return refused(core.AppUnknown, "took effect the first time, but its answer is no longer kept (only recent answers of up to %d bytes are); read what it changed", kinds.MaxKept)
+		return refused(core.AppUnknown, "took effect the first time, "+
+			"but its answer is no longer kept (only recent answers of up to %d bytes are); read what it changed", kinds.MaxKept)
 	case kinds.Another:
-		return refused(core.AppKeyReused, "was already used for another method or body, so %s was not run; use a new id for each message", e.Method)
+		return refused(core.AppKeyReused,
+			"was already used for another method or body, so %s was not run; use a new id for each message", e.Method)
 	case kinds.Unknown:
-		return refused(core.AppUnknown, "was first sent %s ago, which is longer than the key remembers; it may have taken effect, so it was not run again; read what it changes", e.Tried)
+		return refused(core.AppUnknown, "was first sent %s ago, which is longer than the key remembers; "+
+			"it may have taken effect, so it was not run again; read what it changes", e.Tried)
 	case kinds.Full:
-		return refused(core.AppDedupFull, "was not run, because the key has no room to remember its id; it keeps the ids of the last %s; try again later, or choose a shorter Options.DedupTTL", w.DedupTTL())
+		return refused(core.AppDedupFull, "was not run, because the key has no room to remember its id; "+
+			"it keeps the ids of the last %s; try again later, or choose a shorter Options.DedupTTL", w.DedupTTL())
 	}
 	return x
 }
@@ -468,7 +475,8 @@ func (i *instance) protect(what string, err *error) {
 	i.h.panicked.Add(1)
 	limiter, _ := i.h.panics.LoadOrStore(i.d.Name+"."+i.displayName(what), rate.NewLimiter(rate.Every(panicLogInterval), 1))
 	if limiter.(*rate.Limiter).Allow() {
-		i.h.log.Error("handler panicked", "member", i.h.cfg.Caller.Self, "key", i.key.Hashed(), "error", i.redact(p), "stack", string(debug.Stack()))
+		i.h.log.Error("handler panicked", "member", i.h.cfg.Caller.Self, "key", i.key.Hashed(),
+			"error", i.redact(p), "stack", string(debug.Stack()))
 	}
 	*err = core.Errorf(core.AppPanic, "%s of %s panicked: %v", i.displayName(what), i.key, p)
 	if cause, ok := p.(error); ok {

@@ -161,9 +161,12 @@ func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 	switch {
 	case w != nil || reads:
 	case e.IdempotencyKey != "" && !e.Generated:
-		return failed(e, core.Errorf(core.AppNoDedup, "request %q of %s was not run: type %s keeps no idempotency keys, so the message could take effect twice; set Options.DedupSize, or send the message without an id", e.IdempotencyKey, e.Key, i.d.Name))
+		return failed(e, core.Errorf(core.AppNoDedup, "request %q of %s was not run: type %s keeps no idempotency keys, "+
+			"so the message could take effect twice; set Options.DedupSize, or send the message without an id",
+			e.IdempotencyKey, e.Key, i.d.Name))
 	case e.Tried > 0:
-		return failed(e, core.Errorf(core.AppUnknown, "a request of %s was repeated %s after its first attempt, and its type keeps no idempotency keys; it may have taken effect", e.Key, e.Tried))
+		return failed(e, core.Errorf(core.AppUnknown, "a request of %s was repeated %s after its first attempt, "+
+			"and its type keeps no idempotency keys; it may have taken effect", e.Key, e.Tried))
 	}
 	if w != nil {
 		if w != i.dedup {

@@ -81,7 +81,8 @@ func marshalJSON(v any) ([]byte, error) {
 // with the number of their pages. Values that JSON cannot represent are shown as text.
 func (d *Type) ShowState(pages map[string][]byte) (json.RawMessage, error) {
 	if d.IsNewer(pages) {
-		return nil, core.Errorf(core.AppNewerSchema, "the state has schema version %s of type %s, and this program knows only schema version %d; ask a member with the later program", pages[schemaPage], d.Name, d.SchemaVersion)
+		return nil, core.Errorf(core.AppNewerSchema, "the state has schema version %s of type %s, and this program "+
+			"knows only schema version %d; ask a member with the later program", pages[schemaPage], d.Name, d.SchemaVersion)
 	}
 	if d.IsOld(maps.All(pages)) {
 		if converted, err := d.migratedPages(pages); err == nil { // if Migrate fails, show the old state to help debug it

@@ -94,7 +94,8 @@ func (d *Type) loadAndMigrate(k core.Key, base core.Pages) (*state, []core.Chang
 	have := kinds.SchemaVersion(base)
 	switch {
 	case have > d.SchemaVersion:
-		return nil, nil, core.Errorf(core.AppNewerSchema, "%s is stored in schema version %d, and this member's program knows only schema version %d: start the member with the later program, or stop it", k, have, d.SchemaVersion)
+		return nil, nil, core.Errorf(core.AppNewerSchema, "%s is stored in schema version %d, and this member's program "+
+			"knows only schema version %d: start the member with the later program, or stop it", k, have, d.SchemaVersion)
 	case have == d.SchemaVersion || !base.HasState():
 		s, err := d.load(base)
 		return s, nil, err

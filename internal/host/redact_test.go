@@ -17,12 +17,16 @@ func TestHiddenTexts(t *testing.T) {
 	}{
 		{alice, "no account of Alice B.", "no account of " + hash("book", "Alice B.")[len("book/"):]},
 		{alice, "add of book/Alice B. panicked: x", "add of " + hash("book", "Alice B.") + " panicked: x"},
-		{alice, "pay: add a.b/Bob D. at version 7: unavailable: no answer", "pay: add " + hash("a.b", "Bob D.") + " at version 7: unavailable: no answer"},
-		{alice, "ask cycle: book/a asks book/b, which waits ([book/b a.b/c])", "ask cycle: " + hash("book", "a") + " asks " + hash("book", "b") + ", which waits ([" + hash("book", "b") + " " + hash("a.b", "c") + "])"},
+		{alice, "pay: add a.b/Bob D. at version 7: unavailable: no answer",
+			"pay: add " + hash("a.b", "Bob D.") + " at version 7: unavailable: no answer"},
+		{alice, "ask cycle: book/a asks book/b, which waits ([book/b a.b/c])",
+			"ask cycle: " + hash("book", "a") + " asks " + hash("book", "b") +
+				", which waits ([" + hash("book", "b") + " " + hash("a.b", "c") + "])"},
 		{alice, "open /notebook/x: handbook/x, a-b/x", "open /notebook/x: handbook/x, a-b/x"},
 		{core.Key{Type: "book", Name: "1"}, "index out of range [1] with length 1", "index out of range [1] with length 1"},
 		{core.Key{Type: "book", Name: "1"}, "book/1 has ended", hash("book", "1") + " has ended"},
-		{core.Key{Type: "book", Name: "#0123456789abcdeX"}, "book/#0123456789abcdeX has ended", hash("book", "#0123456789abcdeX") + " has ended"},
+		{core.Key{Type: "book", Name: "#0123456789abcdeX"}, "book/#0123456789abcdeX has ended",
+			hash("book", "#0123456789abcdeX") + " has ended"},
 	} {
 		i := &instance{h: h, key: c.key}
 		if got := i.redact(errors.New(c.text)); got != c.want {

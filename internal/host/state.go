@@ -45,9 +45,11 @@ func (d *Type) addFields(t reflect.Type, parent field, seen map[string]string) e
 			continue
 		case f.IsExported():
 		case hasContainer(f.Type, nil):
-			return fmt.Errorf("field %s of %s is a container but not exported, so it would not be kept; export it or tag it `page:\"-\"`", f.Name, t)
+			return fmt.Errorf("field %s of %s is a container but not exported, so it would not be kept; "+
+				"export it or tag it `page:\"-\"`", f.Name, t)
 		case f.Anonymous && promotes(f.Type):
-			return fmt.Errorf("%s is embedded in %s but not exported, so its fields would not be kept; export it or tag it `page:\"-\"`", f.Name, t)
+			return fmt.Errorf("%s is embedded in %s but not exported, so its fields would not be kept; "+
+				"export it or tag it `page:\"-\"`", f.Name, t)
 		default:
 			continue
 		}
@@ -77,7 +79,8 @@ func (d *Type) addFields(t reflect.Type, parent field, seen map[string]string) e
 		}
 		if inside != nil {
 			if hasContainer(inside, nil) {
-				return fmt.Errorf("field %s of %s contains a container; containers must be fields of the state or of its nested structs", f.Name, t)
+				return fmt.Errorf("field %s of %s contains a container; "+
+					"containers must be fields of the state or of its nested structs", f.Name, t)
 			}
 			if why := d.encodingProblem(inside); why != "" {
 				return fmt.Errorf("field %s of %s cannot be kept: %s; change it or tag it `page:\"-\"`", f.Name, t, why)

@@ -109,11 +109,13 @@ func checkState(t *rapid.T, what string, s *sample, m *model) {
 		name      string
 		got, want any
 	}{
-		{"N", s.N, m.N}, {"S", s.S, m.S}, {"F", s.F, m.F}, {"Pair", s.Pair, m.Pair}, {"B", string(s.B), string(m.B)}, {"R", string(s.R), string(m.R)},
+		{"N", s.N, m.N}, {"S", s.S, m.S}, {"F", s.F, m.F}, {"Pair", s.Pair, m.Pair},
+		{"B", string(s.B), string(m.B)}, {"R", string(s.R), string(m.R)},
 		{"In", s.In, m.In}, {"P", s.P, m.P}, {"Many", s.Many, m.Many}, {"Blob", string(s.Blob.Bytes()), string(m.Blob)},
 		{"M", maps.Collect(s.M.All()), m.M}, {"M2", maps.Collect(s.M2.All()), m.M2}, {"Num", maps.Collect(s.Num.All()), m.Num},
 		{"L", listed(&s.L, m.lo[0]), m.L}, {"L2", listed(&s.L2, m.lo[1]), m.L2},
-		{"Len", [...]int{s.M.Len(), s.M2.Len(), s.Num.Len(), s.L.Len(), s.L2.Len()}, [...]int{len(m.M), len(m.M2), len(m.Num), len(m.L), len(m.L2)}},
+		{"Len", [...]int{s.M.Len(), s.M2.Len(), s.Num.Len(), s.L.Len(), s.L2.Len()},
+			[...]int{len(m.M), len(m.M2), len(m.Num), len(m.L), len(m.L2)}},
 	} {
 		if !sameText(x.got, x.want) {
 			t.Fatalf("%s: %s is\n%s, want\n%s", what, x.name, text(x.got), text(x.want))
@@ -461,7 +463,8 @@ func (x *machine) moved(t *rapid.T) {
 // build the state again. A failed handler must leave no changes, and no value may share memory with
 // another.
 func TestStateIsItsPages(t *testing.T) {
-	for name, c := range map[string]actor.Codec{"cbor": actor.CBOR, "json": actor.JSON, "binary": actor.Binary, "protobuf": actor.Protobuf} {
+	for name, c := range map[string]actor.Codec{"cbor": actor.CBOR, "json": actor.JSON, "binary": actor.Binary,
+		"protobuf": actor.Protobuf} {
 		t.Run(name, func(t *testing.T) {
 			typ := actor.NewType("sample", actor.Options[sample]{Codec: c})
 			if err := actor.Check(typ); err != nil {
@@ -469,7 +472,8 @@ func TestStateIsItsPages(t *testing.T) {
 			}
 			rapid.Check(t, func(t *rapid.T) {
 				empty := &model{M: map[string]inner{}, M2: map[string]inner{}, Num: map[int32]string{}}
-				x := &machine{d: host.TypeOf(typ), now: empty, committed: empty.clone(), pages: map[string]core.Page{"unknown": {Name: "unknown", Data: []byte("x")}}}
+				x := &machine{d: host.TypeOf(typ), now: empty, committed: empty.clone(),
+					pages: map[string]core.Page{"unknown": {Name: "unknown", Data: []byte("x")}}}
 				x.st = x.load(t, x.pages)
 				t.Repeat(map[string]func(*rapid.T){
 					"fields": x.fields, "maps": x.maps, "lists": x.lists, "blobs": x.blobs, "moved": x.moved,

@@ -105,7 +105,8 @@ func (i *instance) dropStream(id string) {
 }
 
 func (i *instance) errStreamGone(id string) error {
-	return core.Errorf(core.AppGone, "stream %s of %s is no longer on member %s, because the key moved, the stream was idle for %s, or its last answer was lost", id, i.key, i.h.cfg.Caller.Self, streamIdle)
+	return core.Errorf(core.AppGone, "stream %s of %s is no longer on member %s, because the key moved, "+
+		"the stream was idle for %s, or its last answer was lost", id, i.key, i.h.cfg.Caller.Self, streamIdle)
 }
 
 // streamNext returns the next elements of a stream, or ends it.

@@ -249,7 +249,8 @@ func (i *instance) reminded(ctx context.Context, t *Turn, e *core.Execute) ([]by
 	i.retryAt = time.Now().Add(internalRetryInterval)
 	m := i.d.methods[r.Method]
 	if m == nil || m.Handle == nil {
-		return nil, core.Errorf(core.AppNoMethod, "reminder %q of %s needs method %q, which type %s does not have", name, i.key, r.Method, i.d.Name)
+		return nil, core.Errorf(core.AppNoMethod, "reminder %q of %s needs method %q, which type %s does not have",
+			name, i.key, r.Method, i.d.Name)
 	}
 	if r.Every <= 0 {
 		t.later = append(t.later, func() []core.Change { return i.dropReminder(name) })

@@ -64,7 +64,8 @@ type newState struct {
 }
 
 func full(street string) newAddress {
-	a := newAddress{Street: street, Zip: "12345", ByName: map[string]struct{ N, M int }{"a": {1, 2}, "b": {3, 4}}, Opt: &struct{ A, B int }{5, 6}, Tags: []string{"x"}}
+	a := newAddress{Street: street, Zip: "12345", ByName: map[string]struct{ N, M int }{"a": {1, 2}, "b": {3, 4}},
+		Opt: &struct{ A, B int }{5, 6}, Tags: []string{"x"}}
 	a.Geo.Lat, a.Geo.Long = 7, 8
 	return a
 }
@@ -104,7 +105,8 @@ func program[S any](t *testing.T, c actor.Codec, pages map[string]core.Page, f f
 // If an older program writes pages of a newer one, the newer one's data is kept. The newer program
 // also keeps the data of the older one.
 func TestOlderProgramKeepsWhatItDoesNotKnow(t *testing.T) {
-	for name, c := range map[string]actor.Codec{"cbor": actor.CBOR, "json": actor.JSON, "binary": actor.Binary, "protobuf": actor.Protobuf} {
+	for name, c := range map[string]actor.Codec{"cbor": actor.CBOR, "json": actor.JSON, "binary": actor.Binary,
+		"protobuf": actor.Protobuf} {
 		t.Run(name, func(t *testing.T) {
 			pages := program(t, c, map[string]core.Page{}, func(s *oldState) { s.Gone = 42 })
 			pages = program(t, c, pages, func(s *newState) {
@@ -266,7 +268,8 @@ func TestUnknownInMapsOfAnyKeys(t *testing.T) {
 		})
 		pages = program(t, c, pages, func(s *anyKeys[oldItem]) {
 			change := func(v oldItem) oldItem { return oldItem{v.ID, -v.N} }
-			s.Small[200], s.Signed[-1], s.Real[0.5], s.Flag[true], s.Pair[[2]int{2, 1}] = change(s.Small[200]), change(s.Signed[-1]), change(s.Real[0.5]), change(s.Flag[true]), change(s.Pair[[2]int{2, 1}])
+			s.Small[200], s.Signed[-1], s.Real[0.5], s.Flag[true], s.Pair[[2]int{2, 1}] = change(s.Small[200]),
+				change(s.Signed[-1]), change(s.Real[0.5]), change(s.Flag[true]), change(s.Pair[[2]int{2, 1}])
 			delete(s.Small, 3)
 			s.Small[4] = oldItem{3, 3} // a new key, so it has no unknown fields
 			s.Struct[struct{ A, B int }{1, 2}].N = -12
@@ -274,9 +277,12 @@ func TestUnknownInMapsOfAnyKeys(t *testing.T) {
 			s.List[-5] = append(s.List[-5], oldItem{18, 18})
 		})
 		program(t, c, pages, func(s *anyKeys[newItem]) {
-			got := fmt.Sprint(s.Small, s.Signed, s.Real, s.Flag, s.Pair, *s.Struct[struct{ A, B int }{1, 2}], *s.Struct[struct{ A, B int }{2, 1}], s.Deep, s.List)
-			want := "map[1:{1 1 note 1} 4:{3 3 } 200:{2 -2 note 2}] map[-1:{4 -4 note 4} 1099511627776:{5 5 note 5}] map[-1:{7 7 note 7} 0.5:{6 -6 note 6}] " +
-				"map[false:{9 9 note 9} true:{8 -8 note 8}] map[[1 2]:{10 10 note 10} [2 1]:{11 -11 note 11}] {12 -12 note 12} {13 13 note 13} " +
+			got := fmt.Sprint(s.Small, s.Signed, s.Real, s.Flag, s.Pair, *s.Struct[struct{ A, B int }{1, 2}],
+				*s.Struct[struct{ A, B int }{2, 1}], s.Deep, s.List)
+			want := "map[1:{1 1 note 1} 4:{3 3 } 200:{2 -2 note 2}] " +
+				"map[-1:{4 -4 note 4} 1099511627776:{5 5 note 5}] map[-1:{7 7 note 7} 0.5:{6 -6 note 6}] " +
+				"map[false:{9 9 note 9} true:{8 -8 note 8}] map[[1 2]:{10 10 note 10} [2 1]:{11 -11 note 11}] " +
+				"{12 -12 note 12} {13 13 note 13} " +
 				"map[1:map[x:{14 14 note 14} y:{15 -15 note 15}]] map[-5:[{16 16 note 16} {17 17 note 17} {18 18 }]]"
 			if got != want {
 				t.Errorf("%s\nwant %s", got, want)
@@ -288,7 +294,9 @@ func TestUnknownInMapsOfAnyKeys(t *testing.T) {
 	}
 	t.Run("json", func(t *testing.T) { // JSON keys are always strings
 		type state[V any] struct{ Signed map[int64]V }
-		pages := program(t, actor.JSON, map[string]core.Page{}, func(s *state[newItem]) { s.Signed = map[int64]newItem{-1: {1, 1, "x"}, 10: {2, 2, "y"}} })
+		pages := program(t, actor.JSON, map[string]core.Page{}, func(s *state[newItem]) {
+			s.Signed = map[int64]newItem{-1: {1, 1, "x"}, 10: {2, 2, "y"}}
+		})
 		pages = program(t, actor.JSON, pages, func(s *state[oldItem]) { s.Signed[-1] = oldItem{1, -1} })
 		program(t, actor.JSON, pages, func(s *state[newItem]) {
 			if got, want := fmt.Sprint(s.Signed), "map[-1:{1 -1 x} 10:{2 2 y}]"; got != want {
@@ -326,15 +334,17 @@ func TestUnknownInSlicesIsNotMixed(t *testing.T) {
 		do   func(s items) items
 		want []newItem
 	}{
-		"nothing":              {[]newItem{a, b, c}, func(s items) items { return s }, []newItem{a, b, c}},
-		"append":               {[]newItem{a, b}, func(s items) items { return append(s, oldItem{3, 3}) }, []newItem{a, b, bare(3)}},
-		"before the first":     {[]newItem{a, b}, func(s items) items { return slices.Insert(s, 0, oldItem{3, 3}) }, []newItem{bare(3), a, b}},
-		"without the first":    {[]newItem{a, b, c}, func(s items) items { return s[1:] }, []newItem{b, c}},
-		"the other way round":  {[]newItem{a, b, c}, func(s items) items { slices.Reverse(s); return s }, []newItem{c, b, a}},
-		"one changed":          {[]newItem{a, b, c}, func(s items) items { s[1].N = 9; return s }, []newItem{a, {2, 9, ""}, c}},
-		"one replaced":         {[]newItem{a, b, c}, func(s items) items { return append(s[:2], oldItem{4, 4}) }, []newItem{a, b, bare(4)}},
-		"a queue":              {[]newItem{a, b}, func(s items) items { return append(s[1:], oldItem{3, 3}) }, []newItem{b, bare(3)}},
-		"changed and moved":    {[]newItem{a, b}, func(s items) items { s[0].N = 9; slices.Reverse(s); return s }, []newItem{b, {1, 9, ""}}},
+		"nothing": {[]newItem{a, b, c}, func(s items) items { return s }, []newItem{a, b, c}},
+		"append":  {[]newItem{a, b}, func(s items) items { return append(s, oldItem{3, 3}) }, []newItem{a, b, bare(3)}},
+		"before the first": {[]newItem{a, b}, func(s items) items { return slices.Insert(s, 0, oldItem{3, 3}) },
+			[]newItem{bare(3), a, b}},
+		"without the first":   {[]newItem{a, b, c}, func(s items) items { return s[1:] }, []newItem{b, c}},
+		"the other way round": {[]newItem{a, b, c}, func(s items) items { slices.Reverse(s); return s }, []newItem{c, b, a}},
+		"one changed":         {[]newItem{a, b, c}, func(s items) items { s[1].N = 9; return s }, []newItem{a, {2, 9, ""}, c}},
+		"one replaced":        {[]newItem{a, b, c}, func(s items) items { return append(s[:2], oldItem{4, 4}) }, []newItem{a, b, bare(4)}},
+		"a queue":             {[]newItem{a, b}, func(s items) items { return append(s[1:], oldItem{3, 3}) }, []newItem{b, bare(3)}},
+		"changed and moved": {[]newItem{a, b}, func(s items) items { s[0].N = 9; slices.Reverse(s); return s },
+			[]newItem{b, {1, 9, ""}}},
 		"two alike, as before": {[]newItem{a, a2, b}, func(s items) items { s[2].N = 9; return s }, []newItem{a, a2, {2, 9, ""}}},
 		"one of two alike":     {[]newItem{a, a2, b}, func(s items) items { return s[1:] }, []newItem{bare(1), b}},
 		"two alike, moved":     {[]newItem{a, a2, b}, func(s items) items { slices.Reverse(s); return s }, []newItem{b, bare(1), bare(1)}},

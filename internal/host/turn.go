@@ -180,9 +180,11 @@ func (t *Turn) CallChain(to core.Key) ([]core.Key, error) {
 	path := append(slices.Clone(t.path), t.i.key)
 	switch {
 	case t.i.d.Inline:
-		return nil, fmt.Errorf("a handler of type %s asks %s, but the type is Inline, and Inline handlers must not wait; use Tell, or set Inline to false", t.i.d.Name, to)
+		return nil, fmt.Errorf("a handler of type %s asks %s, but the type is Inline, "+
+			"and Inline handlers must not wait; use Tell, or set Inline to false", t.i.d.Name, to)
 	case slices.Contains(path, to):
-		return nil, fmt.Errorf("ask cycle: %s asks %s, which already waits for its answer (%v); use Tell, or answer first", t.i.key, to, path)
+		return nil, fmt.Errorf("ask cycle: %s asks %s, which already waits for its answer (%v); use Tell, or answer first",
+			t.i.key, to, path)
 	case len(path) > maxPath:
 		return nil, fmt.Errorf("%d actors already wait for each other, which is the limit: %s asks %s", len(path), t.i.key, to)
 	}

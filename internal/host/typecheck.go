@@ -44,7 +44,8 @@ func hasOwnEncoding(c Codec, t reflect.Type) bool {
 	if c == JSON {
 		return encodesItself(c, t) && implements(t, reflect.TypeFor[json.Unmarshaler](), reflect.TypeFor[encoding.TextUnmarshaler]())
 	}
-	if writes, reads := implements(t, reflect.TypeFor[cbor.Marshaler]()), implements(t, reflect.TypeFor[cbor.Unmarshaler]()); writes || reads {
+	writes, reads := implements(t, reflect.TypeFor[cbor.Marshaler]()), implements(t, reflect.TypeFor[cbor.Unmarshaler]())
+	if writes || reads {
 		return writes && reads // the library prefers these methods, in each direction separately
 	}
 	return writesBinary(t) && readsBinary(t) || t == reflect.TypeFor[big.Int]()
@@ -190,7 +191,8 @@ func shadowedFields(c Codec, t reflect.Type) string {
 	for f := range t.Fields() {
 		isOther := func(o reflect.StructField) bool { return o.Name != f.Name && o.IsExported() }
 		if f.Anonymous && hasOwnEncoding(c, f.Type) && anyField(t, isOther) {
-			return fmt.Sprintf("%s is embedded in %s, and its encoding would replace that of the other fields; give the field a name", f.Type, t)
+			return fmt.Sprintf("%s is embedded in %s, and its encoding would replace that of the other fields; "+
+				"give the field a name", f.Type, t)
 		}
 	}
 	return ""

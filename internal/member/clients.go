@@ -105,7 +105,8 @@ func (c *clientConn) reserveTell(size int, l core.Limits) (release func()) {
 	return release
 }
 
-var errNotAllowed = errors.New("the client's token and certificate allow no calls; a token file needs a line `ask TYPE.METHOD` or `operate` for one of them")
+var errNotAllowed = errors.New("the client's token and certificate allow no calls; " +
+	"a token file needs a line `ask TYPE.METHOD` or `operate` for one of them")
 
 // answerOverhead is the number of bytes preallocated for an encoded answer in addition to its
 // body. The buffer grows if that is not enough.
@@ -114,7 +115,8 @@ const answerOverhead = 96
 // call validates and authorizes a client's message, and starts to deliver it to its actor. If call
 // returns an error, answer is not called. watch reports whether the message arrived as a watch
 // request.
-func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(typ, method string) bool, answer func([]byte, error)) (cancel func(), err error) {
+func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(typ, method string) bool,
+	answer func([]byte, error)) (cancel func(), err error) {
 	head, a, err := wire.ParseOne[*core.Ask](payload)
 	if err != nil {
 		return nil, fmt.Errorf("parse a client's call: %w", err)

@@ -15,7 +15,8 @@ func TestStartingMemberTurnsClientsAway(t *testing.T) {
 	c := &clients{clusterView: newClusterView(&env{opened: make(chan struct{})})}
 	ctx, done := context.WithCancel(t.Context())
 	done()
-	if _, err := c.newService(transport.Identity{Member: "x"}, "").Rest(ctx, calls.KindPlacement, nil); !errors.Is(err, transport.ErrStarting) {
+	service := c.newService(transport.Identity{Member: "x"}, "")
+	if _, err := service.Rest(ctx, calls.KindPlacement, nil); !errors.Is(err, transport.ErrStarting) {
 		t.Error(err)
 	}
 }

@@ -78,7 +78,8 @@ func (k *clusterView) Seen(ctx context.Context, p *membership.Placement) *member
 	}
 	for shard := range core.Shards { // shards may switch to a new placement at different times
 		var v *core.Placement
-		if err := k.Engine.Do(ctx, shard, func(c *core.Core) { v = c.Placement() }); err == nil && v != nil && v.Revision > newest.Revision {
+		err := k.Engine.Do(ctx, shard, func(c *core.Core) { v = c.Placement() })
+		if err == nil && v != nil && v.Revision > newest.Revision {
 			q := bridge.Seen(*newest, v)
 			newest = &q
 		}

@@ -45,7 +45,8 @@ func TestLateness(t *testing.T) {
 	if applyDelay(&a, 3*time.Second); a.Deadline != 7*s || a.Tried != 4*time.Second {
 		t.Errorf("%+v", a)
 	}
-	if applyDelay(&a, time.Millisecond); a.Deadline != 7*s || a.Tried != 4*time.Second+time.Millisecond { // a small delay, as on any busy machine
+	// a small delay, as on any busy machine
+	if applyDelay(&a, time.Millisecond); a.Deadline != 7*s || a.Tried != 4*time.Second+time.Millisecond {
 		t.Errorf("%+v", a)
 	}
 }

@@ -35,7 +35,8 @@ func (c feedCluster) Open(ctx context.Context, typ, prefix string) (core.Watched
 		return core.Watched(w), nil
 	}
 	if !c.Caller.Known(typ) {
-		return core.Watched{}, classifiedError{fmt.Errorf("actor type %q is not known on any member; start the members with it", typ), rpc.ErrRejected}
+		err := fmt.Errorf("actor type %q is not known on any member; start the members with it", typ)
+		return core.Watched{}, classifiedError{err, rpc.ErrRejected}
 	}
 	err := c.Coordinator.BeginFeed(ctx, typ, validUTF8Prefix(prefix))
 	switch {

@@ -115,7 +115,8 @@ func (l *leaver) remaining(s core.Stats) string {
 	var names []string
 	ctx, done := context.WithTimeout(l.ctx, time.Second)
 	defer done()
-	if err := l.Engine.Each(ctx, func(c *core.Core) { names = append(names, c.Left(maxListedKeys-len(names))...) }); err != nil || len(names) == 0 {
+	err := l.Engine.Each(ctx, func(c *core.Core) { names = append(names, c.Left(maxListedKeys-len(names))...) })
+	if err != nil || len(names) == 0 {
 		return all
 	}
 	return all + ", such as " + strings.Join(names, ", ")

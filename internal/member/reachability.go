@@ -40,7 +40,8 @@ type reachability struct {
 }
 
 func newReachability(k *clusterView) *reachability {
-	r := &reachability{clusterView: k, every: max(minHeartbeatInterval, min(k.DownAfter/heartbeatsPerTimeout, maxHeartbeatInterval)), gone: map[string]bool{}, unreachable: map[string]bool{}, ahead: map[string]time.Time{}}
+	r := &reachability{clusterView: k, every: max(minHeartbeatInterval, min(k.DownAfter/heartbeatsPerTimeout, maxHeartbeatInterval)),
+		gone: map[string]bool{}, unreachable: map[string]bool{}, ahead: map[string]time.Time{}}
 	r.d = detector.New(detector.Config{Self: r.ID, Start: r.StartNumber(), Every: r.every, Timeout: r.DownAfter}, time.Now())
 	r.d.SetYielding(true)
 	return r

@@ -58,8 +58,10 @@ func (c *checks) Ready(ctx context.Context) []admin.Check {
 		// members know that, it is not safe to stop another member.
 		check("filled", err == nil && (s.Complete && !m.Refilling || !placed) && (placed || len(p.Base) > 0), unfilledText(p)),
 		check("vote", !c.Coordinator.AwaitsVote(), "this member is on the ring and does not vote in the log yet"),
-		check("serving", !m.Down && m.Phase == membership.Serving, fmt.Sprintf("the log lists this member as %s, down %t", m.Phase, m.Down)),
-		check("owner", len(unconfirmed) == 0, strings.Join(unconfirmed, ", ")+" may still send this member's keys to other replicas; wait a moment"),
+		check("serving", !m.Down && m.Phase == membership.Serving,
+			fmt.Sprintf("the log lists this member as %s, down %t", m.Phase, m.Down)),
+		check("owner", len(unconfirmed) == 0,
+			strings.Join(unconfirmed, ", ")+" may still send this member's keys to other replicas; wait a moment"),
 		check("memory", short == "", short),
 	}
 }
@@ -103,7 +105,8 @@ func (c *checks) minority(servers []coordinator.Server) string {
 	if len(lost) == 0 || 2*len(lost) < voters {
 		return ""
 	}
-	return fmt.Sprintf("there is no leader, because %d of %d voters cannot be reached: start %s again. If they are lost permanently, run: cluster operator recover", len(lost), voters, strings.Join(lost, ", "))
+	return fmt.Sprintf("there is no leader, because %d of %d voters cannot be reached: start %s again. "+
+		"If they are lost permanently, run: cluster operator recover", len(lost), voters, strings.Join(lost, ", "))
 }
 
 // firstFailure returns the name and reason of the first check that fails, or "" if the member is ready.

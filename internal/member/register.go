@@ -96,7 +96,8 @@ func (r *registrar) register() {
 				}
 				if refusal != nil && refusal.Code != refused && refusal.Version > 0 { // at version 0, the cluster is just being formed
 					refused = refusal.Code
-					r.Logger.Error("the log refuses to list this start: it takes part in nothing until that is mended", "member", r.ID, "error", err)
+					r.Logger.Error("the log refuses to list this start: it takes part in nothing until that is mended",
+						"member", r.ID, "error", err)
 				}
 				r.Logger.Debug("not registered yet", "member", r.ID, "error", err)
 				if !calls.Sleep(r.ctx, pause) {
@@ -185,5 +186,6 @@ func (r *registrar) Report(ctx context.Context, x core.Report) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	return r.Coordinator.Report(ctx, []membership.Report{{Member: r.ID, Incarnation: r.Incarnation, StageBegan: x.StageBegan, What: bridge.What(x.What)}})
+	return r.Coordinator.Report(ctx, []membership.Report{{Member: r.ID, Incarnation: r.Incarnation,
+		StageBegan: x.StageBegan, What: bridge.What(x.What)}})
 }

@@ -24,8 +24,10 @@ var (
 	ErrNoCluster  = errors.New("member is part of no cluster")
 	ErrPinned     = errors.New("member holds pinned keys")
 	ErrRemoved    = errors.New("member was removed from the cluster")
-	ErrSuperseded = errors.New("another process has this member's store or a copy of it, or an older state of it was put back: stop that one, and run the member with its newest store; if that is lost, rename the old data directory or schema, keep it, and start the member again")
-	ErrTypes      = errors.New("the actor types differ from the cluster's")
+	ErrSuperseded = errors.New("another process has this member's store or a copy of it, or an older state of it was put back: " +
+		"stop that one, and run the member with its newest store; if that is lost, " +
+		"rename the old data directory or schema, keep it, and start the member again")
+	ErrTypes = errors.New("the actor types differ from the cluster's")
 )
 
 // Self is this process as a member of its cluster. It consists of the embedded components below,
@@ -70,7 +72,8 @@ func New(c Config, tc transport.Config) (*Self, error) {
 	s.checks = &checks{clusterView: k, registrar: s.registrar, supervisor: s.supervisor, reachability: s.reachability}
 	s.joiner = &joiner{clusterView: k, registrar: s.registrar, checks: s.checks}
 	s.leaver = &leaver{clusterView: k, registrar: s.registrar, sender: s.sender, joiner: s.joiner, leaves: make(chan struct{}, 1)}
-	s.follower = &follower{clusterView: k, registrar: s.registrar, sender: s.sender, reachability: s.reachability, joiner: s.joiner, leaver: s.leaver}
+	s.follower = &follower{clusterView: k, registrar: s.registrar, sender: s.sender, reachability: s.reachability,
+		joiner: s.joiner, leaver: s.leaver}
 
 	tc.Advertise, tc.Logger, tc.Identity, tc.Resolve = c.Address, c.Logger, k.Identity, k.resolve
 	tc.Handler, tc.Diverged, tc.HeartbeatHandler, tc.Beat, tc.Clients = s.handler, s.diverged, s.reachability, s.every, s.newService

@@ -71,7 +71,8 @@ func (c *sender) handleSendError(m core.Message, now core.Time, err error) {
 	case *core.Answer:
 		switch {
 		case errors.Is(err, transport.ErrTooBig):
-			m.Body = &core.Answer{ID: b.ID, Result: core.Result{Code: core.CodeApp, AppCode: core.AppUnknown, Version: b.Result.Version, Text: "the answer is not told: " + err.Error()}}
+			m.Body = &core.Answer{ID: b.ID, Result: core.Result{Code: core.CodeApp, AppCode: core.AppUnknown,
+				Version: b.Result.Version, Text: "the answer is not told: " + err.Error()}}
 			c.Send([]core.Message{m}, now, false)
 		case errors.Is(err, transport.ErrUnknownMember):
 			c.early.put(m)

@@ -64,7 +64,8 @@ func (u *verifier) verify(m core.Message) {
 				u.raiseRevision(v.Revision)
 			}
 		} else if u.ctx.Err() == nil {
-			u.Logger.Warn("a member has sent a placement that no other member confirms", "peer", m.From, "version", v.Version, "revision", v.Revision)
+			u.Logger.Warn("a member has sent a placement that no other member confirms", "peer", m.From,
+				"version", v.Version, "revision", v.Revision)
 		}
 		u.mu.Lock()
 		next := u.bySender[m.From]

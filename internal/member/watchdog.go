@@ -95,10 +95,12 @@ func (g *supervisor) checkStall(s *stalls) error {
 	hangs := g.stalled.Load() != nil
 	switch {
 	case took >= fatalStallTimeout:
-		return fmt.Errorf("member %s cannot serve: %s has taken more than %s; look at its disk and the kernel's log before you start it again", g.ID, what, fatalStallTimeout)
+		return fmt.Errorf("member %s cannot serve: %s has taken more than %s; "+
+			"look at its disk and the kernel's log before you start it again", g.ID, what, fatalStallTimeout)
 	case !hangs && took >= s.stallTimeout(loop):
 		g.stalled.Store(&what)
-		g.Logger.Error("this member cannot serve: others take its keys over until that has ended", "member", g.ID, "reason", what, "elapsed", took)
+		g.Logger.Error("this member cannot serve: others take its keys over until that has ended",
+			"member", g.ID, "reason", what, "elapsed", took)
 		if loop {
 			g.Logger.Error("what all goroutines do while the engine's loop stands still", "member", g.ID, "stacks", stacks())
 		}
