@@ -1,12 +1,10 @@
 package main
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"io"
 	"math/rand/v2"
-	"net"
-	"os"
 
 	"chainmail/actor"
 	"chainmail/bench/load"
@@ -14,11 +12,7 @@ import (
 
 // partAsk queries an actor of a member. The caller's process is m1.
 func partAsk(owner string) (values, error) {
-	c, err := startCluster("")
-	if err != nil {
-		return nil, err
-	}
-	keys, err := c.keysOf("sum", owner, 1)
+	c, keys, err := startClusterWithKeys("", "sum", owner, 1)
 	if err != nil {
 		return nil, err
 	}
@@ -31,7 +25,7 @@ func partAsk(owner string) (values, error) {
 		return nil, err
 	}
 	res, err := load.Closed(1, warmUp, window, func(int, *rand.Rand) error { _, err := get.Ask(ctx, c, keys[0], actor.None{}); return err })
-	return values{"p50": us(res.P50)}, firstOf(err, stop(), c.stop())
+	return values{"p50": us(res.P50)}, cmp.Or(err, stop(), c.stop())
 }
 
 // pingSize is the size of the messages of partPing.
@@ -51,19 +45,12 @@ func partPing() (values, error) {
 		_, err := io.ReadFull(c, b)
 		return err
 	})
-	return values{"p50": us(res.P50)}, firstOf(err, c.Close(), p.stop())
+	return values{"p50": us(res.P50)}, cmp.Or(err, c.Close(), p.stop())
 }
 
 // partEcho is the other process of partPing. It prints its address.
 func partEcho() error {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return err
-	}
-	if err := json.NewEncoder(os.Stdout).Encode(l.Addr().String()); err != nil {
-		return err
-	}
-	c, err := l.Accept()
+	c, err := acceptOne()
 	if err != nil {
 		return err
 	}

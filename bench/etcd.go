@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"os/exec"
@@ -37,7 +38,7 @@ func partEtcd(inFlight int, dir string) (values, error) {
 		InFlight, ValueSize, Keys int
 		WarmUp, Window            time.Duration
 	}{dir, inFlight, valueSize, manyKeys, warmUp, window}, &res)
-	if err := firstOf(c.stop(), err); err != nil {
+	if err := cmp.Or(c.stop(), err); err != nil {
 		return nil, err
 	}
 	return values{"rate": res.Rate, "p50": us(res.P50), "p99": us(res.P99)}, nil

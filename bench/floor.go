@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/binary"
 	"encoding/json"
 	"io"
@@ -83,7 +84,7 @@ func partFloorMember() (err error) {
 	}
 	c, err := acceptOne() // now, because the caller begins to measure as soon as it is connected
 	if err != nil {
-		return firstOf(err, f.stop())
+		return cmp.Or(err, f.stop())
 	}
 	answers = newSender(c)
 	r, frame := bufio.NewReaderSize(c, 64<<10), make([]byte, writeSize)
@@ -180,7 +181,7 @@ func (f *floor) write(frame []byte) {
 func (f *floor) stop() (err error) {
 	for i, c := range f.conns {
 		c.Close()
-		err = firstOf(err, f.replicas[i].stop())
+		err = cmp.Or(err, f.replicas[i].stop())
 	}
 	return err
 }
@@ -216,7 +217,7 @@ func partFloor(inFlight int, outside bool) (_ values, err error) {
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = firstOf(err, f.stop()) }()
+	defer func() { err = cmp.Or(err, f.stop()) }()
 	return measureWrites(inFlight, f.replicas, func(worker int, r *rand.Rand) error {
 		c := &callers[worker]
 		c.last = max(c.last+1, 1)

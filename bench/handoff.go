@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -47,7 +48,7 @@ func partHandoff(keyCount, size int) (values, error) {
 	// The other members learn of the end only with the next message of Raft, up to 100 ms later.
 	leader := slices.IndexFunc(nodes, func(n *chainmail.Node) bool { return coordinator.Of(n).IsLeader() })
 	took, err := enter(nodes[max(leader, 0)], "m4")
-	if err := firstOf(err, stop()); err != nil {
+	if err := cmp.Or(err, stop()); err != nil {
 		return nil, err
 	}
 	for _, m := range nodes[0].Admin().Members(context.Background()) {
@@ -86,17 +87,7 @@ func three() ([]*chainmail.Node, error) {
 		}
 		nodes, voters[id] = append(nodes, n), n.Addr()
 	}
-	for _, n := range nodes {
-		if err := coordinator.Of(n).Bootstrap(voters, true); err != nil {
-			return nil, err
-		}
-	}
-	for _, n := range nodes {
-		if err := n.WaitReady(context.Background()); err != nil {
-			return nil, err
-		}
-	}
-	return nodes, nil
+	return nodes, formCluster(voters, nodes...)
 }
 
 // enter puts a member that has joined on the ring. It returns how long the change took, from its
@@ -104,38 +95,24 @@ func three() ([]*chainmail.Node, error) {
 func enter(n *chainmail.Node, id string) (time.Duration, error) {
 	ctx, done := context.WithTimeout(context.Background(), waitTimeout)
 	defer done()
-	log := coordinator.Of(n)
-	if err := log.Await(ctx, func(p *membership.Placement) bool {
+	if err := coordinator.Of(n).Await(ctx, func(p *membership.Placement) bool {
 		m, _ := p.Member(id)
 		return m.Incarnation != 0
 	}); err != nil {
 		return 0, fmt.Errorf("member %s has not joined: %w", id, err)
 	}
 	began := time.Now()
-	ch, err := log.Submit(ctx, admin.ChangeRequest{Add: []string{id}})
+	ch, err := n.Coordinator().Submit(ctx, admin.ChangeRequest{Add: []string{id}})
 	if err == nil {
-		err = log.Await(ctx, func(p *membership.Placement) bool {
-			return slices.ContainsFunc(p.History, func(ended membership.Change) bool { return ended.ID == ch.ID })
-		})
+		_, err = n.Coordinator().Wait(ctx, ch.ID)
 	}
-	took := time.Since(began)
-	if err == nil {
-		ch, err = log.Change(ctx, ch.ID)
-	}
-	if err == nil && ch.Outcome != membership.Done {
-		err = fmt.Errorf("the change that adds member %s ended as %s", id, ch.Outcome)
-	}
-	return took, err
+	return time.Since(began), err
 }
 
 // partJoin measures what callers notice while a member joins. Each member is a process of its own.
 // With collect, nobody joins, and one member collects its garbage instead.
 func partJoin(keyCount int, collect bool) (values, error) {
-	c, err := startCluster("")
-	if err != nil {
-		return nil, err
-	}
-	keys, err := c.keysOf("kv", "", keyCount)
+	c, keys, err := startClusterWithKeys("", "kv", "", keyCount)
 	if err != nil {
 		return nil, err
 	}

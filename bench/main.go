@@ -19,6 +19,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"slices"
 	"strings"
 	"syscall"
 	"text/tabwriter"
@@ -185,31 +186,16 @@ func choose(rows []row, names []string, full bool) (out []row, err error) {
 		return nil, errors.New("--full measures all rows, so it cannot be used with names of rows")
 	}
 	for _, name := range names {
-		if !contains(rows, name) {
+		if !slices.ContainsFunc(rows, func(r row) bool { return r.below(name) }) {
 			return nil, fmt.Errorf("no row is called %q; see --list", name)
 		}
 	}
 	for _, r := range rows {
-		if len(names) == 0 && (full || r.main) {
+		if len(names) == 0 && (full || r.main) || slices.ContainsFunc(names, r.below) {
 			out = append(out, r)
-		}
-		for _, name := range names {
-			if r.below(name) {
-				out = append(out, r)
-				break
-			}
 		}
 	}
 	return out, nil
-}
-
-func contains(rows []row, name string) bool {
-	for _, r := range rows {
-		if r.below(name) {
-			return true
-		}
-	}
-	return false
 }
 
 // below reports whether a name selects the row.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -67,7 +68,7 @@ func partMember(id, dir, join string) error {
 		case stopProfile:
 			err = stop()
 		}
-		if err := firstOf(err, out.Encode(answer)); err != nil {
+		if err := cmp.Or(err, out.Encode(answer)); err != nil {
 			return err
 		}
 	}
@@ -125,12 +126,20 @@ func (c *cluster) bootstrap(dir string) error {
 			return err
 		}
 	}
-	if err := coordinator.Of(c).Bootstrap(voters, true); err != nil {
-		return err
+	return formCluster(voters, c.Node)
+}
+
+// formCluster bootstraps the members of this process with the given voters, and waits until they serve.
+func formCluster(voters map[string]string, nodes ...*chainmail.Node) (err error) {
+	for _, n := range nodes {
+		err = cmp.Or(err, coordinator.Of(n).Bootstrap(voters, true))
 	}
 	ctx, done := context.WithTimeout(context.Background(), waitTimeout)
 	defer done()
-	return c.WaitReady(ctx)
+	for i := 0; i < len(nodes) && err == nil; i++ {
+		err = nodes[i].WaitReady(ctx)
+	}
+	return err
 }
 
 // stop ends all members. Nothing is handed over, because nobody needs the keys any more.
@@ -155,20 +164,22 @@ func (c *cluster) settle() error {
 	return err
 }
 
-// keysOf returns keys of a type that a member owns, or with "" keys of all members.
-func (c *cluster) keysOf(typ, owner string, count int) ([]string, error) {
-	var out []string
-	for i := 0; len(out) < count; i++ {
-		k := key(i)
-		l, err := c.Admin().Locate(typ, k)
+// startClusterWithKeys starts a cluster, and chooses count keys of a type that owner owns. If owner is
+// "", the keys may have any owner.
+func startClusterWithKeys(dir, typ, owner string, count int) (c *cluster, keys []string, err error) {
+	if c, err = startCluster(dir); err != nil {
+		return nil, nil, err
+	}
+	for i := 0; len(keys) < count; i++ {
+		l, err := c.Admin().Locate(typ, key(i))
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		if owner == "" || l.Owner == owner {
-			out = append(out, k)
+			keys = append(keys, key(i))
 		}
 	}
-	return out, nil
+	return c, keys, nil
 }
 
 func key(i int) string { return fmt.Sprintf("key%09d", i) }

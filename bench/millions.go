@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"strconv"
 	"time"
@@ -8,7 +9,6 @@ import (
 	"chainmail"
 	"chainmail/admin"
 	"chainmail/bench/load"
-	"chainmail/coordinator"
 	"chainmail/rpc"
 )
 
@@ -23,12 +23,7 @@ func alone(dir string) (*chainmail.Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := coordinator.Of(n).Bootstrap(map[string]string{n.ID(): n.Addr()}, true); err != nil {
-		return nil, err
-	}
-	ctx, done := context.WithTimeout(context.Background(), waitTimeout)
-	defer done()
-	return n, n.WaitReady(ctx)
+	return n, formCluster(map[string]string{n.ID(): n.Addr()}, n)
 }
 
 // partFill writes the keys of partMillions.
@@ -43,7 +38,7 @@ func partFill(count int, dir string) error {
 		_, err := post.Ask(context.Background(), n, key(i), text)
 		return err
 	})
-	return firstOf(err, n.Close())
+	return cmp.Or(err, n.Close())
 }
 
 // partMillions starts a member that has many keys on disk, and then looks for pauses.
@@ -62,7 +57,7 @@ func partMillions(count int, dir string) (values, error) {
 	}
 	ready := time.Since(began)
 	seen, err := pauses(n, count)
-	return values{"ready": ready.Seconds(), "pause": ms(seen)}, firstOf(err, n.Admin().Crash())
+	return values{"ready": ready.Seconds(), "pause": ms(seen)}, cmp.Or(err, n.Admin().Crash())
 }
 
 // pauses reads one key all the time, and returns the longest time that a read takes. Meanwhile

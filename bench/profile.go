@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -45,7 +46,7 @@ func writeHeap(member string) error {
 	if err != nil {
 		return err
 	}
-	return firstOf(pprof.Lookup("heap").WriteTo(f, 0), f.Close())
+	return cmp.Or(pprof.Lookup("heap").WriteTo(f, 0), f.Close())
 }
 
 // startProfile starts the CPU profile of this process, if one is wanted.
@@ -76,5 +77,5 @@ func (c *cluster) profile() (stop func() error, err error) {
 		}
 		return nil
 	}
-	return func() error { return firstOf(end(), all(stopProfile)) }, all(beginProfile)
+	return func() error { return cmp.Or(end(), all(stopProfile)) }, all(beginProfile)
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -85,7 +86,7 @@ func partRaft(inFlight int) (_ values, err error) {
 		if err != nil {
 			return nil, err
 		}
-		defer func() { err = firstOf(err, f.stop()) }()
+		defer func() { err = cmp.Or(err, f.stop()) }()
 		var s raft.Server
 		if err := f.Decode(&s); err != nil {
 			return nil, err

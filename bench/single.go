@@ -50,11 +50,7 @@ func shrunk(heap func() (float64, error)) (float64, error) {
 // partMemory fills keys that m1 owns. Then all of them are active on m1, and m2 has idle copies.
 func partMemory(keyCount int) (values, error) {
 	const size = 64
-	c, err := startCluster("")
-	if err != nil {
-		return nil, err
-	}
-	keys, err := c.keysOf("kv", "m1", keyCount)
+	c, keys, err := startClusterWithKeys("", "kv", "m1", keyCount)
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"math/rand/v2"
@@ -41,11 +42,7 @@ func measureWrites(inFlight int, children []*child, write func(worker int, r *ra
 // partCluster writes to a cluster of three processes, with idempotency keys. The caller's process is one
 // of the members. owner restricts the keys to those of one member.
 func partCluster(inFlight int, owner, dir string) (values, error) {
-	c, err := startCluster(dir)
-	if err != nil {
-		return nil, err
-	}
-	keys, err := c.keysOf("kv", owner, manyKeys)
+	c, keys, err := startClusterWithKeys(dir, "kv", owner, manyKeys)
 	if err != nil {
 		return nil, err
 	}
@@ -61,7 +58,7 @@ func partCluster(inFlight int, owner, dir string) (values, error) {
 		_, err := c.KV().Put(context.Background(), keys[r.IntN(manyKeys)], value)
 		return err
 	})
-	return v, firstOf(err, stop(), c.stop())
+	return v, cmp.Or(err, stop(), c.stop())
 }
 
 // clientTurns is how often partClient changes between its two kinds of callers. The speed of the machine
@@ -115,7 +112,7 @@ func partClient(inFlight int) (values, error) {
 			}
 		}
 	}
-	return v, firstOf(stop(), caller.stop(), c.stop())
+	return v, cmp.Or(stop(), caller.stop(), c.stop())
 }
 
 // partCaller is the caller of partClient. It takes a turn whenever it is asked.
@@ -136,5 +133,5 @@ func partCaller(inFlight int, member string) error {
 			err = json.NewEncoder(os.Stdout).Encode(r)
 		}
 	}
-	return firstOf(err, stop(), c.Close())
+	return cmp.Or(err, stop(), c.Close())
 }

@@ -1,10 +1,12 @@
 package chainmailtest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -74,7 +76,7 @@ type Cluster struct {
 	t      TB
 	opts   Options
 	timing timing
-	net    *network
+	net    *Network
 	dir    string
 
 	mu      sync.Mutex
@@ -100,17 +102,13 @@ func (m *member) works() bool { return !m.dead && !m.paused && !m.leaving }
 // In a synctest bubble, use -race only with -cpu 1. Otherwise the race detector of Go 1.26 may crash.
 func New(t TB, o Options) *Cluster {
 	t.Helper()
-	if o.Members == 0 {
-		o.Members = 3
-	}
+	o.Members = cmp.Or(o.Members, 3)
 	if o.Members < 0 || o.Replicas < 0 || o.Heartbeat < 0 || o.RemoveDownAfter < 0 {
 		t.Fatalf("chainmailtest: Members is %d, Replicas %d, Heartbeat %s, RemoveDownAfter %s; none of them may be negative", o.Members, o.Replicas, o.Heartbeat, o.RemoveDownAfter)
 	}
-	c := &Cluster{t: t, opts: o, timing: currentTiming(), net: newNetwork(), dir: t.TempDir()}
+	c := &Cluster{t: t, opts: o, timing: currentTiming(), net: NewNetwork(), dir: t.TempDir()}
 	c.handle = calls.Via(anyMember{c})
-	if o.Heartbeat != 0 {
-		c.timing.heartbeat = o.Heartbeat
-	}
+	c.timing.heartbeat = cmp.Or(o.Heartbeat, c.timing.heartbeat)
 	c.timing.waitTimeout += o.RemoveDownAfter
 	t.Cleanup(c.close)
 	voters := map[string]string{}
@@ -135,7 +133,7 @@ func New(t TB, o Options) *Cluster {
 
 func (c *Cluster) config(i int, h *host) chainmail.Config {
 	cfg := chainmail.Config{
-		NodeID: h.name, ClusterName: c.t.Name(), BindAddr: address(h.name), Network: h, DataDir: filepath.Join(c.dir, h.name), Store: chainmail.StoreMemory,
+		NodeID: h.name, ClusterName: c.t.Name(), BindAddr: Address(h.name), Network: h, DataDir: filepath.Join(c.dir, h.name), Store: chainmail.StoreMemory,
 		Replicas: c.opts.Replicas, Types: c.opts.Types, Raft: chainmail.Raft{Heartbeat: c.timing.heartbeat, CommitTimeout: c.timing.commit},
 		Membership: chainmail.Membership{DownAfter: c.timing.downAfter, RemoveDownAfter: c.opts.RemoveDownAfter}, TLS: chainmail.TLS{Mode: chainmail.TLSInsecure},
 	}
@@ -265,12 +263,7 @@ func (c *Cluster) Owner(typ, key string) int {
 	if err != nil {
 		c.t.Errorf("chainmailtest: %v", err)
 	}
-	for i, m := range all {
-		if m.id == loc.Owner {
-			return i
-		}
-	}
-	return -1
+	return slices.IndexFunc(all, func(m member) bool { return m.id == loc.Owner })
 }
 
 // newest returns the running member with the newest placement, or nil.
@@ -384,7 +377,7 @@ func (c *Cluster) finish(id string) {
 		}
 		p := coordinator.Of(n).Placement()
 		for _, h := range p.History {
-			if h.ID == id && h.Outcome != membership.Done {
+			if h.ID == id && h.Outcome != admin.Done {
 				c.t.Fatalf("chainmailtest: change %s: %s", id, h.Outcome)
 			} else if h.ID == id {
 				return nil

@@ -49,7 +49,7 @@ const lineBytes = 256 << 10
 
 // line is one direction of a connection: a buffered pipe that can be delayed or blocked.
 type line struct {
-	n    *network
+	n    *Network
 	way  way
 	back *line
 
@@ -72,7 +72,7 @@ type part struct {
 }
 
 // pair creates both directions of a connection.
-func (n *network) pair(a, b string) (there, back *line) {
+func (n *Network) pair(a, b string) (there, back *line) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	there, back = &line{n: n, way: way{a, b}}, &line{n: n, way: way{b, a}}

@@ -1,8 +1,6 @@
 package chainmailtest
 
-import (
-	"time"
-)
+import "time"
 
 // stop ends a member without a handover.
 func (c *Cluster) stop(i int) {
@@ -107,7 +105,7 @@ func (c *Cluster) Cut(from, to int) {
 	c.t.Helper()
 	c.known("Cut", from, to)
 	all := c.all()
-	c.net.change(func() { c.net.cut[way{all[from].id, all[to].id}] = true })
+	c.net.Cut(all[from].id, all[to].id, true)
 }
 
 // Delay makes everything that one member sends to another arrive later by d.
@@ -115,7 +113,7 @@ func (c *Cluster) Delay(from, to int, d time.Duration) {
 	c.t.Helper()
 	c.known("Delay", from, to)
 	all := c.all()
-	c.net.change(func() { c.net.delay[way{all[from].id, all[to].id}] = d })
+	c.net.Delay(all[from].id, all[to].id, d)
 }
 
 // Heal ends all partitions, cuts and delays, and delivers the delayed data. Paused members stay

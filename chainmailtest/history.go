@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -113,7 +114,7 @@ func (h *History[I, O]) Do(client int, in I, f func() (O, error)) (O, error) {
 	value, err := f()
 	x.Return, x.Output = h.clock.Add(1), output[O]{err == nil, value, err}
 	if err != nil {
-		if notRun(err) || h.reads != nil && h.reads(in) {
+		if rpc.ClassOf(err).NoEffect() || h.reads != nil && h.reads(in) {
 			return value, err
 		}
 		x.Return = math.MaxInt64
@@ -122,18 +123,6 @@ func (h *History[I, O]) Do(client int, in I, f func() (O, error)) (O, error) {
 	h.ops = append(h.ops, x)
 	h.mu.Unlock()
 	return value, err
-}
-
-func notRun(err error) bool {
-	if errors.Is(err, rpc.ErrUnknownOutcome) { // checked first, because the error may also match its cause, for example ErrClosed
-		return false
-	}
-	for _, e := range []error{rpc.ErrUnavailable, rpc.ErrOverloaded, rpc.ErrRejected, rpc.ErrClosed} {
-		if errors.Is(err, e) {
-			return true
-		}
-	}
-	return false
 }
 
 // Len returns the number of recorded messages.
@@ -145,7 +134,7 @@ func (h *History[I, O]) Len() int { h.mu.Lock(); defer h.mu.Unlock(); return len
 func (h *History[I, O]) Check() bool {
 	h.t.Helper()
 	h.mu.Lock()
-	ops := append([]porcupine.Operation(nil), h.ops...)
+	ops := slices.Clone(h.ops)
 	h.mu.Unlock()
 	if len(ops) == 0 {
 		h.t.Errorf("chainmailtest: the history is empty")
@@ -193,15 +182,15 @@ func unknown(ops []porcupine.Operation) (n int) {
 // apart gives each call with an unknown outcome its own client ID, and thus its own row in the
 // visualization. Such a call never returns, so it would overlap its client's later calls.
 func apart(ops []porcupine.Operation) []porcupine.Operation {
-	maximum := 0
+	lastID := 0
 	for _, o := range ops {
-		maximum = max(maximum, o.ClientId)
+		lastID = max(lastID, o.ClientId)
 	}
-	out := append([]porcupine.Operation(nil), ops...)
+	out := slices.Clone(ops)
 	for i := range out {
 		if out[i].Return == math.MaxInt64 {
-			maximum++
-			out[i].ClientId = maximum
+			lastID++
+			out[i].ClientId = lastID
 		}
 	}
 	return out

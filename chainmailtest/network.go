@@ -9,10 +9,10 @@ import (
 	"time"
 )
 
-// network connects the members of a cluster in memory. While a link is cut or paused, its data is
-// buffered. Otherwise data arrives after the link's delay. As with TCP, no data is lost, and no
-// connection is reset.
-type network struct {
+// Network connects members in memory, for tests that start their members themselves. A Cluster has
+// its own. Data that is sent over a broken link waits until the link works again. As with TCP,
+// nothing is lost and no connection is reset.
+type Network struct {
 	mu        sync.Mutex
 	listeners map[string]*listener // by address
 	cut       map[way]bool
@@ -25,14 +25,26 @@ type network struct {
 // way is a directed link from one host to another.
 type way struct{ from, to string }
 
-func newNetwork() *network {
-	return &network{listeners: map[string]*listener{}, cut: map[way]bool{}, delay: map[way]time.Duration{}, paused: map[string]bool{},
+// NewNetwork returns a network without hosts. All its links work.
+func NewNetwork() *Network {
+	return &Network{listeners: map[string]*listener{}, cut: map[way]bool{}, delay: map[way]time.Duration{}, paused: map[string]bool{},
 		lines: map[*line]bool{}, moved: make(chan struct{})}
+}
+
+// Cut breaks the link from one host to another, or repairs it if broken is false. The other
+// direction does not change.
+func (n *Network) Cut(from, to string, broken bool) {
+	n.change(func() { n.cut[way{from, to}] = broken })
+}
+
+// Delay makes everything that one host sends to another arrive later by d.
+func (n *Network) Delay(from, to string, d time.Duration) {
+	n.change(func() { n.delay[way{from, to}] = d })
 }
 
 // change calls f, which modifies links, with mu held. It then applies the result to the existing
 // connections and wakes all goroutines that wait for a link.
-func (n *network) change(f func()) {
+func (n *Network) change(f func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	f()
@@ -44,18 +56,30 @@ func (n *network) change(f func()) {
 }
 
 // open reports whether data can pass over the link w. The caller holds mu.
-func (n *network) open(w way) bool {
+func (n *Network) open(w way) bool {
 	return w.from == w.to || !n.cut[w] && !n.paused[w.from] && !n.paused[w.to]
 }
 
 // port is the port of every host.
 const port = "1"
 
-func address(name string) string { return net.JoinHostPort(name, port) }
+// Address returns the listen address of the host with the given name.
+func Address(name string) string { return net.JoinHostPort(name, port) }
+
+// Host is one process's access to a Network. Set it as that process's chainmail.Config.Network.
+type Host struct{ *host }
+
+// Host returns a Host for a process that listens at Address(name). Each start of a process needs a
+// new Host.
+func (n *Network) Host(name string) *Host { return &Host{n.host(name)} }
+
+// Kill closes everything that the process has open, like a kernel when a process ends. Close its
+// node afterwards.
+func (h *Host) Kill() { h.kill() }
 
 // host is the chainmail.Network of one member, from its start until it is killed.
 type host struct {
-	n    *network
+	n    *Network
 	name string
 	dead chan struct{}
 
@@ -63,7 +87,7 @@ type host struct {
 	conns map[*conn]bool // nil once it is dead
 }
 
-func (n *network) host(name string) *host {
+func (n *Network) host(name string) *host {
 	return &host{n: n, name: name, dead: make(chan struct{}), conns: map[*conn]bool{}}
 }
 

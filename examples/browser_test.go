@@ -17,8 +17,8 @@ import (
 	"chainmail/internal/testenv"
 )
 
-// browser is a Chromium without windows. It takes commands of the DevTools protocol, each a JSON
-// object that ends with a zero byte.
+// browser is a headless Chromium. It takes commands of the DevTools protocol, each a JSON object
+// that ends with a zero byte.
 type browser struct {
 	t       *testing.T
 	to      *os.File
@@ -165,7 +165,7 @@ func (b *browser) press(key string) {
 	}
 }
 
-// enter puts a text into a field, and clicks on the button behind it.
+// enter puts a text into a field, and clicks on the button that follows it.
 func (b *browser) enter(id, text string) {
 	b.t.Helper()
 	var done bool

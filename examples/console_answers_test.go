@@ -16,7 +16,7 @@ import (
 	"chainmail/internal/testenv"
 )
 
-// openConsole opens the console in a browser. The test plays the API: answers has a function for
+// openConsole opens the console in a browser. The test fakes the API: answers has a function for
 // each path, which returns JSON.
 func openConsole(t *testing.T, answers map[string]func() string) *browser {
 	t.Helper()

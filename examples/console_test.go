@@ -11,14 +11,14 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
+	"chainmail/admin"
 	"chainmail/coordinator"
-	"chainmail/coordinator/membership"
 	"chainmail/examples/internal/local"
 	"chainmail/httpapi"
 	"chainmail/internal/testenv"
 )
 
-// hostile is a key that runs a script wherever it is taken for HTML.
+// hostile is a key that runs a script wherever it is rendered as HTML.
 const hostile = `<img src=x onerror="document.title='broken'">`
 
 // TestConsole looks at a cluster and changes it with the console, which an application serves under a
@@ -34,14 +34,12 @@ func TestConsole(t *testing.T) {
 		return actor.None{}, ctx.Err()
 	})
 	cfg := chainmail.Config{Types: []actor.Registered{stuck}, HTTPAddr: "127.0.0.1:1/ops"}
-	cfg.Raft.Heartbeat, cfg.Membership.DownAfter = 2*time.Second, 3*time.Second // the browser takes the processors
+	cfg.Raft.Heartbeat, cfg.Membership.DownAfter = 2*time.Second, 3*time.Second // the browser needs much processor time
 	nodes, err := local.Start(ctx, cfg, "a", "b", "c")
-	for _, n := range nodes {
-		defer n.Close()
-	}
 	if err != nil {
 		t.Fatal(err)
 	}
+	defer local.Close(nodes)
 	a := nodes[0]
 	cfg.NodeID, cfg.BindAddr, cfg.RetryJoin = "d", "127.0.0.1:0", []string{a.Addr()}
 	d, err := chainmail.Start(ctx, cfg)
@@ -54,7 +52,7 @@ func TestConsole(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := coordinator.Of(a).SetLimits(ctx, membership.Limits{Rate: 1}); err != nil { // so that a change takes hours
+	if err := coordinator.Of(a).SetLimits(ctx, admin.TransferLimits{Rate: 1}); err != nil { // so that a change takes hours
 		t.Fatal(err)
 	}
 	rights := map[string]httpapi.Right{"Bearer look": httpapi.Read, "Bearer change": httpapi.Operate}
@@ -123,8 +121,8 @@ func TestConsole(t *testing.T) {
 	}
 }
 
-// readable checks that the page fits on a phone, that all texts have enough contrast in both themes,
-// and that all controls have names for those who do not see them.
+// readable checks that the page fits on a phone, that all texts have enough contrast in both
+// themes, and that all controls have accessible names.
 func (b *browser) readable() {
 	b.t.Helper()
 	b.call("Emulation.setDeviceMetricsOverride", map[string]any{"width": 360, "height": 740, "deviceScaleFactor": 1, "mobile": true}, nil)

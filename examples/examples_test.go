@@ -17,8 +17,8 @@ import (
 	"chainmail/internal/testenv"
 )
 
-// Each example's README says how it is run and what it prints: the first block marked sh, the first
-// one marked text.
+// Each example's README says how it is run, in its first sh block, and what it prints, in its first
+// text block.
 var (
 	howRun   = regexp.MustCompile("(?s)```sh\ngo run ./examples/([a-z]+)(.*?)\n```")
 	howPrint = regexp.MustCompile("(?s)```text\n(.*?)```")
@@ -83,8 +83,8 @@ func TestExamples(t *testing.T) {
 	}
 }
 
-// session runs the commands in the README of a program that is a whole tool, against a member that
-// the program runs, too.
+// session runs the console commands in the README of a program that calls command.Main. The same
+// program runs the member that they talk to.
 func session(t *testing.T, program string) {
 	name := filepath.Base(program)
 	readme, err := os.ReadFile(filepath.Join(name, "README.md"))

@@ -185,13 +185,13 @@ func (c *cluster) stalled() (id string, joiner *process.Member) {
 	c.t.Helper()
 	joiner = c.join(1)[0]
 	c.must(joiner.Signal(syscall.SIGSTOP))
-	c.client.SetEndpoints(c.httpOf(c.members[:3]))
+	c.client.SetEndpoints(httpAddrs(c.members[:3]))
 	ch := c.submit(admin.ChangeRequest{Add: []string{joiner.ID}})
 	c.see("the joiner is down", func(p *membership.Placement) bool { m, _ := p.Member(joiner.ID); return m.Down })
 	return ch.ID, joiner
 }
 
-func (c *cluster) httpOf(ms []*process.Member) (out []string) {
+func httpAddrs(ms []*process.Member) (out []string) {
 	for _, m := range ms {
 		out = append(out, m.HTTP)
 	}
@@ -427,7 +427,7 @@ func TestRemovedWhileStopped(t *testing.T) {
 		}
 	}
 	_, m := c.leader()
-	c.client.SetEndpoints(c.httpOf(slices.DeleteFunc(slices.Clone(c.members), func(x *process.Member) bool { return x == m })))
+	c.client.SetEndpoints(httpAddrs(slices.DeleteFunc(slices.Clone(c.members), func(x *process.Member) bool { return x == m })))
 	c.must(m.Signal(syscall.SIGSTOP))
 	c.must(c.apply(admin.ChangeRequest{Remove: []string{m.ID}}))
 	c.more(300)
@@ -436,7 +436,7 @@ func TestRemovedWhileStopped(t *testing.T) {
 	l := c.load
 	c.load = nil
 	l.Stop()
-	r, err := l.Verify(patient(t), c.httpOf(slices.DeleteFunc(slices.Clone(c.members), func(x *process.Member) bool { return x == m })))
+	r, err := l.Verify(patient(t), httpAddrs(slices.DeleteFunc(slices.Clone(c.members), func(x *process.Member) bool { return x == m })))
 	c.must(err)
 	if r.Lost > 0 || r.WrongReads > 0 || r.Acknowledged == 0 { // unanswered calls are allowed: a suspended member does not answer its own callers
 		t.Errorf("%+v", r)

@@ -90,16 +90,6 @@ type cluster struct {
 	tls     *tls.Config                // of the test's clients; nil: without TLS
 }
 
-// beginOwn starts n members that have the actor types of integration/member.
-func beginOwn(t *testing.T, n int, set process.Settings) *cluster {
-	t.Helper()
-	b, err := ownBinary()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return beginWith(t, b, n, set, nil)
-}
-
 // begin starts n members that form a cluster.
 func begin(t *testing.T, n int, set process.Settings) *cluster {
 	t.Helper()

@@ -23,7 +23,7 @@ import (
 )
 
 // look returns the rows that a reader actor has taken so far.
-func (c *cluster) look(key string) (r types.Read) {
+func (c *actorCluster) look(key string) (r types.Read) {
 	c.t.Helper()
 	c.until(key+" can be read", func(ctx context.Context) (bool, string) {
 		err := c.client.Ask(ctx, "reader", key, "look", true, nil, &r)
@@ -55,7 +55,7 @@ func (c *cluster) explanations(typ, key string) (es []admin.Explanation) {
 }
 
 // running reports whether a key has an activation anywhere.
-func (c *cluster) running(typ, key string) (yes bool, how string) {
+func (c *actorCluster) running(typ, key string) (yes bool, how string) {
 	c.t.Helper()
 	for _, e := range c.explanations(typ, key) {
 		how += fmt.Sprintf("%s: %s; ", e.Member, e.Activation)
@@ -144,7 +144,7 @@ type taken struct {
 }
 
 // takes returns the batches that bodies of a key were about to take, on all members except one.
-func (c *cluster) takes(but *process.Member, key string) (out []taken) {
+func (c *actorCluster) takes(but *process.Member, key string) (out []taken) {
 	c.t.Helper()
 	for _, m := range c.members {
 		if m == but {
@@ -165,7 +165,7 @@ func (c *cluster) takes(but *process.Member, key string) (out []taken) {
 }
 
 // rawPost posts mail under a given idempotency key and age, like a client that repeats a request.
-func (c *cluster) rawPost(key, id string, age time.Duration, m types.Mail) int {
+func (c *actorCluster) rawPost(key, id string, age time.Duration, m types.Mail) int {
 	c.t.Helper()
 	q, err := http.NewRequest("POST", "http://"+c.endpoints()[0]+api.ActorPath("ledger", key, "post"), bytes.NewBufferString(fmt.Sprintf(`{"from":%q,"seq":%d}`, m.From, m.Seq)))
 	c.must(err)
@@ -250,12 +250,12 @@ func TestDrain(t *testing.T) {
 		key := c.ownedKey("ledger", m)
 		answered := make(chan error, 1)
 		member := ""
-		rest := api.NewClient(c.httpOf(c.members[:3]), "", nil)
+		rest := api.NewClient(httpAddrs(c.members[:3]), "", nil)
 		defer rest.Close()
 		go func() { answered <- rest.Ask(patient(t), "ledger", key, "work", false, 1000, &member) }()
 		c.until("it works", func(context.Context) (bool, string) { return len(said(t, m, "work of "+key)) > 0, "" })
 		c.must(m.Signal(syscall.SIGTERM))
-		l := c.mail(4, c.httpOf(c.members[:3]))
+		l := c.mail(4, httpAddrs(c.members[:3]))
 		if err := <-answered; err != nil || member != m.ID {
 			t.Errorf("what ran was answered by %q: %v", member, err)
 		}
@@ -273,7 +273,7 @@ func TestDrain(t *testing.T) {
 		c := beginOwn(t, 4, process.Settings{Extra: budget})
 		m := c.members[3]
 		key := c.ownedKey("ledger", m)
-		rest := api.NewClient(c.httpOf(c.members[:3]), "", nil)
+		rest := api.NewClient(httpAddrs(c.members[:3]), "", nil)
 		ctx, done := context.WithTimeout(context.Background(), 8*time.Second)
 		var asking sync.WaitGroup
 		defer func() { done(); asking.Wait(); rest.Close() }()

@@ -44,8 +44,8 @@ func TestDiskIsFull(t *testing.T) {
 	c.must(os.CopyFS(m.Data(), os.DirFS(m.Data()+".was")))
 	c.must(m.Start())
 	c.ready(c.members...)
-	c.client.SetEndpoints(c.httpOf(c.members[:3]))
-	l := c.mail(4, c.httpOf(c.members[:3]))
+	c.client.SetEndpoints(httpAddrs(c.members[:3]))
+	l := c.mail(4, httpAddrs(c.members[:3]))
 	value := bytes.Repeat([]byte("x"), 64<<10)
 	keys := 0
 	for ; m.Running(); keys++ {
@@ -118,7 +118,7 @@ func TestDiskHangs(t *testing.T) {
 		c.client.SetEndpoints(c.endpoints())
 		c.ready(c.members...)
 	}
-	others := c.httpOf(c.members[1:])
+	others := httpAddrs(c.members[1:])
 	c.client.SetEndpoints(others)
 	l := c.mail(4, others)
 	l.more(200)

@@ -149,7 +149,7 @@ func TestNetworkPartition(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := newSwitchboard(t, 3)
-	c := beginWith(t, b, 3, process.Settings{Store: chainmail.StoreMemory}, s.place)
+	c := &actorCluster{beginWith(t, b, 3, process.Settings{Store: chainmail.StoreMemory}, s.place)}
 	l := c.mail(6, c.endpoints())
 	l.more(200)
 	total := 0
@@ -190,7 +190,7 @@ func TestNetworkPartition(t *testing.T) {
 
 // alone sends requests to a member that is cut off and owned the key. The member must not
 // acknowledge the write or answer the read.
-func (c *cluster) alone(m *process.Member, key string) {
+func (c *actorCluster) alone(m *process.Member, key string) {
 	c.t.Helper()
 	for _, x := range []struct{ method, body string }{{"read", ""}, {"post", `{"from":"alone","seq":9}`}} {
 		out, _, code := run(c.t, nil, append([]string{"--http-addr", m.HTTP, "--timeout", "2s"}, ask(key, x.method, x.body)...)...)

@@ -22,10 +22,23 @@ import (
 	"chainmail/rpc"
 )
 
+// actorCluster is a cluster whose members have the actor types of integration/member.
+type actorCluster struct{ *cluster }
+
+// beginOwn starts n members that have the actor types of integration/member.
+func beginOwn(t *testing.T, n int, set process.Settings) *actorCluster {
+	t.Helper()
+	b, err := ownBinary()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &actorCluster{beginWith(t, b, n, set, nil)}
+}
+
 // mailers post numbered mails to ledgers. Each mailer posts each number to its own ledger and to a
 // ledger that all share.
 type mailers struct {
-	c    *cluster
+	c    *actorCluster
 	all  []*mailer
 	stop chan struct{}
 	wg   sync.WaitGroup
@@ -45,7 +58,7 @@ const sharedKey = "shared"
 
 // mail starts mailers that use the HTTP API. Each knows all endpoints, and they begin with different
 // ones.
-func (c *cluster) mail(many int, endpoints []string) *mailers {
+func (c *actorCluster) mail(many int, endpoints []string) *mailers {
 	var senders []sender
 	for i := range many {
 		k := i % len(endpoints)
@@ -62,7 +75,7 @@ func (c *cluster) mail(many int, endpoints []string) *mailers {
 type sender func(ctx context.Context, key string, m types.Mail) error
 
 // mailWith starts one mailer for each sender.
-func (c *cluster) mailWith(senders ...sender) *mailers {
+func (c *actorCluster) mailWith(senders ...sender) *mailers {
 	l := &mailers{c: c, stop: make(chan struct{})}
 	for i, send := range senders {
 		m := &mailer{name: fmt.Sprint("s", i), acked: map[string][]int{}, maybe: map[string]map[int]bool{}, send: send}
@@ -164,7 +177,7 @@ func (l *mailers) check() {
 }
 
 // ledger reads a ledger from any member.
-func (c *cluster) ledger(key string) (out []types.Mail) {
+func (c *actorCluster) ledger(key string) (out []types.Mail) {
 	c.t.Helper()
 	c.must(c.client.Ask(patient(c.t), "ledger", key, "read", true, nil, &out))
 	return out
@@ -232,7 +245,7 @@ func TestRollingRestart(t *testing.T) {
 
 // activated checks how often each ledger of the mailers was activated. Package chainmailtest checks
 // the exact number that each placement requires, for more keys.
-func (c *cluster) activated(minimum, maximum int) {
+func (c *actorCluster) activated(minimum, maximum int) {
 	c.t.Helper()
 	for _, key := range append([]string{sharedKey}, "s0", "s1", "s2", "s3", "s4", "s5", "s6", "s7") {
 		var on []string
@@ -249,7 +262,7 @@ func (c *cluster) activated(minimum, maximum int) {
 
 // rolling restarts each member in each of the given ways, while the load and the mailers run. It allows
 // no error.
-func (c *cluster) rolling(restarts ...func(m *process.Member)) {
+func (c *actorCluster) rolling(restarts ...func(m *process.Member)) {
 	c.t.Helper()
 	c.importRows(500)
 	c.start()

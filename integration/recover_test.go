@@ -20,9 +20,7 @@ import (
 // replicasAmong returns how many replicas of a key are on some members.
 func (c *cluster) replicasAmong(key string, ms []*process.Member) (n int) {
 	c.t.Helper()
-	var l admin.Location
-	c.must(c.client.Do(patient(c.t), "GET", "/v1/ring/locate?type=kv&key="+key, nil, &l, true))
-	for _, id := range l.Replicas {
+	for _, id := range c.locate("kv", key).Replicas {
 		if slices.Contains(ids(ms), id) {
 			n++
 		}

@@ -23,7 +23,7 @@ func TestUpgrade(t *testing.T) {
 	if out, err := exec.Command("go", "build", "-o", newer, "./member/later").CombinedOutput(); err != nil {
 		t.Fatalf("build: %v\n%s", err, out)
 	}
-	c := beginWith(t, older, 3, process.Settings{Store: chainmail.StoreBolt}, nil)
+	c := &actorCluster{beginWith(t, older, 3, process.Settings{Store: chainmail.StoreBolt}, nil)}
 	with := func(binary string) func(m *process.Member) {
 		return func(m *process.Member) {
 			c.must(m.Signal(syscall.SIGTERM))
@@ -37,8 +37,8 @@ func TestUpgrade(t *testing.T) {
 	finalized := false
 	c.rolling(with(newer), with(older), with(newer), func(m *process.Member) {
 		if !finalized {
-			expect(t, c, 0, "all members support "+newest, "upgrade", "status")
-			expect(t, c, 0, "cluster version "+newest+", the newest that its members support", "upgrade", "finalize", "--yes")
+			expect(t, c.cluster, 0, "all members support "+newest, "upgrade", "status")
+			expect(t, c.cluster, 0, "cluster version "+newest+", the newest that its members support", "upgrade", "finalize", "--yes")
 			for _, err := range c.client.WatchAll(patient(t), "kv", "", "") {
 				c.must(err)
 				break

@@ -9,8 +9,8 @@ import (
 	"chainmail/actor"
 )
 
-// account is one account. Its key is the owner's name. The ledger makes steps safe to repeat: once
-// a step is decided, its result never changes.
+// account is one account. Its key is the owner's name. The ledger makes bookings idempotent: it has
+// the result for each transfer.
 type account struct {
 	Balance int64
 	Ledger  actor.Map[string, int64] // by transfer; 0: refused
@@ -24,8 +24,8 @@ type booking struct {
 
 var accounts = actor.NewType("bank.account", actor.Options[account]{})
 
-// book reports whether the balance was changed. A refusal is recorded, too. A delayed step of an
-// old activation may arrive later, and must get the same answer.
+// book reports whether the balance was changed. It records refusals too, because a delayed call
+// from an earlier activation of the transfer must get the same answer.
 var book = actor.Handle(accounts, "book", func(_ context.Context, a *account, b booking) (bool, error) {
 	if was, known := a.Ledger.Get(b.Transfer); known {
 		return was != 0, nil
@@ -42,8 +42,8 @@ var balance = actor.Query(accounts, "balance", func(_ context.Context, a *accoun
 	return a.Balance, nil
 })
 
-// transfer is one transfer. Its key is the transfer's id. Nobody else has to remember it: once it
-// is placed, it always ends.
+// transfer is one transfer, run as a saga. Its key is the transfer's id. Once it is placed, it
+// completes even if its caller disappears.
 type transfer struct {
 	From, To string
 	Amount   int64
@@ -61,8 +61,8 @@ const (
 	refused = "refused"
 )
 
-// recoverEvery is the time after which an interrupted transfer continues by itself.
-const recoverEvery = 500 * time.Millisecond
+// retryInterval is the time after which an interrupted transfer continues by itself.
+const retryInterval = 500 * time.Millisecond
 
 var errBadOrder = errors.New("an order needs two different accounts and an amount above 0")
 
@@ -88,34 +88,30 @@ var place = actor.Handle(transfers, "place", func(ctx context.Context, t *transf
 		return actor.None{}, errBadOrder
 	}
 	t.From, t.To, t.Amount = o.From, o.To, o.Amount
-	return actor.None{}, actor.Remind(ctx, "carry", time.Now().Add(recoverEvery), recoverEvery, carry, actor.None{})
+	return actor.None{}, actor.Remind(ctx, "carry", time.Now().Add(retryInterval), retryInterval, carry, actor.None{})
 })
 
 // carry makes both bookings. If it fails halfway, or its member dies, the reminder runs it again.
 // Each booking takes effect once.
-var carry *actor.Method[actor.None, string]
-
-func init() { // place and carry name each other
-	carry = actor.Handle(transfers, "carry", func(ctx context.Context, t *transfer, _ actor.None) (string, error) {
-		id, node := actor.Current(ctx).Key(), actor.Node(ctx)
-		if t.Outcome != "" {
-			return t.Outcome, nil
-		}
-		taken, err := book.Ask(ctx, node, t.From, booking{id, -t.Amount})
-		if err != nil {
-			return "", err
-		}
-		t.Outcome = refused
-		if taken {
-			if _, err := book.Ask(ctx, node, t.To, booking{id, t.Amount}); err != nil {
-				return "", err // and the outcome is undone
-			}
-			t.Outcome = done
-		}
-		actor.StopReminder(ctx, "carry")
+var carry = actor.Handle(transfers, "carry", func(ctx context.Context, t *transfer, _ actor.None) (string, error) {
+	id, node := actor.Current(ctx).Key(), actor.Node(ctx)
+	if t.Outcome != "" {
 		return t.Outcome, nil
-	})
-}
+	}
+	taken, err := book.Ask(ctx, node, t.From, booking{id, -t.Amount})
+	if err != nil {
+		return "", err
+	}
+	t.Outcome = refused
+	if taken {
+		if _, err := book.Ask(ctx, node, t.To, booking{id, t.Amount}); err != nil {
+			return "", err // and the outcome is undone
+		}
+		t.Outcome = done
+	}
+	actor.StopReminder(ctx, "carry")
+	return t.Outcome, nil
+})
 
 // pay transfers money and returns the outcome. After an error, the transfer may still be running.
 // Paying again with the same id is safe. A placed transfer ends even without that.

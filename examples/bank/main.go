@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -33,11 +34,11 @@ func main() {
 func run(ctx context.Context) error {
 	cfg := chainmail.Config{Types: []actor.Registered{accounts, transfers}}
 	nodes, err := local.Start(ctx, cfg, "a", "b", "c")
-	b := &bank{nodes: nodes}
-	defer b.close()
 	if err != nil {
 		return err
 	}
+	b := &bank{nodes: slices.Clone(nodes)}
+	defer func() { local.Close(b.nodes) }()
 	for i := range people {
 		if _, err := book.Ask(ctx, nodes[0], owner(i), booking{"opening", opening}); err != nil {
 			return err
@@ -59,13 +60,13 @@ func run(ctx context.Context) error {
 		if err := n.Leave(ctx); err != nil {
 			return err
 		}
-		return local.WaitVotes(ctx, nodes[0], 3) // with two of three left, one may die
+		return local.WaitVoters(ctx, nodes[0], 3) // three voters survive the loss of one
 	}); err != nil {
 		return err
 	}
 	if err := b.during(ctx, "c is killed", func() error {
 		b.take("c").Close()     // without leaving
-		for i := range people { // until every account is served by those that are left
+		for i := range people { // wait until the other members serve every account
 			if _, err := balance.Ask(ctx, nodes[0], owner(i), actor.None{}); err != nil {
 				return err
 			}
@@ -79,10 +80,10 @@ func run(ctx context.Context) error {
 
 // bank makes transfers through any of its members.
 type bank struct {
-	mu    sync.Mutex
-	nodes []*chainmail.Node
-	next  atomic.Int64 // transfer
-	again atomic.Int64 // asks that failed and were made again
+	mu      sync.Mutex
+	nodes   []*chainmail.Node
+	next    atomic.Int64 // number of the next transfer
+	retries atomic.Int64 // calls that failed and were repeated
 }
 
 func owner(i int) string { return fmt.Sprint("owner-", i%people) }
@@ -94,11 +95,11 @@ func orderOf(i int) order {
 
 func id(i int) string { return fmt.Sprint("transfer-", i) }
 
-// alone reports whether the caller disappears as soon as transfer i is placed.
-func alone(i int) bool { return i%10 == 3 }
+// isAbandoned reports whether the caller disappears as soon as transfer i is placed.
+func isAbandoned(i int) bool { return i%10 == 3 }
 
-// during makes transfers while something happens: some before it, and more until it is over.
-func (b *bank) during(ctx context.Context, what string, happens func() error) error {
+// during makes transfers while event runs. The first transfer completes before event begins.
+func (b *bank) during(ctx context.Context, what string, event func() error) error {
 	fmt.Printf("%s while transfers run\n", what)
 	var over atomic.Bool
 	var wg sync.WaitGroup
@@ -114,19 +115,19 @@ func (b *bank) during(ctx context.Context, what string, happens func() error) er
 		})
 	}
 	<-first
-	err := happens()
+	err := event()
 	over.Store(true)
 	wg.Wait()
 	return err
 }
 
-// transfer asks one member after the other until a transfer has ended or is placed. Each attempt
-// has a time limit. main limits ctx.
+// transfer tries one member after the other until transfer i has ended, or is placed if it is
+// abandoned. Each attempt has the default timeout.
 func (b *bank) transfer(ctx context.Context, i int) {
 	for try := i; ctx.Err() == nil; try++ {
 		n := b.member(try)
 		var err error
-		if alone(i) {
+		if isAbandoned(i) {
 			_, err = place.Ask(ctx, n, id(i), orderOf(i))
 		} else {
 			_, err = pay(ctx, n, id(i), orderOf(i))
@@ -134,7 +135,7 @@ func (b *bank) transfer(ctx context.Context, i int) {
 		if err == nil {
 			return
 		}
-		b.again.Add(1)
+		b.retries.Add(1)
 	}
 }
 
@@ -147,7 +148,7 @@ func (b *bank) check(ctx context.Context) error {
 	}
 	count := map[string]int{}
 	for i := range int(b.next.Load()) {
-		out, err := ended(ctx, n, id(i))
+		out, err := awaitOutcome(ctx, n, id(i))
 		if err != nil {
 			return err
 		}
@@ -158,17 +159,19 @@ func (b *bank) check(ctx context.Context) error {
 		}
 	}
 	fmt.Println("every transfer has ended")
-	log.Printf("%d done, %d refused, %d asks made again", count[done], count[refused], b.again.Load())
+	log.Printf("%d done, %d refused, %d asks made again", count[done], count[refused], b.retries.Load())
 	total, wrong := int64(0), 0
-	for name, w := range want {
-		sum, err := balance.Ask(ctx, n, name, actor.None{})
+	for a, err := range accounts.List(ctx, n, "") {
 		if err != nil {
 			return err
 		}
-		if total += sum; sum != w {
+		total += a.State.Balance
+		if a.State.Balance != want[a.Key] {
 			wrong++
 		}
+		delete(want, a.Key)
 	}
+	wrong += len(want) // accounts that were lost
 	fmt.Printf("balances that are not what the transfers make of them: %d\n", wrong)
 	fmt.Printf("total %d\n", total)
 	if wrong > 0 || total != people*opening {
@@ -177,15 +180,15 @@ func (b *bank) check(ctx context.Context) error {
 	return nil
 }
 
-// ended waits for a transfer's outcome. A transfer without a caller continues by its reminder.
-func ended(ctx context.Context, n *chainmail.Node, id string) (string, error) {
+// awaitOutcome waits for a transfer's outcome. A transfer without a caller continues by its reminder.
+func awaitOutcome(ctx context.Context, n *chainmail.Node, id string) (string, error) {
 	for {
 		out, err := outcome.Ask(ctx, n, id, actor.None{})
 		if err != nil || out != "" {
 			return out, err
 		}
 		select {
-		case <-time.After(recoverEvery / 10):
+		case <-time.After(retryInterval / 10):
 		case <-ctx.Done():
 			return "", ctx.Err()
 		}
@@ -201,28 +204,15 @@ func (b *bank) member(i int) *chainmail.Node {
 func (b *bank) add(n *chainmail.Node) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.nodes = append(b.nodes[:len(b.nodes):len(b.nodes)], n)
+	b.nodes = append(b.nodes, n)
 }
 
 // take removes a member from those that transfers use, and returns it.
 func (b *bank) take(id string) *chainmail.Node {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	var left []*chainmail.Node
-	var out *chainmail.Node
-	for _, n := range b.nodes {
-		if n.ID() == id {
-			out = n
-		} else {
-			left = append(left, n)
-		}
-	}
-	b.nodes = left
-	return out
-}
-
-func (b *bank) close() {
-	for _, n := range b.nodes {
-		n.Close()
-	}
+	i := slices.IndexFunc(b.nodes, func(n *chainmail.Node) bool { return n.ID() == id })
+	n := b.nodes[i]
+	b.nodes = slices.Delete(b.nodes, i, i+1)
+	return n
 }

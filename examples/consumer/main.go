@@ -31,20 +31,21 @@ type counts struct {
 	Done      bool
 }
 
-// reading is what the body is about to do. main watches it, and can interfere.
-type reading struct {
+// input is the dependency of the consumer: the file, and a channel through which run follows it.
+type input struct {
+	rows     []row
+	progress chan position // gets a value before each batch
+}
+
+// position tells which member is about to read a batch, and where the batch begins.
+type position struct {
 	member string
 	offset int
 }
 
-var (
-	rows  = parse()
-	about = make(chan reading)
-)
-
 var consumers = actor.NewType("consumer", actor.Options[counts]{Run: consume})
 
-// start only makes the key active. From then on, the owner of the key runs its body until it
+// start creates the key. From then on, its owner calls consume, the type's Run function, until that
 // returns nil.
 var start = actor.Handle(consumers, "start", func(context.Context, *counts, actor.None) (actor.None, error) {
 	return actor.None{}, nil
@@ -52,21 +53,22 @@ var start = actor.Handle(consumers, "start", func(context.Context, *counts, acto
 
 // consume continues at the last commit of any earlier run.
 func consume(ctx context.Context, self *actor.Self[counts]) error {
+	in := actor.Dependency[*input](ctx)
 	for end := false; !end; {
-		var next reading
+		var next position
 		if err := self.Do(ctx, func(ctx context.Context, c *counts) error {
-			next = reading{actor.Current(ctx).Member(), c.Offset}
+			next = position{actor.Current(ctx).Member(), c.Offset}
 			return nil
 		}); err != nil {
 			return err
 		}
 		select {
-		case about <- next:
+		case in.progress <- next:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 		if err := self.Do(ctx, func(_ context.Context, c *counts) error {
-			take(c)
+			countBatch(c, in.rows)
 			end = c.Done
 			return nil
 		}); err != nil {
@@ -76,9 +78,9 @@ func consume(ctx context.Context, self *actor.Self[counts]) error {
 	return nil
 }
 
-// take counts a batch. It starts at the offset in the state that it changes, so no row can be
+// countBatch counts a batch. It starts at the offset in the state that it changes, so no row can be
 // counted twice.
-func take(c *counts) {
+func countBatch(c *counts, rows []row) {
 	to := min(c.Offset+batch, len(rows))
 	for _, r := range rows[c.Offset:to] {
 		n, _ := c.Types.Get(r.kind)
@@ -96,7 +98,7 @@ type result struct {
 	Done             bool
 }
 
-var look = actor.Query(consumers, "look", func(_ context.Context, c *counts, _ actor.None) (result, error) {
+var read = actor.Query(consumers, "read", func(_ context.Context, c *counts, _ actor.None) (result, error) {
 	return result{c.Offset, maps.Collect(c.Types.All()), maps.Collect(c.Countries.All()), c.Done}, nil
 })
 
@@ -116,8 +118,8 @@ func parse() []row {
 	return out
 }
 
-// straight counts the file with a simple loop.
-func straight() (types, countries map[string]int) {
+// countDirectly counts the rows without an actor.
+func countDirectly(rows []row) (types, countries map[string]int) {
 	types, countries = map[string]int{}, map[string]int{}
 	for _, r := range rows {
 		types[r.kind]++
@@ -135,20 +137,18 @@ func main() {
 }
 
 func run(ctx context.Context) error {
-	nodes, err := local.Start(ctx, chainmail.Config{Types: []actor.Registered{consumers}}, "a", "b", "c")
-	defer func() {
-		for _, n := range nodes {
-			n.Close() // the one that was killed too: twice is fine
-		}
-	}()
+	in := &input{rows: parse(), progress: make(chan position)}
+	cfg := chainmail.Config{Types: []actor.Registered{consumers}, Dependencies: []any{in}}
+	nodes, err := local.Start(ctx, cfg, "a", "b", "c")
 	if err != nil {
 		return err
 	}
-	fmt.Printf("the file has %d rows\n", len(rows))
+	defer local.Close(nodes)
+	fmt.Printf("the file has %d rows\n", len(in.rows))
 	if _, err := start.Ask(ctx, nodes[0], "navaids", actor.None{}); err != nil {
 		return err
 	}
-	killed, err := until(ctx, func(r reading) bool { return r.offset == killFrom })
+	killed, err := in.runUntil(ctx, func(p position) bool { return p.offset == killFrom })
 	if err != nil {
 		return err
 	}
@@ -158,43 +158,43 @@ func run(ctx context.Context) error {
 			n.Close() // without leaving
 		}
 	}
-	resumed, err := until(ctx, func(r reading) bool { return r.member != killed.member })
+	resumed, err := in.runUntil(ctx, func(p position) bool { return p.member != killed.member })
 	if err != nil {
 		return err
 	}
 	ahead := resumed.offset - killed.offset // the batch under way was committed, or was not
 	fmt.Printf("another member goes on where the last commit was: %v\n", ahead == 0 || ahead == batch)
-	if _, err := until(ctx, func(r reading) bool { return r.offset >= len(rows)-batch }); err != nil {
+	if _, err := in.runUntil(ctx, func(p position) bool { return p.offset >= len(in.rows)-batch }); err != nil {
 		return err
 	}
-	return report(ctx, nodes, killed.member)
+	return report(ctx, nodes, killed.member, in.rows)
 }
 
-// until lets the body continue until so returns true.
-func until(ctx context.Context, so func(reading) bool) (reading, error) {
+// runUntil lets the consumer continue until it reaches a position that matches.
+func (in *input) runUntil(ctx context.Context, matches func(position) bool) (position, error) {
 	for {
 		select {
-		case r := <-about:
-			if so(r) {
-				return r, nil
+		case p := <-in.progress:
+			if matches(p) {
+				return p, nil
 			}
 		case <-ctx.Done():
-			return reading{}, ctx.Err()
+			return position{}, ctx.Err()
 		}
 	}
 }
 
 // report waits for the last batch and compares the counts.
-func report(ctx context.Context, nodes []*chainmail.Node, killed string) error {
+func report(ctx context.Context, nodes []*chainmail.Node, killed string, rows []row) error {
 	n := nodes[slices.IndexFunc(nodes, func(n *chainmail.Node) bool { return n.ID() != killed })]
 	var got result
 	for !got.Done {
 		var err error
-		if got, err = look.Ask(ctx, n, "navaids", actor.None{}); err != nil {
+		if got, err = read.Ask(ctx, n, "navaids", actor.None{}); err != nil {
 			return err
 		}
 	}
-	types, countries := straight()
+	types, countries := countDirectly(rows)
 	fmt.Printf("counted %d rows of %d types in %d countries\n", got.Offset, len(got.Types), len(got.Countries))
 	for _, t := range slices.Sorted(maps.Keys(got.Types)) {
 		fmt.Printf("  %-8s %5d\n", t, got.Types[t])

@@ -11,8 +11,8 @@ import (
 	"chainmail"
 )
 
-// tryOut runs two hosts, asks them, and stops them one after the other.
-func tryOut(ctx context.Context) error {
+// runDemo runs two hosts, asks them, and stops them one after the other.
+func runDemo(ctx context.Context) error {
 	ctx, done := context.WithTimeout(ctx, time.Minute)
 	defer done()
 	quick := chainmail.Raft{Heartbeat: 300 * time.Millisecond}

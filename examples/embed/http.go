@@ -42,7 +42,7 @@ func rights(r *http.Request) httpapi.Right {
 // with the reason.
 func (h *host) health(w http.ResponseWriter, r *http.Request) {
 	select {
-	case <-h.left:
+	case <-h.closing:
 		http.Error(w, "shutting down", http.StatusServiceUnavailable)
 		return
 	default:

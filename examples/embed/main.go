@@ -28,7 +28,7 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 	if *demo {
-		if err := tryOut(ctx); err != nil {
+		if err := runDemo(ctx); err != nil {
 			log.Fatal(err)
 		}
 		return
@@ -56,16 +56,16 @@ const shutdownTimeout = 20 * time.Second
 
 // host is one host of the application: a member and an HTTP server.
 type host struct {
-	node *chainmail.Node
-	http *http.Server
-	url  string
-	left chan struct{} // closed when shutdown begins
+	node    *chainmail.Node
+	http    *http.Server
+	url     string
+	closing chan struct{} // closed when shutdown begins
 }
 
 // start starts a host. Its HTTP server answers immediately, and /healthz reports when it accepts
 // requests.
 func start(ctx context.Context, cfg chainmail.Config, addr string) (*host, error) {
-	h := &host{left: make(chan struct{}), http: &http.Server{ReadHeaderTimeout: 5 * time.Second}}
+	h := &host{closing: make(chan struct{}), http: &http.Server{ReadHeaderTimeout: 5 * time.Second}}
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
 		return nil, err
@@ -99,7 +99,7 @@ func start(ctx context.Context, cfg chainmail.Config, addr string) (*host, error
 func (h *host) shutdown() error {
 	ctx, done := context.WithTimeout(context.Background(), shutdownTimeout)
 	defer done()
-	close(h.left)
+	close(h.closing)
 	err := h.node.Leave(ctx)
 	if errors.Is(err, chainmail.ErrLastMember) { // no other member can take over the keys
 		err = nil

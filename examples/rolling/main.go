@@ -22,7 +22,7 @@ const (
 	members  = 5
 	keys     = 100
 	workers  = 8
-	deadline = 5 * time.Second // of one ask
+	deadline = 5 * time.Second // of one call
 )
 
 type counter struct{ Sum int64 }
@@ -57,22 +57,22 @@ func run(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := local.WaitVotes(ctx, c.slots[0].node, members); err != nil {
+	if err := local.WaitVoters(ctx, c.slots[0].node, members); err != nil {
 		return err
 	}
 	var l load
-	l.begin(ctx, c)
-	defer l.end() // after an error too, and before the members close
+	l.start(ctx, c)
+	defer l.stop() // after an error too, and before the members close
 	for i := range members {
 		if err := c.restart(ctx, i); err != nil {
 			return err
 		}
-		if err := l.more(ctx, keys); err != nil { // not only while members are away
+		if err := l.awaitAcks(ctx, keys); err != nil { // also test with all members running
 			return err
 		}
 		fmt.Printf("member %s is back\n", name(i))
 	}
-	l.end()
+	l.stop()
 	return l.verdict(ctx, c)
 }
 
@@ -83,8 +83,8 @@ type cluster struct {
 	slots [members]slot
 }
 
-// slot is the place of one member. Callers hold use during a call. So the member is stopped only
-// when nobody uses it, as when a load balancer drains a host before a restart.
+// slot holds the current node of one member. Callers hold a read lock on use during a call, so a
+// restart first drains the member, as a load balancer would.
 type slot struct {
 	use  sync.RWMutex
 	node *chainmail.Node
@@ -104,9 +104,6 @@ func (c *cluster) start(ctx context.Context, i int) error {
 		if n := c.slots[j].node; j != i && n != nil {
 			others = append(others, n)
 		}
-	}
-	if len(others) == 0 {
-		cfg.BootstrapExpect = 1
 	}
 	n, err := local.Add(ctx, cfg, name(i), others...)
 	if err == nil {
@@ -146,29 +143,29 @@ func (c *cluster) close() {
 
 // load adds to all keys, and counts the acknowledged adds.
 type load struct {
-	wg     sync.WaitGroup
-	over   atomic.Bool
-	acked  [keys]atomic.Int64
-	total  atomic.Int64
-	failed atomic.Int64
-	each   chan struct{} // one value for an acknowledged ask, if somebody waits for it
+	wg      sync.WaitGroup
+	stopped atomic.Bool
+	acked   [keys]atomic.Int64
+	total   atomic.Int64
+	failed  atomic.Int64
+	acks    chan struct{} // gets a value for each acknowledged call while awaitAcks waits
 
 	mu      sync.Mutex
 	slowest time.Duration
 }
 
-func (l *load) begin(ctx context.Context, c *cluster) {
-	l.each = make(chan struct{})
+func (l *load) start(ctx context.Context, c *cluster) {
+	l.acks = make(chan struct{})
 	for w := range workers {
 		l.wg.Go(func() {
-			for i := w; !l.over.Load() && ctx.Err() == nil; i += workers {
-				l.one(ctx, c, i)
+			for i := w; !l.stopped.Load() && ctx.Err() == nil; i += workers {
+				l.add(ctx, c, i)
 			}
 		})
 	}
 }
 
-func (l *load) one(ctx context.Context, c *cluster, i int) {
+func (l *load) add(ctx context.Context, c *cluster, i int) {
 	k := i % keys
 	ctx, done := context.WithTimeout(ctx, deadline)
 	defer done()
@@ -187,16 +184,16 @@ func (l *load) one(ctx context.Context, c *cluster, i int) {
 	l.acked[k].Add(1)
 	l.total.Add(1)
 	select {
-	case l.each <- struct{}{}:
+	case l.acks <- struct{}{}:
 	default:
 	}
 }
 
-// more waits for the given number of acknowledged asks.
-func (l *load) more(ctx context.Context, n int) error {
+// awaitAcks waits for n more acknowledged calls.
+func (l *load) awaitAcks(ctx context.Context, n int) error {
 	for range n {
 		select {
-		case <-l.each:
+		case <-l.acks:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -204,8 +201,8 @@ func (l *load) more(ctx context.Context, n int) error {
 	return nil
 }
 
-func (l *load) end() {
-	l.over.Store(true)
+func (l *load) stop() {
+	l.stopped.Store(true)
 	l.wg.Wait()
 }
 

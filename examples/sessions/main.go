@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	idle    = 1500 * time.Millisecond // then a session leaves memory; its state stays
-	warn    = 100 * time.Millisecond  // after the last view
-	expires = time.Second             // after it was asked to end
+	idleAfter   = 1500 * time.Millisecond // then a session leaves memory; its state stays
+	warnAfter   = 100 * time.Millisecond  // after the last view
+	expireAfter = time.Second             // after it was asked to end
 )
 
 // session is the state of one user. Exported fields are replicated. cached lives as long as the
@@ -27,21 +27,25 @@ type session struct {
 	cached int // views since the session came into memory
 }
 
-// happened passes the events of a session to main, which prints them.
-var happened = make(chan string, 16)
+// eventLog passes the events of sessions to run, which prints them. Handlers and hooks get it from
+// actor.Dependency.
+type eventLog chan string
+
+// maxEvents is the capacity of the eventLog. A handler blocks while it is full.
+const maxEvents = 16
 
 var sessions = actor.NewType("session", actor.Options[session]{
-	Idle: idle,
+	Idle: idleAfter,
 	OnActivate: func(ctx context.Context, s *session) error {
 		if s.User == "" {
 			s.User = actor.Current(ctx).Key()
 		}
-		tell("%s: in memory, %d views so far", s.User, s.Views)
+		logEvent(ctx, "%s: in memory, %d views so far", s.User, s.Views)
 		return nil
 	},
 	OnDeactivate: func(ctx context.Context, s *session, reason string) {
-		if reason == "idle" { // the others are the cluster's own business
-			tell("%s: out of memory, idle", s.User)
+		if reason == "idle" { // and not, for example, because the key has moved
+			logEvent(ctx, "%s: out of memory, idle", s.User)
 		}
 	},
 })
@@ -49,12 +53,12 @@ var sessions = actor.NewType("session", actor.Options[session]{
 var view = actor.Handle(sessions, "view", func(ctx context.Context, s *session, _ actor.None) (string, error) {
 	s.Views++
 	s.cached++
-	return fmt.Sprintf("view %d, %d since in memory", s.Views, s.cached), actor.After(ctx, "warn", warn, remind, actor.None{})
+	return fmt.Sprintf("view %d, %d since in memory", s.Views, s.cached), actor.After(ctx, "warn", warnAfter, warnUser, actor.None{})
 })
 
-// remind is the message that the timer sends. The timer ends with the activation.
-var remind = actor.Query(sessions, "remind", func(ctx context.Context, s *session, _ actor.None) (actor.None, error) {
-	tell("%s: are you still there?", s.User)
+// warnUser is the message that the timer sends. The timer ends with the activation.
+var warnUser = actor.Query(sessions, "warn", func(ctx context.Context, s *session, _ actor.None) (actor.None, error) {
+	logEvent(ctx, "%s: are you still there?", s.User)
 	return actor.None{}, nil
 })
 
@@ -65,12 +69,14 @@ var endLater = actor.Handle(sessions, "end-later", func(ctx context.Context, s *
 })
 
 var expire = actor.Handle(sessions, "expire", func(ctx context.Context, s *session, _ actor.None) (actor.None, error) {
-	tell("%s: expired after %d views", s.User, s.Views)
+	logEvent(ctx, "%s: expired after %d views", s.User, s.Views)
 	actor.Current(ctx).Delete()
 	return actor.None{}, nil
 })
 
-func tell(format string, args ...any) { happened <- fmt.Sprintf(format, args...) }
+func logEvent(ctx context.Context, format string, args ...any) {
+	actor.Dependency[eventLog](ctx) <- fmt.Sprintf(format, args...)
+}
 
 func main() {
 	ctx, done := context.WithTimeout(context.Background(), time.Minute)
@@ -81,35 +87,33 @@ func main() {
 }
 
 func run(ctx context.Context) error {
-	nodes, err := local.Start(ctx, chainmail.Config{Types: []actor.Registered{sessions}}, "a", "b", "c")
-	defer func() {
-		for _, n := range nodes {
-			n.Close() // the one that was killed too: twice is fine
-		}
-	}()
+	events := make(eventLog, maxEvents)
+	cfg := chainmail.Config{Types: []actor.Registered{sessions}, Dependencies: []any{events}}
+	nodes, err := local.Start(ctx, cfg, "a", "b", "c")
 	if err != nil {
 		return err
 	}
-	look := func(n *chainmail.Node) error {
+	defer local.Close(nodes)
+	visit := func(n *chainmail.Node) error {
 		answer, err := view.Ask(ctx, n, "ada", actor.None{})
 		if err != nil {
 			return err
 		}
-		next(ctx, 1) // it was not in memory
+		events.print(ctx, 1) // it was not in memory
 		fmt.Println("ada:", answer)
 		return nil
 	}
 
-	if err := look(nodes[0]); err != nil {
+	if err := visit(nodes[0]); err != nil {
 		return err
 	}
-	next(ctx, 2) // the warning, and the end of the activation
-	if err := look(nodes[1]); err != nil {
+	events.print(ctx, 2) // the warning, and the end of the activation
+	if err := visit(nodes[1]); err != nil {
 		return err
 	}
-	next(ctx, 1) // the warning again
+	events.print(ctx, 1) // the warning again
 
-	if _, err := endLater.Ask(ctx, nodes[2], "ada", expires); err != nil {
+	if _, err := endLater.Ask(ctx, nodes[2], "ada", expireAfter); err != nil {
 		return err
 	}
 	at, err := nodes[0].Admin().Locate("session", "ada")
@@ -125,15 +129,15 @@ func run(ctx context.Context) error {
 			left = append(left, n)
 		}
 	}
-	next(ctx, 2) // on another member, a little late
-	return look(left[0])
+	events.print(ctx, 2) // on another member, a little late
+	return visit(left[0])
 }
 
-// next prints what happens next.
-func next(ctx context.Context, n int) {
+// print waits for the next n events and prints them.
+func (l eventLog) print(ctx context.Context, n int) {
 	for range n {
 		select {
-		case line := <-happened:
+		case line := <-l:
 			fmt.Println(line)
 		case <-ctx.Done():
 			log.Fatal("nothing happens: ", ctx.Err())

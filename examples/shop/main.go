@@ -1,5 +1,5 @@
-// Command shop is the whole tool for a cluster with an actor type of its own: it runs the members,
-// and it is their command line.
+// Command shop is a complete program for a cluster with its own actor type. It runs the members,
+// and it is also their command line.
 package main
 
 import (

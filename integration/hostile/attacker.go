@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -101,11 +102,7 @@ func (a *Attacker) Served() int64 { return a.served.Load() }
 func (a *Attacker) Breaches() map[string]int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	out := map[string]int{}
-	for what, n := range a.breaches {
-		out[what] = n
-	}
-	return out
+	return maps.Clone(a.breaches)
 }
 
 func (a *Attacker) breach(by Target, format string, args ...any) {

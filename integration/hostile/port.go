@@ -2,7 +2,6 @@ package hostile
 
 import (
 	"context"
-	"encoding/binary"
 	"encoding/json"
 	"net"
 	"time"
@@ -111,11 +110,7 @@ func (a *Attacker) visit(ctx context.Context, to Target) {
 		if !whole {
 			b = a.mutated(b)
 		}
-		left := binary.BigEndian.AppendUint32(nil, uint32(attackLimit.Milliseconds()))
-		if _, err := conn.Write(frame(calls.KindCall, request, uint64(i), append(left, b...))); err != nil {
-			return
-		}
-		typ, _, err := answer(conn)
+		typ, err := roundTrip(conn, calls.KindCall, i, b)
 		if err != nil {
 			return
 		}
@@ -154,11 +149,7 @@ func (a *Attacker) requests(ctx context.Context, to Target) {
 		if !whole {
 			q.body = a.mutated(q.body)
 		}
-		left := binary.BigEndian.AppendUint32(nil, uint32(attackLimit.Milliseconds()))
-		if _, err := conn.Write(frame(q.kind, request, uint64(i), append(left, q.body...))); err != nil {
-			return
-		}
-		typ, _, err := answer(conn)
+		typ, err := roundTrip(conn, q.kind, i, q.body)
 		if err != nil {
 			return
 		}

@@ -53,15 +53,18 @@ func frame(kind, typ uint8, correlation uint64, payload []byte) []byte {
 	return append(binary.BigEndian.AppendUint32(b, sum), payload...)
 }
 
-// answer reads the frame that answers a request, and returns its type and payload.
-func answer(conn net.Conn) (typ uint8, payload []byte, err error) {
+// roundTrip sends a request, and returns the type of the frame that answers it.
+func roundTrip(conn net.Conn, kind uint8, correlation int, body []byte) (typ uint8, err error) {
+	timeout := binary.BigEndian.AppendUint32(nil, uint32(attackLimit.Milliseconds()))
+	if _, err := conn.Write(frame(kind, request, uint64(correlation), append(timeout, body...))); err != nil {
+		return 0, err
+	}
 	head := make([]byte, frameHeader)
 	if _, err := io.ReadFull(conn, head); err != nil {
-		return 0, nil, err
+		return 0, err
 	}
-	payload = make([]byte, min(binary.BigEndian.Uint32(head[4:]), 16<<20))
-	_, err = io.ReadFull(conn, payload)
-	return head[1], payload, err
+	_, err = io.CopyN(io.Discard, conn, int64(min(binary.BigEndian.Uint32(head[4:]), 16<<20)))
+	return head[1], err
 }
 
 func (a *Attacker) dialer() *net.Dialer {

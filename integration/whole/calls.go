@@ -24,12 +24,12 @@ type caller struct {
 	last map[int]string // the stamp of its own last write, by key
 }
 
-func (w *world) newCaller(id int) *caller {
+func newCaller(w *world, id int) *caller {
 	return &caller{w: w, id: id, rnd: rand.New(rand.NewPCG(w.script.Seed, uint64(100+id))), last: map[int]string{}}
 }
 
 func (c *caller) run(ctx context.Context) {
-	d := c.w.newDeleter(c.id)
+	d := newDeleter(c.w, c.id)
 	for ctx.Err() == nil {
 		if all := c.w.running(); len(all) > 0 {
 			c.step(all[c.rnd.IntN(len(all))])
@@ -156,7 +156,7 @@ func (c *caller) put(ctx context.Context, m *member, given limit) {
 		c.w.load.end(sent, began.Add(given.given), err)
 		clear(c.buf)
 		if err == nil && again != stamp {
-			c.w.wrong("stamps", "put %s of kv/%s returned stamp %s, and %s when it was repeated", x.name, r.key, stamp, again)
+			c.w.found.add("stamps", "put %s of kv/%s returned stamp %s, and %s when it was repeated", x.name, r.key, stamp, again)
 		}
 	}
 }
@@ -221,11 +221,11 @@ func (c *caller) ask(ctx context.Context, m *member, given limit, r *request) {
 	}
 	r.sent = true
 	if errors.Is(err, rpc.ErrFailed) && !errors.Is(err, errNo) && !given.inner {
-		c.w.wrong("limit", "do of %s/%s from %s fits all limits and failed: %v", ledgerType, key, m.id, err)
+		c.w.found.add("limit", "do of %s/%s from %s fits all limits and failed: %v", ledgerType, key, m.id, err)
 	}
 	c.told(method.Name(), m, ledgerType, key, began, given, err, nil)
 	if err := c.w.book.end(r, answer, err); err != nil {
-		c.w.wrong("repeated", "%v", err)
+		c.w.found.add("repeated", "%v", err)
 	}
 }
 
@@ -233,17 +233,17 @@ func (c *caller) ask(ctx context.Context, m *member, given limit, r *request) {
 func (c *caller) told(what string, m *member, typ, key string, began time.Time, given limit, err, bad error) {
 	switch {
 	case errors.Is(bad, errStamps):
-		c.w.wrong("stamps", "%v", bad)
+		c.w.found.add("stamps", "%v", bad)
 	case bad != nil:
-		c.w.wrong("value", "%v", bad)
+		c.w.found.add("value", "%v", bad)
 	}
 	c.w.load.end(given.sent, began.Add(given.given), err)
 	c.limited(what, m, typ, key, given, err)
 	if late := time.Since(began) - given.given; late > time.Second {
-		c.w.wrong("late", "%s %s/%s from %s was answered %s after its deadline of %s: %v", what, typ, key, m.id, late, given.given, err)
+		c.w.found.add("late", "%s %s/%s from %s was answered %s after its deadline of %s: %v", what, typ, key, m.id, late, given.given, err)
 	}
 	if err != nil && given.cut > 0 && time.Since(began) == given.cut && !errors.Is(err, context.Canceled) {
-		c.w.wrong("cancelled", "%s %s/%s from %s was cancelled by its caller, and errors.Is does not find context.Canceled in its error: %v", what, typ, key, m.id, err)
+		c.w.found.add("cancelled", "%s %s/%s from %s was cancelled by its caller, and errors.Is does not find context.Canceled in its error: %v", what, typ, key, m.id, err)
 	}
 	c.w.judge(m, typ, key, began, given, err)
 }
@@ -254,11 +254,11 @@ func (c *caller) limited(what string, m *member, typ, key string, given limit, e
 	rejected, overloaded := errors.Is(err, rpc.ErrRejected), errors.Is(err, rpc.ErrOverloaded)
 	switch {
 	case given.big != nil && (err == nil || answered(err)):
-		c.w.wrong("limit", "%s %s/%s from %s is too big, and was run: it should be refused as %q", what, typ, key, m.id, given.big)
+		c.w.found.add("limit", "%s %s/%s from %s is too big, and was run: it should be refused as %q", what, typ, key, m.id, given.big)
 	case rejected && given.big != rpc.ErrRejected && !given.grown:
-		c.w.wrong("rejected", "%s %s/%s from %s is a right call, fits all limits and was rejected: %v", what, typ, key, m.id, err)
+		c.w.found.add("rejected", "%s %s/%s from %s is a right call, fits all limits and was rejected: %v", what, typ, key, m.id, err)
 	case overloaded && given.big != rpc.ErrOverloaded && !c.w.load.full(typ, given.sent):
-		c.w.wrong("overloaded", "%s %s/%s from %s fits all limits and was refused, although at most %d other messages waited with %d bytes: %v",
+		c.w.found.add("overloaded", "%s %s/%s from %s fits all limits and was refused, although at most %d other messages waited with %d bytes: %v",
 			what, typ, key, m.id, given.sent.others, given.sent.bytes, err)
 	}
 }

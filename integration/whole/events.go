@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"chainmail"
@@ -18,15 +19,13 @@ import (
 func (w *world) carryOut(e Event) {
 	time.Sleep(time.Until(w.began.Add(e.At)))
 	w.log.Info("event", "what", e.String())
-	id := fmt.Sprint("m", e.Who)
+	id, to := fmt.Sprint("m", e.Who), fmt.Sprint("m", e.Whom)
 	switch e.What {
 	case Cut:
-		w.breakFor(e.Lasts, link{id, fmt.Sprint("m", e.Whom)})
+		w.breakFor(e.Lasts, link{id, to})
 	case CutBoth:
-		to := fmt.Sprint("m", e.Whom)
 		w.breakFor(e.Lasts, link{id, to}, link{to, id})
 	case Slow:
-		to := fmt.Sprint("m", e.Whom)
 		w.delay(id, to, e.delay())
 		time.Sleep(e.Lasts)
 		w.delay(id, to, 0)
@@ -48,7 +47,7 @@ func (w *world) carryOut(e Event) {
 		}
 	case Terminate:
 		if w.mayGo(e.Who) {
-			w.terminate(e.Who)
+			w.shutDown(e.Who, !w.script.Durable) // as the cluster command does on SIGTERM
 			w.again(e)
 		}
 	case JoinRing, MissingType:
@@ -145,14 +144,12 @@ func (w *world) calm() error {
 		return fmt.Errorf("placement %s waits for %v", p, membership.Waiting(p))
 	}
 	w.mu.Lock()
-	all := append([]*member(nil), w.members...)
-	for l, k := range w.cut {
-		if k > 0 {
-			w.mu.Unlock()
-			return fmt.Errorf("the link from %s to %s is broken", l.from, l.to)
-		}
-	}
+	all := slices.Clone(w.members)
+	l, broken := w.links.anyBroken()
 	w.mu.Unlock()
+	if broken {
+		return fmt.Errorf("the link from %s to %s is broken", l.from, l.to)
+	}
 	for _, m := range all { // a member that is gone permanently counts as a replica until it is removed from the ring
 		if !m.ringed {
 			if !m.up && membership.In(p.Base, m.id) {
@@ -175,30 +172,18 @@ func (w *world) calm() error {
 	return nil
 }
 
-// terminate stops a member as the cluster command does on SIGTERM.
-func (w *world) terminate(i int) {
-	if !w.script.Durable {
-		w.leave(i)
-		return
-	}
+// shutDown stops a member gracefully, and ends its process. With leave, it leaves the cluster first.
+func (w *world) shutDown(i int, leave bool) {
 	w.mu.Lock()
 	w.members[i].leaves = true
 	m := *w.members[i]
 	w.mu.Unlock()
-	m.node.Close()
-	w.kill(i)
-}
-
-// leave makes a member leave the cluster, and ends its process.
-func (w *world) leave(i int) {
-	w.mu.Lock()
-	w.members[i].leaves = true
-	m := *w.members[i]
-	w.mu.Unlock()
-	ctx, done := context.WithTimeout(context.Background(), time.Minute)
-	defer done()
-	if err := m.node.Leave(ctx); err != nil {
-		w.log.Warn("leave", "member", m.id, "error", err)
+	if leave {
+		ctx, done := context.WithTimeout(context.Background(), time.Minute)
+		defer done()
+		if err := m.node.Leave(ctx); err != nil {
+			w.log.Warn("leave", "member", m.id, "error", err)
+		}
 	}
 	m.node.Close()
 	w.kill(i)
@@ -265,7 +250,7 @@ func (w *world) visit(e Event) {
 		}
 	}
 	if w.calm() == nil {
-		w.wrong("standby", "%s followed the log, died, and cannot be removed: %v", m.id, err)
+		w.found.add("standby", "%s followed the log, died, and cannot be removed: %v", m.id, err)
 	}
 }
 
@@ -278,7 +263,7 @@ func (w *world) recount(replicas int) {
 			continue
 		}
 		ctx, done := context.WithTimeout(context.Background(), 5*time.Second)
-		_, err := n.Coordinator().Submit(ctx, admin.ChangeRequest{Replicas: []membership.Count{{Type: ledgerType, Replicas: replicas}}, By: "whole"})
+		_, err := n.Coordinator().Submit(ctx, admin.ChangeRequest{Replicas: []admin.Count{{Type: ledgerType, Replicas: replicas}}, By: "whole"})
 		done()
 		if err == nil {
 			return
@@ -315,11 +300,11 @@ func (w *world) stray(e Event) {
 		}
 		for _, x := range coordinator.Of(n).Status().Servers {
 			if x.ID == s.id && x.Address == c.BindAddr {
-				w.wrong("stray", "a stray process took the place of %s, which runs: Raft has its address %s", s.id, x.Address)
+				w.found.add("stray", "a stray process took the place of %s, which runs: Raft has its address %s", s.id, x.Address)
 			}
 		}
 		if x, ok := coordinator.Of(n).Placement().Member(s.id); ok && x.Address == c.BindAddr {
-			w.wrong("stray", "a stray process took the place of %s, which runs: the placement has its address %s", s.id, x.Address)
+			w.found.add("stray", "a stray process took the place of %s, which runs: the placement has its address %s", s.id, x.Address)
 		}
 	}
 	s.host.Kill()

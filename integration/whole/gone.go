@@ -26,7 +26,7 @@ type sentPut struct {
 	first time.Time
 }
 
-func (w *world) newDeleter(id int) *deleter {
+func newDeleter(w *world, id int) *deleter {
 	return &deleter{w: w, id: id, rnd: rand.New(rand.NewPCG(w.script.Seed, uint64(1000+id)))}
 }
 
@@ -55,7 +55,7 @@ func (d *deleter) step(m *member) {
 	for _, f := range []func(context.Context) error{put, get} {
 		if d.call(to, f) == nil {
 			if err := to.read(core.Stamp{}, value, stamp, nil); err != nil {
-				d.w.wrong("repeated", "after deletes: %v", err)
+				d.w.found.add("repeated", "after deletes: %v", err)
 			}
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -68,11 +69,7 @@ func newLedgers(w *world) *ledgers {
 		return l.do.Ask(short, actor.Node(ctx), j.Next, j, rpc.WithIdempotencyKey(j.ID, time.Unix(0, j.First)))
 	})
 	l.runs = actor.Query(l.typ, "runs", func(_ context.Context, s *entries, _ actor.None) (map[string]int, error) {
-		out := map[string]int{}
-		for id, n := range s.Runs.All() {
-			out[id] = n
-		}
-		return out, nil
+		return maps.Collect(s.Runs.All()), nil
 	})
 	return l
 }
@@ -99,7 +96,7 @@ func (l *ledgers) run(ctx context.Context, s *entries, j job) (done, error) {
 // ended is the OnDeactivate hook. It checks that the hook can still find out its key.
 func (l *ledgers) ended(ctx context.Context, _ *entries, reason string) {
 	if actor.Current(ctx) == nil {
-		l.w.wrong("hook", "OnDeactivate of %s (%s) does not know its key: actor.Current returned nil", ledgerType, reason)
+		l.w.found.add("hook", "OnDeactivate of %s (%s) does not know its key: actor.Current returned nil", ledgerType, reason)
 	}
 }
 

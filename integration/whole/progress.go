@@ -79,7 +79,7 @@ func (w *world) judge(m *member, typ, key string, began time.Time, l limit, err 
 	if l.given == century && took >= waitTimeout {
 		kind = "century"
 	}
-	w.wrong(kind, "a call from %s to %s/%s failed or was slow, although a connected majority of its replicas runs, and no fault had an effect since %s: it took %s of %s: %v",
+	w.found.add(kind, "a call from %s to %s/%s failed or was slow, although a connected majority of its replicas runs, and no fault had an effect since %s: it took %s of %s: %v",
 		m.id, typ, key, time.Since(settled).Truncate(time.Millisecond), took, l.given, err)
 }
 
@@ -156,7 +156,7 @@ func (w *world) excuse(m *member, typ, key string) string {
 // needsNarrowLink reports whether a call reaches the owner, or the owner a majority of the
 // replicas, only over a narrow link. Heartbeats pass such a link, so the key keeps its owner.
 func (w *world) needsNarrowLink(from, owner string, replicas []string) bool {
-	narrow := func(id string) bool { return w.narrow(link{owner, id}) || w.narrow(link{id, owner}) }
+	narrow := func(id string) bool { return w.links.tooSlow(link{owner, id}) || w.links.tooSlow(link{id, owner}) }
 	if narrow(from) {
 		return true
 	}
@@ -174,11 +174,11 @@ func (w *world) bound(l limit, fresh bool) time.Duration {
 	if w.script.Timers { // handlers sleep for timerJob
 		d += time.Duration(w.load.waited(l.sent)+1) * timerJob
 	}
-	if (fresh || l.inner) && w.parted() {
+	if _, broken := w.links.anyBroken(); broken && (fresh || l.inner) {
 		d += learnIn
 	}
 	var slowest time.Duration
-	for _, s := range w.slow {
+	for _, s := range w.links.slow {
 		slowest = max(slowest, s)
 	}
 	return d + maxTrips*slowest
@@ -206,28 +206,7 @@ func (w *world) clique(have []string, from string, rest []string, need int) bool
 // linked reports whether two members run, with disks that work, and reach each other.
 func (w *world) linked(a, b string) bool {
 	x, y := w.members[w.number(a)], w.members[w.number(b)]
-	return x.serves() && y.serves() && (a == b || w.carries(link{a, b}) && w.carries(link{b, a}))
-}
-
-const (
-	// linkWindow is the largest number of bytes under way on a connection of the test network. A
-	// delayed link carries that many bytes in each delay.
-	linkWindow = 256 << 10
-	// carriedIn is how long a link may take to carry the largest value. Calls may wait behind
-	// several such values.
-	carriedIn = answerIn / 4
-)
-
-// carries reports whether a link works and is fast enough for the largest values. No protocol can
-// answer in time over a link that is too narrow for what callers send.
-func (w *world) carries(l link) bool {
-	return w.cut[l] == 0 && time.Since(w.healedAt[l]) > connectIn && !w.narrow(l)
-}
-
-// narrow reports whether a link is too slow for the largest values.
-func (w *world) narrow(l link) bool {
-	largest := max(w.script.Big, w.script.Type.Body, w.script.Type.Answer)
-	return w.slow[l]*time.Duration(largest/linkWindow) > carriedIn
+	return x.serves() && y.serves() && (a == b || w.links.works(link{a, b}) && w.links.works(link{b, a}))
 }
 
 // number returns the index of a member in w.members.

@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 
 	"chainmail/engine/core"
+	"chainmail/engine/kinds"
 	"chainmail/rpc"
 )
 
@@ -132,11 +134,7 @@ func (r *register) checkRefused(w *write) error {
 func (r *register) check() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	var all []*write
-	for _, w := range r.stamps {
-		all = append(all, w)
-	}
-	slices.SortFunc(all, func(a, b *write) int {
+	all := slices.SortedFunc(maps.Values(r.stamps), func(a, b *write) int {
 		if a.stamp.Less(b.stamp) {
 			return -1
 		}
@@ -154,13 +152,15 @@ func (r *register) check() error {
 
 // notRun reports whether an error promises that the message changed nothing.
 func notRun(err error) bool {
-	if errors.Is(err, rpc.ErrUnknownOutcome) { // such an error may match its reason too, for example ErrClosed
-		return false
+	class := rpc.ClassOf(err)
+	return class.NoEffect() || class != rpc.ErrUnknownOutcome && errors.Is(err, rpc.ErrFailed)
+}
+
+// parseStamp parses the stamp of a write, which always names a member.
+func parseStamp(text string) (core.Stamp, error) {
+	s, err := kinds.ParseStamp(text)
+	if err != nil || s.Epoch.Member == "" {
+		return s, fmt.Errorf("%q is not a stamp in the form version.number.sequence@member", text)
 	}
-	for _, e := range []error{rpc.ErrUnavailable, rpc.ErrOverloaded, rpc.ErrRejected, rpc.ErrClosed, rpc.ErrFailed} {
-		if errors.Is(err, e) {
-			return true
-		}
-	}
-	return false
+	return s, nil
 }

@@ -26,7 +26,7 @@ func (w *world) settle() bool {
 			return true
 		}
 	}
-	w.wrong("heal", "%s after the last fault the cluster has not healed: %v", healIn, err)
+	w.found.add("heal", "%s after the last fault the cluster has not healed: %v", healIn, err)
 	return false
 }
 
@@ -72,17 +72,17 @@ func (w *world) readAll() {
 			value, stamp, err := m.node.KV().Get(ctx, r.key)
 			done()
 			if bad := r.read(floor, value, stamp, err); bad != nil {
-				w.wrong("value", "in the end: %v", bad)
+				w.found.add("value", "in the end: %v", bad)
 			}
 			if err == nil && (e != nil || local != stamp) {
-				w.wrong("local", "in the end a local read of kv/%s from %s has stamp %s, a linearizable one %s: %v", r.key, m.id, local, stamp, e)
+				w.found.add("local", "in the end a local read of kv/%s from %s has stamp %s, a linearizable one %s: %v", r.key, m.id, local, stamp, e)
 			}
 			if err != nil && !answered(err) {
-				w.wrong("end", "kv/%s cannot be read from %s in the end: %v", r.key, m.id, err)
+				w.found.add("end", "kv/%s cannot be read from %s in the end: %v", r.key, m.id, err)
 			}
 		}
 		if err := r.check(); err != nil {
-			w.wrong("stamps", "%v", err)
+			w.found.add("stamps", "%v", err)
 		}
 	}
 	for _, m := range all {
@@ -97,14 +97,14 @@ func (w *world) readAll() {
 			runs, err := w.types.runs.Ask(ctx, m.node, key, actor.None{})
 			done()
 			if err != nil {
-				w.wrong("end", "%s/%s cannot be read from %s in the end: %v", ledgerType, key, m.id, err)
+				w.found.add("end", "%s/%s cannot be read from %s in the end: %v", ledgerType, key, m.id, err)
 				continue
 			}
 			for _, bad := range w.book.check(key, runs) {
 				if errors.Is(bad, errClass) {
-					w.wrong("class", "%v", bad)
+					w.found.add("class", "%v", bad)
 				} else {
-					w.wrong("effects", "%v", bad)
+					w.found.add("effects", "%v", bad)
 				}
 			}
 		}
@@ -118,9 +118,7 @@ const forRaft = 3
 
 // maxRaftGoroutines returns the largest number of goroutines that the members may have for Raft. Each
 // founder may have led, and then keeps two connections to each other founder.
-func (w *world) maxRaftGoroutines() int {
-	return 2 * forRaft * w.script.Founders * (w.script.Founders - 1)
-}
+func (s *Script) maxRaftGoroutines() int { return 2 * forRaft * s.Founders * (s.Founders - 1) }
 
 // addAndRemoveMembers adds members and removes them again. They must leave nothing behind.
 func (w *world) addAndRemoveMembers() {
@@ -129,7 +127,7 @@ func (w *world) addAndRemoveMembers() {
 	for k := range w.script.Visitors {
 		i := w.add(false)
 		w.enter(i)
-		w.leave(i)
+		w.shutDown(i, true)
 		w.leaveAlone(i)
 		if k == 0 {
 			before = count() // the first guest may have changed which members vote
@@ -139,7 +137,7 @@ func (w *world) addAndRemoveMembers() {
 		return
 	}
 	if more := count() - before; more >= max(w.script.Visitors-1, forRaft*(len(w.running())-1)+1) {
-		w.wrong("goroutines", "%d members came and went, and left %d goroutines behind, %d in all", w.script.Visitors-1, more, before+more)
+		w.found.add("goroutines", "%d members came and went, and left %d goroutines behind, %d in all", w.script.Visitors-1, more, before+more)
 	}
 }
 
@@ -175,7 +173,7 @@ func (w *world) size() (s size) {
 	p := coordinator.Of(n).Placement()
 	placed, err := membership.Snapshot(p)
 	if err != nil {
-		w.wrong("placement", "the placement cannot be written: %v", err)
+		w.found.add("placement", "the placement cannot be written: %v", err)
 	}
 	for _, m := range n.Admin().Members(context.Background()) {
 		s.copies += m.Copies
@@ -206,19 +204,19 @@ func (w *world) rest() {
 	after := w.size()
 	w.log.Info("rest", "before", fmt.Sprintf("%+v", before), "after", fmt.Sprintf("%+v", after))
 	if more := after.heap - before.heap; more > heapNoise {
-		w.wrong("heap", "the heap of a quiet cluster grew by %d KiB in %s, to %d KiB", more>>10, w.script.Rest, after.heap>>10)
+		w.found.add("heap", "the heap of a quiet cluster grew by %d KiB in %s, to %d KiB", more>>10, w.script.Rest, after.heap>>10)
 	}
-	if more := after.goroutines - before.goroutines; more > litter+w.maxRaftGoroutines() {
-		w.wrong("goroutines", "a quiet cluster has %d goroutines more after %s, %d in all", more, w.script.Rest, after.goroutines)
+	if more := after.goroutines - before.goroutines; more > litter+w.script.maxRaftGoroutines() {
+		w.found.add("goroutines", "a quiet cluster has %d goroutines more after %s, %d in all", more, w.script.Rest, after.goroutines)
 	}
 	if more := after.placed - before.placed; more > placedNoise {
-		w.wrong("placement", "the placement of a quiet cluster grew by %d bytes in %s, to %d", more, w.script.Rest, after.placed)
+		w.found.add("placement", "the placement of a quiet cluster grew by %d bytes in %s, to %d", more, w.script.Rest, after.placed)
 	}
 	if more := after.copies - before.copies; w.script.Rest >= time.Hour && more > litter/10 {
-		w.wrong("copies", "%d keys were deleted and %d were only read; %s later there are %d copies more than before", litter, litter, w.script.Rest, more)
+		w.found.add("copies", "%d keys were deleted and %d were only read; %s later there are %d copies more than before", litter, litter, w.script.Rest, more)
 	}
 	w.addAndRemoveMembers()
 	if n := after.logged - before.logged; n > uint64(5+w.script.Rest/time.Minute) {
-		w.wrong("log", "the log of a quiet cluster grew by %d entries in %s", n, w.script.Rest)
+		w.found.add("log", "the log of a quiet cluster grew by %d entries in %s", n, w.script.Rest)
 	}
 }

@@ -20,7 +20,7 @@ func Run(t testing.TB, s *Script, log hclog.Logger) string {
 	defer stop()
 	var callers sync.WaitGroup
 	for i := range s.Callers {
-		callers.Go(func() { w.newCaller(i).run(ctx) })
+		callers.Go(func() { newCaller(w, i).run(ctx) })
 	}
 	for _, e := range s.Events {
 		w.wg.Go(func() { w.carryOut(e) })
@@ -50,11 +50,11 @@ func (w *world) bootstrap() {
 	}
 	if w.script.ByHand {
 		voters := map[string]string{}
-		for i, addr := range w.founders() {
+		for i, addr := range w.script.founderAddresses() {
 			voters[w.members[i].id] = addr
 		}
 		if err := coordinator.Of(w.members[0].node).Bootstrap(voters, false); err != nil {
-			w.wrong("form", "the cluster cannot be formed by hand: %v", err)
+			w.found.add("form", "the cluster cannot be formed by hand: %v", err)
 		}
 	}
 	w.wg.Go(func() {

@@ -8,7 +8,8 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
-	"chainmail/coordinator/membership"
+	"chainmail/admin"
+	"chainmail/chainmailtest"
 	"chainmail/engine/kinds"
 )
 
@@ -21,7 +22,7 @@ type Script struct {
 	Replicas int
 	Durable  bool
 	Limits   chainmail.Limits
-	Transfer membership.Limits
+	Transfer admin.TransferLimits
 	Type     TypeOptions
 	Clocks   []Clock // by member
 	Callers  int
@@ -172,7 +173,7 @@ func (s *Script) drawLimits(r *rand.Rand) {
 	}
 	s.Limits.Queued, s.Limits.Mailbox, s.Type.Mailbox = pick(r, 0, 1, 3, 10), pick(r, 0, 1, 2, 5), pick(r, 0, 0, 1, 3)
 	s.Limits.QueuedBytes = pick(r, 0, 2000, 100_000, 2<<20)
-	s.Transfer = membership.Limits{Rate: pick[int64](r, 0, 1<<20, 16<<20), MaxConcurrent: pick(r, 0, 1, 4, 64)}
+	s.Transfer = admin.TransferLimits{Rate: pick[int64](r, 0, 1<<20, 16<<20), MaxConcurrent: pick(r, 0, 1, 4, 64)}
 	if s.Type.Body == 0 {
 		s.Limits.State = pick(r, 0, 20_000, 300_000, chainmail.MaxMessage)
 	}
@@ -211,3 +212,11 @@ func (s *Script) drawEvents(r *rand.Rand) {
 }
 
 func pick[T any](r *rand.Rand, of ...T) T { return of[r.IntN(len(of))] }
+
+// founderAddresses returns the addresses of the founders.
+func (s *Script) founderAddresses() (out []string) {
+	for i := range s.Founders {
+		out = append(out, chainmailtest.Address(fmt.Sprint("m", i)))
+	}
+	return out
+}

@@ -32,7 +32,7 @@ func (c *caller) web(m *member) {
 		return
 	}
 	if a.Code >= 300 {
-		c.w.wrong("web", "HTTP put of kv/%s from %s was answered by %d: %s", name, m.id, a.Code, strings.TrimSpace(a.Body.String()))
+		c.w.found.add("web", "HTTP put of kv/%s from %s was answered by %d: %s", name, m.id, a.Code, strings.TrimSpace(a.Body.String()))
 	}
 }
 

@@ -21,7 +21,6 @@ import (
 // world is the state of a running script. Its many methods are the steps that a script can have,
 // and the checks after them.
 type world struct {
-	t       testing.TB
 	script  *Script
 	log     hclog.Logger
 	dir     string
@@ -37,17 +36,13 @@ type world struct {
 
 	watches sync.WaitGroup // waits for members to become ready
 
-	mu       sync.Mutex
-	members  []*member
-	cut      map[link]int // how many events break each link now
-	slow     map[link]time.Duration
-	healedAt map[link]time.Time
-	settled  time.Time          // from this time on, the faults so far may not delay calls
-	lone     map[string]*member // by ledger: the member that died with the only copy
-	lacked   map[path]time.Time // when a fault last left a key without a connected majority
+	mu      sync.Mutex
+	members []*member
+	links   linkStates
+	settled time.Time          // from this time on, the faults so far may not delay calls
+	lone    map[string]*member // by ledger: the member that died with the only copy
+	lacked  map[path]time.Time // when a fault last left a key without a connected majority
 }
-
-type link struct{ from, to string }
 
 // path is the way of a call from a member to a key.
 type path struct{ from, typ, key string }
@@ -69,7 +64,8 @@ type member struct {
 }
 
 func newWorld(t testing.TB, s *Script, log hclog.Logger) *world {
-	w := &world{t: t, script: s, log: log, dir: fastDir(t), began: time.Now(), net: chainmailtest.NewNetwork(), cut: map[link]int{}, slow: map[link]time.Duration{}, healedAt: map[link]time.Time{}, lone: map[string]*member{}, lacked: map[path]time.Time{}}
+	w := &world{script: s, log: log, dir: fastDir(t), began: time.Now(), net: chainmailtest.NewNetwork(), links: newLinkStates(s),
+		lone: map[string]*member{}, lacked: map[path]time.Time{}}
 	w.found.began = w.began
 	w.types = newLedgers(w)
 	w.load = newLoad(s)
@@ -92,21 +88,11 @@ func fastDir(t testing.TB) string {
 	return dir
 }
 
-func (w *world) wrong(kind, format string, args ...any) { w.found.add(kind, format, args...) }
-
-// founders returns the addresses of the founders.
-func (w *world) founders() (out []string) {
-	for i := range w.script.Founders {
-		out = append(out, chainmailtest.Address(fmt.Sprint("m", i)))
-	}
-	return out
-}
-
 // known returns the addresses at which a member looks for the cluster. The founders may all be gone
 // when a later member starts. So that member also gets the addresses of running members, as from an
 // operator. The caller holds mu.
 func (w *world) known(i int) []string {
-	out := w.founders()
+	out := w.script.founderAddresses()
 	for j, m := range w.members {
 		if i >= w.script.Founders && j >= w.script.Founders && m.up {
 			out = append(out, chainmailtest.Address(m.id))
@@ -157,7 +143,7 @@ func (w *world) start(i int) *member {
 	w.mu.Unlock()
 	node, err := chainmail.Start(context.Background(), c)
 	if err != nil {
-		w.wrong("start", "member %s does not start: %v", m.id, err)
+		w.found.add("start", "member %s does not start: %v", m.id, err)
 		return nil
 	}
 	w.mu.Lock()
@@ -179,8 +165,8 @@ func (w *world) awaitReady(m *member) {
 		if err != nil || m.node != node {
 			return
 		}
-		switch {
-		case w.parted(): // only now can members find out that they do not reach each other
+		switch _, broken := w.links.anyBroken(); {
+		case broken: // only now can members find out that they do not reach each other
 			w.disturb(silentIn)
 		case m.lost:
 			w.disturb(backIn)
@@ -255,15 +241,15 @@ func (w *world) link(from, to string, broken bool) {
 	w.mu.Lock()
 	l := link{from, to}
 	if broken {
-		w.cut[l]++
+		w.links.cut[l]++
 	} else {
-		w.cut[l]--
+		w.links.cut[l]--
 	}
-	now := w.cut[l] > 0
+	now := w.links.cut[l] > 0
 	if now {
 		w.disturb(silentIn)
 	} else {
-		w.healedAt[l] = time.Now()
+		w.links.healedAt[l] = time.Now()
 	}
 	w.mu.Unlock()
 	if now {
@@ -272,20 +258,10 @@ func (w *world) link(from, to string, broken bool) {
 	w.net.Cut(from, to, now)
 }
 
-// parted reports whether some link is broken. The caller holds mu.
-func (w *world) parted() bool {
-	for _, events := range w.cut {
-		if events > 0 {
-			return true
-		}
-	}
-	return false
-}
-
 // delay delays everything that is sent over a link by d; 0 ends that.
 func (w *world) delay(from, to string, d time.Duration) {
 	w.mu.Lock()
-	w.slow[link{from, to}] = d
+	w.links.slow[link{from, to}] = d
 	w.disturb(silentIn)
 	w.mu.Unlock()
 	w.noteLostMajorities()

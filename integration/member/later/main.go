@@ -2,12 +2,6 @@
 package main
 
 import (
-	"slices"
-
-	"chainmail/actor"
-	"chainmail/actor/dict"
-	"chainmail/actor/lock"
-	"chainmail/actor/queue"
 	"chainmail/command"
 	"chainmail/integration/member/types"
 	"chainmail/internal/upgrade"
@@ -15,5 +9,5 @@ import (
 
 func main() {
 	upgrade.Features = append(upgrade.Features, "nothing; it is there for tests")
-	command.Main(slices.Concat([]actor.Registered{lock.Type, queue.Type, dict.Type}, types.All())...)
+	command.Main(types.All()...)
 }

@@ -11,10 +11,15 @@ import (
 	"time"
 
 	"chainmail/actor"
+	"chainmail/actor/dict"
+	"chainmail/actor/lock"
+	"chainmail/actor/queue"
 )
 
-// All returns the types.
-func All() []actor.Registered { return []actor.Registered{ledgers, readers} }
+// All returns the types of this package, and the optional built-in ones.
+func All() []actor.Registered {
+	return []actor.Registered{lock.Type, queue.Type, dict.Type, ledgers, readers}
+}
 
 // Mail is what a sender writes into a ledger: its own numbers, in order.
 type Mail struct {
