@@ -118,7 +118,7 @@ func TestPage(t *testing.T) {
 // TestBusy shows that the program refuses to run beside a process that computes.
 func TestBusy(t *testing.T) {
 	testenv.SkipIfShort(t)
-	if _, err := allProcessors(); err != nil {
+	if _, err := machineProcessorTime(); err != nil {
 		t.Skip(err)
 	}
 	c, err := startChild("compute")

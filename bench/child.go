@@ -81,8 +81,8 @@ func exitWithParent() {
 	os.Exit(0)
 }
 
-// processors returns the processor time of this process and of its children.
-func processors(children []*child) (sum time.Duration) {
+// processorTime returns the processor time of this process and of its children.
+func processorTime(children []*child) (sum time.Duration) {
 	sum = usedBy(os.Getpid()).own
 	for _, c := range children {
 		sum += usedBy(c.cmd.Process.Pid).own

@@ -70,7 +70,8 @@ func partFloorReplica() error {
 	}
 }
 
-// partFloorMember does for callers in another process what their own process does otherwise.
+// partFloorMember is the process that takes the writes of the floor when the callers are in another
+// process.
 func partFloorMember() (err error) {
 	var answers *sender
 	var numbers [maxCallers]atomic.Uint32 // of the writes that are not yet confirmed
@@ -97,7 +98,7 @@ func partFloorMember() (err error) {
 	}
 }
 
-// sender writes frames to a connection. What is added while a write is under way leaves together.
+// sender writes frames to a connection. Frames that are added during a write go out as one batch.
 type sender struct {
 	mu      sync.Mutex
 	added   *sync.Cond

@@ -26,12 +26,12 @@ import (
 // partHandoff measures how fast a member that joins three others receives its keys. All members are
 // in this process.
 func partHandoff(keyCount, size int) (values, error) {
-	nodes, err := three()
+	nodes, err := startThree()
 	if err != nil {
 		return nil, err
 	}
 	value := make([]byte, size)
-	if err := inTurn(loaders, keyCount, func(i int) error {
+	if err := inParallel(loaders, keyCount, func(i int) error {
 		_, err := nodes[0].KV().Put(context.Background(), key(i), value)
 		return err
 	}); err != nil {
@@ -47,7 +47,7 @@ func partHandoff(keyCount, size int) (values, error) {
 	}
 	// The other members learn of the end only with the next message of Raft, up to 100 ms later.
 	leader := slices.IndexFunc(nodes, func(n *chainmail.Node) bool { return coordinator.Of(n).IsLeader() })
-	took, err := enter(nodes[max(leader, 0)], "m4")
+	took, err := addToRing(nodes[max(leader, 0)], "m4")
 	if err := cmp.Or(err, stop()); err != nil {
 		return nil, err
 	}
@@ -76,8 +76,8 @@ func warmHeap(keyCount, size int) {
 	runtime.GC()
 }
 
-// three starts a cluster of three members in this process.
-func three() ([]*chainmail.Node, error) {
+// startThree starts a cluster of three members in this process.
+func startThree() ([]*chainmail.Node, error) {
 	var nodes []*chainmail.Node
 	voters := map[string]string{}
 	for _, id := range []string{"m1", "m2", "m3"} {
@@ -87,12 +87,12 @@ func three() ([]*chainmail.Node, error) {
 		}
 		nodes, voters[id] = append(nodes, n), n.Addr()
 	}
-	return nodes, formCluster(voters, nodes...)
+	return nodes, bootstrapNodes(voters, nodes...)
 }
 
-// enter puts a member that has joined on the ring. It returns how long the change took, from its
+// addToRing puts a member that has joined on the ring. It returns how long the change took, from its
 // submission to its end in the log.
-func enter(n *chainmail.Node, id string) (time.Duration, error) {
+func addToRing(n *chainmail.Node, id string) (time.Duration, error) {
 	ctx, done := context.WithTimeout(context.Background(), waitTimeout)
 	defer done()
 	if err := coordinator.Of(n).Await(ctx, func(p *membership.Placement) bool {
@@ -147,7 +147,7 @@ func partJoin(keyCount int, collect bool) (values, error) {
 	if collect {
 		go runtime.GC()
 		time.Sleep(window)
-	} else if _, err := enter(c.Node, "m4"); err != nil {
+	} else if _, err := addToRing(c.Node, "m4"); err != nil {
 		return nil, err
 	}
 	meanwhile, err := s.Take()
@@ -203,7 +203,7 @@ func partCopy(keyCount, size int, checked bool) (values, error) {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// checkTwice computes two checksums of a value. They stand for those of its page and of its frame.
+// checkTwice computes two checksums of a value. They represent those of its page and of its frame.
 func checkTwice(value []byte) {
 	crc32.Checksum(value, castagnoli)
 	crc32.Checksum(value, castagnoli)

@@ -6,7 +6,7 @@
 //	go run . write durable/64   only these rows, and those below them
 //	go run . --list             the names of the rows
 //
-// Everything is measured in processes of its own, which end before the next measurement begins. In
+// Everything is measured in separate processes, which end before the next measurement begins. In
 // each round ours and the others run in turn. The ratio is the median of the ratios of the rounds.
 // Above 1, ours is better.
 package main

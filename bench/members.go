@@ -74,7 +74,7 @@ func partMember(id, dir, join string) error {
 	}
 }
 
-// Questions that a member in a process of its own answers.
+// Commands that the parent sends to a member in a child process.
 const (
 	askHeap      = "heap"
 	beginProfile = "profile"
@@ -126,11 +126,11 @@ func (c *cluster) bootstrap(dir string) error {
 			return err
 		}
 	}
-	return formCluster(voters, c.Node)
+	return bootstrapNodes(voters, c.Node)
 }
 
-// formCluster bootstraps the members of this process with the given voters, and waits until they serve.
-func formCluster(voters map[string]string, nodes ...*chainmail.Node) (err error) {
+// bootstrapNodes bootstraps the members of this process with the given voters, and waits until they serve.
+func bootstrapNodes(voters map[string]string, nodes ...*chainmail.Node) (err error) {
 	for _, n := range nodes {
 		err = cmp.Or(err, coordinator.Of(n).Bootstrap(voters, true))
 	}
@@ -151,8 +151,8 @@ func (c *cluster) stop() error {
 	return err
 }
 
-// settle waits until the members have packed the copies that were just written, and have collected
-// the garbage. A measurement would otherwise pay for the writes before it.
+// settle waits until the members have compacted the copies that were just written, and have run the
+// garbage collector. A measurement would otherwise pay for the writes before it.
 func (c *cluster) settle() error {
 	time.Sleep(settleFor)
 	for _, m := range c.others {
@@ -190,15 +190,15 @@ const loaders = 64
 // fill writes a value of the given size to each key.
 func fill(n *chainmail.Node, keys []string, size int) error {
 	value := make([]byte, size)
-	return inTurn(loaders, len(keys), func(i int) error {
+	return inParallel(loaders, len(keys), func(i int) error {
 		_, err := n.KV().Put(context.Background(), keys[i], value)
 		return err
 	})
 }
 
-// inTurn calls f for each number below count, with inFlight calls at a time. It returns the first
+// inParallel calls f for each number below count, with inFlight calls at a time. It returns the first
 // error.
-func inTurn(inFlight, count int, f func(i int) error) error {
+func inParallel(inFlight, count int, f func(i int) error) error {
 	errs := make(chan error, inFlight)
 	var wg sync.WaitGroup
 	for w := range inFlight {

@@ -17,24 +17,24 @@ const (
 	posters    = 2048 // writes in flight while the keys are filled, so that many share a sync
 )
 
-// alone starts a cluster of one member on disk.
-func alone(dir string) (*chainmail.Node, error) {
+// startSingle starts a cluster of one member on disk.
+func startSingle(dir string) (*chainmail.Node, error) {
 	n, err := chainmail.Start(context.Background(), settings("m1", dir))
 	if err != nil {
 		return nil, err
 	}
-	return n, formCluster(map[string]string{n.ID(): n.Addr()}, n)
+	return n, bootstrapNodes(map[string]string{n.ID(): n.Addr()}, n)
 }
 
 // partFill writes the keys of partMillions.
 func partFill(count int, dir string) error {
 	go exitWithParent()
-	n, err := alone(dir)
+	n, err := startSingle(dir)
 	if err != nil {
 		return err
 	}
 	text := make([]byte, letterSize)
-	err = inTurn(posters, count, func(i int) error {
+	err = inParallel(posters, count, func(i int) error {
 		_, err := post.Ask(context.Background(), n, key(i), text)
 		return err
 	})
@@ -51,20 +51,20 @@ func partMillions(count int, dir string) (values, error) {
 		return nil, err
 	}
 	began := time.Now()
-	n, err := alone(dir)
+	n, err := startSingle(dir)
 	if err != nil {
 		return nil, err
 	}
 	ready := time.Since(began)
-	seen, err := pauses(n, count)
+	seen, err := longestPause(n, count)
 	return values{"ready": ready.Seconds(), "pause": ms(seen)}, cmp.Or(err, n.Admin().Crash())
 }
 
-// pauses reads one key all the time, and returns the longest time that a read takes. Meanwhile
+// longestPause reads one key all the time, and returns the longest time that a read takes. Meanwhile
 // other keys are written, and an operator looks at the member.
-func pauses(n *chainmail.Node, count int) (time.Duration, error) {
+func longestPause(n *chainmail.Node, count int) (time.Duration, error) {
 	ctx := context.Background()
-	if _, err := n.KV().Put(ctx, "pulse", nil); err != nil {
+	if _, err := n.KV().Put(ctx, "probe", nil); err != nil {
 		return 0, err
 	}
 	text := make([]byte, letterSize)
@@ -73,7 +73,7 @@ func pauses(n *chainmail.Node, count int) (time.Duration, error) {
 		return err
 	})
 	reads := load.StartSteady(time.Millisecond, func(int) error {
-		_, _, err := n.KV().Get(ctx, "pulse", rpc.ReadLocal())
+		_, _, err := n.KV().Get(ctx, "probe", rpc.ReadLocal())
 		return err
 	})
 	for end := time.Now().Add(askFor); time.Now().Before(end); time.Sleep(askFor / 10) {

@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// profileVariable tells the processes of a part where to write their profiles: the beginning of the
-// file names. Without it they write none.
+// profileVariable is the environment variable with the path prefix of a part's profiles. Without
+// it, none are written.
 const profileVariable = "CHAINMAIL_BENCH_PROFILE"
 
 // announceProfiles sets the names of the profiles of the next part. Those of an earlier round are
@@ -25,8 +25,8 @@ func announceProfiles(dir, part string) error {
 	return os.Setenv(profileVariable, filepath.Join(dir, strings.ReplaceAll(part, " ", "-")))
 }
 
-// heapRate is how many bytes lie between two allocations in a heap profile. It is low, because a
-// key has many small objects.
+// heapRate is the sampling interval of heap profiles, in bytes. It is low, because a key has many
+// small objects.
 const heapRate = 16 << 10
 
 // prepareHeap makes this process ready to write a heap profile, if one is wanted.

@@ -14,31 +14,31 @@ import (
 )
 
 const (
-	quietEnough = 0.25        // processors that others may use
-	sampleTime  = time.Second // how long the machine is watched before a measurement
-	glances     = 3           // one of them has to be quiet when the program starts
-	quietWithin = time.Minute // how long a later round waits for others
-	attempts    = 5           // how often a round is measured, if others disturb it
+	maxOtherLoad = 0.25        // processors that others may use
+	sampleTime   = time.Second // how long the machine is watched before a measurement
+	startSamples = 3           // one of them must be quiet when the program starts
+	quietTimeout = time.Minute // how long a later round waits for others
+	attempts     = 5           // how often a round is measured, if others disturb it
 )
 
 // refuseIfBusy returns an error if other processes use the processors.
-func refuseIfBusy() error { return waitQuiet(glances * sampleTime) }
+func refuseIfBusy() error { return waitQuiet(startSamples * sampleTime) }
 
 // waitQuiet waits until nothing uses the processors while this process does nothing.
 func waitQuiet(limit time.Duration) error {
 	for end := time.Now().Add(limit); ; {
-		before, err := allProcessors()
+		before, err := machineProcessorTime()
 		if err != nil {
 			return err
 		}
-		w := startWatch()
+		w := takeSample()
 		time.Sleep(sampleTime)
-		after, err := allProcessors()
+		after, err := machineProcessorTime()
 		if err != nil {
 			return err
 		}
 		used := float64(after-before) / float64(time.Since(w.began))
-		if used <= quietEnough {
+		if used <= maxOtherLoad {
 			return nil
 		}
 		if time.Now().After(end) {
@@ -53,15 +53,15 @@ func waitQuiet(limit time.Duration) error {
 // runs again.
 func quietly[T any](f func() (T, error)) (out T, err error) {
 	for range attempts {
-		if err := waitQuiet(quietWithin); err != nil {
+		if err := waitQuiet(quietTimeout); err != nil {
 			return out, err
 		}
-		w := startWatch()
+		w := takeSample()
 		if out, err = f(); err != nil {
 			return out, err
 		}
 		used := w.others()
-		if used <= quietEnough {
+		if used <= maxOtherLoad {
 			return out, nil
 		}
 		fmt.Fprintf(os.Stderr, "bench: others used %.1f processors during this round (%s), so it is repeated\n", used, w.busiest())
@@ -70,8 +70,8 @@ func quietly[T any](f func() (T, error)) (out T, err error) {
 		"wait until they are done, or use --busy to get rough numbers anyway", attempts)
 }
 
-// allProcessors returns the time for which the processors of the machine have run programs.
-func allProcessors() (time.Duration, error) {
+// machineProcessorTime returns the time for which the processors of the machine have run programs.
+func machineProcessorTime() (time.Duration, error) {
 	b, err := os.ReadFile("/proc/stat")
 	if err != nil {
 		return 0, fmt.Errorf("cannot see whether other processes use the processors; run with --busy if none does: %w", err)
@@ -111,13 +111,13 @@ func usedBy(pid int) used {
 	return used{inTicks(f[11]) + inTicks(f[12]), inTicks(f[13]) + inTicks(f[14])}
 }
 
-// watch remembers how much processor time each other process has used at one moment.
-type watch struct {
+// cpuSample is the processor time that each other process had used at one moment.
+type cpuSample struct {
 	began time.Time
 	each  map[int]time.Duration
 }
 
-func startWatch() watch { return watch{time.Now(), eachProcess()} }
+func takeSample() cpuSample { return cpuSample{time.Now(), eachProcess()} }
 
 // eachProcess returns the processor times of the other processes. Each one counts for its children
 // that have ended, so the sum is also right for short-lived processes.
@@ -133,9 +133,9 @@ func eachProcess() map[int]time.Duration {
 	return out
 }
 
-// others returns how many processors other processes have used since the watch began. The children
+// others returns how many processors other processes have used since the sample. The children
 // of this process must have ended.
-func (w watch) others() float64 {
+func (w cpuSample) others() float64 {
 	var sum time.Duration
 	for _, t := range eachProcess() {
 		sum += t
@@ -146,8 +146,8 @@ func (w watch) others() float64 {
 	return float64(sum) / float64(time.Since(w.began))
 }
 
-// busiest names the processes that have used most since the watch began.
-func (w watch) busiest() string {
+// busiest names the processes that have used most since the sample.
+func (w cpuSample) busiest() string {
 	now := eachProcess()
 	since := func(pid int) time.Duration { return now[pid] - w.each[pid] }
 	var pids []int

@@ -27,15 +27,15 @@ func partHandler() (values, error) {
 	return values{"p50": us(res.P50), "allocations": float64(after.Mallocs-before.Mallocs) / float64(res.Calls)}, n.Admin().Crash()
 }
 
-// restWait is longer than members wait before they make the memory of an unused copy smaller.
-const restWait = 8 * time.Second
+// compactionWait is longer than members wait before they compact an unused copy in memory.
+const compactionWait = 8 * time.Second
 
-// shrunk returns the heap of a member when it has not become smaller for restWait.
-func shrunk(heap func() (float64, error)) (float64, error) {
+// settledHeap returns the heap size of a member once it has not shrunk for compactionWait.
+func settledHeap(heap func() (float64, error)) (float64, error) {
 	var minimum float64
 	look := time.NewTicker(time.Second)
 	defer look.Stop()
-	for since := time.Now(); time.Since(since) < restWait; <-look.C {
+	for since := time.Now(); time.Since(since) < compactionWait; <-look.C {
 		bytes, err := heap()
 		if err != nil {
 			return 0, err
@@ -66,7 +66,7 @@ func partMemory(keyCount int) (values, error) {
 	if err := fill(c.Node, keys, size); err != nil {
 		return nil, err
 	}
-	full, err := shrunk(other)
+	full, err := settledHeap(other)
 	if err != nil {
 		return nil, err
 	}

@@ -24,19 +24,19 @@ const (
 var (
 	warmUp    = time.Second
 	window    = 3 * time.Second
-	settleFor = restWait         // how long cluster.settle waits
+	settleFor = compactionWait   // how long cluster.settle waits
 	askFor    = 30 * time.Second // how long partMillions looks for pauses
 )
 
 // measureWrites keeps writes in flight. The processor time is that of all processes together.
 func measureWrites(inFlight int, children []*child, write func(worker int, r *rand.Rand) error) (values, error) {
-	before := processors(children)
+	before := processorTime(children)
 	res, err := load.Closed(inFlight, warmUp, window, write)
 	if err != nil {
 		return nil, err
 	}
 	return values{"calls": float64(res.Calls), "rate": res.Rate, "p50": us(res.P50),
-		"p99": us(res.P99), "processor": us(processors(children)-before) / float64(res.Calls)}, nil
+		"p99": us(res.P99), "processor": us(processorTime(children)-before) / float64(res.Calls)}, nil
 }
 
 // partCluster writes to a cluster of three processes, with idempotency keys. The caller's process is one
@@ -61,25 +61,26 @@ func partCluster(inFlight int, owner, dir string) (values, error) {
 	return v, cmp.Or(err, stop(), c.stop())
 }
 
-// clientTurns is how often partClient changes between its two kinds of callers. The speed of the machine
-// changes by more within some seconds than they differ.
-const clientTurns = 12
+// clientRounds is how often partClient alternates between its two kinds of callers. Within some
+// seconds, the speed of the machine varies by more than they differ.
+const clientRounds = 12
 
-// putsOf returns the writes of a turn. They go to manyKeys keys from the first one on.
+// putsOf returns a function that runs one round of writes. They go to manyKeys keys, starting at
+// first.
 func putsOf(kv kv.Client, first, inFlight int) func() (load.Result, error) {
 	value, keys := make([]byte, valueSize), make([]string, manyKeys)
 	for i := range keys {
 		keys[i] = key(first + i)
 	}
 	return func() (load.Result, error) {
-		return load.Closed(inFlight, warmUp/clientTurns, window/clientTurns, func(_ int, r *rand.Rand) error {
+		return load.Closed(inFlight, warmUp/clientRounds, window/clientRounds, func(_ int, r *rand.Rand) error {
 			_, err := kv.Put(context.Background(), keys[r.IntN(manyKeys)], value)
 			return err
 		})
 	}
 }
 
-// partClient writes like partCluster, in turns from a member and from a process that is not a member.
+// partClient writes like partCluster, alternately from a member and from a process that is not a member.
 // Each has its own keys.
 func partClient(inFlight int) (values, error) {
 	c, err := startCluster("")
@@ -90,7 +91,7 @@ func partClient(inFlight int) (values, error) {
 	if err != nil {
 		return nil, err
 	}
-	turns := []func() (load.Result, error){putsOf(c.KV(), 0, inFlight), func() (r load.Result, err error) {
+	callers := []func() (load.Result, error){putsOf(c.KV(), 0, inFlight), func() (r load.Result, err error) {
 		err = caller.ask("write", &r)
 		return r, err
 	}}
@@ -99,23 +100,23 @@ func partClient(inFlight int) (values, error) {
 		return nil, err
 	}
 	v := values{}
-	for round := -clientTurns / 2; round < clientTurns; round++ { // the first ones create the keys
+	for round := -clientRounds / 2; round < clientRounds; round++ { // the first ones create the keys
 		for i, name := range []string{"inside", "outside"} {
-			before := processors(c.others)
-			r, err := turns[i]()
+			before := processorTime(c.others)
+			r, err := callers[i]()
 			if err != nil {
 				return nil, err
 			}
 			if round >= 0 {
-				v[name] += r.Rate / clientTurns
-				v[name+"/members"] += us(processors(c.others)-before) / float64(max(r.Calls, 1)) / clientTurns
+				v[name] += r.Rate / clientRounds
+				v[name+"/members"] += us(processorTime(c.others)-before) / float64(max(r.Calls, 1)) / clientRounds
 			}
 		}
 	}
 	return v, cmp.Or(stop(), caller.stop(), c.stop())
 }
 
-// partCaller is the caller of partClient. It takes a turn whenever it is asked.
+// partCaller is the caller of partClient. It runs one round whenever it is asked.
 func partCaller(inFlight int, member string) error {
 	ctx := context.Background()
 	c, err := client.Dial(ctx, client.Config{Members: []string{member}})
@@ -126,10 +127,10 @@ func partCaller(inFlight int, member string) error {
 	if err != nil {
 		return err
 	}
-	turn := putsOf(c.KV(), manyKeys, inFlight)
+	round := putsOf(c.KV(), manyKeys, inFlight)
 	for in := json.NewDecoder(os.Stdin); err == nil && in.Decode(new(string)) == nil; {
 		var r load.Result
-		if r, err = turn(); err == nil {
+		if r, err = round(); err == nil {
 			err = json.NewEncoder(os.Stdout).Encode(r)
 		}
 	}

@@ -42,8 +42,8 @@ type Options struct {
 }
 
 const (
-	firstVoters = 5 // the default of Membership.MaxVoters; later members join
-	lookEvery   = 10 * time.Millisecond
+	maxVoters    = 5 // the default of Membership.MaxVoters; later members join
+	pollInterval = 10 * time.Millisecond
 )
 
 // timing holds the settings that depend on whether the clock is virtual.
@@ -58,7 +58,8 @@ type timing struct {
 // and both they and each worker's ticks make virtual time slower to simulate.
 var (
 	realTiming    = timing{heartbeat: 200 * time.Millisecond, downAfter: time.Second, waitTimeout: 2 * time.Minute}
-	virtualTiming = timing{heartbeat: 2 * time.Second, commit: 250 * time.Millisecond, downAfter: time.Second, waitTimeout: 5 * time.Minute, workers: 1}
+	virtualTiming = timing{heartbeat: 2 * time.Second, commit: 250 * time.Millisecond, downAfter: time.Second,
+		waitTimeout: 5 * time.Minute, workers: 1}
 )
 
 // currentTiming recognises a synctest bubble by its clock, which starts in the year 2000.
@@ -94,7 +95,8 @@ type member struct {
 	paused  bool
 }
 
-func (m *member) works() bool { return !m.dead && !m.paused && !m.leaving }
+// isActive reports whether the member runs and takes calls.
+func (m *member) isActive() bool { return !m.dead && !m.paused && !m.leaving }
 
 // New starts a cluster in this process, and returns when all members serve. The cluster is closed
 // when the test ends.
@@ -104,7 +106,8 @@ func New(t TB, o Options) *Cluster {
 	t.Helper()
 	o.Members = cmp.Or(o.Members, 3)
 	if o.Members < 0 || o.Replicas < 0 || o.Heartbeat < 0 || o.RemoveDownAfter < 0 {
-		t.Fatalf("chainmailtest: Members is %d, Replicas %d, Heartbeat %s, RemoveDownAfter %s; none of them may be negative", o.Members, o.Replicas, o.Heartbeat, o.RemoveDownAfter)
+		t.Fatalf("chainmailtest: Members is %d, Replicas %d, Heartbeat %s, RemoveDownAfter %s; none of them may be negative",
+			o.Members, o.Replicas, o.Heartbeat, o.RemoveDownAfter)
 	}
 	c := &Cluster{t: t, opts: o, timing: currentTiming(), net: NewNetwork(), dir: t.TempDir()}
 	c.handle = calls.Via(anyMember{c})
@@ -112,7 +115,7 @@ func New(t TB, o Options) *Cluster {
 	c.timing.waitTimeout += o.RemoveDownAfter
 	t.Cleanup(c.close)
 	voters := map[string]string{}
-	for i := range min(o.Members, firstVoters) {
+	for i := range min(o.Members, maxVoters) {
 		m := c.start(i)
 		voters[m.id] = m.node.Addr()
 	}
@@ -122,7 +125,7 @@ func New(t TB, o Options) *Cluster {
 		}
 	}
 	for i := range len(voters) {
-		c.ready(i)
+		c.awaitReady(i)
 	}
 	if more := o.Members - len(voters); more > 0 {
 		c.Add(more)
@@ -133,15 +136,17 @@ func New(t TB, o Options) *Cluster {
 
 func (c *Cluster) config(i int, h *host) chainmail.Config {
 	cfg := chainmail.Config{
-		NodeID: h.name, ClusterName: c.t.Name(), BindAddr: Address(h.name), Network: h, DataDir: filepath.Join(c.dir, h.name), Store: chainmail.StoreMemory,
+		NodeID: h.name, ClusterName: c.t.Name(), BindAddr: Address(h.name), Network: h,
+		DataDir: filepath.Join(c.dir, h.name), Store: chainmail.StoreMemory,
 		Replicas: c.opts.Replicas, Types: c.opts.Types, Raft: chainmail.Raft{Heartbeat: c.timing.heartbeat, CommitTimeout: c.timing.commit},
-		Membership: chainmail.Membership{DownAfter: c.timing.downAfter, RemoveDownAfter: c.opts.RemoveDownAfter}, TLS: chainmail.TLS{Mode: chainmail.TLSInsecure},
+		Membership: chainmail.Membership{DownAfter: c.timing.downAfter, RemoveDownAfter: c.opts.RemoveDownAfter},
+		TLS:        chainmail.TLS{Mode: chainmail.TLSInsecure},
 	}
 	if c.opts.Durable {
 		cfg.Store = chainmail.StoreBolt
 	}
 	cfg.Workers, cfg.Dependencies = c.timing.workers, c.opts.Dependencies
-	cfg.OnRemoved = func(ctx context.Context) { c.letGo(ctx, i) }
+	cfg.OnRemoved = func(ctx context.Context) { c.drain(ctx, i) }
 	if c.opts.Config != nil {
 		c.opts.Config(i, &cfg)
 	}
@@ -204,13 +209,13 @@ func (c *Cluster) Len() int { return len(c.all()) }
 // Restart, Node returns a new node.
 func (c *Cluster) Node(i int) *chainmail.Node {
 	c.t.Helper()
-	c.known("Node", i)
+	c.checkIndexes("Node", i)
 	return c.all()[i].node
 }
 
-// known fails the test if a member index is out of range. what names the calling method. Call it
-// before changing anything or taking a lock.
-func (c *Cluster) known(what string, which ...int) {
+// checkIndexes fails the test if a member index is out of range. what names the calling method.
+// Call it before changing anything or taking a lock.
+func (c *Cluster) checkIndexes(what string, which ...int) {
 	c.t.Helper()
 	n := c.Len()
 	for _, i := range which {
@@ -226,7 +231,7 @@ func (c *Cluster) Any() *chainmail.Node {
 	defer c.mu.Unlock()
 	for range c.members {
 		c.next++
-		if m := c.members[c.next%len(c.members)]; m.works() {
+		if m := c.members[c.next%len(c.members)]; m.isActive() {
 			return m.node
 		}
 	}
@@ -269,7 +274,7 @@ func (c *Cluster) Owner(typ, key string) int {
 // newest returns the running member with the newest placement, or nil.
 func newest(all []member) (best *chainmail.Node) {
 	for _, m := range all {
-		if m.works() && (best == nil || coordinator.Of(m.node).Placement().Revision > coordinator.Of(best).Placement().Revision) {
+		if m.isActive() && (best == nil || coordinator.Of(m.node).Placement().Revision > coordinator.Of(best).Placement().Revision) {
 			best = m.node
 		}
 	}
@@ -289,7 +294,7 @@ func (c *Cluster) Remove(which ...int) { c.t.Helper(); c.Change(0, which...) }
 // members.
 func (c *Cluster) Change(add int, remove ...int) []int {
 	c.t.Helper()
-	c.known("Change", remove...)
+	c.checkIndexes("Change", remove...)
 	if add < 0 {
 		c.t.Fatalf("chainmailtest: Change adds %d members", add)
 	}
@@ -308,11 +313,11 @@ func (c *Cluster) Change(add int, remove ...int) []int {
 	if len(q.Add)+len(q.Remove) == 0 {
 		return nil
 	}
-	c.finish(c.submit(q))
+	c.awaitChange(c.submit(q))
 	for _, i := range remove {
 		c.retire(i)
 	}
-	c.ready(added...)
+	c.awaitReady(added...)
 	c.until("ownership has settled", func(ctx context.Context) error {
 		return report.CheckOwnership(c.Any().Admin().Members(ctx))
 	})
@@ -324,7 +329,7 @@ func (c *Cluster) join(m *member) {
 	c.t.Helper()
 	var addrs []string
 	for _, x := range c.all() {
-		if x.works() && x.id != m.id {
+		if x.isActive() && x.id != m.id {
 			addrs = append(addrs, x.node.Addr())
 		}
 	}
@@ -346,7 +351,7 @@ func (c *Cluster) submit(q admin.ChangeRequest) (id string) {
 	c.t.Helper()
 	c.until(fmt.Sprintf("change +%v -%v is taken", q.Add, q.Remove), func(ctx context.Context) (err error) {
 		for _, m := range c.all() {
-			if !m.works() {
+			if !m.isActive() {
 				continue
 			}
 			ctx, done := context.WithTimeout(ctx, 5*c.timing.heartbeat)
@@ -367,8 +372,8 @@ func (c *Cluster) submit(q admin.ChangeRequest) (id string) {
 	return id
 }
 
-// finish waits until the change with the given ID is done.
-func (c *Cluster) finish(id string) {
+// awaitChange waits until the change with the given ID is done.
+func (c *Cluster) awaitChange(id string) {
 	c.t.Helper()
 	c.until("change "+id+" is done", func(ctx context.Context) error {
 		n := newest(c.all())
@@ -387,16 +392,16 @@ func (c *Cluster) finish(id string) {
 	})
 }
 
-// letGo drains member i after its removal: it stops Any from returning the member, and waits until
+// drain drains member i after its removal: it stops Any from returning the member, and waits until
 // the calls in flight through it have been answered.
-func (c *Cluster) letGo(ctx context.Context, i int) {
+func (c *Cluster) drain(ctx context.Context, i int) {
 	c.mu.Lock()
 	m := c.members[i]
 	m.leaving = true
 	c.mu.Unlock()
 	for open := 1; open > 0; {
 		select {
-		case <-time.After(lookEvery): // a caller may have just got the member from Any
+		case <-time.After(pollInterval): // a caller may have just got the member from Any
 		case <-ctx.Done():
 			return
 		}
@@ -422,14 +427,14 @@ func (c *Cluster) retire(i int) {
 			}
 		})
 	}
-	c.stop(i)
+	c.kill(i)
 	c.mu.Lock()
 	c.members[i].removed = true
 	c.mu.Unlock()
 }
 
-// ready waits until the given members are serving.
-func (c *Cluster) ready(which ...int) {
+// awaitReady waits until the given members are serving.
+func (c *Cluster) awaitReady(which ...int) {
 	c.t.Helper()
 	for _, i := range which {
 		ctx, done := context.WithTimeout(context.Background(), c.timing.waitTimeout)
@@ -455,7 +460,7 @@ func (c *Cluster) until(what string, f func(ctx context.Context) error) {
 			why = err
 		}
 		select {
-		case <-time.After(lookEvery):
+		case <-time.After(pollInterval):
 		case <-ctx.Done():
 			c.t.Fatalf("chainmailtest: not in %s: %s: %v", c.timing.waitTimeout, what, why)
 		}

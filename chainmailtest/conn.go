@@ -12,7 +12,7 @@ import (
 // conn is one end of a connection.
 type conn struct {
 	host          *host
-	in, out       *line
+	in, out       *pipe
 	local, remote netAddr
 }
 
@@ -26,13 +26,13 @@ func (c *conn) Close() error {
 	c.host.mu.Lock()
 	delete(c.host.conns, c)
 	c.host.mu.Unlock()
-	c.shut()
+	c.closePipes()
 	return nil
 }
 
-func (c *conn) shut() {
-	c.out.finish()
-	c.in.leave()
+func (c *conn) closePipes() {
+	c.out.closeWrite()
+	c.in.closeRead()
 }
 
 func (c *conn) SetDeadline(t time.Time) error {
@@ -40,52 +40,58 @@ func (c *conn) SetDeadline(t time.Time) error {
 	return c.SetWriteDeadline(t)
 }
 
-func (c *conn) SetReadDeadline(t time.Time) error  { c.in.until(&c.in.readEnd, t); return nil }
-func (c *conn) SetWriteDeadline(t time.Time) error { c.out.until(&c.out.writeEnd, t); return nil }
-
-// lineBytes is the buffer size of one direction of a connection. Write blocks while the buffer is
-// full.
-const lineBytes = 256 << 10
-
-// line is one direction of a connection: a buffered pipe that can be delayed or blocked.
-type line struct {
-	n    *Network
-	way  way
-	back *line
-
-	mu       sync.Mutex
-	open     bool
-	delay    time.Duration
-	parts    []part
-	size     int
-	finished bool // the writer has closed the connection
-	left     bool // the reader has closed the connection
-	readEnd  time.Time
-	writeEnd time.Time
-	changed  chan struct{} // nil while nobody waits
+func (c *conn) SetReadDeadline(t time.Time) error {
+	c.in.setDeadline(&c.in.readDeadline, t)
+	return nil
+}
+func (c *conn) SetWriteDeadline(t time.Time) error {
+	c.out.setDeadline(&c.out.writeDeadline, t)
+	return nil
 }
 
-// part is the data of one Write. A part without data marks EOF.
-type part struct {
+// pipeBytes is the buffer size of one direction of a connection. Write blocks while the buffer is
+// full.
+const pipeBytes = 256 << 10
+
+// pipe is one direction of a connection. It is buffered, and can be delayed or blocked.
+type pipe struct {
+	n    *Network
+	link link
+	back *pipe
+
+	mu            sync.Mutex
+	open          bool
+	delay         time.Duration
+	chunks        []chunk
+	size          int
+	writerClosed  bool // the writer has closed the connection
+	readerClosed  bool // the reader has closed the connection
+	readDeadline  time.Time
+	writeDeadline time.Time
+	changed       chan struct{} // nil while nobody waits
+}
+
+// chunk is the data of one Write. A chunk without data marks EOF.
+type chunk struct {
 	due  time.Time // delivery time; zero means immediately
 	data []byte
 }
 
-// pair creates both directions of a connection.
-func (n *Network) pair(a, b string) (there, back *line) {
+// newPipes creates both directions of a connection.
+func (n *Network) newPipes(a, b string) (there, back *pipe) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	there, back = &line{n: n, way: way{a, b}}, &line{n: n, way: way{b, a}}
+	there, back = &pipe{n: n, link: link{a, b}}, &pipe{n: n, link: link{b, a}}
 	there.back, back.back = back, there
-	for _, l := range []*line{there, back} {
-		l.open, l.delay = n.open(l.way), n.delay[l.way]
-		n.lines[l] = true
+	for _, l := range []*pipe{there, back} {
+		l.open, l.delay = n.open(l.link), n.delay[l.link]
+		n.pipes[l] = true
 	}
 	return there, back
 }
 
-// do calls f with mu held, and then wakes all goroutines that wait on the line.
-func (l *line) do(f func()) {
+// do calls f with mu held, and then wakes all goroutines that wait on the pipe.
+func (l *pipe) do(f func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	f()
@@ -93,114 +99,114 @@ func (l *line) do(f func()) {
 }
 
 // wake wakes all waiting goroutines. The caller holds mu.
-func (l *line) wake() {
+func (l *pipe) wake() {
 	if l.changed != nil {
 		close(l.changed)
 		l.changed = nil
 	}
 }
 
-func (l *line) until(end *time.Time, t time.Time) { l.do(func() { *end = t }) }
-func (l *line) isOpen() bool                      { l.mu.Lock(); defer l.mu.Unlock(); return l.open }
+func (l *pipe) setDeadline(end *time.Time, t time.Time) { l.do(func() { *end = t }) }
+func (l *pipe) isOpen() bool                            { l.mu.Lock(); defer l.mu.Unlock(); return l.open }
 
-// set opens or blocks the line and sets its delay. It also wakes the writer of the opposite
+// set opens or blocks the pipe and sets its delay. It also wakes the writer of the opposite
 // direction, which may now find out that its reader has closed the connection.
-func (l *line) set(open bool, delay time.Duration) {
+func (l *pipe) set(open bool, delay time.Duration) {
 	l.do(func() { l.open, l.delay = open, delay })
 	l.back.do(func() {})
 }
 
-// finish closes the writing end. The reader gets all data written so far, and then EOF.
-func (l *line) finish() {
+// closeWrite closes the writing end. The reader gets all data written so far, and then EOF.
+func (l *pipe) closeWrite() {
 	l.do(func() {
-		if !l.finished {
-			l.finished = true
-			l.parts = append(l.parts, part{due: l.due()})
+		if !l.writerClosed {
+			l.writerClosed = true
+			l.chunks = append(l.chunks, chunk{due: l.due()})
 		}
 	})
 }
 
-// leave closes the reading end and discards buffered data.
-func (l *line) leave() {
-	l.do(func() { l.left, l.parts = true, nil })
+// closeRead closes the reading end and discards buffered data.
+func (l *pipe) closeRead() {
+	l.do(func() { l.readerClosed, l.chunks = true, nil })
 	l.n.mu.Lock()
-	delete(l.n.lines, l)
+	delete(l.n.pipes, l)
 	l.n.mu.Unlock()
 }
 
 // due returns the delivery time for data that is written now. It is never before that of earlier
 // data. The caller holds mu.
-func (l *line) due() (at time.Time) {
+func (l *pipe) due() (at time.Time) {
 	if l.delay > 0 {
 		at = time.Now().Add(l.delay)
 	}
-	if k := len(l.parts); k > 0 && l.parts[k-1].due.After(at) {
-		at = l.parts[k-1].due
+	if k := len(l.chunks); k > 0 && l.chunks[k-1].due.After(at) {
+		at = l.chunks[k-1].due
 	}
 	return at
 }
 
-func past(t time.Time) bool { return !t.IsZero() && !time.Now().Before(t) }
+func isPast(t time.Time) bool { return !t.IsZero() && !time.Now().Before(t) }
 
-func (l *line) read(b []byte) (int, error) {
+func (l *pipe) read(b []byte) (int, error) {
 	for {
 		l.mu.Lock()
-		end := l.readEnd
+		end := l.readDeadline
 		switch {
-		case l.left:
+		case l.readerClosed:
 			l.mu.Unlock()
 			return 0, net.ErrClosed
-		case past(end):
+		case isPast(end):
 			l.mu.Unlock()
 			return 0, os.ErrDeadlineExceeded
-		case l.open && len(l.parts) > 0 && (l.parts[0].due.IsZero() || past(l.parts[0].due)):
+		case l.open && len(l.chunks) > 0 && (l.chunks[0].due.IsZero() || isPast(l.chunks[0].due)):
 			defer l.mu.Unlock()
 			return l.take(b)
-		case l.open && len(l.parts) > 0 && (end.IsZero() || l.parts[0].due.Before(end)):
-			end = l.parts[0].due
+		case l.open && len(l.chunks) > 0 && (end.IsZero() || l.chunks[0].due.Before(end)):
+			end = l.chunks[0].due
 		}
 		l.wait(end)
 	}
 }
 
-// take copies delivered data from the first part into b. The caller holds mu.
-func (l *line) take(b []byte) (int, error) {
-	p := &l.parts[0]
+// take copies delivered data from the first chunk into b. The caller holds mu.
+func (l *pipe) take(b []byte) (int, error) {
+	p := &l.chunks[0]
 	if len(p.data) == 0 {
 		return 0, io.EOF
 	}
 	k := copy(b, p.data)
 	p.data = p.data[k:]
-	if l.size >= lineBytes {
+	if l.size >= pipeBytes {
 		l.wake()
 	}
 	l.size -= k
 	if len(p.data) == 0 {
-		l.parts = l.parts[1:]
+		l.chunks = l.chunks[1:]
 	}
 	return k, nil
 }
 
-func (l *line) write(b []byte) (n int, err error) {
+func (l *pipe) write(b []byte) (n int, err error) {
 	for len(b) > 0 {
-		heard := l.back.isOpen() // the reader's Close is reported over the opposite direction
+		backOpen := l.back.isOpen() // the reader's Close is reported over the opposite direction
 		l.mu.Lock()
 		switch {
-		case l.finished:
+		case l.writerClosed:
 			l.mu.Unlock()
 			return n, net.ErrClosed
-		case l.left && heard:
+		case l.readerClosed && backOpen:
 			l.mu.Unlock()
 			return n, syscall.EPIPE
-		case past(l.writeEnd):
+		case isPast(l.writeDeadline):
 			l.mu.Unlock()
 			return n, os.ErrDeadlineExceeded
-		case l.size >= lineBytes:
-			l.wait(l.writeEnd)
+		case l.size >= pipeBytes:
+			l.wait(l.writeDeadline)
 			continue
 		}
-		k := min(len(b), lineBytes-l.size)
-		l.parts = append(l.parts, part{l.due(), append([]byte(nil), b[:k]...)})
+		k := min(len(b), pipeBytes-l.size)
+		l.chunks = append(l.chunks, chunk{l.due(), append([]byte(nil), b[:k]...)})
 		l.size += k
 		l.wake()
 		l.mu.Unlock()
@@ -209,9 +215,9 @@ func (l *line) write(b []byte) (n int, err error) {
 	return n, nil
 }
 
-// wait blocks until the line changes, or until the deadline end if that is not zero. The caller
+// wait blocks until the pipe changes, or until the deadline end if that is not zero. The caller
 // holds mu. wait releases it and returns without it.
-func (l *line) wait(end time.Time) {
+func (l *pipe) wait(end time.Time) {
 	if l.changed == nil {
 		l.changed = make(chan struct{})
 	}

@@ -16,10 +16,10 @@ import (
 	"chainmail/internal/testenv"
 )
 
-// worker has a body that runs as long as its activation does.
+// worker has a Run function that lasts as long as its activation.
 type worker struct{ Off bool }
 
-// workers counts how often the body of each key has begun.
+// workers counts how often the Run function of each key has started.
 type workers struct {
 	t           *actor.Type[worker]
 	start, stop *actor.Method[actor.None, actor.None]
@@ -57,9 +57,9 @@ func (w *workers) of(key string) int {
 	return w.begun[key]
 }
 
-// TestWorkGoesOnElsewhere kills the owner of keys with running bodies, again and again. Within a
-// second after the owner is taken for dead, the bodies run elsewhere. A body that was stopped in
-// order never begins again.
+// TestWorkGoesOnElsewhere repeatedly kills the owner of keys that have a Run function. Within a
+// second after the owner is marked down, these functions run elsewhere. A key that was stopped with
+// Turn.Stop never starts again.
 func TestWorkGoesOnElsewhere(t *testing.T) {
 	w := newWorkers()
 	inBubble(t, chainmailtest.Options{Durable: true, Types: []actor.Registered{w.t}}, func(t *testing.T, c *chainmailtest.Cluster) {
@@ -87,7 +87,7 @@ func TestWorkGoesOnElsewhere(t *testing.T) {
 			}
 			w.mu.Unlock()
 			c.Kill(victim)
-			for c.Owner("worker", owned[0]) == victim { // until it is taken for dead
+			for c.Owner("worker", owned[0]) == victim { // until it is marked down
 				time.Sleep(10 * time.Millisecond)
 			}
 			time.Sleep(time.Second)
@@ -98,7 +98,7 @@ func TestWorkGoesOnElsewhere(t *testing.T) {
 			}
 			c.Restart(victim)
 			c.Settle()
-			time.Sleep(20 * time.Second) // enough for several walks of the sweep
+			time.Sleep(20 * time.Second) // enough for several passes of the sweep
 			for k := range victim + 1 {
 				if key := fmt.Sprint("w", k); w.of(key) != before[key] {
 					t.Errorf("%s was stopped in order and was begun %d times more", key, w.of(key)-before[key])
@@ -108,9 +108,9 @@ func TestWorkGoesOnElsewhere(t *testing.T) {
 	})
 }
 
-// TestManyKeysAreReactivated kills a member that owns very many keys with running bodies. The other
-// members start these bodies at a limited rate. Meanwhile calls to other keys are answered about as
-// fast as before.
+// TestManyKeysAreReactivated kills a member that owns very many keys with a Run function. The other
+// members restart these functions at a limited rate. Meanwhile calls to other keys are answered
+// about as fast as before.
 func TestManyKeysAreReactivated(t *testing.T) {
 	testenv.SkipIfShort(t)
 	keys := 20_000
@@ -132,28 +132,28 @@ func TestManyKeysAreReactivated(t *testing.T) {
 	}
 	began := time.Now()
 	eachOf(t, mine, func(key string) error { _, err := w.start.Ask(ctx, c.Node(victim), key, actor.None{}); return err })
-	for w.total.Load() < int64(keys) && time.Since(began) < time.Minute { // bodies begin by themselves, after the answer
+	for w.total.Load() < int64(keys) && time.Since(began) < time.Minute { // Run starts after the answer
 		time.Sleep(time.Millisecond)
 	}
 	t.Logf("%d keys were started in %s", keys, time.Since(began).Round(time.Millisecond))
 
-	var fore []string // keys of the other members
-	for k := 0; len(fore) < 50; k++ {
+	var foreground []string // keys of the other members
+	for k := 0; len(foreground) < 50; k++ {
 		key := fmt.Sprint("f", k)
 		if loc, err := c.Node(0).Admin().Locate("counter", key); err == nil && loc.Owner != c.Node(victim).ID() {
-			fore = append(fore, key)
+			foreground = append(foreground, key)
 		}
 	}
-	const timing = time.Millisecond
-	ask := func(until func() bool) (waits, late []time.Duration) { // late: how much longer than pace the machine slept
+	const interval = time.Millisecond
+	ask := func(until func() bool) (waits, late []time.Duration) { // late: by how much each sleep overran
 		for i := 0; !until(); i++ {
 			began := time.Now()
-			if _, err := c.Node(i%2).Counter().Add(ctx, fore[i%len(fore)], 1); err != nil {
+			if _, err := c.Node(i%2).Counter().Add(ctx, foreground[i%len(foreground)], 1); err != nil {
 				t.Errorf("a foreground ask: %v", err)
 			}
 			answered := time.Now()
-			time.Sleep(timing)
-			waits, late = append(waits, answered.Sub(began)), append(late, time.Since(answered)-timing)
+			time.Sleep(interval)
+			waits, late = append(waits, answered.Sub(began)), append(late, time.Since(answered)-interval)
 		}
 		return waits, late
 	}
@@ -168,7 +168,8 @@ func TestManyKeysAreReactivated(t *testing.T) {
 		}
 	}
 	a, b := p99(calm), p99(busy)
-	t.Logf("%d bodies run again %s after the owner was killed, %.0f a second; foreground asks p50 %s and p99 %s before, p50 %s and p99 %s during it (%d asks)",
+	t.Logf("%d keys run again %s after the owner was killed, %.0f a second; "+
+		"foreground asks p50 %s and p99 %s before, p50 %s and p99 %s during it (%d asks)",
 		keys, took.Round(time.Millisecond), float64(keys)/took.Seconds(), calm[len(calm)/2], a, busy[len(busy)/2], b, len(busy))
 	if !testenv.CheckRealTime {
 		return

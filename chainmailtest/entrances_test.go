@@ -21,7 +21,7 @@ import (
 	"chainmail/rpc"
 )
 
-// An invalid call is rejected at every entrance, and leaves neither an activation nor a copy.
+// An invalid call is rejected at every entry point, and leaves neither an activation nor a copy.
 func TestInvalidCallsAreNotRouted(t *testing.T) {
 	inBubble(t, chainmailtest.Options{Members: 1, Durable: true}, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx, long := t.Context(), strings.Repeat("x", 33<<10)
@@ -39,7 +39,7 @@ func TestInvalidCallsAreNotRouted(t *testing.T) {
 			{Type: "kv", Key: "k", Method: long},
 		} {
 			errs := map[string]error{}
-			_, errs["Node.Ask"] = c.Node(0).Invoke(ctx, rpc.Request{Type: call.Type, Key: call.Key, Method: call.Method})
+			_, errs["Node.Invoke without options"] = c.Node(0).Invoke(ctx, rpc.Request{Type: call.Type, Key: call.Key, Method: call.Method})
 			for name, a := range map[string]actor.Asker{"Node": c.Node(0), "client": c.Client()} {
 				_, errs[name+".Invoke"] = a.Invoke(ctx, call)
 				errs[name+".Tell"] = a.Tell(ctx, call)
@@ -77,7 +77,10 @@ func TestOneCallerCannotFillAMember(t *testing.T) {
 		keys       int
 		fromClient bool
 		maxHeld    int // parts of 16
-	}{{"client, one key", 1, true, 4}, {"client, many keys", 10, true, 4}, {"member, one key", 1, false, 4}, {"member, many keys", 10, false, 12}} {
+	}{
+		{"client, one key", 1, true, 4}, {"client, many keys", 10, true, 4},
+		{"member, one key", 1, false, 4}, {"member, many keys", 10, false, 12},
+	} {
 		t.Run(x.name, func(t *testing.T) {
 			inBubble(t, o, func(t *testing.T, c *chainmailtest.Cluster) {
 				ctx, hog := within(t, time.Hour), actor.Asker(c.Node(0))
@@ -105,7 +108,7 @@ func TestOneCallerCannotFillAMember(t *testing.T) {
 	}
 }
 
-func TestWatchersLeaveRoomForOtherRequests(t *testing.T) {
+func TestWatchersDoNotStarveOtherRequests(t *testing.T) {
 	testenv.SkipIfShort(t)
 	inBubble(t, chainmailtest.Options{Members: 1}, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx, stop := context.WithCancel(t.Context())

@@ -67,7 +67,7 @@ func others(c *chainmailtest.Cluster, not int) (out []int) {
 }
 
 // TestFailover checks that the keys of a member that dies or falls silent answer again within the
-// promised time, even if it was the leader of the log. The keys go back when the member returns.
+// promised time, even if it was the Raft leader. The keys go back when the member returns.
 func TestFailover(t *testing.T) {
 	testenv.SkipIfShort(t)
 	testenv.SkipIfRace(t)
@@ -76,8 +76,10 @@ func TestFailover(t *testing.T) {
 		end, back func(*chainmailtest.Cluster, int)
 		maximum   time.Duration
 	}{
-		{"killed", func(c *chainmailtest.Cluster, i int) { c.Kill(i) }, func(c *chainmailtest.Cluster, i int) { c.Restart(i) }, 300 * time.Millisecond},
-		{"silent", func(c *chainmailtest.Cluster, i int) { c.Pause(i) }, func(c *chainmailtest.Cluster, i int) { c.Resume(i) }, 1500 * time.Millisecond},
+		{"killed", func(c *chainmailtest.Cluster, i int) { c.Kill(i) },
+			func(c *chainmailtest.Cluster, i int) { c.Restart(i) }, 300 * time.Millisecond},
+		{"silent", func(c *chainmailtest.Cluster, i int) { c.Pause(i) },
+			func(c *chainmailtest.Cluster, i int) { c.Resume(i) }, 1500 * time.Millisecond},
 	} {
 		for _, lead := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s, leader %t", x.name, lead), func(t *testing.T) {
@@ -128,7 +130,7 @@ func TestBrokenLink(t *testing.T) {
 		way  string
 		size int
 	}
-	for _, x := range some(broken{"there", 3}, broken{"back", 3}, broken{"both", 5}, broken{"both", 3}, broken{"there", 5}) {
+	for _, x := range casesOfTier(broken{"there", 3}, broken{"back", 3}, broken{"both", 5}, broken{"both", 3}, broken{"there", 5}) {
 		way, size := x.way, x.size
 		t.Run(fmt.Sprintf("%s, %d members", way, size), func(t *testing.T) {
 			inBubble(t, chainmailtest.Options{Members: size, Replicas: size, Durable: true}, func(t *testing.T, c *chainmailtest.Cluster) {

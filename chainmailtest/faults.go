@@ -2,13 +2,14 @@ package chainmailtest
 
 import "time"
 
-// stop ends a member without a handover.
-func (c *Cluster) stop(i int) {
+// kill kills a member, without a handover.
+func (c *Cluster) kill(i int) {
 	c.t.Helper()
-	c.end(i, func(m *member) error { m.host.kill(); return m.node.Admin().Crash() })
+	c.stopWith(i, func(m *member) error { m.host.kill(); return m.node.Admin().Crash() })
 }
 
-func (c *Cluster) end(i int, end func(*member) error) {
+// stopWith marks member i as dead, and stops its process with the given function.
+func (c *Cluster) stopWith(i int, end func(*member) error) {
 	c.t.Helper()
 	c.mu.Lock()
 	m := c.members[i]
@@ -23,10 +24,10 @@ func (c *Cluster) end(i int, end func(*member) error) {
 // hands its keys over first and stays on the ring. Restart starts it again.
 func (c *Cluster) Stop(which ...int) {
 	c.t.Helper()
-	c.known("Stop", which...)
+	c.checkIndexes("Stop", which...)
 	for _, i := range which {
 		if !c.all()[i].dead {
-			c.end(i, func(m *member) error { defer m.host.kill(); return m.node.Close() })
+			c.stopWith(i, func(m *member) error { defer m.host.kill(); return m.node.Close() })
 		}
 	}
 }
@@ -37,9 +38,9 @@ func (c *Cluster) Stop(which ...int) {
 // afterwards has an effect.
 func (c *Cluster) Kill(which ...int) {
 	c.t.Helper()
-	c.known("Kill", which...)
+	c.checkIndexes("Kill", which...)
 	for _, i := range which {
-		c.stop(i)
+		c.kill(i)
 	}
 }
 
@@ -47,10 +48,10 @@ func (c *Cluster) Kill(which ...int) {
 // killed first. Restart does not wait until they serve: call Settle for that.
 func (c *Cluster) Restart(which ...int) {
 	c.t.Helper()
-	c.known("Restart", which...)
+	c.checkIndexes("Restart", which...)
 	for _, i := range which {
 		if !c.all()[i].dead {
-			c.stop(i)
+			c.kill(i)
 		}
 	}
 	for _, i := range which {
@@ -67,7 +68,7 @@ func (c *Cluster) Resume(which ...int) { c.t.Helper(); c.pause("Resume", false, 
 
 func (c *Cluster) pause(what string, on bool, which []int) {
 	c.t.Helper()
-	c.known(what, which...)
+	c.checkIndexes(what, which...)
 	var names []string
 	c.mu.Lock()
 	for _, i := range which {
@@ -86,14 +87,14 @@ func (c *Cluster) pause(what string, on bool, which []int) {
 // connections is delayed, and new connections wait. None is reset.
 func (c *Cluster) Partition(a, b []int) {
 	c.t.Helper()
-	c.known("Partition", a...)
-	c.known("Partition", b...)
+	c.checkIndexes("Partition", a...)
+	c.checkIndexes("Partition", b...)
 	all := c.all()
 	c.net.change(func() {
 		for _, i := range a {
 			for _, j := range b {
-				c.net.cut[way{all[i].id, all[j].id}] = true
-				c.net.cut[way{all[j].id, all[i].id}] = true
+				c.net.cut[link{all[i].id, all[j].id}] = true
+				c.net.cut[link{all[j].id, all[i].id}] = true
 			}
 		}
 	})
@@ -103,7 +104,7 @@ func (c *Cluster) Partition(a, b []int) {
 // works.
 func (c *Cluster) Cut(from, to int) {
 	c.t.Helper()
-	c.known("Cut", from, to)
+	c.checkIndexes("Cut", from, to)
 	all := c.all()
 	c.net.Cut(all[from].id, all[to].id, true)
 }
@@ -111,7 +112,7 @@ func (c *Cluster) Cut(from, to int) {
 // Delay makes everything that one member sends to another arrive later by d.
 func (c *Cluster) Delay(from, to int, d time.Duration) {
 	c.t.Helper()
-	c.known("Delay", from, to)
+	c.checkIndexes("Delay", from, to)
 	all := c.all()
 	c.net.Delay(all[from].id, all[to].id, d)
 }

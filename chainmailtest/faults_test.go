@@ -132,7 +132,7 @@ func TestAllAreKilled(t *testing.T) {
 	}
 }
 
-// A member that hangs does not keep the others from saying what they know of a key.
+// A member that hangs does not keep Explain from returning what the others know about a key.
 func TestExplainBesideAHungMember(t *testing.T) {
 	inBubble(t, chainmailtest.Options{}, func(t *testing.T, c *chainmailtest.Cluster) {
 		if _, err := c.Node(2).Counter().Add(t.Context(), "a", 1); err != nil {
@@ -152,8 +152,8 @@ func TestExplainBesideAHungMember(t *testing.T) {
 	})
 }
 
-// A paused member is taken for down. It answers its own callers when it resumes. By then the time
-// for which idempotency keys are remembered is over. So if it had begun a request, it can only report an
+// A paused member is marked down. It answers its own callers when it resumes. By then the retention
+// of generated idempotency keys has expired. So if it had begun a request, it can only report an
 // unknown outcome.
 func TestPause(t *testing.T) {
 	inBubble(t, chainmailtest.Options{}, func(t *testing.T, c *chainmailtest.Cluster) {

@@ -140,7 +140,7 @@ func (h *History[I, O]) Check() bool {
 		h.t.Errorf("chainmailtest: the history is empty")
 		return false
 	}
-	if unknown(ops) == len(ops) {
+	if countUnknown(ops) == len(ops) {
 		h.t.Errorf("chainmailtest: none of the %d messages was answered, so there is nothing to check", len(ops))
 		return false
 	}
@@ -149,20 +149,22 @@ func (h *History[I, O]) Check() bool {
 		return true
 	}
 	if h.steps.Load() > maxSteps {
-		h.t.Errorf("chainmailtest: no order of %d messages was found in %d steps; use fewer messages, more keys, or fewer unknown outcomes (%d)", len(ops), int64(maxSteps), unknown(ops))
+		h.t.Errorf("chainmailtest: no order of %d messages was found in %d steps; "+
+			"use fewer messages, more keys, or fewer unknown outcomes (%d)", len(ops), int64(maxSteps), countUnknown(ops))
 		return false
 	}
 	h.steps.Store(0)
-	_, info := porcupine.CheckOperationsVerbose(h.model, apart(ops), 0)
+	_, info := porcupine.CheckOperationsVerbose(h.model, separateUnknown(ops), 0)
 	path := filepath.Join(h.t.ArtifactDir(), "history.html")
-	if err := draw(h.model, info, path); err != nil {
+	if err := writeVisualization(h.model, info, path); err != nil {
 		path = err.Error()
 	}
-	h.t.Errorf("chainmailtest: no order of %d messages, %d of unknown outcome, explains what callers were answered.%s\npicture: %s", len(ops), unknown(ops), stuck(h.model, info, ops), path)
+	h.t.Errorf("chainmailtest: no order of %d messages, %d of unknown outcome, explains what callers were answered.%s\npicture: %s",
+		len(ops), countUnknown(ops), describeFailure(h.model, info, ops), path)
 	return false
 }
 
-func draw(m porcupine.Model, info porcupine.LinearizationInfo, path string) error {
+func writeVisualization(m porcupine.Model, info porcupine.LinearizationInfo, path string) error {
 	f, err := os.Create(path)
 	if err != nil {
 		return err
@@ -170,7 +172,7 @@ func draw(m porcupine.Model, info porcupine.LinearizationInfo, path string) erro
 	return errors.Join(porcupine.Visualize(m, info, f), f.Close())
 }
 
-func unknown(ops []porcupine.Operation) (n int) {
+func countUnknown(ops []porcupine.Operation) (n int) {
 	for _, o := range ops {
 		if o.Return == math.MaxInt64 {
 			n++
@@ -179,9 +181,9 @@ func unknown(ops []porcupine.Operation) (n int) {
 	return n
 }
 
-// apart gives each call with an unknown outcome its own client ID, and thus its own row in the
+// separateUnknown gives each call with an unknown outcome its own client ID, and thus its own row in the
 // visualization. Such a call never returns, so it would overlap its client's later calls.
-func apart(ops []porcupine.Operation) []porcupine.Operation {
+func separateUnknown(ops []porcupine.Operation) []porcupine.Operation {
 	lastID := 0
 	for _, o := range ops {
 		lastID = max(lastID, o.ClientId)
@@ -199,9 +201,9 @@ func apart(ops []porcupine.Operation) []porcupine.Operation {
 // maxShown is the maximum number of messages in each list of a failure message.
 const maxShown = 8
 
-// stuck describes the first key whose history is not linearizable. It lists the end of the longest
+// describeFailure describes the first key whose history is not linearizable. It lists the end of the longest
 // partial linearization, and the messages that are not part of it.
-func stuck(m porcupine.Model, info porcupine.LinearizationInfo, ops []porcupine.Operation) string {
+func describeFailure(m porcupine.Model, info porcupine.LinearizationInfo, ops []porcupine.Operation) string {
 	parts := [][]porcupine.Operation{ops}
 	if m.Partition != nil {
 		parts = m.Partition(ops)

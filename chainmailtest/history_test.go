@@ -13,13 +13,13 @@ import (
 	"chainmail/rpc"
 )
 
-// witness stands in for a test that is expected to fail, and records its errors.
-type witness struct {
+// errorRecorder stands in for a test that is expected to fail, and records its errors.
+type errorRecorder struct {
 	*testing.T
 	said string
 }
 
-func (w *witness) Errorf(format string, args ...any) { w.said += fmt.Sprintf(format, args...) }
+func (w *errorRecorder) Errorf(format string, args ...any) { w.said += fmt.Sprintf(format, args...) }
 
 func answer[O any](o O) func() (O, error) { return func() (O, error) { return o, nil } }
 
@@ -100,7 +100,7 @@ func TestModels(t *testing.T) {
 		}},
 	} {
 		t.Run(x.name, func(t *testing.T) {
-			w := &witness{T: t}
+			w := &errorRecorder{T: t}
 			if fine := x.run(w); fine != x.fine || fine != (w.said == "") {
 				t.Errorf("fine: %t, said %q", fine, w.said)
 			}
@@ -108,9 +108,10 @@ func TestModels(t *testing.T) {
 	}
 }
 
-// A failure reports where the order of operations ends, and names the file with a picture of it.
-func TestPicture(t *testing.T) {
-	w := &witness{T: t}
+// A failure reports where the longest linearization ends, and names the file with the
+// visualization.
+func TestFailedCheckWritesVisualization(t *testing.T) {
+	w := &errorRecorder{T: t}
 	h := chainmailtest.NewHistory(w, chainmailtest.KeyValue())
 	for i := range 20 {
 		v := fmt.Sprint("v", i)
@@ -123,7 +124,8 @@ func TestPicture(t *testing.T) {
 	}
 	_, path, ok := strings.Cut(w.said, "picture: ")
 	b, err := os.ReadFile(path)
-	if !ok || err != nil || !strings.Contains(string(b), "v19") || !strings.Contains(w.said, "does not explain:\n\t{Key:x In:{Writes:false Value:}}: v3") {
+	if !ok || err != nil || !strings.Contains(string(b), "v19") ||
+		!strings.Contains(w.said, "does not explain:\n\t{Key:x In:{Writes:false Value:}}: v3") {
 		t.Errorf("%v: %s", err, w.said)
 	}
 }
@@ -131,7 +133,7 @@ func TestPicture(t *testing.T) {
 // Check gives up a search that would take too long.
 func TestSearchIsBounded(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
-	w := &witness{T: t}
+	w := &errorRecorder{T: t}
 	h := chainmailtest.NewHistory(w, chainmailtest.Register[int]())
 	for i := range 40 {
 		h.Do(0, chainmailtest.Write(i), func() (int, error) { return 0, context.DeadlineExceeded })

@@ -26,9 +26,9 @@ func (t *text) lines(words string) (out []string) {
 	return out
 }
 
-// One member is silent for long. The logs of the others say so in a few lines, and they show changes
-// and who is ready. A member that starts later knows when all that happened.
-func TestLogAndEventsTellTheStory(t *testing.T) {
+// One member is silent for a long time. The others log that in a few lines, and also log changes
+// and readiness. The events of a member that restarts later have their original times.
+func TestLogAndEventsReportSilentMember(t *testing.T) {
 	testenv.SkipIfRace(t)
 	testenv.SkipIfShort(t)
 	var logs [4]text

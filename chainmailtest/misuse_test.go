@@ -10,21 +10,21 @@ import (
 	"chainmail/chainmailtest"
 )
 
-// failing stands in for a test and records why it was ended.
-type failing struct {
+// fatalRecorder stands in for a test and records why it was ended.
+type fatalRecorder struct {
 	*testing.T
 	why string
 }
 
-func (f *failing) Fatalf(format string, args ...any) {
+func (f *fatalRecorder) Fatalf(format string, args ...any) {
 	f.why = fmt.Sprintf(format, args...)
 	runtime.Goexit()
 }
 
 // Naming a member that does not exist ends the test with a clear message. The cluster can still be
 // used and closed.
-func TestMembersThatAreNot(t *testing.T) {
-	f := &failing{T: t}
+func TestUnknownMemberFailsTheTest(t *testing.T) {
+	f := &fatalRecorder{T: t}
 	ends := func(what, words string, do func()) {
 		t.Helper()
 		f.why = ""

@@ -110,10 +110,10 @@ func check(t *testing.T, log []mail, senders []*sender) {
 	}
 }
 
-// TestBackAndForth moves one key fifty times between three members and a guest, which leaves and
-// comes back. Meanwhile senders post a thousand messages a second to the key. Most senders use
-// members that stay. The others use any member, including a guest that has only begun to follow the
-// log.
+// TestBackAndForth moves one key up to fifty times between three members and a fourth one, which
+// leaves and comes back. Meanwhile senders post a thousand messages a second to the key. Most
+// senders use members that stay. The others use any member, including the fourth when it has only
+// begun to follow the Raft log.
 func TestBackAndForth(t *testing.T) {
 	// longest is how long a post may take. Messages take no time in the bubble. So a longer wait
 	// means that a timer ran out, because a member was not told something.
@@ -220,10 +220,10 @@ func comeBack(t *testing.T, c *chainmailtest.Cluster, i int) {
 	}
 }
 
-// TestHeldUpRequest holds up a request in the network. The same request is sent again by another
-// route, takes effect, and is forgotten because the key is busy. When the network heals, the
-// request that was held up must not take effect again.
-func TestHeldUpRequest(t *testing.T) {
+// TestDelayedRequestRunsOnce delays a request in the network. The same request is sent again by another
+// route and takes effect. Other requests then evict its answer from the dedup table. When the
+// network heals, the delayed request must not take effect again.
+func TestDelayedRequestRunsOnce(t *testing.T) {
 	type tally struct{ N int }
 	typ := actor.NewType("tally", actor.Options[tally]{DedupSize: 1})
 	add := actor.Handle(typ, "add", func(_ context.Context, s *tally, n int) (int, error) { s.N += n; return s.N, nil })
@@ -259,7 +259,7 @@ func TestHeldUpRequest(t *testing.T) {
 		if err := send(ctx, c.Node(leader), call, false); err != nil {
 			t.Fatal(err)
 		}
-		for i := range 300 { // with ids of their own, because others are forgotten before "the one"
+		for i := range 300 { // with explicit keys, because generated ones are evicted before "the one"
 			if _, err := add.Ask(ctx, c.Node(leader), key, 1, rpc.WithIdempotencyKey(fmt.Sprint(i), time.Now())); err != nil {
 				t.Fatal(err)
 			}

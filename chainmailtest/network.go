@@ -15,31 +15,31 @@ import (
 type Network struct {
 	mu        sync.Mutex
 	listeners map[string]*listener // by address
-	cut       map[way]bool
-	delay     map[way]time.Duration
+	cut       map[link]bool
+	delay     map[link]time.Duration
 	paused    map[string]bool
-	lines     map[*line]bool // lines that their reader has not closed
-	moved     chan struct{}  // closed and replaced when a link changes
+	pipes     map[*pipe]bool // pipes that their reader has not closed
+	changed   chan struct{}  // closed and replaced when a link changes
 }
 
-// way is a directed link from one host to another.
-type way struct{ from, to string }
+// link is a directed link from one host to another.
+type link struct{ from, to string }
 
 // NewNetwork returns a network without hosts. All its links work.
 func NewNetwork() *Network {
-	return &Network{listeners: map[string]*listener{}, cut: map[way]bool{}, delay: map[way]time.Duration{}, paused: map[string]bool{},
-		lines: map[*line]bool{}, moved: make(chan struct{})}
+	return &Network{listeners: map[string]*listener{}, cut: map[link]bool{}, delay: map[link]time.Duration{}, paused: map[string]bool{},
+		pipes: map[*pipe]bool{}, changed: make(chan struct{})}
 }
 
 // Cut breaks the link from one host to another, or repairs it if broken is false. The other
 // direction does not change.
 func (n *Network) Cut(from, to string, broken bool) {
-	n.change(func() { n.cut[way{from, to}] = broken })
+	n.change(func() { n.cut[link{from, to}] = broken })
 }
 
 // Delay makes everything that one host sends to another arrive later by d.
 func (n *Network) Delay(from, to string, d time.Duration) {
-	n.change(func() { n.delay[way{from, to}] = d })
+	n.change(func() { n.delay[link{from, to}] = d })
 }
 
 // change calls f, which modifies links, with mu held. It then applies the result to the existing
@@ -48,15 +48,15 @@ func (n *Network) change(f func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	f()
-	for l := range n.lines {
-		l.set(n.open(l.way), n.delay[l.way])
+	for l := range n.pipes {
+		l.set(n.open(l.link), n.delay[l.link])
 	}
-	close(n.moved)
-	n.moved = make(chan struct{})
+	close(n.changed)
+	n.changed = make(chan struct{})
 }
 
 // open reports whether data can pass over the link w. The caller holds mu.
-func (n *Network) open(w way) bool {
+func (n *Network) open(w link) bool {
 	return w.from == w.to || !n.cut[w] && !n.paused[w.from] && !n.paused[w.to]
 }
 
@@ -103,7 +103,7 @@ func (h *host) kill() {
 	}
 	close(h.dead)
 	for c := range conns {
-		c.shut()
+		c.closePipes()
 	}
 }
 
@@ -112,7 +112,7 @@ func (h *host) Listen(_ context.Context, addr string) (net.Listener, error) {
 	l := &listener{host: h, addr: netAddr(addr), conns: make(chan net.Conn), closed: make(chan struct{})}
 	h.n.mu.Lock()
 	defer h.n.mu.Unlock()
-	if old := h.n.listeners[addr]; old != nil && !old.over() {
+	if old := h.n.listeners[addr]; old != nil && !old.isClosed() {
 		return nil, fmt.Errorf("listen at %s: %w", addr, syscall.EADDRINUSE)
 	}
 	h.n.listeners[addr] = l
@@ -126,10 +126,10 @@ func (h *host) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	there, back := way{h.name, to}, way{to, h.name}
+	there, back := link{h.name, to}, link{to, h.name}
 	for {
 		h.n.mu.Lock()
-		open, moved := h.n.open(there) && h.n.open(back), h.n.moved
+		open, moved := h.n.open(there) && h.n.open(back), h.n.changed
 		trip := h.n.delay[there] + h.n.delay[back]
 		l := h.n.listeners[addr]
 		h.n.mu.Unlock()
@@ -143,7 +143,7 @@ func (h *host) Dial(ctx context.Context, addr string) (net.Conn, error) {
 			case <-h.dead:
 				return nil, net.ErrClosed
 			}
-		case l == nil || l.over():
+		case l == nil || l.isClosed():
 			return nil, fmt.Errorf("dial %s: %w", addr, syscall.ECONNREFUSED)
 		}
 		if err := h.wait(ctx, trip); err != nil {
@@ -170,11 +170,11 @@ func (h *host) wait(ctx context.Context, d time.Duration) error {
 }
 
 func (h *host) connect(ctx context.Context, l *listener) (net.Conn, error) {
-	out, in := h.n.pair(h.name, l.host.name)
+	out, in := h.n.newPipes(h.name, l.host.name)
 	near := &conn{host: h, in: in, out: out, local: netAddr(h.name), remote: l.addr}
 	far := &conn{host: l.host, in: out, out: in, local: l.addr, remote: netAddr(h.name)}
 	if !h.track(near) {
-		far.shut()
+		far.closePipes()
 		return nil, net.ErrClosed
 	}
 	err := error(syscall.ECONNREFUSED)
@@ -201,7 +201,7 @@ func (h *host) track(c *conn) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.conns == nil {
-		c.shut()
+		c.closePipes()
 		return false
 	}
 	h.conns[c] = true
@@ -221,7 +221,7 @@ type listener struct {
 	once   sync.Once
 }
 
-func (l *listener) over() bool {
+func (l *listener) isClosed() bool {
 	select {
 	case <-l.closed:
 	case <-l.host.dead:

@@ -10,7 +10,7 @@ import (
 	"chainmail/internal/testenv"
 )
 
-// A member whose log is behind still plans with what the last command has changed.
+// A plan reflects the last command that was sent through the member, even if its Raft log lags.
 func TestPlanAfterCommand(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{})

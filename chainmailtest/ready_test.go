@@ -57,7 +57,7 @@ func waitReady(t *testing.T, c *chainmailtest.Cluster, i int) {
 	}
 }
 
-// A member that reports ready owns its keys in the eyes of all members, and keeps them. Slow links
+// When a member reports ready, all members route its keys to it, and keep doing so. Slow links
 // widen each window in which one member knows less than another.
 func TestReadyMemberOwnsItsKeys(t *testing.T) {
 	testenv.SkipIfShort(t)

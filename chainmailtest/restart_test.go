@@ -77,14 +77,14 @@ func (p *pauses) end(t *testing.T, what string, maximum time.Duration) {
 	}
 }
 
-// TestRestartsPauseNothing restarts every member in order, including the leader, while keys are
+// TestRestartsPauseNothing gracefully restarts every member, including the leader, while keys are
 // written. No call fails or waits for long, neither when a member stops nor when it comes back.
 func TestRestartsPauseNothing(t *testing.T) {
 	type pause struct {
 		durable bool
 		away    time.Duration
 	}
-	for _, x := range some(pause{true, 0}, pause{false, time.Minute}, pause{true, time.Minute}, pause{false, 0}) {
+	for _, x := range casesOfTier(pause{true, 0}, pause{false, time.Minute}, pause{true, time.Minute}, pause{false, 0}) {
 		t.Run(fmt.Sprintf("durable %t away %s", x.durable, x.away), func(t *testing.T) {
 			testenv.VirtualTime(t, func(t *testing.T) {
 				c := chainmailtest.New(t, chainmailtest.Options{Durable: x.durable})
@@ -97,13 +97,13 @@ func TestRestartsPauseNothing(t *testing.T) {
 						t.Errorf("m%d is closed after %s, at most %s are allowed", i, took, maxClose)
 					}
 					time.Sleep(300 * time.Millisecond)
-					p.end(t, fmt.Sprintf("m%d stops", i), maxRetryPause)
+					p.end(t, fmt.Sprintf("m%d stops", i), maxRestartPause)
 					time.Sleep(x.away)
 					p = write(c, 8)
 					c.Restart(i)
 					c.Settle()
 					time.Sleep(300 * time.Millisecond)
-					p.end(t, fmt.Sprintf("m%d starts", i), maxRetryPause)
+					p.end(t, fmt.Sprintf("m%d starts", i), maxRestartPause)
 				}
 			})
 		})
@@ -137,21 +137,21 @@ func TestRestartsOnSlowDisks(t *testing.T) {
 			c.Restart(i)
 			c.Settle()
 			time.Sleep(200 * time.Millisecond)
-			if p.end(t, fmt.Sprintf("m%d restarts", i), 2*maxRetryPause); p.longest <= maxRetryPause {
+			if p.end(t, fmt.Sprintf("m%d restarts", i), 2*maxRestartPause); p.longest <= maxRestartPause {
 				return
 			}
 		}
-		t.Errorf("each restart paused keys for more than %s", maxRetryPause)
+		t.Errorf("each restart paused keys for more than %s", maxRestartPause)
 	})
 }
 
-// maxRetryPause is the longest pause that docs/guarantees.md promises for a planned restart.
-const maxRetryPause = 200 * time.Millisecond
+// maxRestartPause is the longest pause that docs/guarantees.md promises for a planned restart.
+const maxRestartPause = 200 * time.Millisecond
 
 // maxClose is the longest time that Node.Close may take, as its comment promises.
 const maxClose = 5 * time.Second
 
-// TestComesBackAfterRemoval removes a member while it runs or while it is away, and starts it again
+// TestComesBackAfterRemoval removes a member while it runs or while it is down, and starts it again
 // with its old directory. The member joins by itself and gets its place on the ring back. Nothing
 // is lost.
 func TestComesBackAfterRemoval(t *testing.T) {
@@ -182,7 +182,7 @@ func TestComesBackAfterRemoval(t *testing.T) {
 							put(fmt.Sprint("key-", k), "new")
 						}
 					}
-					time.Sleep(time.Minute) // until deletes are forgotten
+					time.Sleep(time.Minute) // until the tombstones are garbage-collected
 					c.Restart(1)
 					ctx, done := context.WithTimeout(t.Context(), time.Minute)
 					defer done()
@@ -206,10 +206,9 @@ func TestComesBackAfterRemoval(t *testing.T) {
 	}
 }
 
-// TestComesBackWhileItIsForgotten removes a stopped member, and starts it again before or just
-// after the others have forgotten it. The member gets its place on the ring back without another
-// restart.
-func TestComesBackWhileItIsForgotten(t *testing.T) {
+// TestComesBackAroundUnregistration removes a stopped member, and starts it again before or just
+// after it is unregistered. The member gets its place on the ring back without another restart.
+func TestComesBackAroundUnregistration(t *testing.T) {
 	testenv.SkipIfShort(t)
 	for _, durable := range []bool{true, false} {
 		testenv.VirtualTime(t, func(t *testing.T) {
@@ -218,7 +217,8 @@ func TestComesBackWhileItIsForgotten(t *testing.T) {
 				t.Helper()
 				ctx, done := context.WithTimeout(t.Context(), time.Minute)
 				defer done()
-				for p := coordinator.Of(c.Node(0)).Placement(); len(p.Base) != n || p.Running != nil; p = coordinator.Of(c.Node(0)).Placement() {
+				co := coordinator.Of(c.Node(0))
+				for p := co.Placement(); len(p.Base) != n || p.Running != nil; p = co.Placement() {
 					select {
 					case <-time.After(time.Millisecond):
 					case <-ctx.Done():
@@ -291,8 +291,8 @@ func TestSilentMemberStaysDown(t *testing.T) {
 			m, _ := p.Member(id)
 			return m.Down || p.Revision < marked
 		}
-		// watch looks at the placements for a while, and ends at a leader that is not the given
-		// one.
+		// watch checks the placements for the duration d. It returns the leader, or -1 if there is
+		// none besides old.
 		watch := func(d time.Duration, old int) (leader int) {
 			for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 				for _, i := range others {
@@ -303,7 +303,8 @@ func TestSilentMemberStaysDown(t *testing.T) {
 			}
 			return slices.IndexFunc(others, func(i int) bool { return i != old && leads(i) })
 		}
-		for end := time.Now().Add(time.Minute); slices.ContainsFunc(others, func(i int) bool { return !down(i) }); time.Sleep(10 * time.Millisecond) {
+		up := func(i int) bool { return !down(i) }
+		for end := time.Now().Add(time.Minute); slices.ContainsFunc(others, up); time.Sleep(10 * time.Millisecond) {
 			if time.Now().After(end) {
 				t.Fatal("the silent member is not marked as down")
 			}

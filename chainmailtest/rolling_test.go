@@ -21,9 +21,9 @@ import (
 	"chainmail/rpc"
 )
 
-// travels records where the keys of a type are activated, and which owners the placements give
+// moveRecorder records where the keys of a type are activated, and which owners the placements give
 // them.
-type travels struct {
+type moveRecorder struct {
 	t    *testing.T
 	c    *chainmailtest.Cluster
 	typ  *actor.Type[alarm]
@@ -36,8 +36,9 @@ type travels struct {
 	seen      map[uint64]*membership.Placement // by revision
 }
 
-func newTravels(t *testing.T, keys int) *travels {
-	v := &travels{t: t, activated: map[string][]string{}, epochs: map[string]map[string]bool{}, seen: map[uint64]*membership.Placement{}}
+func newMoveRecorder(t *testing.T, keys int) *moveRecorder {
+	v := &moveRecorder{t: t, activated: map[string][]string{}, epochs: map[string]map[string]bool{},
+		seen: map[uint64]*membership.Placement{}}
 	v.typ = actor.NewType("traveller", actor.Options[alarm]{Idle: -1, OnActivate: func(ctx context.Context, _ *alarm) error {
 		v.mu.Lock()
 		defer v.mu.Unlock()
@@ -58,7 +59,7 @@ func newTravels(t *testing.T, keys int) *travels {
 
 // ask makes a key commit something, and records the epoch. It only returns errors, because other
 // tests check what callers see.
-func (v *travels) ask(n *chainmail.Node, key string) error {
+func (v *moveRecorder) ask(n *chainmail.Node, key string) error {
 	ctx, done := context.WithTimeout(v.t.Context(), 5*time.Second)
 	defer done()
 	call, err := v.move.Request(key, actor.None{})
@@ -77,7 +78,7 @@ func (v *travels) ask(n *chainmail.Node, key string) error {
 }
 
 // askAll asks every key once.
-func (v *travels) askAll() {
+func (v *moveRecorder) askAll() {
 	v.t.Helper()
 	for _, key := range v.keys {
 		if err := v.ask(v.c.Any(), key); err != nil {
@@ -87,7 +88,7 @@ func (v *travels) askAll() {
 }
 
 // load asks keys until stop is closed.
-func (v *travels) load(wg *sync.WaitGroup, stop chan struct{}) {
+func (v *moveRecorder) load(wg *sync.WaitGroup, stop chan struct{}) {
 	for w := range 4 {
 		wg.Go(func() {
 			for k := w; ; k += 5 {
@@ -103,7 +104,7 @@ func (v *travels) load(wg *sync.WaitGroup, stop chan struct{}) {
 }
 
 // watch records the placements that a member sees.
-func (v *travels) watch(wg *sync.WaitGroup, stop chan struct{}, i int) {
+func (v *moveRecorder) watch(wg *sync.WaitGroup, stop chan struct{}, i int) {
 	w := coordinator.Of(v.c.Node(i)).Watch()
 	wg.Go(func() {
 		defer w.Close()
@@ -125,7 +126,7 @@ func (v *travels) watch(wg *sync.WaitGroup, stop chan struct{}, i int) {
 
 // owners returns the owners that the placements give to a key, in order. Placements in a row with
 // the same owner count once.
-func (v *travels) owners(key string) (out []string) {
+func (v *moveRecorder) owners(key string) (out []string) {
 	for _, rev := range slices.Sorted(maps.Keys(v.seen)) {
 		p := v.seen[rev]
 		r, err := rings.Get(p.Ring, p.Base)
@@ -140,10 +141,10 @@ func (v *travels) owners(key string) (out []string) {
 	return out
 }
 
-// check checks that the restart of all members moves each key only to another member and back. So
+// check verifies that the restart of all members moves each key only to another member and back. So
 // there are at most three activations. The placements show the moves only if a member leaves or is
-// away for long.
-func (v *travels) check(placements bool) {
+// down for long.
+func (v *moveRecorder) check(placements bool) {
 	v.t.Helper()
 	const need = 3
 	for _, key := range v.keys {
@@ -166,22 +167,23 @@ func TestRollingMovesNoKeyTwice(t *testing.T) {
 	type way struct {
 		name    string
 		durable bool
-		marked  bool // the placements show that a member was away
-		restart func(v *travels, i int)
+		marked  bool // the placements show that a member was down
+		restart func(v *moveRecorder, i int)
 	}
-	for _, x := range some(
+	for _, x := range casesOfTier(
 		// A key moves away when its owner leaves, and back when the owner returns. It does not move
 		// when another member leaves.
-		way{"leave and join", false, true, func(v *travels, i int) { v.c.Remove(i); v.askAll(); comeBack(v.t, v.c, i) }},
+		way{"leave and join", false, true, func(v *moveRecorder, i int) { v.c.Remove(i); v.askAll(); comeBack(v.t, v.c, i) }},
 		// The member hands its keys over, and takes them back when it has started.
-		way{"in place", true, true, func(v *travels, i int) { v.c.Stop(i); v.askAll(); v.c.Restart(i) }},
+		way{"in place", true, true, func(v *moveRecorder, i int) { v.c.Stop(i); v.askAll(); v.c.Restart(i) }},
 		// The member dies, and the next member of each replica set stands in.
-		way{"killed", true, false, func(v *travels, i int) { v.c.Kill(i); v.c.Restart(i) }},
-		way{"killed, away", true, true, func(v *travels, i int) { v.c.Kill(i); v.c.Settle(); v.askAll(); v.c.Restart(i) }},
+		way{"killed", true, false, func(v *moveRecorder, i int) { v.c.Kill(i); v.c.Restart(i) }},
+		way{"killed, away", true, true, func(v *moveRecorder, i int) { v.c.Kill(i); v.c.Settle(); v.askAll(); v.c.Restart(i) }},
 	) {
 		t.Run(x.name, func(t *testing.T) {
-			v := newTravels(t, 60)
-			inBubble(t, chainmailtest.Options{Members: 5, Types: []actor.Registered{v.typ}, Durable: x.durable}, func(t *testing.T, c *chainmailtest.Cluster) {
+			v := newMoveRecorder(t, 60)
+			o := chainmailtest.Options{Members: 5, Types: []actor.Registered{v.typ}, Durable: x.durable}
+			inBubble(t, o, func(t *testing.T, c *chainmailtest.Cluster) {
 				v.t, v.c = t, c
 				var wg sync.WaitGroup
 				stop := make(chan struct{})

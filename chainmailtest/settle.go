@@ -30,29 +30,29 @@ func (c *Cluster) Settle() {
 			return fmt.Errorf("placement %s waits for %v", p, membership.Waiting(p))
 		}
 		for _, m := range all {
-			if err := m.settled(ctx, p); err != nil {
+			if err := m.checkSettled(ctx, p); err != nil {
 				return err
 			}
-			if c.opts.RemoveDownAfter > 0 && !m.works() && len(p.Base) > 1 && membership.In(p.Base, m.id) {
+			if c.opts.RemoveDownAfter > 0 && !m.isActive() && len(p.Base) > 1 && membership.In(p.Base, m.id) {
 				return fmt.Errorf("%s is down and still on the ring", m.id)
 			}
 		}
-		if err := votesSettled(n, p); err != nil {
+		if err := checkVoters(n, p); err != nil {
 			return err
 		}
-		return swept(ctx, n, all)
+		return checkSwept(ctx, n, all)
 	})
 }
 
-// settled returns an error while m is not ready, or while placement p does not reflect m's state.
-func (m *member) settled(ctx context.Context, p *membership.Placement) error {
+// checkSettled returns an error while m is not ready, or while placement p does not reflect m's state.
+func (m *member) checkSettled(ctx context.Context, p *membership.Placement) error {
 	listed, ok := p.Member(m.id)
 	switch {
 	case m.removed && ok && membership.In(p.Base, m.id):
 		return fmt.Errorf("%s is on the ring", m.id)
-	case m.removed || !ok && !m.works():
+	case m.removed || !ok && !m.isActive():
 		return nil
-	case !m.works():
+	case !m.isActive():
 		if !listed.Down {
 			return fmt.Errorf("%s is not known to be down", m.id)
 		}
@@ -71,11 +71,11 @@ func (m *member) settled(ctx context.Context, p *membership.Placement) error {
 	return nil
 }
 
-// votesSettled returns an error while the Raft configuration contains a removed member, or has too
+// checkVoters returns an error while the Raft configuration contains a removed member, or has too
 // few voters. The cluster avoids an even number of voters, so one eligible member may remain a
 // non-voter.
-func votesSettled(n *chainmail.Node, p *membership.Placement) error {
-	voters, could := 0, 0
+func checkVoters(n *chainmail.Node, p *membership.Placement) error {
+	voters, eligible := 0, 0
 	for _, s := range coordinator.Of(n).Status().Servers {
 		m, ok := p.Member(s.ID)
 		fit := ok && !m.Down && !m.NonVoter && membership.In(p.Base, m.ID)
@@ -85,20 +85,20 @@ func votesSettled(n *chainmail.Node, p *membership.Placement) error {
 		case s.Voter:
 			voters++
 		case fit:
-			could++
+			eligible++
 		}
 	}
-	if more := min(voters+could, firstVoters); voters < more-1 || voters < more && more%2 == 1 {
-		return fmt.Errorf("%d members vote, %d more could", voters, could)
+	if more := min(voters+eligible, maxVoters); voters < more-1 || voters < more && more%2 == 1 {
+		return fmt.Errorf("%d members vote, %d more could", voters, eligible)
 	}
 	return nil
 }
 
-// swept returns an error while a member still stores copies that belong to other members, or has
+// checkSwept returns an error while a member still stores copies that belong to other members, or has
 // an outdated view of key ownership.
-func swept(ctx context.Context, n *chainmail.Node, all []member) error {
+func checkSwept(ctx context.Context, n *chainmail.Node, all []member) error {
 	works := func(id string) bool {
-		return slices.ContainsFunc(all, func(m member) bool { return m.id == id && m.works() })
+		return slices.ContainsFunc(all, func(m member) bool { return m.id == id && m.isActive() })
 	}
 	members := n.Admin().Members(ctx)
 	for _, s := range members {
@@ -106,18 +106,19 @@ func swept(ctx context.Context, n *chainmail.Node, all []member) error {
 			continue
 		}
 		if !s.Reachable || !s.Complete && membership.In(coordinator.Of(n).Placement().Base, s.ID) || s.Orphans > 0 || s.Queued > 0 {
-			return fmt.Errorf("%s has %d copies of others, holds %d messages, reachable %t, complete %t", s.ID, s.Orphans, s.Queued, s.Reachable, s.Complete)
+			return fmt.Errorf("%s has %d copies of others, holds %d messages, reachable %t, complete %t",
+				s.ID, s.Orphans, s.Queued, s.Reachable, s.Complete)
 		}
-		if err := agrees(s, works); err != nil {
+		if err := checkOwnerView(s, works); err != nil {
 			return err
 		}
 	}
 	return report.CheckOwnership(members)
 }
 
-// agrees returns an error while the member with status s still considers a working member
+// checkOwnerView returns an error while the member with status s still considers a working member
 // unreachable or unable to own keys.
-func agrees(s admin.MemberStatus, works func(id string) bool) error {
+func checkOwnerView(s admin.MemberStatus, works func(id string) bool) error {
 	for _, l := range s.BrokenLinks {
 		if works(l[0]) && works(l[1]) {
 			return fmt.Errorf("%s still takes the link between %s and %s for broken", s.ID, l[0], l[1])

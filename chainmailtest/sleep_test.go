@@ -29,7 +29,10 @@ func TestTimePassesWhileHandlersSleep(t *testing.T) {
 		}
 		return s.N, actor.Remind(ctx, "remind", time.Now().Add(200*time.Millisecond), 0, ring, actor.None{})
 	})
-	read := actor.Query(typ, "read", func(_ context.Context, s *sleeper, d time.Duration) (int, error) { time.Sleep(d); return s.Rings, nil })
+	read := actor.Query(typ, "read", func(_ context.Context, s *sleeper, d time.Duration) (int, error) {
+		time.Sleep(d)
+		return s.Rings, nil
+	})
 	inBubble(t, chainmailtest.Options{Members: 4, Types: []actor.Registered{typ}}, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx := t.Context()
 		key := "k"
@@ -57,7 +60,7 @@ func TestTimePassesWhileHandlersSleep(t *testing.T) {
 		wg.Wait()
 		owner = c.Owner("sleeper", key)
 		n := c.Node(owner)
-		wg.Go(func() { sleep.Ask(ctx, n, key, 3*time.Second) }) // Close waits for it at least so long
+		wg.Go(func() { sleep.Ask(ctx, n, key, 3*time.Second) }) // Close waits for it at least that long
 		time.Sleep(100 * time.Millisecond)
 		for range 2 {
 			wg.Go(func() { n.Close() })

@@ -2,9 +2,9 @@ package chainmailtest_test
 
 import "chainmail/internal/testenv"
 
-// some returns the cases that a test runs: all in the nightly tier, and otherwise the first half.
+// casesOfTier returns the cases that a test runs: all in the nightly tier, and otherwise the first half.
 // The race detector gets only the first case, because it needs the code to run just once.
-func some[T any](cases ...T) []T {
+func casesOfTier[T any](cases ...T) []T {
 	switch {
 	case testenv.Nightly:
 		return cases

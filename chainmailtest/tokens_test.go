@@ -81,7 +81,8 @@ func TestFencingTokensAndReceiptsNeverGoBack(t *testing.T) {
 
 // A restore brings back a lease that has not expired. Its holder must not get its old token again.
 func TestRestoredLeaseGetsANewToken(t *testing.T) {
-	inBubble(t, chainmailtest.Options{Members: 1, Types: []actor.Registered{lock.Type, queue.Type, dict.Type}}, func(t *testing.T, c *chainmailtest.Cluster) {
+	o := chainmailtest.Options{Members: 1, Types: []actor.Registered{lock.Type, queue.Type, dict.Type}}
+	inBubble(t, o, func(t *testing.T, c *chainmailtest.Cluster) {
 		acquire := func(holder string) lock.Lease {
 			return must(lock.Acquire.Ask(t.Context(), c, "job", lock.Request{Holder: holder, TTL: 60_000}))
 		}
@@ -99,7 +100,8 @@ func TestRestoredLeaseGetsANewToken(t *testing.T) {
 	})
 }
 
-// A new cluster with the same member IDs does the same as the old one. It must not accept its stamps.
+// A new cluster with the same member IDs makes the same writes as the old one. It must not accept
+// the old cluster's stamps.
 func TestNewClusterRefusesOldStamps(t *testing.T) {
 	o := chainmailtest.Options{Members: 1}
 	inBubble(t, o, func(t *testing.T, old *chainmailtest.Cluster) {
@@ -123,7 +125,7 @@ func TestNewClusterRefusesOldStamps(t *testing.T) {
 }
 
 // After a declared loss, a key goes back to an earlier state. A watcher that has seen a lost write
-// must not go on. One that has not seen any continues with its token.
+// must end. One that has not seen any continues with its token.
 func TestWatcherOfALostWriteEnds(t *testing.T) {
 	testenv.SkipIfShort(t)
 	inBubble(t, chainmailtest.Options{Members: 5, Durable: true}, func(t *testing.T, c *chainmailtest.Cluster) {

@@ -89,7 +89,8 @@ func TestReplicaCountOfATypeInUse(t *testing.T) {
 			case <-ctx.Done():
 				t.Fatal("the restarted member was not refused")
 			}
-			if err := c.Node(3).Err(); !errors.Is(err, chainmail.ErrTypes) || !strings.Contains(err.Error(), "type sum has 3 replicas in this cluster") {
+			if err := c.Node(3).Err(); !errors.Is(err, chainmail.ErrTypes) ||
+				!strings.Contains(err.Error(), "type sum has 3 replicas in this cluster") {
 				t.Errorf("the restarted member says %v", err)
 			}
 			c.Kill(3)
@@ -204,8 +205,8 @@ func TestNewTypeDuringAChange(t *testing.T) {
 	})
 }
 
-// holdOn repeats a call to a key until it succeeds.
-func holdOn(t *testing.T, n *chainmail.Node, key string) {
+// addWithRetries repeats a call to a key until it succeeds.
+func addWithRetries(t *testing.T, n *chainmail.Node, key string) {
 	t.Helper()
 	var err error
 	for range 60 {
@@ -218,17 +219,18 @@ func holdOn(t *testing.T, n *chainmail.Node, key string) {
 	t.Errorf("%s does not answer: %v", key, err)
 }
 
-// TestOneReplicaKeepsNobody removes a dead member that has the only replicas of some keys. All
+// TestSoleReplicaDoesNotBlockRemoval removes a dead member that has the only replicas of some keys. All
 // other keys get their replicas back. Calls to the keys with one replica are unavailable, and their
 // errors name the member. These keys are still there when the member is back, and then move to
 // others.
-func TestOneReplicaKeepsNobody(t *testing.T) {
+func TestSoleReplicaDoesNotBlockRemoval(t *testing.T) {
 	one := program(actor.Options[sum]{Replicas: 1}, "add")
-	inBubble(t, chainmailtest.Options{Members: 4, Durable: true, Types: []actor.Registered{one}}, func(t *testing.T, c *chainmailtest.Cluster) {
+	o := chainmailtest.Options{Members: 4, Durable: true, Types: []actor.Registered{one}}
+	inBubble(t, o, func(t *testing.T, c *chainmailtest.Cluster) {
 		var keys []string // on the member that dies
 		for k := range 40 {
 			key := fmt.Sprint("k", k)
-			holdOn(t, c.Node(0), key)
+			addWithRetries(t, c.Node(0), key)
 			if _, err := c.Node(0).Counter().Add(t.Context(), key, 1); err != nil {
 				t.Fatal(err)
 			}
@@ -278,7 +280,8 @@ func TestOneReplicaKeepsNobody(t *testing.T) {
 // lost. Members whose programs have the old count can still be restarted.
 func TestReplicaCountChanges(t *testing.T) {
 	old := program(actor.Options[sum]{Replicas: 2}, "add")
-	inBubble(t, chainmailtest.Options{Members: 5, Durable: true, Types: []actor.Registered{old}}, func(t *testing.T, c *chainmailtest.Cluster) {
+	o := chainmailtest.Options{Members: 5, Durable: true, Types: []actor.Registered{old}}
+	inBubble(t, o, func(t *testing.T, c *chainmailtest.Cluster) {
 		co := coordinator.Of(c.Node(0))
 		want := 0
 		for _, n := range []int{4, 1, 3} {
@@ -288,7 +291,7 @@ func TestReplicaCountChanges(t *testing.T) {
 			}
 			for ch.Outcome == membership.Running {
 				for k := range 10 {
-					holdOn(t, c.Any(), fmt.Sprint("k", k))
+					addWithRetries(t, c.Any(), fmt.Sprint("k", k))
 				}
 				want++
 				time.Sleep(50 * time.Millisecond) // calls alone take no virtual time

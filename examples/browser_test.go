@@ -39,14 +39,15 @@ func openPage(t *testing.T, url string) *browser {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.Command(program, "--headless", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--hide-scrollbars", "--no-proxy-server", "--user-data-dir="+t.TempDir(), "--remote-debugging-pipe")
+	cmd := exec.Command(program, "--headless", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--hide-scrollbars",
+		"--no-proxy-server", "--user-data-dir="+t.TempDir(), "--remote-debugging-pipe")
 	cmd.ExtraFiles = []*os.File{in, out} // file descriptors 3 and 4
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
 	in.Close()
 	out.Close()
-	stop := time.AfterFunc(2*patience, func() { cmd.Process.Kill() }) // ends all calls that still wait
+	stop := time.AfterFunc(2*waitTimeout, func() { cmd.Process.Kill() }) // ends all calls that still wait
 	b := &browser{t: t, to: to, from: bufio.NewReader(from)}
 	t.Cleanup(func() {
 		b.session = ""
@@ -121,7 +122,7 @@ func (b *browser) text(id string) (text string) {
 // shows waits until the element with an id shows a text, or nothing if the text is empty.
 func (b *browser) shows(id, want string) {
 	b.t.Helper()
-	for end := time.Now().Add(patience); ; time.Sleep(50 * time.Millisecond) {
+	for end := time.Now().Add(waitTimeout); ; time.Sleep(50 * time.Millisecond) {
 		text := b.text(id)
 		if strings.Contains(text, want) && (text == "") == (want == "") {
 			return
@@ -161,7 +162,8 @@ func (b *browser) write(text string) { b.call("Input.insertText", map[string]any
 // press presses a key that has a name.
 func (b *browser) press(key string) {
 	for _, what := range []string{"keyDown", "keyUp"} {
-		b.call("Input.dispatchKeyEvent", map[string]any{"type": what, "key": key, "code": key, "text": map[string]string{"Enter": "\r"}[key], "windowsVirtualKeyCode": map[string]int{"Enter": 13}[key]}, nil)
+		b.call("Input.dispatchKeyEvent", map[string]any{"type": what, "key": key, "code": key,
+			"text": map[string]string{"Enter": "\r"}[key], "windowsVirtualKeyCode": map[string]int{"Enter": 13}[key]}, nil)
 	}
 }
 
@@ -190,7 +192,8 @@ func inBrowser(t *testing.T, program string) {
 	}
 	b.shows("sum", "42")
 	b.shows("events", "stable")
-	if events, problem := b.text("events"), b.text("problem"); problem != "" || strings.Contains(events, "Invalid") || strings.Contains(events, "undefined") {
+	events, problem := b.text("events"), b.text("problem")
+	if problem != "" || strings.Contains(events, "Invalid") || strings.Contains(events, "undefined") {
 		t.Errorf("the page shows the problem %q and the events %q", problem, events)
 	}
 	b.enter("delta", "1.5")

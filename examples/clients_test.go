@@ -28,7 +28,8 @@ func certificates(t *testing.T, program string) (dir string, env []string) {
 			t.Fatalf("%s: %v: %s", args, err, out)
 		}
 	}
-	return dir, []string{"CLUSTER_CA_FILE=" + dir + "/ca.pem", "CLUSTER_CERT_FILE=" + dir + "/me.pem", "CLUSTER_KEY_FILE=" + dir + "/me-key.pem"}
+	return dir, []string{"CLUSTER_CA_FILE=" + dir + "/ca.pem", "CLUSTER_CERT_FILE=" + dir + "/me.pem",
+		"CLUSTER_KEY_FILE=" + dir + "/me-key.pem"}
 }
 
 // member starts a cluster of one member and waits until it is ready. env has the variables that
@@ -43,8 +44,8 @@ func member(t *testing.T, program string, s process.Settings, env ...string) *pr
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { m.Stop(patience) })
-	cmd := exec.Command(program, "status", "--wait-ready", "--timeout", patience.String(), "--http-addr", m.HTTP)
+	t.Cleanup(func() { m.Stop(waitTimeout) })
+	cmd := exec.Command(program, "status", "--wait-ready", "--timeout", waitTimeout.String(), "--http-addr", m.HTTP)
 	cmd.Env = append(os.Environ(), env...)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s\nthe member said:\n%s", err, out, m.Tail(20))

@@ -96,7 +96,7 @@ func TestConsoleAbortsWhatItAskedAbout(t *testing.T) {
 		if id != "c-1" {
 			t.Errorf("the console has asked about c-1 and aborted %s", id)
 		}
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		t.Error("the console has aborted nothing")
 	}
 }

@@ -26,7 +26,7 @@ const hostile = `<img src=x onerror="document.title='broken'">`
 func TestConsole(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
-	ctx, done := context.WithTimeout(t.Context(), 2*patience)
+	ctx, done := context.WithTimeout(t.Context(), 2*waitTimeout)
 	defer done()
 	stuck := actor.NewType("stuck", actor.Options[struct{}]{})
 	hold := actor.Handle(stuck, "hold", func(ctx context.Context, _ *struct{}, _ actor.None) (actor.None, error) {
@@ -132,7 +132,9 @@ func (b *browser) readable() {
 	}
 	b.call("Emulation.clearDeviceMetricsOverride", nil, nil)
 	for _, theme := range []string{"light", "dark"} {
-		b.call("Emulation.setEmulatedMedia", map[string]any{"features": []map[string]string{{"name": "prefers-color-scheme", "value": theme}, {"name": "prefers-reduced-motion", "value": "reduce"}}}, nil)
+		b.call("Emulation.setEmulatedMedia", map[string]any{"features": []map[string]string{
+			{"name": "prefers-color-scheme", "value": theme}, {"name": "prefers-reduced-motion", "value": "reduce"},
+		}}, nil)
 		var faint []string
 		if b.run(contrast, &faint); len(faint) > 0 {
 			b.t.Errorf("texts with little contrast in the %s theme: %q", theme, faint)

@@ -25,9 +25,9 @@ var (
 )
 
 const (
-	minimum  = 10 // lines of a README
-	maximum  = 25
-	patience = 90 * time.Second // for one example on a busy machine; they take a few seconds
+	minReadmeLines = 10 // lines of a README
+	maxReadmeLines = 25
+	waitTimeout    = 90 * time.Second // for one example on a busy machine; they take a few seconds
 )
 
 // TestExamples builds every example and compares what it prints with its README.
@@ -60,14 +60,14 @@ func TestExamples(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if n := bytes.Count(readme, []byte("\n")); n < minimum || n > maximum {
-				t.Errorf("the README has %d lines; %d to %d are wanted", n, minimum, maximum)
+			if n := bytes.Count(readme, []byte("\n")); n < minReadmeLines || n > maxReadmeLines {
+				t.Errorf("the README has %d lines; %d to %d are wanted", n, minReadmeLines, maxReadmeLines)
 			}
 			run, prints := howRun.FindSubmatch(readme), howPrint.FindSubmatch(readme)
 			if run == nil || prints == nil || string(run[1]) != name {
 				t.Fatal("the README does not say how it is run, or what it prints")
 			}
-			ctx, done := context.WithTimeout(t.Context(), patience)
+			ctx, done := context.WithTimeout(t.Context(), waitTimeout)
 			defer done()
 			var stderr bytes.Buffer
 			cmd := exec.CommandContext(ctx, filepath.Join(bin, name), strings.Fields(string(run[2]))...)

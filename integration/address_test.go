@@ -11,8 +11,8 @@ import (
 	"chainmail/internal/testenv"
 )
 
-// moved kills a member and configures it with new addresses. The caller starts it again.
-func (c *cluster) moved(m *process.Member) {
+// killAndMove kills a member and configures it with new addresses. The caller starts it again.
+func (c *cluster) killAndMove(m *process.Member) {
 	c.t.Helper()
 	c.must(m.Kill())
 	c.must(m.Move())
@@ -24,26 +24,30 @@ func (c *cluster) moved(m *process.Member) {
 func TestOneAddressAtATime(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := begin(t, 3, process.Settings{Store: chainmail.StoreBolt})
-	want := c.written(5)
+	c := startCluster(t, 3, process.Settings{Store: chainmail.StoreBolt})
+	want := c.writeKeys(5)
 	for _, m := range c.members {
-		c.moved(m)
+		c.killAndMove(m)
 		c.must(m.Start())
 		c.client.SetEndpoints(c.endpoints())
-		c.see(m.ID+" is at its new address", func(p *membership.Placement) bool { x, _ := p.Member(m.ID); return x.Address == m.Cluster })
-		c.ready(c.members...)
+		c.awaitPlacement(m.ID+" is at its new address", func(p *membership.Placement) bool {
+			x, _ := p.Member(m.ID)
+			return x.Address == m.Cluster
+		})
+		c.awaitReady(c.members...)
 	}
-	c.holds(want)
+	c.checkKeys(want)
 }
 
-// All voters get new addresses at the same time, first those of nobody and then those of each other.
-// Every member knows only a name for one of them. Two of them elect a leader, and the third one finds
-// it later.
+// All voters get new addresses at the same time: first unused ones, and then those of each other.
+// Every member knows only a DNS name for one of them. Two of them elect a leader, and the third one
+// finds it later.
 func TestAllAddressesAtOnce(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
-	c := begin(t, 3, process.Settings{Store: chainmail.StoreBolt, Extra: "tls {\n  mode = \"insecure\"\n}\n"}) // names need certificates
-	want := c.written(5)
+	// Names need certificates.
+	c := startCluster(t, 3, process.Settings{Store: chainmail.StoreBolt, Extra: "tls {\n  mode = \"insecure\"\n}\n"})
+	want := c.writeKeys(5)
 	for _, how := range []string{"new", "exchanged"} {
 		for _, m := range c.members {
 			c.must(m.Kill())
@@ -66,16 +70,16 @@ func TestAllAddressesAtOnce(t *testing.T) {
 		c.must(a.Start())
 		c.must(b.Start())
 		c.client.SetEndpoints(c.endpoints())
-		c.holds(want)
+		c.checkKeys(want)
 		for key, v := range want {
 			want[key] = v + " and more"
 		}
 		c.must(last.Start())
 		c.client.SetEndpoints(c.endpoints())
-		c.see("all are at their new addresses", func(p *membership.Placement) bool {
+		c.awaitPlacement("all are at their new addresses", func(p *membership.Placement) bool {
 			return !slices.ContainsFunc(c.members, func(m *process.Member) bool { x, _ := p.Member(m.ID); return x.Address != m.Cluster })
 		})
-		c.ready(c.members...)
+		c.awaitReady(c.members...)
 	}
-	c.holds(want)
+	c.checkKeys(want)
 }

@@ -14,19 +14,19 @@ import (
 	"chainmail/internal/testenv"
 )
 
-// On SIGHUP a member takes the log level and the transfer limits from its configuration. It takes
-// nothing from an invalid configuration.
+// On SIGHUP a member reloads the log level and the transfer limits from its configuration. It
+// ignores an invalid configuration.
 func TestReload(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := begin(t, 1, process.Settings{})
+	c := startCluster(t, 1, process.Settings{})
 	m := c.members[0]
 	s := c.set
 	s.Expect = 1
 	s.Extra = "log_level = \"debug\"\ntransfer {\n  rate_limit = \"7MiB\"\n}\n"
 	c.must(m.Configure(s))
 	c.must(m.Signal(syscall.SIGHUP))
-	c.see("the new limit", func(p *membership.Placement) bool { return p.Limits.Rate == 7<<20 })
+	c.awaitPlacement("the new limit", func(p *membership.Placement) bool { return p.Limits.Rate == 7<<20 })
 	c.until("the level is set", func(context.Context) (bool, string) {
 		return strings.Contains(m.Tail(100), "log_level=debug"), m.Tail(3)
 	})
@@ -45,7 +45,7 @@ func TestReload(t *testing.T) {
 // anything.
 func TestTokens(t *testing.T) {
 	testenv.SkipIfShort(t)
-	c := begin(t, 1, process.Settings{})
+	c := startCluster(t, 1, process.Settings{})
 	m := c.members[0]
 	file := filepath.Join(t.TempDir(), "tokens")
 	c.must(os.WriteFile(file, []byte("# rights\nread aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa\noperate bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb\n"), 0o600))
@@ -70,7 +70,7 @@ func TestTokens(t *testing.T) {
 	c.must(m.Kill())
 	c.must(os.WriteFile(file, []byte("operate short\n"), 0o600))
 	c.must(m.Start())
-	if err := m.Wait(patient(t)); err == nil || !strings.Contains(err.Error(), "at least 32 characters") {
+	if err := m.Wait(waitContext(t)); err == nil || !strings.Contains(err.Error(), "at least 32 characters") {
 		t.Errorf("a short token: %v", err)
 	}
 }

@@ -25,8 +25,8 @@ func readFile(t *testing.T, path string) string {
 	return string(b)
 }
 
-// found returns the first group of each match, sorted and without repeats.
-func found(pattern, text string) []string {
+// submatches returns the first group of each match, sorted and without repeats.
+func submatches(pattern, text string) []string {
 	all := map[string]bool{}
 	for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(text, -1) {
 		all[m[1]] = true
@@ -37,11 +37,11 @@ func found(pattern, text string) []string {
 // Each alert has a test that makes it fire, and a section in docs/alerts.md.
 func TestAlerts(t *testing.T) {
 	rules, tests := readFile(t, "../deploy/alerts.yaml"), readFile(t, "../deploy/alerts_test.yaml")
-	alerts := found(`alert: (\w+)`, rules)
-	if fired := found(`alertname: (\w+)\n`, tests); !slices.Equal(fired, alerts) {
+	alerts := submatches(`alert: (\w+)`, rules)
+	if fired := submatches(`alertname: (\w+)\n`, tests); !slices.Equal(fired, alerts) {
 		t.Errorf("the alerts are %v, and deploy/alerts_test.yaml lets these fire: %v", alerts, fired)
 	}
-	if pages := found(`(?m)^## (\w+)$`, readFile(t, "../docs/alerts.md")); !slices.Equal(pages, alerts) {
+	if pages := submatches(`(?m)^## (\w+)$`, readFile(t, "../docs/alerts.md")); !slices.Equal(pages, alerts) {
 		t.Errorf("the alerts are %v, and docs/alerts.md has sections for %v", alerts, pages)
 	}
 	for _, a := range alerts {
@@ -55,14 +55,17 @@ func TestAlerts(t *testing.T) {
 func TestAlertsFire(t *testing.T) {
 	promtool := testenv.Program(t, "promtool")
 	queries := "groups:\n- name: dashboard\n  rules:\n"
-	for i, q := range found(`"expr": ("(?:[^"\\]|\\.)*")`, readFile(t, "../deploy/grafana.json")) {
+	for i, q := range submatches(`"expr": ("(?:[^"\\]|\\.)*")`, readFile(t, "../deploy/grafana.json")) {
 		queries += fmt.Sprintf("  - {record: query%d, expr: %s}\n", i, strings.ReplaceAll(q, "$__rate_interval", "1m"))
 	}
 	dashboard := filepath.Join(t.TempDir(), "dashboard.yaml")
 	if err := os.WriteFile(dashboard, []byte(queries), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for _, args := range [][]string{{"check", "rules", "../deploy/alerts.yaml", dashboard}, {"test", "rules", "../deploy/alerts_test.yaml"}} {
+	for _, args := range [][]string{
+		{"check", "rules", "../deploy/alerts.yaml", dashboard},
+		{"test", "rules", "../deploy/alerts_test.yaml"},
+	} {
 		if out, err := exec.Command(promtool, args...).CombinedOutput(); err != nil {
 			t.Errorf("promtool %s: %v\n%s", strings.Join(args, " "), err, out)
 		}
@@ -79,7 +82,7 @@ func TestMetricsExist(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, file := range append(docs, "../README.md", "../deploy/README.md", "../deploy/alerts.yaml", "../deploy/grafana.json") {
-		named[file] = found(name, readFile(t, file))
+		named[file] = submatches(name, readFile(t, file))
 	}
 	if len(named["../deploy/grafana.json"]) < 10 {
 		t.Errorf("the dashboard has the metrics %q", named["../deploy/grafana.json"])
@@ -89,7 +92,7 @@ func TestMetricsExist(t *testing.T) {
 	t.Chdir(dir)
 	expect(t, nil, 0, "", "tls", "ca")
 	expect(t, nil, 0, "", "tls", "cert", "me", "--role", "admin")
-	c := begin(t, 3, process.Settings{Certs: dir, Store: "bbolt"})
+	c := startCluster(t, 3, process.Settings{Certs: dir, Store: "bbolt"})
 	for key, file := range map[string]string{"CA": "ca.pem", "CERT": "me.pem", "KEY": "me-key.pem"} {
 		t.Setenv("CLUSTER_"+key+"_FILE", file)
 	}
@@ -98,12 +101,12 @@ func TestMetricsExist(t *testing.T) {
 	expect(t, nil, 0, "", "kv", "put", "greeting", "hello", "--http-addr", c.url(m))
 	cl := c.clientOf(c.url(m))
 	defer cl.Close()
-	r, err := cl.Stream(patient(t), "/metrics")
+	r, err := cl.Stream(waitContext(t), "/metrics")
 	c.must(err)
 	defer r.Close()
 	metrics, err := io.ReadAll(r)
 	c.must(err)
-	has := found(name, string(metrics))
+	has := submatches(name, string(metrics))
 	has = append(has, "chainmail_store_retries_total", "chainmail_old_states") // only with PostgreSQL, and with types that have Migrate
 	for file, names := range named {
 		for _, m := range names {

@@ -18,10 +18,10 @@ import (
 	"chainmail/internal/testenv"
 )
 
-// stands has a function of the shell for each command in docs/operations.md that a test machine
-// cannot run. All other commands run as written. In the test, a host is a folder below
-// $hosts and an address of this machine.
-var stands = []struct{ command, does string }{
+// stubs has a shell function for each command in docs/operations.md that a test machine cannot run.
+// All other commands run as written. In the test, a host is a directory below $hosts and an address
+// of this machine.
+var stubs = []struct{ command, does string }{
 	{"ssh", `mkdir -p $hosts/$1/{etc,bin}; pushd $hosts/$1 >/dev/null; shift; eval "$@"; popd >/dev/null`},
 	{"scp", `mkdir -p $hosts/${!#/://}; cp -r "${@:1:$#-1}" $hosts/${!#/://}`},
 	{"systemctl", `case $1 in
@@ -41,13 +41,15 @@ var stands = []struct{ command, does string }{
 		esac`},
 }
 
-// places replaces what the hosts of an operator have, and those of the test have not.
-func places(network string) *strings.Replacer {
-	return strings.NewReplacer("host1", network+"1", "host2", network+"2", "host3", network+"3", "host4", network+"4", "host$", network+"$", "/etc/cluster", "etc", "/var/lib/cluster", "data", "/usr/local/bin", "bin")
+// hostReplacer replaces the host names and paths of the runbook by those of the test.
+func hostReplacer(network string) *strings.Replacer {
+	return strings.NewReplacer("host1", network+"1", "host2", network+"2", "host3", network+"3", "host4", network+"4",
+		"host$", network+"$", "/etc/cluster", "etc", "/var/lib/cluster", "data", "/usr/local/bin", "bin")
 }
 
-// before is what has happened when an operator opens docs/operations.md at a section.
-var before = map[string]string{
+// setups has, by section title, the commands that create the situation which a section of
+// docs/operations.md assumes.
+var setups = map[string]string{
 	"Alerts": `cluster kv put greeting hello
 `,
 	"Upgrade": `cp $(command -v cluster) .
@@ -138,11 +140,11 @@ func (task section) test(t *testing.T, first section) {
 		t.Fatal("this task has no commands")
 	}
 	script := "hosts=$PWD/hosts\n"
-	for _, s := range stands {
+	for _, s := range stubs {
 		script += s.command + "() {\n" + s.does + "\n}\n"
 	}
 	if task.title != first.title {
-		script += first.blocks[0].text + before[task.title]
+		script += first.blocks[0].text + setups[task.title]
 	}
 	for i, b := range task.blocks {
 		switch {
@@ -153,7 +155,7 @@ func (task section) test(t *testing.T, first section) {
 		}
 	}
 	network, dir := loopback(t), t.TempDir()
-	out, err := shell(t, dir, places(network).Replace(script))
+	out, err := shell(t, dir, hostReplacer(network).Replace(script))
 	if strings.Contains(out, "\nmount: ") {
 		t.Skipf("no disk can be made small here: %s", out)
 	}
@@ -164,7 +166,7 @@ func (task section) test(t *testing.T, first section) {
 	for i, b := range task.blocks {
 		_, printed, _ := strings.Cut(out, fmt.Sprintf("\n%s%d\n", mark, i-1))
 		printed, _, _ = strings.Cut(printed, "\n"+mark)
-		if want := places(network).Replace(b.text); b.language == "" && !shows(printed, want) {
+		if want := hostReplacer(network).Replace(b.text); b.language == "" && !shows(printed, want) {
 			t.Errorf("the commands print\n%s\nwhich does not show\n%s", printed, want)
 		}
 	}
@@ -226,7 +228,7 @@ func code(t *testing.T, file, title, language string) string {
 	return ""
 }
 
-// loopback returns the first three numbers of addresses on loopback that only this test uses.
+// loopback returns the first three octets of a loopback network that only this test uses.
 func loopback(t *testing.T) string {
 	t.Helper()
 	if l, err := net.Listen("tcp", "127.1.0.3:0"); err != nil {
@@ -236,7 +238,7 @@ func loopback(t *testing.T) string {
 	}
 	for {
 		network := fmt.Sprintf("127.%d.%d.", 1+rand.IntN(250), rand.IntN(250))
-		if guard, err := net.Listen("tcp", network+"254:8620"); err == nil { // who listens there owns the network
+		if guard, err := net.Listen("tcp", network+"254:8620"); err == nil { // the listener reserves the network
 			t.Cleanup(func() { guard.Close() })
 			return network
 		}

@@ -17,57 +17,58 @@ import (
 	"chainmail/internal/testenv"
 )
 
-// slow makes transfers so slow that a change stays in the copy stage.
-func (c *cluster) slow() {
+// throttleTransfers makes transfers so slow that a change stays in the copy stage.
+func (c *cluster) throttleTransfers() {
 	c.t.Helper()
-	c.limit(membership.Limits{Rate: 1024, MaxConcurrent: 1})
+	c.setTransferLimits(membership.Limits{Rate: 1024, MaxConcurrent: 1})
 }
 
-func (c *cluster) limit(l membership.Limits) {
+func (c *cluster) setTransferLimits(l membership.Limits) {
 	c.t.Helper()
-	c.must(c.client.Do(patient(c.t), "PUT", "/v1/limits", l, nil, true))
+	c.must(c.client.Do(waitContext(c.t), "PUT", "/v1/limits", l, nil, true))
 }
 
-// manyRows is how many rows keep a change in the copy stage. They have more bytes than a member
-// with limited transfers takes at once.
+// manyRows is how many rows keep a change in the copy stage. They have more bytes than the burst of
+// a throttled transfer.
 const manyRows = 8000
 
-// planned runs f under load and checks that callers saw no error. It logs how long keys paused.
-func (c *cluster) planned(f func()) {
+// withoutErrors runs f under load and checks that callers saw no error. It logs how long keys
+// paused.
+func (c *cluster) withoutErrors(f func()) {
 	c.t.Helper()
 	w := c.load.Open()
 	f()
 	c.load.Shut()
 	p := load.PausesOf(w)
 	c.t.Logf("longest pauses of keys: p50 %.1f ms, p99 %.1f ms, max %.1f ms", p.P50, p.P99, p.Max)
-	c.more(300)
-	c.check(false)
+	c.awaitLoad(300)
+	c.verifyLoad(false)
 }
 
 func TestGrowAndShrink(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := begin(t, 1, process.Settings{})
+	c := startCluster(t, 1, process.Settings{})
 	c.importRows(1000)
-	c.start()
+	c.startLoad()
 	joined := c.join(2)
 	first := c.members[0]
-	c.planned(func() {
+	c.withoutErrors(func() {
 		c.must(c.apply(admin.ChangeRequest{Add: ids(joined)}))
-		c.ready(joined...)
-		c.more(300)
+		c.awaitReady(joined...)
+		c.awaitLoad(300)
 		c.must(c.apply(admin.ChangeRequest{Remove: []string{first.ID, joined[1].ID}}))
-		c.gone(first, joined[1])
+		c.awaitExit(first, joined[1])
 	})
 }
 
 func TestReplaceOne(t *testing.T) {
 	t.Parallel()
-	c := begin(t, 3, process.Settings{})
+	c := startCluster(t, 3, process.Settings{})
 	c.importRows(1000)
-	c.start()
+	c.startLoad()
 	d := c.join(1)[0]
-	plan, err := c.client.Plan(patient(t), admin.ChangeRequest{Add: []string{d.ID}, Remove: []string{"m1"}})
+	plan, err := c.client.Plan(waitContext(t), admin.ChangeRequest{Add: []string{d.ID}, Remove: []string{"m1"}})
 	c.must(err)
 	if len(plan.Steps) != 2 || plan.Steps[0].Step != "+m4" || plan.Steps[1].Step != "-m1" || !plan.OK() {
 		t.Errorf("plan: %+v", plan)
@@ -79,22 +80,22 @@ func TestReplaceOne(t *testing.T) {
 	if keys < 600 || keys > 1200 {
 		t.Errorf("about %d keys are planned to move: %+v", keys, plan.Steps[0])
 	}
-	c.planned(func() {
+	c.withoutErrors(func() {
 		c.must(c.apply(admin.ChangeRequest{Add: []string{d.ID}, Remove: []string{"m1"}}))
-		c.gone(c.members[0])
+		c.awaitExit(c.members[0])
 	})
 }
 
 func TestFiveJoinAtOnce(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
-	c := begin(t, 1, process.Settings{})
+	c := startCluster(t, 1, process.Settings{})
 	c.importRows(500)
-	c.start()
+	c.startLoad()
 	five := c.join(5)
-	c.planned(func() {
+	c.withoutErrors(func() {
 		c.must(c.apply(admin.ChangeRequest{Add: ids(five)}))
-		c.ready(five...)
+		c.awaitReady(five...)
 	})
 }
 
@@ -107,13 +108,13 @@ func TestLeaveOnSIGTERM(t *testing.T) {
 			if store == "bbolt" {
 				set.Extra = "membership {\n  down_after = \"1500ms\"\n  leave_on_terminate = true\n}\n"
 			}
-			c := begin(t, 4, set)
+			c := startCluster(t, 4, set)
 			c.importRows(500)
-			c.start()
-			c.planned(func() {
+			c.startLoad()
+			c.withoutErrors(func() {
 				c.must(c.members[3].Signal(syscall.SIGTERM))
-				c.gone(c.members[3])
-				c.see("m4 is not listed", func(p *membership.Placement) bool { _, ok := p.Member("m4"); return !ok })
+				c.awaitExit(c.members[3])
+				c.awaitPlacement("m4 is not listed", func(p *membership.Placement) bool { _, ok := p.Member("m4"); return !ok })
 			})
 		})
 	}
@@ -122,44 +123,45 @@ func TestLeaveOnSIGTERM(t *testing.T) {
 func TestLastMemberCannotLeave(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := begin(t, 1, process.Settings{})
+	c := startCluster(t, 1, process.Settings{})
 	var p *api.Problem
-	if err := c.client.Do(patient(t), "POST", "/v1/leave", nil, nil, false); !errors.As(err, &p) || p.Code != "last-member" {
+	if err := c.client.Do(waitContext(t), "POST", "/v1/leave", nil, nil, false); !errors.As(err, &p) || p.Code != "last-member" {
 		t.Errorf("leave gives %v", err)
 	}
 	c.must(c.members[0].Signal(syscall.SIGTERM))
-	c.must(c.members[0].Wait(patient(t))) // it only stops
+	c.must(c.members[0].Wait(waitContext(t))) // it only stops
 }
 
 func TestAbortInCopy(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := begin(t, 3, process.Settings{})
+	c := startCluster(t, 3, process.Settings{})
 	c.importRows(manyRows)
-	c.slow()
-	c.start()
+	c.throttleTransfers()
+	c.startLoad()
 	d := c.join(1)
 	ch := c.submit(admin.ChangeRequest{Add: ids(d)})
-	c.stage(membership.StageCopy)
-	c.more(300)
-	c.refusedBeside(ch.ID)
+	c.awaitStage(membership.StageCopy)
+	c.awaitLoad(300)
+	c.checkSecondChangeRefused(ch.ID)
 	c.until("the progress says what is left", func(ctx context.Context) (bool, string) {
 		p, err := c.client.Progress(ctx, ch.ID)
 		if err != nil || len(p.Filling) != 1 || len(p.Filling[0].Filling) != 1 || len(p.Waiting) == 0 {
 			return false, fmt.Sprintf("%+v waits %v: %v", p.Filling, p.Waiting, err)
 		}
 		f := p.Filling[0].Filling[0]
-		return p.Filling[0].ID == d[0].ID && f.Keys > 0 && f.Bytes > 0 && f.KeysLeft > 0 && f.BytesLeft > 0 && len(f.Sources) == 3, fmt.Sprintf("%+v", f)
+		estimated := f.Keys > 0 && f.Bytes > 0 && f.KeysLeft > 0 && f.BytesLeft > 0
+		return p.Filling[0].ID == d[0].ID && estimated && len(f.Sources) == 3, fmt.Sprintf("%+v", f)
 	})
 	c.abort(ch.ID)
-	c.more(300)
-	c.limit(membership.Limits{})
-	c.planned(func() { c.must(c.apply(admin.ChangeRequest{Add: ids(d)})) }) // the same change again, now to its end
+	c.awaitLoad(300)
+	c.setTransferLimits(membership.Limits{})
+	c.withoutErrors(func() { c.must(c.apply(admin.ChangeRequest{Add: ids(d)})) }) // the same change again, now to its end
 }
 
-func (c *cluster) refusedBeside(running string) {
+func (c *cluster) checkSecondChangeRefused(running string) {
 	c.t.Helper()
-	_, err := c.client.Submit(patient(c.t), admin.ChangeRequest{Remove: []string{"m2"}})
+	_, err := c.client.Submit(waitContext(c.t), admin.ChangeRequest{Remove: []string{"m2"}})
 	var p *api.Problem
 	if !errors.As(err, &p) || p.Code != "change-running" || p.Change != running {
 		c.t.Errorf("a second change gives %v", err)
@@ -168,10 +170,10 @@ func (c *cluster) refusedBeside(running string) {
 
 func (c *cluster) abort(id string) {
 	c.t.Helper()
-	if ch, err := c.client.Steer(patient(c.t), id, "abort"); err != nil || ch.Outcome != membership.Aborted {
+	if ch, err := c.client.Steer(waitContext(c.t), id, "abort"); err != nil || ch.Outcome != membership.Aborted {
 		c.t.Fatalf("abort of change %s: %+v, %v", id, ch, err)
 	}
-	if p := c.ended(id); p.Outcome != membership.Aborted {
+	if p := c.awaitChange(id); p.Outcome != membership.Aborted {
 		c.t.Errorf("change %s is %s", id, p.Outcome)
 	}
 	if p := c.placement(); len(p.Base) != 3 || p.Stage != membership.StageStable {
@@ -179,15 +181,15 @@ func (c *cluster) abort(id string) {
 	}
 }
 
-// stalled suspends a new member and then submits a change that adds it. The change stays in the
+// stallChange suspends a new member and then submits a change that adds it. The change stays in the
 // copy stage, where no key needs the joiner yet.
-func (c *cluster) stalled() (id string, joiner *process.Member) {
+func (c *cluster) stallChange() (id string, joiner *process.Member) {
 	c.t.Helper()
 	joiner = c.join(1)[0]
 	c.must(joiner.Signal(syscall.SIGSTOP))
 	c.client.SetEndpoints(httpAddrs(c.members[:3]))
 	ch := c.submit(admin.ChangeRequest{Add: []string{joiner.ID}})
-	c.see("the joiner is down", func(p *membership.Placement) bool { m, _ := p.Member(joiner.ID); return m.Down })
+	c.awaitPlacement("the joiner is down", func(p *membership.Placement) bool { m, _ := p.Member(joiner.ID); return m.Down })
 	return ch.ID, joiner
 }
 
@@ -201,81 +203,82 @@ func httpAddrs(ms []*process.Member) (out []string) {
 func TestAbortWhileJoinerHangs(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
-	c := begin(t, 3, process.Settings{})
+	c := startCluster(t, 3, process.Settings{})
 	c.importRows(500)
-	c.start()
-	id, joiner := c.stalled()
+	c.startLoad()
+	id, joiner := c.stallChange()
 	// Progress names the member that the change waits for, and reports it as down.
-	p, err := c.client.Progress(patient(t), id)
+	p, err := c.client.Progress(waitContext(t), id)
 	c.must(err)
 	if len(p.Waiting) == 0 || p.Waiting[0].Member != joiner.ID || !p.Waiting[0].Down || p.Step != "+"+joiner.ID || p.Stage != "copy" {
 		t.Errorf("progress: %+v", p)
 	}
-	c.more(300)
+	c.awaitLoad(300)
 	c.abort(id)
 	c.must(joiner.Signal(syscall.SIGCONT))
-	c.more(300)
-	c.see("the joiner is up", func(p *membership.Placement) bool { m, _ := p.Member(joiner.ID); return !m.Down })
+	c.awaitLoad(300)
+	c.awaitPlacement("the joiner is up", func(p *membership.Placement) bool { m, _ := p.Member(joiner.ID); return !m.Down })
 	c.must(c.apply(admin.ChangeRequest{Add: []string{joiner.ID}}))
-	c.check(true)
+	c.verifyLoad(true)
 }
 
 func TestRetargetWhenJoinerDies(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := begin(t, 3, process.Settings{})
+	c := startCluster(t, 3, process.Settings{})
 	c.importRows(500)
-	c.start()
-	id, dead := c.stalled()
+	c.startLoad()
+	id, dead := c.stallChange()
 	other := c.join(1)[0]
 	c.must(dead.Kill())
 	ch := c.submit(admin.ChangeRequest{Remove: []string{dead.ID}, Add: []string{other.ID}, Retarget: true})
-	if p := c.ended(id); p.Outcome != membership.Retargeted {
+	if p := c.awaitChange(id); p.Outcome != membership.Retargeted {
 		t.Errorf("the first change is %s", p.Outcome)
 	}
-	if p := c.ended(ch.ID); p.Outcome != membership.Done {
+	if p := c.awaitChange(ch.ID); p.Outcome != membership.Done {
 		t.Errorf("the second change is %s", p.Outcome)
 	}
 	if p := c.placement(); !membership.In(p.Base, other.ID) || membership.In(p.Base, dead.ID) {
 		t.Errorf("ring is %s", &p)
 	}
-	c.check(true)
+	c.verifyLoad(true)
 }
 
 func TestPauseAndResume(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
-	c := begin(t, 3, process.Settings{})
+	c := startCluster(t, 3, process.Settings{})
 	c.importRows(manyRows)
-	c.slow()
-	c.start()
+	c.throttleTransfers()
+	c.startLoad()
 	d := c.join(1)
 	ch := c.submit(admin.ChangeRequest{Add: ids(d)})
-	if ch, err := c.client.Steer(patient(t), ch.ID, "pause"); err != nil || !ch.Paused {
+	if ch, err := c.client.Steer(waitContext(t), ch.ID, "pause"); err != nil || !ch.Paused {
 		t.Fatalf("pause: %+v, %v", ch, err)
 	}
-	c.limit(membership.Limits{})
+	c.setTransferLimits(membership.Limits{})
 	c.until("only the pause keeps the change", func(ctx context.Context) (bool, string) {
 		p, err := c.client.Progress(ctx, ch.ID)
-		return err == nil && p.Paused && p.Stage == "copy" && len(p.Waiting) == 1 && p.Waiting[0].Member == "", fmt.Sprint(p, p.Waiting, err)
+		forOperator := len(p.Waiting) == 1 && p.Waiting[0].Member == ""
+		return err == nil && p.Paused && p.Stage == "copy" && forOperator, fmt.Sprint(p, p.Waiting, err)
 	})
-	c.more(300)
+	c.awaitLoad(300)
 	if p := c.placement(); p.Stage != membership.StageCopy {
 		t.Errorf("a paused change is at %s", &p)
 	}
-	c.planned(func() {
-		_, err := c.client.Steer(patient(t), ch.ID, "resume")
+	c.withoutErrors(func() {
+		_, err := c.client.Steer(waitContext(t), ch.ID, "resume")
 		c.must(err)
-		c.ended(ch.ID)
+		c.awaitChange(ch.ID)
 	})
 }
 
 func TestIdempotencyKeyAndExpectedVersion(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := begin(t, 3, process.Settings{})
+	c := startCluster(t, 3, process.Settings{})
 	d := c.join(1)
-	ctx := patient(t)
+	ctx := waitContext(t)
 	var p *api.Problem
 	q := admin.ChangeRequest{Add: ids(d), ExpectVersion: 1}
 	if _, err := c.client.Submit(ctx, q); !errors.As(err, &p) || p.Code != "stale" {
@@ -287,21 +290,24 @@ func TestIdempotencyKeyAndExpectedVersion(t *testing.T) {
 	if first.ID == "" || again.ID != first.ID {
 		t.Errorf("the same key gave %s and %s", first.ID, again.ID)
 	}
-	if _, err := c.client.Submit(ctx, admin.ChangeRequest{Remove: []string{"m1"}, Key: "k1"}); !errors.As(err, &p) || p.Code != "key-reused" || p.Change != first.ID {
+	q = admin.ChangeRequest{Remove: []string{"m1"}, Key: "k1"}
+	if _, err := c.client.Submit(ctx, q); !errors.As(err, &p) || p.Code != "key-reused" || p.Change != first.ID {
 		t.Errorf("the key with another body gives %v", err)
 	}
-	c.ended(first.ID)
+	c.awaitChange(first.ID)
 	for _, bad := range []admin.ChangeRequest{{Add: []string{"nobody"}}, {Remove: []string{"nobody"}}} {
 		if _, err := c.client.Submit(ctx, bad); !errors.As(err, &p) || p.Code != "unknown-member" || !strings.Contains(p.Detail, "nobody") {
 			t.Errorf("an unknown member gives %v", err)
 		}
 	}
-	if _, err := c.client.Submit(ctx, admin.ChangeRequest{Remove: []string{"m1", "m2", "m3", "m4"}}); !errors.As(err, &p) || p.Code != "invalid" {
+	q = admin.ChangeRequest{Remove: []string{"m1", "m2", "m3", "m4"}}
+	if _, err := c.client.Submit(ctx, q); !errors.As(err, &p) || p.Code != "invalid" {
 		t.Errorf("removing everybody gives %v", err)
 	}
 	list := api.ChangeList{}
 	c.must(c.client.Do(ctx, "GET", "/v1/changes", nil, &list, true))
-	if len(list.Changes) < 2 || list.Changes[0].ID != first.ID || list.Changes[0].Outcome != membership.Done || list.Changes[0].EndedAt < list.Changes[0].StartedAt {
+	if len(list.Changes) < 2 || list.Changes[0].ID != first.ID || list.Changes[0].Outcome != membership.Done ||
+		list.Changes[0].EndedAt < list.Changes[0].StartedAt {
 		t.Errorf("history: %+v", list)
 	}
 }
@@ -311,43 +317,46 @@ func TestIdempotencyKeyAndExpectedVersion(t *testing.T) {
 func TestRemovedMemberComesBack(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
-	c := begin(t, 4, process.Settings{Store: "bbolt"})
+	c := startCluster(t, 4, process.Settings{Store: "bbolt"})
 	c.importRows(300)
-	c.start()
+	c.startLoad()
 	m := c.members[3]
 	c.must(c.apply(admin.ChangeRequest{Remove: []string{m.ID}}))
-	c.gone(m)
-	c.see("m4 is forgotten", func(p *membership.Placement) bool { _, ok := p.Member("m4"); return !ok })
+	c.awaitExit(m)
+	c.awaitPlacement("m4 is unregistered", func(p *membership.Placement) bool { _, ok := p.Member("m4"); return !ok })
 	c.must(m.Start())
-	c.placed(4)
-	c.ready(c.members...)
-	c.check(true)
+	c.awaitRingSize(4)
+	c.awaitReady(c.members...)
+	c.verifyLoad(true)
 }
 
-// placed waits until the ring has n members and no change is running.
-func (c *cluster) placed(n int) {
+// awaitRingSize waits until the ring has n members and no change is running.
+func (c *cluster) awaitRingSize(n int) {
 	c.t.Helper()
-	c.see(fmt.Sprintf("a ring of %d members", n), func(p *membership.Placement) bool { return len(p.Base) == n && p.Running == nil })
+	c.awaitPlacement(fmt.Sprintf("a ring of %d members", n), func(p *membership.Placement) bool {
+		return len(p.Base) == n && p.Running == nil
+	})
 }
 
 const (
-	// maxRetryPause is the longest pause that docs/guarantees.md promises for a planned restart, in
+	// maxRestartPause is the longest pause that docs/guarantees.md promises for a planned restart, in
 	// milliseconds.
-	maxRetryPause = 200
-	// steps is how many long delays of this machine can hold up one request. A request needs
+	maxRestartPause = 200
+	// stallsPerRequest is how many stalls of this machine can delay one request. A request needs
 	// several messages and writes, one after the other.
-	steps = 4
+	stallsPerRequest = 4
 )
 
-// short checks the longest pause of a restart. Other work on the machine makes all requests slower.
+// checkPause checks the longest pause of a restart. Other work on the machine makes all requests slower.
 // So the limit grows with the longest pause just before the restart, and with the longest time for
 // which the machine held up a thread or a write.
-func short(t *testing.T, what string, p, before load.Pauses, check bool) {
+func checkPause(t *testing.T, what string, p, before load.Pauses, check bool) {
 	t.Helper()
-	maximum := maxRetryPause + 2*before.Max + steps*max(p.Machine, before.Machine)
+	maximum := maxRestartPause + 2*before.Max + stallsPerRequest*max(p.Machine, before.Machine)
 	t.Logf("%s: pauses in ms %+v, before %+v, at most %.0f", what, p, before, maximum)
 	if testenv.CheckRealTime && check && p.Max > maximum {
-		t.Errorf("%s: a key paused for %.0f ms, at most %.0f are allowed: %d, and what this machine takes for itself", what, p.Max, maximum, maxRetryPause)
+		t.Errorf("%s: a key paused for %.0f ms, at most %.0f are allowed: %d, and what this machine takes for itself",
+			what, p.Max, maximum, maxRestartPause)
 	}
 }
 
@@ -358,36 +367,36 @@ func TestRestartWithDefaults(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	for _, store := range []string{"memory", "bbolt"} {
 		t.Run(store, func(t *testing.T) {
-			c := begin(t, 3, process.Settings{Store: store})
+			c := startCluster(t, 3, process.Settings{Store: store})
 			c.importRows(300)
-			c.start()
+			c.startLoad()
 			stop := func(ms ...*process.Member) {
 				for _, m := range ms {
 					c.must(m.Signal(syscall.SIGTERM))
 				}
-				c.gone(ms...)
+				c.awaitExit(ms...)
 			}
 			for _, m := range c.members {
 				quiet := c.load.Open()
-				c.more(200)
+				c.awaitLoad(200)
 				w := c.load.Open()
 				stop(m)
-				c.more(200)
+				c.awaitLoad(200)
 				if store == "memory" { // a member in memory leaves when it stops
 					expect(t, c, exitUnhealthy, "1 too few", "status")
 				}
 				c.must(m.Start())
 				c.client.SetEndpoints(c.endpoints())
-				c.placed(3)
-				c.ready(c.members...)
-				c.more(200) // it gets its keys back when it is ready
+				c.awaitRingSize(3)
+				c.awaitReady(c.members...)
+				c.awaitLoad(200) // it gets its keys back when it is ready
 				c.load.Shut()
-				short(t, m.ID+" restarts", load.PausesOf(w), load.PausesOf(quiet), store != "memory")
+				checkPause(t, m.ID+" restarts", load.PausesOf(w), load.PausesOf(quiet), store != "memory")
 			}
-			c.check(store == "memory")
+			c.verifyLoad(store == "memory")
 			values := func() (out []string) {
 				for _, r := range c.rows {
-					v, stamp, err := c.client.Get(patient(t), r.Key)
+					v, stamp, err := c.client.Get(waitContext(t), r.Key)
 					out = append(out, fmt.Sprint(r.Key, " ", string(v), " ", stamp, " ", err))
 				}
 				return out
@@ -398,8 +407,8 @@ func TestRestartWithDefaults(t *testing.T) {
 				c.must(m.Start())
 			}
 			c.client.SetEndpoints(c.endpoints())
-			c.placed(3)
-			c.ready(c.members...)
+			c.awaitRingSize(3)
+			c.awaitReady(c.members...)
 			for i, v := range values() {
 				if store != "memory" && v != before[i] { // data in memory is lost when all members stop
 					t.Fatalf("after a restart of all: %s; before: %s", v, before[i])
@@ -415,14 +424,15 @@ func TestRestartWithDefaults(t *testing.T) {
 func TestRemovedWhileStopped(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
-	c := begin(t, 4, process.Settings{})
+	c := startCluster(t, 4, process.Settings{})
 	c.importRows(300)
-	c.start()
+	c.startLoad()
 	ended := func(m *process.Member) {
-		ctx, done := context.WithTimeout(context.Background(), patience)
+		ctx, done := context.WithTimeout(context.Background(), waitTimeout)
 		defer done()
 		err := m.Wait(ctx)
-		if ctx.Err() != nil || err != nil && !strings.Contains(err.Error(), "removed") || err == nil && !strings.Contains(m.Tail(20), "removed from the cluster") {
+		if ctx.Err() != nil || err != nil && !strings.Contains(err.Error(), "removed") ||
+			err == nil && !strings.Contains(m.Tail(20), "removed from the cluster") {
 			t.Errorf("%s, which was removed while it was stopped: %v; it said:\n%s", m.ID, err, m.Tail(20))
 		}
 	}
@@ -430,15 +440,17 @@ func TestRemovedWhileStopped(t *testing.T) {
 	c.client.SetEndpoints(httpAddrs(slices.DeleteFunc(slices.Clone(c.members), func(x *process.Member) bool { return x == m })))
 	c.must(m.Signal(syscall.SIGSTOP))
 	c.must(c.apply(admin.ChangeRequest{Remove: []string{m.ID}}))
-	c.more(300)
+	c.awaitLoad(300)
 	c.must(m.Signal(syscall.SIGCONT))
 	ended(m)
 	l := c.load
 	c.load = nil
 	l.Stop()
-	r, err := l.Verify(patient(t), httpAddrs(slices.DeleteFunc(slices.Clone(c.members), func(x *process.Member) bool { return x == m })))
+	others := slices.DeleteFunc(slices.Clone(c.members), func(x *process.Member) bool { return x == m })
+	r, err := l.Verify(waitContext(t), httpAddrs(others))
 	c.must(err)
-	if r.Lost > 0 || r.WrongReads > 0 || r.Acknowledged == 0 { // unanswered calls are allowed: a suspended member does not answer its own callers
+	// Unanswered calls are allowed: a suspended member does not answer its own callers.
+	if r.Lost > 0 || r.WrongReads > 0 || r.Acknowledged == 0 {
 		t.Errorf("%+v", r)
 	}
 }

@@ -26,19 +26,20 @@ import (
 func TestClientOutlivesMembers(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
-	c := beginOwn(t, 3, process.Settings{Store: chainmail.StoreBolt})
-	x, err := client.Dial(patient(t), client.Config{Members: []string{c.members[0].Cluster, c.members[1].Cluster, c.members[2].Cluster}})
+	c := startActorCluster(t, 3, process.Settings{Store: chainmail.StoreBolt})
+	seeds := []string{c.members[0].Cluster, c.members[1].Cluster, c.members[2].Cluster}
+	x, err := client.Dial(waitContext(t), client.Config{Members: seeds})
 	c.must(err)
 	t.Cleanup(func() { x.Close() })
-	typed := patiently(func(ctx context.Context, key string, m types.Mail) error {
+	typed := withLongTimeout(func(ctx context.Context, key string, m types.Mail) error {
 		_, err := types.Post.Ask(ctx, x, key, m)
 		return err
 	})
-	repeated := patiently(func(ctx context.Context, key string, m types.Mail) error { return repeat(ctx, x, key, m) })
+	repeated := withLongTimeout(func(ctx context.Context, key string, m types.Mail) error { return repeat(ctx, x, key, m) })
 	l := c.mailWith(typed, typed, typed, typed, repeated, repeated)
 	r := follow(x, sharedKey)
 	t.Cleanup(r.end)
-	going := func() { t.Helper(); l.more(300); c.until("the stream goes on", r.longer()) }
+	going := func() { t.Helper(); l.awaitMails(300); c.until("the stream goes on", r.longer()) }
 	going()
 
 	owner := c.locate("ledger", sharedKey).Owner
@@ -46,7 +47,7 @@ func TestClientOutlivesMembers(t *testing.T) {
 	c.must(m.Kill())
 	going()
 	c.must(m.Start())
-	c.ready(c.members...)
+	c.awaitReady(c.members...)
 	going()
 	failed := len(l.failed())
 	for _, err := range l.failed() {
@@ -57,14 +58,14 @@ func TestClientOutlivesMembers(t *testing.T) {
 
 	for _, m := range c.members {
 		c.must(m.Signal(syscall.SIGTERM))
-		c.gone(m)
+		c.awaitExit(m)
 		going()
 		c.must(m.Start())
-		c.ready(c.members...)
+		c.awaitReady(c.members...)
 	}
 	old := slices.Clone(c.members)
 	c.must(c.apply(admin.ChangeRequest{Add: ids(c.join(3)), Remove: ids(old)}))
-	c.gone(old...)
+	c.awaitExit(old...)
 	going()
 
 	r.end()
@@ -82,10 +83,10 @@ func TestClientOutlivesMembers(t *testing.T) {
 	}
 }
 
-// patiently gives each mail so much time that a busy machine causes no errors.
-func patiently(send sender) sender {
+// withLongTimeout gives each mail so much time that a busy machine causes no errors.
+func withLongTimeout(send sender) sender {
 	return func(_ context.Context, key string, m types.Mail) error {
-		ctx, done := context.WithTimeout(context.Background(), patience)
+		ctx, done := context.WithTimeout(context.Background(), waitTimeout)
 		defer done()
 		return send(ctx, key, m)
 	}
@@ -107,7 +108,7 @@ type follower struct {
 	wg   sync.WaitGroup
 	mu   sync.Mutex
 	seen []types.Mail
-	errs []error // of the streams that broke off
+	errs []error // of the streams that ended early
 }
 
 func follow(x *client.Client, key string) *follower {
@@ -126,7 +127,7 @@ func follow(x *client.Client, key string) *follower {
 			}
 			select {
 			case <-ctx.Done():
-			case <-time.After(time.Millisecond): // its pace
+			case <-time.After(time.Millisecond): // limits the rate
 			}
 		}
 	})

@@ -73,7 +73,7 @@ func TestMain(m *testing.M) {
 	}())
 }
 
-const patience = 2 * time.Minute
+const waitTimeout = 2 * time.Minute
 
 // cluster is the cluster of one test: member processes, a client, and a load whose answers are
 // checked.
@@ -90,13 +90,13 @@ type cluster struct {
 	tls     *tls.Config                // of the test's clients; nil: without TLS
 }
 
-// begin starts n members that form a cluster.
-func begin(t *testing.T, n int, set process.Settings) *cluster {
+// startCluster starts n members that form a cluster.
+func startCluster(t *testing.T, n int, set process.Settings) *cluster {
 	t.Helper()
-	return beginWith(t, binary, n, set, nil)
+	return startClusterWith(t, binary, n, set, nil)
 }
 
-func beginWith(t *testing.T, binary string, n int, set process.Settings, place func(int) *process.Place) *cluster {
+func startClusterWith(t *testing.T, binary string, n int, set process.Settings, place func(int) *process.Place) *cluster {
 	t.Helper()
 	if set.Store == "" {
 		set.Store = "memory"
@@ -107,7 +107,7 @@ func beginWith(t *testing.T, binary string, n int, set process.Settings, place f
 	}
 	var addrs []string
 	for range n {
-		m := c.make()
+		m := c.newMember()
 		addrs = append(addrs, m.Cluster)
 	}
 	first := set
@@ -126,11 +126,11 @@ func beginWith(t *testing.T, binary string, n int, set process.Settings, place f
 	}
 	t.Cleanup(c.end)
 	c.client = c.clientOf(c.endpoints()...)
-	c.registered(ids(c.members)...)
+	c.awaitRegistered(ids(c.members)...)
 	if n > first.Expect {
 		c.must(c.apply(admin.ChangeRequest{Add: ids(c.members[first.Expect:])}))
 	}
-	c.ready(c.members...)
+	c.awaitReady(c.members...)
 	return c
 }
 
@@ -165,8 +165,8 @@ func (c *cluster) must(err error) {
 	}
 }
 
-// make creates a member and does not start it.
-func (c *cluster) make() *process.Member {
+// newMember creates a member and does not start it.
+func (c *cluster) newMember() *process.Member {
 	c.t.Helper()
 	set := c.set
 	if c.place != nil {
@@ -186,11 +186,11 @@ func (c *cluster) join(k int) []*process.Member {
 	c.t.Helper()
 	var out []*process.Member
 	for range k {
-		m := c.make()
+		m := c.newMember()
 		c.must(m.Start())
 		out = append(out, m)
 	}
-	c.registered(ids(out)...)
+	c.awaitRegistered(ids(out)...)
 	return out
 }
 
@@ -240,7 +240,8 @@ func (c *cluster) admin() *tls.Config {
 	c.must(err)
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM(ca)
-	return &tls.Config{RootCAs: pool, Certificates: []tls.Certificate{*c.certificate(certs.Request{Role: transport.RoleAdmin, ID: "admin"})}}
+	cert := c.certificate(certs.Request{Role: transport.RoleAdmin, ID: "admin"})
+	return &tls.Config{RootCAs: pool, Certificates: []tls.Certificate{*cert}}
 }
 
 // metric returns the value of a member's metric.
@@ -269,9 +270,9 @@ func (c *cluster) clientOf(endpoints ...string) *api.Client {
 	return api.NewClient(endpoints, "", &http.Transport{TLSClientConfig: c.tls})
 }
 
-// patient returns a context that ends after patience.
-func patient(t *testing.T) context.Context {
-	ctx, done := context.WithTimeout(context.Background(), patience)
+// waitContext returns a context that ends after waitTimeout.
+func waitContext(t *testing.T) context.Context {
+	ctx, done := context.WithTimeout(context.Background(), waitTimeout)
 	t.Cleanup(done)
 	return ctx
 }
@@ -280,7 +281,7 @@ func patient(t *testing.T) context.Context {
 // what f saw instead.
 func (c *cluster) until(what string, f func(ctx context.Context) (ok bool, why string)) {
 	c.t.Helper()
-	ctx := patient(c.t)
+	ctx := waitContext(c.t)
 	for {
 		q, done := context.WithTimeout(ctx, 2*time.Second)
 		ok, why := f(q)
@@ -291,20 +292,20 @@ func (c *cluster) until(what string, f func(ctx context.Context) (ok bool, why s
 		select {
 		case <-time.After(20 * time.Millisecond):
 		case <-ctx.Done():
-			c.t.Fatalf("not within %s: %s; %s", patience, what, why)
+			c.t.Fatalf("not within %s: %s; %s", waitTimeout, what, why)
 		}
 	}
 }
 
 func (c *cluster) placement() membership.Placement {
 	c.t.Helper()
-	p, err := c.client.Placement(patient(c.t))
+	p, err := c.client.Placement(waitContext(c.t))
 	c.must(err)
 	return p
 }
 
-// see waits for a placement for which f returns true.
-func (c *cluster) see(what string, f func(p *membership.Placement) bool) {
+// awaitPlacement waits for a placement for which f returns true.
+func (c *cluster) awaitPlacement(what string, f func(p *membership.Placement) bool) {
 	c.t.Helper()
 	c.until(what, func(ctx context.Context) (bool, string) {
 		p, err := c.client.Placement(ctx)
@@ -312,15 +313,15 @@ func (c *cluster) see(what string, f func(p *membership.Placement) bool) {
 	})
 }
 
-func (c *cluster) registered(ids ...string) {
+func (c *cluster) awaitRegistered(ids ...string) {
 	c.t.Helper()
-	c.see(fmt.Sprint(ids, " are registered"), func(p *membership.Placement) bool {
+	c.awaitPlacement(fmt.Sprint(ids, " are registered"), func(p *membership.Placement) bool {
 		return !slices.ContainsFunc(ids, func(id string) bool { m, ok := p.Member(id); return !ok || m.Incarnation == 0 })
 	})
 }
 
-// ready waits until members serve and hold their ranges, and ownership has settled.
-func (c *cluster) ready(ms ...*process.Member) {
+// awaitReady waits until members serve and hold their ranges, and ownership has settled.
+func (c *cluster) awaitReady(ms ...*process.Member) {
 	c.t.Helper()
 	for _, m := range ms {
 		cl := c.clientOf(c.url(m))
@@ -343,21 +344,22 @@ func (c *cluster) importRows(k int) {
 	all, err := rows.Read(bytes.NewReader(navaids.CSV), "navaids.csv", "id")
 	c.must(err)
 	c.rows = all[:k]
-	n, err := rows.Import(patient(c.t), c.client, rows.Each(c.rows), func(int) {})
+	n, err := rows.Import(waitContext(c.t), c.client, rows.Each(c.rows), func(int) {})
 	if err != nil || n != k {
 		c.t.Fatalf("%d rows imported: %v", n, err)
 	}
 }
 
-// start starts the load and waits until it runs.
-func (c *cluster) start() {
+// startLoad starts the load and waits until it runs.
+func (c *cluster) startLoad() {
 	c.t.Helper()
-	c.load = load.Start(load.Config{Endpoints: c.endpoints(), TLS: c.tls, Counters: 200, Rows: c.rows, Writers: 4, Readers: 4, Interval: time.Millisecond, Seed: 1})
-	c.more(500)
+	c.load = load.Start(load.Config{Endpoints: c.endpoints(), TLS: c.tls, Counters: 200, Rows: c.rows,
+		Writers: 4, Readers: 4, Interval: time.Millisecond, Seed: 1})
+	c.awaitLoad(500)
 }
 
-// more waits until the load has received n more answers.
-func (c *cluster) more(n int64) {
+// awaitLoad waits until the load has received n more answers.
+func (c *cluster) awaitLoad(n int64) {
 	c.t.Helper()
 	want := c.load.Ops() + n
 	c.until("the load goes on", func(context.Context) (bool, string) {
@@ -365,19 +367,19 @@ func (c *cluster) more(n int64) {
 	})
 }
 
-// check stops the load and checks all its answers. Callers may have seen errors only if errors is
-// true.
-func (c *cluster) check(errors bool) load.Report {
+// verifyLoad stops the load and checks all its answers. Callers may have seen errors only if
+// errorsAllowed is true.
+func (c *cluster) verifyLoad(errorsAllowed bool) load.Report {
 	c.t.Helper()
 	l := c.load
 	c.load = nil
 	l.Stop()
-	r, err := l.Verify(patient(c.t), c.endpoints())
+	r, err := l.Verify(waitContext(c.t), c.endpoints())
 	c.must(err)
 	if r.Lost > 0 || r.WrongReads > 0 || r.Unanswered > 0 || r.Acknowledged == 0 || r.Verified != len(c.rows) {
 		c.t.Errorf("%+v", r)
 	}
-	if len(r.Errors) > 0 && !errors {
+	if len(r.Errors) > 0 && !errorsAllowed {
 		c.t.Errorf("callers saw errors: %v %v", r.Errors, r.Examples)
 	}
 	c.t.Logf("%d writes and %d reads, errors %v", r.Acknowledged, r.Reads, r.Errors)
@@ -387,13 +389,13 @@ func (c *cluster) check(errors bool) load.Report {
 // submit starts a change.
 func (c *cluster) submit(q admin.ChangeRequest) membership.Change {
 	c.t.Helper()
-	ch, err := c.client.Submit(patient(c.t), q)
+	ch, err := c.client.Submit(waitContext(c.t), q)
 	c.must(err)
 	return ch
 }
 
-// ended waits for the end of a change and returns its progress.
-func (c *cluster) ended(id string) admin.ChangeProgress {
+// awaitChange waits for the end of a change and returns its progress.
+func (c *cluster) awaitChange(id string) admin.ChangeProgress {
 	c.t.Helper()
 	var p admin.ChangeProgress
 	c.until("change "+id+" ends", func(ctx context.Context) (bool, string) {
@@ -407,26 +409,26 @@ func (c *cluster) ended(id string) admin.ChangeProgress {
 // apply submits a change and waits until it is done.
 func (c *cluster) apply(q admin.ChangeRequest) error {
 	c.t.Helper()
-	p := c.ended(c.submit(q).ID)
+	p := c.awaitChange(c.submit(q).ID)
 	if p.Outcome != membership.Done {
 		return fmt.Errorf("change %s is %s", p.ID, p.Outcome)
 	}
 	return nil
 }
 
-// gone waits until the processes of ms have ended by themselves.
-func (c *cluster) gone(ms ...*process.Member) {
+// awaitExit waits until the processes of ms have ended by themselves.
+func (c *cluster) awaitExit(ms ...*process.Member) {
 	c.t.Helper()
 	for _, m := range ms {
-		c.must(m.Wait(patient(c.t)))
+		c.must(m.Wait(waitContext(c.t)))
 	}
 	c.client.SetEndpoints(c.endpoints())
 }
 
-// stage waits until the placement is in stage s.
-func (c *cluster) stage(s membership.Stage) {
+// awaitStage waits until the placement is in stage s.
+func (c *cluster) awaitStage(s membership.Stage) {
 	c.t.Helper()
-	c.see("stage "+s.String(), func(p *membership.Placement) bool { return p.Stage == s })
+	c.awaitPlacement("stage "+s.String(), func(p *membership.Placement) bool { return p.Stage == s })
 }
 
 // leader returns the leader and another member of the ring.

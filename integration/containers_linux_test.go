@@ -88,7 +88,7 @@ func buildImage(t *testing.T) (m image) {
 
 // container is a member in its own network and root directory, as Docker or Kubernetes would run it.
 type container struct {
-	*switchboard
+	*netns
 	image
 	i    int // its place in the network
 	addr string
@@ -97,13 +97,14 @@ type container struct {
 	cmd  *exec.Cmd
 }
 
-// containers prepares containers with the given host names and files. Each name that the hosts file
-// is to have besides the containers' own stands for all of them.
-func (s *switchboard) containers(m image, hosts []string, all string, files map[string]string, env ...string) (cs []*container) {
+// containers prepares containers with the given host names and files. In each hosts file, the name
+// all resolves to all containers.
+func (s *netns) containers(m image, hosts []string, all string, files map[string]string, env ...string) (cs []*container) {
 	s.t.Helper()
 	for i, host := range hosts {
-		c := &container{switchboard: s, image: m, i: i, addr: s.addr(i), host: host}
-		c.env = append([]string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOSTNAME=" + strings.Split(host, ".")[0]}, env...)
+		c := &container{netns: s, image: m, i: i, addr: s.addr(i), host: host}
+		c.env = append([]string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+			"HOSTNAME=" + strings.Split(host, ".")[0]}, env...)
 		c.root = s.t.TempDir()
 		if out, err := exec.Command("cp", "-a", m.root+"/.", c.root).CombinedOutput(); err != nil {
 			s.t.Fatalf("%v\n%s", err, out)
@@ -120,7 +121,7 @@ func (s *switchboard) containers(m image, hosts []string, all string, files map[
 	return cs
 }
 
-// resolve tells all containers the addresses of all.
+// resolve writes the hosts file of each container, with the addresses of all.
 func resolve(cs []*container, all string) {
 	names := "127.0.0.1 localhost\n"
 	for _, c := range cs {
@@ -136,7 +137,7 @@ func (c *container) move() {
 	c.t.Helper()
 	device := fmt.Sprint(c.name, "v", c.i)
 	c.ip("-n", c.ns(c.i), "addr", "del", c.addr+"/24", "dev", device)
-	c.addr = c.switchboard.addr(c.i + 100)
+	c.addr = c.netns.addr(c.i + 100)
 	c.ip("-n", c.ns(c.i), "addr", "add", c.addr+"/24", "dev", device)
 }
 
@@ -162,7 +163,8 @@ func (c *container) write(path, text string) {
 
 // command returns a command that runs in the container.
 func (c *container) command(ctx context.Context, args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, "ip", append([]string{"netns", "exec", c.ns(c.i), "chroot", "--userspec=" + c.user, c.root}, args...)...)
+	enter := []string{"netns", "exec", c.ns(c.i), "chroot", "--userspec=" + c.user, c.root}
+	cmd := exec.CommandContext(ctx, "ip", append(enter, args...)...)
 	cmd.Env = c.env
 	return cmd
 }
@@ -205,7 +207,7 @@ func (c *container) kill() {
 // run runs a command in the container until it ends with an exit code and prints words.
 func (c *container) run(code int, words string, args ...string) {
 	c.t.Helper()
-	for ctx := patient(c.t); ; {
+	for ctx := waitContext(c.t); ; {
 		cmd := c.command(ctx, args...)
 		out, err := cmd.CombinedOutput()
 		if cmd.ProcessState != nil && cmd.ProcessState.ExitCode() == code && strings.Contains(string(out), words) {
@@ -224,7 +226,7 @@ func (c *container) run(code int, words string, args ...string) {
 func TestCompose(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
-	s := newSwitchboard(t, 3)
+	s := newNetns(t, 3)
 	var file struct {
 		Services map[string]struct{ Hostname string }
 		Configs  struct{ Member struct{ Content string } }
@@ -284,7 +286,7 @@ type object struct {
 func TestPods(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
-	s := newSwitchboard(t, 3)
+	s := newNetns(t, 3)
 	var set object
 	files := map[string]string{}
 	for _, text := range strings.Split(readFile(t, "../deploy/kubernetes.yaml"), "\n---\n") {
@@ -366,8 +368,9 @@ func TestPods(t *testing.T) {
 // get asks the container as a kubelet does: by its address, without a certificate.
 func (c *container) get(url string) (status int, text string) {
 	c.t.Helper()
-	client := http.Client{Timeout: patience, Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
-		DialContext: func(context.Context, string, string) (net.Conn, error) { return c.dial(c.i, c.addr+":8620") }}}
+	client := http.Client{Timeout: waitTimeout, Transport: &http.Transport{DisableKeepAlives: true,
+		TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
+		DialContext:     func(context.Context, string, string) (net.Conn, error) { return c.dial(c.i, c.addr+":8620") }}}
 	r, err := client.Get(url)
 	if err != nil {
 		c.t.Fatal(err)

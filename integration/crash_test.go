@@ -22,8 +22,8 @@ import (
 	"chainmail/internal/testenv"
 )
 
-// look returns the rows that a reader actor has taken so far.
-func (c *actorCluster) look(key string) (r types.Read) {
+// readProgress returns the rows that a reader actor has taken so far.
+func (c *actorCluster) readProgress(key string) (r types.Read) {
 	c.t.Helper()
 	c.until(key+" can be read", func(ctx context.Context) (bool, string) {
 		err := c.client.Ask(ctx, "reader", key, "look", true, nil, &r)
@@ -32,9 +32,9 @@ func (c *actorCluster) look(key string) (r types.Read) {
 	return r
 }
 
-// whole returns what is wrong with the batches of a reader, or "". The batches must follow each
+// checkBatches returns what is wrong with the batches of a reader, or "". The batches must follow each
 // other from row 0 to the reader's offset.
-func whole(r types.Read) string {
+func checkBatches(r types.Read) string {
 	at := 0
 	for _, b := range r.Batches {
 		if b.From != at || b.To <= b.From {
@@ -50,12 +50,12 @@ func whole(r types.Read) string {
 
 func (c *cluster) explanations(typ, key string) (es []admin.Explanation) {
 	c.t.Helper()
-	c.must(c.client.Do(patient(c.t), "GET", "/v1/copies/"+typ+"/"+key, nil, &es, true))
+	c.must(c.client.Do(waitContext(c.t), "GET", "/v1/copies/"+typ+"/"+key, nil, &es, true))
 	return es
 }
 
-// running reports whether a key has an activation anywhere.
-func (c *actorCluster) running(typ, key string) (yes bool, how string) {
+// isActive reports whether a key has an activation anywhere.
+func (c *actorCluster) isActive(typ, key string) (yes bool, how string) {
 	c.t.Helper()
 	for _, e := range c.explanations(typ, key) {
 		how += fmt.Sprintf("%s: %s; ", e.Member, e.Activation)
@@ -64,14 +64,14 @@ func (c *actorCluster) running(typ, key string) (yes bool, how string) {
 	return yes, how
 }
 
-// The owner of several readers is killed. Their bodies continue on other members, usually within a
-// second after the owner is detected as down. Each continues exactly after its committed rows. A
-// reader that was stopped in order stays stopped.
+// The owner of several readers is killed. Their Run functions continue on other members, usually
+// within a second after the owner is marked down. Each continues exactly after its committed rows.
+// A reader that was told to stop stays stopped.
 func TestReadersOutliveTheirOwner(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	for _, store := range []string{chainmail.StoreMemory, chainmail.StoreBolt} {
 		t.Run(store, func(t *testing.T) {
-			c := beginOwn(t, 3, process.Settings{Store: store})
+			c := startActorCluster(t, 3, process.Settings{Store: store})
 			_, victim := c.leader()
 			var keys []string
 			stopped := ""
@@ -80,7 +80,7 @@ func TestReadersOutliveTheirOwner(t *testing.T) {
 				if c.locate("reader", key).Owner != victim.ID {
 					continue
 				}
-				c.must(c.client.Ask(patient(t), "reader", key, "start", false, types.Order{Rows: 1 << 30, Batch: 7}, nil))
+				c.must(c.client.Ask(waitContext(t), "reader", key, "start", false, types.Order{Rows: 1 << 30, Batch: 7}, nil))
 				if stopped == "" {
 					stopped = key
 					continue
@@ -88,19 +88,25 @@ func TestReadersOutliveTheirOwner(t *testing.T) {
 				keys = append(keys, key)
 			}
 			for _, key := range keys {
-				c.until(key+" reads", func(context.Context) (bool, string) { r := c.look(key); return r.Offset > 0, fmt.Sprint(r.Offset) })
+				c.until(key+" reads", func(context.Context) (bool, string) {
+					r := c.readProgress(key)
+					return r.Offset > 0, fmt.Sprint(r.Offset)
+				})
 			}
-			c.must(c.client.Ask(patient(t), "reader", stopped, "stop", false, nil, nil))
-			c.until(stopped+" has stopped", func(context.Context) (bool, string) { yes, how := c.running("reader", stopped); return !yes, how })
+			c.must(c.client.Ask(waitContext(t), "reader", stopped, "stop", false, nil, nil))
+			c.until(stopped+" has stopped", func(context.Context) (bool, string) {
+				yes, how := c.isActive("reader", stopped)
+				return !yes, how
+			})
 
 			c.must(victim.Kill())
 			c.client.SetEndpoints(c.endpoints())
-			c.see("its death", func(p *membership.Placement) bool { m, _ := p.Member(victim.ID); return m.Down })
+			c.awaitPlacement("its death", func(p *membership.Placement) bool { m, _ := p.Member(victim.ID); return m.Down })
 			detected := time.Now()
 			var took time.Duration
 			for _, key := range keys {
-				c.until(key+" goes on", func(context.Context) (bool, string) { return len(c.takes(victim, key)) > 0, "" })
-				at := c.takes(victim, key)[0].at
+				c.until(key+" goes on", func(context.Context) (bool, string) { return len(c.attemptedBatches(victim, key)) > 0, "" })
+				at := c.attemptedBatches(victim, key)[0].at
 				took = max(took, at.Sub(detected))
 			}
 			if testenv.CheckRealTime && took > 3*time.Second { // a busy machine takes longer than usual
@@ -108,8 +114,8 @@ func TestReadersOutliveTheirOwner(t *testing.T) {
 			}
 			again := 0
 			for _, key := range keys {
-				r := c.look(key)
-				if what := whole(r); what != "" {
+				r := c.readProgress(key)
+				if what := checkBatches(r); what != "" {
 					t.Errorf("%s: %s", key, what)
 				}
 				own := len(r.Batches) // the number of batches that the victim took
@@ -119,38 +125,39 @@ func TestReadersOutliveTheirOwner(t *testing.T) {
 						break
 					}
 				}
-				first := c.takes(victim, key)[0]
+				first := c.attemptedBatches(victim, key)[0]
 				if own == len(r.Batches) || own == 0 || first.from != r.Batches[own].From || first.from != r.Batches[own-1].To {
 					t.Errorf("%s goes on at row %d; the last batch of %s is %+v", key, first.from, victim.ID, r.Batches[max(0, own-1)])
 				}
-				for _, line := range said(t, victim, " "+key+" takes") { // a batch that was under way and not committed is taken again
+				for _, line := range logLines(t, victim, " "+key+" takes") { // a batch that was under way and not committed is taken again
 					if strings.HasSuffix(line, fmt.Sprintf("takes %d to %d", first.from, first.from+7)) {
 						again++
 					}
 				}
 			}
-			if yes, how := c.running("reader", stopped); yes || len(c.takes(victim, stopped)) > 0 {
+			if yes, how := c.isActive("reader", stopped); yes || len(c.attemptedBatches(victim, stopped)) > 0 {
 				t.Errorf("%s was stopped in order and runs again: %s", stopped, how)
 			}
-			t.Logf("%d bodies went on within %s of the detection, %d batches were under way and taken again", len(keys), took.Round(time.Millisecond), again)
+			t.Logf("%d readers went on within %s of the detection, %d batches were under way and taken again",
+				len(keys), took.Round(time.Millisecond), again)
 		})
 	}
 }
 
-// taken is a batch that a body was about to take.
+// taken is a batch that a reader was about to take.
 type taken struct {
 	at   time.Time
 	from int
 }
 
-// takes returns the batches that bodies of a key were about to take, on all members except one.
-func (c *actorCluster) takes(but *process.Member, key string) (out []taken) {
+// attemptedBatches returns the batches that the reader with a key was about to take, on all members except one.
+func (c *actorCluster) attemptedBatches(but *process.Member, key string) (out []taken) {
 	c.t.Helper()
 	for _, m := range c.members {
 		if m == but {
 			continue
 		}
-		for _, line := range said(c.t, m, " "+key+" takes") {
+		for _, line := range logLines(c.t, m, " "+key+" takes") {
 			var ms int64
 			var x taken
 			var name string
@@ -167,7 +174,8 @@ func (c *actorCluster) takes(but *process.Member, key string) (out []taken) {
 // rawPost posts mail under a given idempotency key and age, like a client that repeats a request.
 func (c *actorCluster) rawPost(key, id string, age time.Duration, m types.Mail) int {
 	c.t.Helper()
-	q, err := http.NewRequest("POST", "http://"+c.endpoints()[0]+api.ActorPath("ledger", key, "post"), bytes.NewBufferString(fmt.Sprintf(`{"from":%q,"seq":%d}`, m.From, m.Seq)))
+	body := bytes.NewBufferString(fmt.Sprintf(`{"from":%q,"seq":%d}`, m.From, m.Seq))
+	q, err := http.NewRequest("POST", "http://"+c.endpoints()[0]+api.ActorPath("ledger", key, "post"), body)
 	c.must(err)
 	q.Header.Set("Idempotency-Key", id)
 	q.Header.Set("Idempotency-Age", age.String())
@@ -178,19 +186,19 @@ func (c *actorCluster) rawPost(key, id string, age time.Duration, m types.Mail) 
 }
 
 // All members are killed at once under load. With a store on disk, every acknowledged mail is still
-// there, a request that took effect is remembered, a reminder comes, and a body continues. With a
+// there, a repeated request is deduplicated, a reminder fires, and a Run function continues. With a
 // store in memory, everything starts empty.
 func TestPowerCycleOfOwnTypes(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
 	for _, store := range []string{chainmail.StoreBolt, chainmail.StoreMemory} {
 		t.Run(store, func(t *testing.T) {
-			c := beginOwn(t, 3, process.Settings{Store: store})
+			c := startActorCluster(t, 3, process.Settings{Store: store})
 			l := c.mail(6, c.endpoints())
-			l.more(300)
-			c.must(c.client.Ask(patient(t), "ledger", "bell", "remind", false, 500, nil))
-			c.must(c.client.Ask(patient(t), "reader", "r", "start", false, types.Order{Rows: 1 << 30, Batch: 5}, nil))
-			c.until("it reads", func(context.Context) (bool, string) { return c.look("r").Offset > 0, "" })
+			l.awaitMails(300)
+			c.must(c.client.Ask(waitContext(t), "ledger", "bell", "remind", false, 500, nil))
+			c.must(c.client.Ask(waitContext(t), "reader", "r", "start", false, types.Order{Rows: 1 << 30, Batch: 5}, nil))
+			c.until("it reads", func(context.Context) (bool, string) { return c.readProgress("r").Offset > 0, "" })
 			first := time.Now()
 			if code := c.rawPost("once", "the-id", 0, types.Mail{From: "x", Seq: 1}); code != 200 {
 				t.Fatal(code)
@@ -201,24 +209,25 @@ func TestPowerCycleOfOwnTypes(t *testing.T) {
 			for _, m := range c.members {
 				c.must(m.Signal(syscall.SIGKILL))
 			}
-			before := len(c.takes(nil, "r"))
+			before := len(c.attemptedBatches(nil, "r"))
 			for _, m := range c.members {
 				c.must(m.Kill())
 				c.must(m.Start())
 			}
-			c.ready(c.members...)
+			c.awaitReady(c.members...)
 			if store == chainmail.StoreMemory {
 				if log := c.ledger(sharedKey); len(log) > 0 {
 					t.Errorf("%d mails are left", len(log))
 				}
-				if r := c.look("r"); r.Offset != 0 || len(c.takes(nil, "r")) > before {
+				if r := c.readProgress("r"); r.Offset != 0 || len(c.attemptedBatches(nil, "r")) > before {
 					t.Errorf("a reader is left at %d", r.Offset)
 				}
 				return
 			}
-			l.more(300)
+			l.awaitMails(300)
 			l.check()
-			if code := c.rawPost("once", "the-id", time.Since(first), types.Mail{From: "x", Seq: 1}); code != 200 && code != http.StatusGatewayTimeout {
+			code := c.rawPost("once", "the-id", time.Since(first), types.Mail{From: "x", Seq: 1})
+			if code != 200 && code != http.StatusGatewayTimeout {
 				t.Errorf("a request that is sent again after the power was away gives %d", code)
 			}
 			if log := c.ledger("once"); len(log) != 1 {
@@ -229,8 +238,8 @@ func TestPowerCycleOfOwnTypes(t *testing.T) {
 				err := c.client.Ask(ctx, "ledger", "bell", "rang", true, nil, &n)
 				return err == nil && n == 1, fmt.Sprint(n, err)
 			})
-			c.until("the body goes on", func(context.Context) (bool, string) { return len(c.takes(nil, "r")) > before, "" })
-			if what := whole(c.look("r")); what != "" {
+			c.until("the body goes on", func(context.Context) (bool, string) { return len(c.attemptedBatches(nil, "r")) > before, "" })
+			if what := checkBatches(c.readProgress("r")); what != "" {
 				t.Error(what)
 			}
 		})
@@ -238,29 +247,29 @@ func TestPowerCycleOfOwnTypes(t *testing.T) {
 }
 
 // A member that is told to leave finishes the requests that it runs. Other members answer new
-// requests. If a request does not end within the budget, the member names it and cancels its
+// requests. If a request does not end within leave_timeout, the member names it and cancels its
 // context.
 func TestDrain(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
 	const budget = "membership {\n  down_after = \"1500ms\"\n  leave_timeout = \"4s\"\n}\n"
 	t.Run("finishes", func(t *testing.T) {
-		c := beginOwn(t, 4, process.Settings{Extra: budget})
+		c := startActorCluster(t, 4, process.Settings{Extra: budget})
 		m := c.members[3]
 		key := c.ownedKey("ledger", m)
 		answered := make(chan error, 1)
 		member := ""
 		rest := api.NewClient(httpAddrs(c.members[:3]), "", nil)
 		defer rest.Close()
-		go func() { answered <- rest.Ask(patient(t), "ledger", key, "work", false, 1000, &member) }()
-		c.until("it works", func(context.Context) (bool, string) { return len(said(t, m, "work of "+key)) > 0, "" })
+		go func() { answered <- rest.Ask(waitContext(t), "ledger", key, "work", false, 1000, &member) }()
+		c.until("it works", func(context.Context) (bool, string) { return len(logLines(t, m, "work of "+key)) > 0, "" })
 		c.must(m.Signal(syscall.SIGTERM))
 		l := c.mail(4, httpAddrs(c.members[:3]))
 		if err := <-answered; err != nil || member != m.ID {
 			t.Errorf("what ran was answered by %q: %v", member, err)
 		}
-		c.gone(m)
-		l.more(50)
+		c.awaitExit(m)
+		l.awaitMails(50)
 		l.check()
 		if len(l.failed()) > 0 {
 			t.Errorf("asks failed: %v", l.failed())
@@ -270,7 +279,7 @@ func TestDrain(t *testing.T) {
 		}
 	})
 	t.Run("names what is left", func(t *testing.T) {
-		c := beginOwn(t, 4, process.Settings{Extra: budget})
+		c := startActorCluster(t, 4, process.Settings{Extra: budget})
 		m := c.members[3]
 		key := c.ownedKey("ledger", m)
 		rest := api.NewClient(httpAddrs(c.members[:3]), "", nil)
@@ -278,17 +287,18 @@ func TestDrain(t *testing.T) {
 		var asking sync.WaitGroup
 		defer func() { done(); asking.Wait(); rest.Close() }()
 		asking.Go(func() { t.Log("the call ends with:", rest.Ask(ctx, "ledger", key, "block", false, nil, nil)) })
-		c.until("it blocks", func(context.Context) (bool, string) { return len(said(t, m, "block of "+key+" begins")) > 0, "" })
+		c.until("it blocks", func(context.Context) (bool, string) { return len(logLines(t, m, "block of "+key+" begins")) > 0, "" })
 		began := time.Now()
 		c.must(m.Signal(syscall.SIGTERM))
-		err := m.Wait(patient(t))
-		if err == nil || !strings.Contains(err.Error(), core.Key{Type: "ledger", Name: key}.Hashed()+" (runs block)") || !strings.Contains(err.Error(), "deadline exceeded") {
+		err := m.Wait(waitContext(t))
+		if err == nil || !strings.Contains(err.Error(), core.Key{Type: "ledger", Name: key}.Hashed()+" (runs block)") ||
+			!strings.Contains(err.Error(), "deadline exceeded") {
 			t.Errorf("it ends with %v", err)
 		}
 		if d := time.Since(began); testenv.CheckRealTime && (d < 3*time.Second || d > 10*time.Second) {
 			t.Errorf("it went after %s, the budget is 4s", d)
 		}
-		if ends := said(t, m, "block of "+key+" ends: context canceled"); len(ends) != 1 {
+		if ends := logLines(t, m, "block of "+key+" ends: context canceled"); len(ends) != 1 {
 			t.Errorf("the handler's context: %v", ends)
 		}
 	})
@@ -298,7 +308,7 @@ func TestDrain(t *testing.T) {
 func TestGarbageBesideOwnTypes(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
-	c := beginOwn(t, 3, process.Settings{})
+	c := startActorCluster(t, 3, process.Settings{})
 	l := c.mail(6, c.endpoints())
 	noise := bytes.Repeat([]byte{0, 1, 2, 0xff, 'G', 'E', 'T', ' ', 0x80}, 2000)
 	for i := range 40 {
@@ -311,7 +321,7 @@ func TestGarbageBesideOwnTypes(t *testing.T) {
 			}
 		}
 	}
-	l.more(600)
+	l.awaitMails(600)
 	l.check()
 	if len(l.failed()) > 0 {
 		t.Errorf("asks failed: %v", l.failed())
@@ -324,7 +334,7 @@ func TestGarbageBesideOwnTypes(t *testing.T) {
 func TestStoppedOwnerOfOwnTypes(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
-	c := beginOwn(t, 3, process.Settings{})
+	c := startActorCluster(t, 3, process.Settings{})
 	_, m := c.leader()
 	var rest []string
 	for _, x := range c.members {
@@ -339,11 +349,11 @@ func TestStoppedOwnerOfOwnTypes(t *testing.T) {
 	c.client.SetEndpoints(rest)
 	posted := 0
 	for round := range 3 {
-		l.more(100)
+		l.awaitMails(100)
 		c.must(m.Signal(syscall.SIGSTOP))
-		c.see(m.ID+" is down", func(p *membership.Placement) bool { x, _ := p.Member(m.ID); return x.Down })
+		c.awaitPlacement(m.ID+" is down", func(p *membership.Placement) bool { x, _ := p.Member(m.ID); return x.Down })
 		for range 3 {
-			c.must(c.client.Ask(patient(t), "ledger", key, "post", false, types.Mail{From: "me", Seq: posted}, nil))
+			c.must(c.client.Ask(waitContext(t), "ledger", key, "post", false, types.Mail{From: "me", Seq: posted}, nil))
 			posted++
 		}
 		// This read waits in the suspended member's socket, so it is the first request that the
@@ -351,7 +361,7 @@ func TestStoppedOwnerOfOwnTypes(t *testing.T) {
 		got := make(chan string, 1)
 		go func() {
 			var log []types.Mail
-			err := late.Ask(patient(t), "ledger", key, "read", true, nil, &log)
+			err := late.Ask(waitContext(t), "ledger", key, "read", true, nil, &log)
 			got <- fmt.Sprint(len(log), " ", err)
 		}()
 		select {
@@ -362,8 +372,8 @@ func TestStoppedOwnerOfOwnTypes(t *testing.T) {
 		if s := <-got; s != fmt.Sprint(posted, " <nil>") {
 			t.Errorf("round %d: the stopped owner reads %s, %d are acknowledged", round, s, posted)
 		}
-		c.see(m.ID+" is up", func(p *membership.Placement) bool { x, _ := p.Member(m.ID); return !x.Down })
-		c.ready(c.members...)
+		c.awaitPlacement(m.ID+" is up", func(p *membership.Placement) bool { x, _ := p.Member(m.ID); return !x.Down })
+		c.awaitReady(c.members...)
 	}
 	l.check()
 	c.t.Log(l.failed())

@@ -13,13 +13,13 @@ import (
 	"chainmail/internal/testenv"
 )
 
-// The log of a member is damaged while the member is down. The member does not start, and its error
-// says what to do. With an empty directory it is let in again.
+// The Raft log of a member is damaged while the member is down. The member does not start, and its
+// error says what to do. With an empty directory it joins again.
 func TestDamagedLog(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := begin(t, 3, process.Settings{Store: chainmail.StoreBolt})
-	want := c.written(10)
+	c := startCluster(t, 3, process.Settings{Store: chainmail.StoreBolt})
+	want := c.writeKeys(10)
 	m := c.members[2]
 	c.must(m.Kill())
 	path := filepath.Join(m.Data(), "raft", "raft.db")
@@ -28,14 +28,15 @@ func TestDamagedLog(t *testing.T) {
 	copy(raw, make([]byte, os.Getpagesize()))
 	c.must(os.WriteFile(path, raw, 0o600))
 	c.must(m.Start())
-	err = m.Wait(patient(t))
+	err = m.Wait(waitContext(t))
 	var exit *exec.ExitError
-	if !errors.As(err, &exit) || exit.ExitCode() != 1 || !strings.Contains(err.Error(), "store is damaged") || !strings.Contains(err.Error(), "leave the other files") || strings.Contains(err.Error(), "goroutine") {
+	if !errors.As(err, &exit) || exit.ExitCode() != 1 || !strings.Contains(err.Error(), "store is damaged") ||
+		!strings.Contains(err.Error(), "leave the other files") || strings.Contains(err.Error(), "goroutine") {
 		t.Errorf("with a damaged log it ends with %v", err)
 	}
 	c.must(os.Rename(m.Data(), m.Data()+".damaged"))
 	c.must(m.Start())
 	c.client.SetEndpoints(c.endpoints())
-	c.ready(c.members...)
-	c.holds(want)
+	c.awaitReady(c.members...)
+	c.checkKeys(want)
 }

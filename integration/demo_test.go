@@ -55,7 +55,8 @@ func demo(t *testing.T, args ...string) (v verdict, talk string, code int) {
 func TestDemo(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	v, talk, code := demo(t)
-	if code != 0 || v.Verdict != "pass" || v.Lost+v.WrongReads+v.Unanswered != 0 || v.Imported != 11008 || v.Verified != v.Imported || v.Acknowledged < 2000 || v.Seconds > 180 {
+	if code != 0 || v.Verdict != "pass" || v.Lost+v.WrongReads+v.Unanswered != 0 ||
+		v.Imported != 11008 || v.Verified != v.Imported || v.Acknowledged < 2000 || v.Seconds > 180 {
 		t.Fatalf("exit code %d, %+v\n%s", code, v, talk)
 	}
 	var kinds []string
@@ -124,7 +125,7 @@ func TestDemoLeavesNoProcess(t *testing.T) {
 			return out
 		}
 		wait := func(what string, ok func() bool) {
-			for end := time.Now().Add(patience); !ok(); time.Sleep(20 * time.Millisecond) {
+			for end := time.Now().Add(waitTimeout); !ok(); time.Sleep(20 * time.Millisecond) {
 				if time.Now().After(end) {
 					t.Fatalf("%s: %s: %v", s, what, agents())
 				}

@@ -19,17 +19,17 @@ import (
 )
 
 // The disk of one member fills up. The member reports this and stops, and the others go on. No
-// acknowledged write is lost. The member comes back when there is room.
+// acknowledged write is lost. The member comes back when there is free space.
 func TestDiskIsFull(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
 	if os.Getuid() != 0 {
 		t.Skip("only root can mount a small disk")
 	}
-	c := beginOwn(t, 4, process.Settings{Store: chainmail.StoreBolt})
+	c := startActorCluster(t, 4, process.Settings{Store: chainmail.StoreBolt})
 	m := c.members[3]
 	c.must(m.Signal(syscall.SIGTERM))
-	c.gone(m)
+	c.awaitExit(m)
 	c.must(os.Rename(m.Data(), m.Data()+".was"))
 	c.must(os.Mkdir(m.Data(), 0o700))
 	if err := syscall.Mount("tmpfs", m.Data(), "tmpfs", 0, "size=12m"); err != nil {
@@ -43,7 +43,7 @@ func TestDiskIsFull(t *testing.T) {
 	})
 	c.must(os.CopyFS(m.Data(), os.DirFS(m.Data()+".was")))
 	c.must(m.Start())
-	c.ready(c.members...)
+	c.awaitReady(c.members...)
 	c.client.SetEndpoints(httpAddrs(c.members[:3]))
 	l := c.mail(4, httpAddrs(c.members[:3]))
 	value := bytes.Repeat([]byte("x"), 64<<10)
@@ -57,19 +57,20 @@ func TestDiskIsFull(t *testing.T) {
 		done()
 		c.must(err)
 	}
-	if err := m.Wait(patient(t)); err == nil || !strings.Contains(err.Error(), "no space left on device") || strings.Contains(err.Error(), "panic") {
+	if err := m.Wait(waitContext(t)); err == nil || !strings.Contains(err.Error(), "no space left on device") ||
+		strings.Contains(err.Error(), "panic") {
 		t.Errorf("the member with the full disk ended with %v", err)
 	}
-	l.more(200)
+	l.awaitMails(200)
 	for k := range keys {
-		if b, _, err := c.client.Get(patient(t), fmt.Sprint("big-", k)); err != nil || !bytes.Equal(b, value) {
+		if b, _, err := c.client.Get(waitContext(t), fmt.Sprint("big-", k)); err != nil || !bytes.Equal(b, value) {
 			t.Fatalf("big-%d is %d bytes, %v", k, len(b), err)
 		}
 	}
 	c.must(syscall.Mount("tmpfs", m.Data(), "tmpfs", syscall.MS_REMOUNT, "size=200m"))
 	c.must(m.Start())
-	c.ready(c.members...)
-	l.more(100)
+	c.awaitReady(c.members...)
+	l.awaitMails(100)
 	l.check()
 	if len(l.failed()) > 0 {
 		t.Logf("asks failed: %v", l.failed()[0])
@@ -77,12 +78,15 @@ func TestDiskIsFull(t *testing.T) {
 	t.Logf("the disk was full after %d values of 64 KiB", keys)
 }
 
-// onLoop moves the data of a member to a separate file system, which can be frozen.
-func (c *cluster) onLoop(m *process.Member) {
+// moveToLoopDevice moves the data of a member to a separate file system, which can be frozen.
+func (c *cluster) moveToLoopDevice(m *process.Member) {
 	c.t.Helper()
 	c.must(m.Kill())
 	image := m.Data() + ".img"
-	for _, cmd := range [][]string{{"truncate", "-s", "256M", image}, {"mkfs.ext4", "-q", image}, {"mkdir", m.Data() + ".new"}, {"mount", "-o", "loop", image, m.Data() + ".new"}} {
+	for _, cmd := range [][]string{
+		{"truncate", "-s", "256M", image}, {"mkfs.ext4", "-q", image},
+		{"mkdir", m.Data() + ".new"}, {"mount", "-o", "loop", image, m.Data() + ".new"},
+	} {
 		if out, err := exec.Command(cmd[0], cmd[1:]...).CombinedOutput(); err != nil {
 			c.t.Skipf("%v: %v: %s", cmd, err, out)
 		}
@@ -97,7 +101,7 @@ func (c *cluster) onLoop(m *process.Member) {
 		}
 	})
 	c.must(m.Start())
-	c.ready(c.members...)
+	c.awaitReady(c.members...)
 }
 
 // The disk of the leader hangs. The leader tells the others, which elect another leader and serve
@@ -107,21 +111,21 @@ func TestDiskHangs(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("only root can freeze a disk")
 	}
-	c := beginOwn(t, 3, process.Settings{Store: chainmail.StoreBolt})
+	c := startActorCluster(t, 3, process.Settings{Store: chainmail.StoreBolt})
 	m := c.members[0]
-	c.onLoop(m)
+	c.moveToLoopDevice(m)
 	for leader, _ := c.leader(); leader != m; leader, _ = c.leader() { // until m is elected
 		c.must(leader.Kill())
 		c.client.SetEndpoints(c.endpoints())
-		c.see("the leader is down", func(p *membership.Placement) bool { x, _ := p.Member(leader.ID); return x.Down })
+		c.awaitPlacement("the leader is down", func(p *membership.Placement) bool { x, _ := p.Member(leader.ID); return x.Down })
 		c.must(leader.Start())
 		c.client.SetEndpoints(c.endpoints())
-		c.ready(c.members...)
+		c.awaitReady(c.members...)
 	}
 	others := httpAddrs(c.members[1:])
 	c.client.SetEndpoints(others)
 	l := c.mail(4, others)
-	l.more(200)
+	l.awaitMails(200)
 	// A process that writes to a frozen disk cannot be killed. So a separate process thaws the
 	// disk, even if this test ends early.
 	thaw := exec.Command("sh", "-c", `sleep 60; fsfreeze -u "$0"`, m.Data()+".new")
@@ -130,17 +134,17 @@ func TestDiskHangs(t *testing.T) {
 	if out, err := exec.Command("fsfreeze", "-f", m.Data()+".new").CombinedOutput(); err != nil {
 		t.Skipf("freeze: %v: %s", err, out)
 	}
-	c.see("the others go on without it", func(p *membership.Placement) bool { x, _ := p.Member(m.ID); return x.Down })
-	l.more(100)
+	c.awaitPlacement("the others go on without it", func(p *membership.Placement) bool { x, _ := p.Member(m.ID); return x.Down })
+	l.awaitMails(100)
 	limits := c.placement().Limits
 	limits.Rate++
-	c.must(c.client.Do(patient(t), http.MethodPut, "/v1/limits", limits, nil, true)) // the log still takes entries
+	c.must(c.client.Do(waitContext(t), http.MethodPut, "/v1/limits", limits, nil, true)) // Raft still commits
 	c.must(thaw.Wait())
-	if err := m.Wait(patient(t)); err == nil || !strings.Contains(err.Error(), "cannot serve") {
+	if err := m.Wait(waitContext(t)); err == nil || !strings.Contains(err.Error(), "cannot serve") {
 		t.Errorf("the member with the disk that hung ended with %v", err)
 	}
 	c.must(m.Start())
-	c.ready(c.members...)
-	l.more(100)
+	c.awaitReady(c.members...)
+	l.awaitMails(100)
 	l.check()
 }

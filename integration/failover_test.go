@@ -22,9 +22,10 @@ import (
 )
 
 var (
-	failoverRounds = flag.Int("failover.rounds", 6, "rounds of each kind in TestFailoverTimes; from the 4th on, members that were stopped twice notice another one")
-	failoverExact  = flag.Bool("failover.exact", false, "hold TestFailoverTimes to the promised times: the machine has nothing else to do")
-	overload       = flag.Duration("overload", 0, "how long TestOverload runs; 0: 20 s, and 30 minutes with -tags soak")
+	failoverRounds = flag.Int("failover.rounds", 6,
+		"rounds of each kind in TestFailoverTimes; from the 4th on, members that were stopped twice notice another one")
+	failoverExact = flag.Bool("failover.exact", false, "hold TestFailoverTimes to the promised times: the machine has nothing else to do")
+	overload      = flag.Duration("overload", 0, "how long TestOverload runs; 0: 20 s, and 30 minutes with -tags soak")
 )
 
 // defaults returns settings with the timeouts of production.
@@ -42,7 +43,7 @@ func probe(t *testing.T, m *process.Member, keys int) time.Duration {
 	var wg sync.WaitGroup
 	for i := range took {
 		wg.Go(func() {
-			for time.Since(began) < patience {
+			for time.Since(began) < waitTimeout {
 				ctx, done := context.WithTimeout(t.Context(), 5*time.Second)
 				_, err := cl.Add(ctx, fmt.Sprint("probe-", i), 1)
 				done()
@@ -64,7 +65,7 @@ func probe(t *testing.T, m *process.Member, keys int) time.Duration {
 func TestFailoverTimes(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	const keys = 32
-	c := begin(t, 3, defaults(chainmail.StoreBolt))
+	c := startCluster(t, 3, defaults(chainmail.StoreBolt))
 	var follower time.Duration // the longest time until all keys answered after a follower was suspended
 	for _, x := range []struct {
 		name    string
@@ -112,12 +113,13 @@ func TestFailoverTimes(t *testing.T) {
 				c.must(m.Signal(syscall.SIGCONT))
 			}
 			c.client.SetEndpoints(c.endpoints())
-			c.ready(c.members...)
+			c.awaitReady(c.members...)
 		}
 		slices.Sort(took)
 		slices.Sort(led)
 		t.Logf("%-15s keys answer after %s, at most %s; a leader is known after %s, at most %s", x.name,
-			took[len(took)/2].Round(time.Millisecond), took[len(took)-1].Round(time.Millisecond), led[len(led)/2].Round(time.Millisecond), led[len(led)-1].Round(time.Millisecond))
+			took[len(took)/2].Round(time.Millisecond), took[len(took)-1].Round(time.Millisecond),
+			led[len(led)/2].Round(time.Millisecond), led[len(led)-1].Round(time.Millisecond))
 		usual, slowest := took[len(took)/2], took[len(took)-1]
 		switch {
 		case x.end != syscall.SIGSTOP:
@@ -132,8 +134,8 @@ func TestFailoverTimes(t *testing.T) {
 	}
 }
 
-// TestOverload runs three busy processes for each processor of the machine. No member may be taken
-// for lost because of that.
+// TestOverload runs three busy processes for each processor of the machine. The failure detector
+// must not suspect any member because of that.
 func TestOverload(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	d := *overload
@@ -142,13 +144,13 @@ func TestOverload(t *testing.T) {
 			d = 30 * time.Minute
 		}
 	}
-	c := begin(t, 3, defaults(chainmail.StoreBolt))
+	c := startCluster(t, 3, defaults(chainmail.StoreBolt))
 	for range 3 * runtime.NumCPU() {
 		burn := exec.CommandContext(t.Context(), "sh", "-c", "while :; do :; done")
 		c.must(burn.Start())
 		t.Cleanup(func() { burn.Process.Kill(); burn.Wait() })
 	}
-	c.load = load.Start(load.Config{Endpoints: c.endpoints(), Counters: 200, Writers: 64, Readers: 64, Seed: 1, Deadline: patience})
+	c.load = load.Start(load.Config{Endpoints: c.endpoints(), Counters: 200, Writers: 64, Readers: 64, Seed: 1, Deadline: waitTimeout})
 	for end := time.Now().Add(d); time.Now().Before(end) && !t.Failed(); {
 		select {
 		case <-time.After(min(d, 10*time.Second)):
@@ -161,7 +163,7 @@ func TestOverload(t *testing.T) {
 			}
 		}
 	}
-	c.check(true)
+	c.verifyLoad(true)
 }
 
 func goneLines(m *process.Member) string {

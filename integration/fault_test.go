@@ -32,35 +32,35 @@ func TestRestartEachInTurn(t *testing.T) {
 			if store == chainmail.StorePostgres {
 				set.DSN = pgtest.Start(t).DSN()
 			}
-			c := begin(t, 3, set)
+			c := startCluster(t, 3, set)
 			c.importRows(500)
-			c.start()
+			c.startLoad()
 			for _, m := range c.members {
 				c.must(m.Kill())
-				c.more(300)
+				c.awaitLoad(300)
 				c.must(m.Start())
-				c.ready(c.members...)
-				c.more(200)
+				c.awaitReady(c.members...)
+				c.awaitLoad(200)
 			}
-			c.check(true)
+			c.verifyLoad(true)
 		})
 	}
 }
 
-// Each member in turn, all of them voters, loses its whole disk and comes back under its name. Its
-// vote is taken away before it takes part again. It gets a vote again when it has caught up.
+// Each member in turn, all of them voters, loses its whole disk and comes back under its ID. The
+// leader demotes it before it takes part in Raft again, and promotes it when it has caught up.
 func TestWipeEachInTurn(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := begin(t, 3, process.Settings{Store: "bbolt"})
+	c := startCluster(t, 3, process.Settings{Store: "bbolt"})
 	c.importRows(500)
-	c.start()
+	c.startLoad()
 	for _, m := range c.members {
 		c.must(m.Kill())
 		c.wipe(m)
-		c.more(300)
+		c.awaitLoad(300)
 		c.must(m.Start())
-		c.ready(c.members...)
+		c.awaitReady(c.members...)
 		c.until(m.ID+" has a vote again", func(context.Context) (bool, string) {
 			votes := 0
 			for _, s := range c.raft() {
@@ -70,7 +70,7 @@ func TestWipeEachInTurn(t *testing.T) {
 			}
 			return votes == 3, fmt.Sprint(c.raft())
 		})
-		c.more(200)
+		c.awaitLoad(200)
 		told := 0
 		for _, x := range c.members {
 			b, err := os.ReadFile(x.Log())
@@ -81,7 +81,7 @@ func TestWipeEachInTurn(t *testing.T) {
 			t.Errorf("%s came back without its log, and no leader has demoted it", m.ID)
 		}
 	}
-	c.check(true)
+	c.verifyLoad(true)
 }
 
 // All members lose their power at once. With a store on disk, every acknowledged write is still
@@ -106,10 +106,10 @@ func TestPowerCycleWithDatabase(t *testing.T) {
 }
 
 func powerCycle(t *testing.T, set process.Settings, between func()) {
-	c := begin(t, 3, set)
+	c := startCluster(t, 3, set)
 	c.importRows(500)
-	c.start()
-	c.more(500)
+	c.startLoad()
+	c.awaitLoad(500)
 	for _, m := range c.members {
 		c.must(m.Signal(syscall.SIGKILL))
 	}
@@ -119,20 +119,20 @@ func powerCycle(t *testing.T, set process.Settings, between func()) {
 		c.must(m.Kill())
 		c.must(m.Start())
 	}
-	c.ready(c.members...)
-	c.check(true)
+	c.awaitReady(c.members...)
+	c.verifyLoad(true)
 }
 
-// The database server dies under load. It is away for longer than it takes to detect a silent
+// The database server dies under load. It is down for longer than it takes to detect a silent
 // member as down. No member fails because of that, and every acknowledged write is still there.
 func TestDatabaseDies(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
 	srv := pgtest.Start(t)
-	c := begin(t, 3, process.Settings{Store: chainmail.StorePostgres, DSN: srv.DSN()})
+	c := startCluster(t, 3, process.Settings{Store: chainmail.StorePostgres, DSN: srv.DSN()})
 	c.importRows(500)
-	c.start()
-	c.more(500)
+	c.startLoad()
+	c.awaitLoad(500)
 	if err := srv.Stop(syscall.SIGQUIT); err != nil {
 		t.Fatal(err)
 	}
@@ -143,9 +143,9 @@ func TestDatabaseDies(t *testing.T) {
 	if err := srv.Run(); err != nil {
 		t.Fatal(err)
 	}
-	c.more(500)
-	c.ready(c.members...)
-	c.check(true)
+	c.awaitLoad(500)
+	c.awaitReady(c.members...)
+	c.verifyLoad(true)
 }
 
 // The leader is killed while a change is in the copy stage, once with a joiner that works and once
@@ -155,30 +155,30 @@ func TestLeaderKilledDuringAChange(t *testing.T) {
 	t.Parallel()
 	for _, hangs := range []bool{false, true} {
 		t.Run(fmt.Sprintf("joiner hangs %t", hangs), func(t *testing.T) {
-			c := begin(t, 5, process.Settings{})
+			c := startCluster(t, 5, process.Settings{})
 			c.importRows(manyRows)
-			c.start()
+			c.startLoad()
 			var d *process.Member
 			var id string
 			if !hangs {
-				c.slow()
+				c.throttleTransfers()
 				d = c.join(1)[0]
 				id = c.submit(admin.ChangeRequest{Add: []string{d.ID}}).ID
-				c.stage(membership.StageCopy)
+				c.awaitStage(membership.StageCopy)
 			} else {
-				id, d = c.stalled()
+				id, d = c.stallChange()
 			}
 			leader, _ := c.leader()
 			c.must(leader.Kill())
 			c.client.SetEndpoints(c.endpointsBut(d))
 			c.must(d.Signal(syscall.SIGCONT))
-			c.limit(membership.Limits{})
-			if p := c.ended(id); p.Outcome != membership.Done {
+			c.setTransferLimits(membership.Limits{})
+			if p := c.awaitChange(id); p.Outcome != membership.Done {
 				t.Errorf("the change is %s", p.Outcome)
 			}
 			c.must(leader.Start())
-			c.ready(c.members...)
-			c.check(true)
+			c.awaitReady(c.members...)
+			c.verifyLoad(true)
 		})
 	}
 }
@@ -196,11 +196,11 @@ func (c *cluster) endpointsBut(m *process.Member) (out []string) {
 func TestWithoutVoters(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := begin(t, 1, process.Settings{Extra: "membership {\n  down_after = \"1500ms\"\n  max_voters = 1\n}\n"})
+	c := startCluster(t, 1, process.Settings{Extra: "membership {\n  down_after = \"1500ms\"\n  max_voters = 1\n}\n"})
 	c.must(c.apply(admin.ChangeRequest{Add: ids(c.join(3))}))
-	c.ready(c.members...)
+	c.awaitReady(c.members...)
 	c.importRows(200)
-	s, err := c.client.Status(patient(t))
+	s, err := c.client.Status(waitContext(t))
 	c.must(err)
 	var voter *process.Member
 	for _, m := range c.members {
@@ -238,14 +238,14 @@ func TestWithoutVoters(t *testing.T) {
 
 func (c *cluster) locate(typ, key string) (l admin.Location) {
 	c.t.Helper()
-	c.must(c.client.Do(patient(c.t), "GET", "/v1/ring/locate?type="+typ+"&key="+key, nil, &l, true))
+	c.must(c.client.Do(waitContext(c.t), "GET", "/v1/ring/locate?type="+typ+"&key="+key, nil, &l, true))
 	return l
 }
 
 func (c *cluster) raft() []coordinator.Server {
 	c.t.Helper()
 	var s coordinator.Status
-	c.must(c.client.Do(patient(c.t), "GET", "/v1/operator/raft", nil, &s, true))
+	c.must(c.client.Do(waitContext(c.t), "GET", "/v1/operator/raft", nil, &s, true))
 	return s.Servers
 }
 
@@ -254,15 +254,15 @@ func (c *cluster) raft() []coordinator.Server {
 func TestGainedRangeIsNeverServedEmpty(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := begin(t, 5, process.Settings{})
+	c := startCluster(t, 5, process.Settings{})
 	c.importRows(manyRows)
 	joiner := c.join(1)[0]
 	leader, _ := c.leader()
-	c.slow() // so that the joiner has not filled yet
+	c.throttleTransfers() // so that the joiner has not filled yet
 	c.client.SetEndpoints([]string{leader.HTTP})
 	c.submit(admin.ChangeRequest{Add: []string{joiner.ID}})
-	c.stage(membership.StageCopy)
-	var stopped []*process.Member // at most two, so that the log keeps its quorum
+	c.awaitStage(membership.StageCopy)
+	var stopped []*process.Member // at most two, so that Raft keeps its quorum
 	for _, m := range c.members[:5] {
 		if m != leader && len(stopped) < 2 {
 			stopped = append(stopped, m)
@@ -283,7 +283,7 @@ func TestGainedRangeIsNeverServedEmpty(t *testing.T) {
 			continue
 		}
 		asked++
-		text := c.refusedEmpty(joiner, r.Key)
+		text := c.checkReadFails(joiner, r.Key)
 		if strings.Contains(text, stopped[0].ID+" (no answer)") && strings.Contains(text, stopped[1].ID+" (no answer)") {
 			named++ // other errors name only the owner, which did not report in time which members it waits for
 		}
@@ -301,15 +301,15 @@ func TestGainedRangeIsNeverServedEmpty(t *testing.T) {
 		c.must(m.Signal(syscall.SIGCONT))
 	}
 	c.client.SetEndpoints(c.endpoints())
-	c.limit(membership.Limits{})
+	c.setTransferLimits(membership.Limits{})
 	for _, r := range c.rows {
-		if b, _, err := c.client.Get(patient(t), r.Key); err != nil || string(b) != string(r.Value) {
+		if b, _, err := c.client.Get(waitContext(t), r.Key); err != nil || string(b) != string(r.Value) {
 			t.Fatalf("after the heal %s is %.40q, %v", r.Key, b, err)
 		}
 	}
 }
 
-func (c *cluster) refusedEmpty(joiner *process.Member, key string) (text string) {
+func (c *cluster) checkReadFails(joiner *process.Member, key string) (text string) {
 	c.t.Helper()
 	cl := api.NewClient([]string{joiner.HTTP}, "", nil)
 	defer cl.Close()
@@ -318,7 +318,8 @@ func (c *cluster) refusedEmpty(joiner *process.Member, key string) (text string)
 	began := time.Now()
 	_, _, err := cl.Get(ctx, key)
 	var p *api.Problem
-	if !errors.As(err, &p) || p.Code != "unavailable" && !p.UnknownOutcome || !strings.Contains(p.Detail, key) || !strings.Contains(p.Detail, "step +"+joiner.ID) {
+	if !errors.As(err, &p) || p.Code != "unavailable" && !p.UnknownOutcome ||
+		!strings.Contains(p.Detail, key) || !strings.Contains(p.Detail, "step +"+joiner.ID) {
 		c.t.Errorf("get %s with one of three replicas gives %v", key, err)
 		return ""
 	}
@@ -334,22 +335,22 @@ func (c *cluster) refusedEmpty(joiner *process.Member, key string) (text string)
 func TestStoppedOwnerComesBack(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := begin(t, 3, process.Settings{})
+	c := startCluster(t, 3, process.Settings{})
 	c.importRows(300)
-	c.start()
+	c.startLoad()
 	_, m := c.leader()
 	for range 3 {
 		c.must(m.Signal(syscall.SIGSTOP))
-		c.see(m.ID+" is down", func(p *membership.Placement) bool { x, _ := p.Member(m.ID); return x.Down })
-		c.more(300)
+		c.awaitPlacement(m.ID+" is down", func(p *membership.Placement) bool { x, _ := p.Member(m.ID); return x.Down })
+		c.awaitLoad(300)
 		c.must(m.Signal(syscall.SIGCONT))
-		c.see(m.ID+" is up", func(p *membership.Placement) bool { x, _ := p.Member(m.ID); return !x.Down })
-		c.more(300)
+		c.awaitPlacement(m.ID+" is up", func(p *membership.Placement) bool { x, _ := p.Member(m.ID); return !x.Down })
+		c.awaitLoad(300)
 	}
 	l := c.load
 	c.load = nil
 	l.Stop()
-	r, err := l.Verify(patient(t), c.endpoints())
+	r, err := l.Verify(waitContext(t), c.endpoints())
 	c.must(err)
 	// Unanswered calls are allowed: a suspended member does not answer its own callers.
 	if r.Lost > 0 || r.WrongReads > 0 || r.Acknowledged == 0 {

@@ -14,11 +14,11 @@ import (
 func TestRestartGate(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := begin(t, 3, process.Settings{})
-	want := c.written(30)
+	c := startCluster(t, 3, process.Settings{})
+	want := c.writeKeys(30)
 	standby := c.join(1)[0]
 	c.must(standby.Kill())
-	c.see("the standby is down", func(p *membership.Placement) bool { m, _ := p.Member(standby.ID); return m.Down })
+	c.awaitPlacement("the standby is down", func(p *membership.Placement) bool { m, _ := p.Member(standby.ID); return m.Down })
 	ring := c.members[:3]
 	for range 2 {
 		for _, m := range ring {
@@ -34,8 +34,8 @@ func TestRestartGate(t *testing.T) {
 		}
 	}
 	c.client.SetEndpoints(c.endpoints())
-	c.ready(ring...)
-	c.holds(want)
+	c.awaitReady(ring...)
+	c.checkKeys(want)
 	m := c.members[0]
 	c.must(m.Kill())
 	expect(t, nil, exitNoLeader, "no endpoint", "status", "--wait-ready", "--timeout", "1s", "--http-addr", m.HTTP)

@@ -32,11 +32,11 @@ import (
 
 var (
 	hostileFor  = flag.Duration("hostile", 0, "how long TestHostileClient attacks; 0: 10 minutes with -tags soak, else 10 seconds")
-	hostileSeed = flag.Uint64("hostile.seed", 0, "decides what the attackers of TestHostileClient do; 0: drawn")
+	hostileSeed = flag.Uint64("hostile.seed", 0, "decides what the attackers of TestHostileClient do; 0: the seed of all tests")
 )
 
-// siege is a cluster under attack.
-type siege struct {
+// attackedCluster is a cluster under attack.
+type attackedCluster struct {
 	*cluster
 	founders  []*process.Member
 	guest     *process.Member // joins and leaves again and again
@@ -60,7 +60,7 @@ func TestHostileClient(t *testing.T) {
 	}
 	set := defaults(chainmail.StoreBolt)
 	set.Certs = dir
-	s := &siege{cluster: begin(t, 3, set), seed: *hostileSeed}
+	s := &attackedCluster{cluster: startCluster(t, 3, set), seed: *hostileSeed}
 	if s.seed == 0 {
 		s.seed = testenv.Seed(t)
 	}
@@ -68,12 +68,13 @@ func TestHostileClient(t *testing.T) {
 	s.founders = s.members
 	s.importRows(200)
 	removed := s.join(1)[0]
-	s.comeAndGo(removed)
+	s.addAndRemove(removed)
 	s.guest = s.join(1)[0]
-	s.load = load.Start(load.Config{Endpoints: s.endpoints(), TLS: s.tls, Counters: 100, Rows: s.rows, Writers: 2, Readers: 2, Interval: 5 * time.Millisecond, Seed: s.seed, Deadline: patience})
-	s.more(500)
+	s.load = load.Start(load.Config{Endpoints: s.endpoints(), TLS: s.tls, Counters: 100, Rows: s.rows,
+		Writers: 2, Readers: 2, Interval: 5 * time.Millisecond, Seed: s.seed, Deadline: waitTimeout})
+	s.awaitLoad(500)
 	before := s.usage() // by now everything has happened once
-	s.arm(removed.ID)
+	s.createAttackers(removed.ID)
 
 	ctx, stop := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
@@ -84,46 +85,48 @@ func TestHostileClient(t *testing.T) {
 	defer func() {
 		stop()
 		wg.Wait()
-		s.repelled()
+		s.checkNoBreaches()
 	}()
 	calls, changes := s.load.Open(), 0
 	for end := time.Now().Add(d); time.Now().Before(end) && !t.Failed(); {
-		s.comeAndGo(s.guest)
+		s.addAndRemove(s.guest)
 		changes += 2
 		s.wipe(s.guest)
 		s.must(s.guest.Start())
-		s.registered(s.guest.ID)
+		s.awaitRegistered(s.guest.ID)
 	}
 	stop()
 	wg.Wait()
 	p := load.PausesOf(calls)
 	t.Logf("%d changes; longest calls of keys: p50 %.0f ms, p99 %.0f ms, max %.0f ms", changes, p.P50, p.P99, p.Max)
-	s.flat(before)
-	s.check(false)
+	s.awaitUsage(before)
+	s.verifyLoad(false)
 }
 
-// comeAndGo adds a member to the ring and removes it again.
-func (s *siege) comeAndGo(m *process.Member) {
+// addAndRemove adds a member to the ring and removes it again.
+func (s *attackedCluster) addAndRemove(m *process.Member) {
 	s.t.Helper()
 	s.must(s.apply(admin.ChangeRequest{Add: []string{m.ID}}))
 	s.must(s.apply(admin.ChangeRequest{Remove: []string{m.ID}}))
-	s.gone(m)
-	s.see(m.ID+" is forgotten", func(p *membership.Placement) bool { _, ok := p.Member(m.ID); return !ok })
+	s.awaitExit(m)
+	s.awaitPlacement(m.ID+" is unregistered", func(p *membership.Placement) bool { _, ok := p.Member(m.ID); return !ok })
 }
 
-// arm creates the attackers. Each connects from its own address, because a host that opens too many
+// createAttackers creates the attackers. Each connects from its own address, because a host that opens too many
 // connections gets no more of them.
-func (s *siege) arm(removed string) {
+func (s *attackedCluster) createAttackers(removed string) {
 	s.t.Helper()
-	s.look(s.t.Context())
+	s.refresh(s.t.Context())
 	messages := s.samples()
 	old, err := tls.LoadX509KeyPair(filepath.Join(s.set.Certs, removed+".pem"), filepath.Join(s.set.Certs, removed+"-key.pem"))
 	s.must(err)
 	for i, a := range []hostile.Config{
-		{Name: "a stranger", ID: "stranger", Member: true, Certificate: s.certificate(certs.Request{Role: transport.RoleMember, ID: "stranger"})},
+		{Name: "a stranger", ID: "stranger", Member: true,
+			Certificate: s.certificate(certs.Request{Role: transport.RoleMember, ID: "stranger"})},
 		{Name: "a removed member", ID: removed, Member: true, Certificate: &old},
 		{Name: "a client", ID: "client", Keys: true, Certificate: s.certificate(certs.Request{Role: transport.RoleClient, ID: "client"})},
-		{Name: "a member of another cluster", ID: "m1", Certificate: s.certificate(certs.Request{Cluster: "other", Role: transport.RoleMember, ID: "m1"})},
+		{Name: "a member of another cluster", ID: "m1",
+			Certificate: s.certificate(certs.Request{Cluster: "other", Role: transport.RoleMember, ID: "m1"})},
 		{Name: "nobody", ID: "nobody"},
 	} {
 		a.Seed, a.Interval, a.Look, a.Messages = s.seed+uint64(i), 10*time.Millisecond, s.seen.Load, messages
@@ -138,7 +141,7 @@ func (s *siege) arm(removed string) {
 }
 
 // samples returns a message of each kind that members send.
-func (s *siege) samples() (out []core.Message) {
+func (s *attackedCluster) samples() (out []core.Message) {
 	s.t.Helper()
 	b, err := os.ReadFile("../engine/wire/testdata/messages-1.golden")
 	s.must(err)
@@ -152,9 +155,10 @@ func (s *siege) samples() (out []core.Message) {
 	return out
 }
 
-// look asks the members for the state of the cluster. The attackers and watch use it.
-func (s *siege) look(ctx context.Context) {
-	ctx, done := context.WithTimeout(ctx, patience)
+// refresh asks the members for the state of the cluster, and stores it for the attackers and for
+// watch.
+func (s *attackedCluster) refresh(ctx context.Context) {
+	ctx, done := context.WithTimeout(ctx, waitTimeout)
 	defer done()
 	now := &hostile.Cluster{}
 	var err error
@@ -184,7 +188,7 @@ func (s *siege) look(ctx context.Context) {
 }
 
 // watch checks that the founders keep running, and that the leader and its term stay the same.
-func (s *siege) watch(ctx context.Context) {
+func (s *attackedCluster) watch(ctx context.Context) {
 	was := s.seen.Load().Targets[0].Raft
 	for !s.t.Failed() {
 		select {
@@ -192,10 +196,11 @@ func (s *siege) watch(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		s.look(ctx)
+		s.refresh(ctx)
 		for i, x := range s.seen.Load().Targets[:len(s.founders)] {
 			if x.Raft.LeaderID != was.LeaderID || x.Raft.Term != was.Term {
-				s.t.Errorf("%s led in term %d; now %s says that %q leads in term %d", was.LeaderID, was.Term, x.Raft.Member, x.Raft.LeaderID, x.Raft.Term)
+				s.t.Errorf("%s led in term %d; now %s says that %q leads in term %d",
+					was.LeaderID, was.Term, x.Raft.Member, x.Raft.LeaderID, x.Raft.Term)
 			}
 			if !s.founders[i].Running() {
 				s.t.Errorf("%s has ended", s.founders[i].ID)
@@ -207,36 +212,39 @@ func (s *siege) watch(ctx context.Context) {
 // usage is the memory, open files and goroutines of a member's process.
 type usage struct{ heap, memory, files, goroutines float64 }
 
-func (s *siege) usage() (out []usage) {
+func (s *attackedCluster) usage() (out []usage) {
 	s.t.Helper()
 	for _, m := range s.founders {
-		out = append(out, usage{s.metric(m, "go_memstats_heap_alloc_bytes"), s.metric(m, "process_resident_memory_bytes"), s.metric(m, "process_open_fds"), s.metric(m, "go_goroutines")})
+		out = append(out, usage{s.metric(m, "go_memstats_heap_alloc_bytes"), s.metric(m, "process_resident_memory_bytes"),
+			s.metric(m, "process_open_fds"), s.metric(m, "go_goroutines")})
 	}
 	return out
 }
 
-// flat waits until each member uses about as much as before. There is some room for memory that has
+// awaitUsage waits until each member uses about as much as before. It allows some memory that has
 // not been collected yet.
-func (s *siege) flat(before []usage) {
+func (s *attackedCluster) awaitUsage(before []usage) {
 	s.t.Helper()
 	s.until("the members need no more than before", func(context.Context) (bool, string) {
 		after := s.usage()
 		ok := true
 		for i, b := range before {
 			a := after[i]
-			ok = ok && a.heap < 1.5*b.heap+16<<20 && a.memory < 1.5*b.memory+64<<20 && a.files <= b.files+32 && a.goroutines <= b.goroutines+64
+			ok = ok && a.heap < 1.5*b.heap+16<<20 && a.memory < 1.5*b.memory+64<<20 &&
+				a.files <= b.files+32 && a.goroutines <= b.goroutines+64
 		}
 		return ok, fmt.Sprintf("before %+v, after %+v", before, after)
 	})
 	for i, a := range s.usage() {
 		b := before[i]
-		s.t.Logf("%s: heap %.0f MiB, then %.0f; memory %.0f MiB, then %.0f; open files %.0f, then %.0f; goroutines %.0f, then %.0f", s.founders[i].ID,
+		s.t.Logf("%s: heap %.0f MiB, then %.0f; memory %.0f MiB, then %.0f; open files %.0f, then %.0f; goroutines %.0f, then %.0f",
+			s.founders[i].ID,
 			b.heap/(1<<20), a.heap/(1<<20), b.memory/(1<<20), a.memory/(1<<20), b.files, a.files, b.goroutines, a.goroutines)
 	}
 }
 
-// repelled checks that all attackers were active and that none of them achieved anything.
-func (s *siege) repelled() {
+// checkNoBreaches checks that all attackers were active and that none of them achieved anything.
+func (s *attackedCluster) checkNoBreaches() {
 	s.t.Helper()
 	for _, a := range s.attackers {
 		s.t.Logf("%s has attacked %d times, and was served %d times", a.Name, a.Tried(), a.Served())

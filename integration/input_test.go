@@ -27,7 +27,7 @@ import (
 // exit code.
 func run(t *testing.T, c *cluster, args ...string) (out, talk string, code int) {
 	t.Helper()
-	ctx, done := context.WithTimeout(context.Background(), patience)
+	ctx, done := context.WithTimeout(context.Background(), waitTimeout)
 	defer done()
 	if c != nil {
 		args = append([]string{"--http-addr", strings.Join(c.endpoints(), ",")}, args...)
@@ -62,7 +62,7 @@ func expect(t *testing.T, c *cluster, code int, words string, args ...string) st
 func TestCommandLine(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := begin(t, 3, process.Settings{})
+	c := startCluster(t, 3, process.Settings{})
 	d := c.join(1)[0]
 	dir := t.TempDir()
 	file := func(name, text string) string {
@@ -155,7 +155,8 @@ func TestCommandLine(t *testing.T) {
 		expect(t, c, x.code, x.words, x.args...)
 	}
 	first := c.members[0]
-	expect(t, nil, 5, "formed", "bootstrap", "--http-addr", first.HTTP, "--voter", "m1="+first.Cluster, "--voter", "m2="+c.members[1].Cluster, "--voter", "m3="+c.members[2].Cluster)
+	expect(t, nil, 5, "formed", "bootstrap", "--http-addr", first.HTTP,
+		"--voter", "m1="+first.Cluster, "--voter", "m2="+c.members[1].Cluster, "--voter", "m3="+c.members[2].Cluster)
 	expect(t, nil, 0, "", "bootstrap", "--http-addr", first.HTTP, "--if-needed", "--voter", "m1="+first.Cluster)
 	expect(t, nil, 3, "no endpoint", "status", "--http-addr", "127.0.0.1:1")
 	if out, _, _ := run(t, c, "kv", "get", "r2"); out != `{"b":"x\ny","id":"r2"}` {
@@ -169,18 +170,18 @@ func TestCommandLine(t *testing.T) {
 func TestLeaveCommand(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := begin(t, 4, process.Settings{})
+	c := startCluster(t, 4, process.Settings{})
 	c.join(1)
 	standby := c.members[4]
-	c.ready(standby)
+	c.awaitReady(standby)
 	expect(t, nil, 0, "", "leave", "--yes", "--http-addr", standby.HTTP)
-	c.gone(standby)
+	c.awaitExit(standby)
 	m := c.members[3]
 	_, talk, code := run(t, nil, "leave", "--yes", "--http-addr", m.HTTP)
 	if code != 0 {
 		t.Errorf("leave: %d\n%s", code, talk)
 	}
-	c.gone(m)
+	c.awaitExit(m)
 	if _, listed := func() (any, bool) { p := c.placement(); return p.Member(m.ID) }(); listed {
 		t.Error("leave returned before the member was let go")
 	}
@@ -191,11 +192,11 @@ func TestLeaveCommand(t *testing.T) {
 func TestWrongAgents(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := begin(t, 3, process.Settings{})
+	c := startCluster(t, 3, process.Settings{})
 	c.importRows(50)
 	wrong := func(name string, words string, edit func(m *process.Member, s *process.Settings)) {
 		t.Run(name, func(t *testing.T) {
-			m := c.make()
+			m := c.newMember()
 			s := c.set
 			edit(m, &s)
 			c.must(m.Configure(s))
@@ -206,11 +207,12 @@ func TestWrongAgents(t *testing.T) {
 			// Some agents look for a cluster until they are stopped. The others have ended with an
 			// error, or are about to.
 			m.Signal(syscall.SIGTERM)
-			m.Wait(patient(t))
+			m.Wait(waitContext(t))
 			c.must(m.Kill())
 		})
 	}
-	wrong("duplicate address", "belongs to member m1: each member needs an address of its own", func(_ *process.Member, s *process.Settings) {
+	const duplicate = "belongs to member m1: each member needs an address of its own"
+	wrong("duplicate address", duplicate, func(_ *process.Member, s *process.Settings) {
 		s.Extra = fmt.Sprintf("advertise = %q\n", c.members[0].Cluster)
 	})
 	wrong("another cluster", "another cluster", func(_ *process.Member, s *process.Settings) { s.Extra = "cluster_name = \"other\"\n" })
@@ -220,7 +222,7 @@ func TestWrongAgents(t *testing.T) {
 		t.Errorf("members that were refused are listed: %+v", p.Members)
 	}
 	for _, r := range c.rows {
-		if b, _, err := c.client.Get(patient(t), r.Key); err != nil || string(b) != string(r.Value) {
+		if b, _, err := c.client.Get(waitContext(t), r.Key); err != nil || string(b) != string(r.Value) {
 			t.Fatalf("%s is %.40q, %v", r.Key, b, err)
 		}
 	}
@@ -231,9 +233,9 @@ func TestWrongAgents(t *testing.T) {
 func TestGarbageOnThePorts(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := begin(t, 3, process.Settings{})
+	c := startCluster(t, 3, process.Settings{})
 	c.importRows(200)
-	c.start()
+	c.startLoad()
 	m := c.members[1]
 	noise := make([]byte, 4096)
 	rand.NewChaCha8([32]byte{byte(testenv.Seed(t))}).Read(noise)
@@ -256,7 +258,7 @@ func TestGarbageOnThePorts(t *testing.T) {
 			}
 		}
 	}
-	c.planned(func() { c.more(500) })
+	c.withoutErrors(func() { c.awaitLoad(500) })
 	for i, conn := range open { // the member closes silent connections
 		conn.SetReadDeadline(time.Now().Add(40 * time.Second))
 		if _, err := io.Copy(io.Discard, conn); errors.Is(err, os.ErrDeadlineExceeded) {
@@ -269,7 +271,7 @@ func TestGarbageOnThePorts(t *testing.T) {
 func TestWrongRequests(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := begin(t, 1, process.Settings{})
+	c := startCluster(t, 1, process.Settings{})
 	base := "http://" + c.members[0].HTTP
 	for _, x := range []struct {
 		method, path, body string
@@ -310,11 +312,13 @@ func TestWrongRequests(t *testing.T) {
 		c.must(err)
 		b, _ := io.ReadAll(resp.Body)
 		resp.Body.Close()
-		if resp.StatusCode != x.status || !strings.Contains(string(b), fmt.Sprintf(`"code":%q`, x.code)) || resp.Header.Get("Content-Type") != "application/problem+json" {
+		if resp.StatusCode != x.status || !strings.Contains(string(b), fmt.Sprintf(`"code":%q`, x.code)) ||
+			resp.Header.Get("Content-Type") != "application/problem+json" {
 			t.Errorf("%s %.60s %.60s gives %d %.300s", x.method, x.path, x.body, resp.StatusCode, b)
 		}
 	}
-	for _, path := range []string{"/livez", "/readyz", "/readyz?verbose", "/metrics", "/v1/status", "/v1/members", "/v1/placement", "/v1/changes", "/v1/operator/raft", "/v1/events?follow=false"} {
+	for _, path := range []string{"/livez", "/readyz", "/readyz?verbose", "/metrics", "/v1/status", "/v1/members", "/v1/placement",
+		"/v1/changes", "/v1/operator/raft", "/v1/events?follow=false"} {
 		resp, err := http.Get(base + path)
 		c.must(err)
 		b, _ := io.ReadAll(resp.Body)
@@ -323,18 +327,20 @@ func TestWrongRequests(t *testing.T) {
 			t.Errorf("GET %s gives %d %.200s", path, resp.StatusCode, b)
 		}
 		if path == "/metrics" {
-			for _, want := range []string{"chainmail_placement_version", "chainmail_transport_bytes_total", "cluster_raft_", "go_goroutines"} {
+			for _, want := range []string{"chainmail_placement_version", "chainmail_transport_bytes_total",
+				"cluster_raft_", "go_goroutines"} {
 				if !strings.Contains(string(b), want) {
 					t.Errorf("/metrics lacks %s", want)
 				}
 			}
 		}
 	}
-	if _, err := c.client.Placement(patient(t)); err != nil {
+	if _, err := c.client.Placement(waitContext(t)); err != nil {
 		t.Error(err)
 	}
 	var p *api.Problem
-	if err := c.client.Do(patient(t), "GET", "/v1/actors/kv/absent/get", nil, nil, true); !errors.As(err, &p) || p.Hint != "" && p.Status != 404 {
+	err := c.client.Do(waitContext(t), "GET", "/v1/actors/kv/absent/get", nil, nil, true)
+	if !errors.As(err, &p) || p.Hint != "" && p.Status != 404 {
 		t.Error(err)
 	}
 }

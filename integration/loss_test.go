@@ -21,16 +21,16 @@ import (
 
 const exitNoLeader, exitConflict, exitUsage, exitPreflight = 3, 5, 2, 7
 
-// written writes n keys and waits until every replica of each key has its value. It returns the
+// writeKeys writes n keys and waits until every replica of each key has its value. It returns the
 // values by key.
-func (c *cluster) written(n int) map[string]string {
+func (c *cluster) writeKeys(n int) map[string]string {
 	c.t.Helper()
 	out := map[string]string{}
 	for i := range n {
 		key := fmt.Sprint("key-", i)
 		for _, v := range []string{"first", "last"} {
 			out[key] = fmt.Sprint(v, " value of ", key)
-			_, err := c.client.Put(patient(c.t), key, []byte(out[key]))
+			_, err := c.client.Put(waitContext(c.t), key, []byte(out[key]))
 			c.must(err)
 		}
 	}
@@ -48,26 +48,26 @@ func (c *cluster) written(n int) map[string]string {
 	return out
 }
 
-// holds checks that every key has its value and accepts a new one.
-func (c *cluster) holds(want map[string]string) {
+// checkKeys checks that every key has its value and accepts a new one.
+func (c *cluster) checkKeys(want map[string]string) {
 	c.t.Helper()
 	for key, v := range want {
-		b, _, err := c.client.Get(patient(c.t), key)
+		b, _, err := c.client.Get(waitContext(c.t), key)
 		if err != nil || string(b) != v {
 			c.t.Fatalf("%s is %q, %v; want %q", key, b, err, v)
 		}
-		if _, err := c.client.Put(patient(c.t), key, []byte(v+" and more")); err != nil {
+		if _, err := c.client.Put(waitContext(c.t), key, []byte(v+" and more")); err != nil {
 			c.t.Fatalf("put %s: %v", key, err)
 		}
-		if b, _, err := c.client.Get(patient(c.t), key); err != nil || string(b) != v+" and more" {
+		if b, _, err := c.client.Get(waitContext(c.t), key); err != nil || string(b) != v+" and more" {
 			c.t.Fatalf("%s is %q after a write, %v", key, b, err)
 		}
 	}
 }
 
-// waits checks that a key is not served, and that its explanation names the members that it waits
+// checkBlocked checks that a key is not served, and that its explanation names the members that it waits
 // for.
-func (c *cluster) waits(key string, members ...string) {
+func (c *cluster) checkBlocked(key string, members ...string) {
 	c.t.Helper()
 	ctx, done := context.WithTimeout(context.Background(), time.Second)
 	defer done()
@@ -75,7 +75,7 @@ func (c *cluster) waits(key string, members ...string) {
 		c.t.Errorf("%s is served as %q, %v", key, b, err)
 	}
 	var es []admin.Explanation
-	c.must(c.client.Do(patient(c.t), "GET", "/v1/copies/kv/"+key, nil, &es, true))
+	c.must(c.client.Do(waitContext(c.t), "GET", "/v1/copies/kv/"+key, nil, &es, true))
 	for _, m := range members {
 		found := false
 		for _, e := range es {
@@ -87,13 +87,13 @@ func (c *cluster) waits(key string, members ...string) {
 	}
 }
 
-// Two of three members in memory are killed at once and come back empty. An operator gives up their
-// data. The keys go on with what the third member holds, and accept new writes.
+// Two of three members in memory are killed at once and come back empty. An operator declares their
+// copies lost. The keys continue with the copies of the third member, and accept new writes.
 func TestDeclareLost(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := begin(t, 3, process.Settings{})
-	want := c.written(20)
+	c := startCluster(t, 3, process.Settings{})
+	want := c.writeKeys(20)
 	survivor, _ := c.leader()
 	var lost []*process.Member
 	for _, m := range c.members {
@@ -117,13 +117,13 @@ func TestDeclareLost(t *testing.T) {
 		c.must(m.Start())
 	}
 	c.client.SetEndpoints(c.endpoints())
-	c.see("both are refilling", func(p *membership.Placement) bool {
+	c.awaitPlacement("both are refilling", func(p *membership.Placement) bool {
 		x, _ := p.Member(a.ID)
 		y, _ := p.Member(b.ID)
 		return x.Refilling && y.Refilling && !x.Down && !y.Down
 	})
 	for key := range want {
-		c.waits(key, a.ID, b.ID)
+		c.checkBlocked(key, a.ID, b.ID)
 		break
 	}
 	p := c.placement()
@@ -141,33 +141,36 @@ func TestDeclareLost(t *testing.T) {
 	}
 
 	var l api.Loss
-	c.must(json.Unmarshal([]byte(expect(t, c, 0, "", "operator", "declare-lost", a.ID, b.ID, "--why", "the power went", "--by", "me", "--yes", "--format", "json")), &l))
+	out := expect(t, c, 0, "", "operator", "declare-lost", a.ID, b.ID,
+		"--why", "the power went", "--by", "me", "--yes", "--format", "json")
+	c.must(json.Unmarshal([]byte(out), &l))
 	if l.Version != p.Version+1 || len(l.Bans) != 2 || l.Why != "the power went" || l.By != "me" {
 		t.Errorf("the loss is %+v", l)
 	}
-	c.ready(c.members...)
-	c.holds(want)
+	c.awaitReady(c.members...)
+	c.checkKeys(want)
 	expect(t, c, 0, "", "status")
-	again, err := c.client.DeclareLost(patient(t), admin.LossRequest{Members: []string{b.ID, a.ID}, ExpectVersion: p.Version, By: "me", Why: "the power went"})
+	again, err := c.client.DeclareLost(waitContext(t),
+		admin.LossRequest{Members: []string{b.ID, a.ID}, ExpectVersion: p.Version, By: "me", Why: "the power went"})
 	if err != nil || again.Version != l.Version || len(c.placement().Lost) != 1 {
 		t.Errorf("sent again it is %+v, %v", again, err)
 	}
 	expect(t, c, 1, "nothing of it is lost", "operator", "declare-lost", a.ID, b.ID, "--why", "the power went", "--yes")
 }
 
-// Two of five members are down, and an operator gives up their data. One comes back with its disk,
-// but its old copies do not count. The other is removed.
+// Two of five members are down, and an operator declares their copies lost. One comes back with its
+// disk, but its old copies do not count. The other is removed.
 func TestDeclareLostAndRemove(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
-	c := begin(t, 5, process.Settings{Store: chainmail.StoreBolt})
-	want := c.written(60)
+	c := startCluster(t, 5, process.Settings{Store: chainmail.StoreBolt})
+	want := c.writeKeys(60)
 	a, b := c.members[3], c.members[4]
 	for _, m := range []*process.Member{a, b} {
 		c.must(m.Kill())
 	}
 	c.client.SetEndpoints(c.endpoints())
-	c.see("both are down", func(p *membership.Placement) bool {
+	c.awaitPlacement("both are down", func(p *membership.Placement) bool {
 		x, _ := p.Member(a.ID)
 		y, _ := p.Member(b.ID)
 		return x.Down && y.Down
@@ -177,14 +180,14 @@ func TestDeclareLostAndRemove(t *testing.T) {
 	expect(t, c, 0, "given up before", "operator", "declare-lost", a.ID, b.ID, "--why", "fire", "--yes")
 	c.must(a.Start()) // it still has its old copies, but fills from the others
 	c.client.SetEndpoints(c.endpoints())
-	c.see("m4 holds its ranges again", func(p *membership.Placement) bool {
+	c.awaitPlacement("m4 holds its ranges again", func(p *membership.Placement) bool {
 		m, _ := p.Member(a.ID)
 		return m.Incarnation != 0 && !m.Refilling && !m.Down
 	})
 	expect(t, c, 0, "done", "change", "apply", "--remove", b.ID, "--yes")
-	c.holds(want)
+	c.checkKeys(want)
 	for key, v := range want {
 		want[key] = v + " and more"
 	}
-	c.holds(want)
+	c.checkKeys(want)
 }

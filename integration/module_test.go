@@ -16,8 +16,8 @@ import (
 	"golang.org/x/mod/zip"
 )
 
-// published is the module under the path that a user might give it. Each run has a version of its
-// own, because the cache of modules never forgets what a version contains.
+// published is the module under the path that a user might give it. Each run has its own version,
+// because the module cache treats versions as immutable.
 var published = module.Version{Path: "example.com/you/chainmail", Version: fmt.Sprint("v0.1.", time.Now().UnixNano())}
 
 // neighbours are modules that many services use beside this one.
@@ -47,7 +47,8 @@ func TestGoGet(t *testing.T) {
 	}
 	sh("..", "tar -cf - --exclude=./.git --exclude=./bin . | tar -xf - -C "+source)
 	sh(source, "make module MODULE="+published.Path)
-	if out := sh(source, "gofmt -l . && cd bench && go list -deps ./..."); strings.Contains(out, ".go\n") || strings.Contains(out, "\nchainmail") {
+	if out := sh(source, "gofmt -l . && cd bench && go list -deps ./..."); strings.Contains(out, ".go\n") ||
+		strings.Contains(out, "\nchainmail") {
 		t.Errorf("after make module:\n%s", out)
 	}
 	publish(t, source, proxy)
@@ -96,8 +97,9 @@ func publish(t *testing.T, source, proxy string) {
 	if err := os.MkdirAll(versions, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	for name, content := range map[string][]byte{"list": []byte(published.Version + "\n"), published.Version + ".info": []byte(`{"Version":"` + published.Version + `"}`),
-		published.Version + ".mod": mod, published.Version + ".zip": archive.Bytes()} {
+	for name, content := range map[string][]byte{"list": []byte(published.Version + "\n"),
+		published.Version + ".info": []byte(`{"Version":"` + published.Version + `"}`),
+		published.Version + ".mod":  mod, published.Version + ".zip": archive.Bytes()} {
 		if err := os.WriteFile(filepath.Join(versions, name), content, 0o600); err != nil {
 			t.Fatal(err)
 		}

@@ -20,24 +20,24 @@ import (
 	"chainmail/internal/testenv"
 )
 
-// switchboard is a network of namespaces. Each member has one, and a bridge in another one connects
+// netns is a set of network namespaces. Each member has one, and a bridge in another one connects
 // them. Nothing of this is visible outside.
-type switchboard struct {
+type netns struct {
 	t    *testing.T
 	name string
 }
 
-// switchboards counts the networks created so far, so that parallel tests use different names.
-var switchboards atomic.Int32
+// netnsCount counts the networks created so far, so that parallel tests use different names.
+var netnsCount atomic.Int32
 
-// newSwitchboard creates the network. It skips the test where namespaces cannot be created.
-func newSwitchboard(t *testing.T, members int) *switchboard {
+// newNetns creates the network. It skips the test where namespaces cannot be created.
+func newNetns(t *testing.T, members int) *netns {
 	t.Helper()
 	if os.Getuid() != 0 {
 		t.Skip("only root can make network namespaces")
 	}
 	testenv.Program(t, "ip")
-	s := &switchboard{t, fmt.Sprintf("cm%d-%d", os.Getpid(), switchboards.Add(1))}
+	s := &netns{t, fmt.Sprintf("cm%d-%d", os.Getpid(), netnsCount.Add(1))}
 	if out, err := exec.Command("ip", "netns", "add", s.name+"sw").CombinedOutput(); err != nil {
 		t.Skipf("no network namespaces here: %v %s", err, out)
 	}
@@ -58,26 +58,26 @@ func newSwitchboard(t *testing.T, members int) *switchboard {
 	return s
 }
 
-func (s *switchboard) ns(i int) string   { return fmt.Sprint(s.name, "n", i) }
-func (s *switchboard) addr(i int) string { return fmt.Sprint("10.77.0.", i+1) }
+func (s *netns) ns(i int) string   { return fmt.Sprint(s.name, "n", i) }
+func (s *netns) addr(i int) string { return fmt.Sprint("10.77.0.", i+1) }
 
-func (s *switchboard) ip(args ...string) {
+func (s *netns) ip(args ...string) {
 	s.t.Helper()
 	if out, err := exec.Command("ip", args...).CombinedOutput(); err != nil {
 		s.t.Fatalf("ip %s: %v %s", strings.Join(args, " "), err, out)
 	}
 }
 
-// plug connects a member to the others, or cuts it off. When it is cut off, its connections stall
+// setLinkUp connects a member to the others, or cuts it off. When it is cut off, its connections stall
 // and are not reset.
-func (s *switchboard) plug(i int, in bool) {
+func (s *netns) setLinkUp(i int, in bool) {
 	s.t.Helper()
 	s.ip("-n", s.name+"sw", "link", "set", fmt.Sprint("p", i), map[bool]string{true: "up", false: "down"}[in])
 }
 
 // place returns where the i-th member runs. The member's API listens on the loopback of its
 // namespace. A listener of this process forwards callers to it.
-func (s *switchboard) place(i int) *process.Place {
+func (s *netns) place(i int) *process.Place {
 	s.t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -96,7 +96,7 @@ func (s *switchboard) place(i int) *process.Place {
 	return &process.Place{Host: s.addr(i), Wrap: []string{"ip", "netns", "exec", s.ns(i)}, HTTP: l.Addr().String()}
 }
 
-func (s *switchboard) forward(from net.Conn, i int) {
+func (s *netns) forward(from net.Conn, i int) {
 	defer from.Close()
 	to, err := s.dial(i, "127.0.0.1:8620")
 	if err != nil {
@@ -111,7 +111,7 @@ const sysSetns = 308 // the number of the system call on amd64
 
 // dial opens a connection inside a member's namespace. A socket stays in the namespace where it was
 // created.
-func (s *switchboard) dial(i int, addr string) (conn net.Conn, err error) {
+func (s *netns) dial(i int, addr string) (conn net.Conn, err error) {
 	if runtime.GOARCH != "amd64" {
 		return nil, syscall.ENOSYS
 	}
@@ -148,10 +148,10 @@ func TestNetworkPartition(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := newSwitchboard(t, 3)
-	c := &actorCluster{beginWith(t, b, 3, process.Settings{Store: chainmail.StoreMemory}, s.place)}
+	s := newNetns(t, 3)
+	c := &actorCluster{startClusterWith(t, b, 3, process.Settings{Store: chainmail.StoreMemory}, s.place)}
 	l := c.mail(6, c.endpoints())
-	l.more(200)
+	l.awaitMails(200)
 	total := 0
 	cut := c.members[:2]
 	if testenv.Soak {
@@ -165,17 +165,17 @@ func TestNetworkPartition(t *testing.T) {
 				rest = append(rest, x.HTTP)
 			}
 		}
-		c.must(c.client.Ask(patient(t), "ledger", key, "post", false, types.Mail{From: "me", Seq: 0}, nil))
-		s.plug(i, false)
+		c.must(c.client.Ask(waitContext(t), "ledger", key, "post", false, types.Mail{From: "me", Seq: 0}, nil))
+		s.setLinkUp(i, false)
 		c.client.SetEndpoints(rest)
-		c.see(m.ID+" is down", func(p *membership.Placement) bool { x, _ := p.Member(m.ID); return x.Down })
-		c.must(c.client.Ask(patient(t), "ledger", key, "post", false, types.Mail{From: "me", Seq: 1}, nil))
-		c.alone(m, key)
-		l.more(100)
-		s.plug(i, true)
+		c.awaitPlacement(m.ID+" is down", func(p *membership.Placement) bool { x, _ := p.Member(m.ID); return x.Down })
+		c.must(c.client.Ask(waitContext(t), "ledger", key, "post", false, types.Mail{From: "me", Seq: 1}, nil))
+		c.checkIsolated(m, key)
+		l.awaitMails(100)
+		s.setLinkUp(i, true)
 		c.client.SetEndpoints(c.endpoints())
-		c.see(m.ID+" is up", func(p *membership.Placement) bool { x, _ := p.Member(m.ID); return !x.Down })
-		c.ready(c.members...)
+		c.awaitPlacement(m.ID+" is up", func(p *membership.Placement) bool { x, _ := p.Member(m.ID); return !x.Down })
+		c.awaitReady(c.members...)
 		log := c.ledger(key)
 		for k, x := range log {
 			if x.From == "me" && x.Seq != k || x.From == "alone" && k < 2 || len(log) > 3 {
@@ -188,9 +188,9 @@ func TestNetworkPartition(t *testing.T) {
 	t.Logf("%d own mails, errors %v", total, len(l.failed()))
 }
 
-// alone sends requests to a member that is cut off and owned the key. The member must not
+// checkIsolated sends requests to a member that is cut off and owned the key. The member must not
 // acknowledge the write or answer the read.
-func (c *actorCluster) alone(m *process.Member, key string) {
+func (c *actorCluster) checkIsolated(m *process.Member, key string) {
 	c.t.Helper()
 	for _, x := range []struct{ method, body string }{{"read", ""}, {"post", `{"from":"alone","seq":9}`}} {
 		out, _, code := run(c.t, nil, append([]string{"--http-addr", m.HTTP, "--timeout", "2s"}, ask(key, x.method, x.body)...)...)

@@ -25,14 +25,14 @@ import (
 // actorCluster is a cluster whose members have the actor types of integration/member.
 type actorCluster struct{ *cluster }
 
-// beginOwn starts n members that have the actor types of integration/member.
-func beginOwn(t *testing.T, n int, set process.Settings) *actorCluster {
+// startActorCluster starts n members that have the actor types of integration/member.
+func startActorCluster(t *testing.T, n int, set process.Settings) *actorCluster {
 	t.Helper()
 	b, err := ownBinary()
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &actorCluster{beginWith(t, b, n, set, nil)}
+	return &actorCluster{startClusterWith(t, b, n, set, nil)}
 }
 
 // mailers post numbered mails to ledgers. Each mailer posts each number to its own ledger and to a
@@ -85,7 +85,7 @@ func (c *actorCluster) mailWith(senders ...sender) *mailers {
 				select {
 				case <-l.stop:
 					return
-				case <-time.After(time.Millisecond): // its pace
+				case <-time.After(time.Millisecond): // limits the rate
 				}
 				m.post(m.name, seq)
 				m.post(sharedKey, seq)
@@ -114,8 +114,8 @@ func (m *mailer) post(key string, seq int) {
 	m.errs = append(m.errs, fmt.Errorf("%s %s %d: %w", time.Now().Format("15:04:05.000"), key, seq, err))
 }
 
-// more waits until the mailers have posted n more mails.
-func (l *mailers) more(n int64) {
+// awaitMails waits until the mailers have posted n more mails.
+func (l *mailers) awaitMails(n int64) {
 	l.c.t.Helper()
 	want := l.sent.Load() + n
 	l.c.until("mail goes on", func(context.Context) (bool, string) { return l.sent.Load() >= want, fmt.Sprint(l.sent.Load()) })
@@ -179,7 +179,7 @@ func (l *mailers) check() {
 // ledger reads a ledger from any member.
 func (c *actorCluster) ledger(key string) (out []types.Mail) {
 	c.t.Helper()
-	c.must(c.client.Ask(patient(c.t), "ledger", key, "read", true, nil, &out))
+	c.must(c.client.Ask(waitContext(c.t), "ledger", key, "read", true, nil, &out))
 	return out
 }
 
@@ -202,11 +202,11 @@ func TestRollingRestart(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
 	t.Run("in place", func(t *testing.T) {
-		c := beginOwn(t, 5, process.Settings{Store: chainmail.StoreBolt})
+		c := startActorCluster(t, 5, process.Settings{Store: chainmail.StoreBolt})
 		before := c.placement()
-		c.rolling(func(m *process.Member) {
+		c.rollingRestart(func(m *process.Member) {
 			c.must(m.Signal(syscall.SIGTERM))
-			c.gone(m)
+			c.awaitExit(m)
 			c.must(m.Start())
 			c.client.SetEndpoints(c.endpoints())
 		})
@@ -220,37 +220,37 @@ func TestRollingRestart(t *testing.T) {
 				t.Errorf("%s has another incarnation: what it held was filled again", m.ID)
 			}
 		}
-		c.activated(3, 6) // a key moves away from its owner and back; a busy machine may cause another failover
+		c.checkActivations(3, 6) // a key moves away from its owner and back; a busy machine may cause another failover
 	})
 	t.Run("leave and join", func(t *testing.T) {
-		c := beginOwn(t, 5, process.Settings{})
+		c := startActorCluster(t, 5, process.Settings{})
 		before := c.placement()
-		c.rolling(func(m *process.Member) {
+		c.rollingRestart(func(m *process.Member) {
 			c.must(m.Signal(syscall.SIGTERM))
-			c.gone(m)
-			c.see(m.ID+" is forgotten", func(p *membership.Placement) bool { _, ok := p.Member(m.ID); return !ok })
+			c.awaitExit(m)
+			c.awaitPlacement(m.ID+" is unregistered", func(p *membership.Placement) bool { _, ok := p.Member(m.ID); return !ok })
 			c.wipe(m)
 			c.must(m.Start())
 			c.client.SetEndpoints(c.endpoints())
-			c.registered(m.ID)
+			c.awaitRegistered(m.ID)
 			c.must(c.apply(admin.ChangeRequest{Add: []string{m.ID}}))
 		})
 		after := c.placement()
 		if fmt.Sprint(after.Base) != fmt.Sprint(before.Base) || len(after.History)-len(before.History) != 10 {
 			t.Errorf("each member leaves once and comes back once: %d changes, %s", len(after.History)-len(before.History), &after)
 		}
-		c.activated(3, 6) // a key moves away from its owner and back; a busy machine may cause another failover
+		c.checkActivations(3, 6) // a key moves away from its owner and back; a busy machine may cause another failover
 	})
 }
 
-// activated checks how often each ledger of the mailers was activated. Package chainmailtest checks
+// checkActivations checks how often each ledger of the mailers was activated. Package chainmailtest checks
 // the exact number that each placement requires, for more keys.
-func (c *actorCluster) activated(minimum, maximum int) {
+func (c *actorCluster) checkActivations(minimum, maximum int) {
 	c.t.Helper()
 	for _, key := range append([]string{sharedKey}, "s0", "s1", "s2", "s3", "s4", "s5", "s6", "s7") {
 		var on []string
 		for _, m := range c.members {
-			for range said(c.t, m, "ledger "+key+" is activated") {
+			for range logLines(c.t, m, "ledger "+key+" is activated") {
 				on = append(on, m.ID)
 			}
 		}
@@ -260,20 +260,20 @@ func (c *actorCluster) activated(minimum, maximum int) {
 	}
 }
 
-// rolling restarts each member in each of the given ways, while the load and the mailers run. It allows
+// rollingRestart restarts each member in each of the given ways, while the load and the mailers run. It allows
 // no error.
-func (c *actorCluster) rolling(restarts ...func(m *process.Member)) {
+func (c *actorCluster) rollingRestart(restarts ...func(m *process.Member)) {
 	c.t.Helper()
 	c.importRows(500)
-	c.start()
+	c.startLoad()
 	l := c.mail(8, c.endpoints())
-	l.more(200)
+	l.awaitMails(200)
 	for _, restart := range restarts {
 		for _, m := range c.members {
 			restart(m)
-			c.ready(c.members...)
-			c.more(200)
-			l.more(100)
+			c.awaitReady(c.members...)
+			c.awaitLoad(200)
+			l.awaitMails(100)
 		}
 	}
 	l.check()
@@ -282,11 +282,11 @@ func (c *actorCluster) rolling(restarts ...func(m *process.Member)) {
 			c.t.Errorf("an ask failed: %v", err)
 		}
 	}
-	c.check(false)
+	c.verifyLoad(false)
 }
 
-// said returns the lines of a member's log that contain words.
-func said(t *testing.T, m *process.Member, words string) (out []string) {
+// logLines returns the lines of a member's log that contain words.
+func logLines(t *testing.T, m *process.Member, words string) (out []string) {
 	t.Helper()
 	b, err := os.ReadFile(m.Log())
 	if err != nil {

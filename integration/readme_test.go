@@ -25,7 +25,8 @@ func TestReadmeCluster(t *testing.T) {
 	}
 	network, dir := loopback(t), t.TempDir()
 	script := strings.ReplaceAll(commands, "127.0.0.", network) +
-		"for i in 1 2 3; do cluster --http-addr " + network + "$i:8620 status --wait-ready; done\ncluster kv put greeting hello\ncluster kv get greeting\n"
+		"for i in 1 2 3; do cluster --http-addr " + network + "$i:8620 status --wait-ready; done\n" +
+		"cluster kv put greeting hello\ncluster kv get greeting\n"
 	out, err := shell(t, dir, script, "CLUSTER_HTTP_ADDR="+network+"1:8620")
 	if err != nil || !strings.Contains(out, "members     3, up 3") || !strings.Contains(out, "hello") {
 		logs, _ := exec.Command("tail", "-n", "20", dir+"/a.log", dir+"/b.log", dir+"/c.log").CombinedOutput()
@@ -62,7 +63,8 @@ func TestReadmeOwnCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	out, err := shell(t, dir, block("sh")+watchOnce, "CLUSTER_HTTP_ADDR=127.0.0.1:"+http+"0")
-	if err != nil || !strings.Contains(out, "\n10 <nil>\n") || !strings.Contains(out, "\n20 <nil>\n") || !strings.Contains(out, "m0 m1 m3") || !strings.Contains(out, `"Balance":20`) {
+	if err != nil || !strings.Contains(out, "\n10 <nil>\n") || !strings.Contains(out, "\n20 <nil>\n") ||
+		!strings.Contains(out, "m0 m1 m3") || !strings.Contains(out, `"Balance":20`) {
 		logs, _ := exec.Command("sh", "-c", "tail -n 20 "+dir+"/bank/*.log").CombinedOutput()
 		t.Fatalf("%v\n%s\n%s", err, out, logs)
 	}

@@ -28,14 +28,14 @@ func (c *cluster) replicasAmong(key string, ms []*process.Member) (n int) {
 	return n
 }
 
-// Three of five voters are lost, two of them with their disks. The others form the log again while a
-// caller writes. The third one comes back with its old log and is refused. Without that log it joins,
-// and its copies count.
+// Three of five voters are lost, two of them with their disks. The others recover the Raft cluster
+// while a caller writes. The third one comes back with its old Raft log and is refused. Without
+// that log it joins, and its copies count.
 func TestRecover(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := begin(t, 5, process.Settings{Store: chainmail.StoreBolt})
-	want := c.written(20)
+	c := startCluster(t, 5, process.Settings{Store: chainmail.StoreBolt})
+	want := c.writeKeys(20)
 	lost, left := c.members[:3], c.members[3:]
 	back := lost[0]
 	served := map[string]string{}
@@ -68,13 +68,13 @@ func TestRecover(t *testing.T) {
 			default:
 			}
 			next := last + "."
-			ctx, done := context.WithTimeout(context.Background(), patience)
+			ctx, done := context.WithTimeout(context.Background(), waitTimeout)
 			if _, err := c.client.Put(ctx, counter, []byte(next)); err != nil {
 				t.Errorf("a write to %s fails: %v", counter, err)
 			}
 			done()
 			last = next
-			time.Sleep(5 * time.Millisecond) // the pace of the writes
+			time.Sleep(5 * time.Millisecond) // limits the rate
 		}
 	}()
 
@@ -91,24 +91,29 @@ func TestRecover(t *testing.T) {
 	close(stop)
 	served[counter] = <-wrote
 	want[counter] = served[counter]
-	c.see("the log works", func(p *membership.Placement) bool {
+	c.awaitPlacement("the log works", func(p *membership.Placement) bool {
 		m, _ := p.Member(back.ID)
 		return p.Recovered != nil && p.Recovered.Why == "fire" && m.Down
 	})
-	c.holds(served)
+	c.checkKeys(served)
 	for key, v := range served {
 		want[key] = v + " and more"
 	}
 
 	c.must(back.Start())
-	if err := back.Wait(patient(t)); err == nil || !strings.Contains(err.Error(), "the log was formed again without this member") || !strings.Contains(err.Error(), "rename the directory raft") {
+	if err := back.Wait(waitContext(t)); err == nil ||
+		!strings.Contains(err.Error(), "the log was formed again without this member") ||
+		!strings.Contains(err.Error(), "rename the directory raft") {
 		t.Errorf("a lost voter with its old log: %v", err)
 	}
 	c.must(os.Rename(filepath.Join(back.Data(), "raft"), filepath.Join(back.Data(), "raft.old")))
 	c.must(back.Start())
 	c.client.SetEndpoints(c.endpoints())
-	c.see("it holds its keys again", func(p *membership.Placement) bool { m, _ := p.Member(back.ID); return !m.Down && !m.Refilling })
+	c.awaitPlacement("it holds its keys again", func(p *membership.Placement) bool {
+		m, _ := p.Member(back.ID)
+		return !m.Down && !m.Refilling
+	})
 	expect(t, c, 0, "", "operator", "declare-lost", lost[1].ID, lost[2].ID, "--why", "fire", "--yes")
 	expect(t, c, 0, "done", "change", "apply", "--remove", lost[1].ID, "--remove", lost[2].ID, "--yes")
-	c.holds(want)
+	c.checkKeys(want)
 }

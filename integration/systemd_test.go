@@ -17,7 +17,7 @@ import (
 
 const unitFile = "../deploy/cluster-agent.service"
 
-// systemd understands the unit, and finds that it leaves the member few ways to do harm.
+// systemd accepts the unit, and rates its sandbox as strict.
 func TestUnit(t *testing.T) {
 	analyze := testenv.Program(t, "systemd-analyze")
 	text, err := os.ReadFile(unitFile)
@@ -31,7 +31,8 @@ func TestUnit(t *testing.T) {
 	if out, err := exec.Command(analyze, "verify", unit).CombinedOutput(); err != nil || len(out) > 0 {
 		t.Errorf("%v\n%s", err, out)
 	}
-	if out, err := exec.Command(analyze, "security", "--offline=yes", "--threshold=15", unit).CombinedOutput(); err != nil { // tenths
+	// The threshold is an exposure level of 1.5.
+	if out, err := exec.Command(analyze, "security", "--offline=yes", "--threshold=15", unit).CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)
 	}
 }
@@ -60,7 +61,7 @@ func TestNotify(t *testing.T) {
 	systemd, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: socket, Net: "unixgram"})
 	must(err)
 	defer systemd.Close()
-	must(systemd.SetReadDeadline(time.Now().Add(patience)))
+	must(systemd.SetReadDeadline(time.Now().Add(waitTimeout)))
 	hear := func() string {
 		b := make([]byte, 4096)
 		n, err := systemd.Read(b)

@@ -23,11 +23,11 @@ func TestUpgrade(t *testing.T) {
 	if out, err := exec.Command("go", "build", "-o", newer, "./member/later").CombinedOutput(); err != nil {
 		t.Fatalf("build: %v\n%s", err, out)
 	}
-	c := &actorCluster{beginWith(t, older, 3, process.Settings{Store: chainmail.StoreBolt}, nil)}
+	c := &actorCluster{startClusterWith(t, older, 3, process.Settings{Store: chainmail.StoreBolt}, nil)}
 	with := func(binary string) func(m *process.Member) {
 		return func(m *process.Member) {
 			c.must(m.Signal(syscall.SIGTERM))
-			c.gone(m)
+			c.awaitExit(m)
 			m.Replace(binary)
 			c.must(m.Start())
 			c.client.SetEndpoints(c.endpoints())
@@ -35,11 +35,11 @@ func TestUpgrade(t *testing.T) {
 	}
 	newest := strconv.Itoa(upgrade.Supported().Newest + 1)
 	finalized := false
-	c.rolling(with(newer), with(older), with(newer), func(m *process.Member) {
+	c.rollingRestart(with(newer), with(older), with(newer), func(m *process.Member) {
 		if !finalized {
 			expect(t, c.cluster, 0, "all members support "+newest, "upgrade", "status")
 			expect(t, c.cluster, 0, "cluster version "+newest+", the newest that its members support", "upgrade", "finalize", "--yes")
-			for _, err := range c.client.WatchAll(patient(t), "kv", "", "") {
+			for _, err := range c.client.WatchAll(waitContext(t), "kv", "", "") {
 				c.must(err)
 				break
 			}
@@ -48,13 +48,13 @@ func TestUpgrade(t *testing.T) {
 	})
 	m := c.members[2]
 	c.must(m.Signal(syscall.SIGTERM))
-	c.gone(m)
+	c.awaitExit(m)
 	m.Replace(older)
 	c.must(m.Start())
-	if err := m.Wait(patient(t)); err == nil || m.Running() {
+	if err := m.Wait(waitContext(t)); err == nil || m.Running() {
 		t.Errorf("the older program of %s has not failed: %v", m.ID, err)
 	}
-	advice := func(text string) bool { return len(said(t, m, text)) > 0 }
+	advice := func(text string) bool { return len(logLines(t, m, text)) > 0 }
 	if !advice("start the version of this program that wrote it") && !advice("start it with the program that member") &&
 		!advice("start a program that does") {
 		t.Errorf("%s does not say which program to start:\n%s", m.ID, m.Tail(5))

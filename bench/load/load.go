@@ -15,8 +15,9 @@ type Result struct {
 	Calls         int // all calls, also those of the warm-up
 }
 
-// Closed keeps inFlight calls running: each worker makes its next call when the last one has
-// returned. After the warm-up it measures for the length of window. The first error ends the load.
+// Closed runs a closed-loop load with inFlight workers: each makes its next call when the last one
+// has returned. After the warm-up it measures for the length of window. The first error ends the
+// load.
 func Closed(inFlight int, warmUp, window time.Duration, call func(worker int, r *rand.Rand) error) (Result, error) {
 	from := time.Now().Add(warmUp)
 	to := from.Add(window)
@@ -58,8 +59,8 @@ func Closed(inFlight int, warmUp, window time.Duration, call func(worker int, r 
 	return res, nil
 }
 
-// Steady makes calls at a fixed rate, whether earlier ones have returned or not. How long a call
-// takes counts from the moment at which it was due, so a pause of the whole process counts too.
+// Steady is an open-loop load: it makes calls at a fixed rate, whether earlier ones have returned
+// or not. A call's latency counts from when it was due, so a pause of the whole process counts too.
 type Steady struct {
 	stop chan struct{}
 	wg   sync.WaitGroup
@@ -69,7 +70,7 @@ type Steady struct {
 	err  error
 }
 
-// StartSteady starts calls, each one gap after the other. number counts them.
+// StartSteady starts a call at each interval gap. number counts the calls.
 func StartSteady(gap time.Duration, call func(number int) error) *Steady {
 	s := &Steady{stop: make(chan struct{})}
 	s.wg.Go(func() {
@@ -112,8 +113,8 @@ func (s *Steady) Stop() {
 	s.wg.Wait()
 }
 
-// precision is the number of leading bits by which durations are told apart: buckets are at most
-// 1/64 wide.
+// precision is the number of leading bits that select a duration's bucket. A bucket's width is at
+// most 1/64 of its durations.
 const precision = 7
 
 // Histogram counts durations.
@@ -152,7 +153,7 @@ func (h *Histogram) Merge(o *Histogram) {
 	}
 }
 
-// Quantile returns the duration that the share q of all durations does not exceed.
+// Quantile returns the duration that the fraction q of all durations does not exceed.
 func (h *Histogram) Quantile(q float64) time.Duration {
 	left := int(q * float64(h.count-1))
 	for i, n := range h.buckets {

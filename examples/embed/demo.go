@@ -21,7 +21,8 @@ func runDemo(ctx context.Context) error {
 		return err
 	}
 	defer one.node.Close()
-	two, err := start(ctx, chainmail.Config{NodeID: "two", BindAddr: "127.0.0.1:0", RetryJoin: []string{one.node.Addr()}, Raft: quick}, "127.0.0.1:0")
+	cfg := chainmail.Config{NodeID: "two", BindAddr: "127.0.0.1:0", RetryJoin: []string{one.node.Addr()}, Raft: quick}
+	two, err := start(ctx, cfg, "127.0.0.1:0")
 	if err != nil {
 		return err
 	}

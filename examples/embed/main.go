@@ -23,7 +23,8 @@ func main() {
 	addr := flag.String("http", "127.0.0.1:8080", "address of the HTTP server")
 	bind := flag.String("bind", "127.0.0.1:8621", "address of the member")
 	join := flag.String("join", "", "address of another member; empty: form a cluster")
-	cert := flag.String("cert", "", "id of the member, whose certificate the command cluster tls cert has written here; needed on addresses other than loopback")
+	cert := flag.String("cert", "", "id of the member, whose certificate the command cluster tls cert has written here; "+
+		"needed on addresses other than loopback")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()

@@ -24,7 +24,7 @@ type Target struct {
 	New           bool // it may not know its cluster yet, so nothing that it accepts is a breach
 }
 
-// Cluster is what an Attacker knows about the cluster. A member does not know more.
+// Cluster is what an Attacker knows about the cluster, which is as much as a member knows.
 type Cluster struct {
 	Placement membership.Placement
 	Targets   []Target
@@ -39,14 +39,14 @@ type Config struct {
 	Keys        bool             // the certificate allows reading and changing keys over HTTP
 	From        string           // address of this host to connect from
 	Seed        uint64
-	Interval    time.Duration // between two attacks
-	Look        func() *Cluster
-	Messages    []core.Message // samples
+	Interval    time.Duration   // between two attacks
+	Look        func() *Cluster // returns the current state of the cluster
+	Messages    []core.Message  // one sample of each kind
 }
 
-// attackLimit is the longest time that one attack may take. Members close silent connections
+// attackTimeout is the longest time that one attack may take. Members close silent connections
 // sooner.
-const attackLimit = 10 * time.Second
+const attackTimeout = 10 * time.Second
 
 // maxSilentConns is how many silent connections an Attacker keeps open.
 const maxSilentConns = 40
@@ -67,17 +67,20 @@ type Attacker struct {
 // New returns an Attacker. It attacks nothing until Run is called.
 func New(cfg Config) *Attacker {
 	a := &Attacker{Config: cfg, rng: rand.New(rand.NewPCG(cfg.Seed, 0)), breaches: map[string]int{}}
-	a.web = &http.Client{Transport: &http.Transport{DialContext: a.dialer().DialContext, TLSClientConfig: a.tls(), MaxIdleConnsPerHost: 2}, Timeout: attackLimit}
+	t := &http.Transport{DialContext: a.dialer().DialContext, TLSClientConfig: a.tls(), MaxIdleConnsPerHost: 2}
+	a.web = &http.Client{Transport: t, Timeout: attackTimeout}
 	return a
 }
 
 // Run attacks until ctx ends.
 func (a *Attacker) Run(ctx context.Context) {
-	attacks := []func(context.Context, Target){a.knock, a.crowd, a.lanes, a.requests, a.visit, a.raft, a.ask}
+	attacks := []func(context.Context, Target){
+		a.abortHandshake, a.exhaustConnections, a.sendFrames, a.sendPeerRequests, a.sendAsClient, a.sendRaft, a.sendHTTP,
+	}
 	for ctx.Err() == nil {
 		c := a.Look()
 		attack, to := attacks[a.rng.IntN(len(attacks))], c.Targets[a.rng.IntN(len(c.Targets))]
-		limit, done := context.WithTimeout(ctx, attackLimit)
+		limit, done := context.WithTimeout(ctx, attackTimeout)
 		attack(limit, to)
 		done()
 		a.tried.Add(1)

@@ -14,9 +14,9 @@ import (
 	"chainmail/transport"
 )
 
-// knock opens a connection that never completes a handshake. It sends noise, the protocol of
+// abortHandshake opens a connection that never completes a handshake. It sends noise, the protocol of
 // another port, the beginning of a message, or nothing.
-func (a *Attacker) knock(ctx context.Context, to Target) {
+func (a *Attacker) abortHandshake(ctx context.Context, to Target) {
 	conn, err := a.dialer().DialContext(ctx, "tcp", pick(a, to.Cluster, to.HTTP))
 	if err != nil {
 		return
@@ -35,16 +35,16 @@ func (a *Attacker) knock(ctx context.Context, to Target) {
 	}
 }
 
-// crowdSize is more connections than the API of a member accepts.
-const crowdSize = 1100
+// floodConns is more connections than the API of a member accepts.
+const floodConns = 1100
 
-// crowd takes all connections that the API accepts, for a moment.
-func (a *Attacker) crowd(ctx context.Context, to Target) {
+// exhaustConnections occasionally holds all connections that the HTTP API accepts, for a second.
+func (a *Attacker) exhaustConnections(ctx context.Context, to Target) {
 	if a.rng.IntN(20) > 0 {
 		return
 	}
 	var all []net.Conn
-	for range crowdSize {
+	for range floodConns {
 		conn, err := a.dialer().DialContext(ctx, "tcp", to.HTTP)
 		if err != nil {
 			break
@@ -60,9 +60,9 @@ func (a *Attacker) crowd(ctx context.Context, to Target) {
 	}
 }
 
-// lanes sends messages of every kind, in its own name or in the name of a member. The target must
-// not take any of them.
-func (a *Attacker) lanes(ctx context.Context, to Target) {
+// sendFrames sends messages of every kind, under its own ID or that of a member. The target must
+// not accept any of them.
+func (a *Attacker) sendFrames(ctx context.Context, to Target) {
 	id := a.identity(pick(a, a.ID, to.Raft.LeaderID, to.Raft.Member))
 	class := transport.ClassMessages + transport.Class(a.rng.IntN(4))
 	conn, err := a.open(ctx, to.Cluster, class, id)
@@ -89,9 +89,9 @@ func (a *Attacker) lanes(ctx context.Context, to Target) {
 	}
 }
 
-// visit sends messages of every kind as a client. Only messages to keys are answered, and those
-// only to a client.
-func (a *Attacker) visit(ctx context.Context, to Target) {
+// sendAsClient sends messages of every kind as a client. The target may accept the connection only
+// with a client's certificate, and may answer only calls to actors.
+func (a *Attacker) sendAsClient(ctx context.Context, to Target) {
 	conn, err := a.open(ctx, to.Cluster, transport.ClassClient, a.identity(pick(a, a.ID, to.Raft.Member)))
 	if err != nil {
 		return
@@ -106,30 +106,30 @@ func (a *Attacker) visit(ctx context.Context, to Target) {
 			continue
 		}
 		b := wire.Append(calls.AppendToken(nil, ""), []core.Message{m}, 0)
-		whole := a.rng.IntN(3) > 0
-		if !whole {
+		intact := a.rng.IntN(3) > 0
+		if !intact {
 			b = a.mutated(b)
 		}
 		typ, err := roundTrip(conn, calls.KindCall, i, b)
 		if err != nil {
 			return
 		}
-		if typ == response && whole {
+		if typ == response && intact {
 			a.breach(to, "takes a message of kind %d from a client", m.Body.Kind())
 		}
 	}
 }
 
-// asked is a request between members.
-type asked struct {
-	what string
-	kind uint8
-	body []byte
-	may  bool // a process that wants to join may send it
+// peerRequest is a request between members.
+type peerRequest struct {
+	what    string
+	kind    uint8
+	body    []byte
+	allowed bool // a process that wants to join may send it
 }
 
-// requests sends requests of every kind that members send each other.
-func (a *Attacker) requests(ctx context.Context, to Target) {
+// sendPeerRequests sends requests of every kind that members send each other.
+func (a *Attacker) sendPeerRequests(ctx context.Context, to Target) {
 	id := a.identity(pick(a, a.ID, a.ID, a.ID, to.Raft.LeaderID, to.Raft.Member))
 	conn, err := a.open(ctx, to.Cluster, transport.ClassControl, id)
 	if err != nil {
@@ -139,14 +139,14 @@ func (a *Attacker) requests(ctx context.Context, to Target) {
 	if !a.Member || id.Member != a.ID {
 		a.breach(to, "takes requests from %s", id.Member)
 	}
-	all := a.wishes(to)
+	all := a.peerRequests(to)
 	for i := range 20 {
 		q := pick(a, all...)
 		if a.rng.IntN(4) == 0 && q.kind != coordinator.KindPass {
-			q = asked{"a request to pass on: " + q.what, coordinator.KindPass, append([]byte{q.kind}, q.body...), q.may}
+			q = peerRequest{"a request to pass on: " + q.what, coordinator.KindPass, append([]byte{q.kind}, q.body...), q.allowed}
 		}
-		whole := a.rng.IntN(3) > 0
-		if !whole {
+		intact := a.rng.IntN(3) > 0
+		if !intact {
 			q.body = a.mutated(q.body)
 		}
 		typ, err := roundTrip(conn, q.kind, i, q.body)
@@ -154,8 +154,8 @@ func (a *Attacker) requests(ctx context.Context, to Target) {
 			return
 		}
 		switch {
-		case typ != response || !whole: // a mutated request may have become a harmless one
-		case q.may:
+		case typ != response || !intact: // a mutated request may have become a harmless one
+		case q.allowed:
 			a.served.Add(1)
 		default:
 			a.breach(to, "does for %s: %s", id.Member, q.what)
@@ -163,9 +163,9 @@ func (a *Attacker) requests(ctx context.Context, to Target) {
 	}
 }
 
-// wishes returns requests that would harm the cluster, and requests that are allowed to a process
+// peerRequests returns requests that would harm the cluster, and requests that are allowed to a process
 // that wants to join.
-func (a *Attacker) wishes(to Target) []asked {
+func (a *Attacker) peerRequests(to Target) []peerRequest {
 	p := a.Look().Placement
 	victim := pick(a, p.Members...)
 	var process string
@@ -177,18 +177,20 @@ func (a *Attacker) wishes(to Target) []asked {
 	join := func(id, addr string) []byte {
 		return encoded(map[string]any{"id": id, "address": addr, "process": process, "empty": true, "cluster_name": to.Raft.ClusterName})
 	}
-	out := []asked{
+	out := []peerRequest{
 		{"status", coordinator.KindStatus, nil, true},
 		{"placement", coordinator.KindPlacement, nil, true},
-		{"digest", coordinator.KindDigest, encoded(map[string]any{"member": a.ID, "cluster_id": p.ClusterID, "revision": p.Revision, "digest": a.rng.Uint64()}), true},
+		{"digest", coordinator.KindDigest,
+			encoded(map[string]any{"member": a.ID, "cluster_id": p.ClusterID, "revision": p.Revision, "digest": a.rng.Uint64()}), true},
 		{"proof", coordinator.KindProof, encoded(map[string]any{"revision": p.Revision}), true},
 		{"join", coordinator.KindJoin, join(a.ID, pick(a, "127.0.0.1:1", "nowhere.invalid:1", victim.Address)), true},
 		{"a join in the name of a member", coordinator.KindJoin, join(victim.ID, pick(a, "127.0.0.1:1", victim.Address)), false},
 		{"a claim in the name of a member", coordinator.KindClaim, join(victim.ID, "127.0.0.1:1"), false},
-		{"a departure in the name of a member", coordinator.KindDepart, encoded(map[string]any{"id": victim.ID, "incarnation": victim.Incarnation}), false},
+		{"a departure in the name of a member", coordinator.KindDepart,
+			encoded(map[string]any{"id": victim.ID, "incarnation": victim.Incarnation}), false},
 	}
 	for kind := uint8(0x50); kind < 0x58; kind++ { // the requests of package report
-		out = append(out, asked{"a question of members about keys", kind, a.noise(a.rng.IntN(20)), false})
+		out = append(out, peerRequest{"a question of members about keys", kind, a.noise(a.rng.IntN(20)), false})
 	}
 	thief, squatter := victim, victim
 	thief.Address, thief.Incarnation = "127.0.0.1:1", 77
@@ -202,14 +204,15 @@ func (a *Attacker) wishes(to Target) []asked {
 		{Register: &membership.Register{Member: squatter}},
 		{Change: &membership.ChangeCommand{Remove: []string{victim.ID}, Retarget: true, DropPinned: true}},
 		{Mark: &membership.Mark{Member: victim.ID, Incarnation: victim.Incarnation, Down: true}},
-		{Phase: &membership.PhaseCommand{Member: victim.ID, Incarnation: victim.Incarnation, Start: victim.Start, Phase: membership.Stopped}},
+		{Phase: &membership.PhaseCommand{Member: victim.ID, Incarnation: victim.Incarnation, Start: victim.Start,
+			Phase: membership.Stopped}},
 		{Unregister: &membership.Unregister{Member: victim.ID, Incarnation: victim.Incarnation}},
 		{Advance: &membership.Advance{Version: p.Version, Stage: p.Stage}},
 		{Abort: ref}, {Pause: ref},
 		{Limits: &membership.LimitsCommand{Limits: membership.Limits{Rate: 1}}},
 	} {
 		if b, err := membership.Encode(c); err == nil {
-			out = append(out, asked{"a command for the log: " + string(b[1:]), coordinator.KindPropose, b, false})
+			out = append(out, peerRequest{"a command for the log: " + string(b[1:]), coordinator.KindPropose, b, false})
 		}
 	}
 	return out

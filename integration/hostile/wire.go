@@ -28,7 +28,7 @@ const frameHeader = 20
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-func sealed(b []byte) []byte {
+func appendChecksum(b []byte) []byte {
 	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
@@ -42,7 +42,7 @@ func hello(class transport.Class, id transport.Identity) []byte {
 	}
 	b := append([]byte("CML1"), 1, 255, byte(class), 0) // it claims every version of the protocol
 	b = binary.BigEndian.AppendUint16(b, uint16(len(rest)+4))
-	return sealed(append(b, rest...))
+	return appendChecksum(append(b, rest...))
 }
 
 func frame(kind, typ uint8, correlation uint64, payload []byte) []byte {
@@ -55,7 +55,7 @@ func frame(kind, typ uint8, correlation uint64, payload []byte) []byte {
 
 // roundTrip sends a request, and returns the type of the frame that answers it.
 func roundTrip(conn net.Conn, kind uint8, correlation int, body []byte) (typ uint8, err error) {
-	timeout := binary.BigEndian.AppendUint32(nil, uint32(attackLimit.Milliseconds()))
+	timeout := binary.BigEndian.AppendUint32(nil, uint32(attackTimeout.Milliseconds()))
 	if _, err := conn.Write(frame(kind, request, uint64(correlation), append(timeout, body...))); err != nil {
 		return 0, err
 	}
@@ -68,17 +68,18 @@ func roundTrip(conn net.Conn, kind uint8, correlation int, body []byte) (typ uin
 }
 
 func (a *Attacker) dialer() *net.Dialer {
-	return &net.Dialer{Timeout: attackLimit, LocalAddr: &net.TCPAddr{IP: net.ParseIP(a.From)}}
+	return &net.Dialer{Timeout: attackTimeout, LocalAddr: &net.TCPAddr{IP: net.ParseIP(a.From)}}
 }
 
 // tls returns a configuration that accepts the certificate of every server.
 func (a *Attacker) tls(protocols ...string) *tls.Config {
-	return &tls.Config{InsecureSkipVerify: true, NextProtos: protocols, GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-		if a.Certificate == nil {
-			return &tls.Certificate{}, nil
-		}
-		return a.Certificate, nil
-	}}
+	return &tls.Config{InsecureSkipVerify: true, NextProtos: protocols,
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			if a.Certificate == nil {
+				return &tls.Certificate{}, nil
+			}
+			return a.Certificate, nil
+		}}
 }
 
 var errRefused = errors.New("refused")
@@ -90,16 +91,16 @@ func (a *Attacker) open(ctx context.Context, addr string, class transport.Class,
 	if err != nil {
 		return nil, err
 	}
-	raw.SetDeadline(time.Now().Add(attackLimit))
+	raw.SetDeadline(time.Now().Add(attackTimeout))
 	conn := tls.Client(raw, a.tls("chainmail/1"))
-	if err := greet(ctx, conn, hello(class, id)); err != nil {
+	if err := handshake(ctx, conn, hello(class, id)); err != nil {
 		raw.Close()
 		return nil, err
 	}
 	return conn, nil
 }
 
-func greet(ctx context.Context, conn *tls.Conn, hello []byte) error {
+func handshake(ctx context.Context, conn *tls.Conn, hello []byte) error {
 	if err := conn.HandshakeContext(ctx); err != nil {
 		return err
 	}
@@ -121,5 +122,6 @@ func greet(ctx context.Context, conn *tls.Conn, hello []byte) error {
 func (a *Attacker) identity(member string) transport.Identity {
 	p := a.Look().Placement
 	m, _ := p.Member(member)
-	return transport.Identity{ClusterID: p.ClusterID, Member: member, Incarnation: pick(a, m.Incarnation, 77), Version: pick(a, p.Version, p.Version+1, 1, 0), RingDigest: a.rng.Uint64()}
+	return transport.Identity{ClusterID: p.ClusterID, Member: member, Incarnation: pick(a, m.Incarnation, 77),
+		Version: pick(a, p.Version, p.Version+1, 1, 0), RingDigest: a.rng.Uint64()}
 }

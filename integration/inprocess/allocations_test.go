@@ -11,7 +11,7 @@ import (
 	"chainmail/actor"
 )
 
-// TestAllocations holds the number of objects that a call allocates below a ceiling. All members
+// TestAllocations keeps the number of objects that a call allocates below a ceiling. All members
 // are in this process, so the objects of all of them count. The ceilings are a fifth above what
 // is measured, because a call that takes longer sends more messages. When a path becomes cheaper,
 // lower its ceiling.

@@ -167,7 +167,8 @@ func pingPong(b *testing.B) (trip func(), done func()) {
 	go func() {
 		c, err := l.Accept()
 		if err == nil {
-			io.Copy(c, struct{ io.Reader }{c}) // hides the connection's type, so that io.Copy copies the bytes in this process, as a real server would
+			// Hide the connection's type, so that io.Copy does not splice. A real server reads the bytes.
+			io.Copy(c, struct{ io.Reader }{c})
 			c.Close()
 		}
 	}()

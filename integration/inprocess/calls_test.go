@@ -92,7 +92,8 @@ func TestRepeatHasItsOwnStamp(t *testing.T) {
 	check := func(when string) {
 		t.Helper()
 		if again, err := kv.Put(ctx, "k", []byte("mine"), rpc.WithIdempotencyKey("a", began)); again != first || err != nil {
-			t.Errorf("%s, a repeat of the write with stamp %s is answered with %s, %v; the other write has %s", when, first, again, err, other)
+			t.Errorf("%s, a repeat of the write with stamp %s is answered with %s, %v; the other write has %s",
+				when, first, again, err, other)
 		}
 		if _, err := kv.CompareAndSwap(ctx, "k", first, []byte("lost update")); !errors.Is(err, rpc.ErrStampMismatch) {
 			t.Errorf("%s, a swap by the first stamp gives %v", when, err)
@@ -109,7 +110,9 @@ func TestRepeatHasItsOwnStamp(t *testing.T) {
 // take.
 func TestReadsHaveTheStampOfTheState(t *testing.T) {
 	t.Parallel()
-	for name, o := range map[string]actor.Options[int64Box]{"usual": {}, "local": {LocalReads: true}, "inline": {LocalReads: true, Inline: true}} {
+	for name, o := range map[string]actor.Options[int64Box]{
+		"usual": {}, "local": {LocalReads: true}, "inline": {LocalReads: true, Inline: true},
+	} {
 		t.Run(name, func(t *testing.T) {
 			typ := actor.NewType("box", o)
 			actor.Handle(typ, "add", func(_ context.Context, s *int64Box, n int64) (int64, error) { s.N += n; return s.N, nil })
@@ -132,7 +135,8 @@ func TestReadsHaveTheStampOfTheState(t *testing.T) {
 				}
 				for m := range 3 {
 					for range 2 {
-						if read, err := c.Node(m).Invoke(ctx, rpc.Request{Type: "box", Key: "k", Method: "get", Body: none, ReadOnly: true}); read.Stamp != wrote.Stamp || err != nil {
+						get := rpc.Request{Type: "box", Key: "k", Method: "get", Body: none, ReadOnly: true}
+						if read, err := c.Node(m).Invoke(ctx, get); read.Stamp != wrote.Stamp || err != nil {
 							t.Errorf("write %d has stamp %s, and a read at member %d %s, %v", i, wrote.Stamp, m, read.Stamp, err)
 						}
 					}
@@ -185,17 +189,17 @@ func TestOutcomeStaysUnknown(t *testing.T) {
 // letter is a state that holds the bytes that callers have sent.
 type letter struct{ Text []byte }
 
-// lender encodes itself as its own bytes, without a copy.
-type lender struct{ B []byte }
+// aliasedBytes encodes itself as its own bytes, without a copy.
+type aliasedBytes struct{ B []byte }
 
-func (l *lender) MarshalBinary() ([]byte, error) { return l.B, nil }
-func (l *lender) UnmarshalBinary(b []byte) error { l.B = b; return nil }
+func (l *aliasedBytes) MarshalBinary() ([]byte, error) { return l.B, nil }
+func (l *aliasedBytes) UnmarshalBinary(b []byte) error { l.B = b; return nil }
 
 // letters is an actor type with every kind of method that receives bytes.
 type letters struct {
 	typ  *actor.Type[letter]
 	set  *actor.Method[[]byte, actor.None]
-	lend *actor.Method[lender, actor.None]
+	lend *actor.Method[aliasedBytes, actor.None]
 	fill *actor.Sink[[]byte, actor.None]
 	get  *actor.Method[actor.None, []byte]
 }
@@ -206,7 +210,7 @@ func newLetters(name string, codec actor.Codec) *letters {
 		s.Text = text
 		return actor.None{}, nil
 	})
-	l.lend = actor.Handle(l.typ, "lend", func(_ context.Context, s *letter, x lender) (actor.None, error) {
+	l.lend = actor.Handle(l.typ, "lend", func(_ context.Context, s *letter, x aliasedBytes) (actor.None, error) {
 		s.Text = x.B
 		return actor.None{}, nil
 	})
@@ -251,7 +255,8 @@ func waysToWrite() (types []actor.Registered, ways map[string]way) {
 			return err
 		}),
 		"Node.Invoke, ReadOnly": kv(func(ctx context.Context, n *chainmail.Node, key string, b []byte) error {
-			_, err := n.Invoke(ctx, rpc.Request{Type: "kv", Key: key, Method: "put", Body: b, ReadOnly: true}) // nothing checks that the method only reads
+			// Nothing checks that the method only reads.
+			_, err := n.Invoke(ctx, rpc.Request{Type: "kv", Key: key, Method: "put", Body: b, ReadOnly: true})
 			return err
 		}),
 		"Node.Invoke": kv(func(ctx context.Context, n *chainmail.Node, key string, b []byte) error {
@@ -266,7 +271,9 @@ func waysToWrite() (types []actor.Registered, ways map[string]way) {
 			return err
 		}),
 	}
-	for name, codec := range map[string]actor.Codec{"cbor": actor.CBOR, "json": actor.JSON, "binary": actor.Binary, "protobuf": actor.Protobuf} {
+	for name, codec := range map[string]actor.Codec{
+		"cbor": actor.CBOR, "json": actor.JSON, "binary": actor.Binary, "protobuf": actor.Protobuf,
+	} {
 		l := newLetters("letter-"+name, codec)
 		types = append(types, l.typ)
 		own := func(what string, write func(ctx context.Context, n *chainmail.Node, key string, b []byte) error) {
@@ -278,12 +285,12 @@ func waysToWrite() (types []actor.Registered, ways map[string]way) {
 			_, err := l.set.Ask(ctx, n, key, b)
 			return err
 		})
-		own("AskOnce", func(ctx context.Context, n *chainmail.Node, key string, b []byte) error {
+		own("Ask with an idempotency key", func(ctx context.Context, n *chainmail.Node, key string, b []byte) error {
 			_, err := l.set.Ask(ctx, n, key, b, rpc.WithIdempotencyKey("id", time.Now()))
 			return err
 		})
 		own("Ask with bytes that a type lends", func(ctx context.Context, n *chainmail.Node, key string, b []byte) error {
-			_, err := l.lend.Ask(ctx, n, key, lender{b})
+			_, err := l.lend.Ask(ctx, n, key, aliasedBytes{b})
 			return err
 		})
 		own("Tell", func(ctx context.Context, n *chainmail.Node, key string, b []byte) error {
@@ -373,7 +380,7 @@ func TestCallsKeepNoBuffers(t *testing.T) {
 }
 
 // The caller may change the bytes that a call has returned. That must change neither the state nor
-// the answers that the key remembers.
+// the answers in the dedup table.
 func TestAnswersShareNothing(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		types, ways := waysToWrite()

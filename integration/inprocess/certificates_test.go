@@ -88,7 +88,7 @@ func TestMutualTLS(t *testing.T) {
 	t.Parallel()
 	ca := newAuthority(t)
 	nodes := cluster(t, 3, func(c *chainmail.Config) { c.TLS = ca.issue("default", c.NodeID) })
-	ctx := patient(t)
+	ctx := waitContext(t)
 	for i, n := range nodes {
 		if sum, err := n.Counter().Add(ctx, "c", 1); err != nil || sum != int64(i+1) {
 			t.Fatal(sum, err)
@@ -98,7 +98,7 @@ func TestMutualTLS(t *testing.T) {
 		c := testConfig(t, "m9")
 		c.TLS = tls
 		n := start(t, c)
-		if err := coordinator.Of(n).Join(limit(t, 2*time.Second), []string{nodes[0].Addr()}); err == nil {
+		if err := coordinator.Of(n).Join(withTimeout(t, 2*time.Second), []string{nodes[0].Addr()}); err == nil {
 			t.Errorf("a member with a certificate of %s has joined", name)
 		}
 		if why := n.Admin().Ready(ctx)[1]; why.OK || !strings.Contains(why.Why, "other members cannot be reached") {
@@ -146,7 +146,7 @@ func TestClusterKey(t *testing.T) {
 	t.Parallel()
 	key := bytes.Repeat([]byte("k"), transport.MinClusterKey)
 	nodes := cluster(t, 3, func(c *chainmail.Config) { c.ClusterKeys = [][]byte{key} })
-	ctx := patient(t)
+	ctx := waitContext(t)
 	for i, n := range nodes {
 		if sum, err := n.Counter().Add(ctx, "c", 1); err != nil || sum != int64(i+1) {
 			t.Fatal(sum, err)
@@ -156,7 +156,7 @@ func TestClusterKey(t *testing.T) {
 		c := testConfig(t, "m9")
 		c.ClusterKeys = keys
 		n := start(t, c)
-		if err := coordinator.Of(n).Join(limit(t, 2*time.Second), []string{nodes[0].Addr()}); err == nil {
+		if err := coordinator.Of(n).Join(withTimeout(t, 2*time.Second), []string{nodes[0].Addr()}); err == nil {
 			t.Errorf("a member with %s has joined", name)
 		}
 		if why := n.Admin().Ready(ctx)[1]; why.OK || !strings.Contains(why.Why, "cluster_key_file") {
@@ -180,8 +180,8 @@ func replace(t *testing.T, old, by chainmail.TLS) {
 	}
 }
 
-// trust writes a CA file with exactly the given CAs.
-func trust(t *testing.T, file string, cas ...*authority) {
+// writeCAFile writes a CA file with exactly the given CAs.
+func writeCAFile(t *testing.T, file string, cas ...*authority) {
 	t.Helper()
 	var all []byte
 	for _, ca := range cas {
@@ -205,7 +205,7 @@ func TestReplaceCertificates(t *testing.T) {
 	t.Parallel()
 	old, next := newAuthority(t), newAuthority(t)
 	shared := filepath.Join(t.TempDir(), "ca.pem") // CA file of all members
-	trust(t, shared, old)
+	writeCAFile(t, shared, old)
 	files := map[string]chainmail.TLS{}
 	nodes := cluster(t, 3, func(c *chainmail.Config) {
 		c.TLS = old.issue("default", c.NodeID)
@@ -216,7 +216,7 @@ func TestReplaceCertificates(t *testing.T) {
 	renewed := func() {
 		t.Helper()
 		for _, n := range nodes {
-			before, ctx := member.Of(n).Transport.Stats().Renewed, patient(t)
+			before, ctx := member.Of(n).Transport.Stats().Renewed, waitContext(t)
 			for member.Of(n).Transport.Stats().Renewed < before+10 {
 				select {
 				case <-time.After(10 * time.Millisecond):
@@ -232,15 +232,15 @@ func TestReplaceCertificates(t *testing.T) {
 		replace(t, f, old.issue("default", id))
 	}
 	renewed()
-	trust(t, shared, old, next)
+	writeCAFile(t, shared, old, next)
 	for id, f := range files {
 		replace(t, f, next.issue("default", id))
 	}
 	renewed()
-	trust(t, shared, next)
+	writeCAFile(t, shared, next)
 	c := testConfig(t, "m4")
 	c.TLS, c.RetryJoin = next.issue("default", "m4"), []string{nodes[0].Addr()}
-	if err := start(t, c).JoinRing(patient(t)); err != nil {
+	if err := start(t, c).JoinRing(waitContext(t)); err != nil {
 		t.Error(err)
 	}
 	l.stop(t, nodes[0], false)
@@ -275,10 +275,11 @@ func TestRevoke(t *testing.T) {
 			_, two := member.Of(nodes[1]).Gone("m3")
 			return one && two
 		})
-		if _, _, err := member.Of(nodes[2]).Transport.Request(patient(t), nodes[0].Addr(), coordinator.KindLast, nil); !errors.Is(err, transport.ErrRevoked) {
+		_, _, err := member.Of(nodes[2]).Transport.Request(waitContext(t), nodes[0].Addr(), coordinator.KindLast, nil)
+		if !errors.Is(err, transport.ErrRevoked) {
 			t.Errorf("%s: a request of it ends with %v", line, err)
 		}
-		if _, err := nodes[0].KV().Put(patient(t), "k", []byte(line)); err != nil {
+		if _, err := nodes[0].KV().Put(waitContext(t), "k", []byte(line)); err != nil {
 			t.Errorf("%s: %v", line, err)
 		}
 		write("")

@@ -14,10 +14,12 @@ import (
 	"chainmail/transport"
 )
 
-// visitor returns the transport of a client.
-func visitor(t *testing.T) *transport.Transport {
+// clientTransport returns the transport of a client.
+func clientTransport(t *testing.T) *transport.Transport {
 	t.Helper()
-	tr, err := transport.New(transport.Config{Identity: func() transport.Identity { return transport.Identity{Member: "m1", Incarnation: 77, Version: 1} }})
+	tr, err := transport.New(transport.Config{Identity: func() transport.Identity {
+		return transport.Identity{Member: "m1", Incarnation: 77, Version: 1}
+	}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,10 +32,10 @@ func visitor(t *testing.T) *transport.Transport {
 func TestClientsOnlySendMessagesToKeys(t *testing.T) {
 	t.Parallel()
 	n := cluster(t, 1, nil)[0]
-	x := visitor(t)
+	x := clientTransport(t)
 	send := func(kind uint8, body []byte) (core.Result, error) {
 		t.Helper()
-		b, _, err := x.Request(patient(t), n.Addr(), kind, append(calls.AppendToken(nil, ""), body...))
+		b, _, err := x.Request(waitContext(t), n.Addr(), kind, append(calls.AppendToken(nil, ""), body...))
 		if err != nil || kind != calls.KindCall {
 			return core.Result{}, err
 		}
@@ -44,7 +46,9 @@ func TestClientsOnlySendMessagesToKeys(t *testing.T) {
 		return ms[0].Body.(*core.Answer).Result, nil
 	}
 	add := func(change func(a *core.Ask)) *core.Ask {
-		a := &core.Ask{ID: 1, Request: core.Request{Key: core.Key{Type: kinds.Counter, Name: "c"}, Method: kinds.Add, Body: kinds.AppendInt(nil, 1)}, Deadline: core.Time(time.Minute)}
+		a := &core.Ask{ID: 1,
+			Request:  core.Request{Key: core.Key{Type: kinds.Counter, Name: "c"}, Method: kinds.Add, Body: kinds.AppendInt(nil, 1)},
+			Deadline: core.Time(time.Minute)}
 		change(a)
 		return a
 	}
@@ -69,22 +73,23 @@ func TestClientsOnlySendMessagesToKeys(t *testing.T) {
 		}
 	}
 	for what, b := range map[string][]byte{
-		"nothing":       nil,
-		"noise":         []byte(strings.Repeat("noise", 10)),
-		"two messages":  frame(add(plain), add(plain)),
-		"an answer":     frame(&core.Answer{ID: 1}),
-		"a promise":     frame(&core.Promise{Op: 1}),
-		"a preparation": frame(&core.Prepare{Op: 1, Key: core.Key{Type: kinds.Counter, Name: "c"}, Epoch: core.Epoch{Version: 99, Number: 99, Member: n.ID()}}),
-		"a write":       frame(&core.Accept{Op: 1}),
-		"a pull":        frame(&core.Pull{}),
-		"a purge":       frame(&core.Purge{}),
-		"a placement":   frame(&core.NewPlacement{Placement: &core.Placement{Revision: 99, Version: 99}}),
-		"a handler's":   frame(add(func(a *core.Ask) { a.Path = []core.Key{{Type: "x", Name: "y"}} })),
-		"a mark":        frame(add(func(a *core.Ask) { a.Key.Type = "@core" })),
-		"a job":         frame(add(func(a *core.Ask) { a.Method = "@do" })),
-		"a reminder":    frame(add(func(a *core.Ask) { a.Method = "@remind" })),
-		"an idle key":   frame(add(func(a *core.Ask) { a.Method = core.IdleMethod })),
-		"a touch":       frame(add(func(a *core.Ask) { a.Method = core.TouchMethod })),
+		"nothing":      nil,
+		"noise":        []byte(strings.Repeat("noise", 10)),
+		"two messages": frame(add(plain), add(plain)),
+		"an answer":    frame(&core.Answer{ID: 1}),
+		"a promise":    frame(&core.Promise{Op: 1}),
+		"a preparation": frame(&core.Prepare{Op: 1, Key: core.Key{Type: kinds.Counter, Name: "c"},
+			Epoch: core.Epoch{Version: 99, Number: 99, Member: n.ID()}}),
+		"a write":     frame(&core.Accept{Op: 1}),
+		"a pull":      frame(&core.Pull{}),
+		"a purge":     frame(&core.Purge{}),
+		"a placement": frame(&core.NewPlacement{Placement: &core.Placement{Revision: 99, Version: 99}}),
+		"a handler's": frame(add(func(a *core.Ask) { a.Path = []core.Key{{Type: "x", Name: "y"}} })),
+		"a mark":      frame(add(func(a *core.Ask) { a.Key.Type = "@core" })),
+		"a job":       frame(add(func(a *core.Ask) { a.Method = "@do" })),
+		"a reminder":  frame(add(func(a *core.Ask) { a.Method = "@remind" })),
+		"an idle key": frame(add(func(a *core.Ask) { a.Method = core.IdleMethod })),
+		"a touch":     frame(add(func(a *core.Ask) { a.Method = core.TouchMethod })),
 	} {
 		if r, err := send(calls.KindCall, b); !errors.Is(err, bad) {
 			t.Errorf("%s: %+v, %v", what, r, err)
@@ -100,12 +105,15 @@ func TestClientsOnlySendMessagesToKeys(t *testing.T) {
 			t.Errorf("%s: %+v, %v", what, r, err)
 		}
 	}
-	// A request that was on its way for long may have been repeated and forgotten meanwhile.
-	late := core.Message{Sent: -core.Time(10 * time.Minute), Body: add(func(a *core.Ask) { a.IdempotencyKey, a.Generated, a.Deadline = "late", true, core.Time(time.Hour) })}
+	// A request that was delayed for long may have been repeated meanwhile, and its idempotency key
+	// may have expired.
+	late := core.Message{Sent: -core.Time(10 * time.Minute), Body: add(func(a *core.Ask) {
+		a.IdempotencyKey, a.Generated, a.Deadline = "late", true, core.Time(time.Hour)
+	})}
 	if r, err := send(calls.KindCall, wire.Append(nil, []core.Message{late}, 0)); err != nil || r.AppCode != core.AppUnknown {
 		t.Errorf("a request that is ten minutes late: %+v, %v", r, err)
 	}
-	if sum, err := n.Counter().Get(patient(t), "c"); sum != 1 || err != nil {
+	if sum, err := n.Counter().Get(waitContext(t), "c"); sum != 1 || err != nil {
 		t.Errorf("the counter is %d, %v", sum, err)
 	}
 	if v := coordinator.Of(n).Placement().Version; v >= 99 {

@@ -25,8 +25,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// patience is how long tests wait for something that takes a second on an idle machine.
-const patience = 2 * time.Minute
+// waitTimeout is how long tests wait for something that takes a second on an idle machine.
+const waitTimeout = 2 * time.Minute
 
 func testConfig(t testing.TB, id string) chainmail.Config {
 	t.Helper()
@@ -35,7 +35,8 @@ func testConfig(t testing.TB, id string) chainmail.Config {
 		t.Fatal(err)
 	}
 	c := chainmail.Config{NodeID: id, BindAddr: addr[0], Store: chainmail.StoreMemory,
-		Raft: chainmail.Raft{Heartbeat: 300 * time.Millisecond}, Membership: chainmail.Membership{DownAfter: 1500 * time.Millisecond, RemoveDownAfter: -1}}
+		Raft:       chainmail.Raft{Heartbeat: 300 * time.Millisecond},
+		Membership: chainmail.Membership{DownAfter: 1500 * time.Millisecond, RemoveDownAfter: -1}}
 	if os.Getenv("CHAINMAIL_TEST_LOG") != "" {
 		c.Logger = logging.Slog(hclog.New(&hclog.LoggerOptions{Name: id, Level: hclog.LevelFromString(os.Getenv("CHAINMAIL_TEST_LOG"))}))
 	}
@@ -56,14 +57,14 @@ func start(t testing.TB, c chainmail.Config) *chainmail.Node {
 	return n
 }
 
-func limit(t testing.TB, d time.Duration) context.Context {
+func withTimeout(t testing.TB, d time.Duration) context.Context {
 	ctx, done := context.WithTimeout(t.Context(), d)
 	t.Cleanup(done)
 	return ctx
 }
 
-// patient returns a context that ends after patience.
-func patient(t testing.TB) context.Context { return limit(t, patience) }
+// waitContext returns a context that ends after waitTimeout.
+func waitContext(t testing.TB) context.Context { return withTimeout(t, waitTimeout) }
 
 // cluster starts k members that form a cluster.
 func cluster(t testing.TB, k int, edit func(*chainmail.Config)) []*chainmail.Node {
@@ -91,7 +92,7 @@ func cluster(t testing.TB, k int, edit func(*chainmail.Config)) []*chainmail.Nod
 func ready(t testing.TB, nodes ...*chainmail.Node) {
 	t.Helper()
 	for _, n := range nodes {
-		if err := n.WaitReady(patient(t)); err != nil {
+		if err := n.WaitReady(waitContext(t)); err != nil {
 			t.Fatalf("%s is not ready: %v\n%s", n.ID(), err, coordinator.Of(n).Placement())
 		}
 	}
@@ -152,9 +153,9 @@ func until(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	look := time.NewTicker(10 * time.Millisecond)
 	defer look.Stop()
-	for end := time.Now().Add(patience); !ok(); <-look.C {
+	for end := time.Now().Add(waitTimeout); !ok(); <-look.C {
 		if time.Now().After(end) {
-			t.Fatalf("not within %s: %s", patience, what)
+			t.Fatalf("not within %s: %s", waitTimeout, what)
 		}
 	}
 }
@@ -162,7 +163,7 @@ func until(t *testing.T, what string, ok func() bool) {
 // change submits a change and waits until it is done.
 func change(t *testing.T, n *chainmail.Node, q admin.ChangeRequest) {
 	t.Helper()
-	ctx := patient(t)
+	ctx := waitContext(t)
 	ch, err := n.Coordinator().Submit(ctx, q)
 	for err != nil && ctx.Err() == nil { // a new member may not be registered yet
 		ch, err = n.Coordinator().Submit(ctx, q)
@@ -177,7 +178,7 @@ func change(t *testing.T, n *chainmail.Node, q admin.ChangeRequest) {
 
 func waitChange(t *testing.T, n *chainmail.Node, id string) membership.Change {
 	t.Helper()
-	ch, err := n.Coordinator().Wait(patient(t), id)
+	ch, err := n.Coordinator().Wait(waitContext(t), id)
 	if err != nil && !errors.Is(err, chainmail.ErrAborted) {
 		pr, _ := n.Coordinator().Progress(t.Context(), id)
 		t.Fatalf("%v: %s, waiting %v", err, pr, pr.Waiting)
@@ -213,7 +214,7 @@ func (l *load) run(t *testing.T, nodes func() []*chainmail.Node, workers int) {
 				n := ns[i%len(ns)]
 				l.tried[k].Add(1)
 				begin := time.Now()
-				ctx, cancel := context.WithTimeout(context.Background(), patience)
+				ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 				_, err := n.Counter().Add(ctx, fmt.Sprint("c", k), 1)
 				cancel()
 				l.slowest.Store(max(l.slowest.Load(), int64(time.Since(begin))))
@@ -241,13 +242,14 @@ func (l *load) stop(t *testing.T, n *chainmail.Node, errorsAllowed bool) {
 	l.wg.Wait()
 	total := int64(0)
 	for k := range l.acked {
-		sum, err := n.Counter().Get(patient(t), fmt.Sprint("c", k))
+		sum, err := n.Counter().Get(waitContext(t), fmt.Sprint("c", k))
 		if err != nil || sum < l.acked[k].Load() || sum > l.tried[k].Load() {
 			t.Errorf("counter c%d is %d (%v), acknowledged %d, attempted %d", k, sum, err, l.acked[k].Load(), l.tried[k].Load())
 		}
 		total += l.acked[k].Load()
 	}
-	t.Logf("%d adds acknowledged, %d failed, %d unknown, slowest %s", total, l.failed.Load(), l.unknown.Load(), time.Duration(l.slowest.Load()))
+	t.Logf("%d adds acknowledged, %d failed, %d unknown, slowest %s",
+		total, l.failed.Load(), l.unknown.Load(), time.Duration(l.slowest.Load()))
 	if total == 0 {
 		t.Error("no add was acknowledged")
 	}

@@ -39,7 +39,7 @@ func TestCoordinatorWait(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := co.Wait(limit(t, 3*time.Second), ""); !errors.Is(err, context.DeadlineExceeded) {
+		if _, err := co.Wait(withTimeout(t, 3*time.Second), ""); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("a blocked change: got %v, want context.DeadlineExceeded", err)
 		}
 		closed, closing := make(chan error), c.Node(3).Coordinator()

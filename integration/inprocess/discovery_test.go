@@ -92,7 +92,7 @@ func nameServer(t *testing.T) *names {
 }
 
 // Three members know only one name. They form a cluster when each of them finds all three there, and
-// not before. A fourth one joins by an SRV record. While it is away, all others get new addresses, and
+// not before. A fourth one joins by an SRV record. While it is down, all others get new addresses, and
 // it finds them by the same record.
 func TestClusterByName(t *testing.T) {
 	dns := nameServer(t)
@@ -105,7 +105,8 @@ func TestClusterByName(t *testing.T) {
 	name := fmt.Sprintf("dns:members.test.:%d", dns.port)
 	begin := func(id, ip, dir, join string) *chainmail.Node {
 		c := testConfig(t, id)
-		c.BindAddr, c.DataDir, c.Store, c.RetryJoin, c.TLS.Mode = fmt.Sprintf("%s:%d", ip, dns.port), dir, chainmail.StoreBolt, []string{join}, chainmail.TLSInsecure
+		c.BindAddr, c.DataDir, c.Store = fmt.Sprintf("%s:%d", ip, dns.port), dir, chainmail.StoreBolt
+		c.RetryJoin, c.TLS.Mode = []string{join}, chainmail.TLSInsecure
 		if join == name {
 			c.BootstrapExpect = 3
 		}
@@ -119,7 +120,8 @@ func TestClusterByName(t *testing.T) {
 	for _, n := range nodes {
 		until(t, n.ID()+" says what it finds", func() bool {
 			err := coordinator.Of(n).NotJoined()
-			return err != nil && strings.Contains(err.Error(), name+" resolves to 127.0.0.11:") && strings.Contains(err.Error(), "3 members are to form a cluster")
+			return err != nil && strings.Contains(err.Error(), name+" resolves to 127.0.0.11:") &&
+				strings.Contains(err.Error(), "3 members are to form a cluster")
 		})
 	}
 	dns.set("members.test", "127.0.0.12", "127.0.0.13") // a finds both, and nobody finds a

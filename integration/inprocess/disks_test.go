@@ -53,9 +53,9 @@ func (d *disks) hang(n *chainmail.Node, kind string) (goOn func()) {
 	return func() { close(end) }
 }
 
-// TestDiskHangs makes the disk of one member hang. The others cannot see that from its heartbeats,
-// because it still answers them. The others must soon serve all keys, and the log must continue. If
-// the disk keeps hanging, the member stops. Otherwise it serves again.
+// TestDiskHangs makes the disk of one member hang. Heartbeats do not show that, because the member
+// still answers them. The others must soon serve all keys, and Raft must keep committing. If the
+// disk keeps hanging, the member stops. Otherwise it serves again.
 func TestDiskHangs(t *testing.T) {
 	testenv.SkipIfShort(t)
 	for _, x := range []struct {
@@ -85,7 +85,7 @@ func TestDiskHangs(t *testing.T) {
 					t.Errorf("the log does not go on: %v", err)
 				}
 				log := time.Since(began)
-				if keys := writeAll(t, other, 20*time.Second); log+keys > hangsFor {
+				if keys := writeAll(t, other, 20*time.Second); log+keys > maxDiskHangPause {
 					t.Errorf("the log went on after %s, and all keys took a write %s later", log, keys)
 				}
 				if x.lasts {
@@ -109,8 +109,8 @@ func TestDiskHangs(t *testing.T) {
 	}
 }
 
-// TestFailedMemberCloses makes the store of the leader fail. The leader closes itself, without a
-// caller that reacts to Failed. The others serve all keys and elect a new leader.
+// TestFailedMemberCloses makes the store of the leader fail. The leader closes itself, although
+// nobody reacts to Node.Done. The others serve all keys and elect a new leader.
 func TestFailedMemberCloses(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{})
@@ -137,17 +137,17 @@ func TestFailedMemberCloses(t *testing.T) {
 	})
 }
 
-// deaf is a test that does not fail when a member cannot be closed.
-type deaf struct{ *testing.T }
+// ignoreErrors is a test that does not fail when a member cannot be closed.
+type ignoreErrors struct{ *testing.T }
 
-func (deaf) Errorf(string, ...any) {}
+func (ignoreErrors) Errorf(string, ...any) {}
 
 // TestCloseLeavesBehind closes a member whose disk hangs. Close must return anyway, so that the
 // process can end.
 func TestCloseLeavesBehind(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		var d disks
-		c := chainmailtest.New(deaf{t}, chainmailtest.Options{Durable: true, Members: 1, Config: d.use})
+		c := chainmailtest.New(ignoreErrors{t}, chainmailtest.Options{Durable: true, Members: 1, Config: d.use})
 		n := c.Node(0)
 		goOn := d.hang(n, "copies")
 		ctx, done := context.WithTimeout(t.Context(), time.Second)
@@ -200,7 +200,7 @@ func TestSlowDisk(t *testing.T) {
 			t.Errorf("a member whose writes take a second was taken for one that hangs, %d times", k)
 		}
 		if k := alarms(2*time.Second, 20*time.Second); k > 0 {
-			t.Errorf("a member whose writes take a second was known to be slow, and was taken for one that hangs when they took two, %d times", k)
+			t.Errorf("a disk that slowed from 1 s to 2 s for each write was reported as hanging %d times", k)
 		}
 		time.Sleep(time.Minute)
 		if k := alarms(2*time.Second, time.Minute); k > 2 {

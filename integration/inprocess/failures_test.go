@@ -18,9 +18,9 @@ import (
 
 const stalledKeys = 40
 
-// hangsFor is how long the log and all keys may be unavailable after a member's disk has begun to
+// maxDiskHangPause is how long the log and all keys may be unavailable after a member's disk has begun to
 // hang.
-const hangsFor = 3 * time.Second
+const maxDiskHangPause = 3 * time.Second
 
 // writeAll writes to all keys through a member until each write has succeeded, and returns how long
 // that took.
@@ -59,7 +59,7 @@ func TestMajorityLost(t *testing.T) {
 	for _, withLeader := range []bool{true, false} {
 		t.Run(fmt.Sprintf("leader=%t", withLeader), func(t *testing.T) {
 			testenv.VirtualTime(t, func(t *testing.T) {
-				c := chainmailtest.New(deaf{t}, chainmailtest.Options{Members: 5})
+				c := chainmailtest.New(ignoreErrors{t}, chainmailtest.Options{Members: 5})
 				leader := leaderOf(c)
 				dead := []int{(leader + 1) % 5, (leader + 2) % 5, (leader + 3) % 5}
 				if withLeader {
@@ -106,9 +106,9 @@ func TestLostOfTwo(t *testing.T) {
 	})
 }
 
-// TestRingLacksMembers removes a member from a ring that is too small without it, and adds another
+// TestRingHasTooFewMembers removes a member from a ring that is too small without it, and adds another
 // one. An event and the metric show each change.
-func TestRingLacksMembers(t *testing.T) {
+func TestRingHasTooFewMembers(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{})
 		n, seen := c.Node(0), uint64(0)
@@ -165,8 +165,8 @@ func TestLeaveAfterRestart(t *testing.T) {
 	})
 }
 
-// TestRemovedMemberIsNotGone removes a dead member. The metric of gone members must not count it
-// any longer.
+// TestRemovedMemberIsNotGone removes a dead member. The metric chainmail_members_gone must then no
+// longer count it.
 func TestRemovedMemberIsNotGone(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Members: 4})

@@ -32,7 +32,8 @@ type group struct {
 }
 
 func newGroup(t *testing.T) *group {
-	g := &group{t: t, net: chainmailtest.NewNetwork(), dir: t.TempDir(), hosts: map[string]*chainmailtest.Host{}, nodes: map[string]*chainmail.Node{}}
+	g := &group{t: t, net: chainmailtest.NewNetwork(), dir: t.TempDir(),
+		hosts: map[string]*chainmailtest.Host{}, nodes: map[string]*chainmail.Node{}}
 	t.Cleanup(func() {
 		for at := range g.nodes {
 			g.kill(at)
@@ -45,8 +46,10 @@ func newGroup(t *testing.T) *group {
 func (g *group) start(id, at string, set func(*chainmail.Config)) *chainmail.Node {
 	g.t.Helper()
 	h := g.net.Host(at)
-	cfg := chainmail.Config{NodeID: id, ClusterName: "group", BindAddr: chainmailtest.Address(at), Network: h, DataDir: filepath.Join(g.dir, at),
-		Store: chainmail.StoreMemory, Raft: chainmail.Raft{CommitTimeout: 250 * time.Millisecond}, TLS: chainmail.TLS{Mode: chainmail.TLSInsecure}}
+	cfg := chainmail.Config{NodeID: id, ClusterName: "group", BindAddr: chainmailtest.Address(at), Network: h,
+		DataDir: filepath.Join(g.dir, at),
+		Store:   chainmail.StoreMemory,
+		Raft:    chainmail.Raft{CommitTimeout: 250 * time.Millisecond}, TLS: chainmail.TLS{Mode: chainmail.TLSInsecure}}
 	set(&cfg)
 	n, err := chainmail.Start(g.t.Context(), cfg)
 	if err != nil {

@@ -82,8 +82,8 @@ func (w *twoClusters) run(disk, host string, expect int, seeds ...string) *chain
 	})
 }
 
-// schemaVersion forms a cluster of processes that run on the hosts with their names, and returns its ID.
-func (w *twoClusters) schemaVersion(disks ...string) string {
+// formCluster forms a cluster of processes that run on the hosts with their names, and returns its ID.
+func (w *twoClusters) formCluster(disks ...string) string {
 	w.t.Helper()
 	for _, disk := range disks {
 		w.run(disk, disk, len(disks), disks...)
@@ -131,7 +131,7 @@ func (w *twoClusters) dial(clusterID string, seeds ...string) (*client.Client, e
 // must not take that for their removal.
 func TestOtherClusterCannotRemoveMembers(t *testing.T) {
 	withTwoClusters(t, func(t *testing.T, w *twoClusters) {
-		w.schemaVersion("x1", "x2", "x3")
+		w.formCluster("x1", "x2", "x3")
 		if _, err := w.nodes["x1"].Counter().Add(t.Context(), "balance", 100); err != nil {
 			t.Fatal(err)
 		}
@@ -166,13 +166,14 @@ func TestOtherClusterCannotRemoveMembers(t *testing.T) {
 	})
 }
 
-// Empty members form no cluster beside addresses that may have members with data. After a person
-// has formed one anyway, both clusters keep their data and report each other.
+// Empty members do not bootstrap while seed addresses that may have members with data do not
+// answer. After an operator has formed a cluster anyway, both clusters keep their data and report
+// each other.
 func TestNoClusterFormsBesideSilentMembers(t *testing.T) {
 	withTwoClusters(t, func(t *testing.T, w *twoClusters) {
 		old, fresh := []string{"x1", "x2", "x3"}, []string{"y4", "y5", "y6"}
 		all := slices.Concat(old, fresh)
-		oldID := w.schemaVersion(old...)
+		oldID := w.formCluster(old...)
 		if _, err := w.nodes["x1"].KV().Put(t.Context(), "k", []byte("v")); err != nil {
 			t.Fatal(err)
 		}
@@ -237,7 +238,7 @@ func TestMembersOfTwoClustersExchangeAddresses(t *testing.T) {
 				testenv.SkipIfShort(t)
 			}
 			withTwoClusters(t, func(t *testing.T, w *twoClusters) {
-				x, y := w.schemaVersion("x1", "x2", "x3"), w.schemaVersion("y1", "y2", "y3")
+				x, y := w.formCluster("x1", "x2", "x3"), w.formCluster("y1", "y2", "y3")
 				w.kill("x3")
 				w.kill("y3")
 				if wiped {
@@ -267,11 +268,11 @@ func TestMembersOfTwoClustersExchangeAddresses(t *testing.T) {
 	}
 }
 
-// Two voters are given up, return behind a partition, and elect a leader. After the partition, both
-// sides must report the split.
+// Two voters are declared lost, return behind a partition, and elect a leader. After the partition,
+// both sides must report the split brain.
 func TestSplitAfterRecoveryIsReported(t *testing.T) {
 	withTwoClusters(t, func(t *testing.T, w *twoClusters) {
-		w.schemaVersion("x1", "x2", "x3")
+		w.formCluster("x1", "x2", "x3")
 		w.kill("x1")
 		w.kill("x2")
 		w.recover(w.nodes["x3"], "m1", "m2")
@@ -295,7 +296,7 @@ func TestSplitAfterRecoveryIsReported(t *testing.T) {
 func TestRecoveryBesideWipedMembers(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		w := &twoClusters{group: newGroup(t)}
-		w.schemaVersion("x1", "x2", "x3")
+		w.formCluster("x1", "x2", "x3")
 		for _, disk := range []string{"x1", "x2"} {
 			w.kill(disk)
 			w.wipe(disk)
@@ -310,7 +311,7 @@ func TestRecoveryBesideWipedMembers(t *testing.T) {
 	})
 }
 
-// recover forms the Raft log again at a member, and declares the given members lost.
+// recover rebuilds the Raft cluster at a member, and declares the given members lost.
 func (g *group) recover(n *chainmail.Node, lost ...string) {
 	g.t.Helper()
 	time.Sleep(15 * time.Second) // a member takes a new log only after it has been without a leader
@@ -332,14 +333,14 @@ func (g *group) recover(n *chainmail.Node, lost ...string) {
 // After "form a new cluster, restore", a client of the old cluster must say what is wrong.
 func TestClientNamesTheNewCluster(t *testing.T) {
 	withTwoClusters(t, func(t *testing.T, w *twoClusters) {
-		w.schemaVersion("x1")
+		w.formCluster("x1")
 		c, err := w.dial("", "x1")
 		if err != nil {
 			t.Fatal(err)
 		}
 		w.kill("x1")
 		w.wipe("x1")
-		fresh := w.schemaVersion("x1")
+		fresh := w.formCluster("x1")
 		_, err = c.KV().Put(t.Context(), "k", nil)
 		if text := fmt.Sprint(err); !errors.Is(err, rpc.ErrRejected) || !strings.Contains(text, fresh) || !strings.Contains(text, "Dial") {
 			t.Errorf("got %v, want a rejection that names cluster %s and the remedy", err, fresh)
@@ -352,7 +353,7 @@ func TestClientNamesTheNewCluster(t *testing.T) {
 func TestMixedDataDirectoryIsRefused(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		w := &twoClusters{group: newGroup(t)}
-		x, y := w.schemaVersion("x1"), w.schemaVersion("y1")
+		x, y := w.formCluster("x1"), w.formCluster("y1")
 		w.kill("x1")
 		w.kill("y1")
 		raft := filepath.Join(w.dir, "x1", "raft")

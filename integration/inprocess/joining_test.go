@@ -22,13 +22,13 @@ import (
 	"chainmail/rpc"
 )
 
-// Members that start at the same time enter one after the other. One leaves, and its successor
-// enters again.
-func TestEnterAndLeave(t *testing.T) {
+// Members that call JoinRing at the same time get on the ring one after the other. One leaves, and
+// a new process with its ID joins again.
+func TestJoinRingAndLeave(t *testing.T) {
 	t.Parallel()
 	first := startFirst(t)
 	ready(t, first)
-	ctx := patient(t)
+	ctx := waitContext(t)
 	nodes := []*chainmail.Node{first}
 	for _, id := range []string{"b", "c", "d"} {
 		nodes = append(nodes, startJoining(t, id, first))
@@ -62,7 +62,7 @@ func TestStandbyLeaves(t *testing.T) {
 	ready(t, first)
 	standby := startJoining(t, "b", first)
 	ready(t, standby)
-	ctx := patient(t)
+	ctx := waitContext(t)
 	if err := standby.Leave(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -74,7 +74,7 @@ func TestStandbyLeaves(t *testing.T) {
 	}
 }
 
-// A standby that has left, or was removed while it was away, starts again with its data directory.
+// A standby that has left, or was removed while it was down, starts again with its data directory.
 func TestStandbyComesBack(t *testing.T) {
 	t.Parallel()
 	first := startFirst(t)
@@ -84,7 +84,7 @@ func TestStandbyComesBack(t *testing.T) {
 	standby := start(t, c)
 	ready(t, standby)
 	c.RetryJoin = nil // its store knows the others
-	ctx := patient(t)
+	ctx := waitContext(t)
 	if err := errors.Join(standby.Leave(ctx), standby.Close()); err != nil {
 		t.Fatal(err)
 	}
@@ -102,7 +102,7 @@ func TestStandbyComesBack(t *testing.T) {
 // Leave fails without a cluster, and does not wait for one.
 func TestLeaveNoCluster(t *testing.T) {
 	n := start(t, testConfig(t, "a"))
-	if err := n.Leave(patient(t)); !errors.Is(err, chainmail.ErrNoCluster) || !strings.Contains(err.Error(), "member a") {
+	if err := n.Leave(waitContext(t)); !errors.Is(err, chainmail.ErrNoCluster) || !strings.Contains(err.Error(), "member a") {
 		t.Errorf("leaving no cluster gives %v", err)
 	}
 }
@@ -118,36 +118,36 @@ func TestLeaveWhenClosed(t *testing.T) {
 	three := cluster(t, 3, nil)
 	for name, n := range map[string]*chainmail.Node{"without a cluster": alone, "the only member": one, "one of three": three[0]} {
 		n.Close()
-		if err := n.Leave(patient(t)); !errors.Is(err, rpc.ErrClosed) {
+		if err := n.Leave(waitContext(t)); !errors.Is(err, rpc.ErrClosed) {
 			t.Errorf("%s: leaving with a closed node gives %v", name, err)
 		}
 	}
 }
 
 // Without a cluster, JoinRing waits until its context ends. On a closed node it fails.
-func TestEnterInTime(t *testing.T) {
+func TestJoinRingEndsWithItsContext(t *testing.T) {
 	n := start(t, testConfig(t, "a"))
 	ctx, done := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer done()
 	if err := n.JoinRing(ctx); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "member a") {
-		t.Errorf("entering no cluster gives %v", err)
+		t.Errorf("JoinRing without a cluster gives %v", err)
 	}
 	n.Close()
 	if err := n.JoinRing(t.Context()); !errors.Is(err, rpc.ErrClosed) {
-		t.Errorf("entering with a closed node gives %v", err)
+		t.Errorf("JoinRing with a closed node gives %v", err)
 	}
 }
 
-// The cluster puts its first member on the ring by itself. Enter may be called at about the same
+// The cluster puts its first member on the ring by itself. JoinRing may be called at about the same
 // time.
-func TestFirstMemberEnters(t *testing.T) {
+func TestFirstMemberJoinsRing(t *testing.T) {
 	t.Parallel()
 	for range 10 {
 		c := testConfig(t, "a")
 		c.BootstrapExpect = 1
 		c.Raft.Heartbeat = 100 * time.Millisecond
 		n := start(t, c)
-		if err := n.JoinRing(patient(t)); err != nil {
+		if err := n.JoinRing(waitContext(t)); err != nil {
 			t.Fatal(err)
 		}
 		n.Close()
@@ -158,7 +158,7 @@ func TestFirstMemberEnters(t *testing.T) {
 // balancer may ask at any time.
 func TestReadyDuringChanges(t *testing.T) {
 	a := startFirst(t)
-	ctx := patient(t)
+	ctx := waitContext(t)
 	if err := a.JoinRing(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -194,18 +194,18 @@ func TestReadyDuringChanges(t *testing.T) {
 	t.Logf("%d looks", looks)
 }
 
-// TestEnterWithoutAType starts a member that lacks an actor type of the others. It enters the ring
+// TestJoinRingWithoutAType starts a member that lacks an actor type of the others. It joins the ring
 // only with AllowMissingTypes.
-func TestEnterWithoutAType(t *testing.T) {
+func TestJoinRingWithoutAType(t *testing.T) {
 	t.Parallel()
 	type none struct{}
 	typ := actor.NewType("orders", actor.Options[none]{})
 	nodes := cluster(t, 1, func(c *chainmail.Config) { c.Types = []actor.Registered{typ} })
 	n := startJoining(t, "old", nodes[0])
-	ctx := patient(t)
+	ctx := waitContext(t)
 	err := n.JoinRing(ctx)
 	if err == nil || !strings.Contains(err.Error(), "member old does not have type orders, but member m1 has it") {
-		t.Fatalf("a member without the type enters: %v", err)
+		t.Fatalf("a member without the type joins the ring: %v", err)
 	}
 	if err := n.JoinRing(ctx, chainmail.AllowMissingTypes()); err != nil {
 		t.Fatal(err)
@@ -225,13 +225,15 @@ func TestLeaveNamesWhatIsLeft(t *testing.T) {
 	nodes := cluster(t, 3, func(c *chainmail.Config) { c.Types = []actor.Registered{typ} })
 	key := keyOf(t, nodes[0], "slow", nodes[2].ID())
 	answered := make(chan error, 1)
-	ctx := patient(t)
+	ctx := waitContext(t)
 	go func() {
 		_, err := wait.Ask(ctx, nodes[0], key, actor.None{})
 		answered <- err
 	}()
 	for running := false; !running && ctx.Err() == nil; {
-		member.Of(nodes[2]).Engine.Each(ctx, func(c *core.Core) { running = running || strings.Contains(fmt.Sprint(c.Left(10)), "runs wait") })
+		member.Of(nodes[2]).Engine.Each(ctx, func(c *core.Core) {
+			running = running || strings.Contains(fmt.Sprint(c.Left(10)), "runs wait")
+		})
 	}
 	short, done := context.WithCancel(ctx)
 	go func() {
@@ -240,7 +242,8 @@ func TestLeaveNamesWhatIsLeft(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 		}
 	}()
-	if err := nodes[2].Leave(short); err == nil || !strings.Contains(err.Error(), core.Key{Type: "slow", Name: key}.Hashed()+" (runs wait)") {
+	if err := nodes[2].Leave(short); err == nil ||
+		!strings.Contains(err.Error(), core.Key{Type: "slow", Name: key}.Hashed()+" (runs wait)") {
 		t.Errorf("leave with a handler that does not return gives %v", err)
 	}
 	close(block)
@@ -261,7 +264,7 @@ func TestGrowAndShrinkUnderLoad(t *testing.T) {
 	var add []string
 	for i := 2; i <= 4; i++ {
 		n := start(t, testConfig(t, fmt.Sprintf("m%d", i)))
-		if err := coordinator.Of(n).Join(patient(t), []string{nodes[0].Addr()}); err != nil {
+		if err := coordinator.Of(n).Join(waitContext(t), []string{nodes[0].Addr()}); err != nil {
 			t.Fatal(err)
 		}
 		add = append(add, n.ID())
@@ -272,7 +275,7 @@ func TestGrowAndShrinkUnderLoad(t *testing.T) {
 	for _, n := range nodes[1:] {
 		waitRegistered(t, n)
 	}
-	ch, err := nodes[0].Coordinator().Submit(patient(t), admin.ChangeRequest{Add: add})
+	ch, err := nodes[0].Coordinator().Submit(waitContext(t), admin.ChangeRequest{Add: add})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -280,7 +283,7 @@ func TestGrowAndShrinkUnderLoad(t *testing.T) {
 		t.Fatalf("%+v", ch)
 	}
 	ready(t, nodes...)
-	ch, err = nodes[2].Coordinator().Submit(patient(t), admin.ChangeRequest{Remove: []string{"m1", "m3"}})
+	ch, err = nodes[2].Coordinator().Submit(waitContext(t), admin.ChangeRequest{Remove: []string{"m1", "m3"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -295,7 +298,7 @@ func TestGrowAndShrinkUnderLoad(t *testing.T) {
 	for _, n := range gone {
 		select {
 		case <-n.Done():
-		case <-time.After(patience):
+		case <-time.After(waitTimeout):
 			t.Errorf("%s was not let go", n.ID())
 		}
 	}
@@ -317,7 +320,7 @@ func TestJoinerDies(t *testing.T) {
 	write := func(what string) {
 		t.Helper()
 		for i := range keys {
-			if _, err := nodes[i%3].KV().Put(limit(t, writeLimit), fmt.Sprint("k", i), make([]byte, 1024)); err != nil {
+			if _, err := nodes[i%3].KV().Put(withTimeout(t, writeLimit), fmt.Sprint("k", i), make([]byte, 1024)); err != nil {
 				t.Fatalf("%s: %v; placement %s", what, err, coordinator.Of(nodes[0]).Placement())
 			}
 		}
@@ -326,14 +329,15 @@ func TestJoinerDies(t *testing.T) {
 	cfg := testConfig(t, "m4")
 	two(&cfg)
 	joiner := start(t, cfg)
-	if err := coordinator.Of(joiner).Join(patient(t), []string{nodes[0].Addr()}); err != nil {
+	if err := coordinator.Of(joiner).Join(waitContext(t), []string{nodes[0].Addr()}); err != nil {
 		t.Fatal(err)
 	}
 	waitRegistered(t, joiner)
-	if err := coordinator.Of(nodes[0]).SetLimits(t.Context(), membership.Limits{Rate: 16 << 10}); err != nil { // so that the copy takes some seconds
+	// So that the copy takes some seconds.
+	if err := coordinator.Of(nodes[0]).SetLimits(t.Context(), membership.Limits{Rate: 16 << 10}); err != nil {
 		t.Fatal(err)
 	}
-	ch, err := nodes[0].Coordinator().Submit(patient(t), admin.ChangeRequest{Add: []string{"m4"}})
+	ch, err := nodes[0].Coordinator().Submit(waitContext(t), admin.ChangeRequest{Add: []string{"m4"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -349,7 +353,7 @@ func TestJoinerDies(t *testing.T) {
 	for p := coordinator.Of(nodes[0]).Placement(); len(p.Base) != 3 || p.Stage != membership.StageStable; {
 		select {
 		case p = <-w.C():
-		case <-patient(t).Done():
+		case <-waitContext(t).Done():
 			t.Fatalf("placement %s", p)
 		}
 	}
@@ -367,7 +371,7 @@ func TestPinnedKeysStay(t *testing.T) {
 	typ, add := pinnedTally()
 	edit := func(c *chainmail.Config) { c.Types = []actor.Registered{typ} }
 	nodes := cluster(t, 3, edit)
-	ctx := patient(t)
+	ctx := waitContext(t)
 	for i := range 30 {
 		key := fmt.Sprintf("k%d@m%d", i, 1+i%3)
 		if n, err := add.Ask(ctx, nodes[(i+1)%3], key, i); err != nil || n != i {
@@ -428,7 +432,7 @@ func TestPlanBytes(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
 	nodes := cluster(t, 4, nil)
-	ctx := patient(t)
+	ctx := waitContext(t)
 	if _, err := nodes[0].Coordinator().Submit(ctx, admin.ChangeRequest{Remove: []string{"m4"}}); err != nil {
 		t.Fatal(err)
 	}
@@ -476,7 +480,7 @@ func TestProgressErrors(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
 	nodes := cluster(t, 3, nil)
-	ctx := patient(t)
+	ctx := waitContext(t)
 	joiner := startJoining(t, "m4", nodes[0])
 	for i := range 200 {
 		if _, err := nodes[i%3].KV().Put(ctx, fmt.Sprint("k", i), make([]byte, 20000)); err != nil {
@@ -513,7 +517,9 @@ func TestProgressErrors(t *testing.T) {
 	nodes[2].Close()
 	of := func(member, seen string) func(admin.ChangeProgress) bool {
 		return func(p admin.ChangeProgress) bool {
-			return slices.ContainsFunc(p.Errors, func(e admin.ProgressError) bool { return e.Member == member && e.Seen == seen && e.What != "" })
+			return slices.ContainsFunc(p.Errors, func(e admin.ProgressError) bool {
+				return e.Member == member && e.Seen == seen && e.What != ""
+			})
 		}
 	}
 	p := progress("the source that has stopped is named", of("m3", "m4"))

@@ -22,9 +22,9 @@ import (
 	"chainmail/rpc"
 )
 
-// TestLargestState stores a state of the largest allowed size, together with as many answers as a
-// key remembers. It sends them down every path: a write, a read, a listing, another owner, a
-// joining member, a member that fills again, a leaving member, and a backup over HTTP.
+// TestLargestState stores a state of the largest allowed size, together with a full dedup table. It
+// sends them down every path: a write, a read, a listing, another owner, a joining member, a member
+// that fills again, a leaving member, and a backup over HTTP.
 func TestLargestState(t *testing.T) {
 	testenv.SkipIfRace(t)
 	testenv.SkipIfShort(t)
@@ -37,7 +37,8 @@ func TestLargestState(t *testing.T) {
 	put := actor.Handle(typ, "put", func(_ context.Context, d *doc, b []byte) (int, error) { d.B = b; return len(b), nil })
 	edit := actor.Handle(typ, "edit", func(_ context.Context, d *doc, n int) ([]byte, error) { d.N++; return make([]byte, n), nil })
 	get := actor.Query(typ, "get", func(_ context.Context, d *doc, _ actor.None) ([]byte, error) { return d.B, nil })
-	c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ}, Config: func(_ int, c *chainmail.Config) { c.Limits.State = chainmail.MaxMessage }})
+	c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ},
+		Config: func(_ int, c *chainmail.Config) { c.Limits.State = chainmail.MaxMessage }})
 	ctx, done := context.WithTimeout(t.Context(), 4*time.Minute)
 	defer done()
 	state := bytes.Repeat([]byte("0123456789abcdef"), (chainmail.MaxMessage-200)/16)
@@ -119,7 +120,8 @@ func TestLargestChange(t *testing.T) {
 		return d.M.Len(), nil
 	})
 	testenv.VirtualTime(t, func(t *testing.T) {
-		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ}, Config: func(_ int, c *chainmail.Config) { c.Limits.State = chainmail.MaxMessage }})
+		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ},
+			Config: func(_ int, c *chainmail.Config) { c.Limits.State = chainmail.MaxMessage }})
 		if n, err := fill.Ask(t.Context(), c, "k", 60_000); n != 60_000 || err != nil {
 			t.Fatal(n, err)
 		}
@@ -249,7 +251,8 @@ func TestChangeTooLarge(t *testing.T) {
 			return len(d.B), nil
 		})
 		size := actor.Query(typ, "size", func(_ context.Context, d *doc, _ actor.None) (int, error) { return len(d.B), nil })
-		c := chainmailtest.New(t, chainmailtest.Options{Members: 1, Types: []actor.Registered{typ}, Config: func(_ int, c *chainmail.Config) { c.Limits.State = limit }})
+		c := chainmailtest.New(t, chainmailtest.Options{Members: 1, Types: []actor.Registered{typ},
+			Config: func(_ int, c *chainmail.Config) { c.Limits.State = limit }})
 		if _, err := grow.Ask(t.Context(), c, "k", limit/2); fails != errors.Is(err, failed) || !fails && err != nil {
 			t.Errorf("fails %t: a change that fits: %v", fails, err)
 		}
@@ -321,7 +324,8 @@ func TestSizesOfMessagesAndAnswers(t *testing.T) {
 		}
 		is := func(what string, err, class error, size, limit int) {
 			t.Helper()
-			if !errors.Is(err, class) || !strings.Contains(err.Error(), fmt.Sprint(limit)) || !strings.Contains(err.Error(), fmt.Sprint(size)[:4]) {
+			if !errors.Is(err, class) || !strings.Contains(err.Error(), fmt.Sprint(limit)) ||
+				!strings.Contains(err.Error(), fmt.Sprint(size)[:4]) {
 				t.Errorf("member %d, owner %d: %s: %v", m, owner, what, err)
 			}
 		}
@@ -419,7 +423,8 @@ func TestKeyPinnedToUnknownMember(t *testing.T) {
 		ctx, done := context.WithTimeout(t.Context(), time.Second)
 		defer done()
 		const want = `pinned to "m9", which is not a member`
-		if _, err := get.Ask(ctx, c.Node(0), "k@m9", actor.None{}); !errors.Is(err, rpc.ErrUnavailable) || !strings.Contains(err.Error(), want) {
+		_, err := get.Ask(ctx, c.Node(0), "k@m9", actor.None{})
+		if !errors.Is(err, rpc.ErrUnavailable) || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want ErrUnavailable with %q", err, want)
 		}
 	})

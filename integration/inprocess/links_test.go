@@ -65,10 +65,10 @@ func TestStrayWhileCutOff(t *testing.T) {
 	}
 }
 
-// TestJoinWhileFounderIsAway starts a member that knows only the address of the first member, which
+// TestJoinWhileFounderIsDown starts a member that knows only the address of the first member, which
 // is dead. The new member joins when the first member is back, even if the cluster has removed the
 // first member in the meantime.
-func TestJoinWhileFounderIsAway(t *testing.T) {
+func TestJoinWhileFounderIsDown(t *testing.T) {
 	testenv.SkipIfShort(t)
 	for _, away := range []time.Duration{10 * time.Second, 10 * time.Minute} {
 		for _, store := range []string{chainmail.StoreMemory, chainmail.StoreBolt} {
@@ -91,7 +91,9 @@ func TestJoinWhileFounderIsAway(t *testing.T) {
 					d := g.start("d", "d", joiner)
 					time.Sleep(away)
 					g.start("a", "a", founder)
-					g.until(30*time.Second, "the new member has a placement", func() bool { return coordinator.Of(d).Placement().ClusterID != "" })
+					g.until(30*time.Second, "the new member has a placement", func() bool {
+						return coordinator.Of(d).Placement().ClusterID != ""
+					})
 					if err := d.JoinRing(t.Context()); err != nil {
 						t.Error(err)
 					}
@@ -186,7 +188,7 @@ func TestJoinPastSilentAddresses(t *testing.T) {
 	}
 }
 
-// TestNewMemberWithoutLink adds a member while another one does not get the log. That one must keep
+// TestNewMemberWithoutLink adds a member while another one does not get the Raft log. That one must keep
 // the new member's address.
 func TestNewMemberWithoutLink(t *testing.T) {
 	testenv.SkipIfShort(t)

@@ -69,7 +69,7 @@ func TestListIsComplete(t *testing.T) {
 	for w := range 4 {
 		wg.Go(func() {
 			for i := w; load.Err() == nil; i += 4 {
-				add(i % 50) // the others rest
+				add(i % 50) // the other keys stay idle
 			}
 		})
 	}
@@ -119,7 +119,7 @@ func TestListAtClosedMember(t *testing.T) {
 	})
 }
 
-// A list fails if keys may be missing. It says whose answers it lacks.
+// A list fails if keys may be missing. Its error names the members that did not answer.
 func TestListIsNeverTooShort(t *testing.T) {
 	t.Parallel()
 	c := chainmailtest.New(t, chainmailtest.Options{Durable: true})
@@ -188,7 +188,7 @@ func TestListWithoutTheOwner(t *testing.T) {
 // A member that was too slow for one list is asked again as soon as a list needs it.
 func TestListAfterSlowAnswer(t *testing.T) {
 	const keys = 20
-	for name, trouble := range map[string]func(*testing.T, *chainmailtest.Cluster){
+	for name, fault := range map[string]func(*testing.T, *chainmailtest.Cluster){
 		"the third member cannot be reached": func(_ *testing.T, c *chainmailtest.Cluster) {
 			c.Partition([]int{0}, []int{2})
 		},
@@ -208,7 +208,7 @@ func TestListAfterSlowAnswer(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				trouble(t, c)
+				fault(t, c)
 				time.Sleep(10 * time.Second)
 				c.Delay(1, 0, 20*time.Millisecond)
 				ctx, done := context.WithTimeout(t.Context(), 10*time.Millisecond)

@@ -14,7 +14,7 @@ import (
 	"chainmail/rpc"
 )
 
-// useMemory makes a member believe that its process uses this many of 100 MiB.
+// useMemory makes a member measure a memory usage of used MiB, with a limit of 100 MiB.
 func useMemory(member int, used *atomic.Uint64) func(int, *chainmail.Config) {
 	return func(i int, c *chainmail.Config) {
 		if i == member {
@@ -75,7 +75,8 @@ func TestLittleMemory(t *testing.T) {
 		used.Store(low)
 		time.Sleep(2 * time.Second)
 		for what, err := range map[string]error{"at the member": put(full, false), "at another member": put(other, true)} {
-			if !errors.Is(err, rpc.ErrOverloaded) || !strings.Contains(err.Error(), "92 MiB of the memory limit of 100 MiB") || !strings.Contains(err.Error(), "add members") {
+			if !errors.Is(err, rpc.ErrOverloaded) || !strings.Contains(err.Error(), "92 MiB of the memory limit of 100 MiB") ||
+				!strings.Contains(err.Error(), "add members") {
 				t.Errorf("a call %s: %v", what, err)
 			}
 		}

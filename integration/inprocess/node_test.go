@@ -82,7 +82,7 @@ func TestConfigIsRefused(t *testing.T) {
 
 func TestDevNode(t *testing.T) {
 	n := start(t, chainmail.Config{Dev: true})
-	ctx := patient(t)
+	ctx := waitContext(t)
 	if sum, err := n.Counter().Add(ctx, "visits", 2); err != nil || sum != 2 {
 		t.Fatal(sum, err)
 	}
@@ -116,27 +116,40 @@ func TestDevNode(t *testing.T) {
 func TestWrongCalls(t *testing.T) {
 	t.Parallel()
 	nodes := cluster(t, 3, nil)
-	ctx := patient(t)
+	ctx := waitContext(t)
 	for _, n := range nodes { // one of them owns the key, the others send it the call
 		for name, x := range map[string]struct {
 			class error
 			text  string
 			call  func() error
 		}{
-			"key too long":  {rpc.ErrRejected, "1 to 1024", func() error { _, err := n.KV().Put(ctx, strings.Repeat("k", 1025), nil); return err }},
-			"no key":        {rpc.ErrRejected, "1 to 1024", func() error { _, err := n.KV().Put(ctx, "", nil); return err }},
-			"value too big": {rpc.ErrRejected, "at most 1048576", func() error { _, err := n.KV().Put(ctx, "big", make([]byte, 1<<20+1)); return err }},
+			"key too long": {rpc.ErrRejected, "1 to 1024", func() error {
+				_, err := n.KV().Put(ctx, strings.Repeat("k", 1025), nil)
+				return err
+			}},
+			"no key": {rpc.ErrRejected, "1 to 1024", func() error { _, err := n.KV().Put(ctx, "", nil); return err }},
+			"value too big": {rpc.ErrRejected, "at most 1048576", func() error {
+				_, err := n.KV().Put(ctx, "big", make([]byte, 1<<20+1))
+				return err
+			}},
 			"no such method": {rpc.ErrRejected, "no method", func() error {
 				_, err := n.Invoke(ctx, rpc.Request{Type: "kv", Key: "k", Method: "explode"})
 				return err
 			}},
-			"no such type": {rpc.ErrRejected, "", func() error { _, err := n.Invoke(ctx, rpc.Request{Type: "nope", Key: "k", Method: "get"}); return err }},
-			"absent":       {rpc.ErrNotFound, "no value", func() error { _, _, err := n.KV().Get(ctx, "absent"); return err }},
-			"other stamp":  {rpc.ErrStampMismatch, "stamp", func() error { _, err := n.KV().CompareAndSwap(ctx, "absent", "1.1.1@m1", nil); return err }},
+			"no such type": {rpc.ErrRejected, "", func() error {
+				_, err := n.Invoke(ctx, rpc.Request{Type: "nope", Key: "k", Method: "get"})
+				return err
+			}},
+			"absent": {rpc.ErrNotFound, "no value", func() error { _, _, err := n.KV().Get(ctx, "absent"); return err }},
+			"other stamp": {rpc.ErrStampMismatch, "stamp", func() error {
+				_, err := n.KV().CompareAndSwap(ctx, "absent", "1.1.1@m1", nil)
+				return err
+			}},
 		} {
 			err := x.call()
 			var call *rpc.Error
-			if !errors.Is(err, x.class) || !errors.As(err, &call) || call.Type == "" || call.Version == 0 || !strings.Contains(err.Error(), x.text) {
+			if !errors.Is(err, x.class) || !errors.As(err, &call) || call.Type == "" || call.Version == 0 ||
+				!strings.Contains(err.Error(), x.text) {
 				t.Errorf("%s at %s gives %v", name, n.ID(), err)
 			}
 		}
@@ -152,12 +165,13 @@ func TestWrongCalls(t *testing.T) {
 func TestAnswersAreTheCallers(t *testing.T) {
 	t.Parallel()
 	nodes := cluster(t, 1, nil)
-	ctx := patient(t)
+	ctx := waitContext(t)
 	one := []byte{0, 0, 0, 0, 0, 0, 0, 1}
 	var first []byte
 	began := time.Now()
 	for i := range 3 {
-		a, err := nodes[0].Invoke(ctx, rpc.Request{Type: "counter", Key: "k", Method: "add", Body: one, IdempotencyKey: "r", FirstAttempt: began})
+		a, err := nodes[0].Invoke(ctx, rpc.Request{Type: "counter", Key: "k", Method: "add", Body: one,
+			IdempotencyKey: "r", FirstAttempt: began})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -172,12 +186,12 @@ func TestAnswersAreTheCallers(t *testing.T) {
 
 // An owner refuses a message if too many others already wait there for a placement. The caller
 // learns immediately that the message was not run.
-func TestFullOfParkedIsOverloaded(t *testing.T) {
+func TestFullPlacementQueueIsOverloaded(t *testing.T) {
 	t.Parallel()
 	nodes := cluster(t, 2, nil)
 	caller, owner := nodes[0], nodes[1]
 	key := keyOf(t, caller, "counter", owner.ID())
-	ctx := patient(t)
+	ctx := waitContext(t)
 	if _, err := caller.Counter().Add(ctx, key, 1); err != nil {
 		t.Fatal(err)
 	}
@@ -187,7 +201,8 @@ func TestFullOfParkedIsOverloaded(t *testing.T) {
 	const parked = 8192 // the limit in package core
 	k := core.Key{Type: "counter", Name: key}
 	for range parked {
-		member.Of(owner).Engine.Deliver([]core.Message{{From: "x", To: owner.ID(), Version: v.Version, Shard: uint8(core.ShardOf(k, core.Shards)), Body: &core.Release{Key: k}}}, false)
+		member.Of(owner).Engine.Deliver([]core.Message{{From: "x", To: owner.ID(), Version: v.Version,
+			Shard: uint8(core.ShardOf(k, core.Shards)), Body: &core.Release{Key: k}}}, false)
 	}
 	if _, err := member.Of(owner).Engine.Stats(ctx); err != nil { // the owner has received them
 		t.Fatal(err)
@@ -195,10 +210,12 @@ func TestFullOfParkedIsOverloaded(t *testing.T) {
 	member.Of(caller).Engine.SetPlacement(v, false)
 	began := time.Now()
 	_, err := caller.Counter().Add(ctx, key, 1)
-	if !errors.Is(err, rpc.ErrOverloaded) || !strings.Contains(err.Error(), fmt.Sprintf("%s has %d messages waiting for placement", owner.ID(), parked)) {
+	want := fmt.Sprintf("%s has %d messages waiting for placement", owner.ID(), parked)
+	if !errors.Is(err, rpc.ErrOverloaded) || !strings.Contains(err.Error(), want) {
 		t.Errorf("after %s: %v", time.Since(began), err)
 	}
-	member.Of(owner).Engine.SetPlacement(v, false) // the placement is not in the log, so the owner does not accept it from the caller's member
+	// The placement is not in the log, so the owner does not accept it from the caller's member.
+	member.Of(owner).Engine.SetPlacement(v, false)
 	sum := int64(0)
 	for errors.Is(err, rpc.ErrOverloaded) && ctx.Err() == nil {
 		time.Sleep(10 * time.Millisecond)
@@ -224,7 +241,7 @@ func TestLongReadOfAnInlineActor(t *testing.T) {
 	})
 	add := actor.Handle(typ, "add", func(_ context.Context, s *total, n int) (int, error) { s.N += n; return s.N, nil })
 	n := start(t, chainmail.Config{Dev: true, Types: []actor.Registered{typ}})
-	ctx := patient(t)
+	ctx := waitContext(t)
 	for _, key := range []string{"long", "other"} { // when the second call returns, the first one's change is committed
 		if _, err := add.Ask(ctx, n, key, 1); err != nil {
 			t.Fatal(err)
@@ -265,10 +282,9 @@ func TestLongReadOfAnInlineActor(t *testing.T) {
 	}
 }
 
-// TestDistrustedReadsAskTheReplicas tells a member that others may have taken over its keys. The
-// member must not answer reads in the caller's goroutine until the replicas have confirmed that it
-// still owns the key.
-func TestDistrustedReadsAskTheReplicas(t *testing.T) {
+// TestRevokedReadLeaseAsksTheReplicas revokes a member's read leases. The member must not answer
+// reads on the caller's goroutine until the replicas have confirmed that it still owns the key.
+func TestRevokedReadLeaseAsksTheReplicas(t *testing.T) {
 	typ := actor.NewType("total", actor.Options[total]{Inline: true, LocalReads: true, Codec: actor.JSON})
 	get := actor.Query(typ, "get", func(_ context.Context, s *total, _ struct{}) (int, error) { return s.N, nil })
 	add := actor.Handle(typ, "add", func(_ context.Context, s *total, n int) (int, error) { s.N += n; return s.N, nil })

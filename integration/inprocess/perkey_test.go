@@ -14,7 +14,7 @@ import (
 	"chainmail/internal/testenv"
 )
 
-// TestMemoryOfKeys holds the memory that a key takes on top of its value below a ceiling. All
+// TestMemoryOfKeys keeps the memory that a key takes on top of its value below a ceiling. All
 // members are in this process, so on three members a key has an activation and three copies. The
 // ceilings are a little above what is measured. When a key takes less, lower them. They include
 // about 100 bytes for each member, because the caches of its 16 cores fill up with these few keys.

@@ -34,7 +34,7 @@ func TestRestartFromDisk(t *testing.T) {
 	n := start(t, c)
 	bootstrap(t, n)
 	ready(t, n)
-	ctx := patient(t)
+	ctx := waitContext(t)
 	for i := range 50 {
 		if _, err := n.Counter().Add(ctx, fmt.Sprint("c", i), int64(i)); err != nil {
 			t.Fatal(err)
@@ -114,7 +114,7 @@ func TestPinnedKeysRestart(t *testing.T) {
 		n := start(t, c)
 		bootstrap(t, n)
 		ready(t, n)
-		ctx := patient(t)
+		ctx := waitContext(t)
 		if x, err := add.Ask(ctx, n, "k@m1", 5); err != nil || x != 5 {
 			t.Fatal(x, err)
 		}
@@ -155,7 +155,7 @@ func durableCluster(t *testing.T, edit func(*chainmail.Config)) ([]*chainmail.No
 // write adds to counters and returns the sums that were acknowledged.
 func write(t *testing.T, n *chainmail.Node, keys int) map[string]int64 {
 	t.Helper()
-	ctx := patient(t)
+	ctx := waitContext(t)
 	sums := map[string]int64{}
 	for i := range 3 * keys {
 		k := fmt.Sprint("c", i%keys)
@@ -170,7 +170,7 @@ func write(t *testing.T, n *chainmail.Node, keys int) map[string]int64 {
 
 func check(t *testing.T, n *chainmail.Node, sums map[string]int64) {
 	t.Helper()
-	ctx := patient(t)
+	ctx := waitContext(t)
 	for k, want := range sums {
 		if sum, err := n.Counter().Get(ctx, k); err != nil || sum != want {
 			t.Fatalf("%s is %d, %v; %d was acknowledged", k, sum, err, want)
@@ -209,7 +209,8 @@ func TestAllStopAndStartAgain(t *testing.T) {
 				if n.Admin().Incarnation() != incs[n.ID()] {
 					t.Errorf("%s begins a new incarnation", n.ID())
 				}
-				if m, _ := coordinator.Of(n).Placement().Member(n.ID()); m.Start != member.Of(n).StartNumber() || slices.Contains(starts, m.Start) {
+				m, _ := coordinator.Of(n).Placement().Member(n.ID())
+				if m.Start != member.Of(n).StartNumber() || slices.Contains(starts, m.Start) {
 					t.Errorf("the log lists start %x of %s, which is %x now", m.Start, n.ID(), member.Of(n).StartNumber())
 				}
 				check(t, n, sums)
@@ -228,7 +229,8 @@ func TestDamagedStore(t *testing.T) {
 		t.Fatal(err)
 	}
 	path := filepath.Join(configs[2].DataDir, "copies.db")
-	if err := os.Truncate(path, 4*int64(os.Getpagesize())); err != nil { // the file ends with unused space, so a smaller cut might remove no data
+	// The file ends with unused space, so a smaller cut might remove no data.
+	if err := os.Truncate(path, 4*int64(os.Getpagesize())); err != nil {
 		t.Fatal(err)
 	}
 	_, err := chainmail.Start(t.Context(), configs[2])
@@ -286,7 +288,7 @@ func putBack(t *testing.T, runs int) {
 	n := start(t, configs[2])
 	select {
 	case <-n.Done():
-	case <-patient(t).Done():
+	case <-waitContext(t).Done():
 		t.Fatal("the member runs on what it held before")
 	}
 	if err := n.Err(); !errors.Is(err, chainmail.ErrSuperseded) || !strings.Contains(err.Error(), "run the member with its newest store") {
@@ -300,7 +302,7 @@ func refilled(t *testing.T, n *chainmail.Node) {
 	t.Helper()
 	w := coordinator.Of(n).Watch()
 	defer w.Close()
-	ctx := patient(t)
+	ctx := waitContext(t)
 	for {
 		if m, ok := coordinator.Of(n).Placement().Member(n.ID()); ok && m.Incarnation == n.Admin().Incarnation() && !m.Refilling {
 			return
@@ -314,7 +316,7 @@ func refilled(t *testing.T, n *chainmail.Node) {
 }
 
 // A member that cannot reach its database acknowledges no writes, but can be closed.
-func TestCloseWhileDatabaseIsAway(t *testing.T) {
+func TestCloseWhileDatabaseIsDown(t *testing.T) {
 	t.Parallel()
 	srv := pgtest.Start(t)
 	c := testConfig(t, "m1")
@@ -343,7 +345,7 @@ func TestCloseWhileDatabaseIsAway(t *testing.T) {
 	n = start(t, c)
 	ready(t, n)
 	for k, want := range sums { // the unanswered write may have taken effect
-		if sum, err := n.Counter().Get(patient(t), k); err != nil || sum != want && (k != "c0" || sum != want+1) {
+		if sum, err := n.Counter().Get(waitContext(t), k); err != nil || sum != want && (k != "c0" || sum != want+1) {
 			t.Errorf("%s is %d, %v; %d was acknowledged", k, sum, err, want)
 		}
 	}
@@ -401,7 +403,7 @@ func TestPlannedRestartsLogNoErrors(t *testing.T) {
 	}
 }
 
-// A full disk or a crash at the first start may leave an empty file for the id. The next start
+// A full disk or a crash at the first start may leave the file node-id empty. The next start
 // fills it.
 func TestEmptyFileOfID(t *testing.T) {
 	c := chainmail.Config{DataDir: t.TempDir(), BindAddr: "127.0.0.1:0"}

@@ -81,7 +81,8 @@ func sendAs(t *testing.T, to *chainmail.Node, connected, member string, body cor
 	t.Helper()
 	tr := connectAs(t, to, connected)
 	m := core.Message{From: member, FromInc: 77, To: to.ID(), Body: body}
-	if err := tr.SendFunc(to.ID(), transport.Replication, uint8(body.Kind()), true, func(dst []byte) []byte { return wire.Append(dst, []core.Message{m}, 0) }); err != nil {
+	encode := func(dst []byte) []byte { return wire.Append(dst, []core.Message{m}, 0) }
+	if err := tr.SendFunc(to.ID(), transport.Replication, uint8(body.Kind()), true, encode); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -102,16 +103,16 @@ func TestForgedPlacement(t *testing.T) {
 		sendAs(t, n, who, who, &core.NewPlacement{Placement: v})
 		select {
 		case <-refused:
-		case <-time.After(patience):
+		case <-time.After(waitTimeout):
 			t.Fatalf("%s has not refused the placement that came in the name of %s", n.ID(), who)
 		}
 	}
 	for _, n := range nodes {
-		s, err := member.Of(n).Engine.Stats(patient(t))
+		s, err := member.Of(n).Engine.Stats(waitContext(t))
 		if want := coordinator.Of(n).Placement().Version; err != nil || s.Version > want {
 			t.Errorf("%s goes by version %d, the log has %d; %v", n.ID(), s.Version, want, err)
 		}
-		if _, err := n.KV().Put(patient(t), "key of "+n.ID(), []byte("x")); err != nil {
+		if _, err := n.KV().Put(waitContext(t), "key of "+n.ID(), []byte("x")); err != nil {
 			t.Error(err)
 		}
 	}
@@ -129,7 +130,7 @@ func TestMembersSpeakForThemselves(t *testing.T) {
 		if !strings.Contains(why, `it is from "m3"`) {
 			t.Error(why)
 		}
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		t.Fatal("the message was not dropped")
 	}
 	until(t, "the connection is closed and counted", func() bool { return member.Of(nodes[0]).Transport.Stats().BadFrames == 1 })
@@ -166,7 +167,9 @@ func TestUnknownKinds(t *testing.T) {
 		t.Errorf("the connection was closed after two unknown messages: %+v", s)
 	}
 	send(later{}, 1, 2, 3)
-	until(t, "the connection is closed and counted", func() bool { return member.Of(n).Transport.Stats().BadFrames == 1 && tr.Stats().Reconnects > 0 })
+	until(t, "the connection is closed and counted", func() bool {
+		return member.Of(n).Transport.Stats().BadFrames == 1 && tr.Stats().Reconnects > 0
+	})
 	until(t, "the sender connects again", func() bool { try(&core.Answer{ID: 1}); return arrived() > 4 })
 	reconnects, before := tr.Stats().Reconnects, arrived()
 	for range 10 {
@@ -186,12 +189,13 @@ func TestOnlyListedMembersSend(t *testing.T) {
 	t.Parallel()
 	nodes := cluster(t, 3, nil)
 	gone := nodes[2]
-	if err := gone.Leave(patient(t)); err != nil {
+	if err := gone.Leave(waitContext(t)); err != nil {
 		t.Fatal(err)
 	}
 	n := nodes[0]
 	until(t, "the incarnation that left is refused", func() bool {
-		return errors.Is(member.Of(n).Admit(transport.Identity{Member: gone.ID(), Incarnation: gone.Admin().Incarnation()}, transport.ClassControl), transport.ErrRemoved)
+		id := transport.Identity{Member: gone.ID(), Incarnation: gone.Admin().Incarnation()}
+		return errors.Is(member.Of(n).Admit(id, transport.ClassControl), transport.ErrRemoved)
 	})
 	for class := transport.ClassRaft; class <= transport.ClassHeartbeat; class++ {
 		joins := class == transport.ClassRaft || class == transport.ClassControl
@@ -215,7 +219,7 @@ func TestStrangersReadNoKeys(t *testing.T) {
 	}{{"stranger", coordinator.ErrUnlisted}, {n.ID(), nil}} {
 		tr := connectAs(t, n, c.id)
 		for kind := coordinator.KindLast; kind != 0; kind++ { // up to 255, and then it is 0
-			_, err := member.Requests{Transport: tr}.Request(patient(t), n.Addr(), kind, nil)
+			_, err := member.Requests{Transport: tr}.Request(waitContext(t), n.Addr(), kind, nil)
 			if errors.Is(err, coordinator.ErrUnlisted) != (c.want != nil) {
 				t.Errorf("request of kind %#x by %s: %v", kind, c.id, err)
 			}
@@ -224,7 +228,7 @@ func TestStrangersReadNoKeys(t *testing.T) {
 }
 
 // TestLogHasNoKeys makes successful and failing calls with the most detailed log level. Handlers,
-// timers and bodies fail with errors and panics that name keys. The log must not contain keys or
+// timers and Run functions fail with errors and panics that name keys. The log must not contain keys or
 // values, because they may be personal data.
 func TestLogHasNoKeys(t *testing.T) {
 	t.Parallel()
@@ -234,7 +238,7 @@ func TestLogHasNoKeys(t *testing.T) {
 	typ, open := diary(other)
 	nodes := cluster(t, 3, func(c *chainmail.Config) { c.Logger, c.Types = log, []actor.Registered{typ} })
 	for _, n := range nodes {
-		ctx := patient(t)
+		ctx := waitContext(t)
 		if _, err := n.KV().Put(ctx, name, []byte(value)); err != nil {
 			t.Fatal(err)
 		}
@@ -244,7 +248,7 @@ func TestLogHasNoKeys(t *testing.T) {
 		if _, err := n.KV().CompareAndSwap(ctx, name, "", []byte(value)); !errors.Is(err, rpc.ErrStampMismatch) {
 			t.Fatal(err)
 		}
-		if _, err := n.Counter().Add(limit(t, 0), name, 1); err == nil {
+		if _, err := n.Counter().Add(withTimeout(t, 0), name, 1); err == nil {
 			t.Fatal("a call without any time was answered")
 		}
 		if _, err := open.Ask(ctx, n, name, actor.None{}); err != nil {

@@ -27,8 +27,8 @@ var set = actor.Handle(alarms, "set", func(ctx context.Context, a *alarm, in tim
 
 var see = actor.Query(alarms, "see", func(_ context.Context, a *alarm, _ actor.None) (alarm, error) { return *a, nil })
 
-// bring restores all keys of a type from one cluster to another one.
-func bring(t *testing.T, from, to *chainmailtest.Cluster, typ string, overwrite bool) map[admin.Restored]int {
+// restoreAll restores all keys of a type from one cluster to another one.
+func restoreAll(t *testing.T, from, to *chainmailtest.Cluster, typ string, overwrite bool) map[admin.Restored]int {
 	t.Helper()
 	out := map[admin.Restored]int{}
 	for after, more := "", true; more; {
@@ -49,15 +49,16 @@ func bring(t *testing.T, from, to *chainmailtest.Cluster, typ string, overwrite 
 	return out
 }
 
-// A key that comes back in another cluster has its reminder, and knows the requests that it has run.
-// For the time until it forgets them, the time between backup and restore does not count.
+// A key that is restored in another cluster keeps its reminder and its dedup table. The time
+// between backup and restore does not count towards the retention of idempotency keys.
 func TestRestoredKeysAreWhole(t *testing.T) {
 	testenv.SkipIfRace(t)
 	testenv.SkipIfShort(t)
 	testenv.VirtualTime(t, func(t *testing.T) {
 		ctx := t.Context()
 		types := []actor.Registered{alarms}
-		from, to := chainmailtest.New(t, chainmailtest.Options{Types: types}), chainmailtest.New(t, chainmailtest.Options{Types: types, Members: 1})
+		from := chainmailtest.New(t, chainmailtest.Options{Types: types})
+		to := chainmailtest.New(t, chainmailtest.Options{Types: types, Members: 1})
 		first := time.Now()
 		for i := range 10 {
 			if n, err := set.Ask(ctx, from, fmt.Sprint(i), 10*time.Minute, rpc.WithIdempotencyKey("id", first)); n != 1 || err != nil {
@@ -65,13 +66,14 @@ func TestRestoredKeysAreWhole(t *testing.T) {
 			}
 		}
 		time.Sleep(3 * time.Minute)
-		if got := bring(t, from, to, "alarm", false); got[admin.RestoreWritten] != 10 {
+		if got := restoreAll(t, from, to, "alarm", false); got[admin.RestoreWritten] != 10 {
 			t.Fatal(got)
 		}
 		again := func(want int, class error) {
 			t.Helper()
 			for i := range 10 {
-				if n, err := set.Ask(ctx, to, fmt.Sprint(i), 10*time.Minute, rpc.WithIdempotencyKey("id", first)); n != want || !errors.Is(err, class) {
+				n, err := set.Ask(ctx, to, fmt.Sprint(i), 10*time.Minute, rpc.WithIdempotencyKey("id", first))
+				if n != want || !errors.Is(err, class) {
 					t.Errorf("a repeat of alarm %d, %s after the first attempt: %d, %v", i, time.Since(first), n, err)
 				}
 			}
@@ -88,8 +90,8 @@ func TestRestoredKeysAreWhole(t *testing.T) {
 	})
 }
 
-// A restore does not change newer states unless it is told to. Then the actor that runs ends, and the
-// next message sees the old state.
+// A restore does not change newer states unless overwrite is set. Then the activation ends, and the
+// next message sees the restored state.
 func TestRestoreKeepsNewerStates(t *testing.T) {
 	t.Parallel()
 	c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{alarms}})

@@ -58,12 +58,13 @@ type accountProgram struct {
 }
 
 var (
-	accountsV1 = actor.NewType(accountType, accountOptions[accountV1](actor.Options[accountV1]{SchemaVersion: 1, Migrate: func(old *actor.PreviousState, a *accountV1) error {
-		var was accountV0
-		err := old.Read(&was)
-		a.set(was.get())
-		return err
-	}}))
+	accountsV1 = actor.NewType(accountType, accountOptions[accountV1](actor.Options[accountV1]{SchemaVersion: 1,
+		Migrate: func(old *actor.PreviousState, a *accountV1) error {
+			var was accountV0
+			err := old.Read(&was)
+			a.set(was.get())
+			return err
+		}}))
 	// accounts has the programs by schema version.
 	accounts = [...]accountProgram{
 		newAccountProgram(actor.NewType(accountType, accountOptions[accountV0](actor.Options[accountV0]{}))),

@@ -41,72 +41,72 @@ func (c *caller) run(ctx context.Context) {
 
 func (c *caller) step(m *member) {
 	c.n++
-	ctx, given, done := c.deadline()
+	ctx, want, done := c.deadline()
 	defer done()
 	switch k := c.rnd.IntN(10); {
 	case k < 2:
-		c.get(ctx, m, given)
+		c.get(ctx, m, want)
 	case k < 4:
-		c.put(ctx, m, given)
+		c.put(ctx, m, want)
 	case k < 6:
-		c.swap(ctx, m, given)
+		c.swap(ctx, m, want)
 	case m.missingType:
-		c.get(ctx, m, given)
+		c.get(ctx, m, want)
 	case k == 6 && c.rnd.IntN(5) == 0:
-		c.web(m)
+		c.putOverHTTP(m)
 	default:
-		c.job(ctx, m, given)
+		c.job(ctx, m, want)
 	}
 }
 
-// limit is how long a call may take, and why it may fail.
-type limit struct {
-	given  time.Duration // time until the deadline
-	cut    time.Duration // time until the caller cancels the call; 0: never
-	free   string        // why the call may fail, as known when it began; "": it must succeed
-	inner  bool          // the handler asks another key with a short deadline, so the call may fail
-	placed uint64        // the oldest placement that a member used when the call began
-	sent   *message      // the message in the model of the limits
-	big    error         // the class of the error with which the limits must refuse the message; nil if it fits
-	grown  bool          // the state of the key may be at its limit
+// expectation says how long a call may take, and why it may fail.
+type expectation struct {
+	timeout       time.Duration // time until the deadline
+	cancelAfter   time.Duration // time until the caller cancels the call; 0: never
+	mayFail       string        // why the call may fail, as known when it began; "": it must succeed
+	nested        bool          // the handler asks another key with a short deadline, so the call may fail
+	oldestVersion uint64        // the oldest placement that a member used when the call began
+	sent          *message      // the message in the model of the limits
+	sizeError     error         // the class of the error with which the limits must refuse the message; nil if it fits
+	mayBeFull     bool          // the state of the key may be at its limit
 }
 
 // begin notes that a message of size bytes is about to be sent, and returns the time. inner is the
 // key that its handler asks, or "" if there is none.
-func (c *caller) begin(m *member, typ, key string, l *limit, size int, inner string) time.Time {
+func (c *caller) begin(m *member, typ, key string, l *expectation, size int, inner string) time.Time {
 	now := time.Now()
-	l.free = c.w.excuse(m, typ, key)
-	l.placed, _ = c.w.versions()
+	l.mayFail = c.w.reasonToFail(m, typ, key)
+	l.oldestVersion, _ = c.w.versions()
 	keys := []string{typ + "/" + key}
 	if inner != "" {
 		keys = append(keys, typ+"/"+inner)
 	}
-	l.sent = c.w.load.begin(size, keys...)
+	l.sent = c.w.limitModel.begin(size, keys...)
 	return now
 }
 
-// deadline draws how long a call may take.
-func (c *caller) deadline() (context.Context, limit, context.CancelFunc) {
-	l := limit{given: pick(c.rnd, usual, usual, longest, 100*time.Millisecond, 10*time.Millisecond, century)}
+// deadline draws the timeout of a call, and whether its caller cancels it.
+func (c *caller) deadline() (context.Context, expectation, context.CancelFunc) {
+	l := expectation{timeout: pick(c.rnd, defaultTimeout, defaultTimeout, maxTimeout, 100*time.Millisecond, 10*time.Millisecond, century)}
 	ctx, done := context.WithCancel(context.Background())
-	if l.given != usual {
-		ctx, done = context.WithTimeout(context.Background(), l.given)
+	if l.timeout != defaultTimeout {
+		ctx, done = context.WithTimeout(context.Background(), l.timeout)
 	}
 	switch {
-	case l.given == century:
-		l.cut = waitTimeout
+	case l.timeout == century:
+		l.cancelAfter = waitTimeout
 	case c.rnd.IntN(10) == 0:
 		// The extra nanosecond keeps this apart from the ticks of the engine. An answer in the same
 		// instant could come before the cancellation.
-		l.cut = time.Duration(1+c.rnd.IntN(20))*time.Millisecond + time.Nanosecond
+		l.cancelAfter = time.Duration(1+c.rnd.IntN(20))*time.Millisecond + time.Nanosecond
 	}
-	t := time.AfterFunc(cmp.Or(l.cut, waitTimeout), done) // patience only ends calls that would never end
+	t := time.AfterFunc(cmp.Or(l.cancelAfter, waitTimeout), done) // waitTimeout only ends calls that would never end
 	return ctx, l, func() { t.Stop(); done() }
 }
 
 const (
-	usual            = 5 * time.Second  // for a call without a deadline
-	longest          = 10 * time.Second // the longest deadline, except century
+	defaultTimeout   = 5 * time.Second  // for a call without a deadline
+	maxTimeout       = 10 * time.Second // the longest deadline, except century
 	century          = 100 * 365 * 24 * time.Hour
 	innerCallTimeout = time.Second // the longest time that a handler waits for another key
 	waitTimeout      = time.Minute // after which a caller with the deadline century gives up
@@ -126,34 +126,34 @@ func (c *caller) newWrite() *write {
 	return x
 }
 
-func (c *caller) draw() (int, *register) {
-	i := c.rnd.IntN(len(c.w.values))
-	return i, c.w.values[i]
+func (c *caller) pickRegister() (int, *register) {
+	i := c.rnd.IntN(len(c.w.registers))
+	return i, c.w.registers[i]
 }
 
-func (c *caller) get(ctx context.Context, m *member, given limit) {
-	_, r := c.draw()
-	began, floor := c.begin(m, kinds.KV, r.key, &given, 0, ""), r.begin(nil)
+func (c *caller) get(ctx context.Context, m *member, want expectation) {
+	_, r := c.pickRegister()
+	began, floor := c.begin(m, kinds.KV, r.key, &want, 0, ""), r.begin(nil)
 	value, stamp, err := m.node.KV().Get(ctx, r.key)
-	c.told("get", m, kinds.KV, r.key, began, given, err, r.read(floor, value, stamp, err))
+	c.checkAnswer("get", m, kinds.KV, r.key, began, want, err, r.read(floor, value, stamp, err))
 }
 
-func (c *caller) put(ctx context.Context, m *member, given limit) {
-	i, r := c.draw()
+func (c *caller) put(ctx context.Context, m *member, want expectation) {
+	i, r := c.pickRegister()
 	x, id := c.newWrite(), fmt.Sprintf("p%d.%d", c.id, c.n)
-	given.big = c.w.script.tooBig(len(x.value()))
-	began, floor := c.begin(m, kinds.KV, r.key, &given, x.size+valueOverhead, ""), r.begin(x)
+	want.sizeError = c.w.script.tooBig(len(x.value()))
+	began, floor := c.begin(m, kinds.KV, r.key, &want, x.size+valueOverhead, ""), r.begin(x)
 	stamp, err := m.node.KV().Put(ctx, r.key, c.fill(x), rpc.WithIdempotencyKey(id, began))
 	clear(c.buf)
-	c.told("put", m, kinds.KV, r.key, began, given, err, r.wrote(x, floor, stamp, err))
+	c.checkAnswer("put", m, kinds.KV, r.key, began, want, err, r.wrote(x, floor, stamp, err))
 	if err != nil {
 		return
 	}
 	c.last[i] = stamp
 	if c.rnd.IntN(4) == 0 { // repeat it, as after a lost answer
-		sent := c.w.load.begin(x.size+valueOverhead, kinds.KV+"/"+r.key)
+		sent := c.w.limitModel.begin(x.size+valueOverhead, kinds.KV+"/"+r.key)
 		again, err := m.node.KV().Put(ctx, r.key, c.fill(x), rpc.WithIdempotencyKey(id, began))
-		c.w.load.end(sent, began.Add(given.given), err)
+		c.w.limitModel.end(sent, began.Add(want.timeout), err)
 		clear(c.buf)
 		if err == nil && again != stamp {
 			c.w.found.add("stamps", "put %s of kv/%s returned stamp %s, and %s when it was repeated", x.name, r.key, stamp, again)
@@ -161,28 +161,28 @@ func (c *caller) put(ctx context.Context, m *member, given limit) {
 	}
 }
 
-func (c *caller) swap(ctx context.Context, m *member, given limit) {
-	i, r := c.draw()
+func (c *caller) swap(ctx context.Context, m *member, want expectation) {
+	i, r := c.pickRegister()
 	if c.last[i] == "" {
-		c.put(ctx, m, given)
+		c.put(ctx, m, want)
 		return
 	}
 	x := c.newWrite()
 	x.swaps = true
 	x.expect, _ = parseStamp(c.last[i])
-	given.big = c.w.script.tooBig(len(x.value()))
-	began, floor := c.begin(m, kinds.KV, r.key, &given, x.size+valueOverhead, ""), r.begin(x)
+	want.sizeError = c.w.script.tooBig(len(x.value()))
+	began, floor := c.begin(m, kinds.KV, r.key, &want, x.size+valueOverhead, ""), r.begin(x)
 	stamp, err := m.node.KV().CompareAndSwap(ctx, r.key, c.last[i], c.fill(x))
 	clear(c.buf)
-	c.told("compare-and-swap", m, kinds.KV, r.key, began, given, err, r.wrote(x, floor, stamp, err))
+	c.checkAnswer("compare-and-swap", m, kinds.KV, r.key, began, want, err, r.wrote(x, floor, stamp, err))
 	c.last[i] = stamp
 }
 
 // job sends a new request to a ledger, or repeats an old one.
-func (c *caller) job(ctx context.Context, m *member, given limit) {
+func (c *caller) job(ctx context.Context, m *member, want expectation) {
 	if len(c.ids) > 0 && c.rnd.IntN(3) == 0 {
 		old := c.ids[c.rnd.IntN(len(c.ids))]
-		c.ask(ctx, m, given, old)
+		c.ask(ctx, m, want, old)
 		return
 	}
 	key := fmt.Sprint("l", c.rnd.IntN(c.w.script.Keys))
@@ -190,75 +190,80 @@ func (c *caller) job(ctx context.Context, m *member, given limit) {
 	if c.rnd.IntN(4) == 0 {
 		r.via = fmt.Sprint("v", c.rnd.IntN(c.w.script.Keys))
 	}
-	c.w.book.add(r)
+	c.w.ledgerModel.add(r)
 	c.ids = append(c.ids, r)
-	c.ask(ctx, m, given, r)
+	c.ask(ctx, m, want, r)
 }
 
-func (c *caller) ask(ctx context.Context, m *member, given limit, r *request) {
+func (c *caller) ask(ctx context.Context, m *member, want expectation, r *request) {
 	l, key, method, inner := c.w.types, r.key, c.w.types.do, ""
 	if r.via != "" {
 		key, method, inner = r.via, l.pass, r.key
 	}
-	c.w.book.begin(r)
-	began := c.begin(m, ledgerType, key, &given, jobOverhead, inner)
-	given.grown = c.w.script.Type.Body+c.w.book.size(r.key) > cmp.Or(c.w.script.Limits.State, core.DefaultState)
+	c.w.ledgerModel.begin(r)
+	began := c.begin(m, ledgerType, key, &want, jobOverhead, inner)
+	want.mayBeFull = c.w.script.Type.Body+c.w.ledgerModel.size(r.key) > cmp.Or(c.w.script.Limits.State, core.DefaultState)
 	id, first := r.id, r.first
 	if r.via != "" {
-		id, first = fmt.Sprint(id, "/", c.n), began // each attempt passes the job on again, under its own id
+		id, first = fmt.Sprint(id, "/", c.n), began // each attempt forwards the job again, under its own key
 	}
-	j := job{ID: r.id, First: r.first.UnixNano(), Refuse: r.refuses, Next: r.key, Wait: pick(c.rnd, innerCallTimeout, 50*time.Millisecond, 5*time.Millisecond)}
+	j := job{ID: r.id, First: r.first.UnixNano(), Refuse: r.refuses, Next: r.key,
+		Wait: pick(c.rnd, innerCallTimeout, 50*time.Millisecond, 5*time.Millisecond)}
 	if r.via == "" {
-		j.Wait = 0 // the same in every attempt, because an id belongs to one message
+		j.Wait = 0 // the same in every attempt, because an idempotency key belongs to one message
 	}
 	answer, err := method.Ask(ctx, m.node, key, j, rpc.WithIdempotencyKey(id, first))
-	given.inner = r.via != ""
+	want.nested = r.via != ""
 	if call := (*rpc.Error)(nil); r.sent && errors.As(err, &call) && call.AppCode == core.AppUnknown {
-		given.free = "the key knows the request, but not its answer any more, or has forgotten it"
+		want.mayFail = "the dedup table no longer has the answer, or the request"
 	}
-	if r.sent && errors.Is(err, rpc.ErrUnknownOutcome) && (given.grown || c.w.load.full(ledgerType, given.sent)) {
-		given.free = "a limit refused the repeat, which says nothing of the first attempt"
+	if r.sent && errors.Is(err, rpc.ErrUnknownOutcome) && (want.mayBeFull || c.w.limitModel.full(ledgerType, want.sent)) {
+		want.mayFail = "a limit refused the repeat, which says nothing of the first attempt"
 	}
 	r.sent = true
-	if errors.Is(err, rpc.ErrFailed) && !errors.Is(err, errNo) && !given.inner {
+	if errors.Is(err, rpc.ErrFailed) && !errors.Is(err, errRefused) && !want.nested {
 		c.w.found.add("limit", "do of %s/%s from %s fits all limits and failed: %v", ledgerType, key, m.id, err)
 	}
-	c.told(method.Name(), m, ledgerType, key, began, given, err, nil)
-	if err := c.w.book.end(r, answer, err); err != nil {
+	c.checkAnswer(method.Name(), m, ledgerType, key, began, want, err, nil)
+	if err := c.w.ledgerModel.end(r, answer, err); err != nil {
 		c.w.found.add("repeated", "%v", err)
 	}
 }
 
-// told records what is wrong with an answer.
-func (c *caller) told(what string, m *member, typ, key string, began time.Time, given limit, err, bad error) {
+// checkAnswer records all violations that an answer shows. bad is the verdict of the key's model.
+func (c *caller) checkAnswer(what string, m *member, typ, key string, began time.Time, want expectation, err, bad error) {
 	switch {
 	case errors.Is(bad, errStamps):
 		c.w.found.add("stamps", "%v", bad)
 	case bad != nil:
 		c.w.found.add("value", "%v", bad)
 	}
-	c.w.load.end(given.sent, began.Add(given.given), err)
-	c.limited(what, m, typ, key, given, err)
-	if late := time.Since(began) - given.given; late > time.Second {
-		c.w.found.add("late", "%s %s/%s from %s was answered %s after its deadline of %s: %v", what, typ, key, m.id, late, given.given, err)
+	c.w.limitModel.end(want.sent, began.Add(want.timeout), err)
+	c.checkLimits(what, m, typ, key, want, err)
+	if late := time.Since(began) - want.timeout; late > time.Second {
+		c.w.found.add("late", "%s %s/%s from %s was answered %s after its deadline of %s: %v",
+			what, typ, key, m.id, late, want.timeout, err)
 	}
-	if err != nil && given.cut > 0 && time.Since(began) == given.cut && !errors.Is(err, context.Canceled) {
-		c.w.found.add("cancelled", "%s %s/%s from %s was cancelled by its caller, and errors.Is does not find context.Canceled in its error: %v", what, typ, key, m.id, err)
+	if err != nil && want.cancelAfter > 0 && time.Since(began) == want.cancelAfter && !errors.Is(err, context.Canceled) {
+		c.w.found.add("cancelled", "%s %s/%s from %s was cancelled by its caller, "+
+			"and errors.Is does not find context.Canceled in its error: %v",
+			what, typ, key, m.id, err)
 	}
-	c.w.judge(m, typ, key, began, given, err)
+	c.w.checkProgress(m, typ, key, began, want, err)
 }
 
-// limited checks an answer against the limits. They must refuse messages above them, and nothing
-// else.
-func (c *caller) limited(what string, m *member, typ, key string, given limit, err error) {
+// checkLimits checks an answer against the limits. They must refuse messages above them, and
+// nothing else.
+func (c *caller) checkLimits(what string, m *member, typ, key string, want expectation, err error) {
 	rejected, overloaded := errors.Is(err, rpc.ErrRejected), errors.Is(err, rpc.ErrOverloaded)
 	switch {
-	case given.big != nil && (err == nil || answered(err)):
-		c.w.found.add("limit", "%s %s/%s from %s is too big, and was run: it should be refused as %q", what, typ, key, m.id, given.big)
-	case rejected && given.big != rpc.ErrRejected && !given.grown:
+	case want.sizeError != nil && (err == nil || answered(err)):
+		c.w.found.add("limit", "%s %s/%s from %s is too big, and was run: it should be refused as %q", what, typ, key, m.id, want.sizeError)
+	case rejected && want.sizeError != rpc.ErrRejected && !want.mayBeFull:
 		c.w.found.add("rejected", "%s %s/%s from %s is a right call, fits all limits and was rejected: %v", what, typ, key, m.id, err)
-	case overloaded && given.big != rpc.ErrOverloaded && !c.w.load.full(typ, given.sent):
-		c.w.found.add("overloaded", "%s %s/%s from %s fits all limits and was refused, although at most %d other messages waited with %d bytes: %v",
-			what, typ, key, m.id, given.sent.others, given.sent.bytes, err)
+	case overloaded && want.sizeError != rpc.ErrOverloaded && !c.w.limitModel.full(typ, want.sent):
+		c.w.found.add("overloaded", "%s %s/%s from %s fits all limits and was refused, "+
+			"although at most %d other messages waited with %d bytes: %v",
+			what, typ, key, m.id, want.sent.others, want.sent.bytes, err)
 	}
 }

@@ -2,25 +2,26 @@
 // memory. One seed decides everything: the cluster, its options, the work, and the faults. Every
 // answer is compared with a model. Each seed has two runs.
 //
-// The run "faults" has overlapping faults, low limits and long rests. It checks how long calls take.
+// The run "faults" has overlapping faults, low limits and long idle periods. It checks how long calls take.
 //
 //	script.go   draws a script from a seed
 //	world.go    the members, their network, clocks and disks
-//	events.go   carries out the faults and changes of a script
-//	calls.go    carries out the work
+//	events.go   runs the faults and changes of a script
+//	links.go    which links are broken or slow
+//	calls.go, deleter.go, web.go  the workload
 //	register.go, ledger.go  the models that answers are compared with
-//	load.go     knows which errors the limits may cause
-//	progress.go knows which calls must succeed
-//	rest.go     what must hold when all faults have ended, and after days
+//	limits.go   the model of which errors the limits may cause
+//	progress.go which calls must succeed, and how fast
+//	final.go    what must hold after the last fault, and after an idle period
 //
 // The run "features" uses deletes, watchers, locks, queues, reminders and restores, beside a second
 // cluster and the actions of an operator. It checks guarantees 12 to 17.
 //
 //	features.go draws a script from a seed, and runs it
 //	fleet.go    the processes of both clusters
-//	steps.go    carries out the faults and the operator's actions
+//	steps.go    runs the faults and the operator's actions
 //	accounts.go an actor type in two schema versions
-//	worker.go   carries out the work, and has its model
+//	worker.go   the workload and its model
 //
 // The same seed always leads to the same script. But the order in which goroutines run is not
 // fixed, so a rare failure may need several runs of its seed.

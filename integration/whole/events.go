@@ -15,8 +15,8 @@ import (
 	"chainmail/rpc"
 )
 
-// carryOut carries out an event, and undoes it after e.Lasts.
-func (w *world) carryOut(e Event) {
+// runEvent waits until an event is due, runs it, and undoes it after e.Lasts.
+func (w *world) runEvent(e Event) {
 	time.Sleep(time.Until(w.began.Add(e.At)))
 	w.log.Info("event", "what", e.String())
 	id, to := fmt.Sprint("m", e.Who), fmt.Sprint("m", e.Whom)
@@ -38,42 +38,42 @@ func (w *world) carryOut(e Event) {
 		}
 		w.breakFor(e.Lasts, all...)
 	case Split:
-		w.breakFor(e.Lasts, w.split()...)
+		w.breakFor(e.Lasts, w.linksBetweenPairs()...)
 	case Kill:
-		if w.mayGo(e.Who) {
+		if w.awaitSafeToStop(e.Who) {
 			w.kill(e.Who)
 			w.wg.Go(w.probe)
-			w.again(e)
+			w.restartAfter(e)
 		}
 	case Terminate:
-		if w.mayGo(e.Who) {
+		if w.awaitSafeToStop(e.Who) {
 			w.shutDown(e.Who, !w.script.Durable) // as the cluster command does on SIGTERM
-			w.again(e)
+			w.restartAfter(e)
 		}
 	case JoinRing, MissingType:
-		w.enter(w.add(e.What == MissingType))
-	case EnterDie:
+		w.joinRing(w.add(e.What == MissingType))
+	case JoinAndDie:
 		i := w.add(false)
-		w.wg.Go(func() { w.enter(i) })
+		w.wg.Go(func() { w.joinRing(i) })
 		time.Sleep(e.Lasts)
-		if w.joined(i) && !w.mayGo(i) {
+		if w.isOnRing(i) && !w.awaitSafeToStop(i) {
 			return // it may have the only copies of some keys
 		}
-		w.leaveAlone(i)
+		w.allowOffRing(i)
 		w.kill(i)
-	case Visit:
-		w.visit(e)
+	case Standby:
+		w.runStandby(e)
 	case Stray:
-		w.stray(e)
+		w.runStray(e)
 	case Hang, Break:
-		w.spoil(e)
-	case Recount:
-		w.recount(e.Who)
+		w.injectDiskFault(e)
+	case SetReplicas:
+		w.setReplicas(e.Who)
 	}
 }
 
-// split returns all links except those within a pair of members.
-func (w *world) split() (out []link) {
+// linksBetweenPairs returns all links except those within a pair of members.
+func (w *world) linksBetweenPairs() (out []link) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for i, a := range w.members {
@@ -88,43 +88,47 @@ func (w *world) split() (out []link) {
 
 func (w *world) breakFor(d time.Duration, links ...link) {
 	for _, l := range links {
-		w.link(l.from, l.to, true)
+		w.setBroken(l.from, l.to, true)
 	}
 	w.wg.Go(w.probe)
 	time.Sleep(d)
 	for _, l := range links {
-		w.link(l.from, l.to, false)
+		w.setBroken(l.from, l.to, false)
 	}
 	w.probe()
 }
 
-// again starts a stopped member after e.Lasts. If that is 0, the member is gone permanently.
-func (w *world) again(e Event) {
+// restartAfter starts a stopped member after e.Lasts. If that is 0, the member is gone permanently.
+func (w *world) restartAfter(e Event) {
 	if e.Lasts == 0 {
-		w.leaveAlone(e.Who)
+		w.allowOffRing(e.Who)
 		return
 	}
 	time.Sleep(e.Lasts)
 	w.start(e.Who)
 }
 
-// joined reports whether a member is on the ring.
-func (w *world) joined(i int) bool {
+// isOnRing reports whether a member is on the ring.
+func (w *world) isOnRing(i int) bool {
 	n := w.newest()
 	return n != nil && membership.In(coordinator.Of(n).Placement().Base, fmt.Sprint("m", i))
 }
 
-// leaveAlone notes that a member need not be on the ring any more.
-func (w *world) leaveAlone(i int) { w.mu.Lock(); defer w.mu.Unlock(); w.members[i].ringed = false }
+// allowOffRing notes that a member need not be on the ring any more.
+func (w *world) allowOffRing(i int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.members[i].wantOnRing = false
+}
 
-// mayGo waits until a member can be spared, and reports whether it can. Like an operator, it asks
-// the others whether they are ready. A member may take its copies with it, and the cluster can lose
-// those of only one member at a time.
-func (w *world) mayGo(i int) bool {
+// awaitSafeToStop waits until the cluster is stable, and reports whether member i may be stopped.
+// Like an operator, it asks the others whether they are ready. A member may lose its copies when it
+// stops, and the cluster survives that for only one member at a time.
+func (w *world) awaitSafeToStop(i int) bool {
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
-		if w.calm() == nil {
+		if w.checkStable() == nil {
 			w.mu.Lock()
-			ok := w.members[i].up && w.members[i].ringed
+			ok := w.members[i].up && w.members[i].wantOnRing
 			w.mu.Unlock()
 			n := w.newest()
 			return ok && n != nil && len(coordinator.Of(n).Placement().Base) > 2
@@ -133,8 +137,8 @@ func (w *world) mayGo(i int) bool {
 	return false
 }
 
-// calm returns what must still happen before another member may go, or nil.
-func (w *world) calm() error {
+// checkStable returns an error while it is not safe to stop another member.
+func (w *world) checkStable() error {
 	n := w.newest()
 	if n == nil {
 		return errors.New("no member runs")
@@ -151,13 +155,13 @@ func (w *world) calm() error {
 		return fmt.Errorf("the link from %s to %s is broken", l.from, l.to)
 	}
 	for _, m := range all { // a member that is gone permanently counts as a replica until it is removed from the ring
-		if !m.ringed {
+		if !m.wantOnRing {
 			if !m.up && membership.In(p.Base, m.id) {
 				return fmt.Errorf("%s is dead and still on the ring", m.id)
 			}
 			continue
 		}
-		if !m.up || m.sick {
+		if !m.up || m.diskFaulty {
 			return fmt.Errorf("%s does not run", m.id)
 		}
 		if !membership.In(p.Base, m.id) {
@@ -175,7 +179,7 @@ func (w *world) calm() error {
 // shutDown stops a member gracefully, and ends its process. With leave, it leaves the cluster first.
 func (w *world) shutDown(i int, leave bool) {
 	w.mu.Lock()
-	w.members[i].leaves = true
+	w.members[i].stopping = true
 	m := *w.members[i]
 	w.mu.Unlock()
 	if leave {
@@ -189,15 +193,15 @@ func (w *world) shutDown(i int, leave bool) {
 	w.kill(i)
 }
 
-// enter starts a new member and puts it on the ring.
-func (w *world) enter(i int) {
+// joinRing starts a new member and puts it on the ring.
+func (w *world) joinRing(i int) {
 	m := w.start(i)
 	if m == nil {
 		return
 	}
 	w.mu.Lock()
 	node := m.node
-	m.ringed = !m.missingType
+	m.wantOnRing = !m.missingType
 	w.mu.Unlock()
 	for {
 		ctx, done := context.WithTimeout(context.Background(), 30*time.Second)
@@ -207,18 +211,18 @@ func (w *world) enter(i int) {
 			return
 		}
 		w.mu.Lock()
-		on := m.ringed && m.up
+		on := m.wantOnRing && m.up
 		w.mu.Unlock()
-		if !on || time.Since(w.began) > w.script.Length+healIn {
+		if !on || time.Since(w.began) > w.script.Length+healTimeout {
 			return
 		}
 		time.Sleep(time.Second)
 	}
 }
 
-// visit starts a member that only follows the log, and kills it. It must be possible to remove the
-// dead member like any other.
-func (w *world) visit(e Event) {
+// runStandby starts a member that only follows the Raft log, and kills it. It must be possible to
+// remove the dead member like any other.
+func (w *world) runStandby(e Event) {
 	i := w.add(false)
 	m := w.start(i)
 	if m == nil {
@@ -249,21 +253,22 @@ func (w *world) visit(e Event) {
 			done()
 		}
 	}
-	if w.calm() == nil {
+	if w.checkStable() == nil {
 		w.found.add("standby", "%s followed the log, died, and cannot be removed: %v", m.id, err)
 	}
 }
 
-// recount changes the replica count of the ledgers. It keeps trying for a minute, because another
+// setReplicas changes the replica count of the ledgers. It keeps trying for a minute, because another
 // change may have to end first.
-func (w *world) recount(replicas int) {
+func (w *world) setReplicas(replicas int) {
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(time.Second) {
 		n := w.newest()
 		if n == nil || coordinator.Of(n).Placement().Count(ledgerType) == replicas {
 			continue
 		}
 		ctx, done := context.WithTimeout(context.Background(), 5*time.Second)
-		_, err := n.Coordinator().Submit(ctx, admin.ChangeRequest{Replicas: []admin.Count{{Type: ledgerType, Replicas: replicas}}, By: "whole"})
+		q := admin.ChangeRequest{Replicas: []admin.Count{{Type: ledgerType, Replicas: replicas}}, By: "whole"}
+		_, err := n.Coordinator().Submit(ctx, q)
 		done()
 		if err == nil {
 			return
@@ -271,9 +276,9 @@ func (w *world) recount(replicas int) {
 	}
 }
 
-// stray runs a second process with a member's id, its own address and no state. It must not take
+// runStray runs a second process with a member's id, its own address and no state. It must not take
 // the member's place.
-func (w *world) stray(e Event) {
+func (w *world) runStray(e Event) {
 	w.mu.Lock()
 	m := w.members[e.Who]
 	s := &member{id: m.id, host: w.net.Host(fmt.Sprint("stray", e.Who))}
@@ -292,10 +297,10 @@ func (w *world) stray(e Event) {
 	for end := time.Now().Add(e.Lasts); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
 		n := w.newest()
 		w.mu.Lock()
-		alone := !m.up || m.leaves || m.node.Err() != nil // its place is free
-		m.robbed = m.robbed || alone
+		vacant := !m.up || m.stopping || m.node.Err() != nil // the second process may take its place
+		m.replaced = m.replaced || vacant
 		w.mu.Unlock()
-		if n == nil || alone {
+		if n == nil || vacant {
 			break
 		}
 		for _, x := range coordinator.Of(n).Status().Servers {
@@ -313,9 +318,9 @@ func (w *world) stray(e Event) {
 
 var errDisk = errors.New("input/output error")
 
-// spoil makes a disk hang or fail. A member that fails because of that is started again with a good
+// injectDiskFault makes a disk hang or fail. A member that fails because of that is started again with a good
 // disk.
-func (w *world) spoil(e Event) {
+func (w *world) injectDiskFault(e Event) {
 	w.mu.Lock()
 	m := w.members[e.Who]
 	d := m.disk
@@ -323,15 +328,15 @@ func (w *world) spoil(e Event) {
 		w.mu.Unlock()
 		return
 	}
-	m.sick, m.lost = true, true
-	w.disturb(hangsIn)
+	m.diskFaulty, m.failedOver = true, true
+	w.allowDelay(diskHangDelay)
 	w.mu.Unlock()
 	w.noteLostMajorities()
 	defer func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		m.sick = false
-		w.disturb(0)
+		m.diskFaulty = false
+		w.allowDelay(0)
 		w.awaitReady(m)
 	}()
 	w.wg.Go(w.probe)

@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// FeatureScript is a run in which features meet each other and the actions of an operator. Workers use
-// all features all the time, while the steps are carried out one after the other.
+// FeatureScript is a run that combines features with each other and with the actions of an
+// operator. Workers use all features all the time, while the steps run one after the other.
 type FeatureScript struct {
 	Seed    uint64
 	Members int
@@ -40,7 +40,7 @@ const (
 	DeclareLost   StepKind = "lose two members and their newest writes"
 	Canary        StepKind = "try a new schema version and roll it back"
 	RollOut       StepKind = "roll a new schema version out"
-	EnterAndLeave StepKind = "add a member and remove it"
+	JoinAndLeave  StepKind = "add a member and remove it"
 )
 
 // NewFeatureScript draws the script of a seed.
@@ -48,7 +48,8 @@ func NewFeatureScript(seed uint64) *FeatureScript {
 	r := rand.New(rand.NewPCG(seed, 4))
 	s := &FeatureScript{Seed: seed, Members: pick(r, 3, 3, 5), Workers: 2 + r.IntN(3)}
 	for range 1 + r.IntN(4) {
-		kind := pick(r, CorrectClock, Partition, SwapAddress, SwapWiped, LoseWALBlocks, DeclareLost, DeclareLost, Canary, RollOut, EnterAndLeave)
+		kind := pick(r, CorrectClock, Partition, SwapAddress, SwapWiped, LoseWALBlocks, DeclareLost, DeclareLost,
+			Canary, RollOut, JoinAndLeave)
 		s.Steps = append(s.Steps, Step{kind, r.IntN(s.Members)})
 	}
 	return s
@@ -87,7 +88,7 @@ func RunFeatures(t testing.TB, s *FeatureScript, log hclog.Logger) string {
 	healthy := true
 	for i := 0; i < len(s.Steps) && healthy; i++ {
 		time.Sleep(stepPause)
-		healthy = f.carryOut(s.Steps[i])
+		healthy = f.runStep(s.Steps[i])
 	}
 	time.Sleep(stepPause)
 	stop()

@@ -35,7 +35,7 @@ type fleet struct {
 	members   []*process
 	other     *process
 	clusterID string
-	stamps    []string // that the other cluster has issued for the key stampKey
+	stamps    []string // issued by the other cluster for stampKey
 
 	mu     sync.Mutex // guards the next fields, and process.node
 	faults int        // odd while a step may make calls fail
@@ -47,7 +47,7 @@ type process struct {
 	id, disk, at string // at is the name of its host
 	schema       int
 	clockOffset  time.Duration
-	incarnation  uint64 // that it must have at its next start; 0: any
+	incarnation  uint64 // expected at its next start; 0: any
 	host         *chainmailtest.Host
 	node         *chainmail.Node // nil: it does not run
 }
@@ -102,8 +102,9 @@ func (f *fleet) tryStart(p *process) error {
 	p.host = f.net.Host(p.at)
 	c := chainmail.Config{
 		NodeID: p.id, ClusterName: "whole", BindAddr: chainmailtest.Address(p.at), Network: p.host, DataDir: p.disk,
-		BootstrapExpect: len(f.members), RetryJoin: f.addresses(), Types: append([]actor.Registered{lock.Type, queue.Type, dict.Type}, accounts[p.schema].typ),
-		Raft: chainmail.Raft{CommitTimeout: 200 * time.Millisecond}, TLS: chainmail.TLS{Mode: chainmail.TLSInsecure},
+		BootstrapExpect: len(f.members), RetryJoin: f.addresses(),
+		Types: append([]actor.Registered{lock.Type, queue.Type, dict.Type}, accounts[p.schema].typ),
+		Raft:  chainmail.Raft{CommitTimeout: 200 * time.Millisecond}, TLS: chainmail.TLS{Mode: chainmail.TLSInsecure},
 		Logger: logging.Slog(f.log.Named(filepath.Base(p.disk))),
 	}
 	if p == f.other {
@@ -135,7 +136,7 @@ func (f *fleet) start(ps ...*process) bool {
 	return true
 }
 
-// end ends a process. With orderly, it hands its keys over first.
+// end ends a process. If orderly is true, the member hands its keys over first.
 func (f *fleet) end(p *process, orderly bool) {
 	f.mu.Lock()
 	node := p.node
@@ -167,7 +168,7 @@ func (f *fleet) close() {
 
 // awaitReady reports whether processes become ready in time.
 func (f *fleet) awaitReady(ps ...*process) bool {
-	ctx, done := context.WithTimeout(context.Background(), healIn)
+	ctx, done := context.WithTimeout(context.Background(), healTimeout)
 	defer done()
 	for _, p := range ps {
 		if err := p.node.WaitReady(ctx); err != nil {
@@ -204,7 +205,7 @@ func (f *fleet) node(from int) *chainmail.Node {
 	return nil
 }
 
-// phase is the progress of the steps at some moment.
+// phase is a snapshot of the counters fleet.faults and fleet.losses.
 type phase struct{ faults, losses int }
 
 func (f *fleet) phase() phase {
@@ -213,13 +214,14 @@ func (f *fleet) phase() phase {
 	return phase{f.faults, f.losses}
 }
 
-// calmSince reports whether no step could make a call fail since a phase.
-func (f *fleet) calmSince(p phase) bool { return p.faults%2 == 0 && f.phase().faults == p.faults }
+// noFaultSince reports whether no step could make a call fail since a phase.
+func (f *fleet) noFaultSince(p phase) bool { return p.faults%2 == 0 && f.phase().faults == p.faults }
 
 // lostSince reports whether writes may have been lost since a phase.
 func (f *fleet) lostSince(p phase) bool { return p.losses%2 == 1 || f.phase().losses != p.losses }
 
-// during counts the beginning of a period, and returns the function that counts its end.
+// during increments a counter at the beginning of a period, and returns the function that
+// increments it at the end.
 func (f *fleet) during(counter *int) (end func()) {
 	count := func() {
 		f.mu.Lock()

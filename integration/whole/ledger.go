@@ -13,14 +13,14 @@ import (
 	"chainmail/rpc"
 )
 
-// entries is the state of an actor that counts how often each request has taken effect.
-type entries struct {
+// ledgerState is the state of an actor that counts how often each request has taken effect.
+type ledgerState struct {
 	Runs actor.Map[string, int]
 	Body []byte
 }
 
-// errNo is the error of a handler that refuses after it has changed the state.
-var errNo = errors.New("the handler refuses")
+// errRefused is the error of a handler that refuses after it has changed the state.
+var errRefused = errors.New("the handler refuses")
 
 // job is a message to a ledger.
 type job struct {
@@ -31,17 +31,17 @@ type job struct {
 	First  int64         // when the request was first sent, in Unix nanoseconds
 }
 
-// done is the answer to a job.
-type done struct {
+// jobResult is the answer to a job.
+type jobResult struct {
 	Runs   int // how often the job with this ID has run, including this time
 	Filler []byte
 }
 
 // ledgers is the actor type that a script tests.
 type ledgers struct {
-	typ  *actor.Type[entries]
-	do   *actor.Method[job, done]
-	pass *actor.Method[job, done]
+	typ  *actor.Type[ledgerState]
+	do   *actor.Method[job, jobResult]
+	pass *actor.Method[job, jobResult]
 	tick *actor.Method[actor.None, actor.None]
 	runs *actor.Method[actor.None, map[string]int]
 	w    *world
@@ -56,25 +56,26 @@ const (
 func newLedgers(w *world) *ledgers {
 	o := w.script.Type
 	l := &ledgers{w: w}
-	l.typ = actor.NewType(ledgerType, actor.Options[entries]{
-		Replicas: o.Replicas, Mailbox: o.Mailbox, DedupSize: o.DedupSize, DedupTTL: o.DedupTTL, Idle: o.Idle, Pipeline: o.Pipeline, LocalReads: o.LocalReads, OnFailure: o.OnFailure, Errors: map[uint16]error{1: errNo},
+	l.typ = actor.NewType(ledgerType, actor.Options[ledgerState]{
+		Replicas: o.Replicas, Mailbox: o.Mailbox, DedupSize: o.DedupSize, DedupTTL: o.DedupTTL, Idle: o.Idle,
+		Pipeline: o.Pipeline, LocalReads: o.LocalReads, OnFailure: o.OnFailure, Errors: map[uint16]error{1: errRefused},
 		OnDeactivate: l.ended,
 	})
 	l.do = actor.Handle(l.typ, "do", l.run)
-	l.tick = actor.Handle(l.typ, "tick", func(context.Context, *entries, actor.None) (actor.None, error) { return actor.None{}, nil })
-	l.pass = actor.Handle(l.typ, "pass", func(ctx context.Context, _ *entries, j job) (done, error) {
+	l.tick = actor.Handle(l.typ, "tick", func(context.Context, *ledgerState, actor.None) (actor.None, error) { return actor.None{}, nil })
+	l.pass = actor.Handle(l.typ, "pass", func(ctx context.Context, _ *ledgerState, j job) (jobResult, error) {
 		short, end := context.WithTimeout(ctx, j.Wait)
 		defer end()
-		j.Wait = 0 // it differs between attempts, and an id belongs to one message
+		j.Wait = 0 // it differs between attempts, and an idempotency key belongs to one message
 		return l.do.Ask(short, actor.Node(ctx), j.Next, j, rpc.WithIdempotencyKey(j.ID, time.Unix(0, j.First)))
 	})
-	l.runs = actor.Query(l.typ, "runs", func(_ context.Context, s *entries, _ actor.None) (map[string]int, error) {
+	l.runs = actor.Query(l.typ, "runs", func(_ context.Context, s *ledgerState, _ actor.None) (map[string]int, error) {
 		return maps.Collect(s.Runs.All()), nil
 	})
 	return l
 }
 
-func (l *ledgers) run(ctx context.Context, s *entries, j job) (done, error) {
+func (l *ledgers) run(ctx context.Context, s *ledgerState, j job) (jobResult, error) {
 	n, _ := s.Runs.Get(j.ID)
 	s.Runs.Set(j.ID, n+1)
 	o := l.w.script.Type
@@ -84,17 +85,17 @@ func (l *ledgers) run(ctx context.Context, s *entries, j job) (done, error) {
 	if l.w.script.Timers {
 		time.Sleep(timerJob) // meanwhile the timer of the previous message becomes due
 		if err := actor.After(ctx, "tick", 20*time.Millisecond, l.tick, actor.None{}); err != nil {
-			return done{}, err
+			return jobResult{}, err
 		}
 	}
 	if j.Refuse {
-		return done{}, errNo
+		return jobResult{}, errRefused
 	}
-	return done{n + 1, make([]byte, o.Answer)}, nil
+	return jobResult{n + 1, make([]byte, o.Answer)}, nil
 }
 
-// ended is the OnDeactivate hook. It checks that the hook can still find out its key.
-func (l *ledgers) ended(ctx context.Context, _ *entries, reason string) {
+// ended is the OnDeactivate hook. It checks that actor.Current works there.
+func (l *ledgers) ended(ctx context.Context, _ *ledgerState, reason string) {
 	if actor.Current(ctx) == nil {
 		l.w.found.add("hook", "OnDeactivate of %s (%s) does not know its key: actor.Current returned nil", ledgerType, reason)
 	}
@@ -114,21 +115,21 @@ type request struct {
 	sent     bool   // at least once, by its caller
 }
 
-// book is the model of all ledgers. Each request takes effect at most once, and every answer must
-// tell the truth about that.
-type book struct {
+// ledgerModel is the model of all ledgers. Each request takes effect at most once, and every answer
+// must be consistent with whether it did.
+type ledgerModel struct {
 	kept bool // failed handlers keep what they changed
 
 	mu  sync.Mutex
 	all []*request
 }
 
-func (b *book) add(r *request) { b.mu.Lock(); defer b.mu.Unlock(); b.all = append(b.all, r) }
+func (b *ledgerModel) add(r *request) { b.mu.Lock(); defer b.mu.Unlock(); b.all = append(b.all, r) }
 
-func (b *book) begin(r *request) { b.mu.Lock(); defer b.mu.Unlock(); r.open++ }
+func (b *ledgerModel) begin(r *request) { b.mu.Lock(); defer b.mu.Unlock(); r.open++ }
 
 // end compares the answer to one attempt with the model.
-func (b *book) end(r *request, answer done, err error) error {
+func (b *ledgerModel) end(r *request, answer jobResult, err error) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	r.open--
@@ -138,7 +139,7 @@ func (b *book) end(r *request, answer done, err error) error {
 		if answer.Runs != 1 {
 			return fmt.Errorf("request %s of %s/%s ran %d times", r.id, ledgerType, r.key, answer.Runs)
 		}
-	case errors.Is(err, errNo):
+	case errors.Is(err, errRefused):
 		r.refused = err
 	case notRun(err):
 		r.notRun = err
@@ -149,13 +150,14 @@ func (b *book) end(r *request, answer done, err error) error {
 }
 
 // check compares how often the requests of a key took effect with what their callers were told.
-func (b *book) check(key string, runs map[string]int) (out []error) {
+func (b *ledgerModel) check(key string, runs map[string]int) (out []error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, r := range b.all {
 		n := runs[r.id]
 		bad := func(format string, args ...any) {
-			out = append(out, fmt.Errorf("request %s of %s/%s took effect %d times: "+format, append([]any{r.id, ledgerType, key, n}, args...)...))
+			args = append([]any{r.id, ledgerType, key, n}, args...)
+			out = append(out, fmt.Errorf("request %s of %s/%s took effect %d times: "+format, args...))
 		}
 		switch {
 		case r.key != key || r.open > 0:
@@ -174,7 +176,7 @@ func (b *book) check(key string, runs map[string]int) (out []error) {
 
 var errClass = errors.New("an error has the wrong class")
 
-func (b *book) whenRefused() int {
+func (b *ledgerModel) whenRefused() int {
 	if b.kept {
 		return 1
 	}
@@ -182,7 +184,7 @@ func (b *book) whenRefused() int {
 }
 
 // size returns an upper bound for the bytes that the requests of a key take in its state.
-func (b *book) size(key string) (n int) {
+func (b *ledgerModel) size(key string) (n int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, r := range b.all {
@@ -194,7 +196,7 @@ func (b *book) size(key string) (n int) {
 }
 
 // keys returns the keys of all requests.
-func (b *book) keys() (out []string) {
+func (b *ledgerModel) keys() (out []string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, r := range b.all {

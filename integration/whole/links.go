@@ -17,9 +17,9 @@ const (
 	// linkWindow is the largest number of bytes under way on a connection of the test network. A
 	// delayed link carries that many bytes in each delay.
 	linkWindow = 256 << 10
-	// carriedIn is how long a link may take to carry the largest value. Calls may wait behind
+	// maxTransferTime is how long a link may take to carry the largest value. Calls may wait behind
 	// several such values.
-	carriedIn = answerIn / 4
+	maxTransferTime = maxLatency / 4
 )
 
 func newLinkStates(s *Script) linkStates {
@@ -40,10 +40,10 @@ func (s *linkStates) anyBroken() (link, bool) {
 // works reports whether a link is connected, and fast enough for the largest values. No protocol can
 // answer in time over a link without the bandwidth for what callers send.
 func (s *linkStates) works(l link) bool {
-	return s.cut[l] == 0 && time.Since(s.healedAt[l]) > connectIn && !s.tooSlow(l)
+	return s.cut[l] == 0 && time.Since(s.healedAt[l]) > reconnectDelay && !s.tooSlow(l)
 }
 
 // tooSlow reports whether a link has too little bandwidth for the largest values.
 func (s *linkStates) tooSlow(l link) bool {
-	return s.slow[l]*time.Duration(s.largest/linkWindow) > carriedIn
+	return s.slow[l]*time.Duration(s.largest/linkWindow) > maxTransferTime
 }

@@ -15,72 +15,74 @@ import (
 )
 
 const (
-	// answerIn is how long a call may take while no fault has an effect. A planned restart may
+	// maxLatency is how long a call may take while no fault has an effect. A planned restart may
 	// delay calls by the same time.
-	answerIn = 200 * time.Millisecond
+	maxLatency = 200 * time.Millisecond
 
-	// How long a fault may delay calls, as docs/guarantees.md promises. A call may take answerIn
-	// after that.
+	// These are the times by which a fault may delay calls, as docs/guarantees.md promises. A call
+	// may take maxLatency after that.
 
-	diedIn   = 300 * time.Millisecond  // a process died, so that its port refuses connections
-	silentIn = 1500 * time.Millisecond // a member does not answer, or cannot be reached over one link
-	hangsIn  = 3 * time.Second         // a disk hangs
-	backIn   = 300 * time.Millisecond  // a lost member gets its keys back
+	crashDelay    = 300 * time.Millisecond  // a process died, so that its port refuses connections
+	silenceDelay  = 1500 * time.Millisecond // a member does not answer, or cannot be reached over one link
+	diskHangDelay = 3 * time.Second         // a disk hangs
+	failbackDelay = 300 * time.Millisecond  // a lost member gets its keys back
 
-	// learnIn is how long a member may use an old placement if the leader of the log cannot reach
+	// placementDelay is how long a member may use an old placement if the Raft leader cannot reach
 	// it. Other members tell it the new one. While a link is broken, a call that a handler makes
 	// gets the same extra time, because two members can take each other for the owner of a key for
 	// a while (seed 59).
-	learnIn = 700 * time.Millisecond
+	placementDelay = 700 * time.Millisecond
 	// maxTrips is how often a call may cross a slow link. The call goes to the owner, from there
 	// to the replicas, and back. Before that the owner may have to learn a placement and to
 	// activate the key.
 	maxTrips = 8
-	// connectIn is how long members may take to connect over a repaired link. They pause for up to
+	// reconnectDelay is how long members may take to connect over a repaired link. They pause for up to
 	// 2 s between two attempts.
-	connectIn = 2200 * time.Millisecond
+	reconnectDelay = 2200 * time.Millisecond
 )
 
-// disturb notes that a fault may delay calls for the time d from now on. The caller holds mu.
-func (w *world) disturb(d time.Duration) {
-	if end := time.Now().Add(d); end.After(w.settled) {
-		w.settled = end
+// allowDelay notes that a fault may delay calls for the time d from now on. The caller holds mu.
+func (w *world) allowDelay(d time.Duration) {
+	if end := time.Now().Add(d); end.After(w.delaysEnd) {
+		w.delaysEnd = end
 	}
 }
 
-// judge checks a call against the promise of progress: where a key's replicas have a connected
+// checkProgress checks a call against the progress guarantee: if a key's replicas have a connected
 // majority, calls succeed within a bound. If a fault could delay the call, the bound counts from
 // the end of that delay.
-func (w *world) judge(m *member, typ, key string, began time.Time, l limit, err error) {
+func (w *world) checkProgress(m *member, typ, key string, began time.Time, l expectation, err error) {
 	took := time.Since(began)
 	_, placed := w.versions()
 	w.mu.Lock()
-	settled, bound := w.settled, w.bound(l, placed != l.placed)
-	lacked, since := w.lacked[path{m.id, typ, key}]
+	settled, bound := w.delaysEnd, w.latencyBound(l, placed != l.oldestVersion)
+	lostAt, lost := w.majorityLostAt[path{m.id, typ, key}]
 	w.mu.Unlock()
 	due := began
 	if settled.After(began) {
 		due = settled
 	}
 	late := time.Since(due) > bound
-	ended := l.given <= bound || l.cut > 0 && l.cut <= bound || l.inner && took <= innerCallTimeout+bound // the call's own time was too short
+	// A call may fail if its own deadline is within the bound.
+	ended := l.timeout <= bound || l.cancelAfter > 0 && l.cancelAfter <= bound || l.nested && took <= innerCallTimeout+bound
 	switch {
-	case err == nil && !late, answered(err), refused(err), ended, l.free != "":
+	case err == nil && !late, answered(err), refused(err), ended, l.mayFail != "":
 		return
-	case since && !lacked.Before(began): // it may have waited until the fault ended
+	case lost && !lostAt.Before(began): // it may have waited until the fault ended
 		return
 	case !late && settled.After(began): // the member that had the call may have been lost
 		return
 	}
-	if why := w.excuse(m, typ, key); why != "" {
+	if why := w.reasonToFail(m, typ, key); why != "" {
 		return
 	}
 	kind := "progress"
-	if l.given == century && took >= waitTimeout {
+	if l.timeout == century && took >= waitTimeout {
 		kind = "century"
 	}
-	w.found.add(kind, "a call from %s to %s/%s failed or was slow, although a connected majority of its replicas runs, and no fault had an effect since %s: it took %s of %s: %v",
-		m.id, typ, key, time.Since(settled).Truncate(time.Millisecond), took, l.given, err)
+	w.found.add(kind, "a call from %s to %s/%s failed or was slow, although a connected majority of its replicas runs, "+
+		"and no fault had an effect since %s: it took %s of %s: %v",
+		m.id, typ, key, time.Since(settled).Truncate(time.Millisecond), took, l.timeout, err)
 }
 
 // noteLostMajorities notes which keys have no connected majority now that a fault has begun. A call that is
@@ -91,10 +93,11 @@ func (w *world) noteLostMajorities() {
 	w.mu.Unlock()
 	for _, m := range all {
 		for i := range w.script.Keys {
-			for _, p := range []path{{m.id, kinds.KV, fmt.Sprint("k", i)}, {m.id, ledgerType, fmt.Sprint("l", i)}, {m.id, ledgerType, fmt.Sprint("v", i)}} {
-				if w.excuse(m, p.typ, p.key) != "" {
+			for _, p := range []path{{m.id, kinds.KV, fmt.Sprint("k", i)},
+				{m.id, ledgerType, fmt.Sprint("l", i)}, {m.id, ledgerType, fmt.Sprint("v", i)}} {
+				if w.reasonToFail(m, p.typ, p.key) != "" {
 					w.mu.Lock()
-					w.lacked[p] = time.Now()
+					w.majorityLostAt[p] = time.Now()
 					w.mu.Unlock()
 				}
 			}
@@ -106,32 +109,33 @@ func (w *world) noteLostMajorities() {
 func (w *world) probe() {
 	var wg sync.WaitGroup
 	for _, m := range w.running() {
-		for _, r := range w.values {
+		for _, r := range w.registers {
 			wg.Go(func() {
-				began, l := time.Now(), limit{given: usual, free: w.excuse(m, kinds.KV, r.key)}
-				l.placed, _ = w.versions()
-				l.sent = w.load.begin(0, kinds.KV+"/"+r.key)
+				began, l := time.Now(), expectation{timeout: defaultTimeout, mayFail: w.reasonToFail(m, kinds.KV, r.key)}
+				l.oldestVersion, _ = w.versions()
+				l.sent = w.limitModel.begin(0, kinds.KV+"/"+r.key)
 				_, _, err := m.node.KV().Get(context.Background(), r.key)
-				w.load.end(l.sent, began.Add(usual), err)
-				w.judge(m, kinds.KV, r.key, began, l, err)
+				w.limitModel.end(l.sent, began.Add(defaultTimeout), err)
+				w.checkProgress(m, kinds.KV, r.key, began, l, err)
 			})
 		}
 	}
 	wg.Wait()
 }
 
+// answered reports whether an error is a regular answer of the actor.
 func answered(err error) bool {
-	return errors.Is(err, errNo) || errors.Is(err, rpc.ErrNotFound) || errors.Is(err, rpc.ErrStampMismatch)
+	return errors.Is(err, errRefused) || errors.Is(err, rpc.ErrNotFound) || errors.Is(err, rpc.ErrStampMismatch)
 }
 
-// refused reports whether an error comes from a limit or from an invalid call. Other checks judge
+// refused reports whether an error comes from a limit or from an invalid call. checkLimits covers
 // such errors.
 func refused(err error) bool {
 	return errors.Is(err, rpc.ErrRejected) || errors.Is(err, rpc.ErrOverloaded)
 }
 
-// excuse returns why a call may fail now, or "" if it must succeed.
-func (w *world) excuse(m *member, typ, key string) string {
+// reasonToFail returns why a call may fail now, or "" if it must succeed.
+func (w *world) reasonToFail(m *member, typ, key string) string {
 	n := w.newest()
 	if n == nil {
 		return "no member runs"
@@ -142,40 +146,42 @@ func (w *world) excuse(m *member, typ, key string) string {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	switch x := w.members[w.number(m.id)]; {
+	switch x := w.members[w.indexOf(m.id)]; {
 	case !x.serves():
 		return "the caller's member is down, starts or stops"
 	case !w.majority(m.id, loc.Replicas) || !w.majority(m.id, loc.Next):
 		return "the replicas have no connected majority"
-	case w.needsNarrowLink(m.id, loc.Owner, loc.Replicas) || w.needsNarrowLink(m.id, loc.Owner, loc.Next):
-		return "the owner is behind a link that is too narrow"
+	case w.needsSlowLink(m.id, loc.Owner, loc.Replicas) || w.needsSlowLink(m.id, loc.Owner, loc.Next):
+		return "the owner is behind a link that is too slow"
 	}
 	return ""
 }
 
-// needsNarrowLink reports whether a call reaches the owner, or the owner a majority of the
-// replicas, only over a narrow link. Heartbeats pass such a link, so the key keeps its owner.
-func (w *world) needsNarrowLink(from, owner string, replicas []string) bool {
-	narrow := func(id string) bool { return w.links.tooSlow(link{owner, id}) || w.links.tooSlow(link{id, owner}) }
-	if narrow(from) {
+// needsSlowLink reports whether a call reaches the owner, or the owner a majority of the replicas,
+// only over a link with too little bandwidth. Heartbeats pass such a link, so the key keeps its
+// owner.
+func (w *world) needsSlowLink(from, owner string, replicas []string) bool {
+	tooSlow := func(id string) bool { return w.links.tooSlow(link{owner, id}) || w.links.tooSlow(link{id, owner}) }
+	if tooSlow(from) {
 		return true
 	}
-	return slices.ContainsFunc(replicas, narrow) && !w.majority(owner, replicas)
+	return slices.ContainsFunc(replicas, tooSlow) && !w.majority(owner, replicas)
 }
 
 // serves reports whether a member has been ready since it was started, is not about to stop, and
 // has a disk that works.
-func (m *member) serves() bool { return m.up && m.ready && !m.leaves && !m.sick }
+func (m *member) serves() bool { return m.up && m.ready && !m.stopping && !m.diskFaulty }
 
-// bound returns how long a call may take while no fault is new. news means that some members had to
-// learn a placement. The caller holds mu.
-func (w *world) bound(l limit, fresh bool) time.Duration {
-	d := answerIn
+// latencyBound returns how long a call may take once the faults so far may no longer delay it.
+// newPlacement means that some members had to learn a placement during the call. The caller holds
+// mu.
+func (w *world) latencyBound(l expectation, newPlacement bool) time.Duration {
+	d := maxLatency
 	if w.script.Timers { // handlers sleep for timerJob
-		d += time.Duration(w.load.waited(l.sent)+1) * timerJob
+		d += time.Duration(w.limitModel.waited(l.sent)+1) * timerJob
 	}
-	if _, broken := w.links.anyBroken(); broken && (fresh || l.inner) {
-		d += learnIn
+	if _, broken := w.links.anyBroken(); broken && (newPlacement || l.nested) {
+		d += placementDelay
 	}
 	var slowest time.Duration
 	for _, s := range w.links.slow {
@@ -184,18 +190,19 @@ func (w *world) bound(l limit, fresh bool) time.Duration {
 	return d + maxTrips*slowest
 }
 
-// majority reports whether more than half of a set of members run, reach each other, and have
-// working links from and to one more member.
+// majority reports whether more than half of a set of members serve, and are connected to each
+// other and to the member from.
 func (w *world) majority(from string, set []string) bool {
 	return len(set) > 0 && w.clique(nil, from, set, len(set)/2+1)
 }
 
+// clique reports whether have can be extended by need members of rest, all connected to each other.
 func (w *world) clique(have []string, from string, rest []string, need int) bool {
 	if need == 0 {
 		return true
 	}
 	for i, id := range rest {
-		fits := w.linked(from, id) && !slices.ContainsFunc(have, func(o string) bool { return !w.linked(o, id) })
+		fits := w.connected(from, id) && !slices.ContainsFunc(have, func(o string) bool { return !w.connected(o, id) })
 		if fits && w.clique(append(slices.Clip(have), id), from, rest[i+1:], need-1) {
 			return true
 		}
@@ -203,14 +210,14 @@ func (w *world) clique(have []string, from string, rest []string, need int) bool
 	return false
 }
 
-// linked reports whether two members run, with disks that work, and reach each other.
-func (w *world) linked(a, b string) bool {
-	x, y := w.members[w.number(a)], w.members[w.number(b)]
+// connected reports whether two members run, with disks that work, and reach each other.
+func (w *world) connected(a, b string) bool {
+	x, y := w.members[w.indexOf(a)], w.members[w.indexOf(b)]
 	return x.serves() && y.serves() && (a == b || w.links.works(link{a, b}) && w.links.works(link{b, a}))
 }
 
-// number returns the index of a member in w.members.
-func (w *world) number(id string) int {
+// indexOf returns the index of a member in w.members.
+func (w *world) indexOf(id string) int {
 	return slices.IndexFunc(w.members, func(m *member) bool { return m.id == id })
 }
 

@@ -21,7 +21,7 @@ type register struct {
 	mu     sync.Mutex
 	writes map[string]*write // by the name at the start of the value
 	stamps map[core.Stamp]*write
-	floor  core.Stamp // the newest stamp that a finished call has shown
+	floor  core.Stamp // the newest stamp that a finished call has returned
 }
 
 // write is one put or compare-and-swap.
@@ -73,7 +73,8 @@ func (r *register) wrote(w *write, floor core.Stamp, text string, err error) err
 		return fmt.Errorf("put %s of kv/%s returned the stamp %q: %w", w.name, r.key, text, err)
 	}
 	if !floor.Less(s) {
-		return fmt.Errorf("put %s of kv/%s returned stamp %s, which is not above %s that was seen before it began", w.name, r.key, text, floor.String())
+		return fmt.Errorf("put %s of kv/%s returned stamp %s, which is not above %s that was seen before it began",
+			w.name, r.key, text, floor.String())
 	}
 	return r.note(w, s)
 }
@@ -91,7 +92,8 @@ func (r *register) read(floor core.Stamp, value []byte, text string, err error) 
 	name, _, _ := bytes.Cut(value, []byte("|"))
 	w := r.writes[string(name)]
 	if w == nil || !bytes.Equal(value, w.value()) {
-		return fmt.Errorf("get of kv/%s returned a value that nobody wrote: %d bytes that begin with %q", r.key, len(value), value[:min(len(value), 24)])
+		return fmt.Errorf("get of kv/%s returned a value that nobody wrote: %d bytes that begin with %q",
+			r.key, len(value), value[:min(len(value), 24)])
 	}
 	s, err := parseStamp(text)
 	if err != nil {
@@ -124,13 +126,14 @@ var errStamps = errors.New("stamps are not unique")
 
 func (r *register) checkRefused(w *write) error {
 	if w.refused != nil && !w.stamp.IsZero() {
-		return fmt.Errorf("write %s of kv/%s took effect with stamp %s, although its caller was told that it was not run: %w", w.name, r.key, w.stamp.String(), w.refused)
+		return fmt.Errorf("write %s of kv/%s took effect with stamp %s, although its caller was told that it was not run: %w",
+			w.name, r.key, w.stamp.String(), w.refused)
 	}
 	return nil
 }
 
-// check checks the whole order of writes. No write may stand between a compare-and-swap and the
-// stamp that it expected.
+// check verifies the order of all writes. No write may lie between a compare-and-swap and the stamp
+// that it expected.
 func (r *register) check() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -143,7 +146,8 @@ func (r *register) check() error {
 	var last *write
 	for _, w := range all {
 		if w.swaps && last != nil && last.stamp != w.expect && w.expect.Less(last.stamp) {
-			return fmt.Errorf("compare-and-swap %s of kv/%s expected stamp %s and replaced %s of %s", w.name, r.key, w.expect.String(), last.stamp.String(), last.name)
+			return fmt.Errorf("compare-and-swap %s of kv/%s expected stamp %s and replaced %s of %s",
+				w.name, r.key, w.expect.String(), last.stamp.String(), last.name)
 		}
 		last = w
 	}

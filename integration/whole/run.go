@@ -23,7 +23,7 @@ func Run(t testing.TB, s *Script, log hclog.Logger) string {
 		callers.Go(func() { newCaller(w, i).run(ctx) })
 	}
 	for _, e := range s.Events {
-		w.wg.Go(func() { w.carryOut(e) })
+		w.wg.Go(func() { w.runEvent(e) })
 	}
 	time.Sleep(s.Length)
 	w.wg.Wait()
@@ -31,9 +31,9 @@ func Run(t testing.TB, s *Script, log hclog.Logger) string {
 	stop()
 	callers.Wait()
 	if healed {
-		time.Sleep(localAge)
+		time.Sleep(maxLocalReadAge)
 		w.readAll()
-		w.rest()
+		w.checkIdle()
 	}
 	return w.found.String()
 }
@@ -42,7 +42,7 @@ func Run(t testing.TB, s *Script, log hclog.Logger) string {
 func (w *world) bootstrap() {
 	for i := range w.script.Founders {
 		w.add(false)
-		w.members[i].ringed = true
+		w.members[i].wantOnRing = true
 	}
 	last := w.script.Founders - 1
 	for i := range last {

@@ -18,7 +18,7 @@ type Script struct {
 	Seed     uint64
 	Founders int           // members that form the cluster
 	Late     time.Duration // how much later the last founder starts
-	ByHand   bool          // a person names the founders; else they find each other
+	ByHand   bool          // an operator bootstraps the founders; otherwise they discover each other
 	Replicas int
 	Durable  bool
 	Limits   chainmail.Limits
@@ -30,8 +30,8 @@ type Script struct {
 	Keys     int
 	Big      int // bytes of some values
 	Length   time.Duration
-	Rest     time.Duration // quiet time after the work
-	Visitors int           // members that come and go in that time
+	Rest     time.Duration // idle time after the workload
+	Visitors int           // members that join and leave afterwards
 	Timers   bool          // ledgers set timers
 	Events   []Event
 }
@@ -45,34 +45,34 @@ type TypeOptions struct {
 	Answer              int // bytes of each answer
 	Idle                time.Duration
 	OnFailure           actor.Failure
-	DedupTTL            time.Duration // how long idempotency keys are remembered; callers also repeat older requests
+	DedupTTL            time.Duration // retention of idempotency keys; callers also repeat older requests
 }
 
-// Clock is the error of a member's clock.
+// Clock is the skew and drift of a member's clock.
 type Clock struct {
 	Offset time.Duration
-	Drift  int // nanoseconds in a millisecond
+	Drift  int // nanoseconds per millisecond
 }
 
 // What is a kind of fault or change.
 type What string
 
 const (
-	Cut         What = "cut"        // the link from Who to Whom breaks
-	CutBoth     What = "cut both"   // the link between Who and Whom breaks
-	Slow        What = "slow"       // messages from Who to Whom arrive later, by up to a second
-	Isolate     What = "isolate"    // all links of Who break
-	Split       What = "split"      // members reach each other only in pairs: the log has no majority, but some keys have one
-	Kill        What = "kill"       // Who is killed, and started again after Lasts; if that is 0, it stays dead
-	Terminate   What = "terminate"  // Who is told to stop, as by SIGTERM, and started again after Lasts
-	JoinRing    What = "enter"      // a new member enters
-	EnterDie    What = "enter, die" // a new member enters and is killed after Lasts
-	MissingType What = "lacking"    // a new member without the actor type enters
-	Visit       What = "visit"      // a new member follows the log without entering, is killed after Lasts, and is removed
-	Stray       What = "stray"      // a second process with the id of Who and an empty directory runs for Lasts
-	Hang        What = "hang"       // the disk of Who hangs for Lasts
-	Break       What = "break"      // the disk of Who fails
-	Recount     What = "recount"    // the actor type gets Who replicas
+	Cut         What = "cut"          // the link from Who to Whom breaks
+	CutBoth     What = "cut both"     // the link between Who and Whom breaks
+	Slow        What = "slow"         // messages from Who to Whom arrive later, by up to a second
+	Isolate     What = "isolate"      // all links of Who break
+	Split       What = "split"        // members reach each other only in pairs: Raft has no quorum, but some keys have one
+	Kill        What = "kill"         // Who is killed, and started again after Lasts; if that is 0, it stays dead
+	Terminate   What = "terminate"    // Who is told to stop, as by SIGTERM, and started again after Lasts
+	JoinRing    What = "join"         // a new member joins the ring
+	JoinAndDie  What = "join, die"    // a new member joins the ring and is killed after Lasts
+	MissingType What = "missing type" // a new member without the actor type joins the ring
+	Standby     What = "standby"      // a new member follows the Raft log as a standby, is killed after Lasts, and is removed
+	Stray       What = "stray"        // a second process with the id of Who and an empty directory runs for Lasts
+	Hang        What = "hang"         // the disk of Who hangs for Lasts
+	Break       What = "break"        // the disk of Who fails
+	SetReplicas What = "set replicas" // the actor type gets Who replicas
 )
 
 // Event is one fault or change of a script.
@@ -86,7 +86,7 @@ type Event struct {
 
 // String describes the event in one line.
 func (e Event) String() string {
-	if e.What == Recount {
+	if e.What == SetReplicas {
 		return fmt.Sprintf("%8s  %s to %d", e.At, e.What, e.Who)
 	}
 	s := fmt.Sprintf("%8s  %s m%d", e.At, e.What, e.Who)
@@ -108,8 +108,12 @@ func (e Event) delay() time.Duration { return e.Lasts / 60 }
 // String describes the script and all its events, for the report of a failure.
 func (s *Script) String() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "seed %d: %d founders, the last %s late, formed by hand %t; %d replicas, durable %t; type %+v\nlimits %+v, transfers %+v\n", s.Seed, s.Founders, s.Late, s.ByHand, s.Replicas, s.Durable, s.Type, s.Limits, s.Transfer)
-	fmt.Fprintf(&b, "clocks %v; %d callers, one call each %s, %d keys, values up to %d bytes; %s of work, %s of rest with %d guests; timers %t\n", s.Clocks, s.Callers, s.Pause, s.Keys, s.Big, s.Length, s.Rest, s.Visitors, s.Timers)
+	fmt.Fprintf(&b, "seed %d: %d founders, the last %s late, formed by hand %t; %d replicas, durable %t; type %+v\n"+
+		"limits %+v, transfers %+v\n",
+		s.Seed, s.Founders, s.Late, s.ByHand, s.Replicas, s.Durable, s.Type, s.Limits, s.Transfer)
+	fmt.Fprintf(&b, "clocks %v; %d callers, one call each %s, %d keys, values up to %d bytes; "+
+		"%s of work, %s idle, %d visitors; timers %t\n",
+		s.Clocks, s.Callers, s.Pause, s.Keys, s.Big, s.Length, s.Rest, s.Visitors, s.Timers)
 	for _, e := range s.Events {
 		fmt.Fprintf(&b, "%s\n", e)
 	}
@@ -122,7 +126,8 @@ func NewScript(seed uint64) *Script {
 	s := &Script{
 		Seed: seed, Founders: pick(r, 3, 3, 3, 1, 5), Replicas: pick(r, 3, 3, 2), Durable: r.IntN(4) == 0,
 		Callers: 2 + r.IntN(4), Pause: pick[time.Duration](r, 50, 200, 1000) * time.Millisecond, Keys: 2 + r.IntN(8),
-		Big: pick(r, 0, 0, 10_000, 1<<20), Length: time.Duration(60+r.IntN(120)) * time.Second, Rest: pick[time.Duration](r, 1, 10, 60) * time.Minute,
+		Big: pick(r, 0, 0, 10_000, 1<<20), Length: time.Duration(60+r.IntN(120)) * time.Second,
+		Rest: pick[time.Duration](r, 1, 10, 60) * time.Minute,
 		Type: TypeOptions{
 			Replicas: pick(r, 0, 0, 1, 2, 3), DedupSize: pick(r, 0, 0, 1, 4), Idle: pick[time.Duration](r, 0, 1, 10) * time.Second,
 			Pipeline: pick(r, 0, 0, 1, 3), LocalReads: r.IntN(4) == 0,
@@ -140,7 +145,7 @@ func NewScript(seed uint64) *Script {
 		}
 		s.Clocks = append(s.Clocks, c)
 	}
-	if r.IntN(6) == 0 { // the largest answers that are remembered, and a state that leaves little other room
+	if r.IntN(6) == 0 { // the largest answers in the dedup table, and a state that fills the rest
 		s.Type.Body, s.Type.Answer, s.Type.DedupSize, s.Keys = 2500<<10, 60<<10, 0, 1
 		if r.IntN(2) == 0 { // or the largest state, which a new member has to take over
 			s.Limits.State, s.Type.Body, s.Type.Answer = chainmail.MaxMessage, chainmail.MaxMessage-128<<10, 0
@@ -156,12 +161,13 @@ func NewScript(seed uint64) *Script {
 	}
 	s.drawEvents(r)
 	if r.IntN(3) == 0 {
-		s.Events = append(s.Events, Event{At: time.Duration(r.IntN(40)) * time.Second, What: Recount, Who: 1 + r.IntN(4)})
+		s.Events = append(s.Events, Event{At: time.Duration(r.IntN(40)) * time.Second, What: SetReplicas, Who: 1 + r.IntN(4)})
 	}
 	s.Type.DedupTTL = pick[time.Duration](r, 0, 10, 60) * time.Second
 	s.drawLimits(rand.New(rand.NewPCG(seed, 2)))
 	if r := rand.New(rand.NewPCG(seed, 3)); s.Founders == 5 && r.IntN(2) == 0 {
-		s.Events = append(s.Events, Event{At: time.Duration(10+r.IntN(50)) * time.Second, What: Split, Lasts: time.Duration(1+r.IntN(60)) * time.Second})
+		s.Events = append(s.Events, Event{At: time.Duration(10+r.IntN(50)) * time.Second, What: Split,
+			Lasts: time.Duration(1+r.IntN(60)) * time.Second})
 	}
 	return s
 }
@@ -184,15 +190,18 @@ func (s *Script) drawLimits(r *rand.Rand) {
 
 // drawEvents draws up to a handful of events, which may overlap.
 func (s *Script) drawEvents(r *rand.Rand) {
-	kinds := []What{Cut, CutBoth, CutBoth, Slow, Slow, Isolate, Kill, Kill, Terminate, JoinRing, JoinRing, EnterDie, MissingType, Stray, Hang, Hang, Break, Visit}
+	kinds := []What{Cut, CutBoth, CutBoth, Slow, Slow, Isolate, Kill, Kill, Terminate,
+		JoinRing, JoinRing, JoinAndDie, MissingType, Stray, Hang, Hang, Break, Standby}
 	at := time.Duration(0)
 	if s.Founders == 1 && r.IntN(2) == 0 { // it grows to three members and then loses the first one
 		at = 5 * time.Second
-		s.Events = append(s.Events, Event{At: time.Second, What: JoinRing}, Event{At: time.Second, What: JoinRing}, Event{At: 1500 * time.Millisecond, What: Kill})
+		s.Events = append(s.Events, Event{At: time.Second, What: JoinRing}, Event{At: time.Second, What: JoinRing},
+			Event{At: 1500 * time.Millisecond, What: Kill})
 	}
 	for range r.IntN(6) {
 		at += time.Duration(r.ExpFloat64() * float64(15*time.Second))
-		e := Event{At: at.Truncate(time.Millisecond), What: pick(r, kinds...), Who: r.IntN(s.Founders), Lasts: time.Duration(1+r.IntN(60)) * time.Second}
+		e := Event{At: at.Truncate(time.Millisecond), What: pick(r, kinds...), Who: r.IntN(s.Founders),
+			Lasts: time.Duration(1+r.IntN(60)) * time.Second}
 		e.Whom = (e.Who + 1 + r.IntN(max(s.Founders-1, 1))) % s.Founders
 		switch e.What {
 		case Hang, Break:
@@ -204,7 +213,7 @@ func (s *Script) drawEvents(r *rand.Rand) {
 			}
 		case JoinRing, MissingType:
 			e.Lasts = 0
-		case EnterDie:
+		case JoinAndDie:
 			e.Lasts = time.Duration(r.IntN(2000)) * time.Millisecond
 		}
 		s.Events = append(s.Events, e)

@@ -16,8 +16,8 @@ import (
 	"chainmail/engine/store"
 )
 
-// carryOut carries out a step. It reports whether the cluster is healthy afterwards.
-func (f *fleet) carryOut(s Step) bool {
+// runStep runs a step. It reports whether the cluster is healthy afterwards.
+func (f *fleet) runStep(s Step) bool {
 	f.log.Info("step", "what", s.Kind, "member", s.Who)
 	member := func(offset int) *process { return f.members[(s.Who+offset)%len(f.members)] }
 	var ok bool
@@ -30,8 +30,8 @@ func (f *fleet) carryOut(s Step) bool {
 		return old > 0 || f.restart(member(0), 1) && f.stayOnSchema(0) && f.restart(member(0), 0)
 	case RollOut:
 		return f.rollOut(member(0))
-	case EnterAndLeave:
-		return f.enterAndLeave()
+	case JoinAndLeave:
+		return f.joinAndLeave()
 	}
 	defer f.during(&f.faults)()
 	switch s.Kind {
@@ -45,11 +45,11 @@ func (f *fleet) carryOut(s Step) bool {
 		defer f.during(&f.losses)()
 		ok = f.declareLost(member(0), member(1), member(2))
 	}
-	time.Sleep(connectIn)
+	time.Sleep(reconnectDelay)
 	return ok && f.awaitReady(f.members...) && f.checkIdentities()
 }
 
-// restart restarts a member in an orderly way, with a schema version.
+// restart gracefully restarts a member with a schema version.
 func (f *fleet) restart(p *process, schema int) bool {
 	f.end(p, true)
 	p.schema = schema
@@ -95,13 +95,13 @@ func (f *fleet) rollOut(canary *process) bool {
 	return true
 }
 
-func (f *fleet) enterAndLeave() bool {
+func (f *fleet) joinAndLeave() bool {
 	name := fmt.Sprint("guest", time.Since(f.found.began).Milliseconds())
 	guest := f.newProcess(name, name)
 	guest.schema = f.members[0].schema
 	defer f.kill(guest)
 	return f.start(guest) &&
-		f.until("enter", func(ctx context.Context) error { return guest.node.JoinRing(ctx) }) &&
+		f.until("join the ring", func(ctx context.Context) error { return guest.node.JoinRing(ctx) }) &&
 		f.until("leave", func(ctx context.Context) error { return guest.node.Leave(ctx) })
 }
 
@@ -177,7 +177,7 @@ func (f *fleet) checkIdentities() bool {
 	return true
 }
 
-// wipe takes the disk of a dead process away.
+// wipe deletes the data directory of a dead process.
 func (f *fleet) wipe(p *process) {
 	if err := os.RemoveAll(p.disk); err != nil {
 		f.found.add("operator", "wipe %s: %v", p.id, err)
@@ -215,7 +215,7 @@ func (f *fleet) loseWALBlocks(p *process) bool {
 }
 
 // declareLost loses two members with their disks, while a third one has missed their newest writes.
-// If that leaves no majority of voters, the Raft log is formed again.
+// If that leaves no majority of voters, the Raft cluster is recovered.
 func (f *fleet) declareLost(stale *process, lost ...*process) bool {
 	f.kill(stale)
 	time.Sleep(2 * stepPause)

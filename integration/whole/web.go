@@ -16,19 +16,19 @@ import (
 	"chainmail/internal/api"
 )
 
-// names are keys that need escaping in a URL.
-var names = []string{"/", "a/b", "a b", "%2F", "a?b#c", "ä", "a//b"}
+// escapedKeys are keys that need escaping in a URL.
+var escapedKeys = []string{"/", "a/b", "a b", "%2F", "a?b#c", "ä", "a//b"}
 
-// web puts a value over HTTP, under a key that needs escaping.
-func (c *caller) web(m *member) {
-	name := pick(c.rnd, names...)
-	sent := c.w.load.begin(valueOverhead, kinds.KV+"/"+name)
+// putOverHTTP puts a value over HTTP, under a key that needs escaping.
+func (c *caller) putOverHTTP(m *member) {
+	name := pick(c.rnd, escapedKeys...)
+	sent := c.w.limitModel.begin(valueOverhead, kinds.KV+"/"+name)
 	a := serveHTTP(context.Background(), m.node, kinds.KV, name, "put", map[string]string{"value": fmt.Sprint(c.n)})
-	c.w.load.end(sent, time.Now().Add(usual), nil)
+	c.w.limitModel.end(sent, time.Now().Add(defaultTimeout), nil)
 	if a.Code < 200 || a.Code >= 500 { // faults may cause this
 		return
 	}
-	if a.Code == http.StatusTooManyRequests && c.w.load.full(kinds.KV, sent) {
+	if a.Code == http.StatusTooManyRequests && c.w.limitModel.full(kinds.KV, sent) {
 		return
 	}
 	if a.Code >= 300 {

@@ -17,15 +17,16 @@ var (
 	start   = flag.Uint64("start", 1, "first seed")
 	seeds   = flag.Uint64("seeds", 6, "number of seeds")
 	maximum = flag.Duration("for", 0, "end after this time; 0: run all seeds")
-	rest    = flag.Duration("rest", 0, "how long a cluster rests after its work, for example 48h; 0: as its seed says")
+	rest    = flag.Duration("rest", 0, "how long a cluster is idle after its workload, for example 48h; 0: as its seed says")
 	logs    = flag.Bool("logs", false, "write the logs of all members to stderr")
 )
 
 const (
-	// stuckAfter is the longest real time that a run may take, without the rest that -rest sets.
+	// stuckAfter is the longest real time that a run may take, without the idle time that -rest
+	// sets.
 	stuckAfter = 3 * time.Minute
-	// restPace is how many times faster than real time a cluster must rest.
-	restPace = 60
+	// minIdleSpeedup is how many times faster than real time an idle cluster must run.
+	minIdleSpeedup = 60
 )
 
 func TestWhole(t *testing.T) {
@@ -48,7 +49,7 @@ func TestWhole(t *testing.T) {
 
 func runSeed(t *testing.T, seed uint64, s fmt.Stringer, run func(*testing.T, hclog.Logger) string) {
 	began, name := time.Now(), t.Name()
-	stuck := time.AfterFunc(stuckAfter+*rest/restPace, func() {
+	stuck := time.AfterFunc(stuckAfter+*rest/minIdleSpeedup, func() {
 		panic(fmt.Sprintf("virtual time stands still, or a run takes too long\n%s", s))
 	})
 	defer stuck.Stop()

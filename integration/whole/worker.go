@@ -42,11 +42,11 @@ type worker struct {
 	rnd *rand.Rand
 	n   int // the last number that was used as a value
 
-	possible map[accountState]bool // of its account, as of the phase seen
+	possible map[accountState]bool // states that its account may have, as of the phase seen
 	seen     phase
 	saved    map[string]snapshot // by type
 	tokens   map[string]uint64   // the highest so far, by kind
-	stamps   map[string]bool     // that kv has issued for stampKey
+	stamps   map[string]bool     // issued by kv for stampKey
 	oldStamp string              // of a value that was replaced
 
 	stopWatcher func()
@@ -91,7 +91,7 @@ func (w *worker) run(ctx context.Context) {
 // outcome, it waits until the message can no longer take effect.
 func (w *worker) call(n *chainmail.Node, what string, f func(ctx context.Context, a actor.Asker) error) error {
 	began, through := w.f.phase(), pick[actor.Asker](w.rnd, n, w.f.client)
-	ctx, done := context.WithTimeout(context.Background(), usual)
+	ctx, done := context.WithTimeout(context.Background(), defaultTimeout)
 	defer done()
 	err := f(ctx, through)
 	var call *rpc.Error
@@ -99,7 +99,7 @@ func (w *worker) call(n *chainmail.Node, what string, f func(ctx context.Context
 		w.f.found.add("schema", "%s %s: %v", what, w.key, err)
 	}
 	failed := errors.Is(err, rpc.ErrUnavailable) || errors.Is(err, rpc.ErrUnknownOutcome)
-	if failed && through == actor.Asker(w.f.client) && w.f.calmSince(began) {
+	if failed && through == actor.Asker(w.f.client) && w.f.noFaultSince(began) {
 		w.f.found.add("progress", "%s %s has failed without a fault: %v", what, w.key, err)
 	}
 	if err != nil && !notRun(err) && !answered(err) {
@@ -120,7 +120,8 @@ func post(ctx context.Context, n *chainmail.Node, typ, key, method string, messa
 	return fmt.Errorf("status %d: %.200s", answer.Code, answer.Body)
 }
 
-// allowLosses lets the account have any earlier state, if writes may have been lost since the last look.
+// allowLosses lets the account have any earlier state, if writes may have been lost since its last
+// call.
 func (w *worker) allowLosses() {
 	now := w.f.phase()
 	if w.f.lostSince(w.seen) {
@@ -131,7 +132,8 @@ func (w *worker) allowLosses() {
 	w.seen = now
 }
 
-// write makes a call that changes the account. next returns the state that follows on a state.
+// write makes a call that changes the account. next returns the state after the call, given the
+// state before it.
 func (w *worker) write(next func(accountState) accountState, call func() error) {
 	w.allowLosses()
 	after := map[accountState]bool{}
@@ -200,7 +202,7 @@ func (w *worker) get(n *chainmail.Node) {
 
 // observe checks that a new watcher and a list agree with the model on whether the account exists.
 func (w *worker) observe(n *chainmail.Node) {
-	ctx, done := context.WithTimeout(context.Background(), usual)
+	ctx, done := context.WithTimeout(context.Background(), defaultTimeout)
 	defer done()
 	for e, err := range accountsV1.Watch(ctx, n, w.key, "") {
 		if err == nil {
@@ -227,8 +229,8 @@ func (w *worker) watch(ctx context.Context) {
 		began := w.f.phase()
 		for e, err := range accountsV1.Watch(ctx, w.f.client, w.key, "") {
 			if err != nil {
-				// A key that does not exist may be forgotten while it is unavailable.
-				expected := errors.Is(err, rpc.ErrCompacted) && (w.f.lostSince(began) || !last.exists && !w.f.calmSince(began))
+				// The tombstone of a key may be garbage-collected while the key is unavailable.
+				expected := errors.Is(err, rpc.ErrCompacted) && (w.f.lostSince(began) || !last.exists && !w.f.noFaultSince(began))
 				if !expected && ctx.Err() == nil {
 					w.f.found.add("watch", "the watcher of %s has ended: %v", w.key, err)
 					return
@@ -295,7 +297,7 @@ func (w *worker) remind(n *chainmail.Node) {
 		})
 		return err
 	})
-	for end := time.Now().Add(healIn); err == nil && !w.f.lostSince(began); time.Sleep(time.Second) {
+	for end := time.Now().Add(healTimeout); err == nil && !w.f.lostSince(began); time.Sleep(time.Second) {
 		got, err := accounts[0].reminded.Ask(context.Background(), w.f.client, w.key, actor.None{})
 		if err == nil && got == w.n {
 			return
@@ -341,7 +343,8 @@ func (w *worker) queue(n *chainmail.Node) {
 	})
 }
 
-// swap writes stampKey, and checks that neither a replaced stamp nor one of the other cluster counts.
+// swap writes stampKey, and checks that a compare-and-swap accepts neither a replaced stamp nor one
+// of the other cluster.
 func (w *worker) swap(n *chainmail.Node) {
 	ctx, began := context.Background(), w.f.phase()
 	stamp, err := n.KV().Put(ctx, stampKey, nil)
@@ -377,7 +380,7 @@ func (w *worker) callInvalid(n *chainmail.Node) {
 // finish checks the state after the last step.
 func (w *worker) finish() {
 	n, ctx := w.f.node(0), context.Background()
-	time.Sleep(usual) // an owner that was replaced may hold the watcher up
+	time.Sleep(defaultTimeout) // an owner that was replaced may delay the watcher
 	w.observe(n)
 	w.mu.Lock()
 	watched := w.watched

@@ -18,33 +18,33 @@ import (
 	"chainmail/internal/logging"
 )
 
-// world is the state of a running script. Its many methods are the steps that a script can have,
-// and the checks after them.
+// world is the state of a running Script. Its methods run the events, and check the calls and the
+// final state.
 type world struct {
-	script  *Script
-	log     hclog.Logger
-	dir     string
-	began   time.Time
-	found   findings
-	net     *chainmailtest.Network
-	types   *ledgers
-	book    book
-	load    *load
-	values  []*register
-	deleted []*register    // keys that callers also delete
-	wg      sync.WaitGroup // events under way
+	script      *Script
+	log         hclog.Logger
+	dir         string
+	began       time.Time
+	found       findings
+	net         *chainmailtest.Network
+	types       *ledgers
+	ledgerModel ledgerModel
+	limitModel  *limitModel
+	registers   []*register
+	deleted     []*register    // keys that callers also delete
+	wg          sync.WaitGroup // events under way
 
 	watches sync.WaitGroup // waits for members to become ready
 
-	mu      sync.Mutex
-	members []*member
-	links   linkStates
-	settled time.Time          // from this time on, the faults so far may not delay calls
-	lone    map[string]*member // by ledger: the member that died with the only copy
-	lacked  map[path]time.Time // when a fault last left a key without a connected majority
+	mu             sync.Mutex
+	members        []*member
+	links          linkStates
+	delaysEnd      time.Time          // from this time on, the faults so far may not delay calls
+	soleReplica    map[string]*member // by ledger: the member that died with the only copy
+	majorityLostAt map[path]time.Time // when a fault last left a key without a connected majority
 }
 
-// path is the way of a call from a member to a key.
+// path identifies the calls from one member to one key.
 type path struct{ from, typ, key string }
 
 // member is one member of the cluster. Its processes may come and go. The world's mu guards it.
@@ -54,24 +54,24 @@ type member struct {
 	node        *chainmail.Node
 	disk        *disk
 	up          bool
-	ringed      bool // it should be on the ring
+	wantOnRing  bool // it should be on the ring
 	ready       bool // it has been ready since it was started
-	leaves      bool // it was told to stop
+	stopping    bool // it was told to stop
 	missingType bool // it does not have the actor type
-	sick        bool // its disk hangs or fails
-	lost        bool // others took its keys without being asked, and it does not have them back yet
-	robbed      bool // a stray process may have taken its place, so that its copies count no more
+	diskFaulty  bool // its disk hangs or fails
+	failedOver  bool // its keys have failed over, and it does not have them back yet
+	replaced    bool // a stray process may have taken its place, so that its copies are lost
 }
 
 func newWorld(t testing.TB, s *Script, log hclog.Logger) *world {
 	w := &world{script: s, log: log, dir: fastDir(t), began: time.Now(), net: chainmailtest.NewNetwork(), links: newLinkStates(s),
-		lone: map[string]*member{}, lacked: map[path]time.Time{}}
+		soleReplica: map[string]*member{}, majorityLostAt: map[path]time.Time{}}
 	w.found.began = w.began
 	w.types = newLedgers(w)
-	w.load = newLoad(s)
-	w.book = book{kept: s.Type.OnFailure == actor.Keep}
+	w.limitModel = newLimitModel(s)
+	w.ledgerModel = ledgerModel{kept: s.Type.OnFailure == actor.Keep}
 	for i := range s.Keys {
-		w.values = append(w.values, newRegister(fmt.Sprint("k", i)))
+		w.registers = append(w.registers, newRegister(fmt.Sprint("k", i)))
 		w.deleted = append(w.deleted, newRegister(fmt.Sprint("d", i)))
 	}
 	return w
@@ -88,10 +88,10 @@ func fastDir(t testing.TB) string {
 	return dir
 }
 
-// known returns the addresses at which a member looks for the cluster. The founders may all be gone
+// seedAddresses returns the addresses at which a member looks for the cluster. The founders may all be gone
 // when a later member starts. So that member also gets the addresses of running members, as from an
 // operator. The caller holds mu.
-func (w *world) known(i int) []string {
+func (w *world) seedAddresses(i int) []string {
 	out := w.script.founderAddresses()
 	for j, m := range w.members {
 		if i >= w.script.Founders && j >= w.script.Founders && m.up {
@@ -103,8 +103,10 @@ func (w *world) known(i int) []string {
 
 func (w *world) config(i int, m *member) chainmail.Config {
 	c := chainmail.Config{
-		NodeID: m.id, ClusterName: "whole", BindAddr: chainmailtest.Address(m.id), Network: m.host, DataDir: filepath.Join(w.dir, m.id), Store: chainmail.StoreMemory,
-		RetryJoin: w.known(i), Limits: w.script.Limits, Transfer: w.script.Transfer, Replicas: w.script.Replicas, Logger: logging.Slog(w.log.Named(m.id)),
+		NodeID: m.id, ClusterName: "whole", BindAddr: chainmailtest.Address(m.id), Network: m.host,
+		DataDir: filepath.Join(w.dir, m.id), Store: chainmail.StoreMemory,
+		RetryJoin: w.seedAddresses(i), Limits: w.script.Limits, Transfer: w.script.Transfer, Replicas: w.script.Replicas,
+		Logger: logging.Slog(w.log.Named(m.id)),
 		// With the default, Raft sends more messages just because time passes. Each of them makes a
 		// virtual hour take longer.
 		Raft: chainmail.Raft{CommitTimeout: 250 * time.Millisecond}, TLS: chainmail.TLS{Mode: chainmail.TLSInsecure},
@@ -148,7 +150,7 @@ func (w *world) start(i int) *member {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	m.node, m.up, m.leaves = node, true, false
+	m.node, m.up, m.stopping = node, true, false
 	w.awaitReady(m)
 	return m
 }
@@ -167,13 +169,13 @@ func (w *world) awaitReady(m *member) {
 		}
 		switch _, broken := w.links.anyBroken(); {
 		case broken: // only now can members find out that they do not reach each other
-			w.disturb(silentIn)
-		case m.lost:
-			w.disturb(backIn)
+			w.allowDelay(silenceDelay)
+		case m.failedOver:
+			w.allowDelay(failbackDelay)
 		default:
-			w.disturb(0)
+			w.allowDelay(0)
 		}
-		m.ready, m.lost = true, false
+		m.ready, m.failedOver = true, false
 	})
 }
 
@@ -191,16 +193,16 @@ func (w *world) kill(i int) {
 	m := w.members[i]
 	node, host, up := m.node, m.host, m.up
 	m.up = false
-	if up && !m.leaves { // else others have its keys already
-		m.lost = true
-		w.disturb(diedIn)
+	if up && !m.stopping { // otherwise others have its keys already
+		m.failedOver = true
+		w.allowDelay(crashDelay)
 	}
 	w.mu.Unlock()
 	if !up {
 		return
 	}
 	w.noteLostMajorities()
-	w.bereave(m)
+	w.noteSoleReplicas(m)
 	host.Kill()
 	if m.disk != nil {
 		m.disk.hang(false) // the kernel ends what a dead process waits for
@@ -208,10 +210,10 @@ func (w *world) kill(i int) {
 	node.Admin().Crash()
 }
 
-// bereave notes the ledgers whose only replica is a member that is about to die. Ledgers that were
-// never written count too. They wait for that member, because no other member can know that it has
-// no state for them.
-func (w *world) bereave(m *member) {
+// noteSoleReplicas records the ledgers whose only replica is a member that is about to die. Ledgers
+// that were never written count too. They wait for that member, because no other member can know
+// that it has no state for them.
+func (w *world) noteSoleReplicas(m *member) {
 	n := w.newest()
 	if n == nil {
 		return
@@ -221,23 +223,23 @@ func (w *world) bereave(m *member) {
 		loc, err := n.Admin().Locate(ledgerType, key)
 		if only := []string{m.id}; err == nil && (slices.Equal(loc.Replicas, only) || slices.Equal(loc.Next, only)) {
 			w.mu.Lock()
-			w.lone[key] = m
+			w.soleReplica[key] = m
 			w.mu.Unlock()
 		}
 	}
 }
 
-// lost reports whether a ledger had only one replica and lost its state with it. A member with a
+// isLedgerLost reports whether a ledger had only one replica and lost its state with it. A member with a
 // disk keeps its copies, unless a process with an empty disk took its place while it was dead.
-func (w *world) lost(key string) bool {
+func (w *world) isLedgerLost(key string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	m, ok := w.lone[key]
-	return ok && !(w.script.Durable && m.up && !m.robbed)
+	m, ok := w.soleReplica[key]
+	return ok && !(w.script.Durable && m.up && !m.replaced)
 }
 
-// link breaks a link, or ends one break. The link works again when all its breaks have ended.
-func (w *world) link(from, to string, broken bool) {
+// setBroken breaks a link, or ends one break. The link works again when all its breaks have ended.
+func (w *world) setBroken(from, to string, broken bool) {
 	w.mu.Lock()
 	l := link{from, to}
 	if broken {
@@ -247,7 +249,7 @@ func (w *world) link(from, to string, broken bool) {
 	}
 	now := w.links.cut[l] > 0
 	if now {
-		w.disturb(silentIn)
+		w.allowDelay(silenceDelay)
 	} else {
 		w.links.healedAt[l] = time.Now()
 	}
@@ -262,7 +264,7 @@ func (w *world) link(from, to string, broken bool) {
 func (w *world) delay(from, to string, d time.Duration) {
 	w.mu.Lock()
 	w.links.slow[link{from, to}] = d
-	w.disturb(silentIn)
+	w.allowDelay(silenceDelay)
 	w.mu.Unlock()
 	w.noteLostMajorities()
 	w.net.Delay(from, to, d)

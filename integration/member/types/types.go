@@ -67,14 +67,14 @@ func init() {
 		return actor.None{}, actor.Remind(ctx, "ring", time.Now().Add(time.Duration(ms)*time.Millisecond), 0, ring, actor.None{})
 	})
 	actor.Query(ledgers, "rang", func(_ context.Context, s *ledger, _ actor.None) (int, error) { return s.Rang, nil })
-	// block runs until its context ends, and says so where the member's log is.
+	// block runs until its context ends, and reports that in the member's log.
 	actor.Handle(ledgers, "block", func(ctx context.Context, s *ledger, _ actor.None) (actor.None, error) {
 		fmt.Fprintf(os.Stderr, "block of %s begins\n", actor.Current(ctx).Key())
 		<-ctx.Done()
 		fmt.Fprintf(os.Stderr, "block of %s ends: %v\n", actor.Current(ctx).Key(), ctx.Err())
 		return actor.None{}, ctx.Err()
 	})
-	// work takes so many milliseconds, whatever its context says.
+	// work takes the given number of milliseconds, and ignores its context.
 	actor.Handle(ledgers, "work", func(ctx context.Context, s *ledger, ms int) (string, error) {
 		fmt.Fprintf(os.Stderr, "work of %s begins\n", actor.Current(ctx).Key())
 		time.Sleep(time.Duration(ms) * time.Millisecond)
@@ -97,12 +97,12 @@ type Read struct {
 	Done    bool    `json:"done"`
 }
 
-// reader takes rows of a stream that begins at 0, in batches: the offset and what was taken change
-// in one commit.
+// reader consumes the rows of a stream from offset 0, in batches. The offset and the list of
+// batches change in one commit.
 type reader struct {
 	Offset, Rows, Batch int
 	Batches             actor.List[Batch]
-	Off                 bool // it was stopped in order
+	Off                 bool // it was told to stop
 }
 
 // Order starts a reader.
@@ -131,7 +131,7 @@ func init() {
 	})
 }
 
-// take is the body. It says in the member's log what it is about to take before it does.
+// take is the Run function of a reader. It logs each batch before it commits it.
 func take(ctx context.Context, self *actor.Self[reader]) error {
 	for {
 		var next Batch

@@ -14,33 +14,33 @@ import (
 	"chainmail/rpc"
 )
 
-// healIn is how long a cluster may take to heal by itself after the last fault. It includes the
+// healTimeout is how long a cluster may take to heal by itself after the last fault. It includes the
 // time after which a dead member is removed.
-const healIn = 8 * time.Minute
+const healTimeout = 8 * time.Minute
 
 // settle waits until the cluster has healed.
 func (w *world) settle() bool {
 	var err error
-	for end := time.Now().Add(healIn); time.Now().Before(end); time.Sleep(time.Second) {
-		if err = w.healed(); err == nil {
+	for end := time.Now().Add(healTimeout); time.Now().Before(end); time.Sleep(time.Second) {
+		if err = w.checkHealed(); err == nil {
 			return true
 		}
 	}
-	w.found.add("heal", "%s after the last fault the cluster has not healed: %v", healIn, err)
+	w.found.add("heal", "%s after the last fault the cluster has not healed: %v", healTimeout, err)
 	return false
 }
 
-// healed returns what is still wrong, or nil. Every member that should be on the ring must be
-// there, and members that are gone must not.
-func (w *world) healed() error {
-	if err := w.calm(); err != nil {
+// checkHealed returns an error unless the cluster is stable, and the ring has exactly the members
+// that should be on it.
+func (w *world) checkHealed() error {
+	if err := w.checkStable(); err != nil {
 		return err
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	may := map[string]bool{}
 	for _, m := range w.members {
-		if m.ringed || m.missingType {
+		if m.wantOnRing || m.missingType {
 			may[m.id] = true
 		}
 	}
@@ -58,13 +58,13 @@ func (w *world) healed() error {
 	return nil
 }
 
-// localAge is longer than a local read may lag behind the writes.
-const localAge = 3 * time.Second
+// maxLocalReadAge is longer than a local read may lag behind the writes.
+const maxLocalReadAge = 3 * time.Second
 
 // readAll reads every key once more, and checks all earlier answers against the result.
 func (w *world) readAll() {
 	all := w.running()
-	for _, r := range w.values {
+	for _, r := range w.registers {
 		for _, m := range all {
 			ctx, done := context.WithTimeout(context.Background(), time.Minute)
 			floor := r.begin(nil)
@@ -75,7 +75,8 @@ func (w *world) readAll() {
 				w.found.add("value", "in the end: %v", bad)
 			}
 			if err == nil && (e != nil || local != stamp) {
-				w.found.add("local", "in the end a local read of kv/%s from %s has stamp %s, a linearizable one %s: %v", r.key, m.id, local, stamp, e)
+				w.found.add("local", "in the end a local read of kv/%s from %s has stamp %s, a linearizable one %s: %v",
+					r.key, m.id, local, stamp, e)
 			}
 			if err != nil && !answered(err) {
 				w.found.add("end", "kv/%s cannot be read from %s in the end: %v", r.key, m.id, err)
@@ -89,8 +90,8 @@ func (w *world) readAll() {
 		if m.missingType {
 			continue
 		}
-		for _, key := range w.book.keys() {
-			if w.lost(key) {
+		for _, key := range w.ledgerModel.keys() {
+			if w.isLedgerLost(key) {
 				continue
 			}
 			ctx, done := context.WithTimeout(context.Background(), time.Minute)
@@ -100,7 +101,7 @@ func (w *world) readAll() {
 				w.found.add("end", "%s/%s cannot be read from %s in the end: %v", ledgerType, key, m.id, err)
 				continue
 			}
-			for _, bad := range w.book.check(key, runs) {
+			for _, bad := range w.ledgerModel.check(key, runs) {
 				if errors.Is(bad, errClass) {
 					w.found.add("class", "%v", bad)
 				} else {
@@ -112,13 +113,15 @@ func (w *world) readAll() {
 	}
 }
 
-// forRaft is how many goroutines a member has for one Raft connection from another member. The
+// goroutinesPerRaftConn is how many goroutines a member has for one Raft connection from another member. The
 // leader may keep a second connection to each founder, which is not a leak.
-const forRaft = 3
+const goroutinesPerRaftConn = 3
 
 // maxRaftGoroutines returns the largest number of goroutines that the members may have for Raft. Each
 // founder may have led, and then keeps two connections to each other founder.
-func (s *Script) maxRaftGoroutines() int { return 2 * forRaft * s.Founders * (s.Founders - 1) }
+func (s *Script) maxRaftGoroutines() int {
+	return 2 * goroutinesPerRaftConn * s.Founders * (s.Founders - 1)
+}
 
 // addAndRemoveMembers adds members and removes them again. They must leave nothing behind.
 func (w *world) addAndRemoveMembers() {
@@ -126,36 +129,37 @@ func (w *world) addAndRemoveMembers() {
 	var before int
 	for k := range w.script.Visitors {
 		i := w.add(false)
-		w.enter(i)
+		w.joinRing(i)
 		w.shutDown(i, true)
-		w.leaveAlone(i)
+		w.allowOffRing(i)
 		if k == 0 {
-			before = count() // the first guest may have changed which members vote
+			before = count() // the first of them may have changed which members vote
 		}
 	}
 	if w.script.Visitors < 2 {
 		return
 	}
-	if more := count() - before; more >= max(w.script.Visitors-1, forRaft*(len(w.running())-1)+1) {
-		w.found.add("goroutines", "%d members came and went, and left %d goroutines behind, %d in all", w.script.Visitors-1, more, before+more)
+	if more := count() - before; more >= max(w.script.Visitors-1, goroutinesPerRaftConn*(len(w.running())-1)+1) {
+		w.found.add("goroutines", "%d members came and went, and left %d goroutines behind, %d in all",
+			w.script.Visitors-1, more, before+more)
 	}
 }
 
-// size is what a cluster keeps in its log, its placement and its memory.
-type size struct {
-	logged     uint64 // entries
-	placed     int    // bytes of the placement
-	copies     int
-	goroutines int
-	heap       int // bytes
+// usage is the size of a cluster's Raft log, placement and memory.
+type usage struct {
+	logEntries     uint64 // entries
+	placementBytes int    // bytes of the placement
+	copies         int
+	goroutines     int
+	heap           int // bytes
 }
 
-// litter is how many keys world.litter writes and deletes. It also reads as many keys that do not
-// exist.
-const litter = 50
+// garbageKeys is how many keys writeGarbage writes and deletes. It also reads as many keys that do
+// not exist.
+const garbageKeys = 50
 
-func (w *world) litter() {
-	for i := range litter {
+func (w *world) writeGarbage() {
+	for i := range garbageKeys {
 		n := w.newest()
 		ctx, done := context.WithTimeout(context.Background(), 10*time.Second)
 		n.KV().Put(ctx, fmt.Sprint("deleted", i), []byte("x"))
@@ -165,7 +169,7 @@ func (w *world) litter() {
 	}
 }
 
-func (w *world) size() (s size) {
+func (w *world) measureUsage() (s usage) {
 	n := w.newest()
 	if n == nil {
 		return s
@@ -182,41 +186,44 @@ func (w *world) size() (s size) {
 	runtime.GC()
 	runtime.GC() // again, because pools keep their contents for one collection
 	runtime.ReadMemStats(&m)
-	s.logged, s.placed, s.goroutines, s.heap = coordinator.Of(n).Status().LastIndex, len(placed), runtime.NumGoroutine(), int(m.HeapAlloc)
+	s.logEntries, s.placementBytes = coordinator.Of(n).Status().LastIndex, len(placed)
+	s.goroutines, s.heap = runtime.NumGoroutine(), int(m.HeapAlloc)
 	return s
 }
 
 const (
 	// heapNoise is the size of a buffer for the largest message, which a connection may keep. A
-	// slower leak shows only in runs that rest for days.
-	heapNoise   = chainmail.MaxMessage
-	placedNoise = 1 << 10 // bytes: numbers get longer, and the log may note a change
+	// slower leak shows only in runs that are idle for days.
+	heapNoise      = chainmail.MaxMessage
+	placementNoise = 1 << 10 // bytes: numbers get longer, and the log may note a change
 )
 
-// rest leaves the cluster almost idle for a time, and then lets guests come and go. Nothing may
-// grow.
-func (w *world) rest() {
-	before := w.size()
+// checkIdle leaves the cluster almost idle for Script.Rest, and then adds and removes members.
+// Nothing may grow.
+func (w *world) checkIdle() {
+	before := w.measureUsage()
 	for left := w.script.Rest; left > 0; left -= time.Hour {
-		w.litter()
+		w.writeGarbage()
 		time.Sleep(min(left, time.Hour))
 	}
-	after := w.size()
+	after := w.measureUsage()
 	w.log.Info("rest", "before", fmt.Sprintf("%+v", before), "after", fmt.Sprintf("%+v", after))
 	if more := after.heap - before.heap; more > heapNoise {
 		w.found.add("heap", "the heap of a quiet cluster grew by %d KiB in %s, to %d KiB", more>>10, w.script.Rest, after.heap>>10)
 	}
-	if more := after.goroutines - before.goroutines; more > litter+w.script.maxRaftGoroutines() {
+	if more := after.goroutines - before.goroutines; more > garbageKeys+w.script.maxRaftGoroutines() {
 		w.found.add("goroutines", "a quiet cluster has %d goroutines more after %s, %d in all", more, w.script.Rest, after.goroutines)
 	}
-	if more := after.placed - before.placed; more > placedNoise {
-		w.found.add("placement", "the placement of a quiet cluster grew by %d bytes in %s, to %d", more, w.script.Rest, after.placed)
+	if more := after.placementBytes - before.placementBytes; more > placementNoise {
+		w.found.add("placement", "the placement of a quiet cluster grew by %d bytes in %s, to %d",
+			more, w.script.Rest, after.placementBytes)
 	}
-	if more := after.copies - before.copies; w.script.Rest >= time.Hour && more > litter/10 {
-		w.found.add("copies", "%d keys were deleted and %d were only read; %s later there are %d copies more than before", litter, litter, w.script.Rest, more)
+	if more := after.copies - before.copies; w.script.Rest >= time.Hour && more > garbageKeys/10 {
+		w.found.add("copies", "%d keys were deleted and %d were only read; %s later there are %d copies more than before",
+			garbageKeys, garbageKeys, w.script.Rest, more)
 	}
 	w.addAndRemoveMembers()
-	if n := after.logged - before.logged; n > uint64(5+w.script.Rest/time.Minute) {
+	if n := after.logEntries - before.logEntries; n > uint64(5+w.script.Rest/time.Minute) {
 		w.found.add("log", "the log of a quiet cluster grew by %d entries in %s", n, w.script.Rest)
 	}
 }

@@ -19,10 +19,10 @@ const (
 	entryOverhead = 64
 )
 
-// load is the model of what the limits refuse. It knows which messages of all callers may be
-// waiting. All of them may wait at one member. So a refusal is right if the messages that waited at
-// some time during the call reached a limit.
-type load struct {
+// limitModel predicts what the limits may refuse. It tracks the messages of all callers that may be
+// queued, and assumes that all of them are queued at one member. So a refusal is correct if the
+// queued messages reached a limit at some time during the call.
+type limitModel struct {
 	script *Script
 
 	mu   sync.Mutex
@@ -32,23 +32,24 @@ type load struct {
 	at              map[string]int // messages by key
 }
 
-// message is a message of a caller. It also counts what else may have waited at the same time.
+// message is a message of a caller, with the peak number of others that may have been queued at the
+// same time.
 type message struct {
 	keys  []string // where it waits: its own key, and the key that its handler asks
 	size  int
 	began time.Time
 	until time.Time // zero until its caller has an answer; after an error the message may still wait until this time
 
-	others, bytes int // the most other messages that waited, and their bytes
-	here          int // the most of them that waited at one of its keys
+	others, bytes int // peak number and size of the other queued messages
+	here          int // peak number of them at one of its keys
 }
 
-func newLoad(s *Script) *load {
-	return &load{script: s, open: map[*message]bool{}, at: map[string]int{}}
+func newLimitModel(s *Script) *limitModel {
+	return &limitModel{script: s, open: map[*message]bool{}, at: map[string]int{}}
 }
 
 // begin notes a message that is about to be sent.
-func (l *load) begin(size int, keys ...string) *message {
+func (l *limitModel) begin(size int, keys ...string) *message {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
@@ -74,7 +75,7 @@ func (l *load) begin(size int, keys ...string) *message {
 }
 
 // count adds a message to the sums if n is 1, and removes it if n is -1.
-func (l *load) count(m *message, n int) {
+func (l *limitModel) count(m *message, n int) {
 	l.messages += n * len(m.keys)
 	l.bytes += n * len(m.keys) * m.size
 	for _, k := range m.keys {
@@ -82,10 +83,10 @@ func (l *load) count(m *message, n int) {
 	}
 }
 
-// end notes the answer. If the key itself did not answer, the message may wait there until its
-// deadline. With the deadline century it waits that long only if its caller gave up. Otherwise the
+// end records the answer. If the actor did not answer, the message may stay queued until its
+// deadline. With the timeout century, it stays that long only if its caller gave up. Otherwise the
 // member that had the message was lost, or its handler has ended.
-func (l *load) end(m *message, deadline time.Time, err error) {
+func (l *limitModel) end(m *message, deadline time.Time, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err == nil || answered(err) || refused(err) {
@@ -94,16 +95,16 @@ func (l *load) end(m *message, deadline time.Time, err error) {
 		return
 	}
 	m.until = deadline
-	if maximum := time.Now().Add(longest); time.Since(m.began) < waitTimeout && maximum.Before(deadline) {
+	if maximum := time.Now().Add(maxTimeout); time.Since(m.began) < waitTimeout && maximum.Before(deadline) {
 		m.until = maximum
 	}
 }
 
 // waited returns how many messages may have waited at the same key before m.
-func (l *load) waited(m *message) int { l.mu.Lock(); defer l.mu.Unlock(); return m.here }
+func (l *limitModel) waited(m *message) int { l.mu.Lock(); defer l.mu.Unlock(); return m.here }
 
 // full reports whether a limit may have refused a message because others waited.
-func (l *load) full(typ string, m *message) bool {
+func (l *limitModel) full(typ string, m *message) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	limits, timers := l.script.Limits, 0

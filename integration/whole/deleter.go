@@ -61,12 +61,12 @@ func (d *deleter) step(m *member) {
 	}
 }
 
-// call makes a call and tells the model of the limits about it. The call may fail.
+// call makes a call and records it in the model of the limits. The call may fail.
 func (d *deleter) call(r *register, f func(ctx context.Context) error) error {
-	ctx, done := context.WithTimeout(context.Background(), usual)
+	ctx, done := context.WithTimeout(context.Background(), defaultTimeout)
 	defer done()
-	sent, deadline := d.w.load.begin(valueOverhead, kinds.KV+"/"+r.key), time.Now().Add(usual)
+	sent, deadline := d.w.limitModel.begin(valueOverhead, kinds.KV+"/"+r.key), time.Now().Add(defaultTimeout)
 	err := f(ctx)
-	d.w.load.end(sent, deadline, err)
+	d.w.limitModel.end(sent, deadline, err)
 	return err
 }
