@@ -125,6 +125,9 @@ func TestBook(t *testing.T) {
 	var all sync.WaitGroup
 	free := make(chan struct{}, atOnce)
 	for _, task := range append(tasks, alerts) {
+		if task.title == oneMachine {
+			continue // it needs no hosts; see TestClusterOnOneMachine
+		}
 		all.Go(func() {
 			free <- struct{}{}
 			defer func() { <-free }()

@@ -11,17 +11,20 @@ import (
 	"chainmail/internal/testenv"
 )
 
-// maxCommands is how many commands the README may need for a cluster with mutual TLS.
+// oneMachine is the section of docs/operations.md that forms a cluster without other hosts.
+const oneMachine = "Form a cluster on one machine"
+
+// maxCommands is how many commands a cluster with mutual TLS may need.
 const maxCommands = 14
 
-// The commands of the README form a cluster of three with mutual TLS. They run as written there,
+// The commands of the section oneMachine form a cluster of three with mutual TLS. They run as written,
 // except that they use other loopback addresses.
-func TestReadmeCluster(t *testing.T) {
+func TestClusterOnOneMachine(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	commands := code(t, "../README.md", "A cluster", "sh")
+	commands := code(t, "../docs/operations.md", oneMachine, "sh")
 	if n := strings.Count(commands, "\n"); n > maxCommands {
-		t.Fatalf("README has %d commands, want at most %d", n, maxCommands)
+		t.Fatalf("the section has %d commands, want at most %d", n, maxCommands)
 	}
 	network, dir := loopback(t), t.TempDir()
 	script := strings.ReplaceAll(commands, "127.0.0.", network) +
@@ -34,12 +37,15 @@ func TestReadmeCluster(t *testing.T) {
 	}
 }
 
-// maxLines is how many lines of Go the README may need for a cluster with an actor type of its own.
+// maxLines is how many lines of Go a cluster with an actor type of its own may need.
 const maxLines = 80
 
-// The README leads from an empty folder to an own actor type on three members, a caller that is not
-// a member, and a replaced member. Its text runs as written there, except that the ports are others.
-func TestReadmeOwnCluster(t *testing.T) {
+// firstCluster is the tutorial at the beginning of docs/actors.md.
+const firstCluster = "Run a first cluster"
+
+// The tutorial leads from an empty directory to an actor type on three members, a client, and a
+// replaced member. It runs as written, except that it uses other ports.
+func TestFirstCluster(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
 	root, err := filepath.Abs("..")
@@ -48,12 +54,12 @@ func TestReadmeOwnCluster(t *testing.T) {
 	}
 	http, cluster := tenPorts(t), tenPorts(t)
 	block := func(language string) string {
-		text := code(t, "../README.md", "A cluster of your own in 15 minutes", language)
+		text := code(t, "../docs/actors.md", firstCluster, language)
 		return strings.NewReplacer("862", http, "863", cluster, "=../chainmail", "="+root).Replace(text)
 	}
 	program := block("go")
 	if n := strings.Count(program, "\n"); n > maxLines {
-		t.Fatalf("README has %d lines of Go, want at most %d", n, maxLines)
+		t.Fatalf("the tutorial has %d lines of Go, want at most %d", n, maxLines)
 	}
 	dir := t.TempDir()
 	if err := os.Mkdir(filepath.Join(dir, "bank"), 0o700); err != nil {
@@ -70,11 +76,83 @@ func TestReadmeOwnCluster(t *testing.T) {
 	}
 }
 
-// watchOnce is the other terminal of the README, until it has shown something.
+// watchOnce is the other terminal of the tutorial, until it has shown something.
 const watchOnce = `./bank watch account alice >watched &
 until [ -s watched ]; do sleep 0.1; done
 cat watched
 `
+
+// snippetImports has the imports of the snippets that show none.
+const snippetImports = `package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"log/slog"
+	"math"
+	"net/http"
+	"os"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"chainmail"
+	"chainmail/actor"
+	"chainmail/admin"
+	"chainmail/chainmailtest"
+	"chainmail/client"
+	"chainmail/command"
+	"chainmail/httpapi"
+	"chainmail/rpc"
+)
+`
+
+// The program of the README prints what its comment says.
+func TestReadmeActor(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	file := goFile(t, t.TempDir(), "main.go", code(t, "../README.md", "An actor", "go"))
+	out, err := exec.CommandContext(t.Context(), "go", "run", file).CombinedOutput()
+	if want := "10 <nil>\n"; err != nil || !strings.HasSuffix(string(out), want) {
+		t.Fatalf("got %q, %v, want %q", out, err, want)
+	}
+}
+
+// The Go snippets of docs/actors.md compile as one program, together with the README's change of
+// members, and the test among them passes.
+func TestSnippets(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	snippets := snippetImports + "func _(ctx context.Context, node *chainmail.Node) (admin.Change, error) {\n" +
+		code(t, "../README.md", "Change the members", "go") + "return change, err\n}\n"
+	for _, s := range sections(t, "../docs/actors.md") {
+		for _, b := range s.blocks {
+			if b.language == "go" && s.title != firstCluster {
+				snippets += "//line " + s.title + ":1\n" + b.text // errors name the section
+			}
+		}
+	}
+	dir := t.TempDir()
+	program := goFile(t, dir, "main.go", code(t, "../docs/actors.md", firstCluster, "go"))
+	tests := goFile(t, dir, "main_test.go", snippets)
+	out, err := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-v", program, tests).CombinedOutput()
+	if err != nil || !strings.Contains(string(out), "--- PASS") {
+		t.Fatalf("%v\n%s", err, out)
+	}
+}
+
+// goFile writes a source file and returns its path. A go command that is given this path resolves
+// the file's imports in this module.
+func goFile(t *testing.T, dir, name, source string) string {
+	t.Helper()
+	file := filepath.Join(dir, name)
+	if err := os.WriteFile(file, []byte(source), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return file
+}
 
 // tenPorts returns the first digits of ten ports that only this test uses.
 func tenPorts(t *testing.T) string {
