@@ -61,7 +61,7 @@ func onlyMember(t *testing.T, call func() (int64, error)) (addr string) {
 	}
 	a, err := transport.New(transport.Config{Listener: l, Handler: listener{}, Resolve: func(string) (string, bool) { return "", false },
 		Identity: func() transport.Identity { return transport.Identity{Member: "a", Incarnation: 1} },
-		Clients:  func(transport.Identity, string) transport.Service { return transport.Service{Rest: answer} }})
+		Clients:  func(transport.Identity, string) transport.Service { return service(answer) }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -150,4 +150,15 @@ func TestDialGoesOn(t *testing.T) {
 		ctx.Err() != nil || !strings.Contains(err.Error(), "the token is not valid") {
 		t.Errorf("when all members refuse: %v", err)
 	}
+}
+
+// service is a transport.Service that answers each request with a function.
+type service func(ctx context.Context, kind uint8, payload []byte) ([]byte, error)
+
+func (service) Mode(uint8) transport.Mode                       { return transport.ModeBlocking }
+func (service) Start(uint8, []byte, func([]byte, error)) func() { return nil }
+func (service) Pause()                                          {}
+
+func (s service) Answer(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
+	return s(ctx, kind, payload)
 }

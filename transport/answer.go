@@ -67,14 +67,14 @@ type controlServer struct {
 	watches int                // number of watch requests in running
 	unsent  int                // total size of the large answers that are not sent yet
 	ready   []*served          // requests in running whose answers wait to be sent
-	wake    chan struct{}      // capacity 1; signals sendCalls that answers are ready
+	wake    chan struct{}      // capacity 1; signals sendCalls that answers are ready; nil for a member
 }
 
 // served is a request that is being answered.
 type served struct {
 	answer   frame
 	size     int
-	watch    bool   // Service.Watch answers it
+	watch    bool   // it has ModeWatch
 	reserved int    // bytes that its answer adds to controlServer.unsent
 	cancel   func() // may be nil; used only by the reader of the connection
 }
@@ -82,10 +82,22 @@ type served struct {
 func (t *Transport) serveControl(conn, raw net.Conn, peer Peer) {
 	s := &controlServer{t: t, conn: conn, raw: raw, peer: peer, maximum: maxControl, code: t.cfg.Handler.ErrorCode}
 	s.capacity = func() (int, int) { return maxServed, maxServed * maxControl }
-	s.Rest = func(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
-		return t.cfg.Handler.OnRequest(ctx, peer, kind, payload)
-	}
+	s.Service = memberService{t.cfg.Handler, peer}
 	s.serve()
+}
+
+// memberService passes all requests of another member to the Handler.
+type memberService struct {
+	handler Handler
+	peer    Peer
+}
+
+func (memberService) Mode(uint8) Mode                                 { return ModeBlocking }
+func (memberService) Start(uint8, []byte, func([]byte, error)) func() { return nil }
+func (memberService) Pause()                                          {}
+
+func (m memberService) Answer(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
+	return m.handler.OnRequest(ctx, m.peer, kind, payload)
 }
 
 // Values of RemoteError.Code in the error responses that clients receive.
@@ -118,7 +130,7 @@ func (t *Transport) serveClient(conn, raw net.Conn, client Identity) {
 		certificate = RoleClient + "/" + client.Member // the handshake has verified this name
 	}
 	s := &controlServer{t: t, conn: conn, raw: raw, peer: client.peer(raw.RemoteAddr().String()),
-		maximum: maxFrame, code: clientCode, Service: t.cfg.Clients(client, certificate)}
+		maximum: maxFrame, code: clientCode, Service: t.cfg.Clients(client, certificate), wake: make(chan struct{}, 1)}
 	s.capacity = func() (int, int) {
 		l := t.conns.limits.Load()
 		return l.ClientCalls, l.ClientBytes
@@ -164,8 +176,7 @@ func (s *controlServer) serve() {
 	ctx, done := context.WithCancel(s.t.ctx)
 	defer done()
 	s.writeLock, s.running = make(chan struct{}, 1), map[uint64]*served{}
-	if s.Call != nil {
-		s.wake = make(chan struct{}, 1)
+	if s.wake != nil {
 		s.t.wg.Go(func() { s.sendCalls(ctx) })
 		defer s.cancelAll()
 	}
@@ -184,7 +195,7 @@ func (s *controlServer) read(ctx context.Context, fr *frameReader) error {
 		if err != nil {
 			return err
 		}
-		if s.Pause != nil && !fr.ready() {
+		if !fr.ready() {
 			s.Pause()
 		}
 	}
@@ -215,18 +226,16 @@ func (s *controlServer) begin(ctx context.Context, f frame) error {
 			return s.write(s.failed(f, err))
 		}
 	}
-	r := &served{answer: frame{kind: f.kind, typ: response, correlation: f.correlation},
-		size: len(payload), watch: s.Watch != nil && f.kind == s.Watches}
+	mode := s.Mode(f.kind)
+	r := &served{answer: frame{kind: f.kind, typ: response, correlation: f.correlation}, size: len(payload), watch: mode == ModeWatch}
 	switch err := s.addRunning(r); {
 	case errors.Is(err, ErrBusy):
 		s.t.stats.busy.Add(1)
 		return s.write(s.failed(f, err))
 	case err != nil:
 		return err
-	case r.watch:
-		return s.start(s.Watch, r, payload)
-	case s.Call != nil && f.kind == s.Calls:
-		return s.start(s.Call, r, payload)
+	case mode != ModeBlocking:
+		return s.start(r, payload)
 	}
 	ctx, done := withTimeout(ctx, left)
 	r.cancel = done
@@ -240,23 +249,23 @@ func (s *controlServer) begin(ctx context.Context, f frame) error {
 	return nil
 }
 
-// start runs call (Service.Call or Service.Watch) on the connection's reader goroutine. If call
+// start calls Service.Start on the connection's reader goroutine. If that
 // panics, start returns an error. That closes the connection, so the client is not left waiting.
-func (s *controlServer) start(call func([]byte, func([]byte, error)) func(), r *served, payload []byte) (err error) {
+func (s *controlServer) start(r *served, payload []byte) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			s.t.logPanic("panic in a request", s.peer.Member, p)
 			err = fmt.Errorf("panic: %v", p)
 		}
 	}()
-	r.cancel = call(payload, func(b []byte, err error) {
+	r.cancel = s.Start(r.answer.kind, payload, func(b []byte, err error) {
 		s.done(r, b, err)
 		wake(s.wake)
 	})
 	return nil
 }
 
-// sendCalls sends the answers of Service.Call and Service.Watch as they become ready, until ctx
+// sendCalls sends the answers of Service.Start as they become ready, until ctx
 // ends.
 func (s *controlServer) sendCalls(ctx context.Context) {
 	for {
@@ -390,7 +399,7 @@ func (s *controlServer) handle(ctx context.Context, kind uint8, payload []byte) 
 			err = fmt.Errorf("panic: %v: %w", p, errNoAnswer)
 		}
 	}()
-	return s.Rest(ctx, kind, payload)
+	return s.Answer(ctx, kind, payload)
 }
 
 // cancel cancels the request with the given correlation ID. The request stays in running until its

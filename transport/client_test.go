@@ -33,7 +33,7 @@ func (n *network) visitor(name string, secure *TLS) *Transport {
 // welcomes makes a member answer clients with what they send.
 func welcomes(_ *member, c *Config) {
 	c.Clients = func(Identity, string) Service {
-		return Service{Rest: func(_ context.Context, _ uint8, payload []byte) ([]byte, error) { return payload, nil }}
+		return service{Rest: func(_ context.Context, _ uint8, payload []byte) ([]byte, error) { return payload, nil }}
 	}
 }
 
@@ -110,7 +110,7 @@ func TestLimitsOfClients(t *testing.T) {
 	b := n.start("b", &recorder{}, func(_ *member, c *Config) {
 		c.Limits = Limits{ClientCalls: 3, ClientBytes: 1000}
 		c.Clients = func(Identity, string) Service {
-			return Service{Rest: func(_ context.Context, kind uint8, payload []byte) ([]byte, error) {
+			return service{Rest: func(_ context.Context, kind uint8, payload []byte) ([]byte, error) {
 				if kind == 1 {
 					entered.Done()
 					<-hold
@@ -185,7 +185,7 @@ func TestClientsLeaveMembersThatHang(t *testing.T) {
 		})
 		n.start("busy", &recorder{}, func(_ *member, c *Config) {
 			c.Clients = func(Identity, string) Service {
-				return Service{Rest: func(ctx context.Context, _ uint8, _ []byte) ([]byte, error) { <-ctx.Done(); return nil, ctx.Err() }}
+				return service{Rest: func(ctx context.Context, _ uint8, _ []byte) ([]byte, error) { <-ctx.Done(); return nil, ctx.Err() }}
 			}
 		})
 		x := n.visitor("x", nil)
@@ -293,12 +293,12 @@ func TestAnsweredRequestsLeaveTheirPlaces(t *testing.T) {
 func calls(f func([]byte, func([]byte, error)) func()) func(*member, *Config) {
 	return func(m *member, c *Config) {
 		welcomes(m, c)
-		rest := c.Clients(Identity{}, "").Rest
-		c.Clients = func(Identity, string) Service { return Service{Call: f, Calls: 2, Rest: rest} }
+		rest := c.Clients(Identity{}, "").Answer
+		c.Clients = func(Identity, string) Service { return service{Call: f, Calls: 2, Rest: rest} }
 	}
 }
 
-// Each request ends at its own deadline, although all of them share one timer.
+// Each request ends at its own deadline.
 func TestRequestUntil(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		n := inMemory(t)
@@ -385,15 +385,15 @@ func TestCallsNeedNoGoroutine(t *testing.T) {
 func TestPauseFollowsCalls(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		var open []func([]byte, error)
-		service := Service{Calls: 2,
+		batching := service{Calls: 2,
 			Call: func(_ []byte, answer func([]byte, error)) func() { open = append(open, answer); return nil },
-			Pause: func() {
+			Flush: func() {
 				for ; len(open) > 0; open = open[1:] {
 					open[0](nil, nil)
 				}
 			}}
 		n := inMemory(t)
-		b := n.start("b", &recorder{}, func(_ *member, c *Config) { c.Clients = func(Identity, string) Service { return service } })
+		b := n.start("b", &recorder{}, func(_ *member, c *Config) { c.Clients = func(Identity, string) Service { return batching } })
 		x := n.visitor("x", nil)
 		x.cfg.Dial = n.dial
 		var wg sync.WaitGroup
@@ -456,5 +456,34 @@ func TestLateIsNotBusy(t *testing.T) {
 	giveUp()
 	if _, _, err := x.Request(ctx, b.addr, 1, nil); first != nil || !errors.Is(err, ErrUnreachable) || !errors.Is(err, context.Canceled) {
 		t.Errorf("before the end of the context: %v; after it: %v", first, err)
+	}
+}
+
+// service is a Service of functions. Call serves the requests of the kind Calls, and Rest all others.
+type service struct {
+	Calls uint8
+	Call  func(payload []byte, answer func([]byte, error)) (cancel func())
+	Rest  func(ctx context.Context, kind uint8, payload []byte) ([]byte, error)
+	Flush func()
+}
+
+func (s service) Mode(kind uint8) Mode {
+	if s.Call != nil && kind == s.Calls {
+		return ModeCall
+	}
+	return ModeBlocking
+}
+
+func (s service) Answer(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
+	return s.Rest(ctx, kind, payload)
+}
+
+func (s service) Start(_ uint8, payload []byte, answer func([]byte, error)) func() {
+	return s.Call(payload, answer)
+}
+
+func (s service) Pause() {
+	if s.Flush != nil {
+		s.Flush()
 	}
 }

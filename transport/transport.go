@@ -61,28 +61,34 @@ type Handler interface {
 	ErrorCode(err error) uint16
 }
 
-// Answerer answers the requests of one connection, as [Handler.OnRequest] does.
-type Answerer func(ctx context.Context, kind uint8, payload []byte) ([]byte, error)
-
-// Service holds the request handlers for one client connection.
-type Service struct {
-	// Call starts a request whose kind equals Calls, and returns without waiting for the result.
-	// It must call answer exactly once, possibly before it returns; answer does not block. It must
-	// not retain payload. The transport calls cancel when the client no longer waits for the
-	// answer. Both Call and cancel may be nil. All calls of one connection start on its reader
-	// goroutine.
-	Call  func(payload []byte, answer func([]byte, error)) (cancel func())
-	Calls uint8
-	// Watch is like Call, for requests whose kind equals Watches. These are long polls, so they do
-	// not count against Limits.ClientCalls. They have their own limit per connection:
-	// watchesPerCall times Limits.ClientCalls.
-	Watch   func(payload []byte, answer func([]byte, error)) (cancel func())
-	Watches uint8
+// Service answers the requests of one connection.
+type Service interface {
+	// Mode returns how the requests of a kind are served.
+	Mode(kind uint8) Mode
+	// Answer answers a request of ModeBlocking, as [Handler.OnRequest] does.
+	Answer(ctx context.Context, kind uint8, payload []byte) ([]byte, error)
+	// Start starts a request of another mode on the connection's reader goroutine, and returns without
+	// waiting for the result. It must call answer exactly once, possibly before it returns; answer does
+	// not block. It must not retain payload. The transport calls cancel, which may be nil, when the
+	// client no longer waits for the answer.
+	Start(kind uint8, payload []byte, answer func([]byte, error)) (cancel func())
 	// Pause is called when no further complete request is buffered, so that the service can flush
-	// the calls that arrived together as one batch. It may be nil.
-	Pause func()
-	Rest  Answerer // answers all other kinds of requests, each in its own goroutine
+	// the calls that arrived together as one batch.
+	Pause()
 }
+
+// Mode is the way in which a Service serves a kind of request.
+type Mode uint8
+
+const (
+	// ModeBlocking gives each request a goroutine of its own.
+	ModeBlocking Mode = iota
+	// ModeCall needs no goroutine.
+	ModeCall
+	// ModeWatch is like ModeCall, for long polls. They do not count against Limits.ClientCalls, but
+	// have their own limit per connection: watchesPerCall times Limits.ClientCalls.
+	ModeWatch
+)
 
 // Config configures a Transport. If Listener and Handler are both nil, the Transport is a
 // client's: it only sends requests, on connections of class client.
@@ -119,7 +125,7 @@ type Config struct {
 	// request, authenticates the client. Until it returns true, the connection counts against
 	// Limits.Silent instead of Limits.Clients, and may not send a request of more than 64 KiB.
 	AnyClient func(certificate string, start []byte) bool
-	// Watches is the kind of the requests that Service.Watch answers, or 0. A client's Transport
+	// Watches is the kind of the requests of ModeWatch, or 0. A client's Transport
 	// does not limit how many of these are in flight.
 	Watches uint8
 	Logger  hclog.Logger // should rate-limit repeated lines, because any peer can cause a warning

@@ -28,63 +28,76 @@ type clients struct {
 	view   *calls.View // cached view of the placement that was last sent to a client
 }
 
-// newService returns the request handlers for a new client connection. It implements
-// transport.Config.Clients.
+// newService returns the Service for a new client connection. It implements transport.Config.Clients.
 func (c *clients) newService(client transport.Identity, certificate string) transport.Service {
-	began, clock := time.Now(), newClockOffset(client.Start, core.Time(client.Clock), 0)
-	delay := func(sent core.Time) time.Duration { return clock.measure(sent, core.Time(time.Since(began))) }
-	// enter authenticates a request and strips its token. may reports whether the client may call
-	// a method. It is nil if clients need no permission.
-	enter := func(payload []byte) (rest []byte, may func(typ, method string) bool, err error) {
-		if !c.isOpen() { // the client can use another member meanwhile
-			return nil, nil, fmt.Errorf("member %s: %w", c.ID, transport.ErrStarting)
-		}
-		token, rest, err := calls.CutToken(payload)
-		if err == nil && c.AllowClient != nil {
-			if may = c.AllowClient(certificate, token); may == nil {
-				err = errNotAllowed
-			}
-		}
-		return rest, may, err
+	return &clientConn{c: c, certificate: certificate, began: time.Now(), clock: newClockOffset(client.Start, core.Time(client.Clock), 0)}
+}
+
+// clientConn serves one client connection. It implements transport.Service.
+type clientConn struct {
+	c                *clients
+	certificate      string
+	began            time.Time
+	clock            *clockOffset
+	tells, tellBytes atomic.Int64 // number and size of one-way messages (Tells) that have not run yet
+}
+
+func (conn *clientConn) Mode(kind uint8) transport.Mode {
+	switch kind {
+	case calls.KindCall:
+		return transport.ModeCall
+	case calls.KindWatch:
+		return transport.ModeWatch
 	}
-	conn := &clientConn{delay: delay}
-	serve := func(watch bool) func([]byte, func([]byte, error)) func() {
-		return func(payload []byte, answer func([]byte, error)) (cancel func()) {
-			rest, may, err := enter(payload)
-			if err == nil {
-				cancel, err = c.call(conn, rest, watch, may, answer)
-			}
-			if err != nil {
-				answer(nil, err)
-			}
-			return cancel
-		}
+	return transport.ModeBlocking
+}
+
+func (conn *clientConn) Start(kind uint8, payload []byte, answer func([]byte, error)) (cancel func()) {
+	rest, may, err := conn.authenticate(payload)
+	if err == nil {
+		cancel, err = conn.c.call(conn, rest, kind == calls.KindWatch, may, answer)
 	}
-	return transport.Service{
-		Calls: calls.KindCall, Call: serve(false),
-		Watches: calls.KindWatch, Watch: serve(true),
-		Pause: func() {
-			if c.isOpen() {
-				c.Engine.Flush()
-			}
-		},
-		Rest: func(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
-			rest, _, err := enter(payload)
-			switch {
-			case err != nil:
-				return nil, err
-			case kind != calls.KindPlacement:
-				return nil, fmt.Errorf("clients may not send requests of kind %d", kind)
-			}
-			return c.placement(ctx, rest)
-		},
+	if err != nil {
+		answer(nil, err)
+	}
+	return cancel
+}
+
+func (conn *clientConn) Pause() {
+	if conn.c.isOpen() {
+		conn.c.Engine.Flush()
 	}
 }
 
-// clientConn is the state of one client connection.
-type clientConn struct {
-	delay            func(sent core.Time) time.Duration // returns a message's extra delay; see delayMeter
-	tells, tellBytes atomic.Int64                       // number and size of one-way messages (Tells) that have not run yet
+func (conn *clientConn) Answer(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
+	rest, _, err := conn.authenticate(payload)
+	switch {
+	case err != nil:
+		return nil, err
+	case kind != calls.KindPlacement:
+		return nil, fmt.Errorf("clients may not send requests of kind %d", kind)
+	}
+	return conn.c.placement(ctx, rest)
+}
+
+// authenticate checks a request and strips its token. may reports whether the client may call a method.
+// It is nil if clients need no permission.
+func (conn *clientConn) authenticate(payload []byte) (rest []byte, may func(typ, method string) bool, err error) {
+	if !conn.c.isOpen() { // the client can use another member meanwhile
+		return nil, nil, fmt.Errorf("member %s: %w", conn.c.ID, transport.ErrStarting)
+	}
+	token, rest, err := calls.CutToken(payload)
+	if allow := conn.c.AllowClient; err == nil && allow != nil {
+		if may = allow(conn.certificate, token); may == nil {
+			err = errNotAllowed
+		}
+	}
+	return rest, may, err
+}
+
+// delay returns the extra delay of a message that the client has sent at the given time on its clock.
+func (conn *clientConn) delay(sent core.Time) time.Duration {
+	return conn.clock.measure(sent, core.Time(time.Since(conn.began)))
 }
 
 // tellFraction limits the Tells of one connection to 1/tellFraction of the engine's capacity for
@@ -95,9 +108,9 @@ const tellFraction = 4
 // reserveTell reserves capacity for a Tell of the given size, and returns the function that
 // releases it. It returns nil if the connection is over its limit. A connection with no pending
 // Tell may always send one.
-func (c *clientConn) reserveTell(size int, l core.Limits) (release func()) {
-	release = func() { c.tells.Add(-1); c.tellBytes.Add(-int64(size)) }
-	n, bytes := c.tells.Add(1), c.tellBytes.Add(int64(size))
+func (conn *clientConn) reserveTell(size int, l core.Limits) (release func()) {
+	release = func() { conn.tells.Add(-1); conn.tellBytes.Add(-int64(size)) }
+	n, bytes := conn.tells.Add(1), conn.tellBytes.Add(int64(size))
 	if n > 1 && (n > int64(l.Queued/tellFraction) || bytes > int64(l.QueuedBytes/tellFraction)) {
 		release()
 		return nil
