@@ -149,7 +149,7 @@ soak: simtest wholetest ## hours: whole members, the simulator and the search fo
 	$(MAKE) integration TIER='-tags soak -count=3' TIMEOUT=0
 
 bench: ## numbers, each beside something measured in the same run
-	$(GO) test -tags nightly -run '^$$' -bench . -benchtime 1s ./ring ./engine/... ./transport .
+	$(GO) test -tags nightly -run '^$$' -bench . -benchtime 1s ./ring ./engine/... ./transport ./integration/inprocess
 	cd bench && $(GO) run .
 
 cover: ## statement coverage of the gate, including the processes that it starts

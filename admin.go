@@ -23,6 +23,7 @@ import (
 //
 // In Wait, Progress and Abort, an id of "" means the running change. An error matches ErrRefused
 // if the cluster rejects the request. The methods wait for a leader until ctx ends.
+// The error then matches ErrNoLeader, or rpc.ErrUnknownOutcome if the request may have been committed.
 type Coordinator interface {
 	// Plan returns what a change would do, without submitting it. It estimates how many keys and bytes
 	// would move, from the counts of the members that answer in time.

@@ -12,6 +12,8 @@ var (
 	// ErrRefused means that a change, or another request of an operator, is not possible in the present
 	// state of the cluster. The error text has the reason.
 	ErrRefused = coordinator.ErrRefused
+	// ErrNoLeader means that the Raft log has no leader, so no change was submitted.
+	ErrNoLeader = coordinator.ErrNoLeader
 	// ErrAborted means that a change was aborted, or replaced by another one, before its last step.
 	ErrAborted = coordinator.ErrAborted
 	// ErrLastMember means that this is the last member of its cluster, which cannot leave.

@@ -26,7 +26,8 @@ type Options[S any] struct {
 	LocalReads bool
 	// Idle is how long an activation may go without messages before it ends. A negative value
 	// means that it never ends for that reason. The default is 5 min, or never if Run is set. An
-	// explicit Idle also ends Run, which starts again only when the key gets a message.
+	// explicit Idle also ends Run, which starts again only when the key gets a message. A pending
+	// reminder keeps the activation alive.
 	Idle     time.Duration
 	Mailbox  int // maximum number of queued messages per key; default: the member's limit
 	Pipeline int // maximum number of executed but uncommitted messages per key; 1 disables pipelining; default 512

@@ -9,7 +9,7 @@ import (
 type Overview struct {
 	At        time.Time       `json:"at"` // when the overview was made
 	Members   []MemberStatus  `json:"members"`
-	Ownership Ownership       `json:"circle"`
+	Ownership Ownership       `json:"ownership"`
 	Change    *ChangeProgress `json:"change,omitempty"` // the running change
 	Minutes   []Minute        `json:"minutes"`          // calls of the last hour, the last minute first
 	Hot       []HotKey        `json:"hot"`              // keys that get the most messages, the busiest first

@@ -266,7 +266,10 @@ func (a *agent) start(ctx context.Context) (err error) {
 	a.cfg.Node.OnRemoved = func(context.Context) { a.stopHTTP() }
 	read := a.cfg.Node
 	if a.program.Configure != nil {
-		a.program.Configure(&a.cfg.Node)
+		if err := a.program.Configure(&a.cfg.Node); err != nil {
+			l.Close()
+			return err
+		}
 	}
 	chosen := a.cfg.Node
 	a.applyOverrides = func(c *chainmail.Config) {

@@ -99,7 +99,8 @@ type Program struct {
 	Types []actor.Registered
 	// Configure may modify the member's configuration before it starts, for example to add dependencies
 	// or interceptors. Limits that it changes keep their values when SIGHUP reloads the configuration.
-	Configure func(*chainmail.Config)
+	// An error ends the program.
+	Configure func(*chainmail.Config) error
 	// Setup is called when the member has started, and before it serves HTTP. It may keep node, start
 	// goroutines, and add the application's routes to mux. It must not wait until the member is ready,
 	// which may need the HTTP API. ctx ends when the member begins to stop. An error ends the program.

@@ -30,7 +30,8 @@ func TestRunConfigures(t *testing.T) {
 		t.Fatal(err)
 	}
 	var msgs bytes.Buffer
-	c := newCLI("cluster", Program{Configure: func(c *chainmail.Config) { c.NodeID = "chosen" }}, strings.NewReader(""), io.Discard, &msgs)
+	configure := func(c *chainmail.Config) error { c.NodeID = "chosen"; return nil }
+	c := newCLI("cluster", Program{Configure: configure}, strings.NewReader(""), io.Discard, &msgs)
 	if code := c.run(t.Context(), []string{"agent", "--config", file, "--stop-on-stdin-eof"}); code != exitOK ||
 		!strings.Contains(msgs.String(), "member is running: member=chosen") {
 		t.Errorf("code %d\n%s", code, &msgs)

@@ -43,7 +43,7 @@ func adapted(t *testing.T, config string, adapt func(*chainmail.Config)) *lines 
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		c := newCLI("cluster", Program{Configure: adapt}, nil, io.Discard, log)
+		c := newCLI("cluster", Program{Configure: func(c *chainmail.Config) error { adapt(c); return nil }}, nil, io.Discard, log)
 		c.run(t.Context(), []string{"agent", "--config", file})
 	}()
 	t.Cleanup(func() { <-ended })

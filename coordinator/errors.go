@@ -13,7 +13,7 @@ import (
 var (
 	ErrNotLeader      = errors.New("this member is not the leader")
 	ErrNoLeader       = errors.New("no leader is known")
-	ErrUnknownOutcome = errors.New("outcome is not known")
+	ErrUnknownOutcome = error(rpc.ErrUnknownOutcome)
 	ErrFormed         = errors.New("the cluster already exists")
 	ErrWiped          = errors.New("the Raft state is gone but this member was part of a cluster")
 	ErrWrongCluster   = errors.New("another cluster")

@@ -44,7 +44,7 @@ func openConsole(t *testing.T, answers map[string]func() string) *browser {
 // overview returns the overview of a cluster with one standby, and the given change.
 func overview(change string) string {
 	return fmt.Sprintf(`{"health": {}, "right": "operate", "status": {"cluster_id": "x", "ring": []},
-		"circle": {"members": [], "owners": []}, "hot": [], "late": [], "events": [],
+		"ownership": {"members": [], "owners": []}, "hot": [], "late": [], "events": [],
 		"members": [{"id": "d", "state": "standby", "reachable": true, "copies": 0}],
 		"minutes": [], "change": %s}`, change)
 }

@@ -36,7 +36,7 @@ const (
 	// state.
 	ErrCompacted Class = "compacted"
 	// ErrFailed means that the handler returned an error or panicked. Its changes to its own actor
-	// were undone.
+	// were undone, unless actor.Options.OnFailure is Keep.
 	ErrFailed Class = "handler-failed"
 )
 
@@ -97,7 +97,7 @@ func (c Class) NoEffect() bool { return c.info().noEffect }
 
 // Transient reports whether the cluster failed to serve the call, so that the same call may succeed
 // later or at another member. That holds for ErrUnknownOutcome, ErrClosed, ErrUnavailable and
-// ErrOverloaded.
+// ErrOverloaded. After ErrUnknownOutcome, it is safe to repeat a write only with its idempotency key.
 func (c Class) Transient() bool { return c.info().transient }
 
 // Error describes a failed call. errors.Is matches both its Class and its Cause. Only the class

@@ -65,7 +65,7 @@ func run(ctx context.Context) error {
 		return err
 	}
 	if err := b.during(ctx, "c is killed", func() error {
-		b.take("c").Close()     // without leaving
+		b.take("c").Admin().Crash()
 		for i := range people { // wait until the other members serve every account
 			if _, err := balance.Ask(ctx, nodes[0], owner(i), actor.None{}); err != nil {
 				return err

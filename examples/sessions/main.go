@@ -124,7 +124,7 @@ func run(ctx context.Context) error {
 	for _, n := range nodes {
 		if n.ID() == at.Owner {
 			fmt.Println("the member that has ada is killed")
-			n.Close()
+			n.Admin().Crash()
 		} else {
 			left = append(left, n)
 		}

@@ -38,7 +38,7 @@ function span(ns) {
 }
 
 // The hues of neighbours differ much, for any number of members.
-const hueOf = id => Math.round(215 + 137.5 * all.circle.members.indexOf(id)) % 360;
+const hueOf = id => Math.round(215 + 137.5 * all.ownership.members.indexOf(id)) % 360;
 function paint(x, id) {
   x.dataset.hue = "";
   x.style.setProperty("--hue", hueOf(id));
@@ -57,7 +57,7 @@ function show() {
   for (const x of document.querySelectorAll("[data-right]")) x.hidden = all.right !== x.dataset.right;
   showChange(change);
   showLoad(all.minutes);
-  showRing(all.circle, status);
+  showRing(all.ownership, status);
   showMembers(all.members);
   showKeys();
   showEvents();
@@ -147,8 +147,8 @@ function showRing({ members, owners, then }, status) {
 }
 
 const share = id => {
-  const i = all.circle.members.indexOf(id);
-  return all.circle.owners.filter(x => x === i).length / (all.circle.owners.length || 1);
+  const i = all.ownership.members.indexOf(id);
+  return all.ownership.owners.filter(x => x === i).length / (all.ownership.owners.length || 1);
 };
 
 function stateOf(m) {
@@ -183,7 +183,7 @@ function showMembers(members) {
 function choose(id) {
   if (id === chosen) return;
   chosen = id;
-  showRing(all.circle, all.status);
+  showRing(all.ownership, all.status);
 }
 const rowOf = e => e.target.closest("tr")?.dataset.id;
 $("tbody").addEventListener("pointerover", e => choose(rowOf(e)));
