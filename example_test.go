@@ -32,7 +32,7 @@ func ExampleStart() {
 }
 
 // CompareAndSwap replaces a value only if the caller has seen the current one.
-func ExampleKV_CompareAndSwap() {
+func ExampleNode_KV() {
 	ctx, done := context.WithTimeout(context.Background(), 10*time.Second)
 	defer done()
 	node, err := chainmail.Start(ctx, chainmail.Config{Dev: true})

@@ -248,7 +248,8 @@ func TestPlanTotals(t *testing.T) {
 			t.Errorf("with three replicas somebody gives its place up for d: %+v", m)
 		}
 	}
-	Estimate(&plan, []admin.TypeTotal{{"kv", 3, 1000, 10000}, {"one", 1, 1000, 500000}, {"all", 4, 10, 70}}, []string{"c"})
+	Estimate(&plan, []admin.TypeTotal{{Type: "kv", Replicas: 3, Keys: 1000, Bytes: 10000},
+		{Type: "one", Replicas: 1, Keys: 1000, Bytes: 500000}, {Type: "all", Replicas: 4, Keys: 10, Bytes: 70}}, []string{"c"})
 	keys := 1000*next.Held(3)["d"] + 1000*next.Held(1)["d"] + 10
 	bytes := 10000*next.Held(3)["d"] + 500000*next.Held(1)["d"] + 70
 	if e := plan.Estimate; math.Abs(float64(e.Keys)-keys) > 5 ||
@@ -258,7 +259,7 @@ func TestPlanTotals(t *testing.T) {
 	// A member leaves although there are no more members than replicas: nobody takes over its
 	// copies.
 	plan = admin.ChangePlan{Steps: []admin.PlannedStep{planStep("-c", "", base, set("a", "b"), replicas, replicas)}}
-	Estimate(&plan, []admin.TypeTotal{{"kv", 3, 1000, 10000}}, nil)
+	Estimate(&plan, []admin.TypeTotal{{Type: "kv", Replicas: 3, Keys: 1000, Bytes: 10000}}, nil)
 	if e := plan.Estimate; e.Keys != 0 || e.Bytes != 0 || e.Dropped != 1000 {
 		t.Errorf("what nobody takes moves, or is not counted: %+v", *e)
 	}

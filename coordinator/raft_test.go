@@ -517,7 +517,8 @@ func TestTermCannotBeWrittenAtStart(t *testing.T) {
 	l.log = l.cfg.Logger
 	l.stores = &stores{log: newSanitizingStore(log, l.log, nil), stable: log,
 		snaps: raft.NewInmemSnapshotStore(), broken: broken, halted: halted}
-	if err := l.startRaft((*local).filteredTransport); err == nil || !strings.Contains(err.Error(), "member a cannot write its Raft log in "+dir) {
+	if err := l.startRaft((*local).filteredTransport); err == nil ||
+		!strings.Contains(err.Error(), "member a cannot write its Raft log in "+dir) {
 		t.Errorf("Raft was started: %v", err)
 	}
 	close(l.ended)

@@ -120,10 +120,10 @@ func (p *draft) editMember(i int) *Member {
 
 // ban adds an incarnation to Banned, and evicts a ban if there are more than MaxBanned.
 func (p *draft) ban(id string, inc uint64) {
-	if inc == 0 || slices.Contains(p.Banned, Ban{id, inc}) {
+	if inc == 0 || slices.Contains(p.Banned, Ban{Member: id, Incarnation: inc}) {
 		return
 	}
-	p.Banned = append(slices.Clone(p.Banned), Ban{id, inc})
+	p.Banned = append(slices.Clone(p.Banned), Ban{Member: id, Incarnation: inc})
 	if len(p.Banned) > MaxBanned {
 		notLost := func(b Ban) bool {
 			return !slices.ContainsFunc(p.Lost, func(l Loss) bool { return slices.Contains(l.Bans, b) })
@@ -138,7 +138,7 @@ func (p *draft) register(c Register) Result {
 	switch listed, _ := p.Member(m.ID); {
 	case m.ID == "" || m.Incarnation == 0 || m.Address == "":
 		return invalid("member %q must register with an id, an incarnation and an address", m.ID)
-	case slices.Contains(p.Banned, Ban{m.ID, m.Incarnation}), c.Placed && listed.Incarnation != m.Incarnation:
+	case slices.Contains(p.Banned, Ban{Member: m.ID, Incarnation: m.Incarnation}), c.Placed && listed.Incarnation != m.Incarnation:
 		return reject(CodeBanned, "incarnation %x of member %s was removed; start the member again to join with a new one",
 			m.Incarnation, m.ID)
 	}

@@ -28,7 +28,7 @@ func (p *draft) declareLost(c DeclareLost) Result {
 	}
 	var rest []string // members of the active step that are down or refilling, and not named
 	for _, m := range p.Members {
-		named := m.GivenUp || slices.Contains(c.Bans, Ban{m.ID, m.Incarnation})
+		named := m.GivenUp || slices.Contains(c.Bans, Ban{Member: m.ID, Incarnation: m.Incarnation})
 		if (In(p.Base, m.ID) || In(p.Next, m.ID)) && !p.isAvailable(m.ID) && !named {
 			rest = append(rest, m.ID)
 		}

@@ -32,7 +32,7 @@ func Recover(p Placement, r Recovery) Placement {
 	if p.Recovered != nil {
 		r.Forgot = slices.Clone(p.Recovered.Forgot)
 	}
-	r.Forgot = append(r.Forgot, Gap{after, p.Version})
+	r.Forgot = append(r.Forgot, Gap{After: after, Before: p.Version})
 	p.Recovered = &r
 	// End all feeds. The lost log may have ended one, which would then have missed changes.
 	p.Watched = nil

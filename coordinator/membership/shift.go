@@ -167,7 +167,7 @@ func CountSteps(p *Placement, counts []Count) (out []Shift) {
 			} else {
 				n--
 			}
-			out = append(out, Shift{Count: &Count{c.Type, n}})
+			out = append(out, Shift{Count: &Count{Type: c.Type, Replicas: n}})
 		}
 	}
 	return out
@@ -238,7 +238,7 @@ func (p *draft) copiesFromDownMember() bool {
 // binaries of members may still ask for those counts until they are redeployed.
 func (p *draft) recordFormerCounts(counts []Count) {
 	for _, c := range counts {
-		if old := (Count{c.Type, p.Count(c.Type)}); !slices.Contains(p.Former, old) {
+		if old := (Count{Type: c.Type, Replicas: p.Count(c.Type)}); !slices.Contains(p.Former, old) {
 			p.Former = append(slices.Clip(p.Former), old)
 		}
 	}
@@ -250,7 +250,7 @@ func (p *Placement) isFormerOrPlanned(typ string, n int) bool {
 	if p.Replicas[typ] == 0 && typ != "" && p.isFormerOrPlanned("", n) {
 		return true
 	}
-	return slices.Contains(p.Former, Count{typ, n}) || slices.Contains(p.Counts, Count{typ, n})
+	return slices.Contains(p.Former, Count{Type: typ, Replicas: n}) || slices.Contains(p.Counts, Count{Type: typ, Replicas: n})
 }
 
 // checkCounts validates the replica counts that a change asks for.

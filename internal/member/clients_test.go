@@ -16,7 +16,7 @@ func TestStartingMemberTurnsClientsAway(t *testing.T) {
 	ctx, done := context.WithCancel(t.Context())
 	done()
 	service := c.newService(transport.Identity{Member: "x"}, "")
-	if _, err := service.Rest(ctx, calls.KindPlacement, nil); !errors.Is(err, transport.ErrStarting) {
+	if _, err := service.Answer(ctx, calls.KindPlacement, nil); !errors.Is(err, transport.ErrStarting) {
 		t.Error(err)
 	}
 }

@@ -29,7 +29,7 @@ func (e *events) add(at time.Time, version uint64, text string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.seq++
-	e.list = append(e.list, admin.Event{e.seq, at, version, text})
+	e.list = append(e.list, admin.Event{Seq: e.seq, At: at, Version: version, Text: text})
 	if len(e.list) > maxEvents {
 		e.list = append([]admin.Event(nil), e.list[len(e.list)-maxEvents:]...)
 	}

@@ -63,7 +63,7 @@ func (r *Reporter) Overview(ctx context.Context) (admin.Overview, error) {
 	out.Minutes = minutes(out.At, all)
 	for i, m := range p.Members {
 		for _, k := range all[i].Hot {
-			out.Hot = append(out.Hot, admin.HotKey{k.Key.Type, k.Key.Name, m.ID, k.Rate})
+			out.Hot = append(out.Hot, admin.HotKey{Type: k.Key.Type, Key: k.Key.Name, Member: m.ID, Rate: k.Rate})
 		}
 	}
 	slices.SortStableFunc(out.Hot, func(a, b admin.HotKey) int { return cmp.Compare(b.Rate, a.Rate) })

@@ -73,7 +73,7 @@ func sourceErrors(filling []admin.MemberStatus) (out []admin.ProgressError) {
 		for _, f := range m.Filling {
 			for _, s := range f.Sources {
 				if s.LastError != "" {
-					out = append(out, admin.ProgressError{s.Member, m.ID, s.LastError, s.ErrorAge})
+					out = append(out, admin.ProgressError{Member: s.Member, Seen: m.ID, What: s.LastError, Age: s.ErrorAge})
 				}
 			}
 		}

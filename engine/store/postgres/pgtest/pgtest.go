@@ -128,7 +128,8 @@ func (s *Server) Run() error {
 	defer s.mu.Unlock()
 	// Without fsync a killed server still recovers. Only a crash of the machine would lose data,
 	// and no test needs that.
-	cmd := s.command("postgres", "-D", s.data(), "-k", s.dir, "-p", port, "-c", "listen_addresses=", "-c", "fsync=off", "-c", "shared_buffers=32MB")
+	cmd := s.command("postgres", "-D", s.data(), "-k", s.dir, "-p", port,
+		"-c", "listen_addresses=", "-c", "fsync=off", "-c", "shared_buffers=32MB")
 	cmd.Stdout, cmd.Stderr = &s.output, &s.output
 	dieWithParent(cmd.SysProcAttr) // a killed test cannot stop the server itself
 	started, ended := make(chan error, 1), make(chan struct{})
