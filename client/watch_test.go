@@ -125,7 +125,7 @@ func TestWatchValue(t *testing.T) {
 		if got := fmt.Sprint(seen); got != "[1 false 2 false  true 3 false]" {
 			t.Errorf("seen %s", got)
 		}
-		if err := firstError(kv.Watch(ctx, "k", first)); !errors.Is(err, rpc.ErrCompacted) || !errors.Is(err, rpc.ErrCompacted) {
+		if err := firstError(kv.Watch(ctx, "k", first)); !errors.Is(err, rpc.ErrCompacted) {
 			t.Errorf("a stamp from before the history has the error %v", err)
 		}
 		if firstError(kv.Watch(ctx, "k", "yesterday")) == nil {

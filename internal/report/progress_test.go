@@ -16,7 +16,8 @@ func TestSourceErrors(t *testing.T) {
 			{Sources: []admin.FillSource{{Member: "c", LastError: "down", ErrorAge: time.Second, Done: true}}}}},
 		{Member: membership.Member{ID: "e"}},
 	})
-	want := []admin.ProgressError{{Member: "a", Seen: "d", What: "no answer", Age: 3 * time.Second}, {Member: "c", Seen: "d", What: "down", Age: time.Second}}
+	want := []admin.ProgressError{{Member: "a", Seen: "d", What: "no answer", Age: 3 * time.Second},
+		{Member: "c", Seen: "d", What: "down", Age: time.Second}}
 	if !slices.Equal(got, want) {
 		t.Errorf("%v, not %v", got, want)
 	}
