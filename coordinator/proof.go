@@ -41,8 +41,8 @@ type prover struct {
 // shorter wait, they would deny a placement that is committed.
 func (c *prover) proofWait() time.Duration { return 2*c.cfg.CommitTimeout + 100*time.Millisecond }
 
-// proofTimeout returns the timeout of one poll, first of the leader and then of all voters. It is
-// longer than proofWait, which the responder may spend waiting for the placement.
+// proofTimeout returns the timeout of a request to confirm a placement. It exceeds proofWait, because
+// the responder may wait that long for the placement before it answers.
 func (c *prover) proofTimeout() time.Duration { return c.proofWait() + 200*time.Millisecond }
 
 func (c *prover) answerProof(ctx context.Context, payload []byte) ([]byte, error) {

@@ -109,9 +109,8 @@ func memoize(f func(id string) bool) func(id string) bool {
 	}
 }
 
-// majority returns how many members of a replica set must hold its copies. This is a majority, or
-// the number of members that are not vacant if that is smaller. Vacant members have no copies, and
-// count again after they have filled from the others.
+// majority returns how many members of a replica set must hold its copies: more than half. A vacant
+// member has no copies until it has refilled, so the result never exceeds the number of the others.
 func majority(set []string, vacant func(id string) bool) int {
 	n := 0
 	for _, id := range set {

@@ -8,9 +8,9 @@ import (
 	"chainmail/ring"
 )
 
-// bucketBits is the number of token bits that select a bucket of the circle, for a member with one
-// shard. Each shard has its own buckets, and fewer of them if there are more shards. All members
-// must use the same number, because sources and receivers compare their range digests.
+// bucketBits sets the number of buckets of a member to 1<<bucketBits. They are divided evenly among
+// its shards. A bucket is a range of tokens with one range digest. Members compare these digests, so
+// all must use the same number.
 const bucketBits = 10
 
 // span is the number of token bits that select a bucket of a table.

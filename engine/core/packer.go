@@ -50,8 +50,8 @@ func (s *slot) own() *live {
 	return s.live
 }
 
-// look returns the pages of a slot for somebody who does not keep them. They are valid until the
-// next call, or until the copy changes.
+// look returns the pages of a slot. They are valid only until the next call, or until the copy
+// changes.
 func (c *copies) look(s *slot) Pages {
 	if s.packed == "" {
 		return s.loose
@@ -61,7 +61,7 @@ func (c *copies) look(s *slot) Pages {
 	return Pages{one: c.looked.Pages}
 }
 
-// lend returns the pages of a slot for somebody who may keep them.
+// lend returns the pages of a slot. The caller may retain them.
 func (c *copies) lend(s *slot) []Page {
 	if s.packed == "" {
 		s.alone = false

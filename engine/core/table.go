@@ -49,7 +49,7 @@ func (s *slot) promised() Epoch { return higher(s.stamp.Epoch, s.above) }
 
 func (s *slot) meta() CopyMeta { return CopyMeta{s.promised(), s.stamp} }
 
-// hasState reports whether there is a page that is not kept beside the state.
+// hasState reports whether the key exists: its copy has a page other than dedup and history pages.
 func (s *slot) hasState() bool {
 	if s.packed != "" {
 		return s.named // the slot was named before it was packed

@@ -52,7 +52,7 @@ func Resume(prefix string, at core.Stamp) *Follower {
 // stamps of a single key.
 const tokenMark = "all-"
 
-// ParseToken returns the position in the token of a Change.
+// ParseToken decodes the resume token of a Change into a position in its feed.
 func ParseToken(token string) (core.Stamp, error) {
 	rest, marked := strings.CutPrefix(token, tokenMark)
 	if at, err := ParseStamp(rest); marked && err == nil && !at.IsZero() {

@@ -231,7 +231,7 @@ func contain(f func() error) (err error) {
 	return f()
 }
 
-// view is [bbolt.DB.View] with contain around it.
+// view is like [bbolt.DB.View], but returns an error instead of panicking on a damaged page.
 func view(db *bbolt.DB, f func(*bbolt.Tx) error) error {
 	return contain(func() error { return db.View(f) })
 }

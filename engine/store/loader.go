@@ -87,8 +87,8 @@ func (l *loader) run(tx *bbolt.Tx) error {
 	return nil
 }
 
-// read reads the copies of a part and their pages. Both buckets are sorted by key. Pages that belong to
-// no copy are missing in the checksum.
+// read reads the copies of a part and their pages, by merging the two buckets in key order. It skips
+// pages that belong to no copy, so the checksum of such a file does not match.
 func (l *loader) read(tx *bbolt.Tx, p part) error {
 	pages, copies := tx.Bucket(bPages).Cursor(), tx.Bucket(bCopies).Cursor()
 	wal := &changes{puts: p.puts, names: l.names}

@@ -155,13 +155,13 @@ func withSector(file []byte, at int64, sector []byte) []byte {
 	return file
 }
 
-// fewParts is a context that ends after some parts of a checkpoint.
+// fewParts is a context that interrupts a checkpoint: it is canceled after left transactions.
 type fewParts struct {
 	context.Context
 	left *int
 }
 
-// Err counts one part.
+// Err is called once before each transaction.
 func (c fewParts) Err() error {
 	if *c.left--; *c.left < 0 {
 		return context.Canceled

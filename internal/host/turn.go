@@ -12,8 +12,8 @@ import (
 	"chainmail/internal/calls"
 )
 
-// Turn is the execution of one message by an actor, or the activity of an actor outside its messages.
-// It implements actor.Turn and calls.Handler.
+// Turn is the execution of one message by an actor. Each activation also has one background Turn, for
+// code that runs outside a message. Turn implements actor.Turn and calls.Handler.
 type Turn struct {
 	i            *instance
 	path         []core.Key // the call chain: keys that are waiting for this turn's answer

@@ -116,9 +116,8 @@ func (r *registrar) register() {
 	}
 }
 
-// serve moves this member from phase Starting to Serving, which gives it its keys back. It waits
-// until the member has seen a placement that lists this start. Until then the member answers no
-// calls, so the other replicas must keep owning the keys.
+// serve moves this member from phase Starting to Serving, so that it owns its keys again. It first
+// waits for a placement that lists this process, because the member cannot answer calls without one.
 func (r *registrar) serve() {
 	for pause := minServePoll; r.ctx.Err() == nil; pause = min(2*pause, maxRegisterDelay) {
 		m, _ := r.latest().Member(r.ID)

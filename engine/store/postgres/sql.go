@@ -43,11 +43,11 @@ type statements struct {
 const relations = `SELECT count(DISTINCT n.oid), count(c.oid) FILTER (WHERE c.relname = 'identity'), count(c.oid)
 FROM pg_namespace n LEFT JOIN pg_class c ON n.oid = c.relnamespace WHERE n.nspname = $1`
 
-// sessionSettings begins a session. PgBouncer would refuse them as parameters of the connection.
-//   - The server also ends attempts that take too long, and soon notices when a member's host is
-//     gone. Otherwise it would keep the lock.
-//   - It plans each statement again. A plan for a small table would read the whole table, also after
-//     it has grown.
+// sessionSettings is executed on each new connection, because PgBouncer refuses these settings as
+// connection parameters.
+//   - The timeout and the keepalives make the server release the advisory lock of a dead member.
+//   - Cached plans are disabled. A plan made for a small table would keep scanning the whole table
+//     after it has grown.
 const sessionSettings = `SET statement_timeout = %d;
 SET tcp_keepalives_idle = 5; SET tcp_keepalives_interval = 5; SET tcp_keepalives_count = 3;
 SET plan_cache_mode = force_custom_plan`
