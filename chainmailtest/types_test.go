@@ -311,8 +311,9 @@ func TestReplicaCountChanges(t *testing.T) {
 		}
 		for k := range 10 {
 			a, err := c.Node(0).Invoke(t.Context(), rpc.Request{Type: "sum", Key: fmt.Sprint("k", k), Method: "add", Body: []byte{1}})
-			if err != nil || len(a.Body) != 1 || int(a.Body[0]) != want+1 {
-				t.Errorf("k%d is %v, want %d, %v", k, a.Body, want+1, err)
+			var got int
+			if err := errors.Join(err, actor.CBOR.Unmarshal(a.Body, &got)); err != nil || got != want+1 {
+				t.Errorf("k%d is %d, want %d, %v", k, got, want+1, err)
 			}
 		}
 	})
