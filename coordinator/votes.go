@@ -108,7 +108,12 @@ func (c *leader) balanceVotes(p *membership.Placement) {
 	if c.moveServer(p) {
 		return
 	}
-	if c.dropAbsent(p) || c.dropDeparted(p) || p.Stage != membership.StageStable {
+	if c.dropAbsent(p) || c.dropDeparted(p) {
+		return
+	}
+	// A change promotes its new voters before its last step. But it may take hours or be paused, so a
+	// voter that was demoted must not wait for that.
+	if voters, _ := voterCounts(p, c.Status().Servers); p.Stage != membership.StageStable && voters%2 == 1 {
 		return
 	}
 	given, err := c.promoteVoter(p, "")

@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 )
 
@@ -51,6 +52,26 @@ func TestVirtualWipedVoter(t *testing.T) {
 			c.t.Errorf("%s has the log and kept its vote: %v", m.id, lists)
 		}
 		c.eventually(m.id+" has a vote again", func() bool { return c.hasVote(m.id) && len(c.votes()) == len(ids) })
+	})
+}
+
+// TestVirtualWipedVoterDuringChange wipes a voter while a change is paused. It must get its vote back
+// before the change ends. Otherwise the loss of either other voter would leave Raft without a majority.
+func TestVirtualWipedVoterDuringChange(t *testing.T) {
+	virtual(t, *virtualRuns, func(c *cluster, r *rand.Rand) {
+		c.grown("a", "b", "c")
+		c.join("d")
+		for _, m := range c.members {
+			m.setSilent(true)
+		}
+		c.submit(c.leader(), admin.ChangeRequest{Add: []string{"d"}})
+		if _, err := c.leader().Pause(c.ctx, ""); err != nil {
+			c.t.Fatal(err)
+		}
+		c.eventually("the change is in a step", func() bool { return c.leaderPlacement().Stage != membership.StageStable })
+		back := c.wipe(c.members[names(3)[r.IntN(3)]], func(cfg *Config) { production(cfg); cfg.RetryJoin = addrs("a", "b", "c") })
+		c.eventually(back.id+" has the log", func() bool { return back.Placement().ClusterID != "" })
+		c.within(0, time.Minute, back.id+" has a vote again", func() bool { return slices.Equal(c.votes(), names(3)) })
 	})
 }
 
