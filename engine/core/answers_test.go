@@ -107,3 +107,28 @@ func TestSinceOfRequests(t *testing.T) {
 		}
 	}
 }
+
+// TestDuplicateRedirect delivers a redirect again after the call has been sent a second time. The call
+// must not be sent a third time, because the owner already has it and would run it twice.
+func TestDuplicateRedirect(t *testing.T) {
+	s := newScene(2, func(string) *Saved { return nil })
+	first := s.placement(1, 5, 0, Stable, "b", "b", "", map[string]int{"": 1})
+	var redirect *Recv
+	asks := 0
+	s.drop = func(m Message) bool {
+		if ask, ok := m.Body.(*Ask); ok {
+			if asks++; redirect == nil {
+				answer := &Answer{ID: ask.ID, Result: Result{Code: CodeRedirect}}
+				redirect = &Recv{Message{From: "b", To: "a", FromInc: 2, Version: 5, Body: answer}}
+			}
+			s.step("a", s.now, redirect)
+		}
+		return true
+	}
+	s.step("a", 0, &PlacementChanged{Placement: first})
+	s.step("a", 0, &Call{ID: 1, Request: Request{Key: Key{"t", "k"}, Method: "add"}, Deadline: 5000 * ms})
+	s.run(1000*ms, nil)
+	if asks != 2 {
+		t.Errorf("the call was sent %d times, want 2", asks)
+	}
+}
