@@ -3,12 +3,12 @@ package simtest
 import (
 	"reflect"
 
+	"chainmail/admin"
 	"chainmail/engine/core"
 	oldcore "chainmail/engine/simtest/older/core"
 	oldupgrade "chainmail/engine/simtest/older/upgrade"
 	oldwire "chainmail/engine/simtest/older/wire"
 	"chainmail/engine/wire"
-	"chainmail/internal/upgrade"
 )
 
 // This file lets the simulator run the core of an older build, see TestUpgrades. Messages pass between
