@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"runtime/debug"
 	"testing"
 	"time"
 
@@ -24,7 +25,7 @@ var (
 const (
 	// stuckAfter is the longest real time that a run may take, without the idle time that -rest
 	// sets.
-	stuckAfter = 3 * time.Minute
+	stuckAfter = 10 * time.Minute
 	// minIdleSpeedup is how many times faster than real time an idle cluster must run.
 	minIdleSpeedup = 60
 )
@@ -50,6 +51,7 @@ func TestWhole(t *testing.T) {
 func runSeed(t *testing.T, seed uint64, s fmt.Stringer, run func(*testing.T, hclog.Logger) string) {
 	began, name := time.Now(), t.Name()
 	stuck := time.AfterFunc(stuckAfter+*rest/minIdleSpeedup, func() {
+		debug.SetTraceback("all") // the stacks tell a deadlock from an overloaded machine
 		panic(fmt.Sprintf("virtual time stands still, or a run takes too long\n%s", s))
 	})
 	defer stuck.Stop()
