@@ -405,8 +405,12 @@ func TestPinnedKeysStay(t *testing.T) {
 		}
 	}
 
-	for told := 0; told < 3 && ctx.Err() == nil; told = len(coordinator.Of(nodes[0]).Placement().Pins) {
-		time.Sleep(10 * time.Millisecond)
+	// Members report their counts periodically, so a first report may be from the middle of the writes.
+	reported := func(p *membership.Placement) bool {
+		return slices.Contains(p.Pins, membership.Pin{Member: "m2", Type: "tally", Keys: 10})
+	}
+	if err := coordinator.Of(nodes[0]).Await(ctx, reported); err != nil {
+		t.Fatal(err)
 	}
 	if err := nodes[1].Leave(ctx); !errors.Is(err, chainmail.ErrPinned) || !strings.Contains(err.Error(), "10 pinned keys of type tally") {
 		t.Errorf("a member with pinned keys leaves: %v", err)
