@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"sync"
@@ -237,6 +238,9 @@ func (d *deposed) settle(rate int64) {
 	last := d.leader().raft.LastIndex()
 	d.eventually("all have applied it", func() bool {
 		for _, m := range d.members {
+			if d.mayFork && errors.Is(m.Err(), ErrDiverged) {
+				continue // it has noticed the fork and has stopped
+			}
 			if m.raft.AppliedIndex() < last || m.Placement().Limits.Rate != rate {
 				return false
 			}
@@ -283,6 +287,11 @@ func TestFastPathForks(t *testing.T) {
 		_, _, written := d.depose(1000 + i)
 		if d.settle(2000 + i); written && !d.equal() {
 			return
+		}
+		for _, m := range d.members {
+			if errors.Is(m.Err(), ErrDiverged) {
+				return
+			}
 		}
 	}
 	t.Errorf("the state machines did not differ in %d rounds", 4*deposeRounds)
