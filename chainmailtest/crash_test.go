@@ -132,7 +132,17 @@ func TestManyKeysAreReactivated(t *testing.T) {
 	}
 	began := time.Now()
 	eachOf(t, mine, func(key string) error { _, err := w.start.Ask(ctx, c.Node(victim), key, actor.None{}); return err })
-	for w.total.Load() < int64(keys) && time.Since(began) < time.Minute { // Run starts after the answer
+	// begun returns a function that reports whether Run has begun n times, or has not begun for a minute.
+	begun := func(n int) func() bool {
+		last, since := w.total.Load(), time.Now()
+		return func() bool {
+			if now := w.total.Load(); now != last {
+				last, since = now, time.Now()
+			}
+			return last >= int64(n) || time.Since(since) > time.Minute
+		}
+	}
+	for started := begun(keys); !started(); { // Run starts after the answer
 		time.Sleep(time.Millisecond)
 	}
 	t.Logf("%d keys were started in %s", keys, time.Since(began).Round(time.Millisecond))
@@ -160,7 +170,7 @@ func TestManyKeysAreReactivated(t *testing.T) {
 	calm, _ := ask(func() func() bool { n := 0; return func() bool { n++; return n > 2000 } }())
 	c.Kill(victim)
 	dead := time.Now() // the others take over immediately, before the placement lists it as down
-	busy, late := ask(func() bool { return w.total.Load() >= int64(2*keys) || time.Since(dead) > time.Minute })
+	busy, late := ask(begun(2 * keys))
 	took := time.Since(dead)
 	for _, key := range mine {
 		if n := w.of(key); n < 2 {
