@@ -242,6 +242,9 @@ func TestCloseLeaderWhoseLogHangs(t *testing.T) {
 		if err := g.start("b", "b", joinFounders).JoinRing(t.Context()); err != nil {
 			t.Fatal(err)
 		}
+		// Raft never answers a leadership check that is queued behind a hanging write when it shuts down,
+		// so its goroutine would outlive the test. An idle cluster makes no such checks.
+		time.Sleep(time.Minute)
 		goOn := d.hang(n, "Raft")
 		closed := make(chan error, 1)
 		go func() { closed <- n.Close() }()
