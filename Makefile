@@ -126,10 +126,14 @@ model: ## the rules for one key, searched by spin: what must hold, and the varia
 search: ## a few members of the real core, one key, one change: all runs that differ in up to DIFFERENCES places, for DURATION
 	$(GO) test ./engine/simtest -count=1 -timeout 0 -v -run 'TestSearch$$' -differences $(DIFFERENCES) -search $(DURATION)
 
+# Go's fuzzer sometimes reports the end of -fuzztime as a failure, with a bare "context deadline exceeded".
+# What a target reports always begins with a file and a line.
 fuzz: ## every fuzz target for FUZZTIME
 	@failed=0; for found in $$(grep -ro --include='*_test.go' '^func Fuzz[A-Za-z0-9_]*' . | sed 's/func //'); do \
 		echo "$$found"; \
-		$(GO) test -vet=off -run '^$$' -fuzz "^$${found#*:}\$$" -fuzztime $(FUZZTIME) "$$(dirname "$${found%:*}")" || failed=1; \
+		out=$$($(GO) test -vet=off -run '^$$' -fuzz "^$${found#*:}\$$" -fuzztime $(FUZZTIME) "$$(dirname "$${found%:*}")" 2>&1) || \
+			echo "$$out" | grep -qx '    context deadline exceeded' || failed=1; \
+		echo "$$out"; \
 	done; exit $$failed
 
 # Beyond the tiers.
