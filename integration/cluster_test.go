@@ -27,6 +27,7 @@ import (
 	"chainmail/internal/process"
 	"chainmail/internal/report"
 	"chainmail/internal/rows"
+	"chainmail/internal/testenv"
 	"chainmail/transport"
 )
 
@@ -74,6 +75,10 @@ func TestMain(m *testing.M) {
 }
 
 const waitTimeout = 2 * time.Minute
+
+// callTimeout returns the timeout of a call that must succeed. It is short only in the tiers that may
+// assert real time.
+func callTimeout() time.Duration { return testenv.ByTier(time.Minute, time.Minute, 5*time.Second) }
 
 // cluster is the cluster of one test: member processes, a client, and a load whose answers are
 // checked.
@@ -351,10 +356,12 @@ func (c *cluster) importRows(k int) {
 }
 
 // startLoad starts the load and waits until it runs.
-func (c *cluster) startLoad() {
+func (c *cluster) startLoad() { c.t.Helper(); c.startLoadWithTimeout(callTimeout()) }
+
+func (c *cluster) startLoadWithTimeout(timeout time.Duration) {
 	c.t.Helper()
 	c.load = load.Start(load.Config{Endpoints: c.endpoints(), TLS: c.tls, Counters: 200, Rows: c.rows,
-		Writers: 4, Readers: 4, Interval: time.Millisecond, Seed: 1})
+		Writers: 4, Readers: 4, Interval: time.Millisecond, Seed: 1, Deadline: timeout})
 	c.awaitLoad(500)
 }
 

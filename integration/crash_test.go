@@ -283,7 +283,7 @@ func TestDrain(t *testing.T) {
 		m := c.members[3]
 		key := c.ownedKey("ledger", m)
 		rest := api.NewClient(httpAddrs(c.members[:3]), "", nil)
-		ctx, done := context.WithTimeout(context.Background(), 8*time.Second)
+		ctx, done := context.WithTimeout(context.Background(), waitTimeout)
 		var asking sync.WaitGroup
 		defer func() { done(); asking.Wait(); rest.Close() }()
 		asking.Go(func() { t.Log("the call ends with:", rest.Ask(ctx, "ledger", key, "block", false, nil, nil)) })

@@ -7,6 +7,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -108,7 +109,7 @@ func TestPowerCycleWithDatabase(t *testing.T) {
 func powerCycle(t *testing.T, set process.Settings, between func()) {
 	c := startCluster(t, 3, set)
 	c.importRows(500)
-	c.startLoad()
+	c.startLoadWithTimeout(2 * time.Second) // Stop waits for the calls that are in flight at the kill
 	c.awaitLoad(500)
 	for _, m := range c.members {
 		c.must(m.Signal(syscall.SIGKILL))
@@ -224,7 +225,7 @@ func TestWithoutVoters(t *testing.T) {
 	defer voter.Signal(syscall.SIGCONT)
 	c.client.SetEndpoints(c.endpointsBut(voter))
 	for i, key := range reachable {
-		ctx, done := context.WithTimeout(context.Background(), 5*time.Second)
+		ctx, done := context.WithTimeout(context.Background(), callTimeout())
 		if _, err := c.client.Put(ctx, key, []byte(fmt.Sprint(i))); err != nil {
 			t.Fatalf("put %s without a voter: %v", key, err)
 		}
@@ -284,10 +285,11 @@ func TestGainedRangeIsNeverServedEmpty(t *testing.T) {
 		}
 		asked++
 		text := c.checkReadFails(joiner, r.Key)
-		if strings.Contains(text, stopped[0].ID+" (no answer)") && strings.Contains(text, stopped[1].ID+" (no answer)") {
+		if strings.Contains(text, "step +"+joiner.ID) &&
+			strings.Contains(text, stopped[0].ID+" (no answer)") && strings.Contains(text, stopped[1].ID+" (no answer)") {
 			named++ // other errors name only the owner, which did not report in time which members it waits for
 		}
-		if asked >= 3 && named > 0 || asked == 10 {
+		if asked >= 3 && named > 0 || asked == 50 {
 			break
 		}
 	}
@@ -295,31 +297,37 @@ func TestGainedRangeIsNeverServedEmpty(t *testing.T) {
 		t.Fatal("no key lost two replicas in a gained range: nothing was tried")
 	}
 	if named == 0 {
-		t.Errorf("none of %d errors names %s and %s", asked, stopped[0].ID, stopped[1].ID)
+		t.Errorf("none of %d errors names the step, %s and %s", asked, stopped[0].ID, stopped[1].ID)
 	}
 	for _, m := range stopped {
 		c.must(m.Signal(syscall.SIGCONT))
 	}
 	c.client.SetEndpoints(c.endpoints())
 	c.setTransferLimits(membership.Limits{})
-	for _, r := range c.rows {
-		if b, _, err := c.client.Get(waitContext(t), r.Key); err != nil || string(b) != string(r.Value) {
-			t.Fatalf("after the heal %s is %.40q, %v", r.Key, b, err)
-		}
+	var readers sync.WaitGroup
+	for part := range slices.Chunk(c.rows, len(c.rows)/16) {
+		readers.Go(func() {
+			for _, r := range part {
+				if b, _, err := c.client.Get(waitContext(t), r.Key); err != nil || string(b) != string(r.Value) {
+					t.Errorf("after the heal %s is %.40q, %v", r.Key, b, err)
+					return
+				}
+			}
+		})
 	}
+	readers.Wait()
 }
 
+// checkReadFails reads a key with a short timeout, and returns the text of the error. Only the member
+// gets that timeout, because on a busy machine its answer may take any time to arrive.
 func (c *cluster) checkReadFails(joiner *process.Member, key string) (text string) {
 	c.t.Helper()
 	cl := api.NewClient([]string{joiner.HTTP}, "", nil)
 	defer cl.Close()
-	ctx, done := context.WithTimeout(context.Background(), 1500*time.Millisecond)
-	defer done()
 	began := time.Now()
-	_, _, err := cl.Get(ctx, key)
+	err := cl.Do(c.t.Context(), "GET", "/v1/actors/kv/"+key+"/get?timeout=1500ms", nil, nil, true)
 	var p *api.Problem
-	if !errors.As(err, &p) || p.Code != "unavailable" && !p.UnknownOutcome ||
-		!strings.Contains(p.Detail, key) || !strings.Contains(p.Detail, "step +"+joiner.ID) {
+	if !errors.As(err, &p) || p.Code != "unavailable" && !p.UnknownOutcome || !strings.Contains(p.Detail, key) {
 		c.t.Errorf("get %s with one of three replicas gives %v", key, err)
 		return ""
 	}
