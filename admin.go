@@ -168,6 +168,6 @@ func (o operator) SetLimits(l Limits) error {
 	o.n.transport.SetLimits(l.transport())
 	o.n.coord.SetCommands(l.ProposalRate)
 	o.n.caller.SetLimits(l.core().WithDefaults())
-	o.n.engine.SetLimits(l.core())
+	o.n.engine.SetLimits(o.n.coreLimits())
 	return nil
 }

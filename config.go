@@ -68,7 +68,7 @@ type Config struct {
 	Raft       Raft
 	Limits     Limits
 	Transfer   admin.TransferLimits // used only when the cluster is formed
-	Store      string               // "memory", "bbolt" or "postgres"; default "bbolt" with a DataDir, else "memory"
+	Store      string               // "memory", "pebble" or "postgres"; default "pebble" with a DataDir, else "memory"
 	StoreDSN   string               // the PostgreSQL database: a URL or key=value pairs, as for libpq
 	TLS        TLS
 	// ClusterKeys are shared secrets, of at least 32 bytes each, that authenticate members. A
@@ -215,7 +215,7 @@ const TLSInsecure = "insecure"
 // Values of Config.Store.
 const (
 	StoreMemory   = "memory"
-	StoreBolt     = "bbolt"    // files in DataDir
+	StorePebble   = "pebble"   // files in DataDir
 	StorePostgres = "postgres" // the database of StoreDSN, with one schema for each member; import package store/postgres, too
 )
 
@@ -237,7 +237,7 @@ func (c *Config) complete() error {
 	if c.Store == "" {
 		c.Store = StoreMemory
 		if c.DataDir != "" {
-			c.Store = StoreBolt
+			c.Store = StorePebble
 		}
 	}
 	c.Weight = cmp.Or(c.Weight, 1)
@@ -253,9 +253,9 @@ func (c *Config) complete() error {
 func (c *Config) Check() error {
 	bad := func(format string, args ...any) error { return fmt.Errorf("config: "+format, args...) }
 	switch {
-	case !slices.Contains([]string{"", StoreMemory, StoreBolt, StorePostgres}, c.Store):
-		return bad("store %q is not known; use %q, %q or %q", c.Store, StoreMemory, StoreBolt, StorePostgres)
-	case (c.Store == StoreBolt || c.Store == StorePostgres) && c.DataDir == "":
+	case !slices.Contains([]string{"", StoreMemory, StorePebble, StorePostgres}, c.Store):
+		return bad("store %q is not known; use %q, %q or %q", c.Store, StoreMemory, StorePebble, StorePostgres)
+	case (c.Store == StorePebble || c.Store == StorePostgres) && c.DataDir == "":
 		return bad("store %q needs a data_dir: the log of the cluster is kept there", c.Store)
 	case (c.Store == StorePostgres) != (c.StoreDSN != ""):
 		return bad("store %q and a dsn need each other", StorePostgres)
@@ -296,7 +296,7 @@ func (c *Config) Check() error {
 	}
 	for _, t := range types {
 		if t.Durable && (c.Store == StoreMemory || c.Store == "" && c.DataDir == "") {
-			return bad("actor type %q is durable, but the store is %q; choose %q or %q", t.Name, StoreMemory, StoreBolt, StorePostgres)
+			return bad("actor type %q is durable, but the store is %q; choose %q or %q", t.Name, StoreMemory, StorePebble, StorePostgres)
 		}
 	}
 	return c.checkTLS()

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"path/filepath"
+	"runtime/debug"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,6 +18,7 @@ import (
 	"chainmail/engine"
 	"chainmail/engine/core"
 	"chainmail/engine/store"
+	"chainmail/engine/store/pebble"
 	"chainmail/internal/calls"
 	"chainmail/internal/feeds"
 	"chainmail/internal/host"
@@ -47,7 +50,7 @@ type parts struct {
 	revoked   *pki.Revoked
 	transport *transport.Transport
 	coord     *coordinator.Coordinator
-	store     store.Store // nil: copies are in memory only
+	store     *store.Store
 	host      *host.Host
 	feeds     *feeds.Keeper
 	engine    *engine.Engine
@@ -90,7 +93,7 @@ func (n *parts) open(ctx context.Context, node *Node) error {
 		return err
 	}
 	join, _ := coordinator.Resolve(ctx, n.cfg.RetryJoin) // the error is ignored: the store also has addresses of other members
-	if n.self.WasRemoved(ctx, join, start.Saved) {
+	if n.self.WasRemoved(ctx, join, start.Saved.Placement) {
 		if start, err = n.renew(ctx); err != nil {
 			return err
 		}
@@ -163,7 +166,8 @@ func (n *parts) listen(ctx context.Context, start store.Start) error {
 		return err
 	}
 	mc := member.Config{ID: n.id, ClusterID: clusterID, Incarnation: start.Incarnation, Starts: start.Starts, DataDir: n.cfg.DataDir,
-		DownAfter: n.cfg.Membership.DownAfter, Rings: new(member.RingDigests), Revoked: n.revoked, Logger: n.log}
+		DownAfter: n.cfg.Membership.DownAfter, Durable: n.cfg.Store != StoreMemory, Rings: new(member.RingDigests),
+		Revoked: n.revoked, Logger: n.log}
 	if mc.Address, err = n.cfg.advertised(l); err != nil {
 		l.Close()
 		return err
@@ -234,8 +238,8 @@ func (n *parts) openEngine(start store.Start) (err error) {
 	boot := start.Incarnation + start.Boot
 	ec := engine.Config{
 		Core: core.Config{Self: n.id, Incarnation: start.Incarnation, Boot: boot, Start: n.self.StartNumber(),
-			Types: host.CoreTypes(n.host.Types()), Limits: n.cfg.Limits.core()},
-		Saved: start.Saved, Store: n.store, Runner: n.host, Cluster: n.self, Watch: &n.watch, Logger: n.log,
+			Types: host.CoreTypes(n.host.Types()), Limits: n.coreLimits(), Durable: n.cfg.Store != StoreMemory},
+		Saved: start.Saved, Store: watchedStore{n.store, n}, Runner: n.host, Cluster: n.self, Watch: &n.watch, Logger: n.log,
 		Clock: n.cfg.Clock, Workers: n.cfg.Workers,
 	}
 	if f := n.cfg.Spans; f != nil {
@@ -248,44 +252,65 @@ func (n *parts) openEngine(start store.Start) (err error) {
 	return err
 }
 
-// copiesFile is the file of a bbolt store in the data directory.
-const copiesFile = "copies.db"
+// copiesDir is the directory of a Pebble store in the data directory.
+const copiesDir = "copies"
 
-// openStore opens the store of this member's copies. Without a store, copies are in memory only,
-// and every start is a new incarnation.
+// The caches take fixed parts of the memory limit. The rest is for messages, for handlers, and for the
+// headroom of the garbage collector.
+const (
+	keyCacheDivisor   = 5
+	blockCacheDivisor = 4
+	// assumedMemory takes the place of the limit if there is none.
+	assumedMemory = 1 << 30
+)
+
+// memoryLimit returns the memory limit of the process in bytes, or assumedMemory.
+func (n *parts) memoryLimit() int64 {
+	limit := debug.SetMemoryLimit(-1)
+	if n.cfg.Memory != nil {
+		_, own := n.cfg.Memory.Usage()
+		limit = int64(own)
+	}
+	if limit <= 0 || limit == math.MaxInt64 {
+		return assumedMemory
+	}
+	return limit
+}
+
+// coreLimits returns the current limits of the engine.
+func (n *parts) coreLimits() core.Limits {
+	l := n.limits.Load().core()
+	l.CacheBytes = int(n.memoryLimit()/keyCacheDivisor) + 1
+	return l
+}
+
+// openStore opens the store of this member's copies. A store in memory is empty at each start, so each
+// start is a new incarnation.
 func (n *parts) openStore(ctx context.Context) (start store.Start, err error) {
 	owner := store.Owner{ClusterName: n.cfg.ClusterName, Member: n.id}
-	var s store.Store
+	var backend store.Backend = store.NewMemory()
 	switch n.cfg.Store {
-	case StoreBolt:
-		s, start, err = store.OpenBolt(filepath.Join(n.cfg.DataDir, copiesFile), owner)
+	case StorePebble:
+		backend, err = pebble.Open(pebble.Config{Dir: filepath.Join(n.cfg.DataDir, copiesDir), Member: n.id,
+			MemoryBytes: n.memoryLimit() / blockCacheDivisor, Logger: n.log.Named("store")})
 	case StorePostgres:
-		s, start, err = store.Postgres.Open(ctx, n.cfg.StoreDSN, owner, n.log)
-	default:
-		return store.Start{Incarnation: store.NewIncarnation(), Boot: 1, Starts: []uint64{store.NewStart()}}, nil
+		backend, err = store.Postgres.Open(ctx, n.cfg.StoreDSN, owner, n.log)
 	}
-	if err != nil {
-		return start, err
+	if err == nil {
+		n.store, start, err = store.Open(ctx, backend, owner, core.Shards)
 	}
-	n.store = watchedStore{s, &n.watch}
-	return start, nil
+	return start, err
 }
 
-// watchedStore registers each write with the watchdog, which detects writes that hang.
+// watchedStore registers each write to a durable store with the watchdog, which detects writes that hang.
 type watchedStore struct {
-	store.Store
-	watch *watchdog.Watch
+	*store.Store
+	n *parts
 }
-
-const copiesWrite = "a write to the store of copies"
 
 func (s watchedStore) Apply(ctx context.Context, puts []core.Put, placement *core.Placement) error {
-	return s.watch.Write("copies", copiesWrite, func() error { return s.Store.Apply(ctx, puts, placement) })
+	if s.n.cfg.Store == StoreMemory {
+		return s.Store.Apply(ctx, puts, placement)
+	}
+	return s.n.watch.Write("copies", member.CopiesWrite, func() error { return s.Store.Apply(ctx, puts, placement) })
 }
-
-func (s watchedStore) Bind(ctx context.Context, cluster string) error {
-	return s.watch.Write("copies", copiesWrite, func() error { return s.Store.Bind(ctx, cluster) })
-}
-
-// Unwrap returns the underlying store, which may provide metrics.
-func (s watchedStore) Unwrap() store.Store { return s.Store }

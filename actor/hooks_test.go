@@ -37,7 +37,9 @@ func TestHooksKnowTheirActor(t *testing.T) {
 		},
 		Run: func(ctx context.Context, self *actor.Self[steps]) error {
 			note("Run", ctx)
-			return self.Do(ctx, func(ctx context.Context, _ *steps) error { note("Do", ctx); return nil })
+			err := self.Do(ctx, func(ctx context.Context, _ *steps) error { note("Do", ctx); return nil })
+			<-ctx.Done() // the end of Run would end the activation and its timers
+			return err
 		},
 	})
 	ring = actor.Handle(typ, "ring", func(ctx context.Context, s *steps, what string) (int, error) {

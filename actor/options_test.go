@@ -76,7 +76,7 @@ func TestDurableType(t *testing.T) {
 		t.Errorf("it starts: %v", err)
 	}
 	n, err := chainmail.Start(t.Context(), chainmail.Config{NodeID: "a", BindAddr: "127.0.0.1:0",
-		DataDir: t.TempDir(), Store: chainmail.StoreBolt, Types: []actor.Registered{typ}})
+		DataDir: t.TempDir(), Store: chainmail.StorePebble, Types: []actor.Registered{typ}})
 	if err != nil {
 		t.Fatal(err)
 	}

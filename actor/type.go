@@ -26,8 +26,8 @@ type Options[S any] struct {
 	LocalReads bool
 	// Idle is how long an activation may go without messages before it ends. A negative value
 	// means that it never ends for that reason. The default is 5 min, or never if Run is set. An
-	// explicit Idle also ends Run, which starts again only when the key gets a message. A pending
-	// reminder keeps the activation alive.
+	// explicit Idle also ends Run, which starts again only when the key gets a message. An activation
+	// without Run or timers may end earlier, if its key is evicted from the cache.
 	Idle     time.Duration
 	Mailbox  int // maximum number of queued messages per key; default: the member's limit
 	Pipeline int // maximum number of executed but uncommitted messages per key; 1 disables pipelining; default 512
@@ -75,8 +75,8 @@ type Options[S any] struct {
 	// was rejected as too large.
 	OnActivate func(ctx context.Context, state *S) error
 	// OnDeactivate is called when an activation has ended. reason is a word for logs, such as
-	// "moved", "fenced" (another member took over), "idle", "stopped" (by Turn.Stop or OnFailure)
-	// or "closing". Its changes to the state are discarded.
+	// "moved", "fenced" (another member took over), "idle", "evicted" (from the cache), "stopped" (by
+	// Turn.Stop or OnFailure) or "closing". Its changes to the state are discarded.
 	OnDeactivate func(ctx context.Context, state *S, reason string)
 	// Run is the actor's background work, which runs concurrently with its messages. It starts
 	// when an existing key is activated. ctx is cancelled when the activation ends, or when

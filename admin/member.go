@@ -143,6 +143,7 @@ type MemberStatus struct {
 	Queued      int           `json:"queued"`                 // messages queued until their key is ready
 	Calls       int           `json:"calls"`                  // calls made at this member and not answered yet
 	Orphans     int           `json:"orphans"`                // copies of keys that it no longer replicates, awaiting handover
+	Sweeping    bool          `json:"sweeping,omitempty"`     // it has not found all orphans of the current placement yet
 	Complete    bool          `json:"complete"`               // it holds all keys of its ranges
 	BrokenLinks [][2]string   `json:"broken_links,omitempty"` // pairs of members that cannot reach each other
 	Yielding    []string      `json:"yielding,omitempty"`     // starting, returning or stopping members, whose keys others should own
@@ -151,6 +152,7 @@ type MemberStatus struct {
 	BytesIn     uint64        `json:"bulk_bytes_in"`          // bytes of bulk transfers received since it started
 	BytesOut    uint64        `json:"bulk_bytes_out"`         // bytes of bulk transfers sent since it started
 	Uptime      time.Duration `json:"uptime_ns"`              // time since it started
+	Store       StoreStatus   `json:"store"`
 	// Seen maps conditions in the cluster, such as a member being down, to how long this member
 	// has observed them.
 	Seen map[string]time.Duration `json:"seen_ns,omitempty"`
@@ -159,6 +161,16 @@ type MemberStatus struct {
 	UnconfirmedBy []string `json:"unconfirmed_by,omitempty"`
 	// Wiped reports that the member runs without its Raft log, so that it cannot vote.
 	Wiped bool `json:"wiped,omitempty"`
+}
+
+// StoreStatus describes the disk and the key cache of a member. What its store does not know is 0.
+type StoreStatus struct {
+	DiskBytes           int64 `json:"disk_bytes"`            // size of the store's files
+	FreeBytes           int64 `json:"free_bytes"`            // free space of their file system
+	CompactionDebtBytes int64 `json:"compaction_debt_bytes"` // estimate of what compactions have to rewrite
+	Full                bool  `json:"full,omitempty"`        // only the reserve is free, so keys cannot grow
+	// CacheHitRate is the fraction of lookups since the start that found their key in memory.
+	CacheHitRate float64 `json:"cache_hit_rate"`
 }
 
 // Filling is the progress of a member that fetches copies from other members.

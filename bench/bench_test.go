@@ -19,13 +19,14 @@ func TestMain(m *testing.M) {
 	if len(os.Args) > 2 && os.Args[1] == "part" {
 		exit(runPart(os.Args[2], os.Args[3:]))
 	}
-	warmUp, window, askFor, settleFor = 10*time.Millisecond, 100*time.Millisecond, 100*time.Millisecond, 0
+	warmUp, window, reclaimWait = 10*time.Millisecond, 100*time.Millisecond, 0
 	os.Exit(m.Run())
 }
 
 // small are parts with little to do. Each stands for the part of the same name.
 var small = []string{"cluster 4 m2", "client 4", "durable 4 DIR", "floor 4", "floor 4 outside", "raft 4", "ask m2", "ping",
-	"handler", "memory 1000", "handoff 1000 256", "copy 1000 256", "copy 1000 256 checked", "join 1000", "millions 1000 DIR"}
+	"handler", "memory 1000 DIR", "handoff 1000 256", "copy 1000 256", "copy 1000 256 checked", "join 1000", "large 1000 DIR",
+	"reminders 1000 DIR"}
 
 func TestParts(t *testing.T) {
 	testenv.SkipUnlessNightly(t)

@@ -63,6 +63,8 @@ func partMember(id, dir, join string) error {
 		switch question {
 		case askHeap:
 			answer, err = heap(id)
+		case awaitReady:
+			err = n.WaitReady(context.Background())
 		case beginProfile:
 			stop, err = startProfile(id)
 		case stopProfile:
@@ -77,6 +79,7 @@ func partMember(id, dir, join string) error {
 // Commands that the parent sends to a member in a child process.
 const (
 	askHeap      = "heap"
+	awaitReady   = "ready"
 	beginProfile = "profile"
 	stopProfile  = "profiled"
 )
@@ -151,10 +154,9 @@ func (c *cluster) stop() error {
 	return err
 }
 
-// settle waits until the members have compacted the copies that were just written, and have run the
-// garbage collector. A measurement would otherwise pay for the writes before it.
+// settle lets all members run the garbage collector. A measurement would otherwise pay for the writes
+// before it.
 func (c *cluster) settle() error {
-	time.Sleep(settleFor)
 	for _, m := range c.others {
 		if err := m.ask(askHeap, new(float64)); err != nil {
 			return err

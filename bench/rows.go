@@ -69,9 +69,7 @@ var rows = []row{
 	{name: "handler/allocations", what: "allocations of the same", unit: "objects", less: true,
 		ours: source{"handler", "allocations"}, beside: wantedName, wanted: 12, target: 1},
 	{name: "memory/active", what: "memory of an active key, on top of its value of 64 bytes", unit: "bytes", less: true,
-		ours: source{"memory 100000", "active"}, beside: wantedName, wanted: 900, target: 1},
-	{name: "memory/idle", what: "memory of a copy that is not active, on top of its value of 64 bytes", unit: "bytes", less: true,
-		ours: source{"memory 100000", "idle"}, beside: wantedName, wanted: 300, target: 1},
+		ours: source{"memory 50000 DIR", "active"}, beside: wantedName, wanted: 900, target: 1},
 	{name: "handoff/small", what: "a member joins a cluster with 200,000 keys of 256 bytes: bytes that it gains per second", unit: "MB/s",
 		ours: source{"handoff 200000 256", "rate"}, beside: copyName, theirs: source{"copy 150000 256", "rate"}, target: 0.5},
 	{name: "handoff/small/wire", what: "bytes on the wire for each byte gained", unit: "bytes", less: true,
@@ -93,9 +91,41 @@ var rows = []row{
 	{name: "join/collection", unit: "ms", less: true,
 		what: "p99 of the same calls without a change, in 3 s in which one member collects its garbage",
 		ours: source{"join 200000 collect", "p99"}, beside: "before the collection", theirs: source{"join 200000 collect", "before"}},
-	{name: "millions/ready", what: "a member with 5 million keys on disk starts: time until it serves", unit: "s", less: true,
-		ours: source{"millions 5000000 DIR", "ready"}, beside: wantedName, wanted: 10, target: 1, slow: "minutes"},
-	{name: "millions/pause", unit: "ms", less: true,
-		what: "the longest time for which that member answers no local read, while it serves writes and shows its keys",
-		ours: source{"millions 5000000 DIR", "pause"}, beside: wantedName, wanted: 50, target: 1, slow: "minutes"},
+	largeRow(row{name: "memory", what: "5 million keys of 512 bytes on members with 256 MiB: peak resident anonymous memory of a member",
+		unit: "MiB", less: true, beside: "limit", wanted: memoryLimit >> 20, target: 0.8}, "rss"),
+	largeRow(row{name: "ready", what: "time from the start of a killed member until it is ready", unit: "s", less: true,
+		beside: fewKeys, theirs: source{smallPart, "ready"}, target: 0.5}, "ready"),
+	largeRow(row{name: "failover", what: "time until a key answers after its owner was killed", unit: "s", less: true,
+		beside: fewKeys, theirs: source{smallPart, "failover"}, target: 0.5}, "failover"),
+	largeRow(row{name: "idle", what: "processor time of an idle member", unit: "ms/s", less: true,
+		beside: fewKeys, theirs: source{smallPart, "idle"}, target: 0.5}, "idle"),
+	largeRow(row{name: "hot/64", what: "durable writes to 10,000 of the keys, 64 in flight", unit: "writes/s",
+		beside: "etcd", theirs: source{"etcd 64 DIR", "rate"}, target: 2.5}, "hot/64"),
+	largeRow(row{name: "hot/256", what: "the same, 256 in flight", unit: "writes/s",
+		beside: "etcd", theirs: source{"etcd 256 DIR", "rate"}, target: 2.5}, "hot/256"),
+	largeRow(row{name: "uniform", what: "durable writes to uniformly random keys, 256 in flight", unit: "writes/s",
+		beside: "hot keys", theirs: source{largePart, "hot/256"}, target: 0.1}, "uniform"),
+	largeRow(row{name: "replace", what: "a member is replaced under load: bytes that the new one gains per second", unit: "MB/s",
+		beside: copyName, theirs: source{"copy 500000 512", "rate"}, target: 0.1}, "replace/rate"),
+	largeRow(row{name: "replace/p99", what: "p99 of 1,000 reads and writes a second meanwhile", unit: "ms", less: true,
+		beside: "before the change", theirs: source{largePart, "replace/before"}, target: 0.2}, "replace/p99"),
+	largeRow(row{name: "disk/moved", what: "size of a store after a quarter of its ranges has left", unit: "MB", less: true,
+		beside: "keys and values", theirs: source{largePart, "disk/moved/live"}, target: 0.67}, "disk/moved"),
+	largeRow(row{name: "disk/deleted", what: "the same after half of the keys were deleted", unit: "MB", less: true,
+		beside: "keys and values", theirs: source{largePart, "disk/deleted/live"}, target: 0.67}, "disk/deleted"),
+	{name: "large/reminders", unit: "s", less: true, slow: "20 minutes",
+		what: "1 million reminders wait without activations while a member is killed, and none is early or lost: the longest delay",
+		ours: source{"reminders 1000000 DIR", "late"}, beside: wantedName, wanted: 1},
+}
+
+const (
+	largePart = "large 5000000 DIR"
+	smallPart = "large 10000 DIR"
+	fewKeys   = "with 10,000 keys"
+)
+
+// largeRow completes a row that shows a value of largePart.
+func largeRow(r row, value string) row {
+	r.name, r.ours, r.slow = "large/"+r.name, source{largePart, value}, "half an hour"
+	return r
 }

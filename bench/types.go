@@ -8,7 +8,7 @@ import (
 )
 
 // types are the actor types of all members.
-var types = []actor.Registered{sums, letters}
+var types = []actor.Registered{sums, alarms}
 
 // sum is the smallest useful actor. Its queries need no replica.
 type sum struct{ N int64 }
@@ -19,14 +19,19 @@ var (
 	add  = actor.Handle(sums, "add", func(_ context.Context, s *sum, n int64) (int64, error) { s.N += n; return s.N, nil })
 )
 
-// letter is an actor with a value of 64 bytes. It becomes idle soon, because a member has no memory
-// for millions of active keys.
-type letter struct{ Text []byte }
+// alarm is an actor with one reminder. Its times are Unix nanoseconds.
+type alarm struct{ Due, Fired int64 }
 
 var (
-	letters = actor.NewType("letter", actor.Options[letter]{Inline: true, Idle: time.Second})
-	post    = actor.Handle(letters, "post", func(_ context.Context, l *letter, text []byte) (actor.None, error) {
-		l.Text = text
+	alarms   = actor.NewType("alarm", actor.Options[alarm]{Idle: time.Second})
+	setAlarm = actor.Handle(alarms, "set", func(ctx context.Context, a *alarm, delay time.Duration) (actor.None, error) {
+		due := time.Now().Add(delay)
+		a.Due = due.UnixNano()
+		return actor.None{}, actor.Remind(ctx, "alarm", due, 0, fireAlarm, actor.None{})
+	})
+	fireAlarm = actor.Handle(alarms, "fire", func(_ context.Context, a *alarm, _ actor.None) (actor.None, error) {
+		a.Fired = time.Now().UnixNano()
 		return actor.None{}, nil
 	})
+	readAlarm = actor.Query(alarms, "read", func(_ context.Context, a *alarm, _ actor.None) (alarm, error) { return *a, nil })
 )

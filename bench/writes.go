@@ -22,10 +22,9 @@ const (
 
 // Tests make these shorter.
 var (
-	warmUp    = time.Second
-	window    = 3 * time.Second
-	settleFor = compactionWait   // how long cluster.settle waits
-	askFor    = 30 * time.Second // how long partMillions looks for pauses
+	warmUp      = time.Second
+	window      = 3 * time.Second
+	reclaimWait = time.Minute // longer than a tombstone is kept
 )
 
 // measureWrites keeps writes in flight. The processor time is that of all processes together.

@@ -143,7 +143,7 @@ func (c *Cluster) config(i int, h *host) chainmail.Config {
 		TLS:        chainmail.TLS{Mode: chainmail.TLSInsecure},
 	}
 	if c.opts.Durable {
-		cfg.Store = chainmail.StoreBolt
+		cfg.Store = chainmail.StorePebble
 	}
 	cfg.Workers, cfg.Dependencies = c.timing.workers, c.opts.Dependencies
 	cfg.OnRemoved = func(ctx context.Context) { c.drain(ctx, i) }

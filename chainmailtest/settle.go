@@ -109,6 +109,9 @@ func checkSwept(ctx context.Context, n *chainmail.Node, all []member) error {
 			return fmt.Errorf("%s has %d copies of others, holds %d messages, reachable %t, complete %t",
 				s.ID, s.Orphans, s.Queued, s.Reachable, s.Complete)
 		}
+		if s.Sweeping {
+			return fmt.Errorf("%s still looks for copies of others", s.ID)
+		}
 		if err := checkOwnerView(s, works); err != nil {
 			return err
 		}

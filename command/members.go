@@ -259,7 +259,7 @@ func membersCmd(c *cli) *cobra.Command {
 func membersTable(w io.Writer, ms []admin.MemberStatus, detailed bool) {
 	fmt.Fprint(w, "ID\tADDRESS\tHTTP\tSTATE\tHEALTH\tRAFT")
 	if detailed {
-		fmt.Fprint(w, "\tZONE\tWEIGHT\tCOPIES\tACTIVE\tHELD\tORPHANS\tIN\tOUT\tLAG\tCONTACT\tVERSION\tUPTIME")
+		fmt.Fprint(w, "\tZONE\tWEIGHT\tCOPIES\tDISK\tACTIVE\tQUEUED\tORPHANS\tIN\tOUT\tLAG\tCONTACT\tVERSION\tUPTIME")
 	}
 	fmt.Fprintln(w)
 	for _, m := range ms {
@@ -269,8 +269,8 @@ func membersTable(w io.Writer, ms []admin.MemberStatus, detailed bool) {
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s", m.ID, m.Address, m.HTTP, m.State, healthOf(m, ms), role)
 		if detailed {
-			fmt.Fprintf(w, "\t%s\t%d\t%d\t%d\t%d\t%d\t%s\t%s\t%d\t%s\t%d\t%s",
-				m.Zone, m.Weight, m.Copies, m.Activations, m.Queued, m.Orphans,
+			fmt.Fprintf(w, "\t%s\t%d\t%d\t%s\t%d\t%d\t%d\t%s\t%s\t%d\t%s\t%d\t%s",
+				m.Zone, m.Weight, m.Copies, config.FormatSize(m.Store.DiskBytes), m.Activations, m.Queued, m.Orphans,
 				config.FormatSize(int64(m.BytesIn)), config.FormatSize(int64(m.BytesOut)),
 				m.LogLag, m.LastContact.Round(time.Millisecond), m.Version, m.Uptime.Round(time.Second))
 		}
@@ -283,6 +283,8 @@ func healthOf(m admin.MemberStatus, ms []admin.MemberStatus) string {
 	switch {
 	case m.Down:
 		return "down"
+	case m.Store.Full:
+		return "disk full"
 	case !m.Reachable:
 		return "no answer"
 	case m.Wiped:

@@ -88,7 +88,7 @@ func TestValidateRefusesWhatTheAgentRefuses(t *testing.T) {
 		{`advertise = "0.0.0.0"`, `advertise 0.0.0.0 is a wildcard`},
 		{`weight = 0`, `weight is 0`},
 		{`log_level = "loud"`, `unknown log_level "loud"`},
-		{`data_dir = ""`, `store "bbolt" needs a data_dir`},
+		{`data_dir = ""`, `store "pebble" needs a data_dir`},
 		{`cluster_key_file = "` + short + `"`, `a key needs at least 32 characters`},
 		{"raft {\n snapshot_threshold = 20000\n trailing_logs = 0\n}", `trailing_logs 10240 is below snapshot_threshold 20000`},
 		{"raft {\n snapshot_threshold = 0\n trailing_logs = 10\n}", `trailing_logs 10 is below snapshot_threshold 8192`},

@@ -113,8 +113,10 @@ func (c *leader) balanceVotes(p *membership.Placement) {
 	}
 	// A change promotes its new voters before its last step. But it may take hours or be paused, so a
 	// voter that was demoted must not wait for that.
-	if voters, _ := voterCounts(p, c.Status().Servers); p.Stage != membership.StageStable && voters%2 == 1 {
-		return
+	if p.Stage != membership.StageStable {
+		if voters, _ := voterCounts(p, c.Status().Servers); voters%2 == 1 {
+			return
+		}
 	}
 	given, err := c.promoteVoter(p, "")
 	c.warn("give another member a vote", err)

@@ -79,6 +79,22 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses new calls, because its memory is nearly full"
           runbook: docs/alerts.md#chainmailmemoryshort
+      - alert: ChainmailDiskFillsUp
+        expr: >
+          chainmail_disk_free_bytes < chainmail_disk_reserve_bytes + 0.15 * chainmail_disk_capacity_bytes
+          or predict_linear(chainmail_disk_free_bytes[1h], 86400) < chainmail_disk_reserve_bytes
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} will soon be full"
+          runbook: docs/alerts.md#chainmaildiskfillsup
+      - alert: ChainmailDiskFull
+        expr: chainmail_disk_free_bytes < chainmail_disk_reserve_bytes
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The keys of {{ $labels.instance }} cannot grow, because its disk is full"
+          runbook: docs/alerts.md#chainmaildiskfull
       - alert: ChainmailStoreSlow
         expr: rate(chainmail_store_write_seconds_total[5m]) / rate(chainmail_store_writes_total[5m]) > 0.1
         for: 10m

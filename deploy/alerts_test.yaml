@@ -164,6 +164,31 @@ tests:
               summary: "m1 refuses new calls, because its memory is nearly full"
               runbook: docs/alerts.md#chainmailmemoryshort
   - interval: 1m
+    input_series: # m1 fills up after 20 minutes; m2 has no disk
+      - {series: 'chainmail_disk_free_bytes{job="chainmail", instance="m1"}', values: "500x20 500-10x45"}
+      - {series: 'chainmail_disk_reserve_bytes{job="chainmail", instance="m1"}', values: "100x70"}
+      - {series: 'chainmail_disk_capacity_bytes{job="chainmail", instance="m1"}', values: "1000x70"}
+      - {series: 'chainmail_disk_free_bytes{job="chainmail", instance="m2"}', values: "0x70"}
+      - {series: 'chainmail_disk_reserve_bytes{job="chainmail", instance="m2"}', values: "0x70"}
+      - {series: 'chainmail_disk_capacity_bytes{job="chainmail", instance="m2"}', values: "0x70"}
+    alert_rule_test:
+      - {alertname: ChainmailDiskFillsUp, eval_time: 20m}
+      - alertname: ChainmailDiskFillsUp
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: chainmail, instance: m1}
+            exp_annotations:
+              summary: "The disk of m1 will soon be full"
+              runbook: docs/alerts.md#chainmaildiskfillsup
+      - {alertname: ChainmailDiskFull, eval_time: 60m}
+      - alertname: ChainmailDiskFull
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: chainmail, instance: m1}
+            exp_annotations:
+              summary: "The keys of m1 cannot grow, because its disk is full"
+              runbook: docs/alerts.md#chainmaildiskfull
+  - interval: 1m
     input_series:
       - {series: 'chainmail_store_write_seconds_total{job="chainmail", instance="m1"}', values: "0+30x60"}
       - {series: 'chainmail_store_writes_total{job="chainmail", instance="m1"}', values: "0+60x60"}

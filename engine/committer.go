@@ -83,9 +83,6 @@ func (d *durable) reset() {
 
 // behind reports whether the backlog exceeds maxEffects or maxBytes.
 func (c *committer) behind() bool {
-	if c.e.cfg.Store == nil {
-		return false
-	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.full()
@@ -95,9 +92,10 @@ func (c *committer) behind() bool {
 func (c *committer) full() bool { return c.wait.len() > maxEffects || c.wait.size > maxBytes }
 
 // take moves a worker's effects from d into the backlog. If wait is true, it first blocks until
-// the backlog is within its limits.
-func (c *committer) take(d *durable, wait bool) {
-	if d.len() == 0 {
+// the backlog is within its limits. Nothing waits for a store in memory, so its records are taken only
+// at a tick, or when there are many.
+func (c *committer) take(d *durable, wait, ticked bool) {
+	if d.len() == 0 || !c.e.cfg.Core.Durable && !ticked && d.len() < maxReusedEffects/2 && d.size < maxBytes/core.Shards {
 		return
 	}
 	c.mu.Lock()

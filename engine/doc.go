@@ -11,10 +11,11 @@
 // same reason, a loop that is woken first yields the processor, so that runnable callers can queue
 // more inputs.
 //
-// With a durable store, a separate goroutine, the committer, writes the records of all workers and
+// A separate goroutine, the committer, writes the records of all workers and
 // then carries out the effects that had to wait for them. Whatever accumulates during one write
 // goes into the next (group commit). Effects that need not wait for the disk (see core.Early)
-// bypass the committer. The Runner decides on which goroutine the handlers of actors run.
+// bypass the committer. Other goroutines read the keys that are not in the cache of a core (see
+// core.Load). The Runner decides on which goroutine the handlers of actors run.
 //
 // An Engine is safe for concurrent use. If its store fails, the engine stops (see Engine.Failed),
 // because a member must never promise or acknowledge anything that it has not stored.

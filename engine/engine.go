@@ -15,13 +15,14 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail/engine/core"
-	"chainmail/internal/syncx"
 	"chainmail/internal/watchdog"
 )
 
-// Store makes copies durable. Apply may be slow, but must return when ctx is done. It must not
-// retain the puts slice.
+// Store holds the copies of a member. *store.Store implements it.
 type Store interface {
+	core.Storage
+	// Apply writes puts, and placement unless it is nil. It may be slow, but must return when ctx is
+	// done. It must not retain the puts slice.
 	Apply(ctx context.Context, puts []core.Put, placement *core.Placement) error
 }
 
@@ -58,8 +59,8 @@ type Clock interface{ Now() time.Time }
 // Config has the settings of an Engine and the parts that connect it to the rest of the member.
 type Config struct {
 	Core    core.Config
-	Saved   *core.Saved // the content of the store when it was opened
-	Store   Store       // nil: state is in memory only
+	Saved   core.Saved // what Store had when it was opened
+	Store   Store
 	Runner  Runner
 	Cluster Cluster
 
@@ -79,7 +80,7 @@ const (
 	// Without this backpressure, a member whose disk is slower than those of the other replicas
 	// would run out of memory.
 	maxEffects    = 65536
-	maxBytes      = 64 << 20
+	maxBytes      = 16 << 20
 	reportTimeout = 2 * time.Second
 )
 
@@ -99,7 +100,8 @@ var (
 //	goroutine  started by        ended by  waited for by
 //	loops      Start             Close     Close
 //	watch      Start             Close     Close
-//	committer  Start (a store)   Close     Close
+//	committer  Start             Close     Close
+//	loaders    Start (Durable)   Close     Close
 //	reporter   Start             Close     Close
 type Engine struct {
 	cfg   Config
@@ -116,6 +118,7 @@ type Engine struct {
 	refused    atomic.Uint64 // messages refused because the queue was full
 	served     atomic.Uint64 // number of batches that contained foreground work, see noteForeground
 	commits    committer
+	loads      loader
 	reports    reporter
 
 	failOnce sync.Once
@@ -140,30 +143,27 @@ func (e *Engine) passes(x core.Effect) bool {
 }
 
 // Start creates the cores and starts the engine's goroutines. The engine serves other members as
-// soon as a placement lists this incarnation and start. Start returns an error if cfg.Runner or
-// cfg.Cluster is nil.
+// soon as a placement lists this incarnation and start. Start returns an error if cfg.Store, cfg.Runner
+// or cfg.Cluster is nil.
 func Start(cfg Config) (*Engine, error) {
-	if cfg.Runner == nil || cfg.Cluster == nil {
-		return nil, errors.New("engine: a Runner and a Cluster are needed")
+	if cfg.Store == nil || cfg.Runner == nil || cfg.Cluster == nil {
+		return nil, errors.New("engine: a Store, a Runner and a Cluster are needed")
 	}
 	if cfg.Logger == nil {
 		cfg.Logger = hclog.NewNullLogger()
 	}
-	if cfg.Saved != nil {
-		cfg.Saved.Each = syncx.ParallelFor
-	}
-	cfg.Core.Durable = cfg.Store != nil
 	e := &Engine{cfg: cfg, log: cfg.Logger.Named("engine"), prepares: newPrepares(), failed: make(chan struct{})}
 	e.start = e.clock()
 	e.ctx, e.stop = context.WithCancel(context.Background())
-	e.cores, e.aggregator.Aggregator = core.NewShards(cfg.Core, core.Shards, e.Now(), cfg.Saved), core.NewAggregator(core.Shards)
-	e.cfg.Saved = nil // or it would pin every loaded value in memory, even after it is overwritten
+	e.cores = core.NewShards(cfg.Core, core.Shards, e.Now(), cfg.Store, cfg.Saved)
+	e.aggregator.Aggregator = core.NewAggregator(core.Shards)
 	n := min(max(cmp.Or(cfg.Workers, workersFor(runtime.GOMAXPROCS(0))), 1), core.Shards)
 	for i := range n {
 		e.workers = append(e.workers, newWorker(e, i, n))
 	}
 	e.limit(cfg.Core.Limits)
 	e.commits.init(e)
+	e.loads.start(e)
 	e.reports.e, e.reports.wake = e, make(chan struct{}, 1)
 	for _, w := range e.workers {
 		cfg.Watch.Loop("the engine's loop, which a handler that runs inline can hold up,", w.rounds.Load)
@@ -171,9 +171,7 @@ func Start(cfg Config) (*Engine, error) {
 	}
 	e.wg.Go(e.watch)
 	e.wg.Go(e.reports.run)
-	if cfg.Store != nil {
-		e.wg.Go(e.commits.run)
-	}
+	e.wg.Go(e.commits.run)
 	return e, nil
 }
 
@@ -343,20 +341,23 @@ func (e *Engine) limit(l core.Limits) {
 }
 
 // Do runs f on the core of a shard, between two steps. It is meant for queries. If ctx is done or
-// the engine stops before f has begun, Do returns ctx.Err() or ErrClosed and does not run f.
+// the engine stops before f has begun, Do returns ctx.Err() or ErrClosed and does not run f. It also
+// returns ErrClosed if the core has failed, and the caller must then discard what f has found.
 func (e *Engine) Do(ctx context.Context, shard int, f func(*core.Core)) error {
-	done := make(chan struct{})
+	done := make(chan error, 1)
 	var taken atomic.Bool // set by whichever comes first: the worker, to run f, or Do, to give up
 	e.workers[shard%len(e.workers)].enqueue(item{shards: 1 << shard, do: func(c *core.Core) {
 		if taken.CompareAndSwap(false, true) {
-			f(c)
+			if f(c); c.Failed() {
+				done <- ErrClosed
+			}
 			close(done)
 		}
 	}})
 	err := ErrClosed
 	select {
-	case <-done:
-		return nil
+	case err := <-done:
+		return err
 	case <-ctx.Done():
 		err = ctx.Err()
 	case <-e.ctx.Done():
@@ -364,8 +365,7 @@ func (e *Engine) Do(ctx context.Context, shard int, f func(*core.Core)) error {
 	if taken.CompareAndSwap(false, true) {
 		return err
 	}
-	<-done
-	return nil
+	return <-done
 }
 
 // Each runs f on the core of each shard in sequence, as Do does. The cores keep running between
@@ -399,9 +399,11 @@ func (e *Engine) Stats(ctx context.Context) (s core.Stats, err error) {
 
 // Copies lists copies of all shards, as core.Core.Copies does for one.
 func (e *Engine) Copies(ctx context.Context, typ, prefix, after string, limit int, without []string) (out core.Listing, err error) {
-	first := true
+	// Each copy is a read from the store, so ask each shard for only slightly more than limit/Shards. If
+	// the keys are distributed unevenly, the result is short and has More set.
+	first, each := true, min(limit, limit/core.Shards+16)
 	err = e.Each(ctx, func(c *core.Core) {
-		x := c.Copies(typ, prefix, after, limit, without)
+		x := c.Copies(typ, prefix, after, each, without)
 		out.Copies = append(out.Copies, x.Copies...)
 		if x.More && (!out.More || x.Next < out.Next) { // this shard has not listed the names after x.Next
 			out.Next, out.More = x.Next, true
@@ -445,6 +447,10 @@ func (w *worker) carryOut(x core.Effect) {
 		w.Fail(fmt.Errorf("%w: a page of the %s of %s, stamp %s, does not match its checksum on member %s: "+
 			"test its memory before you start it again",
 			ErrMemory, x.What, x.Key.Hashed(), x.Stamp, w.cfg.Core.Self))
+	case *core.ReadFailed:
+		w.Fail(fmt.Errorf("%w: %w", ErrStore, x.Err))
+	case *core.Load:
+		w.loads.add(x.Key)
 	case *core.Span:
 		w.cfg.Span(x, w.start.Add(time.Duration(x.Began)), w.start.Add(time.Duration(x.Ended)))
 	case *core.Note:
@@ -454,13 +460,13 @@ func (w *worker) carryOut(x core.Effect) {
 	case *core.Persist:
 		w.durable.add(x)
 	case *core.Report:
-		if w.cfg.Store != nil {
+		if w.cfg.Core.Durable {
 			w.durable.add(x)
 		} else {
 			w.report(x)
 		}
 	case *core.Send:
-		if w.cfg.Store != nil && !core.Early(x) {
+		if w.cfg.Core.Durable && !core.Early(x) {
 			w.durable.add(x)
 		} else if w.passes(x) {
 			w.sends.add(&x.Msg)

@@ -14,6 +14,7 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/engine/store"
 	"chainmail/engine/wire"
 	"chainmail/internal/testenv"
 	"chainmail/ring"
@@ -32,15 +33,23 @@ func placement(ids ...string) *core.Placement {
 	return v
 }
 
-// memory is a store that records in order what became durable.
+// memory is a store in memory whose writes may be slow or fail.
 type memory struct {
-	mu   sync.Mutex
-	recs map[core.Key]core.CopyMeta
-	fail error
+	*store.Store
 	slow time.Duration
+	mu   sync.Mutex
+	fail error
 }
 
-func (s *memory) Apply(_ context.Context, puts []core.Put, _ *core.Placement) error {
+func newMemory(slow time.Duration) *memory {
+	s, _, err := store.Open(context.Background(), store.NewMemory(), store.Owner{}, core.Shards)
+	if err != nil {
+		panic(err)
+	}
+	return &memory{Store: s, slow: slow}
+}
+
+func (s *memory) Apply(ctx context.Context, puts []core.Put, placement *core.Placement) error {
 	if s.slow > 0 {
 		<-time.After(s.slow)
 	}
@@ -49,23 +58,15 @@ func (s *memory) Apply(_ context.Context, puts []core.Put, _ *core.Placement) er
 	if s.fail != nil {
 		return s.fail
 	}
-	for _, p := range puts {
-		s.recs[p.Key] = p.Meta
-	}
-	return nil
+	return s.Store.Apply(ctx, puts, placement)
 }
 
 func (s *memory) holds(k core.Key) core.CopyMeta {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.recs[k]
+	stored, _ := s.Get(k)
+	return stored.Meta
 }
 
-func (s *memory) count() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return len(s.recs)
-}
+func (s *memory) count() int { return s.Totals().Copies }
 
 // group is a set of engines that send their messages to each other without a network.
 type group struct {
@@ -101,6 +102,9 @@ func (g *group) start(t *testing.T, id string, edit func(*Config)) *Engine {
 	c := Config{Core: core.Config{Self: id, Incarnation: 7, Boot: 1}, Runner: Kinds(kinds.Builtin()), Cluster: &cluster{send: g.send}}
 	if edit != nil {
 		edit(&c)
+	}
+	if c.Core.Durable = c.Store != nil; !c.Core.Durable {
+		c.Store = newMemory(0)
 	}
 	e, err := Start(c)
 	if err != nil {
@@ -204,7 +208,7 @@ func TestPersistBeforeSend(t *testing.T) {
 	}
 	var es []*Engine
 	for _, id := range []string{"a", "b", "c"} {
-		stores[id] = &memory{recs: map[core.Key]core.CopyMeta{}, slow: time.Millisecond}
+		stores[id] = newMemory(time.Millisecond)
 	}
 	for _, id := range []string{"a", "b", "c"} {
 		es = append(es, g.start(t, id, func(c *Config) { c.Store = stores[id] }))
@@ -232,7 +236,7 @@ func TestPersistBeforeSend(t *testing.T) {
 // A store that fails stops the member immediately. Nothing is acknowledged afterwards.
 func TestStoreFailure(t *testing.T) {
 	g := newGroup()
-	s := &memory{recs: map[core.Key]core.CopyMeta{}}
+	s := newMemory(0)
 	e := g.start(t, "a", func(c *Config) { c.Store = s })
 	e.SetPlacement(placement("a"), false)
 	if r := add(t, e, "k", time.Minute); r.Code != core.CodeOK {
@@ -382,7 +386,7 @@ func TestReports(t *testing.T) {
 func BenchmarkLocalAsk(b *testing.B) {
 	g := newGroup()
 	e, err := Start(Config{Core: core.Config{Self: "a", Incarnation: 7, Boot: 1}, Runner: Kinds(kinds.Builtin()),
-		Cluster: &cluster{send: g.send}})
+		Cluster: &cluster{send: g.send}, Store: newMemory(0)})
 	if err != nil {
 		b.Fatal(err)
 	}

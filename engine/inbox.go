@@ -105,7 +105,7 @@ func loadOf(in core.Input) (sender string, l load) {
 			if !b.One {
 				l.pulls = 1
 			}
-		case *core.Fetch:
+		case *core.Fetch, *core.Compare:
 			l.pulls = 1
 		}
 		return in.Msg.From, l

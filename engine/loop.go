@@ -46,7 +46,7 @@ func (w *worker) round(ticked bool) {
 	w.noteForeground(batch)
 	w.work(batch)
 	if ticked {
-		w.work(w.ticks.next(w.shards))
+		w.work(w.ticks.next(w.shards, uint64(time.Now().UnixNano())))
 	} else if shards := w.overdue(); shards != 0 {
 		w.work([]item{{in: &core.Again{}, shards: shards}})
 	}
@@ -54,7 +54,7 @@ func (w *worker) round(ticked bool) {
 		w.in.wakeLoop()
 	}
 	w.transfer()
-	w.commits.take(&w.durable, true)
+	w.commits.take(&w.durable, true, ticked)
 	w.rounds.Add(1)
 }
 
@@ -103,7 +103,7 @@ func (w *worker) stepInline(slow bool) bool {
 	if slow {
 		w.transfer()
 	}
-	w.commits.take(&w.durable, false)
+	w.commits.take(&w.durable, false, false)
 	return true
 }
 

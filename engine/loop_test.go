@@ -204,7 +204,7 @@ func TestHandlerEndsItsGoroutine(t *testing.T) {
 }
 
 // stuck is a store that never finishes a write.
-type stuck struct{}
+type stuck struct{ Store }
 
 func (stuck) Apply(ctx context.Context, _ []core.Put, _ *core.Placement) error {
 	<-ctx.Done()
@@ -215,7 +215,7 @@ func (stuck) Apply(ctx context.Context, _ []core.Put, _ *core.Placement) error {
 // without one, and Close still returns in time.
 func TestCallersOfAStuckStore(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
-		e := startProbe(t, func(string) error { return nil }, func(c *Config) { c.Store = stuck{} })
+		e := startProbe(t, func(string) error { return nil }, func(c *Config) { c.Store = stuck{newMemory(0)} })
 		synctest.Wait()
 		e.commits.mu.Lock()
 		e.commits.wait.memberWide = make([]core.Effect, maxEffects+1)
@@ -258,12 +258,12 @@ func TestCallersOfAStuckStore(t *testing.T) {
 // Few effects with large pages also make the core wait for a slow store.
 func TestStoreIsBehindByBytes(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
-		e := startProbe(t, func(string) error { return nil }, func(c *Config) { c.Store = stuck{} })
+		e := startProbe(t, func(string) error { return nil }, func(c *Config) { c.Store = stuck{newMemory(0)} })
 		queue := func(size int) {
 			e.workers[0].lock.Lock()
 			defer e.workers[0].lock.Unlock()
 			e.workers[0].durable.add(&core.Persist{Puts: []core.Put{{Pages: []core.Page{{Data: make([]byte, size)}}}}})
-			e.commits.take(&e.workers[0].durable, false)
+			e.commits.take(&e.workers[0].durable, false, true)
 		}
 		queue(0)
 		synctest.Wait() // the committer is writing now, and takes no more

@@ -11,14 +11,14 @@ type ticks struct {
 // next returns the Ticks for the shards of a worker. While the member serves calls, only one shard
 // per tick, in round-robin order, gets a non-Busy Tick and may start handovers. If all did so
 // after a change, they would saturate the CPUs for seconds.
-func (t *ticks) next(shards uint64) []item {
+func (t *ticks) next(shards, wall uint64) []item {
 	if t.waiting == 0 {
 		t.waiting = shards
 	}
 	turn := t.waiting & -t.waiting // the lowest bit
 	if !t.busy || turn == shards {
-		return []item{{in: &core.Tick{}, shards: shards}}
+		return []item{{in: &core.Tick{Wall: wall}, shards: shards}}
 	}
 	t.busy, t.waiting = false, t.waiting&^turn
-	return []item{{in: &core.Tick{}, shards: turn}, {in: &core.Tick{Busy: true}, shards: shards &^ turn}}
+	return []item{{in: &core.Tick{Wall: wall}, shards: turn}, {in: &core.Tick{Busy: true, Wall: wall}, shards: shards &^ turn}}
 }

@@ -15,7 +15,7 @@ func TestShardsTakeTurns(t *testing.T) {
 		free := func(busy bool) (free uint64) {
 			var all uint64
 			x.busy = busy
-			for _, it := range x.next(shards) {
+			for _, it := range x.next(shards, 0) {
 				if all ^= it.shards; !it.in.(*core.Tick).Busy {
 					free |= it.shards
 				}

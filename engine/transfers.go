@@ -43,7 +43,7 @@ func isTransfer(b core.Body) bool {
 		return !b.One
 	case *core.Pulled:
 		return !b.One
-	case *core.Offer, *core.Offered:
+	case *core.Compare, *core.Offer, *core.Offered:
 		return true
 	}
 	return false

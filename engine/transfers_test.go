@@ -61,7 +61,7 @@ func callersGoBefore(t *testing.T, body func() core.Body) {
 
 // All callers may use one key. The other workers must slow their transfers down too.
 func TestAllWorkersNoticeCallers(t *testing.T) {
-	e := &Engine{cores: core.NewShards(core.Config{}, core.Shards, 0, nil)}
+	e := &Engine{cores: core.NewShards(core.Config{}, core.Shards, 0, newMemory(0), core.Saved{})}
 	serving, other := newWorker(e, 0, 2), newWorker(e, 1, 2)
 	if other.noteForeground(nil); other.transfers.busy || other.ticks.busy {
 		t.Error("a worker is busy without callers")
@@ -93,7 +93,7 @@ func TestRestsFollowTheRisk(t *testing.T) {
 	} {
 		v := placement("a", "b", "c")
 		x.edit(v)
-		c := core.New(core.Config{Self: "a", Incarnation: 7}, 0, nil)
+		c := core.NewShards(core.Config{Self: "a", Incarnation: 7}, 1, 0, newMemory(0), core.Saved{})[0]
 		c.Step(0, &core.PlacementChanged{Placement: v}, nil)
 		for b, want := range map[core.Body]time.Duration{
 			&core.Pull{Mode: core.PullCopy}: x.copy, &core.Pulled{Mode: core.PullSwitch}: x.change,

@@ -19,7 +19,7 @@ func TestWorkers(t *testing.T) {
 	stores := map[string]*memory{}
 	var es []*Engine
 	for id, workers := range map[string]int{"a": 1, "b": 3, "c": core.Shards} {
-		stores[id] = &memory{recs: map[core.Key]core.CopyMeta{}}
+		stores[id] = newMemory(0)
 		es = append(es, g.start(t, id, func(c *Config) { c.Workers, c.Store = workers, stores[id] }))
 	}
 	for _, e := range es {
@@ -64,7 +64,7 @@ func TestWorkers(t *testing.T) {
 		if !slices.Equal(all, names) {
 			t.Errorf("%s lists %v, want %v", e.cfg.Core.Self, all, names)
 		}
-		if s, err := e.Stats(ctx); err != nil || s.Copies != keys || s.Calls != 0 || s.Queued != 0 {
+		if s, err := e.Stats(ctx); err != nil || s.Calls != 0 || s.Queued != 0 {
 			t.Errorf("%+v, %v", s, err)
 		}
 	}

@@ -24,7 +24,7 @@ func (c *cluster) killAndMove(m *process.Member) {
 func TestOneAddressAtATime(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := startCluster(t, 3, process.Settings{Store: chainmail.StoreBolt})
+	c := startCluster(t, 3, process.Settings{Store: chainmail.StorePebble})
 	want := c.writeKeys(5)
 	for _, m := range c.members {
 		c.killAndMove(m)
@@ -46,7 +46,7 @@ func TestAllAddressesAtOnce(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
 	// Names need certificates.
-	c := startCluster(t, 3, process.Settings{Store: chainmail.StoreBolt, Extra: "tls {\n  mode = \"insecure\"\n}\n"})
+	c := startCluster(t, 3, process.Settings{Store: chainmail.StorePebble, Extra: "tls {\n  mode = \"insecure\"\n}\n"})
 	want := c.writeKeys(5)
 	for _, how := range []string{"new", "exchanged"} {
 		for _, m := range c.members {

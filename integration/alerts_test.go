@@ -92,7 +92,7 @@ func TestMetricsExist(t *testing.T) {
 	t.Chdir(dir)
 	expect(t, nil, 0, "", "tls", "ca")
 	expect(t, nil, 0, "", "tls", "cert", "me", "--role", "admin")
-	c := startCluster(t, 3, process.Settings{Certs: dir, Store: "bbolt"})
+	c := startCluster(t, 3, process.Settings{Certs: dir, Store: "pebble"})
 	for key, file := range map[string]string{"CA": "ca.pem", "CERT": "me.pem", "KEY": "me-key.pem"} {
 		t.Setenv("CLUSTER_"+key+"_FILE", file)
 	}

@@ -73,9 +73,8 @@ kill -9 $(cat $hosts/host2/pid $hosts/host3/pid)
 	"A disk is full": `
 trap 'kill $(jobs -p); wait; umount $hosts/host3/data' EXIT
 ssh host3 'systemctl stop; mv data was; mkdir data; mount -t tmpfs -o size=12m none data; cp was/* data -r; systemctl start'
-` + manyKeys + `
-ssh host3 'wait $(<pid) || true'
-until cluster members | grep -q '^m3 .* down '; do sleep 0.1; done
+ssh host3 'fallocate -l $(( ($(df --output=avail data | tail -1) - 2000) * 1024 )) data/other'
+until cluster members | grep -q '^m3 .* disk full '; do sleep 0.1; done
 `,
 	"A change is stuck": stuckChange,
 	"Most voters are lost": `

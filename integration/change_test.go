@@ -102,10 +102,10 @@ func TestFiveJoinAtOnce(t *testing.T) {
 func TestLeaveOnSIGTERM(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	for _, store := range []string{"memory", "bbolt"} {
+	for _, store := range []string{"memory", "pebble"} {
 		t.Run(store, func(t *testing.T) {
 			set := process.Settings{Store: store}
-			if store == "bbolt" {
+			if store == "pebble" {
 				set.Extra = "membership {\n  down_after = \"1500ms\"\n  leave_on_terminate = true\n}\n"
 			}
 			c := startCluster(t, 4, set)
@@ -317,7 +317,7 @@ func TestIdempotencyKeyAndExpectedVersion(t *testing.T) {
 func TestRemovedMemberComesBack(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
-	c := startCluster(t, 4, process.Settings{Store: "bbolt"})
+	c := startCluster(t, 4, process.Settings{Store: "pebble"})
 	c.importRows(300)
 	c.startLoad()
 	m := c.members[3]
@@ -365,7 +365,7 @@ func checkPause(t *testing.T, what string, p, before load.Pauses, check bool) {
 // and all members stop.
 func TestRestartWithDefaults(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
-	for _, store := range []string{"memory", "bbolt"} {
+	for _, store := range []string{"memory", "pebble"} {
 		t.Run(store, func(t *testing.T) {
 			c := startCluster(t, 3, process.Settings{Store: store})
 			c.importRows(300)

@@ -26,7 +26,7 @@ import (
 func TestClientOutlivesMembers(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
-	c := startActorCluster(t, 3, process.Settings{Store: chainmail.StoreBolt})
+	c := startActorCluster(t, 3, process.Settings{Store: chainmail.StorePebble})
 	seeds := []string{c.members[0].Cluster, c.members[1].Cluster, c.members[2].Cluster}
 	x, err := client.Dial(waitContext(t), client.Config{Members: seeds})
 	c.must(err)

@@ -69,7 +69,7 @@ func (c *actorCluster) isActive(typ, key string) (yes bool, how string) {
 // A reader that was told to stop stays stopped.
 func TestReadersOutliveTheirOwner(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
-	for _, store := range []string{chainmail.StoreMemory, chainmail.StoreBolt} {
+	for _, store := range []string{chainmail.StoreMemory, chainmail.StorePebble} {
 		t.Run(store, func(t *testing.T) {
 			c := startActorCluster(t, 3, process.Settings{Store: store})
 			_, victim := c.leader()
@@ -191,7 +191,7 @@ func (c *actorCluster) rawPost(key, id string, age time.Duration, m types.Mail) 
 func TestPowerCycleOfOwnTypes(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	for _, store := range []string{chainmail.StoreBolt, chainmail.StoreMemory} {
+	for _, store := range []string{chainmail.StorePebble, chainmail.StoreMemory} {
 		t.Run(store, func(t *testing.T) {
 			c := startActorCluster(t, 3, process.Settings{Store: store})
 			l := c.mail(6, c.endpoints())

@@ -18,7 +18,7 @@ import (
 func TestDamagedLog(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := startCluster(t, 3, process.Settings{Store: chainmail.StoreBolt})
+	c := startCluster(t, 3, process.Settings{Store: chainmail.StorePebble})
 	want := c.writeKeys(10)
 	m := c.members[2]
 	c.must(m.Kill())

@@ -3,36 +3,40 @@ package integration
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"net/http"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
 	"chainmail"
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/process"
 	"chainmail/internal/testenv"
 )
 
-// The disk of one member fills up. The member reports this and stops, and the others go on. No
-// acknowledged write is lost. The member comes back when there is free space.
+// The disk of one member fills up. Writes are refused and reads continue. A new member frees space, and
+// so do deletes. When even the reserve is gone, the member stops and the others go on. No acknowledged
+// write is lost.
 func TestDiskIsFull(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
 	if os.Getuid() != 0 {
 		t.Skip("only root can mount a small disk")
 	}
-	c := startActorCluster(t, 4, process.Settings{Store: chainmail.StoreBolt})
+	c := startActorCluster(t, 4, process.Settings{Store: chainmail.StorePebble})
 	m := c.members[3]
 	c.must(m.Signal(syscall.SIGTERM))
 	c.awaitExit(m)
 	c.must(os.Rename(m.Data(), m.Data()+".was"))
 	c.must(os.Mkdir(m.Data(), 0o700))
-	if err := syscall.Mount("tmpfs", m.Data(), "tmpfs", 0, "size=12m"); err != nil {
+	if err := syscall.Mount("tmpfs", m.Data(), "tmpfs", 0, "size=64m"); err != nil {
 		t.Skipf("mount: %v", err)
 	}
 	t.Cleanup(func() {
@@ -46,27 +50,64 @@ func TestDiskIsFull(t *testing.T) {
 	c.awaitReady(c.members...)
 	c.client.SetEndpoints(httpAddrs(c.members[:3]))
 	l := c.mail(4, httpAddrs(c.members[:3]))
-	value := bytes.Repeat([]byte("x"), 64<<10)
-	keys := 0
-	for ; m.Running(); keys++ {
-		if keys == 1000 {
-			t.Fatalf("64 MB are written, and the member with a disk of 12 goes on: %s", m.Tail(5))
+	value := make([]byte, 64<<10)
+	rand.Read(value)
+	put := func(k int) error {
+		ctx, done := context.WithTimeout(context.Background(), 5*time.Second)
+		defer done()
+		_, err := c.client.Put(ctx, fmt.Sprint("big-", k), value)
+		return err
+	}
+	first, keys := 0, 0
+	checkValues := func() {
+		for k := first; k < keys; k++ {
+			if b, _, err := c.client.Get(waitContext(t), fmt.Sprint("big-", k)); err != nil || !bytes.Equal(b, value) {
+				t.Fatalf("big-%d is %d bytes, %v", k, len(b), err)
+			}
 		}
-		ctx, done := context.WithTimeout(context.Background(), 10*time.Second)
-		_, err := c.client.Put(ctx, fmt.Sprint("big-", keys), value)
-		done()
+	}
+	fill := func() {
+		var err error
+		for ; keys < 5000; keys++ {
+			if err = put(keys); err != nil {
+				break
+			}
+		}
+		if err == nil || !strings.Contains(err.Error(), "disk of its replica "+m.ID) || !m.Running() {
+			t.Fatalf("after %d values of 64 KiB on a disk of 64 MiB: %v\n%s", keys, err, m.Tail(5))
+		}
+		checkValues()
+	}
+	awaitSpace := func(what string) {
+		c.until("the space of "+what+" is free", func(context.Context) (bool, string) {
+			free := c.metric(m, "chainmail_disk_free_bytes")
+			return free > 1.2*c.metric(m, "chainmail_disk_reserve_bytes"), fmt.Sprint(free, " bytes are free")
+		})
+	}
+	fill()
+	c.must(c.apply(admin.ChangeRequest{Add: ids(c.join(1))}))
+	awaitSpace("moved keys")
+	fill()
+	for ; first < keys/2; first++ {
+		_, err := c.client.Delete(waitContext(t), fmt.Sprint("big-", first))
 		c.must(err)
+	}
+	awaitSpace("deleted keys")
+
+	// Another program takes the reserve. The member stops at a write, and the others go on.
+	other, err := os.Create(filepath.Join(m.Data(), "other"))
+	c.must(err)
+	defer other.Close()
+	for m.Running() {
+		other.Write(value) // fails while the disk is full
+		put(first)         // the same value again
 	}
 	if err := m.Wait(waitContext(t)); err == nil || !strings.Contains(err.Error(), "no space left on device") ||
 		strings.Contains(err.Error(), "panic") {
 		t.Errorf("the member with the full disk ended with %v", err)
 	}
 	l.awaitMails(200)
-	for k := range keys {
-		if b, _, err := c.client.Get(waitContext(t), fmt.Sprint("big-", k)); err != nil || !bytes.Equal(b, value) {
-			t.Fatalf("big-%d is %d bytes, %v", k, len(b), err)
-		}
-	}
+	checkValues()
 	c.must(syscall.Mount("tmpfs", m.Data(), "tmpfs", syscall.MS_REMOUNT, "size=200m"))
 	c.must(m.Start())
 	c.awaitReady(c.members...)
@@ -111,7 +152,7 @@ func TestDiskHangs(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("only root can freeze a disk")
 	}
-	c := startActorCluster(t, 3, process.Settings{Store: chainmail.StoreBolt})
+	c := startActorCluster(t, 3, process.Settings{Store: chainmail.StorePebble})
 	m := c.members[0]
 	c.moveToLoopDevice(m)
 	for leader, _ := c.leader(); leader != m; leader, _ = c.leader() { // until m is elected

@@ -65,7 +65,7 @@ func probe(t *testing.T, m *process.Member, keys int) time.Duration {
 func TestFailoverTimes(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	const keys = 32
-	c := startCluster(t, 3, defaults(chainmail.StoreBolt))
+	c := startCluster(t, 3, defaults(chainmail.StorePebble))
 	var follower time.Duration // the longest time until all keys answered after a follower was suspended
 	for _, x := range []struct {
 		name    string
@@ -144,7 +144,7 @@ func TestOverload(t *testing.T) {
 			d = 30 * time.Minute
 		}
 	}
-	c := startCluster(t, 3, defaults(chainmail.StoreBolt))
+	c := startCluster(t, 3, defaults(chainmail.StorePebble))
 	for range 3 * runtime.NumCPU() {
 		burn := exec.CommandContext(t.Context(), "sh", "-c", "while :; do :; done")
 		c.must(burn.Start())

@@ -27,7 +27,7 @@ import (
 func TestRestartEachInTurn(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	for _, store := range []string{chainmail.StoreMemory, chainmail.StoreBolt, chainmail.StorePostgres} {
+	for _, store := range []string{chainmail.StoreMemory, chainmail.StorePebble, chainmail.StorePostgres} {
 		t.Run(store, func(t *testing.T) {
 			set := process.Settings{Store: store}
 			if store == chainmail.StorePostgres {
@@ -53,7 +53,7 @@ func TestRestartEachInTurn(t *testing.T) {
 func TestWipeEachInTurn(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := startCluster(t, 3, process.Settings{Store: "bbolt"})
+	c := startCluster(t, 3, process.Settings{Store: "pebble"})
 	c.importRows(500)
 	c.startLoad()
 	for _, m := range c.members {
@@ -90,7 +90,7 @@ func TestWipeEachInTurn(t *testing.T) {
 func TestPowerCycleOfAll(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	powerCycle(t, process.Settings{Store: chainmail.StoreBolt}, func() {})
+	powerCycle(t, process.Settings{Store: chainmail.StorePebble}, func() {})
 }
 
 // All members are killed, and so is the server of the database that holds their store. Every

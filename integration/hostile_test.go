@@ -58,7 +58,7 @@ func TestHostileClient(t *testing.T) {
 	if _, err := certs.CreateCA(dir, certs.CALifetime); err != nil {
 		t.Fatal(err)
 	}
-	set := defaults(chainmail.StoreBolt)
+	set := defaults(chainmail.StorePebble)
 	set.Certs = dir
 	s := &attackedCluster{cluster: startCluster(t, 3, set), seed: *hostileSeed}
 	if s.seed == 0 {

@@ -163,7 +163,7 @@ func TestDeclareLost(t *testing.T) {
 func TestDeclareLostAndRemove(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
-	c := startCluster(t, 5, process.Settings{Store: chainmail.StoreBolt})
+	c := startCluster(t, 5, process.Settings{Store: chainmail.StorePebble})
 	want := c.writeKeys(60)
 	a, b := c.members[3], c.members[4]
 	for _, m := range []*process.Member{a, b} {

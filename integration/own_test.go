@@ -202,7 +202,7 @@ func TestRollingRestart(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
 	t.Run("in place", func(t *testing.T) {
-		c := startActorCluster(t, 5, process.Settings{Store: chainmail.StoreBolt})
+		c := startActorCluster(t, 5, process.Settings{Store: chainmail.StorePebble})
 		before := c.placement()
 		c.rollingRestart(func(m *process.Member) {
 			c.must(m.Signal(syscall.SIGTERM))

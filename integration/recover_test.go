@@ -34,7 +34,7 @@ func (c *cluster) replicasAmong(key string, ms []*process.Member) (n int) {
 func TestRecover(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := startCluster(t, 5, process.Settings{Store: chainmail.StoreBolt})
+	c := startCluster(t, 5, process.Settings{Store: chainmail.StorePebble})
 	want := c.writeKeys(20)
 	lost, left := c.members[:3], c.members[3:]
 	back := lost[0]

@@ -23,7 +23,7 @@ func TestUpgrade(t *testing.T) {
 	if out, err := exec.Command("go", "build", "-o", newer, "./member/later").CombinedOutput(); err != nil {
 		t.Fatalf("build: %v\n%s", err, out)
 	}
-	c := &actorCluster{startClusterWith(t, older, 3, process.Settings{Store: chainmail.StoreBolt}, nil)}
+	c := &actorCluster{startClusterWith(t, older, 3, process.Settings{Store: chainmail.StorePebble}, nil)}
 	with := func(binary string) func(m *process.Member) {
 		return func(m *process.Member) {
 			c.must(m.Signal(syscall.SIGTERM))

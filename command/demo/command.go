@@ -29,8 +29,8 @@ func newCommand(c subcommand.CLI) *cobra.Command {
 		switch {
 		case opt.Members < 3:
 			return c.UsageError("--members is %d; at least 3 are needed, so that one can be killed", opt.Members)
-		case !slices.Contains([]string{"memory", "bbolt"}, opt.Store):
-			return c.UsageError("--store is %q; use memory or bbolt", opt.Store)
+		case !slices.Contains([]string{"memory", "pebble"}, opt.Store):
+			return c.UsageError("--store is %q; use memory or pebble", opt.Store)
 		case opt.Input != "" && opt.Key == "":
 			return c.UsageError("use --key to name the key column of %s", opt.Input)
 		case opt.Input == "" && opt.Key == "":
@@ -65,7 +65,7 @@ func newCommand(c subcommand.CLI) *cobra.Command {
 	f.StringVar(&opt.Input, "input", "", "CSV file to import; default: the world's radio navigation aids")
 	f.StringVar(&opt.Key, "key", "", "key column of the input")
 	f.DurationVar(&opt.Duration, "duration", 20*time.Second, "minimum duration of the load")
-	f.StringVar(&opt.Store, "store", "bbolt", "where members keep copies: bbolt or memory")
+	f.StringVar(&opt.Store, "store", "pebble", "where members keep copies: pebble or memory")
 	f.BoolVar(&opt.Keep, "keep", false, "keep configurations and logs afterwards")
 	return cmd
 }

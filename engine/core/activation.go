@@ -8,9 +8,9 @@ import (
 
 // activation is the live instance of a key on its owner.
 //
-//	releasing ──► preparing ──► active ──► (ended)
-//	     the former owner      W(S) and W(S')     moved, fenced, idle
-//	     released the key      have promised
+//	fetching ──► releasing ──► preparing ──► active ──► (ended)
+//	    the copy is    the former owner  W(S) and W(S')   moved, fenced,
+//	    in the cache   released the key  have promised    idle, evicted
 type activation struct {
 	id       uint64
 	slot     *slot
@@ -20,10 +20,12 @@ type activation struct {
 	execSeq  uint64
 	used     Time
 	sure     Time // the replicas last confirmed the epoch at or after this time
+	woken    Time // when it was last sent a DueMethod
 	state    actState
 	missed   bool  // some replica has not acknowledged the last commit yet
 	full     bool  // the next commit carries all pages, to write them under this epoch
 	loaded   bool  // the runner has loaded the current state
+	pinned   bool  // Executed.Pinned of the last message
 	pages    Pages // speculative state: includes writes that are not committed yet
 	size     int   // bytes that pages count against Limits.State
 	stamp    Stamp // stamp of pages; each write has its own stamp
@@ -47,12 +49,15 @@ type operation struct {
 type actState uint8
 
 const (
-	releasing actState = iota
+	fetching actState = iota
+	releasing
 	preparing
 	active
 )
 
-func (s actState) String() string { return [...]string{"releasing", "preparing", "active"}[s] }
+func (s actState) String() string {
+	return [...]string{"fetching", "releasing", "preparing", "active"}[s]
+}
 
 // replicaAnswer is the last answer of a replica to an operation.
 type replicaAnswer struct {
@@ -93,9 +98,13 @@ func (o *operation) resendAfter() Time {
 	return d + Time(mix(o.op)%uint64(d/4))
 }
 
-// has reports whether the activation holds the unanswered message id from member origin, in any
+// has reports whether the activation of k holds the unanswered message id from member origin, in any
 // stage of processing.
-func (a *activation) has(origin string, id uint64) bool {
+func (o *owner) has(k Key, origin string, id uint64) bool {
+	a := o.activationOf(k)
+	if a == nil {
+		return false
+	}
 	is := func(h *held) bool { return h.origin == origin && h.id == id }
 	sent := func(x pendingAnswer) bool { return is(x.held) }
 	return slices.ContainsFunc(a.mailbox, is) || slices.ContainsFunc(a.waiting, is) || a.executing != nil && is(a.executing) ||
@@ -144,6 +153,9 @@ func (a *activation) why(view *cluster) string {
 	if a.executing != nil {
 		return fmt.Sprintf("%s is running %s", a.slot.id, a.executing.Method)
 	}
+	if a.state == fetching {
+		return fmt.Sprintf("key %s is being read from the store of %s", a.slot.id, view.env.cfg.Self)
+	}
 	p := view.place(a.slot)
 	var miss []string
 	for _, id := range union(p.s, p.sn) {
@@ -162,18 +174,27 @@ func (a *activation) why(view *cluster) string {
 		need(len(p.s)), p.s, joint, strings.Join(miss, ", "))
 }
 
-// checkChanges returns the size that the state would have after changes. If the changes exceed a
-// limit, it returns the reason instead.
-func (e *Execute) checkChanges(changes []Change) (size int, why string) {
+// checkChanges returns the size that the state would have after changes. If they must be refused, it
+// returns the answer to the message instead, whose code is not CodeOK.
+func (e *Execute) checkChanges(changes []Change) (size int, refusal Result) {
+	refuse := func(code Code, format string, args ...any) (int, Result) {
+		return 0, Result{Code: code, Text: fmt.Sprintf(format, args...)}
+	}
 	for _, ch := range changes {
 		if len(ch.Name) > e.maxNameBytes {
-			return 0, fmt.Sprintf("a page of %s has a name of %d bytes; at most %d are allowed", e.Key, len(ch.Name), e.maxNameBytes)
+			return refuse(CodeRejected, "a page of %s has a name of %d bytes; at most %d are allowed", e.Key, len(ch.Name), e.maxNameBytes)
 		}
 	}
-	if size = e.sizeAfter(changes); size > max(e.size, e.maxStateBytes) {
-		return 0, fmt.Sprintf("state of %s would take %d bytes; at most %d are allowed", e.Key, size, e.maxStateBytes)
+	isOfActor := func(ch Change) bool { return ch.Name != ActivePage && ch.Name != DuePage } // even a read may add these two
+	switch size = e.sizeAfter(changes); {
+	case size <= e.size:
+	case size > e.maxStateBytes:
+		return refuse(CodeRejected, "state of %s would take %d bytes; at most %d are allowed", e.Key, size, e.maxStateBytes)
+	case e.fullReplica != "" && slices.ContainsFunc(changes, isOfActor):
+		return refuse(CodeOverloaded, "state of %s cannot grow, because the disk of its replica %s is almost full; "+
+			"delete keys, add a member or enlarge that disk", e.Key, e.fullReplica)
 	}
-	return size, ""
+	return size, Result{}
 }
 
 // sizeAfter returns the size that the state would have after changes.

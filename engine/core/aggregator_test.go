@@ -1,9 +1,6 @@
 package core
 
-import (
-	"strconv"
-	"testing"
-)
+import "testing"
 
 // TestJoint checks which effects of several shards a member carries out.
 func TestJoint(t *testing.T) {
@@ -54,13 +51,13 @@ func TestJoint(t *testing.T) {
 // TestShardsDivideAMember checks that each shard gets its own keys from the store, and that the
 // messages waiting at all shards count together.
 func TestShardsDivideAMember(t *testing.T) {
-	saved := &Saved{}
+	saved := &contents{}
 	for _, name := range []string{"a", "b", "c", "d", "e", "f", "g", "h"} {
 		saved.Copies = append(saved.Copies, StoredCopy{Key: Key{"t", name}, Meta: CopyMeta{Promised: Epoch{Version: 1}}})
 	}
 	floor := Epoch{Version: 3}
-	saved.Copies = append(saved.Copies, StoredCopy{Key: MarkOf(floorMark, 2, 4), Meta: CopyMeta{Promised: floor}})
-	cores := NewShards(Config{Limits: Limits{Queued: 2, QueuedBytes: 10}}, 4, 0, saved)
+	saved.Copies = append(saved.Copies, StoredCopy{Key: MarkOf(floorMark, 2), Meta: CopyMeta{Promised: floor}})
+	cores := newShards(Config{Limits: Limits{Queued: 2, QueuedBytes: 10}}, 4, 0, saved)
 	n := 0
 	for i, c := range cores {
 		for _, r := range c.Snapshot() {
@@ -85,43 +82,5 @@ func TestShardsDivideAMember(t *testing.T) {
 	}
 	if !take(0, 8) || take(1, 3) || !take(2, 2) || take(3, 0) {
 		t.Error("the limits of a member do not hold for its shards together")
-	}
-}
-
-// TestStoreWithOtherShards loads records of builds with another number of shards. What any shard
-// has promised still holds. A shard has filled its keys only if every shard that had some of them
-// has.
-func TestStoreWithOtherShards(t *testing.T) {
-	e := Epoch{Version: 3, Number: 9}
-	for _, x := range []struct {
-		name             string // of the record, after that of its kind
-		promised, filled string // shards of 4 for which it holds
-	}{
-		{"", "0123", "0123"},
-		{"/6/8", "2", ""},
-		{"/2/4", "2", "2"},
-		{"/1/2", "13", "13"},
-	} {
-		saved := &Saved{}
-		for _, mark := range []Key{floorMark, collectedMark, filledMark} {
-			mark.Name += x.name
-			saved.Copies = append(saved.Copies, StoredCopy{Key: mark, Meta: CopyMeta{Promised: e}})
-		}
-		floor, collected, filled := "", "", ""
-		for i, c := range NewShards(Config{}, 4, 0, saved) {
-			if c.copies.floor == e {
-				floor += strconv.Itoa(i)
-			}
-			if c.copies.collected == e {
-				collected += strconv.Itoa(i)
-			}
-			if c.receiver.mark == e.Version {
-				filled += strconv.Itoa(i)
-			}
-		}
-		if floor != x.promised || collected != x.promised || filled != x.filled {
-			t.Errorf("records with %q hold for shards %q, %q and %q, want %q and %q",
-				x.name, floor, collected, filled, x.promised, x.filled)
-		}
 	}
 }

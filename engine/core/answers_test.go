@@ -8,7 +8,7 @@ import (
 // TestAnswerLost loses the answer to a call. Once this member hears that, it asks again under the
 // same idempotency key. Without an id it waits, because the owner would run the message twice.
 func TestAnswerLost(t *testing.T) {
-	s := newScene(2, func(string) *Saved { return nil })
+	s := newScene(2, func(string) *contents { return nil })
 	answers, runs := map[uint64]Result{}, 0
 	s.on = func(id string, x Effect) {
 		switch x := x.(type) {
@@ -44,7 +44,7 @@ func TestAnswerLost(t *testing.T) {
 // TestAnswerNotLost asks again for answers that were not lost. The second attempts are refused,
 // because the mailbox is full. The callers get the answers to the first ones.
 func TestAnswerNotLost(t *testing.T) {
-	s := newScene(2, func(string) *Saved { return nil })
+	s := newScene(2, func(string) *contents { return nil })
 	answers := map[uint64]Result{}
 	var runs []*Execute
 	s.on = func(id string, x Effect) {
@@ -82,7 +82,7 @@ func TestAnswerNotLost(t *testing.T) {
 // TestSinceOfRequests checks that Execute.Since is when the newest remembered request was run.
 // Other writes do not change it, because the clock of the key's requests would begin again.
 func TestSinceOfRequests(t *testing.T) {
-	s := newScene(1, func(string) *Saved { return nil })
+	s := newScene(1, func(string) *contents { return nil })
 	s.cores["a"].env.cfg.Durable = false
 	var since Time
 	s.on = func(id string, x Effect) {
@@ -111,7 +111,7 @@ func TestSinceOfRequests(t *testing.T) {
 // TestDuplicateRedirect delivers a redirect again after the call has been sent a second time. The call
 // must not be sent a third time, because the owner already has it and would run it twice.
 func TestDuplicateRedirect(t *testing.T) {
-	s := newScene(2, func(string) *Saved { return nil })
+	s := newScene(2, func(string) *contents { return nil })
 	first := s.placement(1, 5, 0, Stable, "b", "b", "", map[string]int{"": 1})
 	var redirect *Recv
 	asks := 0

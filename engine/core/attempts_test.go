@@ -26,7 +26,7 @@ func newTwoCores() *twoCores {
 		Members: []MemberInfo{{ID: "a", Incarnation: 1}, {ID: "b", Incarnation: 2}}}
 	for _, m := range p.Members {
 		types := map[string]TypeConfig{"t": {Mailbox: 1, Idle: time.Second}}
-		s.cores[m.ID] = New(Config{Self: m.ID, Incarnation: m.Incarnation, Boot: 1, Types: types}, 0, nil)
+		s.cores[m.ID] = newSingle(Config{Self: m.ID, Incarnation: m.Incarnation, Boot: 1, Types: types}, 0, nil)
 		s.step(m.ID, &PlacementChanged{Placement: p})
 	}
 	return s

@@ -86,11 +86,11 @@ func TestLastRoundEnds(t *testing.T) {
 func joinScene() (s *scene, k Key, enter func(stage Stage, rate int64)) {
 	k = Key{"t", "k"}
 	at, data := Stamp{Epoch{1, 1, "a"}, 1}, make([]byte, 1<<20)
-	s = newScene(2, func(id string) *Saved {
+	s = newScene(2, func(id string) *contents {
 		if id != "a" {
 			return nil
 		}
-		return &Saved{Copies: []StoredCopy{{Key: k, Meta: CopyMeta{at.Epoch, at}, Pages: []Page{{"v", at, PageSum("v", data), data}}}}}
+		return &contents{Copies: []StoredCopy{{Key: k, Meta: CopyMeta{at.Epoch, at}, Pages: []Page{{"v", at, PageSum("v", data), data}}}}}
 	})
 	revision := uint64(1)
 	return s, k, func(stage Stage, rate int64) {

@@ -9,7 +9,7 @@ import (
 // TestManyCallsOfALostMember checks that all calls that a lost member may have run are answered, a
 // part of them in each step. Calls made after the loss are not answered this way.
 func TestManyCallsOfALostMember(t *testing.T) {
-	s := newScene(2, func(string) *Saved { return nil })
+	s := newScene(2, func(string) *contents { return nil })
 	answers := map[uint64]Code{}
 	s.on = func(_ string, x Effect) {
 		if r, ok := x.(*Reply); ok {
@@ -46,7 +46,7 @@ func TestManyCallsOfALostMember(t *testing.T) {
 // member waits, too, so its request is new.
 func TestOldCallOfClient(t *testing.T) {
 	for _, afar := range []bool{false, true} {
-		s := newScene(1, func(string) *Saved { return nil })
+		s := newScene(1, func(string) *contents { return nil })
 		var tried []time.Duration
 		s.on = func(id string, x Effect) {
 			if e, ok := x.(*Execute); ok {

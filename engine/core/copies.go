@@ -1,125 +1,224 @@
 package core
 
-import "chainmail/ring"
-
-// markType is the reserved actor type under which this package stores its own metadata records
-// (marks). Each shard has its own records, see MarkOf.
-const markType = "@core"
-
-var (
-	filledMark = Key{markType, "filled"} // Promised.Version holds StepBegan of the last filled step
-	floorMark  = Key{markType, "floor"}  // Promised holds copies.floor
-
-	collectedMark = Key{markType, "forgotten"} // Promised holds copies.collected; also sent in pulls
+import (
+	"slices"
+	"strings"
 )
 
-// copies holds the copies that this member stores, and its promises for keys without a copy.
+// MarkType is the reserved actor type under which this package stores its own metadata records
+// (marks). A mark is only a CopyMeta, and is in no index. Each shard has its own, see MarkOf.
+const MarkType = "@core"
+
+var (
+	filledMark = Key{MarkType, "filled"} // Promised.Version holds StepBegan of the last filled step
+	floorMark  = Key{MarkType, "floor"}  // Promised holds copies.floor
+
+	collectedMark = Key{MarkType, "forgotten"} // Promised holds copies.collected; also sent in pulls
+)
+
+// copies reads and changes the copies that this member stores, and its promises for keys without a
+// copy. The store has them, except for the latest changes, which are pinned in the cache.
 type copies struct {
-	env *env
+	env     *env
+	storage Storage
+	cache   cache
 
-	slots     table
-	floor     Epoch         // lower bound of every key's promise
-	collected Epoch         // implicit promise of every key without a copy here; see tombstones.go
-	used      queue[slotAt] // recently used slots, to be packed later; see use
-	words     words
-	looked    pageBuffer // scratch buffer for look and pack
+	floor     Epoch // lower bound of every key's promise
+	collected Epoch // implicit promise of every key without a copy here; see tombstones.go
 
-	counted, skipped [][]keyed // scratch buffers for sum
+	origin    Time            // the Time at which Uptime was 0
+	seq       uint64          // last Put.Seq
+	unwritten queue[change]   // changes that the store may lack, oldest first
+	lowest    [Indexes]uint64 // no entry of an index has a lower At
 }
 
-func newCopies(e *env) *copies {
-	c := &copies{env: e}
-	c.slots.init(e.shards, e.run)
+// change identifies one Put.
+type change struct {
+	slot *slot
+	seq  uint64
+}
+
+func newCopies(e *env, storage Storage, saved Uptime) *copies {
+	c := &copies{env: e, storage: storage, cache: cache{env: e, slots: map[Key]*slot{}}, origin: e.now - Time(saved)}
+	c.assumeFloor(c.readMark(floorMark))
+	c.assumeCollected(c.readMark(collectedMark))
 	return c
 }
 
-// slotAt is a queued slot, with the time at which it was queued or its copy last changed.
-type slotAt struct {
-	*slot
-	at Time
+func (c *copies) readMark(k Key) Epoch { return c.read(c.env.ownMark(k)).Meta.Promised }
+
+func (c *copies) writeMark(k Key, e Epoch) {
+	c.env.put(Put{Key: c.env.ownMark(k), Shard: c.env.shard, Meta: CopyMeta{Promised: e}, Full: true, After: Summary{Exists: true}})
 }
 
-func (c *copies) slot(k Key) *slot { return c.slotOf(tokenOf(k), k) }
+func (c *copies) uptime() Uptime { return Uptime(c.env.now - c.origin) }
 
-// slotOf returns the slot of k, and creates it if needed. tok must be the token of k.
-func (c *copies) slotOf(tok ring.Token, k Key) *slot {
-	if s := c.slots.at(tok, k); s != nil {
-		return s
+// changedAt returns a time at or after the last change of a slot's copy.
+func (c *copies) changedAt(s *slot) Time { return c.origin + Time(s.summary.Changed) }
+
+// noteWritten unpins the slots whose changes have reached the store.
+func (c *copies) noteWritten() {
+	if c.unwritten.len() == 0 {
+		return
 	}
-	return c.slots.add(tok, k)
+	c.cache.written = c.storage.Written(c.env.shard)
+	for c.unwritten.len() > 0 && c.unwritten.peek().seq <= c.cache.written {
+		c.unwritten.pop()
+	}
 }
 
-// touch must be called after a slot's copy has changed. It updates the change sequence numbers,
-// the range digest and the indexes.
-func (c *copies) touch(s *slot) {
-	c.slots.seq++
-	s.seq = c.slots.seq
-	b := &c.slots.buckets[c.slots.bucketOf(s.token)]
-	b.newest = s.seq
-	*c.slots.latestAt(s.token) = s.seq
-	s.changed = c.env.now
-	b.sum -= s.sum
-	if s.hasCopy() {
-		s.sum = sumCopy(s, s.promised())
-		c.slots.index(s)
-	} else {
-		s.sum = 0
-		c.slots.unindex(s)
+func (c *copies) read(k Key) StoredCopy {
+	stored, err := c.storage.Get(k)
+	c.env.checkRead(k, err)
+	return stored
+}
+
+// slot returns the slot of k with its copy, which it reads from the store if necessary.
+func (c *copies) slot(k Key) *slot {
+	s := c.cache.entry(k)
+	c.load(s)
+	return s
+}
+
+// slotOf is like slot for the current entry of a scan of ByToken, which saves a seek.
+func (c *copies) slotOf(e *Entry) *slot {
+	s := c.cache.entry(e.Key)
+	if !s.loaded {
+		pages, err := e.Copy.ReadPages()
+		c.fill(s, StoredCopy{Key: e.Key, Meta: e.Meta, Changed: e.Changed, Pages: pages}, err)
 	}
-	b.sum += s.sum
-	c.slots.setNamed(s, s.hasState())
-	if s.live != &packedLive {
-		c.use(s)
+	return s
+}
+
+// cached returns the slot of k if it is in the cache, and nil otherwise. That is enough to find work
+// in progress, because such work pins its slot.
+func (c *copies) cached(k Key) *slot { return c.cache.slots[k] }
+
+// peek is like slot, but leaves the cache unchanged. The result must not be modified.
+func (c *copies) peek(k Key) *slot {
+	s := slot{id: k, token: k.Token()}
+	if cached := c.cached(k); cached != nil {
+		s = *cached
 	}
+	if !s.loaded {
+		s.set(c.read(k))
+	}
+	return &s
+}
+
+func (c *copies) load(s *slot) {
+	if !s.loaded {
+		stored, err := c.storage.Get(s.id)
+		c.fill(s, stored, err)
+	}
+}
+
+// unloadLarge frees the pages of a large copy that was read only to compare its stamp. A message may list
+// hundreds of such copies, and slots are evicted only after it.
+func (c *copies) unloadLarge(s *slot) {
+	if s.summary.Large && s.lru == nil && !c.cache.isPinned(s) {
+		s.set(StoredCopy{})
+		s.loaded = false
+		c.cache.reweigh(s)
+	}
+}
+
+// fill puts the result of a read into a slot.
+func (c *copies) fill(s *slot, stored StoredCopy, err error) {
+	c.env.checkRead(s.id, err)
+	s.set(stored)
+	c.cache.reweigh(s)
+}
+
+func (s *slot) set(stored StoredCopy) {
+	s.loaded, s.promised, s.stamp, s.pages = true, stored.Meta.Promised, stored.Meta.Stamp, NewPages(stored.Pages)
+	s.summary = Summarize(stored.Meta, stored.Changed, s.pages)
+}
+
+// save emits the Put for a slot whose copy has changed. changed and removed are the difference to its
+// previous pages.
+func (c *copies) save(s *slot, changed []Page, removed []string) {
+	c.seq++
+	p := Put{Key: s.id, Shard: c.env.shard, Seq: c.seq, Meta: s.meta(), Pages: changed, Removed: removed}
+	p.Before, p.After = s.summary, Summarize(p.Meta, c.uptime(), s.pages)
+	if p.Full = !p.Before.Large || !p.After.Large; p.Full {
+		p.Pages, p.Removed = s.pages.All(), nil
+		if p.Before.Large {
+			p.Removed = slices.Concat(removed, pageNames(p.Pages))
+		}
+	}
+	for x := range Indexes {
+		if at, ok := p.After.At(x, uint64(s.token)); ok {
+			c.lowest[x] = min(c.lowest[x], at)
+		}
+	}
+	s.summary, s.seq = p.After, p.Seq
+	c.unwritten.push(change{s, p.Seq})
+	c.cache.reweigh(s)
+	c.env.put(p)
 }
 
 // promise raises a slot's promise to e, if that is higher. The caller checks that this is allowed.
 func (c *copies) promise(s *slot, e Epoch) {
-	if !s.promised().Less(e) {
-		return
+	if s.promised.Less(e) {
+		s.promised = e
+		c.save(s, nil, nil)
 	}
-	c.use(s).above = e
-	c.touch(s)
-	c.env.put(Put{Key: s.id, Meta: s.meta()})
+}
+
+// commit applies a delta to a copy. result is the list of pages that the delta leads to.
+func (c *copies) commit(s *slot, b *Accept, result Pages) {
+	s.promised, s.stamp, s.pages = higher(s.promised, b.Stamp.Epoch), b.Stamp, result
+	c.save(s, b.Pages, b.Removed)
 }
 
 // install replaces the whole copy with a newer one.
 func (c *copies) install(s *slot, promised Epoch, stamp Stamp, pages []Page) {
-	c.set(s, promised, stamp, pages)
-	c.touch(s)
-	c.env.put(Put{Key: s.id, Meta: s.meta(), Full: true, Pages: pages})
+	s.promised, s.stamp = higher(s.promised, higher(promised, stamp.Epoch)), stamp
+	c.replacePages(s, pages)
 }
 
-func (c *copies) set(s *slot, promised Epoch, stamp Stamp, pages []Page) {
-	s.stamp = stamp
-	c.hold(s, NewPages(pages), false)
-	s.above = higher(s.above, promised)
-}
-
-// drop removes a copy, including its promise, from memory and from the store.
+// drop removes a copy, including its promise.
 func (c *copies) drop(s *slot) {
-	c.closeOffer(s)
-	s.stamp, s.packed = Stamp{}, ""
-	if s.live != &packedLive {
-		s.above, s.loose = Epoch{}, Pages{}
-	}
-	c.touch(s)
-	c.env.put(Put{Key: s.id, Drop: true})
-	c.slots.release(s)
+	s.promised, s.stamp = Epoch{}, Stamp{}
+	c.replacePages(s, nil)
 }
 
-// openOffer makes o the offer of its slot, in place of any other.
-func (c *copies) openOffer(o *offer) {
-	c.closeOffer(o.slot)
-	c.use(o.slot).offer = o
-	c.slots.offers++
+// replacePages sets all pages of a slot and saves its copy. Of a large copy, only the pages that
+// differ are written, because each activation begins by writing the same pages under a new epoch.
+func (c *copies) replacePages(s *slot, pages []Page) {
+	var changed []Page
+	var removed []string
+	if s.summary.Large {
+		changed, removed = diffPages(s.pages.All(), pages)
+	}
+	s.pages = NewPages(pages)
+	c.save(s, changed, removed)
 }
 
-func (c *copies) closeOffer(s *slot) {
-	if s.offer != nil {
-		s.offer = nil
-		c.slots.offers--
+// diffPages returns the pages of now that are not in old, and the names of those that are gone.
+func diffPages(old, now []Page) (changed []Page, removed []string) {
+	for len(old) > 0 && len(now) > 0 {
+		switch order := strings.Compare(old[0].Name, now[0].Name); {
+		case order < 0:
+			removed, old = append(removed, old[0].Name), old[1:]
+		case order > 0:
+			changed, now = append(changed, now[0]), now[1:]
+		default:
+			if old[0].Stamp != now[0].Stamp || old[0].Sum != now[0].Sum {
+				changed = append(changed, now[0])
+			}
+			old, now = old[1:], now[1:]
+		}
 	}
+	return append(changed, now...), append(removed, pageNames(old)...)
+}
+
+func pageNames(pages []Page) (names []string) {
+	for i := range pages {
+		names = append(names, pages[i].Name)
+	}
+	return names
 }
 
 // effective returns the promise that applies to a slot's key: the higher of its own promise and
@@ -134,7 +233,7 @@ func (c *copies) effective(s *slot) Epoch {
 
 // ownPromise returns a slot's promise, or the member's floor if that is higher.
 func (c *copies) ownPromise(s *slot) Epoch {
-	return higher(s.promised(), c.floor)
+	return higher(s.promised, c.floor)
 }
 
 // refusal returns the code with which to refuse e, an epoch below the key's effective promise.
@@ -153,7 +252,7 @@ func (c *copies) raiseFloor(e Epoch) {
 		return
 	}
 	c.floor = e
-	c.env.put(Put{Key: c.env.ownMark(floorMark), Meta: CopyMeta{Promised: e}})
+	c.writeMark(floorMark, e)
 }
 
 // assumeFloor is like raiseFloor for an epoch that is already durable, so it writes no record.
@@ -169,7 +268,7 @@ func (c *copies) assumeCollected(e Epoch) {
 func (c *copies) raiseCollected(e Epoch) {
 	if c.collected.Less(e) {
 		c.assumeCollected(e)
-		c.env.put(Put{Key: c.env.ownMark(collectedMark), Meta: CopyMeta{Promised: e}})
+		c.writeMark(collectedMark, e)
 	}
 }
 
@@ -184,24 +283,31 @@ func (c *copies) floors() (out []SentCopy) {
 	return out
 }
 
-// entry returns the slot's copy as a SentCopy. If pages is true, it includes the pages, and
-// unpacks them into r if they are packed.
-func (c *copies) entry(r *pageBuffer, s *slot, pages bool) SentCopy {
-	e := SentCopy{Key: s.id, Meta: CopyMeta{c.ownPromise(s), s.stamp}, Has: pages}
-	if pages {
-		e.Pages = c.checked(s, c.lendIn(r, s))
+// sent returns the slot's copy for a message, with its pages if withPages is true.
+func (c *copies) sent(s *slot, withPages bool) SentCopy {
+	e := SentCopy{Key: s.id, Meta: CopyMeta{c.ownPromise(s), s.stamp}, Has: withPages}
+	if withPages {
+		e.Pages = c.give(s)
 	}
 	return e
 }
 
 // give returns all pages of a copy, to send to another member or to start an activation. It
 // verifies their checksums, and stops the Core if one is wrong.
-func (c *copies) give(s *slot) []Page { return c.checked(s, c.lend(s)) }
-
-func (c *copies) checked(s *slot, ps []Page) []Page {
-	readLarge(ps)
-	if !SoundPages(ps) {
+func (c *copies) give(s *slot) []Page {
+	pages := s.pages.All()
+	if !SoundPages(pages) {
 		c.env.spoiled(s, "copy")
 	}
-	return ps
+	return pages
+}
+
+// pagesOf is like give for an entry of the index ByToken. The store verifies the pages that it reads.
+func (c *copies) pagesOf(e *Entry) []Page {
+	if s := c.cached(e.Key); s != nil && s.loaded {
+		return c.give(s)
+	}
+	pages, err := e.Copy.ReadPages()
+	c.env.checkRead(e.Key, err)
+	return pages
 }

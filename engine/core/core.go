@@ -23,49 +23,47 @@ type Core struct {
 	sweep       *sweep
 	tombstoneGC *tombstoneGC
 	scrub       *scrub
-	rest        *rest
 }
 
-// New returns a single, unsharded Core that handles all keys. It is meant for tests.
-func New(cfg Config, now Time, saved *Saved) *Core { return NewShards(cfg, 1, now, saved)[0] }
-
-// NewShards returns the Cores of a member, one for each shard of the keys. saved is the content of
-// the store, or nil. The Cores do not serve other members until a placement lists this process,
-// that is, cfg.Incarnation and cfg.Start.
-func NewShards(cfg Config, shards int, now Time, saved *Saved) []*Core {
+// NewShards returns the Cores of a member, one for each shard of the keys. They read their copies from
+// storage, which had saved when it was opened. The Cores do not serve other members until a placement
+// lists this process, that is, cfg.Incarnation and cfg.Start.
+func NewShards(cfg Config, shards int, now Time, storage Storage, saved Saved) []*Core {
 	cfg.Limits, cfg.Sizes = cfg.Limits.WithDefaults(), cfg.Sizes.withDefaults().divide(shards)
 	cfg.PurgeAfter, cfg.SweepEvery = cmp.Or(cfg.PurgeAfter, purgeAfter), cmp.Or(cfg.SweepEvery, sweepEvery)
-	cfg.RestAfter = cmp.Or(cfg.RestAfter, restAfter)
 	cores := make([]*Core, shards)
 	common := &total{}
 	for i := range cores {
-		cores[i] = newCore(newEnv(cfg, now, portion{shard: i, shards: shards, total: common}))
-	}
-	if saved != nil {
-		saved.load(cores)
+		e := newEnv(cfg, now, portion{shard: i, shards: shards, total: common})
+		cores[i] = newCore(e, newCopies(e, storage, saved.Uptime))
+		cores[i].handover.resumed = saved.HasCopies
+		if saved.Placement != nil {
+			cores[i].adopt(saved.Placement)
+			e.keepPersists()
+		}
 	}
 	return cores
 }
 
 // newCore creates the roles, and gives each the collaborators that it uses.
-func newCore(e *env) *Core {
-	view, store := newCluster(e), newCopies(e)
+func newCore(e *env, store *copies) *Core {
+	view := newCluster(e)
 	c := &Core{env: e, cluster: view, copies: store}
 	c.parked = &parked{env: e, cluster: view}
-	c.receiver = newReceiver(e, view, store)
-	c.source = &source{env: e, cluster: view, copies: store, receiver: c.receiver}
 	c.handover = newHandover(e, view, store)
+	c.receiver = newReceiver(e, view, store, c.handover)
+	c.source = &source{env: e, cluster: view, copies: store, receiver: c.receiver}
 	c.callers = newCallers(e, view)
 	c.owner = newOwner(e, view, store, c.callers, c.handover)
 	c.replica = &replica{env: e, cluster: view, copies: store, receiver: c.receiver, owner: c.owner}
-	c.router = &router{env: e, cluster: view, copies: store, callers: c.callers, owner: c.owner, relays: newRelays(e)}
+	c.router = &router{env: e, cluster: view, callers: c.callers, owner: c.owner, relays: newRelays(e)}
 	c.sweep = &sweep{
 		env: e, cluster: view, copies: store,
 		receiver: c.receiver, handover: c.handover, owner: c.owner, replica: c.replica,
+		comparison: comparison{env: e, cluster: view, copies: store},
 	}
 	c.tombstoneGC = &tombstoneGC{env: e, cluster: view, copies: store, replica: c.replica, handover: c.handover}
 	c.scrub = newScrub(e, store)
-	c.rest = &rest{env: e, copies: store, receiver: c.receiver, tombstoneGC: c.tombstoneGC}
 	return c
 }
 
@@ -80,10 +78,11 @@ func (c *Core) Placement() *Placement {
 // Step processes one input at time now. It appends the resulting effects to out and returns the
 // extended slice.
 func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
-	if c.env.corrupt != nil {
-		return out
+	if c.env.fatal != nil {
+		return c.stop(out)
 	}
 	c.env.now = max(c.env.now, now)
+	c.copies.noteWritten()
 	c.env.given, c.env.saves = len(out), nil
 	if len(c.env.out) > 0 { // see keepPersists
 		out = append(out, c.env.out...)
@@ -102,6 +101,8 @@ func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 		c.router.call(in)
 	case *Executed:
 		c.owner.executed(in)
+	case *Loaded:
+		c.loaded(in)
 	case *PlacementChanged:
 		c.learn(in)
 	case *PeerLost:
@@ -129,24 +130,44 @@ func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 		c.receiveParked()
 	}
 	if tick, ok := in.(*Tick); ok {
-		c.owner.tick()
-		c.router.reviewSome()
-		c.receiver.tick()
-		c.sweep.tick(tick.Busy)
-		if c.cluster.placement != nil {
-			c.tombstoneGC.tick()
-		}
-		c.scrub.tick()
-		c.rest.tick()
-		c.copies.slots.list(c.env.cfg.Sizes.Walk)
+		c.tick(tick)
 	}
+	c.shrinkCache(evictionsPerStep)
 	c.takeOwn()
-	if c.env.corrupt != nil {
-		c.env.out = append(c.env.out[:c.env.given], c.env.corrupt)
-	}
 	out, c.env.out = c.env.out, nil
+	if c.env.fatal != nil {
+		return c.stop(out[:c.env.given])
+	}
 	return out
 }
+
+func (c *Core) tick(in *Tick) {
+	c.env.wall = in.Wall
+	c.owner.tick()
+	c.router.reviewSome()
+	c.receiver.tick()
+	if c.cluster.registered() {
+		c.sweep.tick(in.Busy)
+		c.tombstoneGC.tick()
+	}
+	c.scrub.tick()
+	c.copies.cache.evictTransient()
+	c.shrinkCache(c.env.walkAlone())
+}
+
+// stop appends the fatal effect to out, unless an earlier Step has returned it.
+func (c *Core) stop(out []Effect) []Effect {
+	if c.env.stopped {
+		return out
+	}
+	c.env.stopped = true
+	return append(out, c.env.fatal)
+}
+
+// Failed reports whether the Core has found a corrupt page or could not read its Storage. The results
+// of queries are invalid from then on, including that of the query that has found the failure. Step
+// returns the reason as an effect.
+func (c *Core) Failed() bool { return c.env.fatal != nil }
 
 // takeOwn processes the messages that this member has sent to itself, including any that are
 // queued while it does so. Then it sends the pending rounds to the other replicas.
@@ -205,7 +226,7 @@ func (c *Core) learnReach(r Reach) {
 	c.owner.doubtOwnership()
 	c.owner.review()
 	c.router.review()
-	c.sweep.restart()
+	c.sweep.restartPasses()
 }
 
 // adopt makes p the current placement if it is newer, and updates all roles to match it.
@@ -227,7 +248,8 @@ func (c *Core) adopt(p *Placement) {
 	}
 	c.router.review()
 	if old == nil || !c.cluster.placement.sameSweep(old) {
-		c.sweep.restart()
+		c.sweep.restartPasses()
+		c.sweep.rescan()
 	}
 	c.parked.release()
 }

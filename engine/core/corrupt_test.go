@@ -15,13 +15,13 @@ func TestDamagedMemory(t *testing.T) {
 	old := Stamp{e, 1}
 	sound, bent := []byte("state"), []byte("stAte")
 	page := func(name string, data []byte) Page { return Page{name, old, PageSum(name, sound), data} }
-	saved := func(string) *Saved {
-		return &Saved{Copies: []StoredCopy{{Key: key, Meta: CopyMeta{e, old}, Pages: []Page{page("p", sound), page("q", sound)}}}}
+	saved := func(string) *contents {
+		return &contents{Copies: []StoredCopy{{Key: key, Meta: CopyMeta{e, old}, Pages: []Page{page("p", sound), page("q", sound)}}}}
 	}
 	spoil := func(c *Core) {
-		c.copies.hold(c.copies.slot(key), NewPages([]Page{page("p", sound), page("q", bent)}), false)
+		c.copies.slot(key).pages = NewPages([]Page{page("p", sound), page("q", bent)})
+		c.copies.cache.use(key)
 	}
-	spoilAtRest := func(c *Core) { spoil(c); c.copies.pack(c.copies.slot(key)) }
 	placement := newScene(3, saved).placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})
 	var owner, other string
 	{
@@ -36,21 +36,20 @@ func TestDamagedMemory(t *testing.T) {
 	for name, x := range map[string]struct {
 		bad    string
 		what   string
-		saved  func(string) *Saved
+		saved  func(string) *contents
 		before func(s *scene)
 		during func(c *Core) // called while the owner's handler runs
 		after  func(s *scene)
 	}{
-		"loaded by the owner":        {bad: owner, what: "copy", before: func(s *scene) { spoil(s.cores[owner]) }},
-		"loaded from a copy at rest": {bad: owner, what: "copy", before: func(s *scene) { spoilAtRest(s.cores[owner]) }},
-		"promised": {bad: other, what: "copy", before: func(s *scene) { spoil(s.cores[other]) }, saved: func(id string) *Saved {
+		"loaded by the owner": {bad: owner, what: "copy", before: func(s *scene) { spoil(s.cores[owner]) }},
+		"promised": {bad: other, what: "copy", before: func(s *scene) { spoil(s.cores[other]) }, saved: func(id string) *contents {
 			if id == owner {
 				return nil
 			}
 			return saved(id)
 		}},
 		"fetched": {bad: other, what: "copy", before: func(s *scene) {
-			spoilAtRest(s.cores[other])
+			spoil(s.cores[other])
 			s.step(other, s.now, &Recv{Message{From: owner, To: other, FromInc: s.cores[owner].env.cfg.Incarnation, Version: 5,
 				Body: &Fetch{Keys: []Key{key}}}})
 		}},
@@ -60,7 +59,7 @@ func TestDamagedMemory(t *testing.T) {
 				Body: &Accepted{Key: key, Code: CodeNeedFull}}})
 		}},
 		"written back": {bad: owner, what: "commit", during: func(c *Core) {
-			a := c.copies.slots.find(key).act
+			a := c.copies.cached(key).act
 			a.pages = a.pages.merge([]Page{page("q", bent)}, nil)
 		}},
 	} {
@@ -127,8 +126,8 @@ func TestDamagedMemory(t *testing.T) {
 func TestScrub(t *testing.T) {
 	e := Epoch{Version: 5, Number: 1 << bootBits, Member: "a"}
 	const keys, pages, size = 1000, 200, 1000 // only every tenth key has all pages
-	saved := func(string) *Saved {
-		s := &Saved{}
+	saved := func(string) *contents {
+		s := &contents{}
 		for k := range keys {
 			r := StoredCopy{Key: Key{"t", fmt.Sprint(k)}, Meta: CopyMeta{e, Stamp{e, 1}}}
 			for p := range pages {
@@ -142,35 +141,38 @@ func TestScrub(t *testing.T) {
 		return s
 	}
 	// find returns how long the walk takes until it ends or finds damage.
-	find := func(c *Core) (found *Corrupt, took time.Duration) {
+	find := func(c *Core) (damaged Key, took time.Duration) {
 		began := Time(scrubEvery)
 		for now := began; ; now += 10 * ms {
 			for _, x := range c.Step(now, &Tick{}, nil) {
-				if x, ok := x.(*Corrupt); ok {
-					return x, time.Duration(now - began)
+				switch x := x.(type) {
+				case *Corrupt:
+					return x.Key, 0
+				case *ReadFailed:
+					return x.Key, 0
 				}
 			}
-			if c.scrub.of == nil && c.scrub.over() {
-				return nil, time.Duration(now - began)
+			if c.scrub.pass.done {
+				return Key{}, time.Duration(now - began)
 			}
 		}
 	}
-	const bytes = (keys/10*pages + keys - keys/10) * size
+	const atRate = (keys/10*pages + keys - keys/10) * size / scrubBytesPerSecond * time.Second
 	c := newScene(1, saved).cores["a"]
-	found, took := find(c)
-	if found != nil || c.scrub.done != keys || took < bytes/scrubRate*time.Second || took > 2*bytes/scrubRate*time.Second {
-		t.Errorf("a walk over %d bytes took %v, checked %d keys and found %v", bytes, took, c.scrub.done, found)
+	if damaged, took := find(c); damaged != (Key{}) || c.scrub.checked != keys || took < atRate || took > 2*atRate {
+		t.Errorf("the walk took %v, checked %d keys and found %q; want %v, %d and nothing", took, c.scrub.checked, damaged, atRate, keys)
 	}
-	for _, at := range []struct{ key, page int }{{0, 0}, {0, pages - 1}, {keys - 10, pages / 2}, {keys - 1, 0}} {
-		c := newScene(1, saved).cores["a"]
-		k := Key{"t", fmt.Sprint(at.key)}
-		p, ok := c.copies.look(c.copies.slots.find(k)).Get(fmt.Sprintf("%03d", at.page))
-		if !ok {
-			t.Fatal("no page", at)
+	for i, at := range []struct{ key, page int }{{0, 0}, {0, pages - 1}, {keys - 10, pages / 2}, {keys - 1, 0}} {
+		c, k := newScene(1, saved).cores["a"], Key{"t", fmt.Sprint(at.key)}
+		damaged := c.storage().copies[k].Pages
+		if inCache := i%2 == 0; inCache {
+			damaged = clonePages(damaged)
+			c.copies.slot(k).pages = NewPages(damaged)
+			c.copies.cache.use(k)
 		}
-		p.Data[size-1] ^= 1
-		if found, _ := find(c); found == nil || found.Key != k {
-			t.Errorf("page %d of key %s is damaged, and the walk found %v", at.page, k, found)
+		damaged[at.page].Data[size-1] ^= 1
+		if found, _ := find(c); found != k {
+			t.Errorf("page %d of key %s is damaged, and the walk found %q", at.page, k, found)
 		}
 	}
 }

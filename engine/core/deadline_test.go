@@ -9,7 +9,7 @@ import (
 // TestExpiresInMailbox checks a message that waits behind another one until its deadline. It is not
 // run, and its caller is told so in time.
 func TestExpiresInMailbox(t *testing.T) {
-	s := newScene(2, func(string) *Saved { return nil })
+	s := newScene(2, func(string) *contents { return nil })
 	answers := map[uint64]Result{}
 	var ran []uint64
 	s.on = func(id string, x Effect) {
@@ -50,7 +50,7 @@ func TestExpiresInMailbox(t *testing.T) {
 
 // TestExpiresParked checks the same for a message that waits for a placement.
 func TestExpiresParked(t *testing.T) {
-	s := newScene(2, func(string) *Saved { return nil })
+	s := newScene(2, func(string) *contents { return nil })
 	var answers []Result
 	ran := 0
 	s.on = func(id string, x Effect) {
@@ -83,7 +83,7 @@ func TestExpiresParked(t *testing.T) {
 // TestWriteAllSaysHowMany checks that a write that waits for all replicas reports how many it
 // needs. A read behind that write has changed nothing, so its outcome is never unknown.
 func TestWriteAllSaysHowMany(t *testing.T) {
-	s := newScene(3, func(string) *Saved { return nil })
+	s := newScene(3, func(string) *contents { return nil })
 	answers := map[uint64]Result{}
 	s.on = func(id string, x Effect) {
 		switch x := x.(type) {
@@ -134,7 +134,7 @@ func TestWriteAllSaysHowMany(t *testing.T) {
 // TestRepeatFindsItsFirstAttempt fills a mailbox with one message, and repeats its request. The
 // first attempt does not count against the second, but against other messages.
 func TestRepeatFindsItsFirstAttempt(t *testing.T) {
-	s := newScene(1, func(string) *Saved { return nil })
+	s := newScene(1, func(string) *contents { return nil })
 	s.cores["a"].env.cfg.Types = map[string]TypeConfig{"t": {Mailbox: 1}}
 	answers := map[uint64]Result{}
 	s.on = func(id string, x Effect) {

@@ -6,20 +6,29 @@ import (
 	"chainmail/ring"
 )
 
-// maxSums is the maximum number of range digests in one Pull.
-const maxSums = 256
+// Digest is a range digest: a hash of the copies that a member holds in a range of tokens. It covers
+// only the keys that a given receiver needs from a given source. If both compute the same digest, the
+// receiver already has every entry that the source would send, even if the two use different
+// placements. The source then sends no entries for the range, and its answer still counts as complete.
+//
+// Pages need not be hashed, because copies that differ have different epochs or sequence numbers. Two
+// different sets of copies collide with probability 2^-64.
+type Digest struct {
+	To  ring.Token // last token of the range, which begins after the previous one
+	Sum uint64     // total of the hashes of its copies; 0 if there are none
+}
 
-// A range digest ("sum" in identifiers) is a hash of the copies that a member holds in one bucket.
-// It covers only the keys that a given receiver needs from a given source. If both compute the
-// same digest, the receiver already has every entry that the source would send, even if the two
-// use different placements. The source then sends no entries for the bucket, and its answer still
-// counts as complete. Pages need not be hashed, because copies that differ have different epochs
-// or sequence numbers. Two different sets of copies collide with probability 2^-64.
+// digestsPerAnswer is the number of digest ranges whose entries fit into one answer to a Pull. So a digest
+// covers 32 copies by default, and one changed key makes the source list 32 entries.
+const digestsPerAnswer = 8
 
-func sumCopy(s *slot, promised Epoch) uint64 {
-	h := sumEpoch(mix(uint64(s.token)+1), promised)
-	if !s.stamp.IsZero() {
-		h = mix(sumEpoch(h, s.stamp.Epoch) ^ s.stamp.Seq)
+func (z *Sizes) copiesPerDigest() int { return max(z.PullEntries/digestsPerAnswer, 1) }
+
+// hashCopy returns what an entry of the index ByToken adds to a range digest.
+func (c *copies) hashCopy(e *Entry) uint64 {
+	h := sumEpoch(mix(e.At+1), higher(e.Meta.Promised, c.floor))
+	if s := &e.Meta.Stamp; !s.IsZero() {
+		h = mix(sumEpoch(h, s.Epoch) ^ s.Seq)
 	}
 	return h
 }
@@ -48,64 +57,29 @@ func needs(p *placed, source, to string, mode PullMode) bool {
 	return slices.Contains(p.coming, to) && (!slices.Contains(p.s, to) || len(p.coming) < len(p.s))
 }
 
-// sum returns the range digest of a bucket, starting at token from. It covers the keys that the
-// member to must pull from source. If that is nearly all of the bucket, sum subtracts the rest
-// from the bucket's running total, so that it reads few slots.
-func (c *copies) sum(view *cluster, bucket int, from ring.Token, source, to string, mode PullMode) (sum uint64) {
-	b, start := &c.slots.buckets[bucket], c.slots.leafStart(bucket, 0, 1)
-	in, out, slotsIn := c.counted[:0], c.skipped[:0], 0
-	b.walk(max(from, start), func(xs []keyed) bool {
-		for p, run := range view.runs(xs) {
-			if needs(p, source, to, mode) {
-				in, slotsIn = append(in, run), slotsIn+len(run)
-			} else {
-				out = append(out, run)
+// digests returns the range digests for the next Pull to src. They begin at src.from, and the Pull asks
+// for no more than they cover.
+func (r *receiver) digests(f *session, src *reading) (out []Digest) {
+	sizes := &r.env.cfg.Sizes
+	perDigest, n := sizes.copiesPerDigest(), 0
+	next, done := rangeWalk{
+		from: src.from, to: lastToken, budget: sizes.PullScan,
+		wants: func(p *placed, _ ring.Token) bool { return needs(p, src.id, r.env.cfg.Self, f.mode) },
+		visit: func(e *Entry, _ *placed) bool {
+			if n == 0 || n >= perDigest && ring.Token(e.At) != out[len(out)-1].To {
+				out, n = append(out, Digest{}), 0
 			}
-		}
-		return true
-	})
-	switch {
-	case !c.floor.IsZero():
-		for _, run := range in {
-			for _, x := range run {
-				sum += sumCopy(x.slot, c.effective(x.slot))
-			}
-		}
-	case from <= start && 2*slotsIn > b.n:
-		sum = b.sum - sumRuns(out)
-	default:
-		sum = sumRuns(in)
+			d := &out[len(out)-1]
+			d.To, d.Sum, n = ring.Token(e.At), d.Sum+r.copies.hashCopy(e), n+1
+			return src.stride == 0 || len(out) <= 2*src.stride // twice as many as the last answer has used
+		},
+	}.run(r.cluster, r.copies)
+	end := next - 1
+	if done {
+		end = lastToken
 	}
-	clear(in)
-	clear(out)
-	c.counted, c.skipped = in, out
-	return sum
-}
-
-func sumRuns(runs [][]keyed) (sum uint64) {
-	for _, run := range runs {
-		for _, x := range run {
-			sum += x.sum
-		}
-	}
-	return sum
-}
-
-// sums returns the range digests to send in the next Pull to src, starting with the bucket of
-// src.from. It returns nil for a refill, and for a pull that asks only for changes.
-func (r *receiver) sums(f *session, src *reading) []uint64 {
-	if f.mode == PullRefill || src.since > 0 && len(r.cluster.placement.Next) >= len(r.cluster.placement.Base) {
-		return nil
-	}
-	maximum := maxSums
-	if src.stride > 0 { // the last answer covered only stride buckets; more digests would be wasted
-		maximum = min(maximum, src.stride+1)
-	}
-	var out []uint64
-	slots, scan := &r.copies.slots, r.env.cfg.Sizes.PullScan
-	for b, seen := slots.bucketOf(src.from), 0; b < len(slots.buckets) && len(out) < maximum && seen < scan; b++ {
-		out = append(out, r.copies.sum(r.cluster, b, src.from, src.id, r.env.cfg.Self, f.mode))
-		seen += slots.buckets[b].n
+	if len(out) == 0 || out[len(out)-1].To < end {
+		out = append(out, Digest{To: end})
 	}
 	return out
 }

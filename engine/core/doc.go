@@ -1,7 +1,7 @@
 // Package core implements the replication protocol of one member as a pure state machine. Step
 // takes an input and the current time, and returns the effects to carry out, in order. The package
-// has no clock, no randomness, no goroutine and no I/O, so that the simulator drives exactly the
-// code that runs in production.
+// has no clock, no randomness and no goroutine, and it reads stored copies only through the Storage
+// interface. So the simulator drives exactly the code that runs in production.
 //
 // A member has one Core for each shard of the keys, see Shards. Its Cores may be stepped
 // concurrently. The little state that they share (some counters, and the limit on concurrent
@@ -12,11 +12,11 @@
 //
 //	env          env.go                  configuration, time, effects and timers
 //	cluster      placing.go              placements, connections, and each key's replica sets
-//	copies       copies.go, table.go     what this member stores, and what it has promised
+//	copies       copies.go, cache.go     what this member stores, and what it has promised
 //	parked       parked.go               messages that wait for a newer placement
+//	handover     handover.go             offers copies to the members that should hold them
 //	receiver     receiver.go, filled.go  pulls copies from other members
 //	source       source.go               answers members that pull
-//	handover     handover.go             offers copies to the members that should hold them
 //	callers      callers.go              tracks local calls until they are answered
 //	mailboxes    mailbox.go, wait.go     limits and deadlines of the messages that activations hold
 //	proposer     proposer.go             sends the requests of activations to their replicas
@@ -27,13 +27,12 @@
 //	sweep        sweep.go                starts activations, hands over and drops copies
 //	tombstoneGC  tombstones.go           removes the tombstones of deleted keys
 //	scrub        scrub.go                looks for corrupt pages
-//	rest         packer.go               packs unused copies to save memory
 //	Core         core.go, receive.go     dispatches inputs, messages and timers to roles
 //
 // docs/protocol.md specifies the protocol. The caller must:
 //   - carry out effects in order
 //   - make the content of a Persist durable before any later Send or Report that is not Early
-//   - answer every Execute with exactly one Executed
+//   - answer every Execute with exactly one Executed, and every Load with exactly one Loaded
 //   - send a Tick at least every 20 ms, some of them with Busy false
 //
 // Comments use the notation of the protocol. S is a key's replica set on the base ring, and S' its

@@ -20,8 +20,10 @@ type env struct {
 	ops     uint64   // last operation number; also the source of activation and request IDs
 	number  uint64   // last epoch number
 	timers  wheel
-	corrupt *Corrupt // set once corruption is found; the Core then ignores all input
-	noWork  work     // shared by all idle activations; it must stay empty
+	wall    uint64 // Tick.Wall of the last tick
+	fatal   Effect // a Corrupt or a ReadFailed; once it is set, the Core ignores all input
+	stopped bool   // fatal has been returned by Step
+	noWork  work   // shared by all idle activations; it must stay empty
 
 	lastType   string
 	lastConfig TypeConfig // cached configuration of lastType, see configOf
@@ -47,12 +49,9 @@ type Config struct {
 	// Start is a random number that identifies this start of the member. Unlike Boot, it differs
 	// even between two starts from the same backup of a store.
 	Start uint64
-	// Durable reports that there is a store, so that the copies of this incarnation survive a
-	// restart. Without a store there are no Persist effects.
+	// Durable reports that the store survives a restart, so that acknowledgements must wait for
+	// writes. Otherwise it is in memory: nothing waits, and there are no Load effects.
 	Durable bool
-	// Instant reports that writes to the store are durable immediately, so nothing waits for them.
-	// The simulator uses such stores to observe what members hold in memory.
-	Instant bool
 	Types   map[string]TypeConfig
 	Limits  Limits
 	Sizes   Sizes
@@ -61,12 +60,9 @@ type Config struct {
 	// exceed the interval at which offers are resent (half a second). 0 selects a default above
 	// MaxRetryAge, so that the key's dedup table outlives all retries.
 	PurgeAfter time.Duration
-	// SweepEvery is the pause between two passes of the sweep while the placement does not change.
-	// 0 means 5 s.
+	// SweepEvery is the pause between two passes over the keys with background work, while the
+	// placement does not change. 0 means 5 s.
 	SweepEvery time.Duration
-	// RestAfter is how long a copy must stay unchanged before it is packed to save memory. 0 means
-	// 5 s.
-	RestAfter time.Duration
 }
 
 // TypeConfig is what the engine needs to know about an actor type.
@@ -88,6 +84,7 @@ type Limits struct {
 	Queued      int // messages queued for all keys together
 	QueuedBytes int // bytes of those messages
 	Mailbox     int // messages queued for one key
+	CacheBytes  int // estimated memory of cached copies and activations; pinned ones may exceed it
 	// State bounds the bytes of one key's pages, including their names and pageOverhead for each page.
 	// It is at most MaxStateBytes.
 	State int
@@ -101,8 +98,8 @@ type Limits struct {
 }
 
 // DefaultLimits holds the default value of each field of Limits.
-var DefaultLimits = Limits{Queued: 65536, QueuedBytes: 64 << 20, Mailbox: 1024, State: DefaultState, Name: DefaultName,
-	Starts: othersStarts, Prepares: othersPrepares, Pulls: othersPulls}
+var DefaultLimits = Limits{Queued: 65536, QueuedBytes: 64 << 20, Mailbox: 1024, CacheBytes: 256 << 20,
+	State: DefaultState, Name: DefaultName, Starts: othersStarts, Prepares: othersPrepares, Pulls: othersPulls}
 
 // WithDefaults returns the limits with DefaultLimits in place of zeros.
 func (l Limits) WithDefaults() Limits {
@@ -110,6 +107,7 @@ func (l Limits) WithDefaults() Limits {
 	setDefault(&l.Queued, d.Queued)
 	setDefault(&l.QueuedBytes, d.QueuedBytes)
 	setDefault(&l.Mailbox, d.Mailbox)
+	setDefault(&l.CacheBytes, d.CacheBytes)
 	setDefault(&l.State, d.State)
 	l.State = min(l.State, MaxStateBytes)
 	setDefault(&l.Name, d.Name)
@@ -133,6 +131,7 @@ type Sizes struct {
 	OfferEntries, OfferBytes         int
 	BatchMessages, BatchBytes        int
 	Walk                             int
+	CacheEntries                     int // if not 0, it replaces Limits.CacheBytes with this many entries for each shard
 }
 
 func (z Sizes) withDefaults() Sizes {
@@ -175,9 +174,6 @@ func (e *env) configOf(typ string) *TypeConfig {
 	return &e.lastConfig
 }
 
-// waits reports whether a replica's acknowledgements must wait for a write to the store.
-func (c *Config) waits() bool { return c.Durable && !c.Instant }
-
 func (e *env) emit(x Effect) { e.out = append(e.out, x) }
 
 func (e *env) note(what string, k Key, peer, text string) {
@@ -186,15 +182,19 @@ func (e *env) note(what string, k Key, peer, text string) {
 
 // spoiled records that a copy or a commit is corrupt, which stops the Core.
 func (e *env) spoiled(s *slot, what string) {
-	e.corrupt = cmp.Or(e.corrupt, &Corrupt{Key: s.id, Stamp: s.stamp, What: what})
+	e.fatal = cmp.Or[Effect](e.fatal, &Corrupt{Key: s.id, Stamp: s.stamp, What: what})
+}
+
+// checkRead stops the Core if err, the result of reading k from the store, is not nil. Its caller
+// continues as if nothing was found. That is harmless, because the effects of this Step are discarded.
+func (e *env) checkRead(k Key, err error) {
+	if err != nil && e.fatal == nil {
+		e.fatal = &ReadFailed{Key: k, Err: err}
+	}
 }
 
 // put adds a record to the current step's Persist effect, and emits a new Persist if none is open.
-// It does nothing without a store.
 func (e *env) put(x Put) {
-	if !e.cfg.Durable {
-		return
-	}
 	if e.saves == nil {
 		e.saves = new(Persist)
 		e.emit(e.saves)
@@ -203,12 +203,10 @@ func (e *env) put(x Put) {
 }
 
 // putPlacement emits a Persist for a placement. Later records go into a new Persist, so that they
-// are written after it. It does nothing without a store.
+// are written after it.
 func (e *env) putPlacement(p *Placement) {
-	if e.cfg.Durable {
-		e.emit(&Persist{Placement: p})
-		e.saves = nil
-	}
+	e.emit(&Persist{Placement: p})
+	e.saves = nil
 }
 
 // keepPersists discards all pending effects except Persists, which the first Step then returns. It

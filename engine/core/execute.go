@@ -12,7 +12,8 @@ const expiredText = "the deadline passed before the message was run"
 
 // enqueue puts a message into the mailbox of its key, which this member owns. It starts an
 // activation if none runs.
-func (o *owner) enqueue(s *slot, h *held) {
+func (o *owner) enqueue(h *held) {
+	s := o.copies.cache.use(h.Key)
 	o.renew(s.act)
 	if r := o.admit(s, h); r.Code != CodeOK {
 		o.callers.answer(h, r)
@@ -27,7 +28,7 @@ func (o *owner) enqueue(s *slot, h *held) {
 	a.used = o.env.now
 	o.hot.add(&s.id, o.env.now)
 	if h.Method == WatchMethod {
-		o.noteWatcher(s.id)
+		o.histories.noteWatcher(s.id, o.env.now)
 	}
 	until := h.until // read now: pump may answer the message, after which h may be reused
 	if a.state == active {
@@ -70,6 +71,14 @@ func (o *owner) tell(a *activation, method string) {
 	o.pump(a)
 }
 
+// tellIfFree is like tell for a message that the sweep will repeat. It does nothing if the activation is
+// ending or has messages, or if the member's queue is full.
+func (o *owner) tellIfFree(a *activation, method string) {
+	if a = o.renewed(a.id); a != nil && a.ending == "" && len(a.mailbox) == 0 && o.env.total.below(o.env.cfg.Limits.Queued) {
+		o.tell(a, method)
+	}
+}
+
 // pump runs the next message if none is running, and sends the executed batch if no round is in
 // flight.
 func (o *owner) pump(a *activation) {
@@ -94,7 +103,6 @@ func (o *owner) pump(a *activation) {
 			continue
 		}
 		if h.Method == TouchMethod {
-			o.expireDedupPages(a)
 			a.full = true
 			a.advance()
 			if !isActive(a.pages) {
@@ -111,16 +119,6 @@ func (o *owner) pump(a *activation) {
 	o.settle(a)
 }
 
-// expireDedupPages removes the dedup table of a deleted key once its entries are too old to be
-// retried. It does nothing if the runner has loaded the pages, because the runner caches a view of
-// them.
-func (o *owner) expireDedupPages(a *activation) {
-	if a.size == 0 && a.pages.Len() > 0 && !isDue(a.pages) && !a.loaded && o.env.now >= a.since.Add(o.env.cfg.PurgeAfter) {
-		a.pages = Pages{}
-		a.since = o.env.now
-	}
-}
-
 func (o *owner) execute(a *activation, h *held) {
 	o.beforeRun(a, h)
 	a.executing = h
@@ -132,6 +130,7 @@ func (o *owner) execute(a *activation, h *held) {
 		Tried: h.age(a.opened, o.env.now), Since: a.since, Now: o.env.now, Deadline: h.until,
 		Feeds: o.cluster.feeds(a.slot.id),
 		size:  a.size, maxStateBytes: o.env.cfg.Limits.State, maxNameBytes: o.env.cfg.Limits.Name,
+		fullReplica: o.cluster.fullReplica(a.slot),
 	}
 	a.execute = e
 	o.env.emit(e)
@@ -146,14 +145,14 @@ func (o *owner) executed(in *Executed) {
 		return
 	}
 	h, e := a.executing, a.execute
-	a.executing, a.execute = nil, nil
+	a.executing, a.execute, a.pinned = nil, nil, in.Pinned
 	delete(o.running, a.id)
 	r, writes := Result{Body: in.Body, HasSideEffects: in.HasSideEffects}, false
 	if in.AppCode != 0 {
 		r.Code, r.AppCode, r.Text = CodeApp, in.AppCode, in.Text
 	}
-	if size, why := e.checkChanges(in.Changes); why != "" {
-		r = Result{Code: CodeRejected, Text: why, HasSideEffects: in.HasSideEffects}
+	if size, refusal := e.checkChanges(in.Changes); refusal.Code != CodeOK {
+		r, r.HasSideEffects = refusal, in.HasSideEffects
 		a.loaded = false // the runner's state includes the refused changes
 	} else if len(in.Changes) > 0 {
 		a.size = size

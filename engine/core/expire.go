@@ -16,47 +16,62 @@ const (
 	expireMethod = "@expire"
 )
 
+// history tracks the expiry of one key's history.
+type history struct {
+	lastWatched Time
+	found       bool // the current pass over the index Histories has visited the key
+}
+
+// histories tracks the histories of the keys that this member owns.
+type histories map[Key]*history
+
 // noteWatcher keeps the history of a key for another historyTTL.
-func (o *owner) noteWatcher(k Key) {
-	if _, tracked := o.lastWatched[k]; tracked {
-		o.lastWatched[k] = o.env.now
+func (hs histories) noteWatcher(k Key, now Time) {
+	if h := hs[k]; h != nil {
+		h.lastWatched = now
 	}
 }
 
-// historyExpired reports whether a key has a history that nobody has watched for historyTTL.
-func (o *owner) historyExpired(k Key) bool {
-	last, tracked := o.lastWatched[k]
-	return tracked && o.env.now >= last.Add(historyTTL)
+// expired reports whether a key has a history that nobody has watched for historyTTL.
+func (hs histories) expired(k Key, now Time) bool {
+	h := hs[k]
+	return h != nil && now >= h.lastWatched.Add(historyTTL)
 }
 
-// checkHistory starts the removal of a key's history if it has expired. The sweep calls it for
-// each copy that this member owns. A deleted key needs no check, because its history is
+// prune stops tracking the keys that the last pass of the sweep has not found.
+func (hs histories) prune() {
+	for k, h := range hs {
+		if !h.found {
+			delete(hs, k)
+		}
+		h.found = false
+	}
+}
+
+// checkHistory starts the removal of a key's history if it has expired. The sweep calls it for each
+// key with a history that this member owns. A deleted key needs no check, because its history is
 // garbage-collected with its tombstone.
-func (o *owner) checkHistory(s *slot) {
-	if _, has := o.copies.look(s).Get(HistoryPrefix); !has || !s.hasState() || s.id.Type == FeedType {
-		delete(o.lastWatched, s.id)
+func (o *owner) checkHistory(k Key) {
+	if o.histories[k] == nil {
+		o.histories[k] = &history{lastWatched: o.env.now}
+	}
+	o.histories[k].found = true
+	if !o.histories.expired(k, o.env.now) || !o.env.total.below(o.env.cfg.Limits.Queued/2) {
 		return
 	}
-	if _, tracked := o.lastWatched[s.id]; !tracked {
-		o.lastWatched[s.id] = o.env.now
-	}
-	if !o.historyExpired(s.id) || !o.env.total.below(o.env.cfg.Limits.Queued/2) {
-		return
-	}
+	s := o.copies.cache.use(k)
 	if o.renew(s.act); s.act == nil {
 		o.activate(s)
 	}
-	if a := s.act; a.ending == "" && len(a.mailbox) == 0 {
-		o.tell(a, expireMethod)
-	}
+	o.tellIfFree(s.act, expireMethod)
 }
 
 // expireHistory handles expireMethod: it removes the history pages in a write of its own.
 func (o *owner) expireHistory(a *activation, h *held) {
-	if !o.historyExpired(a.slot.id) {
+	if !o.histories.expired(a.slot.id, o.env.now) {
 		return // a watcher has come in the meantime
 	}
-	delete(o.lastWatched, a.slot.id)
+	delete(o.histories, a.slot.id)
 	var names []string
 	for p := range a.pages.Each() {
 		if p.Name == HistoryPrefix || strings.HasPrefix(p.Name, HistoryPrefix+"/") {

@@ -70,6 +70,7 @@ func (r *receiver) absorbAll(f *session, from string, entries []SentCopy) bool {
 			return false
 		}
 	}
+	r.copies.prefetch(entries)
 	newer := 0
 	for i := range entries {
 		if r.absorb(f, from, &entries[i]) {
@@ -95,6 +96,10 @@ func (r *receiver) absorb(f *session, from string, e *SentCopy) (newer bool) {
 	}
 	f.any = f.any || !e.Meta.Stamp.IsZero() // a promise alone is not state that could be lost
 	s := r.copies.slot(e.Key)
+	defer r.copies.unloadLarge(s)
+	if !r.cluster.place(s).stays { // the source has a newer placement, with which this session will start over
+		return false
+	}
 	newer = s.stamp.Less(e.Meta.Stamp)
 	if !newer || !e.Has {
 		r.copies.promise(s, e.Meta.Promised)
@@ -105,7 +110,7 @@ func (r *receiver) absorb(f *session, from string, e *SentCopy) (newer bool) {
 		r.taken++
 		f.keys++
 		f.bytes += e.Size()
-		r.copies.installPulled(s, e)
+		r.copies.install(s, e.Meta.Promised, e.Meta.Stamp, clonePages(e.Pages))
 	default:
 		r.noteWant(f, s, from, e.Meta.Stamp)
 	}
@@ -115,7 +120,7 @@ func (r *receiver) absorb(f *session, from string, e *SentCopy) (newer bool) {
 // noteWant records that the source from has a newer state of the key, which session f must fetch.
 func (r *receiver) noteWant(f *session, s *slot, from string, stamp Stamp) {
 	if s.want == nil {
-		r.copies.use(s).want = &want{}
+		s.want = &want{}
 	}
 	if !slices.Contains(s.want.lists, f.serial) {
 		s.want.lists = append(s.want.lists, f.serial)
@@ -124,26 +129,33 @@ func (r *receiver) noteWant(f *session, s *slot, from string, stamp Stamp) {
 	s.want.name(from, stamp)
 }
 
+// maxFetchBacklog is the limit of pending fetches, in multiples of Sizes.PullEntries.
+const maxFetchBacklog = 4
+
+// backlogged reports whether a session has too many pending fetches, each of which pins a slot. It then
+// sends no Pulls, and fetches without waiting for other sources.
+func (r *receiver) backlogged(f *session) bool {
+	return f.pendingFetches.len() >= maxFetchBacklog*r.env.cfg.Sizes.PullEntries
+}
+
 // fetchPending sends Fetches for advertised states that have not arrived. It skips a key until
 // enough sources have answered for it, because the pages may still come with a pull (see bringer).
 // Each call checks a bounded number of keys, in round-robin order.
 func (r *receiver) fetchPending(f *session) {
 	ask, lost, losses := map[string][]Key{}, map[string][]Key{}, r.lostSource()
-	paused := r.waits(f) || f.mode == PullCopy && !r.mayPull()
+	paused, backlogged := r.waits(f) || f.mode == PullCopy && !r.mayPull(), r.backlogged(f)
 	for n := min(f.pendingFetches.len(), r.env.cfg.Sizes.Walk); n > 0; n-- {
 		s := f.pendingFetches.pop()
 		if !s.hasPendingFetch() {
-			if s.want != nil { // the slot may be packed, and then must not be written to
-				s.want = nil
-			}
-			r.copies.slots.release(s)
+			s.want = nil
 			continue
 		}
 		f.pendingFetches.push(s)
 		if losses {
 			r.addLost(lost, s)
 		}
-		if paused || r.answers(f, s) < r.enough(f, r.cluster.place(s).s) || r.comes(f, s) || r.fetching(f, s) {
+		mayCome := !backlogged && (r.answers(f, s) < r.enough(f, r.cluster.place(s).s) || r.comes(f, s))
+		if paused || mayCome || r.fetching(f, s) {
 			continue
 		}
 		from := first(s.want.newest())
@@ -162,7 +174,7 @@ func (r *receiver) fetchPending(f *session) {
 		}
 		src.fetch, src.fetchT, src.keys = r.env.nextOp(), r.env.now, ask[id]
 		for _, k := range ask[id] {
-			r.copies.slots.find(k).want.fetch = src.fetch
+			r.copies.cached(k).want.fetch = src.fetch
 		}
 		r.cluster.send(id, &Fetch{Session: f.id, Seq: src.fetch, Keys: ask[id]})
 	}
@@ -178,7 +190,7 @@ const bringWait = 300 * ms
 // comes reports whether a key's pages are still expected to arrive with a pull: the source that is
 // designated to send them (see bringer) is responsive and has not reached the key yet.
 func (r *receiver) comes(f *session, s *slot) bool {
-	src := f.sources[bringer(r.cluster.place(s), r.copies.slots.bucketOf(s.token), r.env.cfg.Self, f.mode)]
+	src := f.sources[bringer(r.cluster.place(s), s.token, r.env.cfg.Self, f.mode)]
 	return src != nil && !src.done && src.passes == 0 && src.from <= s.token &&
 		src.why == "" && (src.seq == 0 || r.env.now-src.sent < bringWait)
 }
@@ -220,7 +232,7 @@ func (r *receiver) fetched(m *Message, b *Fetched) {
 func (r *receiver) vanished(from string, keys, rest []Key) {
 	gone := false
 	for _, k := range keys {
-		s := r.copies.slots.find(k)
+		s := r.copies.cached(k)
 		if s == nil || !s.hasPendingFetch() || slices.Contains(rest, k) {
 			continue
 		}

@@ -95,7 +95,7 @@ func (r *receiver) checkSession(f *session) {
 		f.done, f.any = true, true
 		if f.mode == PullSwitch {
 			r.mark = f.id
-			r.env.put(Put{Key: r.env.ownMark(filledMark), Meta: CopyMeta{Promised: Epoch{Version: f.id}}})
+			r.copies.writeMark(filledMark, Epoch{Version: f.id})
 		}
 		r.reported[ReportFilled], r.reported[ReportRefilled] = 0, 0
 	}
@@ -185,11 +185,12 @@ func (r *receiver) checkCopied(f *session) {
 	for _, id := range sortedKeys(f.sources) {
 		src := f.sources[id]
 		if src.done {
-			little := src.newer <= r.env.cfg.Sizes.SmallDelta || src.passes >= maxPasses
+			little := src.newer <= max(r.env.cfg.Sizes.SmallDelta, f.keys/smallDeltaDivisor) || src.passes >= maxPasses
 			ready = ready && little
+			took := r.env.now - src.began
 			src.restart()
-			if little {
-				src.next = r.env.now + passAgain
+			if little { // each pass reads all keys, and a paused change may stay in this stage for long
+				src.next = r.env.now + max(passAgain, min(took, maxPassPause))
 			}
 		}
 	}

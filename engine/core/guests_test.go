@@ -10,7 +10,7 @@ import (
 // start only so many activations in a second. The rest of its messages run afterwards. c is not
 // affected, and keys that are active take messages of b.
 func TestStartsOfOneMember(t *testing.T) {
-	s := newScene(3, func(string) *Saved { return nil })
+	s := newScene(3, func(string) *contents { return nil })
 	v := s.placement(1, 5, 0, Stable, "a", "a", "", map[string]int{"": 1})
 	for _, id := range s.ids {
 		s.step(id, 0, &PlacementChanged{Placement: v})
@@ -53,7 +53,7 @@ func TestStartsOfOneMember(t *testing.T) {
 // the number that this shard allows.
 func TestRefusedStartNamesItsLimit(t *testing.T) {
 	const shards, maximum = 4, 3
-	c := NewShards(Config{Self: "a", Incarnation: 1, Limits: Limits{Starts: shards * maximum}}, shards, 0, nil)[0]
+	c := newShards(Config{Self: "a", Incarnation: 1, Limits: Limits{Starts: shards * maximum}}, shards, 0, nil)[0]
 	s := scene{ids: []string{"a", "b"}}
 	c.Step(0, &PlacementChanged{Placement: s.placement(1, 1, 0, Stable, "a", "a", "", map[string]int{"": 1})}, nil)
 	refused := ""

@@ -14,6 +14,8 @@ type handover struct {
 	cluster *cluster
 	copies  *copies
 
+	offers  int                    // number of open offers
+	bytes   int                    // size of their copies
 	offered queue[*offer]          // open offers; closed ones are removed lazily
 	batches map[string]*offerBatch // offers to be sent, by member
 	back    map[string]bool        // members that were down or refilling and may have missed commits
@@ -58,12 +60,11 @@ type offer struct {
 	repair bool     // the copy is not dropped afterwards; it goes to members that may have missed it
 	to     []string // recipients of a repair; nil: all other members of S and S'
 	fence  uint64   // the key's placed.fence when the offer was made
-	reason string   // the last answer and its sender, for diagnostics
+	bytes  int      // size of the copy
 }
 
 type offerBatch struct {
 	entries []SentCopy
-	buf     pageBuffer
 	bytes   int
 }
 
@@ -93,23 +94,23 @@ func (h *handover) returned(old, p *Placement) {
 // because they may lack it. A commit needs only a majority. The owner normally sends it to the
 // remaining replicas later, but not if the owner is lost. Every holder of the copy then offers it,
 // because none knows who else holds it.
-func (h *handover) repairs(s *slot, p *placed) bool {
-	return p.stays && !s.stamp.IsZero() &&
-		(h.owed(s) || slices.ContainsFunc(p.s, h.isBack) || slices.ContainsFunc(p.sn, h.isBack))
+func (h *handover) repairs(stamp Stamp, p *placed) bool {
+	return p.stays && !stamp.IsZero() &&
+		(h.owed(stamp) || slices.ContainsFunc(p.s, h.isBack) || slices.ContainsFunc(p.sn, h.isBack))
 }
 
 func (h *handover) isBack(id string) bool { return h.back[id] }
 
 // owed reports whether any other member may lack a copy, because this member or the last writer of
 // the copy was lost.
-func (h *handover) owed(s *slot) bool { return h.resumed || h.gone[s.stamp.Epoch.Member] }
+func (h *handover) owed(stamp Stamp) bool { return h.resumed || h.gone[stamp.Epoch.Member] }
 
 // repairing reports whether members may lack copies that the sweep has not offered to them yet.
 func (h *handover) repairing() bool { return len(h.back) > 0 || len(h.gone) > 0 || h.resumed }
 
 // missed returns the members that may lack a copy, or nil for all.
 func (h *handover) missed(s *slot, p *placed) (ids []string) {
-	if h.owed(s) {
+	if h.owed(s.stamp) {
 		return nil
 	}
 	for _, id := range union(p.s, p.sn) {
@@ -147,9 +148,26 @@ func (h *handover) startOffer(s *slot) {
 
 // open registers and sends an offer. It replaces any open offer of the same slot.
 func (h *handover) open(o *offer) {
-	h.copies.openOffer(o)
+	h.close(o.slot)
+	o.slot.offer, o.bytes = o, o.slot.summary.Bytes
+	h.offers++
+	h.bytes += o.bytes
 	h.offered.push(o)
 	h.sendOffer(o.slot)
+}
+
+func (h *handover) close(s *slot) {
+	if s.offer != nil {
+		h.offers--
+		h.bytes -= s.offer.bytes
+		s.offer = nil
+	}
+}
+
+// drop removes a copy, and closes its offer if it has one.
+func (h *handover) drop(s *slot) {
+	h.close(s)
+	h.copies.drop(s)
 }
 
 // sendOffer offers a copy to the members that have not confirmed that they hold it.
@@ -184,7 +202,7 @@ func (h *handover) queueOffer(to string, s *slot, pages bool) {
 		b = &offerBatch{}
 		h.batches[to] = b
 	}
-	e := h.copies.entry(&b.buf, s, pages)
+	e := h.copies.sent(s, pages)
 	b.entries = append(b.entries, e)
 	b.bytes += e.Size()
 	if len(b.entries) >= h.env.cfg.Sizes.OfferEntries || b.bytes >= h.env.cfg.Sizes.OfferBytes {
@@ -242,11 +260,11 @@ func (h *handover) stale(o *offer) bool {
 func (h *handover) abandon(s *slot) {
 	o := s.offer
 	if o == nil || !o.repair || o.stamp != s.stamp || !h.cluster.place(s).stays {
-		h.copies.closeOffer(s)
+		h.close(s)
 		return
 	}
 	if !h.stale(o) {
-		h.copies.closeOffer(s)
+		h.close(s)
 		h.startRepair(s, nil)
 		return
 	}
@@ -255,18 +273,17 @@ func (h *handover) abandon(s *slot) {
 			h.mute[id] = true
 		}
 	}
-	h.copies.closeOffer(s)
+	h.close(s)
 }
 
 // answered processes a member's answers to an Offer. It ignores answers about a stamp other than
 // the one currently offered.
 func (h *handover) answered(m *Message, b *Offered) {
 	for _, a := range b.Answers {
-		s := h.copies.slots.find(a.Key)
+		s := h.copies.cached(a.Key)
 		if s == nil || s.offer == nil || s.stamp != a.Offer || s.offer.stamp != a.Offer {
 			continue
 		}
-		s.offer.reason = m.From + " (" + a.Code.String() + ")"
 		switch a.Code {
 		case CodeOK:
 			if s.offer.repair && s.stamp.Less(a.Stamp) && h.cluster.place(s).counts { // this copy is behind
@@ -312,11 +329,10 @@ func (h *handover) check(s *slot) {
 		some = some || slices.Contains(o.acked, id)
 	}
 	if o.repair {
-		h.copies.closeOffer(s)
+		h.close(s)
 		return
 	}
 	if some && !p.stays {
-		h.copies.closeOffer(s)
-		h.copies.drop(s)
+		h.drop(s)
 	}
 }

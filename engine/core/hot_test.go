@@ -9,7 +9,7 @@ import (
 // hotAfter returns the busy keys after a time in which each key got its messages per second. The
 // messages of the keys come in turn.
 func hotAfter(seconds int, rates map[string]int) map[string]float64 {
-	c := New(Config{}, 0, nil)
+	c := newSingle(Config{}, 0, nil)
 	for ; c.env.now < Time(seconds)*1000*ms; c.env.now += 100 * ms {
 		c.owner.hot.turn(c.env.now)
 		for name, n := range rates {
@@ -57,7 +57,7 @@ func TestNothingIsHot(t *testing.T) {
 	if got := hotAfter(3, equal); len(got) > 0 {
 		t.Errorf("of 20000 keys with the same load: %v", got)
 	}
-	c := New(Config{}, 0, nil)
+	c := newSingle(Config{}, 0, nil)
 	for range hotSeen - 1 {
 		c.owner.hot.add(&Key{"kv", "few"}, 0)
 	}

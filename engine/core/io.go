@@ -49,6 +49,7 @@ type Executed struct {
 	Stamp      Stamp    // for a duplicate request, the original write's stamp; zero: the state's stamp
 	Stop       bool     // the activation ends once this is committed
 	Reason     string   // constant text that explains Stop; "" means idle
+	Pinned     bool     // the actor has timers or streams, so its activation must not be evicted
 	// Waits makes the message a long poll: the Core withholds the answer, and executes the message
 	// again when the state changes, including through Changes. If the time runs out first, the
 	// caller gets an empty answer.
@@ -67,6 +68,12 @@ type Change struct {
 	Delete bool
 }
 
+// Loaded answers a Load. Copy.Key is set even if the read has failed.
+type Loaded struct {
+	Copy StoredCopy
+	Err  error
+}
+
 // Tick drives timers and background work. The caller must send one at least every 20 ms. More are
 // harmless.
 type Tick struct {
@@ -74,6 +81,8 @@ type Tick struct {
 	// Core then starts only handovers that something is waiting for. Some ticks must have Busy
 	// false, or obsolete copies would never be dropped.
 	Busy bool
+	// Wall is the Unix time in nanoseconds. It is used only to find the keys that are due, see DuePage.
+	Wall uint64
 }
 
 // Again makes a Core do the pending work that Core.Overdue has reported.
@@ -110,6 +119,7 @@ func (*Group) input()            {}
 func (*Recv) input()             {}
 func (*Call) input()             {}
 func (*Executed) input()         {}
+func (*Loaded) input()           {}
 func (*Tick) input()             {}
 func (*Again) input()            {}
 func (*PeerLost) input()         {}
@@ -132,9 +142,10 @@ type Effect interface{ effect() }
 //     member crashes, its activations end with it.
 //   - Release and Released. They concern activations, which are in memory only.
 //   - NewPlacement and WantNewPlacement. Raft has already stored each placement.
+//   - Load. It is emitted only for a key without unwritten changes.
 func Early(e Effect) bool {
 	switch e := e.(type) {
-	case *Reply:
+	case *Reply, *Load:
 		return true
 	case *Send:
 		return early(e.Msg.Body)
@@ -150,22 +161,15 @@ func early(b Body) bool {
 	return false
 }
 
-// Persist asks the caller to make records durable. It is emitted only if Config.Durable is true.
+// Persist asks the caller to write records to the store.
 type Persist struct {
 	Placement *Placement // not nil: save it as the newest placement
 	Puts      []Put
 }
 
-// Put updates one stored copy: it replaces the metadata and writes the listed pages. If Drop is
-// set, it removes the whole copy instead.
-type Put struct {
-	Key     Key
-	Meta    CopyMeta
-	Full    bool     // Pages are the complete set: all others are removed
-	Pages   []Page   // pages to write
-	Removed []string // names of pages to remove (without Full)
-	Drop    bool
-}
+// Load asks the caller to read a key with Storage.Get, without blocking the Core, and to pass the
+// result to it as a Loaded. Each Load needs exactly one Loaded.
+type Load struct{ Key Key }
 
 // Send asks the caller to deliver Msg to the member Msg.To. A message to this member itself is
 // emitted as a Send if it must wait for earlier Persists, and comes back as a Recv. Delivery is
@@ -197,8 +201,9 @@ type Execute struct {
 	// or the changes of the last one were refused.
 	First bool
 
-	size                        int // of State
-	maxStateBytes, maxNameBytes int // the limits when the Execute was emitted
+	size                        int    // of State
+	maxStateBytes, maxNameBytes int    // the limits when the Execute was emitted
+	fullReplica                 string // a replica that is low on disk space, so that the state must not grow
 	outcome                     Executed
 }
 
@@ -206,10 +211,10 @@ type Execute struct {
 func (e *Execute) FreeBytes() int { return max(e.maxStateBytes-e.size, 0) }
 
 // Refuses reports whether the Core will refuse an Executed with these changes, because they exceed
-// a limit.
+// a limit or a disk is full.
 func (e *Execute) Refuses(changes []Change) bool {
-	_, why := e.checkChanges(changes)
-	return why != ""
+	_, refusal := e.checkChanges(changes)
+	return refusal.Code != CodeOK
 }
 
 // Outcome returns an empty Executed for e, for the runner to fill in. The value is stored inside e
@@ -248,7 +253,7 @@ const MaxRetryAge = 12 * time.Second
 type Ended struct {
 	Activation uint64
 	Key        Key
-	Reason     string // constant: "moved", "fenced", "idle", "overtaken", "watched", or Executed.Reason
+	Reason     string // constant: "moved", "fenced", "idle", "evicted", "overtaken", "watched", or Executed.Reason
 }
 
 // Report asks the caller to submit What to Raft. The Core repeats it until a placement reflects
@@ -295,6 +300,15 @@ type Corrupt struct {
 	What  string
 }
 
+// ReadFailed reports that the Storage has returned an error, so this member must stop. Like Corrupt,
+// it is the only effect of its step, and the Core emits nothing afterwards.
+type ReadFailed struct {
+	Key Key // zero for a scan
+	Err error
+}
+
+func (*ReadFailed) effect()    {}
+func (*Load) effect()          {}
 func (*Corrupt) effect()       {}
 func (*Persist) effect()       {}
 func (*Send) effect()          {}

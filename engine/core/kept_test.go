@@ -6,7 +6,7 @@ import "testing"
 // Meanwhile it may gain other keys, of a type whose replica count drops to one. The step must wait
 // until the member has filled them.
 func TestKeptMemberGains(t *testing.T) {
-	s := newScene(3, func(string) *Saved { return nil })
+	s := newScene(3, func(string) *contents { return nil })
 	reports := map[Reported]bool{}
 	s.on = func(id string, x Effect) {
 		if r, ok := x.(*Report); ok && id == "c" {

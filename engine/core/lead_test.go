@@ -9,7 +9,7 @@ import (
 // change, of each member that is marked down, and of the first use of a key with one replica. It
 // tells them nothing else.
 func TestLeaderTells(t *testing.T) {
-	s := newScene(3, func(string) *Saved { return nil })
+	s := newScene(3, func(string) *contents { return nil })
 	told := func(v *Placement, lead bool) (out []string) {
 		s.queue = nil
 		s.step("a", 0, &PlacementChanged{Placement: v, Lead: lead})

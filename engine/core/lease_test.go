@@ -17,7 +17,7 @@ type localScene struct {
 }
 
 func newLocalScene() *localScene {
-	s := &localScene{scene: newScene(3, func(string) *Saved { return nil })}
+	s := &localScene{scene: newScene(3, func(string) *contents { return nil })}
 	for _, c := range s.cores {
 		c.env.cfg.Types, c.owner.readLeases.locals = map[string]TypeConfig{"loc": {Local: true}}, true
 	}

@@ -25,7 +25,7 @@ func TestWhatStaysIsTold(t *testing.T) {
 	} {
 		for left, want := range x.want {
 			for _, from := range []string{"a", "c"} {
-				s := newScene(3, func(string) *Saved { return nil })
+				s := newScene(3, func(string) *contents { return nil })
 				s.run(100*ms, map[Time]*Placement{0: s.placement(1, 1, 0, Stable, "abc", "abc", "", map[string]int{"": 3})})
 				key := Key{"t", "k"}
 				for s.cores["a"].Explain(key).Owner != "a" {

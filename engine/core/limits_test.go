@@ -37,7 +37,7 @@ func TestLongTimes(t *testing.T) {
 // TestTimersOfLongCalls checks that an answered call does not leave a timer behind until its
 // deadline.
 func TestTimersOfLongCalls(t *testing.T) {
-	c := New(Config{Self: "a"}, 0, nil)
+	c := newSingle(Config{Self: "a"}, 0, nil)
 	for i := range 1000 {
 		c.Step(Time(i), &Call{ID: uint64(i), Request: Request{Key: Key{"kv", "k"}}, Deadline: math.MaxInt64}, nil)
 		c.callers.done(c.callers.calls[uint64(i)], Result{})

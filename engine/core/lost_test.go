@@ -8,11 +8,11 @@ import "testing"
 func TestOnlyTheNamedAreGivenUp(t *testing.T) {
 	key := Key{"t", "k"}
 	e := Epoch{Version: 5, Number: 1, Member: "a"}
-	s := newScene(3, func(id string) *Saved {
+	s := newScene(3, func(id string) *contents {
 		if id != "a" {
 			return nil
 		}
-		return &Saved{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, 1}})}}
+		return &contents{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, 1}})}}
 	})
 	s.dead["b"] = true
 	r := map[string]int{"": 3}

@@ -15,6 +15,9 @@ const (
 	// IdleMethod asks the runner whether an idle activation whose key has an ActivePage may end.
 	// The runner agrees by setting Executed.Stop.
 	IdleMethod = "@idle"
+	// DueMethod tells the runner that the time in the key's DuePage has come, or will come within a
+	// second. It may arrive more than once.
+	DueMethod = "@wake"
 	// WatchMethod asks the runner what has changed since a stamp. Callers send it.
 	WatchMethod = "@watch"
 	// StampMethod is a read that is answered without the runner. The answer carries the stamp of
@@ -71,8 +74,11 @@ const ownDeadline = 1000 * 1000 * ms
 
 // addOwn queues one of the engine's own messages. No limit applies to them.
 func (m *mailboxes) addOwn(a *activation, method string) {
-	r := &Request{Key: a.slot.id, Method: method, ReadLocal: method == IdleMethod}
+	r := &Request{Key: a.slot.id, Method: method, ReadLocal: method == IdleMethod || method == DueMethod}
 	a.begin(m.env)
+	if method == DueMethod {
+		a.woken = m.env.now
+	}
 	a.mailbox = append(a.mailbox, &held{Request: r, origin: m.env.cfg.Self, until: m.env.now + ownDeadline})
 	m.held++
 	m.env.total.add(1, 0)
@@ -149,7 +155,7 @@ func (a *activation) crowded(h *held, maximum int) bool {
 		return false
 	}
 	for _, x := range a.mailbox {
-		own := x.Method == TouchMethod || x.Method == expireMethod || x.Method == IdleMethod || x.Method == OutboxMethod
+		own := slices.Contains([]string{TouchMethod, expireMethod, IdleMethod, DueMethod, OutboxMethod}, x.Method)
 		if own || x.Method == WatchMethod || h.IdempotencyKey != "" && x.IdempotencyKey == h.IdempotencyKey {
 			n--
 		}

@@ -46,6 +46,8 @@ const (
 	KindNewPlacement
 	KindEmpty
 	KindEmptied
+	KindCompare
+	KindCompared
 )
 
 // Ask carries a caller's message to the owner.
@@ -112,8 +114,6 @@ type Accept struct {
 	Full    bool
 	Pages   []Page   // the changed pages, or all pages if Full; shared, so it must not be modified
 	Removed []string // names of removed pages
-
-	token hashed
 }
 
 // Accepted answers an Accept with CodeOK, CodeRefused, CodeCollected, CodeNeedFull, CodeReceiving,
@@ -156,18 +156,14 @@ type Pull struct {
 	Mode    PullMode
 	Seq     uint64     // number of this request; the answer repeats it
 	From    ring.Token // first token asked for
-	// Since restricts the answer to copies that changed after this sequence number, an earlier
-	// Pulled.Now. It applies only if Run still identifies the source's process. 0 asks for all.
-	Since uint64
-	Run   uint64
 	// Bring restricts the answer to the copies whose pages this source is designated to send (see
 	// bringer). Such an answer is partial, so it does not count toward filling a key.
 	Bring bool
-	// Sums are the receiver's range digests, one for each bucket, starting with the bucket of
-	// From. The source skips each bucket for which its own digest is equal.
-	Sums []uint64
-	One  bool // asks only for Key
-	Key  Key
+	// Digests are the receiver's range digests, the first of which begins at From. The source skips
+	// each range for which its own digest is equal. Its answer ends with the last range.
+	Digests []Digest
+	One     bool // asks only for Key
+	Key     Key
 }
 
 // SentCopy is a copy in a message, with its pages if Has is true.
@@ -195,8 +191,6 @@ type Pulled struct {
 	Done    bool
 	One     bool
 	Key     Key
-	Now     uint64 // the source's change sequence number; the first one of a pass is the next pass's Since
-	Run     uint64 // ID of the source's process; Now is valid only within it
 	Entries []SentCopy
 }
 
@@ -213,6 +207,20 @@ type Fetched struct {
 	Seq     uint64
 	Entries []SentCopy
 	Rest    []Key
+}
+
+// Compare asks a replica whether it has the same copies as the sender in some ranges. The digests cover
+// the tokens and stamps of the keys that both should hold.
+type Compare struct {
+	Seq     uint64
+	From    ring.Token // first token of the first range
+	Digests []Digest
+}
+
+// Compared answers a Compare, digest by digest.
+type Compared struct {
+	Seq     uint64
+	Differs []bool
 }
 
 // Offer offers copies to a member that should hold them, because the sender is about to drop them
@@ -289,6 +297,8 @@ func (*Pull) Kind() Kind             { return KindPull }
 func (*Pulled) Kind() Kind           { return KindPulled }
 func (*Fetch) Kind() Kind            { return KindFetch }
 func (*Fetched) Kind() Kind          { return KindFetched }
+func (*Compare) Kind() Kind          { return KindCompare }
+func (*Compared) Kind() Kind         { return KindCompared }
 func (*Offer) Kind() Kind            { return KindOffer }
 func (*Offered) Kind() Kind          { return KindOffered }
 func (*Release) Kind() Kind          { return KindRelease }

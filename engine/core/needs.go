@@ -61,8 +61,8 @@ func (r *receiver) surveySome(f *session) bool {
 		r.endSurvey(f, x.needs)
 		return true
 	}
-	widths := r.cluster.placement.widths()
-	maximum := r.env.walkAlone() * skipsPerVisit // each shard has keys in all ranges
+	widths := r.cluster.placement.widths
+	maximum := r.env.walkAlone() * lookupsPerVisit // each shard has keys in all ranges
 	for seen := 0; seen < maximum; seen += len(widths) {
 		last := r.cluster.placement.alikeTo(s.next)
 		for _, w := range widths {

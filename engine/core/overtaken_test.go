@@ -12,7 +12,7 @@ func TestOvertakenHandlerIsTold(t *testing.T) {
 		"a confirmation": func(k Key) Body { return &Confirm{Op: 1, Key: k, Epoch: next} },
 		"a commit":       func(k Key) Body { return &Accept{Op: 1, Key: k, Stamp: Stamp{next, 1}, Full: true} },
 	} {
-		s := newScene(3, func(string) *Saved { return nil })
+		s := newScene(3, func(string) *contents { return nil })
 		s.run(100*ms, map[Time]*Placement{0: s.placement(1, 1, 0, Stable, "abc", "abc", "", map[string]int{"": 3})})
 		key := Key{"t", "k"}
 		for s.cores["a"].Explain(key).Owner != "a" {

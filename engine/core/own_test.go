@@ -5,7 +5,7 @@ import "testing"
 // TestOwnAnswersWaitForTheDisk checks that an owner counts itself as a replica only after its own
 // promise and its own copy are durable. Two of three members are up, so the owner itself is needed.
 func TestOwnAnswersWaitForTheDisk(t *testing.T) {
-	s := newScene(3, func(string) *Saved { return nil })
+	s := newScene(3, func(string) *contents { return nil })
 	v := s.placement(1, 1, 0, Stable, "abc", "abc", "", map[string]int{"": 3})
 	key, replies := keyOn(t, v, "a", "b", "c"), 0
 	s.on = func(id string, x Effect) {

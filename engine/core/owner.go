@@ -26,7 +26,7 @@ type owner struct {
 	starts             startLimiter
 	remoteStartLimiter remoteStartLimiter
 	hot                hot
-	lastWatched        map[Key]Time // when each key with a history was last watched, see checkHistory
+	histories          histories
 }
 
 func newOwner(e *env, view *cluster, store *copies, callers *callers, h *handover) *owner {
@@ -37,7 +37,7 @@ func newOwner(e *env, view *cluster, store *copies, callers *callers, h *handove
 		proposer:   newProposer(e, view, store),
 		readLeases: newReadLeases(e),
 
-		acts: map[uint64]*activation{}, running: map[uint64]*activation{}, lastWatched: map[Key]Time{},
+		acts: map[uint64]*activation{}, running: map[uint64]*activation{}, histories: histories{},
 		starts:             startLimiter{wave: 1, fewest: e.each(fewestStarts), maximum: maxStarts, allowed: maxStarts},
 		remoteStartLimiter: remoteStartLimiter{started: map[string]int{}},
 	}
@@ -68,17 +68,34 @@ func (o *owner) tick() {
 // revokes the read leases, and restarts the expiry of histories.
 func (o *owner) doubtOwnership() {
 	o.readLeases.doubt()
-	clear(o.lastWatched)
+	clear(o.histories)
 }
 
 // activate starts an activation of a key that this member owns.
 func (o *owner) activate(s *slot) {
 	a := &activation{id: o.env.nextOp(), slot: s, used: o.env.now, gen: o.cluster.gen, work: &o.env.noWork}
 	a.begin(o.env)
-	s.own().act = a
+	s.act = a
 	o.acts[a.id] = a
 	o.order.add(&a.listNode, a)
-	former := o.cluster.formerOwner(s)
+	o.copies.cache.reweigh(s)
+	if o.copies.startLoad(s) {
+		o.acquire(a)
+	}
+}
+
+// activationOf returns the activation of a key, or nil.
+func (o *owner) activationOf(k Key) *activation {
+	if s := o.copies.cached(k); s != nil {
+		return s.act
+	}
+	return nil
+}
+
+// acquire continues an activation whose copy has been loaded. It asks the former owner to release the
+// key, or asks the replicas for promises at once.
+func (o *owner) acquire(a *activation) {
+	former := o.cluster.formerOwner(a.slot)
 	if !o.cluster.canRelease(former) {
 		o.proposer.startPrepare(a)
 		return
@@ -92,7 +109,7 @@ func (o *owner) activate(s *slot) {
 // release handles a new owner's request to end a key's activation. If this member agrees that the
 // key has moved, the activation ends once its work in progress is committed.
 func (o *owner) release(m *Message, b *Release) {
-	s := o.copies.slots.find(b.Key)
+	s := o.copies.cached(b.Key)
 	o.renewAt(s)
 	if s != nil && s.act != nil {
 		moved, revision := o.cluster.place(s).owner != o.env.cfg.Self, o.cluster.placement.Revision
@@ -187,7 +204,7 @@ func (o *owner) opened(a *activation) {
 	o.resumeWork(a)
 }
 
-// resumeWork restarts the background work that a key's ActivePage or DuePage calls for. Nothing
+// resumeWork restarts the background work that a key's ActivePage or OutboxPage calls for. Nothing
 // else would: the sweep skips keys that have an activation, and the message that started this
 // activation may never reach the actor.
 func (o *owner) resumeWork(a *activation) {
@@ -197,7 +214,7 @@ func (o *owner) resumeWork(a *activation) {
 	if watched := a.executing != nil && a.executing.Method == WatchMethod; isActive(a.pages) && (!a.loaded || watched) {
 		o.tell(a, TouchMethod)
 	}
-	if isDue(a.pages) {
+	if hasOutbox(a.pages) {
 		o.tell(a, OutboxMethod)
 	}
 }
@@ -286,7 +303,7 @@ func (o *owner) end(a *activation, reason string) {
 	o.proposer.closeOp(a)
 	o.starts.begun(a)
 	a.slot.act = nil
-	o.copies.use(a.slot)
+	o.copies.cache.reweigh(a.slot)
 	retry := Result{Code: CodeRedirect, Owner: o.cluster.place(a.slot).owner, Text: "the activation ended: " + reason}
 	ran := func(left bool) Result { r := retry; r.HasSideEffects = left; return r }
 	if a.round != nil {
@@ -320,7 +337,6 @@ func (o *owner) end(a *activation, reason string) {
 	if (a.missed || a.round != nil && a.round.commit) && o.cluster.place(a.slot).stays {
 		o.handover.startRepair(a.slot, nil)
 	}
-	o.copies.slots.release(a.slot)
 }
 
 // missingKeyIdleTimeout is the idle timeout for the activation of a key without a state, if its
@@ -347,7 +363,7 @@ func (o *owner) idle(a *activation) {
 		o.watchIdle(a, time.Duration(left))
 		return
 	}
-	if a.state == active && len(a.mailbox)+len(a.waiting) == 0 && a.executing == nil && a.round == nil && a.batch.empty() {
+	if o.isIdle(a) {
 		if !isActive(a.pages) {
 			o.end(a, "idle")
 			return
@@ -357,13 +373,31 @@ func (o *owner) idle(a *activation) {
 	o.watchIdle(a, d)
 }
 
+// isIdle reports whether an activation has nothing to do. After a DueMethod the runner gets time to
+// act on it. A key that is still due after that need not stay active, because the sweep starts it again.
+func (o *owner) isIdle(a *activation) bool {
+	busy := len(a.mailbox)+len(a.waiting) > 0 || a.executing != nil || a.round != nil || !a.batch.empty()
+	return a.state == active && !busy && (a.woken == 0 || o.env.now-a.woken > 2*dueHorizon)
+}
+
+// evict ends the activation of a slot to free memory, unless it has messages or background work.
+func (o *owner) evict(s *slot) {
+	o.renew(s.act)
+	if a := s.act; a != nil && o.isIdle(a) && !a.pinned && !isActive(a.pages) && !hasOutbox(a.pages) {
+		o.end(a, "evicted")
+	}
+}
+
+// maxIdleCheckInterval bounds the time for which the idle timer of an evicted activation takes memory.
+const maxIdleCheckInterval = 30 * time.Second
+
 // idleSteps sets the granularity of idle timers: they are rounded up to a multiple of 1/idleSteps
 // of the timeout. They are long-lived, and take less memory if many share a firing time.
 const idleSteps = 128
 
-// watchIdle schedules an idle check of the activation after d, or slightly later.
+// watchIdle schedules the next idle check of an activation that may become idle after d.
 func (o *owner) watchIdle(a *activation, d time.Duration) {
-	d = min(d, MaxWait)
+	d = min(d, maxIdleCheckInterval)
 	step := max(Time(d)/idleSteps, 1)
 	at := o.env.now + Time(d)
 	o.env.timers.set(at+step-at%step, timer{kind: timerIdle, id: a.id})

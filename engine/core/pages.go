@@ -1,6 +1,7 @@
 package core
 
 import (
+	"bytes"
 	"hash/crc32"
 	"iter"
 	"slices"
@@ -9,7 +10,7 @@ import (
 )
 
 // Pages holds the pages of a key, sorted by name. A small list (up to maxBlockPages pages) is a
-// single copy-on-write slice: while it is shared, a commit allocates a new slice. A large list is
+// single immutable slice, so it can be shared, and a commit allocates a new one. A large list is
 // split into blocks that are modified in place and never shared, because copying all pages would
 // take longer than the commit itself.
 type Pages struct {
@@ -19,6 +20,7 @@ type Pages struct {
 
 type pageBlocks struct {
 	n      int      // pages in all blocks
+	bytes  int      // size of their names and data
 	blocks [][]Page // none is empty
 }
 
@@ -41,7 +43,7 @@ func NewPages(ps []Page) Pages {
 	if len(ps) <= maxBlockPages {
 		return Pages{one: ps}
 	}
-	return Pages{many: &pageBlocks{len(ps), split(nil, ps)}}
+	return Pages{many: &pageBlocks{len(ps), pageBytes(ps), split(nil, ps)}}
 }
 
 // split copies ps into new blocks of about equal size and appends the blocks to out.
@@ -80,14 +82,19 @@ func (l Pages) HasState() bool {
 	return false
 }
 
-// exceeds reports whether the total size of all page names and data is greater than bytes.
-func (l Pages) exceeds(bytes int) bool {
-	for p := range l.Each() {
-		if bytes -= len(p.Name) + len(p.Data); bytes < 0 {
-			return true
-		}
+// Bytes returns the total size of all page names and data.
+func (l Pages) Bytes() int {
+	if l.many != nil {
+		return l.many.bytes
 	}
-	return false
+	return pageBytes(l.one)
+}
+
+func pageBytes(ps []Page) (n int) {
+	for i := range ps {
+		n += len(ps[i].Name) + len(ps[i].Data)
+	}
+	return n
 }
 
 // All returns the pages as one slice. The caller must not change it, and later changes to the list
@@ -232,22 +239,6 @@ func (l Pages) merge(changed []Page, removed []string) Pages {
 	return l
 }
 
-// overwrite replaces existing pages of a small list in place. The list must not be shared. If
-// changed contains a name that is not in the list, overwrite modifies nothing and returns false.
-func (l Pages) overwrite(changed []Page) bool {
-	if sameNames(l.one, changed) {
-		copy(l.one, changed)
-		return true
-	}
-	for i := range changed {
-		if _, ok := searchPages(l.one, changed[i].Name); !ok {
-			return false
-		}
-	}
-	editPages(l.one, changed, nil)
-	return true
-}
-
 // sameNames reports whether a and b have the same page names in the same order. This is a common
 // case: a write to a small key often changes all its pages.
 func sameNames(a, b []Page) bool {
@@ -265,13 +256,13 @@ func sameNames(a, b []Page) bool {
 // mergeBlock merges changes into one block.
 func (m *pageBlocks) mergeBlock(b int, changed []Page, removed []string) {
 	block := m.blocks[b]
-	n := len(block)
+	n, size := len(block), pageBytes(block)
 	if len(changed)+len(removed) <= editFew {
 		block = editPages(block, changed, removed)
 	} else {
 		block = mergePages(block, changed, removed)
 	}
-	m.n += len(block) - n
+	m.n, m.bytes = m.n+len(block)-n, m.bytes+pageBytes(block)-size
 	switch {
 	case len(block) > maxBlockPages:
 		m.blocks = slices.Replace(m.blocks, b, b+1, split(nil, block)...)
@@ -337,6 +328,21 @@ func mergePages(old, changed []Page, removed []string) []Page {
 		}
 	}
 	return append(out, old...)
+}
+
+// LargeData is the size in bytes from which the data of a decoded page has its own allocation.
+// Smaller pages of one message share blocks of memory.
+const LargeData = 4 << 10
+
+// clonePages returns a copy of decoded pages that does not keep their message's blocks alive.
+func clonePages(ps []Page) []Page {
+	ps = slices.Clone(ps)
+	for i := range ps {
+		if len(ps[i].Data) < LargeData {
+			ps[i].Data = bytes.Clone(ps[i].Data)
+		}
+	}
+	return ps
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)

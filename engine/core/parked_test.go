@@ -8,7 +8,7 @@ import (
 // TestParkedInOrder checks that messages from one member to a key run in the order in which they
 // came, however many placements they wait for.
 func TestParkedInOrder(t *testing.T) {
-	s := newScene(1, func(string) *Saved { return nil })
+	s := newScene(1, func(string) *contents { return nil })
 	s.drop = func(m Message) bool { return m.To == "b" }
 	c := s.cores["a"]
 	// Each step looks at one waiting message.

@@ -31,12 +31,9 @@ type placement struct {
 	// sameRuns is true if the members and their incarnations are the same as in the previous
 	// placement.
 	sameRuns bool
-	// alike is the replica count that all types share, so that a key's replicas and owner depend
-	// on its token alone. It is zero if the counts differ, if some type is pinned, or if some
-	// member cannot run all types.
-	alike   width
-	knowing knowing
-	named   string // cached result of where, "" until the first call
+	widths   []width // see distinctWidths
+	knowing  knowing
+	named    string // cached result of where, "" until the first call
 	// lastType and lastWidth cache the last result of width, because consecutive lookups are
 	// mostly for the same type.
 	lastType   string
@@ -95,9 +92,7 @@ func withRings(v *Placement, old *placement, self string) (*placement, error) {
 	}
 	p.self, _ = v.Member(self)
 	p.knowing = knowingOf(p)
-	if ws := v.widths(); len(ws) == 1 && !v.pins() && p.knowing == nil {
-		p.alike = ws[0]
-	}
+	p.widths = v.distinctWidths()
 	return p, nil
 }
 
@@ -181,9 +176,6 @@ func countOf(counts map[string]int, typ string) int {
 
 // width returns the replica counts of an actor type.
 func (p *placement) width(typ string) width {
-	if p.alike.base > 0 {
-		return p.alike
-	}
 	if p.lastWidth.base == 0 || p.lastType != typ {
 		p.lastType, p.lastWidth = typ, p.Placement.width(typ)
 	}
@@ -193,8 +185,8 @@ func (p *placement) width(typ string) width {
 // pinned reports whether the keys of a type are pinned keys (see Pinned).
 func (p *placement) pinned(typ string) bool { return p.width(typ).base == Pinned }
 
-// widths returns the distinct replica counts in use, in ascending order. Pinned types are ignored.
-func (p *Placement) widths() []width {
+// distinctWidths returns the distinct replica counts in use, in ascending order. Pinned types are ignored.
+func (p *Placement) distinctWidths() []width {
 	out := []width{p.width("")}
 	for _, counts := range [2]map[string]int{p.Replicas, p.NextReplicas} {
 		for typ := range counts {

@@ -1,7 +1,6 @@
 package core
 
 import (
-	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -24,6 +23,7 @@ type cluster struct {
 	watches   []watch
 	hadFeeds  bool // watches has been non-empty at some time
 	links     links
+	full      []string    // see Reach.Full
 	past      []pastLinks // earlier states of links, oldest first
 
 	wantAt Time   // when a newer placement was last requested
@@ -234,7 +234,7 @@ func (c *cluster) send(to string, b Body) {
 	if c.placement != nil {
 		m.Version, m.Cluster = c.placement.Version, uint8(c.placement.Cluster)
 	}
-	if to == c.env.cfg.Self && (!c.env.cfg.waits() || early(b)) {
+	if to == c.env.cfg.Self && (!c.env.cfg.Durable || early(b)) {
 		c.own = append(c.own, m)
 	} else {
 		c.env.emit(&Send{Msg: m})
@@ -244,74 +244,18 @@ func (c *cluster) send(to string, b Body) {
 // place returns the current location of a slot's key. The result is cached in the slot.
 func (c *cluster) place(s *slot) *placed {
 	if s.placed == nil || s.placed.gen != c.gen {
-		if w := c.placement.width(s.id.Type); w.base == Pinned {
-			s.placed = c.placePinned(s.id)
-		} else {
-			s.placed = c.placeKnown(c.placeToken(s.token, w), s.id.Type)
-		}
+		s.placed = c.placeKey(s.token, s.id)
 	}
 	return s.placed
 }
 
-// placeOf is like place, but uses only the token where possible. That avoids a CPU cache miss on
-// the slot.
-func (c *cluster) placeOf(x keyed) *placed {
-	if c.placesSlots() {
-		return c.place(x.slot)
+// placeKey returns the current location of the key k, whose token is t.
+func (c *cluster) placeKey(t ring.Token, k Key) *placed {
+	w := c.placement.width(k.Type)
+	if w.base == Pinned {
+		return c.placePinned(k)
 	}
-	return c.placeToken(x.token, c.placement.alike)
-}
-
-// runs splits xs, which is sorted by token, into runs of consecutive slots with the same location.
-// Like placeOf, it avoids reading the slots where possible.
-func (c *cluster) runs(xs []keyed) iter.Seq2[*placed, []keyed] {
-	return func(yield func(*placed, []keyed) bool) {
-		if c.placesSlots() {
-			read(xs)
-		}
-		for len(xs) > 0 {
-			p, n := c.firstRun(xs)
-			if !yield(p, xs[:n]) {
-				return
-			}
-			xs = xs[n:]
-		}
-	}
-}
-
-// firstRun returns the location and the length of the first run of xs (see runs).
-func (c *cluster) firstRun(xs []keyed) (p *placed, n int) {
-	p = c.placeOf(xs[0])
-	if c.placesSlots() {
-		return p, 1
-	}
-	end := c.arcs.last.last // placeOf has cached the arc of xs[0] in arcs.last
-	for n = 1; n < len(xs) && xs[n].token <= end; n++ {
-	}
-	return p, n
-}
-
-// choose appends to out the slots of xs whose location satisfies wanted.
-func (c *cluster) choose(out, xs []keyed, wanted func(*placed) bool) []keyed {
-	for p, run := range c.runs(xs) {
-		if wanted(p) {
-			out = append(out, run...)
-		}
-	}
-	return out
-}
-
-// placesSlots reports whether a key's location depends on more than its token, so that placeOf has
-// to read each slot. See placement.alike.
-func (c *cluster) placesSlots() bool { return c.placement.alike.base == 0 }
-
-// placeCost returns what one placeOf call charges to the work budget of a scan: 1 if it needs only
-// the token, and skipsPerVisit if it has to read the slot.
-func (c *cluster) placeCost() int {
-	if c.placesSlots() {
-		return skipsPerVisit
-	}
-	return 1
+	return c.placeKnown(c.placeToken(t, w), k.Type)
 }
 
 // Pinned is the value in Placement.Replicas for a type with pinned keys. A pinned key is named

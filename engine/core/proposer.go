@@ -74,8 +74,8 @@ func (pr *proposer) startPrepare(a *activation) {
 	a.version = p.fence
 	a.epoch = Epoch{Version: pr.cluster.placement.Version, Number: pr.env.nextNumber(), Member: pr.env.cfg.Self}
 	a.sure = pr.env.now
-	if a.since == 0 || a.have != a.slot.stamp { // a promise alone also updates slot.changed
-		a.since = a.slot.changed
+	if a.since == 0 || a.have != a.slot.stamp { // a promise alone also counts as a change
+		a.since = pr.copies.changedAt(a.slot)
 	}
 	a.have = a.slot.stamp
 	pr.newOp(a)
@@ -136,7 +136,7 @@ func (pr *proposer) sendRoundTo(a *activation, id string) {
 	r := a.round
 	pr.cluster.send(id, &Accept{
 		Op: a.op, Key: a.slot.id, Stamp: r.stamp, Prev: a.committed,
-		Full: r.full, Pages: r.pages, Removed: r.removed, token: hashed(a.slot.token),
+		Full: r.full, Pages: r.pages, Removed: r.removed,
 	})
 }
 
@@ -147,7 +147,7 @@ func (pr *proposer) sendRoundTo(a *activation, id string) {
 // A replica that was paused rejects thousands of deltas at once. Only the first rejection triggers
 // a send, because that full state supersedes all deltas sent before it.
 func (pr *proposer) sendWhole(to string, k Key, op uint64) {
-	s := pr.copies.slots.find(k)
+	s := pr.copies.cached(k)
 	if s == nil || s.act == nil || s.act.state != active || op < s.act.wholes[to] {
 		return
 	}

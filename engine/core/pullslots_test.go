@@ -5,7 +5,7 @@ import "testing"
 // A shard is complete although one source has never answered. It must not keep the place of that pull:
 // the member is complete only when its other shards have had their turns.
 func TestCompleteShardKeepsNoPlace(t *testing.T) {
-	s := newScene(5, func(string) *Saved { return nil })
+	s := newScene(5, func(string) *contents { return nil })
 	v := s.placement(1, 5, 0, Stable, "abcde", "abcde", "", map[string]int{"": 5})
 	v.Members[0].Refilling = true
 	s.drop = func(m Message) bool { return m.To == "e" }
@@ -37,7 +37,7 @@ func TestNextShardPullsWithoutTick(t *testing.T) {
 		}
 	}
 	for i, id := range s.ids {
-		cores[id] = NewShards(Config{Self: id, Incarnation: uint64(i + 1)}, Shards, 0, nil)
+		cores[id] = newShards(Config{Self: id, Incarnation: uint64(i + 1)}, Shards, 0, nil)
 		for _, c := range cores[id] {
 			step(c, &PlacementChanged{Placement: v})
 		}

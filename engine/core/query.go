@@ -6,27 +6,26 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"chainmail/ring"
 )
 
 // Stats is a snapshot of the counters and status of a Core.
 type Stats struct {
-	Version, Revision uint64
-	Registered        bool
-	Complete          bool // the member holds every key of its ranges in Base
-	Copies            int  // keys with a stored state or promise
-	Activations       int
-	Calls             int  // unanswered calls from local callers
-	Queued            int  // messages queued for activations, excluding watchers that wait for a change
-	QueuedBytes       int  // bytes of the queued messages, including those of watchers
-	Orphans           int  // copies that no longer belong on this member, as of the last full sweep
-	Swept             bool // the sweep has finished its scan; reset when the next scan begins
-	HandingOver       int
-	Wanted            int    // copies known to be missing here
-	Taken             uint64 // states that were copied from other members
-	Scrubbed          uint64 // copies that were checked for damage
-	Postponed         uint64 // messages rejected because their sender exceeded Limits.Starts
+	Version, Revision      uint64
+	Registered             bool
+	Complete               bool // the member holds every key of its ranges in Base
+	Activations            int
+	Calls                  int    // unanswered calls from local callers
+	Queued                 int    // messages queued for activations, excluding watchers that wait for a change
+	QueuedBytes            int    // bytes of the queued messages, including those of watchers
+	Orphans                int    // copies that no longer belong on this member, as far as the sweep has found them
+	Swept                  bool   // the sweep has scanned the copies since the last change of the placement
+	HandingOver            int    // open offers
+	CacheBytes             int    // see Limits.CacheBytes
+	CacheHits, CacheMisses uint64 // of activations and replication requests
+	Wanted                 int    // copies known to be missing here
+	Taken                  uint64 // states that were copied from other members
+	Scrubbed               uint64 // copies that were checked for damage
+	Postponed              uint64 // messages rejected because their sender exceeded Limits.Starts
 }
 
 // Fragile reports whether some keys may be unable to tolerate the loss of another replica. That is
@@ -36,23 +35,23 @@ func (c *Core) Fragile() bool {
 	p := c.cluster.placement
 	few := func(w width) bool { return min(w.base, w.next, len(p.Base), len(p.Next)) < 3 }
 	lost := func(m MemberInfo) bool { return (m.Down || m.Refilling) && (p.base.Has(m.ID) || p.next.Has(m.ID)) }
-	return p == nil || slices.ContainsFunc(p.widths(), few) || slices.ContainsFunc(p.Members, lost)
+	return p == nil || slices.ContainsFunc(p.widths, few) || slices.ContainsFunc(p.Members, lost)
 }
 
 // Stats returns the current counts.
 func (c *Core) Stats() Stats {
 	s := Stats{
-		Copies: c.copies.slots.copies, Activations: len(c.owner.acts), Calls: len(c.callers.calls),
+		Activations: len(c.owner.acts), Calls: len(c.callers.calls),
 		Queued: c.owner.mailboxes.queued(), QueuedBytes: c.owner.mailboxes.heldBytes,
-		Orphans: c.sweep.left, HandingOver: c.copies.slots.offers + c.sweep.toOffer.len(),
+		Orphans: max(c.sweep.left, c.sweep.orphans), Swept: c.sweep.swept, HandingOver: c.handover.offers,
+		CacheBytes: c.copies.cache.bytes, CacheHits: c.copies.cache.hits, CacheMisses: c.copies.cache.misses,
 		Wanted: c.receiver.step.pendingFetches.len() + c.receiver.refill.pendingFetches.len(),
-		Taken:  c.receiver.taken, Scrubbed: c.scrub.done, Postponed: c.owner.remoteStartLimiter.refused,
+		Taken:  c.receiver.taken, Scrubbed: c.scrub.checked, Postponed: c.owner.remoteStartLimiter.refused,
 	}
 	if c.cluster.placement != nil {
 		s.Version, s.Revision = c.cluster.placement.Version, c.cluster.placement.Revision
 		s.Registered = c.cluster.registered()
 		s.Complete = s.Registered && c.receiver.complete()
-		s.Swept = c.sweep.again != 0
 	}
 	return s
 }
@@ -62,11 +61,13 @@ func (c *Core) Stats() Stats {
 func (s *Stats) Add(o Stats) {
 	s.Version, s.Revision = min(s.Version, o.Version), min(s.Revision, o.Revision)
 	s.Registered, s.Complete, s.Swept = s.Registered && o.Registered, s.Complete && o.Complete, s.Swept && o.Swept
-	for _, n := range [...][2]*int{{&s.Copies, &o.Copies}, {&s.Activations, &o.Activations}, {&s.Calls, &o.Calls}, {&s.Queued, &o.Queued},
-		{&s.QueuedBytes, &o.QueuedBytes}, {&s.Orphans, &o.Orphans}, {&s.HandingOver, &o.HandingOver}, {&s.Wanted, &o.Wanted}} {
+	for _, n := range [...][2]*int{{&s.Activations, &o.Activations}, {&s.Calls, &o.Calls}, {&s.Queued, &o.Queued},
+		{&s.QueuedBytes, &o.QueuedBytes}, {&s.Orphans, &o.Orphans}, {&s.HandingOver, &o.HandingOver}, {&s.Wanted, &o.Wanted},
+		{&s.CacheBytes, &o.CacheBytes}} {
 		*n[0] += *n[1]
 	}
 	s.Taken, s.Scrubbed, s.Postponed = s.Taken+o.Taken, s.Scrubbed+o.Scrubbed, s.Postponed+o.Postponed
+	s.CacheHits, s.CacheMisses = s.CacheHits+o.CacheHits, s.CacheMisses+o.CacheMisses
 }
 
 // Busy returns the number of messages that are queued or running at activations here, plus the
@@ -103,7 +104,7 @@ type Explanation struct {
 	Copy        CopyMeta // what this member stores, without the pages
 	Pages       int
 	Filled      bool   // this member has filled the key, so it counts in quorums
-	Activation  string // state of the activation: releasing, preparing or active; "" if there is none
+	Activation  string // state of the activation: fetching, releasing, preparing or active; "" if there is none
 	Epoch       Epoch  // epoch of the activation, zero until it prepares
 	Waiting     int    // messages in its mailbox
 	Why         string // what the key waits for, "" for nothing
@@ -116,13 +117,12 @@ func (c *Core) Explain(k Key) Explanation {
 		e.Why = "no placement is known yet"
 		return e
 	}
-	s := c.copies.slot(k)
-	defer c.copies.slots.release(s)
+	s := c.copies.peek(k)
 	p := c.cluster.place(s)
 	e.Version, e.Stage = c.cluster.placement.Version, c.cluster.placement.Stage
 	e.Owner, e.Base, e.Next, e.Fence = p.owner, p.s, p.coming, p.fence
 	e.Destination = c.cluster.placement.owner(p.coming, k.Type)
-	e.Copy, e.Pages = CopyMeta{c.copies.effective(s), s.stamp}, c.copies.look(s).Len()
+	e.Copy, e.Pages = CopyMeta{c.copies.effective(s), s.stamp}, s.pages.Len()
 	e.Filled = c.cluster.registered() && c.receiver.filledKey(s)
 	switch {
 	case p.owner == "":
@@ -185,13 +185,13 @@ func (c *Core) Standing() Standing {
 	return Standing{c.cluster.placement.Version, c.receiver.complete(), f.mode == PullSwitch && f.on && f.done}
 }
 
-// pagesPerCopy converts pages into work budget: reading this many pages takes about as long as
-// visiting one copy.
-const pagesPerCopy = 8
+// bytesPerCopy converts the size of pages into work budget: reading this many bytes takes about as long
+// as finding one copy.
+const bytesPerCopy = 2 << 10
 
 // Copies lists up to limit copies of type typ, in name order, whose names begin with prefix and
 // are greater than after. Tombstones and copies that hold only a promise are omitted. The work per
-// call is bounded, so it may return fewer than limit copies, or none, with Listing.More set.
+// call is bounded, so it may return fewer than limit copies, with Listing.More set.
 //
 // Every replica lists a key, but only one includes its pages: the first member of the replica set
 // that is not in without. without names the members that do not take part in the listing.
@@ -200,30 +200,27 @@ func (c *Core) Copies(typ, prefix, after string, limit int, without []string) (o
 	if c.cluster.placement == nil {
 		return out
 	}
-	out.Next, out.More = after, true
-	if !c.copies.slots.list(c.env.cfg.Sizes.Walk) {
-		return out
-	}
-	looked := 0
-	for s := range c.copies.slots.types[typ].from(max(prefix, after)) {
+	out.Next = after
+	budget := c.env.walkAlone() / 2
+	c.copies.scan(ByName, Position{Key: Key{typ, max(prefix, after)}}, 0, func(e *Entry) bool {
 		switch {
-		case s.id.Name == after:
-			continue
-		case !strings.HasPrefix(s.id.Name, prefix):
-			out.More = false
-			return out
-		case len(out.Copies) >= limit || looked >= 2*c.env.cfg.Sizes.Walk:
-			return out
+		case e.Key.Type != typ || !strings.HasPrefix(e.Key.Name, prefix):
+			return false
+		case e.Key.Name == after:
+			return true
 		}
+		if out.More = len(out.Copies) >= limit || budget < 0; out.More {
+			return false
+		}
+		s := c.copies.peek(e.Key)
 		x := ListedCopy{Key: s.id, Stamp: s.stamp}
-		if looked++; firstWithout(c.cluster.place(s).s, without) == c.env.cfg.Self {
-			x.Pages = c.copies.lend(s)
-			looked += len(x.Pages) / pagesPerCopy
+		if firstWithout(c.cluster.place(s).s, without) == c.env.cfg.Self {
+			x.Pages = s.pages.All()
 		}
-		out.Next = s.id.Name
-		out.Copies = append(out.Copies, x)
-	}
-	out.More = false
+		budget -= 1 + s.summary.Bytes/bytesPerCopy
+		out.Next, out.Copies = s.id.Name, append(out.Copies, x)
+		return true
+	})
 	return out
 }
 
@@ -240,63 +237,8 @@ func firstWithout(set, without []string) string {
 // State returns the stamp and the pages of this member's copy of a key. Both are zero if there is
 // none.
 func (c *Core) State(k Key) (Stamp, []Page) {
-	s := c.copies.slots.find(k)
-	if s == nil {
-		return Stamp{}, nil
-	}
-	return s.stamp, c.copies.lend(s)
-}
-
-// TypeCount holds the number of keys of one type that have a state on a member, and the bytes of
-// their pages.
-type TypeCount struct {
-	Keys  int   `json:"keys"`
-	Bytes int64 `json:"bytes"`
-}
-
-// Count adds the copies with tokens >= from to the totals in into, by type. It visits about
-// maximum copies, or fewer if they have many pages, and never stops between copies with the same
-// token. If more is true, call it again with next to continue. Tombstones and copies that hold
-// only a promise are omitted.
-func (c *Core) Count(from ring.Token, maximum int, into map[string]TypeCount) (next ring.Token, more bool) {
-	seen, last := 0, from
-	c.copies.slots.ascend(from, 0, func(s *slot) bool {
-		if seen >= maximum && s.token != last {
-			next, more = s.token, true
-			return false
-		}
-		pages := c.copies.look(s)
-		seen, last = seen+1+pages.Len()/pagesPerCopy, s.token
-		if !pages.HasState() {
-			return true
-		}
-		x := into[s.id.Type]
-		x.Keys++
-		for p := range pages.Each() {
-			x.Bytes += int64(len(p.Data))
-		}
-		into[s.id.Type] = x
-		return true
-	})
-	return next, more
-}
-
-// PinnedKeys returns the number of pinned keys on this member, by type. Some of them may be about
-// to be dropped.
-func (c *Core) PinnedKeys() map[string]int {
-	out := map[string]int{}
-	if c.cluster.placement == nil {
-		return out
-	}
-	for typ, n := range c.cluster.placement.Replicas {
-		if n == Pinned {
-			out[typ] = 0
-			if l := c.copies.slots.types[typ]; l != nil {
-				out[typ] = l.n
-			}
-		}
-	}
-	return out
+	s := c.copies.peek(k)
+	return s.stamp, s.pages.All()
 }
 
 // Left describes up to maximum keys that still remain on a leaving member, for diagnostics. It
@@ -315,8 +257,8 @@ func (c *Core) Left(maximum int) []string {
 		}
 		out = append(out, fmt.Sprintf("%s (%s)", a.slot.id.Hashed(), what))
 	}
-	for _, s := range c.sweep.some {
-		if len(out) < maximum && s.indexed && s.act == nil && !c.cluster.place(s).stays {
+	for _, k := range c.sweep.some {
+		if s := c.copies.peek(k); len(out) < maximum && s.hasCopy() && s.act == nil && !c.cluster.place(s).stays {
 			out = append(out, fmt.Sprintf("%s (not taken by all of %v)", s.id.Hashed(), c.cluster.place(s).s))
 		}
 	}
@@ -374,7 +316,7 @@ func (c *Core) Progress() (step, refill FillProgress) {
 			}
 			s := SourceProgress{Member: id, Fraction: fraction, Done: done, Why: src.why, LastError: src.lastError}
 			if !done && c.receiver.waits(f) {
-				s.Why = "member " + c.env.cfg.Self + " has too little memory left for more copies"
+				s.Why = "member " + c.env.cfg.Self + " has too little memory or disk space left for more copies"
 			}
 			if s.LastError != "" {
 				s.ErrorAge = time.Duration(c.env.now - src.failedAt)

@@ -1,5 +1,7 @@
 package core
 
+import "iter"
+
 // queue is a FIFO queue that grows in blocks. A single slice with millions of elements would have
 // to be copied when it grows, which would stall the Core.
 type queue[T any] struct {
@@ -47,4 +49,17 @@ func (q *queue[T]) pop() T {
 	return x
 }
 
-func (q *queue[T]) clear() { *q = queue[T]{} }
+// all returns an iterator over the elements, oldest first.
+func (q *queue[T]) all() iter.Seq[T] {
+	return func(yield func(T) bool) {
+		first := q.taken
+		for _, block := range q.blocks {
+			for _, x := range block[first:] {
+				if !yield(x) {
+					return
+				}
+			}
+			first = 0
+		}
+	}
+}

@@ -14,6 +14,7 @@ type Reach struct {
 	// Yielding lists members that should own keys only if no other member can, because they are
 	// starting, have just come back, or are about to stop.
 	Yielding []string
+	Full     []string // members that are low on disk space; the keys that they hold must not grow
 }
 
 // links is a Reach indexed for fast lookups. It is immutable. The zero value means that all
@@ -83,8 +84,20 @@ const (
 	maxPastChanges = 8
 )
 
-// connect makes r the current reachability view. It reports whether the view has changed.
+// fullReplica returns a live member that is low on disk space and will keep the slot's key after the
+// active step, or "" if there is none.
+func (c *cluster) fullReplica(s *slot) string {
+	for _, id := range c.full {
+		if slices.Contains(c.place(s).coming, id) && !c.isDown(id) {
+			return id
+		}
+	}
+	return ""
+}
+
+// connect makes r the current reachability view. It reports whether keys may have other owners now.
 func (c *cluster) connect(r Reach) bool {
+	c.full = r.Full
 	now := newLinks(r)
 	if now.equal(&c.links) {
 		return false

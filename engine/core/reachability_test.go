@@ -9,7 +9,7 @@ import (
 // replicas.
 func reachScene(t *testing.T) (s *scene, k Key, set []string) {
 	t.Helper()
-	s = newScene(5, func(string) *Saved { return nil })
+	s = newScene(5, func(string) *contents { return nil })
 	s.run(20*ms, map[Time]*Placement{0: s.placement(1, 1, 1, Stable, "abcde", "abcde", "", map[string]int{"": 3})})
 	k = Key{"t", "k"}
 	set = s.cores["a"].Explain(k).Base

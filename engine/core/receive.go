@@ -38,15 +38,21 @@ func (c *Core) receive(m *Message) {
 	}
 	switch b := m.Body.(type) {
 	case *Prepare:
-		c.replica.prepare(m, b)
+		if s := c.copies.await(m, b.Key); s != nil {
+			c.replica.prepare(m, s, b)
+		}
 	case *Promise:
 		c.owner.promised(m, b)
 	case *Accept:
-		c.replica.accept(m, b)
+		if s := c.copies.await(m, b.Key); s != nil {
+			c.replica.accept(m, s, b)
+		}
 	case *Accepted:
 		c.owner.roundAnswer(m.From, b)
 	case *Confirm:
-		c.replica.confirm(m, b)
+		if s := c.copies.await(m, b.Key); s != nil {
+			c.replica.confirm(m, s, b)
+		}
 	case *Confirmed:
 		c.owner.roundAnswer(m.From, (*Accepted)(b))
 	case *Pull:
@@ -57,6 +63,10 @@ func (c *Core) receive(m *Message) {
 		c.source.fetch(m, b)
 	case *Fetched:
 		c.receiver.fetched(m, b)
+	case *Compare:
+		c.sweep.comparison.compare(m, b)
+	case *Compared:
+		c.sweep.comparison.compared(m, b)
 	case *Offer:
 		c.sweep.offered(m, b)
 	case *Offered:
@@ -76,7 +86,7 @@ func (c *Core) receive(m *Message) {
 
 func isAnswer(b Body) bool {
 	switch b.(type) {
-	case *Answer, *Promise, *Accepted, *Confirmed, *Pulled, *Fetched, *Offered, *Released, *Emptied:
+	case *Answer, *Promise, *Accepted, *Confirmed, *Pulled, *Fetched, *Compared, *Offered, *Released, *Emptied:
 		return true
 	}
 	return false

@@ -3,25 +3,33 @@ package core
 import (
 	"cmp"
 	"slices"
+	"sort"
+
+	"chainmail/ring"
 )
 
 const (
-	pullTimeout  = 1000 * ms // initial timeout of a Pull or Fetch; see reading.answerTimeout
-	pullAgain    = 30 * ms   // delay before retrying a source that was not ready
-	passAgain    = 250 * ms  // delay before the next pass of the copy stage, if the last found few changes
+	pullTimeout  = 1000 * ms   // initial timeout of a Pull or Fetch; see reading.answerTimeout
+	pullAgain    = 30 * ms     // delay before retrying a source that was not ready
+	passAgain    = 250 * ms    // minimum delay before the next pass of the copy stage, if the last found few changes
+	maxPassPause = 60_000 * ms // the delay grows with the duration of the last pass, up to this
 	reportAgain  = 1000 * ms
-	fetchKeys    = 128        // maximum number of keys in one Fetch
-	smallDelta   = 2048       // the bulk copy ends after a pass with at most this many newer entries
-	maxPasses    = 6          // the bulk copy also ends after this many passes
-	defaultPulls = 2 * Shards // shards pull independently; equals the default in the configuration file
+	fetchKeys    = 128  // maximum number of keys in one Fetch
+	smallDelta   = 2048 // the bulk copy ends after a pass with at most this many newer entries
+	// A pass scans all copies, so another one is not worth it if the last one has found fewer changes than
+	// this part of the copies.
+	smallDeltaDivisor = 16
+	maxPasses         = 6          // the bulk copy also ends after this many passes
+	defaultPulls      = 2 * Shards // shards pull independently; equals the default in the configuration file
 )
 
 // receiver pulls copies from the members that hold them. In a step it pulls the keys that this
 // member gains. After this member has lost its data, it refills all its keys.
 type receiver struct {
-	env     *env
-	cluster *cluster
-	copies  *copies
+	env      *env
+	cluster  *cluster
+	copies   *copies
+	handover *handover
 
 	step, refill session
 	mark         uint64                 // StepBegan of the last step filled here; survives restarts
@@ -33,9 +41,9 @@ type receiver struct {
 	stepTurn, refillTurn turn // pull permits of the step and refill sessions
 }
 
-func newReceiver(e *env, view *cluster, store *copies) *receiver {
+func newReceiver(e *env, view *cluster, store *copies, h *handover) *receiver {
 	return &receiver{
-		env: e, cluster: view, copies: store,
+		env: e, cluster: view, copies: store, handover: h, mark: store.readMark(filledMark).Version,
 		stepTurn:   turn{turns: &e.total.steps, shard: e.shard},
 		refillTurn: turn{turns: &e.total.refills, shard: e.shard},
 	}
@@ -48,33 +56,19 @@ func (r *receiver) turnOf(f *session) *turn {
 	return &r.stepTurn
 }
 
-// loadMark restores state from one of this package's internal records in the store (see markType).
-// The record may have been written by a binary with a different number of shards.
-func (r *receiver) loadMark(x StoredCopy) {
-	mark, some, all := r.env.markIn(x.Key)
-	switch {
-	case all && mark == filledMark:
-		r.mark = max(r.mark, x.Meta.Promised.Version)
-	case some && mark == floorMark:
-		r.copies.assumeFloor(x.Meta.Promised)
-	case some && mark == collectedMark:
-		r.copies.assumeCollected(x.Meta.Promised)
-	}
-}
-
 // review starts, restarts or ends the step and refill sessions to match a new placement.
 func (r *receiver) review(old *placement) {
 	v := r.cluster.placement.Placement
 	if v.Stage == Stable || !r.cluster.placement.holdsNext(r.env.cfg.Self) || !r.cluster.registered() {
-		r.step = session{}
+		r.step.replace(session{})
 	} else {
 		r.reviewStep()
 	}
 	switch {
 	case !r.cluster.placement.self.Refilling || !r.cluster.registered() || !r.cluster.placement.base.Has(r.env.cfg.Self):
-		r.refill = session{}
+		r.refill.replace(session{})
 	case !r.refill.on || r.refill.id != r.env.cfg.Incarnation:
-		r.refill = newSession(r.env, r.env.cfg.Incarnation, PullRefill, v.Version)
+		r.refill.replace(newSession(r.env, r.env.cfg.Incarnation, PullRefill, v.Version))
 		fallthrough
 	default:
 		if !r.refill.done && old != nil && (old.base != r.cluster.placement.base || r.cluster.placement.relaid) {
@@ -82,7 +76,7 @@ func (r *receiver) review(old *placement) {
 			// only the keys that they held at the time, not keys that they have gained since.
 			f := newSession(r.env, r.refill.id, PullRefill, r.refill.started)
 			f.any = r.refill.any
-			r.refill = f
+			r.refill.replace(f)
 		}
 		r.refill.beginSurvey()
 	}
@@ -100,7 +94,7 @@ func (r *receiver) reviewStep() {
 		mode = PullSwitch
 	}
 	if !f.on || f.id != v.StepBegan {
-		*f = newSession(r.env, v.StepBegan, mode, v.Version)
+		f.replace(newSession(r.env, v.StepBegan, mode, v.Version))
 		if mode == PullSwitch && r.mark == v.StepBegan {
 			f.done, f.any = true, true
 		} else {
@@ -123,31 +117,13 @@ func (r *receiver) reviewStep() {
 // could be lower than the promise that the others keep for collected keys. Each call does a
 // bounded amount of work and reports whether all of it is done.
 func (r *receiver) discardGained(f *session) bool {
-	var gone []*slot
-	var last *placed
-	gains, seen, maximum := false, 0, r.env.cfg.Sizes.Walk*skipsPerVisit
-	f.clearing = false
-	r.copies.slots.walk(f.cleared, 0, each(r.cluster.placesSlots(), func(x keyed) bool {
-		if seen >= maximum && x.token != f.cleared {
-			f.clearing, f.cleared = true, x.token
-			return false
-		}
-		seen += r.cluster.placeCost()
-		f.cleared = x.token
-		if p := r.cluster.placeOf(x); p != last {
-			last, gains = p, !p.inBase && slices.Contains(p.coming, r.env.cfg.Self)
-		}
-		if gains {
-			if seen += skipsPerVisit; x.hasCopy() {
-				gone = append(gone, x.slot)
-			}
-		}
-		return true
-	}))
-	for _, s := range gone {
-		r.copies.drop(s)
-	}
-	return !f.clearing
+	next, done := rangeWalk{
+		from: f.cleared, to: lastToken, budget: r.env.cfg.Sizes.Walk,
+		wants: func(p *placed, _ ring.Token) bool { return !p.inBase && slices.Contains(p.coming, r.env.cfg.Self) },
+		visit: func(e *Entry, _ *placed) bool { r.handover.drop(r.copies.slot(e.Key)); return true },
+	}.run(r.cluster, r.copies)
+	f.cleared, f.clearing = next, !done
+	return done
 }
 
 // tick sends the pulls that are due, repeats reports, and checks whether a session is complete.
@@ -200,10 +176,12 @@ func (r *receiver) advance(f *session) {
 	r.checkSession(f)
 }
 
-// waits reports whether a session is paused because this member is low on memory (see SaveMemory).
-// Only the bulk copy pauses. The switch stage transfers little data, and requests may be waiting
-// for it.
-func (r *receiver) waits(f *session) bool { return r.saving && f.mode == PullCopy }
+// isShort reports whether this member is low on memory (see SaveMemory) or on disk space.
+func (r *receiver) isShort() bool { return r.saving || slices.Contains(r.cluster.full, r.env.cfg.Self) }
+
+// waits reports whether a session is paused because of isShort. Only the bulk copy pauses. The switch
+// stage transfers little data, and requests may be waiting for it.
+func (r *receiver) waits(f *session) bool { return r.isShort() && f.mode == PullCopy }
 
 func (r *receiver) askSources(f *session) {
 	ids := sortedKeys(f.sources)
@@ -228,7 +206,7 @@ func (r *receiver) askSources(f *session) {
 	})
 	for _, id := range ids {
 		src := f.sources[id]
-		if r.waits(f) || !r.mayPull() {
+		if r.waits(f) || r.backlogged(f) || !r.mayPull() {
 			return
 		}
 		if src.seq == 0 && !src.done && r.env.now >= src.next && !(f.mode == PullCopy && src.gave && src.passes == 0 && f.bringing()) {
@@ -250,10 +228,14 @@ func (r *receiver) askSource(f *session, src *reading) {
 		return
 	}
 	src.seq, src.sent = r.env.nextOp(), r.env.now
-	pull := &Pull{Session: f.id, Mode: f.mode, Seq: src.seq, From: src.from, Since: src.since, Run: src.run}
-	if pull.Bring = f.mode == PullCopy && !src.gave; !pull.Bring {
-		pull.Sums = r.sums(f, src)
+	if src.from == 0 {
+		src.began = r.env.now
 	}
+	pull := &Pull{Session: f.id, Mode: f.mode, Seq: src.seq, From: src.from, Bring: f.mode == PullCopy && !src.gave}
+	if !pull.Bring && f.mode != PullRefill {
+		pull.Digests = r.digests(f, src)
+	}
+	src.digests = pull.Digests
 	r.cluster.send(src.id, pull)
 }
 
@@ -294,25 +276,15 @@ func (r *receiver) pulled(m *Message, b *Pulled) {
 		return
 	}
 	src.why = ""
-	if src.from == 0 {
-		if src.run != b.Run {
-			src.since = 0 // the source has restarted, so its change sequence numbers start over
-		}
-		src.now, src.run = b.Now, b.Run
-	} else if src.run != b.Run { // the source has restarted, so the scan must start over
-		src.since = 0
-		src.restart()
-		return
-	}
 	switch {
 	case !b.Done:
-		src.stride = 1 + r.copies.slots.bucketOf(b.To) - r.copies.slots.bucketOf(b.From)
+		src.stride = 1 + sort.Search(len(src.digests), func(i int) bool { return src.digests[i].To > b.To })
 		src.from = b.To + 1
 	case f.mode == PullCopy && !src.gave:
 		src.gave = true
 		src.restart()
 	default:
-		src.done, src.since = true, src.now
+		src.done = true
 		src.passes++
 	}
 	r.fetchPending(f)
@@ -330,19 +302,14 @@ func (r *receiver) pulledOne(f *session, from string, b *Pulled) {
 	if b.Code != CodeOK || !r.absorbAll(f, from, b.Entries) {
 		return
 	}
-	s := r.copies.slot(b.Key)
+	s := r.copies.cache.use(b.Key)
 	if s.one == nil || s.one.session != f.serial {
-		r.copies.use(s).one = &answered{session: f.serial}
+		s.one = &answered{session: f.serial}
 	}
+	s.one.until = r.env.now + 2*pullTimeout
 	if !slices.Contains(s.one.by, from) {
 		s.one.by = append(s.one.by, from)
 	}
-}
-
-// asks reports whether the session with the given serial is still running.
-func (r *receiver) asks(serial uint64) bool {
-	open := func(f *session) bool { return f.on && !f.done && f.serial == serial }
-	return open(&r.step) || open(&r.refill)
 }
 
 // fillOne pulls a single key from its sources ahead of the range pulls, because a request is

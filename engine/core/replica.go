@@ -34,12 +34,11 @@ func (r *replica) admit(m *Message, s *slot) Code {
 	return CodeOK
 }
 
-func (r *replica) prepare(m *Message, b *Prepare) {
+func (r *replica) prepare(m *Message, s *slot, b *Prepare) {
 	r.env.observe(b.Epoch) // keep up: after tombstone GC, members refuse low epoch numbers
-	s := r.copies.slot(b.Key)
 	ans := &Promise{Op: b.Op, Key: b.Key, Code: r.admit(m, s)}
 	if ans.Code == CodeOK {
-		if b.Epoch.Less(r.copies.effective(s)) || b.Epoch == s.promised() && b.Epoch.Member != m.From {
+		if b.Epoch.Less(r.copies.effective(s)) || b.Epoch == s.promised && b.Epoch.Member != m.From {
 			ans.Code = CodeRefused
 		} else {
 			r.copies.promise(s, b.Epoch)
@@ -52,12 +51,10 @@ func (r *replica) prepare(m *Message, b *Prepare) {
 	}
 	ans.Promised = r.copies.effective(s)
 	r.cluster.send(m.From, ans)
-	r.copies.slots.release(s)
 }
 
 // accept handles an Accept: it verifies the page checksums, applies the commit and answers.
-func (r *replica) accept(m *Message, b *Accept) {
-	s := r.copies.slotOf(b.token.of(&b.Key), b.Key)
+func (r *replica) accept(m *Message, s *slot, b *Accept) {
 	ans := Accepted{Op: b.Op, Code: r.admit(m, s)}
 	switch {
 	case ans.Code == CodeOK && !SoundPages(b.Pages):
@@ -73,12 +70,11 @@ func (r *replica) accept(m *Message, b *Accept) {
 	if ans.Code != CodeOK {
 		ans.Key, ans.Promised = b.Key, r.copies.effective(s)
 	}
-	if m.From == r.env.cfg.Self && !r.env.cfg.waits() {
+	if m.From == r.env.cfg.Self && !r.env.cfg.Durable {
 		r.owner.roundAnswer(m.From, &ans)
 	} else {
 		r.cluster.send(m.From, new(ans))
 	}
-	r.copies.slots.release(s)
 }
 
 // acceptCommit applies a commit to the copy. It refuses an epoch below the promise, and skips a
@@ -102,22 +98,16 @@ func (r *replica) acceptCommit(s *slot, b *Accept) Code {
 		// The commit is the latest write of the local activation, so the activation already has
 		// the resulting pages. A small list can be shared with it. A large list cannot, because it
 		// is modified in place.
-		r.copies.hold(s, a.pages, false)
+		r.copies.commit(s, b, a.pages)
 	} else {
-		r.copies.change(s, b.Pages, b.Removed)
-	}
-	s.stamp = b.Stamp
-	r.copies.touch(s)
-	if r.env.cfg.Durable {
-		r.env.put(Put{Key: s.id, Meta: s.meta(), Pages: slices.Clone(b.Pages), Removed: b.Removed})
+		r.copies.commit(s, b, s.pages.merge(b.Pages, b.Removed))
 	}
 	return CodeOK
 }
 
 // confirm handles a Confirm. It answers CodeOK, and promises the epoch, unless a higher epoch has
 // been promised.
-func (r *replica) confirm(m *Message, b *Confirm) {
-	s := r.copies.slot(b.Key)
+func (r *replica) confirm(m *Message, s *slot, b *Confirm) {
 	ans := &Confirmed{Op: b.Op, Key: b.Key, Code: r.admit(m, s)}
 	if ans.Code == CodeOK {
 		if b.Epoch.Less(r.copies.effective(s)) {
@@ -129,5 +119,4 @@ func (r *replica) confirm(m *Message, b *Confirm) {
 	}
 	ans.Promised = r.copies.effective(s)
 	r.cluster.send(m.From, ans)
-	r.copies.slots.release(s)
 }

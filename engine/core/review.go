@@ -116,7 +116,7 @@ func (o *owner) overtaken(s *slot) {
 	if a == nil || a.state != active || a.round != nil {
 		return
 	}
-	if (a.executing != nil || len(a.waiting) > 0) && a.epoch.Less(s.promised()) {
+	if (a.executing != nil || len(a.waiting) > 0) && a.epoch.Less(s.promised) {
 		o.end(a, "fenced")
 	}
 }

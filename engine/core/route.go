@@ -9,7 +9,6 @@ import (
 type router struct {
 	env     *env
 	cluster *cluster
-	copies  *copies
 	callers *callers
 	owner   *owner
 
@@ -47,13 +46,7 @@ func (r *router) route(p *Call) {
 		r.callers.wait(p, "this member is not registered in the placement")
 		return
 	}
-	tok := p.token.of(&p.Key)
-	s := r.copies.slots.at(tok, p.Key)
-	if s == nil {
-		s = r.copies.slots.add(tok, p.Key)
-		defer r.copies.slots.release(s)
-	}
-	pl := r.cluster.place(s)
+	pl := r.cluster.placeKey(p.token.of(&p.Key), p.Key)
 	if pl.owner == "" {
 		r.callers.wait(p, r.cluster.nobody(p.Key, pl))
 		return
@@ -68,7 +61,7 @@ func (r *router) route(p *Call) {
 	if to == r.env.cfg.Self {
 		now := r.env.now
 		p.held = held{Request: &p.Request, origin: to, id: p.ID, tried: p.tried(now), came: now, until: margin(now, p.Deadline)}
-		r.owner.enqueue(s, &p.held)
+		r.owner.enqueue(&p.held)
 		return
 	}
 	m, _ := r.cluster.placement.Member(to)
@@ -87,9 +80,7 @@ func (r *router) sendAsk(p *Call, id, again uint64, pass bool) {
 // ask handles a call that another member has sent here. It queues the call if this member owns the
 // key, and otherwise forwards or redirects it.
 func (r *router) ask(m *Message, b *Ask) {
-	s := r.copies.slot(b.Key)
-	defer r.copies.slots.release(s)
-	pl := r.cluster.place(s)
+	pl := r.cluster.placeKey(b.Key.Token(), b.Key)
 	h := &held{Request: &b.Request, origin: m.From, id: b.ID, tried: b.Tried, came: cmp.Or(m.came, r.env.now), until: b.Deadline}
 	if !r.cluster.registered() { // an unregistered member must not ask replicas for promises either
 		r.callers.answer(h, Result{Code: CodeRedirect, Text: "member " + r.env.cfg.Self + " is not registered in the placement"})
@@ -106,10 +97,10 @@ func (r *router) ask(m *Message, b *Ask) {
 		r.callers.answer(h, Result{Code: CodeRedirect, Owner: pl.owner, Text: "another member owns the key"})
 		return
 	}
-	if b.Again != 0 && s.act != nil && s.act.has(m.From, b.Again) {
+	if b.Again != 0 && r.owner.has(b.Key, m.From, b.Again) {
 		return // the first attempt will be answered
 	}
-	r.owner.enqueue(s, h)
+	r.owner.enqueue(h)
 }
 
 func (r *router) answered(m *Message, b *Answer) {

@@ -27,9 +27,9 @@ func (s *scene) same(t *testing.T, key Key, minimum Stamp) {
 // used again.
 func TestWriteOfTheRunBefore(t *testing.T) {
 	key, e := Key{"x", "k"}, Epoch{Version: 5, Number: 1, Member: "a"}
-	s := newScene(3, func(id string) *Saved {
+	s := newScene(3, func(id string) *contents {
 		seq := map[string]uint64{"a": 2, "b": 1, "c": 1}[id]
-		return &Saved{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, seq}})}}
+		return &contents{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, seq}})}}
 	})
 	s.run(15000*ms, map[Time]*Placement{0: s.placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})})
 	s.same(t, key, Stamp{e, 2})
@@ -41,12 +41,12 @@ func TestWriteOfTheRunBefore(t *testing.T) {
 func TestWriteOfFencedOwner(t *testing.T) {
 	v := (&scene{ids: []string{"a", "b", "c"}}).placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})
 	key, e := keyOn(t, v, "a", "b", "c"), Epoch{Version: 5, Number: 1, Member: "a"}
-	s := newScene(3, func(id string) *Saved {
+	s := newScene(3, func(id string) *contents {
 		c := stored(key, CopyMeta{e, Stamp{e, 1}})
 		if id == "c" {
 			c.Meta.Promised = Epoch{Version: 5, Number: 1 << 40, Member: "b"}
 		}
-		return &Saved{Copies: []StoredCopy{c}}
+		return &contents{Copies: []StoredCopy{c}}
 	})
 	s.on = func(id string, x Effect) {
 		if x, ok := x.(*Execute); ok {
@@ -71,7 +71,7 @@ func TestWriteOfFencedOwner(t *testing.T) {
 // used again.
 func TestWriteOfLostOwner(t *testing.T) {
 	r := map[string]int{"": 3}
-	s := newScene(3, func(string) *Saved { return nil })
+	s := newScene(3, func(string) *contents { return nil })
 	first := s.placement(1, 5, 0, Stable, "abc", "abc", "", r)
 	key := keyOn(t, first, "a", "b", "c")
 	s.on = func(id string, x Effect) {
@@ -105,7 +105,7 @@ func TestWriteOfLostOwner(t *testing.T) {
 func TestReadIsWrittenBack(t *testing.T) {
 	v := (&scene{ids: []string{"a", "b", "c"}}).placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})
 	key, e := keyOn(t, v, "a", "b", "c"), Epoch{Version: 5, Number: 1, Member: "b"}
-	s := newScene(3, func(string) *Saved { return &Saved{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, 1}})}} })
+	s := newScene(3, func(string) *contents { return &contents{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, 1}})}} })
 	answered := false
 	s.on = func(id string, x Effect) {
 		switch x := x.(type) {
@@ -137,11 +137,11 @@ func TestReadIsWrittenBack(t *testing.T) {
 func TestLateAnswerToAnOffer(t *testing.T) {
 	v := (&scene{ids: []string{"a", "b", "c", "d"}}).placement(1, 5, 0, Stable, "abcd", "abcd", "", map[string]int{"": 3})
 	key, e := keyOn(t, v, "b", "c", "d"), Epoch{Version: 5, Number: 1, Member: "b"}
-	s := newScene(4, func(id string) *Saved {
+	s := newScene(4, func(id string) *contents {
 		if id != "a" {
 			return nil
 		}
-		return &Saved{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, 1}})}}
+		return &contents{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, 1}})}}
 	})
 	var late []Message
 	s.drop = func(m Message) bool {
@@ -181,7 +181,7 @@ func TestLateAnswerToAnOffer(t *testing.T) {
 func TestRefillingMemberIsNoSource(t *testing.T) {
 	for _, one := range []bool{true, false} {
 		for _, refilling := range []bool{true, false} {
-			s := newScene(3, func(string) *Saved { return nil })
+			s := newScene(3, func(string) *contents { return nil })
 			v := s.placement(1, 5, 4, Switch, "ab", "abc", "", map[string]int{"": 3})
 			v.Members[1].Refilling = refilling
 			s.step("b", 0, &PlacementChanged{Placement: v})
@@ -200,18 +200,16 @@ func TestRefillingMemberIsNoSource(t *testing.T) {
 	}
 }
 
-// TestStayersCompareEverything removes a member from a replica set of three. A member that stays
-// has asked before for what it gains elsewhere. It must still be told of keys that have not changed
-// since, because it may lack what the leaving member had.
+// TestStayersCompareEverything removes a member from a replica set of three. A member that stays must be
+// told of the keys that it keeps, because it may lack what the leaving member had.
 func TestStayersCompareEverything(t *testing.T) {
 	v := (&scene{ids: []string{"a", "b", "c"}}).placement(1, 5, 4, Switch, "abc", "ab", "", map[string]int{"": 3})
 	key, e := Key{"x", "k"}, Epoch{Version: 3, Number: 1, Member: "c"}
-	s := newScene(3, func(string) *Saved { return &Saved{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, 1}})}} })
+	s := newScene(3, func(string) *contents { return &contents{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, 1}})}} })
 	s.step("a", 0, &PlacementChanged{Placement: v})
 	s.queue = nil
-	src := s.cores["a"].source
 	s.step("a", 0, &Recv{Message{From: "b", To: "a", FromInc: 2, Version: 5,
-		Body: &Pull{Session: v.StepBegan, Mode: PullSwitch, Seq: 1, Run: src.env.run, Since: src.copies.slots.seq}}})
+		Body: &Pull{Session: v.StepBegan, Mode: PullSwitch, Seq: 1}}})
 	told := false
 	for _, m := range s.queue {
 		if b, ok := m.Body.(*Pulled); ok {
@@ -231,15 +229,15 @@ func TestStayersCompareEverything(t *testing.T) {
 func TestOldCopiesLeaveTheDisk(t *testing.T) {
 	v := (&scene{ids: []string{"a", "b", "c"}}).placement(1, 5, 5, Copy, "ab", "abc", "", map[string]int{"": 3})
 	key, e := Key{"x", "k"}, Epoch{Version: 3, Number: 1, Member: "a"}
-	c := New(Config{Self: "c", Incarnation: 3, Boot: 2, Durable: true}, 0,
-		&Saved{Placement: v, Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, 1}})}})
+	c := newSingle(Config{Self: "c", Incarnation: 3, Boot: 2, Durable: true}, 0,
+		&contents{Placement: v, Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, 1}})}})
 	if got := c.Explain(key).Copy.Stamp; !got.IsZero() {
 		t.Fatalf("c still holds %s", got)
 	}
 	dropped := false
 	for _, x := range c.Step(0, &Tick{}, nil) {
 		if p, ok := x.(*Persist); ok {
-			dropped = dropped || slices.ContainsFunc(p.Puts, func(x Put) bool { return x.Key == key && x.Drop })
+			dropped = dropped || slices.ContainsFunc(p.Puts, func(x Put) bool { return x.Key == key && !x.After.Exists })
 		}
 	}
 	if !dropped {

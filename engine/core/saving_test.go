@@ -20,14 +20,14 @@ func TestSavingMemory(t *testing.T) {
 			}
 			p, _ := d.Progress()
 			says := len(p.Sources) > 0 && p.Sources[0].Why != ""
-			if waits := d.Stats().Copies == 0 && reports == 0; waits != (stage == Copy) || says != waits {
-				t.Errorf("%s, with little memory: %d copies, %d reports, progress %+v", stage, d.Stats().Copies, reports, p)
+			if waits := d.count() == 0 && reports == 0; waits != (stage == Copy) || says != waits {
+				t.Errorf("%s, with little memory: %d copies, %d reports, progress %+v", stage, d.count(), reports, p)
 			}
 			s.step("d", s.now, &SaveMemory{})
 		}
 		s.run(10000*ms, map[Time]*Placement{0: s.placement(1, 7, 7, stage, "abc", "abcd", "", map[string]int{"": 3})})
-		if d.Stats().Copies < 50 || reports == 0 {
-			t.Errorf("%s, with memory again: %d copies, %d reports", stage, d.Stats().Copies, reports)
+		if d.count() < 50 || reports == 0 {
+			t.Errorf("%s, with memory again: %d copies, %d reports", stage, d.count(), reports)
 		}
 	}
 }

@@ -23,12 +23,12 @@ type scene struct {
 }
 
 // newScene starts members a, b, and so on. saved returns the data on the disk of each.
-func newScene(many int, saved func(id string) *Saved) *scene {
+func newScene(many int, saved func(id string) *contents) *scene {
 	s := &scene{cores: map[string]*Core{}, dead: map[string]bool{}, drop: func(Message) bool { return false }, on: func(string, Effect) {}}
 	for i := range many {
 		id := string(rune('a' + i))
 		s.ids = append(s.ids, id)
-		s.cores[id] = New(Config{Self: id, Incarnation: uint64(i + 1), Boot: 2, Durable: true}, 0, saved(id))
+		s.cores[id] = newSingle(Config{Self: id, Incarnation: uint64(i + 1), Boot: 2, Durable: true}, 0, saved(id))
 	}
 	return s
 }
@@ -59,11 +59,20 @@ func (s *scene) step(id string, now Time, in Input) {
 	if s.dead[id] {
 		return
 	}
-	for _, x := range s.cores[id].Step(now, in, nil) {
+	c := s.cores[id]
+	out := c.Step(now, in, nil)
+	c.storage().apply(out)
+	for _, x := range out {
 		if m, ok := x.(*Send); ok {
 			s.queue = append(s.queue, m.Msg)
 		}
 		s.on(id, x)
+	}
+	for _, x := range out {
+		if load, ok := x.(*Load); ok {
+			stored, err := c.storage().Get(load.Key)
+			s.step(id, now, &Loaded{stored, err})
+		}
 	}
 }
 
@@ -76,7 +85,7 @@ func (s *scene) run(until Time, at map[Time]*Placement) {
 			if v := at[now]; v != nil {
 				s.step(id, now, &PlacementChanged{Placement: v})
 			}
-			s.step(id, now, &Tick{Busy: s.busy})
+			s.step(id, now, &Tick{Busy: s.busy, Wall: uint64(now)})
 		}
 		if s.each != nil {
 			s.each()
@@ -93,8 +102,8 @@ func (s *scene) run(until Time, at map[Time]*Placement) {
 
 // aheadAtC returns the disk of a member. There are 200 keys, and only c has taken the last commit
 // of each.
-func aheadAtC(id string) *Saved {
-	saved := &Saved{}
+func aheadAtC(id string) *contents {
+	saved := &contents{}
 	for k := range 200 {
 		e := Epoch{Version: 5, Number: 1 << bootBits, Member: "c"}
 		st := Stamp{e, 1}
@@ -173,12 +182,12 @@ func TestRefillBesideAChange(t *testing.T) {
 	}
 	e := Epoch{Version: 5, Number: 1, Member: "d"}
 	// b takes the place of d, and has received from d a write that a has missed.
-	s := newScene(4, func(id string) *Saved {
+	s := newScene(4, func(id string) *contents {
 		seq := map[string]uint64{"a": 1, "b": 2, "d": 2}[id]
 		if seq == 0 {
 			return nil
 		}
-		return &Saved{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, seq}})}}
+		return &contents{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, seq}})}}
 	})
 	s.drop = func(m Message) bool {
 		switch m.Body.(type) {
@@ -228,7 +237,7 @@ func TestReportsGoOn(t *testing.T) {
 // TestPinnedEndsWithItsMember checks a member whose joining is aborted. It must end the activations
 // of keys that are pinned to it.
 func TestPinnedEndsWithItsMember(t *testing.T) {
-	s := newScene(4, func(string) *Saved { return nil })
+	s := newScene(4, func(string) *contents { return nil })
 	ran, ended := false, false
 	s.on = func(id string, x Effect) {
 		switch x := x.(type) {
@@ -252,7 +261,7 @@ func TestPinnedEndsWithItsMember(t *testing.T) {
 // TestWaitForPlacementAges checks that the time that a request waits for a placement counts in its
 // age.
 func TestWaitForPlacementAges(t *testing.T) {
-	s := newScene(2, func(string) *Saved { return nil })
+	s := newScene(2, func(string) *contents { return nil })
 	var tried []time.Duration
 	s.on = func(id string, x Effect) {
 		if x, ok := x.(*Execute); ok && x.IdempotencyKey == "r" {
@@ -274,7 +283,7 @@ func TestWaitForPlacementAges(t *testing.T) {
 // TestFullOfParkedRefuses checks that a message is not run if there is no room for it until a
 // placement comes. Its caller must be told so.
 func TestFullOfParkedRefuses(t *testing.T) {
-	s := newScene(2, func(string) *Saved { return nil })
+	s := newScene(2, func(string) *contents { return nil })
 	answers, ran := map[Code]int{}, 0
 	s.on = func(id string, x Effect) {
 		switch x := x.(type) {
@@ -316,11 +325,11 @@ func TestAnswerToTheRunBefore(t *testing.T) {
 	at := func(seq uint64) StoredCopy {
 		return stored(key, CopyMeta{e, Stamp{e, seq}})
 	}
-	s := newScene(3, func(id string) *Saved {
+	s := newScene(3, func(id string) *contents {
 		if id == "c" {
 			return nil
 		}
-		return &Saved{Copies: []StoredCopy{at(2)}}
+		return &contents{Copies: []StoredCopy{at(2)}}
 	})
 	s.drop = func(m Message) bool { return m.From == "c" } // c has not asked anybody yet
 	s.run(100*ms, map[Time]*Placement{0: s.placement(1, 7, 6, Switch, "ab", "abc", "", map[string]int{"": 3})})
@@ -340,12 +349,12 @@ func TestAnswerToTheRunBefore(t *testing.T) {
 func TestNewestNamedIsLost(t *testing.T) {
 	key := Key{"t", "k"}
 	e := Epoch{Version: 5, Number: 1, Member: "a"}
-	s := newScene(3, func(id string) *Saved {
+	s := newScene(3, func(id string) *contents {
 		seq := map[string]uint64{"a": 2, "b": 1}[id]
 		if seq == 0 {
 			return nil
 		}
-		return &Saved{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, seq}})}}
+		return &contents{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, seq}})}}
 	})
 	s.drop = func(m Message) bool {
 		switch b := m.Body.(type) {

@@ -2,6 +2,7 @@ package core
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 
 	"chainmail/ring"
@@ -38,6 +39,34 @@ func newSession(e *env, id uint64, mode PullMode, started uint64) session {
 	return session{on: true, serial: e.nextOp(), id: id, mode: mode, started: started, sources: map[string]*reading{}}
 }
 
+// replace ends the session and begins next. The states that only this session wanted are forgotten,
+// which unpins their slots.
+func (f *session) replace(next session) {
+	for s := range f.pendingFetches.all() {
+		if s.want == nil {
+			continue
+		}
+		if s.want.lists = slices.DeleteFunc(s.want.lists, func(serial uint64) bool { return serial == f.serial }); len(s.want.lists) == 0 {
+			s.want = nil
+		}
+	}
+	*f = next
+}
+
+// answered lists the sources that have answered a pull for one key. If its slot is evicted, they are
+// asked again.
+type answered struct {
+	session uint64 // serial of the session in which they answered
+	by      []string
+	until   Time // the slot is pinned until then, so that the request that waits can be repeated
+}
+
+// answered reports whether a source has answered for this key alone in the session with this
+// serial.
+func (s *slot) answered(session uint64, source string) bool {
+	return s.one != nil && s.one.session == session && slices.Contains(s.one.by, source)
+}
+
 // single identifies the pull of one key from one source.
 type single struct {
 	key  Key
@@ -69,28 +98,24 @@ func (f *session) mayAsk(x single, now Time) bool {
 // reading tracks the progress of pulling from one source. Each pass scans the source's copies in
 // token order.
 type reading struct {
-	id     string
-	from   ring.Token // the source has answered for all tokens below this, unless done
-	done   bool
-	stride int    // number of buckets that the last response spanned; 0: no response yet
-	gave   bool   // copy stage: the initial Pull.Bring pass is finished, see bringer
-	passes int    // full passes completed, not counting the Pull.Bring pass
-	newer  int    // entries of this pass that were newer than the copies here
-	seq    uint64 // Seq of the Pull in flight, 0 if none
-	fetch  uint64 // Seq of the Fetch in flight, 0 if none
-	keys   []Key  // keys that this Fetch asks for
-	sent   Time
-	fetchT Time
-	next   Time // the source is not asked before this time
-	late   int  // consecutive requests that were not answered in time
-	// since is the Pull.Since of this pass. now is the source's change sequence number at the
-	// start of this pass, and becomes since when the pass completes. run identifies the source's
-	// process, to which both numbers belong.
-	since uint64
-	now   uint64
-	run   uint64
-	empty bool   // it reported that it is refilling too and has filled nothing
-	why   string // why the pull is stalled, "" if it is not
+	id      string
+	from    ring.Token // the source has answered for all tokens below this, unless done
+	done    bool
+	stride  int    // number of digests that the last response reached; 0: no response yet
+	gave    bool   // copy stage: the initial Pull.Bring pass is finished, see bringer
+	passes  int    // full passes completed, not counting the Pull.Bring pass
+	newer   int    // entries of this pass that were newer than the copies here
+	seq     uint64 // Seq of the Pull in flight, 0 if none
+	fetch   uint64 // Seq of the Fetch in flight, 0 if none
+	keys    []Key  // keys that this Fetch asks for
+	sent    Time
+	fetchT  Time
+	next    Time     // the source is not asked before this time
+	late    int      // consecutive requests that were not answered in time
+	began   Time     // when this pass began
+	digests []Digest // of the Pull in flight
+	empty   bool     // it reported that it is refilling too and has filled nothing
+	why     string   // why the pull is stalled, "" if it is not
 
 	lastError string // the last value of why that was not ""
 	failedAt  Time
@@ -112,11 +137,8 @@ func (s *reading) fail(why string, now Time) {
 	s.why, s.lastError, s.failedAt = why, why, now
 }
 
-// restart begins a new pass over the source's copies. The pass asks only for changes since the
-// last complete pass.
-func (s *reading) restart() {
-	*s = reading{id: s.id, gave: s.gave, passes: s.passes, since: s.since, run: s.run, sent: s.sent}
-}
+// restart begins a new pass over the source's copies.
+func (s *reading) restart() { *s = reading{id: s.id, gave: s.gave, passes: s.passes, sent: s.sent} }
 
 // bringing reports whether some responsive source is still in its initial Pull.Bring pass. The
 // first full passes wait for that, because their responses are short once all those copies are

@@ -2,7 +2,6 @@ package core
 
 import (
 	"fmt"
-	"strings"
 	"sync/atomic"
 
 	"chainmail/ring"
@@ -12,14 +11,27 @@ import (
 // Core per shard, and a Core exchanges messages only with the Cores of the same shard. Each shard
 // is thus an independent instance of the protocol, and shards can run in parallel on different
 // CPUs. All members must use the same number, regardless of their CPU count, so changing it
-// requires a new protocol version in package transport. It must be a power of two.
+// requires a new protocol version in package transport, and a new format of stores. It must be a power
+// of two.
 const Shards = 8
 
 // ShardOf returns the shard of a key, given the number of shards (a power of two). It uses the low
 // bits of the token. The ring uses the high bits, so each shard has an equal part of every range.
-func ShardOf(k Key, shards int) int { return shardOf(tokenOf(k), shards) }
+func ShardOf(k Key, shards int) int { return ShardOfToken(k.Token(), shards) }
 
-func shardOf(t ring.Token, shards int) int { return int(t) & (shards - 1) }
+// hashed caches the token of a call's key, because it is needed several times. 0 means that it is not
+// computed yet.
+type hashed ring.Token
+
+func (h *hashed) of(k *Key) ring.Token {
+	if *h == 0 {
+		*h = hashed(k.Token())
+	}
+	return ring.Token(*h)
+}
+
+// ShardOfToken is like ShardOf, for the token of a key.
+func ShardOfToken(t ring.Token, shards int) int { return int(t) & (shards - 1) }
 
 // Takers returns a bitmask of the shards that must be stepped with an input. Most inputs go to one
 // shard. Placements, ticks and connectivity events go to all. A Group goes to every shard that has
@@ -38,7 +50,9 @@ func Takers(in Input, shards int) uint64 {
 		}
 		return s
 	case *Call:
-		return 1 << shardOf(in.token.of(&in.Key), shards)
+		return 1 << ShardOfToken(in.token.of(&in.Key), shards)
+	case *Loaded:
+		return 1 << ShardOf(in.Copy.Key, shards)
 	case *Executed:
 		return 1 << (in.Activation & uint64(shards-1))
 	case *Behind:
@@ -59,41 +73,22 @@ type portion struct {
 func (p *portion) each(limit int) int { return max(1, limit/p.shards) }
 
 // ownMark returns MarkOf(k) for this shard.
-func (p *portion) ownMark(k Key) Key { return MarkOf(k, p.shard, p.shards) }
+func (p *portion) ownMark(k Key) Key { return MarkOf(k, p.shard) }
 
-// MarkOf returns the store key under which a shard keeps k, one of this package's internal
-// records. The key includes the number of shards, because a later version may use a different
-// number.
-func MarkOf(k Key, shard, shards int) Key {
-	if shards > 1 {
-		k.Name += fmt.Sprintf("/%d/%d", shard, shards)
-	}
-	return k
-}
-
-// markIn parses a key made by MarkOf and returns the original key as mark. The record may have
-// been written with a different number of shards: some reports whether it applies to any key of
-// this shard, and all whether it applies to all of them.
-func (p *portion) markIn(k Key) (mark Key, some, all bool) {
-	name, of, divided := strings.Cut(k.Name, "/")
-	if k.Name = name; !divided {
-		return k, true, true
-	}
-	var shard, shards int
-	fmt.Sscanf(of, "%d/%d", &shard, &shards)
-	some = (shard^p.shard)&(min(shards, p.shards)-1) == 0
-	return k, some, some && shards <= p.shards
-}
+// MarkOf returns the store key under which a shard keeps the mark k, see MarkType.
+func MarkOf(k Key, shard int) Key { return Key{k.Type, fmt.Sprintf("%s/%d", k.Name, shard)} }
 
 // total is the state that all shards of a member share. messages and bytes count the queued
 // messages and their size. Their limits are not divided among the shards, because a single message
 // may be larger than one shard's part, and all messages for a hot key go to the same shard.
 type total struct {
 	messages, bytes atomic.Int64
-	parked          places  // messages that wait for a newer placement
-	relays          places  // forwarded messages
-	steps, refills  turns   // pull permits for steps and for refills
-	surplus         surplus // unused credit of the transfer rate limit
+	cached          atomic.Int64 // bytes in the caches
+	parked          places       // messages that wait for a newer placement
+	loading         places       // messages that wait for a Load
+	relays          places       // forwarded messages
+	steps, refills  turns        // pull permits for steps and for refills
+	surplus         surplus      // unused credit of the transfer rate limit
 
 	surveyed [PullRefill + 1]atomic.Pointer[surveyed] // latest survey result, by PullMode
 }

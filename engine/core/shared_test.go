@@ -12,7 +12,7 @@ import (
 // state is small or large, because only large ones are changed in place.
 func TestSentPagesStay(t *testing.T) {
 	for _, pages := range []int{3, maxBlockPages + 40} {
-		s := newScene(3, func(string) *Saved { return nil })
+		s := newScene(3, func(string) *contents { return nil })
 		first := s.placement(1, 1, 0, Stable, "abc", "abc", "", map[string]int{"": 3})
 		key := keyOn(t, first, "a", "b", "c")
 		var given, were []any // pointers to what was given away, and what they pointed to then
@@ -71,8 +71,8 @@ func TestSentPagesStay(t *testing.T) {
 		write("1") // in flight while the others run
 		write("2")
 		// As if a's own copy had not taken the commit yet. It takes it when it is sent again.
-		own := s.cores["a"].copies.slots.find(key)
-		own.stamp, own.loose = before, NewPages(old)
+		own := s.cores["a"].copies.cached(key)
+		own.stamp, own.pages = before, NewPages(old)
 		second := s.placement(2, 2, 0, Stable, "abc", "abc", "", map[string]int{"": 3})
 		second.Members[2].Incarnation = 9 // so the quorum counts again, and the commit gets another number
 		sent := len(given)
@@ -92,55 +92,6 @@ func TestSentPagesStay(t *testing.T) {
 		for i := range given {
 			if !reflect.DeepEqual(given[i], were[i]) {
 				t.Errorf("with %d pages, %T was changed after it was given away: %v, now %v", pages, given[i], were[i], given[i])
-			}
-		}
-	}
-}
-
-// TestCommitsInPlace checks that a replica changes its pages in place as long as nobody else has
-// them.
-func TestCommitsInPlace(t *testing.T) {
-	c := New(Config{Self: "b"}, 0, nil)
-	s, last, seq := c.copies.slot(Key{"t", "k"}), Stamp{}, uint64(0)
-	commit := func(names ...string) {
-		t.Helper()
-		seq++
-		b := &Accept{Prev: last, Stamp: Stamp{Epoch{1, 1, "a"}, seq}}
-		for _, name := range names {
-			b.Pages = append(b.Pages, Page{Name: name, Stamp: b.Stamp})
-		}
-		if code := c.replica.acceptCommit(s, b); code != CodeOK {
-			t.Fatal(code)
-		}
-		last = b.Stamp
-	}
-	commit("a", "b")
-	for _, x := range []struct {
-		what    string
-		lend    bool
-		changed []string
-		inPlace bool
-	}{
-		{"a commit", false, []string{"b"}, true},
-		{"a commit after somebody got the pages", true, []string{"a", "b"}, false},
-		{"the next one", false, []string{"a", "b"}, true},
-		{"a commit with a new page", false, []string{"a", "c"}, false},
-	} {
-		if x.lend {
-			c.State(s.id)
-		}
-		before := s.loose.one
-		was := slices.Clone(before)
-		commit(x.changed...)
-		if inPlace := &before[0] == &s.loose.one[0]; inPlace != x.inPlace {
-			t.Errorf("%s changes the pages in place: %t, want %t", x.what, inPlace, x.inPlace)
-		}
-		if !x.inPlace && !reflect.DeepEqual(before, was) {
-			t.Errorf("%s has changed %v to %v", x.what, was, before)
-		}
-		for _, name := range x.changed {
-			if p, _ := c.copies.look(s).Get(name); p.Stamp != last {
-				t.Errorf("after %s, page %s is of %s, want %s", x.what, name, p.Stamp, last)
 			}
 		}
 	}

@@ -5,7 +5,7 @@ import "testing"
 // TestShrinkWithoutTheDead removes a member that is down from a replica set of three. The two
 // others must report that they are filled.
 func TestShrinkWithoutTheDead(t *testing.T) {
-	s := newScene(3, func(string) *Saved { return nil })
+	s := newScene(3, func(string) *contents { return nil })
 	s.dead["c"] = true
 	reports := map[string]bool{}
 	s.on = func(id string, x Effect) {

@@ -20,23 +20,26 @@ func joinOfB(rate int64) *Placement {
 
 // TestPagesTravelOnce lets a member join while some keys are written. The pages of all other keys must
 // travel only once, and the rate must hold for the written ones.
-// Every message is freed, so the copies are damaged if they keep a part of one.
 func TestPagesTravelOnce(t *testing.T) {
 	const keys, writtenEvery = 10_000, 10
 	join := joinOfB(1 << 20)
-	a, b := New(Config{Self: "a", Incarnation: 1}, 0, nil), New(Config{Self: "b", Incarnation: 1}, 0, nil)
+	a, b := newSingle(Config{Self: "a", Incarnation: 1}, 0, nil), newSingle(Config{Self: "b", Incarnation: 1}, 0, nil)
 	write := func(every, size int, seq uint64) {
 		for i := 0; i < keys; i += every {
 			s, at, data := a.copies.slot(Key{"t", strconv.Itoa(i)}), Stamp{Epoch{1, 1, "a"}, seq}, fmt.Appendf(nil, "%*d", size, i)
-			a.copies.install(s, Epoch{1, 1 + uint64(i%2), "a"}, at, []Page{{"v", at, PageSum("v", data), data}}) // half of them cannot rest
-			a.copies.pack(s)
+			a.copies.install(s, Epoch{1, 1 + uint64(i%2), "a"}, at, []Page{{"v", at, PageSum("v", data), data}})
 		}
 	}
 	write(1, 100, 1)
-	out := b.Step(0, &PlacementChanged{Placement: join}, a.Step(0, &PlacementChanged{Placement: join}, nil))
+	step := func(c *Core, now Time, in Input, out []Effect) []Effect {
+		more := c.Step(now, in, nil)
+		c.storage().apply(more)
+		return append(out, more...)
+	}
+	out := step(b, 0, &PlacementChanged{Placement: join}, step(a, 0, &PlacementChanged{Placement: join}, nil))
 	pages := 0
 	for now := Time(0); !b.receiver.step.copied && now < 600_000*ms; now += 10 * ms {
-		for out = b.Step(now, &Tick{}, out); len(out) > 0; out = out[1:] {
+		for out = step(b, now, &Tick{}, out); len(out) > 0; out = out[1:] {
 			x, ok := out[0].(*Send)
 			if !ok {
 				continue
@@ -55,7 +58,7 @@ func TestPagesTravelOnce(t *testing.T) {
 					write(writtenEvery, 64<<10, 2)
 				}
 			}
-			out = map[string]*Core{"a": a, "b": b}[x.Msg.To].Step(now, (*Recv)(x), out)
+			out = step(map[string]*Core{"a": a, "b": b}[x.Msg.To], now, (*Recv)(x), out)
 		}
 	}
 	if maximum := keys + keys/writtenEvery; pages > maximum {
@@ -66,23 +69,24 @@ func TestPagesTravelOnce(t *testing.T) {
 	}
 }
 
-// A large copy that the receiver has already is not sent again because its promise has changed. A key
+// A copy that the receiver has already is not sent again because its promise has changed. A key
 // without a quorum gets new promises all the time.
-func TestPromiseBringsNoLargePages(t *testing.T) {
+func TestPromiseBringsNoPages(t *testing.T) {
 	for _, size := range []int{100, 1 << 20} {
-		a := New(Config{Self: "a", Incarnation: 1}, 0, nil)
+		a := newSingle(Config{Self: "a", Incarnation: 1}, 0, nil)
 		a.Step(0, &PlacementChanged{Placement: joinOfB(0)}, nil)
 		s, at, data := a.copies.slot(Key{"t", "k"}), Stamp{Epoch{1, 1, "a"}, 1}, make([]byte, size)
 		a.copies.install(s, at.Epoch, at, []Page{{"v", at, PageSum("v", data), data}})
 		var first, second Pulled
 		a.source.pullRange("b", &Pull{Mode: PullCopy}, &first)
+		held := []Digest{{lastToken, a.copies.hashCopy(&Entry{Position: Position{At: uint64(s.token)}, Meta: s.meta()})}}
 		a.copies.promise(s, Epoch{2, 2, "a"})
-		a.source.pullRange("b", &Pull{Mode: PullCopy, Run: a.env.run, Since: s.seq - 1}, &second)
+		a.source.pullRange("b", &Pull{Mode: PullCopy, Digests: held}, &second)
 		if len(first.Entries) != 1 || !first.Entries[0].Has {
 			t.Errorf("%d bytes: the first pass lacks the pages", size)
 		}
-		if len(second.Entries) != 1 || second.Entries[0].Meta != s.meta() || second.Entries[0].Has != (size == 100) {
-			t.Errorf("%d bytes: the second pass must have the new promise, and the pages only if they are small", size)
+		if len(second.Entries) != 1 || second.Entries[0].Meta != s.meta() || second.Entries[0].Has {
+			t.Errorf("%d bytes: the second pass must have the new promise, and no pages", size)
 		}
 	}
 }

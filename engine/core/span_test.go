@@ -9,10 +9,10 @@ import (
 // TestSpans calls a key before there is a placement, with and without metadata. Only the first call
 // has Spans.
 func TestSpans(t *testing.T) {
-	s := newScene(3, func(string) *Saved { return nil })
+	s := newScene(3, func(string) *contents { return nil })
 	var got []string
 	for _, id := range s.ids {
-		s.cores[id] = New(Config{Self: id, Incarnation: uint64(id[0]-'a') + 1, Boot: 1, Spans: true}, 0, nil)
+		s.cores[id] = newSingle(Config{Self: id, Incarnation: uint64(id[0]-'a') + 1, Boot: 1, Spans: true}, 0, nil)
 	}
 	s.on = func(id string, x Effect) {
 		switch x := x.(type) {

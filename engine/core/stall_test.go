@@ -141,6 +141,7 @@ func (s *stalls) time(what string, f func()) {
 func (s *stalls) step(what string, in Input) {
 	var out []Effect
 	s.time(what, func() { out = s.c.Step(s.now, in, nil) })
+	s.c.storage().apply(out)
 	for _, x := range out {
 		switch x := x.(type) {
 		case *Send:
@@ -190,6 +191,8 @@ func agree(b Body) Body {
 		return &Released{Op: b.Op, Key: b.Key}
 	case *Empty:
 		return &Emptied{Seq: b.Seq}
+	case *Compare: // so that all copies are offered
+		return &Compared{Seq: b.Seq, Differs: slices.Repeat([]bool{true}, len(b.Digests))}
 	case *Offer:
 		ans := &Offered{Seq: b.Seq}
 		for _, e := range b.Entries {
@@ -250,8 +253,8 @@ func stallPlacement(revision uint64, stage Stage, base, next, down string) *Plac
 
 // stallRecords returns n copies. Most are of one type, some are pinned, and some are of deleted
 // keys.
-func stallRecords(n int) *Saved {
-	saved := &Saved{Copies: make([]StoredCopy, n)}
+func stallRecords(n int) *contents {
+	saved := &contents{Copies: make([]StoredCopy, n)}
 	pages := make([]Page, n)
 	e := Epoch{Version: 1, Number: EpochNumber(1, 1), Member: "b"}
 	for i := range saved.Copies {
@@ -270,9 +273,9 @@ func stallRecords(n int) *Saved {
 	return saved
 }
 
-func newStalls(t *testing.T, x *timings, self string, z Sizes, saved *Saved) *stalls {
+func newStalls(t *testing.T, x *timings, self string, z Sizes, saved *contents) *stalls {
 	types := map[string]TypeConfig{"t": {Idle: time.Minute}}
-	c := New(Config{Self: self, Incarnation: uint64(self[0]-'a') + 1, Boot: 2, Types: types, Sizes: z}, 0, saved)
+	c := newSingle(Config{Self: self, Incarnation: uint64(self[0]-'a') + 1, Boot: 2, Types: types, Sizes: z}, 0, saved)
 	runtime.GC()
 	return &stalls{t: t, c: c, x: x}
 }
@@ -305,10 +308,10 @@ func scenario(t *testing.T, x *timings, copies int, z Sizes) {
 	s.now += Time(purgeAfter)
 	s.tick("forget", 1000*ms)
 	s.step("jump", &PlacementChanged{Placement: stallPlacement(20, Stable, "bcdef", "bcdef", "")})
-	for s.c.copies.slots.copies > 0 && s.now < 3600*1000*ms {
+	for s.c.storage().indexes[0][ByToken].Len() > 0 && s.now < 3600*1000*ms {
 		s.tick("hand over", 100*ms)
 	}
-	if n := s.c.copies.slots.copies; n > 0 {
+	if n := s.c.count(); n > 0 {
 		t.Errorf("%d copies were not handed over", n)
 	}
 	lost := stallPlacement(21, Stable, "abcde", "abcde", "")
@@ -319,9 +322,9 @@ func scenario(t *testing.T, x *timings, copies int, z Sizes) {
 	s = newStalls(t, x, "d", z, stallRecords(copies))
 	s.step("joining", &PlacementChanged{Placement: stallPlacement(2, Copy, "abc", "abcd", "")})
 	s.tick("after joining", 1000*ms)
-	s.c.scrub.again = s.now
+	s.c.scrub.pass.again = s.now
 	s.tick("scrub", 1000*ms)
-	if s.c.scrub.done == 0 {
+	if s.c.scrub.checked == 0 {
 		t.Error("no copy was checked for damage")
 	}
 
@@ -348,11 +351,10 @@ func refilling(v *Placement, id string) *Placement {
 func (s *stalls) relay() {
 	for i := range 10_000 {
 		k := Key{"t", fmt.Sprintf("relayed-%d", i)}
-		if s.c.cluster.place(s.c.copies.slot(k)).owner == "b" {
+		if s.c.cluster.placeKey(k.Token(), k).owner == "b" {
 			s.step("pass on", &Recv{Message{From: "c", To: "a", FromInc: 3, Version: s.c.cluster.placement.Version,
 				Body: &Ask{ID: uint64(i + 1), Request: Request{Key: k}, Pass: true, Deadline: s.now + 5000*ms}}})
 		}
-		s.c.copies.slots.release(s.c.copies.slot(k))
 	}
 	s.queue = nil
 	s.step("peer lost", &PeerLost{Member: "b"})
@@ -384,7 +386,7 @@ func (s *stalls) expire() {
 }
 
 func (s *stalls) call(k Key, method string) {
-	if s.c.cluster.place(s.c.copies.slot(k)).owner != s.c.env.cfg.Self {
+	if s.c.cluster.placeKey(k.Token(), k).owner != s.c.env.cfg.Self {
 		return
 	}
 	s.calls++
@@ -395,12 +397,8 @@ func (s *stalls) call(k Key, method string) {
 func (s *stalls) queries() {
 	s.time("listing", func() { s.c.Copies("t", "", "", 2*s.c.env.cfg.Sizes.Walk, nil) })
 	s.time("listing", func() { s.c.Copies("t", "key-09", "key-095", 2*s.c.env.cfg.Sizes.Walk, nil) })
-	s.time("pins", func() { s.c.PinnedKeys() })
 	s.time("stats", func() { s.c.Stats(); s.c.Progress() })
 	s.time("left", func() { s.c.Left(5) })
-	for from, more := ring.Token(0), true; more; {
-		s.time("count", func() { from, more = s.c.Count(from, 2*s.c.env.cfg.Sizes.Walk, map[string]TypeCount{}) })
-	}
 }
 
 // pulls plays a receiver that pulls everything, first without sums and then with the
@@ -408,10 +406,10 @@ func (s *stalls) queries() {
 func (s *stalls) pulls(who string, mode PullMode, session uint64) {
 	v := s.c.cluster.placement.Placement
 	m, _ := v.Member(who)
-	for _, sums := range [][]uint64{nil, make([]uint64, maxSums)} {
+	for _, sums := range [][]Digest{nil, {{To: lastToken}}} {
 		for from, done := ring.Token(0), false; !done; {
 			s.step("pull", &Recv{Message{From: who, To: s.c.env.cfg.Self, FromInc: m.Incarnation, Version: v.Version,
-				Body: &Pull{Session: v.StepBegan, Mode: mode, Seq: 1, From: from, Sums: sums}}})
+				Body: &Pull{Session: v.StepBegan, Mode: mode, Seq: 1, From: from, Digests: sums}}})
 			for _, x := range s.queue {
 				if a, ok := x.Body.(*Pulled); ok {
 					if a.Code != CodeOK {
@@ -432,7 +430,7 @@ func (s *stalls) fill(n int) {
 	slots := make([]slot, n) // sorted by token
 	for i := range slots {
 		k := Key{"t", records[i].Key.Name}
-		slots[i] = slot{id: k, token: ring.KeyToken(ring.HashV1, k.Type, k.Name), stamp: records[i].Meta.Stamp, live: &packedLive}
+		slots[i] = slot{id: k, token: k.Token(), stamp: records[i].Meta.Stamp, promised: records[i].Meta.Promised}
 	}
 	slices.SortFunc(slots, func(a, b slot) int { return cmp.Compare(a.token, b.token) })
 	s.step("joining", &PlacementChanged{Placement: v})
@@ -468,7 +466,7 @@ func decoded(k Key) Key { return Key{k.Type, strings.Clone(k.Name)} }
 
 // pulled returns a source's answer to a pull. The source has all copies and sends no pages.
 func (s *stalls) pulled(slots []slot, b *Pull) *Pulled {
-	a := &Pulled{Session: b.Session, Mode: b.Mode, Seq: b.Seq, From: b.From, To: lastToken, Done: true, Run: 1, Now: 1}
+	a := &Pulled{Session: b.Session, Mode: b.Mode, Seq: b.Seq, From: b.From, To: lastToken, Done: true}
 	i, _ := slices.BinarySearchFunc(slots, b.From, func(x slot, from ring.Token) int { return cmp.Compare(x.token, from) })
 	for ; i < len(slots); i++ {
 		x := &slots[i]

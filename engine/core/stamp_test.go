@@ -8,7 +8,7 @@ import (
 // TestStamp asks for the stamp of a key before and after a write. The owner answers without the
 // runner, and not before its replicas have confirmed the stamp.
 func TestStamp(t *testing.T) {
-	s := newScene(3, func(string) *Saved { return nil })
+	s := newScene(3, func(string) *contents { return nil })
 	answers, runs := map[uint64]Stamp{}, 0
 	s.on = func(id string, x Effect) {
 		switch x := x.(type) {

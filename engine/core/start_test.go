@@ -12,7 +12,7 @@ import (
 // member must answer nobody until the log lists exactly this start.
 func TestOnlyTheListedStartAnswers(t *testing.T) {
 	for listed, want := range map[uint64]bool{0: false, 6: false, 7: true, 8: false} {
-		s := newScene(2, func(string) *Saved { return nil })
+		s := newScene(2, func(string) *contents { return nil })
 		v := s.placement(1, 5, 0, Stable, "ab", "ab", "", map[string]int{"": 2})
 		v.Members[1].Start = listed
 		s.cores["b"].env.cfg.Start = 7
@@ -41,9 +41,9 @@ func TestOnlyTheListedStartAnswers(t *testing.T) {
 // raised. Every key must be promised at least to that floor.
 func TestFloorOutlivesRestart(t *testing.T) {
 	floor := Epoch{Version: 7}
-	c := New(Config{Durable: true}, 0, nil)
+	c := newSingle(Config{Durable: true}, 0, nil)
 	c.copies.raiseFloor(floor)
-	saved := &Saved{Placement: &Placement{
+	saved := &contents{Placement: &Placement{
 		Revision: 1, Version: 9, Base: []ring.Member{{ID: "a", Weight: 1}}, Next: []ring.Member{{ID: "a", Weight: 1}},
 		Target:  []ring.Member{{ID: "a", Weight: 1}},
 		Members: []MemberInfo{{ID: "a", Incarnation: 1}}, Ring: ring.Params{Hash: ring.HashV1, VNodes: 1}, Replicas: map[string]int{"": 1},
@@ -53,7 +53,7 @@ func TestFloorOutlivesRestart(t *testing.T) {
 			saved.Copies = append(saved.Copies, StoredCopy{Key: p.Key, Meta: p.Meta})
 		}
 	}
-	again := New(Config{Self: "a", Incarnation: 1, Boot: 2, Durable: true}, 0, saved)
+	again := newSingle(Config{Self: "a", Incarnation: 1, Boot: 2, Durable: true}, 0, saved)
 	if got := again.Explain(Key{"list", "k"}).Copy.Promised; got != floor {
 		t.Errorf("a key without a copy is promised to %v, want %v", got, floor)
 	}
@@ -63,7 +63,7 @@ func TestFloorOutlivesRestart(t *testing.T) {
 // placement does not list. The member must answer only the listed one.
 func TestOtherIncarnations(t *testing.T) {
 	for inc, want := range map[uint64]bool{1: true, 9: false} {
-		s := newScene(2, func(string) *Saved { return nil })
+		s := newScene(2, func(string) *contents { return nil })
 		s.step("b", 0, &PlacementChanged{Placement: s.placement(1, 5, 0, Stable, "ab", "ab", "", map[string]int{"": 2})})
 		s.queue = nil
 		s.step("b", 0, &Recv{Message{From: "a", To: "b", FromInc: inc, Version: 5,

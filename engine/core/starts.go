@@ -51,14 +51,14 @@ func (l *startLimiter) begun(a *activation) {
 	}
 }
 
-// start activates a key for the sweep, without a call, because the key has background work (see
-// ActivePage and DuePage).
-func (o *owner) start(s *slot) {
+// start activates a key for the sweep, without a call, and sends it the given internal message.
+func (o *owner) start(k Key, method string) {
+	s := o.copies.cache.use(k)
 	o.activate(s)
 	s.act.wave = o.starts.wave
 	o.starts.started++
 	o.starts.last = o.env.now
-	o.tell(s.act, TouchMethod)
+	o.tell(s.act, method)
 }
 
 // Default limits on the load that one peer may put on this member (see Limits). Correctly working

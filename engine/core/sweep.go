@@ -1,24 +1,39 @@
 package core
 
-import "time"
+import (
+	"time"
+
+	"chainmail/ring"
+)
 
 const (
 	// maxWalkPerTick is the maximum number of elements (copies, activations or queue entries) that
-	// one scan visits per tick. Each takes up to a microsecond, during which callers wait.
+	// one scan visits per tick. Each takes a few microseconds, during which callers wait.
 	maxWalkPerTick = 512
-	sweepEvery     = 5 * time.Second
-	offerEntries   = 128
-	offerBytes     = 256 << 10
-	offerAgain     = 500 * ms
-	offersOpen     = 1024 // maximum number of concurrent handovers on a member
-	purgeAfter     = MaxRetryAge + 3*time.Second
+	// lookupsPerVisit is how many lookups in memory take as long as one such visit.
+	lookupsPerVisit = 8
+	// dueHorizon is how long before its due time a key is activated. The runner then waits for the exact
+	// time. dueAgain is the interval at which DueMethod is repeated while the key stays due.
+	dueHorizon   = 1000 * ms
+	dueAgain     = 5000 * ms
+	sweepEvery   = 5 * time.Second
+	offerEntries = 128
+	offerBytes   = 256 << 10
+	offerAgain   = 500 * ms
+	offersOpen   = 1024     // maximum number of concurrent handovers on a member
+	offersBytes  = 16 << 20 // size of the copies that they pin in the cache, beyond which no more are opened
+	purgeAfter   = MaxRetryAge + 3*time.Second
 )
 
-// sweep scans all copies after each placement change that may create work, and periodically in
-// between. It starts the activations of keys that are marked active. It hands over and drops
-// copies that no longer belong on this member (orphans). It repairs copies that other members may
-// have missed. The scan mostly just queues the work, and each queued item is checked again when it
-// is dequeued.
+// sweep does the background work that the copies and the placement call for:
+//   - It starts the activations of keys that have background work or are due.
+//   - It hands over and drops the copies that no longer belong on this member (orphans).
+//   - It repairs copies that other members may have missed.
+//   - It expires the histories of keys that are no longer watched.
+//
+// The keys for the first and the last task come from indexes, which it scans periodically. Orphans and
+// repairs need a scan of the copies, which begins after a change of the placement and is repeated
+// until no work is left.
 type sweep struct {
 	env      *env
 	cluster  *cluster
@@ -28,165 +43,161 @@ type sweep struct {
 	owner    *owner
 	replica  *replica
 
-	cursor
-	again   Time
-	orphans int          // orphans found so far in the current scan
-	left    int          // orphans found in the last complete scan
-	toStart queue[*slot] // copies whose activations have to run here
-	toOffer queue[*slot] // copies to offer to other members
-	some    []*slot      // a sample of the orphans, for Core.Left
-	drained bool         // it starts no more activations, see Drain
+	background, due, histories pass
+	drained                    bool // it starts no more activations, see Drain
+
+	// The scan of the copies:
+	comparison comparison
+	next       ring.Token
+	swept      bool  // it has ended
+	again      Time  // when it is repeated if work is left
+	orphans    int   // orphans found so far
+	left       int   // orphans found by the last complete scan
+	some       []Key // a sample of the orphans, for Core.Left
 }
 
-// restart discards the queued work and starts the scan from the beginning.
-func (w *sweep) restart() {
-	w.cursor, w.again, w.orphans, w.some = cursor{}, 0, 0, nil
-	w.toStart.clear()
-	w.toOffer.clear()
+// restartPasses begins the passes that start activations again, because keys may have other owners.
+func (w *sweep) restartPasses() { w.background, w.due = pass{}, pass{} }
+
+// rescan begins the scan of the copies again.
+func (w *sweep) rescan() {
+	w.next, w.swept, w.orphans, w.some = 0, false, 0, nil
 	w.handover.remind()
+	w.comparison.reset()
 }
 
-// tick does a bounded part of the scan and of the queued work. busy is Tick.Busy.
+// tick does a bounded part of each scan. busy is Tick.Busy.
 func (w *sweep) tick(busy bool) {
-	if !w.cluster.registered() {
-		return
+	now, every := w.env.now, Time(w.env.cfg.SweepEvery)
+	w.owner.starts.adapt(now)
+	if w.background.isDue(now) {
+		w.background.advance(w.copies, Background, lastAt, every, w.startBackground)
 	}
-	delay := busy && !w.urgent()
-	if w.over() {
-		if w.again == 0 {
-			w.left, w.again = w.orphans, w.env.now.Add(w.env.cfg.SweepEvery)
-		}
-		if w.toOffer.len() == 0 {
-			w.handover.done()
-			if w.toStart.len() == 0 && (w.env.now >= w.again || w.left > 0 && w.copies.slots.offers == 0) {
-				w.restart()
-			}
-		} else if delay && w.toStart.len() == 0 && w.env.now >= w.again {
-			w.restart() // active keys must not wait for postponed offers; the next scan finds those again
-		}
+	if w.due.isDue(now) {
+		w.due.advance(w.copies, ByDueTime, w.env.wall+uint64(dueHorizon), dueHorizon/2, w.startDue)
 	}
-	for seen := 0; seen < w.env.cfg.Sizes.Walk*skipsPerVisit; {
-		x, ok := w.take(&w.copies.slots, w.warm)
-		if !ok {
-			break
-		}
-		if seen += w.cluster.placeCost(); !w.passed(w.cluster.placeOf(x)) && x.indexed {
-			seen += skipsPerVisit
-			w.sweepSlot(x.slot)
-		}
+	if w.histories.isDue(now) && w.histories.advance(w.copies, Histories, lastAt, every, w.checkHistory) {
+		w.owner.histories.prune()
 	}
-	w.startNext()
-	if !delay {
-		w.offerNext()
+	if w.swept && (w.left > 0 && w.handover.offers == 0 || now >= w.again && w.left+len(w.handover.mute) > 0) {
+		w.rescan()
+	}
+	if !w.swept && (!busy || w.urgent()) && w.mayOffer() {
+		w.scanCopies()
 	}
 	w.handover.reoffer()
 	w.handover.flush()
 }
 
+// canRun reports whether this member owns a key, and a quorum of its replicas is up.
+func (w *sweep) canRun(k Key) bool {
+	p := w.cluster.placeKey(k.Token(), k)
+	return p.owner == w.env.cfg.Self && w.cluster.quorum(p, W, w.cluster.mayAnswer)
+}
+
+// start activates a key as far as the startLimiter and Limits.Queued allow, and reports whether it did.
+func (w *sweep) start(k Key, method string) bool {
+	if !w.owner.starts.hasCapacity() || !w.env.total.below(w.env.cfg.Limits.Queued) {
+		return false
+	}
+	w.owner.start(k, method)
+	return true
+}
+
+// startBackground visits a key that has an ActivePage or an OutboxPage. A draining member still
+// delivers outboxes.
+func (w *sweep) startBackground(e *Entry) bool {
+	if a := w.owner.activationOf(e.Key); a != nil {
+		w.owner.remind(a)
+		return true
+	}
+	if !w.canRun(e.Key) || w.drained && !hasOutbox(w.copies.slot(e.Key).pages) {
+		return true
+	}
+	return w.start(e.Key, TouchMethod)
+}
+
+// startDue visits a key whose due time is within dueHorizon.
+func (w *sweep) startDue(e *Entry) bool {
+	a := w.owner.activationOf(e.Key)
+	switch {
+	case a == nil:
+		return w.drained || !w.canRun(e.Key) || w.start(e.Key, DueMethod)
+	case a.woken == 0 || w.env.now-a.woken >= dueAgain:
+		w.owner.tellIfFree(a, DueMethod)
+	}
+	return true
+}
+
+func (w *sweep) checkHistory(e *Entry) bool {
+	if e.Key.Type != FeedType && w.canRun(e.Key) {
+		w.owner.checkHistory(e.Key)
+	}
+	return true
+}
+
 // urgent reports whether offers must be sent even when this member is busy: other members may lack
-// copies, this member is low on memory, or it is not on Base and may be leaving.
+// copies, this member is low on memory or disk space, or it is not on Base and may be leaving.
 func (w *sweep) urgent() bool {
-	return w.handover.repairing() || w.receiver.saving || !w.cluster.placement.base.Has(w.env.cfg.Self)
+	return w.handover.repairing() || w.receiver.isShort() || !w.cluster.placement.base.Has(w.env.cfg.Self)
 }
 
-// warm prefetches into the CPU cache the slots of xs that the scan will not skip.
-func (w *sweep) warm(xs []keyed) {
-	readLive(w.cluster.choose(make([]keyed, 0, together), xs, func(p *placed) bool { return !w.passed(p) }))
+func (w *sweep) mayOffer() bool {
+	return w.handover.offers < w.env.each(offersOpen) && w.handover.bytes < w.env.each(offersBytes)
 }
 
-// someOrphans is the maximum size of sweep.some, the sample of orphans kept for diagnostics.
+// scanCopies continues the scan for orphans and for copies to repair.
+func (w *sweep) scanCopies() {
+	part, ok := comparedRange{to: lastToken}, true
+	if w.handover.repairing() {
+		if part, ok = w.comparison.next(w.next); !ok {
+			return
+		}
+	}
+	next, done := rangeWalk{
+		from: w.next, to: part.to, budget: w.env.cfg.Sizes.Walk,
+		wants: func(p *placed, _ ring.Token) bool { return !p.stays || part.differs },
+		visit: w.sweepCopy,
+	}.run(w.cluster, w.copies)
+	switch {
+	case !done:
+		w.next = next
+	case part.to < lastToken:
+		w.next = part.to + 1
+	default:
+		w.swept, w.left, w.again = true, w.orphans, w.env.now.Add(w.env.cfg.SweepEvery)
+		w.handover.done()
+	}
+}
+
+// someOrphans is the maximum size of sweep.some.
 const someOrphans = 16
 
-// sweepSlot examines one copy, and does or queues the work that it needs.
-func (w *sweep) sweepSlot(s *slot) {
-	if !w.cluster.place(s).stays {
-		if w.orphans++; len(w.some) < someOrphans {
-			w.some = append(w.some, s)
-		}
-	}
-	w.owner.remind(s)
-	if w.cluster.place(s).owner == w.env.cfg.Self {
-		w.owner.checkHistory(s)
-	}
-	switch w.due(s) {
-	case dueDrop:
-		w.copies.drop(s)
-	case dueStart:
-		w.toStart.push(s)
-	case dueHandOver:
-		w.toOffer.push(s)
-		return
-	}
-	if w.handover.repairs(s, w.cluster.place(s)) {
-		w.toOffer.push(s)
-	}
-}
-
-// startNext starts the activations queued in toStart, as far as the startLimiter and Limits.Queued
-// allow.
-func (w *sweep) startNext() {
-	w.owner.starts.adapt(w.env.now)
-	maxHeld := w.env.cfg.Limits.Queued
-	for n := 0; n < w.env.cfg.Sizes.Walk && w.toStart.len() > 0 && w.owner.starts.hasCapacity() && w.env.total.below(maxHeld); n++ {
-		if s := w.toStart.pop(); s.indexed && w.due(s) == dueStart {
-			w.owner.start(s)
-		}
-	}
-}
-
-// offerNext offers the copies queued in toOffer, until the limit of open offers is reached.
-func (w *sweep) offerNext() {
-	for n := 0; n < w.env.cfg.Sizes.Walk && w.toOffer.len() > 0 && w.copies.slots.offers < w.env.each(offersOpen); n++ {
-		s := w.toOffer.pop()
-		if !s.indexed {
-			continue
-		}
-		if w.due(s) == dueHandOver {
-			w.handover.startOffer(s)
-		} else if p := w.cluster.place(s); w.handover.repairs(s, p) {
+// sweepCopy drops, hands over or repairs one copy. It reports whether more offers may be opened.
+func (w *sweep) sweepCopy(e *Entry, p *placed) bool {
+	if p.stays {
+		if w.handover.repairs(e.Meta.Stamp, p) {
+			s := w.copies.slotOf(e)
 			w.handover.startRepair(s, w.handover.missed(s, p))
 		}
+		return w.mayOffer()
 	}
-}
-
-// due is the action that the sweep must take for a copy.
-type due uint8
-
-const (
-	dueNothing due = iota
-	dueDrop
-	dueHandOver
-	dueStart
-)
-
-// passed reports whether the sweep can skip all copies with location p without reading them.
-func (w *sweep) passed(p *placed) bool {
-	return p.stays && p.owner != w.env.cfg.Self && !w.handover.repairing()
-}
-
-func (w *sweep) due(s *slot) due {
-	p := w.cluster.place(s)
-	switch {
-	case !p.stays:
-		if s.stamp.IsZero() || w.cluster.placement.pinned(s.id.Type) { // no other member takes over a pinned copy
-			return dueDrop
-		}
-		return dueHandOver
-	case p.owner != w.env.cfg.Self || s.act != nil:
-		return dueNothing
+	if w.orphans++; len(w.some) < someOrphans {
+		w.some = append(w.some, e.Key)
 	}
-	// Without a quorum of live replicas the activation could not start. The scan after the next
-	// placement change checks the copy again.
-	if ps := w.copies.look(s); (isDue(ps) || isActive(ps) && !w.drained) && w.cluster.quorum(p, W, w.cluster.mayAnswer) {
-		return dueStart
+	if s := w.copies.slotOf(e); s.stamp.IsZero() || w.cluster.placement.pinned(s.id.Type) { // no other member takes over a pinned copy
+		w.handover.drop(s)
+	} else {
+		w.handover.startOffer(s)
 	}
-	return dueNothing
+	return w.mayOffer()
 }
 
 // offered handles an Offer of copies that another member hands over or repairs. Like a write, a
 // copy is installed only if it is newer than the local one and its epoch is not below the promise.
 func (w *sweep) offered(m *Message, b *Offer) {
 	ans := &Offered{Seq: b.Seq}
+	w.copies.prefetch(b.Entries)
 	for _, e := range b.Entries {
 		s := w.copies.slot(e.Key)
 		a := OfferAnswer{Key: e.Key, Offer: e.Meta.Stamp, Code: w.replica.admit(m, s)}
@@ -197,15 +208,15 @@ func (w *sweep) offered(m *Message, b *Offer) {
 			case !e.Has || !SoundPages(e.Pages):
 				a.Code = CodeNeedFull
 			default:
-				w.copies.install(s, e.Meta.Stamp.Epoch, e.Meta.Stamp, e.Pages)
-				if w.due(s) == dueStart {
-					w.toStart.push(s)
+				w.copies.install(s, e.Meta.Stamp.Epoch, e.Meta.Stamp, clonePages(e.Pages))
+				if s.summary.Background {
+					w.background.again = 0
 				}
 			}
 		}
 		a.Stamp = s.stamp
+		w.copies.unloadLarge(s)
 		ans.Answers = append(ans.Answers, a)
-		w.copies.slots.release(s)
 	}
 	w.cluster.send(m.From, ans)
 }

@@ -27,14 +27,14 @@ func TestMarkOutlivesItsOwner(t *testing.T) {
 		page := func(name string) Page { return Page{Name: name, Sum: PageSum(name, nil)} }
 		before := StoredCopy{Key: key, Meta: CopyMeta{e, Stamp{e, 1}}, Pages: []Page{page("p")}}
 		marked := StoredCopy{Key: key, Meta: CopyMeta{e, Stamp{e, 2}}, Pages: []Page{page(ActivePage), page("p")}}
-		s := newScene(3, func(id string) *Saved {
+		s := newScene(3, func(id string) *contents {
 			if id == other {
-				return &Saved{Placement: placement(1, ""), Copies: []StoredCopy{marked}}
+				return &contents{Placement: placement(1, ""), Copies: []StoredCopy{marked}}
 			}
 			if i%2 == 0 { // the key has no older copy than the mark
-				return &Saved{Placement: placement(1, "")}
+				return &contents{Placement: placement(1, "")}
 			}
-			return &Saved{Placement: placement(1, ""), Copies: []StoredCopy{before}}
+			return &contents{Placement: placement(1, ""), Copies: []StoredCopy{before}}
 		})
 		s.dead[dead] = true
 		runs := false
@@ -53,7 +53,7 @@ func TestMarkOutlivesItsOwner(t *testing.T) {
 // missedAtC returns a scene in which c receives nothing until the given time, so that it misses a
 // commit of a and b. After 20 s nothing runs and nothing is offered any more.
 func missedAtC(key Key, until Time) *scene {
-	s := newScene(3, func(string) *Saved { return nil })
+	s := newScene(3, func(string) *contents { return nil })
 	s.on = func(id string, x Effect) {
 		if x, ok := x.(*Execute); ok {
 			s.step(id, s.now, &Executed{Activation: x.Activation, Seq: x.Seq,
@@ -87,8 +87,8 @@ func TestMissedMarks(t *testing.T) {
 // TestHandOverBesideStarts checks that copies that have to go are offered while marked keys still
 // wait to be started.
 func TestHandOverBesideStarts(t *testing.T) {
-	saved := func(id string) *Saved {
-		out := &Saved{}
+	saved := func(id string) *contents {
+		out := &contents{}
 		for k := range 2000 {
 			e := Epoch{Version: 5, Number: 1, Member: "a"}
 			out.Copies = append(out.Copies, StoredCopy{Key: Key{"act", fmt.Sprint("k", k)}, Meta: CopyMeta{e, Stamp{e, 1}},
@@ -132,7 +132,7 @@ func TestHandOverBesideStarts(t *testing.T) {
 // offer of an older one. An offer is also made again if a member that has accepted it may have lost
 // the state since.
 func TestNewerRepair(t *testing.T) {
-	s := newScene(3, func(string) *Saved { return nil })
+	s := newScene(3, func(string) *contents { return nil })
 	c := s.cores["a"]
 	c.Step(0, &PlacementChanged{Placement: s.placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})}, nil)
 	e := Epoch{Version: 5, Number: 1, Member: "a"}
@@ -185,11 +185,11 @@ func TestOwnerThatForgotRepairs(t *testing.T) {
 	first := (&scene{ids: []string{"a", "b", "c"}}).placement(1, 5, 0, Stable, "abc", "abc", "", r)
 	key := keyOn(t, first, []string{"a", "c", "b"}...)
 	e := Epoch{Version: 5, Number: 1, Member: "a"}
-	s := newScene(3, func(id string) *Saved {
+	s := newScene(3, func(id string) *contents {
 		if id != "b" {
 			return nil
 		}
-		return &Saved{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, 1}})}}
+		return &contents{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, 1}})}}
 	})
 	last := s.placement(2, 5, 0, Stable, "abc", "abc", "", r)
 	first.Members[0].Refilling, first.Members[0].Marked, last.Members[0].Marked = true, 1, 2
@@ -208,12 +208,12 @@ func TestOwnerIsTouchedAgain(t *testing.T) {
 	r := map[string]int{"": 3}
 	key := Key{"x", "k"}
 	e, higher := Epoch{Version: 5, Number: 1, Member: "a"}, Epoch{Version: 5, Number: 2, Member: "b"}
-	s := newScene(3, func(id string) *Saved {
+	s := newScene(3, func(id string) *contents {
 		rec := stored(key, CopyMeta{e, Stamp{e, 1}})
 		if id == "c" {
 			rec.Meta, rec.Pages = CopyMeta{Promised: higher}, nil
 		}
-		return &Saved{Copies: []StoredCopy{rec}}
+		return &contents{Copies: []StoredCopy{rec}}
 	})
 	touched, late := 0, 0
 	s.drop = func(m Message) bool {
@@ -247,11 +247,11 @@ func TestRefusedAfterTheCommit(t *testing.T) {
 	r := map[string]int{"": 3}
 	v := (&scene{ids: []string{"a", "b", "c"}}).placement(1, 5, 0, Stable, "abc", "abc", "", r)
 	key := keyOn(t, v, []string{"a", "b", "c"}...)
-	s := newScene(3, func(id string) *Saved {
+	s := newScene(3, func(id string) *contents {
 		if id != "c" {
 			return nil
 		}
-		return &Saved{Copies: []StoredCopy{{Key: key, Meta: CopyMeta{Promised: Epoch{Version: 5, Number: 1 << 40, Member: "b"}}}}}
+		return &contents{Copies: []StoredCopy{{Key: key, Meta: CopyMeta{Promised: Epoch{Version: 5, Number: 1 << 40, Member: "b"}}}}}
 	})
 	s.each = func() {
 		if s.now == 1000*ms || s.now == 2000*ms {
@@ -298,12 +298,12 @@ func TestLaterMemberOffersOnce(t *testing.T) {
 		}
 	}
 	e := Epoch{Version: 5, Number: 1, Member: "a"}
-	s := newScene(5, func(id string) *Saved {
+	s := newScene(5, func(id string) *contents {
 		seq := uint64(2)
 		if id == "c" {
 			seq = 1
 		}
-		return &Saved{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, seq}})}}
+		return &contents{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, seq}})}}
 	})
 	touched, open := 0, 0
 	s.drop = func(m Message) bool {
@@ -332,12 +332,12 @@ func TestFencedReadIsRunAgain(t *testing.T) {
 	key := keyOn(t, v, []string{"a", "b", "c"}...)
 	e := Epoch{Version: 5, Number: 1, Member: "a"}
 	for method, want := range map[string]Code{"get": CodeOK, "set": CodeUnknownOutcome} {
-		s := newScene(3, func(id string) *Saved {
+		s := newScene(3, func(id string) *contents {
 			rec := stored(key, CopyMeta{e, Stamp{e, 1}})
 			if id == "c" {
 				rec.Meta.Promised = Epoch{Version: 5, Number: 1 << 40, Member: "b"}
 			}
-			return &Saved{Copies: []StoredCopy{rec}}
+			return &contents{Copies: []StoredCopy{rec}}
 		})
 		var got []Result
 		s.on = func(id string, x Effect) {
@@ -373,11 +373,11 @@ func TestFencedReadIsRunAgain(t *testing.T) {
 func TestMarkAfterAnyMessage(t *testing.T) {
 	key, e := Key{"act", "k"}, Epoch{Version: 5, Number: 1, Member: "a"}
 	v := (&scene{ids: []string{"a"}}).placement(1, 5, 0, Stable, "a", "a", "", map[string]int{"": 3})
-	for mark, want := range map[string]string{ActivePage: TouchMethod, DuePage: OutboxMethod} {
+	for mark, want := range map[string]string{ActivePage: TouchMethod, OutboxPage: OutboxMethod} {
 		for _, first := range []string{StampMethod, OutboxMethod} {
-			s := newScene(1, func(string) *Saved {
-				return &Saved{Placement: v,
-					Copies: []StoredCopy{{key, CopyMeta{e, Stamp{e, 1}}, []Page{{Name: mark, Sum: PageSum(mark, nil)}}}}}
+			s := newScene(1, func(string) *contents {
+				return &contents{Placement: v,
+					Copies: []StoredCopy{{key, CopyMeta{e, Stamp{e, 1}}, 0, []Page{{Name: mark, Sum: PageSum(mark, nil)}}}}}
 			})
 			began := false
 			s.on = func(id string, x Effect) {
@@ -408,22 +408,21 @@ func TestBusyTicks(t *testing.T) {
 		s.busy = true
 		s.run(12000*ms, map[Time]*Placement{0: s.placement(1, 7, 0, Stable, x.ring, x.ring, "", r)})
 		a := s.cores["a"]
-		if waits := a.copies.slots.copies == 200; waits != x.waits {
-			t.Errorf("a %s: it has %d of 200 copies left", name, a.copies.slots.copies)
+		if waits := a.count() == 200; waits != x.waits {
+			t.Errorf("a %s: it has %d of 200 copies left", name, a.count())
 		}
-		if a.sweep.again != 0 && a.sweep.again < s.now-100*ms {
-			t.Errorf("a %s: its next sweep is due since %v", name, a.sweep.again)
+		if a.sweep.background.again < s.now-100*ms {
+			t.Errorf("a %s: its next sweep is due since %v", name, a.sweep.background.again)
 		}
-		if s.cores["d"].copies.slots.copies == 0 {
+		if s.cores["d"].count() == 0 {
 			t.Errorf("a %s: b and c have not repaired the copies of d", name)
 		}
 		s.busy = false
 		s.run(20000*ms, nil)
-		a.copies.slots.ascend(0, 0, func(x *slot) bool {
-			if !a.cluster.place(x).stays {
-				t.Errorf("a %s: it still has %v", name, x.id)
+		for _, c := range a.Snapshot() {
+			if !a.cluster.placeKey(c.Key.Token(), c.Key).stays {
+				t.Errorf("a %s: it still has %v", name, c.Key)
 			}
-			return true
-		})
+		}
 	}
 }

@@ -20,7 +20,7 @@ func BenchmarkIdleTick(b *testing.B) {
 
 // idle returns a function that ticks a core without work.
 func idle(t testing.TB) func() {
-	s := newScene(2, func(string) *Saved { return nil })
+	s := newScene(2, func(string) *contents { return nil })
 	s.step("a", 0, &PlacementChanged{Placement: s.placement(1, 5, 0, Stable, "ab", "ab", "", map[string]int{"": 2})})
 	now, tick := Time(0), &Tick{}
 	return func() {

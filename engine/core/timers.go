@@ -71,14 +71,14 @@ const maxTimersPerStep = 1024
 // once. Each effect that a timer emits is charged like a visit to one copy. Timers that exceed the
 // budget are left for the next Step, and Overdue then reports true.
 func (c *Core) fireTimers() {
-	maximum, fired := c.env.cfg.Sizes.Walk*skipsPerVisit, 0
+	maximum, fired := c.env.cfg.Sizes.Walk*lookupsPerVisit, 0
 	c.env.timers.run(c.env.now, maximum, func(t timer) int {
 		had := len(c.env.out)
 		c.fire(t)
 		if fired++; fired == maxTimersPerStep {
 			return maximum
 		}
-		return 1 + skipsPerVisit*(len(c.env.out)-had)
+		return 1 + lookupsPerVisit*(len(c.env.out)-had)
 	})
 }
 
@@ -87,7 +87,7 @@ func (c *Core) fireTimers() {
 // The caller should handle other pending inputs first, and then step the Core with Again.
 func (c *Core) Overdue() bool {
 	r := c.receiver
-	return c.env.corrupt == nil && (c.env.timers.due(c.env.now) || r.hasTurn(&r.step) || r.hasTurn(&r.refill))
+	return c.env.fatal == nil && (c.env.timers.due(c.env.now) || r.hasTurn(&r.step) || r.hasTurn(&r.refill))
 }
 
 func (c *Core) fire(t timer) {

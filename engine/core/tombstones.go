@@ -1,10 +1,6 @@
 package core
 
-import (
-	"maps"
-	"slices"
-	"time"
-)
+import "slices"
 
 // A key that was deleted, or was only ever read, leaves a tombstone: a copy without state. A
 // tombstone may still have dedup pages, so that a request from before the delete does not run
@@ -16,16 +12,11 @@ import (
 // each of them. Every key without a local copy is treated as having promised that epoch.
 
 const (
-	// maxGCKeys is the maximum number of tombstones in one GC poll, and gcTimeout is how long the
-	// poll waits for answers.
-	maxGCKeys = 256
+	// gcTimeout is how long a GC poll waits for answers.
 	gcTimeout = 1000 * ms
 	// gcNonOwnerFactor is how many times longer than the owner a non-owner waits before it polls
 	// for a tombstone. Non-owners must poll too, because they may have missed the Purge.
 	gcNonOwnerFactor = 3
-	// maxTouchesPerTick is the maximum number of tombstones per tick whose owners are asked to
-	// rewrite them (see slim).
-	maxTouchesPerTick = 64
 )
 
 // tombstoneGC garbage-collects tombstones, in agreement with the other replicas.
@@ -36,9 +27,8 @@ type tombstoneGC struct {
 	replica  *replica
 	handover *handover
 
-	empty queue[slotAt] // tombstones that await garbage collection
-	late  queue[slotAt] // tombstones of keys that other members own
-	asked *forgetting   // the poll in progress, or nil
+	pass  pass
+	asked *forgetting // the poll in progress, or nil
 }
 
 // forgetting is one GC poll. It asks the other replicas whether they hold the same tombstones and
@@ -47,99 +37,61 @@ type forgetting struct {
 	seq     uint64
 	version uint64
 	began   Time
-	copies  map[Key]*tombstone
+	copies  []*tombstone
 	wait    map[string]bool // members that have not answered
 }
 
 type tombstone struct {
-	slot *slot
+	key  Key
 	meta CopyMeta
 	kept bool // some member does not agree
 }
 
-// consider queues a slot for garbage collection if it is a tombstone and is not queued yet.
-func (f *tombstoneGC) consider(s *slot) {
-	if s.hasCopy() && !s.hasState() && !s.empty {
-		s.empty = true
-		f.empty.push(slotAt{s, s.changed})
-	}
-}
-
 // tick abandons a poll that has timed out or whose placement version is outdated. It then starts a
-// new poll for the tombstones that are old enough.
+// new poll for the next tombstones that are old enough. Each pass over the index polls again for those
+// that could not be collected.
 func (f *tombstoneGC) tick() {
 	if f.asked != nil && (f.env.now-f.asked.began > gcTimeout || f.asked.version != f.cluster.placement.Version) {
-		for _, x := range f.asked.sorted() {
-			f.slim(x.slot)
-		}
-		f.asked = nil // its tombstones are still queued
+		f.asked = nil
 	}
 	// Do not collect during a repair: a copy being repaired may have an epoch below
 	// copies.collected.
-	if f.asked != nil || !f.cluster.registered() || f.handover.repairing() {
+	now, wait := uint64(f.copies.uptime()), uint64(f.env.cfg.PurgeAfter)
+	if f.asked != nil || f.handover.repairing() || f.cluster.placement.Stage != Stable || now < wait || !f.pass.isDue(f.env.now) {
 		return
 	}
-	if due := f.takeEmpty(&f.late, gcNonOwnerFactor, f.takeEmpty(&f.empty, 1, nil)); len(due) > 0 {
+	var due []*slot
+	f.pass.advance(f.copies, Tombstones, now-wait, Time(wait/2), func(e *Entry) bool {
+		p := f.cluster.placeKey(e.Key.Token(), e.Key)
+		if f.allAnswer(p) && (p.owner == f.env.cfg.Self || e.At+gcNonOwnerFactor*wait <= now) {
+			if s := f.copies.slot(e.Key); f.mayCollect(s) {
+				due = append(due, s)
+			}
+		}
+		return true
+	})
+	if len(due) > 0 {
 		f.ask(due)
 	}
-}
-
-// takeEmpty appends to due the collectable tombstones in q that have not changed for times *
-// PurgeAfter. Each tombstone is queued again. It leaves the queues only once it has been collected
-// or the key has state again.
-func (f *tombstoneGC) takeEmpty(q *queue[slotAt], times int, due []*slot) []*slot {
-	wait := time.Duration(times) * f.env.cfg.PurgeAfter
-	touched, maxTouches := 0, f.env.each(maxTouchesPerTick)
-	for n := min(q.len(), maxGCKeys); n > 0 && len(due) < maxGCKeys && touched < maxTouches; n-- {
-		if q.peek().at.Add(wait) > f.env.now {
-			break
-		}
-		s := q.pop().slot
-		switch {
-		case !s.indexed || s.hasState():
-			s.empty = false
-		case f.env.now < s.changed.Add(wait):
-			q.push(slotAt{s, s.changed})
-		case times == 1 && f.cluster.place(s).owner != f.env.cfg.Self:
-			f.late.push(slotAt{s, s.changed})
-		default:
-			if f.mayCollect(s) {
-				due = append(due, s)
-			} else if f.slim(s) {
-				touched++
-			}
-			f.empty.push(slotAt{s, f.env.now})
-		}
-	}
-	return due
-}
-
-// slim shrinks a tombstone that is old enough but cannot be collected, for example because a
-// replica is down. It asks the owner to rewrite the key without its dedup pages, which take much
-// more memory than the rest of the tombstone. It reports whether it did so.
-func (f *tombstoneGC) slim(s *slot) bool {
-	if !s.indexed || s.act != nil || s.hasState() || f.copies.look(s).Len() == 0 {
-		return false
-	}
-	f.handover.touchOwner(s)
-	return true
 }
 
 // mayCollect reports whether, by this member's local knowledge, s is a tombstone that may be
 // garbage-collected now.
 func (f *tombstoneGC) mayCollect(s *slot) bool {
-	if !s.indexed || s.hasState() || s.act != nil || s.want != nil || f.cluster.placement.Stage != Stable || isDue(f.copies.look(s)) {
-		return false
-	}
-	p := f.cluster.place(s)
+	isTombstone := s.hasCopy() && !s.summary.HasState && !hasOutbox(s.pages)
+	return isTombstone && s.act == nil && s.want == nil && f.cluster.placement.Stage == Stable && f.allAnswer(f.cluster.place(s))
+}
+
+// allAnswer reports whether this member is a replica of the keys at p, and all replicas are up.
+func (f *tombstoneGC) allAnswer(p *placed) bool {
 	return p.inBase && !slices.ContainsFunc(p.s, func(id string) bool { return !f.cluster.mayAnswer(id) })
 }
 
 func (f *tombstoneGC) ask(due []*slot) {
 	a := &forgetting{seq: f.env.nextOp(), version: f.cluster.placement.Version, began: f.env.now}
-	a.copies, a.wait = map[Key]*tombstone{}, map[string]bool{}
+	a.wait = map[string]bool{}
 	for _, s := range due {
-		a.copies[s.id] = &tombstone{slot: s, meta: s.meta()}
+		a.copies = append(a.copies, &tombstone{key: s.id, meta: s.meta()})
 	}
 	f.asked = a
 	ask := f.byMember(a, func(*tombstone) bool { return true })
@@ -155,18 +107,14 @@ func (f *tombstoneGC) ask(due []*slot) {
 // byMember groups the poll's tombstones that satisfy which by the members that replicate them.
 func (f *tombstoneGC) byMember(a *forgetting, which func(*tombstone) bool) map[string][]SentCopy {
 	out := map[string][]SentCopy{}
-	for _, x := range a.sorted() {
+	for _, x := range a.copies {
 		if which(x) {
-			for _, id := range f.cluster.place(x.slot).s {
-				out[id] = append(out[id], SentCopy{Key: x.slot.id, Meta: x.meta})
+			for _, id := range f.cluster.placeKey(x.key.Token(), x.key).s {
+				out[id] = append(out[id], SentCopy{Key: x.key, Meta: x.meta})
 			}
 		}
 	}
 	return out
-}
-
-func (a *forgetting) sorted() []*tombstone {
-	return slices.SortedFunc(maps.Values(a.copies), func(x, y *tombstone) int { return compareSlots(x.slot, y.slot) })
 }
 
 // isEmpty handles a GC poll from another member, and answers with the tombstones that must be
@@ -179,7 +127,6 @@ func (f *tombstoneGC) isEmpty(m *Message, b *Empty) {
 		if !f.agrees(m, s, e.Meta) {
 			ans.Kept = append(ans.Kept, SentCopy{Key: e.Key, Meta: s.meta()})
 		}
-		f.copies.slots.release(s)
 	}
 	f.cluster.send(m.From, ans)
 }
@@ -196,7 +143,7 @@ func (f *tombstoneGC) agrees(m *Message, s *slot, with CopyMeta) bool {
 		return false
 	}
 	f.copies.promise(s, with.Promised)
-	return !s.hasState() && s.promised() == with.Promised
+	return !s.summary.HasState && s.promised == with.Promised
 }
 
 // repair offers the local copy to member if that member's stamp, its, is older.
@@ -214,11 +161,11 @@ func (f *tombstoneGC) answered(m *Message, b *Emptied) {
 		return
 	}
 	for _, e := range b.Kept {
-		if x := a.copies[e.Key]; x != nil {
-			x.kept = true
-			if x.slot.indexed && x.slot.act == nil {
-				f.copies.promise(x.slot, e.Meta.Promised)
-				f.repair(x.slot, e.Meta.Stamp, m.From)
+		if i := slices.IndexFunc(a.copies, func(x *tombstone) bool { return x.key == e.Key }); i >= 0 {
+			a.copies[i].kept = true
+			if s := f.copies.slot(e.Key); s.hasCopy() && s.act == nil {
+				f.copies.promise(s, e.Meta.Promised)
+				f.repair(s, e.Meta.Stamp, m.From)
 			}
 		}
 	}
@@ -238,7 +185,8 @@ func (f *tombstoneGC) end() {
 		return
 	}
 	collectable := f.byMember(a, func(x *tombstone) bool {
-		return !x.kept && f.mayCollect(x.slot) && x.meta == x.slot.meta()
+		s := f.copies.slot(x.key)
+		return !x.kept && f.mayCollect(s) && x.meta == s.meta()
 	})
 	for _, id := range sortedKeys(collectable) {
 		f.cluster.send(id, &Purge{Copies: collectable[id]})
@@ -252,10 +200,9 @@ func (f *tombstoneGC) purge(m *Message, b *Purge) {
 		return
 	}
 	for _, e := range b.Copies {
-		s := f.copies.slots.find(e.Key)
-		if s != nil && f.mayCollect(s) && e.Meta == s.meta() {
+		if s := f.copies.slot(e.Key); f.mayCollect(s) && e.Meta == s.meta() {
 			f.copies.raiseCollected(e.Meta.beyond())
-			f.copies.drop(s)
+			f.handover.drop(s)
 		}
 	}
 }

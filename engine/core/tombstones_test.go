@@ -9,7 +9,7 @@ import (
 // forgetScene returns a scene of three members with stores, and a function that makes a call for a
 // key at member a.
 func forgetScene() (*scene, func(k Key, method string) Code) {
-	s := newScene(3, func(string) *Saved { return nil })
+	s := newScene(3, func(string) *contents { return nil })
 	var code Code
 	s.on = func(id string, x Effect) {
 		switch x := x.(type) {
@@ -77,7 +77,7 @@ func TestKeysAreForgotten(t *testing.T) {
 				if records[id] == nil {
 					records[id] = map[Key]bool{}
 				}
-				if records[id][put.Key] = true; put.Drop {
+				if records[id][put.Key] = true; !put.After.Exists {
 					delete(records[id], put.Key)
 				}
 			}
@@ -111,10 +111,8 @@ func TestKeysAreForgotten(t *testing.T) {
 		s.pass(Time(6 * purgeAfter))
 		for _, id := range s.ids {
 			c := s.cores[id]
-			if n := c.copies.slots.count(); n > 0 || c.copies.slots.copies > 0 || len(c.owner.acts) > 0 ||
-				len(c.copies.slots.types) > 0 || c.tombstoneGC.empty.len() > 0 || c.tombstoneGC.late.len() > 0 {
-				t.Errorf("round %d: %s still has %d slots, %d copies, %d activations, %d and %d copies without pages",
-					round, id, n, c.copies.slots.copies, len(c.owner.acts), c.tombstoneGC.empty.len(), c.tombstoneGC.late.len())
+			if n := c.count(); n > 0 || len(c.owner.acts) > 0 {
+				t.Errorf("round %d: %s still has %d copies and %d activations", round, id, n, len(c.owner.acts))
 			}
 			if n := len(records[id]); n > 3 {
 				t.Errorf("round %d: the store of %s has %d records", round, id, n)
@@ -127,7 +125,7 @@ func TestKeysAreForgotten(t *testing.T) {
 	for _, m := range late { // commits from before a delete must not come back
 		s.step("b", s.now, &Recv{m})
 	}
-	if n := s.cores["b"].copies.slots.copies; n > 0 {
+	if n := s.cores["b"].count(); n > 0 {
 		t.Errorf("%d copies came back by commits that were late", n)
 	}
 	if c := call(Key{"t", "k0-0"}, "set"); c != CodeOK {
@@ -135,9 +133,9 @@ func TestKeysAreForgotten(t *testing.T) {
 	}
 }
 
-// TestDeletedKeysForgetRequests has a member that does not answer, or is down, so that deleted keys
-// cannot be forgotten. They must not keep what they remember of requests.
-func TestDeletedKeysForgetRequests(t *testing.T) {
+// TestTombstonesWaitForAllReplicas has a member that does not answer, or is down. The others must keep
+// their tombstones.
+func TestTombstonesWaitForAllReplicas(t *testing.T) {
 	for _, down := range []string{"", "c"} {
 		s, call := forgetScene()
 		s.drop = func(m Message) bool { return m.From == "c" || m.To == "c" }
@@ -155,21 +153,8 @@ func TestDeletedKeysForgetRequests(t *testing.T) {
 			}
 			keys = append(keys, k)
 		}
-		pages := func() (n int) {
-			for _, k := range keys {
-				n += s.cores["a"].Explain(k).Pages + s.cores["b"].Explain(k).Pages
-			}
-			return n
-		}
-		s.pass(Time(purgeAfter) - 2000*ms)
-		if n := pages(); n != 2*len(keys) {
-			t.Errorf("down %q: %d of %d copies still know the requests that may be repeated", down, n, 2*len(keys))
-		}
-		s.pass(Time(4 * purgeAfter))
-		if n := pages(); n > 0 {
-			t.Errorf("down %q: %d copies of deleted keys still have pages", down, n)
-		}
-		if n := s.cores["a"].copies.slots.copies; n < len(keys) {
+		s.pass(Time(5 * purgeAfter))
+		if n := s.cores["a"].count(); n < len(keys) {
 			t.Errorf("down %q: a has forgotten keys that c holds: %d copies of %d are left", down, n, len(keys))
 		}
 	}
@@ -214,8 +199,8 @@ func TestLoneWriteIsRepaired(t *testing.T) {
 	}
 	b := s.cores["b"]
 	x := b.copies.slot(k)
-	b.copies.install(x, x.promised(), Stamp{Epoch: x.promised(), Seq: 1},
-		[]Page{{Name: "v", Stamp: Stamp{Epoch: x.promised(), Seq: 1}, Sum: PageSum("v", []byte("x")), Data: []byte("x")}})
+	b.copies.install(x, x.promised, Stamp{Epoch: x.promised, Seq: 1},
+		[]Page{{Name: "v", Stamp: Stamp{Epoch: x.promised, Seq: 1}, Sum: PageSum("v", []byte("x")), Data: []byte("x")}})
 	s.pass(Time(6 * purgeAfter))
 	for _, id := range s.ids {
 		if x := s.cores[id].Explain(k); x.Pages != 1 || x.Copy.Stamp != s.cores["a"].Explain(k).Copy.Stamp {
@@ -250,10 +235,10 @@ func TestReturningMemberPromisesWhatWasForgotten(t *testing.T) {
 	call(read, "get")
 	s.pass(Time(6 * purgeAfter))
 	for _, k := range []Key{written, read} {
-		if x := s.cores["a"].copies.slots.find(k); x != nil {
+		if s.cores["a"].copies.peek(k).hasCopy() {
 			t.Fatalf("a has not forgotten %s", k)
 		}
-		if s.cores["c"].copies.slots.find(k) == nil {
+		if !s.cores["c"].copies.peek(k).hasCopy() {
 			t.Fatalf("c holds nothing of %s: this test shows nothing", k)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 // crowd returns the cores of member a, which knows a placement of a to f and stallMembers others.
 func crowd(cfg Config, shards int, stage Stage, base, next string) []*Core {
 	cfg.Self, cfg.Incarnation = "a", 1
-	cores := NewShards(cfg, shards, 0, nil)
+	cores := newShards(cfg, shards, 0, nil)
 	for _, c := range cores {
 		c.Step(0, &PlacementChanged{Placement: stallPlacement(2, stage, base, next, "")}, nil)
 	}
@@ -146,7 +146,7 @@ func TestPullsOfAMemberCountTogether(t *testing.T) {
 	for _, maximum := range []int{1, 3} {
 		v := stallPlacement(2, Switch, "bcd", "abcd", "")
 		v.Streams = maximum
-		cores := NewShards(Config{Self: "a", Incarnation: 1}, 16, 0, nil)
+		cores := newShards(Config{Self: "a", Incarnation: 1}, 16, 0, nil)
 		asked := map[int]bool{}
 		for now := Time(0); now < 200_000*ms && len(asked) < len(cores); now += 10 * ms {
 			open := 0

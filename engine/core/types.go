@@ -1,6 +1,7 @@
 package core
 
 import (
+	"encoding/binary"
 	"fmt"
 	"slices"
 	"strconv"
@@ -20,9 +21,12 @@ type Key struct{ Type, Name string }
 
 func (k Key) String() string { return k.Type + "/" + k.Name }
 
+// Token returns the position of the key on the ring.
+func (k Key) Token() ring.Token { return ring.KeyToken(ring.HashV1, k.Type, k.Name) }
+
 // Hashed formats the key as its type and token. Log output uses this form, because key names may
 // contain personal data. `cluster ring locate` shows the token of a key.
-func (k Key) Hashed() string { return fmt.Sprintf("%s/#%016x", k.Type, uint64(tokenOf(k))) }
+func (k Key) Hashed() string { return fmt.Sprintf("%s/#%016x", k.Type, uint64(k.Token())) }
 
 // Epoch identifies one activation of a key. Version is the placement version when its Prepare was
 // first sent. Number is a number that the owner never uses again. Member is the owner. Epochs are
@@ -113,6 +117,18 @@ type Page struct {
 // key.
 const ActivePage = "@active"
 
+// DuePage is the name of the page that holds the time at which a key has to be activated next: Unix
+// time in nanoseconds, as 8 bytes in big-endian order. The key needs no activation until then.
+const DuePage = "@due"
+
+// DueTime returns the time in the DuePage of a key, or 0 if it has none.
+func DueTime(pages Pages) uint64 {
+	if data, _ := pages.Data(DuePage); len(data) == 8 {
+		return binary.BigEndian.Uint64(data)
+	}
+	return 0
+}
+
 // Prefixes of pages that are not part of a key's state, see IsAuxiliaryPage.
 const (
 	RequestPrefix = "@req"  // pages of the key's dedup table
@@ -123,9 +139,9 @@ const (
 // dedup page.
 const FirstRequestPage = RequestPrefix + "/000000000000"
 
-// DuePage is the name of the marker page of a key with changes that have not been delivered to a
+// OutboxPage is the name of the marker page of a key with changes that have not been delivered to a
 // feed yet. Like ActivePage, it makes the sweep restart the activation.
-const DuePage = HistoryPrefix + ".due"
+const OutboxPage = HistoryPrefix + ".due"
 
 // isActive reports whether pages contains ActivePage, that is, whether the actor has background
 // work.
@@ -134,10 +150,10 @@ func isActive(pages Pages) bool {
 	return active
 }
 
-// isDue reports whether pages contains DuePage, that is, whether the key has changes that a feed
+// hasOutbox reports whether pages contains OutboxPage, that is, whether the key has changes that a feed
 // has not received. Such a key must not be garbage-collected.
-func isDue(pages Pages) bool {
-	_, due := pages.Get(DuePage)
+func hasOutbox(pages Pages) bool {
+	_, due := pages.Get(OutboxPage)
 	return due
 }
 
@@ -256,19 +272,6 @@ func (p *Placement) where() string {
 		step = fmt.Sprintf(", step %s", steps[0])
 	}
 	return fmt.Sprintf("version %d%s, stage %s", p.Version, step, p.Stage)
-}
-
-// CopyMeta is the metadata of a copy: the highest epoch promised, and the stamp of its state.
-type CopyMeta struct {
-	Promised Epoch
-	Stamp    Stamp
-}
-
-// StoredCopy is one copy as a store keeps it.
-type StoredCopy struct {
-	Key   Key
-	Meta  CopyMeta
-	Pages []Page // sorted by name; a deleted key has only dedup and history pages
 }
 
 // Request is a message for an actor. It travels unchanged from the caller to the handler. The

@@ -8,7 +8,7 @@ import (
 // Before the first ring, no key has an owner. The caller is told that, also for a pinned key.
 func TestCallBeforeTheFirstRing(t *testing.T) {
 	for _, k := range []Key{{"t", "k"}, {"pinned", "k@a"}} {
-		s := newScene(1, func(string) *Saved { return nil })
+		s := newScene(1, func(string) *contents { return nil })
 		var got Result
 		s.on = func(_ string, x Effect) {
 			if x, ok := x.(*Reply); ok {

@@ -5,7 +5,7 @@ import "testing"
 // TestWaitingIsBounded has a watcher that would wait for a year. Its message is answered after
 // maxChangeWait, and no longer counts as held.
 func TestWaitingIsBounded(t *testing.T) {
-	s := newScene(1, func(string) *Saved { return nil })
+	s := newScene(1, func(string) *contents { return nil })
 	answered := Time(0)
 	s.on = func(id string, x Effect) {
 		switch x := x.(type) {
@@ -33,8 +33,8 @@ func TestWaitingIsBounded(t *testing.T) {
 
 // TestWatchersLeaveRoom lets as many watchers wait as may. There is room for another message then.
 func TestWatchersLeaveRoom(t *testing.T) {
-	s := newScene(1, func(string) *Saved { return nil })
-	s.cores["a"] = New(Config{Self: "a", Incarnation: 1, Boot: 1, Limits: Limits{Queued: 8}}, 0, nil)
+	s := newScene(1, func(string) *contents { return nil })
+	s.cores["a"] = newSingle(Config{Self: "a", Incarnation: 1, Boot: 1, Limits: Limits{Queued: 8}}, 0, nil)
 	codes := map[uint64]Code{}
 	s.on = func(id string, x Effect) {
 		switch x := x.(type) {
@@ -62,7 +62,7 @@ func TestWatchersLeaveRoom(t *testing.T) {
 // the message again does not shorten its wait.
 func TestNothingNewComesEarly(t *testing.T) {
 	const deadline = 4000 * ms
-	s := newScene(1, func(string) *Saved { return nil })
+	s := newScene(1, func(string) *contents { return nil })
 	answered, runs := Time(0), 0
 	s.on = func(id string, x Effect) {
 		switch x := x.(type) {

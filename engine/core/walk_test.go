@@ -1,7 +1,6 @@
 package core
 
 import (
-	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -9,59 +8,65 @@ import (
 	"chainmail/ring"
 )
 
-// TestSumsAreKept compares the stored sums of copies with newly computed ones. Before that, a
-// handoff has brought promises and states from several sources.
-func TestSumsAreKept(t *testing.T) {
-	s := newScene(4, aheadAtC)
-	s.run(2000*ms, map[Time]*Placement{
-		0:         s.placement(1, 6, 6, Stable, "abc", "abc", "", nil),
-		200 * ms:  s.placement(2, 7, 7, Copy, "abc", "abcd", "", nil),
-		1000 * ms: s.placement(3, 8, 7, Switch, "abc", "abcd", "", nil),
-	})
-	for _, id := range s.ids {
-		c, n := s.cores[id], 0
-		c.copies.slots.ascend(0, 0, func(x *slot) bool {
-			if n++; x.sum != sumCopy(x, x.promised()) {
-				t.Errorf("%s keeps another sum of %v", id, x.id)
-			}
-			return true
-		})
-		if n == 0 {
-			t.Errorf("%s has no copies", id)
+// TestDigestsFindEveryDifference lets a receiver pull from a source whose copies differ in a few keys.
+// The source must list all of those, and few others.
+func TestDigestsFindEveryDifference(t *testing.T) {
+	const keys = 5000
+	same, changed := manyCopies(keys), manyCopies(keys+1)
+	differing := []Key{changed.Copies[keys].Key, changed.Copies[1].Key, changed.Copies[2].Key}
+	changed.Copies[1].Meta.Promised.Number++
+	changed.Copies[2].Meta.Stamp.Seq++
+	a, b := newSingle(Config{Self: "a", Incarnation: 1}, 0, changed), newSingle(Config{Self: "b", Incarnation: 1}, 0, same)
+	a.cluster.enter(joinOfB(0))
+	b.cluster.enter(joinOfB(0))
+	listed, src := map[Key]bool{}, &reading{id: "a"}
+	for ans := (Pulled{}); !ans.Done; src.from = ans.To + 1 {
+		ans = Pulled{}
+		a.source.pullRange("b", &Pull{Mode: PullCopy, From: src.from, Digests: b.receiver.digests(&session{mode: PullCopy}, src)}, &ans)
+		for _, e := range ans.Entries {
+			listed[e.Key] = true
 		}
+	}
+	for _, k := range differing {
+		if !listed[k] {
+			t.Errorf("%s differs, and is not listed", k)
+		}
+	}
+	if maximum := len(differing)*pullEntries/digestsPerAnswer + 1; len(listed) > maximum {
+		t.Errorf("got %d entries, want at most %d", len(listed), maximum)
 	}
 }
 
-// TestBucketSums compares the sums of buckets with those of their single copies, after copies have
-// come, changed and gone.
-func TestBucketSums(t *testing.T) {
-	s, r := newScene(4, func(string) *Saved { return nil }), rand.New(rand.NewPCG(1, 2))
+// TestRangeWalkVisitsEachCopyOnce walks in parts of any size over types with different replica counts.
+func TestRangeWalkVisitsEachCopyOnce(t *testing.T) {
+	have := manyCopies(3000)
+	for i := range 300 {
+		have.Copies[i].Key.Type = "wide"
+	}
+	s := newScene(5, func(string) *contents { return have })
 	c := s.cores["a"]
-	s.step("a", 0, &PlacementChanged{Placement: s.placement(1, 7, 7, Copy, "abc", "abcd", "", map[string]int{"": 2})})
-	for i := range uint64(30_000) {
-		x, e := c.copies.slot(Key{"t", fmt.Sprint(r.IntN(10_000))}), Epoch{Version: 5, Number: i + 1, Member: "b"}
-		switch r.IntN(4) {
-		case 0:
-			c.copies.drop(x)
-		case 1:
-			c.copies.promise(x, e)
-		default:
-			c.copies.install(x, e, Stamp{e, 1}, nil)
+	c.cluster.enter(s.placement(1, 5, 0, Stable, "abcde", "abcde", "", map[string]int{"": 1, "wide": 2}))
+	var want []Key
+	for _, x := range c.Snapshot() {
+		if c.cluster.placeKey(x.Key.Token(), x.Key).inBase {
+			want = append(want, x.Key)
 		}
 	}
-	for _, c.copies.floor = range []Epoch{{}, {Version: 5, Number: 20_000}} {
-		for b := range c.copies.slots.buckets {
-			from := c.copies.slots.leafStart(b, r.IntN(4), 8)
-			var want uint64
-			c.copies.slots.ascend(from, 0, func(x *slot) bool {
-				if c.copies.slots.bucketOf(x.token) == b && needs(c.cluster.place(x), "a", "d", PullCopy) {
-					want += sumCopy(x, c.copies.effective(x))
-				}
-				return c.copies.slots.bucketOf(x.token) == b
-			})
-			if got := c.copies.sum(c.cluster, b, from, "a", "d", PullCopy); got != want {
-				t.Fatalf("bucket %d from %x with floor %v has the sum %x, want %x", b, from, c.copies.floor, got, want)
-			}
+	for _, budget := range []int{1, 7, 100, 10_000} {
+		var got []Key
+		w := rangeWalk{to: lastToken, budget: budget,
+			wants: func(p *placed, _ ring.Token) bool { return p.inBase },
+			visit: func(e *Entry, _ *placed) bool { got = append(got, e.Key); return len(got)%5 != 0 },
+		}
+		c.storage().reads = 0
+		for done := false; !done; {
+			w.from, done = w.run(c.cluster, c.copies)
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("budget %d: got %d copies, want %d", budget, len(got), len(want))
+		}
+		if reads := c.storage().reads; budget > 100 && reads > len(have.Copies)*2/3 {
+			t.Errorf("budget %d: %d of %d copies were read for %d", budget, reads, len(have.Copies), len(want))
 		}
 	}
 }
@@ -71,7 +76,7 @@ func TestBucketSums(t *testing.T) {
 func TestArcsAreCached(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for _, vnodes := range []int{1, 8, maxArcs} {
-		s := newScene(5, func(string) *Saved { return nil })
+		s := newScene(5, func(string) *contents { return nil })
 		c := s.cores["a"]
 		for i, rings := range [][2]string{{"abc", "abc"}, {"abc", "abcd"}, {"abcd", "bcd"}, {"bcd", "bcde"}} {
 			n := uint64(i + 1)
@@ -98,7 +103,7 @@ func TestArcsAreCached(t *testing.T) {
 // TestJoinSweepsOnce checks that a sweep begins again when a step ends, and not at the stages
 // before.
 func TestJoinSweepsOnce(t *testing.T) {
-	s := newScene(4, func(string) *Saved { return nil })
+	s := newScene(4, func(string) *contents { return nil })
 	c := s.cores["a"]
 	for i, x := range []struct {
 		placement *Placement

@@ -73,12 +73,8 @@ func (o *owner) unannounced(a *activation, gen uint64) bool {
 // remind sends OutboxMethod to an activation that has undelivered changes, so that the runner
 // checks its outbox again. Otherwise the changes could stay there forever: the feed may have been
 // removed, or all copies of the feed may have been lost.
-func (o *owner) remind(s *slot) {
-	if !o.cluster.hadFeeds || s.act == nil || !isDue(s.act.pages) {
-		return
-	}
-	a := o.renewed(s.act.id)
-	if a != nil && a.ending == "" && len(a.mailbox) == 0 && o.env.total.below(o.env.cfg.Limits.Queued) {
-		o.tell(a, OutboxMethod)
+func (o *owner) remind(a *activation) {
+	if o.cluster.hadFeeds && hasOutbox(a.pages) {
+		o.tellIfFree(a, OutboxMethod)
 	}
 }

@@ -6,7 +6,7 @@ import "testing"
 // not know it yet. What it writes without telling the feed must not be acknowledged.
 func TestOwnerThatDoesNotKnowTheFeed(t *testing.T) {
 	key, counts := Key{"t", "k"}, map[string]int{"": 3}
-	s := newScene(3, func(string) *Saved { return nil })
+	s := newScene(3, func(string) *contents { return nil })
 	codes := map[uint64]Code{}
 	s.on = func(id string, x Effect) {
 		switch x := x.(type) {

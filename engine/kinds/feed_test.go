@@ -187,7 +187,7 @@ func TestFeed(t *testing.T) {
 			if seen[name] != len(k.states) {
 				t.Errorf("%d of %d changes of %s were seen", seen[name], len(k.states), name)
 			}
-			if _, due := k.pages[core.DuePage]; due {
+			if _, due := k.pages[core.OutboxPage]; due {
 				t.Errorf("%s is due", name)
 			}
 		}

@@ -85,11 +85,11 @@ func announce(e *core.Execute, x *core.Executed, names []string) (tell bool) {
 	return tell
 }
 
-// markDue sets or removes core.DuePage. It also deletes the outboxes of feeds that have ended,
+// markDue sets or removes core.OutboxPage. It also deletes the outboxes of feeds that have ended,
 // because their budget now belongs to the other feeds and the history.
 func markDue(e *core.Execute, x *core.Executed, due bool) {
-	if _, was := e.State.Get(core.DuePage); was != due {
-		x.Changes = append(x.Changes, core.Change{Name: core.DuePage, Delete: !due})
+	if _, was := e.State.Get(core.OutboxPage); was != due {
+		x.Changes = append(x.Changes, core.Change{Name: core.OutboxPage, Delete: !due})
 	}
 	for p := range e.State.Under(outboxPrefix, "") {
 		if id, _ := strconv.ParseUint(p.Name[len(outboxPrefix):], 16, 64); !hasFeed(e, id) {

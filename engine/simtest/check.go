@@ -424,7 +424,7 @@ func (c *checks) placement(h *host, v *core.Placement) {
 	}
 }
 
-// kept checks that the copies on a member's disk match those in its memory. It does nothing while
+// kept checks that the copies on a member's disk match those that its cores read. It does nothing while
 // the member is down or paused, or has pending effects.
 func (c *checks) kept(h *host) {
 	if !h.up() || h.syncing || len(h.out) > 0 || c.s.now < h.awake {
@@ -432,7 +432,7 @@ func (c *checks) kept(h *host) {
 	}
 	n := 0
 	for k := range h.disk.records {
-		if k.Type != "@core" {
+		if k.Type != core.MarkType {
 			n++
 		}
 	}
@@ -481,7 +481,7 @@ func (c *checks) bounded(h *host, m core.Message) {
 		if !b.Done && b.Code == core.CodeOK {
 			c.s.reach("pull-cut")
 		}
-		entries, bytes, maximum = cmp.Or(z.PullEntries, 256)+1, cmp.Or(z.PullBytes, 256<<10), len(b.Entries)
+		entries, bytes, maximum = cmp.Or(z.PullEntries, 256)+2, cmp.Or(z.PullBytes, 256<<10), len(b.Entries) // 2 floors
 	case *core.Fetched:
 		if len(b.Rest) > 0 {
 			c.s.reach("fetch-cut")
@@ -495,7 +495,7 @@ func (c *checks) bounded(h *host, m core.Message) {
 	weight := 0
 	es := entriesOf(m.Body)
 	for _, e := range es[:max(0, len(es)-1)] {
-		if e.Key != (core.Key{}) && e.Key.Type != "@core" { // the others stand for keys without a copy
+		if e.Key != (core.Key{}) && e.Key.Type != core.MarkType { // the others stand for keys without a copy
 			weight += entryWeight + weigh(e.Pages)
 		}
 	}
@@ -545,6 +545,9 @@ func (c *checks) placed(old, p *membership.Placement) {
 func (c *checks) final() {
 	for _, h := range c.s.hosts {
 		c.kept(h)
+		if h.up() {
+			c.indexed(h)
+		}
 	}
 	if c.s.o.Faults.Loss {
 		return

@@ -8,30 +8,24 @@ import (
 	"time"
 
 	"chainmail/engine/core"
+	"chainmail/engine/store"
 )
 
 // disk is what a member has stored. In memory mode it lives only as long as the process.
 type disk struct {
 	placement *core.Placement
-	records   map[core.Key]core.StoredCopy
+	backend   *store.Memory                // what the member reads
+	records   map[core.Key]core.StoredCopy // the same copies for the checks, kept by disk.put
 	starts    []uint64
-	shards    int  // number of shards
-	inFiles   bool // host.files has the same content
+	shards    int // number of shards
 }
 
 func (d *disk) clone() disk {
-	return disk{d.placement, maps.Clone(d.records), d.starts, d.shards, false}
+	return disk{d.placement, d.backend.Clone(), maps.Clone(d.records), d.starts, d.shards}
 }
 
-func newDisk(shards int) disk { return disk{records: map[core.Key]core.StoredCopy{}, shards: shards} }
-
-// saved returns the data that a start reads back, in the order of the keys.
-func (d *disk) saved() *core.Saved {
-	out := &core.Saved{Placement: d.placement, Stocks: make([]core.Stock, d.shards)}
-	for _, k := range slices.SortedFunc(maps.Keys(d.records), compareKeys) {
-		out.Stocks[core.ShardOf(k, d.shards)].Add(0, d.records[k])
-	}
-	return out
+func newDisk(shards int) disk {
+	return disk{backend: store.NewMemory(), records: map[core.Key]core.StoredCopy{}, shards: shards}
 }
 
 // damaged reports whether a page does not match its checksum. A store with such a page is not
@@ -96,7 +90,6 @@ func (h *host) open() {
 	if bad {
 		h.disk, h.bent = newDisk(h.s.o.Cluster.Shards), false
 	}
-	h.openFiles()
 }
 
 // backup is a copy of a disk, made while the member was down.
@@ -134,16 +127,16 @@ func compareKeys(a, b core.Key) int {
 	return strings.Compare(a.Name, b.Name)
 }
 
-// mark returns the epoch in the internal "@core" record with the given name, for the shard of key
+// mark returns the epoch in the internal record with the given name, for the shard of key
 // k.
 func (d *disk) mark(name string, k core.Key) core.Epoch {
-	return d.records[core.MarkOf(core.Key{Type: "@core", Name: name}, core.ShardOf(k, d.shards), d.shards)].Meta.Promised
+	return d.records[core.MarkOf(core.Key{Type: core.MarkType, Name: name}, core.ShardOf(k, d.shards))].Meta.Promised
 }
 
 // floored reports whether the disk has an epoch floor, which is a promise for all keys of a shard.
 func (d *disk) floored() bool {
 	for k := range d.records {
-		if k.Type == "@core" && strings.HasPrefix(k.Name, "floor") {
+		if k.Type == core.MarkType && strings.HasPrefix(k.Name, "floor") {
 			return true
 		}
 	}
@@ -167,7 +160,7 @@ func (d *disk) promise(k core.Key) core.Epoch {
 // put applies one change of a copy and returns the copy before and after the change.
 func (d *disk) put(p *core.Put) (before, after core.StoredCopy) {
 	before = d.records[p.Key]
-	if p.Drop {
+	if !p.After.Exists {
 		delete(d.records, p.Key)
 		return before, core.StoredCopy{Key: p.Key}
 	}
@@ -181,16 +174,16 @@ func (d *disk) put(p *core.Put) (before, after core.StoredCopy) {
 	find := func(name string) (int, bool) {
 		return sort.Find(len(pages), func(i int) int { return strings.Compare(name, pages[i].Name) })
 	}
+	for _, name := range p.Removed {
+		if i, ok := find(name); ok {
+			pages = slices.Delete(pages, i, i+1)
+		}
+	}
 	for _, pg := range p.Pages {
 		if i, ok := find(pg.Name); ok {
 			pages[i] = pg
 		} else {
 			pages = slices.Insert(pages, i, pg)
-		}
-	}
-	for _, name := range p.Removed {
-		if i, ok := find(name); ok {
-			pages = slices.Delete(pages, i, i+1)
 		}
 	}
 	after = core.StoredCopy{Key: p.Key, Meta: p.Meta, Pages: pages}
@@ -204,10 +197,10 @@ func (h *host) persist(p *core.Persist) {
 	delete(h.by, p)
 	if p.Placement != nil && h.joint.Passes(h.s.now, p) {
 		h.s.checks.placement(h, p.Placement)
-		h.disk.placement, h.files.placement = p.Placement, p.Placement
+		h.disk.placement = p.Placement
 	}
+	h.storage.write(p.Puts)
 	for i := range p.Puts {
-		h.files.add(p.Puts[i])
 		before, after := h.disk.put(&p.Puts[i])
 		h.s.checks.put(h, &p.Puts[i], by, before, after)
 	}
@@ -280,10 +273,10 @@ func (h *host) torn(d time.Duration) {
 	}
 }
 
-// tear decides which unsynced changes survive a crash, persists them, and returns the lost ones. A
+// tear decides which unsynced changes survive a crash, and persists them. A
 // store persists all of them or none (store.Store). The core requires only that earlier changes
 // become durable before later ones, so with Disk.Pieces any prefix may survive.
-func (h *host) tear() (lost []*core.Persist) {
+func (h *host) tear() {
 	var puts []*core.Persist // with one change each
 	for _, e := range h.unsynced {
 		p, ok := e.(*core.Persist)
@@ -298,7 +291,7 @@ func (h *host) tear() (lost []*core.Persist) {
 		}
 	}
 	if len(puts) == 0 {
-		return nil
+		return
 	}
 	n := len(puts) * h.s.rand.IntN(2)
 	if h.s.o.Disk.Pieces {
@@ -312,7 +305,6 @@ func (h *host) tear() (lost []*core.Persist) {
 	for _, p := range puts[:n] {
 		h.persist(p)
 	}
-	return puts[n:]
 }
 
 // part records that p, which was split off from the Persist of, was created under the same
@@ -334,7 +326,6 @@ func (h *host) doAll(batch []core.Effect) {
 			h.s.checks.sent(h, e.Msg)
 		}
 	}
-	h.syncFiles()
 	run := h.run
 	for _, e := range batch {
 		if h.run == run { // an earlier effect may have ended the process

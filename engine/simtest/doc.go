@@ -26,8 +26,8 @@
 //   - each call is answered exactly once, by its deadline;
 //   - messages from one member to a key are executed in arrival order.
 //
-// In some runs the members also write to the production store (files.go). Crashes then tear its
-// WAL records and interrupt its checkpoints. Each restart must read back exactly what was synced.
+// The members use the production store on a backend in memory (storage.go). Their caches mostly hold 1
+// to 8 keys for each shard, so that every path meets a miss. In some runs, reads fail.
 //
 // The history of each key is checked for linearizability (history.go). For append-only lists this
 // needs no search. Short list histories, and the histories of all other actors, are checked with

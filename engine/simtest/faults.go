@@ -14,7 +14,7 @@ var faultKinds = []string{
 	"abort", "ambush", "apart", "behind", "belief", "blind", "bloc", "clog", "crash", "cut", "dead", "delay",
 	"double", "echo", "exile", "flip-disk", "flip-page", "gone", "hold", "isolation", "lacking-type", "late-shard",
 	"log-double", "log-late", "log-lost", "log-skip", "loss", "lost", "mark", "outage", "pause", "put-back",
-	"recount", "release", "sharp", "stall", "torn", "torn-record", "twin", "unsynced", "wipe",
+	"read-error", "recount", "release", "sharp", "stall", "torn", "twin", "unsynced", "wipe",
 }
 
 // fault counts a fault.
@@ -23,7 +23,7 @@ func (s *Sim) fault(kind string) { s.Faults[kind]++ }
 // reachKinds lists the coverage points: rare situations that the runs must reach, by the names
 // under which they are counted.
 var reachKinds = []string{
-	"drain", "farewell", "feed-gone", "fetch-cut", "floor-restored", "followed", "wal-read", "left", "local-read",
+	"drain", "evicted", "farewell", "feed-gone", "fetch-cut", "floor-restored", "followed", "left", "load", "local-read",
 	"overload", "passed-on", "compacted", "pull-cut", "together", "too-large", "watched", "write-to-all",
 }
 

@@ -15,7 +15,8 @@ import (
 // members send to feeds.
 type feeds struct {
 	all   []*follower
-	due   map[dueAt]bool // notifications in flight; true: must be sent once more
+	due   map[dueAt]bool // pending notifications; true: must be sent once more
+	busy  map[dueAt]bool // processes with a call to a feed in flight; the key is not set
 	bytes map[uint64]int // bytes delivered to each feed; inflated if changes were lost
 }
 
@@ -34,7 +35,7 @@ func (s *Sim) follow() {
 	if s.o.Load.Follow == 0 {
 		return
 	}
-	s.feeds.due, s.feeds.bytes = map[dueAt]bool{}, map[uint64]int{}
+	s.feeds.due, s.feeds.busy, s.feeds.bytes = map[dueAt]bool{}, map[dueAt]bool{}, map[uint64]int{}
 	for range s.o.Load.Follow {
 		f := &follower{s: s}
 		s.feeds.all = append(s.feeds.all, f)
@@ -118,8 +119,16 @@ func (h *host) tell(at dueAt, w core.Watched) {
 		delete(s.feeds.due, at)
 		return
 	}
-	s.feeds.due[at] = false
+	// As in production, a process makes one such call at a time. With one for each key, the feed could be
+	// so overloaded that all calls time out, and are repeated forever.
+	sender := dueAt{host: at.host, run: at.run, feed: at.feed}
+	if s.feeds.busy[sender] {
+		s.after(s.between(tickEvery, 5*tickEvery), func() { h.tell(at, w) })
+		return
+	}
+	s.feeds.due[at], s.feeds.busy[sender] = false, true
 	s.invoke(h, &op{key: w.Feed(), method: kinds.FeedDue, body: kinds.AppendDue(nil, at.key.Name), then: func(r core.Result) {
+		delete(s.feeds.busy, sender)
 		if r.Code == core.CodeOK && !s.feeds.due[at] {
 			delete(s.feeds.due, at)
 			return
@@ -425,7 +434,7 @@ func (s *Sim) due() string {
 	for _, h := range s.hosts {
 		for _, r := range h.disk.records {
 			for _, p := range r.Pages {
-				if p.Name == core.DuePage {
+				if p.Name == core.OutboxPage {
 					return fmt.Sprintf("%s holds changes of %s that a feed lacks", h.id, r.Key)
 				}
 			}

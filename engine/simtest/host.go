@@ -33,7 +33,7 @@ type host struct {
 	witness
 
 	disk        disk
-	files       files
+	storage     *storage
 	batches     []*envelope                       // batches of messages that are not sent yet
 	out         []core.Effect                     // effects that are not carried out yet
 	by          map[*core.Persist]*core.Placement // placement under which each Persist in out was made
@@ -108,25 +108,23 @@ func (h *host) start() {
 	h.open()
 	h.backUp()
 	h.boot++
-	var saved *core.Saved
 	if h.inc == 0 {
 		h.inc = 1 + h.s.rand.Uint64N(1<<40)
 		h.must = h.s.checks.answeredStamps()
 		h.boot, h.stale = 1, false
-	} else {
-		saved = h.disk.saved()
-		if h.disk.floored() {
-			h.s.reach("floor-restored")
-		}
+	} else if h.disk.floored() {
+		h.s.reach("floor-restored")
 	}
+	var saved core.Saved
+	h.storage, saved = h.openStorage()
 	h.disk.starts = store.NextStarts(h.disk.starts, h.process(), h.id, h.inc, h.disk.placement)
 	o := h.s.o.Cluster
 	h.joint = core.NewAggregator(o.Shards)
 	h.cores = h.build()(core.Config{
-		Self: h.id, Incarnation: h.inc, Boot: h.boot, Start: h.process(), Durable: true, Instant: !o.Durable,
+		Self: h.id, Incarnation: h.inc, Boot: h.boot, Start: h.process(), Durable: o.Durable,
 		Types: withFeeds, Limits: o.Limits, Sizes: o.Sizes,
-		PurgeAfter: o.PurgeAfter, SweepEvery: o.SweepEvery, RestAfter: restAfter,
-	}, o.Shards, h.s.now, saved)
+		PurgeAfter: o.PurgeAfter, SweepEvery: o.SweepEvery,
+	}, o.Shards, h.s.now, h.storage, saved)
 	h.seen, h.awake, h.stalled = 0, 0, 0
 	h.calls = 0
 	h.queue, h.late, h.out, h.syncing, h.unsynced = nil, late{}, nil, false, nil
@@ -138,7 +136,8 @@ func (h *host) start() {
 	var tick func()
 	tick = func() {
 		if h.run == run && h.up() {
-			h.step(&core.Tick{Busy: h.s.o.Load.Busy && h.s.chance(1-1.0/core.Shards)})
+			h.storage.flush()
+			h.step(&core.Tick{Busy: h.s.o.Load.Busy && h.s.chance(1-1.0/core.Shards), Wall: uint64(h.s.now)})
 			h.s.after(tickEvery, tick)
 		}
 	}
@@ -201,10 +200,6 @@ func (h *host) reads(cluster int) bool {
 	return false
 }
 
-// restAfter is the time without changes after which a copy is packed to save memory. It is short,
-// so that copies are packed and unpacked all the time.
-const restAfter = 50 * time.Millisecond
-
 // registerAgain is how often a process checks whether the placement still lists it.
 const registerAgain = 200 * time.Millisecond
 
@@ -260,9 +255,12 @@ func (h *host) starting() bool {
 // too.
 func (h *host) crash(wipe bool) {
 	h.s.trace.add(h.s.now, "%s crashes, wiped %v", h.id, wipe)
+	if h.up() {
+		h.storage.flush() // some faults keep even a store in memory, which must then match h.disk.records
+	}
 	h.cores = nil
 	h.run++
-	h.crashFiles(h.tear())
+	h.tear()
 	h.unsynced, h.out, h.batches = nil, nil, nil
 	if wipe {
 		h.inc, h.disk, h.stale = 0, newDisk(h.s.o.Cluster.Shards), false
@@ -305,10 +303,16 @@ func (h *host) step(in core.Input) {
 // stepShard gives an input to the core of one shard.
 func (h *host) stepShard(i int, in core.Input) {
 	n := len(h.out)
+	h.storage.stepping = true
 	h.out = h.cores[i].Step(h.s.now, in, h.out)
+	h.storage.stepping = false
 	for _, e := range h.out[n:] {
-		if p, ok := e.(*core.Persist); ok {
-			h.by[p] = h.cores[i].Placement()
+		switch e := e.(type) {
+		case *core.Persist:
+			h.by[e] = h.cores[i].Placement()
+		case *core.ReadFailed:
+			h.readFailed(e)
+			return
 		}
 	}
 	h.s.checks.stepped(h)
@@ -394,6 +398,8 @@ func (h *host) do(e core.Effect) {
 			check()
 			h.step(done)
 		})
+	case *core.Load:
+		h.load(e)
 	case *core.Report:
 		s.log.report(h, e)
 	case *core.WantPlacement:
@@ -404,6 +410,9 @@ func (h *host) do(e core.Effect) {
 		s.trace.add(s.now, "%s note %s %s %s %s", h.id, e.What, e.Key, e.Peer, e.Text)
 	case *core.Ended:
 		s.trace.add(s.now, "%s ended %s %s", h.id, e.Key, e.Reason)
+		if e.Reason == "evicted" {
+			s.reach("evicted")
+		}
 		if x := h.shown[e.Key]; x != nil && x.activation == e.Activation {
 			delete(h.shown, e.Key)
 		}

@@ -225,7 +225,7 @@ const bulkStraggles = 10
 
 func (n *network) straggles(b core.Body) float64 {
 	switch b.(type) {
-	case *core.Pull, *core.Pulled, *core.Fetch, *core.Fetched, *core.Offer, *core.Offered:
+	case *core.Pull, *core.Pulled, *core.Fetch, *core.Fetched, *core.Compare, *core.Compared, *core.Offer, *core.Offered:
 		return bulkStraggles * n.s.o.Net.Stragglers
 	}
 	return n.s.o.Net.Stragglers
@@ -317,7 +317,7 @@ func describeBody(b core.Body) string {
 	case *core.Confirmed:
 		return fmt.Sprintf("confirmed %s %s promised %s op %x", b.Key, b.Code, b.Promised, b.Op)
 	case *core.Pull:
-		return fmt.Sprintf("pull %d mode %d from %x since %d one %v %s", b.Session, b.Mode, uint64(b.From), b.Since, b.One, b.Key)
+		return fmt.Sprintf("pull %d mode %d from %x digests %d one %v %s", b.Session, b.Mode, uint64(b.From), len(b.Digests), b.One, b.Key)
 	case *core.NewPlacement:
 		return "newview " + b.Placement.String()
 	case *core.Purge:
@@ -345,6 +345,10 @@ func describeBulk(b core.Body) string {
 		return fmt.Sprintf("fetch %d %v", b.Session, b.Keys)
 	case *core.Fetched:
 		return fmt.Sprintf("fetched %d rest %v", b.Session, b.Rest) + entries(b.Entries)
+	case *core.Compare:
+		return fmt.Sprintf("compare %x from %x digests %d", b.Seq, b.From, len(b.Digests))
+	case *core.Compared:
+		return fmt.Sprintf("compared %x differs %v", b.Seq, b.Differs)
 	case *core.Offer:
 		return "offer" + entries(b.Entries)
 	case *core.Offered:

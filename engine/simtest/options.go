@@ -121,10 +121,8 @@ type Disk struct {
 	Torn   float64       // fraction of syncs in which the member crashes
 	// Pieces lets an interrupted sync persist only a prefix of its changes. Otherwise it persists
 	// all or none of them, as a store's Apply does.
-	Pieces bool
-	// WAL is the size of a WAL file in sectors. If it is not 0, members also write to the
-	// production store, on real files.
-	WAL int
+	Pieces     bool
+	ReadErrors float64 // fraction of reads and of scanned entries that fail
 }
 
 // Faults describes what happens to members and to the cluster.
@@ -274,10 +272,11 @@ func Draw(seed uint64) Options {
 			o.Cluster.Limits.Queued += 16 // watchers and workers wait at their feeds
 		}
 	}
-	if r.IntN(6) == 0 {
-		o.Disk.WAL = 16 << r.IntN(7)
-	}
 	o.Load.Busy = r.IntN(8) == 0
+	o.Disk.ReadErrors = r.rate(0.3, 0.01)
+	if r.IntN(8) > 0 {
+		o.Cluster.Sizes.CacheEntries = 1 + r.IntN(8)
+	}
 	return o
 }
 
@@ -513,14 +512,15 @@ var faultSwitches = []struct {
 	{"acts", func(o *Options) { o.Cluster.Acts = 0 }},
 	{"others", func(o *Options) { o.Load.Others = false }},
 	{"limits", func(o *Options) { o.Cluster.Limits = core.Limits{} }},
-	{"sizes", func(o *Options) { o.Cluster.Sizes = core.Sizes{} }},
+	{"sizes", func(o *Options) { o.Cluster.Sizes = core.Sizes{CacheEntries: o.Cluster.Sizes.CacheEntries} }},
 	{"bodies", func(o *Options) { o.Load.Body = 0 }},
 	{"extra", func(o *Options) { o.Load.Extra = false }},
 	{"dead", func(o *Options) { o.Faults.Dead = false }},
 	{"gone", func(o *Options) { o.Faults.Gone = false }},
 	{"drains", func(o *Options) { o.Faults.Drains = 0 }},
 	{"rate", func(o *Options) { o.Cluster.Rate, o.Cluster.Streams = 0, 0 }},
-	{"wal", func(o *Options) { o.Disk.WAL = 0 }},
+	{"readerrors", func(o *Options) { o.Disk.ReadErrors = 0 }},
+	{"cache", func(o *Options) { o.Cluster.Sizes.CacheEntries = 0 }},
 	{"shards", func(o *Options) { o.Cluster.Shards = 1 }},
 	{"zones", func(o *Options) { o.Cluster.Zones = 0 }},
 	{"weights", func(o *Options) { o.Cluster.Weights = false }},

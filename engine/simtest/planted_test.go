@@ -431,7 +431,6 @@ func short(s string) string {
 // because the next new option changes its run. So each bug is planted again, and "make planted"
 // looks for a seed or runs a test that finds it now.
 var found = []struct{ plant, what string }{
-	{"since-of-another-run", "a source that had lost its memory was asked for what changed since a number of the run before"},
 	{"older-store", "a disk of an earlier start was taken for the newest one when its member had been started twice without a leader"},
 	{"reads-unknown", "a read whose write-back was fenced was of unknown outcome"},
 	{"discard-promises", "a member that came back to a key's replicas counted with its old promise, " +
@@ -441,8 +440,6 @@ var found = []struct{ plant, what string }{
 		"its owner had crashed before its own write was durable, and was back before anybody had noticed"},
 	{"later-ring-counts", "an owner wrote without end what a member of a later ring alone lacked, while a change was stuck"},
 	{"refill-not-restarted", "what a source had answered a member without memory counted for keys that the source had gained since"},
-	{"stayers-by-copy-pass", "a member that gained some ranges and kept others, whose set shrank, " +
-		"compared the latter only as far as they were new"},
 	{"runs-meet", "a run of a member that went beyond another's epochs met those of its own next run"},
 }
 

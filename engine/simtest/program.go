@@ -21,7 +21,7 @@ type program interface {
 }
 
 // newShards is the signature of core.NewShards in either build.
-type newShards func(cfg core.Config, shards int, now core.Time, saved *core.Saved) []program
+type newShards func(cfg core.Config, shards int, now core.Time, storage core.Storage, saved core.Saved) []program
 
 // older is the older build that members may run with Faults.Upgrades. TestUpgrades checks it out
 // from git, and recompiles the simulator with testdata/older.go, which sets this variable.
@@ -34,8 +34,8 @@ func (h *host) build() newShards {
 	if h.member.Supports == older.supports {
 		return older.build
 	}
-	return func(cfg core.Config, shards int, now core.Time, saved *core.Saved) (all []program) {
-		for _, c := range core.NewShards(cfg, shards, now, saved) {
+	return func(cfg core.Config, shards int, now core.Time, storage core.Storage, saved core.Saved) (all []program) {
+		for _, c := range core.NewShards(cfg, shards, now, storage, saved) {
 			all = append(all, c)
 		}
 		return all

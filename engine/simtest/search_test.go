@@ -1,6 +1,7 @@
 package simtest
 
 import (
+	"context"
 	"encoding/binary"
 	"fmt"
 	"maps"
@@ -10,6 +11,7 @@ import (
 
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
+	"chainmail/engine/store"
 	"chainmail/internal/bridge"
 	"chainmail/ring"
 )
@@ -180,10 +182,17 @@ func newWorld(p *plot, key core.Key) *world {
 	w.apply(membership.Command{Change: &membership.ChangeCommand{Add: p.start}})
 	w.queue = nil
 	for _, x := range w.players {
-		x.core = core.New(core.Config{Self: x.id, Incarnation: x.inc, Boot: 1}, 0, nil)
+		x.core = x.newCore(0)
 		w.give(x, &core.PlacementChanged{Placement: w.placement}, 1)
 	}
 	return w
+}
+
+// newCore returns a core with an empty store. The search ignores its Persists, so its copy stays pinned
+// in the cache.
+func (x *player) newCore(now core.Time) *core.Core {
+	empty, _, _ := store.Open(context.Background(), store.NewMemory(), store.Owner{}, 1)
+	return core.NewShards(core.Config{Self: x.id, Incarnation: x.inc, Boot: 1}, 1, now, empty, core.Saved{})[0]
 }
 
 var searchRing = ring.Params{Hash: ring.HashV1, VNodes: 4}
@@ -346,7 +355,7 @@ func (w *world) wipe(x *player) {
 	x.restarts++
 	seen := x.inc
 	x.inc += 100
-	x.core = core.New(core.Config{Self: x.id, Incarnation: x.inc, Boot: 1}, w.now, nil)
+	x.core = x.newCore(w.now)
 	x.given = fold(x.given, x.inc)
 	for _, id := range slices.Sorted(maps.Keys(w.calls)) {
 		if w.where[id] == x.id {
@@ -390,7 +399,8 @@ func (w *world) ways(p *parcel) []string {
 		switch in.Msg.Body.(type) {
 		case *core.Prepare, *core.Promise, *core.Accept, *core.Accepted, *core.Confirm, *core.Confirmed:
 			out = []string{"", "lost", "late " + one, "late " + two, "cut " + one}
-		case *core.Pull, *core.Pulled, *core.Fetched, *core.Offer, *core.Offered, *core.Purge, *core.Empty, *core.Emptied:
+		case *core.Pull, *core.Pulled, *core.Fetched, *core.Offer, *core.Offered, *core.Purge, *core.Empty, *core.Emptied,
+			*core.Compare, *core.Compared:
 			out = []string{"", "lost", "late " + one}
 		default:
 			return nil

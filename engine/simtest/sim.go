@@ -147,7 +147,6 @@ func (s *Sim) Run() (err error) {
 		}
 	}()
 	for _, h := range s.hosts {
-		defer h.removeFiles()
 		h.start()
 	}
 	s.log.bootstrap()

@@ -57,11 +57,11 @@ func damaged(h *host, of []core.Key) bool {
 // put checks one change of a copy on a member's disk. by is the placement under which the change
 // was made.
 func (c *checks) put(h *host, p *core.Put, by *core.Placement, before, after core.StoredCopy) {
-	if p.Key.Type == "@core" {
+	if p.Key.Type == core.MarkType {
 		return
 	}
-	purged := p.Drop && !hasState(before.Pages) && before.Meta.Promised.Less(h.disk.promise(p.Key))
-	if p.Drop && !purged {
+	purged := !p.After.Exists && !hasState(before.Pages) && before.Meta.Promised.Less(h.disk.promise(p.Key))
+	if !p.After.Exists && !purged {
 		c.s.trace.add(c.s.now, "%s drops %s %s", h.id, p.Key, before.Meta.Stamp)
 		c.dropped(h, by, before)
 		if k := c.keys[p.Key]; k != nil {
@@ -70,7 +70,7 @@ func (c *checks) put(h *host, p *core.Put, by *core.Placement, before, after cor
 	}
 	lower := after.Meta.Stamp.Less(before.Meta.Stamp)
 	switch {
-	case !p.Drop && after.Meta.Promised.Less(before.Meta.Promised):
+	case p.After.Exists && after.Meta.Promised.Less(before.Meta.Promised):
 		c.s.fail("%s took its promise for %s back from %s to %s", h.id, p.Key, before.Meta.Promised, after.Meta.Promised)
 	case lower && !after.Meta.Stamp.IsZero():
 		c.s.fail("%s put %s of %s in the place of %s", h.id, after.Meta.Stamp, p.Key, before.Meta.Stamp)

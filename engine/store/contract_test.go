@@ -2,7 +2,10 @@ package store_test
 
 import (
 	"context"
-	"path/filepath"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strings"
 	"testing"
 
 	"go.uber.org/goleak"
@@ -10,48 +13,133 @@ import (
 	"chainmail/engine/core"
 	"chainmail/engine/store"
 	"chainmail/engine/store/storetest"
-	"chainmail/internal/testenv"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func TestMemory(t *testing.T) {
-	storetest.Run(t, func(*testing.T) storetest.Open { return new(store.Memory).Open })
+// lasting is a Memory whose records outlive Close, as those of the other backends do.
+type lasting struct {
+	*store.Memory
+	place *place
 }
 
-func BenchmarkBolt(b *testing.B) {
-	path := filepath.Join(b.TempDir(), "copies.db")
-	storetest.Bench(b, func(o store.Owner) (store.Store, store.Start, error) { return store.OpenBolt(path, o) })
+// place has the records of a store while it is closed.
+type place struct {
+	records *store.Memory // nil while the store is open
 }
 
-// The contract also holds if the WAL is emptied after each change, so that all is in the bbolt
-// file.
-func TestCheckpointed(t *testing.T) {
-	testenv.SkipIfShort(t)
-	storetest.Run(t, func(t *testing.T) storetest.Open {
-		path := filepath.Join(t.TempDir(), "copies.db")
-		return func(o store.Owner) (store.Store, store.Start, error) {
-			b, start, err := store.OpenBolt(path, o)
-			if err != nil {
-				return nil, start, err
-			}
-			return settled{b}, start, nil
-		}
-	})
-}
-
-type settled struct{ *store.Bolt }
-
-func (s settled) Apply(ctx context.Context, puts []core.Put, placement *core.Placement) error {
-	if err := s.Bolt.Apply(ctx, puts, placement); err != nil {
-		return err
+func (p *place) open(store.Owner) (store.Backend, error) {
+	if p.records == nil {
+		return nil, store.ErrInUse
 	}
-	return s.Settle(ctx)
+	b := &lasting{p.records, p}
+	p.records = nil
+	return b, nil
 }
 
-func TestBolt(t *testing.T) {
-	storetest.Run(t, func(t *testing.T) storetest.Open {
-		path := filepath.Join(t.TempDir(), "sub", "copies.db")
-		return func(o store.Owner) (store.Store, store.Start, error) { return store.OpenBolt(path, o) }
+func (b *lasting) Close() error {
+	if b.place != nil {
+		b.place.records, b.place = b.Clone(), nil
+	}
+	return b.Memory.Close()
+}
+
+func (b *lasting) Archive(context.Context) error {
+	b.place.records, b.place = store.NewMemory(), nil
+	return b.Close()
+}
+
+func TestMemory(t *testing.T) {
+	storetest.Run(t, func(*testing.T) storetest.Open { return (&place{store.NewMemory()}).open })
+}
+
+func records(b store.Backend) (all []store.Op) {
+	b.Scan(nil, []byte{0xff}, func(key, value []byte) bool { all = append(all, store.Op{Key: key, Value: value}); return true })
+	return all
+}
+
+// filled returns the records of a store with small and large copies.
+func filled(t testing.TB) (*store.Memory, storetest.Model) {
+	p, want := &place{store.NewMemory()}, storetest.Model{}
+	s, _ := storetest.Open(p.open).Must(t)
+	r := rand.New(rand.NewPCG(1, 1))
+	for round := range uint64(12) {
+		if err := s.Apply(t.Context(), want.RandomPuts(r, round+1), &core.Placement{Revision: 1}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	s.Close()
+	return p.records, want
+}
+
+// TestRecordsKeepTheirFormat compares the records of one small and one large copy with known bytes.
+func TestRecordsKeepTheirFormat(t *testing.T) {
+	b, held := store.NewMemory(), storetest.Model{}
+	s, _ := storetest.Open(func(store.Owner) (store.Backend, error) { return b, nil }).Must(t)
+	large := storetest.Copy("l", strings.Repeat("x", 5000), 2)
+	large.Meta.Promised.Number, large.Changed = 7, 9
+	if err := s.Apply(t.Context(), []core.Put{held.Put(storetest.Copy("s", "x", 1)), held.Put(large)}, nil); err != nil {
+		t.Fatal(err)
+	}
+	got := ""
+	for _, op := range records(b)[1:] { // the identity has random numbers
+		got += fmt.Sprintf("%x %.24x\n", op.Key, op.Value)
+	}
+	const want = "00746f74616c73 0902af2801026b76028b27\n" + // totals
+		"0200928aa648e74f9e9c026b76016c76 010101016102756ca4348827787878787878787878787878\n" + // the page of l
+		"1000928aa648e74f9e9c6b7600016c 020101016102010701610901\n" + // the copy of l
+		"1000dd879fc68c8569d96b76000173 0101010161010001017600dcb6fea50178\n" + // the copy of s
+		"110000000000000000006b7600016c \n110000000000000000006b76000173 \n" // the index by name
+	if got != want {
+		t.Errorf("got\n%swant\n%s", got, want)
+	}
+}
+
+// TestCutRecordsAreDamage cuts each record short at many lengths. The store must report damage, and never
+// return other content.
+func TestCutRecordsAreDamage(t *testing.T) {
+	intact, want := filled(t)
+	for _, op := range records(intact) {
+		for n := 0; n < len(op.Value); n += 1 + n/16 {
+			b := intact.Clone()
+			b.Write(t.Context(), &store.Batch{Ops: []store.Op{{Key: op.Key, Value: op.Value[:n]}}})
+			s, _, err := store.Open(t.Context(), b, storetest.Owner, 1)
+			if err == nil {
+				err = want.Diff(s)
+			}
+			if !errors.Is(err, store.ErrDamaged) {
+				t.Fatalf("record %q with %d of %d bytes: got %v, want ErrDamaged", op.Key, n, len(op.Value), err)
+			}
+		}
+	}
+}
+
+// TestNothingIsLeftOfDroppedCopies checks that no page or index entry outlives its copy.
+func TestNothingIsLeftOfDroppedCopies(t *testing.T) {
+	b, held := filled(t)
+	s, _ := storetest.Open(func(store.Owner) (store.Backend, error) { return b, nil }).Must(t)
+	for k := range held {
+		if err := s.Apply(t.Context(), []core.Put{held.Put(core.StoredCopy{Key: k})}, nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if left := records(b); len(left) != 3 || s.Totals().Bytes != 0 {
+		t.Errorf("got %d live bytes and the records %q, want only the identity, the placement and the totals", s.Totals().Bytes, left)
+	}
+}
+
+// FuzzRecord replaces the value of one record. Reading the store may fail, but must not panic.
+func FuzzRecord(f *testing.F) {
+	intact, want := filled(f)
+	all := records(intact)
+	for i, op := range all {
+		f.Add(uint(i), op.Value)
+	}
+	f.Fuzz(func(t *testing.T, which uint, value []byte) {
+		b := intact.Clone()
+		b.Write(t.Context(), &store.Batch{Ops: []store.Op{{Key: all[which%uint(len(all))].Key, Value: value}}})
+		if s, _, err := store.Open(t.Context(), b, storetest.Owner, 1); err == nil {
+			want.Diff(s)
+		}
 	})
 }

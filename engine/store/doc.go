@@ -1,37 +1,36 @@
-// Package store persists the state that must survive a restart. Promises and pages are
-// durable when Apply returns, and opening the store again returns them. Each store belongs to one
-// incarnation of one member of one cluster. It counts its starts durably, so that no epoch is ever
-// used twice. Package storetest has the contract as a test, which runs against Memory, Bolt, and
-// the PostgreSQL store of package postgres.
+// Package store persists the state that must survive a restart: the copies of a member, their indexes
+// and the member's identity. A Store encodes them as records in a Backend, which is an ordered
+// key-value store. The backends are package pebble (the default), package postgres and Memory. Package
+// storetest has their contract as a test.
 //
-// A damaged or incomplete store is refused when it is opened, before anything in it is changed. The
-// error names the store, its member, the fault and the remedy. No data is ever discarded
-// automatically.
+// Each store belongs to one incarnation of one member of one cluster. It counts its starts durably, so
+// that no epoch is ever used twice. Never restore an older state of a store after its member has
+// continued to run: the member would break promises that it has made since. Wipe the store instead.
+// The member then begins a new incarnation, which does not count in quorums until it has filled.
 //
-// Never restore an older state of a store after its member has continued to run: the member would
-// break promises that it has made since. Wipe the store instead. The member then begins a new
-// incarnation, which does not count in quorums until it has filled.
+// Opening a store takes no longer when it has more copies, because they are read on demand. So damage
+// may be found only when a record is read. The read then fails, and the member stops. No data is ever
+// discarded automatically.
 //
-// Bolt is a bbolt file and a WAL. Each call of Apply appends one record to the WAL and
-// syncs it. In the background, checkpoints move the records to the bbolt file. The WAL is
-// overwritten only after that is durable. It consists of two files, whose format type wal
-// describes. When the store is opened, the records that the bbolt file lacks are applied to its
-// content in memory.
+// # Records
 //
-// The bbolt file has these buckets:
+//	key                                             value
+//	0 "identity"                                    JSON: format, owner, cluster, incarnation, starts
+//	0 "placement"                                   JSON
+//	0 "totals"                                      uptime, copies, bytes, types, and for each: name, keys, bytes
+//	1 name                                          a mark of the core, as a copy without pages
+//	2 shard (1) token (8) type name page            a page of a large copy, without its name
+//	16+index shard (1) position (8) type 0 1 name   the copy in core.ByToken; empty in the other indexes
 //
-//	meta    format (1 byte), member, cluster name, cluster, incarnation (8), boot (8), starts (8 each), view (JSON), checksum (8, 8),
-//	        WAL (first record that this file lacks (8), which file begins with it (1), next record at the last start or Close (8))
-//	copies  key -> promised epoch, stamp
-//	pages   key and page name -> stamp, CRC-32C over name and data (4), data
+//	copy   flags (1), stamp, [promised epoch], changed, number of pages, [pages]
+//	       flags: 1 the promise is the stamp's epoch, 2 the copy is large and its pages are records
+//	page   name, 0 if its stamp is that of the copy or else 1 and the stamp, CRC-32C (4), data
+//	epoch  version, number, member
+//	stamp  epoch, sequence number
 //
-// A key is the length and the bytes of its type, then of its name. An epoch is its version, its
-// number, and the length and the bytes of the member. A stamp is an epoch and a sequence number.
-// Numbers are unsigned varints unless a width is given. The checksum is the number of all other
-// entries and the sum of their FNV-1a hashes.
-//
-// bbolt maps its file and trusts its content. So the length, the meta pages and every page in use
-// are checked before bbolt opens the file. The checksums are verified afterwards.
+// Numbers are unsigned varints unless a width is given. Those with a width are big-endian. Strings and
+// data begin with their length, except in the keys of indexes, which must sort by type and name. A zero
+// byte in the type of such a key is followed by 255. In the record of a page, the stamp is always given.
 //
 // This package may change with every version.
 package store

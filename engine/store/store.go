@@ -2,71 +2,15 @@ package store
 
 import (
 	"context"
-	"crypto/rand"
-	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
-
-	"github.com/hashicorp/go-hclog"
+	"sync"
+	"sync/atomic"
 
 	"chainmail/engine/core"
 	"chainmail/internal/disk"
 )
-
-// Store persists the state of one member. Its methods may be called from any goroutine.
-//
-// After any error except ErrIdentity the member must stop, because it may have told others more
-// than the store holds. When the store is opened again, it has all changes of the failed call or
-// none of them.
-type Store interface {
-	// Apply makes changes durable before it returns: all of them, in their order, or none. If a put
-	// would lower a copy's promise or stamp, Apply changes nothing and returns ErrOlder. There are
-	// two exceptions: dropping a copy discards its promise and its stamp, and a Full put without
-	// pages discards its stamp.
-	//
-	// If ctx ends first, the outcome is unknown. Apply must not keep the list of puts.
-	Apply(ctx context.Context, puts []core.Put, placement *core.Placement) error
-	// Bind notes the cluster that the copies belong to. From then on, Bind returns ErrIdentity for
-	// any other cluster.
-	Bind(ctx context.Context, cluster string) error
-	// Archive moves the copies to where a person can look at them, and closes the store. When the
-	// store is opened again, it is empty and begins a new incarnation.
-	Archive(ctx context.Context) error
-	// Close ends the use of the store. It can be opened again.
-	Close() error
-}
-
-// Postgres opens stores in a PostgreSQL database. It is nil in a binary that does not import
-// package store/postgres, which sets it.
-var Postgres interface {
-	// Check returns an error if Open would refuse the DSN without asking the database.
-	Check(dsn string) error
-	Open(ctx context.Context, dsn string, owner Owner, log hclog.Logger) (Store, Start, error)
-}
-
-// Owner is the member that a store belongs to.
-type Owner struct {
-	ClusterName, Member string
-}
-
-func (o Owner) String() string {
-	return fmt.Sprintf("member %q of cluster %q", o.Member, o.ClusterName)
-}
-
-// Start is the content of a store when it is opened.
-type Start struct {
-	// ClusterID is the cluster that was passed to Bind, or "".
-	ClusterID string
-	// Incarnation stays the same until the store is wiped.
-	Incarnation uint64
-	// Boot is one higher at each open, durably, so that no epoch is ever used twice.
-	Boot uint64
-	// Starts has a random number for each start, beginning with the one that the saved placement
-	// lists. The last number is that of this start. See NextStarts.
-	Starts []uint64
-	Saved  *core.Saved // the copies, in any order, and the last placement
-}
 
 // Errors of stores. The text around them says what to do next.
 var (
@@ -76,74 +20,139 @@ var (
 	ErrFormat      = errors.New("store has an unknown format")
 	ErrDamaged     = disk.ErrDamaged
 	ErrNoSpace     = errors.New("no space left for the store")
-	ErrOlder       = errors.New("change is older than what the store holds")
 	ErrUnreachable = errors.New("store cannot be reached")
 	ErrClosed      = errors.New("store is closed")
 )
 
-// NewIncarnation returns a random number for an incarnation. It is never zero.
-func NewIncarnation() uint64 {
-	var b [8]byte
-	rand.Read(b[:])
-	return binary.BigEndian.Uint64(b[:]) | 1<<56
+// Store persists the state of one member. It implements core.Storage, and is safe for concurrent use.
+//
+// After any error except ErrIdentity the member must stop, because it may have told others more than
+// the store holds. When the store is opened again, it has all changes of the failed call or none.
+type Store struct {
+	backend Backend
+	shards  int
+	written [core.Shards]atomic.Uint64 // see Written
+	totals  atomic.Pointer[Totals]     // as of the last write
+
+	mu       sync.Mutex // held during a write; it guards the next fields
+	identity Identity
+	batch    Batch
 }
 
-// NewStart returns a random number for a start. It is never zero.
-func NewStart() uint64 { return NewIncarnation() }
+// Start is what a member reads from its store when it starts.
+type Start struct {
+	Identity
+	Saved core.Saved
+}
 
-// maxStartsKept is the maximum number of starts kept. A member that cannot register and is
-// restarted again and again exceeds it. Then the first number stays, because the Raft log may list
-// it, and so do the newest ones.
-const maxStartsKept = 4096
+// Open opens the store of a member in a backend, or creates it if the backend is empty. It counts the
+// start durably. shards is the number of the member's cores, which is core.Shards outside of tests.
+//
+// The Store owns the backend, which is closed if Open fails. Open returns ErrIdentity for the store of
+// another member, ErrFormat for that of another version, and ErrDamaged if it cannot be decoded.
+func Open(ctx context.Context, backend Backend, owner Owner, shards int) (*Store, Start, error) {
+	s := &Store{backend: backend, shards: shards}
+	start, err := s.begin(ctx, owner)
+	if err != nil {
+		backend.Close()
+		return nil, Start{}, s.explain("open", err)
+	}
+	return s, start, nil
+}
 
-// NextStarts returns the numbers of the starts that a store has to keep, with that of the new
-// start at the end. The Raft log may list any start from the one in the saved placement on. It
-// refuses a start whose store does not know the listed one: this detects a store that was restored
-// from an older state.
-func NextStarts(starts []uint64, fresh uint64, member string, incarnation uint64, v *core.Placement) []uint64 {
-	if v != nil {
-		if m, ok := v.Member(member); ok && m.Incarnation == incarnation {
-			starts = starts[max(0, slices.Index(starts, m.Start)):]
+func (s *Store) begin(ctx context.Context, owner Owner) (start Start, err error) {
+	if start.Identity, err = s.readIdentity(owner); err != nil {
+		return start, err
+	}
+	if _, err := s.readJSON(placementKey, &start.Saved.Placement); err != nil {
+		return start, err
+	}
+	totals, err := s.readTotals()
+	if err != nil {
+		return start, err
+	}
+	s.totals.Store(totals)
+	start.Saved.Uptime, start.Saved.HasCopies = totals.Uptime, totals.Copies > 0
+	start.Boot++
+	start.Starts = NextStarts(start.Starts, NewStart(), owner.Member, start.Incarnation, start.Saved.Placement)
+	return start, s.writeIdentity(ctx, start.Identity)
+}
+
+func (s *Store) readJSON(key []byte, into any) (found bool, err error) {
+	value, err := s.backend.Get(key)
+	if err != nil || value == nil {
+		return false, err
+	}
+	if err := json.Unmarshal(value, into); err != nil {
+		return true, fmt.Errorf("record %q: %w: %w", key[1:], ErrDamaged, err)
+	}
+	return true, nil
+}
+
+// Apply makes puts durable, together with their index entries and with placement unless that is nil.
+// It writes all of them or none. If ctx ends first, the outcome is unknown. It does not retain puts.
+func (s *Store) Apply(ctx context.Context, puts []core.Put, placement *core.Placement) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.batch.reset()
+	totals := s.Totals().clone()
+	for i := range puts {
+		s.encode(&puts[i])
+		totals.add(&puts[i])
+	}
+	if placement != nil {
+		value, err := json.Marshal(placement)
+		if err != nil {
+			return s.explain("write", err)
 		}
+		s.batch.set(placementKey, value)
 	}
-	if n := len(starts); n >= maxStartsKept {
-		starts = slices.Delete(slices.Clone(starts), 1, n-maxStartsKept+2)
+	if err := s.write(ctx, totals); err != nil {
+		return s.explain("write", err)
 	}
-	return append(slices.Clip(starts), fresh)
-}
-
-// AppendStarts encodes the numbers of starts, with 8 bytes each in big-endian order.
-func AppendStarts(dst []byte, starts []uint64) []byte {
-	for _, s := range starts {
-		dst = binary.BigEndian.AppendUint64(dst, s)
-	}
-	return dst
-}
-
-// ParseStarts decodes the output of AppendStarts. It returns ErrDamaged for anything else.
-func ParseStarts(b []byte) (starts []uint64, err error) {
-	if len(b)%8 != 0 {
-		return nil, fmt.Errorf("the list of starts has %d bytes, which is no multiple of 8: %w", len(b), ErrDamaged)
-	}
-	for ; len(b) > 0; b = b[8:] {
-		starts = append(starts, binary.BigEndian.Uint64(b))
-	}
-	return starts, nil
-}
-
-// Admissible returns ErrOlder if a put would lower the promise or the stamp of the copy that a
-// store holds, and nil otherwise.
-func Admissible(held core.CopyMeta, p *core.Put) error {
-	switch {
-	case p.Drop:
-		return nil
-	case p.Meta.Promised.Less(held.Promised):
-		return fmt.Errorf("key %s: promise %s would replace the newer %s: %w", p.Key.Hashed(), p.Meta.Promised, held.Promised, ErrOlder)
-	case p.Meta.Stamp.Less(held.Stamp) && !DropsPages(p):
-		return fmt.Errorf("key %s: stamp %s would replace the newer %s: %w", p.Key.Hashed(), p.Meta.Stamp, held.Stamp, ErrOlder)
+	for i := range puts {
+		if p := &puts[i]; p.Seq != 0 {
+			s.written[p.Shard].Store(p.Seq)
+		}
 	}
 	return nil
 }
 
-// DropsPages reports whether a put leaves only the promise of a copy.
-func DropsPages(p *core.Put) bool { return p.Full && len(p.Pages) == 0 && p.Meta.Stamp.IsZero() }
+// write writes s.batch and the totals that hold after it.
+func (s *Store) write(ctx context.Context, totals *Totals) error {
+	s.batch.set(totalsKey, totals.append(nil))
+	s.batch.LiveBytes = totals.Bytes
+	if err := s.backend.Write(ctx, &s.batch); err != nil {
+		return err
+	}
+	s.totals.Store(totals)
+	return nil
+}
+
+// Written implements core.Storage.
+func (s *Store) Written(shard int) uint64 { return s.written[shard].Load() }
+
+// Totals returns the counts as of the last Apply. The caller must not modify them.
+func (s *Store) Totals() *Totals { return s.totals.Load() }
+
+// Usage returns the resources that the backend uses.
+func (s *Store) Usage() Usage { return s.backend.Usage() }
+
+// Space returns the free space of the backend's file system.
+func (s *Store) Space() Space { return s.backend.Space() }
+
+// Archive moves the records to where a person can look at them, and closes the store. When the store
+// is opened again, it is empty and begins a new incarnation.
+func (s *Store) Archive(ctx context.Context) error {
+	return s.explain("archive", s.backend.Archive(ctx))
+}
+
+// Close closes the backend. Later calls return ErrClosed.
+func (s *Store) Close() error { return s.explain("close", s.backend.Close()) }
+
+func (s *Store) explain(verb string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return s.backend.Explain(verb, err)
+}

@@ -26,7 +26,7 @@ func LaneOf(k core.Kind) Lane {
 	case core.KindAsk, core.KindAnswer, core.KindRelease, core.KindReleased:
 		return Messages
 	case core.KindPull, core.KindPulled, core.KindFetch, core.KindFetched, core.KindOffer, core.KindOffered,
-		core.KindPurge, core.KindEmpty, core.KindEmptied:
+		core.KindCompare, core.KindCompared, core.KindPurge, core.KindEmpty, core.KindEmptied:
 		return Bulk
 	}
 	return Replication
@@ -152,6 +152,8 @@ var bodies = [...]func() core.Body{
 	core.KindPulled:           func() core.Body { return new(core.Pulled) },
 	core.KindFetch:            func() core.Body { return new(core.Fetch) },
 	core.KindFetched:          func() core.Body { return new(core.Fetched) },
+	core.KindCompare:          func() core.Body { return new(core.Compare) },
+	core.KindCompared:         func() core.Body { return new(core.Compared) },
 	core.KindOffer:            func() core.Body { return new(core.Offer) },
 	core.KindOffered:          func() core.Body { return new(core.Offered) },
 	core.KindRelease:          func() core.Body { return new(core.Release) },
@@ -267,10 +269,8 @@ func (c *coder) bulk(b core.Body) {
 		c.mode(&b.Mode)
 		c.u64(&b.Seq)
 		c.u64((*uint64)(&b.From))
-		c.u64(&b.Since)
-		c.u64(&b.Run)
 		c.flag(&b.Bring)
-		list(c, &b.Sums, 1, unlimited, c.uv) // varints, because the digest of an empty range is 0
+		c.digests(&b.Digests)
 		c.flag(&b.One)
 		if b.One {
 			c.key(&b.Key)
@@ -288,8 +288,6 @@ func (c *coder) bulk(b core.Body) {
 		if b.One {
 			c.key(&b.Key)
 		}
-		c.u64(&b.Now)
-		c.u64(&b.Run)
 		c.entries(&b.Entries)
 	case *core.Fetch:
 		c.u64(&b.Session)
@@ -300,6 +298,13 @@ func (c *coder) bulk(b core.Body) {
 		c.u64(&b.Seq)
 		c.entries(&b.Entries)
 		c.keys(&b.Rest)
+	case *core.Compare:
+		c.u64(&b.Seq)
+		c.u64((*uint64)(&b.From))
+		c.digests(&b.Digests)
+	case *core.Compared:
+		c.u64(&b.Seq)
+		list(c, &b.Differs, 1, unlimited, c.flag)
 	case *core.Offer:
 		c.u64(&b.Seq)
 		c.entries(&b.Entries)
@@ -312,6 +317,13 @@ func (c *coder) bulk(b core.Body) {
 			c.stamp(&a.Stamp)
 		})
 	}
+}
+
+func (c *coder) digests(all *[]core.Digest) {
+	list(c, all, 16, unlimited, func(d *core.Digest) {
+		c.u64((*uint64)(&d.To))
+		c.u64(&d.Sum)
+	})
 }
 
 func (c *coder) mode(m *core.PullMode) {

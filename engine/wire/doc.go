@@ -26,7 +26,7 @@
 //	         [epoch promised], [list of pages]
 //	         flags: 1 the promise is the stamp's epoch, 2 no stamp, 4 pages follow,
 //	         8 epoch is abbreviated
-//	digest = uv (a range digest in Pull.Sums)
+//	digest = last token (8), sum (8)
 //	result = code (1), app code (2), string text, bytes body, stamp, word owner, uv version,
 //	         bool left
 //

@@ -33,7 +33,7 @@ func TestAllocations(t *testing.T) {
 		{"query on a single member", 2, func() error { _, err := get.Ask(t.Context(), alone, "p", actor.None{}); return err }},
 		{"write on a single member", 24, func() error { _, err := add.Ask(t.Context(), alone, "p", 1); return err }},
 		{"query on another member", 18, func() error { _, err := get.Ask(t.Context(), three[0], key, actor.None{}); return err }},
-		{"write on another member", 77, func() error { _, err := add.Ask(t.Context(), three[0], key, 1); return err }},
+		{"write on another member", 90, func() error { _, err := add.Ask(t.Context(), three[0], key, 1); return err }},
 	} {
 		var got float64
 		for range 5 { // other work of the members allocates too, and a busy machine leaves it more time

@@ -2,7 +2,6 @@ package inprocess
 
 import (
 	"context"
-	"path/filepath"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -12,7 +11,6 @@ import (
 	"chainmail"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
-	"chainmail/engine/core"
 	"chainmail/engine/store"
 	"chainmail/internal/testenv"
 )
@@ -22,23 +20,22 @@ type hangingDatabase struct{ hangs atomic.Bool }
 
 func (*hangingDatabase) Check(string) error { return nil }
 
-func (d *hangingDatabase) Open(_ context.Context, dir string, o store.Owner, _ hclog.Logger) (store.Store, store.Start, error) {
-	b, start, err := store.OpenBolt(filepath.Join(dir, "database"), o)
-	return hangingStore{b, d, o.Member}, start, err
+func (d *hangingDatabase) Open(_ context.Context, _ string, o store.Owner, _ hclog.Logger) (store.Backend, error) {
+	return hangingBackend{store.NewMemory(), d, o.Member}, nil
 }
 
-type hangingStore struct {
-	store.Store
+type hangingBackend struct {
+	store.Backend
 	database *hangingDatabase
 	member   string
 }
 
-func (s hangingStore) Apply(ctx context.Context, puts []core.Put, p *core.Placement) error {
-	if s.member == "m0" && s.database.hangs.Load() {
+func (b hangingBackend) Write(ctx context.Context, batch *store.Batch) error {
+	if b.member == "m0" && b.database.hangs.Load() {
 		<-ctx.Done()
 		return ctx.Err()
 	}
-	return s.Store.Apply(ctx, puts, p)
+	return b.Backend.Write(ctx, batch)
 }
 
 // A member whose database hangs is marked down within seconds, as it is when its disk hangs.

@@ -151,7 +151,7 @@ func gauge(t *testing.T, n *chainmail.Node, name string) float64 {
 func TestLeaveAfterRestart(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		g := newGroup(t)
-		set := func(c *chainmail.Config) { joinFounders(c); c.Store = chainmail.StoreBolt }
+		set := func(c *chainmail.Config) { joinFounders(c); c.Store = chainmail.StorePebble }
 		leader, id, _ := g.three(set)
 		g.kill(id)
 		ctx, done := context.WithTimeout(t.Context(), time.Minute)

@@ -72,7 +72,7 @@ func (w *twoClusters) certificate(role, id string) certs.Pair {
 func (w *twoClusters) run(disk, host string, expect int, seeds ...string) *chainmail.Node {
 	w.t.Helper()
 	return w.start("m"+disk[1:], host, func(c *chainmail.Config) {
-		c.DataDir, c.Store = filepath.Join(w.dir, disk), chainmail.StoreBolt
+		c.DataDir, c.Store = filepath.Join(w.dir, disk), chainmail.StorePebble
 		c.BootstrapExpect, c.RetryJoin = expect, hostAddrs(seeds...)
 		c.Logger = slog.New(slog.NewTextHandler(&w.logs, nil))
 		if w.ca != "" {

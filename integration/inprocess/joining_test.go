@@ -80,7 +80,7 @@ func TestStandbyComesBack(t *testing.T) {
 	first := startFirst(t)
 	ready(t, first)
 	c := testConfig(t, "b")
-	c.DataDir, c.Store, c.RetryJoin = t.TempDir(), chainmail.StoreBolt, []string{first.Addr()}
+	c.DataDir, c.Store, c.RetryJoin = t.TempDir(), chainmail.StorePebble, []string{first.Addr()}
 	standby := start(t, c)
 	ready(t, standby)
 	c.RetryJoin = nil // its store knows the others

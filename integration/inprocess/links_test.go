@@ -71,7 +71,7 @@ func TestStrayWhileCutOff(t *testing.T) {
 func TestJoinWhileFounderIsDown(t *testing.T) {
 	testenv.SkipIfShort(t)
 	for _, away := range []time.Duration{10 * time.Second, 10 * time.Minute} {
-		for _, store := range []string{chainmail.StoreMemory, chainmail.StoreBolt} {
+		for _, store := range []string{chainmail.StoreMemory, chainmail.StorePebble} {
 			t.Run(fmt.Sprintf("%s,%s", away, store), func(t *testing.T) {
 				if away > time.Minute {
 					testenv.SkipIfRace(t)
@@ -108,7 +108,7 @@ func TestJoinWhileFounderIsDown(t *testing.T) {
 func TestMovesWithoutLink(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		g := newGroup(t)
-		set := func(c *chainmail.Config) { joinFounders(c); c.Store = chainmail.StoreBolt }
+		set := func(c *chainmail.Config) { joinFounders(c); c.Store = chainmail.StorePebble }
 		leader, away, _ := g.three(set)
 		g.kill(away)
 		g.cut("moved", true, leader)
@@ -130,7 +130,7 @@ func TestMovesWithoutLink(t *testing.T) {
 // TestRestartWithoutLink restarts a member that cannot reach the leader. It serves anyway, because
 // a third member reaches both.
 func TestRestartWithoutLink(t *testing.T) {
-	for _, store := range []string{chainmail.StoreMemory, chainmail.StoreBolt} {
+	for _, store := range []string{chainmail.StoreMemory, chainmail.StorePebble} {
 		t.Run(store, func(t *testing.T) {
 			testenv.VirtualTime(t, func(t *testing.T) {
 				g := newGroup(t)
@@ -153,7 +153,7 @@ func TestRestartWithoutLink(t *testing.T) {
 				g.start(away, away, func(c *chainmail.Config) { set(c); c.BootstrapExpect = len(founders) })
 				time.Sleep(5 * time.Second)
 				write(away, time.Second)
-				if store == chainmail.StoreBolt { // with a store in memory, it does not count as a replica before it has heard both others
+				if store == chainmail.StorePebble { // with a store in memory, it is no replica until it has heard both others
 					g.cut(third, true, leader) // now the restarted member is needed for a majority
 					time.Sleep(5 * time.Second)
 					write(third, time.Second)

@@ -41,7 +41,7 @@ func TestConfigIsRefused(t *testing.T) {
 	}{
 		{"dev runs one member", func(c *chainmail.Config) { c.Dev, c.DataDir = true, "x" }},
 		{`store "disk" is not known`, func(c *chainmail.Config) { c.Store = "disk" }},
-		{"needs a data_dir", func(c *chainmail.Config) { c.Store = chainmail.StoreBolt }},
+		{"needs a data_dir", func(c *chainmail.Config) { c.Store = chainmail.StorePebble }},
 		{"need each other", func(c *chainmail.Config) { c.Store, c.DataDir = chainmail.StorePostgres, "x" }},
 		{"need each other", func(c *chainmail.Config) { c.StoreDSN = "host=h" }},
 		{"bootstrap_expect is 4", func(c *chainmail.Config) { c.BootstrapExpect = 4; c.RetryJoin = []string{"h:1"} }},

@@ -15,9 +15,9 @@ import (
 )
 
 // TestMemoryOfKeys keeps the memory that a key takes on top of its value below a ceiling. All
-// members are in this process, so on three members a key has an activation and three copies. The
-// ceilings are a little above what is measured. When a key takes less, lower them. They include
-// about 100 bytes for each member, because the caches of its 16 cores fill up with these few keys.
+// members are in this process, so on three members a key has an activation and three copies. Each
+// copy is both in the cache and in the store in memory. The ceilings are a little above what is
+// measured. When a key takes less, lower them.
 func TestMemoryOfKeys(t *testing.T) {
 	testenv.SkipIfShort(t)
 	const keys, size, writers = 10_000, 64, 50
@@ -32,8 +32,8 @@ func TestMemoryOfKeys(t *testing.T) {
 		copies  int
 		ceiling int
 	}{
-		{"a single member", alone, 1, 1150},
-		{"three members", cluster(t, 3, nil)[0], 3, 3050},
+		{"a single member", alone, 1, 1600},
+		{"three members", cluster(t, 3, nil)[0], 3, 3850},
 	} {
 		value := make([]byte, size)
 		before := inUse()

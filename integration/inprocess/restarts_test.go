@@ -30,7 +30,7 @@ import (
 func TestRestartFromDisk(t *testing.T) {
 	t.Parallel()
 	c := testConfig(t, "m1")
-	c.DataDir, c.Store = t.TempDir(), chainmail.StoreBolt
+	c.DataDir, c.Store = t.TempDir(), chainmail.StorePebble
 	n := start(t, c)
 	bootstrap(t, n)
 	ready(t, n)
@@ -69,7 +69,7 @@ func TestCloseAtAnyInstant(t *testing.T) {
 	for i := range 12 {
 		c := testConfig(t, "m1")
 		if i%2 == 1 {
-			c.DataDir, c.Store = t.TempDir(), chainmail.StoreBolt
+			c.DataDir, c.Store = t.TempDir(), chainmail.StorePebble
 		}
 		n, err := chainmail.Start(t.Context(), c)
 		if err != nil {
@@ -109,7 +109,7 @@ func TestPinnedKeysRestart(t *testing.T) {
 		c.Types = []actor.Registered{typ}
 		c.DataDir = t.TempDir()
 		if c.Store = chainmail.StoreMemory; kept {
-			c.Store = chainmail.StoreBolt
+			c.Store = chainmail.StorePebble
 		}
 		n := start(t, c)
 		bootstrap(t, n)
@@ -132,7 +132,7 @@ func TestPinnedKeysRestart(t *testing.T) {
 // durable has the stores that outlive a process. Each function prepares the store of a new cluster,
 // and returns a function that sets it in a member's configuration.
 var durable = map[string]func(t *testing.T) func(*chainmail.Config){
-	chainmail.StoreBolt: func(*testing.T) func(*chainmail.Config) { return func(c *chainmail.Config) { c.Store = "bbolt" } },
+	chainmail.StorePebble: func(*testing.T) func(*chainmail.Config) { return func(c *chainmail.Config) { c.Store = "pebble" } },
 	chainmail.StorePostgres: func(t *testing.T) func(*chainmail.Config) {
 		dsn := pgtest.Start(t).DSN()
 		return func(c *chainmail.Config) { c.Store, c.StoreDSN = chainmail.StorePostgres, dsn }
@@ -223,18 +223,19 @@ func TestAllStopAndStartAgain(t *testing.T) {
 // the member fetches its copies from the others.
 func TestDamagedStore(t *testing.T) {
 	t.Parallel()
-	nodes, configs := durableCluster(t, durable[chainmail.StoreBolt](t))
+	nodes, configs := durableCluster(t, durable[chainmail.StorePebble](t))
 	sums := write(t, nodes[0], 40)
 	if err := nodes[2].Close(); err != nil {
 		t.Fatal(err)
 	}
-	path := filepath.Join(configs[2].DataDir, "copies.db")
-	// The file ends with unused space, so a smaller cut might remove no data.
-	if err := os.Truncate(path, 4*int64(os.Getpagesize())); err != nil {
+	path := filepath.Join(configs[2].DataDir, "copies")
+	wals, _ := filepath.Glob(filepath.Join(path, "*.log"))
+	if err := os.Truncate(wals[len(wals)-1], 100); err != nil {
 		t.Fatal(err)
 	}
 	_, err := chainmail.Start(t.Context(), configs[2])
-	if !errors.Is(err, store.ErrDamaged) || !strings.Contains(err.Error(), path) || !strings.Contains(err.Error(), "move the file away") {
+	if !errors.Is(err, store.ErrDamaged) || !strings.Contains(err.Error(), path) ||
+		!strings.Contains(err.Error(), "move the directory away") {
 		t.Fatalf("a store that was cut short gives %v", err)
 	}
 	if err := os.Rename(path, path+".damaged"); err != nil {
@@ -264,16 +265,15 @@ func TestOlderStorePutBack(t *testing.T) {
 }
 
 func putBack(t *testing.T, runs int) {
-	nodes, configs := durableCluster(t, durable[chainmail.StoreBolt](t))
-	path := filepath.Join(configs[2].DataDir, "copies.db")
+	nodes, configs := durableCluster(t, durable[chainmail.StorePebble](t))
+	path := filepath.Join(configs[2].DataDir, "copies")
 	again := func() {
 		t.Helper()
 		nodes[2] = start(t, configs[2])
 		ready(t, nodes...)
 	}
 	closeAll(t, nodes[2:])
-	older, err := os.ReadFile(path)
-	if err != nil {
+	if err := os.CopyFS(path+".backup", os.DirFS(path)); err != nil {
 		t.Fatal(err)
 	}
 	for range runs {
@@ -282,7 +282,7 @@ func putBack(t *testing.T, runs int) {
 		closeAll(t, nodes[2:])
 		check(t, nodes[0], sums)
 	}
-	if err := os.WriteFile(path, older, 0o600); err != nil {
+	if err := errors.Join(os.RemoveAll(path), os.Rename(path+".backup", path)); err != nil {
 		t.Fatal(err)
 	}
 	n := start(t, configs[2])

@@ -1,7 +1,6 @@
 package whole
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -185,21 +184,24 @@ func (f *fleet) wipe(p *process) {
 	p.incarnation = 0
 }
 
-// loseWALBlocks zeroes the last block of a member's WAL that has records. The member must refuse
+// zeroEndOfWAL zeroes the second half of each WAL file in the directory of a store, and at least its
+// last block.
+func zeroEndOfWAL(dir string) error {
+	files, err := filepath.Glob(filepath.Join(dir, "*.log"))
+	for _, file := range files {
+		wal, reading := os.ReadFile(file)
+		clear(wal[max(min(len(wal)/2, len(wal)-4096), 0):])
+		err = errors.Join(err, reading, os.WriteFile(file, wal, 0o600))
+	}
+	return err
+}
+
+// loseWALBlocks zeroes the end of a member's WAL. The member must refuse
 // to start with it. Then it gets a new store.
 func (f *fleet) loseWALBlocks(p *process) bool {
-	const sector, block = 512, 4096
 	f.end(p, f.script.Seed%2 == 0)
-	file := filepath.Join(p.disk, "copies.db.wal0")
-	wal, err := os.ReadFile(file)
-	if err == nil {
-		end := sector // an unused sector has a checksum of 4 bytes, and zeros
-		for end < len(wal) && len(bytes.TrimRight(wal[end:end+sector], "\x00")) > 4 {
-			end += sector
-		}
-		clear(wal[max(end-block, sector):end])
-		err = os.WriteFile(file, wal, 0o600)
-	}
+	dir := filepath.Join(p.disk, "copies")
+	err := zeroEndOfWAL(dir)
 	if err == nil {
 		err = f.tryStart(p)
 	}
@@ -207,7 +209,7 @@ func (f *fleet) loseWALBlocks(p *process) bool {
 		f.found.add("wal", "%s has lost synced writes: got %v at its start, want ErrDamaged", p.id, err)
 		return false
 	}
-	if err := os.Rename(filepath.Join(p.disk, "copies.db"), filepath.Join(p.disk, "damaged.db")); err != nil {
+	if err := errors.Join(os.RemoveAll(dir+".damaged"), os.Rename(dir, dir+".damaged")); err != nil {
 		f.found.add("operator", "move the store of %s away: %v", p.id, err)
 	}
 	p.incarnation = 0

@@ -119,11 +119,19 @@ func (w *world) config(i int, m *member) chainmail.Config {
 	}
 	if w.script.Durable {
 		m.disk = newDisk()
-		c.Store, c.Disk = chainmail.StoreBolt, m.disk
+		c.Store, c.Disk = chainmail.StorePebble, m.disk
+	}
+	if w.script.Seed%2 == 1 {
+		c.Memory = tinyMemory{}
 	}
 	c.Clock = clock{w.script.Clocks[i%len(w.script.Clocks)], w.began}
 	return c
 }
+
+// tinyMemory has a limit that leaves room for only a few keys in the cache. It is never used up.
+type tinyMemory struct{}
+
+func (tinyMemory) Usage() (used, limit uint64) { return 0, 32 << 10 }
 
 // clock is a member's clock, which has drifted since began.
 type clock struct {

@@ -12,23 +12,29 @@ var ErrReport = errors.New("report of a heartbeat cannot be read")
 const (
 	maxListLen = 1<<16 - 1
 	maxNameLen = 1<<8 - 1
+
+	flagHangs = 1
+	flagFull  = 2
 )
 
 // Append appends an encoded report to dst:
 //
 //	revision (8)
-//	1 if this member hangs, else 0 (1)
+//	flags (1): 1 Hangs, 2 Full
 //	Apart: number of members (2), then the length (1) and the id of each
 //	Yielding: the same
 //	Unsure: the same
 //	only if Seq is not 0: Start (8), Seq (8), and Degraded like the other lists
 func (r Report) Append(dst []byte) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, r.Revision)
+	var flags byte
 	if r.Hangs {
-		dst = append(dst, 1)
-	} else {
-		dst = append(dst, 0)
+		flags |= flagHangs
 	}
+	if r.Full {
+		flags |= flagFull
+	}
+	dst = append(dst, flags)
 	for _, ids := range [][]string{r.Apart, r.Yielding, r.Unsure} {
 		dst = appendList(dst, ids)
 	}
@@ -52,10 +58,10 @@ func appendList(dst []byte, ids []string) []byte {
 
 // Parse decodes a report. Trailing bytes are an error.
 func Parse(b []byte) (r Report, err error) {
-	if len(b) < 9 || b[8] > 1 {
+	if len(b) < 9 || b[8] > flagHangs|flagFull {
 		return r, fmt.Errorf("%d bytes that begin with %x: %w", len(b), b[:min(len(b), 9)], ErrReport)
 	}
-	r.Revision, r.Hangs = binary.BigEndian.Uint64(b), b[8] == 1
+	r.Revision, r.Hangs, r.Full = binary.BigEndian.Uint64(b), b[8]&flagHangs != 0, b[8]&flagFull != 0
 	b = b[9:]
 	for _, ids := range []*[]string{&r.Apart, &r.Yielding, &r.Unsure} {
 		if *ids, b, err = parseList(b); err != nil {

@@ -28,6 +28,7 @@ const (
 type Report struct {
 	Revision uint64   // revision of the newest placement that the sender knows
 	Hangs    bool     // the sender answers heartbeats, but is stalled and cannot serve
+	Full     bool     // the sender is low on disk space
 	Apart    []string // members that the sender cannot reach
 	Yielding []string // members that should own keys only if no other member can
 	Unsure   []string // members that have neither answered nor timed out yet
@@ -48,11 +49,12 @@ type Report struct {
 type Links struct {
 	Apart    [][2]string // pairs of members that cannot reach each other
 	Yielding []string    // see Report.Yielding
+	Full     []string    // members that are low on disk space
 }
 
 // Equal reports whether l and o are the same.
 func (l Links) Equal(o Links) bool {
-	return slices.Equal(l.Apart, o.Apart) && slices.Equal(l.Yielding, o.Yielding)
+	return slices.Equal(l.Apart, o.Apart) && slices.Equal(l.Yielding, o.Yielding) && slices.Equal(l.Full, o.Full)
 }
 
 // Detector is the failure detector of one member. It is not safe for concurrent use.
@@ -61,6 +63,7 @@ type Detector struct {
 	peers      []*peer // sorted by id
 	yielding   bool    // this member asks the others to own its keys
 	hangs      bool    // this member is stalled, and asks the others to treat it as unreachable
+	full       bool    // this member is low on disk space
 	ran        time.Time
 	late       Worst     // recent delays of this member's own timers
 	pauseEnded time.Time // when this member's last long pause ended
@@ -118,6 +121,9 @@ func (d *Detector) SetYielding(yielding bool) { d.yielding = yielding }
 // SetHangs sets whether this member is stalled: it answers heartbeats, but cannot serve. The
 // others then treat it as unreachable.
 func (d *Detector) SetHangs(hangs bool) { d.hangs = hangs }
+
+// SetFull sets whether this member is low on disk space.
+func (d *Detector) SetFull(full bool) { d.full = full }
 
 // Asked records that a heartbeat was sent.
 func (d *Detector) Asked(now time.Time, id string) {
@@ -306,7 +312,7 @@ func (d *Detector) Report(revision uint64) Report {
 
 // observed returns the part of the report that comes from this member's direct observations.
 func (d *Detector) observed() Report {
-	r := Report{Hangs: d.hangs}
+	r := Report{Hangs: d.hangs, Full: d.full}
 	if d.yielding {
 		r.Yielding = append(r.Yielding, d.cfg.Self)
 	}
@@ -335,6 +341,9 @@ func (d *Detector) Links() Links {
 			}
 		}
 		l.Yielding = append(l.Yielding, r.Yielding...)
+		if r.Full {
+			l.Full = append(l.Full, from)
+		}
 	}
 	add(d.cfg.Self, d.observed())
 	for _, p := range d.peers {

@@ -93,7 +93,11 @@ func (g *group) run(d time.Duration, each func()) {
 	}
 }
 
-func (g *group) links(id string) string { return fmt.Sprint(g.of[id].Links()) }
+// links returns the pairs that a member knows to be apart, and the members that it knows to be yielding.
+func (g *group) links(id string) string {
+	l := g.of[id].Links()
+	return fmt.Sprintf("{%v %v}", l.Apart, l.Yielding)
+}
 
 func (g *group) want(t *testing.T, want string, ids ...string) {
 	t.Helper()
@@ -319,7 +323,7 @@ func TestOlderReportIsIgnored(t *testing.T) {
 }
 
 func TestReport(t *testing.T) {
-	for _, r := range []Report{{}, {Revision: 7}, {7, true, []string{"a", "member-2"}, []string{""}, []string{"b"}, 0, 0, nil}} {
+	for _, r := range []Report{{}, {Revision: 7}, {7, true, true, []string{"a", "member-2"}, []string{""}, []string{"b"}, 0, 0, nil}} {
 		b := r.Append(nil)
 		got, err := Parse(b)
 		if err != nil || !reflect.DeepEqual(got, r) {
@@ -334,8 +338,8 @@ func TestReport(t *testing.T) {
 			t.Error("a byte behind a report is not noticed")
 		}
 	}
-	withoutSeq := Report{7, true, []string{"a"}, []string{"bc"}, []string{"d"}, 0, 0, nil}
-	if got := fmt.Sprintf("%x", withoutSeq.Append(nil)); got != "00000000000000070100010161000102626300010164" {
+	withoutSeq := Report{7, true, true, []string{"a"}, []string{"bc"}, []string{"d"}, 0, 0, nil}
+	if got := fmt.Sprintf("%x", withoutSeq.Append(nil)); got != "00000000000000070300010161000102626300010164" {
 		t.Errorf("the bytes of a report changed: %s", got)
 	}
 	degraded := Report{Revision: 7, Start: 1, Seq: 2, Degraded: []string{"e"}}
@@ -355,7 +359,7 @@ func TestReport(t *testing.T) {
 }
 
 func FuzzReport(f *testing.F) {
-	f.Add(Report{7, true, []string{"a"}, []string{"bc"}, []string{"d"}, 1, 2, []string{"e"}}.Append(nil))
+	f.Add(Report{7, true, true, []string{"a"}, []string{"bc"}, []string{"d"}, 1, 2, []string{"e"}}.Append(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if r, err := Parse(b); err == nil && string(r.Append(nil)) != string(b) {
 			t.Errorf("%x comes back as %x", b, r.Append(nil))
@@ -384,5 +388,18 @@ func TestAnswerOfAnotherStartIsUnsure(t *testing.T) {
 	a.Answered(g.now, "b", Report{Start: 2, Seq: 1})
 	if old, restarted := a.Unsure("b", 1), a.Unsure("b", 2); !old || restarted {
 		t.Errorf("got unsure %t for the old start and %t for the new one, want true and false", old, restarted)
+	}
+}
+
+func TestFullDiskIsKnownToAll(t *testing.T) {
+	g := newGroup(3)
+	for _, want := range [][]string{{"a"}, nil} {
+		g.of["a"].SetFull(want != nil)
+		g.run(time.Second, nil)
+		for _, id := range g.ids {
+			if got := g.of[id].Links().Full; !slices.Equal(got, want) {
+				t.Errorf("%s: got the full members %v, want %v", id, got, want)
+			}
+		}
 	}
 }

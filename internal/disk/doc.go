@@ -8,7 +8,7 @@
 // without an error.
 //
 // Callers create a bbolt file with Create. So a file at its final path is always complete, and an
-// empty file means that data was lost. They open it with OpenBolt, or pass BoltOptions to bbolt.
+// empty file means that data was lost. They pass BoltOptions to bbolt.
 // bbolt has no checksums for values, so callers must detect corrupt values themselves. CheckBolt
 // takes bbolt's file lock, so it never runs while the file is open for writing.
 package disk

@@ -2,24 +2,17 @@ package disk
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/binary"
 	"fmt"
 	"hash/fnv"
 	"io"
 	"math/bits"
 	"slices"
-	"sync"
-	"sync/atomic"
-
-	"chainmail/internal/syncx"
 )
 
 // InspectBolt reads a bbolt file without mmap, and verifies the structure that bbolt relies on.
-// The package comment explains why. It returns the names of all buckets. It calls visit, which may
-// be nil, for each entry of each bucket, in order. If the argument only is not empty, just the
-// buckets that it names are visited, and the others are verified in parallel. Errors wrap
-// ErrDamaged or ErrForeign.
+// The package comment explains why. It returns the names of all buckets. It calls visit for each entry
+// of each bucket, in order. Errors wrap ErrDamaged or ErrForeign.
 //
 // The file format is:
 //
@@ -31,7 +24,7 @@ import (
 //	        freelist (8)  pages in use (8)  txid (8)  FNV-1a of these (8)
 //
 // All numbers have the byte order of the machine. [go.etcd.io/bbolt: internal/common]
-func InspectBolt(r io.ReaderAt, size int64, visit Visit, only ...string) (buckets []string, err error) {
+func InspectBolt(r io.ReaderAt, size int64, visit Visit) (buckets []string, err error) {
 	m, err := readMetas(r, size)
 	if err != nil {
 		return nil, err
@@ -39,9 +32,8 @@ func InspectBolt(r io.ReaderAt, size int64, visit Visit, only ...string) (bucket
 	if m.freelist != noFreelist {
 		return nil, fmt.Errorf("it has a list of free pages: %w", ErrForeign)
 	}
-	w := walk{r: r, m: m, seen: make([]atomic.Bool, m.pages)}
-	w.seen[0].Store(true)
-	w.seen[1].Store(true)
+	w := walk{r: r, m: m, seen: make([]bool, m.pages)}
+	w.seen[0], w.seen[1] = true, true
 	var heads [][]byte
 	err = w.tree(m.root, nil, nil, func(e *element) error {
 		if e.flags != bucketFlag || len(e.value) < bucketSize {
@@ -50,41 +42,15 @@ func InspectBolt(r io.ReaderAt, size int64, visit Visit, only ...string) (bucket
 		buckets, heads = append(buckets, string(e.key)), append(heads, bytes.Clone(e.value))
 		return nil
 	})
-	if err == nil {
-		err = w.buckets(buckets, heads, visit, only)
+	for i := 0; i < len(buckets) && err == nil; i++ {
+		if err = w.bucket(buckets[i], heads[i], visit); err != nil {
+			err = fmt.Errorf("bucket %q: %w", buckets[i], err)
+		}
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
 	return buckets, nil
-}
-
-// buckets walks the buckets to be visited sequentially, and verifies the others concurrently.
-// heads holds the bucket headers.
-func (w *walk) buckets(names []string, heads [][]byte, visit Visit, only []string) error {
-	errs := make([]error, len(names))
-	check := func(i int, visit Visit) (ok bool) {
-		if err := w.bucket(names[i], heads[i], visit); err != nil {
-			errs[i] = fmt.Errorf("bucket %q: %w", names[i], err)
-		}
-		return errs[i] == nil
-	}
-	var visited []int
-	var others sync.WaitGroup
-	for i, name := range names {
-		if len(only) == 0 || slices.Contains(only, name) {
-			visited = append(visited, i)
-		} else {
-			others.Go(func() { check(i, nil) })
-		}
-	}
-	for _, i := range visited {
-		if !check(i, visit) {
-			break
-		}
-	}
-	others.Wait()
-	return cmp.Or(errs...)
 }
 
 const (
@@ -161,11 +127,10 @@ func readMeta(r io.ReaderAt, at int64) (boltMeta, error) {
 
 // walk is a traversal of bbolt's B+trees. Each page may be reached only once.
 type walk struct {
-	r      io.ReaderAt
-	m      boltMeta
-	seen   []atomic.Bool
-	spread bool     // walk the children of the next branch page in parallel
-	free   []*frame // reusable buffers; a file can be as large as the store's memory
+	r    io.ReaderAt
+	m    boltMeta
+	seen []bool
+	free []*frame // reusable buffers
 }
 
 // frame holds the bytes and parsed elements of a page that is being walked.
@@ -187,14 +152,10 @@ func (w *walk) bucket(name string, value []byte, visit Visit) error {
 		if e.flags != 0 {
 			return fmt.Errorf("entry %x has flags %x", e.key, e.flags)
 		}
-		if visit != nil {
-			return visit(name, e.key, e.value)
-		}
-		return nil
+		return visit(name, e.key, e.value)
 	}
 	if root := order.Uint64(value); root != 0 {
-		sub := walk{r: w.r, m: w.m, seen: w.seen, spread: visit == nil}
-		return sub.tree(root, nil, nil, entry)
+		return w.tree(root, nil, nil, entry)
 	}
 	page := value[bucketSize:]
 	if len(page) < pageHeader || order.Uint16(page[8:]) != leafFlag {
@@ -243,26 +204,14 @@ func (w *walk) tree(id uint64, lo, hi []byte, leaf func(*element) error) error {
 	return w.children(es, hi, leaf)
 }
 
-// manyChildren is the number of subtrees that keeps all CPUs busy. A branch with fewer children,
-// such as a root with only two, also parallelizes the level below.
-const manyChildren = 16
-
 // children walks the trees below the elements of a branch.
 func (w *walk) children(es []element, hi []byte, leaf func(*element) error) error {
-	child := func(w *walk, i int) error {
+	for i := range es {
 		end := hi
 		if i+1 < len(es) {
 			end = es[i+1].key
 		}
-		return w.tree(es[i].page, es[i].key, end, leaf)
-	}
-	if w.spread {
-		errs := make([]error, len(es))
-		syncx.ParallelFor(len(es), func(i int) { errs[i] = child(&walk{r: w.r, m: w.m, seen: w.seen, spread: len(es) < manyChildren}, i) })
-		return cmp.Or(errs...)
-	}
-	for i := range es {
-		if err := child(w, i); err != nil {
+		if err := w.tree(es[i].page, es[i].key, end, leaf); err != nil {
 			return err
 		}
 	}
@@ -288,9 +237,10 @@ func (w *walk) page(id uint64, f *frame) error {
 		return fmt.Errorf("page %d and its next %d go beyond the end", id, n-1)
 	}
 	for i := range n {
-		if w.seen[id+i].Swap(true) {
+		if w.seen[id+i] {
 			return fmt.Errorf("page %d is used twice", id)
 		}
+		w.seen[id+i] = true
 	}
 	if n == 1 {
 		return nil

@@ -138,7 +138,9 @@ func (i *instance) runToEnd(e *core.Execute, done func(*core.Executed)) (x *core
 		i.mu.Unlock()
 		done(x)
 	}()
-	return i.run(e)
+	x = i.run(e)
+	x.Pinned = len(i.timers)+len(i.streams) > 0
+	return x
 }
 
 // exited returns the outcome of a message whose handler called runtime.Goexit.

@@ -45,6 +45,9 @@ type instance struct {
 	stopWork context.CancelFunc
 }
 
+// dueSoon is longer than the time by which the engine activates a key before its reminder.
+const dueSoon = 2 * time.Second
+
 // Internal methods of this package, in addition to those of package core.
 const (
 	doMethod     = "@do"     // body: ID of a Self.Do job on this member
@@ -84,6 +87,7 @@ func (i *instance) run(e *core.Execute) *core.Executed {
 		x.Changes = append(first, x.Changes...)
 	}
 	i.updateActiveMarker(e, x)
+	i.updateDueTime(e, x)
 	x.Changes = st.stampSchemaVersion(e.State, x.Changes)
 	i.h.record(e, x)
 	i.settleTimers(t, e, x.Changes)
@@ -260,18 +264,19 @@ func (i *instance) intercepted(ctx context.Context, t *Turn, e *core.Execute) (b
 func (i *instance) call(ctx context.Context, t *Turn, e *core.Execute) ([]byte, error) {
 	state := i.st.ptr.Interface()
 	switch e.Method {
-	case core.TouchMethod:
+	case core.TouchMethod, core.DueMethod: // loading the state has started Run and armed the reminders
 		return nil, nil
 	case core.IdleMethod:
-		t.stop = len(i.remind) == 0 // a pending reminder needs the activation
+		t.stop = true
 		return nil, nil
 	case convertMethod:
 		_, active := e.State.Get(core.ActivePage)
 		t.stop = e.First && !active
 		return nil, nil
 	case doneMethod:
-		i.runDone = true
-		t.stop = len(i.remind) == 0
+		// If a reminder is due soon, another activation would start at once and call Run again.
+		due := core.DueTime(e.State)
+		i.runDone, t.stop = true, due == 0 || time.Until(time.Unix(0, int64(due))) > dueSoon
 		return nil, nil
 	case doMethod:
 		return nil, i.h.do(ctx, i, e.Body, state)
@@ -349,13 +354,13 @@ func (i *instance) undo() {
 }
 
 // updateActiveMarker adds or removes the @active marker, so that it is present while the actor has an unfinished
-// Run function or pending reminders. It also starts Run if that has not happened yet.
+// Run function. It also starts Run if that has not happened yet.
 func (i *instance) updateActiveMarker(e *core.Execute, x *core.Executed) {
 	if deletes(x.Changes) {
 		return
 	}
 	_, marked := e.State.Get(core.ActivePage)
-	want := i.d.Run != nil && !i.runDone && (!x.Stop || x.AppCode != 0) || len(i.remind) > 0
+	want := i.d.Run != nil && !i.runDone && (!x.Stop || x.AppCode != 0)
 	if want != marked {
 		x.Changes = append(x.Changes, core.Change{Name: core.ActivePage, Delete: !want})
 	}

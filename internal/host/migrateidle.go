@@ -2,6 +2,7 @@ package host
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -12,7 +13,8 @@ import (
 )
 
 const (
-	migrateInterval = 30 * time.Second // pause between scans of this member's keys
+	migrateInterval = 30 * time.Second // minimum pause between scans of this member's keys
+	pausePerScan    = 200              // a scan reads all keys of a type from the store, so the pause is this many times its duration
 	maxMigrations   = 16               // concurrent migrations; bounds their memory use
 	migratePage     = 256              // keys per listing request
 	migrateTimeout  = time.Minute      // for migrating one key
@@ -36,22 +38,29 @@ func (h *Host) OldStates() map[string]int64 {
 func (h *Host) MigrateIdle(ctx context.Context, copies CopyLister) {
 	types := slices.DeleteFunc(slices.Clone(h.cfg.Types), func(d *Type) bool { return d.SchemaVersion == 0 })
 	for len(types) > 0 {
+		schemas, pause := h.cfg.Caller.Placements.Placement().Schemas, migrateInterval
 		for _, d := range types {
-			h.migrateType(ctx, copies, d)
+			began, found := time.Now(), int64(0)
+			if h.eachOld(ctx, copies, d, func(string) { found++ }) == nil {
+				pause += pausePerScan * time.Since(began)
+				h.migrateType(ctx, copies, d, found)
+			}
 		}
-		if !calls.Sleep(ctx, migrateInterval) {
-			return
+		// A rollout or a rollback ends the pause.
+		for ; pause >= migrateInterval; pause -= migrateInterval {
+			if !calls.Sleep(ctx, migrateInterval) {
+				return
+			}
+			if !maps.Equal(schemas, h.cfg.Caller.Placements.Placement().Schemas) {
+				break
+			}
 		}
 	}
 }
 
-// migrateType counts the keys of type d that have an old schema version. It migrates them if the rollout
-// of the new schema version is finished.
-func (h *Host) migrateType(ctx context.Context, copies CopyLister, d *Type) {
-	found := int64(0)
-	if h.eachOld(ctx, copies, d, func(string) { found++ }) != nil {
-		return
-	}
+// migrateType records that found keys of type d have an old schema version. It migrates them if the
+// rollout of the new schema version is finished.
+func (h *Host) migrateType(ctx context.Context, copies CopyLister, d *Type, found int64) {
 	typ := d.Name
 	v, _ := h.old.LoadOrStore(typ, new(atomic.Int64))
 	left := v.(*atomic.Int64)

@@ -2,8 +2,10 @@ package host
 
 import (
 	"context"
+	"encoding/binary"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -13,7 +15,10 @@ import (
 )
 
 // timer sends its actor a message after some time.
-type timer struct{ t *time.Timer }
+type timer struct {
+	t   *time.Timer
+	due int64 // for a reminder: reminder.At
+}
 
 // SetTimer implements actor.After, and actor.Every if every is not 0. message points to the message.
 func (m *Method) SetTimer(ctx context.Context, name string, first, every time.Duration, message any) error {
@@ -179,7 +184,7 @@ func StopReminder(ctx context.Context, name string) {
 }
 
 func (i *instance) setReminder(name string, r reminder) []core.Change {
-	i.armReminder(name, r)
+	i.armReminder(name, r, time.Time{})
 	return []core.Change{{Name: remindPrefix + name, Data: calls.Pack(&r)}}
 }
 
@@ -194,11 +199,35 @@ func (i *instance) dropReminder(name string) []core.Change {
 // internalRetryInterval is the retry interval for a reminder or other internal message that failed.
 const internalRetryInterval = time.Second
 
-func (i *instance) armReminder(name string, r reminder) {
-	i.arm(&i.remind, name, time.Until(time.Unix(0, r.At)), func() time.Duration {
+// armReminder sets the timer of a reminder. It fires no sooner than notBefore.
+func (i *instance) armReminder(name string, r reminder, notBefore time.Time) {
+	i.arm(&i.remind, name, max(time.Until(time.Unix(0, r.At)), time.Until(notBefore)), func() time.Duration {
 		i.ask(i.toSelf(remindMethod, "", []byte(name)))
 		return internalRetryInterval // used only on failure: a successful message replaces or removes this timer
 	})
+	i.remind[name].due = r.At
+}
+
+// updateDueTime keeps core.DuePage at the time of the earliest reminder. The activation may then end,
+// because the engine starts another one in time.
+func (i *instance) updateDueTime(e *core.Execute, x *core.Executed) {
+	isReminder := func(ch core.Change) bool { return strings.HasPrefix(ch.Name, remindPrefix) }
+	if deletes(x.Changes) || !e.First && !slices.ContainsFunc(x.Changes, isReminder) {
+		return
+	}
+	var earliest uint64
+	for _, t := range i.remind {
+		if due := uint64(max(t.due, 1)); earliest == 0 || due < earliest {
+			earliest = due
+		}
+	}
+	switch earliest {
+	case core.DueTime(e.State):
+	case 0:
+		x.Changes = append(x.Changes, core.Change{Name: core.DuePage, Delete: true})
+	default:
+		x.Changes = append(x.Changes, core.Change{Name: core.DuePage, Data: binary.BigEndian.AppendUint64(nil, earliest)})
+	}
 }
 
 // armReminders rebuilds the timers of all reminders from the pages in base. None fires before
@@ -212,10 +241,7 @@ func (i *instance) armReminders(base core.Pages) {
 				i.h.log.Error("cannot decode reminder", "key", i.key.Hashed(), "error", err)
 				continue
 			}
-			if time.Unix(0, r.At).Before(i.retryAt) {
-				r.At = nanos(i.retryAt)
-			}
-			i.armReminder(name, r)
+			i.armReminder(name, r, i.retryAt)
 		}
 	}
 }
@@ -243,7 +269,7 @@ func (i *instance) reminded(ctx context.Context, t *Turn, e *core.Execute) ([]by
 		return nil, err
 	}
 	if left := time.Until(time.Unix(0, r.At)); left > 0 {
-		i.armReminder(name, r)
+		i.armReminder(name, r, time.Time{})
 		return nil, nil
 	}
 	i.retryAt = time.Now().Add(internalRetryInterval)

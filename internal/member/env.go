@@ -26,6 +26,7 @@ type Config struct {
 	Incarnation uint64
 	Starts      []uint64      // random IDs of this incarnation's starts; the current one is last
 	DataDir     string        // "": nothing is kept on disk
+	Durable     bool          // the copies survive a restart
 	DownAfter   time.Duration // heartbeat timeout of the failure detector
 	Rings       RingDigester
 	Revoked     *pki.Revoked
@@ -43,7 +44,7 @@ type Parts struct {
 	Caller      *calls.Caller
 	Reporter    *report.Reporter
 	Watch       *watchdog.Watch // tracks operations that may hang
-	Store       store.Store     // nil if copies are kept only in memory
+	Store       *store.Store
 
 	// The application's callbacks from chainmail.Config. Both may be nil.
 	AllowClient func(certificate, token string) func(typ, method string) bool

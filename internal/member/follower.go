@@ -102,8 +102,8 @@ func (f *follower) bind(cluster string) bool {
 		return true
 	}
 	err := f.Coordinator.Bind(cluster)
-	if err == nil && f.Store != nil {
-		err = f.Store.Bind(f.ctx, cluster)
+	if err == nil && f.Durable {
+		err = f.Watch.Write("copies", CopiesWrite, func() error { return f.Store.Bind(f.ctx, cluster) })
 	}
 	if err != nil {
 		if f.ctx.Err() == nil {

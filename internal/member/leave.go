@@ -97,7 +97,7 @@ func (l *leaver) handOver(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if s.Copies == 0 && s.Activations == 0 && s.HandingOver == 0 {
+		if l.Store.Totals().Copies == 0 && s.Activations == 0 && s.HandingOver == 0 {
 			return nil
 		}
 		if !calls.Sleep(ctx, pollInterval) {
@@ -111,7 +111,7 @@ const maxListedKeys = 5
 
 // remaining describes the copies and activations that this member has not handed over yet.
 func (l *leaver) remaining(s core.Stats) string {
-	all := plural.Of(s.Copies, "copy", "copies") + " and " + plural.Of(s.Activations, "activation", "activations")
+	all := plural.Of(l.Store.Totals().Copies, "copy", "copies") + " and " + plural.Of(s.Activations, "activation", "activations")
 	var names []string
 	ctx, done := context.WithTimeout(l.ctx, time.Second)
 	defer done()

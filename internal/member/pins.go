@@ -24,12 +24,10 @@ const (
 func (r *registrar) countPins() {
 	for calls.Sleep(r.ctx, pinCountInterval) {
 		have := map[string]int{}
-		if r.Engine.Each(r.ctx, func(c *core.Core) {
-			for typ, n := range c.PinnedKeys() {
-				have[typ] += n
+		for typ, n := range r.Coordinator.Placement().Replicas {
+			if n == core.Pinned {
+				have[typ] = r.Store.Totals().Types[typ].Keys
 			}
-		}) != nil {
-			continue
 		}
 		if fresh := r.newPins(have); len(fresh) > 0 {
 			ctx, done := context.WithTimeout(r.ctx, registerTimeout)

@@ -4,10 +4,12 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
+	"chainmail/internal/calls"
 	"chainmail/internal/detector"
 )
 
@@ -24,7 +26,8 @@ const (
 // coordinator.Peers.
 type reachability struct {
 	*clusterView
-	every time.Duration
+	every    time.Duration
+	diskFull atomic.Bool // see store.Space.IsFull
 
 	mu          sync.Mutex
 	lost        uint64 // number of times that a member was found gone
@@ -56,11 +59,30 @@ func (r *reachability) run() {
 		case <-tick.C:
 			yielding := !r.serves()
 			r.do(func(now time.Time) {
+				r.d.SetFull(r.diskFull.Load())
 				r.d.SetYielding(yielding)
 				r.d.Tick(now)
 			})
 		case <-r.ctx.Done():
 			return
+		}
+	}
+}
+
+// spaceCheckInterval is how often a member measures its free disk space.
+const spaceCheckInterval = 100 * time.Millisecond
+
+// watchSpace tells the other members while this member's disk is full. It has its own goroutine, because
+// a file system that hangs must not stop the failure detector.
+func (r *reachability) watchSpace() {
+	for r.Durable && calls.Sleep(r.ctx, spaceCheckInterval) {
+		space := r.Store.Space()
+		switch was := r.diskFull.Swap(space.IsFull()); {
+		case space.IsFull() && !was:
+			r.Logger.Error("the disk is almost full, so the keys of this member cannot grow: delete keys, add a member or enlarge the disk",
+				"member", r.ID, "free", space.FreeBytes, "reserve", space.ReserveBytes)
+		case !space.IsFull() && was:
+			r.Logger.Info("there is enough disk space again", "member", r.ID, "free", space.FreeBytes)
 		}
 	}
 }

@@ -72,7 +72,7 @@ func (r *registrar) register() {
 		m, ok := r.latest().Member(r.ID)
 		if !ok || !r.isSelf(m) || m.Address != r.Address || alone {
 			ctx, done := context.WithTimeout(r.ctx, registerTimeout)
-			err := r.Coordinator.Register(ctx, r.Incarnation, r.Starts, r.Store != nil && r.placedAs() == r.Incarnation)
+			err := r.Coordinator.Register(ctx, r.Incarnation, r.Starts, r.Durable && r.placedAs() == r.Incarnation)
 			done()
 			var refusal *coordinator.Refusal
 			if errors.Is(err, coordinator.ErrRemoved) || errors.As(err, &refusal) && refusal.Code == membership.CodeBanned {

@@ -35,16 +35,16 @@ const (
 // WasRemoved asks other members whether this member has left the cluster or was removed since its
 // last start. It returns false if none answers in time. saved is the content of the member's
 // store, and join lists further addresses to ask. Call it before Start.
-func (e *env) WasRemoved(ctx context.Context, join []string, saved *core.Saved) bool {
-	if e.ClusterID == "" || saved == nil || saved.Placement == nil { // without the ID, any cluster could answer
+func (e *env) WasRemoved(ctx context.Context, join []string, saved *core.Placement) bool {
+	if e.ClusterID == "" || saved == nil { // without the ID, any cluster could answer
 		return false
 	}
 	addrs := slices.Clone(join)
-	for _, m := range saved.Placement.Members {
+	for _, m := range saved.Members {
 		addrs = append(addrs, m.Address)
 	}
 	slices.Sort(addrs)
-	return e.unlisted(ctx, slices.Compact(addrs), saved.Placement)
+	return e.unlisted(ctx, slices.Compact(addrs), saved)
 }
 
 // unlisted asks the members at addrs, and reports whether the cluster no longer lists this

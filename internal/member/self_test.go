@@ -19,6 +19,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine"
 	"chainmail/engine/core"
+	"chainmail/engine/store"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
 	"chainmail/internal/report"
@@ -54,7 +55,10 @@ func startWith(t *testing.T, id string, rings RingDigester) *Self {
 		t.Fatal(err)
 	}
 	p.Host = host.New(host.Config{Caller: p.Caller})
-	p.Engine, err = engine.Start(engine.Config{Runner: p.Host, Cluster: s, Watch: p.Watch, Logger: log,
+	if p.Store, _, err = store.Open(ctx, store.NewMemory(), store.Owner{Member: id}, core.Shards); err != nil {
+		t.Fatal(err)
+	}
+	p.Engine, err = engine.Start(engine.Config{Store: p.Store, Runner: p.Host, Cluster: s, Watch: p.Watch, Logger: log,
 		Core: core.Config{Self: id, Incarnation: s.Incarnation, Boot: 1, Start: s.StartNumber(), Types: host.CoreTypes(nil)}})
 	if err != nil {
 		t.Fatal(err)

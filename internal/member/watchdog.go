@@ -32,6 +32,9 @@ const (
 	handOverTimeout = time.Second
 )
 
+// CopiesWrite describes a write to the store for the watchdog.
+const CopiesWrite = "a write to the store of copies"
+
 // supervisor runs the watchdog. It stops this member after a fatal error, and tells the other members
 // while this one is temporarily stalled.
 type supervisor struct {

@@ -7,7 +7,7 @@ import (
 
 // olderCommit is the commit from which upgrade tests start. After each release, set it to the
 // commit of that release, because members are upgraded from one release to the next.
-const olderCommit = "c10e8f958a33"
+const olderCommit = "c53b90821585"
 
 // CheckOutOlder extracts the given paths of olderCommit into dir, or the whole tree if there are
 // none.

@@ -22,7 +22,7 @@ import (
 // Settings are the parts of a configuration that differ between members.
 type Settings struct {
 	Defaults   bool     // use the defaults, like a new user; Multiplier and Expect have no effect then
-	Store      string   // memory, bbolt or postgres
+	Store      string   // memory, pebble or postgres
 	DSN        string   // for postgres
 	Join       []string // cluster addresses
 	Expect     int      // bootstrap_expect

@@ -8,7 +8,6 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
-	"chainmail/engine/store"
 	"chainmail/internal/calls"
 )
 
@@ -58,20 +57,28 @@ var (
 			"Without an HTTP API, counting begins with the first scrape.", "type", "method", "outcome")
 	metricRequestTime = gauge("request_seconds",
 		"Time until the caller had the answer. Local reads that need no message are not measured.", "type", "method")
-	metricPanics      = counter("handler_panics_total", "Handlers of actors that panicked.")
-	metricOrphans     = gauge("orphans", "Copies that this member need not hold and has not handed over yet.")
-	metricWanted      = gauge("wanted_copies", "Copies that are known to be missing here.")
-	metricFilled      = gauge("filled", "1 if this member holds all its ranges.")
-	metricScrubbed    = counter("scrubbed_copies_total", "Copies whose pages were checked for damage in memory.")
-	metricWrites      = counter("store_writes_total", "Writes to the store, each with all that had gathered.")
-	metricWriteTime   = counter("store_write_seconds_total", "Time that writes to the store took.")
-	metricRetries     = counter("store_retries_total", "Tries to reach the store's database that failed and were followed by another.")
-	metricFrames      = counter("transport_frames_total", "Frames of the transport.", "lane", "direction")
-	metricBytes       = counter("transport_bytes_total", "Bytes of the transport's frames.", "lane", "direction")
-	metricRefused     = counter("transport_refused_total", "Handshakes that were refused.", "reason")
-	metricBad         = counter("transport_bad_frames_total", "Connections that were closed for a frame that breaks a rule.")
-	metricReconnects  = counter("transport_reconnects_total", "Connections that were made again.")
-	metricCertificate = gauge("certificate_expires_seconds",
+	metricPanics         = counter("handler_panics_total", "Handlers of actors that panicked.")
+	metricOrphans        = gauge("orphans", "Copies that this member need not hold and has not handed over yet.")
+	metricWanted         = gauge("wanted_copies", "Copies that are known to be missing here.")
+	metricFilled         = gauge("filled", "1 if this member holds all its ranges.")
+	metricScrubbed       = counter("scrubbed_copies_total", "Copies whose pages were checked for damage.")
+	metricWrites         = counter("store_writes_total", "Writes to the store, each with all that had gathered.")
+	metricWriteTime      = counter("store_write_seconds_total", "Time that writes to the store took.")
+	metricRetries        = counter("store_retries_total", "Tries to reach the store's database that failed and were followed by another.")
+	metricLiveBytes      = gauge("store_live_bytes", "Estimated size of the records in the store, without compression.")
+	metricDiskBytes      = gauge("store_disk_bytes", "Size of the files of the store.")
+	metricCompactionDebt = gauge("store_compaction_debt_bytes", "Estimate of what compactions have to rewrite to catch up.")
+	metricDiskFree       = gauge("disk_free_bytes", "Free space of the store's file system; 0 if it has none.")
+	metricDiskCapacity   = gauge("disk_capacity_bytes", "Size of the store's file system; 0 if it has none.")
+	metricDiskReserve    = gauge("disk_reserve_bytes", "With less free space than this, the keys of this member cannot grow.")
+	metricCacheBytes     = gauge("cache_bytes", "Estimated memory of the keys in the cache, with their activations.")
+	metricCacheLookups   = counter("cache_lookups_total", "Lookups in the caches of keys and of the store's blocks.", "cache", "result")
+	metricFrames         = counter("transport_frames_total", "Frames of the transport.", "lane", "direction")
+	metricBytes          = counter("transport_bytes_total", "Bytes of the transport's frames.", "lane", "direction")
+	metricRefused        = counter("transport_refused_total", "Handshakes that were refused.", "reason")
+	metricBad            = counter("transport_bad_frames_total", "Connections that were closed for a frame that breaks a rule.")
+	metricReconnects     = counter("transport_reconnects_total", "Connections that were made again.")
+	metricCertificate    = gauge("certificate_expires_seconds",
 		"Seconds until this member's certificate expires. Without TLS there is none.")
 	metricConnections = gauge("transport_connections", "Open connections.")
 	metricMemory      = gauge("memory_used_ratio",
@@ -169,13 +176,15 @@ func (r *Reporter) engine(put func(*metric, float64, ...string)) {
 	if err != nil {
 		return
 	}
-	for m, v := range map[*metric]int{metricCopies: s.Copies, metricActivations: s.Activations, metricCalls: s.Calls,
+	for m, v := range map[*metric]int{metricCacheBytes: s.CacheBytes, metricActivations: s.Activations, metricCalls: s.Calls,
 		metricQueued: s.Queued, metricQueuedBytes: s.QueuedBytes, metricOrphans: s.Orphans, metricWanted: s.Wanted} {
 		put(m, float64(v))
 	}
 	put(metricVersion, float64(s.Version))
 	put(metricRevision, float64(s.Revision))
 	put(metricFilled, boolValue(s.Complete))
+	put(metricCacheLookups, float64(s.CacheHits), "key", "hit")
+	put(metricCacheLookups, float64(s.CacheMisses), "key", "miss")
 	put(metricScrubbed, float64(s.Scrubbed))
 	put(metricPanics, float64(r.Host.Panics()))
 	queue, prepares := r.Engine.Refused()
@@ -185,19 +194,19 @@ func (r *Reporter) engine(put func(*metric, float64, ...string)) {
 }
 
 func (r *Reporter) store(put func(*metric, float64, ...string)) {
-	if r.Store == nil {
-		return
-	}
 	writes, took := r.Engine.Writes()
 	put(metricWrites, float64(writes))
 	put(metricWriteTime, took.Seconds())
-	s := r.Store
-	if w, ok := s.(interface{ Unwrap() store.Store }); ok {
-		s = w.Unwrap()
+	put(metricCopies, float64(r.Store.Totals().Copies))
+	put(metricLiveBytes, float64(r.Store.Totals().Bytes))
+	usage, space := r.Store.Usage(), r.Store.Space()
+	for m, v := range map[*metric]uint64{metricRetries: usage.Retries, metricDiskBytes: usage.DiskBytes,
+		metricCompactionDebt: usage.CompactionDebtBytes, metricDiskFree: space.FreeBytes, metricDiskCapacity: space.CapacityBytes,
+		metricDiskReserve: space.ReserveBytes} {
+		put(m, float64(v))
 	}
-	if db, ok := s.(interface{ Retries() uint64 }); ok {
-		put(metricRetries, float64(db.Retries()))
-	}
+	put(metricCacheLookups, float64(usage.BlockCacheHits), "block", "hit")
+	put(metricCacheLookups, float64(usage.BlockCacheMisses), "block", "miss")
 }
 
 func (r *Reporter) transport(put func(*metric, float64, ...string)) {

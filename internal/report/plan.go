@@ -11,7 +11,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
-	"chainmail/engine/core"
+	"chainmail/engine/store"
 	"chainmail/ring"
 )
 
@@ -61,7 +61,7 @@ func (r *Reporter) setTotals(ctx context.Context, plan *admin.LossPlan) error {
 		return nil
 	}
 	counts, silent := r.countAll(ctx, p)
-	maps.DeleteFunc(counts, func(id string, _ map[string]core.TypeCount) bool { return !slices.Contains(plan.Others, id) })
+	maps.DeleteFunc(counts, func(id string, _ map[string]store.TypeCount) bool { return !slices.Contains(plan.Others, id) })
 	plan.Silent = slices.DeleteFunc(silent, func(id string) bool { return !slices.Contains(plan.Others, id) })
 	types, err := totals(p, counts)
 	if err == nil && len(counts) > 0 {
@@ -70,39 +70,20 @@ func (r *Reporter) setTotals(ctx context.Context, plan *admin.LossPlan) error {
 	return err
 }
 
-const (
-	// countTimeout is how long members have to count their keys. Counting a million keys takes less
-	// than a second.
-	countTimeout = 3 * time.Second
-	// countBatchKeys is how many keys the engine counts in one batch. The shard's messages wait
-	// meanwhile, for about a millisecond on a busy machine.
-	countBatchKeys = 1024
-)
-
-// localCounts counts the keys and bytes that this member holds, by type.
-func (r *Reporter) localCounts(ctx context.Context) (map[string]core.TypeCount, error) {
-	out := map[string]core.TypeCount{}
-	for shard := range core.Shards {
-		for from, more := ring.Token(0), true; more; {
-			if err := r.Engine.Do(ctx, shard, func(c *core.Core) { from, more = c.Count(from, countBatchKeys, out) }); err != nil {
-				return nil, err
-			}
-		}
-	}
-	return out, nil
-}
+// countTimeout is how long members have to send the counts of their keys.
+const countTimeout = 3 * time.Second
 
 // countAll asks the members of the ring for their counts. silent has the members that did not
 // answer.
-func (r *Reporter) countAll(ctx context.Context, p *membership.Placement) (counts map[string]map[string]core.TypeCount, silent []string) {
+func (r *Reporter) countAll(ctx context.Context, p *membership.Placement) (counts map[string]map[string]store.TypeCount, silent []string) {
 	ctx, done := context.WithTimeout(ctx, countTimeout)
 	defer done()
-	counts = map[string]map[string]core.TypeCount{}
+	counts = map[string]map[string]store.TypeCount{}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, m := range p.Base {
 		wg.Go(func() {
-			var have map[string]core.TypeCount
+			var have map[string]store.TypeCount
 			err := r.requestJSON(ctx, m.ID, kindCount, nil, &have)
 			mu.Lock()
 			defer mu.Unlock()
@@ -121,16 +102,16 @@ func (r *Reporter) countAll(ctx context.Context, p *membership.Placement) (count
 // totals estimates the number of keys and bytes of each type in the cluster. The ring determines
 // which fraction of a type's keys each member holds. So the total is the sum of the reported
 // counts, divided by the sum of the fractions of the members that reported.
-func totals(p *membership.Placement, counts map[string]map[string]core.TypeCount) ([]admin.TypeTotal, error) {
+func totals(p *membership.Placement, counts map[string]map[string]store.TypeCount) ([]admin.TypeTotal, error) {
 	r, err := ring.New(p.Ring, p.Base)
 	if err != nil {
 		return nil, err
 	}
-	sum := map[string]core.TypeCount{}
+	sum := map[string]store.TypeCount{}
 	for _, have := range counts {
 		for typ, x := range have {
 			s := sum[typ]
-			sum[typ] = core.TypeCount{Keys: s.Keys + x.Keys, Bytes: s.Bytes + x.Bytes}
+			sum[typ] = store.TypeCount{Keys: s.Keys + x.Keys, Bytes: s.Bytes + x.Bytes}
 		}
 	}
 	held := map[int]map[string]float64{}

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"chainmail/coordinator/membership"
-	"chainmail/engine/core"
+	"chainmail/engine/store"
 	"chainmail/ring"
 )
 
@@ -22,15 +22,15 @@ func TestTotals(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	all := map[string]map[string]core.TypeCount{}
+	all := map[string]map[string]store.TypeCount{}
 	for id, fraction := range r.Held(3) {
-		all[id] = map[string]core.TypeCount{"kv": {Keys: int(10000 * fraction), Bytes: int64(70000 * fraction)},
+		all[id] = map[string]store.TypeCount{"kv": {Keys: int(10000 * fraction), Bytes: int64(70000 * fraction)},
 			"one": {Keys: int(5000 * r.Held(1)[id])}, "pin": {Keys: 7}}
 	}
 	// Pinned keys do not move.
 	for _, some := range [][]string{{"a", "b", "c", "d", "e"}, {"b", "d"}, {"c"}, {}} {
 		told := maps.Clone(all)
-		maps.DeleteFunc(told, func(id string, _ map[string]core.TypeCount) bool { return !slices.Contains(some, id) })
+		maps.DeleteFunc(told, func(id string, _ map[string]store.TypeCount) bool { return !slices.Contains(some, id) })
 		got, err := totals(p, told)
 		if err != nil {
 			t.Fatal(err)

@@ -45,7 +45,7 @@ type Config struct {
 	Log         *coordinator.Coordinator
 	Engine      *engine.Engine
 	Transport   *transport.Transport
-	Store       store.Store // nil: copies are in memory only
+	Store       *store.Store
 	Logger      hclog.Logger
 
 	Member Member
@@ -138,7 +138,7 @@ func (r *Reporter) Answer(ctx context.Context, kind uint8, payload []byte) ([]by
 		}
 		return json.Marshal(explanation(r.ID, &e))
 	case kindCount:
-		return toJSON(r.localCounts(ctx))
+		return json.Marshal(r.Store.Totals().Types)
 	case kindActivity:
 		return toJSON(r.localActivity(ctx))
 	}

@@ -26,8 +26,12 @@ func (r *Reporter) localStatus(ctx context.Context) (admin.MemberStatus, error) 
 		out.Problem = r.Caller.Memory.Usage().String()
 	}
 	s, err := r.Engine.Stats(ctx)
-	out.Copies, out.Activations, out.Queued, out.Calls = s.Copies, s.Activations, s.Queued, s.Calls
-	out.Orphans, out.Complete, out.TakenKeys = s.Orphans, s.Complete, s.Taken
+	out.Copies, out.Activations, out.Queued, out.Calls = r.Store.Totals().Copies, s.Activations, s.Queued, s.Calls
+	out.Orphans, out.Sweeping, out.Complete, out.TakenKeys = s.Orphans, !s.Swept, s.Complete, s.Taken
+	usage, space := r.Store.Usage(), r.Store.Space()
+	out.Store = admin.StoreStatus{DiskBytes: int64(usage.DiskBytes), FreeBytes: int64(space.FreeBytes), Full: space.IsFull(),
+		CompactionDebtBytes: int64(usage.CompactionDebtBytes),
+		CacheHitRate:        float64(s.CacheHits) / float64(max(s.CacheHits+s.CacheMisses, 1))}
 	if err == nil {
 		var steps, refills []core.FillProgress
 		err = r.Engine.Each(ctx, func(c *core.Core) {

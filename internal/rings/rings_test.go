@@ -3,10 +3,10 @@ package rings
 import (
 	"runtime"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
-	"chainmail/internal/syncx"
 	"chainmail/ring"
 )
 
@@ -31,9 +31,13 @@ func TestOnlyEqualRingsAreShared(t *testing.T) {
 
 func TestConcurrentCallersShareOneRing(t *testing.T) {
 	all := make([]*ring.Ring, 8)
-	syncx.ParallelFor(len(all), func(i int) {
-		all[i], _ = Get(ring.Params{Hash: ring.HashV1, VNodes: ring.MaxVNodes}, []ring.Member{{ID: "a", Weight: 16}})
-	})
+	var callers sync.WaitGroup
+	for i := range all {
+		callers.Go(func() {
+			all[i], _ = Get(ring.Params{Hash: ring.HashV1, VNodes: ring.MaxVNodes}, []ring.Member{{ID: "a", Weight: 16}})
+		})
+	}
+	callers.Wait()
 	if all = slices.Compact(all); len(all) != 1 || all[0] == nil {
 		t.Errorf("the callers got %d rings", len(all))
 	}

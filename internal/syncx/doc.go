@@ -1,2 +1,2 @@
-// Package syncx has a mutex that works in virtual time, and a parallel loop.
+// Package syncx has a mutex that works in virtual time.
 package syncx

@@ -22,10 +22,10 @@ type driver struct{}
 
 func (driver) Check(dsn string) error { return postgres.Check(dsn) }
 
-func (driver) Open(ctx context.Context, dsn string, owner store.Owner, log hclog.Logger) (store.Store, store.Start, error) {
-	s, start, err := postgres.Open(ctx, postgres.Config{DSN: dsn, Owner: owner, Logger: log})
+func (driver) Open(ctx context.Context, dsn string, owner store.Owner, log hclog.Logger) (store.Backend, error) {
+	s, err := postgres.Open(ctx, postgres.Config{DSN: dsn, Owner: owner, Logger: log})
 	if err != nil {
-		return nil, start, err // a nil *postgres.Store in the interface would not be equal to nil
+		return nil, err // a nil *postgres.Backend in the interface would not be equal to nil
 	}
-	return s, start, nil
+	return s, nil
 }

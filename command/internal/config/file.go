@@ -154,7 +154,7 @@ func Default() *File {
 		Ring:       &Ring{VNodes: 256, Replicas: 3},
 		Membership: &Membership{DownAfter: "1s", RemoveDownAfter: "5m", MaxVoters: 5, LeaveOnTerminate: "auto", LeaveTimeout: "30s"},
 		Transfer:   &Transfer{RateLimit: "0", MaxConcurrent: 16},
-		Store:      &Store{Backend: "bbolt"},
+		Store:      &Store{Backend: "pebble"},
 		TLS:        &TLS{VerifyRole: true},
 		ACL:        &ACL{Hosts: []string{}, Origins: []string{}},
 		Telemetry:  &Telemetry{Prometheus: true},

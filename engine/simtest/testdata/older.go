@@ -17,26 +17,46 @@ import (
 
 func init() {
 	older.supports = admin.Versions(oldupgrade.Supported())
-	older.build = func(cfg core.Config, shards int, now core.Time, saved *core.Saved) (all []program) {
-		if saved != nil {
-			saved = &core.Saved{Placement: saved.Placement, Copies: saved.All()}
-		}
-		for _, c := range oldcore.NewShards(as[oldcore.Config](cfg), shards, oldcore.Time(now), as[*oldcore.Saved](saved)) {
+	older.build = func(cfg core.Config, shards int, now core.Time, storage core.Storage, saved core.Saved) (all []program) {
+		cores := oldcore.NewShards(as[oldcore.Config](cfg), shards, oldcore.Time(now), oldStorage{storage}, as[oldcore.Saved](saved))
+		for _, c := range cores {
 			all = append(all, oldCore{c})
 		}
 		return all
 	}
 	for _, x := range []any{oldcore.PlacementChanged{}, oldcore.Recv{}, oldcore.Group{}, oldcore.Call{}, oldcore.Executed{}, oldcore.Tick{},
-		oldcore.Again{}, oldcore.PeerLost{}, oldcore.AnswersLost{}, oldcore.ReachChanged{},
+		oldcore.Again{}, oldcore.Loaded{}, oldcore.PeerLost{}, oldcore.AnswersLost{}, oldcore.ReachChanged{},
 		oldcore.Behind{}, oldcore.Drain{}, oldcore.SaveMemory{}, oldcore.SetLimits{},
 		core.Corrupt{}, core.Persist{}, core.Send{}, core.Reply{}, core.Execute{}, core.GrantLease{}, core.RevokeLeases{}, core.Ended{},
-		core.Report{}, core.WantPlacement{}, core.Note{}} {
+		core.Load{}, core.ReadFailed{}, core.Report{}, core.WantPlacement{}, core.Note{}} {
 		counterparts[reflect.TypeOf(x).Name()] = reflect.TypeOf(x)
 	}
 }
 
 // counterparts has the inputs of the older build and the effects of this one, by name.
 var counterparts = map[string]reflect.Type{}
+
+// oldStorage lets the older build read the store of this one.
+type oldStorage struct{ core.Storage }
+
+func (s oldStorage) Get(k oldcore.Key) (oldcore.StoredCopy, error) {
+	stored, err := s.Storage.Get(core.Key(k))
+	return as[oldcore.StoredCopy](stored), err
+}
+
+func (s oldStorage) Scan(shard int, x oldcore.Index, from oldcore.Position, to uint64, visit func(*oldcore.Entry) bool) error {
+	return s.Storage.Scan(shard, core.Index(x), as[core.Position](from), to, func(e *core.Entry) bool {
+		return visit(&oldcore.Entry{Position: as[oldcore.Position](e.Position), Meta: as[oldcore.CopyMeta](e.Meta),
+			Changed: oldcore.Uptime(e.Changed), Large: e.Large, Copy: oldPages{e.Copy}})
+	})
+}
+
+type oldPages struct{ core.PageReader }
+
+func (p oldPages) ReadPages() ([]oldcore.Page, error) {
+	pages, err := p.PageReader.ReadPages()
+	return as[[]oldcore.Page](pages), err
+}
 
 type oldCore struct{ *oldcore.Core }
 

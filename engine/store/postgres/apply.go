@@ -2,58 +2,87 @@ package postgres
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"chainmail/engine/core"
 	"chainmail/engine/store"
 )
 
-// maxChunk is the maximum number of bytes of pages in one statement. The server accepts messages
-// of less than 1 GiB.
+// maxChunk is the maximum number of bytes of values in one statement. The server accepts messages of
+// less than 1 GiB.
 const maxChunk = 32 << 20
 
-// Apply makes changes durable in one transaction, see [store.Store]. While the database cannot be
-// reached, it tries again for as long as Config.RetryTimeout.
-func (s *Store) Apply(ctx context.Context, puts []core.Put, placement *core.Placement) error {
-	changes, err := fold(puts)
-	if err != nil {
-		return s.explain("write", err)
+// changes has what one Write does, in columns. No key occurs twice.
+type changes struct {
+	deleted [][]byte
+	chunks  []chunk
+}
+
+type chunk struct {
+	keys, values [][]byte
+	bytes        int
+}
+
+// fold keeps the last change of each key.
+func fold(ops []store.Op) (c changes) {
+	seen := make(map[string]bool, len(ops))
+	for _, op := range slices.Backward(ops) {
+		if seen[string(op.Key)] {
+			continue
+		}
+		if seen[string(op.Key)] = true; op.Value == nil {
+			c.deleted = append(c.deleted, op.Key)
+			continue
+		}
+		if n := len(c.chunks); n == 0 || c.chunks[n-1].bytes+len(op.Value) > maxChunk {
+			c.chunks = append(c.chunks, chunk{})
+		}
+		last := &c.chunks[len(c.chunks)-1]
+		*last = chunk{append(last.keys, op.Key), append(last.values, op.Value), last.bytes + len(op.Value)}
 	}
-	b, err := newBatch(changes, placement)
-	if err != nil {
-		return s.explain("write", err)
-	}
-	return s.do(ctx, "write", func(ctx context.Context, c *pgx.Conn) error { return s.apply(ctx, c, b) })
+	return c
+}
+
+// Write implements store.Backend.
+func (s *Backend) Write(ctx context.Context, b *store.Batch) error {
+	all := fold(b.Ops)
+	return s.do(ctx, s.writer, func(ctx context.Context, c *pgx.Conn) error { return s.apply(ctx, c, all) })
 }
 
 // apply makes one attempt. Only a commit has an effect, because the connection is closed after any
 // error.
-func (s *Store) apply(ctx context.Context, c *pgx.Conn, b *batch) error {
-	held, done := false, outcome{}
+func (s *Backend) apply(ctx context.Context, c *pgx.Conn, all changes) error {
+	held, added := false, int64(0)
 	q := &pgx.Batch{}
 	q.Queue("BEGIN")
-	q.Queue(s.sql.fence, int64(s.start.Incarnation), int64(s.start.Boot), s.applied).Query(func(rows pgx.Rows) error {
+	q.Queue(s.sql.fence, s.session, s.applied.Load()).Query(func(rows pgx.Rows) error {
 		held = rows.Next()
 		rows.Close()
 		return rows.Err()
 	})
-	b.queue(q, s.sql, &done)
+	if len(all.deleted) > 0 {
+		q.Queue(s.sql.remove, all.deleted).Exec(func(tag pgconn.CommandTag) error { added -= tag.RowsAffected(); return nil })
+	}
+	for _, part := range all.chunks {
+		q.Queue(s.sql.put, part.keys, part.values).QueryRow(func(row pgx.Row) error {
+			var n int64
+			err := row.Scan(&n)
+			added += n
+			return err
+		})
+	}
 	if err := c.SendBatch(ctx, q).Close(); err != nil {
 		return err
 	}
-	switch {
-	case !held: // the other results mean nothing: this batch may have been written already
+	if !held { // the other results mean nothing: this batch may have been written already
 		return s.fenced(ctx, c)
-	case done.older > 0:
-		return fmt.Errorf("key %s: %w", b.checked[done.older-1].Hashed(), store.ErrOlder)
 	}
 	q = &pgx.Batch{}
-	q.Queue(s.sql.finish, s.applied+1, done.entries, b.placement)
+	q.Queue(s.sql.finish, s.applied.Load()+1, added)
 	q.Queue("COMMIT").Exec(func(tag pgconn.CommandTag) error {
 		if tag.String() != "COMMIT" { // a failed transaction is rolled back without an error
 			return fmt.Errorf("commit ended as %s", tag)
@@ -63,186 +92,73 @@ func (s *Store) apply(ctx context.Context, c *pgx.Conn, b *batch) error {
 	if err := c.SendBatch(ctx, q).Close(); err != nil {
 		return err
 	}
-	s.applied++
+	s.applied.Add(1)
 	return nil
 }
 
-// fenced returns why the store is not at the expected start and write. If the commit of an
-// earlier attempt has succeeded, it returns nil. Otherwise another process has opened the store,
-// or it was damaged.
-func (s *Store) fenced(ctx context.Context, c *pgx.Conn) error {
+// fenced handles a write that did not find the expected row in writer. It returns nil if the commit of
+// an earlier attempt has succeeded.
+func (s *Backend) fenced(ctx context.Context, c *pgx.Conn) error {
 	if _, err := c.Exec(ctx, "ROLLBACK"); err != nil {
 		return err
 	}
-	var incarnation, boot, applied int64
-	err := c.QueryRow(ctx, s.sql.state).Scan(&incarnation, &boot, &applied)
-	switch {
+	next := s.applied.Load() + 1
+	if err := s.checkWriter(c.QueryRow(ctx, s.sql.state), next); err != nil {
+		return err
+	}
+	// The server also shows a commit whose wait for a synchronous standby was interrupted. Another
+	// commit waits until the standby has both.
+	if _, err := c.Exec(ctx, s.sql.finish, next, 0); err != nil {
+		return err
+	}
+	s.applied.Add(1)
+	return nil
+}
+
+// checkWriter returns an error unless the row of writer shows that this process is the last one that
+// has opened the schema, and that the schema has at least the given number of transactions.
+func (s *Backend) checkWriter(row pgx.Row, atLeast int64) error {
+	var session, applied int64
+	switch err := row.Scan(&session, &applied); {
 	case errors.Is(err, pgx.ErrNoRows):
-		return fmt.Errorf("its identity is gone: %w", store.ErrDamaged)
+		return fmt.Errorf("the table writer is empty: %w", store.ErrDamaged)
 	case err != nil:
 		return err
-	case uint64(incarnation) != s.start.Incarnation:
-		return fmt.Errorf("it belongs to incarnation %x, but this member is %x: %w",
-			uint64(incarnation), s.start.Incarnation, store.ErrDamaged)
-	case uint64(boot) > s.start.Boot:
+	case applied < min(atLeast, s.applied.Load()) || session == s.session && applied < atLeast:
+		return fmt.Errorf("it is at write %d, this member at %d: an older state was restored: %w",
+			applied, s.applied.Load(), store.ErrDamaged)
+	case session != s.session:
 		return errFenced
-	case uint64(boot) == s.start.Boot && applied == s.applied+1:
-		// The server also shows a commit whose wait for a synchronous standby was interrupted.
-		// Another commit waits until the standby has both.
-		if _, err := c.Exec(ctx, s.sql.finish, applied, 0, nil); err != nil {
+	}
+	return nil
+}
+
+// Get implements store.Backend.
+func (s *Backend) Get(key []byte) ([]byte, error) {
+	found, err := s.read(key, append(slices.Clone(key), 0), 1)
+	if len(found) == 0 {
+		return nil, err
+	}
+	return found[0].Value, err
+}
+
+// Scan implements store.Backend.
+func (s *Backend) Scan(from, to []byte, visit func(key, value []byte) bool) error {
+	return store.ScanInParts(from, visit, func(from []byte, limit int) ([]store.Op, error) { return s.read(from, to, limit) })
+}
+
+// read returns the first limit records of a range. It checks the row in writer too, because the database
+// may have failed over to a standby that lacks records.
+func (s *Backend) read(from, to []byte, limit int) (found []store.Op, err error) {
+	applied := s.applied.Load()
+	err = s.do(s.ctx, s.readers, func(ctx context.Context, c *pgx.Conn) error {
+		q := &pgx.Batch{}
+		q.Queue(s.sql.state).QueryRow(func(row pgx.Row) error { return s.checkWriter(row, applied) })
+		q.Queue(s.sql.scan, from, to, limit).Query(func(rows pgx.Rows) (err error) {
+			found, err = pgx.CollectRows(rows, pgx.RowToStructByPos[store.Op])
 			return err
-		}
-		s.applied++
-		return nil
-	}
-	return fmt.Errorf("it is at start %d and write %d, this member at %d and %d: an older state was put back: %w",
-		boot, applied, s.start.Boot, s.applied, store.ErrDamaged)
-}
-
-// keys has the types and the names of keys, one column each.
-type keys struct{ types, names [][]byte }
-
-func (k *keys) add(key core.Key) {
-	k.types, k.names = append(k.types, []byte(key.Type)), append(k.names, []byte(key.Name))
-}
-
-// copies has keys, promises and stamps, one column each.
-type copies struct {
-	keys
-	promised, stamps [][]byte
-}
-
-func (c *copies) add(k core.Key, m core.CopyMeta) error {
-	promised, err := appendEpoch(nil, m.Promised)
-	if err != nil {
-		return err
-	}
-	stamp, err := appendStamp(nil, m.Stamp)
-	c.keys.add(k)
-	c.promised, c.stamps = append(c.promised, promised), append(c.stamps, stamp)
-	return err
-}
-
-// pages has pages with their keys, one column for each field.
-type pages struct {
-	keys
-	pages, stamps, data [][]byte
-	sums                []int64
-	bytes               int
-}
-
-func (p *pages) add(k core.Key, pg *core.Page) error {
-	stamp, err := appendStamp(nil, pg.Stamp)
-	p.keys.add(k)
-	p.pages, p.stamps, p.sums = append(p.pages, []byte(pg.Name)), append(p.stamps, stamp), append(p.sums, int64(pg.Sum))
-	data := pg.Data
-	if data == nil { // nil would be written as NULL
-		data = []byte{}
-	}
-	p.data = append(p.data, data)
-	p.bytes += len(data)
-	return err
-}
-
-// batch has everything that one Apply writes, in columns.
-type batch struct {
-	placement  []byte
-	check, put copies
-	checked    []core.Key
-	wipe, drop keys
-	remove     keys
-	removed    [][]byte
-	pages      []pages
-}
-
-func newBatch(changes []*change, placement *core.Placement) (*batch, error) {
-	b := &batch{}
-	if placement != nil {
-		var err error
-		if b.placement, err = json.Marshal(placement); err != nil {
-			return nil, err
-		}
-	}
-	for _, c := range changes {
-		if err := b.add(c); err != nil {
-			return nil, fmt.Errorf("key %s: %w", c.key.Hashed(), err)
-		}
-	}
-	return b, nil
-}
-
-func (b *batch) add(c *change) error {
-	if c.first != nil {
-		if err := b.check.add(c.key, c.first.Meta); err != nil {
-			return err
-		}
-		if store.DropsPages(c.first) {
-			b.check.stamps[len(b.check.stamps)-1] = aboveAll
-		}
-		b.checked = append(b.checked, c.key)
-	}
-	if c.wipe {
-		b.wipe.add(c.key)
-	}
-	if c.gone {
-		b.drop.add(c.key)
-		return nil
-	}
-	for name, is := range c.removed {
-		if is {
-			b.remove.add(c.key)
-			b.removed = append(b.removed, []byte(name))
-		}
-	}
-	for _, pg := range c.pages {
-		if n := len(b.pages); n == 0 || b.pages[n-1].bytes+len(pg.Data) > maxChunk {
-			b.pages = append(b.pages, pages{})
-		}
-		if err := b.pages[len(b.pages)-1].add(c.key, &pg); err != nil {
-			return err
-		}
-	}
-	return b.put.add(c.key, c.meta)
-}
-
-// outcome is the result of a batch.
-type outcome struct {
-	older   int   // number of a checked key, from 1 on, whose change is older than the stored copy; 0: none
-	entries int64 // how many rows were added, less those deleted
-}
-
-// queue adds the statements to q. They fill in the outcome.
-func (b *batch) queue(q *pgx.Batch, sql *statements, out *outcome) {
-	if len(b.checked) > 0 {
-		q.Queue(sql.older, b.check.types, b.check.names, b.check.promised, b.check.stamps).Query(func(rows pgx.Rows) error {
-			defer rows.Close()
-			if rows.Next() {
-				return rows.Scan(&out.older)
-			}
-			return rows.Err()
 		})
-	}
-	gone := func(sql string, args ...any) {
-		if len(args[0].([][]byte)) > 0 {
-			q.Queue(sql, args...).Exec(func(tag pgconn.CommandTag) error { out.entries -= tag.RowsAffected(); return nil })
-		}
-	}
-	fresh := func(sql string, args ...any) {
-		if len(args[0].([][]byte)) > 0 {
-			q.Queue(sql, args...).QueryRow(func(row pgx.Row) error {
-				var n int64
-				err := row.Scan(&n)
-				out.entries += n
-				return err
-			})
-		}
-	}
-	gone(sql.wipe, b.wipe.types, b.wipe.names)
-	gone(sql.drop, b.drop.types, b.drop.names)
-	gone(sql.remove, b.remove.types, b.remove.names, b.removed)
-	fresh(sql.putCopies, b.put.types, b.put.names, b.put.promised, b.put.stamps)
-	for i := range b.pages {
-		p := &b.pages[i]
-		fresh(sql.putPages, p.types, p.names, p.pages, p.stamps, p.sums, p.data)
-	}
+		return c.SendBatch(ctx, q).Close()
+	})
+	return found, err
 }

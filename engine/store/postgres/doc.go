@@ -1,22 +1,20 @@
-// Package postgres keeps the copies of one member in a PostgreSQL database. It is a store.Store
-// whose copies are as durable as the database's commits. Every member has its own schema,
-// "chainmail/<cluster name>/<member>":
+// Package postgres is a store.Backend in a PostgreSQL database. Its records are as durable as the
+// database's commits. Every member has its own schema, "chainmail/<cluster name>/<member>":
 //
-//	identity  one row: format, cluster name, member, cluster, incarnation, boot, starts, applied, entries, view (JSON)
-//	copies    type, name -> promised epoch, stamp
-//	pages     type, name, page -> stamp, CRC-32C over name and data, data
+//	writer   one row: session, applied, entries
+//	records  key -> value, as package store defines them
 //
-// Epochs and stamps are stored as bytes that sort in the same order as they do. One Apply is one
-// transaction, with two exchanges with the server.
+// One Write is one transaction, with two exchanges with the server. Reads use a few connections of their
+// own, so that they do not wait for commits.
 //
 // Only one process may write. An advisory lock of the session keeps a second process out. The lock
-// ends with the connection, so each transaction also checks two numbers. boot is raised by the next
-// process that opens the store. applied counts the transactions. After a connection was lost during
-// a commit, it shows whether the commit succeeded. entries counts the rows of copies and pages, so
-// that an incomplete restore is detected.
+// ends with the connection, so each transaction and each read also checks the row in writer. session is
+// a random number that each process sets when it opens the schema. applied counts the transactions.
+// After a connection was lost during a commit, it shows whether the commit succeeded. entries counts the
+// records, so that an incomplete restore is detected when the schema is opened.
 //
-// While the server is slow, full or unreachable, Apply tries again for as long as Config.RetryTimeout.
-// Nothing that depends on it is answered meanwhile. Then Apply fails, and the member stops.
+// While the server is slow, full or unreachable, a call tries again for as long as Config.RetryTimeout.
+// Nothing that depends on it is answered meanwhile. Then the call fails, and the member stops.
 //
 // The member must connect to the server directly, or through a pooler that keeps sessions. Never
 // restore a backup that is older than the member's last start. Drop the schema instead, and the

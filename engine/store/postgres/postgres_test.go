@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"math/rand/v2"
 	"net"
 	"os"
 	"path/filepath"
@@ -32,14 +34,36 @@ func settings(dsn string) Config {
 	return Config{DSN: dsn, Owner: owner, Attempt: 5 * time.Second, RetryTimeout: time.Second}
 }
 
-func open(t *testing.T, cfg Config) (*Store, store.Start) {
+// opened is a store with its backend.
+type opened struct {
+	*store.Store
+	backend *Backend
+}
+
+func (o opened) Retries() uint64 { return o.Usage().Retries }
+
+func tryOpen(cfg Config) (o opened, start store.Start, err error) {
+	if o.backend, err = Open(context.Background(), cfg); err == nil {
+		o.Store, start, err = store.Open(context.Background(), o.backend, cfg.Owner, 1)
+	}
+	return o, start, err
+}
+
+func open(t *testing.T, cfg Config) (opened, store.Start) {
 	t.Helper()
-	s, start, err := Open(context.Background(), cfg)
+	s, start, err := tryOpen(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { s.Close() })
 	return s, start
+}
+
+// writeConn returns the connection on which an idle store writes.
+func (o opened) writeConn() *pgx.Conn {
+	conn := <-o.backend.writer
+	o.backend.writer <- conn
+	return conn
 }
 
 // admin is a connection of somebody else.
@@ -63,28 +87,18 @@ func exec(t *testing.T, c *pgx.Conn, sql string) {
 
 // writer applies one put after another and keeps what was acknowledged.
 type writer struct {
-	s    store.Store
+	s    opened
 	n    uint64
 	want storetest.Model
 }
 
 func (w *writer) put() error {
 	w.n++
-	var puts []core.Put
-	for i := range uint64(2) { // the second one would refuse the first one if the batch were written twice
-		s := core.Stamp{Epoch: storetest.Epoch(1, 1), Seq: 2*w.n + i}
-		puts = append(puts, core.Put{Key: core.Key{Type: "kv", Name: fmt.Sprint(w.n % 7)},
-			Meta: core.CopyMeta{Promised: s.Epoch, Stamp: s}, Full: w.n%2 == 0,
-			Pages: []core.Page{storetest.Page(fmt.Sprint((w.n+i)%3), fmt.Sprint("value ", w.n), s)}})
-	}
-	other := core.Key{Type: "kv", Name: "other"}
-	puts = append(puts, core.Put{Key: other, Meta: core.CopyMeta{Promised: storetest.Epoch(w.n, 1)}}, core.Put{Key: other, Drop: true},
-		core.Put{Key: other, Meta: core.CopyMeta{Promised: storetest.Epoch(1, 1)}})
+	next := maps.Clone(w.want)
+	puts := append(next.RandomPuts(rand.New(rand.NewPCG(w.n, 1)), w.n), next.Put(storetest.Copy(fmt.Sprint(w.n%7), "value", w.n)))
 	err := w.s.Apply(context.Background(), puts, nil)
 	if err == nil {
-		for _, p := range puts {
-			w.want.Apply(p)
-		}
+		w.want = next
 	}
 	return err
 }
@@ -98,14 +112,14 @@ func (w *writer) puts(t *testing.T, n int) {
 	}
 }
 
-func (w *writer) check(t *testing.T, cfg Config) *Store {
+func (w *writer) check(t *testing.T, cfg Config) opened {
 	t.Helper()
 	if err := w.s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	s, start := open(t, cfg)
-	if d := w.want.Diff(start.Saved); d != "" {
-		t.Fatal(d)
+	s, _ := open(t, cfg)
+	if err := w.want.Diff(s.Store); err != nil {
+		t.Fatal(err)
 	}
 	w.s = s
 	return s
@@ -118,11 +132,10 @@ func TestPostgres(t *testing.T) {
 		storetest.Run(t, func(t *testing.T) storetest.Open {
 			places++
 			schema := fmt.Sprint("contract", places)
-			return func(o store.Owner) (store.Store, store.Start, error) {
+			return func(o store.Owner) (store.Backend, error) {
 				cfg := settings(srv.DSN())
 				cfg.Owner, cfg.Schema = o, schema // one for all members
-				s, start, err := Open(context.Background(), cfg)
-				return s, start, err
+				return Open(context.Background(), cfg)
 			}
 		})
 	})
@@ -162,7 +175,7 @@ func TestStandbyAway(t *testing.T) {
 // The server of the tests does not wait for its disk.
 func BenchmarkPostgres(b *testing.B) {
 	cfg := settings(pgtest.Start(b).DSN())
-	storetest.Bench(b, func(o store.Owner) (store.Store, store.Start, error) { return Open(context.Background(), cfg) })
+	storetest.Bench(b, func(o store.Owner) (store.Backend, error) { return Open(context.Background(), cfg) })
 }
 
 // proxy hands bytes on, and cuts each of its first connections after a number of messages of the
@@ -269,7 +282,7 @@ func slow(t *testing.T, srv *pgtest.Server) {
 	w := &writer{s: s, want: storetest.Model{}}
 	w.puts(t, 3)
 	a := admin(t, srv)
-	exec(t, a, "BEGIN; LOCK TABLE @copies IN ACCESS EXCLUSIVE MODE")
+	exec(t, a, "BEGIN; LOCK TABLE @records IN ACCESS EXCLUSIVE MODE")
 	done := make(chan error, 1)
 	go func() { done <- w.put() }()
 	for s.Retries() < 2 {
@@ -287,14 +300,14 @@ func slow(t *testing.T, srv *pgtest.Server) {
 	w.check(t, cfg)
 }
 
-// longLoad: a store opens even if reading it takes longer than an attempt may.
+// longLoad: a store opens even if counting its records takes longer than an attempt may.
 func longLoad(t *testing.T, srv *pgtest.Server) {
 	cfg := settings(srv.DSN())
 	s, _ := open(t, cfg)
 	w := &writer{s: s, want: storetest.Model{}}
 	w.puts(t, 3)
-	exec(t, admin(t, srv), `ALTER TABLE @pages RENAME TO many;
-CREATE VIEW @pages AS SELECT * FROM @many WHERE (SELECT true FROM pg_sleep(0.6))`)
+	exec(t, admin(t, srv), `CREATE FUNCTION @slow() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_sleep(0.6); RETURN NEW; END $$;
+CREATE TRIGGER slow BEFORE UPDATE OF session ON @writer FOR EACH ROW EXECUTE FUNCTION @slow()`)
 	cfg.Attempt, cfg.RetryTimeout = 300*time.Millisecond, 10*time.Second
 	w.check(t, cfg)
 }
@@ -305,13 +318,17 @@ func putAwayOnce(t *testing.T, srv *pgtest.Server) {
 	cfg := settings(srv.DSN())
 	cfg.RetryTimeout = 20 * time.Second
 	a := admin(t, srv)
-	count := "SELECT count(*) FROM " + pgx.Identifier{schemaOf(owner), "old_copies"}.Sanitize()
+	count := "SELECT count(*) FROM " + pgx.Identifier{schemaOf(owner), "old_records"}.Sanitize() + " WHERE get_byte(key, 0) = 16"
 	for cut := range 12 {
-		cfg.DSN = newProxy(t, srv, -1, cut)
+		cfg.DSN = newProxy(t, srv, -1, -1, -1, -1, -1, cut)
 		s, _ := open(t, cfg)
 		w := &writer{s: s, want: storetest.Model{}}
 		w.puts(t, 3)
-		s.disconnect() // the next connection is the one that is cut
+		if err := w.want.Diff(s.Store); err != nil { // opens all connections for reads
+			t.Fatal(err)
+		}
+		disconnect(<-s.backend.writer) // the next connection is the one that is cut
+		s.backend.writer <- nil
 		if err := s.Archive(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -329,7 +346,7 @@ func pooler(t *testing.T, srv *pgtest.Server) {
 	const count = `SELECT count(*) FROM pg_settings WHERE source = 'session'
 AND (name = 'statement_timeout' AND setting = '5000' OR name LIKE 'tcp_keepalives_%')`
 	var n int
-	if err := s.conn.QueryRow(t.Context(), count).Scan(&n); err != nil || n != 4 {
+	if err := s.writeConn().QueryRow(t.Context(), count).Scan(&n); err != nil || n != 4 {
 		t.Errorf("the session has set %d limits, want 4: %v", n, err)
 	}
 }
@@ -342,7 +359,7 @@ func plans(t *testing.T, srv *pgtest.Server) {
 	w.puts(t, 20)
 	const count = `SELECT sum(generic_plans), sum(custom_plans) FROM pg_prepared_statements WHERE cardinality(parameter_types) > 0`
 	var kept, fresh int
-	if err := s.conn.QueryRow(t.Context(), count).Scan(&kept, &fresh); err != nil || kept > 0 || fresh == 0 {
+	if err := s.writeConn().QueryRow(t.Context(), count).Scan(&kept, &fresh); err != nil || kept > 0 || fresh == 0 {
 		t.Errorf("%d statements have used a kept plan, and %d a new one: %v", kept, fresh, err)
 	}
 }
@@ -358,7 +375,7 @@ func full(t *testing.T, srv *pgtest.Server) {
 	a := admin(t, srv)
 	exec(t, a, `CREATE FUNCTION @full() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN RAISE EXCEPTION 'could not extend file: No space left on device' USING ERRCODE = '53100'; END $$;
-CREATE TRIGGER full_disk BEFORE INSERT ON @pages FOR EACH ROW EXECUTE FUNCTION @full()`)
+CREATE TRIGGER full_disk BEFORE INSERT ON @records FOR EACH ROW EXECUTE FUNCTION @full()`)
 	done := make(chan error, 1)
 	go func() { done <- w.put() }()
 	for s.Retries() < 2 {
@@ -368,18 +385,18 @@ CREATE TRIGGER full_disk BEFORE INSERT ON @pages FOR EACH ROW EXECUTE FUNCTION @
 		case <-time.After(10 * time.Millisecond):
 		}
 	}
-	exec(t, a, "DROP TRIGGER full_disk ON @pages")
+	exec(t, a, "DROP TRIGGER full_disk ON @records")
 	if err := <-done; err != nil {
 		t.Fatal(err)
 	}
 	cfg.RetryTimeout = time.Second
 	w.check(t, cfg)
-	exec(t, a, "CREATE TRIGGER full_disk BEFORE INSERT ON @pages FOR EACH ROW EXECUTE FUNCTION @full()")
+	exec(t, a, "CREATE TRIGGER full_disk BEFORE INSERT ON @records FOR EACH ROW EXECUTE FUNCTION @full()")
 	if err := w.put(); !errors.Is(err, store.ErrNoSpace) || !strings.Contains(err.Error(), "make room") ||
 		!strings.Contains(err.Error(), "member a") {
 		t.Errorf("a full database gives %v", err)
 	}
-	exec(t, a, "DROP TRIGGER full_disk ON @pages")
+	exec(t, a, "DROP TRIGGER full_disk ON @records")
 	w.check(t, cfg)
 }
 
@@ -416,7 +433,7 @@ func yielding(t *testing.T, srv *pgtest.Server) {
 	if err := w.put(); !errors.Is(err, store.ErrUnreachable) || !strings.Contains(err.Error(), "bring the database back") {
 		t.Errorf("a database that is away gives %v", err)
 	}
-	if _, _, err := Open(context.Background(), cfg); !errors.Is(err, store.ErrUnreachable) {
+	if _, _, err := tryOpen(cfg); !errors.Is(err, store.ErrUnreachable) {
 		t.Errorf("to open one that is away gives %v", err)
 	}
 	if err := srv.Run(); err != nil {
@@ -434,9 +451,12 @@ func takenOver(t *testing.T, srv *pgtest.Server) {
 	// A session that the server has given up, though its client has not noticed, has no lock any
 	// more.
 	exec(t, admin(t, srv), "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'chainmail a'")
-	second, start := open(t, cfg)
-	if d := w.want.Diff(start.Saved); d != "" {
-		t.Error(d)
+	second, _ := open(t, cfg)
+	if err := w.want.Diff(second.Store); err != nil {
+		t.Error(err)
+	}
+	if err := w.want.Diff(first.Store); !errors.Is(err, store.ErrInUse) {
+		t.Errorf("the first process reads: %v", err)
 	}
 	if err := w.put(); !errors.Is(err, store.ErrInUse) {
 		t.Errorf("the first process writes: %v", err)
@@ -453,24 +473,22 @@ func damaged(t *testing.T, srv *pgtest.Server) {
 	cfg := settings(srv.DSN())
 	a := admin(t, srv)
 	for what, harm := range map[string]string{
-		"a copy is missing": "DELETE FROM @copies WHERE name = '3'; DELETE FROM @pages WHERE name = '3'",
-		"a page is missing": "DELETE FROM @pages WHERE name = '3' AND page = " +
-			"(SELECT page FROM @pages WHERE name = '3' ORDER BY page LIMIT 1)",
-		"a page of no copy":        "UPDATE @copies SET name = '33' WHERE name = '3'",
-		"other data":               "UPDATE @pages SET data = 'x' WHERE name = '3'",
-		"another checksum":         "UPDATE @pages SET sum = sum # 1 WHERE name = '3'",
-		"half a stamp":             "UPDATE @copies SET stamp = substring(stamp from 1 for 20) WHERE name = '3'",
-		"no identity":              "DELETE FROM @identity",
-		"no table":                 "DROP TABLE @pages",
-		"a placement that is none": "UPDATE @identity SET view = '{'",
-		"a promise too little":     "UPDATE @copies SET promised = ''",
+		"a record is missing":      "DELETE FROM @records WHERE key = (SELECT key FROM @records ORDER BY key DESC LIMIT 1)",
+		"other data":               "UPDATE @records SET value = set_byte(value, length(value) - 1, 7) WHERE get_byte(key, 0) = 16",
+		"half a stamp":             "UPDATE @records SET value = substring(value from 1 for 3) WHERE get_byte(key, 0) = 16",
+		"no writer":                "DELETE FROM @writer",
+		"no table":                 "DROP TABLE @records",
+		"an identity that is none": `UPDATE @records SET value = '{' WHERE key = '\000identity'`,
 	} {
 		s, _ := open(t, cfg)
 		w := &writer{s: s, want: storetest.Model{}}
 		w.puts(t, 10)
 		w.check(t, cfg).Close()
 		exec(t, a, harm)
-		_, _, err := Open(context.Background(), cfg)
+		s, _, err := tryOpen(cfg)
+		if err == nil {
+			err = errors.Join(w.want.Diff(s.Store), s.Close())
+		}
 		if !errors.Is(err, store.ErrDamaged) || !strings.Contains(err.Error(), "rename the schema") ||
 			!strings.Contains(err.Error(), schemaOf(owner)) {
 			t.Errorf("%s: %v", what, err)
@@ -478,18 +496,21 @@ func damaged(t *testing.T, srv *pgtest.Server) {
 		exec(t, a, "DROP SCHEMA "+pgx.Identifier{schemaOf(owner)}.Sanitize()+" CASCADE")
 	}
 	s, _ := open(t, cfg)
-	exec(t, a, "UPDATE @identity SET applied = 9")
+	exec(t, a, "UPDATE @writer SET applied = 0")
 	w := &writer{s: s, want: storetest.Model{}}
-	if err := w.put(); !errors.Is(err, store.ErrDamaged) || !strings.Contains(err.Error(), "an older state was put back") {
+	if err := w.put(); !errors.Is(err, store.ErrDamaged) || !strings.Contains(err.Error(), "an older state was restored") {
 		t.Errorf("a schema that was replaced under way gives %v", err)
 	}
+	if _, err := s.Get(core.Key{Type: "kv", Name: "1"}); !errors.Is(err, store.ErrDamaged) {
+		t.Errorf("a read of that schema gives %v", err)
+	}
 	s.Close()
-	exec(t, a, "UPDATE @identity SET format = 9")
-	if _, _, err := Open(context.Background(), cfg); !errors.Is(err, store.ErrFormat) {
+	exec(t, a, `UPDATE @records SET value = '{"Format":9}' WHERE key = '\000identity'`)
+	if _, _, err := tryOpen(cfg); !errors.Is(err, store.ErrFormat) {
 		t.Errorf("a format of the future gives %v", err)
 	}
-	exec(t, a, "DROP TABLE @identity")
-	if _, _, err := Open(context.Background(), cfg); !errors.Is(err, store.ErrForeign) {
+	exec(t, a, "DROP TABLE @writer")
+	if _, _, err := tryOpen(cfg); !errors.Is(err, store.ErrForeign) {
 		t.Errorf("tables of others give %v", err)
 	}
 }
@@ -497,7 +518,7 @@ func damaged(t *testing.T, srv *pgtest.Server) {
 func notAllowed(t *testing.T, srv *pgtest.Server) {
 	exec(t, admin(t, srv), "CREATE ROLE guest LOGIN")
 	cfg := settings(srv.DSN() + " user=guest")
-	if _, _, err := Open(context.Background(), cfg); err == nil || !strings.Contains(err.Error(), "let the role create a schema") {
+	if _, _, err := tryOpen(cfg); err == nil || !strings.Contains(err.Error(), "let the role create a schema") {
 		t.Errorf("a role without rights gives %v", err)
 	}
 	exec(t, admin(t, srv), "CREATE SCHEMA "+pgx.Identifier{schemaOf(owner)}.Sanitize()+" AUTHORIZATION guest")
@@ -509,7 +530,7 @@ func notAllowed(t *testing.T, srv *pgtest.Server) {
 		srv.DSN() + " dbname=none":                 "does not exist",
 		"postgres://u:secret@h/db?sslmode=perhaps": "the dsn is invalid",
 	} {
-		_, _, err := Open(context.Background(), settings(dsn))
+		_, _, err := tryOpen(settings(dsn))
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s: %v", dsn, err)
 		}
@@ -523,7 +544,7 @@ func closes(t *testing.T, srv *pgtest.Server) {
 	a := admin(t, srv)
 	for _, want := range []error{context.Canceled, store.ErrClosed} {
 		s, _ := open(t, cfg)
-		exec(t, a, "BEGIN; LOCK TABLE @copies IN ACCESS EXCLUSIVE MODE")
+		exec(t, a, "BEGIN; LOCK TABLE @records IN ACCESS EXCLUSIVE MODE")
 		ctx, done := context.WithCancel(context.Background())
 		result := make(chan error, 1)
 		go func() {

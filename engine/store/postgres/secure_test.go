@@ -40,7 +40,7 @@ func TestSSLMode(t *testing.T) {
 			cfg.Logger = hclog.New(&hclog.LoggerOptions{Level: hclog.Warn, Output: &log})
 			ctx, stop := context.WithCancel(t.Context())
 			stop() // so that no connection is tried
-			_, _, err := Open(ctx, cfg)
+			_, err := Open(ctx, cfg)
 			if err == nil || errors.Is(err, context.Canceled) == (want == refused) ||
 				want == refused && !strings.Contains(err.Error(), want) {
 				t.Errorf("%s: %v, want %q", dsn, err, want)

@@ -25,27 +25,38 @@ var (
 	errStandby = errors.New("the server is a standby and takes no writes")
 )
 
-// do runs f with a connection, and repeats it after errors that may pass. Only one call runs at a
-// time.
-func (s *Store) do(ctx context.Context, what string, f func(context.Context, *pgx.Conn) error) error {
+// pool holds the connections that are not in use. nil stands for one that has to be opened first.
+type pool chan *pgx.Conn
+
+func newPool(size int) pool {
+	p := make(pool, size)
+	for range size {
+		p <- nil
+	}
+	return p
+}
+
+// do runs f with a connection of p, and repeats it after errors that may pass.
+func (s *Backend) do(ctx context.Context, p pool, f func(context.Context, *pgx.Conn) error) error {
 	ctx, done := context.WithCancel(ctx)
 	defer done()
 	defer context.AfterFunc(s.ctx, done)()
+	var conn *pgx.Conn
 	select {
-	case s.busy <- struct{}{}:
-		defer func() { <-s.busy }()
+	case conn = <-p:
+		defer func() { p <- conn }()
 	case <-ctx.Done():
 	}
 	began := time.Now()
 	wait := firstWait
 	for tries := 1; ; tries++ {
 		if s.ctx.Err() != nil {
-			return s.explain(what, store.ErrClosed)
+			return store.ErrClosed
 		}
 		if err := ctx.Err(); err != nil {
-			return s.explain(what, err)
+			return err
 		}
-		err := s.attempt(ctx, f)
+		err := s.attempt(ctx, &conn, p == s.writer, f)
 		if err == nil {
 			return nil
 		}
@@ -53,10 +64,10 @@ func (s *Store) do(ctx context.Context, what string, f func(context.Context, *pg
 			continue
 		}
 		if !passes(err) {
-			return s.explain(what, err)
+			return err
 		}
 		if took := time.Since(began); took+wait > s.cfg.RetryTimeout {
-			return s.explain(what, fmt.Errorf("%w after %d tries in %s: %w", classOf(err), tries, took.Round(time.Millisecond), err))
+			return fmt.Errorf("%w after %d tries in %s: %w", classOf(err), tries, took.Round(time.Millisecond), err)
 		}
 		s.retries.Add(1)
 		s.log.Warn("the database does not serve, trying again",
@@ -69,46 +80,49 @@ func (s *Store) do(ctx context.Context, what string, f func(context.Context, *pg
 	}
 }
 
-func (s *Store) attempt(ctx context.Context, f func(context.Context, *pgx.Conn) error) error {
+// attempt runs f once. It first connects if *conn is nil, and takes the schema's lock if locks is true.
+func (s *Backend) attempt(ctx context.Context, conn **pgx.Conn, locks bool, f func(context.Context, *pgx.Conn) error) (err error) {
 	ctx, done := context.WithTimeout(ctx, s.cfg.Attempt)
 	defer done()
 	began := time.Now()
-	err := s.connected(ctx)
+	if *conn == nil {
+		*conn, err = s.connect(ctx, locks)
+	}
 	if err == nil {
-		err = f(ctx, s.conn)
+		err = f(ctx, *conn)
 	}
 	if took := time.Since(began); took > slowAfter {
 		s.log.Warn("the database is slow", "member", s.cfg.Owner.Member, "elapsed", took)
 	}
 	if err != nil { // closing the connection undoes whatever the attempt has left on the server
-		s.disconnect()
+		disconnect(*conn)
+		*conn = nil
 	}
 	return err
 }
 
-func (s *Store) disconnect() {
-	if s.conn == nil {
-		return
+func disconnect(conn *pgx.Conn) {
+	if conn != nil {
+		ctx, done := context.WithTimeout(context.Background(), closeLimit)
+		defer done()
+		conn.Close(ctx)
 	}
-	ctx, done := context.WithTimeout(context.Background(), closeLimit)
-	defer done()
-	s.conn.Close(ctx)
-	s.conn = nil
 }
 
-// connected opens a connection that holds the schema's lock, unless there is one.
-func (s *Store) connected(ctx context.Context) error {
-	if s.conn != nil {
-		return nil
-	}
+// connect opens a connection. The caller must close it even if there is an error.
+func (s *Backend) connect(ctx context.Context, locks bool) (*pgx.Conn, error) {
 	conn, err := pgx.ConnectConfig(ctx, s.dsn.Copy())
 	if err != nil {
-		return err
+		return nil, err
 	}
-	s.conn = conn
-	if _, err := conn.Exec(ctx, fmt.Sprintf(sessionSettings, s.cfg.Attempt.Milliseconds())); err != nil {
-		return err
+	if _, err = conn.Exec(ctx, fmt.Sprintf(sessionSettings, s.cfg.Attempt.Milliseconds())); err == nil && locks {
+		err = s.lock(ctx, conn)
 	}
+	return conn, err
+}
+
+// lock takes the schema's lock, and makes sure that the commits of conn are durable.
+func (s *Backend) lock(ctx context.Context, conn *pgx.Conn) (err error) {
 	var locked, standby, lax, unsynced bool
 	if err := conn.QueryRow(ctx, s.sql.session, lockOf(s.cfg.Schema)).Scan(&locked, &standby, &lax, &unsynced); err != nil {
 		return err
@@ -130,7 +144,7 @@ func (s *Store) connected(ctx context.Context) error {
 
 // passes reports whether the same attempt may succeed later.
 func passes(err error) bool {
-	for _, never := range []error{store.ErrOlder, store.ErrIdentity, store.ErrForeign, store.ErrFormat, store.ErrDamaged, errFenced} {
+	for _, never := range []error{store.ErrForeign, store.ErrDamaged, errFenced} {
 		if errors.Is(err, never) {
 			return false
 		}
@@ -163,8 +177,8 @@ func classOf(err error) error {
 	return store.ErrUnreachable
 }
 
-// explain adds to an error which store failed and what to do next.
-func (s *Store) explain(what string, err error) error {
+// Explain implements store.Backend.
+func (s *Backend) Explain(what string, err error) error {
 	next := ""
 	var pg *pgconn.PgError
 	switch {

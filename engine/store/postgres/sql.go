@@ -11,8 +11,6 @@ import (
 	"chainmail/engine/store"
 )
 
-const format = 2
-
 // schemaOf returns the name of a member's schema. Member ids have no slash, so no two members
 // share a schema.
 func schemaOf(o store.Owner) string {
@@ -35,12 +33,12 @@ func lockOf(schema string) int64 {
 
 // statements has the SQL statements for one schema.
 type statements struct {
-	archive, session, tables, create, fill, identify, format, identity, boot, copies, pages, bind, bound string
-	fence, state, older, wipe, drop, remove, putCopies, putPages, finish, unhurried                      string
+	session, tables, create, fill, archive, takeOver, unhurried string
+	state, fence, remove, put, finish, scan                     string
 }
 
-// relations counts the schemas with a name, their identity tables and all their relations.
-const relations = `SELECT count(DISTINCT n.oid), count(c.oid) FILTER (WHERE c.relname = 'identity'), count(c.oid)
+// relations counts the schemas with a name, their tables named writer and all their relations.
+const relations = `SELECT count(DISTINCT n.oid), count(c.oid) FILTER (WHERE c.relname = 'writer'), count(c.oid)
 FROM pg_namespace n LEFT JOIN pg_class c ON n.oid = c.relnamespace WHERE n.nspname = $1`
 
 // sessionSettings is executed on each new connection, because PgBouncer refuses these settings as
@@ -59,49 +57,25 @@ func newStatements(schema string) *statements {
 	current_setting('synchronous_commit') = 'off', current_setting('fsync') = 'off'`,
 		tables: relations,
 		create: "CREATE SCHEMA " + pgx.Identifier{schema}.Sanitize(),
-		fill: in(`CREATE TABLE @identity (one bool PRIMARY KEY DEFAULT true CHECK (one), format int NOT NULL,
-	cluster_name text NOT NULL, member text NOT NULL, cluster text, incarnation bigint NOT NULL,
-	boot bigint NOT NULL, starts bytea NOT NULL, applied bigint NOT NULL, entries bigint NOT NULL, view bytea);
-CREATE TABLE @copies (type bytea, name bytea, promised bytea NOT NULL, stamp bytea NOT NULL, PRIMARY KEY (type, name));
-CREATE TABLE @pages (type bytea, name bytea, page bytea, stamp bytea NOT NULL, sum bigint NOT NULL, data bytea NOT NULL,
-	PRIMARY KEY (type, name, page))`),
-		archive: in(`DROP TABLE IF EXISTS @old_pages, @old_copies;
-ALTER TABLE @copies RENAME TO old_copies;
-ALTER TABLE @pages RENAME TO old_pages;
-DROP TABLE @identity`),
-		identify: in(`INSERT INTO @identity (format, cluster_name, member, incarnation, boot, starts, applied, entries)
-VALUES ($1, $2, $3, $4, 0, '', 0, 0)`),
-		format: in(`SELECT format FROM @identity`),
-		identity: in(`SELECT cluster_name, member, COALESCE(cluster, ''), incarnation, boot, starts, applied, entries, view
-FROM @identity`),
-		boot:   in(`UPDATE @identity SET boot = $1, starts = $2`),
-		copies: in(`SELECT type, name, promised, stamp FROM @copies ORDER BY type, name`),
-		pages:  in(`SELECT type, name, page, stamp, sum, data FROM @pages ORDER BY type, name, page`),
-		bind:   in(`UPDATE @identity SET cluster = $1 WHERE cluster IS NULL`),
-		bound:  in(`SELECT cluster FROM @identity`),
+		fill: in(`CREATE TABLE @writer (one bool PRIMARY KEY DEFAULT true CHECK (one),
+	session bigint NOT NULL, applied bigint NOT NULL, entries bigint NOT NULL);
+INSERT INTO @writer VALUES (true, 0, 0, 0);
+CREATE TABLE @records (key bytea PRIMARY KEY, value bytea NOT NULL)`),
+		archive:  in(`DROP TABLE IF EXISTS @old_records; ALTER TABLE @records RENAME TO old_records; DROP TABLE @writer;`),
+		takeOver: in(`UPDATE @writer SET session = $1 RETURNING applied, entries, (SELECT count(*) FROM @records)`),
 
 		// unhurried lets the statements of a transaction take any time, unless they wait for a lock.
 		unhurried: `SELECT set_config('lock_timeout', current_setting('statement_timeout'), true);
 SET LOCAL statement_timeout = 0`,
 
-		fence: in(`SELECT 1 FROM @identity WHERE incarnation = $1 AND boot = $2 AND applied = $3 FOR UPDATE`),
-		state: in(`SELECT incarnation, boot, applied FROM @identity`),
-		older: in(`SELECT u.n FROM unnest($1::bytea[], $2::bytea[], $3::bytea[], $4::bytea[])
-WITH ORDINALITY AS u(type, name, promised, stamp, n)
-JOIN @copies c USING (type, name) WHERE c.promised > u.promised OR c.stamp > u.stamp LIMIT 1`),
-		wipe: in(`DELETE FROM @pages p USING unnest($1::bytea[], $2::bytea[]) AS u(type, name) WHERE p.type = u.type AND p.name = u.name`),
-		drop: in(`DELETE FROM @copies c USING unnest($1::bytea[], $2::bytea[]) AS u(type, name) WHERE c.type = u.type AND c.name = u.name`),
-		remove: in(`DELETE FROM @pages p USING unnest($1::bytea[], $2::bytea[], $3::bytea[]) AS u(type, name, page)
-WHERE p.type = u.type AND p.name = u.name AND p.page = u.page`),
+		state:  in(`SELECT session, applied FROM @writer`),
+		fence:  in(`SELECT 1 FROM @writer WHERE session = $1 AND applied = $2 FOR UPDATE`),
+		remove: in(`DELETE FROM @records WHERE key = ANY ($1::bytea[])`),
 		// xmax is 0 in a new row.
-		putCopies: in(`WITH w AS (INSERT INTO @copies AS c SELECT * FROM unnest($1::bytea[], $2::bytea[], $3::bytea[], $4::bytea[])
-ON CONFLICT (type, name) DO UPDATE SET promised = EXCLUDED.promised, stamp = EXCLUDED.stamp RETURNING (c.xmax = 0) AS fresh)
+		put: in(`WITH w AS (INSERT INTO @records AS r SELECT * FROM unnest($1::bytea[], $2::bytea[])
+ON CONFLICT (key) DO UPDATE SET value = EXCLUDED.value RETURNING (r.xmax = 0) AS fresh)
 SELECT count(*) FILTER (WHERE fresh) FROM w`),
-		putPages: in(`WITH w AS (INSERT INTO @pages AS p
-SELECT * FROM unnest($1::bytea[], $2::bytea[], $3::bytea[], $4::bytea[], $5::bigint[], $6::bytea[])
-ON CONFLICT (type, name, page) DO UPDATE SET stamp = EXCLUDED.stamp, sum = EXCLUDED.sum, data = EXCLUDED.data
-RETURNING (p.xmax = 0) AS fresh)
-SELECT count(*) FILTER (WHERE fresh) FROM w`),
-		finish: in(`UPDATE @identity SET applied = $1, entries = entries + $2, view = COALESCE($3, view)`),
+		finish: in(`UPDATE @writer SET applied = $1, entries = entries + $2`),
+		scan:   in(`SELECT key, value FROM @records WHERE key >= $1 AND key < $2 ORDER BY key LIMIT $3`),
 	}
 }

@@ -1,7 +1,6 @@
 package storetest
 
 import (
-	"context"
 	"fmt"
 	"testing"
 
@@ -10,25 +9,15 @@ import (
 
 // Bench measures writing batches of 64 keys, with a page of 100 bytes each.
 func Bench(b *testing.B, open Open) {
-	s, _, err := open(Owner)
-	if err != nil {
-		b.Fatal(err)
-	}
-	defer s.Close()
-	data := string(make([]byte, 100))
-	seq := uint64(0)
+	s, _ := open.Must(b)
+	data, held, round := string(make([]byte, 100)), Model{}, 0
 	for b.Loop() {
-		seq++
-		st := core.Stamp{Epoch: Epoch(1, 1), Seq: seq}
+		round++
 		var puts []core.Put
 		for i := range 64 {
-			puts = append(puts, core.Put{Key: core.Key{Type: "kv", Name: fmt.Sprint((int(seq)*17 + i) % 5000)},
-				Meta:  core.CopyMeta{Promised: st.Epoch, Stamp: st},
-				Pages: []core.Page{Page("v", data, st)}})
+			puts = append(puts, held.Put(Copy(fmt.Sprint((round*17+i)%5000), data, uint64(round))))
 		}
-		if err := s.Apply(context.Background(), puts, nil); err != nil {
-			b.Fatal(err)
-		}
+		apply(b, s, puts...)
 	}
 	b.ReportMetric(64*float64(b.N)/b.Elapsed().Seconds(), "puts/s")
 }

@@ -154,6 +154,7 @@ const share = id => {
 function stateOf(m) {
   if (m.down) return ["down", "bad"];
   if (!m.reachable) return ["no answer", "bad"];
+  if (m.store?.full) return ["disk is full", "busy"];
   if (m.refilling) return ["fetching its copies", "busy"];
   if (m.phase && m.phase !== "serving") return [m.phase, "busy"];
   if (m.state !== "active") return [m.state];
@@ -165,13 +166,17 @@ function stateOf(m) {
 function showMembers(members) {
   const body = $("tbody"), old = new Map([...body.rows].map(r => [r.dataset.id, r]));
   const rows = members.map(m => {
-    const row = old.get(m.id) ?? make("tr", { "data-id": m.id }, make("th", { scope: "row" }, make("button", { type: "button" }, m.id)), make("td"), make("td", { class: "number" }), make("td", { class: "number" }));
-    const [state, level = ""] = stateOf(m), [, a, b, c] = row.cells, owns = share(m.id);
+    const row = old.get(m.id) ?? make("tr", { "data-id": m.id }, make("th", { scope: "row" }, make("button", { type: "button" }, m.id)), make("td"), ...[0, 1, 2, 3, 4].map(i => make("td", { class: i < 2 ? "number" : "number wide" })));
+    const [state, level = ""] = stateOf(m), [, a, b, c, disk, hits, debt] = row.cells, store = m.reachable && m.store, owns = share(m.id);
     row.dataset.level = level;
     paint(row, m.id).title = [m.address, m.zone && "zone " + m.zone, m.reachable ? "up for " + span(m.uptime_ns) : m.error].filter(Boolean).join(", ");
     a.textContent = state;
     b.textContent = owns ? percent(owns) : "–";
     c.textContent = m.reachable ? m.copies.toLocaleString("en") : "–";
+    disk.textContent = store?.disk_bytes ? bytes(store.disk_bytes) : "–";
+    disk.title = store?.disk_bytes ? bytes(store.free_bytes) + " free" : "";
+    hits.textContent = store?.cache_hit_rate ? percent(store.cache_hit_rate) : "–";
+    debt.textContent = store?.compaction_debt_bytes ? bytes(store.compaction_debt_bytes) : "–";
     return row;
   }).sort((a, b) => !a.dataset.level - !b.dataset.level);
   if (rows.length === body.rows.length && rows.every((r, i) => r === body.rows[i])) return;

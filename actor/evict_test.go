@@ -1,0 +1,71 @@
+package actor_test
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"chainmail"
+	"chainmail/actor"
+	"chainmail/chainmailtest"
+	"chainmail/internal/testenv"
+)
+
+// tinyMemory has a limit that leaves room for only a few keys in the cache.
+type tinyMemory struct{}
+
+func (tinyMemory) Usage() (used, limit uint64) { return 0, 32 << 10 }
+
+// TestEvictionLosesNoWork fills the cache with other keys again and again. An activation with a timer or
+// a stream must stay. One with a reminder may go, and the reminder must still fire.
+func TestEvictionLosesNoWork(t *testing.T) {
+	var ticks, reminded, evicted atomic.Int64
+	typ := actor.NewType("evicted", actor.Options[steps]{OnDeactivate: func(ctx context.Context, _ *steps, reason string) {
+		if actor.Current(ctx).Key() == "reminder" && reason == "evicted" {
+			evicted.Add(1)
+		}
+	}})
+	counting := func(name string, n *atomic.Int64) *actor.Method[actor.None, int64] {
+		return actor.Handle(typ, name, func(context.Context, *steps, actor.None) (int64, error) { return n.Add(1), nil })
+	}
+	tick, ring := counting("tick", &ticks), counting("ring", &reminded)
+	begin := actor.Handle(typ, "begin", func(ctx context.Context, s *steps, _ actor.None) (int, error) {
+		if s.N++; actor.Current(ctx).Key() == "timer" {
+			return 0, actor.Every(ctx, "t", 10*time.Second, tick, actor.None{})
+		}
+		return 0, actor.Remind(ctx, "r", time.Now().Add(10*time.Second), 10*time.Second, ring, actor.None{})
+	})
+	count := actor.Stream(typ, "count", func(context.Context, *steps, actor.None) iter.Seq2[[]byte, error] {
+		return func(yield func([]byte, error) bool) {
+			for yield(make([]byte, 128<<10), nil) {
+			}
+		}
+	})
+	testenv.VirtualTime(t, func(t *testing.T) {
+		tiny := func(_ int, c *chainmail.Config) { c.Memory = tinyMemory{} }
+		n := chainmailtest.New(t, chainmailtest.Options{Members: 1, Types: []actor.Registered{typ}, Config: tiny}).Node(0)
+		ctx := within(t, time.Hour)
+		must(begin.Ask(ctx, n, "timer", actor.None{}))
+		must(begin.Ask(ctx, n, "reminder", actor.None{}))
+		rounds := 0
+		for _, err := range count.Ask(ctx, n, "stream", actor.None{}) {
+			if err != nil {
+				t.Fatalf("the stream in round %d: %v", rounds, err)
+			}
+			for i := range 100 {
+				must(n.KV().Put(ctx, fmt.Sprint(i), nil))
+			}
+			time.Sleep(5 * time.Second)
+			if rounds++; rounds == 11 {
+				break
+			}
+		}
+		if ticks.Load() != 5 || reminded.Load() != 5 || evicted.Load() == 0 {
+			t.Errorf("got %d ticks, %d reminders and %d evictions of the key with the reminder; want 5, 5 and some",
+				ticks.Load(), reminded.Load(), evicted.Load())
+		}
+	})
+}

@@ -1,0 +1,156 @@
+package core
+
+import (
+	"container/list"
+	"slices"
+
+	"chainmail/ring"
+)
+
+// slot is the cache entry of one key: its copy, and the work in progress for it.
+type slot struct {
+	id     Key
+	token  ring.Token
+	placed *placed // cached location, see cluster.place
+
+	// The copy. These fields are valid only if loaded is true.
+	loaded   bool
+	promised Epoch // never below stamp.Epoch
+	stamp    Stamp
+	pages    Pages
+	summary  Summary
+	seq      uint64 // Put.Seq of its last change since it was loaded
+
+	// Each of these pins the slot in the cache.
+	act     *activation
+	offer   *offer
+	want    *want // a newer state that some source has and this member does not
+	one     *answered
+	loading *loading
+
+	weight int           // bytes that it counts against Limits.CacheBytes
+	lru    *list.Element // its place in cache.lru, or nil if it is transient
+}
+
+func (s *slot) hasCopy() bool { return s.summary.Exists }
+
+func (s *slot) meta() CopyMeta { return CopyMeta{s.promised, s.stamp} }
+
+// ReadPages implements PageReader.
+func (s *slot) ReadPages() ([]Page, error) { return s.pages.All(), nil }
+
+// cache holds the slots of a shard. A slot is pinned while work is in progress for its key, and until
+// the store has its last change. Any other slot can be evicted without losing information.
+//
+// Slots that calls have used are retained, and the least recently used one is evicted first. Slots
+// that only background work has used are transient, so that a transfer does not evict the hot keys.
+// Slots are evicted only at the end of a Step, so a *slot stays valid during one.
+type cache struct {
+	env *env
+
+	slots     map[Key]*slot
+	lru       list.List // of *slot, least recently used first
+	transient []*slot
+	bytes     int    // total weight of slots
+	written   uint64 // Storage.Written when this Step began
+
+	hits, misses uint64 // lookups for activations and replication requests, see copies.startLoad
+}
+
+// Estimates of the memory that is used in addition to names and data, in bytes.
+const (
+	slotOverhead       = 384
+	cachedPageOverhead = 96
+	activationOverhead = 1024
+)
+
+// entry returns the slot of k, and creates it if needed. Its copy may not be loaded.
+func (c *cache) entry(k Key) *slot {
+	s := c.slots[k]
+	if s == nil {
+		s = &slot{id: k, token: k.Token()}
+		c.slots[k] = s
+		c.transient = append(c.transient, s)
+		c.reweigh(s)
+	}
+	return s
+}
+
+// use is like entry, but also retains the slot, because the key will probably be used again.
+func (c *cache) use(k Key) *slot {
+	s := c.entry(k)
+	if s.lru == nil {
+		s.lru = c.lru.PushBack(s)
+	} else {
+		c.lru.MoveToBack(s.lru)
+	}
+	return s
+}
+
+// reweigh updates the weight of a slot after its pages or its activation have changed. With an
+// activation the pages count twice, because the runner holds the decoded state.
+func (c *cache) reweigh(s *slot) {
+	pages := s.summary.Bytes + s.summary.Pages*cachedPageOverhead
+	weight := slotOverhead + len(s.id.Name) + pages
+	if s.act != nil {
+		weight += activationOverhead + pages
+	}
+	c.setWeight(s, weight)
+}
+
+func (c *cache) setWeight(s *slot, weight int) {
+	if d := weight - s.weight; d != 0 {
+		s.weight, c.bytes = weight, c.bytes+d
+		c.env.total.cached.Add(int64(d))
+	}
+}
+
+// isDirty reports whether the store may lack the slot's last change.
+func (c *cache) isDirty(s *slot) bool { return s.seq > c.written }
+
+func (c *cache) isPinned(s *slot) bool {
+	return c.isDirty(s) || s.act != nil || s.offer != nil || s.want != nil || s.loading != nil || s.one != nil && c.env.now < s.one.until
+}
+
+// evict removes a slot unless it is pinned. It reports whether it did.
+func (c *cache) evict(s *slot) bool {
+	if c.isPinned(s) {
+		return false
+	}
+	delete(c.slots, s.id)
+	c.setWeight(s, 0)
+	return true
+}
+
+// evictTransient removes the transient slots that are not pinned.
+func (c *cache) evictTransient() {
+	c.transient = slices.DeleteFunc(c.transient, func(s *slot) bool { return s.lru != nil || c.evict(s) })
+}
+
+// overBudget reports whether this shard should evict retained slots. All shards share one budget,
+// because a single key may be larger than a shard's part. A shard that uses less than half of its part
+// never evicts.
+func (c *cache) overBudget() bool {
+	if n := c.env.cfg.Sizes.CacheEntries; n > 0 {
+		return c.lru.Len() > n
+	}
+	budget := c.env.cfg.Limits.CacheBytes
+	return c.bytes > c.env.each(budget/2) && c.env.total.cached.Load() > int64(budget)
+}
+
+// evictionsPerStep is the number of slots that a Step other than a Tick may try to evict.
+const evictionsPerStep = 16
+
+// shrinkCache tries to evict at most maximum slots, while the cache is over its budget. It ends idle
+// activations in order to evict their slots. A pinned slot moves to the back of the list.
+func (c *Core) shrinkCache(maximum int) {
+	cache := &c.copies.cache
+	for n := min(maximum, cache.lru.Len()); n > 0 && cache.overBudget(); n-- {
+		s := cache.lru.Front().Value.(*slot)
+		if c.owner.evict(s); cache.evict(s) {
+			cache.lru.Remove(s.lru)
+		} else {
+			cache.lru.MoveToBack(s.lru)
+		}
+	}
+}

@@ -1,0 +1,133 @@
+package core
+
+import (
+	"slices"
+
+	"chainmail/ring"
+)
+
+// compareTimeout is how long a comparison waits for answers. Without one, all its ranges count as different.
+const compareTimeout = 1000 * ms
+
+// comparison is the first part of a repair (anti-entropy). It compares the range digests of some copies
+// with those of their other replicas. The sweep then offers only the copies in ranges that differ. An
+// offer costs about ten times as much as a copy's part in a digest, and most copies need none.
+type comparison struct {
+	env     *env
+	cluster *cluster
+	copies  *copies
+
+	seq     uint64
+	sent    Time
+	ranges  []comparedRange // consecutive; the sweep has not passed them yet
+	waiting []string        // members that have not answered
+}
+
+type comparedRange struct {
+	to      ring.Token // last token
+	differs bool
+}
+
+func (c *comparison) reset() { c.ranges, c.waiting = nil, nil }
+
+// next returns the end of the range that begins at from, and whether another replica may have different
+// copies in it. If that is not known yet, ok is false, and next must be called again later. from must not
+// decrease between two calls of reset.
+func (c *comparison) next(from ring.Token) (r comparedRange, ok bool) {
+	for len(c.ranges) > 0 && c.ranges[0].to < from {
+		c.ranges = c.ranges[1:]
+	}
+	if len(c.ranges) == 0 {
+		c.begin(from)
+	}
+	if len(c.waiting) > 0 && c.env.now-c.sent < compareTimeout {
+		return r, false
+	} else if len(c.waiting) > 0 {
+		c.ranges, c.waiting = []comparedRange{{c.ranges[len(c.ranges)-1].to, true}}, nil
+	}
+	for len(c.ranges) > 1 && c.ranges[0].differs == c.ranges[1].differs {
+		c.ranges = c.ranges[1:]
+	}
+	return c.ranges[0], true
+}
+
+// begin divides the next copies into ranges. It sends each member that is up the digests of the copies
+// that it should have too.
+func (c *comparison) begin(from ring.Token) {
+	sizes, sums, n := &c.env.cfg.Sizes, map[string][]uint64{}, 0
+	c.ranges = []comparedRange{{to: from}}
+	covered := c.walk(from, lastToken, sizes.PullScan/4+1, func(t ring.Token, hash uint64, replicas []string) {
+		if n++; n > sizes.copiesPerDigest() && t != c.ranges[len(c.ranges)-1].to {
+			c.ranges, n = append(c.ranges, comparedRange{}), 1
+		}
+		i := len(c.ranges) - 1
+		c.ranges[i].to = t
+		for _, id := range replicas {
+			if id != c.env.cfg.Self && !c.cluster.isDown(id) {
+				sums[id] = append(sums[id], make([]uint64, i+1-len(sums[id]))...)
+				sums[id][i] += hash
+			}
+		}
+	})
+	c.ranges[len(c.ranges)-1].to = covered
+	c.seq, c.sent, c.waiting = c.env.nextOp(), c.env.now, sortedKeys(sums)
+	for _, id := range c.waiting {
+		b := &Compare{Seq: c.seq, From: from}
+		for i, sum := range sums[id] {
+			b.Digests = append(b.Digests, Digest{c.ranges[i].to, sum})
+		}
+		c.cluster.send(id, b)
+	}
+}
+
+// walk visits about budget of the copies that have a stamp and stay on this member, between two tokens.
+// It returns the last token that it has covered.
+func (c *comparison) walk(from, to ring.Token, budget int, visit func(t ring.Token, hash uint64, replicas []string)) ring.Token {
+	next, done := rangeWalk{
+		from: from, to: to, budget: budget,
+		wants: func(p *placed, _ ring.Token) bool { return p.stays },
+		visit: func(e *Entry, p *placed) bool {
+			if s := e.Meta.Stamp; !s.IsZero() {
+				visit(ring.Token(e.At), mix(sumEpoch(mix(e.At+1), s.Epoch)^s.Seq), union(p.s, p.sn))
+			}
+			return true
+		},
+	}.run(c.cluster, c.copies)
+	if done {
+		return to
+	}
+	return next - 1
+}
+
+// compare handles a Compare.
+func (c *comparison) compare(m *Message, b *Compare) {
+	if len(b.Digests) == 0 {
+		return
+	}
+	sums, i := make([]uint64, len(b.Digests)), 0
+	covered := c.walk(b.From, b.Digests[len(sums)-1].To, c.env.cfg.Sizes.PullScan, func(t ring.Token, hash uint64, replicas []string) {
+		for b.Digests[i].To < t {
+			i++
+		}
+		if slices.Contains(replicas, m.From) {
+			sums[i] += hash
+		}
+	})
+	ans := &Compared{Seq: b.Seq}
+	for i, d := range b.Digests {
+		ans.Differs = append(ans.Differs, d.To > covered || d.Sum != sums[i])
+	}
+	c.cluster.send(m.From, ans)
+}
+
+// compared handles the answer to a Compare.
+func (c *comparison) compared(m *Message, b *Compared) {
+	at := slices.Index(c.waiting, m.From)
+	if b.Seq != c.seq || at < 0 || len(b.Differs) > len(c.ranges) {
+		return
+	}
+	c.waiting = slices.Delete(c.waiting, at, at+1)
+	for i, differs := range b.Differs {
+		c.ranges[i].differs = c.ranges[i].differs || differs
+	}
+}

@@ -1,0 +1,64 @@
+package core
+
+// A cache miss of a call or of a replication request must not stall the other keys of its shard. So
+// the Core emits a Load effect, and continues with that key when the Loaded input arrives. Background
+// work reads the Storage directly instead, a bounded amount in each Step.
+
+// loading is a Load that has not been answered.
+type loading struct {
+	requests []Message // replication requests that wait for it, in arrival order
+}
+
+// startLoad reports whether the slot's copy is ready for use. If not, a Loaded input will follow.
+func (c *copies) startLoad(s *slot) (ready bool) {
+	if s.loading != nil {
+		return false
+	}
+	if s.loaded {
+		c.cache.hits++
+		return true
+	}
+	c.cache.misses++
+	if !c.env.cfg.Durable { // a store in memory answers at once
+		c.load(s)
+		return true
+	}
+	s.loading = &loading{}
+	c.env.emit(&Load{Key: s.id})
+	return false
+}
+
+// await returns the slot of k if its copy is ready for request m. Otherwise it returns nil, and m is
+// handled again after the copy is loaded. If too many messages are waiting, m is dropped, and its
+// sender will repeat it.
+func (c *copies) await(m *Message, k Key) *slot {
+	if s := c.cached(k); c.env.cfg.Durable && (s == nil || !s.loaded || s.loading != nil) && !c.env.total.loading.take(maxParked) {
+		return nil
+	}
+	s := c.cache.use(k)
+	if c.startLoad(s) {
+		return s
+	}
+	s.loading.requests = append(s.loading.requests, *m)
+	return nil
+}
+
+// loaded handles the answer to a Load, and resumes what has waited for it. If background work has
+// loaded the copy meanwhile, the answer may be outdated and is ignored.
+func (c *Core) loaded(in *Loaded) {
+	s := c.copies.cache.slots[in.Copy.Key]
+	if !s.loaded {
+		c.copies.fill(s, in.Copy, in.Err)
+	}
+	requests := s.loading.requests
+	s.loading = nil
+	c.env.total.loading.leave(len(requests))
+	hits := c.copies.cache.hits
+	for i := range requests {
+		c.receive(&requests[i])
+	}
+	c.copies.cache.hits = hits // these requests were misses
+	if c.owner.renew(s.act); s.act != nil {
+		c.owner.acquire(s.act)
+	}
+}

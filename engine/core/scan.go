@@ -1,0 +1,181 @@
+package core
+
+import (
+	"slices"
+
+	"chainmail/ring"
+)
+
+// scan is Storage.Scan for this shard, but it also reflects the changes that the store does not have
+// yet. It reports whether it reached the end. visit may change only the copy that it is given.
+func (c *copies) scan(x Index, from Position, to uint64, visit func(*Entry) bool) (done bool) {
+	// Begin at c.lowest[x]. Below it there are only deleted entries, which Pebble would have to step over.
+	fromStart := from.Compare(Position{At: c.lowest[x]}) <= 0
+	if fromStart {
+		from = Position{At: c.lowest[x]}
+	}
+	if from.At > to {
+		return true
+	}
+	if fromStart {
+		c.lowest[x] = to // as if the range were empty; next lowers it to the first entry
+	}
+	dirty, more := c.dirtyEntries(x, from, to), true
+	next := func(e *Entry) bool {
+		c.lowest[x] = min(c.lowest[x], e.At)
+		more = visit(e)
+		return more
+	}
+	err := c.storage.Scan(c.env.shard, x, from, to, func(e *Entry) bool {
+		for ; len(dirty) > 0 && dirty[0].Compare(e.Position) < 0; dirty = dirty[1:] {
+			if !next(&dirty[0]) {
+				return false
+			}
+		}
+		s := c.cache.slots[e.Key]
+		return s != nil && c.cache.isDirty(s) || next(e)
+	})
+	c.env.checkRead(Key{}, err)
+	for ; more && len(dirty) > 0; dirty = dirty[1:] {
+		next(&dirty[0])
+	}
+	return more
+}
+
+// dirtyEntries returns the sorted entries that the dirty slots have in a range of an index.
+func (c *copies) dirtyEntries(x Index, from Position, to uint64) (out []Entry) {
+	for change := range c.unwritten.all() {
+		s := change.slot
+		at, ok := s.summary.At(x, uint64(s.token))
+		if p := (Position{at, s.id}); ok && change.seq == s.seq && at <= to && from.Compare(p) <= 0 {
+			out = append(out, Entry{p, s.meta(), s.summary.Changed, s.summary.Large, s})
+		}
+	}
+	slices.SortFunc(out, func(a, b Entry) int { return a.Compare(b.Position) })
+	return out
+}
+
+// prefetch loads the slots for the entries of a Pulled or an Offer with one scan, which is several times
+// faster than a seek for each. Such entries are usually neighbours in token order. It leaves out large
+// copies, and stops when the scan becomes more expensive than the seeks.
+func (c *copies) prefetch(entries []SentCopy) {
+	var wanted []Position
+	for i := range entries {
+		if k := entries[i].Key; k != (Key{}) && k != collectedMark {
+			wanted = append(wanted, Position{uint64(k.Token()), k})
+		}
+	}
+	if len(wanted) < 2 {
+		return
+	}
+	slices.SortFunc(wanted, Position.Compare)
+	wanted = slices.Compact(wanted)
+	markMissing := func() {
+		if s := c.cache.entry(wanted[0].Key); !s.loaded {
+			c.fill(s, StoredCopy{}, nil)
+		}
+	}
+	budget := seekCost * len(wanted)
+	done := c.scan(ByToken, wanted[0], wanted[len(wanted)-1].At, func(e *Entry) bool {
+		for ; len(wanted) > 0 && wanted[0].Compare(e.Position) < 0; wanted = wanted[1:] {
+			markMissing()
+		}
+		if len(wanted) > 0 && wanted[0] == e.Position {
+			if wanted = wanted[1:]; !e.Large {
+				c.slotOf(e)
+			}
+		}
+		budget--
+		return budget > 0
+	})
+	for ; done && len(wanted) > 0; wanted = wanted[1:] {
+		markMissing()
+	}
+}
+
+// pass is a scan of an index that is spread over many ticks, and is repeated periodically. The zero
+// value begins at once.
+type pass struct {
+	next  Position
+	done  bool
+	again Time // when the next pass may begin
+}
+
+// isDue reports whether the pass is under way, or the next one may begin.
+func (p *pass) isDue(now Time) bool { return !p.done || now >= p.again }
+
+// advance continues a pass that is due over the entries of index x up to to, for at most Sizes.Walk
+// entries. If visit returns false, the pass pauses and visits the same entry again. The next pass is
+// due interval after this one has ended. advance reports whether it has.
+func (p *pass) advance(c *copies, x Index, to uint64, interval Time, visit func(*Entry) bool) (ended bool) {
+	if p.done {
+		*p = pass{}
+	}
+	left := c.env.cfg.Sizes.Walk
+	p.done = c.scan(x, p.next, to, func(e *Entry) bool {
+		p.next = e.Position
+		left--
+		return left >= 0 && visit(e)
+	})
+	p.again = c.env.now + interval
+	return p.done
+}
+
+// rangeWalk describes one part of a scan of the copies in token order.
+type rangeWalk struct {
+	from, to ring.Token // inclusive
+	budget   int        // number of copies after which the part ends
+	// wants selects the keys to visit by their location. The result may also depend on the bucket
+	// of the token, see bucketOf.
+	wants func(p *placed, t ring.Token) bool
+	// visit is called for each selected copy. The part ends once it has returned false.
+	visit func(e *Entry, p *placed) bool
+}
+
+// seekCost is the number of copies that can be read in the time of one seek.
+const seekCost = 8
+
+// run visits the copies. It seeks past the arcs that have no selected keys. It never ends between two
+// copies with the same token. Unless done, the next part begins at next, which is above w.from.
+func (w rangeWalk) run(view *cluster, store *copies) (next ring.Token, done bool) {
+	next, last := w.from, w.from
+	for {
+		skip := false
+		done = store.scan(ByToken, Position{At: uint64(next)}, uint64(w.to), func(e *Entry) bool {
+			if next = ring.Token(e.At); w.budget <= 0 && next != last {
+				return false
+			}
+			last = next
+			w.budget--
+			if p := view.placeKey(next, e.Key); !w.wants(p, next) {
+				next, skip = w.skip(view, next)
+			} else if !w.visit(e, p) {
+				w.budget = 0
+			}
+			return !skip
+		})
+		if done || !skip {
+			return next, done
+		}
+		if next >= w.to {
+			return 0, true
+		}
+		next++
+		if w.budget -= seekCost; w.budget <= 0 {
+			return next, false
+		}
+	}
+}
+
+// skip reports whether the arc of t has no selected keys of any type. If so, it returns the last token
+// of that arc within the bucket of t.
+func (w *rangeWalk) skip(view *cluster, t ring.Token) (last ring.Token, ok bool) {
+	last = t | lastToken>>bucketBits
+	for _, width := range view.placement.widths {
+		if w.wants(view.placeToken(t, width), t) {
+			return t, false
+		}
+		last = min(last, view.arcs.last.last)
+	}
+	return last, true
+}

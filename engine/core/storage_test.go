@@ -1,0 +1,360 @@
+package core
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"reflect"
+	"slices"
+	"testing"
+
+	"github.com/google/btree"
+)
+
+// contents is what a store has when a test opens it.
+type contents struct {
+	Placement *Placement
+	Copies    []StoredCopy
+}
+
+// testStorage is a Storage that has only the Persists that a test passes to apply. Without them, all
+// changed copies stay pinned in the cache.
+type testStorage struct {
+	copies  map[Key]StoredCopy
+	indexes [][Indexes]*btree.BTreeG[Position] // by shard
+	written []uint64
+	reads   int   // calls of Get, and entries of scans
+	err     error // returned by all reads
+}
+
+func newShards(cfg Config, shards int, now Time, have *contents) []*Core {
+	st := &testStorage{copies: map[Key]StoredCopy{}, written: make([]uint64, shards)}
+	st.indexes = make([][Indexes]*btree.BTreeG[Position], shards)
+	for shard := range shards {
+		for x := range Indexes {
+			st.indexes[shard][x] = btree.NewG(16, func(a, b Position) bool { return a.Compare(b) < 0 })
+		}
+	}
+	have = cmp.Or(have, &contents{})
+	for _, c := range have.Copies {
+		st.set(c)
+	}
+	return NewShards(cfg, shards, now, st, Saved{Placement: have.Placement, HasCopies: len(have.Copies) > 0})
+}
+
+// newSingle returns a Core that handles all keys.
+func newSingle(cfg Config, now Time, have *contents) *Core { return newShards(cfg, 1, now, have)[0] }
+
+func (c *Core) storage() *testStorage { return c.copies.storage.(*testStorage) }
+
+// count returns the number of copies of a Core.
+func (c *Core) count() int { return len(c.Snapshot()) }
+
+func (st *testStorage) set(c StoredCopy) {
+	st.index(st.copies[c.Key], (*btree.BTreeG[Position]).Delete)
+	st.index(c, (*btree.BTreeG[Position]).ReplaceOrInsert)
+	if st.copies[c.Key] = c; c.Meta == (CopyMeta{}) {
+		delete(st.copies, c.Key)
+	}
+}
+
+func (st *testStorage) index(c StoredCopy, change func(*btree.BTreeG[Position], Position) (Position, bool)) {
+	summary := Summarize(c.Meta, c.Changed, NewPages(c.Pages))
+	for x := range Indexes {
+		if at, ok := summary.At(x, uint64(c.Key.Token())); ok && c.Key.Type != MarkType {
+			change(st.indexes[ShardOf(c.Key, len(st.indexes))][x], Position{at, c.Key})
+		}
+	}
+}
+
+// apply writes the Persists among effects.
+func (st *testStorage) apply(effects []Effect) {
+	for _, x := range effects {
+		if persist, ok := x.(*Persist); ok {
+			for _, p := range persist.Puts {
+				if !p.Full {
+					p.Pages = NewPages(st.copies[p.Key].Pages).merge(p.Pages, p.Removed).All()
+				}
+				st.set(StoredCopy{p.Key, p.Meta, p.After.Changed, p.Pages})
+				st.written[p.Shard] = max(st.written[p.Shard], p.Seq)
+			}
+		}
+	}
+}
+
+func (st *testStorage) Written(shard int) uint64 { return st.written[shard] }
+
+func (st *testStorage) Get(k Key) (StoredCopy, error) {
+	st.reads++
+	c := st.copies[k]
+	c.Key = k
+	return c, st.err
+}
+
+func (st *testStorage) Scan(shard int, x Index, from Position, to uint64, visit func(*Entry) bool) error {
+	st.indexes[shard][x].AscendGreaterOrEqual(from, func(p Position) bool {
+		st.reads++
+		c := st.copies[p.Key]
+		large := Summarize(c.Meta, c.Changed, NewPages(c.Pages)).Large
+		return st.err == nil && p.At <= to && visit(&Entry{p, c.Meta, c.Changed, large, storedPages(c.Pages)})
+	})
+	return st.err
+}
+
+type storedPages []Page
+
+var errChecksum = errors.New("a page does not match its checksum")
+
+func (ps storedPages) ReadPages() ([]Page, error) {
+	if !SoundPages(ps) {
+		return nil, errChecksum
+	}
+	return ps, nil
+}
+
+// manyCopies returns n copies with a state.
+func manyCopies(n int) *contents {
+	e, out := Epoch{Version: 5, Number: 1, Member: "a"}, &contents{}
+	for i := range n {
+		out.Copies = append(out.Copies, stored(Key{"t", fmt.Sprint("k", i)}, CopyMeta{e, Stamp{e, 1}}))
+	}
+	return out
+}
+
+// TestScansSeeUnwrittenChanges compares all indexes with those of a store that has every change, while
+// the Core's own store lags by a random number of changes.
+func TestScansSeeUnwrittenChanges(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	c, current := newSingle(Config{Sizes: Sizes{CacheEntries: 1}}, 0, nil), newSingle(Config{}, 0, nil).storage()
+	var unwritten []Effect
+	for i := range uint64(3000) {
+		s, at := c.copies.slot(Key{"t", fmt.Sprint(r.IntN(40))}), Stamp{Epoch{1, i + 1, "a"}, 1}
+		var pages []Page
+		for _, name := range []string{ActivePage, DuePage, HistoryPrefix, "p", "q"} {
+			data := append(make([]byte, 7+r.IntN(8)/7*maxInlineBytes), byte(r.IntN(4)))
+			if r.IntN(3) == 0 {
+				pages = append(pages, Page{name, at, PageSum(name, data), data})
+			}
+		}
+		switch r.IntN(4) {
+		case 0:
+			c.copies.drop(s)
+		case 1:
+			c.copies.promise(s, at.Epoch)
+		default:
+			c.copies.install(s, at.Epoch, at, pages)
+		}
+		out := c.Step(Time(i), &Tick{}, nil)
+		current.apply(out)
+		unwritten = append(unwritten, out...)
+		n := r.IntN(len(unwritten)+1) * (r.IntN(8) / 7)
+		c.storage().apply(unwritten[:n])
+		unwritten = unwritten[n:]
+
+		x := Index(r.IntN(int(Indexes)))
+		from, to := Position{At: r.Uint64N(2) * r.Uint64() >> r.IntN(64)}, r.Uint64()>>r.IntN(64)|-r.Uint64N(2)
+		var got, want []Position
+		c.copies.scan(x, from, to, func(e *Entry) bool { got = append(got, e.Position); return true })
+		current.Scan(0, x, from, to, func(e *Entry) bool { want = append(want, e.Position); return true })
+		if !slices.Equal(got, want) {
+			t.Fatalf("change %d: index %d from %x to %x: got %v, want %v", i, x, from.At, to, got, want)
+		}
+		stored := current.copies[s.id]
+		if stamp, pages := c.State(s.id); stamp != stored.Meta.Stamp || len(pages) > 0 && !reflect.DeepEqual(pages, stored.Pages) {
+			t.Fatalf("change %d: got %s with %v, want %v", i, stamp, pages, current.copies[s.id])
+		}
+	}
+}
+
+// TestCacheStaysWithinBudget calls many more keys than the cache can hold. A key that is used all the
+// time must keep its activation, and each of the others must keep its state.
+func TestCacheStaysWithinBudget(t *testing.T) {
+	const budget, keys = 64 << 10, 1000
+	s := newScene(1, func(string) *contents { return nil })
+	s.step("a", 0, &SetLimits{Limits{CacheBytes: budget}})
+	hot, ended := Key{"t", "hot"}, map[Key]string{}
+	s.on = func(id string, x Effect) {
+		switch x := x.(type) {
+		case *Execute:
+			old, _ := x.State.Data("v")
+			changes := []Change{{Name: "v", Data: append(slices.Clip(old), 1)}}
+			s.step(id, s.now, &Executed{Activation: x.Activation, Seq: x.Seq, Changes: changes})
+		case *Ended:
+			ended[x.Key] = x.Reason
+		}
+	}
+	s.run(100*ms, map[Time]*Placement{0: s.placement(1, 5, 0, Stable, "a", "a", "", nil)})
+	for i := range uint64(2 * keys) {
+		for j, k := range []Key{hot, {"t", fmt.Sprint(i % keys)}} {
+			s.step("a", s.now, &Call{ID: 2*i + uint64(j) + 1, Request: Request{Key: k, Method: "add"}, Deadline: s.now + 1000*ms})
+			s.deliver()
+		}
+		if got := s.cores["a"].Stats().CacheBytes; got > budget+budget/8 {
+			t.Fatalf("after %d keys the cache has %d bytes, want about %d", i, got, budget)
+		}
+	}
+	if ended[hot] != "" || ended[Key{"t", "0"}] != "evicted" {
+		t.Errorf("the hot key has ended as %q, and a cold one as %q", ended[hot], ended[Key{"t", "0"}])
+	}
+	for i := range keys {
+		if _, pages := s.cores["a"].State(Key{"t", fmt.Sprint(i)}); len(pages) != 1 || len(pages[0].Data) != 2 {
+			t.Fatalf("key %d has %v, want two writes", i, pages)
+		}
+	}
+}
+
+// TestMissDoesNotBlock checks that other keys are served while a key is being read, and that the requests
+// for that key keep their order.
+func TestMissDoesNotBlock(t *testing.T) {
+	s := newScene(2, func(string) *contents { return nil })
+	b := s.cores["b"]
+	b.Step(0, &PlacementChanged{Placement: s.placement(1, 5, 0, Stable, "ab", "ab", "", map[string]int{"": 2})}, nil)
+	cold, warm, e := Key{"t", "cold"}, Key{"t", "warm"}, Epoch{5, 1, "a"}
+	b.copies.slot(warm)
+	var answered []uint64
+	step := func(in Input) {
+		for _, x := range b.Step(0, in, nil) {
+			if m, ok := x.(*Send); ok {
+				answered = append(answered, m.Msg.Body.(*Confirmed).Op)
+			}
+		}
+	}
+	reads := b.storage().reads
+	for op, k := range []Key{cold, warm, cold} {
+		step(&Recv{Message{From: "a", To: "b", FromInc: 1, Version: 5, Body: &Confirm{Op: uint64(op), Key: k, Epoch: e}}})
+	}
+	step(&Loaded{Copy: StoredCopy{Key: cold}})
+	if want := []uint64{1, 0, 2}; !slices.Equal(answered, want) || b.storage().reads != reads {
+		t.Errorf("got the answers %v after %d reads by the Core, want %v after none", answered, b.storage().reads-reads, want)
+	}
+}
+
+// TestIdleReadsNothing checks that the background work of a member does not depend on its data, and that
+// a transfer leaves no copies in its cache.
+func TestIdleReadsNothing(t *testing.T) {
+	s := newScene(3, func(id string) *contents { return manyCopies(map[string]int{"a": 5000, "b": 5000}[id]) })
+	s.run(10_000*ms, map[Time]*Placement{
+		0:         s.placement(1, 6, 6, Copy, "ab", "abc", "", map[string]int{"": 3}),
+		4000 * ms: s.placement(2, 7, 6, Switch, "ab", "abc", "", map[string]int{"": 3}),
+		6000 * ms: s.placement(3, 8, 0, Stable, "abc", "abc", "", map[string]int{"": 3}),
+	})
+	for _, c := range s.cores {
+		c.storage().reads = 0
+	}
+	s.pass(60_000 * ms)
+	for id, c := range s.cores {
+		if reads, cached := c.storage().reads, len(c.copies.cache.slots); reads > 0 || cached > 0 || c.count() != 5000 {
+			t.Errorf("%s: got %d reads in an idle minute, %d cached keys and %d copies; want 0, 0 and 5000", id, reads, cached, c.count())
+		}
+	}
+}
+
+// TestDueKeyIsActivated checks that a key with a DuePage has no activation until shortly before its time.
+func TestDueKeyIsActivated(t *testing.T) {
+	const due = 20_000 * ms
+	at, data := Stamp{Epoch{5, 1, "a"}, 1}, binary.BigEndian.AppendUint64(nil, uint64(due))
+	s := newScene(3, func(string) *contents {
+		pages := []Page{{DuePage, at, PageSum(DuePage, data), data}}
+		return &contents{Copies: []StoredCopy{{Key: Key{"t", "k"}, Meta: CopyMeta{at.Epoch, at}, Pages: pages}}}
+	})
+	var woken []Time
+	s.on = func(id string, x Effect) {
+		if x, ok := x.(*Execute); ok && x.Method == DueMethod {
+			woken = append(woken, s.now)
+			s.step(id, s.now, &Executed{Activation: x.Activation, Seq: x.Seq})
+		}
+	}
+	s.run(due+dueAgain, map[Time]*Placement{0: s.placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})})
+	if len(woken) != 2 || woken[0] < due-dueHorizon || woken[0] > due {
+		t.Errorf("got DueMethod at %v, want it within a second before %v, and once more because the key stays due", woken, due)
+	}
+}
+
+// TestLargeCopiesMoveWithinTheBudget checks that a handover keeps only a few large copies in memory at
+// a time.
+func TestLargeCopiesMoveWithinTheBudget(t *testing.T) {
+	const keys, size = 200, 1 << 20
+	at, data, held := Stamp{Epoch{5, 1, "a"}, 1}, make([]byte, size), &contents{}
+	pages := []Page{{"v", at, PageSum("v", data), data}}
+	for i := range keys {
+		held.Copies = append(held.Copies, StoredCopy{Key: Key{"t", fmt.Sprint(i)}, Meta: CopyMeta{at.Epoch, at}, Pages: pages})
+	}
+	s, peak := newScene(2, func(string) *contents { return held }), 0
+	s.on = func(id string, _ Effect) { peak = max(peak, s.cores[id].copies.cache.bytes) }
+	s.run(5000*ms, map[Time]*Placement{0: s.placement(1, 5, 0, Stable, "b", "b", "", map[string]int{"": 1})})
+	if left := s.cores["a"].count(); left > 0 || peak > 2*offersBytes {
+		t.Errorf("got %d copies left and a peak of %d bytes in a cache, want 0 and at most %d", left, peak, 2*offersBytes)
+	}
+}
+
+// TestRepairOffersOnlyWhatDiffers restarts three members, of which one lacks a few of many copies.
+func TestRepairOffersOnlyWhatDiffers(t *testing.T) {
+	const keys, lacking = 5000, 3
+	s, offered := newScene(3, func(id string) *contents { return manyCopies(keys - map[string]int{"c": lacking}[id]) }), 0
+	s.on = func(_ string, x Effect) {
+		if m, ok := x.(*Send); ok {
+			if b, ok := m.Msg.Body.(*Offer); ok {
+				offered += len(b.Entries)
+			}
+		}
+	}
+	s.run(5000*ms, map[Time]*Placement{0: s.placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})})
+	if got := s.cores["c"].count(); got != keys || offered > keys/5 {
+		t.Errorf("got %d copies on c after %d offers, want %d after at most %d", got, offered, keys, keys/5)
+	}
+}
+
+// TestRepairWithoutComparison checks that copies are offered if their comparison gets no answer.
+func TestRepairWithoutComparison(t *testing.T) {
+	s := newScene(3, func(id string) *contents { return manyCopies(map[string]int{"a": 10, "b": 10}[id]) })
+	s.drop = func(m Message) bool { return m.Body.Kind() == KindCompared }
+	s.run(5000*ms, map[Time]*Placement{0: s.placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})})
+	if got := s.cores["c"].count(); got != 10 {
+		t.Errorf("got %d copies on c, want 10", got)
+	}
+}
+
+// TestFailedReadStopsTheCore lets each kind of read fail. Nothing may be sent on the basis of such a read.
+func TestFailedReadStopsTheCore(t *testing.T) {
+	k, failure := Key{"t", "k1"}, errors.New("input/output error")
+	for name, body := range map[string]Body{
+		"prepare":     &Prepare{Key: k, Epoch: Epoch{5, 2, "b"}},
+		"range pull":  &Pull{Session: 2, Mode: PullCopy},
+		"single pull": &Pull{Session: 2, Mode: PullCopy, One: true, Key: k},
+		"fetch":       &Fetch{Keys: []Key{k}},
+		"offer":       &Offer{Entries: []SentCopy{{Key: k}}},
+		"compare":     &Compare{Digests: []Digest{{To: lastToken}}},
+		"GC poll":     &Empty{Copies: []SentCopy{{Key: k}}},
+	} {
+		a := newSingle(Config{Self: "a", Incarnation: 1}, 0, manyCopies(3))
+		a.Step(0, &PlacementChanged{Placement: joinOfB(0)}, nil)
+		a.storage().err = failure
+		out := a.Step(0, &Recv{Message{From: "b", To: "a", FromInc: 1, Version: 2, Body: body}}, nil)
+		out = a.Step(0, &Tick{}, out)
+		if failed, _ := out[0].(*ReadFailed); len(out) != 1 || failed == nil || failed.Err != failure {
+			t.Errorf("%s: got %#v, want only ReadFailed", name, out)
+		}
+	}
+}
+
+// TestFullDiskRefusesGrowth checks that a key with a replica on a full disk can be read, overwritten and
+// deleted, but cannot grow.
+func TestFullDiskRefusesGrowth(t *testing.T) {
+	s, call := forgetScene()
+	old, fresh := Key{"t", "old"}, Key{"t", "fresh"}
+	call(old, "set")
+	for _, id := range s.ids {
+		s.step(id, s.now, &ReachChanged{Reach{Full: []string{"c"}}})
+	}
+	for _, x := range []struct {
+		key    Key
+		method string
+		want   Code
+	}{{fresh, "set", CodeOverloaded}, {old, "get", CodeOK}, {old, "set", CodeOK}, {old, "delete", CodeOK}, {old, "set", CodeOverloaded}} {
+		if got := call(x.key, x.method); got != x.want {
+			t.Errorf("%s of %s: got %s, want %s", x.method, x.key, got, x.want)
+		}
+	}
+}

@@ -1,0 +1,59 @@
+package engine
+
+import (
+	"context"
+	"sync"
+
+	"chainmail/engine/core"
+)
+
+// loaders is the number of concurrent reads for cache misses. A disk needs several to reach its rate.
+const loaders = 16
+
+// loader carries out core.Load effects on its own goroutines. Its queue needs no limit, because the cores
+// limit the messages that wait for loads.
+type loader struct {
+	mu       sync.Mutex
+	notEmpty sync.Cond
+	keys     []core.Key
+}
+
+func (l *loader) start(e *Engine) {
+	if l.notEmpty.L = &l.mu; !e.cfg.Core.Durable {
+		return
+	}
+	context.AfterFunc(e.ctx, func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.notEmpty.Broadcast()
+	})
+	for range loaders {
+		e.wg.Go(func() {
+			for k, ok := l.next(e.ctx); ok; k, ok = l.next(e.ctx) {
+				stored, err := e.cfg.Store.Get(k)
+				e.give(&core.Loaded{Copy: stored, Err: err})
+			}
+		})
+	}
+}
+
+func (l *loader) add(k core.Key) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.keys = append(l.keys, k)
+	l.notEmpty.Signal()
+}
+
+// next waits for a key to load. It returns false when ctx is done.
+func (l *loader) next(ctx context.Context) (k core.Key, ok bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for ctx.Err() == nil && len(l.keys) == 0 {
+		l.notEmpty.Wait()
+	}
+	if ctx.Err() != nil {
+		return k, false
+	}
+	k, l.keys = l.keys[0], l.keys[1:]
+	return k, true
+}

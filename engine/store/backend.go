@@ -1,0 +1,96 @@
+package store
+
+import (
+	"context"
+
+	"github.com/hashicorp/go-hclog"
+)
+
+// Backend is an ordered key-value store. It must be safe for concurrent use, but there is only one
+// Write at a time. A read must reflect every Write that has returned. It may also reflect any part of a
+// Write in progress.
+type Backend interface {
+	// Get returns the value of a key, or nil if there is none. An empty value is not nil. The caller may
+	// retain the value, but must not modify it.
+	Get(key []byte) ([]byte, error)
+	// Scan calls visit for the keys from from up to but excluding to, in order, until visit returns
+	// false. The arguments of visit are valid only during the call. visit may call Get and Scan.
+	Scan(from, to []byte, visit func(key, value []byte) bool) error
+	// Write applies a batch atomically and durably. If ctx ends first, the outcome is unknown. Write
+	// must not retain the batch.
+	Write(ctx context.Context, b *Batch) error
+
+	Usage() Usage
+	// Space is called several times per second.
+	Space() Space
+	// Explain adds to an error which store it is about, and what to do next. verb is the operation
+	// that has failed.
+	Explain(verb string, err error) error
+	// Archive implements Store.Archive.
+	Archive(ctx context.Context) error
+	// Close may be called more than once. Reads and writes return ErrClosed afterwards.
+	Close() error
+}
+
+// Usage describes the resources that a backend uses. What it does not know is 0.
+type Usage struct {
+	DiskBytes           uint64 // size of its files
+	CompactionDebtBytes uint64 // estimate of what compactions have to rewrite to catch up
+	BlockCacheHits      uint64
+	BlockCacheMisses    uint64
+	Retries             uint64 // attempts to reach a database that were followed by another
+}
+
+// Space describes the file system of a backend. It is zero if the backend has none or cannot measure it.
+type Space struct {
+	FreeBytes, CapacityBytes uint64
+	// ReserveBytes is the free space that the backend needs for deletions and compactions.
+	ReserveBytes uint64
+}
+
+// IsFull reports whether only the reserve is left, so that the stored data must not grow.
+func (s Space) IsFull() bool { return s.FreeBytes < s.ReserveBytes }
+
+// Postgres opens backends in a PostgreSQL database. It is nil in a binary that does not import package
+// store/postgres, which sets it.
+var Postgres interface {
+	// Check returns an error if Open would refuse the DSN without asking the database.
+	Check(dsn string) error
+	Open(ctx context.Context, dsn string, owner Owner, log hclog.Logger) (Backend, error)
+}
+
+// Batch is a list of changes, to be applied in order.
+type Batch struct {
+	Ops []Op
+	// LiveBytes estimates the size of all records after the batch. It tells a backend when deletions
+	// have left much garbage.
+	LiveBytes int64
+
+	buf []byte // holds the keys and values of Ops
+}
+
+// Op sets or deletes one key.
+type Op struct {
+	Key   []byte
+	Value []byte // nil deletes the key
+}
+
+// maxReusedBytes is the size of the largest buffer that a Batch keeps for the next write.
+const maxReusedBytes = 1 << 20
+
+func (b *Batch) reset() {
+	if cap(b.buf) > maxReusedBytes {
+		*b = Batch{}
+	}
+	clear(b.Ops)
+	b.Ops, b.buf = b.Ops[:0], b.buf[:0]
+}
+
+func (b *Batch) set(key, value []byte) { b.Ops = append(b.Ops, Op{key, value}) }
+
+// keep sets b.buf to grown, and returns the bytes that were appended to it.
+func (b *Batch) keep(grown []byte) []byte {
+	added := grown[len(b.buf):len(grown):len(grown)]
+	b.buf = grown
+	return added
+}

@@ -1,0 +1,119 @@
+package store
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"chainmail/engine/core"
+)
+
+// format is the version of the records. A store with another version is refused.
+//
+// An older binary must be able to open the store until an upgrade is finalized. So write a new format
+// only when the saved placement has a new cluster version.
+const format = 5
+
+// Owner is the member that a store belongs to.
+type Owner struct {
+	ClusterName, Member string
+}
+
+func (o Owner) String() string {
+	return fmt.Sprintf("member %q of cluster %q", o.Member, o.ClusterName)
+}
+
+// Identity identifies a store, and the current start of its member.
+type Identity struct {
+	Format int
+	Owner  Owner
+	// ClusterID is the cluster that was passed to Bind, or "".
+	ClusterID string
+	// Incarnation stays the same until the store is wiped.
+	Incarnation uint64
+	// Boot is one higher at each open, durably, so that no epoch is ever used twice.
+	Boot uint64
+	// Starts has a random number for each start, beginning with the one that the saved placement
+	// lists. The last number is that of this start. See NextStarts.
+	Starts []uint64
+}
+
+// readIdentity reads and checks the identity of the store. It makes a new one if the store is empty.
+func (s *Store) readIdentity(owner Owner) (id Identity, err error) {
+	found, err := s.readJSON(identityKey, &id)
+	if err == nil && !found {
+		id = Identity{Format: format, Owner: owner, Incarnation: NewIncarnation()}
+		err = s.backend.Scan([]byte{0}, []byte{0xff}, func(_, _ []byte) bool { found = true; return false })
+		if found {
+			err = fmt.Errorf("it has records, but no identity: %w", ErrDamaged)
+		}
+	}
+	switch {
+	case err != nil:
+		return id, err
+	case id.Format != format:
+		return id, fmt.Errorf("it has format %d, but this version can read only %d: %w", id.Format, format, ErrFormat)
+	case id.Owner != owner:
+		return id, fmt.Errorf("it belongs to %s, not to %s: %w", id.Owner, owner, ErrIdentity)
+	}
+	return id, nil
+}
+
+// writeIdentity makes id the identity of the store. The caller holds mu, or is Open.
+func (s *Store) writeIdentity(ctx context.Context, id Identity) error {
+	value, _ := json.Marshal(id)
+	s.batch.reset()
+	s.batch.set(identityKey, value)
+	if err := s.write(ctx, s.Totals()); err != nil {
+		return err
+	}
+	s.identity = id
+	return nil
+}
+
+// Bind records the cluster that the copies belong to. From then on, it returns ErrIdentity for any
+// other cluster.
+func (s *Store) Bind(ctx context.Context, cluster string) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	id := s.identity
+	if id.ClusterID != "" && id.ClusterID != cluster {
+		return s.explain("bind", fmt.Errorf("its copies belong to the cluster with id %s, not %s: %w", id.ClusterID, cluster, ErrIdentity))
+	}
+	id.ClusterID = cluster
+	return s.explain("bind", s.writeIdentity(ctx, id))
+}
+
+// NewIncarnation returns a random number for an incarnation. It is never zero.
+func NewIncarnation() uint64 {
+	var b [8]byte
+	rand.Read(b[:])
+	return binary.BigEndian.Uint64(b[:]) | 1<<56
+}
+
+// NewStart returns a random number for a start. It is never zero.
+func NewStart() uint64 { return NewIncarnation() }
+
+// maxStartsKept is the maximum number of starts kept. A member that cannot register and is
+// restarted again and again exceeds it. Then the first number stays, because the Raft log may list
+// it, and so do the newest ones.
+const maxStartsKept = 4096
+
+// NextStarts returns the numbers of the starts that a store has to keep, with that of the new
+// start at the end. The Raft log may list any start from the one in the saved placement on. It
+// refuses a start whose store does not know the listed one: this detects a store that was restored
+// from an older state.
+func NextStarts(starts []uint64, fresh uint64, member string, incarnation uint64, v *core.Placement) []uint64 {
+	if v != nil {
+		if m, ok := v.Member(member); ok && m.Incarnation == incarnation {
+			starts = starts[max(0, slices.Index(starts, m.Start)):]
+		}
+	}
+	if n := len(starts); n >= maxStartsKept {
+		starts = slices.Delete(slices.Clone(starts), 1, n-maxStartsKept+2)
+	}
+	return append(slices.Clip(starts), fresh)
+}

@@ -1,0 +1,22 @@
+// Package pebble is the default backend of a store: a directory with a Pebble database
+// (github.com/cockroachdb/pebble).
+//
+// A replica that forgets a promise breaks Paxos. But Pebble opens some damaged databases without an
+// error, and just has fewer keys: if a WAL is missing or cut short, or if the MANIFEST is corrupt. It may
+// then delete the files that it no longer knows. So this package checks that no write is missing:
+//
+//   - Writes are numbered. Each one merges its number into one record, which keeps the count and the
+//     maximum of the numbers. A gap in the writes makes the count lower than the maximum.
+//   - The file HIGH-WATER, which is not Pebble's, has the number of the latest write. It is updated after
+//     each write, and synced every second. After a power failure it may therefore be behind by a second.
+//     If the disk has also lost synced writes from that second, nothing can detect it.
+//   - Both are checked with the database opened read-only, so a damaged one stays as it is.
+//
+// A corrupt block of a table is found only when it is read. That read fails, and so does everything
+// after it. The damage is recorded in HIGH-WATER, so that the directory is not opened again.
+//
+// After a failed write, flush or compaction, all calls fail too. Pebble calls Fatalf to exit the
+// process in some of these cases. This package blocks that goroutine instead.
+//
+// This package may change with every version.
+package pebble

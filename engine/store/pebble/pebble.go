@@ -1,0 +1,431 @@
+package pebble
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/bloom"
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/hashicorp/go-hclog"
+
+	"chainmail/engine/store"
+)
+
+// Config has the settings of a Backend.
+type Config struct {
+	Dir         string // created if it does not exist
+	Member      string // for error messages
+	MemoryBytes int64  // for the block cache and the memtables together
+	Logger      hclog.Logger
+	FS          vfs.FS // nil: the file system of the operating system
+}
+
+// Backend implements store.Backend.
+//
+//	goroutine   started by  ended by                 waited for by
+//	maintain    Open        Close, or a failure      Close
+//	reclaim     maintain    its end, or like above   Close
+//	one write   Write       its end                  Close, for at most closeTimeout after a failure
+type Backend struct {
+	cfg  Config
+	lock *pebble.Lock
+	mark *highWater
+	db   *pebble.DB
+
+	reserve   uint64 // see store.Space.ReserveBytes
+	reclaimer reclaimer
+
+	ctx  context.Context // ends with Close or with the first failure, which is its cause
+	fail context.CancelCauseFunc
+
+	mu         sync.Mutex     // orders users.Add before users.Wait
+	users      sync.WaitGroup // operations that use db
+	closed     bool
+	operations int // since the last call of trimHeap
+}
+
+const (
+	// maxMemTableBytes bounds the WAL that has to be replayed at a start.
+	maxMemTableBytes = 32 << 20
+	// The reserve of disk space is a quarter of the file system, but at most maxReserveBytes.
+	maxReserveBytes = 1 << 30
+	// closeTimeout is how long Close waits for Pebble after a failure, which may have blocked it.
+	closeTimeout = 2 * time.Second
+)
+
+// Open opens the database in cfg.Dir, or creates it. It returns store.ErrInUse if another process has
+// it open, store.ErrForeign if the directory has other content, and store.ErrDamaged if a write is
+// missing or a file is corrupt. It changes no file in these cases, unless it is a compaction that
+// finds a corrupt block.
+func Open(cfg Config) (*Backend, error) {
+	if cfg.FS == nil {
+		cfg.FS = vfs.Default
+	}
+	b := &Backend{cfg: cfg}
+	b.ctx, b.fail = context.WithCancelCause(context.Background())
+	if err := b.open(); err != nil {
+		b.Close()
+		return nil, b.Explain("open", err)
+	}
+	b.users.Go(b.maintain)
+	return b, nil
+}
+
+func (b *Backend) open() (err error) {
+	if b.mark, err = openHighWater(b.cfg.FS, b.cfg.Dir); err != nil {
+		return err
+	}
+	if b.lock, err = pebble.LockDirectory(b.cfg.Dir, b.cfg.FS); err != nil {
+		if _, other := errors.AsType[*fs.PathError](err); other {
+			return err
+		}
+		return fmt.Errorf("%w: %w", store.ErrInUse, err)
+	}
+	if err := b.mark.read(); err != nil {
+		return err
+	}
+	b.reserve = maxReserveBytes
+	if space, err := b.cfg.FS.GetDiskUsage(b.cfg.Dir); err == nil {
+		b.reserve = min(space.TotalBytes/4, maxReserveBytes)
+	}
+	if b.mark.isSet() {
+		if err := b.verify(); err != nil {
+			return err
+		}
+	}
+	b.mark.allowChanges()
+	if err := b.run(context.Background(), func() (err error) { b.db, err = pebble.Open(b.cfg.Dir, b.options()); return err }); err != nil {
+		return err
+	}
+	return b.mark.catchUp(b.db)
+}
+
+// verify checks that the database has all writes, without changing it.
+func (b *Backend) verify() error {
+	o := b.options()
+	o.ReadOnly = true
+	err := b.run(context.Background(), func() error {
+		db, err := pebble.Open(b.cfg.Dir, o)
+		if err != nil {
+			return err
+		}
+		return errors.Join(b.mark.check(db), db.Close())
+	})
+	_, system := errors.AsType[syscall.Errno](err)
+	if err == nil || errors.Is(err, store.ErrDamaged) || system && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return fmt.Errorf("%w: %w", store.ErrDamaged, err)
+}
+
+func (b *Backend) options() *pebble.Options {
+	// Memtables are taken out of the block cache. Their WALs and flushes must fit into the reserve.
+	memTable := min(uint64(b.cfg.MemoryBytes)/4, maxMemTableBytes, b.reserve/16)
+	o := &pebble.Options{
+		FS: b.cfg.FS, Lock: b.lock, Logger: logger{b}, Merger: writeCountMerger,
+		FormatMajorVersion: pebble.FormatTableFormatV6, // older formats ignore damage in the middle of a WAL
+		CacheSize:          b.cfg.MemoryBytes, MemTableSize: max(memTable, 256<<10),
+		EventListener: &pebble.EventListener{
+			BackgroundError: b.backgroundError,
+			DataCorruption:  func(info pebble.DataCorruptionInfo) { b.corrupt(info.Details) },
+		},
+	}
+	o.Levels[0].FilterPolicy, o.Levels[0].BlockSize = bloom.FilterPolicy(10), 16<<10 // the other levels inherit them
+	return o
+}
+
+// backgroundError handles the failure of a flush or a compaction, which Pebble would repeat forever.
+func (b *Backend) backgroundError(err error) {
+	if pebble.IsCorruptionError(err) {
+		b.corrupt(err)
+	} else if !errors.Is(err, pebble.ErrCancelledCompaction) {
+		b.fail(err)
+	}
+}
+
+// corrupt handles a corrupt block.
+func (b *Backend) corrupt(err error) {
+	b.mark.setDamaged()
+	b.fail(fmt.Errorf("%w: %w", store.ErrDamaged, err))
+}
+
+// logger passes Pebble's log on.
+type logger struct{ b *Backend }
+
+func (l logger) Infof(format string, args ...any) {
+	l.b.cfg.Logger.Trace("pebble", "text", hclog.Fmt(format, args...))
+}
+
+func (l logger) Errorf(format string, args ...any) {
+	l.b.cfg.Logger.Warn("pebble reports an error", "error", fmt.Sprintf(format, args...))
+}
+
+// Fatalf must not return, because Pebble would continue as if the operation had succeeded.
+func (l logger) Fatalf(format string, args ...any) {
+	err := fmt.Errorf(format, args...)
+	for _, arg := range args {
+		if cause, ok := arg.(error); ok && errors.Is(cause, syscall.ENOSPC) {
+			err = cause
+		}
+	}
+	l.b.fail(err)
+	select {}
+}
+
+// enter begins an operation, which must end with users.Done unless enter returns an error.
+func (b *Backend) enter() error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	err := context.Cause(b.ctx)
+	if err == nil {
+		b.users.Add(1)
+		b.operations++
+	}
+	return err
+}
+
+// run calls f on another goroutine, because Pebble may block or panic after a failure. It returns when f
+// does, when ctx ends, or when the Backend fails.
+func (b *Backend) run(ctx context.Context, f func() error) error {
+	if err := b.enter(); err != nil {
+		return err
+	}
+	done := make(chan error, 1)
+	go func() {
+		defer b.users.Done()
+		done <- recovered(f)
+	}()
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-b.ctx.Done():
+		return context.Cause(b.ctx)
+	}
+}
+
+// recovered calls f, and turns a panic into an error.
+func recovered(f func() error) (err error) {
+	defer func() {
+		switch p := recover().(type) {
+		case nil:
+		case error:
+			err = p
+		default:
+			err = fmt.Errorf("pebble: %v", p)
+		}
+	}()
+	return f()
+}
+
+// Get implements store.Backend.
+func (b *Backend) Get(key []byte) (value []byte, err error) {
+	// Unlike DB.Get, an iterator can use the Bloom filters of the last level. Misses must be fast,
+	// because each write to a new key begins with one.
+	err = b.iterate(&pebble.IterOptions{UseL6Filters: true}, func(it *pebble.Iterator) {
+		if it.SeekPrefixGE(key) {
+			value = append([]byte{}, it.Value()...)
+		}
+	})
+	return value, err
+}
+
+// Scan implements store.Backend.
+func (b *Backend) Scan(from, to []byte, visit func(key, value []byte) bool) error {
+	return b.iterate(&pebble.IterOptions{LowerBound: from, UpperBound: to}, func(it *pebble.Iterator) {
+		for it.First(); it.Valid(); it.Next() {
+			if value, err := it.ValueAndErr(); err != nil || !visit(it.Key(), value) {
+				return
+			}
+		}
+	})
+}
+
+// iterate calls use with an iterator. An iterator that fails just appears to end, and only its Close
+// returns the error.
+func (b *Backend) iterate(o *pebble.IterOptions, use func(*pebble.Iterator)) error {
+	if err := b.enter(); err != nil {
+		return err
+	}
+	defer b.users.Done()
+	it, err := b.db.NewIter(o)
+	if err != nil {
+		return err
+	}
+	use(it)
+	if err = it.Close(); pebble.IsCorruptionError(err) {
+		b.corrupt(err)
+		return context.Cause(b.ctx)
+	}
+	return err
+}
+
+// Write implements store.Backend.
+func (b *Backend) Write(ctx context.Context, changes *store.Batch) error {
+	if err := b.enter(); err != nil {
+		return err
+	}
+	defer b.users.Done()
+	batch := b.db.NewBatch()
+	for _, op := range changes.Ops { // these fail only for an indexed batch
+		if op.Value == nil {
+			batch.Delete(op.Key, nil)
+		} else {
+			batch.Set(op.Key, op.Value, nil)
+		}
+	}
+	number := b.mark.addTo(batch)
+	err := b.run(ctx, func() error {
+		// DB.Apply would call Fatalf if the sync of the WAL fails.
+		if err := b.db.ApplyNoSyncWait(batch, pebble.Sync); err != nil {
+			return err
+		}
+		if err := batch.SyncWait(); err != nil {
+			return err
+		}
+		return errors.Join(batch.Close(), b.mark.raise(number))
+	})
+	if err != nil {
+		b.fail(err) // the next write must not follow one that may be missing
+		return err
+	}
+	b.reclaimer.live.Store(changes.LiveBytes) // only now can a compaction see the deletions
+	return nil
+}
+
+// maintain syncs the high-water mark and frees memory and disk space, until the Backend is closed or fails.
+func (b *Backend) maintain() {
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+		case <-b.ctx.Done():
+			return
+		}
+		if err := b.mark.sync(); err != nil {
+			b.fail(err)
+		}
+		if b.isTrimDue() {
+			trimHeap()
+		}
+		if b.reclaimer.start(b.db, b.Space()) {
+			b.users.Go(func() { b.reclaimer.reclaim(b.ctx, b.db, b.reserve/4) })
+		}
+	}
+}
+
+// isTrimDue reports whether there have been enough operations since it last returned true.
+func (b *Backend) isTrimDue() bool {
+	const operationsPerTrim = 256
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	due := b.operations >= operationsPerTrim
+	if due {
+		b.operations = 0
+	}
+	return due
+}
+
+// Usage implements store.Backend.
+func (b *Backend) Usage() store.Usage {
+	if b.enter() != nil {
+		return store.Usage{}
+	}
+	defer b.users.Done()
+	m := b.db.Metrics()
+	return store.Usage{
+		DiskBytes: m.DiskSpaceUsage(), CompactionDebtBytes: m.Compact.EstimatedDebt,
+		BlockCacheHits: uint64(m.BlockCache.Hits), BlockCacheMisses: uint64(m.BlockCache.Misses),
+	}
+}
+
+// Space implements store.Backend.
+func (b *Backend) Space() store.Space {
+	space, err := b.cfg.FS.GetDiskUsage(b.cfg.Dir)
+	if err != nil {
+		return store.Space{}
+	}
+	return store.Space{FreeBytes: space.AvailBytes, CapacityBytes: space.TotalBytes, ReserveBytes: b.reserve}
+}
+
+// Explain implements store.Backend.
+func (b *Backend) Explain(verb string, err error) error {
+	next := ""
+	switch {
+	case errors.Is(err, store.ErrInUse):
+		next = "; stop the process that has it open, then start the member again"
+	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT), errors.Is(err, syscall.EFBIG):
+		err = fmt.Errorf("%w: %w", store.ErrNoSpace, err)
+		next = "; make room and start the member again: nothing that was acknowledged is lost"
+	case errors.Is(err, store.ErrDamaged):
+		next = "; move the directory away and start the member again: it then begins a new incarnation and fills from the " +
+			"others. Do this on one member at a time. Keep the directory until `cluster status` is healthy: it may have " +
+			"the only copy of some keys. Never restore it from a backup"
+	case errors.Is(err, store.ErrForeign):
+		next = "; name another data directory, or move this one away"
+	case errors.Is(err, store.ErrIdentity):
+		next = "; start the member with its own data directory"
+	case errors.Is(err, store.ErrFormat):
+		next = "; use the version of this program that wrote it"
+	case errors.Is(err, fs.ErrPermission):
+		next = "; let the member's user read and write the directory and its files"
+	}
+	return fmt.Errorf("%s store %s of member %s: %w%s", verb, b.cfg.Dir, b.cfg.Member, err, next)
+}
+
+// Archive implements store.Backend. It appends ".old" to the name of the directory, and replaces an
+// older archive.
+func (b *Backend) Archive(context.Context) error {
+	files, old := b.cfg.FS, b.cfg.Dir+".old"
+	if err := errors.Join(b.Close(), files.RemoveAll(old)); err != nil {
+		return err
+	}
+	if err := files.Rename(b.cfg.Dir, old); err != nil {
+		return err
+	}
+	return syncDir(files, files.PathDir(old))
+}
+
+// Close implements store.Backend. After a failure it returns no error, because that was reported before.
+func (b *Backend) Close() error {
+	b.mu.Lock()
+	again := b.closed
+	b.closed = true
+	b.fail(store.ErrClosed)
+	b.mu.Unlock()
+	if again {
+		return nil
+	}
+	done := make(chan error, 1)
+	go func() { done <- recovered(b.release) }()
+	if context.Cause(b.ctx) == store.ErrClosed {
+		return <-done
+	}
+	select {
+	case <-done:
+	case <-time.After(closeTimeout):
+	}
+	return nil
+}
+
+func (b *Backend) release() (err error) {
+	b.users.Wait()
+	if b.db != nil {
+		err = b.db.Close()
+	}
+	if b.mark != nil {
+		err = errors.Join(err, b.mark.close())
+	}
+	if b.lock != nil {
+		err = errors.Join(err, b.lock.Close())
+	}
+	return err
+}

@@ -1,0 +1,61 @@
+package pebble
+
+import (
+	"context"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"chainmail/engine/store"
+)
+
+// reclaimer frees the disk space of deleted records. Pebble compacts when levels grow, so without further
+// writes the old versions would stay on disk forever.
+type reclaimer struct {
+	live    atomic.Int64 // store.Batch.LiveBytes of the latest write
+	running atomic.Bool
+	peak    int64 // highest value of live since the last compaction began; used only by start
+}
+
+// minGarbageBytes is the garbage that is not worth a compaction.
+const minGarbageBytes = 256 << 10
+
+// start reports whether the caller should run reclaim: the live data has shrunk by a sixth since its
+// peak. So each deleted byte causes the rewriting of at most five others. On a full disk, it is enough
+// that the live data has shrunk by an eighth of the reserve.
+func (r *reclaimer) start(db *pebble.DB, space store.Space) bool {
+	if r.peak == 0 { // assume 80% of the tables, so that garbage from before the restart is reclaimed
+		r.peak = max(db.Metrics().Total().TablesSize*4/5, 1)
+	}
+	live := r.live.Load()
+	enough := live / 5
+	if space.IsFull() {
+		enough = min(enough, int64(space.ReserveBytes/8))
+	}
+	if r.peak = max(r.peak, live); r.peak-live < max(enough, minGarbageBytes) || !r.running.CompareAndSwap(false, true) {
+		return false
+	}
+	r.peak = max(live, 1)
+	return true
+}
+
+// reclaim compacts the whole database, in parts of about partBytes, because each part needs that much
+// free space. Pebble reports a failure to the event listener.
+func (r *reclaimer) reclaim(ctx context.Context, db *pebble.DB, partBytes uint64) {
+	defer r.running.Store(false)
+	levels, err := db.SSTables()
+	if err != nil {
+		return
+	}
+	from, size := []byte{0}, uint64(0)
+	for _, table := range levels[len(levels)-1] {
+		if size += table.Size; size >= partBytes {
+			to := table.Largest.UserKey
+			if db.Compact(ctx, from, to, false) != nil {
+				return
+			}
+			from, size = to, 0
+		}
+	}
+	db.Compact(ctx, from, []byte{0xff, 0xff}, false)
+}

@@ -1,0 +1,116 @@
+package store
+
+import (
+	"bytes"
+	"fmt"
+
+	"chainmail/engine/core"
+	"chainmail/internal/binenc"
+)
+
+// record is the record of a copy, decoded up to its pages.
+type record struct {
+	store *Store
+	core.StoredCopy
+	large  bool
+	pages  uint64 // their number
+	inline []byte // the encoded pages, unless the copy is large
+}
+
+func (r *record) parse(k core.Key, value []byte) error {
+	in := reader{binenc.NewReader(value)}
+	flags := in.Byte()
+	r.Key, r.large, r.Meta.Stamp = k, flags&largeCopy != 0, in.stamp()
+	if r.Meta.Promised = r.Meta.Stamp.Epoch; flags&promisedOwnEpoch == 0 {
+		r.Meta.Promised = in.epoch()
+	}
+	r.Changed, r.pages, r.inline = core.Uptime(in.Number()), in.Number(), in.Rest()
+	if in.Bad() {
+		return r.damaged("its record cannot be decoded")
+	}
+	return nil
+}
+
+func (r *record) damaged(format string, args ...any) error {
+	return fmt.Errorf("key %s: %s: %w", r.Key.Hashed(), fmt.Sprintf(format, args...), ErrDamaged)
+}
+
+// ReadPages implements core.PageReader for the current entry of a scan.
+func (r *record) ReadPages() ([]core.Page, error) {
+	pages, err := r.readPages(bytes.Clone(r.inline))
+	return pages, r.store.explain("read", err)
+}
+
+// readPages returns the pages of the copy, and verifies that they are complete and intact. inline is
+// r.inline or a copy of it. The pages refer to it.
+func (r *record) readPages(inline []byte) (pages []core.Page, err error) {
+	if r.large {
+		pages, err = r.readPageRecords()
+	}
+	in := reader{binenc.NewReader(inline)}
+	for in.More() {
+		pages = append(pages, in.page(in.Text(), r.Meta.Stamp))
+	}
+	switch {
+	case err != nil:
+		return nil, err
+	case in.Bad() || uint64(len(pages)) != r.pages:
+		return nil, r.damaged("%d pages were found, but %d were written", len(pages), r.pages)
+	case !core.SoundPages(pages):
+		return nil, r.damaged("a page does not match its checksum")
+	}
+	return pages, nil
+}
+
+// readPageRecords reads the pages of a large copy, up to the first one that cannot be decoded.
+func (r *record) readPageRecords() (pages []core.Page, err error) {
+	a := r.store.addressOf(r.Key)
+	prefix := a.appendPageKey(nil, "")
+	err = r.store.backend.Scan(prefix, prefixEnd(prefix), func(key, value []byte) bool {
+		in := reader{binenc.NewReader(bytes.Clone(value))}
+		page := in.page(string(key[len(prefix):]), core.Stamp{})
+		if in.Whole() {
+			pages = append(pages, page)
+		}
+		return in.Whole()
+	})
+	return pages, err
+}
+
+// Get implements core.Storage. It returns ErrDamaged if the copy is incomplete or corrupt. The result is
+// undefined while a change of the same key is being applied.
+func (s *Store) Get(k core.Key) (core.StoredCopy, error) {
+	a, r := s.addressOf(k), record{store: s, StoredCopy: core.StoredCopy{Key: k}}
+	value, err := s.backend.Get(a.appendCopyKey(nil))
+	if err == nil && value != nil {
+		if err = r.parse(k, value); err == nil {
+			r.Pages, err = r.readPages(r.inline)
+		}
+	}
+	if err != nil {
+		return core.StoredCopy{Key: k}, s.explain("read", err)
+	}
+	return r.StoredCopy, nil
+}
+
+// Scan implements core.Storage.
+func (s *Store) Scan(shard int, x core.Index, from core.Position, to uint64, visit func(*core.Entry) bool) error {
+	end := prefixEnd(appendIndexKey(nil, x, shard, core.Position{At: to})[:indexPrefixBytes])
+	var e core.Entry
+	var damage error
+	r := &record{store: s}
+	err := s.backend.Scan(appendIndexKey(nil, x, shard, from), end, func(key, value []byte) bool {
+		var ok bool
+		if e.Position, ok = parseIndexKey(key); !ok {
+			damage = fmt.Errorf("an entry of index %d cannot be decoded: %w", x, ErrDamaged)
+		} else if x == core.ByToken {
+			damage = r.parse(e.Key, value)
+			e.Meta, e.Changed, e.Large, e.Copy = r.Meta, r.Changed, r.large, r
+		}
+		return damage == nil && visit(&e)
+	})
+	if err == nil {
+		err = damage
+	}
+	return s.explain("scan", err)
+}

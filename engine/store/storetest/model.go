@@ -1,0 +1,159 @@
+package storetest
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"strings"
+
+	"chainmail/engine/core"
+	"chainmail/engine/store"
+)
+
+// Model is what a store must hold. It is a plain map, so that it is easy to verify.
+type Model map[core.Key]core.StoredCopy
+
+func summaryOf(c core.StoredCopy) core.Summary {
+	return core.Summarize(c.Meta, c.Changed, core.NewPages(c.Pages))
+}
+
+func samePage(a, b core.Page) bool {
+	return a.Name == b.Name && a.Stamp == b.Stamp && a.Sum == b.Sum && bytes.Equal(a.Data, b.Data)
+}
+
+// Put stores c in the model, and returns the Put that does the same in a store. A zero c.Meta removes
+// the copy.
+func (m Model) Put(c core.StoredCopy) core.Put {
+	old := m[c.Key]
+	p := core.Put{Key: c.Key, Meta: c.Meta, Pages: c.Pages, Before: summaryOf(old), After: summaryOf(c)}
+	if p.Full = !p.Before.Large || !p.After.Large; !p.Full {
+		p.Pages = slices.DeleteFunc(slices.Clone(c.Pages), func(now core.Page) bool {
+			return slices.ContainsFunc(old.Pages, func(was core.Page) bool { return samePage(was, now) })
+		})
+	}
+	for _, was := range old.Pages {
+		if _, stays := core.NewPages(c.Pages).Get(was.Name); p.Before.Large && (p.Full || !stays) {
+			p.Removed = append(p.Removed, was.Name)
+		}
+	}
+	if m[c.Key] = c; !p.After.Exists {
+		delete(m, c.Key)
+	}
+	return p
+}
+
+// RandomPuts makes one to four random changes of the model, and returns them. round must increase.
+func (m Model) RandomPuts(r *rand.Rand, round uint64) (puts []core.Put) {
+	for n := range 1 + r.Uint64N(4) {
+		// Names that are prefixes of each other, and types that run into names, must not be mixed up.
+		typ, name := []string{"k", "kv", "k\x00"}, []string{"a", "ab", "va", "", "\x00", "\x01", "a\x00b", "\xff"}
+		c := core.StoredCopy{Key: core.Key{Type: typ[r.IntN(len(typ))], Name: name[r.IntN(len(name))]}}
+		if r.IntN(8) > 0 { // otherwise the copy is dropped
+			c.Meta = core.CopyMeta{Promised: Epoch(round, n+r.Uint64N(2)), Stamp: core.Stamp{Epoch: Epoch(round, n), Seq: 1}}
+			c.Changed = core.Uptime(round)
+			c.Pages = randomPages(r, core.NewPages(m[c.Key].Pages), c.Meta.Stamp)
+		}
+		puts = append(puts, m.Put(c))
+	}
+	return puts
+}
+
+func randomPages(r *rand.Rand, old core.Pages, at core.Stamp) (pages []core.Page) {
+	for _, name := range []string{"", "\x00", core.ActivePage, core.DuePage, core.HistoryPrefix, "p", "pq", "\xff"} {
+		switch was, ok := old.Get(name); r.IntN(4) {
+		case 0:
+			data := strings.Repeat(fmt.Sprintf("%8d", r.IntN(3)), []int{0, 1, 1, 1, 1000}[r.IntN(5)])
+			pages = append(pages, Page(name, data, at))
+		case 1:
+			if ok {
+				pages = append(pages, was)
+			}
+		}
+	}
+	return pages
+}
+
+// Diff returns a difference between the model and the copies, indexes or totals of a store, or the
+// error of a read. It returns nil if there is none.
+func (m Model) Diff(s *store.Store) error {
+	var want [core.Indexes][]core.Position
+	types := map[string]store.TypeCount{}
+	for k, c := range m {
+		got, err := s.Get(k)
+		if err != nil {
+			return err
+		}
+		if got.Meta != c.Meta || got.Changed != c.Changed || !slices.EqualFunc(got.Pages, c.Pages, samePage) {
+			return fmt.Errorf("%q: got %.200v, want %.200v", k, fmt.Sprint(got), fmt.Sprint(c))
+		}
+		summary := summaryOf(c)
+		for x := range core.Indexes {
+			if at, ok := summary.At(x, uint64(k.Token())); ok {
+				want[x] = append(want[x], core.Position{At: at, Key: k})
+			}
+		}
+		if n := types[k.Type]; summary.HasState {
+			types[k.Type] = store.TypeCount{Keys: n.Keys + 1, Bytes: n.Bytes + int64(summary.Bytes)}
+		}
+	}
+	for x := range core.Indexes {
+		slices.SortFunc(want[x], core.Position.Compare)
+		if err := m.diffIndex(s, x, want[x]); err != nil {
+			return err
+		}
+	}
+	if s.Totals().Copies != len(m) || !maps.Equal(s.Totals().Types, types) {
+		return fmt.Errorf("got the totals %v, want %d copies and %v", s.Totals(), len(m), types)
+	}
+	return nil
+}
+
+// diffIndex compares a whole index, and a range in its middle. The store must have one shard.
+func (m Model) diffIndex(s *store.Store, x core.Index, want []core.Position) error {
+	from, to := core.Position{}, uint64(math.MaxUint64)
+	for range 2 {
+		var got []core.Position
+		var wrong error
+		err := s.Scan(0, x, from, to, func(e *core.Entry) bool {
+			if got = append(got, e.Position); x == core.ByToken {
+				pages, err := e.Copy.ReadPages()
+				if wrong = err; err == nil && (e.Meta != m[e.Key].Meta || !slices.EqualFunc(pages, m[e.Key].Pages, samePage)) {
+					wrong = fmt.Errorf("a scan has another copy of %q than Get", e.Key)
+				}
+			}
+			return wrong == nil
+		})
+		switch {
+		case err != nil:
+			return err
+		case wrong != nil:
+			return wrong
+		case !slices.Equal(got, want):
+			return fmt.Errorf("index %d from %v to %d: got %d entries %.200q, want %d %.200q",
+				x, from, to, len(got), fmt.Sprint(got), len(want), fmt.Sprint(want))
+		case len(want) == 0:
+			return nil
+		}
+		from, to = want[len(want)/3], want[len(want)*2/3].At
+		want = slices.DeleteFunc(want[len(want)/3:], func(p core.Position) bool { return p.At > to })
+	}
+	return nil
+}
+
+// Epoch returns an epoch of member a.
+func Epoch(v, n uint64) core.Epoch { return core.Epoch{Version: v, Number: n, Member: "a"} }
+
+// Page returns a page with its checksum.
+func Page(name, data string, s core.Stamp) core.Page {
+	return core.Page{Name: name, Stamp: s, Sum: core.PageSum(name, []byte(data)), Data: []byte(data)}
+}
+
+// Copy returns a copy of type kv with one page. round determines its stamp.
+func Copy(name, data string, round uint64) core.StoredCopy {
+	at := core.Stamp{Epoch: Epoch(1, 1), Seq: round}
+	meta := core.CopyMeta{Promised: at.Epoch, Stamp: at}
+	return core.StoredCopy{Key: core.Key{Type: "kv", Name: name}, Meta: meta, Pages: []core.Page{Page("v", data, at)}}
+}
