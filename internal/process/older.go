@@ -7,7 +7,7 @@ import (
 
 // olderCommit is the commit from which upgrade tests start. After each release, set it to the
 // commit of that release, because members are upgraded from one release to the next.
-const olderCommit = "c53b90821585"
+const olderCommit = "f699e35c03dc"
 
 // CheckOutOlder extracts the given paths of olderCommit into dir, or the whole tree if there are
 // none.
