@@ -85,7 +85,7 @@ func (c *comparison) begin(from ring.Token) {
 func (c *comparison) walk(from, to ring.Token, budget int, visit func(t ring.Token, hash uint64, replicas []string)) ring.Token {
 	next, done := rangeWalk{
 		from: from, to: to, budget: budget,
-		wants: func(p *placed, _ ring.Token) bool { return p.stays },
+		selects: func(p *placed, _ ring.Token) bool { return p.stays },
 		visit: func(e *Entry, p *placed) bool {
 			if s := e.Meta.Stamp; !s.IsZero() {
 				visit(ring.Token(e.At), mix(sumEpoch(mix(e.At+1), s.Epoch)^s.Seq), union(p.s, p.sn))

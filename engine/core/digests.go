@@ -64,7 +64,7 @@ func (r *receiver) digests(f *session, src *reading) (out []Digest) {
 	perDigest, n := sizes.copiesPerDigest(), 0
 	next, done := rangeWalk{
 		from: src.from, to: lastToken, budget: sizes.PullScan,
-		wants: func(p *placed, _ ring.Token) bool { return needs(p, src.id, r.env.cfg.Self, f.mode) },
+		selects: func(p *placed, _ ring.Token) bool { return needs(p, src.id, r.env.cfg.Self, f.mode) },
 		visit: func(e *Entry, _ *placed) bool {
 			if n == 0 || n >= perDigest && ring.Token(e.At) != out[len(out)-1].To {
 				out, n = append(out, Digest{}), 0

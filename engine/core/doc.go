@@ -24,7 +24,7 @@
 //	owner        owner.go, round.go      activations of the keys that this member owns
 //	replica      replica.go              answers owners that ask it to promise, accept or confirm
 //	router       route.go, relay.go      routes messages to the owners of their keys
-//	sweep        sweep.go                starts activations, hands over and drops copies
+//	sweep        sweep.go, compare.go    starts activations; repairs, hands over and drops copies
 //	tombstoneGC  tombstones.go           removes the tombstones of deleted keys
 //	scrub        scrub.go                looks for corrupt pages
 //	Core         core.go, receive.go     dispatches inputs, messages and timers to roles

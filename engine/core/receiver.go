@@ -119,8 +119,8 @@ func (r *receiver) reviewStep() {
 func (r *receiver) discardGained(f *session) bool {
 	next, done := rangeWalk{
 		from: f.cleared, to: lastToken, budget: r.env.cfg.Sizes.Walk,
-		wants: func(p *placed, _ ring.Token) bool { return !p.inBase && slices.Contains(p.coming, r.env.cfg.Self) },
-		visit: func(e *Entry, _ *placed) bool { r.handover.drop(r.copies.slot(e.Key)); return true },
+		selects: func(p *placed, _ ring.Token) bool { return !p.inBase && slices.Contains(p.coming, r.env.cfg.Self) },
+		visit:   func(e *Entry, _ *placed) bool { r.handover.drop(r.copies.slot(e.Key)); return true },
 	}.run(r.cluster, r.copies)
 	f.cleared, f.clearing = next, !done
 	return done

@@ -125,9 +125,9 @@ func (p *pass) advance(c *copies, x Index, to uint64, interval Time, visit func(
 type rangeWalk struct {
 	from, to ring.Token // inclusive
 	budget   int        // number of copies after which the part ends
-	// wants selects the keys to visit by their location. The result may also depend on the bucket
+	// selects chooses the keys to visit by their location. The result may also depend on the bucket
 	// of the token, see bucketOf.
-	wants func(p *placed, t ring.Token) bool
+	selects func(p *placed, t ring.Token) bool
 	// visit is called for each selected copy. The part ends once it has returned false.
 	visit func(e *Entry, p *placed) bool
 }
@@ -147,7 +147,7 @@ func (w rangeWalk) run(view *cluster, store *copies) (next ring.Token, done bool
 			}
 			last = next
 			w.budget--
-			if p := view.placeKey(next, e.Key); !w.wants(p, next) {
+			if p := view.placeKey(next, e.Key); !w.selects(p, next) {
 				next, skip = w.skip(view, next)
 			} else if !w.visit(e, p) {
 				w.budget = 0
@@ -172,7 +172,7 @@ func (w rangeWalk) run(view *cluster, store *copies) (next ring.Token, done bool
 func (w *rangeWalk) skip(view *cluster, t ring.Token) (last ring.Token, ok bool) {
 	last = t | lastToken>>bucketBits
 	for _, width := range view.placement.widths {
-		if w.wants(view.placeToken(t, width), t) {
+		if w.selects(view.placeToken(t, width), t) {
 			return t, false
 		}
 		last = min(last, view.arcs.last.last)

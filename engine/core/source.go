@@ -134,7 +134,7 @@ func (src *source) pullRange(to string, b *Pull, ans *Pulled) {
 	}
 	next, done := rangeWalk{
 		from: b.From, to: ans.To, budget: 2 * sizes.PullScan, // twice the receiver's, so that one answer covers all its digests
-		wants: func(p *placed, t ring.Token) bool {
+		selects: func(p *placed, t ring.Token) bool {
 			return needs(p, self, to, b.Mode) && (!b.Bring || bringer(p, t, to, b.Mode) == self)
 		},
 		visit: func(e *Entry, p *placed) bool {
@@ -144,8 +144,8 @@ func (src *source) pullRange(to string, b *Pull, ans *Pulled) {
 			x := SentCopy{Key: e.Key, Meta: CopyMeta{higher(e.Meta.Promised, src.copies.floor), e.Meta.Stamp}}
 			// A receiver that has copies in this range probably has this one too. It fetches the few
 			// that it lacks.
-			lacks := len(a.digests) == 0 || a.digests[0].Sum == 0
-			if x.Has = lacks && !x.Meta.Stamp.IsZero() && bringer(p, ring.Token(e.At), to, b.Mode) == self; x.Has {
+			isEmpty := len(a.digests) == 0 || a.digests[0].Sum == 0
+			if x.Has = isEmpty && !x.Meta.Stamp.IsZero() && bringer(p, ring.Token(e.At), to, b.Mode) == self; x.Has {
 				x.Pages = src.copies.pagesOf(e)
 			}
 			a.Entries, a.bytes, a.sum = append(a.Entries, x), a.bytes+x.Size(), a.sum+src.copies.hashCopy(e)

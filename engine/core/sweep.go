@@ -156,8 +156,8 @@ func (w *sweep) scanCopies() {
 	}
 	next, done := rangeWalk{
 		from: w.next, to: part.to, budget: w.env.cfg.Sizes.Walk,
-		wants: func(p *placed, _ ring.Token) bool { return !p.stays || part.differs },
-		visit: w.sweepCopy,
+		selects: func(p *placed, _ ring.Token) bool { return !p.stays || part.differs },
+		visit:   w.sweepCopy,
 	}.run(w.cluster, w.copies)
 	switch {
 	case !done:

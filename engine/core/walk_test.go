@@ -55,8 +55,8 @@ func TestRangeWalkVisitsEachCopyOnce(t *testing.T) {
 	for _, budget := range []int{1, 7, 100, 10_000} {
 		var got []Key
 		w := rangeWalk{to: lastToken, budget: budget,
-			wants: func(p *placed, _ ring.Token) bool { return p.inBase },
-			visit: func(e *Entry, _ *placed) bool { got = append(got, e.Key); return len(got)%5 != 0 },
+			selects: func(p *placed, _ ring.Token) bool { return p.inBase },
+			visit:   func(e *Entry, _ *placed) bool { got = append(got, e.Key); return len(got)%5 != 0 },
 		}
 		c.storage().reads = 0
 		for done := false; !done; {

@@ -117,14 +117,14 @@ func (s *Backend) fenced(ctx context.Context, c *pgx.Conn) error {
 
 // checkWriter returns an error unless the row of writer shows that this process is the last one that
 // has opened the schema, and that the schema has at least the given number of transactions.
-func (s *Backend) checkWriter(row pgx.Row, atLeast int64) error {
+func (s *Backend) checkWriter(row pgx.Row, minApplied int64) error {
 	var session, applied int64
 	switch err := row.Scan(&session, &applied); {
 	case errors.Is(err, pgx.ErrNoRows):
 		return fmt.Errorf("the table writer is empty: %w", store.ErrDamaged)
 	case err != nil:
 		return err
-	case applied < min(atLeast, s.applied.Load()) || session == s.session && applied < atLeast:
+	case applied < min(minApplied, s.applied.Load()) || session == s.session && applied < minApplied:
 		return fmt.Errorf("it is at write %d, this member at %d: an older state was restored: %w",
 			applied, s.applied.Load(), store.ErrDamaged)
 	case session != s.session:
