@@ -120,7 +120,7 @@ func (r *receiver) discardGained(f *session) bool {
 	next, done := rangeWalk{
 		from: f.cleared, to: lastToken, budget: r.env.cfg.Sizes.Walk,
 		selects: func(p *placed, _ ring.Token) bool { return !p.inBase && slices.Contains(p.coming, r.env.cfg.Self) },
-		visit:   func(e *Entry, _ *placed) bool { r.handover.drop(r.copies.slot(e.Key)); return true },
+		visit:   func(e *Entry, _ *placed) bool { r.handover.drop(r.copies.slotOf(e)); return true },
 	}.run(r.cluster, r.copies)
 	f.cleared, f.clearing = next, !done
 	return done
