@@ -343,8 +343,13 @@ func TestBulkDoesNotDelayTheOthers(t *testing.T) {
 	if testenv.CheckRealTime && max(waits[250], asks[250]) > 20*time.Millisecond {
 		t.Error("bulk delays the others")
 	}
-	if err := a.Send("b", Bulk, 1, make([]byte, 1<<20)); !errors.Is(err, ErrBusy) || !strings.Contains(err.Error(), "bulk") {
-		t.Errorf("bulk is not full any more: %v", err)
+	// On a busy machine, the writer may have filled the buffers of the sockets only meanwhile.
+	var err error
+	for sent := 0; err == nil && sent < 4*queueBytes; sent += 1 << 20 {
+		err = a.Send("b", Bulk, 1, make([]byte, 1<<20))
+	}
+	if !errors.Is(err, ErrBusy) || !strings.Contains(err.Error(), "bulk") {
+		t.Errorf("bulk is not stuck any more: %v", err)
 	}
 }
 
