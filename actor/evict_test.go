@@ -14,11 +14,6 @@ import (
 	"chainmail/internal/testenv"
 )
 
-// tinyMemory has a limit that leaves room for only a few keys in the cache.
-type tinyMemory struct{}
-
-func (tinyMemory) Usage() (used, limit uint64) { return 0, 32 << 10 }
-
 // TestEvictionLosesNoWork fills the cache with other keys again and again. An activation with a timer or
 // a stream must stay. One with a reminder may go, and the reminder must still fire.
 func TestEvictionLosesNoWork(t *testing.T) {
@@ -45,7 +40,7 @@ func TestEvictionLosesNoWork(t *testing.T) {
 		}
 	})
 	testenv.VirtualTime(t, func(t *testing.T) {
-		tiny := func(_ int, c *chainmail.Config) { c.Memory = tinyMemory{} }
+		tiny := func(_ int, c *chainmail.Config) { c.Memory = testenv.TinyMemory{} }
 		n := chainmailtest.New(t, chainmailtest.Options{Members: 1, Types: []actor.Registered{typ}, Config: tiny}).Node(0)
 		ctx := within(t, time.Hour)
 		must(begin.Ask(ctx, n, "timer", actor.None{}))

@@ -32,21 +32,7 @@ func TestDiskIsFull(t *testing.T) {
 	}
 	c := startActorCluster(t, 4, process.Settings{Store: chainmail.StorePebble})
 	m := c.members[3]
-	c.must(m.Signal(syscall.SIGTERM))
-	c.awaitExit(m)
-	c.must(os.Rename(m.Data(), m.Data()+".was"))
-	c.must(os.Mkdir(m.Data(), 0o700))
-	if err := syscall.Mount("tmpfs", m.Data(), "tmpfs", 0, "size=64m"); err != nil {
-		t.Skipf("mount: %v", err)
-	}
-	t.Cleanup(func() {
-		m.Kill()
-		if err := syscall.Unmount(m.Data(), 0); err != nil {
-			t.Errorf("unmount %s: %v", m.Data(), err)
-		}
-	})
-	c.must(os.CopyFS(m.Data(), os.DirFS(m.Data()+".was")))
-	c.must(m.Start())
+	c.moveToTmpfs(m, "64m")
 	c.awaitReady(c.members...)
 	c.client.SetEndpoints(httpAddrs(c.members[:3]))
 	l := c.mail(4, httpAddrs(c.members[:3]))
@@ -117,6 +103,26 @@ func TestDiskIsFull(t *testing.T) {
 		t.Logf("asks failed: %v", l.failed()[0])
 	}
 	t.Logf("the disk was full after %d values of 64 KiB", keys)
+}
+
+// moveToTmpfs restarts a member with its data on a file system of the given size.
+func (c *cluster) moveToTmpfs(m *process.Member, size string) {
+	c.t.Helper()
+	c.must(m.Signal(syscall.SIGTERM))
+	c.awaitExit(m)
+	c.must(os.Rename(m.Data(), m.Data()+".was"))
+	c.must(os.Mkdir(m.Data(), 0o700))
+	if err := syscall.Mount("tmpfs", m.Data(), "tmpfs", 0, "size="+size); err != nil {
+		c.t.Skipf("mount: %v", err)
+	}
+	c.t.Cleanup(func() {
+		m.Kill()
+		if err := syscall.Unmount(m.Data(), 0); err != nil {
+			c.t.Errorf("unmount %s: %v", m.Data(), err)
+		}
+	})
+	c.must(os.CopyFS(m.Data(), os.DirFS(m.Data()+".was")))
+	c.must(m.Start())
 }
 
 // moveToLoopDevice moves the data of a member to a separate file system, which can be frozen.

@@ -10,8 +10,8 @@ import (
 const compareTimeout = 1000 * ms
 
 // comparison is the first part of a repair (anti-entropy). It compares the range digests of some copies
-// with those of their other replicas. The sweep then offers only the copies in ranges that differ. An
-// offer costs about ten times as much as a copy's part in a digest, and most copies need none.
+// with those of their other replicas. The sweep then offers only the copies in ranges that differ.
+// Most copies need no offer, and a digest saves reading their pages and sending their keys.
 type comparison struct {
 	env     *env
 	cluster *cluster
@@ -83,20 +83,16 @@ func (c *comparison) begin(from ring.Token) {
 // walk visits about budget of the copies that have a stamp and stay on this member, between two tokens.
 // It returns the last token that it has covered.
 func (c *comparison) walk(from, to ring.Token, budget int, visit func(t ring.Token, hash uint64, replicas []string)) ring.Token {
-	next, done := rangeWalk{
+	return rangeWalk{
 		from: from, to: to, budget: budget,
 		selects: func(p *placed, _ ring.Token) bool { return p.stays },
 		visit: func(e *Entry, p *placed) bool {
-			if s := e.Meta.Stamp; !s.IsZero() {
-				visit(ring.Token(e.At), mix(sumEpoch(mix(e.At+1), s.Epoch)^s.Seq), union(p.s, p.sn))
+			if !e.Meta.Stamp.IsZero() {
+				visit(ring.Token(e.At), sumStamp(mix(e.At+1), e.Meta.Stamp), union(p.s, p.sn))
 			}
 			return true
 		},
 	}.run(c.cluster, c.copies)
-	if done {
-		return to
-	}
-	return next - 1
 }
 
 // compare handles a Compare.

@@ -19,19 +19,22 @@ type Digest struct {
 }
 
 // digestsPerAnswer is the number of digest ranges whose entries fit into one answer to a Pull. So a digest
-// covers 32 copies by default, and one changed key makes the source list 32 entries.
-const digestsPerAnswer = 8
+// covers 8 copies by default, and one changed key makes the source list 8 entries. The ranges must be that
+// small: calls change a few percent of the keys during a pass, and then most larger ranges would differ.
+const digestsPerAnswer = 32
 
 func (z *Sizes) copiesPerDigest() int { return max(z.PullEntries/digestsPerAnswer, 1) }
 
 // hashCopy returns what an entry of the index ByToken adds to a range digest.
 func (c *copies) hashCopy(e *Entry) uint64 {
 	h := sumEpoch(mix(e.At+1), higher(e.Meta.Promised, c.floor))
-	if s := &e.Meta.Stamp; !s.IsZero() {
-		h = mix(sumEpoch(h, s.Epoch) ^ s.Seq)
+	if !e.Meta.Stamp.IsZero() {
+		h = sumStamp(h, e.Meta.Stamp)
 	}
 	return h
 }
+
+func sumStamp(h uint64, s Stamp) uint64 { return mix(sumEpoch(h, s.Epoch) ^ s.Seq) }
 
 func sumEpoch(h uint64, e Epoch) uint64 { return sumText(mix(mix(h^e.Version)+e.Number), e.Member) }
 
@@ -62,7 +65,7 @@ func needs(p *placed, source, to string, mode PullMode) bool {
 func (r *receiver) digests(f *session, src *reading) (out []Digest) {
 	sizes := &r.env.cfg.Sizes
 	perDigest, n := sizes.copiesPerDigest(), 0
-	next, done := rangeWalk{
+	end := rangeWalk{
 		from: src.from, to: lastToken, budget: sizes.PullScan,
 		selects: func(p *placed, _ ring.Token) bool { return needs(p, src.id, r.env.cfg.Self, f.mode) },
 		visit: func(e *Entry, _ *placed) bool {
@@ -74,10 +77,6 @@ func (r *receiver) digests(f *session, src *reading) (out []Digest) {
 			return src.stride == 0 || len(out) <= 2*src.stride // twice as many as the last answer has used
 		},
 	}.run(r.cluster, r.copies)
-	end := next - 1
-	if done {
-		end = lastToken
-	}
 	if len(out) == 0 || out[len(out)-1].To < end {
 		out = append(out, Digest{To: end})
 	}

@@ -95,11 +95,12 @@ func (r *receiver) absorb(f *session, from string, e *SentCopy) (newer bool) {
 		return false
 	}
 	f.any = f.any || !e.Meta.Stamp.IsZero() // a promise alone is not state that could be lost
-	s := r.copies.slot(e.Key)
-	defer r.copies.unloadLarge(s)
+	s := r.copies.cache.entry(e.Key)
 	if !r.cluster.place(s).stays { // the source has a newer placement, with which this session will start over
 		return false
 	}
+	r.copies.load(s)
+	defer r.copies.unloadLarge(s)
 	newer = s.stamp.Less(e.Meta.Stamp)
 	if !newer || !e.Has {
 		r.copies.promise(s, e.Meta.Promised)

@@ -9,14 +9,17 @@ type loading struct {
 	requests []Message // replication requests that wait for it, in arrival order
 }
 
+// isReady reports whether the slot has its copy, and no earlier request is still waiting for it.
+func (s *slot) isReady() bool { return s.loaded && s.loading == nil }
+
 // startLoad reports whether the slot's copy is ready for use. If not, a Loaded input will follow.
 func (c *copies) startLoad(s *slot) (ready bool) {
-	if s.loading != nil {
-		return false
-	}
-	if s.loaded {
+	if s.isReady() {
 		c.cache.hits++
 		return true
+	}
+	if s.loading != nil {
+		return false
 	}
 	c.cache.misses++
 	if !c.env.cfg.Durable { // a store in memory answers at once
@@ -32,7 +35,7 @@ func (c *copies) startLoad(s *slot) (ready bool) {
 // handled again after the copy is loaded. If too many messages are waiting, m is dropped, and its
 // sender will repeat it.
 func (c *copies) await(m *Message, k Key) *slot {
-	if s := c.cached(k); c.env.cfg.Durable && (s == nil || !s.loaded || s.loading != nil) && !c.env.total.loading.take(maxParked) {
+	if s := c.cached(k); c.env.cfg.Durable && (s == nil || !s.isReady()) && !c.env.total.loading.take(maxParked) {
 		return nil
 	}
 	s := c.cache.use(k)

@@ -117,13 +117,13 @@ func (r *receiver) reviewStep() {
 // could be lower than the promise that the others keep for collected keys. Each call does a
 // bounded amount of work and reports whether all of it is done.
 func (r *receiver) discardGained(f *session) bool {
-	next, done := rangeWalk{
+	covered := rangeWalk{
 		from: f.cleared, to: lastToken, budget: r.env.cfg.Sizes.Walk,
 		selects: func(p *placed, _ ring.Token) bool { return !p.inBase && slices.Contains(p.coming, r.env.cfg.Self) },
 		visit:   func(e *Entry, _ *placed) bool { r.handover.drop(r.copies.slotOf(e)); return true },
 	}.run(r.cluster, r.copies)
-	f.cleared, f.clearing = next, !done
-	return done
+	f.cleared, f.clearing = covered+1, covered < lastToken
+	return !f.clearing
 }
 
 // tick sends the pulls that are due, repeats reports, and checks whether a session is complete.

@@ -55,9 +55,9 @@ func (c *copies) dirtyEntries(x Index, from Position, to uint64) (out []Entry) {
 	return out
 }
 
-// prefetch loads the slots for the entries of a Pulled or an Offer with one scan, which is several times
-// faster than a seek for each. Such entries are usually neighbours in token order. It leaves out large
-// copies, and stops when the scan becomes more expensive than the seeks.
+// prefetch loads the slots for the entries of a Pulled or an Offer with one scan. If they are
+// neighbours in token order, as in the first pass, that takes a third of the time of a seek for each.
+// It leaves out large copies, and stops when the scan becomes more expensive than the seeks.
 func (c *copies) prefetch(entries []SentCopy) {
 	var wanted []Position
 	for i := range entries {
@@ -135,13 +135,14 @@ type rangeWalk struct {
 // seekCost is the number of copies that can be read in the time of one seek.
 const seekCost = 8
 
-// run visits the copies. It seeks past the arcs that have no selected keys. It never ends between two
-// copies with the same token. Unless done, the next part begins at next, which is above w.from.
-func (w rangeWalk) run(view *cluster, store *copies) (next ring.Token, done bool) {
+// run visits the copies, and returns the last token that it has covered. That is w.to if the scan is
+// complete, and at least w.from. It seeks past the arcs that have no selected keys. It never ends between
+// two copies with the same token.
+func (w rangeWalk) run(view *cluster, store *copies) (covered ring.Token) {
 	next, last := w.from, w.from
 	for {
 		skip := false
-		done = store.scan(ByToken, Position{At: uint64(next)}, uint64(w.to), func(e *Entry) bool {
+		done := store.scan(ByToken, Position{At: uint64(next)}, uint64(w.to), func(e *Entry) bool {
 			if next = ring.Token(e.At); w.budget <= 0 && next != last {
 				return false
 			}
@@ -154,16 +155,15 @@ func (w rangeWalk) run(view *cluster, store *copies) (next ring.Token, done bool
 			}
 			return !skip
 		})
-		if done || !skip {
-			return next, done
-		}
-		if next >= w.to {
-			return 0, true
+		switch w.budget -= seekCost; {
+		case done || skip && next >= w.to:
+			return w.to
+		case !skip:
+			return next - 1
+		case w.budget <= 0:
+			return next
 		}
 		next++
-		if w.budget -= seekCost; w.budget <= 0 {
-			return next, false
-		}
 	}
 }
 

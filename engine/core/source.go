@@ -132,7 +132,7 @@ func (src *source) pullRange(to string, b *Pull, ans *Pulled) {
 	if ans.To = lastToken; len(b.Digests) > 0 {
 		ans.To = b.Digests[len(b.Digests)-1].To
 	}
-	next, done := rangeWalk{
+	ans.To = rangeWalk{
 		from: b.From, to: ans.To, budget: 2 * sizes.PullScan, // twice the receiver's, so that one answer covers all its digests
 		selects: func(p *placed, t ring.Token) bool {
 			return needs(p, self, to, b.Mode) && (!b.Bring || bringer(p, t, to, b.Mode) == self)
@@ -152,9 +152,6 @@ func (src *source) pullRange(to string, b *Pull, ans *Pulled) {
 			return a.bytes < sizes.PullBytes && len(a.Entries) < sizes.PullEntries
 		},
 	}.run(src.cluster, src.copies)
-	if !done {
-		ans.To = next - 1
-	}
 	a.compareUpTo(ans.To)
 	ans.Done = ans.To == lastToken
 }

@@ -154,20 +154,17 @@ func (w *sweep) scanCopies() {
 			return
 		}
 	}
-	next, done := rangeWalk{
+	covered := rangeWalk{
 		from: w.next, to: part.to, budget: w.env.cfg.Sizes.Walk,
 		selects: func(p *placed, _ ring.Token) bool { return !p.stays || part.differs },
 		visit:   w.sweepCopy,
 	}.run(w.cluster, w.copies)
-	switch {
-	case !done:
-		w.next = next
-	case part.to < lastToken:
-		w.next = part.to + 1
-	default:
-		w.swept, w.left, w.again = true, w.orphans, w.env.now.Add(w.env.cfg.SweepEvery)
-		w.handover.done()
+	if covered < lastToken {
+		w.next = covered + 1
+		return
 	}
+	w.swept, w.left, w.again = true, w.orphans, w.env.now.Add(w.env.cfg.SweepEvery)
+	w.handover.done()
 }
 
 // someOrphans is the maximum size of sweep.some.

@@ -60,7 +60,8 @@ func TestRangeWalkVisitsEachCopyOnce(t *testing.T) {
 		}
 		c.storage().reads = 0
 		for done := false; !done; {
-			w.from, done = w.run(c.cluster, c.copies)
+			covered := w.run(c.cluster, c.copies)
+			w.from, done = covered+1, covered == lastToken
 		}
 		if !slices.Equal(got, want) {
 			t.Errorf("budget %d: got %d copies, want %d", budget, len(got), len(want))

@@ -16,6 +16,7 @@ import (
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/internal/logging"
+	"chainmail/internal/testenv"
 )
 
 // world is the state of a running Script. Its methods run the events, and check the calls and the
@@ -122,16 +123,11 @@ func (w *world) config(i int, m *member) chainmail.Config {
 		c.Store, c.Disk = chainmail.StorePebble, m.disk
 	}
 	if w.script.Seed%2 == 1 {
-		c.Memory = tinyMemory{}
+		c.Memory = testenv.TinyMemory{}
 	}
 	c.Clock = clock{w.script.Clocks[i%len(w.script.Clocks)], w.began}
 	return c
 }
-
-// tinyMemory has a limit that leaves room for only a few keys in the cache. It is never used up.
-type tinyMemory struct{}
-
-func (tinyMemory) Usage() (used, limit uint64) { return 0, 32 << 10 }
 
 // clock is a member's clock, which has drifted since began.
 type clock struct {

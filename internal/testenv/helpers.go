@@ -41,3 +41,9 @@ type OffsetClock time.Duration
 
 // Now returns the time.
 func (c OffsetClock) Now() time.Time { return time.Now().Add(time.Duration(c)) }
+
+// TinyMemory is a chainmail.Config.Memory whose limit leaves room for only a few keys in the cache.
+type TinyMemory struct{}
+
+// Usage reports that none of the limit is used.
+func (TinyMemory) Usage() (used, limit uint64) { return 0, 32 << 10 }
