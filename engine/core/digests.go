@@ -18,12 +18,9 @@ type Digest struct {
 	Sum uint64     // total of the hashes of its copies; 0 if there are none
 }
 
-// digestsPerAnswer is the number of digest ranges whose entries fit into one answer to a Pull. So a digest
-// covers 8 copies by default, and one changed key makes the source list 8 entries. The ranges must be that
-// small: calls change a few percent of the keys during a pass, and then most larger ranges would differ.
-const digestsPerAnswer = 32
-
-func (z *Sizes) copiesPerDigest() int { return max(z.PullEntries/digestsPerAnswer, 1) }
+// copiesPerDigest returns the number of copies that a digest covers. One changed key makes the source list
+// that many entries. Calls change a few percent of the keys during a pass, so most larger ranges would differ.
+func (z *Sizes) copiesPerDigest() int { return min(8, z.PullEntries) }
 
 // hashCopy returns what an entry of the index ByToken adds to a range digest.
 func (c *copies) hashCopy(e *Entry) uint64 {
