@@ -125,16 +125,21 @@ func (b *Backend) verify() error {
 }
 
 func (b *Backend) options() *pebble.Options {
-	// Memtables are taken out of the block cache. Their WALs and flushes must fit into the reserve.
-	memTable := min(uint64(b.cfg.MemoryBytes)/4, maxMemTableBytes, b.reserve/16)
+	// A compaction needs space for its output before it deletes its input, so its size must be well below
+	// the reserve. It reads either the base level and up to 12 flushed memtables, or up to 25 tables.
+	memTable := min(uint64(b.cfg.MemoryBytes)/4, maxMemTableBytes, b.reserve/32) // taken out of the block cache
+	baseLevel, table := int64(b.reserve/16), int64(b.reserve/64)
 	o := &pebble.Options{
 		FS: b.cfg.FS, Lock: b.lock, Logger: logger{b}, Merger: writeCountMerger,
 		FormatMajorVersion: pebble.FormatTableFormatV6, // older formats ignore damage in the middle of a WAL
-		CacheSize:          b.cfg.MemoryBytes, MemTableSize: max(memTable, 256<<10),
+		CacheSize:          b.cfg.MemoryBytes, MemTableSize: max(memTable, 256<<10), LBaseMaxBytes: baseLevel,
 		EventListener: &pebble.EventListener{
 			BackgroundError: b.backgroundError,
 			DataCorruption:  func(info pebble.DataCorruptionInfo) { b.corrupt(info.Details) },
 		},
+	}
+	for level := range o.TargetFileSizes {
+		o.TargetFileSizes[level] = min(2<<20<<level, table) // Pebble's default, up to the limit
 	}
 	o.Levels[0].FilterPolicy, o.Levels[0].BlockSize = bloom.FilterPolicy(10), 16<<10 // the other levels inherit them
 	return o

@@ -2,6 +2,7 @@ package pebble
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -29,6 +30,7 @@ import (
 type place struct {
 	files   vfs.FS
 	dir     string
+	memory  int64    // Config.MemoryBytes; 0: 1 MiB
 	backend *Backend // the one that was opened last
 }
 
@@ -37,7 +39,7 @@ func newPlace(t testing.TB) *place {
 }
 
 func (p *place) open(o store.Owner) (store.Backend, error) {
-	b, err := Open(Config{Dir: p.dir, Member: o.Member, MemoryBytes: 1 << 20, Logger: hclog.NewNullLogger(), FS: p.files})
+	b, err := Open(Config{Dir: p.dir, Member: o.Member, MemoryBytes: cmp.Or(p.memory, 1<<20), Logger: hclog.NewNullLogger(), FS: p.files})
 	if err != nil {
 		return nil, err
 	}
@@ -286,6 +288,83 @@ func TestFailingDisk(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// smallDisk is a file system in memory with one directory and a capacity in bytes. Its writes do not fail,
+// because Pebble would repeat them forever, and virtual time would stand still.
+type smallDisk struct {
+	vfs.FS
+	dir      string
+	capacity int64
+	ranOut   atomic.Bool // a write has found no free space
+}
+
+func newSmallDisk(dir string, capacity int64) *smallDisk {
+	d := &smallDisk{dir: dir, capacity: capacity}
+	d.FS = errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if op.Kind == errorfs.OpFileWrite && d.free() == 0 {
+			d.ranOut.Store(true)
+		}
+		return nil
+	}))
+	return d
+}
+
+func (d *smallDisk) free() uint64 {
+	free := d.capacity
+	names, _ := d.List(d.dir)
+	for _, name := range names {
+		if info, err := d.Stat(d.PathJoin(d.dir, name)); err == nil { // it may have been removed
+			free -= info.Size()
+		}
+	}
+	return uint64(max(free, 0))
+}
+
+func (d *smallDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
+	return vfs.DiskUsage{AvailBytes: d.free(), TotalBytes: uint64(d.capacity)}, nil
+}
+
+// TestReserveIsEnough adds copies until the disk stays full. Then it overwrites them, restarts, and
+// deletes them. The flushes and compactions for all that must fit into the reserve.
+func TestReserveIsEnough(t *testing.T) {
+	capacities := []int64{24 << 20}
+	if testenv.Nightly {
+		capacities = append(capacities, 64<<20, 512<<20)
+	}
+	for _, capacity := range capacities {
+		testenv.VirtualTime(t, func(t *testing.T) {
+			disk := newSmallDisk("copies", capacity)
+			p, held := &place{dir: "copies", files: disk, memory: 256 << 20}, storetest.Model{}
+			s, random, data := p.must(t), rand.NewChaCha8([32]byte{}), make([]byte, capacity>>10)
+			put := func(k int, seq uint64) {
+				random.Read(data)
+				check(t, s.Apply(t.Context(), []core.Put{held.Put(storetest.Copy(fmt.Sprint(k), string(data), seq))}, nil))
+			}
+			for ; !p.backend.Space().IsFull(); time.Sleep(time.Second) { // until compactions have ended
+				for !p.backend.Space().IsFull() {
+					put(len(held), 1)
+				}
+			}
+			keys := len(held)
+			for k := range keys / 16 {
+				put(k, 2)
+			}
+			check(t, s.Close())
+			s = p.must(t)
+			for k := range keys / 2 {
+				check(t, s.Apply(t.Context(), []core.Put{held.Put(core.StoredCopy{Key: core.Key{Type: "kv", Name: fmt.Sprint(k)}})}, nil))
+			}
+			time.Sleep(time.Minute)
+			if space := p.backend.Space(); space.IsFull() {
+				t.Errorf("half of the copies were deleted, and the disk is still full: %+v", space)
+			}
+			if disk.ranOut.Load() {
+				t.Errorf("a disk of %d bytes has run out of space", capacity)
+			}
+			check(t, held.Diff(s))
+		})
 	}
 }
 
