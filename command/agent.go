@@ -117,7 +117,7 @@ func readConfig(path string) (*config.File, config.Agent, error) {
 const seeExample = "cluster config example"
 
 // restartHint is the "Next:" hint for errors that already name their remedy.
-const restartHint = "start it again when that is mended"
+const restartHint = "do what the error says, then start the member again"
 
 // run runs the member until it is told to stop, leaves, is removed, or fails.
 func (a *agent) run(ctx context.Context) error {

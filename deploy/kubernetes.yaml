@@ -89,8 +89,8 @@ spec:
             - name: cluster
               containerPort: 8621
           env:
-            - name: GOMEMLIMIT # nine tenths of the limit below
-              value: 1843MiB
+            - name: GOMEMLIMIT # eight tenths of the limit below
+              value: 1638MiB
             - name: CLUSTER_CA_FILE # this and the token are for the command cluster
               value: /etc/cluster-secret/ca.pem
             - name: CLUSTER_TOKEN

@@ -77,7 +77,7 @@ var codes = map[string]codeInfo{
 	"handler-failed":  {http.StatusUnprocessableEntity, "Handler failed", ""},
 	"unavailable":     {http.StatusServiceUnavailable, "Key is unavailable", "cluster actors show TYPE KEY"},
 	"closed":          {http.StatusServiceUnavailable, "Member is stopping", "ask another member"},
-	"overloaded":      {http.StatusTooManyRequests, "Too many waiting messages", "try again later"},
+	"overloaded":      {http.StatusTooManyRequests, "A queue, the memory or the disk is full", "try again later, or see cluster status"},
 	"unknown-outcome": {http.StatusGatewayTimeout, "Outcome is not known", "read the state before trying again"},
 	"unauthorized": {http.StatusUnauthorized, "Unknown caller",
 		"add --token, or --cert-file and --key-file with a certificate of this cluster"},
