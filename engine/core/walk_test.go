@@ -32,7 +32,7 @@ func TestDigestsFindEveryDifference(t *testing.T) {
 			t.Errorf("%s differs, and is not listed", k)
 		}
 	}
-	if maximum := len(differing)*pullEntries/digestsPerAnswer + 1; len(listed) > maximum {
+	if maximum := len(differing)*8 + 1; len(listed) > maximum {
 		t.Errorf("got %d entries, want at most %d", len(listed), maximum)
 	}
 }
