@@ -379,9 +379,9 @@ func (h *host) do(e core.Effect) {
 	case *core.Reply:
 		s.replied(h, e)
 	case *core.Execute:
-		// If all members lack the type, the placement does not know it and cannot route around
-		// them.
-		if e.Key.Type == h.missingType && slices.ContainsFunc(s.hosts, func(o *host) bool { return o.missingType != h.missingType }) {
+		// A member cannot route around itself until its placement lists a member that has the type.
+		hasType := func(set core.TypeSet) bool { return slices.Contains(set.Names, e.Key.Type) }
+		if e.Key.Type == h.missingType && slices.ContainsFunc(h.coreOf(e.Key).Placement().Types, hasType) {
 			s.fail("%s runs %s, and its program does not have the type", h.id, e.Key)
 		}
 		s.checks.runs(h, e)
