@@ -451,6 +451,11 @@ func TestPlanBytes(t *testing.T) {
 	until(t, "m4 has left and m5 is listed", func() bool {
 		return coordinator.Of(nodes[0]).Placement().Running == nil && hasMember(nodes[0], "m5")
 	})
+	until(t, "the third replicas have the keys too", func() bool {
+		return !slices.ContainsFunc(nodes[0].Admin().Members(ctx), func(m admin.MemberStatus) bool {
+			return m.ID <= "m3" && m.Copies < keys
+		})
+	})
 	check := func(silent ...string) {
 		t.Helper()
 		p, err := nodes[0].Coordinator().Plan(ctx, admin.ChangeRequest{Add: []string{"m5"}})
