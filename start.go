@@ -294,7 +294,7 @@ func (n *parts) openStore(ctx context.Context) (start store.Start, err error) {
 		backend, err = pebble.Open(pebble.Config{Dir: filepath.Join(n.cfg.DataDir, copiesDir), Member: n.id,
 			MemoryBytes: n.memoryLimit() / blockCacheDivisor, Logger: n.log.Named("store")})
 	case StorePostgres:
-		backend, err = store.Postgres.Open(ctx, n.cfg.StoreDSN, owner, n.log)
+		backend, err = store.Postgres.Open(ctx, n.ctx, n.cfg.StoreDSN, owner, n.log)
 	}
 	if err == nil {
 		n.store, start, err = store.Open(ctx, backend, owner, core.Shards)

@@ -448,7 +448,11 @@ func (w *worker) carryOut(x core.Effect) {
 			"test its memory before you start it again",
 			ErrMemory, x.What, x.Key.Hashed(), x.Stamp, w.cfg.Core.Self))
 	case *core.ReadFailed:
-		w.Fail(fmt.Errorf("%w: %w", ErrStore, x.Err))
+		if errors.Is(x.Err, context.Canceled) { // the member is being closed
+			w.stop()
+		} else {
+			w.Fail(fmt.Errorf("%w: %w", ErrStore, x.Err))
+		}
 	case *core.Load:
 		w.loads.add(x.Key)
 	case *core.Span:

@@ -56,7 +56,8 @@ func (s Space) IsFull() bool { return s.FreeBytes < s.ReserveBytes }
 var Postgres interface {
 	// Check returns an error if Open would refuse the DSN without asking the database.
 	Check(dsn string) error
-	Open(ctx context.Context, dsn string, owner Owner, log hclog.Logger) (Backend, error)
+	// Open waits for the database until ctx ends. Later reads wait for it until lifetime ends.
+	Open(ctx, lifetime context.Context, dsn string, owner Owner, log hclog.Logger) (Backend, error)
 }
 
 // Batch is a list of changes, to be applied in order.

@@ -20,7 +20,7 @@ type hangingDatabase struct{ hangs atomic.Bool }
 
 func (*hangingDatabase) Check(string) error { return nil }
 
-func (d *hangingDatabase) Open(_ context.Context, _ string, o store.Owner, _ hclog.Logger) (store.Backend, error) {
+func (d *hangingDatabase) Open(_, _ context.Context, _ string, o store.Owner, _ hclog.Logger) (store.Backend, error) {
 	return hangingBackend{store.NewMemory(), d, o.Member}, nil
 }
 

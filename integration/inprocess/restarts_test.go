@@ -315,7 +315,8 @@ func refilled(t *testing.T, n *chainmail.Node) {
 	}
 }
 
-// A member that cannot reach its database acknowledges no writes, but can be closed.
+// A member that cannot reach its database acknowledges no writes. It can be closed while writes and reads
+// wait for the database.
 func TestCloseWhileDatabaseIsDown(t *testing.T) {
 	t.Parallel()
 	srv := pgtest.Start(t)
@@ -332,6 +333,11 @@ func TestCloseWhileDatabaseIsDown(t *testing.T) {
 	defer done()
 	if _, err := n.Counter().Add(ctx, "c0", 1); !errors.Is(err, rpc.ErrUnknownOutcome) && !errors.Is(err, rpc.ErrUnavailable) {
 		t.Errorf("a write without the database gives %v", err)
+	}
+	ctx, done = context.WithTimeout(t.Context(), time.Second)
+	defer done()
+	if _, err := n.Counter().Get(ctx, "not cached"); !errors.Is(err, rpc.ErrUnavailable) {
+		t.Errorf("a read without the database gives %v", err)
 	}
 	if n.Err() != nil {
 		t.Errorf("the member has given up: %v", n.Err())

@@ -22,8 +22,8 @@ type driver struct{}
 
 func (driver) Check(dsn string) error { return postgres.Check(dsn) }
 
-func (driver) Open(ctx context.Context, dsn string, owner store.Owner, log hclog.Logger) (store.Backend, error) {
-	s, err := postgres.Open(ctx, postgres.Config{DSN: dsn, Owner: owner, Logger: log})
+func (driver) Open(ctx, lifetime context.Context, dsn string, owner store.Owner, log hclog.Logger) (store.Backend, error) {
+	s, err := postgres.Open(ctx, postgres.Config{DSN: dsn, Owner: owner, Lifetime: lifetime, Logger: log})
 	if err != nil {
 		return nil, err // a nil *postgres.Backend in the interface would not be equal to nil
 	}

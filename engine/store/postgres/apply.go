@@ -151,7 +151,7 @@ func (s *Backend) Scan(from, to []byte, visit func(key, value []byte) bool) erro
 // may have failed over to a standby that lacks records.
 func (s *Backend) read(from, to []byte, limit int) (found []store.Op, err error) {
 	applied := s.applied.Load()
-	err = s.do(s.ctx, s.readers, func(ctx context.Context, c *pgx.Conn) error {
+	err = s.do(s.cfg.Lifetime, s.readers, func(ctx context.Context, c *pgx.Conn) error {
 		q := &pgx.Batch{}
 		q.Queue(s.sql.state).QueryRow(func(row pgx.Row) error { return s.checkWriter(row, applied) })
 		q.Queue(s.sql.scan, from, to, limit).Query(func(rows pgx.Rows) (err error) {

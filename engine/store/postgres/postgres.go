@@ -22,7 +22,9 @@ type Config struct {
 	Schema       string        // default: a name that no other member uses
 	Attempt      time.Duration // limit of one attempt, except for counting the records; default 10 s
 	RetryTimeout time.Duration // how long to keep trying; default 30 s
-	Logger       hclog.Logger
+	// When Lifetime ends, reads stop waiting for the database and return its error. By default, only Close ends them.
+	Lifetime context.Context
+	Logger   hclog.Logger
 }
 
 // Backend is the store.Backend of one member. It connects when it needs to, and again after an error.
@@ -57,6 +59,9 @@ func Open(ctx context.Context, cfg Config) (*Backend, error) {
 	}
 	if cfg.Schema == "" {
 		cfg.Schema = schemaOf(cfg.Owner)
+	}
+	if cfg.Lifetime == nil {
+		cfg.Lifetime = context.Background()
 	}
 	if cfg.Logger == nil {
 		cfg.Logger = hclog.NewNullLogger()
