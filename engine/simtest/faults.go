@@ -418,6 +418,9 @@ func (s *Sim) heal() {
 			h.crash(false)
 			h.start()
 		}
+		if s.now < h.awake && len(h.late.queue) > 0 { // the late shard would wait for the planned end of the pause
+			h.later(0, h.catchUp)
+		}
 		h.awake, h.stalled = min(h.awake, s.now), min(h.stalled, s.now)
 		run := h.run
 		s.after(0, func() { h.wake(run) })
