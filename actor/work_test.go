@@ -558,6 +558,7 @@ func TestBodyTimersReminders(t *testing.T) {
 		if first {
 			panic("once")
 		}
+		<-ctx.Done() // returning would end the activation and its timer, and the next message would call Run again
 		return nil
 	}})
 	tick := actor.Handle(typ, "tick", func(_ context.Context, w *worker, _ actor.None) (int, error) { w.Ticks++; return w.Ticks, nil })
