@@ -322,6 +322,9 @@ func scenario(t *testing.T, x *timings, copies int, z Sizes) {
 	s = newStalls(t, x, "d", z, stallRecords(copies))
 	s.step("joining", &PlacementChanged{Placement: stallPlacement(2, Copy, "abc", "abcd", "")})
 	s.tick("after joining", 1000*ms)
+
+	s = newStalls(t, x, "d", z, stallRecords(copies)) // the joining member may have dropped all its copies
+	s.step("first placement", &PlacementChanged{Placement: stallPlacement(2, Stable, "abd", "abd", "")})
 	s.c.scrub.pass.again = s.now
 	s.tick("scrub", 1000*ms)
 	if s.c.scrub.checked == 0 {
