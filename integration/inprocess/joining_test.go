@@ -328,10 +328,8 @@ func TestJoinerDies(t *testing.T) {
 	write("before")
 	cfg := testConfig(t, "m4")
 	two(&cfg)
+	cfg.RetryJoin = []string{nodes[0].Addr()}
 	joiner := start(t, cfg)
-	if err := coordinator.Of(joiner).Join(waitContext(t), []string{nodes[0].Addr()}); err != nil {
-		t.Fatal(err)
-	}
 	waitRegistered(t, joiner)
 	// So that the copy takes some seconds.
 	if err := coordinator.Of(nodes[0]).SetLimits(t.Context(), membership.Limits{Rate: 16 << 10}); err != nil {
