@@ -194,6 +194,23 @@ func (c *cluster) found(ids ...string) {
 		c.t.Fatal(err)
 	}
 	c.placed(ids...)
+	c.awaitVotes(len(ids))
+}
+
+// awaitVotes waits until the founders of a cluster have their votes. A founder that asks to join after it
+// has registered looks like a voter that has lost its disk. It has no vote until it has caught up, and
+// the cluster tolerates one failure less until then.
+func (c *cluster) awaitVotes(founders int) {
+	c.t.Helper()
+	c.eventually("the founders have their votes", func() bool {
+		for _, m := range c.members { // Raft refuses to vote for a member that it takes for a non-voter
+			if !slices.EqualFunc(m.Status().Servers, c.leader().Status().Servers, func(a, b Server) bool { return a.Voter == b.Voter }) {
+				return false
+			}
+		}
+		votes := len(c.votes())
+		return votes == founders || founders%2 == 0 && votes == founders-1
+	})
 }
 
 // join starts members that join the cluster of the first voter.

@@ -100,12 +100,7 @@ func (c *cluster) grownRemoving(removeAfter time.Duration, ids ...string) {
 		}
 		return true
 	})
-	// A founder that asks to join after the first change looks like a voter that has lost its disk.
-	// It has no vote until it has caught up, and the cluster tolerates one failure less until then.
-	c.eventually("the founders have their votes", func() bool {
-		votes := len(c.votes())
-		return votes == len(ids) || len(ids)%2 == 0 && votes == len(ids)-1
-	})
+	c.awaitVotes(len(ids))
 }
 
 // pass lets time pass.
