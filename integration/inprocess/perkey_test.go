@@ -16,32 +16,30 @@ import (
 
 // TestMemoryOfKeys keeps the memory that a key takes on top of its value below a ceiling. All
 // members are in this process, so on three members a key has an activation and three copies. Each
-// copy is both in the cache and in the store in memory. The ceilings are a little above what is
-// measured. When a key takes less, lower them.
+// copy is both in the cache and in the store in memory. The ceilings are 8% above the most that was
+// measured, because timers and the buffers of new connections vary. When a key takes less, lower them.
 func TestMemoryOfKeys(t *testing.T) {
 	testenv.SkipIfShort(t)
 	const keys, size, writers = 10_000, 64, 50
-	alone, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer alone.Close()
+	startAlone := func() *chainmail.Node { return start(t, chainmail.Config{Dev: true}) }
+	startThree := func() *chainmail.Node { return cluster(t, 3, nil)[0] }
 	for _, c := range []struct {
 		name    string
-		node    *chainmail.Node
+		start   func() *chainmail.Node
 		copies  int
 		ceiling int
 	}{
-		{"a single member", alone, 1, 1600},
-		{"three members", cluster(t, 3, nil)[0], 3, 3850},
+		{"a single member", startAlone, 1, 1700},
+		{"three members", startThree, 3, 4200},
 	} {
+		node := c.start() // not earlier, or the connections of the three would count for the single member
 		value := make([]byte, size)
 		before := inUse()
 		var wg sync.WaitGroup
 		for w := range writers {
 			wg.Go(func() {
 				for i := w; i < keys; i += writers {
-					if _, err := c.node.KV().Put(t.Context(), strconv.Itoa(i), value); err != nil {
+					if _, err := node.KV().Put(t.Context(), strconv.Itoa(i), value); err != nil {
 						t.Error(err)
 					}
 				}
