@@ -126,6 +126,6 @@ const (
 
 // largeRow completes a row that shows a value of largePart.
 func largeRow(r row, value string) row {
-	r.name, r.ours, r.slow = "large/"+r.name, source{largePart, value}, "half an hour"
+	r.name, r.ours, r.slow = "large/"+r.name, source{largePart, value}, "two hours"
 	return r
 }
