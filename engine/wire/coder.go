@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/maphash"
+	"hash/crc32"
 	"math"
 	"slices"
 	"sync"
@@ -297,16 +297,14 @@ func (c *coder) readWord() string {
 
 // names is a direct-mapped cache that interns recently decoded words. It saves allocations,
 // because the same member IDs, types and methods occur in every message.
-var (
-	names    [512]atomic.Pointer[string]
-	nameSeed = maphash.MakeSeed()
-)
+var names [512]atomic.Pointer[string]
 
 func name(b []byte) string {
 	if len(b) <= 1 {
 		return string(b) // does not allocate
 	}
-	last := &names[maphash.Bytes(nameSeed, b)%uint64(len(names))]
+	// The hash has no random seed. A collision costs only allocations, and they should be the same in each run.
+	last := &names[crc32.ChecksumIEEE(b)%uint32(len(names))]
 	if s := last.Load(); s != nil && *s == string(b) {
 		return *s
 	}

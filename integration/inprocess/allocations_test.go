@@ -16,7 +16,7 @@ import (
 // are in this process, so the objects of all of them count, and so do those of the test kit's network.
 // When a path becomes cheaper, lower its ceiling.
 //
-// It uses virtual time. In real time, a call on a busy machine takes longer and sends more messages.
+// It uses virtual time. In real time, the timers of the members would count too, and more so on a busy machine.
 func TestAllocations(t *testing.T) { testenv.VirtualTime(t, testAllocations) }
 
 func testAllocations(t *testing.T) {
