@@ -238,8 +238,15 @@ func TestLeaveNamesWhatIsLeft(t *testing.T) {
 	short, done := context.WithCancel(ctx)
 	go func() {
 		defer done()
-		for coordinator.Of(nodes[2]).Placement().Places(nodes[2].ID()) && ctx.Err() == nil {
-			time.Sleep(10 * time.Millisecond)
+		w := coordinator.Of(nodes[2]).Watch()
+		defer w.Close()
+		for placed := true; placed; {
+			select {
+			case p := <-w.C():
+				placed = p.Places(nodes[2].ID())
+			case <-ctx.Done():
+				return
+			}
 		}
 	}()
 	if err := nodes[2].Leave(short); err == nil ||
