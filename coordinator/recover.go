@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -319,21 +320,15 @@ func (c *local) leaderless() bool {
 	return !c.Led() && time.Since(c.raft.LastContact()) >= leaderlessFactor*c.cfg.Heartbeat
 }
 
-// installNewLog installs the initial state of a recovered Raft log, an encoded newLog. It passes it
-// to this member's Raft node as an InstallSnapshot RPC.
+// installNewLog installs the initial state of a recovered Raft log, an encoded newLog.
+//
+// The survivors that have the new log already do not wait for the others. This member may
+// therefore have learned the new term from them, or they may have elected a leader, which sends
+// it the same state.
 func (c *requestHandler) installNewLog(ctx context.Context, payload []byte) error {
 	var n newLog
 	if err := json.Unmarshal(payload, &n); err != nil {
 		return fmt.Errorf("new log: %w", err)
-	}
-	for !c.leaderless() {
-		if err := c.sleep(ctx, retryPause); err != nil {
-			return fmt.Errorf("member %s has a leader, or has had one some seconds ago: %w", c.cfg.Self.ID, err)
-		}
-	}
-	if n.Term <= c.raft.CurrentTerm() || n.Index <= c.raft.LastIndex() {
-		return fmt.Errorf("member %s is at entry %d in term %d, and the new log begins at entry %d in term %d",
-			c.cfg.Self.ID, c.raft.LastIndex(), c.raft.CurrentTerm(), n.Index, n.Term)
 	}
 	p, err := membership.Restore(n.Snapshot)
 	if err != nil {
@@ -342,6 +337,27 @@ func (c *requestHandler) installNewLog(ctx context.Context, payload []byte) erro
 	if mine := c.Placement().ClusterID; mine != "" && p.ClusterID != mine {
 		return fmt.Errorf("the new log belongs to cluster %s, but this member to %s: %w", p.ClusterID, mine, ErrWrongCluster)
 	}
+	for {
+		last := c.raft.LastIndex() // before the placement, because Raft restores a snapshot before it counts it
+		switch {
+		case p.Recovered != nil && reflect.DeepEqual(c.Placement().Recovered, p.Recovered):
+			return nil
+		case n.Index <= last:
+			return fmt.Errorf("member %s is at entry %d, and the new log begins at entry %d", c.cfg.Self.ID, last, n.Index)
+		case c.leaderless() && c.raft.CurrentTerm() <= n.Term:
+			// Raft refuses the snapshot if an election has begun meanwhile.
+			if err := c.installSnapshot(ctx, n); err == nil || c.raft.CurrentTerm() <= n.Term {
+				return err
+			}
+		}
+		if err := c.sleep(ctx, retryPause); err != nil {
+			return fmt.Errorf("member %s has a leader, or has had one some seconds ago: %w", c.cfg.Self.ID, err)
+		}
+	}
+}
+
+// installSnapshot passes a newLog to this member's Raft node as an InstallSnapshot RPC.
+func (c *requestHandler) installSnapshot(ctx context.Context, n newLog) error {
 	servers := raft.EncodeConfiguration(raft.Configuration{Servers: raftServers(n.Servers)})
 	if err := readableConfiguration(servers); err != nil {
 		return err

@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -177,6 +178,57 @@ func TestRecover(t *testing.T) {
 		c.start("a", func(cfg *Config) { cfg.RetryJoin = addrs("d", "e") })
 		c.eventually("a has the new log", func() bool { return c.members["a"].Placement().Recovered != nil })
 	})
+}
+
+// slowRecovery pauses after it has sent the new log to a member.
+type slowRecovery struct {
+	Requester
+	pause time.Duration
+}
+
+func (s slowRecovery) RequestAt(ctx context.Context, addr, member string, kind uint8, payload []byte) ([]byte, error) {
+	if kind == KindRecover {
+		defer time.Sleep(s.pause)
+	}
+	return s.Requester.RequestAt(ctx, addr, member, kind, payload)
+}
+
+// TestSlowRecovery lets time pass after the first survivor has the new log. Before the second one gets it,
+// it learns the new term, votes, or follows a leader. The first attempt must succeed in each case.
+func TestSlowRecovery(t *testing.T) {
+	for heartbeats := 0.5; heartbeats <= 4; heartbeats += 0.5 {
+		t.Run(fmt.Sprint(heartbeats), func(t *testing.T) {
+			inVirtualTime(t, func(t *testing.T) {
+				c := newCluster(t)
+				for _, id := range names(5) {
+					c.start(id, func(cfg *Config) {
+						cfg.Requests = slowRecovery{cfg.Requests, time.Duration(heartbeats * float64(c.beat))}
+					})
+				}
+				if err := c.members["a"].Bootstrap(voters(names(5)...), false); err != nil {
+					t.Fatal(err)
+				}
+				c.placed(names(5)...)
+				c.awaitVotes(5)
+				for _, id := range names(3) {
+					c.members[id].kill()
+					c.forget(id)
+				}
+				d, e := c.members["d"], c.members["e"]
+				c.eventually("there is no leader", func() bool { return d.leaderless() && e.leaderless() })
+				plan, err := e.PlanRecovery(c.ctx)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if _, err := e.Recover(c.ctx, admin.RecoveryRequest{Plan: plan.ID}); err != nil {
+					t.Fatal(err)
+				}
+				if err := c.leader().SetLimits(c.ctx, membership.Limits{Rate: 5}); err != nil {
+					t.Errorf("the new log takes no command: %v", err)
+				}
+			})
+		})
+	}
 }
 
 // TestMistakenRecovery forms the log again from one member that is cut off from a working cluster. When
