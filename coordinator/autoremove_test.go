@@ -31,6 +31,7 @@ func TestVirtualJoinerDies(t *testing.T) {
 		}
 		ch := c.submit(c.any(r), admin.ChangeRequest{Add: []string{"d", "e"}})
 		c.eventually("stage "+stage.String(), func() bool { return c.leaderPlacement().Stage == stage })
+		giveUp := time.Now().Add(joinTimeoutFactor * defaultDownAfter)
 		d.kill()
 		c.forget("d")
 		c.eventually("d is marked down", func() bool { return c.isDown("d") })
@@ -40,7 +41,7 @@ func TestVirtualJoinerDies(t *testing.T) {
 		if p := c.leaderPlacement(); p.Stage == membership.StageSwitch && p.Running.ID == ch.ID {
 			c.t.Errorf("the step stays in switch without d: %s", p)
 		}
-		c.within(joinTimeoutFactor*defaultDownAfter-2*defaultHeartbeat, joinTimeoutFactor*defaultDownAfter+3*defaultHeartbeat,
+		c.within(time.Until(giveUp), time.Until(giveUp)+3*defaultHeartbeat,
 			"the change goes on without d", func() bool {
 				h, _ := findChange(c.leaderPlacement(), ch.ID)
 				return h.Outcome == membership.Retargeted && strings.Contains(h.Because, "d died while joining")
