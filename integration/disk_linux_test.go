@@ -84,10 +84,15 @@ func TestDiskIsFull(t *testing.T) {
 	other, err := os.Create(filepath.Join(m.Data(), "other"))
 	c.must(err)
 	defer other.Close()
-	for m.Running() {
-		other.Write(value) // fails while the disk is full
-		put(first)         // the same value again
-	}
+	written := 0
+	c.until("the member stops", func(context.Context) (bool, string) {
+		for full := error(nil); full == nil; {
+			_, full = other.Write(value)
+		}
+		written++
+		put(first + written%(keys-first)) // no state grows, and some of these keys are on the member
+		return !m.Running(), fmt.Sprint("it has survived ", written, " writes")
+	})
 	if err := m.Wait(waitContext(t)); err == nil || !strings.Contains(err.Error(), "no space left on device") ||
 		strings.Contains(err.Error(), "panic") {
 		t.Errorf("the member with the full disk ended with %v", err)
