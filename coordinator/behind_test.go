@@ -67,6 +67,7 @@ func TestVirtualWipedVoterAtLeaderThatIsBehind(t *testing.T) {
 		q.Empty = true
 		wiped.kill()
 		c.forget(wiped.id)
+		c.net.isolate(addrOf(wiped.id)) // so the leader cannot tell that no process is behind the request
 		c.eventually(wiped.id+" is down", func() bool { return c.isDown(wiped.id) })
 		var err error
 		l.behind(&membership.Placement{}, func() { _, err = l.admit(c.ctx, q) })

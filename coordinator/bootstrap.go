@@ -228,6 +228,14 @@ func (c *requestHandler) addServer(q joinRequest) error {
 	// A voter that has not registered yet is a founder that is still bootstrapping, and keeps its
 	// vote.
 	if _, registered := c.Placement().Member(q.ID); q.Empty && votes && registered {
+		// A request may be overtaken by a later one. It must not cost a member its vote once that has the log.
+		now, err := c.statusOfServer(c.ctx, raft.Server{ID: s.ID, Address: raft.ServerAddress(q.Address)})
+		switch {
+		case err != nil && nobodyListens(err), err == nil && now.Process != q.Process:
+			return fmt.Errorf("member %s asks to join, but does not listen at %s; check its setting advertise", q.ID, q.Address)
+		case err == nil && now.HasState:
+			return nil
+		}
 		c.log.Warn("a voter comes back without its log: it is demoted", "member", q.ID)
 		demote := func() raft.IndexFuture { return c.raft.DemoteVoter(s.ID, 0, queueTimeout) }
 		if err := c.changeServers(nil, demote); err != nil {

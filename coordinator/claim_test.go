@@ -96,6 +96,25 @@ func TestBootstrapWithoutLog(t *testing.T) {
 	})
 }
 
+// TestLateJoinRequest delivers a request that a founder has sent before it had the log. It must keep its
+// vote, whether it runs or has ended since.
+func TestLateJoinRequest(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		c := founded(t, "a", "b", "c")
+		m := c.follower()
+		q := joinRequest{claimRequest: m.claimed(), ClusterName: "test"}
+		q.Empty = true
+		if _, err := c.leader().admit(c.ctx, q); err != nil || !c.hasVote(m.id) {
+			t.Errorf("while it runs: %v, the voters are %v", err, c.votes())
+		}
+		m.kill()
+		c.forget(m.id)
+		if _, err := c.leader().admit(c.ctx, q); err == nil || !c.hasVote(m.id) {
+			t.Errorf("after it has ended: %v, the voters are %v", err, c.votes())
+		}
+	})
+}
+
 // TestMovedMember restarts a member at another address, once with an empty directory and once with
 // its log.
 func TestMovedMember(t *testing.T) {
