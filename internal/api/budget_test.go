@@ -57,7 +57,9 @@ func TestBodiesAreBounded(t *testing.T) {
 			}
 			answers <- err
 		}()
-		go io.WriteString(w, value[:1])
+		if _, err := io.WriteString(w, value[:1]); err != nil {
+			t.Fatal(err)
+		}
 	}
 	used(4 * size)
 	s.SetGrants(Grants{{Token: HashToken(operateToken), Right: Operate}})
