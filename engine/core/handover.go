@@ -14,11 +14,11 @@ type handover struct {
 	cluster *cluster
 	copies  *copies
 
-	offers  int                    // number of open offers
-	bytes   int                    // size of their copies
-	offered queue[*offer]          // open offers; closed ones are removed lazily
-	batches map[string]*offerBatch // offers to be sent, by member
-	back    map[string]bool        // members that were down or refilling and may have missed commits
+	offers  int                     // number of open offers
+	bytes   int                     // size of their copies
+	offered queue[*offer]           // open offers; closed ones are removed lazily
+	streams map[string]*offerStream // by recipient
+	back    map[string]bool         // members that were down or refilling and may have missed commits
 	// gone lists members that went down or lost their data. Their last commits may have reached
 	// only a minority of the remaining replicas.
 	gone    map[string]bool
@@ -31,7 +31,7 @@ type handover struct {
 func newHandover(e *env, view *cluster, store *copies) *handover {
 	return &handover{
 		env: e, cluster: view, copies: store,
-		batches: map[string]*offerBatch{}, back: map[string]bool{}, gone: map[string]bool{}, mute: map[string]bool{},
+		streams: map[string]*offerStream{}, back: map[string]bool{}, gone: map[string]bool{}, mute: map[string]bool{},
 	}
 }
 
@@ -56,16 +56,20 @@ type offer struct {
 	stamp  Stamp
 	since  Time
 	sent   Time
-	acked  []string // members that hold the stamp or a newer one
-	repair bool     // the copy is not dropped afterwards; it goes to members that may have missed it
-	to     []string // recipients of a repair; nil: all other members of S and S'
-	fence  uint64   // the key's placed.fence when the offer was made
-	bytes  int      // size of the copy
+	queued map[string]bool // members in whose offerStream it waits; true if they need the pages
+	acked  []string        // members that hold the stamp or a newer one
+	repair bool            // the copy is not dropped afterwards; it goes to members that may have missed it
+	to     []string        // recipients of a repair; nil: all other members of S and S'
+	fence  uint64          // the key's placed.fence when the offer was made
+	bytes  int             // size of the copy
 }
 
-type offerBatch struct {
-	entries []SentCopy
-	bytes   int
+// offerStream holds the offers that wait to be sent to one member. Only one Offer is in flight at a time,
+// for backpressure. Otherwise resends would fill the queue of a busy member, in which pulls wait too.
+type offerStream struct {
+	pending queue[*offer] // may contain closed offers
+	seq     uint64        // of the last Offer
+	timeout retry         // when that Offer counts as lost; zero once it is answered
 }
 
 // returned records which members were lost between placements old and p, and which came back or
@@ -149,7 +153,7 @@ func (h *handover) startOffer(s *slot) {
 // open registers and sends an offer. It replaces any open offer of the same slot.
 func (h *handover) open(o *offer) {
 	h.close(o.slot)
-	o.slot.offer, o.bytes = o, o.slot.summary.Bytes
+	o.slot.offer, o.bytes, o.queued = o, o.slot.summary.Bytes, map[string]bool{}
 	h.offers++
 	h.bytes += o.bytes
 	h.offered.push(o)
@@ -175,7 +179,7 @@ func (h *handover) sendOffer(s *slot) {
 	s.offer.sent = h.env.now
 	for id := range h.takers(s) {
 		if !h.cluster.isDown(id) && !slices.Contains(s.offer.acked, id) {
-			h.queueOffer(id, s, false)
+			h.queueOffer(id, s.offer, false)
 		}
 	}
 }
@@ -196,29 +200,48 @@ func (h *handover) takers(s *slot) iter.Seq[string] {
 	}
 }
 
-func (h *handover) queueOffer(to string, s *slot, pages bool) {
-	b := h.batches[to]
-	if b == nil {
-		b = &offerBatch{}
-		h.batches[to] = b
+// queueOffer adds an offer to the stream of a member, unless it waits there already.
+func (h *handover) queueOffer(to string, o *offer, pages bool) {
+	if h.streams[to] == nil {
+		h.streams[to] = &offerStream{}
 	}
-	e := h.copies.sent(s, pages)
-	b.entries = append(b.entries, e)
-	b.bytes += e.Size()
-	if len(b.entries) >= h.env.cfg.Sizes.OfferEntries || b.bytes >= h.env.cfg.Sizes.OfferBytes {
-		delete(h.batches, to)
-		h.cluster.send(to, &Offer{Seq: h.env.nextOp(), Entries: b.entries})
+	hadPages, isQueued := o.queued[to]
+	if o.queued[to] = pages || hadPages; !isQueued {
+		h.streams[to].pending.push(o)
 	}
 }
 
+// flush sends the next Offer of each stream that has none in flight.
 func (h *handover) flush() {
-	if len(h.batches) == 0 {
+	if len(h.streams) == 0 {
 		return // most ticks have none
 	}
-	for _, id := range sortedKeys(h.batches) {
-		h.cluster.send(id, &Offer{Seq: h.env.nextOp(), Entries: h.batches[id].entries})
+	for _, id := range sortedKeys(h.streams) {
+		h.flushStream(id)
 	}
-	clear(h.batches)
+}
+
+func (h *handover) flushStream(to string) {
+	stream, sizes := h.streams[to], &h.env.cfg.Sizes
+	if h.env.now < stream.timeout.at {
+		return
+	}
+	var entries []SentCopy
+	for bytes := 0; stream.pending.len() > 0 && len(entries) < sizes.OfferEntries && bytes < sizes.OfferBytes; {
+		o := stream.pending.pop()
+		if o.slot.offer == o && !slices.Contains(o.acked, to) {
+			e := h.copies.sent(o.slot, o.queued[to])
+			entries, bytes = append(entries, e), bytes+e.Size()
+		}
+		delete(o.queued, to)
+	}
+	if len(entries) == 0 {
+		delete(h.streams, to)
+		return
+	}
+	stream.seq = h.env.nextOp()
+	stream.timeout.backOff(h.env.now, offerAgain, maxOfferTimeout)
+	h.cluster.send(to, &Offer{Seq: stream.seq, Entries: entries})
 }
 
 // reoffer resends unanswered offers, and closes those that are obsolete.
@@ -295,10 +318,14 @@ func (h *handover) answered(m *Message, b *Offered) {
 			}
 			h.check(s)
 		case CodeNeedFull:
-			h.queueOffer(m.From, s, true)
+			h.queueOffer(m.From, s.offer, true)
 		case CodeRefused:
 			h.touchOwner(s)
 		}
+	}
+	if stream := h.streams[m.From]; stream != nil && stream.seq == b.Seq {
+		stream.timeout = retry{}
+		h.flushStream(m.From)
 	}
 }
 

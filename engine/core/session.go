@@ -76,6 +76,12 @@ type single struct {
 // retry is the backoff state of a request: when it may be resent, and the current delay.
 type retry struct{ at, pause Time }
 
+// backOff records that the request is sent now. It doubles the delay, within the given bounds.
+func (r *retry) backOff(now, minimum, maximum Time) {
+	r.pause = min(max(2*r.pause, minimum), maximum)
+	r.at = now + r.pause
+}
+
 // singleAgain is the initial delay before a single-key pull is retried.
 const singleAgain = 2 * receivingWait
 
@@ -90,8 +96,8 @@ func (f *session) mayAsk(x single, now Time) bool {
 	if f.singles == nil {
 		f.singles = map[single]retry{}
 	}
-	pause := min(max(2*last.pause, singleAgain), pullTimeout)
-	f.singles[x] = retry{now + pause, pause}
+	last.backOff(now, singleAgain, pullTimeout)
+	f.singles[x] = last
 	return true
 }
 

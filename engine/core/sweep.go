@@ -14,15 +14,16 @@ const (
 	lookupsPerVisit = 8
 	// dueHorizon is how long before its due time a key is activated. The runner then waits for the exact
 	// time. dueAgain is the interval at which DueMethod is repeated while the key stays due.
-	dueHorizon   = 1000 * ms
-	dueAgain     = 5000 * ms
-	sweepEvery   = 5 * time.Second
-	offerEntries = 128
-	offerBytes   = 256 << 10
-	offerAgain   = 500 * ms
-	offersOpen   = 1024     // maximum number of concurrent handovers on a member
-	offersBytes  = 16 << 20 // size of the copies that they pin in the cache, beyond which no more are opened
-	purgeAfter   = MaxRetryAge + 3*time.Second
+	dueHorizon      = 1000 * ms
+	dueAgain        = 5000 * ms
+	sweepEvery      = 5 * time.Second
+	offerEntries    = 128
+	offerBytes      = 256 << 10
+	offerAgain      = 500 * ms // interval at which an offer is resent, and the initial timeout of an Offer
+	maxOfferTimeout = 4000 * ms
+	offersOpen      = 1024     // maximum number of concurrent handovers on a member
+	offersBytes     = 16 << 20 // size of the copies that they pin in the cache, beyond which no more are opened
+	purgeAfter      = MaxRetryAge + 3*time.Second
 )
 
 // sweep does the background work that the copies and the placement call for:

@@ -426,3 +426,37 @@ func TestBusyTicks(t *testing.T) {
 		}
 	}
 }
+
+// TestOffersDoNotFloodSlowMember has a member hand its copies over to a member that answers more slowly than
+// offers are resent. Resends must not fill its queue, in which pulls wait too.
+func TestOffersDoNotFloodSlowMember(t *testing.T) {
+	const keys, maxQueued = offersOpen, 4 * offerEntries
+	s := newScene(4, func(id string) *contents {
+		saved, e := &contents{}, Epoch{Version: 4, Number: 1, Member: "a"}
+		for k := range keys {
+			saved.Copies = append(saved.Copies, stored(Key{"t", fmt.Sprint("k", k)}, CopyMeta{e, Stamp{e, 1}}))
+		}
+		return saved
+	})
+	var queue []Message
+	queued, peak := 0, 0
+	s.drop = func(m Message) bool {
+		o, ok := m.Body.(*Offer)
+		if ok = ok && m.To == "a"; ok {
+			queue, queued = append(queue, m), queued+len(o.Entries)
+			peak = max(peak, queued)
+		}
+		return ok
+	}
+	s.each = func() {
+		if s.now%(700*ms) == 0 && len(queue) > 0 {
+			m := queue[0]
+			queue, queued = queue[1:], queued-len(m.Body.(*Offer).Entries)
+			s.step("a", s.now, &Recv{m})
+		}
+	}
+	s.run(30_000*ms, map[Time]*Placement{0: s.placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})})
+	if left := s.cores["d"].Stats().Orphans; peak > maxQueued || left > 0 {
+		t.Errorf("up to %d offers were queued and %d copies are left, want at most %d and 0", peak, left, maxQueued)
+	}
+}
