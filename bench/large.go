@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -15,7 +16,6 @@ import (
 	"strconv"
 	"time"
 
-	"chainmail/actor"
 	"chainmail/admin"
 	"chainmail/bench/load"
 )
@@ -34,7 +34,7 @@ type large struct {
 	dir    string
 	keys   int
 	rss    *rssMonitor
-	values values
+	values values // of the current phase
 }
 
 // startLarge starts three durable members with a memory limit.
@@ -61,6 +61,7 @@ func partLarge(keys int, dir string) (values, error) {
 	for _, m := range l.others {
 		l.rss.add(m.cmd.Process.Pid)
 	}
+	all := values{}
 	for _, phase := range []struct {
 		name string
 		run  func() error
@@ -73,11 +74,14 @@ func partLarge(keys int, dir string) (values, error) {
 			return nil, fmt.Errorf("%s: %w", phase.name, err)
 		}
 		peak := float64(l.rss.takePeak()) / (1 << 20)
-		l.values["rss"] = max(l.values["rss"], peak)
-		fmt.Fprintf(os.Stderr, "%d keys: %s took %s and at most %.0f MiB\n", keys, phase.name, time.Since(began).Round(time.Second), peak)
+		fmt.Fprintf(os.Stderr, "%d keys: %s took %s and at most %.0f MiB%s\n",
+			keys, phase.name, time.Since(began).Round(time.Second), peak, l.values)
+		maps.Copy(all, l.values)
+		clear(l.values)
+		all["rss"] = max(all["rss"], peak)
 	}
 	l.rss.stop()
-	return l.values, l.stop()
+	return all, l.stop()
 }
 
 // put writes a value that cannot be compressed to the key with number i.
@@ -243,8 +247,8 @@ func (l *large) deleteHalf() error {
 	return l.awaitSpace("disk/deleted", 2)
 }
 
-// awaitSpace records the size of the store of m1 and of its live data, once that size has not shrunk for
-// reclaimWait. Of the keys, every nth still exists.
+// awaitSpace records the size of the store of m1 and of its live data, once no member has orphans and
+// that size has not shrunk for reclaimWait. Of the keys, every nth still exists.
 func (l *large) awaitSpace(name string, nth int) error {
 	held := 0
 	for i := nth - 1; i < l.keys; i += nth {
@@ -257,14 +261,20 @@ func (l *large) awaitSpace(name string, nth int) error {
 		}
 	}
 	dir := filepath.Join(l.dir, l.ID(), "copies")
+	hasOrphans := func(m admin.MemberStatus) bool { return m.Sweeping || m.Orphans > 0 }
 	smallest := diskBytes(dir)
 	for since := time.Now(); time.Since(since) < reclaimWait; time.Sleep(warmUp) {
-		if size := diskBytes(dir); size < smallest-smallest/100 {
+		if size := diskBytes(dir); size < smallest-smallest/100 || l.anyMember(hasOrphans) {
 			smallest, since = size, time.Now()
 		}
 	}
 	l.values[name], l.values[name+"/live"] = float64(diskBytes(dir))/1e6, float64(held*(len(key(0))+largeValueSize))/1e6
 	return nil
+}
+
+// anyMember reports whether the status of some member meets a condition.
+func (l *large) anyMember(condition func(admin.MemberStatus) bool) bool {
+	return slices.ContainsFunc(l.Admin().Members(context.Background()), condition)
 }
 
 // diskBytes returns the size of the files below a directory. It ignores files that vanish meanwhile.
@@ -298,20 +308,35 @@ func partReminders(keys int, dir string) (values, error) {
 		return nil, err
 	}
 	last := time.Now().Add(delay)
-	for slices.ContainsFunc(l.Admin().Members(ctx), func(m admin.MemberStatus) bool { return m.Activations > 0 }) {
+	isActive := func(m admin.MemberStatus) bool { return m.Activations > 0 }
+	for l.anyMember(isActive) {
 		if time.Sleep(warmUp); time.Now().After(first) {
 			return nil, errors.New("keys have stayed active until the first reminder was due")
 		}
 	}
 	l.kill(0)
-	time.Sleep(time.Until(last) + delay/2)
-	checked, late := time.Now(), make([]time.Duration, keys)
-	err = inParallel(bulkLoaders, keys, func(i int) error {
-		a, err := readAlarm.Ask(ctx, l, key(i), actor.None{})
-		if late[i] = time.Duration(a.Fired - a.Due); err == nil && (late[i] < 0 || a.Fired > checked.UnixNano()) {
-			err = fmt.Errorf("the reminder of key %s was due at %s, but fired at %s", key(i), time.Unix(0, a.Due), time.Unix(0, a.Fired))
+	for time.Sleep(time.Until(last) + window); l.anyMember(isActive); { // the overdue reminders are still firing
+		time.Sleep(warmUp)
+	}
+	late, err := l.checkAlarms()
+	return values{"late": late.Seconds()}, cmp.Or(err, l.stop())
+}
+
+// checkAlarms returns the longest delay of the reminders, all of which must have fired. It lists the keys,
+// because a call would activate a key and so fire a reminder that the sweep has missed.
+func (l *large) checkAlarms() (late time.Duration, err error) {
+	listed := 0
+	for e, err := range alarms.List(context.Background(), l, "") {
+		if err != nil {
+			return 0, err
 		}
-		return err
-	})
-	return values{"late": slices.Max(late).Seconds()}, cmp.Or(err, l.stop())
+		if a := e.State; a.Fired < a.Due {
+			return 0, fmt.Errorf("the reminder of key %s was due at %s, but fired at %s", e.Key, time.Unix(0, a.Due), time.Unix(0, a.Fired))
+		}
+		listed, late = listed+1, max(late, time.Duration(e.State.Fired-e.State.Due))
+	}
+	if listed != l.keys {
+		return 0, fmt.Errorf("%d keys were listed, not %d", listed, l.keys)
+	}
+	return late, nil
 }

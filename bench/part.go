@@ -3,7 +3,9 @@ package main
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
+	"slices"
 	"strconv"
 	"time"
 )
@@ -39,6 +41,14 @@ var helpers = map[string]func(a arguments) error{
 
 // values are the results of one measurement, by name.
 type values map[string]float64
+
+// String formats the values as the continuation of a line.
+func (v values) String() (s string) {
+	for _, name := range slices.Sorted(maps.Keys(v)) {
+		s += ", " + name + " " + number(v[name])
+	}
+	return s
+}
 
 // arguments are those of a part. Missing ones are empty.
 type arguments []string

@@ -33,5 +33,4 @@ var (
 		a.Fired = time.Now().UnixNano()
 		return actor.None{}, nil
 	})
-	readAlarm = actor.Query(alarms, "read", func(_ context.Context, a *alarm, _ actor.None) (alarm, error) { return *a, nil })
 )
